@@ -29,6 +29,7 @@ func readConfig(fs *flag.FlagSet, cfg *agent.Config, file string) error {
 		if given[s.Name] {
 			return nil
 		}
+
 		text, err := flagText(f, s)
 		if err != nil {
 			return err
@@ -36,12 +37,14 @@ func readConfig(fs *flag.FlagSet, cfg *agent.Config, file string) error {
 		if err := fs.Set(s.Name, text); err != nil {
 			return fmt.Errorf("set %s to %q: %w", s.Name, text, err)
 		}
+
 		read[s.Name] = s
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	if err := cfg.ValidateTakeOver(); err != nil {
 		name, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "--"), " ")
 		if s, ok := read[name]; ok {
@@ -64,10 +67,12 @@ func flagText(f *flag.Flag, s flagfile.Setting) (string, error) {
 	if f.Name == "take-over-flag" || f.Name == "take-over-default" { // their values can have commas
 		return strings.Join(s.Values, "\n"), nil
 	}
+
 	typed, ok := f.Value.(flag.Getter)
 	if !ok {
 		return strings.Join(s.Values, ","), nil
 	}
+
 	text, err := s.SingleValue()
 	if _, isBool := typed.Get().(bool); isBool {
 		text = flagfile.NormalizeBool(text)

@@ -54,17 +54,20 @@ func run(ctx context.Context, args []string) error {
 		_, err := fmt.Println(version.String("minato-agent"))
 		return err
 	}
+
 	if fs.Lookup(controlsocket.PodFlag).Value.String() == "true" {
 		return controlsocket.Pipe(ctx, os.Stdin, os.Stdout)
 	}
 	if probing.server || probing.client || probing.order != "" {
 		return probing.run(ctx)
 	}
+
 	if *file != "" {
 		if err := readConfig(fs, &cfg, *file); err != nil {
 			return err
 		}
 	}
+
 	if fs.Lookup(cleanupKubeProxy).Value.String() == "true" {
 		log.SetOutput(io.Discard) // the netlink library logs each attribute of an ipset that it does not know
 		if *cleanup {
@@ -72,11 +75,13 @@ func run(ctx context.Context, args []string) error {
 		}
 		return kubeproxy.Cleanup(ctx, netns.NS{}, os.Stdout)
 	}
+
 	if fs.Lookup(awaitKubeProxy).Value.String() == "true" {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 		defer cancel()
 		return kubeproxy.WaitForRules(ctx, netns.NS{})
 	}
+
 	if *cleanup {
 		return agent.Cleanup(ctx)
 	}
@@ -89,6 +94,7 @@ func run(ctx context.Context, args []string) error {
 	if err := cfg.ValidateTakeOver(); err != nil {
 		return err
 	}
+
 	given := givenFlags(fs)
 	cfg.ComponentsExplicit = given["components"]
 	cfg.LocalhostExplicit = given["localhost-nodeports"]
@@ -96,6 +102,7 @@ func run(ctx context.Context, args []string) error {
 		cfg.Proxy.LocalhostNodePorts = true
 		cfg.LocalhostExplicit = true
 	}
+
 	cfg.MetricsAddrExplicit = given["metrics-address"]
 	return runWorkload(ctx, fs, cfg)
 }
@@ -131,6 +138,7 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 			cfg.APIServers = elements(list)
 			return nil
 		})
+
 	fs.StringVar(&cfg.NodeName, "node-name", strings.ToLower(host), "`name` of this machine's Node object")
 	cfg.StateDir = "/var/lib/minato-agent"
 	fs.Var(pathValue{&cfg.StateDir, flagfile.ExpandPath}, "state-dir",
@@ -179,17 +187,20 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 			cfg.DefaultCertificate, err = model.ParseObjectName(s)
 			return err
 		})
+
 	fs.Func("access-log",
 		"write the HTTP proxy's access log to standard output, in this `format`: json or combined",
 		func(s string) (err error) {
 			cfg.Ingress.AccessLog, err = route.ParseLogFormat(s)
 			return err
 		})
+
 	fs.Func("http-engine", "`name` of the proxy's HTTP implementation: minato (default), or standard for Go's net/http",
 		func(s string) (err error) {
 			cfg.Ingress.Engine, err = route.ParseEngine(s)
 			return err
 		})
+
 	fs.Func("trusted-proxies", "`CIDRs` of HTTP proxies whose X-Forwarded headers are trusted for the client IP",
 		ranges(&cfg.Ingress.TrustedProxies))
 	fs.Func("proxy-protocol", "`CIDRs` of load balancers that send the PROXY protocol to Ingresses and Gateways",
@@ -210,6 +221,7 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 			cfg.Proxy.MaxAffinityClients, err = number(s, mostClients)
 			return err
 		})
+
 	balancerFlags(fs, cfg)
 	return fs
 }

@@ -17,6 +17,7 @@ func proxyFlags(fs *flag.FlagSet, s *model.KubeProxySettings) {
 			s.DetectLocal, err = model.ParseDetectLocalMode(text)
 			return err
 		})
+
 	fs.StringVar(&s.BridgeInterface, "pod-bridge-interface", "",
 		"`name` of the pods' bridge, for --detect-local-mode BridgeInterface")
 	fs.StringVar(&s.InterfacePrefix, "pod-interface-name-prefix", "",
@@ -29,6 +30,7 @@ func proxyFlags(fs *flag.FlagSet, s *model.KubeProxySettings) {
 			s.NodePorts, err = model.ParseNodePortAddresses(nodePorts)
 			return err
 		})
+
 	fs.Var(optionalBool{&s.MasqueradeAll}, "masquerade-all", "masquerade all connections to ClusterIPs")
 	fs.Var(optionalBool{&s.RefuseExternalIPs}, "refuse-external-ips", "ignore spec.externalIPs of Services")
 }

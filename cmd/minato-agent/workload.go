@@ -29,6 +29,7 @@ func workloadFlags(fs *flag.FlagSet, w *agent.WorkloadConfig) {
 		}
 		return nil
 	})
+
 	fs.StringVar(&w.IngressClass, "ingress-class", source.DefaultIngressClass,
 		"`name` of the IngressClass that --workload=ingress serves")
 	fs.Func("ingress-service", "Service in front of the pods of --workload=ingress, as `NAMESPACE/NAME`; default: "+
@@ -37,6 +38,7 @@ func workloadFlags(fs *flag.FlagSet, w *agent.WorkloadConfig) {
 			w.IngressPods.Service, err = model.ParseObjectName(s)
 			return err
 		})
+
 	fs.BoolVar(&w.IngressPods.UseHostPorts, "ingress-host-ports", false,
 		"the pods of --workload=ingress use the host ports 80 and 443")
 	fs.BoolVar(&w.ClaimQueries, "claim-queries", false,
@@ -77,13 +79,16 @@ func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error 
 			metrics = []netip.Addr{cfg.MetricsAddr}
 		}
 	})
+
 	if !isPod {
 		return agent.Run(ctx, cfg)
 	}
+
 	pod, err := podConfig(cfg)
 	if err != nil {
 		return err
 	}
+
 	pod.MetricsAddrs = metrics
 	if pod.DNS != nil && givenFlags(fs)["state-dir"] { // older manifests have no writable folder
 		pod.DNS.NamesFile = filepath.Join(cfg.StateDir, "names")
@@ -106,6 +111,7 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 		pod.Controller, err = controllerConfig(cfg)
 		return pod, err
 	}
+
 	for _, text := range elements(os.Getenv("POD_IPS")) {
 		a, err := netip.ParseAddr(text)
 		if err != nil {
@@ -113,6 +119,7 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 		}
 		pod.PodAddrs = append(pod.PodAddrs, a)
 	}
+
 	if cfg.Workload.Name == "dns" {
 		pod.DNS = &workload.DNSConfig{
 			AllowedClients: cfg.DNS.AllowedClients,
@@ -121,6 +128,7 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 		}
 		return pod, nil
 	}
+
 	i := workload.IngressConfig{
 		Class:             cfg.Workload.IngressClass,
 		IngressPods:       cfg.Workload.IngressPods,
@@ -132,6 +140,7 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 	if len(elements(i.Class)) != 1 {
 		return pod, fmt.Errorf("--ingress-class needs the name of one class, not %q", i.Class)
 	}
+
 	if i.Service == (model.ServiceName{}) {
 		i.Service = model.IngressService
 		i.Service.Namespace = cmp.Or(os.Getenv("POD_NAMESPACE"), i.Service.Namespace)
@@ -139,6 +148,7 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 			i.Service.Name += "-" + i.Class
 		}
 	}
+
 	pod.Ingress = &i
 	pod.KeepDeadConnections = cfg.KeepDeadConnections
 	return pod, nil
@@ -159,6 +169,7 @@ func controllerConfig(cfg agent.Config) (c *workload.ControllerConfig, err error
 	if _, err := os.Stat(cfg.HeartbeatKeyFile); err != nil { // the controller makes one
 		return c, nil
 	}
+
 	c.HeartbeatKey, err = cfg.HeartbeatKey()
 	return c, err
 }

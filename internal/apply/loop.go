@@ -28,11 +28,14 @@ func New(cfg Config) *Loop {
 func (l *Loop) Run(ctx context.Context) error {
 	changed, cancel := l.cfg.Source.Subscribe()
 	defer cancel()
+
 	observe := time.NewTicker(l.cfg.DriftCheckInterval)
 	defer observe.Stop()
+
 	retry := time.NewTimer(0)
 	retry.Stop()
 	defer retry.Stop()
+
 	backoff := l.cfg.MinRetryDelay
 	var last time.Time // end of the last round
 	for {
@@ -50,10 +53,12 @@ func (l *Loop) Run(ctx context.Context) error {
 				continue
 			}
 		}
+
 		next := l.cfg.Source.Current()
 		if !next.Complete || ctx.Err() != nil {
 			continue
 		}
+
 		l.panicked = false
 		done := l.round(ctx, l.view.of(next))
 		l.isolate(next)
@@ -63,6 +68,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			retry.Stop()
 			continue
 		}
+
 		retry.Reset(backoff)
 		backoff = min(2*backoff, l.cfg.MaxRetryDelay)
 	}
@@ -73,8 +79,10 @@ func (l *Loop) Run(ctx context.Context) error {
 func (l *Loop) settle(ctx context.Context, changed <-chan struct{}) {
 	limit := time.NewTimer(l.cfg.MaxDebounceDelay)
 	defer limit.Stop()
+
 	idle := time.NewTimer(l.cfg.DebounceDelay)
 	defer idle.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -102,6 +110,7 @@ func (l *Loop) observe(ctx context.Context) (differs bool) {
 			differs = differs || d || l.interrupted[p.Name()]
 		}
 	}
+
 	if first && !differs {
 		l.cfg.Progress.cancel()
 	}

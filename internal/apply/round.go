@@ -127,9 +127,11 @@ func (r *round) report() bool {
 				"revision", r.next.Revision, "error", err)
 		}
 	}
+
 	for _, p := range r.cfg.Programmers {
 		each(p.Name())
 	}
+
 	for _, p := range r.cfg.Publishers {
 		each(p.Name())
 	}

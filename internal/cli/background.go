@@ -62,10 +62,12 @@ func foreground(ctx context.Context, inst instance.Instance, cfg instance.Config
 			pipe.Close()
 		}
 	}
+
 	// A signal ends a start at once. Later, the instance outlives an interrupt until its pods have stopped.
 	running, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	passSignal := func() { cancel(context.Cause(ctx)) }
 	defer passSignal()
+
 	stopPassing := context.AfterFunc(ctx, passSignal)
 	o.OnReady = func() { stopPassing() }
 	r, err := upAfterBackup(running, inst, cfg, o)
@@ -74,14 +76,17 @@ func foreground(ctx context.Context, inst instance.Instance, cfg instance.Config
 	if err = old.restartAfter(ctx, err, stderr); err != nil {
 		return err
 	}
+
 	select {
 	case <-r.Done():
 	case <-ctx.Done():
 	}
+
 	if !errors.Is(context.Cause(ctx), client.ErrInterrupted) || r.Replaced() {
 		passSignal()
 		return r.Wait()
 	}
+
 	err = teardown.DownInProcess(context.WithoutCancel(ctx), inst, teardown.UnlimitedGracePeriod, stderr, func() {
 		passSignal()
 		<-r.Done()
@@ -128,16 +133,19 @@ func detachCommand(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, s
 	if err := inst.MakeDirs(); err != nil {
 		return err
 	}
+
 	logFile, err := os.OpenFile(inst.LogFile(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
 	if err != nil {
 		return fmt.Errorf("open the log: %w", err)
 	}
 	defer logFile.Close()
+
 	r, w, err := os.Pipe()
 	if err != nil {
 		return fmt.Errorf("open a pipe: %w", err)
 	}
 	defer r.Close()
+
 	cmd.Stdout, cmd.Stderr = logFile, logFile
 	cmd.ExtraFiles = []*os.File{w}
 	cmd.Env = append(cmd.Environ(), progressFD+"=3")
@@ -146,6 +154,7 @@ func detachCommand(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, s
 		w.Close()
 		return fmt.Errorf("start in the background: %w", err)
 	}
+
 	w.Close()
 	if err := awaitStart(ctx, cmd, r, detachLimit, stderr); err != nil {
 		return fmt.Errorf("%w (log: %s)", err, inst.LogFile())
@@ -163,6 +172,7 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, limit time.Durat
 	if err := r.SetReadDeadline(time.Now().Add(limit)); err != nil {
 		return fmt.Errorf("limit the wait for the start: %w", err)
 	}
+
 	stop := context.AfterFunc(ctx, func() { // pass on the signal that this command has received
 		signal := syscall.SIGTERM
 		if context.Cause(ctx) == client.ErrInterrupted {
@@ -171,6 +181,7 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, limit time.Durat
 		_ = cmd.Process.Signal(signal)
 	})
 	defer stop()
+
 	ended, failure, err := copyProgress(stderr, r)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
@@ -181,6 +192,7 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, limit time.Durat
 	case ended && failure == "" && ctx.Err() == nil:
 		return cmd.Process.Release()
 	}
+
 	err = progress.RunWithTimeout("the background process to exit", time.Minute, cmd.Wait)
 	switch exit, exited := errors.AsType[*exec.ExitError](err); {
 	case ctx.Err() != nil:
@@ -203,6 +215,7 @@ func copyProgress(w io.Writer, r io.Reader) (ended bool, failure string, err err
 		if _, err := w.Write(text); err != nil {
 			return false, "", err
 		}
+
 		switch {
 		case found:
 			if pipe, ok := r.(*os.File); ok { // the first release leaves it open in containerd
@@ -241,9 +254,11 @@ func kubeconfigPath(flag string) string {
 		}
 		return flag
 	}
+
 	if list := filepath.SplitList(os.Getenv("KUBECONFIG")); len(list) > 0 && list[0] != "" {
 		return list[0]
 	}
+
 	home, err := os.UserHomeDir()
 	if u, lookErr := user.LookupId(strconv.Itoa(owner().UID)); lookErr == nil {
 		home = u.HomeDir

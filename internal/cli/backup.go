@@ -34,10 +34,12 @@ func backupCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			n, head, err := writeBackup(c.Context(), inst, args[0])
 			if err != nil {
 				return err
 			}
+
 			fmt.Fprintf(c.OutOrStdout(), "saved %s of instance %s to %s\n", plural.Count(n, "object"), inst.Name, args[0])
 			if volumes := len(head.Volumes); volumes > 0 {
 				fmt.Fprintf(c.OutOrStdout(),
@@ -58,6 +60,7 @@ func writeBackup(ctx context.Context, inst instance.Instance, file string) (obje
 	}
 	defer os.Remove(f.Name()) // already renamed if all went well
 	defer f.Close()
+
 	_, err = controlsocket.NewClient(inst.ControlSocket()).Get(ctx, "/backup", nil, f)
 	if errors.Is(err, controlsocket.ErrNotRunning) {
 		err = backup.Write(ctx, inst, f)
@@ -78,10 +81,12 @@ func checkBackup(file string) (objects int, head backup.Header, err error) {
 		return 0, head, err
 	}
 	defer f.Close()
+
 	head, all, err := backup.Read(f)
 	if err != nil {
 		return 0, head, err
 	}
+
 	for _, err := range all {
 		if err != nil {
 			return 0, head, err
@@ -109,12 +114,14 @@ func restoreCommand(o *options) *cobra.Command {
 			if err := needControl(inst); err != nil {
 				return err
 			}
+
 			f, err := os.Open(args[0])
 			if err != nil {
 				return fmt.Errorf("open the backup: %w", err)
 			}
 			defer f.Close()
 			defer context.AfterFunc(c.Context(), func() { f.Close() })() // reading from a pipe could block forever
+
 			head, err := backup.Restore(c.Context(), inst, f, force)
 			if errors.Is(err, backup.ErrInvalid) {
 				return fmt.Errorf("%s: %w", args[0], err)
@@ -122,10 +129,12 @@ func restoreCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			start := "start it with `sudo minato up" + o.NameFlag() + "`"
 			if container.InMinatoImage() {
 				start = "start its container"
 			}
+
 			fmt.Fprintf(c.OutOrStdout(), "instance %s restored from a backup of %s, created at %s; %s\n", inst.Name, head.Name,
 				head.CreatedAt.Format("2006-01-02 15:04:05 MST"), start)
 			if len(head.EmptyVolumes) > 0 {
@@ -136,6 +145,7 @@ func restoreCommand(o *options) *cobra.Command {
 			return nil
 		}),
 	}
+
 	c.Flags().BoolVar(&force, "force", false, "replace the existing state of the instance")
 	return c
 }

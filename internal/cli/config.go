@@ -28,10 +28,12 @@ func readFlags(c *cobra.Command, file string) (read configFile, err error) {
 		if c.Flags().Changed(s.Name) {
 			return nil
 		}
+
 		values := s.Values
 		if len(values) == 0 {
 			values = []string{""}
 		}
+
 		if f := c.Flags().Lookup(s.Name); f != nil {
 			switch kind := f.Value.Type(); {
 			case kind == "stringSlice" || kind == "stringArray":
@@ -42,12 +44,14 @@ func readFlags(c *cobra.Command, file string) (read configFile, err error) {
 				values = []string{flagfile.NormalizeBool(values[0])}
 			}
 		}
+
 		for _, value := range values {
 			if err := c.Flags().Set(s.Name, value); err != nil {
 				return client.FlagError(c, err)
 			}
 			read.args = append(read.args, "--"+s.Name+"="+value)
 		}
+
 		read.settings = append(read.settings, s)
 		return nil
 	})
@@ -65,10 +69,12 @@ func (f configFile) locate(err error) error {
 	if err == nil {
 		return nil
 	}
+
 	about := flagInText.FindAllString(err.Error(), -1)
 	if nodeInText.MatchString(err.Error()) {
 		about = append(about, "--node", "--nodes")
 	}
+
 	for _, flag := range about {
 		for _, s := range f.settings {
 			if s.Name != strings.TrimPrefix(flag, "--") {

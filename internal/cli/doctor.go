@@ -24,6 +24,7 @@ func doctorCommand(o *options) *cobra.Command {
 		if err != nil {
 			return nil, err
 		}
+
 		cfg, _, err := inst.LoadConfig()
 		unreadable := errors.Is(err, fs.ErrPermission)
 		if err != nil && !unreadable {
@@ -32,6 +33,7 @@ func doctorCommand(o *options) *cobra.Command {
 		if cfg, err = cfg.Complete(instance.DefaultNodes); err != nil {
 			return nil, err
 		}
+
 		host, want := examine(inst, cfg)
 		want.RootCommand = withSudo(os.Args[1:])
 		found := doctor.Run(c.Context(), host, want)

@@ -32,6 +32,7 @@ func downCommand(o *options) *cobra.Command {
 			return teardown.Down(c.Context(), inst, grace, c.ErrOrStderr())
 		}),
 	}
+
 	c.Flags().Var(client.SingleValue(&grace, "", parseGrace), "grace",
 		"maximum grace period for each pod, such as 5s; 0 also skips the hooks (default: each pod's own grace period)")
 	return c
@@ -74,6 +75,7 @@ func deleteCommand(o *options) *cobra.Command {
 			if err := needControl(inst); err != nil {
 				return err
 			}
+
 			_, exists, err := inst.LoadConfig()
 			_, noImages := os.Stat(inst.ImagesDir())
 			if err := teardown.Delete(c.Context(), inst, keepImages, c.ErrOrStderr()); err != nil {
@@ -82,6 +84,7 @@ func deleteCommand(o *options) *cobra.Command {
 			if saved, _ := doctor.CheckSavedTables(c.Context(), doctor.Host{}, doctor.Options{}); saved.Fix != "" {
 				fmt.Fprintf(c.ErrOrStderr(), "warning: %s\n  %s\n", saved.Message, saved.Fix)
 			}
+
 			switch {
 			case err == nil && !exists && noImages != nil:
 				fmt.Fprintf(c.ErrOrStderr(), "instance %s does not exist (no state in %s)\n", inst.Name, inst.StateDir)
@@ -94,6 +97,7 @@ func deleteCommand(o *options) *cobra.Command {
 			return nil
 		}),
 	}
+
 	cmd.Flags().BoolVar(&keepImages, "keep-images", false,
 		"keep the pulled and loaded images for the next cluster with this state directory")
 	return cmd

@@ -60,6 +60,7 @@ func (o *options) listImagesCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			all, err := socket.Images(c.Context())
 			if err != nil {
 				return err
@@ -67,12 +68,14 @@ func (o *options) listImagesCommand() *cobra.Command {
 			if output == controlsocket.OutputJSON {
 				return json.NewEncoder(c.OutOrStdout()).Encode(all)
 			}
+
 			for _, name := range all {
 				fmt.Fprintln(c.OutOrStdout(), name)
 			}
 			return nil
 		},
 	}
+
 	client.AddOutputFlag(c, &output, controlsocket.OutputText, controlsocket.OutputJSON)
 	return c
 }
@@ -93,6 +96,7 @@ func (o *options) removeImagesCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			var errs []error
 			for _, name := range args {
 				removed, err := socket.RemoveImage(c.Context(), name, force)
@@ -109,6 +113,7 @@ func (o *options) removeImagesCommand() *cobra.Command {
 			return errors.Join(errs...)
 		},
 	}
+
 	c.Flags().BoolVarP(&force, "force", "f", false,
 		"also remove an image that pods use, or all tags of an ID; running containers continue")
 	return c
@@ -118,6 +123,7 @@ func (o *options) removeImagesCommand() *cobra.Command {
 func (o *options) imageNames(c *cobra.Command, _ []string, word string) (names []string, _ cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(c.Context(), client.CompletionTimeout)
 	defer cancel()
+
 	if socket, err := o.Client(); err == nil {
 		all, _ := socket.Images(ctx)
 		for _, name := range all {
@@ -138,6 +144,7 @@ func (o *options) load(c *cobra.Command, source string) error {
 	if err != nil {
 		return err
 	}
+
 	r := c.InOrStdin()
 	if source != "-" {
 		archive, err := openImage(c.Context(), source)
@@ -147,6 +154,7 @@ func (o *options) load(c *cobra.Command, source string) error {
 		defer archive.Close()
 		r = archive
 	}
+
 	names, err := socket.LoadImages(c.Context(), r)
 	var missing noImage
 	if errors.As(err, &missing) {
@@ -155,6 +163,7 @@ func (o *options) load(c *cobra.Command, source string) error {
 	if err != nil {
 		return fmt.Errorf("load %s: %w", source, err)
 	}
+
 	for _, n := range names {
 		fmt.Fprintln(c.OutOrStdout(), "loaded", n)
 	}
@@ -175,9 +184,11 @@ func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
 	case !strings.Contains(source, ":"): // images are often named as their folder; with a tag, the image is meant
 		notAFile = "the directory is not an OCI layout (no index.json and blobs)"
 	}
+
 	if strings.HasPrefix(source, "/") || strings.HasPrefix(source, ".") || strings.HasSuffix(source, "/") {
 		return nil, errors.New(notAFile) // no image has such a name
 	}
+
 	engine, err := exec.LookPath("docker")
 	if err != nil {
 		engine, err = exec.LookPath("podman")
@@ -185,6 +196,7 @@ func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, errors.New(notAFile + ", and neither Docker nor Podman is installed")
 	}
+
 	return pipeArchive(func(w io.Writer) error {
 		var stderr bytes.Buffer
 		save := exec.CommandContext(ctx, engine, "save", "--", source)

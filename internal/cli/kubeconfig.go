@@ -28,10 +28,12 @@ func kubeconfigCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			cfg, _, err := inst.LoadConfig()
 			if err != nil {
 				return err
 			}
+
 			server := fmt.Sprintf("https://127.0.0.1:%d", cmp.Or(port, cfg.APIPort))
 			data, err := kubeconfig.Export(inst.KubeconfigPath(), inst.KubeContext(), server)
 			switch {
@@ -42,10 +44,12 @@ func kubeconfigCommand(o *options) *cobra.Command {
 			case err != nil:
 				return err
 			}
+
 			_, err = c.OutOrStdout().Write(data)
 			return err
 		},
 	}
+
 	c.Flags().Var(client.NumberValue(&port, 0, math.MaxUint16), "port",
 		"port of the API on the container's host (default: the API's own port)")
 	return c

@@ -34,16 +34,19 @@ func kubectlCommand(o *options) *cobra.Command {
 				}
 				args = args[2:]
 			}
+
 			inst, err := instance.New(name, stateDir)
 			if err != nil {
 				return client.UsageError(err)
 			}
+
 			chosen := slices.ContainsFunc(args, func(a string) bool {
 				return strings.HasPrefix(a, "--context") || strings.HasPrefix(a, "--kubeconfig")
 			})
 			if !named && !chosen {
 				o.WarnOtherInstances(os.Stderr)
 			}
+
 			if readable(inst.KubeconfigPath()) {
 				os.Setenv("KUBECONFIG", inst.KubeconfigPath())
 			} else if isPlugin(args) {
@@ -55,6 +58,7 @@ func kubectlCommand(o *options) *cobra.Command {
 			} else if !chosen {
 				args = append([]string{"--context=" + inst.KubeContext()}, args...) // the user's kubeconfig contains this context
 			}
+
 			if code := kubectl.Main(args); code != 0 {
 				return &client.ExitError{Code: code}
 			}
@@ -80,10 +84,12 @@ func withContext(list, context string) (string, error) {
 	if list == "" && err == nil {
 		list = filepath.Join(home, ".kube", "config")
 	}
+
 	cache, cacheErr := os.UserCacheDir()
 	if err := errors.Join(err, cacheErr); err != nil {
 		return "", fmt.Errorf("find the home directory with kubectl's settings: %w; set HOME", err)
 	}
+
 	file := filepath.Join(cache, "minato", "context-"+context)
 	content := fmt.Sprintf("apiVersion: v1\nkind: Config\ncurrent-context: %s\n", context)
 	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(content), 0o644)); err != nil {

@@ -123,6 +123,7 @@ func (o *options) listNodes(c *cobra.Command, output string) error {
 	if output == controlsocket.OutputJSON {
 		return json.NewEncoder(c.OutOrStdout()).Encode(all)
 	}
+
 	w := tabwriter.NewWriter(c.OutOrStdout(), 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, "NAME\tADDRESS\tSTATUS\tNAMESPACE")
 	for _, n := range all {

@@ -67,6 +67,7 @@ func (o *options) removeCommand() *cobra.Command {
 			})
 		}),
 	}
+
 	graceFlag(c, &grace)
 	c.Flags().BoolVar(&d.Force, "force", false,
 		"also delete pods with emptyDir volumes, pods without a controller, and static pods")
@@ -83,11 +84,13 @@ func (o *options) vacate(
 	if err != nil {
 		return err
 	}
+
 	paused := n.Condition == fleet.AgentPaused
 	d.NodeUnreachable = n.Condition != "" && !paused
 	if err := api.Drain(ctx, d); err != nil {
 		return err
 	}
+
 	socket, err := o.Client()
 	if err == nil && paused {
 		_, err = socket.ChangeNode(ctx, "start", d.Node, 0)
@@ -95,6 +98,7 @@ func (o *options) vacate(
 	if err == nil && !d.NodeUnreachable {
 		_, err = socket.ChangeNode(ctx, "stop", d.Node, grace)
 	}
+
 	// Until a killed node is NotReady, only its missing heartbeats keep connections away, and a successor expects none.
 	for err == nil && d.NodeUnreachable && n.Ready && n.Condition != "" {
 		if err = wake.Sleep(ctx, pollInterval); err == nil {
@@ -117,22 +121,27 @@ func (o *options) changeNodes(c *cobra.Command,
 	if !client.IsRunning(inst) {
 		return controlsocket.ErrNotRunning
 	}
+
 	unlock, err := inst.LockNodes()
 	if err != nil {
 		return err
 	}
 	defer unlock()
+
 	if err := awaitHandover(c.Context(), inst); err != nil {
 		return err
 	}
+
 	old, _, err := inst.LoadConfig()
 	if err != nil {
 		return err
 	}
+
 	api, err := membership.Connect(inst.KubeconfigPath())
 	if err != nil {
 		return err
 	}
+
 	next, done, err := prepare(old, api)
 	if err != nil {
 		return err
@@ -140,6 +149,7 @@ func (o *options) changeNodes(c *cobra.Command,
 	if err := switchNodes(c.Context(), inst, next, c.ErrOrStderr()); err != nil {
 		return err
 	}
+
 	_, err = fmt.Fprintln(c.OutOrStdout(), done)
 	return err
 }

@@ -34,19 +34,23 @@ func switchNodes(ctx context.Context, inst instance.Instance, next instance.Conf
 	if err := awaitHandover(ctx, inst); err != nil { // a drain may have taken minutes
 		return err
 	}
+
 	old, _, err := inst.LoadConfig()
 	if err != nil {
 		return err
 	}
+
 	pid, err := inst.LockHolder()
 	if err != nil {
 		return err
 	}
+
 	process, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return fmt.Errorf("find process %d, which runs the cluster: %w", pid, err)
 	}
 	defer unix.Close(process)
+
 	running, err := readLaunch(pid)
 	if err != nil {
 		return fmt.Errorf("read the settings of process %d, which runs the cluster: %w", pid, err)
@@ -54,16 +58,19 @@ func switchNodes(ctx context.Context, inst instance.Instance, next instance.Conf
 	if err := inheritNothing(); err != nil {
 		return err
 	}
+
 	exe, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find the minato binary: %w", err)
 	}
+
 	cfg := old
 	cfg.Nodes = next.Nodes
 	cfg.NodesChanged = true
 	if err := inst.SaveConfig(cfg); err != nil {
 		return err
 	}
+
 	start := func() error { return running.replace(ctx, inst, exe, stderr) }
 	if err = start(); err != nil {
 		undone := inst.SaveConfig(old)
@@ -76,6 +83,7 @@ func switchNodes(ctx context.Context, inst instance.Instance, next instance.Conf
 		}
 		err = fmt.Errorf("the cluster keeps its nodes: %w", err)
 	}
+
 	if !running.detached && !readyIn(inst, pid) {
 		fmt.Fprintf(stderr, "  waiting for process %d, in the foreground, to resume running the cluster\n", pid)
 		for !readyIn(inst, pid) && !hasEnded(process) {
@@ -106,6 +114,7 @@ func readLaunch(pid int) (l launch, err error) {
 		}
 		lists[i] = strings.FieldsFunc(string(b), func(r rune) bool { return r == 0 })
 	}
+
 	l.environment = slices.DeleteFunc(lists[0], func(v string) bool { return strings.HasPrefix(v, progressFD+"=") })
 	l.detached = len(l.environment) < len(lists[0])
 	c := &cobra.Command{FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true}}
@@ -139,11 +148,13 @@ func takeBack(ctx context.Context, inst instance.Instance, level slog.Level) err
 	if ctx.Err() != nil || !changing() {
 		return nil
 	}
+
 	for !handsOver(inst) && changing() { // after a failure, the command first goes back to the former nodes
 		if wake.Sleep(ctx, pollInterval) != nil {
 			return nil
 		}
 	}
+
 	exe, err := os.Executable()
 	if err == nil {
 		err = syscall.Exec(exe, append(os.Args[:1:1], replaceArgs(inst, level)...), os.Environ())

@@ -16,6 +16,7 @@ func remembered(cfg instance.Config, given func(flag string) bool) (flags []stri
 	for _, f := range cfg.Families {
 		plain.Families = append(plain.Families, instance.Family{IPv6: f.IPv6})
 	}
+
 	plain, _ = plain.Complete(instance.DefaultNodes) // the defaults are valid
 	defaults := flagsOf(plain)
 	for _, flag := range flagsOf(cfg) {
@@ -40,6 +41,7 @@ func flagsOf(c instance.Config) (flags []string) {
 			flags = append(flags, "--"+name+"="+value)
 		}
 	}
+
 	numbered := instance.Config{Families: c.Families}
 	numbered, _ = numbered.Complete(len(c.Nodes)) // after an error, the nodes differ
 	if c.ChangedImmutableFlag(withNodes(c, numbered.Nodes)) == "" {
@@ -49,6 +51,7 @@ func flagsOf(c instance.Config) (flags []string) {
 			add("node", n.Name+"="+commaList(n.Addrs))
 		}
 	}
+
 	add("host", fmt.Sprint(c.HostIsNode))
 	switch {
 	case len(c.Families) > 1:
@@ -56,6 +59,7 @@ func flagsOf(c instance.Config) (flags []string) {
 	case c.HasIPv6():
 		add("ip-family", "ipv6")
 	}
+
 	add("node-cidr", commaList(c.NodeCIDRs()))
 	add("pod-cidr", commaList(c.PodCIDRs()))
 	add("service-cidr", commaList(c.ServiceCIDRs()))
@@ -71,15 +75,18 @@ func flagsOf(c instance.Config) (flags []string) {
 	for line := range strings.SplitSeq(c.TakeOverFlags, "\n") {
 		add("take-over-flag", line)
 	}
+
 	for line := range strings.SplitSeq(c.TakeOverDefaults, "\n") {
 		add("take-over-default", line)
 	}
+
 	add("share-hosts", fmt.Sprint(c.ShareHosts))
 	add("disable-svc-external-name", fmt.Sprint(c.NoExternalNames))
 	add("ssl-passthrough", fmt.Sprint(c.SSLPassthrough))
 	if c.DefaultCertificate.Name != "" {
 		add("default-ssl-certificate", c.DefaultCertificate.String())
 	}
+
 	add("access-log", string(c.Ingress.AccessLog))
 	add("http-engine", string(c.Ingress.Engine))
 	add("trusted-proxies", commaList(c.Ingress.TrustedProxies))
@@ -87,6 +94,7 @@ func flagsOf(c instance.Config) (flags []string) {
 	if c.NoGatewayAPI {
 		flags = append(flags, "--gateway-api=false")
 	}
+
 	add("network-policy", string(c.NetworkPolicy))
 	add("lan-access", fmt.Sprint(c.LANAccess))
 	add("publish", fmt.Sprint(c.Publish))
@@ -101,6 +109,7 @@ func flagsOf(c instance.Config) (flags []string) {
 	if c.ShutdownGracePeriod != 0 {
 		add("shutdown-grace", c.ShutdownGracePeriod.String())
 	}
+
 	add("registry-hosts", c.RegistryHostsDir)
 	add("kubeconfig", c.Kubeconfig)
 	return flags

@@ -42,10 +42,12 @@ func tutorialCommand(o *options) *cobra.Command {
 			if err != nil {
 				return client.UsageError(err)
 			}
+
 			lessons, err := tutorial.Lessons(lang)
 			if err != nil {
 				return err
 			}
+
 			t := &tutorialRun{options: o, lang: lang, lessons: lessons, yes: f.yes, in: c.InOrStdin(), out: c.OutOrStdout()}
 			switch {
 			case len(args) == 0 && f.clean:
@@ -55,6 +57,7 @@ func tutorialCommand(o *options) *cobra.Command {
 			case len(args) == 0:
 				return t.list(c.Context())
 			}
+
 			lesson, err := find(lessons, args[0])
 			if err != nil {
 				return client.UsageError(err)
@@ -62,6 +65,7 @@ func tutorialCommand(o *options) *cobra.Command {
 			if f.clean {
 				return t.clean(c.Context(), []tutorial.Lesson{lesson})
 			}
+
 			err = t.walk(c.Context(), lesson)
 			if f.yes && c.Context().Err() != nil { // a script must learn that the lesson did not finish
 				return context.Cause(c.Context())
@@ -69,6 +73,7 @@ func tutorialCommand(o *options) *cobra.Command {
 			return err
 		}),
 	}
+
 	c.Flags().StringVar(&f.lang, "lang", "", "language: en or ja (default: from LC_ALL, LC_MESSAGES or LANG)")
 	c.Flags().BoolVarP(&f.yes, "yes", "y", false,
 		"run all commands without asking, and stop with exit code 1 if a step fails")
@@ -133,6 +138,7 @@ func (t *tutorialRun) list(ctx context.Context) error {
 		fmt.Fprintf(t.out, "     %-9s %s%s\n\n", "",
 			t.lang.Sprintf("%d steps, about %d minutes", "%d ステップ、およそ %d 分", len(l.Steps), l.Minutes), state)
 	}
+
 	t.say("Start or continue a lesson with `minato tutorial LESSON%s`, by name or number.",
 		"`minato tutorial LESSON%s` で始めます(名前か番号)。途中からも続けられます。", t.NameFlag())
 	switch {
@@ -183,6 +189,7 @@ func (t *tutorialRun) fits(l tutorial.Lesson, nodes []controlsocket.Node) error 
 				"レッスンには `--ip-family ipv4` か `dual` で作ったクラスタが必要です(ノード %s に IPv4 アドレスがありません)", n.Name)
 		}
 	}
+
 	if len(nodes) < l.MinNodes {
 		if nodes[0].Netns != "" { // not --host
 			return t.fail("%s needs %d nodes, and this cluster has %d; add one with `sudo minato node add%s`",
@@ -194,6 +201,7 @@ func (t *tutorialRun) fits(l tutorial.Lesson, nodes []controlsocket.Node) error 
 			"ノードの多いクラスタを別に作り、そこで試してください(%s には %d ノード必要ですが、ここには %d しかありません):\n  %s\n  minato tutorial %s --name lab",
 			l.Name, l.MinNodes, len(nodes), lab, l.Name)
 	}
+
 	for _, program := range l.RequiredBinaries {
 		if _, err := exec.LookPath(program); err != nil {
 			return t.fail("the lesson uses %[1]s, which is not installed; install it with `sudo apt-get install %[1]s`",
@@ -212,6 +220,7 @@ func (t *tutorialRun) walk(ctx context.Context, l tutorial.Lesson) error {
 				"端末で実行するか、何も尋ねない --yes を付けてください"))
 
 	}
+
 	all, nodes, err := t.nodes(ctx)
 	if err != nil {
 		return err
@@ -219,14 +228,17 @@ func (t *tutorialRun) walk(ctx context.Context, l tutorial.Lesson) error {
 	if err := t.fits(l, all); err != nil {
 		return err
 	}
+
 	host, err := t.host(ctx)
 	if err != nil {
 		return err
 	}
+
 	host.keys = keys
 	if err := host.prepare(l, tutorial.NodeValues(nodes)); err != nil {
 		return err
 	}
+
 	t.head(l, host)
 	paint := client.Colorizer(t.out)
 	g := &guide.Guide{
@@ -283,6 +295,7 @@ func (t *tutorialRun) ended(l tutorial.Lesson, err error) error {
 	case err != nil:
 		return err
 	}
+
 	t.say(
 		"\nThat was the last step. `minato tutorial %s --clean` deletes\neverything that the lesson has created, so that you can start again.",
 		"\nこれで最後のステップまで終わりました。`minato tutorial %s --clean` で片付けると、\nもう一度はじめから試せます。", again)
@@ -299,10 +312,12 @@ func (t *tutorialRun) clean(ctx context.Context, lessons []tutorial.Lesson) erro
 	if err != nil {
 		return err
 	}
+
 	host, err := t.host(ctx)
 	if err != nil {
 		return err
 	}
+
 	removed := 0
 	for _, l := range lessons {
 		begun, _, err := guide.LoadProgress(ctx, host, l.Name)
@@ -318,6 +333,7 @@ func (t *tutorialRun) clean(ctx context.Context, lessons []tutorial.Lesson) erro
 			return err
 		}
 	}
+
 	if removed == 0 {
 		t.say("There is nothing to delete.", "片付けるものはありません。")
 	}

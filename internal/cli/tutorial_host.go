@@ -40,19 +40,23 @@ func (t *tutorialRun) host(ctx context.Context) (*tutorialHost, error) {
 	if _, err := t.options.nodes(ctx); err != nil {
 		return nil, err
 	}
+
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return nil, fmt.Errorf("set HOME or XDG_CACHE_HOME, where the files of lessons are kept: %w", err)
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("find the program itself: %w", err)
 	}
+
 	h := &tutorialHost{base: filepath.Join(cache, "minato", "tutorial", inst.Name), out: t.out}
 	h.dir = h.base
 	if err := os.MkdirAll(h.programs(), 0o755); err != nil {
 		return nil, fmt.Errorf("make the folder of the lessons: %w", err)
 	}
+
 	flags := []string{"--name", inst.Name, "--state-dir", inst.StateDir}
 	for name, words := range map[string][]string{
 		"kubectl": append([]string{self, "kubectl"}, flags...),
@@ -76,6 +80,7 @@ func (h *tutorialHost) prepare(l tutorial.Lesson, values map[string]string) erro
 	if err := os.MkdirAll(h.dir, 0o755); err != nil {
 		return fmt.Errorf("make the folder of the lesson: %w", err)
 	}
+
 	files := map[string]string{"env": "cd " + tutorial.ShellJoin(h.dir) + "\nPATH=" +
 		tutorial.ShellJoin(h.programs()) + ":$PATH\n"}
 	for _, name := range l.Files {
@@ -88,6 +93,7 @@ func (h *tutorialHost) prepare(l tutorial.Lesson, values map[string]string) erro
 			files[name] = strings.ReplaceAll(files[name], a.Old, tutorial.Expand(a.New, values))
 		}
 	}
+
 	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(h.dir, name), []byte(text), 0o644); err != nil {
 			return fmt.Errorf("write a file of the lesson: %w", err)
@@ -151,6 +157,7 @@ func (h *tutorialHost) ReadLine(ctx context.Context, patience time.Duration) (st
 	if h.line == nil {
 		h.line = bufio.NewReader(h.keys)
 	}
+
 	for deadline := time.Now().Add(patience); h.line.Buffered() == 0; {
 		there, err := typed(h.keys, 100*time.Millisecond)
 		switch {

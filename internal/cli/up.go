@@ -54,6 +54,7 @@ func upCommand(o *options) *cobra.Command {
 			}
 			args = slices.Concat(args, file.args, []string{"--config="}) // a pipe can be read only once
 		}
+
 		inst, err := o.Instance()
 		if err != nil {
 			return file.locate(err)
@@ -67,10 +68,12 @@ func upCommand(o *options) *cobra.Command {
 		if container.IsMainProcess() {
 			return asInit(c.Context(), inst, args)
 		}
+
 		cfg, err := f.awaitConfig(c, inst)
 		if err != nil {
 			return file.locate(err)
 		}
+
 		_, detached := os.LookupEnv(progressFD)
 		if !detached { // the parent of a background process has already checked
 			f.explainSettings(c, cfg)
@@ -81,9 +84,11 @@ func upCommand(o *options) *cobra.Command {
 				return err
 			}
 		}
+
 		if err := inheritNothing(); err != nil {
 			return err
 		}
+
 		var old *predecessor
 		if f.replace && !detached {
 			old = findPredecessor(inst, c.ErrOrStderr())
@@ -94,6 +99,7 @@ func upCommand(o *options) *cobra.Command {
 		if err := machine.BypassProxy(cfg); err != nil {
 			return err
 		}
+
 		logOptions := &slog.HandlerOptions{Level: f.logLevel, ReplaceAttr: redact.LogAttr}
 		log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), logOptions))
 		opt := run.Options{Log: log, Owner: owner(), Replace: f.replace, FixedAPIPort: c.Flags().Changed("api-port")}
@@ -135,6 +141,7 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		Example: "  sudo minato up --detach\n  sudo minato up --name lab --node-cidr 172.31.0.0/24 --pod-cidr 10.245.0.0/16 --service-cidr 10.112.0.0/12",
 		Args:    cobra.NoArgs,
 	}
+
 	fl := c.Flags()
 	fl.BoolVarP(&f.detach, "detach", "d", false, "start in the background, and return when the cluster is ready")
 	fl.Var(client.SingleValue(&f.file, "", flagfile.ExpandPath), "config",
@@ -243,6 +250,7 @@ func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Con
 	if err != nil {
 		return old, err
 	}
+
 	f.existed = exists
 	want, given := old, c.Flags().Changed
 	if err := f.apply(&want, given); err != nil {
@@ -254,6 +262,7 @@ func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Con
 	if exists && want.HostIsNode != old.HostIsNode {
 		return want, changedError(inst, "--host")
 	}
+
 	var routers []netip.Addr
 	if want.HostIsNode {
 		if given("node-cidr") || (given("nodes") && f.numNodes != 1) {
@@ -261,9 +270,11 @@ func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Con
 				errors.New("--host uses this machine as the only node; remove --nodes and --node-cidr"))
 
 		}
+
 		for i, n := range f.cfg.Nodes {
 			want.Nodes[i].ExplicitAddrs = n.Addrs
 		}
+
 		if want, routers, err = machine.ConfigureHostNode(want); err != nil {
 			if n := f.cfg.Nodes; len(n) == 1 && len(n[0].Addrs) > 0 &&
 				(!exists || !slices.Contains(old.Nodes[0].Addrs, n[0].Addrs[0])) {
@@ -272,9 +283,11 @@ func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Con
 			return want, err
 		}
 	}
+
 	if err := f.complete(&want, old, routers); err != nil {
 		return want, client.UsageError(err)
 	}
+
 	if flag := old.ChangedImmutableFlag(want); exists && flag == "--nodes/--node" && !want.HostIsNode {
 		return want, changedNodesError(inst, old)
 	} else if exists && flag != "" {
@@ -345,6 +358,7 @@ func (f *upFlags) complete(want *instance.Config, old instance.Config, routers [
 			}
 		}
 	}
+
 	if *want, err = want.Complete(f.numNodes); err != nil || len(f.cfg.LoadBalancerRanges) == 0 {
 		return err
 	}

@@ -64,6 +64,7 @@ func findPredecessor(inst instance.Instance, stderr io.Writer) *predecessor {
 	if err != nil || !running {
 		return nil
 	}
+
 	p := &predecessor{inst: inst, pid: pid}
 	if p.saved, _, err = inst.LoadConfig(); err == nil {
 		p.launch, err = readLaunch(pid)

@@ -39,6 +39,7 @@ func (e edit) point(addr netip.Addr, name ptrName, add bool) {
 	if old := e.address(addr); old != nil {
 		a.names = slices.Clone(old.names)
 	}
+
 	i, found := slices.BinarySearchFunc(a.names, name, ptrName.compare)
 	if found {
 		a.names = slices.Delete(a.names, i, i+1)
@@ -46,6 +47,7 @@ func (e edit) point(addr netip.Addr, name ptrName, add bool) {
 	if add {
 		a.names = slices.Insert(a.names, i, name)
 	}
+
 	if len(a.names) == 0 {
 		e.addresses.delete(a.bytes)
 	} else {
@@ -76,15 +78,18 @@ func (a *address) appendPTR(msg []byte, z *zone, domain string, limit int) (_ []
 		if (i > 0 && a.names[0].cluster) || a.repeats(i) {
 			continue
 		}
+
 		target := make([]byte, 0, maxName)
 		if n.dashed {
 			target = appendDashes(append(target, 0), a.addr())
 			target[0] = byte(len(target) - 1)
 		}
+
 		target = append(target, n.target...)
 		if n.dashed && a.hasHostname(target) {
 			continue
 		}
+
 		target = append(target[:len(target)-len(z.domain)], domain...)
 		if len(target) > maxName {
 			return msg[:question], Answer{Rcode: RcodeServFail}
@@ -93,6 +98,7 @@ func (a *address) appendPTR(msg []byte, z *zone, domain string, limit int) (_ []
 			answer.Truncated = true
 			break
 		}
+
 		msg = append(appendHeader(msg, questionPtr, TypePTR, z.ttl, len(target)), target...)
 		answer.Answers++
 	}

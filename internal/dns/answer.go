@@ -32,6 +32,7 @@ func (v View) AppendAnswer(msg []byte, n *Name, qtype uint16, limit int, turn ui
 		}
 		n = &moved
 	}
+
 	reverse := v.reverse(n)
 	if reverse != nil && qtype == TypePTR {
 		return reverse.appendPTR(msg, v.tree.zone, v.tree.zone.domain, limit)
@@ -39,6 +40,7 @@ func (v View) AppendAnswer(msg []byte, n *Name, qtype uint16, limit int, turn ui
 	if !own {
 		return msg, Answer{NeedsUpstream: true}
 	}
+
 	e := v.find(n)
 	alias := false
 	if e == nil && reverse == nil {
@@ -54,6 +56,7 @@ func (v View) AppendAnswer(msg []byte, n *Name, qtype uint16, limit int, turn ui
 		}
 		alias = e != nil
 	}
+
 	switch {
 	case qtype == TypeANY:
 		return AppendANY(msg), Answer{Answers: 1}
@@ -62,9 +65,11 @@ func (v View) AppendAnswer(msg []byte, n *Name, qtype uint16, limit int, turn ui
 	case e != nil && (qtype == TypeA || qtype == TypeAAAA) && e.target() != "":
 		return v.appendChain(msg, e, qtype, limit, turn, apex, further)
 	}
+
 	if e == nil {
 		return v.appendEmpty(msg, apex)
 	}
+
 	s := e.set(qtype)
 	if s == nil {
 		return v.appendEmpty(msg, apex)
@@ -72,6 +77,7 @@ func (v View) AppendAnswer(msg []byte, n *Name, qtype uint16, limit int, turn ui
 	if further != "" && (qtype == TypeSRV || qtype == TypeNS) {
 		return v.appendMoved(msg, e, qtype, further, limit)
 	}
+
 	out, a := appendSet(msg, s, limit, turn)
 	if alias {
 		relocate(out[len(msg):], uint16(len(e.name)-n.n))
@@ -86,14 +92,17 @@ func (v View) find(n *Name) *entry {
 	if e != nil || n.labels != v.tree.zone.labels+4 {
 		return e
 	}
+
 	addr, ok := undash(n.label(0))
 	if !ok {
 		return nil
 	}
+
 	a := v.tree.address(addr)
 	if a == nil {
 		return nil
 	}
+
 	host := a.dashedName(string(n.from(1)))
 	if len(host.items) == 0 || host.name != string(n.Wire()) { // an IPv6 address has other spellings
 		return nil
@@ -152,6 +161,7 @@ func (v View) alias(n *Name, front int) *entry {
 	if front != 5 || n.labels-front != v.tree.zone.labels || string(n.label(4)) != "svc" {
 		return nil
 	}
+
 	var b [maxName + 2]byte
 	at := 0
 	for i := range 2 {
@@ -165,6 +175,7 @@ func (v View) alias(n *Name, front int) *entry {
 		at += 1 + size
 		copy(b[at-len(l):at], l)
 	}
+
 	rest := n.from(2)
 	if at+len(rest) > maxName {
 		return nil
@@ -205,14 +216,17 @@ func undash(l []byte) (netip.Addr, bool) {
 		}
 		rest = next
 	}
+
 	if ok {
 		return netip.AddrFrom4(b), true
 	}
+
 	for _, c := range l {
 		if _, hex := nibble(c); !hex && c != '-' {
 			return netip.Addr{}, false
 		}
 	}
+
 	a, err := netip.ParseAddr(string(bytes.ReplaceAll(l, []byte("-"), []byte(":"))))
 	return a, err == nil
 }
@@ -239,6 +253,7 @@ func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn ui
 		if len(msg) > limit || target >= 1<<14 {
 			return msg[:question], Answer{Truncated: true}
 		}
+
 		owner = 0xC000 | uint16(target)
 		n.Parse(msg[target:])
 		front, domain, own := v.tree.zone.own(&n)
@@ -247,6 +262,7 @@ func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn ui
 			a.TargetInCluster = own
 			return msg, a
 		}
+
 		if further != "" && !n.move(&n, front, v.tree.zone.domain) {
 			break
 		}
@@ -254,6 +270,7 @@ func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn ui
 			a.Answers++
 			return appendAddr(msg, owner, v.tree.zone.ttl, pod), a
 		}
+
 		e = v.find(&n)
 		if e == nil {
 			break
@@ -261,6 +278,7 @@ func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn ui
 		if e.target() != "" {
 			continue
 		}
+
 		if s := e.set(qtype); s != nil {
 			start := len(msg)
 			out, end := appendSet(msg, s, limit, turn)
@@ -319,6 +337,7 @@ func appendSet(msg []byte, s *rrset, limit int, turn uint32) ([]byte, Answer) {
 		a.Truncated = a.Answers < s.answers || !s.whole
 		return out, a
 	}
+
 	size := len(s.body) / int(s.answers)
 	fit := min(int(s.answers), room/size)
 	left := fit * size
@@ -357,16 +376,19 @@ func NextRecordOffset(b []byte, at int) int {
 	for at < len(b) && b[at] != 0 && b[at] < 0xC0 {
 		at += 1 + int(b[at])
 	}
+
 	if at >= len(b) {
 		return -1
 	}
 	if b[at] >= 0xC0 {
 		at++
 	}
+
 	at++
 	if at+10 > len(b) {
 		return -1
 	}
+
 	at += 10 + int(binary.BigEndian.Uint16(b[at+8:]))
 	if at > len(b) {
 		return -1

@@ -52,6 +52,7 @@ func (v View) appendMoved(msg []byte, e *entry, qtype uint16, domain string, lim
 	if qtype == TypeSRV {
 		target += 6 // priority, weight and port
 	}
+
 	a := Answer{Truncated: !s.whole}
 	body := []byte(s.body)
 	at := 0
@@ -68,6 +69,7 @@ func (v View) appendMoved(msg []byte, e *entry, qtype uint16, domain string, lim
 		moved[headerLen+len(e.name)+4+at+target] = start + target
 		at = next
 	}
+
 	for range s.extra {
 		next := NextRecordOffset(body, at)
 		owner := moved[int(binary.BigEndian.Uint16(body[at:])&^0xC000)]

@@ -35,6 +35,7 @@ func explain(s *model.Snapshot, z *zone, name string, aliases int) (r Explanatio
 	if !valid {
 		return Explanation{Text: fmt.Sprintf("%q is not a domain name: a label is empty or longer than 63 bytes", name)}, true
 	}
+
 	name = strings.TrimSuffix(text(wire), ".")
 	domain := z.domainOf(wire)
 	front, own := strings.CutSuffix("."+name, "."+strings.TrimSuffix(text(domain), "."))
@@ -44,6 +45,7 @@ func explain(s *model.Snapshot, z *zone, name string, aliases int) (r Explanatio
 	if !own {
 		return r, false
 	}
+
 	x := explaining{
 		s:       s,
 		zone:    z,
@@ -55,6 +57,7 @@ func explain(s *model.Snapshot, z *zone, name string, aliases int) (r Explanatio
 	if front != "" {
 		x.labels = strings.Split(front[1:], ".")
 	}
+
 	x.explain()
 	return x.r, x.r.Text != ""
 }
@@ -91,6 +94,7 @@ func (x *explaining) explain() {
 		x.because("%s is the cluster's domain itself and has no address", x.name)
 		return
 	}
+
 	kind := x.labels[n-1]
 	switch {
 	case kind != "svc" && kind != "pod":
@@ -120,6 +124,7 @@ func (x *explaining) noNamespace(ns string) {
 			return
 		}
 	}
+
 	x.because("there is no namespace %q", ns)
 	if n >= 3 {
 		x.r.MissingService = model.ServiceName{Namespace: ns, Name: x.labels[n-3]}
@@ -127,6 +132,7 @@ func (x *explaining) noNamespace(ns string) {
 	if n >= 3 && x.s.Service(model.ServiceName{Namespace: x.labels[n-3], Name: ns}) != nil {
 		x.advise("the Service comes first: %s", x.full(ns, x.labels[n-3], "svc"))
 	}
+
 	for other := range x.s.Namespaces() {
 		if typo.IsSimilar(other, ns) {
 			x.advise("did you mean namespace %s?", other)
@@ -149,12 +155,14 @@ func (x *explaining) service(n model.ServiceName) {
 		x.noService(n)
 		return
 	}
+
 	below := x.labels[:len(x.labels)-3]
 	r := x.zone.recordsOf(s, nil)
 	var here named
 	if i := slices.IndexFunc(r.names, func(k named) bool { return k.name == x.wire }); i >= 0 {
 		here = r.names[i]
 	}
+
 	switch {
 	case len(here.items) > 0:
 	case slices.ContainsFunc(r.pointers, func(p pointer) bool { return p.dashed && p.target == x.wire }):
@@ -203,6 +211,7 @@ func (x *explaining) noService(n model.ServiceName) {
 		}
 		x.advise("ask for %s", x.full(append(below, n.Name, namespace, "svc")...))
 	}
+
 	for s := range x.s.ServicesInNamespace(n.Namespace) {
 		if typo.IsSimilar(s.Name.Name, n.Name) {
 			x.r.SimilarServices = append(x.r.SimilarServices, s)
@@ -221,6 +230,7 @@ func (x *explaining) noEndpoints(s *model.Service) {
 		}
 		seen[b.Addr.Addr()] = true
 	}
+
 	switch {
 	case n > 0:
 		x.because("headless Service %s has no ready endpoint: %d not ready", s.Name, n)

@@ -160,6 +160,7 @@ func (x *index[V]) ownShard(h uint64) *shard[V] {
 		c.edit = x.edits
 		*b = &c
 	}
+
 	s := &(*b).shards[h>>(64-rootBits-branchBits)%fanOut]
 	if *s == nil || (*s).edit != x.edits {
 		*s = (*s).copy(x.edits)
@@ -191,6 +192,7 @@ func (x *index[V]) delete(key string) {
 	if s.n > 0 {
 		return
 	}
+
 	// Empty shards are small, but each would keep a whole page of the heap.
 	b := &x.branches[h>>(64-rootBits)]
 	(*b).shards[h>>(64-rootBits-branchBits)%fanOut] = nil

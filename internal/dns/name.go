@@ -31,9 +31,11 @@ func (n *Name) Parse(b []byte) (length int, ok bool) {
 			n.starts[n.labels] = uint8(i)
 			return n.n, true
 		}
+
 		if l > 63 || i+1+l >= len(b) || i+1+l >= maxName {
 			return 0, false
 		}
+
 		n.starts[n.labels] = uint8(i)
 		n.labels++
 		n.wire[i] = byte(l)
@@ -101,11 +103,13 @@ func (n *Name) reversed(ipv4 bool, bits int) (_ netip.Addr, front int, ok bool) 
 		}
 		return netip.AddrFrom4([4]byte(b[:4])), front, true
 	}
+
 	k := (bits + 3) / 4
 	front = n.labels - 2 - k
 	if front < 0 || string(n.from(front+k)) != ip6Arpa {
 		return netip.Addr{}, 0, false
 	}
+
 	for i := range k {
 		l := n.label(front + k - 1 - i)
 		v, ok := nibble(l[0])
@@ -158,6 +162,7 @@ func text(wire string) string {
 	if wire == "\x00" {
 		return "."
 	}
+
 	var b strings.Builder
 	for i := 0; i < len(wire) && wire[i] != 0; i += 1 + int(wire[i]) {
 		for _, c := range []byte(wire[i+1 : i+1+int(wire[i])]) {

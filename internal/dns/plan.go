@@ -80,10 +80,12 @@ func (z *zone) recordsOf(s *model.Service, n *model.Node) records {
 	if s == nil || !z.options.exposed(s.Name.Namespace) {
 		return records{}
 	}
+
 	base := z.under(s.Name.Name, s.Name.Namespace, "svc")
 	if base == "" {
 		return records{}
 	}
+
 	g := gathering{base: base, podNames: z.options.EndpointPodNames, names: make([]named, 0, 1+2*len(s.Ports))}
 	switch {
 	case s.Type == model.TypeExternalName:
@@ -92,6 +94,7 @@ func (z *zone) recordsOf(s *model.Service, n *model.Node) records {
 	case !s.Headless:
 		g.clusterIP(s, z.options.IgnoreEmptyService && !s.HasReadyBackend())
 	}
+
 	if !z.options.NoEndpoints {
 		g.endpoints(s, n)
 	}
@@ -120,6 +123,7 @@ func (g *gathering) at(name string) *named {
 	} else if i, ok := g.byName[name]; ok {
 		return &g.names[i]
 	}
+
 	g.names = append(g.names, named{name: name})
 	if g.byName != nil {
 		g.byName[name] = len(g.names) - 1
@@ -184,22 +188,26 @@ func (g *gathering) endpoints(s *model.Service, n *model.Node) {
 	for _, slice := range s.Slices {
 		backends += len(slice.Backends)
 	}
+
 	g.pointers = slices.Grow(g.pointers, backends)
 	unheard := s.DeadNodeFilter(nil, s.AllBackends())
 	for b := range s.AllBackends() {
 		if !b.Ready {
 			continue
 		}
+
 		name, dashed := g.endpoint(b)
 		i := item{target: name, addr: b.Addr.Addr(), port: b.Addr.Port()}
 		if !dashed {
 			g.add(name, i)
 		}
+
 		if name == "" { // too long for DNS, so no record can point to it
 			i.port = 0
 		} else {
 			g.pointers = append(g.pointers, pointer{i.addr, ptrName{target: name, port: i.port, times: 1, dashed: dashed}})
 		}
+
 		if s.Headless && !unheard(b) {
 			i.near = distance(s, b, n)
 			g.addPort(b.PortName, b.Protocol, i)
@@ -237,6 +245,7 @@ func (g *gathering) records() records {
 	for i := range r.names {
 		slices.SortFunc(r.names[i].items, item.compare)
 	}
+
 	slices.SortFunc(r.names, func(a, b named) int { return strings.Compare(a.name, b.name) })
 	slices.SortFunc(g.pointers, pointer.compare)
 	for _, p := range g.pointers {
@@ -269,21 +278,25 @@ func narrow(old, next records) records {
 		if !ok {
 			continue
 		}
+
 		kept := named{name: o.name, target: o.target}
 		for _, it := range o.items {
 			if _, ok := slices.BinarySearchFunc(next.names[i].items, it, item.compare); ok {
 				kept.items = append(kept.items, it)
 			}
 		}
+
 		if len(kept.items) == 0 {
 			kept.items = o.items
 		}
 		out.names = append(out.names, kept)
 	}
+
 	stay := map[netip.Addr]bool{}
 	for _, p := range next.pointers {
 		stay[p.addr] = true
 	}
+
 	for _, p := range old.pointers {
 		if stay[p.addr] {
 			out.pointers = append(out.pointers, p)

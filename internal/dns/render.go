@@ -106,6 +106,7 @@ func addresses(items []item, qtype uint16, ttl uint32) rrset {
 			r.near++
 		}
 	}
+
 	r.body = string(body)
 	return r
 }
@@ -121,6 +122,7 @@ func services(name string, items []item, ttl uint32) rrset {
 		target string
 		port   uint16
 	}
+
 	seen := map[key]bool{}
 	for _, i := range items {
 		if i.port == 0 || seen[key{i.target, i.port}] {
@@ -130,6 +132,7 @@ func services(name string, items []item, ttl uint32) rrset {
 			r.whole = false
 			break
 		}
+
 		seen[key{i.target, i.port}] = true
 		body = appendHeader(body, questionPtr, TypeSRV, ttl, 6+len(i.target))
 		body = binary.BigEndian.AppendUint16(body, 0)
@@ -138,9 +141,11 @@ func services(name string, items []item, ttl uint32) rrset {
 		if _, ok := at[i.target]; !ok {
 			at[i.target] = headerLen + len(name) + 4 + len(body)
 		}
+
 		body = append(body, i.target...)
 		r.answers++
 	}
+
 	glue := slices.DeleteFunc(slices.Clone(items), func(i item) bool { return i.port == 0 })
 	slices.SortFunc(glue,
 		func(a, b item) int { return cmp.Or(a.addr.Compare(b.addr), strings.Compare(a.target, b.target)) })
@@ -152,6 +157,7 @@ func services(name string, items []item, ttl uint32) rrset {
 			r.extra++
 		}
 	}
+
 	r.body = string(body)
 	return r
 }

@@ -39,6 +39,7 @@ func (v View) Resolve(name string) (r Resolution) {
 	if !ok {
 		return r
 	}
+
 	for _, qtype := range []uint16{TypeA, TypeAAAA} {
 		q := question(wire, qtype)
 		var n Name

@@ -17,18 +17,22 @@ var ErrInvalidState = errors.New("not a saved table of this cluster domain")
 func (t *Table) Restore(saved ...[]byte) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.base.Revision > 0 {
 		return errors.New("a table that names were published in is not restored")
 	}
+
 	s := sum{namespaces: map[string]bool{}, services: map[model.ServiceName]records{}}
 	for _, b := range saved {
 		if err := s.add(&decoder{b: b, zone: t.zone}); err != nil {
 			return err
 		}
 	}
+
 	if len(saved) == 0 {
 		return ErrInvalidState
 	}
+
 	e := t.bare()
 	t.base = model.EmptySnapshot().Edit(func(edit *model.Editor) {
 		for ns := range s.namespaces {
@@ -36,9 +40,11 @@ func (t *Table) Restore(saved ...[]byte) error {
 			t.refer(e, ns, 1)
 		}
 	})
+
 	for name, r := range s.services {
 		t.change(e, name.Namespace, records{}, r)
 	}
+
 	t.overrides = s.services
 	t.round = round{}
 	t.restored = true
@@ -61,6 +67,7 @@ func (s *sum) add(d *decoder) error {
 	if d.text() != savedForm || d.text() != d.zone.domain {
 		return ErrInvalidState
 	}
+
 	s.revision = d.number()
 	for ns := d.text(); ns != ""; ns = d.text() {
 		s.namespaces[ns] = true
@@ -68,6 +75,7 @@ func (s *sum) add(d *decoder) error {
 			delete(s.namespaces, ns)
 		}
 	}
+
 	for ns := d.text(); ns != ""; ns = d.text() {
 		name := model.ServiceName{Namespace: ns, Name: d.text()}
 		s.services[name] = d.records(name)
@@ -75,6 +83,7 @@ func (s *sum) add(d *decoder) error {
 			delete(s.services, name)
 		}
 	}
+
 	if len(d.b) > 0 {
 		d.fail()
 	}
@@ -151,6 +160,7 @@ func (d *decoder) records(s model.ServiceName) (r records) {
 	if base == "" {
 		d.fail()
 	}
+
 	r.service = base
 	for range d.number() {
 		n := named{name: d.name(base)}
@@ -160,6 +170,7 @@ func (d *decoder) records(s model.ServiceName) (r records) {
 				d.fail()
 			}
 		}
+
 		for range d.number() {
 			i := item{target: d.name(base), addr: d.addr()}
 			port := d.bytes(3)
@@ -169,11 +180,13 @@ func (d *decoder) records(s model.ServiceName) (r records) {
 				return records{}
 			}
 		}
+
 		r.names = append(r.names, n)
 		if d.err != nil {
 			return records{}
 		}
 	}
+
 	for range d.number() {
 		p := pointer{ptrName: ptrName{target: d.name(base)}, addr: d.addr()}
 		rest := d.bytes(6)

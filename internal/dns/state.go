@@ -37,6 +37,7 @@ func (s *State) AppendChanges(b []byte, since *State) []byte {
 	if was == nil {
 		was = &State{zone: s.zone, base: model.EmptySnapshot().ForNode(s.base.Node)}
 	}
+
 	start := len(b)
 	b = appendText(appendText(b, savedForm), s.zone.domain)
 	b = binary.AppendUvarint(b, s.base.Revision)
@@ -45,6 +46,7 @@ func (s *State) AppendChanges(b []byte, since *State) []byte {
 	for _, ns := range diff.Namespaces {
 		b = append(appendText(b, ns), byte(existence(s.base.HasNamespace(ns))))
 	}
+
 	names := len(b)
 	b = appendText(b, "")
 	services := len(b)
@@ -53,6 +55,7 @@ func (s *State) AppendChanges(b []byte, since *State) []byte {
 			b = s.zone.appendRecords(b, name, now)
 		}
 	}
+
 	if since != nil && names == head && len(b) == services {
 		return b[:start]
 	}
@@ -97,6 +100,7 @@ func (z *zone) appendRecords(b []byte, name model.ServiceName, r records) []byte
 			b = append(binary.BigEndian.AppendUint16(b, i.port), i.near)
 		}
 	}
+
 	b = binary.AppendUvarint(b, uint64(len(r.pointers)))
 	for _, p := range r.pointers {
 		b = appendText(front(b, p.target), string(p.addr.AsSlice()))

@@ -76,6 +76,7 @@ func (t *Table) bare() edit {
 func (t *Table) SetOptions(o Options) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	z := *t.zone
 	z.setOptions(o)
 	t.zone = &z
@@ -87,14 +88,17 @@ func (t *Table) SetOptions(o Options) {
 	for ns := range t.base.Namespaces() {
 		t.refer(e, ns, 1)
 	}
+
 	for s := range t.base.Services() {
 		if _, ok := t.overrides[s.Name]; !ok {
 			t.change(e, s.Name.Namespace, records{}, t.plan(s, t.base.Node))
 		}
 	}
+
 	for name, shown := range t.overrides {
 		t.change(e, name.Namespace, records{}, shown)
 	}
+
 	e.revision = old.revision
 	e.complete = old.complete
 	t.tree.Store(e.tree)
@@ -118,6 +122,7 @@ func (t *Table) nameserver(e edit, service []netip.Addr) {
 		host = t.zone.under(t.zone.service.Name, t.zone.service.Namespace, "svc")
 		addrs = service
 	}
+
 	r := oneName(TypeNS, t.zone.ttl, host)
 	target := uint16(headerLen + len(t.zone.domain) + 4 + len(r.body) - len(host))
 	for _, a := range addrs {
@@ -125,6 +130,7 @@ func (t *Table) nameserver(e edit, service []netip.Addr) {
 		r.body += string(appendAddr(nil, 0xC000|target, t.zone.ttl, a))
 		r.extra++
 	}
+
 	e.names.put(render(ns, t.zone.ttl))
 	e.names.put(&entry{name: t.zone.domain, sets: []rrset{r}})
 }
@@ -153,8 +159,10 @@ func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	if err := ctx.Err(); err != nil || !next.Complete {
 		return err
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	var e edit // mostly nothing goes
 	changes := t.roundTo(next).changes
 	for i := range changes {
@@ -172,6 +180,7 @@ func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
 		t.change(e, c.name.Namespace, c.shown, kept)
 		t.overrides[c.name], c.shown = kept, kept
 	}
+
 	if e.tree != nil {
 		t.tree.Store(e.tree)
 	}
@@ -184,21 +193,26 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.restored && !next.Complete {
 		return nil // it knows less than what was restored
 	}
+
 	e := t.tree.Load().edit()
 	r := t.roundTo(next)
 	if placeOf(t.base.Node) != placeOf(next.Node) {
 		clear(t.plans)
 	}
+
 	t.overrides = map[model.ServiceName]records{} // one that was large is slow to go through even when it is empty
 	for _, c := range r.changes {
 		if c.unplanned {
 			c.wanted = t.zone.recordsOf(c.new, next.Node)
 		}
+
 		delete(t.plans, c.old)
 		if c.new != nil && len(c.wanted.pointers) >= largePlan {
 			t.plans[c.new] = c.wanted
@@ -207,14 +221,17 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 			t.overrides[c.name] = c.shown
 			continue
 		}
+
 		t.change(e, c.name.Namespace, c.shown, c.wanted)
 		if c.name == t.zone.service {
 			t.nameserver(e, c.new.ClusterAddrs())
 		}
 	}
+
 	for _, ns := range r.namespaces {
 		t.refer(e, ns, existence(next.HasNamespace(ns))-existence(t.base.HasNamespace(ns)))
 	}
+
 	t.base = next
 	t.round = round{}
 	t.restored = false
@@ -230,16 +247,19 @@ func (t *Table) roundTo(next *model.Snapshot) *round {
 	if t.round.next == next {
 		return &t.round
 	}
+
 	diff := model.Diff(t.base, next)
 	r := round{next: next, namespaces: diff.Namespaces, changes: make([]change, 0, len(diff.Services))}
 	for _, c := range diff.Services {
 		r.changes = append(r.changes, t.changeOf(c.Name, next))
 	}
+
 	moved := placeOf(t.base.Node) != placeOf(next.Node)
 	if len(t.overrides) == 0 && !moved {
 		t.round = r
 		return &t.round
 	}
+
 	listed := make(map[model.ServiceName]bool, len(diff.Services))
 	add := func(n model.ServiceName) {
 		if !listed[n] {
@@ -247,12 +267,15 @@ func (t *Table) roundTo(next *model.Snapshot) *round {
 			r.changes = append(r.changes, t.changeOf(n, next))
 		}
 	}
+
 	for _, c := range diff.Services {
 		listed[c.Name] = true
 	}
+
 	for name := range t.overrides {
 		add(name)
 	}
+
 	for s := range next.Services() {
 		if !moved { // rare: this node got another zone
 			break
@@ -261,6 +284,7 @@ func (t *Table) roundTo(next *model.Snapshot) *round {
 			add(s.Name)
 		}
 	}
+
 	t.round = r
 	return &t.round
 }
@@ -312,14 +336,17 @@ func (t *Table) change(e edit, namespace string, from, to records) {
 		}
 		e.names.put(render(n, e.zone.ttl))
 	}
+
 	for ; i < len(from.names); i++ {
 		e.names.delete(from.names[i].name)
 	}
+
 	for _, p := range from.pointers {
 		if _, ok := slices.BinarySearchFunc(to.pointers, p, pointer.compare); !ok {
 			e.point(p.addr, p.below(from.service), false)
 		}
 	}
+
 	for _, p := range to.pointers {
 		if _, ok := slices.BinarySearchFunc(from.pointers, p, pointer.compare); !ok {
 			e.point(p.addr, p.below(to.service), true)
@@ -344,10 +371,12 @@ func (t *Table) refer(e edit, namespace string, delta int) {
 		if name == "" || delta == 0 || hidden {
 			continue
 		}
+
 		refs := delta
 		if old := e.names.find([]byte(name)); old != nil {
 			refs += old.refs
 		}
+
 		if refs == 0 {
 			e.names.delete(name)
 		} else {

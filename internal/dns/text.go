@@ -52,6 +52,7 @@ func (v View) Records() []Record {
 	for e := range v.tree.names.all() {
 		names = append(names, recordsIn(e.name, e.sets...))
 	}
+
 	z := v.tree.zone
 	for a := range v.tree.addresses.all() {
 		reverse := ReverseName(a.addr())
@@ -66,6 +67,7 @@ func (v View) Records() []Record {
 			}
 		}
 	}
+
 	slices.SortFunc(names, func(a, b []Record) int { return strings.Compare(a[0].String(), b[0].String()) })
 	return slices.Concat(names...)
 }

@@ -96,9 +96,11 @@ func join(suffix string, labels ...string) string {
 		}
 		n += 1 + len(l)
 	}
+
 	if suffix == "" || n > maxName {
 		return ""
 	}
+
 	var b strings.Builder
 	b.Grow(n)
 	for _, l := range labels {
@@ -107,6 +109,7 @@ func join(suffix string, labels ...string) string {
 			b.WriteByte(lower(l[i]))
 		}
 	}
+
 	b.WriteString(suffix)
 	return b.String()
 }
@@ -141,6 +144,7 @@ func (z *zone) own(n *Name) (front int, further string, ok bool) {
 	if ok && !z.nested {
 		return front, "", true
 	}
+
 	for _, apex := range z.options.ExtraDomains {
 		if i := n.labels - labels(apex); i >= 0 && (!ok || i < front) && string(n.from(i)) == apex {
 			front = i
@@ -148,14 +152,17 @@ func (z *zone) own(n *Name) (front int, further string, ok bool) {
 			ok = true
 		}
 	}
+
 	if ok {
 		return front, further, true
 	}
+
 	for _, p := range z.reverse {
 		if front, ok := n.reverseIn(p); ok {
 			return front, "", true
 		}
 	}
+
 	for _, apex := range z.options.ReverseZones {
 		front = n.labels - labels(apex)
 		if front >= 0 && string(n.from(front)) == apex {

@@ -38,10 +38,12 @@ func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
 	if len(rules) == 0 || (a != nil && len(a.Allow) > 0) {
 		return a
 	}
+
 	var out AccessControl
 	if a != nil {
 		out = *a
 	}
+
 	out.Deny = slices.Clone(out.Deny)
 	everybody := []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 	var allowed []netip.Prefix
@@ -63,6 +65,7 @@ func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
 		}
 		break
 	}
+
 	if len(out.Allow)+len(out.Deny) == 0 {
 		return a
 	}
@@ -81,9 +84,11 @@ func appendWithout(all []netip.Prefix, whole netip.Prefix, holes []netip.Prefix)
 			inside = append(inside, hole)
 		}
 	}
+
 	if len(inside) == 0 || len(all) > longest {
 		return append(all, whole)
 	}
+
 	bits := whole.Bits()
 	upper := whole.Addr().AsSlice()
 	upper[bits/8] |= 0x80 >> (bits % 8)

@@ -105,6 +105,7 @@ func (s *Snapshot) ClassTargetPort(class string, port uint16) (target uint16) {
 			}
 		}
 	}
+
 	if uses[target] != 1 {
 		return 0
 	}

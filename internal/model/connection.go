@@ -80,6 +80,7 @@ func (s *Service) ActiveBackends(n *Node) map[BackendKey]*Backend {
 		ipv6   bool
 		policy TrafficPolicy
 	}
+
 	used := map[BackendKey]*Backend{}
 	asked := map[pool]bool{}
 	add := func(f Frontend, n *Node, scope Scope) {
@@ -90,6 +91,7 @@ func (s *Service) ActiveBackends(n *Node) map[BackendKey]*Backend {
 			}
 		}
 	}
+
 	for _, f := range s.Frontends {
 		add(Frontend{Addr: f.Addr, Protocol: f.Protocol, PortName: f.PortName, Kind: LoadBalancer}, nil, Inside)
 		// internalTrafficPolicy Local may fall back to a terminating backend. Load balancers go to another node instead.

@@ -65,6 +65,7 @@ func (s *Service) withSilent(nodes []string) *Service {
 			}
 		}
 	}
+
 	note(s)
 	for _, shares := range s.Shares {
 		for _, share := range shares {
@@ -73,9 +74,11 @@ func (s *Service) withSilent(nodes []string) *Service {
 			}
 		}
 	}
+
 	if silent == nil {
 		return s
 	}
+
 	slices.Sort(silent)
 	cp := *s
 	cp.DeadNodes = silent
@@ -89,15 +92,18 @@ func (s *Service) DeadNodeFilter(n *Node, among iter.Seq[*Backend]) func(*Backen
 	if len(s.DeadNodes) == 0 || s.PublishNotReady {
 		return func(*Backend) bool { return false }
 	}
+
 	type port struct {
 		name     string
 		protocol Protocol
 		ipv6     bool
 	}
+
 	of := func(b *Backend) port { return port{b.PortName, b.Protocol, b.Addr.Addr().Is6()} }
 	silent := func(b *Backend) bool {
 		return slices.Contains(s.DeadNodes, b.NodeName) && (n == nil || b.NodeName != n.Name)
 	}
+
 	heard := map[port]bool{}
 	for b := range among {
 		if b.Ready && !silent(b) {

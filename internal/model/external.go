@@ -12,6 +12,7 @@ func IsAllowedUpstreamAddr(a netip.Addr) bool {
 	if !a.IsValid() || a.Zone() != "" {
 		return false
 	}
+
 	b := a.As16()
 	a = a.Unmap()
 	switch {

@@ -10,6 +10,7 @@ func (g *GatewayAPI) writeText(b *strings.Builder) {
 	for c := range g.Classes.Values() {
 		fmt.Fprintf(b, "%s controller=%s used=%t%s\n", c.Ref, c.Controller, c.InUse, c.Conditions.summary())
 	}
+
 	for gateway := range g.Gateways.Values() {
 		fmt.Fprintf(b, "%s class=%s served=%t%s%s\n", gateway.Ref, gateway.Class, gateway.Served,
 			gateway.Conditions.summary(), gateway.Parameters.ParameterSummary())
@@ -22,15 +23,18 @@ func (g *GatewayAPI) writeText(b *strings.Builder) {
 				fmt.Fprintf(b, "  port %s shares=%v\n", p.Name(), p.Shares)
 			}
 		}
+
 		g.writeListeners(b, gateway.Listeners)
 		for _, s := range gateway.ListenerSets {
 			fmt.Fprintf(b, "%s%s\n", s.Ref, s.Conditions.summary())
 			g.writeListeners(b, s.Listeners)
 		}
 	}
+
 	for r := range g.Routes.Values() {
 		r.writeText(b)
 	}
+
 	for p := range g.BackendTLSPolicies.Values() {
 		fmt.Fprintf(b, "%s ancestors=%v%s\n", p.Ref, p.Ancestors, p.Conditions.summary())
 	}
@@ -56,6 +60,7 @@ func (r *Route) writeText(b *strings.Builder) {
 		}
 		fmt.Fprintf(b, "  parent %s listeners=%v%s\n", p.Ref.Name, listeners, p.Conditions.summary())
 	}
+
 	for i, rule := range r.Rules {
 		if rule.Problem != "" {
 			fmt.Fprintf(b, "  rule %d fails: %s\n", i, rule.Problem)

@@ -348,9 +348,11 @@ func (i *Ingress) writeText(b *strings.Builder) {
 	if i.Policy().HTTPSRedirect != RedirectTLSHosts {
 		fmt.Fprintf(b, " redirect=%s", i.Policy().HTTPSRedirect)
 	}
+
 	for _, a := range i.Policy().Attributes() {
 		b.WriteString(" " + a)
 	}
+
 	if u := i.Policy().Upstream; u != (Upstream{}) {
 		b.WriteString(" " + u.String())
 	}
@@ -363,12 +365,14 @@ func (i *Ingress) writeText(b *strings.Builder) {
 	if i.UseRegex {
 		b.WriteString(" regex")
 	}
+
 	if i.SharesHosts {
 		b.WriteString(" shares-hosts")
 	}
 	if i.Passthrough {
 		b.WriteString(" passthrough")
 	}
+
 	b.WriteString(i.Parameters.ParameterSummary() + "\n")
 	if i.Protection().IsRequested() {
 		reasons := slices.Concat(i.Protection().Annotations, i.Protection().ConfigMapReasons)
@@ -377,6 +381,7 @@ func (i *Ingress) writeText(b *strings.Builder) {
 	if i.DefaultBackend != nil {
 		fmt.Fprintf(b, "  default %s\n", i.DefaultBackend)
 	}
+
 	for _, r := range i.Rules {
 		fmt.Fprintf(b, "  host %q", r.Host)
 		if r.Alias {
@@ -390,6 +395,7 @@ func (i *Ingress) writeText(b *strings.Builder) {
 			fmt.Fprintf(b, "    %s %s -> %s\n", p.Type, p.Path, p.Backend)
 		}
 	}
+
 	for _, t := range i.TLS {
 		fmt.Fprintf(b, "  tls %v secret=%s", t.Hosts, t.Secret)
 		if c := t.Certificate; c != nil {
@@ -397,6 +403,7 @@ func (i *Ingress) writeText(b *strings.Builder) {
 		}
 		b.WriteByte('\n')
 	}
+
 	for _, w := range i.Findings {
 		fmt.Fprintf(b, "  warning %s\n", w)
 	}

@@ -21,11 +21,13 @@ func (all *LANInterfaces) DownInterface(a netip.Addr, allowed []string) (name st
 	if all == nil {
 		return ""
 	}
+
 	named := func(l LANInterface) bool { return slices.Contains(allowed, l.Name) }
 	leadsThere := func(l LANInterface) bool { return (allowed == nil || named(l)) && PrefixesContain(l.Networks, a) }
 	if !slices.ContainsFunc(*all, leadsThere) {
 		leadsThere = named // such as a VLAN without an address
 	}
+
 	for _, l := range *all {
 		if leadsThere(l) {
 			if !l.Down {

@@ -99,6 +99,7 @@ func (s KubeProxySettings) Validate() error {
 	if _, err := ParseDetectLocalMode(string(s.DetectLocal)); err != nil {
 		return fmt.Errorf("read detect-local-mode: %w", err)
 	}
+
 	setting := "pod-bridge-interface"
 	name := s.BridgeInterface
 	if s.DetectLocal == LocalByInterfacePrefix {
@@ -107,6 +108,7 @@ func (s KubeProxySettings) Validate() error {
 	} else if s.DetectLocal != LocalByBridge {
 		return nil
 	}
+
 	if name == "" {
 		return fmt.Errorf("detect-local-mode %s needs %s", s.DetectLocal, setting)
 	}

@@ -414,11 +414,13 @@ func (n *Node) IsLocal(addr netip.Addr) bool {
 	if addr.IsLoopback() {
 		return true
 	}
+
 	for _, a := range n.Addrs {
 		if a == addr {
 			return true
 		}
 	}
+
 	for _, p := range n.PodCIDRs {
 		if p.Contains(addr) {
 			return true

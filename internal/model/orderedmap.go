@@ -66,16 +66,19 @@ func (m OrderedMap[K, V]) insert(n *treapNode[K, V], k K, v V, priority uint64) 
 	if n == nil {
 		return &treapNode[K, V]{key: k, value: v, priority: priority}
 	}
+
 	c := m.compare(k, n.key)
 	if c == 0 {
 		cp := *n
 		cp.value = v
 		return &cp
 	}
+
 	if above(priority, k, n, m.compare) {
 		l, r := m.split(n, k)
 		return &treapNode[K, V]{key: k, value: v, priority: priority, left: l, right: r}
 	}
+
 	cp := *n
 	if c < 0 {
 		cp.left = m.insert(n.left, k, v, priority)

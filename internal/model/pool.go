@@ -40,6 +40,7 @@ func ParseRange(s string) (AddrRange, error) {
 	if one, err := netip.ParseAddr(strings.TrimSpace(s)); err == nil {
 		return AddrRange{First: one, Last: one}, nil
 	}
+
 	first, last, isRange := strings.Cut(s, "-")
 	if !isRange {
 		prefix, err := netip.ParsePrefix(strings.TrimSpace(s))
@@ -48,6 +49,7 @@ func ParseRange(s string) (AddrRange, error) {
 		}
 		return RangeFromPrefix(prefix), nil
 	}
+
 	a, errA := netip.ParseAddr(strings.TrimSpace(first))
 	b, errB := netip.ParseAddr(strings.TrimSpace(last))
 	switch {
@@ -238,6 +240,7 @@ func (l *LoadBalancing) writeText(w io.Writer) {
 	if len(l.Pools) == 0 && len(l.Peers) == 0 && len(l.Notes) == 0 && l.Problem == "" && l.Elsewhere == "" {
 		return
 	}
+
 	fmt.Fprintf(w, "load balancing by %s\n", l.Origin)
 	for i := range l.Pools {
 		p := &l.Pools[i]
@@ -254,19 +257,24 @@ func (l *LoadBalancing) writeText(w io.Writer) {
 		if p.Namespaces != nil {
 			flags += fmt.Sprintf(" namespaces=%v", p.Namespaces)
 		}
+
 		if p.Services != nil {
 			flags += fmt.Sprintf(" services=(%s)", p.Services)
 		}
+
 		protocol := "layer2"
 		if p.IsBGPOnly() {
 			protocol = "bgp"
 		}
+
 		fmt.Fprintf(w, "  pool %s %s %s%s\n", p.Name, protocol, strings.Join(Strings(p.Ranges), ","), flags)
 		p.writeAdvertisements(w)
 	}
+
 	for i := range l.Peers {
 		l.Peers[i].writeText(w)
 	}
+
 	writeIf(w, len(l.TakenOver) > 0, "  taken over %v\n", l.TakenOver)
 	if l.Elsewhere != "" {
 		fmt.Fprintf(w, "  elsewhere %s\n", l.Elsewhere)
@@ -274,6 +282,7 @@ func (l *LoadBalancing) writeText(w io.Writer) {
 	if l.Problem != "" {
 		fmt.Fprintf(w, "  problem %s\n", l.Problem)
 	}
+
 	for _, n := range l.Notes {
 		fmt.Fprintf(w, "  note %s %s: %s\n", n.Object, n.Reason, n.Text)
 	}

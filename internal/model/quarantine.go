@@ -55,21 +55,27 @@ func ChangedParts(old, new *Snapshot) (all []SnapshotPart) {
 	new.nodes.Diff(old.nodes, func(n string, _, _ *Node) {
 		all = append(all, SnapshotPart{NodePart, ObjectName{Name: n}, ""})
 	})
+
 	if old.LoadBalancing != new.LoadBalancing {
 		all = append(all, SnapshotPart{Kind: LoadBalancingPart})
 	}
+
 	new.services.Diff(old.services, func(n ServiceName, _, _ *Service) {
 		all = append(all, SnapshotPart{ServicePart, n, ""})
 	})
+
 	new.ingresses.Diff(old.ingresses, func(n IngressName, _, _ *Ingress) {
 		all = append(all, SnapshotPart{IngressPart, n, ""})
 	})
+
 	if old.DNS != new.DNS {
 		all = append(all, SnapshotPart{Kind: DNSPart})
 	}
+
 	new.GatewayAPI.Gateways.Diff(old.GatewayAPI.Gateways, func(n ObjectName, _, _ *Gateway) {
 		all = append(all, SnapshotPart{GatewayPart, n, KindGateway})
 	})
+
 	new.GatewayAPI.Routes.Diff(old.GatewayAPI.Routes, func(r ObjectRef, _, _ *Route) {
 		all = append(all, SnapshotPart{GatewayPart, r.ObjectName, r.Kind})
 	})

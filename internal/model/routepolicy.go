@@ -213,6 +213,7 @@ func (u Upstream) String() string {
 	if u.ServerName != "" {
 		all = append(all, "serverName="+u.ServerName)
 	}
+
 	all = append(all, u.TLS.attributes()...)
 	for i, d := range []time.Duration{u.ConnectTimeout, u.ReadTimeout, u.SendTimeout} {
 		if d != 0 {
@@ -277,11 +278,13 @@ func (p *RoutePolicy) Attributes() []string {
 			all = append(all, fmt.Sprintf(format, v...))
 		}
 	}
+
 	add(p.AppRoot != "", "appRoot=%s", p.AppRoot)
 	if a := p.StaticResponse; a != nil {
 		add(true, "answer=%d", a.Status)
 		add(len(a.Location) > 0, "location=%s", a.Location)
 	}
+
 	if a := p.Access; a != nil {
 		add(len(a.Allow) > 0, "allow=%s", prefixes(a.Allow))
 		add(len(a.Deny) > 0, "deny=%s", prefixes(a.Deny))
@@ -289,14 +292,17 @@ func (p *RoutePolicy) Attributes() []string {
 		add(a.External != nil, "auth=external")
 		add(a.SatisfyAny, "satisfy=any")
 	}
+
 	if l := p.Limits; l != nil {
 		add(l.PerSecond > 0, "limit=%d/s", l.PerSecond)
 		add(l.PerMinute > 0, "limit=%d/min", l.PerMinute)
 		add(l.Connections > 0, "connections=%d", l.Connections)
 	}
+
 	if p.CORS != nil {
 		add(true, "cors=%s", strings.Join(p.CORS.Origins, ","))
 	}
+
 	add(p.MaxBody > 0, "maxBody=%d", p.MaxBody)
 	add(p.ResponseRate > 0, "rate=%d/s", p.ResponseRate)
 	add(p.SkipAccessLog, "unlogged")
@@ -306,6 +312,7 @@ func (p *RoutePolicy) Attributes() []string {
 	if p.Affinity != nil {
 		add(true, "affinity=%s", p.Affinity.Cookie)
 	}
+
 	add(len(p.HashBy) > 0, "hashBy=%s", p.HashBy)
 	add(p.MaxAttempts > 0, "tries=%d", p.MaxAttempts)
 	add(p.DefaultBackend.Service != "", "defaultBackend=%s", p.DefaultBackend)
@@ -313,6 +320,7 @@ func (p *RoutePolicy) Attributes() []string {
 	for _, m := range p.Mirrors {
 		add(true, "mirror=%s%s", m.Server, m.Path)
 	}
+
 	headers := slices.Concat(p.RequestHeaders, p.ResponseHeaders)
 	add(len(headers) > 0, "headers=%s", headerNames(headers))
 	return all

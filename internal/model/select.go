@@ -126,6 +126,7 @@ func Select(s *Service, f Frontend, n *Node, scope Scope) Selection {
 	if s.HasShares(f.PortName) {
 		return joinShares(SelectShares(s, f, n), f.Protocol)
 	}
+
 	sel := Selection{Policy: s.EffectiveTrafficPolicy(f, scope)}
 	all, left := candidates(s, f)
 	unheard := s.DeadNodeFilter(n, slices.Values(all))
@@ -136,6 +137,7 @@ func Select(s *Service, f Frontend, n *Node, scope Scope) Selection {
 		}
 		return out
 	})
+
 	sel.Excluded = left
 	usable := func(*Backend) ExclusionReason { return 0 }
 	if sel.Policy == Local {
@@ -148,6 +150,7 @@ func Select(s *Service, f Frontend, n *Node, scope Scope) Selection {
 	} else if n != nil {
 		usable = hinted(all, n)
 	}
+
 	choose(&sel, all, usable)
 	switch {
 	case len(sel.Backends) > 0:
@@ -172,6 +175,7 @@ func candidates(s *Service, f Frontend) (all []*Backend, left []ExcludedBackend)
 			left = append(left, ExcludedBackend{b, OtherFamily})
 		}
 	}
+
 	slices.SortFunc(all, compareBackends)
 	unique := all[:0]
 	for _, b := range all {
@@ -207,9 +211,11 @@ func choose(sel *Selection, all []*Backend, usable func(*Backend) ExclusionReaso
 			sel.Backends = append(sel.Backends, b)
 		}
 	}
+
 	if len(sel.Backends) > 0 {
 		return
 	}
+
 	sel.Excluded = sel.Excluded[:start]
 	for _, b := range all {
 		r := usable(b)
@@ -253,6 +259,7 @@ func hinted(all []*Backend, n *Node) func(*Backend) ExclusionReason {
 		forNode = forNode || slices.Contains(b.ForNodes(), n.Name)
 		forZone = forZone || slices.Contains(b.ForZones(), n.Zone)
 	}
+
 	switch {
 	case ready && allNodes && forNode:
 		return func(b *Backend) ExclusionReason {

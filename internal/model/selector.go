@@ -32,6 +32,7 @@ func (s Selector) String() string {
 	if len(s) == 0 {
 		return "everything"
 	}
+
 	all := make([]string, len(s))
 	for i, r := range s {
 		switch {

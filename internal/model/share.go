@@ -29,6 +29,7 @@ func (s *Service) ReachableBackends(portName string, p Protocol) iter.Seq[*Backe
 	if !s.HasShares(portName) {
 		return s.Backends(portName, p)
 	}
+
 	return func(yield func(*Backend) bool) {
 		for _, share := range s.Shares[portName] {
 			if share.Target == nil || share.Weight == 0 {
@@ -65,6 +66,7 @@ func SelectShares(s *Service, f Frontend, n *Node) (all []ShareSelection) {
 	for _, share := range s.Shares[f.PortName] {
 		total += share.Weight
 	}
+
 	for _, share := range s.Shares[f.PortName] {
 		var sel Selection
 		if share.Target != nil {
@@ -77,6 +79,7 @@ func SelectShares(s *Service, f Frontend, n *Node) (all []ShareSelection) {
 				PortName: share.PortName,
 			}, n, Inside)
 		}
+
 		if share.Weight == 0 {
 			for _, b := range sel.Backends {
 				sel.Excluded = append(sel.Excluded, ExcludedBackend{b, ZeroWeight})
@@ -84,6 +87,7 @@ func SelectShares(s *Service, f Frontend, n *Node) (all []ShareSelection) {
 			sel.Backends = nil
 			sel.Fallback = false
 		}
+
 		if len(sel.Backends) == 0 {
 			sel.Verdict = NoBackendVerdict(f.Protocol)
 		}
@@ -100,10 +104,12 @@ func joinShares(shares []ShareSelection, p Protocol) Selection {
 		sel.Backends = append(sel.Backends, share.Backends...)
 		ready = ready || (share.Verdict == Forward && !share.Fallback)
 	}
+
 	listed := map[*Backend]bool{} // several shares may name the same Service
 	for _, b := range sel.Backends {
 		listed[b] = true
 	}
+
 	for _, share := range shares {
 		for _, l := range share.Excluded {
 			if !listed[l.Backend] {
@@ -112,6 +118,7 @@ func joinShares(shares []ShareSelection, p Protocol) Selection {
 			}
 		}
 	}
+
 	slices.SortFunc(sel.Backends, compareBackends)
 	sel.Backends = slices.CompactFunc(sel.Backends, func(a, b *Backend) bool { return a.Addr == b.Addr })
 	if len(sel.Backends) > 0 {

@@ -234,13 +234,16 @@ func Diff(old, new *Snapshot) Changes {
 	if old == nil {
 		old = EmptySnapshot()
 	}
+
 	c := Changes{Services: slices.Grow([]ServiceChange(nil), max(0, new.ServiceCount()-old.ServiceCount()))}
 	new.services.Diff(old.services, func(n ServiceName, o, v *Service) {
 		c.Services = append(c.Services, ServiceChange{n, o, v})
 	})
+
 	new.ingresses.Diff(old.ingresses, func(n IngressName, o, v *Ingress) {
 		c.Ingresses = append(c.Ingresses, IngressChange{n, o, v})
 	})
+
 	new.nodes.Diff(old.nodes, func(n string, o, v *Node) { c.NodeChanges = append(c.NodeChanges, NodeChange{n, o, v}) })
 	new.agents.Diff(old.agents, func(k agentKey, _, _ bool) { c.Agents = append(c.Agents, k.node) })
 	c.Nodes = len(c.NodeChanges) > 0 || old.Node != new.Node

@@ -148,6 +148,7 @@ func (s *Snippet) Merge(next *Snippet) *Snippet {
 	if s == nil || next == nil {
 		return cmp.Or(s, next)
 	}
+
 	out := &Snippet{
 		Steps:            slices.Concat(s.Steps, next.Steps),
 		Locations:        slices.Concat(s.Locations, next.Locations),
@@ -155,6 +156,7 @@ func (s *Snippet) Merge(next *Snippet) *Snippet {
 		FailClosedReason: cmp.Or(s.FailClosedReason, next.FailClosedReason),
 		SnippetSettings:  next.Inherit(s.SnippetSettings),
 	}
+
 	out.Headers, out.HiddenHeaders = slices.Concat(s.Headers, next.Headers), slices.Concat(s.HiddenHeaders,
 		next.HiddenHeaders)
 	out.AddressRules, out.ProxyPasses = slices.Concat(s.AddressRules, next.AddressRules),
@@ -187,11 +189,13 @@ func (s *Snippet) FailClosedReasons() (reasons []string) {
 	if s.FailClosedReason != "" {
 		return []string{s.FailClosedReason}
 	}
+
 	for _, step := range slices.Concat(s.Steps, s.AuthSteps) {
 		if step.If != nil {
 			reasons = append(reasons, step.If.Then.FailClosedReasons()...)
 		}
 	}
+
 	for _, l := range s.Locations {
 		reasons = append(reasons, l.FailClosedReasons()...)
 	}
@@ -203,19 +207,24 @@ func (s *Snippet) String() string {
 	if s.FailClosedReason != "" {
 		return "closed"
 	}
+
 	all := append(Strings(s.Steps), Strings(s.AddressRules)...)
 	for _, l := range s.Locations {
 		all = append(all, fmt.Sprintf("%s {%s}", l.Raw, l.Snippet))
 	}
+
 	if len(s.AuthSteps) > 0 {
 		all = append(all, fmt.Sprintf("auth {%s}", &Snippet{Steps: s.AuthSteps}))
 	}
+
 	for _, h := range slices.Concat(s.InputHeaders, s.Headers) {
 		all = append(all, "header "+h.Name)
 	}
+
 	for _, name := range s.HiddenHeaders {
 		all = append(all, "hide "+name)
 	}
+
 	if s.Expires != nil {
 		all = append(all, "expires")
 	}
@@ -264,10 +273,12 @@ func (m *VariableMap) Value(e *Expander, value func(variable string) string) str
 	if m == nil {
 		return ""
 	}
+
 	source := e.Expand(m.Source, value)
 	if result, ok := m.Exact[strings.ToLower(source)]; ok {
 		return e.Expand(result, value)
 	}
+
 	if addr, err := netip.ParseAddr(source); err == nil && len(m.Ranges) > 0 {
 		addr = addr.Unmap()
 		for bits := addr.BitLen(); bits >= 0; bits-- {
@@ -277,6 +288,7 @@ func (m *VariableMap) Value(e *Expander, value func(variable string) string) str
 			}
 		}
 	}
+
 	for _, p := range m.Patterns {
 		if groups := p.Pattern.FindStringSubmatch(source); groups != nil && source != "" {
 			return e.Expand(p.Result, func(name string) string {

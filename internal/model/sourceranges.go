@@ -13,6 +13,7 @@ func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 	if f.Kind != LoadBalancer {
 		return nil
 	}
+
 	var out []netip.Prefix
 	self := false
 	for _, p := range s.SourceRanges {
@@ -25,6 +26,7 @@ func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 		self = self || (n != nil && slices.ContainsFunc(n.Addrs, p.Contains))
 		out = append(out, p.Masked())
 	}
+
 	if self {
 		out = append(out, netip.PrefixFrom(f.Addr.Addr(), f.Addr.Addr().BitLen()))
 	}

@@ -53,10 +53,12 @@ func StreamTargetPort(all []*ProxyConfig, class string, s Stream, pod bool) uint
 	if pod {
 		return s.Port
 	}
+
 	block := slices.IndexFunc(all, func(c *ProxyConfig) bool { return c.Class == class })
 	if block < 0 || block >= streamBlocks {
 		return 0
 	}
+
 	var slots [MaxStreams]bool
 	for _, o := range all[block].Streams {
 		if o.Protocol != s.Protocol {

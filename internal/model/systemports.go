@@ -44,6 +44,7 @@ func (c Conflict) String() string {
 	if c.Addr.Addr().IsUnspecified() {
 		at = fmt.Sprintf("NodePort %d", c.Addr.Port())
 	}
+
 	switch {
 	case c.System != "":
 		holder = "the cluster itself, for " + c.System

@@ -47,12 +47,15 @@ func (p IngressPolicy) ValidateTakeOver() (err error) {
 				value, cmp.Or(class, "CLASS"))
 		}
 	}
+
 	for _, class := range slices.Sorted(maps.Keys(p.ConfigMaps())) {
 		check("take-over-configmap", p.TakeOverConfigMap, class)
 	}
+
 	for _, m := range flagLine.FindAllStringSubmatch(p.TakeOverFlags, -1) {
 		check("take-over-flag", m[0], m[1])
 	}
+
 	for _, m := range defaultLine.FindAllStringSubmatch(p.TakeOverDefaults, -1) {
 		check("take-over-default", m[0], m[1])
 	}
@@ -82,6 +85,7 @@ func parseConfigMaps(list string) (map[string]ObjectName, error) {
 			class = ""
 			text = element
 		}
+
 		name, err := ParseObjectName(text)
 		if text == "none" {
 			name = ObjectName{}
@@ -89,6 +93,7 @@ func parseConfigMaps(list string) (map[string]ObjectName, error) {
 			return nil, fmt.Errorf("%q names no ConfigMap; write NAMESPACE/NAME or none, with CLASS= before it for one class",
 				element)
 		}
+
 		if other, twice := all[class]; twice && other != name {
 			return nil, fmt.Errorf("%s has two ConfigMaps; write CLASS=NAMESPACE/NAME once for each class",
 				cmp.Or(class, "every class"))

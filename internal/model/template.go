@@ -37,6 +37,7 @@ func (e *Expander) Expand(t Template, value func(variable string) string) string
 	if len(t) == 1 && t[0].Variable == "" {
 		return t[0].Literal
 	}
+
 	var b strings.Builder
 	size := 0
 	for _, p := range t {

@@ -16,21 +16,26 @@ func (s *Snapshot) WriteText(w io.Writer) error {
 			b.WriteString("  no agent\n")
 		}
 	}
+
 	if s.LoadBalancing != nil {
 		s.LoadBalancing.writeText(&b)
 	}
 	if s.DNS != nil {
 		s.DNS.writeText(&b)
 	}
+
 	for n := range s.Namespaces() {
 		fmt.Fprintf(&b, "namespace %s\n", n)
 	}
+
 	for svc := range s.Services() {
 		svc.writeText(&b)
 	}
+
 	for i := range s.Ingresses() {
 		i.writeText(&b)
 	}
+
 	s.GatewayAPI.writeText(&b)
 	for _, c := range s.conflicts {
 		winner := c.Winner.String()
@@ -39,6 +44,7 @@ func (s *Snapshot) WriteText(w io.Writer) error {
 		}
 		fmt.Fprintf(&b, "conflict %s/%s winner=%s loser=%s\n", c.Addr, c.Protocol, winner, c.Loser)
 	}
+
 	_, err := io.WriteString(w, b.String())
 	return err
 }
@@ -51,14 +57,17 @@ func (s *Service) writeText(b *strings.Builder) {
 			share.writeText(b, p.Protocol)
 		}
 	}
+
 	for _, f := range s.Frontends {
 		fmt.Fprintf(b, "  frontend %s\n", f)
 	}
+
 	for _, sl := range s.Slices {
 		for i := range sl.Backends {
 			fmt.Fprintf(b, "  backend %s slice=%s\n", &sl.Backends[i], sl.Name)
 		}
 	}
+
 	for _, w := range s.Findings {
 		fmt.Fprintf(b, "  warning %s\n", w)
 	}
@@ -82,6 +91,7 @@ func (s *Service) attributes() string {
 			a = append(a, " "+fmt.Sprintf(format, v...))
 		}
 	}
+
 	add(s.Headless, "headless")
 	add(!s.Proxied && !s.Headless && s.Type != TypeExternalName, "unproxied")
 	add(s.ExternalName != "", "externalName=%s", s.ExternalName)
@@ -133,11 +143,13 @@ func (b *Backend) String() string {
 	if b.Addr.Port() == 0 {
 		parts[0] = b.Addr.Addr().String()
 	}
+
 	add := func(k, v string) {
 		if v != "" {
 			parts = append(parts, k+"="+v)
 		}
 	}
+
 	add("node", b.NodeName)
 	add("zone", b.Zone)
 	add("hostname", b.Hostname)

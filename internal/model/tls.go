@@ -244,6 +244,7 @@ func (t *HostTLS) ClientRequirement(https bool) (text string) {
 	if t == nil || t.ClientAuth == nil {
 		return ""
 	}
+
 	a := t.ClientAuth
 	switch from := "a CA in Secret " + a.Secret.String(); {
 	case !https:
@@ -255,6 +256,7 @@ func (t *HostTLS) ClientRequirement(https bool) (text string) {
 	case a.Mode == ClientAuthOptionalNoCA:
 		text = "; the backend is told whether the client certificate is from " + from
 	}
+
 	if a.Subject != nil {
 		text += "; its subject must match " + a.Subject.String()
 	}

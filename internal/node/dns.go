@@ -73,6 +73,7 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 	if d.table, err = dns.NewTable(cfg.Zone); err != nil {
 		return nil, err
 	}
+
 	c := dnsserver.Config{
 		Netns: ns,
 
@@ -107,9 +108,11 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 		c.MetricsPort = 0
 		c.IsClusterClient = d.members.has
 	}
+
 	if d.server, err = dnsserver.New(c); err != nil {
 		return nil, err
 	}
+
 	d.at = netip.AddrPortFrom(c.Addrs[0], c.Port)
 	d.corefile = &corefile.Applier{
 		Env:        host,
@@ -120,6 +123,7 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 		PodsSynced: cfg.PodsSynced,
 		Defaults:   defaults,
 	}
+
 	d.lastGood = lastgood.New(lastgood.Config{File: cfg.StateFile, Table: d.table, Corefile: d.corefile, Log: cfg.Log})
 	if cfg.StateFile == "" {
 		return d, nil

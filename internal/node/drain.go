@@ -15,6 +15,7 @@ func (n *Node) openDrainer() {
 	if n.ingress != nil {
 		c.Tables = append(c.Tables, n.ingress.BackendConns())
 	}
+
 	if n.proxy != nil {
 		r := reset.New(reset.Config{
 			Netns:         n.netns,
@@ -22,6 +23,7 @@ func (n *Node) openDrainer() {
 			Excluded:      n.cfg.ExcludedServices,
 			ReportProblem: func(problem string) { n.cfg.Board.SetNote(n.Name(), n.drainer.Name(), problem) },
 		})
+
 		c.Tables = append(c.Tables, r)
 		n.run("resets", r.Run)
 
@@ -29,9 +31,11 @@ func (n *Node) openDrainer() {
 		if err != nil {
 			n.cfg.Log.Warn("cannot read which connections belong to deleted Services; they may be reset", "error", err)
 		}
+
 		c.Inherited = inherited
 		n.run("inherited connections", inherited.Run)
 	}
+
 	n.drainer = drainer.New(c)
 	n.run("drain", n.drainer.Run)
 }
@@ -49,6 +53,7 @@ func (n *Node) Ended() (all []flows.ConntrackEntry) {
 	if n.drainer == nil {
 		return nil
 	}
+
 	for _, e := range n.drainer.History() {
 		if e.Frontend.IsValid() {
 			all = append(all, flows.ConntrackEntry{

@@ -32,6 +32,7 @@ func (n *Node) openPassing() (*relay.Relay, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n.close = append(n.close, path.Close)
 	n.run("path to other nodes", path.Run)
 
@@ -40,6 +41,7 @@ func (n *Node) openPassing() (*relay.Relay, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r, err := relay.New(relay.Config{
 		Node:           cfg.Node.Name,
 		Netns:          n.netns,
@@ -52,6 +54,7 @@ func (n *Node) openPassing() (*relay.Relay, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n.close = append(n.close, r.Close)
 
 	n.direct, err = dsr.New(dsr.Config{
@@ -66,6 +69,7 @@ func (n *Node) openPassing() (*relay.Relay, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n.close = append(n.close, n.direct.Close)
 	n.serve(n.direct.Name(), n.direct.Run)
 	return r, nil

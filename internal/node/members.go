@@ -33,16 +33,19 @@ func (m *members) Publish(_ context.Context, next *model.Snapshot, _ func(model.
 	if !next.Complete {
 		return nil
 	}
+
 	changed := model.Diff(m.shown, next).NodeAddrsChanged() || !slices.Equal(clusterCIDRs(m.shown), clusterCIDRs(next))
 	m.shown = next
 	if !changed {
 		return nil
 	}
+
 	var addrs []netip.Addr
 	pods := slices.Clone(clusterCIDRs(next))
 	for n := range next.Nodes() {
 		addrs, pods = append(addrs, n.Addrs...), append(pods, n.PodCIDRs...)
 	}
+
 	m.ranges.Store(rangesOf(addrs, pods))
 	return nil
 }
@@ -72,9 +75,11 @@ func rangesOf(addrs []netip.Addr, prefixes []netip.Prefix) *ranges {
 			r.lengths = append(r.lengths, p.Bits())
 		}
 	}
+
 	for _, a := range addrs {
 		add(netip.PrefixFrom(a, a.BitLen()))
 	}
+
 	for _, p := range prefixes {
 		add(p)
 	}

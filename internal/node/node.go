@@ -182,6 +182,7 @@ func (n *Node) connect() error {
 		}
 		metrics = append(metrics, d.server)
 	}
+
 	if cfg.LoadBalancer != nil {
 		announcers, err := n.announcers()
 		if err != nil {
@@ -190,21 +191,25 @@ func (n *Node) connect() error {
 		n.openBGP()
 		publishers, metrics = append(append(publishers, announcers...), n.bgp), append(metrics, n.bgp)
 	}
+
 	if cfg.Ingress != nil {
 		if err := n.openIngress(); err != nil {
 			return err
 		}
 		publishers, metrics = append(publishers, n.ingress), append(metrics, n.ingress)
 	}
+
 	if cfg.Dataplane != nil {
 		if err := n.openProxy(); err != nil {
 			return err
 		}
 		programmers, metrics = append(programmers, hooked{n.proxy, cfg.Dataplane.BeforeProgram}), append(metrics, n.proxy)
 	}
+
 	if n.direct != nil {
 		programmers = append(programmers, n.direct)
 	}
+
 	if cfg.Dataplane != nil && cfg.Dataplane.Settings != nil {
 		openings, err := firewall.New(n.netns, n.proxy.Commit, cfg.Log)
 		if err != nil {
@@ -213,14 +218,17 @@ func (n *Node) connect() error {
 		n.close, publishers = append(n.close, openings.Close), append(publishers, openings)
 		n.run("firewall", openings.Run)
 	}
+
 	if cfg.Dataplane != nil || cfg.Ingress != nil {
 		n.openDrainer()
 		publishers, metrics = append(publishers, n.drainer), append(metrics, n.drainer)
 	}
+
 	healthAddrs := cfg.Node.Addrs
 	if cfg.HealthOnAllAddrs {
 		healthAddrs = nil
 	}
+
 	health := healthserver.New(healthserver.Config{
 		Netns:            n.netns,
 		Sockets:          cfg.Sockets,
@@ -238,12 +246,14 @@ func (n *Node) connect() error {
 				fmt.Sprintf("node %s failed to start healthcheck %q on port %d: %v", cfg.Node.Name, service, port, err))
 		},
 	})
+
 	n.health = health
 	n.serve("health checks", health.Run)
 	publishers = append(publishers, health)
 	if n.loopback != nil {
 		publishers = append(publishers, n.loopback)
 	}
+
 	n.run("data path", apply.New(apply.Config{
 		Source:      cfg.Source,
 		Node:        cfg.Node,
@@ -282,10 +292,12 @@ func (n *Node) openProxy() (err error) {
 	if err != nil {
 		return err
 	}
+
 	n.close = append(n.close, n.proxy.Close)
 	if err := n.proxy.CheckKernelSupport(); err != nil {
 		return err
 	}
+
 	n.proxy.SetExcluded(slices.Collect(maps.Keys(n.cfg.ExcludedServices))...)
 	n.run("flows", n.proxy.Run)
 	if p.LocalhostNodePorts {
@@ -312,10 +324,12 @@ func (n *Node) announcers() (all []apply.Publisher, err error) {
 		}
 		all = append(all, r)
 	}
+
 	for _, addr := range []netip.Addr{cfg.Node.Addr(false), cfg.Node.Addr(true)} {
 		if !addr.IsValid() {
 			continue
 		}
+
 		c := lan.Config{
 			Node:               cfg.Node.Name,
 			Netns:              n.netns,
@@ -331,6 +345,7 @@ func (n *Node) announcers() (all []apply.Publisher, err error) {
 		if cfg.LoadBalancer.WarnOffSubnet {
 			c.OnOutsideSubnet = n.warn("AddressOutsideNetwork")
 		}
+
 		s := lan.New(c)
 		n.speakers, all = append(n.speakers, s), append(all, s)
 		n.serve(s.Name()+" announcements", s.Run)
@@ -352,6 +367,7 @@ func (n *Node) openBGP() {
 		OnSessionChange:   cfg.LoadBalancer.OnSessionChange,
 		AcquireResetLock:  cfg.LoadBalancer.AwaitTurn,
 	})
+
 	cfg.Board.SetBGPSessionSource(cfg.Node.Name, n.bgp.Sessions)
 	n.serve("BGP", n.bgp.Run)
 }
@@ -371,6 +387,7 @@ func (n *Node) openIngress() error {
 	if err != nil {
 		return err
 	}
+
 	n.ingress, err = proxy.New(proxy.Config{
 		Settings:           i.Settings,
 		Netns:              n.netns,
@@ -393,6 +410,7 @@ func (n *Node) openIngress() error {
 	if err != nil {
 		return err
 	}
+
 	n.serve("ingress", n.ingress.Run)
 	return nil
 }

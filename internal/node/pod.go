@@ -60,6 +60,7 @@ func NewPod(cfg Config) (*Pod, error) {
 		publishers = []apply.Publisher{n.ingress, n.drainer}
 		metrics.MustRegister(n.ingress, n.drainer)
 	}
+
 	p.metrics = promhttp.HandlerFor(metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 	n.serve("probes and metrics", p.serveHTTP)
 	n.run("data path", apply.New(apply.Config{
@@ -119,6 +120,7 @@ func (p *Pod) Ready() error {
 	case p.node.ingress != nil && (!p.node.ingress.Listening() || !p.node.ingress.GatewaysSynced()):
 		return errors.New("the HTTP proxy does not listen; see the log")
 	}
+
 	if ready := p.node.cfg.CheckReady; ready != nil {
 		return ready()
 	}
@@ -143,6 +145,7 @@ func (p *Pod) probes() *http.ServeMux {
 		}
 		_, _ = io.WriteString(w, "OK")
 	}
+
 	ready := func(w http.ResponseWriter, _ *http.Request) {
 		switch err := p.Ready(); {
 		case err != nil:
@@ -153,6 +156,7 @@ func (p *Pod) probes() *http.ServeMux {
 			_, _ = io.WriteString(w, "OK")
 		}
 	}
+
 	mux := http.NewServeMux()
 	mux.HandleFunc("/livez", live)
 	mux.HandleFunc("/health", live)
@@ -169,6 +173,7 @@ func (p *Pod) httpAddresses() map[string]bool {
 	if len(cfg.MetricsAddrs) > 0 && !cfg.MetricsAddrs[0].IsUnspecified() {
 		host = cfg.MetricsAddrs[0].String()
 	}
+
 	if cfg.DNS == nil && cfg.Ingress == nil { // in the network of a node, whose agent has the usual ports
 		port := strconv.Itoa(model.ControllerPort)
 		if len(cfg.MetricsAddrs) > 0 && host == "" {
@@ -176,9 +181,11 @@ func (p *Pod) httpAddresses() map[string]bool {
 		}
 		return map[string]bool{"127.0.0.1:" + port: true, net.JoinHostPort(cmp.Or(host, "127.0.0.1"), port): true}
 	}
+
 	if cfg.DNS != nil {
 		port = model.DNSMetricsPort
 	}
+
 	all := map[string]bool{":" + strconv.Itoa(model.HealthPort): false, net.JoinHostPort(host, strconv.Itoa(port)): true}
 	for _, address := range p.process.Load().HTTPAddrs {
 		_, number, _ := net.SplitHostPort(address) // package corefile has checked it
@@ -193,6 +200,7 @@ func (p *Pod) httpAddresses() map[string]bool {
 func (p *Pod) serveHTTP(ctx context.Context) error {
 	var servers sync.WaitGroup
 	defer servers.Wait()
+
 	open := map[string]context.CancelFunc{}
 	failed := map[string]bool{}
 	for {
@@ -203,28 +211,34 @@ func (p *Pod) serveHTTP(ctx context.Context) error {
 				delete(open, address)
 			}
 		}
+
 		for address, withMetrics := range wanted {
 			if open[address] != nil {
 				continue
 			}
+
 			l, err := p.node.cfg.Sockets.Listener("health/"+address, func() (net.Listener, error) {
 				return p.node.netns.Listen(ctx, "tcp", address)
 			})
 			if err != nil && !failed[address] {
 				p.node.cfg.Log.Warn("cannot serve probes and metrics; trying again", "address", address, "error", err)
 			}
+
 			failed[address] = err != nil
 			if err != nil {
 				continue
 			}
+
 			mux := p.probes()
 			if withMetrics {
 				mux.Handle("/metrics", p.metrics)
 			}
+
 			serving, stop := context.WithCancel(ctx)
 			open[address] = stop
 			servers.Go(func() { _ = graceful.ServeUntilDone(serving, &http.Server{Handler: mux}, l, 0) })
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil

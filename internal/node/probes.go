@@ -50,6 +50,7 @@ func (d *DNS) serveHTTP(ctx context.Context, at netip.AddrPort, h http.Handler) 
 		failed := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1) })
 		return errors.Join(failed, err)
 	}}
+
 	l, err := d.cfg.Sockets.Listener("dns/"+ns.String()+"/tcp/"+at.String(), func() (l net.Listener, err error) {
 		err = ns.Do(func() (err error) { l, err = early.Listen(ctx, "tcp", at.String()); return err })
 		return l, err

@@ -60,6 +60,7 @@ func (n *Node) Problems() (all []ComponentProblem) {
 		}
 		add("corefile", d.corefile.Problem())
 	}
+
 	if n.ingress != nil {
 		add("ingress proxy", n.ingress.Problem())
 	}
@@ -69,6 +70,7 @@ func (n *Node) Problems() (all []ComponentProblem) {
 	if n.direct != nil {
 		add(n.direct.Name(), n.direct.Problem())
 	}
+
 	for _, s := range n.speakers {
 		add(s.Name(), s.Problem())
 	}
@@ -130,6 +132,7 @@ func (n *Node) ExplainInput() explain.World {
 	if p := n.cfg.Dataplane; p != nil {
 		w.ServiceCIDRs = p.ServiceCIDRs
 	}
+
 	if d := n.cfg.DNS; d != nil {
 		w.Names = d.table.View()
 		w.Zone = d.cfg.Zone
@@ -173,6 +176,7 @@ func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.Kern
 			key = key.WithUnspecifiedAddr()
 		}
 	}
+
 	answer, pin, found, err := n.proxy.LookupInKernel(key, client)
 	held := explain.KernelState{
 		ObservedFrontend: heldBy(answer, found),
@@ -220,6 +224,7 @@ func (n *Node) WriteView(w io.Writer, view string, q controlsocket.Query) error 
 	if err != nil {
 		return err
 	}
+
 	v, err := n.show(view, only)
 	switch {
 	case errors.Is(err, show.ErrUnknownView):
@@ -243,6 +248,7 @@ func (n *Node) show(view string, only model.ServiceName) (show.View, error) {
 	if absent[view] {
 		return show.View{}, fmt.Errorf("minato does not do this work here, so there are no %s to show", view)
 	}
+
 	w := show.World{
 		Snapshot:          n.Snapshot(),
 		NodeLocalServices: n.cfg.ExcludedServices,
@@ -254,6 +260,7 @@ func (n *Node) show(view string, only model.ServiceName) (show.View, error) {
 			return heldBy(answer, found), err
 		},
 	}
+
 	w.Ingress = n.RoutePlan()
 	if n.cfg.DNS != nil {
 		w.Names = n.cfg.DNS.table.View()
@@ -297,6 +304,7 @@ func (n *Node) connections(only model.ServiceName) ([]show.ConnectionCounters, e
 		if p.IPv6 {
 			r.Family = "IPv6"
 		}
+
 		for _, e := range p.Endpoints {
 			row := show.EndpointCounter{Address: e.Addr}
 			if e.Counted {
@@ -317,6 +325,7 @@ func (n *Node) Flows(ctx context.Context, yield func(flows.ConntrackEntry) error
 		return err
 	}
 	defer conn.Close()
+
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		for _, protocol := range []model.Protocol{model.TCP, model.UDP, model.SCTP} {
 			var stop error

@@ -58,6 +58,7 @@ func newAcceptor(ctx context.Context, s *Server, class string, gateway *message.
 		engines:   map[model.ClientTimeouts]*engines{},
 		stopping:  make(chan struct{}),
 	}
+
 	a.life, a.endLife = context.WithCancel(context.WithoutCancel(ctx))
 	a.opening, a.endOpening = context.WithCancel(a.life)
 	a.twins = map[netip.AddrPort]*udpTwin{}
@@ -65,6 +66,7 @@ func newAcceptor(ctx context.Context, s *Server, class string, gateway *message.
 		at := wire.ToAddrPort(l.Addr())
 		a.twins[at] = &udpTwin{at: at}
 	}
+
 	for i, l := range a.listeners {
 		a.unopened.Go(func() { a.accept(l, i >= len(plain)) })
 	}
@@ -109,6 +111,7 @@ func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) 
 		opened()
 		return
 	}
+
 	c.about.LimitSlot = limited
 	c.about.HTTP2 = c.http2
 	if c.passthrough == nil && c.engines.standard != nil {
@@ -116,6 +119,7 @@ func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) 
 		opened()
 		return
 	}
+
 	opened()
 	a.served.Add(1)
 	forget := context.AfterFunc(a.life, closeSocket)
@@ -157,17 +161,20 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 	if err := a.admit(c.about.SocketAddr, func() bool { return translated(socket) }); err != nil {
 		return c, err
 	}
+
 	if twin := a.twins[local]; twin != nil {
 		c.about.HasHTTP3 = &twin.open
 	}
 	if c.Conn, err = wire.New(socket, cfg.Timeouts.ClientIO); err != nil {
 		return c, err
 	}
+
 	var settings model.ClientTimeouts
 	class := a.controller(secure)
 	if class != nil {
 		settings = class.ClientTimeouts
 	}
+
 	c.engines = a.enginesFor(settings)
 	if b, expected := a.server.balancerAt(c.about.Peer, class); expected {
 		peer := c.about.SocketAddr
@@ -182,15 +189,18 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 			return c, err
 		}
 	}
+
 	c.about.PeerString = c.about.Peer.String()
 	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(settings.Header, cfg.Timeouts.ClientIO))); err != nil {
 		return c, err
 	}
+
 	if secure {
 		err = c.engines.tls.handshake(&c)
 	} else if !settings.DisableHTTP2 {
 		c.Conn, c.http2, err = sniff(c.Conn)
 	}
+
 	if err != nil {
 		return c, err
 	}

@@ -36,8 +36,10 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	if err := ctx.Err(); err != nil || !next.Complete || !next.IngressesSynced {
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.newest.Store(next)
 	s.planned = s.planned.Next(next)
 	s.show(s.planned.Hold(held, s.Plan()))
@@ -47,6 +49,7 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	if next.GatewayAPI.Synced { // a part of the routes would give wrong errors 404
 		s.gateways.changed.Notify()
 	}
+
 	select {
 	case s.wake <- struct{}{}:
 	default:

@@ -21,15 +21,18 @@ func LoadOrCreateCertificate(file string) (*tls.Certificate, error) {
 	if c, err := tls.LoadX509KeyPair(file, file); err == nil && time.Now().Before(c.Leaf.NotAfter) {
 		return &c, nil
 	}
+
 	data, err := selfSigned(time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("make the default certificate: %w", err)
 	}
+
 	if file != "" {
 		if err := os.WriteFile(file, data, 0o600); err != nil {
 			return nil, fmt.Errorf("keep the default certificate: %w", err)
 		}
 	}
+
 	c, err := tls.X509KeyPair(data, data)
 	return &c, err
 }
@@ -40,10 +43,12 @@ func selfSigned(now time.Time) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))
 	if err != nil {
 		return nil, err
 	}
+
 	const name = "minato ingress default certificate"
 	template := &x509.Certificate{
 		SerialNumber:          serial,
@@ -55,14 +60,17 @@ func selfSigned(now time.Time) ([]byte, error) {
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		BasicConstraintsValid: true,
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
 	if err != nil {
 		return nil, err
 	}
+
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return nil, err
 	}
+
 	return append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})...), nil
 }

@@ -34,11 +34,14 @@ func (s *Server) frontOf(class string) *front {
 	if class == "" {
 		return &front{chain: s.chain, routes: s.routes.Load}
 	}
+
 	s.fronts.mu.Lock()
 	defer s.fronts.mu.Unlock()
+
 	if at := slices.IndexFunc(s.fronts.all, func(f *front) bool { return f.class == class }); at >= 0 {
 		return s.fronts.all[at]
 	}
+
 	f := &front{class: class, routes: s.routesAt(class)}
 	cfg := s.chain.Config
 	cfg.Routes = f.routes
@@ -65,6 +68,7 @@ func (s *Server) routesAt(class string) func() *filter.Routes {
 		filter.Routes
 		of *filter.Routes
 	}
+
 	var last atomic.Pointer[view]
 	return func() *filter.Routes {
 		all := s.routes.Load()
@@ -105,10 +109,12 @@ func (s *Server) leadsHere(class string, at netip.AddrPort) bool {
 	} else if s.own(class, at.Port()).Port() == at.Port() && s.Plan().IsNodeAddr(at.Addr()) {
 		return true
 	}
+
 	has := func(name model.ServiceName) bool {
 		svc := now.Service(name)
 		return svc != nil && slices.ContainsFunc(svc.Frontends, func(f model.Frontend) bool { return f.Addr == at })
 	}
+
 	return has(front) || slices.ContainsFunc(now.TakenOverConfigs, func(c *model.ProxyConfig) bool {
 		return c.IsServedAt(class) && has(c.PublishService())
 	})
@@ -141,6 +147,7 @@ func classSockets(last, plan *route.Plan, follow func(uint16, *targetUse)) {
 			}
 		}
 	}
+
 	for number, use := range uses {
 		follow(number, use)
 	}

@@ -50,15 +50,18 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		if !class.Flags.Metrics.Enabled {
 			continue
 		}
+
 		controller := cmp.Or(class.Flags.ControllerClass, "k8s.io/ingress-nginx")
 		if taken[controller] { // equal series would spoil the scrape
 			controller += "/" + class.Class
 		}
+
 		taken[controller] = true
 		s := classScrape{collector: c, class: class, snapshot: snapshot, plan: c.server.Plan()}
 		if class.Placement == model.AtDedicatedAddress {
 			s.plan = s.plan.ClassView(class.Class)
 		}
+
 		hostname, _ := os.Hostname() // without one, the label is empty
 		collectWith(out, s.collectController, prometheus.Labels{
 			"controller_class":     controller,
@@ -109,6 +112,7 @@ func (s classScrape) collectController(out chan<- prometheus.Metric) {
 				"state", state)
 		}
 	}
+
 	collectors.NewProcessCollector(collectors.ProcessCollectorOpts{Namespace: record.NginxMetricPrefix + "nginx"}).Collect(
 		out)
 	send(out, gauge, "build_info", "The release of minato.", 1, "release", version.Release, "repository", "minato")
@@ -153,13 +157,16 @@ func (s classScrape) config() config {
 	for r := range s.rules {
 		fmt.Fprintln(hash, r.Host, r)
 	}
+
 	for i := range s.snapshot.Ingresses() {
 		if s.has(i.TakenOverConfig) && i.Raw != nil {
 			fmt.Fprintln(hash, i.Name, i.Raw.Annotations)
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if last, known := s.configs[s.class.Class]; !known || last.hash != hash.Sum32() {
 		s.configs[s.class.Class] = config{hash: hash.Sum32(), changes: last.changes + 1, since: time.Now()}
 	}
@@ -207,10 +214,12 @@ func sendCertificate(out chan<- prometheus.Metric, host string, secret model.Obj
 	if c == nil {
 		return
 	}
+
 	leaf, err := x509.ParseCertificate(c.Chain[0])
 	if err != nil { // package source has read it before
 		return
 	}
+
 	labels := []string{"host", host, "namespace", secret.Namespace, "secret_name", secret.Name,
 		"identifier", leaf.Issuer.SerialNumber + "-" + leaf.SerialNumber.String()}
 	send(out, prometheus.GaugeValue, "ssl_expire_time_seconds", "When the certificate of a host expires, as Unix time.",

@@ -49,16 +49,19 @@ func (a *acceptor) controller(secure bool) *model.ProxyConfig {
 func (a *acceptor) enginesFor(c model.ClientTimeouts) *engines {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if e := a.engines[c]; e != nil {
 		e.opening.Add(1)
 		return e
 	}
+
 	if len(a.engines) == maxEngines {
 		for _, e := range a.engines {
 			close(e.retired)
 		}
 		clear(a.engines)
 	}
+
 	cfg := &a.server.cfg
 	chain := a.front.chain
 	silence := cfg.Timeouts.ClientIO
@@ -69,6 +72,7 @@ func (a *acceptor) enginesFor(c model.ClientTimeouts) *engines {
 	if c.DisableHTTP2 {
 		e.tls.config.NextProtos = []string{"http/1.1"}
 	}
+
 	a.engines[c] = e
 	e.opening.Add(1)
 	if cfg.Engine == route.EngineStandard {
@@ -77,6 +81,7 @@ func (a *acceptor) enginesFor(c model.ClientTimeouts) *engines {
 		a.atEnd(e, func(linger time.Duration, awaitAdded func()) { e.standard.Shutdown(a.life, linger, awaitAdded) })
 		return e
 	}
+
 	e.http1 = &http1.Server{
 		Handler:           chain,
 		ReadHeaderTimeout: head,
@@ -85,6 +90,7 @@ func (a *acceptor) enginesFor(c model.ClientTimeouts) *engines {
 		Log:               cfg.Log,
 		Rejections:        a.refusals(),
 	}
+
 	e.http2 = &http2.Server{
 		Handler:           chain,
 		ReadHeaderTimeout: head,
@@ -94,6 +100,7 @@ func (a *acceptor) enginesFor(c model.ClientTimeouts) *engines {
 		Log:               cfg.Log,
 		Rejections:        a.refusals(),
 	}
+
 	a.atEnd(e, func(linger time.Duration, _ func()) { e.http1.Shutdown(a.life, linger, lastOpening) })
 	a.atEnd(e, func(linger time.Duration, _ func()) { e.http2.Shutdown(a.life, linger, lastOpening) })
 	return e

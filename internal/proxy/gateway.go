@@ -104,6 +104,7 @@ func newTargetPorts(s *Server, changes socketChanges) *targetPorts {
 func (g *targetPorts) run(ctx context.Context) {
 	defer g.serving.Wait()
 	defer g.setSettled(false)
+
 	for followed := route.New(model.EmptySnapshot()); ; {
 		select {
 		case <-ctx.Done():
@@ -134,6 +135,7 @@ func (g *targetPorts) follow(ctx context.Context, number uint16, use *targetUse,
 		g.mu.Unlock()
 		g.server.cfg.OnChange()
 	}
+
 	if use != nil {
 		next := &targetSocket{*use, number, wake.New(), make(chan struct{}), make(chan struct{})}
 		g.sockets[number] = next
@@ -155,6 +157,7 @@ func (g *targetPorts) serve(ctx context.Context, socket *targetSocket, tried fun
 			g.report(socket, err)
 			tried()
 		}
+
 		open.followHTTP3()
 		grace := min(g.server.cfg.GracePeriod, leastGrace)
 		linger := time.Duration(0)
@@ -172,9 +175,11 @@ func (g *targetPorts) serve(ctx context.Context, socket *targetSocket, tried fun
 			grace, linger = g.server.lastTimes()
 		case <-socket.remove:
 		}
+
 		if open != nil {
 			closeAll(open.listeners)
 		}
+
 		close(socket.released)
 		open.stop(grace, linger)
 		return
@@ -203,6 +208,7 @@ func (g *targetPorts) report(port *targetSocket, err error) {
 	if err != nil {
 		problem = fmt.Sprintf("%s is not served: %v", port.targetUse, err)
 	}
+
 	g.mu.Lock()
 	before, tried := g.problems[port.number]
 	g.problems[port.number] = problem
@@ -210,6 +216,7 @@ func (g *targetPorts) report(port *targetSocket, err error) {
 	if tried && before == problem {
 		return
 	}
+
 	if err != nil {
 		kind := "gateway"
 		if port.class != "" {

@@ -29,6 +29,7 @@ func (t *terminator) decideByListener(c *helloConn, protocols []string) (*tls.Co
 	if l == nil || !l.Spec.Valid {
 		return nil, nil, errUnknownName
 	}
+
 	rule := plan.PassthroughRule(at.Target, name)
 	switch {
 	case (l.ForwardsStreams() || c.postgres) && rule == nil:
@@ -38,6 +39,7 @@ func (t *terminator) decideByListener(c *helloConn, protocols []string) (*tls.Co
 	case len(l.Spec.Certificates) == 0:
 		return nil, nil, errUnknownName
 	}
+
 	config := t.listeners.of(l.Spec)
 	if rule != nil && slices.Contains(protocols, postgres.ALPN) { // crypto/tls would refuse clients with other protocols
 		config = config.Clone()
@@ -91,11 +93,13 @@ func listenerConfig(l *model.Listener) *tls.Config {
 	if l.Protocol == model.ListenHTTPS {
 		config.NextProtos = []string{"h2", "http/1.1"}
 	}
+
 	for _, c := range l.Certificates {
 		leaf, _ := x509.ParseCertificate(c.Chain[0]) // package source has checked it
 		config.Certificates = append(config.Certificates,
 			tls.Certificate{Certificate: c.Chain, PrivateKey: c.Key.Reveal(), Leaf: leaf})
 	}
+
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		for i := range config.Certificates {
 			c := &config.Certificates[i]

@@ -11,6 +11,7 @@ func (t *terminator) configFor(h model.TLSOptions, clients *model.ClientAuth) *t
 	if h.IsZero() && !clients.RequestsCertificate() {
 		return nil
 	}
+
 	config := t.config.Clone()
 	config.MinVersion, config.MaxVersion = h.Versions.Range()
 	config.CurvePreferences = h.Curves
@@ -25,6 +26,7 @@ func (t *terminator) configFor(h model.TLSOptions, clients *model.ClientAuth) *t
 		config.GetCertificate = nil
 		config.SessionTicketsDisabled = true
 	}
+
 	if clients.RequestsCertificate() {
 		// The handshake accepts any certificate, so that a filter can answer with an error that people can read. A resumed
 		// session may come from a host that has not asked for one.

@@ -83,9 +83,11 @@ func (a *acceptor) serveUDP(wanted context.Context, twin *udpTwin) error {
 		return err
 	}
 	defer socket.Close()
+
 	a.server.udp.report(a.server, twin, nil)
 	twin.open.Store(true)
 	defer twin.open.Store(false)
+
 	life, end := context.WithCancel(a.life)
 	defer end()
 	defer context.AfterFunc(wanted, func() {
@@ -96,6 +98,7 @@ func (a *acceptor) serveUDP(wanted context.Context, twin *udpTwin) error {
 			time.AfterFunc(min(cfg.GracePeriod, leastGrace), end) // the Service is about to lose its port
 		}
 	})()
+
 	key, _ := x509.MarshalPKCS8PrivateKey(cfg.DefaultCertificate.PrivateKey) // New has checked it
 	engine := nethttp.HTTP3Server{
 		Handler:           a.front.chain,
@@ -122,15 +125,18 @@ func (a *acceptor) admitQUIC(ctx context.Context, twin *udpTwin, peer netip.Addr
 	if err := a.admit(from, func() bool { return s.udp.translated(s, twin.at, peer) }); err != nil {
 		return nil, err
 	}
+
 	slot := s.cfg.Budget.AdmitQUIC(from, closeConn)
 	if slot == nil {
 		return nil, errTooManyConnections
 	}
+
 	context.AfterFunc(ctx, slot.Release)
 	var settings model.ClientTimeouts
 	if c := a.controller(true); c != nil {
 		settings = c.ClientTimeouts
 	}
+
 	hello := &helloConn{gateway: a.gateway}
 	return &nethttp.QUICClient{
 		Context:           context.WithValue(ctx, helloKey{}, hello),
@@ -150,6 +156,7 @@ func (a *acceptor) admitQUIC(ctx context.Context, twin *udpTwin, peer netip.Addr
 				HasHTTP3:   &twin.open,
 				LimitSlot:  &slot.Slot,
 			}
+
 			hello.describe(about, &state)
 			return about
 		},
@@ -202,6 +209,7 @@ func (u *udpPorts) report(s *Server, twin *udpTwin, err error) {
 		problem = fmt.Sprintf("HTTP/3 is not served at %s, so clients use TCP: %v", twin.at, err)
 		u.problems[twin] = problem
 	}
+
 	u.mu.Unlock()
 	if problem == before {
 		return
@@ -222,6 +230,7 @@ func (u *udpPorts) allProblems() []string {
 func (u *udpPorts) translated(s *Server, local, peer netip.AddrPort) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	var flow nfnl.Flow
 	var err error
 	if u.flows == nil {

@@ -33,6 +33,7 @@ func (s *Server) listen(ctx context.Context, port, front uint16) (all []net.List
 	if s.cfg.Pod != nil {
 		return s.listenAt(ctx, front, front)
 	}
+
 	all, at, err = s.listenAt(ctx, port, port)
 	taken := s.cfg.SharedNetns && errors.Is(err, ErrPortInUse)
 	switch {
@@ -43,12 +44,14 @@ func (s *Server) listen(ctx context.Context, port, front uint16) (all []net.List
 	case err != nil || front == 0:
 		return all, at, err
 	}
+
 	more, _, err := s.listenAt(ctx, front, front)
 	if s.cfg.SharedNetns && errors.Is(err, ErrPortInUse) {
 		s.cfg.Log.Warn("ingress: the Service in front does not lead to this node; free the port and restart minato",
 			"error", err)
 		return all, at, nil
 	}
+
 	if err != nil {
 		closeAll(all)
 		return nil, 0, err
@@ -71,6 +74,7 @@ func (s *Server) listenAt(ctx context.Context, port, at uint16) (all []net.Liste
 			}
 			return nil, 0, fmt.Errorf("listen on %s: %w", netip.AddrPortFrom(a, at), err)
 		}
+
 		at = netip.MustParseAddrPort(l.Addr().String()).Port()
 		all = append(all, l)
 	}

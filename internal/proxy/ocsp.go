@@ -53,9 +53,11 @@ func (s *stapler) answerFor(chain [][]byte) []byte {
 	if len(chain) < 2 || max(len(chain[0]), len(chain[1])) > maxStapleSize || !bytes.Contains(chain[0], ocspMethod) {
 		return nil
 	}
+
 	key := stapleKey{sha256.Sum256(chain[0]), sha256.Sum256(chain[1])}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	st := s.all[key]
 	if st == nil {
 		if len(s.all) >= maxStaples || s.life.Err() != nil {
@@ -66,6 +68,7 @@ func (s *stapler) answerFor(chain [][]byte) []byte {
 		leaf, issuer := chain[0], chain[1]
 		s.running.Go(func() { s.keep(key, st, leaf, issuer) })
 	}
+
 	st.used = time.Now()
 	if st.used.Before(st.expires) {
 		return st.answer
@@ -84,6 +87,7 @@ func (s *stapler) keep(key stapleKey, st *staple, leafDER, issuerDER []byte) {
 		if err == nil {
 			answer, err = s.ask(leaf, issuer)
 		}
+
 		if err == nil {
 			s.mu.Lock()
 			st.answer, st.expires = nil, answer.NextUpdate
@@ -95,14 +99,17 @@ func (s *stapler) keep(key stapleKey, st *staple, leafDER, issuerDER []byte) {
 			}
 			s.mu.Unlock()
 		}
+
 		if err != nil && leaf != nil && s.life.Err() == nil {
 			s.log.Warn("ingress: no new OCSP answer to staple", "names", leaf.DNSNames, "error", err)
 		}
+
 		select {
 		case <-s.life.Done():
 			return
 		case <-time.After(wait):
 		}
+
 		s.mu.Lock()
 		idle = time.Since(st.used) > stapleIdleTime
 		if idle {
@@ -117,16 +124,20 @@ func (s *stapler) ask(leaf, issuer *x509.Certificate) (*ocsp.Response, error) {
 	if len(leaf.OCSPServer) == 0 || leaf.CheckSignatureFrom(issuer) != nil {
 		return nil, errors.New("the certificate names no responder, or its issuer does not follow it in tls.crt")
 	}
+
 	request, err := ocsp.CreateRequest(leaf, issuer, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(s.life, stapleTimeout)
 	defer cancel()
+
 	body, err := s.post(ctx, leaf.OCSPServer[0], "application/ocsp-request", request, maxStapleSize)
 	if err != nil {
 		return nil, fmt.Errorf("ask %.200s: %w", leaf.OCSPServer[0], err)
 	}
+
 	answer, err := ocsp.ParseResponseForCert(body, leaf, nil)
 	if err == nil {
 		err = checkSigner(answer, issuer)
@@ -134,6 +145,7 @@ func (s *stapler) ask(leaf, issuer *x509.Certificate) (*ocsp.Response, error) {
 	if err != nil {
 		return nil, fmt.Errorf("verify the answer: %w", err)
 	}
+
 	now := time.Now()
 	if answer.NextUpdate.IsZero() {
 		answer.NextUpdate = answer.ThisUpdate.Add(stapleLife)

@@ -40,6 +40,7 @@ func (s *Server) balancerAt(peer netip.Addr, class *model.ProxyConfig) (b balanc
 		b.believed = true
 		return b, model.PrefixesContain(ranges, peer)
 	}
+
 	// The proxy itself sends none when it asks one of its own hosts for auth-url.
 	b.believed, b.optional = model.PrefixesContain(class.TrustedProxies.Ranges, peer.WithZone("")),
 		slices.Contains(s.cfg.Addrs, peer)
@@ -54,6 +55,7 @@ func (b balancer) read(c net.Conn, about *message.Conn) (rest net.Conn, err erro
 	if err := c.SetReadDeadline(time.Now().Add(b.limit)); err != nil {
 		return nil, err
 	}
+
 	r := bufio.NewReaderSize(c, 128)
 	if !b.optional || !beginsOtherwise(r) {
 		var from, to netip.AddrPort
@@ -64,6 +66,7 @@ func (b balancer) read(c net.Conn, about *message.Conn) (rest net.Conn, err erro
 			about.TrustsProxyHeader = b.believedBy
 		}
 	}
+
 	buffered, _ := r.Peek(r.Buffered())
 	return wire.WithPrefix(c, buffered), err
 }
@@ -92,10 +95,12 @@ func readProxyHeader(r *bufio.Reader) (from, to netip.AddrPort, err error) {
 	if bytes.Equal(start, proxySignature) {
 		return readProxyHeader2(r)
 	}
+
 	line, err := r.ReadSlice('\n')
 	if err != nil || len(line) > maxProxyLine {
 		return from, to, errors.Join(errProxyHeader, err)
 	}
+
 	text, ok := strings.CutSuffix(string(line), "\r\n")
 	f := strings.Split(text, " ")
 	switch {
@@ -106,6 +111,7 @@ func readProxyHeader(r *bufio.Reader) (from, to netip.AddrPort, err error) {
 	case len(f) != 6 || (f[1] != "TCP4" && f[1] != "TCP6"):
 		return from, to, errProxyHeader
 	}
+
 	from, err = netip.ParseAddrPort(net.JoinHostPort(f[2], f[4]))
 	to, toErr := netip.ParseAddrPort(net.JoinHostPort(f[3], f[5]))
 	if err != nil || toErr != nil || from.Addr().Is4() != (f[1] == "TCP4") || from.Addr().Zone() != "" {
@@ -120,12 +126,14 @@ func readProxyHeader2(r *bufio.Reader) (from, to netip.AddrPort, err error) {
 	if err != nil {
 		return from, to, err
 	}
+
 	command, family, length := head[12], head[13], int(binary.BigEndian.Uint16(head[14:]))
 	size := map[byte]int{0x11: 4, 0x21: 16}[family] // of an address: TCP over IPv4, over IPv6
 	local := command == 0x20 || (command == 0x21 && family == 0)
 	if !local && (command != 0x21 || size == 0 || length < 2*size+4) {
 		return from, to, errProxyHeader
 	}
+
 	if !local {
 		all, err := r.Peek(fixed + 2*size + 4)
 		if err != nil {
@@ -137,6 +145,7 @@ func readProxyHeader2(r *bufio.Reader) (from, to netip.AddrPort, err error) {
 		from = netip.AddrPortFrom(source.Unmap(), binary.BigEndian.Uint16(ports))
 		to = netip.AddrPortFrom(target.Unmap(), binary.BigEndian.Uint16(ports[2:]))
 	}
+
 	_, err = r.Discard(fixed + length) // with the extensions (TLV)
 	return from, to, err
 }

@@ -109,6 +109,7 @@ func (c *Config) defaults() error {
 	if c.Log == nil {
 		c.Log = slog.Default()
 	}
+
 	if c.Budget == nil {
 		c.Budget = connlimit.New(c.Log, 0).Budget
 	}
@@ -121,9 +122,11 @@ func (c *Config) defaults() error {
 	if c.OnBackendFailure == nil {
 		c.OnBackendFailure = func(model.BackendFailure) {}
 	}
+
 	if c.OnChange == nil {
 		c.OnChange = func() {}
 	}
+
 	for d, value := range map[*time.Duration]time.Duration{
 		&c.Timeouts.Connect:   5 * time.Second,
 		&c.Timeouts.BackendIO: time.Minute,
@@ -187,10 +190,12 @@ func New(cfg Config) (*Server, error) {
 	if err := cfg.defaults(); err != nil {
 		return nil, err
 	}
+
 	mark, err := filter.LoopToken(cfg.DefaultCertificate)
 	if err != nil {
 		return nil, err
 	}
+
 	life, end := context.WithCancel(context.Background())
 	s := &Server{cfg: cfg, wake: make(chan struct{}, 1), end: end, planned: route.New(model.EmptySnapshot())}
 	s.gateways, s.classes = newTargetPorts(s, gatewaySockets), newTargetPorts(s, classSockets)
@@ -204,6 +209,7 @@ func New(cfg Config) (*Server, error) {
 		Lookup:         upstream.NewLookupFunc(cfg.Nameservers),
 		AckTimeout:     cfg.Timeouts.TCPAck,
 	}
+
 	dialer.Resolver = &upstream.Resolver{
 		Dialer:          dialer,
 		ClusterDomain:   cfg.ClusterDomain,
@@ -212,6 +218,7 @@ func New(cfg Config) (*Server, error) {
 		LocalListenAddr: s.own,
 		IsProxyAddr:     s.leadsHere,
 	}
+
 	s.chain = filter.New(filter.Config{
 		Settings:         cfg.Settings,
 		Ports:            cfg.Ports,
@@ -226,6 +233,7 @@ func New(cfg Config) (*Server, error) {
 		BodyReadTimeout:  cfg.Timeouts.ClientIO,
 		Log:              cfg.Log,
 	})
+
 	dialer.OnEject = s.chain.ReportEjection
 	s.streams, s.udp.problems = newStreams(s), map[*udpTwin]string{}
 	s.staples = &stapler{life: life, post: s.chain.Resolver.Post, log: cfg.Log, all: map[stapleKey]*staple{}}
@@ -284,8 +292,10 @@ func (s *Server) setState(n state) {
 // is tried again. All that it started is gone when it returns.
 func (s *Server) Run(ctx context.Context) error {
 	defer s.close()
+
 	var targets sync.WaitGroup
 	defer targets.Wait()
+
 	targets.Go(func() { s.gateways.run(ctx) })
 	targets.Go(func() { s.classes.run(ctx) })
 	targets.Go(func() { s.streams.Run(ctx, s.streamGrace) })
@@ -308,6 +318,7 @@ func (s *Server) Run(ctx context.Context) error {
 		case empty:
 			s.setState(state{})
 		}
+
 		open.followHTTP3()
 		select {
 		case <-ctx.Done():

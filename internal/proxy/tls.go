@@ -53,12 +53,14 @@ func (t *terminator) handshake(c *opened) error {
 	if err := t.acceptPostgres(c); err != nil {
 		return err
 	}
+
 	batch := &wire.BatchConn{Conn: c.Conn}
 	hello := &helloConn{Conn: batch, gateway: c.about.Gateway, postgres: c.about.Postgres}
 	below := net.Conn(batch)
 	if hello.gateway != nil || t.plan().Port(route.IngressPort(true)).HasPassthrough {
 		below = hello
 	}
+
 	secure := tls.Server(below, t.config)
 	err := secure.HandshakeContext(context.WithValue(context.Background(), helloKey{}, hello))
 	if errors.Is(err, errPassedThrough) {
@@ -68,6 +70,7 @@ func (t *terminator) handshake(c *opened) error {
 	if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
 		_, _ = io.WriteString(c, "HTTP/1.0 400 Bad Request\r\n\r\nThis port is for HTTPS.\n") // the client may be gone
 	}
+
 	state := secure.ConnectionState()
 	hello.describe(c.about, &state)
 	c.about.Postgres = hello.postgres || state.NegotiatedProtocol == postgres.ALPN
@@ -105,6 +108,7 @@ func (t *terminator) decide(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			c.asked = clients.RequestsCertificate()
 		}
 	}
+
 	c.mute = err != nil
 	if !c.mute {
 		c.kept = nil

@@ -33,6 +33,7 @@ func (f front) next(own string, all []model.IngressChange, last, s *model.Snapsh
 		}
 		return i
 	}
+
 	var changes []model.IngressChange
 	for _, c := range all {
 		c.Old, c.New = here(c.Old), here(c.New)
@@ -40,12 +41,14 @@ func (f front) next(own string, all []model.IngressChange, last, s *model.Snapsh
 			changes = append(changes, c)
 		}
 	}
+
 	var hosts []ingress.HostChange
 	f.ingresses, hosts = f.ingresses.Next(changes)
 	class := s.TakenOverConfig(own)
 	if own == "" {
 		class = cmp.Or(f.soleController(s), s.SharedAddressParameters())
 	}
+
 	if len(hosts) > 0 || s.DefaultCertificate != last.DefaultCertificate || class != f.controller() ||
 		takenOverAt(own, s) != takenOverAt(own, last) {
 		old := f.fallback()
@@ -97,16 +100,19 @@ func (p *Plan) followIngresses(last *Plan, changes []model.IngressChange) (hosts
 			p.classes[class] = emptyFront()
 		}
 	}
+
 	for _, c := range p.snapshot.TakenOverConfigs {
 		if c.Placement == model.AtDedicatedAddress {
 			add(c.Class)
 		}
 	}
+
 	for _, c := range changes {
 		if c.New != nil {
 			add(c.New.DedicatedClass)
 		}
 	}
+
 	for class, f := range p.classes {
 		f, more := f.next(class, changes, last.snapshot, p.snapshot)
 		p.classes[class], hosts = f, append(hosts, more...)

@@ -42,11 +42,13 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 		e.Outcome = fmt.Sprintf("error 400: proxy and backend could read path %s differently", path)
 		return e
 	}
+
 	if port.HealthRule != nil && port.Lookup(probe, table.DefaultVariables).Rule == port.HealthRule {
 		e.DirectResponse = true
 		e.Outcome = "answered by the proxy with status 200, as ingress-nginx answers the probes of load balancers"
 		return e
 	}
+
 	h := port.Host(host)
 	e.OtherRules = otherHosts(p.Hosts(), host, h)
 	if h == nil {
@@ -61,24 +63,29 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 		e.Advice = e.Unserved.Texts()
 		return e
 	}
+
 	e.Host = h.Name
 	e.OtherRules = append(e.OtherRules, p.ingresses.HostRejections(h)...)
 	found := table.Result{Rule: h.Passthrough}
 	defer e.addSnippets(q)
+
 	if !passed {
 		found = p.table.Lookup(table.Request{Port: port.Number, SNI: host, Host: host, Path: parsed}, q.value)
 	}
+
 	e.Rule = found.Rule
 	for _, r := range h.AllRules() {
 		if r != usedRule(e.Rule) {
 			e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", p.EffectiveRule(r), whyNot(r, e.Rule, parsed.Normalized)))
 		}
 	}
+
 	if found.Security.RefusesAll(https) {
 		e.Rule, e.Outcome = nil, fmt.Sprintf("error 403: host %s needs a client certificate, and none is asked for", host)
 		e.Advice = []string{"auth-tls-match-cn needs HTTPS, and another auth-tls-verify-client than off"}
 		return e
 	}
+
 	e.NotFound = e.Rule == nil
 	if e.NotFound {
 		e.Outcome = fmt.Sprintf("error 404: host %s has no rule for path %s, and no default backend",
@@ -88,34 +95,41 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 		}
 		return e
 	}
+
 	e.EffectiveRule = p.EffectiveRule(e.Rule)
 	policy := e.Rule.Policy
 	failure := "error 503"
 	if passed {
 		failure = "connection closed"
 	}
+
 	if e.Rule.FailsClosed() {
 		e.Outcome = fmt.Sprintf("%s by %s", failure, e.Rule)
 		e.Advice = []string{e.Rule.FailClosedReason}
 		return e
 	}
 	defer func() { e.Outcome += found.Security.ClientRequirement(https || e.RedirectsToHTTPS) }()
+
 	if policy.AppRoot != "" && parsed.Normalized == "/" {
 		e.DirectResponse, e.Outcome = true, fmt.Sprintf("redirected (302) to %s by %s", policy.AppRoot, e.Rule)
 		e.Location = policy.AppRoot
 		return e
 	}
+
 	if policy.StaticResponse != nil {
 		e.DirectResponse, e.Outcome = true, fmt.Sprintf("answered by the proxy itself: %s", e.Rule)
 		e.Location = q.location(policy.StaticResponse)
 		return e
 	}
+
 	e.Pool = p.Pool(e.EffectiveRule.MainBackend().Pool)
 	defer func() { e.addConditions(parsed) }()
+
 	if instead := p.Pool(e.Rule.ErrorPool.OrZero()); !e.Pool.Ready() && instead != nil && instead.Ready() &&
 		e.Rule.Policy.DefaultBackend.Service != "" {
 		e.Pool = instead
 	}
+
 	e.RedirectsToHTTPS = !https && found.RedirectsToHTTPS()
 	switch {
 	case e.RedirectsToHTTPS:
@@ -142,29 +156,35 @@ func (e *Explanation) addConditions(path table.Path) {
 	if e.RedirectsToHTTPS {
 		return
 	}
+
 	policy := e.Rule.Policy
 	if to, err := e.Rule.RewritePath(path); err != nil {
 		e.Outcome = "error 400: the rewritten path is ambiguous"
 	} else if to.Escaped != path.Escaped {
 		e.Outcome += ", as " + to.Escaped
 	}
+
 	for _, b := range otherShares(e.EffectiveRule) {
 		e.Outcome += fmt.Sprintf("; %d of %d requests go to %s", b.Weight, e.Rule.TotalWeight(), b)
 	}
+
 	for n, b := range e.Rule.Backends {
 		if b.Weight > 0 && e.EffectiveRule.Backends[n].Weight == 0 {
 			e.Outcome += fmt.Sprintf("; the canary %s gets no requests, because it has no ready endpoint", b)
 		}
 	}
+
 	if e.Pool.Name == e.Rule.ErrorPool.OrZero() && policy.DefaultBackend.Service != "" {
 		e.Outcome += fmt.Sprintf("; that is the default backend %s, because no other one is ready", e.Pool.Name)
 		return
 	}
+
 	if len(policy.CustomErrors) > 0 && e.Rule.ErrorPool == nil {
 		e.Outcome += fmt.Sprintf("; errors %s become error 404", policy.CustomErrorList())
 	} else if len(policy.CustomErrors) > 0 {
 		e.Outcome += fmt.Sprintf("; errors %s are answered by %s", policy.CustomErrorList(), e.Rule.ErrorPool)
 	}
+
 	for _, m := range policy.Mirrors {
 		e.Outcome += fmt.Sprintf("; a copy goes to %s%s", m.Server, m.Path)
 	}

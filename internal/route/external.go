@@ -32,6 +32,7 @@ func ParseServerURL(address string) (name ExternalAddr, upstream model.Upstream,
 	if err != nil {
 		return name, upstream, err
 	}
+
 	host := strings.ToLower(u.Hostname())
 	number := cmp.Or(u.Port(), "80")
 	switch u.Scheme {
@@ -42,6 +43,7 @@ func ParseServerURL(address string) (name ExternalAddr, upstream model.Upstream,
 	default:
 		return name, upstream, fmt.Errorf("unsupported protocol %q", u.Scheme)
 	}
+
 	port, err := strconv.ParseUint(number, 10, 16)
 	return ExternalAddr{Host: host, Port: uint16(port)}, upstream, err
 }
@@ -57,6 +59,7 @@ func (p *Pool) planExternal(svc *model.Service, protocol model.Protocol) {
 		target, _ := strconv.ParseUint(port.TargetPort, 10, 16) // 0 for a name
 		number = cmp.Or(uint16(target), port.Port)
 	}
+
 	bare := strings.TrimSuffix(host, ".")
 	switch addr, err := netip.ParseAddr(bare); {
 	case n.NoExternalNames:
@@ -103,6 +106,7 @@ func (p *Plan) Resolve(e ExternalAddr, protocol model.Protocol, domain string, s
 			l.External = e
 			return l
 		}
+
 		l.IsService = true
 		svc := p.snapshot.Service(name)
 		if svc == nil {
@@ -112,6 +116,7 @@ func (p *Plan) Resolve(e ExternalAddr, protocol model.Protocol, domain string, s
 			l.Addrs = p.endpoints(svc, pod, e.Port, protocol)
 			return l
 		}
+
 		// DNS follows an alias without search domains
 		e.Host = strings.ToLower(svc.ExternalName)
 		search = false
@@ -134,15 +139,18 @@ func (p *Plan) endpoints(svc *model.Service, pod string, port uint16, protocol m
 		}
 		return all
 	}
+
 	if pod == "" && !svc.Headless {
 		return nil
 	}
+
 	dashed := strings.NewReplacer(".", "-", ":", "-")
 	for b := range svc.AllBackends() {
 		if b.Ready && (pod == "" || pod == cmp.Or(b.Hostname, dashed.Replace(b.Addr.Addr().String()))) {
 			all = append(all, netip.AddrPortFrom(b.Addr.Addr(), port))
 		}
 	}
+
 	slices.SortFunc(all, netip.AddrPort.Compare)
 	return slices.Compact(all)
 }
@@ -162,6 +170,7 @@ func ParseServiceHost(host, domain string) (name model.ServiceName, pod string, 
 	if !own || !strings.HasSuffix(short, ".svc") {
 		short = strings.TrimSuffix(host, ".cluster.local")
 	}
+
 	parts := strings.Split(short, ".")
 	if len(parts) == 4 {
 		pod = parts[0]

@@ -40,14 +40,17 @@ func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, g
 	for _, r := range rules {
 		e.Rules = append(e.Rules, r.Rule)
 	}
+
 	if l.Protocol == model.ListenHTTP || l.Protocol == model.ListenHTTPS {
 		p.explainRequest(&e, g, l, u, grpc, rules)
 	} else {
 		e.chooseOldest(rules)
 	}
+
 	if e.Rule == nil || e.Location != "" {
 		return e
 	}
+
 	spec := e.Rule.Spec
 	for _, b := range spec.Backends {
 		share := BackendShare{RouteBackend: b, Fraction: BackendFraction(spec, b)}
@@ -60,6 +63,7 @@ func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, g
 			e.OtherRules = append(e.OtherRules, fmt.Sprintf("backend %s: its weight is 0", BackendName(b)))
 		}
 	}
+
 	e.Failure = cmp.Or(spec.Problem, p.AuthFailure(spec))
 	if e.Failure != "" {
 		e.Shares = nil
@@ -83,6 +87,7 @@ func (e *GatewayExplanation) chooseOldest(rules []GatewayRule) {
 		e.Failure = "no route takes the connection"
 		return
 	}
+
 	e.Rule = &rules[0]
 	for _, r := range rules[1:] {
 		if r.Rule == e.Rule.Rule {
@@ -104,6 +109,7 @@ func (p *Plan) explainRequest(e *GatewayExplanation, g *model.Gateway, l *model.
 		e.Status, e.Failure = 400, fmt.Sprintf("proxy and backend could read path %s differently", u.EscapedPath())
 		return
 	}
+
 	value := func(name string) string {
 		if argument, ok := strings.CutPrefix(name, "arg_"); ok {
 			return u.Query().Get(argument)
@@ -113,6 +119,7 @@ func (p *Plan) explainRequest(e *GatewayExplanation, g *model.Gateway, l *model.
 		}
 		return table.DefaultVariables(name)
 	}
+
 	port := p.GatewayPort(g.Ref.ObjectName, l.Port) // the plan's own table lacks it while it has no target port
 	request := table.Request{SNI: host, Host: host, Path: path}
 	found := port.Lookup(request, value).Rule
@@ -128,6 +135,7 @@ func (p *Plan) explainRequest(e *GatewayExplanation, g *model.Gateway, l *model.
 	default:
 		e.Status, e.Failure = 404, fmt.Sprintf("no rule for host %s matches GET %s", host, u.RequestURI())
 	}
+
 	listed := map[*table.Rule]bool{found: true} // several hostnames of a route may match
 	for _, r := range rules {
 		// A match for all methods of gRPC is compiled into two rules.
@@ -192,6 +200,7 @@ func (p *Plan) poolOf(b model.RouteBackend, protocol model.Protocol) *Pool {
 	if protocol == model.TCP || s == nil {
 		return planPool(name, p.snapshot).withoutProxies(p.nodes)
 	}
+
 	pool := &Pool{Name: name}
 	for _, port := range s.Ports {
 		for _, a := range families(s) {

@@ -47,14 +47,17 @@ func (p *Plan) rulesOf(g *model.Gateway, l *model.Listener) (all []GatewayRule) 
 	if !l.Protocol.IsProxied() {
 		return p.forwardedRules(l)
 	}
+
 	port := p.GatewayPort(g.Ref.ObjectName, l.Port)
 	if port == nil {
 		return nil
 	}
+
 	compiled := port.Listeners.Get(table.HostPattern{Name: l.Hostname, MultiLabel: true})
 	if compiled == nil {
 		return nil
 	}
+
 	mostSpecific := func(a, b *table.Host) int { return CompareHostnames(a.Name, b.Name) }
 	for _, h := range slices.SortedFunc(compiled.Hosts.All(), mostSpecific) {
 		for _, r := range slices.Concat(h.Streams, h.Rules.All()) {
@@ -73,6 +76,7 @@ func (p *Plan) forwardedRules(l *model.Listener) (all []GatewayRule) {
 			routes = append(routes, r)
 		}
 	}
+
 	slices.SortFunc(routes, func(a, b *model.Route) int { return a.CompareAge(&b.ObjectMeta) })
 	for _, r := range routes {
 		spec := &model.RouteRule{Policy: r.Rules[0].Policy}
@@ -145,6 +149,7 @@ func DescribeTarget(r *model.RouteRule) string {
 	case r.Policy.Redirect != nil:
 		return fmt.Sprintf("redirect %d", r.Policy.Redirect.Status)
 	}
+
 	var all []string
 	for _, b := range r.Backends {
 		switch share := BackendFraction(r, b); share {
@@ -184,6 +189,7 @@ func DescribeFilters(r *model.RouteRule) []string {
 	if r.Auth != nil {
 		all = append(all, "let in only the requests that "+BackendName(*r.Auth)+" allows")
 	}
+
 	all = append(all, policyFilters(r.Policy)...)
 	for _, m := range r.Mirrors {
 		text := "mirror to " + BackendName(m.Backend)
@@ -195,6 +201,7 @@ func DescribeFilters(r *model.RouteRule) []string {
 		}
 		all = append(all, text)
 	}
+
 	for _, b := range r.Backends {
 		own := policyFilters(b.Policy)
 		if b.Upstream.Protocol.UsesTLS() {
@@ -211,6 +218,7 @@ func policyFilters(p *model.RoutePolicy) (all []string) {
 	if p == nil {
 		return nil
 	}
+
 	add := func(format string, v ...any) { all = append(all, fmt.Sprintf(format, v...)) }
 	if r := p.Redirect; r != nil {
 		add("redirect (%d), changing %s", r.Status, redirectChanges(r))
@@ -221,6 +229,7 @@ func policyFilters(p *model.RoutePolicy) (all []string) {
 	if len(p.Host) > 0 {
 		add("rewrite the host to %s", p.Host)
 	}
+
 	for i, headers := range [][]model.Header{p.RequestHeaders, p.ResponseHeaders} {
 		for _, h := range headers { // their values may be credentials
 			verb := "set"
@@ -232,6 +241,7 @@ func policyFilters(p *model.RoutePolicy) (all []string) {
 			add("%s the %s header %s", verb, [...]string{"request", "response"}[i], h.Name)
 		}
 	}
+
 	if p.CORS != nil {
 		add("allow CORS for %s", cmp.Or(strings.Join(p.CORS.Origins, ", "), "no origin"))
 	}
@@ -280,6 +290,7 @@ func (p *Plan) writeGateways(b *strings.Builder) {
 			if c, invalid := ListenerProblem(g, l.Listener); invalid {
 				fmt.Fprintf(b, " is invalid: %s", c.Message)
 			}
+
 			b.WriteByte('\n')
 			for i, r := range l.Rules {
 				if l.Protocol.IsProxied() && (i == 0 || r.Host != l.Rules[i-1].Host) {

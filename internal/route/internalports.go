@@ -30,11 +30,13 @@ func (p *innerPorts) count(svc *model.Service, by int) {
 	if svc.HealthCheckNodePort != 0 {
 		count(netip.Addr{}, svc.HealthCheckNodePort)
 	}
+
 	front := svc.IsDedicatedProxyService()
 	dns := svc.Name == model.DNSService
 	if !front && !dns {
 		return
 	}
+
 	for b := range svc.AllBackends() {
 		if front {
 			count(b.Addr.Addr(), 0)
@@ -42,6 +44,7 @@ func (p *innerPorts) count(svc *model.Service, by int) {
 			count(b.Addr.Addr(), model.DNSMetricsPort)
 		}
 	}
+
 	for _, port := range svc.Ports {
 		if (front && len(svc.SourceRanges) > 0) || svc.IsInternalGatewayService() ||
 			(dns && port.Port == model.DNSMetricsPort) {

@@ -15,6 +15,7 @@ func (p *Plan) Withdraw(next *Plan) *Plan {
 	if !next.sameTables(p) {
 		out.next = next
 	}
+
 	next.pools.Diff(p.pools, func(name table.PoolName, old, pool *Pool) {
 		if old == nil || pool == nil {
 			return
@@ -41,6 +42,7 @@ func withdrawRule(r, next *table.Rule) *table.Rule {
 	case r.FailsClosed() || !next.AtLeastAsStrict(r):
 		return r
 	}
+
 	out := *r
 	policy := *r.Policy
 	out.Policy, policy.Access, out.AuthPool = &policy, next.Policy.Access, next.AuthPool
@@ -75,6 +77,7 @@ func (p *Plan) Hold(held func(model.ServiceName) bool, shown *Plan) *Plan {
 	if held == nil {
 		return p
 	}
+
 	out := *p
 	p.pools.Diff(shown.pools, func(name table.PoolName, have, pool *Pool) {
 		if pool == nil || !held(name.Service) {

@@ -72,6 +72,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	if len(changes.Ingresses) > 0 || !slices.Equal(s.TakenOverConfigs, p.snapshot.TakenOverConfigs) {
 		n.version++
 	}
+
 	hosts := n.followIngresses(p, changes.Ingresses)
 
 	stale := map[table.PoolName]bool{}
@@ -79,6 +80,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 		n.uses.count(rulesOf(h.New), 1, stale)
 		n.uses.count(rulesOf(h.Old), -1, stale)
 	}
+
 	n.followGateways(p, stale)
 	for _, c := range changes.Services {
 		n.inner.count(c.New, 1)
@@ -90,15 +92,18 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 			stale[name] = true
 		}
 	}
+
 	moved := changes.NodeAddrsChanged()
 	if moved {
 		n.nodes = nodeAddrs(s)
 	}
+
 	if p.snapshot.Node != s.Node || (moved && !maps.Equal(p.nodes, n.nodes)) {
 		for name := range n.uses.All() {
 			stale[name] = true
 		}
 	}
+
 	for name := range stale {
 		if _, used := n.uses.Get(name); !used {
 			n.pools = n.pools.Delete(name)
@@ -194,9 +199,11 @@ func (p *Plan) DeletedSources(older *Plan) (deleted []table.ObjectRef) {
 			deleted = append(deleted, ref)
 		}
 	})
+
 	if p.version == older.version { // most changes are of endpoints
 		return deleted
 	}
+
 	for _, c := range model.Diff(older.snapshot, p.snapshot).Ingresses {
 		if c.New == nil {
 			deleted = append(deleted, ingress.Ref(c.Name))

@@ -86,12 +86,14 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 		p.planExternal(svc, protocol)
 		return p
 	}
+
 	port := findPort(svc, n, protocol)
 	if port == nil {
 		p.fail(model.BackendPortMissing, "Service %s has no %s %s; name one of its ports (%s)", n.Service,
 			strings.ToUpper(protocol.String()), portText(n), portList(svc, protocol))
 		return p
 	}
+
 	for _, anyAddr := range families(svc) {
 		f := model.Frontend{
 			Addr:     netip.AddrPortFrom(anyAddr, port.Port),
@@ -102,6 +104,7 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 		if s.Node != nil && s.Node.Name == "" {
 			f.Kind = model.LoadBalancer // no traffic policy applies to it from inside
 		}
+
 		sel := model.Select(svc, f, s.Node, model.Inside)
 		if len(p.Backends) == 0 {
 			p.Backends = sel.Backends
@@ -135,12 +138,14 @@ func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
 	if a, _ := netip.ParseAddr(strings.TrimSuffix(p.External.Host, ".")); nodes[a] && targetPort(p.External.Port) {
 		p.refuseInner()
 	}
+
 	proxy := func(b *model.Backend) bool {
 		return (b.Addr.Port() == DefaultPorts.HTTP || b.Addr.Port() == DefaultPorts.HTTPS) && nodes[b.Addr.Addr()]
 	}
 	if !slices.ContainsFunc(p.Backends, proxy) {
 		return p
 	}
+
 	var others []*model.Backend
 	for _, b := range p.Backends {
 		if proxy(b) {
@@ -149,6 +154,7 @@ func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
 			others = append(others, b)
 		}
 	}
+
 	p.Backends = others
 	if len(others) == 0 {
 		p.Verdict = model.Reject

@@ -16,6 +16,7 @@ func (p *Plan) Findings(n model.IngressName) model.Findings {
 	if i == nil {
 		return nil
 	}
+
 	report := p.ClassView(i.DedicatedClass).ingresses.Report(i)
 	all := report.Findings
 	for _, name := range report.Pools {
@@ -26,6 +27,7 @@ func (p *Plan) Findings(n model.IngressName) model.Findings {
 				"because the externalName of Service %s is an address", name.Service))
 		}
 	}
+
 	slices.SortFunc(all, func(a, b model.Finding) int { return strings.Compare(a.Text, b.Text) })
 	return slices.Compact(all)
 }

@@ -26,6 +26,7 @@ func (q *question) value(name string) string {
 		port = "443"
 		on = "on"
 	}
+
 	name = strings.TrimPrefix(name, table.AllValuesPrefix)
 	switch name {
 	case "host", "http_host", "best_http_host", "server_name":
@@ -39,6 +40,7 @@ func (q *question) value(name string) string {
 	case "https":
 		return on
 	}
+
 	passedOn := name == "is_args" || name == "and_args" || (name == "args" && q.last == "is_args") // by every rewrite
 	q.last = name
 	if !passedOn && !slices.Contains(q.assumed, "$"+name) {

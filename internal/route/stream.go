@@ -33,6 +33,7 @@ func (p *Plan) Streams(last []*Stream) (all []*Stream) {
 					continue
 				}
 			}
+
 			next.Pool = planPoolFor(table.PoolName{
 				Service:         stream.Service,
 				Port:            stream.ServicePort,

@@ -21,24 +21,29 @@ func (p *Plan) WriteText(w io.Writer) error {
 		fmt.Fprintf(&b, "class %s at Service %s\n", class, model.ClassService(class))
 		p.ClassView(class).writeHosts(&b, "  ")
 	}
+
 	p.writeStreams(&b)
 	p.writeGateways(&b)
 	for _, pool := range p.Pools() {
 		pool.writeText(&b)
 	}
+
 	for _, problem := range p.AllClassProblems() {
 		fmt.Fprintf(&b, "problem %s\n", problem)
 	}
+
 	for i := range p.snapshot.Ingresses() {
 		for _, problem := range p.Findings(i.Name) {
 			fmt.Fprintf(&b, "problem %s: %s\n", i.Name, problem)
 		}
 	}
+
 	for r := range p.snapshot.GatewayAPI.Routes.Values() {
 		for _, problem := range RouteProblems(r) {
 			fmt.Fprintf(&b, "problem %s %s\n", r.Ref, problem)
 		}
 	}
+
 	_, err := io.WriteString(w, b.String())
 	return err
 }
@@ -75,6 +80,7 @@ func RuleAttributes(host *table.Host, r *table.Rule) []string {
 	if r.FailsClosed() {
 		return []string{"closed"} // before any redirect
 	}
+
 	var all []string
 	switch {
 	case r.Policy.StaticResponse != nil, r.Passthrough: // whatever the protocol
@@ -84,16 +90,19 @@ func RuleAttributes(host *table.Host, r *table.Rule) []string {
 	case r.Policy.HTTPSRedirect == model.RedirectNever:
 		all = append(all, "http=served")
 	}
+
 	for _, part := range host.Partitions {
 		if part.OwnerNamespace == r.Source.Namespace {
 			host = part
 		}
 	}
+
 	all = append(append(all, host.Security.Attributes()...), r.Controller.ParameterKeys()...)
 	policy := *r.Policy
 	if len(policy.Host) > 0 { // a login before the host has no scheme, so redact.Texts would miss it
 		policy.Host = model.Template{{Literal: redact.URL(policy.Host.String())}}
 	}
+
 	all = append(append(all, policy.Attributes()...), snippetAttributes(r)...)
 	for _, b := range otherShares(r) {
 		all = append(all, fmt.Sprintf("%d of %d to %s (%s)", b.Weight, r.TotalWeight(), b, b.Source))

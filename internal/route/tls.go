@@ -12,6 +12,7 @@ func (p *Plan) TLSOptions(number uint16, sni string) (settings model.TLSOptions,
 	if port == nil {
 		return settings, nil
 	}
+
 	host := port.Host(sni)
 	t := securityOf(host)
 	if p.next != nil {
@@ -20,6 +21,7 @@ func (p *Plan) TLSOptions(number uint16, sni string) (settings model.TLSOptions,
 	if t == nil {
 		t = &model.HostTLS{}
 	}
+
 	class := port.Controller
 	known := host != nil && host.Name != ""
 	if known {
@@ -31,6 +33,7 @@ func (p *Plan) TLSOptions(number uint16, sni string) (settings model.TLSOptions,
 	if t.Suites != 0 {
 		settings.Suites = t.Suites
 	}
+
 	settings.RejectUnknownSNI = settings.RejectUnknownSNI && !known
 	return settings, t.ClientAuth
 }

@@ -25,6 +25,7 @@ func (u *up) startAPI() error {
 	if err != nil {
 		return fmt.Errorf("%w; choose a free --api-port", err)
 	}
+
 	warn := func(text string) { u.Printf("  warning: %s", text) }
 	gateways := gatewayapi.Installer{Bundle: bundle.Embedded(), Disabled: u.cfg.NoGatewayAPI, Notify: warn}
 	api, err := apiserver.Start(u.Context(), apiserver.Config{
@@ -49,14 +50,17 @@ func (u *up) startAPI() error {
 	if err != nil {
 		return err
 	}
+
 	u.api.Store(api)
 	u.Run("size of the store", func(ctx context.Context) error { return reportStore(ctx, u.board, api.CheckQuota) })
 	u.Run("Kubernetes API", func(context.Context) error { return api.Wait() })
 	ctx, cancel := busy.WithTimeout(u.Context(), waitLimit, os.Getpid())
 	defer cancel()
+
 	if err := api.WaitReady(ctx); err != nil || u.cfg.NoGatewayAPI {
 		return err
 	}
+
 	client, err := kube.NewClient(api.PrivilegedConfig())
 	if err != nil {
 		return err
@@ -121,12 +125,14 @@ func (u *up) writeKubeconfig() error {
 	if err != nil {
 		return err
 	}
+
 	file := u.inst.KubeconfigPath()
 	if _, err := os.Stat(file); err != nil { // the user has to reach the new file
 		if err := os.Chown(filepath.Dir(file), u.opt.Owner.UID, u.opt.Owner.GID); err != nil {
 			return fmt.Errorf("give the state folder to its user: %w", err)
 		}
 	}
+
 	if err := kubeconfig.Merge(file, u.inst.KubeContext(), data, u.opt.Owner.UID, u.opt.Owner.GID); err != nil {
 		return err
 	}

@@ -22,9 +22,11 @@ func (u *up) followCertificates(ctx context.Context) error {
 		} else if warning != "" {
 			found = append(found, status.Observation{Part: "certificates", Text: warning})
 		}
+
 		for _, warning := range api.ClientExpiryWarnings() {
 			found = append(found, status.Observation{Part: "certificates", Text: warning})
 		}
+
 		if cert, key := api.AdminKeyPair(); !bytes.Equal(cert, written) {
 			err := kubeconfig.UpdateClientCert(u.inst.KubeconfigPath(), u.inst.KubeContext(), cert, key)
 			if u.cfg.Kubeconfig != "" {
@@ -40,6 +42,7 @@ func (u *up) followCertificates(ctx context.Context) error {
 				})
 			}
 		}
+
 		u.board.SetFindings("certificates", found...)
 		select {
 		case <-ctx.Done():

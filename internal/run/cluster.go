@@ -46,10 +46,12 @@ func (u *up) startCluster() error {
 	if err != nil {
 		return err
 	}
+
 	client, err := kube.NewClient(agentConfig)
 	if err != nil {
 		return err
 	}
+
 	u.builder.Update(u.policy)
 	u.Run("revisions", func(ctx context.Context) error { return u.board.Follow(ctx, u.builder) })
 	u.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, u.builder, kube.WatchAll) })
@@ -66,13 +68,16 @@ func (u *up) startCluster() error {
 	if err := u.openPolicies(writers); err != nil {
 		return err
 	}
+
 	if err := u.startServices(writers); err != nil {
 		return err
 	}
+
 	u.policies.start(u.Process)
 	if err := u.startKubelets(); err != nil {
 		return err
 	}
+
 	u.Run("controllers", func(ctx context.Context) error {
 		return controllers.Run(ctx, controllers.Config{
 			RESTConfig:     api.PrivilegedConfig(),
@@ -84,13 +89,16 @@ func (u *up) startCluster() error {
 			IsNodeAlive:    u.nodeAlive,
 		})
 	})
+
 	schedulerConfig, err := api.SchedulerConfig()
 	if err != nil {
 		return err
 	}
+
 	u.Run("scheduler", func(ctx context.Context) error {
 		return scheduler.Run(ctx, scheduler.Config{RESTConfig: schedulerConfig, Informers: api.Informers()})
 	})
+
 	return u.startControl(func(ctx context.Context) *podlookup.Lookup {
 		return &podlookup.Lookup{Ctx: ctx, Client: client}
 	})
@@ -108,6 +116,7 @@ func (u *up) policy(b *source.Batch) {
 	for _, n := range u.cfg.Nodes {
 		machines = append(machines, n.Addrs...)
 	}
+
 	b.Restrictions = source.AdminRestrictions{
 		NodePortRanges:    u.cfg.NodePortAddresses,
 		RefuseExternalIPs: u.cfg.RefuseExternalIPs,
@@ -117,6 +126,7 @@ func (u *up) policy(b *source.Batch) {
 		AgentNodes:        u.cfg.NodeNames(),
 		ProxyProtocol:     len(u.cfg.Ingress.ProxyProtocol) > 0,
 	}
+
 	b.ReserveAPIAddr(u.apiAddr())
 	b.LoadBalancing = loadBalancerDefaults(u.cfg)
 	if u.neighbours != nil {
@@ -132,6 +142,7 @@ func (u *up) startServices(api statuswriter.API) error {
 		proxies.Notify()
 		targets.Notify()
 	}
+
 	for _, n := range u.fleet.Nodes {
 		var err error
 		if n.Services, err = node.New(u.nodeConfig(n, api, events, proxyChanged)); err != nil {
@@ -139,9 +150,11 @@ func (u *up) startServices(api statuswriter.API) error {
 		}
 		u.OnClose(n.Services.Close)
 	}
+
 	if err := u.startRanges(); err != nil {
 		return err
 	}
+
 	u.fleet.Start(u.Run)
 	for _, n := range u.fleet.Nodes {
 		n.Services.Start(u.of(n, u.Run), u.of(n, u.Serve))
@@ -157,6 +170,7 @@ func (u *up) startServices(api statuswriter.API) error {
 			return machine.WatchAddresses(ctx, u.cfg, u.board, u.opt.Log)
 		})
 	}
+
 	u.Run("load balancer addresses", statuswriter.NewAddressWriter(addresses).Run)
 	u.startAnnounced(api)
 	u.Run("events about the DNS configuration",
@@ -165,10 +179,12 @@ func (u *up) startServices(api statuswriter.API) error {
 	if api.Client, err = kube.NewClient(u.api.Load().PrivilegedConfig()); err != nil { // an agent may not create objects
 		return err
 	}
+
 	hostPorts, err := statuswriter.WatchHostPorts(u.api.Load().Informers().Core().V1().Pods().Informer(), proxies.Notify)
 	if err != nil {
 		return err
 	}
+
 	ingresses := statuswriter.NewIngressWriter(statuswriter.IngressConfig{
 		API:       api,
 		Changed:   proxies,
@@ -183,6 +199,7 @@ func (u *up) startServices(api statuswriter.API) error {
 		ListensOnTargetPort: u.servesTarget,
 		ProxyPlan:           u.fleet.Nodes[0].Services.RoutePlan,
 	})
+
 	u.Run("ingress status", ingresses.Run)
 	u.Run("gateway status",
 		gateway.New(gateway.Config{API: api, ListensOnTargetPort: u.servesTarget, Changed: targets}).Run)
@@ -257,6 +274,7 @@ func (u *up) nodeConfig(n *fleet.Node, api statuswriter.API, events *statuswrite
 	if u.cfg.NetworkPolicy != netpol.Off {
 		c.Ingress.Dial = u.policies.Dialer(netns.FromPath(n.Netns))
 	}
+
 	if n.Heartbeat != nil {
 		c.Collectors, c.LoadBalancer.SetSupportsDSR = append(c.Collectors, n.Heartbeat), n.Heartbeat.SetSupportsDSR
 	}
@@ -290,6 +308,7 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 	if err != nil {
 		return err
 	}
+
 	cfg.Dial = func(ctx context.Context, _, _ string) (net.Conn, error) { return n.DialAPI(ctx) }
 	client, err := kube.NewClient(cfg)
 	if err != nil {
@@ -298,15 +317,18 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 	if _, err := api.IssueKubeletCert(n.Name, n.Addrs...); err != nil {
 		return err
 	}
+
 	serving := func() *tls.Certificate { return api.CurrentKubeletCert(n.Name) }
 	runtime, images, err := u.containerd.ConnectCRI(u.Context())
 	if err != nil {
 		return err
 	}
+
 	var podCIDRs []string
 	for _, p := range n.PodCIDRs {
 		podCIDRs = append(podCIDRs, p.String())
 	}
+
 	core := api.Informers().Core().V1()
 	dir := u.inst.NodeDir(n.Name)
 	n.Kubelet, err = kubelet.New(kubelet.Config{
@@ -348,6 +370,7 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 	if err != nil {
 		return err
 	}
+
 	api.Informers().Start(u.Context().Done()) // those that were added above
 	u.Run("kubelet of "+n.Name, n.Kubelet.Run)
 	return nil
@@ -372,6 +395,7 @@ func (u *up) startControl(pods func(context.Context) *podlookup.Lookup) error {
 	if err != nil {
 		return err
 	}
+
 	loader := &unpack.Loader{
 		Store:               u.images,
 		Runtime:             unpacked,
@@ -383,10 +407,12 @@ func (u *up) startControl(pods func(context.Context) *podlookup.Lookup) error {
 			}
 		},
 	}
+
 	u.Run("loaded images", loader.Run)
 	if err := u.startRegistry(loader); err != nil {
 		return err
 	}
+
 	answers := control.NewBackend(control.Config{
 		Instance:         u.inst,
 		Settings:         u.cfg,
@@ -399,6 +425,7 @@ func (u *up) startControl(pods func(context.Context) *podlookup.Lookup) error {
 		Policies:         u.policies.Enforcer,
 		Log:              u.opt.Log,
 	})
+
 	answers.PausePodSync = u.holdKubelets
 	answers.Images = loader.ListImages
 	answers.LoadImages = loader.Load
@@ -408,9 +435,11 @@ func (u *up) startControl(pods func(context.Context) *podlookup.Lookup) error {
 		Images:  unpacked,
 		Untag:   u.containerd.Untag,
 	}.Remove
+
 	answers.Backup = func(ctx context.Context, w io.Writer) error {
 		return backup.WriteObjects(w, u.inst, u.cfg, u.api.Load().DumpObjects(ctx))
 	}
+
 	u.gate.SetHandler(answers.ReadOnlyMux())
 	socket, err := u.sockets.Listener("control", func() (net.Listener, error) {
 		return controlsocket.Listen(u.inst.ControlSocket(), u.opt.Owner.UID)
@@ -418,6 +447,7 @@ func (u *up) startControl(pods func(context.Context) *podlookup.Lookup) error {
 	if err != nil {
 		return err
 	}
+
 	u.Run("control socket", func(ctx context.Context) error { return controlsocket.Serve(ctx, socket, answers) })
 	return nil
 }

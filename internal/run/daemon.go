@@ -17,12 +17,14 @@ func (u *up) becomeService() {
 	if err := containerd.LowerOOMScores(u.containerdConfig()); err != nil {
 		u.opt.Log.Info("cannot lower the OOM score; without memory, the kernel may kill minato before a pod", "error", err)
 	}
+
 	if !systemd.Available() {
 		if u.cfg.ShutdownGracePeriod != 0 {
 			u.Printf("  warning: --shutdown-grace has no effect without systemd; run `minato down` before a shutdown")
 		}
 		return
 	}
+
 	ctx := context.WithoutCancel(u.Context()) // a signal must not leave running pods without their unit
 	if u.opt.Detached && systemd.InLoginSession() {
 		pids := append(containerd.PIDs(u.containerdConfig()), os.Getpid())
@@ -31,6 +33,7 @@ func (u *up) becomeService() {
 			u.Printf("  warning: the cluster may end when you log out: %v", err)
 		}
 	}
+
 	if err := teardown.InstallShutdownUnit(ctx, u.inst,
 		cmp.Or(u.cfg.ShutdownGracePeriod, instance.DefaultShutdownGracePeriod)); err != nil {
 		u.Printf("  warning: a shutdown will not stop the pods gracefully, so run `minato down` before it: %v", err)

@@ -15,6 +15,7 @@ func loadBalancerDefaults(c instance.Config) source.LoadBalancerDefaults {
 	for _, a := range c.HostAddrs() {
 		d.ReservedAddrs[a] = "this machine"
 	}
+
 	ranges := c.LoadBalancerRanges
 	if len(ranges) == 0 && !c.HostIsNode {
 		for _, f := range c.Families {
@@ -22,6 +23,7 @@ func loadBalancerDefaults(c instance.Config) source.LoadBalancerDefaults {
 			ranges = append(ranges, model.AddrRange{First: first, Last: last})
 		}
 	}
+
 	if c.HostIsNode {
 		d.NoPoolHint = "choose some of your network that your router does not give out, " +
 			"and start with `minato up --host --lb-range FIRST-LAST`, or name them in an IPAddressPool"

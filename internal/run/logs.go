@@ -17,6 +17,7 @@ const logPeriod = time.Second
 func (u *up) rotateLogs(ctx context.Context) error {
 	tick := time.NewTicker(logPeriod)
 	defer tick.Stop()
+
 	failing := false
 	for {
 		err := errors.Join(logfile.Rotate(u.inst.LogFile(), unix.Stdout, unix.Stderr),

@@ -31,6 +31,7 @@ func (u *up) startNetwork() error {
 	if err != nil {
 		return err
 	}
+
 	c := NetworkConfig(u.inst, u.cfg, u.opt.Log)
 	c.PolicyDenies = u.policies.denies
 	for i, n := range c.Nodes {
@@ -39,27 +40,33 @@ func (u *up) startNetwork() error {
 			c.Nodes[i].Disconnected = !fleet.IsLinkUp(was)
 		}
 	}
+
 	if u.network, err = nodes.Up(u.Context(), c); err != nil {
 		return err
 	}
+
 	u.OnClose(u.network.Close)
 	u.Run("host", func(ctx context.Context) error { return u.network.Run(ctx, u.reportHost) })
 	for _, n := range u.network.Notices {
 		u.Printf("  %s; run: %s", strings.TrimSuffix(n.Problem, "."), n.Command)
 	}
+
 	hidden, err := u.network.FindOverlaps(u.Context())
 	if err != nil {
 		return err
 	}
+
 	for _, f := range hidden {
 		u.Printf("  warning: %s", f.Text)
 	}
+
 	if err := u.saveConfig(); err != nil { // now that the ranges are known to be free
 		return err
 	}
 	if err := u.makeFleet(conditions); err != nil {
 		return err
 	}
+
 	for _, n := range u.fleet.Nodes {
 		if n.DNS, err = node.NewDNS(u.dnsConfig(n)); err != nil {
 			return fmt.Errorf("node %s: %w", n.Name, err)
@@ -110,10 +117,12 @@ func (u *up) makeFleet(conditions map[string]string) error {
 	if !u.cfg.HostIsNode {
 		c.WitnessAddr = u.cfg.HostAddrs()[0]
 	}
+
 	var err error
 	if c.HeartbeatKey, err = u.inst.HeartbeatKey(); err != nil {
 		return err
 	}
+
 	var all []model.Node
 	for i, n := range u.cfg.Nodes {
 		ns, err := u.network.Netns(n.Name)
@@ -122,6 +131,7 @@ func (u *up) makeFleet(conditions map[string]string) error {
 		}
 		all = append(all, model.Node{Name: n.Name, Addrs: n.Addrs, PodCIDRs: u.cfg.NodePodCIDRs(i), Netns: ns.Path()})
 	}
+
 	u.fleet, u.machineAddrs = fleet.New(c, all), u.findMachine()
 	return nil
 }
@@ -192,6 +202,7 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 		RangesFixed: established(inst, cfg),
 		Resolvers:   resolvers(cfg),
 	}
+
 	_, c.DNSZonePort = cfg.Zone()
 	for _, f := range cfg.Families {
 		family := nodes.Family{NodeCIDR: f.NodeCIDR, PodCIDR: f.PodCIDR, ServiceCIDR: f.ServiceCIDR}
@@ -200,6 +211,7 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 		}
 		c.Families = append(c.Families, family)
 	}
+
 	if cfg.HostIsNode {
 		c.DataPath = nodes.DataPath{
 			Addrs: cfg.DNSAddrs(),
@@ -207,6 +219,7 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 				policykernel.TableNames()...),
 		}
 	}
+
 	for i, n := range cfg.Nodes {
 		c.Nodes = append(c.Nodes, nodes.Node{
 			Name:     n.Name,

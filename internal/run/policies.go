@@ -63,6 +63,7 @@ func (u *up) openPolicies(writers statuswriter.API) (err error) {
 	if writers.Client, err = kube.NewClient(api.PrivilegedConfig()); err != nil {
 		return err
 	}
+
 	if u.cfg.NetworkPolicy == "" {
 		stored, err := kube.HasPolicies(u.Context(), writers.Client)
 		if err != nil {
@@ -73,16 +74,19 @@ func (u *up) openPolicies(writers statuswriter.API) (err error) {
 			return err
 		}
 	}
+
 	u.policies.warning.Store(new(u.cfg.NetworkPolicy.Warning()))
 	c := policies.Config{API: writers, Mode: u.cfg.NetworkPolicy, LastWriteVersion: api.LastWriteRevision}
 	if c.Sandboxes, err = u.containerd.ListSandboxes(u.Context()); err != nil {
 		return err
 	}
+
 	c.Sandboxes = slices.DeleteFunc(c.Sandboxes, func(s model.Sandbox) bool { // with hostNetwork, or of a removed node
 		return !slices.ContainsFunc(u.fleet.Nodes, func(n *fleet.Node) bool {
 			return model.PrefixesContain(n.PodCIDRs, s.Addrs[0])
 		})
 	})
+
 	for _, n := range u.fleet.Nodes {
 		c.Nodes = append(c.Nodes, kernel.Node{
 			Name:     n.Name,
@@ -91,6 +95,7 @@ func (u *up) openPolicies(writers statuswriter.API) (err error) {
 			Commit:   func(b *nfnl.Batch) error { return n.Services.Commit(b) },
 		})
 	}
+
 	u.policies.Enforcer, err = policies.New(c)
 	return err
 }

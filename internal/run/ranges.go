@@ -48,6 +48,7 @@ func (u *up) startRanges() error {
 	if err != nil {
 		return err
 	}
+
 	var services, guarded []netip.Prefix
 	var servers []netip.Addr
 	update := func(ctx context.Context) {
@@ -62,6 +63,7 @@ func (u *up) startRanges() error {
 			guarded = u.guardServiceRanges(wanted)
 		}
 	}
+
 	update(u.Context())
 	u.Run("Service ranges", func(ctx context.Context) error {
 		tick := time.NewTicker(rangesInterval)
@@ -76,6 +78,7 @@ func (u *up) startRanges() error {
 			update(ctx)
 		}
 	})
+
 	u.Run("ClusterIPs on the host", u.followClusterIPs)
 	return nil
 }
@@ -92,6 +95,7 @@ func (u *up) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 			})
 		}
 	}
+
 	u.board.SetFindings("Service ranges", failed...)
 	if len(failed) > 0 {
 		return nil
@@ -103,6 +107,7 @@ func (u *up) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 func (u *up) followClusterIPs(ctx context.Context) error {
 	changed, cancel := u.builder.Subscribe()
 	defer cancel()
+
 	for seen := model.EmptySnapshot(); ; {
 		next := u.builder.Current()
 		var removed []netip.Addr
@@ -117,10 +122,12 @@ func (u *up) followClusterIPs(ctx context.Context) error {
 				}
 			}
 		}
+
 		seen = next
 		if len(removed)+len(added) > 0 {
 			u.network.UpdateClusterIPs(removed, added)
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil

@@ -14,6 +14,7 @@ func (u *up) followRegistries() {
 	if u.cfg.RegistryHostsDir == "" {
 		return
 	}
+
 	var reported []status.Observation
 	report := func() {
 		var findings []status.Observation
@@ -21,17 +22,21 @@ func (u *up) followRegistries() {
 		if err != nil {
 			findings = append(findings, status.Observation{Part: "registries", Text: err.Error(), Broken: true})
 		}
+
 		for _, p := range problems {
 			findings = append(findings, status.Observation{Part: "registries", Text: p.String(), Broken: p.Broken})
 		}
+
 		for _, f := range findings {
 			if !slices.Contains(reported, f) {
 				u.opt.Log.Warn("the registry settings have a problem", "error", f.Text)
 			}
 		}
+
 		reported = findings
 		u.board.SetFindings("registries", findings...)
 	}
+
 	report()
 	u.Run("registry settings", func(ctx context.Context) error {
 		for {

@@ -32,18 +32,22 @@ func (u *up) clearFormerNodes() {
 func (u *up) clearNode(name string) error {
 	ctx, cancel := context.WithTimeout(u.Context(), waitLimit)
 	defer cancel()
+
 	runtime, _, err := u.containerd.ConnectCRI(ctx)
 	if err != nil {
 		return err
 	}
+
 	pods := kubelet.Shutdown{NodeName: name, Runtime: runtime, MaxGracePeriod: formerGrace}
 	if err := teardown.StopRemovedNodePods(ctx, u.inst, pods, u.Reporter); err != nil {
 		return err
 	}
+
 	dir := u.inst.NodeDir(name)
 	if err := kubelet.RemoveNodeSandboxes(ctx, runtime, name, dir, u.inst.CgroupRoot(), u.opt.Log); err != nil {
 		return err
 	}
+
 	client, err := kube.NewClient(u.api.Load().PrivilegedConfig())
 	if err != nil {
 		return err

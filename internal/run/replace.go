@@ -25,9 +25,11 @@ func (u *up) acquire(ctx context.Context) (unlock func(), replaced bool, err err
 		return nil, false, fmt.Errorf("%w; stop it with `minato down --name %s`, replace it with `minato up --replace`, or "+
 			"choose another --name", err, u.inst.Name)
 	}
+
 	if _, err := nodes.Preflight(NetworkConfig(u.inst, u.cfg, u.opt.Log)); err != nil {
 		return nil, false, fmt.Errorf("%w; the running process continues", err)
 	}
+
 	err = u.Step("old process to stop", func() error {
 		sockets, err := handover.Inherit(ctx, u.inst.HandoverSocket())
 		if err == nil {
@@ -42,6 +44,7 @@ func (u *up) acquire(ctx context.Context) (unlock func(), replaced bool, err err
 	if err != nil {
 		return nil, false, err
 	}
+
 	if unlock, err = u.inst.Lock(); err != nil {
 		u.sockets.Close()
 	}
@@ -53,6 +56,7 @@ func (u *up) acquire(ctx context.Context) (unlock func(), replaced bool, err err
 func (u *up) succeed() error {
 	late, cancel := busy.WithTimeout(context.Background(), waitLimit, os.Getpid())
 	defer cancel()
+
 	for _, n := range u.fleet.Nodes {
 		for !n.View.IsFrozen() && !n.Services.IngressPortsKnown() {
 			select {
@@ -65,6 +69,7 @@ func (u *up) succeed() error {
 			}
 		}
 	}
+
 	if err := u.sockets.NotifyReady(); err != nil {
 		u.opt.Log.Warn("the replaced process was not told to end", "error", err)
 	}

@@ -115,9 +115,11 @@ type up struct {
 // ran before continue to run, and nothing else is left.
 func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Options) (*RunningInstance, error) {
 	defer heap.RelaxGCForStartup()()
+
 	if err := inst.MakeDirs(); err != nil {
 		return nil, err
 	}
+
 	u := &up{
 		inst:     inst,
 		cfg:      cfg,
@@ -127,6 +129,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		board:    new(status.Board),
 		limits:   connlimit.New(opt.Log, baseMemory),
 	}
+
 	u.policies.ready = make(chan struct{})
 	u.spool = spool.New(inst.StateDir, spool.Limits{Files: u.limits.Budget.SpareFiles}, opt.Log)
 	u.Printf("minato: instance %s, %s, state in %s", inst.Name, plural.Count(len(cfg.Nodes), "node"), inst.StateDir)
@@ -134,6 +137,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	if err != nil {
 		return nil, err
 	}
+
 	u.sockets.WrapListeners(u.limits.Listener)
 	u.Process = lifecycle.New(ctx, u.sockets, opt.Log)
 	u.OnClose(unlock)
@@ -147,15 +151,18 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 			}
 		}
 	})
+
 	if err := u.start(); err != nil {
 		if cause := u.Err(); cause != nil {
 			err = cause // the component that ended says more than those that waited for it
 		}
+
 		failed = true
 		u.Stop()
 		if late := progress.RunWithTimeout("the cleanup", waitLimit, func() error { u.Shutdown(); return nil }); late != nil {
 			return nil, fmt.Errorf("%w; then %w, so run `minato down --name %s`", err, late, inst.Name)
 		}
+
 		u.sockets.Close()
 		if replaced && ctx.Err() != nil { // after a failure, the command starts the replaced program again
 			u.Printf("the replaced process has ended too; pods continue to run. To start the cluster again: minato up --name %s",
@@ -163,9 +170,11 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		}
 		return nil, err
 	}
+
 	if opt.OnReady != nil {
 		opt.OnReady()
 	}
+
 	u.Printf("ready in %s", u.Elapsed())
 	r := &RunningInstance{done: make(chan struct{}), sockets: u.sockets}
 	go func() {
@@ -185,6 +194,7 @@ func (u *up) start() error {
 	if err := u.chooseAPIPort(); err != nil {
 		return err
 	}
+
 	u.published = publish.Ports{Process: u.Process, Sockets: u.sockets, Board: u.board, Log: u.opt.Log}
 	if err := u.published.Open(u.cfg); err != nil {
 		return err
@@ -192,12 +202,14 @@ func (u *up) start() error {
 	if err := u.Step("network", u.startNetwork); err != nil {
 		return err
 	}
+
 	lan := control.LANDialer{
 		Settings:  u.cfg,
 		Interface: nodes.HostLinkName(u.inst.Name),
 		Source:    u.builder,
 		Fleet:     u.fleet,
 	}
+
 	u.gate = publish.NewGate(u.Context(), lan)
 	others := make(chan error, 2)
 	go func() { others <- u.Step("containerd", u.startRuntime) }()
@@ -209,6 +221,7 @@ func (u *up) start() error {
 	if err := progress.RunWithTimeout("the kubelets and controllers to start", waitLimit, u.startCluster); err != nil {
 		return err
 	}
+
 	u.published.Forward(lan)
 	names := zone.Server{
 		Instance: u.inst,
@@ -221,6 +234,7 @@ func (u *up) start() error {
 	if err := names.Start(u.Process, waitLimit); err != nil {
 		return err
 	}
+
 	err = u.Step("nodes ready", func() error { return u.fleet.AwaitReady(u.Context(), u.Reporter) })
 	if errors.Is(err, fleet.ErrNotReady) {
 		return fmt.Errorf("%w; see %s and `minato doctor`", err, u.inst.LogFile())
@@ -228,12 +242,14 @@ func (u *up) start() error {
 	if err != nil {
 		return err
 	}
+
 	u.policies.awaitStored(u.Context(), u.Reporter)
 	for _, f := range u.board.Findings() {
 		if f.Broken {
 			u.Printf("  problem: %s", f.Text)
 		}
 	}
+
 	u.Run("free memory", heap.ReleaseWhenIdle)
 	if err := progress.RunWithTimeout("the kubeconfig to be written", waitLimit, u.writeKubeconfig); err != nil {
 		return err
@@ -241,10 +257,12 @@ func (u *up) start() error {
 	if warning, _ := u.api.Load().CheckCertificates(); warning != "" {
 		u.Printf("  warning: %s", warning)
 	}
+
 	u.Run("certificates", u.followCertificates)
 	if err := u.succeed(); err != nil {
 		return err
 	}
+
 	u.gate.Open()
 	u.clearFormerNodes()
 	return nil

@@ -27,6 +27,7 @@ func (u *up) startRuntime() (err error) {
 	if err := container.DelegateCgroup(); err != nil {
 		return err
 	}
+
 	u.becomeService()
 	if u.images, err = images.Open(u.inst.ImagesDir(), u.opt.Log); err != nil {
 		return err
@@ -34,21 +35,25 @@ func (u *up) startRuntime() (err error) {
 	if err := u.images.EnsurePauseImage(); err != nil {
 		return err
 	}
+
 	mirror, err := u.sockets.Listener("image mirror",
 		func() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") })
 	if err != nil {
 		return fmt.Errorf("listen for the image mirror: %w", err)
 	}
+
 	key, err := u.inst.MirrorKey()
 	if err != nil {
 		return err
 	}
+
 	authorization := "Bearer " + hex.EncodeToString(key)
 	u.runHTTP("image mirror", mirror, u.images.MirrorHandler(authorization))
 	socket, err := u.sockets.Listener("cni", func() (net.Listener, error) { return listenRoot(u.inst.CNISocket()) })
 	if err != nil {
 		return err
 	}
+
 	u.runHTTP("pod attachment", socket,
 		cni.Handler(attach.Attacher{
 			Network:         u.network,
@@ -57,6 +62,7 @@ func (u *up) startRuntime() (err error) {
 			ServiceRanges:   u.cfg.ServiceCIDRs(),
 			WaitForEnforcer: u.policies.await,
 		}, u.opt.Log))
+
 	c := u.containerdConfig()
 	c.RegistryHostsDir = u.cfg.RegistryHostsDir
 	c.MirrorURL = "http://" + mirror.Addr().String()
@@ -67,6 +73,7 @@ func (u *up) startRuntime() (err error) {
 	if u.containerd, err = containerd.Start(u.Context(), c); err != nil {
 		return err
 	}
+
 	u.OnClose(u.containerd.Close)
 	u.followRegistries()
 	return nil
@@ -89,6 +96,7 @@ func (u *up) startRegistry(loader *unpack.Loader) error {
 	if err != nil {
 		return err
 	}
+
 	host := ""
 	if port := u.cfg.RegistryPort; port != 0 {
 		host = fmt.Sprintf("localhost:%d", port)
@@ -99,6 +107,7 @@ func (u *up) startRegistry(loader *unpack.Loader) error {
 		}
 		u.runHTTP("image registry", l, &images.Registry{Store: u.images, Host: host, OnPush: loader.UnpackPushed})
 	}
+
 	u.Run("address of the image registry", func(ctx context.Context) error {
 		if err := images.PublishRegistryHost(ctx, client, api.Informers().Core().V1().ConfigMaps(), host); err != nil {
 			u.opt.Log.Warn("development tools do not find the image registry by themselves", "error", err)
@@ -140,6 +149,7 @@ func (u *up) startEvictor() (*kubelet.Evictor, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	collector := &imagegc.Collector{
 		Runtime:    runtime,
 		Images:     unpacked,
@@ -148,6 +158,7 @@ func (u *up) startEvictor() (*kubelet.Evictor, error) {
 		OnRemove:   u.images.Remove,
 		StatDisk:   func() (imagegc.DiskStats, error) { return imagegc.StatDisk(u.inst.ContainerdDir()) },
 	}
+
 	u.Run("garbage of images", collector.Run)
 	return kubelet.NewEvictor(u.inst.StateDir, collector, u.opt.Log)
 }

@@ -30,6 +30,7 @@ func addressRequest(o *corev1.Service, own annotation.Values, w *model.Warnings)
 	if o.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return model.AddressRequest{}
 	}
+
 	r := model.AddressRequest{
 		Pool:               metalLBAnnotation(o, "address-pool"),
 		SharingKey:         metalLBAnnotation(o, "allow-shared-ip"),
@@ -40,6 +41,7 @@ func addressRequest(o *corev1.Service, own annotation.Values, w *model.Warnings)
 		StatusAuthor:       statusAuthor(o),
 		LastResort:         own.Enabled(model.LastResortAnnotation),
 	}
+
 	r.Addrs, r.Problem = askedAddrs(o.Spec.LoadBalancerIP, metalLBAnnotation(o, "loadBalancerIPs"))
 	if r.Problem != "" {
 		w.Addf("%s", r.Problem)
@@ -68,11 +70,13 @@ func unreadAnnotations(o *corev1.Service) model.Findings {
 				annotationPrefixes[0], a[1]))
 		}
 	}
+
 	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
 	if o.Annotations[ranges] != "" && len(o.Spec.LoadBalancerSourceRanges) == 0 {
 		w.Add(model.SettingIgnored.Sharedf("minato keeps no client out because of annotation %s; use "+
 			"spec.loadBalancerSourceRanges", ranges))
 	}
+
 	var unknown []string
 	for key := range o.Annotations {
 		for _, prefix := range annotationPrefixes {
@@ -81,6 +85,7 @@ func unreadAnnotations(o *corev1.Service) model.Findings {
 			}
 		}
 	}
+
 	if len(unknown) > 0 {
 		w.Add(model.SettingIgnored.Sharedf("annotation %s has no effect; MetalLB's annotations are %s", slices.Min(unknown),
 			strings.Join(knownAnnotations[:3], ", ")))
@@ -93,12 +98,14 @@ func askedAddrs(field, list string) (addrs []netip.Addr, problem string) {
 	if list == "" && field == "" {
 		return nil, ""
 	}
+
 	what := "loadBalancerIP"
 	given := []string{field}
 	if list != "" {
 		what = "annotation loadBalancerIPs"
 		given = strings.Split(list, ",")
 	}
+
 	for _, s := range given {
 		a, ok := parseAddr(s)
 		switch {
@@ -109,6 +116,7 @@ func askedAddrs(field, list string) (addrs []netip.Addr, problem string) {
 		}
 		addrs = append(addrs, a)
 	}
+
 	if a, ok := parseAddr(field); field != "" && (!ok || !slices.Contains(addrs, a)) {
 		return nil, fmt.Sprintf("loadBalancerIP %q and annotation loadBalancerIPs %q ask for different addresses",
 			field, list)

@@ -22,10 +22,12 @@ func (w *world) commitAgents(e *model.Editor) {
 	if slices.Equal(now, w.agents.slices) && w.agents.nodes == len(w.Restrictions.AgentNodes) {
 		return
 	}
+
 	change := map[string]int{}
 	for _, node := range w.Restrictions.AgentNodes[w.agents.nodes:] {
 		change[node]++
 	}
+
 	countAgents(change, w.agents.slices, now, -1)
 	countAgents(change, now, w.agents.slices, +1)
 	for node, by := range change {

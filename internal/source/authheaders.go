@@ -24,6 +24,7 @@ func (w *world) joinAuthHeaders(i *model.Ingress) {
 	if name == (model.ObjectName{}) {
 		return
 	}
+
 	found := cmp.Or(w.Headers.known[name], MissingHeadersConfigMap(name, nil))
 	headers, err := nginx.ParseAuthHeaders(found.data)
 	if found.missing {
@@ -33,6 +34,7 @@ func (w *world) joinAuthHeaders(i *model.Ingress) {
 		i.FailClosed(fmt.Sprintf("%sauth-proxy-set-headers (ConfigMap %s: %v)", nginx.AnnotationPrefix, name, err))
 		return
 	}
+
 	access, external := *i.Policy().Access, *i.Policy().Access.External
 	external.RequestHeaders = append(headers, external.RequestHeaders...)
 	i.EditPolicy().Access = &access

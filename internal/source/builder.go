@@ -73,10 +73,12 @@ func NewBuilder() *Builder {
 func (b *Builder) Update(edit func(*Batch)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	edit(&b.world.Batch)
 	if !b.world.complete() {
 		return
 	}
+
 	last := b.joined
 	b.joined = b.world.next(last)
 	switch {

@@ -22,10 +22,12 @@ func (s *SecretObject) readAuthorities() (*model.CABundle, error) {
 	if len(bytes.TrimSpace(s.cas)) == 0 {
 		return nil, errNoCAs
 	}
+
 	cas, err := parsePEM(s.cas, x509.ParseCertificate)
 	if err != nil {
 		return nil, fmt.Errorf("its ca.crt is invalid: %w", err)
 	}
+
 	a := &model.CABundle{All: x509.NewCertPool()}
 	for _, ca := range cas {
 		a.All.AddCert(ca)
@@ -38,10 +40,12 @@ func (s *SecretObject) readAuthorities() (*model.CABundle, error) {
 		}
 		a.Roots.AddCert(ca)
 	}
+
 	if s.Certificate != nil {
 		more, _ := x509.ParseCertificates(bytes.Join(s.Certificate.Chain[1:], nil)) // invalid ones vouch for nobody
 		a.Intermediates = append(a.Intermediates, more...)
 	}
+
 	if len(s.revoked) > 0 {
 		if a.Revocations, err = parsePEM(s.revoked, x509.ParseRevocationList); err != nil {
 			return nil, fmt.Errorf("its ca.crl is invalid: %w", err)
@@ -93,13 +97,16 @@ func (w *world) authoritiesFor(i *model.Ingress, name model.ObjectName) (*model.
 	case w.Restrictions.TakeOverAll:
 		return nil, nil, nil
 	}
+
 	if w.Secrets.known[name] == nil {
 		i.EditPolicy().TLS.SecretsByName = append(slices.Clip(i.Policy().TLS.SecretsByName), name)
 	}
+
 	s := w.secret(name)
 	if s.authorities == nil {
 		return nil, nil, errors.New(s.Problem)
 	}
+
 	a, err := s.authorities()
 	if err == nil && a.Roots == nil {
 		i.Findings.Add(model.SecretUnusable.Sharedf("no certificate is valid for Secret %s, because its ca.crt has no "+

@@ -85,10 +85,12 @@ func (c *claims) add(r *record) {
 			c.holder[k] = r
 			continue
 		}
+
 		loser := r
 		if k.order(r, h) < 0 {
 			c.holder[k], loser = r, h
 		}
+
 		i, _ := slices.BinarySearchFunc(c.rivals[k], loser, k.order)
 		c.rivals[k] = slices.Insert(c.rivals[k], i, loser)
 		c.touched[loser] = struct{}{}
@@ -114,6 +116,7 @@ func (c *claims) remove(r *record) {
 			c.touched[waiting[0]] = struct{}{}
 			waiting = slices.Delete(waiting, 0, 1)
 		}
+
 		c.contested = true
 		c.rivals[k] = waiting
 		if len(waiting) == 0 {
@@ -160,6 +163,7 @@ func (c *claims) conflicts() []model.Conflict {
 			})
 		}
 	}
+
 	for k, owner := range c.system {
 		if c.holder[k] == nil || c.owner(k) == "" {
 			continue

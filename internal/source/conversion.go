@@ -46,6 +46,7 @@ func Convert[O metav1.Object, T any](o O, convert func(O) (T, bool)) Conversion[
 		}
 		err = bug("read it", p)
 	}
+
 	if err != nil {
 		r.err, r.failed = err, &failure{o, model.QuarantinedObject{Object: objectOf(o), Failure: err.Error()}}
 	}
@@ -94,6 +95,7 @@ func Store[T any](b *Batch, s *Objects[T], r Conversion[T]) {
 		}
 		b.unread[s][r.name] = aside
 	}
+
 	if r.ok {
 		s.Set(r.value)
 	} else {

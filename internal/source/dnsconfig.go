@@ -59,6 +59,7 @@ func dnsConfig(main, custom *DNSConfigMap) *model.DNSConfig {
 	if main != nil {
 		c.Corefile = main.data["Corefile"]
 	}
+
 	for _, m := range []*DNSConfigMap{main, custom} {
 		if m == nil {
 			continue
@@ -67,6 +68,7 @@ func dnsConfig(main, custom *DNSConfigMap) *model.DNSConfig {
 			c.Custom[file], c.ConfigMaps[file] = text, m.name.Name
 		}
 	}
+
 	delete(c.Custom, "Corefile")
 	delete(c.ConfigMaps, "Corefile")
 	if c.Corefile == "" && len(c.Custom) == 0 {

@@ -46,6 +46,7 @@ func ConvertEndpointSlice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bo
 	if svc == "" {
 		return nil, false
 	}
+
 	sl := &model.BackendSlice{Name: o.Name, IPv6: o.AddressType == discoveryv1.AddressTypeIPv6, ManagedBy: managedBy(o)}
 	out = &SliceObject{
 		Service:  model.ServiceName{Namespace: o.Namespace, Name: svc},
@@ -58,10 +59,12 @@ func ConvertEndpointSlice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bo
 			"(addressType FQDN), and connections need addresses", o.Name)}
 		return out, true
 	}
+
 	var w model.Warnings
 	if t, err := time.Parse(time.RFC3339Nano, o.Annotations[corev1.EndpointsLastChangeTriggerTime]); err == nil {
 		sl.TriggeredAt = t
 	}
+
 	sl.Shares = o.Annotations[SharesAnnotation]
 	ports := slicePorts(o.Ports)
 	sl.Backends = make([]model.Backend, 0, len(o.Endpoints)*len(ports))
@@ -77,6 +80,7 @@ func ConvertEndpointSlice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bo
 			sl.Backends = append(sl.Backends, b)
 		}
 	}
+
 	out.Findings = w.All()
 	return out, true
 }
@@ -119,6 +123,7 @@ func slicePorts(all []discoveryv1.EndpointPort) []slicePort {
 			out = append(out, slicePort{*p.Name, number, protocol})
 		}
 	}
+
 	if len(out) == 0 {
 		return []slicePort{{}}
 	}
@@ -133,11 +138,13 @@ func endpoint(o *discoveryv1.EndpointSlice, e *discoveryv1.Endpoint, ipv6 bool, 
 		w.Addf("EndpointSlice %s has an endpoint without an address", o.Name)
 		return model.Backend{}, netip.Addr{}, false
 	}
+
 	addr, ok := parseAddr(e.Addresses[0])
 	if !ok || addr.Is6() != ipv6 {
 		w.Addf("EndpointSlice %s has an endpoint %q, which is not an %s address", o.Name, e.Addresses[0], o.AddressType)
 		return model.Backend{}, netip.Addr{}, false
 	}
+
 	b := model.Backend{
 		Ready:       ptr.Deref(e.Conditions.Ready, true),
 		Serving:     ptr.Deref(e.Conditions.Serving, true),
@@ -149,6 +156,7 @@ func endpoint(o *discoveryv1.EndpointSlice, e *discoveryv1.Endpoint, ipv6 bool, 
 	if t := e.TargetRef; t != nil && t.Kind == "Pod" {
 		b.Pod = t.Namespace + "/" + t.Name
 	}
+
 	if h := e.Hints; h != nil {
 		b.Hints = new(model.Hints)
 		for _, z := range h.ForZones {

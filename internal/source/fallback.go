@@ -141,9 +141,11 @@ func closedUnread(o *networkingv1.Ingress) (closed *model.Ingress, instead strin
 			i = ingress.Convert(plain)
 		}
 	})
+
 	if i != nil && !ingress.MayRestrictHosts(o) {
 		return ingress.FailClosedPaths(i), pathsClosed
 	}
+
 	if i == nil {
 		i = &model.Ingress{
 			Name:    model.NameOf(o),
@@ -172,9 +174,11 @@ func fallbacksForUnplanned(p model.SnapshotPart, newest, good *model.Snapshot) [
 	service := func(s *model.Service, instead string) []fallback {
 		return []fallback{{func(e *model.Editor) { e.SetService(s) }, instead}}
 	}
+
 	closed := func(i *model.Ingress, instead string) fallback {
 		return fallback{func(e *model.Editor) { e.SetIngress(i) }, instead}
 	}
+
 	switch p.Kind {
 	case model.ServicePart:
 		s, last := newest.Service(p.Name), good.Service(p.Name)

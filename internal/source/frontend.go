@@ -20,11 +20,13 @@ func loadBalancers(s *model.Service, given []corev1.LoadBalancerIngress, w *mode
 		if in.IP == "" {
 			continue
 		}
+
 		a, ok := parseAddr(in.IP)
 		if !ok {
 			w.Addf("load balancer address %q is not an address", in.IP)
 			continue
 		}
+
 		s.LoadBalancerAddrs = append(s.LoadBalancerAddrs, a)
 		vip := in.IPMode == nil || *in.IPMode == corev1.LoadBalancerIPModeVIP
 		if vip && usable(s, "load balancer address", a, w) {
@@ -80,18 +82,22 @@ func frontends(s *model.Service, balancers, externals []netip.Addr) []model.Fron
 				out = append(out, f)
 			}
 		}
+
 		for _, a := range s.ClusterIPs {
 			add(model.ClusterIP, a, p.Port)
 		}
+
 		if p.NodePort != 0 && hasFamily(s, false) {
 			add(model.NodePort, netip.IPv4Unspecified(), p.NodePort)
 		}
 		if p.NodePort != 0 && hasFamily(s, true) {
 			add(model.NodePort, netip.IPv6Unspecified(), p.NodePort)
 		}
+
 		for _, a := range balancers {
 			add(model.LoadBalancer, a, p.Port)
 		}
+
 		for _, a := range externals {
 			add(model.ExternalIP, a, p.Port)
 		}

@@ -130,6 +130,7 @@ func (w *world) commitGateways(out *model.GatewayAPI) {
 			return
 		}
 	}
+
 	var unread []string
 	for kind, s := range w.GatewayAPI {
 		if s.refused {
@@ -142,6 +143,7 @@ func (w *world) commitGateways(out *model.GatewayAPI) {
 			w.gateways.Set(model.ObjectRef{Kind: kind, ObjectName: name}, s.known[name])
 		}
 	}
+
 	slices.Sort(unread)
 	w.gateways.SetUnreadableKinds(unread)
 	w.gateways.Commit(w.cluster(), out)

@@ -75,6 +75,7 @@ func (w *world) joinHeaders(i *model.Ingress) {
 	if i.Policy().HeadersConfigMap == (model.ObjectName{}) {
 		return
 	}
+
 	found := cmp.Or(w.Headers.known[i.Policy().HeadersConfigMap],
 		MissingHeadersConfigMap(i.Policy().HeadersConfigMap, nil))
 	headers := found.headers
@@ -87,11 +88,13 @@ func (w *world) joinHeaders(i *model.Ingress) {
 			problem = "only standard ones are used of a ConfigMap in another namespace"
 		}
 	}
+
 	i.EditPolicy().ResponseHeaders = slices.Concat(i.Policy().ResponseHeaders, headers)
 	if problem != "" {
 		i.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s",
 			i.Policy().HeadersConfigMap, problem))
 	}
+
 	unlisted := func(name string) bool { return !slices.Contains(i.TakenOverConfig.Headers.Allowed, name) }
 	if i.TakenOverConfig != nil && slices.ContainsFunc(slices.Collect(maps.Keys(found.data)), unlisted) {
 		i.Findings.Add(model.SettingIgnored.Findingf("unlike minato, ingress-nginx answers with error 503, because its key "+

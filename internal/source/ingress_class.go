@@ -20,6 +20,7 @@ func (w *world) settingsOf(class string, configMap *nginx.GlobalConfig) *nginx.G
 	if w.Restrictions.NoExternalNames { // also for its streams and snippets
 		all = append(slices.Clip(flags), "--disable-svc-external-name")
 	}
+
 	g := cmp.Or(configMap, new(nginx.GlobalConfig)).ForClass(class, all, w.Restrictions.ClassDefaults(class), w.namedMap)
 	program := w.programOf(class)
 	g.MaybeOtherController = isOtherController(program) ||
@@ -31,6 +32,7 @@ func (w *world) settingsOf(class string, configMap *nginx.GlobalConfig) *nginx.G
 			g.Findings.Add(model.SecretUnusable.Sharedf("%s", unusableDefault(s)))
 		}
 	}
+
 	w.Restrictions.placeController(&g.ProxyConfig)
 	return g
 }

@@ -126,10 +126,12 @@ func (w *world) renewControllers(classes, configMaps, secrets func(model.ObjectN
 	if !c.read && w.controllersRead() {
 		c.read, changed = true, true
 	}
+
 	for _, list := range c.lists {
 		stale = len(list.changed) > 0 || stale
 		list.all()
 	}
+
 	if stale {
 		c.before = c.byClass
 		c.byClass = nil
@@ -146,6 +148,7 @@ func (w *world) joinController(i *model.Ingress) {
 	if other := w.IngressClasses.known[model.ObjectName{Name: i.SpecClassName}]; other != nil && !other.Served {
 		c = w.controllerOfBoth(i.Class, i.SpecClassName)
 	}
+
 	ingress.ReparseAnnotations(i, c.settings)
 	i.AllowTargetPorts = !w.Restrictions.TakeOverAll || (c.settings != nil && !c.settings.MaybeOtherController)
 	i.FromOtherController = !i.AllowTargetPorts || isOtherController(w.programOf(i.Class))
@@ -158,11 +161,13 @@ func (w *world) joinController(i *model.Ingress) {
 	if c.settings == nil {
 		return
 	}
+
 	i.TakenOverConfig = &c.settings.ProxyConfig
 	access, closed := c.settings.EffectiveAccess(i.Policy().Access, i.Overrides)
 	if access != i.Policy().Access {
 		i.EditPolicy().Access = access
 	}
+
 	if len(closed) > 0 {
 		where := "its class"
 		if c.global != nil {
@@ -171,9 +176,11 @@ func (w *world) joinController(i *model.Ingress) {
 		i.EditProtection().ConfigMapReasons = []string{fmt.Sprintf("minato cannot give the protection that these keys of %s "+
 			"ask for: %s; remove them if everybody may have access", where, strings.Join(closed, ", "))}
 	}
+
 	if w.Restrictions.TrustsProxies { // minato's own flags decide
 		return
 	}
+
 	everybody := func(p netip.Prefix) bool { return p.Bits() == 0 }
 	a := i.Policy().Access
 	e := i.TakenOverConfig.TrustedProxies
@@ -205,6 +212,7 @@ func (w *world) controllerOf(class string) controller {
 	if !c.read {
 		return controller{unknown: "the ConfigMap of ingress-nginx has not been read yet"}
 	}
+
 	found, ok := c.byClass[class]
 	if ok {
 		return found
@@ -212,12 +220,14 @@ func (w *world) controllerOf(class string) controller {
 	if c.byClass == nil {
 		c.byClass = map[string]controller{}
 	}
+
 	found = w.findController(class)
 	if was := c.before[class]; was.settings != nil && was.global == found.global {
 		found.settings = was.settings
 	} else {
 		found.settings = w.settingsOf(class, found.global)
 	}
+
 	c.byClass[class] = found
 	if found.unknown == "" {
 		c.last[class] = found.global
@@ -230,6 +240,7 @@ func (w *world) findController(class string) controller {
 	for _, q := range w.Restrictions.queriesOf(class) {
 		maps.Copy(all, w.NginxConfigMaps(q).known)
 	}
+
 	if m := all[model.ObjectName{}]; m != nil {
 		if w.Restrictions.TakeOverAll { // minato's own account may be able to
 			return controller{warning: "the ConfigMap of ingress-nginx may protect or close this Ingress, but it cannot be " +
@@ -238,6 +249,7 @@ func (w *world) findController(class string) controller {
 		return controller{unknown: fmt.Sprintf("minato may not read the ConfigMap of ingress-nginx, which may ask for "+
 			"protection (%s); allow it, or %s", m.refused, nameTheConfigMap)}
 	}
+
 	last := w.controllers.last[class]
 	name, named := w.Restrictions.ClassConfigMap(class)
 	var found controller
@@ -246,6 +258,7 @@ func (w *world) findController(class string) controller {
 	} else if !named {
 		found = chooseConfigMap(class, w.IngressClasses.known[model.ObjectName{Name: class}], all, last)
 	}
+
 	switch {
 	case found.global != nil || found.unknown != "":
 	case last != nil && len(last.AccessControlKeys) > 0 && all[last.ConfigMap] == nil:
@@ -274,6 +287,7 @@ func chooseConfigMap(class string, c *IngressClassObject, all map[model.ObjectNa
 	if isOtherController(c.controller) {
 		return controller{}
 	}
+
 	standard := c.controller == "k8s.io/ingress-nginx" || (c.controller == "" && class == "nginx")
 	var certain, trusted, others, otherReleases []*nginx.GlobalConfig
 	for _, name := range slices.SortedFunc(maps.Keys(all), model.ObjectName.Compare) {
@@ -297,22 +311,26 @@ func chooseConfigMap(class string, c *IngressClassObject, all map[model.ObjectNa
 			others = append(others, g)
 		}
 	}
+
 	if len(certain) > 0 {
 		trusted = certain
 		others = nil
 	}
+
 	switch {
 	case len(trusted) > 1:
 		trusted, others = nil, append(trusted, others...)
 	case len(trusted) == 0 && last == nil && c.namespace == "": // the label of the class may not be that of a release
 		others = append(others, otherReleases...)
 	}
+
 	var doubtful []string
 	for _, g := range others {
 		if len(g.AccessControlKeys) > 0 {
 			doubtful = append(doubtful, fmt.Sprintf("%s (%s)", g.ConfigMap, strings.Join(g.AccessControlKeys, ", ")))
 		}
 	}
+
 	switch {
 	case len(doubtful) > 0:
 		return controller{unknown: fmt.Sprintf("minato cannot tell whether the protection in ConfigMap %s is for class "+

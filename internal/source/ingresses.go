@@ -16,6 +16,7 @@ func (w *world) commitIngresses(e *model.Editor) {
 	if !w.Ingresses.listed || !w.IngressClasses.listed || !w.Secrets.listed {
 		return
 	}
+
 	e.SetDefaultCertificate(w.defaultCertificate())
 	for name := range w.staleIngresses() {
 		i := w.Ingresses.known[name]
@@ -27,6 +28,7 @@ func (w *world) commitIngresses(e *model.Editor) {
 		}
 		w.adopted.set(name, i)
 	}
+
 	e.SetTakenOverConfigs(w.takenOver())
 	e.SetClassParameters(w.classParameters())
 	if !w.ingressesKnown && w.referencesRead() {
@@ -42,12 +44,14 @@ func (w *world) staleIngresses() map[model.IngressName]struct{} {
 		w.referrers.replace(old, w.Ingresses.known[name])
 		stale[name] = struct{}{}
 	}
+
 	addReferrers := func(kind referenceKind, names iter.Seq[model.ObjectName]) {
 		for name := range names {
 			maps.Copy(stale, w.referrers[reference{kind, name}])
 			maps.Copy(stale, w.adopted.referrers[reference{kind, name}])
 		}
 	}
+
 	classes := w.IngressClasses.changes()
 	secrets := w.Secrets.changes()
 	maps.Copy(secrets, w.NamedSecrets.changes())
@@ -62,6 +66,7 @@ func (w *world) staleIngresses() map[model.IngressName]struct{} {
 	if _, changed := secrets[w.Restrictions.DefaultCertificate]; changed {
 		maps.Copy(stale, w.referrers[reference{kind: toDefaultCertificate}])
 	}
+
 	if w.renewControllers(hasKey(classes), hasKey(configMaps), hasKey(secrets)) { // rare, and usually for all Ingresses
 		w.gateways.Invalidate(model.ObjectRef{Kind: gateway.KindStreams})
 		for name, i := range w.Ingresses.known {
@@ -130,6 +135,7 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 	if i.Class == "" {
 		out.Class = w.defaultClass()
 	}
+
 	c := w.IngressClasses.known[model.ObjectName{Name: out.Class}]
 	foreign := c == nil || !c.Served
 	out.TakenOver = w.Restrictions.TakeOverAll || (w.Restrictions.TakesOver(out.Class) && foreign)
@@ -139,16 +145,19 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 		out.Passthrough = false
 		return &out
 	}
+
 	out.TLS = slices.Clone(i.TLS)
 	if out.TakenOver && foreign {
 		w.joinController(&out)
 		w.Restrictions.placeIngress(&out)
 	}
+
 	w.joinParameters(&out)
 	if why := leftOut(&out); why != "" {
 		out.Served, out.Passthrough, out.Findings = false, false, model.Findings{model.ClassUnserved.Sharedf("%s", why)}
 		return &out
 	}
+
 	out.NoExternalNames = w.Restrictions.NoExternalNames ||
 		(out.TakenOverConfig != nil && out.TakenOverConfig.Flags.NoExternalNames)
 	w.allowPassthrough(&out)
@@ -156,6 +165,7 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 	if w.Restrictions.TakeOverAll {
 		return &out
 	}
+
 	w.joinPasswords(&out)
 	w.joinHeaders(&out)
 	w.joinAuthHeaders(&out)
@@ -169,6 +179,7 @@ func (w *world) allowPassthrough(i *model.Ingress) {
 		(i.TakenOverConfig != nil && i.TakenOverConfig.Flags.SSLPassthrough) {
 		return
 	}
+
 	i.Passthrough = false
 	if w.Restrictions.TakeOverAll { // nobody knows the flags with which minato would run
 		i.Findings.Add(model.SettingIgnored.Sharedf("annotation " + nginx.AnnotationPrefix +
@@ -176,6 +187,7 @@ func (w *world) allowPassthrough(i *model.Ingress) {
 			"--ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough)"))
 		return
 	}
+
 	i.Findings.Add(model.SettingIgnored.Sharedf("annotation " + nginx.AnnotationPrefix +
 		"ssl-passthrough has no effect without " +
 		"the flag --ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough), so TLS ends at the proxy"))
@@ -194,14 +206,17 @@ func (w *world) joinCertificates(i *model.Ingress) {
 			problem = unusableDefault(w.secret(c.Flags.DefaultCertificate))
 		}
 	}
+
 	if problem != "" && slices.ContainsFunc(i.TLS, unnamed) {
 		i.Findings.Add(model.SecretUnusable.Sharedf("%s", problem))
 	}
+
 	for k := range i.TLS {
 		t := &i.TLS[k]
 		if unnamed(*t) {
 			continue
 		}
+
 		name := model.ObjectName{Namespace: i.Name.Namespace, Name: t.Secret}
 		s := w.secret(name)
 		t.Certificate = s.Certificate

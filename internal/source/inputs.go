@@ -31,6 +31,7 @@ var AllComponents = Components{true, true, true, true, true}
 func Inputs(j Components, p AdminRestrictions, balancing LoadBalancerDefaults) []Input {
 	nodes := NodeInput("")
 	nodes.Omitted = !j.Nodes
+
 	// DNS needs the names of namespaces. Pools and listeners select them by their labels.
 	namespaces := Input{
 		Kind:      NamespaceKind,
@@ -40,6 +41,7 @@ func Inputs(j Components, p AdminRestrictions, balancing LoadBalancerDefaults) [
 		namespaces.Omitted = !j.Gateways
 		namespaces.OnForbidden = ForbiddenIgnore
 	}
+
 	all := []Input{
 		{Kind: ServiceKind, Converter: every(ConvertService, func(b *Batch) *Objects[*ServiceObject] { return &b.Services })},
 		{
@@ -54,6 +56,7 @@ func Inputs(j Components, p AdminRestrictions, balancing LoadBalancerDefaults) [
 	if j.LoadBalancing {
 		all = append(all, balancingInputs(balancing.Namespace())...)
 	}
+
 	if j.Ingresses {
 		all = append(all, ingressInputs(p)...)
 	}
@@ -113,6 +116,7 @@ func balancingInputs(namespace string) []Input {
 	if namespace == metallb.PoolConfigNamespace { // it has hardly any other pods, so one list does for both labels
 		rivals = [2]string{}
 	}
+
 	passwords := make(chan struct{})
 	needPasswords := sync.OnceFunc(func() { close(passwords) })
 	readBGP := func(u *unstructured.Unstructured) (*metallb.BGPObject, error) {
@@ -122,6 +126,7 @@ func balancingInputs(namespace string) []Input {
 		}
 		return o, o.DecodeErr
 	}
+
 	all := []Input{
 		{
 			Kind:  ConfigMapKind,
@@ -159,6 +164,7 @@ func balancingInputs(namespace string) []Input {
 			Converter:   some(metallb.ConvertBGPSecret, func(b *Batch) *Objects[metallb.BGPSecret] { return &b.BGPSecrets }),
 		},
 	}
+
 	for _, k := range BGPKinds() {
 		all = append(all, Input{Kind: k.Kind, OnForbidden: ForbiddenReport, Converter: untyped(readBGP, k.Objects)})
 	}
@@ -231,6 +237,7 @@ func ingressInputs(p AdminRestrictions) []Input {
 				func(b *Batch) *Objects[*HeadersObject] { return &b.Headers }).or(MissingHeadersConfigMap),
 		},
 	}
+
 	for _, q := range p.NginxConfigMapQueries() {
 		matches, _ := q.Matcher() // the selectors are constants
 		convert := func(o *corev1.ConfigMap) (*NginxConfigMap, bool) { return ConvertNginxConfigMap(o), matches(o) }
@@ -251,6 +258,7 @@ func gatewayInputs() []Input {
 		OnForbidden: ForbiddenFailClosed,
 		Converter:   every(ConvertCAConfigMap, func(b *Batch) *Objects[*CAObject] { return &b.CAs }).or(MissingCAConfigMap),
 	}}
+
 	for _, k := range gateway.AllKinds() {
 		in := Input{
 			Kind:        Kind{Group: k.Group, Name: k.Name, Resource: k.Resource, Versions: k.Versions},
@@ -273,14 +281,17 @@ func namedBy(ofIngress func(*model.Ingress) []model.ObjectName,
 			added = append(added, ofIngress(c.New)...)
 			removed = append(removed, ofIngress(c.Old)...)
 		}
+
 		before := slices.Concat(last.TakenOverConfigs, last.ClassParameters)
 		now := slices.Concat(next.TakenOverConfigs, next.ClassParameters)
 		if class == nil || slices.Equal(before, now) {
 			return added, removed
 		}
+
 		for _, c := range now {
 			added = append(added, class(c)...)
 		}
+
 		for _, c := range before {
 			removed = append(removed, class(c)...)
 		}

@@ -63,6 +63,7 @@ func (h held) admit(t *trial, good, next *model.Snapshot) *model.Snapshot {
 	if !t.passes(admitted) {
 		return next // none of the changes is the cause
 	}
+
 	var add func(parts []model.SnapshotPart)
 	add = func(parts []model.SnapshotPart) {
 		s := admitted.Edit(func(e *model.Editor) { e.CopyParts(next, parts...) })
@@ -77,6 +78,7 @@ func (h held) admit(t *trial, good, next *model.Snapshot) *model.Snapshot {
 			found = true
 		}
 	}
+
 	add(parts)
 	if !found {
 		return next // a new revision would make the caller try again at once
@@ -98,10 +100,12 @@ func (h held) setAside(
 			break
 		}
 	}
+
 	var all []model.QuarantinedObject
 	for _, o := range objects {
 		all = append(all, model.QuarantinedObject{Object: o, Failure: bug("plan it", failure).Error(), Fallback: instead})
 	}
+
 	h[p] = hold{t, good, all}
 	return result
 }
@@ -120,6 +124,7 @@ func (h held) follow(published, last, next *model.Snapshot) *model.Snapshot {
 			delete(h, p)
 		}
 	}
+
 	next = next.Edit(func(e *model.Editor) { e.CopyParts(published, slices.Collect(maps.Keys(h))...) })
 	for t := range trials {
 		next = h.admit(t, good, next)
@@ -132,6 +137,7 @@ func objectsOf(p model.SnapshotPart, good, next *model.Snapshot) (all []model.Co
 	object := func(kind string, name model.ObjectName, uid string) []model.ConfigObject {
 		return []model.ConfigObject{{APIVersion: apiVersion(kind), Kind: kind, Name: name, UID: uid}}
 	}
+
 	switch p.Kind {
 	case model.NodePart:
 		return object("Node", p.Name, p.Name.Name), good.NodeByName(p.Name.Name) != nil // Events have its name as UID
@@ -155,6 +161,7 @@ func objectsOf(p model.SnapshotPart, good, next *model.Snapshot) (all []model.Co
 		all = changedPools(good.LoadBalancing, next.LoadBalancing)
 		known = good.LoadBalancing != nil
 	}
+
 	if len(all) == 0 {
 		all = []model.ConfigObject{{}}
 	}
@@ -183,11 +190,13 @@ func changedPools(good, next *model.LoadBalancing) (all []model.ConfigObject) {
 	if next == nil {
 		return nil
 	}
+
 	for _, p := range next.Pools {
 		if good == nil || !slices.ContainsFunc(good.Pools, func(o model.Pool) bool { return reflect.DeepEqual(o, p) }) {
 			all = append(all, p.Object)
 		}
 	}
+
 	for _, p := range next.Peers {
 		if good == nil || !slices.ContainsFunc(good.Peers, func(o model.BGPPeer) bool { return reflect.DeepEqual(o, p) }) {
 			all = append(all, p.Object)

@@ -75,6 +75,7 @@ func (w *world) commit(e *model.Editor) {
 	if w.joinSlices(changed) || moved || !w.reserved || w.machinesChanged() {
 		w.reserveSystem()
 	}
+
 	w.commitServices(e, changed)
 	w.commitAgents(e)
 	namespaces := w.Namespaces.changes()
@@ -82,6 +83,7 @@ func (w *world) commit(e *model.Editor) {
 		_, exists := w.Namespaces.known[name]
 		e.SetNamespace(name.Name, exists)
 	}
+
 	w.commitIngresses(e)
 	w.commitGateways(e.GatewayAPI())
 	w.commitLoadBalancing(e, len(namespaces) > 0, nodes)
@@ -151,6 +153,7 @@ func (w *world) joinSlices(changed map[*record]struct{}) (api bool) {
 			}
 			changed[r] = struct{}{}
 		}
+
 		now := w.Slices.known[name]
 		if now != nil {
 			w.names.share(now.Slice)
@@ -179,9 +182,11 @@ func (w *world) commitServices(e *model.Editor, changed map[*record]struct{}) {
 	for r := range w.claims.touched {
 		changed[r] = struct{}{}
 	}
+
 	if w.claims.contested {
 		e.SetConflicts(w.claims.conflicts())
 	}
+
 	w.claims.settled()
 	for r := range changed {
 		w.sharers.remove(r)
@@ -194,6 +199,7 @@ func (w *world) commitServices(e *model.Editor, changed map[*record]struct{}) {
 			delete(w.services, r.name)
 		}
 	}
+
 	if w.peak.ShouldShrink(len(w.services)) {
 		model.ShrinkMap(&w.services)
 		model.ShrinkMap(&w.claims.holder)

@@ -22,6 +22,7 @@ func (w *world) next(last *model.Snapshot) (next *model.Snapshot) {
 		}
 		failure = w.failure
 	}
+
 	w.reset()
 	again := guard.Run(func() { next = model.EmptySnapshot().Edit(w.commit) })
 	w.failure = cmp.Or(again, failure)
@@ -69,6 +70,7 @@ func (w *world) setAside() (all []model.QuarantinedObject) {
 	for _, unread := range w.unread {
 		all = slices.AppendSeq(all, maps.Values(unread))
 	}
+
 	for name, a := range w.unjoined {
 		if w.Ingresses.known[name] == nil {
 			delete(w.unjoined, name)
@@ -76,6 +78,7 @@ func (w *world) setAside() (all []model.QuarantinedObject) {
 			all = append(all, a)
 		}
 	}
+
 	for o, failure := range w.gateways.Failures {
 		all = append(all, model.QuarantinedObject{
 			Object:   gatewayObject(o),
@@ -83,6 +86,7 @@ func (w *world) setAside() (all []model.QuarantinedObject) {
 			Failure:  bug("look up what it refers to", failure).Error(),
 		})
 	}
+
 	if w.failure != nil {
 		instead := "all objects were joined anew"
 		if w.stuck {

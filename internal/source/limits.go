@@ -81,6 +81,7 @@ func checkIngressSize(o *networkingv1.Ingress) error {
 	for _, t := range o.Spec.TLS {
 		hosts += max(1, len(t.Hosts))
 	}
+
 	for _, r := range o.Spec.Rules {
 		if r.HTTP == nil {
 			continue
@@ -92,6 +93,7 @@ func checkIngressSize(o *networkingv1.Ingress) error {
 			}
 		}
 	}
+
 	return cmp.Or(atMost(maxAliases, "aliases", aliases),
 		atMost(maxHosts, "rules and hosts of certificates", hosts),
 		atMost(maxRoutes, "paths, counted again for each alias", paths, 1+aliases),

@@ -36,9 +36,11 @@ func Load(ctx context.Context, r Reader, o LoadOptions) (s *model.Snapshot, unre
 		b.LoadBalancing = o.LoadBalancing
 		b.AssumeBGPSecrets = o.SkipSecrets
 	})
+
 	for i, in := range inputs {
 		inputs[i].Omitted = in.Omitted || (o.SkipSecrets && in.IsOneOf(SecretKind)) || (o.Omit != nil && o.Omit(in))
 	}
+
 	asked := map[lookup]bool{}
 	for last, amend := b.Current(), o.EditBatch; ; amend = nil {
 		due := dueLookups(inputs, asked, last, b.Current())
@@ -46,6 +48,7 @@ func Load(ctx context.Context, r Reader, o LoadOptions) (s *model.Snapshot, unre
 		if len(due) == 0 {
 			break
 		}
+
 		results := lookUp(ctx, r, due)
 		for _, result := range results {
 			if u, ok := errors.AsType[*UnreadableError](result.err); ok {
@@ -54,6 +57,7 @@ func Load(ctx context.Context, r Reader, o LoadOptions) (s *model.Snapshot, unre
 				return nil, nil, result.query().WrapError(result.input.Kind, result.err)
 			}
 		}
+
 		b.Update(func(b *Batch) {
 			for _, result := range results {
 				result.input.StoreResponse(b, result.name, result.found, result.err)
@@ -63,6 +67,7 @@ func Load(ctx context.Context, r Reader, o LoadOptions) (s *model.Snapshot, unre
 			}
 		})
 	}
+
 	if o.Restrictions.TakeOverAll { // such a reader has no settings that name the Service
 		agents := FindAgentService(b.Current())
 		b.Update(func(b *Batch) { b.Restrictions.AgentService = agents })
@@ -94,6 +99,7 @@ func dueLookups(inputs []Input, asked map[lookup]bool, last, next *model.Snapsho
 				continue
 			}
 		}
+
 		for _, name := range names {
 			if l := (lookup{&inputs[i], name}); !asked[l] {
 				asked[l], due = true, append(due, l)
@@ -130,6 +136,7 @@ func lookUp(ctx context.Context, r Reader, all []lookup) []result {
 			<-turns
 		})
 	}
+
 	running.Wait()
 	return results
 }

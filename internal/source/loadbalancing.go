@@ -109,14 +109,17 @@ func (w *world) commitLoadBalancing(e *model.Editor, namespaces, nodes bool) {
 			}
 		}
 	}
+
 	if nodes || w.MetalLBPods.dirty() || w.MetalLBChartPods.dirty() {
 		w.ownSpeakers = w.withoutSpeaker()
 	}
+
 	if !w.PoolConfigs.listed || !w.AddressPools.listed || !w.L2Advertisements.listed ||
 		!bgpListed || !w.MetalLBPods.listed ||
 		!w.MetalLBChartPods.listed || (w.metalLB.NeedsSecrets() && !w.BGPSecrets.listed) {
 		return
 	}
+
 	l := &model.LoadBalancing{
 		Networks:  w.LoadBalancing.NodeNetworks,
 		Taken:     w.LoadBalancing.ReservedAddrs,
@@ -129,6 +132,7 @@ func (w *world) commitLoadBalancing(e *model.Editor, namespaces, nodes bool) {
 	if l.Elsewhere != "" {
 		l.TakenOver = w.ownSpeakers
 	}
+
 	w.metalLB.Populate(l, w.LoadBalancing.Namespace(), w.LoadBalancing.Pools)
 	e.SetLoadBalancing(l)
 	w.followPools(e, l)
@@ -199,6 +203,7 @@ func (b *Batch) metalLBObjects() *metallb.Objects {
 		SecretsForbidden:  b.BGPSecrets.refused,
 		AssumeBGPSecrets:  b.AssumeBGPSecrets,
 	}
+
 	o.Namespaces = func(by model.Selectors) (selected []string) {
 		for _, n := range b.Namespaces.known {
 			if by.Match(n.Labels) {
@@ -207,6 +212,7 @@ func (b *Batch) metalLBObjects() *metallb.Objects {
 		}
 		return selected
 	}
+
 	for _, k := range BGPKinds() {
 		if k.Objects(b).refused {
 			o.ForbiddenResources = append(o.ForbiddenResources, k.Resource)

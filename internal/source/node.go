@@ -30,15 +30,18 @@ func ConvertNode(o *corev1.Node) *model.Node {
 			}
 		}
 	}
+
 	cidrs := o.Spec.PodCIDRs
 	if len(cidrs) == 0 && o.Spec.PodCIDR != "" {
 		cidrs = []string{o.Spec.PodCIDR}
 	}
+
 	for _, c := range cidrs {
 		if p, _, ok := parsePrefix(c); ok {
 			n.PodCIDRs = append(n.PodCIDRs, p)
 		}
 	}
+
 	for _, c := range o.Status.Conditions {
 		switch c.Type {
 		case corev1.NodeReady:

@@ -32,6 +32,7 @@ func NewNodeView(from *Builder, node string) *NodeView {
 func (v *NodeView) Run(ctx context.Context) error {
 	changed, cancel := v.from.Subscribe()
 	defer cancel()
+
 	for {
 		select {
 		case <-ctx.Done():

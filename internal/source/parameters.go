@@ -64,6 +64,7 @@ func (w *world) renewParameters() (changed []model.ObjectName) {
 		if !c.Served || !w.Restrictions.serves(c.Name) {
 			continue
 		}
+
 		old, served := before[c.Name]
 		var now *model.ProxyConfig
 		if c.parameters.Kind == ConfigMapKind.Name && served && w.unreadMap(c.parameters) {
@@ -73,6 +74,7 @@ func (w *world) renewParameters() (changed []model.ObjectName) {
 		} else if c.parameters != (model.ObjectRef{}) {
 			now = w.readParameters(c)
 		}
+
 		if reflect.DeepEqual(old, now) {
 			now = old
 		} else {
@@ -99,6 +101,7 @@ func (w *world) readParameters(c *IngressClassObject) *model.ProxyConfig {
 		if found.missing {
 			m.Problem = found.problem
 		}
+
 		m.Ignored = append(m.Ignored, nginx.IgnoredKeys{Keys: model.InternalParameter, Reason: "it is only for Gateways"})
 		shares := func(class string) bool { return class != c.Name && p.placement(class) == model.AtSharedAddress }
 		if !main {
@@ -114,6 +117,7 @@ func (w *world) readParameters(c *IngressClassObject) *model.ProxyConfig {
 		}
 		all = append(all, m)
 	}
+
 	settings := nginx.ParseParameters(all...)
 	settings.Class = c.Name
 	if !main {
@@ -146,6 +150,7 @@ func (w *world) joinParameters(i *model.Ingress) {
 	if u := i.Policy().Upstream.WithDefaultTimeouts(c.BackendTimeouts()); u != i.Policy().Upstream {
 		i.EditPolicy().Upstream = u
 	}
+
 	i.Findings.Add(c.Findings...)
 	if len(c.FailClosedSettings) > 0 {
 		i.EditProtection().ConfigMapReasons = []string{fmt.Sprintf("the parameters of IngressClass %s cannot be used: %s",

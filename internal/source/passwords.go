@@ -47,6 +47,7 @@ func ConvertPasswordSecret(o *corev1.Secret) *PasswordObject {
 		fmt.Fprintf(&lines, "%s:%s\n", user, o.Data[user])
 		fmt.Fprintf(digest, "%q:%q\n", user, o.Data[user])
 	}
+
 	digest.Sum(out.sum[:0])
 	out.mapped = readUsers(lines.Bytes(), func(l nginx.InvalidLine) string {
 		if _, isKey := o.Data[l.User]; isKey {
@@ -96,16 +97,20 @@ func (r *remembered) match(user, password string) bool {
 	if _, ok := r.known.Load(key); ok {
 		return true
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if !r.check(user, password) {
 		return false
 	}
+
 	r.size++
 	if r.size > maxRemembered {
 		r.known.Clear()
 		r.size = 1
 	}
+
 	r.known.Store(key, true)
 	return true
 }
@@ -119,6 +124,7 @@ func (w *world) joinPasswords(i *model.Ingress) {
 	if i.Policy().Access == nil || i.Policy().Access.Basic == nil {
 		return
 	}
+
 	access, basic := *i.Policy().Access, *i.Policy().Access.Basic
 	i.EditPolicy().Access = &access
 	access.Basic = &basic
@@ -128,6 +134,7 @@ func (w *world) joinPasswords(i *model.Ingress) {
 	if basic.KeyPerUser {
 		found = s.mapped
 	}
+
 	basic.Passwords = found.passwords
 	if found.problem != "" && basic.Secret != "" { // no name: closed already
 		i.FailClosed(fmt.Sprintf("basic authentication with Secret %s (%s)", basic.Secret, found.problem))

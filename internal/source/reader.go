@@ -72,11 +72,13 @@ func (q Query) Matcher() (func(Object) bool, error) {
 	if err := cmp.Or(labelErr, fieldErr); err != nil {
 		return nil, err
 	}
+
 	for _, r := range byField.Requirements() {
 		if !fieldsOf(&corev1.Pod{}).Has(r.Field) && !fieldsOf(&corev1.Secret{}).Has(r.Field) {
 			return nil, fmt.Errorf("cannot select objects by the field %s", r.Field)
 		}
 	}
+
 	return func(o Object) bool {
 		return (q.Namespace == "" || q.Namespace == o.GetNamespace()) && (q.Name == "" || q.Name == o.GetName()) &&
 			(q.Labels == "" || byLabel.Matches(labels.Set(o.GetLabels()))) && (q.Fields == "" || byField.Matches(fieldsOf(o)))

@@ -24,11 +24,13 @@ func referencesOf(i *model.Ingress) []reference {
 	if i == nil {
 		return nil
 	}
+
 	beside := func(name string) model.ObjectName { return model.ObjectName{Namespace: i.Name.Namespace, Name: name} }
 	all := []reference{{toClass, model.ObjectName{Name: i.Class}}}
 	if i.SpecClassName != "" {
 		all = append(all, reference{toClass, model.ObjectName{Name: i.SpecClassName}})
 	}
+
 	for _, t := range i.TLS {
 		if t.Secret == "" {
 			all = append(all, reference{kind: toDefaultCertificate})
@@ -36,9 +38,11 @@ func referencesOf(i *model.Ingress) []reference {
 			all = append(all, reference{toCertificate, beside(t.Secret)})
 		}
 	}
+
 	for _, name := range i.Policy().TLS.Secrets() {
 		all = append(all, reference{toCertificate, name})
 	}
+
 	if a := i.Policy().Access; a != nil && a.Basic != nil {
 		all = append(all, reference{toPasswords, beside(a.Basic.Secret)})
 	}

@@ -49,6 +49,7 @@ func ConvertService(o *corev1.Service) *ServiceObject {
 		s.GatewayUID = string(owner.UID)
 		s.GatewayAnnotations = o.Annotations
 	}
+
 	s.HasKongPlugins = strings.TrimSpace(o.Annotations[model.KongPluginsAnnotation]) != ""
 	s.Type = serviceType(spec.Type)
 	s.Headless = spec.ClusterIP == corev1.ClusterIPNone
@@ -61,6 +62,7 @@ func ConvertService(o *corev1.Service) *ServiceObject {
 	} else if !s.Headless {
 		s.ClusterIPs = clusterIPs(spec, &w)
 	}
+
 	policies(s, spec)
 	s.SessionAffinity = affinity(spec)
 	s.SourceRanges = sourceRanges(spec.LoadBalancerSourceRanges, &w)
@@ -69,12 +71,14 @@ func ConvertService(o *corev1.Service) *ServiceObject {
 	if o.Labels[model.ManagedByLabel] == model.GatewayManager { // the leader also compares those of a ClusterIP
 		s.LoadBalancer.Labels = o.Labels
 	}
+
 	balancers := loadBalancers(s, o.Status.LoadBalancer.Ingress, &w)
 	_, other := o.Labels[labelProxyName]
 	s.Proxied = len(s.ClusterIPs) > 0 && !other
 	if s.Proxied {
 		s.Frontends = frontends(s, balancers, externalIPs(s, spec.ExternalIPs, &w))
 	}
+
 	w.Add(ignored...)
 	s.DrainTimeout = drainTimeout(s, own, &w)
 	s.DSR = directReturn(s, own, &w)
@@ -103,11 +107,13 @@ func ports(all []corev1.ServicePort, w *model.Warnings) []model.Port {
 			w.Addf("port %q has an unknown protocol %q", p.Name, p.Protocol)
 			continue
 		}
+
 		number, ok := model.PortNumber(p.Port)
 		if !ok {
 			w.Addf("port %q has an invalid number: %d", p.Name, p.Port)
 			continue
 		}
+
 		port := model.Port{
 			Name:        p.Name,
 			Protocol:    protocol,
@@ -118,6 +124,7 @@ func ports(all []corev1.ServicePort, w *model.Warnings) []model.Port {
 		if p.TargetPort == (intstr.IntOrString{}) {
 			port.TargetPort = strconv.Itoa(int(p.Port))
 		}
+
 		if p.NodePort != 0 {
 			if port.NodePort, ok = model.PortNumber(p.NodePort); !ok {
 				port.NodePort = 0
@@ -137,6 +144,7 @@ func clusterIPs(spec *corev1.ServiceSpec, w *model.Warnings) []netip.Addr {
 	if len(given) == 0 {
 		w.Addf("the Service has no clusterIP; the API sets one when it creates a Service")
 	}
+
 	var out []netip.Addr
 	for _, s := range given {
 		if a, ok := parseAddr(s); ok {
@@ -152,6 +160,7 @@ func policies(s *model.Service, spec *corev1.ServiceSpec) {
 	if p := spec.InternalTrafficPolicy; p != nil && *p == corev1.ServiceInternalTrafficPolicyLocal {
 		s.InternalTrafficPolicy = model.Local
 	}
+
 	external := s.Type == model.TypeNodePort || s.Type == model.TypeLoadBalancer || len(spec.ExternalIPs) > 0
 	if external && spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 		s.ExternalTrafficPolicy = model.Local
@@ -159,6 +168,7 @@ func policies(s *model.Service, spec *corev1.ServiceSpec) {
 			s.HealthCheckNodePort = n
 		}
 	}
+
 	switch ptr.Deref(spec.TrafficDistribution, "") {
 	case corev1.ServiceTrafficDistributionPreferClose, corev1.ServiceTrafficDistributionPreferSameZone:
 		s.PreferSameZone = true
@@ -186,6 +196,7 @@ func sourceRanges(given []string, w *model.Warnings) []netip.Prefix {
 		if strings.TrimSpace(s) == "" {
 			continue
 		}
+
 		p, masked, ok := parsePrefix(s)
 		if !ok {
 			w.Addf("loadBalancerSourceRanges: %q is not an address range", s)
@@ -194,10 +205,12 @@ func sourceRanges(given []string, w *model.Warnings) []netip.Prefix {
 		if masked {
 			w.Addf("loadBalancerSourceRanges: %q has address bits after its prefix length, so it is read as %s", s, p)
 		}
+
 		all4 = all4 || (p.Bits() == 0 && p.Addr().Is4())
 		all6 = all6 || (p.Bits() == 0 && p.Addr().Is6())
 		out = append(out, p)
 	}
+
 	return slices.DeleteFunc(out, func(p netip.Prefix) bool {
 		return (all4 && p.Addr().Is4()) || (all6 && p.Addr().Is6())
 	})

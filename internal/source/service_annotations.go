@@ -24,6 +24,7 @@ func drainTimeout(s *model.Service, own annotation.Values, w *model.Warnings) *t
 	default:
 		return new(timeout)
 	}
+
 	w.Add(annotation.IgnoredFinding(model.DrainAnnotation, why))
 	return nil
 }

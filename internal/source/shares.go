@@ -115,6 +115,7 @@ func (w *world) addShares(r *record, svc *model.Service) {
 	if i < 0 {
 		return
 	}
+
 	from := svc.Slices[i]
 	var warn model.Warnings
 	for _, s := range svc.Slices[i+1:] {
@@ -123,10 +124,12 @@ func (w *world) addShares(r *record, svc *model.Service) {
 				SharesAnnotation, s.Name, from.Name)
 		}
 	}
+
 	ports, err := decodeShares(from.Shares)
 	if err != nil {
 		warn.Addf("annotation %s of EndpointSlice %s is not used: %.200s", SharesAnnotation, from.Name, err)
 	}
+
 	j := shareJoin{world: w, from: r, targets: map[model.ServiceName]*model.Service{}}
 	svc.Shares = map[string][]model.ServiceShare{}
 	for _, p := range svc.Ports {
@@ -155,6 +158,7 @@ func (j *shareJoin) port(shares []share, p model.Protocol) (joined []model.Servi
 	if err := checkShares(shares); err != nil {
 		return nil, err
 	}
+
 	backends := j.backends
 	for _, s := range shares {
 		one := j.share(model.Share{
@@ -167,11 +171,13 @@ func (j *shareJoin) port(shares []share, p model.Protocol) (joined []model.Servi
 				backends++
 			}
 		}
+
 		if err := atMost(maxShareBackends, "or more endpoints in the shares of all ports", backends); err != nil {
 			return nil, err
 		}
 		joined = append(joined, one)
 	}
+
 	j.backends = backends
 	return joined, nil
 }
@@ -183,6 +189,7 @@ func (j *shareJoin) share(s model.Share, p model.Protocol) model.ServiceShare {
 	if s.Service == (model.ServiceName{}) {
 		return invalid("the route has no valid backend for it")
 	}
+
 	target := j.target(s.Service)
 	switch {
 	case target == nil:
@@ -190,6 +197,7 @@ func (j *shareJoin) share(s model.Share, p model.Protocol) model.ServiceShare {
 	case target.Type == model.TypeExternalName:
 		return invalid("Service %s has type ExternalName", s.Service)
 	}
+
 	for _, port := range target.Ports {
 		if port.Port == s.Port && port.Protocol == p {
 			return model.ServiceShare{Share: s, Target: target, PortName: port.Name}

@@ -25,6 +25,7 @@ func statusAuthor(o *corev1.Service) model.StatusAuthor {
 	if len(ingress) == 0 {
 		return model.AuthorMinato
 	}
+
 	managed, byMetalLB := false, false
 	for _, f := range o.ManagedFields {
 		if !ownsIngress(f.FieldsV1) {
@@ -37,9 +38,11 @@ func statusAuthor(o *corev1.Service) model.StatusAuthor {
 		// MetalLB names no manager, so the API takes the name of its program.
 		byMetalLB = byMetalLB || f.Manager == "controller" || strings.Contains(strings.ToLower(f.Manager), "metallb")
 	}
+
 	proxies := func(in corev1.LoadBalancerIngress) bool {
 		return in.Hostname != "" || ptr.Deref(in.IPMode, "") == corev1.LoadBalancerIPModeProxy
 	}
+
 	switch {
 	case slices.ContainsFunc(ingress, proxies):
 		return model.AuthorCloud

@@ -20,11 +20,13 @@ func (s *subscribers) add(of interface{ Current() *model.Snapshot }) (changed <-
 	if s.all == nil {
 		s.all = map[wake.Signal]struct{}{}
 	}
+
 	s.all[c] = struct{}{}
 	s.mu.Unlock() // Current may take a lock that the caller of notify holds
 	if of.Current().Complete {
 		c.Notify()
 	}
+
 	return c, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -48,6 +48,7 @@ func (w *world) countNode(n *model.Node, step int) {
 	if n == nil {
 		return
 	}
+
 	for _, a := range slices.Concat(n.Addrs, n.External) {
 		count(w.machines.nodes, a, step)
 		count(w.machines.families, a.Is6(), step)
@@ -92,6 +93,7 @@ func (w *world) countFrontends(r *record, step int) {
 			count(m.guarded, k, step)
 			w.reserved = false
 		}
+
 		w.updateOverlaps(f)
 		if f.Kind != model.LoadBalancer && f.Kind != model.ExternalIP {
 			continue
@@ -130,6 +132,7 @@ func (w *world) systemClaims() map[claim]string {
 			all[k] = w.systemPort(k)
 		}
 	}
+
 	reserveAPI := func(at netip.AddrPort, p model.Protocol) {
 		const owner = "the Kubernetes API"
 		all[claim{at, p}] = owner
@@ -142,9 +145,11 @@ func (w *world) systemClaims() map[claim]string {
 		}
 		all[claim{netip.AddrPortFrom(any, at.Port()), p}] = owner
 	}
+
 	for _, at := range w.api {
 		reserveAPI(at, model.TCP)
 	}
+
 	if s := w.Slices.known[model.APIService]; s != nil {
 		for _, b := range s.Slice.Backends {
 			reserveAPI(b.Addr, b.Protocol)
@@ -198,6 +203,7 @@ func (m *machines) mark(s *model.Service, all []model.Frontend) []model.Frontend
 	if !slices.ContainsFunc(all, func(f model.Frontend) bool { return marked(f) != f }) {
 		return all
 	}
+
 	all = slices.Clone(all)
 	for i := range all {
 		all[i] = marked(all[i])

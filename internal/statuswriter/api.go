@@ -53,9 +53,11 @@ func (a API) WatchSnapshots(ctx context.Context, woken <-chan struct{},
 	round func(s *model.Snapshot, due bool) (again time.Duration)) error {
 	changed, cancel := a.Source.Subscribe()
 	defer cancel()
+
 	timer := time.NewTimer(0)
 	timer.Stop()
 	defer timer.Stop()
+
 	var good *model.Snapshot // of the last round without a panic
 	for due := false; ; {
 		select {
@@ -66,11 +68,13 @@ func (a API) WatchSnapshots(ctx context.Context, woken <-chan struct{},
 		case <-timer.C:
 			due = true
 		}
+
 		s := a.Source.Current()
 		again := time.Duration(0)
 		if !s.Complete {
 			continue
 		}
+
 		if failure := guard.Run(func() { again = round(s, due) }); failure == nil {
 			good = s
 			due = false
@@ -82,6 +86,7 @@ func (a API) WatchSnapshots(ctx context.Context, woken <-chan struct{},
 			again = retryAfter
 			due = true
 		}
+
 		if again > 0 {
 			timer.Reset(again)
 		}

@@ -24,6 +24,7 @@ func (r *EventRecorder) RecordBGPSession(peer model.ConfigObject, s status.BGPSe
 		reason = "BGPSessionImpaired"
 		state = "is up, but " + s.Reason
 	}
+
 	r.api.Events.Event(events.ObjectReference(peer), kind, reason,
 		fmt.Sprintf("The session of node %s with %s %s", s.Node, s.Address, state))
 }

@@ -22,15 +22,18 @@ func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 	if err != nil {
 		return fmt.Errorf("look for other DNS servers: %w", err)
 	}
+
 	servers := slices.DeleteFunc(list.Items, func(p corev1.Pod) bool {
 		return p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded
 	})
+
 	switched := slices.ContainsFunc(servers, isMinatoDNS) // then a CoreDNS that cannot start does not count
 	if slices.ContainsFunc(servers, func(p corev1.Pod) bool {
 		return p.Name == pod || (!isMinatoDNS(p) && (!switched || slices.ContainsFunc(p.Status.Conditions, isReady)))
 	}) {
 		return nil
 	}
+
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{%q:%q}}}`, model.DNSLabel, model.DNSLabelValue)
 	_, err = api.Patch(ctx, pod, types.MergePatchType, patch, metav1.PatchOptions{})
 	switch {

@@ -39,6 +39,7 @@ func (w DNSOutageWriter) Run(ctx context.Context) error {
 	var last *model.Snapshot
 	outages := w.newRecorder(func(o model.ConfigObject, p events.Warning) { w.Log.Warn(p.Text, "service", o.Name) })
 	defer outages.Start(ctx)()
+
 	return w.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		for _, c := range model.Diff(last, s).Services {
 			if c.Name.Namespace != model.DNSService.Namespace {
@@ -62,6 +63,7 @@ func (w DNSOutageWriter) outage(svc *model.Service) string {
 	if svc == nil || !slices.ContainsFunc(svc.Ports, isDNS) {
 		return ""
 	}
+
 	advice := fmt.Sprintf("give it the selector %s and the targetPort %d, or move to the pods minato-dns, which need "+
 		"no change of any Service", agentLabel, w.Port)
 	if selects(svc, model.DNSSelector) && !svc.HasReadyBackend() {
@@ -72,6 +74,7 @@ func (w DNSOutageWriter) outage(svc *model.Service) string {
 		return fmt.Sprintf("DNS queries to this Service fail, because no ready pod has the label %s (%s); %s",
 			model.DNSSelector, cause, advice)
 	}
+
 	for b := range svc.AllBackends() {
 		port := slices.IndexFunc(svc.Ports, func(p model.Port) bool { return p.Name == b.PortName && isDNS(p) })
 		if port >= 0 && b.Addr.Port() != w.Port && selects(svc, agentLabel) {

@@ -27,6 +27,7 @@ func (w *AddressWriter) yield(s *model.Snapshot) {
 	if w.yielded != nil && w.yielded.LoadBalancing != l {
 		w.yielded = nil
 	}
+
 	for _, c := range model.Diff(w.yielded, s).Services {
 		if l.Serves(c.New) {
 			w.problems.Set(AddressComponent, events.ServiceObject(c.Name), 0, events.Warning{
@@ -38,6 +39,7 @@ func (w *AddressWriter) yield(s *model.Snapshot) {
 			w.problems.Forget(events.ServiceObject(c.Name))
 		}
 	}
+
 	w.yielded = s
 	w.cfg.Board.SetNote("", AddressComponent, "standing aside: "+l.Elsewhere+" serves load balancers")
 	w.cfg.Board.Report("", AddressComponent, s.Revision, nil)
@@ -62,6 +64,7 @@ func (w *AddressWriter) tellConfig(l *model.LoadBalancing, notes []model.ConfigN
 	if wait := configRest - time.Since(w.newest.since); wait > 0 {
 		return wait
 	}
+
 	exists := func(o model.ConfigObject) bool { return o.Kind == "" || slices.Contains(l.Objects, o) } // "": the defaults
 	all := events.ProblemsByObject{}
 	for _, n := range notes {
@@ -72,6 +75,7 @@ func (w *AddressWriter) tellConfig(l *model.LoadBalancing, notes []model.ConfigN
 			all.Add(n.Object, n.Reason, n.Text)
 		}
 	}
+
 	for _, o := range w.problems.Replace("configuration", 0, all) {
 		const reason, text = "ConfigLoaded", "The configuration is in force"
 		if !exists(o) {

@@ -100,20 +100,24 @@ func NewIngressWriter(cfg IngressConfig) *IngressWriter {
 // Run writes until ctx ends, and then returns nil.
 func (w *IngressWriter) Run(ctx context.Context) error {
 	defer w.problems.Start(ctx)()
+
 	return w.cfg.WatchSnapshots(ctx, w.cfg.Changed, func(s *model.Snapshot, due bool) time.Duration {
 		if !s.IngressesSynced {
 			return 0
 		}
+
 		if problem := s.DefaultCertificateProblem; problem != w.logged {
 			w.logged = problem
 			if problem != "" {
 				w.cfg.Log.Warn("the default certificate of Ingresses is missing", "error", problem)
 			}
 		}
+
 		again, err := w.round(ctx, s, due)
 		if ctx.Err() != nil {
 			return 0
 		}
+
 		w.cfg.Board.Report("", IngressComponent, s.Revision, err)
 		if err != nil {
 			w.cfg.Log.Warn("cannot write the status of Ingresses; trying again", "error", err)
@@ -128,11 +132,13 @@ func (w *IngressWriter) Run(ctx context.Context) error {
 func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) (after time.Duration, err error) {
 	w.problems.SetPaused(true) // many statuses take longer than Settle
 	defer w.problems.SetPaused(false)
+
 	w.follow(s)
 	w.logClasses(s)
 	if w.cfg.Pods != nil {
 		return w.roundForPods(ctx, s, due)
 	}
+
 	nodes := w.leaveOutTaken(listening(s, s.Service(ProxyService), w.cfg.ProxyPorts))
 	var errs []error
 	if w.cfg.ProxyPorts != nil {
@@ -141,9 +147,11 @@ func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) 
 		}
 		errs = append(errs, w.fronts.reconcileShared(ctx, s, w.plan, nodes))
 	}
+
 	if w.cfg.ListensOnTargetPort != nil {
 		errs = append(errs, w.fronts.reconcileClasses(ctx, s, w.plan))
 	}
+
 	at := map[string]location{}
 	var wait time.Duration
 	at[""], wait = w.locateShared(s, nodes)
@@ -151,14 +159,17 @@ func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) 
 		l, left := w.locateClass(s, class)
 		at[class], wait = l, earlier(wait, left)
 	}
+
 	state := ingressState{w.plan.IngressVersion(), fmt.Sprint(at)}
 	if state == w.written && wait == 0 && !due {
 		return 0, errors.Join(errs...) // only endpoints have changed
 	}
+
 	w.written = ingressState{}
 	if err = w.writeStatuses(ctx, s, at); err == nil && wait == 0 {
 		w.written = state
 	}
+
 	w.report(s, at)
 	return wait, errors.Join(append(errs, err)...)
 }
@@ -187,6 +198,7 @@ func (w *IngressWriter) locateShared(s *model.Snapshot, nodes []proxy) (at locat
 			"it has no address: another program has port 80 or 443 of the node, and Service %s has no address of its own; "+
 				"give load balancers a range (minato up --lb-range), or stop that program and start minato again", ProxyService)
 	}
+
 	if f := s.Service(ProxyService); f != nil {
 		if text, stranded := w.cfg.outside(s.LoadBalancing, f.LoadBalancerAddrs); stranded {
 			at.nowhere = "its address " + text
@@ -218,10 +230,12 @@ func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, at
 			want = at[i.DedicatedClass].status
 			given[i.Name] = want
 		}
+
 		if !has.equal(want) {
 			errs = append(errs, w.writeStatus(ctx, i, want))
 		}
 	}
+
 	w.given = given
 	return errors.Join(errs...)
 }
@@ -232,6 +246,7 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 	if w.classed {
 		return nil
 	}
+
 	classes := w.cfg.Client.NetworkingV1().IngressClasses()
 	all, err := classes.List(ctx, metav1.ListOptions{Limit: 1})
 	if err == nil && len(all.Items) == 0 {
@@ -243,9 +258,11 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 			Spec: networkingv1.IngressClassSpec{Controller: sourceingress.ControllerName},
 		}, metav1.CreateOptions{})
 	}
+
 	if err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("create the IngressClass: %w", err)
 	}
+
 	w.classed = true
 	return nil
 }
@@ -260,15 +277,18 @@ func (w *IngressWriter) addresses(s *model.Snapshot, nodes []proxy) (addrs []net
 	if w.wanted.IsZero() {
 		w.wanted = time.Now()
 	}
+
 	if f := s.Service(ProxyService); f != nil && len(nodes) > 0 {
 		addrs = w.withoutStranded(s, f.LoadBalancerAddrs, f)
 		if len(addrs) > 0 {
 			return addrs, 0
 		}
 	}
+
 	if left := w.cfg.ReportDelay - time.Since(w.wanted); left > 0 {
 		return nil, left
 	}
+
 	for _, n := range nodes {
 		if (n.ports == routes.DefaultPorts && !n.taken) || w.cfg.ProxyPorts == nil {
 			addrs = append(addrs, n.Addrs...)
@@ -282,9 +302,11 @@ func (w *IngressWriter) writeStatus(ctx context.Context, i *model.Ingress, statu
 	for _, a := range status.addrs {
 		all = append(all, networkingv1.IngressLoadBalancerIngress{IP: a.String()})
 	}
+
 	for _, host := range status.hosts {
 		all = append(all, networkingv1.IngressLoadBalancerIngress{Hostname: host})
 	}
+
 	list, _ := json.Marshal(all) // objects of the API can always be encoded
 	patch := fmt.Appendf(nil, `{"status":{"loadBalancer":{"ingress":%s}}}`, list)
 	_, err := w.cfg.Client.NetworkingV1().Ingresses(i.Name.Namespace).Patch(ctx, i.Name.Name, types.MergePatchType, patch,

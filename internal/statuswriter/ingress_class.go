@@ -29,6 +29,7 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (at locatio
 		at.status = (&IngressPods{Service: name}).status(s)
 		at.status.addrs = w.withoutStranded(s, at.status.addrs, svc)
 	}
+
 	if !at.status.empty() {
 		delete(w.lostAt, class)
 		return at, 0
@@ -36,6 +37,7 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (at locatio
 	if w.lostAt[class].IsZero() {
 		w.lostAt[class] = time.Now()
 	}
+
 	wait = w.cfg.ReportDelay - time.Since(w.lostAt[class])
 	if wait > 0 {
 		return location{keep: true}, wait

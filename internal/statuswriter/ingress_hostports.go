@@ -37,6 +37,7 @@ func WatchHostPorts(pods cache.SharedIndexInformer, changed func()) (*HostPortIn
 			Handler: cache.ResourceEventHandlerFuncs{AddFunc: func(any) { changed() }, DeleteFunc: func(any) { changed() }},
 		})
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("watch the hostPorts of pods: %w", err)
 	}
@@ -49,6 +50,7 @@ func hostPorts(pod *corev1.Pod) (all []corev1.ContainerPort) {
 		pod.Status.Phase == corev1.PodFailed {
 		return nil
 	}
+
 	for i, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
 		if i >= len(pod.Spec.Containers) && c.RestartPolicy == nil {
 			continue // not a sidecar
@@ -74,6 +76,7 @@ func (h *HostPortIndex) of(n proxy) (all []takenPort) {
 	if h == nil {
 		return nil
 	}
+
 	pods, _ := h.pods.ByIndex(hostPortIndex, n.Name) // the index exists
 	for _, o := range pods {
 		pod := o.(*corev1.Pod)
@@ -99,22 +102,26 @@ func (w *IngressWriter) leaveOutTaken(nodes []proxy) []proxy {
 	if w.plan.Empty() {
 		return nodes
 	}
+
 	var taken []takenPort
 	for i, n := range nodes {
 		ports := w.cfg.HostPorts.of(n)
 		nodes[i].taken, taken = len(ports) > 0, append(taken, ports...)
 	}
+
 	result := "no other node is free, so only the load balancer address serves Ingresses, and not for pods of other nodes"
 	if slices.ContainsFunc(nodes, func(n proxy) bool { return !n.taken }) {
 		nodes = slices.DeleteFunc(nodes, func(n proxy) bool { return n.taken })
 		result = "the node serves no Ingresses while the pod exists"
 	}
+
 	all := events.ProblemsByObject{}
 	for _, p := range taken {
 		all.Add(p.pod, "HostPortConflict", fmt.Sprintf(
 			"pod %s has hostPort %d of %s, which the Ingress proxy needs: %s; choose another hostPort",
 			p.pod.Name, p.port, p.node, result))
 	}
+
 	w.problems.Replace("host ports", 0, all)
 	return nodes
 }

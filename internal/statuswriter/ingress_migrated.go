@@ -38,12 +38,14 @@ func (w MigratedServiceWriter) Run(ctx context.Context) error {
 		if len(s.TakenOverConfigs) == 0 {
 			return 0
 		}
+
 		for _, c := range model.Diff(last, s).Services {
 			delete(moved, c.Name)
 			if hasSliceOf(c.New, w.ProxyService.Name) {
 				moved[c.Name] = true
 			}
 		}
+
 		last = s
 		var errs []error
 		for name := range moved {
@@ -53,10 +55,12 @@ func (w MigratedServiceWriter) Run(ctx context.Context) error {
 				errs = append(errs, w.follow(ctx, s.Service(name), s.Service(w.ProxyService)))
 			}
 		}
+
 		err := errors.Join(errs...)
 		if ctx.Err() != nil {
 			return 0
 		}
+
 		w.Board.Report("", MigratedServiceComponent, s.Revision, err)
 		if err != nil {
 			w.Log.Warn("cannot lead a Service of ingress-nginx to these pods; trying again", "error", err)
@@ -78,10 +82,12 @@ func (w MigratedServiceWriter) follow(ctx context.Context, moved, own *model.Ser
 		if own == nil || slice.ManagedBy != w.ProxyService.Name {
 			continue
 		}
+
 		want := proxyservice.Endpoints(slice.IPv6, own.Slices...)
 		if reflect.DeepEqual(want, proxyservice.Endpoints(slice.IPv6, slice)) {
 			continue
 		}
+
 		// A revert takes a slice back by its label. The test keeps a late write from undoing that.
 		label := "/metadata/labels/" + strings.ReplaceAll(discoveryv1.LabelManagedBy, "/", "~1")
 		endpoints, _ := json.Marshal(want) // objects of the API can always be encoded

@@ -38,12 +38,14 @@ func (p *IngressPods) status(s *model.Snapshot) (status ingressStatus) {
 	if svc == nil {
 		return status
 	}
+
 	status = ingressStatus{slices.Clone(svc.LoadBalancerAddrs), svc.LoadBalancerHosts}
 	for _, f := range svc.Frontends {
 		if f.Kind == model.ExternalIP && !slices.Contains(status.addrs, f.Addr.Addr()) {
 			status.addrs = append(status.addrs, f.Addr.Addr())
 		}
 	}
+
 	switch {
 	case !status.empty():
 	case p.UseHostPorts:
@@ -104,6 +106,7 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 		w.cfg.Log.Info("agents still serve Ingresses, and write their status; to finish the move, delete this Service "+
 			"or let it select the Ingress pods", "service", ProxyService)
 	}
+
 	want := w.cfg.Pods.status(s)
 	nowhere := ""
 	if !want.empty() {
@@ -111,6 +114,7 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 	} else if w.pods.lostAt.IsZero() {
 		w.pods.lostAt = time.Now()
 	}
+
 	// The status stays for a moment without an address, so that a rollout with host ports does not empty it.
 	wait := max(w.cfg.ReportDelay-time.Since(w.pods.lostAt), 0)
 	kept, recheck := w.pods.predecessors.statuses(s, front)
@@ -118,10 +122,12 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 		nowhere = fmt.Sprintf("it has no address, because Service %s has none; see `kubectl -n %s describe service %s`",
 			front, front.Namespace, front.Name)
 	}
+
 	state := ingressState{w.plan.IngressVersion(), fmt.Sprint(want, kept, recheck > 0, yield, nowhere)}
 	if state == w.written && !due {
 		return 0, nil // only endpoints have changed
 	}
+
 	w.written, w.pods.yielding, again = ingressState{}, yield, earlier(wait, recheck)
 	var errs []error
 	owned := map[model.IngressName]*ownedStatus{}
@@ -130,6 +136,7 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 		if o == nil || o.uid != i.UID {
 			o = &ownedStatus{uid: i.UID}
 		}
+
 		switch theirs, inherits := kept.of(i); {
 		case !i.Served:
 			if !o.status.empty() && o.status.equal(statusOf(i)) { // its class has changed
@@ -151,6 +158,7 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 			errs = append(errs, err)
 		}
 	}
+
 	w.pods.owned = owned
 	if err = errors.Join(errs...); err == nil {
 		w.written = state
@@ -175,6 +183,7 @@ func (w *IngressWriter) claim(ctx context.Context, i *model.Ingress, o *ownedSta
 	if !o.status.equal(want) {
 		*o = ownedStatus{uid: o.uid, status: want}
 	}
+
 	switch since := time.Since(o.at); {
 	case want.equal(statusOf(i)):
 		return 0, nil
@@ -189,9 +198,11 @@ func (w *IngressWriter) claim(ctx context.Context, i *model.Ingress, o *ownedSta
 		w.cfg.Log.Warn("another controller has overwritten the status of an Ingress; stop it, or change its class",
 			"ingress", i.Name, "status", statusOf(i).addrs)
 	}
+
 	if err := w.writeStatus(ctx, i, want); err != nil {
 		return 0, err
 	}
+
 	o.over = i
 	o.at = time.Now()
 	return leastRepairPause, nil // if the write is undone at once, no snapshot may show it

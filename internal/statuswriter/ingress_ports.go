@@ -55,6 +55,7 @@ func (f ingressFront) shapePorts(have []corev1.ServicePort) []corev1.ServicePort
 		return (stream || (f.class == "" && p.Name == http3Port.name)) &&
 			!slices.ContainsFunc(f.ports, func(want frontPort) bool { return want.name == p.Name })
 	})
+
 	for i, want := range f.ports {
 		if f.class == "" && i < len(frontPorts) && len(have) > 0 {
 			continue

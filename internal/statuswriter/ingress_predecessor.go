@@ -35,6 +35,7 @@ func (p *predecessors) statuses(s *model.Snapshot, own model.ServiceName) (byCla
 	if p.lostAt == nil {
 		p.lostAt = map[string]time.Time{}
 	}
+
 	for _, c := range s.TakenOverConfigs {
 		front := s.Service(c.PublishService())
 		// In the host's network, ingress-nginx may have no other Service than that of its webhook.

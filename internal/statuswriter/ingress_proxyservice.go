@@ -80,6 +80,7 @@ func (f ingressFront) fill(slice *discoveryv1.EndpointSlice) {
 			})
 		}
 	}
+
 	for _, p := range ports {
 		slice.Ports = append(slice.Ports,
 			discoveryv1.EndpointPort{
@@ -116,10 +117,12 @@ func (fs *ingressFronts) reconcileShared(ctx context.Context, s *model.Snapshot,
 	case plan.Empty() && !customized(have):
 		return fs.delete(ctx, ProxyService)
 	}
+
 	f := ingressFront{name: ProxyService, ports: httpPorts(routes.DefaultPorts), nodes: nodes}
 	if plan.Port(routes.IngressPort(true)).HTTP3 {
 		f.ports = append(f.ports, http3Port)
 	}
+
 	for _, c := range s.TakenOverConfigs {
 		if c.Placement != model.AtDedicatedAddress {
 			f.ports = append(f.ports, streamPorts(s, c)...)
@@ -144,10 +147,12 @@ func (fs *ingressFronts) reconcileClasses(ctx context.Context, s *model.Snapshot
 		if have != nil && (have.Selector != "" || have.Type == model.TypeExternalName) {
 			continue // it leads to something else
 		}
+
 		at := fs.chooseTargets(s, plan, class)
 		if at == (routes.Ports{}) {
 			continue // Plan.UnreachableReason says so
 		}
+
 		f.ports = append(httpPorts(at), streamPorts(s, s.TakenOverConfig(class))...)
 		f.nodes = listening(s, have, func(node string) (routes.Ports, bool) {
 			http, known := fs.servesTarget(node, at.HTTP)
@@ -158,6 +163,7 @@ func (fs *ingressFronts) reconcileClasses(ctx context.Context, s *model.Snapshot
 		})
 		errs = append(errs, fs.write(ctx, f, have))
 	}
+
 	for svc := range s.ClassServices() {
 		if svc.LoadBalancer.Labels[managedBy] == frontManager && s.ClassOfService(svc.Name) == "" && !customized(svc) {
 			errs = append(errs, fs.delete(ctx, svc.Name))
@@ -173,6 +179,7 @@ func (fs *ingressFronts) chooseTargets(s *model.Snapshot, plan *routes.Plan, cla
 		fs.targets[class] = at
 		return at
 	}
+
 	used := map[uint16]bool{0: true}
 	for svc := range s.ClassServices() {
 		for _, p := range svc.Ports {
@@ -182,11 +189,13 @@ func (fs *ingressFronts) chooseTargets(s *model.Snapshot, plan *routes.Plan, cla
 			}
 		}
 	}
+
 	for other, o := range fs.targets {
 		if other != class {
 			used[o.HTTP], used[o.HTTPS] = true, true
 		}
 	}
+
 	at := fs.targets[class]
 	for next := uint16(model.FirstClassTargetPort); used[at.HTTP] || used[at.HTTPS]; next += 2 {
 		if next >= model.LastClassTargetPort {
@@ -194,6 +203,7 @@ func (fs *ingressFronts) chooseTargets(s *model.Snapshot, plan *routes.Plan, cla
 		}
 		at = routes.Ports{HTTP: next, HTTPS: next + 1}
 	}
+
 	fs.targets[class] = at
 	return at
 }
@@ -212,9 +222,11 @@ func (fs *ingressFronts) write(ctx context.Context, f ingressFront, have *model.
 			current = current && proxyservice.IsSliceUpToDate(had[slice.Name], slice)
 		}
 	}
+
 	if current {
 		return nil
 	}
+
 	owned := false
 	_, err := fs.writer.Write(ctx, f.initial(), func(svc *corev1.Service) bool {
 		owned, svc.Spec.Ports = f.owns(svc), f.shapePorts(svc.Spec.Ports)
@@ -252,6 +264,7 @@ func frontPortsOf(svc *model.Service) map[string]routes.Ports {
 	if svc == nil {
 		return nil
 	}
+
 	byNode := map[string]routes.Ports{}
 	var ports routes.Ports
 	for i, port := range []*uint16{&ports.HTTP, &ports.HTTPS} {

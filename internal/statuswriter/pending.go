@@ -45,16 +45,19 @@ func (p *pendingWrites) start(ctx context.Context, d ipam.Decision,
 			w.err = failure
 		}
 	})
+
 	slow := time.After(slowWrite)
 	if len(p.all) >= mostPending {
 		slow = nil
 	}
+
 	select {
 	case <-w.ended:
 		return w
 	case <-slow:
 	case <-ctx.Done():
 	}
+
 	p.all[d.Service] = w
 	p.running.Go(func() { <-w.ended; p.ended.Notify() })
 	return nil

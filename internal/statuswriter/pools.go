@@ -37,6 +37,7 @@ func (w *AddressWriter) writePools(ctx context.Context, l *model.LoadBalancing, 
 		}
 		written[o] = status
 	}
+
 	w.pools = written
 	return again
 }

@@ -76,9 +76,11 @@ func (r *EventRecorder) read(s *model.Snapshot) {
 			r.problems.Set(events.NotAsWritten, events.ServiceObject(c.Name), r.settle, events.FromFindings(c.New.Findings)...)
 		}
 	}
+
 	if !slices.Equal(r.last.Quarantined, s.Quarantined) {
 		r.readSetAside(s.Quarantined)
 	}
+
 	if !r.forNode && !slices.Equal(r.last.Conflicts(), s.Conflicts()) {
 		all := events.ProblemsByObject{}
 		for _, c := range s.Conflicts() {

@@ -21,6 +21,7 @@ func (a API) RecordRequestFailure(f model.BackendFailure) {
 	} else {
 		return
 	}
+
 	backend, _ := f.Backend.MarshalText() // it never fails
 	a.Events.AnnotatedEventf(events.ObjectReference(about),
 		map[string]string{model.BackendFailureAnnotation: string(backend)},

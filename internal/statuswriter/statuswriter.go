@@ -102,6 +102,7 @@ func NewAddressWriter(cfg AddressConfig) *AddressWriter {
 func (w *AddressWriter) Run(ctx context.Context) error {
 	defer w.problems.Start(ctx)()
 	defer w.pending.running.Wait() // the next leader must not begin before they have ended
+
 	return w.cfg.WatchSnapshots(ctx, w.pending.ended, func(s *model.Snapshot, due bool) time.Duration {
 		finished := w.pending.finished()
 		for _, write := range finished {
@@ -143,6 +144,7 @@ func (w *AddressWriter) round(ctx context.Context, s *model.Snapshot) (again tim
 		w.yield(s)
 		return 0
 	}
+
 	w.yielded = nil
 	holdBack(plan.Decisions, w.pending.leaving())
 	now := time.Now()
@@ -160,6 +162,7 @@ func (w *AddressWriter) round(ctx context.Context, s *model.Snapshot) (again tim
 			due = append(due, d)
 		}
 	}
+
 	switch claimed, err := w.claimed(ctx, due); {
 	case err != nil && ctx.Err() == nil:
 		w.settled = false
@@ -172,6 +175,7 @@ func (w *AddressWriter) round(ctx context.Context, s *model.Snapshot) (again tim
 		w.settled = false
 		return 0 // the next snapshot has the claimed addresses
 	}
+
 	problems := w.cfg.addressProblems(s.LoadBalancing, plan.Decisions)
 	for _, d := range due {
 		finished := w.carryOut(ctx, s, d)
@@ -184,9 +188,11 @@ func (w *AddressWriter) round(ctx context.Context, s *model.Snapshot) (again tim
 			delete(w.unfinished, d.Service)
 		}
 	}
+
 	if len(w.written) > 0 {
 		again = earlier(again, w.cfg.ObserveTimeout) // a write that is not in a snapshot by then was undone
 	}
+
 	w.problems.Replace(AddressComponent, 0, problems)
 	w.observe(s.LoadBalancing, plan.Decisions)
 	again = earlier(again, w.tellConfig(s.LoadBalancing, plan.Warnings))
@@ -208,6 +214,7 @@ func (w *AddressWriter) claimed(ctx context.Context, decisions []*ipam.Decision)
 	if w.cfg.ProbeAddrs == nil {
 		return false, nil
 	}
+
 	var asked []netip.Addr
 	for _, d := range decisions {
 		for _, a := range d.Addrs {
@@ -216,9 +223,11 @@ func (w *AddressWriter) claimed(ctx context.Context, decisions []*ipam.Decision)
 			}
 		}
 	}
+
 	if len(asked) == 0 {
 		return false, nil
 	}
+
 	claimed, err := w.cfg.ProbeAddrs(ctx, asked)
 	return len(claimed) > 0, err
 }
@@ -232,6 +241,7 @@ func (w *AddressWriter) carryOut(ctx context.Context, s *model.Snapshot, d *ipam
 	if w.limit.Wait(ctx) != nil {
 		return false
 	}
+
 	write := w.pending.start(ctx, *d, func(d *ipam.Decision) (done bool, err error) {
 		// Conflicts are normal with a new Service, because other controllers write to it too.
 		err = retry.RetryOnConflict(retry.DefaultRetry, func() (err error) {
@@ -256,6 +266,7 @@ func (w *AddressWriter) conclude(write *pendingWrite) {
 		delete(w.backoff, n)
 		return
 	}
+
 	b := w.backoff[n]
 	b.err = write.err
 	b.delay = min(max(2*b.delay, w.cfg.MinRetryDelay), w.cfg.MaxRetryDelay)

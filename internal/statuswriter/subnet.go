@@ -52,12 +52,14 @@ func (w *AddressWriter) observe(l *model.LoadBalancing, decisions []ipam.Decisio
 			byStranded[stranded] = append(byStranded[stranded], "Service "+d.Service.String()+": "+text)
 		}
 	}
+
 	var found []status.Observation
 	for _, stranded := range []bool{true, false} {
 		if all := byStranded[stranded]; len(all) > 0 {
 			found = append(found, status.Observation{Part: "load balancers", Text: summary(all), Broken: stranded})
 		}
 	}
+
 	if l != nil {
 		if text := summary(l.BGPNotes()); text != "" {
 			found = append(found, status.Observation{Part: "BGP", Text: text})

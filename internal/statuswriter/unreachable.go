@@ -77,6 +77,7 @@ func (r *UnreachableRecorder) read(s *model.Snapshot) {
 			r.problems.Set(noTraffic, events.ServiceObject(name), r.settle, unreached(plan, s.Service(name))...)
 		}
 	}
+
 	// last, so that the next call repeats the work after a panic
 	r.last = s
 	r.plan = plan

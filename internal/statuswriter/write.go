@@ -31,6 +31,7 @@ func (w *AddressWriter) write(ctx context.Context, s *model.Snapshot, d *ipam.De
 	if err != nil {
 		return false, fmt.Errorf("read Service %s: %w", d.Service, err)
 	}
+
 	newest := &source.ConvertService(api).Service
 	switch {
 	case slices.Equal(newest.LoadBalancerAddrs, d.Addrs):
@@ -40,6 +41,7 @@ func (w *AddressWriter) write(ctx context.Context, s *model.Snapshot, d *ipam.De
 	case s.LoadBalancing.HasForeignStatus(newest):
 		return false, nil
 	}
+
 	err = w.setStatus(ctx, api, d.Addrs)
 	if apierrors.IsNotFound(err) {
 		return false, nil
@@ -47,6 +49,7 @@ func (w *AddressWriter) write(ctx context.Context, s *model.Snapshot, d *ipam.De
 	if err != nil {
 		return false, fmt.Errorf("write the status of Service %s: %w", d.Service, err)
 	}
+
 	w.tellGiven(api, d)
 	return true, nil
 }

@@ -77,10 +77,12 @@ func (all *Timers) Update(next *model.Snapshot, now time.Time) {
 		if len(c.New.Shares) > 0 {
 			all.sharing[c.Name] = true
 		}
+
 		d := cmp.Or(all.services[c.Name], new(drain))
 		if d.timeout == nil && c.New.DrainTimeout != nil {
 			d.watch(c, all.seen.Revision == 0, now)
 		}
+
 		d.updateUnused(c.New, next.Node, now)
 		if !all.keepDead {
 			d.updateDown(c, all.nodes, now)
@@ -88,6 +90,7 @@ func (all *Timers) Update(next *model.Snapshot, now time.Time) {
 		}
 		all.schedule(c.Name, d)
 	}
+
 	if witnessed {
 		all.scheduleAll()
 	}
@@ -131,15 +134,18 @@ func (d *drain) updateUnused(s *model.Service, n *model.Node, now time.Time) {
 	case d.timeout == nil || *d.timeout != *s.DrainTimeout:
 		d.retimed = now
 	}
+
 	used := s.ActiveBackends(n)
 	for key, b := range d.used {
 		if used[key] == nil {
 			d.unused[key] = departure{since: now, pod: b.Pod}
 		}
 	}
+
 	for key := range used {
 		delete(d.unused, key)
 	}
+
 	d.timeout = s.DrainTimeout
 	d.used = used
 }
@@ -170,11 +176,13 @@ func (d *drain) updateDown(c model.ServiceChange, nodes suspects, now time.Time)
 			}
 		}
 	}
+
 	for b := range c.New.AllBackends() {
 		if isDown(b) {
 			note(b, false)
 		}
 	}
+
 	for b := range c.New.AllBackends() {
 		if !isDown(b) && len(d.down) > 0 {
 			delete(d.down, b.Key())
@@ -264,12 +272,15 @@ func (all *Timers) first(d *drain) (first model.ScheduledClose) {
 		// this sweep only looks for inherited connections
 		add(model.ScheduledClose{Reason: model.CloseDrainTimeout, At: d.annotated})
 	}
+
 	for _, gone := range d.stalled {
 		add(all.stalledOut(d, gone))
 	}
+
 	for _, gone := range d.unused {
 		add(d.timedOut(gone))
 	}
+
 	for _, gone := range d.down {
 		add(all.died(gone))
 	}
@@ -292,6 +303,7 @@ func (all *Timers) DueServices(now time.Time, held func(model.ServiceName) bool,
 			due[name] = all.seen.Service(name)
 		}
 	}
+
 	for name := range all.sharing {
 		s := all.seen.Service(name)
 		for _, shares := range s.Shares {
@@ -377,6 +389,7 @@ func (all *Timers) ofShares(c model.Connection) (e model.ScheduledClose) {
 			e = own
 		}
 	}
+
 	for i := 0; i < len(keeping) && e.Reason != ""; i++ {
 		for b := range keeping[i].Target.Backends(keeping[i].PortName, c.Protocol) {
 			if b.Addr == c.Backend {

@@ -53,6 +53,7 @@ func (all suspects) update(old, next *model.Snapshot, nodes []model.NodeChange, 
 		case node != nil || now.Sub(w.deleted) > rememberDeleted:
 			w.deleted = time.Time{}
 		}
+
 		changed = changed || w != all[name]
 		all[name] = w
 		if w == (witnesses{}) {
@@ -62,12 +63,15 @@ func (all suspects) update(old, next *model.Snapshot, nodes []model.NodeChange, 
 	if len(nodes) == 0 && slices.Equal(old.DeadNodes(), next.DeadNodes()) {
 		return false
 	}
+
 	for name := range all {
 		review(name)
 	}
+
 	for _, c := range nodes {
 		review(c.Name)
 	}
+
 	for _, name := range next.DeadNodes() {
 		review(name)
 	}

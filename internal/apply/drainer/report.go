@@ -31,6 +31,7 @@ func (d *Drainer) record(connections []model.Connection, endings map[model.Conne
 		service model.ServiceName
 		reason  model.CloseReason
 	}
+
 	var ended []ClosedConnection
 	counts := map[cause]int{}
 	for _, c := range connections {
@@ -48,6 +49,7 @@ func (d *Drainer) record(connections []model.Connection, endings map[model.Conne
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	all := append(d.history, ended...)
 	d.history = slices.Clone(all[max(0, len(all)-historySize):])
 }
@@ -81,6 +83,7 @@ func (d *Drainer) OldBackends(service model.ServiceName) (all []model.DrainingBa
 	if s == nil {
 		return nil, nil
 	}
+
 	used := s.ActiveBackends(node)
 	old := map[netip.AddrPort]model.DrainingBackend{}
 	for _, t := range d.cfg.Tables {
@@ -97,6 +100,7 @@ func (d *Drainer) OldBackends(service model.ServiceName) (all []model.DrainingBa
 			}
 		}))
 	}
+
 	all = slices.Collect(maps.Values(old))
 	ended := map[model.DrainingBackend]int{}
 	for _, e := range d.History() {
@@ -104,10 +108,12 @@ func (d *Drainer) OldBackends(service model.ServiceName) (all []model.DrainingBa
 			ended[model.DrainingBackend{Addr: e.Backend, Pod: e.Pod, Reason: e.Reason}]++
 		}
 	}
+
 	for b, n := range ended {
 		b.Ended = n
 		all = append(all, b)
 	}
+
 	slices.SortFunc(all, func(a, b model.DrainingBackend) int {
 		return cmp.Or(b.Open-a.Open, b.Ended-a.Ended, a.Addr.Compare(b.Addr))
 	})

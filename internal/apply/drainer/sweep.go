@@ -72,6 +72,7 @@ func (d *Drainer) awaitTimer(ctx context.Context) bool {
 		if !next.IsZero() {
 			expired = time.After(time.Until(next))
 		}
+
 		select {
 		case <-ctx.Done():
 			return false
@@ -86,6 +87,7 @@ func (d *Drainer) awaitTimer(ctx context.Context) bool {
 func (d *Drainer) beginSweep(l lane) *sweep {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.listing[l] {
 		return nil
 	}
@@ -107,6 +109,7 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 		maps.Copy(d.sweeping, s.namespaces)
 		return s
 	}
+
 	if !postponed {
 		d.drains.MarkSwept(nil, s.cutoff) // the timer was stopped; this finds the next one
 	}
@@ -140,6 +143,7 @@ func (d *Drainer) finish(ctx context.Context, s *sweep) {
 	if !d.awaitRound(ctx) {
 		return
 	}
+
 	d.mu.Lock()
 	held := d.held
 	d.mu.Unlock()
@@ -149,6 +153,7 @@ func (d *Drainer) finish(ctx context.Context, s *sweep) {
 	for i, t := range d.cfg.Tables {
 		err = errors.Join(err, d.end(t, s.found[i], s))
 	}
+
 	d.recordInherited(s)
 	if err != nil {
 		d.cfg.Log.Warn("cannot end the connections to backends that are gone; trying again", "error", err)
@@ -157,9 +162,11 @@ func (d *Drainer) finish(ctx context.Context, s *sweep) {
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if err == nil {
 		d.drains.MarkSwept(s.services, s.cutoff)
 	}
+
 	for namespace := range s.namespaces {
 		delete(d.sweeping, namespace)
 	}
@@ -190,6 +197,7 @@ func (d *Drainer) end(t ConnTable, found []model.Connection, s *sweep) error {
 			endings[c] = e
 		}
 	}
+
 	if len(due) == 0 {
 		return nil
 	}

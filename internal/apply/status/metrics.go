@@ -31,6 +31,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, component string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, component)
 	}
+
 	for _, e := range c.board.Entries() {
 		if e.Node != c.node {
 			continue

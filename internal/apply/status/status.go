@@ -89,15 +89,18 @@ func (b *Board) SetNote(node, component, text string) {
 func (b *Board) edit(node, component string, f func(*Entry)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.entries == nil {
 		b.entries = map[key]*Entry{}
 	}
+
 	k := key{node, component}
 	e := b.entries[k]
 	if e == nil {
 		e = &Entry{Node: node, Component: component}
 		b.entries[k] = e
 	}
+
 	f(e)
 	if b.changed != nil {
 		close(b.changed)
@@ -131,11 +134,13 @@ func (b *Board) Wait(ctx context.Context, done func([]Entry) bool) error {
 		if b.changed == nil {
 			b.changed = make(chan struct{})
 		}
+
 		changed := b.changed
 		b.mu.Unlock()
 		if done(entries) {
 			return nil
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -44,6 +44,7 @@ func Run(root *cobra.Command, program string, args []string) int {
 	if err == nil {
 		return 0
 	}
+
 	err = WithDiskFullHint(err)
 	var exit *ExitError
 	if errors.As(err, &exit) {
@@ -52,6 +53,7 @@ func Run(root *cobra.Command, program string, args []string) int {
 		}
 		return exit.Code
 	}
+
 	fmt.Fprintln(os.Stderr, "minato:", layout.Escape(redact.Text(err.Error())))
 	return ExitFailed
 }

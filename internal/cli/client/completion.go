@@ -44,6 +44,7 @@ func (o *Options) completeNames(c *cobra.Command) {
 	if f := c.Flags().Lookup("node"); f != nil && f.Value.Type() == "string" { // the --node of `up` names new nodes
 		_ = c.RegisterFlagCompletionFunc("node", o.nodeNames)
 	}
+
 	switch first, _, _ := strings.Cut(strings.TrimPrefix(c.Use, c.Name()+" "), " "); {
 	case first == "NODE":
 		c.ValidArgsFunction = onlyFirst(o.nodeNames)
@@ -52,6 +53,7 @@ func (o *Options) completeNames(c *cobra.Command) {
 	case c.Name() == "flows", c.Name() == "explain":
 		c.ValidArgsFunction = onlyFirst(o.serviceNames("svc/"))
 	}
+
 	for _, sub := range c.Commands() {
 		o.completeNames(sub)
 	}

@@ -39,29 +39,35 @@ func dashboardCommand(o *Options) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			l, err := net.Listen("tcp", listen)
 			if err != nil {
 				return fmt.Errorf("listen on %s: %w; choose another address with --listen", listen, err)
 			}
+
 			secret := "/" + rand.Text()
 			address := l.Addr().(*net.TCPAddr).AddrPort()
 			url := "http://" + browserAddress(address).String() + secret + "/"
 			if !target.IsCluster() && address.Addr().IsLoopback() {
 				o.sayWayIn(c, "dashboard")
 			}
+
 			fmt.Fprintf(c.OutOrStdout(), "%s\n", url)
 			if !urlOnly {
 				OpenURL(c, url)
 			}
+
 			server := http.Server{
 				Handler:           http.StripPrefix(secret, page),
 				ReadHeaderTimeout: 10 * time.Second,
 				IdleTimeout:       2 * time.Minute,
 			}
+
 			limited := connlimit.New(slog.Default(), 0).Listener("dashboard", l)
 			return fmt.Errorf("serve the page: %w", server.Serve(limited))
 		},
 	}
+
 	c.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "address and port of the page; with port 0, any free port")
 	c.Flags().BoolVar(&urlOnly, "url", false, "print the URL without opening a browser")
 	c.Flags().VarP(SingleValue(&namespace, "", installed.ParseNamespace), "namespace", "n",
@@ -90,18 +96,22 @@ func dashboardPage(ctx context.Context, t *Target, namespace string) (http.Handl
 		_, err = client.Nodes(ctx)
 		return dashboard.FilterNamespace(namespace, client.DashboardHandler()), err
 	}
+
 	kube.SetClientLogger(slog.New(slog.DiscardHandler)) // the page shows an outage; client-go would log it for every watch
 	if client := t.remoteInstance(ctx); client != nil {
 		return dashboard.FilterNamespace(namespace, client.DashboardHandler()), nil
 	}
+
 	m, err := mirror.New(ctx, t.Kubeconfig, t.Context)
 	if err != nil {
 		return nil, err
 	}
+
 	pods, err := installed.Open(t.Kubeconfig, t.Context, "")
 	if err != nil {
 		return nil, err
 	}
+
 	config, err := dashboard.NewClusterConfig(ctx, dashboard.Cluster{
 		Name:              kube.ContextName(t.Kubeconfig, t.Context),
 		Mirror:            m,

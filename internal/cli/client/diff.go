@@ -31,6 +31,7 @@ func diffCommand(o *Options) *cobra.Command {
 			return cluster.get(c.Context(), "/diff", url.Values{"node": {node}, "output": {output}}, c.OutOrStdout())
 		},
 	}
+
 	nodeFlag(c, &node)
 	o.AddInstallationFlags(c, &cluster)
 	outputFlag(c, &output)

@@ -29,6 +29,7 @@ func DoctorCommand(o *Options, machine func(*cobra.Command) ([]checklist.Result,
 			"With --kubeconfig or --context, it " + onCluster
 		c.Example = "  sudo minato doctor\n  sudo minato doctor -o json\n" + c.Example
 	}
+
 	AddOutputFlag(c, &output, "text", "json")
 	o.AddInstallationFlags(c, &cluster)
 	c.RunE = WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
@@ -42,6 +43,7 @@ func DoctorCommand(o *Options, machine func(*cobra.Command) ([]checklist.Result,
 		} else if err = clusterOnly(c); err == nil {
 			found, err = machine(c)
 		}
+
 		if err == nil {
 			err = printFindings(c.OutOrStdout(), found, output)
 		}

@@ -57,6 +57,7 @@ func explainCommand(o *Options) *cobra.Command {
 			if err := cmp.Or(e.read(args), e.probe.check(c)); err != nil {
 				return UsageError(err)
 			}
+
 			e.screen.open(c, e.output)
 			if e.files.given() {
 				return e.askFiles(c)
@@ -67,6 +68,7 @@ func explainCommand(o *Options) *cobra.Command {
 			if e.all {
 				return e.checkInstance(c, o)
 			}
+
 			values := url.Values{
 				"dest":      {q.To},
 				"from":      {q.From},
@@ -75,6 +77,7 @@ func explainCommand(o *Options) *cobra.Command {
 				"output":    {e.output},
 				"strict":    {strconv.FormatBool(e.strict)},
 			}
+
 			e.screen.addTo(values)
 			if e.probe.on {
 				return e.probe.inInstance(c, o, values)
@@ -82,6 +85,7 @@ func explainCommand(o *Options) *cobra.Command {
 			return o.get(c.Context(), "/explain", values, c.OutOrStdout())
 		},
 	}
+
 	c.Flags().BoolVar(&e.all, "all", false,
 		"check every Service, Ingress, Gateway and route of the namespace, and the addresses that its workloads call")
 	c.Flags().BoolVar(&e.calls, "calls", false, "also list the calls of all workloads, with their verdicts; implies --all")
@@ -142,15 +146,18 @@ func (e *explainFlags) askCluster(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+
 	if e.all {
 		r := cluster.Check(e.scope(cluster.Namespace))
 		cluster.IgnoreAnnotated(c.Context(), &r, e.scope(cluster.Namespace))
 		return e.printReport(c, r)
 	}
+
 	r, err := cluster.Explain(e.query)
 	if err != nil {
 		return err
 	}
+
 	err = e.probe.inCluster(c, e.target, cluster, e.query, &r)
 	return cmp.Or(err, printAnswer(c.OutOrStdout(), e.output, r, e.screen.result, r.ExitCode(e.strict)))
 }

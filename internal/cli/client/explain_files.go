@@ -17,6 +17,7 @@ func (e *explainFlags) askFiles(c *cobra.Command) error {
 	if e.probe.on {
 		return UsageError(errors.New("--probe makes a real connection, so it needs a cluster and cannot be used with -f"))
 	}
+
 	in := e.files.input(c, e.query.Namespace)
 	if e.all {
 		r, err := remote.CheckFiles(c.Context(), in)
@@ -25,10 +26,12 @@ func (e *explainFlags) askFiles(c *cobra.Command) error {
 		}
 		return e.printReport(c, r)
 	}
+
 	r, unread, err := remote.ExplainFiles(c.Context(), in, e.query)
 	if err != nil {
 		return errors.Join(err, manifestErrors(unread))
 	}
+
 	// An object with an error is missing from the answer, so the error decides the exit code.
 	return cmp.Or(manifestErrors(unread),
 		printAnswer(c.OutOrStdout(), e.output, r, e.screen.result, r.ExitCode(e.strict)))

@@ -24,11 +24,13 @@ func (e *explainFlags) checkInstance(c *cobra.Command, o *Options) error {
 	if err != nil {
 		return err
 	}
+
 	var answer bytes.Buffer
 	query := url.Values{"namespace": {e.scope(o.namespace())}, "output": {controlsocket.OutputJSON}}
 	if _, err := instance.Get(c.Context(), "/check", query, &answer); err != nil {
 		return err
 	}
+
 	r := check.Report{Namespace: query.Get("namespace")}
 	if err := json.Unmarshal(answer.Bytes(), &r); err != nil {
 		return fmt.Errorf("read the answer: %w", err)
@@ -41,6 +43,7 @@ func (e *explainFlags) printReport(c *cobra.Command, r check.Report) error {
 	if !e.calls {
 		r.Calls = nil
 	}
+
 	output := e.output
 	text := e.screen.report
 	switch output {

@@ -72,6 +72,7 @@ func NumberValue[T int | uint16](field *T, initial, most T) *value {
 		}
 		return T(n), nil
 	})
+
 	v.kind = fmt.Sprintf("%T", most)
 	return v
 }

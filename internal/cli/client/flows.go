@@ -31,9 +31,11 @@ func flowsCommand(o *Options) *cobra.Command {
 						func(lost error) { fmt.Fprintln(c.ErrOrStderr(), "minato:", lost) })
 				})
 			}
+
 			if err := clusterOnly(c); err != nil {
 				return err
 			}
+
 			q := url.Values{"node": {node}, "namespace": {namespace}, "output": {output}, "selector": {selector}}
 			if watch {
 				q.Set("watch", "true")
@@ -41,6 +43,7 @@ func flowsCommand(o *Options) *cobra.Command {
 			return cluster.get(c.Context(), "/flows", q, c.OutOrStdout())
 		},
 	}
+
 	c.Flags().StringVar(&node, "node", "", "show only this node (default: all nodes)")
 	c.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of svc/NAME (default \"default\")")
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running, and print connections as they open and close")

@@ -55,6 +55,7 @@ func (i *Installation) ask(f func(*installed.Cluster) (ok bool, err error)) erro
 		return err
 	}
 	defer cluster.Close()
+
 	cluster.ReadOverview = preflight.ReadOverview
 	switch ok, err := f(cluster); {
 	case errors.Is(err, installed.ErrNotInstalled):

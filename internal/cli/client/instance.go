@@ -71,6 +71,7 @@ func (o *Options) adviseToStart(c *cobra.Command) {
 			return err
 		}
 	}
+
 	for _, sub := range c.Commands() {
 		o.adviseToStart(sub)
 	}

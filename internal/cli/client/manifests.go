@@ -57,6 +57,7 @@ func (m *manifestFlags) findHelm(c *cobra.Command) (err error) {
 	}):
 		return UsageError(errors.New("--helm-download takes hosts, as in --helm-download=charts.example.com,*.example.org"))
 	}
+
 	m.Helm, err = helm.NewRenderer(c.Context(), "v"+version.String(), m.chartHosts, c.ErrOrStderr())
 	return err
 }
@@ -69,6 +70,7 @@ func (m *manifestFlags) takePaths(args []string, needsDestination bool) (others 
 	if !m.given() {
 		return args
 	}
+
 	var paths []string
 	for _, arg := range args {
 		if _, err := os.Stat(arg); err == nil || arg == "-" || (repository.HasManifestName(arg) && len(args) > 1) ||
@@ -78,10 +80,12 @@ func (m *manifestFlags) takePaths(args []string, needsDestination bool) (others 
 			others = append(others, arg)
 		}
 	}
+
 	i := slices.IndexFunc(paths, func(path string) bool { return !repository.HasManifestName(path) })
 	if needsDestination && len(others) == 0 && i >= 0 { // a folder may have the name of a Service
 		others, paths = []string{paths[i]}, slices.Delete(paths, i, i+1)
 	}
+
 	m.Paths = append(m.Paths, paths...)
 	return others
 }

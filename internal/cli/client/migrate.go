@@ -55,6 +55,7 @@ func migrateIngressCommand(o *Options) *cobra.Command {
 			return f.run(c)
 		},
 	}
+
 	f.files.add(c)
 	c.Flags().StringVarP(&f.namespace, "namespace", "n", "",
 		`with -f, namespace of the objects that have none (default: "default")`)
@@ -95,10 +96,12 @@ func (f *migrateIngressFlags) run(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+
 	// An object with an error is missing from the results, so the error decides the exit code.
 	if err = manifestErrors(m.Errors); err == nil && f.strict && !m.IsLossless() {
 		err = &ExitError{exitLossy, errors.New("something differs from ingress-nginx, or fails closed")}
 	}
+
 	switch {
 	case !f.values:
 		text := func(w io.Writer, m ingress.Migration) error { return m.WriteText(w) }

@@ -50,6 +50,7 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 			return m.run(c.Context(), c.OutOrStdout(), c.ErrOrStderr())
 		}),
 	}
+
 	f := c.Flags()
 	f.Var(movedComponents(&m.switched), "switch", "migrate these components to minato: proxy, dns, loadbalancer, ingress")
 	f.Var(movedComponents(&m.reverted), "revert",
@@ -67,11 +68,13 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 		}
 		return 0, errors.New("must be a time such as 5m")
 	}), "timeout", "how long one step may take before the migration is rolled back")
+
 	for _, name := range []string{"switch", "revert"} {
 		_ = c.RegisterFlagCompletionFunc(name,
 			cobra.FixedCompletions([]string{"proxy,dns", "proxy", "dns", "loadbalancer", "ingress"},
 				cobra.ShellCompDirectiveNoFileComp))
 	}
+
 	o.AddTargetFlags(c, &m.target, "use")
 	outputFlag(c, &m.output)
 	return c
@@ -115,6 +118,7 @@ func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 			return fmt.Errorf("--image %q: %w", m.Image, err)
 		}
 	}
+
 	switch given := c.Flags().Changed("class"); {
 	case given && !slices.Contains(m.Components, preflight.Ingress):
 		return errors.New("--class has no effect without --switch ingress or --revert ingress")
@@ -130,6 +134,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 	if err != nil {
 		return err
 	}
+
 	// ten nodes are moved at a time
 	api.QPS = 100
 	api.Burst = 200
@@ -137,6 +142,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 	if m.Client, err = kube.NewCommandClient(api); err != nil {
 		return err
 	}
+
 	m.Progress = progress
 	if !m.skipVerify {
 		agents, err := installed.New(api, "")
@@ -149,26 +155,31 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 			return verify.Start(ctx, verify.Config{REST: api, Image: image, Nodes: nodes})
 		}
 	}
+
 	if m.Direction != "" {
 		if err := cutover.Run(ctx, m.Config); err != nil || m.output == controlsocket.OutputText {
 			return err
 		}
 	}
+
 	cluster, err := preflight.Read(ctx, m.Client)
 	if err != nil {
 		return err
 	}
+
 	cluster.Image = m.install
 	report := preflight.Check(cluster)
 	report.Steps.SetInvocation(m.target.Kubeconfig, m.target.Context, m.plugin)
 	if m.values {
 		return m.printValues(out, report.Values, cluster.ReadErrors)
 	}
+
 	if m.output == controlsocket.OutputText {
 		err = report.WriteText(out)
 	} else {
 		err = controlsocket.Encode(out, m.output, report)
 	}
+
 	if err == nil && m.Direction == "" && len(report.Blocked) > 0 {
 		return &ExitError{Code: ExitFailed}
 	}

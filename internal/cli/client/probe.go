@@ -69,6 +69,7 @@ func (p *probeFlags) inCluster(c *cobra.Command, t Target, cluster *remote.Clust
 	if !p.on {
 		return nil
 	}
+
 	return WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
 		cfg := incluster.Config{
 			Kubeconfig: t.Kubeconfig,
@@ -80,6 +81,7 @@ func (p *probeFlags) inCluster(c *cobra.Command, t Target, cluster *remote.Clust
 		if pods, err := installed.Open(t.Kubeconfig, t.Context, ""); err == nil && !c.Flags().Changed("probe-image") {
 			cfg.AgentImage = pods.Image(c.Context())
 		}
+
 		return incluster.Probe(c.Context(), cfg, r, func(to string) (explain.Result, error) {
 			q.To = to
 			return cluster.Explain(q)

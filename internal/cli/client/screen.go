@@ -84,6 +84,7 @@ func (p *linePainter) line(text string) string {
 		p.column = -1
 		return p.label(text)
 	}
+
 	state := text[p.column:]
 	c := Red
 	switch {

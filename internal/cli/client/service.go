@@ -54,6 +54,7 @@ func serviceCommand(o *Options) *cobra.Command {
 			return f.printAddresses(c)
 		},
 	}
+
 	c.Flags().StringVarP(&f.to.Namespace, "namespace", "n", "default",
 		"namespace of the Service; port forwarding defaults to the context's namespace")
 	c.Flags().BoolVar(&f.urlOnly, "url", false, "print the URLs without opening a browser")
@@ -71,6 +72,7 @@ func serviceName(arg string) (string, error) {
 		kind = "service"
 		name = arg
 	}
+
 	if name != "" && !strings.Contains(name, "/") {
 		switch kind {
 		case "service", "svc":
@@ -113,25 +115,30 @@ func (f *serviceFlags) forward(c *cobra.Command) (err error) {
 	if !c.Flags().Changed("namespace") || f.to.Namespace == "" {
 		f.to.Namespace = kube.UserNamespace(f.Kubeconfig, f.Context)
 	}
+
 	say := func(text string) { fmt.Fprintln(c.ErrOrStderr(), "minato:", layout.Escape(text)) }
 	ports, err := api.Ports(c.Context(), f.to)
 	if err == nil {
 		ports, err = usablePorts(ports, say)
 	}
+
 	if arg := c.Flags().Arg(0); err != nil && strings.HasPrefix(arg, "gateway/") {
 		return fmt.Errorf("use the Service of %s, which only a Gateway of minato's class has: %w", arg, err)
 	} else if err != nil {
 		return err
 	}
+
 	locals, err := assignPorts(ports, f.ports)
 	if err != nil {
 		return UsageError(err)
 	}
+
 	forwarder := portforward.New(portforward.Config{
 		MaxSessions: tunnel.MaxUDPClients,
 		OnError:     func(_ net.Addr, err error) { say(err.Error()) },
 	})
 	defer forwarder.Shutdown(false)
+
 	var urls []string
 	for _, p := range ports {
 		to := f.to
@@ -149,9 +156,11 @@ func (f *serviceFlags) forward(c *cobra.Command) (err error) {
 			return fmt.Errorf("%w; choose another local port with --port", err)
 		}
 		defer port.Close()
+
 		say(fmt.Sprintf("%s forwards to port %d/%s, now at %s", at, p.Port, p.Protocol, p.Address))
 		urls = append(urls, p.Scheme+"://"+at.String())
 	}
+
 	say("press Ctrl-C to stop")
 	f.show(c, urls)
 	<-c.Context().Done()
@@ -217,10 +226,12 @@ func listenLocally(
 		}
 		return conn.LocalAddr(), f.ServeUDP(conn, dial), nil
 	}
+
 	l, err := net.Listen("tcp", at)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	f.ServeTCP(l, dial)
 	return l.Addr(), l, nil
 }

@@ -36,6 +36,7 @@ func showCommand(o *Options) *cobra.Command {
 			if !slices.Contains(c.ValidArgs, args[0]) {
 				return unknownWord(c, "view", args[0], alike(args[0], c.ValidArgs))
 			}
+
 			selector := strings.Join(args[1:], "")
 			if cluster.asksPods("pod") {
 				q := controlsocket.Query{Node: node, Selector: selector, Output: output}
@@ -48,13 +49,16 @@ func showCommand(o *Options) *cobra.Command {
 					return true, err
 				})
 			}
+
 			if err := clusterOnly(c, "pod"); err != nil {
 				return err
 			}
+
 			q := url.Values{"node": {node}, "output": {output}, "selector": {selector}}
 			return cluster.get(c.Context(), "/show/"+url.PathEscape(args[0]), q, c.OutOrStdout())
 		},
 	}
+
 	nodeFlag(c, &node)
 	c.Flags().StringVar(&pod, "pod", "", "in a cluster, the minato pod to query, such as one of another IngressClass")
 	o.AddInstallationFlags(c, &cluster)

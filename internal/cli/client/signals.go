@@ -28,9 +28,11 @@ func WithGracefulInterrupt(run func(*cobra.Command, []string) error) func(*cobra
 	return func(c *cobra.Command, args []string) error {
 		ctx, cancel := context.WithCancelCause(c.Context())
 		defer cancel(nil)
+
 		signals := make(chan os.Signal, 1)
 		signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 		defer signal.Stop(signals)
+
 		go func() { // ends with the command or a signal
 			select {
 			case s := <-signals:
@@ -43,6 +45,7 @@ func WithGracefulInterrupt(run func(*cobra.Command, []string) error) func(*cobra
 			case <-ctx.Done():
 			}
 		}()
+
 		c.SetContext(ctx)
 		err := run(c, args)
 		if err != nil && ctx.Err() != nil {

@@ -42,9 +42,11 @@ func statusCommand(o *Options) *cobra.Command {
 					}, out)
 				})
 			}
+
 			if err := clusterOnly(c, "node"); err != nil {
 				return err
 			}
+
 			q := url.Values{"output": {output}}
 			screen.addTo(q)
 			if watch {
@@ -53,6 +55,7 @@ func statusCommand(o *Options) *cobra.Command {
 			return cluster.get(c.Context(), "/status", q, out)
 		},
 	}
+
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running, and print the status again after every change")
 	c.Flags().StringVar(&node, "node", "", "in a cluster, query only the pods on this node")
 	screen.addFlag(c, "on a terminal, show the full tables, as in piped output")

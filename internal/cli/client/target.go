@@ -37,10 +37,12 @@ func (t *Target) IsCluster() bool {
 	if t.Kubeconfig != "" || t.Context != "" {
 		return true
 	}
+
 	o := t.options
 	if t.command.Root().Annotations[cobra.CommandDisplayNameAnnotation] == "" || o.NameGiven() {
 		return false
 	}
+
 	i, err := instance.New(o.Name, o.StateDir)
 	if err != nil {
 		return false // the request to the instance reports it

@@ -28,6 +28,7 @@ func usageErrors(c *cobra.Command) {
 			return nil
 		}
 	}
+
 	for _, sub := range c.Commands() {
 		usageErrors(sub)
 	}
@@ -65,14 +66,17 @@ func FlagError(c *cobra.Command, err error) error {
 	if c.HasSubCommands() && c.Flags().NArg() > 0 {
 		return knownCommand(c, c.Flags().Args())
 	}
+
 	var invalid *pflag.InvalidValueError
 	if errors.As(err, &invalid) {
 		return UsageError(wrongValue(invalid))
 	}
+
 	var unknown *pflag.NotExistError
 	if !errors.As(err, &unknown) || unknown.GetSpecifiedShortnames() != "" {
 		return UsageError(fmt.Errorf("%w; see `%s --help`", err, c.CommandPath()))
 	}
+
 	var flags []string
 	c.Flags().VisitAll(func(f *pflag.Flag) { flags = append(flags, "--"+f.Name) })
 	name := "--" + unknown.GetSpecifiedName()

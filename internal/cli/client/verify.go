@@ -33,6 +33,7 @@ func verifyCommand(o *Options) *cobra.Command {
 			if cfg.LoadBalancers == verify.LoadBalancersNo && cfg.LoadBalancerClass != "" {
 				return UsageError(errors.New("--load-balancer-class needs load balancers; remove --load-balancers=no"))
 			}
+
 			if (o.NameGiven() || o.StateDir != "") && target.Kubeconfig == "" && target.Context == "" {
 				i, err := o.Instance()
 				if err != nil {
@@ -40,14 +41,17 @@ func verifyCommand(o *Options) *cobra.Command {
 				}
 				target.Kubeconfig = i.KubeconfigPath()
 			}
+
 			if cfg.REST, err = kube.UserConfig(target.Kubeconfig, target.Context); err != nil {
 				return err
 			}
+
 			cfg.Progress = c.ErrOrStderr()
 			s, err := verify.Start(c.Context(), cfg)
 			if err != nil {
 				return err
 			}
+
 			r, err := s.Probe(c.Context())
 			if err == nil {
 				err = writeReport(c.OutOrStdout(), r, output, all)
@@ -58,6 +62,7 @@ func verifyCommand(o *Options) *cobra.Command {
 			return err
 		}),
 	}
+
 	f := c.Flags()
 	f.StringVar(&cfg.Image, "image", "", "image of minato-agent for the pods (default: that of the installed agent)")
 	f.Var(ListValue(&cfg.Nodes, parseVerifyNode), "node", "probe from these nodes (default: two that are Ready)")

@@ -49,6 +49,7 @@ func judge(s System, tried []Feature) (Finding, error) {
 			needed = append(needed, f)
 		}
 	}
+
 	switch {
 	case len(needed) > 0:
 		return fail(cure(s, needed), "missing: %s", describe(needed))
@@ -84,9 +85,11 @@ func cure(s System, missing []Feature) string {
 			modules, options = append(modules, "modprobe "+f.Module), append(options, option)
 		}
 	}
+
 	if len(unbuilt) > 0 {
 		advice = append(advice, "use another kernel: this one was built without "+strings.Join(unbuilt, ", "))
 	}
+
 	if len(modules) > 0 {
 		load := strings.Join(modules, "; ") + " (as root and outside of containers; reboot first if the kernel was upgraded)"
 		if config == "" {
@@ -94,6 +97,7 @@ func cure(s System, missing []Feature) string {
 		}
 		advice = append(advice, load)
 	}
+
 	return cmp.Or(strings.Join(advice, "; "),
 		"no module is missing; try a newer kernel, and report this error with the output of `uname -a`")
 }

@@ -18,6 +18,7 @@ import (
 func InstanceFindings(ctx context.Context, socket string) (all []Finding) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	var answer bytes.Buffer
 	var status struct {
 		Problems []struct {
@@ -29,6 +30,7 @@ func InstanceFindings(ctx context.Context, socket string) (all []Finding) {
 			Error string `json:"error"`
 		} `json:"warnings"`
 	}
+
 	_, err := controlsocket.NewClient(socket).Get(ctx, "/status", url.Values{"output": {"json"}}, &answer)
 	if err == nil {
 		err = json.Unmarshal(answer.Bytes(), &status)
@@ -36,6 +38,7 @@ func InstanceFindings(ctx context.Context, socket string) (all []Finding) {
 	if err != nil {
 		return []Finding{{Check: "host", Level: Warn, Message: "cannot be checked: " + err.Error(), Fix: "see minato status"}}
 	}
+
 	for i, p := range append(status.Problems, status.Warnings...) {
 		f := Finding{Check: p.Part, Level: Warn, Message: p.Error, Fix: "fix the cause, then check minato status"}
 		if i < len(status.Problems) {

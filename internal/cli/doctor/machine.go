@@ -49,6 +49,7 @@ func privileges(_ context.Context, s System, _ Options) (Finding, error) {
 	if err != nil {
 		return Finding{}, err
 	}
+
 	var bounds uint64
 	_, line, _ := strings.Cut(string(status), "CapBnd:")
 	if _, err := fmt.Sscanf(line, "%x", &bounds); err != nil {
@@ -57,21 +58,25 @@ func privileges(_ context.Context, s System, _ Options) (Finding, error) {
 	if needed := uint64(1<<unix.CAP_SYS_ADMIN | 1<<unix.CAP_NET_ADMIN); bounds&needed != needed {
 		return fail(privileged, "even root lacks CAP_SYS_ADMIN or CAP_NET_ADMIN")
 	}
+
 	mounts, err := s.ReadFile("/proc/mounts")
 	if err != nil {
 		return Finding{}, err
 	}
+
 	readOnly := map[string]bool{} // systemd protects the tmpfs above the hierarchies of version 1
 	for line := range strings.Lines(string(mounts)) {
 		if f := strings.Fields(line); len(f) > 3 {
 			readOnly[f[1]] = f[2] != "tmpfs" && strings.HasPrefix(f[3]+",", "ro,")
 		}
 	}
+
 	for _, dir := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/memory"} {
 		if readOnly[dir] {
 			return fail(privileged, "%s is read-only", dir)
 		}
 	}
+
 	if isRootless(s) {
 		return rootlessIDs(s)
 	}
@@ -85,10 +90,12 @@ func containerd(ctx context.Context, s System, _ Options) (Finding, error) {
 			return fail(install, "%s is not on the PATH", program)
 		}
 	}
+
 	text, err := s.Output(ctx, "containerd", "--version")
 	if err != nil {
 		return fail(install, "containerd --version: %v", err)
 	}
+
 	words := strings.Fields(text) // containerd github.com/containerd/containerd 1.6.20~ds1 ...
 	if len(words) < 3 {
 		return warn(install, "containerd --version prints %q", strings.TrimSpace(text))
@@ -96,6 +103,7 @@ func containerd(ctx context.Context, s System, _ Options) (Finding, error) {
 	if version.IsOlder(words[2], leastContainerd) {
 		return fail("install containerd "+leastContainerd+" or newer", "containerd %s", words[2])
 	}
+
 	runc := "runc"
 	if text, err := s.Output(ctx, "runc", "--version"); err == nil {
 		runc, _, _ = strings.Cut(text, "\n")
@@ -127,6 +135,7 @@ func cgroups(_ context.Context, s System, _ Options) (Finding, error) {
 			}
 		}
 	}
+
 	if slices.Contains(controllers, "memory") {
 		return ok("%s, with the memory controller", layout)
 	}
@@ -138,6 +147,7 @@ func memory(_ context.Context, s System, w Options) (Finding, error) {
 	if err != nil {
 		return Finding{}, err
 	}
+
 	var available uint64
 	for line := range strings.Lines(string(b)) {
 		if v := strings.Fields(line); len(v) == 3 && v[0] == "MemAvailable:" {
@@ -148,6 +158,7 @@ func memory(_ context.Context, s System, w Options) (Finding, error) {
 			available = kilobytes << 10
 		}
 	}
+
 	switch {
 	case w.Running:
 		return ok("%s free in addition to the running instance", size(available))
@@ -172,6 +183,7 @@ func disk(_ context.Context, s System, w Options) (Finding, error) {
 	if err != nil {
 		return Finding{}, err
 	}
+
 	switch {
 	case readOnly:
 		return fail("mount it writable, or choose another directory with --state-dir", "%s is on a read-only file system",
@@ -191,14 +203,17 @@ func limits(_ context.Context, s System, _ Options) (Finding, error) {
 	if err != nil {
 		return Finding{}, err
 	}
+
 	instances, err := strconv.Atoi(strings.TrimSpace(string(b)))
 	if err != nil {
 		return Finding{}, err
 	}
+
 	files, err := s.MaxOpenFiles()
 	if err != nil {
 		return Finding{}, err
 	}
+
 	switch {
 	case files < goodFiles:
 		return warn(fmt.Sprintf("ulimit -Hn %d before you start it", 1<<20), "%d open files per process", files)
@@ -223,9 +238,11 @@ func clock(_ context.Context, s System, w Options) (Finding, error) {
 			}
 		}
 	}
+
 	if now.Year() < 2025 {
 		return warn(set, "%s is in the past", now.UTC().Format(time.DateTime))
 	}
+
 	synchronized, err := s.IsClockSynchronized()
 	if err != nil {
 		return Finding{}, err

@@ -40,6 +40,7 @@ func modules(f nfnl.Family) []module {
 		ip = "ipv6"
 		addr = nfnl.Immediate(r, make([]byte, 16))
 	}
+
 	const iptables = "minato cannot open the firewall of iptables, ufw or Docker"
 	return []module{
 		nfTables,
@@ -63,10 +64,12 @@ func tryModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 		if m.name == "nft_numgen" && c.LacksExpr(f, m.rule...) {
 			m.rule = nfnl.HashedRandom(2, nfnl.R(0)) // nft_hash serves as well
 		}
+
 		chain := nfnl.Chain{Family: f, Table: "doctor", Name: m.name, Type: m.chain, Hook: nfnl.Input}
 		if m.chain == "nat" {
 			chain.Hook = nfnl.Postrouting
 		}
+
 		b := nfnl.NewBatch()
 		b.AddTable(nfnl.Table{Family: f, Name: chain.Table})
 		b.AddChain(chain)
@@ -78,6 +81,7 @@ func tryModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 			}
 		}
 	}
+
 	if err := c.Flows(f, unix.IPPROTO_UDP, func(nfnl.Flow) {}); err != nil {
 		if errors.Is(err, unix.EINVAL) { // the answer of nfnetlink for a subsystem that it does not have
 			err = unix.EOPNOTSUPP
@@ -104,6 +108,7 @@ func tryRules(c *nfnl.Conn, families []*rules.Family) (tried []Feature) {
 		table.Install(b)
 		table.AddSampleClasses(b)
 	}
+
 	if slices.ContainsFunc(tried, func(f Feature) bool { return f.Impact == "" }) {
 		return tried
 	}

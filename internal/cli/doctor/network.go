@@ -23,10 +23,12 @@ func forwarding(_ context.Context, s System, _ Options) (Finding, error) {
 	if strings.TrimSpace(string(b)) == "1" {
 		return ok("net.ipv4.ip_forward is on")
 	}
+
 	mounts, err := s.ReadFile("/proc/mounts")
 	if err != nil {
 		return Finding{}, err
 	}
+
 	for line := range strings.Lines(string(mounts)) { // device mountpoint type options
 		if v := strings.Fields(line); len(v) > 3 && v[1] == "/proc/sys" && slices.Contains(strings.Split(v[3], ","), "ro") {
 			return warn("set it outside of this container: sysctl net.ipv4.ip_forward=1",

@@ -35,11 +35,13 @@ func (h Host) ProbeServiceFeatures() []Feature {
 			}
 			families = append(families, rules.IPv6)
 		}
+
 		c, err := nfnl.Open(netns.NS{})
 		if err != nil {
 			return []Feature{nfTables.tried(err)}
 		}
 		defer c.Close()
+
 		return append(tryRules(c, families), Feature{
 			Name:         "SCTP",
 			Module:       "sctp",
@@ -66,6 +68,7 @@ func (h Host) ProbeNodeFeatures() []Feature {
 			return []Feature{{Name: "netlink", Err: err}}
 		}
 		defer nl.Close()
+
 		bridge := netlink.NewLinkAttrs()
 		one := netlink.NewLinkAttrs()
 		bridge.Name, one.Name = "br", "one"
@@ -77,6 +80,7 @@ func (h Host) ProbeNodeFeatures() []Feature {
 				Err:          nl.LinkAdd(&netlink.Bridge{LinkAttrs: bridge}),
 			})
 		}
+
 		return append(tried,
 			Feature{
 				Name:         "veth",

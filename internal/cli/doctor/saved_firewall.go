@@ -31,13 +31,16 @@ func CheckSavedTables(_ context.Context, s System, _ Options) (Finding, error) {
 		if errors.Is(err, fs.ErrPermission) {
 			return Finding{}, err
 		}
+
 		var tables []string
 		for _, m := range ownTable.FindAllSubmatch(text, -1) {
 			tables = append(tables, string(m[1]))
 		}
+
 		if len(tables) > 0 {
 			found = append(found, files[i]+" has a copy of table "+strings.Join(tables, ", "))
 		}
+
 		for _, m := range included.FindAllSubmatch(text, -1) {
 			pattern := string(m[1])
 			if !filepath.IsAbs(pattern) {
@@ -47,9 +50,11 @@ func CheckSavedTables(_ context.Context, s System, _ Options) (Finding, error) {
 			files = append(files, slices.DeleteFunc(matches, func(f string) bool { return slices.Contains(files, f) })...)
 		}
 	}
+
 	if len(found) == 0 {
 		return ok("the saved firewall has no table of minato")
 	}
+
 	return warn("delete these tables from the file, or save it again from: "+SaveFirewallCommand,
 		"%s; with some tables of minato, the machine boots without its firewall", strings.Join(found, "; "))
 }

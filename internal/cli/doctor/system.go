@@ -84,6 +84,7 @@ func (Host) PortOwner(port uint16) string {
 			}
 		}
 	}
+
 	links, _ := filepath.Glob("/proc/[0-9]*/fd/*")
 	for _, link := range links {
 		if target, err := os.Readlink(link); err == nil && wanted[target] {

@@ -28,6 +28,7 @@ func Main(args []string) int {
 		fmt.Fprintln(os.Stderr, "minato kubectl:", err)
 		return 1
 	}
+
 	logs.GlogSetter(cmd.GetLogVerbosity(os.Args)) //nolint:errcheck // as upstream's main does
 	code := 0
 	if err := cli.RunNoErrOutput(command(args)); err != nil {

@@ -47,6 +47,7 @@ func ParseCheck(line string) (Check, error) {
 		}
 		return n
 	}
+
 	var c Check
 	n := 0
 	switch {
@@ -74,6 +75,7 @@ func ParseCheck(line string) (Check, error) {
 	case kind == "prints":
 		return parsePrints(rest)
 	}
+
 	if c == nil || n < 0 {
 		return nil, fmt.Errorf("unknown check %q", line)
 	}

@@ -44,13 +44,16 @@ func (c explained) Mismatch(l Lang, a CommandResult) string {
 		} `json:"http"`
 		Kernel []string `json:"kernel"`
 	}
+
 	if err := json.Unmarshal([]byte(a.Stdout), &r); err != nil {
 		return failed(l, a)
 	}
+
 	backends := r.Backends
 	if r.HTTP != nil {
 		backends = r.HTTP.Backends
 	}
+
 	switch {
 	case len(r.Kernel) > 0:
 		return l.Sprintf("the kernel of the node is not up to date yet: %s", "ノードのカーネルにまだ反映されていません: %s", r.Kernel[0])
@@ -170,6 +173,7 @@ func (c names) Mismatch(l Lang, a CommandResult) string {
 	if a.ExitCode != 0 && (a.ExitCode != noReply || c.n != 0) {
 		return failed(l, a)
 	}
+
 	var addrs []string
 	for line := range strings.Lines(a.Stdout) {
 		line = strings.TrimSpace(line)
@@ -177,6 +181,7 @@ func (c names) Mismatch(l Lang, a CommandResult) string {
 			addrs = append(addrs, line)
 		}
 	}
+
 	switch {
 	case len(addrs) == c.n:
 		return ""

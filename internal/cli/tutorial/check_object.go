@@ -27,6 +27,7 @@ func (c pods) Mismatch(l Lang, a CommandResult) string {
 	if a.ExitCode != 0 || err != nil {
 		return failed(l, a)
 	}
+
 	ready := 0
 	var not []string
 	for _, p := range all {
@@ -36,13 +37,16 @@ func (c pods) Mismatch(l Lang, a CommandResult) string {
 			not = append(not, p.Name+" ("+p.Reason+")")
 		}
 	}
+
 	if ready == c.n && len(not) == 0 {
 		return ""
 	}
+
 	found := l.Sprintf("%d ready", "%d 個が Ready", ready)
 	if len(not) > 0 {
 		found += l.Sprintf("; not ready: %s", "、まだなのは %s", strings.Join(not, ", "))
 	}
+
 	if slices.ContainsFunc(all, kube.PodState.IsImagePullError) {
 		found += l.Sprintf(
 			". The image cannot be pulled. Without access to a registry,\nload it with `minato image load FILE.tar` (`make images` builds the images of the lessons)",
@@ -100,9 +104,11 @@ func (c endpoints) Mismatch(l Lang, a CommandResult) string {
 			} `json:"endpoints"`
 		} `json:"items"`
 	}
+
 	if a.ExitCode != 0 || json.Unmarshal([]byte(a.Stdout), &list) != nil {
 		return failed(l, a)
 	}
+
 	var ready []string
 	for _, slice := range list.Items {
 		for _, e := range slice.Endpoints {
@@ -111,6 +117,7 @@ func (c endpoints) Mismatch(l Lang, a CommandResult) string {
 			}
 		}
 	}
+
 	switch {
 	case len(ready) == c.n:
 		return ""

@@ -62,16 +62,19 @@ func Lessons(lang Lang) ([]Lesson, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list lessons: %w", err)
 	}
+
 	var all []Lesson
 	for _, e := range entries {
 		base, ok := strings.CutSuffix(e.Name(), "."+string(lang)+".txtar")
 		if !ok {
 			continue
 		}
+
 		text, err := files.ReadFile("lessons/" + e.Name())
 		if err != nil {
 			return nil, fmt.Errorf("read lesson: %w", err)
 		}
+
 		_, name, _ := strings.Cut(base, "-")
 		lesson, err := Parse(name, text)
 		if err != nil {

@@ -26,9 +26,11 @@ func Parse(name string, text []byte) (Lesson, error) {
 			return l, fmt.Errorf("%s: %w", key, err)
 		}
 	}
+
 	if l.Title == "" || l.Summary == "" || l.Minutes == 0 || len(archive.Files) == 0 {
 		return l, errors.New("title, teaches, minutes or steps are missing")
 	}
+
 	for _, f := range archive.Files {
 		s, err := parseStep(f.Name, string(f.Data))
 		if err != nil {
@@ -104,6 +106,7 @@ func parseStep(id, text string) (Step, error) {
 			outcome = append(outcome, line)
 		}
 	}
+
 	s.Intro = strings.Trim(strings.Join(intro, "\n"), "\n")
 	s.Outcome = strings.Trim(strings.Join(outcome, "\n"), "\n")
 	if s.Title == "" || s.Intro == "" || len(s.Commands) == 0 {

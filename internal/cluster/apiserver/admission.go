@@ -49,6 +49,7 @@ func (s *Server) admit(ctx context.Context, authz authorizer.Authorizer) (admiss
 	if err != nil {
 		return nil, err
 	}
+
 	plugins := admission.NewPlugins()
 	late := lateAdmission{s, ctx, init}
 	var names []string
@@ -90,6 +91,7 @@ func (s *Server) admit(ctx context.Context, authz authorizer.Authorizer) (admiss
 			return nil, err
 		}
 	}
+
 	chain, err := plugins.NewFromPlugins(names, noConfig{}, init, nil)
 	if err != nil {
 		return nil, fmt.Errorf("build the admission chain: %w", err)
@@ -108,18 +110,22 @@ func (s *Server) admissionInitializers(ctx context.Context, authz authorizer.Aut
 		ExternalInformers:    s.informers,
 		APIResourceConfig:    served(),
 	}
+
 	others, err := config.New(dialTransport(s.cfg.Dial), nil, s.resolver(), nil)
 	if err != nil {
 		return nil, fmt.Errorf("configure admission: %w", err)
 	}
+
 	objects, err := dynamic.NewForConfig(s.loopback)
 	if err != nil {
 		return nil, fmt.Errorf("make the client for parameters of policies: %w", err)
 	}
+
 	mapper := restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(s.client.Discovery()))
 	s.running.Go(func() {
 		wait.UntilWithContext(ctx, func(context.Context) { mapper.Reset() }, discoveryPeriod)
 	})
+
 	return append(admission.PluginInitializers{initializer.New(s.client, objects, s.informers, authz,
 		utilfeature.DefaultFeatureGate, newEffectiveVersion(), ctx.Done(), mapper)}, others...), nil
 }

@@ -59,17 +59,20 @@ func (a *aggregation) controllers(ctx context.Context) (run func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("make the client for APIServices: %w", err)
 	}
+
 	factory := externalversions.NewSharedInformerFactory(client, resync)
 	services := factory.Apiregistration().V1().APIServices()
 	register := autoregister.NewAutoRegisterController(services, client.ApiregistrationV1())
 	for _, service := range localServices() {
 		register.AddAPIServiceToSyncOnStart(service)
 	}
+
 	custom := crdregistration.NewCRDRegistrationController(a.crds, register)
 	available, err := local.New(services, client.ApiregistrationV1(), availability.New())
 	if err != nil {
 		return nil, fmt.Errorf("watch APIServices: %w", err)
 	}
+
 	trust, err := a.trust()
 	if err != nil {
 		return nil, err
@@ -77,6 +80,7 @@ func (a *aggregation) controllers(ctx context.Context) (run func(), err error) {
 	if err := a.aggregateWhenNeeded(ctx, services.Informer()); err != nil {
 		return nil, err
 	}
+
 	return func() {
 		factory.Start(ctx.Done())
 		synced := make(chan struct{})
@@ -84,6 +88,7 @@ func (a *aggregation) controllers(ctx context.Context) (run func(), err error) {
 			custom.WaitForInitialSync()
 			close(synced)
 		}()
+
 		var running sync.WaitGroup
 		running.Go(func() { custom.Run(1, ctx.Done()) })
 		running.Go(func() { available.Run(1, ctx.Done()) })
@@ -93,6 +98,7 @@ func (a *aggregation) controllers(ctx context.Context) (run func(), err error) {
 			register.Run(1, ctx.Done())
 		case <-ctx.Done():
 		}
+
 		running.Wait()
 		factory.Shutdown()
 		if remote := a.remote.Load(); remote != nil {
@@ -108,6 +114,7 @@ func (a *aggregation) aggregateWhenNeeded(ctx context.Context, services cache.Sh
 			a.server.cfg.Log.Error("cannot serve aggregated APIs", "error", err)
 		}
 	})
+
 	check := func(o any) {
 		if o.(*apiregistrationv1.APIService).Spec.Service != nil {
 			aggregate()
@@ -130,10 +137,12 @@ func (a *aggregation) trust() (*clusterauthenticationtrust.Controller, error) {
 	if err != nil {
 		return nil, fmt.Errorf("use the certificate authority: %w", err)
 	}
+
 	proxies, err := dynamiccertificates.NewStaticCAContent("proxies", a.server.proxyPKI.CertPEM())
 	if err != nil {
 		return nil, fmt.Errorf("use the certificate authority of proxies: %w", err)
 	}
+
 	return clusterauthenticationtrust.NewClusterAuthenticationTrustController(
 		clusterauthenticationtrust.ClusterAuthenticationInfo{
 			ClientCA:                         clients,
@@ -152,6 +161,7 @@ func (a *aggregation) aggregate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	generic := a.config
 	generic.PostStartHooks = map[string]genericapiserver.PostStartHookConfigEntry{}
 	config := apiserver.Config{
@@ -163,6 +173,7 @@ func (a *aggregation) aggregate(ctx context.Context) error {
 			ProxyTransport:      dialTransport(a.server.cfg.Dial),
 		},
 	}
+
 	remote, err := config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(a.own))
 	if err != nil {
 		return fmt.Errorf("make the aggregator: %w", err)
@@ -170,6 +181,7 @@ func (a *aggregation) aggregate(ctx context.Context) error {
 	if _, err := remote.PrepareRun(); err != nil {
 		return fmt.Errorf("make the aggregator: %w", err)
 	}
+
 	remote.GenericAPIServer.RunPostStartHooks(ctx)
 	// Before it has read all APIServices, the aggregator would hide the groups of this API.
 	for _, complete := range remote.GenericAPIServer.MuxAndDiscoveryCompleteSignals() {
@@ -178,6 +190,7 @@ func (a *aggregation) aggregate(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	}
+
 	a.remote.Store(remote)
 	return nil
 }

@@ -110,6 +110,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if len(cfg.Listeners) == 0 {
 		return nil, errors.New("the API needs at least one listener")
 	}
+
 	cfg.EventTTL = cmp.Or(cfg.EventTTL, time.Hour)
 	s := &Server{cfg: cfg, metrics: metrics.NewScheme(), own: newOwnDialer(), done: make(chan struct{})}
 	ctx, s.cancel = context.WithCancelCause(ctx)
@@ -134,6 +135,7 @@ func (s *Server) start(ctx context.Context) error {
 	if err := setFeatures(); err != nil {
 		return err
 	}
+
 	var err error
 	if s.Credentials, err = openCredentials(s.cfg); err != nil {
 		return err
@@ -141,11 +143,13 @@ func (s *Server) start(ctx context.Context) error {
 	if s.store, err = startStore(ctx, s.cfg); err != nil {
 		return err
 	}
+
 	s.etcd = s.store.NewClient()
 	generic, err := s.build(ctx)
 	if err != nil {
 		return err
 	}
+
 	serve := generic.PrepareRun().RunWithContext // PrepareRun adds the last paths to the handler
 	// Upstream's server takes only one listener. The others get HTTP servers of their own with the same handler.
 	for _, l := range s.cfg.Listeners[1:] {
@@ -157,6 +161,7 @@ func (s *Server) start(ctx context.Context) error {
 		}
 		s.running.Go(func() { <-stopped })
 	}
+
 	s.run(ctx, serve)
 	return nil
 }
@@ -165,6 +170,7 @@ func (s *Server) start(ctx context.Context) error {
 func (s *Server) run(ctx context.Context, serve func(context.Context) error) {
 	s.repairClusterIPs(ctx)
 	s.repairNodePorts(ctx)
+
 	// Start the informers that are registered by now with the context of the API. Otherwise, a component that starts
 	// the shared informers would also stop them when it ends.
 	s.informers.Start(ctx.Done())
@@ -175,6 +181,7 @@ func (s *Server) run(ctx context.Context, serve func(context.Context) error) {
 			s.err = fmt.Errorf("run the API: %w", err)
 		}
 	})
+
 	s.running.Go(s.aggregate)
 	s.running.Go(func() { s.renew(ctx) })
 	s.running.Go(func() { s.services.keep(ctx, s.informers.Core().V1().Services().Informer()) })
@@ -194,6 +201,7 @@ func (s *Server) run(ctx context.Context, serve func(context.Context) error) {
 				s.err = err
 			}
 		}
+
 		s.close()
 		close(s.done)
 	}()

@@ -52,6 +52,7 @@ func authenticate(ca dynamiccertificates.CAContentProvider, t tokens, client kub
 	inf informers.SharedInformerFactory, expiring *expiringClients) (authenticator.Request, error) {
 	core := inf.Core().V1()
 	webhooks := inf.Admissionregistration().V1()
+
 	// Do not use an informer for Secrets: nothing else here needs all Secrets in memory, and tokens are seldom bound to
 	// one. With an empty lister, the getter asks the API.
 	secrets := corelisters.NewSecretLister(cache.NewIndexer(cache.MetaNamespaceKeyFunc, cache.Indexers{}))
@@ -62,6 +63,7 @@ func authenticate(ca dynamiccertificates.CAContentProvider, t tokens, client kub
 	if err != nil {
 		return nil, err
 	}
+
 	token := tokenunion.New(serviceaccount.JWTTokenAuthenticator([]string{t.issuer}, t.keys, t.audiences(),
 		serviceaccount.NewValidator(getter)), inSecrets)
 	known := group.NewAuthenticatedGroupAdder(union.New(

@@ -35,6 +35,7 @@ func (b backend) direct(cfg *storagebackend.ConfigForResource, prefix string, _ 
 	if err != nil {
 		return nil, nil, fmt.Errorf("store %s: %w", cfg.GroupResource, err)
 	}
+
 	versioner := storage.APIObjectVersioner{}
 	s, err := etcd3.New(kube, compactor, cfg.Codec, newObject, newList, cfg.Prefix, prefix, cfg.GroupResource,
 		identity.NewEncryptCheckTransformer(), cfg.LeaseManagerConfig,
@@ -43,6 +44,7 @@ func (b backend) direct(cfg *storagebackend.ConfigForResource, prefix string, _ 
 		disconnect()
 		return nil, nil, fmt.Errorf("store %s: %w", cfg.GroupResource, err)
 	}
+
 	// Subresources share the storage, and each of them destroys it.
 	return bookmarking{etcd3.NewStoreWithUnsafeCorruptObjectDeletion(s, cfg.GroupResource)},
 		sync.OnceFunc(func() { s.Close(); disconnect() }), nil
@@ -66,11 +68,13 @@ func (b backend) cached(cfg *storagebackend.ConfigForResource, prefix string, ke
 	if err != nil {
 		return nil, nil, err
 	}
+
 	changed := wake.New()
 	keyOfChange := func(o runtime.Object) (string, error) { // the cache calls it for every event
 		changed.Notify()
 		return key(o)
 	}
+
 	c, err := cacher.NewCacherFromConfig(cacher.Config{
 		Storage:             s,
 		Versioner:           storage.APIObjectVersioner{},
@@ -89,12 +93,14 @@ func (b backend) cached(cfg *storagebackend.ConfigForResource, prefix string, ke
 		destroy()
 		return nil, nil, fmt.Errorf("cache %s: %w", cfg.GroupResource, err)
 	}
+
 	trimming, stopTrimming := context.WithCancel(context.Background())
 	if history, err := watchhistory.New(c); err != nil {
 		klog.ErrorS(err, "a watch cache keeps its old events, and needs more memory", "resource", cfg.GroupResource)
 	} else {
 		go history.Run(trimming, changed)
 	}
+
 	d := cacher.NewCacheDelegator(c, s)
 	return d, sync.OnceFunc(func() { stopTrimming(); d.Stop(); c.Stop(); destroy() }), nil
 }

@@ -45,27 +45,33 @@ func (s *Server) build(ctx context.Context) (*genericapiserver.GenericAPIServer,
 	if err := s.secure(cfg); err != nil {
 		return nil, err
 	}
+
 	var err error
 	if s.client, err = kubernetes.NewForConfig(s.loopback); err != nil {
 		return nil, fmt.Errorf("make the API server's own client: %w", err)
 	}
+
 	s.informers = informers.NewSharedInformerFactoryWithOptions(s.client, resync,
 		informers.WithTransform(withoutManagedFields))
 	if s.PodIndex, err = newPodIndex(s.informers); err != nil {
 		return nil, fmt.Errorf("make the index of pods: %w", err)
 	}
+
 	key, err := s.pki.SigningKey("serviceaccounts")
 	if err != nil {
 		return nil, err
 	}
+
 	tokens, err := newTokens(s.cfg.ClusterDomain, key)
 	if err != nil {
 		return nil, err
 	}
+
 	authz, rules, err := authorize(s.informers)
 	if err != nil {
 		return nil, err
 	}
+
 	cfg.Authorization.Authorizer = authz
 	cfg.Authentication.APIAudiences = tokens.audiences()
 	s.secretTokens = tokens.inSecrets
@@ -77,6 +83,7 @@ func (s *Server) build(ctx context.Context) (*genericapiserver.GenericAPIServer,
 	if cfg.AdmissionControl, err = s.admit(ctx, authz); err != nil {
 		return nil, err
 	}
+
 	cfg.AuditBackend = auditLog{s.cfg.Log}
 	cfg.AuditPolicyRuleEvaluator = auditLog{}
 	s.describe(cfg)
@@ -84,6 +91,7 @@ func (s *Server) build(ctx context.Context) (*genericapiserver.GenericAPIServer,
 	if s.newPolicy, err = (seeder{s.etcd, cfg.RESTOptionsGetter, s.cfg.ServiceCIDRs}).seed(ctx); err != nil {
 		return nil, err
 	}
+
 	if s.cfg.Seed != nil {
 		if err := s.cfg.Seed(ctx, s.etcd, keyPrefix); err != nil {
 			return nil, err
@@ -101,10 +109,12 @@ func (s *Server) secure(cfg *genericapiserver.Config) error {
 	if _, err := s.pki.ServerCert(s.serving.Name(), names, addrs); err != nil {
 		return err
 	}
+
 	ca, err := dynamiccertificates.NewStaticCAContent("clients", s.pki.CertPEM())
 	if err != nil {
 		return fmt.Errorf("use the certificate authority: %w", err)
 	}
+
 	cfg.SecureServing = &genericapiserver.SecureServingInfo{Listener: s.cfg.Listeners[0], Cert: s.serving, ClientCA: ca}
 	s.loopback = &rest.Config{
 		Host:            "https://" + s.cfg.Listeners[0].Addr().String(),
@@ -117,6 +127,7 @@ func (s *Server) secure(cfg *genericapiserver.Config) error {
 			AcceptContentTypes: runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON,
 		},
 	}
+
 	s.loopback.Dial = s.own.dial
 	s.loopback.DisableCompression = true
 	s.loopback.WarningHandler = rest.NoWarnings{} // warnings about deprecated APIs are for users
@@ -128,10 +139,12 @@ func (s *Server) secure(cfg *genericapiserver.Config) error {
 func (s *Server) describe(cfg *genericapiserver.Config) {
 	cfg.OpenAPIV3Config = genericapiserver.DefaultOpenAPIV3Config(openapi.GetOpenAPIDefinitions, s.namer())
 	cfg.OpenAPIV3Config.Info.Title = "Kubernetes"
+
 	// Without this function, the first builder of documents would set one that refers to all definitions, forever.
 	cfg.OpenAPIV3Config.GetOperationIDAndTagsFromRoute = func(r common.Route) (string, []string, error) {
 		return apiopenapi.GetOperationIDAndTags(r.(*restfuladapter.RouteAdapter).Route)
 	}
+
 	cfg.SkipOpenAPIInstallation = true // describeAll does it
 	cfg.EffectiveVersion = newEffectiveVersion()
 	cfg.AggregatedDiscoveryGroupManager = aggregated.NewResourceManager("apis")
@@ -159,16 +172,19 @@ func (s *Server) assemble(ctx context.Context, cfg *genericapiserver.Config, tok
 	if err != nil {
 		return nil, err
 	}
+
 	s.dormant.crds = crds.Informers.Apiextensions().V1().CustomResourceDefinitions().Lister()
 	aggregation := &aggregation{
 		server: s,
 		crds:   crds.Informers.Apiextensions().V1().CustomResourceDefinitions(),
 		config: *cfg,
 	}
+
 	cfg.BuildHandlerChainFunc = func(h http.Handler, c *genericapiserver.Config) http.Handler {
 		aggregation.own = s.dormant.before(h)
 		return genericapiserver.DefaultBuildHandlerChain(aggregation, c)
 	}
+
 	server, err := cfg.Complete(s.informers).New("minato", crds.GenericAPIServer)
 	if err != nil {
 		return nil, fmt.Errorf("make the API server: %w", err)
@@ -176,6 +192,7 @@ func (s *Server) assemble(ctx context.Context, cfg *genericapiserver.Config, tok
 	if s.aggregate, err = aggregation.controllers(ctx); err != nil {
 		return nil, err
 	}
+
 	// Clients that do not know aggregated discovery see only the groups of this server, and so not that of crds.
 	v1 := metav1.GroupVersionForDiscovery{GroupVersion: apiextensionsv1.SchemeGroupVersion.String(), Version: "v1"}
 	server.DiscoveryGroupManager.AddGroup(metav1.APIGroup{
@@ -183,20 +200,24 @@ func (s *Server) assemble(ctx context.Context, cfg *genericapiserver.Config, tok
 		Versions:         []metav1.GroupVersionForDiscovery{v1},
 		PreferredVersion: v1,
 	})
+
 	server.ShutdownTimeout = shutdownTimeout
 	s.crds = crds
 	if err := s.install(ctx, cfg, server, tokens, rules); err != nil {
 		return nil, err
 	}
+
 	keys, err := serviceaccount.NewOpenIDMetadataProvider(tokens.issuer, "", cfg.ExternalAddress, tokens.keys)
 	if err != nil {
 		return nil, fmt.Errorf("publish the keys of ServiceAccount tokens: %w", err)
 	}
+
 	routes.NewOpenIDMetadataServer(keys).Install(server.Handler.GoRestfulContainer)
 	if s.cfg.InstanceHandler != nil {
 		server.Handler.NonGoRestfulMux.UnlistedHandlePrefix(controlsocket.APIPath+"/",
 			instanceHandler(ctx, s.cfg.InstanceHandler))
 	}
+
 	s.describeAll(server, cfg.OpenAPIV3Config)
 	return server, s.addHooks(server)
 }
@@ -207,6 +228,7 @@ func (s *Server) install(ctx context.Context, cfg *genericapiserver.Config, serv
 	if err != nil {
 		return err
 	}
+
 	c := core{
 		options:   cfg.RESTOptionsGetter,
 		cfg:       s.cfg,
@@ -218,10 +240,12 @@ func (s *Server) install(ctx context.Context, cfg *genericapiserver.Config, serv
 		transport: dialTransport(s.cfg.Dial),
 		kubelets:  s.kubeletConnections(s.cfg.Dial),
 	}
+
 	resources, err := c.build(ctx)
 	if err != nil {
 		return fmt.Errorf("build the core resources: %w", err)
 	}
+
 	s.nodePorts = c.nodePorts
 	s.services = &systemServices{s.cfg, s.client, c.clusterIPs, make(chan struct{})}
 	info := genericapiserver.NewDefaultAPIGroupInfo("", legacyscheme.Scheme, legacyscheme.ParameterCodec,
@@ -230,10 +254,12 @@ func (s *Server) install(ctx context.Context, cfg *genericapiserver.Config, serv
 	if err := server.InstallLegacyAPIGroup(genericapiserver.DefaultLegacyAPIPrefix, &info); err != nil {
 		return fmt.Errorf("install the core resources: %w", err)
 	}
+
 	infos, err := groups(cfg, s.client, rules, s.cfg.EventTTL)
 	if err != nil {
 		return err
 	}
+
 	infos = append(infos, metrics.NewAPIGroup(s.metrics, usage(s.client, s.informers)))
 	if err := server.InstallAPIGroups(infos...); err != nil {
 		return fmt.Errorf("install the API groups: %w", err)

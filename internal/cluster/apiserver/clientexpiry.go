@@ -40,6 +40,7 @@ func (e *expiringClients) observe(certificates authenticator.Request) authentica
 		if !ok {
 			return response, ok, err
 		}
+
 		c := r.TLS.PeerCertificates[0]
 		if life := c.NotAfter.Sub(c.NotBefore); life >= shortLived && time.Until(c.NotAfter) < min(e.notice, life/4) {
 			cure := "request a new certificate"

@@ -48,6 +48,7 @@ func (c connectREST) Connect(ctx context.Context, name string, _ runtime.Object,
 		case errors.Is(err, tunnel.ErrTooManyConnections):
 			status.Code = http.StatusTooManyRequests
 		}
+
 		status.Message = err.Error()
 		to.Error(&apierrors.StatusError{ErrStatus: status})
 	}), nil

@@ -65,6 +65,7 @@ func (c *core) build(ctx context.Context) (map[string]rest.Storage, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.resources["nodes"], c.resources["nodes/status"], c.resources["nodes/proxy"] = node.Node, node.Status, node.Proxy
 	c.kubelets.ConnectionInfoGetter = node.KubeletConnectionInfo
 	node.Proxy.Connection = c.kubelets
@@ -72,6 +73,7 @@ func (c *core) build(ctx context.Context) (map[string]rest.Storage, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.addPods(pod)
 	if err := c.addServices(ctx, pod); err != nil {
 		return nil, err
@@ -106,6 +108,7 @@ func (c *core) addServices(ctx context.Context, pod podstore.PodStorage) error {
 	if err != nil {
 		return err
 	}
+
 	// A ClusterIP is allocated by creating an IPAddress with that name. So no two Services can have the same address,
 	// and a crash leaves at most an unused IPAddress, which the repair loop deletes.
 	networking := c.informers.Networking().V1()
@@ -119,15 +122,18 @@ func (c *core) addServices(ctx context.Context, pod podstore.PodStorage) error {
 		}
 		families, c.clusterIPs[ips.IPFamily()] = append(families, ips.IPFamily()), ips
 	}
+
 	ports, err := portallocator.NewInMemory(c.cfg.NodePortRange.upstream())
 	if err != nil {
 		return fmt.Errorf("make the NodePort allocator: %w", err)
 	}
+
 	c.nodePorts = &nodePorts{allocator: ports}
 	backends, err := proxyutil.NewEndpointSliceIndexerGetter(c.informers.Discovery().V1().EndpointSlices())
 	if err != nil {
 		return err
 	}
+
 	svc, status, proxy, err := servicestore.NewREST(c.options, families[0], c.clusterIPs, ports, backends, pod.Pod,
 		c.transport)
 	if err != nil {
@@ -136,6 +142,7 @@ func (c *core) addServices(ctx context.Context, pod podstore.PodStorage) error {
 	if err := reservePorts(ctx, svc, ports); err != nil {
 		return fmt.Errorf("read the NodePorts in use: %w", err)
 	}
+
 	c.resources["endpoints"] = endpoints
 	c.resources["services"], c.resources["services/status"], c.resources["services/proxy"] = svc, status, proxy
 	if c.cfg.Services != nil {
@@ -153,15 +160,18 @@ func reservePorts(ctx context.Context, svc *servicestore.REST, ports portallocat
 	if err != nil {
 		return err
 	}
+
 	list, err := svc.Store.List(genericapirequest.WithNamespace(ctx, ""), &metainternalversion.ListOptions{})
 	if err != nil {
 		return err
 	}
+
 	for _, s := range list.(*api.ServiceList).Items {
 		held := []int32{s.Spec.HealthCheckNodePort}
 		for _, p := range s.Spec.Ports {
 			held = append(held, p.NodePort)
 		}
+
 		for _, port := range held {
 			// A port may be allocated twice, for TCP and UDP. A port outside the range stays valid, because the range
 			// may have been changed.
@@ -183,6 +193,7 @@ func (c *core) addServiceAccounts(node *nodestore.NodeStorage, pod podstore.PodS
 	if err != nil {
 		return err
 	}
+
 	const extend = serviceaccount.ExpirationExtensionSeconds * time.Second
 	webhooks := c.client.AdmissionregistrationV1()
 	accounts, err := serviceaccountstore.NewREST(c.options, c.tokens.generator, c.tokens.audiences(), c.authz, 0,
@@ -191,6 +202,7 @@ func (c *core) addServiceAccounts(node *nodestore.NodeStorage, pod podstore.PodS
 	if err != nil {
 		return err
 	}
+
 	c.resources["secrets"], c.resources["serviceaccounts"], c.resources["serviceaccounts/token"] = secrets,
 		accounts, accounts.Token
 	return nil
@@ -203,6 +215,7 @@ func (c *core) addPlain() error {
 		c.resources[name] = storage
 		errs = append(errs, err)
 	}
+
 	configMaps, err := configmapstore.NewREST(c.options)
 	add("configmaps", configMaps, err)
 	events, err := eventstore.NewREST(c.options, uint64(c.cfg.EventTTL.Seconds()))

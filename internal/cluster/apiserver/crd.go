@@ -21,6 +21,7 @@ func (s *Server) customResources(main *genericapiserver.Config) (*apiextensions.
 		codecs:    apiextensions.Codecs,
 		mediaType: runtime.ContentTypeJSON,
 	}
+
 	config := apiextensions.Config{
 		GenericConfig: &genericapiserver.RecommendedConfig{Config: cfg, SharedInformerFactory: s.informers},
 		ExtraConfig: apiextensions.ExtraConfig{
@@ -31,6 +32,7 @@ func (s *Server) customResources(main *genericapiserver.Config) (*apiextensions.
 				nil),
 		},
 	}
+
 	crds, err := config.Complete().New(genericapiserver.NewEmptyDelegate())
 	if err != nil {
 		return nil, fmt.Errorf("make the server of custom resources: %w", err)

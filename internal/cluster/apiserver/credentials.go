@@ -47,6 +47,7 @@ func openCredentials(cfg Config) (*Credentials, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	notice := func(text string) {
 		cfg.Log.Warn(text)
 		if cfg.Notify != nil {
@@ -60,6 +61,7 @@ func openCredentials(cfg Config) (*Credentials, error) {
 	if authority.Backdated {
 		notice("the certificate authority was not yet valid, so it was signed again with an earlier start; its key stays")
 	}
+
 	proxies, err := pki.Open(filepath.Join(dir, "front-proxy"))
 	if err != nil {
 		return nil, err
@@ -67,6 +69,7 @@ func openCredentials(cfg Config) (*Credentials, error) {
 	if lifetime := cfg.CertificateLifetime; lifetime != 0 {
 		authority.Lifetime, proxies.Lifetime = lifetime, lifetime
 	}
+
 	return &Credentials{
 		pki:      authority,
 		proxyPKI: proxies,
@@ -96,6 +99,7 @@ func (c *Credentials) clientConfig(name, user string, groups ...string) (*rest.C
 	if _, err := c.pki.ClientCert("client-"+name, user, groups...); err != nil {
 		return nil, err
 	}
+
 	cfg := rest.CopyConfig(c.loopback)
 	cfg.BearerToken = ""
 	cfg.UserAgent = user
@@ -118,6 +122,7 @@ func (c *Credentials) Kubeconfig(name, address string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	data, err := clientcmd.Write(clientcmdapi.Config{
 		Clusters: map[string]*clientcmdapi.Cluster{name: {
 			Server:                   "https://" + address,

@@ -26,16 +26,19 @@ func (b backend) connect(cfg *storagebackend.ConfigForResource, prefix string) (
 		kube.Kubernetes = kube
 		return kube, b.store, func() { kube.Close() }, nil
 	}
+
 	leases := path.Join(cfg.Prefix, prefix)
 	isHeartbeat := func(ctx context.Context, key string) bool {
 		folder, node := path.Split(key)
 		user, ok := request.UserFrom(ctx)
 		return ok && user.GetName() == "system:node:"+node && folder == leases+"/"+corev1.NamespaceNodeLease+"/"
 	}
+
 	mirror, err := b.store.NewMirror(context.Background(), leases+"/", isHeartbeat)
 	if err != nil {
 		return nil, nil, nil, err
 	}
+
 	return mirror.Client(), mirror, func() {
 		ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
 		defer cancel()

@@ -28,6 +28,7 @@ func setFeatures() error {
 	if err != nil {
 		return fmt.Errorf("set Kubernetes feature gates: %w", err)
 	}
+
 	capabilities.Setup(true, 0)
 	return nil
 }

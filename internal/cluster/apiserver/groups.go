@@ -126,6 +126,7 @@ func groups(cfg *genericapiserver.Config, client kubernetes.Interface,
 		flowcontrolrest.RESTStorageProvider{},
 		resourcerest.RESTStorageProvider{NamespaceClient: client.CoreV1().Namespaces(), Authorizer: authz},
 	}
+
 	var infos []*genericapiserver.APIGroupInfo
 	for _, p := range providers {
 		info, err := p.NewRESTStorage(resources, cfg.RESTOptionsGetter)
@@ -134,6 +135,7 @@ func groups(cfg *genericapiserver.Config, client kubernetes.Interface,
 		}
 		infos = append(infos, &info)
 	}
+
 	apiServices := apiservicerest.NewRESTStorage(resources, cfg.RESTOptionsGetter, false)
 	return append(infos, &apiServices), nil
 }

@@ -15,11 +15,13 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer) error {
 	if s.newPolicy {
 		hooks[rbacrest.PostStartHookName] = s.reconcile
 	}
+
 	for name, hook := range hooks {
 		if err := server.AddPostStartHook(name, hook); err != nil {
 			return fmt.Errorf("add the hook %s: %w", name, err)
 		}
 	}
+
 	allocates := healthz.NamedCheck("cluster-ips", func(*http.Request) error { return s.services.allocates() })
 	if err := server.AddReadyzChecks(allocates); err != nil {
 		return fmt.Errorf("add a check: %w", err)

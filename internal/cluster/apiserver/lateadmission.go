@@ -28,6 +28,7 @@ func (l lateAdmission) register(plugins *admission.Plugins, name string, registe
 	if err != nil {
 		return fmt.Errorf("look for %s: %w", configuredBy, err)
 	}
+
 	p := &latePlugin{
 		configuredBy: configuredBy,
 		build: sync.OnceValues(func() (admission.Interface, error) {
@@ -38,6 +39,7 @@ func (l lateAdmission) register(plugins *admission.Plugins, name string, registe
 			return plugin, err
 		}),
 	}
+
 	p.needed.Store(found.Count > 0)
 	plugins.Register(name, func(io.Reader) (admission.Interface, error) { return p, nil })
 	return nil

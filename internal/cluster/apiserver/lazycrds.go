@@ -79,17 +79,20 @@ func (d *dormant) before(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
+
 		object := metav1.TypeMeta{APIVersion: info.APIGroup + "/" + info.APIVersion, Kind: crd.Spec.Names.Kind}
 		list := metav1.TypeMeta{APIVersion: object.APIVersion, Kind: crd.Spec.Names.ListKind}
 		if strings.Contains(r.Header.Get("Accept"), "as=PartialObjectMetadata") {
 			object = metav1.TypeMeta{APIVersion: metav1.SchemeGroupVersion.String(), Kind: "PartialObjectMetadata"}
 			list = metav1.TypeMeta{APIVersion: object.APIVersion, Kind: "PartialObjectMetadataList"}
 		}
+
 		w.Header().Set("Content-Type", runtime.ContentTypeJSON)
 		if info.Verb == "watch" {
 			d.watch(w, r, object, d.awake(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}))
 			return
 		}
+
 		json.NewEncoder(w).Encode(metav1.List{
 			TypeMeta: list,
 			ListMeta: metav1.ListMeta{ResourceVersion: anyVersion},
@@ -104,17 +107,20 @@ func (d *dormant) definition(r *http.Request, info *request.RequestInfo) *apiext
 	if info == nil || (info.Verb != "list" && info.Verb != "watch" && info.Verb != "deletecollection") {
 		return nil
 	}
+
 	kind := schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}
 	crd, err := d.crds.Get(kind.String())
 	if err != nil || !takesRequests(crd, info.APIVersion) || isClosed(d.awake(kind)) ||
 		(info.Namespace != "" && crd.Spec.Scope != apiextensionsv1.NamespaceScoped) {
 		return nil
 	}
+
 	client, ok := request.UserFrom(r.Context())
 	if v := r.URL.Query().Get("resourceVersion"); !ok || (v != "" && v != anyVersion) ||
 		(client.GetName() != user.APIServerUser && client.GetName() != agentUser) {
 		return nil
 	}
+
 	stored, err := d.etcd.Get(r.Context(), path.Join(keyPrefix, resourcePrefix(kind))+"/", clientv3.WithPrefix(),
 		clientv3.WithCountOnly())
 	if err != nil || stored.Count > 0 {
@@ -150,11 +156,13 @@ func (d *dormant) watch(w http.ResponseWriter, r *http.Request, kind metav1.Type
 	if r.URL.Query().Get("sendInitialEvents") == "true" {
 		bookmark.Annotations = map[string]string{metav1.InitialEventsAnnotationKey: "true"}
 	}
+
 	send()
 	var timeout <-chan time.Time
 	if limit, _ := time.ParseDuration(r.URL.Query().Get("timeoutSeconds") + "s"); limit > 0 {
 		timeout = time.After(limit)
 	}
+
 	select {
 	case <-awake:
 		bookmark.Annotations = nil

@@ -56,15 +56,18 @@ func (p *nodePorts) CreateOrUpdate(repaired *api.RangeAllocation) error {
 	if err != nil {
 		return err
 	}
+
 	after, err := portallocator.NewFromSnapshot(repaired)
 	if err != nil {
 		return err
 	}
+
 	before.ForEach(func(port int) {
 		if !after.Has(port) {
 			_ = p.allocator.Release(port) // cannot fail in memory
 		}
 	})
+
 	after.ForEach(func(port int) {
 		if !before.Has(port) {
 			_ = p.allocator.Allocate(port) // fails if a request has allocated it meanwhile

@@ -54,6 +54,7 @@ func (s *Server) describeAll(server *genericapiserver.GenericAPIServer, cfg *com
 			services = append(services, service)
 		}
 	}
+
 	server.Handler.NonGoRestfulMux.Handle(openAPIPath, http.HandlerFunc(d.serveIndex))
 	server.Handler.NonGoRestfulMux.HandlePrefix(openAPIPath+"/", http.HandlerFunc(d.serveDocument))
 	server.Handler.NonGoRestfulMux.Handle("/openapi/v2", &version2{
@@ -98,6 +99,7 @@ func (d *documents) serveDocument(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	}
+
 	switch asked := r.URL.Query().Get("hash"); asked {
 	case doc.hash:
 		w.Header().Set("Cache-Control", "public, immutable")
@@ -108,6 +110,7 @@ func (d *documents) serveDocument(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, doc.url(path), http.StatusMovedPermanently)
 		return
 	}
+
 	w.Header().Set("Etag", `"`+doc.hash+`"`)
 	w.Header().Set("Vary", "Accept")
 	if r.Header.Get("If-None-Match") == `"`+doc.hash+`"` {

@@ -87,6 +87,7 @@ func (v *version2) build(crds []*apiextensionsv1.CustomResourceDefinition) (*spe
 	if err != nil {
 		return nil, err
 	}
+
 	static.Definitions = handler.PruneDefaults(static.Definitions)
 	options := crdbuilder.Options{V2: true, IncludeSelectableFields: true}
 	var custom []*spec.Swagger
@@ -94,6 +95,7 @@ func (v *version2) build(crds []*apiextensionsv1.CustomResourceDefinition) (*spe
 		if !apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established) {
 			continue
 		}
+
 		for _, version := range crd.Spec.Versions {
 			if !version.Served {
 				continue

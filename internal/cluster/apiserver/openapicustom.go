@@ -31,6 +31,7 @@ func customDocuments(lister crdlisters.CustomResourceDefinitionLister) map[strin
 			}
 		}
 	}
+
 	all := map[string]document{}
 	for gv, named := range members {
 		var sorted []*apiextensionsv1.CustomResourceDefinition
@@ -49,6 +50,7 @@ func customDocument(crds []*apiextensionsv1.CustomResourceDefinition, version st
 	for _, crd := range crds {
 		fmt.Fprintln(h, crd.UID, crd.ResourceVersion)
 	}
+
 	return document{
 		hash: fmt.Sprintf("%X", h.Sum(nil)),
 		build: func() (*spec3.OpenAPI, error) {

@@ -36,6 +36,7 @@ func bootstrapPolicy() policy {
 		Roles:        bootstrappolicy.NamespaceRoles(),
 		RoleBindings: bootstrappolicy.NamespaceRoleBindings(),
 	}
+
 	role, binding := poolRole()
 	p.Roles, p.RoleBindings = maps.Clone(p.Roles), maps.Clone(p.RoleBindings) // upstream's maps are shared
 	p.Roles[poolNamespace], p.RoleBindings[poolNamespace] = []rbacv1.Role{role}, []rbacv1.RoleBinding{binding}
@@ -47,14 +48,17 @@ func (p policy) seeds() []seeded {
 	for _, o := range p.ClusterRoles {
 		all = append(all, seeded{rbacv1.Resource("clusterroles"), &o})
 	}
+
 	for _, o := range p.ClusterRoleBindings {
 		all = append(all, seeded{rbacv1.Resource("clusterrolebindings"), &o})
 	}
+
 	for _, objects := range p.Roles {
 		for _, o := range objects {
 			all = append(all, seeded{rbacv1.Resource("roles"), &o})
 		}
 	}
+
 	for _, objects := range p.RoleBindings {
 		for _, o := range objects {
 			all = append(all, seeded{rbacv1.Resource("rolebindings"), &o})
@@ -121,6 +125,7 @@ func poolRole() (rbacv1.Role, rbacv1.RoleBinding) {
 			Verbs: []string{"get", "list", "watch", "create", "update", "patch", "delete"},
 		}},
 	}
+
 	return role, rbacv1.RoleBinding{
 		ObjectMeta: name,
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: name.Name},
@@ -137,6 +142,7 @@ func agentRole() rbacv1.ClusterRole {
 	rule := func(group string, verbs []string, resources ...string) rbacv1.PolicyRule {
 		return rbacv1.PolicyRule{APIGroups: []string{group}, Verbs: verbs, Resources: resources}
 	}
+
 	read := bootstrappolicy.Read
 	role := rbacv1.ClusterRole{
 		ObjectMeta: metav1.ObjectMeta{Name: "minato:agent"},
@@ -167,6 +173,7 @@ func agentRole() rbacv1.ClusterRole {
 			rule("", []string{"create", "patch"}, "events"),
 		},
 	}
+
 	for _, k := range model.ThirdPartyKinds() {
 		role.Rules = append(role.Rules, rule(k.Group, read, k.Resource))
 	}

@@ -19,6 +19,7 @@ func (s *Server) WaitReady(ctx context.Context) error {
 		if ctx.Err() == nil || waiting == nil { // the end of ctx would hide the last cause
 			waiting = now
 		}
+
 		select {
 		case <-time.After(10 * time.Millisecond):
 		case <-s.done:

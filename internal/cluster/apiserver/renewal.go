@@ -26,11 +26,13 @@ func (s *Server) renew(ctx context.Context) {
 			return
 		case <-time.After(time.Second):
 		}
+
 		renewed, err := s.pki.Renew()
 		if renewed {
 			s.serving.notify()
 			s.cfg.Log.Info("renewed certificates")
 		}
+
 		_, proxyErr := s.proxyPKI.Renew() // the aggregator watches its file
 		if err = errors.Join(err, proxyErr); err != nil && !failing {
 			s.cfg.Log.Error("cannot renew certificates", "error", err)
@@ -97,6 +99,7 @@ func (t *renewingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 func (t *renewingTransport) WrappedRoundTripper() http.RoundTripper {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if _, cert := t.pki.CurrentCert(t.name); cert != t.cert {
 		if t.transport != nil {
 			t.transport.CloseIdleConnections()

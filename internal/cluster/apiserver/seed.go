@@ -72,20 +72,24 @@ func (s seeder) seed(ctx context.Context) (newPolicy bool, err error) {
 	for _, o := range objects {
 		lookups = append(lookups, clientv3.OpGet(o.key(), clientv3.WithCountOnly()))
 	}
+
 	found, err := s.etcd.Txn(ctx).Then(lookups...).Commit()
 	if err != nil {
 		return false, fmt.Errorf("look for the cluster's first objects: %w", err)
 	}
+
 	var writes []clientv3.Op
 	if known := found.Responses[0].GetResponseRange().Kvs; len(known) == 0 {
 		writes = append(writes, clientv3.OpPut(policyKey, policy.fingerprint()))
 	} else {
 		newPolicy = string(known[0].Value) != policy.fingerprint()
 	}
+
 	hadClass := found.Responses[1].GetResponseRange().Count > 0
 	if !hadClass {
 		writes = append(writes, clientv3.OpPut(classKey, ""))
 	}
+
 	for i, o := range objects {
 		if _, class := o.object.(*storagev1.StorageClass); (class && hadClass) ||
 			found.Responses[i+2].GetResponseRange().Count > 0 {
@@ -97,6 +101,7 @@ func (s seeder) seed(ctx context.Context) (newPolicy bool, err error) {
 		}
 		writes = append(writes, clientv3.OpPut(o.key(), string(data)))
 	}
+
 	if _, err := s.etcd.Txn(ctx).Then(writes...).Commit(); err != nil {
 		return false, fmt.Errorf("write the cluster's first objects: %w", err)
 	}
@@ -111,10 +116,12 @@ func (s seeder) checkRange(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	got, err := s.etcd.Get(ctx, path.Join(keyPrefix, resourcePrefix(resource), defaultservicecidr.DefaultServiceCIDRName))
 	if err != nil || len(got.Kvs) == 0 {
 		return fmt.Errorf("read the range of ClusterIPs: %w", err)
 	}
+
 	obj, err := runtime.Decode(rest.StorageConfig.Codec, got.Kvs[0].Value)
 	if err != nil {
 		return fmt.Errorf("read the range of ClusterIPs: %w", err)
@@ -164,16 +171,19 @@ func (s seeder) firstObjects() []seeded {
 		},
 		Spec: networkingv1.ServiceCIDRSpec{CIDRs: s.ranges()},
 	}
+
 	cidr.Status.Conditions = []metav1.Condition{{
 		Type:               networkingv1.ServiceCIDRConditionReady,
 		Status:             metav1.ConditionTrue,
 		LastTransitionTime: metav1.Now(),
 	}}
+
 	objects := []seeded{{networkingv1.Resource("servicecidrs"), cidr}, {storagev1.Resource("storageclasses"),
 		defaultClass()}}
 	for _, class := range scheduling.SystemPriorityClasses() {
 		objects = append(objects, seeded{schedulingv1.Resource("priorityclasses"), class.DeepCopy()})
 	}
+
 	for _, name := range systemNamespaces {
 		objects = append(objects,
 			seeded{corev1.Resource("namespaces"), &corev1.Namespace{
@@ -185,15 +195,18 @@ func (s seeder) firstObjects() []seeded {
 				&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "default", Namespace: name}}},
 		)
 	}
+
 	for _, service := range append(localServices(), metricsService()) {
 		service.Status.Conditions = []apiregistrationv1.APIServiceCondition{
 			apiservicehelper.NewLocalAvailableAPIServiceCondition()}
 		objects = append(objects, seeded{apiregistrationv1.Resource("apiservices"), service})
 	}
+
 	for _, level := range slices.Concat(flowcontrol.MandatoryPriorityLevelConfigurations,
 		flowcontrol.SuggestedPriorityLevelConfigurations) {
 		objects = append(objects, seeded{flowcontrolv1.Resource("prioritylevelconfigurations"), level.DeepCopy()})
 	}
+
 	for _, schema := range slices.Concat(flowcontrol.MandatoryFlowSchemas, flowcontrol.SuggestedFlowSchemas) {
 		objects = append(objects, seeded{flowcontrolv1.Resource("flowschemas"), schema.DeepCopy()})
 	}

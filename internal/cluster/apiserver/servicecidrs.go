@@ -21,6 +21,7 @@ func (s *Server) WatchServiceCIDRs(changed func()) (func() []netip.Prefix, error
 	if err != nil {
 		return nil, fmt.Errorf("watch ServiceCIDRs: %w", err)
 	}
+
 	return func() (all []netip.Prefix) {
 		var texts []string
 		for _, o := range informer.GetStore().List() {

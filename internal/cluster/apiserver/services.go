@@ -43,6 +43,7 @@ func (s *systemServices) keep(ctx context.Context, services cache.SharedIndexInf
 	if err != nil { // only if the informer has stopped, and then ctx has ended
 		return
 	}
+
 	endpoints := reconcilers.NewMasterCountEndpointReconciler(1,
 		reconcilers.NewEndpointsAdapter(s.client.CoreV1(), s.client.DiscoveryV1()))
 	for every := firstLook; ; {
@@ -52,6 +53,7 @@ func (s *systemServices) keep(ctx context.Context, services cache.SharedIndexInf
 		case <-deleted:
 		case <-time.After(every):
 		}
+
 		dns, err := s.ensure(ctx, endpoints)
 		if err == nil && every == firstLook {
 			every = nextLook
@@ -74,6 +76,7 @@ func (s *systemServices) ensure(ctx context.Context, endpoints reconcilers.Endpo
 	if err := s.allocates(); err != nil {
 		return nil, fmt.Errorf("wait for addresses of Services: %w", err)
 	}
+
 	for _, svc := range []*corev1.Service{kubernetesService(s.cfg), dnsService(s.cfg)} {
 		last, err = s.client.CoreV1().Services(svc.Namespace).Get(ctx, svc.Name, metav1.GetOptions{})
 		if errors.IsNotFound(err) {
@@ -83,6 +86,7 @@ func (s *systemServices) ensure(ctx context.Context, endpoints reconcilers.Endpo
 			return nil, fmt.Errorf("create the Service %s: %w", svc.Name, err)
 		}
 	}
+
 	ports := []corev1.EndpointPort{{Name: "https", Port: int32(s.cfg.AdvertiseAddr.Port()), Protocol: corev1.ProtocolTCP}}
 	if err := endpoints.ReconcileEndpoints("kubernetes", s.cfg.AdvertiseAddr.Addr().AsSlice(), ports, true); err != nil {
 		return nil, fmt.Errorf("set the endpoint of the Service kubernetes: %w", err)
@@ -137,9 +141,11 @@ func dnsService(cfg Config) *corev1.Service {
 	for _, a := range cfg.DNSAddrs {
 		addrs = append(addrs, a.String())
 	}
+
 	if len(addrs) > 1 {
 		policy = corev1.IPFamilyPolicyRequireDualStack
 	}
+
 	return &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{
 			Name:      "kube-dns",

@@ -39,10 +39,12 @@ func (o storageOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object
 		o.scheme = aggregatorscheme.Scheme
 		o.codecs = aggregatorscheme.Codecs
 	}
+
 	versions := o.scheme.PrioritizedVersionsForGroup(gr.Group)
 	if len(versions) == 0 {
 		return generic.RESTOptions{}, fmt.Errorf("store %s: no version of its group is registered", gr)
 	}
+
 	cfg := storagebackend.NewDefaultConfig(keyPrefix, nil)
 	codec, encodeVersioner, err := serverstorage.NewStorageCodec(serverstorage.StorageCodecConfig{
 		StorageMediaType:  o.mediaType,
@@ -54,6 +56,7 @@ func (o storageOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object
 	if err != nil {
 		return generic.RESTOptions{}, fmt.Errorf("store %s: %w", gr, err)
 	}
+
 	cfg.Codec = codec
 	cfg.EncodeVersioner = encodeVersioner
 	rest := restOptions(o.store, gr, cfg)

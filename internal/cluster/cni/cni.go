@@ -85,6 +85,7 @@ func Handler(a Attacher, log *slog.Logger) http.Handler {
 			http.Error(w, fmt.Sprintf("decoding the request: %v", err), http.StatusBadRequest)
 			return
 		}
+
 		result, err := serve(r.Context(), a, req)
 		if err != nil {
 			log.Warn("setting up or removing the network of a pod failed", "command", req.Command, "pod",
@@ -92,9 +93,11 @@ func Handler(a Attacher, log *slog.Logger) http.Handler {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
+
 		if result == nil {
 			return
 		}
+
 		result.CNIVersion = Version
 		w.Header().Set("Content-Type", "application/json")
 		json.NewEncoder(w).Encode(result)

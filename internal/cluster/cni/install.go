@@ -32,11 +32,13 @@ func Install(binDir, confDir, network, socket string) error {
 			return fmt.Errorf("make folder for CNI: %w", err)
 		}
 	}
+
 	for _, name := range []string{plugin.Name, plugin.LoopbackName} {
 		if err := installPlugin(filepath.Join(binDir, name)); err != nil {
 			return fmt.Errorf("install CNI plugin: %w", err)
 		}
 	}
+
 	conf, err := json.MarshalIndent(map[string]any{
 		"cniVersion": Version,
 		"name":       network,
@@ -49,6 +51,7 @@ func Install(binDir, confDir, network, socket string) error {
 	if err != nil {
 		return err
 	}
+
 	return replace(filepath.Join(confDir, "10-minato.conflist"), func(tmp string) error {
 		return os.WriteFile(tmp, append(conf, '\n'), 0o644)
 	})

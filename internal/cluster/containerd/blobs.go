@@ -33,6 +33,7 @@ func (d *Daemon) forgetLostBlobs(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close()
+
 	client := content.NewContentClient(conn)
 	var all []*content.Info
 	stream, err := client.List(ctx, &content.ListContentRequest{})
@@ -41,9 +42,11 @@ func (d *Daemon) forgetLostBlobs(ctx context.Context) error {
 		part, err = stream.Recv()
 		all = append(all, part.GetInfo()...)
 	}
+
 	if !errors.Is(err, io.EOF) {
 		return fmt.Errorf("list the blobs: %w", err)
 	}
+
 	var errs []error
 	for _, blob := range all {
 		algorithm, name, _ := strings.Cut(blob.Digest, ":")

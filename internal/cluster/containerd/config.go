@@ -167,12 +167,14 @@ func (c Config) settings() (settings, error) {
 	if err != nil {
 		return settings{}, fmt.Errorf("test whether oom_score_adj can be lowered: %w", err)
 	}
+
 	snapshotter := "overlayfs"
 	if err := tryOverlay(c.Dir); err != nil {
 		c.Log.Warn("cannot mount overlayfs; copying image layers instead, which is slow and takes more disk space",
 			"error", err)
 		snapshotter = "native"
 	}
+
 	f := c.files()
 	return settings{
 		Root:        f.root,
@@ -195,10 +197,12 @@ func (c Config) write(v *version.Version) (changed bool, err error) {
 			return false, err
 		}
 	}
+
 	s, err := c.settings()
 	if err != nil {
 		return false, err
 	}
+
 	text, err := s.render(v)
 	if err != nil {
 		return false, err
@@ -236,15 +240,18 @@ func canLowerOOMScore() (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	n, err := strconv.Atoi(strings.TrimSpace(string(old)))
 	if err != nil {
 		return false, err
 	}
+
 	// A small step down proves nothing: any process may return to the score that root has given to its ancestor.
 	const ofSandbox = -998
 	if n <= ofSandbox {
 		return true, nil
 	}
+
 	if err := os.WriteFile(file, []byte(strconv.Itoa(ofSandbox)), 0); err != nil {
 		if errors.Is(err, os.ErrPermission) {
 			return false, nil
@@ -262,11 +269,13 @@ func tryOverlay(dir string) error {
 		return err
 	}
 	defer os.RemoveAll(tmp)
+
 	for _, name := range []string{"lower", "upper", "work", "merged"} {
 		if err := os.Mkdir(filepath.Join(tmp, name), 0o700); err != nil {
 			return err
 		}
 	}
+
 	merged := filepath.Join(tmp, "merged")
 	options := fmt.Sprintf("lowerdir=%[1]s/lower,upperdir=%[1]s/upper,workdir=%[1]s/work", tmp)
 	if err := unix.Mount("overlay", merged, "overlay", 0, options); err != nil {

@@ -57,10 +57,12 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	changed, err := cfg.write(v)
 	if err != nil {
 		return nil, fmt.Errorf("write containerd's configuration: %w", err)
 	}
+
 	f := cfg.files()
 	pid := f.running()
 	if pid != 0 && changed { // its containers keep running
@@ -69,6 +71,7 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 		}
 		pid = 0
 	}
+
 	start := time.Now()
 	adopted := pid != 0
 	if !adopted {
@@ -76,6 +79,7 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 			cfg.Log.Warn("removing unfinished downloads failed", "error", err)
 		}
 	}
+
 	supervising, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var ended <-chan struct{}
 	if adopted {
@@ -84,6 +88,7 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 		cancel()
 		return nil, err
 	}
+
 	if err := f.ready(ctx, pid, ended); err != nil {
 		cancel()
 		if !adopted {
@@ -91,6 +96,7 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 		}
 		return nil, err
 	}
+
 	cfg.Log.Info("containerd is running", "adopted", adopted, "version", v.String(),
 		"after", time.Since(start).Round(time.Millisecond))
 	d := &Daemon{Registries: cfg.registries(v), cfg: cfg, files: f, cancel: cancel}
@@ -128,10 +134,12 @@ func (f files) launch() (pid int, ended <-chan struct{}, err error) {
 	if fi, err := os.Stat(f.log); err == nil && fi.Size() > 8<<20 {
 		flags |= os.O_TRUNC
 	}
+
 	log, err := os.OpenFile(f.log, flags, 0o600)
 	if err != nil {
 		return 0, nil, fmt.Errorf("open containerd's log: %w", err)
 	}
+
 	// The shell writes the pid file and then becomes containerd. So containerd never runs without a pid file, even if
 	// this program crashes.
 	cmd := exec.Command("/bin/sh", "-c", `echo $$ > "$0" && exec containerd --config "$1" --log-level warn`,
@@ -142,6 +150,7 @@ func (f files) launch() (pid int, ended <-chan struct{}, err error) {
 		log.Close()
 		return 0, nil, fmt.Errorf("%w: %w", errStart, err)
 	}
+
 	done := make(chan struct{})
 	go func() { // ends with the process; reaps it
 		defer close(done)
@@ -157,19 +166,23 @@ func (f files) launch() (pid int, ended <-chan struct{}, err error) {
 func (f files) ready(ctx context.Context, pid int, ended <-chan struct{}) error {
 	ctx, cancel := busy.WithTimeout(ctx, startTimeout, pid)
 	defer cancel()
+
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		last := f.ping(ctx)
 		if last == nil {
 			return nil
 		}
+
 		// containerd runs without its CRI plugin, and does not load it later.
 		if status.Code(last) == codes.Unimplemented {
 			return fmt.Errorf(
 				"%w; if its database is damaged, remove %s and start again (loaded images are kept); the end of %s:\n%s",
 				errStart, f.root, f.log, tail(f.log, 2))
 		}
+
 		select {
 		case <-ended:
 			return fmt.Errorf("%w; the end of %s:\n%s", errStart, f.log, tail(f.log, 10))
@@ -217,11 +230,13 @@ func (d *Daemon) supervise(ctx context.Context, ended <-chan struct{}) {
 			return
 		case <-ended:
 		}
+
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(time.Until(launched.Add(time.Second))):
 		}
+
 		d.cfg.Log.Error("containerd exited; restarting it", "log", tail(d.files.log, 3))
 		launched = time.Now()
 		_, next, err := d.files.launch()

@@ -65,11 +65,13 @@ func (c Config) stop(ctx context.Context) error {
 		}
 		errs = append(errs, terminate(ctx, pid))
 	}
+
 	errs = append(errs, f.killContainers(ctx), f.killShims(ctx), f.removeSockets(), mounts.UnmountBelow(c.Dir, c.RunDir),
 		removeResults(bundles), removeLayers(f.root), os.RemoveAll(f.state), os.RemoveAll(f.runc))
 	if c.CgroupRoot != "" {
 		errs = append(errs, cgroup.Remove(c.CgroupRoot))
 	}
+
 	for _, file := range append(slices.Clip(sharedDirs), f.pid, f.socket, f.socket+".ttrpc") {
 		err := os.Remove(file)
 		// EBUSY means that the folder is a mount point.
@@ -84,18 +86,22 @@ func (c Config) stop(ctx context.Context) error {
 func removePods(ctx context.Context, cfg Config) error {
 	ctx, cancel := context.WithTimeout(WithoutLogging(ctx), time.Minute)
 	defer cancel()
+
 	runtime, err := Connect(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	defer runtime.Close(ctx)
+
 	if err := stopContainers(ctx, runtime); err != nil {
 		return err
 	}
+
 	sandboxes, err := runtime.ListPodSandbox(ctx, nil)
 	if err != nil {
 		return err
 	}
+
 	var g errgroup.Group
 	g.SetLimit(8)
 	for _, sandbox := range sandboxes {

@@ -19,11 +19,13 @@ func (d *Daemon) WatchExits(ctx context.Context, exited func(id string)) error {
 		return fmt.Errorf("connect to containerd's events: %w", err)
 	}
 	defer conn.Close()
+
 	stream, err := events.NewEventsClient(conn).Subscribe(ctx,
 		&events.SubscribeRequest{Filters: []string{`topic=="/tasks/exit"`}})
 	if err != nil {
 		return fmt.Errorf("subscribe to containerd's events: %w", err)
 	}
+
 	for {
 		envelope, err := stream.Recv()
 		if err != nil {

@@ -36,11 +36,13 @@ type snapshot struct {
 func (d *Daemon) withSnapshots(ctx context.Context, use func(context.Context, []snapshot) error) error {
 	d.layers.Lock()
 	defer d.layers.Unlock()
+
 	ctx, conn, err := d.dial(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+
 	client := snapshots.NewSnapshotsClient(conn)
 	var all []snapshot
 	for _, snapshotter := range []string{"overlayfs", "native"} {
@@ -99,6 +101,7 @@ func (s snapshot) dir(ctx context.Context) (string, error) {
 	if err := s.remove(ctx, key); err != nil {
 		return "", err
 	}
+
 	for _, mount := range view.Mounts {
 		if mount.Type == "bind" {
 			return mount.Source, nil
@@ -128,12 +131,14 @@ func (s snapshot) contents(ctx context.Context) (c contents, err error) {
 	if err != nil {
 		return c, err
 	}
+
 	seen := map[uint64]bool{}
 	err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		var file unix.Stat_t
 		if err = errors.Join(err, ctx.Err(), unix.Lstat(path, &file)); err != nil || seen[file.Ino] {
 			return err
 		}
+
 		seen[file.Ino] = true
 		c.inodes++
 		space := file.Blocks * 512
@@ -143,6 +148,7 @@ func (s snapshot) contents(ctx context.Context) (c contents, err error) {
 			c.unwritten = c.unwritten || (space >= file.Size && hasHole(path, file.Size))
 			space = max(space, (file.Size+block-1)/block*block)
 		}
+
 		c.space += space
 		return nil
 	})

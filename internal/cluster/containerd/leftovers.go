@@ -103,9 +103,11 @@ func removeResults(bundles []string) error {
 		if err != nil {
 			continue // another instance has just removed it
 		}
+
 		var result struct {
 			ContainerID string `json:"containerId"`
 		}
+
 		ours := func(bundle string) bool { return filepath.Base(bundle) == result.ContainerID }
 		if json.Unmarshal(data, &result) != nil || !slices.ContainsFunc(bundles, ours) {
 			continue
@@ -141,15 +143,18 @@ func writableSnapshots(database string) (ids []uint64, err error) {
 		return nil, fmt.Errorf("read containerd's list of snapshots: %w", err)
 	}
 	defer db.Close()
+
 	err = db.View(func(tx *bolt.Tx) error {
 		version := tx.Bucket([]byte("v1"))
 		if version == nil {
 			return nil
 		}
+
 		snapshots := version.Bucket([]byte("snapshots"))
 		if snapshots == nil {
 			return nil
 		}
+
 		return snapshots.ForEachBucket(func(name []byte) error {
 			s := snapshots.Bucket(name)
 			if kind := s.Get([]byte("kind")); len(kind) == 1 && kind[0] == active {

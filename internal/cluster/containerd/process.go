@@ -37,6 +37,7 @@ func watch(ctx context.Context, pid int) <-chan struct{} {
 		close(ended)
 		return ended
 	}
+
 	go func() { // ends with the process or ctx
 		defer unix.Close(fd)
 		for ctx.Err() == nil {
@@ -58,6 +59,7 @@ func terminate(ctx context.Context, pid int) error {
 	syscall.Kill(pid, syscall.SIGTERM)
 	kill := time.NewTimer(stopTimeout)
 	defer kill.Stop()
+
 	for {
 		select {
 		case <-ended:

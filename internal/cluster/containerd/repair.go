@@ -43,6 +43,7 @@ func (d *Daemon) syncNew(ctx context.Context, all []snapshot) error {
 	if !d.checked { // a label would hide the damage of an older layer
 		return atomicfile.SyncFilesystem(d.files.root)
 	}
+
 	found := map[snapshot]contents{}
 	for _, s := range all {
 		if !s.isLayer() || s.synced() {
@@ -83,6 +84,7 @@ func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found 
 	}
 	defer runtime.Close(ctx)
 	defer images.Close(ctx)
+
 	err = d.withSnapshots(ctx, func(ctx context.Context, all []snapshot) error {
 		named, err := layersOf(ctx, images, refs, all)
 		if err != nil {
@@ -110,11 +112,13 @@ func (d *Daemon) check(ctx context.Context, all []snapshot, named map[string]boo
 		if !s.isLayer() || (s.synced() && !named[s.Name]) {
 			continue
 		}
+
 		whole := false
 		c, err := s.contents(ctx)
 		if err == nil {
 			whole, err = s.whole(ctx, c)
 		}
+
 		switch {
 		case err != nil && !errors.Is(err, fs.ErrNotExist):
 			errs = append(errs, ignoreNotFound(err))
@@ -135,6 +139,7 @@ func layersOf(ctx context.Context, images ImageService, refs []string, all []sna
 	for _, s := range all {
 		parents[s.Name] = s.Parent
 	}
+
 	for _, ref := range refs {
 		name, err := topLayer(ctx, images, ref)
 		if err != nil {
@@ -178,6 +183,7 @@ func withChildren(some, all []snapshot) (ordered []snapshot) {
 		}
 		ordered = append(ordered, s)
 	}
+
 	for _, s := range some {
 		visit(s)
 	}
@@ -190,6 +196,7 @@ func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService
 	goes := func(name string) bool {
 		return slices.ContainsFunc(ordered, func(s snapshot) bool { return s.Name == name })
 	}
+
 	present, err := images.ListImages(ctx, nil)
 	errs := []error{err}
 	for _, image := range present {
@@ -201,9 +208,11 @@ func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService
 		}
 		errs = append(errs, err)
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return err // an image without its layers would never be pulled again
 	}
+
 	containers, err := runtime.ListContainers(ctx, nil)
 	errs = append(errs, err)
 	for _, c := range containers {
@@ -211,6 +220,7 @@ func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService
 			errs = append(errs, runtime.RemoveContainer(ctx, c.Id))
 		}
 	}
+
 	sandboxes, err := runtime.ListPodSandbox(ctx, nil)
 	errs = append(errs, err)
 	for _, s := range sandboxes {
@@ -218,6 +228,7 @@ func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService
 			errs = append(errs, runtime.StopPodSandbox(ctx, s.Id), runtime.RemovePodSandbox(ctx, s.Id))
 		}
 	}
+
 	for _, s := range ordered {
 		errs = append(errs, s.remove(ctx, s.Name))
 	}
@@ -245,6 +256,7 @@ func (d *Daemon) removeBrokenResults(ctx context.Context) error {
 	}
 	defer runtime.Close(ctx)
 	defer images.Close(ctx)
+
 	sandboxes, err := runtime.ListPodSandbox(ctx, nil)
 	errs := []error{err}
 	for _, s := range sandboxes {

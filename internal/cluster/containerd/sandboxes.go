@@ -18,10 +18,12 @@ func (d *Daemon) ListSandboxes(ctx context.Context) (all []model.Sandbox, err er
 		return nil, fmt.Errorf("connect to containerd: %w", err)
 	}
 	defer runtime.Close(ctx)
+
 	list, err := runtime.ListPodSandbox(ctx, nil)
 	if err != nil {
 		return nil, fmt.Errorf("list the sandboxes: %w", err)
 	}
+
 	for _, listed := range list {
 		answer, err := runtime.PodSandboxStatus(ctx, listed.Id, false)
 		if status.Code(err) == codes.NotFound {
@@ -31,6 +33,7 @@ func (d *Daemon) ListSandboxes(ctx context.Context) (all []model.Sandbox, err er
 			d.cfg.Log.Warn("a sandbox cannot be read; with NetworkPolicies, its pod has no network", "error", err)
 			continue
 		}
+
 		pod := listed.GetMetadata()
 		network := answer.GetStatus().GetNetwork()
 		s := model.Sandbox{
@@ -38,15 +41,18 @@ func (d *Daemon) ListSandboxes(ctx context.Context) (all []model.Sandbox, err er
 			UID: pod.GetUid(),
 			Pod: model.ObjectName{Namespace: pod.GetNamespace(), Name: pod.GetName()},
 		}
+
 		texts := []string{network.GetIp()}
 		for _, more := range network.GetAdditionalIps() {
 			texts = append(texts, more.GetIp())
 		}
+
 		for _, text := range texts {
 			if a, err := netip.ParseAddr(text); err == nil {
 				s.Addrs = append(s.Addrs, a)
 			}
 		}
+
 		if len(s.Addrs) > 0 {
 			all = append(all, s)
 		}

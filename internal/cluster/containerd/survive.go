@@ -38,14 +38,17 @@ func LowerOOMScores(cfg Config) error {
 	set := func(pid, score int) error {
 		return os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte(strconv.Itoa(score)), 0)
 	}
+
 	err := set(os.Getpid(), oomScore)
 	if err != nil {
 		return err
 	}
+
 	f := cfg.files()
 	if pid := f.running(); pid != 0 {
 		err = set(pid, oomScore)
 	}
+
 	for _, pid := range f.shims() {
 		err = errors.Join(err, set(pid, oomScore+1)) // as a new shim sets it
 	}

@@ -30,6 +30,7 @@ func (b *builder) autoscaler(ctx context.Context) {
 		b.add("horizontalpodautoscaler", err, nil)
 		return
 	}
+
 	versions := custom_metrics.NewAvailableAPIsGetter(b.client.Discovery())
 	custom := custom_metrics.NewForConfig(b.cfg.RESTConfig, b.mapper, versions)
 	autoscaler := podautoscaler.NewHorizontalController(ctx, b.client.CoreV1(), b.scales, b.client.AutoscalingV2(),

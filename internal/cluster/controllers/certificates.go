@@ -28,6 +28,7 @@ func (b *builder) certificates() {
 	b.addWhenNeeded("certificate requests", needs, func(ctx context.Context) {
 		var running sync.WaitGroup
 		defer running.Wait()
+
 		for _, newSigner := range []func(context.Context, kubernetes.Interface, v1.CertificateSigningRequestInformer,
 			string, string, time.Duration) (*signer.CSRSigningController, error){
 			signer.NewKubeletServingCSRSigningController, signer.NewKubeletClientCSRSigningController,
@@ -40,6 +41,7 @@ func (b *builder) certificates() {
 			}
 			running.Go(func() { s.Run(ctx, 1) })
 		}
+
 		running.Go(func() { approver.NewCSRApprovingController(ctx, b.client, requests).Run(ctx, 1) })
 		running.Go(func() {
 			cleaner.NewCSRCleanerController(b.client.CertificatesV1().CertificateSigningRequests(), requests).Run(ctx, 1)

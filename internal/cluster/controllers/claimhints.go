@@ -57,10 +57,12 @@ func (e advisingEvents) PatchWithEventNamespace(event *corev1.Event, patch []byt
 	if err != nil {
 		return nil, err
 	}
+
 	advised, err := json.Marshal(advise(event))
 	if err != nil {
 		return nil, err
 	}
+
 	patched, err := e.PatchWithEventNamespaceWithContext(context.Background(), event,
 		bytes.Replace(patch, message, advised, 1))
 	if err == nil {

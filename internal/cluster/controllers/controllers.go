@@ -80,10 +80,12 @@ func Run(ctx context.Context, cfg Config) error {
 	if cfg.NodeMonitorGracePeriod == 0 {
 		cfg.NodeMonitorGracePeriod = 8 * time.Second
 	}
+
 	b, err := newBuilder(cfg)
 	if err != nil {
 		return err
 	}
+
 	b.workloads(ctx)
 	b.services(ctx)
 	b.housekeeping(ctx)
@@ -106,10 +108,12 @@ func (b *builder) run(ctx context.Context) error {
 	if err := b.inf.gate.open(); err != nil {
 		return fmt.Errorf("add the controllers' handlers: %w", err)
 	}
+
 	var running sync.WaitGroup
 	for _, l := range b.loops {
 		running.Go(func() { l.run(ctx) })
 	}
+
 	b.cfg.Informers.Start(ctx.Done())
 	close(b.started)
 	running.Wait()
@@ -129,6 +133,7 @@ func newBuilder(cfg Config) (*builder, error) {
 	if b.metadata, err = metadata.NewForConfig(api); err != nil {
 		return nil, fmt.Errorf("make the controllers' client: %w", err)
 	}
+
 	b.objects = informerfactory.NewInformerFactory(cfg.Informers, metadatainformer.NewSharedInformerFactory(b.metadata, 0))
 	b.mapper = restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(b.client.Discovery()))
 	if b.scales, err = scale.NewForConfig(api, b.mapper, dynamic.LegacyAPIPathResolverFunc,
@@ -162,6 +167,7 @@ func (b *builder) addWhenNeeded(name string, needs map[cache.SharedIndexInformer
 		}})
 		errs = append(errs, err)
 	}
+
 	b.add(name, errors.Join(errs...), func(ctx context.Context) {
 		select {
 		case <-ctx.Done():

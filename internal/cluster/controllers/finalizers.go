@@ -65,6 +65,7 @@ func finalizerPatch(s *corev1.Service) string {
 
 func (f balancerFinalizers) run(ctx context.Context) {
 	defer context.AfterFunc(ctx, f.queue.ShutDown)()
+
 	for {
 		name, ended := f.queue.Get()
 		if ended {

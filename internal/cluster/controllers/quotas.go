@@ -35,6 +35,7 @@ func (b *builder) quotaController(ctx context.Context) {
 		b.add("resourcequota", err, nil)
 		return
 	}
+
 	discover := b.client.Discovery().ServerPreferredNamespacedResources
 	quotas, err := resourcequota.NewController(ctx, &resourcequota.ControllerOptions{
 		QuotaClient:               b.client.CoreV1(),
@@ -48,6 +49,7 @@ func (b *builder) quotaController(ctx context.Context) {
 		InformerFactory:           b.objects,
 		UpdateFilter:              quotainstall.DefaultUpdateFilter(),
 	})
+
 	b.add("resourcequota", err, func(ctx context.Context) { quotas.Run(ctx, workers) })
 	b.add("resourcequota-discovery", err, func(ctx context.Context) { quotas.Sync(ctx, discover, discoveryPeriod) })
 }

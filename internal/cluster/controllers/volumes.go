@@ -58,6 +58,7 @@ func (b *builder) volumeControllers(ctx context.Context) {
 		NodeInformer:              core.Nodes(),
 		EnableDynamicProvisioning: true,
 	})
+
 	b.add("persistentvolume-binder", err, func(ctx context.Context) { binder.Run(ctx) })
 
 	translator := csitranslation.New()

@@ -44,6 +44,7 @@ func WatchGatewayClassCRD(ctx context.Context, crds cache.SharedInformer, api re
 			}
 		}
 	}
+
 	_, err := crds.AddEventHandler(cache.ResourceEventHandlerDetailedFuncs{
 		AddFunc: func(o any, atStart bool) {
 			if !atStart {
@@ -72,10 +73,12 @@ func createClass(ctx context.Context, api rest.Interface, crd *apiextensionsv1.C
 	if err != nil {
 		return err
 	}
+
 	body, err := json.Marshal(defaultClass(version))
 	if err != nil {
 		return err
 	}
+
 	err = api.Post().AbsPath("/apis", model.GatewayGroup, version, classes).SetHeader("Content-Type", "application/json").
 		Param("fieldManager", fieldManager).Timeout(time.Minute).Body(body).Do(ctx).Error()
 	if apierrors.IsAlreadyExists(err) {

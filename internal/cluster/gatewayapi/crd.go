@@ -48,6 +48,7 @@ func (s *spec) UnmarshalJSON(data []byte) error {
 			Storage bool   `json:"storage"`
 		} `json:"versions"`
 	}
+
 	err := json.Unmarshal(data, &fields)
 	s.raw = bytes.Clone(data)
 	s.names = fields.Names
@@ -110,9 +111,11 @@ func (d *definition) establish(old *definition) {
 		d.Generation = old.Generation + 1
 		d.Status.StoredVersions = old.Status.StoredVersions
 	}
+
 	if !slices.Contains(d.Status.StoredVersions, d.Spec.storage) {
 		d.Status.StoredVersions = append(d.Status.StoredVersions, d.Spec.storage)
 	}
+
 	metav1.SetMetaDataAnnotation(&d.ObjectMeta, installedAnnotation, strconv.FormatInt(d.Generation, 10))
 	// minato owns only its annotation, so a server-side apply has no conflict. Without any entry, the API would give
 	// all fields to a manager named before-first-apply.
@@ -124,6 +127,7 @@ func (d *definition) establish(old *definition) {
 		FieldsType: "FieldsV1",
 		FieldsV1:   metav1.NewFieldsV1(`{"f:metadata":{"f:annotations":{"f:` + installedAnnotation + `":{}}}}`),
 	}}
+
 	d.Status.AcceptedNames = d.Spec.names
 	// These are the words of upstream's controllers, which would otherwise write each CRD again.
 	for _, c := range []apiextensionsv1.CustomResourceDefinitionCondition{

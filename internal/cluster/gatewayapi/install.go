@@ -42,6 +42,7 @@ func (i Installer) Seed(ctx context.Context, kv clientv3.KV, prefix string) erro
 	} else if err == nil {
 		err = i.install(s)
 	}
+
 	if err == nil && len(s.writes) > 0 {
 		_, err = kv.Txn(ctx).Then(s.writes...).Commit()
 	}
@@ -61,10 +62,12 @@ func (i Installer) install(s *store) error {
 			"`kubectl apply --server-side -f https://github.com/kubernetes-sigs/gateway-api/releases/download/" +
 			consts.BundleVersion + "/experimental-install.yaml`")
 	}
+
 	d := s.definitions[classes]
 	if d == nil || d.DeletionTimestamp != nil || s.class != nil {
 		return nil
 	}
+
 	class := defaultClass(d.Spec.storage)
 	class.UID, class.CreationTimestamp, class.Generation = uuid.NewUUID(), metav1.Now(), 1
 	return s.put(s.classKey(), class)
@@ -77,6 +80,7 @@ func (i Installer) define(s *store) error {
 	if err != nil {
 		return err
 	}
+
 	allOwn := s.allOwn()
 	for _, d := range wanted {
 		old := s.definitions[d.Spec.names.Plural]
@@ -91,6 +95,7 @@ func (i Installer) define(s *store) error {
 				"status.storedVersions; migrate its objects, or delete the CRD", d.Name))
 			continue
 		}
+
 		d.establish(old)
 		s.definitions[d.Spec.names.Plural] = d
 		if err := s.put(s.definitionKey(d.Name), d); err != nil {
@@ -107,6 +112,7 @@ func (i Installer) remove(ctx context.Context, s *store) error {
 		if !d.own() {
 			continue
 		}
+
 		objects, err := s.kv.Get(ctx, s.objectKey(plural)+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err != nil {
 			return err
@@ -115,6 +121,7 @@ func (i Installer) remove(ctx context.Context, s *store) error {
 			objects.Count--
 			deletes = append(deletes, clientv3.OpDelete(s.classKey()))
 		}
+
 		if objects.Count > 0 {
 			i.Notify("the CRDs of the Gateway API stay despite --gateway-api=false, because they are in use; " +
 				"see `kubectl get gateway-api -A`")
@@ -122,6 +129,7 @@ func (i Installer) remove(ctx context.Context, s *store) error {
 		}
 		deletes = append(deletes, clientv3.OpDelete(s.definitionKey(d.Name)))
 	}
+
 	s.writes = deletes
 	return nil
 }
@@ -148,6 +156,7 @@ func (s *store) read(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	s.definitions = map[string]*definition{}
 	for _, kv := range keys.Kvs {
 		if plural, group, _ := strings.Cut(path.Base(string(kv.Key)), "."); group == model.GatewayGroup {
@@ -156,6 +165,7 @@ func (s *store) read(ctx context.Context) error {
 			}
 		}
 	}
+
 	s.class, err = get[gatewayClass](ctx, s.kv, s.classKey())
 	return err
 }

@@ -27,6 +27,7 @@ func decompressor(r *bufio.Reader) (io.ReadCloser, error) {
 	has := func(offset int, magic string) bool {
 		return len(start) > offset && strings.HasPrefix(string(start[offset:]), magic)
 	}
+
 	switch {
 	case has(0, "\x1f\x8b"):
 		return gzip.NewReader(r)
@@ -52,6 +53,7 @@ func (s *Store) decompress(ctx context.Context, file string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
+
 	z, err := decompressor(bufio.NewReader(f))
 	if err != nil {
 		return "", fmt.Errorf("decompress: %w: %w", err, ErrCorruptArchive)
@@ -60,11 +62,13 @@ func (s *Store) decompress(ctx context.Context, file string) (string, error) {
 		return file, nil
 	}
 	defer z.Close()
+
 	plain, err := os.CreateTemp(string(s.blobs), "load-")
 	if err != nil {
 		return "", err
 	}
 	defer plain.Close()
+
 	_, err = io.Copy(plain, readerFunc(func(p []byte) (int, error) {
 		if err := ctx.Err(); err != nil {
 			return 0, err
@@ -94,6 +98,7 @@ func inspectArchive(file string) (docker, oci bool, err error) {
 		return false, false, err
 	}
 	defer f.Close()
+
 	var magic [4]byte
 	if n, _ := f.ReadAt(magic[:], 0); n == 0 {
 		return false, false, fmt.Errorf("the file is empty, so it is %w", ErrNotAnArchive)
@@ -101,6 +106,7 @@ func inspectArchive(file string) (docker, oci bool, err error) {
 	if format, ok := otherFormats[string(magic[:])]; ok {
 		return false, false, fmt.Errorf("the file is %s; unpack it first", format)
 	}
+
 	for archive, first := tar.NewReader(f), true; ; first = false {
 		switch entry, err := archive.Next(); {
 		case errors.Is(err, io.EOF):

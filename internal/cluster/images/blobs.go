@@ -36,12 +36,14 @@ func (b blobs) put(ctx context.Context, h v1.Hash, r io.Reader) error {
 	if got, err := b.digest(h); err == nil && got == h {
 		return nil
 	}
+
 	f, err := os.CreateTemp(string(b), "load-")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(f.Name())
 	defer f.Close()
+
 	got, _, err := v1.SHA256(io.TeeReader(readerFunc(func(p []byte) (int, error) {
 		if err := ctx.Err(); err != nil {
 			return 0, err
@@ -54,6 +56,7 @@ func (b blobs) put(ctx context.Context, h v1.Hash, r io.Reader) error {
 	if got != h {
 		return fmt.Errorf("blob %s: %w, its digest is %s", h, errWrongDigest, got)
 	}
+
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
@@ -84,11 +87,13 @@ func (b blobs) reachable(from []v1.Descriptor) (found []v1.Descriptor, err error
 		if seen[d.Digest] || !b.has(d.Digest) {
 			continue
 		}
+
 		seen[d.Digest] = true
 		found = append(found, d)
 		if !isManifest(d) {
 			continue
 		}
+
 		data, err := os.ReadFile(b.path(d.Digest))
 		if err != nil {
 			return nil, err
@@ -107,12 +112,14 @@ func partsOf(manifest []byte) ([]v1.Descriptor, error) {
 		Layers    []v1.Descriptor `json:"layers"`
 		Config    *v1.Descriptor  `json:"config"`
 	}
+
 	if err := json.Unmarshal(manifest, &m); err != nil {
 		return nil, err
 	}
 	if m.Config != nil {
 		m.Layers = append(m.Layers, *m.Config)
 	}
+
 	parts := slices.Concat(m.Manifests, m.Layers)
 	if slices.ContainsFunc(parts, func(d v1.Descriptor) bool { return d.Digest == v1.Hash{} }) {
 		return nil, errors.New("a part of the image has no digest")

@@ -16,6 +16,7 @@ func (s *Store) removeDamaged() error {
 	if err != nil {
 		return err
 	}
+
 	var refs []string
 	for _, image := range index.Manifests {
 		parts, err := s.blobs.reachable([]v1.Descriptor{image})
@@ -30,6 +31,7 @@ func (s *Store) removeDamaged() error {
 			}
 		}
 	}
+
 	if len(refs) == 0 {
 		return nil
 	}

@@ -78,9 +78,11 @@ func Open(dir string, log *slog.Logger) (*Store, error) {
 	if err := os.WriteFile(filepath.Join(dir, "oci-layout"), []byte(`{"imageLayoutVersion":"1.0.0"}`), 0o600); err != nil {
 		return nil, fmt.Errorf("make the image store: %w", err)
 	}
+
 	if err := s.removeDamaged(); err != nil {
 		log.Warn("checking the loaded images failed", "error", err)
 	}
+
 	s.sweep()
 	return s, nil
 }
@@ -111,19 +113,23 @@ func (s *Store) tag(ref string, d v1.Descriptor) (Image, error) {
 	if err != nil {
 		return Image{}, err
 	}
+
 	parts, err := s.blobs.reachable([]v1.Descriptor{d})
 	if err != nil {
 		return Image{}, err
 	}
+
 	obsolete := []string{full}
 	for _, part := range parts {
 		if part.Digest != d.Digest {
 			obsolete = append(obsolete, Image{full, part.Digest.String()}.DigestRef())
 		}
 	}
+
 	if err := atomicfile.SyncDir(string(s.blobs)); err != nil { // the index must not get to the disk before its blobs
 		return Image{}, err
 	}
+
 	d.Annotations = map[string]string{refAnnotation: full}
 	return Image{full, d.Digest.String()}, s.replace(obsolete, d)
 }
@@ -164,10 +170,12 @@ func (s *Store) find(repository, reference string) (*v1.Descriptor, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	all := slices.DeleteFunc(index.Manifests, func(d v1.Descriptor) bool {
 		ref := d.Annotations[refAnnotation]
 		return !strings.HasPrefix(ref, repository+":") && !strings.HasPrefix(ref, repository+"@")
 	})
+
 	matches := func(d v1.Descriptor) bool { return d.Annotations[refAnnotation] == repository+":"+reference }
 	if strings.Contains(reference, ":") {
 		matches = func(d v1.Descriptor) bool { return d.Digest.String() == reference && isManifest(d) }
@@ -175,6 +183,7 @@ func (s *Store) find(repository, reference string) (*v1.Descriptor, error) {
 			return nil, err
 		}
 	}
+
 	if i := slices.IndexFunc(all, matches); i >= 0 {
 		return &all[i], nil
 	}
@@ -194,18 +203,22 @@ func (s *Store) removeUnused() error {
 	if err != nil {
 		return err
 	}
+
 	used, err := s.blobs.reachable(index.Manifests)
 	if err != nil {
 		return err
 	}
+
 	keep := make(map[string]bool)
 	for _, d := range used {
 		keep[d.Digest.Hex] = true
 	}
+
 	files, err := os.ReadDir(string(s.blobs))
 	if err != nil {
 		return err
 	}
+
 	for _, file := range files {
 		if keep[file.Name()] {
 			continue

@@ -31,14 +31,17 @@ func ArchiveOCILayout(w io.Writer, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	archive := tar.NewWriter(w)
 	if err := addEntry(archive, "index.json", int64(len(index)), bytes.NewReader(index)); err != nil {
 		return err
 	}
+
 	files, err := os.ReadDir(filepath.Join(dir, "blobs", "sha256"))
 	if err != nil {
 		return err
 	}
+
 	for _, file := range files {
 		if _, err := v1.NewHash("sha256:" + file.Name()); err != nil {
 			continue // such as .DS_Store
@@ -59,14 +62,17 @@ func namedIndex(dir string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	data, err := os.ReadFile(filepath.Join(dir, "index.json"))
 	if err != nil {
 		return nil, err
 	}
+
 	var index v1.IndexManifest
 	if err := json.Unmarshal(data, &index); err != nil {
 		return nil, fmt.Errorf("read index.json: %w", err)
 	}
+
 	for i, d := range index.Manifests {
 		tag := d.Annotations[refAnnotation]
 		if d.Annotations[nameAnnotation] != "" || (!onlyTag.MatchString(tag) && (tag != "" || len(index.Manifests) > 1)) {

@@ -43,17 +43,20 @@ func (s *Store) load(ctx context.Context, file string) ([]Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	open := func() (io.ReadCloser, error) { return os.Open(plain) }
 	docker, oci, err := inspectArchive(plain)
 	if err != nil {
 		return nil, err
 	}
+
 	if docker {
 		manifest, err := tarball.LoadManifest(open)
 		if err == nil && len(manifest) > 0 {
 			return s.loadDocker(ctx, open, manifest)
 		}
 	}
+
 	if !oci {
 		return nil, fmt.Errorf("the tar file has no manifest.json or index.json that lists images, so it is %w",
 			ErrNotAnArchive)
@@ -67,6 +70,7 @@ func (s *Store) loadDocker(ctx context.Context, open tarball.Opener, manifest ta
 		if len(entry.RepoTags) == 0 {
 			return loaded, ErrNoName
 		}
+
 		for _, repoTag := range entry.RepoTags {
 			tag, err := name.NewTag(repoTag, name.WeakValidation)
 			if err != nil {
@@ -92,10 +96,12 @@ func (s *Store) add(ctx context.Context, image v1.Image, ref string) (Image, err
 	if err != nil {
 		return Image{}, err
 	}
+
 	layers, err := image.Layers()
 	if err != nil {
 		return Image{}, err
 	}
+
 	manifest := v1.Manifest{SchemaVersion: 2, MediaType: types.OCIManifestSchema1}
 	for _, layer := range layers {
 		d, err := s.addLayer(ctx, layer)
@@ -104,13 +110,16 @@ func (s *Store) add(ctx context.Context, image v1.Image, ref string) (Image, err
 		}
 		manifest.Layers = append(manifest.Layers, d)
 	}
+
 	if manifest.Config, err = s.blobs.putBytes(ctx, config, types.OCIConfigJSON); err != nil {
 		return Image{}, err
 	}
+
 	raw, err := json.Marshal(manifest)
 	if err != nil {
 		return Image{}, err
 	}
+
 	d, err := s.blobs.putBytes(ctx, raw, types.OCIManifestSchema1)
 	if err != nil {
 		return Image{}, err
@@ -123,14 +132,17 @@ func (s *Store) addLayer(ctx context.Context, layer v1.Layer) (v1.Descriptor, er
 	if err != nil {
 		return v1.Descriptor{}, err
 	}
+
 	r, err := layer.Uncompressed()
 	if err != nil {
 		return v1.Descriptor{}, err
 	}
 	defer r.Close()
+
 	if err := s.blobs.put(ctx, id, r); err != nil {
 		return v1.Descriptor{}, err
 	}
+
 	fi, err := os.Stat(s.blobs.path(id))
 	if err != nil {
 		return v1.Descriptor{}, err
@@ -145,6 +157,7 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 		return nil, err
 	}
 	defer f.Close()
+
 	var index *v1.IndexManifest
 	for archive := tar.NewReader(f); ; {
 		entry, err := archive.Next()
@@ -154,6 +167,7 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrNotAnArchive, err)
 		}
+
 		switch dir, hex := path.Split(path.Clean(entry.Name)); {
 		case entry.Typeflag != tar.TypeReg:
 		case dir == "" && hex == "index.json":
@@ -163,13 +177,16 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 		case dir == "blobs/sha256/":
 			err = s.blobs.put(ctx, v1.Hash{Algorithm: "sha256", Hex: hex}, archive)
 		}
+
 		if err != nil {
 			return nil, err
 		}
 	}
+
 	if index == nil {
 		return nil, ErrNotAnArchive
 	}
+
 	for _, d := range index.Manifests {
 		ref := d.Annotations[nameAnnotation]
 		if ref == "" {
@@ -181,12 +198,14 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 		if err := s.checkComplete(d); err != nil {
 			return loaded, fmt.Errorf("%s: %w", ref, err)
 		}
+
 		added, err := s.tag(ref, d)
 		if err != nil {
 			return loaded, err
 		}
 		loaded = append(loaded, added)
 	}
+
 	if len(loaded) == 0 {
 		return nil, ErrNoName
 	}
@@ -202,14 +221,17 @@ func (s *Store) checkComplete(d v1.Descriptor) error {
 	if !isManifest(d) {
 		return nil
 	}
+
 	data, err := os.ReadFile(s.blobs.path(d.Digest))
 	if err != nil {
 		return err
 	}
+
 	parts, err := partsOf(data)
 	if err != nil {
 		return fmt.Errorf("read the manifest %s: %w", d.Digest, err)
 	}
+
 	for _, part := range parts {
 		err = s.checkComplete(part)
 		if decided := (err == nil) == d.MediaType.IsIndex(); decided {

@@ -149,6 +149,7 @@ func pauseImage() (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var files bytes.Buffer
 	archive := tar.NewWriter(&files)
 	err = archive.WriteHeader(&tar.Header{Name: "pause", Mode: 0o555, Size: int64(len(program))})
@@ -158,15 +159,18 @@ func pauseImage() (v1.Image, error) {
 	if err := errors.Join(err, archive.Close()); err != nil {
 		return nil, err
 	}
+
 	layer := static.NewLayer(files.Bytes(), types.OCIUncompressedLayer)
 	image, err := mutate.AppendLayers(empty.Image, layer)
 	if err != nil {
 		return nil, err
 	}
+
 	config, err := image.ConfigFile()
 	if err != nil {
 		return nil, err
 	}
+
 	config = config.DeepCopy()
 	config.Architecture = runtime.GOARCH
 	config.OS = "linux"

@@ -121,6 +121,7 @@ func (g *Registry) receiveChunk(w http.ResponseWriter, r *http.Request, t target
 	if err := g.Store.finishUpload(r.Context(), t.reference, digest); err != nil {
 		return err
 	}
+
 	writeBlobCreated(w, t, digest)
 	return nil
 }
@@ -149,6 +150,7 @@ func (g *Registry) receiveManifest(w http.ResponseWriter, r *http.Request, t tar
 	if isTag {
 		separator = ":"
 	}
+
 	ref, err := NormalizeRef(g.Host + "/" + t.repository + separator + t.reference)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNameInvalid, err)
@@ -187,6 +189,7 @@ func (g *Registry) serveTags(w http.ResponseWriter, r *http.Request, t target) e
 			tags = append(tags, tag)
 		}
 	}
+
 	if !exists {
 		return fmt.Errorf("%w: %s", errNameUnknown, t.repository)
 	}

@@ -36,6 +36,7 @@ func PublishRegistryHost(ctx context.Context, client kubernetes.Interface, known
 			err = maps.Delete(ctx, hosting, metav1.DeleteOptions{})
 		}
 	}
+
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("announce the image registry: %w", err)
 	}

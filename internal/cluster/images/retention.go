@@ -13,6 +13,7 @@ func (s *Store) PinnedRefs() (map[string]bool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", err)
 	}
+
 	// newest is by repository
 	keep := map[string]bool{}
 	newest := map[string]string{}

@@ -76,6 +76,7 @@ func (s *Store) appendUpload(id string, data io.Reader) (size int64, err error) 
 	if err != nil {
 		return 0, err
 	}
+
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
 		return 0, err
@@ -106,6 +107,7 @@ func (s *Store) finishUpload(ctx context.Context, id, digest string) error {
 	if err != nil || h.Algorithm != "sha256" {
 		return fmt.Errorf("%w: %q is not a SHA-256 digest", errDigestInvalid, digest)
 	}
+
 	f, err := os.Open(file)
 	if err != nil {
 		return err
@@ -132,6 +134,7 @@ func (s *Store) openBlob(digest string) (*os.File, error) {
 		_ = os.Chtimes(f.Name(), time.Time{}, time.Now()) // the client counts on it now; it may have moved already
 		return f, nil
 	}
+
 	f, err := os.Open(s.blobs.path(h))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w: %s", errBlobUnknown, h)
@@ -159,6 +162,7 @@ func (s *Store) addPushed(ctx context.Context, ref string, manifest []byte, medi
 			return Image{}, fmt.Errorf("%w: %s", errManifestBlobUnknown, part.Digest)
 		}
 	}
+
 	d, err := s.blobs.putBytes(ctx, manifest, mediaType)
 	if err != nil {
 		return Image{}, err
@@ -173,10 +177,12 @@ func (s *Store) addPushed(ctx context.Context, ref string, manifest []byte, medi
 			return Image{}, err
 		}
 	}
+
 	image, err := s.tag(ref, d)
 	if err != nil {
 		return Image{}, err
 	}
+
 	s.sweep()
 	return image, nil
 }

@@ -20,18 +20,22 @@ func Merge(file, name string, source []byte, uid, gid int) error {
 	if err != nil {
 		return fmt.Errorf("read the cluster's kubeconfig: %w", err)
 	}
+
 	into, existed, err := load(file)
 	if err != nil {
 		return err
 	}
+
 	context, ok := from.Contexts[from.CurrentContext]
 	if !ok {
 		return errors.New("the cluster's kubeconfig has no current context")
 	}
+
 	namespace := context.Namespace
 	if old := into.Contexts[name]; old != nil {
 		namespace = old.Namespace
 	}
+
 	into.Clusters[name] = from.Clusters[context.Cluster]
 	into.AuthInfos[name] = from.AuthInfos[context.AuthInfo]
 	into.Contexts[name] = &api.Context{Cluster: name, AuthInfo: name, Namespace: namespace}
@@ -42,9 +46,11 @@ func Merge(file, name string, source []byte, uid, gid int) error {
 		_, err := os.Stat(filepath.Dir(path))
 		existed = !errors.Is(err, fs.ErrNotExist) || path == filepath.Dir(path)
 	}
+
 	if err := write(file, into); err != nil {
 		return err
 	}
+
 	for _, path := range created {
 		if err := os.Chown(path, uid, gid); err != nil {
 			return fmt.Errorf("give the kubeconfig to its user: %w", err)
@@ -63,12 +69,14 @@ func Remove(file, name string) error {
 	if config.Contexts[name] == nil && config.Clusters[name] == nil {
 		return nil
 	}
+
 	delete(config.Clusters, name)
 	delete(config.AuthInfos, name)
 	delete(config.Contexts, name)
 	if config.CurrentContext == name {
 		config.CurrentContext = ""
 	}
+
 	if len(config.Contexts)+len(config.Clusters)+len(config.AuthInfos) == 0 {
 		if err := os.Remove(file); err != nil {
 			return fmt.Errorf("remove the empty kubeconfig: %w", err)

@@ -16,16 +16,19 @@ func UpdateClientCert(file, name string, certPEM, keyPEM []byte) error {
 	if err != nil || config.AuthInfos[name] == nil {
 		return err
 	}
+
 	renewed, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err != nil {
 		return fmt.Errorf("read the renewed certificate: %w", err)
 	}
+
 	user := config.AuthInfos[name]
 	old, err := tls.X509KeyPair(user.ClientCertificateData, user.ClientKeyData)
 	if err != nil || old.Leaf.Equal(renewed.Leaf) || old.Leaf.Subject.CommonName != renewed.Leaf.Subject.CommonName ||
 		!bytes.Equal(old.Leaf.AuthorityKeyId, renewed.Leaf.AuthorityKeyId) {
 		return nil
 	}
+
 	user.ClientCertificateData = certPEM
 	user.ClientKeyData = keyPEM
 	data, err := clientcmd.Write(*config)

@@ -22,6 +22,7 @@ func replace(file string, data []byte, keep fs.FileMode) error {
 			info, err = os.Stat(file)
 		}
 	}
+
 	if err != nil {
 		return err
 	}
@@ -31,6 +32,7 @@ func replace(file string, data []byte, keep fs.FileMode) error {
 	if file, err = filepath.EvalSymlinks(file); err != nil {
 		return err
 	}
+
 	mode := info.Mode().Perm() & keep
 	if stat := info.Sys().(*syscall.Stat_t); stat.Nlink == 1 {
 		err := rename(file, data, mode, int(stat.Uid), int(stat.Gid))
@@ -38,6 +40,7 @@ func replace(file string, data []byte, keep fs.FileMode) error {
 			return err
 		}
 	}
+
 	// The file has hard links, is a mount point, or cannot be created again with its owner.
 	if err := os.Chmod(file, mode); err != nil {
 		return err

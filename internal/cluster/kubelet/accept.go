@@ -32,6 +32,7 @@ func (s *containerStopper) waitAccepted(ctx context.Context, runtime *kubecontai
 		case <-time.After(acceptPause):
 		}
 	}
+
 	if err != nil && ctx.Err() == nil {
 		s.log.Debug("cannot check for unaccepted connections; stopping the pod anyway", "pod", runtime.Name, "error", err)
 	}
@@ -42,13 +43,16 @@ func (s *containerStopper) sandboxProc(ctx context.Context, runtime *kubecontain
 	if len(runtime.SandboxStatuses) == 0 {
 		return "", errors.New("the pod has no sandbox")
 	}
+
 	response, err := s.runtime.PodSandboxStatus(ctx, runtime.SandboxStatuses[0].Id, true)
 	if err != nil {
 		return "", fmt.Errorf("read the status of the sandbox: %w", err)
 	}
+
 	var info struct {
 		PID int `json:"pid"`
 	}
+
 	if err := json.Unmarshal([]byte(response.Info["info"]), &info); err != nil || info.PID == 0 {
 		return "", errors.New("the runtime did not return the process of the sandbox")
 	}
@@ -63,16 +67,19 @@ func hasUnaccepted(proc string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	//lint:ignore SA1019 netlink would have to enter the namespace
 	sockets, err := process.NetTCP()
 	if err != nil {
 		return false, err
 	}
+
 	//lint:ignore SA1019 as above
 	sockets6, err := process.NetTCP6()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a kernel without IPv6 does not have the file
 		return false, err
 	}
+
 	const listening = 0x0A
 	for _, s := range append(sockets, sockets6...) {
 		if s.St == listening && s.RxQueue > 0 {

@@ -41,6 +41,7 @@ func newAdmission(ctx context.Context, disk lifecycle.PodAdmitHandler) (*admissi
 func (w *worker) admit(ctx context.Context, runtime *kubecontainer.PodStatus) (bool, error) {
 	w.admission.mu.Lock()
 	defer w.admission.mu.Unlock()
+
 	switch {
 	case w.desired.isAdmitted():
 		return true, nil
@@ -50,6 +51,7 @@ func (w *worker) admit(ctx context.Context, runtime *kubecontainer.PodStatus) (b
 		w.desired.admit()
 		return true, nil
 	}
+
 	result, err := w.admission.judgeNew(ctx, w.pod)
 	if err != nil {
 		return false, err
@@ -58,6 +60,7 @@ func (w *worker) admit(ctx context.Context, runtime *kubecontainer.PodStatus) (b
 		w.desired.admit()
 		return true, nil
 	}
+
 	w.recorder.Event(w.pod, v1.EventTypeWarning, result.Reason, result.Message)
 	w.setStatus(v1.PodStatus{
 		QOSClass:           qos.GetPodQOS(w.pod),
@@ -103,12 +106,15 @@ func (a *admission) judgeResize(ctx context.Context, want *v1.Pod) (reason, mess
 	if isStatic(want) {
 		return v1.PodReasonInfeasible, "In-place resize of static-pods is not supported", nil
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	node, err := a.node(ctx, true)
 	if err != nil {
 		return "", "", err
 	}
+
 	requests := resourcehelper.PodRequests(want, resourcehelper.PodResourcesOptions{})
 	for _, name := range []v1.ResourceName{v1.ResourceCPU, v1.ResourceMemory} {
 		asked, has := requests[name], node.Status.Allocatable[name]
@@ -117,6 +123,7 @@ func (a *admission) judgeResize(ctx context.Context, want *v1.Pod) (reason, mess
 				asked.String(), has.String()), nil
 		}
 	}
+
 	others := slices.DeleteFunc(a.admitted(), func(pod *v1.Pod) bool { return pod.UID == want.UID })
 	result := a.judge(ctx, want, others, node)
 	if !result.Admit {

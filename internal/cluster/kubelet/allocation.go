@@ -58,6 +58,7 @@ func (a *allocation) applyTo(pod *v1.Pod) *v1.Pod {
 	if a == nil {
 		return pod
 	}
+
 	result := pod
 	change := func() {
 		if result == pod {
@@ -68,6 +69,7 @@ func (a *allocation) applyTo(pod *v1.Pod) *v1.Pod {
 		change()
 		result.Spec.Resources = a.Pod.DeepCopy()
 	}
+
 	for _, c := range longRunning(pod) {
 		if allocated, ok := a.Containers[c.Name]; ok && !apiequality.Semantic.DeepEqual(c.Resources, allocated) {
 			change()

@@ -42,6 +42,7 @@ func newCertificates(client kubernetes.Interface, node string, events record.Eve
 		return informers.NewSharedInformerFactoryWithOptions(client, 0,
 			informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.FieldSelector = field + "=" + node }))
 	}
+
 	c.issuer = sync.OnceValue(func() podcertificate.Manager {
 		requests := own("spec.nodeName").Certificates().V1().PodCertificateRequests()
 		nodes := own("metadata.name").Core().V1().Nodes()

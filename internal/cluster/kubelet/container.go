@@ -43,39 +43,48 @@ func (g *podConfigs) container(ctx context.Context, pod *v1.Pod, c *v1.Container
 	if err := containerSupported(c); err != nil {
 		return nil, err
 	}
+
 	if len(p.images) > 0 {
 		if err := g.runtime.checkMountsImages(ctx, c, p.images); err != nil {
 			return nil, err
 		}
 	}
+
 	user, err := g.images.user(ctx, ref)
 	if err != nil {
 		return nil, err
 	}
+
 	security, err := g.security(pod, c, user)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, v := range p.volumes {
 		if v.GID != 0 {
 			security.SupplementalGroups = append(security.SupplementalGroups, v.GID)
 		}
 	}
+
 	src, err := g.sources.get(ctx, pod, p.ips)
 	if err != nil {
 		return nil, err
 	}
+
 	src.FileValue = func(volume, path, key string) (string, error) {
 		return volumes.ReadEnvFileValue(p.volumes[volume], path, key)
 	}
+
 	vars, err := src.ContainerVars(pod, c)
 	if err != nil {
 		return nil, err
 	}
+
 	attempt, err := g.attempt(pod, c, p.status)
 	if err != nil {
 		return nil, err
 	}
+
 	mounts, err := g.mounts(pod, c, attempt, vars, p)
 	if err != nil {
 		return nil, err
@@ -83,6 +92,7 @@ func (g *podConfigs) container(ctx context.Context, pod *v1.Pod, c *v1.Container
 	if err := os.MkdirAll(filepath.Join(g.runtime.logDir(identify(pod)), c.Name), 0o755); err != nil {
 		return nil, err
 	}
+
 	command, args := kubecontainer.ExpandContainerCommandAndArgs(c, vars)
 	config := &cri.ContainerConfig{
 		Metadata:   &cri.ContainerMetadata{Name: c.Name, Attempt: uint32(attempt)},
@@ -104,6 +114,7 @@ func (g *podConfigs) container(ctx context.Context, pod *v1.Pod, c *v1.Container
 		},
 		Linux: &cri.LinuxContainerConfig{Resources: g.resources(pod, c), SecurityContext: security},
 	}
+
 	config.Labels[kubelettypes.KubernetesContainerNameLabel] = c.Name
 	if err := noteResources(config, containerResources(pod, c)); err != nil {
 		return nil, err
@@ -114,6 +125,7 @@ func (g *podConfigs) container(ctx context.Context, pod *v1.Pod, c *v1.Container
 	if c.Lifecycle != nil && c.Lifecycle.StopSignal != nil {
 		config.StopSignal = cri.Signal(cri.Signal_value["SIGNAL_"+string(*c.Lifecycle.StopSignal)])
 	}
+
 	for _, v := range vars {
 		config.Envs = append(config.Envs, &cri.KeyValue{Key: v.Name, Value: []byte(v.Value)})
 	}
@@ -146,10 +158,12 @@ func (g *podConfigs) attempt(pod *v1.Pod, c *v1.Container, status *kubecontainer
 	case s != nil:
 		return s.RestartCount + 1, nil
 	}
+
 	entries, err := os.ReadDir(filepath.Join(g.runtime.logDir(identify(pod)), c.Name))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return 0, err
 	}
+
 	next := 0
 	for _, entry := range entries {
 		number, _, _ := strings.Cut(entry.Name(), ".log")
@@ -173,6 +187,7 @@ func (g *podConfigs) mounts(pod *v1.Pod, c *v1.Container, attempt int, vars []ku
 		}
 		mounts = append(mounts, mount)
 	}
+
 	if !ownHosts && (len(p.ips) > 0 || pod.Spec.HostNetwork) {
 		file, err := g.writeHosts(pod, p.ips)
 		if err != nil {
@@ -180,9 +195,11 @@ func (g *podConfigs) mounts(pod *v1.Pod, c *v1.Container, attempt int, vars []ku
 		}
 		mounts = append(mounts, &cri.Mount{HostPath: file, ContainerPath: hostsPath})
 	}
+
 	if c.TerminationMessagePath == "" {
 		return mounts, nil
 	}
+
 	file := filepath.Join(g.volumes.PodDir(pod.UID), "containers", c.Name, strconv.Itoa(attempt))
 	err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o750), os.WriteFile(file, nil, 0o666), os.Chmod(file, 0o666))
 	if err != nil {
@@ -199,6 +216,7 @@ func (g *podConfigs) mount(pod *v1.Pod, c *v1.Container, i int, vars []kubeconta
 	if !ok {
 		return nil, fmt.Errorf("cannot find volume %q to mount into container %q", m.Name, c.Name)
 	}
+
 	mount := &cri.Mount{
 		HostPath:      volume.Path,
 		ContainerPath: m.MountPath,
@@ -208,6 +226,7 @@ func (g *podConfigs) mount(pod *v1.Pod, c *v1.Container, i int, vars []kubeconta
 	if !filepath.IsAbs(mount.ContainerPath) {
 		mount.ContainerPath = "/" + mount.ContainerPath
 	}
+
 	sub := m.SubPath
 	var err error
 	if m.SubPathExpr != "" {
@@ -215,12 +234,14 @@ func (g *podConfigs) mount(pod *v1.Pod, c *v1.Container, i int, vars []kubeconta
 			return nil, err
 		}
 	}
+
 	if image, ok := p.images[m.Name]; ok {
 		mount.Image = &cri.ImageSpec{Image: image}
 		mount.ImageSubPath = sub
 		mount.Readonly = true
 		return mount, nil
 	}
+
 	if sub == "" {
 		return mount, nil
 	}
@@ -230,6 +251,7 @@ func (g *podConfigs) mount(pod *v1.Pod, c *v1.Container, i int, vars []kubeconta
 	if err := volumevalidation.ValidatePathNoBacksteps(sub); err != nil {
 		return nil, fmt.Errorf("unable to provision SubPath `%s`: %w", sub, err)
 	}
+
 	mount.HostPath, err = g.volumes.PrepareSubpath(pod, c.Name, i, m.Name, volume, sub)
 	return mount, err
 }

@@ -40,10 +40,12 @@ func (d podDisk) deleteFiles(pod *v1.Pod, runtime *kubecontainer.PodStatus) erro
 			dirs = append(dirs, d.volumes.Path(pod, &pod.Spec.Volumes[i]))
 		}
 	}
+
 	table, err := mount.NewWithoutSystemd("").List()
 	if err != nil {
 		return fmt.Errorf("list mounts: %w", err)
 	}
+
 	for _, c := range runtime.ContainerStatuses {
 		for _, m := range table {
 			if !strings.HasSuffix(m.Path, "/"+c.ID.ID+"/rootfs") {
@@ -56,6 +58,7 @@ func (d podDisk) deleteFiles(pod *v1.Pod, runtime *kubecontainer.PodStatus) erro
 			}
 		}
 	}
+
 	var errs []error
 	for _, dir := range dirs {
 		files, err := os.ReadDir(dir)
@@ -81,6 +84,7 @@ func (d podDisk) prune(ctx context.Context, id identity, runtime *kubecontainer.
 			errs = append(errs, d.runtime.RemoveContainer(ctx, s.ID.ID))
 		}
 	}
+
 	for i, s := range runtime.SandboxStatuses {
 		if i == 0 || isReady(s) {
 			continue
@@ -121,11 +125,13 @@ func (d podDisk) remove(ctx context.Context, id identity, runtime *kubecontainer
 			return fmt.Errorf("remove container %s: %w", s.Name, err)
 		}
 	}
+
 	for _, s := range runtime.SandboxStatuses {
 		if err := d.runtime.RemovePodSandbox(ctx, s.Id); err != nil {
 			return fmt.Errorf("remove the sandbox: %w", err)
 		}
 	}
+
 	if err := errors.Join(d.volumes.RemovePodDir(id.uid), cgroup.Remove(d.runtime.cgroup(id))); err != nil {
 		return err
 	}
@@ -178,6 +184,7 @@ func (d podDisk) usage(ctx context.Context, pod *v1.Pod) (stats.PodStats, error)
 			total += *used.UsedBytes
 		}
 	}
+
 	layers, err := d.layers(ctx, pod)
 	errs = append(errs, err)
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
@@ -187,6 +194,7 @@ func (d podDisk) usage(ctx context.Context, pod *v1.Pod) (stats.PodStats, error)
 		p.Containers = append(p.Containers, stats.ContainerStats{Name: c.Name, Logs: logs, Rootfs: layer})
 		total += *logs.UsedBytes + *layer.UsedBytes
 	}
+
 	p.EphemeralStorage = fsStats(total, 0)
 	return p, errors.Join(errs...)
 }
@@ -206,6 +214,7 @@ func (d podDisk) layers(ctx context.Context, pod *v1.Pod) (map[string]*stats.FsS
 	if err != nil {
 		return nil, fmt.Errorf("read the disk usage of containers: %w", err)
 	}
+
 	layers := make(map[string]*stats.FsStats)
 	for _, s := range list {
 		name := s.GetAttributes().GetMetadata().GetName()

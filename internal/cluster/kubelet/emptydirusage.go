@@ -30,6 +30,7 @@ func ListEmptyDirUsage(stateDir, podLogsDir string) ([]EmptyDirUsage, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	v := volumes.Volumes{Dir: podsDir(stateDir)}
 	var all []EmptyDirUsage
 	for _, entry := range logs {
@@ -43,6 +44,7 @@ func ListEmptyDirUsage(stateDir, podLogsDir string) ([]EmptyDirUsage, error) {
 		}
 		all = append(all, l)
 	}
+
 	slices.SortFunc(all, func(a, b EmptyDirUsage) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	return all, nil
 }

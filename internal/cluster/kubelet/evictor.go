@@ -75,6 +75,7 @@ func newEvictor(measure func() *stats.FsStats, images eviction.ImageGC, log *slo
 	if disk == nil {
 		return nil, errUnmeasured
 	}
+
 	free := func(percent uint64) uint64 { return min(*disk.CapacityBytes/100*percent, amplyFree) }
 	e := &Evictor{disk: measure, log: log, leastBytes: free(15), leastInodes: *disk.Inodes / 100 * 5}
 	var thresholds []evictionapi.Threshold
@@ -89,6 +90,7 @@ func newEvictor(measure func() *stats.FsStats, images eviction.ImageGC, log *slo
 			Value:    evictionapi.ThresholdValue{Quantity: resource.NewQuantity(int64(least), resource.BinarySI)},
 		})
 	}
+
 	config := eviction.Config{PressureTransitionPeriod: pressurePeriod, Thresholds: thresholds}
 	e.manager, e.handler = eviction.NewManager(diskSummary{e}, config, e.evict, images, e, nodeEvents{e},
 		&v1.ObjectReference{}, clock.RealClock{}, true)
@@ -182,6 +184,7 @@ func (e *Evictor) DeleteAllUnusedContainers(ctx context.Context) error {
 			}
 		}
 	}
+
 	if removed > 0 { // containerd frees the disk some time later
 		_ = wait.PollUntilContextTimeout(ctx, 100*time.Millisecond, layerPatience, true,
 			func(context.Context) (bool, error) { return !e.scarce(), nil })
@@ -198,19 +201,23 @@ func (s diskSummary) Get(ctx context.Context, _ bool) (*stats.Summary, error) {
 	if ctx.Err() != nil {
 		goruntime.Goexit()
 	}
+
 	disk := s.disk()
 	if disk == nil {
 		return nil, errUnmeasured
 	}
+
 	summary := &stats.Summary{Node: stats.NodeStats{
 		Fs:               disk,
 		Runtime:          &stats.RuntimeStats{ImageFs: disk, ContainerFs: disk},
 		SystemContainers: []stats.ContainerStats{{Name: stats.SystemContainerPods}},
 	}}
+
 	due := !time.Now().Before(s.measure)
 	if due {
 		s.measure = time.Now().Add(storagePeriod)
 	}
+
 	for _, n := range s.registered() {
 		for _, pod := range n.admitted() {
 			if !s.short(disk) && !(due && limitsStorage(pod)) {

@@ -23,21 +23,25 @@ func (w *worker) execute(ctx context.Context, runtime *kubecontainer.PodStatus, 
 			return 0, err
 		}
 	}
+
 	for _, kill := range a.kill {
 		if err := w.stopper.stop(ctx, w.pod, kill, runtime.IPs, nil); err != nil {
 			return 0, err
 		}
 	}
+
 	if len(a.resize) > 0 || a.limits {
 		next = w.resizer.actuate(ctx, w.pod, a.resize)
 	}
 	if len(a.start) == 0 && !a.createSandbox {
 		return next, nil
 	}
+
 	p, err := w.sandbox(ctx, runtime, a)
 	if err != nil {
 		return 0, err
 	}
+
 	for _, start := range a.start {
 		wait, started := w.starts.start(ctx, w.pod, start.container, p)
 		if wait > 0 {
@@ -63,6 +67,7 @@ func (w *worker) killPod(ctx context.Context, runtime *kubecontainer.PodStatus, 
 	if err := w.runtime.stopSandboxes(ctx, runtime); err != nil || !a.createSandbox {
 		return err
 	}
+
 	for i := range w.pod.Spec.InitContainers {
 		for _, s := range runtime.ContainerStatuses {
 			if s.Name != w.pod.Spec.InitContainers[i].Name {
@@ -82,10 +87,12 @@ func (w *worker) sandbox(ctx context.Context, runtime *kubecontainer.PodStatus, 
 		w.recorder.Event(w.pod, v1.EventTypeWarning, event, action+": "+err.Error())
 		return podSandbox{}, fmt.Errorf("prepare the sandbox: %w", err)
 	}
+
 	config, err := w.configs.sandbox(ctx, w.pod, a.attempt)
 	if err != nil {
 		return fail(events.FailedCreatePodSandBox, "Failed to create pod sandbox", err)
 	}
+
 	p := podSandbox{id: a.sandboxID, config: config, ips: runtime.IPs, volumes: w.mounts.mounted, status: runtime}
 	if !a.createSandbox {
 		if w.resizer.differs(w.pod) { // the new limits do not fit yet, but a container that starts now may already need more
@@ -95,6 +102,7 @@ func (w *worker) sandbox(ctx context.Context, runtime *kubecontainer.PodStatus, 
 		}
 		return p, nil
 	}
+
 	ctx = context.WithoutCancel(ctx) // never leave a sandbox half created
 	if err := w.resizer.setLimits(w.pod); err != nil {
 		w.sandboxFailed.Store(true)
@@ -104,12 +112,15 @@ func (w *worker) sandbox(ctx context.Context, runtime *kubecontainer.PodStatus, 
 		w.sandboxFailed.Store(true)
 		return fail(events.FailedCreatePodSandBox, "Failed to create pod sandbox", err)
 	}
+
 	response, err := w.runtime.PodSandboxStatus(ctx, p.id, false)
 	if err != nil {
 		return fail(events.FailedStatusPodSandBox, "Unable to get pod sandbox status", err)
 	}
+
 	markHostNetwork(response.GetStatus())
 	p.ips = sandboxIPs(response.GetStatus())
+
 	// Report the address now: pulling images may take long.
 	now := *runtime
 	now.IPs, now.SandboxStatuses, now.ActiveContainerStatuses = p.ips, []*cri.PodSandboxStatus{response.GetStatus()}, nil

@@ -39,12 +39,14 @@ func (w *runtimeWatcher) run(ctx context.Context) {
 		defer following.Wait()
 		following.Go(func() { w.followExits(ctx) })
 	}
+
 	var before map[types.UID]string
 	for {
 		now, err := w.runtime.fingerprints(ctx)
 		if err != nil && ctx.Err() == nil {
 			w.log.Warn("listing containers failed; trying again", "error", err)
 		}
+
 		if err == nil {
 			for uid, state := range now {
 				if before[uid] != state {
@@ -58,6 +60,7 @@ func (w *runtimeWatcher) run(ctx context.Context) {
 			}
 			before = now
 		}
+
 		select {
 		case <-ctx.Done():
 			return

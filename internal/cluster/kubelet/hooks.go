@@ -64,6 +64,7 @@ func (r *hookRunner) http(ctx context.Context, pod *v1.Pod, c *v1.Container, ips
 	if err != nil {
 		return err
 	}
+
 	client := http.Client{
 		CheckRedirect: httpprobe.RedirectChecker(false),
 		Transport: &http.Transport{
@@ -72,6 +73,7 @@ func (r *hookRunner) http(ctx context.Context, pod *v1.Pod, c *v1.Container, ips
 			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // as upstream: a hook proves nothing about identity
 		},
 	}
+
 	response, err := client.Do(request.WithContext(ctx))
 	if err == nil {
 		return awaitBody(response)
@@ -79,6 +81,7 @@ func (r *hookRunner) http(ctx context.Context, pod *v1.Pod, c *v1.Container, ips
 	if !errors.Is(err, http.ErrSchemeMismatch) {
 		return err
 	}
+
 	again := request.Clone(ctx)
 	again.URL.Scheme = "http"
 	again.Header.Del("Authorization")
@@ -86,6 +89,7 @@ func (r *hookRunner) http(ctx context.Context, pod *v1.Pod, c *v1.Container, ips
 	if errAgain != nil {
 		return err
 	}
+
 	r.recorder.Event(pod, v1.EventTypeWarning, "LifecycleHTTPFallback",
 		fmt.Sprintf("request to HTTPS lifecycle hook %s got HTTP response, retry with HTTP succeeded", request.URL.Host))
 	return awaitBody(response)

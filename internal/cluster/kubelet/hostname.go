@@ -56,6 +56,7 @@ func hosts(ips []string, host, domain string, aliases []v1.HostAlias) []byte {
 			fmt.Fprintf(&b, "%s\t%s\n", ip, host)
 		}
 	}
+
 	writeAliases(&b, aliases)
 	return b.Bytes()
 }

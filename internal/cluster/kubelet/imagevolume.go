@@ -60,10 +60,12 @@ func (r *nodeRuntime) checkMountsImages(ctx context.Context, c *v1.Container, im
 			what = "subPaths of images"
 		}
 	}
+
 	response, err := r.Version(ctx, "")
 	if err != nil {
 		return err
 	}
+
 	installed, err := version.ParseGeneric(response.RuntimeVersion)
 	if err != nil {
 		return fmt.Errorf("read the version of containerd: %w", err)

@@ -122,23 +122,28 @@ func New(cfg Config) (*Kubelet, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, fmt.Errorf("kubelet: %w", err)
 	}
+
 	capacity, err := machineCapacity()
 	if err != nil {
 		return nil, fmt.Errorf("kubelet: read the capacity of the machine: %w", err)
 	}
+
 	admission, err := newAdmission(context.Background(), cfg.Evictor)
 	if err != nil {
 		return nil, fmt.Errorf("kubelet: %w", err)
 	}
+
 	meter, err := cgroup.NewMeter()
 	if err != nil {
 		cfg.Log.Warn("cannot read cgroup usage; `kubectl top` will be empty", "error", err)
 	}
+
 	begun := time.Now()
 	recorder := newRecorder(cfg.NodeName)
 	mirrors := newMirrorPods()
 	runtime := &nodeRuntime{cfg.Runtime, cfg.NodeName, cfg.PodLogsDir, cfg.CgroupRoot}
 	node := newNodeObject(cfg, capacity, recorder)
+
 	// A static pod may start when the last pod of its name has ended.
 	pods := &podWorkers{ended: mirrors.changed.Notify, workers: make(map[types.UID]*worker)}
 	admission.node = node.get
@@ -181,12 +186,14 @@ func (cfg *Config) complete() error {
 	if cfg.NodeName == "" || len(cfg.Addresses) == 0 || cfg.Client == nil || cfg.Runtime == nil || cfg.Images == nil {
 		return errors.New("name, address, API client and runtime are needed")
 	}
+
 	if cfg.Listen == nil {
 		netns := cfg.Netns
 		cfg.Listen = func(ctx context.Context, address string) (net.Listener, error) {
 			return netns.Listen(ctx, "tcp", address)
 		}
 	}
+
 	cfg.LeaseInterval = cmp.Or(cfg.LeaseInterval, 3*time.Second)
 	cfg.ManifestDir = cmp.Or(cfg.ManifestDir, filepath.Join(cfg.StateDir, "manifests"))
 	cfg.HostResolvConf = cmp.Or(cfg.HostResolvConf, "/etc/resolv.conf")
@@ -208,12 +215,14 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 		ProvisionedDir: cfg.VolumeDir,
 		Certificates:   certificates,
 	}
+
 	monitor := &probe.Monitor{
 		Prober: probe.Prober{Dial: cfg.Netns.DialContext, Exec: runtime.exec},
 		RecordEvent: func(c probe.Container, kind, reason, message string) {
 			recorder.container(c.Pod, c.Spec, kind, reason, message)
 		},
 	}
+
 	hooks := &hookRunner{runtime, cfg.Netns.DialContext, cfg.Addresses[0].String(), recorder}
 	stopper := &containerStopper{
 		runtime:   runtime,
@@ -225,6 +234,7 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 		withdrawn: cfg.WaitPodWithdrawn,
 		settled:   cfg.WaitDataplaneSynced,
 	}
+
 	images := newImagePuller(cfg.Client, cfg.Images, recorder, cfg.Log)
 	images.registries = cfg.Registries
 	configs := &podConfigs{
@@ -241,6 +251,7 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 			cfg.ClusterDomain, cfg.HostResolvConf), resolvedConf, cfg.ClusterDNS, cfg.Addresses, cfg.Netns.IsHost()},
 		sources: &podSources{cfg.Client, cfg.Services, cfg.ServicesSynced, capacity, cfg.Addresses},
 	}
+
 	return &podServices{
 		client:       cfg.Client,
 		runtime:      runtime,
@@ -299,6 +310,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 		return fmt.Errorf("kubelet of %s: %w", k.cfg.NodeName, err)
 	}
 	defer k.recorder.start(ctx, k.cfg.Client)()
+
 	var parts sync.WaitGroup
 	for _, run := range []func(context.Context){
 		func(ctx context.Context) { k.serve(ctx, listener) },
@@ -307,6 +319,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	} {
 		parts.Go(func() { run(ctx) })
 	}
+
 	parts.Wait()
 	k.pods.running.Wait()
 	k.pods.services.monitor.Stop()
@@ -319,10 +332,12 @@ func (k *Kubelet) serve(ctx context.Context, listener net.Listener) {
 	if err := os.MkdirAll(k.cfg.PodLogsDir, 0o755); err != nil { // it is served before the first pod makes it
 		k.cfg.Log.Error("cannot create the folder for pod logs", "error", err)
 	}
+
 	pods := struct {
 		*podWorkers
 		*usageStats
 	}{k.pods, k.usage}
+
 	s := server.Server{
 		Pods:     pods,
 		Runtime:  k.cfg.Runtime,
@@ -331,6 +346,7 @@ func (k *Kubelet) serve(ctx context.Context, listener net.Listener) {
 		Client:   k.cfg.Client,
 		Log:      k.cfg.Log,
 	}
+
 	err := s.Serve(ctx, listener, k.cfg.ServingCert, k.cfg.ClientCA)
 	if err != nil {
 		k.cfg.Log.Error("the kubelet's HTTPS server failed", "error", err)
@@ -342,6 +358,7 @@ func (k *Kubelet) watchPods(ctx context.Context) {
 	informer := informers.NewFilteredPodInformer(k.cfg.Client, v1.NamespaceAll, 0, nil, func(o *metav1.ListOptions) {
 		o.FieldSelector = "spec.nodeName=" + k.cfg.NodeName
 	})
+
 	watched, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc: func(o any) { k.update(ctx, o.(*v1.Pod)) },
 		UpdateFunc: func(old, o any) {
@@ -363,8 +380,10 @@ func (k *Kubelet) watchPods(ctx context.Context) {
 		k.cfg.Log.Error("cannot watch pods", "error", err)
 		return
 	}
+
 	var watching sync.WaitGroup
 	defer watching.Wait()
+
 	watching.Go(func() { informer.RunWithContext(ctx) })
 	if cache.WaitForCacheSync(ctx.Done(), watched.HasSynced) {
 		close(k.mirrors.synced)

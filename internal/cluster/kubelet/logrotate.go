@@ -31,6 +31,7 @@ const logSuffix = ".20060102-150405"
 func rotateLogs(ctx context.Context, runtime *nodeRuntime, log *slog.Logger) {
 	tick := time.NewTicker(logPeriod)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -59,22 +60,26 @@ func rotateLog(ctx context.Context, runtime *nodeRuntime, c *cri.Container) erro
 	if err != nil {
 		return err
 	}
+
 	rotated, err := filepath.Glob(file + ".*") // sorted, and so by time
 	if err != nil {
 		return err
 	}
+
 	at := time.Now().UTC().Truncate(time.Second)
 	for _, name := range rotated { // the new name comes last even if the clock was set back
 		if before, err := time.Parse(logSuffix, filepath.Ext(name)); err == nil && !at.After(before) {
 			at = before.Add(time.Second)
 		}
 	}
+
 	if err := os.Rename(file, file+at.Format(logSuffix)); err != nil {
 		return err
 	}
 	if err := runtime.ReopenContainerLog(ctx, c.Id); err != nil {
 		return fmt.Errorf("reopen the log of container %s: %w", c.GetMetadata().GetName(), err)
 	}
+
 	for _, old := range rotated[:max(0, len(rotated)-(logFiles-2))] {
 		err = errors.Join(err, os.Remove(old))
 	}

@@ -42,15 +42,18 @@ func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, runtime *kubecontain
 			return err
 		}
 	}
+
 	stale = stale || v.shown == nil || !maps.Equal(v.shown.Labels, pod.Labels) ||
 		!maps.Equal(v.shown.Annotations, pod.Annotations)
 	if v.mounted != nil && !stale && time.Now().Before(v.renew) {
 		return nil
 	}
+
 	src, err := v.sources.get(ctx, pod, runtime.IPs)
 	if err != nil {
 		return err
 	}
+
 	mounted, err := v.Sync(ctx, pod, src)
 	if err != nil {
 		if ctx.Err() == nil {
@@ -62,6 +65,7 @@ func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, runtime *kubecontain
 		v.renew = time.Now().Add(retryFirst)
 		return nil
 	}
+
 	v.mounted = mounted
 	v.renew = time.Now().Add(volumesPeriod)
 	v.shown = pod

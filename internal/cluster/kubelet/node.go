@@ -63,6 +63,7 @@ func newNodeObject(cfg Config, capacity v1.ResourceList, recorder *recorder) *no
 		"beta.kubernetes.io/os":   goruntime.GOOS,
 		"beta.kubernetes.io/arch": goruntime.GOARCH,
 	}
+
 	maps.Copy(labels, cfg.Labels)
 	return &nodeObject{
 		client:     cfg.Client,
@@ -103,6 +104,7 @@ func (n *nodeObject) run(ctx context.Context) {
 	leased := make(chan struct{})
 	tick := time.NewTicker(nodeCheck)
 	defer tick.Stop()
+
 	var leasing bool
 	for {
 		node, err := n.sync(ctx)
@@ -117,10 +119,12 @@ func (n *nodeObject) run(ctx context.Context) {
 				n.newLease(node).Run(ctx)
 			}()
 		}
+
 		wait := tick.C
 		if err != nil {
 			wait = time.After(time.Second)
 		}
+
 		select {
 		case <-ctx.Done():
 			if leasing {
@@ -181,9 +185,11 @@ func (n *nodeObject) write(ctx context.Context) (*v1.Node, error) {
 			n.recorder.Event(n.recorder.node, v1.EventTypeNormal, "RegisteredNode", "Node "+n.name+" is registered")
 		}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("node %s: %w", n.name, err)
 	}
+
 	wanted := node.DeepCopy()
 	n.specify(wanted)
 	if !apiequality.Semantic.DeepEqual(node, wanted) {
@@ -191,6 +197,7 @@ func (n *nodeObject) write(ctx context.Context) (*v1.Node, error) {
 			return nil, err
 		}
 	}
+
 	wanted = node.DeepCopy()
 	n.describe(ctx, &wanted.Status)
 	if !apiequality.Semantic.DeepEqual(node.Status, wanted.Status) {
@@ -198,6 +205,7 @@ func (n *nodeObject) write(ctx context.Context) (*v1.Node, error) {
 			return nil, err
 		}
 	}
+
 	n.written.Store(node)
 	return node, nil
 }

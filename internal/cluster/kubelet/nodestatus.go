@@ -32,10 +32,12 @@ func machineCapacity() (v1.ResourceList, error) {
 	if err := unix.Sysinfo(&info); err != nil {
 		return nil, err
 	}
+
 	var fs unix.Statfs_t
 	if err := unix.Statfs("/", &fs); err != nil {
 		return nil, err
 	}
+
 	return v1.ResourceList{
 		v1.ResourceCPU:              *resource.NewQuantity(int64(goruntime.NumCPU()), resource.DecimalSI),
 		v1.ResourceMemory:           *resource.NewQuantity(int64(info.Totalram)*int64(info.Unit), resource.BinarySI),
@@ -55,6 +57,7 @@ func (n *nodeObject) describe(ctx context.Context, s *v1.NodeStatus) {
 	for _, a := range n.addresses {
 		s.Addresses = append(s.Addresses, v1.NodeAddress{Type: v1.NodeInternalIP, Address: a.String()})
 	}
+
 	s.Addresses = append(s.Addresses, v1.NodeAddress{Type: v1.NodeHostName, Address: n.name})
 	s.DaemonEndpoints.KubeletEndpoint.Port = Port
 	s.NodeInfo = n.nodeInfo(ctx)
@@ -66,6 +69,7 @@ func (n *nodeObject) describe(ctx context.Context, s *v1.NodeStatus) {
 	if images, err := n.images.ListImages(ctx, nil); err == nil {
 		s.Images = nodeImages(images)
 	}
+
 	// Pods are never evicted for memory or processes, so there is never such pressure.
 	setCondition(s, v1.NodeMemoryPressure, v1.ConditionFalse, "KubeletHasSufficientMemory",
 		"kubelet has sufficient memory available")
@@ -74,6 +78,7 @@ func (n *nodeObject) describe(ctx context.Context, s *v1.NodeStatus) {
 	} else {
 		setCondition(s, v1.NodeDiskPressure, v1.ConditionFalse, "KubeletHasNoDiskPressure", "kubelet has no disk pressure")
 	}
+
 	setCondition(s, v1.NodePIDPressure, v1.ConditionFalse, "KubeletHasSufficientPID",
 		"kubelet has sufficient PID available")
 	problem := runtimeProblem(runtime, err)
@@ -99,11 +104,13 @@ func setCondition(s *v1.NodeStatus, kind v1.NodeConditionType, status v1.Conditi
 		LastHeartbeatTime:  now,
 		LastTransitionTime: now,
 	}
+
 	_, old := nodeutil.GetNodeCondition(s, kind)
 	if old == nil {
 		s.Conditions = append(s.Conditions, c)
 		return
 	}
+
 	if old.Status == status {
 		c.LastTransitionTime = old.LastTransitionTime
 		if old.Reason == reason && old.Message == message && now.Sub(old.LastHeartbeatTime.Time) < nodeHeartbeat {

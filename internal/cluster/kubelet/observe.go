@@ -42,9 +42,11 @@ func (r *nodeRuntime) observe(ctx context.Context, pod identity) (*kubecontainer
 	if err != nil {
 		return nil, fmt.Errorf("list sandboxes: %w", err)
 	}
+
 	slices.SortFunc(sandboxes, func(a, b *cri.PodSandbox) int {
 		return cmp.Compare(b.GetMetadata().GetAttempt(), a.GetMetadata().GetAttempt())
 	})
+
 	for i, sandbox := range sandboxes {
 		response, err := r.PodSandboxStatus(ctx, sandbox.Id, false)
 		if err != nil {
@@ -57,13 +59,16 @@ func (r *nodeRuntime) observe(ctx context.Context, pod identity) (*kubecontainer
 			status.IPs = sandboxIPs(s)
 		}
 	}
+
 	containers, err := r.containersOf(ctx, pod.uid)
 	if err != nil {
 		return nil, err
 	}
+
 	slices.SortFunc(containers, func(a, b *cri.Container) int {
 		return cmp.Compare(b.GetMetadata().GetAttempt(), a.GetMetadata().GetAttempt())
 	})
+
 	for _, container := range containers {
 		response, err := r.ContainerStatus(ctx, container.Id, false)
 		if err != nil {
@@ -116,6 +121,7 @@ func containerStatus(ctx context.Context, runtime internalapi.RuntimeService,
 		State:        containerState(s.State),
 		CreatedAt:    time.Unix(0, s.CreatedAt),
 	}
+
 	status.Resources = createdWith(s.Annotations[annotationResources])
 	if u := s.GetUser().GetLinux(); u != nil {
 		status.User = &kubecontainer.ContainerUser{Linux: &kubecontainer.LinuxContainerUser{
@@ -124,12 +130,14 @@ func containerStatus(ctx context.Context, runtime internalapi.RuntimeService,
 			SupplementalGroups: u.SupplementalGroups,
 		}}
 	}
+
 	if s.State != cri.ContainerState_CONTAINER_CREATED {
 		status.StartedAt = time.Unix(0, s.StartedAt)
 	}
 	if s.State != cri.ContainerState_CONTAINER_EXITED {
 		return status
 	}
+
 	status.Reason = s.Reason
 	status.ExitCode = int(s.ExitCode)
 	status.FinishedAt = time.Unix(0, s.FinishedAt)
@@ -171,9 +179,11 @@ func terminationMessage(ctx context.Context, runtime internalapi.RuntimeService,
 			return string(message)
 		}
 	}
+
 	if !fallback || s.LogPath == "" {
 		return ""
 	}
+
 	var out strings.Builder
 	lines := int64(kubecontainer.MaxContainerTerminationMessageLogLines)
 	limit := int64(kubecontainer.MaxContainerTerminationMessageLogLength)

@@ -27,10 +27,12 @@ func phase(pod *v1.Pod, statuses []v1.ContainerStatus, stopped, initialized bool
 			t.init(pod, c, find(statuses, c.Name))
 		}
 	}
+
 	for i := range pod.Spec.Containers {
 		c := &pod.Spec.Containers[i]
 		t.regular(pod, c, find(statuses, c.Name))
 	}
+
 	switch {
 	case t.failedInit:
 		return v1.PodFailed

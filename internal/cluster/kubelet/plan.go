@@ -66,16 +66,19 @@ func plan(pod *v1.Pod, status *kubecontainer.PodStatus, probes states) actions {
 		planSandbox(pod, status, &a)
 		return a
 	}
+
 	planEphemeral(pod, status, &a)
 	if initialized := planInit(pod, status, probes, &a); a.killPod || !initialized {
 		return a
 	}
+
 	keep := 0
 	for i := range pod.Spec.Containers {
 		if planContainer(pod, &pod.Spec.Containers[i], status, probes, &a) {
 			keep++
 		}
 	}
+
 	if keep == 0 && !startsRegular(a.start) {
 		// all have ended: sidecars do not keep a pod alive
 		a.killPod = true
@@ -100,6 +103,7 @@ func planSandbox(pod *v1.Pod, status *kubecontainer.PodStatus, a *actions) {
 		a.createSandbox = false
 		return
 	}
+
 	var start []startAction
 	for i := range pod.Spec.Containers {
 		c := &pod.Spec.Containers[i]
@@ -108,6 +112,7 @@ func planSandbox(pod *v1.Pod, status *kubecontainer.PodStatus, a *actions) {
 		}
 		start = append(start, startAction{container: c})
 	}
+
 	if len(start) == 0 && anyCreated(pod, status) {
 		a.createSandbox = false
 		return
@@ -166,6 +171,7 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 		a.start = append(a.start, startAction{container: c})
 		return false
 	}
+
 	message, reason, changed := wrong(c, s, probes, "Container")
 	if message == "" {
 		differs, restart := resized(pod, c, s)
@@ -178,10 +184,12 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 		message = fmt.Sprintf("Container %s resize requires restart", c.Name)
 		changed = true
 	}
+
 	if changed || restarts(pod, c) {
 		message += ", will be restarted"
 		a.start = append(a.start, startAction{container: c})
 	}
+
 	a.kill = append(a.kill, killAction{s.ID, c, message, reason})
 	return false
 }
@@ -215,6 +223,7 @@ func planInit(pod *v1.Pod, status *kubecontainer.PodStatus, probes states, a *ac
 	if len(pod.Spec.InitContainers) == 0 {
 		return true
 	}
+
 	before := wasInitialized(pod, status)
 	initialized = before
 	decided := before // the next one to start is known
@@ -230,9 +239,11 @@ func planInit(pod *v1.Pod, status *kubecontainer.PodStatus, probes states, a *ac
 			}
 			continue
 		}
+
 		if decided && !sidecar {
 			continue
 		}
+
 		restart, done := planInitContainer(pod, c, s, status, probes, a)
 		if a.killPod {
 			return false
@@ -240,6 +251,7 @@ func planInit(pod *v1.Pod, status *kubecontainer.PodStatus, probes states, a *ac
 		if restart {
 			start = append(start, i)
 		}
+
 		if !decided && done {
 			if i == last {
 				initialized = true
@@ -249,9 +261,11 @@ func planInit(pod *v1.Pod, status *kubecontainer.PodStatus, probes states, a *ac
 		}
 		decided = true
 	}
+
 	if !decided {
 		start = []int{0}
 	}
+
 	for i := len(start) - 1; i >= 0; i-- {
 		a.start = append(a.start, startAction{container: &pod.Spec.InitContainers[start[i]], init: true})
 	}
@@ -270,6 +284,7 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 		if !sidecar {
 			return false, false
 		}
+
 		state, ok := probes(s.ID.ID)
 		done = ok && state.Started // whatever its liveness
 		message, reason, _ := wrong(c, s, probes, "Init container")
@@ -278,9 +293,11 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 		} else if message == "" && differs {
 			a.resize = append(a.resize, resizeAction{c, s})
 		}
+
 		if message == "" || (!done && reason != killedByStartup) {
 			return false, done
 		}
+
 		a.kill = append(a.kill, killAction{s.ID, c, message, reason})
 		return true, done
 	case kubecontainer.ContainerStateExited:
@@ -297,12 +314,14 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 		}
 		return true, false
 	}
+
 	// In state unknown it may be running. Restart rules for exit codes do not apply.
 	if !sidecar && !restarts(pod, c) {
 		a.killPod = true
 		a.start = nil
 		return false, false
 	}
+
 	a.kill = append(a.kill, killAction{s.ID, c,
 		fmt.Sprintf("Init container is in %q state, try killing it before restart", s.State), killedOtherwise})
 	return true, false

@@ -28,6 +28,7 @@ func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNe
 			delete(labels, key)
 		}
 	}
+
 	sandboxes, err := runtime.ListPodSandbox(ctx, &cri.PodSandboxFilter{
 		LabelSelector: labels,
 		State:         &cri.PodSandboxStateValue{State: cri.PodSandboxState_SANDBOX_READY},
@@ -37,16 +38,20 @@ func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNe
 	} else if len(sandboxes) == 0 {
 		return PodNetwork{}, fmt.Errorf("pod %s does not run on %s", id, runtime.node)
 	}
+
 	status, err := runtime.PodSandboxStatus(ctx, sandboxes[0].Id, true)
 	if err != nil {
 		return PodNetwork{}, fmt.Errorf("read the sandbox of pod %s: %w", id, err)
 	}
+
 	var sandbox struct {
 		Pid int `json:"pid"`
 	}
+
 	if json.Unmarshal([]byte(status.Info["info"]), &sandbox) != nil || sandbox.Pid == 0 {
 		return PodNetwork{}, fmt.Errorf("the sandbox of pod %s has no process", id)
 	}
+
 	proc := "/proc/" + strconv.Itoa(sandbox.Pid)
 	return PodNetwork{
 		Netns:      proc + "/ns/net",

@@ -91,10 +91,12 @@ func (p *imagePuller) image(ctx context.Context, pod *v1.Pod, c *v1.Container,
 		p.recorder.container(pod, c, v1.EventTypeWarning, event, message)
 		return "", &startError{reason: reason, message: message}
 	}
+
 	repository, tag, digest, err := parsers.ParseImageName(c.Image)
 	if err != nil {
 		return fail(events.FailedToInspectImage, reasonInvalidName, "Failed to apply default image tag %q: %v", c.Image, err)
 	}
+
 	name := c.Image
 	if digest == "" && !strings.HasSuffix(name, ":"+tag) {
 		name += ":" + tag
@@ -102,6 +104,7 @@ func (p *imagePuller) image(ctx context.Context, pod *v1.Pod, c *v1.Container,
 	if c.ImagePullPolicy == v1.PullAlways {
 		return p.pull(ctx, pod, c, sandbox, name, repository)
 	}
+
 	response, err := p.images.ImageStatus(ctx, &cri.ImageSpec{Image: name}, false)
 	switch {
 	case err != nil:
@@ -129,14 +132,17 @@ func (p *imagePuller) pull(ctx context.Context, pod *v1.Pod, c *v1.Container, sa
 		}
 		return "", &startError{reasonImagePullBackOff, message, last.next}
 	}
+
 	auths, err := p.credentials(ctx, pod, repository)
 	if err != nil {
 		return "", &startError{reason: reasonErrImagePull, message: err.Error()}
 	}
+
 	p.recorder.container(pod, c, v1.EventTypeNormal, events.PullingImage, fmt.Sprintf("Pulling image %q", c.Image))
 	if p.registries != nil {
 		p.registries.Refresh()
 	}
+
 	start := time.Now()
 	var ref string
 	for _, auth := range auths {
@@ -144,6 +150,7 @@ func (p *imagePuller) pull(ctx context.Context, pod *v1.Pod, c *v1.Container, sa
 			break
 		}
 	}
+
 	if err != nil {
 		if ctx.Err() != nil { // the pod is being deleted
 			return "", &startError{reason: reasonErrImagePull, message: ctx.Err().Error()}
@@ -159,6 +166,7 @@ func (p *imagePuller) pull(ctx context.Context, pod *v1.Pod, c *v1.Container, sa
 		p.fail(key, reasonErrImagePull+": "+message)
 		return "", &startError{reasonErrImagePull, message, time.Now().Add(pullNotice)}
 	}
+
 	took := time.Since(start).Truncate(time.Millisecond)
 	response, _ := p.images.ImageStatus(ctx, &cri.ImageSpec{Image: ref}, false) // only for the size in the Event
 	p.recorder.container(pod, c, v1.EventTypeNormal, events.PulledImage,
@@ -183,14 +191,17 @@ func (p *imagePuller) credentials(ctx context.Context, pod *v1.Pod, repository s
 		}
 		found = append(found, *secret)
 	}
+
 	keyring, err := secrets.MakeDockerKeyring(found, credentialprovider.UnionDockerKeyring{})
 	if err != nil {
 		return nil, fmt.Errorf("image pull secrets: %w", err)
 	}
+
 	credentials, _ := keyring.Lookup(repository)
 	if len(credentials) == 0 {
 		return []*cri.AuthConfig{nil}, nil
 	}
+
 	var auths []*cri.AuthConfig
 	for _, c := range credentials {
 		auths = append(auths, &cri.AuthConfig{

@@ -22,11 +22,13 @@ func followObjects(ctx context.Context, configMaps, secrets cache.SharedIndexInf
 		if informer == nil {
 			continue
 		}
+
 		notify := func(o any) {
 			if name, err := cache.DeletionHandlingObjectToName(o); err == nil {
 				changed(kind, name.Namespace, name.Name)
 			}
 		}
+
 		registration, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 			AddFunc:    notify,
 			DeleteFunc: notify,
@@ -41,6 +43,7 @@ func followObjects(ctx context.Context, configMaps, secrets cache.SharedIndexInf
 		}
 		defer informer.RemoveEventHandler(registration)
 	}
+
 	<-ctx.Done()
 	return nil
 }

@@ -22,6 +22,7 @@ func RemoveNodeSandboxes(ctx context.Context, service internalapi.RuntimeService
 	if err != nil {
 		return err
 	}
+
 	for _, s := range sandboxes {
 		if err = runtime.StopPodSandbox(ctx, s.Id); err == nil {
 			err = runtime.RemovePodSandbox(ctx, s.Id)
@@ -30,6 +31,7 @@ func RemoveNodeSandboxes(ctx context.Context, service internalapi.RuntimeService
 			return fmt.Errorf("remove the sandbox of pod %s: %w", identityOf(s.Labels), err)
 		}
 	}
+
 	for _, uid := range entryNames(podsDir(stateDir), log) { // a pod has a cgroup even if its sandbox has failed
 		if err := cgroup.Remove(runtime.cgroup(identity{uid: types.UID(uid)})); err != nil {
 			return err

@@ -69,15 +69,18 @@ func (r *podResizer) allocate(ctx context.Context, want *v1.Pod, runtime *kubeco
 		}
 		r.showActuated(runtime)
 	}
+
 	current := r.allocation.Load()
 	if current.applyTo(want) == want {
 		r.pending = nil
 		return 0, nil
 	}
+
 	reason, message, err := r.admission.judgeResize(ctx, want)
 	if err != nil {
 		return 0, err
 	}
+
 	if reason == "" {
 		if err := r.save(allocate(want, current.Actuated)); err != nil {
 			return 0, err
@@ -87,6 +90,7 @@ func (r *podResizer) allocate(ctx context.Context, want *v1.Pod, runtime *kubeco
 			events.PodResizeStartedMsg(klog.Logger{}, want, want.Generation))
 		return 0, nil
 	}
+
 	now := &pendingResize{reason, message, want.Generation}
 	if r.pending == nil || r.pending.reason != now.reason || r.pending.generation != now.generation {
 		// else a later process would take the requested resources for allocated ones
@@ -100,6 +104,7 @@ func (r *podResizer) allocate(ctx context.Context, want *v1.Pod, runtime *kubeco
 		r.recorder.Event(want, v1.EventTypeWarning, event,
 			events.PodResizePendingMsg(klog.Logger{}, want, reason, message, want.Generation))
 	}
+
 	r.pending = now
 	if reason == v1.PodReasonInfeasible {
 		return 0, nil
@@ -149,6 +154,7 @@ func (r *podResizer) actuate(ctx context.Context, pod *v1.Pod, all []resizeActio
 	if err == nil {
 		err = r.setLimits(pod)
 	}
+
 	if err == nil {
 		if !quiet {
 			r.recorder.Event(pod, v1.EventTypeNormal, events.ResizeCompleted,
@@ -158,10 +164,12 @@ func (r *podResizer) actuate(ctx context.Context, pod *v1.Pod, all []resizeActio
 		r.retry = time.Time{}
 		return 0
 	}
+
 	if r.failure != err.Error() {
 		r.recorder.Event(pod, v1.EventTypeWarning, events.ResizeError,
 			events.PodResizeErrorMsg(klog.Logger{}, pod, pod.Generation, err.Error()))
 	}
+
 	r.failure = err.Error()
 	r.retry = time.Now().Add(resizeRetry)
 	return resizeRetry
@@ -174,11 +182,13 @@ func (r *podResizer) updateContainers(ctx context.Context, pod *v1.Pod, all []re
 		if err := r.runtime.UpdateContainerResources(ctx, a.status.ID.ID, resources); err != nil {
 			return err
 		}
+
 		next := *r.allocation.Load()
 		next.Actuated = maps.Clone(next.Actuated)
 		if next.Actuated == nil {
 			next.Actuated = make(map[string]v1.ResourceRequirements)
 		}
+
 		actuated := containerResources(pod, a.container)
 		next.Actuated[a.status.ID.ID] = *actuated.DeepCopy()
 		if err := r.save(&next); err != nil {
@@ -195,10 +205,12 @@ func (r *podResizer) checkMemory(pod *v1.Pod, all []resizeAction) error {
 	if err != nil {
 		return err
 	}
+
 	var errs []error
 	if limit := podLimits(pod).Memory; limit > 0 && (has.Memory <= 0 || limit < has.Memory) {
 		errs = append(errs, r.fits("pod", r.cgroup, limit))
 	}
+
 	for _, a := range all {
 		wanted := containerResources(pod, a.container)
 		limit := wanted.Limits.Memory()
@@ -208,6 +220,7 @@ func (r *podResizer) checkMemory(pod *v1.Pod, all []resizeAction) error {
 		errs = append(errs,
 			r.fits(fmt.Sprintf("container %q", a.container.Name), r.cgroup+"/"+a.status.ID.ID, limit.Value()))
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("cannot decrease memory limits: %w", err)
 	}
@@ -237,6 +250,7 @@ func (r report) resizeConditions() (all []v1.PodCondition) {
 			ObservedGeneration: p.generation,
 		})
 	}
+
 	if r.resizes() {
 		progress := v1.PodCondition{
 			Type:               v1.PodResizeInProgress,

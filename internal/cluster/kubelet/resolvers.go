@@ -36,22 +36,27 @@ func (r podResolvers) GetPodDNS(ctx context.Context, pod *v1.Pod) (*cri.DNSConfi
 	if _, err := os.Stat(upstream.ResolverConfig); errors.Is(err, fs.ErrNotExist) {
 		upstream.ResolverConfig = os.DevNull // a link to a file that DHCP has not written yet
 	}
+
 	config, err := upstream.GetPodDNS(ctx, pod)
 	asNode := pod.Spec.DNSPolicy == v1.DNSDefault || (pod.Spec.DNSPolicy == v1.DNSClusterFirst && pod.Spec.HostNetwork)
 	if err != nil || !asNode {
 		return config, err
 	}
+
 	host := nameservers(upstream.ResolverConfig)
 	if len(host) > 0 && pod.Spec.HostNetwork && r.nodeIsHost {
 		return config, nil // the pod shares the loopback of the host
 	}
+
 	var servers []string
 	for _, a := range r.reachable(host) {
 		servers = append(servers, a.String())
 	}
+
 	if own := pod.Spec.DNSConfig; own != nil {
 		servers = append(servers, own.Nameservers...)
 	}
+
 	config.Servers = nil
 	for _, s := range servers {
 		if !slices.Contains(config.Servers, s) && len(config.Servers) < validation.MaxDNSNameservers {
@@ -78,6 +83,7 @@ func (r podResolvers) reachable(host []netip.Addr) (all []netip.Addr) {
 			all = append(all, a)
 		}
 	}
+
 	if len(all) == 0 {
 		return r.cluster
 	}

@@ -72,6 +72,7 @@ func (g *podConfigs) resources(pod *v1.Pod, c *v1.Container) *cri.LinuxContainer
 	if !ok {
 		request = *has.Limits.Cpu()
 	}
+
 	r := &cri.LinuxContainerResources{
 		CpuShares:          int64(cm.MilliCPUToShares(request.MilliValue())),
 		CpuPeriod:          cm.QuotaPeriod,
@@ -126,6 +127,7 @@ func createdRequirements(created *kubecontainer.ContainerResources, r v1.Resourc
 			(*list)[name] = *q
 		}
 	}
+
 	set(&r.Requests, v1.ResourceCPU, created.CPURequest)
 	set(&r.Requests, v1.ResourceMemory, created.MemoryRequest)
 	set(&r.Limits, v1.ResourceCPU, created.CPULimit)
@@ -159,6 +161,7 @@ func resized(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status) (differs, re
 	if s.State != kubecontainer.ContainerStateRunning || s.Resources == nil {
 		return false, false
 	}
+
 	wanted := containerResources(pod, c)
 	compare := func(list v1.ResourceList, name v1.ResourceName, has *resource.Quantity) {
 		want := quantity(list, name)
@@ -170,6 +173,7 @@ func resized(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status) (differs, re
 			restart = restart || (policy.ResourceName == name && policy.RestartPolicy == v1.RestartContainer)
 		}
 	}
+
 	compare(wanted.Requests, v1.ResourceCPU, s.Resources.CPURequest)
 	compare(wanted.Limits, v1.ResourceCPU, s.Resources.CPULimit)
 	compare(wanted.Requests, v1.ResourceMemory, s.Resources.MemoryRequest)

@@ -118,21 +118,26 @@ func (r *nodeRuntime) fingerprints(ctx context.Context) (map[types.UID]string, e
 	if err != nil {
 		return nil, err
 	}
+
 	containers, err := r.containers(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	parts := make(map[types.UID][]string)
 	add := func(labels map[string]string, part string) {
 		uid := identityOf(labels).uid
 		parts[uid] = append(parts[uid], part)
 	}
+
 	for _, s := range sandboxes {
 		add(s.Labels, s.Id+s.State.String())
 	}
+
 	for _, c := range containers {
 		add(c.Labels, c.Id+c.State.String())
 	}
+
 	result := make(map[types.UID]string, len(parts))
 	for uid, list := range parts {
 		slices.Sort(list)

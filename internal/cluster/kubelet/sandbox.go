@@ -25,14 +25,17 @@ func (g *podConfigs) sandbox(ctx context.Context, pod *v1.Pod, attempt uint32) (
 	if err := g.sandboxSupported(ctx, pod); err != nil {
 		return nil, err
 	}
+
 	dns, err := g.dns.GetPodDNS(ctx, pod)
 	if err != nil {
 		return nil, fmt.Errorf("configure the DNS of the pod: %w", err)
 	}
+
 	uts, err := g.kernelHostname(pod)
 	if err != nil {
 		return nil, err
 	}
+
 	config := &cri.PodSandboxConfig{
 		Metadata: &cri.PodSandboxMetadata{
 			Name:      pod.Name,
@@ -51,6 +54,7 @@ func (g *podConfigs) sandbox(ctx context.Context, pod *v1.Pod, attempt uint32) (
 			SecurityContext: g.sandboxSecurity(pod),
 		},
 	}
+
 	maps.Copy(config.Labels, pod.Labels)
 	maps.Copy(config.Labels, g.runtime.labels(identify(pod)))
 	maps.Copy(config.Annotations, pod.Annotations)
@@ -60,6 +64,7 @@ func (g *podConfigs) sandbox(ctx context.Context, pod *v1.Pod, attempt uint32) (
 	if pod.Spec.HostNetwork && !g.nodeIsHost {
 		config.Annotations[cni.AnnotationHostNetwork] = "true"
 	}
+
 	if sc := pod.Spec.SecurityContext; sc != nil {
 		for _, sysctl := range sc.Sysctls {
 			config.Linux.Sysctls[sysctl.Name] = sysctl.Value
@@ -87,6 +92,7 @@ func portMappings(pod *v1.Pod) (all []*cri.PortMapping) {
 	if pod.Spec.HostNetwork {
 		return nil
 	}
+
 	for _, c := range longRunning(pod) {
 		for _, p := range c.Ports {
 			if p.HostPort != 0 {
@@ -145,6 +151,7 @@ func (g *podConfigs) sandboxSupported(ctx context.Context, pod *v1.Pod) error {
 	if pod.Spec.RuntimeClassName == nil || *pod.Spec.RuntimeClassName == "" {
 		return nil
 	}
+
 	class, err := g.client.NodeV1().RuntimeClasses().Get(ctx, *pod.Spec.RuntimeClassName, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):

@@ -30,10 +30,12 @@ func (g *podConfigs) security(pod *v1.Pod, c *v1.Container,
 	if err := g.ids.check(cmp.Or(effective.RunAsUser, user.uid), effective.RunAsGroup); err != nil {
 		return nil, err
 	}
+
 	seccomp, err := g.seccompProfile(pod, c)
 	if err != nil {
 		return nil, err
 	}
+
 	sc := cmp.Or(pod.Spec.SecurityContext, new(v1.PodSecurityContext))
 	s := &cri.LinuxContainerSecurityContext{
 		NamespaceOptions:         g.namespaces(pod),
@@ -52,6 +54,7 @@ func (g *podConfigs) security(pod *v1.Pod, c *v1.Container,
 	if s.RunAsUser == nil {
 		s.RunAsUsername = user.name
 	}
+
 	//lint:ignore SA1019 containerd before 2.0 reads nothing else
 	s.Apparmor, s.ApparmorProfile = apparmorProfile(pod, c)
 	if effective.Capabilities != nil {
@@ -150,6 +153,7 @@ func (g *podConfigs) seccompProfile(pod *v1.Pod, c *v1.Container) (*cri.Security
 	if c.SecurityContext != nil && c.SecurityContext.SeccompProfile != nil {
 		profile = c.SecurityContext.SeccompProfile
 	}
+
 	switch {
 	case profile == nil || profile.Type == v1.SeccompProfileTypeUnconfined:
 		return &cri.SecurityProfile{ProfileType: cri.SecurityProfile_Unconfined}, nil

@@ -54,6 +54,7 @@ func saveStopSpec(dir string, pod *v1.Pod) error {
 		}
 		return trimmed
 	}
+
 	data, err := json.Marshal(v1.PodSpec{
 		InitContainers:                trim(pod.Spec.InitContainers),
 		Containers:                    trim(pod.Spec.Containers),
@@ -63,6 +64,7 @@ func saveStopSpec(dir string, pod *v1.Pod) error {
 	if err != nil {
 		return err
 	}
+
 	file := filepath.Join(dir, stopSpecFile)
 	if old, _ := os.ReadFile(file); bytes.Equal(old, data) {
 		return nil
@@ -110,6 +112,7 @@ func (s Shutdown) RunningPods(ctx context.Context) ([]RunningPod, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	noEvents := &recorder{EventRecorderLogger: &record.FakeRecorder{}}
 	stopper := &containerStopper{
 		runtime:    runtime,
@@ -118,6 +121,7 @@ func (s Shutdown) RunningPods(ctx context.Context) ([]RunningPod, error) {
 		hooks:      &hookRunner{runtime, s.Netns.DialContext, s.Address.String(), noEvents},
 		hookFailed: func(pod *v1.Pod, failure string) { s.Warn(identify(pod).String(), failure) },
 	}
+
 	pods := make(map[identity]RunningPod)
 	for _, c := range containers {
 		id := identityOf(c.Labels)

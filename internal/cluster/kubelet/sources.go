@@ -31,18 +31,22 @@ func (s *podSources) get(ctx context.Context, pod *v1.Pod, ips []string) (env.So
 	if !s.synced() {
 		return env.Sources{}, errors.New("services have not yet been read at least once, cannot construct envvars")
 	}
+
 	services, err := s.services.Services(pod.Namespace).List(labels.Everything())
 	if err != nil {
 		return env.Sources{}, err
 	}
+
 	if pod.Namespace != v1.NamespaceDefault {
 		if kubernetes, err := s.services.Services(v1.NamespaceDefault).Get("kubernetes"); err == nil {
 			services = append(services, kubernetes)
 		}
 	}
+
 	if pod.Spec.HostNetwork {
 		ips = env.FormatAddrs(s.addresses)
 	}
+
 	return env.Sources{
 		Services:    services,
 		Allocatable: s.capacity,

@@ -83,14 +83,17 @@ func (s podStarter) start(ctx context.Context, pod *v1.Pod, c *v1.Container, p p
 	if ctx.Err() != nil {
 		return 0, false
 	}
+
 	hash := kubecontainer.HashContainer(c)
 	if why, ok := s.waiting[c.Name]; ok && why.hash == hash && time.Now().Before(why.until) {
 		return time.Until(why.until), false // still in back-off
 	}
+
 	err := s.backOff(pod, c, p.status)
 	if err == nil {
 		err = s.run(ctx, pod, c, p)
 	}
+
 	var why *startError
 	switch {
 	case err == nil:
@@ -99,9 +102,11 @@ func (s podStarter) start(ctx context.Context, pod *v1.Pod, c *v1.Container, p p
 	case !errors.As(err, &why):
 		why = &startError{reason: reasonRun, message: err.Error()}
 	}
+
 	if why.retry.IsZero() {
 		why.retry = time.Now().Add(backOffBase)
 	}
+
 	s.waiting[c.Name] = waiting{why.reason, why.message, why.retry, hash}
 	return max(time.Until(why.retry), time.Millisecond), false
 }
@@ -140,15 +145,18 @@ func (s podStarter) backOff(pod *v1.Pod, c *v1.Container, runtime *kubecontainer
 	if i < 0 {
 		return nil
 	}
+
 	b := s.restarts[c.Name]
 	if spec := c.Image + " " + c.Resources.String(); b == nil || b.spec != spec {
 		b = &restartBackOff{spec: spec}
 		s.restarts[c.Name] = b
 	}
+
 	due, ok := b.take(runtime.ContainerStatuses[i])
 	if ok {
 		return nil
 	}
+
 	s.recorder.container(pod, c, v1.EventTypeWarning, events.BackOffStartContainer,
 		fmt.Sprintf("Back-off restarting failed container %s in pod %s", c.Name, podFormat(pod)))
 	message := fmt.Sprintf("back-off %s restarting failed container=%s pod=%s", b.delay, c.Name, podFormat(pod))
@@ -166,10 +174,12 @@ func (s *containerStarter) run(ctx context.Context, pod *v1.Pod, c *v1.Container
 	if p.images, err = s.imageVolumes(ctx, pod, c, p.config); err != nil {
 		return s.failed(pod, c, "", err, "")
 	}
+
 	id, err := s.create(context.WithoutCancel(ctx), pod, c, ref, p)
 	if err != nil || c.Lifecycle == nil || c.Lifecycle.PostStart == nil {
 		return err
 	}
+
 	failure := s.hooks.run(ctx, pod, c, id, p.ips, c.Lifecycle.PostStart)
 	switch {
 	case failure == "":
@@ -177,6 +187,7 @@ func (s *containerStarter) run(ctx context.Context, pod *v1.Pod, c *v1.Container
 	case ctx.Err() != nil: // the pod is being deleted, or this process ends
 		return &startError{reason: reasonPostStart, message: ctx.Err().Error()}
 	}
+
 	// The Event leaves out the output, which may contain secrets.
 	s.recorder.container(pod, c, v1.EventTypeWarning, events.FailedPostStartHook, "PostStartHook failed")
 	kill := killAction{kubecontainer.ContainerID{Type: runtimeName, ID: id}, c, "FailedPostStartHook", killedOtherwise}
@@ -198,18 +209,22 @@ func (s *containerStarter) create(ctx context.Context, pod *v1.Pod, c *v1.Contai
 			return "", s.failed(pod, c, "", fmt.Errorf("remove a container that was never started: %w", err), reasonCreate)
 		}
 	}
+
 	config, err := s.configs.container(ctx, pod, c, ref, p)
 	if err != nil {
 		return "", s.failed(pod, c, "", err, reasonConfig)
 	}
+
 	id, err = s.runtime.CreateContainer(ctx, p.id, config, p.config)
 	if err != nil {
 		return "", s.failed(pod, c, id, err, reasonCreate)
 	}
+
 	s.recorder.container(pod, c, v1.EventTypeNormal, events.CreatedContainer, "Container created")
 	if err := s.runtime.StartContainer(ctx, id); err != nil {
 		return "", s.failed(pod, c, id, err, reasonRun)
 	}
+
 	s.recorder.container(pod, c, v1.EventTypeNormal, events.StartedContainer, "Container started")
 	return id, nil
 }

@@ -58,11 +58,13 @@ func (k *Kubelet) checkStarts(ctx context.Context) {
 	if k.cfg.OnStartCheck == nil {
 		return
 	}
+
 	trial := trialSandbox{k.pods.services.configs}
 	c := startCheck{inspect: k.cfg.inspect, try: trial.run, failed: &k.pods.services.sandboxFailed}
 	if trial.remove(ctx) != nil { // of a process that crashed
 		c.failed.Store(true)
 	}
+
 	for broken := false; ; _ = wake.Sleep(ctx, startCheckPeriod) {
 		if ctx.Err() != nil {
 			return
@@ -80,6 +82,7 @@ func (k *Kubelet) checkStarts(ctx context.Context) {
 func (cfg *Config) inspect(ctx context.Context) error {
 	ctx, cancel := busy.WithTimeout(ctx, runtimePatience, os.Getpid())
 	defer cancel()
+
 	problem := runtimeProblem(cfg.Runtime.Status(ctx, false))
 	switch {
 	case problem != "" && ctx.Err() != nil:
@@ -89,15 +92,18 @@ func (cfg *Config) inspect(ctx context.Context) error {
 	case cfg.Evictor.pressure():
 		return fmt.Errorf("the node has DiskPressure; free some space on the disk of %s", cfg.StateDir)
 	}
+
 	for _, program := range cfg.RuntimeBinaries {
 		if _, err := exec.LookPath(program); err != nil {
 			return err
 		}
 	}
+
 	cgroups, err := cgroup.Dirs(cfg.CgroupRoot)
 	if err != nil {
 		return err
 	}
+
 	for _, dir := range slices.Concat(cgroups, cfg.RuntimeDirs, []string{podsDir(cfg.StateDir), cfg.PodLogsDir}) {
 		if err := writable(dir); err != nil {
 			return err
@@ -131,9 +137,11 @@ func (s trialSandbox) run(ctx context.Context) error {
 		return err
 	}
 	defer s.remove(ctx) // after an error, the next trial removes it
+
 	if err := cgroup.SetLimits(s.cgroup(), cgroup.Limits{CPUShares: 1024, CPUPeriod: 100_000}); err != nil {
 		return err
 	}
+
 	r := s.configs.runtime
 	_, err := r.RunPodSandbox(ctx, &cri.PodSandboxConfig{
 		Metadata:    &cri.PodSandboxMetadata{Name: "trial", Namespace: "minato", Uid: r.node},

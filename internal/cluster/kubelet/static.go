@@ -64,19 +64,23 @@ func (s *staticPods) run(ctx context.Context) {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		s.log.Error("cannot create the folder for static pod manifests", "error", err)
 	}
+
 	var watching sync.WaitGroup
 	defer watching.Wait()
+
 	watching.Go(func() {
 		if err := manifests.Watch(ctx, s.dir, s.mirrors.changed.Notify); err != nil {
 			s.log.Warn("cannot watch the static pod manifests; reading them periodically", "error", err, "period",
 				manifestPeriod)
 		}
 	})
+
 	select { // static pods have to start even if the API does not answer
 	case <-s.mirrors.synced:
 	case <-ctx.Done():
 	case <-time.After(staticPatience):
 	}
+
 	for begun := false; ctx.Err() == nil; begun = true {
 		next := manifestPeriod
 		if err := s.sync(ctx); err != nil && ctx.Err() == nil {
@@ -99,6 +103,7 @@ func (s *staticPods) sync(ctx context.Context) error {
 	if err := s.readManifests(); err != nil {
 		return err
 	}
+
 	shown := s.mirrors.all()
 	for name, pod := range s.running {
 		if want := s.wanted[name]; !s.ending[pod.UID] && (want == nil || want.UID != pod.UID) {
@@ -111,11 +116,13 @@ func (s *staticPods) sync(ctx context.Context) error {
 			delete(s.ending, pod.UID)
 		}
 	}
+
 	for name, pod := range s.wanted {
 		if s.running[name] == nil && !s.workers.has(name) {
 			s.running[name] = pod
 		}
 	}
+
 	for name, pod := range s.running {
 		if !s.ending[pod.UID] {
 			s.workers.update(ctx, identify(pod), shownBy(pod, shown[name]))
@@ -130,10 +137,12 @@ func (s *staticPods) readManifests() error {
 	if err != nil {
 		return err
 	}
+
 	s.wanted = make(map[types.NamespacedName]*v1.Pod, len(pods))
 	for _, pod := range pods {
 		s.wanted[nameOf(pod)] = pod
 	}
+
 	reported := make(map[string]string)
 	for _, p := range problems {
 		reported[p.File] = p.Err.Error()
@@ -143,6 +152,7 @@ func (s *staticPods) readManifests() error {
 				p.File, p.Err)
 		}
 	}
+
 	s.problems = reported
 	return nil
 }
@@ -189,6 +199,7 @@ func (s *staticPods) syncMirrors(ctx context.Context, shown map[types.Namespaced
 			}
 		}
 	}
+
 	node := s.node.written.Load()
 	for name, pod := range s.running {
 		if shown[name] == nil && !s.ending[pod.UID] && node != nil {
@@ -226,6 +237,7 @@ func (s *staticPods) createMirror(ctx context.Context, pod *v1.Pod, node *v1.Nod
 		UID:        node.UID,
 		Controller: &controller,
 	}}
+
 	_, err := s.client.CoreV1().Pods(mirror.Namespace).Create(ctx, mirror, metav1.CreateOptions{})
 	switch {
 	case err == nil, apierrors.IsAlreadyExists(err):

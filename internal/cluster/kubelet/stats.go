@@ -79,6 +79,7 @@ func (u *usageStats) Summary() stats.Summary {
 	slices.SortFunc(pods, func(a, b *v1.Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
+
 	ofPods, ofContainers := u.groups(pods)
 	now := time.Now()
 	u.ofPods.SampleMissing(now, ofPods)
@@ -90,6 +91,7 @@ func (u *usageStats) Summary() stats.Summary {
 		if !ok {
 			continue
 		}
+
 		summary.Pods = append(summary.Pods, u.podStats(pod, use))
 		node.NanoCores += use.NanoCores
 		node.Memory += use.Memory
@@ -101,6 +103,7 @@ func (u *usageStats) Summary() stats.Summary {
 			node.At = use.At
 		}
 	}
+
 	disk := diskStats(u.stateDir)
 	summary.Node = stats.NodeStats{
 		NodeName:  u.node,
@@ -121,15 +124,18 @@ func (u *usageStats) podStats(pod *v1.Pod, use usage.Sample) stats.PodStats {
 		CPU:        cpuStats(use),
 		Memory:     memoryStats(use, 0),
 	}
+
 	for _, c := range server.RunningContainers(pod) {
 		sample, ok := u.ofContainers.LastSample(u.containerCgroup(pod, c))
 		if !ok {
 			continue
 		}
+
 		var limit int64
 		if c.Resources != nil {
 			limit = c.Resources.Limits.Memory().Value()
 		}
+
 		p.Containers = append(p.Containers, stats.ContainerStats{
 			Name:      c.Name,
 			StartTime: c.State.Running.StartedAt,
@@ -168,6 +174,7 @@ func diskStats(dir string) *stats.FsStats {
 	if err := unix.Statfs(dir, &fs); err != nil {
 		return nil
 	}
+
 	block := uint64(fs.Bsize)
 	available := fs.Bavail * block
 	capacity := fs.Blocks * block

@@ -56,12 +56,14 @@ func (r report) status() v1.PodStatus {
 		now := metav1.Now()
 		s.StartTime = &now
 	}
+
 	s.InitContainerStatuses = r.containers(r.pod.Spec.InitContainers, r.old.InitContainerStatuses, true)
 	s.ContainerStatuses = r.containers(r.pod.Spec.Containers, r.old.ContainerStatuses, false)
 	var ephemeral []v1.Container
 	for _, e := range r.pod.Spec.EphemeralContainers {
 		ephemeral = append(ephemeral, v1.Container(e.EphemeralContainerCommon))
 	}
+
 	s.EphemeralContainerStatuses = r.containers(ephemeral, r.old.EphemeralContainerStatuses, false)
 	r.readiness(&s)
 	all := slices.Concat(s.InitContainerStatuses, s.ContainerStatuses)
@@ -69,6 +71,7 @@ func (r report) status() v1.PodStatus {
 	if terminal(r.old.Phase) {
 		s.Phase = r.old.Phase // never left
 	}
+
 	if r.verdict != nil {
 		s.Phase = v1.PodFailed
 		s.Reason = r.verdict.reason
@@ -76,6 +79,7 @@ func (r report) status() v1.PodStatus {
 	} else if s.Phase == r.old.Phase {
 		s.Reason, s.Message = r.old.Reason, r.old.Message
 	}
+
 	s.AllocatedResources, s.Resources = r.allocated.Requests, r.podResources()
 	r.conditions(&s)
 	r.addresses(&s)
@@ -91,11 +95,13 @@ func (r report) conditions(s *v1.PodStatus) {
 			s.Conditions = append(s.Conditions, c)
 		}
 	}
+
 	if r.verdict != nil && r.verdict.disruption != nil {
 		s.Conditions = append(s.Conditions, *r.verdict.disruption)
 	} else if c := disruption(&r.old); c != nil {
 		s.Conditions = append(s.Conditions, *c)
 	}
+
 	all := slices.Concat(s.InitContainerStatuses, s.ContainerStatuses)
 	own := []v1.PodCondition{
 		podstatus.GeneratePodReadyToStartContainersCondition(r.pod, &r.old, r.runtime),
@@ -111,6 +117,7 @@ func (r report) conditions(s *v1.PodStatus) {
 	if !terminal(s.Phase) {
 		own = append(own, r.resizeConditions()...)
 	}
+
 	for _, c := range own {
 		if r.leaving && c.Type == v1.PodReady {
 			c.Status = v1.ConditionFalse
@@ -169,6 +176,7 @@ func (r report) podIPs() []string {
 	case len(r.runtime.IPs) > 0 || (!r.stopped && r.pod.DeletionTimestamp == nil && !terminal(r.old.Phase)):
 		return r.runtime.IPs
 	}
+
 	var ips []string
 	for _, ip := range r.old.PodIPs {
 		ips = append(ips, ip.IP)
@@ -192,9 +200,11 @@ func (r report) readiness(s *v1.PodStatus) {
 			c.Ready = c.State.Terminated != nil && c.State.Terminated.ExitCode == 0
 		}
 	}
+
 	for i := range s.ContainerStatuses {
 		update(&s.ContainerStatuses[i], false, false)
 	}
+
 	for i := range s.InitContainerStatuses {
 		c := &s.InitContainerStatuses[i]
 		spec := kubecontainer.GetContainerSpec(r.pod, c.Name)
@@ -209,13 +219,16 @@ func (r report) containers(specs []v1.Container, old []v1.ContainerStatus, init 
 		status := r.container(&specs[i], find(old, specs[i].Name), init)
 		byName[specs[i].Name] = &status
 	}
+
 	if init {
 		return kubetypes.SortStatusesOfInitContainers(r.pod, byName)
 	}
+
 	var statuses []v1.ContainerStatus
 	for _, status := range byName {
 		statuses = append(statuses, *status)
 	}
+
 	sort.Sort(kubetypes.SortedContainerStatuses(statuses))
 	return statuses
 }
@@ -237,13 +250,16 @@ func (r report) container(spec *v1.Container, old *v1.ContainerStatus, init bool
 			instances = append(instances, s)
 		}
 	}
+
 	if len(instances) == 0 {
 		return r.absent(spec, old, init)
 	}
+
 	status := instance(instances[0])
 	if old != nil && old.RestartCount > status.RestartCount {
 		status.RestartCount = old.RestartCount
 	}
+
 	switch {
 	case len(instances) > 1:
 		status.LastTerminationState = instance(instances[1]).State
@@ -252,6 +268,7 @@ func (r report) container(spec *v1.Container, old *v1.ContainerStatus, init bool
 	case old != nil:
 		status.LastTerminationState = old.LastTerminationState
 	}
+
 	status.AllocatedResources, status.Resources = spec.Resources.Requests, actual(spec, instances[0])
 	status.User = user(instances[0].User)
 	status.VolumeMounts = volumeMounts(spec)
@@ -269,6 +286,7 @@ func (r report) absent(spec *v1.Container, old *v1.ContainerStatus, init bool) v
 	if len(r.pod.Spec.InitContainers) > 0 {
 		status.State.Waiting.Reason = reasonPodInitializing
 	}
+
 	if old != nil {
 		if old.State.Terminated != nil {
 			status = *old
@@ -276,6 +294,7 @@ func (r report) absent(spec *v1.Container, old *v1.ContainerStatus, init bool) v
 			status.RestartCount = old.RestartCount
 			status.LastTerminationState = old.LastTerminationState
 		}
+
 		if old.State.Running != nil && status.LastTerminationState.Terminated == nil {
 			// It did run, so the pod must not fall back to Pending.
 			status.LastTerminationState.Terminated = unknownEnd(
@@ -285,6 +304,7 @@ func (r report) absent(spec *v1.Container, old *v1.ContainerStatus, init bool) v
 			}
 		}
 	}
+
 	switch {
 	case init && !podutil.IsRestartableInitContainer(spec) && status.State.Waiting != nil && anyCreated(r.pod, r.runtime):
 		status.State = v1.ContainerState{Terminated: &v1.ContainerStateTerminated{
@@ -305,6 +325,7 @@ func (r report) blocked(name string) bool {
 	if _, c := podutil.GetPodCondition(&r.old, v1.PodInitialized); c != nil && c.Status == v1.ConditionTrue {
 		return false
 	}
+
 	for i := range r.pod.Spec.InitContainers {
 		c := &r.pod.Spec.InitContainers[i]
 		if c.Name == name {
@@ -350,6 +371,7 @@ func instance(s *kubecontainer.Status) v1.ContainerStatus {
 		ImageID:      s.ImageRef,
 		ContainerID:  s.ID.String(),
 	}
+
 	switch s.State {
 	case kubecontainer.ContainerStateRunning:
 		status.State.Running = &v1.ContainerStateRunning{StartedAt: metav1.NewTime(s.StartedAt)}

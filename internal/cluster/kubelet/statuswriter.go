@@ -53,6 +53,7 @@ func newStatusWriter(client kubernetes.Interface, log *slog.Logger) *statusWrite
 func (w *statusWriter) set(pod *v1.Pod, object types.UID, s v1.PodStatus) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	p := w.pods[pod.UID]
 	if p == nil {
 		p = &written{id: identify(pod)}
@@ -61,11 +62,13 @@ func (w *statusWriter) set(pod *v1.Pod, object types.UID, s v1.PodStatus) {
 	if p.object != object { // the first time, or a static pod has a new mirror pod
 		p.object, p.api, p.version = object, ownStatus(pod.Status), versionOf(pod)
 	}
+
 	p.observe(pod)
 	p.wanted = ownStatus(s)
 	if p.queued || p.object == "" || apiequality.Semantic.DeepEqual(p.api, p.wanted) {
 		return
 	}
+
 	p.queued = true
 	w.changed.Notify()
 }
@@ -102,6 +105,7 @@ func (w *statusWriter) flush(ctx context.Context, uid types.UID) error {
 		w.mu.Unlock()
 		return nil
 	}
+
 	done := make(chan struct{})
 	p.waiters = append(p.waiters, done)
 	w.mu.Unlock()
@@ -144,6 +148,7 @@ func (w *statusWriter) run(ctx context.Context) {
 			}
 			continue
 		}
+
 		if err := w.write(ctx, p); err != nil {
 			if ctx.Err() != nil {
 				return
@@ -183,12 +188,14 @@ func (w *statusWriter) write(ctx context.Context, p *written) error {
 		w.mu.Unlock()
 		return err
 	}
+
 	w.mu.Unlock()
 
 	answer, err := w.client.CoreV1().Pods(id.namespace).Patch(ctx, id.name, types.StrategicMergePatchType, patch,
 		metav1.PatchOptions{}, "status")
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	switch {
 	case apierrors.IsNotFound(err) || apierrors.IsConflict(err): // the pod was deleted, or another pod has its name
 		p.release()
@@ -200,6 +207,7 @@ func (w *statusWriter) write(ctx context.Context, p *written) error {
 	case err != nil:
 		return fmt.Errorf("patch the status of pod %s: %w", id, err)
 	}
+
 	p.observe(answer)
 	if p.version == version {
 		p.api = sent // the patch changed nothing, so both statuses mean the same

@@ -79,6 +79,7 @@ func (s *containerStopper) stop(ctx context.Context, pod *v1.Pod, a killAction, 
 	if message == "" {
 		message = "Stopping container " + a.container.Name
 	}
+
 	s.monitor.MarkTerminating(a.id.ID)
 	s.recorder.container(pod, a.container, v1.EventTypeNormal, events.KillingContainer, message)
 	start := time.Now()
@@ -96,6 +97,7 @@ func (s *containerStopper) stop(ctx context.Context, pod *v1.Pod, a killAction, 
 		}
 		cancel()
 	}
+
 	if before != nil && left > 0 {
 		select {
 		case <-before:
@@ -103,6 +105,7 @@ func (s *containerStopper) stop(ctx context.Context, pod *v1.Pod, a killAction, 
 		case <-ctx.Done():
 		}
 	}
+
 	left = max(left-time.Since(start), minGrace).Round(time.Second)
 	err := s.runtime.StopContainer(ctx, a.id.ID, int64(left.Seconds()))
 	if err != nil && !crierrors.IsNotFound(err) {
@@ -125,10 +128,12 @@ func (s *containerStopper) waitWithdrawn(ctx context.Context, pod *v1.Pod, runti
 	if s.withdrawn == nil || pod.DeletionTimestamp == nil || pod.DeletionGracePeriodSeconds == nil {
 		return
 	}
+
 	limit := min(withdrawLimit, time.Duration(*pod.DeletionGracePeriodSeconds)*time.Second)
 	if limit == 0 { // forced deletion
 		return
 	}
+
 	s.settle.Do(func() {
 		if s.settled == nil {
 			return
@@ -139,8 +144,10 @@ func (s *containerStopper) waitWithdrawn(ctx context.Context, pod *v1.Pod, runti
 			s.log.Warn("the data path of some node is not ready yet; stopping pods anyway", "error", err)
 		}
 	})
+
 	waiting, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+
 	if err := s.withdrawn(waiting, pod.Namespace, pod.Name); err != nil && ctx.Err() == nil {
 		s.recorder.Event(pod, v1.EventTypeWarning, "EndpointsNotWithdrawn",
 			fmt.Sprintf("Stopped after %v although not every node has withdrawn the pod's endpoints: %v", limit, err))
@@ -171,6 +178,7 @@ func (s *containerStopper) stopAll(ctx context.Context, pod *v1.Pod, status *kub
 		}
 		regular.Go(func() { errs <- s.stop(ctx, pod, kill, status.IPs, nil) })
 	}
+
 	first := make(chan struct{})
 	all.Go(func() { regular.Wait(); close(first) })
 	previous := first
@@ -182,6 +190,7 @@ func (s *containerStopper) stopAll(ctx context.Context, pod *v1.Pod, status *kub
 			previous = ended
 		}
 	}
+
 	all.Wait()
 	close(errs)
 	var joined error

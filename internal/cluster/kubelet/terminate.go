@@ -20,10 +20,12 @@ func (w *worker) terminate(ctx context.Context) error {
 	if w.pod == nil { // the runtime has the pod, the API has not
 		w.pod = &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: w.id.namespace, Name: w.id.name, UID: w.id.uid}}
 	}
+
 	runtime, err := w.observe(ctx)
 	if err != nil {
 		return err
 	}
+
 	w.watch(runtime)
 	w.reportUnlessGone(runtime, false)
 	if err := w.stop(ctx, runtime); err != nil {
@@ -38,11 +40,13 @@ func (w *worker) terminate(ctx context.Context) error {
 	if live(runtime) { // started in the meantime
 		return errors.New("some containers are still running")
 	}
+
 	w.watch(runtime)
 	w.reportUnlessGone(runtime, true)
 	if err := w.deleteObject(ctx); err != nil {
 		return err
 	}
+
 	w.statuses.forget(w.id.uid)
 	w.starter.images.forgetPod(w.id.uid)
 	w.tokens.forget(w.id.uid)
@@ -62,22 +66,26 @@ func (w *worker) stop(ctx context.Context, runtime *kubecontainer.PodStatus) err
 	stopped := make(chan error, 1)
 	var hurries sync.WaitGroup
 	defer hurries.Wait()
+
 	pod := w.pod
 	go func() { // every way out of the loop waits for it
 		w.stopper.waitWithdrawn(ctx, pod, runtime)
 		stopped <- w.stopper.stopAll(ctx, pod, runtime)
 	}()
+
 	for {
 		select {
 		case err := <-stopped:
 			return err
 		case <-w.desired.changed:
 		}
+
 		if seconds, shorter := w.shorter(); shorter {
 			for _, s := range runtime.ContainerStatuses {
 				hurries.Go(func() { w.runtime.StopContainer(ctx, s.ID.ID, seconds) }) // stopAll has the errors
 			}
 		}
+
 		if now, err := w.observe(ctx); err == nil {
 			w.watch(now)
 			w.reportUnlessGone(now, false)
@@ -108,6 +116,7 @@ func (w *worker) deleteObject(ctx context.Context) error {
 	if isStatic(w.pod) {
 		return nil // staticPods.syncMirrors does it
 	}
+
 	err := w.client.CoreV1().Pods(w.id.namespace).Delete(ctx, w.id.name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64),
 		Preconditions:      &metav1.Preconditions{UID: &w.id.uid},

@@ -45,8 +45,10 @@ func (t *tokens) get(namespace, account string, request *authenticationv1.TokenR
 	if old != nil && now.Before(renewal(old)) && !now.Before(issuedAt(old).Add(-tokenLeeway)) {
 		return old, nil
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), tokenTimeout)
 	defer cancel()
+
 	token, err := t.client.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, account, request, metav1.CreateOptions{})
 	if err != nil {
 		if old != nil && now.Before(old.Status.ExpirationTimestamp.Time) {
@@ -54,11 +56,14 @@ func (t *tokens) get(namespace, account string, request *authenticationv1.TokenR
 		}
 		return nil, fmt.Errorf("failed to fetch token: %w", err)
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.kept[uid] == nil {
 		t.kept[uid] = make(map[string]*authenticationv1.TokenRequest)
 	}
+
 	t.kept[uid][key] = token
 	return token, nil
 }

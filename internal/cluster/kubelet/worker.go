@@ -121,6 +121,7 @@ func (w *worker) run(ctx context.Context) {
 			}
 			cancel()
 		}
+
 		if err != nil && ctx.Err() == nil {
 			w.log.Warn("syncing a pod failed; trying again", "pod", w.id, "error", err)
 			w.retry = min(max(2*w.retry, retryFirst), retryLimit)
@@ -128,6 +129,7 @@ func (w *worker) run(ctx context.Context) {
 		} else {
 			w.retry = 0
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-w.desired.changed:
@@ -156,10 +158,12 @@ func (w *worker) sync(ctx context.Context) (next time.Duration, err error) {
 	if ok, err := w.admit(ctx, runtime); !ok {
 		return 0, err
 	}
+
 	again, err := w.resizer.allocate(ctx, w.newest, runtime)
 	if err != nil {
 		return 0, err
 	}
+
 	w.pod = w.resizer.allocation.Load().applyTo(w.newest)
 	w.watch(runtime)
 	w.starts.forgetStarted(runtime)
@@ -167,6 +171,7 @@ func (w *worker) sync(ctx context.Context) (next time.Duration, err error) {
 	if why := w.verdict(); why != nil || terminal(w.status.Phase) {
 		return 0, w.end(ctx, runtime, why)
 	}
+
 	if !w.saved {
 		err := saveStopSpec(w.volumes.PodDir(w.id.uid), w.pod)
 		w.saved = err == nil
@@ -174,6 +179,7 @@ func (w *worker) sync(ctx context.Context) (next time.Duration, err error) {
 			w.log.Warn("cannot save the pod's hooks and grace period for `minato down`", "pod", w.id, "error", err)
 		}
 	}
+
 	if err := w.configs.ids.checkPod(w.pod); err != nil {
 		w.recorder.Event(w.pod, v1.EventTypeWarning, events.FailedCreatePodSandBox, err.Error())
 		return 0, err
@@ -181,6 +187,7 @@ func (w *worker) sync(ctx context.Context) (next time.Duration, err error) {
 	if err := w.mounts.sync(ctx, w.pod, runtime, w.desired.takeStale()); err != nil {
 		return 0, err
 	}
+
 	w.starts.retryLoaded(w.pod, w.desired.takeLoaded())
 	todo := plan(w.pod, runtime, w.monitor.State)
 	todo.limits = !todo.killPod && w.resizer.differs(w.pod)
@@ -189,10 +196,12 @@ func (w *worker) sync(ctx context.Context) (next time.Duration, err error) {
 		todo.limits = false
 		again = earlier(again, wait)
 	}
+
 	next, err = w.execute(ctx, runtime, todo)
 	if again > 0 {
 		next = earlier(next, again)
 	}
+
 	if todo.changes() || err != nil {
 		after, observeErr := w.observe(context.WithoutCancel(ctx))
 		if observeErr != nil {
@@ -275,6 +284,7 @@ func (w *worker) end(ctx context.Context, runtime *kubecontainer.PodStatus, why 
 	if terminal(w.status.Phase) {
 		why = nil // it ended before
 	}
+
 	if live(runtime) {
 		if why != nil {
 			w.recorder.Event(w.pod, why.event, why.reason, why.message)
@@ -285,12 +295,14 @@ func (w *worker) end(ctx context.Context, runtime *kubecontainer.PodStatus, why 
 		if err := w.runtime.stopSandboxes(ctx, runtime); err != nil {
 			return err
 		}
+
 		after, err := w.observe(ctx)
 		if err != nil {
 			return err
 		}
 		runtime = after
 	}
+
 	w.watch(runtime)
 	w.report(runtime, true, why)
 	w.mounts.mounted = nil
@@ -317,6 +329,7 @@ func (w *worker) kill(ctx context.Context, runtime *kubecontainer.PodStatus, why
 	if why == nil || why.reason != eviction.Reason {
 		return w.stopper.stopAll(ctx, w.pod, runtime)
 	}
+
 	pod := w.pod.DeepCopy()
 	grace := int64(evictionGrace.Seconds())
 	stopped := make(chan error, 1)
@@ -324,6 +337,7 @@ func (w *worker) kill(ctx context.Context, runtime *kubecontainer.PodStatus, why
 	go func() { stopped <- w.stopper.stopAll(ctx, pod, runtime) }() // waited for below
 	tick := time.NewTicker(2 * evictionGrace)
 	defer tick.Stop()
+
 	for {
 		select {
 		case err := <-stopped:
@@ -344,6 +358,7 @@ func (w *worker) watch(runtime *kubecontainer.PodStatus) {
 		if s.State != kubecontainer.ContainerStateRunning || spec == nil {
 			continue
 		}
+
 		c := probe.Container{
 			ID:        s.ID.ID,
 			Pod:       w.pod,
@@ -351,14 +366,17 @@ func (w *worker) watch(runtime *kubecontainer.PodStatus) {
 			StartedAt: s.StartedAt,
 			PodIP:     podIP(w.pod, runtime.IPs, w.hostIPs[0].String()),
 		}
+
 		all := slices.Concat(w.pod.Status.ContainerStatuses, w.pod.Status.InitContainerStatuses)
 		if before := find(all, s.Name); before != nil && before.ContainerID == s.ID.String() {
 			c.WasStarted = isTrue(before.Started)
 			c.WasReady = before.Ready
 		}
+
 		w.monitor.Watch(c)
 		probed = append(probed, c.ID)
 	}
+
 	for _, id := range w.probed {
 		if !slices.Contains(probed, id) {
 			w.monitor.Forget(id)
@@ -374,6 +392,7 @@ func (w *worker) report(runtime *kubecontainer.PodStatus, stopped bool, why *ver
 	if !w.reported {
 		old = w.pod.Status
 	}
+
 	w.setStatus(report{
 		pod:      w.pod,
 		old:      old,

@@ -33,6 +33,7 @@ type podWorkers struct {
 func (p *podWorkers) update(ctx context.Context, id identity, pod *v1.Pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	w := p.workers[id.uid]
 	if w == nil {
 		w = newWorker(p.services, id)
@@ -69,18 +70,22 @@ func (p *podWorkers) removeOrphans(ctx context.Context) {
 		case <-time.After(time.Second):
 		}
 	}
+
 	var found []identity
 	for _, s := range sandboxes {
 		found = append(found, identityOf(s.Labels))
 	}
+
 	for _, folder := range entryNames(runtime.logsDir, log) { // podDisk.remove removes this folder last
 		if id, ok := podOfLogs(folder); ok {
 			found = append(found, id)
 		}
 	}
+
 	for _, uid := range entryNames(p.services.volumes.Dir, log) {
 		found = append(found, identity{uid: types.UID(uid)})
 	}
+
 	for _, id := range found {
 		if p.find(id.uid) == nil {
 			log.Info("removing a pod that is no longer in the API", "pod", id, "uid", id.uid)

@@ -123,11 +123,13 @@ func (p provisioner) Provision(node *v1.Node, topologies []v1.TopologySelectorTe
 	case node == nil && len(topologies) > 0:
 		return nil, errors.New("allowedTopologies need volumeBindingMode WaitForFirstConsumer in the StorageClass")
 	}
+
 	name := p.PVName + "_" + p.PVC.Namespace + "_" + p.PVC.Name
 	path := filepath.Join(string(p.dir), name[:min(len(name), maxName)])
 	if err := create(path); err != nil {
 		return nil, err
 	}
+
 	return &v1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: p.PVName},
 		Spec: v1.PersistentVolumeSpec{

@@ -43,10 +43,12 @@ func (a API) ValidateNewNode(ctx context.Context, node string, addrs []netip.Add
 	} else if !apierrors.IsNotFound(err) {
 		return fmt.Errorf("look for the Node: %w", err)
 	}
+
 	services, err := a.Client.CoreV1().Services("").List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("list the Services: %w", err)
 	}
+
 	for _, s := range services.Items {
 		for _, in := range s.Status.LoadBalancer.Ingress {
 			if addr, _ := netip.ParseAddr(in.IP); slices.Contains(addrs, addr) {
@@ -81,6 +83,7 @@ func (a API) Drain(ctx context.Context, d DrainOptions) error {
 		Out:                  d.Out,
 		ErrOut:               d.Out,
 	}
+
 	node, err := a.Client.CoreV1().Nodes().Get(ctx, d.Node, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) { // the user has deleted the Node first
 		node = &v1.Node{
@@ -89,6 +92,7 @@ func (a API) Drain(ctx context.Context, d DrainOptions) error {
 		}
 		err = nil
 	}
+
 	if err != nil {
 		return fmt.Errorf("read the Node: %w", err)
 	}
@@ -101,6 +105,7 @@ func (a API) Drain(ctx context.Context, d DrainOptions) error {
 	if err := drain.RunCordonOrUncordon(h, node, true); err != nil {
 		return fmt.Errorf("cordon node %s: %w", d.Node, err)
 	}
+
 	pods, err := a.podsToEvict(h, d) // again, because the scheduler may have added some
 	if d.NodeUnreachable {
 		h.SkipWaitForDeleteTimeoutSeconds = 1
@@ -128,22 +133,26 @@ func (a API) podsToEvict(h *drain.Helper, d DrainOptions) ([]v1.Pod, error) {
 		}
 		return list.Pods(), nil
 	}
+
 	pods, err := evictable(true, true)
 	if err != nil || d.Force {
 		return pods, err
 	}
+
 	controlled, err1 := evictable(false, true)
 	stateless, err2 := evictable(true, false)
 	all, err3 := a.podsOf(h.Ctx, d.Node)
 	if err := cmp.Or(err1, err2, err3); err != nil {
 		return nil, err
 	}
+
 	var lost []string
 	var checked []v1.Pod // without those that have ended between the lists
 	for _, p := range all {
 		has := func(list []v1.Pod) bool {
 			return slices.ContainsFunc(list, func(other v1.Pod) bool { return other.UID == p.UID })
 		}
+
 		name := p.Namespace + "/" + p.Name
 		if _, static := p.Annotations[v1.MirrorPodAnnotationKey]; static {
 			lost = append(lost, "the manifest of the static pod "+name)
@@ -151,6 +160,7 @@ func (a API) podsToEvict(h *drain.Helper, d DrainOptions) ([]v1.Pod, error) {
 		if !has(pods) {
 			continue
 		}
+
 		checked = append(checked, p)
 		if !has(controlled) {
 			lost = append(lost, "a pod with no controller: "+name)
@@ -159,6 +169,7 @@ func (a API) podsToEvict(h *drain.Helper, d DrainOptions) ([]v1.Pod, error) {
 			lost = append(lost, "a pod with emptyDir volumes: "+name)
 		}
 	}
+
 	slices.Sort(lost)
 	if len(lost) > 0 {
 		return nil, fmt.Errorf("node %s has pods or data that would be lost; to delete them, add --force:\n  %s", d.Node,
@@ -173,10 +184,12 @@ func (a API) checkVolumes(ctx context.Context, d DrainOptions, node *v1.Node) er
 	if err != nil {
 		return fmt.Errorf("list the persistent volumes: %w", err)
 	}
+
 	nodes, err := a.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("list the Nodes: %w", err)
 	}
+
 	others := slices.DeleteFunc(nodes.Items, func(n v1.Node) bool { return !slices.Contains(d.RemainingNodes, n.Name) })
 	var bound []string
 	for _, pv := range volumes.Items {
@@ -189,6 +202,7 @@ func (a API) checkVolumes(ctx context.Context, d DrainOptions, node *v1.Node) er
 			bound = append(bound, "PersistentVolume "+pv.Name)
 		}
 	}
+
 	if len(bound) > 0 {
 		return fmt.Errorf("node %s has persistent volumes that no other node can use; save their data, and delete "+
 			"them first: %s", d.Node, strings.Join(bound, ", "))

@@ -24,12 +24,14 @@ func UnmountBelow(dirs ...string) error {
 			dirs[i] = resolved
 		}
 	}
+
 	below, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) {
 		return !slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(m.Mountpoint, dir+"/") }), false
 	})
 	if err != nil {
 		return fmt.Errorf("list mounts: %w", err)
 	}
+
 	var errs []error
 	for _, m := range slices.Backward(below) {
 		if err := unix.Unmount(m.Mountpoint, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {

@@ -28,6 +28,7 @@ func (n *node) claim(i int, l netlink.Link) (netip.Addr, error) {
 	if !n.cursor[i].IsValid() {
 		n.cursor[i] = highest
 	}
+
 	for addr := range candidates(pods, n.cursor[i]) {
 		r := route(single(addr), netlink.Route{LinkIndex: l.Attrs().Index, Src: n.Addrs[i].AsSlice()})
 		err := n.RouteAdd(&r)
@@ -49,6 +50,7 @@ func (n *node) taken(pods netip.Prefix, l netlink.Link) (taken, highest netip.Ad
 	if err != nil {
 		return taken, highest, err
 	}
+
 	highest = pods.Masked().Addr()
 	for _, r := range routes {
 		addr := prefixOf(r.Dst).Addr()

@@ -37,19 +37,23 @@ func (m machineView) choose(p AddrPreference, family string) (MachineNetwork, er
 		}
 		return kept, nil
 	}
+
 	serves := func(n MachineNetwork) bool { return slices.ContainsFunc(p.LoadBalancerAddrs, n.Addr.Contains) }
 	lan := where(m.networks, func(n MachineNetwork) bool {
 		return !n.spare && (!n.IsVirtual || n.Interface == p.Interface || (n.Addr.Addr() == p.Addr && serves(n)))
 	})
+
 	served := where(lan, serves)
 	if len(served) > 0 && p.Addr.IsValid() {
 		lan = served
 	}
+
 	for _, a := range append(addrsOf(p.PreviousAddrs), p.Addr) {
 		if n, ok := first(lan, func(n MachineNetwork) bool { return n.Addr.Addr() == a }); ok {
 			return n, nil
 		}
 	}
+
 	near := where(lan, func(n MachineNetwork) bool { return n.Interface == p.Interface })
 	if len(near) == 0 { // for example the wireless link, after the cable was pulled
 		near = where(lan, func(n MachineNetwork) bool { return n.Addr.Contains(p.Addr) || (p.Addr.IsValid() && serves(n)) })
@@ -60,10 +64,12 @@ func (m machineView) choose(p AddrPreference, family string) (MachineNetwork, er
 	if len(near) > 0 {
 		return near[0], nil
 	}
+
 	waits := slices.Contains(m.cards, p.Interface)
 	if n, ok := m.routed(lan); ok && !waits {
 		return n, nil
 	}
+
 	switch idle := len(m.cards) > len(linksOf(lan)); {
 	case has && (waits || len(lan) == 0 || idle):
 		return kept, nil // until there is a better one
@@ -89,10 +95,12 @@ func only(all []MachineNetwork, family string) (MachineNetwork, error) {
 	case 1:
 		return all[0], nil
 	}
+
 	var choices []string
 	for _, n := range all {
 		choices = append(choices, n.Addr.Addr().String()+" on "+n.Interface)
 	}
+
 	return MachineNetwork{}, fmt.Errorf(
 		"%w: this machine has no default route, and several %s addresses (%s); choose one with --node NAME=ADDRESS",
 		ErrNoNetwork, family, strings.Join(choices, ", "))

@@ -65,8 +65,10 @@ func (n *Network) Attach(ctx context.Context, req AttachRequest) (AttachResult, 
 	if req.IfName == "" {
 		req.IfName = "eth0"
 	}
+
 	node.mu.Lock()
 	defer node.mu.Unlock()
+
 	result, err := node.attach(ctx, req)
 	if err != nil {
 		err = fmt.Errorf("attach container %s to node %s: %w", req.ContainerID, req.Node, err)
@@ -110,17 +112,20 @@ func (n *node) attach(ctx context.Context, req AttachRequest) (AttachResult, err
 		return AttachResult{}, err
 	}
 	defer pod.Close()
+
 	// Both ends get their hardware addresses at once, so that each can have a neighbour entry for the other.
 	near, far, err := connect(end{n.space, podLink(req.ContainerID), hardwareAddr(gateway4)},
 		end{pod, req.IfName, podHardwareAddr(req.ContainerID)})
 	if err != nil {
 		return AttachResult{}, err
 	}
+
 	if n.IsHost { // there, Delete finds the link by this mark
 		if err := n.LinkSetAlias(near, owner(n.instance)); err != nil {
 			return AttachResult{}, err
 		}
 	}
+
 	sysctls := podLinkSysctls(near.Attrs().Name)
 	if usesLoopback(req.Ports) {
 		sysctls = append(sysctls, sysctl{"net/ipv4/conf/" + near.Attrs().Name + "/route_localnet", "1", false})
@@ -131,6 +136,7 @@ func (n *node) attach(ctx context.Context, req AttachRequest) (AttachResult, err
 	if err := n.setLink(near, nil); err != nil {
 		return AttachResult{}, err
 	}
+
 	result := AttachResult{IfName: req.IfName, MAC: far.Attrs().HardwareAddr.String()}
 	for i, f := range n.families {
 		addr, err := n.claim(i, near)
@@ -143,17 +149,20 @@ func (n *node) attach(ctx context.Context, req AttachRequest) (AttachResult, err
 			return AttachResult{}, err
 		}
 	}
+
 	if slices.ContainsFunc(n.families, Family.ipv6) {
 		if err := n.set(pod.ns, sysctls6("all", "default", "lo", req.IfName)); err != nil {
 			return AttachResult{}, err
 		}
 	}
+
 	if err := pod.configure(far, near, result); err != nil {
 		return AttachResult{}, err
 	}
 	if err := n.ports.set(near.Attrs().Name, result.Addrs, req.Ports); err != nil {
 		return AttachResult{}, err
 	}
+
 	n.settle(ctx, near)
 	pod.settle(ctx, far)
 	return result, nil
@@ -167,6 +176,7 @@ func (pod *space) configure(link, near netlink.Link, r AttachResult) error {
 	if err := pod.setLink(link, nil); err != nil {
 		return err
 	}
+
 	for _, gw := range r.Gateways {
 		if err := setNeighbour(pod, link, gw, near); err != nil {
 			return err

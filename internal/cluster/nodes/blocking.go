@@ -42,6 +42,7 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 	} else {
 		inside = idOf(link)
 	}
+
 	add := func(way TrafficPath, problem string, p ruleeval.Packet) {
 		if p.Protocol == 0 {
 			p.Protocol = unix.IPPROTO_TCP
@@ -58,6 +59,7 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 			Translated: b.onHost != nil,
 		})
 	}
+
 	if out := h.uplink(b.ipv6()); out != nil {
 		add(PodsToOutside, "pods do not reach the outside", ruleeval.Packet{
 			Hook: nfnl.Forward,
@@ -70,10 +72,12 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 				ruleeval.Packet{Hook: nfnl.Forward, In: idOf(out), Out: inside, Dst: from})
 		}
 	}
+
 	if b.onHost == nil {
 		add(HostToNodes, "this machine does not reach the nodes", ruleeval.Packet{Hook: nfnl.Output, Out: inside, Dst: from})
 		return all, nil
 	}
+
 	add(HostToNodes, "probes and Ingresses do not reach pods", ruleeval.Packet{Hook: nfnl.Output, Out: inside, Dst: from})
 	add(HostToKubelet, "`kubectl logs` and `exec` do not reach the kubelet", ruleeval.Packet{
 		Hook: nfnl.Input,
@@ -82,6 +86,7 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 		Dst:  single(api),
 		Port: kubeletPort,
 	})
+
 	add(PodsToPods, "pods do not reach each other",
 		ruleeval.Packet{
 			Hook: nfnl.Forward,
@@ -90,6 +95,7 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 			Src:  from,
 			Dst:  from,
 		})
+
 	for _, dns := range b.onHost.own {
 		add(PodsToDNS, "pods do not reach the cluster's DNS", ruleeval.Packet{
 			Hook:       nfnl.Input,
@@ -100,6 +106,7 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 			Translated: true,
 		})
 	}
+
 	lan, err := h.linkWith(api)
 	if lan != nil {
 		add(LANToServices, "other machines do not reach Services",
@@ -152,10 +159,12 @@ func (h *host) eachBlocking(visit func(border, nfnl.Chain, HostProblem)) error {
 		if err != nil {
 			return err
 		}
+
 		chains, err := h.foreignChains(b)
 		if err != nil {
 			return err
 		}
+
 		for _, ch := range chains {
 			f, err := h.blocks(b, ch, crossings)
 			if err != nil {
@@ -176,15 +185,18 @@ func (h *host) foreignChains(b border) (all []nfnl.Chain, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		tables = slices.DeleteFunc(tables,
 			func(t nfnl.Table) bool { return t.Dormant || strings.HasPrefix(t.Name, "minato") })
 		if len(tables) == 0 {
 			continue
 		}
+
 		chains, err := h.nft.AllChains(family)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, ch := range chains {
 			if ch.Type == "filter" && slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == ch.Table }) {
 				all = append(all, ch)
@@ -203,6 +215,7 @@ func (h *host) blocks(b border, ch nfnl.Chain, crossings []crossing) (f HostProb
 		if c.first.Hook == nfnl.Output {
 			packets[1].Hook = nfnl.Input
 		}
+
 		for _, p := range packets {
 			if p.Hook != ch.Hook || f.BlockedPaths&c.way != 0 {
 				continue
@@ -216,6 +229,7 @@ func (h *host) blocks(b border, ch nfnl.Chain, crossings []crossing) (f HostProb
 			}
 		}
 	}
+
 	f.Broken = f.BlockedPaths != 0
 	if f.Broken {
 		f.Text = blockingText(place, ch, strings.Join(problems, ", and "), keepAdvice(ch), b.cure(ch, f.BlockedPaths))

@@ -48,9 +48,11 @@ func newBorders(c Config) (all []border) {
 			claims:    claims,
 			firewalld: openFirewalld(c),
 		}
+
 		for _, n := range c.Nodes {
 			b.nodePods = append(b.nodePods, n.PodCIDRs[i])
 		}
+
 		if c.onHost() {
 			b.onHost = &hostNode{addr: c.Nodes[0].Addrs[i], pods: c.Nodes[0].PodCIDRs[i]}
 			for _, a := range c.DataPath.Addrs {
@@ -99,6 +101,7 @@ func (b border) received() (all []passage) {
 		all = append(all, passage{dst: single(b.onHost.addr), translated: true},
 			passage{src: b.onHost.pods, answers: true}) // to probes and to the proxy
 	}
+
 	for _, port := range b.hostPorts {
 		p := passage{in: b.link, dst: single(b.HostAddr), tcpPort: port}
 		if b.onHost != nil {
@@ -117,10 +120,12 @@ func (b border) routes(instance string) (all []netlink.Route) {
 	if b.onHost == nil {
 		return nil
 	}
+
 	pods := netlink.Route{Type: unix.RTN_UNREACHABLE, Priority: nodeMetric(instance)}
 	for _, p := range without([]netip.Prefix{b.PodCIDR}, b.spared()) {
 		all = append(all, route(p, pods))
 	}
+
 	// The kernel needs a route to a ClusterIP before it translates the destination. Packets that are not translated end on
 	// lo, which drops them.
 	services := netlink.Route{LinkIndex: loopbackIndex, Src: b.onHost.addr.AsSlice(), MTU: mtu, Priority: pods.Priority}
@@ -145,6 +150,7 @@ func (p passage) exprs() exprs {
 	if p.dst.IsValid() {
 		x = append(x, within(nfnl.DestinationOffset(p.dst.Addr()), nfnl.Equal, p.dst)...)
 	}
+
 	if p.tcpPort != 0 {
 		x = append(x, toTCPPort(p.tcpPort)...)
 	}
@@ -163,6 +169,7 @@ func (p passage) nft() string {
 	if p.src.Addr().Is6() || p.dst.Addr().Is6() {
 		ip = "ip6 "
 	}
+
 	var rule strings.Builder
 	for _, part := range []struct {
 		on   bool

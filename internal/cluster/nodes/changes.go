@@ -51,6 +51,7 @@ func watchChanges(ns netns.NS, concerns func(dst netip.Prefix) bool) (*changes, 
 	if err != nil {
 		return nil, fmt.Errorf("watch the network of this machine: %w", err)
 	}
+
 	c := &changes{arrived: wake.New(), socket: socket}
 	c.reading.Go(func() {
 		buf := make([]byte, 32<<10)
@@ -59,6 +60,7 @@ func watchChanges(ns netns.NS, concerns func(dst netip.Prefix) bool) (*changes, 
 			if errors.Is(err, os.ErrClosed) {
 				return
 			}
+
 			changed := allChanged // unless the events can be read; the kernel reports lost ones by an error
 			if messages, failed := syscall.ParseNetlinkMessage(buf[:n]); err == nil && failed == nil {
 				changed = 0
@@ -66,6 +68,7 @@ func watchChanges(ns netns.NS, concerns func(dst netip.Prefix) bool) (*changes, 
 					changed |= classify(m, concerns)
 				}
 			}
+
 			if changed != 0 {
 				c.pending.Or(uint32(changed))
 				c.arrived.Notify()

@@ -22,6 +22,7 @@ func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 	slices.SortStableFunc(routes, func(a, b netlink.Route) int {
 		return comparePrefixes(prefixOf(a.Dst), prefixOf(b.Dst))
 	})
+
 	last := map[way]netip.Prefix{}
 	covered := map[way]float64{}
 	nested := make([]bool, len(routes))
@@ -33,6 +34,7 @@ func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 			covered[w] += shareOfInternet(dst)
 		}
 	}
+
 	for i, r := range routes {
 		const widestPrivate = 7 // fc00::/7
 		bits := prefixOf(r.Dst).Bits()

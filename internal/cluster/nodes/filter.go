@@ -42,6 +42,7 @@ func (h *host) setTables(before []sysctlChange, outside []string) error {
 		b.clampMSS(t)
 		t.chain("postrouting", "nat", nfnl.Postrouting, nfnl.PrioritySNAT, b.masquerade()...)
 	}
+
 	err := h.commit(batch)
 	h.moved = h.moved && err != nil
 	return err
@@ -72,6 +73,7 @@ func (b border) filter(t table, forwarded bool, outside []string) {
 			rules = append(rules, p.exprs())
 		}
 	}
+
 	if b.onHost == nil && !b.lanAccess { // a Host node serves its whole network
 		rules = append(rules, all(throughLink(nfnl.MetaOIFName, nfnl.Equal, b.link), drop()))
 		t.chain("input", "filter", nfnl.Input, 0,
@@ -80,6 +82,7 @@ func (b border) filter(t table, forwarded bool, outside []string) {
 			all(throughLink(nfnl.MetaIIFName, nfnl.Equal, "lo"), accept()),
 			all(within(nfnl.DestinationOffset(b.HostAddr), nfnl.Equal, single(b.HostAddr)), drop()))
 	}
+
 	if !forwarded {
 		t.setOfNames(guestSet, guestKinds)
 		rules = append(rules, betweenNetworks(outside)...)
@@ -96,7 +99,8 @@ func (b border) masquerade() []exprs {
 			within(nfnl.DestinationOffset(pods.Addr()), nfnl.NotEqual, pods), masquerade)}
 	}
 	return []exprs{
-		all(within(nfnl.SourceOffset(b.HostAddr), nfnl.Equal, b.NodeCIDR), throughLink(nfnl.MetaOIFName, nfnl.NotEqual, b.link),
+		all(within(nfnl.SourceOffset(b.HostAddr), nfnl.Equal, b.NodeCIDR),
+			throughLink(nfnl.MetaOIFName, nfnl.NotEqual, b.link),
 			masquerade),
 		// A rule of the host's owner may send connections back into the cluster. Their answers have to come through the
 		// host.
@@ -109,6 +113,7 @@ func betweenNetworks(outside []string) (rules []exprs) {
 	for _, name := range outside { // with br_netfilter, frames within a bridge come here too
 		rules = append(rules, passage{in: name, out: name}.exprs())
 	}
+
 	// Other instances filter the packets of their own links.
 	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} {
 		rules = append(rules, all(throughLinks(nfnl.MetaIIFName, prefix), accept()))
@@ -120,6 +125,7 @@ func betweenNetworks(outside []string) (rules []exprs) {
 	for _, prefix := range dockerBridgePrefixes {
 		rules = append(rules, all(throughLinks(nfnl.MetaIIFName, prefix), fromGuest, accept()))
 	}
+
 	untranslated := nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal)
 	for _, prefix := range dockerBridgePrefixes {
 		rules = append(rules, all(throughLinks(nfnl.MetaOIFName, prefix), untranslated, drop()))
@@ -147,20 +153,24 @@ func outsideLinks(host *space) (names []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	routes, err := host.routesBy(&netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, err
 	}
+
 	outside := map[int]bool{}
 	defaults, _ := splitDefaults(routes)
 	for _, r := range defaults {
 		outside[r.LinkIndex] = true
 	}
+
 	for _, l := range links {
 		if !slices.Contains([]string{"veth", "tun", "dummy"}, kindOf(l)) { // these kinds connect guests to a bridge
 			outside[l.Attrs().MasterIndex] = true
 		}
 	}
+
 	for _, l := range links {
 		if outside[l.Attrs().Index] && slices.Contains(guestKinds, kindOf(l)) {
 			names = append(names, l.Attrs().Name)

@@ -52,6 +52,7 @@ func (w firewall) openings() (all []opening, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		forward := forwardChain
 		if hasChain(chains, dockerChain) && hasChain(chains, forwardChain) {
 			rules, err := w.nft.Rules(b.nft(), filterTable, forwardChain)
@@ -62,6 +63,7 @@ func (w firewall) openings() (all []opening, err error) {
 				forward = dockerChain
 			}
 		}
+
 		for _, o := range []opening{{b.nft(), forward, b.forwarded()}, {b.nft(), inputChain, b.received()},
 			{b.nft(), outputChain, b.passagesAt(nfnl.Output)}} {
 			// Most firewalls let the host send everything, and need no rule for that.
@@ -93,10 +95,12 @@ func (w firewall) insertRules() error {
 	if err != nil {
 		return err
 	}
+
 	b := nfnl.NewBatch()
 	if err := w.deleteRules(b); err != nil {
 		return err
 	}
+
 	for _, o := range openings {
 		for _, p := range slices.Backward(o.passages) {
 			b.InsertRule(nfnl.Rule{
@@ -108,6 +112,7 @@ func (w firewall) insertRules() error {
 			})
 		}
 	}
+
 	if err := w.nft.Commit(b); err != nil {
 		return fmt.Errorf("let the nodes through the host's firewall: %w", err)
 	}
@@ -121,6 +126,7 @@ func (w firewall) repair() error {
 	if err != nil {
 		return err
 	}
+
 	for _, o := range openings {
 		rules, err := w.nft.Rules(o.family, filterTable, o.chain)
 		if err != nil {
@@ -180,11 +186,13 @@ func (w firewall) notices() (notices []Notice, err error) {
 	for _, b := range w.borders {
 		families = append(families, b.nft())
 	}
+
 	for _, family := range append(families, nfnl.Inet) {
 		tables, err := w.nft.Tables(family)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, t := range tables {
 			if isKnown(t) || (isFirewalld(t.Name) && !rejects) {
 				continue

@@ -32,6 +32,7 @@ func openFirewalld(c Config) string {
 		}
 		return firewallCmd(trust)
 	}
+
 	changes := []string{trust + " --add-interface=" + link}
 	if c.LANAccess { // only a policy lets packets pass from one zone to another
 		policy := "--policy=" + link

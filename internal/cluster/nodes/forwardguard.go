@@ -154,6 +154,7 @@ func (f forwarding) readGuard(ipv6 bool) (original originalState, found bool, er
 	if err != nil {
 		return original, false, err
 	}
+
 	for _, rule := range rules {
 		original.sysctls = append(original.sysctls, decodeBefore(rule.Comment)...)
 	}
@@ -183,6 +184,7 @@ func (f forwarding) adoptGuard(j *journal, ipv6 bool) error {
 	if err != nil {
 		return err
 	}
+
 	if on { // otherwise the user has turned it off, and the guard is outdated
 		if err := j.record(func() { j.GuestLinks = original.links }); err != nil {
 			return err

@@ -61,10 +61,12 @@ func (f forwarding) recordOriginal(j *journal, borders []border, outside []strin
 		}
 		sysctls = append(sysctls, before...)
 	}
+
 	links, err := guestLinks(f.space, outside)
 	if err != nil {
 		return err
 	}
+
 	return j.record(func() {
 		j.Sysctls = sysctls
 		j.GuestLinks = links
@@ -78,6 +80,7 @@ func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error
 	if err != nil {
 		return nil, err
 	}
+
 	for _, t := range others {
 		if recorded := decodeBefore(t.Comment); len(recorded) > 0 {
 			return recorded, nil
@@ -131,10 +134,12 @@ func observeForwarding(ipv6 bool, own string) ([]sysctlChange, error) {
 		forwarding = forwarding6
 		conf = "net/ipv6/conf/"
 	}
+
 	now, err := readSysctl(forwarding)
 	if err != nil || now == "1" {
 		return nil, err
 	}
+
 	before := []sysctlChange{{forwarding, now, "1"}}
 	record := func(link, name, otherThan, ours string) {
 		if v, err := readSysctl(conf + link + "/" + name); err == nil && v != otherThan {
@@ -144,10 +149,12 @@ func observeForwarding(ipv6 bool, own string) ([]sysctlChange, error) {
 	if !ipv6 {
 		record("all", "accept_redirects", "1", "")
 	}
+
 	links, err := filepath.Glob("/proc/sys/" + conf + "*/forwarding")
 	if err != nil {
 		return nil, err
 	}
+
 	for _, file := range links {
 		link := path.Base(path.Dir(file))
 		if link == own {
@@ -196,6 +203,7 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	guests, outside, err := f.guests(ipv6)
 	if err != nil {
 		return nil, err
@@ -211,6 +219,7 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 			return nil, err
 		}
 	}
+
 	others, err := f.otherInstances(ipv6)
 	if err != nil || len(others) > 0 {
 		return nil, err
@@ -244,6 +253,7 @@ func putBack(changes []sysctlChange) error {
 		case changedSince:
 			continue
 		}
+
 		if err := (sysctl{name: s.Name, value: s.Before}).set(); err != nil {
 			return err
 		}

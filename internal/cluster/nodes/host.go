@@ -51,6 +51,7 @@ func (h *host) guard(j *journal) (err error) {
 	if err := h.forwarding().recordOriginal(j, h.borders, h.outside); err != nil {
 		return err
 	}
+
 	h.before = j.Sysctls
 	if err := h.setTables(h.before, h.outside); err != nil {
 		return fmt.Errorf("this machine does not forward for the cluster, because strangers cannot be kept out: %w", err)
@@ -71,6 +72,7 @@ func (h *host) join(ctx context.Context, l *lan) error {
 	if err != nil {
 		return err
 	}
+
 	port, err := l.link(hostPort)
 	if err != nil {
 		return err
@@ -78,19 +80,23 @@ func (h *host) join(ctx context.Context, l *lan) error {
 	if have != nil && have.Attrs().Alias != owner(h.instance) && port == nil { // with a port, a crash has left it unmarked
 		return fmt.Errorf("link %s does not belong to instance %s; remove it, or choose another --name", name, h.instance)
 	}
+
 	link, err := l.plug(ctx, hostPort, h.space, name, h.borders[0].HostAddr, true)
 	if err != nil {
 		return err
 	}
+
 	if link.Attrs().Alias != owner(h.instance) {
 		if err := h.LinkSetAlias(link, owner(h.instance)); err != nil {
 			return fmt.Errorf("mark %s: %w", name, err)
 		}
 	}
+
 	addrs, err := h.addresses(link) // those that the user has added stay
 	if err != nil {
 		return err
 	}
+
 	for _, b := range h.borders {
 		if own := b.hostPrefix(); !slices.Contains(addrs, own) {
 			addrs = append(addrs, own)
@@ -101,9 +107,11 @@ func (h *host) join(ctx context.Context, l *lan) error {
 			}
 		}
 	}
+
 	if err := h.setAddresses(link, addrs); err != nil {
 		return err
 	}
+
 	for _, b := range h.borders {
 		err = errors.Join(err, h.restoreConnected(link, b.hostPrefix()))
 	}
@@ -210,14 +218,17 @@ func (h *host) repairFilter() error {
 	if err := h.readAddrs(); err != nil {
 		return err
 	}
+
 	filtered, err := h.hasTables()
 	if err != nil || (filtered && !h.moved && slices.Equal(outside, h.outside)) {
 		return err
 	}
+
 	h.log.Info("recreating the packet filter of the host", "existed", filtered, "uplinks", outside)
 	if err := h.setTables(h.before, outside); err != nil {
 		return err
 	}
+
 	h.outside = outside
 	return nil
 }

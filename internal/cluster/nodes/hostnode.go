@@ -38,10 +38,12 @@ func (h *host) checkOtherCluster(own DataPath, j *journal) error {
 	if link != nil {
 		return fmt.Errorf("%w: kube-proxy has made the link %s; %s", ErrOtherCluster, kubeProxyLink, stop)
 	}
+
 	all, err := tables(h.nft)
 	if err != nil {
 		return err
 	}
+
 	for _, t := range all {
 		switch {
 		case t.Name == kubeProxyTable:
@@ -52,6 +54,7 @@ func (h *host) checkOtherCluster(own DataPath, j *journal) error {
 				ErrOtherCluster, t.Family, t.Name)
 		}
 	}
+
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		chains, err := h.nft.Chains(family, "nat")
 		if err != nil {
@@ -82,6 +85,7 @@ func (h *host) setConntrack(j *journal) error {
 	if err != nil {
 		return err
 	}
+
 	err = j.record(func() {
 		if len(j.Conntrack) == 0 { // only the first call knows the original values
 			j.Conntrack = before

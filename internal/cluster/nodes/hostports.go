@@ -61,6 +61,7 @@ func (m *portMap) set(link string, pod []netip.Prefix, ports []PortMapping) erro
 	if err := m.repair(); err != nil {
 		return err
 	}
+
 	b := nfnl.NewBatch()
 	changed := slices.Clone(ports)
 	next := m.known
@@ -75,9 +76,11 @@ func (m *portMap) set(link string, pod []netip.Prefix, ports []PortMapping) erro
 		}
 		next[i] = t.replace(b, old, link, to, ports)
 	}
+
 	if err := m.commit(b); err != nil {
 		return fmt.Errorf("map ports: %w", err)
 	}
+
 	m.used = true
 	m.known = next
 	return m.forgetFlows(changed)
@@ -97,6 +100,7 @@ func (m *portMap) repair() error {
 		if err != nil {
 			return err
 		}
+
 		rules, err := m.nft.Rules(t.Family, t.Name, "")
 		if err != nil {
 			return err
@@ -104,12 +108,14 @@ func (m *portMap) repair() error {
 		if t.own, err = m.ownAddrs(t.Family); err != nil {
 			return err
 		}
+
 		own[i] = t.own
 		m.used = m.used || len(rules) > 0
 		if m.used && (len(rules) == 0 || fingerprint(rules) != m.written[i] || !slices.Equal(t.own.list, m.own[i].list)) {
 			t.addRules(b)
 			rewritten = append(rewritten, i)
 		}
+
 		for set, elements := range m.known[i] {
 			for _, e := range elements {
 				if slices.ContainsFunc(have[set], func(h nfnl.Element) bool { return slices.Equal(h.Key, e.Key) }) {
@@ -126,9 +132,11 @@ func (m *portMap) repair() error {
 		}
 		next[i] = have
 	}
+
 	if err := m.commit(b); err != nil {
 		return fmt.Errorf("restore mapped ports: %w", err)
 	}
+
 	m.known = next
 	m.own = own
 	for _, i := range rewritten {
@@ -147,6 +155,7 @@ func (m *portMap) load() error {
 		if err != nil {
 			return err
 		}
+
 		for set, elements := range old {
 			for _, e := range elements {
 				m.used = true
@@ -160,6 +169,7 @@ func (m *portMap) load() error {
 			}
 		}
 	}
+
 	if err := m.commit(b); err != nil {
 		return err
 	}
@@ -215,12 +225,14 @@ func (t portTable) replace(b *nfnl.Batch, old map[string][]nfnl.Element, link st
 			wanted[portsSet] = append(wanted[portsSet], nfnl.Element{Key: key, Data: append(target, 0, 0), Comment: link})
 		}
 	}
+
 	if len(ports) > 0 {
 		wanted[ownSet] = []nfnl.Element{{Key: append(pod.AsSlice(), pod.AsSlice()...), Comment: link}}
 	}
 	if t.listsSources() && pod.IsValid() {
 		wanted[sourcesSet] = []nfnl.Element{sourceElement(link, pod)}
 	}
+
 	for set, elements := range old {
 		for _, e := range elements {
 			taken := slices.ContainsFunc(wanted[set], func(w nfnl.Element) bool { return slices.Equal(w.Key, e.Key) })
@@ -231,6 +243,7 @@ func (t portTable) replace(b *nfnl.Batch, old map[string][]nfnl.Element, link st
 			}
 		}
 	}
+
 	for set, elements := range wanted {
 		b.AddElements(t.Family, t.Name, set, elements...)
 		next[set] = append(next[set], elements...)
@@ -280,14 +293,17 @@ func (t portTable) addRules(b *nfnl.Batch) {
 		DataType: nfnl.Concat(kind, nfnl.TypePort),
 		DataLen:  length + 4,
 	})
+
 	made.set(nfnl.Set{Name: ownSet, KeyType: nfnl.Concat(kind, kind), KeyLen: 2 * length})
 	target := nfnl.R(words + 2)
+
 	// A hostIP may belong to another machine. Packets to that machine must not be translated.
 	toPod := t.own.rules(exprs{
 		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(words)), nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(words+1)),
 		nfnl.LookupMap(portsSet, nfnl.R(0), target), nfnl.Counter(), nfnl.DNAT(t.Family, target, nfnl.R(2*words+2)),
 	})
+
 	made.chain("prerouting", "nat", nfnl.Prerouting, portsPriority, toPod...)
 	made.chain("output", "nat", nfnl.Output, portsPriority, toPod...)
 	asNode := exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))}
@@ -295,6 +311,7 @@ func (t portTable) addRules(b *nfnl.Batch) {
 		nfnl.Payload(nfnl.NetworkHeader, nfnl.SourceOffset(addr), length, nfnl.R(0)),
 		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(words)), nfnl.Lookup(ownSet, nfnl.R(0)),
 	}
+
 	rules := []exprs{all(toItself, asNode)}
 	guard := t.sourceRules(made)
 	if addr.Is4() {
@@ -306,6 +323,7 @@ func (t portTable) addRules(b *nfnl.Batch) {
 		guard = append(guard, all(within(nfnl.DestinationOffset(addr), nfnl.Equal, loopback),
 			throughLink(nfnl.MetaIIFName, nfnl.NotEqual, "lo"), drop()))
 	}
+
 	made.chain("guard", "filter", nfnl.Prerouting, rawPriority, guard...)
 	made.chain("postrouting", "nat", nfnl.Postrouting, egressPriority, rules...)
 }
@@ -321,6 +339,7 @@ func (m *portMap) forgetFlows(ports []PortMapping) (err error) {
 		if !slices.ContainsFunc(ports, func(p PortMapping) bool { return p.Protocol == protocol }) {
 			continue
 		}
+
 		for _, addr := range m.addrs {
 			var old []nfnl.Flow
 			err = errors.Join(err, m.nft.Flows(nfnl.FamilyOf(addr), protocol, func(flow nfnl.Flow) {
@@ -333,6 +352,7 @@ func (m *portMap) forgetFlows(ports []PortMapping) (err error) {
 			}
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("forget flows to mapped ports in %s: %w", m.ns, err)
 	}

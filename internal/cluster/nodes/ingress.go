@@ -48,14 +48,17 @@ func (in *ingressPorts) findBlocked(h *host) func(context.Context) ([]HostProble
 			if b.onHost == nil || in.IngressExposure == (IngressExposure{}) {
 				continue
 			}
+
 			lan, err := h.linkWith(b.onHost.addr)
 			if err != nil || lan == nil {
 				return found, err
 			}
+
 			chains, err := h.foreignChains(b)
 			if err != nil {
 				return nil, err
 			}
+
 			for _, ch := range slices.DeleteFunc(chains, func(ch nfnl.Chain) bool { return ch.Hook != nfnl.Input }) {
 				if f, err := in.blockedBy(h.nft, b, ch, idOf(lan)); err != nil {
 					return nil, err
@@ -85,6 +88,7 @@ func (in IngressExposure) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, la
 			Protocol: unix.IPPROTO_TCP,
 			Port:     port,
 		}
+
 		e := ruleeval.NewEvaluator(conn, b.nft(), ch, p)
 		at, err := e.DropsAt(ch)
 		if at != "" {
@@ -97,14 +101,17 @@ func (in IngressExposure) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, la
 				at, err = ruleeval.NewEvaluator(conn, b.nft(), ch, p).DropsAt(ch)
 			}
 		}
+
 		if err != nil {
 			return HostProblem{}, err
 		}
 		broken = broken && at != ""
 	}
+
 	if place == "" {
 		return HostProblem{}, nil
 	}
+
 	advice, cure := openPorts(b, ch, passed, names, passages)
 	problem := "other machines do not reach Ingresses at port " + strings.Join(names, " and ") + " of this machine"
 	return HostProblem{Broken: broken, Text: blockingText(place, ch, problem, advice, cure)}, nil

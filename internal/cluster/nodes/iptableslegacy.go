@@ -107,6 +107,7 @@ func (l legacy) open(ctx context.Context, b border, anew bool) (found []HostProb
 	if err != nil || rules == nil {
 		return nil, err
 	}
+
 	var lines []string
 	for _, o := range []opening{{chain: forwardChain, passages: b.forwarded()},
 		{chain: inputChain, passages: b.received()}, {chain: outputChain, passages: b.passagesAt(nfnl.Output)}} {
@@ -134,11 +135,13 @@ func (l legacy) findBlocking(b border, chain string, rules []string) []HostProbl
 	if b.onHost != nil {
 		way |= PodsToPods
 	}
+
 	if chain == inputChain {
 		hook = nfnl.Input
 		way = PodsToHost
 		problem = "pods do not reach the API"
 	}
+
 	cluster := b.passagesAt(hook)
 	for _, r := range rules {
 		rule, ok := strings.CutPrefix(r, "-A "+chain+" ")
@@ -149,6 +152,7 @@ func (l legacy) findBlocking(b border, chain string, rules []string) []HostProbl
 		if target != "DROP" && !strings.HasPrefix(target, "REJECT") {
 			break // it may accept
 		}
+
 		if match == "" || match+"-j ACCEPT" == cluster[0].iptables() {
 			cure := commands(cluster, l.command()+" -I "+chain+" ", passage.iptables)
 			return []HostProblem{{

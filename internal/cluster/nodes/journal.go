@@ -43,6 +43,7 @@ func openJournal(stateDir string) (*journal, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read boot id: %w", err)
 	}
+
 	now := strings.TrimSpace(string(boot))
 	j := &journal{path: filepath.Join(stateDir, "network.json")}
 	b, err := os.ReadFile(j.path)

@@ -47,6 +47,7 @@ func (l *lan) makeBridge(addr netip.Addr) (err error) {
 	if l.bridge, err = l.link(bridgeLink); err != nil {
 		return err
 	}
+
 	if l.bridge == nil {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name = bridgeLink
@@ -70,23 +71,28 @@ func (l *lan) plug(ctx context.Context, port string, to *space, name string, add
 	if err != nil {
 		return nil, err
 	}
+
 	if near.Attrs().MasterIndex != l.bridge.Attrs().Index {
 		if err := l.LinkSetMaster(near, l.bridge); err != nil {
 			return nil, fmt.Errorf("add %s to the bridge: %w", port, err)
 		}
 	}
+
 	if err := to.setLink(far, hardwareAddr(addr)); err != nil {
 		return nil, err
 	}
+
 	if !linked {
 		if err := l.LinkSetDown(near); err != nil {
 			return nil, fmt.Errorf("take %s down in %s: %w", port, l.ns, err)
 		}
 		return far, nil
 	}
+
 	if err := l.setLink(near, nil); err != nil {
 		return nil, err
 	}
+
 	l.settle(ctx, near)
 	to.settle(ctx, far)
 	return far, nil

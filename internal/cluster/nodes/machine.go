@@ -63,9 +63,11 @@ func (s *space) defaultRoutes(ipv6 bool) (all []defaultRoute, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("list routes in %s: %w", s.ns, err)
 	}
+
 	routes = slices.DeleteFunc(routes, func(r netlink.Route) bool {
 		return r.Type != unix.RTN_UNICAST || (r.Dst != nil && prefixOf(r.Dst).Bits() > 0)
 	})
+
 	slices.SortStableFunc(routes, func(a, b netlink.Route) int { return a.Priority - b.Priority })
 	for _, r := range routes {
 		source, _ := netip.AddrFromSlice(r.Src)
@@ -76,6 +78,7 @@ func (s *space) defaultRoutes(ipv6 bool) (all []defaultRoute, err error) {
 				hops = append(hops, *h)
 			}
 		}
+
 		for _, h := range hops {
 			link, err := s.LinkByIndex(h.LinkIndex)
 			if err != nil {
@@ -94,15 +97,18 @@ func (s *space) viewMachine(ipv6 bool) (m machineView, err error) {
 	if m.ways, err = s.defaultRoutes(ipv6); err != nil {
 		return m, err
 	}
+
 	links, err := s.links()
 	if err != nil {
 		return m, err
 	}
+
 	for _, l := range links {
 		a := l.Attrs()
 		if a.Flags&net.FlagLoopback != 0 || len(a.HardwareAddr) != 6 || strings.HasPrefix(a.Alias, owner("")) {
 			continue
 		}
+
 		guest := isGuest(l, links, m.ways)
 		if !guest && a.MasterIndex == 0 {
 			m.cards = append(m.cards, a.Name)
@@ -110,21 +116,25 @@ func (s *space) viewMachine(ipv6 bool) (m machineView, err error) {
 		if a.Flags&net.FlagUp == 0 {
 			continue
 		}
+
 		addrs, err := netns.RetryDump(func() ([]netlink.Addr, error) { return s.AddrList(l, netlinkFamily(ipv6)) })
 		if err != nil {
 			return m, fmt.Errorf("list addresses of %s in %s: %w", a.Name, s.ns, err)
 		}
+
 		for _, have := range addrs {
 			const passing = unix.IFA_F_TEMPORARY | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
 			if have.Scope != unix.RT_SCOPE_UNIVERSE || (ipv6 && have.Flags&passing != 0) {
 				continue
 			}
+
 			n := MachineNetwork{
 				Interface: a.Name,
 				Addr:      prefixOf(have.IPNet),
 				IsVirtual: guest,
 				spare:     have.IP.IsLinkLocalUnicast() || (ipv6 && have.Flags&unix.IFA_F_DEPRECATED != 0),
 			}
+
 			for _, way := range m.ways {
 				if way.link == a.Name && way.gateway.IsValid() && n.Addr.Masked().Contains(way.gateway) {
 					n.Routers = append(n.Routers, way.gateway)
@@ -160,6 +170,7 @@ func WatchMachine(ctx context.Context, changed func()) error {
 		return err
 	}
 	defer events.close()
+
 	for {
 		changed()
 		select {

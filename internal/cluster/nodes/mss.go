@@ -23,6 +23,7 @@ func (b border) clampMSS(t table) {
 	store = append(store, number(unix.NFTA_EXTHDR_LEN, 2)...)
 	store = append(store, number(unix.NFTA_EXTHDR_OP, unix.NFT_EXTHDR_OP_TCPOPT)...)
 	store = append(store, number(sourceRegister, uint32(nfnl.R(0)))...)
+
 	// As nft does, swap the bytes: the kernel loads the size in the machine's order.
 	swap := append(number(unix.NFTA_BYTEORDER_SREG, uint32(nfnl.R(0))),
 		number(unix.NFTA_BYTEORDER_DREG, uint32(nfnl.R(0)))...)
@@ -35,6 +36,7 @@ func (b border) clampMSS(t table) {
 		nfnl.Bitwise(nfnl.R(0), nfnl.R(0), []byte{syn}, []byte{0}), nfnl.Cmp(nfnl.NotEqual, nfnl.R(0), []byte{0}),
 		{Name: "rt", Data: load}, {Name: "byteorder", Data: swap}, {Name: "exthdr", Data: store},
 	}
+
 	var rules []exprs
 	for _, end := range []nfnl.MetaKey{nfnl.MetaIIFName, nfnl.MetaOIFName} {
 		ours := throughLink(end, nfnl.Equal, b.link)

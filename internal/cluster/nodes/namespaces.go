@@ -36,6 +36,7 @@ func (n namespaces) make(name string) (*space, error) {
 				filepath.Base(path), n.instance)
 		}
 	}
+
 	err := n.record(func() {
 		if !slices.Contains(n.Netns, path) {
 			n.Netns = append(n.Netns, path)
@@ -44,6 +45,7 @@ func (n namespaces) make(name string) (*space, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if !isNetns(path) {
 		if err := netns.Delete(path); err != nil { // a file without a namespace, left by a crash
 			return nil, err
@@ -52,6 +54,7 @@ func (n namespaces) make(name string) (*space, error) {
 			return nil, err
 		}
 	}
+
 	s, err := openWithTables(netns.FromPath(path))
 	if err != nil {
 		return nil, err
@@ -108,6 +111,7 @@ func (n namespaces) all() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, path := range found {
 		if slices.Contains(paths, path) || !isNetns(path) {
 			continue
@@ -148,11 +152,13 @@ func deleteNetns(path string) error {
 	if !isNetns(path) {
 		return netns.Delete(path)
 	}
+
 	s, err := openSpace(netns.FromPath(path))
 	if err != nil {
 		return err
 	}
 	defer s.Close()
+
 	links, err := s.links()
 	for _, l := range links {
 		if l.Attrs().Index != loopbackIndex {

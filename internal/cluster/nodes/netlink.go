@@ -114,11 +114,13 @@ func (s *space) setLink(l netlink.Link, mac net.HardwareAddr) error {
 			return fmt.Errorf("set hardware address of %s in %s: %w", have.Name, s.ns, err)
 		}
 	}
+
 	if have.MTU != mtu {
 		if err := s.LinkSetMTU(l, mtu); err != nil {
 			return fmt.Errorf("set MTU of %s in %s: %w", have.Name, s.ns, err)
 		}
 	}
+
 	if have.Flags&net.FlagUp == 0 {
 		if err := s.LinkSetUp(l); err != nil {
 			return fmt.Errorf("bring up %s in %s: %w", have.Name, s.ns, err)
@@ -165,6 +167,7 @@ func (s *space) setAddresses(l netlink.Link, wanted []netip.Prefix) error {
 	if err != nil {
 		return err
 	}
+
 	for _, p := range have {
 		if slices.Contains(wanted, p) {
 			continue
@@ -173,6 +176,7 @@ func (s *space) setAddresses(l netlink.Link, wanted []netip.Prefix) error {
 			return fmt.Errorf("delete address %s of %s in %s: %w", p, name, s.ns, err)
 		}
 	}
+
 	for _, p := range wanted {
 		if slices.Contains(have, p) {
 			continue
@@ -216,6 +220,7 @@ func (s *space) restoreConnected(l netlink.Link, addr netip.Prefix) error {
 		r.Scope = netlink.SCOPE_LINK
 		r.Priority = 0
 	}
+
 	if err := s.RouteAppend(&r); err != nil && !errors.Is(err, unix.EEXIST) {
 		return fmt.Errorf("add the route to %s on %s in %s: %w", addr.Masked(), l.Attrs().Name, s.ns, err)
 	}
@@ -228,6 +233,7 @@ func (s *space) setRoutes(wanted []netlink.Route, belongs func(netlink.Route) bo
 	if err != nil {
 		return err
 	}
+
 	for _, r := range have {
 		if !belongs(r) || slices.ContainsFunc(wanted, func(w netlink.Route) bool { return sameRoute(w, r) }) {
 			continue
@@ -236,6 +242,7 @@ func (s *space) setRoutes(wanted []netlink.Route, belongs func(netlink.Route) bo
 			return fmt.Errorf("delete route %s in %s: %w", r, s.ns, err)
 		}
 	}
+
 	for _, w := range wanted {
 		if slices.ContainsFunc(have, func(r netlink.Route) bool { return sameRoute(w, r) }) {
 			continue

@@ -56,10 +56,12 @@ func (n *Network) up(ctx context.Context, c Config) error {
 	if err := checkRanges(n.host.space, c); err != nil {
 		return err
 	}
+
 	j, err := openJournal(c.StateDir)
 	if err != nil {
 		return err
 	}
+
 	var kept []string // paths of namespaces
 	if c.onHost() {
 		if err := n.host.checkOtherCluster(c.DataPath, j); err != nil {
@@ -74,10 +76,12 @@ func (n *Network) up(ctx context.Context, c Config) error {
 			kept = append(kept, NetnsPath(c.Name, n.Name))
 		}
 	}
+
 	own := namespaces{c.Name, j}
 	if err := own.deleteBut(ctx, kept...); err != nil {
 		return err
 	}
+
 	err = j.record(func() {
 		j.Netns = slices.DeleteFunc(j.Netns, func(path string) bool { return !slices.Contains(kept, path) })
 	})
@@ -90,6 +94,7 @@ func (n *Network) up(ctx context.Context, c Config) error {
 	if err := n.host.guard(j); err != nil {
 		return err
 	}
+
 	if !c.onHost() {
 		if n.lan, err = makeLAN(own, n.host.parameters, c.Families[0].NodeCIDR.Addr()); err != nil {
 			return err
@@ -98,9 +103,11 @@ func (n *Network) up(ctx context.Context, c Config) error {
 			return err
 		}
 	}
+
 	if n.Notices, err = n.host.forward(); err != nil {
 		return err
 	}
+
 	for _, wanted := range c.Nodes {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -121,9 +128,11 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 	} else {
 		s, err = own.make(wanted.Name)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	made := newNode(wanted, s, n.host.parameters, c)
 	n.nodes[wanted.Name] = made
 	if wanted.IsHost { // the parameters exist, because the host's table tracks connections
@@ -131,6 +140,7 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 	} else {
 		err = made.repair(ctx, n.lan, c.Nodes)
 	}
+
 	if err != nil {
 		return err
 	}
@@ -151,6 +161,7 @@ func Delete(ctx context.Context, cfg Config) ([]Notice, error) {
 		return nil, err
 	}
 	defer host.Close()
+
 	j, err := openJournal(cfg.StateDir)
 	if err != nil {
 		return nil, err

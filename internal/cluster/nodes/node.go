@@ -52,6 +52,7 @@ func (n *node) repair(ctx context.Context, l *lan, all []Node) error {
 	if err := n.setAddresses(link, n.prefixes()); err != nil {
 		return err
 	}
+
 	isStatic := func(r netlink.Route) bool { return !isPodRoute(r) }
 	if err := n.setRoutes(n.staticRoutes(all, link.Attrs().Index), isStatic); err != nil {
 		return err
@@ -99,12 +100,14 @@ func (n *node) setEgress(nodes []Node) error {
 		for _, other := range nodes {
 			addrs = append(addrs, nfnl.Element{Key: other.Addrs[i].AsSlice()})
 		}
+
 		t := replaced(b, nfnl.Table{Family: f.nft(), Name: EgressTable})
 		t.set(nfnl.Set{Name: "nodes", KeyType: addrType(addr), KeyLen: length}, addrs...)
 		toNode := exprs{
 			nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
 			nfnl.Lookup("nodes", nfnl.R(0)), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept}),
 		}
+
 		outside := all(within(nfnl.SourceOffset(addr), nfnl.Equal, pods),
 			within(nfnl.DestinationOffset(addr), nfnl.NotEqual, f.PodCIDR),
 			exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))})

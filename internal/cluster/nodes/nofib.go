@@ -74,6 +74,7 @@ func (n *node) recallSources() error {
 	if i < 0 || !n.lacksFib(nfnl.IPv6) {
 		return nil
 	}
+
 	links, err := n.podLinks(i)
 	var all []nfnl.Element
 	for addr, index := range links {
@@ -81,6 +82,7 @@ func (n *node) recallSources() error {
 			all = append(all, sourceElement(link.Attrs().Name, addr))
 		}
 	}
+
 	n.ports.used = true
 	n.ports.known[i] = map[string][]nfnl.Element{sourcesSet: all}
 	return err
@@ -90,11 +92,13 @@ func (t portTable) sourceRules(made table) []exprs {
 	if !t.listsSources() {
 		return nil
 	}
+
 	made.set(nfnl.Set{
 		Name:    sourcesSet,
 		KeyType: nfnl.Concat(nfnl.TypeIfName, nfnl.TypeAddr6),
 		KeyLen:  nfnl.InterfaceNameSize + 16,
 	})
+
 	from := nfnl.SourceOffset(t.node)
 	return []exprs{
 		all(exprs{nfnl.Meta(nfnl.MetaIIFName, nfnl.R(0)), nfnl.Payload(nfnl.NetworkHeader, from, 16, nfnl.R(4)),

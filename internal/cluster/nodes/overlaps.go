@@ -15,10 +15,12 @@ func (n *Network) FindOverlaps(context.Context) ([]HostProblem, error) {
 	if err != nil || n.config.onHost() {
 		return found, err
 	}
+
 	link, err := n.host.link(HostLinkName(n.config.Name))
 	if link == nil {
 		return found, err
 	}
+
 	for _, node := range n.config.Nodes {
 		for _, a := range node.Addrs {
 			if way, err := n.host.RouteGet(a.AsSlice()); err != nil || way[0].LinkIndex != link.Attrs().Index {
@@ -45,6 +47,7 @@ func overlaps(host *space, c Config, added ...netip.Prefix) (found []HostProblem
 			break
 		}
 	}
+
 	for _, u := range uses {
 		if c.onHost() && u.address && contains(c.Nodes[0].PodCIDRs, u.prefix.Addr()) {
 			found = append(found, HostProblem{
@@ -55,6 +58,7 @@ func overlaps(host *space, c Config, added ...netip.Prefix) (found []HostProblem
 			})
 		}
 	}
+
 	for _, f := range c.Families {
 		for _, r := range f.ranges(c) {
 			if i := slices.IndexFunc(uses, func(u use) bool { return u.prefix.Overlaps(r.Range) }); i >= 0 {

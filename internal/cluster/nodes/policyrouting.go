@@ -54,6 +54,7 @@ func (h *host) setPolicy(ipv6 bool, ranges []netip.Prefix) error {
 	if err != nil {
 		return fmt.Errorf("list policy rules in %s: %w", h.ns, err)
 	}
+
 	first := mainPriority
 	for _, r := range rules {
 		// No rule can come before one with priority 0.
@@ -61,9 +62,11 @@ func (h *host) setPolicy(ipv6 bool, ranges []netip.Prefix) error {
 			first = min(first, r.Priority)
 		}
 	}
+
 	if first == mainPriority {
 		ranges = nil
 	}
+
 	var kept []netip.Prefix
 	for _, r := range rules {
 		if r.Protocol != uint8(routeProtocol) || r.SuppressIfgroup != metric(h.instance) {
@@ -75,6 +78,7 @@ func (h *host) setPolicy(ipv6 bool, ranges []netip.Prefix) error {
 			return fmt.Errorf("delete %s in %s: %w", r, h.ns, err)
 		}
 	}
+
 	for _, p := range ranges {
 		if slices.Contains(kept, p) {
 			continue

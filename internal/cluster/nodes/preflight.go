@@ -22,26 +22,32 @@ func Preflight(cfg Config) (PreflightResult, error) {
 		return PreflightResult{}, err
 	}
 	defer host.Close()
+
 	if err := checkRanges(host, cfg); err != nil {
 		return PreflightResult{}, err
 	}
+
 	var f PreflightResult
 	if f.Overlaps, err = overlaps(host, cfg); err != nil {
 		return PreflightResult{}, err
 	}
+
 	chains, err := host.nft.Chains(nfnl.IPv4, filterTable)
 	if err != nil {
 		return PreflightResult{}, err
 	}
+
 	for _, known := range []struct{ chain, name string }{{dockerChain, "Docker"}, {"ufw-before-forward", "ufw"},
 		{forwardChain, "iptables"}} {
 		if hasChain(chains, known.chain) {
 			f.OpenedFirewalls = append(f.OpenedFirewalls, known.name)
 		}
 	}
+
 	if f.Notices, err = closedToHost(host, cfg); err != nil {
 		return PreflightResult{}, err
 	}
+
 	forwarding, err := firewall{host, cfg.Name, newBorders(cfg)}.notices()
 	f.Notices = append(f.Notices, forwarding...)
 	return f, err

@@ -53,6 +53,7 @@ func (n *Network) probe(ctx context.Context) ([]HostProblem, error) {
 	if p.failures == nil {
 		p.failures = map[TrafficPath]int{}
 	}
+
 	p.last = time.Now()
 	p.found = nil
 	p.next++
@@ -60,11 +61,13 @@ func (n *Network) probe(ctx context.Context) ([]HostProblem, error) {
 		p.judge(PodsToHost, n.probeFromPod(ctx), "pods do not reach the API", n.host.suspects)
 		return p.found, nil
 	}
+
 	linked := n.linkedNodes()
 	if len(linked) == 0 {
 		clear(p.failures)
 		return nil, nil
 	}
+
 	node := linked[p.next%len(linked)]
 	b := n.host.borders[0]
 	p.judge(HostToNodes, n.reachNode(ctx, node), "this machine does not reach the nodes", n.host.suspects)
@@ -153,6 +156,7 @@ func tryTCP(ctx context.Context, from netns.NS, to netip.AddrPort) error {
 		return err
 	}
 	defer unix.Close(fd)
+
 	for step := 0; ctx.Err() == nil; {
 		if err := unix.Connect(fd, addr); !errors.Is(err, unix.EINPROGRESS) && !errors.Is(err, unix.EALREADY) {
 			return err
@@ -180,13 +184,16 @@ func (h *host) suspects() string {
 				ch.Name, ch.Family, ch.Table, b.cure(ch, 0)))
 		}
 	}
+
 	if len(named) > 0 {
 		return strings.Join(named, "; ")
 	}
+
 	from := "link " + b.link
 	if b.onHost != nil {
 		from = b.PodCIDR.String()
 	}
+
 	return fmt.Sprintf("a firewall rule or a route of this machine may be in the way: accept the packets of %s, "+
 		"and see `nft list ruleset`, `iptables-legacy -S` and `ip rule`", from)
 }

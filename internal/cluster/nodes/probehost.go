@@ -25,6 +25,7 @@ func (h *host) findDeadLinks(context.Context) (found []HostProblem, err error) {
 		if b.onHost == nil {
 			continue
 		}
+
 		link, err := h.linkWith(b.onHost.addr)
 		if err != nil {
 			return nil, err
@@ -32,12 +33,14 @@ func (h *host) findDeadLinks(context.Context) (found []HostProblem, err error) {
 		if link == nil || link.Attrs().RawFlags&unix.IFF_LOWER_UP != 0 {
 			continue
 		}
+
 		state := "has no carrier"
 		cure := "check its cable or wireless connection"
 		if link.Attrs().Flags&net.FlagUp == 0 {
 			state = "is down"
 			cure = "run: ip link set " + link.Attrs().Name + " up"
 		}
+
 		f := HostProblem{
 			Broken:       true,
 			BlockedPaths: LANToServices,
@@ -57,16 +60,19 @@ func (h *host) podNamespaces() (all []netns.NS, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	for line := range strings.Lines(string(mounts)) { // device mountpoint type
 		fields := strings.Fields(line)
 		if len(fields) < 3 || fields[2] != "nsfs" {
 			continue
 		}
+
 		file, err := os.Open(fields[1])
 		if err != nil {
 			continue // the pod has ended
 		}
+
 		id, err := h.GetNetNsIdByFd(int(file.Fd()))
 		file.Close()
 		if err == nil && id >= 0 && slices.ContainsFunc(links, func(l netlink.Link) bool {
@@ -86,15 +92,18 @@ func (n *Network) isPlainPod(ns netns.NS, b border) bool {
 		return false
 	}
 	defer pod.Close()
+
 	for _, family := range []nfnl.Family{b.nft(), nfnl.Inet} {
 		if tables, err := pod.nft.Tables(family); err != nil || len(tables) > 0 {
 			return false
 		}
 	}
+
 	routes, err := pod.RouteGet(b.onHost.addr.AsSlice())
 	if err != nil || len(routes) == 0 || !routes[0].Gw.Equal(b.gateway().AsSlice()) {
 		return false
 	}
+
 	addr, _ := netip.AddrFromSlice(routes[0].Src)
 	if denies := n.config.PolicyDenies; denies != nil && denies(addr.Unmap(), b.api()) {
 		return false
@@ -113,10 +122,12 @@ func (n *Network) probeFromPod(ctx context.Context) error {
 	if !p.pod.IsHost() && n.isPlainPod(p.pod, b) && p.tryAPI(ctx, p.pod, b) == nil {
 		return nil
 	}
+
 	p.pod = netns.NS{}
 	if link, err := n.host.linkWith(b.onHost.addr); err != nil || link == nil {
 		return nil // the node waits for its address, and says so
 	}
+
 	pods, _ := n.host.podNamespaces() // without a pod, there is no way to try
 	for i := range pods {
 		if pod := pods[(p.next+i)%len(pods)]; n.isPlainPod(pod, b) {

@@ -45,6 +45,7 @@ func (b border) guardRanges(t table) {
 			listed = append(listed, nfnl.Element{Key: a.AsSlice()})
 		}
 	}
+
 	addr := b.PodCIDR.Addr()
 	length := uint32(addr.BitLen() / 8)
 	t.set(nfnl.Set{Name: clusterIPSet, KeyType: addrType(addr), KeyLen: length}, listed...)
@@ -53,6 +54,7 @@ func (b border) guardRanges(t table) {
 	for _, p := range b.nodePods {
 		taken = append(taken, toRange(p))
 	}
+
 	if b.onHost != nil {
 		b.guardInside(t, taken)
 	} else {
@@ -68,15 +70,18 @@ func (b border) guardUplink(t table, taken []exprs) {
 	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} { // of any instance
 		rules = append(rules, all(throughLinks(nfnl.MetaOIFName, prefix), accept()))
 	}
+
 	for _, p := range b.spared() {
 		rules = append(rules, all(toRange(p), accept()))
 	}
+
 	// A reset ends a connection at once. ICMP errors are rate-limited, and reach the host's own sockets a second late.
 	reset := exprs{nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{unix.IPPROTO_TCP}),
 		nfnl.Counter(), nfnl.RejectReset()}
 	for _, to := range taken {
 		rules = append(rules, all(to, reset), all(to, b.unreachable()))
 	}
+
 	t.chain("ranges-output", "filter", nfnl.Output, 0, rules...)
 	for _, p := range append(b.serviceRanges(), b.PodCIDR) {
 		rules = append(rules, all(throughLink(nfnl.MetaIIFName, nfnl.Equal, b.link), toRange(p), b.unreachable()))
@@ -93,10 +98,12 @@ func (b border) guardInside(t table, taken []exprs) {
 		all(throughLink(nfnl.MetaIIFName, nfnl.Equal, "lo"), accept()),
 		all(throughLinks(nfnl.MetaIIFName, podLinkPrefix), accept()),
 	}
+
 	for _, a := range b.onHost.own {
 		toDNS := exprs{nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{0, 53})}
 		rules = append(rules, all(toRange(single(a)), toDNS, accept()), all(toRange(single(a)), drop()))
 	}
+
 	if spared := b.spared(); len(spared) > 0 {
 		for _, p := range spared {
 			rules = append(rules, b.onHost.addrs.rules(toRange(p), accept())...)
@@ -108,6 +115,7 @@ func (b border) guardInside(t table, taken []exprs) {
 			rules = append(rules, all(toRange(p), accept()))
 		}
 	}
+
 	for _, p := range append(b.serviceRanges(), b.PodCIDR) {
 		rules = append(rules, all(toRange(p), drop()))
 	}

@@ -60,6 +60,7 @@ func checkRanges(host *space, c Config) error {
 	if err != nil {
 		return err
 	}
+
 	for i, f := range c.Families {
 		if c.onHost() {
 			if addr := c.Nodes[0].Addrs[i]; !slices.ContainsFunc(uses, func(u use) bool { return u.prefix.Addr() == addr }) {
@@ -67,6 +68,7 @@ func checkRanges(host *space, c Config) error {
 					c.Nodes[0].Name)
 			}
 		}
+
 		for _, wanted := range f.ranges(c) {
 			// An established cluster cannot start only if the host has an address in the network of the nodes.
 			refused := func(u use) bool {
@@ -90,11 +92,13 @@ func (s *space) uses(c Config) (all []use, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	names := map[int]string{}
 	for _, l := range links {
 		if l.Attrs().Alias == owner(c.Name) {
 			continue
 		}
+
 		names[l.Attrs().Index] = l.Attrs().Name
 		addrs, err := s.addresses(l)
 		if err != nil {
@@ -103,19 +107,23 @@ func (s *space) uses(c Config) (all []use, err error) {
 		if l.Attrs().Index == loopbackIndex {
 			addrs = slices.DeleteFunc(addrs, func(p netip.Prefix) bool { return slices.Contains(c.DataPath.Addrs, p.Addr()) })
 		}
+
 		for _, p := range addrs {
 			all = append(all, use{prefix: p, user: fmt.Sprintf("link %s (%s)", l.Attrs().Name, p), address: true})
 		}
 	}
+
 	routes, err := s.routesBy(&netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, r := range routes {
 		if gateway, ok := netip.AddrFromSlice(r.Gw); ok && names[r.LinkIndex] != "" {
 			all = append(all, use{gateway: gateway.Unmap()})
 		}
 	}
+
 	_, routes = splitDefaults(routes)
 	for _, r := range routes {
 		name, theirs := names[r.LinkIndex]

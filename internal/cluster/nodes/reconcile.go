@@ -109,8 +109,10 @@ func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
 		return err
 	}
 	defer events.close()
+
 	tick := time.NewTicker(keepInterval)
 	defer tick.Stop()
+
 	var reported []HostProblem
 	for changed := allChanged; ; {
 		began := time.Now()
@@ -119,6 +121,7 @@ func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
 			report(now)
 			reported = now
 		}
+
 		// A pass over a huge routing table or firewall is slow. The rest keeps events from repeating it at once.
 		_ = wake.Sleep(ctx, min(9*time.Since(began), maxRest))
 		select {
@@ -152,6 +155,7 @@ func (n *Network) reconcile(ctx context.Context, changed change) {
 	k := &n.keeper
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if generation, err := n.host.nft.Generation(); err != nil || generation != k.generation {
 		k.generation = generation
 		changed = changed | rulesetChanged
@@ -159,10 +163,12 @@ func (n *Network) reconcile(ctx context.Context, changed change) {
 	if k.ingress.refresh() { // the same rules now meet other packets
 		changed |= rulesetChanged
 	}
+
 	steps := n.steps()
 	if k.results == nil {
 		k.results = make([]stepResult, len(steps))
 	}
+
 	var all []HostProblem
 	for i, s := range steps {
 		if ctx.Err() != nil {
@@ -179,13 +185,16 @@ func (n *Network) reconcile(ctx context.Context, changed change) {
 			}
 		}
 	}
+
 	for _, f := range all {
 		if !slices.Contains(k.findings, f) {
 			n.host.log.Warn("found a problem on the host", "problem", f.Text)
 		}
 	}
+
 	k.findingsMu.Lock()
 	defer k.findingsMu.Unlock()
+
 	k.findings = all
 }
 

@@ -42,13 +42,16 @@ func (h *host) forwardAgain(now []sysctlChange) error {
 			now = append(now, old)
 		}
 	}
+
 	if err := h.journal.record(func() { h.journal.Sysctls = now }); err != nil {
 		return err
 	}
+
 	h.before = now
 	if err := h.setTables(h.before, h.outside); err != nil {
 		return err
 	}
+
 	h.log.Info("turning forwarding on again", "parameter", now[0].Name)
 	return h.set(h.ns, forwardingSysctls(h.borders, h.before))
 }
@@ -61,6 +64,7 @@ func (h *host) repairLinkForwarding(b border) ([]HostProblem, error) {
 			return nil, err
 		}
 	}
+
 	links := []netlink.Link{h.uplink(false)}
 	if b.onHost != nil { // with a VPN, the LAN is at another link than the default route
 		lan, err := h.linkWith(b.onHost.addr)
@@ -69,6 +73,7 @@ func (h *host) repairLinkForwarding(b border) ([]HostProblem, error) {
 		}
 		links = append(links, lan)
 	}
+
 	for _, link := range links {
 		if link == nil { // the machine is offline
 			continue
@@ -88,6 +93,7 @@ func (h *host) repairUplinkForwarding(name string) (found []HostProblem, err err
 	if slices.ContainsFunc(h.before, func(s sysctlChange) bool { return s.Name == forwarding4 }) {
 		return nil, h.set(h.ns, []sysctl{linkForwarding(name)})
 	}
+
 	var value string
 	err = h.ns.Do(func() (err error) {
 		value, err = readSysctl(linkForwarding(name).name)
@@ -96,6 +102,7 @@ func (h *host) repairUplinkForwarding(name string) (found []HostProblem, err err
 	if err != nil || value != "0" {
 		return nil, err
 	}
+
 	return []HostProblem{{
 		Broken:       true,
 		BlockedPaths: PodsToOutside | LANToServices,

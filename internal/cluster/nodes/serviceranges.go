@@ -70,6 +70,7 @@ func (n *Network) ServiceRanges() (all []netip.Prefix) {
 func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]string) {
 	n.keeper.mu.Lock()
 	defer n.keeper.mu.Unlock()
+
 	c := n.host.claims()
 	batch := nfnl.NewBatch()
 	spared := c.extent.Load().spared()
@@ -84,6 +85,7 @@ func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]st
 				delete(c.contested, a)
 			}
 		}
+
 		for a, service := range added {
 			if b.has(a) {
 				c.clusterIPs[a] = service
@@ -95,6 +97,7 @@ func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]st
 				}
 			}
 		}
+
 		if len(gone) > 0 {
 			batch.DeleteElements(b.nft(), TableName(n.host.instance), clusterIPSet, gone...)
 		}
@@ -102,6 +105,7 @@ func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]st
 			batch.AddElements(b.nft(), TableName(n.host.instance), clusterIPSet, fresh...)
 		}
 	}
+
 	if err := n.host.commit(batch); err != nil { // for example, a firewall has just deleted the table
 		c.stale = true
 	}
@@ -113,6 +117,7 @@ func (n *Network) observeExtent() error {
 	if err != nil {
 		return err
 	}
+
 	c := n.host.claims()
 	next := &extent{}
 	for _, b := range n.host.borders {
@@ -130,14 +135,17 @@ func (n *Network) observeExtent() error {
 			}
 		}
 	}
+
 	for _, all := range []*[]netip.Prefix{&next.added, &next.resolvers, &next.networks} {
 		slices.SortFunc(*all, comparePrefixes)
 		*all = slices.Compact(*all)
 	}
+
 	if e := c.extent.Load(); slices.Equal(e.added, next.added) && slices.Equal(e.resolvers, next.resolvers) &&
 		slices.Equal(e.networks, next.networks) {
 		return nil
 	}
+
 	c.extent.Store(next)
 	c.stale = true
 	clear(c.contested)
@@ -161,20 +169,24 @@ func (n *Network) repairClaims(context.Context) (found []HostProblem, err error)
 		}
 		c.stale = false
 	}
+
 	from := "pods"
 	if n.config.onHost() {
 		from = "pods and this machine"
 	}
+
 	report := func(a netip.Addr, also string) {
 		found = append(found, HostProblem{Text: fmt.Sprintf("Service %s has the ClusterIP %s, which is also %s, and hides "+
 			"another machine with this address from %s; create the Service again with another clusterIP",
 			c.clusterIPs[a], a, also, from)})
 	}
+
 	for _, a := range c.resolvers {
 		if c.clusterIPs[a] != "" {
 			report(a, "a DNS server of this machine")
 		}
 	}
+
 	const enough = 5
 	for _, a := range slices.SortedFunc(maps.Keys(c.contested), netip.Addr.Compare) {
 		if len(found) < enough && !slices.Contains(c.resolvers, a) {

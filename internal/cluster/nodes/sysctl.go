@@ -106,11 +106,13 @@ func nodeSysctls(ipv6 bool) []sysctl {
 		{"net/ipv4/conf/all/route_localnet", "0", false},
 		{"net/ipv4/conf/all/accept_source_route", "0", false},
 	}
+
 	for _, scope := range []string{"all", "default", uplink} {
 		all = append(all,
 			sysctl{"net/ipv4/conf/" + scope + "/send_redirects", "0", false},
 			sysctl{"net/ipv4/conf/" + scope + "/accept_redirects", "0", false})
 	}
+
 	if ipv6 {
 		all = append(all, sysctls6("all", "default", "lo", uplink)...)
 		all = append(all, sysctl{"net/ipv6/conf/all/forwarding", "1", true})

@@ -29,26 +29,31 @@ func connect(a, b end) (atA, atB netlink.Link, err error) {
 			err = fmt.Errorf("connect %s in %s to %s in %s: %w", a.name, a.ns, b.name, b.ns, err)
 		}
 	}()
+
 	file, err := os.Open(b.ns.Path())
 	if err != nil {
 		return nil, nil, err
 	}
 	defer file.Close()
+
 	if atA, err = a.link(a.name); err != nil {
 		return nil, nil, err
 	}
 	if atB, err = b.link(b.name); err != nil {
 		return nil, nil, err
 	}
+
 	if atA != nil && atB != nil {
 		id, err := a.GetNetNsIdByFd(int(file.Fd()))
 		if err == nil && atA.Attrs().NetNsID == id && atA.Attrs().ParentIndex == atB.Attrs().Index {
 			return atA, atB, nil
 		}
 	}
+
 	if err := errors.Join(a.deleteLink(a.name), b.deleteLink(b.name)); err != nil {
 		return nil, nil, err
 	}
+
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = a.name
 	attrs.MTU = mtu
@@ -61,9 +66,11 @@ func connect(a, b end) (atA, atB netlink.Link, err error) {
 	if err := a.LinkAdd(veth); err != nil {
 		return nil, nil, err
 	}
+
 	if atA, err = a.LinkByName(a.name); err != nil {
 		return nil, nil, err
 	}
+
 	atB, err = b.LinkByName(b.name)
 	return atA, atB, err
 }

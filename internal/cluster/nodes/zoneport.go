@@ -20,6 +20,7 @@ func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error)
 		if b.zonePort == 0 || (b.onHost == nil && !b.lanAccess) {
 			continue
 		}
+
 		query, lan := ruleeval.Packet{Hook: nfnl.Input, Port: b.zonePort}, h.uplink(b.ipv6())
 		if b.onHost != nil {
 			query.Src, query.Dst = b.NodeCIDR, single(b.onHost.addr)
@@ -27,14 +28,17 @@ func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error)
 				return nil, err
 			}
 		}
+
 		if lan == nil {
 			continue
 		}
+
 		query.In = idOf(lan)
 		chains, err := h.foreignChains(b)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, ch := range slices.DeleteFunc(chains, func(ch nfnl.Chain) bool { return ch.Hook != nfnl.Input }) {
 			if f, err := zoneBlockedBy(h.nft, b, ch, query); err != nil {
 				return nil, err

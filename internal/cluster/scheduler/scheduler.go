@@ -31,14 +31,17 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return fmt.Errorf("make the scheduler's client: %w", err)
 	}
+
 	custom := rest.CopyConfig(api)
 	custom.ContentType, custom.AcceptContentTypes = "", "" // the dynamic client speaks JSON
 	dyn, err := dynamic.NewForConfig(custom)
 	if err != nil {
 		return fmt.Errorf("make the scheduler's client: %w", err)
 	}
+
 	broadcaster := events.NewBroadcaster(&events.EventSinkImpl{Interface: client.EventsV1()})
 	defer broadcaster.Shutdown()
+
 	if err := broadcaster.StartRecordingToSinkWithContext(ctx); err != nil {
 		return fmt.Errorf("record the scheduler's Events: %w", err)
 	}
@@ -50,6 +53,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return fmt.Errorf("make the scheduler: %w", err)
 	}
+
 	// The API reads the RBAC roles through the shared informers. Until they have synced, it would refuse the scheduler's
 	// requests.
 	inf.Start(ctx.Done())
@@ -64,6 +68,7 @@ func Run(ctx context.Context, cfg Config) error {
 		}
 		return fmt.Errorf("fill the scheduler's caches: %w", err)
 	}
+
 	s.Run(ctx)
 	inf.pods.Shutdown()
 	dynInf.Shutdown()

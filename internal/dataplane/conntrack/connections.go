@@ -20,10 +20,12 @@ func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service,
 		return err
 	}
 	defer conn.Close()
+
 	type port struct {
 		service model.ServiceName
 		via     model.Frontend
 	}
+
 	t := portFilter{conn, map[uint16]bool{}}
 	to := map[destination]port{}
 	for _, s := range services {
@@ -34,6 +36,7 @@ func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service,
 			}
 		}
 	}
+
 	return findFlows(ns, t, to, has, func(p port, f nfnl.Flow) {
 		protocol := model.Protocol(f.Protocol)
 		if f.ReplySrc != f.Dst && !nfnl.IsClosedState(f.State) {

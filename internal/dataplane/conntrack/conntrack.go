@@ -113,10 +113,12 @@ func leavesFlows(c model.ServiceChange) bool {
 	if c.New == nil || !c.New.Proxied {
 		return false
 	}
+
 	var old model.Service
 	if c.Old != nil && c.Old.Proxied {
 		old = *c.Old
 	}
+
 	same := sameBackends(&old, c.New)
 	for _, f := range c.New.Frontends {
 		switch {
@@ -227,12 +229,14 @@ type ProgrammedState struct {
 func (c *Cleaner) Clean(r ProgrammedState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	admitted := map[destination]admission{}
 	for d := range c.ended {
 		if k := (nftables.Key{Addr: d.addr.Addr(), Protocol: d.protocol, Port: d.addr.Port()}); !r.HasFrontend(k) {
 			admitted[d] = admission{ended: true}
 		}
 	}
+
 	for n := range c.stale {
 		s := r.Snapshot.Service(n)
 		if s == nil || !s.Proxied || r.Excluded[n] || (r.Pending[n] && !r.FailedClosed[n]) {
@@ -247,6 +251,7 @@ func (c *Cleaner) Clean(r ProgrammedState) {
 			}
 		}
 	}
+
 	if c.table == nil || c.delete(admitted, r.HasFrontend) {
 		c.ended = map[destination]bool{} // Go maps never shrink, so ranging over the old one would stay slow
 		stale := c.stale
@@ -257,6 +262,7 @@ func (c *Cleaner) Clean(r ProgrammedState) {
 			}
 		}
 	}
+
 	c.pending = maps.Clone(r.Pending)
 	if len(c.lost) > 0 {
 		c.work.Notify()
@@ -277,6 +283,7 @@ func (c *Cleaner) delete(admitted map[destination]admission, has func(nftables.K
 	if len(admitted) == 0 {
 		return true
 	}
+
 	start := time.Now()
 	var dns []nfnl.Flow
 	n, err := deleteFlows(c, c.table, admitted, has, func(a admission, f nfnl.Flow) bool {
@@ -291,6 +298,7 @@ func (c *Cleaner) delete(admitted map[destination]admission, has func(nftables.K
 		}
 		return false
 	})
+
 	n, err = n+len(dns), errors.Join(err, c.deleteDNS(dns))
 	c.took.Observe(time.Since(start).Seconds())
 	if err != nil {
@@ -323,10 +331,12 @@ func findFlows[V any](ns netns.NS, t Table, to map[destination]V, has func(nftab
 		Family   nfnl.Family
 		protocol model.Protocol
 	}
+
 	kinds := map[kind]bool{}
 	for d := range to {
 		kinds[kind{nfnl.FamilyOf(d.addr.Addr()), d.protocol}] = true
 	}
+
 	machine := machine{ns, map[netip.Addr]bool{}}
 	shadowed := map[nftables.Key]bool{} // has may take a lock
 	var errs []error

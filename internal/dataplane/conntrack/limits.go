@@ -69,6 +69,7 @@ func (l Limits) set(folder string, cpus int, log *slog.Logger) {
 		n, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 		return n
 	}
+
 	set := func(name string, value int) (ok bool) {
 		if value == 0 || read(name) == value {
 			return value != 0
@@ -79,12 +80,14 @@ func (l Limits) set(folder string, cpus int, log *slog.Logger) {
 		}
 		return err == nil
 	}
+
 	chosen := l.MaxPerCore != nil || l.Min != nil // a mere default does not lower what the administrator has raised
 	l = l.WithDefaults(defaultLimits())
 	const entriesPerBucket = 4
 	if n := l.entries(cpus); (chosen || read("max") < n) && set("max", n) && read("buckets") < n/entriesPerBucket {
 		set("buckets", n/entriesPerBucket)
 	}
+
 	set("tcp_timeout_established", int(*l.EstablishedTimeout/time.Second))
 	set("tcp_timeout_close_wait", int(*l.CloseWaitTimeout/time.Second))
 	set("udp_timeout", int(*l.UDPTimeout/time.Second))

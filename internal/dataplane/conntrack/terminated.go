@@ -36,10 +36,12 @@ func (c *Cleaner) noteTerminated(change model.ServiceChange) {
 	if change.New == nil {
 		return
 	}
+
 	var before []*model.BackendSlice
 	if change.Old != nil {
 		before = change.Old.Slices
 	}
+
 	for _, s := range before {
 		if slices.Contains(change.New.Slices, s) {
 			continue
@@ -50,14 +52,17 @@ func (c *Cleaner) noteTerminated(change model.ServiceChange) {
 			}
 		}
 	}
+
 	if len(c.terminated) == 0 {
 		return
 	}
+
 	for _, s := range change.New.Slices {
 		for _, b := range s.Backends {
 			delete(c.terminated, b.Addr)
 		}
 	}
+
 	if len(c.terminated) > 0 {
 		c.termination.Notify()
 	}
@@ -67,6 +72,7 @@ func (c *Cleaner) noteTerminated(change model.ServiceChange) {
 func (c *Cleaner) takeTerminated() map[netip.AddrPort]bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	taken := map[netip.AddrPort]bool{}
 	left := map[netip.AddrPort]time.Time{}
 	for e, gone := range c.terminated {
@@ -77,6 +83,7 @@ func (c *Cleaner) takeTerminated() map[netip.AddrPort]bool {
 			c.termination.Notify()
 		}
 	}
+
 	c.terminated = left
 	return taken
 }
@@ -89,6 +96,7 @@ func (c *Cleaner) deleteTerminated(ctx context.Context, t Table) {
 		for e := range gone {
 			families[nfnl.FamilyOf(e.Addr())] = true
 		}
+
 		var found []nfnl.Flow
 		var err error
 		for family := range families {
@@ -98,6 +106,7 @@ func (c *Cleaner) deleteTerminated(ctx context.Context, t Table) {
 				}
 			}))
 		}
+
 		if err := errors.Join(err, c.deleteAll(t, found)); err != nil {
 			c.log.Warn("a client that uses a port again may get no answer", "error", err)
 		}

@@ -26,11 +26,13 @@ func (c *Cleaner) noteUnanswered(change model.ServiceChange, node *model.Node) {
 		(sameBackends(change.Old, change.New) && slices.Equal(change.Old.DeadNodes, change.New.DeadNodes)) {
 		return
 	}
+
 	lost := c.lost[change.Name]
 	for _, f := range change.New.Frontends {
 		if f.Protocol != model.TCP {
 			continue
 		}
+
 		gone, there := changes(change.Old, change.New, f)
 		if len(gone) == 0 && len(lost) == 0 {
 			continue
@@ -39,10 +41,12 @@ func (c *Cleaner) noteUnanswered(change model.ServiceChange, node *model.Node) {
 			lost = unanswered{}
 			c.lost[change.Name] = lost
 		}
+
 		for _, d := range destinations(change.New, f, node) {
 			lost.change(d, gone, there)
 		}
 	}
+
 	if lost != nil && len(lost) == 0 {
 		delete(c.lost, change.Name)
 	}
@@ -52,14 +56,17 @@ func (u unanswered) change(d destination, gone []netip.AddrPort, there map[netip
 	if u[d] == nil {
 		u[d] = map[netip.AddrPort]bool{}
 	}
+
 	for _, e := range gone {
 		u[d][e] = true
 	}
+
 	for e := range u[d] {
 		if there[e] {
 			delete(u[d], e)
 		}
 	}
+
 	if len(u[d]) == 0 {
 		delete(u, d)
 	}
@@ -113,6 +120,7 @@ func (c *Cleaner) deleteWaiting(ctx context.Context, t Table) {
 			return
 		case <-c.late:
 		}
+
 		c.mu.Lock()
 		waiting := c.waiting
 		c.waiting = nil

@@ -68,6 +68,7 @@ func (c *Cleaner) deleteAstray(t Table, family nfnl.Family, frontends FrontendLo
 			waiting[f.Dst] = append(waiting[f.Dst], f)
 		}
 	})
+
 	var astray []nfnl.Flow
 	for to, flows := range waiting {
 		// A flow does not tell its scope. A frontend that masquerades pods does so with all clients.

@@ -101,6 +101,7 @@ func (k *Reconciler) Withdraw(context.Context, *model.Snapshot) error { return n
 func (k *Reconciler) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	changed := k.seen == nil
 	for _, c := range model.Diff(k.seen, next).Services {
 		var port uint16
@@ -113,6 +114,7 @@ func (k *Reconciler) Publish(_ context.Context, next *model.Snapshot, _ func(mod
 			k.ports[c.Name] = port
 		}
 	}
+
 	k.seen = next
 	if changed {
 		k.checked = 0
@@ -152,12 +154,14 @@ func (k *Reconciler) repair() {
 			k.checked = generation
 		}
 	}
+
 	for _, ipv6 := range []bool{false, true} {
 		failed := xtables.Edit(k.ns, ipv6, filterTable, func(t *xtables.Table) bool { return openLegacy(t, all) })
 		if !errors.Is(failed, xtables.ErrBusy) {
 			err = errors.Join(err, failed)
 		}
 	}
+
 	if err == nil {
 		k.problem = ""
 	} else if err.Error() != k.problem {
@@ -174,10 +178,12 @@ func Remove(ctx context.Context, ns netns.NS) error {
 		return err
 	}
 	defer conn.Close()
+
 	n := nft{conn, conn.Commit}
 	err = errors.Join(n.remove(nfnl.IPv4), n.remove(nfnl.IPv6))
 	ctx, cancel := context.WithTimeout(ctx, lockTime)
 	defer cancel()
+
 	for _, ipv6 := range []bool{false, true} {
 		failed := xtables.Edit(ns, ipv6, filterTable, removeLegacy)
 		for errors.Is(failed, xtables.ErrBusy) && ctx.Err() == nil {

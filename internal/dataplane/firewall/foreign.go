@@ -20,16 +20,19 @@ func ListBlockingChains(ns netns.NS) (names []string, err error) {
 		return nil, err
 	}
 	defer conn.Close()
+
 	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6, unix.NFPROTO_INET} {
 		tables, err := conn.Tables(f)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, t := range tables {
 			chains, err := conn.Chains(f, t.Name)
 			if err != nil {
 				return nil, err
 			}
+
 			for _, c := range chains {
 				opened := f != unix.NFPROTO_INET && t.Name == filterTable && c.Name == "FORWARD"
 				if c.Type == "" || c.Hook != nfnl.Forward || t.Dormant || opened {

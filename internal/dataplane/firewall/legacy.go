@@ -15,6 +15,7 @@ func openLegacy(t *xtables.Table, all []opening) (changed bool) {
 		if from == nil || (!t.HasDropPolicy(from) && len(from.Rules) == 0) {
 			continue
 		}
+
 		if c := t.AddChain(o.chain); !slices.EqualFunc(c.Rules, o.accepts, t.RuleHasMatch) {
 			c.Rules = nil
 			changed = true
@@ -22,10 +23,12 @@ func openLegacy(t *xtables.Table, all []opening) (changed bool) {
 				c.Rules = append(c.Rules, t.AcceptRule(o.protocol, m))
 			}
 		}
+
 		var jumps []string
 		for _, r := range from.Rules {
 			jumps = append(jumps, r.JumpTarget)
 		}
+
 		if !slices.Contains(jumps, o.chain) {
 			from.Rules = slices.Insert(from.Rules, position(jumps), t.JumpRule(o.chain))
 			changed = true

@@ -45,22 +45,27 @@ func (n nft) openChain(b *nfnl.Batch, f nfnl.Family, o opening) error {
 	if err != nil || !exists {
 		return err
 	}
+
 	before, err := n.Rules(f, filterTable, o.from)
 	if err != nil || (!from.PolicyDrop && len(before) == 0) {
 		return err
 	}
+
 	have, err := n.Rules(f, filterTable, o.chain)
 	if err != nil {
 		return err
 	}
+
 	var jumps []string
 	for _, r := range before {
 		jumps = append(jumps, r.JumpTarget())
 	}
+
 	jumped := slices.Contains(jumps, o.chain)
 	if jumped && slices.EqualFunc(have, o.accepts, matches) {
 		return nil
 	}
+
 	b.AddChain(nfnl.Chain{Family: f, Table: filterTable, Name: o.chain})
 	b.FlushChain(f, filterTable, o.chain)
 	for _, m := range o.accepts {
@@ -72,12 +77,14 @@ func (n nft) openChain(b *nfnl.Batch, f nfnl.Family, o opening) error {
 		r.Exprs = append(r.Exprs, m.Expr(), nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept}))
 		b.AddRule(r)
 	}
+
 	jump := nfnl.Rule{
 		Family: f,
 		Table:  filterTable,
 		Chain:  o.from,
 		Exprs:  []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Jump, Chain: o.chain})},
 	}
+
 	switch at := position(jumps); {
 	case jumped:
 	case at == 0:
@@ -102,6 +109,7 @@ func (n nft) remove(f nfnl.Family) error {
 	if err != nil {
 		return err
 	}
+
 	b := nfnl.NewBatch()
 	for _, o := range openings(nil) {
 		for _, r := range rules {

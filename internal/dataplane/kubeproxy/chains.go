@@ -125,6 +125,7 @@ func (t *table) removal(rules []rule) change {
 			needed[r.target] = true
 		}
 	}
+
 	intact := func(chain string) bool { return needed[markChain] && (chain == markChain || chain == postroutingChain) }
 	c := change{flushed: map[string]bool{}, deleted: map[string]bool{}}
 	for _, r := range rules {
@@ -132,6 +133,7 @@ func (t *table) removal(rules []rule) change {
 			c.rules = append(c.rules, r)
 		}
 	}
+
 	for _, chain := range t.chains {
 		switch {
 		case !t.owns(chain):

@@ -41,15 +41,18 @@ func ParseConfig(text string) (Config, error) {
 	if err != nil {
 		return Config{}, err
 	}
+
 	f := &file{values: map[string]json.RawMessage{}}
 	f.flatten("", raw)
 	if take[string](f, "kind") != "KubeProxyConfiguration" {
 		return Config{}, errors.New("its kind is not KubeProxyConfiguration")
 	}
+
 	mode := cmp.Or(take[string](f, "mode"), "iptables")
 	if !slices.Contains(modes, mode) {
 		f.ignored = append(f.ignored, fmt.Sprintf("mode: %q (unknown mode)", mode))
 	}
+
 	c := Config{
 		Mode:        mode,
 		Proxy:       f.proxy(mode),
@@ -67,6 +70,7 @@ func ParseConfig(text string) (Config, error) {
 	if !c.MetricsAddr.IsValid() && bytes.ContainsRune(f.values["bindAddress"], ':') {
 		c.MetricsAddr = netip.IPv6Loopback() // kube-proxy's default follows the family of bindAddress
 	}
+
 	on := func(key string) bool { value := take[*bool](f, key); return value == nil || *value }
 	gate := take[*bool](f, "featureGates."+localhostGate)
 	inIPTables := on("iptables.localhostNodePorts")
@@ -76,11 +80,13 @@ func ParseConfig(text string) (Config, error) {
 	if !on("featureGates.AllowServiceExternalIPs") {
 		c.Proxy.RefuseExternalIPs = new(true)
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(f.values)) {
 		if value := string(f.values[key]); hasEffect(mode, key, strings.Trim(value, `"`)) {
 			f.ignored = append(f.ignored, key+": "+value)
 		}
 	}
+
 	c.Ignored = f.ignored
 	return c, nil
 }
@@ -110,6 +116,7 @@ func (f *file) proxy(mode string) model.KubeProxySettings {
 	if mode == "nftables" {
 		section = mode
 	}
+
 	s := model.KubeProxySettings{
 		ClusterCIDRs:    parse(f, "clusterCIDR", prefixes),
 		DetectLocal:     cmp.Or(parse(f, "detectLocalMode", model.ParseDetectLocalMode), model.LocalByClusterCIDR),
@@ -121,6 +128,7 @@ func (f *file) proxy(mode string) model.KubeProxySettings {
 		f.ignored = append(f.ignored, fmt.Sprintf("detectLocalMode (%v)", err))
 		s.DetectLocal = model.LocalByClusterCIDR
 	}
+
 	before := len(f.ignored)
 	s.NodePorts = parse(f, "nodePortAddresses", model.ParseNodePortAddresses)
 	if len(f.ignored) > before || (mode == "nftables" && len(s.NodePorts.Ranges) == 0) {
@@ -151,12 +159,14 @@ func parse[T, R any](f *file, key string, convert func(T) (R, error)) (result R)
 	if !ok {
 		return result
 	}
+
 	delete(f.values, key)
 	var value T
 	if json.Unmarshal(raw, &value) != nil {
 		f.ignored = append(f.ignored, fmt.Sprintf("%s: %s (wrong type)", key, raw))
 		return result
 	}
+
 	converted, err := convert(value)
 	if err != nil {
 		f.ignored = append(f.ignored, fmt.Sprintf("%s: %s (%v)", key, raw, err))

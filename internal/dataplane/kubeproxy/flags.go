@@ -68,6 +68,7 @@ func ConfigFromFlags(flags map[string]string) string {
 		}
 		sections[section][key[dot+1:]] = value
 	}
+
 	for name, value := range flags {
 		list := strings.Fields(strings.ReplaceAll(value, ",", " "))
 		switch {
@@ -86,6 +87,7 @@ func ConfigFromFlags(flags map[string]string) string {
 			set(cmp.Or(keysOfFlags[name], name), scalar(value))
 		}
 	}
+
 	for name, section := range sections {
 		if name != "" {
 			sections[""][name] = encode(section)

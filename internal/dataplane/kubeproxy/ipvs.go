@@ -37,6 +37,7 @@ func (c *cleanup) ipvs() error {
 	if link == nil {
 		return err
 	}
+
 	if _, err := os.Stat("/proc/thread-self/net/ip_vs"); err == nil { // asking for IPVS would load its module
 		family, err := netlink.GenlFamilyGet("IPVS")
 		if err == nil {
@@ -46,9 +47,11 @@ func (c *cleanup) ipvs() error {
 			return fmt.Errorf("remove the virtual servers of IPVS: %w", err)
 		}
 	}
+
 	if err := netlink.LinkDel(link); err != nil {
 		return fmt.Errorf("remove link %s: %w", ipvsLinkName, err)
 	}
+
 	c.report("removed link %s", ipvsLinkName)
 	return nil
 }
@@ -90,16 +93,19 @@ func (c *cleanup) virtualServers(link netlink.Link, request func(uint8, []byte) 
 	if err != nil {
 		return err
 	}
+
 	onLink := map[netip.Addr]bool{}
 	for _, a := range addrs {
 		addr, _ := netip.AddrFromSlice(a.IP)
 		onLink[addr.Unmap()] = true
 	}
+
 	ports := nodePorts()
 	all, err := request(ipvsList, nil)
 	if err != nil {
 		return err
 	}
+
 	removed := 0
 	for _, response := range all {
 		server := nfnl.Attr(response, ipvsServer)
@@ -113,20 +119,24 @@ func (c *cleanup) virtualServers(link netlink.Link, request func(uint8, []byte) 
 		if binary.NativeEndian.Uint16(family) == unix.AF_INET {
 			raw = raw[:4]
 		}
+
 		addr, _ := netip.AddrFromSlice(raw)
 		at := nodePort{binary.NativeEndian.Uint16(protocol), binary.BigEndian.Uint16(port)}
 		if !onLink[addr] && !ports[at] {
 			continue
 		}
+
 		var key []byte // the response also has statistics, which the kernel does not accept
 		for attr := ipvsAddressFamily; attr <= ipvsPort; attr++ {
 			key = append(key, nl.NewRtAttr(attr, nfnl.Attr(server, uint16(attr))).Serialize()...)
 		}
+
 		if _, err := request(ipvsDelete, key); err != nil {
 			return fmt.Errorf("%s: %w", netip.AddrPortFrom(addr, at.port), err)
 		}
 		removed++
 	}
+
 	if removed > 0 {
 		c.report("removed %s of IPVS", plural.Count(removed, "virtual server"))
 	}
@@ -173,6 +183,7 @@ func (c *cleanup) ipsets() error {
 	if _, _, err := netlink.IpsetProtocol(); err != nil {
 		return nil // the kernel has no ipsets
 	}
+
 	const inUse = nl.IPSetError(nl.IPSET_ERR_BUSY)
 	removed := 0
 	freed := time.Now().Add(2 * time.Second) // the kernel frees deleted rules a little later
@@ -181,10 +192,12 @@ func (c *cleanup) ipsets() error {
 			if _, err := netlink.IpsetList(name); errors.Is(err, unix.ENOENT) {
 				continue
 			}
+
 			err := netlink.IpsetDestroy(name)
 			for ; errors.Is(err, inUse) && time.Now().Before(freed); err = netlink.IpsetDestroy(name) {
 				time.Sleep(10 * time.Millisecond)
 			}
+
 			switch {
 			case err == nil:
 				removed++
@@ -195,6 +208,7 @@ func (c *cleanup) ipsets() error {
 			}
 		}
 	}
+
 	if removed > 0 {
 		c.report("removed %s", plural.Count(removed, "ipset"))
 	}

@@ -35,6 +35,7 @@ func FindLeftovers(ns netns.NS) (places []string, err error) {
 		if err != nil {
 			return err
 		}
+
 		for _, t := range tables {
 			if found, err := t.hasLeftovers(); err != nil {
 				return err
@@ -42,10 +43,12 @@ func FindLeftovers(ns netns.NS) (places []string, err error) {
 				places = append(places, t.String())
 			}
 		}
+
 		own, err := ownTables(conn)
 		for _, f := range own {
 			places = append(places, ownTableName(f))
 		}
+
 		if link, _ := ipvsLink(); link != nil {
 			places = append(places, "link "+ipvsLinkName)
 		}
@@ -63,6 +66,7 @@ func Cleanup(ctx context.Context, ns netns.NS, out io.Writer) error {
 	if sign := DetectRunning(ctx, ns); sign != "" {
 		return fmt.Errorf("kube-proxy still runs on this node (%s); stop it first", sign)
 	}
+
 	c := cleanup{out: out}
 	err := within(ns, func(conn *nfnl.Conn) error {
 		// New connections are no longer translated before the rest goes: a packet that is translated but not
@@ -80,6 +84,7 @@ func Cleanup(ctx context.Context, ns netns.NS, out io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("remove the rules of kube-proxy: %w", err)
 	}
+
 	if !c.reported {
 		c.report("kube-proxy has left nothing on this node")
 	}

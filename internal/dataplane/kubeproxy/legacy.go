@@ -59,11 +59,13 @@ func (s legacyStore) edit(plan func([]rule) change) (c change, err error) {
 				rules = append(rules, rule{id: uint64(i), chain: chain.Name, target: r.JumpTarget, commented: commented})
 			}
 		}
+
 		c = plan(rules)
 		for _, r := range slices.Backward(c.rules) {
 			chain := x.Chain(r.chain)
 			chain.Rules = slices.Delete(chain.Rules, int(r.id), int(r.id)+1)
 		}
+
 		x.Chains = slices.DeleteFunc(x.Chains, func(chain *xtables.Chain) bool { return c.deleted[chain.Name] })
 		for _, chain := range x.Chains {
 			if c.flushed[chain.Name] {

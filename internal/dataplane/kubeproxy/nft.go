@@ -44,18 +44,22 @@ func (s nftStore) edit(plan func([]rule) change) (change, error) {
 	if err != nil {
 		return change{}, err
 	}
+
 	var rules []rule
 	for _, r := range all {
 		rules = append(rules, rule{id: r.Handle, chain: r.Chain, target: r.JumpTarget(), commented: commented(r)})
 	}
+
 	c := plan(rules)
 	b := nfnl.NewBatch()
 	for _, r := range c.rules {
 		b.DeleteRule(nfnl.Rule{Family: s.family, Table: s.table, Chain: r.chain, Handle: r.id})
 	}
+
 	for chain := range c.flushed {
 		b.FlushChain(s.family, s.table, chain)
 	}
+
 	for chain := range c.deleted {
 		b.DeleteChain(s.family, s.table, chain)
 	}

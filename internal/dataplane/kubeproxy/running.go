@@ -36,6 +36,7 @@ func answersAt(ctx context.Context, ns netns.NS) uint16 {
 		Transport:     &http.Transport{DisableKeepAlives: true, DialContext: ns.DialContext},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
+
 	get := func(port uint16, path string) (status int, body string) {
 		for _, host := range []string{"127.0.0.1", "[::1]"} {
 			r, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://%s:%d%s", host, port, path), nil)
@@ -50,6 +51,7 @@ func answersAt(ctx context.Context, ns netns.NS) uint16 {
 		}
 		return 0, ""
 	}
+
 	_, mode := get(model.MetricsPort, "/proxyMode")
 	switch mode {
 	case "iptables", "ipvs":
@@ -60,6 +62,7 @@ func answersAt(ctx context.Context, ns netns.NS) uint16 {
 		}
 		return 0
 	}
+
 	if status, _ := get(model.HealthPort, "/readyz"); status == http.StatusNotFound {
 		if _, body := get(model.HealthPort, "/healthz"); strings.Contains(body, `"lastUpdated"`) {
 			return model.HealthPort
@@ -75,6 +78,7 @@ func process(ns netns.NS) string {
 	if ns.Do(func() (err error) { own, err = os.Stat("/proc/thread-self/net/dev"); return err }) != nil {
 		return ""
 	}
+
 	all, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range all {
 		if name, _ := os.ReadFile(dir + "/comm"); string(name) != "kube-proxy\n" {

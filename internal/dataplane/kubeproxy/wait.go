@@ -42,12 +42,14 @@ func translates(conn *nfnl.Conn) (bool, error) {
 	if err != nil || slices.ContainsFunc(tables, (*table).hasServices) {
 		return err == nil, err
 	}
+
 	for _, f := range families {
 		chains, err := conn.Chains(f, ownTable)
 		if err != nil || slices.ContainsFunc(chains, func(c nfnl.Chain) bool { return strings.Contains(c.Name, "/") }) {
 			return err == nil, err // the chains of Services have NAMESPACE/NAME in their names
 		}
 	}
+
 	link, err := ipvsLink()
 	return link != nil && slices.ContainsFunc(ipsetNames("CLUSTER-IP"), func(name string) bool {
 		set, err := netlink.IpsetList(name) // the IPVS mode fills it after its virtual servers

@@ -82,6 +82,7 @@ func New(cfg Config) *Server {
 		of:    map[model.ServiceName][]address{},
 		over:  make(chan struct{}),
 	}
+
 	s.forwarder = portforward.New(portforward.Config{
 		IdleTimeout: cfg.UDPIdleTimeout,
 		MaxSessions: cfg.MaxUDPSessions,
@@ -191,6 +192,7 @@ func (s *Server) closeBut(name model.ServiceName, keep []address) {
 func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err := ctx.Err(); err != nil || s.closed {
 		return err
 	}
@@ -198,6 +200,7 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 		own := s.targets(next.Node)
 		s.own.Store(&own)
 	}
+
 	names := s.changed(next)
 	s.seen.Store(next)
 	s.again = map[model.ServiceName]bool{}
@@ -227,14 +230,17 @@ func (s *Server) open(ctx context.Context, name model.ServiceName, at address) e
 		}
 		return nil
 	}
+
 	open := s.openTCP
 	if at.protocol == model.UDP {
 		open = s.openUDP
 	}
+
 	c, err := open(ctx, &route{s: s, service: name, at: at})
 	if err != nil {
 		return err
 	}
+
 	s.ports[at] = port{c, name}
 	s.of[name] = append(s.of[name], at)
 	return nil

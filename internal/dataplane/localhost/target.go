@@ -46,6 +46,7 @@ func (r *route) target() (to netip.AddrPort, ok bool) {
 	if svc == nil {
 		return to, false
 	}
+
 	for _, f := range svc.Frontends {
 		if at, ok := loopbackOf(f); ok && at == r.at {
 			return r.choose(model.Select(svc, f, snapshot.Node, model.Inside).Backends, svc.SessionAffinity > 0)

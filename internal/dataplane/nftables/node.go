@@ -32,6 +32,7 @@ func PlanNode(n *model.Node) NodePlan {
 	for _, c := range ranges {
 		p.InsideCIDRs = append(p.InsideCIDRs, c.Masked())
 	}
+
 	if n.Proxy == nil {
 		p.UseSourceForInside = true // also to the node itself: masquerading would choose the address of DNS on lo
 		p.InsideCIDRs = append(p.InsideCIDRs, netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"))
@@ -46,6 +47,7 @@ func PlanNode(n *model.Node) NodePlan {
 			}
 		}
 	}
+
 	p.InsideCIDRs = model.DisjointPrefixes(p.InsideCIDRs)
 	p.PodInterfaces = links
 	return p

@@ -31,10 +31,12 @@ func (h ObservedFrontend) Diff(f Frontend, p *Pool) (out []string) {
 		differ("has the verdict %s, planned is %s", h.Verdict, p.Class.Verdict)
 		return out
 	}
+
 	slots := map[netip.AddrPort]int{}
 	for _, e := range h.Endpoints {
 		slots[e]++
 	}
+
 	for i, e := range p.Endpoints {
 		have, want := slots[e], p.SlotCount(i)
 		switch {
@@ -45,6 +47,7 @@ func (h ObservedFrontend) Diff(f Frontend, p *Pool) (out []string) {
 		}
 		delete(slots, e)
 	}
+
 	for _, e := range h.Endpoints {
 		switch {
 		case slots[e] == 0: // planned, or already listed
@@ -55,6 +58,7 @@ func (h ObservedFrontend) Diff(f Frontend, p *Pool) (out []string) {
 		}
 		delete(slots, e)
 	}
+
 	if h.Unserved != p.Class.Unserved {
 		differ("leaves %d of %d connections unserved, planned is %d", h.Unserved, UnservedDenominator, p.Class.Unserved)
 	}

@@ -100,12 +100,14 @@ func PlanService(s *model.Service, n *model.Node, except bool) *ServicePlan {
 	if s == nil || s.Type == model.TypeExternalName || s.Headless {
 		return nil
 	}
+
 	if except || !s.Proxied {
 		if len(s.ClusterIPs) == 0 {
 			return nil
 		}
 		return &ServicePlan{Name: s.Name, PassthroughIPs: sortedAddrs(s.ClusterIPs)}
 	}
+
 	b := builder{s: s, n: n, plan: &ServicePlan{Name: s.Name}, pools: map[PoolKey]*Pool{}}
 	for _, f := range s.Frontends {
 		b.frontend(f)
@@ -132,6 +134,7 @@ func (b *builder) frontend(f model.Frontend) {
 				b.local = append(b.local, e.Addr())
 			}
 		}
+
 		for _, a := range addrs {
 			b.plan.Frontends = append(b.plan.Frontends, Frontend{
 				Key:          Key{scope, a, f.Protocol, f.Addr.Port()},
@@ -143,6 +146,7 @@ func (b *builder) frontend(f model.Frontend) {
 			b.keys = append(b.keys, pool.Key)
 		}
 	}
+
 	switch f.Kind {
 	case model.ClusterIP:
 		b.plan.ClusterIPs = append(b.plan.ClusterIPs, f.Addr.Addr())
@@ -170,12 +174,14 @@ func (b *builder) pool(f model.Frontend, scope model.Scope) *Pool {
 		b.pools[key] = b.weightedPool(key, model.SelectShares(b.s, f, b.n))
 		return b.pools[key]
 	}
+
 	sel := model.Select(b.s, f, b.n, scope)
 	p := &Pool{Key: key, Class: Class{Verdict: sel.Verdict}}
 	if sel.Verdict == model.Forward {
 		p.Class.Slots = len(sel.Backends)
 		p.Class.Affinity = b.s.SessionAffinity
 	}
+
 	p.Endpoints = slices.Grow(p.Endpoints, len(sel.Backends))
 	for _, be := range sel.Backends {
 		p.Endpoints = append(p.Endpoints, be.Addr)
@@ -183,6 +189,7 @@ func (b *builder) pool(f model.Frontend, scope model.Scope) *Pool {
 			b.local = append(b.local, be.Addr.Addr())
 		}
 	}
+
 	b.pools[key] = p
 	return p
 }
@@ -211,14 +218,17 @@ func (b *builder) finish() *ServicePlan {
 	if len(p.Frontends) == 0 {
 		return nil
 	}
+
 	for _, pool := range b.pools {
 		p.Pools = append(p.Pools, *pool)
 	}
+
 	slices.SortFunc(p.Pools, func(a, b Pool) int { return a.Key.Compare(b.Key) })
 	for i := range p.Frontends {
 		f := &p.Frontends[i]
 		f.Pool, _ = slices.BinarySearchFunc(p.Pools, b.keys[f.Pool], func(p Pool, k PoolKey) int { return p.Key.Compare(k) })
 	}
+
 	slices.SortStableFunc(p.Frontends, func(a, b Frontend) int { return a.Key.Compare(b.Key) })
 	p.Frontends = slices.CompactFunc(p.Frontends, func(a, b Frontend) bool { return a.Key == b.Key })
 	p.ClusterIPs = sortedAddrs(p.ClusterIPs)

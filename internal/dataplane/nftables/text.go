@@ -64,16 +64,20 @@ func (p *ServicePlan) writeText(b *strings.Builder) {
 	for i := range p.Pools {
 		p.Pools[i].writeText(b, names[i], p.HairpinIPs)
 	}
+
 	for _, f := range p.Frontends {
 		fmt.Fprintf(b, "  frontend %s %s: %s of pool %s%s\n", f.Key, f.Kind, p.Pools[f.Pool].Class, names[f.Pool],
 			f.attributes())
 	}
+
 	for _, a := range p.ClusterIPs {
 		fmt.Fprintf(b, "  refuse other ports of %s\n", a)
 	}
+
 	for _, a := range p.LoadBalancerIPs {
 		fmt.Fprintf(b, "  drop other ports of %s, answer its pings\n", a)
 	}
+
 	for _, a := range p.PassthroughIPs {
 		fmt.Fprintf(b, "  leave %s alone\n", a)
 	}
@@ -86,12 +90,14 @@ func (p *ServicePlan) poolNames() []string {
 		name     string
 		protocol model.Protocol
 	}
+
 	numbers := map[port]uint16{}
 	for _, f := range p.Frontends {
 		if f.Kind != model.NodePort {
 			numbers[port{p.Pools[f.Pool].Key.Port, f.Protocol}] = f.Port
 		}
 	}
+
 	var names []string
 	for i := range p.Pools {
 		k := p.Pools[i].Key

@@ -28,10 +28,12 @@ func (b *builder) weightedPool(key PoolKey, shares []model.ShareSelection) *Pool
 	if len(shares) == 0 {
 		return &Pool{Key: key, Class: Class{Verdict: model.NoBackendVerdict(key.Protocol)}}
 	}
+
 	p := &Pool{Key: key, Class: Class{Affinity: b.s.SessionAffinity}}
 	if unserved := all - totalWeight(shares); unserved > 0 {
 		p.Class.Unserved = uint8(min(max(1, scale(unserved, all, UnservedDenominator)), UnservedDenominator-1))
 	}
+
 	slots := map[netip.AddrPort]int{}
 	for share, n := range divideSlots(shares) {
 		backends := shares[share].Backends
@@ -43,6 +45,7 @@ func (b *builder) weightedPool(key PoolKey, shares []model.ShareSelection) *Pool
 		}
 		p.Class.Slots += n
 	}
+
 	p.Endpoints = slices.SortedFunc(maps.Keys(slots), netip.AddrPort.Compare)
 	if len(shares) > 1 {
 		for _, e := range p.Endpoints {
@@ -58,11 +61,13 @@ func divideSlots(shares []model.ShareSelection) (slots []int) {
 	if len(shares) == 1 {
 		return []int{len(shares[0].Backends)}
 	}
+
 	slices.SortStableFunc(shares, func(a, b model.ShareSelection) int { return cmp.Compare(a.Weight, b.Weight) })
 	endpoints := 0
 	for _, s := range shares {
 		endpoints += len(s.Backends)
 	}
+
 	size := 1 << bits.Len(uint(max(leastSlots, slotsPerEndpoint*endpoints, slotsPerShare*len(shares))-1))
 	total := totalWeight(shares)
 	weight := 0

@@ -34,13 +34,16 @@ func (g *grants) add(s *subject, c *class) {
 	if s.grants[c] != nil || g.out.full() {
 		return
 	}
+
 	open, by := s.ports(c)
 	for r := range by {
 		g.out.spend(r.of, 1+len(r.ports))
 	}
+
 	if anyone := s.grants[nil]; len(open) == 0 || (anyone != nil && slices.Equal(anyone.ports, open)) {
 		return
 	}
+
 	l := g.list(open)
 	for r := range by {
 		if l.users == 0 {
@@ -50,9 +53,11 @@ func (g *grants) add(s *subject, c *class) {
 			r.of.cost++
 		}
 	}
+
 	if c != nil { // the rarest term has made this class differ from the others
 		slices.MinFunc(c.terms, func(a, b *term) int { return len(a.classes) - len(b.classes) }).owner.cost++
 	}
+
 	l.users++
 	s.grants[c] = l
 	g.out.add(grantElement(s, c, l))
@@ -64,6 +69,7 @@ func (g *grants) list(open ports) *list {
 	for _, s := range open {
 		text = binary.BigEndian.AppendUint64(text, uint64(s.first)<<32|uint64(s.last))
 	}
+
 	l := g.lists[string(text)]
 	if l == nil {
 		l = &list{id: AllPorts, text: string(text), ports: open}
@@ -84,6 +90,7 @@ func (g *grants) remove(s *subject, c *class) {
 	if l == nil {
 		return
 	}
+
 	delete(s.grants, c)
 	g.out.remove(grantElement(s, c, l))
 	g.out.size--

@@ -78,11 +78,13 @@ func selectorKeys(p model.PolicyPeer, namespace string, crowd func(key string) i
 	if p.CIDR.IsValid() {
 		return []string{rangeKey(p.CIDR.Addr(), p.CIDR.Bits())}
 	}
+
 	selectors := map[string]model.Selector{namespace: p.Pods}
 	if p.Namespaces != nil {
 		namespace = anywhere
 		selectors = map[string]model.Selector{anywhere: p.Pods, ofNamespace: *p.Namespaces}
 	}
+
 	best := []string{namespace}
 	least := -1
 	for scope, selector := range selectors {

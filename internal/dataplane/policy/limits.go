@@ -53,10 +53,12 @@ func TooLargeReason(p *model.NetworkPolicy) string {
 				weight += max(countPieces(peer), 1)
 			}
 		}
+
 		if peers*ports > maxPairs {
 			return fmt.Sprintf("its %d peers and %d ports make more than %d pairs", peers, ports, maxPairs)
 		}
 	}
+
 	if weight > maxWeight {
 		return fmt.Sprintf("its ports and ranges need more than %d elements", maxWeight)
 	}
@@ -69,11 +71,13 @@ func (p *Plan) LargestPolicies(least int) (heaviest []*model.NetworkPolicy, most
 	all := slices.SortedFunc(maps.Values(p.policies), func(a, b *policy) int {
 		return cmp.Or(b.load()-a.load(), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
+
 	excess := -MaxElements
 	for _, each := range all {
 		excess = excess + each.load()
 		most = max(most, each.load())
 	}
+
 	for _, each := range all {
 		if each.load() == 0 || 2*each.load() < most || (excess <= 0 && len(heaviest) >= least) {
 			break

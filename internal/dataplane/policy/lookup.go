@@ -19,6 +19,7 @@ func (p *Plan) Elements() iter.Seq[Element] {
 				}
 			}
 		}
+
 		for _, s := range p.subjects.all {
 			for c, l := range s.grants {
 				if !yield(grantElement(s, c, l)) {
@@ -26,6 +27,7 @@ func (p *Plan) Elements() iter.Seq[Element] {
 				}
 			}
 		}
+
 		for _, a := range p.peers.addresses {
 			if !yield(a.peerElement()) || (a.isPod && !yield(a.podElement())) {
 				return
@@ -45,10 +47,12 @@ func (p *Plan) Allows(d netpol.Direction, pod, peer netip.Addr, protocol model.P
 	if !p.HasPod(pod) {
 		return false
 	}
+
 	s := p.peers.at(pod).subjects.of(d)
 	if s == nil || pod == peer {
 		return true
 	}
+
 	open := s.grants[nil]
 	for bits := peer.BitLen(); bits >= 0; bits -= PrefixStride {
 		if other := p.peers.addresses[netip.PrefixFrom(peer, bits).Masked()]; other != nil {

@@ -131,6 +131,7 @@ func (p *peers) term(peer model.PolicyPeer, of *policy) *term {
 	} else if peer.Namespaces != nil {
 		text = fmt.Sprintf("%#v %#v", *peer.Namespaces, peer.Pods)
 	}
+
 	t := p.terms[text]
 	if t == nil {
 		t = &term{
@@ -141,6 +142,7 @@ func (p *peers) term(peer model.PolicyPeer, of *policy) *term {
 			subjects: set[*subject]{},
 			classes:  set[*class]{},
 		}
+
 		t.keys = selectorKeys(peer, of.Namespace,
 			func(key string) int { return len(p.index[key]) + len(p.termIndex[key]) })
 		p.terms[text] = t
@@ -188,6 +190,7 @@ func pieces(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 		if !peer.CIDR.IsValid() {
 			return
 		}
+
 		for _, r := range append([]netip.Prefix{peer.CIDR}, peer.Except...) {
 			free := -r.Bits() & (PrefixStride - 1)
 			bytes := r.Masked().Addr().AsSlice()
@@ -217,10 +220,12 @@ func (p *peers) classify() {
 	if len(p.stale) == 0 {
 		return
 	}
+
 	for a := range p.stale {
 		if p.out.full() {
 			return
 		}
+
 		var next *class
 		if a.member != nil || a.blocks > 0 {
 			next = p.classOf(a)
@@ -228,9 +233,11 @@ func (p *peers) classify() {
 			p.index.remove(a.keys(), a)
 			delete(p.addresses, a.prefix)
 		}
+
 		if next == a.class {
 			continue
 		}
+
 		if a.class != nil {
 			p.out.remove(a.peerElement())
 			a.class.users--
@@ -238,6 +245,7 @@ func (p *peers) classify() {
 				p.unused.add(a.class)
 			}
 		}
+
 		a.class = next
 		if next != nil {
 			next.users++
@@ -254,6 +262,7 @@ func (p *peers) classOf(a *address) *class {
 			terms = append(terms, t)
 		}
 	}
+
 	slices.SortFunc(terms, func(a, b *term) int { return int(a.id) - int(b.id) })
 	terms = slices.Compact(terms)
 	server := a.end().Pod
@@ -261,9 +270,11 @@ func (p *peers) classOf(a *address) *class {
 	if len(terms) > 0 {
 		text = []byte(namedPorts(server))
 	}
+
 	for _, t := range terms {
 		text = binary.BigEndian.AppendUint32(text, t.id)
 	}
+
 	c := p.classes[string(text)]
 	if c == nil {
 		c = &class{id: p.out.newID(), text: string(text), terms: terms, server: server}

@@ -80,6 +80,7 @@ func (p *Plan) Update(c Changes) (steps []Step, err error) {
 			steps = append(steps, p.out.take())
 		}
 	}
+
 	// Nothing that exists changes its verdict in the first step.
 	affected := p.setPolicies(c.Policies)
 	for addr, m := range c.Members {
@@ -90,16 +91,19 @@ func (p *Plan) Update(c Changes) (steps []Step, err error) {
 			p.setSubjects(a, p.subjectsOf(m))
 		}
 	}
+
 	final := map[*address]pair{}
 	for a, m := range affected {
 		if m != nil {
 			final[a] = p.subjectsOf(m)
 		}
 	}
+
 	next()
 	for a, to := range final {
 		p.setSubjects(a, pair{p.subjects.both(a.subjects[0], to[0]), p.subjects.both(a.subjects[1], to[1])})
 	}
+
 	next()
 	for a, m := range affected {
 		if m == nil {
@@ -109,10 +113,12 @@ func (p *Plan) Update(c Changes) (steps []Step, err error) {
 			p.peers.setMember(a.prefix.Addr(), m)
 		}
 	}
+
 	next()
 	for a, to := range final {
 		p.setSubjects(a, to)
 	}
+
 	next()
 	if p.out.full() {
 		return nil, ErrTooLarge
@@ -130,6 +136,7 @@ func (p *Plan) setPolicies(changed map[model.ObjectName]*model.NetworkPolicy) ma
 			}
 		}
 	}
+
 	for name, spec := range changed {
 		if old := p.policies[name]; old != nil {
 			mark(old)

@@ -71,6 +71,7 @@ func (all ports) elements(id uint32) iter.Seq[Element] {
 		if slices.Equal(all, allPorts()) {
 			return
 		}
+
 		for _, s := range all {
 			for n := s.first; n <= s.last; n++ {
 				e := Element{Set: SetPort, Key: [2]uint32{id, n}}

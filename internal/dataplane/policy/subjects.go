@@ -50,11 +50,13 @@ func (s *subject) ports(c *class) (open ports, by set[*rule]) {
 			server = cmp.Or(server, c.server)
 			terms = append(terms, c.terms...)
 		}
+
 		for _, t := range terms {
 			for _, r := range side.rules[t] {
 				rules.add(r)
 			}
 		}
+
 		var own ports
 		for r := range rules {
 			own = own.with(r.ports, server)
@@ -84,13 +86,16 @@ func (x *subjects) of(d netpol.Direction, selecting set[*policy], pod *netpol.Po
 			ids = append(ids, p.id)
 		}
 	}
+
 	if len(policies) == 0 {
 		return nil
 	}
+
 	slices.Sort(ids)
 	if d == netpol.Egress {
 		pod = nil
 	}
+
 	text := fmt.Sprint(d, ids, namedPorts(pod))
 	if s := x.all[text]; s != nil {
 		return s
@@ -107,6 +112,7 @@ func (x *subjects) side(d netpol.Direction, policies []*policy, server *netpol.P
 			if x.out.work > maxWork {
 				break
 			}
+
 			own := &rule{p, r.Ports}
 			if len(r.Peers) == 0 {
 				s.rules[nil] = append(s.rules[nil], own)
@@ -114,6 +120,7 @@ func (x *subjects) side(d netpol.Direction, policies []*policy, server *netpol.P
 					r.Peers = []model.PolicyPeer{{Namespaces: new(model.Selector)}} // any pod may have the name
 				}
 			}
+
 			for _, peer := range r.Peers {
 				t := x.peers.term(peer, p)
 				s.rules[t] = append(s.rules[t], own)
@@ -161,6 +168,7 @@ func (x *subjects) create(text string, sides ...*side) *subject {
 			maps.Copy(classes, t.classes)
 		}
 	}
+
 	for c := range classes {
 		x.grants.add(s, c)
 	}

@@ -92,6 +92,7 @@ func (in *InheritedConns) Prune() error {
 		if len(flows) == 0 {
 			return nil
 		}
+
 		conn, err := nfnl.Open(in.ns)
 		if err != nil {
 			return err
@@ -126,6 +127,7 @@ func (in *InheritedConns) update(edit func(map[direction]uint32) error) error {
 
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	in.flows = flows
 	return nil
 }
@@ -135,6 +137,7 @@ func replaceInherited(before, after map[direction]uint32) *nfnl.Batch {
 	for d := range before {
 		elements[d.family()] = nil
 	}
+
 	for d, id := range after {
 		e := nfnl.Element{Key: d.key(), Data: binary.BigEndian.AppendUint32(nil, id)}
 		elements[d.family()] = append(elements[d.family()], e)

@@ -46,6 +46,7 @@ func (b *batch) probe(ns netns.NS) error {
 				return err
 			}
 		}
+
 		if len(b.probed) < len(b.connections) {
 			return errFirewall
 		}

@@ -120,6 +120,7 @@ func (r *Resetter) endBatch(conn *nfnl.Conn, all []model.Connection, done func([
 			Dst:      c.Frontend,
 			ID:       c.ID,
 		})
+
 		switch {
 		case failure != nil:
 			err = errors.Join(err, failure)
@@ -129,6 +130,7 @@ func (r *Resetter) endBatch(conn *nfnl.Conn, all []model.Connection, done func([
 			moved = append(moved, c)
 		}
 	}
+
 	done(moved, nil)
 
 	if refusal != nil {
@@ -136,6 +138,7 @@ func (r *Resetter) endBatch(conn *nfnl.Conn, all []model.Connection, done func([
 		done(toReset, refusal)
 		return err
 	}
+
 	if len(answered) == 0 {
 		return err
 	}
@@ -156,6 +159,7 @@ func (r *Resetter) runRound(b *batch) {
 	if b.round < probes {
 		b.problem = b.probe(r.cfg.Netns)
 	}
+
 	err := b.confirm(r.cfg.Netns)
 
 	b.round++
@@ -171,6 +175,7 @@ func (r *Resetter) runRound(b *batch) {
 			unprobed = append(unprobed, c)
 		}
 	}
+
 	b.done(probed, cmp.Or(err, errNoAnswer))
 	b.done(unprobed, cmp.Or(b.problem, errNoAnswer))
 }
@@ -180,6 +185,7 @@ func (b *batch) confirm(ns netns.NS) error {
 	if len(b.waiting) == 0 {
 		return nil
 	}
+
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return err
@@ -199,6 +205,7 @@ func (b *batch) confirm(ns netns.NS) error {
 			waiting = append(waiting, c)
 		}
 	}
+
 	b.waiting = waiting
 	b.done(ended, nil)
 	return err
@@ -220,6 +227,7 @@ func (r *Resetter) Run(ctx context.Context) error {
 	if err := CheckProbePermissions(r.cfg.Netns); err != nil {
 		r.report(err)
 	}
+
 	for {
 		var again <-chan time.Time
 		begun := r.begun
@@ -248,12 +256,14 @@ func (r *Resetter) nextRound() bool {
 		r.runRound(b)
 		problem = cmp.Or(problem, b.problem)
 	}
+
 	if len(batches) > 0 {
 		r.report(problem)
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.batches = slices.DeleteFunc(r.batches, func(b *batch) bool { return b.round == rounds })
 	return len(r.batches) > 0 || RemoveTables(r.cfg.Netns, r.cfg.Dataplane) != nil
 }

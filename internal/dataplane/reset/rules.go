@@ -66,6 +66,7 @@ func InstallTable(b *nfnl.Batch, f nfnl.Family) {
 			b.AddRule(nfnl.Rule{Family: f, Table: TableName, Chain: name, Exprs: exprs})
 		}
 	}
+
 	isEnded := []nfnl.Expr{nfnl.Lookup(setEnded, r)}
 
 	// With nf_conntrack_tcp_loose=0, conntrack would take the node's own resets for invalid, and firewalls drop those.

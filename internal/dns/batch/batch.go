@@ -51,6 +51,7 @@ func New(c *net.UDPConn, size int) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m := &Conn{raw: raw}
 	for i := range MaxMessages {
 		m.bufs[i], m.replies[i] = make([]byte, size), make([]byte, 0, size)
@@ -60,12 +61,14 @@ func New(c *net.UDPConn, size int) (*Conn, error) {
 		m.in[i].hdr.SetIovlen(1)
 		m.in[i].hdr.Name = (*byte)(unsafe.Pointer(&m.from[i]))
 	}
+
 	m.receive = func(fd uintptr) bool {
 		n, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&m.in[0])), MaxMessages, 0, 0, 0)
 		m.n = int(n)
 		m.errno = errno
 		return errno != unix.EAGAIN
 	}
+
 	m.transmit = func(fd uintptr) bool {
 		n, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG, fd, uintptr(unsafe.Pointer(&m.sending[0])),
 			uintptr(len(m.sending)), 0, 0, 0)
@@ -82,6 +85,7 @@ func (m *Conn) Read() (int, error) {
 	for i := range m.in {
 		m.in[i].hdr.Namelen = unix.SizeofSockaddrInet6
 	}
+
 	for {
 		if err := m.raw.Read(m.receive); err != nil {
 			return 0, err

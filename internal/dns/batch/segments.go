@@ -35,6 +35,7 @@ func (m *Conn) pack() []mmsghdr {
 		if packed[i] {
 			continue
 		}
+
 		first := vec
 		size := len(m.replies[i])
 		o.set(&vec, m.replies[i])
@@ -51,6 +52,7 @@ func (m *Conn) pack() []mmsghdr {
 				o.vecs[first], o.vecs[first+1], size = o.vecs[first+1], o.vecs[first], l
 			}
 		}
+
 		from := &m.in[m.to[i]].hdr
 		o.message(count, o.vecs[first:vec], from, size)
 		count++
@@ -91,6 +93,7 @@ func (m *Conn) sendSingly(whole *unix.Msghdr) error {
 	if len(vecs) == 1 {
 		return nil
 	}
+
 	for i := range vecs {
 		h := &m.out.alone[0].hdr
 		*h = unix.Msghdr{Name: whole.Name, Namelen: whole.Namelen, Iov: &vecs[i]}

@@ -74,9 +74,11 @@ func (r *reader) acl(l *line) error {
 	} else if err != nil {
 		return err
 	}
+
 	if a.Zones, err = directive.ParseZones(zones); err != nil {
 		return l.errorf("acl: %v", err)
 	}
+
 	for _, s := range policies {
 		p, err := aclPolicy(s)
 		if err != nil {
@@ -84,6 +86,7 @@ func (r *reader) acl(l *line) error {
 		}
 		a.Policies = append(a.Policies, p)
 	}
+
 	all := configOf(r, "acl", new(acls))
 	*all = append(*all, a)
 	return nil
@@ -95,6 +98,7 @@ func aclPolicy(s *line) (p policy, err error) {
 	if p.Action, ok = aclActions[strings.ToLower(s.words[0])]; !ok {
 		return p, s.errorf("acl: %q is not allow, block, filter or drop", s.words[0])
 	}
+
 	isSection := func(w string) bool { return strings.EqualFold(w, "type") || strings.EqualFold(w, "net") }
 	values := map[string][]string{}
 	for i, section := 1, ""; i < len(s.words); i++ {
@@ -109,11 +113,13 @@ func aclPolicy(s *line) (p policy, err error) {
 			section = strings.ToLower(w)
 		}
 	}
+
 	for section, words := range values {
 		if slices.Contains(words, "*") || (section == "type" && slices.Contains(words, "None")) { // CoreDNS's code for *
 			delete(values, section)
 		}
 	}
+
 	for _, w := range values["type"] {
 		t, ok := mdns.StringToType[w]
 		if !ok {
@@ -121,6 +127,7 @@ func aclPolicy(s *line) (p policy, err error) {
 		}
 		p.Types = append(p.Types, t)
 	}
+
 	for _, w := range values["net"] {
 		prefix, err := netip.ParsePrefix(w)
 		if a, errAddr := netip.ParseAddr(w); errAddr == nil && a.Zone() == "" {

@@ -87,6 +87,7 @@ func (a *Applier) take(d *model.DNSConfig) {
 		if at := new(caddytree.Error); errors.As(err, &at) {
 			name = cmp.Or(d.ConfigMaps[at.File], name)
 		}
+
 		effect := "the earlier DNS settings stay in force"
 		if !a.applied {
 			effect = "DNS answers only for the cluster's own names"
@@ -98,6 +99,7 @@ func (a *Applier) take(d *model.DNSConfig) {
 		a.Log.Warn("dns: the Corefile has an error, so "+effect, "error", err)
 		return
 	}
+
 	a.applied = true
 	a.good.Store(d)
 	a.problem.Store(nil)
@@ -130,12 +132,15 @@ func (a *Applier) apply(d *model.DNSConfig) error {
 			return err
 		}
 	}
+
 	for _, w := range c.Warnings {
 		a.Log.Warn("dns: a part of the Corefile has no effect", "reason", w.String())
 	}
+
 	if err := a.Server.Configure(c.Server); err != nil {
 		return err
 	}
+
 	c.Cluster.PodExists = a.PodExists
 	c.Cluster.PodsSynced = a.PodsSynced
 	a.Table.SetOptions(c.Cluster)

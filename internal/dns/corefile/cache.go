@@ -39,6 +39,7 @@ func (r *reader) cache(l *line) error {
 			FailureTTL: 5 * time.Second,
 		}
 	}
+
 	args := l.words[1:]
 	var err error
 	if len(args) > 0 && isNumber(args[0]) {
@@ -48,14 +49,17 @@ func (r *reader) cache(l *line) error {
 		c.Denial.Max = c.Success.Max
 		args = args[1:]
 	}
+
 	if c.Zones, err = r.origins(l, args); err != nil {
 		return err
 	}
+
 	for _, s := range l.block {
 		if err := r.cacheOption(s, c); err != nil {
 			return err
 		}
 	}
+
 	if c.ServeStale.PreferPositive && c.ServeStale.MaxAge == 0 {
 		r.warn(l, "serve_stale_policy has no effect without serve_stale")
 	}
@@ -149,15 +153,18 @@ func prefetch(s *line) (p forward.Prefetch, err error) {
 	if len(args) == 0 || len(args) > 3 {
 		return p, s.errorf("prefetch needs a number, which a duration and a percentage may follow")
 	}
+
 	p = forward.Prefetch{MaxHitInterval: time.Minute, Percent: 10}
 	if p.MinHits, err = strconv.Atoi(args[0]); err != nil || p.MinHits < 0 {
 		return p, s.errorf("prefetch: %q is not a number of questions", args[0])
 	}
+
 	if len(args) > 1 {
 		if p.MaxHitInterval, err = duration(s, args[1]); err != nil {
 			return p, err
 		}
 	}
+
 	if len(args) > 2 {
 		digits, ok := strings.CutSuffix(args[2], "%")
 		if p.Percent, err = strconv.Atoi(digits); !ok || err != nil || p.Percent < 10 || p.Percent > 90 {
@@ -181,14 +188,17 @@ func serveStale(s *line, stale *forward.ServeStale) (err error) {
 		}
 		args = append([]string{args[0]}, args[2:]...)
 	}
+
 	if len(args) > len(values) {
 		return s.errorf("serve_stale has too many arguments")
 	}
+
 	for i, word := range args {
 		if *values[i], err = duration(s, word); err != nil {
 			return err
 		}
 	}
+
 	if stale.TTL%time.Second != 0 || stale.TTL > math.MaxInt32*time.Second {
 		return s.errorf("serve_stale: a TTL of %s is not possible; it must be a whole number of seconds", stale.TTL)
 	}

@@ -59,15 +59,18 @@ func Parse(text string, custom map[string]string, host Environment) (*Config, er
 	if host.CoreDNSHasFile == nil {
 		r.host.CoreDNSHasFile = func(string) bool { return false }
 	}
+
 	r.c.Cluster.Pods = dns.PodsDisabled // CoreDNS's default
 	if r.builtin {
 		text = builtin
 		r.c.Cluster.Pods = dns.PodsInsecure
 	}
+
 	tree, err := caddytree.Parse(text, custom)
 	if err != nil {
 		return nil, err
 	}
+
 	var blocks []serverBlock
 	for _, b := range lines(tree.Servers) {
 		keyed, err := r.keys(b)
@@ -76,11 +79,13 @@ func Parse(text string, custom map[string]string, host Environment) (*Config, er
 		}
 		blocks = append(blocks, keyed...)
 	}
+
 	if len(blocks) == 0 && len(r.c.Warnings) > 0 {
 		return nil, errors.New("the Corefile has no server block that can be served: " + r.c.Warnings[0].Text)
 	} else if len(blocks) == 0 {
 		return nil, errors.New("the Corefile has no server block")
 	}
+
 	r.imports(tree)
 	r.namesCluster = slices.ContainsFunc(blocks, r.hasCluster)
 	if err := r.ports(blocks); err != nil {
@@ -124,12 +129,14 @@ func (r *reader) server(b serverBlock) error {
 	if i := slices.IndexFunc(b.block, func(l *line) bool { return l.words[0] == viewPlugin.name }); i >= 0 {
 		return viewPlugin.read(r, b.block[i])
 	}
+
 	directives := r.usable(b.block, "")
 	size := max(b.size(), len(directives)*workOfDirective)
 	for _, r.zone = range r.block {
 		if err := r.spend(b.line, size); err != nil {
 			return err
 		}
+
 		r.once = map[string]bool{}
 		if _, ok := r.servers[r.zone]; ok {
 			r.warn(b.line, "there is already a server block for %s: minato uses both, but CoreDNS refuses such a Corefile",
@@ -138,6 +145,7 @@ func (r *reader) server(b serverBlock) error {
 			r.servers[r.zone] = len(r.c.Server.Servers)
 			r.c.Server.Servers = append(r.c.Server.Servers, directive.BlockSettings{Zone: r.zone, Empty: true})
 		}
+
 		for _, l := range directives {
 			r.current().Empty = false
 			if err := r.directive(l); err != nil {

@@ -50,6 +50,7 @@ func (r *reader) forward(l *line) error {
 	if len(l.words) > 2+maxUpstreams {
 		return l.errorf("forward has more than %d upstream servers", maxUpstreams)
 	}
+
 	zones, err := l.zones(l.words[1:2])
 	if err != nil {
 		return err
@@ -58,15 +59,18 @@ func (r *reader) forward(l *line) error {
 		r.warn(l, "%s stands for %d zones, and as with CoreDNS, only the first one (%s) is forwarded; use a server block",
 			l.words[1], len(zones), zones[0])
 	}
+
 	f := &forwardReader{reader: r, rule: forward.Rule{ServerZone: r.zone, Zone: zones[0], Cache: r.caching()}}
 	if err := f.options(l); err != nil {
 		return err
 	}
+
 	for _, to := range l.words[2:] {
 		if err := f.upstream(l, to); err != nil {
 			return err
 		}
 	}
+
 	if len(f.rule.Upstreams) == 0 && f.rule.ResolvConf == "" {
 		return l.errorf("no upstream server for %s can be used: minato supports addresses, dns://, tls://, "+
 			"/etc/resolv.conf and files of the ConfigMaps", zones[0])
@@ -75,6 +79,7 @@ func (r *reader) forward(l *line) error {
 		r.warn(l, "this forward is never used, because an earlier one handles %s; put this one first, "+
 			"or into a server block of its own", f.rule)
 	}
+
 	r.c.Server.Forward = append(r.c.Server.Forward, f.rule)
 	return nil
 }
@@ -101,6 +106,7 @@ func (f *forwardReader) upstream(l *line, to string) error {
 		scheme = "dns"
 		rest = to
 	}
+
 	switch scheme {
 	case "dns":
 		if a, ok := addrPort(rest, 53); ok {
@@ -111,6 +117,7 @@ func (f *forwardReader) upstream(l *line, to string) error {
 	case "tls":
 		return f.secureUpstream(l, to, rest)
 	}
+
 	f.warn(l, "%s has no effect, because upstream servers are asked over UDP, TCP or TLS only", to)
 	return nil
 }
@@ -132,10 +139,12 @@ func (f *forwardReader) secureUpstream(l *line, to, addr string) error {
 			addr += ":" + port
 		}
 	}
+
 	a, ok := addrPort(addr, 853)
 	if !ok {
 		return notAnAddress(l, to)
 	}
+
 	f.add(l, a, &settings)
 	return nil
 }
@@ -162,6 +171,7 @@ func (f *forwardReader) add(l *line, a netip.AddrPort, secure *forward.TLSConfig
 		}
 		return
 	}
+
 	f.rule.Upstreams = append(f.rule.Upstreams, a)
 	if secure != nil {
 		if f.rule.TLS == nil {
@@ -192,9 +202,11 @@ func (f *forwardReader) file(l *line, name string) error {
 	default:
 		return notAnAddress(l, name)
 	}
+
 	if len(addrs) > maxUpstreams {
 		return l.errorf("file %s has more than %d upstream servers", name, maxUpstreams)
 	}
+
 	for _, a := range addrs {
 		f.add(l, a, nil)
 	}
@@ -207,6 +219,7 @@ func (f *forwardReader) certificates(s *line) error {
 	if len(args) > 3 {
 		return s.errorf("tls takes at most three files: a certificate, its key, and the certificate authorities")
 	}
+
 	texts := make([][]byte, len(args))
 	for i, name := range args {
 		if text, ok := f.files[path.Base(name)]; ok {
@@ -215,6 +228,7 @@ func (f *forwardReader) certificates(s *line) error {
 			f.warn(s, "file %s is in none of the ConfigMaps, so it has no effect", name)
 		}
 	}
+
 	f.tls.RootCAs, f.tls.Certificates = nil, nil
 	if len(args) >= 2 && texts[0] != nil && texts[1] != nil {
 		pair, err := tls.X509KeyPair(texts[0], texts[1])
@@ -223,6 +237,7 @@ func (f *forwardReader) certificates(s *line) error {
 		}
 		f.tls.Certificates = []tls.Certificate{pair}
 	}
+
 	if ca := len(args) - 1; len(args)%2 == 1 && texts[ca] != nil {
 		f.tls.RootCAs = x509.NewCertPool()
 		if !f.tls.RootCAs.AppendCertsFromPEM(texts[ca]) {

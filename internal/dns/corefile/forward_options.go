@@ -64,6 +64,7 @@ func (f *forwardReader) option(s *line) (err error) {
 		*on = true
 		return noArguments(s)
 	}
+
 	switch name {
 	case "except":
 		if len(args) == 0 {
@@ -126,10 +127,12 @@ func healthCheck(s *line, r *forward.RetryConfig) error {
 	if len(s.words) < 2 {
 		return s.errorf("health_check needs a duration, such as 5s")
 	}
+
 	every, err := duration(s, s.words[1])
 	if err != nil {
 		return err
 	}
+
 	r.HealthCheckInterval = max(every, 1)
 	r.HealthCheckDomain = ""
 	for args := s.words[2:]; len(args) > 0; args = args[1:] {

@@ -38,6 +38,7 @@ func (r *reader) hosts(l *line) error {
 	if len(files) == 0 && r.host.CoreDNSHasFile(DefaultHostsFile) {
 		r.missingHosts(l, DefaultHostsFile)
 	}
+
 	h := r.hostsOf(zones)
 	for _, file := range files {
 		text, ok := r.files[path.Base(file)]
@@ -53,6 +54,7 @@ func (r *reader) hosts(l *line) error {
 			addHosts(h, strings.Fields(words)) // malformed lines are ignored, as in /etc/hosts
 		}
 	}
+
 	falls := false
 	for _, s := range l.block {
 		switch w := s.words; w[0] {
@@ -118,10 +120,12 @@ func addHosts(h *Hosts, words []string) bool {
 	if len(words) < 2 {
 		return false
 	}
+
 	a, err := netip.ParseAddr(words[0])
 	if err != nil {
 		return false
 	}
+
 	a = a.WithZone("").Unmap()
 	valid := true
 	for _, name := range words[1:] {
@@ -129,6 +133,7 @@ func addHosts(h *Hosts, words []string) bool {
 			valid = false
 			continue
 		}
+
 		name = strings.ToLower(name)
 		if name != "." {
 			name = strings.TrimSuffix(name, ".")
@@ -199,9 +204,11 @@ func (h Hosts) compile() (out *hosts, err error) {
 	if out.through, err = directive.ParseZones(h.Fallthrough); err != nil {
 		return nil, fmt.Errorf("hosts: fallthrough: %w", err)
 	}
+
 	if len(h.Order) == 0 {
 		h.Order = slices.Sorted(maps.Keys(h.Addrs))
 	}
+
 	for _, name := range h.Order {
 		addrs := h.Addrs[name]
 		wire, ok := dns.ParseName(name)
@@ -215,6 +222,7 @@ func (h Hosts) compile() (out *hosts, err error) {
 			out.wild[parent] = addrs
 			continue
 		}
+
 		out.addrs[wire] = addrs
 		for _, a := range addrs {
 			if !h.NoReverse {
@@ -246,6 +254,7 @@ func fromHosts(all []*hosts, q *directive.Query) directive.Action {
 		responsible = true
 		through = through || h.through.Contains(wire)
 	}
+
 	if !responsible || through {
 		return nil
 	}

@@ -61,6 +61,7 @@ func (r *reader) kubernetes(l *line) error {
 	if err := r.domains(l, zones); err != nil {
 		return err
 	}
+
 	r.sameOptions(l)
 	var forwarded []string // zones whose unknown names are not ours
 	o, block := &r.c.Cluster, r.clusterZones()
@@ -73,10 +74,12 @@ func (r *reader) kubernetes(l *line) error {
 				"insecure": dns.PodsInsecure,
 				"verified": dns.PodsVerified,
 			}
+
 			mode, ok := modes[strings.Join(args, " ")]
 			if !ok {
 				return s.errorf("pods must be disabled, insecure or verified")
 			}
+
 			o.Pods = mode
 			if mode == dns.PodsVerified && r.host.PodsUnavailable {
 				r.warnOf(s, model.DNSProblem{
@@ -112,10 +115,12 @@ func (r *reader) kubernetes(l *line) error {
 			r.warn(s, "option %q of kubernetes is not supported, so it has no effect", s.words[0])
 		}
 	}
+
 	block.Zones, block.Fallthrough = append(block.Zones, zones...), append(block.Fallthrough, forwarded...)
 	if len(o.ReverseZones) > maxZones {
 		return l.errorf("the kubernetes directives have more than %d reverse zones", maxZones)
 	}
+
 	for _, z := range zones {
 		if isReverse(z) && !slices.ContainsFunc(forwarded, func(f string) bool { return within(z, f) }) {
 			if wire, _ := dns.ParseName(z); !slices.Contains(o.ReverseZones, wire) {
@@ -180,6 +185,7 @@ func (r *reader) sameOptions(l *line) {
 			options = append(options, strings.Join(s.words, " "))
 		}
 	}
+
 	slices.Sort(options)
 	text := strings.Join(options, "; ")
 	if r.kubeOption == nil {
@@ -198,12 +204,14 @@ func (r *reader) shareTTL(at *line) {
 	if !r.once["kubernetes"] {
 		return
 	}
+
 	block := r.clusterZones()
 	cache := r.caching()
 	zones := slices.DeleteFunc(slices.Clone(block.Zones), isReverse)
 	if len(zones) == 0 {
 		zones = block.Zones
 	}
+
 	var ttls []int
 	for _, zone := range zones {
 		if zone == "." {
@@ -215,10 +223,12 @@ func (r *reader) shareTTL(at *line) {
 		}
 		ttls = append(ttls, int(ttl/time.Second))
 	}
+
 	lowest := slices.Min(ttls)
 	if lowest != slices.Max(ttls) {
 		r.note(at, "ttl and cache give the zones of kubernetes different TTLs, but minato uses the lowest for all of them")
 	}
+
 	if r.clusterTTL != nil && *r.clusterTTL != lowest {
 		lowest = min(lowest, *r.clusterTTL)
 		r.warnOf(at, model.DNSProblem{
@@ -226,6 +236,7 @@ func (r *reader) shareTTL(at *line) {
 			Text: "an earlier kubernetes has another TTL: minato uses the lowest in all server blocks",
 		})
 	}
+
 	r.clusterTTL = &lowest
 	r.c.Cluster.TTL = cmp.Or(lowest, -1)
 }
@@ -240,6 +251,7 @@ func (r *reader) completeServers(blocks []serverBlock, forClients bool) {
 	if r.namesCluster || !forClients {
 		return
 	}
+
 	r.note(blocks[0].line, "no kubernetes directive has %s: minato answers the cluster's names anyway, "+
 		"but CoreDNS does not", r.host.Domain)
 	for _, s := range *servers {

@@ -37,6 +37,7 @@ func (r *reader) usable(lines []*line, parent string) (out []*line) {
 			r.note(l, "%s: minato ends the block at this }, but CoreDNS takes it for an argument; "+
 				"put it on a line of its own", name)
 		}
+
 		takesZones := slices.Contains(withZones, l.words[0]) || pluginNamed(name).takesZones
 		if takesZones && strings.Contains(strings.Join(l.words, " ")+" ", ", ") {
 			r.note(l, "%s: minato ignores a comma after a zone, but CoreDNS takes it for a part of the name", name)
@@ -44,6 +45,7 @@ func (r *reader) usable(lines []*line, parent string) (out []*line) {
 		if parent != "" && len(l.block) > 0 {
 			r.warn(l, "%s takes no block, so the lines in it have no effect", name)
 		}
+
 		kept := *l
 		kept.block = r.usable(l.block, name)
 		out = append(out, &kept)
@@ -66,6 +68,7 @@ func (r *reader) imports(tree *caddytree.Tree) {
 			imported[name] = true
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(r.files)) {
 		l := (&line{file: name, number: 1})
 		ext := path.Ext(name)

@@ -47,11 +47,13 @@ func (r *reader) log(l *line) error {
 	} else if last < 0 {
 		names = []string{"."}
 	}
+
 	var rule logRule
 	for _, name := range names {
 		zones, _ := directive.ParseZones([]string{name}) // as with CoreDNS, an invalid name matches no query
 		rule.Zones = append(rule.Zones, zones...)
 	}
+
 	for _, s := range l.block {
 		if s.words[0] != "class" {
 			r.warn(s, "option %q of log is not supported, so it has no effect", s.words[0])
@@ -64,9 +66,11 @@ func (r *reader) log(l *line) error {
 			rule.Classes = append(rule.Classes, class)
 		}
 	}
+
 	if slices.Contains(rule.Classes, "all") {
 		rule.Classes = nil
 	}
+
 	all := configOf(r, "log", new(logRules))
 	*all = append(*all, rule)
 	return nil

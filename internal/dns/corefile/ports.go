@@ -31,6 +31,7 @@ func (r *reader) keys(b *line) (out []serverBlock, err error) {
 		if !ok {
 			scheme, rest = "dns", scheme
 		}
+
 		if v := caddytree.FirstEnvVar(key); v != "" {
 			r.warn(b, "minato does not know CoreDNS's environment variable %s, so %s is not served", v, key)
 			continue
@@ -38,12 +39,14 @@ func (r *reader) keys(b *line) (out []serverBlock, err error) {
 			r.warn(b, "%s has no effect, because only plain DNS is served", key)
 			continue
 		}
+
 		port := uint64(53)
 		if _, text, ok := strings.Cut(rest[strings.LastIndex(rest, "/")+1:], ":"); ok {
 			if port, err = strconv.ParseUint(text, 10, 16); err != nil {
 				return nil, b.errorf("%s: %q is not a port", key, text)
 			}
 		}
+
 		zones, err := b.zones([]string{key})
 		if err != nil {
 			return nil, err
@@ -51,6 +54,7 @@ func (r *reader) keys(b *line) (out []serverBlock, err error) {
 		if err := r.spend(b, len(zones)*workOfDirective); err != nil {
 			return nil, err
 		}
+
 		i := slices.IndexFunc(out, func(s serverBlock) bool { return s.port == uint16(port) })
 		if i < 0 {
 			i = len(out)
@@ -85,6 +89,7 @@ func (r *reader) ports(blocks []serverBlock) error {
 			return b.errorf("the server blocks have more than %d ports", maxPorts)
 		}
 	}
+
 	read := map[uint16]directive.Settings{}
 	asked := map[uint16]bool{}
 	for queue := []uint16{main}; len(queue) > 0; queue = queue[1:] {
@@ -92,6 +97,7 @@ func (r *reader) ports(blocks []serverBlock) error {
 		if _, done := read[port]; done {
 			continue
 		}
+
 		r.c.Server = directive.Settings{}
 		r.servers = map[string]int{}
 		r.steps = map[stepKey]directive.Plugin{}
@@ -100,6 +106,7 @@ func (r *reader) ports(blocks []serverBlock) error {
 				return err
 			}
 		}
+
 		r.completeServers(byPort[port], port == main)
 		sortSteps(r.c.Server.Steps)
 		for _, to := range r.ownUpstreams(byPort, port) {
@@ -107,12 +114,14 @@ func (r *reader) ports(blocks []serverBlock) error {
 		}
 		read[port] = r.c.Server
 	}
+
 	for _, b := range blocks {
 		if _, done := read[b.port]; !done {
 			r.warn(b.line, "the server block %s has no effect on port %d: clients get the server blocks of port %d, "+
 				"and no forward leads to 127.0.0.1:%[2]d", strings.Join(b.words, " "), b.port, main)
 		}
 	}
+
 	r.c.Server = read[main]
 	maps.DeleteFunc(read, func(port uint16, _ directive.Settings) bool { return !asked[port] })
 	if len(read) > 0 {

@@ -48,12 +48,14 @@ func (r *reader) httpAddress(l *line, fallback string) {
 	if len(l.words) > 1 {
 		address = l.words[1]
 	}
+
 	_, port, err := net.SplitHostPort(address)
 	if _, notNumber := strconv.ParseUint(port, 10, 16); err != nil || notNumber != nil || len(l.words) > 2 {
 		r.warn(l, "%s needs one address such as %s, so it has no effect", name, fallback)
 	} else if !slices.Contains(p.HTTPAddrs, address) {
 		p.HTTPAddrs = append(p.HTTPAddrs, address)
 	}
+
 	for _, option := range l.block {
 		if name == "health" && option.words[0] == "lameduck" {
 			r.lameduck(option)

@@ -28,11 +28,13 @@ func (r *reader) rewrite(l *line) error {
 	for _, s := range l.block {
 		w = append(w, s.words...)
 	}
+
 	var rule Rewrite
 	if len(w) > 0 && (strings.EqualFold(w[0], "stop") || strings.EqualFold(w[0], "continue")) {
 		rule.Continue = strings.EqualFold(w[0], "continue")
 		w = w[1:]
 	}
+
 	var answers []string
 	if i := slices.Index(w, "answer"); i >= 0 {
 		w, answers = w[:i], w[i:]
@@ -43,6 +45,7 @@ func (r *reader) rewrite(l *line) error {
 	if err := readAnswers(l, answers, &rule); err != nil {
 		return err
 	}
+
 	if rule.Match.Kind == MatchPrefix || rule.Match.Kind == MatchSubstring {
 		// CoreDNS makes these end with a dot too, so they match only up to the end of a label.
 		rule.Match.Text = mdns.Fqdn(rule.Match.Text)
@@ -50,10 +53,12 @@ func (r *reader) rewrite(l *line) error {
 			rule.To = mdns.Fqdn(rule.To)
 		}
 	}
+
 	if rule.Field == RewriteName && rule.Match.Kind != MatchExact && !rule.AnswerAuto &&
 		!slices.ContainsFunc(rule.Answers, func(a AnswerRewrite) bool { return !a.Value }) {
 		r.note(l, "rewrite: minato gives the records the name that was asked for, but CoreDNS needs `answer auto` for that")
 	}
+
 	all := configOf(r, "rewrite", new(Rewrites))
 	*all = append(*all, rule)
 	if rule.Field == RewriteName {
@@ -78,6 +83,7 @@ func (r *reader) rule(l *line, w []string, rule *Rewrite) (ok bool, err error) {
 		r.warn(l, "rewrite %s is not supported, so it has no effect", strings.Join(w[:min(1, len(w))], " "))
 		return false, nil
 	}
+
 	rule.Field = fields[w[0]]
 	args := w[1:]
 	if rule.Field != RewriteType && len(args) > takes[w[0]] {
@@ -89,6 +95,7 @@ func (r *reader) rule(l *line, w []string, rule *Rewrite) (ok bool, err error) {
 		}
 		args = args[1:]
 	}
+
 	if len(args) == 3 && rule.Field == RewriteName && args[2] == "metadata" {
 		r.warn(l, "rewrite with metadata is not supported, so it has no effect")
 		return false, nil
@@ -97,6 +104,7 @@ func (r *reader) rule(l *line, w []string, rule *Rewrite) (ok bool, err error) {
 		return false, l.errorf("rewrite %s needs %d arguments; before them may be exact, prefix, suffix, substring or regex",
 			w[0], takes[w[0]])
 	}
+
 	switch rule.Field {
 	case RewriteType:
 		rule.From, rule.To = args[0], args[1]
@@ -122,6 +130,7 @@ func lifetimes(s string) (ttl [2]int, ok bool) {
 	if !span {
 		to = from
 	}
+
 	ttl[1] = most
 	for i, text := range []string{from, to} {
 		if text == "" && span && s != "-" {
@@ -145,11 +154,13 @@ func readAnswers(l *line, w []string, rule *Rewrite) error {
 			Match: Match{Kind: MatchRegex, Text: from},
 		})
 	}
+
 	for len(w) > 0 {
 		short := w[0] == "answer" && (len(w) == 3 || (len(w) > 3 && w[3] == "answer"))
 		if w[0] == "answer" {
 			w = w[1:]
 		}
+
 		switch {
 		case len(w) > 0 && w[0] == "auto" && rule.Field == RewriteName:
 			rule.AnswerAuto = true

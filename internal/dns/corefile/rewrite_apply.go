@@ -97,6 +97,7 @@ func (m *matcher) replace(name, to string) (out string, ok bool) {
 	case MatchSubstring:
 		return strings.ReplaceAll(name, m.text, to), strings.Contains(name, m.text)
 	}
+
 	groups := m.regex.FindStringSubmatch(name)
 	for i, g := range groups {
 		to = strings.ReplaceAll(to, "{"+strconv.Itoa(i)+"}", g)
@@ -132,6 +133,7 @@ func (r Rewrite) compile() (out *rewrite, err error) {
 	if out.match, err = r.Match.compile(); err != nil {
 		return nil, err
 	}
+
 	switch r.Field {
 	case RewriteName:
 		if r.Match.Kind != MatchPrefix && r.Match.Kind != MatchSubstring {
@@ -152,6 +154,7 @@ func (r Rewrite) compile() (out *rewrite, err error) {
 			return nil, fmt.Errorf("rewrite rcode: %w", err)
 		}
 	}
+
 	for _, a := range r.Answers {
 		m, err := a.Match.compile()
 		if err != nil {
@@ -184,6 +187,7 @@ func applyRewrites(all []*rewrite, q *directive.Query) directive.Action {
 			break
 		}
 	}
+
 	if len(applied) == 0 {
 		return nil
 	}
@@ -221,6 +225,7 @@ func (rules appliedRewrites) restore(m *mdns.Msg, client mdns.Question) {
 			}
 		}
 	}
+
 	for _, rule := range slices.Backward(rules) {
 		if rule.Field == RewriteRcode && m.Rcode == rule.from {
 			m.Rcode = rule.by
@@ -237,6 +242,7 @@ func (r *appliedRewrite) change(rr mdns.RR) {
 	if r.Field == RewriteTTL {
 		h.Ttl = min(max(h.Ttl, uint32(r.TTLRange[0])), uint32(r.TTLRange[1]))
 	}
+
 	value := target(rr)
 	for _, a := range slices.Backward(r.answers) {
 		name := &h.Name
@@ -250,6 +256,7 @@ func (r *appliedRewrite) change(rr mdns.RR) {
 			*name = mdns.Fqdn(to)
 		}
 	}
+
 	if r.Field == RewriteName && (r.AnswerAuto || r.match.kind == MatchExact) {
 		r.restore(&h.Name)
 		if value != nil {

@@ -34,10 +34,12 @@ func (r *reader) template(l *line) error {
 		r.warn(l, "template %s has no effect, because there are names of class IN only", w[0])
 		return nil
 	}
+
 	zones, err := r.origins(l, w[2:])
 	if err != nil {
 		return err
 	}
+
 	t := Template{Type: w[1], Zones: zones}
 	for _, s := range l.block {
 		args := s.words[1:]
@@ -47,6 +49,7 @@ func (r *reader) template(l *line) error {
 		if field := unknownField.FindStringSubmatch(strings.Join(args, " ")); field != nil {
 			r.warn(s, "template: the field .%s is not supported, so questions that match get SERVFAIL", field[1])
 		}
+
 		switch s.words[0] {
 		case "upstream": // CoreDNS ignores it too
 		case "expr", "var":
@@ -70,6 +73,7 @@ func (r *reader) template(l *line) error {
 			r.warn(s, "option %q of template is not supported, so it has no effect", s.words[0])
 		}
 	}
+
 	all := configOf(r, "template", new(Templates))
 	*all = append(*all, t)
 	return l.check(Templates{t})
@@ -127,15 +131,18 @@ func (t Template) compile() (out *answerTemplate, err error) {
 	if out.through, err = directive.ParseZones(t.Fallthrough); err != nil {
 		return nil, err
 	}
+
 	var ok bool
 	if out.qtype, ok = mdns.StringToType[strings.ToUpper(t.Type)]; !ok {
 		return nil, fmt.Errorf("%q is not a record type", t.Type)
 	}
+
 	if t.Rcode != "" {
 		if out.rcode, err = responseCode(t.Rcode); err != nil {
 			return nil, err
 		}
 	}
+
 	for _, m := range t.Match {
 		r, err := regexp.Compile(m)
 		if err != nil {
@@ -143,9 +150,11 @@ func (t Template) compile() (out *answerTemplate, err error) {
 		}
 		out.match = append(out.match, r)
 	}
+
 	if len(out.match) == 0 {
 		out.match = []*regexp.Regexp{regexp.MustCompile(".*")}
 	}
+
 	for i, texts := range [3][]string{t.Answers, t.Authority, t.Additional} {
 		for _, text := range texts {
 			parsed, err := template.New("").Funcs(template.FuncMap{"parseInt": strconv.ParseUint}).Parse(text)
@@ -178,6 +187,7 @@ func fromTemplates(all []*answerTemplate, q *directive.Query) directive.Action {
 		if !t.zones.Contains(wire) || (t.qtype != mdns.TypeANY && q.Type != mdns.TypeANY && t.qtype != q.Type) {
 			continue
 		}
+
 		name := q.Name.String()
 		for _, m := range t.match {
 			if groups := m.FindStringSubmatch(name); groups != nil {
@@ -188,6 +198,7 @@ func fromTemplates(all []*answerTemplate, q *directive.Query) directive.Action {
 				return reply
 			}
 		}
+
 		if !t.through.Contains(wire) {
 			return &directive.Reply{Rcode: mdns.RcodeServerFailure}
 		}
@@ -211,6 +222,7 @@ func (t *answerTemplate) data(q *directive.Query, m *regexp.Regexp, groups []str
 	if q.Type == mdns.TypeANY {
 		data.Type = mdns.Type(t.qtype).String()
 	}
+
 	for i, g := range groups {
 		data.Group[strconv.Itoa(i)] = g
 		if name := m.SubexpNames()[i]; name != "" {
@@ -229,6 +241,7 @@ func (t *answerTemplate) execute(data templateData) (*directive.Reply, error) {
 			if err := text.Execute(&s, data); err != nil {
 				return nil, err
 			}
+
 			// mdns.NewRR would follow $INCLUDE, and so read the files of this machine.
 			records := mdns.NewZoneParser(strings.NewReader(s.String()+"\n"), ".", "")
 			records.SetDefaultTTL(3600)

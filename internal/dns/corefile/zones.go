@@ -49,6 +49,7 @@ func zonesOf(word string) ([]string, error) {
 	} else if scheme != "dns" {
 		return nil, fmt.Errorf("%s: only plain DNS is served", word)
 	}
+
 	if network, bits, ok := strings.Cut(rest, "/"); ok {
 		bits, _, _ = strings.Cut(bits, ":")
 		if p, err := netip.ParsePrefix(network + "/" + bits); err == nil {
@@ -58,6 +59,7 @@ func zonesOf(word string) ([]string, error) {
 			return reverseZones(p), nil
 		}
 	}
+
 	zone, _, _ := strings.Cut(rest, ":")
 	zone = strings.TrimSuffix(zone, ".")
 	if zone == "" {
@@ -76,6 +78,7 @@ func reverseZones(p netip.Prefix) (out []string) {
 	if p.Addr().Is4() {
 		unit = 8
 	}
+
 	labels := (p.Bits() + unit - 1) / unit
 	bits := labels * unit
 	for i := range 1 << (bits - p.Bits()) {

@@ -63,29 +63,35 @@ func (s Settings) Compile() (*Blocks, error) {
 		}
 		return byZone[zone]
 	}
+
 	in(".")
 	for _, server := range s.Servers {
 		in(server.Zone).server = &server
 	}
+
 	for _, inner := range s.Ports {
 		errs = append(errs, inner.Validate())
 	}
+
 	for _, step := range s.Steps {
 		handle, err := step.Plugin.Compile()
 		b := in(step.ServerZone)
 		b.Chain, errs = append(b.Chain, CompiledStep{step.Name, handle}), append(errs, err)
 		c.plain = c.plain && step.Name == "kubernetes"
 	}
+
 	for _, r := range s.Forward {
 		err := in(r.ServerZone).addRoute(r)
 		errs = append(errs, err)
 	}
+
 	for _, b := range c.blocks {
 		if b.server == &implicit {
 			b.Chain = append(b.Chain, CompiledStep{Handle: func(*Query) Action { return &wholeCluster }})
 		}
 		b.Chain = append(b.Chain, CompiledStep{Handle: c.machine}, CompiledStep{Handle: b.forward})
 	}
+
 	slices.SortStableFunc(c.blocks, func(a, b *Block) int { return len(b.zone) - len(a.zone) })
 	return c, errors.Join(errs...)
 }

@@ -26,8 +26,10 @@ func (c *Blocks) resolve(cluster func(string) dns.Resolution, name string, clien
 	if !ok || aliases > maxAliases {
 		return dns.Resolution{}
 	}
+
 	chain := c.Match([]byte(wire)).Chain
 	r, _ := walk(chain, cluster, name, Query{Type: mdns.TypeA, Client: client})
+
 	// The cluster gives both families at once. Of plugins, only records count: many Corefiles just turn IPv6 off.
 	v6, replied := walk(chain, cluster, name, Query{Type: mdns.TypeAAAA, Client: client})
 	v6.Addrs = slices.DeleteFunc(v6.Addrs, netip.Addr.Is4)
@@ -36,6 +38,7 @@ func (c *Blocks) resolve(cluster func(string) dns.Resolution, name string, clien
 		v6.CNAME = cmp.Or(v6.CNAME, r.CNAME)
 		r = v6
 	}
+
 	if r.CNAME != "" && len(r.Addrs) == 0 && (r.NeedsUpstream || r.AnsweredBy != "") {
 		target := c.resolve(cluster, r.CNAME, client, aliases+1)
 		r.Addrs = target.Addrs
@@ -55,6 +58,7 @@ func walk(
 	if !ok {
 		return r, false
 	}
+
 	q.Name = new(dns.Name)
 	q.Name.Parse([]byte(wire))
 	for i, link := range chain {

@@ -46,21 +46,25 @@ func newAnswer(m *mdns.Msg, c *CacheConfig) (*Answer, error) {
 			kept = append(kept, rr)
 		}
 	}
+
 	m.Extra = kept
 	var keep time.Duration
 	if !m.Truncated {
 		keep = c.ApplyTTLs(m)
 	}
+
 	m.Compress = true
 	wire, err := m.Pack()
 	if err != nil {
 		return nil, fmt.Errorf("encode the upstream's answer: %w", err)
 	}
+
 	var n dns.Name
 	length, ok := n.Parse(wire[headerLen:])
 	if !ok || m.Rcode > 15 {
 		return nil, fmt.Errorf("the upstream's answer has response code %d", m.Rcode)
 	}
+
 	a := &Answer{
 		Rcode:             m.Rcode,
 		Authoritative:     m.Authoritative,
@@ -76,6 +80,7 @@ func newAnswer(m *mdns.Msg, c *CacheConfig) (*Answer, error) {
 		keepTTL:           c.KeepTTL,
 		positive:          m.Rcode == mdns.RcodeSuccess && resolves(m),
 	}
+
 	for at, next := a.records, 0; at < len(wire); at = next {
 		next = dns.NextRecordOffset(wire, at)
 		if next < 0 {
@@ -107,6 +112,7 @@ func (a *Answer) Append(msg []byte) []byte {
 	if a.keepTTL {
 		age = 0
 	}
+
 	for _, at := range a.ttls {
 		ttl := msg[moved+at:]
 		left := binary.BigEndian.Uint32(ttl)

@@ -53,6 +53,7 @@ func (i *item) stale(now time.Time) *Answer {
 	if !i.a.usable() || -i.left(now) >= c.ServeStale.MaxAge {
 		return nil
 	}
+
 	if i.expired == nil {
 		a := *i.a
 		a.stale = true
@@ -69,10 +70,12 @@ func (i *item) stale(now time.Time) *Answer {
 func (c *cache) get(k key, now time.Time) (a *Answer, renew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	e := c.items[k]
 	if e == nil {
 		return nil, false
 	}
+
 	c.used.MoveToFront(e)
 	i := e.Value.(*item)
 	caching := k.pool.caching
@@ -85,6 +88,7 @@ func (c *cache) get(k key, now time.Time) (a *Answer, renew bool) {
 		a = i.stale(now)
 		return a, a != nil && due
 	}
+
 	if p := &caching.Prefetch; p.MinHits > 0 {
 		if now.Sub(i.lastHit) > p.MaxHitInterval {
 			i.hits = 0
@@ -112,6 +116,7 @@ func (c *cache) stale(k key, now time.Time) *Answer {
 func (c *cache) put(k key, a *Answer, now time.Time) *Answer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	i := &item{key: k, a: a}
 	if e := c.items[k]; e != nil {
 		old := e.Value.(*item)
@@ -124,6 +129,7 @@ func (c *cache) put(k key, a *Answer, now time.Time) *Answer {
 			old.recheck = now.Add(settings.RecheckInterval)
 			return stale
 		}
+
 		if old.left(now) > 0 {
 			i.hits = old.hits
 			i.lastHit = old.lastHit
@@ -132,12 +138,14 @@ func (c *cache) put(k key, a *Answer, now time.Time) *Answer {
 			c.remove(e)
 		}
 	}
+
 	if a.keep <= 0 {
 		return a
 	}
 	if c.items == nil {
 		c.items = map[key]*list.Element{}
 	}
+
 	c.items[k] = c.used.PushFront(i)
 	c.bytes += i.size()
 	c.kinds[a.kind()]++

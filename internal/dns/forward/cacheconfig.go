@@ -75,10 +75,12 @@ func (c *CacheConfig) ApplyTTLs(m *dns.Msg) time.Duration {
 	if c == &defaultCaching {
 		return defaultLifetime(m)
 	}
+
 	name := m.Question[0].Name
 	if !c.Covers(name) {
 		return 0
 	}
+
 	records := slices.Concat(m.Answer, m.Ns, m.Extra)
 	lowest := unknownTTL
 	for i, rr := range records {
@@ -86,6 +88,7 @@ func (c *CacheConfig) ApplyTTLs(m *dns.Msg) time.Duration {
 			lowest = ttl
 		}
 	}
+
 	success, empty, soa := m.Rcode == dns.RcodeSuccess, len(m.Answer) == 0, hasType(m.Ns, dns.TypeSOA)
 	kind := c.Success
 	cached := true
@@ -104,10 +107,12 @@ func (c *CacheConfig) ApplyTTLs(m *dns.Msg) time.Duration {
 		lowest = unknownTTL
 		cached = false
 	}
+
 	lifetime := kind.Clamp(lowest)
 	for _, rr := range records {
 		rr.Header().Ttl = uint32(lifetime / time.Second)
 	}
+
 	if !cached || inZones(name, kind.DisabledZones) {
 		return 0
 	}
@@ -135,6 +140,7 @@ func resolves(m *dns.Msg) bool {
 				target = alias.Target
 			}
 		}
+
 		name = target
 		if name == "" {
 			break
@@ -149,10 +155,12 @@ func defaultLifetime(m *dns.Msg) time.Duration {
 	if !conclusive(m.Rcode) {
 		return defaultCaching.FailureTTL
 	}
+
 	seconds := uint32(math.MaxInt32)
 	for _, rr := range m.Answer {
 		seconds = min(seconds, rr.Header().Ttl)
 	}
+
 	if m.Rcode == dns.RcodeNameError || len(m.Answer) == 0 {
 		negative := uint32(0)
 		for _, rr := range m.Ns {

@@ -82,15 +82,19 @@ func (u *upstream) overUDPFirst(ctx context.Context, q request, timeout time.Dur
 	if !errors.Is(err, errMalformed) && (err != nil || !m.Truncated) {
 		return m, err
 	}
+
 	limit := restTimeout
 	if q.overTCP && !q.again {
 		limit = budget - restTimeout
 	}
+
 	streamCtx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+
 	if whole, err := u.overStream(streamCtx, q, timeout); err == nil {
 		return whole, nil
 	}
+
 	if !q.edns { // it may fit into a larger packet
 		q.edns = true
 		if more, err := u.overUDP(ctx, q, restTimeout); err == nil && improves(more, m) {
@@ -144,6 +148,7 @@ func (c Config) dial(ctx context.Context, network string, from netip.Addr, to ne
 	if slices.ContainsFunc(c.ClusterCIDRs, func(p netip.Prefix) bool { return p.Contains(to.Addr().Unmap()) }) {
 		ns = c.ClusterNetns
 	}
+
 	var d net.Dialer
 	switch local := netip.AddrPortFrom(from, 0); {
 	case !from.IsValid():
@@ -152,6 +157,7 @@ func (c Config) dial(ctx context.Context, network string, from netip.Addr, to ne
 	default:
 		d.LocalAddr = net.TCPAddrFromAddrPort(local)
 	}
+
 	var conn net.Conn
 	err := ns.Do(func() (err error) {
 		conn, err = d.DialContext(ctx, network, to.String())
@@ -167,11 +173,13 @@ func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Durat
 		conn.SetDeadline(time.Now().Add(timeout))
 	}
 	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
+
 	question := q.message()
 	c := dns.Conn{Conn: conn, UDPSize: readSize}
 	if err := c.WriteMsg(question); err != nil {
 		return nil, err
 	}
+
 	for {
 		var header dns.Header
 		wire, err := c.ReadMsgHeader(&header)
@@ -180,6 +188,7 @@ func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Durat
 		} else if err != nil {
 			return nil, err
 		}
+
 		m := new(dns.Msg)
 		err = m.Unpack(wire)
 		switch {

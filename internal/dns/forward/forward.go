@@ -133,12 +133,14 @@ func (p *Pool) LookupCache(q Query) *Answer {
 	if len(p.caching.Zones) == 0 {
 		return nil
 	}
+
 	f.metrics.cacheRequests.Inc()
 	a, renew := f.cache.get(key{q, p}, time.Now())
 	if a == nil {
 		f.metrics.cacheMisses.Inc()
 		return nil
 	}
+
 	f.metrics.cacheHits[a.kind()].Inc()
 	if a.stale {
 		f.metrics.stale.Inc()
@@ -164,6 +166,7 @@ func (p *Pool) Resolve(q Query, client Client, deliver func(*Answer)) {
 	default:
 		now = p.admit(client.Addr, l == nil)
 	}
+
 	if now == nil {
 		p.usage.addWaiters(client.Addr, 1)
 		if l == nil {
@@ -171,6 +174,7 @@ func (p *Pool) Resolve(q Query, client Client, deliver func(*Answer)) {
 		}
 		l.waiting = append(l.waiting, waiter{client.Addr, deliver})
 	}
+
 	f.mu.Unlock()
 	if now != nil {
 		deliver(now)
@@ -219,12 +223,14 @@ func (f *Forwarder) run(l *lookup, p *Pool, q request) {
 		})
 		defer late.Stop()
 	}
+
 	a := p.resolve(f.ctx, q)
 	if a == nil {
 		a = failure(q.Query, p.caching)
 	} else if a.Truncated && a.Answers == 0 && q.overTCP { // over TCP, a client would take it for NODATA
 		a = &Answer{Rcode: dns.RcodeServerFailure}
 	}
+
 	a = f.cache.put(k, a, time.Now())
 	f.mu.Lock()
 	delete(f.lookups, lookupKey{k, q.overTCP}) // the next client starts a new lookup

@@ -42,6 +42,7 @@ func (p *Pool) admit(client netip.Addr, newLookup bool) *Answer {
 	aboveShare := func(used, limit int) bool { // loopback asks for all clients
 		return 100*used >= burstPercent*limit && 100*p.usage.clients[client] >= sharePercent*limit && !client.IsLoopback()
 	}
+
 	switch {
 	case newLookup && p.usage.lookups >= p.maxLookups():
 		return p.rejectLookup()

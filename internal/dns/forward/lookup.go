@@ -50,13 +50,16 @@ func (p *Pool) resolve(ctx context.Context, q request) *Answer {
 	} else {
 		a = p.inTurn(ctx, q)
 	}
+
 	if a == nil || p.next == nil || !p.rule.passesOn(a) {
 		return a
 	}
+
 	next := p.next
 	for next != nil && !next.rule.handles(q.text()) {
 		next = next.next
 	}
+
 	if next == nil {
 		return nil
 	}
@@ -64,6 +67,7 @@ func (p *Pool) resolve(ctx context.Context, q request) *Answer {
 		return next.rejectLookup()
 	}
 	defer p.f.leave(next)
+
 	return next.resolve(ctx, q)
 }
 
@@ -73,8 +77,10 @@ func (p *Pool) resolve(ctx context.Context, q request) *Answer {
 func (p *Pool) race(ctx context.Context, q request) *Answer {
 	r := &race{pool: p, q: q, results: make(chan result)}
 	defer r.wg.Wait()
+
 	ctx, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
+
 	for round := range rounds {
 		r.q.again = round > 0
 		order := p.order(time.Now())
@@ -87,10 +93,12 @@ func (p *Pool) race(ctx context.Context, q request) *Answer {
 				return a
 			}
 		}
+
 		if len(r.attempts) == 0 && (len(order) == 0 || len(r.refused) >= len(order)) {
 			break
 		}
 	}
+
 	for len(r.attempts) > 0 && ctx.Err() == nil {
 		if a := r.await(ctx, budget); a != nil {
 			return a
@@ -114,6 +122,7 @@ func pause(u *upstream, round int, last bool) time.Duration {
 func (r *race) await(ctx context.Context, wait time.Duration) *Answer {
 	t := time.NewTimer(wait)
 	defer t.Stop()
+
 	select {
 	case got := <-r.results:
 		if got.err == nil && got.a.usable() && r.q.accepts(got.a) {
@@ -143,6 +152,7 @@ func (r *race) start(ctx context.Context, u *upstream) {
 		r.attempts[0].cancel()
 		r.attempts = r.attempts[1:]
 	}
+
 	r.attempts = append(r.attempts, next)
 	r.wg.Go(func() {
 		defer cancel()
@@ -166,12 +176,14 @@ func (p *Pool) try(ctx context.Context, u *upstream, q request) (*Answer, error)
 	if u.asked.CompareAndSwap(false, true) {
 		p.suspect(u)
 	}
+
 	began := time.Now()
 	silence := time.AfterFunc(patience, func() { p.note(u, errSilent) })
 	var timeout time.Duration // a race listens to all upstreams until it ends
 	if p.rule.Policy != Fastest {
 		timeout = cmp.Or(p.rule.Retries.Timeout, patience)
 	}
+
 	m, err := u.ask(ctx, q, timeout)
 	noted := !silence.Stop()
 	now := time.Now()
@@ -183,10 +195,12 @@ func (p *Pool) try(ctx context.Context, u *upstream, q request) (*Answer, error)
 		}
 		return nil, ctx.Err()
 	}
+
 	var a *Answer
 	if err == nil {
 		a, err = newAnswer(m, p.caching)
 	}
+
 	u.took(took, now, err != nil)
 	p.f.metrics.upstream(u, a, took)
 	if err == nil || !noted {

@@ -22,11 +22,14 @@ func (f *Forwarder) probe(ctx context.Context, u *upstream, zone string) {
 	if !ok { // too long
 		return
 	}
+
 	var back atomic.Bool
 	f.probes.Store(name, &back)
 	defer f.probes.Delete(name)
+
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
+
 	_, err := u.ask(ctx, request{Query: Query{Name: name, Type: mdns.TypeHINFO}}, 0)
 	switch was := u.loop.Load(); {
 	case back.Load() && !was:

@@ -38,6 +38,7 @@ func newMetrics(server string, c *cache) *metrics {
 	counter := func(name, help string) prometheus.Counter {
 		return auto.NewCounter(prometheus.CounterOpts{Name: "coredns_" + name, Help: help, ConstLabels: labels})
 	}
+
 	m.cacheRequests = counter("cache_requests_total", "Questions for which the cache of other zones was looked at.")
 	m.cacheMisses = counter("cache_misses_total",
 		"Questions that went to an upstream, or waited for one that had gone.")
@@ -48,6 +49,7 @@ func newMetrics(server string, c *cache) *metrics {
 		Help:        "Questions that the cache answered.",
 		ConstLabels: labels,
 	}, []string{"type"})
+
 	for i, kind := range kinds {
 		m.cacheHits[i] = hits.WithLabelValues(kind)
 		auto.NewGaugeFunc(prometheus.GaugeOpts{
@@ -57,6 +59,7 @@ func newMetrics(server string, c *cache) *metrics {
 		},
 			func() float64 { return float64(c.count(i)) })
 	}
+
 	m.rejected = auto.NewCounter(prometheus.CounterOpts{
 		Name: "coredns_forward_max_concurrent_rejects_total",
 		Help: "Questions for which there was no room.",
@@ -65,6 +68,7 @@ func newMetrics(server string, c *cache) *metrics {
 	counters := func(name, help string, labels ...string) *prometheus.CounterVec {
 		return auto.NewCounterVec(prometheus.CounterOpts{Name: "coredns_" + name, Help: help}, labels)
 	}
+
 	m.asked = counters("forward_requests_total", "Questions to upstreams.", "to")
 	m.replies = counters("forward_responses_total", "Answers of upstreams, by response code.", "to", "rcode")
 	m.failures = counters("proxy_healthcheck_failures_total", "Questions that an upstream did not answer.", "to",
@@ -76,6 +80,7 @@ func newMetrics(server string, c *cache) *metrics {
 			Buckets: prometheus.ExponentialBuckets(0.00025, 2, 16),
 		}, labels)
 	}
+
 	m.seconds = seconds("proxy_request_duration_seconds", "to", "rcode", "proxy_name")
 	m.forwardSeconds = seconds("forward_request_duration_seconds", "to", "rcode")
 	return m

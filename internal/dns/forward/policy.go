@@ -37,6 +37,7 @@ func (p *Pool) inTurn(ctx context.Context, q request) *Answer {
 			q.again = true
 			_ = wake.Sleep(ctx, minPause)
 		}
+
 		u := list[i]
 		if p.unhealthy(u) {
 			skipped++
@@ -48,6 +49,7 @@ func (p *Pool) inTurn(ctx context.Context, q request) *Answer {
 			}
 			u = list[rand.IntN(len(list))] // the health checks may be wrong
 		}
+
 		a, err := p.try(ctx, u, q)
 		if err != nil {
 			p.checkHealth(u)
@@ -57,11 +59,13 @@ func (p *Pool) inTurn(ctx context.Context, q request) *Answer {
 			}
 			continue
 		}
+
 		if !q.accepts(a) {
 			partial = fuller(partial, a)
 			attempts--
 			continue
 		}
+
 		failovers++
 		if failovers == len(list) || !slices.Contains(retries.FailoverRcodes, a.Rcode) {
 			return a
@@ -94,6 +98,7 @@ func (p *Pool) checkHealth(u *upstream) {
 	if retries.MaxFails < 0 || !u.checking.CompareAndSwap(false, true) {
 		return
 	}
+
 	name := make([]byte, 256)
 	n, _ := dns.PackDomainName(dns.Fqdn(retries.HealthCheckDomain), name, 0, nil, false)
 	q := request{
@@ -101,6 +106,7 @@ func (p *Pool) checkHealth(u *upstream) {
 		noRecursion: retries.HealthCheckNoRec,
 		again:       true,
 	}
+
 	p.f.pools.Go(func() { // Close waits for the pools only after the caller's lookup has ended
 		defer u.checking.Store(false)
 		for p.ctx.Err() == nil && slices.Contains(*p.list.Load(), u) {

@@ -64,6 +64,7 @@ func (p *Pool) load() {
 	if !changed {
 		return
 	}
+
 	list := []*upstream{}
 	for i, a := range addrs {
 		if slices.Contains(addrs[:i], a) {
@@ -75,6 +76,7 @@ func (p *Pool) load() {
 		}
 		list = append(list, p.f.newUpstream(a, &p.rule))
 	}
+
 	for _, u := range *p.list.Swap(&list) {
 		u.retire()
 	}
@@ -87,14 +89,17 @@ func (p *Pool) addrs() (addrs []netip.AddrPort, changed bool) {
 		p.contents = []byte{}
 		return p.rule.Upstreams, changed
 	}
+
 	b, err := os.ReadFile(p.rule.ResolvConf)
 	if err != nil && !p.unread {
 		p.f.cfg.Log.Warn("dns: reading the list of upstreams failed", "error", err)
 	}
+
 	p.unread = err != nil
 	if p.contents != nil && (p.unread || bytes.Equal(b, p.contents)) {
 		return nil, false
 	}
+
 	p.contents = append([]byte{}, b...)
 	return slices.Insert(slices.Clone(p.rule.Upstreams), p.rule.ResolvConfIndex, ParseNameservers(b)...), true
 }
@@ -117,8 +122,10 @@ func ParseNameservers(b []byte) (out []netip.AddrPort) {
 func (p *Pool) watch(ctx context.Context) {
 	reread := time.NewTicker(rereadEvery)
 	defer reread.Stop()
+
 	reprobe := time.NewTicker(reprobeEvery)
 	defer reprobe.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -169,6 +176,7 @@ func (p *Pool) order(now time.Time) []*upstream {
 			best = min(best, rtt)
 		}
 	}
+
 	for _, u := range *p.list.Load() {
 		switch {
 		case u.loop.Load():

@@ -43,6 +43,7 @@ func (c *streams) ask(ctx context.Context, q request, timeout time.Duration) (*d
 		if !q.again {
 			conn = c.take()
 		}
+
 		kept := conn != nil
 		if !kept {
 			var err error
@@ -50,11 +51,13 @@ func (c *streams) ask(ctx context.Context, q request, timeout time.Duration) (*d
 				return nil, fmt.Errorf("connect: %w", err)
 			}
 		}
+
 		m, err := q.exchange(ctx, conn, timeout)
 		if err == nil {
 			c.put(conn)
 			return m, nil
 		}
+
 		conn.Close()
 		if !kept || ctx.Err() != nil || (timeout > 0 && timedOut(err)) {
 			return nil, err
@@ -69,10 +72,12 @@ func (c *streams) dial(ctx context.Context, limited bool) (*stream, error) {
 		ctx, cancel = context.WithTimeout(ctx, patience)
 		defer cancel()
 	}
+
 	conn, err := c.connect(ctx, "tcp")
 	if err != nil {
 		return nil, err
 	}
+
 	if c.tls != nil {
 		secure := tls.Client(conn, c.tls)
 		if err := secure.HandshakeContext(ctx); err != nil {

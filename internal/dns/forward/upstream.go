@@ -43,6 +43,7 @@ func (f *Forwarder) newUpstream(a netip.AddrPort, r *Rule) *upstream {
 	u.connect = func(ctx context.Context, network string) (net.Conn, error) {
 		return f.dial(ctx, network, r.SourceAddr, a)
 	}
+
 	u.streams.connect = u.connect
 	u.streams.reuse = r.ConnReuse
 	if secure {

@@ -24,6 +24,7 @@ func (z *Zone) Answer(q directive.Query) *directive.Reply {
 	if key == z.apex && q.Type == mdns.TypeSOA {
 		return &directive.Reply{Answer: z.soa()}
 	}
+
 	addrs, exists := z.lookup(wire, strings.TrimSuffix(name, "."))
 	reply := new(directive.Reply)
 	for _, a := range addrs {
@@ -34,6 +35,7 @@ func (z *Zone) Answer(q directive.Query) *directive.Reply {
 			reply.Answer = append(reply.Answer, &mdns.AAAA{Hdr: header(name, mdns.TypeAAAA), AAAA: a.AsSlice()})
 		}
 	}
+
 	if len(reply.Answer) == 0 {
 		reply.Ns = z.soa()
 	}

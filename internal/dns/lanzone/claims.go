@@ -56,6 +56,7 @@ func ofGateway(g *model.Gateway) (all []claim) {
 	if g == nil {
 		return nil
 	}
+
 	add := func(by model.ObjectMeta, listeners []*model.Listener) {
 		for _, l := range listeners {
 			if l.Valid || l.MissingCertificate { // a certificate by ACME needs the name first
@@ -63,6 +64,7 @@ func ofGateway(g *model.Gateway) (all []claim) {
 			}
 		}
 	}
+
 	add(g.ObjectMeta, g.Listeners)
 	for _, set := range g.ListenerSets {
 		add(set.ObjectMeta, set.Listeners)
@@ -74,6 +76,7 @@ func ofRoute(r *model.Route) (all []claim) {
 	if r == nil {
 		return nil
 	}
+
 	for _, p := range r.Parents {
 		if !p.Conditions.IsTrue(model.Accepted) {
 			continue
@@ -107,9 +110,11 @@ func (c claim) addrs(s *model.Snapshot) (all []netip.Addr) {
 	case kindIngress:
 		return s.Ingress(c.by.ObjectName).Addrs
 	}
+
 	if s.Service(model.GatewayService(c.gateway)).IsInternalGatewayService() { // the LAN cannot reach a ClusterIP
 		return nil
 	}
+
 	if status, ok := s.GatewayAPI.Reported.Get(model.ObjectRef{Kind: model.KindGateway, ObjectName: c.gateway}); ok {
 		for _, text := range status.Addresses {
 			if a, err := netip.ParseAddr(text); err == nil { // others are host names

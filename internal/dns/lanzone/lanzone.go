@@ -78,29 +78,36 @@ func (z *Zone) Next(s *model.Snapshot) *Zone {
 		if slices.Equal(old, now) {
 			return
 		}
+
 		for _, c := range slices.Concat(old, now) {
 			if _, has := edited[c.name]; !has {
 				edited[c.name] = slices.Clone(z.entry(c.name).claims)
 			}
 		}
+
 		for _, c := range old {
 			edited[c.name] = slices.DeleteFunc(edited[c.name], func(o claim) bool { return o == c })
 		}
+
 		for _, c := range now {
 			edited[c.name] = append(edited[c.name], c)
 		}
 	}
+
 	changes := model.Diff(z.snapshot, s)
 	last := &z.snapshot.GatewayAPI
 	for _, c := range changes.Services {
 		replace(z.ofService(c.Old), z.ofService(c.New))
 	}
+
 	for _, c := range changes.Ingresses {
 		replace(ofIngress(c.Old), ofIngress(c.New))
 	}
+
 	s.GatewayAPI.Gateways.Diff(last.Gateways, func(_ model.ObjectName, old, now *model.Gateway) {
 		replace(ofGateway(old), ofGateway(now))
 	})
+
 	s.GatewayAPI.Routes.Diff(last.Routes, func(_ model.ObjectRef, old, now *model.Route) {
 		replace(ofRoute(old), ofRoute(now))
 	})
@@ -110,6 +117,7 @@ func (z *Zone) Next(s *model.Snapshot) *Zone {
 	for name, claims := range edited {
 		next.set(name, claims)
 	}
+
 	next.inherited = nil
 	return &next
 }
@@ -140,12 +148,14 @@ func (z *Zone) set(name string, claims []claim) {
 	if !ok {
 		return
 	}
+
 	owner := z.entry(name).owner
 	z.contested = z.contested.Delete(name)
 	if len(claims) == 0 {
 		z.names = z.names.Delete(key)
 		return
 	}
+
 	slices.SortFunc(claims, claim.compare)
 	owns := func(c claim) bool { return c.by.Namespace == owner }
 	if claims[0].by.Kind == kindService || !slices.ContainsFunc(claims, owns) {

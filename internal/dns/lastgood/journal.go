@@ -32,6 +32,7 @@ func frames(b []byte) iter.Seq2[[]byte, []byte] {
 		if len(b) < len(magic) || string(b[:len(magic)]) != magic {
 			return
 		}
+
 		for b = b[len(magic):]; len(b) >= header; {
 			table := header + uint64(binary.BigEndian.Uint32(b[4:]))
 			end := table + uint64(binary.BigEndian.Uint32(b[8:]))
@@ -88,6 +89,7 @@ func (j *journal) replace(frame []byte) (err error) {
 	if err == nil {
 		j.info, err = j.file.Stat()
 	}
+
 	if err == nil {
 		err = os.Rename(next, j.path)
 	}
@@ -95,6 +97,7 @@ func (j *journal) replace(frame []byte) (err error) {
 		j.close()
 		return errors.Join(err, ignore(os.Remove(next)))
 	}
+
 	j.base = int64(len(frame))
 	j.grown = 0
 	return nil

@@ -79,6 +79,7 @@ func (k *Store) Publish(context.Context, *model.Snapshot, func(model.ServiceName
 // Run writes the file after changes until ctx ends, and then a last time if something has changed. It returns nil.
 func (k *Store) Run(ctx context.Context) error {
 	defer k.file.close()
+
 	const share = 100
 	var next time.Time // earliest time of the next write
 	for {
@@ -105,6 +106,7 @@ func (k *Store) write() bool {
 	if now.table == nil || k.cfg.File == "" {
 		return false
 	}
+
 	b := now.since(k.written)
 	if len(b) == 0 {
 		k.written = now // otherwise the same comparison would be repeated every time
@@ -114,10 +116,12 @@ func (k *Store) write() bool {
 		k.written = content{}
 		b = now.since(k.written)
 	}
+
 	put := k.file.append
 	if k.written.table == nil {
 		put = k.file.replace
 	}
+
 	if err := put(b); err != nil {
 		if err.Error() != k.told {
 			k.cfg.Log.Warn("dns: the last good names are not kept on disk: after a crash names are unknown until the API is up",
@@ -127,6 +131,7 @@ func (k *Store) write() bool {
 		k.written = content{}
 		return true
 	}
+
 	k.told = ""
 	k.written = now
 	return true
@@ -143,9 +148,11 @@ func (c content) since(old content) []byte {
 		}
 		b = append(b, text...)
 	}
+
 	if len(b) == header {
 		return nil
 	}
+
 	seal(b, table)
 	return b
 }
@@ -157,15 +164,18 @@ func (k *Store) Restore() bool {
 	if errors.Is(err, fs.ErrNotExist) {
 		return false
 	}
+
 	lost := 0
 	if err == nil {
 		lost, err = k.restore()
 	}
+
 	if err != nil {
 		k.cfg.Log.Warn("dns: the last good names are not served: names are unknown until the API is up", "file", k.cfg.File,
 			"error", err)
 		return false
 	}
+
 	k.cfg.Log.Info("dns: serving the names of the last run until the API is up", "file", k.cfg.File, "written",
 		info.ModTime())
 	if lost > 0 {
@@ -216,6 +226,7 @@ func (k *Store) read() (tables [][]byte, config *model.DNSConfig, lost int, err 
 			last = config
 		}
 	}
+
 	if len(tables) == 0 {
 		return nil, nil, 0, errDamaged
 	}

@@ -25,6 +25,7 @@ func addAddrs(ns netns.NS, addrs []netip.Addr) (added []netip.Addr, err error) {
 		if err != nil {
 			return fmt.Errorf("find lo: %w", err)
 		}
+
 		for _, a := range addrs {
 			if a.IsLoopback() {
 				continue
@@ -47,6 +48,7 @@ func removeAddrs(ns netns.NS, addrs []netip.Addr) error {
 	if len(addrs) == 0 {
 		return nil
 	}
+
 	return ns.Do(func() error {
 		lo, err := netlink.LinkByName("lo")
 		if err != nil {

@@ -71,6 +71,7 @@ func (s *Sockets) open(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	for _, a := range s.cfg.Addrs {
 		if err := s.openDNS(ctx, netip.AddrPortFrom(a, s.cfg.Port)); err != nil {
 			return fmt.Errorf("listen for DNS in the namespace of node %s: %w", s.cfg.Netns, err)
@@ -105,12 +106,15 @@ func (s *Sockets) Close() error {
 	for _, c := range s.UDP {
 		c.Close()
 	}
+
 	for _, l := range slices.Concat(s.Metrics, s.TCP) {
 		l.Close()
 	}
+
 	if s.cfg.Handover.HasSuccessor() {
 		return nil
 	}
+
 	var err error
 	if len(s.redirects) > 0 {
 		err = setRedirects(s.cfg.Netns, nil)
@@ -124,6 +128,7 @@ func (s *Sockets) openDNS(ctx context.Context, at netip.AddrPort) error {
 	if err != nil {
 		return taken(at, "TCP", err)
 	}
+
 	s.TCP = append(s.TCP, l)
 	here := at // where the first socket is, and so all that share its port
 	for i := range s.cfg.UDPSocketsPerAddr {
@@ -140,6 +145,7 @@ func (s *Sockets) openDNS(ctx context.Context, at netip.AddrPort) error {
 		if err != nil {
 			return taken(at, "UDP", err)
 		}
+
 		u := c.(*net.UDPConn)
 		s.UDP = append(s.UDP, u)
 		s.Inherited = s.Inherited || inherited
@@ -150,6 +156,7 @@ func (s *Sockets) openDNS(ctx context.Context, at netip.AddrPort) error {
 		if err := u.SetReadBuffer(1 << 20); err != nil { // room for bursts; the kernel may give less
 			return fmt.Errorf("set the size of the receive buffer: %w", err)
 		}
+
 		if at.Addr().Is4() {
 			if err := unfragmented(u); err != nil {
 				return fmt.Errorf("turn off fragmentation: %w", err)

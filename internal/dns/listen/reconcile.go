@@ -18,10 +18,13 @@ func (s *Sockets) Reconcile(ctx context.Context) {
 	if s.cfg.AddrsExist || (!s.cfg.SharedNetns && len(s.redirects) == 0) {
 		return
 	}
+
 	tick := time.NewTicker(keepInterval)
 	defer tick.Stop()
+
 	var k keeper
 	defer k.close()
+
 	for failed := false; ; {
 		select {
 		case <-ctx.Done():
@@ -68,10 +71,12 @@ func (k *keeper) repairRedirects(s *Sockets) (err error) {
 			return err
 		}
 	}
+
 	generation, err := k.conn.Generation()
 	if err != nil || generation == k.generation {
 		return err
 	}
+
 	intact, err := hasRedirects(k.conn, s.redirects)
 	if err == nil && !intact {
 		s.cfg.Log.Info("dns: restoring the redirect of port 53")

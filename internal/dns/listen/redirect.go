@@ -32,16 +32,19 @@ func setRedirects(ns netns.NS, all []redirect) error {
 		return fmt.Errorf("redirect port 53: %w", err)
 	}
 	defer conn.Close()
+
 	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		tables, err := conn.Tables(f)
 		if err != nil {
 			return fmt.Errorf("redirect port 53: %w", err)
 		}
+
 		own := slices.DeleteFunc(slices.Clone(all), func(r redirect) bool { return r.addr.Is6() != (f == nfnl.IPv6) })
 		b := nfnl.NewBatch()
 		if slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == RedirectTable }) {
 			b.DeleteTable(f, RedirectTable)
 		}
+
 		addRedirects(b, f, own)
 		if b.Len() == 0 {
 			continue
@@ -79,6 +82,7 @@ func addRedirects(b *nfnl.Batch, f nfnl.Family, all []redirect) {
 	if len(all) == 0 {
 		return
 	}
+
 	b.AddTable(nfnl.Table{Family: f, Name: RedirectTable})
 	for name, hook := range map[string]nfnl.Hook{"prerouting": nfnl.Prerouting, "output": nfnl.Output} {
 		b.AddChain(nfnl.Chain{

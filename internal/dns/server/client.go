@@ -18,6 +18,7 @@ func LookupAddrs(ctx context.Context, ns netns.NS, server netip.AddrPort, name s
 		return nil, err
 	}
 	defer conn.Close()
+
 	for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
 		question := new(dns.Msg).SetQuestion(dns.Fqdn(name), qtype)
 		answer, _, err := new(dns.Client).ExchangeWithConnContext(ctx, question, &dns.Conn{Conn: conn})
@@ -29,6 +30,7 @@ func LookupAddrs(ctx context.Context, ns netns.NS, server netip.AddrPort, name s
 		case answer.Rcode != dns.RcodeSuccess:
 			return nil, errors.New(dns.RcodeToString[answer.Rcode])
 		}
+
 		for _, r := range answer.Answer {
 			var a netip.Addr
 			switch r := r.(type) {

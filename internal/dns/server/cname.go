@@ -36,6 +36,7 @@ func (r *responder) follow(target string, out, b []byte,
 	if r.aliases == maxAliases {
 		return append(out[:0], finish(nil)...)
 	}
+
 	other := append(bytes.Clone(b[:headerLen]), target...)
 	other = binary.BigEndian.AppendUint16(other, q.qtype)
 	other = binary.BigEndian.AppendUint16(other, classIN)
@@ -55,6 +56,7 @@ func (r *responder) follow(target string, out, b []byte,
 			return func(reply []byte) { send(finish(reply)) }
 		},
 	}
+
 	reply := inner.respond(nil, other, maxTCP)
 	if waits {
 		return out[:0]
@@ -68,14 +70,17 @@ func (r *responder) followTemplate(answer *directive.Reply, out, b []byte) (repl
 	if len(answer.Answer) == 0 || (r.q.qtype != dns.TypeA && r.q.qtype != dns.TypeAAAA) {
 		return nil, false
 	}
+
 	alias, ok := answer.Answer[len(answer.Answer)-1].(*mdns.CNAME)
 	if !ok {
 		return nil, false
 	}
+
 	target, ok := dns.ParseName(alias.Target)
 	if !ok {
 		return nil, false
 	}
+
 	return r.follow(target, out, b, func(q *query, out []byte, found *mdns.Msg) []byte {
 		if found != nil {
 			answer.Answer = append(answer.Answer, found.Answer...)

@@ -50,6 +50,7 @@ func (s *Server) Collect(out chan<- prometheus.Metric) {
 		c.zone(all, z, name)
 		c.gauge(pluginEnabled, 1, c.server, name, "", [2]string{"kubernetes", "forward"}[z])
 	}
+
 	s.forward.Collect(out)
 	set := s.settings.Load()
 	broken := 0.0
@@ -58,6 +59,7 @@ func (s *Server) Collect(out chan<- prometheus.Metric) {
 			broken = 1
 		}
 	}
+
 	c.gauge(forwardBroken, broken)
 	entries := 0
 	hasHosts := false
@@ -67,9 +69,11 @@ func (s *Server) Collect(out chan<- prometheus.Metric) {
 			hasHosts = true
 		}
 	}
+
 	if hasHosts {
 		c.gauge(hostsEntries, float64(entries))
 	}
+
 	c.gauge(buildInfo, 1, "minato", "", runtime.Version())
 	c.counter(panicsTotal, 0)
 	c.counter(refusedTotal, s.refused.Load())
@@ -110,22 +114,27 @@ func (c *collection) zone(all []*counters, z int, name string) {
 				types[[3]string{s.proto, s.family, typeLabel(countedTypes[i])}] += n
 			}
 		}
+
 		for code := range from.rcodes {
 			if n := from.rcodes[code].Load(); n > 0 {
 				codes[mdns.RcodeToString[code]] += n
 			}
 		}
+
 		do += from.do.Load()
 		duration.add(&from.duration, durationBuckets, 1e-9)
 		asked[s.proto].add(&from.asked, sizeBuckets, 1)
 		replied[s.proto].add(&from.replied, sizeBuckets, 1)
 	}
+
 	for l, n := range types {
 		c.counter(requestsTotal, n, c.server, name, "", l[0], l[1], l[2])
 	}
+
 	for code, n := range codes {
 		c.counter(responsesTotal, n, c.server, name, "", code, [2]string{"kubernetes", "forward"}[z])
 	}
+
 	c.counter(doTotal, do, c.server, name, "")
 	c.tally(requestSeconds, &duration, c.server, name, "")
 	for _, proto := range []string{"udp", "tcp"} {

@@ -124,6 +124,7 @@ func (s *Server) newCounters(proto string, ipv6 bool) *counters {
 func (s *Server) RequestCount() uint64 {
 	s.countersMu.Lock()
 	defer s.countersMu.Unlock()
+
 	n := s.accepted.Load()
 	for _, c := range s.counters {
 		if c.proto != "udp" {

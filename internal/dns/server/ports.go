@@ -35,6 +35,7 @@ func (s *Server) configurePorts(c directive.Settings) (directive.Settings, error
 	in := &s.inner
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	if in.closed || len(c.Ports)+len(in.byPort) == 0 {
 		return c, nil
 	}
@@ -44,6 +45,7 @@ func (s *Server) configurePorts(c directive.Settings) (directive.Settings, error
 	if in.byPort == nil {
 		in.byPort = map[uint16]*innerServer{}
 	}
+
 	for port := range c.Ports {
 		if in.byPort[port] != nil {
 			continue
@@ -54,12 +56,14 @@ func (s *Server) configurePorts(c directive.Settings) (directive.Settings, error
 		}
 		in.byPort[port] = started
 	}
+
 	for port, inner := range in.byPort {
 		if _, ok := c.Ports[port]; !ok {
 			inner.stop()
 			delete(in.byPort, port)
 		}
 	}
+
 	for port, settings := range c.Ports {
 		if err := in.byPort[port].Configure(in.redirect(settings)); err != nil {
 			return c, err
@@ -102,6 +106,7 @@ func (s *Server) startInner() (*innerServer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	at := netip.AddrPortFrom(localhost, udp.LocalAddr().(*net.UDPAddr).AddrPort().Port())
 	cfg := s.cfg
 	cfg.Addrs = []netip.Addr{localhost}
@@ -111,6 +116,7 @@ func (s *Server) startInner() (*innerServer, error) {
 	if err != nil {
 		return nil, errors.Join(err, udp.Close(), tcp.Close())
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	for _, serve := range []func() error{
@@ -122,6 +128,7 @@ func (s *Server) startInner() (*innerServer, error) {
 			}
 		})
 	}
+
 	return &innerServer{inner, at, func() {
 		cancel()
 		udp.Close()

@@ -62,6 +62,7 @@ func (q *query) parse(b []byte, limit int) bool {
 	if len(b) < headerLen {
 		return false
 	}
+
 	q.queryFields = queryFields{flags: binary.BigEndian.Uint16(b[2:]), length: len(b), limit: limit}
 	if limit == maxUDP {
 		q.limit = minUDP
@@ -73,21 +74,25 @@ func (q *query) parse(b []byte, limit int) bool {
 		q.rcode = dns.RcodeNotImp
 		return true
 	}
+
 	q.rcode = dns.RcodeFormErr
 	if binary.BigEndian.Uint16(b[4:]) != 1 {
 		return true
 	}
+
 	n, ok := q.name.Parse(b[headerLen:])
 	at := headerLen + n
 	if !ok || at+4 > len(b) {
 		return true
 	}
+
 	q.qtype, q.class = binary.BigEndian.Uint16(b[at:]), binary.BigEndian.Uint16(b[at+2:])
 	q.end = at + 4
 	records := 0
 	for i := 6; i < headerLen; i += 2 {
 		records += int(binary.BigEndian.Uint16(b[i:]))
 	}
+
 	if q.options(b, q.end, records) {
 		q.rcode = q.refusal()
 	}
@@ -101,6 +106,7 @@ func (q *query) options(b []byte, at, records int) bool {
 		if next < 0 {
 			return false
 		}
+
 		root := b[at] == 0
 		at = dns.TTLOffset(b, at) - 4 // the end of the owner's name
 		if binary.BigEndian.Uint16(b[at:]) == typeOPT {
@@ -181,6 +187,7 @@ func (q *query) write(out []byte, flags uint16, reply *directive.Reply) []byte {
 	if err := m.Unpack(out); err != nil {
 		return q.finish(out, 0, dns.RcodeServFail, 0, 0, 0)
 	}
+
 	m.Answer = reply.Answer
 	m.Ns = reply.Ns
 	m.Extra = reply.Extra
@@ -190,14 +197,17 @@ func (q *query) write(out []byte, flags uint16, reply *directive.Reply) []byte {
 			h.Name = m.Question[0].Name
 		}
 	}
+
 	m.Truncate(q.room())
 	if m.Truncated {
 		flags |= flagTC
 	}
+
 	wire, err := m.Pack()
 	if err != nil || len(wire) > q.room() {
 		return q.finish(out, flagTC, dns.RcodeSuccess, 0, 0, 0)
 	}
+
 	return q.finish(append(out, wire[q.end:]...), flags, reply.Rcode, uint16(len(m.Answer)), uint16(len(m.Ns)),
 		uint16(len(m.Extra)))
 }

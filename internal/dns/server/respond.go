@@ -38,6 +38,7 @@ func (r *responder) respond(out, b []byte, limit int) []byte {
 	if !q.parse(b, limit) {
 		return out[:0]
 	}
+
 	out = q.start(out, b)
 	if q.rcode != 0 {
 		r.count.question(otherZone, q)
@@ -46,6 +47,7 @@ func (r *responder) respond(out, b []byte, limit int) []byte {
 	if r.s.authority != nil {
 		return r.fromAuthority(out)
 	}
+
 	r.turn++
 	r.set = r.s.settings.Load()
 	r.block = r.set.Match(q.name.Wire())
@@ -88,6 +90,7 @@ func (r *responder) postpone() (send func(reply []byte)) {
 	if len(r.observers) == 0 {
 		return send
 	}
+
 	observers := r.observers
 	log := r.s.log
 	q := r.question
@@ -111,9 +114,11 @@ func (r *responder) fromCluster(lookup *directive.ClusterLookup, out, b []byte) 
 	} else {
 		out, a = view.AppendAnswer(out, &q.name, q.qtype, q.room(), r.turn)
 	}
+
 	if a.NeedsUpstream || (a.Rcode == dns.RcodeNXDomain && lookup.Fallthrough.Contains(q.name.Wire())) {
 		return nil, false
 	}
+
 	r.zone = ownZone
 	r.count.question(ownZone, q)
 	switch {

@@ -20,6 +20,7 @@ func (r *responder) answerInstead(
 	if err != nil || asked.Unpack(out) != nil {
 		return r.outsideCluster(&directive.Denial{Rcode: dns.RcodeServFail}, out, b)
 	}
+
 	other := append(bytes.Clone(b[:headerLen]), wire[:n]...)
 	other = binary.BigEndian.AppendUint16(other, instead.Type)
 	other = binary.BigEndian.AppendUint16(other, classIN)
@@ -31,6 +32,7 @@ func (r *responder) answerInstead(
 		if m.Unpack(reply) != nil || len(m.Question) != 1 {
 			return reply
 		}
+
 		instead.RestoreReply(m, asked.Question[0])
 		m.Compress = true
 		m.Truncate(limit)
@@ -39,12 +41,14 @@ func (r *responder) answerInstead(
 			m.Ns = nil
 			m.Truncated = true
 		}
+
 		restored, err := m.Pack()
 		if err != nil {
 			return reply
 		}
 		return restored
 	}
+
 	inner := responder{
 		s:       r.s,
 		count:   r.count,
@@ -60,10 +64,12 @@ func (r *responder) answerInstead(
 			return func(reply []byte) { send(restore(reply)) }
 		},
 	}
+
 	inner.q.parse(other, max(limit, maxUDP))
 	if inner.q.rcode != 0 { // a type such as AXFR
 		return r.outsideCluster(&directive.Denial{Rcode: inner.q.rcode}, out, b)
 	}
+
 	inner.zone = otherZone
 	reply := inner.run(rest, inner.q.start(nil, other), other)
 	r.zone = inner.zone

@@ -106,6 +106,7 @@ func New(cfg Config) (*Server, error) {
 	if len(cfg.Addrs) == 0 || cfg.Table == nil {
 		return nil, errors.New("the DNS server needs an address and a table")
 	}
+
 	cfg.Port = cmp.Or(cfg.Port, 53)
 	cfg.Log = cmp.Or(cfg.Log, slog.Default())
 	if cfg.UDPSocketsPerAddr == 0 {
@@ -114,11 +115,13 @@ func New(cfg Config) (*Server, error) {
 			cfg.UDPSocketsPerAddr = n
 		}
 	}
+
 	s := &Server{cfg: cfg, log: cfg.Log}
 	var own []netip.AddrPort
 	for _, a := range cfg.Addrs {
 		own = append(own, netip.AddrPortFrom(a, cfg.Port))
 	}
+
 	s.forward = forward.New(forward.Config{
 		ListenAddrs:  own,
 		Netns:        cfg.UpstreamNetns,
@@ -127,10 +130,12 @@ func New(cfg Config) (*Server, error) {
 		ClusterCIDRs: cfg.ClusterCIDRs,
 		ClusterNetns: cfg.Netns,
 	})
+
 	s.settings.Store(&directive.Blocks{})
 	if err := s.Configure(cfg.Settings); err != nil {
 		return nil, fmt.Errorf("configure the DNS server: %w", err)
 	}
+
 	s.notReady("not started")
 	return s, nil
 }
@@ -147,11 +152,13 @@ func (s *Server) Configure(c directive.Settings) error {
 	if err != nil {
 		return err
 	}
+
 	c.HostAddrs = s.cfg.HostAddrs
 	next, err := c.Compile()
 	if err != nil {
 		return err
 	}
+
 	last := map[string]*forward.Pool{} // of each server block
 	for r := range next.Routes() {
 		pool := s.forward.NewPool(r.Rule)
@@ -160,6 +167,7 @@ func (s *Server) Configure(c directive.Settings) error {
 		}
 		r.Pool, last[r.ServerZone] = pool, pool
 	}
+
 	old := s.settings.Swap(next)
 	s.forward.ClearCache()
 	for r := range old.Routes() {
@@ -219,6 +227,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, socks.Close()) }()
+
 	if s.awaitSettings(ctx) != nil {
 		return nil
 	}
@@ -228,6 +237,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+
 	var wg sync.WaitGroup
 	wg.Go(func() { socks.Reconcile(serving) })
 	s.serve(serving, stop, &wg, socks)
@@ -242,6 +252,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 			}
 		})
 	}
+
 	s.state.Store(nil)
 	s.log.Info("dns: listening", "addresses", s.cfg.Addrs, "port", s.cfg.Port, "namespace", s.cfg.Netns.String(),
 		"sockets", len(socks.UDP))
@@ -249,6 +260,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	s.notReady("stopping")
 	socks.StopReading()
 	defer time.AfterFunc(grace, s.forward.Cancel).Stop()
+
 	wg.Wait()
 	s.forward.Close() // while the sockets are there to send the last answers
 	if ctx.Err() != nil {
@@ -295,6 +307,7 @@ func (s *Server) listen(ctx context.Context) (*listen.Sockets, error) {
 		if !s.cfg.AddrsExist || !errors.Is(err, listen.ErrPortInUse) {
 			return socks, err
 		}
+
 		s.notReady(err.Error())
 		if !warned {
 			s.log.Warn("dns: this node answers no questions until the port is free", "error", err)

@@ -18,6 +18,7 @@ func shuffleAddrs(msg []byte, at, answers int) {
 		if next < 0 {
 			return
 		}
+
 		ttl := dns.TTLOffset(msg, at)
 		head := msg[at : ttl-2]
 		rrtype := binary.BigEndian.Uint16(msg[ttl-4:])
@@ -30,6 +31,7 @@ func shuffleAddrs(msg []byte, at, answers int) {
 			owner = head
 			addrs = addrs[:0]
 		}
+
 		addrs = append(addrs, addr)
 		for i, other := 0, addrs[rand.IntN(len(addrs))]; i < len(addr); i++ {
 			addr[i], other[i] = other[i], addr[i]

@@ -32,28 +32,33 @@ const (
 func (s *Server) serveTCP(ctx context.Context, l net.Listener) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	open := clients{most: tcpConns, mostEach: tcpPerClient}
 	if s.cfg.AddrsExist {
 		open.most = tcpCaches * tcpConns
 		open.mostEach = tcpCaches * tcpPerClient
 	}
+
 	count := s.newCounters("tcp", l.Addr().(*net.TCPAddr).IP.To4() == nil)
 	for {
 		c, err := l.Accept()
 		if errors.Is(err, net.ErrClosed) || (err != nil && ctx.Err() != nil) {
 			return nil
 		}
+
 		if err != nil {
 			s.log.Warn("dns: accepting a connection failed", "error", err)
 			_ = wake.Sleep(ctx, 100*time.Millisecond) // out of file descriptors, say
 			continue
 		}
+
 		s.accepted.Add(1)
 		client := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
 		if !s.admits(client) || !open.enter(client) {
 			c.Close()
 			continue
 		}
+
 		wg.Go(func() {
 			defer open.leave(client)
 			s.serveConn(ctx, c, client, count)
@@ -99,6 +104,7 @@ func (c *clients) leave(a netip.Addr) {
 func (s *Server) serveConn(ctx context.Context, c net.Conn, client netip.Addr, count *counters) {
 	stream := &stream{conn: c}
 	defer stream.finish()
+
 	if s.cfg.AddrsExist {
 		defer func() {
 			if ctx.Err() != nil {
@@ -106,6 +112,7 @@ func (s *Server) serveConn(ctx context.Context, c net.Conn, client netip.Addr, c
 			}
 		}()
 	}
+
 	interrupted := make(chan struct{})
 	interrupt := context.AfterFunc(ctx, func() { c.SetReadDeadline(time.Unix(1, 0)); close(interrupted) })
 	defer func() {
@@ -113,6 +120,7 @@ func (s *Server) serveConn(ctx context.Context, c net.Conn, client netip.Addr, c
 			<-interrupted // it must not change a later deadline
 		}
 	}()
+
 	r := responder{s: s, count: count, tcp: true, client: client, later: stream.later}
 	in := bufio.NewReaderSize(c, 2+tcpMaxQuery)
 	var out []byte
@@ -121,10 +129,12 @@ func (s *Server) serveConn(ctx context.Context, c net.Conn, client netip.Addr, c
 		if ctx.Err() != nil { // it may have ended just before the deadline was set
 			return
 		}
+
 		q, err := readFrame(in)
 		if err != nil {
 			return
 		}
+
 		r.began = time.Now()
 		out = r.respond(out, q, maxTCP)
 		if len(out) == 0 {
@@ -143,14 +153,17 @@ func readFrame(in *bufio.Reader) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n := int(binary.BigEndian.Uint16(head))
 	if n > tcpMaxQuery {
 		return nil, fmt.Errorf("a question of %d bytes: %w", n, io.ErrShortBuffer)
 	}
+
 	frame, err := in.Peek(2 + n)
 	if err != nil {
 		return nil, err
 	}
+
 	in.Discard(2 + n) //nolint:errcheck // just peeked at
 	return frame[2:], nil
 }

@@ -17,18 +17,21 @@ func (s *Server) serveUDP(c *net.UDPConn) error {
 	if err != nil {
 		return fmt.Errorf("serve UDP socket %s: %w", c.LocalAddr(), err)
 	}
+
 	var from netip.AddrPort // of the present message
 	r := responder{s: s, count: s.newCounters("udp", c.LocalAddr().(*net.UDPAddr).IP.To4() == nil)}
 	r.later = func() func([]byte) {
 		to := from
 		return func(reply []byte) { c.WriteToUDPAddrPort(reply, to) } //nolint:errcheck // the client asks again
 	}
+
 	var sent [batch.MaxMessages]struct{ zone, size int }
 	for failed := 0; ; {
 		n, err := m.Read()
 		if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) {
 			return nil
 		}
+
 		if err != nil { // an ICMP error of an earlier reply, say
 			failed++
 			if failed > 100 {
@@ -36,6 +39,7 @@ func (s *Server) serveUDP(c *net.UDPConn) error {
 			}
 			continue
 		}
+
 		failed = 0
 		replies := 0
 		r.began = time.Now()
@@ -54,9 +58,11 @@ func (s *Server) serveUDP(c *net.UDPConn) error {
 				replies++
 			}
 		}
+
 		if err := m.Flush(); errors.Is(err, net.ErrClosed) {
 			return nil
 		}
+
 		took := time.Since(r.began)
 		for _, reply := range sent[:replies] {
 			r.count.sent(reply.zone, reply.size, took)

@@ -36,6 +36,7 @@ func (r *responder) lookUp(route *directive.Route, name string, out, b []byte,
 		r.s.logFailure(&r.q, r.client, a)
 		return out
 	}
+
 	p := &pending{
 		s:        r.s,
 		q:        r.q,
@@ -47,6 +48,7 @@ func (r *responder) lookUp(route *directive.Route, name string, out, b []byte,
 		complete: complete,
 		send:     r.postpone(),
 	}
+
 	client := forward.Client{Addr: r.client, TCP: r.tcp, EDNS: r.q.edns, AD: r.q.flags&flagAD != 0}
 	route.Pool.Resolve(question, client, p.deliver)
 	return out[:0]
@@ -82,6 +84,7 @@ func forwarded(q *query, out []byte, a *forward.Answer) []byte {
 	if a.AuthenticatedData && (q.do || q.flags&flagAD != 0) { // RFC 6840, 5.8
 		flags |= flagAD
 	}
+
 	start := len(out)
 	out = a.Append(out)
 	counts := [3]uint16{a.Answers, a.Authority, a.Extra}
@@ -112,6 +115,7 @@ func (r *responder) chase(out, b []byte, a dns.Answer) []byte {
 	if route == nil || err != nil { // the CNAME alone: the client may know where to ask
 		return r.finish(out, flagAA, dns.RcodeSuccess, a.Answers, 0, 0)
 	}
+
 	complete := func(q *query, out []byte, a *forward.Answer) []byte {
 		found, err := a.Records()
 		if err != nil || (a.Rcode != dns.RcodeSuccess && a.Rcode != dns.RcodeNXDomain) {

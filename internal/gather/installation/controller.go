@@ -48,6 +48,7 @@ func (c *Cluster) findControllers(ctx context.Context) error {
 	for _, o := range c.ingresses {
 		c.Ingresses = append(c.Ingresses, ingress.Convert(o))
 	}
+
 	byName := func(a, b *workload) int { return a.name.Compare(b.name) }
 	slices.SortFunc(c.workloads, byName)
 	slices.SortFunc(c.pods, byName)
@@ -59,6 +60,7 @@ func (c *Cluster) findControllers(ctx context.Context) error {
 			*c.workloads[at].replicas++
 		}
 	}
+
 	for _, w := range c.workloads {
 		flags, err := c.flags(ctx, w)
 		if err != nil {
@@ -66,9 +68,11 @@ func (c *Cluster) findControllers(ctx context.Context) error {
 		}
 		c.Controllers = append(c.Controllers, c.controller(w, flags))
 	}
+
 	if len(c.Controllers) == 0 {
 		c.assumeControllers()
 	}
+
 	for _, out := range c.Controllers {
 		out.IngressClasses = slices.DeleteFunc(slices.Clone(out.Classes),
 			func(n string) bool { return c.classes[n] == nil })
@@ -91,12 +95,14 @@ func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
 	if a := spec.Affinity; a != nil && a.NodeAffinity != nil && w.kind != "Pod" {
 		out.HasNodeAffinity = a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil
 	}
+
 	out.HTTPPort, out.HTTPSPort = out.Flags.Port("http-port", 80), out.Flags.Port("https-port", 443)
 	for _, p := range w.Container.Ports {
 		if p.HostPort != 0 {
 			out.HostPorts = append(out.HostPorts, Port{p.HostPort, p.ContainerPort, p.Protocol == corev1.ProtocolUDP})
 		}
 	}
+
 	out.Services = c.servicesOf(w, out)
 	annotation := cmp.Or(out.Flags.Value("ingress-class"), "nginx")
 	for _, name := range slices.Sorted(maps.Keys(c.classes)) {
@@ -105,9 +111,11 @@ func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
 			out.Classes = append(out.Classes, name)
 		}
 	}
+
 	if at := slices.Index(out.Classes, annotation); at > 0 {
 		out.Classes[0], out.Classes[at] = annotation, out.Classes[0]
 	}
+
 	byField := slices.Clone(out.Classes)
 	if len(out.Classes) == 0 && c.classes[annotation] == nil {
 		out.Classes = []string{annotation}
@@ -115,6 +123,7 @@ func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
 			byField = []string{annotation} // its IngressClass may exist
 		}
 	}
+
 	c.assignIngresses(out, annotation, byField)
 	return out
 }

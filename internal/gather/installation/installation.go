@@ -73,6 +73,7 @@ func FromCluster(ctx context.Context, client kube.API) (*Cluster, error) {
 	if _, err := client.Discovery().ServerVersion(); err != nil {
 		return nil, fmt.Errorf("connect to the cluster's API: %w", err)
 	}
+
 	c := newCluster(kube.ClientReader(client), forbidden)
 	var missing []string
 	for _, k := range []source.Kind{source.IngressKind, source.ServiceKind, source.IngressClassKind,
@@ -88,6 +89,7 @@ func FromCluster(ctx context.Context, client kube.API) (*Cluster, error) {
 			c.WorkloadsUnreadable = c.WorkloadsUnreadable || k.IsOneOf(source.PodKind)
 		}
 	}
+
 	if len(missing) > 0 {
 		return nil, fmt.Errorf("this account may not read the %s of the whole cluster; an administrator can allow it with "+
 			"a ClusterRole: kubectl create clusterrole minato-migrate --verb=get,list --resource=%s",
@@ -103,6 +105,7 @@ func FromManifests(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 	for _, o := range written {
 		c.add(o)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(c.classes)) {
 		if c.classes[name].Annotations[networkingv1.AnnotationIsDefaultIngressClass] != "true" {
 			continue

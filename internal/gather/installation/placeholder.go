@@ -41,6 +41,7 @@ func (c *Cluster) standInCertificate() (map[string][]byte, error) {
 		IsCA:                  true,
 		BasicConstraintsValid: true,
 	}
+
 	for _, i := range c.Ingresses {
 		for _, r := range i.Rules {
 			template.DNSNames = appendHosts(template.DNSNames, r.Host)
@@ -49,6 +50,7 @@ func (c *Cluster) standInCertificate() (map[string][]byte, error) {
 			template.DNSNames = appendHosts(template.DNSNames, t.Hosts...)
 		}
 	}
+
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	var public, private []byte
 	if err == nil {
@@ -60,6 +62,7 @@ func (c *Cluster) standInCertificate() (map[string][]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make a certificate in place of one that was not read: %w", err)
 	}
+
 	public = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: public})
 	return map[string][]byte{
 		corev1.TLSCertKey:       public,

@@ -46,6 +46,7 @@ func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query,
 	if k.IsOneOf(source.IngressKind, source.IngressClassKind, source.ServiceKind) {
 		return r.listed.Each(ctx, k, q, yield)
 	}
+
 	switch err := r.reader.Each(ctx, k, q, yield); {
 	case !source.IsUnreadable(err):
 		return err
@@ -53,6 +54,7 @@ func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query,
 		r.refused.Store(err.Error())
 		return nil
 	}
+
 	standIn, err := r.standIn(k, model.ObjectName{Namespace: q.Namespace, Name: q.Name})
 	if err == nil {
 		r.MarkUnread(k.Name, model.NameOf(standIn), r.whyUnread)

@@ -52,12 +52,14 @@ func (c *Cluster) servicesOf(w *workload, controller *Controller) (all []Service
 			all = append(all, s)
 		}
 	}
+
 	rank := func(s Service) int {
 		if s.Name.String() == controller.Flags.Value("publish-service") {
 			return -1
 		}
 		return slices.Index([]string{"LoadBalancer", "NodePort", "ClusterIP"}, s.Type)
 	}
+
 	slices.SortFunc(all, func(a, b Service) int { return cmp.Or(rank(a)-rank(b), a.Name.Compare(b.Name)) })
 	return all
 }
@@ -93,9 +95,11 @@ func service(o *corev1.Service, container *corev1.Container) Service {
 		Annotations:   map[string]string{},
 		Addresses:     append([]string{o.Spec.LoadBalancerIP}, o.Spec.ExternalIPs...),
 	}
+
 	for _, in := range o.Status.LoadBalancer.Ingress {
 		s.Addresses = append(s.Addresses, cmp.Or(in.IP, in.Hostname))
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(o.Annotations)) {
 		list := strings.Fields(strings.ReplaceAll(o.Annotations[key], ",", " "))
 		switch {
@@ -113,6 +117,7 @@ func service(o *corev1.Service, container *corev1.Container) Service {
 			s.Annotations[key] = o.Annotations[key]
 		}
 	}
+
 	s.Addresses = slices.DeleteFunc(s.Addresses, func(a string) bool { return a == "" })
 	s.Addresses = slices.Compact(slices.Sorted(slices.Values(s.Addresses)))
 	for _, p := range o.Spec.Ports {

@@ -114,6 +114,7 @@ func (p *NginxContainer) Flags(namespace string, dataOf func(name string) map[st
 			}
 		}
 	}
+
 	for _, e := range p.Container.Env {
 		switch from := e.ValueFrom; {
 		case from == nil:
@@ -126,6 +127,7 @@ func (p *NginxContainer) Flags(namespace string, dataOf func(name string) map[st
 			}
 		}
 	}
+
 	var args []string
 	for _, arg := range p.args {
 		args = append(args, expand(arg, env))

@@ -48,13 +48,16 @@ func (a *account) Each(ctx context.Context, k source.Kind, q source.Query, yield
 	case slices.ContainsFunc(source.BGPKinds()[1:], func(b source.BGPKind) bool { return b.IsOneOf(k) }) && !a.usesBGP():
 		return nil // so an account needs no right to these in a cluster without BGPAdvertisements
 	}
+
 	if err := a.api.Each(ctx, k, q, yield); !source.IsUnreadable(err) {
 		return err
 	}
+
 	a.refused(k)
 	if !k.IsNamespaced() || k.Group == metallb.Group { // a part of the pools is of no use
 		return nil
 	}
+
 	for _, q.Namespace = range a.namespaces {
 		err := a.api.Each(ctx, k, q, yield)
 		if source.IsUnreadable(err) && k.IsOneOf(source.EndpointSliceKind) {
@@ -77,6 +80,7 @@ func (a *account) configMaps(ctx context.Context, q source.Query, yield func(sou
 		err = a.api.Each(ctx, source.ConfigMapKind, source.Query{Namespace: q.Namespace, Fields: "metadata.name=" + q.Name},
 			yield)
 	}
+
 	switch main := q.Name == source.DNSConfigName; {
 	case main && source.IsUnreadable(err):
 		a.refused(source.ConfigMapKind)
@@ -90,8 +94,10 @@ func (a *account) configMaps(ctx context.Context, q source.Query, yield func(sou
 	case !source.IsUnreadable(err):
 		return err
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	a.hidden[model.ObjectName{Namespace: q.Namespace, Name: q.Name}] = true
 	return nil
 }

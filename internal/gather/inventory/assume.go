@@ -28,11 +28,13 @@ func (a *gatewayAPI) complete(namespaces map[string]source.Namespace) (all []*ga
 			}
 		}
 	}
+
 	for _, o := range read {
 		if o.Kind == model.KindGateway {
 			a.assumeClass(a.spec(o).text("gatewayClassName"))
 		}
 	}
+
 	for _, o := range read {
 		a.removeExtensions(o)
 		a.assumeGrants(o)
@@ -43,6 +45,7 @@ func (a *gatewayAPI) complete(namespaces map[string]source.Namespace) (all []*ga
 			a.assumeLabels(o, namespaces)
 		}
 	}
+
 	for _, o := range sorted() {
 		u := a.objects[o]
 		u.SetAPIVersion(model.GatewayGroup + "/v1") // older versions have no other fields
@@ -83,6 +86,7 @@ func (a *gatewayAPI) assumeParents(route model.ObjectRef) {
 			(parent.Kind != model.KindGateway && parent.Kind != model.KindListenerSet) {
 			continue
 		}
+
 		if a.objects[parent] == nil {
 			switch why := a.unseen(parent); {
 			case why == "":
@@ -94,6 +98,7 @@ func (a *gatewayAPI) assumeParents(route model.ObjectRef) {
 				a.assumef(parent, "%s: %s, so it is taken to have listeners for all routes that name it", parent, why)
 			}
 		}
+
 		if a.assumed[parent].Synthesized && parent.Kind == model.KindGateway {
 			assumeListeners(a.spec(parent), route.Kind, p)
 		}
@@ -113,12 +118,14 @@ func assumeListeners(spec node, kind string, parent node) {
 			return l["port"] == port && (kind != model.KindTLSRoute || l.text("protocol") != "TLS")
 		})
 	}
+
 	add := func(protocol string, port int64) {
 		name := fmt.Sprintf("%s-%d", strings.ToLower(protocol), port)
 		parent["sectionName"] = name
 		if slices.ContainsFunc(spec.items("listeners"), func(l node) bool { return l.text("name") == name }) {
 			return
 		}
+
 		l := map[string]any{
 			"name":          name,
 			"protocol":      protocol,
@@ -132,12 +139,14 @@ func assumeListeners(spec node, kind string, parent node) {
 		}
 		spec["listeners"] = append(spec["listeners"].([]any), l)
 	}
+
 	port, numbered := parent["port"].(int64)
 	hint := parent.text("sectionName")
 	protocol := strings.TrimSuffix(kind, "Route")
 	if numbered {
 		hint += fmt.Sprint(port)
 	}
+
 	delete(parent, "port")
 	switch {
 	case kind != model.KindHTTPRoute && kind != model.KindGRPCRoute:
@@ -168,22 +177,26 @@ func (a *gatewayAPI) assumeGrants(from model.ObjectRef) {
 		if to.Namespace == from.Namespace {
 			return
 		}
+
 		why := a.unseen(grant)
 		grant.Name = fmt.Sprint("for ", from, " to ", to.Kind)
 		if why == "" {
 			return
 		}
+
 		a.makeUp(grant, map[string]any{
 			"from": []any{map[string]any{"group": model.GatewayGroup, "kind": from.Kind, "namespace": from.Namespace}},
 			"to":   []any{map[string]any{"group": group, "kind": to.Kind}},
 		})
 		a.assumef(from, "the ReferenceGrant that %s needs for %s: %s", from, to, why)
 	}
+
 	for _, l := range a.spec(from).items("listeners") {
 		for _, secret := range l.child("tls").items("certificateRefs") {
 			assume(secret.ref("Secret", from.Namespace), secret.text("group"))
 		}
 	}
+
 	for _, rule := range a.spec(from).items("rules") {
 		backends := rule.items("backendRefs")
 		for _, f := range rule.items("filters") {
@@ -202,6 +215,7 @@ func (a *gatewayAPI) assumeLabels(route model.ObjectRef, namespaces map[string]s
 	if why == "" {
 		return
 	}
+
 	labels := map[string]string{corev1.LabelMetadataName: name}
 	maps.Copy(labels, namespaces[name].Labels)
 	assume := func(key, value string) {
@@ -210,6 +224,7 @@ func (a *gatewayAPI) assumeLabels(route model.ObjectRef, namespaces map[string]s
 			a.assumef(route, "whether Namespace %s has the label %s, which a listener asks for: %s", name, key, why)
 		}
 	}
+
 	for _, p := range a.spec(route).items("parentRefs") {
 		for _, l := range a.spec(p.ref(model.KindGateway, name)).items("listeners") {
 			selector := l.child("allowedRoutes", "namespaces", "selector")

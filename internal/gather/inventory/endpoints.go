@@ -40,9 +40,11 @@ func sliceOf(o *corev1.Endpoints, index int) *discoveryv1.EndpointSlice {
 			},
 		},
 	}
+
 	for _, p := range subset.Ports {
 		s.Ports = append(s.Ports, discoveryv1.EndpointPort{Name: &p.Name, Port: &p.Port, Protocol: &p.Protocol})
 	}
+
 	for i, a := range slices.Concat(subset.Addresses, subset.NotReadyAddresses) {
 		if strings.Contains(a.IP, ":") {
 			s.AddressType = discoveryv1.AddressTypeIPv6

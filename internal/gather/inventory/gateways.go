@@ -146,6 +146,7 @@ func (a *gatewayAPI) removeExtensions(o model.ObjectRef) {
 				unknown("sessionPersistence")
 				delete(rule, "sessionPersistence")
 			}
+
 			for _, filtered := range append(rule.items("backendRefs"), rule) {
 				filtered.remove("filters", func(f node) bool {
 					kind := f.text("type")

@@ -19,12 +19,14 @@ func (c *collection) convertIngresses() (all []*model.Ingress) {
 	for _, class := range c.Classes {
 		someNginx = someNginx || like(class.Controller)
 	}
+
 	for _, o := range c.ingresses {
 		i := ingress.Convert(o)
 		if c.nginx[i.Class] != nil { // the Builder reads it again, with the defaults of the ConfigMap
 			all = append(all, i)
 			continue
 		}
+
 		controller := c.Classes[i.Class].Controller
 		if controller != "" && controller != ingress.ControllerName {
 			i = withoutAnnotations(o)
@@ -35,9 +37,11 @@ func (c *collection) convertIngresses() (all []*model.Ingress) {
 		if !like(controller) && !like(i.Class) {
 			i.SetProtection(model.UnsupportedProtection{})
 		}
+
 		for key := range o.Annotations {
 			i.HasNginxOrgAnnotations = i.HasNginxOrgAnnotations || strings.HasPrefix(key, "nginx.org/")
 		}
+
 		i.Final = true // so that these changes stay
 		all = append(all, i)
 	}

@@ -97,6 +97,7 @@ func newCollection(from source.Reader, pods *podlookup.Lookup, unseen UnseenReas
 		Assumptions:       map[model.ObjectRef]facts.Assumption{},
 		ServiceLabels:     map[model.ServiceName]map[string]string{},
 	}
+
 	return &collection{
 		from:       from,
 		Inventory:  i,
@@ -117,6 +118,7 @@ func (c *collection) load(ctx context.Context, amend func(*source.Batch)) error 
 			return source.Query{}.WrapError(k, err)
 		}
 	}
+
 	policy := source.AdminRestrictions{TakeOverAll: true, IngressPolicy: model.IngressPolicy{ShareHosts: true}}
 	s, _, err := source.Load(ctx, c, source.LoadOptions{
 		Components:   source.AllComponents,
@@ -140,9 +142,11 @@ func (c *collection) load(ctx context.Context, amend func(*source.Batch)) error 
 	if err != nil {
 		return err
 	}
+
 	if c.poolNamespace == "" { // any other program may do the load balancing
 		s = s.Edit(func(e *model.Editor) { e.SetLoadBalancing(nil) })
 	}
+
 	dns := cmp.Or(s.DNS, &model.DNSConfig{})
 	c.Snapshot, c.Domain, c.DNSService = c.withOwners(s), kube.CorefileDomain(dns.Corefile,
 		dns.Custom), cmp.Or(c.DNSService, model.DNSService)
@@ -169,6 +173,7 @@ func (c *collection) Each(ctx context.Context, k source.Kind, q source.Query, yi
 func (c *collection) note(k source.Kind, o source.Object) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	switch o := o.(type) {
 	case *corev1.Service:
 		c.addService(o)
@@ -194,6 +199,7 @@ func (c *collection) note(k source.Kind, o source.Object) {
 func (c *collection) addNode(o *corev1.Node) {
 	n := source.ConvertNode(o)
 	c.FlannelVXLAN[o.Name] = o.Annotations["flannel.alpha.coreos.com/backend-type"] == "vxlan"
+
 	// With WireGuard, a node still has the address of its other tunnel.
 	for _, kind := range []string{"IPv4WireguardInterface", "IPv6WireguardInterface", "IPv4VXLANTunnel",
 		"IPv6VXLANTunnel", "IPv4IPIPTunnel"} {
@@ -201,6 +207,7 @@ func (c *collection) addNode(o *corev1.Node) {
 			c.CalicoTunnels[o.Name] = append(c.CalicoTunnels[o.Name], a)
 		}
 	}
+
 	for _, at := range o.Status.Addresses {
 		a, err := netip.ParseAddr(at.Address)
 		if own := n.Addr(a.Is6()); err == nil && own.IsValid() && !slices.Contains(n.Addrs, a) {
@@ -213,17 +220,21 @@ func (c *collection) addService(o *corev1.Service) {
 	if _, ok := c.namespaces[o.Namespace]; !ok { // the account may not list them
 		c.namespaces[o.Namespace] = source.Namespace{Name: o.Namespace}
 	}
+
 	name := model.NameOf(o)
 	c.ServiceLabels[name] = o.Labels
+
 	// Kubespray and RKE2 give the Service another name, but the usual label.
 	if name == model.DNSService || (c.DNSService.Name == "" && name.Namespace == model.DNSService.Namespace &&
 		o.Labels[model.DNSLabel] == model.DNSLabelValue && o.Spec.ClusterIP != corev1.ClusterIPNone) {
 		c.DNSService = name
 	}
+
 	var e netpol.EngineState
 	if name == model.DNSService && json.Unmarshal([]byte(o.Annotations[netpol.EngineAnnotation]), &e) == nil {
 		c.PolicyEngine = &e
 	}
+
 	var machine []netip.Addr
 	if name == model.DNSService && json.Unmarshal([]byte(o.Annotations[model.HostAddressesAnnotation]), &machine) == nil {
 		c.MachineAddrs = machine

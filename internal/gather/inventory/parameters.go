@@ -20,6 +20,7 @@ func (c *collection) setParameters(ctx context.Context, b *source.Batch) {
 		if found != nil {
 			b.Headers.Set(source.ConvertHeadersConfigMap(found))
 		}
+
 		for _, i := range b.Ingresses.Sorted() {
 			changed := *i
 			if unseen != "" && i.Class == class.Name {
@@ -29,11 +30,13 @@ func (c *collection) setParameters(ctx context.Context, b *source.Batch) {
 			}
 		}
 	}
+
 	a := &c.gateways
 	for _, o := range slices.SortedFunc(maps.Keys(a.objects), model.ObjectRef.Compare) {
 		if o.Kind != model.KindGateway || !a.ofMinato(o) {
 			continue
 		}
+
 		class := a.spec(classOf(a.spec(o).text("gatewayClassName")))
 		for _, to := range []model.ObjectRef{class.child("parametersRef").ref("", ""),
 			a.spec(o).child("infrastructure", "parametersRef").ref("", o.Namespace)} {
@@ -53,6 +56,7 @@ func (c *collection) parameters(ctx context.Context, to model.ObjectRef) (found 
 	if to.Kind != source.ConfigMapKind.Name || to.Namespace == "" || to.Name == "" {
 		return nil, ""
 	}
+
 	err := c.from.Each(ctx, source.ConfigMapKind, source.QueryByName(to.ObjectName),
 		func(o source.Object) { found = o.(*corev1.ConfigMap) })
 	switch {
@@ -63,6 +67,7 @@ func (c *collection) parameters(ctx context.Context, to model.ObjectRef) (found 
 	default:
 		unseen = c.gateways.unseen(to)
 	}
+
 	if unseen != "" {
 		found = new(corev1.ConfigMap)
 		found.Namespace, found.Name = to.Namespace, to.Name

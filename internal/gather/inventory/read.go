@@ -23,15 +23,18 @@ func FromCluster(ctx context.Context, client kube.API, namespaces []string) (*In
 	if _, err := client.Discovery().ServerVersion(); err != nil {
 		return nil, fmt.Errorf("connect to the cluster's API: %w", err)
 	}
+
 	a := newAccount(ctx, kube.ClientReader(client), namespaces)
 	c := newCollection(a, &podlookup.Lookup{Ctx: ctx, Client: client}, a.unseen)
 	c.UnseenReason = a.missingRight
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	running.Go(func() { c.KubeProxyConfig, _ = kube.KubeProxyConfig(ctx, client) }) // many clusters have none
 	if err := c.load(ctx, func(b *source.Batch) { c.reduce(b, a) }); err != nil {
 		return nil, err
 	}
+
 	if !a.seesServices("") && len(c.LimitedToNamespaces) == 0 {
 		namespace := append(namespaces, corev1.NamespaceDefault)[0]
 		return nil, fmt.Errorf("this account may not list services and endpointslices in namespace %s; choose another "+
@@ -50,6 +53,7 @@ func (c *collection) reduce(b *source.Batch, a *account) {
 		b.Services.Replace(slices.DeleteFunc(b.Services.Sorted(),
 			func(s *source.ServiceObject) bool { return !a.seesServices(s.Name.Namespace) }))
 	}
+
 	if !a.sees(source.NodeKind.Resource, "") {
 		b.Nodes.Replace(guessNodes(b.Slices.Sorted(), c.Pods, visible))
 	}
@@ -82,16 +86,19 @@ func guessNodes(all []*source.SliceObject, pods *podlookup.Lookup, namespaces []
 			n.Addrs = []netip.Addr{a}
 		}
 	}
+
 	for _, s := range all {
 		for _, b := range s.Slice.Backends {
 			add(b.NodeName, b.Zone, netip.Addr{})
 		}
 	}
+
 	for _, namespace := range namespaces {
 		for _, p := range pods.PodsInNamespace(namespace) {
 			add(p.Node, "", p.NodeAddr)
 		}
 	}
+
 	if len(nodes) == 0 {
 		add("a node", "", netip.Addr{})
 	}

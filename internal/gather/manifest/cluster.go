@@ -55,11 +55,13 @@ func (s *Set) build() error {
 			s.reserve(o, a)
 		}
 	}
+
 	s.objects = slices.DeleteFunc(s.objects, func(o *object) bool { return o.rejected })
 	s.Objects = append(s.Objects, newNode(), &networkingv1.ServiceCIDR{
 		ObjectMeta: metav1.ObjectMeta{Name: "kubernetes"},
 		Spec:       networkingv1.ServiceCIDRSpec{CIDRs: []string{servicesIPv4, servicesIPv6}},
 	})
+
 	namespaces := map[string]bool{"": true}
 	addNamespace := func(name string) {
 		if o := s.byKey[key{"Namespace", "", name}]; !namespaces[name] && (o == nil || o.rejected) {
@@ -69,6 +71,7 @@ func (s *Set) build() error {
 		}
 		namespaces[name] = true
 	}
+
 	addNamespace(s.namespace)
 	for _, o := range s.objects {
 		addNamespace(o.namespace)
@@ -79,6 +82,7 @@ func (s *Set) build() error {
 			return fmt.Errorf("the manifests make more than the limit of %d pods", maxObjects)
 		}
 	}
+
 	for _, o := range s.objects {
 		switch t := o.typed.(type) {
 		case *corev1.Service:
@@ -96,6 +100,7 @@ func (s *Set) build() error {
 			*unstructured.Unstructured:
 			s.Objects = append(s.Objects, t)
 		}
+
 		if o.group() == model.GatewayGroup && o.typed != nil {
 			if err := s.addGatewayAPI(o); err != nil {
 				return err
@@ -150,6 +155,7 @@ func (s *Set) reserve(o *object, a *allocator) {
 		}
 		a.holders[value] = o
 	}
+
 	var shared []string
 	switch t := o.typed.(type) {
 	case *corev1.Service:
@@ -158,6 +164,7 @@ func (s *Set) reserve(o *object, a *allocator) {
 				claim("spec.clusterIP", ip)
 			}
 		}
+
 		for i, p := range t.Spec.Ports {
 			if p.NodePort != 0 && hasNodePorts(&t.Spec) {
 				field := fmt.Sprintf("spec.ports[%d].nodePort", i)
@@ -168,6 +175,7 @@ func (s *Set) reserve(o *object, a *allocator) {
 				}
 			}
 		}
+
 		if port := t.Spec.HealthCheckNodePort; port != 0 {
 			claim("spec.healthCheckNodePort", fmt.Sprint(port))
 		}
@@ -183,6 +191,7 @@ func (s *Set) reserve(o *object, a *allocator) {
 			}
 		}
 	}
+
 	for _, ip := range shared {
 		if _, known := a.holders[ip]; !known {
 			a.holders[ip] = nil
@@ -231,6 +240,7 @@ func (a *allocator) allocate(svc *corev1.Service) {
 	if spec.Type == corev1.ServiceTypeExternalName {
 		return
 	}
+
 	setFamilies(spec)
 	for i, family := range spec.IPFamilies {
 		if i >= len(spec.ClusterIPs) && spec.ClusterIP != corev1.ClusterIPNone {
@@ -245,12 +255,14 @@ func (a *allocator) allocate(svc *corev1.Service) {
 				corev1.LoadBalancerIngress{IP: ip, IPMode: new(corev1.LoadBalancerIPModeVIP)})
 		}
 	}
+
 	spec.ClusterIP = spec.ClusterIPs[0]
 	for i := range spec.Ports {
 		if spec.Ports[i].NodePort == 0 && hasNodePorts(spec) && ptr.Deref(spec.AllocateLoadBalancerNodePorts, true) {
 			spec.Ports[i].NodePort = a.nextPort()
 		}
 	}
+
 	if spec.Type == corev1.ServiceTypeLoadBalancer && spec.HealthCheckNodePort == 0 &&
 		spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 		spec.HealthCheckNodePort = a.nextPort()
@@ -273,13 +285,16 @@ func setFamilies(spec *corev1.ServiceSpec) {
 			spec.IPFamilies = append(spec.IPFamilies, familyOf(ip))
 		}
 	}
+
 	if len(spec.IPFamilies) == 0 {
 		spec.IPFamilies = []corev1.IPFamily{corev1.IPv4Protocol}
 	}
+
 	policy := corev1.IPFamilyPolicySingleStack
 	if spec.ClusterIP == corev1.ClusterIPNone && len(spec.Selector) == 0 {
 		policy = corev1.IPFamilyPolicyRequireDualStack
 	}
+
 	spec.IPFamilyPolicy = cmp.Or(spec.IPFamilyPolicy, &policy)
 	if *spec.IPFamilyPolicy != corev1.IPFamilyPolicySingleStack && len(spec.IPFamilies) == 1 {
 		spec.IPFamilies = append(spec.IPFamilies, ofFamily(spec.IPFamilies[0], corev1.IPv6Protocol, corev1.IPv4Protocol))

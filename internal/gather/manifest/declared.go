@@ -23,20 +23,24 @@ func (s *Set) DeclaredObjects() (all []runtime.Object) {
 			all = append(all, o.typed)
 		}
 	}
+
 	for _, o := range s.writtenSecrets {
 		var secret struct {
 			corev1.Secret
 			SOPS json.RawMessage `json:"sops"` // the values are encrypted
 		}
+
 		if json.Unmarshal(o.json, &secret) != nil || secret.SOPS != nil {
 			continue
 		}
 		if secret.Data == nil {
 			secret.Data = map[string][]byte{}
 		}
+
 		for key, value := range secret.StringData {
 			secret.Data[key] = []byte(value)
 		}
+
 		secret.Namespace = o.namespace
 		all = append(all, &secret.Secret)
 	}

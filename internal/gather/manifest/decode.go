@@ -85,6 +85,7 @@ func (s *Set) readObject(o *object, inFolder bool) {
 	fault := func(reason string, warning bool) {
 		s.Problems = append(s.Problems, document.Diagnostic{Position: o.position(""), Reason: reason, Warning: warning})
 	}
+
 	switch {
 	case string(o.json) == "null":
 	case strings.HasPrefix(o.apiVersion, "kustomize.config.k8s.io/"):
@@ -106,6 +107,7 @@ func (s *Set) readObject(o *object, inFolder bool) {
 			fault("the Lists are nested too deeply", false)
 			return
 		}
+
 		for i, item := range items {
 			s.readObject(&object{
 				key:        key{kind: strings.TrimSuffix(o.kind, "List")},
@@ -129,6 +131,7 @@ func (s *Set) identify(o *object) {
 	if o.meta.Name == "" && o.meta.GenerateName != "" {
 		o.meta.Name = fmt.Sprint(o.meta.GenerateName, s.found)
 	}
+
 	o.name, o.namespace = o.meta.Name, cmp.Or(o.meta.Namespace, s.Placeholders.Substitute(o.doc.Namespace()), s.namespace)
 	_, run := o.doc.Origin()
 	if s.Unrendered.rendered && o.doc.Namespace() == "" &&
@@ -136,19 +139,23 @@ func (s *Set) identify(o *object) {
 		slices.Contains([]string{"Service", "Ingress", "Deployment", "StatefulSet", "DaemonSet"}, o.kind) {
 		s.Unrendered.open = map[bool]string{true: "a file outside the kustomizations", false: "the kustomization"}[run == ""]
 	}
+
 	if o.kind == "Namespace" || o.kind == "IngressClass" || o.kind == model.KindGatewayClass {
 		o.namespace = ""
 	}
+
 	i := slices.IndexFunc(builtIns, func(b builtIn) bool { return b.kind() == o.kind })
 	known := scheme.Scheme.Recognizes(schema.FromAPIVersionAndKind(o.apiVersion, o.kind)) ||
 		o.kind == "CustomResourceDefinition" || o.kind == "APIService"
 	if i < 0 && !known {
 		i = slices.IndexFunc(builtIns, func(b builtIn) bool { return similar(b.kind(), o.kind) })
 	}
+
 	meant := ""
 	if i < 0 && !known {
 		meant = similarKind(o.apiVersion, o.kind)
 	}
+
 	s.noteSecret(o)
 	switch group := o.group(); {
 	case strings.Contains(o.apiVersion+o.kind, "{{"):
@@ -258,6 +265,7 @@ func (s *Set) decode(o *object, b builtIn) {
 		s.reject(o, "apiVersion", fmt.Sprintf("the API has no %s in %s; use %s", kind, o.apiVersion, b.apiVersion))
 		return
 	}
+
 	o.typed = b.empty.DeepCopyObject()
 	unknown, err := strictjson.UnmarshalStrict(o.json, o.typed, strictjson.DisallowUnknownFields)
 	if err != nil {
@@ -265,6 +273,7 @@ func (s *Set) decode(o *object, b builtIn) {
 		s.reject(o, field, reason)
 		return
 	}
+
 	for _, err := range unknown {
 		if f := strictjson.FieldError(nil); errors.As(err, &f) {
 			// A field of a workload may well be one of a newer Kubernetes.
@@ -274,6 +283,7 @@ func (s *Set) decode(o *object, b builtIn) {
 				!matters || o.doc.Chart != nil) // Helm lets the API drop it
 		}
 	}
+
 	meta := o.typed.(metav1.Object)
 	meta.SetName(o.name)
 	meta.SetNamespace(o.namespace)
@@ -288,6 +298,7 @@ func (s *Set) decode(o *object, b builtIn) {
 			o.rejected = true
 		}
 	}
+
 	if err := source.CheckSize(meta); err != nil {
 		s.reject(o, "", err.Error())
 	}
@@ -301,11 +312,13 @@ func typeFault(text []byte, err error) (field, reason string) {
 	if !ok {
 		return "", "the API rejects it: " + err.Error()
 	}
+
 	// A type with a decoder of its own, such as that of targetPort, counts the offset from its own start.
 	field = fieldAt(text, wrong.Offset)
 	if last := wrong.Field[strings.LastIndex(wrong.Field, ".")+1:]; !strings.Contains(field, last) {
 		field = wrong.Field
 	}
+
 	want := "a whole number"
 	switch wrong.Type.Kind() {
 	case reflect.String:
@@ -317,6 +330,7 @@ func typeFault(text []byte, err error) (field, reason string) {
 	case reflect.Map, reflect.Struct:
 		want = "a map"
 	}
+
 	got := strings.NewReplacer("array", "a list", "object", "a map", "bool", "a boolean", "string", "a string",
 		"number ", "", "number", "a number").Replace(wrong.Value)
 	return field, fmt.Sprintf("the API rejects it: %s must be %s, but is %s", field, want, got)
@@ -334,6 +348,7 @@ func fieldAt(text []byte, offset int64) string {
 		if _, nested := token.(json.Delim); !nested {
 			return "", false
 		}
+
 		for i := 0; decoder.More(); i++ {
 			next := fmt.Sprintf("%s[%d]", path, i)
 			if token == json.Delim('{') {
@@ -344,9 +359,11 @@ func fieldAt(text []byte, offset int64) string {
 				return found, true
 			}
 		}
+
 		_, err = decoder.Token()
 		return path, err != nil
 	}
+
 	path, _ := visit("")
 	return strings.TrimPrefix(path, ".")
 }

@@ -52,6 +52,7 @@ func setServiceDefaults(spec *corev1.ServiceSpec) {
 			ClientIP: &corev1.ClientIPConfig{TimeoutSeconds: ptr.To(corev1.DefaultClientIPServiceAffinitySeconds)},
 		}
 	}
+
 	for i := range spec.Ports {
 		p := &spec.Ports[i]
 		p.Protocol = cmp.Or(p.Protocol, corev1.ProtocolTCP)
@@ -59,6 +60,7 @@ func setServiceDefaults(spec *corev1.ServiceSpec) {
 			p.TargetPort = intstr.FromInt32(p.Port)
 		}
 	}
+
 	if isExternal(spec) {
 		spec.ExternalTrafficPolicy = cmp.Or(spec.ExternalTrafficPolicy, corev1.ServiceExternalTrafficPolicyCluster)
 	}
@@ -88,14 +90,17 @@ func setPolicyDefaults(spec *networkingv1.NetworkPolicySpec) {
 			spec.PolicyTypes = append(spec.PolicyTypes, networkingv1.PolicyTypeEgress)
 		}
 	}
+
 	setProtocols := func(ports []networkingv1.NetworkPolicyPort) {
 		for i := range ports {
 			ports[i].Protocol = cmp.Or(ports[i].Protocol, new(corev1.ProtocolTCP))
 		}
 	}
+
 	for _, rule := range spec.Ingress {
 		setProtocols(rule.Ports)
 	}
+
 	for _, rule := range spec.Egress {
 		setProtocols(rule.Ports)
 	}

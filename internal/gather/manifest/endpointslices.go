@@ -49,10 +49,12 @@ func (w *slicer) slice(family corev1.IPFamily, ports []discoveryv1.EndpointPort)
 			return s
 		}
 	}
+
 	k := key{kind: "EndpointSlice", namespace: w.svc.Namespace}
 	for i := 1; k.name == "" || w.set.byKey[k] != nil; i++ {
 		k.name = fmt.Sprint(w.svc.Name, "-slice", i)
 	}
+
 	w.set.byKey[k] = &object{key: k}
 	s := &discoveryv1.EndpointSlice{
 		AddressType: discoveryv1.AddressType(family),
@@ -63,6 +65,7 @@ func (w *slicer) slice(family corev1.IPFamily, ports []discoveryv1.EndpointPort)
 			Labels:    labels.Merge(w.labels, labels.Set{discoveryv1.LabelServiceName: w.svc.Name}),
 		},
 	}
+
 	w.slices = append(w.slices, s)
 	return s
 }
@@ -72,10 +75,12 @@ func (w *slicer) addPods(pods []*pod) {
 	if w.svc.Spec.ClusterIP == corev1.ClusterIPNone {
 		w.labels[corev1.IsHeadlessService] = ""
 	}
+
 	for _, family := range w.svc.Spec.IPFamilies {
 		if len(pods) == 0 {
 			w.slice(family, nil)
 		}
+
 		for _, p := range pods {
 			p.served = true
 			var ports []discoveryv1.EndpointPort
@@ -84,6 +89,7 @@ func (w *slicer) addPods(pods []*pod) {
 					ports = append(ports, endpointPort(port.Name, number, port.Protocol, port.AppProtocol))
 				}
 			}
+
 			e := discoveryv1.Endpoint{
 				Addresses:  []string{ofFamily(family, p.Status.PodIPs[0].IP, p.Status.PodIPs[1].IP)},
 				Conditions: discoveryv1.EndpointConditions{Ready: new(true), Serving: new(true), Terminating: new(false)},
@@ -93,6 +99,7 @@ func (w *slicer) addPods(pods []*pod) {
 			if p.Spec.Hostname != "" && p.Spec.Subdomain == w.svc.Name {
 				e.Hostname = new(p.Spec.Hostname)
 			}
+
 			s := w.slice(family, ports)
 			s.Endpoints = append(s.Endpoints, e)
 		}
@@ -131,12 +138,14 @@ func (w *slicer) mirror(endpoints *corev1.Endpoints) {
 	if endpoints.Labels[discoveryv1.LabelSkipMirror] == "true" && w.svc.Namespace+"/"+w.svc.Name != "default/kubernetes" {
 		return
 	}
+
 	w.labels = labels.Merge(endpoints.Labels, labels.Set{discoveryv1.LabelManagedBy: model.MirroringController})
 	for _, subset := range endpoints.Subsets {
 		var ports []discoveryv1.EndpointPort
 		for _, p := range subset.Ports {
 			ports = append(ports, endpointPort(p.Name, p.Port, p.Protocol, p.AppProtocol))
 		}
+
 		for i, a := range slices.Concat(subset.Addresses, subset.NotReadyAddresses) {
 			e := discoveryv1.Endpoint{
 				Addresses:  []string{a.IP},

@@ -53,16 +53,19 @@ func (s *Set) readGatewayAPI(o *object) {
 		s.readCustom(o)
 		return
 	}
+
 	k := gatewayKinds[i]
 	version := strings.TrimPrefix(o.apiVersion, model.GatewayGroup+"/")
 	if slices.Contains(k.removed, version) {
 		s.report(o, "apiVersion", fmt.Sprintf("the current CRDs of the Gateway API do not serve %s as %s; use v1", o.kind,
 			version), true)
 	}
+
 	read := func(own gateway.Kind) bool { return own.Name == k.kind() && slices.Contains(own.Versions, version) }
 	if slices.ContainsFunc(gateway.Kinds(), read) || slices.Contains(k.removed, version) {
 		k.apiVersion = o.apiVersion
 	}
+
 	s.decode(o, k.builtIn)
 	s.add(o)
 }
@@ -77,6 +80,7 @@ func (s *Set) addGatewayAPI(o *object) error {
 	if err != nil {
 		return fmt.Errorf("convert %s: %w", o.key, err)
 	}
+
 	delete(fields, "status")
 	u := &unstructured.Unstructured{Object: fields}
 	u.SetAPIVersion(o.apiVersion)
@@ -100,12 +104,14 @@ func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
 		if !g.IsInternal() || len(g.Ports) == 0 || planned.Service(name) != nil {
 			continue
 		}
+
 		owner := metav1.OwnerReference{Kind: model.KindGateway, Name: n.Name, UID: "made-up", Controller: new(true)}
 		svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{
 			Namespace:       name.Namespace,
 			Name:            name.Name,
 			OwnerReferences: []metav1.OwnerReference{owner},
 		}}
+
 		for _, port := range g.Ports {
 			for _, p := range port.WithHTTP3Port() {
 				svc.Spec.Ports = append(svc.Spec.Ports, corev1.ServicePort{
@@ -115,6 +121,7 @@ func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
 				})
 			}
 		}
+
 		setDefaults(svc)
 		s.allocator.allocate(svc)
 		s.Objects = append(s.Objects, svc)
@@ -136,23 +143,27 @@ func (s *Set) reportPolicy(o *object) {
 			s.Objects = append(s.Objects, u)
 		}
 	}
+
 	type target struct {
 		Group string `json:"group"`
 		Kind  string `json:"kind"`
 		Name  string `json:"name"`
 	}
+
 	spec := document.DecodeLenient[struct {
 		Spec struct {
 			TargetRef  target   `json:"targetRef"`
 			TargetRefs []target `json:"targetRefs"`
 		} `json:"spec"`
 	}](o.json).Spec
+
 	var names []string
 	for _, t := range append(spec.TargetRefs, spec.TargetRef) {
 		if t.Group == model.GatewayGroup {
 			names = append(names, t.Kind+" "+t.Name)
 		}
 	}
+
 	if len(names) > 0 {
 		s.report(o, "", fmt.Sprintf("minato does not apply this policy to %s, so on a Gateway of minato, %s",
 			strings.Join(names, " and "), effect), true)
@@ -190,6 +201,7 @@ func (e *UnrenderedSources) UnseenReason(ref model.ObjectRef) string {
 	if why, ok := e.unseen[ref]; ok {
 		return why
 	}
+
 	mistake := false
 	made := e.in(ref.Namespace).Text != ""
 	for k, o := range e.own.byKey {
@@ -206,10 +218,12 @@ func (e *UnrenderedSources) UnseenReason(ref model.ObjectRef) string {
 				!(o.borrowed && ref.Namespace == e.own.namespace))
 		}
 	}
+
 	why := e.makes(key{ref.Kind, ref.Namespace, ref.Name}).Text
 	if !mistake {
 		why = cmp.Or(why, "it is not in the files")
 	}
+
 	e.unseen[ref] = why
 	return why
 }
@@ -236,6 +250,7 @@ func (s *Set) MissingSecrets() map[model.ListenerRef][]string {
 		if o.group() != model.GatewayGroup {
 			continue
 		}
+
 		owner := model.ObjectRef{Kind: o.kind, ObjectName: model.ObjectName{Namespace: o.namespace, Name: o.name}}
 		for _, l := range document.DecodeLenient[listenerOwner](o.json).Spec.Listeners {
 			for _, c := range ptr.Deref(l.TLS, gatewayv1.ListenerTLSConfig{}).CertificateRefs {

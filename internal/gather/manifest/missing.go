@@ -37,6 +37,7 @@ func (s *Set) readCustom(o *object) {
 		s.readInput(o, in)
 		return
 	}
+
 	o.workload = workloadOf(o)
 	if o.workload != nil {
 		// It must not take the place of a built-in object, as Knative's Service would.
@@ -48,6 +49,7 @@ func (s *Set) readCustom(o *object) {
 			return
 		}
 	}
+
 	s.unread = append(s.unread, o)
 	s.reportPolicy(o)
 	s.UnknownKinds = append(s.UnknownKinds, o.kind+"."+o.group())
@@ -87,6 +89,7 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 	if svc == nil {
 		return model.Finding{}
 	}
+
 	switch selected := e.own.selected(svc); {
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
 		return model.Finding{}
@@ -97,6 +100,7 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 	case len(selected) > 0:
 		return model.Finding{}
 	}
+
 	if why := cmp.Or(e.own.Placeholders.mayBeSelected(svc), e.podsOf(svc)); why.Text != "" {
 		return why
 	}
@@ -107,6 +111,7 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 	if rejected := e.rejectedWorkload(namespace); rejected != "" {
 		return mayExist("%s has an error, and may make its pods", rejected).Fixf("correct that error")
 	}
+
 	var near []label // the labels that alone keep a likely pod from being selected
 	for _, p := range e.own.ownPods(namespace) {
 		missing := p.missing(svc.Spec.Selector)
@@ -123,13 +128,16 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 			near = append(near, missing[0])
 		}
 	}
+
 	if c := likeliest(e.own.custom[namespace], svc.Spec.Selector, near); c != nil {
 		return mayExist("an operator may make its pods for %s", c.key)
 	}
+
 	var values []string
 	for _, l := range near {
 		values = append(values, l.value)
 	}
+
 	switch {
 	case len(near) > 0:
 		return e.named(namespace, values...)
@@ -176,9 +184,11 @@ func (e *UnrenderedSources) object(missing key, made model.Finding) model.Findin
 	} else if o != nil && (o.doc != nil || o.typed != nil) {
 		return model.Finding{}
 	}
+
 	if why := e.makes(missing); why.Text != "" {
 		return why
 	}
+
 	others := false
 	alike := false
 	misplaced := ""
@@ -192,6 +202,7 @@ func (e *UnrenderedSources) object(missing key, made model.Finding) model.Findin
 		}
 		others = others || o.namespace == missing.namespace
 	}
+
 	switch {
 	case alike && misplaced != "":
 		return e.unplaced(missing.namespace, misplaced)
@@ -201,6 +212,7 @@ func (e *UnrenderedSources) object(missing key, made model.Finding) model.Findin
 		return cmp.Or(e.operator(missing.namespace, missing.name), e.in(missing.namespace),
 			e.unplaced(missing.namespace, misplaced))
 	}
+
 	made = cmp.Or(e.like(missing.namespace, missing.name), made)
 	if !others && made.Text == "" {
 		return mayExist("the files have no %ss in namespace %s", missing.kind, missing.namespace)
@@ -237,6 +249,7 @@ func (e *UnrenderedSources) operator(namespace, name string) model.Finding {
 			found = c
 		}
 	}
+
 	if found == nil {
 		return model.Finding{}
 	}
@@ -256,9 +269,11 @@ func (e *UnrenderedSources) endpoints(svc *corev1.Service) model.Finding {
 		}
 		empty = mayExist("%s is empty, and a controller may fill it", o.key)
 	}
+
 	if empty.Text != "" {
 		return empty
 	}
+
 	for _, d := range e.root.ExcludedEndpoints {
 		if m := d.Header().Metadata; cmp.Or(m.Labels["kubernetes.io/service-name"], m.Name) == svc.Name {
 			return mayExist("Argo CD deploys its endpoints only with other settings than the default ones")
@@ -312,6 +327,7 @@ func (s *Set) PodTemplatePositions(namespace, name string) (all []string) {
 	if svc == nil {
 		return nil
 	}
+
 	pods := s.selected(svc)
 	format := "it selects the pods of %s, at %s"
 	if len(pods) == 0 {
@@ -321,6 +337,7 @@ func (s *Set) PodTemplatePositions(namespace, name string) (all []string) {
 			return len(missing) != 1 || !p.hasMisspelled(missing[0])
 		})
 	}
+
 	for _, p := range pods {
 		if at := p.owner.position(p.owner.workload.path + "metadata.labels"); at.File != "" && len(all) < 3 {
 			all = slices.Compact(append(all, fmt.Sprintf(format, p.owner.key, at)))

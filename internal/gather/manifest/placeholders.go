@@ -165,11 +165,13 @@ func (u *Placeholders) text(o *object, field, text string) any {
 	if o.doc.Discovered && lowerCaseField.MatchString(field) && !pattern.MatchString(text) {
 		pattern = capitals
 	}
+
 	written := pattern.FindString(text)
 	isFile := strings.HasPrefix(field, "data.") && strings.Contains(text, "\n")
 	if written == "" || programField.MatchString(field) || isFile {
 		return text
 	}
+
 	standIn := u.replace(pattern, text)
 	switch {
 	case settingField.MatchString(field):

@@ -35,6 +35,7 @@ func (u *Placeholders) UncertaintyReason(
 	if o == nil || len(u.written) == 0 {
 		return ""
 	}
+
 	var value *unknownValue
 	switch {
 	case code == model.BackendMissing || field == "spec.selector":
@@ -50,6 +51,7 @@ func (u *Placeholders) UncertaintyReason(
 	default:
 		value = o.unknownAt(field)
 	}
+
 	if value == nil {
 		return ""
 	}
@@ -81,6 +83,7 @@ func (u *Placeholders) ofAttachment(route *object, field string) *unknownValue {
 	if value := route.unknownAt(field); value != nil {
 		return value
 	}
+
 	spec := document.DecodeLenient[anyRoute](route.json).Spec
 	var listeners []unknownValue
 	named := false // no hostname can repair a reference to a listener that does not exist
@@ -95,6 +98,7 @@ func (u *Placeholders) ofAttachment(route *object, field string) *unknownValue {
 				return ptr.Deref(p.SectionName, l.Name) == l.Name
 			})
 	}
+
 	isHost := func(v unknownValue) bool { return strings.Contains(v.field, ".hostname") }
 	for i, value := range listeners {
 		if strings.HasPrefix(value.field, "spec.listeners.") && !strings.Contains(value.field, ".tls.") &&
@@ -102,6 +106,7 @@ func (u *Placeholders) ofAttachment(route *object, field string) *unknownValue {
 			return &listeners[i]
 		}
 	}
+
 	for i, own := range route.unknown {
 		if named && isHost(own) &&
 			!slices.ContainsFunc(listeners, func(v unknownValue) bool { return v.written == own.written }) {
@@ -132,6 +137,7 @@ func (u *Placeholders) mayBeSelected(svc *corev1.Service) model.Finding {
 	if len(u.written) == 0 {
 		return model.Finding{}
 	}
+
 	for _, o := range u.set.objects {
 		if o.workload == nil || o.doc == nil || !u.mayEqual(o.namespace, svc.Namespace) {
 			continue

@@ -111,6 +111,7 @@ func workloadOf(o *object) *workload {
 	default:
 		return nil
 	}
+
 	setPodDefaults(&w.template.Spec)
 	return w
 }
@@ -134,9 +135,11 @@ func (s *Set) podsOf(o *object) (all []*corev1.Pod) {
 				{APIVersion: o.apiVersion, Kind: o.kind, Name: o.name, Controller: new(true)},
 			}
 		}
+
 		all = append(all, p)
 		return p
 	}
+
 	switch o.kind {
 	case "Pod":
 		add(o.name, nil)
@@ -184,6 +187,7 @@ func (s *Set) startPods(o *object, a *allocator) {
 			return
 		}
 	}
+
 	for _, p := range s.podsOf(o) {
 		p.Spec.NodeName = nodeName
 		p.Status = corev1.PodStatus{
@@ -195,6 +199,7 @@ func (s *Set) startPods(o *object, a *allocator) {
 		if !p.Spec.HostNetwork {
 			p.Status.PodIPs = []corev1.PodIP{{IP: a.next(podsIPv4)}, {IP: a.next(podsIPv6)}}
 		}
+
 		p.Status.PodIP = p.Status.PodIPs[0].IP
 		k := key{"Pod", p.Namespace, p.Name}
 		started := &pod{Pod: p, owner: o}

@@ -18,6 +18,7 @@ func (s *Set) UnknownPortReason(namespace, name string, index int) (why string) 
 	if svc == nil || index >= len(svc.Spec.Ports) || svc.Spec.Ports[index].TargetPort.IntVal == 0 {
 		return ""
 	}
+
 	port := svc.Spec.Ports[index].TargetPort.IntVal
 	for _, p := range s.selected(svc) {
 		switch ports := p.ports(); {

@@ -20,6 +20,7 @@ func (r *rights) add(o *object) {
 		r.rules = map[key][]rbacv1.PolicyRule{}
 		r.roles = map[key][]key{}
 	}
+
 	roleKey := func(kind, name string) key {
 		if kind == "ClusterRole" {
 			return key{kind, "", name}
@@ -30,6 +31,7 @@ func (r *rights) add(o *object) {
 		r.rules[roleKey(o.kind, o.name)] = document.DecodeLenient[rbacv1.Role](o.json).Rules
 		return
 	}
+
 	binding := document.DecodeLenient[rbacv1.RoleBinding](o.json)
 	for _, subject := range binding.Subjects {
 		account := key{subject.Kind, cmp.Or(subject.Namespace, o.namespace), subject.Name}
@@ -42,6 +44,7 @@ func (r *rights) allow(p *pod, verbs []string, resources ...string) bool {
 	anyOf := func(allowed, wanted []string) bool {
 		return slices.ContainsFunc(allowed, func(a string) bool { return a == "*" || slices.Contains(wanted, a) })
 	}
+
 	for _, role := range r.roles[key{rbacv1.ServiceAccountKind, p.Namespace, p.Spec.ServiceAccountName}] {
 		if role.kind == "ClusterRole" && slices.Contains([]string{"cluster-admin", "admin", "edit"}, role.name) {
 			return true

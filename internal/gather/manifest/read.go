@@ -74,17 +74,20 @@ func read(in Input, r *repository.Repository, clusters []*repository.Root) (all 
 		}
 		all = append(all, s)
 	}
+
 	collectVendors(all)
 	var kinds []string
 	for _, s := range all {
 		kinds = append(kinds, s.UnknownKinds...)
 	}
+
 	slices.Sort(kinds)
 	kinds = slices.Compact(kinds)
 	for _, s := range all {
 		s.Unrendered.sets = all
 		s.Unrendered.unknownKinds = kinds
 	}
+
 	if !slices.ContainsFunc(all, func(s *Set) bool { return s.found+len(s.Problems) > 0 }) {
 		return nil, errors.New("no Kubernetes object in " + in.Name())
 	}
@@ -112,16 +115,19 @@ func (s *Set) readRoot(root *repository.Root) error {
 		_, run := d.Origin()
 		return run != ""
 	})
+
 	for _, d := range root.Documents {
 		s.readDocument(d)
 		if s.found > maxObjects {
 			return fmt.Errorf("the manifests have more than the limit of %d objects", maxObjects)
 		}
 	}
+
 	s.borrow(root.SharedDocuments)
 	if err := s.build(); err != nil {
 		return err
 	}
+
 	slices.Sort(s.UnknownKinds)
 	s.UnknownKinds = slices.Compact(s.UnknownKinds)
 	return nil
@@ -134,6 +140,7 @@ func (s *Set) borrow(documents []*document.Document) {
 	for _, d := range documents {
 		others.readDocument(d)
 	}
+
 	for _, o := range others.objects {
 		if svc, ok := o.typed.(*corev1.Service); ok { // only its ports matter, and it must take no address or node port
 			o.rejected = o.rejected || svc.Spec.Type == corev1.ServiceTypeExternalName

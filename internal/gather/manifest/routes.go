@@ -54,6 +54,7 @@ func (e *UnrenderedSources) ExplainMissingRoute(host string) model.Finding {
 	if host == "" {
 		return model.Finding{}
 	}
+
 	for _, o := range e.own.objects {
 		for _, value := range o.unknown {
 			mayBeHost := func(word string) bool { return word != host && e.own.Placeholders.mayEqual(word, host) }
@@ -64,12 +65,14 @@ func (e *UnrenderedSources) ExplainMissingRoute(host string) model.Finding {
 			}
 		}
 	}
+
 	first, _, _ := strings.Cut(host, ".")
 	for _, o := range e.own.unread {
 		if bytes.Contains(o.json, []byte(host)) && !slices.Contains(describingKinds, o.kind) {
 			return mayExist("%s names the host, and minato does not read its kind", o.key)
 		}
 	}
+
 	return e.among(func(m repository.UnrenderedSource) bool {
 		return bytes.Contains(m.Values, []byte(`"`+first+".")) || bytes.Contains(m.Values, []byte("`"+first+".")) ||
 			(m.Release != "" && (hasWords(m.Release, first) || hasWords(first, m.Release)))

@@ -32,10 +32,12 @@ func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 	if e.own.byKey[k] != nil || e.makes(k).Text != "" || e.maker(k.namespace, unnamed).Text != "" {
 		return ""
 	}
+
 	for _, o := range e.own.objects {
 		if o.kind != k.kind || (o.doc == nil && !o.borrowed) {
 			continue
 		}
+
 		same := o.namespace == k.namespace && filler.ReplaceAllString(o.name, "") == filler.ReplaceAllString(k.name, "")
 		near := same || (o.name == k.name && e.unplaced(o.namespace, k.namespace).Text == "" &&
 			!(o.borrowed && k.namespace == e.own.namespace)) ||
@@ -70,6 +72,7 @@ func (e *UnrenderedSources) SuggestClasses(class string) (known []string) {
 				known = append(known, o.name)
 			}
 		}
+
 		if slices.ContainsFunc(s.Unrendered.root.Unrendered, func(m repository.UnrenderedSource) bool {
 			return strings.Contains(m.Name, class) || bytes.Contains(m.Values, []byte(class)) ||
 				strings.Contains(m.Name, "ingress") || strings.Contains(m.Name, "load-balancer")
@@ -77,9 +80,11 @@ func (e *UnrenderedSources) SuggestClasses(class string) (known []string) {
 			return nil
 		}
 	}
+
 	for _, name := range known {
 		usual += len(users[name])
 	}
+
 	if slices.Contains(known, class) || len(users[class]) != 1 || usual < 2 || e.own.Placeholders.Restore(class) != class {
 		return nil
 	}

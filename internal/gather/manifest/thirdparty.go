@@ -40,6 +40,7 @@ func collectVendors(all []*Set) {
 			}
 		}
 	}
+
 	for _, s := range all {
 		s.ThirdParty.TraefikConfig = traefik.String()
 	}

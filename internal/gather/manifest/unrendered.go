@@ -117,10 +117,12 @@ func (e *UnrenderedSources) among(fits func(repository.UnrenderedSource) bool) m
 			charts = charts || m.IsRenderableChart
 		}
 	}
+
 	names = slices.Compact(names)
 	if len(names) == 0 {
 		return model.Finding{}
 	}
+
 	why := mayExist("%s %s not rendered, and may create this", plural.List(names, 2),
 		map[bool]string{true: "was", false: "were"}[len(names) == 1])
 	if charts {

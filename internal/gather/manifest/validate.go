@@ -42,6 +42,7 @@ func validate(o *object) faults {
 	if o.namespace != "" {
 		f.check(meta.Child("namespace"), o.namespace, validation.IsDNS1123Label)
 	}
+
 	f.labels(meta.Child("labels"), o.meta.Labels)
 	switch t := o.typed.(type) {
 	case *corev1.Service:
@@ -62,6 +63,7 @@ func validate(o *object) faults {
 		oneOf(&f, field.NewPath("addressType"), t.AddressType, "IPv4", "IPv6", "FQDN")
 		f.slice(t)
 	}
+
 	if o.group() == model.GatewayGroup {
 		f.gatewayAPI(spec, o)
 	}
@@ -156,15 +158,19 @@ func (f *faults) service(at *field.Path, spec *corev1.ServiceSpec) {
 			f.check(at.Child("clusterIP"), ip, isAddress)
 		}
 	}
+
 	if p := spec.IPFamilyPolicy; p != nil {
 		oneOf(f, at.Child("ipFamilyPolicy"), *p, "SingleStack", "PreferDualStack", "RequireDualStack")
 	}
+
 	for i, family := range spec.IPFamilies {
 		oneOf(f, at.Child("ipFamilies").Index(i), family, "IPv4", "IPv6")
 	}
+
 	for i, ip := range spec.ExternalIPs {
 		f.check(at.Child("externalIPs").Index(i), ip, isRoutable)
 	}
+
 	if p := spec.ExternalTrafficPolicy; p != "" {
 		oneOf(f, at.Child("externalTrafficPolicy"), p, "Cluster", "Local")
 		f.forbid(at.Child("externalTrafficPolicy"), !isExternal(spec), "the Service is not reachable from outside")
@@ -172,6 +178,7 @@ func (f *faults) service(at *field.Path, spec *corev1.ServiceSpec) {
 	if p := spec.InternalTrafficPolicy; p != nil {
 		oneOf(f, at.Child("internalTrafficPolicy"), *p, "Cluster", "Local")
 	}
+
 	names := map[string]bool{}
 	numbers := map[string]bool{}
 	nodePorts := map[string]bool{}
@@ -182,10 +189,12 @@ func (f *faults) service(at *field.Path, spec *corev1.ServiceSpec) {
 			f.check(at.Child("name"), p.Name, validation.IsDNS1123Label)
 			f.unique(at.Child("name"), p.Name, names)
 		}
+
 		f.port(at.Child("port"), intstr.FromInt32(p.Port))
 		if p.TargetPort != intstr.FromInt32(p.Port) {
 			f.port(at.Child("targetPort"), p.TargetPort)
 		}
+
 		f.protocol(at, p.Protocol)
 		f.unique(at.Child("port"), fmt.Sprint(p.Port, "/", p.Protocol), numbers)
 		if p.NodePort != 0 {
@@ -237,6 +246,7 @@ func (f *faults) slice(s *discoveryv1.EndpointSlice) {
 			}
 		}
 	}
+
 	names := map[string]bool{}
 	for i, p := range s.Ports {
 		at := field.NewPath("ports").Index(i)
@@ -251,6 +261,7 @@ func (f *faults) workload(kind string, w *workload) {
 	if kind != "Pod" {
 		f.labels(field.NewPath(w.path+"metadata", "labels"), w.template.Labels)
 	}
+
 	needsSelector := slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet"}, kind)
 	empty := w.selector == nil || len(w.selector.MatchLabels)+len(w.selector.MatchExpressions) == 0
 	f.require(root.Child("selector"), !needsSelector || !empty, "")
@@ -262,6 +273,7 @@ func (f *faults) workload(kind string, w *workload) {
 				labels.Set(w.template.Labels).String(), "the labels do not match spec.selector, which is "+s.String()))
 		}
 	}
+
 	f.require(spec.Child("containers"), len(w.template.Spec.Containers) > 0, "")
 	oneOf(f, spec.Child("dnsPolicy"), w.template.Spec.DNSPolicy, "ClusterFirst", "ClusterFirstWithHostNet", "Default",
 		"None")
@@ -271,6 +283,7 @@ func (f *faults) workload(kind string, w *workload) {
 	for i, c := range w.template.Spec.Containers {
 		f.containerPorts(spec.Child("containers").Index(i), c.Ports)
 	}
+
 	for i, c := range w.template.Spec.InitContainers {
 		f.containerPorts(spec.Child("initContainers").Index(i), c.Ports)
 	}
@@ -296,6 +309,7 @@ func (f *faults) ingress(at *field.Path, spec *networkingv1.IngressSpec) {
 	if spec.DefaultBackend != nil {
 		f.backend(at.Child("defaultBackend"), spec.DefaultBackend)
 	}
+
 	for i, rule := range spec.Rules {
 		at := at.Child("rules").Index(i)
 		if rule.Host != "" {
@@ -305,6 +319,7 @@ func (f *faults) ingress(at *field.Path, spec *networkingv1.IngressSpec) {
 		if rule.HTTP == nil {
 			continue
 		}
+
 		f.require(at.Child("http", "paths"), len(rule.HTTP.Paths) > 0, "")
 		for j, p := range rule.HTTP.Paths {
 			at := at.Child("http", "paths").Index(j)
@@ -362,6 +377,7 @@ func (f *faults) policyRule(rule *field.Path, side string, peers []networkingv1.
 			(p.Port == nil || p.Port.Type == intstr.String || p.Port.IntVal > *p.EndPort),
 			"it needs a port with a number that is not greater")
 	}
+
 	for i, p := range peers {
 		at := rule.Child(side).Index(i)
 		selects := p.PodSelector != nil || p.NamespaceSelector != nil

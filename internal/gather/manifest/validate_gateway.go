@@ -32,6 +32,7 @@ func (f *faults) gatewayAPI(spec *field.Path, o *object) {
 		f.require(spec.Child("from"), len(t.Spec.From) > 0, "")
 		f.require(spec.Child("to"), len(t.Spec.To) > 0, "")
 	}
+
 	if strings.HasSuffix(o.kind, "Route") {
 		f.route(spec, document.DecodeLenient[anyRoute](o.json))
 	}
@@ -56,12 +57,14 @@ func (f *faults) listeners(list *field.Path, all []gatewayv1.Listener) {
 			f.check(at.Child("name"), string(l.Name), validation.IsDNS1123Subdomain)
 			f.unique(at.Child("name"), string(l.Name), names)
 		}
+
 		f.portNumber(at.Child("port"), l.Port)
 		f.require(at.Child("protocol"), l.Protocol != "", "")
 		f.unique(at, strings.TrimSpace(fmt.Sprint(l.Protocol, " ", l.Port, " ", ptr.Deref(l.Hostname, ""))), sockets)
 		if l.Hostname != nil {
 			f.check(at.Child("hostname"), string(*l.Hostname), isHostname)
 		}
+
 		plain := l.Protocol == "TCP" || l.Protocol == "UDP"
 		f.forbid(at.Child("hostname"), plain && l.Hostname != nil, "TCP and UDP have no host names")
 		f.forbid(at.Child("tls"), l.TLS != nil && (plain || l.Protocol == "HTTP"), "it is only for HTTPS and TLS")
@@ -72,6 +75,7 @@ func (f *faults) listeners(list *field.Path, all []gatewayv1.Listener) {
 			f.require(at.Child("tls", "certificateRefs"),
 				mode != "Terminate" || len(l.TLS.CertificateRefs)+len(l.TLS.Options) > 0, "")
 		}
+
 		if a := l.AllowedRoutes; a != nil && a.Namespaces != nil && a.Namespaces.From != nil {
 			oneOf(f, at.Child("allowedRoutes", "namespaces", "from"), *a.Namespaces.From, "All", "Selector", "Same")
 		}
@@ -82,9 +86,11 @@ func (f *faults) route(spec *field.Path, r anyRoute) {
 	for i, p := range r.Spec.ParentRefs {
 		f.require(spec.Child("parentRefs").Index(i).Child("name"), p.Name != "", "")
 	}
+
 	for i, host := range r.Spec.Hostnames {
 		f.check(spec.Child("hostnames").Index(i), host, isHostname)
 	}
+
 	for i, rule := range r.Spec.Rules {
 		for k, b := range rule.BackendRefs {
 			at := spec.Child("rules").Index(i).Child("backendRefs").Index(k)
@@ -110,6 +116,7 @@ func (f *faults) httpRule(at *field.Path, rule gatewayv1.HTTPRouteRule) {
 			`it must start with "/"`)
 		onePrefix = onePrefix && kind == gatewayv1.PathMatchPathPrefix
 	}
+
 	for i, filter := range rule.Filters {
 		where := at.Child("filters").Index(i)
 		has := map[gatewayv1.HTTPRouteFilterType]bool{
@@ -127,11 +134,13 @@ func (f *faults) httpRule(at *field.Path, rule gatewayv1.HTTPRouteRule) {
 		} else {
 			f.require(where, settings, "the settings of the type "+string(filter.Type))
 		}
+
 		f.forbid(where, filter.RequestRedirect != nil && len(rule.BackendRefs) > 0, "a redirect has no backendRefs")
 		change := ptr.Deref(filter.URLRewrite, gatewayv1.HTTPURLRewriteFilter{}).Path
 		if filter.RequestRedirect != nil {
 			change = filter.RequestRedirect.Path
 		}
+
 		f.forbid(where, change != nil && change.ReplacePrefixMatch != nil && !onePrefix,
 			"replacePrefixMatch needs exactly one match, of the type PathPrefix")
 	}

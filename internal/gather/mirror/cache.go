@@ -31,11 +31,13 @@ func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method != http.MethodGet || r.URL.Query().Has("watch") {
 		return c.next.RoundTrip(r)
 	}
+
 	c.mu.Lock()
 	if time.Since(c.since) >= MaxAge {
 		c.since = time.Now()
 		c.responses = map[string]response{}
 	}
+
 	known, ok := c.responses[r.URL.String()]
 	c.mu.Unlock()
 	if !ok {
@@ -44,6 +46,7 @@ func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
+
 	known.head.Body, known.head.Request = io.NopCloser(bytes.NewReader(known.body)), r
 	return &known.head, nil
 }
@@ -51,15 +54,18 @@ func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
 func (c *responseCache) fetch(r *http.Request) (response, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
+
 	head, err := c.next.RoundTrip(r.WithContext(ctx))
 	if err != nil {
 		return response{}, err
 	}
 	defer head.Body.Close()
+
 	body, err := io.ReadAll(head.Body)
 	if err != nil {
 		return response{}, err
 	}
+
 	switch head.StatusCode {
 	case http.StatusOK, http.StatusForbidden, http.StatusNotFound:
 		c.mu.Lock()

@@ -54,10 +54,12 @@ func New(ctx context.Context, kubeconfig, context string) (*Mirror, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	direct, err := kube.NewCommandClient(cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	cfg = rest.CopyConfig(cfg)
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return &responseCache{next: next} })
 	cached, err := kube.NewCommandClient(cfg)
@@ -121,6 +123,7 @@ func (m *Mirror) Ping(ctx context.Context) error {
 			return err
 		}
 	}
+
 	for _, c := range m.all() {
 		if _, err := c.state(); err != nil {
 			return err
@@ -159,6 +162,7 @@ func (m *Mirror) copyOf(ctx context.Context, k source.Kind, namespace string) (*
 		m.copies[s] = c
 		go m.keep(c)
 	}
+
 	m.mu.Unlock()
 	select {
 	case <-c.listed:
@@ -182,7 +186,9 @@ func (m *Mirror) keep(c *watched) {
 	default:
 		defer close(c.listed)
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	delete(m.copies, c.scope)
 }

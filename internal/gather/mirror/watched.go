@@ -99,9 +99,11 @@ func (c *watched) follow(ctx context.Context) {
 		for err == nil && wake.Sleep(ctx, minPause) == nil { // the API ends every watch after some time
 			err = c.watch(ctx)
 		}
+
 		if time.Since(start) > maxPause {
 			pause = minPause
 		}
+
 		switch {
 		case apierrors.IsForbidden(err):
 			c.setState(true, nil)
@@ -109,6 +111,7 @@ func (c *watched) follow(ctx context.Context) {
 		case err != nil && !apierrors.IsResourceExpired(err) && !apierrors.IsGone(err) && !apierrors.IsNotFound(err):
 			c.setState(false, fmt.Errorf("watch %s: %w", c.scope, err))
 		}
+
 		for wait := pause; ; wait = retryPause {
 			if wake.Sleep(ctx, wait) != nil {
 				return
@@ -142,6 +145,7 @@ func (c *watched) watch(ctx context.Context) error {
 	}
 	defer w.Stop()
 	defer context.AfterFunc(ctx, w.Stop)()
+
 	c.setState(false, nil)
 	for event := range w.ResultChan() {
 		o, ok := event.Object.(source.Object)

@@ -28,6 +28,7 @@ func (f *CallFinder) Calls(pod *corev1.Pod, configMap func(name string) *corev1.
 	if f.files == nil {
 		f.files = map[file][]facts.Call{}
 	}
+
 	values := Values(pod, configMap)
 	ports := map[scope]portSetting{}
 	for _, v := range values {
@@ -35,6 +36,7 @@ func (f *CallFinder) Calls(pod *corev1.Pod, configMap func(name string) *corev1.
 			ports[scope{shared, v.ContainerIndex}] = portSetting{number(strings.TrimSpace(v.Text)), v.Setting}
 		}
 	}
+
 	for _, v := range values {
 		key := file{v.Setting, v.Text}
 		switch calls, scanned := f.files[key]; {

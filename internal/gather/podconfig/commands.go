@@ -23,6 +23,7 @@ func (s *scanner) follow(command, arguments string, offset int) {
 	if len(arguments) > maxArguments { // a part of a host or a port would be a wrong one
 		arguments = arguments[:strings.LastIndexByte(arguments[:maxArguments], ' ')+1]
 	}
+
 	switch command {
 	case "upstream":
 		s.defined[word.FindString(arguments)] = true

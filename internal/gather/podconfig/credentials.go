@@ -42,6 +42,7 @@ func (s *scanner) skipCredentials(line string, from, last int, assigned bool) in
 			return last + indexOrEnd(line[last:], " \t")
 		}
 	}
+
 	if fields := strings.Fields(before); len(fields) > 0 && s.key == s.heading {
 		s.key = word.FindString(fields[0])
 	}

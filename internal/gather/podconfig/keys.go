@@ -54,11 +54,13 @@ func roleOf(name string) role {
 	if len(words) == 0 {
 		return anything
 	}
+
 	text := strings.Join(words, " ")
 	last := words[len(words)-1]
 	has := func(set map[string]bool) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return set[word] })
 	}
+
 	r := anything
 	switch {
 	case strings.HasSuffix(last, "host") && last != "ghost", last == "hosts":
@@ -69,6 +71,7 @@ func roleOf(name string) role {
 	case has(secretWords) || secretParts.MatchString(text):
 		return secret
 	}
+
 	if has(unrelatedWords) || unrelatedParts.MatchString(text) {
 		return unrelated
 	}

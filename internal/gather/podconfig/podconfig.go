@@ -81,6 +81,7 @@ func (c container) readVariables() {
 	set := func(at facts.Setting, text string) {
 		c.variables[at.Name] = Value{Setting: at, Text: text, Unexpanded: text, ContainerIndex: c.index}
 	}
+
 	for _, from := range c.EnvFrom {
 		if from.ConfigMapRef == nil {
 			continue
@@ -89,6 +90,7 @@ func (c container) readVariables() {
 			set(inConfigMap(from.Prefix+key, from.ConfigMapRef.Name, key), text)
 		}
 	}
+
 	for i, e := range c.Env {
 		at := facts.Setting{Name: e.Name, Field: fmt.Sprintf("%s.env[%d].value", c.field, i)}
 		switch from := e.ValueFrom; {
@@ -141,6 +143,7 @@ func (c container) command() Value {
 		ContainerIndex: c.index,
 		WordFields:     map[int]string{},
 	}
+
 	var text strings.Builder
 	words := slices.Concat(c.Command, c.Args)
 	for i, word := range words {
@@ -150,6 +153,7 @@ func (c container) command() Value {
 		}
 		text.WriteString(c.expand(word) + " ")
 	}
+
 	v.Text = text.String()
 	v.Unexpanded = strings.Join(words, " ")
 	return v
@@ -166,6 +170,7 @@ func (c container) files() (all []Value) {
 				if i >= 0 {
 					file = items[i].Path
 				}
+
 				if (i >= 0 || len(items) == 0) && (mount.SubPath == "" || mount.SubPath == file) {
 					all = append(all, Value{
 						Setting:        inConfigMap(key, configMap, key),
@@ -177,6 +182,7 @@ func (c container) files() (all []Value) {
 				}
 			}
 		}
+
 		for _, v := range c.pod.Spec.Volumes {
 			if v.Name == mount.Name && v.ConfigMap != nil {
 				add(v.ConfigMap.Name, v.ConfigMap.Items)

@@ -67,10 +67,12 @@ func scan(v Value, variables map[scope]portSetting) []facts.Call {
 	if r := roleOf(v.Name); v.Kind != KindCommand && (r == secret || (r == unrelated && v.Kind == KindEnv)) {
 		return nil
 	}
+
 	for line := range strings.Lines(v.Text) {
 		s.line(line)
 		s.start += len(line)
 	}
+
 	for i, at := range s.open {
 		c := &s.calls[i]
 		port, found := s.ports[at]
@@ -83,6 +85,7 @@ func scan(v Value, variables map[scope]portSetting) []facts.Call {
 		}
 		c.Guessed = c.Guessed || (v.Kind == KindFile && c.Port == 0 && !isClusterName(c.Host)) // such as a label of a metric
 	}
+
 	return slices.DeleteFunc(s.calls, func(c facts.Call) bool {
 		return s.defined[c.Host] && c.PortSetting == facts.Setting{}
 	})
@@ -96,15 +99,18 @@ func (s *scanner) line(line string) {
 	if s.Kind == KindFile {
 		s.enter(line)
 	}
+
 	line, open := s.withoutComment(line)
 	if open {
 		return
 	}
+
 	line = normalize(line)
 	s.key = s.heading
 	if s.Kind == KindEnv {
 		s.key = s.Name
 	}
+
 	assigned := s.key != ""
 	from := 0
 	urls := schemesIn(line)
@@ -147,9 +153,11 @@ func (s *scanner) enter(line string) {
 		}
 		s.blocks = s.blocks[:n-1]
 	}
+
 	if n := len(s.blocks); n == 0 || s.blocks[n-1].indent < indent {
 		s.blocks = append(s.blocks, block{indent: indent, number: s.start})
 	}
+
 	n := len(s.blocks)
 	s.blocks[n-1].key = word.FindString(text)
 	s.heading = ""
@@ -168,6 +176,7 @@ func (s *scanner) url(written, rest string, offset int) (length int) {
 	if i := strings.LastIndexByte(rest, '@'); i >= len(authority) || (i >= 0 && option.MatchString(rest[:i])) {
 		return i + indexOrEnd(rest[i:], " \t\n")
 	}
+
 	c := facts.Call{Scheme: strings.ToLower(strings.TrimPrefix(written, "jdbc:"))}
 	c.Scheme, _, _ = strings.Cut(c.Scheme[strings.LastIndexByte(c.Scheme, ':')+1:], "+") // as in postgresql+psycopg
 	hosts := authority[strings.LastIndexByte(authority, '@')+1:]
@@ -175,11 +184,13 @@ func (s *scanner) url(written, rest string, offset int) (length int) {
 		c.Scheme = ""
 		hosts = strings.TrimPrefix(rest[:length], "/")
 	}
+
 	for one := range strings.SplitSeq(hosts[:indexOrEnd(hosts, ";&")], ",") {
 		m := hostPort.FindStringSubmatch(one)
 		if m == nil || strings.HasSuffix(written, "+srv") {
 			break
 		}
+
 		c.Host, c.Port, c.Guessed = m[1], number(m[2]), s.Kind != KindEnv && s.role() < address
 		usual := facts.DefaultPort(c.Scheme)
 		if strings.HasPrefix(one[len(m[1]):], ":") {
@@ -211,6 +222,7 @@ func (s *scanner) words(line string, from int, assigned bool) {
 		from = s.skipCredentials(line, from, from+i, assigned)
 		assigned = false
 	}
+
 	all := word.FindAllStringIndex(line[from:], -1)
 	for i, at := range all {
 		start, end := from+at[0], from+at[1]
@@ -219,6 +231,7 @@ func (s *scanner) words(line string, from int, assigned bool) {
 		if i+1 < len(all) {
 			next = from + all[i+1][0]
 		}
+
 		names := strings.HasSuffix(text, ":") || text[0] == '-' || strings.Contains(line[end:next], "=") ||
 			assigns.MatchString(line[end:next])
 		switch {
@@ -253,6 +266,7 @@ func (s *scanner) value(text string, offset int, assigned bool) bool {
 		s.ports[scope{shared, s.block()}] = portSetting{number(text), s.at(offset)}
 		return true
 	}
+
 	m := hostPort.FindStringSubmatch(text)
 	if m == nil {
 		return false
@@ -260,6 +274,7 @@ func (s *scanner) value(text string, offset int, assigned bool) bool {
 	if s.program && !isClusterName(m[1]) {
 		return false
 	}
+
 	r := s.role()
 	hasPort := strings.HasPrefix(text[len(m[1]):], ":")
 	c := facts.Call{Host: m[1], Port: number(m[2]), Guessed: r < address && !isClusterName(m[1])}
@@ -271,6 +286,7 @@ func (s *scanner) value(text string, offset int, assigned bool) bool {
 	case !hasPort && !isClusterName(c.Host):
 		return false
 	}
+
 	s.add(c, offset, !hasPort)
 	return true
 }
@@ -296,6 +312,7 @@ func (s *scanner) add(c facts.Call, offset int, open bool) {
 		(notAddr == nil && !a.IsGlobalUnicast()) || (notAddr != nil && !strings.ContainsFunc(c.Host, unicode.IsLetter)) {
 		return
 	}
+
 	c.HostSetting = s.at(offset)
 	if open {
 		shared, _ := stem(s.key)

@@ -44,6 +44,7 @@ func (p *Lookup) Callers(namespace string) (all []facts.Caller) {
 	default:
 		p.PodsInNamespace(namespace)
 	}
+
 	workloads := slices.DeleteFunc(slices.SortedFunc(maps.Keys(p.samples), model.ObjectRef.Compare),
 		func(w model.ObjectRef) bool { return namespace != "" && w.Namespace != namespace })
 	configMaps := p.configMaps(namespace, workloads)
@@ -65,6 +66,7 @@ func (p *Lookup) configMaps(scope string, workloads []model.ObjectRef) map[model
 	if p.Client == nil {
 		return p.held.configMaps
 	}
+
 	used := map[model.ObjectName]*corev1.ConfigMap{}
 	namespaces := map[string]bool{}
 	for _, w := range workloads {
@@ -73,6 +75,7 @@ func (p *Lookup) configMaps(scope string, workloads []model.ObjectRef) map[model
 			return nil
 		})
 	}
+
 	keep := func(o *corev1.ConfigMap) {
 		if _, ok := used[model.NameOf(o)]; ok {
 			used[model.NameOf(o)] = o
@@ -82,6 +85,7 @@ func (p *Lookup) configMaps(scope string, workloads []model.ObjectRef) map[model
 		func(o source.Object) { keep(o.(*corev1.ConfigMap)) }) == nil {
 		return used
 	}
+
 	for _, namespace := range slices.Sorted(maps.Keys(namespaces)) {
 		each(p, source.ConfigMapKind, source.Query{Namespace: namespace}, keep)
 	}

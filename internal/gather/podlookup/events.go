@@ -44,6 +44,7 @@ func (p *Lookup) warningsAbout(kind string, name model.ObjectName) []corev1.Even
 	if p.Client == nil {
 		return nil
 	}
+
 	list, err := p.Client.CoreV1().Events(name.Namespace).List(p.Ctx, metav1.ListOptions{FieldSelector: fields.Set{
 		"involvedObject.kind": kind,
 		"involvedObject.name": name.Name,
@@ -52,6 +53,7 @@ func (p *Lookup) warningsAbout(kind string, name model.ObjectName) []corev1.Even
 	if p.failed(err, "events", name.Namespace) {
 		return nil
 	}
+
 	slices.SortStableFunc(list.Items, func(a, b corev1.Event) int { return b.LastTimestamp.Compare(a.LastTimestamp.Time) })
 	return slices.DeleteFunc(list.Items, func(e corev1.Event) bool {
 		return e.InvolvedObject.Kind != kind || e.InvolvedObject.Name != name.Name || e.Type != corev1.EventTypeWarning

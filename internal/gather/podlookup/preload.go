@@ -46,6 +46,7 @@ func (p *Lookup) Add(objects ...runtime.Object) {
 			configMaps: map[model.ObjectName]*corev1.ConfigMap{},
 		}
 	}
+
 	h := p.held
 	for _, o := range objects {
 		switch o := o.(type) {
@@ -80,14 +81,17 @@ func (h *held) addPod(o model.Pod) {
 	for k, v := range o.Labels {
 		keys = append(keys, labelKey{o.Namespace, k + "=" + v}, labelKey{"", k + "=" + v})
 	}
+
 	for _, k := range keys {
 		h.byLabel[k] = append(h.byLabel[k], len(h.all))
 	}
+
 	for _, a := range []netip.Addr{o.Addr, o.SecondaryAddr} {
 		if a.IsValid() {
 			h.byAddr[a] = append(h.byAddr[a], len(h.all))
 		}
 	}
+
 	h.byNode[o.Node] = append(h.byNode[o.Node], len(h.all))
 	h.all, h.byName[model.ObjectName{Namespace: o.Namespace, Name: o.Name}] = append(h.all, o), o
 }
@@ -119,6 +123,7 @@ func (p *Lookup) Preload() {
 	if p.held != nil {
 		return
 	}
+
 	all := &Lookup{}
 	all.Add()
 	for _, k := range []source.Kind{source.NetworkPolicyKind, source.NamespaceKind, source.PodKind} {
@@ -126,6 +131,7 @@ func (p *Lookup) Preload() {
 			return
 		}
 	}
+
 	all.held.slices = nil // they are rarely needed, so Slices asks for them
 	p.held = all.held
 	p.samples = all.samples

@@ -38,6 +38,7 @@ func (p *Lookup) addWebhooks(o runtime.Object) {
 			Optional: failure != nil && *failure == admissionv1.Ignore,
 		})
 	}
+
 	switch o := o.(type) {
 	case *admissionv1.ValidatingWebhookConfiguration:
 		for _, w := range o.Webhooks {

@@ -21,6 +21,7 @@ func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 	if p.Client == nil {
 		return nil
 	}
+
 	return memo(&p.podless, namespace, func() (all []model.Pod) {
 		add := func(kind, name string, wanted *int32, have int32, t *corev1.PodTemplateSpec, failure string) {
 			switch {
@@ -33,6 +34,7 @@ func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 			}
 			all = append(all, model.Pod{Labels: t.Labels, Owner: kind + " " + name, NotReadyReason: failure})
 		}
+
 		apps := p.Client.AppsV1()
 		every := metav1.ListOptions{}
 		if list, err := apps.Deployments(namespace).List(p.Ctx, every); !p.failed(err, "deployments", namespace) {
@@ -46,6 +48,7 @@ func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 				add("Deployment", o.Name, o.Spec.Replicas, o.Status.Replicas, &o.Spec.Template, failure)
 			}
 		}
+
 		if list, err := apps.StatefulSets(namespace).List(p.Ctx, every); !p.failed(err, "statefulsets", namespace) {
 			for _, o := range list.Items {
 				add("StatefulSet", o.Name, o.Spec.Replicas, o.Status.Replicas, &o.Spec.Template, "")
@@ -64,8 +67,10 @@ func (p *Lookup) Symptoms(pod *model.Pod) []string {
 		warnings := p.Warnings("Pod", model.ObjectName{Namespace: pod.Namespace, Name: pod.Name})
 		return warnings[:min(len(warnings), 1)]
 	}
+
 	ctx, cancel := context.WithTimeout(p.Ctx, logTime)
 	defer cancel()
+
 	log, err := p.Client.CoreV1().Pods(pod.Namespace).GetLogs(pod.Name,
 		&corev1.PodLogOptions{
 			Container:  pod.CrashedContainer,

@@ -22,20 +22,25 @@ func (c *cluster) agents(ctx context.Context) (AgentStatus, error) {
 	if source.FindAgentService(c.Current()).Name == "" {
 		return AgentStatus{}, nil
 	}
+
 	s, err := c.Installed.Status(ctx, "")
 	if errors.Is(err, installed.ErrNotInstalled) {
 		return AgentStatus{}, nil
 	}
+
 	of := map[string][]Component{}
 	for _, p := range s.Pods {
 		of[p.Node] = append(of[p.Node], componentsOf(p)...)
 	}
+
 	for _, problem := range s.Problems {
 		of[""] = append(of[""], Component{Name: "minato", Error: problem})
 	}
+
 	for _, warning := range s.Warnings {
 		of[""] = append(of[""], Component{Name: "minato", Note: warning})
 	}
+
 	for _, a := range s.Addresses {
 		if problem := a.Problem(); problem != "" && len(of[""]) < maxFindings {
 			of[""] = append(of[""], Component{Name: a.Address.String(), Note: problem})
@@ -71,6 +76,7 @@ func componentsOf(p installed.PodStatus) (all []Component) {
 			all = append(all, Component{Name: p.Workload + ": " + warning.Part, Note: warning.Error})
 		}
 	}
+
 	if !p.Healthy && !slices.ContainsFunc(all, func(c Component) bool { return c.Error != "" }) {
 		all = append(all, Component{Name: p.Workload, Error: p.String() + ": " + p.State})
 	}

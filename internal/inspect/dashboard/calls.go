@@ -28,12 +28,14 @@ func (g *graph) addCall(c *check.Call) {
 	if c.Service == "" && f.Cause.Kind == "Service" {
 		name = f.Cause.ObjectName
 	}
+
 	s := g.snapshot.Service(name)
 	label := c.To
 	if (s == nil && (!doubtful || name.Name == "")) || (c.Verdict != explain.Delivered && !doubtful &&
 		c.Code != model.NoEndpoints) {
 		return
 	}
+
 	to := g.end(serviceRef(name))
 	if s == nil {
 		to.Detail = "not found"
@@ -41,10 +43,12 @@ func (g *graph) addCall(c *check.Call) {
 		e = g.toPort(s, i, false)
 		label = portText(s.Ports[i])
 	}
+
 	if doubtful && e.Outcome == Passes {
 		e.Outcome = Doubtful
 		e.Reason = f.Reason
 	}
+
 	e.Query = Query{From: "pod/" + c.Pod.String(), To: c.Address, Namespace: c.Namespace}
 	g.connectClient(c.Workload(), to, label, e)
 }

@@ -42,6 +42,7 @@ func newDirectory(s *model.Snapshot, pods []model.Pod, earlier map[netip.Addr]cl
 		used:      map[netip.Addr]client{},
 		earlier:   earlier,
 	}
+
 	for i := range pods {
 		p := &pods[i]
 		name := p.Namespace + "/" + p.Name
@@ -53,6 +54,7 @@ func newDirectory(s *model.Snapshot, pods []model.Pod, earlier map[netip.Addr]cl
 		if other := d.running[c.workload]; !p.IsTerminated() && (other == "" || c.origin < other) {
 			d.running[c.workload] = c.origin
 		}
+
 		for _, a := range []netip.Addr{p.Addr, p.SecondaryAddr} {
 			if _, taken := d.pods[a]; a.IsValid() && !(taken && p.IsTerminated()) {
 				d.pods[a] = c
@@ -88,6 +90,7 @@ func (d *directory) at(a netip.Addr, pod string) client {
 	if pod == "" && !d.snapshot.IsNodeOrPod(a) {
 		return client{model.ObjectRef{Kind: kindOutside}, a.String()}
 	}
+
 	namespace, _, _ := strings.Cut(pod, "/")
 	return client{model.ObjectRef{Kind: kindUnknown, ObjectName: model.ObjectName{Namespace: namespace}}, a.String()}
 }

@@ -41,6 +41,7 @@ func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
 	if err := c.outage(); err != nil {
 		return Config{}, err
 	}
+
 	return Config{
 		Instance:    c.Name,
 		Source:      c,

@@ -121,6 +121,7 @@ func Handler(c Config) http.Handler {
 	if err != nil {
 		panic(err) // the folder is embedded
 	}
+
 	s := &server{Config: c}
 	s.findings.read = s.check
 	s.findings.maxAge = checkInterval
@@ -132,6 +133,7 @@ func Handler(c Config) http.Handler {
 	if c.remote() {
 		s.traffic.maxAge = agentsInterval
 	}
+
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(page))
 	mux.HandleFunc("GET /state", s.state)
@@ -209,15 +211,18 @@ func reply[T any](w http.ResponseWriter, value T) {
 func (s *server) events(w http.ResponseWriter, r *http.Request) {
 	changed, unsubscribe := s.Source.Subscribe()
 	defer unsubscribe()
+
 	ctx, cancel := context.WithCancel(r.Context())
 	var reading sync.WaitGroup
 	defer reading.Wait()
 	defer cancel()
+
 	refreshed := wake.New()
 	work := s.refreshers()
 	if s.Flows != nil && !s.remote() { // agents would send every connection of the cluster through its API server
 		work = append(work, s.recorder.watch)
 	}
+
 	for _, refresh := range work {
 		reading.Go(func() {
 			for open := true; open; open = wake.Sleep(ctx, pollInterval) == nil {
@@ -226,6 +231,7 @@ func (s *server) events(w http.ResponseWriter, r *http.Request) {
 			}
 		})
 	}
+
 	w.Header().Set("Content-Type", "text/event-stream")
 	var last []byte
 	for open := true; open; open = wake.Sleep(ctx, updatePause) == nil {
@@ -233,12 +239,14 @@ func (s *server) events(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			panic(err) // cannot happen: strings, numbers and addresses only
 		}
+
 		if !bytes.Equal(now, last) {
 			if _, err := fmt.Fprintf(w, "data: %s\n\n", now); err != nil || http.NewResponseController(w).Flush() != nil {
 				return
 			}
 			last = now
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-changed:
@@ -266,6 +274,7 @@ func (s *server) explain(w http.ResponseWriter, r *http.Request) {
 			Protocol:  q.Get("protocol"),
 			Namespace: cmp.Or(q.Get("namespace"), filterOf(r).namespace),
 		})
+
 	var text strings.Builder
 	if err == nil {
 		err = printer.WriteResult(&text, result, layout.Layout{})
@@ -274,6 +283,7 @@ func (s *server) explain(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	a := Explanation{
 		Verdict:        string(result.Verdict),
 		Text:           text.String(),
@@ -290,10 +300,12 @@ func (s *server) explain(w http.ResponseWriter, r *http.Request) {
 			return line == result.Cause || line == result.Fix || line == result.Cause+": "+result.Fix
 		}),
 	}
+
 	reached := result.Backends
 	if result.HTTP != nil {
 		a.BackendService, reached = result.HTTP.Service, slices.Concat(reached, result.HTTP.Backends)
 	}
+
 	for _, b := range reached {
 		if b.Verdict == explain.Delivered {
 			a.Addrs = append(a.Addrs, b.Addr.Addr().String())

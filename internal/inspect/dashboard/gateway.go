@@ -22,6 +22,7 @@ func gatewayOf(s *model.Snapshot, g *model.Gateway, text string) (out Ingress, f
 		Routes:    []Route{},
 		Addrs:     append([]string{}, cause.GatewayAddresses(s, g)...),
 	}
+
 	whole := contains(text, g.Ref.String(), g.Class) || contains(text, out.Addrs...)
 	for _, l := range g.AllListeners() {
 		attached, _ := s.GatewayAPI.AttachedRoutes.Get(l.Ref)
@@ -83,6 +84,7 @@ func addGateways(out *State, s *model.Snapshot, found findings, f filter) {
 			out.Ingresses = append(out.Ingresses, listed)
 		}
 	}
+
 	for g := range s.GatewayAPI.Gateways.Values() {
 		if f.covers(g.Ref.Namespace) && g.Class != "" { // one without a class is made up
 			listed, matches := gatewayOf(s, g, f.text)
@@ -100,12 +102,14 @@ func addGateways(out *State, s *model.Snapshot, found findings, f filter) {
 			}
 		}
 	}
+
 	for r := range s.GatewayAPI.Routes.Values() {
 		if f.covers(r.Ref.Namespace) {
 			listed, matches := routeOf(s, r, f.text)
 			add(r.Ref, listed, matches)
 		}
 	}
+
 	for p := range s.GatewayAPI.BackendTLSPolicies.Values() {
 		if f.covers(p.Ref.Namespace) && len(found.gateways[p.Ref].Findings) > 0 {
 			add(p.Ref, Ingress{

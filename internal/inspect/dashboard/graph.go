@@ -39,27 +39,33 @@ func newGraph(s *model.Snapshot, found findings, f filter, seen traffic) *graph 
 			g.addGateway(gateway)
 		}
 	}
+
 	workloads := withCallers(seen.workloads, found.calls)
 	for svc := range s.Services() {
 		if svc.GatewayUID == "" || g.aliases[serviceRef(svc.Name)] == nil {
 			g.addService(svc, workloads)
 		}
 	}
+
 	for i := range s.Ingresses() {
 		g.addIngress(i)
 	}
+
 	for r := range s.GatewayAPI.Routes.Values() {
 		g.addRoute(r)
 	}
+
 	for _, c := range found.calls {
 		g.addCall(c)
 	}
+
 	newest := map[[2]model.ObjectRef]time.Time{}
 	for _, l := range seen.links {
 		if ends := [2]model.ObjectRef{l.from, l.to}; l.seen.After(newest[ends]) {
 			newest[ends] = l.seen
 		}
 	}
+
 	for _, l := range seen.links {
 		if g.vanished(l) != "" && (l.origin == "" || l.seen.Before(newest[[2]model.ObjectRef{l.from, l.to}])) {
 			continue // the client is gone too, or has moved on to another port
@@ -100,11 +106,13 @@ func (g *graph) connect(from, to *Box, label string, e Edge) {
 		sum = &Edge{From: from.ID, To: to.ID, Labels: []string{}, Outcome: Passes, Query: e.Query}
 		g.edges[key] = sum
 	}
+
 	if worse := e.Outcome.compare(sum.Outcome); worse < 0 || (worse == 0 && e.Observed && !sum.Observed) {
 		sum.Outcome = e.Outcome
 		sum.Reason = e.Reason
 		sum.Query = e.Query
 	}
+
 	sum.Observed = sum.Observed || e.Observed
 	sum.Connections = sum.Connections + e.Connections
 	if label != "" && len(sum.Labels) < maxLabels && !slices.Contains(sum.Labels, label) {
@@ -144,6 +152,7 @@ func (g *graph) addService(s *model.Service, workloads map[string]model.ObjectRe
 			}
 		}
 	}
+
 	if s.Type == model.TypeLoadBalancer || s.Type == model.TypeNodePort ||
 		slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP }) {
 		for i, p := range s.Ports {
@@ -169,6 +178,7 @@ func (g *graph) describe(b *Box, own bool) {
 	case r.ready == 0 || r.complete():
 		b.Detail = fmt.Sprintf("%d/%d ready", r.ready, r.known)
 	}
+
 	b.Query = Query{To: s.Name.Name + "." + s.Name.Namespace, Namespace: s.Name.Namespace}
 	var worst Outcome
 	for i := range s.Ports {
@@ -188,17 +198,20 @@ func (g *graph) toBackend(from *Box, label string, name model.ServiceName, port 
 	if s != nil && port != nil {
 		e = g.toPort(s, slices.Index(s.Ports, *port), false)
 	}
+
 	// Whether a problem matters depends on the controller, so the check decides.
 	if problem != nil && from.Outcome.compare(e.Outcome) < 0 {
 		e.Outcome = from.Outcome
 		e.Reason = problem.Text
 	}
+
 	if s == nil {
 		to.Detail = "not found"
 		to.Outcome = e.Outcome
 		to.Reason = e.Reason
 		to.rank = from.rank
 	}
+
 	e.Query = ask
 	g.connect(from, to, label, e)
 	return e.Outcome
@@ -234,10 +247,12 @@ func (g *graph) addIngress(i *model.Ingress) {
 		if backend.Service == "" || backend.PortName == cause.UseAnnotationPort {
 			return
 		}
+
 		var problem *model.Finding
 		if b.Outcome != Passes {
 			problem = route.BackendProblem(g.snapshot, i, backend)
 		}
+
 		ask := Query{From: explain.FromLAN, To: example(i, host, path), Namespace: i.Name.Namespace}
 		outcome := g.toBackend(b, rule, model.ServiceName{Namespace: i.Name.Namespace, Name: backend.Service},
 			route.BackendPort(g.snapshot, i, backend), problem, ask)
@@ -272,6 +287,7 @@ func (g *graph) addRoute(r *model.Route) {
 	if len(r.Parents) > 0 && g.snapshot.GatewayAPI.Gateway(r.Parents[0].Gateway).IsInternal() {
 		from = "" // any pod
 	}
+
 	b.Query = Query{From: from, To: strings.ToLower(r.Ref.Kind) + "/" + r.Ref.ObjectName.String()}
 	for i, rule := range r.Rules {
 		ask := Query{From: from, To: query.ExampleDestination(g.snapshot, r, i), Namespace: r.Ref.Namespace}
@@ -287,6 +303,7 @@ func (g *graph) addRoute(r *model.Route) {
 			}
 		}
 	}
+
 	for _, p := range r.Parents {
 		if gateway := g.boxes[model.ObjectRef{Kind: model.KindGateway, ObjectName: p.Gateway}.String()]; gateway != nil {
 			g.enter(gateway, b, worst, b.Query)
@@ -301,6 +318,7 @@ func (g *graph) addLink(l link, fresh bool) {
 	if l.protocol == "icmp" { // explain knows only connections to ports
 		return
 	}
+
 	if l.to.Kind == "Service" {
 		if s, i := g.portOf(l); i >= 0 {
 			e = g.toPort(s, i, l.external)
@@ -312,14 +330,17 @@ func (g *graph) addLink(l link, fresh bool) {
 			e.Query.To = l.addr.String()
 		}
 	}
+
 	if outcome, reason := l.outcome(fresh); outcome != Passes && outcome.compare(e.Outcome) <= 0 {
 		e.Outcome = outcome
 		e.Reason = reason
 	}
+
 	// Every pod asks the cluster's DNS, and these edges would hide all others.
 	if e.Outcome == Passes && l.port == 53 && l.to.Namespace == "kube-system" && g.filter.namespace != l.to.Namespace {
 		return
 	}
+
 	e.Observed = true
 	e.Connections = l.count
 	e.Query.From = l.origin

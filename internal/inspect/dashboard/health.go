@@ -102,6 +102,7 @@ func (s *server) check(ctx context.Context) (findings, error) {
 	if err != nil {
 		return findings{}, err
 	}
+
 	unchecked := slices.Concat(report.Errors, report.NotChecked)
 	out := findings{map[model.ObjectName]Health{}, map[model.ObjectName]Health{}, map[model.ObjectRef]Health{},
 		unchecked[:min(len(unchecked), maxFindings)], report.Calls, map[*check.Call]check.Entry{}}

@@ -36,6 +36,7 @@ func ingressOf(i *model.Ingress, text string) (out Ingress, found bool) {
 	for _, a := range i.Addrs {
 		out.Addrs = append(out.Addrs, a.String())
 	}
+
 	out.Addrs = append(out.Addrs, i.Hostnames...)
 	whole := contains(text, i.Name.String(), i.Class) || contains(text, out.Addrs...)
 	eachPath(i, nil, func(rule, host, path string, b model.IngressBackend) {
@@ -61,6 +62,7 @@ func eachPath(i *model.Ingress, canaryPaths []ingress.CanaryPath,
 			}
 		}
 	}
+
 	if i.DefaultBackend != nil && len(canaryPaths) == 0 {
 		host := ""
 		if len(i.Rules) > 0 {

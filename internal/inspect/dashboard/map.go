@@ -91,6 +91,7 @@ func (s *server) mapOf(snapshot *model.Snapshot, found findings, f filter) Map {
 	} else if s.Flows != nil {
 		m.Basis = MapLoading
 	}
+
 	g := newGraph(snapshot, found, f, seen)
 	m.choose(g)
 	for _, b := range m.Boxes {
@@ -109,10 +110,12 @@ func (m *Map) choose(g *graph) {
 	slices.SortFunc(edges, func(a, b *Edge) int {
 		return cmp.Or(a.Outcome.compare(b.Outcome), model.CompareBool(b.Observed, a.Observed), compareEdges(a, b))
 	})
+
 	touching := map[string][]*Edge{}
 	for _, e := range edges {
 		touching[e.From], touching[e.To] = append(touching[e.From], e), append(touching[e.To], e)
 	}
+
 	boxes := slices.DeleteFunc(slices.Collect(maps.Values(g.boxes)),
 		func(b *Box) bool { return !b.matches && touching[b.ID] == nil })
 	slices.SortFunc(boxes, func(a, b *Box) int {
@@ -126,11 +129,13 @@ func (m *Map) choose(g *graph) {
 				chosen.add(b.ID)
 			}
 		}
+
 		for _, e := range edges {
 			if e.Outcome == outcome && chosen.boxes[e.To] == nil {
 				chosen.add(e.From, e.To)
 			}
 		}
+
 		for _, b := range boxes {
 			for _, e := range touching[b.ID][:min(len(touching[b.ID]), maxNeighbors)] {
 				if e.Outcome == outcome || b.Outcome == outcome {
@@ -139,9 +144,11 @@ func (m *Map) choose(g *graph) {
 			}
 		}
 	}
+
 	for _, e := range edges {
 		chosen.follow(e)
 	}
+
 	for _, b := range boxes {
 		if touching[b.ID] == nil {
 			chosen.add(b.ID)
@@ -155,6 +162,7 @@ func (m *Map) choose(g *graph) {
 			m.Edges = append(m.Edges, e)
 		}
 	}
+
 	m.OmittedBoxes = len(boxes) - len(m.Boxes)
 	m.OmittedEdges = len(edges) - len(m.Edges)
 	slices.SortFunc(m.Boxes, func(a, b *Box) int { return cmp.Compare(a.ID, b.ID) })

@@ -80,6 +80,7 @@ func wayOf(r explain.Result, s *model.Snapshot) []Step {
 	if r.Verdict != explain.NoSuchName {
 		w.connection(r, r.HTTP != nil || r.Service == model.IngressService.String())
 	}
+
 	switch last := len(w.steps) - 1; {
 	case r.Verdict != explain.Delivered:
 		unused := !slices.ContainsFunc(w.steps[last].Places, func(p Place) bool { return p.Outcome != Excluded })
@@ -101,6 +102,7 @@ func (w *way) connection(r explain.Result, toProxy bool) {
 	} else if r.Addr.IsValid() && len(r.Backends) == 0 {
 		w.add("address", stop(Passes, explain.FormatAddrPort(r.Addr), model.PrefixIfNotEmpty("Service ", r.Service)))
 	}
+
 	if r.Gateway != nil {
 		w.gateway(r)
 		return
@@ -109,6 +111,7 @@ func (w *way) connection(r explain.Result, toProxy bool) {
 		w.spread("backend", endpointStops(r.Backends, r.Excluded, false, r.Pinned))
 		return
 	}
+
 	w.spread("Ingress proxy", endpointStops(r.Backends, r.Excluded, true, r.Pinned))
 	q := r.HTTP
 	if q == nil {
@@ -133,6 +136,7 @@ func (w *way) gateway(r explain.Result) {
 		backends = r.HTTP.Backends
 		unused = r.HTTP.Excluded
 	}
+
 	if g.Name != "" {
 		w.add("Gateway", stop(Passes, g.Name, model.PrefixIfNotEmpty("listener ", g.ListenerText),
 			model.PrefixIfNotEmpty("class ", g.Class)))
@@ -168,10 +172,12 @@ func (w *way) spread(role string, stops []Stop) {
 	if len(stops) == 0 {
 		return
 	}
+
 	order := []Outcome{Fails, Passes, Excluded}
 	slices.SortStableFunc(stops, func(a, b Stop) int {
 		return slices.Index(order, a.Outcome) - slices.Index(order, b.Outcome)
 	})
+
 	var nodes, reached []string
 	byNode := map[string][]Stop{}
 	for _, s := range stops {
@@ -183,10 +189,12 @@ func (w *way) spread(role string, stops []Stop) {
 			reached = append(reached, s.node)
 		}
 	}
+
 	step := Step{Role: role, OmittedPlaces: max(0, len(nodes)-maxPlaces)}
 	for _, node := range slices.Sorted(slices.Values(nodes[:len(nodes)-step.OmittedPlaces])) {
 		step.Places = append(step.Places, w.place(node, byNode[node]))
 	}
+
 	w.steps = append(w.steps, step)
 	w.nodes = reached
 }
@@ -200,6 +208,7 @@ func (w *way) place(node string, stops []Stop) Place {
 	if slices.ContainsFunc(stops, func(s Stop) bool { return s.Outcome == Passes }) {
 		p.Outcome = Passes
 	}
+
 	p.Hop = node != "" && p.Outcome != Excluded && w.leaves(node)
 	switch {
 	case node == "":
@@ -232,6 +241,7 @@ func (w *way) proxyStops(r explain.Result) (all []Stop) {
 	if r.Node != "" {
 		return []Stop{stop(Passes, "Ingress proxy of "+r.Node).on(r.Node)}
 	}
+
 	class := ""
 	if i := w.snapshot.Ingress(r.HTTP.Ingress); i != nil {
 		class = i.Class
@@ -239,6 +249,7 @@ func (w *way) proxyStops(r explain.Result) (all []Stop) {
 	if len(r.HTTP.Proxies) == 0 {
 		return []Stop{stop(Passes, "the Ingress controller"+model.PrefixIfNotEmpty(" of class ", class))}
 	}
+
 	namespace, _, _ := strings.Cut(r.HTTP.Proxies[0], "/")
 	nodeOf := map[string]string{}
 	for s := range w.snapshot.ServicesInNamespace(namespace) {
@@ -246,6 +257,7 @@ func (w *way) proxyStops(r explain.Result) (all []Stop) {
 			nodeOf[b.Pod] = b.NodeName
 		}
 	}
+
 	for _, pod := range r.HTTP.Proxies {
 		all = append(all, stop(Passes, pod, model.PrefixIfNotEmpty("class ", class)).on(nodeOf[pod]))
 	}
@@ -265,6 +277,7 @@ func endpointStops(
 		}
 		all = append(all, s.on(node))
 	}
+
 	for _, c := range used {
 		share := fmt.Sprintf(" (%.3g%%)", 100*c.Probability)
 		switch {
@@ -276,6 +289,7 @@ func endpointStops(
 			add(Fails, c.Addr, c.Pod, c.Node, share, string(c.Verdict)+model.PrefixIfNotEmpty(": ", c.OnwardPath))
 		}
 	}
+
 	for _, l := range unused {
 		add(Excluded, l.Addr, l.Pod, l.Node, "", l.Reason)
 	}

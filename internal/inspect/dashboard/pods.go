@@ -29,6 +29,7 @@ func clientsOf(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 			endpoints[b.Pod] = true
 		}
 	}
+
 	var ranks [3][]Pod
 	for _, p := range pods {
 		name := p.Namespace + "/" + p.Name
@@ -44,6 +45,7 @@ func clientsOf(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 		}
 		ranks[rank] = append(ranks[rank], Pod{p.Namespace, p.Name, p.Node})
 	}
+
 	all := []Pod{}
 	for _, rank := range ranks {
 		slices.SortFunc(rank, func(a, b Pod) int {

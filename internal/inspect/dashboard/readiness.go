@@ -25,6 +25,7 @@ func readinessOf(s *model.Service) (r readiness) {
 		}
 		ready[owner] = ready[owner] || b.Ready
 	}
+
 	r.known = len(ready)
 	for _, p := range s.Ports {
 		if slices.ContainsFunc(slices.Collect(s.ReachableBackends(p.Name, p.Protocol)),

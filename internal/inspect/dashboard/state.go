@@ -120,12 +120,14 @@ func (s *server) take(f filter) State {
 		Remote:     s.remote(),
 		Namespace:  f.namespace,
 	}
+
 	out.NamespaceFixed = f.only != ""
 	if out.Remote {
 		if err := s.Outage(); err != nil {
 			out.Outage = err.Error()
 		}
 	}
+
 	var found findings
 	if last := s.findings.last.Load(); last != nil && last.err != nil {
 		out.NotChecked = append(out.NotChecked, "all Services and Ingresses: "+last.err.Error())
@@ -134,6 +136,7 @@ func (s *server) take(f filter) State {
 		out.Checked = true
 		out.NotChecked = append(out.NotChecked, found.notChecked...)
 	}
+
 	s.addServices(&out, snapshot, found, f)
 	addIngresses(&out, snapshot, found, f)
 	s.addNodes(&out, snapshot)
@@ -154,15 +157,19 @@ func namespacesOf(snapshot *model.Snapshot, found findings, only string) []Names
 			byName[name] = n
 		}
 	}
+
 	for s := range snapshot.Services() {
 		add(s.Name.Namespace, 1, found.of(s))
 	}
+
 	for name, h := range found.ingresses {
 		add(name.Namespace, 0, h)
 	}
+
 	for ref, h := range found.gateways {
 		add(ref.Namespace, 0, h)
 	}
+
 	all := slices.AppendSeq([]Namespace{}, maps.Values(byName))
 	slices.SortFunc(all, func(a, b Namespace) int { return cmp.Compare(a.Name, b.Name) })
 	return all
@@ -186,13 +193,16 @@ func (s *server) addServices(out *State, snapshot *model.Snapshot, found finding
 			matching = append(matching, svc)
 		}
 	}
+
 	slices.SortStableFunc(matching, func(a, b *model.Service) int {
 		return health[a].compare(health[b])
 	})
+
 	lost := map[model.ServiceName][]string{}
 	for _, c := range snapshot.Conflicts() {
 		lost[c.Loser] = append(lost[c.Loser], c.String())
 	}
+
 	out.MatchingServices = len(matching)
 	for _, svc := range matching[:min(len(matching), MaxServices)] {
 		listed := s.service(svc, lost[svc.Name])
@@ -216,6 +226,7 @@ func addIngresses(out *State, snapshot *model.Snapshot, found findings, f filter
 			out.Ingresses = append(out.Ingresses, listed)
 		}
 	}
+
 	addGateways(out, snapshot, found, f)
 	slices.SortStableFunc(out.Ingresses, func(a, b Ingress) int { return a.compare(b.Health) })
 	out.MatchingIngresses = len(out.Ingresses)
@@ -229,11 +240,13 @@ func (s *server) addNodes(out *State, snapshot *model.Snapshot) {
 			of[e.Node] = append(of[e.Node], componentOf(e, e.Applied < snapshot.Revision))
 		}
 	}
+
 	if last := s.agents.last.Load(); last != nil && last.err != nil {
 		out.NotChecked = append(out.NotChecked, "the status of minato's pods: "+last.err.Error())
 	} else if last != nil {
 		of, out.NotChecked = last.value.Components, append(out.NotChecked, last.value.NotChecked...)
 	}
+
 	out.ClusterComponents = append([]Component{}, of[""]...)
 	out.Nodes = []Node{}
 	for n := range snapshot.Nodes() {
@@ -270,6 +283,7 @@ func (c Config) service(s *model.Service, lost []string) Service {
 		NodeLocal:    c.NodeLocalServices[s.Name],
 		Problems:     append(s.Findings.Texts(), lost...),
 	}
+
 	r := readinessOf(s)
 	out.Readiness, out.Working = r.String(), r.complete()
 	if out.NodeLocal {
@@ -279,12 +293,15 @@ func (c Config) service(s *model.Service, lost []string) Service {
 	if s.Headless {
 		out.Type = "headless"
 	}
+
 	for _, p := range s.Ports {
 		out.Ports = append(out.Ports, portText(p))
 	}
+
 	for _, f := range s.Frontends {
 		out.Frontends = append(out.Frontends, Frontend{f.Addr, f.Protocol.String(), f.Kind.String()})
 	}
+
 	at := map[netip.Addr]int{}
 	for b := range s.AllBackends() {
 		i, listed := at[b.Addr.Addr()]
@@ -302,10 +319,12 @@ func (c Config) service(s *model.Service, lost []string) Service {
 				})
 			}
 		}
+
 		if i < MaxBackends && b.Addr.Port() != 0 && !slices.Contains(out.Backends[i].Ports, b.Addr.Port()) {
 			out.Backends[i].Ports = append(out.Backends[i].Ports, b.Addr.Port())
 		}
 	}
+
 	out.OmittedBackends = max(0, len(at)-MaxBackends)
 	if len(at) == 0 && !out.NodeLocal && len(s.Shares) == 0 && s.Type != model.TypeExternalName {
 		out.Problems = append(out.Problems, "no endpoints")

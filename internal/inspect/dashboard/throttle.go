@@ -37,15 +37,18 @@ type reading[T any] struct {
 func (r *recent[T]) refresh(ctx context.Context, revision uint64) {
 	r.reading.Lock()
 	defer r.reading.Unlock()
+
 	if last := r.last.Load(); last != nil {
 		age := time.Since(last.ended)
 		if age < last.rest || (!r.stale.Swap(false) && last.err == nil && last.revision == revision && age < r.maxAge) {
 			return
 		}
 	}
+
 	if ctx.Err() != nil { // the page was closed while another one was reading
 		return
 	}
+
 	start := time.Now()
 	value, err := r.read(ctx)
 	if ctx.Err() != nil { // the page was closed, so the result may be incomplete

@@ -125,6 +125,7 @@ func (r *recorder) watch(ctx context.Context) {
 		return
 	}
 	defer r.watching.Unlock()
+
 	note := func(f flows.Flow) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -138,6 +139,7 @@ func (r *recorder) watch(ctx context.Context) {
 			r.begun[beginning{f.Client.Addr(), f.Frontend, f.Protocol}] = f
 		}
 	}
+
 	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON, Watch: true}, &flowWriter{yield: note})
 	if err != nil && ctx.Err() == nil {
 		note(flows.Flow{Event: printer.EventMissed})
@@ -170,15 +172,18 @@ func (r *recorder) read(ctx context.Context) (traffic, error) {
 			return d
 		}),
 	}
+
 	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON}, &flowWriter{yield: t.add})
 	if errors.Is(err, errNoFlows) {
 		r.links = nil
 		r.observed = false
 		return traffic{}, nil
 	}
+
 	for _, f := range begun {
 		t.add(f)
 	}
+
 	r.observed = r.observed || err == nil || len(t.found) > 0
 	r.waiting = t.attempts
 	out := traffic{at: time.Now(), observed: r.observed}
@@ -190,15 +195,18 @@ func (r *recorder) read(ctx context.Context) (traffic, error) {
 		for _, l := range r.links {
 			l.origin = d.origin(client{l.from, l.origin})
 		}
+
 		r.findCured(ctx, out.at)
 		for _, l := range r.links {
 			out.links = append(out.links, *l)
 		}
+
 		slices.SortFunc(out.links, func(a, b link) int {
 			return cmp.Or(a.from.Compare(b.from), a.to.Compare(b.to), cmp.Compare(a.port, b.port),
 				cmp.Compare(a.protocol, b.protocol))
 		})
 	}
+
 	if err := cmp.Or(err, podsErr); err != nil {
 		out.problem = err.Error()
 	} else if t.missed {
@@ -217,6 +225,7 @@ func (r *recorder) remember(t *tally, now time.Time) {
 			l.cured = old.cured && l.denied > 0
 		}
 	}
+
 	for _, old := range slices.SortedFunc(maps.Values(r.links), func(a, b *link) int { return b.seen.Compare(a.seen) }) {
 		if t.found[old.linkKey] == nil && now.Sub(old.seen) < linkLife && len(t.found) < MaxLinks {
 			old.count = old.unanswered
@@ -265,6 +274,7 @@ func (t *tally) add(f flows.Flow) {
 	if (f.Service == "" && !denied) || f.State == flows.Ended {
 		return
 	}
+
 	key := linkKey{to: serviceRef(explain.ParseObjectName(f.Service)), port: f.Frontend.Port(), protocol: f.Protocol}
 	addr := f.Frontend
 	unanswered := false
@@ -278,6 +288,7 @@ func (t *tally) add(f flows.Flow) {
 			t.attempts[a] = true
 		}
 	}
+
 	from := t.directory().at(f.Client.Addr(), f.ClientPod)
 	key.from = from.workload
 	l := t.found[key]
@@ -290,10 +301,12 @@ func (t *tally) add(f flows.Flow) {
 		l = &link{linkKey: key}
 		t.found[key] = l
 	}
+
 	// The smallest origin is taken, so that the order of the list changes nothing.
 	if l.origin == "" || (fails && !l.failing()) || (fails == l.failing() && from.origin < l.origin) {
 		l.origin, l.addr, l.external = from.origin, addr, !denied && f.Kind != model.ClusterIP.String()
 	}
+
 	switch {
 	case denied:
 		l.denied += f.Packets
@@ -320,6 +333,7 @@ func (t *tally) target(f flows.Flow) linkKey {
 			}
 		}
 	}
+
 	if key, is := t.ports[backendPort{f.Backend, f.Protocol}]; is {
 		return key
 	}

@@ -102,6 +102,7 @@ func (r *Result) hideCredentials() {
 	for i := range r.NotChecked {
 		texts = append(texts, &r.NotChecked[i].Text, &r.NotChecked[i].Fix)
 	}
+
 	if r.HTTP != nil {
 		r.HTTP.UnusedRules = redact.Texts(r.HTTP.UnusedRules)
 		texts = append(texts, &r.HTTP.Route)

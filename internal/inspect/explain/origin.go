@@ -95,6 +95,7 @@ func (o Origin) Location() string {
 	case o.Kind == FromNode && o.Name != o.Node:
 		parts = append(parts, "in the network of "+o.Node)
 	}
+
 	if o.Addr.IsValid() {
 		parts = append(parts, o.Addr.String())
 	}

@@ -69,12 +69,14 @@ func (d PolicyDecision) words() string {
 	if len(d.To) > 1 {
 		to += fmt.Sprintf(" and %d more", len(d.To)-1)
 	}
+
 	text := fmt.Sprintf("%s from %s to %s at %d/%s: ", d.Direction, d.From, to, d.Port, d.Protocol)
 	policies := JoinFirst(d.Policies, ", ")
 	allow := "allows"
 	if len(d.Policies) > 1 {
 		allow = "allow"
 	}
+
 	switch d.Verdict {
 	case PolicyAllowed:
 		return text + "allowed by " + policies
@@ -83,6 +85,7 @@ func (d PolicyDecision) words() string {
 	default:
 		text += "may be denied by "
 	}
+
 	if len(d.Rules) == 0 {
 		return fmt.Sprintf("%s%s, which %s no %s", text, policies, allow, d.Direction)
 	}

@@ -281,6 +281,7 @@ func (r *Result) FailIfNoBackendAnswers() {
 	if len(r.Backends) == 0 || slices.ContainsFunc(r.Backends, answers) {
 		return
 	}
+
 	first := r.Backends[0]
 	r.SetVerdict(first.Verdict, model.EndpointUnreachable, "%s, the endpoint of Service %s, does not answer: %s",
 		first.Addr,

@@ -36,15 +36,18 @@ func FromDenial(d netpol.Denial, mode netpol.Mode) Flow {
 	if !slices.Contains([]model.Protocol{model.TCP, model.UDP, model.SCTP}, d.Protocol) {
 		f.Protocol = "icmp"
 	}
+
 	verb := "denied"
 	if mode == netpol.Audit {
 		f.State = Audited
 		verb = "would be denied"
 	}
+
 	by := "NetworkPolicy " + strings.Join(plural.Truncate(d.Policies, 3), ", ")
 	if len(d.Policies) == 0 {
 		by = "earlier policies, or for a pod that is gone"
 	}
+
 	f.Reason = fmt.Sprintf("%s %s by %s; %s", d.Direction, verb, by, plural.Count(int(d.Packets), "packet"))
 	return f
 }

@@ -110,6 +110,7 @@ func NewIndex(s *model.Snapshot, only model.ServiceName, except map[model.Servic
 		backends:  map[netip.Addr]*model.Backend{},
 		chosen:    map[selection]*choice{},
 	}
+
 	for svc := range s.Services() {
 		for b := range svc.AllBackends() {
 			if b.Pod != "" && x.backends[b.Addr.Addr()] == nil {
@@ -137,9 +138,11 @@ func (x *Index) Lookup(n *model.Node, t ConntrackEntry) (flow Flow, ok bool) {
 		f, ok = x.frontends[address{netip.AddrPortFrom(any, t.To.Port()), t.Protocol}]
 		ok = ok && !f.service.IsNodePortShadowed(t.To, t.Protocol) // the index may lack the other Service
 	}
+
 	if !ok || (t.State == Ended && t.Service != f.service.Name) {
 		return Flow{}, false
 	}
+
 	flow = Flow{
 		Node:       n.Name,
 		Protocol:   t.Protocol.String(),
@@ -151,6 +154,7 @@ func (x *Index) Lookup(n *model.Node, t ConntrackEntry) (flow Flow, ok bool) {
 		State:      t.State,
 		TTLSeconds: t.TTLSeconds,
 	}
+
 	flow.ClientPod = x.pods[t.Client.Addr()]
 	switch {
 	case t.Backend == t.To && x.except[f.service.Name]:
@@ -160,6 +164,7 @@ func (x *Index) Lookup(n *model.Node, t ConntrackEntry) (flow Flow, ok bool) {
 		flow.Reason = "not translated, because it began before the node had rules for the Service"
 		return flow, true
 	}
+
 	flow.Backend = t.Backend
 	scope := model.Outside
 	if n.IsLocal(t.Client.Addr()) {
@@ -168,6 +173,7 @@ func (x *Index) Lookup(n *model.Node, t ConntrackEntry) (flow Flow, ok bool) {
 	if b := x.backends[t.Backend.Addr()]; b != nil {
 		flow.BackendPod, flow.BackendNode = b.Pod, b.NodeName
 	}
+
 	flow.Reason = x.reason(f, n, scope, t)
 	flow.Connection = model.Connection{
 		Service:          f.service.Name,
@@ -197,10 +203,12 @@ func (x *Index) reason(f frontend, n *model.Node, scope model.Scope, t Conntrack
 		c = choose(f, n, scope)
 		x.chosen[key] = c
 	}
+
 	state := "still open, but"
 	if t.Closed {
 		state = "closed, and"
 	}
+
 	switch why, left := c.left[t.Backend]; {
 	case len(c.clients) > 0 && !model.PrefixesContain(c.clients, t.Client.Addr()):
 		return state + " spec.loadBalancerSourceRanges now excludes the client"
@@ -221,14 +229,17 @@ func choose(f frontend, n *model.Node, scope model.Scope) *choice {
 		left:     map[netip.AddrPort]model.ExclusionReason{},
 		clients:  f.service.AllowedSourceRanges(f.Frontend, n),
 	}
+
 	for _, b := range sel.Backends {
 		c.backends[b.Addr] = true
 	}
+
 	for _, l := range sel.Excluded {
 		if l.Reason != model.Duplicate {
 			c.left[l.Backend.Addr] = l.Reason
 		}
 	}
+
 	parts := []string{fmt.Sprintf("%s, policy %s, 1 of %d", scope, sel.Policy, len(sel.Backends))}
 	if f.service.SessionAffinity > 0 {
 		parts = append(parts, "session affinity "+f.service.SessionAffinity.String())
@@ -236,6 +247,7 @@ func choose(f frontend, n *model.Node, scope model.Scope) *choice {
 	if sel.Fallback {
 		parts = append(parts, "no ready endpoints, so terminating ones are used")
 	}
+
 	c.reason = strings.Join(parts, "; ")
 	return c
 }

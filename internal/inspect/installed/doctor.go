@@ -49,6 +49,7 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Result, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var f findings
 	f.checkServed(s)
 	f.checkPods(s)
@@ -60,12 +61,14 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Result, error) {
 			proxies = append(proxies, p.Pod)
 		}
 	}
+
 	if slices.ContainsFunc(s.Pods, func(p PodStatus) bool { return isAgent(p.Pod) }) {
 		c.checkCoverage(ctx, &f, s)
 	}
 	if nodes := nodesOf(proxies); len(nodes) > 0 {
 		c.checkNodes(ctx, &f, nodes)
 	}
+
 	f.add("not checked", checklist.Warn, "", s.NotChecked...)
 	return f, ctx.Err()
 }
@@ -81,12 +84,15 @@ func (f *findings) checkServed(s Status) {
 				j.Name+": "+cmp.Or(strings.Join(j.ServedBy, ", "), strings.TrimPrefix(j.State(), "ok; ")))
 		}
 	}
+
 	for _, doubt := range s.doubts {
 		f.add("jobs", checklist.Warn, doubt.Advice, doubt.Text)
 	}
+
 	for _, fault := range s.faults {
 		f.add("workloads", checklist.Fail, fault.Advice, fault.Text)
 	}
+
 	for _, hint := range s.hints {
 		f.add("values", checklist.Warn, hint.Advice, hint.Text)
 	}
@@ -111,6 +117,7 @@ func (f *findings) checkPods(s Status) {
 		}
 		images.add(p.Image, p.Name)
 	}
+
 	f.check("pods", "no fault in "+plural.Count(len(s.Pods), "pod"), checklist.Fail,
 		"see `kubectl describe pod "+example+"` and `kubectl logs "+example+"`", broken.lines()...)
 	f.add("pods", checklist.Warn, "", warned.lines()...)
@@ -146,9 +153,11 @@ func (f *findings) checkJobs(s Status) {
 			}
 		}
 	}
+
 	if len(leaders)+len(s.leaderless) > 0 {
 		f.check("leaders", few(leaders), checklist.Fail, "if this persists, see the logs of these pods", s.leaderless...)
 	}
+
 	switch sending := senders(s.Pods); {
 	case len(sending) > 0:
 		f.check("heartbeats", "all are received, among "+plural.Count(len(sending), "agent"), checklist.Warn,
@@ -159,20 +168,24 @@ func (f *findings) checkJobs(s Status) {
 			"with up to 100 nodes, create the Secret minato-heartbeat; see docs/guides/loadbalancer.md",
 			"the agents send no heartbeats, so traffic leaves a failed node only when it becomes NotReady")
 	}
+
 	for _, a := range s.Addresses {
 		if problem := a.Problem(); problem != "" {
 			unannounced = append(unannounced, fmt.Sprintf("%s of %s: %s", a.Address, few(a.Services), problem))
 		}
 	}
+
 	if len(s.Addresses) > 0 {
 		f.check("addresses", fmt.Sprint(len(s.Addresses), " announced"), checklist.Warn,
 			"`minato explain ADDRESS:PORT --from lan` says what to change", append(unannounced, s.duplicates...)...)
 	}
+
 	if len(s.Sessions) > 0 {
 		f.check("bgp", plural.Count(len(s.Sessions), "session")+" up", checklist.Warn,
 			"compare the BGPPeer with the router's configuration; `minato status` shows all sessions",
 			report.SessionWarnings(s.Sessions)...)
 	}
+
 	if dns > 0 && servingDNS == 0 {
 		f.add("dns", checklist.Warn, "switch with `minato migrate cluster --switch dns`",
 			"the DNS pods get no queries, because they lack the label k8s-app=kube-dns")
@@ -197,6 +210,7 @@ func (f *findings) checkSpread(s Status) {
 			replicas[name] = append(replicas[name], p.Pod)
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(replicas)) {
 		all := replicas[name]
 		first := replicas[name][0]
@@ -212,21 +226,25 @@ func (f *findings) checkSpread(s Status) {
 func (c *Cluster) checkCoverage(ctx context.Context, f *findings, s Status) {
 	ctx, cancel := context.WithTimeout(ctx, c.longTimeout())
 	defer cancel()
+
 	list, err := c.api.CoreV1().Nodes().List(ctx, metav1.ListOptions{ResourceVersion: "0"})
 	if err != nil {
 		f.add("nodes", checklist.Warn, "", "cannot be checked: "+err.Error())
 		return
 	}
+
 	covered := map[string]bool{}
 	bare := grouped{}
 	for _, p := range s.Pods {
 		covered[p.Node] = covered[p.Node] || isAgent(p.Pod)
 	}
+
 	for _, n := range list.Items {
 		if !covered[n.Name] && n.Labels[corev1.LabelOSStable] != "windows" {
 			bare.add("no agent, so Services work there only with another proxy", n.Name)
 		}
 	}
+
 	f.check("nodes", "every node has an agent", checklist.Warn,
 		"check the label minato.io/agent of these nodes, and the DaemonSet's nodeSelector and tolerations", bare.lines()...)
 }
@@ -246,6 +264,7 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 	for _, d := range differences {
 		different.add("the rules in the kernel differ from the expected ones", d.Node)
 	}
+
 	for i, m := range machines {
 		name := nodes[i].name
 		if err := cmp.Or(errs[i], machineErrs[i]); err != nil {
@@ -254,28 +273,35 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 		if len(m.KubeProxyRules) > 0 {
 			leftovers.add("kube-proxy has rules too, which may translate connections first", name)
 		}
+
 		for _, sysctl := range m.DisabledForwardingSysctls {
 			unforwarded.add(sysctl+" is 0", name)
 		}
+
 		for _, chain := range m.ClosedChains {
 			closed.add("the nftables chain "+chain+" drops forwarded packets unless a rule accepts them", name)
 		}
+
 		for _, link := range m.StrictRPFilterInterfaces {
 			strict.add(link+" has a strict rp_filter and no default route, so its load balancers drop clients from other "+
 				"subnets", name)
 		}
+
 		if m.ConntrackMax > 0 && m.ConntrackCount >= m.ConntrackMax/10*9 {
 			full.add("the table is at least 90 % full; a full one drops new connections", name)
 		}
 	}
+
 	f.add("kernel", checklist.Warn, "", prefixed("cannot be checked on ", failed.lines())...)
 	checked := len(nodes)
 	for _, names := range failed {
 		checked -= len(names)
 	}
+
 	if checked == 0 {
 		return
 	}
+
 	on := " on " + plural.Count(checked, "node")
 	f.check("kernel", "the rules are as expected"+on, checklist.Fail,
 		"differences are repaired within seconds; if they persist, see `minato diff`", different.lines()...)

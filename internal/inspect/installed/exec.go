@@ -28,8 +28,10 @@ func (c *Cluster) dial(ctx context.Context, _, address string) (net.Conn, error)
 	if err, ok := c.denied.Load(namespace); ok {
 		return nil, err.(error)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.longTimeout()) // it outlives the request that has caused it
 	defer cancel()
+
 	conn, err := podexec.Command{
 		API:       c.api,
 		REST:      c.rest,
@@ -41,6 +43,7 @@ func (c *Cluster) dial(ctx context.Context, _, address string) (net.Conn, error)
 	if err == nil {
 		return conn, err
 	}
+
 	// client-go passes on only the text of a refusal. Without the pod's name, the text is the same for many pods.
 	text := strings.NewReplacer("unable to upgrade connection: ", "", `pods "`+name+`"`, "the pod").Replace(err.Error())
 	switch {

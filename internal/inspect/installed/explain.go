@@ -47,6 +47,7 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	} else if err != nil {
 		return AgentNotes{unchecked: err.Error()}
 	}
+
 	if i := slices.IndexFunc(pods, func(p Pod) bool {
 		return p.Workload == WorkloadIngress && p.Class == "minato"
 	}); i >= 0 {
@@ -56,12 +57,14 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		}
 		w.ProxiesInPods = true
 	}
+
 	p, r, err := c.withJob(ctx, where(pods, isAgent), "")
 	if errors.Is(err, errNoJob) {
 		return AgentNotes{}
 	} else if err != nil {
 		return AgentNotes{IsServiceProxy: true, unchecked: err.Error()}
 	}
+
 	var a AgentNotes
 	n := &nodeReader{
 		Cluster: c,
@@ -70,9 +73,11 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		failed:  map[string]error{},
 		reports: map[string]*report.Pod{p.Node: r},
 	}
+
 	for _, one := range nodesOf(pods) {
 		n.nodes[one.name] = one
 	}
+
 	if r.SendsHeartbeats {
 		peers := report.PeersFromHeartbeats(r.Heartbeats)
 		silent := model.DeadNodes(p.Node, peers)
@@ -82,10 +87,12 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		}
 		a.notes = append(a.notes, heartbeatNote(p.Node, r.Heartbeats))
 	}
+
 	if r.Serves(report.ComponentIngress) {
 		w.ProxyService = model.IngressService
 		w.ProxiesInPods = false
 	}
+
 	if r.Serves(report.ComponentLoadBalancer) {
 		w.Nodes = n
 		n.announces = true
@@ -95,10 +102,12 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 			w.Snapshot = withPools(w.Snapshot, l)
 		}
 	}
+
 	a.IsServiceProxy = r.Serves(report.ComponentProxy)
 	if !a.IsServiceProxy {
 		return a
 	}
+
 	w.Nodes = n
 	n.forwards = true
 	w.IPTables = false
@@ -139,6 +148,7 @@ func heartbeatNote(self string, heartbeats []report.Heartbeat) string {
 			heard = append(heard, h.Node)
 		}
 	}
+
 	text := fmt.Sprintf("the agent of %s receives heartbeats from %s", self, cmp.Or(few(heard), "no other node"))
 	if len(unheard) > 0 {
 		text += "; those from " + few(unheard) + " have stopped"
@@ -183,6 +193,7 @@ func (n *nodeReader) KernelState(
 	if !n.forwards {
 		return held, explain.ErrNotVisible
 	}
+
 	v := parameters(f.Addr, f.Protocol)
 	v.Set("service", f.Service.String())
 	v.Set("scope", f.Scope.String())
@@ -190,6 +201,7 @@ func (n *nodeReader) KernelState(
 	if client.IsValid() {
 		v.Set("client", client.String())
 	}
+
 	err = n.read(node, func(p Pod) (err error) {
 		held, err = ask[explain.KernelState](n.ctx, n.Cluster, p, "/inspect/"+report.InspectKernel, v, n.Timeout)
 		return err
@@ -226,6 +238,7 @@ func (n *nodeReader) UnannouncedReason(node string, addr netip.Addr) (why string
 	if !n.announces {
 		return ""
 	}
+
 	_ = n.read(node, func(p Pod) error {
 		if n.reports[node] == nil {
 			r, err := n.servingReport(p)

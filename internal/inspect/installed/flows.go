@@ -44,8 +44,10 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 		return fmt.Errorf("--watch follows at most %d nodes, and this cluster has %d; choose one with --node", parallel,
 			len(nodes))
 	}
+
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+
 	l := &flowList{
 		Cluster: c,
 		watch:   q.Watch,
@@ -56,11 +58,13 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 	if q.Watch {
 		l.query.Set("watch", "true")
 	}
+
 	errs := make([]error, len(nodes))
 	turns := make([]chan struct{}, len(nodes)) // a list prints one node after the other
 	for i := range turns {
 		turns[i] = make(chan struct{})
 	}
+
 	each(len(nodes), func(i int) {
 		defer close(turns[i])
 		body, clients, err := l.openNode(ctx, nodes[i])
@@ -87,6 +91,7 @@ func (l *flowList) end(ctx context.Context, nodes []node, errs []error) error {
 		}
 		return err
 	}
+
 	if i := slices.IndexFunc(errs, func(err error) bool { return errors.As(err, new(notFound)) }); i >= 0 &&
 		!slices.Contains(errs, nil) {
 		return errs[i]
@@ -94,6 +99,7 @@ func (l *flowList) end(ctx context.Context, nodes []node, errs []error) error {
 	if l.watch {
 		return errors.New("no node is left to watch")
 	}
+
 	missing := incomplete(nodes, errs)
 	if missing != nil {
 		l.none = "" // the other nodes may have connections
@@ -112,14 +118,17 @@ func (l *flowList) openNode(ctx context.Context, n node) (body io.ReadCloser, cl
 	if err != nil {
 		return nil, nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, l.Timeout)
 	defer cancel()
+
 	clients = map[netip.Addr]string{}
 	list, err := l.api.CoreV1().Pods(metav1.NamespaceAll).List(ctx,
 		metav1.ListOptions{FieldSelector: "spec.nodeName=" + n.name, ResourceVersion: "0"})
 	if err != nil {
 		return body, clients, nil
 	}
+
 	for _, pod := range list.Items {
 		for _, ip := range pod.Status.PodIPs {
 			if a, err := netip.ParseAddr(ip.IP); err == nil && !pod.Spec.HostNetwork && pod.Status.Phase == corev1.PodRunning {
@@ -135,6 +144,7 @@ func (l *flowList) copy(body io.Reader, clients map[netip.Addr]string) error {
 	if l.watch {
 		l.write(l.out.Begin)
 	}
+
 	for objects := json.NewDecoder(body); ; {
 		var f flows.Flow
 		var syntax *json.SyntaxError
@@ -147,6 +157,7 @@ func (l *flowList) copy(body io.Reader, clients map[netip.Addr]string) error {
 		case err != nil:
 			return err
 		}
+
 		switch f.Event {
 		case report.EventEnd:
 			l.write(func() error { l.none = f.Reason; return nil })

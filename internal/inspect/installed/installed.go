@@ -128,6 +128,7 @@ func (c *Cluster) find(ctx context.Context, node string) (all []Pod, forbidden [
 		}
 		all = append(all, pods...)
 	}
+
 	if c.namespace == "" && !slices.ContainsFunc(all, isAgent) {
 		more, err := c.findElsewhere(ctx)
 		if err != nil {
@@ -135,6 +136,7 @@ func (c *Cluster) find(ctx context.Context, node string) (all []Pod, forbidden [
 		}
 		all = append(all, more...)
 	}
+
 	if len(all) == 0 && len(forbidden) > 0 {
 		return nil, nil, fmt.Errorf("this account may not list pods in namespace %s, so it cannot find minato; ask for the "+
 			"permission `list pods` there, or name minato's namespace with --agent-namespace", strings.Join(forbidden, " and "))
@@ -142,10 +144,12 @@ func (c *Cluster) find(ctx context.Context, node string) (all []Pod, forbidden [
 	if len(all) == 0 {
 		return nil, nil, ErrNotInstalled
 	}
+
 	slices.SortFunc(all, func(a, b Pod) int {
 		return cmp.Or(cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.Class, b.Class), cmp.Compare(a.Node, b.Node),
 			b.created.Compare(a.created), cmp.Compare(a.Name, b.Name))
 	})
+
 	all = where(all, func(p Pod) bool { return node == "" || p.Node == node })
 	if len(all) == 0 {
 		return nil, nil, fmt.Errorf("no pod of minato is on a node named %q; `minato status` lists the nodes", node)
@@ -193,6 +197,7 @@ func convert(o *corev1.Pod) (Pod, bool) {
 	if !named || i < 0 || kube.IsPodFinished(o) {
 		return Pod{}, false
 	}
+
 	p := Pod{
 		Namespace:        o.Namespace,
 		Name:             o.Name,
@@ -206,12 +211,14 @@ func convert(o *corev1.Pod) (Pod, bool) {
 		hostNetwork:      o.Spec.HostNetwork,
 		servesDNS:        o.Labels[model.DNSLabel] == model.DNSLabelValue,
 	}
+
 	for _, c := range o.Status.Conditions {
 		p.Ready = p.Ready || (c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue)
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
 			p.NotRunningReason = cmp.Or(c.Message, c.Reason, p.NotRunningReason)
 		}
 	}
+
 	for _, c := range o.Status.ContainerStatuses {
 		switch s := c.State; {
 		case c.Name != workload:

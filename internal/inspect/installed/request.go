@@ -34,6 +34,7 @@ func (c *Cluster) open(ctx context.Context, p Pod, path string, v url.Values, ti
 	if p.NotRunningReason != "" {
 		return nil, errors.New("its container is not running: " + p.NotRunningReason)
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	a := &answer{
 		ctx:     ctx,
@@ -43,21 +44,25 @@ func (c *Cluster) open(ctx context.Context, p Pod, path string, v url.Values, ti
 		silence: time.AfterFunc(timeout, func() { cancel(fmt.Errorf("no answer within %s", timeout)) }),
 	}
 	defer a.silence.Stop()
+
 	request := (&http.Request{
 		Method: http.MethodGet,
 		Header: http.Header{},
 		URL:    &url.URL{Scheme: "http", Host: p.host(), Path: path, RawQuery: v.Encode()},
 	}).WithContext(ctx)
+
 	response, err := c.pods.RoundTrip(request)
 	if err != nil {
 		defer cancel(nil)
 		return nil, a.explain(err)
 	}
+
 	a.body = response.Body
 	if response.StatusCode == http.StatusOK {
 		return a, nil
 	}
 	defer a.Close()
+
 	text, _ := io.ReadAll(io.LimitReader(a, 64<<10))
 	if response.StatusCode == http.StatusNotFound {
 		return nil, notFound(strings.TrimSpace(string(text)))
@@ -109,6 +114,7 @@ func ask[T any](ctx context.Context, c *Cluster, p Pod, path string, v url.Value
 		return result, err
 	}
 	defer body.Close()
+
 	text, err := io.ReadAll(body) // to its end, so that the connection can be used again
 	if err != nil {
 		return result, err

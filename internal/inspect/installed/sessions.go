@@ -52,6 +52,7 @@ func (states sessionStates) judge(plan report.BGPRouting) *report.BGPRouting {
 		}
 		plan.Entries[i].Down = allDown
 	}
+
 	plan.Advertised = plan.Advertised || (plan.OmittedEntries > 0 && states.anyUp)
 	switch {
 	case plan.Advertised || len(plan.Entries) == 0:
@@ -85,8 +86,10 @@ func (n *nodeReader) Sessions(nodes []string) (all []explain.Session) {
 	if !n.announces {
 		return nil
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	nodes = nodes[:min(len(nodes), parallel)]
 	reports := make([]*report.Pod, len(nodes))
 	errs := make([]error, len(nodes))
@@ -99,6 +102,7 @@ func (n *nodeReader) Sessions(nodes []string) (all []explain.Session) {
 			})
 		}
 	})
+
 	for i, name := range nodes {
 		n.reports[name], n.failed[name] = reports[i], errs[i]
 		if reports[i] != nil {

@@ -33,10 +33,12 @@ func (c *Cluster) Show(ctx context.Context, view, pod string, q controlsocket.Qu
 	if err != nil {
 		return Pod{}, err
 	}
+
 	pods = where(pods, func(p Pod) bool { return pod == "" || p.Name == pod })
 	if len(pods) == 0 {
 		return Pod{}, fmt.Errorf("minato has no pod %q here; `minato status` lists its pods", pod)
 	}
+
 	p, _, err := c.withJob(ctx, pods, jobOf(view))
 	if errors.Is(err, errNoJob) {
 		err = fmt.Errorf("there are no %s to show: %w", view, err)
@@ -44,6 +46,7 @@ func (c *Cluster) Show(ctx context.Context, view, pod string, q controlsocket.Qu
 	if err != nil {
 		return p, err
 	}
+
 	body, err := c.open(ctx, p, "/show/"+view, url.Values{"selector": {q.Selector}, "output": {q.Output}}, c.longTimeout())
 	if err == nil {
 		defer body.Close()
@@ -74,6 +77,7 @@ func (c *Cluster) withJob(ctx context.Context, pods []Pod, job string) (Pod, *re
 		}
 		return n
 	}
+
 	slices.SortStableFunc(pods, func(a, b Pod) int { return cmp.Compare(rank(a), rank(b)) })
 	pods = pods[:min(len(pods), parallel)]
 	reports, errs := c.race(ctx, pods, func(r *report.Pod) bool { return r.Serving && (job == "" || r.Serves(job)) })
@@ -91,6 +95,7 @@ func (c *Cluster) withJob(ctx context.Context, pods []Pod, job string) (Pod, *re
 			failures.add(errNotServing.Error(), p.Name)
 		}
 	}
+
 	if len(failures) == 0 || (lacking > 0 && !slices.ContainsFunc(pods, func(p Pod) bool { return !isAgent(p) })) {
 		return Pod{}, nil, fmt.Errorf("%w %s", errNoJob, job) // all agents have the same jobs
 	}
@@ -104,18 +109,22 @@ func (c *Cluster) race(ctx context.Context, pods []Pod, accept func(*report.Pod)
 	errs := make([]error, len(pods))
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+
 	headStart, endHeadStart := context.WithTimeout(ctx, c.Timeout/5)
 	defer endHeadStart()
+
 	each(len(pods), func(i int) {
 		if i == 0 {
 			defer endHeadStart()
 		} else {
 			<-headStart.Done()
 		}
+
 		errs[i] = ctx.Err()
 		if errs[i] != nil {
 			return
 		}
+
 		reports[i], errs[i] = c.report(ctx, pods[i])
 		switch {
 		case errs[i] != nil:

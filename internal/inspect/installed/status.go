@@ -53,6 +53,7 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 		overview, unsurveyed = c.ReadOverview(brief, c.api)
 		cancel()
 	}
+
 	if unsurveyed != nil && !apierrors.IsForbidden(unsurveyed) && !apierrors.IsNotFound(unsurveyed) {
 		overview.Faults = append(overview.Faults, report.Fault{
 			Advice: "try again, and check the API servers",
@@ -60,15 +61,18 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 		})
 		unsurveyed = nil
 	}
+
 	pods, forbidden, err := c.find(ctx, node)
 	if err != nil && (!errors.Is(err, ErrNotInstalled) || !overview.Installed) {
 		return Status{}, err
 	}
+
 	all := make([]PodStatus, len(pods))
 	each(len(pods), func(i int) {
 		all[i].Pod = pods[i]
 		all[i].Report, all[i].err = c.report(ctx, pods[i])
 	})
+
 	s := summarize(all, node == "")
 	s.API = c.rest.Host
 	if node == "" {
@@ -78,6 +82,7 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 		reason, _, _ := strings.Cut(unsurveyed.Error(), "\n")
 		s.NotChecked = append(s.NotChecked, "whether the components are up: "+reason)
 	}
+
 	for _, namespace := range forbidden {
 		s.NotChecked = append(s.NotChecked, "namespace "+namespace+": this account lacks the permission `list pods` there")
 	}
@@ -94,6 +99,7 @@ func summarize(pods []PodStatus, whole bool) Status {
 			served[p.Node] = true
 		}
 	}
+
 	for i := range pods {
 		p := &pods[i]
 		p.State, p.Healthy = p.judge(served[p.Node])
@@ -102,6 +108,7 @@ func summarize(pods []PodStatus, whole bool) Status {
 			reduced.add(p.err.Error(), p.Name)
 		}
 	}
+
 	s.NotChecked = reduced.lines()
 	s.Sessions = joinSessions(pods)
 	s.joinAddresses()
@@ -111,6 +118,7 @@ func summarize(pods []PodStatus, whole bool) Status {
 		s.Problems = slices.Clone(s.leaderless)
 		s.Warnings = append(s.Warnings, unheard(pods)...)
 	}
+
 	s.Healthy = s.Healthy && len(s.Problems) == 0
 	return s
 }
@@ -123,6 +131,7 @@ func (s *Status) addOverview(o report.Overview) {
 			allocation = p.Report.Allocation
 		}
 	}
+
 	o.AddAddressOutages(s.Addresses, allocation)
 	s.Components = o.Components
 	s.faults = o.Faults
@@ -133,6 +142,7 @@ func (s *Status) addOverview(o report.Overview) {
 			s.Problems = append(s.Problems, j.Name+": "+f.Text)
 		}
 	}
+
 	for _, f := range o.Faults {
 		s.Problems = append(s.Problems, f.Text)
 	}
@@ -190,11 +200,13 @@ func leaderless(pods []PodStatus) (problems []string) {
 	controlled := slices.ContainsFunc(pods, func(p PodStatus) bool {
 		return p.Workload == WorkloadController || (p.Report != nil && p.Report.HasController)
 	})
+
 	for _, p := range pods {
 		if e := p.election(controlled); e != "" && p.NotRunningReason == "" {
 			mayLead[e] = mayLead[e] || p.Report == nil || p.Report.Leader
 		}
 	}
+
 	for _, e := range slices.Sorted(maps.Keys(mayLead)) {
 		if !mayLead[e] {
 			problems = append(problems, e+" have no leader, so they write no status and no Events; an election takes up to 20 s")
@@ -226,6 +238,7 @@ func unheard(pods []PodStatus) (warnings []string) {
 			}
 		}
 	}
+
 	for _, node := range slices.Sorted(maps.Keys(deaf)) {
 		warnings = append(warnings, fmt.Sprintf("no heartbeats from %s reach %s", node, few(deaf[node])))
 	}
@@ -244,10 +257,12 @@ func (s *Status) joinAddresses() {
 		}
 		return min(len(a.Reason), 1)
 	}
+
 	for _, p := range s.Pods {
 		if !p.Report.Serves(report.ComponentLoadBalancer) {
 			continue
 		}
+
 		answered[p.Node] = answered[p.Node] || isAgent(p.Pod)
 		for _, a := range p.Report.Addresses {
 			if a.BGP != nil {
@@ -262,6 +277,7 @@ func (s *Status) joinAddresses() {
 			}
 		}
 	}
+
 	s.Addresses = []report.Address{}
 	for _, addr := range slices.SortedFunc(maps.Keys(rows), netip.Addr.Compare) {
 		a := rows[addr]

@@ -17,12 +17,15 @@ func (s Status) summary() report.Summary {
 		API:        s.API,
 		NotChecked: s.NotChecked,
 	}
+
 	for _, text := range s.Problems {
 		sum.Problems.Add("", text)
 	}
+
 	for _, text := range s.Warnings {
 		sum.Warnings.Add("", text)
 	}
+
 	s.summarizePods(&sum)
 	s.summarizeJobs(&sum)
 	s.summarizeAddresses(&sum)
@@ -45,6 +48,7 @@ func (s Status) summarizePods(sum *report.Summary) {
 			sum.Warnings.Add(place, text)
 		}
 	}
+
 	sum.Lines = append(sum.Lines, report.SummaryLine{
 		Label: "pods",
 		Text:  report.FormatCount(ok, len(s.Pods), "pod", "ok"),
@@ -65,6 +69,7 @@ func (s Status) summarizeJobs(sum *report.Summary) {
 			served = append(served, j.Name)
 		}
 	}
+
 	if len(served) > 0 {
 		sum.Lines = append(sum.Lines, report.SummaryLine{Label: "served", Text: strings.Join(served, ", ")})
 	}

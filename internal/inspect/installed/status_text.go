@@ -32,6 +32,7 @@ func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.W
 		if err != nil {
 			return false, err
 		}
+
 		if text := s.textFor(layout.Layout{Width: q.Width, Verbose: q.Verbose}); text != last {
 			if last != "" {
 				fmt.Fprintln(w)
@@ -43,6 +44,7 @@ func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.W
 				err = controlsocket.Encode(w, q.Output, s)
 			}
 		}
+
 		if err != nil || !q.Watch {
 			return s.Healthy, err
 		}
@@ -84,10 +86,12 @@ func (s Status) text() string {
 		}
 		t.Flush()
 	}
+
 	_ = report.WriteSessions(&b, s.Sessions)
 	if len(s.Problems)+len(s.Warnings)+len(s.NotChecked) > 0 {
 		b.WriteString("\n")
 	}
+
 	for i, lines := range [][]string{s.Problems, s.Warnings, s.NotChecked} {
 		for _, line := range lines {
 			fmt.Fprintf(&b, "%s: %s\n", []string{"problem", "warning", "not checked"}[i], line)
@@ -105,6 +109,7 @@ func announcers(a report.Address) string {
 	if a.BGP == nil {
 		return onLAN
 	}
+
 	byBGP := "BGP: no node: " + a.BGP.Reason
 	if a.BGP.Advertised {
 		byBGP = advertisers(a.BGP)
@@ -135,16 +140,19 @@ func (s Status) writePods(b *bytes.Buffer) {
 				leader = "yes"
 			}
 		}
+
 		if len(s.Pods) > manyPods && p.Healthy && len(states) == 1 && leader == "-" {
 			omitted++
 			continue
 		}
+
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(p.Node, "-"), p.Name, version, jobs, leader, services,
 			states[0])
 		for _, state := range states[1:] {
 			fmt.Fprintf(t, "\t\t\t\t\t\t%s\n", state)
 		}
 	}
+
 	t.Flush()
 	if omitted > 0 {
 		fmt.Fprintf(b, "and %d more, all ok; see --node or -o json\n", omitted)

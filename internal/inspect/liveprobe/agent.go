@@ -35,6 +35,7 @@ func HandleRequest(ctx context.Context, text string, out io.Writer) error {
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
 		return fmt.Errorf("read the order: %w", err)
 	}
+
 	err := wake.Sleep(ctx, o.Delay)
 	var r ProbeResponse
 	if o.Steps != nil && err == nil {
@@ -44,6 +45,7 @@ func HandleRequest(ctx context.Context, text string, out io.Writer) error {
 			ResolverFiles: &ResolverFiles{ResolvConf: beginning("/etc/resolv.conf"), Hosts: beginning("/etc/hosts")},
 		}.Run(ctx, *o.Steps)
 	}
+
 	if err != nil {
 		return err
 	}

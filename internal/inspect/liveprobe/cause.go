@@ -50,9 +50,11 @@ func (j *judge) nameFailure(rest finding) finding {
 		f.reason = "the client's DNS does not know " + j.steps.Name
 		f.advice = []string{"check the spelling, the pod's /etc/resolv.conf, the Corefile, and the log of the DNS pods"}
 	}
+
 	if o.Detail != "" {
 		f.reason += " (" + o.Detail + ")"
 	}
+
 	if asked := o.server; asked.IsValid() && !asked.IsLinkLocalUnicast() &&
 		len(j.r.Target.DNSServers) > 0 && !slices.Contains(j.r.Target.DNSServers, asked) {
 		f.reason += ", which is not the cluster's DNS at " + few(j.r.Target.DNSServers)
@@ -75,12 +77,14 @@ func (j *judge) addressFailure(o Observation, failed int) (f finding) {
 	if failed < len(j.seen.Tries) {
 		f.reason += fmt.Sprintf(" %d of %d times", failed, len(j.seen.Tries))
 	}
+
 	node := cmp.Or(r.Node, "the node")
 	if r.Policy == "Local" && o.Outcome == TimedOut && !r.HasMultipleEntryNodes() && !r.Target.IsInstance && !r.UsesDSR() {
 		defer func() {
 			f.advice = append(f.advice, "with the policy Local, the proxy must know its node as "+node+" (--hostname-override)")
 		}()
 	}
+
 	working := slices.DeleteFunc(slices.Clone(j.backends), func(b backend) bool { return !b.Outcome.works() })
 	switch {
 	case r.Target.IsInstance && (r.Kind != "" || r.HTTP != nil) && !j.elsewhere() && r.BGP == nil && j.untried == 0 &&
@@ -198,6 +202,7 @@ func (j *judge) statusDoubt() (doubt, advice string) {
 func (j *judge) gatewayFailure(broken []backend) finding {
 	f := finding{advice: []string{"read the logs of the proxy and the backend" +
 		j.ifPolicies(", and check that NetworkPolicies let the proxy reach the backends")}}
+
 	// Other failures of the client's own connections say nothing about those of the proxy.
 	broken = slices.DeleteFunc(broken, func(b backend) bool { return b.Outcome != Refused })
 	if len(broken) > 0 {
@@ -213,6 +218,7 @@ func (j *judge) gatewayFailure(broken []backend) finding {
 				"; if it has no such request, read that of the proxy"},
 		}
 	}
+
 	f.verdict, f.reason = explain.Refused, fmt.Sprintf("the proxy answers with HTTP status %d%s", j.seen.Status, f.reason)
 	return f
 }
@@ -225,11 +231,13 @@ func (j *judge) backendFailure(broken []backend) finding {
 	if b.Outcome == Refused {
 		f = j.refusal(b)
 	}
+
 	if b.Verdict != explain.Delivered && b.OnwardPath != "" && !f.certain { // the calculation knows the cause
 		f.reason = b.OnwardPath
 		f.cause = j.r.Cause
 		f.advice = j.r.Advice
 	}
+
 	who := "backend " + b.Addr.String()
 	n := 1
 	all := len(j.backends)
@@ -242,9 +250,11 @@ func (j *judge) backendFailure(broken []backend) finding {
 		who = fmt.Sprintf("%d of %d backends", len(same), all)
 		n = len(same)
 	}
+
 	if b.Addr == j.addr() && len(j.backends) == 1 {
 		who = b.Addr.String()
 	}
+
 	f.cause = cmp.Or(f.cause, f.reason)
 	f.verdict, f.reason = b.Outcome.verdict(), who+" "+happened(b.Observation, n)+": "+f.reason
 	return f
@@ -292,6 +302,7 @@ func (j *judge) refusal(b backend) finding {
 	if b.Pod != "" {
 		where = "in pod " + b.Pod
 	}
+
 	var samePort []netip.AddrPort
 	var ports []string
 	for _, s := range b.sockets {
@@ -302,6 +313,7 @@ func (j *judge) refusal(b backend) finding {
 			ports = append(ports, text)
 		}
 	}
+
 	switch {
 	case b.sockets == nil:
 		return finding{
@@ -330,6 +342,7 @@ func (j *judge) refusal(b backend) finding {
 			advice:  []string{j.changePort(b, "port "+strings.Join(ports, " or "))},
 		}
 	}
+
 	f := finding{
 		certain: true,
 		reason:  fmt.Sprintf("nothing listens at port %d/%s %s", port, j.steps.Protocol, where),
@@ -361,18 +374,21 @@ func (j *judge) silence(broken []backend) finding {
 	for _, b := range broken {
 		failing[b.Node] = true
 	}
+
 	mixed := false // a node has backends of both kinds
 	for _, b := range j.backends {
 		if b.Outcome.works() || b.Outcome == Refused {
 			working[b.Node], mixed = true, mixed || failing[b.Node]
 		}
 	}
+
 	const policies = "check the NetworkPolicies of the client and the backends"
 	network := "check the pods of the network plugin, its routes and net.ipv4.ip_forward=1 on the nodes, and " +
 		"that firewalls let the plugin's traffic pass between them"
 	if j.r.Target.IsInstance { // it has no plugin in pods
 		network = "`minato status` shows the nodes, and the firewalls and routes that are in their way"
 	}
+
 	switch node := broken[0].Node; {
 	case failing[""]:
 		return finding{
@@ -399,6 +415,7 @@ func (j *judge) silence(broken []backend) finding {
 			advice: []string{"check that " + node + " is up", network},
 		}
 	}
+
 	if !j.policiesMayBlock() && j.r.Target.IsInstance {
 		return finding{
 			reason: "no NetworkPolicy blocks it, so a firewall or a route between the nodes probably drops the " +
@@ -413,6 +430,7 @@ func (j *judge) silence(broken []backend) finding {
 				"a firewall may also block only this port, or the route of a VPN may cover the addresses of pods"},
 		}
 	}
+
 	return finding{
 		reason: fmt.Sprintf("a NetworkPolicy drops the packets, or the pod network from %s to %s is broken",
 			own, plural.Count(len(failing), "other node")),

@@ -118,6 +118,7 @@ func (j *judge) conclude() {
 		f.fault == "" {
 		r.AddDoubt(model.ProbeFailed.Finding(doubt, advice))
 	}
+
 	j.updateUnchecked(f)
 	calculated, found := r.Verdict, model.Finding{Code: f.code(), Text: f.cause, Fix: cmp.Or(f.advice...)}
 	switch {
@@ -138,6 +139,7 @@ func (j *judge) conclude() {
 		r.Probe.CalculatedVerdict = calculated
 		r.Probe.CalculatedReason = r.Reason
 	}
+
 	doubt := r.Doubt
 	r.Verdict = f.verdict
 	r.Doubt = ""
@@ -230,6 +232,7 @@ func (j *judge) broken() (broken []backend, tried int) {
 	if j.elsewhere() {
 		return nil, 0
 	}
+
 	for _, b := range j.backends {
 		if b.Outcome != "" {
 			tried++
@@ -290,12 +293,14 @@ func (j *judge) success(connected bool) finding {
 	default:
 		f.reason = "the probe reached " + j.addr().String()
 	}
+
 	reached := 0
 	for _, b := range j.backends {
 		if b.Outcome.works() && (b.Addr != j.addr() || len(j.backends) > 1) {
 			reached++
 		}
 	}
+
 	if reached > 0 && len(j.seen.Tries) > 0 && !j.elsewhere() {
 		f.reason += fmt.Sprintf("; %d of %s also answered directly", reached,
 			plural.Count(len(j.backends)+j.untried, "backend"))
@@ -317,12 +322,14 @@ func (j *judge) record() (steps []explain.ProbeStep) {
 		})
 		return &steps[len(steps)-1]
 	}
+
 	o := seen.Name
 	if j.steps.Name != "" {
 		o.Detail = strings.TrimSpace(few(seen.Addrs) + " " + o.Detail)
 		add("name", j.steps.Name, o, (o.Outcome != Unknown && o.Outcome.works() == (r.Verdict == explain.NoSuchName)) ||
 			j.misled())
 	}
+
 	isBackend := func(b backend) bool { return b.Addr == j.addr() && b.Outcome != "" }
 	if len(seen.Tries) > 0 && !slices.ContainsFunc(j.backends, isBackend) {
 		first, failed := j.failedTry()
@@ -336,6 +343,7 @@ func (j *judge) record() (steps []explain.ProbeStep) {
 		}
 		add("address", j.addr().String(), o, differs(o, expected) && !r.DependsOnEntryNode())
 	}
+
 	for _, b := range j.backends {
 		if b.Outcome == "" && b.sockets == nil {
 			continue
@@ -349,6 +357,7 @@ func (j *judge) record() (steps []explain.ProbeStep) {
 		s.Node = b.Node
 		s.Listening = b.sockets
 	}
+
 	if seen.HTTP.Outcome != "" {
 		add("http", "GET "+explain.ShortenURL(j.steps.URL.RequestURI()), seen.HTTP,
 			r.Verdict == explain.Delivered && j.gatewayError()).Status = seen.Status

@@ -28,6 +28,7 @@ func (c confined) Run(ctx context.Context, s Steps) (Observations, error) {
 	if !inside && !again {
 		return Observations{}, errOutside
 	}
+
 	name, known := c.resolved[s.Name]
 	if s.Name != "" && !known {
 		var err error
@@ -36,6 +37,7 @@ func (c confined) Run(ctx context.Context, s Steps) (Observations, error) {
 		}
 		c.resolved[s.Name] = name
 	}
+
 	s.Name, s.Addr = "", s.ChooseAddr(name.Addrs)
 	if again && c.first.IsValid() {
 		s.Addr = c.first.Addr()
@@ -47,6 +49,7 @@ func (c confined) Run(ctx context.Context, s Steps) (Observations, error) {
 		s.Backends = nil
 		s.Behind = netip.AddrPort{}
 	}
+
 	seen, err := c.Prober.Run(ctx, s)
 	seen.Name = name.Name
 	seen.Addrs = name.Addrs

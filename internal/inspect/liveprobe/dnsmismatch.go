@@ -39,6 +39,7 @@ func (j *judge) continueWith(next explain.Result) {
 			next.NotChecked.Add(model.Unchecked.Findingf("the HTTP status: the request got no answer"))
 		}
 	}
+
 	next.Probe.Steps[0].Differs = true
 	next.Probe.CalculatedVerdict = r.Verdict
 	next.Probe.CalculatedReason = r.Reason

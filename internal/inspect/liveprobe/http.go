@@ -57,10 +57,12 @@ func (d LocalProber) request(
 ) (status int, o Observation, a HTTPResponse) {
 	ctx, cancel := context.WithTimeout(ctx, HTTPTimeout)
 	defer cancel()
+
 	c, err := d.open(ctx, "tcp", to)
 	if err != nil {
 		return 0, failure(err), a
 	}
+
 	if s.UsesTLS() {
 		secure := s.secure(c)
 		c, err = secure, secure.Handshake()
@@ -73,30 +75,36 @@ func (d LocalProber) request(
 			}
 		}
 	}
+
 	if err == nil {
 		_, err = io.WriteString(c, s.HTTPRequest())
 	}
+
 	var line string
 	text := bufio.NewReader(io.LimitReader(c, maxHead))
 	if err == nil {
 		line, err = text.ReadString('\n')
 	}
+
 	for err == nil && interim.MatchString(line) {
 		for err == nil && strings.TrimSpace(line) != "" {
 			line, err = text.ReadString('\n')
 		}
 		line, err = text.ReadString('\n')
 	}
+
 	if line == "" && ctx.Err() == nil {
 		return 0, closed(err), a
 	}
 	if status, o = ParseStatus(line); status == 0 {
 		return 0, o, a
 	}
+
 	for err == nil && strings.TrimSpace(line) != "" {
 		line, err = text.ReadString('\n')
 		a.ParseHeader(line)
 	}
+
 	if slices.Contains([]int{http.StatusBadRequest, http.StatusForbidden, http.StatusMisdirectedRequest}, status) {
 		_ = c.SetReadDeadline(time.Now().Add(time.Second)) // without it, the request's own limit applies
 		body, _ := io.ReadAll(io.LimitReader(text, maxBody))
@@ -134,6 +142,7 @@ func describe(leaf *x509.Certificate, host string) *Certificate {
 		c.Names = []string{name}
 		c.ByCommonName = (&model.Certificate{Names: c.Names}).Covers(strings.ToLower(host))
 	}
+
 	for i, name := range c.Names {
 		c.Names[i] = StripControlChars(name)
 	}
@@ -209,12 +218,15 @@ func (d LocalProber) askForProtocol(ctx context.Context, s Steps, seen *Observat
 	case behind || (!unanswered && seen.Status != http.StatusBadRequest) || s.UsesTLS():
 		return
 	}
+
 	d.Notify("will begin a TLS handshake with " + to.String() + ", to learn its protocol")
 	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
+
 	if c, err := d.open(ctx, "tcp", to); err == nil {
 		seen.Expects = wireAfter(s.secure(c).Handshake())
 	}
+
 	if seen.Expects == "" && ctx.Err() == nil {
 		d.Notify("will begin HTTP/2 with " + to.String() + ", to learn its protocol")
 		if c, err := d.open(ctx, "tcp", to); err == nil && speaksH2C(c) {

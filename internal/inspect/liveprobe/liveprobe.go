@@ -132,6 +132,7 @@ type Explainer func(to string) (explain.Result, error)
 // Probe makes the connection that r explains, and corrects r by what happened. After an error, r keeps its verdict.
 func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) error {
 	defer r.Finalize()
+
 	calculated := *r
 	reopen(r)
 	seen, err := connect(ctx, r, p, explainer)
@@ -141,6 +142,7 @@ func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer
 			err = RecordFailure(r, err)
 		}
 	}
+
 	if calculated.Fault != "" {
 		reconcile(r, calculated, settled)
 	}
@@ -156,6 +158,7 @@ func connect(ctx context.Context, r *explain.Result, p Prober, explainer Explain
 	} else if err != nil {
 		return nil, RecordFailure(r, err)
 	}
+
 	// The name may lead to a Service that the calculation has not reached. Only its backends give the whole answer.
 	if next, ok := j.surprise(explainer); ok {
 		rest, err := observe(ctx, &next, p, nil)
@@ -166,6 +169,7 @@ func connect(ctx context.Context, r *explain.Result, p Prober, explainer Explain
 		j.continueWith(next)
 		return &j.seen, nil
 	}
+
 	j.conclude()
 	return &j.seen, nil
 }
@@ -176,6 +180,7 @@ func observe(ctx context.Context, r *explain.Result, p Prober, cookies []string)
 	if err != nil {
 		return nil, err
 	}
+
 	steps.Cookies = cookies
 	seen, err := p.Run(ctx, steps)
 	if err = cmp.Or(ctx.Err(), err); err != nil { // a cancelled connection looks like a failed one
@@ -188,6 +193,7 @@ func observe(ctx context.Context, r *explain.Result, p Prober, cookies []string)
 		seen.HTTP = Observation{Outcome: Answered, Detail: "in HTTP/2 without TLS, as the port is declared"}
 		seen.Expects = ""
 	}
+
 	j := &judge{r: r, steps: steps, seen: seen, untried: untried}
 	for i, c := range backends {
 		j.backends = append(j.backends, backend{Backend: c})
@@ -195,6 +201,7 @@ func observe(ctx context.Context, r *explain.Result, p Prober, cookies []string)
 			j.backends[i].Observation = seen.Backends[i]
 		}
 	}
+
 	if first, _ := j.failedTry(); first.Outcome == TimedOut && r.Target.AlternateNodePort.IsValid() {
 		at := r.Target.AlternateNodePort
 		other, err := p.Run(ctx, Steps{Addr: at.Addr(), Port: at.Port(), Protocol: steps.Protocol, Tries: 1})
@@ -204,6 +211,7 @@ func observe(ctx context.Context, r *explain.Result, p Prober, cookies []string)
 			return nil, err
 		}
 	}
+
 	j.inspect(ctx, p)
 	return j, ctx.Err()
 }
@@ -229,6 +237,7 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 		return s, nil, 0, fmt.Errorf("no pod or node has the address %s; use --from pod/NAMESPACE/NAME, node/NAME or lan",
 			r.From.Addr)
 	}
+
 	s = Steps{Addr: r.Addr.Addr(), IPv6: r.From.Addr.Is6(), Protocol: r.Protocol, Tries: 1}
 	port, _ := strconv.ParseUint(r.Target.Port, 10, 16) // 0 for the name of a port
 	s.Name = r.Target.Name
@@ -242,6 +251,7 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 		s.Name = ""
 		s.Addr = cmp.Or(s.Addr, a)
 	}
+
 	all := r.Backends
 	if r.HTTP != nil {
 		all = r.HTTP.Backends
@@ -249,6 +259,7 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 	if len(r.Backends) > 1 || r.HasMultipleEntryNodes() {
 		s.Tries = balancedTries
 	}
+
 	all = slices.DeleteFunc(slices.Clone(all), func(c explain.Backend) bool { return c.Addr.Port() == 0 })
 	s.Port = cmp.Or(r.Addr.Port(), s.Port)
 	if s.Port == 0 && len(all) > 0 {
@@ -257,18 +268,22 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 	if s.URL != nil && !s.Addr.IsValid() { // the calculation does not need the address of another Ingress controller
 		s.Addr, _ = netip.ParseAddr(s.URL.Hostname())
 	}
+
 	backends = sample(all, r.From.Node)
 	if r.HTTP != nil && len(backends) > 0 {
 		s.Behind = backends[0].Addr
 		s.BehindPod = backends[0].Pod
 	}
+
 	// Outside the cluster, the addresses of pods may belong to other machines. A headless Service has no other ones.
 	if r.From.Kind == "lan" && (s.Addr.IsValid() || s.Name != "") {
 		return s, backends, len(all), nil
 	}
+
 	for _, c := range backends {
 		s.Backends = append(s.Backends, c.Addr)
 	}
+
 	if s.Name == "" && !s.Addr.IsValid() && len(s.Backends) == 0 {
 		err = errNothingToTry
 	}
@@ -305,17 +320,20 @@ func (s Steps) String() string {
 	if s.Name != "" {
 		parts = append(parts, "resolve "+s.Name)
 	}
+
 	if s.Port != 0 && s.Addr.IsValid() {
 		parts = append(parts, verb+netip.AddrPortFrom(s.Addr, s.Port).String())
 	} else if s.Port != 0 && s.Name != "" {
 		parts = append(parts, fmt.Sprintf("%sits port %d", verb, s.Port))
 	}
+
 	if len(s.Backends) > 0 {
 		if s.Port != 0 && len(parts) > 0 {
 			verb = "to "
 		}
 		parts = append(parts, verb+plural.Count(len(s.Backends), "backend"))
 	}
+
 	if s.ViaProxy {
 		parts = append(parts, "ask this HTTP proxy for "+s.URL.Host)
 	} else if s.URL != nil {

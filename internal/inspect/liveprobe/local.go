@@ -38,6 +38,7 @@ func (d LocalProber) Run(ctx context.Context, s Steps) (Observations, error) {
 	if s.Name != "" {
 		seen.Addrs, seen.Name = d.resolve(ctx, s.Name)
 	}
+
 	var wg sync.WaitGroup
 	seen.Addr = s.ChooseAddr(seen.Addrs)
 	if seen.Addr.IsValid() && s.Port != 0 {
@@ -50,9 +51,11 @@ func (d LocalProber) Run(ctx context.Context, s Steps) (Observations, error) {
 			wg.Go(func() { seen.Status, seen.HTTP, seen.HTTPResponse = d.request(ctx, s, to) })
 		}
 	}
+
 	for i, to := range s.Backends {
 		wg.Go(func() { seen.Backends[i] = d.connect(ctx, s.Protocol, to) })
 	}
+
 	wg.Wait()
 	d.askForProtocol(ctx, s, &seen)
 	return seen, nil
@@ -72,6 +75,7 @@ func (d LocalProber) open(ctx context.Context, protocol string, to netip.AddrPor
 func (d LocalProber) connect(ctx context.Context, protocol string, to netip.AddrPort) Observation {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	c, err := d.open(ctx, protocol, to)
 	switch {
 	case err != nil:
@@ -79,11 +83,13 @@ func (d LocalProber) connect(ctx context.Context, protocol string, to netip.Addr
 	case protocol == "tcp":
 		return Observation{Outcome: Connected}
 	}
+
 	// UDP needs a payload. DNS servers answer a query, and other programs discard it.
 	_ = c.SetDeadline(time.Now().Add(ConnectTimeout)) // if this fails, so does the write
 	if err = (&dns.Conn{Conn: c}).WriteMsg(new(dns.Msg).SetQuestion("localhost.", dns.TypeA)); err == nil {
 		_, err = c.Read(make([]byte, dns.MaxMsgSize))
 	}
+
 	if err == nil {
 		return Observation{Outcome: Answered}
 	} else if o := failure(err); o.Outcome != TimedOut {

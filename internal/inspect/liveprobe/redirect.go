@@ -28,6 +28,7 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 		resolved: map[string]Observations{asked.Name: seen},
 		first:    netip.AddrPortFrom(seen.Addr, cmp.Or(r.Addr.Port(), explain.ParsePort(asked.Port))),
 	}
+
 	p.resolved[""] = Observations{}
 	jar, _ := cookiejar.New(nil) // it has no errors
 	chain := []string{cmp.Or(explain.ResolveRedirect(asked.URL, asked.URL.String()), asked.URL).String()}
@@ -40,6 +41,7 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 			r.Uncheckedf("where the redirect of %s leads", explain.ShortenURL(from.String()))
 			return false, nil
 		}
+
 		cookies := exchange(jar, from, seen.Cookies, to)
 		short := explain.ShortenURL(to.String())
 		visit := to.String() + " " + strings.Join(cookies, ";") // with other cookies, a URL may give another answer
@@ -51,9 +53,11 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 			r.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain), loopCause(last, seen, to, chain))
 			return true, nil
 		}
+
 		visited[visit] = true
 		var next explain.Result
 		err := errOutside
+
 		// Even the calculation would send a query for an unknown name to the upstream servers.
 		if host := to.Hostname(); host == p.host || (asked.IsKnownHost != nil && asked.IsKnownHost(host)) {
 			if calculated, unclear := f.explainer(last.Target.RedirectDestination(to)); unclear == nil {
@@ -62,18 +66,21 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 				seen, err = again(ctx, p, &next, cookies)
 			}
 		}
+
 		if errors.Is(err, errOutside) {
 			r.Uncheckedf("whether %s answers, to which the client is redirected: %v", short, err)
 			return false, nil
 		} else if err != nil {
 			return false, err
 		}
+
 		for _, s := range next.Probe.Steps {
 			if s.Step == "http" {
 				s.Target = "GET " + short
 				r.Probe.Steps = append(r.Probe.Steps, s)
 			}
 		}
+
 		if next.Fails() {
 			blameOwnPort(last, &next)
 			r.FailAfterRedirect(to, next)
@@ -84,6 +91,7 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 			r.Advice = next.Advice
 			r.SetDiagnosis(next.Diagnosis())
 		}
+
 		last, blind = next, blind || (explain.UsesTLS(to) && seen.Certificate == nil)
 		r.NotChecked.Add(next.NotChecked...)
 	}
@@ -102,6 +110,7 @@ func exchange(jar http.CookieJar, from *url.URL, set []string, to *url.URL) (sen
 // again probes the request after a redirect. It leaves further redirects to the caller.
 func again(ctx context.Context, p confined, r *explain.Result, cookies []string) (Observations, error) {
 	defer r.Finalize()
+
 	calculated := *r
 	reopen(r)
 	j, err := observe(ctx, r, p, cookies)
@@ -113,6 +122,7 @@ func again(ctx context.Context, p confined, r *explain.Result, cookies []string)
 	} else if err != nil {
 		return Observations{}, err
 	}
+
 	j.conclude()
 	judgeCertificate(r, j.seen.Certificate)
 	if r.Fails() && calculated.Fault != "" && calculated.Fault != explain.FaultRedirect {
@@ -129,6 +139,7 @@ func blameOwnPort(r explain.Result, next *explain.Result) {
 	if r.HTTP != nil {
 		backends = r.HTTP.Backends
 	}
+
 	own := func(c explain.Backend) bool { return c.Addr.Port() == explain.ParsePort(to.Port()) }
 	if r.Target.RedirectURL == nil && to.Hostname() == from.Hostname() && to.Port() != from.Port() &&
 		!next.Probe.HasHTTPStatus() && slices.ContainsFunc(backends, own) {
@@ -150,6 +161,7 @@ func loopCause(r explain.Result, seen Observations, to *url.URL, chain []string)
 	if toHTTPS && r.HTTP == nil && r.Target.TLSRedirectIngress != nil {
 		forcedBy = r.Target.TLSRedirectIngress()
 	}
+
 	switch {
 	case page && r.Target.SignInLoop.Text != "":
 		return r.Target.SignInLoop
@@ -190,6 +202,7 @@ func loopCause(r explain.Result, seen Observations, to *url.URL, chain []string)
 			Fix: "remove the rewrite from " + h.Object + ", or let it keep the rest of the path",
 		}
 	}
+
 	d := model.Finding{
 		Text: "the backend redirects to a new URL each time, at last to " + short,
 		Fix:  "give the program the URL that its clients use: its scheme, its host and its base path",

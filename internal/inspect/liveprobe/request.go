@@ -44,6 +44,7 @@ func reconcile(r *explain.Result, calculated explain.Result, settled bool) {
 		r.Fault = ""
 		r.Reason = r.Reason + ", although the calculation says " + string(calculated.Verdict)
 	}
+
 	if p := r.Probe; p != nil {
 		p.CalculatedVerdict = ""
 		p.CalculatedReason = ""
@@ -66,6 +67,7 @@ func (j *judge) mismatch() (f finding) {
 	default:
 		place = "the backend " + j.steps.Behind.String()
 	}
+
 	if h.Protocol == "" && expects == explain.TLS && j.seen.Status == http.StatusBadRequest {
 		return finding{
 			verdict: explain.Refused,
@@ -75,16 +77,19 @@ func (j *judge) mismatch() (f finding) {
 			advice:  []string{"tell the controller that the backend speaks HTTPS"},
 		}
 	}
+
 	// Behind a sidecar, the probe does not talk to the backend itself.
 	if h.Protocol == "" || h.Protocol == expects || (j.seen.Sidecar != "" && j.r.HTTP != nil) {
 		return f
 	}
+
 	d := h.MismatchFinding(place, expects, true, "")
 	if b := j.backends; j.r.HTTP == nil && j.r.Kind != "" && j.steps.Port == 443 && expects == explain.PlainHTTP &&
 		len(b) > 0 && b[0].Addr.Port() != 443 {
 		d.Text += fmt.Sprintf(", because Service %s leads it to targetPort %d", j.r.Service, b[0].Addr.Port())
 		d.Fix = "set that targetPort to a port at which the program has TLS, or ask with http://"
 	}
+
 	return finding{
 		verdict: explain.Refused,
 		fault:   explain.FaultProtocol,
@@ -128,14 +133,17 @@ func (f follower) finish(ctx context.Context, r *explain.Result, seen Observatio
 	if r.Target.URL == nil {
 		return false, nil
 	}
+
 	ended, err := f.redirects(ctx, r, seen)
 	if err != nil {
 		return false, err
 	}
+
 	judgeCertificate(r, seen.Certificate)
 	if r.Target.HTTPProxy != nil && !r.Fails() {
 		err = f.detour(ctx, r, seen)
 	}
+
 	return map[explain.Fault]bool{
 		explain.FaultCertificate: seen.Certificate != nil,
 		explain.FaultRedirect:    ended,
@@ -150,6 +158,7 @@ func judgeCertificate(r *explain.Result, c *Certificate) {
 	if _, notAddr := netip.ParseAddr(host); notAddr != nil && r.Target.Name == "" {
 		return // the question names a Gateway for all hosts, so the host is made up
 	}
+
 	switch d := c.rejection(host); {
 	case d.Text != "" && !r.Fails():
 		if r.Doubt != "" {
@@ -180,14 +189,17 @@ func (f follower) detour(ctx context.Context, r *explain.Result, direct Observat
 		s.Name = ""
 		s.Addr = a
 	}
+
 	if proxy.Scheme != "http" || !hostName.MatchString(s.Name) {
 		r.AddDoubt(d)
 		return nil
 	}
+
 	seen, err := f.Run(ctx, s)
 	if err = cmp.Or(ctx.Err(), err); err != nil {
 		return err
 	}
+
 	o := cmp.Or(seen.HTTP, seen.Name)
 	r.Probe.Steps = append(r.Probe.Steps, explain.ProbeStep{
 		Step:    "proxy",
@@ -196,6 +208,7 @@ func (f follower) detour(ctx context.Context, r *explain.Result, direct Observat
 		Detail:  o.Detail,
 		Status:  seen.Status,
 	})
+
 	verdict := explain.Refused
 	what := ""
 	switch status := seen.Status; {
@@ -215,6 +228,7 @@ func (f follower) detour(ctx context.Context, r *explain.Result, direct Observat
 		r.AddDoubt(d)
 		return nil
 	}
+
 	r.Advice = nil
 	r.Probe.CalculatedVerdict = explain.Delivered
 	r.FailRequest(explain.FaultHTTPProxy,

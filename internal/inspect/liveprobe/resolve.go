@@ -24,10 +24,12 @@ func (d LocalProber) resolve(ctx context.Context, name string) ([]netip.Addr, Ob
 	if addrs := inHosts(d.ResolverFiles.Hosts, name); len(addrs) > 0 {
 		return addrs, Observation{Outcome: Resolved, Detail: "by /etc/hosts"}
 	}
+
 	conf, err := dns.ClientConfigFromReader(strings.NewReader(d.ResolverFiles.ResolvConf))
 	if err != nil || len(conf.Servers) == 0 {
 		return nil, Observation{Outcome: NoAnswer, Detail: "/etc/resolv.conf names no server"}
 	}
+
 	missing := Observation{Outcome: NotFound}
 	for _, full := range conf.NameList(name) {
 		var addrs []netip.Addr
@@ -38,9 +40,11 @@ func (d LocalProber) resolve(ctx context.Context, name string) ([]netip.Addr, Ob
 			} else if answer == nil {
 				break
 			}
+
 			if answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError {
 				missing.Detail = dns.RcodeToString[answer.Rcode] + " for " + strings.TrimSuffix(full, ".")
 			}
+
 			for _, record := range answer.Answer {
 				if record.Header().Rrtype != kind {
 					continue
@@ -50,6 +54,7 @@ func (d LocalProber) resolve(ctx context.Context, name string) ([]netip.Addr, Ob
 				}
 			}
 		}
+
 		if len(addrs) > 0 {
 			return addrs, Observation{Outcome: Resolved}
 		}
@@ -61,12 +66,14 @@ func (d LocalProber) resolve(ctx context.Context, name string) ([]netip.Addr, Ob
 func (d LocalProber) query(ctx context.Context, servers []string, q *dns.Msg) *dns.Msg {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	const maxServers = 3 // the C library ignores further ones
 	for _, server := range servers[:min(len(servers), maxServers)] {
 		a, err := netip.ParseAddr(server)
 		if err != nil {
 			continue
 		}
+
 		for _, protocol := range []string{"udp", "tcp"} {
 			c, err := d.open(ctx, protocol, netip.AddrPortFrom(a, 53))
 			if err != nil {

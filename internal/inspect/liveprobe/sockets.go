@@ -37,6 +37,7 @@ func listening(tables, protocol string) []netip.AddrPort {
 			all = append(all, netip.AddrPortFrom(a.Unmap(), uint16(port)))
 		}
 	}
+
 	slices.SortFunc(all, netip.AddrPort.Compare)
 	return slices.Compact(all)
 }

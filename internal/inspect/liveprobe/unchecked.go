@@ -26,9 +26,11 @@ func (j *judge) updateUnchecked(f finding) {
 			return f.Code != model.UncheckedDetour && (f.Code != model.UncheckedPath || seen.Status != http.StatusNotFound)
 		})
 	}
+
 	for i, open := range r.NotChecked {
 		r.NotChecked[i].Text = strings.TrimSuffix(open.Text, explain.ProbeHint)
 	}
+
 	var open []string
 	if unanswered {
 		if r.Verdict == explain.Delivered && f.verdict == "" {
@@ -37,9 +39,11 @@ func (j *judge) updateUnchecked(f finding) {
 		}
 		open = append(open, "whether the datagrams arrived: UDP without an answer proves nothing")
 	}
+
 	if seen.Name.Outcome == Unknown {
 		open = append(open, "the name: "+seen.Name.Detail)
 	}
+
 	if seen.HTTP.Outcome == Unknown {
 		open = append(open, "the HTTP status: "+seen.HTTP.Detail)
 	} else if j.lacksCertificate() {
@@ -51,15 +55,18 @@ func (j *judge) updateUnchecked(f finding) {
 			true:  "whether the client trusts the issuer of the certificate",
 		}[seen.Certificate != nil])
 	}
+
 	if seen.Sidecar != "" && seen.Status == 0 && !failed {
 		open = append(open, "the way behind the client's sidecar "+seen.Sidecar+", which accepts connections itself; "+
 			"probe a URL to get an answer from a backend")
 	}
+
 	if r.HTTP != nil && len(j.backends) > 1 && seen.Status != 0 && !failed {
 		open = append(open, "the way from "+r.ProxyName()+" to each backend: the request has reached only one")
 	} else if j.untried > 0 && !j.elsewhere() && (j.untried > 1 || len(j.backends) > 1) {
 		open = append(open, plural.Count(j.untried, "backend")+" to which the probe has not connected directly")
 	}
+
 	for _, b := range j.backends {
 		if b.unread != nil {
 			open = append(open, fmt.Sprintf("where pod %s listens: %v", b.Pod, b.unread))

@@ -44,6 +44,7 @@ func start(ctx context.Context, e remotecommand.Executor, want string) (net.Conn
 		ended <- err
 		far.Close()
 	}()
+
 	interrupt := context.AfterFunc(ctx, func() { conn.Close() })
 	greeting := make([]byte, len(want))
 	_, err := io.ReadFull(conn, greeting)
@@ -54,6 +55,7 @@ func start(ctx context.Context, e remotecommand.Executor, want string) (net.Conn
 		return conn, nil
 	}
 	defer conn.Close()
+
 	if err == nil {
 		return nil, exited(fmt.Sprintf("the pod greets with %q, which this program does not know; update it", greeting))
 	}

@@ -58,6 +58,7 @@ func (c Command) connect(ctx context.Context, stdin bool, run func(remotecommand
 			Stdout:    true,
 			Stderr:    true,
 		}, scheme.ParameterCodec).Timeout(0).URL()
+
 	e, err := remotecommand.NewWebSocketExecutor(c.REST, http.MethodGet, url.String())
 	if err == nil {
 		err = run(e)

@@ -29,6 +29,7 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	if err = errors.Join(c.inventory.Pods.Err(), err); err != nil {
 		return explain.Result{}, err
 	}
+
 	r.Notes = append(r.Notes, c.differences(r)...)
 	c.agents.Annotate(&r)
 	code := model.Unchecked
@@ -40,6 +41,7 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 			r.Finalize()
 		}
 	}
+
 	r.NotChecked.Add(code.Findings(c.unread(func(resource string) bool { return matters(resource, r) })...)...)
 	if matters("httproutes", r) {
 		r.NotChecked.Add(model.Unchecked.Findings(c.inventory.SkippedObjects...)...)
@@ -112,6 +114,7 @@ func matters(resource string, r explain.Result) bool {
 	if inventory.IsMetalLBResource(resource) {
 		return r.From.Kind == "lan" && r.Kind != model.NodePort.String()
 	}
+
 	switch resource {
 	case "configmaps":
 		return r.Lookup != nil
@@ -131,6 +134,7 @@ func (c *Cluster) differences(r explain.Result) (notes []string) {
 		notes = append(notes,
 			"the cluster's own proxy decides, not minato: kube-proxy follows the same rules, other proxies may not")
 	}
+
 	switch {
 	case !c.IsServiceProxy && r.Addr.Addr().IsLoopback() && r.Kind == model.NodePort.String():
 		notes = append(notes, "kube-proxy serves NodePorts at 127.0.0.1 only in iptables mode, and at ::1 never")

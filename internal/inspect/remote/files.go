@@ -31,6 +31,7 @@ func filesOf(ctx context.Context, set *manifest.Set, namespace string) (*files, 
 	if err != nil {
 		return nil, err
 	}
+
 	c.Namespace = namespace
 	c.setVendors(set.ThirdParty)
 	set.Routes.AddTraefik(c.World.ThirdParty.Routes)
@@ -40,6 +41,7 @@ func filesOf(ctx context.Context, set *manifest.Set, namespace string) (*files, 
 		}
 		return set.Unrendered.UnseenReason(o)
 	}
+
 	for l, secrets := range set.MissingSecrets() {
 		c.World.Assumptions[facts.ListenerAssumptionKey(l)] = facts.Assumption{Unchecked: secrets}
 	}
@@ -52,24 +54,28 @@ func (f *files) explain(q explain.Query) (explain.Result, error) {
 	if err != nil {
 		return r, err
 	}
+
 	backends := r.Backends
 	service := r.Service
 	if r.HTTP != nil {
 		backends = r.HTTP.Backends
 		service = r.HTTP.Service
 	}
+
 	f.placeRoute(&r)
 	namespace, name, _ := strings.Cut(service, "/")
 	if at := f.set.FormatPosition("Service", namespace, name, ""); at != "" {
 		r.Notes = append(r.Notes, fmt.Sprintf("Service %s is at %s", service, at))
 		r.Notes = append(r.Notes, f.set.PodTemplatePositions(namespace, name)...)
 	}
+
 	runs := func(c explain.Backend) bool { return !f.isScaledToZero(c.Pod) }
 	if len(backends) > 0 && !slices.ContainsFunc(backends, runs) {
 		r.AddDoubtWithoutAdvice(model.NoEndpoints.Finding(
 			"its workload has `replicas: 0`, so there is no pod until something scales it up",
 			"raise the replicas, unless an autoscaler does"))
 	}
+
 	f.addGap(&r)
 	r.Notes = append(r.Notes, f.set.Placeholders.Legend()...)
 	for _, p := range f.set.Problems {
@@ -77,6 +83,7 @@ func (f *files) explain(q explain.Query) (explain.Result, error) {
 			r.Uncheckedf("%s", p)
 		}
 	}
+
 	r.NotChecked.Add(model.Unchecked.Findings(plural.CollapseSimilar(f.set.UnusedParts())...)...)
 	r.NotChecked.Add(model.Unchecked.Findingf(
 		"the real cluster and its other objects: here every pod is ready and on one node, and the addresses are made up"))
@@ -87,13 +94,16 @@ func (f *files) explain(q explain.Query) (explain.Result, error) {
 // selector or a name that may well be right, so the gap takes its place.
 func (f *files) addGap(r *explain.Result) {
 	defer r.Finalize()
+
 	if r.Lookup != nil && r.Service == "" {
 		r.RecordUnknown(f.set.Placeholders.ExplainName(r.Lookup.Name))
 	}
+
 	what, gap := f.more(r.Code, r.Object)
 	if gap.Text == "" {
 		return
 	}
+
 	r.NotChecked.Add(model.Unchecked.Findingf("%s: %s", what, gap.Text))
 	gap.Text = fmt.Sprintf("%s may exist outside the files: %s", what, gap.Text)
 	r.RecordUnknown(gap)
@@ -114,6 +124,7 @@ func (f *files) more(code model.Code, cause model.ObjectRef) (what string, why m
 		why = f.set.Unrendered.ExplainMissingKinds(kinds, cause)
 		f.reasons[key] = why
 	}
+
 	switch {
 	case kinds&model.UnreadBackends != 0:
 		return "the backends of " + cause.String(), why

@@ -31,6 +31,7 @@ func (f *files) check() check.Report {
 			r.NotChecked = append(r.NotChecked, fmt.Sprintf("whether something starts the pods of Service %s, whose "+
 				"workload has `replicas: 0`", s.Name))
 		}
+
 		for i, p := range s.Ports {
 			if why := f.set.UnknownPortReason(s.Name.Namespace, s.Name.Name, i); why != "" {
 				unknownPorts[fmt.Sprintf("%s spec.ports[%d].targetPort", s.Name, i)] = true
@@ -39,6 +40,7 @@ func (f *files) check() check.Report {
 			}
 		}
 	}
+
 	for _, found := range findings {
 		switch what, why := f.elsewhere(found); {
 		case !f.set.Has(found.Kind, found.Namespace, found.Name): // the object is made up
@@ -66,11 +68,13 @@ func (f *files) check() check.Report {
 			r.Findings = append(r.Findings, found)
 		}
 	}
+
 	for g := range f.cluster.World.Snapshot.GatewayAPI.Gateways.Values() {
 		if !f.cluster.World.Assumptions[g.Ref].Synthesized && !f.set.Has(g.Ref.Kind, g.Ref.Namespace, g.Ref.Name) {
 			r.Gateways-- // its own root counts it
 		}
 	}
+
 	r.Findings = slices.Concat(r.Findings, f.doubtParents(inPart), f.doubtClasses())
 	r.NotChecked, r.PartlyChecked, r.NotRendered = append(r.NotChecked, f.set.UnusedParts()...),
 		len(inPart), f.set.UnrenderedCount()
@@ -108,11 +112,13 @@ func (f *files) addProblems(r *check.Report) {
 			Field:     p.Field,
 			Reason:    p.Reason,
 		}
+
 		add := func(all *[]check.Entry, s check.Severity) {
 			found.Severity = s
 			setPosition(&found, p.Position)
 			*all = append(*all, found)
 		}
+
 		switch {
 		case !p.Warning:
 			add(&r.Invalid, check.Invalid)
@@ -136,6 +142,7 @@ func (f *files) finish(r *check.Report) {
 			}
 		}
 	}
+
 	r.IgnoreAnnotated(func(o model.ObjectRef) string { return f.set.Annotations(o)[model.IgnoreAnnotation] })
 	restore := f.set.Placeholders.Restore
 	restoreAll := func(texts []string) {
@@ -143,12 +150,14 @@ func (f *files) finish(r *check.Report) {
 			texts[i] = restore(text)
 		}
 	}
+
 	for _, all := range [][]check.Entry{r.Invalid, r.Findings, r.Notes, r.Ignored} {
 		for i, found := range all {
 			all[i].Namespace, all[i].Name, all[i].Reason = restore(found.Namespace), restore(found.Name), restore(found.Reason)
 			restoreAll(found.Advice)
 		}
 	}
+
 	for _, c := range r.Calls {
 		c.Namespace, c.Name, c.To, c.Cause = restore(c.Namespace), restore(c.Name), restore(c.To), restore(c.Cause)
 	}
@@ -174,6 +183,7 @@ func (f *files) elsewhere(found check.Entry) (what, why string) {
 		return fmt.Sprintf("Service %s/%s, whose externalName is an address", found.Namespace, found.Name),
 			f.usedWithoutDNS(model.ServiceName{Namespace: found.Namespace, Name: found.Name})
 	}
+
 	what, gap := f.more(found.Code, found.Cause)
 	switch kinds := found.Code.Doc().ChangedBy; {
 	case kinds&(model.UnreadPolicies|model.UnreadClients) != 0:

@@ -23,6 +23,7 @@ func (f *files) doubtParents(inPart map[model.ObjectRef]bool) (all []check.Entry
 			if !f.cluster.World.Assumptions[p.Ref.ObjectRef].Synthesized {
 				continue
 			}
+
 			inPart[route.Ref] = true
 			found := check.Entry{
 				Severity:  check.Doubtful,
@@ -50,6 +51,7 @@ func (f *files) doubtClasses() (all []check.Entry) {
 		if asked[i.Class] || !i.TakenOver {
 			continue
 		}
+
 		asked[i.Class] = true
 		if known := f.set.Unrendered.SuggestClasses(i.Class); len(known) > 0 {
 			all = append(all, check.Entry{

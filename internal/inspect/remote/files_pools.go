@@ -39,6 +39,7 @@ func allocate(set *manifest.Set, s *model.Snapshot) {
 			e.SetService(&created)
 		}
 	})
+
 	// A Service keeps the address that it asks for even if no pool gives it, so no other one may get that.
 	asked := map[netip.Addr]bool{}
 	for svc := range s.Services() {
@@ -46,6 +47,7 @@ func allocate(set *manifest.Set, s *model.Snapshot) {
 			asked[a] = true
 		}
 	}
+
 	for _, d := range ipam.Allocate(pending, nil).Decisions {
 		if len(d.Addrs) > 0 && d.Addrs[0].IsGlobalUnicast() &&
 			(!asked[d.Addrs[0]] || len(s.Service(d.Service).LoadBalancer.Addrs) > 0) {
@@ -56,6 +58,7 @@ func allocate(set *manifest.Set, s *model.Snapshot) {
 			set.Warn("Service", d.Service, "with only the pools in the files: "+d.Problem.String())
 		}
 	}
+
 	for _, n := range s.LoadBalancing.Notes {
 		if n.Reason == model.InvalidConfig || n.Reason == model.NotAdvertised { // the others may be about the nodes
 			set.Warn(n.Object.Kind, n.Object.Name, n.Text)

@@ -19,6 +19,7 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 	if err != nil {
 		return check.Report{}, err
 	}
+
 	all := check.Report{Findings: []check.Entry{}}
 	for _, set := range slices.Concat(sets, slices.DeleteFunc(slices.Clone(joined),
 		func(s *manifest.Set) bool { return slices.Contains(sets, s) })) {
@@ -36,6 +37,7 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 			all.Merge(f.calls(), set.Root)
 		}
 	}
+
 	all.DropRepeatedCalls()
 	if all.Services+all.Ingresses+all.Gateways+all.Routes == 0 && len(all.Errors)+len(all.Findings) == 0 &&
 		slices.ContainsFunc(sets, (*manifest.Set).IsIncomplete) {
@@ -52,6 +54,7 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 	if err != nil {
 		return r, nil, err
 	}
+
 	var answers []explain.Result
 	var roots []string
 	for i, set := range sets {
@@ -68,6 +71,7 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 			answers, roots = append(answers, one), append(roots, set.Root)
 		}
 	}
+
 	unread = manifest.Errors(sets)
 	if len(answers) == 0 || len(sets) == 1 {
 		return r, unread, err
@@ -76,6 +80,7 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 		return r, unread, fmt.Errorf("the verdict is %q for %s, but %q for %s; choose one with -k or -f",
 			answers[0].Verdict, roots[0], answers[i].Verdict, roots[i])
 	}
+
 	i := max(0, slices.IndexFunc(answers, func(a explain.Result) bool { return !a.Certain }))
 	r = answers[i]
 	r.Notes = append(r.Notes, "the files have alternatives; this answer is for "+cmp.Or(roots[i], in.Name()))

@@ -77,14 +77,17 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 			namespaces = append(namespaces, other)
 		}
 	}
+
 	i, err := inventory.FromCluster(ctx, client, namespaces)
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := newCluster(ctx, i)
 	if err != nil {
 		return nil, err
 	}
+
 	c.Namespace, c.World.ResolveUpstream, c.World.LANClient = namespace, resolve(ctx), shell{}
 	if w := &c.World; isInstance(w.Snapshot) {
 		c.IsServiceProxy = true
@@ -94,6 +97,7 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 	} else if w.ProxySettings == nil && !w.Snapshot.AgentsKnown() { // the default of k3s, GKE and AKS
 		w.IPTables = true
 	}
+
 	c.setVendors(thirdparty.List(ctx, client, namespaces))
 	return c, nil
 }
@@ -136,6 +140,7 @@ func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	w := explain.World{
 		Snapshot:             s,
 		Zone:                 zone,
@@ -158,6 +163,7 @@ func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
 		w.ProxySettings = &proxy.Proxy
 		w.IPTables = proxy.Mode == "iptables"
 	}
+
 	if s.DNS != nil {
 		w.Corefile = readCorefile(s.DNS, table, i)
 		w.Zone.Options.ExtraDomains = table.View().ExtraDomains()
@@ -168,6 +174,7 @@ func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
 		}
 		w.Corefile.Resolve = blocks.Resolve
 	}
+
 	c := &Cluster{World: w, inventory: i}
 	c.World.Names = names(sync.OnceValue(func() dns.View {
 		_ = table.Publish(ctx, c.World.Snapshot, nil) // a Service that fails is left out, as its name is in the real DNS
@@ -194,16 +201,19 @@ func readCorefile(c *model.DNSConfig, table *dns.Table, i *inventory.Inventory) 
 	if err != nil {
 		return explain.Corefile{Unsupported: []string{err.Error()}}
 	}
+
 	config.Server.HostAddrs = i.MachineAddrs
 	blocks, err := config.Server.Compile()
 	if err != nil {
 		return explain.Corefile{Unsupported: []string{err.Error()}}
 	}
+
 	config.Cluster.PodExists = func(namespace, addr string) bool {
 		a, _ := netip.ParseAddr(addr)
 		p, ok := i.Pods.PodByIP(a)
 		return ok && p.Namespace == namespace
 	}
+
 	table.SetOptions(config.Cluster)
 	out := explain.Corefile{Resolve: blocks.Resolve}
 	for _, w := range config.Warnings {

@@ -18,14 +18,17 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 	for i, row := range rows {
 		own[row.Address], rows[i].BGP = true, routing(plan.Lookup(row.Address))
 	}
+
 	for _, a := range plan.Announcements() {
 		if own[a.Addr] {
 			continue
 		}
+
 		row := Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: routing(a)}
 		if s := plan.Snapshot(); s.LoadBalancing != nil && s.LoadBalancing.Elsewhere == "" { // or it may do the rest
 			row.Needed, row.Unadvertised = a.Reason == 0, a.Reason == announce.NoAdvertisement && needsAnnouncer(s, a)
 		}
+
 		switch {
 		case a.Reason != 0:
 			row.Reason = a.Reason.String()
@@ -139,16 +142,19 @@ func CountAllocation(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 	if l == nil || l.Elsewhere != "" || len(l.Pools) == 0 {
 		return a
 	}
+
 	used := map[Pool]int64{}
 	for _, given := range plan.Announcements() {
 		used[Pool{Name: given.Pool, IPv6: given.Addr.Is6()}]++
 	}
+
 	var waiting []*model.Service
 	for svc := range s.Services() {
 		if l.Serves(svc) && !l.HasForeignStatus(svc) && len(svc.LoadBalancerAddrs) == 0 && len(svc.LoadBalancer.Addrs) == 0 {
 			waiting = append(waiting, svc)
 		}
 	}
+
 	for _, p := range l.Pools {
 		for _, ipv6 := range []bool{false, true} {
 			row := (Pool{Name: p.Name, IPv6: ipv6})

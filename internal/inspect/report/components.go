@@ -72,18 +72,21 @@ func (o *Overview) AddAddressOutages(all []Address, a Allocation) {
 		failed.AddOutage(fmt.Sprintf("no node announces %s of %s%s: %s", first.Address, plural.List(first.Services, 2), more,
 			first.Problem()), "`minato explain ADDRESS:PORT --from lan` says what to change")
 	}
+
 	if i := slices.IndexFunc(a.Pools, func(p Pool) bool { return p.Used >= p.Size && p.Waiting > 0 }); i >= 0 {
 		p := a.Pools[i]
 		failed.AddOutage(fmt.Sprintf("pool %s is full, and no IP can be allocated to %s, such as %s", p.Name,
 			plural.Count(p.Waiting, "Service"), p.FirstWaiting),
 			"add addresses to a pool; the Events of the Service say which it needs")
 	}
+
 	if len(failed.Outages) == 0 {
 		return
 	}
 	if o.Component(ComponentLoadBalancer) == nil {
 		o.Components = append(o.Components, ClusterComponent{Name: ComponentLoadBalancer, ServedBy: []string{}})
 	}
+
 	j := o.Component(ComponentLoadBalancer)
 	j.Needed, j.Outages = true, append(j.Outages, failed.Outages...)
 }

@@ -36,15 +36,18 @@ func WriteSessions(w io.Writer, all []status.BGPSession) error {
 	if len(all) == 0 {
 		return nil
 	}
+
 	listed := all
 	if len(all) > manySessions {
 		listed = slices.DeleteFunc(slices.Clone(all), func(s status.BGPSession) bool { return problemOf(s) == "" })
 	}
+
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t)
 	if len(listed) > 0 {
 		fmt.Fprintln(t, "NODE\tBGP PEER\tADDRESS\tROUTES\tBFD\tSINCE\tSTATE")
 	}
+
 	for _, s := range listed {
 		since, state := "-", "up"
 		if !s.Since.IsZero() { // an age would make `status --watch` print the table again and again
@@ -56,9 +59,11 @@ func WriteSessions(w io.Writer, all []status.BGPSession) error {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", s.Node, s.Peer, s.Address, s.Routes, cmp.Or(s.BFD, "-"),
 			since, state)
 	}
+
 	if err := t.Flush(); err != nil || len(listed) == len(all) {
 		return err
 	}
+
 	_, err := fmt.Fprintf(w, "%d of %d BGP sessions are up without a warning; -o json lists all\n", len(all)-len(listed),
 		len(all))
 	return err
@@ -75,6 +80,7 @@ func SessionWarnings(all []status.BGPSession) (warnings []string) {
 			byPeer[s.Peer] = append(byPeer[s.Peer], s)
 		}
 	}
+
 	for _, peer := range slices.Sorted(maps.Keys(byPeer)) {
 		bad := byPeer[peer]
 		worst := bad[max(0, slices.IndexFunc(bad, func(s status.BGPSession) bool { return !s.Up }))]

@@ -68,10 +68,12 @@ func (s Summary) Write(w io.Writer, to layout.Layout) error {
 	for _, p := range s.Lines {
 		l.Add(p.Label, p.Text)
 	}
+
 	if len(s.Sessions) > 0 {
 		up := slices.DeleteFunc(slices.Clone(s.Sessions), func(s status.BGPSession) bool { return !s.Up })
 		l.Add("bgp", FormatCount(len(up), len(s.Sessions), "session", "up"))
 	}
+
 	l.Add("api", s.API)
 	l.Add("not checked", s.NotChecked...)
 	l.Add("more", "-v shows the full tables")

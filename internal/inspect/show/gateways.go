@@ -73,6 +73,7 @@ func gateways(p *route.Plan, only model.ServiceName) (out []Gateway) {
 			if c, invalid := route.ListenerProblem(g, l.Listener); invalid {
 				listener.Problem = c.Message
 			}
+
 			for i, r := range l.Rules {
 				rule := gatewayRule(r)
 				if all || leadsTo(r.Spec, only) {
@@ -83,10 +84,12 @@ func gateways(p *route.Plan, only model.ServiceName) (out []Gateway) {
 					listener.Rules = append(listener.Rules, rule)
 				}
 			}
+
 			if all || len(listener.Rules) > 0 {
 				row.Listeners = append(row.Listeners, listener)
 			}
 		}
+
 		if all || len(row.Listeners) > 0 {
 			out = append(out, row)
 		}
@@ -120,6 +123,7 @@ func writeGateways(all []Gateway, w io.Writer) error {
 			}
 		}
 	}
+
 	for _, g := range all {
 		if len(g.Parameters) > 0 {
 			fmt.Fprintf(t, "parameters of %s: %s\n", g.Gateway, strings.Join(g.Parameters, "; "))

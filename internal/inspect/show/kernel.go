@@ -54,6 +54,7 @@ func tables(w World, only model.ServiceName) (View, error) {
 	if (only != model.ServiceName{}) {
 		p.Services = slices.DeleteFunc(slices.Clone(p.Services), func(s *nftables.ServicePlan) bool { return s.Name != only })
 	}
+
 	rows, err := rules(p, w.KernelState)
 	return View{rows, func(out io.Writer) error {
 		if err := p.WriteText(out); err != nil {

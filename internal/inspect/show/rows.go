@@ -169,9 +169,11 @@ func services(s *model.Snapshot) []Service {
 			InternalTrafficPolicy: svc.InternalTrafficPolicy.String(),
 			ExternalTrafficPolicy: svc.ExternalTrafficPolicy.String(),
 		}
+
 		for _, p := range svc.Ports {
 			r.Ports = append(r.Ports, Port{p.Name, p.Port, p.Protocol.String(), p.TargetPort, p.NodePort})
 		}
+
 		for b := range svc.AllBackends() {
 			r.Backends = append(r.Backends, Backend{b.Addr, b.PortName, b.Pod, b.NodeName, b.Ready, b.Serving, b.Terminating})
 		}
@@ -217,6 +219,7 @@ func announcements(list []*announce.Announcement, w World) []Announcement {
 	for _, s := range w.Sessions {
 		byNode[s.Node] = append(byNode[s.Node], s)
 	}
+
 	out := []Announcement{}
 	for _, a := range list {
 		r := Announcement{Address: a.Addr, Node: a.Node, Interfaces: a.Interfaces, Pool: a.Pool, Services: []string{}}
@@ -261,9 +264,11 @@ func routes(p *route.Plan, only model.ServiceName) Routes {
 	for _, class := range append([]string{""}, p.Classes()...) {
 		out.Hosts = append(out.Hosts, hosts(p.ClassView(class), class, wanted)...)
 	}
+
 	if wanted(table.PoolName{}) {
 		out.ClassProblems = p.AllClassProblems()
 	}
+
 	problems := p.PoolProblems()
 	for _, pool := range p.Pools() {
 		if !wanted(pool.Name) || pool.Name.Host != "" { // the route names a server that is no Service
@@ -285,11 +290,13 @@ func hosts(p *route.Plan, class string, wanted func(table.PoolName) bool) (all [
 		if h.TLS != nil && h.Passthrough == nil {
 			host.Secret = h.TLS.Secret
 		}
+
 		for _, r := range h.AllRules() {
 			uses := func(s table.PoolUse) bool { return wanted(s.Pool) }
 			if !wanted(r.FirstPool()) && !slices.ContainsFunc(r.Pools(), uses) {
 				continue
 			}
+
 			r = p.EffectiveRule(r)
 			main := r.MainBackend()
 			row := Route{
@@ -301,12 +308,15 @@ func hosts(p *route.Plan, class string, wanted func(table.PoolName) bool) (all [
 			if r.Policy.StaticResponse == nil {
 				row.Service, row.Port = main.Pool.Service.String(), main.Pool.ServicePort()
 			}
+
 			for _, c := range r.Conditions {
 				row.Policies = append(row.Policies, "with "+c.Redacted())
 			}
+
 			if r.Path == "" {
 				row.Path = "/"
 			}
+
 			switch {
 			case r.Default:
 				row.Type = "default"
@@ -315,6 +325,7 @@ func hosts(p *route.Plan, class string, wanted func(table.PoolName) bool) (all [
 			}
 			host.Routes = append(host.Routes, row)
 		}
+
 		if len(host.Routes) > 0 || wanted(table.PoolName{}) {
 			all = append(all, host)
 		}

@@ -139,10 +139,12 @@ func addresses(s *model.Snapshot, only model.ServiceName) View {
 			return err
 		}}
 	}
+
 	p := ipam.Allocate(s, nil)
 	if (only != model.ServiceName{}) {
 		p.Decisions = slices.DeleteFunc(p.Decisions, func(d ipam.Decision) bool { return d.Service != only })
 	}
+
 	return View{decisions(l.Origin, p), func(w io.Writer) error {
 		if _, err := fmt.Fprintf(w, "pools by %s\n\n", l.Origin); err != nil {
 			return err
@@ -168,6 +170,7 @@ func writeRoutes(r Routes, w io.Writer) error {
 		}
 		fmt.Fprintln(w)
 	}
+
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, "HOST\tPATH\tTYPE\tSERVICE\tINGRESS")
 	for _, h := range r.Hosts {

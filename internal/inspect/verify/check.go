@@ -59,6 +59,7 @@ func (c *check) record(o probe.Observation, l *layout) {
 	if c.oneOf {
 		right = len(o.Answers) == 1 && slices.Contains(c.answers, o.Answers[0])
 	}
+
 	switch {
 	case o.Failure != "":
 		c.Outcome = Outcome(o.Failure)
@@ -158,6 +159,7 @@ func (r *runner) settleAll(ctx context.Context, checks []*check) {
 	defer func() {
 		r.failed = r.failed || slices.ContainsFunc(checks, func(c *check) bool { return c.result().Verdict == Failed })
 	}()
+
 	pending := slices.DeleteFunc(slices.Clone(checks), func(c *check) bool { return !c.runs() })
 	for said := false; len(pending) > 0; {
 		r.attempt(ctx, pending)
@@ -188,6 +190,7 @@ func (r *runner) attempt(ctx context.Context, checks []*check) {
 	for _, c := range checks {
 		byPod[c.pod] = append(byPod[c.pod], c)
 	}
+
 	var wg sync.WaitGroup
 	for pod, own := range byPod {
 		wg.Go(func() {

@@ -35,6 +35,7 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 	if len(names) > MaxNodes {
 		return nil, fmt.Errorf("%d nodes are too many for one run; name at most %d", len(names), MaxNodes)
 	}
+
 	for _, name := range names {
 		n, err := api.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
@@ -45,6 +46,7 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 		}
 		chosen = append(chosen, *n)
 	}
+
 	var reserved []corev1.Node
 	options := metav1.ListOptions{Limit: nodesPerPage}
 	for page := 0; len(chosen) < 2 && page < mostPages && (page == 0 || options.Continue != ""); page++ {
@@ -52,6 +54,7 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 		if err != nil {
 			return nil, fmt.Errorf("list the nodes: %w", err)
 		}
+
 		options.Continue = list.Continue
 		for _, n := range list.Items {
 			switch {
@@ -63,10 +66,12 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 			}
 		}
 	}
+
 	chosen = append(chosen, reserved[:min(len(reserved), max(2-len(chosen), 0))]...)
 	if len(chosen) == 0 {
 		return nil, errors.New("found no Linux node that is Ready; see `kubectl get nodes`, or name one with --node")
 	}
+
 	slices.SortFunc(chosen, func(a, b corev1.Node) int { return cmp.Compare(a.Name, b.Name) })
 	return chosen, nil
 }
@@ -99,6 +104,7 @@ func findImage(ctx context.Context, api kubernetes.Interface, given string) (ima
 	} else if err != nil {
 		return image{}, fmt.Errorf("look for the agent's image: %w; name it with --image", err)
 	}
+
 	// Anyone can create a DaemonSet of this name. Only one that runs in the host network may choose an image for it.
 	agents := slices.DeleteFunc(list.Items, func(d appsv1.DaemonSet) bool {
 		pod := d.Spec.Template.Spec
@@ -115,9 +121,11 @@ func findImage(ctx context.Context, api kubernetes.Interface, given string) (ima
 	if len(agents) == 0 && given == "" && err != nil {
 		return image{}, fmt.Errorf("look for the agent's pods: %w; name the image with --image", err)
 	}
+
 	if len(agents) == 0 {
 		return imageWithoutAgents(ctx, api, given)
 	}
+
 	pod := agents[0].Spec.Template.Spec
 	for _, other := range agents {
 		if other.Spec.Template.Spec.Containers[0].Image != pod.Containers[0].Image {
@@ -194,13 +202,16 @@ func (p *proxySettings) readAgent(ctx context.Context, api kubernetes.Interface,
 	if err != nil {
 		return
 	}
+
 	var own struct {
 		MasqueradeAll     bool            `json:"masquerade-all"`
 		NodePortAddresses json.RawMessage `json:"nodeport-addresses"` // a list, or a text with commas
 	}
+
 	if yaml.Unmarshal([]byte(m.Data["agent.yaml"]), &own) != nil {
 		return // the agents report it
 	}
+
 	// kube-proxy may still run beside the agent, so either of them may masquerade.
 	p.MasqueradeAll = p.MasqueradeAll || own.MasqueradeAll
 	if ranges := strings.FieldsFunc(string(own.NodePortAddresses), func(r rune) bool {
@@ -236,6 +247,7 @@ func whyNoLoadBalancers(ctx context.Context, api kubernetes.Interface, cfg Confi
 	}):
 		return "real load balancers may cost money in a cloud" + ask
 	}
+
 	var pools metav1.PartialObjectMetadataList
 	body, err := api.Discovery().RESTClient().Get().AbsPath("/apis/metallb.io/v1beta1/ipaddresspools").
 		Param("limit", "1").SetHeader("Accept", "application/json").DoRaw(ctx)

@@ -23,6 +23,7 @@ func (s *Session) createDirect(ctx context.Context) error {
 		source.ConvertService(local).LoadBalancer.StatusAuthor != model.AuthorMinato {
 		return nil
 	}
+
 	svc := newService(directService, corev1.ServiceTypeLoadBalancer, 80, map[string]string{sharedLabel: "true"})
 	svc.Annotations = map[string]string{model.DSRAnnotation: "true"}
 	svc.Spec.Ports = svc.Spec.Ports[:1]
@@ -31,6 +32,7 @@ func (s *Session) createDirect(ctx context.Context) error {
 	if err := s.create(ctx, svc); err != nil {
 		return err
 	}
+
 	for start := time.Now(); wake.Sleep(ctx, pollEvery) == nil; {
 		if done, _, err := s.readAddresses(ctx); done || err != nil || time.Since(start) > optionalAddressLimit {
 			return err

@@ -32,10 +32,12 @@ func (s *Session) observe(ctx context.Context, pod string, q probe.Request) ([]p
 func (s *Session) exec(ctx context.Context, pod string, q probe.Request) (r probe.Response, err error) {
 	ctx, cancel := context.WithTimeout(ctx, execLimit)
 	defer cancel()
+
 	in, err := json.Marshal(q)
 	if err != nil {
 		return r, err
 	}
+
 	out, err := podexec.Command{
 		API:       s.api,
 		REST:      s.cfg.REST,
@@ -50,6 +52,7 @@ func (s *Session) exec(ctx context.Context, pod string, q probe.Request) (r prob
 	if err == nil && len(r.Observations) != len(q.Probes) {
 		err = fmt.Errorf("got %d results for %d probes", len(r.Observations), len(q.Probes))
 	}
+
 	if err != nil {
 		return r, fmt.Errorf("exec in the pod %s: %w", pod, err)
 	}

@@ -52,6 +52,7 @@ func (n *namespace) create(ctx context.Context) error {
 		Name:   n.name,
 		Labels: map[string]string{ownLabel: "true", levelLabel: "privileged"},
 	}} // for the host network
+
 	_, err := n.api.CoreV1().Namespaces().Create(lasting, object, metav1.CreateOptions{})
 	if refused(err) {
 		delete(object.Labels, levelLabel)
@@ -60,12 +61,14 @@ func (n *namespace) create(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("create a namespace: %w", err)
 	}
+
 	lasting, n.stop = context.WithCancel(lasting)
 	go func() { n.abandoned <- n.sweep(lasting) }()
 	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: ownName}}
 	if _, err := n.api.CoordinationV1().Leases(n.name).Create(ctx, lease, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create a Lease: %w", err)
 	}
+
 	go wait.UntilWithContext(lasting, n.renew, renewEvery)
 	return nil
 }
@@ -87,6 +90,7 @@ func (n *namespace) sweep(ctx context.Context) (deleted []string) {
 	if err != nil {
 		return nil // this run works without it, and the next one looks again
 	}
+
 	versions := map[string]string{}
 	for _, other := range list.Items {
 		if other.Name != n.name && other.DeletionTimestamp == nil && strings.HasPrefix(other.Name, ownName+"-") {
@@ -95,9 +99,11 @@ func (n *namespace) sweep(ctx context.Context) (deleted []string) {
 			}
 		}
 	}
+
 	if len(versions) == 0 || wake.Sleep(ctx, abandonedAfter) != nil {
 		return nil
 	}
+
 	for name, before := range versions {
 		if now, ok := n.leaseVersion(ctx, name); ok && now == before && n.remove(ctx, name) == nil {
 			deleted = append(deleted, name)
@@ -132,17 +138,21 @@ func (n *namespace) delete(ctx context.Context) error {
 	}
 	defer func() { n.stop(); n.stop = nil }()
 	defer context.AfterFunc(ctx, n.stop)() // after Ctrl-C, do not wait for the sweep
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteLimit)
 	defer cancel()
 	defer context.AfterFunc(ctx, n.stop)()
+
 	n.say("deleting the namespace %s", n.name)
 	if err := n.remove(ctx, n.name); err != nil {
 		return fmt.Errorf("delete the namespace %s: %w; the next run deletes it", n.name, err)
 	}
+
 	abandoned := <-n.abandoned
 	for _, name := range abandoned {
 		n.say("deleting the namespace %s, which an earlier run has left", name)
 	}
+
 	for _, name := range append(abandoned, n.name) {
 		if wait.PollUntilContextCancel(ctx, pollEvery, true, func(ctx context.Context) (bool, error) {
 			_, err := n.api.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{})

@@ -64,10 +64,12 @@ func (p *planner) add(kind, to, network string, t target, e expectation) *check 
 	if network == udp {
 		to += ", UDP"
 	}
+
 	c := &check{Result: Result{From: p.from, To: to + ", " + string(p.family), Kind: kind}, pod: p.pod, expectation: e}
 	for _, pod := range e.answers {
 		t.missing = cmp.Or(p.missing[pod], t.missing)
 	}
+
 	if t.missing != "" {
 		c.Verdict = Skipped
 		c.Reason = t.missing
@@ -75,6 +77,7 @@ func (p *planner) add(kind, to, network string, t target, e expectation) *check 
 		c.Address = net.JoinHostPort(t.host, strconv.Itoa(int(t.port)))
 		c.probe = probe.Probe{Kind: probe.KindBackend, Network: network, Address: c.Address}
 	}
+
 	p.checks = append(p.checks, c)
 	return c
 }
@@ -226,6 +229,7 @@ func (p *planner) frontDoors(local expectation) {
 			c.Reason = "no controller has given the Service an address"
 		}
 	}
+
 	if p.ingressClass != "" {
 		c := p.add(kindIngress, "Ingress, endpoint on "+s.name, tcp, p.published(p.ingressAddresses, 80, "the Ingress"),
 			from(s, backendPod, changingSource))

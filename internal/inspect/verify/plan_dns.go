@@ -19,9 +19,11 @@ func (p *insider) names() {
 	for _, network := range []string{udp, tcp} {
 		p.query("name of a Service", network, name, recordType, service.host)
 	}
+
 	if !p.isPod {
 		return
 	}
+
 	var endpoints []string
 	for _, pod := range p.sharedPods() {
 		if a := p.family.first(p.shared()[pod]); a.IsValid() {
@@ -31,12 +33,14 @@ func (p *insider) names() {
 			}
 		}
 	}
+
 	p.query("headless name", udp, p.fullName(headlessService)+".", recordType, endpoints...)
 	p.query("ExternalName", udp, p.fullName(aliasService)+".", recordType, name, service.host)
 	p.query("SRV", udp, "_tcp._tcp."+name, dns.TypeSRV, fmt.Sprintf("%s:%d", name, service.port))
 	if reverse, err := dns.ReverseAddr(service.host); err == nil {
 		p.query("PTR", udp, reverse, dns.TypePTR, name)
 	}
+
 	// In the pod's own namespace, CoreDNS's autopath would ask the upstreams, which may have a wildcard.
 	unknown := "unknown.minato-verify.default.svc." + p.domain + "."
 	p.query("unknown name", udp, unknown, recordType, dns.RcodeToString[dns.RcodeNameError])
@@ -46,6 +50,7 @@ func (p *insider) query(what, network, name string, recordType uint16, want ...s
 	if network == tcp {
 		what += ", TCP"
 	}
+
 	c := p.add(kindDNS, "DNS, "+what, network, target{}, expectation{answers: []string{probe.RecordsAnswer(want...)}})
 	c.Address = p.nameserver
 	c.probe = probe.Probe{

@@ -17,6 +17,7 @@ func planInside(l *layout) (all []*check) {
 				all = append(all, skipped(name, "everything", "", why))
 				continue
 			}
+
 			for _, f := range l.families() {
 				p := insider{planner{layout: l, family: f, from: name, pod: pod}, s, kind == clientPod}
 				if !f.first(s.client).IsValid() || (!p.isPod && len(s.host) > 0 && !f.first(s.host).IsValid()) {
@@ -28,6 +29,7 @@ func planInside(l *layout) (all []*check) {
 			}
 		}
 	}
+
 	if len(l.sites) == 1 {
 		all = append(all, skipped(fromPod+l.sites[0].name, "endpoints on other nodes", "", "only one node is Ready"))
 	}
@@ -49,6 +51,7 @@ func (p *insider) plan() []*check {
 		p.clusterIPs(s, toPod, toHost)
 		p.externalAddresses(s, toPod)
 	}
+
 	p.sharedClusterIPs()
 	for _, node := range p.near(p.home) {
 		at := p.entrances(node, p.family)
@@ -57,12 +60,14 @@ func (p *insider) plan() []*check {
 			p.localNodePort(node, at, s, p.policyLocal(node, s))
 		}
 	}
+
 	own := p.entrances(p.home, p.family)
 	p.otherAddresses(p.family.first(own))
 	if !p.isPod {
 		p.emptyNodePort(p.home, own)
 		p.healthChecks(p.home, own)
 	}
+
 	p.frontDoors(expectation{open: p.policyLocal(p.home, p.balanced()).open})
 	p.names()
 	return p.checks
@@ -87,15 +92,18 @@ func (p *insider) masqueraded() sourceRule {
 func (p *insider) clusterIPs(s *site, toPod, toHost *check) {
 	e := from(s, backendPod, p.kept())
 	e.direct = toPod
+
 	// The Service with externalTrafficPolicy Local shows that this policy does not apply to the ClusterIP.
 	p.add(kindClusterIP, "ClusterIP, external policy Local, endpoint on "+s.name, tcp,
 		p.clusterIP(s.object(localService)), e)
 	for _, network := range []string{tcp, udp} {
 		p.add(kindClusterIP, "ClusterIP, endpoint on "+s.name, network, p.clusterIP(s.object(clusterService)), e)
 	}
+
 	if s != p.home {
 		e.failures = dropped().failures
 	}
+
 	p.add(kindClusterIP, "ClusterIP, policy Local, endpoint on "+s.name, tcp, p.clusterIP(s.object(internalService)), e)
 	e = from(s, hostPod, anySource)
 	e.direct = toHost

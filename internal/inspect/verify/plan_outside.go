@@ -23,6 +23,7 @@ func (s *Session) findEntrances(ctx context.Context) entrances {
 			return entrances{why: why}
 		}
 	}
+
 	var knocks []*check
 	for _, f := range l.families() {
 		for _, node := range l.sites {
@@ -39,6 +40,7 @@ func (s *Session) findEntrances(ctx context.Context) entrances {
 			}
 		}
 	}
+
 	knocks = slices.DeleteFunc(knocks, func(c *check) bool { return !c.runs() })
 	(&runner{observe: s.observe, layout: l}).attempt(ctx, knocks)
 	for _, c := range knocks {
@@ -65,6 +67,7 @@ func planOutside(l *layout, e entrances) (all []*check) {
 	if e.why != "" {
 		return []*check{skipped(fromOutside, "everything", "", e.why)}
 	}
+
 	for _, f := range l.families() {
 		p := planner{layout: l, family: f, from: fromOutside}
 		open := map[*site][]netip.Addr{}
@@ -78,11 +81,13 @@ func planOutside(l *layout, e entrances) (all []*check) {
 			open[node] = at
 			p.direct(node, at)
 		}
+
 		for _, node := range l.sites {
 			if at := open[node]; at != nil {
 				p.enter(node, at)
 			}
 		}
+
 		if len(open) > 0 || l.balancersAsked {
 			p.frontDoors(p.throughBalancer())
 			p.directReturn()
@@ -109,6 +114,7 @@ func (p *planner) enter(node *site, at []netip.Addr) {
 		}
 		p.localNodePort(node, at, s, e)
 	}
+
 	p.emptyNodePort(node, at)
 	p.healthChecks(node, at)
 	for _, a := range node.extra {
@@ -116,6 +122,7 @@ func (p *planner) enter(node *site, at []netip.Addr) {
 			p.otherAddress(node, a, "")
 		}
 	}
+
 	for _, a := range at[1:] {
 		if !slices.Contains(node.extra, a) {
 			p.otherAddress(node, a, dependsOnAddresses)

@@ -76,6 +76,7 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 	if _, err := core.ServiceAccounts(l.namespace).Create(ctx, account, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create a service account: %w", err)
 	}
+
 	for _, ref := range img.secrets {
 		secret, err := core.Secrets(img.namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 		if err == nil {
@@ -89,6 +90,7 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 			s.say("continuing without the pull secret %s: %v", ref.Name, err)
 		}
 	}
+
 	for _, site := range l.sites {
 		for _, kind := range []string{backendPod, clientPod, hostPod} {
 			pod := newPod(site.object(kind), site.name, img)
@@ -99,6 +101,7 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 				pod.Spec.HostNetwork = true
 				pod.Spec.Containers[0].Args = []string{fmt.Sprintf("--probe-ports=%d/tcp", l.hostPort())}
 			}
+
 			_, err := core.Pods(l.namespace).Create(ctx, pod, metav1.CreateOptions{})
 			if kind == hostPod && refused(err) {
 				l.missing[pod.Name] = "the cluster refuses pods in the host network: " +
@@ -127,6 +130,7 @@ func (s *Session) survey(ctx context.Context, starting bool) error {
 			s.layout.fresh = starting
 			return waiting
 		}
+
 		if wake.Sleep(ctx, pollEvery) != nil {
 			return ctx.Err()
 		}
@@ -142,6 +146,7 @@ func (s *Session) readPods(ctx context.Context, starting bool, waited time.Durat
 	} else if err != nil { // the API server may be restarting
 		return fmt.Errorf("list the pods: %w", err), ctx.Err()
 	}
+
 	for _, site := range l.sites {
 		for kind, into := range map[string]*[]netip.Addr{
 			clientPod:  &site.client,
@@ -152,18 +157,22 @@ func (s *Session) readPods(ctx context.Context, starting bool, waited time.Durat
 			if l.missing[name] != "" {
 				continue
 			}
+
 			i := slices.IndexFunc(list.Items, func(p corev1.Pod) bool { return p.Name == name })
 			if i < 0 {
 				return nil, fmt.Errorf("the pod %s/%s on %s was deleted", l.namespace, name, site.name)
 			}
+
 			pod := &list.Items[i]
 			*into = nil
 			for _, ip := range pod.Status.PodIPs {
 				*into = append(*into, addresses([]string{ip.IP})...)
 			}
+
 			if podutils.IsPodReady(pod) && (len(*into) > 0 || kind == hostPod) {
 				continue
 			}
+
 			why := whyStuck(pod)
 			if why == "" && starting && waited > warningLimit {
 				why = s.lastWarning(ctx, pod)
@@ -171,6 +180,7 @@ func (s *Session) readPods(ctx context.Context, starting bool, waited time.Durat
 			if why != "" && (starting || pod.Status.Phase == corev1.PodFailed) {
 				return nil, fmt.Errorf("the pod %s cannot start on %s: %s", name, site.name, why)
 			}
+
 			waiting = fmt.Errorf("the pod %s on %s is not ready after %s: %s", name, site.name, startLimit,
 				cmp.Or(why, "it is "+string(pod.Status.Phase)+"; check the node's kubelet"))
 		}
@@ -210,6 +220,7 @@ func (s *Session) readNetworks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	l.nameserver, l.domain = pod.Nameserver, pod.Domain
 	for _, site := range l.sites {
 		node, err := s.api.CoreV1().Nodes().Get(ctx, site.name, metav1.GetOptions{})
@@ -225,6 +236,7 @@ func (s *Session) readNetworks(ctx context.Context) error {
 			site.links = host.InterfaceAddrs
 		}
 	}
+
 	_, _, err = s.readAddresses(ctx)
 	return err
 }

@@ -106,6 +106,7 @@ func Compare(before, after Report) (all []Difference) {
 	for _, r := range after.Results {
 		later[[2]string{r.From, r.To}] = r
 	}
+
 	for _, b := range before.Results {
 		a, ok := later[[2]string{b.From, b.To}]
 		if !ok {

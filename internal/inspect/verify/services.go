@@ -84,15 +84,18 @@ func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error
 		hostPort, newService(emptyService, corev1.ServiceTypeNodePort, port, onlyPod("none"))); err != nil {
 		return err
 	}
+
 	v := &inventor{next: byte(rand.N(256))}
 	for _, n := range nodes {
 		v.taken = append(v.taken, nodeAddresses(&n)...)
 	}
+
 	for _, site := range l.sites {
 		if err := s.createSiteServices(ctx, site, port, v); err != nil {
 			return err
 		}
 	}
+
 	if why := whyNoLoadBalancers(ctx, s.api, s.cfg, nodes); why != "" {
 		l.missing[balancerService], l.missing[localBalancerService] = why, why
 	} else if err := s.createBalancers(ctx); err != nil {
@@ -115,6 +118,7 @@ func (s *Session) createSiteServices(ctx context.Context, site *site, port int32
 	if err := s.create(ctx, internal, external, self, host); err != nil {
 		return err
 	}
+
 	local := newService(site.object(localService), corev1.ServiceTypeLoadBalancer, port, backend)
 	local.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 	for _, svc := range []*corev1.Service{
@@ -140,10 +144,12 @@ func (s *Session) createUnserved(ctx context.Context, svc *corev1.Service, addrs
 	} else if err != nil {
 		return fmt.Errorf("create the Service %s: %w", svc.Name, err)
 	}
+
 	s.layout.services[svc.Name] = created.DeepCopy()
 	for _, a := range addrs {
 		created.Status.LoadBalancer.Ingress = append(created.Status.LoadBalancer.Ingress, corev1.LoadBalancerIngress{IP: a})
 	}
+
 	created.ResourceVersion = ""
 	if created, err = api.UpdateStatus(ctx, created, metav1.UpdateOptions{}); err == nil {
 		s.layout.services[svc.Name] = created
@@ -234,11 +240,13 @@ func (s *Session) createIngress(ctx context.Context, port int32) error {
 	if l.ingressClass == "" {
 		return nil
 	}
+
 	backend := newService(ingressName, corev1.ServiceTypeClusterIP, port, onlyPod(l.balanced().object(backendPod)))
 	backend.Spec.Ports = backend.Spec.Ports[:1]
 	if err := s.create(ctx, backend); err != nil {
 		return err
 	}
+
 	paths := []networkingv1.HTTPIngressPath{{
 		Path:     "/",
 		PathType: new(networkingv1.PathTypePrefix),
@@ -247,6 +255,7 @@ func (s *Session) createIngress(ctx context.Context, port int32) error {
 			Port: networkingv1.ServiceBackendPort{Number: port},
 		}},
 	}}
+
 	ingress := &networkingv1.Ingress{
 		ObjectMeta: metav1.ObjectMeta{Name: ingressName},
 		Spec: networkingv1.IngressSpec{
@@ -281,6 +290,7 @@ func (s *Session) awaitAddresses(ctx context.Context) error {
 	if s.layout.balancersAsked {
 		limit = askedAddressLimit
 	}
+
 	for start, said := time.Now(), false; ; {
 		balancers, ingress, err := s.readAddresses(ctx)
 		waited := time.Since(start)
@@ -311,13 +321,16 @@ func (s *Session) readAddresses(ctx context.Context) (balancers, ingress bool, e
 		}
 		l.services[name], balancers = svc, balancers && len(svc.Status.LoadBalancer.Ingress) > 0
 	}
+
 	if l.ingressClass == "" {
 		return balancers, true, nil
 	}
+
 	object, err := s.api.NetworkingV1().Ingresses(l.namespace).Get(ctx, ingressName, metav1.GetOptions{})
 	if err != nil {
 		return false, false, fmt.Errorf("read the Ingress: %w", err)
 	}
+
 	l.ingressAddresses = nil
 	for _, a := range object.Status.LoadBalancer.Ingress {
 		l.ingressAddresses = append(l.ingressAddresses, cmp.Or(a.IP, a.Hostname))

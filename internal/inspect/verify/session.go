@@ -33,6 +33,7 @@ func Start(ctx context.Context, cfg Config) (*Session, error) {
 	if cfg.Progress == nil {
 		cfg.Progress = io.Discard
 	}
+
 	config := rest.CopyConfig(cfg.REST)
 	config.QPS = 100
 	config.Burst = 200
@@ -43,6 +44,7 @@ func Start(ctx context.Context, cfg Config) (*Session, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to the API: %w", err)
 	}
+
 	s := &Session{cfg: cfg, api: api, reached: map[netip.Addr]bool{}}
 	if err := s.start(ctx); err != nil {
 		return nil, errors.Join(err, s.Close(ctx))
@@ -56,6 +58,7 @@ func (s *Session) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	image, err := findImage(ctx, s.api, s.cfg.Image)
 	if err != nil {
 		return err
@@ -63,6 +66,7 @@ func (s *Session) start(ctx context.Context) error {
 	if err := checkIngressClass(ctx, s.api, s.cfg.IngressClass); err != nil {
 		return err
 	}
+
 	s.namespace = newNamespace(s.api, s.say)
 	s.layout = layout{
 		namespace:    s.namespace.name,
@@ -71,13 +75,16 @@ func (s *Session) start(ctx context.Context) error {
 		services:     map[string]*corev1.Service{},
 		missing:      map[string]string{},
 	}
+
 	s.layout.proxy.MasqueradeAll = s.layout.proxy.MasqueradeAll || s.cfg.MasqueradeAll
 	if image.namespace != "" {
 		s.layout.proxy.readAgent(ctx, s.api, image.namespace)
 	}
+
 	for i, n := range nodes {
 		s.layout.sites = append(s.layout.sites, &site{index: i, name: n.Name, extra: s.cfg.ExtraNodeAddresses[n.Name]})
 	}
+
 	s.say("starting pods of %s on %s, in the namespace %s", image.name, strings.Join(s.layout.nodes(), ", "),
 		s.namespace.name)
 	if err := s.namespace.create(ctx); err != nil {
@@ -92,6 +99,7 @@ func (s *Session) start(ctx context.Context) error {
 	if err := s.survey(ctx, true); err != nil {
 		return err
 	}
+
 	if err := s.createAlias(ctx); err != nil {
 		return err
 	}
@@ -111,12 +119,14 @@ func (s *Session) Probe(ctx context.Context) (Report, error) {
 			return Report{}, err
 		}
 	}
+
 	s.layout.fresh = false
 	before := s.layout.podAddresses()
 	r := s.probe(ctx)
 	if r.OK() || ctx.Err() != nil {
 		return r, ctx.Err()
 	}
+
 	// Just after a node has restarted, the API still has the old addresses of its pods.
 	if waiting, err := s.readPods(ctx, false, 0); waiting == nil && err == nil && s.layout.podAddresses() != before {
 		s.say("pods have got new addresses; probing again")
@@ -132,6 +142,7 @@ func (s *Session) probe(ctx context.Context) Report {
 	run := runner{observe: s.observe, layout: &s.layout, settle: s.cfg.SettleTimeout, say: s.say}
 	checks := planInside(&s.layout)
 	s.say("running %s from pods and nodes", plural.Count(len(checks), "probe"))
+
 	// A connection to a Service that is not programmed yet is lost, just like one that has to be dropped. So the probes
 	// that need an answer come first.
 	first, later := split(checks)
@@ -140,6 +151,7 @@ func (s *Session) probe(ctx context.Context) Report {
 	if len(outside) > 1 {
 		s.say("running %s from outside", plural.Count(len(outside), "probe"))
 	}
+
 	run.settleAll(ctx, append(later, outside...))
 	r := Report{Nodes: s.layout.nodes()}
 	for _, c := range append(checks, outside...) {

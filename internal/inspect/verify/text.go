@@ -37,6 +37,7 @@ func (r Report) WriteText(out io.Writer, all bool) error {
 			}
 		}
 	}
+
 	table.Flush()
 	r.writeFailures(&b)
 	r.writeSkipped(&b)
@@ -54,6 +55,7 @@ func (r Report) cell(kind, from string) string {
 			count[p.Verdict]++
 		}
 	}
+
 	switch {
 	case count[Failed] > 0:
 		return fmt.Sprintf("%d of %d FAILED", count[Failed], count[Failed]+count[Passed])
@@ -86,6 +88,7 @@ func (r Report) writeSkipped(b *strings.Builder) {
 	if len(skipped) > 0 {
 		b.WriteString("\nSkipped:\n")
 	}
+
 	for len(skipped) > 0 {
 		first := skipped[0]
 		before := len(skipped)

@@ -46,9 +46,11 @@ func permit(n *model.Node, all []model.L2Advertisement) (p permission) {
 			}
 		}
 	}
+
 	if everywhere {
 		p.interfaces = nil
 	}
+
 	slices.Sort(p.interfaces)
 	p.interfaces = slices.Compact(p.interfaces)
 	return p

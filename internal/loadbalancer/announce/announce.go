@@ -241,10 +241,12 @@ func (r *round) plan(addr netip.Addr, services []*model.Service, before *Announc
 	for _, s := range services {
 		a.Services = append(a.Services, s.Name)
 	}
+
 	pool := l.PoolByAddr(addr)
 	if pool != nil {
 		a.Pool = pool.Name
 	}
+
 	allowed := advertisements(pool, services)
 	routed := routedBy(pool, services)
 	elsewhere := l != nil && l.Elsewhere != ""
@@ -262,6 +264,7 @@ func (r *round) plan(addr netip.Addr, services []*model.Service, before *Announc
 	case len(allowed)+len(routed) == 0:
 		a.Reason, a.reach = NoAdvertisement, newReach(addr, services)
 	}
+
 	switch {
 	case a.Reason != 0:
 		return a

@@ -35,6 +35,7 @@ func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
 			scores[i][n%NumBuckets] = max(scores[i][n%NumBuckets], lots.Uint64())
 		}
 	}
+
 	var best [NumBuckets][]int
 	for b := range orders {
 		orders[b] = make([]int, len(members))
@@ -51,9 +52,11 @@ func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
 			}
 		}
 	}
+
 	for b, first := range balance(members, &best) {
 		orders[b] = slices.Insert(slices.DeleteFunc(orders[b], func(i int) bool { return i == first }), 0, first)
 	}
+
 	for b := range orders {
 		orders[b] = orders[b][:min(len(members), MaxNodesPerBucket)]
 		slices.SortStableFunc(orders[b], func(i, j int) int { // a dead node would hide those after it
@@ -69,11 +72,13 @@ func balance(members []DSRMember, best *[NumBuckets][]int) (chosen []int) {
 	if len(best[0]) == 0 {
 		return nil
 	}
+
 	buckets := make([]int, len(members))
 	for _, nodes := range best {
 		chosen = append(chosen, nodes[0])
 		buckets[nodes[0]]++
 	}
+
 	for moved := true; moved; {
 		moved = false
 		for b, nodes := range best {

@@ -76,6 +76,7 @@ func (c cluster) judge(n *model.Node) candidate {
 		heard = len(c.Peers) > 1
 		judged.spreads = c.Peers[i].SupportsDSR
 	}
+
 	switch {
 	case !n.Ready:
 		judged.unfit = NodeNotReady

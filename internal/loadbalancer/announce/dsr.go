@@ -75,6 +75,7 @@ func (a *Announcement) spread(s *model.Service, f model.Frontend, subnets []neti
 		if p.State == model.PeerDead && (o.why != 0 || givesUp(s, n)) {
 			o.why = NodeDead
 		}
+
 		o.isMember = o.why == 0
 		if o.isMember {
 			o.standing, o.why = a.standingOf(n, usable)

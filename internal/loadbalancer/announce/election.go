@@ -59,6 +59,7 @@ func (c *choice) score(n candidate) (score, Reason) {
 	case reluctant:
 		s.rank = readyReluctant
 	}
+
 	s.unplugged = n.links.DownInterface(c.addr, s.interfaces) != ""
 	var text [128]byte
 	s.weight = sha256.Sum256(append(append(text[:0], n.Name...), c.suffix...))
@@ -86,6 +87,7 @@ func (c *choice) reason(in cluster, n *model.Node) (r rank, why Reason, can bool
 	if c.passesOn && !judged.spreads {
 		return 0, NoDSRSupport, false
 	}
+
 	if !c.passesOn {
 		if s, can = c.withEndpoints(s, n); !can {
 			return 0, c.whyNotWithoutPod(in, judged), false
@@ -128,6 +130,7 @@ func (r *round) follow(c *choice) *choice {
 	if list != nil {
 		list = r.updateShortlist(c, list)
 	}
+
 	contested := slices.ContainsFunc(r.changed, func(n candidate) bool {
 		if !c.isHost(n) {
 			return false
@@ -135,10 +138,12 @@ func (r *round) follow(c *choice) *choice {
 		s, why := c.score(n)
 		return n.Name == c.best.node || (why == 0 && s.beats(c.best))
 	})
+
 	withoutPod := c.passesOn || (c.best.node == "" && c.mayPassOn()) // then any node may matter
 	if list == c.shortlist && !contested && !withoutPod {
 		return c
 	}
+
 	next := *c
 	next.shortlist = list
 	r.elect(&next)
@@ -161,6 +166,7 @@ func (r *round) best(c *choice) (best score) {
 	if c.shortlist != nil && len(c.shortlist.scores) > 0 {
 		hopeful = append(hopeful, c.shortlist.scores[0])
 	}
+
 	for _, name := range c.hosts {
 		if n := r.NodeByName(name); n != nil {
 			if s, why := c.score(r.judge(n)); why == 0 {
@@ -168,6 +174,7 @@ func (r *round) best(c *choice) (best score) {
 			}
 		}
 	}
+
 	slices.SortFunc(hopeful, score.compare)
 	for _, s := range hopeful {
 		if !s.beats(best) {

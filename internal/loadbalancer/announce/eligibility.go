@@ -32,6 +32,7 @@ func newReach(addr netip.Addr, services []*model.Service) *reach {
 			}
 		}
 	}
+
 	slices.Sort(r.hosts)
 	r.hosts = slices.Compact(r.hosts)
 	r.lastResort = !r.anywhere &&
@@ -79,6 +80,7 @@ func (r *reach) rank(n *model.Node, services []*model.Service) (_ rank, ok bool)
 			ok = true
 		}
 	}
+
 	if ok {
 		return terminating, true
 	}

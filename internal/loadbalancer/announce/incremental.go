@@ -26,6 +26,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 		p.touched(users, changes.Services)
 		next.all = r.followNodes(p.all, users, changes.Peers)
 	}
+
 	for a, names := range users {
 		if len(names) > 0 {
 			next.all = next.all.Set(a, r.plan(a, names.services(s), p.Lookup(a)))
@@ -51,15 +52,18 @@ func newRound(before cluster, s *model.Snapshot, changes model.Changes) *round {
 	if r.anew {
 		return r
 	}
+
 	names := slices.Clone(changes.Agents)
 	for _, c := range changes.NodeChanges {
 		names = append(names, c.Name)
 	}
+
 	if changes.Peers {
 		for _, p := range slices.Concat(before.Peers, s.Peers) {
 			names = append(names, p.NodeName)
 		}
 	}
+
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if n := s.NodeByName(name); n != nil {
@@ -88,14 +92,17 @@ func (r *round) followNodes(all model.OrderedMap[netip.Addr, *Announcement], pla
 	if len(r.changed) == 0 {
 		return all
 	}
+
 	for addr, a := range all.All() {
 		if a.reach == nil || planned[addr] != nil {
 			continue
 		}
+
 		c := a.choice
 		if c != nil {
 			c = r.follow(c)
 		}
+
 		// With a last resort, the routes of one node depend on the labels of the other hosts.
 		rerouted := a.reach.lastResort && slices.ContainsFunc(r.changed, a.reach.isHost)
 		if c != a.choice || (c != nil && renew) || rerouted {
@@ -135,10 +142,12 @@ func (p *Plan) touched(u users, changed []model.ServiceChange) {
 		u.add(c.Old, c.New)
 		u.add(c.New, c.New)
 	}
+
 	isNew := map[model.ServiceName]bool{}
 	for _, c := range changed {
 		isNew[c.Name] = true
 	}
+
 	for a := range u {
 		before := p.Lookup(a)
 		if before == nil {

@@ -68,6 +68,7 @@ func (a *Announcement) BGPAdvertisers() (entries []BGPAdvertiser, leftOut []Skip
 	if !a.UsesBGP() {
 		return nil, nil
 	}
+
 	for n := range a.cluster.Nodes() {
 		routes, why := a.routes(n)
 		if why == 0 && a.cluster.LacksAgent(n.Name) { // an agent that is not ready yet advertises all the same
@@ -77,10 +78,12 @@ func (a *Announcement) BGPAdvertisers() (entries []BGPAdvertiser, leftOut []Skip
 			leftOut = append(leftOut, SkippedNode{n.Name, why})
 			continue
 		}
+
 		e := BGPAdvertiser{Node: n.Name, Draining: routes[0].Draining}
 		for _, r := range routes {
 			e.Peers = append(e.Peers, r.Peer)
 		}
+
 		slices.Sort(e.Peers)
 		e.Peers = slices.Compact(e.Peers)
 		entries = append(entries, e)
@@ -93,6 +96,7 @@ func (a *Announcement) routes(n *model.Node) (all []Route, why Reason) {
 	if why := a.cluster.unfitToRoute(n); why != 0 && (why != ExcludedByLabel || !a.reach.needsExcluded(a.cluster)) {
 		return nil, why
 	}
+
 	rank, serves := a.reach.serves(n)
 	// With policy Cluster, terminating endpoints are the same for all nodes, so no other node would be better.
 	draining := n.Leaving || (rank == terminating && !a.reach.anywhere)
@@ -115,6 +119,7 @@ func (a *Announcement) routes(n *model.Node) (all []Route, why Reason) {
 			}
 		}
 	}
+
 	switch {
 	case len(all) == 0:
 		return nil, why

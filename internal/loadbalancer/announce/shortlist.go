@@ -46,6 +46,7 @@ func (r *round) updateShortlist(c *choice, old *shortlist) *shortlist {
 			l.add(s)
 		}
 	}
+
 	if len(l.scores) == 0 && l.cut.node != "" {
 		return r.newShortlist(c)
 	}

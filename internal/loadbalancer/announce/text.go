@@ -23,6 +23,7 @@ func WriteText(w io.Writer, list []*Announcement) error {
 	if len(onLAN) > 0 || len(routed) == 0 {
 		fmt.Fprintln(t, "ADDRESS\tNODE\tPOOL\tSERVICES\tNOT BY")
 	}
+
 	for _, a := range onLAN {
 		node := cmp.Or(a.Node, "<none>")
 		notBy := reasonsOf(a.SkippedNodes())
@@ -34,12 +35,14 @@ func WriteText(w io.Writer, list []*Announcement) error {
 		}
 		a.writeRow(t, node, notBy)
 	}
+
 	if len(onLAN) > 0 && len(routed) > 0 {
 		fmt.Fprintln(t)
 	}
 	if len(routed) > 0 {
 		fmt.Fprintln(t, "ADDRESS\tADVERTISED BY BGP\tPOOL\tSERVICES\tNOT BY")
 	}
+
 	for _, a := range routed {
 		entries, leftOut := a.BGPAdvertisers()
 		a.writeRow(t, cmp.Or(byPeers(entries), "<none>"), reasonsOf(leftOut))
@@ -66,6 +69,7 @@ func byPeers(entries []BGPAdvertiser) string {
 		}
 		nodes[peers] = append(nodes[peers], e.Node)
 	}
+
 	for i, peers := range groups {
 		groups[i] = strings.Join(nodes[peers], ",") + " to " + peers
 	}

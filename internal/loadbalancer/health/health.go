@@ -42,6 +42,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 		before = p.of
 		maps.Copy(next.Checks, p.Checks)
 	}
+
 	for _, c := range model.Diff(before, s).Services {
 		if check, ok := of(c.New, s.Node); ok {
 			next.Checks[c.Name] = check
@@ -65,11 +66,13 @@ func of(s *model.Service, n *model.Node) (c Check, ok bool) {
 		s.ExternalTrafficPolicy != model.Local {
 		return Check{}, false
 	}
+
 	addrs := map[netip.Addr]bool{}
 	for _, p := range s.Ports {
 		if s.HasShares(p.Name) && len(s.Shares) < len(s.Ports) {
 			continue // every node serves this port, so the others decide
 		}
+
 		for _, ip := range s.ClusterIPs {
 			f := model.Frontend{
 				Addr:     netip.AddrPortFrom(ip, p.Port),
@@ -85,6 +88,7 @@ func of(s *model.Service, n *model.Node) (c Check, ok bool) {
 			}
 		}
 	}
+
 	c = Check{Service: s.Name, Port: s.HealthCheckNodePort}
 	for a := range addrs {
 		if a.Is6() {

@@ -36,6 +36,7 @@ func newAllocator(s *model.Snapshot) *allocator {
 		assigned: map[PoolFamily]int{},
 		searches: map[cursor]*search{},
 	}
+
 	for n := range s.Nodes() {
 		for _, addr := range n.Addrs {
 			a.other[addr] = "node " + n.Name
@@ -46,6 +47,7 @@ func newAllocator(s *model.Snapshot) *allocator {
 			}
 		}
 	}
+
 	maps.Copy(a.other, a.l.Taken)
 	for _, p := range a.l.Networks {
 		if p.Addr().Is4() && p.Bits() < 31 {
@@ -115,6 +117,7 @@ func (a *allocator) settle(all []*request) {
 	for _, r := range byAge {
 		a.reserveExternal(r.svc)
 	}
+
 	for _, step := range []func(*request, *family){a.keep, a.giveAsked, a.giveAny} {
 		for _, r := range byAge {
 			for i := range r.families {
@@ -133,6 +136,7 @@ func (a *allocator) keep(r *request, f *family) {
 	if !f.had.IsValid() {
 		return
 	}
+
 	want := r.svc.LoadBalancer
 	pool := a.l.PoolByAddr(f.had)
 	switch {
@@ -161,6 +165,7 @@ func (a *allocator) giveAsked(r *request, f *family) {
 	if !f.asked.IsValid() {
 		return
 	}
+
 	pool := a.l.PoolByAddr(f.asked)
 	want := r.svc.LoadBalancer
 	switch {
@@ -190,6 +195,7 @@ func (a *allocator) giveAny(r *request, f *family) {
 	if f.asked.IsValid() {
 		return
 	}
+
 	want := r.svc.LoadBalancer
 	if want.Pool != "" && a.l.PoolByName(want.Pool) == nil {
 		f.problem = problemf("unknown pool %q: %s", want.Pool, a.poolNames())
@@ -198,6 +204,7 @@ func (a *allocator) giveAny(r *request, f *family) {
 	if want.SharingKey != "" && a.giveShared(r, f) {
 		return
 	}
+
 	for i := range a.l.Pools {
 		pool := &a.l.Pools[i]
 		if !eligible(pool, r.svc) {
@@ -208,6 +215,7 @@ func (a *allocator) giveAny(r *request, f *family) {
 			return
 		}
 	}
+
 	f.problem = a.exhausted(r.svc, f.ipv6)
 	f.problem.Fix += a.sharingHint(r, f)
 	for _, addr := range a.l.APIAddrs {

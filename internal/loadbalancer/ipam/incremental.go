@@ -28,11 +28,13 @@ func (f *IncrementalAllocator) Next(s *model.Snapshot, given RecentAssignments, 
 	if l == nil || l.Elsewhere != "" {
 		return nil
 	}
+
 	names := f.open
 	var changes model.Changes
 	if last != nil {
 		changes = model.Diff(last, s)
 	}
+
 	if last == nil || changes.LoadBalancing || NodeChangesAffectPlan(l, changes.NodeChanges) {
 		f.allocator = newAllocator(s)
 		names = ServiceSet{}
@@ -48,11 +50,13 @@ func (f *IncrementalAllocator) Next(s *model.Snapshot, given RecentAssignments, 
 			}
 		}
 	}
+
 	f.open = ServiceSet{}
 	maps.Copy(f.open, edited)
 	for name := range given {
 		f.open[name] = true
 	}
+
 	maps.Copy(names, f.open)
 	maps.Copy(names, also)
 	p := &Plan{Revision: s.Revision, Warnings: slices.Concat(l.Notes, outside(l), offLink(s))}
@@ -62,11 +66,13 @@ func (f *IncrementalAllocator) Next(s *model.Snapshot, given RecentAssignments, 
 	} else {
 		p.Decisions = f.decide(services, given, edited)
 	}
+
 	for _, d := range p.Decisions {
 		if d.Changed() || d.Problem.Text != "" {
 			f.open[d.Service] = true
 		}
 	}
+
 	slices.SortFunc(p.Decisions, func(a, b Decision) int { return a.Service.Compare(b.Service) })
 	p.AssignedCounts = maps.Clone(f.allocator.assigned)
 	f.last = s
@@ -84,6 +90,7 @@ func (f *IncrementalAllocator) release(
 		if svc == nil {
 			continue
 		}
+
 		lean := *svc // the allocator must not keep old endpoints alive
 		lean.Slices = nil
 		services = append(services, &lean)
@@ -118,6 +125,7 @@ func (f *IncrementalAllocator) decide(
 		}
 		a.known[svc.Name] = r
 	}
+
 	a.settle(requests)
 	for _, r := range requests {
 		all = append(all, r.decision())

@@ -51,6 +51,7 @@ func (a *allocator) exhausted(svc *model.Service, ipv6 bool) model.Finding {
 	if len(a.l.Pools) == 0 {
 		return problemf("%s", a.noPools())
 	}
+
 	name := map[bool]string{false: "IPv4", true: "IPv6"}[ipv6]
 	has := func(p model.Pool) bool { return p.HasFamily(ipv6) }
 	if want.Pool != "" {
@@ -64,9 +65,11 @@ func (a *allocator) exhausted(svc *model.Service, ipv6 bool) model.Finding {
 		return problemf("no available IPs in pool %q (%s)", p.Name, a.ranges(svc, ipv6, p.Name)).
 			Fixf("add a range to it, or delete a Service that has one of its addresses")
 	}
+
 	if !slices.ContainsFunc(a.l.Pools, has) {
 		return problemf("no pool has %s addresses", name).Fixf("add a range to a pool")
 	}
+
 	var refusals []string
 	open := slices.DeleteFunc(slices.Clone(a.l.Pools),
 		func(p model.Pool) bool { return !has(p) || !p.AutoAssign || p.Replaced })
@@ -75,6 +78,7 @@ func (a *allocator) exhausted(svc *model.Service, ipv6 bool) model.Finding {
 			refusals = append(refusals, why)
 		}
 	}
+
 	if len(open) > 0 && len(refusals) == len(open) {
 		return problemf("no available IPs: %s", strings.Join(refusals, "; "))
 	}
@@ -82,6 +86,7 @@ func (a *allocator) exhausted(svc *model.Service, ipv6 bool) model.Finding {
 		return problemf("no available IPs, because no pool is given to Services that do not ask for it").
 			Fixf("name one in the annotation metallb.universe.tf/address-pool: %s", a.poolNames())
 	}
+
 	return problemf("no available IPs in %s", a.ranges(svc, ipv6, "")).Fixf("add a range to a pool, delete a Service " +
 		"that has an address, or share one by the annotation metallb.universe.tf/allow-shared-ip")
 }
@@ -92,6 +97,7 @@ func outside(l *model.LoadBalancing) (all []model.ConfigNote) {
 		if len(p.BGP) > 0 {
 			continue
 		}
+
 		for _, r := range p.Ranges {
 			var known []string
 			inside := false
@@ -101,6 +107,7 @@ func outside(l *model.LoadBalancing) (all []model.ConfigNote) {
 					inside = inside || (n.Contains(r.First) && n.Contains(r.Last))
 				}
 			}
+
 			if len(known) > 0 && !inside {
 				all = append(all, model.ConfigNote{
 					Object: p.Object,

@@ -57,6 +57,7 @@ func (r *request) decision() Decision {
 		if f.dropped != "" && f.got != f.had {
 			dropped = append(dropped, f.dropped)
 		}
+
 		if f.problem.Text != "" {
 			earlier := problem.String()
 			problem = f.problem
@@ -65,6 +66,7 @@ func (r *request) decision() Decision {
 			}
 		}
 	}
+
 	d.ReleaseReason = strings.Join(dropped, "; ")
 	switch {
 	case r.svc.LoadBalancer.Problem != "":
@@ -76,6 +78,7 @@ func (r *request) decision() Decision {
 	default:
 		d.Problem = problem
 	}
+
 	d.Problem = cmp.Or(d.Problem, r.unservable())
 	return d
 }

@@ -49,19 +49,23 @@ func (a *allocator) search(c cursor) (netip.Addr, bool) {
 		first = c.within.Last
 		step = netip.Addr.Prev
 	}
+
 	s := a.searches[c]
 	if s == nil {
 		s = &search{next: first}
 		a.searches[c] = s
 	}
+
 	free := func(addr netip.Addr) bool {
 		return len(a.users[addr])+len(a.named[addr]) == 0 && a.unfit(addr, c.pool).Text == "" && !a.onRequest(addr, c.pool)
 	}
+
 	for ; len(s.holes) > 0; s.holes = s.holes[1:] {
 		if free(s.holes[0]) {
 			return s.holes[0], true
 		}
 	}
+
 	for ; s.next.IsValid() && c.within.Contains(s.next); s.next = step(s.next) {
 		if free(s.next) {
 			return s.next, true
@@ -94,6 +98,7 @@ func (a *allocator) forget(name model.ServiceName) {
 	if r == nil {
 		return
 	}
+
 	delete(a.known, name)
 	for _, f := range r.families {
 		if without(a.users, f.got, r) {
@@ -102,10 +107,12 @@ func (a *allocator) forget(name model.ServiceName) {
 			without(a.shared, r.svc.LoadBalancer.SharingKey, f.got)
 		}
 	}
+
 	named := slices.Clone(r.svc.LoadBalancerAddrs)
 	for _, f := range r.svc.Frontends {
 		named = append(named, f.Addr.Addr())
 	}
+
 	for _, addr := range named {
 		if without(a.named, addr, r.svc) {
 			a.reopen(addr)

@@ -19,6 +19,7 @@ func ExplainOutsideSubnet(
 	if pool == nil || len(pool.BGP) > 0 || model.PrefixesContain(l.Networks, a) {
 		return "", "", false
 	}
+
 	for _, n := range l.Networks {
 		if n.Addr().Is6() != a.Is6() {
 			continue
@@ -44,12 +45,14 @@ func offLink(s *model.Snapshot) (all []model.ConfigNote) {
 	if links == nil {
 		return nil
 	}
+
 	node := s.NodeByName(links.Node)
 	selects := func(a model.L2Advertisement) bool { return node != nil && a.Nodes.Match(node.Labels) }
 	for _, p := range s.LoadBalancing.Pools {
 		if len(p.BGP) > 0 || (p.Advertised && !slices.ContainsFunc(p.Advertisements, selects)) {
 			continue
 		}
+
 		for _, r := range p.Ranges {
 			if !model.PrefixesContain(links.Networks, r.First) || !model.PrefixesContain(links.Networks, r.Last) {
 				all = append(all, model.ConfigNote{

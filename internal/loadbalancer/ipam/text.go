@@ -24,6 +24,7 @@ func (p *Plan) WriteText(w io.Writer) error {
 		} else if d.Changed() {
 			remark = "new"
 		}
+
 		var remarks []string
 		for _, s := range []string{remark, d.ReleaseReason, d.Problem.String()} {
 			if s != "" {
@@ -32,9 +33,11 @@ func (p *Plan) WriteText(w io.Writer) error {
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", d.Service, addrs, pool, strings.Join(remarks, "; "))
 	}
+
 	if err := t.Flush(); err != nil {
 		return err
 	}
+
 	for _, warning := range p.Warnings {
 		if _, err := fmt.Fprintf(w, "warning: %s\n", warning); err != nil {
 			return err

@@ -33,6 +33,7 @@ func (a addons) disable(ctx context.Context, component preflight.Component, disa
 	if _, possible := a.kubeadmConfig(); !possible || component == preflight.Ingress {
 		return nil
 	}
+
 	addon := string(component)
 	saved := beforeAnnotation + "-" + addon
 	api := a.Client.CoreV1().ConfigMaps(preflight.SystemNamespace)
@@ -42,6 +43,7 @@ func (a addons) disable(ctx context.Context, component preflight.Component, disa
 		if !disabled {
 			delete(o.Annotations, saved)
 		}
+
 		edited, err := kubeadm.SetDisabled(text, addon, disabled)
 		switch again, _ := kubeadm.SetDisabled(original, addon, true); {
 		case err != nil: // the cluster works without the edit
@@ -58,6 +60,7 @@ func (a addons) disable(ctx context.Context, component preflight.Component, disa
 		case again == text:
 			edited = original
 		}
+
 		a.say("%s: setting %s.disabled to %t in ConfigMap %s", component, addon, disabled, kubeadm.ConfigMapName)
 		o.Data[kubeadm.ConfigMapKey] = edited
 		return nil

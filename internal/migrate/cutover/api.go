@@ -51,6 +51,7 @@ func retryFor(ctx context.Context, e *env, timeout time.Duration, action string,
 			e.say("  %s: %v", action, err)
 			said = time.Now()
 		}
+
 		if err := wake.Sleep(ctx, pollEvery); err != nil {
 			return err
 		}
@@ -81,6 +82,7 @@ func edit[T metav1.Object](ctx context.Context, e *env, api editable[T], name st
 		if o, err = api.Get(ctx, name, metav1.GetOptions{}); err != nil {
 			return err
 		}
+
 		version := o.GetResourceVersion()
 		o.SetResourceVersion("")
 		before, _ := json.Marshal(o) // objects of the API can always be encoded
@@ -90,12 +92,14 @@ func edit[T metav1.Object](ctx context.Context, e *env, api editable[T], name st
 		if after, _ := json.Marshal(o); slices.Equal(before, after) {
 			return nil
 		}
+
 		o.SetResourceVersion(version) // in the patch, it makes the API refuse it if the object has changed
 		after, _ := json.Marshal(o)
 		patch, err := jsonmergepatch.CreateThreeWayJSONMergePatch(before, after, before)
 		if err != nil {
 			return finalError{err}
 		}
+
 		o, err = api.Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: ownName})
 		return err
 	})

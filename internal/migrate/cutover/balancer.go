@@ -40,6 +40,7 @@ func planBalancer(m *mover) (plan, error) {
 	case c.LoadBalancers == nil:
 		return plan{}, errors.Join(append(c.ReadErrors, errors.New("MetalLB's configuration cannot be read"))...)
 	}
+
 	b := &balancer{daemons: daemons{m, sets, model.BGPNodeLabel, "true"}, controllers: controllers}
 	p := plan{record: b.record, byNode: b.run}
 	p.from, p.to = m.orient(program{name: "MetalLB"}, program{name: "minato"})
@@ -55,6 +56,7 @@ func (b *balancer) run(ctx context.Context, e *entry) error {
 	if b.Direction == Switch && !preflight.AnyRunning(b.sets) {
 		return b.stop(ctx)
 	}
+
 	touched := func(d *appsv1.DaemonSet) bool { return preflight.IsStopped(d) || d.Annotations[beforeAnnotation] != "" }
 	if b.Direction == Revert && !slices.ContainsFunc(b.sets, touched) { // a failure must not give minato a node
 		return inTurn(ctx, b.startController, b.release)
@@ -62,6 +64,7 @@ func (b *balancer) run(ctx context.Context, e *entry) error {
 	if err := b.share(ctx); err != nil {
 		return b.turnBack(ctx, e, nil, err)
 	}
+
 	for _, nodes := range b.steps() {
 		if err := b.give(ctx, e, nodes, b.Direction); err != nil {
 			return b.turnBack(ctx, e, nodes, err)
@@ -86,6 +89,7 @@ func (b *balancer) steps() [][]string {
 	for _, a := range announce.New(b.cluster.LoadBalancers).Announcements() {
 		answers[a.Node] = true
 	}
+
 	var idle, peerless []string
 	var routing, answering [][]string
 	for _, name := range readyNodes(b.cluster.Nodes) {
@@ -100,6 +104,7 @@ func (b *balancer) steps() [][]string {
 			routing = append(routing, []string{name})
 		}
 	}
+
 	steps := slices.Concat(routing, answering, [][]string{peerless})
 	if b.Direction == Revert {
 		slices.Reverse(steps)
@@ -107,6 +112,7 @@ func (b *balancer) steps() [][]string {
 	if i := slices.IndexFunc(steps, func(nodes []string) bool { return slices.Contains(nodes, b.FirstNode) }); i > 0 {
 		steps = slices.Concat(steps[i:i+1], steps[:i], steps[i+1:])
 	}
+
 	if b.Direction == Switch {
 		steps = slices.Insert(steps, 0, idle)
 	} else {
@@ -130,6 +136,7 @@ func (b *balancer) give(ctx context.Context, e *entry, nodes []string, d Directi
 	if err != nil {
 		return err
 	}
+
 	err = inBatches(ctx, nodes, func(node string) error {
 		if err := b.awaitPods(ctx, node, d == Revert); err != nil || !b.speaks[node] {
 			return err
@@ -166,19 +173,23 @@ func (b *balancer) turnBack(ctx context.Context, e *entry, nodes []string, cause
 		return errors.Join(cause,
 			fmt.Errorf("nothing was rolled back, because the agents do not serve load balancers\n%s", advice))
 	}
+
 	b.say("loadbalancer: stopping the migration, because: %v", cause)
 	var err error
 	if len(nodes) > 0 {
 		err = b.give(ctx, e, nodes, back)
 	}
+
 	e.Down = nil // the next run looks again
 	if err := errors.Join(err, b.journal.save(ctx, whole, e)); err != nil {
 		return fmt.Errorf("%w\nthe step could not be rolled back either: %w\n%s", cause, err, advice)
 	}
+
 	all, err := b.nodes(ctx)
 	if err != nil {
 		return errors.Join(cause, err)
 	}
+
 	var moved []string
 	for _, n := range slices.DeleteFunc(all, func(n corev1.Node) bool {
 		return !preflight.IsNodeReady(&n) || !b.speaks[n.Name]
@@ -187,11 +198,13 @@ func (b *balancer) turnBack(ctx context.Context, e *entry, nodes []string, cause
 			moved = append(moved, n.Name)
 		}
 	}
+
 	if len(moved) > 0 {
 		return fmt.Errorf("the migration has stopped: %w\nthese nodes stay migrated until you run it with --%s: %s\n%s",
 			cause, back,
 			preflight.AbbreviateList(moved), advice)
 	}
+
 	return errors.Join(fmt.Errorf("the migration was rolled back: %w\n%s", cause, advice), b.finish(ctx, back),
 		b.journal.end(ctx, whole, back == Revert))
 }

@@ -30,6 +30,7 @@ func (b *balancer) share(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if b.Direction == Switch {
 		return b.editSets(ctx, b.fence)
 	}
@@ -45,6 +46,7 @@ func (b *balancer) startController(ctx context.Context) error {
 	if err := (webhooks{b.env}).editDefinition(ctx, preflight.BGPPeersResource, convertByWebhook); err != nil {
 		return err
 	}
+
 	workloads := deployments{b.mover}
 	for _, d := range b.controllers {
 		if _, stopped := d.Annotations[beforeAnnotation]; !stopped && preflight.Replicas(d) == 0 {
@@ -75,17 +77,20 @@ func (b *balancer) stop(ctx context.Context) error {
 	if err := (webhooks{b.env}).editDefinition(ctx, preflight.BGPPeersResource, convertPlainly); err != nil {
 		return err
 	}
+
 	for _, d := range b.controllers {
 		if err := (deployments{b.mover}).scaleToZero(ctx, d); err != nil {
 			return err
 		}
 	}
+
 	if err := b.editSets(ctx, func(d *appsv1.DaemonSet) error {
 		d.Spec.Template.Spec.NodeName = preflight.StoppedNodeName
 		return unfence(d)
 	}); err != nil {
 		return err
 	}
+
 	return inTurn(ctx, b.awaitNoRival, func(ctx context.Context) error { return wake.Sleep(ctx, propagation) },
 		b.unlabelNodes)
 }
@@ -112,6 +117,7 @@ func (b *balancer) release(ctx context.Context) error {
 	if err := b.unlabelNodes(ctx); err != nil {
 		return err
 	}
+
 	if err := b.editSets(ctx, func(d *appsv1.DaemonSet) error {
 		err := unfence(d)
 		holdPods(d)
@@ -119,11 +125,13 @@ func (b *balancer) release(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
+
 	for _, d := range b.sets {
 		if err := b.markCurrent(ctx, d); err != nil {
 			return err
 		}
 	}
+
 	if err := b.editSets(ctx, unfence); err != nil {
 		return err
 	}
@@ -137,12 +145,14 @@ func (b *balancer) markCurrent(ctx context.Context, d *appsv1.DaemonSet) error {
 	if err := b.fence(fenced); err != nil {
 		return err
 	}
+
 	return b.retry(ctx, "keep the pods of DaemonSet "+d.Name, func() error {
 		revisions, err := b.Client.AppsV1().ControllerRevisions(d.Namespace).List(ctx,
 			metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(d.Spec.Selector)})
 		if err != nil {
 			return err
 		}
+
 		hashOf := func(of *appsv1.DaemonSet) string {
 			for _, r := range revisions.Items {
 				var then appsv1.DaemonSet
@@ -152,10 +162,12 @@ func (b *balancer) markCurrent(ctx context.Context, d *appsv1.DaemonSet) error {
 			}
 			return ""
 		}
+
 		old, current := hashOf(fenced), hashOf(d)
 		if old == "" || current == "" {
 			return nil
 		}
+
 		pods, err := b.pods(ctx, d.Namespace, d.Spec.Selector, "")
 		for _, p := range pods {
 			if p.Labels[key] == old && err == nil {

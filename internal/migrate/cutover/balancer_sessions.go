@@ -34,20 +34,24 @@ func (b *balancer) record(ctx context.Context, e *entry) error {
 	if err := b.findSpeakers(ctx); err != nil {
 		return err
 	}
+
 	if b.Agents == nil || !b.agentsWork() {
 		b.Agents = nil
 		b.say("warning: BGP sessions are not checked; the migration only waits for pods")
 		return nil
 	}
+
 	if e.Down != nil {
 		return nil
 	}
+
 	var mu sync.Mutex
 	down := map[string][]string{}
 	err := inBatches(ctx, readyNodes(b.cluster.Nodes), func(node string) error {
 		if !b.speaks[node] {
 			return nil
 		}
+
 		peers, err := b.unconnected(ctx, node, announce.NodeBGPPeers(b.cluster.LoadBalancers, node))
 		switch {
 		case err != nil && (b.Direction == Switch || ctx.Err() != nil):
@@ -64,8 +68,10 @@ func (b *balancer) record(ctx context.Context, e *entry) error {
 				node,
 				strings.Join(peers, ", "))
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
+
 		down[node] = peers
 		return nil
 	})
@@ -74,6 +80,7 @@ func (b *balancer) record(ctx context.Context, e *entry) error {
 			"this release, and your account needs the permission `create pods/exec`; --skip-verify migrates without the "+
 			"check", err)
 	}
+
 	e.Down = down
 	return nil
 }
@@ -84,6 +91,7 @@ func (b *balancer) unconnected(ctx context.Context, node string, peers []model.B
 	if len(peers) == 0 {
 		return nil, nil
 	}
+
 	var seen [2]map[uint16][]report.Connection
 	for i := range seen {
 		if err := wake.Sleep(ctx, time.Duration(i)*lasting); err != nil {
@@ -98,6 +106,7 @@ func (b *balancer) unconnected(ctx context.Context, node string, peers []model.B
 			}
 		}
 	}
+
 	for _, p := range peers {
 		s := &p.Session
 		if !slices.ContainsFunc(seen[0][s.Port], func(c report.Connection) bool {
@@ -150,10 +159,12 @@ func (b *balancer) checkMinato(ctx context.Context, node string, peers []model.B
 	if err != nil {
 		return err
 	}
+
 	sessions, err := b.upSessions(ctx, node, peers)
 	if err != nil {
 		return err
 	}
+
 	planned := preflight.RouteCounts(b.cluster.LoadBalancers, node)
 	for i, s := range sessions {
 		switch {
@@ -167,6 +178,7 @@ func (b *balancer) checkMinato(ctx context.Context, node string, peers []model.B
 				strings.TrimSuffix("; "+s.Reason, "; "))
 		}
 	}
+
 	for _, s := range sessions {
 		if s.Reason != "" {
 			b.say("warning: the session of %s with BGPPeer %s: %s", node, s.Peer, s.Reason)
@@ -189,6 +201,7 @@ func (b *balancer) upSessions(ctx context.Context, node string,
 	if err != nil {
 		return nil, err
 	}
+
 	for _, p := range peers {
 		switch i := slices.IndexFunc(r.Sessions, func(s status.BGPSession) bool { return s.Peer == p.Name }); {
 		case i < 0:

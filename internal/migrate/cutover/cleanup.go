@@ -44,6 +44,7 @@ func (c *cleaner) pod(node, flag string) *corev1.Pod {
 		namespace = agents[0].Namespace
 		like = &agents[0].Spec.Template.Spec
 	}
+
 	seLinux := ptr.Deref(like.Containers[0].SecurityContext, corev1.SecurityContext{}).SELinuxOptions
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
@@ -98,11 +99,13 @@ func (c *cleaner) runOn(ctx context.Context, node, flag string) error {
 	api := c.Client.CoreV1().Pods(pod.Namespace)
 	action := "run minato-agent " + flag + " on " + node
 	defer func() { _ = c.deletePod(context.WithoutCancel(ctx), pod) }() // or the next run deletes it
+
 	return c.retry(ctx, action, func() error {
 		now, err := api.Get(ctx, pod.Name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			now, err = api.Create(ctx, pod, metav1.CreateOptions{})
 		}
+
 		switch {
 		case err != nil || now.Status.Phase == corev1.PodSucceeded:
 			return err
@@ -115,6 +118,7 @@ func (c *cleaner) runOn(ctx context.Context, node, flag string) error {
 		case now.Status.Phase != corev1.PodFailed:
 			return notReady(now)
 		}
+
 		reason := now.Status.Message
 		for _, status := range now.Status.ContainerStatuses {
 			if t := status.State.Terminated; t != nil {

@@ -102,22 +102,26 @@ func Run(ctx context.Context, cfg Config) error {
 	if m.Direction == Revert {
 		slices.Reverse(order) // the agents can only go when they no longer answer queries
 	}
+
 	order = slices.DeleteFunc(order, func(c preflight.Component) bool { return !slices.Contains(m.Components, c) })
 	parts, err := m.preflight(ctx, order)
 	if err != nil {
 		return err
 	}
+
 	ctx, unlock, err := lock{e}.take(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	defer m.probes.close(ctx)
+
 	for _, part := range parts {
 		if err := m.move(ctx, part); err != nil {
 			return fmt.Errorf("%s %s: %w", m.Direction, part, err)
 		}
 	}
+
 	if m.Direction == Revert && slices.Contains(order, preflight.Proxy) && len(m.cluster.Agents()) > 0 {
 		m.say("note: LoadBalancer IPs and Ingresses that minato serves stop working when you uninstall it, although " +
 			`kubectl still shows the IPs; see "Go back" in docs/start/install.md`)
@@ -130,6 +134,7 @@ func (m *mover) preflight(ctx context.Context, components []preflight.Component)
 	if m.cluster, err = preflight.Read(ctx, m.Client); err != nil {
 		return nil, err
 	}
+
 	report := preflight.Check(m.cluster)
 	var blockers []string
 	for _, f := range report.Findings {
@@ -146,6 +151,7 @@ func (m *mover) preflight(ctx context.Context, components []preflight.Component)
 			m.say("%s: %s", f.Level, f)
 		}
 	}
+
 	if len(blockers) > 0 {
 		return nil, errors.New("the switch is blocked, and nothing was changed\n" + strings.Join(blockers, "\n"))
 	}
@@ -155,6 +161,7 @@ func (m *mover) preflight(ctx context.Context, components []preflight.Component)
 	if components, err = m.staleRulesFirst(components); err != nil {
 		return nil, err
 	}
+
 	for _, component := range components {
 		classes := []string{""}
 		if component == preflight.Ingress {
@@ -192,14 +199,17 @@ func (m *mover) move(ctx context.Context, part part) (err error) {
 	if m.cluster, err = preflight.Read(ctx, m.Client); err != nil {
 		return err
 	}
+
 	p, err := m.plan(part)
 	if err != nil {
 		return err
 	}
+
 	e, err := m.journal.begin(ctx, part, p)
 	if err != nil {
 		return err
 	}
+
 	err = m.forward(ctx, part, p, e)
 	again := "`" + preflight.MigrateCommand(string(m.Direction), m.Components, m.Classes) + "`"
 	if err == nil && len(m.cleaner.left) > 0 {
@@ -208,6 +218,7 @@ func (m *mover) move(ctx context.Context, part part) (err error) {
 			"connections to old endpoints\nrun %s again with an --image that these nodes can pull, or reboot them",
 			strings.Join(m.cleaner.left, ", "), again), m.journal.end(ctx, part, false))
 	}
+
 	if err == nil {
 		m.say("%s: done; %s serves", part, p.to.name)
 		for _, text := range p.advice {
@@ -215,6 +226,7 @@ func (m *mover) move(ctx context.Context, part part) (err error) {
 		}
 		return m.journal.finish(ctx, part, p, e)
 	}
+
 	if ctx.Err() != nil {
 		m.say("%s: the migration is unfinished; resume it with %s", part, again)
 		return context.Cause(ctx)
@@ -226,11 +238,13 @@ func (m *mover) move(ctx context.Context, part part) (err error) {
 		return errors.Join(err, fmt.Errorf("nothing was rolled back, because minato's pods cannot start or are not "+
 			"installed; fix the cause, then run %s again", again))
 	}
+
 	m.say("%s: rolling back the migration, because: %v", part, err)
 	if undoErr := m.undo(ctx, part.component, p, e); undoErr != nil {
 		return fmt.Errorf("%w\nthe migration could not be rolled back either: %w\nfix the cause, then run %s again, or run "+
 			"the opposite command", err, undoErr, again)
 	}
+
 	reverted := m.Direction == Switch && e.FromServed
 	return errors.Join(fmt.Errorf("the migration was rolled back: %w", err), m.journal.end(ctx, part, reverted))
 }
@@ -248,6 +262,7 @@ func (m *mover) forward(ctx context.Context, part part, p plan, e *entry) error 
 	if err := p.route(ctx, nil); err != nil {
 		return err
 	}
+
 	if err := p.from.stop(ctx); err != nil {
 		return err
 	}
@@ -270,9 +285,11 @@ func (m *mover) undo(ctx context.Context, component preflight.Component, p plan,
 			return err
 		}
 	}
+
 	if err := p.route(ctx, e.Agents); err != nil {
 		return err
 	}
+
 	if !e.ToServed && (e.FromServed || e.Agents != nil) { // never stop the only program
 		if err := p.to.stop(ctx); err != nil {
 			return err

@@ -58,6 +58,7 @@ func (p *daemons) fence(d *appsv1.DaemonSet) error {
 	if preflight.IsStopped(d) {
 		return nil
 	}
+
 	holdPods(d)
 	pod := &d.Spec.Template.Spec
 	pod.Affinity = cmp.Or(pod.Affinity, &corev1.Affinity{})
@@ -116,6 +117,7 @@ func overrideComponents(c *corev1.Container, jobs []preflight.Component) {
 			c.Command = nil
 		}
 	}
+
 	if len(jobs) == 0 {
 		return
 	}
@@ -133,6 +135,7 @@ func (p *daemons) editSets(ctx context.Context, change func(*appsv1.DaemonSet) e
 		if err != nil {
 			return err
 		}
+
 		p.sets[i] = changed
 		err = p.retry(ctx, "wait for DaemonSet "+d.Name, func() error {
 			now, err := api.Get(ctx, d.Name, metav1.GetOptions{})
@@ -192,6 +195,7 @@ func (p *proxy) evict(ctx context.Context, node string) error {
 			return err
 		}
 	}
+
 	return p.retry(ctx, "stop "+p.name+" on "+node, func() error {
 		current, outdated, err := p.podsOn(ctx, node)
 		if leaves {

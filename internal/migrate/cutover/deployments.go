@@ -71,14 +71,17 @@ func (d deployments) awaitRollout(ctx context.Context, o *appsv1.Deployment) (*c
 		if err != nil {
 			return nil, err
 		}
+
 		pods, err := d.podsOf(ctx, now)
 		if err != nil {
 			return nil, err
 		}
+
 		pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return p.DeletionTimestamp != nil })
 		if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return !podReady(p) }); i >= 0 {
 			return nil, notReady(&pods[i])
 		}
+
 		n := preflight.Replicas(now)
 		s := now.Status
 		if s.ObservedGeneration < now.Generation || len(pods) == 0 ||

@@ -42,11 +42,13 @@ func (m *mover) planDNS() (plan, error) {
 	case m.Direction == Revert:
 		p.try = d.tryCoreDNS
 	}
+
 	for _, s := range m.cluster.DNSServices() {
 		if preflight.SelectsAgents(s) {
 			p.agents = append(p.agents, route{s.Name, s.Spec.Selector, s.Spec.Ports, s.Spec.TrafficDistribution})
 		}
 	}
+
 	selected := !slices.ContainsFunc(m.cluster.DNSServices(), m.cluster.NeedsWiderSelector)
 	p.from, p.to = m.orient(
 		program{"CoreDNS", slices.ContainsFunc(d.coreDNS, func(o *appsv1.Deployment) bool {
@@ -65,15 +67,18 @@ func (d dns) tryMinato(ctx context.Context, e *entry) error {
 	if err := d.editDeployment(ctx, d.own, restoreReplicas); err != nil { // after an interrupted revert
 		return err
 	}
+
 	pod, err := d.awaitRollout(ctx, d.own)
 	if err != nil {
 		return err
 	}
+
 	if !d.cluster.MayRestrictTraffic(preflight.SystemNamespace) {
 		if err := d.probes.verifyDNS(ctx, e, pod); err != nil {
 			return err
 		}
 	}
+
 	d.say("dns: sending queries to pod %s", pod.Name)
 	if err := amend(ctx, d.env, d.Client.CoreV1().Pods(preflight.SystemNamespace), pod.Name, func(p *corev1.Pod) {
 		metav1.SetMetaDataLabel(&p.ObjectMeta, model.DNSLabel, model.DNSLabelValue)
@@ -100,24 +105,28 @@ func (d dns) stopMinato(ctx context.Context) error {
 	if d.own == nil {
 		return d.handBack(ctx)
 	}
+
 	pods, err := fetch(ctx, d.env, "list the pods of "+preflight.DNSName, func() ([]corev1.Pod, error) {
 		return d.podsOf(ctx, d.own)
 	})
 	if err != nil {
 		return err
 	}
+
 	if slices.ContainsFunc(pods, func(p corev1.Pod) bool { return labelled(p.Labels) }) {
 		d.say("dns: replacing the pods of %s with pods that get no queries", preflight.DNSName)
 		if err := d.scaleToZero(ctx, d.own); err != nil {
 			return err
 		}
 	}
+
 	if err := d.editDeployment(ctx, d.own, func(o *appsv1.Deployment) error {
 		delete(o.Spec.Template.Labels, model.DNSLabel)
 		return restoreReplicas(o)
 	}); err != nil {
 		return err
 	}
+
 	if err := d.editDeployment(ctx, d.own, disown); err != nil {
 		return err
 	}
@@ -136,6 +145,7 @@ func (d dns) tryCoreDNS(ctx context.Context, e *entry) error {
 	}); err != nil {
 		return err
 	}
+
 	pod, err := d.awaitRollout(ctx, d.coreDNS[0])
 	if err != nil {
 		return err
@@ -163,12 +173,14 @@ func (d dns) stopCoreDNS(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	services = slices.DeleteFunc(services, preflight.SelectsAgents)
 	for _, s := range services {
 		if err := d.awaitEndpoint(ctx, s.Name, map[string]string{preflight.NameLabel: preflight.DNSName}); err != nil {
 			return err
 		}
 	}
+
 	d.say("dns: stopping CoreDNS")
 	// CoreDNS leaves the Services while it still answers. Its lameduck is not enough: until the proxies know that it
 	// has ended, conntrack sends it every query from a port that has asked it before.
@@ -177,14 +189,17 @@ func (d dns) stopCoreDNS(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := wake.Sleep(ctx, propagation); err != nil {
 		return err
 	}
+
 	for _, o := range slices.Concat(d.cluster.DNSAutoscalers(), d.coreDNS) {
 		if err := d.scaleToZero(ctx, o); err != nil {
 			return err
 		}
 	}
+
 	for _, s := range services {
 		if err := d.reroute(ctx, s.Name, toPods); err != nil {
 			return err

@@ -67,6 +67,7 @@ func planIngress(m *mover, class string) (plan, error) {
 		return plan{}, fmt.Errorf(`the ingress-nginx of class %q has no Service for clients; see "Host ports" in `+
 			"docs/migrate/ingress-nginx.md", class)
 	}
+
 	i := ingress{deployments{m}, all[at]}
 	old := nginxPods{i}
 	own := minatoPods{i}
@@ -75,10 +76,12 @@ func planIngress(m *mover, class string) (plan, error) {
 		route: func(context.Context, []route) error { return nil },
 		down:  i.Deployment == nil || i.Deployment.Status.AvailableReplicas == 0,
 	}
+
 	prepare := own.await
 	if m.Direction == Revert {
 		r.from, r.to, prepare = r.to, r.from, old.startFenced
 	}
+
 	p.record = r.record
 	p.verify = r.verify
 	p.from, p.to = m.orient(program{"ingress-nginx", !i.Nginx.Stopped, old.start, old.stop},

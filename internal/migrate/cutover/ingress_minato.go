@@ -94,11 +94,13 @@ func (p minatoPods) grant(ctx context.Context) error {
 		Resources: []string{"endpointslices"},
 		Verbs:     []string{"patch"},
 	}
+
 	for _, s := range p.Services {
 		for _, family := range familiesOf(s) {
 			rule.ResourceNames = append(rule.ResourceNames, s.Name+sliceSuffix(family))
 		}
 	}
+
 	meta := metav1.ObjectMeta{Name: p.role()}
 	api := p.Client.RbacV1()
 	subjects := []rbacv1.Subject{
@@ -111,6 +113,7 @@ func (p minatoPods) grant(ctx context.Context) error {
 		func(o *rbacv1.Role) { o.Rules = []rbacv1.PolicyRule{rule} }); err != nil {
 		return err
 	}
+
 	return ensure(ctx, p.env, api.RoleBindings(p.namespace()), &rbacv1.RoleBinding{
 		ObjectMeta: meta,
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: p.role()},
@@ -166,6 +169,7 @@ func (p minatoPods) addSlices(ctx context.Context) error {
 			}
 		}
 	}
+
 	return p.withSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
 		for _, slice := range managedBy(all, p.Deployment.Name) {
 			if len(slice.Ports) > 0 && !hasReady(slice) {
@@ -200,6 +204,7 @@ func (p minatoPods) drain(ctx context.Context) error {
 			}
 		}
 	}
+
 	if len(suffixes) == 0 {
 		return nil
 	}

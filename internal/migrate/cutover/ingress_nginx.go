@@ -90,6 +90,7 @@ func (p nginxPods) drain(ctx context.Context) error {
 	if err != nil || !used {
 		return err
 	}
+
 	released := func(ctx context.Context) error {
 		return p.withSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
 			if slices.ContainsFunc(managedBy(all, model.SelectorController), hasReady) {
@@ -98,6 +99,7 @@ func (p nginxPods) drain(ctx context.Context) error {
 			return nil
 		})
 	}
+
 	return inTurn(ctx, p.fence, released, p.settle, p.deleteLeaving,
 		func(ctx context.Context) error { return wake.Sleep(ctx, propagation) })
 }
@@ -110,11 +112,13 @@ func (p nginxPods) run(ctx context.Context) error {
 		}
 		return p.editDeployment(ctx, d, disown)
 	}
+
 	api := p.Client.AppsV1().DaemonSets(p.namespace())
 	name := p.Nginx.GetName()
 	if _, err := edit(ctx, p.env, api, name, resume); err != nil {
 		return err
 	}
+
 	return p.retry(ctx, "wait for DaemonSet "+name, func() error {
 		d, getErr := api.Get(ctx, name, metav1.GetOptions{})
 		pods, err := p.livePods(ctx, p.namespace(), p.Nginx.Selector)
@@ -158,6 +162,7 @@ func (p nginxPods) addPlaceholders(ctx context.Context) error {
 	if p.Nginx.Flags.HasBool("update-status", false) || p.Nginx.Flags.HasBool("update-status-on-shutdown", false) {
 		return nil
 	}
+
 	return p.retry(ctx, "create a placeholder for ingress-nginx", func() error {
 		pods, err := p.livePods(ctx, p.namespace(), p.Nginx.Selector)
 		for _, of := range pods {
@@ -171,6 +176,7 @@ func (p nginxPods) addPlaceholders(ctx context.Context) error {
 						{APIVersion: "v1", Kind: "Service", Name: p.Services[0].Name, UID: p.Services[0].UID, Controller: new(true)}},
 				},
 			}
+
 			pod.Labels[placeholderLabel] = p.Class
 			pod.Spec.NodeName = ""
 			pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: placeholderLabel}}

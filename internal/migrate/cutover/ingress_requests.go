@@ -47,12 +47,14 @@ func (r requests) urls() (all []string) {
 	if outlook := r.cluster.TakeOverChecks[r.Class]; outlook != nil {
 		closed = outlook.FailClosed
 	}
+
 	paths := map[string]string{}
 	closedHosts := map[string]bool{}
 	for _, o := range r.cluster.Ingresses {
 		if !r.Serves(&o) {
 			continue
 		}
+
 		for _, rule := range o.Spec.Rules {
 			host := strings.Replace(cmp.Or(rule.Host, unknownHost), "*", "minato-migrate", 1)
 			path := ""
@@ -66,6 +68,7 @@ func (r requests) urls() (all []string) {
 			closedHosts[host] = closedHosts[host] || slices.Contains(closed, o.Namespace+"/"+o.Name)
 		}
 	}
+
 	paths[unknownHost+"/"] = "" // so that there is always a request
 	for _, path := range slices.Sorted(maps.Keys(paths)) {
 		if !closedHosts[paths[path]] && len(all) < 2*mostPaths {
@@ -82,11 +85,13 @@ func (r requests) ask(ctx context.Context, of server, urls []string) (map[string
 	if of.selector == nil {
 		return nil, errNoPod
 	}
+
 	pods, err := r.livePods(ctx, of.namespace, of.selector)
 	at := slices.IndexFunc(pods, podReady)
 	if at < 0 {
 		return nil, cmp.Or(err, errNoPod)
 	}
+
 	var mu sync.Mutex
 	answers := map[string]int{}
 	asking, ctx := errgroup.WithContext(ctx)
@@ -112,10 +117,12 @@ func (r requests) record(ctx context.Context, e *entry) error {
 	if r.ProbeHTTP == nil || e.Answers != nil {
 		return nil
 	}
+
 	answers, err := r.ask(ctx, r.from, r.urls())
 	if err == nil && slices.Max(slices.Collect(maps.Values(answers))) == 0 {
 		err = errors.New("no request is answered; with the PROXY protocol, add --skip-verify")
 	}
+
 	switch {
 	case err == nil:
 		e.Answers = answers
@@ -133,11 +140,13 @@ func (r requests) verify(ctx context.Context, e *entry, what string) error {
 	if r.ProbeHTTP == nil || e.Answers == nil {
 		return nil
 	}
+
 	urls := slices.Sorted(maps.Keys(e.Answers))
 	answers, err := r.ask(ctx, r.to, urls)
 	if err != nil {
 		return fmt.Errorf("verify %s: %w", what, err)
 	}
+
 	var worse []string
 	for _, url := range urls {
 		before, after := e.Answers[url], answers[url]

@@ -53,6 +53,7 @@ func (j journal) begin(ctx context.Context, part part, p plan) (*entry, error) {
 			Down:          e.Down, // the interrupted move may have left a node without sessions
 		}
 	}
+
 	e.Components = j.Components
 	e.Classes = j.Classes
 	if err := p.record(ctx, e); err != nil {
@@ -122,6 +123,7 @@ func (j journal) edit(ctx context.Context, change func(map[string]string)) error
 		if o.Data == nil {
 			o.Data = map[string]string{}
 		}
+
 		change(o.Data)
 		switch {
 		case exists && len(o.Data) == 0:

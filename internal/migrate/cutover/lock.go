@@ -34,6 +34,7 @@ func (l lock) take(ctx context.Context) (_ context.Context, unlock func(), err e
 	if err := l.acquire(ctx, holder); err != nil {
 		return nil, nil, err
 	}
+
 	locked, lose := context.WithCancelCause(ctx)
 	// The Lease is renewed after an interruption too, while the nodes in progress are finished.
 	renewing, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -42,6 +43,7 @@ func (l lock) take(ctx context.Context) (_ context.Context, unlock func(), err e
 		defer close(ended)
 		lose(l.renew(renewing, holder))
 	}()
+
 	return locked, func() {
 		stop()
 		<-ended
@@ -82,6 +84,7 @@ func (l lock) acquire(ctx context.Context, holder string) error {
 				return nil
 			}
 		}
+
 		if err != nil && !apierrors.IsAlreadyExists(err) && !apierrors.IsConflict(err) {
 			return fmt.Errorf("take the Lease %s/%s: %w", preflight.SystemNamespace, preflight.JournalName, err)
 		}
@@ -103,6 +106,7 @@ func (l lock) renew(ctx context.Context, holder string) error {
 			lease.Spec.RenewTime = &now
 			_, err = api.Update(attempt, lease, metav1.UpdateOptions{})
 		}
+
 		cancel()
 		switch {
 		case lost:

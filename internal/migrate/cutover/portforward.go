@@ -28,12 +28,15 @@ func NewPortForwardProber(cfg *rest.Config, client kubernetes.Interface) HTTPPro
 			return 0, fmt.Errorf("forward port %d of pod %s/%s: %w", port, pod.Namespace, pod.Name, err)
 		}
 		defer end()
+
 		asking, cancel := context.WithTimeout(ctx, answerTime)
 		defer cancel()
+
 		request, err := http.NewRequestWithContext(asking, http.MethodHead, url, nil)
 		if err != nil {
 			return 0, nil // no client can ask for this path
 		}
+
 		request.Header.Set("User-Agent", ownName)
 		answer, err := (&http.Transport{
 			DisableKeepAlives: true,
@@ -54,17 +57,20 @@ func forwardPort(ctx context.Context, cfg *rest.Config, client kubernetes.Interf
 	if err != nil {
 		return nil, nil, err
 	}
+
 	url := client.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).
 		SubResource("portforward").URL()
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url.String(), nil)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	tunnel, _, err := spdy.Negotiate(upgrader, &http.Client{Transport: transport}, request,
 		portforward.PortForwardProtocolV1Name)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var stream io.ReadWriter
 	for _, kind := range []string{corev1.StreamTypeError, corev1.StreamTypeData} { // the kubelet waits for both
 		header := http.Header{}
@@ -79,6 +85,7 @@ func forwardPort(ctx context.Context, cfg *rest.Config, client kubernetes.Interf
 			go io.Copy(io.Discard, stream) // an unread stream would hold up the other one
 		}
 	}
+
 	near, far := net.Pipe()
 	go io.Copy(stream, far)
 	go func() {

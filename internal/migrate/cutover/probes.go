@@ -39,6 +39,7 @@ func readyNodes(all []corev1.Node) (names []string) {
 		}
 		return 0
 	}
+
 	for _, n := range slices.SortedFunc(slices.Values(all), func(a, b corev1.Node) int {
 		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Name, b.Name))
 	}) {
@@ -59,6 +60,7 @@ func (v *probes) chooseNodes(earlier []string) (chosen []string, err error) {
 		return nil, fmt.Errorf("%q is not a Linux node that is Ready; these are: %s", v.FirstNode,
 			preflight.AbbreviateList(ready))
 	}
+
 	for _, name := range slices.Concat([]string{v.FirstNode}, earlier, ready) {
 		if len(chosen) < 2 && slices.Contains(ready, name) && !slices.Contains(chosen, name) {
 			chosen = append(chosen, name)
@@ -108,6 +110,7 @@ func (v *probes) baseline(ctx context.Context, nodes []string, repairs bool) (*v
 	if v.StartProbes == nil {
 		return nil, nil
 	}
+
 	var r verify.Report
 	p, err := v.prober(ctx, nodes)
 	if err == nil {
@@ -117,6 +120,7 @@ func (v *probes) baseline(ctx context.Context, nodes []string, repairs bool) (*v
 		v.say("%s failed before the change; probing again", plural.Count(len(r.WithVerdict(verify.Failed)), "probe"))
 		r, err = p.Probe(ctx)
 	}
+
 	passed := r.WithVerdict(verify.Passed)
 	failed := r.WithVerdict(verify.Failed)
 	switch {
@@ -128,6 +132,7 @@ func (v *probes) baseline(ctx context.Context, nodes []string, repairs bool) (*v
 			"`minato verify` lists them; fix the cause, or switch with --force", len(failed), len(failed)+len(passed),
 			failed[0])
 	}
+
 	switch {
 	case err != nil && v.Direction == Revert && ctx.Err() == nil:
 		v.say("warning: the revert is not verified: %v", err)
@@ -135,6 +140,7 @@ func (v *probes) baseline(ctx context.Context, nodes []string, repairs bool) (*v
 	case err != nil:
 		return nil, fmt.Errorf("probe the cluster before the change: %w", err)
 	}
+
 	v.say("before the change: %s passed, %d failed", plural.Count(len(passed), "probe"), len(failed))
 	return &r, nil
 }
@@ -166,19 +172,23 @@ func (v *probes) compare(ctx context.Context, e *entry, what string,
 	if v.StartProbes == nil || e.Before == nil {
 		return nil
 	}
+
 	p, err := v.prober(ctx, e.Nodes)
 	if err != nil && v.Direction == Revert && ctx.Err() == nil { // they did start before an interruption
 		v.say("warning: the revert is not verified: %v", err)
 		e.Before = nil
 		return nil
 	}
+
 	if err != nil {
 		return err
 	}
+
 	differences, err := run(p)
 	if err != nil {
 		return fmt.Errorf("verify %s: %w", what, err)
 	}
+
 	var worse []string
 	for _, d := range differences {
 		// NetworkPolicies and access lists depend on the client's address. On the way back, kube-proxy is right.

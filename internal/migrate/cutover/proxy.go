@@ -26,6 +26,7 @@ func (m *mover) planProxy() (plan, error) {
 		cleanup: "--cleanup-kube-proxy",
 		warmUp:  kubeProxyWarmUp,
 	}
+
 	agents := &proxy{daemons: daemons{m, nil, "minato.io/agent", "off"}, name: preflight.AgentName, cleanup: "--cleanup"}
 	for _, d := range c.Agents() {
 		if slices.Contains(c.AgentComponents(d), preflight.Proxy) {
@@ -35,10 +36,12 @@ func (m *mover) planProxy() (plan, error) {
 			}
 		}
 	}
+
 	old.other, agents.other = agents, old
 	if err := m.checkProxy(agents); err != nil {
 		return plan{}, err
 	}
+
 	p := plan{route: func(context.Context, []route) error { return nil }}
 	p.from, p.to = m.orient(
 		program{old.name, preflight.AnyRunning(old.sets) || (len(old.sets) == 0 && m.Direction == Revert),
@@ -48,6 +51,7 @@ func (m *mover) planProxy() (plan, error) {
 	if m.Direction == Revert {
 		leaving = agents
 	}
+
 	p.try = func(ctx context.Context, e *entry) error {
 		if err := errors.Join(m.cleaner.sweep(ctx), leaving.other.start(ctx)); err != nil {
 			return err
@@ -104,9 +108,11 @@ func (m *mover) checkProxy(agents *proxy) error {
 		}
 		return nil
 	}
+
 	if m.image() == "" {
 		return errors.New("minato is not installed, so its image for the cleanup is unknown; name it with --image")
 	}
+
 	if len(agents.keep) > 0 {
 		container := corev1.Container{Args: agents.sets[0].Spec.Template.Spec.Containers[0].Args}
 		if _, found := preflight.ContainerFlag(&container, "components"); found {
@@ -114,9 +120,11 @@ func (m *mover) checkProxy(agents *proxy) error {
 				"move it into their configuration file", preflight.JoinComponents(agents.keep, " and "))
 		}
 	}
+
 	if len(c.KubeProxies()) > 0 || c.HasBuiltInKubeProxy() {
 		return nil
 	}
+
 	missing := slices.DeleteFunc(readyNodes(c.Nodes), func(node string) bool {
 		return slices.ContainsFunc(c.StaticKubeProxies(), func(p *corev1.Pod) bool {
 			return p.Spec.NodeName == node && podReady(*p)
@@ -147,6 +155,7 @@ func (p *proxy) start(ctx context.Context) error {
 	if p.started {
 		return nil
 	}
+
 	p.say("proxy: running %s on all nodes", p.name)
 	p.stopped = nil
 	if err := p.editSets(ctx, resume); err != nil {
@@ -155,6 +164,7 @@ func (p *proxy) start(ctx context.Context) error {
 	if err := p.unlabelNodes(ctx); err != nil {
 		return err
 	}
+
 	nodes, err := p.nodes(ctx)
 	if err == nil {
 		err = inBatches(ctx, readyNodes(nodes), func(node string) error { return p.awaitPod(ctx, node) })
@@ -162,6 +172,7 @@ func (p *proxy) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	p.started = true
 	return wake.Sleep(ctx, p.warmUp)
 }
@@ -171,6 +182,7 @@ func (p *proxy) stop(ctx context.Context) error {
 	if err := errors.Join(p.stopOnAll(ctx), p.deleteWakeUps(ctx)); err != nil { // a killed run may have left them
 		return err
 	}
+
 	err := p.editSets(ctx, func(d *appsv1.DaemonSet) error {
 		if len(p.keep) == 0 {
 			d.Spec.Template.Spec.NodeName = preflight.StoppedNodeName
@@ -183,15 +195,18 @@ func (p *proxy) stop(ctx context.Context) error {
 	if err := errors.Join(p.unlabelNodes(ctx), p.stopOnAll(ctx)); err != nil { // again, for nodes that have just joined
 		return err
 	}
+
 	if len(p.keep) > 0 {
 		p.say("proxy: the agents stay for %s", preflight.JoinComponents(p.keep, " and "))
 	}
+
 	var down []string
 	for _, n := range p.cluster.Nodes {
 		if preflight.NeedsProxy(&n) && !p.stopped[n.Name] {
 			down = append(down, n.Name)
 		}
 	}
+
 	if len(down) > 0 {
 		p.say("warning: the rules of %s stay on nodes that are not Ready: %s; reboot them, or repeat this command later",
 			p.name, preflight.AbbreviateList(down))
@@ -212,26 +227,31 @@ func (p *proxy) stopOn(ctx context.Context, nodes []string) error {
 	if len(nodes) == 0 {
 		return nil
 	}
+
 	p.started = false
 	if err := p.editSets(ctx, p.fence); err != nil {
 		return err
 	}
+
 	err := inBatches(ctx, nodes, func(node string) error {
 		err := p.other.awaitServing(ctx, node)
 		if err != nil && (!errors.Is(err, errNoImage) || p.cluster.MinatoPods.HasRunningAgent(node)) {
 			return err
 		}
+
 		// Rules without their program go stale, so an interruption waits until they are gone.
 		ctx := context.WithoutCancel(ctx)
 		p.say("proxy: removing %s from %s", strings.Replace(p.name, preflight.AgentName, "minato's proxy", 1), node)
 		if err := p.evict(ctx, node); err != nil {
 			return err
 		}
+
 		if p.name == preflight.AgentName {
 			if err := p.wakeKubeProxy(ctx); err != nil {
 				return err
 			}
 		}
+
 		if err == nil {
 			err = p.cleaner.runOn(ctx, node, p.cleanup)
 		}
@@ -247,9 +267,11 @@ func (p *proxy) stopOn(ctx context.Context, nodes []string) error {
 	if err != nil {
 		return err
 	}
+
 	if p.stopped == nil {
 		p.stopped = map[string]bool{}
 	}
+
 	for _, node := range nodes {
 		p.stopped[node] = true
 	}

@@ -128,6 +128,7 @@ func (d dns) reroute(ctx context.Context, name string, change func(*corev1.Servi
 	if err != nil {
 		return err
 	}
+
 	after := before.DeepCopy()
 	change(after)
 	if !reflect.DeepEqual(before.Spec, after.Spec) {
@@ -143,6 +144,7 @@ func (d dns) reroute(ctx context.Context, name string, change func(*corev1.Servi
 			return err
 		}
 	}
+
 	return d.retry(ctx, "release the old endpoints of Service "+name, func() error {
 		all, err := endpointSlices(ctx, d.env, preflight.SystemNamespace, name)
 		if slices.ContainsFunc(all, ownSlice) {
@@ -192,9 +194,11 @@ func copyLeaving(ctx context.Context, env *env, s *corev1.Service, from []discov
 		if len(leaving) == 0 {
 			continue
 		}
+
 		for i := range leaving {
 			leaving[i].Conditions = terminating()
 		}
+
 		_, err := env.Client.DiscoveryV1().EndpointSlices(s.Namespace).Create(ctx, &discoveryv1.EndpointSlice{
 			ObjectMeta:  sliceOf(s, slice.Name+leavingSuffix, ownName),
 			AddressType: slice.AddressType,

@@ -31,6 +31,7 @@ func (h webhooks) editAdmission(ctx context.Context, behind func(*corev1.Service
 			return s.Namespace == to.Namespace && s.Name == to.Name && behind(&s)
 		})
 	}
+
 	api := h.Client.AdmissionregistrationV1().ValidatingWebhookConfigurations()
 	all, err := fetch(ctx, h.env, "list the admission webhooks",
 		func() (*admissionv1.ValidatingWebhookConfigurationList, error) {
@@ -39,10 +40,12 @@ func (h webhooks) editAdmission(ctx context.Context, behind func(*corev1.Service
 	if err != nil {
 		return err
 	}
+
 	for _, o := range all.Items {
 		if !slices.ContainsFunc(o.Webhooks, answered) {
 			continue
 		}
+
 		if err := amend(ctx, h.env, api, o.Name, func(o *admissionv1.ValidatingWebhookConfiguration) {
 			changed := strings.Fields(o.Annotations[beforeAnnotation])
 			for i, w := range o.Webhooks {

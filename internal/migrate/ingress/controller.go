@@ -43,15 +43,18 @@ func (s *successor) check(name string) ControllerCheck {
 	if settings.ConfigMap != (model.ObjectName{}) {
 		c.ConfigMap = settings.ConfigMap.String()
 	}
+
 	if s.unread != "" {
 		c.differf("its ConfigMap may change or protect all Ingresses, but it was not read: %s", s.unread)
 	} else if s.config.ConfigMap == "" {
 		c.hintf("class %q has no known ConfigMap of ingress-nginx; if its controller has one, name it with "+
 			"--take-over-configmap", s.mainClass())
 	}
+
 	for _, part := range s.unknown {
 		c.differf("the values and the results do not consider %s", part)
 	}
+
 	for _, problem := range settings.Findings {
 		switch {
 		case problem.Code == model.AddressShared: // as they do today
@@ -61,15 +64,18 @@ func (s *successor) check(name string) ControllerCheck {
 			c.differf("%s", problem)
 		}
 	}
+
 	if len(settings.IgnoredKeys) > 0 {
 		c.hintf("these keys only tune nginx, or are unknown to it, and have no effect: %s",
 			strings.Join(settings.IgnoredKeys, ", "))
 	}
+
 	for _, f := range s.Flags {
 		if strings.Contains(f.Value, "$(") && slices.Contains(s.config.Flags, "--"+f.Name+"="+f.Value) {
 			c.differf("flag --%s=%s has a variable whose value is unknown; correct it in the values", f.Name, f.Value)
 		}
 	}
+
 	s.checkServices(&c)
 	s.checkNodes(&c)
 	c.ObjectsToKeep = s.toKeep()
@@ -86,6 +92,7 @@ func (s *successor) checkServices(c *ControllerCheck) {
 			c.hintf("the values lack these annotations of Service %s, which keeps its address and its names: %s", old.Name,
 				strings.Join(old.ExclusiveAnnotations, ", "))
 		}
+
 		crossed := func(p installation.Port) bool {
 			return !p.UDP && ((p.Number == 80 && p.Target != s.HTTPPort) || (p.Number == 443 && p.Target != s.HTTPSPort))
 		}
@@ -96,6 +103,7 @@ func (s *successor) checkServices(c *ControllerCheck) {
 			c.hintf("only Service %s has these ports, and the Service that the values create does not: %s", old.Name, odd)
 		}
 	}
+
 	for _, stream := range s.settings().Streams {
 		if !s.exposes(stream) {
 			c.hintf("the values lack port %d/%s for Service %s, because no Service or host port of ingress-nginx has it",
@@ -127,6 +135,7 @@ func (s *successor) checkNodes(c *ControllerCheck) {
 		c.hintf(`minato's pods can start only on nodes where ingress-nginx has released the host ports; see "Host ports" ` +
 			"in docs/migrate/ingress-nginx.md")
 	}
+
 	ports := s.HostPorts
 	if s.HostNetwork {
 		ports = []installation.Port{{Number: s.HTTPPort, Target: s.HTTPPort}, {Number: s.HTTPSPort, Target: s.HTTPSPort}}
@@ -150,17 +159,21 @@ func (s *successor) toKeep() (all []string) {
 			all = append(all, text)
 		}
 	}
+
 	protects := ""
 	if len(c.AccessControlKeys) > 0 {
 		protects = ", whose keys protect Ingresses: " + strings.Join(c.AccessControlKeys, ", ")
 	}
+
 	keep("ConfigMap", c.ConfigMap, protects)
 	for _, name := range c.ReferencedConfigMaps {
 		keep("ConfigMap", name, "")
 	}
+
 	for _, class := range s.IngressClasses {
 		all = append(all, "IngressClass "+class)
 	}
+
 	keep("Secret", c.Flags.DefaultCertificate, ", the default certificate")
 	keep("Service", c.Flags.DefaultBackend, " with its pods, the default backend")
 	for _, old := range s.Services {

@@ -36,14 +36,17 @@ func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v Verdict
 	if err != nil {
 		return v, err
 	}
+
 	at := slices.IndexFunc(cluster.Controllers, func(c *installation.Controller) bool { return c.Name == move.From })
 	if at < 0 {
 		return v, fmt.Errorf("%s no longer runs ingress-nginx", move.From)
 	}
+
 	preview, err := cluster.Preview(ctx, move.Class, move.Policy)
 	if err != nil {
 		return v, err
 	}
+
 	s := successor{Controller: cluster.Controllers[at], snapshot: preview.Snapshot, plan: route.New(preview.Snapshot)}
 	for _, i := range cluster.Ingresses {
 		switch today := s.Ingresses[i.Name] != nil; {
@@ -55,16 +58,19 @@ func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v Verdict
 			v.Gained = append(v.Gained, i.Name.String())
 		}
 	}
+
 	// Without these, a whole class could be closed or lost unnoticed.
 	var needed []model.ObjectName
 	for _, class := range move.Policy.TakenOverClasses() {
 		name, _ := move.Policy.ClassConfigMap(class)
 		needed = append(needed, name)
 	}
+
 	if preview.ConfigMapSearchError != "" || cluster.HasUnread("ingressclasses") ||
 		cluster.HasUnread("ConfigMap", needed...) {
 		return v, errors.New(cmp.Or(preview.ConfigMapSearchError, strings.Join(cluster.UnreadObjects(), "; ")))
 	}
+
 	v.NotRead = cluster.UnreadObjects()
 	return v, nil
 }

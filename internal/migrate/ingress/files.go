@@ -17,6 +17,7 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 	if err != nil {
 		return Migration{}, err
 	}
+
 	var all Migration
 	ingresses := []IngressCheck{}
 	notRead := []string(nil)
@@ -25,6 +26,7 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 		if err != nil {
 			return Migration{}, err
 		}
+
 		if i == 0 || len(all.Ingresses)+len(all.Controllers) == 0 {
 			all = m
 		} else if len(m.Ingresses)+len(m.Controllers) > 0 && !reflect.DeepEqual(m.Values, all.Values) {
@@ -32,6 +34,7 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 			all.Notes = append(all.Notes,
 				set.Root+": it needs different values from those below; check it separately to get them")
 		}
+
 		for _, c := range m.Ingresses {
 			if !slices.ContainsFunc(ingresses, func(e IngressCheck) bool { e.Root = ""; return reflect.DeepEqual(e, c) }) {
 				if len(sets) > 1 {
@@ -40,12 +43,14 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 				ingresses = append(ingresses, c)
 			}
 		}
+
 		for _, text := range m.NotRead {
 			if !slices.Contains(notRead, text) {
 				notRead = append(notRead, text)
 			}
 		}
 	}
+
 	all.Ingresses, all.NotRead, all.Errors = ingresses, notRead, manifest.Errors(sets)
 	if len(ingresses)+len(all.Controllers)+len(all.Errors) == 0 && slices.ContainsFunc(sets,
 		(*manifest.Set).IsIncomplete) {

@@ -94,6 +94,7 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 			out.Controllers = append(out.Controllers, s.check(out.Values.add(s)))
 		}
 	}
+
 	out.UpFlags, out.Notes, out.UpSteps = upFlags(all)
 	others := map[string]bool{}
 	for _, i := range m.Ingresses {
@@ -104,10 +105,12 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 			others[cmp.Or(i.SpecClassName, i.Class)] = true
 		}
 	}
+
 	for _, class := range slices.Sorted(maps.Keys(others)) {
 		out.Notes = append(out.Notes, fmt.Sprintf("the Ingresses of class %q are not listed, and stay with %s",
 			class, m.ClassController(class)))
 	}
+
 	out.NotRead = m.UnreadObjects()
 	return out, nil
 }
@@ -133,6 +136,7 @@ func (m migrator) checkIngress(i *model.Ingress, all []*successor) IngressCheck 
 			m.addFindings(&c, i, s)
 		}
 	}
+
 	class := cmp.Or(i.SpecClassName, i.Class)
 	switch controller := m.ClassController(class); {
 	case c.Result != "":
@@ -161,6 +165,7 @@ func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, s *successor) {
 	if f, has := s.shared[i.Name]; has {
 		c.add(Differs, f.Text)
 	}
+
 	for _, f := range s.plan.Findings(i.Name) {
 		switch {
 		case c.Result != Closed && f.Code == model.BackendMissing && m.files != nil &&

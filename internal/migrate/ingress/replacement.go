@@ -33,6 +33,7 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 			ShareHosts: m.chosen.ShareHosts || sharesHosts(c),
 		},
 	}
+
 	try := func() error {
 		policy, err := s.config.policy()
 		if err != nil {
@@ -43,6 +44,7 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 		s.unread = cmp.Or(s.unread, preview.ConfigMapSearchError)
 		return err
 	}
+
 	name, named := m.chosen.ClassConfigMap(s.mainClass())
 	switch {
 	case named:
@@ -56,12 +58,14 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 		}
 		name = cmp.Or(s.snapshot.TakenOverConfig(s.mainClass()), &model.ProxyConfig{}).ConfigMap
 	}
+
 	if c.Workload == "" {
 		m.AssumeService(c, name)
 	}
 	if named || (c.Workload != "" && s.unread == "") {
 		s.config.ConfigMap = "none"
 	}
+
 	var data map[string]string
 	if name != (model.ObjectName{}) {
 		found, err := m.ConfigMap(ctx, name)
@@ -74,6 +78,7 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 			s.config.ConfigMap = name.String()
 		}
 	}
+
 	if _, has := data[bodySize]; !has {
 		s.config.Defaults = []string{bodySize + "=1m"}
 	}
@@ -83,11 +88,13 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 	if err := try(); err != nil {
 		return nil, err
 	}
+
 	s.plan = route.New(s.snapshot)
 	s.shared = s.sharedBackends()
 	if c.Workload == "" && m.WorkloadsUnreadable {
 		s.unknown = append(s.unknown, "the flags and Services of its controller, because the pods were not read")
 	}
+
 	for _, name := range cmp.Or(s.snapshot.TakenOverConfig(s.mainClass()), &model.ProxyConfig{}).ReferencedConfigMaps {
 		if found, err := m.ConfigMap(ctx, name); err != nil {
 			return nil, err

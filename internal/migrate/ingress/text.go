@@ -38,12 +38,14 @@ func (m Migration) WriteText(w io.Writer) error {
 		}
 		counts = slices.Insert(counts, 0, fmt.Sprintf("%s: %d", result, n))
 	}
+
 	fmt.Fprintf(&b, "\n%s\n", strings.Join(counts, ", "))
 	writeLines(&b, "note: ", m.Notes)
 	writeLines(&b, "not read: ", plural.CollapseSimilar(m.NotRead))
 	for _, c := range m.Controllers {
 		c.writeText(&b)
 	}
+
 	if len(m.Controllers) > 0 {
 		b.WriteString("\nThe results assume these values for minato's chart; --values prints only the values:\n\n")
 		if err := m.WriteValues(&b); err != nil {
@@ -57,6 +59,7 @@ func (m Migration) WriteText(w io.Writer) error {
 		}
 		b.WriteString("\n")
 	}
+
 	_, err := io.WriteString(w, b.String())
 	return err
 }

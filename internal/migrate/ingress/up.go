@@ -20,17 +20,20 @@ func upFlags(all []*successor) (flags, notes, steps []string) {
 	if shared == "" && len(all) > 0 {
 		flags = append(flags, "--take-over-class="+source.DefaultIngressClass) // so all others get their own addresses
 	}
+
 	for _, s := range all {
 		if len(s.snapshot.TakenOverConfigs) > 1 {
 			notes = append(notes, "with `minato up`, each of the classes "+strings.Join(s.Classes, ", ")+
 				" has an address of its own")
 		}
+
 		for _, c := range s.snapshot.TakenOverConfigs {
 			if slices.Contains(classes, c.Class) {
 				notes = append(notes, fmt.Sprintf("several controllers serve class %q; the flags for `minato up` are those of "+
 					"the first one", c.Class))
 				continue
 			}
+
 			classes = append(classes, c.Class)
 			shares = shares || s.config.ShareHosts
 			steps = append(steps, s.upSteps(c, c.Class == shared)...)
@@ -40,14 +43,17 @@ func upFlags(all []*successor) (flags, notes, steps []string) {
 			if s.config.ConfigMap != "" {
 				flags = append(flags, "--take-over-configmap="+c.Class+"="+s.config.ConfigMap)
 			}
+
 			for _, flag := range s.config.Flags {
 				flags = append(flags, "--take-over-flag="+c.Class+":"+flag)
 			}
+
 			for _, key := range s.config.Defaults {
 				flags = append(flags, "--take-over-default="+c.Class+":"+key)
 			}
 		}
 	}
+
 	if shares {
 		flags = append(flags, "--share-hosts")
 	}
@@ -78,6 +84,7 @@ func (s *successor) upSteps(c *model.ProxyConfig, shared bool) []string {
 	if shared {
 		name = model.IngressService
 	}
+
 	steps := []string{fmt.Sprintf("# class %s gets Service %s", c.Class, name)}
 	for _, stream := range c.Streams {
 		if !s.exposes(stream) {
@@ -85,6 +92,7 @@ func (s *successor) upSteps(c *model.ProxyConfig, shared bool) []string {
 				"from its ConfigMap", stream.Port, stream.Protocol))
 		}
 	}
+
 	if ranges := s.sourceRanges(); len(ranges) > 0 {
 		list, _ := json.Marshal(ranges) // texts can always be encoded
 		steps = append(steps, "echo "+shellWord(fmt.Sprintf(protectedService, name.Namespace, name.Name, list))+

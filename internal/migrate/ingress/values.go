@@ -85,6 +85,7 @@ func (v *Values) add(s *successor) (key string) {
 	for n := 2; v.Ingress.Classes[key].Config.Class != ""; n++ {
 		key = fmt.Sprint(name, "-", n)
 	}
+
 	c := ClassValues{
 		Replicas:     s.Replicas,
 		HostPorts:    s.usesHostPorts(),
@@ -92,6 +93,7 @@ func (v *Values) add(s *successor) (key string) {
 		Tolerations:  s.Tolerations,
 		Config:       s.config,
 	}
+
 	for _, stream := range s.settings().Streams {
 		switch {
 		case !s.exposes(stream):
@@ -101,15 +103,18 @@ func (v *Values) add(s *successor) (key string) {
 			c.TCPPorts = append(c.TCPPorts, stream.Port)
 		}
 	}
+
 	if len(s.Services) > 0 {
 		old := s.Services[0]
 		c.Service = ServiceValues{old.Type, old.Annotations, old.Class, old.TrafficPolicy, old.SourceRanges}
 	} else if s.Workload != "" {
 		c.Service.Type = "ClusterIP"
 	}
+
 	if v.Ingress.Classes == nil {
 		v.Ingress.Classes = map[string]ClassValues{}
 	}
+
 	v.Ingress.Classes[key] = c
 	return key
 }

@@ -63,11 +63,13 @@ func SetDisabled(text, addon string, disabled bool) (string, error) {
 	if err != nil || !before.CanDisable() || before.IsDisabled(addon) == disabled {
 		return text, err
 	}
+
 	body, marked := strings.CutPrefix(text, "\ufeff") // the parser does not count it as a column
 	var document yaml.Node
 	if err := yaml.Unmarshal([]byte(body), &document); err != nil {
 		return text, fmt.Errorf("read kubeadm's %s: %w", ConfigMapKey, err)
 	}
+
 	edited := edit(body, document.Content[0], addon, strconv.FormatBool(disabled))
 	if marked {
 		edited = "\ufeff" + edited
@@ -93,6 +95,7 @@ func edit(text string, root *yaml.Node, section, value string) string {
 	case settings.Kind != yaml.MappingNode:
 		return replace(text, settings, settings.Value, "{"+entry+"}")
 	}
+
 	if _, old := lookUp(settings, "disabled"); old != nil {
 		return replace(text, old, old.Value, value)
 	}

@@ -27,6 +27,7 @@ func tryAgentPod(ctx context.Context, client kubernetes.Interface) error {
 		if err != nil {
 			return err
 		}
+
 		pod := &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: "minato-dry-run"},
 			Spec: corev1.PodSpec{
@@ -34,6 +35,7 @@ func tryAgentPod(ctx context.Context, client kubernetes.Interface) error {
 				Containers:  []corev1.Container{{Name: "agent", Image: "localhost/" + AgentName}},
 			},
 		}
+
 		_, err = client.CoreV1().Pods(name).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		return err
 	}
@@ -49,6 +51,7 @@ func checkAdmission(c *checker) {
 	if c.AdmissionErr == nil || len(components) == 0 {
 		return
 	}
+
 	// The status of this refusal differs from that of RBAC only in its text.
 	_, violation, refused := strings.Cut(c.AdmissionErr.Error(), "violates PodSecurity ")
 	level, _, _ := strings.Cut(violation, ": ")

@@ -84,11 +84,13 @@ func checkCiliumPools(c *checker, d *appsv1.DaemonSet) {
 			"and Gateways fail while a node without an Ingress pod has their address",
 			"set ingress.kind=DaemonSet in the chart's values, with tolerations for all announcing nodes")
 	}
+
 	if !c.ciliumServesFront() {
 		c.add(Differs, Ingress, "cilium-pools", "no enabled pool of Cilium has a serviceSelector that matches Service "+
 			ingressName+", so it gets no address", "set ingress.service.labels in the chart's values to the labels that a "+
 			"pool selects. A Gateway takes them in spec.infrastructure.labels")
 	}
+
 	switch {
 	case c.balancerSetting("load-balancer-class") != "":
 	case c.AgentsServeLoadBalancers() && c.hasPools():
@@ -110,6 +112,7 @@ func (c *Cluster) ciliumServesFront() bool {
 		!strings.HasPrefix(ptr.Deref(front.Spec.LoadBalancerClass, ciliumClasses), ciliumClasses) {
 		return true
 	}
+
 	set := labels.Merge(front.Labels,
 		labels.Set{"io.kubernetes.service.namespace": front.Namespace, "io.kubernetes.service.name": front.Name})
 	return slices.ContainsFunc(c.CustomObjects[ciliumPools], func(o unstructured.Unstructured) bool {

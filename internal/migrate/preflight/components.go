@@ -41,6 +41,7 @@ func overviewOf(c *Cluster) report.Overview {
 		AdvertisedByCNI: podNetworkRoutes(c),
 		Warnings:        append(withoutPool(c), c.undoneSteps()...),
 	}
+
 	for _, judge := range []func(*Cluster, *report.ClusterComponent){judgeProxy, judgeDNS, judgeBalancer, judgeIngress} {
 		j := report.ClusterComponent{ServedBy: []string{}}
 		judge(c, &j)
@@ -49,6 +50,7 @@ func overviewOf(c *Cluster) report.Overview {
 		}
 		o.Components = append(o.Components, j)
 	}
+
 	for _, r := range refusedPods(c) {
 		o.Faults = append(o.Faults, r.Fault)
 	}
@@ -61,15 +63,18 @@ func checkJobs(c *checker) {
 		plan := announce.New(s)
 		o.AddAddressOutages(report.PlannedAddresses(plan), report.CountAllocation(s, plan))
 	}
+
 	c.report.Components = o.Components
 	for _, j := range o.Components {
 		for _, f := range j.Outages {
 			c.block(bySteps, Component(j.Name), TopicUnserved, f.Text, f.Advice)
 		}
 	}
+
 	for _, r := range refusedPods(c.Cluster) {
 		c.add(Blocks, r.component, TopicPods, r.Text, r.Advice)
 	}
+
 	for _, f := range o.Hints {
 		c.add(Differs, AllComponents, "values", f.Text, f.Advice)
 	}
@@ -86,24 +91,29 @@ func judgeProxy(c *Cluster, j *report.ClusterComponent) {
 	for _, o := range otherProxies(c) {
 		j.AddProvider(o.name)
 	}
+
 	if c.HasBuiltInKubeProxy() {
 		j.AddProvider("kube-proxy")
 	}
+
 	everywhere := len(j.ServedBy) > 0
 	kubeProxy, agent := map[string]bool{}, map[string]bool{} // by node
 	for _, p := range where(c.SystemPods, kube.IsPodReady) {
 		kubeProxy[p.Spec.NodeName] = kubeProxy[p.Spec.NodeName] || containerOf(&p.Spec, "kube-proxy") != nil
 	}
+
 	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool { return !c.AgentsServeProxy(d) })
 	for _, p := range c.MinatoPods.podsOf(AgentName) {
 		agent[p.Spec.NodeName] = agent[p.Spec.NodeName] || (len(agents) > 0 && kube.IsPodReady(p))
 	}
+
 	sets := c.KubeProxies()
 	var bare []string
 	for _, n := range where(c.Nodes, func(n *corev1.Node) bool { return NeedsProxy(n) && IsNodeReady(n) }) {
 		covers := func(d *appsv1.DaemonSet) bool { // its pods may be in another namespace
 			return !IsStopped(d) && SchedulesOnNode(d, n) && d.Status.NumberReady >= max(1, d.Status.DesiredNumberScheduled)
 		}
+
 		old, own := kubeProxy[n.Name] || slices.ContainsFunc(sets, covers), agent[n.Name] || slices.ContainsFunc(agents,
 			covers)
 		if old {
@@ -116,6 +126,7 @@ func judgeProxy(c *Cluster, j *report.ClusterComponent) {
 			bare = append(bare, n.Name)
 		}
 	}
+
 	slices.Sort(j.ServedBy)
 	if len(bare) > 0 && !everywhere && len(sets)+len(agents)+len(c.StaticKubeProxies()) > 0 {
 		j.AddOutage("neither kube-proxy nor an agent is ready on "+AbbreviateList(bare)+
@@ -139,6 +150,7 @@ func judgeDNS(c *Cluster, j *report.ClusterComponent) {
 		j.AddOutage("the kubelets send queries to "+addr+", but no Service has this address",
 			"create Service "+nameOf(services[0])+" again with this clusterIP, or correct the ConfigMap "+kubeletConfig)
 	}
+
 	for _, s := range services {
 		served := c.DNSSlices == nil // then nothing is known
 		for _, slice := range c.DNSSlices {
@@ -150,6 +162,7 @@ func judgeDNS(c *Cluster, j *report.ClusterComponent) {
 				}
 			}
 		}
+
 		if !served && (c.Distribution() != GKE || c.MinatoServesDNS()) { // Cloud DNS needs no pods
 			j.AddOutage("Service "+nameOf(s)+" has no ready endpoint, so DNS is down; it selects {"+
 				labels.Set(s.Spec.Selector).String()+"}", dnsAdvice(c, s))
@@ -166,6 +179,7 @@ func strayClusterDNS(c *Cluster) string {
 	if !addr.IsValid() || len(c.running("node-cache")) > 0 {
 		return ""
 	}
+
 	near := netip.PrefixFrom(addr, addr.BitLen()-8) // kubeadm takes the tenth address, and the API has the first
 	for _, s := range c.Services {
 		for _, text := range append([]string{s.Spec.ClusterIP}, s.Spec.ClusterIPs...) {
@@ -176,6 +190,7 @@ func strayClusterDNS(c *Cluster) string {
 			inRange = inRange || near.Contains(own)
 		}
 	}
+
 	if !inRange {
 		return ""
 	}
@@ -224,6 +239,7 @@ func judgeBalancer(c *Cluster, j *report.ClusterComponent) {
 		j.AddOutage("neither a speaker of MetalLB nor an agent announces the addresses of the pools",
 			"`kubectl describe daemonset` says why. The agents leave the addresses alone while MetalLB has pods")
 	}
+
 	if all := c.own(controllerName); j.Needed && !yields && len(all) > 0 && !slices.ContainsFunc(all, hasReadyPod) {
 		j.AddOutage("no pod of "+controllerName+" is ready, so new Services get no address",
 			"`kubectl describe deployment` says why")
@@ -243,19 +259,23 @@ func withoutPool(c *Cluster) []report.Fault {
 	if c.hasPools() || !c.AgentsServeLoadBalancers() || c.MayUseCloudLB() || !c.knowsAll() {
 		return nil
 	}
+
 	var waiting []string
 	for _, s := range balanced(c) {
 		if len(s.Status.LoadBalancer.Ingress) == 0 {
 			waiting = append(waiting, nameOf(s))
 		}
 	}
+
 	if len(waiting) == 0 {
 		return nil
 	}
+
 	advice := "create an IPAddressPool in namespace " + c.PoolNamespace() + "; see docs/guides/loadbalancer.md"
 	if runsServiceLB(c) {
 		advice = "use their NodePorts, or replace ServiceLB with a pool; see docs/migrate/k3s.md"
 	}
+
 	return []report.Fault{{
 		Text:   "there is no address pool, so these load balancers have no address: " + AbbreviateList(waiting),
 		Advice: advice,

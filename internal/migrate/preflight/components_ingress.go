@@ -31,6 +31,7 @@ func judgeIngress(c *Cluster, j *report.ClusterComponent) {
 				"`kubectl describe` of its pods says why; minato serves the classes in ingress.classes of the chart's values")
 		}
 	}
+
 	for _, d := range c.ingressDeployments() {
 		if hasReadyPod(d) {
 			judgePods(c, j, d, used)
@@ -54,6 +55,7 @@ func judgePods(c *Cluster, j *report.ClusterComponent, d *appsv1.Deployment, use
 	default:
 		j.AddOutage("Service "+name+" does not select the pods of class "+own, advice)
 	}
+
 	if slices.ContainsFunc(c.Ingresses, func(o networkingv1.Ingress) bool { return ingress.ClassName(&o) == own }) &&
 		!slices.ContainsFunc(c.IngressClasses, func(o networkingv1.IngressClass) bool { return o.Name == own }) &&
 		!slices.Contains(takenOver, own) {
@@ -66,6 +68,7 @@ func usedClasses(c *Cluster) []string {
 	byDefault := first(c.IngressClasses, func(o *networkingv1.IngressClass) bool {
 		return o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"
 	})
+
 	used := map[string]bool{}
 	for i := range c.Ingresses {
 		if class := ingress.ClassName(&c.Ingresses[i]); class == "" && byDefault != nil {
@@ -74,6 +77,7 @@ func usedClasses(c *Cluster) []string {
 			used[class] = true
 		}
 	}
+
 	for _, s := range c.Services {
 		if s.Labels["app.kubernetes.io/managed-by"] == model.GatewayManager {
 			used[s.Labels["gateway.networking.k8s.io/gateway-class-name"]] = true
@@ -92,12 +96,15 @@ func readyClasses(c *Cluster) map[string][]string {
 		}
 		all[class] = programs
 	}
+
 	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
 		return !slices.Contains(c.AgentComponents(d), Ingress)
 	})
+
 	agentsReady := slices.ContainsFunc(agents, func(d *appsv1.DaemonSet) bool {
 		return !IsStopped(d) && d.Status.NumberReady > 0
 	})
+
 	controllers := c.controllers()
 	for _, o := range c.IngressClasses {
 		if o.Spec.Controller == ingress.ControllerName {
@@ -109,15 +116,18 @@ func readyClasses(c *Cluster) map[string][]string {
 			}
 		}
 	}
+
 	for _, d := range agents {
 		for _, class := range c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec).TakenOverClasses() {
 			add(class, AgentName, agentsReady)
 		}
 	}
+
 	pending := map[string]bool{} // the pods get no clients yet
 	for _, t := range c.TakeOvers() {
 		pending[t.Class] = t.pending() && !t.SwitchStarted()
 	}
+
 	for _, d := range c.ingressDeployments() {
 		own := d.Spec.Template.Labels[classLabel]
 		for _, class := range append(c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec).TakenOverClasses(), own) {

@@ -37,17 +37,20 @@ func checkCorefile(c *checker) {
 	if config.Corefile == "" && len(config.Custom) == 0 {
 		return
 	}
+
 	level := Blocks
 	advice := "remove it, with its block if it has one, or switch with --force if you can do without it"
 	if c.MinatoServesDNS() && !slices.ContainsFunc(c.CoreDNS(), getsQueries) {
 		level = Differs
 		advice = "if you need it, roll back with `minato migrate cluster --revert dns`"
 	}
+
 	parsed, err := c.parseCorefile(c.dnsWatchesPods())
 	if err != nil {
 		c.add(level, DNS, "corefile", "minato cannot use the Corefile: "+err.Error(), "correct it in its ConfigMap")
 		return
 	}
+
 	withPods, _ := c.parseCorefile(true)
 	for _, p := range parsed.Warnings {
 		f := Item{Level: Differs, Component: DNS, Topic: "corefile", Code: p.Code, Text: p.Text, Advice: p.Advice}
@@ -60,6 +63,7 @@ func checkCorefile(c *checker) {
 		}
 		c.report.Findings = append(c.report.Findings, f)
 	}
+
 	for _, p := range parsed.Notes {
 		c.add(Differs, DNS, "corefile", p.Text, "")
 	}
@@ -109,10 +113,12 @@ func mayHaveFile(pod *corev1.PodSpec, file string) bool {
 	if !path.IsAbs(file) {
 		file = path.Join("/", container.WorkingDir, file)
 	}
+
 	file = path.Clean(file)
 	if file == corefile.DefaultHostsFile && (pod.HostNetwork || len(pod.HostAliases) > 0) {
 		return true
 	}
+
 	return slices.ContainsFunc(container.VolumeMounts, func(m corev1.VolumeMount) bool {
 		below, mounted := strings.CutPrefix(file+"/", strings.TrimSuffix(path.Clean(m.MountPath), "/")+"/")
 		if !mounted {

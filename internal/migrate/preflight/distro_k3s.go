@@ -170,6 +170,7 @@ func addK3sSteps(c *Cluster, g *guide) {
 	set := func(file, line string) []string {
 		return []string{"sudo mkdir -p " + dropIns, "echo '" + line + "' | sudo tee " + dropIns + "/" + file, restart}
 	}
+
 	var agents []Step
 	if len(k3sServers(c)) < len(c.Nodes) {
 		agents = []Step{{
@@ -179,6 +180,7 @@ func addK3sSteps(c *Cluster, g *guide) {
 				"whether to run kube-proxy. Pods keep running. Some installers name the unit k3s-node or k3s.",
 		}}
 	}
+
 	if g.switches(Proxy) && k3sRunsProxy(c) {
 		g.beforeSwitch = []Step{{
 			NodeRole: OnServers,
@@ -186,9 +188,11 @@ func addK3sSteps(c *Cluster, g *guide) {
 			Text:     "Turn off kube-proxy. Pods and Services keep working, but that server's API is down while it restarts.",
 		}}
 	}
+
 	if g.switches(Proxy) { // the API does not show whether they have restarted
 		g.beforeSwitch = append(g.beforeSwitch, agents...)
 	}
+
 	if hasBundledTraefik(c) {
 		g.optional = append(g.optional,
 			Step{
@@ -199,6 +203,7 @@ func addK3sSteps(c *Cluster, g *guide) {
 			step("Then uninstall Traefik, but not its CRDs. Ingresses and routes that it still serves stop working.",
 				"kubectl -n kube-system delete helmchart traefik"))
 	}
+
 	if runsServiceLB(c) && g.balances {
 		g.optional = append(g.optional, Step{
 			NodeRole: OnServers,
@@ -209,6 +214,7 @@ func addK3sSteps(c *Cluster, g *guide) {
 			step("Delete its DaemonSets, which stay if k3s runs without its cloud controller.",
 				"kubectl delete daemonsets -A -l svccontroller.k3s.cattle.io/svcname"))
 	}
+
 	if g.balances && !c.MayUseCloudLB() && (runsServiceLB(c) || len(finalized(c)) > 0) {
 		g.optional = append(g.optional, releaseSteps(c)...)
 	}
@@ -216,6 +222,7 @@ func addK3sSteps(c *Cluster, g *guide) {
 		g.beforeRevert = []Step{step("Enable CoreDNS: remove coredns from `disable` in the configuration of each server, " +
 			"restart k3s there, and wait for Deployment kube-system/coredns.")}
 	}
+
 	if g.serves(Proxy) {
 		g.beforeRevert = append([]Step{{
 			NodeRole: OnServers,
@@ -224,6 +231,7 @@ func addK3sSteps(c *Cluster, g *guide) {
 		}},
 			agents...)
 	}
+
 	// This comes last, because ServiceLB and minato's pools replace each other's addresses.
 	if k3sEnables(c, "traefik") || g.balances {
 		g.afterRemoval = []Step{{
@@ -251,6 +259,7 @@ grep ` + source.CloudFinalizer + ` | while read -r namespace name rest; do`
 		return []Step{step("Remove the finalizers of ServiceLB. The Services keep the addresses that MetalLB gives them.",
 			each, finalizer, "done")}
 	}
+
 	return []Step{
 		step("Install the CRDs of address pools, and create a pool as in docs/guides/loadbalancer.md.",
 			"kubectl get crd "+metalLBPools+" || kubectl apply -f deploy/crds.yaml"),

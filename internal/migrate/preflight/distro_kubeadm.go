@@ -56,11 +56,13 @@ func checkKubeadm(c *checker) {
 	if !found {
 		return
 	}
+
 	config, err := kubeadm.Parse(text)
 	for _, component := range []Component{Proxy, DNS} {
 		if err == nil {
 			_, err = kubeadm.SetDisabled(text, string(component), true)
 		}
+
 		switch {
 		case err != nil:
 			c.add(Blocks, component, "kubeadm", err.Error(), "")

@@ -109,6 +109,7 @@ func setOnTalos(c *Cluster, job Component, on bool) string {
 	if job == Proxy {
 		kind, field = "KubeProxyConfig", "proxy"
 	}
+
 	patches := []string{fmt.Sprintf("{apiVersion: v1alpha1, kind: %s, enabled: %t}", kind, on),
 		fmt.Sprintf("{cluster: {%s: {disabled: %t}}}", field, !on)}
 	if sets := c.ofAdministrators(c.KubeProxies()); job == Proxy && len(sets) > 0 && mayHaveDocuments(c) {
@@ -146,17 +147,20 @@ func undoneOnTalos(c *Cluster) (all []report.Fault) {
 			Advice: "disable CoreDNS on all control planes as `minato migrate cluster` shows, then run `" + keepTalosDNS + "`",
 		})
 	}
+
 	var counted []Component
 	if slices.ContainsFunc(c.KubeProxies(), func(d *appsv1.DaemonSet) bool {
 		return IsStopped(d) && d.Labels[AppLabel] == "kube-proxy"
 	}) {
 		counted = append(counted, Proxy)
 	}
+
 	if c.MinatoServesDNS() && slices.ContainsFunc(c.CoreDNS(), func(d *appsv1.Deployment) bool {
 		return d.Labels[AppLabel] == model.DNSLabelValue
 	}) {
 		counted = append(counted, DNS)
 	}
+
 	if len(counted) > 0 {
 		all = append(all, report.Fault{
 			Text: "`talosctl health` fails, because it counts the pods of a workload that " +
@@ -172,6 +176,7 @@ func addTalosSteps(c *Cluster, g *guide) {
 	if mayHaveDocuments(c) {
 		forms = " Talos 1.14 has two forms of such settings; if it refuses one patch, the one after || applies."
 	}
+
 	var off, on, waits []string
 	add := func(job Component, exists bool, workload string) {
 		if exists {
@@ -186,19 +191,23 @@ func addTalosSteps(c *Cluster, g *guide) {
 	if g.serves(DNS) && len(c.CoreDNSCharts()) == 0 {
 		add(DNS, len(c.CoreDNS()) > 0, "deployment/coredns")
 	}
+
 	if len(off) > 0 {
 		g.afterSwitch = append(g.afterSwitch, step("Keep Talos from starting the replaced components again. This needs no "+
 			"reboot. Add the patches to the files from which you generate the machine configuration too."+forms, off...))
 	}
+
 	if g.serves(DNS) && inventoryHasDNS(c) {
 		g.afterSwitch = append(g.afterSwitch, step("Take the DNS Service and the Corefile out of Talos's inventory. "+
 			"Without this step, the next talosctl upgrade-k8s deletes them, and all DNS fails. Talos rewrites the "+
 			"inventory just after a patch, so wait first.", "sleep 10", keepTalosDNS))
 	}
+
 	if g.hasAgents && len(c.Nodes) > 1 {
 		g.optional = append(g.optional, step("Only if Talos's ingress firewall blocks by default, allow the agents' "+
 			"heartbeats. Widen the subnets if other nodes will join.", talosPatch(where(c.Nodes, runsTalos), heartbeatRule(c))))
 	}
+
 	if len(on) > 0 {
 		g.beforeRevert = append(g.beforeRevert, step("Enable the replaced components again, also in your own files. Leave "+
 			"one disabled if you deploy it yourself."+forms, on...),

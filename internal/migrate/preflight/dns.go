@@ -52,28 +52,33 @@ func checkDNS(c *checker) {
 			checkCoreDNS(c, d)
 		}
 	}
+
 	for _, d := range c.Deployments {
 		if unlabelledCoreDNS(d) {
 			c.program(DNS, "CoreDNS", "Deployment "+nameOf(&d), deploymentState(&d))
 			c.add(Differs, DNS, "service", nameOf(&d)+" lacks the label k8s-app=kube-dns, so it is not switched", manual)
 		}
 	}
+
 	for _, d := range c.DNSAutoscalers() {
 		c.program(DNS, "autoscaler", "Deployment "+nameOf(d), deploymentState(d))
 		c.add(Differs, DNS, "autoscaler", nameOf(d)+" stops with CoreDNS, and minato-dns has a fixed number of pods",
 			"set dns.replicas in minato's Helm values")
 	}
+
 	for _, d := range c.DaemonSets {
 		if d.Namespace == SystemNamespace && d.Spec.Template.Labels[model.DNSLabel] == model.DNSLabelValue {
 			c.program(DNS, "CoreDNS", "DaemonSet "+nameOf(&d), readiness(&d))
 			c.add(Blocks, DNS, "no-deployment", "the DNS server is a DaemonSet, and only a Deployment is switched", manual)
 		}
 	}
+
 	for _, d := range c.running("node-cache") {
 		c.program(DNS, "NodeLocal DNSCache", "DaemonSet "+nameOf(d), readiness(d))
 		c.add(Note, DNS, "nodelocal", "NodeLocal DNSCache stays, and queries minato's pods instead of CoreDNS. Its cache "+
 			"can hide a failure from the probes for some seconds", "")
 	}
+
 	services := c.DNSServices()
 	if addr := c.vacantDNS(); addr != "" && !c.installed() {
 		c.add(Note, DNS, "service", "the cluster has no DNS, so the steps create the Service kube-dns at "+addr,
@@ -85,11 +90,13 @@ func checkDNS(c *checker) {
 	} else if len(services) == 0 {
 		c.add(Blocks, DNS, "service", "no Service in kube-system selects pods with k8s-app=kube-dns at port 53", manual)
 	}
+
 	for _, s := range services {
 		if problem := c.missesMinato(s); problem != "" {
 			c.add(Blocks, DNS, "service", "Service "+nameOf(s)+" would not reach minato's pods: "+problem, manual)
 		}
 	}
+
 	for _, b := range c.DisruptionBudgets {
 		if b.Name != DNSName && selects(b.Spec.Selector, c.dnsLabels()) {
 			c.add(Differs, DNS, "budget", "PodDisruptionBudget "+nameOf(&b)+" also selects minato's DNS pods, and a pod "+
@@ -155,6 +162,7 @@ func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 	} else if reconciled(d) {
 		addManagedDNS(c, d)
 	}
+
 	if names := configMapsOf(&d.Spec.Template.Spec); !slices.Contains(names, source.DNSConfigName) {
 		level := Blocks
 		if c.ConfigMaps.Data(SystemNamespace, source.DNSConfigName) != nil {
@@ -163,6 +171,7 @@ func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 		c.add(level, DNS, "corefile", nameOf(d)+" does not use ConfigMap coredns, and minato reads no other one",
 			"write its settings as a Corefile into ConfigMap kube-system/coredns")
 	}
+
 	if own := c.MinatoDNS(); own != nil && Replicas(own) < Replicas(d) {
 		c.add(Differs, DNS, "replicas", fmt.Sprintf("CoreDNS has %d pods, and minato-dns %d", Replicas(d), Replicas(own)),
 			"set dns.replicas in minato's Helm values")

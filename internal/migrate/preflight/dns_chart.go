@@ -135,6 +135,7 @@ func checkCoreDNSCharts(c *checker) {
 				"before the switch, "+h.beforeSwitch()+". After the switch, "+h.PostSwitchAdvice())
 		}
 	}
+
 	for _, s := range c.DNSServices() {
 		if lacksTCP(s) {
 			c.add(Differs, DNS, "service", "Service "+nameOf(s)+" has no TCP port 53, so the probes of a switch fail",

@@ -71,17 +71,20 @@ func checkMetalLB(c *checker, d *appsv1.DaemonSet) {
 	if d.Spec.Template.Labels[NameLabel] != "" { // its chart has the CRDs among its templates
 		advice += ". `helm uninstall` deletes the pools too"
 	}
+
 	c.add(Note, LoadBalancer, "metallb", text, advice)
 	if !hasRivalLabel(d) {
 		c.add(Blocks, LoadBalancer, "metallb", "the agents do not recognize the pods of "+nameOf(d)+" as MetalLB, so both "+
 			"would allocate addresses from the same pools",
 			"give these pods the label "+source.MetalLBLabels[0]+", or install minato without the component loadbalancer")
 	}
+
 	if d.Namespace != c.PoolNamespace() {
 		c.add(Differs, LoadBalancer, "metallb", "MetalLB runs in namespace "+d.Namespace+
 			", but the agents look for it and its pools in "+c.PoolNamespace(),
 			"set agent.config.pool-namespace="+d.Namespace+" in the chart's values")
 	}
+
 	class, _ := ContainerFlag(speakerOf(d), "lb-class")
 	if class != "" && class != c.balancerSetting("load-balancer-class") {
 		level := Differs
@@ -130,6 +133,7 @@ func checkAllocation(c *checker) {
 			"so minato allocates and announces addresses as soon as it is installed",
 			"to prevent that, set agent.components={proxy} in the chart's values")
 	}
+
 	balancing := model.LoadBalancing{Class: c.balancerSetting("load-balancer-class")}
 	services := map[string][]string{} // by warning
 	for _, o := range c.Services {
@@ -141,6 +145,7 @@ func checkAllocation(c *checker) {
 			}
 		}
 	}
+
 	for _, warning := range slices.Sorted(maps.Keys(services)) {
 		text, advice, _ := strings.Cut(warning, "; ")
 		c.add(Differs, LoadBalancer, "annotations", AbbreviateList(services[warning])+": "+text, advice)
@@ -153,12 +158,14 @@ func checkLoadBalancers(c *checker) {
 		checkMetalLB(c, d)
 		known = append(known, d.Namespace)
 	}
+
 	var elsewhere []string
 	for _, o := range c.CustomObjects[metalLBPools] {
 		if !slices.Contains(known, o.GetNamespace()) {
 			elsewhere = append(elsewhere, nameOf(&o))
 		}
 	}
+
 	c.addFor(elsewhere, Differs, LoadBalancer, "pools", "the agents read pools in "+c.PoolNamespace()+", not %s",
 		"set agent.config.pool-namespace in the chart's values")
 	for _, d := range c.running("kube-vip") {
@@ -170,6 +177,7 @@ func checkLoadBalancers(c *checker) {
 		c.add(Differs, LoadBalancer, "other-balancer", "kube-vip can announce the addresses of Services too",
 			"give minato no pool while it does, or give it its own load balancer class")
 	}
+
 	if runsServiceLB(c.Cluster) {
 		checkServiceLB(c)
 	} else { // ServiceLB uses the finalizer too
@@ -184,12 +192,15 @@ func checkIngress(c *checker) {
 			c.program(Ingress, name, object, state)
 		}
 	}
+
 	for _, d := range c.Deployments {
 		controller("Deployment "+nameOf(&d), d.Spec.Template.Labels, deploymentState(&d))
 	}
+
 	for _, d := range c.DaemonSets {
 		controller("DaemonSet "+nameOf(&d), d.Spec.Template.Labels, readiness(&d))
 	}
+
 	if len(c.Ingresses) > 0 {
 		c.add(Note, Ingress, "ingresses", "Ingresses stay with the controllers of their classes",
 			"`minato migrate ingress` checks each of them")

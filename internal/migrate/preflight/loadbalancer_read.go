@@ -24,6 +24,7 @@ func (c *Cluster) ReadLoadBalancers(ctx context.Context, client kubernetes.Inter
 		LoadBalancing: source.LoadBalancerDefaults{PoolNamespace: namespace, Class: c.balancerSetting("load-balancer-class")},
 		Omit:          func(in source.Input) bool { return in.IsOneOf(source.PodKind) },
 	})
+
 	for _, u := range unread {
 		if !u.Kind.IsOneOf(source.ConfigMapKind) { // Read reports that one
 			s = nil
@@ -52,6 +53,7 @@ func RouteCounts(s *model.Snapshot, node string) map[string]int {
 		peer   string
 		prefix netip.Prefix
 	}
+
 	counts := map[string]int{}
 	seen := map[key]bool{}
 	for _, a := range announce.New(s).Announcements() {

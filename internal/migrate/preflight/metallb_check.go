@@ -22,13 +22,16 @@ func checkBalancerSwitch(c *checker) {
 	if len(speakers) == 0 {
 		return
 	}
+
 	for _, d := range speakers {
 		checkSpeaker(c, d)
 	}
+
 	checkFRRConfigurations(c)
 	if c.LoadBalancers == nil || c.LoadBalancers.LoadBalancing == nil {
 		return
 	}
+
 	l := c.LoadBalancers.LoadBalancing
 	for _, n := range l.Notes {
 		switch n.Reason {
@@ -38,6 +41,7 @@ func checkBalancerSwitch(c *checker) {
 			c.add(Differs, LoadBalancer, "config", n.String(), "")
 		}
 	}
+
 	plan := announce.New(c.LoadBalancers)
 	addresses := plan.Announcements()
 	var lost []string
@@ -47,12 +51,14 @@ func checkBalancerSwitch(c *checker) {
 			lost = append(lost, describe(a))
 		}
 	}
+
 	c.addFor(lost, Blocks, LoadBalancer, "config", "these addresses are in no pool that minato reads: %s",
 		"create an IPAddressPool and an advertisement for them")
 	speaks := map[string]bool{}
 	for _, n := range c.Nodes {
 		speaks[n.Name] = slices.ContainsFunc(speakers, func(d *appsv1.DaemonSet) bool { return SchedulesOnNode(d, &n) })
 	}
+
 	compareWithMetalLB(c, speakers[0], plan, speaks)
 	if len(l.Peers) > 0 {
 		checkPeers(c, speakers, speaks)
@@ -70,10 +76,12 @@ func checkSpeaker(c *checker, d *appsv1.DaemonSet) {
 			"the operator of "+owner.Kind+" "+owner.Name+" would start "+nameOf(d)+" again",
 			"scale the operator to 0, and switch with --force")
 	}
+
 	if bgpMode(d) == frrMode && strings.TrimSpace(c.ConfigMaps.Data(d.Namespace, frrExtras)["extras"]) != "" {
 		c.add(Blocks, LoadBalancer, "frr", "minato has no FRR, so the configuration in ConfigMap "+d.Namespace+"/"+frrExtras+
 			" would be lost", "do without it and delete the ConfigMap, or keep MetalLB")
 	}
+
 	excluded := where(c.Nodes, func(n *corev1.Node) bool {
 		_, found := n.Labels[corev1.LabelNodeExcludeBalancers]
 		return found
@@ -112,11 +120,13 @@ func checkPeers(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]bool
 			restarting = append(restarting, p.Name)
 		}
 	}
+
 	for _, n := range c.Nodes {
 		if NeedsProxy(&n) && len(announce.NodeBGPPeers(c.LoadBalancers, n.Name)) > 0 && !speaks[n.Name] {
 			added = append(added, n.Name)
 		}
 	}
+
 	if len(internal) > 0 && bgpMode(speakers[0]) == nativeMode {
 		c.add(Differs, LoadBalancer, "local-pref", "without localPref, MetalLB's native speaker sends the local preference "+
 			"0, and minato 100, to the iBGP peers "+AbbreviateList(internal)+
@@ -124,6 +134,7 @@ func checkPeers(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]bool
 			"been migrated",
 			"set localPref in the BGPAdvertisements first")
 	}
+
 	c.addFor(restarting, Note, LoadBalancer, "graceful-restart", "with graceful restart, the peers %s may keep the "+
 		"routes of a node while its session is handed over. The node keeps forwarding, but a route in the router's table "+
 		"does not show that the new session works", "")
@@ -143,6 +154,7 @@ func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]boo
 				}
 			}
 		}
+
 		if paths == 1 {
 			single = append(single, describe(a))
 		}
@@ -150,6 +162,7 @@ func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]boo
 			layer2 = append(layer2, describe(a))
 		}
 	}
+
 	c.add(Differs, LoadBalancer, "ecmp", "the routers lose the path through each node for some seconds. They then send "+
 		"open connections to other nodes, which breaks them",
 		"migrate when traffic is low; resilient hashing in the routers preserves the connections of the other nodes")

@@ -40,6 +40,7 @@ func asSpeakerReads(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot {
 			l.Peers[i].Session.DualStack = l.Peers[i].Session.DualStack || !l.Peers[i].DisableMP
 		}
 	}
+
 	return s.Edit(func(e *model.Editor) {
 		e.SetLoadBalancing(&l)
 		for n := range s.Nodes() {
@@ -104,9 +105,11 @@ func compareWithMetalLB(all *checker, speaker *appsv1.DaemonSet, after *announce
 	for _, before := range announce.New(asSpeakerReads(c.LoadBalancers, speaker)).Announcements() {
 		c.compareAnnouncement(before, speaking, cmp.Or(releaseOf(speaker), "of an unknown release"))
 	}
+
 	if len(c.findings) == 0 {
 		c.compareStatuses()
 	}
+
 	for _, key := range slices.SortedFunc(maps.Keys(c.findings), func(a, b [2]string) int {
 		return cmp.Compare(a[0], b[0])
 	}) {
@@ -134,6 +137,7 @@ func (c comparison) compareAnnouncement(before *announce.Announcement, speaking 
 	if before.Node != "" && after.Node == "" {
 		c.lose(describe(before), "no node would announce these addresses on the LAN any more: %s", c.howToUnexclude())
 	}
+
 	kept := routesOf(after, c.nodes, false)
 	planned := routesOf(after, c.nodes, true)
 	for _, r := range slices.SortedFunc(maps.Keys(routesOf(before, speaking, true)), func(a, b peerRoute) int {
@@ -166,16 +170,19 @@ func (c comparison) compareStatuses() {
 				text, _, _ := unstructured.NestedString(o.Object, "status", name)
 				return text
 			}
+
 			s := c.LoadBalancers.Service(model.ServiceName{Namespace: field("serviceNamespace"), Name: field("serviceName")})
 			if s == nil || o.GetNamespace() != c.PoolNamespace() {
 				continue
 			}
+
 			peers, _, _ := unstructured.NestedStringSlice(o.Object, "status", "peers")
 			for _, p := range c.LoadBalancers.LoadBalancing.Peers { // the status also names those of the other IP family
 				if !slices.ContainsFunc(s.LoadBalancerAddrs, func(a netip.Addr) bool { return p.Session.CarriesFamily(a.Is6()) }) {
 					peers = slices.DeleteFunc(peers, func(name string) bool { return name == p.Name })
 				}
 			}
+
 			onLAN, idle := false, true
 			for _, addr := range s.LoadBalancerAddrs {
 				if a := c.after.Lookup(addr); a != nil && a.Reason != announce.NoEndpoint && a.Reason != announce.NoPool {
@@ -186,6 +193,7 @@ func (c comparison) compareStatuses() {
 					}
 				}
 			}
+
 			switch {
 			case idle:
 			case kind == layer2Statuses && !onLAN:

@@ -47,10 +47,12 @@ func checkMinato(c *checker) {
 			}
 		}
 	}
+
 	if len(agents) > 1 {
 		c.add(Blocks, Proxy, "installations", "minato is installed twice: "+nameOf(agents[0])+" and "+nameOf(agents[1]),
 			"remove one of them")
 	}
+
 	if d := c.MinatoDNS(); d != nil {
 		state := deploymentState(d)
 		if !c.MinatoServesDNS() {
@@ -58,6 +60,7 @@ func checkMinato(c *checker) {
 		}
 		c.program(DNS, DNSName, "Deployment "+nameOf(d), state)
 	}
+
 	for _, component := range []Component{Proxy, DNS, LoadBalancer, Ingress} {
 		checkPods(c, component)
 		if command := c.ConfigMaps.unfinished(component); command != "" {
@@ -109,6 +112,7 @@ func (c *checker) next(g *guide) string {
 	if slices.ContainsFunc(c.TakeOvers(), (*TakeOver).pending) {
 		open = append(open, Ingress)
 	}
+
 	open = slices.DeleteFunc(open, func(job Component) bool { return slices.Contains(c.report.Blocked, job) })
 	for _, job := range []Component{Ingress, LoadBalancer, DNS, Proxy} {
 		command := c.ConfigMaps.unfinished(job)
@@ -120,6 +124,7 @@ func (c *checker) next(g *guide) string {
 			return command
 		}
 	}
+
 	switch {
 	case !c.installed():
 		return "install minato with the steps of this report"

@@ -25,6 +25,7 @@ func checkNodes(c *checker) {
 			down = append(down, n.Name)
 		}
 	}
+
 	c.addFor(old, Blocks, Proxy, "kernel",
 		"minato needs Linux "+version.MinimumKernel+" or later, but these nodes have an older one: %s",
 		"upgrade their kernels")

@@ -25,9 +25,11 @@ func checkOtherProxies(c *checker) {
 		c.program(Proxy, o.name, "DaemonSet "+nameOf(o.pods), readiness(o.pods))
 		c.block(never, Proxy, "other-proxy", o.name+" forwards Services itself ("+o.setting+")", withoutProxy)
 	}
+
 	if len(others) == 0 {
 		return
 	}
+
 	c.add(Note, AllComponents, "needs-proxy",
 		"alongside "+others[0].name+", minato serves DNS, Ingresses and Gateways. TCPRoutes, "+
 			"UDPRoutes, `minato flows` and the fast failover of Services need its own proxy", "see docs/migrate/cilium.md")
@@ -35,6 +37,7 @@ func checkOtherProxies(c *checker) {
 	for _, o := range slices.Concat(c.CustomObjects[tcpRoutes], c.CustomObjects[udpRoutes]) {
 		routes = append(routes, o.GetKind()+" "+nameOf(&o))
 	}
+
 	c.addFor(routes, Differs, Ingress, "needs-proxy", "without its proxy, minato cannot serve %s",
 		"keep them on another Gateway controller, or replace them with Services of type LoadBalancer")
 }
@@ -47,21 +50,25 @@ func otherProxies(c *Cluster) (all []otherProxy) {
 			all = append(all, otherProxy{name, setting, d})
 		}
 	}
+
 	for _, d := range c.ciliums() {
 		if c.ciliumReplacesProxy(d) {
 			replaces("Cilium", d, "kube-proxy-replacement: "+c.ciliumSetting(d, "kube-proxy-replacement"))
 		}
 	}
+
 	for _, d := range c.running("calico-node") {
 		if setting := c.CustomObjects.calicoBPF(containerOf(&d.Spec.Template.Spec, "calico-node")); setting != "" {
 			replaces("Calico", d, "eBPF mode, by "+setting)
 		}
 	}
+
 	for _, d := range c.running("kube-router") {
 		if on, _ := ContainerFlag(containerOf(&d.Spec.Template.Spec, "kube-router"), "run-service-proxy"); on != "false" {
 			replaces("kube-router", d, "--run-service-proxy")
 		}
 	}
+
 	for _, d := range c.running("antrea-agent") {
 		for _, name := range configMapsOf(&d.Spec.Template.Spec) {
 			var config struct {
@@ -75,6 +82,7 @@ func otherProxies(c *Cluster) (all []otherProxy) {
 			}
 		}
 	}
+
 	for _, d := range where(c.DaemonSets, func(d *appsv1.DaemonSet) bool { return d.Name == "ovnkube-node" }) {
 		replaces("OVN-Kubernetes", d, "always")
 	}
@@ -88,11 +96,13 @@ func (all CustomObjects) calicoBPF(node *corev1.Container) string {
 			return v.Name
 		}
 	}
+
 	for _, o := range all[felixConfigurations] {
 		if on, _, _ := unstructured.NestedBool(o.Object, "spec", "bpfEnabled"); on {
 			return "FelixConfiguration " + o.GetName()
 		}
 	}
+
 	for _, o := range all[calicoInstallations] {
 		if mode, _, _ := unstructured.NestedString(o.Object, "spec", "calicoNetwork", "linuxDataplane"); mode == "BPF" {
 			return "Installation " + o.GetName()
@@ -121,11 +131,13 @@ func (all CustomObjects) felixMode(node *corev1.Container) string {
 			return v.Value
 		}
 	}
+
 	for _, o := range all[felixConfigurations] {
 		if mode, _, _ := unstructured.NestedString(o.Object, "spec", "nftablesMode"); mode != "" && o.GetName() == "default" {
 			return mode
 		}
 	}
+
 	_, tag, _ := strings.Cut(path.Base(node.Image), ":")
 	if v, err := version.ParseGeneric(tag); err == nil && v.LessThan(version.MajorMinor(3, 32)) {
 		return "Disabled"

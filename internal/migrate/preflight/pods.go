@@ -103,6 +103,7 @@ func refusedPods(c *Cluster) (all []refusal) {
 			}})
 		}
 	}
+
 	for _, d := range ownDeployments(c) {
 		component := map[string]Component{DNSName: DNS, ingressName: Ingress}[d.Spec.Template.Labels[NameLabel]]
 		for _, condition := range d.Status.Conditions {
@@ -155,6 +156,7 @@ func AsDeployment(d *appsv1.DaemonSet) *appsv1.Deployment {
 			AvailableReplicas:  s.NumberAvailable,
 		},
 	}
+
 	view.Kind = "DaemonSet"
 	return view
 }

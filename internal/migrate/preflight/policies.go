@@ -33,6 +33,7 @@ func checkPolicies(c *checker) {
 			}
 		}
 	}
+
 	const advice = "select the pods by k8s-app=kube-dns alone, which both have"
 	c.addFor(clients, Blocks, DNS, "policy",
 		"NetworkPolicies allow queries to CoreDNS by labels that minato's pods lack: %s", advice)
@@ -50,6 +51,7 @@ func checkPolicies(c *checker) {
 			"NetworkPolicies in kube-system block minato's DNS pods from reaching the API until the switch",
 			"allow egress for pods with "+NameLabel+"="+DNSName)
 	}
+
 	checkIngressPolicies(c)
 	if n := c.CustomObjects.policies(); n > 0 {
 		c.add(Differs, DNS, "policy", "not checked: "+plural.Count(n, "policy object")+" of Calico or Cilium",
@@ -65,11 +67,13 @@ func namesOtherPort(p *networkingv1.NetworkPolicy, coreDNS *corev1.PodTemplateSp
 			ports = append(ports, rule.Ports...)
 		}
 	}
+
 	for _, rule := range p.Spec.Ingress {
 		if p.Namespace == SystemNamespace && selects(&p.Spec.PodSelector, coreDNS.Labels) {
 			ports = append(ports, rule.Ports...)
 		}
 	}
+
 	return slices.ContainsFunc(coreDNS.Spec.Containers[0].Ports, func(theirs corev1.ContainerPort) bool {
 		return theirs.ContainerPort == 53 && theirs.Name != dnsPortName(theirs.Protocol) &&
 			slices.ContainsFunc(ports, func(used networkingv1.NetworkPolicyPort) bool {
@@ -110,6 +114,7 @@ func checkIngressPolicies(c *checker) {
 	for _, i := range c.Ingresses {
 		served[i.Namespace] = true
 	}
+
 	var names []string
 	for _, p := range c.NetworkPolicies {
 		if served[p.Namespace] && slices.ContainsFunc(p.Spec.Ingress,
@@ -117,6 +122,7 @@ func checkIngressPolicies(c *checker) {
 			names = append(names, nameOf(&p))
 		}
 	}
+
 	c.addFor(names, Differs, Ingress, "policy",
 		"NetworkPolicies restrict traffic to pods in namespaces with Ingresses: %s",
 		"before minato serves these Ingresses, allow its namespace or pods with "+NameLabel+"=minato-ingress")

@@ -25,6 +25,7 @@ func checkKubeProxy(c *checker) {
 			addManagedProxy(c, d)
 		}
 	}
+
 	switch {
 	case len(static) > 0:
 		mode := checkProxyPod(c, SystemNamespace, &static[0].Spec)

@@ -46,9 +46,11 @@ func forAgent(c kubeproxy.Config) AgentFlags {
 			all.set(key, value)
 		}
 	}
+
 	list := func(ranges []netip.Prefix) string {
 		return strings.ReplaceAll(strings.Trim(fmt.Sprint(ranges), "[]"), " ", ",")
 	}
+
 	add("cluster-cidr", list(s.ClusterCIDRs), true)
 	add("detect-local-mode", string(s.DetectLocal), s.DetectLocal != model.LocalByClusterCIDR)
 	add("pod-bridge-interface", s.BridgeInterface, true)
@@ -148,6 +150,7 @@ func checkProxySettings(c *checker, text, origin string) string {
 	if s.Mode == "nftables" {
 		checkFelix(c)
 	}
+
 	followed := origin != ""
 	reported := append(checkProxyAddresses(c, s, followed), "ipvs.scheduler")
 	if ignored := slices.DeleteFunc(s.config.Ignored, func(setting string) bool {
@@ -156,6 +159,7 @@ func checkProxySettings(c *checker, text, origin string) string {
 	}); len(ignored) > 0 {
 		c.add(Differs, Proxy, "settings", "minato ignores these kube-proxy settings: "+strings.Join(ignored, "; "), "")
 	}
+
 	shared := forAgent(s.config)
 	missing := c.missingSettings(shared)
 	localhost := missing["localhost-nodeports"] == "true"
@@ -167,11 +171,13 @@ func checkProxySettings(c *checker, text, origin string) string {
 		c.add(Differs, Proxy, "settings", "the agents need these settings of kube-proxy as values: "+missing.String(),
 			"put them under agent.config, as the steps do")
 	}
+
 	if s.Mode == "ipvs" {
 		c.add(Differs, Proxy, "ipvs", "minato chooses endpoints at random, not by the IPVS scheduler "+
 			cmp.Or(s.IPVS.Scheduler, "rr")+", and ClusterIPs do not answer pings. Connections that are open in IPVS break when "+
 			"its rules are removed", "")
 	}
+
 	if at := s.config.Proxy.NodePorts; !followed && localhost && !at.Primary && len(at.Ranges) == 0 {
 		c.add(Differs, Proxy, "localhost", "kube-proxy serves NodePorts at 127.0.0.1, and minato only on request",
 			"if processes on the nodes use them, set `localhost-nodeports: true` below agent.config in the chart's values")
@@ -184,12 +190,14 @@ func checkProxyAddresses(c *checker, s proxySettings, followed bool) (reported [
 	otherPort := func(at, port string) bool {
 		return (strings.Count(at, ":") == 1 || strings.Contains(at, "]:")) && !strings.HasSuffix(at, port)
 	}
+
 	followed = followed || c.balancerSetting("metrics-address") != ""
 	if at := s.MetricsBindAddress; otherPort(at, ":10249") || (!followed && at != "" && !strings.HasPrefix(at, "127.")) {
 		c.add(Differs, Proxy, "metrics", "kube-proxy serves metrics at "+at+", and minato by default at 127.0.0.1:10249",
 			"set metrics-address below agent.config in the chart's values, and let Prometheus scrape the agents")
 		reported = append(reported, "metricsBindAddress")
 	}
+
 	if at := s.HealthzBindAddress; otherPort(at, ":10256") {
 		c.add(Blocks, Proxy, "health-port", "kube-proxy answers health checks at "+at+", and minato at port 10256",
 			"point the checks of your load balancers at port 10256, then switch with --force")

@@ -137,6 +137,7 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.ReadErrors = append(c.ReadErrors, c.unproven...)
 	all := metav1.ListOptions{}
 	if list, err := client.NetworkingV1().NetworkPolicies("").List(ctx, all); c.found("NetworkPolicies", err) {
@@ -146,6 +147,7 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 		all); c.found("disruption budgets", err) {
 		c.DisruptionBudgets = list.Items
 	}
+
 	c.readCustom(ctx, client, checkedResources())
 	if len(c.ciliums())+len(otherProxies(c)) > 0 {
 		c.readCustom(ctx, client, neighbourResources())
@@ -159,11 +161,13 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	if len(c.ownSpeakers()) > 0 {
 		c.readConfigMap(ctx, client, c.PoolNamespace(), frrExtras)
 	}
+
 	if len(c.ownSpeakers()) > 0 || (c.AgentsServeLoadBalancers() && c.hasPools()) {
 		if s, err := c.ReadLoadBalancers(ctx, client); c.found("MetalLB's configuration", err) {
 			c.LoadBalancers = s
 		}
 	}
+
 	c.TakeOverChecks = map[string]*TakeOverCheck{}
 	for _, t := range c.TakeOvers() {
 		if t.pending() {
@@ -180,6 +184,7 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 	if err != nil && !apierrors.IsForbidden(err) {
 		return nil, fmt.Errorf("list the Nodes: %w", err)
 	}
+
 	sets, setsErr := client.AppsV1().DaemonSets("").List(ctx, all)
 	deployments, deploymentsErr := client.AppsV1().Deployments("").List(ctx, all)
 	services, servicesErr := client.CoreV1().Services("").List(ctx, all)
@@ -187,6 +192,7 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 	if err := errors.Join(err, setsErr, deploymentsErr, servicesErr, podsErr); err != nil {
 		return nil, fmt.Errorf("read the cluster: %w", err)
 	}
+
 	c := &Cluster{
 		Workloads:     Workloads{DaemonSets: sets.Items, Deployments: deployments.Items},
 		Nodes:         nodes.Items,
@@ -195,6 +201,7 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 		ConfigMaps:    ConfigMaps{},
 		CustomObjects: CustomObjects{},
 	}
+
 	c.readPrivileged(ctx, client)
 	if list, err := client.NetworkingV1().Ingresses("").List(ctx, all); c.found("Ingresses", err) {
 		c.Ingresses = list.Items
@@ -206,6 +213,7 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 		all); c.found("the endpoints of DNS", err) {
 		c.DNSSlices = append([]discoveryv1.EndpointSlice{}, list.Items...)
 	}
+
 	namespaces := []string{SystemNamespace}
 	for _, d := range c.Agents() {
 		namespaces = append(namespaces, d.Namespace)
@@ -217,6 +225,7 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 			c.FailedCreateEvents = append(c.FailedCreateEvents, list.Items...)
 		}
 	}
+
 	own := metav1.ListOptions{LabelSelector: NameLabel + " in (" +
 		strings.Join([]string{AgentName, DNSName, ingressName, controllerName}, ",") + ")"}
 	for _, namespace := range slices.Compact(namespaces) {
@@ -224,9 +233,11 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 			c.MinatoPods = append(c.MinatoPods, list.Items...)
 		}
 	}
+
 	for _, at := range c.wantedConfigMaps() {
 		c.readConfigMap(ctx, client, at[0], at[1])
 	}
+
 	c.readConfigMap(ctx, client, c.PoolNamespace(), metallb.PoolConfigName) // the agents' ConfigMap names the namespace
 	c.readCustom(ctx, client, jobResources())
 	return c, ctx.Err()
@@ -297,29 +308,36 @@ func (c *Cluster) wantedConfigMaps() [][2]string {
 		{SystemNamespace, source.DNSConfigCustomName},
 		{SystemNamespace, JournalName}, {SystemNamespace, "kube-proxy"}, {SystemNamespace, kubeletConfig},
 	}
+
 	add := func(namespace, name string) {
 		if at := [2]string{namespace, name}; !slices.Contains(all, at) {
 			all = append(all, at)
 		}
 	}
+
 	mounted := func(namespace string, pod *corev1.PodSpec) {
 		for _, name := range configMapsOf(pod) {
 			add(namespace, name)
 		}
 	}
+
 	for _, d := range slices.Concat(c.KubeProxies(), c.Agents(), c.running("antrea-agent")) {
 		mounted(d.Namespace, &d.Spec.Template.Spec)
 	}
+
 	if d := c.MinatoDNS(); d != nil {
 		mounted(d.Namespace, &d.Spec.Template.Spec)
 	}
+
 	for _, d := range slices.Concat(c.CoreDNS(), c.ingressDeployments()) {
 		mounted(d.Namespace, &d.Spec.Template.Spec)
 	}
+
 	c.controllersWith(func(namespace, name string) map[string]string { add(namespace, name); return nil })
 	for _, d := range c.ciliums() {
 		add(d.Namespace, ciliumConfig)
 	}
+
 	if name := c.distro().configMap; name != "" {
 		add(SystemNamespace, name)
 	}

@@ -101,6 +101,7 @@ func Check(cluster *Cluster) Report {
 		Findings:     []Item{},
 		Blocked:      []Component{},
 	}}
+
 	for _, check := range []func(checker *checker){
 		checkKubeProxy, checkOtherProxies, checkCilium, checkNodes, checkDNS, checkCorefile, checkLoadBalancers,
 		checkAllocation, checkBalancerSwitch, checkIngress, checkTakeOvers, checkPolicies, checkKubeadm, checkMinato,
@@ -108,6 +109,7 @@ func Check(cluster *Cluster) Report {
 	} {
 		check(&c)
 	}
+
 	c.report.Values = valuesOf(&c)
 	checkAdmission(&c)
 	checkFirewall(&c)
@@ -115,17 +117,20 @@ func Check(cluster *Cluster) Report {
 		c.add(Differs, AllComponents, "unread", "not checked: "+err.Error(),
 			"run the check with an account that may read this")
 	}
+
 	r := &c.report
 	components := []Component{AllComponents, Proxy, DNS, LoadBalancer, Ingress}
 	slices.SortStableFunc(r.Programs, func(a, b Implementation) int {
 		return slices.Index(components, a.Component) - slices.Index(components, b.Component)
 	})
+
 	slices.SortStableFunc(r.Findings, func(a, b Item) int { return cmp.Compare(a.Level, b.Level) })
 	for _, component := range components[1:] {
 		if len(r.Blockers(component)) > 0 {
 			r.Blocked = append(r.Blocked, component)
 		}
 	}
+
 	g := newGuide(&c)
 	r.NextCommand, r.Steps = c.next(g), g.steps(&c)
 	return *r
@@ -172,9 +177,11 @@ func (r Report) WriteText(out io.Writer) error {
 	for _, p := range r.Programs {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Component, p.Name, cmp.Or(p.Object, "-"), p.State)
 	}
+
 	if err := errors.Join(w.Flush(), report.WriteComponents(out, r.Components)); err != nil {
 		return err
 	}
+
 	fmt.Fprintln(w)
 	for _, f := range r.Findings {
 		fmt.Fprintf(w, "%-8s %s: %s\n", f.Level, f.Component, f.Text)
@@ -182,14 +189,17 @@ func (r Report) WriteText(out io.Writer) error {
 			fmt.Fprintf(w, "%-8s -> %s\n", "", f.Advice)
 		}
 	}
+
 	if len(r.Blocked) == 0 {
 		fmt.Fprintln(w, "\nNothing blocks the migration.")
 	} else {
 		fmt.Fprintf(w, "\nBlocked: %s.\n", JoinComponents(r.Blocked, ", "))
 	}
+
 	if r.NextCommand != "" {
 		fmt.Fprintln(w, "Next:", r.NextCommand)
 	}
+
 	r.Steps.writeText(w)
 	return w.Flush()
 }

@@ -70,14 +70,17 @@ func newGuide(c *checker) *guide {
 		leftovers := c.installed() && c.dnsIsOpen() && c.ConfigMaps.Data(SystemNamespace, JournalName)[JournalImageKey] == ""
 		plan(Proxy, AnyRunning(c.KubeProxies()) || c.hiddenKubeProxy() || leftovers, true)
 	}
+
 	if !c.blocked(DNS, never) && (!c.installed() || c.MinatoDNS() != nil) {
 		plan(DNS, c.dnsIsOpen(), values.DNS.Serve || c.MinatoServesDNS())
 	}
+
 	if d := c.distro(); d.addSteps != nil {
 		d.addSteps(c.Cluster, g)
 	} else {
 		g.addManualProxy(c, d)
 	}
+
 	g.addCoreDNSCharts(c.Cluster)
 	g.addEdge(c.Cluster)
 	return g
@@ -89,16 +92,19 @@ func (g *guide) steps(c *checker) Steps {
 		s.Move = append(s.Move, step("These steps do not switch "+JoinComponents(g.blocked, " and ")+
 			". Fix what blocks that, and run this check again."))
 	}
+
 	s.Move = slices.Concat(s.Move, installSteps(c), g.beforeSwitch)
 	if len(g.open) > 0 {
 		s.Move = append(s.Move, step("Switch over. The command verifies each change, and rolls back one that fails.",
 			MigrateCommand("switch", g.open, nil)))
 	}
+
 	s.Move = append(s.Move, g.afterSwitch...)
 	if len(s.Move) > 0 {
 		s.Move = append(s.Move, step("Check the result.", "minato verify",
 			`minato doctor --context "$(kubectl config current-context)"`))
 	}
+
 	s.Optional, s.Rollback = g.optional, slices.Concat(g.beforeRevert, g.removal(c), g.afterRemoval)
 	return s
 }
@@ -112,15 +118,18 @@ func installSteps(c *checker) (all []Step) {
 		}
 		return all
 	}
+
 	if values.Image.Repository == "" {
 		all = append(all, step("Push the image to a registry as in docs/start/programs.md, and run this check again with "+
 			"--image NAME:TAG. You need no registry only where each node can import the image."))
 	}
+
 	if hasAgents && c.AdmissionErr != nil {
 		all = append(all, step("Create the namespace, and let Pod Security admit the agents there.",
 			"kubectl get namespace "+InstallNamespace+" 2>/dev/null || kubectl create namespace "+InstallNamespace,
 			labelCommand(InstallNamespace)+" pod-security.kubernetes.io/warn=privileged"))
 	}
+
 	install := step("Install minato, from a checkout. A release has the chart as minato-chart.tgz.",
 		"helm install minato deploy/chart -n "+InstallNamespace+" --create-namespace -f - <<'END'\n"+values.String()+"END")
 	await := func(namespace, workloads string) {
@@ -129,6 +138,7 @@ func installSteps(c *checker) (all []Step) {
 	if len(where(c.Nodes, IsNodeReady)) == 0 {
 		return append(all, install, step("Install the CNI plugin, and wait until all nodes and pods are Ready."))
 	}
+
 	await(InstallNamespace, "deployments,daemonsets")
 	if values.DNS.Serve {
 		await(SystemNamespace, "deployment/"+DNSName)
@@ -199,10 +209,12 @@ func (g *guide) removal(c *checker) (all []Step) {
 		all = append(all, step("Switch back. After an optional switch, run this check again to get the full command.",
 			MigrateCommand("revert", jobs, nil)))
 	}
+
 	const text = "Uninstall minato. The LoadBalancer IPs, Ingresses and Gateways that it serves stop working."
 	if !c.installed() {
 		return append(all, step(text, "helm uninstall minato -n "+InstallNamespace))
 	}
+
 	marks := cmp.Or(append(ownDeployments(c.Cluster), new(appsv1.Deployment))...).Annotations
 	if release := marks["meta.helm.sh/release-name"]; release != "" {
 		return append(all, step(text, "helm uninstall "+shellWord(release)+" -n "+
@@ -245,6 +257,7 @@ func (s Steps) writeText(w io.Writer) {
 		if len(steps) > 0 {
 			fmt.Fprintf(w, "\n## %s\n", title)
 		}
+
 		for i, step := range steps {
 			text := strings.ReplaceAll(step.Text, "`", `"`) // by default, zsh would run what is between them
 			if step.NodeRole != "" {
@@ -261,6 +274,7 @@ func (s Steps) writeText(w io.Writer) {
 			fmt.Fprintln(w, strings.Join(append([]string{line}, step.Commands...), "\n"))
 		}
 	}
+
 	write("Before any other step", s.Prepare)
 	write("Steps. Run one at a time, and stop if one fails. In zsh, first run: setopt interactivecomments", s.Move)
 	write("Optional steps", s.Optional)

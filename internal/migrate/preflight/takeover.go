@@ -51,10 +51,12 @@ func (w *Workloads) controllersWith(data func(namespace, name string) map[string
 			all = append(all, &NginxController{o, selector, t, flags, stopped, ready, p.Container})
 		}
 	}
+
 	for i := range w.Deployments {
 		d := &w.Deployments[i]
 		add(d, d.Spec.Selector, &d.Spec.Template, Replicas(d) == 0, hasReadyPod(d))
 	}
+
 	for i := range w.DaemonSets {
 		d := &w.DaemonSets[i]
 		add(d, d.Spec.Selector, &d.Spec.Template, IsStopped(d), d.Status.NumberReady > 0)
@@ -104,6 +106,7 @@ func (m ConfigMaps) policyOf(namespace string, pod *corev1.PodSpec) (p model.Ing
 	boolean := func(field *bool) func(string) error {
 		return func(v string) (err error) { *field, err = strconv.ParseBool(v); return err }
 	}
+
 	for key, add := range map[string]func(string) error{
 		"take-over-class":           p.AddTakeOverClasses,
 		"take-over-configmap":       p.AddTakeOverConfigMaps,
@@ -138,6 +141,7 @@ func (c *Cluster) TakeOvers() (all []*TakeOver) {
 		}
 		t.front, byClass[t.Class] = first(c.Services, func(s *corev1.Service) bool { return nameOf(s) == nameOf(d) }), t
 	}
+
 	for i := range c.Services {
 		s := &c.Services[i]
 		for key := range s.Labels {
@@ -150,6 +154,7 @@ func (c *Cluster) TakeOvers() (all []*TakeOver) {
 			}
 		}
 	}
+
 	for _, class := range slices.Sorted(maps.Keys(byClass)) {
 		t := byClass[class]
 		if t.Nginx != nil {
@@ -207,14 +212,17 @@ func (t *TakeOver) MapPorts(s *corev1.Service) (found []discoveryv1.EndpointPort
 		if number == 0 {
 			continue
 		}
+
 		name := strings.ToLower(string(protocol)) + "-" + strconv.Itoa(int(number))
 		for scheme, usual := range map[string]int32{"http": 80, "https": 443} {
 			if protocol == corev1.ProtocolTCP && number == t.Nginx.Flags.Port(scheme+"-port", usual) {
 				name = scheme
 			}
 		}
+
 		own := t.Deployment.Spec.Template.Spec.Containers[0].Ports
 		i := slices.IndexFunc(own, func(o corev1.ContainerPort) bool { return o.Name == name })
+
 		// The clients of a headless Service connect to the pods themselves.
 		if i < 0 || (s.Spec.ClusterIP == corev1.ClusterIPNone && own[i].ContainerPort != number) {
 			missing = append(missing, p)

@@ -39,6 +39,7 @@ func (c *Cluster) readOutlook(ctx context.Context, client kubernetes.Interface, 
 		slices.Sort(names)
 		return slices.Compact(names), true
 	}
+
 	var oldRead, ownRead bool
 	o.oldNodes, oldRead = nodes(t.Nginx.GetNamespace(), t.Nginx.Selector)
 	o.ownNodes, ownRead = nodes(t.Deployment.Namespace, t.Deployment.Spec.Selector)
@@ -113,11 +114,13 @@ func (c takeOverChecker) checkIngresses() {
 		c.add(Note, "not-checked", "not checked, and assumed to be fine: "+strings.Join(c.NotRead, "; "),
 			"run it with an account that may read them")
 	}
+
 	advice := "give each installation of ingress-nginx pods of its own, with its classes in " +
 		c.value("config.take-over-class")
 	if len(c.Lost) > 0 {
 		c.add(Blocks, "classes", "ingress-nginx serves Ingresses that the pods do not: "+AbbreviateList(c.Lost), advice)
 	}
+
 	if len(c.Gained) > 0 {
 		c.add(Blocks, "classes",
 			"Ingresses that ingress-nginx does not serve would answer at its address: "+AbbreviateList(c.Gained),
@@ -131,6 +134,7 @@ func (c takeOverChecker) checkStatus() {
 	advice := func(flag, value string) string {
 		return "add --" + flag + "=" + value + " to " + c.value("config.take-over-flag")
 	}
+
 	for _, class := range c.policy.TakenOverClasses() {
 		own := c.flags(class)
 		old := c.Nginx.Flags
@@ -178,6 +182,7 @@ func (c takeOverChecker) checkController() {
 	if reconciled(c.Nginx) {
 		c.add(Blocks, "managed", "the distribution would start "+nameOf(c.Nginx)+" again", "turn its add-on off first")
 	}
+
 	for _, mark := range gitOpsKeys {
 		if c.Nginx.GetLabels()[mark[0]]+c.Nginx.GetAnnotations()[mark[0]] != "" {
 			c.add(Differs, "gitops",
@@ -199,6 +204,7 @@ func (c takeOverChecker) checkPorts(s *corev1.Service) {
 		c.add(Blocks, "ports", fmt.Sprintf("minato's pods would not answer at port %d of Service %s", p.Port, nameOf(s)),
 			advice)
 	}
+
 	const aws = "service.beta.kubernetes.io/aws-load-balancer-"
 	if a := s.Annotations; a[aws+"nlb-target-type"] == "ip" || a[aws+"type"] == "nlb-ip" ||
 		strings.Contains(a["cloud.google.com/neg"], "exposed_ports") {
@@ -212,18 +218,22 @@ func (c takeOverChecker) checkNodes(s *corev1.Service) {
 	if !HasLocalTrafficPolicy(s) {
 		return
 	}
+
 	has := func(s *corev1.Service, addr string) bool {
 		return slices.ContainsFunc(s.Status.LoadBalancer.Ingress,
 			func(in corev1.LoadBalancerIngress) bool { return addr != "" && in.IP == addr })
 	}
+
 	ofNodes := s.Spec.Type != corev1.ServiceTypeLoadBalancer || len(s.Spec.ExternalIPs) > 0 ||
 		slices.ContainsFunc(c.Nodes, func(n corev1.Node) bool {
 			return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return has(s, a.Address) })
 		})
+
 	shared := slices.ContainsFunc(c.checker.Services, func(o corev1.Service) bool {
 		return nameOf(&o) != nameOf(s) && slices.ContainsFunc(o.Status.LoadBalancer.Ingress,
 			func(in corev1.LoadBalancerIngress) bool { return has(s, in.IP) })
 	})
+
 	left := slices.DeleteFunc(slices.Clone(c.oldNodes), func(n string) bool { return slices.Contains(c.ownNodes, n) })
 	advice := "run minato's pods on " + AbbreviateList(c.oldNodes) + ", with " + c.value("nodeSelector") + " and replicas"
 	switch {
@@ -260,11 +270,13 @@ func (c takeOverChecker) checkExposure() {
 			"install the chart, and leave ingress out of agent.components")
 		return
 	}
+
 	own := admitted(c.front)
 	hostPorts := hasHostPorts(&c.Deployment.Spec.Template.Spec)
 	if (c.front.Spec.Type == corev1.ServiceTypeClusterIP && !hostPorts) || len(c.Services) == 0 {
 		return
 	}
+
 	if !slices.ContainsFunc(c.Services, func(s *corev1.Service) bool {
 		old := admitted(s)
 		return (s.Spec.Type == corev1.ServiceTypeLoadBalancer || s.Spec.Type == corev1.ServiceTypeNodePort) &&

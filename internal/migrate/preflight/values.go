@@ -124,6 +124,7 @@ func valuesOf(c *checker) Values {
 	if own := ownDeployments(c.Cluster); len(own) > 0 && c.Image == (Image{}) {
 		v.Image, _ = ParseImage(own[0].Spec.Template.Spec.Containers[0].Image) // the chart always writes a tag
 	}
+
 	config := c.ConfigMaps.dnsConfig()
 	if domain := cmp.Or(c.network().domain,
 		kube.CorefileDomain(config.Corefile, config.Custom)); domain != "cluster.local" {
@@ -133,6 +134,7 @@ func valuesOf(c *checker) Values {
 		v.Agent.Config = agentSettings(c.Cluster, v.Agent.Components)
 		v.Agent.PoolNamespaceExists = slices.Contains(v.Agent.Components, LoadBalancer) && len(c.speakers()) > 0
 	}
+
 	v.Ingress = ingressValues(c.Cluster, v.Agent.Config["load-balancer-class"])
 	return v
 }
@@ -145,6 +147,7 @@ func ingressValues(c *Cluster, agentsClass string) (v IngressValues) {
 		v.Kind = "DaemonSet"
 		v.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
 	}
+
 	front := c.front()
 	balanced := front != nil && front.Spec.Type == corev1.ServiceTypeLoadBalancer
 	switch {
@@ -153,6 +156,7 @@ func ingressValues(c *Cluster, agentsClass string) (v IngressValues) {
 	case front != nil && (!balanced || c.MayUseCloudLB()):
 		v.Service.Type = front.Spec.Type
 	}
+
 	switch {
 	case balanced && ptr.Deref(front.Spec.LoadBalancerClass, "") != agentsClass:
 		v.Service.Class = ptr.Deref(front.Spec.LoadBalancerClass, "none")
@@ -201,9 +205,11 @@ func agentSettings(c *Cluster, components []Component) AgentFlags {
 			s[liberal] = "true"
 		}
 	}
+
 	if (len(otherProxies(c)) > 0 && !c.installed()) || slices.ContainsFunc(c.ciliums(), c.ciliumHoldsHealthPort) {
 		s["health-port"] = fmt.Sprint(model.AlternateHealthPort)
 	}
+
 	if speakers := c.speakers(); len(speakers) > 0 && slices.Contains(components, LoadBalancer) {
 		if namespace := speakers[0].Namespace; namespace != metallb.PoolConfigNamespace {
 			s["pool-namespace"] = namespace
@@ -211,11 +217,13 @@ func agentSettings(c *Cluster, components []Component) AgentFlags {
 		class, _ := ContainerFlag(speakerOf(speakers[0]), "lb-class")
 		s.set("load-balancer-class", class)
 	}
+
 	for _, d := range c.Agents() { // kube-proxy may be gone by now, and the user's own values win
 		for key, values := range c.ConfigMaps.settings(d.Namespace, &d.Spec.Template.Spec) {
 			s.set(key, strings.Join(values, ","))
 		}
 	}
+
 	maps.DeleteFunc(s, func(key, _ string) bool { // the lists of a take-over cannot be joined with commas
 		return key == "components" || key == "cluster-domain" || strings.HasPrefix(key, "take-over-")
 	})
@@ -227,6 +235,7 @@ func dnsValues(c *checker) DNSValues {
 	if own == nil && (c.installed() || c.blocked(DNS, never)) {
 		return DNSValues{Enabled: new(false)}
 	}
+
 	v := DNSValues{WatchPods: c.dnsWatchesPods() || c.corefileNeedsPods(), ClusterIP: c.vacantDNS()}
 	v.Serve = v.ClusterIP != "" || (own != nil && own.Annotations["minato.io/served-by-chart"] != "")
 	for _, s := range c.DNSServices() {
@@ -235,6 +244,7 @@ func dnsValues(c *checker) DNSValues {
 			v.ClusterIP = s.Spec.ClusterIP // minato's chart has created it
 		}
 	}
+
 	for _, d := range append(c.CoreDNS(), own) {
 		if d != nil && Replicas(d) > max(2, v.Replicas) {
 			v.Replicas = Replicas(d)

@@ -47,6 +47,7 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 	if denied.Allowed != No || i < 0 {
 		return -1
 	}
+
 	isolating := denied.Policies[i]
 	apart := map[Direction]model.Selector{}
 	for i, other := range others {
@@ -62,6 +63,7 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 		}
 		apart[d] = append(apart[d], model.Requirement{Key: keys[0], Not: true})
 	}
+
 	g := grant{
 		own: selectorOf(own.Pod.Labels, slices.Concat(isolating.Pods, apart[Egress])),
 		scope: scope{
@@ -70,6 +72,7 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 			port:      fmt.Sprintf("{port: %d, protocol: %s}", c.Port, strings.ToUpper(c.Protocol.String())),
 		},
 	}
+
 	var p model.PolicyPeer
 	switch {
 	case peer.Pod == nil:
@@ -81,10 +84,12 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 		p.Namespaces = &model.Selector{{Key: NamespaceNameLabel, Values: []string{peer.Pod.Namespace}}}
 		g.where = fmt.Sprintf("namespaceSelector: {matchLabels: {%s: %s}}", NamespaceNameLabel, quote(peer.Pod.Namespace))
 	}
+
 	if peer.Pod != nil {
 		g.peersArePods, g.peers = true, selectorOf(peer.Pod.Labels, apart[Ingress])
 		p.Pods = g.peers.Selector
 	}
+
 	g.rule = model.PolicyRule{
 		Peers: []model.PolicyPeer{p},
 		Ports: []model.PolicyPort{{Protocol: c.Protocol, First: c.Port, Last: c.Port}},
@@ -92,6 +97,7 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 	if a.grants == nil {
 		a.grants = map[string]grant{}
 	}
+
 	a.grants[fmt.Sprint(g.scope, g.own, g.peers)] = g
 	return -1
 }
@@ -131,6 +137,7 @@ func (a *PolicyBuilder) YAML() string {
 		direction       Direction
 		namespace, pods string
 	}
+
 	ports := map[policy]map[string][]string{} // by peer
 	for _, key := range slices.Sorted(maps.Keys(a.grants)) {
 		if a.covered(key) {
@@ -147,6 +154,7 @@ func (a *PolicyBuilder) YAML() string {
 		}
 		ports[p][peer] = append(ports[p][peer], g.port)
 	}
+
 	var documents []string
 	for p, peers := range ports {
 		spec := fmt.Sprintf("spec:\n  podSelector: %s\n  policyTypes: [%s]\n  %s:\n", p.pods,
@@ -159,6 +167,7 @@ func (a *PolicyBuilder) YAML() string {
 			"metadata: {name: allow-%s-%08x, namespace: %s}\n%s", p.direction, crc32.ChecksumIEEE([]byte(spec)),
 			quote(p.namespace), spec))
 	}
+
 	slices.Sort(documents)
 	return strings.Join(documents, "---\n")
 }
@@ -189,11 +198,13 @@ func selectorOf(l Labels, also model.Selector) (s selector) {
 		s.labels = append(s.labels, quote(key)+": "+quote(lasting[key]))
 		s.Selector = append(s.Selector, model.Requirement{Key: key, Values: []string{lasting[key]}})
 	}
+
 	for _, r := range also {
 		if (Labels{Known: lasting}).match(model.Selector{r}) != Yes {
 			s.expressions = append(s.expressions, requirementYAML(r))
 		}
 	}
+
 	slices.Sort(s.expressions) // two selectors that cover each other must be equal
 	s.expressions = slices.Compact(s.expressions)
 	return s

@@ -86,11 +86,13 @@ func OverridingPolicy(
 		if !applies || subject.SelectedBy(p) == No {
 			continue
 		}
+
 		for _, r := range p.UnsupportedRules {
 			if r.Denies == (allowed != No) && c.matches(r.PolicyRule, p.Namespace, d) != No {
 				return p, true
 			}
 		}
+
 		for _, r := range rules {
 			if a := c.matches(r, p.Namespace, d); r.Partial && a != No {
 				partly = i
@@ -99,6 +101,7 @@ func OverridingPolicy(
 			}
 		}
 	}
+
 	if partly < 0 || whole || allowed == No {
 		return model.NetworkPolicy{}, false
 	}

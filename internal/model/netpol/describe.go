@@ -17,17 +17,21 @@ func DescribeRules(p model.NetworkPolicy, d Direction) (phrases []string) {
 		if r.Implied {
 			continue
 		}
+
 		var peers, ports []string
 		for _, peer := range r.Peers {
 			peers = append(peers, describePeer(peer, p.Namespace))
 		}
+
 		for _, port := range r.Ports {
 			ports = append(ports, describePort(port))
 		}
+
 		var parts []string
 		if len(peers) > 0 {
 			parts = append(parts, d.PeerField()+" "+strings.Join(peers, " or "))
 		}
+
 		if len(ports) > 0 && len(peers) == 0 {
 			parts = append(parts, "to port "+strings.Join(ports, " or "))
 		} else if len(ports) > 0 {
@@ -56,13 +60,16 @@ func describePeer(p model.PolicyPeer, namespace string) string {
 		}
 		return text
 	}
+
 	if p.Entity != "" {
 		return cmp.Or(p.FQDN, string(p.Entity))
 	}
+
 	text := "pods"
 	if len(p.Pods) > 0 {
 		text += " with " + p.Pods.String()
 	}
+
 	if p.Namespaces != nil {
 		switch s := *p.Namespaces; {
 		case len(s) == 0:

@@ -43,6 +43,7 @@ func (c Connection) kubeRouterAllows(p model.NetworkPolicy, d Direction,
 		selected := anyOf(r.Peers, func(q model.PolicyPeer) Tristate {
 			return min(FromBool(!q.CIDR.IsValid()), peer.MatchesPeer(q, p.Namespace))
 		})
+
 		peers := peer.isAny(r.Peers, p.Namespace)
 		ports := c.usesAny(r.Ports)
 		if peers == Yes && selected == No && peer.hidden(r.Peers) {
@@ -53,6 +54,7 @@ func (c Connection) kubeRouterAllows(p model.NetworkPolicy, d Direction,
 			ports = Yes
 			why = "a rule allows all ports if none of its pods has one of its named ports"
 		}
+
 		if d == Egress && selected == No {
 			// Names are resolved only for selected pods. A rule without peers takes the numbers from its own namespace.
 			numbered := c
@@ -64,6 +66,7 @@ func (c Connection) kubeRouterAllows(p model.NetworkPolicy, d Direction,
 					}
 				}
 			}
+
 			if theirs := numbered.usesAny(r.Ports); theirs != ports && peers != No {
 				ports = theirs
 				why = "it resolves a named port of an egress rule without selectors in another way"
@@ -81,6 +84,7 @@ func (c Connection) unresolved(p model.NetworkPolicy, d Direction, r model.Polic
 	if c.To.Pod == nil || slices.ContainsFunc(r.Ports, func(port model.PolicyPort) bool { return port.Name == "" }) {
 		return false
 	}
+
 	return !slices.ContainsFunc(pods(c.To.Pod.Namespace), func(pod model.Pod) bool {
 		server := Endpoint{Pod: &Pod{
 			Namespace:       c.To.Pod.Namespace,

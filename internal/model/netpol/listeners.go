@@ -35,6 +35,7 @@ func listeners(s *model.Snapshot, name model.ServiceName, streams []model.Stream
 	if front == nil || front.Selector != "" {
 		return nil
 	}
+
 	for _, p := range front.Ports {
 		if p.Port != 80 && p.Port != 443 &&
 			!slices.ContainsFunc(streams, func(s model.Stream) bool { return s.Port == p.Port && s.Protocol == p.Protocol }) {

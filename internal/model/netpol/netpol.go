@@ -273,10 +273,12 @@ func decide(policies []model.NetworkPolicy, d Direction, c Connection,
 		if _, isolates := d.Rules(p); !isolates || selected == No {
 			continue
 		}
+
 		allowed := allows(p)
 		if min(selected, allowed) == Yes {
 			return Decision{Yes, []model.NetworkPolicy{p}}
 		}
+
 		best = max(best, allowed)
 		if !p.NonIsolating {
 			selecting = append(selecting, p)
@@ -284,6 +286,7 @@ func decide(policies []model.NetworkPolicy, d Direction, c Connection,
 			worst = min(worst, allowed)
 		}
 	}
+
 	switch {
 	case worst == Yes: // whichever of them select the pod, they allow the connection
 		return Decision{Yes, selecting}

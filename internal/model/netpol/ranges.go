@@ -28,6 +28,7 @@ func (e Endpoint) inBlock(p model.PolicyPeer) Tristate {
 	if e.AssumedRange != Private {
 		return min(e.within(p.CIDR), anyOf(p.Except, e.excepted).not())
 	}
+
 	lowest, highest := Yes, No
 	for _, r := range privateRanges {
 		if r.Overlaps(e.Addrs) {
@@ -35,6 +36,7 @@ func (e Endpoint) inBlock(p model.PolicyPeer) Tristate {
 			lowest, highest = min(lowest, a), max(highest, a)
 		}
 	}
+
 	if lowest != highest {
 		return Unknown
 	}

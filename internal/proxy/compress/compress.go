@@ -57,6 +57,7 @@ func (e *EncoderPool) Encode(c Encoding, level int, plain message.Stream) messag
 		e[c].running.Add(-1)
 		return nil
 	}
+
 	level = min(level, highest)
 	s := &stream{Stream: plain, running: &e[c].running, idle: &e[c].idle[level]}
 	s.encoder, _ = s.idle.Get().(encoder)
@@ -107,11 +108,13 @@ func (s *stream) encode(scratch []byte) error {
 		s.pending = false
 		return s.encoder.Flush()
 	}
+
 	n, end := s.Stream.Read(scratch)
 	s.pending = s.pending || n > 0
 	if _, err := s.encoder.Write(scratch[:n]); err != nil {
 		return err
 	}
+
 	if end == io.EOF {
 		if err := s.encoder.Close(); err != nil {
 			return err

@@ -23,6 +23,7 @@ func checkAccess(x *exchange) bool {
 	if x.rule.AuthPool != nil {
 		return checkAuthFilter(x, a.External.Filter)
 	}
+
 	d := judge(x, a)
 	if d == nil {
 		return false
@@ -30,6 +31,7 @@ func checkAccess(x *exchange) bool {
 	if d.status == http.StatusUnauthorized && a.External != nil && len(a.External.SignInURL) > 0 {
 		return x.redirect(http.StatusFound, x.expand(a.External.SignInURL))
 	}
+
 	x.refuse(d.status, d.text)
 	for _, challenge := range d.challenges {
 		x.response.Header.Add("WWW-Authenticate", challenge)
@@ -46,19 +48,23 @@ func judge(x *exchange, a *model.AccessControl) *denial {
 	case d == nil && a.SatisfyAny && len(a.Allow) > 0: // an address that is only not denied satisfies nothing
 		return nil
 	}
+
 	if a.Basic != nil {
 		d = checkPassword(x, a.Basic)
 		if (d == nil && a.SatisfyAny) || (d != nil && !a.SatisfyAny) {
 			return d
 		}
 	}
+
 	if a.External == nil {
 		return d
 	}
+
 	external := checkExternal(x, a.External)
 	if a.Basic == nil || d == nil || external == nil || external.status == http.StatusInternalServerError {
 		return external
 	}
+
 	// The password would still do, so the client is asked for it, whatever the server has said.
 	d.challenges = append(d.challenges, external.challenges...)
 	return d

@@ -70,6 +70,7 @@ func (x *exchange) reportToClass(outcome record.Request, head int64) {
 	if x.call.Trace != nil {
 		r.attempts = x.call.Trace.Attempts
 	}
+
 	if !r.matched() {
 		port := x.routes.Plan.Port(route.IngressPort(x.in.Conn.TLS))
 		name := table.NormalizeHost(x.in.Host)
@@ -77,6 +78,7 @@ func (x *exchange) reportToClass(outcome record.Request, head int64) {
 			r.host = port.Host(name)
 		}
 	}
+
 	if log := x.classLog(); log != nil && (r.matched() || r.host != nil || log.LogUnknownHosts) &&
 		!slices.ContainsFunc(log.SkipURLs, func(p *regexp.Regexp) bool { return p.MatchString(x.in.Path + x.in.Query) }) {
 		x.chain.AccessLogger.WriteFormat(log, r.lookUp)
@@ -105,6 +107,7 @@ func (r *report) count() {
 	if r.matched() {
 		s.Path, s.Service = cmp.Or(r.rule.OriginalPath, "/"), r.rule.FirstPool().Service.Name
 	}
+
 	if len(r.attempts) == 1 { // ingress-nginx cannot read the times of several
 		a := &r.attempts[0]
 		s.ConnectDuration, s.HeaderDuration, s.ResponseDuration = a.ConnectDuration, a.HeaderDuration, r.responseTime(a)

@@ -16,6 +16,7 @@ func keepSession(x *exchange) {
 	if have == id || (x.pool.HasEndpoint(have) && !a.ChangeOnFailure) {
 		return
 	}
+
 	c := http.Cookie{
 		Name:     a.Cookie,
 		Value:    id,
@@ -25,6 +26,7 @@ func keepSession(x *exchange) {
 		HttpOnly: true,
 		Secure:   a.Secure || x.scheme == "https",
 	}
+
 	switch a.SameSite {
 	case "None":
 		c.SameSite = http.SameSiteNoneMode

@@ -46,18 +46,21 @@ func askExternal(x *exchange, e *model.ExternalAuth) (upstream.FetchResult, erro
 	if e.HTTPS {
 		server = "https://"
 	}
+
 	host := cmp.Or(e.Host, x.value("host"))
 	server += host
 	pool, err := x.poolOf(upstream.Server{URL: server, IsRequestHost: e.Host == "", VerifyTLS: true})
 	if err != nil {
 		return upstream.FetchResult{}, err
 	}
+
 	r := authRequest(x, e)
 	r.Host = cmp.Or(r.Host, host)
 	var key upstream.CacheKey
 	if e.Cache != nil {
 		key = authCacheKey(x, server, e.Cache)
 	}
+
 	switch {
 	case x.texts.LimitExceeded():
 		return upstream.FetchResult{}, errTooLong
@@ -77,6 +80,7 @@ func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 		// Some servers let in whoever writes a public path into X-Forwarded-Uri.
 		return x.withholds(f.Name) || strings.HasPrefix(strings.ToLower(dashes.Replace(f.Name)), "x-forwarded-")
 	})
+
 	for _, f := range [...][2]string{
 		{"X-Original-URL", x.scheme + "://" + x.in.Host + x.uri()}, {"X-Original-Method", x.in.Method},
 		{"X-Original-URI", x.uri()}, {"X-Real-IP", x.client}, {"X-Forwarded-For", x.forwardedFor()},
@@ -84,13 +88,16 @@ func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 	} {
 		r.Header.Set(f[0], f[1])
 	}
+
 	if len(e.RequestRedirect) > 0 {
 		r.Header.Set("X-Auth-Request-Redirect", x.expand(e.RequestRedirect))
 	}
+
 	x.describeCertificate(&r.Header)
 	if x.class != nil {
 		askAsNginx(x, e, r)
 	}
+
 	for _, h := range e.RequestHeaders {
 		value := x.expand(h.Value)
 		if strings.EqualFold(h.Name, "Host") {
@@ -99,6 +106,7 @@ func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 			replace(&r.Header, h.Name, value)
 		}
 	}
+
 	r.Header.Del(passesHeader)
 	x.addPass(&r.Header)
 	return r
@@ -134,6 +142,7 @@ func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
 	if e == nil {
 		return
 	}
+
 	names := slices.Clip(e.ResponseHeaders)
 	if e.Filter != nil && len(names) == 0 {
 		for _, f := range x.authHeader {
@@ -142,6 +151,7 @@ func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
 			}
 		}
 	}
+
 	// A value of the client's would be a lie, in any spelling: see unforwarded.
 	removed := slices.Clip(names)
 	if e.Filter != nil {
@@ -149,6 +159,7 @@ func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
 			removed = append(removed, strings.Fields(strings.ReplaceAll(list, ",", " "))...)
 		}
 	}
+
 	x.out.Header = slices.DeleteFunc(x.out.Header, func(f message.Field) bool {
 		return !f.Is(passesHeader) &&
 			slices.ContainsFunc(removed, func(name string) bool { return sameToBackends(name, f.Name) })
@@ -165,6 +176,7 @@ func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
 		}
 		return
 	}
+
 	for _, f := range x.authHeader {
 		for _, name := range names {
 			if f.Is(name) && !f.Is("Host") {

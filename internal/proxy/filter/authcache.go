@@ -19,6 +19,7 @@ func authCacheKey(x *exchange, server string, c *model.AuthCache) upstream.Cache
 		r.Type.String()} {
 		add(part)
 	}
+
 	for i, part := range c.Key {
 		variable := c.Key[i : i+1]
 		if part.Variable != "" {

@@ -24,19 +24,23 @@ func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
 			return x.failBody(err)
 		}
 	}
+
 	h := x.forwardedHeader(nil)
 	if f.AfterHeaderFilter {
 		x.modify(&h, x.policy.RequestHeaders)
 	}
+
 	x.keepProxyPassword(&h)
 	h = slices.DeleteFunc(h, func(field message.Field) bool {
 		return !slices.ContainsFunc(f.Headers, field.Is) && !field.Is(passesHeader)
 	})
+
 	// The server gets the host by which the rule was found: "ADMIN.example.com." must not escape its rules.
 	host := table.NormalizeHost(x.in.Host)
 	if _, port := model.SplitHost(x.in.Host); port != "" {
 		host += ":" + port
 	}
+
 	r := &message.Request{
 		Method: x.in.Method,
 		Host:   host,
@@ -45,6 +49,7 @@ func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
 		Header: h,
 		Body:   x.out.Body,
 	}
+
 	answer, err := x.routes.Pools.Get(*x.rule.AuthPool).Fetch(x.ctx, r, maxDenial)
 	switch {
 	case err != nil || answer.Status >= http.StatusInternalServerError:
@@ -56,6 +61,7 @@ func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
 	case answer.Body == nil:
 		answer.Header.Del("Content-Encoding")
 	}
+
 	x.answer(answer.Status)
 	x.response.Header, x.response.Body = answer.Header, message.BytesBody(answer.Body)
 	return true

@@ -30,10 +30,12 @@ func takeBody(x *exchange) bool {
 	if in.Stream == nil || x.out.Body.Bytes != nil { // checkAuthFilter may have read it
 		return false
 	}
+
 	silence := max(x.chain.BodyReadTimeout, x.pool.Upstream.ReadTimeout) // who may answer late may be asked slowly
 	if x.settings != nil && x.settings.ClientTimeouts.Body > 0 {
 		silence = x.settings.ClientTimeouts.Body
 	}
+
 	if in.Length == message.UnknownLength || in.Length > smallBody {
 		if x.buffers() {
 			return x.bufferBody(silence)
@@ -41,6 +43,7 @@ func takeBody(x *exchange) bool {
 		x.streamBody(in.Stream, silence)
 		return false
 	}
+
 	x.content = contents.Get().(*[smallBody + 1]byte)
 	var err error
 	for err == nil { // up to io.EOF, so that the engine knows that the request has ended
@@ -54,9 +57,11 @@ func takeBody(x *exchange) bool {
 			err = message.ErrAmbiguousFraming
 		}
 	}
+
 	if err != io.EOF {
 		return x.failBody(err)
 	}
+
 	x.out.Body = message.BytesBody(x.content[:x.received])
 	_ = x.responder.SetReadDeadline(time.Time{}) // an error says that the client is gone
 	return false

@@ -28,6 +28,7 @@ func claimRoom(x *exchange) bool {
 	if x.claimed {
 		return false
 	}
+
 	x.claimed = true
 	var more int64
 	x.flush = x.in.Conn.HTTP2 && rand.IntN(sampled) == 0
@@ -37,12 +38,14 @@ func claimRoom(x *exchange) bool {
 	if x.in.Conn.HTTP2 {
 		more += headMemory(x.in)
 	}
+
 	for i := 0; x.rule != nil && i < len(x.rule.Backends); i++ {
 		if x.rule.Backends[i].Pool.Upstream.Protocol.UsesHTTP2() {
 			more += message.BackendWindowSize
 			break
 		}
 	}
+
 	var ok bool
 	x.claim, ok = x.chain.Budget.Acquire(x.holder(), more)
 	if n := x.in.Body.Length; ok && x.in.Conn.HTTP2 && n != 0 && (n == message.UnknownLength ||
@@ -50,9 +53,11 @@ func claimRoom(x *exchange) bool {
 		x.inWindow = x.chain.windows.count(x, 1)
 		ok = x.inWindow
 	}
+
 	if pacer, paces := x.responder.(message.Pacer); paces && ok {
 		pacer.MarkCounted()
 	}
+
 	x.uncounted = !ok
 	return !ok && x.overloaded()
 }
@@ -111,12 +116,15 @@ func (all *windows) count(x *exchange, sign int64) bool {
 	if x.overQUIC() {
 		limit = x.chain.Budget.HTTP3Window()
 	}
+
 	ahead := limit.StreamBytes
 	if length := x.in.Body.Length; length != message.UnknownLength {
 		ahead = min(ahead, length)
 	}
+
 	all.mu.Lock()
 	defer all.mu.Unlock()
+
 	w := all.byConn[x.in.Conn]
 	w.ahead += sign * ahead
 	switch needed := int(min((w.ahead-smallBody+limit.StreamBytes-1)/limit.StreamBytes, limit.MaxStreams)); {
@@ -130,6 +138,7 @@ func (all *windows) count(x *exchange, sign int64) bool {
 		w.claims[needed].Release()
 		w.claims = w.claims[:needed]
 	}
+
 	all.byConn[x.in.Conn] = w
 	if w.ahead == 0 {
 		delete(all.byConn, x.in.Conn)

@@ -113,23 +113,28 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 	if !in.Conn.LimitSlot.BeginRequest() {
 		return
 	}
+
 	x := c.begin(ctx, in, client)
 	defer x.end()
+
 	for _, filter := range &requestFilters {
 		if filter(x) {
 			break
 		}
 	}
+
 	claimRoom(x) // if a filter has answered before it
 	for _, filter := range &responseFilters {
 		filter(x)
 	}
+
 	if x.silent {
 		return
 	}
 	if !x.uncounted { // a body could wait for the client
 		checkTexts(x)
 	}
+
 	var err error
 	x.response.Flush = x.flush
 	if x.sent, err = client.Respond(&x.response); err != nil {

@@ -20,6 +20,7 @@ func (x *exchange) enterClass(c *model.ProxyConfig) {
 	if c.IsTakenOver() {
 		x.class = c
 	}
+
 	switch {
 	case c == nil || len(x.chain.TrustedProxies) > 0:
 	case x.class != nil:
@@ -39,9 +40,11 @@ func (x *exchange) believeAsNginx(c *model.ProxyConfig) {
 		x.port = strconv.Itoa(int(conn.LocalPort))
 		x.secure = conn.TLS
 	}
+
 	if c.TrustedProxies.UseRealIP {
 		x.believeAddresses(c.TrustedProxies.ForwardedForHeader, c.TrustedProxies.Ranges)
 	}
+
 	if c.TrustedProxies.TrustForwarded {
 		// Of a list, the first one is that of the client. Some proxies write "wss" for WebSockets.
 		scheme, _, _ := strings.Cut(x.in.Header.Get("X-Forwarded-Proto"), ",")
@@ -100,9 +103,11 @@ func (x *exchange) applyClass() {
 	if edge.NoRequestID {
 		replace(h, "X-Request-ID", in.Get("X-Request-ID"))
 	}
+
 	if edge.SendOriginalURI {
 		h.Set("X-Original-URI", x.uri())
 	}
+
 	for _, header := range x.class.Headers.Request {
 		value := x.expand(header.Value)
 		if header.Name == "Host" {
@@ -135,6 +140,7 @@ func setClassHeaders(x *exchange) {
 	if x.settings == nil {
 		return
 	}
+
 	all := &x.settings.Headers
 	h := &x.response.Header
 	if x.source == fromBackend {
@@ -145,9 +151,11 @@ func setClassHeaders(x *exchange) {
 			h.Del("Server")
 		}
 	}
+
 	for _, header := range all.Response {
 		replace(h, header.Name, x.expand(header.Value))
 	}
+
 	if (x.rule == nil || x.class == nil) && x.secure && all.HSTS != "" { // otherwise the rule has it
 		h.Set("Strict-Transport-Security", all.HSTS)
 	}

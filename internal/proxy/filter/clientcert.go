@@ -21,6 +21,7 @@ func (x *exchange) checkConnection(q table.Request, host *model.HostTLS) (answer
 			x.secure = false // ingress-nginx sends Strict-Transport-Security only with the answers of paths
 		}
 	}()
+
 	if s := x.in.Conn.Session; s != nil {
 		known := x.routes.Plan.Port(q.Port).ServesHost(q.SNI)
 		own := known && q.SNI == q.Host
@@ -32,6 +33,7 @@ func (x *exchange) checkConnection(q table.Request, host *model.HostTLS) (answer
 			return true
 		}
 	}
+
 	if x.clients == nil || x.clients.Subject == nil || x.clients.Subject.MatchString(x.tlsValue("client_s_dn")) {
 		return false
 	}
@@ -71,6 +73,7 @@ func (x *exchange) checkCertificate(s *message.TLSSession) (answered bool) {
 			}
 			s.Verdict.Store(v)
 		}
+
 		x.verdict = v
 		if v.Failure == "" ||
 			(a.Mode == model.ClientAuthOptionalNoCA && trust.VerifyError(v.Failure).IsUnknownCA()) {
@@ -80,6 +83,7 @@ func (x *exchange) checkCertificate(s *message.TLSSession) (answered bool) {
 	} else if a.Mode != model.ClientAuthRequired {
 		return false
 	}
+
 	x.response.CloseConn = true // only a new connection can have another certificate
 	if a.ErrorPage != "" {
 		return x.redirect(http.StatusFound, a.ErrorPage)
@@ -99,6 +103,7 @@ func (x *exchange) describeCertificate(h *message.Header) {
 	if x.clients == nil {
 		return
 	}
+
 	for _, header := range certificateHeaders {
 		*h = slices.DeleteFunc(*h, func(f message.Field) bool {
 			return sameToBackends(f.Name, header.name)

@@ -36,9 +36,11 @@ func identifyClient(x *exchange) bool {
 	if !conn.TLS && conn.LocalPort == route.DefaultPorts.HTTPS {
 		x.scheme, x.port = "https", "443" // the load balancer has terminated TLS
 	}
+
 	if model.PrefixesContain(c.TrustedProxies, x.addr) {
 		x.believeForwarded("X-Forwarded-For", c.TrustedProxies)
 	}
+
 	x.addr = x.addr.WithZone("") // no range contains an address with a zone
 	x.secure = x.scheme == "https"
 	return false
@@ -72,6 +74,7 @@ func (x *exchange) believeAddresses(header string, trusted []netip.Prefix) {
 			}
 			addr = withPort.Addr()
 		}
+
 		x.addr = addr.Unmap().WithZone("")
 		hops = hops[:max(gap, 0)]
 		x.client = x.addr.String()

@@ -17,6 +17,7 @@ func compressBody(x *exchange) {
 	if x.settings == nil || x.settings.Compression == nil || !x.compressible() {
 		return
 	}
+
 	c := x.settings.Compression
 	res := &x.response
 	asked := x.in.Header
@@ -60,6 +61,7 @@ func (x *exchange) encode(coding compress.Encoding, level int) (done bool) {
 	if !acceptsCoding(x.in.Header.Get("Accept-Encoding"), coding.String()) {
 		return false
 	}
+
 	if x.in.Method != http.MethodHead {
 		encoded := x.chain.encoders.Encode(coding, level, body.Stream)
 		if encoded == nil {
@@ -67,6 +69,7 @@ func (x *exchange) encode(coding compress.Encoding, level int) (done bool) {
 		}
 		body.Stream = encoded
 	}
+
 	body.Length = message.UnknownLength
 	h.Set("Content-Encoding", coding.String())
 	h.Del("Accept-Ranges")

@@ -46,6 +46,7 @@ func addCORS(x *exchange, c *model.CORS) {
 		addStandardCORS(x, c)
 		return
 	}
+
 	h, allowed := &x.response.Header, allowedOrigin(x, c)
 	if allowed != "*" && x.class == nil { // ingress-nginx leaves it to the backend
 		h.Add("Vary", "Origin")
@@ -53,10 +54,12 @@ func addCORS(x *exchange, c *model.CORS) {
 	if allowed == "" {
 		return
 	}
+
 	h.Set("Access-Control-Allow-Origin", allowed)
 	if c.Credentials && (allowed != "*" || x.class != nil) { // browsers refuse both together; ingress-nginx sends both
 		h.Set("Access-Control-Allow-Credentials", "true")
 	}
+
 	h.Set("Access-Control-Allow-Methods", c.Methods)
 	h.Set("Access-Control-Allow-Headers", c.Headers)
 	h.Set("Access-Control-Max-Age", strconv.Itoa(c.MaxAge))
@@ -86,10 +89,12 @@ func addStandardCORS(x *exchange, c *model.CORS) {
 	*h = slices.DeleteFunc(*h, func(f message.Field) bool {
 		return len(f.Name) > len(prefix) && strings.EqualFold(f.Name[:len(prefix)], prefix)
 	})
+
 	h.Add("Vary", "Origin")
 	if origin == "" || !slices.ContainsFunc(c.Origins, func(o string) bool { return coversOrigin(o, origin) }) {
 		return
 	}
+
 	methods := c.Methods
 	headers := c.Headers
 	expose := c.ExposeHeaders
@@ -99,6 +104,7 @@ func addStandardCORS(x *exchange, c *model.CORS) {
 	if headers == "*" {
 		headers = x.in.Header.Join("Access-Control-Request-Headers")
 	}
+
 	if expose == "*" && c.Credentials {
 		var names []string
 		for _, f := range *h {
@@ -106,10 +112,12 @@ func addStandardCORS(x *exchange, c *model.CORS) {
 		}
 		expose = strings.Join(names, ", ")
 	}
+
 	h.Add("Access-Control-Allow-Origin", origin)
 	if c.Credentials {
 		h.Add("Access-Control-Allow-Credentials", "true")
 	}
+
 	for _, f := range [...][2]string{{"Access-Control-Allow-Methods", methods}, {"Access-Control-Allow-Headers", headers},
 		{"Access-Control-Expose-Headers", expose}, {"Access-Control-Max-Age", strconv.Itoa(c.MaxAge)}} {
 		if f[1] != "" {

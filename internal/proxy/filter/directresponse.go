@@ -40,6 +40,7 @@ func giveAnswer(x *exchange) bool {
 	case len(a.Location) > 0:
 		return x.redirect(a.Status, x.address(a.Location))
 	}
+
 	x.answer(a.Status)
 	x.response.Header.Add("Content-Type", "text/html")
 	x.response.Body = message.BytesBody([]byte(x.expand(a.Body)))

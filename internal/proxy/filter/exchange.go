@@ -104,6 +104,7 @@ func (x *exchange) end() {
 		BytesSent: x.sent,
 		Retries:   x.call.Retries,
 	}
+
 	head := x.closeResponse()
 	r.BytesReceived = x.endBody()
 	if x.release != nil {
@@ -113,6 +114,7 @@ func (x *exchange) end() {
 		r.Backend = x.call.Endpoint.Addr
 		x.call.End()
 	}
+
 	x.claim.Release()
 	if x.inWindow {
 		c.windows.count(x, -1)
@@ -123,6 +125,7 @@ func (x *exchange) end() {
 	if x.gateway != nil {
 		r.Gateway = x.gateway.Name
 	}
+
 	r.Duration = time.Since(x.start)
 	x.in.Conn.LimitSlot.EndRequest(x.start.Add(r.Duration))
 	if c.AccessLogger.Format != "" && !x.policy.SkipAccessLog {
@@ -131,6 +134,7 @@ func (x *exchange) end() {
 	if x.class != nil {
 		x.reportToClass(r, head)
 	}
+
 	c.Metrics.EndRequest(&r)
 	*x = exchange{
 		chain:    c,

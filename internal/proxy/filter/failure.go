@@ -14,6 +14,7 @@ import (
 // fail answers when there is no response of a backend.
 func (x *exchange) fail(err error) bool {
 	defer x.debug("ingress: request failed", err)
+
 	x.response.CloseConn = errors.Is(err, message.ErrUnexpectedUpgrade) // the client may believe that it has switched, too
 	switch failure := x.upload.failure(); {
 	case failure != nil && x.out.Body.Stream != nil: // the request of replaceError has no body
@@ -25,6 +26,7 @@ func (x *exchange) fail(err error) bool {
 	case !errors.Is(err, upstream.ErrNoBackend):
 		x.reportFailure(x.pool.DisplayName(), err)
 	}
+
 	switch {
 	case x.failure != 0:
 		return x.refuse(x.failure, "The backend has failed, and so has the default backend.")
@@ -46,6 +48,7 @@ func replaceError(x *exchange) {
 		(x.source == fromBackend && x.policy.PassBackendErrors) {
 		return
 	}
+
 	pool := x.routes.Pools.Get(x.rule.ErrorPool.OrZero())
 	if !pool.Ready() {
 		if x.class != nil && x.policy.DefaultBackend.Service == "" { // ingress-nginx has a default backend of its own
@@ -53,10 +56,12 @@ func replaceError(x *exchange) {
 		}
 		return
 	}
+
 	before := x.response.Header.Clone()
 	last := x.response.CloseConn
 	x.pool = pool
 	x.failure = x.response.Status
+
 	// An upload goes on until the exchange ends: net/http would take a read that is cut short for the end of the client.
 	method := http.MethodGet
 	body := message.Body{}
@@ -65,15 +70,18 @@ func replaceError(x *exchange) {
 		method = x.in.Method
 		body = x.out.Body
 	}
+
 	x.out = message.Request{Method: method, Path: "/", Header: x.out.Header, Body: body}
 	if x.class != nil {
 		x.out.Query = x.in.Query
 	}
+
 	buildHeader(x)
 	x.out.Upgrade = ""
 	if !repeats {
 		x.out.Header.Del("Content-Type")
 	}
+
 	forward(x)
 	x.response.CloseConn = last
 	for challenge := range before.Values("WWW-Authenticate") { // without it, a browser asks for no password

@@ -28,12 +28,14 @@ func (x *exchange) forwardedHeader(h message.Header) message.Header {
 	if was := in.Header.Join("X-Forwarded-For"); was != "" {
 		h.Add("X-Original-Forwarded-For", was)
 	}
+
 	if was := in.Header.Join("X-Forwarded-Host"); was != "" {
 		h.Add("X-Original-Forwarded-Host", was)
 	}
 	if in.Header.HasToken("TE", "trailers") { // gRPC insists on it
 		h.Add("TE", "trailers")
 	}
+
 	x.describeCertificate(&h)
 	x.addPass(&h)
 	return h
@@ -50,15 +52,18 @@ func buildHeader(x *exchange) bool {
 	if tunnelsHTTP(out.Upgrade) {
 		out.Upgrade = ""
 	}
+
 	if x.class != nil && x.rule.SnippetResult != nil && x.rule.SnippetResult.OmitProxyHeaders {
 		x.dropForwarding()
 	} else if x.class != nil {
 		x.applyClass()
 	}
+
 	var auth *model.ExternalAuth
 	if a := x.policy.Access; a != nil {
 		auth = a.External
 	}
+
 	switch {
 	case x.gateway == nil:
 		x.applyPolicy()
@@ -70,6 +75,7 @@ func buildHeader(x *exchange) bool {
 		x.modifyRequest(x.policy)
 		x.passAuthHeaders(auth)
 	}
+
 	if x.failure != 0 {
 		x.describeFailure()
 	}
@@ -134,6 +140,7 @@ func forward(x *exchange) bool {
 	if checkTexts(x) {
 		return true
 	}
+
 	x.answer(0)
 	x.source = fromBackend
 	x.call.Downstream = upstream.Downstream{Request: x.in, Addr: x.addr}

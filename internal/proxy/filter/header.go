@@ -18,6 +18,7 @@ func setHeaders(x *exchange) {
 			values = append(values, x.expand(header.Value))
 		}
 	}
+
 	if policy.Snippet != nil {
 		x.prepareResponse(policy.Snippet)
 	}
@@ -30,16 +31,19 @@ func setHeaders(x *exchange) {
 	if twin := x.in.Conn.HasHTTP3; twin != nil && twin.Load() {
 		x.offerHTTP3()
 	}
+
 	if x.share != nil && x.share.CORS != nil {
 		addCORS(x, x.share.CORS)
 	} else if policy.CORS != nil {
 		addCORS(x, policy.CORS)
 	}
+
 	if x.authHeader != nil && (successful(status) || policy.Access.External.AlwaysSetCookie) {
 		for cookie := range x.authHeader.Values("Set-Cookie") {
 			h.Add("Set-Cookie", cookie)
 		}
 	}
+
 	if x.gateway != nil {
 		x.modify(h, policy.ResponseHeaders)
 		if x.share != nil {
@@ -47,6 +51,7 @@ func setHeaders(x *exchange) {
 		}
 		return
 	}
+
 	if len(values) > 0 || policy.Snippet != nil {
 		x.changeResponse(values)
 	}

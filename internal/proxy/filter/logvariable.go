@@ -36,12 +36,14 @@ func (r *report) lookUp(name string) (value string, set bool) {
 		}
 		return value, true
 	}
+
 	if header, is := strings.CutPrefix(name, "sent_http_"); is {
 		return r.sentHeader(header)
 	}
 	if rest, is := strings.CutPrefix(name, "upstream_"); is {
 		return r.upstreamValue(rest)
 	}
+
 	value = r.logValue(name)
 	return value, value != ""
 }
@@ -92,6 +94,7 @@ func (r *report) logValue(name string) string {
 	case "proxy_upstream_name", "proxy_host":
 		return r.upstreamName()
 	}
+
 	if r.rule == nil { // some variables read it
 		r.rule = &table.Rule{Policy: noPolicy}
 	}
@@ -119,6 +122,7 @@ func (r *report) upstreamValue(name string) (value string, set bool) {
 		value = r.call.Trace.Header.Join(strings.ReplaceAll(header, "_", "-"))
 		return value, value != ""
 	}
+
 	for n := range r.attempts {
 		switch {
 		case n == 0:

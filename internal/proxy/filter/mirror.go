@@ -78,10 +78,12 @@ func mirror(x *exchange) bool {
 	if len(x.policy.Mirrors)+len(x.rule.Mirrors) == 0 || x.failure != 0 {
 		return false
 	}
+
 	mark := x.chain.LoopToken + "-copy"
 	if slices.Contains(slices.Collect(x.out.Header.Values(passesHeader)), mark) {
 		return false
 	}
+
 	for i := range x.policy.Mirrors {
 		if m := &x.policy.Mirrors[i]; m.Total == 0 || rand.IntN(m.Total) < m.Weight {
 			if pool, err := x.poolOf(upstream.Server{URL: m.Server}); err != nil {
@@ -91,6 +93,7 @@ func mirror(x *exchange) bool {
 			}
 		}
 	}
+
 	for _, m := range x.rule.Mirrors {
 		if pool := x.routes.Pools.Get(m.Pool); pool.Ready() && (m.Total == 0 || rand.IntN(m.Total) < m.Weight) {
 			x.copyTo(&model.Mirror{Server: m.Pool.String()}, pool, maxPoolCopies, mark)
@@ -109,23 +112,28 @@ func (x *exchange) copyTo(m *model.Mirror, pool *upstream.Pool, limit int, mark 
 			c.size = maxCopiedBody
 		}
 	}
+
 	if err := c.mirrors.begin(x, c, limit); err != nil {
 		c.mirrors.log.Debug("ingress: request not copied", "mirror", c.server, "error", err)
 		return
 	}
+
 	target := cmp.Or(table.EscapeArgument(x.expand(m.Path), "#"), out.Path+out.Query)
 	if !strings.HasPrefix(target, "/") {
 		target = "/" + target // a variable must not change the host
 	}
+
 	c.request = message.Request{
 		Method: strings.Clone(out.Method),
 		Host:   strings.Clone(cmp.Or(m.Host, out.Host)),
 		Header: out.Header.Clone(),
 	}
+
 	c.request.SetTarget(strings.Clone(target))
 	if !pool.Upstream.Protocol.UsesHTTP2() {
 		c.request.Header.Del("TE")
 	}
+
 	c.request.Header.Add(passesHeader, mark)
 	switch {
 	case x.texts.LimitExceeded():

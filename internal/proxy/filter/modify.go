@@ -43,6 +43,7 @@ func (x *exchange) modify(h *message.Header, changes []model.Header) {
 			*h = append(*h, f)
 			continue
 		}
+
 		if c.Add {
 			separator := ","
 			if f.Is("Cookie") {
@@ -51,6 +52,7 @@ func (x *exchange) modify(h *message.Header, changes []model.Header) {
 			*h = append(*h, f)
 			f.Value = h.JoinWith(f.Name, separator)
 		}
+
 		h.Del(f.Name)
 		if f.Value != "" {
 			*h = append(*h, f)

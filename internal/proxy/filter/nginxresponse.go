@@ -79,16 +79,19 @@ func (x *exchange) replace(r *model.Replacement, value string) (string, bool) {
 	if r == nil {
 		return value, false
 	}
+
 	if r.Pattern == nil {
 		if rest, begins := strings.CutPrefix(value, x.expand(r.From)); begins {
 			return x.expand(r.To) + rest, true
 		}
 		return value, false
 	}
+
 	groups := r.Pattern.FindStringSubmatch(value)
 	if groups == nil {
 		return value, false
 	}
+
 	return x.texts.Expand(r.To, func(name string) string {
 		if len(name) > 1 {
 			return x.value(name)
@@ -130,9 +133,11 @@ func (x *exchange) replaceInCookie(p *model.ProxyOptions, cookie string) string 
 		case i > 0 && strings.EqualFold(name, "Path"):
 			value, done = x.replace(p.CookiePath, value)
 		}
+
 		parts[i] = name + "=" + value
 		changed = changed || done
 	}
+
 	if !changed {
 		return cookie
 	}

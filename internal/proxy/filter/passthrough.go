@@ -21,8 +21,10 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, about *message
 	if !about.LimitSlot.BeginRequest() {
 		return
 	}
+
 	x := c.begin(ctx, &message.Request{Host: about.ServerName, Protocol: "TLS", Conn: about}, nil)
 	defer x.end()
+
 	identifyClient(x)
 	x.rule, x.policy = rule, rule.Policy
 	if rule.FailsClosed() || claimRoom(x) {
@@ -33,6 +35,7 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, about *message
 		x.drop(http.StatusForbidden)
 		return
 	}
+
 	pool := rule.FirstPool()
 	how := upstream.StreamOptions{TLSTerminated: terminated, Postgres: about.Postgres}
 	if x.gateway != nil {
@@ -44,6 +47,7 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, about *message
 		pool = b.Pool
 		how.IdleTimeout = b.Pool.Upstream.ReadTimeout
 	}
+
 	backend, err := x.call.Connect(ctx, x.routes.Pools.Get(pool), how)
 	if err != nil {
 		x.drop(http.StatusBadGateway)
@@ -56,6 +60,7 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, about *message
 		return
 	}
 	defer backend.Close()
+
 	x.answer(http.StatusOK)
 	wire.CopyBidirectional(ctx, client, backend, c.BodyReadTimeout)
 }

@@ -13,6 +13,7 @@ func choosePool(x *exchange) bool {
 	if a := x.policy.StaticResponse; a != nil { // see model.StaticResponse.Late
 		return x.refuse(a.Status, noRule)
 	}
+
 	x.call.MaxTries = x.policy.MaxAttempts
 	x.call.Retry = x.policy.Retry
 	x.call.AttemptTimeout = x.policy.AttemptTimeout
@@ -25,10 +26,12 @@ func choosePool(x *exchange) bool {
 	if by := x.policy.HashBy; len(by) > 0 {
 		x.call.Hashed, x.call.HashKey = true, x.expand(by)
 	}
+
 	b := x.sessionBackend()
 	if b == nil {
 		b = x.rule.ChooseBackend(rand.Int())
 	}
+
 	if b == nil || b.ErrorStatus != 0 {
 		status := http.StatusInternalServerError
 		if b != nil {
@@ -36,12 +39,14 @@ func choosePool(x *exchange) bool {
 		}
 		return x.refuse(status, "The rule for this address has no valid backend, or it is closed.")
 	}
+
 	x.share = b.Policy
 	if x.share != nil {
 		if x.preflight(x.share.CORS) || (x.share.Redirect != nil && x.redirectAs(x.share.Redirect)) {
 			return true
 		}
 	}
+
 	pools := x.routes.Pools
 	x.pool = pools.Get(b.ReadyPool(func(n table.PoolName) bool { return pools.Get(n).Ready() }))
 	if x.pool.Ready() {
@@ -50,11 +55,13 @@ func choosePool(x *exchange) bool {
 		}
 		return false
 	}
+
 	if instead := pools.Get(x.rule.ErrorPool.OrZero()); x.policy.DefaultBackend.Service != "" && instead.Ready() {
 		x.pool = instead
 		x.failure = http.StatusServiceUnavailable
 		return false
 	}
+
 	// The answer need not wait for the body, unless a mirror gets the request all the same.
 	return (x.pool == nil || len(x.policy.Mirrors)+len(x.rule.Mirrors) == 0) && x.fail(upstream.ErrNoBackend)
 }
@@ -70,6 +77,7 @@ func (x *exchange) sessionBackend() *table.Backend {
 	if x.policy.Affinity.IgnoreInCanary && len(backends) > 1 {
 		backends = backends[:1]
 	}
+
 	for i := range backends {
 		if b := &backends[i]; b.ErrorStatus == 0 && x.routes.Pools.Get(b.Pool).HasEndpoint(x.call.EndpointID) {
 			return b

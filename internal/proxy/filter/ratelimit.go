@@ -15,10 +15,12 @@ func limitRequests(x *exchange) bool {
 	if x.policy.Limits == nil {
 		return false
 	}
+
 	var ok bool
 	if x.release, ok = x.chain.limiters.take(x.rule.Source.ObjectName, x.policy.Limits, x.addr, x.start); ok {
 		return false
 	}
+
 	status := http.StatusServiceUnavailable
 	if c := x.class; c != nil && x.chain.limiters.full(x.rule.Source.ObjectName, x.addr) {
 		status = cmp.Or(c.ConnLimitStatus, status)
@@ -52,13 +54,16 @@ func (l *limiters) take(i model.IngressName, limits *model.RateLimits, client ne
 	if limits.Exempts(client) {
 		return func() {}, true
 	}
+
 	client = clientOf(client)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	c := l.all[i]
 	if c == nil || c.limits != limits {
 		c = l.add(i, limits, now)
 	}
+
 	c.used = now
 	if (limits.Connections > 0 && c.running[client] >= limits.Connections) || !c.second.take(client, now) ||
 		!c.minute.take(client, now) {
@@ -67,6 +72,7 @@ func (l *limiters) take(i model.IngressName, limits *model.RateLimits, client ne
 	if limits.Connections == 0 {
 		return func() {}, true
 	}
+
 	c.running[client]++
 	return func() {
 		l.mu.Lock()
@@ -101,9 +107,11 @@ func (l *limiters) add(i model.IngressName, limits *model.RateLimits, now time.T
 			delete(l.all, name)
 		}
 	}
+
 	if l.all == nil {
 		l.all = map[model.IngressName]*limiter{}
 	}
+
 	l.all[i] = &limiter{
 		limits:  limits,
 		second:  newRate(limits.PerSecond, limits.Burst, time.Second),
@@ -143,6 +151,7 @@ func (r *rate) take(client netip.Addr, now time.Time) bool {
 	if r.interval == 0 {
 		return true
 	}
+
 	until, ok := r.recent[client]
 	if !ok {
 		until = r.older[client]
@@ -157,6 +166,7 @@ func (r *rate) take(client netip.Addr, now time.Time) bool {
 		r.older = r.recent
 		r.recent = map[netip.Addr]time.Time{}
 	}
+
 	r.recent[client] = until.Add(r.interval)
 	return true
 }

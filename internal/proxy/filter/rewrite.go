@@ -8,6 +8,7 @@ func rewriteTarget(x *exchange) bool {
 	if err != nil {
 		return x.refuse(http.StatusBadRequest, "The path is ambiguous.")
 	}
+
 	x.out.Method = x.in.Method
 	x.out.Path = path.Escaped
 	x.out.Query = x.in.Query
@@ -17,6 +18,7 @@ func rewriteTarget(x *exchange) bool {
 	if change := x.policy.PathModifier; change != nil {
 		x.out.Path = x.rule.ApplyPathChange(x.path, change)
 	}
+
 	if query := x.policy.RewriteQuery; len(query) > 0 {
 		x.out.Query = x.texts.Expand(query, x.escapedQuery)
 		if x.out.Query == "?" {

@@ -18,12 +18,14 @@ func findRule(x *exchange) bool {
 	if x.gateway != nil {
 		return findRoute(x)
 	}
+
 	q := table.Request{
 		Port: route.IngressPort(x.in.Conn.TLS),
 		SNI:  x.in.Conn.ServerName,
 		Host: table.NormalizeHost(x.in.Host),
 		Path: x.path,
 	}
+
 	found := x.routes.Plan.Lookup(q, x.variable)
 	if found.Misdirected { // browsers use a connection for several hosts if its certificate is for all of them
 		x.response.CloseConn = q.SNI == q.Host // the connection is older than the passthrough
@@ -35,6 +37,7 @@ func findRule(x *exchange) bool {
 	if found.SnippetRule != nil {
 		found = x.runSnippetsAgain(q, found)
 	}
+
 	x.rule = cmp.Or(found.Rule, found.Unmatched)
 	if x.rule == nil {
 		x.enterClass(x.routes.Plan.Port(q.Port).Controller)
@@ -63,12 +66,14 @@ func findRoute(x *exchange) bool {
 		x.response.CloseConn = true
 		return x.refuse(http.StatusMisdirectedRequest, "The listener of this connection has changed. Open a new one.")
 	}
+
 	x.enterClass(port.Controller)
 	q := table.Request{Port: port.Number, SNI: conn.ServerName, Host: table.NormalizeHost(x.in.Host), Path: x.path}
 	found := plan.Lookup(q, x.variable)
 	if found.Misdirected {
 		return x.refuse(http.StatusMisdirectedRequest, "Another listener has this host. Open a connection for this host.")
 	}
+
 	x.rule = found.Rule
 	if x.rule == nil {
 		return x.refuse(http.StatusNotFound, "No route matches this request.")

@@ -83,10 +83,12 @@ func (x *exchange) prepareResponse(s *model.Snippet) {
 			h.Del(name)
 		}
 	}
+
 	a := x.policy.StaticResponse
 	if x.source != fromPolicy || a == nil || len(a.Location) > 0 {
 		return
 	}
+
 	kind := cmp.Or(answerTypes[strings.ToLower(path.Ext(x.value("uri")))], s.DefaultType)
 	switch {
 	case a.Status == http.StatusNoContent:
@@ -107,6 +109,7 @@ func (x *exchange) changeResponse(values []string) {
 			replaceField(h, header.Name, values[i])
 		}
 	}
+
 	if s := x.policy.Snippet; s != nil && s.Expires != nil && !s.Expires.Off && successful(status) {
 		control := "no-cache"
 		if s.Expires.Seconds >= 0 {
@@ -116,6 +119,7 @@ func (x *exchange) changeResponse(values []string) {
 		h.Set("Expires", cmp.Or(s.Expires.Date, at.UTC().Format(http.TimeFormat)))
 		h.Set("Cache-Control", control)
 	}
+
 	for i, header := range all {
 		if header.Add && values[i] != "" && (header.Always || successful(status)) {
 			h.Add(header.Name, values[i])

@@ -16,6 +16,7 @@ func substituteBody(x *exchange) {
 	if x.policy.Snippet == nil || x.policy.Snippet.SubFilter == nil {
 		return
 	}
+
 	sub := x.policy.Snippet.SubFilter
 	res := &x.response
 	wanted := model.CompressionOptions{Types: sub.Types, MinLength: 1}
@@ -26,14 +27,17 @@ func substituteBody(x *exchange) {
 		!covers(&wanted, res) {
 		return
 	}
+
 	pairs := x.expandPairs(sub.Pairs)
 	if len(pairs) == 0 {
 		return
 	}
+
 	res.Body.Length = message.UnknownLength
 	if x.in.Method != http.MethodHead {
 		res.Body.Stream = newSubstituted(res.Body.Stream, pairs, sub.Once == nil || *sub.Once)
 	}
+
 	if sub.LastModified != nil && *sub.LastModified {
 		weakenETag(&res.Header)
 	} else {
@@ -88,6 +92,7 @@ func (s *substituted) Read(p []byte) (n int, err error) {
 		s.in = s.buffer[:held+got]
 		s.end = end
 	}
+
 	for s.advance() {
 		if n == len(p) {
 			return n, nil
@@ -126,6 +131,7 @@ func (s *substituted) search() (at, pair int) {
 		if !s.begins[lowerByte(c)] {
 			continue
 		}
+
 		for pair, p := range s.pairs {
 			same := 0
 			rest := s.in[at:]

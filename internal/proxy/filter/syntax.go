@@ -13,11 +13,13 @@ func checkSyntax(x *exchange) bool {
 	if x.in.Method == http.MethodConnect || (x.in.Method == http.MethodTrace && x.gateway == nil) {
 		return x.refuse(http.StatusMethodNotAllowed, "This method is not served.")
 	}
+
 	if !validLine(x.in) || repeats(x.in.Header) {
 		x.response.CloseConn = true
 		return x.refuse(http.StatusBadRequest,
 			"The request line or the host is malformed, or a header such as Authorization appears twice.")
 	}
+
 	var err error
 	if x.path, err = parsePath(x.in.Path); err != nil {
 		return x.refuse(http.StatusBadRequest,
@@ -34,11 +36,13 @@ func validLine(r *message.Request) bool {
 			return false
 		}
 	}
+
 	for _, c := range []byte(r.Query) {
 		if c <= ' ' || c == 0x7f {
 			return false
 		}
 	}
+
 	if r.Host == "" {
 		return r.Protocol == "HTTP/1.0"
 	}

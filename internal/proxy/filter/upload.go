@@ -42,9 +42,11 @@ func (u *upload) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	defer u.reads.Done()
+
 	n, err := u.Stream.Read(p)
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	u.reading = false
 	u.size += int64(n)
 	if u.limit > 0 && u.size > u.limit {
@@ -57,6 +59,7 @@ func (u *upload) Read(p []byte) (int, error) {
 	if err == io.EOF || !u.closed { // otherwise Close has caused it
 		u.end = err
 	}
+
 	for _, c := range u.copies {
 		c.add(p[:n], err)
 	}

@@ -32,6 +32,7 @@ func (x *exchange) value(name string) string {
 			return value
 		}
 	}
+
 	r := x.in
 	switch name {
 	case "scheme", "pass_access_scheme":
@@ -64,14 +65,17 @@ func (x *exchange) value(name string) string {
 		user, _, _ := r.Header.BasicAuth()
 		return user
 	}
+
 	if value, ok := x.rule.Variable(name); ok {
 		return value
 	}
+
 	if x.gateway == nil {
 		if value, ok := table.QueryVariable(r.Query, name); ok {
 			return value
 		}
 	}
+
 	kind, rest, _ := strings.Cut(name, "_")
 	switch kind {
 	case "http":
@@ -89,6 +93,7 @@ func (x *exchange) value(name string) string {
 	case "cookie":
 		return rawCookie(r.Header, rest)
 	}
+
 	if len(name) > 1 || x.rule == nil {
 		return x.rareValue(name)
 	}
@@ -130,11 +135,13 @@ func (x *exchange) rareValue(name string) string {
 	case "literal_dollar":
 		return "$"
 	}
+
 	var rest string
 	begins := func(prefix string) (ok bool) {
 		rest, ok = strings.CutPrefix(name, prefix)
 		return ok
 	}
+
 	switch {
 	case name == table.AllValuesPrefix+"http_cookie":
 		return r.Header.JoinWith("Cookie", "; ")

@@ -52,6 +52,7 @@ func (b *body) Read(p []byte) (n int, err error) {
 		n, b.err = b.r.Read(p)
 		return n, b.err
 	}
+
 	n, err = b.r.Read(p[:min(int64(len(p)), b.left)])
 	b.extensions = max(0, b.extensions-n)
 	b.left -= int64(n)
@@ -92,21 +93,25 @@ func (b *body) nextChunk() error {
 		}
 		_, _ = b.r.Discard(2) // they are there
 	}
+
 	raw, err := b.r.ReadSlice('\n')
 	if err != nil && err != bufio.ErrBufferFull {
 		return unexpected(err)
 	}
+
 	line, crlf := strings.CutSuffix(message.UnsafeString(raw), "\r\n")
 	digits, extension, has := strings.Cut(line, ";")
 	if !has {
 		digits = strings.TrimRight(digits, " \t")
 	}
+
 	size, ok := message.ParseNumber(digits, 16)
 	b.extensions += max(0, len(line)-16)
 	if !crlf || !ok || len(digits) > 16 || !isText(extension) || len(raw) >= maxChunkLine ||
 		b.extensions > maxExtensions {
 		return message.ErrAmbiguousFraming
 	}
+
 	b.left = size
 	b.inChunk = true
 	if size > 0 {
@@ -144,6 +149,7 @@ func copyBody(w io.Writer, out []byte, from message.Stream, length int64, chunke
 			}
 			out = out[:0]
 		}
+
 		before := len(out)
 		n := 0
 		err := error(nil)
@@ -153,22 +159,26 @@ func copyBody(w io.Writer, out []byte, from message.Stream, length int64, chunke
 			n, err = from.Read(out[len(out):cap(out)])
 			out = out[:len(out)+n]
 		}
+
 		if length >= 0 && (sent+int64(n) > length || (err == io.EOF && sent+int64(n) < length)) {
 			// the receiver would take other bytes for the next message
 			out = out[:before]
 			n = 0
 			err = errMalformed
 		}
+
 		sent += int64(n)
 		if err == nil {
 			continue
 		}
+
 		if err == io.EOF {
 			err = nil
 			if chunked {
 				out = append(appendFields(append(out, "0\r\n"...), from.Trailer()), "\r\n"...)
 			}
 		}
+
 		_, writeErr := w.Write(out)
 		if err == nil {
 			err = writeErr

@@ -75,6 +75,7 @@ func (x *call) send(ctx context.Context, req *message.Request, kept *backendConn
 		}
 		x.conn = &backendConn{Conn: top, socket: socket}
 	}
+
 	x.conn.socket.WatchContext(ctx)
 	x.in.Reset(x.conn.Conn)
 	var err error
@@ -83,9 +84,11 @@ func (x *call) send(ctx context.Context, req *message.Request, kept *backendConn
 	} else if _, err = x.conn.Write(x.out); err == nil && req.Body.Stream != nil {
 		x.upload = startUpload(x.conn, req.Body)
 	}
+
 	if err == nil {
 		_, err = x.in.Peek(1)
 	}
+
 	if err != nil && kept != nil && req.IsReplayable() && !wire.IsTimeout(err) && ctx.Err() == nil {
 		x.release(false)
 		x.upload = nil
@@ -102,6 +105,7 @@ func appendRequest(b []byte, r *message.Request) ([]byte, error) {
 	if !isToken(r.Method) || r.Path == "" || !isWord(r.Path) || !isWord(r.Query) || !httpguts.ValidHostHeader(r.Host) {
 		return b, errRequestLine
 	}
+
 	b = append(append(b, r.Method...), ' ')
 	b = append(append(b, r.Path...), r.Query...)
 	b = appendField(append(b, " HTTP/1.1\r\n"...), "Host", r.Host)
@@ -113,11 +117,13 @@ func appendRequest(b []byte, r *message.Request) ([]byte, error) {
 			b = appendField(b, f.Name, f.Value)
 		}
 	}
+
 	if r.Upgrade != "" {
 		b = appendField(appendField(b, "Connection", "Upgrade"), "Upgrade", r.Upgrade)
 	} else if r.CloseConn {
 		b = appendField(b, "Connection", "close")
 	}
+
 	switch m := r.Method; {
 	case r.Body.Length == message.UnknownLength:
 		b = append(b, "Transfer-Encoding: chunked\r\n"...)
@@ -147,6 +153,7 @@ func (x *call) Close() error {
 	if x.client == nil { // or two requests would get the same call
 		return nil
 	}
+
 	x.release(false)
 	x.head.reset(0)
 	x.in.Reset(nil)
@@ -156,6 +163,7 @@ func (x *call) Close() error {
 	if cap(x.out) > blockSize {
 		x.out = nil
 	}
+
 	calls.Put(x)
 	return nil
 }

@@ -59,9 +59,11 @@ func (h *head) line(r *bufio.Reader) (line string, crlf bool, err error) {
 		}
 		h.text = append(h.text, part...)
 	}
+
 	if err != nil {
 		return "", false, unexpected(err)
 	}
+
 	line, crlf = strings.CutSuffix(message.UnsafeString(h.text[start:len(h.text)-1]), "\r")
 	return line, crlf, nil
 }
@@ -74,6 +76,7 @@ func (h *head) unfoldedLine(r *bufio.Reader) (string, error) {
 	if err != nil || strings.IndexByte(line, ':') < 0 { // only a value can be continued
 		return line, err
 	}
+
 	for {
 		if folded, err := h.skipIndent(r); err != nil || !folded {
 			return line, err
@@ -167,6 +170,7 @@ func isText(s string) bool {
 			return true
 		}
 	}
+
 	for i := range len(s) {
 		if c := s[i]; (c < ' ' && c != '\t') || c == 0x7f {
 			return false

@@ -60,13 +60,16 @@ func (x *exchange) readRequest() error {
 	} else if err != nil {
 		return err
 	}
+
 	if err := x.readFields(); err != nil {
 		return err
 	}
+
 	expect, expects := r.Header.Lookup("Expect")
 	if expects && !strings.EqualFold(expect, "100-continue") {
 		return errExpectation
 	}
+
 	x.last = !persists(r.Protocol, r.Header)
 	x.expects = expects && r.Protocol == http11 && r.Body.Length != 0
 	x.upload.open(x.in, r.Body.Length, r.Body.Length == message.UnknownLength)
@@ -90,6 +93,7 @@ func (x *exchange) readRequestLine() (err error) {
 			return err
 		}
 	}
+
 	r := &x.request
 	r.Method, line, _ = strings.Cut(line, " ")
 	r.Target, r.Protocol, _ = strings.Cut(line, " ")
@@ -110,10 +114,12 @@ func parseTarget(r *message.Request) error {
 		r.Host = r.Target
 		return checkURL("http://"+r.Host, r.Host)
 	}
+
 	r.SetTarget(r.Target)
 	if strings.HasPrefix(r.Path, "/") {
 		return checkEscapes(r.Path)
 	}
+
 	scheme, rest, _ := strings.Cut(r.Path, "://")
 	r.Host = rest
 	r.Path = "/"
@@ -165,6 +171,7 @@ func (x *exchange) readFields() error {
 		if line == "" {
 			break
 		}
+
 		f, ok := field(line)
 		switch {
 		case !ok:
@@ -188,11 +195,13 @@ func (x *exchange) readFields() error {
 			r.Body.Length, ok = message.UnknownLength, r.Protocol == http11 && message.Field{Name: f.Value}.Is("chunked")
 			framings++
 		}
+
 		if !ok || framings > 1 {
 			return message.ErrAmbiguousFraming
 		}
 		r.Header.Add(f.Name, trim(f.Value))
 	}
+
 	if hosts > 1 || (hosts == 0 && r.Protocol == http11) || !httpguts.ValidHostHeader(r.Host) {
 		return errHost
 	}

@@ -43,6 +43,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	if r.Tunnel != nil {
 		return 0, x.switchProtocols(r)
 	}
+
 	hasBody := message.HasBody(x.request.Method, r.Status)
 	endless := hasBody && r.Body.Length == message.UnknownLength
 	chunked := endless && x.request.Protocol == http11
@@ -54,6 +55,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		defer blocks.Put(block)
 		out = block[:0]
 	}
+
 	out = x.appendHead(out, r, chunked)
 	if hasBody && r.Body.Stream != nil {
 		sent, err = copyBody(x.conn, out, r.Body.Stream, r.Body.Length, chunked)
@@ -64,6 +66,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		}
 		_, err = x.conn.Write(out)
 	}
+
 	x.complete = err == nil
 	return sent, err
 }
@@ -80,12 +83,14 @@ func (x *exchange) appendHead(b []byte, r *message.Response, chunked bool) []byt
 	if _, dated := r.Header.Lookup("Date"); !dated {
 		b = append(time.Now().UTC().AppendFormat(append(b, "Date: "...), http.TimeFormat), "\r\n"...)
 	}
+
 	switch {
 	case chunked:
 		b = append(b, "Transfer-Encoding: chunked\r\n"...)
 	case r.Body.Length >= 0 && message.HasBody(http.MethodGet, r.Status):
 		b = appendLength(b, r.Body.Length)
 	}
+
 	switch {
 	case x.last:
 		b = append(b, "Connection: close\r\n"...)
@@ -109,6 +114,7 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 	if x.progress.Load() != ended {
 		return message.ErrAmbiguousFraming
 	}
+
 	c := x.conn
 	c.watch.stop()
 	out := appendFields(appendStatus(x.out[:0], r.Status, r.Reason), r.Header)
@@ -116,11 +122,13 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 	if _, err := c.Write(append(out, "\r\n"...)); err != nil {
 		return err
 	}
+
 	buffered, _ := x.in.Peek(x.in.Buffered())
 	early := bytes.Clone(buffered)
 	if c.early {
 		early = append(early, c.first[0])
 	}
+
 	wire.CopyBidirectional(c.life, wire.WithPrefix(c.Conn, early), r.Tunnel, c.server.IOTimeout)
 	return nil
 }

@@ -17,6 +17,7 @@ func (x *call) receive(req *message.Request, res *message.Response) error {
 		if err != nil {
 			return x.upload.explain(err)
 		}
+
 		length, chunked, ok := framing(protocol, res.Header)
 		switch {
 		case !ok:
@@ -40,12 +41,14 @@ func (x *call) readHead(res *message.Response) (protocol string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	protocol, line, _ = strings.Cut(line, " ")
 	code, reason, _ := strings.Cut(strings.TrimLeft(line, " "), " ")
 	status, ok := message.ParseNumber(code, 10)
 	if (protocol != http11 && protocol != http10) || !ok || len(code) != 3 || status < 100 || !isText(reason) {
 		return "", errMalformed
 	}
+
 	*res = message.Response{Status: int(status), Reason: reason, Header: res.Header.Reset()}
 	for {
 		if line, err = x.head.unfoldedLine(x.in); err != nil || line == "" {
@@ -102,10 +105,12 @@ func (x *call) openBody(req *message.Request, res *message.Response, protocol st
 	if length == message.UnknownLength && announcesFraming(res.Header) { // the client may get the body in chunks
 		res.Header.Del("Trailer")
 	}
+
 	x.reusable = !req.CloseConn && !x.sloppy && persists(protocol, res.Header) && !(chunked && length >= 0)
 	if chunked {
 		length = message.UnknownLength
 	}
+
 	res.Header.DelHopByHop()
 	res.Body = message.Body{Length: length, Stream: x}
 	if !message.HasBody(req.Method, res.Status) {
@@ -114,6 +119,7 @@ func (x *call) openBody(req *message.Request, res *message.Response, protocol st
 		length = 0
 		chunked = false
 	}
+
 	x.reusable = x.reusable && (chunked || length >= 0)
 	x.open(x.in, length, chunked)
 	if length == 0 {

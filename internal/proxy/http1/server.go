@@ -130,6 +130,7 @@ func (c *conn) serve(limit time.Duration) {
 		c.server.Remove(c)
 		c.ended()
 	}()
+
 	open = c.await(limit) && c.serveBurst()
 }
 
@@ -156,6 +157,7 @@ func (c *conn) serveBurst() (open bool) {
 			break
 		}
 	}
+
 	x.head.reset(0)
 	x.in.Reset(nil)
 	x.conn, x.request = nil, message.Request{Header: x.request.Header.Reset()}
@@ -202,12 +204,14 @@ func (x *exchange) serve() bool {
 		}
 		return false
 	}
+
 	x.complete = false
 	x.progress.Store(untouched)
 	if x.request.Body.Stream == nil {
 		x.progress.Store(ended)
 		c.watch.allow()
 	}
+
 	c.server.Handler.Serve(&c.watch, &x.request, x)
 	c.watch.stop()
 	switch {

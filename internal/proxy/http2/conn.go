@@ -79,6 +79,7 @@ func newConn(s *Server, socket net.Conn, about *message.Conn) *conn {
 		inflow:    inflow{left: s.Window.ConnectionBytes()},
 		outflow:   outflow{window: initialWindow, initial: initialWindow},
 	}
+
 	c.relieved.L = &c.mu
 	c.decoder.init()
 	c.out.init(socket, &c.mu, c.outflow.wake)
@@ -86,12 +87,14 @@ func newConn(s *Server, socket net.Conn, about *message.Conn) *conn {
 	if !about.TLS { // TLS has a buffer
 		c.in = bufio.NewReaderSize(socket, 2<<10)
 	}
+
 	c.framer = h2.NewFramer(&c.out, c.in)
 	c.framer.SetMaxReadFrameSize(maxFrame)
 	c.framer.SetReuseFrames()
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.timer = time.AfterFunc(s.IdleTimeout, c.expire)
 	_ = c.framer.WriteSettings(h2.Setting{ID: h2.SettingMaxConcurrentStreams, Val: message.MaxStreams},
 		h2.Setting{ID: h2.SettingInitialWindowSize, Val: uint32(s.Window.StreamBytes)},
@@ -133,6 +136,7 @@ func (c *conn) readFrame(first bool) error {
 	case head.Type == h2.FrameHeaders:
 		c.setDeadline(time.Now().Add(c.server.ReadHeaderTimeout))
 	}
+
 	frame, err := c.framer.ReadFrameForHeader(head)
 	if begin, ok := frame.(*h2.HeadersFrame); ok {
 		defer c.decoder.reset()
@@ -144,12 +148,14 @@ func (c *conn) readFrame(first bool) error {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.phase == finished {
 		return errFinished
 	}
 	if err := c.receive(head, frame, err); err != nil {
 		return err
 	}
+
 	for c.unclaimed > maxUnclaimed {
 		c.relieved.Wait()
 	}
@@ -246,6 +252,7 @@ func (c *conn) expire() {
 func (c *conn) close(cause error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.timer.Stop()
 	if c.phase != finished {
 		c.phase = finished
@@ -255,11 +262,13 @@ func (c *conn) close(cause error) {
 		}).Stop()
 		c.abort(cause)
 	}
+
 	err := c.out.flush(c.out.queued, false)
 	c.mu.Unlock()
 	if err == nil {
 		wire.Linger(c.socket)
 	}
+
 	c.socket.Close()
 	c.mu.Lock()
 	for c.working > 0 {
@@ -272,6 +281,7 @@ func (c *conn) abort(cause error) {
 	for _, s := range c.streams {
 		s.abort(io.ErrUnexpectedEOF)
 	}
+
 	code, broken := errors.AsType[h2.ConnectionError](cause)
 	if errors.Is(cause, h2.ErrFrameTooLarge) || cause == io.ErrUnexpectedEOF { // the Framer's error for a short frame
 		code = h2.ConnectionError(h2.ErrCodeFrameSize)
@@ -280,6 +290,7 @@ func (c *conn) abort(cause error) {
 	if broken && cause != io.ErrUnexpectedEOF { // which is also how a client goes away
 		c.server.Rejections.Inc(message.BadFrame)
 	}
+
 	if broken {
 		_ = c.framer.WriteGoAway(c.lastTaken, h2.ErrCode(code), nil)
 		c.server.Log.Debug("ingress: connection closed", "client", c.about.Peer,

@@ -48,10 +48,12 @@ func (d *decoder) read(first *h2.HeadersFrame, framer *h2.Framer) (*h2.MetaHeade
 		if last {
 			return &d.block, nil
 		}
+
 		frame, err := framer.ReadFrame()
 		if err != nil {
 			return nil, err
 		}
+
 		next := frame.(*h2.ContinuationFrame) // the Framer allows no other
 		fragment = next.HeaderBlockFragment()
 		last = next.HeadersEnded()

@@ -41,6 +41,7 @@ func (e *encoder) head(status int, h message.Header, length int64) []byte {
 			e.add(f)
 		}
 	}
+
 	if length >= 0 && message.HasBody(http.MethodGet, status) {
 		e.addNumber("content-length", length)
 	}
@@ -79,6 +80,7 @@ func (e *encoder) add(f message.Field) {
 		own = &e.recent[e.count]
 		e.count++
 	}
+
 	if !own.Is(f.Name) {
 		own.Name = strings.Clone(strings.ToLower(f.Name))
 	}

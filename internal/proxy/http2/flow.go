@@ -89,16 +89,19 @@ func (s *stream) awaitTurn(needsWindow bool, waited *stall) error {
 	if err := c.out.flush(s.queued, false); err != nil { // the client may need these frames to go on
 		return err
 	}
+
 	s.waited = true
 	if waited.since.IsZero() {
 		waited.since = time.Now()
 	}
+
 	for f.waiting = append(f.waiting, s); s.err == nil && f.next() != s; {
 		waited.streams = max(waited.streams, f.sending)
 		if !wait(&s.changed, waited.since.Add(time.Duration(waited.streams)*c.server.WriteTimeout)) {
 			s.reset(h2.ErrCodeInternal, os.ErrDeadlineExceeded)
 		}
 	}
+
 	f.waiting = slices.DeleteFunc(f.waiting, func(other *stream) bool { return other == s })
 	f.wake()
 	return s.err

@@ -118,6 +118,7 @@ func (o *output) write(join bool) {
 		runtime.Gosched()
 		mu.Lock()
 	}
+
 	frames := o.pending
 	buffer := o.buffer
 	o.pending = nil
@@ -133,6 +134,7 @@ func (o *output) write(join bool) {
 	if buffer != nil {
 		buffers.Put(buffer)
 	}
+
 	mu.Lock()
 
 	o.writing = false

@@ -29,6 +29,7 @@ func (c *conn) receive(head h2.FrameHeader, frame h2.Frame, err error) error {
 	case err != nil:
 		return err
 	}
+
 	switch f := frame.(type) {
 	case *h2.MetaHeadersFrame:
 		return c.receiveHeaders(f)
@@ -55,6 +56,7 @@ func (c *conn) receive(head h2.FrameHeader, frame h2.Frame, err error) error {
 	case *h2.PushPromiseFrame:
 		err = errProtocol
 	}
+
 	if err != nil {
 		return err
 	}
@@ -127,12 +129,14 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 		}
 		return c.spend(&c.resets, 1)
 	}
+
 	s := streams.Get().(*stream)
 	s.conn = c
 	s.id = id
 	if err := readRequest(&s.request, f); err != nil {
 		return c.refuse(id, h2.ErrCodeProtocol, err)
 	}
+
 	c.frames.earn(earnedByRequest)
 	if c.server.conns.Draining() {
 		c.dismiss()
@@ -140,6 +144,7 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 	if !c.awaitPlace() {
 		return c.refuse(id, h2.ErrCodeRefusedStream, nil)
 	}
+
 	s.start(f.StreamEnded())
 	return nil
 }
@@ -168,6 +173,7 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 	if !c.inflow.take(size) {
 		return errFlowControl
 	}
+
 	var err error
 	switch s := c.streams[id]; {
 	case s == nil && (id <= c.lastReset || id > c.lastTaken): // the client may not know yet
@@ -185,6 +191,7 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 		c.frames.earn(1)
 		return nil
 	}
+
 	c.free(size)
 	if c.crossing > 0 && len(content) > 0 {
 		c.crossing--
@@ -220,6 +227,7 @@ func (c *conn) receiveWindowUpdate(f *h2.WindowUpdateFrame) error {
 			return c.refuse(s.id, h2.ErrCodeFlowControl, nil)
 		}
 	}
+
 	c.outflow.wake()
 	return nil
 }

@@ -71,6 +71,7 @@ func checkBlock(f *h2.MetaHeadersFrame) error {
 	if f.Priority.StreamDep == f.StreamID {
 		return errDependency
 	}
+
 	pseudo := len(f.PseudoFields())
 	for i, field := range f.Fields {
 		switch {
@@ -102,11 +103,13 @@ func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 		case ":path":
 			to = &r.Target
 		}
+
 		if to == nil || *to != "" || f.Value == "" {
 			return errTarget
 		}
 		*to = f.Value
 	}
+
 	r.SetTarget(r.Target)
 	valid := r.Method != "" && (scheme == "https" || scheme == "http") && !strings.ContainsAny(r.Path, " \t") &&
 		(strings.HasPrefix(r.Path, "/") || (r.Target == "*" && r.Method == http.MethodOptions))
@@ -146,6 +149,7 @@ func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 		}
 		r.Header.Add(textproto.CanonicalMIMEHeaderKey(f.Name), textproto.TrimString(f.Value))
 	}
+
 	if cookies > 1 { // section 8.2.3
 		r.Header.Set("Cookie", r.Header.JoinWith("Cookie", "; "))
 		if cap(r.Header) > 4*len(r.Header) { // no budget would count the room of the crumbs

@@ -45,6 +45,7 @@ func (s *stream) Respond(r *message.Response) (sent int64, err error) {
 	if r.CloseConn && s.endConn(r) {
 		return 0, nil
 	}
+
 	switch {
 	case !message.HasBody(s.request.Method, r.Status):
 		err = s.send(part{head: r, last: true})
@@ -53,6 +54,7 @@ func (s *stream) Respond(r *message.Response) (sent int64, err error) {
 	default:
 		sent, err = s.sendStream(r)
 	}
+
 	if s.upload != nil && sent > 0 && r.Status >= http.StatusMultipleChoices {
 		s.delayReset()
 	}
@@ -100,6 +102,7 @@ func (s *stream) sendBytes(r *message.Response) (sent int64, err error) {
 func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 	block := blocks.Get().(*[blockSize]byte)
 	defer blocks.Put(block)
+
 	from := r.Body.Stream
 	length := r.Body.Length
 	for p := (part{head: r}); err == nil; p.head = nil {
@@ -111,6 +114,7 @@ func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 			n = 0
 			err = errResponseLength
 		}
+
 		p.content, p.last, p.flush = block[:n], err == io.EOF, err != nil || !from.Ready()
 		if p.last {
 			p.trailer = from.Trailer()
@@ -120,6 +124,7 @@ func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 		}
 		sent += int64(n)
 	}
+
 	if err == io.EOF {
 		err = nil
 	}
@@ -148,6 +153,7 @@ func (s *stream) queue(p part) error {
 		if err := s.awaitTurn(p.head == nil && len(p.content) > 0, &waited); err != nil {
 			return err
 		}
+
 		s.conn.out.reserve()
 		switch {
 		case p.head != nil:
@@ -185,9 +191,11 @@ func (s *stream) queueData(content []byte, end bool) (rest []byte) {
 	if n >= tinyWindow || len(rest) == 0 {
 		c.frames.earn(earnedByFrame + n/bytesPerEarned)
 	}
+
 	for ; len(content) > dataSize; content = content[dataSize:] {
 		c.out.frame(h2.FrameData, 0, s.id, content[:dataSize])
 	}
+
 	c.out.frame(h2.FrameData, flagIf(end, h2.FlagDataEndStream), s.id, content)
 	s.record(end)
 	return rest

@@ -93,6 +93,7 @@ func (s *stream) end() {
 	c := s.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	code := h2.ErrCodeInternal
 	if s.answered {
 		code = h2.ErrCodeNo // the rest of the upload is not needed (section 8.1)
@@ -100,6 +101,7 @@ func (s *stream) end() {
 	if s.err == nil && !s.upload.complete() {
 		c.crossing = burst
 	}
+
 	s.reset(code, io.ErrClosedPipe)
 	s.hold(-s.unclaimed)
 	c.relieved.Signal()

@@ -43,10 +43,12 @@ func (u *upload) add(content []byte, end bool) bool {
 		}
 		u.missing -= n
 	}
+
 	grown := u.content.write(content)
 	if u.stream.unclaimed > 0 {
 		u.stream.hold(grown)
 	}
+
 	u.ended = end
 	u.stream.update()
 	return true
@@ -86,19 +88,23 @@ func (u *upload) Read(p []byte) (n int, err error) {
 	c := u.stream.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if u.expects && s.err == nil {
 		u.expects = false
 		c.out.head(s.id, http.StatusContinue, nil, message.UnknownLength, false)
 		c.out.flushSoon()
 	}
+
 	for !u.ready() {
 		if !wait(&s.changed, u.deadline) {
 			return 0, os.ErrDeadlineExceeded
 		}
 	}
+
 	if s.err != nil {
 		return 0, s.err
 	}
+
 	n = min(len(p), u.readable())
 	u.content.read(p[:n])
 	u.free(int64(n))
@@ -155,6 +161,7 @@ func (q *queue) write(p []byte) (grown int) {
 			q.last = c
 			grown = grown + len(c.bytes)
 		}
+
 		n := copy(q.last.bytes[q.last.to:], p)
 		q.last.to = q.last.to + n
 		q.size = q.size + n
@@ -185,6 +192,7 @@ func (q *queue) discard(n int) {
 			chunks.Put(c)
 		}
 	}
+
 	if q.first == nil {
 		q.last = nil
 	}

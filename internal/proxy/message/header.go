@@ -155,6 +155,7 @@ func (h *Header) DelHopByHop() {
 			}
 		}
 	}
+
 	*h = slices.DeleteFunc(*h, func(f Field) bool {
 		return hopByHop.Has(f.Name) || (named != nil && named[strings.ToLower(f.Name)])
 	})

@@ -46,6 +46,7 @@ func NewClient(dial message.DialFunc, protocol model.UpstreamProtocol, silence, 
 		}
 		return top, err
 	}
+
 	c.http = newTransport(idle)
 	c.http.Protocols.SetHTTP1(true)
 	c.http.DialContext = connect
@@ -96,11 +97,13 @@ func (c *Client) send(ctx context.Context, by http.RoundTripper, req *message.Re
 	if err != nil {
 		return err
 	}
+
 	in, err := by.RoundTrip(out)
 	conn := call.answered()
 	if err != nil {
 		return err
 	}
+
 	*res = message.Response{
 		Status: in.StatusCode,
 		Header: appendHeader(res.Header, in.Header),
@@ -115,6 +118,7 @@ func (c *Client) send(ctx context.Context, by http.RoundTripper, req *message.Re
 		}
 		res.Tunnel = tunnel{conn, switched}
 	}
+
 	res.Header.DelHopByHop()
 	for name := range in.Trailer { // net/http has taken the announcement out
 		res.Header.Add("Trailer", name)
@@ -143,6 +147,7 @@ func (c *call) convert(ctx context.Context, server string, req *message.Request)
 	if err != nil {
 		return nil, err
 	}
+
 	query, has := strings.CutPrefix(req.Query, "?")
 	u.RawQuery = strings.Clone(query)
 	u.ForceQuery = has
@@ -154,6 +159,7 @@ func (c *call) convert(ctx context.Context, server string, req *message.Request)
 		ContentLength: req.Body.Length,
 		Close:         req.CloseConn && req.Upgrade == "",
 	}
+
 	copyHeader(out.Header, req.Header)
 	if out.Header["User-Agent"] == nil {
 		out.Header["User-Agent"] = []string{""} // or it sends its own
@@ -162,6 +168,7 @@ func (c *call) convert(ctx context.Context, server string, req *message.Request)
 		out.Header["Connection"], out.Header["Upgrade"] = []string{"Upgrade"}, []string{strings.Clone(req.Upgrade)}
 		spellWebSocket(out.Header)
 	}
+
 	markRepeatable(out.Header, req.IsReplayable())
 	if c.body != nil {
 		out.Body = c
@@ -172,6 +179,7 @@ func (c *call) convert(ctx context.Context, server string, req *message.Request)
 		out.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(content)), nil }
 		out.Body, _ = out.GetBody()
 	}
+
 	return out.WithContext(httptrace.WithClientTrace(ctx,
 		&httptrace.ClientTrace{GotConn: c.connected, Got1xxResponse: c.inform})), nil
 }
@@ -202,6 +210,7 @@ func (c *call) resume() {
 func (c *call) inform(status int, h textproto.MIMEHeader) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.interim++
 	if c.interim > message.MaxInterimResponses {
 		return message.ErrTooManyInterim
@@ -212,6 +221,7 @@ func (c *call) inform(status int, h textproto.MIMEHeader) error {
 	if c.informer == nil || status == http.StatusContinue { // the client's engine sends its own 100
 		return nil
 	}
+
 	fields := appendHeader(nil, http.Header(h))
 	fields.DelHopByHop()
 	informer := c.informer

@@ -28,15 +28,18 @@ func (c *framedConn) Read(p []byte) (int, error) {
 		if c.closed.Load() {
 			return 0, net.ErrClosed
 		}
+
 		n, err := c.Conn.Read(p)
 		if c.tunnel.Load() {
 			return n, err
 		}
+
 		good, ambiguous := c.framing.scan(p[:n])
 		if ambiguous != nil {
 			c.refused.Store(true)
 			c.refusals.Inc(message.BadLength)
 		}
+
 		c.midway.Store(c.framing.state != beforeRequest)
 		if good > 0 || err != nil {
 			return good, err

@@ -42,6 +42,7 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 	if r.ProtoMajor == 2 && r.ContentLength != 0 {
 		defer r.Body.Close() // or its buffer stays, uncounted, while the end of the response waits for the client
 	}
+
 	x := exchanges.Get().(*exchange)
 	*x = exchange{
 		w:       w,
@@ -49,6 +50,7 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 		silence: silence,
 		client:  r.Context().Value(clientKey{}).(*client),
 	}
+
 	x.request = message.Request{
 		Method:   r.Method,
 		Host:     r.Host,
@@ -61,18 +63,22 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 	if r.URL.RawQuery != "" || r.URL.ForceQuery {
 		x.request.Query = "?" + r.URL.RawQuery
 	}
+
 	if x.client.framed != nil {
 		x.client.framed.handled.Store(true)
 	}
+
 	for i, f := range x.request.Header { // the libraries do this only for HTTP/1
 		x.request.Header[i].Value = textproto.TrimString(f.Value)
 	}
+
 	if !validTarget(r.URL) {
 		refusals.Inc(message.BadRequestLine)
 		w.Header().Set("Connection", "close")
 		http.Error(w, "400 Bad Request", http.StatusBadRequest)
 		return
 	}
+
 	if r.ContentLength != 0 {
 		x.upload.Reader = r.Body
 		x.request.Body = message.Body{Length: r.ContentLength, Stream: &x.upload}
@@ -80,6 +86,7 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 	if x.client.framed != nil {
 		x.prepareHTTP1(r)
 	}
+
 	h.Serve(r.Context(), &x.request, x)
 	if !x.complete {
 		if x.client.framed != nil { // or http.Server waits for the rest of the body before it closes the connection
@@ -87,9 +94,11 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 		}
 		panic(http.ErrAbortHandler)
 	}
+
 	if r.ProtoMajor >= 2 {
 		clear(r.Header) // the last bytes of the response may still wait for the client
 	}
+
 	*x = exchange{}
 	exchanges.Put(x)
 }
@@ -151,6 +160,7 @@ func (x *exchange) WriteInterim(status int, h message.Header) {
 	if x.client.framed != nil && x.uploading() && x.request.Header.Get("Expect") != "" {
 		return // the upload may write "100 Continue" now, and net/http has no lock between the two
 	}
+
 	header := x.w.Header()
 	final := maps.Clone(header) // has "Connection: close" while the server stops
 	clear(header)
@@ -159,6 +169,7 @@ func (x *exchange) WriteInterim(status int, h message.Header) {
 		// After a reset, WriteHeader returns while another goroutine reads the map. With this key, that one gets a copy.
 		header["Content-Length"] = nil
 	}
+
 	x.mayStall() // in HTTP/3, flow control also holds back a head
 	x.stall.begin()
 	x.w.WriteHeader(status)
@@ -172,11 +183,13 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	if x.stall.hasReset() { // in HTTP/3, the response would follow a part of an interim one
 		return 0, os.ErrDeadlineExceeded
 	}
+
 	if r.Tunnel != nil {
 		err = x.switchProtocols(r)
 		x.complete = err == nil
 		return 0, err
 	}
+
 	h := x.w.Header()
 	copyHeader(h, r.Header)
 	if _, typed := h["Content-Type"]; !typed {
@@ -185,6 +198,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	if r.Body.Length >= 0 && message.HasBody(http.MethodGet, r.Status) {
 		h["Content-Length"] = []string{strconv.FormatInt(r.Body.Length, 10)}
 	}
+
 	// What follows a body that was read in part must never be taken for another request.
 	uploading := x.uploading()
 	partial := uploading && x.client.framed != nil
@@ -194,6 +208,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	if partial {
 		_ = x.control.EnableFullDuplex() // or the server reads the rest of the body before it lets the response begin
 	}
+
 	x.w.WriteHeader(r.Status)
 	switch {
 	case !message.HasBody(x.request.Method, r.Status):
@@ -204,17 +219,20 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 			sent = int64(len(r.Body.Bytes))
 		}
 	}
+
 	if uploading && !partial && r.Status >= http.StatusMultipleChoices && sent > 0 && err == nil {
 		// net/http resets the stream after the response, and curl 7.88 drops a body that arrives together with the reset.
 		err = x.flush()
 		time.Sleep(wire.SlowPathDelay)
 	}
+
 	if r.Flush && sent > 0 && err == nil {
 		err = x.flushEnd()
 	}
 	if partial && err == nil { // the server must not wait for the rest of the body
 		err = errors.Join(x.flushEnd(), x.control.SetReadDeadline(wire.ExpiredDeadline()))
 	}
+
 	x.complete = err == nil
 	return sent, err
 }
@@ -230,6 +248,7 @@ var blocks = sync.Pool{New: func() any { return new([blockSize]byte) }}
 func (x *exchange) copyBody(from message.Stream) (sent int64, err error) {
 	block := blocks.Get().(*[blockSize]byte)
 	defer blocks.Put(block)
+
 	for err == nil {
 		if !from.Ready() {
 			if err := x.flush(); err != nil {
@@ -244,6 +263,7 @@ func (x *exchange) copyBody(from message.Stream) (sent int64, err error) {
 			sent += int64(n)
 		}
 	}
+
 	if err != io.EOF {
 		_ = x.flush() // the client may have what has come
 		return sent, err
@@ -251,6 +271,7 @@ func (x *exchange) copyBody(from message.Stream) (sent int64, err error) {
 	if len(from.Trailer()) == 0 {
 		return sent, nil
 	}
+
 	err = x.flush() // or a short body gets a length, after which no trailer can follow
 	for _, f := range from.Trailer().Clone() {
 		x.w.Header().Add(http.TrailerPrefix+http.CanonicalHeaderKey(f.Name), f.Value)
@@ -299,12 +320,14 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 	if x.uploading() { // the upload and the tunnel would both read from the client
 		return message.ErrAmbiguousFraming
 	}
+
 	x.client.framed.tunnel.Store(true)
 	c, rw, err := x.control.Hijack()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	h := http.Header{"Connection": {"Upgrade"}, "Upgrade": {r.Upgrade}}
 	copyHeader(h, r.Header)
 	spellWebSocket(h)
@@ -314,6 +337,7 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 	if err := rw.Flush(); err != nil {
 		return err
 	}
+
 	early, _ := rw.Peek(rw.Reader.Buffered())
 	wire.CopyBidirectional(x.client.framed.life, wire.WithPrefix(c, bytes.Clone(early)), r.Tunnel, x.silence)
 	return nil

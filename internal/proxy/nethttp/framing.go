@@ -66,6 +66,7 @@ func (f *framing) scan(p []byte) (int, error) {
 				}
 				return len(p), nil
 			}
+
 			line := p[i : i+n]
 			if len(f.line) > 0 {
 				line = append(f.line, line...)
@@ -73,6 +74,7 @@ func (f *framing) scan(p []byte) (int, error) {
 			if !f.endLine(line) {
 				return i, message.ErrAmbiguousFraming
 			}
+
 			f.line = f.line[:0]
 			if cap(f.line) > 1<<10 {
 				f.line = nil
@@ -133,6 +135,7 @@ func (f *framing) header(line []byte) bool {
 	if folded(line) {
 		return false
 	}
+
 	name, value, _ := bytes.Cut(line, []byte(":"))
 	value = bytes.Trim(value, " ") // a tab is valid too, but nginx and others take it for a part of the value
 	switch {

@@ -24,12 +24,14 @@ func copyHeader(to http.Header, from message.Header) {
 	for _, f := range from {
 		size += len(f.Name) + len(f.Value)
 	}
+
 	var text strings.Builder // one allocation for all
 	text.Grow(size)
 	own := func(s string) string {
 		text.WriteString(s)
 		return text.String()[text.Len()-len(s):]
 	}
+
 	values := make([]string, len(from))
 	for i, f := range from {
 		if message.IsFramingHeader(f.Name) {

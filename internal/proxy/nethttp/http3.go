@@ -88,6 +88,7 @@ func (h *HTTP3Server) Serve(life, stop context.Context, socket net.PacketConn) e
 		},
 	}
 	defer transport.Close()
+
 	window := h.Budget.HTTP3Window()
 	streamWindow, connWindow := uint64(window.StreamBytes), uint64(window.ConnectionBytes())
 	listener, err := transport.Listen(http3.ConfigureTLSConfig(h.TLS), &quic.Config{
@@ -104,6 +105,7 @@ func (h *HTTP3Server) Serve(life, stop context.Context, socket net.PacketConn) e
 	if err != nil {
 		return err
 	}
+
 	var served sync.WaitGroup
 	for stop.Err() == nil && err == nil {
 		var conn *quic.Conn
@@ -111,6 +113,7 @@ func (h *HTTP3Server) Serve(life, stop context.Context, socket net.PacketConn) e
 			served.Go(func() { h.serveConn(stop, conn) })
 		}
 	}
+
 	// A client that was within its handshake would otherwise wait for an answer that never comes.
 	var late sync.WaitGroup
 	late.Go(func() {
@@ -122,6 +125,7 @@ func (h *HTTP3Server) Serve(life, stop context.Context, socket net.PacketConn) e
 			farewell(conn)
 		}
 	})
+
 	served.Wait()
 	listener.Close() // it refuses the handshakes that are left
 	late.Wait()
@@ -140,11 +144,14 @@ func (h *HTTP3Server) serveConn(stop context.Context, conn *quic.Conn) {
 	c := conn.Context().Value(quicKey{}).(*quicConn)
 	c.conn, c.about = conn, c.DescribeConn(conn.ConnectionState().TLS)
 	defer c.about.MarkClosed()
+
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer farewell(conn)
+
 	leaving, leave := context.WithCancel(stop)
 	defer leave()
+
 	c.leave = leave
 	// No route is known yet. All heads count as one site, so together they leave a quarter of the budget to TCP.
 	holder := connlimit.Holder{Client: c.about.SocketAddr, Namespace: "(HTTP/3)"}
@@ -156,16 +163,19 @@ func (h *HTTP3Server) serveConn(stop context.Context, conn *quic.Conn) {
 			return context.WithValue(ctx, clientKey{}, &c.client)
 		},
 	}
+
 	raw, err := server.NewRawServerConn(conn)
 	if err != nil {
 		h.Log.Debug("ingress: connection closed", "client", conn.RemoteAddr(), "error", err)
 		return
 	}
+
 	running.Go(func() {
 		for s, err := conn.AcceptUniStream(c.abort); err == nil; s, err = conn.AcceptUniStream(c.abort) {
 			running.Go(func() { raw.HandleUnidirectionalStream(s) })
 		}
 	})
+
 	running.Go(func() {
 		for s, err := conn.AcceptStream(c.abort); err == nil; s, err = conn.AcceptStream(c.abort) {
 			claim, ok := h.Budget.AcquireMemory(holder, streamMemory)
@@ -174,6 +184,7 @@ func (h *HTTP3Server) serveConn(stop context.Context, conn *quic.Conn) {
 				reject(s)
 				continue
 			}
+
 			c.streams.Add(1)
 			c.heads.Store(s.StreamID(), &claim)
 			running.Go(func() {
@@ -186,10 +197,12 @@ func (h *HTTP3Server) serveConn(stop context.Context, conn *quic.Conn) {
 			})
 		}
 	})
+
 	c.awaitIdle(leaving)
 	if leaving.Err() == nil && c.IdleTimeout > quietTries*quiet {
 		return // the last response has long arrived, and a client that is rejected would turn to TCP
 	}
+
 	leave()
 	c.awaitQuiet()
 }
@@ -220,6 +233,7 @@ func (c *quicConn) awaitIdle(leaving context.Context) {
 			return
 		case <-time.After(left):
 		}
+
 		if c.streams.Load() > 0 {
 			left = c.IdleTimeout
 		} else if last := c.ended.Load(); last != nil {
@@ -259,20 +273,24 @@ func (h *HTTP3Server) serveRequest(c *quicConn, w http.ResponseWriter, r *http.R
 		_ = c.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeRequestRejected), "the address has changed")
 		return
 	}
+
 	delete(r.Header, "Host") // quic-go has compared it with r.Host
 
 	if strings.EqualFold(r.Header.Get("Expect"), "100-continue") { // net/http does this for HTTP/2
 		delete(r.Header, "Expect")
 		w.WriteHeader(http.StatusContinue) // quic-go buffers so few bytes, whatever the window of the client
 	}
+
 	stream := r.Body.(interface{ StreamID() quic.StreamID }).StreamID()
 	findBody(w, r, h.IOTimeout)
 	c.releaseHead(stream) // the request now counts for its own site, so that a slow one cannot stop HTTP/3 for all
 	serve(h.Handler, w, r, h.IOTimeout, h.Rejections)
+
 	// Beside another stream, which may last for hours, it would have to reject all requests for as long.
 	if w.Header().Get("Connection") == "close" && c.streams.Load() == 1 {
 		c.leave()
 	}
+
 	// The rest in quic-go's buffer gets the time of a write; see stall.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Duration(1+c.writers.Load()) * h.IOTimeout))
 }
@@ -283,6 +301,7 @@ func findBody(w http.ResponseWriter, r *http.Request, silence time.Duration) {
 	if r.ContentLength >= 0 || r.Method == http.MethodPost || r.Method == http.MethodConnect {
 		return
 	}
+
 	control := http.NewResponseController(w)
 	first := make([]byte, 1)
 	_ = control.SetReadDeadline(time.Now().Add(silence)) // an error shows in Read

@@ -138,6 +138,7 @@ func (p *connPool) connect(ctx context.Context) (net.Conn, *wire.BackendConn, er
 	if p.detached.Swap(true) {
 		return p.dial(ctx)
 	}
+
 	var top net.Conn
 	var socket *wire.BackendConn
 	result := make(chan error)
@@ -155,6 +156,7 @@ func (p *connPool) connect(ctx context.Context) (net.Conn, *wire.BackendConn, er
 			}
 		}
 	}()
+
 	select {
 	case err := <-result:
 		return top, socket, err
@@ -168,6 +170,7 @@ func (p *connPool) add(top net.Conn, c *pooledConn) (_ *pooledConn, err error) {
 	if c.ClientConn, err = newHTTP2Conn(top, p.idleTimeout); err != nil {
 		return nil, message.DialError{Err: err}
 	}
+
 	c.starting.Store(int32(c.requests))
 
 	p.mu.Lock()
@@ -187,8 +190,10 @@ func (p *connPool) share(private bool) *pooledConn {
 	if private {
 		return nil
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for _, c := range p.conns {
 		mayShare := !c.private && (c.answered || c.requests < p.limit.Load())
 		if mayShare && c.freeStreams() > 0 {

@@ -68,6 +68,7 @@ func (r *replayReader) Read(p []byte) (n int, err error) {
 			r.changed.Wait()
 			continue
 		}
+
 		if r.final || len(r.kept) > maxReplay {
 			r.final = true
 			r.kept = nil
@@ -75,6 +76,7 @@ func (r *replayReader) Read(p []byte) (n int, err error) {
 			r.mu.Unlock()
 			return r.Stream.Read(p)
 		}
+
 		r.filling = true
 		r.mu.Unlock()
 		if r.Ready() {
@@ -85,14 +87,17 @@ func (r *replayReader) Read(p []byte) (n int, err error) {
 		r.mu.Lock()
 	}
 	defer r.mu.Unlock()
+
 	if r.closed {
 		return 0, http.ErrBodyReadAfterClose
 	}
+
 	n = copy(p, r.kept[r.offset:])
 	r.offset += n
 	if r.offset < len(r.kept) {
 		return n, nil
 	}
+
 	r.dropSent()
 	return n, r.end
 }

@@ -79,6 +79,7 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 
 		DisableGeneralOptionsHandler: true,
 	})
+
 	listening := make(chan struct{})
 	go s.http.Serve(&listener{s.queue, sync.OnceFunc(func() { close(listening) })})
 	<-listening // or Shutdown could come first, and nobody would take the last connections

@@ -36,6 +36,7 @@ var unprocessedErrors = sync.OnceValue(func() []error {
 	if err != nil {
 		return nil
 	}
+
 	excludedByGoAway := used.provoke()
 	used.Close()
 	closedAfterUse := used.provoke()
@@ -44,6 +45,7 @@ var unprocessedErrors = sync.OnceValue(func() []error {
 	if err != nil {
 		return nil
 	}
+
 	unused.Close()
 	closedBeforeUse := unused.provoke()
 
@@ -71,6 +73,7 @@ func (c goingAwayConn) provoke() error {
 		_ = frames.WriteSettings() // a pipe fails only if the client has closed it
 		_ = frames.WriteGoAway(0, http2.ErrCodeNo, nil)
 	}
+
 	// The hook runs under a lock that the client needs to acknowledge the settings.
 	ctx := httptrace.WithClientTrace(context.Background(), &httptrace.ClientTrace{WroteHeaders: func() { go goAway() }})
 
@@ -78,6 +81,7 @@ func (c goingAwayConn) provoke() error {
 	if err != nil {
 		return err
 	}
+
 	_, err = c.RoundTrip(request)
 	return err
 }

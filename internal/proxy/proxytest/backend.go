@@ -18,6 +18,7 @@ func StartScriptedBackend(t *testing.T, scripts ...[]string) (addr string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { l.Close() })
 	go func() {
 		for _, answers := range scripts {
@@ -25,6 +26,7 @@ func StartScriptedBackend(t *testing.T, scripts ...[]string) (addr string) {
 			if err != nil {
 				return
 			}
+
 			t.Cleanup(func() { c.Close() })
 			go func() {
 				defer c.Close()

@@ -85,6 +85,7 @@ func DescribeFrame(frame http2.Frame) string {
 	case *http2.GoAwayFrame:
 		text += fmt.Sprint(" ", f.LastStreamID, " ", f.ErrCode)
 	}
+
 	if f, ok := frame.(interface{ StreamEnded() bool }); ok && f.StreamEnded() {
 		text += " END"
 	}

@@ -140,12 +140,14 @@ func newClass(options model.ControllerMetrics, exists func(model.ObjectRef) bool
 	if !options.NoHosts {
 		labels = append(labels, "host")
 	}
+
 	describe := func(name, help string) *prometheus.Desc {
 		if slices.Contains(options.Excluded, name) || slices.Contains(options.Excluded, NginxMetricPrefix+name) {
 			return nil
 		}
 		return prometheus.NewDesc(NginxMetricPrefix+name, help, labels, nil)
 	}
+
 	c.requests = describe("requests", "Requests that have ended.")
 	for n, h := range histograms {
 		c.histograms[n] = describe(h.name, h.help)
@@ -165,15 +167,18 @@ func (c *ClassMetrics) Observe(s *Sample) {
 	} else if !s.DefinedHost && !c.options.UndefinedHosts {
 		return
 	}
+
 	if c.options.StatusClasses {
 		key.status -= key.status % 100
 	}
 	if !slices.Contains(methods, key.method) {
 		key.method = other
 	}
+
 	sets := c.setsOf(s.Source)
 	sets.mu.Lock()
 	defer sets.mu.Unlock()
+
 	to := c.countsOf(sets, key)
 	to.requests++
 	for n := range histograms {
@@ -192,8 +197,10 @@ func (c *ClassMetrics) setsOf(source model.ObjectRef) *labelSets {
 	if sets != nil {
 		return sets
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	sets = c.ingresses[source.ObjectName]
 	if sets == nil {
 		sets = &labelSets{all: map[labelSet]*counts{}}
@@ -212,6 +219,7 @@ func (c *ClassMetrics) countsOf(sets *labelSets, key labelSet) *counts {
 		key = labelSet{key.status, other, other, other, other, ""}
 		found = sets.all[key]
 	}
+
 	if found == nil {
 		found = new(counts)
 		for n := range found.buckets {
@@ -263,6 +271,7 @@ func (c *ClassMetrics) collect(out chan<- prometheus.Metric, name model.IngressN
 	} else if c.options.StatusClasses {
 		status = status[:1] + "xx"
 	}
+
 	labels := []string{name.Namespace, name.Name, status, key.method, key.path, key.service, key.canary}
 	if !c.options.NoHosts {
 		labels = append(labels, strings.ToValidUTF8(cmp.Or(key.host, "_"), "?"))
@@ -270,6 +279,7 @@ func (c *ClassMetrics) collect(out chan<- prometheus.Metric, name model.IngressN
 	if c.requests != nil {
 		out <- prometheus.MustNewConstMetric(c.requests, prometheus.CounterValue, float64(counted.requests), labels...)
 	}
+
 	for n, desc := range c.histograms {
 		var total uint64
 		buckets := map[float64]uint64{}

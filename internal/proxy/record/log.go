@@ -76,14 +76,17 @@ func (l AccessLogger) Write(in *message.Request, client, requestID string, r *Re
 	if r.Gateway.Name != "" {
 		line.Gateway = r.Gateway.String()
 	}
+
 	if r.Source.Kind == KindIngress {
 		line.Ingress = r.Source.ObjectName.String()
 	} else if r.Source.Name != "" {
 		line.RouteKind, line.Route = r.Source.Kind, r.Source.ObjectName.String()
 	}
+
 	if r.Backend.IsValid() {
 		line.Backend = r.Backend.String()
 	}
+
 	text := line.json
 	if l.Format == route.LogCombined {
 		text = line.combined

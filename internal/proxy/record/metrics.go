@@ -97,8 +97,10 @@ func (m *family[K]) of(key K, source *model.ObjectRef, exists func(model.ObjectR
 	if f != nil {
 		return f
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	f = m.all[key]
 	if f == nil {
 		f = new(series)
@@ -211,6 +213,7 @@ func (f *series) collect(out chan<- prometheus.Metric, d *descriptions, labels [
 				append([]string{status}, labels...)...)
 		}
 	}
+
 	f.codes.collect(out, d.responses, labels)
 	var count uint64
 	buckets := map[float64]uint64{}
@@ -220,6 +223,7 @@ func (f *series) collect(out chan<- prometheus.Metric, d *descriptions, labels [
 			buckets[durationBounds[i]] = count
 		}
 	}
+
 	out <- prometheus.MustNewConstHistogram(d.seconds, count, time.Duration(f.nanoseconds.Load()).Seconds(), buckets,
 		labels...)
 	for desc, n := range map[*prometheus.Desc]*atomic.Uint64{

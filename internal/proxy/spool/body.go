@@ -97,6 +97,7 @@ func (b *Body) reserve() bool {
 	if b.noFile || !s.disk.take(b.client, diskStep) {
 		return false
 	}
+
 	if b.file == nil && s.files.take(b.client, 1) {
 		b.file = s.createFile()
 		if b.file == nil {
@@ -104,10 +105,12 @@ func (b *Body) reserve() bool {
 			b.noFile = true
 		}
 	}
+
 	if b.file == nil || !s.spares(b.file) {
 		s.disk.give(b.client, diskStep)
 		return false
 	}
+
 	b.reserved += diskStep
 	return true
 }
@@ -125,8 +128,10 @@ func (b *Body) Close() {
 	if b == nil {
 		return
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.last == nil {
 		return
 	}
@@ -134,6 +139,7 @@ func (b *Body) Close() {
 		b.file.Close()
 		b.store.files.give(b.client, 1)
 	}
+
 	b.store.disk.give(b.client, b.reserved)
 	b.store.memory.give(b.client, int64(len(b.first))*blockSize)
 	for _, used := range append(b.first, b.last) {
@@ -152,6 +158,7 @@ func (r *reader) Read(p []byte) (n int, err error) {
 	b := r.body
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	switch inFile := r.at - int64(len(b.first))*blockSize; {
 	case r.at == b.size:
 	case b.last == nil:
@@ -163,6 +170,7 @@ func (r *reader) Read(p []byte) (n int, err error) {
 	default:
 		n = copy(p, b.last[inFile-b.filed:][:b.size-r.at])
 	}
+
 	r.at += int64(n)
 	if r.at == b.size {
 		err = io.EOF

@@ -61,6 +61,7 @@ func (s *Store) createFile() *os.File {
 			}
 		}
 	}
+
 	if err != nil {
 		s.noFolder.Do(func() {
 			s.log.Warn("ingress: cannot create files for request bodies, so bodies above 1 MB are streamed; "+

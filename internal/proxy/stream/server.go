@@ -90,10 +90,12 @@ func New(cfg Config) *Server {
 func (s *Server) Apply(plan *route.Plan) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	streams := plan.Streams(s.streams)
 	if s.stopped || slices.Equal(streams, s.streams) {
 		return
 	}
+
 	next := map[portKey]*port{}
 	for _, stream := range streams {
 		key := portKey{stream.Class.Class, stream.Name(), s.cfg.TargetPort(stream)}
@@ -105,12 +107,14 @@ func (s *Server) Apply(plan *route.Plan) {
 		p.stream.Store(stream)
 		next[key] = p
 	}
+
 	for _, gone := range s.ports {
 		gone.close()
 		if gone.problem != "" {
 			s.cfg.OnChange()
 		}
 	}
+
 	s.streams = streams
 	s.ports = next
 	s.openPorts()
@@ -124,9 +128,11 @@ func (s *Server) openPorts() {
 			closed = append(closed, p)
 		}
 	}
+
 	slices.SortFunc(closed, func(a, b *port) int {
 		return slices.Index(s.streams, a.stream.Load()) - slices.Index(s.streams, b.stream.Load())
 	})
+
 	for _, p := range closed {
 		problem := ""
 		if err := s.open(p); err != nil {
@@ -134,9 +140,11 @@ func (s *Server) openPorts() {
 			problem = fmt.Sprintf("port %s of class %s is not served: %v", p.name, p.class, err)
 			s.failed.Notify()
 		}
+
 		if problem == p.problem {
 			continue
 		}
+
 		p.problem = problem
 		if problem != "" {
 			s.cfg.Log.Warn("ingress: not listening", "problem", problem)
@@ -149,6 +157,7 @@ func (s *Server) open(p *port) error {
 	if p.target == 0 {
 		return errors.New("the nodes have no ports left for this class; give it Ingress pods")
 	}
+
 	for _, a := range s.cfg.Addrs {
 		at := netip.AddrPortFrom(a, p.target).String()
 		name := fmt.Sprintf("ingress/%s/%s/%s/%s", s.cfg.Netns, p.class, p.name, at)
@@ -201,6 +210,7 @@ func (s *Server) Run(ctx context.Context, grace func() time.Duration) {
 			}
 		}
 	}
+
 	s.mu.Lock()
 	s.stopped = true
 	for _, p := range s.ports {
@@ -212,9 +222,11 @@ func (s *Server) Run(ctx context.Context, grace func() time.Duration) {
 			}
 		}
 	}
+
 	s.mu.Unlock()
 	defer s.end()
 	defer time.AfterFunc(grace(), s.end).Stop()
+
 	s.serving.Wait()
 }
 
@@ -237,6 +249,7 @@ func (s *Server) connect(p *port, stream *route.Stream) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	settings, began, first := &stream.Class.StreamSettings, time.Now(), p.turn.Add(1)
 	err = errNoBackend
 	for n := range all {

@@ -19,6 +19,7 @@ func (s *Server) listenTCP(p *port, name, at string) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.serving.Go(func() {
 		for {
 			switch c, err := l.Accept(); {
@@ -50,6 +51,7 @@ func (s *Server) forward(p *port, client net.Conn, peer netip.AddrPort) error {
 	if !s.cfg.Admit(stream.Class, peer.Addr(), client) {
 		return errRefused
 	}
+
 	if stream.AcceptProxyProtocol {
 		rest, named, err := s.cfg.ReadProxyHeader(client, stream.Class)
 		if err != nil {
@@ -60,6 +62,7 @@ func (s *Server) forward(p *port, client net.Conn, peer netip.AddrPort) error {
 			peer = unmapped(named)
 		}
 	}
+
 	claim, ok := s.cfg.Budget.Acquire(connlimit.Holder{
 		Client:    peer.Addr(),
 		Namespace: stream.Service.Namespace,
@@ -69,17 +72,20 @@ func (s *Server) forward(p *port, client net.Conn, peer netip.AddrPort) error {
 		return connlimit.ErrBudgetExhausted
 	}
 	defer claim.Release()
+
 	backend, err := s.cfg.Budget.Dial(nil, func() (net.Conn, error) { return s.connect(p, stream) })
 	if err != nil {
 		return err
 	}
 	defer backend.Close()
+
 	if stream.SendProxyProtocol {
 		local := netip.AddrPortFrom(tcpAddr(client.LocalAddr()).Addr(), stream.Port)
 		if _, err := io.WriteString(backend, proxyHeader(peer, local)); err != nil {
 			return err
 		}
 	}
+
 	join(s.life, client, backend, stream.Class.StreamSettings.IdleTimeout)
 	return nil
 }
@@ -108,8 +114,10 @@ func join(ctx context.Context, client, backend net.Conn, silence time.Duration) 
 		backend.Close()
 	}
 	defer context.AfterFunc(ctx, abort)()
+
 	timer := time.AfterFunc(silence, abort)
 	defer timer.Stop()
+
 	pass := func(to, from net.Conn) {
 		for buf := make([]byte, 16<<10); ; {
 			n, err := from.Read(buf)
@@ -119,16 +127,19 @@ func join(ctx context.Context, client, backend net.Conn, silence time.Duration) 
 					return // the other direction sees the error too, after it has passed on what was sent before
 				}
 			}
+
 			if err == io.EOF {
 				_ = wire.CloseWrite(to) // an error says that the connection is gone
 			} else if err != nil {
 				abort()
 			}
+
 			if err != nil {
 				return
 			}
 		}
 	}
+
 	var upload sync.WaitGroup
 	upload.Go(func() { pass(backend, client) })
 	pass(client, backend)

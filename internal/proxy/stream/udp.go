@@ -92,6 +92,7 @@ func (u *udpSocket) forward(client netip.AddrPort, datagram []byte) error {
 	if !u.server.cfg.Admit(stream.Class, unmapped(client).Addr(), nil) {
 		return errRefused
 	}
+
 	responses := stream.Class.StreamSettings.Responses
 	s := u.resume(client, responses)
 	if s != nil && s.stream != stream {
@@ -104,11 +105,13 @@ func (u *udpSocket) forward(client netip.AddrPort, datagram []byte) error {
 			s = nil
 		}
 	}
+
 	if s == nil {
 		c, err := u.server.connect(u.port, stream)
 		if err != nil {
 			return err
 		}
+
 		s = &session{
 			client:  client,
 			backend: c.(*net.UDPConn),
@@ -116,11 +119,13 @@ func (u *udpSocket) forward(client netip.AddrPort, datagram []byte) error {
 			awaited: responses,
 			silence: stream.Class.StreamSettings.IdleTimeout,
 		}
+
 		s.touch()
 		if responses == 0 || !u.begin(s) {
 			defer c.Close()
 		}
 	}
+
 	_, err := s.backend.Write(datagram)
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		u.end(s)
@@ -153,6 +158,7 @@ func (u *udpSocket) begin(s *session) bool {
 	all := &u.server.sessions
 	all.mu.Lock()
 	defer all.mu.Unlock()
+
 	if u.closed {
 		return false
 	}
@@ -160,6 +166,7 @@ func (u *udpSocket) begin(s *session) bool {
 		fullest := slices.MaxFunc(all.sockets, func(a, b *udpSocket) int { return a.recent.Len() - b.recent.Len() })
 		fullest.remove(fullest.recent.Back().Value.(*session))
 	}
+
 	all.count++
 	u.byClient[s.client], s.place = s, u.recent.PushFront(s)
 	u.server.serving.Go(func() { u.answer(s) })
@@ -187,12 +194,14 @@ func (u *udpSocket) remove(s *session) {
 // answer passes the datagrams of a backend on, until the session ends.
 func (u *udpSocket) answer(s *session) {
 	defer u.end(s)
+
 	all := &u.server.sessions
 	for {
 		deadline := s.active.Load().Add(s.silence)
 		if !time.Now().Before(deadline) || s.backend.SetReadDeadline(deadline) != nil {
 			return
 		}
+
 		buf, n, err := all.receive(s.backend)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			continue // the client may have sent something meanwhile
@@ -200,12 +209,14 @@ func (u *udpSocket) answer(s *session) {
 		if err != nil {
 			return
 		}
+
 		s.touch()
 		all.mu.Lock()
 		s.awaited--
 		if s.awaited <= 0 {
 			u.remove(s)
 		}
+
 		all.mu.Unlock()
 		_, _ = u.conn.WriteToUDPAddrPort(buf[:n], s.client) // like any datagram, it may be lost
 		all.buffers.Put(buf)
@@ -218,6 +229,7 @@ func (all *sessions) receive(c *net.UDPConn) (buf *[maxDatagram]byte, n int, err
 	if err != nil {
 		return nil, 0, err
 	}
+
 	waitErr := raw.Read(func(fd uintptr) (done bool) {
 		if buf, _ = all.buffers.Get().(*[maxDatagram]byte); buf == nil {
 			buf = new([maxDatagram]byte)

@@ -30,6 +30,7 @@ func FormatDN(der []byte) string {
 	if _, err := asn1.Unmarshal(der, &elements); err != nil {
 		return ""
 	}
+
 	var all []string
 	for _, element := range slices.Backward(elements) {
 		var parts []string

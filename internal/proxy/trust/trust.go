@@ -79,21 +79,25 @@ func chainsOf(sent []*x509.Certificate, cas *model.CABundle, depth int, purpose 
 	case cas.Roots == nil: // crypto/x509 would use those of the system
 		return nil, whyUnknown(sent)
 	}
+
 	options := x509.VerifyOptions{
 		Roots:         cas.Roots,
 		Intermediates: x509.NewCertPool(),
 		CurrentTime:   now,
 		KeyUsages:     []x509.ExtKeyUsage{purpose},
 	}
+
 	for _, c := range slices.Concat(cas.Intermediates, sent[1:]) {
 		options.Intermediates.AddCert(c)
 	}
+
 	chains, err := leaf.Verify(options)
 	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown {
 		return nil, whyUnknown(sent)
 	} else if err != nil {
 		return nil, rejected
 	}
+
 	// Neither the certificate itself nor the root counts for the depth.
 	chains = slices.DeleteFunc(chains, func(c []*x509.Certificate) bool { return len(c)-2 > depth })
 	if len(chains) == 0 {
@@ -120,6 +124,7 @@ func checkRevocations(chain []*x509.Certificate, lists []*x509.RevocationList, n
 	if len(lists) == 0 {
 		return ""
 	}
+
 	for n, c := range chain[:max(1, len(chain)-1)] {
 		issuer := chain[min(n+1, len(chain)-1)]
 		failure := noRevocations
@@ -135,6 +140,7 @@ func checkRevocations(chain []*x509.Certificate, lists []*x509.RevocationList, n
 				failure = oldRevocations
 			}
 		}
+
 		if failure != "" {
 			return failure
 		}

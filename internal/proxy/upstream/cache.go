@@ -59,15 +59,18 @@ type answer struct {
 func (c *FetchCache) get(key CacheKey, request message.Header, now time.Time) *answer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	e := c.byKey[key]
 	if e == nil {
 		return nil
 	}
+
 	a := e.Value.(*answer)
 	if !now.Before(a.until) || now.Sub(a.used) > maxUnused || a.variant != variant(request, a.header) {
 		c.remove(e)
 		return nil
 	}
+
 	a.used = now
 	c.recent.MoveToFront(e)
 	return a
@@ -78,19 +81,23 @@ func (c *FetchCache) put(key CacheKey, request message.Header, status int, heade
 	if valid <= 0 {
 		return
 	}
+
 	const entryOverhead, fieldOverhead = 320, 48
 	a := &answer{key, status, header.Clone(), variant(request, header), now.Add(valid), now, entryOverhead}
 	for _, f := range header {
 		a.size += len(f.Name) + len(f.Value) + fieldOverhead
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.byKey == nil {
 		c.byKey = map[CacheKey]*list.Element{}
 	}
 	if old := c.byKey[key]; old != nil {
 		c.remove(old)
 	}
+
 	c.byKey[key] = c.recent.PushFront(a)
 	for c.size += a.size; c.size > maxCacheSize; {
 		c.remove(c.recent.Back())
@@ -124,6 +131,7 @@ func validFor(h message.Header, usual time.Duration, now time.Time) time.Duratio
 		strings.Contains(control, "no-store") || strings.Contains(control, "private") {
 		return 0
 	}
+
 	seconds := func(text string) time.Duration {
 		n, err := strconv.ParseUint(text, 10, 32)
 		if err != nil {
@@ -137,6 +145,7 @@ func validFor(h message.Header, usual time.Duration, now time.Time) time.Duratio
 		}
 		return seconds(text)
 	}
+
 	for _, directive := range []string{"s-maxage=", "max-age="} {
 		for _, word := range words(control) {
 			if text, has := strings.CutPrefix(word, directive); has {
@@ -144,6 +153,7 @@ func validFor(h message.Header, usual time.Duration, now time.Time) time.Duratio
 			}
 		}
 	}
+
 	if text, has := h.Lookup("Expires"); has {
 		at, _ := time.Parse(http.TimeFormat, text) // any other date counts as long ago
 		return at.Sub(now)

@@ -99,12 +99,14 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 	if err := p.followName(); err != nil {
 		return err
 	}
+
 	err := ErrNoBackend
 	for len(tried) < c.tries() {
 		e := c.chooseReachable(*p.endpoints.Load(), tried)
 		if e == nil && c.Retry != nil { // all have had their turn
 			e = c.chooseReachable(*p.endpoints.Load(), nil)
 		}
+
 		if last := p.last.Load(); e == nil && last != nil && (len(tried) == 0 || c.Retry != nil) {
 			// The rule was edited after the request had found it, so the request gets connections of its own.
 			own := newPool(p.dialer, p.Upstream)
@@ -115,17 +117,20 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 			own.update(nil)
 			return err
 		}
+
 		if e == nil {
 			break
 		}
 		if !e.begin() {
 			continue // the endpoints are others by now
 		}
+
 		c.End()
 		c.Endpoint = e
 		if len(tried) > 0 {
 			c.Retries++
 		}
+
 		var again bool
 		if again, err = c.Trace.run(e, attempt); err == nil {
 			e.avoid.Store(0)
@@ -134,9 +139,11 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 			}
 			return nil
 		}
+
 		if !again || errors.Is(err, connlimit.ErrBudgetExhausted) {
 			break
 		}
+
 		tried = append(tried, e)
 		if unreached(err) {
 			e.avoid.Store(time.Now().Add(avoidFor).UnixNano())

@@ -69,6 +69,7 @@ func pick(all, tried []*Endpoint, now func() time.Time) *Endpoint {
 	if n == 0 {
 		return nil
 	}
+
 	first := rand.IntN(n)
 	best := all[first]
 	if n > 1 {
@@ -77,6 +78,7 @@ func pick(all, tried []*Endpoint, now func() time.Time) *Endpoint {
 	if len(tried) == 0 && !best.avoided(now) {
 		return best
 	}
+
 	best = nil
 	for i, start := 0, rand.IntN(n); i < n; i++ {
 		if e := all[(start+i)%n]; !slices.Contains(tried, e) {

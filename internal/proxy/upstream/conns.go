@@ -74,6 +74,7 @@ func (all *BackendConns) List(services map[model.ServiceName]*model.Service, _ *
 			}
 		}
 	}
+
 	all.mu.Unlock()
 	for _, c := range found { // without the mutex, for which every dial waits
 		yield(c)

@@ -99,6 +99,7 @@ func (d *Dialer) dial(ctx context.Context, owner message.Transport, to destinati
 	if err != nil {
 		return nil, nil, err
 	}
+
 	read, write := d.silence(u)
 	socket, err := wire.NewBackendConn(c, read, write)
 	socket.AckTimeout = cmp.Or(d.AckTimeout, socket.AckTimeout)
@@ -110,6 +111,7 @@ func (d *Dialer) dial(ctx context.Context, owner message.Transport, to destinati
 		c.Close()
 		return nil, nil, dialError(to.addr, err)
 	}
+
 	traceConnection(ctx)
 	return top, socket, nil
 }
@@ -122,16 +124,19 @@ func (d *Dialer) dialStream(
 	if err != nil {
 		return nil, err
 	}
+
 	top := c
 	if how.IdleTimeout > 0 {
 		top, err = wire.NewBackendConn(c, how.IdleTimeout, how.IdleTimeout)
 	}
+
 	if err == nil && how.Postgres && (!how.TLSTerminated || u.Protocol.UsesTLS()) {
 		if err := d.askPostgres(ctx, top, u); err != nil { // no DialError: any client can cause it at a healthy backend
 			c.Close()
 			return nil, fmt.Errorf("%w: %w", errNoPostgres, err)
 		}
 	}
+
 	if err == nil && how.TLSTerminated && u.Protocol.UsesTLS() {
 		top, err = d.handshake(ctx, top, u, tlsConfig(u))
 	}

@@ -28,6 +28,7 @@ func DescribeFailure(err error) (cause, detail string) {
 	if unreached(err) {
 		detail = fmt.Sprintf(" (%.300s)", err)
 	}
+
 	_, plain := errors.AsType[tls.RecordHeaderError](err)
 	_, handshake := errors.AsType[handshakeError](err)
 	status, answered := errors.AsType[StatusError](err)

@@ -30,17 +30,20 @@ func (p *Pool) followName() error {
 		if last == nil {
 			return nil
 		}
+
 		names := p.dialer.Resolver
 		plan := names.Plan()
 		if last.plan.Value() == plan && time.Now().Before(last.until) {
 			return nil
 		}
+
 		keys, err := names.resolve(p.dialer.BaseContext, target{last.ExternalAddr, p.server}, model.TCP)
 		next := &external{ExternalAddr: last.ExternalAddr}
 		if err == nil {
 			next.plan = weak.Make(plan)
 			next.until = time.Now().Add(time.Second)
 		}
+
 		switch {
 		case !p.setExternal(next, keys): // it has another name by now
 		case err != nil:
@@ -88,10 +91,12 @@ func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) 
 	if a, err := netip.ParseAddr(strings.TrimSuffix(host, ".")); err == nil {
 		return []netip.Addr{a}, nil
 	}
+
 	// With search domains, a namespace "com" could answer for "example.com". None can answer for a single label.
 	if strings.Contains(host, ".") && !strings.HasSuffix(host, ".") {
 		host += "."
 	}
+
 	c := &d.cache
 	c.mu.Lock()
 	l := c.entry(host)
@@ -100,6 +105,7 @@ func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) 
 		l.running = make(chan struct{})
 		go d.renew(strings.Clone(host), l)
 	}
+
 	running := l.running
 	if age >= usableFor || (age >= freshFor && l.err != nil) {
 		c.mu.Unlock()
@@ -111,6 +117,7 @@ func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) 
 		c.mu.Lock()
 	}
 	defer c.mu.Unlock()
+
 	return l.addrs, l.err
 }
 
@@ -144,6 +151,7 @@ func NewLookupFunc(servers []netip.AddrPort) func(context.Context, string) ([]ne
 		if len(servers) == 0 {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		}
+
 		for _, server := range servers {
 			resolver := net.Resolver{
 				PreferGo: true,

@@ -31,16 +31,20 @@ func (p *Pool) Fetch(ctx context.Context, req *message.Request, limit int) (Fetc
 	if p == nil {
 		return FetchResult{}, ErrNoBackend
 	}
+
 	call := Call{RetryPolicy: RetryPolicy{Deadline: time.Now().Add(p.dialer.IOTimeout)}} // the body may have no end
 	defer call.End()
+
 	var res message.Response
 	if err := call.RoundTrip(ctx, p, req, &res); err != nil {
 		return FetchResult{}, cmp.Or(ctx.Err(), err)
 	}
 	defer res.Body.Close()
+
 	if res.Header.Size() > maxAnswerHead {
 		return FetchResult{}, fmt.Errorf("the head of the response has more than %d bytes", maxAnswerHead)
 	}
+
 	a := FetchResult{Status: res.Status, Header: res.Header.Clone()}
 	body := cmp.Or[io.Reader](res.Body.Stream, bytes.NewReader(res.Body.Bytes))
 	if limit == 0 {
@@ -58,10 +62,12 @@ func (n *Resolver) Post(ctx context.Context, address, contentType string, conten
 	if err != nil {
 		return nil, err
 	}
+
 	pool, err := n.ServerPool(Server{URL: u.Scheme + "://" + u.Host})
 	if err != nil {
 		return nil, err
 	}
+
 	req := message.Request{Method: http.MethodPost, Host: u.Host, CloseConn: true, Body: message.BytesBody(content)}
 	req.SetTarget(u.RequestURI())
 	req.Header.Add("Content-Type", contentType)

@@ -82,12 +82,14 @@ func (all *logins) endpointOf(c Downstream, p *Pool) *Endpoint {
 func (all *logins) begin(c Downstream, p *Pool, shared *Endpoint) *Endpoint {
 	all.mu.Lock()
 	defer all.mu.Unlock()
+
 	if c.Request == nil || !c.Request.Conn.OnClose(all.forget) {
 		once := p.newEndpoint(shared.backendKey)
 		once.begin()
 		once.retire()
 		return once
 	}
+
 	key := c.key(p)
 	have := all.byConn[c.Request.Conn]
 	at := slices.IndexFunc(have, func(l login) bool { return l.loginKey == key })
@@ -103,6 +105,7 @@ func (all *logins) begin(c Downstream, p *Pool, shared *Endpoint) *Endpoint {
 		at, have = len(have), append(have, login{key, shared, p.newEndpoint(shared.backendKey)})
 		all.byConn[c.Request.Conn] = have
 	}
+
 	have[at].private.begin()
 	return have[at].private
 }

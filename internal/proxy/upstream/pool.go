@@ -46,6 +46,7 @@ func (all Pools) Next(old, next *route.Plan) (_ Pools, closeGone func()) {
 		}
 		have.update(planned)
 	})
+
 	return all, func() {
 		for _, p := range gone {
 			p.update(nil)
@@ -108,23 +109,27 @@ func (p *Pool) HasEndpoint(id string) bool { return p != nil && named(*p.endpoin
 func (p *Pool) update(planned *route.Pool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.planned == planned && planned != nil {
 		return
 	}
 	if planned == nil {
 		p.last.Store(p.planned)
 	}
+
 	p.planned = planned
 	if planned != nil && planned.External != (route.ExternalAddr{}) {
 		p.external.Store(&external{ExternalAddr: planned.External}) // the next request replaces the endpoints
 		return
 	}
+
 	var keys []backendKey
 	if planned != nil {
 		for _, b := range planned.Backends {
 			keys = append(keys, backendKey{Addr: b.Addr, target: b.Pod})
 		}
 	}
+
 	p.setEndpoints(keys)
 	p.external.Store(nil)
 }
@@ -135,6 +140,7 @@ func (p *Pool) setEndpoints(keys []backendKey) {
 	for _, e := range *p.endpoints.Load() {
 		gone[e.backendKey] = e
 	}
+
 	var next []*Endpoint
 	for _, key := range keys {
 		e := gone[key]
@@ -144,6 +150,7 @@ func (p *Pool) setEndpoints(keys []backendKey) {
 		}
 		next = append(next, e)
 	}
+
 	p.endpoints.Store(&next)
 	for _, e := range gone {
 		e.retire()

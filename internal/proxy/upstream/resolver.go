@@ -45,16 +45,19 @@ func (n *Resolver) resolve(ctx context.Context, t target, protocol model.Protoco
 	if t.Namespace != "" {
 		own = n.LocalListenAddr(t.Class, t.Port)
 	}
+
 	switch ownHost := !l.IsService && plan.ClassView(t.Class).HasHost(t.Namespace, table.NormalizeHost(t.Host)); {
 	case own.IsValid() && (t.IsRequestHost || ownHost):
 		return []backendKey{{Addr: own}}, nil
 	case t.IsRequestHost && !ownHost: // the proxy is closing, and a client must not name a server of its own
 		return nil, fmt.Errorf("connect to %s: %w", t.ExternalAddr, errNoAddress)
 	}
+
 	addrs, err := n.addresses(ctx, l)
 	if err != nil {
 		return nil, err
 	}
+
 	var found []backendKey
 	for _, a := range addrs {
 		switch {
@@ -64,6 +67,7 @@ func (n *Resolver) resolve(ctx context.Context, t target, protocol model.Protoco
 			found = append(found, backendKey{Addr: a, verified: t.VerifyTLS && !l.IsService})
 		}
 	}
+
 	if len(found) == 0 {
 		return nil, fmt.Errorf("connect to %s: %w", t.ExternalAddr, errNoAddress)
 	}

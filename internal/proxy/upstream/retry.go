@@ -29,6 +29,7 @@ func (c *Call) roundTripWithin(ctx context.Context, p *Pool, req *message.Reques
 	if c.Retry != nil && c.Retry.NginxSemantics {
 		return c.roundTripAsNginx(ctx, p, req, res)
 	}
+
 	attempts := 0
 	return c.try(p, func(e *Endpoint) (again bool, err error) {
 		attempts++
@@ -38,6 +39,7 @@ func (c *Call) roundTripWithin(ctx context.Context, p *Pool, req *message.Reques
 		if c.overdue() {
 			return false, context.DeadlineExceeded
 		}
+
 		err = c.send(c.limit(ctx), p, e, req, res)
 		switch {
 		case err != nil && c.timer.expired():

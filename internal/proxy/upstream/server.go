@@ -28,9 +28,11 @@ func (n *Resolver) ServerPool(s Server) (*Pool, error) {
 	pools := &n.servers
 	pools.mu.Lock()
 	defer pools.mu.Unlock()
+
 	if p := pools.all[s]; p != nil {
 		return p, nil
 	}
+
 	name, upstream, err := route.ParseServerURL(s.URL)
 	if err != nil {
 		return nil, err
@@ -38,6 +40,7 @@ func (n *Resolver) ServerPool(s Server) (*Pool, error) {
 	if dropped := makeRoom(&pools.all); dropped != nil {
 		dropped.update(nil)
 	}
+
 	p := newPool(n.Dialer, upstream)
 	p.server, pools.all[s] = s, p
 	p.update(&route.Pool{External: name})

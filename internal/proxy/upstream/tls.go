@@ -31,16 +31,19 @@ func tlsConfig(u model.Upstream, protocols ...string) *tls.Config {
 	if !u.Protocol.UsesTLS() {
 		return nil
 	}
+
 	config := &tls.Config{ServerName: u.ServerName, InsecureSkipVerify: true, NextProtos: protocols}
 	if b, ok := u.TLS.Get(); ok {
 		u.ClientCertificate = b.ClientCertificate
 		applyAnnotations(config, b)
 	}
+
 	if c := u.ClientCertificate; c != nil {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &tls.Certificate{Certificate: c.Chain, PrivateKey: c.Key.Reveal()}, nil
 		}
 	}
+
 	if u.Trust != nil {
 		roots := sync.OnceValue(func() *x509.CertPool {
 			if len(u.Trust.CAs) == 0 {
@@ -80,12 +83,15 @@ func verify(chain []*x509.Certificate, roots *x509.CertPool, u model.Upstream) e
 		return fmt.Errorf(`the certificate has only a common name; give BackendTLSPolicy %s the option %s: "true"`,
 			u.Trust.Policy, model.PinCertificateOption)
 	}
+
 	for _, c := range chain[1:] {
 		options.Intermediates.AddCert(c)
 	}
+
 	if _, err := leaf.Verify(options); err != nil {
 		return err
 	}
+
 	names, uris := u.Trust.Hostnames, u.Trust.URIs
 	if len(names)+len(uris) == 0 {
 		return leaf.VerifyHostname(u.ServerName)

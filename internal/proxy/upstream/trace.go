@@ -62,6 +62,7 @@ func (t *Trace) run(e *Endpoint, attempt func(*Endpoint) (bool, error)) (again b
 	if t == nil {
 		return attempt(e)
 	}
+
 	a := Attempt{Addr: e.Addr, StartTime: time.Now(), HeaderDuration: NotReached, TotalDuration: NotReached}
 	if n := len(t.Attempts); n == 0 {
 		t.Attempts = t.first[:0]
@@ -69,12 +70,14 @@ func (t *Trace) run(e *Endpoint, attempt func(*Endpoint) (bool, error)) (again b
 		last.TotalDuration = a.StartTime.Sub(last.StartTime)
 		last.Length = 0
 	}
+
 	again, err = attempt(e)
 	if at := t.connected.Swap(nil); at != nil {
 		a.ConnectDuration = max(0, at.Sub(a.StartTime))
 	} else if unreached(err) {
 		a.ConnectDuration = NotReached
 	}
+
 	t.Header = nil
 	if err != nil {
 		a.Status = t.statusOf(err)
@@ -87,6 +90,7 @@ func (t *Trace) run(e *Endpoint, attempt func(*Endpoint) (bool, error)) (again b
 			t.Header = t.Response.Header.Clone()
 		}
 	}
+
 	t.Attempts = append(t.Attempts, a)
 	return again, err
 }

@@ -45,10 +45,12 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 	if b.probing {
 		return b.read(p, true)
 	}
+
 	now := time.Since(b.epoch)
 	if len(b.ahead) > 0 {
 		b.active.Store(int64(now))
 	}
+
 	peer := liveness{due: now + b.AckTimeout}
 	for end := now + b.ReadTimeout; ; {
 		next := min(end, peer.due)
@@ -59,12 +61,14 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 				b.watch()
 			}
 		}
+
 		if b.armed < now+SlowPathDelay/2 || b.armed > next { // one that comes a little early only costs another turn
 			if err := b.SetReadDeadline(b.epoch.Add(next)); err != nil {
 				return 0, err
 			}
 			b.armed = next
 		}
+
 		n, err := b.Conn.Read(p)
 		if !IsTimeout(err) {
 			if n > largeRead {
@@ -72,6 +76,7 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 			}
 			return n, err
 		}
+
 		now = time.Since(b.epoch)
 		if b.pauses.Load() > 0 {
 			end = now + b.ReadTimeout
@@ -81,6 +86,7 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 				return 0, err
 			}
 		}
+
 		if peer.lost(b, now) {
 			return 0, b.failure("read", unix.ETIMEDOUT)
 		}

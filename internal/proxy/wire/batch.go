@@ -69,6 +69,7 @@ func (b *BatchConn) Write(p []byte) (int, error) {
 	if first {
 		b.pending = batches.Get().(*[]byte)
 	}
+
 	*b.pending = append(*b.pending, p...)
 	now := len(*b.pending) > maxBatch || (!b.held && !b.behind)
 	behind := b.behind
@@ -80,6 +81,7 @@ func (b *BatchConn) Write(p []byte) (int, error) {
 	case first && behind:
 		go b.flushBehind()
 	}
+
 	if err != nil {
 		return 0, err
 	}
@@ -89,6 +91,7 @@ func (b *BatchConn) Write(p []byte) (int, error) {
 func (b *BatchConn) flush() error {
 	b.sending.Lock()
 	defer b.sending.Unlock()
+
 	b.mu.Lock()
 	pending := b.pending
 	err := b.err
@@ -97,11 +100,13 @@ func (b *BatchConn) flush() error {
 	if pending == nil || err != nil {
 		return err
 	}
+
 	if _, err = b.Conn.Write(*pending); err != nil {
 		b.mu.Lock()
 		b.err = err
 		b.mu.Unlock()
 	}
+
 	*pending = (*pending)[:0]
 	batches.Put(pending)
 	return err

@@ -65,15 +65,18 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 	t := &c.in
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if len(p) == 0 {
 		return 0, nil
 	}
+
 	t.rest = p
 	if noWait {
 		err = c.raw.Control(c.once)
 	} else {
 		err = c.raw.Read(t.attempt)
 	}
+
 	if rest := c.ahead; len(rest) > 0 { // Write can wait for room, and names an error
 		c.ahead = nil
 		if err == nil || IsTimeout(err) {
@@ -83,6 +86,7 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 			err = c.raw.Read(t.attempt)
 		}
 	}
+
 	c.ahead = nil
 	t.rest = nil
 	switch {
@@ -119,6 +123,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	t := &c.out
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.rest = p
 	t.errno = 0
 	t.waited = false

@@ -70,6 +70,7 @@ func CopyBidirectional(ctx context.Context, client, backend net.Conn, last time.
 		backend.Close()
 	}
 	defer context.AfterFunc(ctx, abort)()
+
 	forward := func(to, from net.Conn) {
 		// The size is that of a record of TLS. Tunnels are many and mostly idle.
 		if _, err := io.CopyBuffer(to, from, make([]byte, 16<<10)); err != nil {
@@ -77,6 +78,7 @@ func CopyBidirectional(ctx context.Context, client, backend net.Conn, last time.
 		}
 		_ = CloseWrite(to) // an error says that the connection is gone
 	}
+
 	_ = client.SetReadDeadline(time.Time{})
 	var upload sync.WaitGroup
 	upload.Go(func() { forward(backend, client) })

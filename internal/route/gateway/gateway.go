@@ -64,22 +64,27 @@ func (c *Compiled) Next(api *model.GatewayAPI) (*Compiled, Changes) {
 			c.addRoutesOf(old, routes)
 		}
 	})
+
 	if len(gateways)+len(routes) == 0 {
 		return c, Changes{}
 	}
+
 	for ref := range routes {
 		edits.remove(c.of.Route(ref))
 		edits.add(api.Route(ref), api)
 	}
+
 	var changes Changes
 	stale := map[model.ListenerRef]struct{}{}
 	for key, edit := range edits {
 		n.editHost(key, edit, &changes)
 		stale[key.listener] = struct{}{}
 	}
+
 	for _, name := range gateways {
 		n.replaceGateway(c.of.Gateway(name), api.Gateway(name))
 	}
+
 	for ref := range stale {
 		if at, ok := n.listeners.Get(ref); ok {
 			port := *n.Port(at.port.gateway, at.port.number)
@@ -124,14 +129,17 @@ func (c *Compiled) replaceGateway(old, now *model.Gateway) {
 			}
 		}
 	}
+
 	if now == nil {
 		return
 	}
+
 	listeners := now.AllListeners()
 	for _, p := range now.Ports {
 		if !p.Proxied {
 			continue
 		}
+
 		name := portName{now.Ref.ObjectName, p.Number}
 		port := &table.Port{
 			Number:     p.TargetPort,
@@ -141,12 +149,14 @@ func (c *Compiled) replaceGateway(old, now *model.Gateway) {
 			HTTP3:      p.HTTP3,
 			TLS:        true,
 		} // see Uncertified
+
 		for _, l := range listeners {
 			if l.Port == p.Number && l.Protocol.IsProxied() && l.Valid {
 				c.addListener(port, l)
 				c.listeners = c.listeners.Set(l.Ref, placement{name, l})
 			}
 		}
+
 		for _, l := range listeners {
 			keepName(port, l)
 		}

@@ -35,6 +35,7 @@ func hostsOf(r *model.Route) map[hostKey]model.ObjectName {
 	if r == nil || r.Ref.Kind == model.KindTCPRoute || r.Ref.Kind == model.KindUDPRoute {
 		return nil
 	}
+
 	all := map[hostKey]model.ObjectName{}
 	for _, p := range r.Parents {
 		for _, a := range p.Attachments {
@@ -84,6 +85,7 @@ func (c *Compiled) editHost(key hostKey, e *hostEdit, changes *Changes) {
 			}
 		}
 	}
+
 	changes.Added = append(changes.Added, e.added...)
 	if rules := c.merge(kept, e.added); len(rules) == 0 {
 		hosts = hosts.Without(pattern(key.name))
@@ -97,6 +99,7 @@ func (c *Compiled) editHost(key hostKey, e *hostEdit, changes *Changes) {
 		}
 		hosts = hosts.With(h.HostPattern, h)
 	}
+
 	if hosts.Empty() {
 		c.hosts = c.hosts.Delete(key.listener)
 	} else {

@@ -30,12 +30,14 @@ func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 				base.AuthPool = new(pool(*rule.Auth, to))
 			}
 		}
+
 		base.ResponseBlocksAccess = base.Policy.Redirect == nil &&
 			!slices.ContainsFunc(base.Backends, func(b table.Backend) bool { return b.ErrorStatus == 0 || b.Policy != nil })
 		if r.Ref.Kind == model.KindTLSRoute {
 			base.Passthrough = true
 			all = append(all, &base)
 		}
+
 		for _, m := range rule.Matches {
 			if match, ok := compileMatch(m); ok {
 				out := base
@@ -112,12 +114,15 @@ func compileMatch(m model.RouteMatch) (out table.Match, ok bool) {
 			return out, false
 		}
 	}
+
 	if m.Method != "" {
 		out.Conditions = append(out.Conditions, table.MethodCondition(m.Method))
 	}
+
 	for _, h := range m.Headers {
 		out.Conditions = append(out.Conditions, condition(table.HeaderCondition(h.Name, h.Value), h))
 	}
+
 	for _, q := range m.Query {
 		out.Conditions = append(out.Conditions, condition(table.QueryCondition(q.Name, q.Value), q))
 	}
@@ -155,6 +160,7 @@ func rank(kind string, m model.RouteMatch, compiled table.Match) table.Rank {
 	case m.Type == model.PathRegex:
 		r[0] = regexRank
 	}
+
 	if m.Method != "" {
 		r[2] = 1
 	}

@@ -48,6 +48,7 @@ func (h *host) addAlias(by *model.Ingress, claims []*model.Ingress, named func(s
 			return i.Name.Namespace != by.Name.Namespace
 		})
 	}
+
 	main := newHost(mainKey)
 	main.ownReading = h.ownReading
 	main.compile(all, named) // it has rules of its own, so it is no alias
@@ -55,6 +56,7 @@ func (h *host) addAlias(by *model.Ingress, claims []*model.Ingress, named func(s
 	for _, r := range h.all() {
 		r.MainHost = main.name
 	}
+
 	for _, i := range claims {
 		h.addTLS(i)
 		if hasRules(i, h.key) && i.AliasedHost() != by.AliasedHost() {
@@ -62,6 +64,7 @@ func (h *host) addAlias(by *model.Ingress, claims []*model.Ingress, named func(s
 				by.Name, main.title()))
 		}
 	}
+
 	if t := main.tls; t != nil && t.Certificate != nil && t.Certificate.Covers(h.name) {
 		h.tls = cmp.Or(h.tls, t)
 	}

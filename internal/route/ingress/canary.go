@@ -144,6 +144,7 @@ func (h *host) addCanaryPath(i *model.Ingress, p model.IngressPath) {
 	if !valid {
 		return
 	}
+
 	if main == nil || main.Source.Namespace != i.Name.Namespace {
 		h.note(i.Name, model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because no main "+
 			"Ingress in its namespace has the same path", p.Path, h.title()))
@@ -183,6 +184,7 @@ func (h *host) reportIgnored(canary, main *model.Ingress) {
 			differing = append(differing, key)
 		}
 	}
+
 	if len(differing) == 0 {
 		return
 	}
@@ -241,12 +243,14 @@ func (s *ruleSet) split(main *rule, canary *model.Ingress, pool table.PoolName) 
 		return []table.Backend{{Pool: mainPool, Weight: total - weight, Source: main.Source},
 			{Pool: pool, Weight: weight, Source: Ref(canary.Name), Fallback: mainPool.OrNil(), Policy: policy}}
 	}
+
 	main.Backends = backends(min(c.Weight, total))
 	wish := func(when table.Condition, weight int) {
 		r := *main
 		r.Conditions, r.Backends = []table.Condition{when}, backends(weight)
 		s.add(&r)
 	}
+
 	switch {
 	case c.Header == "":
 	case c.HeaderValue != "":
@@ -258,6 +262,7 @@ func (s *ruleSet) split(main *rule, canary *model.Ingress, pool table.PoolName) 
 		wish(table.HeaderCondition(c.Header, "always"), total)
 		wish(table.HeaderCondition(c.Header, "never"), 0)
 	}
+
 	if c.Cookie != "" {
 		wish(table.CookieCondition(c.Cookie, "always"), total)
 		wish(table.CookieCondition(c.Cookie, "never"), 0)

@@ -14,17 +14,20 @@ func (h *host) addTLS(i *model.Ingress) {
 	if t == nil {
 		return
 	}
+
 	shown := h.passthrough == nil // otherwise, clients see that of the backend
 	tls := &table.TLS{Certificate: t.Certificate, Source: Ref(i.Name), Shared: i.SharesHosts, AnyHost: hasRules(i, "")}
 	if t.Secret != "" {
 		tls.Secret = i.Name.Namespace + "/" + t.Secret
 	}
+
 	if c := t.Certificate; shown && c != nil && h.key != "" && !c.Covers(h.name) {
 		tls.Certificate = nil
 		h.note(i.Name, model.CertificateUnused.Sharedf("the certificate in Secret %s is for %s, so the default "+
 			"certificate is used; create the Secret again with a certificate for %s", t.Secret, strings.Join(c.Names, ", "),
 			h.title()))
 	}
+
 	switch have := h.tls.ForNamespace(i.Name.Namespace); {
 	case have == nil:
 		h.tls = h.tls.Append(tls)
@@ -45,11 +48,13 @@ func tlsEntry(i *model.Ingress, key string) *model.IngressTLS {
 		}
 		return nil
 	}
+
 	naming := func(key string) *model.IngressTLS {
 		return first(func(t model.IngressTLS) bool {
 			return slices.ContainsFunc(t.Hosts, func(name string) bool { return hostKey(name) == key })
 		})
 	}
+
 	named := naming(key)
 	if named != nil || !hasRules(i, key) {
 		return named
@@ -57,6 +62,7 @@ func tlsEntry(i *model.Ingress, key string) *model.IngressTLS {
 	if dot := strings.IndexByte(key, '.'); dot > 0 {
 		named = naming(key[dot:])
 	}
+
 	name := patternOf(key).Name
 	return cmp.Or(named,
 		first(func(t model.IngressTLS) bool { return t.Certificate != nil && t.Certificate.Covers(name) }),

@@ -23,6 +23,7 @@ func (h *host) addDefault(i *model.Ingress, rules []claimedRule) {
 			"Ingress %s is older; move it there, or add a rule for path /", h.title(), rules[0].ingress.Name))
 		return
 	}
+
 	r := newRule(i, *i.DefaultBackend, h.name)
 	h.ruled, r.Default = true, true
 	h.setDefault(r)
@@ -43,16 +44,19 @@ func (h *host) addClassDefault(rules []claimedRule) {
 	if len(rules) == 0 || h.byDefault != nil || rules[0].RedirectTo != "" {
 		return
 	}
+
 	i := rules[0].ingress
 	if i.TakenOverConfig == nil || i.Policy().StaticResponse != nil {
 		return
 	}
+
 	if i.TakenOverConfig.Flags.DefaultBackend.Name == "" {
 		if h.name != "" { // rules without a host may be those of any class
 			h.unmatched = notFoundRule(i, h.name)
 		}
 		return
 	}
+
 	h.byDefault = newRule(i, model.IngressBackend{}, h.name)
 	h.byDefault.Default = true
 	h.byDefault.Backends[0].Pool = table.PoolName{Service: i.TakenOverConfig.Flags.DefaultBackend}
@@ -77,6 +81,7 @@ func notFoundRule(i *model.Ingress, host string) *rule {
 	if !r.FailsClosed() {
 		r.Policy.Access = p.Access
 	}
+
 	r.FailClosedReason = ""
 	return r
 }
@@ -86,10 +91,12 @@ func classFallback(c *model.ProxyConfig) *table.Rule {
 	if c == nil || c.Flags.DefaultBackend.Name == "" {
 		return nil
 	}
+
 	policy := &model.RoutePolicy{HTTPSRedirect: model.RedirectNever}
 	if len(c.BlockedCIDRs) > 0 {
 		policy.Access = &model.AccessControl{Deny: c.BlockedCIDRs}
 	}
+
 	return withClassSnippets(table.Rule{
 		Default:          true,
 		Controller:       c,

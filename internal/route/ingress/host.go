@@ -44,6 +44,7 @@ func (h *host) compile(all []*model.Ingress, named func(key string) []*model.Ing
 	} else {
 		h.addRules(claims)
 	}
+
 	h.addCanaries(all)
 	for _, i := range all {
 		if slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool { return !r.Alias && hostKey(r.Host) == key }) {
@@ -68,6 +69,7 @@ func (h *host) finish() *table.Host {
 	if h.unmatched != nil {
 		out.Unmatched = h.unmatched.finish(h.name)
 	}
+
 	var ordered []*table.Rule
 	for _, r := range h.all() {
 		compiled := r.finish(h.name)
@@ -78,9 +80,11 @@ func (h *host) finish() *table.Host {
 			ordered = append(ordered, compiled)
 		}
 	}
+
 	if h.server != nil {
 		h.addRule(h.server)
 	}
+
 	out.Rules = table.NewRules(ordered...)
 	return out
 }
@@ -92,15 +96,18 @@ func (h *host) addRules(claims []*model.Ingress) {
 		h.ruled = true
 		h.addPaths(r, regex)
 	}
+
 	h.warnOfHidden()
 	h.reportAliases(rules)
 	for _, i := range claims {
 		h.addDefault(i, rules)
 	}
+
 	h.addPassthrough(claims)
 	for _, i := range claims {
 		h.addTLS(i)
 	}
+
 	h.addRoot(rules)
 	h.addClassDefault(rules)
 	h.addAppRoot(rules)
@@ -146,6 +153,7 @@ func (h *host) claimedRules(claims []*model.Ingress) (all []claimedRule) {
 			}
 		}
 	}
+
 	return slices.DeleteFunc(all, func(r claimedRule) bool {
 		if r.Alias && r.RedirectTo == "" {
 			h.note(r.ingress.Name, model.HostTaken.Findingf("the alias %s has no effect, because another Ingress has rules "+
@@ -165,6 +173,7 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 		h.add(r)
 		return
 	}
+
 	for _, p := range claimed.Paths {
 		r := newRule(i, p.Backend, h.name)
 		p.Type = h.typeOf(i, p, regex)
@@ -180,6 +189,7 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 			h.backtracking++
 			problem = r.setBacktracking(h.backtracking <= pcre.MaxBacktracking)
 		}
+
 		if problem != "" {
 			h.note(i.Name, model.ValueInvalid.Findingf("path %q of %s matches no request: %s", p.Path, h.title(), problem))
 			if !regex && r.Path != "" && (r.RestrictsAccess() || r.Policy.Snippet.MayReject()) {
@@ -187,6 +197,7 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 			}
 			continue
 		}
+
 		r.exempt()
 		h.reportPath(r)
 		h.claim(r)
@@ -221,6 +232,7 @@ func (h *host) addRoot(rules []claimedRule) {
 	if len(rules) == 0 || h.name == "" || h.byDefault != nil {
 		return
 	}
+
 	r := newRule(rules[0].ingress, model.IngressBackend{}, h.name)
 	if r.Policy.StaticResponse == nil {
 		if !r.Policy.Snippet.MayReject() {
@@ -234,6 +246,7 @@ func (h *host) addRoot(rules []claimedRule) {
 			}
 		})
 	}
+
 	r.OriginalPath = "/"
 	h.add(r)
 }

@@ -78,6 +78,7 @@ func (c *Compiled) Next(changes []model.IngressChange) (next *Compiled, hosts []
 	if len(changes) == 0 {
 		return c, nil
 	}
+
 	n := *c
 	n.adopted = maps.Clone(c.adopted)
 	for key := range n.updateClaims(changes) {
@@ -128,6 +129,7 @@ func (c *Compiled) updateClaims(changes []model.IngressChange) (dirty map[string
 			c.setClaims(key, slices.DeleteFunc(slices.Clone(c.naming(key)), old))
 			dirty[key] = true
 		}
+
 		for key := range hostKeys(change.New) {
 			all := c.naming(key)
 			at := slices.IndexFunc(all, change.New.TakesPrecedence)
@@ -137,9 +139,11 @@ func (c *Compiled) updateClaims(changes []model.IngressChange) (dirty map[string
 			c.setClaims(key, slices.Insert(slices.Clone(all), at, change.New))
 			dirty[key] = true
 		}
+
 		c.count(change.New, 1)
 		c.count(change.Old, -1)
 	}
+
 	for _, key := range slices.Collect(maps.Keys(dirty)) {
 		for _, i := range c.naming(key) {
 			for _, alias := range aliasKeys(i, key) {
@@ -201,6 +205,7 @@ func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate
 	if class != nil {
 		defaultCertificate = cmp.Or(class.DefaultCertificate, defaultCertificate)
 	}
+
 	var listeners table.HostMap[*table.Listener]
 	listeners = listeners.With(table.HostPattern{}, &table.Listener{Certificate: defaultCertificate, Hosts: c.hosts})
 	plain := table.Port{
@@ -210,6 +215,7 @@ func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate
 		Fallback:   classFallback(class),
 		HealthRule: healthRule(probed),
 	}
+
 	secure := plain
 	secure.Number = HTTPSPort
 	secure.TLS = true
@@ -236,14 +242,17 @@ func hostKeys(i *model.Ingress) map[string]bool {
 	if i == nil || !i.Served {
 		return keys
 	}
+
 	for _, r := range i.Rules {
 		keys[hostKey(r.Host)] = true
 	}
+
 	for _, t := range i.TLS {
 		for _, h := range t.Hosts {
 			keys[hostKey(h)] = true
 		}
 	}
+
 	if len(i.Rules) == 0 && i.DefaultBackend != nil {
 		keys[""] = true
 	}

@@ -56,21 +56,26 @@ func (h *host) arrangeAsNginx(rules []claimedRule, ownRegex bool) (regex bool) {
 			}
 		}
 	}
+
 	if !onlyTaken {
 		return ownRegex
 	}
+
 	h.locations = map[location]*model.Ingress{}
 	if h.key != "" {
 		h.locations[location{path: "/"}] = rules[0].ingress // unless a rule takes it
 	}
+
 	for _, r := range slices.Backward(rules) {
 		for _, p := range r.Paths {
 			h.locations[locationOf(p)] = r.ingress
 		}
 	}
+
 	for l, i := range h.locations {
 		regex = regex || (asksForRegex(i, l.path) && (h.catchAll == nil || l != location{path: "/"}))
 	}
+
 	if regex != ownRegex && !h.classRegex && h.asNginx(rules[0].ingress) {
 		return regex
 	}
@@ -137,17 +142,20 @@ func (r *report) addOwnReading(h, own *table.Host) {
 		r.note(a.Source.ObjectName, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet keeps "+
 			"requests for %s out beside that of %s, which has the same age; merge the two", r.title(), b.Source))
 	}
+
 	r.protectPassthrough(h, own)
 	for _, rule := range own.Rules.All() {
 		if !mayRefuse(rule) {
 			continue
 		}
+
 		h.NativeVariant = own
 		takes := func(path string) bool {
 			other := h.Rules.FirstMatch(path, table.DefaultVariables)
 			return own.Rules.FirstMatch(path, table.DefaultVariables) == rule && other != nil && !other.SameLocation(rule) &&
 				(!other.AtLeastAsStrict(rule) || rule.Policy.Snippet.MayReject())
 		}
+
 		start := cmp.Or(rule.Path, "/")
 		if examples := []string{start, start + "x"}; slices.ContainsFunc(examples, takes) {
 			r.note(rule.Source.ObjectName, model.PathTaken.Findingf("unlike in ingress-nginx, the protection of path %q of "+
@@ -167,6 +175,7 @@ func (r *report) protectPassthrough(h, own *table.Host) {
 	if a == nil {
 		return
 	}
+
 	// Each rule has only the protection of its own Service. So with two Services, the readings cannot be compared.
 	alike := b == nil || a.FirstPool().Service == b.FirstPool().Service ||
 		!slices.ContainsFunc(slices.Concat(h.Rules.All(), own.Rules.All()), mayRefuse)
@@ -180,6 +189,7 @@ func (r *report) protectPassthrough(h, own *table.Host) {
 		closed.FailClosedReason = "TLS connections are closed, because " + b.Source.String() + " has another rule for /"
 		h.Passthrough = &closed
 	}
+
 	r.note(a.Source.ObjectName, model.PathTaken.Findingf("unlike in ingress-nginx, the protection of other Ingresses "+
 		"counts for ssl-passthrough of %s; keep one Ingress for this host", r.title()))
 }

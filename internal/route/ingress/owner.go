@@ -15,10 +15,12 @@ func keepOwner(h *host, all []*model.Ingress) []*model.Ingress {
 	if owner == nil {
 		return all
 	}
+
 	h.namespace = owner.Name.Namespace
 	if h.key == "" {
 		return all
 	}
+
 	h.owner = owner.Name
 	return slices.DeleteFunc(slices.Clone(all), func(i *model.Ingress) bool {
 		if i.SharesHosts || i.Name.Namespace == owner.Name.Namespace {
@@ -62,6 +64,7 @@ func (r *report) refuse(other *model.Ingress) {
 		r.note(r.owner, model.HostTaken.Findingf("Ingress %s of another namespace has rules for %s too; %s no effect, "+
 			"because the host belongs to this namespace", i, r.title(), what))
 	}
+
 	r.refused = append(r.refused, i)
 	r.note(i, model.HostTaken.Findingf("this Ingress gets no requests for %s, which belongs to namespace %s: Ingress "+
 		"%s is the oldest one with rules for it; choose another host, or let namespaces share hosts with --share-hosts",

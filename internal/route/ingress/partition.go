@@ -24,6 +24,7 @@ func byNamespace(all []*model.Ingress) (groups [][]*model.Ingress) {
 		}
 		groups[at[i.Name.Namespace]] = append(groups[at[i.Name.Namespace]], i)
 	}
+
 	if len(groups) < 2 {
 		return nil
 	}
@@ -42,6 +43,7 @@ func compileParts(all []*model.Ingress, groups [][]*model.Ingress, ownReading bo
 			regex[r.ingress.Class] = regex[r.ingress.Class] || (asks && r.ingress.TakenOver && r.regex())
 		}
 	}
+
 	var parts []*host
 	for _, group := range groups {
 		h := &host{report: whole.report, ownReading: ownReading}
@@ -54,9 +56,11 @@ func compileParts(all []*model.Ingress, groups [][]*model.Ingress, ownReading bo
 			parts = append(parts, h)
 		}
 	}
+
 	if len(parts) == 0 {
 		return whole.finish(), whole.report
 	}
+
 	whole.rankParts(parts, all)
 	whole.warnOfUnshared(all)
 	whole.reportCatchAll(all)
@@ -67,6 +71,7 @@ func compileParts(all []*model.Ingress, groups [][]*model.Ingress, ownReading bo
 		out.Partitions, out.TLS, rules = append(out.Partitions, part), out.TLS.Append(part.TLS),
 			append(rules, part.Rules.All()...)
 	}
+
 	slices.SortStableFunc(rules, func(a, b *table.Rule) int { return b.Rank.ComparePartitions(a.Rank) })
 	out.Rules = table.NewRules(rules...)
 	return out, whole.report
@@ -78,6 +83,7 @@ func (h *host) rankParts(parts []*host, all []*model.Ingress) {
 	for n, i := range all {
 		ages[i] = uint16(len(all) - n)
 	}
+
 	var rules []*rule
 	for _, part := range parts {
 		for _, r := range part.all() {
@@ -93,6 +99,7 @@ func (h *host) rankParts(parts []*host, all []*model.Ingress) {
 			rules = append(rules, r)
 		}
 	}
+
 	byAge := func(a, b *rule) int { return cmp.Compare(ages[b.of], ages[a.of]) }
 	slices.SortStableFunc(h.paths, byAge)
 	for n, r := range h.sortedPaths() {
@@ -101,11 +108,13 @@ func (h *host) rankParts(parts []*host, all []*model.Ingress) {
 			r.Rank[0] = h.paths[n-1].Rank[0]
 		}
 	}
+
 	for _, part := range parts {
 		if part.yielded != nil { // or the "/" of a younger namespace would come first
 			part.byDefault.Rank = part.yielded.Rank
 		}
 	}
+
 	h.warnOfHidden()
 	slices.SortStableFunc(rules, byAge)
 	taken := &host{report: h.report}

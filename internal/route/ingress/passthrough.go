@@ -47,6 +47,7 @@ func passthroughRule(root *rule, all []*rule) *rule {
 				fmt.Sprintf("the access control of %s (impossible with ssl-passthrough)", r.Source)}
 		}
 	}
+
 	out.close(protection)
 	return out
 }

@@ -24,6 +24,7 @@ func FailClosedFinding(p model.UnsupportedProtection, passthrough bool) model.Fi
 	if passthrough {
 		refused = "TLS connections are closed"
 	}
+
 	reasons := slices.Clip(p.ConfigMapReasons)
 	fix := ""
 	if len(p.Annotations) > 0 {
@@ -35,6 +36,7 @@ func FailClosedFinding(p model.UnsupportedProtection, passthrough bool) model.Fi
 			whose, strings.Join(p.Annotations, ", ")))
 		fix = "remove them if everybody may have access"
 	}
+
 	return model.Finding{
 		Code: model.Closed,
 		Text: refused + ", because " + strings.Join(reasons, "; and because "),
@@ -67,6 +69,7 @@ func hasAlternatives(written string) bool {
 	if strings.ContainsAny(written, `[\#`) { // parentheses may then be plain characters
 		return strings.Contains(written, "|")
 	}
+
 	depth := 0
 	for _, c := range written {
 		switch {
@@ -87,15 +90,18 @@ func (h *host) warnOfHidden() {
 	if !h.regex {
 		return
 	}
+
 	paths := h.sortedPaths()
 	for n, r := range paths {
 		if !r.RestrictsAccess() || r.Backtracking != nil {
 			continue
 		}
+
 		weaker := func(o *rule) bool { return !o.AtLeastAsStrict(&r.Rule) }
 		if !slices.ContainsFunc(paths[:n], weaker) {
 			continue
 		}
+
 		start := shortestMatch(r.Regexp)
 		for _, path := range []string{start, strings.TrimSuffix(start, "/") + "/~"} {
 			if o := h.find(path); o != nil && r.Regexp.MatchString(path) && weaker(o) {
@@ -117,6 +123,7 @@ func shortestMatch(expr *regexp.Regexp) string {
 	if err != nil {
 		return "/"
 	}
+
 	var b strings.Builder
 	var write func(*syntax.Regexp)
 	write = func(e *syntax.Regexp) {
@@ -137,6 +144,7 @@ func shortestMatch(expr *regexp.Regexp) string {
 			}
 		}
 	}
+
 	write(tree.Simplify())
 	return "/" + strings.TrimPrefix(b.String(), "/")
 }

@@ -20,6 +20,7 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 	if i == nil {
 		return Report{}
 	}
+
 	out := Report{Findings: slices.Clone(i.Findings)}
 	out.Findings = slices.DeleteFunc(out.Findings, func(f model.Finding) bool {
 		// Flagger users must set the annotation on the main Ingress, from which Flagger copies it.
@@ -44,6 +45,7 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 			out.Pools = append(out.Pools, host.poolsOf(i.Name)...)
 		}
 	}
+
 	if c.hasOnlyCopies(i) {
 		out.Findings.Add(model.CanaryUnused.Sharedf("this canary has no effect, because all its paths have the same " +
 			"backends as in the main Ingress; name the Service of the new version"))
@@ -68,6 +70,7 @@ func UnservedFindings(s *model.Snapshot, host string) (all model.Findings) {
 		if (i.Served && i.Canary == nil) || !slices.ContainsFunc(i.Rules, named) {
 			continue
 		}
+
 		code := model.ClassUnserved
 		why := fmt.Sprintf("minato does not serve its class %q", i.Class)
 		cure := "set spec.ingressClassName to a class of minato, which `kubectl get ingressclasses` lists"

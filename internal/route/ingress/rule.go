@@ -34,6 +34,7 @@ func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
 	} else if i.TakenOver {
 		r.HSTS = hsts
 	}
+
 	if i.Policy().StaticResponse == nil {
 		r.Backends = []table.Backend{{Pool: PoolName(i, b, i.Policy().Upstream), Weight: 1, Source: r.Source}}
 		if d := i.Policy().DefaultBackend; d.Service != "" {
@@ -42,12 +43,14 @@ func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
 			r.ErrorPool = table.PoolName{Service: i.TakenOverConfig.Flags.DefaultBackend}.OrNil()
 		}
 	}
+
 	protection := i.Protection()
 	a := i.Policy().Access
 	if a != nil && a.External != nil && a.External.Host == "" && host == "" && !protection.IsRequested() {
 		// The client would choose the server that lets it in.
 		protection.Annotations = []string{"auth-url ($host needs a rule with a host)"}
 	}
+
 	r.close(protection)
 	return r
 }
@@ -72,6 +75,7 @@ func (r *rule) setPath(p model.IngressPath, regex bool) (problem string) {
 		r.setExpression(r.OriginalPath)
 		return ""
 	}
+
 	path, err := table.NormalizeRulePath(r.OriginalPath, r.Type != model.PathPrefix)
 	r.Path = path
 	if err != nil {
@@ -101,10 +105,12 @@ func (r *rule) setBacktracking(room bool) (problem string) {
 			return ""
 		}
 	}
+
 	if !r.RestrictsAccess() && !r.Policy.Snippet.MayReject() {
 		return fmt.Sprintf("it is not a regular expression that minato supports, or the host has more than %d with "+
 			"look-ahead or back references", pcre.MaxBacktracking)
 	}
+
 	protection := r.protection // whatever it means, its requests must not reach a backend unprotected
 	protection.Annotations = append(slices.Clip(protection.Annotations),
 		fmt.Sprintf("path %s (an expression that minato does not support)", r.OriginalPath))
@@ -142,6 +148,7 @@ func (r *rule) finish(host string) *table.Rule {
 	if (r.Type == model.PathRegex || asRoot) && rewrites(r.Policy.Rewrite, cmp.Or(r.OriginalPath, "/")) {
 		out.Rewrite = r.Policy.Rewrite
 	}
+
 	switch a := r.Policy.Affinity; {
 	case a == nil:
 	case a.Path != "":
@@ -151,6 +158,7 @@ func (r *rule) finish(host string) *table.Rule {
 	default:
 		out.CookiePath = r.OriginalPath
 	}
+
 	if c := r.of.ProxyConfig(); c != nil {
 		out.HeaderBlocks = c.BlockedHeaders
 		out.Controller = c

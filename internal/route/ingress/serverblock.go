@@ -60,14 +60,17 @@ func (h *host) addAppRoot(rules []claimedRule) {
 			}
 		}
 	}
+
 	if by == nil {
 		return
 	}
+
 	for _, r := range h.paths {
 		if r.Backtracking != nil { // it may be the rule for "/"
 			r.changePolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy().AppRoot })
 		}
 	}
+
 	switch {
 	case root != nil:
 		root.changePolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy().AppRoot })
@@ -89,12 +92,14 @@ func (r *rule) exempt() {
 	if c := r.of.TakenOverConfig; c != nil {
 		noAuth, noRedirect = c.NoAuthPrefixes, c.NoRedirectPrefixes
 	}
+
 	begins := func(start string) bool { // Path has no ".." any more
 		return strings.HasPrefix(r.OriginalPath, start) && strings.HasPrefix(r.Path+"/", start)
 	}
 	if slices.ContainsFunc(noRedirect, begins) {
 		r.changePolicy(func(p *model.RoutePolicy) { p.HTTPSRedirect = model.RedirectNever })
 	}
+
 	if a := r.Policy.Access; a != nil && (a.Basic != nil || a.External != nil) && slices.ContainsFunc(noAuth, begins) {
 		r.changePolicy(func(p *model.RoutePolicy) {
 			p.Access = nil

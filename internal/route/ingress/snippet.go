@@ -29,12 +29,14 @@ func (h *host) addSnippets(rules []claimedRule) {
 	if len(rules) > 0 && rules[0].RedirectTo != "" { // a host that only redirects is another server
 		return
 	}
+
 	var with []*model.Ingress
 	for _, r := range rules {
 		if r.ingress.Server.Snippet != nil && !slices.Contains(with, r.ingress) {
 			with = append(with, r.ingress)
 		}
 	}
+
 	servers := map[serverKey]*table.Rule{}
 	serverOf := func(r *rule) *table.Rule {
 		key := serverKey{class: r.of.TakenOverConfig}
@@ -44,16 +46,19 @@ func (h *host) addSnippets(rules []claimedRule) {
 		if own := r.of.Server.Snippet; own != nil && (key.oldest == nil || own.Raw != key.oldest.Server.Snippet.Raw) {
 			key.own = r.of
 		}
+
 		if key.own != nil && key.oldest != nil && r.of.TakenOver {
 			key.own = nil
 			h.note(r.of.Name, model.SettingIgnored.Sharedf("its server-snippet has no effect for %s, as in ingress-nginx, "+
 				"because the older Ingress %s has one; move the directives there", h.title(), key.oldest.Name))
 		}
+
 		if _, has := servers[key]; !has {
 			servers[key] = h.newServer(key, r.of)
 		}
 		return servers[key]
 	}
+
 	heirs := map[heirKey]*rule{}
 	for _, r := range append(h.all(), h.unmatched) {
 		if r == nil || r.Passthrough {
@@ -69,6 +74,7 @@ func (h *host) addSnippets(rules []claimedRule) {
 			r.inheritLike(first)
 		}
 	}
+
 	closed := func(r claimedRule) bool {
 		return r.ingress.Protection().CoversHosts || len(r.ingress.Protection().ConfigMapReasons) > 0
 	}
@@ -87,6 +93,7 @@ func (h *host) newServer(key serverKey, of *model.Ingress) *table.Rule {
 			s = s.Merge(i.Server.Snippet)
 		}
 	}
+
 	if key.class != nil {
 		h.reportClosed(of, key.class.Snippets.Server)
 		s = s.Merge(key.class.Snippets.Server)
@@ -96,9 +103,11 @@ func (h *host) newServer(key serverKey, of *model.Ingress) *table.Rule {
 			s = &inside
 		}
 	}
+
 	if s == nil {
 		return nil
 	}
+
 	r := bareRule(cmp.Or(key.oldest, of))
 	r.Policy = &model.RoutePolicy{HTTPSRedirect: model.RedirectNever, Snippet: s}
 	return r.finish(h.name)
@@ -124,10 +133,12 @@ func (r *rule) inherit(server *table.Rule) {
 	if server == nil {
 		return
 	}
+
 	outer := server.Policy.Snippet
 	if outer.DependsOnRequest() {
 		r.ServerBlock = server
 	}
+
 	r.changePolicy(func(p *model.RoutePolicy) {
 		s := *cmp.Or(p.Snippet, new(model.Snippet))
 		if len(s.AddressRules) == 0 && len(outer.AddressRules) > 0 {
@@ -137,6 +148,7 @@ func (r *rule) inherit(server *table.Rule) {
 			}
 			p.Access = p.Access.WithAddressRules(outer.AddressRules)
 		}
+
 		s.SnippetSettings = s.Inherit(outer.SnippetSettings)
 		s.Headers, p.Snippet, p.SkipAccessLog = nil, &s, p.SkipAccessLog || s.SkipAccessLog
 		switch {
@@ -168,6 +180,7 @@ func (h *host) closePassthrough() {
 	if p == nil || p.FailsClosed() {
 		return
 	}
+
 	for _, r := range h.all() {
 		s := r.Policy.Snippet
 		if r.FirstPool().Service == p.FirstPool().Service && s != nil && (s.MayReject() ||

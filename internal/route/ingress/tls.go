@@ -16,14 +16,17 @@ func (h *host) addSecurity(all []*model.Ingress) {
 	if oldest < 0 || !h.ruled {
 		return
 	}
+
 	t := model.HostTLS{ProxyConfig: all[oldest].ProxyConfig()}
 	if h.security != nil { // an alias has that of its host
 		t = *h.security
 	}
+
 	all = slices.DeleteFunc(slices.Clone(all), func(i *model.Ingress) bool {
 		named := func(r model.IngressRule) bool { return !r.Alias && hostKey(r.Host) == h.key }
 		return i.Policy().TLS == nil || (!slices.ContainsFunc(i.Rules, named) && (len(i.Rules) > 0 || h.key != ""))
 	})
+
 	for _, i := range all {
 		switch suites := i.Policy().TLS.Suites; {
 		case i.Canary != nil || suites == 0:
@@ -34,6 +37,7 @@ func (h *host) addSecurity(all []*model.Ingress) {
 			t.Suites = cmp.Or(t.Suites, suites)
 		}
 	}
+
 	t.ClientAuth = cmp.Or(t.ClientAuth, h.clientAuth(all))
 	if t.ClientAuth != nil || t.Suites != 0 || (t.ProxyConfig != nil && !t.ProxyConfig.TLS.IsZero()) {
 		h.security = new(t)
@@ -78,9 +82,11 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 				})
 		}
 	}
+
 	if !chosen.RequestsCertificate() {
 		return chosen
 	}
+
 	h.closeWhere(by, "impossible with ssl-passthrough", func(r *rule) bool { return r.Passthrough })
 	plain := func(r *rule) bool {
 		when := r.of.Policy().HTTPSRedirect
@@ -126,15 +132,18 @@ func (h *host) secureBackends(all []*model.Ingress) {
 		if r.Passthrough || !protocol.UsesTLS() || (protocol == model.GRPCS && r.of.TakenOverConfig != nil) {
 			continue
 		}
+
 		b, ok := h.backendTLS(r, all)
 		if !ok {
 			continue
 		}
+
 		if b.Verify && b.ServerName == unnamedBackend {
 			h.note(r.of.Name, model.ValueInvalid.Sharedf("requests get error 502 unless the certificates of the backends are "+
 				"for the name "+
 				unnamedBackend+"; write their name into the annotation proxy-ssl-name"))
 		}
+
 		r.Backends = slices.Clone(r.Backends)
 		for n := range r.Backends {
 			to := &r.Backends[n]
@@ -158,11 +167,13 @@ func (h *host) backendTLS(r *rule, all []*model.Ingress) (b model.BackendTLS, ok
 		return i.Policy().TLS.BackendTLS != nil && i.Policy().TLS.BackendTLS.CAs != nil &&
 			(i.TakenOverConfig == nil || !i.TakenOverConfig.TLS.BackendTLSPerIngress)
 	})
+
 	ok = shared >= 0
 	if ok {
 		b = *all[shared].Policy().TLS.BackendTLS
 		b.SendSNI = b.SendSNI && b.ServerName != ""
 	}
+
 	if p := r.of.Policy().TLS; p != nil && p.BackendTLS != nil {
 		own := *p.BackendTLS
 		inherited := b
@@ -174,6 +185,7 @@ func (h *host) backendTLS(r *rule, all []*model.Ingress) (b model.BackendTLS, ok
 		b.ClientCertificate = cmp.Or(own.ClientCertificate, inherited.ClientCertificate)
 		ok = true
 	}
+
 	b.ServerName = cmp.Or(b.ServerName, unnamedBackend)
 	return b, ok
 }

@@ -46,10 +46,12 @@ func oddReadings(unescaped string) (all []string, err error) {
 	if len(pieces) > maxControlRuns+1 || hasSteps(unescaped) {
 		return nil, ErrAmbiguousPath
 	}
+
 	forms := []string{unescaped}
 	for n := range pieces {
 		forms = append(forms, strings.Join(pieces[:n+1], ""))
 	}
+
 	for _, form := range slices.Compact(forms) {
 		slashes := strings.ReplaceAll(form, "\\", "/")
 		all = append(append(all, mergeSlashes(form), mergeSlashes(slashes)), lenient(form)...)

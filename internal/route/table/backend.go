@@ -119,9 +119,11 @@ func (r *Rule) Pools() (all []PoolUse) {
 			all = append(all, PoolUse{*b.Fallback, r.Source})
 		}
 	}
+
 	for _, m := range r.Mirrors {
 		all = append(all, PoolUse{m.Pool, r.Source})
 	}
+
 	if r.AuthPool != nil {
 		all = append(all, PoolUse{*r.AuthPool, r.Source})
 	}
@@ -195,6 +197,7 @@ func (n PoolName) Compare(o PoolName) int {
 	if c := strings.Compare(n.Service.Name, o.Service.Name); c != 0 || n == o {
 		return c
 	}
+
 	a, b := n.Upstream, o.Upstream
 	return cmp.Or(cmp.Compare(n.Port, o.Port), cmp.Compare(n.PortName, o.PortName), cmp.Compare(a.Protocol, b.Protocol),
 		cmp.Compare(a.ServerName, b.ServerName), cmp.Compare(a.ConnectTimeout, b.ConnectTimeout),

@@ -73,18 +73,21 @@ func (h *HostMap[V]) find(name string, accept func(V) bool) (none V) {
 		if v, ok := h.usual.Get(name); ok && accept(v) {
 			return v
 		}
+
 		suffix := afterLabel(name)
 		if suffix != "" {
 			if v, ok := h.usual.Get(suffix); ok && accept(v) {
 				return v
 			}
 		}
+
 		for ; suffix != "" && !h.many.Empty(); suffix = afterLabel(suffix[1:]) {
 			if v, ok := h.many.Get(suffix); ok && accept(v) {
 				return v
 			}
 		}
 	}
+
 	if v, ok := h.usual.Get(""); ok && accept(v) {
 		return v
 	}

@@ -28,6 +28,7 @@ func NewRules(ordered ...*Rule) Rules {
 	if len(ordered) <= maxUnindexed {
 		return Rules{all: ordered}
 	}
+
 	x := &index{byPath: map[string][]int{}}
 	for at, r := range ordered {
 		if r.Type == model.PathRegex {
@@ -55,6 +56,7 @@ func (r Rules) FirstMatch(path string, value Variables) *Rule {
 		}
 		return nil
 	}
+
 	best := len(r.all)
 	try := func(positions []int) {
 		for _, at := range positions {
@@ -64,12 +66,14 @@ func (r Rules) FirstMatch(path string, value Variables) *Rule {
 			}
 		}
 	}
+
 	for _, n := range r.index.lengths {
 		if n > len(path) {
 			break
 		}
 		try(r.index.byPath[path[:n]])
 	}
+
 	try(r.index.regex)
 	if best == len(r.all) {
 		return nil

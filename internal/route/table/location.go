@@ -27,6 +27,7 @@ func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, err
 			withSlash = l
 		}
 	}
+
 	best := place{rule: rule}
 	if rule != nil && rule.Path == path && (rule.Type == model.PathExact || rule.Type == model.PathPrefix) {
 		if rule.Type == model.PathExact || !strings.HasSuffix(rule.OriginalPath, "/") {
@@ -34,16 +35,19 @@ func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, err
 		}
 		rule = nil // for nginx, "/a/" is not for "/a"
 	}
+
 	if withSlash != nil && (longest == nil || longest.Path != path) &&
 		(rule == nil || rule.Type != model.PathStringPrefix || rule.Path != path) {
 		return place{location: withSlash}, nil
 	}
+
 	if longest != nil && beats(longest, rule) {
 		best = (place{location: longest})
 		if longest.NoRegex {
 			return best, nil
 		}
 	}
+
 	regexRule := rule != nil && rule.Type == model.PathRegex
 	for i := range all {
 		if l := &all[i]; l.Type == model.PathRegex && !(l.AfterIngressPaths && regexRule) {
@@ -52,6 +56,7 @@ func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, err
 			}
 		}
 	}
+
 	if regexRule {
 		return place{rule: rule}, nil
 	}

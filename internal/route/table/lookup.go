@@ -66,10 +66,12 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 	if p.TLS && (l.ForwardsStreams() || (q.SNI != q.Host && p.Listener(q.SNI) != l)) {
 		return Result{Misdirected: true}
 	}
+
 	found := l.match(&q, q.Path.Normalized, ruleSet{}, value)
 	if p.answersProbe(q, found.Rule) {
 		return Result{Rule: p.HealthRule}
 	}
+
 	hasOwnReading := found.hasOwnReading
 	ok := l.tryOtherReadings(&found, &q, ruleSet{}, value)
 	if ok && hasOwnReading && cmp.Or(found.Rule, p.Fallback) != nil {
@@ -78,6 +80,7 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 	if !ok {
 		return found
 	}
+
 	if found.Rule == nil {
 		found.Rule = p.Fallback
 		if p.Fallback.runs() && found.SnippetRule == nil {
@@ -87,6 +90,7 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 			found.SnippetRule, found.Rule = p.Fallback, ran.Rule
 		}
 	}
+
 	if r := cmp.Or(found.Rule, found.Unmatched); r != nil && r.blocks(value) {
 		found.Rule = r.refusal(errorAnswer(403, "Forbidden", "Requests from this client are not allowed."))
 	}
@@ -127,10 +131,12 @@ func (l *Listener) tryOtherReadings(found *Result, q *Request, in ruleSet, value
 			return value(name)
 		})
 	}
+
 	// Conditions see the address in its normal form, but nginx shows it to them as the client wrote it.
 	if found.readsTarget() && value(RawRequestURIVariable) != value("request_uri") {
 		found.tighten(withTarget(q.Path.Normalized, value(RawRequestURIVariable)))
 	}
+
 	for _, reading := range q.Path.Alternatives {
 		other := l.match(q, reading, in, value)
 		if (!q.Path.HasUnsafeEscapes && !found.tighten(other)) || (q.Path.HasUnsafeEscapes && !found.confirm(other)) {
@@ -168,10 +174,12 @@ func (l *Listener) match(q *Request, path string, in ruleSet, value Variables) (
 		if h.TLS != nil {
 			secured = append(secured, h.TLS)
 		}
+
 		found.hasOwnReading = h.NativeVariant != nil
 		if found.hasOwnReading && in.ownReading {
 			h = h.NativeVariant
 		}
+
 		if h.Partitions != nil {
 			switch n := slices.IndexFunc(h.Partitions, func(part *Host) bool { return part.OwnerNamespace == in.part }); {
 			case n >= 0:
@@ -183,6 +191,7 @@ func (l *Listener) match(q *Request, path string, in ruleSet, value Variables) (
 			}
 			found.part = h.OwnerNamespace
 		}
+
 		found.Rule = h.Rules.FirstMatch(path, value)
 		found.hasTLS = slices.ContainsFunc(secured, func(t *TLS) bool { return t.ForNamespace(h.OwnerNamespace) != nil })
 		found.Security = h.Security

@@ -39,6 +39,7 @@ func (m Map[K, V]) Get(k K) (v V, ok bool) {
 	if m.root == nil {
 		return v, false
 	}
+
 	n, hash := m.root, maphash.Comparable(m.seed, k)
 	for rest := hash; n.children != nil; rest >>= trieBits {
 		n = n.children[rest%trieWidth]
@@ -46,6 +47,7 @@ func (m Map[K, V]) Get(k K) (v V, ok bool) {
 			return v, false
 		}
 	}
+
 	for i := range n.entries {
 		if e := &n.entries[i]; e.hash == hash && e.key == k {
 			return e.value, true
@@ -85,6 +87,7 @@ func (n *trieNode[K, V]) replace(hash uint64, shift int, k K, with ...trieEntry[
 		others := slices.DeleteFunc(slices.Clone(n.entries), func(e trieEntry[K, V]) bool { return e.key == k })
 		return newTrie(slices.Concat(others, with), shift)
 	}
+
 	children := *n.children
 	at := (hash >> shift) % trieWidth
 	children[at] = children[at].replace(hash, shift+trieBits, k, with...)

@@ -48,6 +48,7 @@ func (m *Match) MatchesPath(path string) bool {
 		groups, err := m.Backtracking.Groups(path)
 		return groups != nil || err != nil // then no later rule gets the request, and Lookup refuses it
 	}
+
 	rest, ok := strings.CutPrefix(path, m.Path)
 	return ok && (rest == "" || rest[0] == '/')
 }

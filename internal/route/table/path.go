@@ -37,6 +37,7 @@ func ParsePath(escaped string) (Path, error) {
 	if plain(escaped) {
 		return Path{Normalized: escaped, Escaped: escaped}, nil
 	}
+
 	var matched, kept []string
 	elements := strings.Split(escaped[1:], "/")
 	for i, e := range elements {
@@ -44,6 +45,7 @@ func ParsePath(escaped string) (Path, error) {
 		if err != nil || strings.ContainsFunc(e, isOdd) || strings.Contains(d, "\x00") {
 			return Path{}, ErrAmbiguousPath
 		}
+
 		last := i == len(elements)-1
 		switch {
 		case d == "..":
@@ -62,10 +64,12 @@ func ParsePath(escaped string) (Path, error) {
 			kept = append(kept, e)
 			continue
 		}
+
 		if last { // "/a/", "/a/." and "/a/b/.." are the folder a
 			matched, kept = append(matched, ""), append(kept, "")
 		}
 	}
+
 	whole := "/" + strings.Join(matched, "/")
 	p := Path{Normalized: mergeSlashes(whole), Escaped: "/" + strings.Join(kept, "/")}
 	once, _ := url.PathUnescape(p.Escaped) // as nginx reads it
@@ -74,6 +78,7 @@ func ParsePath(escaped string) (Path, error) {
 	for i := range others {
 		others[i] = keepEscaped(others[i], "")
 	}
+
 	others = append(others, whole, mergeSlashes(once))
 	p.HasUnsafeEscapes = strings.ContainsFunc(once, isOdd)
 	if p.HasUnsafeEscapes {
@@ -85,6 +90,7 @@ func ParsePath(escaped string) (Path, error) {
 			others = append(others, more...)
 		}
 	}
+
 	for _, other := range others {
 		if other != p.Normalized && !slices.Contains(p.Alternatives, other) {
 			p.Alternatives = append(p.Alternatives, other)

@@ -29,6 +29,7 @@ func (r *Rule) AtLeastAsStrict(o *Rule) bool {
 	case (a == b || reflect.DeepEqual(a, b)) && r.SameAuthPool(o):
 		return true
 	}
+
 	allow := len(b.Allow) == 0 || (len(a.Allow) > 0 && model.PrefixesCover(b.Allow, a.Allow))
 	basic := b.Basic == nil || (a.Basic != nil && r.Source.Namespace == o.Source.Namespace &&
 		a.Basic.Secret == b.Basic.Secret)

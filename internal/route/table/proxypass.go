@@ -56,6 +56,7 @@ func (r *runner) passOn(to *model.ProxyPass, start string, of *Rule, settings mo
 			return nil, err
 		}
 	}
+
 	out := r.ownAnswer(of, settings)
 	r.divert(out, to)
 	p := out.Policy
@@ -78,6 +79,7 @@ func (r *runner) passOn(to *model.ProxyPass, start string, of *Rule, settings mo
 			}
 		}
 	}
+
 	r.OmitProxyHeaders = of == r.server || len(settings.ProxyPassHeaders) > 0
 	if r.OmitProxyHeaders {
 		setPassHeaders(p, to, settings.ProxyPassHeaders)

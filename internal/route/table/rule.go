@@ -68,9 +68,11 @@ func (r *Rule) String() string {
 	case r.Passthrough:
 		what = "passthrough"
 	}
+
 	for _, c := range r.Conditions {
 		what += " with " + c.Redacted()
 	}
+
 	main := r.MainBackend()
 	to := main.String()
 	if a := r.Policy.StaticResponse; a != nil {
@@ -87,6 +89,7 @@ func (r *Rule) Variable(name string) (value string, ok bool) {
 	if r == nil {
 		r = &noRule
 	}
+
 	switch name {
 	case "namespace":
 		return r.Source.Namespace, true
@@ -137,10 +140,12 @@ func (r *Rule) RewritePath(path Path) (Path, error) {
 	if len(r.Rewrite) == 0 {
 		return path, nil
 	}
+
 	groups := r.CaptureGroups(path)
 	if groups == nil && r.Regexp != nil { // only some backends read the path as that of this rule
 		return Path{}, ErrAmbiguousPath
 	}
+
 	var texts model.Expander
 	to := texts.Expand(r.Rewrite, func(group string) string { return groupOf(groups, group) })
 	if texts.LimitExceeded() {
@@ -166,6 +171,7 @@ func (r *Rule) RedirectURL(to *model.Redirect, scheme, host, port string, path P
 	} else if to.Scheme != "" {
 		port = DefaultPort(scheme)
 	}
+
 	if port != DefaultPort(scheme) {
 		host += ":" + port
 	}

@@ -33,6 +33,7 @@ func (h *Host) runSnippets(matched *Rule, path string, q Path, request Variables
 	if matched != nil && matched.FailsClosed() {
 		return matched
 	}
+
 	r := runner{
 		SnippetResult: &SnippetResult{Path: Path{Normalized: path}},
 		host:          h,
@@ -43,6 +44,7 @@ func (h *Host) runSnippets(matched *Rule, path string, q Path, request Variables
 	if matched != nil {
 		r.server = matched.ServerBlock
 	}
+
 	first := cmp.Or(matched, r.server)
 	out, err := r.serve(func(name string) string { return r.value(request, name) })
 	switch {
@@ -64,9 +66,11 @@ func (r *runner) serve(value Variables) (*Rule, error) {
 		}
 		locations = s.Locations
 	}
+
 	if r.rule != nil && r.rule.Policy.AppRoot != "" && r.Path.Normalized == "/" && !r.Rewritten {
 		return r.rule, nil // its redirect comes before all locations
 	}
+
 	for range maxSearches + 1 {
 		r.moved = false
 		r.branch = nil
@@ -75,6 +79,7 @@ func (r *runner) serve(value Variables) (*Rule, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		var out *Rule
 		r.rule = to.rule
 		switch {
@@ -87,6 +92,7 @@ func (r *runner) serve(value Variables) (*Rule, error) {
 			r.answer = forbidden
 			return r.ownAnswer(r.server, r.server.Policy.Snippet.SnippetSettings), nil
 		}
+
 		if err != nil || out != nil || !r.moved {
 			return out, err
 		}
@@ -99,6 +105,7 @@ func (r *runner) search(value Variables, locations []model.SnippetLocation) (pla
 	find := func(path string) (place, error) {
 		return findPlace(locations, r.host.Rules.FirstMatch(path, value), path)
 	}
+
 	to, err := find(r.Path.Normalized)
 	for _, reading := range r.Path.Alternatives {
 		other, err := find(reading)
@@ -122,6 +129,7 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 	if err := r.matchRule(); err != nil {
 		return nil, err
 	}
+
 	s := cmp.Or(rule.Policy.Snippet, noSnippet)
 	settings := s.SnippetSettings
 	settings.Headers = rule.Policy.ResponseHeaders
@@ -130,6 +138,7 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if nested.location != nil {
 		out, err := r.enterLocation(value, nested.location, rule, settings)
 		if err == nil && r.ProxyPass != nil {
@@ -137,10 +146,12 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 		}
 		return out, err
 	}
+
 	stopped, err := r.steps(value, s.Steps)
 	if err != nil {
 		return nil, err
 	}
+
 	// rewrite-target and the redirects of annotations are the last steps of a location.
 	if !stopped && (len(rule.Rewrite) > 0 || rule.Policy.StaticResponse != nil) && rule.MatchesPath(r.Path.Normalized) {
 		r.moved, err = false, r.matchRule()
@@ -148,9 +159,11 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 			return nil, err
 		}
 	}
+
 	if r.moved && r.answer == nil && (stopped || rule.Policy.StaticResponse == nil) {
 		return nil, nil
 	}
+
 	out := r.derive(rule, settings)
 	if r.branch != nil && rule.Controller != nil && out.Policy.CORS != nil && value("request_method") != "OPTIONS" {
 		out.Policy.CORS = nil // ingress-nginx sets these headers in an earlier "if"
@@ -184,6 +197,7 @@ func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetS
 	if r.answer != nil || out.Policy.Access == nil || out.Policy.Access.External == nil {
 		return nil
 	}
+
 	groups := r.groups
 	ofPath := r.groupsOfPath
 	input := out.Policy.Snippet.InputHeaders
@@ -197,12 +211,15 @@ func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetS
 		r.stop(out)
 		return nil
 	}
+
 	access := *out.Policy.Access
 	headers := slices.Clip(out.Policy.RequestHeaders)
+
 	// the backend trusts them, so they must not come from the client
 	for _, name := range access.External.ResponseHeaders {
 		headers = append(headers, model.Header{Name: name})
 	}
+
 	access.External = nil
 	out.Policy.Access = nil
 	out.Policy.RequestHeaders = headers
@@ -238,6 +255,7 @@ func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Ru
 			return nil, err
 		}
 	}
+
 	switch nested, err := findPlace(l.Locations, nil, r.Path.Normalized); {
 	case err != nil:
 		return nil, err
@@ -256,15 +274,18 @@ func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Ru
 			return nil, err
 		}
 	}
+
 	if r.answer == nil && r.denied(value, settings.AddressRules) {
 		r.answer = forbidden
 	}
+
 	if to := r.passOf(l.Snippet); to != nil && r.answer == nil {
 		if r.rewrites > rewrites {
 			return r.passOn(to, "", of, settings)
 		}
 		return r.passOn(to, l.Path, of, settings)
 	}
+
 	r.answer = cmp.Or(r.answer, notFound) // nginx would look for a file, and ingress-nginx has none
 	return r.ownAnswer(of, settings), nil
 }
@@ -296,6 +317,7 @@ func (r *runner) derive(from *Rule, settings model.SnippetSettings) *Rule {
 	if r.branch != nil {
 		settings = r.branch.Inherit(settings)
 	}
+
 	out := *from
 	policy := *from.Policy
 	out.Policy = &policy

@@ -64,6 +64,7 @@ func QueryVariable(query, name string) (value string, ok bool) {
 	case "and_args": // none of nginx's: the query for an address that has one
 		return "&"[:min(1, len(args))] + args, true
 	}
+
 	wanted, ok := strings.CutPrefix(name, "arg_")
 	if ok {
 		for part := range strings.SplitSeq(args, "&") {
@@ -104,6 +105,7 @@ func (r *runner) value(request Variables, name string) string {
 	if strings.HasPrefix(name, "http_") && name != "http_host" {
 		return request(AllValuesPrefix + name)
 	}
+
 	if strings.HasPrefix(name, model.MapVariablePrefix) {
 		for _, rule := range [...]*Rule{r.rule, r.server} {
 			if rule != nil && rule.Controller != nil {
@@ -112,6 +114,7 @@ func (r *runner) value(request Variables, name string) string {
 			}
 		}
 	}
+
 	r.readsTarget = r.readsTarget || name == "request_uri"
 	return request(name)
 }
@@ -132,6 +135,7 @@ func (r *runner) steps(value Variables, all []model.SnippetStep) (stopped bool, 
 		default:
 			stopped, r.moved = true, false
 		}
+
 		if stopped || err != nil {
 			return true, err
 		}
@@ -170,14 +174,17 @@ func (r *runner) choose(value Variables, c *model.SnippetIf) (stopped bool, err 
 	} else if c.HasValue {
 		holds = subject == r.texts.Expand(c.Value, value)
 	}
+
 	if err != nil || holds == c.Negated {
 		return false, err
 	}
+
 	if c.Then.FailClosedReason != "" {
 		r.closed = c.Then.FailClosedReason
 		r.answer = unavailable
 		return true, nil
 	}
+
 	r.branch = c.Then
 	return r.steps(value, c.Then.Steps)
 }
@@ -206,12 +213,15 @@ func (r *runner) rewrite(value Variables, w *model.SnippetRewrite) (stopped bool
 		r.give(value, w.Status, slices.Concat(w.Path, w.Query), nil)
 		return true, nil
 	}
+
 	to := r.texts.Expand(w.Path, value)
 	query := r.texts.Expand(w.Query, func(name string) string { return r.inQuery(name, value(name)) })
+
 	// nginx would keep "..", so the location would not be the one for the path that the backend reads.
 	if hasSteps(to) {
 		return true, ErrAmbiguousPath
 	}
+
 	r.setQuery(query)
 	r.Path, err = parseMade(to)
 	r.Rewritten = true

@@ -124,21 +124,25 @@ func (a *agent) start() (err error) {
 	if a.ControllerDir != "" && (a.Components.DNS || a.Components.Ingress) {
 		return errors.New("agents with the components dns or ingress elect their own leader; leave out --controller-dir")
 	}
+
 	a.servers.Log = a.Log
 	a.servers.ExtraServers = agentsecret.Dir(a.ControllerDir).ReadAPIServers
 	a.servers.OnConnect = func(at netip.AddrPort) {
 		a.builder.Update(func(b *source.Batch) { b.ReserveAPIAddr(at) })
 		a.connecting(at.Addr().Unmap())
 	}
+
 	a.recall()
 	client, err := a.servers.NewClient(a.Kubeconfig)
 	if err != nil {
 		return err
 	}
+
 	key, err := a.HeartbeatKey()
 	if err != nil {
 		return err
 	}
+
 	events, stop := statuswriter.StartEventRecorder(client)
 	a.OnClose(stop)
 	a.api = statuswriter.API{Client: client, Source: a.builder, Board: a.board, Log: a.Log, Events: events}
@@ -151,15 +155,18 @@ func (a *agent) start() (err error) {
 		b.Restrictions.GatewayClass = model.DefaultGatewayClass
 		b.LoadBalancing = a.LoadBalancerDefaults
 	})
+
 	if a.Components.DNS {
 		a.builder.Update(a.reserveDNS)
 	}
+
 	components := a.Components
 	needsAddrs := components != Components{Proxy: true} || key != nil // the data path takes them from snapshots
 	a.ownNode = newOwnNode(a.api, !needsAddrs)
 	if err := a.guardRanges(); err != nil {
 		return err
 	}
+
 	a.inherit()
 	if s := a.Proxy.Settings; s != nil {
 		a.builder.Update(func(b *source.Batch) {
@@ -169,16 +176,19 @@ func (a *agent) start() (err error) {
 			}
 		})
 	}
+
 	a.Run("source", func(ctx context.Context) error {
 		if err := a.confirmInheritance(ctx); err != nil {
 			return err
 		}
+
 		kinds := components.kinds()
 		kinds.Gateways = components.Ingress && a.EnableGatewayAPI
 		if a.ownNode.suffices(ctx, a.ranges.flagged) {
 			kinds.LocalNode = a.NodeName
 			kinds.AllNodesNeeded = a.ownNode.outgrown
 		}
+
 		api := kube.APIAddrResolver{
 			Client:             client,
 			Builder:            a.builder,
@@ -188,9 +198,11 @@ func (a *agent) start() (err error) {
 		}
 		return api.Run(ctx, kinds)
 	})
+
 	if !a.ComponentsExplicit {
 		a.Run("rights", func(ctx context.Context) error { return a.checkRights(ctx, components) })
 	}
+
 	a.followState()
 	a.reportWaiting()
 	if err := a.acquire(); err != nil {
@@ -200,6 +212,7 @@ func (a *agent) start() (err error) {
 		a.keepInheritance()
 		a.Run("leftovers", a.watchLeftovers)
 	}
+
 	self := model.Node{Name: a.NodeName}
 	var standIns []netip.Addr
 	if needsAddrs {
@@ -212,12 +225,14 @@ func (a *agent) start() (err error) {
 			key = nil
 		}
 	}
+
 	a.Run("node", func(ctx context.Context) error { return a.awaitNode(ctx, needsAddrs, self.Addrs) })
 	if a.Components.DNS {
 		if err := a.startDNS(self); err != nil {
 			return err
 		}
 	}
+
 	a.heard = a.startHeartbeats(self, key)
 	config := a.nodeConfig(self, a.heard)
 	if a.Components.LoadBalancer && len(self.Addrs) == 0 {
@@ -226,6 +241,7 @@ func (a *agent) start() (err error) {
 	if a.services, err = node.New(config); err != nil {
 		return err
 	}
+
 	a.OnClose(a.services.Close)
 	a.services.Start(a.Run, a.Serve)
 	a.reportServing()
@@ -257,9 +273,11 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 	if a.heartbeat != nil {
 		c.Collectors = append(c.Collectors, a.heartbeat)
 	}
+
 	if a.Components.Proxy {
 		c.Dataplane = &a.Proxy
 	}
+
 	if a.Components.LoadBalancer {
 		c.LoadBalancer = &node.LoadBalancerConfig{
 			WarnOffSubnet:     true,
@@ -272,6 +290,7 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 			c.LoadBalancer.MayHaveFailedOver = a.heartbeat.MayHaveFailedOver
 		}
 	}
+
 	if a.Components.Ingress {
 		c.Ingress = &node.IngressConfig{
 			Settings:               a.Ingress,
@@ -336,10 +355,12 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 		limits:  connlimit.New(cfg.Log, node.BaseMemory),
 		targets: wake.New(),
 	}
+
 	sockets.WrapListeners(a.limits.Listener)
 	a.Process = lifecycle.New(ctx, sockets, cfg.Log)
 	usual := sync.OnceFunc(heap.TightenGCForStartup())
 	defer time.AfterFunc(time.Minute, usual).Stop() // the start may wait for ever beside another agent
+
 	if err := a.start(); err != nil {
 		usual()
 		a.Stop()
@@ -347,6 +368,7 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 		sockets.Close()
 		return false, err
 	}
+
 	cfg.Log.Info("minato-agent runs", "node", cfg.NodeName, "components", a.Components)
 	if sockets.HasPredecessor() { // an agent without a predecessor may lack its state, and must make way for a better one
 		a.settle(usual)
@@ -354,11 +376,13 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	if err := sockets.NotifyReady(); err != nil {
 		cfg.Log.Warn("the replaced agent was not told to end", "error", err)
 	}
+
 	a.Run("free memory", heap.ReleaseAfterBursts)
 	a.Run("startup probe", func(ctx context.Context) error {
 		a.settle(usual)
 		return a.answerProbes(ctx)
 	})
+
 	err = a.Wait(cfg.handoverSocket(), a.services.WaitForRelease)
 	return sockets.HasSuccessor(), err
 }

@@ -44,6 +44,7 @@ func (c *Components) Set(list string) error {
 	for _, n := range all {
 		known = append(known, n.name)
 	}
+
 next:
 	for name := range strings.SplitSeq(list, ",") {
 		for _, n := range all {

@@ -35,6 +35,7 @@ func (a *agent) reportServing() {
 		members := a.members()
 		p.SendsHeartbeats = func() bool { return len(members()) > 0 }
 	}
+
 	a.Run("revisions", func(ctx context.Context) error { return a.board.Follow(ctx, a.builder) })
 	a.control.SetProcess(p)
 	a.OnClose(func() { a.control.SetProcess(podcontrol.Process{Components: jobs}) })

@@ -38,8 +38,10 @@ func (a *agent) self() (model.Node, error) {
 		self.PodCIDRs = a.memory.PodCIDRs
 		return self, nil
 	}
+
 	ctx, cancel := context.WithTimeout(a.Context(), nodeTime)
 	defer cancel()
+
 	a.awaitCluster(ctx)
 	s := a.builder.Current()
 	n := s.NodeByName(a.NodeName)
@@ -48,6 +50,7 @@ func (a *agent) self() (model.Node, error) {
 		defer cancel()
 		n = kube.GetNode(ctx, a.api.Client, a.NodeName)
 	}
+
 	if n != nil {
 		self.Addrs = usable(n.Addrs)
 		self.PodCIDRs = n.PodCIDRs
@@ -76,8 +79,10 @@ func (a *agent) awaitNode(ctx context.Context, needed bool, has []netip.Addr) er
 		a.Log.Warn("the node's addresses are not known yet; dns, ingress and heartbeats wait for them",
 			"node", a.NodeName)
 	}
+
 	changed, cancel := a.builder.Subscribe()
 	defer cancel()
+
 	for warned := ""; ; {
 		s := a.builder.Current()
 		problem := "the cluster has no Node of this name with an address; check --node-name"
@@ -96,10 +101,12 @@ func (a *agent) awaitNode(ctx context.Context, needed bool, has []netip.Addr) er
 			next = nil
 			links = time.After(time.Second)
 		}
+
 		if s.Complete && problem != warned {
 			a.Log.Warn(problem, "node", a.NodeName)
 			warned = problem
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -121,6 +128,7 @@ func (a *agent) checkRights(ctx context.Context, have Components) error {
 		case <-time.After(2 * time.Second):
 		}
 	}
+
 	allowed := Components{
 		Proxy:        have.Proxy,
 		DNS:          have.DNS && kinds.DNS,
@@ -132,6 +140,7 @@ func (a *agent) checkRights(ctx context.Context, have Components) error {
 			"restart the agent, or choose with --components", "running", allowed)
 		return restart{allowed: &allowed}
 	}
+
 	<-ctx.Done()
 	return nil
 }

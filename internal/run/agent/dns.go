@@ -45,6 +45,7 @@ func (a *agent) startDNS(self model.Node) (err error) {
 	if s := a.Proxy.Settings; s != nil { // pods may ask before the API has been read
 		clients = slices.Concat(clients, s.ClusterCIDRs)
 	}
+
 	a.dns, err = node.NewDNS(node.DNSConfig{
 		Node:           self,
 		Sockets:        a.sockets,

@@ -22,12 +22,14 @@ func (c Config) HeartbeatKey() ([]byte, error) {
 	if c.HeartbeatKeyFile == "" {
 		return nil, nil
 	}
+
 	key, err := os.ReadFile(c.HeartbeatKeyFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		c.Log.Info("there is no key for heartbeats, so connections and the addresses of load balancers leave a node "+
 			"that has failed only when it becomes NotReady", "file", c.HeartbeatKeyFile)
 		return nil, nil
 	}
+
 	const shortest = 16
 	if err == nil && len(key) < shortest {
 		err = fmt.Errorf("%s has %d bytes, and needs at least %d", c.HeartbeatKeyFile, len(key), shortest)
@@ -46,12 +48,14 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	if key == nil {
 		return a.builder
 	}
+
 	view := source.NewNodeView(a.builder, self.Name)
 	publisher := deadnodes.NewPublisher(deadnodes.Config{Client: a.api.Client, Namespace: a.AgentNamespace, Log: a.Log},
 		self.Name, func(node string) bool {
 			n := a.builder.Current().NodeByName(node)
 			return n != nil && n.Ready
 		})
+
 	a.heartbeat = heartbeat.New(heartbeat.Config{
 		Self:    heartbeat.Member{Name: self.Name, Addr: self.Addrs[0]},
 		Key:     key,
@@ -61,6 +65,7 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 			publisher.SetMembership(m)
 		},
 	})
+
 	a.Run("silent nodes", publisher.Run)
 	a.Run("peers", view.Run)
 	if a.Components.LoadBalancer {
@@ -70,6 +75,7 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 			})
 		})
 	}
+
 	a.Serve("heartbeats", func(ctx context.Context) error { // until the next agent on this node sends its own
 		a.state.await(ctx) // until then, the closed port tells other agents that this one cannot announce anything
 		if err := a.heartbeat.Run(ctx); err != nil {
@@ -101,12 +107,14 @@ func (a *agent) members() func() []heartbeat.Member {
 		of  *model.Snapshot
 		all []heartbeat.Member
 	}
+
 	var last atomic.Pointer[list]
 	return func() []heartbeat.Member {
 		s := a.builder.Current()
 		if l := last.Load(); l != nil && l.of == s {
 			return l.all
 		}
+
 		l := &list{of: s}
 		for n := range s.Nodes() {
 			if len(n.Addrs) > 0 {
@@ -122,6 +130,7 @@ func (a *agent) members() func() []heartbeat.Member {
 				break
 			}
 		}
+
 		last.Store(l)
 		return l.all
 	}

@@ -31,6 +31,7 @@ func (a *agent) inherit() {
 		a.inherited.confirmed = true
 		return
 	}
+
 	if !a.inherited.confirmed {
 		text, err := os.ReadFile(a.inheritanceFile())
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !a.readOnly {
@@ -42,14 +43,17 @@ func (a *agent) inherit() {
 		a.inherited = a.askKubeProxy(ctx)
 		cancel()
 	}
+
 	if a.inherited.text == "" {
 		return
 	}
+
 	c, err := kubeproxy.ParseConfig(a.inherited.text)
 	if err != nil {
 		a.Log.Warn("the copy of kube-proxy's configuration is damaged", "file", a.inheritanceFile(), "error", err)
 		return
 	}
+
 	a.Log.Info("kube-proxy's configuration has the defaults of the flags", "copy", a.inheritanceFile())
 	a.Proxy.Settings = new(a.Proxy.Settings.WithDefaults(c.Proxy))
 	a.Proxy.Conntrack = new(a.Proxy.Conntrack.WithDefaults(c.Conntrack))
@@ -86,12 +90,14 @@ func (a *agent) askKubeProxy(ctx context.Context) inheritance {
 	case text == "":
 		return kept
 	}
+
 	c, err := kubeproxy.ParseConfig(text)
 	if err != nil {
 		a.api.RecordNodeWarning(a.NodeName, "KubeProxySettingIgnored",
 			fmt.Sprintf("the configuration in kube-proxy's ConfigMap cannot be read, so minato does not follow it: %v", err))
 		return kept
 	}
+
 	if len(c.Ignored) > 0 {
 		a.api.RecordNodeWarning(a.NodeName, "KubeProxySettingIgnored",
 			"minato does not follow these settings of kube-proxy: "+strings.Join(c.Ignored, "; "))
@@ -140,11 +146,13 @@ func (a *agent) watchLeftovers(ctx context.Context) error {
 			return nil
 		case <-time.After(wait):
 		}
+
 		wait = soon
 		if kubeproxy.DetectRunning(ctx, netns.NS{}) != "" {
 			suspected, warned = false, false
 			continue
 		}
+
 		places, err := kubeproxy.FindLeftovers(netns.NS{})
 		wait = rarely
 		switch {

@@ -64,10 +64,12 @@ func (a *agent) lead(ctx context.Context) {
 	a.Log.Info("this agent is the leader")
 	a.leading.Store(true)
 	defer a.leading.Store(false)
+
 	services := allocator.Allocator{API: a.api, Builder: a.builder, HeartbeatSource: a.heard, NodeName: a.NodeName}
 	if a.Components.LoadBalancer {
 		services.Pools = &a.LoadBalancerDefaults
 	}
+
 	work := services.Writers()
 	if a.Components.Ingress {
 		work = append(work,

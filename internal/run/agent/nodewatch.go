@@ -38,16 +38,20 @@ func newOwnNode(api statuswriter.API, enough bool) *ownNode {
 func (o *ownNode) suffices(ctx context.Context, ranges []netip.Prefix) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if !o.enough || !slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return !slices.Contains(o.checked, p) }) {
 		return o.enough
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, listLimit)
 	defer cancel()
+
 	all, held, err := kube.CountNodes(ctx, o.api.Client, func(n *model.Node) bool { return holds(ranges, n) })
 	o.enough = err == nil && all > fewNodes && held == 0
 	if !o.enough { // the watch reports an error itself
 		close(o.outgrown)
 	}
+
 	o.checked = append(o.checked, ranges...)
 	return o.enough
 }

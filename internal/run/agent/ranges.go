@@ -36,9 +36,11 @@ type serviceRanges struct {
 func (r *serviceRanges) edit(change func() bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if (!change() && r.written) || r.snapshot == nil {
 		return
 	}
+
 	own := networkAddrs()
 	refused := map[netip.Prefix]bool{}
 	var accepted []netip.Prefix
@@ -56,10 +58,12 @@ func (r *serviceRanges) edit(change func() bool) {
 			refused[p] = true
 		}
 	}
+
 	consider("--service-cidr", r.flagged)
 	for _, name := range slices.Sorted(maps.Keys(r.objects)) {
 		consider("ServiceCIDR "+name, r.objects[name])
 	}
+
 	r.refused = refused
 	if !r.written || !slices.Equal(accepted, r.inForce) {
 		r.inForce, r.written = accepted, r.write(accepted) == nil // after an error, the next snapshot tries again
@@ -76,9 +80,11 @@ func (r *serviceRanges) victim(p netip.Prefix, own []netip.Addr) string {
 			servers = append(servers, b.Addr.Addr())
 		}
 	}
+
 	if i := slices.IndexFunc(servers, p.Contains); i >= 0 {
 		return fmt.Sprintf("the API server %s", servers[i])
 	}
+
 	for n := range r.snapshot.Nodes() {
 		if i := slices.IndexFunc(n.Addrs, p.Contains); i >= 0 {
 			return fmt.Sprintf("the address %s of node %s", n.Addrs[i], n.Name)
@@ -87,6 +93,7 @@ func (r *serviceRanges) victim(p netip.Prefix, own []netip.Addr) string {
 			return fmt.Sprintf("the pod range %s of node %s", n.PodCIDRs[i], n.Name)
 		}
 	}
+
 	if i := slices.IndexFunc(own, p.Contains); i >= 0 {
 		return fmt.Sprintf("the address %s of this machine", own[i])
 	}
@@ -139,6 +146,7 @@ func (a *agent) guardRanges() error {
 	if !a.Components.Proxy {
 		return nil
 	}
+
 	r := &a.ranges
 	r.flagged = a.Proxy.ServiceCIDRs
 	r.write = func(ranges []netip.Prefix) error { return a.services.SetServiceCIDRs(ranges) }
@@ -147,6 +155,7 @@ func (a *agent) guardRanges() error {
 	if err := a.rescue(append(networkAddrs(), a.memory.Addrs...)...); err != nil {
 		return err
 	}
+
 	a.Run("service ranges", func(ctx context.Context) error {
 		kube.WatchServiceCIDRs(ctx, a.api.Client, a.Log, func(objects map[string][]netip.Prefix) {
 			a.ownNode.suffices(ctx, joined(objects))

@@ -53,15 +53,18 @@ func (c Config) runInTurn(ctx context.Context) error {
 			}
 			continue
 		}
+
 		if !replaced || err != nil {
 			return err
 		}
+
 		c.Log.Info("another agent has taken over this node; standing by")
 		c.control.SetProcess(podcontrol.Process{Components: c.Components.names(), Standby: true})
 		unlock, err := c.lock(ctx, func() error { return nil })
 		if err != nil {
 			return err
 		}
+
 		unlock()
 		c.Log.Info("the other agent has ended; taking over again")
 	}

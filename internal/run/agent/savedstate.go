@@ -41,6 +41,7 @@ func (a *agent) recall() {
 		a.Log.Info("remembered from the last agent", "api-server", strings.Join(a.memory.Servers, ","),
 			"file", a.memoryFile())
 	}
+
 	for _, server := range a.APIServers {
 		if _, err := netip.ParseAddrPort(server); err != nil && !hostPort.MatchString(server) {
 			a.Log.Warn("--api-server must be HOST:PORT; this server cannot be reached", "address", server)
@@ -71,6 +72,7 @@ func recall(file string) (m memory, err error) {
 func (a *agent) remember(ctx context.Context, self model.Node) error {
 	changed, cancel := a.builder.Subscribe()
 	defer cancel()
+
 	for {
 		if now := a.know(a.builder.Current()); !reflect.DeepEqual(now, a.memory) {
 			a.memory = now
@@ -78,6 +80,7 @@ func (a *agent) remember(ctx context.Context, self model.Node) error {
 			if err := a.memory.write(a.memoryFile()); err != nil && !a.readOnly {
 				a.Log.Warn("what the next agent needs is not on disk", "error", err)
 			}
+
 			if len(self.Addrs) > 0 && !slices.Equal(now.Addrs, self.Addrs) && !slices.Equal(usable(now.Addrs), self.Addrs) {
 				err := fmt.Errorf("the addresses of node %s have changed from %v to %v",
 					self.Name, self.Addrs, now.Addrs)
@@ -88,6 +91,7 @@ func (a *agent) remember(ctx context.Context, self model.Node) error {
 				return err
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil

@@ -31,20 +31,24 @@ func (a *agent) answerProbes(ctx context.Context) error {
 			return nil
 		}
 	}
+
 	if ctx.Err() != nil {
 		return nil
 	}
+
 	at := &net.UnixAddr{Net: "unixpacket", Name: probeSocket()}
 	if !a.readOnly {
 		at.Name = a.startedSocket()
 		_ = os.Remove(at.Name) // that of the last agent
 	}
+
 	l, err := net.ListenUnix(at.Net, at)
 	if err != nil {
 		a.Log.Warn("--started cannot find this agent", "error", err)
 		<-ctx.Done()
 		return nil
 	}
+
 	l.SetUnlinkOnClose(false) // by then, the file may be that of the next agent
 	context.AfterFunc(ctx, func() { l.Close() })
 	for ctx.Err() == nil {
@@ -82,10 +86,12 @@ func listensHere(socket string) error {
 		return fmt.Errorf("the agent does not serve this node yet; its log says why: %w", err)
 	}
 	defer conn.Close()
+
 	raw, err := conn.(*net.UnixConn).SyscallConn()
 	if err != nil {
 		return fmt.Errorf("find the agent of this node: %w", err)
 	}
+
 	var agent *unix.Ucred
 	var asked error
 	err = raw.Control(func(fd uintptr) {

@@ -31,12 +31,14 @@ func (a Attacher) Attach(ctx context.Context, r cni.Request) (*cni.Result, error
 	if req.Ports, err = portMappings(r.Ports); err != nil {
 		return nil, err
 	}
+
 	for _, p := range req.Ports {
 		if owner := a.owner(p); owner != "" {
 			return nil, fmt.Errorf("hostPort %d/%s belongs to %s; choose another port or hostIP", p.HostPort,
 				model.Protocol(p.Protocol), owner)
 		}
 	}
+
 	got, err := a.Network.Attach(ctx, req)
 	if err != nil {
 		return nil, err
@@ -44,10 +46,12 @@ func (a Attacher) Attach(ctx context.Context, r cni.Request) (*cni.Result, error
 	if err := a.isolate(ctx, r, got); err != nil {
 		return nil, errors.Join(err, a.Detach(ctx, r))
 	}
+
 	name := got.IfName
 	if name == "" {
 		name = r.IfName // hostNetwork: CNI wants an interface for its addresses
 	}
+
 	result := &cni.Result{Interfaces: []cni.Interface{{Name: name, Mac: got.MAC, Sandbox: r.Netns}}}
 	first := 0
 	for i, addr := range got.Addrs {
@@ -66,15 +70,18 @@ func (a Attacher) isolate(ctx context.Context, r cni.Request, got nodes.AttachRe
 	if r.HostNetwork {
 		return nil
 	}
+
 	enforcer, err := a.WaitForEnforcer(ctx)
 	if err != nil {
 		return err
 	}
+
 	s := model.Sandbox{
 		ID:  r.ContainerID,
 		UID: r.PodUID,
 		Pod: model.ObjectName{Namespace: r.PodNamespace, Name: r.PodName},
 	}
+
 	for _, addr := range got.Addrs {
 		s.Addrs = append(s.Addrs, addr.Addr())
 	}
@@ -88,6 +95,7 @@ func (a Attacher) owner(p nodes.PortMapping) string {
 			return "the cluster itself, for " + s.Owner
 		}
 	}
+
 	everywhere := !p.HostAddr.IsValid() || p.HostAddr.IsUnspecified() || p.HostAddr.IsLoopback()
 	switch {
 	case p.Protocol == uint8(model.TCP) && p.HostPort == a.APIAddr.Port() &&

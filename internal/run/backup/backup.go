@@ -64,13 +64,16 @@ func Write(ctx context.Context, inst instance.Instance, w io.Writer) error {
 	if !ok {
 		return fmt.Errorf("there is no instance in %s; create one with `minato up --name %s`", inst.StateDir, inst.Name)
 	}
+
 	s, err := openStore(ctx, inst)
 	if err != nil {
 		return err
 	}
 	defer s.Stop()
+
 	client := s.NewClient()
 	defer client.Close()
+
 	return WriteObjects(w, inst, cfg, store.Dump(ctx, client))
 }
 
@@ -89,6 +92,7 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 		Config:    cfg,
 		Files:     map[string][]byte{},
 	}
+
 	state := os.DirFS(inst.StateDir)
 	for _, pattern := range files {
 		names, err := fs.Glob(state, pattern)
@@ -104,18 +108,22 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 			}
 		}
 	}
+
 	volumes, err := os.ReadDir(inst.VolumesDir())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("list the persistent volumes: %w", err)
 	}
+
 	for _, v := range volumes {
 		head.Volumes = append(head.Volumes, v.Name())
 	}
+
 	z := gzip.NewWriter(w)
 	e := json.NewEncoder(z)
 	if err := e.Encode(head); err != nil {
 		return fmt.Errorf("write the backup: %w", err)
 	}
+
 	last := end{End: true}
 	for o, err := range objects {
 		if err != nil {
@@ -126,6 +134,7 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 		}
 		last.Objects++
 	}
+
 	if err := errors.Join(e.Encode(last), z.Close()); err != nil {
 		return fmt.Errorf("write the backup: %w", err)
 	}
@@ -138,6 +147,7 @@ func Read(r io.Reader) (head Header, objects iter.Seq2[store.Object, error], err
 	if err != nil {
 		return head, nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
+
 	d := json.NewDecoder(z)
 	if err := d.Decode(&head); err != nil {
 		return head, nil, fmt.Errorf("%w: invalid first line: %w", ErrInvalid, err)
@@ -151,12 +161,14 @@ func Read(r io.Reader) (head Header, objects iter.Seq2[store.Object, error], err
 	if len(head.Config.Nodes) == 0 || len(head.Config.Families) == 0 {
 		return head, nil, fmt.Errorf("%w: its first line has no nodes or no IP families", ErrInvalid)
 	}
+
 	return head, func(yield func(store.Object, error) bool) {
 		for n := 0; ; n++ {
 			var line struct {
 				store.Object
 				end
 			}
+
 			err := d.Decode(&line)
 			switch {
 			case err != nil:
@@ -193,6 +205,7 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 	if err := inst.MakeDirs(); err != nil {
 		return head, err
 	}
+
 	unlock, err := inst.Lock()
 	if errors.Is(err, instance.ErrAlreadyRunning) {
 		return head, fmt.Errorf("%w; stop it with `minato down --name %s`", err, inst.Name)
@@ -201,11 +214,13 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 		return head, err
 	}
 	defer unlock()
+
 	beside := instance.Instance{Name: inst.Name, StateDir: filepath.Join(inst.StateDir, "restoring"), RunDir: inst.RunDir}
 	if err := os.RemoveAll(beside.StateDir); err != nil {
 		return head, fmt.Errorf("remove the files of an earlier restore: %w", err)
 	}
 	defer os.RemoveAll(beside.StateDir)
+
 	if err := fill(ctx, beside, head, objects); err != nil {
 		return head, err
 	}
@@ -215,15 +230,18 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 	if err := atomicfile.SyncFilesystem(inst.StateDir); err != nil { // before the old state is removed
 		return head, err
 	}
+
 	names := []string{"etcd", "pki", "ingress-default.pem", "instance.json"}
 	for _, n := range head.Config.Nodes {
 		names = append(names, filepath.Join("nodes", n.Name, "manifests"))
 	}
+
 	for _, name := range names {
 		if err := exchange(filepath.Join(beside.StateDir, name), filepath.Join(inst.StateDir, name)); err != nil {
 			return head, fmt.Errorf("put %s in its place: %w", name, err)
 		}
 	}
+
 	head.EmptyVolumes, err = localpv.Dir(inst.VolumesDir()).CreateMissing(head.Volumes)
 	return head, errors.Join(err, atomicfile.SyncFilesystem(inst.StateDir))
 }
@@ -242,13 +260,16 @@ func fill(ctx context.Context, inst instance.Instance, head Header, objects iter
 			return fmt.Errorf("restore %s: %w", name, err)
 		}
 	}
+
 	s, err := openStore(ctx, inst)
 	if err != nil {
 		return err
 	}
 	defer s.Stop()
+
 	client := s.NewClient()
 	defer client.Close()
+
 	return store.Restore(ctx, client, objects)
 }
 
@@ -260,6 +281,7 @@ func exchange(from, to string) error {
 	if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
 		return err
 	}
+
 	old := to + ".old"
 	if err := os.RemoveAll(old); err != nil {
 		return err

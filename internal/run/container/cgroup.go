@@ -20,6 +20,7 @@ func DelegateCgroup() error {
 	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.type")); errors.Is(err, fs.ErrNotExist) {
 		return nil // version 1, or the machine's own root
 	}
+
 	const attempts = 100 // a process that starts meanwhile is in the root again
 	var err error
 	for range attempts {
@@ -27,6 +28,7 @@ func DelegateCgroup() error {
 			break
 		}
 	}
+
 	if errors.Is(err, unix.EBUSY) {
 		return errors.New("a process outside of this container is in its cgroup, so pods can have no cgroups; give the " +
 			"container a cgroup of its own")
@@ -41,6 +43,7 @@ func delegate() error {
 	if err != nil {
 		return err
 	}
+
 	leaf := filepath.Join(cgroupRoot, "init")
 	for pid := range strings.FieldsSeq(string(pids)) {
 		if pid == "0" { // of another namespace; writing 0 would move this process
@@ -54,10 +57,12 @@ func delegate() error {
 			return err
 		}
 	}
+
 	controllers, err := os.ReadFile(filepath.Join(cgroupRoot, "cgroup.controllers"))
 	if err != nil {
 		return err
 	}
+
 	all := "+" + strings.Join(strings.Fields(string(controllers)), " +")
 	return os.WriteFile(filepath.Join(cgroupRoot, "cgroup.subtree_control"), []byte(all), 0)
 }

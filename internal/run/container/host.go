@@ -23,21 +23,26 @@ func EngineHostAddrs(ctx context.Context) (addrs []netip.Addr, ok bool) {
 	} else if !exists("/.dockerenv") {
 		return nil, false
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+
 	for _, name := range names {
 		if addrs, _ = net.DefaultResolver.LookupNetIP(ctx, "ip", name); len(addrs) > 0 {
 			break
 		}
 	}
+
 	if len(addrs) == 0 && !idmap.Read(idmap.UIDMapFile).IsPartial() {
 		_, four := netns.NS{}.Uplink(false)
 		_, six := netns.NS{}.Uplink(true)
 		addrs = []netip.Addr{four, six}
 	}
+
 	for i := range addrs {
 		addrs[i] = addrs[i].Unmap()
 	}
+
 	return slices.DeleteFunc(addrs, func(a netip.Addr) bool {
 		return !a.IsValid() || a.IsLoopback() || (a.Is6() && a.IsLinkLocalUnicast())
 	}), true

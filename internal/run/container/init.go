@@ -50,14 +50,17 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 	if err := imitateBoot(inst); err != nil {
 		return 0, err
 	}
+
 	release, err := inst.ReserveStateDir()
 	if err != nil {
 		return 0, err
 	}
 	defer release()
+
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return 0, fmt.Errorf("adopt orphans: %w", err)
 	}
+
 	stops := make(chan os.Signal, 2)
 	ends := make(chan os.Signal, 1)
 	signal.Notify(stops, syscall.SIGTERM, os.Interrupt)
@@ -65,11 +68,13 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 	if ctx.Err() != nil {
 		return 0, nil
 	}
+
 	os.Unsetenv(imageVariable)
 	program, err := os.Executable()
 	if err != nil {
 		return 0, fmt.Errorf("find this program: %w", err)
 	}
+
 	// In a session of its own, the child gets Ctrl-C only from here. A second signal would end it without its cleanup.
 	f := follower{inst: inst}
 	f.pid, err = syscall.ForkExec(program, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
@@ -80,6 +85,7 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 	if err != nil {
 		return 0, fmt.Errorf("start minato below the container's first process: %w", err)
 	}
+
 	f.child = f.pid
 	for tick := time.Tick(handoverTime / 4); f.update(); {
 		select {
@@ -130,6 +136,7 @@ func (f *follower) update() bool {
 			break
 		}
 	}
+
 	if holder, err := f.inst.LockHolder(); err == nil && holder != f.pid && alive(holder) {
 		// Only a child tells its exit code. Another `up` that nobody has stopped counts as failed, but `down` does not.
 		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", holder))
@@ -142,6 +149,7 @@ func (f *follower) update() bool {
 			f.stop()
 		}
 	}
+
 	switch {
 	case f.child != 0 || alive(f.pid):
 		f.gone = time.Time{}

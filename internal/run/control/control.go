@@ -99,11 +99,13 @@ func (c control) diff(ctx context.Context, q controlsocket.Query, w io.Writer) (
 			all = append(all, report.Difference{Node: n.Name, Text: d})
 		}
 	}
+
 	for node, text := range c.Policies.Diff() {
 		if q.Node == "" || q.Node == node {
 			all = append(all, report.Difference{Node: node, Text: text})
 		}
 	}
+
 	if len(all) > 0 {
 		exit = 1
 	}
@@ -116,6 +118,7 @@ func (c control) flows(ctx context.Context, q controlsocket.Query, w io.Writer) 
 	if err != nil {
 		return err
 	}
+
 	cfg := printer.Config{
 		Snapshot:          c.Source.Current,
 		NodeLocalServices: c.ExcludedServices,
@@ -131,17 +134,20 @@ func (c control) flows(ctx context.Context, q controlsocket.Query, w io.Writer) 
 			return err
 		}
 	}
+
 	for _, n := range c.Fleet.Nodes {
 		if q.Node == "" || q.Node == n.Name {
 			cfg.Nodes = append(cfg.Nodes, n.Services)
 		}
 	}
+
 	pods := c.Pods(ctx)
 	for _, pod := range pods.PodsInNamespace("") {
 		if !pod.HostNetwork {
 			cfg.PodNames[pod.Addr] = pod.Namespace + "/" + pod.Name
 		}
 	}
+
 	if err := pods.Err(); err != nil {
 		return err
 	}

@@ -86,12 +86,14 @@ func (c control) world(ctx context.Context, pods *podlookup.Lookup) explain.Worl
 	if node.View.IsFrozen() { // no node knows the newest snapshot
 		w.Snapshot = c.Source.Current()
 	}
+
 	sessions := report.ToExplainSessions(c.Board.BGPSessions())
 	for i, s := range sessions {
 		if s.State == explain.SessionUp && c.Fleet.IsFrozen(s.Node) { // the node may not have noticed its end
 			sessions[i].State = explain.SessionUnknown
 		}
 	}
+
 	w.Nodes = nodeState{c, sessions, c.sockets(ctx)}
 	w.Workloads = pods
 	if !settings.HostIsNode {

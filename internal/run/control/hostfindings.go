@@ -13,6 +13,7 @@ func (c control) applyFindings(r *explain.Result) {
 	if r.Verdict != explain.Delivered {
 		return
 	}
+
 	way := c.wayOf(r)
 	for _, f := range c.Network.Findings() {
 		if f.Broken && f.BlockedPaths&way != 0 {
@@ -38,6 +39,7 @@ func (c control) wayOf(r *explain.Result) nodes.TrafficPath {
 		to = r.Backends[0].Addr.Addr()
 		port = r.Backends[0].Addr.Port()
 	}
+
 	switch {
 	case r.From.Kind == "lan" && s.HostIsNode:
 		if model.PrefixesContain(s.PodCIDRs(), to) {

@@ -37,6 +37,7 @@ func (l LANDialer) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	dialer := net.Dialer{
 		Timeout: connectTimeout,
 		Control: func(_, _ string, c syscall.RawConn) (err error) {
@@ -44,6 +45,7 @@ func (l LANDialer) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) 
 			return errors.Join(c.Control(func(fd uintptr) { err = unix.BindToDevice(int(fd), l.Interface) }), err)
 		},
 	}
+
 	c, err := dialer.DialContext(ctx, t.Protocol, to.String())
 	if err != nil {
 		return nil, fmt.Errorf("%w; to learn why, run `kubectl minato explain %s --protocol %s --from %s`", err, to,
@@ -138,6 +140,7 @@ func (v lanView) choose(svc *model.Service, p model.Port, node string) (none net
 	own := slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
 		return !((f.Kind == model.NodePort && !restricted) || (node == "" && v.allocated(svc, f)))
 	})
+
 	f, at := outside(svc, p, own, slices.Values(v.entries(svc, p, node)))
 	switch clients := svc.AllowedSourceRanges(f, nil); {
 	case p.Protocol == model.SCTP:
@@ -154,6 +157,7 @@ func (v lanView) choose(svc *model.Service, p model.Port, node string) (none net
 	case node != "":
 		return none, fmt.Errorf("node %s has no NodePort for Service %s; leave out --node", node, svc.Name)
 	}
+
 	return none, fmt.Errorf("the Service %s has no load balancer address from a pool in the nodes' network, and no "+
 		"NodePort that may be used instead; see `kubectl -n %s describe service %s`", svc.Name, svc.Name.Namespace,
 		svc.Name.Name)
@@ -176,6 +180,7 @@ func (v lanView) entries(svc *model.Service, p model.Port, only string) (nodes [
 	holds := func(f model.Frontend) bool {
 		return f.Kind == model.NodePort && f.Addr.Port() == p.NodePort && f.Protocol == p.Protocol
 	}
+
 	for _, n := range v.nodes {
 		api := v.snapshot.NodeByName(n.name)
 		known := n.knows.Service(svc.Name)

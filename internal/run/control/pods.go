@@ -29,13 +29,16 @@ func (c control) sockets(ctx context.Context) func(*model.Pod) ([]model.Socket, 
 		if all, ok := known[name]; ok || hangs != nil {
 			return all, hangs
 		}
+
 		ctx, cancel := context.WithTimeout(ctx, runtimeTime)
 		defer cancel()
+
 		network, err := c.networkOf(ctx, p)
 		hangs = ctx.Err()
 		if err != nil {
 			return nil, err
 		}
+
 		for _, protocol := range []model.Protocol{model.TCP, model.UDP} {
 			tables, err := readTables(network, protocol.String())
 			if err != nil {
@@ -43,6 +46,7 @@ func (c control) sockets(ctx context.Context) func(*model.Pod) ([]model.Socket, 
 			}
 			all = append(all, liveprobe.ParseListeningSockets(tables, protocol)...)
 		}
+
 		known[name] = all
 		return all, nil
 	}

@@ -25,6 +25,7 @@ func (c control) probe(ctx context.Context, to string, q controlsocket.Query, sa
 	if err != nil {
 		return 0, err
 	}
+
 	if r.From.Assumed {
 		if pod := c.anyPod(ctx, r); pod != "" { // its node and labels may give another answer
 			say("using pod " + pod + " as the client (change with --from)")
@@ -34,6 +35,7 @@ func (c control) probe(ctx context.Context, to string, q controlsocket.Query, sa
 			}
 		}
 	}
+
 	prober, err := c.prober(ctx, r.From)
 	prober.Notify = say
 	if err != nil {
@@ -44,6 +46,7 @@ func (c control) probe(ctx context.Context, to string, q controlsocket.Query, sa
 			return c.explanation(ctx, question)
 		})
 	}
+
 	if q.Output != controlsocket.OutputText {
 		return r.ExitCode(q.Strict), errors.Join(err, controlsocket.Encode(w, q.Output, r))
 	}
@@ -57,6 +60,7 @@ func (c control) anyPod(ctx context.Context, r explain.Result) (name string) {
 		if p.Phase != "Running" || p.HostNetwork || !p.Addr.IsValid() || c.Fleet.IsFrozen(p.Node) {
 			continue
 		}
+
 		rank := 0
 		full := p.Namespace + "/" + p.Name
 		if strings.HasPrefix(p.DNSPolicy, "ClusterFirst") {
@@ -81,6 +85,7 @@ func (c control) prober(ctx context.Context, from explain.Origin) (liveprobe.Loc
 		ReadSocketTables: c.socketTables,
 		DialInPod:        c.dialInPod,
 	}
+
 	switch {
 	case from.Assumed:
 		return d, fmt.Errorf("no pod runs in namespace %s; start one, or choose a client with --from", from.Namespace)

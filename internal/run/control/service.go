@@ -34,6 +34,7 @@ func serviceURLs(s *model.Snapshot, name model.ServiceName) ([]string, error) {
 	if svc == nil {
 		return nil, show.NotFoundError(s, name)
 	}
+
 	var urls []string
 	nodes := slices.DeleteFunc(slices.Collect(s.Nodes()), func(n *model.Node) bool { return s.LacksAgent(n.Name) })
 	for _, p := range svc.Ports {
@@ -41,6 +42,7 @@ func serviceURLs(s *model.Snapshot, name model.ServiceName) ([]string, error) {
 			urls = append(urls, scheme(p)+"://"+at.String())
 		}
 	}
+
 	if len(urls) > 0 {
 		return urls, nil
 	}
@@ -73,12 +75,14 @@ func outside(svc *model.Service, p model.Port, frontends []model.Frontend,
 	if len(frontends) == 0 {
 		return model.Frontend{}, netip.AddrPort{}
 	}
+
 	best := slices.MinFunc(frontends, func(a, b model.Frontend) int {
 		return cmp.Compare(slices.Index(preference, a.Kind), slices.Index(preference, b.Kind))
 	})
 	if best.Kind != model.NodePort {
 		return best, best.Addr
 	}
+
 	n := servingNode(nodes, svc, best)
 	if n == nil {
 		return best, netip.AddrPort{}

@@ -55,20 +55,24 @@ func (c control) state(now time.Time) state {
 		conditions: c.Fleet.DescribeConditions(),
 		Components: report.ComponentStatuses(c.Board, snapshot),
 	}
+
 	for i, e := range s.Components {
 		s.Components[i].Frozen = e.Node != "" && c.Fleet.IsFrozen(e.Node)
 	}
+
 	for _, n := range c.Fleet.Nodes {
 		for _, p := range n.Services.Problems() {
 			s.Problems = append(s.Problems, report.ComponentError{Node: n.Name, Part: p.Component, Error: p.Text})
 		}
 	}
+
 	problems, warnings := report.Findings(c.Board, snapshot)
 	s.Problems = append(s.Problems, problems...)
 	s.Warnings = warnings
 	if n := c.Policies.Count(); n > 0 {
 		s.Policies = &policyState{n, c.Settings.NetworkPolicy}
 	}
+
 	s.setSessions(c.Board.BGPSessions())
 	s.Healthy = s.healthy(now)
 	return s
@@ -117,12 +121,15 @@ func (s state) writeText(w io.Writer, now time.Time) error {
 		fmt.Fprintf(t, "%s\t%s\t%d\t%s\t%s\t%s\n", c.Node, c.Component, c.Applied, lag,
 			now.Sub(c.Since).Round(time.Second), state)
 	}
+
 	for _, p := range s.Problems {
 		fmt.Fprintf(t, "%s\t%s\t\t\t\t%s\n", p.Node, p.Part, p.Error)
 	}
+
 	for _, p := range s.Warnings {
 		fmt.Fprintf(t, "%s\t%s\t\t\t\twarning: %s\n", p.Node, p.Part, p.Error)
 	}
+
 	if p := s.Policies; p != nil {
 		fmt.Fprintf(t, "\tnetwork policies\t\t\t\t%s\n", p)
 	}
@@ -132,6 +139,7 @@ func (s state) writeText(w io.Writer, now time.Time) error {
 	if err := report.WriteSessions(w, s.Sessions); err != nil {
 		return err
 	}
+
 	_, err := io.WriteString(w, s.conditions)
 	return err
 }
@@ -146,14 +154,17 @@ func (c control) status(ctx context.Context, q controlsocket.Query, w io.Writer)
 		}
 		return exit, err
 	}
+
 	tick := time.NewTicker(statusPause)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return 0, nil
 		case now = <-tick.C:
 		}
+
 		s := c.state(now)
 		if reflect.DeepEqual(s, last) {
 			continue

@@ -19,11 +19,13 @@ func (s state) summary(now time.Time) report.Summary {
 		Headline: fmt.Sprintf("%s, %s, revision %d", plural.Count(s.nodes, "node"), plural.Count(s.Services, "Service"),
 			s.Revision),
 	}
+
 	for line := range strings.SplitSeq(s.conditions, "\n") {
 		if line != "" {
 			sum.Problems.Add("", line)
 		}
 	}
+
 	ok := 0
 	for _, c := range s.Components {
 		switch fault := c.Fault(now); {
@@ -38,15 +40,19 @@ func (s state) summary(now time.Time) report.Summary {
 			sum.Warnings.Add(c.Node, c.Component+": "+c.Note)
 		}
 	}
+
 	if silent := s.silentNodes(); silent > 0 {
 		sum.Problems.Add("", "no report yet from "+plural.Count(silent, "node"))
 	}
+
 	for _, p := range s.Problems {
 		sum.Problems.Add(p.Node, p.Part+model.PrefixIfNotEmpty(": ", p.Error))
 	}
+
 	for _, p := range s.Warnings {
 		sum.Warnings.Add(p.Node, p.Part+model.PrefixIfNotEmpty(": ", p.Error))
 	}
+
 	sum.Lines = []report.SummaryLine{{
 		Label: "checked",
 		Text:  report.FormatCount(ok, len(s.Components), "component", "ok"),

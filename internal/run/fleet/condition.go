@@ -51,13 +51,16 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 	if err != nil {
 		return "", err
 	}
+
 	to, known := conditions[command]
 	if !known {
 		return "", fmt.Errorf("unknown command %q; use stop, kill, pause-agent or start: %w",
 			command, controlsocket.ErrNotFound)
 	}
+
 	f.changing.Lock() // one node after the other
 	defer f.changing.Unlock()
+
 	from := n.condition()
 	switch {
 	case from == to && to == running:
@@ -68,9 +71,11 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 	case !f.cfg.WitnessAddr.IsValid() && !to.linked():
 		return "", fmt.Errorf("node %s is this machine itself; stop the cluster with `minato down` instead", name)
 	}
+
 	began := time.Now()
 	ctx, cancel := busy.WithTimeout(ctx, changeTimeout+grace, os.Getpid())
 	defer cancel()
+
 	switch to {
 	case stopped:
 		err = f.stop(ctx, n, grace)
@@ -79,6 +84,7 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 	default:
 		err = f.set(ctx, n, to)
 	}
+
 	if err != nil {
 		return "", err
 	}
@@ -124,6 +130,7 @@ func (f *Fleet) stop(ctx context.Context, n *Node, grace time.Duration) error {
 		n.Services.SetLeaving(true)
 		err = wake.Sleep(ctx, grace)
 	}
+
 	if err != nil {
 		n.Services.SetLeaving(false)
 		n.Kubelet.SetShuttingDown(false)
@@ -138,6 +145,7 @@ func receives(s *model.Snapshot, node string) bool {
 	if n := s.NodeByName(node); n != nil && n.Ready {
 		return true
 	}
+
 	for svc := range s.Services() {
 		if svc.Selector == "" || svc.PublishNotReady {
 			continue
@@ -157,9 +165,11 @@ func (f *Fleet) start(ctx context.Context, n *Node) error {
 	if err := f.set(ctx, n, running); err != nil {
 		return err
 	}
+
 	n.Services.SetLeaving(false)
 	changed, cancel := n.View.Subscribe()
 	defer cancel()
+
 	for !f.ready(n) || n.View.IsFrozen() {
 		select {
 		case <-ctx.Done():

@@ -90,6 +90,7 @@ func New(cfg Config, nodes []model.Node) *Fleet {
 			})
 			node.Heartbeat.SetPaused(node.is == paused)
 		}
+
 		node.connect()
 		f.Nodes = append(f.Nodes, node)
 	}
@@ -116,6 +117,7 @@ func (f *Fleet) Start(run node.StartFunc) {
 			heartbeats = append(heartbeats, n.Heartbeat)
 		}
 	}
+
 	if f.cfg.WitnessAddr.IsValid() {
 		heartbeats = append(heartbeats, heartbeat.New(heartbeat.Config{
 			Self:    f.witness(),

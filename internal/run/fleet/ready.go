@@ -39,6 +39,7 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 
 	limited, cancel := busy.WithTimeout(ctx, readyTimeout, os.Getpid())
 	defer cancel()
+
 	for _, n := range f.Nodes {
 		if n.condition() != running {
 			continue
@@ -49,13 +50,16 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 		case <-n.Kubelet.Registered(): // before that, the API may have the state of an earlier run
 		}
 	}
+
 	_, err := f.until(limited, f.awaited(), func(*model.Snapshot) bool { return len(f.notReady()) == 0 })
 	if err != nil {
 		return f.late(limited)
 	}
+
 	_ = f.AwaitApplied(limited) // a component without a result is reported below
 	limited, cancel = context.WithTimeout(ctx, errorTimeout)
 	defer cancel()
+
 	err = f.cfg.Board.Wait(limited, f.every(func(e status.Entry) bool { return e.Applied > 0 && e.Error == "" }))
 	if err != nil && ctx.Err() == nil {
 		p.Printf("  some components have errors (see `minato status`): %s", f.awaited())
@@ -100,11 +104,13 @@ func (f *Fleet) awaited() string {
 			all = append(all, fmt.Sprintf("%s of node %s", e.Component, e.Node))
 		}
 	}
+
 	for _, found := range f.cfg.Board.Findings() {
 		if found.Broken {
 			all = append(all, found.Part+": "+found.Text)
 		}
 	}
+
 	if len(all) == 0 {
 		return "the data path"
 	}

@@ -37,6 +37,7 @@ func (u *uplink) dial(ctx context.Context) (net.Conn, error) {
 			}
 			continue
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -50,16 +51,20 @@ func (u *uplink) connectWhile(ctx, up context.Context) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(up, cancel)()
+
 	c, err := u.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	if up.Err() != nil {
 		c.Close()
 		return nil, up.Err()
 	}
+
 	conn := &uplinkConn{Conn: c, of: u}
 	u.conns[conn] = true
 	return conn, nil
@@ -75,6 +80,7 @@ func (u *uplink) isCut() bool {
 func (u *uplink) cut(cut bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	switch {
 	case cut && u.back == nil:
 		u.down()

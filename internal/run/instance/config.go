@@ -30,6 +30,7 @@ func (c Config) Complete(numNodes int) (Config, error) {
 	if c.ClusterDomain == "" {
 		c.ClusterDomain = DefaultClusterDomain
 	}
+
 	c.ClusterDomain = strings.Trim(c.ClusterDomain, ".")
 	if !validDomain.MatchString(c.ClusterDomain) {
 		return c, fmt.Errorf("invalid --cluster-domain %q; give a DNS name such as cluster.local", c.ClusterDomain)
@@ -40,15 +41,18 @@ func (c Config) Complete(numNodes int) (Config, error) {
 	if len(c.Families) == 0 {
 		c.Families = []Family{{}}
 	}
+
 	c.Families = collect(c, Family.complete)
 	if n := cmp.Or(len(c.Nodes), numNodes); n > MaxNodes {
 		return c, fmt.Errorf("a cluster can have at most %d nodes, not %d", MaxNodes, n)
 	}
+
 	if len(c.Nodes) == 0 {
 		for i := range numNodes {
 			c.Nodes = append(c.Nodes, Node{Name: fmt.Sprintf("node%d", i+1)})
 		}
 	}
+
 	if err := cmp.Or(c.ValidateTakeOver(), c.checkRanges(), c.checkZone()); err != nil {
 		return c, err
 	}
@@ -64,11 +68,13 @@ func (c *Config) address() error {
 	for i := range c.Nodes {
 		given[i], c.Nodes[i].Addrs = c.Nodes[i].Addrs, nil
 	}
+
 	for _, f := range c.Families {
 		var used []netip.Addr
 		for _, addrs := range given {
 			used = append(used, addrs...)
 		}
+
 		free := f.firstNode()
 		for i := range c.Nodes {
 			own := slices.IndexFunc(given[i], func(a netip.Addr) bool { return a.Is6() == f.IPv6 })
@@ -84,6 +90,7 @@ func (c *Config) address() error {
 			c.Nodes[i].Addrs = append(c.Nodes[i].Addrs, free)
 		}
 	}
+
 	for i, n := range c.Nodes {
 		if len(given[i]) > 0 {
 			return fmt.Errorf(
@@ -105,6 +112,7 @@ func (c Config) checkRanges() error {
 	if c.HostIsNode && len(c.Nodes) > 1 {
 		return fmt.Errorf("with --host, this machine is the only node; leave the others out")
 	}
+
 	for _, f := range c.Families {
 		if err := f.check(len(c.Nodes), c.HostIsNode); err != nil {
 			return err
@@ -119,6 +127,7 @@ func (c Config) checkNodes() error {
 	for _, a := range c.HostAddrs() {
 		addrs[a] = "the host"
 	}
+
 	for _, n := range c.Nodes {
 		if !validNodeName(n.Name) {
 			return fmt.Errorf("invalid node name %q; use lower-case letters, digits, dashes and dots", n.Name)
@@ -126,6 +135,7 @@ func (c Config) checkNodes() error {
 		if names[n.Name] {
 			return fmt.Errorf("two nodes are named %s; choose another name for one", n.Name)
 		}
+
 		names[n.Name] = true
 		for i, a := range n.Addrs {
 			if network := c.Families[i].NodeCIDR; !network.Contains(a) {
@@ -159,18 +169,22 @@ func (c Config) CheckLoadBalancer(routers []netip.Addr) error {
 		addr netip.Addr
 		name string
 	}
+
 	var users []user
 	for _, a := range c.HostAddrs() {
 		users = append(users, user{a, "this machine"})
 	}
+
 	for _, a := range routers {
 		users = append(users, user{a, "the router of the network"})
 	}
+
 	for _, n := range c.Nodes {
 		for _, a := range n.Addrs {
 			users = append(users, user{a, "node " + n.Name})
 		}
 	}
+
 	for i, r := range c.LoadBalancerRanges {
 		inside := func(p netip.Prefix) bool { return p.Contains(r.First) && p.Contains(r.Last) }
 		if networks := c.NodeCIDRs(); !slices.ContainsFunc(networks, inside) {

@@ -104,11 +104,13 @@ func (f Family) check(nodes int, host bool) error {
 	if host {
 		l.node = f.NodeCIDR.Addr().BitLen()
 	}
+
 	ranges := []struct {
 		flag   string
 		prefix netip.Prefix
 		max    int
 	}{{"--node-cidr", f.NodeCIDR, l.node}, {"--pod-cidr", f.PodCIDR, l.pods}, {"--service-cidr", f.ServiceCIDR, l.service}}
+
 	for i, r := range ranges {
 		if r.prefix.Addr().Is6() != f.IPv6 || r.prefix.Bits() > r.max {
 			return fmt.Errorf("%s %s does not fit; it has to be an %s range of /%d or larger", r.flag, r.prefix, f.name(), r.max)
@@ -119,6 +121,7 @@ func (f Family) check(nodes int, host bool) error {
 			}
 		}
 	}
+
 	room := 1 << min(l.nodePods-f.PodCIDR.Bits(), 16)
 	if (nodes >= room && f.PodCIDR.Bits() < l.nodePods) || nodes > room {
 		return fmt.Errorf("--pod-cidr %s has no /%d for each of %d nodes; choose a larger range", f.PodCIDR,

@@ -61,6 +61,7 @@ func New(name, stateDir string) (Instance, error) {
 	if !validName.MatchString(name) {
 		return Instance{}, fmt.Errorf("invalid --name %q; use at most 32 lower-case letters, digits and dashes", name)
 	}
+
 	i := Instance{Name: name, RunDir: filepath.Join(runDir, name)}
 	switch known, err := os.ReadFile(i.inRun(stateDirFile)); {
 	case stateDir != "":
@@ -137,6 +138,7 @@ func (i Instance) MakeDirs() error {
 	if err := os.MkdirAll(i.StateDir, 0o700); err != nil {
 		return fmt.Errorf("make the state folder: %w", err)
 	}
+
 	if _, err := os.Stat(i.inState(marker)); errors.Is(err, fs.ErrNotExist) {
 		entries, err := os.ReadDir(i.StateDir)
 		if err != nil {
@@ -151,6 +153,7 @@ func (i Instance) MakeDirs() error {
 			return fmt.Errorf("mark the state folder: %w", err)
 		}
 	}
+
 	if err := os.MkdirAll(i.RunDir, 0o755); err != nil {
 		return fmt.Errorf("make the run folder: %w", err)
 	}
@@ -215,6 +218,7 @@ func (i Instance) RemoveStateDir(keep ...string) error {
 		}
 		return fmt.Errorf("%s is not marked as minato's; remove it yourself if nobody needs it", i.StateDir)
 	}
+
 	// The marker goes last, so that a removal can be repeated, and the folder stays locked.
 	err := removeExcept(i.StateDir, append(keep, i.inState(marker)))
 	if err == nil && len(keep) == 0 {
@@ -315,11 +319,13 @@ func (i Instance) LoadConfig() (c Config, ok bool, err error) {
 	if err != nil {
 		return Config{}, false, fmt.Errorf("read the instance's configuration: %w", err)
 	}
+
 	if err := json.Unmarshal(b, &c); err != nil {
 		return Config{}, false,
 			fmt.Errorf("the instance's configuration %s is damaged; delete the instance with `minato delete --name %s`: %w",
 				i.inState(configFile), i.Name, err)
 	}
+
 	if c.Version > StateVersion {
 		return Config{}, false, fmt.Errorf("%w: %s has version %d, and this program knows up to %d; use a newer minato",
 			ErrStateTooNew, i.StateDir, c.Version, StateVersion)

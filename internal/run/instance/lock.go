@@ -45,6 +45,7 @@ func (i Instance) Lock() (unlock func(), err error) {
 		f.Close()
 		return nil, fmt.Errorf("write the lock: %w", err)
 	}
+
 	state, err := i.lockState()
 	if err != nil {
 		f.Close()

@@ -53,23 +53,28 @@ func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
 	if c.HostIsNode {
 		return c, n, errors.New("with --host, this machine is the only node; more nodes need a cluster without --host")
 	}
+
 	names := c.NodeNames()
 	if slices.Contains(names, n.Name) {
 		return c, n, fmt.Errorf("node %s already exists; choose another name, or none for the next free one", n.Name)
 	}
+
 	for i := 1; n.Name == ""; i++ {
 		if name := fmt.Sprintf("node%d", i); !slices.Contains(names, name) {
 			n.Name = name
 		}
 	}
+
 	free := 0
 	for free < len(c.Nodes) && c.podRange(free) == free+1 {
 		free++
 	}
+
 	c, err = c.editNodes(func(nodes []Node) []Node { return slices.Insert(nodes, free, n) }).Complete(0)
 	if err != nil {
 		return c, n, err
 	}
+
 	added = c.Nodes[free]
 	for i, a := range added.Addrs {
 		if network := c.Families[i].NodeCIDR; a == network.Addr() || (a.Is4() && !network.Contains(a.Next())) {

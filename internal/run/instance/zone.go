@@ -18,6 +18,7 @@ func ParseZone(text string) (string, error) {
 	if text == "" {
 		return "", nil
 	}
+
 	zone, port, hasPort := strings.Cut(text, ":")
 	zone = strings.ToLower(strings.Trim(zone, "."))
 	if !validZone.MatchString(zone) || len(zone) > 253 {

@@ -106,11 +106,13 @@ func (p *Process) Wait(path string, released func()) error {
 	if err != nil {
 		p.log.Warn("handing over to another process failed", "error", err)
 	}
+
 	if handed {
 		p.endServing()
 		p.serving.Wait()
 		return nil
 	}
+
 	<-p.ctx.Done()
 	p.Shutdown()
 	return p.Err()

@@ -32,10 +32,12 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 	if len(cfg.Nodes) > 1 {
 		return cfg, nil, errors.New("--host allows only one node, this machine")
 	}
+
 	var node instance.Node
 	if len(cfg.Nodes) == 1 {
 		node = cfg.Nodes[0]
 	}
+
 	if node.Name == "" {
 		name, err := os.Hostname()
 		if err != nil {
@@ -43,12 +45,14 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 		}
 		node.Name = strings.ToLower(name)
 	}
+
 	families := append([]instance.Family{}, cfg.Families...)
 	next := instance.Node{
 		Name:          node.Name,
 		ExplicitAddrs: node.ExplicitAddrs,
 		PreviousAddrs: slices.Clone(node.PreviousAddrs),
 	}
+
 	var routers []netip.Addr
 	for i, f := range families {
 		p := preference(cfg, node, i)
@@ -56,19 +60,23 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 		if err != nil {
 			return cfg, nil, err
 		}
+
 		addr := found.Addr.Addr()
 		if back := slices.IndexFunc(next.PreviousAddrs, func(p netip.Prefix) bool { return p.Addr() == addr }); back >= 0 {
 			next.PreviousAddrs = slices.Delete(next.PreviousAddrs, back, back+1)
 		} else if addr != p.Addr && p.Interface != "" {
 			next.PreviousAddrs = slices.Insert(next.PreviousAddrs, 0, netip.PrefixFrom(p.Addr, f.NodeCIDR.Bits()))
 		}
+
 		if found.IsVirtual && found.Interface != p.Interface {
 			found.Interface = ""
 		}
+
 		families[i].NodeCIDR = found.Addr.Masked()
 		next.Addrs, next.Interfaces = append(next.Addrs, addr), append(next.Interfaces, found.Interface)
 		routers = append(routers, found.Routers...)
 	}
+
 	next.PreviousAddrs = next.PreviousAddrs[:min(len(next.PreviousAddrs), maxFormer)]
 	cfg.Nodes = []instance.Node{next}
 	cfg.Families = families
@@ -109,14 +117,17 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 	failed := make(chan error, 1)
 	var watching sync.WaitGroup
 	defer watching.Wait()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	watching.Go(func() { failed <- nodes.WatchMachine(ctx, changed.Notify) })
 	own := cfg.Nodes[0]
 	var gone time.Time // since when the node's address is missing
 	later := time.NewTimer(moveTimeout)
 	later.Stop()
 	defer later.Stop()
+
 	for {
 		select {
 		case err := <-failed:
@@ -124,6 +135,7 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 		case <-changed:
 		case <-later.C:
 		}
+
 		now, _, err := ConfigureHostNode(cfg)
 		if err == nil && slices.Equal(now.Nodes[0].Addrs, own.Addrs) && slices.Equal(now.Nodes[0].Interfaces,
 			own.Interfaces) {
@@ -131,9 +143,11 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 			board.SetFindings("machine")
 			continue
 		}
+
 		if err == nil {
 			err = fmt.Errorf("%w: %v instead of %v", ErrAddressChanged, now.Nodes[0].Addrs, own.Addrs)
 		}
+
 		if gone.IsZero() {
 			log.Warn("this machine has lost its address", "address", own.Addrs, "error", err)
 			gone = time.Now()
@@ -141,6 +155,7 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 		} else if errors.Is(err, ErrAddressChanged) && time.Since(gone) >= moveTimeout {
 			return err
 		}
+
 		board.SetFindings("machine", status.Observation{
 			Part:   "network",
 			Broken: true,
@@ -171,13 +186,16 @@ func owners(ctx context.Context, mine, addrs []netip.Addr) (map[netip.Addr]lan.M
 				family = append(family, a)
 			}
 		}
+
 		if len(family) == 0 {
 			continue
 		}
+
 		link, err := lan.Open(netns.NS{}, own)
 		if err != nil {
 			return nil, err
 		}
+
 		owners, err := lan.ProbeOwners(ctx, link, family)
 		if err != nil {
 			return nil, err
@@ -202,17 +220,21 @@ func ProbeAddressConflicts(
 			addrs = append(addrs, a)
 		}
 	}
+
 	if len(addrs) == 0 || len(addrs) > maxProbed {
 		return nil
 	}
+
 	taken, err := n.Probe(ctx, addrs)
 	if err != nil {
 		return fmt.Errorf("probe the addresses of --lb-range: %w", err)
 	}
+
 	owners := n.AddrsInUse()
 	for _, a := range taken {
 		p.Printf("  %s belongs to %s; no Service gets it", a, owners[a])
 	}
+
 	if len(taken) == len(addrs) {
 		return errors.New(
 			"all addresses of --lb-range belong to other machines; choose a range that your router does not assign")

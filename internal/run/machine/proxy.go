@@ -21,6 +21,7 @@ func BypassProxy(cfg instance.Config) error {
 	if cmp.Or(os.Getenv("HTTPS_PROXY"), os.Getenv("https_proxy"), os.Getenv("HTTP_PROXY"), os.Getenv("http_proxy")) == "" {
 		return nil
 	}
+
 	// containerd inherits the shorter list, so that it still pulls from a company's registry through the proxy.
 	inherited := strings.FieldsFunc(cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy")),
 		func(r rune) bool { return r == ',' })
@@ -35,9 +36,11 @@ func BypassProxy(cfg instance.Config) error {
 			inherited = append(inherited, nodes)
 		}
 	}
+
 	if err := os.Setenv("NO_PROXY", strings.Join(slices.Concat(inherited, own), ",")); err != nil {
 		return fmt.Errorf("set NO_PROXY: %w", err)
 	}
+
 	_, _ = http.ProxyFromEnvironment(&http.Request{URL: new(url.URL)}) // it reads the variables only once
 	if err := os.Setenv("NO_PROXY", strings.Join(inherited, ",")); err != nil {
 		return fmt.Errorf("set NO_PROXY: %w", err)

@@ -24,25 +24,30 @@ func AwaitNetwork(ctx context.Context, inst instance.Instance, uid int, out io.W
 	if err := inst.MakeDirs(); err != nil {
 		return cfg, err
 	}
+
 	unlock, err := inst.Lock()
 	if err != nil {
 		return cfg, reason // the running process waits already
 	}
 	defer unlock()
+
 	text := fmt.Sprintf("minato waits for the network: %v", reason)
 	fmt.Fprintln(out, text)
 	socket, err := controlsocket.Listen(inst.ControlSocket(), uid)
 	if err != nil {
 		return cfg, err
 	}
+
 	server := &http.Server{
 		ReadHeaderTimeout: time.Second,
 		Handler: http.HandlerFunc(
 			func(w http.ResponseWriter, _ *http.Request) { http.Error(w, text, http.StatusServiceUnavailable) }),
 	}
+
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(socket) }()
 	defer func() { server.Close(); <-served }()
+
 	for errors.Is(reason, nodes.ErrNoNetwork) {
 		select {
 		case <-ctx.Done():

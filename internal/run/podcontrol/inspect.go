@@ -27,6 +27,7 @@ func (s *Server) inspect(_ context.Context, what string, v url.Values, w io.Writ
 		all, err := s.process.Load().connections(v.Get("port"))
 		return errors.Join(err, out.Encode(all))
 	}
+
 	p, err := s.proxy()
 	if err != nil {
 		return err
@@ -38,6 +39,7 @@ func (s *Server) inspect(_ context.Context, what string, v url.Values, w io.Writ
 	if what != report.InspectKernel && what != report.InspectListens {
 		return fmt.Errorf("this agent cannot inspect %q; update minato: %w", what, controlsocket.ErrNotFound)
 	}
+
 	f, client, err := parameters(v)
 	if err != nil {
 		return fmt.Errorf("read the parameters: %w", err)
@@ -46,6 +48,7 @@ func (s *Server) inspect(_ context.Context, what string, v url.Values, w io.Writ
 		yes, err := p.Node.Netns().IsListening(f.Addr, uint8(f.Protocol))
 		return errors.Join(err, out.Encode(yes))
 	}
+
 	held, err := p.Node.ReadFrontend(f, client)
 	return errors.Join(err, out.Encode(held))
 }
@@ -58,14 +61,17 @@ func parameters(v url.Values) (f explain.Frontend, client netip.Addr, err error)
 	} else {
 		f.Scope = model.Outside
 	}
+
 	protocol, err := strconv.ParseUint(v.Get("protocol"), 10, 8)
 	if err != nil {
 		return f, client, err
 	}
+
 	f.Protocol, f.NodePort = model.Protocol(protocol), v.Get("nodePort") == "true"
 	if f.Addr, err = netip.ParseAddrPort(v.Get("address")); err != nil {
 		return f, client, err
 	}
+
 	err = client.UnmarshalText([]byte(v.Get("client")))
 	if client.IsValid() && client.Is6() != f.Addr.Addr().Is6() {
 		err = errors.New("the client and the address have different IP families")
@@ -78,12 +84,14 @@ func (p *Process) pools(bgp bool) *report.Pools {
 	if p.Node == nil {
 		return nil
 	}
+
 	s := p.Node.Snapshot()
 	withheld := func(p model.Pool) bool { return p.Object.Kind == "IPAddressPool" || (p.Advertised && !bgp) }
 	l := s.LoadBalancing
 	if l == nil || len(l.Pools) == 0 || slices.ContainsFunc(l.Pools, withheld) {
 		return nil
 	}
+
 	pools := &report.Pools{LoadBalancing: *l, NodeLabels: map[string]map[string]string{}}
 	for n := range s.Nodes() {
 		if len(n.Labels) > 0 {

@@ -25,17 +25,20 @@ func (p *Process) machine() (m report.Machine, err error) {
 	if m.ClosedChains, err = firewall.ListBlockingChains(p.Node.Netns()); err != nil {
 		return m, fmt.Errorf("look for firewalls: %w", err)
 	}
+
 	for _, a := range p.Node.AnnouncedAddrs() {
 		if link := strictSideLink(a.Addr); link != "" && !slices.Contains(m.StrictRPFilterInterfaces, link) {
 			m.StrictRPFilterInterfaces = append(m.StrictRPFilterInterfaces, link)
 		}
 	}
+
 	self := p.Node.Snapshot().Node
 	for i, name := range []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} {
 		if value, ok := sysctl(name); ok && value == 0 && self.Addr(i == 1).IsValid() {
 			m.DisabledForwardingSysctls = append(m.DisabledForwardingSysctls, name)
 		}
 	}
+
 	m.ConntrackCount, _ = sysctl("net.netfilter.nf_conntrack_count")
 	m.ConntrackMax, _ = sysctl("net.netfilter.nf_conntrack_max")
 	return m, nil
@@ -49,10 +52,12 @@ func strictSideLink(a netip.Addr) string {
 	if a.Is6() || err != nil || far == 0 || near[0].LinkIndex == far {
 		return ""
 	}
+
 	link, err := netlink.LinkByIndex(near[0].LinkIndex)
 	if err != nil {
 		return ""
 	}
+
 	all, _ := sysctl("net.ipv4.conf.all.rp_filter")
 	own, _ := sysctl("net.ipv4.conf." + strings.ReplaceAll(link.Attrs().Name, ".", "/") + ".rp_filter")
 	if max(all, own) != 1 {

@@ -29,6 +29,7 @@ func (g gauges) metalLB(r report.Pod, s *model.Snapshot) {
 			g.set("metallb_bfd_session_up", "1 if BFD is up.", number(session.BFD == "up"), "peer", session.Address)
 		}
 	}
+
 	if node := s.Node.Name; node != "" {
 		for _, a := range announce.New(s).Announcements() {
 			for protocol, chosen := range map[string]bool{"layer2": a.Node == node, "bgp": len(a.Routes(node)) > 0} {

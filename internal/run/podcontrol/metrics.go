@@ -29,6 +29,7 @@ func (m metrics) Collect(out chan<- prometheus.Metric) {
 	if p.Node == nil {
 		return
 	}
+
 	r := p.report()
 	s := p.Node.Snapshot()
 	g := gauges(out)
@@ -38,6 +39,7 @@ func (m metrics) Collect(out chan<- prometheus.Metric) {
 		g.set("minato_ingress_service_endpoints", "Endpoints of the Service in front of the pods of a class.",
 			serving(s.Service(p.ProxyService), model.TCP), "class", p.IngressClass)
 	}
+
 	g.addresses(r)
 	if r.Leader && (r.Serves(report.ComponentController) || r.Serves(report.ComponentProxy) ||
 		r.Serves(report.ComponentLoadBalancer)) {
@@ -75,9 +77,11 @@ func (g gauges) health(r report.Pod, class string) {
 	for _, f := range r.Faults() {
 		faults[f.Part] = true
 	}
+
 	for part := range faults {
 		g.set("minato_fault", "1 for each part that `minato status` shows as failing.", 1, "part", part)
 	}
+
 	for _, job := range r.EnabledComponents {
 		of := ""
 		if job == report.ComponentIngress {
@@ -90,6 +94,7 @@ func (g gauges) health(r report.Pod, class string) {
 		g.set("minato_leader", "1 if the process does a job's work for the whole cluster.", number(r.Leader),
 			"component", job, "class", of)
 	}
+
 	for _, c := range r.Components {
 		g.set("minato_behind_seconds", "For how long the component has not reached the newest revision.",
 			c.Lag(r.Time).Seconds(), "component", c.Component)
@@ -164,10 +169,12 @@ func (g gauges) certificates(s *model.Snapshot) {
 			}
 		}
 	}
+
 	add(object{kind: "default"}, s.DefaultCertificate)
 	for _, c := range s.TakenOverConfigs {
 		add(object{kind: "default"}, c.DefaultCertificate)
 	}
+
 	for i := range s.Ingresses() {
 		for _, tls := range i.TLS {
 			if i.Served {
@@ -175,6 +182,7 @@ func (g gauges) certificates(s *model.Snapshot) {
 			}
 		}
 	}
+
 	for gateway := range s.GatewayAPI.Gateways.Values() {
 		listeners := slices.Clone(gateway.Listeners)
 		for _, set := range gateway.ListenerSets {
@@ -184,6 +192,7 @@ func (g gauges) certificates(s *model.Snapshot) {
 			add(object{"Gateway", gateway.Ref.Namespace, gateway.Ref.Name}, l.Certificates...)
 		}
 	}
+
 	for o, end := range earliest {
 		g.set("minato_certificate_expiry_timestamp_seconds", "When the first certificate of an object ends.",
 			float64(end.Unix()), "kind", o.kind, "namespace", o.namespace, "name", o.name)

@@ -118,15 +118,18 @@ func (s *Server) flows(ctx context.Context, q controlsocket.Query, w io.Writer) 
 	if err != nil {
 		return err
 	}
+
 	only, err := show.ResolveService(p.Node.Snapshot(), q)
 	if err != nil {
 		return err
 	}
+
 	if q.Watch {
 		if _, err := io.WriteString(w, "\n"); err != nil { // sends the header, so the client knows that the agent listens
 			return err
 		}
 	}
+
 	err = printer.Print(ctx, w, printer.Config{
 		Nodes:         []printer.Node{p.Node},
 		Snapshot:      p.Node.Snapshot,
@@ -137,6 +140,7 @@ func (s *Server) flows(ctx context.Context, q controlsocket.Query, w io.Writer) 
 	if err != nil || q.Watch {
 		return err
 	}
+
 	return json.NewEncoder(w).Encode(
 		flows.Flow{Event: report.EventEnd, Reason: printer.EmptyListMessage(p.Node.Snapshot().Service(only))})
 }

@@ -28,15 +28,18 @@ func (p *Process) report() report.Pod {
 		Serving:           p.Node != nil,
 		Standby:           p.Standby,
 	}
+
 	add := func(part string, err error) {
 		if err != nil {
 			r.Problems = append(r.Problems, report.ComponentError{Part: part, Error: err.Error()})
 		}
 	}
+
 	var unready error
 	if p.CheckReady != nil {
 		unready = p.CheckReady()
 	}
+
 	add(notReady, unready)
 	if p.APIDenials != nil {
 		add("no connection to the API", p.APIDenials.UnreachableErr())
@@ -50,9 +53,11 @@ func (p *Process) report() report.Pod {
 			r.Warnings = append(r.Warnings, report.ComponentError{Part: "API", Error: refusal.Error()})
 		}
 	}
+
 	if p.Node == nil {
 		return r
 	}
+
 	s := p.Node.Snapshot()
 	r.Leader, r.HasController, r.Revision, r.Services = p.IsLeader.Load(), p.UsesController, s.Revision, s.ServiceCount()
 	for _, c := range report.ComponentStatuses(p.Board, s) {
@@ -68,6 +73,7 @@ func (p *Process) report() report.Pod {
 			r.Components = append(r.Components, c)
 		}
 	}
+
 	for _, problem := range p.Node.Problems() {
 		r.Problems = append(r.Problems, report.ComponentError{
 			Node:  p.Node.Name(),
@@ -75,6 +81,7 @@ func (p *Process) report() report.Pod {
 			Error: problem.Text,
 		})
 	}
+
 	problems, warnings := report.Findings(p.Board, s)
 	r.Problems = append(r.Problems, problems...)
 	if r.Leader { // only its work has findings
@@ -84,6 +91,7 @@ func (p *Process) report() report.Pod {
 		r.SendsHeartbeats, r.Heartbeats = true, report.HeartbeatsFromPeers(s.Peers)
 		r.Warnings = append(r.Warnings, unpluggedPools(s, p.Node.Name())...)
 	}
+
 	r.Addresses, r.Sessions = p.addresses(), p.Board.BGPSessions()
 	if r.Leader && r.Serves(report.ComponentLoadBalancer) {
 		plan := announce.New(s)
@@ -98,6 +106,7 @@ func unpluggedPools(s *model.Snapshot, node string) (all []report.ComponentError
 	if i < 0 || s.LoadBalancing == nil {
 		return nil
 	}
+
 	for _, pool := range s.LoadBalancing.Pools {
 		for _, r := range pool.Ranges {
 			if link := s.Peers[i].Interfaces.DownInterface(r.First, nil); link != "" {

@@ -40,9 +40,11 @@ func newMembers(nodes []kernel.Node) *members {
 		stale:   map[netip.Addr]bool{},
 		proxies: map[netip.Addr]string{},
 	}
+
 	for _, f := range nodes[0].Families {
 		m.dns = append(m.dns, f.ClusterDNS)
 	}
+
 	for _, n := range nodes {
 		for _, f := range n.Families {
 			m.proxies[netpol.ProxySourceAddr(f.PodCIDR)] = n.Name
@@ -95,6 +97,7 @@ func (m *members) changes(proxy []netpol.VirtualPod) map[netip.Addr]*policy.Memb
 		for name := range m.pods.TakeChanges() {
 			m.touch(m.byPod[name])
 		}
+
 		namespaces := m.namespaces.TakeChanges()
 		if len(namespaces) > 0 {
 			for name, sandboxes := range m.byPod {
@@ -103,14 +106,17 @@ func (m *members) changes(proxy []netpol.VirtualPod) map[netip.Addr]*policy.Memb
 				}
 			}
 		}
+
 		if len(namespaces) > 0 || !reflect.DeepEqual(proxy, m.proxy) {
 			m.proxy = proxy
 			m.addStandIns(all)
 		}
 	}
+
 	for a := range m.stale {
 		all[a] = m.member(m.byAddr[a])
 	}
+
 	if len(m.stale) > 0 {
 		m.stale = map[netip.Addr]bool{}
 	}
@@ -137,6 +143,7 @@ func (m *members) member(s *sandbox) *policy.Member {
 	if s.pod == nil {
 		return nil
 	}
+
 	return &policy.Member{
 		Name: s.Pod.String(),
 		Pod:  netpol.NewPod(s.Pod.Namespace, m.labelsOf(s.Pod.Namespace), s.pod.Labels, s.pod.Ports),

@@ -63,6 +63,7 @@ func New(cfg Config) (*Enforcer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	e := &Enforcer{
 		Applier:  applier,
 		cfg:      cfg,
@@ -73,10 +74,12 @@ func New(cfg Config) (*Enforcer, error) {
 		pending:  map[model.ObjectName]*model.NetworkPolicy{},
 		members:  newMembers(cfg.Nodes),
 	}
+
 	e.life, e.end = context.WithCancel(context.Background())
 	for _, s := range cfg.Sandboxes {
 		e.members.attach(s)
 	}
+
 	e.policies = kube.TrackPolicies(e.changed.Notify)
 	e.watches.Go(func() { e.policies.Run(e.life, cfg.Client) })
 	return e, nil
@@ -137,19 +140,23 @@ func (e *Enforcer) sync(ctx context.Context) (err error) {
 	if err := e.life.Err(); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	defer func() {
 		e.failure = err
 		e.applied.Notify()
 	}()
+
 	if err := e.policies.WaitForSync(ctx, e.cfg.LastWriteVersion); err != nil {
 		return err
 	}
+
 	changed := e.policies.TakeChanges()
 	if e.cfg.Mode == netpol.Off {
 		return e.Update(policy.Changes{})
 	}
+
 	for name, p := range changed {
 		e.pending[name] = nil
 		if p == nil {
@@ -158,6 +165,7 @@ func (e *Enforcer) sync(ctx context.Context) (err error) {
 			e.known[name], e.pending[name] = &p.NetworkPolicy, &p.NetworkPolicy
 		}
 	}
+
 	if len(e.known) > 0 {
 		if err := e.awaitMembers(ctx); err != nil {
 			return err
@@ -168,10 +176,12 @@ func (e *Enforcer) sync(ctx context.Context) (err error) {
 		e.unwatch = nil
 		e.members.follow(nil, nil)
 	}
+
 	c := policy.Changes{
 		Policies: e.pending,
 		Members:  e.members.changes(netpol.ProxyPods(e.cfg.Source.Current().TakenOverConfigs)),
 	}
+
 	e.pending = map[model.ObjectName]*model.NetworkPolicy{}
 	return e.Update(c)
 }
@@ -188,6 +198,7 @@ func (e *Enforcer) expand() {
 		}
 		e.entrances = now
 	}
+
 	for name, p := range e.pending {
 		if p != nil {
 			e.pending[name] = new(now.Expand(*p))
@@ -206,12 +217,14 @@ func (e *Enforcer) awaitMembers(ctx context.Context) error {
 		e.unwatch = stop
 		e.members.follow(pods, namespaces)
 	}
+
 	if err := e.members.pods.WaitForSync(ctx, e.cfg.LastWriteVersion); err != nil {
 		return err
 	}
 	if err := e.members.namespaces.WaitForSync(ctx, e.cfg.LastWriteVersion); err != nil {
 		return err
 	}
+
 	for !e.cfg.Source.Current().IngressesSynced { // only at the start; the classes decide what the proxy stands for
 		if err := wake.Sleep(ctx, 10*time.Millisecond); err != nil {
 			return fmt.Errorf("wait for the classes of Ingresses: %w", err)
@@ -240,6 +253,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 func (e *Enforcer) tend(ctx context.Context) {
 	r := newReporter(e)
 	defer r.events.Start(ctx)()
+
 	var due <-chan time.Time
 	for {
 		var err error
@@ -252,6 +266,7 @@ func (e *Enforcer) tend(ctx context.Context) {
 			err = e.Reconcile()
 			e.changed.Notify() // to try again, and to see new classes of Ingresses
 		}
+
 		began := time.Now()
 		failure := e.ResetDeniedConnections()
 		if err == nil {

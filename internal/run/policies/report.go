@@ -66,6 +66,7 @@ func (r *reporter) report(ctx context.Context, err error) (quiet bool) {
 	if ctx.Err() != nil {
 		return true
 	}
+
 	var found []status.Observation
 	if err == nil {
 		r.logged = ""
@@ -81,9 +82,11 @@ func (r *reporter) report(ctx context.Context, err error) (quiet bool) {
 			r.cfg.Log.Error("applying the NetworkPolicies failed; trying again", "error", err)
 		}
 	}
+
 	if text := r.Warning(); text != "" {
 		found = append(found, status.Observation{Part: part, Text: text})
 	}
+
 	r.cfg.Board.SetFindings(part, append(found, r.closed()...)...)
 	r.reported.Notify()
 	return err == nil && r.policies.Len() == 0
@@ -101,6 +104,7 @@ func (r *reporter) closed() (found []status.Observation) {
 			texts = append(texts, name.String()+" "+text)
 		}
 	}
+
 	r.events.Replace(part, 0, problems)
 	slices.Sort(texts)
 	for _, text := range plural.Truncate(texts, 3) {
@@ -120,14 +124,17 @@ func (e *Enforcer) announce(ctx context.Context) {
 		case <-e.reported:
 		case <-again:
 		}
+
 		var engine *netpol.EngineState
 		if e.policies.Len() > 0 {
 			engine = e.Engine()
 		}
+
 		now := e.cfg.Source.Current().Service(model.DNSService)
 		if at != nil && reflect.DeepEqual(engine, announced) && (now == at || engine == nil) {
 			continue
 		}
+
 		if now != nil && e.cfg.PublishPolicyEngine(ctx, engine) == nil {
 			announced = engine
 			at = now

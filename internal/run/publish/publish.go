@@ -39,10 +39,12 @@ func (p *Ports) Open(cfg instance.Config) error {
 	if !cfg.Publish {
 		return nil
 	}
+
 	addrs, err := netns.HostAddrs()
 	if err != nil {
 		return fmt.Errorf("find this machine's addresses for --publish: %w", err)
 	}
+
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	cluster := slices.Concat(cfg.NodeCIDRs(), cfg.PodCIDRs(), cfg.ServiceCIDRs())
 	listen := func(name string, a netip.Addr, port uint16) (net.Listener, error) {
@@ -51,10 +53,12 @@ func (p *Ports) Open(cfg instance.Config) error {
 			return new(net.ListenConfig).Listen(p.Process.Context(), "tcp", at)
 		})
 	}
+
 	for _, a := range slices.Compact(addrs) {
 		if !a.Is4() || model.PrefixesContain(cluster, a) {
 			continue
 		}
+
 		if !a.IsLoopback() { // the API is there in any case
 			l, err := listen("published-api/", a, cfg.APIPort) // with a limit of its own, not that of the nodes
 			if err != nil {
@@ -63,6 +67,7 @@ func (p *Ports) Open(cfg instance.Config) error {
 			p.Process.OnClose(func() { l.Close() })
 			p.APIListeners = append(p.APIListeners, l)
 		}
+
 		for _, port := range []uint16{route.DefaultPorts.HTTP, route.DefaultPorts.HTTPS} {
 			l, err := listen("localhost/published/", a, port)
 			if err != nil {
@@ -98,12 +103,14 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 	if len(p.ingress) == 0 {
 		return
 	}
+
 	var last atomic.Value
 	failed := func(at net.Addr, err error) {
 		if text := err.Error(); last.Swap(text) != text { // a browser tries again and again
 			p.Log.Warn("a connection to a published port reached no Ingress", "address", at, "error", err)
 		}
 	}
+
 	var failing atomic.Bool
 	report := func(err error) {
 		var found []status.Observation
@@ -117,6 +124,7 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 			p.Board.SetFindings("published ports", found...)
 		}
 	}
+
 	p.Process.Serve("published ports", func(ctx context.Context) error {
 		if alone := p.Sockets.PredecessorDone(); alone != nil { // until then, this process may not know the front
 			select {
@@ -124,10 +132,12 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 			case <-ctx.Done():
 			}
 		}
+
 		forwarder := portforward.New(portforward.Config{
 			OnError:          failed,
 			HalfCloseTimeout: portforward.UntrustedHalfCloseTimeout,
 		})
+
 		for _, l := range p.ingress {
 			front := tunnel.Target{
 				Namespace: model.IngressService.Namespace,
@@ -135,6 +145,7 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 				Port:      l.Addr().(*net.TCPAddr).AddrPort().Port(),
 				Protocol:  "tcp",
 			}
+
 			forwarder.ServeTCP(l, func(ctx context.Context) (net.Conn, error) {
 				c, err := lan.Dial(ctx, front)
 				if errors.Is(err, tunnel.ErrNoService) {
@@ -149,6 +160,7 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 				return c, err
 			})
 		}
+
 		<-ctx.Done()
 		forwarder.Shutdown(p.Sockets.HasSuccessor())
 		return nil

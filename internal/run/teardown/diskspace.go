@@ -25,6 +25,7 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, ou
 	if err != nil || !exists {
 		return err
 	}
+
 	disk, err := imagegc.StatDisk(inst.StateDir)
 	if err != nil || disk.Available >= least {
 		return err
@@ -32,6 +33,7 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, ou
 	if err := os.MkdirAll(inst.RunDir, 0o755); err != nil {
 		return fmt.Errorf("make the run folder: %w", err)
 	}
+
 	unlock, err := inst.Lock()
 	if errors.Is(err, instance.ErrAlreadyRunning) {
 		return nil // it evicts pods itself
@@ -40,6 +42,7 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, ou
 		return err
 	}
 	defer unlock()
+
 	p := progress.New(out)
 	p.Printf("the disk of %s is full (%d MiB free): removing what the pods have written",
 		inst.StateDir, disk.Available>>20)
@@ -47,19 +50,23 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, ou
 	if err := errors.Join(logfile.Trim(inst.LogFile()), logfile.Trim(runtimeLog)); err != nil {
 		p.Printf("  shortening the logs failed: %v", err)
 	}
+
 	if disk, err = imagegc.StatDisk(inst.StateDir); err != nil {
 		return err
 	} else if disk.Available >= least {
 		p.Printf("  shortened the logs of minato and containerd, which was enough")
 		return nil
 	}
+
 	if err := RemoveRuntimeState(ctx, inst, p); err != nil {
 		return err
 	}
+
 	before := disk.Available
 	if disk, err = imagegc.StatDisk(inst.StateDir); err != nil {
 		return err
 	}
+
 	p.Printf("  removed all containers: %d MiB", (max(disk.Available, before)-before)>>20)
 	var leftovers []kubelet.EmptyDirUsage
 	for _, n := range cfg.Nodes {
@@ -70,6 +77,7 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, ou
 		}
 		leftovers = append(leftovers, of...)
 	}
+
 	slices.SortFunc(leftovers, func(a, b kubelet.EmptyDirUsage) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	for _, l := range leftovers {
 		if disk, err = imagegc.StatDisk(inst.StateDir); err != nil || disk.Available >= least {

@@ -22,11 +22,13 @@ func stopPods(ctx context.Context, inst instance.Instance, limit time.Duration, 
 	if err != nil {
 		return err
 	}
+
 	runtime, err := containerd.Connect(ctx, containerdConfig(inst))
 	if err != nil {
 		return fmt.Errorf("connect to containerd: %w", err)
 	}
 	defer runtime.Close(ctx)
+
 	var pods []kubelet.RunningPod
 	for _, n := range cfg.Nodes {
 		node := complete(kubelet.Shutdown{
@@ -38,12 +40,14 @@ func stopPods(ctx context.Context, inst instance.Instance, limit time.Duration, 
 		if !cfg.HostIsNode {
 			node.Netns = netns.FromPath(nodes.NetnsPath(inst.Name, n.Name))
 		}
+
 		running, err := node.RunningPods(ctx)
 		if err != nil {
 			return err
 		}
 		pods = append(pods, running...)
 	}
+
 	if len(pods) > 0 {
 		p.Printf("  stopping %s, with up to %v of grace (`minato down --grace` shortens it)", plural.Count(len(pods), "pod"),
 			longestGrace(pods))
@@ -88,6 +92,7 @@ func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progres
 			stopped <- pod
 		}()
 	}
+
 	for report := time.Tick(reportInterval); len(pods) > 0; {
 		select {
 		case pod := <-stopped:
@@ -97,6 +102,7 @@ func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progres
 			p.Printf("  %s ...", describeWait(pods, time.Since(start)))
 		}
 	}
+
 	if ctx.Err() == nil {
 		p.ReportDuration("pods", start)
 	}

@@ -28,6 +28,7 @@ func InstallShutdownUnit(ctx context.Context, inst instance.Instance, grace time
 	if err := os.Symlink(program, instance.BinarySymlink(inst)); err != nil {
 		return err
 	}
+
 	return systemd.ShutdownUnit{
 		Name:           instance.ShutdownUnit(inst),
 		Description:    "pods of the minato instance " + inst.Name,

@@ -54,15 +54,18 @@ func DownInProcess(ctx context.Context, inst instance.Instance, grace time.Durat
 			p.Printf("  warning: minato is too slow or too old to serve while the pods stop, so they stop without DNS and the API")
 		}
 	}
+
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	end()
 	unlock, err := stopWithoutRestart(ctx, inst, p)
 	if err != nil {
 		return err
 	}
 	defer unlock()
+
 	if graceful { // containers may still run after the first pass, if containerd or the process died during it
 		if err = containerd.RestartIfCrashed(ctx, containerdConfig(inst)); err == nil {
 			err = stopPods(ctx, inst, grace, p)
@@ -83,18 +86,22 @@ func Delete(ctx context.Context, inst instance.Instance, keepImages bool, out io
 	if err := announceVolumes(inst, p); err != nil {
 		return err
 	}
+
 	cfg, _, err := inst.LoadConfig()
 	if err != nil {
 		p.Printf("continuing without the configuration: %v", err)
 	}
+
 	unlock, err := stopWithoutRestart(ctx, inst, p)
 	if err != nil {
 		return err
 	}
 	defer unlock()
+
 	if err := RemoveRuntimeState(ctx, inst, p); err != nil {
 		return err
 	}
+
 	return p.Step("state", func() error {
 		if cfg.Kubeconfig != "" {
 			if err := kubeconfig.Remove(cfg.Kubeconfig, inst.KubeContext()); err != nil {
@@ -154,29 +161,35 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Report
 	if err := os.MkdirAll(inst.RunDir, 0o755); err != nil {
 		return nil, fmt.Errorf("make the run folder: %w", err)
 	}
+
 	unlock, err = inst.Lock()
 	if !errors.Is(err, instance.ErrAlreadyRunning) {
 		return unlock, err
 	}
+
 	pid, pidErr := inst.LockHolder()
 	if pidErr != nil {
 		return nil, pidErr
 	}
+
 	err = p.Step(fmt.Sprintf("process %d to end", pid), func() error {
 		if err := terminate(ctx, pid, p); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("stop process %d: %w", pid, err)
 		}
+
 		deadline := time.Now().Add(stopPatience)
 		for {
 			if unlock, err = inst.Lock(); !errors.Is(err, instance.ErrAlreadyRunning) {
 				return err
 			}
+
 			if time.Now().After(deadline) {
 				if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 					return fmt.Errorf("kill process %d: %w", pid, err)
 				}
 				deadline = deadline.Add(stopPatience)
 			}
+
 			select {
 			case <-ctx.Done():
 				return ctx.Err()
@@ -220,6 +233,7 @@ func RemoveRuntimeState(ctx context.Context, inst instance.Instance, p *progress
 	if err := removeShutdownUnit(ctx, inst); err != nil {
 		p.Printf("  warning: the unit %s may stay until the next reboot: %v", instance.ShutdownUnit(inst), err)
 	}
+
 	log := slog.New(slog.DiscardHandler)
 	return errors.Join(
 		p.Step("containers", func() error { return containerd.Stop(ctx, containerdConfig(inst)) }),

@@ -34,12 +34,14 @@ func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 			b.LoadBalancing, jobs = *pools, append(jobs, report.ComponentLoadBalancer)
 		}
 	})
+
 	c.CheckReady = func() error {
 		if pools != nil && w.builder.Current().LoadBalancing == nil {
 			return errors.New("the configuration of load balancers has not been read")
 		}
 		return nil
 	}
+
 	w.allocator = allocator.Allocator{
 		API:             w.api,
 		Builder:         w.builder,
@@ -47,6 +49,7 @@ func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 		NodeName:        w.Controller.NodeName,
 		Pools:           pools,
 	}
+
 	w.arrivals = func() uint64 { return 0 }
 	w.Run("shared values",
 		(&agentsecret.Writer{API: w.api, Namespace: w.AgentNamespace, HeartbeatKey: w.Controller.HeartbeatKey}).Run)

@@ -35,6 +35,7 @@ func (w *workload) drain() {
 	if !e.listed && w.arrivals() == 0 { // it has never been in use
 		return
 	}
+
 	w.Log.Info("draining: the pod serves until no new clients come")
 	began := time.Now()
 	d := drainer{began: began, ready: began, busy: began, least: w.pod.Lameduck()}
@@ -76,10 +77,12 @@ func findEndpoints(s *model.Snapshot, pod []netip.Addr) (e endpoints) {
 			if !slices.Contains(pod, b.Addr.Addr()) {
 				continue
 			}
+
 			e.listed = true
 			if !svc.Proxied || (!b.Ready && !b.Serving) {
 				continue
 			}
+
 			anywhere, onNode := false, false
 			for other := range svc.Backends(b.PortName, b.Protocol) {
 				if other.Ready && !slices.Contains(pod, other.Addr.Addr()) {
@@ -87,6 +90,7 @@ func findEndpoints(s *model.Snapshot, pod []netip.Addr) (e endpoints) {
 					onNode = onNode || other.NodeName == b.NodeName
 				}
 			}
+
 			e.ready = e.ready || (b.Ready && !svc.PublishNotReady)
 			e.last = e.last || !anywhere
 			e.udp = e.udp || (b.Protocol == model.UDP && !forHTTP3(s, b.Addr.Port()))

@@ -49,10 +49,12 @@ func (w *workload) lead(ctx context.Context) {
 	w.Log.Info("this pod is the leader")
 	w.leading.Store(true)
 	defer w.leading.Store(false)
+
 	if w.Controller != nil {
 		w.api.RunWriters(ctx, w.allocator.Writers()...)
 		return
 	}
+
 	work := []func(context.Context) error{statuswriter.NewEventRecorder(w.api, 0).RunForWorkload}
 	if w.Ingress != nil {
 		work = append(work,
@@ -65,6 +67,7 @@ func (w *workload) lead(ctx context.Context) {
 	} else {
 		work = append(work, statuswriter.DNSConfigWriter{API: w.api, Check: w.dns.ValidateCorefile, InDNSPod: true}.Run)
 	}
+
 	if w.Ingress != nil && w.Ingress.EnableGatewayAPI {
 		work = append(work, w.writeGateways)
 	}

@@ -107,9 +107,11 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer w.Shutdown()
 	defer w.Stop()
+
 	if err := w.start(ctx, sockets); err != nil {
 		return err
 	}
+
 	select {
 	case <-ctx.Done():
 		w.drain()
@@ -124,15 +126,18 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	if err != nil {
 		return err
 	}
+
 	servers := &kube.APIServers{Log: w.Log}
 	servers.SetKnown(w.APIServers)
 	if w.Controller != nil {
 		servers.ExtraServers = w.Controller.Dir.ReadAPIServers
 	}
+
 	client, err := servers.NewClient(w.Kubeconfig)
 	if err != nil {
 		return err
 	}
+
 	events, stop := statuswriter.StartEventRecorder(client)
 	w.OnClose(stop)
 	w.api = statuswriter.API{Client: client, Source: w.builder, Board: new(status.Board), Log: w.Log, Events: events}
@@ -151,6 +156,7 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 		Collectors: []prometheus.Collector{limits,
 			control.Metrics(w.Controller != nil && w.Controller.MetalLBMetrics)},
 	}
+
 	var kinds kube.WatchOptions
 	process := podcontrol.Process{Board: w.api.Board, APIDenials: &servers.Errors, IsLeader: &w.leading}
 	switch {
@@ -168,12 +174,14 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 		w.addIngress(&c, limits)
 		w.Run("free memory", heap.ReleaseWhenIdle) // reading thousands of routes leaves as much garbage as they need
 	}
+
 	if err == nil {
 		w.pod, err = node.NewPod(c)
 	}
 	if err != nil {
 		return err
 	}
+
 	w.Run("source", func(ctx context.Context) error {
 		if kinds.LoadBalancing {
 			api := kube.APIAddrResolver{
@@ -187,6 +195,7 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 		}
 		return kube.Run(ctx, client, w.builder, kinds)
 	})
+
 	w.pod.Start(w.Run, w.Serve)
 	w.Run("revisions", func(ctx context.Context) error { return w.api.Board.Follow(ctx, w.builder) })
 	process.Node = w.pod.Node()
@@ -214,6 +223,7 @@ func (w *workload) listenAddrs() ([]netip.Addr, error) {
 	if w.Controller != nil { // it has no clients
 		return nil, nil
 	}
+
 	own, err := netns.HostAddrs()
 	if err != nil {
 		return nil, fmt.Errorf("read the addresses of the pod: %w", err)
@@ -224,12 +234,14 @@ func (w *workload) listenAddrs() ([]netip.Addr, error) {
 	if len(w.PodAddrs) == 0 {
 		return nil, errors.New("the pod has no address; set the variable POD_IPS from status.podIPs")
 	}
+
 	for _, a := range w.PodAddrs {
 		if !slices.Contains(own, a) {
 			return nil, fmt.Errorf("the variable POD_IPS has %s, but no link of the pod has this address", a)
 		}
 		awaitAddr(a)
 	}
+
 	loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	if slices.Contains(own, loopback) && !slices.Contains(w.PodAddrs, loopback) {
 		return append(slices.Clip(w.PodAddrs), loopback), nil
@@ -267,6 +279,7 @@ func (w *workload) addDNS(c *node.Config) (err error) {
 			return nil
 		})
 	}
+
 	w.dns, err = node.NewDNS(cfg)
 	c.DNS = w.dns
 	w.arrivals = w.dns.RequestCount
@@ -302,6 +315,7 @@ func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 		b.Restrictions.GatewayClass = i.Class
 		b.Restrictions.ProxyProtocol = len(i.ProxyProtocol) > 0
 	})
+
 	c.Ingress = &node.IngressConfig{
 		Settings:          i.Settings,
 		ClusterDomain:     w.ClusterDomain,
@@ -315,6 +329,7 @@ func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 	if i.UseHostPorts {
 		c.Ingress.Pod.SourceRangesService = i.Service
 	}
+
 	accepted := new(atomic.Uint64)
 	w.arrivals = accepted.Load
 	c.Sockets.WrapListeners(func(name string, l net.Listener) net.Listener {

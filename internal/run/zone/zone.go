@@ -51,14 +51,17 @@ func (z *Server) Start(p *lifecycle.Process, waitLimit time.Duration) error {
 	if name == "" {
 		return nil
 	}
+
 	owners, err := z.Instance.LoadZoneOwners()
 	if err != nil {
 		z.Log.Warn("cannot read the owners of names in the LAN zone; the oldest objects get them", "error", err)
 	}
+
 	zone, err := lanzone.New(name, owners)
 	if err != nil {
 		return err
 	}
+
 	z.serving = map[netip.Addr]func(){}
 	known, tried := make(chan struct{}), make(chan struct{})
 	await := func(done chan struct{}) error {
@@ -71,12 +74,15 @@ func (z *Server) Start(p *lifecycle.Process, waitLimit time.Duration) error {
 			}
 		})
 	}
+
 	p.Run("names of the LAN zone", func(ctx context.Context) error {
 		return z.follow(ctx, zone, sync.OnceFunc(func() { close(known) }))
 	})
+
 	if err := await(known); err != nil { // until then, a replaced process answers alone
 		return err
 	}
+
 	p.Serve("LAN zone", func(ctx context.Context) error { return z.serve(ctx, sync.OnceFunc(func() { close(tried) })) })
 	return await(tried)
 }
@@ -85,6 +91,7 @@ func (z *Server) Start(p *lifecycle.Process, waitLimit time.Duration) error {
 func (z *Server) follow(ctx context.Context, zone *lanzone.Zone, known func()) error {
 	changed, unsubscribe := z.Source.Subscribe()
 	defer unsubscribe()
+
 	for {
 		if s := z.Source.Current(); s.Complete && s.IngressesSynced && s.GatewayAPI.Synced {
 			before := zone
@@ -95,6 +102,7 @@ func (z *Server) follow(ctx context.Context, zone *lanzone.Zone, known func()) e
 			z.zone.Store(zone)
 			known()
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -125,12 +133,15 @@ func (z *Server) recordContested(owners map[string]string) {
 func (z *Server) serve(ctx context.Context, tried func()) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
+
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+
 	moved := wake.New()
 	if z.Settings.LANAccess && !z.Settings.HostIsNode { // a Host node starts again when it moves
 		watching.Go(func() { fail(nodes.WatchMachine(ctx, moved.Notify)) })
 	}
+
 	for ctx.Err() == nil {
 		var retry <-chan time.Time
 		problems := z.listen(ctx, fail)
@@ -145,9 +156,11 @@ func (z *Server) serve(ctx context.Context, tried func()) error {
 		case <-retry:
 		}
 	}
+
 	for _, stop := range z.serving {
 		stop()
 	}
+
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
 		return err
 	}
@@ -164,11 +177,13 @@ func (z *Server) listen(ctx context.Context, fail func(error)) (problems []statu
 			delete(z.serving, a)
 		}
 	}
+
 	answer := server.Authority(func(q directive.Query) *directive.Reply { return z.zone.Load().Answer(q) })
 	for _, a := range addrs {
 		if z.serving[a] != nil {
 			continue
 		}
+
 		socks, err := listen.Open(ctx, listen.Config{
 			Addrs:             []netip.Addr{a},
 			Port:              port,
@@ -181,6 +196,7 @@ func (z *Server) listen(ctx context.Context, fail func(error)) (problems []statu
 			err = fmt.Errorf("another program has the port; stop it, or choose a free port, as in `minato up --replace "+
 				"--lan-zone %s:%d`, and let your resolver forward the zone to that port", name, max(port+1, 5300))
 		}
+
 		if err != nil {
 			problems = append(problems, status.Observation{
 				Part:   "dns",
@@ -189,6 +205,7 @@ func (z *Server) listen(ctx context.Context, fail func(error)) (problems []statu
 			})
 			continue
 		}
+
 		own, cancel := context.WithCancel(ctx)
 		var running sync.WaitGroup
 		running.Go(func() {
@@ -196,6 +213,7 @@ func (z *Server) listen(ctx context.Context, fail func(error)) (problems []statu
 				fail(err)
 			}
 		})
+
 		z.serving[a] = func() { cancel(); running.Wait() }
 		z.Log.Info("dns: serving the LAN zone", "zone", name, "address", a, "port", port)
 	}
@@ -207,10 +225,12 @@ func (z *Server) addrs() []netip.Addr {
 	if z.Settings.HostIsNode {
 		return z.Settings.Nodes[0].Addrs
 	}
+
 	all := z.Settings.HostAddrs()
 	if !z.Settings.LANAccess {
 		return all
 	}
+
 	for _, f := range z.Settings.Families {
 		// An error means that the machine is offline in this family. WatchMachine says when that changes.
 		if lan, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, nodes.AddrPreference{}); err == nil {

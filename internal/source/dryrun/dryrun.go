@@ -46,17 +46,20 @@ func (p plans) next(s *model.Snapshot) model.Planner {
 	if s.DNS != p.of.DNS && p.CheckCorefile != nil {
 		p.CheckCorefile(s.DNS)
 	}
+
 	if changes.Nodes || changes.LoadBalancing ||
 		slices.ContainsFunc(changes.Services, func(c model.ServiceChange) bool {
 			return !ipam.SameAllocationInputs(c.Old, c.New)
 		}) {
 		ipam.Allocate(s, nil)
 	}
+
 	routes := p.routes.Next(s)
 	p.routes.Withdraw(routes)
 	for _, c := range changes.Ingresses {
 		routes.Findings(c.Name)
 	}
+
 	announcements := p.announce.Next(s)
 	if s.Node != nil && len(announce.NodeBGPPeers(s, s.Node.Name)) > 0 {
 		announcements.DiffRoutes(p.announce, s.Node.Name, func(_ netip.Addr, a *announce.Announcement) {

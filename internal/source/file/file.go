@@ -143,23 +143,28 @@ func (o *Objects) document(doc []byte) (object string, err error) {
 	if bytes.Equal(doc, []byte("null")) {
 		return "", nil
 	}
+
 	var m metav1.PartialObjectMetadata
 	if err := json.Unmarshal(doc, &m); err != nil {
 		return "", err
 	}
+
 	object = m.Kind + " " + m.Name
 	if m.Namespace != "" {
 		object = m.Kind + " " + m.Namespace + "/" + m.Name
 	}
+
 	switch m.APIVersion + " " + m.Kind {
 	case " " + m.Kind, m.APIVersion + " ":
 		return m.Name, errors.New("apiVersion and kind must be given")
 	case "v1 List", "v1 ServiceList", "v1 NodeList", "v1 NamespaceList", "discovery.k8s.io/v1 EndpointSliceList":
 		return o.list(doc)
 	}
+
 	if in, ok := source.LookupInput(m.GroupVersionKind()); ok && !in.IsOneOf(source.PodKind) {
 		return object, o.add(doc, in)
 	}
+
 	o.Skipped = append(o.Skipped, object)
 	return object, nil
 }
@@ -189,6 +194,7 @@ func (o *Objects) add(doc []byte, in source.Input) error {
 	if in.IsNamespaced() && object.GetNamespace() == "" {
 		object.SetNamespace(metav1.NamespaceDefault)
 	}
+
 	err = source.CheckSize(object)
 	if in.IsCustomResource() {
 		err = in.Convert(object).Err()
@@ -196,11 +202,13 @@ func (o *Objects) add(doc []byte, in source.Input) error {
 	if err != nil {
 		return err
 	}
+
 	setDefaults(object)
 	if in.IsOneOf(source.ServiceKind, source.IngressKind) ||
 		(in.IsCustomResource() && in.IsNamespaced() && in.IsGatewayAPI()) {
 		o.implyNamespace(object.GetNamespace())
 	}
+
 	o.entries = append(o.entries, &entry{kind: in.Name, object: object})
 	return nil
 }

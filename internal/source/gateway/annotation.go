@@ -46,6 +46,7 @@ func readAnnotations(u *unstructured.Unstructured, protects func(key, value stri
 		anyway: values.Enabled(model.ServeUnprotectedAnnotation),
 		ranges: strings.TrimSpace(cmp.Or(forService[ranges], own[ranges])),
 	}
+
 	_, ignoredForService := annotation.Parse("Service", forService)
 	if len(ignored)+len(ignoredForService) > 0 {
 		a.ignored = &model.IgnoredAnnotations{Metadata: ignored, Infrastructure: ignoredForService}
@@ -61,6 +62,7 @@ func readAnnotations(u *unstructured.Unstructured, protects func(key, value stri
 			}
 		}
 	}
+
 	slices.Sort(a.protecting)
 
 	if len(a.protecting) == 0 && a.ignored == nil && !a.anyway && a.ranges == "" {

@@ -20,11 +20,13 @@ func (j *join) commitRoute(exists bool) {
 		r, groups = j.joinRoute()
 		r.Parents = j.graph.shared.attached.share(r.Parents)
 	}
+
 	j.graph.assign(j.vertex, groups...)
 	var changed bool
 	if j.out.Routes, changed = put(j.out.Routes, j.Ref, r); !changed {
 		return
 	}
+
 	j.graph.touchAll(groups)
 	j.count(old.Listeners(), -1)
 	j.count(r.Listeners(), +1)
@@ -48,6 +50,7 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 		Rules:      j.route.rules,
 		Parents:    make([]model.RouteParent, len(j.route.parents)),
 	}
+
 	refusals := make([]*problem, len(r.Parents))
 	b := backends{join: j}
 	for i, ref := range j.route.parents {
@@ -56,6 +59,7 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 		if !p.Served {
 			continue
 		}
+
 		var taking []admission
 		taking, refusals[i] = j.attach(p, of)
 		for _, l := range taking {
@@ -67,9 +71,11 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 			}
 		}
 	}
+
 	if !r.IsServed() {
 		return r, nil
 	}
+
 	found := ptr.Deref(j.route.findings, findings{})
 	b.unresolved = slices.Clip(found.unresolved)
 	j.foreign = j.TakeOverAll &&
@@ -79,6 +85,7 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 	if reflect.DeepEqual(r.Rules, j.route.rules) {
 		r.Rules = j.route.rules // so that only one copy stays in memory
 	}
+
 	for i := range r.Parents {
 		if p := &r.Parents[i]; p.Served {
 			p.Conditions = j.graph.shared.conditions.share(j.routeConditions(found, refusals[i], b.unresolved))
@@ -108,6 +115,7 @@ func (j *join) parentOf(ref model.ParentRef) *parent {
 		return &parent{unserved: fmt.Sprintf("the parent %s %s is neither a Gateway nor a ListenerSet",
 			qualified(ref.Group, ref.Kind), ref.ObjectName)}
 	}
+
 	switch v := j.lookup(ref.ObjectRef); {
 	case v == nil:
 		return &parent{unserved: fmt.Sprintf("there is no %s", ref.ObjectRef)}
@@ -131,6 +139,7 @@ func (j *join) attach(p *model.RouteParent, of *parent) (taking []admission, ref
 		if (ref.Section != "" && ref.Section != l.ref.Name) || (ref.Port != 0 && ref.Port != l.port) {
 			continue
 		}
+
 		selected = append(selected, l)
 		switch {
 		case !suits(l):
@@ -147,6 +156,7 @@ func (j *join) attach(p *model.RouteParent, of *parent) (taking []admission, ref
 			taking = append(taking, l)
 		}
 	}
+
 	switch {
 	case len(taking) > 0:
 		return taking, nil
@@ -162,6 +172,7 @@ func (j *join) attach(p *model.RouteParent, of *parent) (taking []admission, ref
 	case of.refused != "":
 		return nil, problemf(v1.RouteReasonNoMatchingParent, "%s is not accepted: %s", ref.ObjectRef, of.refused)
 	}
+
 	return nil, problemf(v1.RouteReasonNoMatchingParent, "no listener fits %s; it has %s", ref,
 		describe(of.listeners, func(l admission) string { return fmt.Sprint("port ", l.port) }))
 }

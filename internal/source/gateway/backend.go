@@ -32,6 +32,7 @@ func (b *backends) resolve(rules []model.RouteRule) []model.RouteRule {
 		for k := range r.Backends {
 			b.resolveOne(&r.Backends[k], r.Policy.Upstream)
 		}
+
 		if r.Auth != nil {
 			r.Auth = new(*r.Auth)
 			b.resolveOne(r.Auth, model.Upstream{})
@@ -39,6 +40,7 @@ func (b *backends) resolve(rules []model.RouteRule) []model.RouteRule {
 				r.Problem = cmp.Or(r.Problem, "the server of ExternalAuth cannot be asked: "+r.Auth.Problem.Text)
 			}
 		}
+
 		for k := range r.Mirrors {
 			b.resolveOne(&r.Mirrors[k].Backend, r.Policy.Upstream)
 		}
@@ -52,6 +54,7 @@ func (b *backends) resolveOne(backend *model.RouteBackend, timeouts model.Upstre
 		backend.Upstream = timeouts
 		p = b.chooseProtocol(backend, port)
 	}
+
 	if p != nil {
 		code := model.BackendInvalid
 		switch v1.RouteConditionReason(p.reason) {
@@ -77,11 +80,13 @@ func (b *backends) port(backend *model.RouteBackend) (model.Port, *problem) {
 	if p := b.permits(b.Ref, to); p != nil {
 		return model.Port{}, p
 	}
+
 	svc := b.service(backend.Service)
 	protocol := model.TCP
 	if b.Ref.Kind == model.KindUDPRoute {
 		protocol = model.UDP
 	}
+
 	switch {
 	case svc == nil:
 		return model.Port{}, problemf(v1.RouteReasonBackendNotFound, "there is no %s", to)
@@ -89,11 +94,13 @@ func (b *backends) port(backend *model.RouteBackend) (model.Port, *problem) {
 		return model.Port{}, problemf(v1.RouteReasonInvalidKind, "%s has the type ExternalName, which cannot be a "+
 			"backend; name a Service with a selector or with EndpointSlices", to)
 	}
+
 	i := slices.IndexFunc(svc.Ports, func(p model.Port) bool { return p.Port == backend.Port && p.Protocol == protocol })
 	if i < 0 {
 		return model.Port{}, problemf(v1.RouteReasonBackendNotFound, "%s has no %s port %d", to,
 			strings.ToUpper(protocol.String()), backend.Port)
 	}
+
 	p := b.protectionOf(svc)
 	return svc.Ports[i], p.closes(svc.Ports[i].Name)
 }
@@ -103,6 +110,7 @@ func (b *backends) chooseProtocol(backend *model.RouteBackend, port model.Port) 
 	if !b.terminated {
 		return nil
 	}
+
 	u := &backend.Upstream
 	application := strings.ToLower(port.AppProtocol)
 	http := b.Ref.Kind != model.KindTLSRoute
@@ -111,6 +119,7 @@ func (b *backends) chooseProtocol(backend *model.RouteBackend, port model.Port) 
 	if http2 {
 		u.Protocol = model.GRPC
 	}
+
 	switch policy := b.policyFor(backend.Service, port.Name); {
 	case policy != nil && policy.problem != "":
 		backend.Problem = new(model.BackendInvalid.Findingf("%s", policy.problem)) // the policy's status reports it

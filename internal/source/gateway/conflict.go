@@ -49,6 +49,7 @@ func findConflicts(all []*listeners) {
 				candidates = append(candidates, l)
 			}
 		}
+
 		for _, l := range candidates {
 			for _, other := range candidates { // an object has at most 64
 				l.conflict = cmp.Or(l.conflict, conflict(l, other))
@@ -57,6 +58,7 @@ func findConflicts(all []*listeners) {
 			c.hosts[hostKey{l.socket(), l.Hostname}] = l
 		}
 	}
+
 	for _, ls := range all {
 		for _, l := range ls.all {
 			c.findOverlap(l)

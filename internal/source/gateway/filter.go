@@ -61,9 +61,11 @@ func (r *ruleReader) filters(api []v1.HTTPRouteFilter, p *model.RoutePolicy,
 		}
 		seen[f.Type] = true
 	}
+
 	if seen[v1.HTTPRouteFilterRequestRedirect] && seen[v1.HTTPRouteFilterURLRewrite] {
 		r.fail(problemf(v1.RouteReasonIncompatibleFilters, "RequestRedirect and URLRewrite cannot be used together"))
 	}
+
 	r.takeHost(p)
 	return mirrors
 }
@@ -113,6 +115,7 @@ func (r *ruleReader) headers(api *v1.HTTPHeaderFilter) (all []model.Header) {
 			all = append(all, model.Header{Name: name, Value: literal(value), Add: add, Always: true})
 		}
 	}
+
 	for add, list := range [...][]v1.HTTPHeader{api.Set, api.Add} {
 		for i, h := range list { // of equal names, only the first one counts
 			if !slices.ContainsFunc(list[:i], func(o v1.HTTPHeader) bool {
@@ -122,6 +125,7 @@ func (r *ruleReader) headers(api *v1.HTTPHeaderFilter) (all []model.Header) {
 			}
 		}
 	}
+
 	for _, name := range api.Remove {
 		change(name, "", false)
 	}
@@ -159,6 +163,7 @@ func (r *ruleReader) pathChange(api *v1.HTTPPathModifier, matches []model.RouteM
 	default:
 		change = model.PathModifier{Prefix: true, Value: *api.ReplacePrefixMatch}
 	}
+
 	r.validPath("/" + strings.TrimPrefix(change.Value, "/"))
 	return &change
 }
@@ -182,10 +187,12 @@ func (r *ruleReader) externalAuth(api *v1.HTTPExternalAuthFilter, late bool) *mo
 	if api.ExternalAuthProtocol != v1.HTTPRouteExternalAuthHTTPProtocol {
 		r.unsupported("the filter ExternalAuth supports only the protocol HTTP, not %q", api.ExternalAuthProtocol)
 	}
+
 	http := ptr.Deref(api.HTTPAuthConfig, v1.HTTPAuthConfig{})
 	if http.Path != "" && http.Path[0] != '/' {
 		http.Path = "/" + http.Path
 	}
+
 	// As in Envoy, a final slash stays. Authelia takes what follows it for the client's path.
 	f := &model.AuthFilter{
 		Prefix:            http.Path,
@@ -193,12 +200,14 @@ func (r *ruleReader) externalAuth(api *v1.HTTPExternalAuthFilter, late bool) *mo
 		Headers:           append([]string{"Authorization"}, http.AllowedRequestHeaders...),
 		MaxBody:           int64(ptr.Deref(api.ForwardBody, v1.ForwardBodyConfig{}).MaxSize),
 	}
+
 	r.validPath(cmp.Or(f.Prefix, "/"))
 	for _, name := range slices.Concat(f.Headers, http.AllowedResponseHeaders) {
 		if !validName(name) || strings.Contains(name, "*") {
 			r.unsupported("%q in the filter ExternalAuth is not the name of a header", name)
 		}
 	}
+
 	r.auth = new(r.backend(v1.BackendRef{BackendObjectReference: api.BackendRef}, nil, nil))
 	return &model.AccessControl{External: &model.ExternalAuth{
 		Filter:          f,

@@ -28,6 +28,7 @@ func (j *join) commitClass(exists bool) {
 			c.Conditions = j.classConditions()
 		}
 	}
+
 	var changed bool
 	if j.out.Classes, changed = put(j.out.Classes, j.Ref.Name, c); changed {
 		j.graph.Invalidate(j.Ref)
@@ -82,14 +83,17 @@ func keepListeners(g, old *model.Gateway) {
 	if old == nil {
 		return
 	}
+
 	before := map[model.ListenerRef]*model.Listener{}
 	for _, l := range old.AllListeners() {
 		before[l.Ref] = l
 	}
+
 	lists := [][]*model.Listener{g.Listeners}
 	for _, s := range g.ListenerSets {
 		lists = append(lists, s.Listeners)
 	}
+
 	for _, list := range lists {
 		for i, l := range list {
 			if reflect.DeepEqual(before[l.Ref], l) {
@@ -109,6 +113,7 @@ func (j *join) joinGateway() *model.Gateway {
 		g.Controller = class.Controller
 		g.Served = class.Served
 	}
+
 	g.Served = g.Served || j.TakeOverAll
 	if !g.Served {
 		for _, v := range append(sets, j.vertex) {
@@ -117,6 +122,7 @@ func (j *join) joinGateway() *model.Gateway {
 		j.graph.assign(j.vertex, groups...)
 		return g
 	}
+
 	j.foreign = j.TakeOverAll && !ours(g)
 	refusal := j.readSettings(g, class)
 	own := j.listenersOf(j.vertex, j.gateway.Listeners)
@@ -126,20 +132,24 @@ func (j *join) joinGateway() *model.Gateway {
 			l.refusal = cmp.Or(l.refusal, own.protection.closes(""))
 		}
 	}
+
 	findConflicts(all)
 	for _, l := range all {
 		l.finish(refusal)
 		j.setParent(l.owner, &parent{gateway: j.Ref.ObjectName, listeners: l.admissions(), refused: l.refused})
 	}
+
 	g.Listeners = own.models()
 	for _, l := range all[1:] {
 		g.ListenerSets = append(g.ListenerSets, l.listenerSet(refusal))
 	}
+
 	if g.Parameters != nil {
 		for _, l := range g.AllListeners() {
 			l.TLSOptions = g.Parameters.TLS.TLSOptions
 		}
 	}
+
 	j.graph.assign(j.vertex, append(groups, j.joinPorts(g)...)...)
 	offerHTTP3(j, g)
 	g.Conditions = j.gatewayConditions(g, own, refusal)
@@ -181,6 +191,7 @@ func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *proble
 				"address %q of type %s is not supported; give an IP address, or none", api.Value, kind))
 		}
 	}
+
 	if !j.foreign {
 		all = append(all, j.readParameters(g, infrastructure.ParametersRef)...)
 	}
@@ -214,6 +225,7 @@ func (j *join) listenersOfSets(sets []*vertex) (all []*listeners) {
 		allowed.from = ptr.Deref(api.Namespaces.From, allowed.from)
 		allowed.selector = api.Namespaces.Selector
 	}
+
 	for _, set := range sets {
 		if !j.admits(allowed, set.Ref.Namespace) {
 			all = append(all, &listeners{
@@ -241,12 +253,14 @@ func (j *join) gatewayConditions(g *model.Gateway, own *listeners, refusal *prob
 	if g.IsInternal() && len(g.SourceRanges) > 0 {
 		ignored = append(ignored, "the source ranges, because they do not apply to a ClusterIP")
 	}
+
 	settings := ptr.Deref(j.gateway.TLS, v1.GatewayTLSConfig{})
 	for _, l := range g.AllListeners() {
 		if l.Protocol == model.ListenTLS && !l.Passthrough && j.validationAt(l.Port).Validation != nil {
 			ignored = append(ignored, fmt.Sprintf("tls.frontend for %s, because it is only for HTTPS", l.Ref))
 		}
 	}
+
 	accepted := j.accepted(ignored...)
 	if refusal != nil {
 		accepted = j.condition(model.Accepted, false, refusal.reason, refusal.message)
@@ -255,6 +269,7 @@ func (j *join) gatewayConditions(g *model.Gateway, own *listeners, refusal *prob
 		accepted = j.condition(model.Accepted, some, string(v1.GatewayReasonListenersNotValid),
 			invalid+withoutEffect(ignored))
 	}
+
 	var unresolved problems
 	if b := settings.Backend; b != nil && b.ClientCertificateRef != nil {
 		var p *problem
@@ -262,15 +277,18 @@ func (j *join) gatewayConditions(g *model.Gateway, own *listeners, refusal *prob
 			string(v1.GatewayReasonInvalidClientCertificateRef))
 		unresolved.add(p)
 	}
+
 	for _, l := range own.all {
 		if len(l.unresolved) > 0 {
 			unresolved.add(problemf(v1.GatewayReasonListenersNotResolved, "listener %s: %s", l.Ref.Name, l.unresolved))
 		}
 	}
+
 	all := model.Conditions{j.reportKeys(accepted, g.Parameters), j.resolved(unresolved)}
 	if !accepted.True {
 		all = append(all, j.condition(model.Programmed, false, string(v1.GatewayReasonInvalid), accepted.Message))
 	}
+
 	if f := settings.Frontend; f != nil && (insecure(f.Default) ||
 		slices.ContainsFunc(f.PerPort, func(p v1.TLSPortConfig) bool { return insecure(p.TLS) })) {
 		all = append(all, j.condition(string(v1.GatewayConditionInsecureFrontendValidationMode), true,
@@ -297,6 +315,7 @@ func (ls *listeners) listenerSet(refusal *problem) *model.ListenerSet {
 		some := slices.ContainsFunc(ls.all, func(l *listener) bool { return l.Valid })
 		accepted = s.condition(model.Accepted, some, string(v1.ListenerSetReasonListenersNotValid), invalid)
 	}
+
 	set := &model.ListenerSet{ObjectMeta: s.ObjectMeta, Listeners: ls.models(), Conditions: model.Conditions{accepted}}
 	if !accepted.True {
 		set.Conditions = append(set.Conditions, s.condition(model.Programmed, false, accepted.Reason, accepted.Message))

@@ -109,6 +109,7 @@ func (g *Graph) Set(ref model.ObjectRef, o *Object) {
 			o.reported = new(*o.reported)
 		}
 	}
+
 	v := g.objects[ref]
 	switch {
 	case o == nil && v == nil:
@@ -131,6 +132,7 @@ func (g *Graph) Set(ref model.ObjectRef, o *Object) {
 			g.assign(v, groups...)
 		}
 	}
+
 	if v.set != nil || v.grant != nil || v.vendor != nil { // they have no join of their own
 		v.parent = nil // a ListenerSet may name another Gateway now
 		g.Invalidate(ref)
@@ -235,9 +237,11 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 		}
 		phase = -1 // routes give Gateways their shares, and policies their ancestors
 	}
+
 	for ref, status := range g.statuses {
 		out.Reported, _ = put(out.Reported, ref, status)
 	}
+
 	for name := range g.configMaps {
 		if len(g.readers[model.ObjectRef{Kind: KindConfigMap, ObjectName: name}]) > 0 {
 			out.ConfigMaps = out.ConfigMaps.Set(name, true)
@@ -245,6 +249,7 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 			out.ConfigMaps = out.ConfigMaps.Delete(name)
 		}
 	}
+
 	if len(g.statuses)+len(g.configMaps) > 0 { // new maps, because Go maps never shrink
 		g.statuses = map[model.ObjectRef]*model.ReportedStatus{}
 		g.configMaps = map[model.ObjectName]struct{}{}
@@ -259,12 +264,14 @@ func (g *Graph) rejoin(j *join) {
 		g.readers.remove(ref, v)
 		j.noteConfigMap(ref)
 	}
+
 	v.reads = nil
 	delete(g.failures, v)
 	if failure := guard.Run(func() { j.run(!v.deleted) }); failure != nil {
 		g.failures[v] = failure
 		j.run(false)
 	}
+
 	v.reads = g.shared.reads.share(v.reads)
 	if v.deleted && g.objects[v.Ref] == v {
 		delete(g.objects, v.Ref)

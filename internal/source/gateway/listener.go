@@ -45,6 +45,7 @@ func (j *join) listenersOf(owner *vertex, api []v1.Listener) *listeners {
 		if one.Port < 1 || one.Port > 65535 {
 			l.refusal = problemf(v1.ListenerReasonPortUnavailable, "there is no port %d", one.Port)
 		}
+
 		l.readAllowedRoutes(ptr.Deref(one.AllowedRoutes, v1.AllowedRoutes{}))
 		if l.Protocol == model.ListenHTTPS || l.Protocol == model.ListenTLS {
 			j.readTLS(l, ptr.Deref(one.TLS, v1.ListenerTLSConfig{}))
@@ -52,6 +53,7 @@ func (j *join) listenersOf(owner *vertex, api []v1.Listener) *listeners {
 		if l.Protocol == model.ListenHTTPS {
 			j.readClients(l)
 		}
+
 		l.refusal = cmp.Or(l.refusal, ls.protection.closes(l.Ref.Name))
 		ls.all = append(ls.all, l)
 	}
@@ -63,6 +65,7 @@ func (l *listener) readAllowedRoutes(api v1.AllowedRoutes) {
 	if n := api.Namespaces; n != nil {
 		l.namespaces.from, l.namespaces.selector = ptr.Deref(n.From, v1.NamespacesFromSame), n.Selector
 	}
+
 	possible := l.Protocol.RouteKinds()
 	if possible == nil {
 		l.refusal = problemf(v1.ListenerReasonUnsupportedProtocol,
@@ -71,6 +74,7 @@ func (l *listener) readAllowedRoutes(api v1.AllowedRoutes) {
 	if len(api.Kinds) == 0 {
 		l.RouteKinds = possible
 	}
+
 	for _, k := range api.Kinds {
 		group := text(k.Group, model.GatewayGroup)
 		kind := string(k.Kind)
@@ -96,13 +100,16 @@ func (j *join) readTLS(l *listener, api v1.ListenerTLSConfig) {
 	case !l.Passthrough && mode != v1.TLSModeTerminate:
 		l.refusal = problemf(v1.ListenerReasonUnsupportedValue, "protocol %s cannot have tls.mode %s", l.Protocol, mode)
 	}
+
 	if l.Passthrough {
 		return
 	}
+
 	usable := j.foreign && len(api.CertificateRefs) == 0 // another controller may get certificates elsewhere
 	if len(api.CertificateRefs) == 0 && !usable {
 		l.unresolved.add(problemf(invalid, "it needs a certificate; name a Secret in tls.certificateRefs"))
 	}
+
 	for _, ref := range api.CertificateRefs {
 		c, p := j.certificate(l.Ref.Owner, ref, invalid)
 		l.unresolved.add(p)
@@ -159,6 +166,7 @@ func (ls *listeners) finish(refusal *problem) {
 		if p := cmp.Or(l.conflict, l.refusal); p != nil {
 			accepted = s.condition(model.Accepted, false, p.reason, p.message)
 		}
+
 		conflicted := s.condition(string(v1.ListenerConditionConflicted), false, string(v1.ListenerReasonNoConflicts),
 			"no other listener has its port and hostname")
 		reason := string(v1.ListenerReasonInvalid)
@@ -166,16 +174,19 @@ func (ls *listeners) finish(refusal *problem) {
 			conflicted = s.condition(conflicted.Type, true, p.reason, p.message)
 			reason = p.reason
 		}
+
 		l.Conditions = model.Conditions{accepted, s.resolved(l.unresolved), conflicted}
 		l.MissingCertificate = l.incomplete && len(l.RouteKinds) > 0 && cmp.Or(refusal, l.conflict, l.refusal) == nil
 		why := l.why()
 		if why == "" && refusal != nil {
 			why = "its Gateway is not accepted"
 		}
+
 		l.Valid = why == ""
 		if !l.Valid {
 			l.Conditions = append(l.Conditions, s.condition(model.Programmed, false, reason, why))
 		}
+
 		if l.overlaps != "" {
 			l.Conditions = append(l.Conditions, s.condition(string(v1.ListenerConditionOverlappingTLSConfig), true,
 				string(v1.ListenerReasonOverlappingHostnames), fmt.Sprintf("its hostname overlaps with %s of another "+

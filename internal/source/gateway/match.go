@@ -42,9 +42,11 @@ func (r *ruleReader) httpMatch(api v1.HTTPRouteMatch) (m model.RouteMatch, ok bo
 	default:
 		r.unsupported("a path cannot be matched by the type %s", kind)
 	}
+
 	for _, h := range api.Headers {
 		ok = r.addValue(&m.Headers, strings.ToLower(string(h.Name)), h.Value, text(h.Type, matchExact)) && ok
 	}
+
 	for _, q := range api.QueryParams {
 		ok = r.addValue(&m.Query, string(q.Name), q.Value, text(q.Type, matchExact)) && ok
 	}
@@ -97,12 +99,14 @@ func (r *ruleReader) grpcMatch(api v1.GRPCRouteMatch) (m model.RouteMatch, ok bo
 		m.Type = model.PathExact
 		m.Path = m.Path + "/" + method
 	}
+
 	if m.Type == model.PathRegex {
 		m.Regexp = r.compile("", m.Path)
 		ok = m.Regexp != nil
 	} else {
 		ok = r.validPath(m.Path)
 	}
+
 	for _, h := range api.Headers {
 		ok = r.addValue(&m.Headers, strings.ToLower(string(h.Name)), h.Value, text(h.Type, matchExact)) && ok
 	}
@@ -123,6 +127,7 @@ func (r *ruleReader) addValue(to *[]model.ValueMatch, name, value, kind string) 
 	if slices.ContainsFunc(*to, func(v model.ValueMatch) bool { return v.Name == name }) {
 		return true
 	}
+
 	v := model.ValueMatch{Name: name, Value: value}
 	switch kind {
 	case matchExact:
@@ -135,6 +140,7 @@ func (r *ruleReader) addValue(to *[]model.ValueMatch, name, value, kind string) 
 		r.unsupported("%s cannot be matched by the type %s", name, kind)
 		return false
 	}
+
 	*to = append(*to, v)
 	return true
 }
@@ -149,10 +155,12 @@ func (r *ruleReader) compile(name, expression string) *regexp.Regexp {
 		r.unsupported("the regular expressions of the route have more than %d steps together", regexsize.Max)
 		return nil
 	}
+
 	compiled, err := regexp.Compile(expression) // alone first: "a)|(b" would be valid in parentheses
 	if err == nil {
 		compiled, err = regexp.Compile("^(?:" + expression + ")$")
 	}
+
 	if err != nil {
 		shown := strconv.Quote(expression)
 		if name != "" {

@@ -30,11 +30,13 @@ func newerProtection(u *unstructured.Unstructured) map[string][]string {
 	if runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &fields) != nil {
 		p.add("", "a routability that is not a text")
 	}
+
 	for _, a := range fields.Spec.Addresses {
 		if a.Routability != "" {
 			p.add("", fmt.Sprintf("the routability %q", a.Routability))
 		}
 	}
+
 	for _, l := range fields.Spec.Listeners {
 		if !slices.Contains([]string{"", "{}", "[]", `{"requests":[]}`}, string(l.Filters.Raw)) {
 			p.add(l.Name, "the filters of listener "+l.Name)

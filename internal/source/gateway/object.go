@@ -89,16 +89,19 @@ func Convert(u *unstructured.Unstructured, protects func(key, value string) bool
 	if ref.Kind != model.KindGatewayClass {
 		ref.Namespace = shared(cmp.Or(u.GetNamespace(), metav1.NamespaceDefault))
 	}
+
 	s := &spec{ObjectMeta: model.ObjectMeta{
 		Ref:        ref,
 		UID:        string(u.GetUID()),
 		Created:    u.GetCreationTimestamp().UTC(),
 		Generation: u.GetGeneration(),
 	}}
+
 	s.vendor = readVendorPolicy(u, ref)
 	if s.vendor != nil {
 		return &Object{spec: s}, nil
 	}
+
 	s.labels, s.annotated = shared(labels.Set(u.GetLabels()).String()), readAnnotations(u, protects)
 	if s.annotated != nil {
 		s.IgnoredAnnotations = s.annotated.ignored
@@ -120,6 +123,7 @@ func Convert(u *unstructured.Unstructured, protects func(key, value string) bool
 	default:
 		s.route, err = readRoute(u, s)
 	}
+
 	if s.Unknown != "" && (s.gateway != nil || s.set != nil) {
 		s.newer = newerProtection(u)
 	}

@@ -103,6 +103,7 @@ func (j *join) readParameters(g *model.Gateway, api *v1.LocalParametersReference
 			}
 		}
 	}
+
 	g.Parameters, refused = p.read()
 	// A Gateway that serves must not stop for the moment between a new parametersRef and its ConfigMap. But its owner's
 	// trust in proxies ends as soon as it takes the routes of others.
@@ -110,6 +111,7 @@ func (j *join) readParameters(g *model.Gateway, api *v1.LocalParametersReference
 	if !p.unread || old == nil || old.UID != g.UID || old.Class != g.Class || !old.Conditions.IsTrue(model.Accepted) {
 		return refused
 	}
+
 	ofClass := g.Parameters.TrustedProxies
 	g.Parameters = old.Parameters
 	if g.Parameters != nil && tenant && j.takesOthers() {

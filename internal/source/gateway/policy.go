@@ -50,15 +50,18 @@ func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
 	if len(p.Ancestors) == 0 { // so the ConfigMaps of other controllers are not read
 		return p, &backendTLS{problem: fmt.Sprintf("%s is not read yet", j.Ref)}
 	}
+
 	j.foreign = j.TakeOverAll && !slices.ContainsFunc(p.Ancestors, func(n model.ObjectName) bool {
 		return ours(j.out.Gateway(n))
 	})
+
 	api := j.policy.Validation
 	trust := &model.BackendTrust{Policy: j.Ref.ObjectName}
 	var refs []v1.ObjectReference
 	for _, ref := range api.CACertificateRefs {
 		refs = append(refs, v1.ObjectReference{Group: ref.Group, Kind: ref.Kind, Name: ref.Name})
 	}
+
 	der, usable, unresolved := j.authorities(refs, string(v1.BackendTLSPolicyReasonInvalidKind))
 	trust.CAs = der
 	var invalid *problem
@@ -70,6 +73,7 @@ func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
 	case !j.foreign:
 		trust.Pinned, invalid = j.readOptions()
 	}
+
 	for _, name := range api.SubjectAltNames {
 		switch name.Type {
 		case v1.HostnameSubjectAltNameType:
@@ -80,6 +84,7 @@ func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
 			invalid = problemf(v1.PolicyReasonInvalid, "subjectAltNames cannot have the type %s", name.Type)
 		}
 	}
+
 	p.Conditions = model.Conditions{j.accepted(), j.resolved(unresolved)}
 	if refusal := cmp.Or(invalid, j.checkTargets()); refusal != nil {
 		p.Conditions[0] = j.condition(model.Accepted, false, refusal.reason, refusal.message)

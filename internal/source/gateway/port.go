@@ -25,13 +25,16 @@ func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
 		}
 		g.Ports = append(g.Ports, p)
 	}
+
 	slices.SortFunc(g.Ports, func(a, b model.GatewayPort) int {
 		return cmp.Or(cmp.Compare(a.Number, b.Number), cmp.Compare(a.Protocol, b.Protocol))
 	})
+
 	uses := map[uint16]int{}
 	for _, p := range g.Ports {
 		uses[p.TargetPort]++
 	}
+
 	for i, p := range g.Ports {
 		if p.TargetPort == 0 {
 			continue
@@ -50,11 +53,13 @@ func offerHTTP3(j *join, g *model.Gateway) {
 	if !g.Parameters.HTTP3Enabled() {
 		return
 	}
+
 	secure, taken := map[uint16]bool{}, map[uint16]bool{}
 	for _, l := range g.AllListeners() {
 		secure[l.Port] = secure[l.Port] || (l.Protocol == model.ListenHTTPS && (l.Valid || l.MissingCertificate))
 		taken[l.Port] = taken[l.Port] || (l.Protocol == model.ListenUDP && l.Valid)
 	}
+
 	g.Parameters = new(*g.Parameters) // they may be those of the last snapshot
 	j.read(model.ObjectRef{Kind: KindStreams})
 	for i, p := range g.Ports {
@@ -108,6 +113,7 @@ func (j *join) shares(l model.ListenerRef) (route model.ObjectRef, all []model.S
 		if !slices.Contains(r.Listeners(), l) {
 			continue
 		}
+
 		for _, rule := range r.Rules {
 			for _, b := range rule.Backends {
 				if b.Problem != nil || rule.Problem != "" {

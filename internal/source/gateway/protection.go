@@ -29,9 +29,11 @@ func (j *join) protectionOf(s *spec) protection {
 	if s.annotated != nil {
 		p.add("", s.annotated.protecting...)
 	}
+
 	for section, titles := range s.newer {
 		p.add(section, titles...)
 	}
+
 	j.addNaming(&p, s.Ref)
 	for _, v := range j.selecting(s.Ref.Namespace) {
 		for _, t := range v.vendor.targets {
@@ -52,6 +54,7 @@ func (b *backends) protectionOf(svc *model.Service) protection {
 	if svc.HasKongPlugins {
 		p.add("", "the annotation "+model.KongPluginsAnnotation+" of Service "+svc.Name.String())
 	}
+
 	b.addNaming(&p, model.ObjectRef{Kind: KindService, ObjectName: svc.Name})
 	for _, v := range b.selecting(svc.Name.Namespace) {
 		for _, t := range v.vendor.targets {
@@ -97,6 +100,7 @@ func (j *join) selects(policy *vertex, t vendorTarget, s *spec) bool {
 		!j.granted(policy.vendor.group, policy.Ref, to) {
 		return false
 	}
+
 	have, _ := labels.ConvertSelectorToLabelsMap(s.labels)           // the API has checked them
 	if policy.vendor.group == model.IstioGroup && s.gateway != nil { // it selects the pods that it makes for a Gateway
 		have = labels.Merge(labels.Set{
@@ -106,6 +110,7 @@ func (j *join) selects(policy *vertex, t vendorTarget, s *spec) bool {
 		maps.Copy(have, stringMap(ptr.Deref(s.gateway.Infrastructure, v1.GatewayInfrastructure{}).Labels))
 		have[model.GatewayGroup+"/gateway-name"], have["istio.io/gateway-name"] = s.Ref.Name, s.Ref.Name
 	}
+
 	selector, err := metav1.LabelSelectorAsSelector(&t.LabelSelector)
 	return err != nil || selector.Matches(have)
 }
@@ -152,6 +157,7 @@ func (j *join) closeRules(rules []model.RouteRule, found *findings) {
 			found.ignored = append(slices.Clip(found.ignored), title)
 		}
 	}
+
 	for i := range rules {
 		r := &rules[i]
 		why := p.closes(r.Name)

@@ -26,12 +26,15 @@ func (j *join) granted(group string, from, to model.ObjectRef) bool {
 	if from.Namespace == to.Namespace {
 		return true
 	}
+
 	isFrom := func(f v1.ReferenceGrantFrom) bool {
 		return string(f.Group) == group && string(f.Kind) == from.Kind && string(f.Namespace) == from.Namespace
 	}
+
 	isTo := func(t v1.ReferenceGrantTo) bool {
 		return qualified(string(t.Group), string(t.Kind)) == to.Kind && text(t.Name, to.Name) == to.Name
 	}
+
 	grants := named(grantsIn, "", to.Namespace)
 	j.read(grants)
 	for v := range j.graph.members[grants] {
@@ -54,6 +57,7 @@ func (j *join) certificate(from model.ObjectRef, api v1.SecretObjectReference,
 	if to.Kind != KindSecret {
 		return nil, problemf(invalid, "%s is no Secret, so it has no certificate", to)
 	}
+
 	j.read(to)
 	c, why := j.Certificate(to.ObjectName)
 	if c == nil && !j.TakeOverAll {
@@ -86,6 +90,7 @@ func (j *join) authority(to model.ObjectRef, wrongKind string) ([][]byte, *probl
 	if len(validation.IsDNS1123Subdomain(to.Name)) > 0 { // nobody could watch it
 		return nil, problemf(invalid, "no ConfigMap can have the name %q", to.Name)
 	}
+
 	j.read(to)
 	der, why := j.CAs(to.ObjectName)
 	if len(der) == 0 && !j.TakeOverAll {

@@ -80,15 +80,19 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 		}
 		common, hostnames, out.rules = api.CommonRouteSpec, api.Hostnames, readRules(r, api.Rules, r.streamRule)
 	}
+
 	if common.UseDefaultGateways == v1.GatewayDefaultScopeAll {
 		r.ignored = append(r.ignored, "useDefaultGateways, because routes attach only by parentRefs")
 	}
+
 	for _, p := range common.ParentRefs {
 		out.parents = append(out.parents, ConvertParentRef(p, r.route.Namespace))
 	}
+
 	for _, h := range hostnames {
 		out.hostnames = append(out.hostnames, string(h))
 	}
+
 	if len(r.dropped)+len(r.unresolved)+len(r.ignored) > 0 {
 		out.findings = new(r.findings)
 	}
@@ -106,6 +110,7 @@ func readRules[T any](r *ruleReader, api []T, read func(T) model.RouteRule) []mo
 		if r.failure == nil {
 			continue
 		}
+
 		rules[i].Problem = r.failure.message
 		p := ruleProblem(i, &rules[i], r.failure)
 		if p.reason == string(v1.RouteReasonInvalidKind) {
@@ -154,10 +159,12 @@ func (r *ruleReader) httpRule(api v1.HTTPRouteRule) model.RouteRule {
 	if len(api.Matches) == 0 {
 		api.Matches = make([]v1.HTTPRouteMatch, 1)
 	}
+
 	for _, m := range api.Matches {
 		match, ok := r.httpMatch(m)
 		r.addMatch(&rule, match, ok, api.Filters)
 	}
+
 	if len(api.Filters) > 0 || api.Timeouts != nil || api.Retry != nil || api.SessionPersistence != nil {
 		rule.Policy = new(model.RoutePolicy)
 		rule.Mirrors = r.filters(api.Filters, rule.Policy, rule.Matches)
@@ -165,6 +172,7 @@ func (r *ruleReader) httpRule(api v1.HTTPRouteRule) model.RouteRule {
 		r.timeouts(api.Timeouts, rule.Policy)
 		rule.Policy.Retry, rule.Policy.Affinity = r.retry(api.Retry), r.session(api.SessionPersistence)
 	}
+
 	for _, b := range api.BackendRefs {
 		rule.Backends = append(rule.Backends, r.backend(b.BackendRef, b.Filters, rule.Matches))
 	}
@@ -176,15 +184,18 @@ func (r *ruleReader) grpcRule(api v1.GRPCRouteRule) model.RouteRule {
 	if len(api.Matches) == 0 {
 		api.Matches = make([]v1.GRPCRouteMatch, 1)
 	}
+
 	for _, m := range api.Matches {
 		match, ok := r.grpcMatch(m)
 		r.addMatch(&rule, match, ok, httpFilters(api.Filters))
 	}
+
 	if len(api.Filters) > 0 || api.SessionPersistence != nil {
 		rule.Policy = new(*streamPolicy)
 		rule.Mirrors = r.filters(httpFilters(api.Filters), rule.Policy, nil)
 		rule.Policy.Affinity = r.session(api.SessionPersistence)
 	}
+
 	for _, b := range api.BackendRefs {
 		rule.Backends = append(rule.Backends, r.backend(b.BackendRef, httpFilters(b.Filters), nil))
 	}
@@ -264,6 +275,7 @@ func (r *ruleReader) session(api *v1.SessionPersistence) *model.CookieAffinity {
 	if api == nil {
 		return nil
 	}
+
 	// Each rule needs a cookie of its own, or their sessions would replace each other.
 	own := fmt.Sprintf("minato-session-%08x", crc32.ChecksumIEEE(fmt.Append(nil, r.route, r.index)))
 	a := &model.CookieAffinity{Cookie: text(api.SessionName, own), Path: "/", ChangeOnFailure: true}

@@ -26,16 +26,19 @@ func readStatus(u *unstructured.Unstructured, namespace string) *model.ReportedS
 	if status, ok := u.Object["status"].(map[string]any); ok {
 		_ = runtime.DefaultUnstructuredConverter.FromUnstructured(status, &s)
 	}
+
 	r := &model.ReportedStatus{
 		APIVersion:           shared(u.GetAPIVersion()),
 		Conditions:           conditions(s.Conditions),
 		AttachedListenerSets: int(ptr.Deref(s.AttachedListenerSets, 0)),
 		HasFinalizer:         slices.Contains(u.GetFinalizers(), v1.GatewayClassFinalizerGatewaysExist),
 	}
+
 	for _, a := range s.Ancestors {
 		s.Parents = append(s.Parents,
 			v1.RouteParentStatus{ParentRef: a.AncestorRef, ControllerName: a.ControllerName, Conditions: a.Conditions})
 	}
+
 	for _, p := range s.Parents {
 		r.Parents = append(r.Parents, model.ReportedParent{
 			Ref:        ConvertParentRef(p.ParentRef, namespace),
@@ -43,6 +46,7 @@ func readStatus(u *unstructured.Unstructured, namespace string) *model.ReportedS
 			Conditions: conditions(p.Conditions),
 		})
 	}
+
 	for _, l := range s.Listeners {
 		out := model.ReportedListener{
 			Name:           string(l.Name),
@@ -54,9 +58,11 @@ func readStatus(u *unstructured.Unstructured, namespace string) *model.ReportedS
 		}
 		r.Listeners = append(r.Listeners, out)
 	}
+
 	for _, a := range s.Addresses {
 		r.Addresses = append(r.Addresses, a.Value)
 	}
+
 	for _, f := range s.Features {
 		r.Features = append(r.Features, string(f.Name))
 	}

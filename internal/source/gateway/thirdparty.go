@@ -55,6 +55,7 @@ func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendor
 	if i < 0 {
 		return nil
 	}
+
 	k := model.ThirdPartyKinds()[i]
 	p := &vendorPolicy{group: k.Group, title: ref.String()}
 	if used := slices.DeleteFunc(strings.Fields(k.Fields), func(f string) bool { return !isOn(u, f) }); len(used) > 0 {
@@ -62,16 +63,19 @@ func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendor
 	} else if k.Fields != "" {
 		return p
 	}
+
 	api, err := decode[vendorSpec](u, new(spec))
 	if err != nil {
 		p.title = p.title + ", whose targets cannot be read"
 		p.targets = make([]vendorTarget, 1)
 		return p
 	}
+
 	p.targets = append(api.TargetRefs, api.TargetSelectors...)
 	if api.TargetRef != nil {
 		p.targets = append(p.targets, *api.TargetRef)
 	}
+
 	istio := k.Group == model.IstioGroup
 	if istio && len(p.targets) == 0 {
 		if class := model.GatewayGroup + "/gateway-class-name"; api.Selector.MatchLabels[class] != "istio-waypoint" {
@@ -79,11 +83,13 @@ func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendor
 		}
 		p.targets = []vendorTarget{{Kind: model.KindGateway, LabelSelector: api.Selector}}
 	}
+
 	for i, t := range p.targets {
 		if t.Kind == "XListenerSet" { // the earlier name of the kind
 			p.targets[i].Kind = model.KindListenerSet
 		}
 	}
+
 	logs := api.Action == "AUDIT" || u.GetAnnotations()["istio.io/dry-run"] == "true"
 	p.targets = slices.DeleteFunc(p.targets, func(t vendorTarget) bool {
 		// The mesh itself enforces a policy for a Service.

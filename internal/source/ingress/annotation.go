@@ -81,6 +81,7 @@ func demanded(key, value string) (kind demandKind, foreign bool) {
 	if !ok {
 		return demandNothing, false
 	}
+
 	foreign = controllerDomain.MatchString(domain)
 	for _, d := range demands {
 		if (d.only && !foreign) || !MatchesAny(d.names, name) {
@@ -136,6 +137,7 @@ func demandsOf(out *model.Ingress, annotations map[string]string, known map[stri
 		if known[key] {
 			continue
 		}
+
 		kind, foreign := demanded(key, value)
 		switch kind {
 		case demandCanary:
@@ -152,6 +154,7 @@ func demandsOf(out *model.Ingress, annotations map[string]string, known map[stri
 			}
 		}
 	}
+
 	slices.Sort(p.Annotations)
 	out.SetProtection(p)
 	slices.Sort(ignored)
@@ -175,10 +178,12 @@ func ignoredByNginx(
 	if class == nil || class.MaybeOtherController {
 		return nil
 	}
+
 	usual := class.Flags.AnnotationsPrefix != ""
 	for key := range annotations {
 		usual = usual || strings.HasPrefix(key, nginx.AnnotationPrefix)
 	}
+
 	for key, value := range annotations {
 		domain, name, _ := strings.Cut(key, "/")
 		kind, _ := demanded(key, value)

@@ -48,12 +48,15 @@ func Convert(o *networkingv1.Ingress) *model.Ingress {
 		b := backend(d, "defaultBackend", &w)
 		out.DefaultBackend = &b
 	}
+
 	for i := range o.Spec.Rules {
 		out.Rules = append(out.Rules, rule(&o.Spec.Rules[i], &w))
 	}
+
 	for _, t := range o.Spec.TLS {
 		out.TLS = append(out.TLS, model.IngressTLS{Hosts: lower(t.Hosts), Secret: t.SecretName})
 	}
+
 	for _, in := range o.Status.LoadBalancer.Ingress {
 		if a, err := netip.ParseAddr(in.IP); err == nil {
 			out.Addrs = append(out.Addrs, a.Unmap())
@@ -62,6 +65,7 @@ func Convert(o *networkingv1.Ingress) *model.Ingress {
 			out.Hostnames = append(out.Hostnames, in.Hostname)
 		}
 	}
+
 	_, ignored := annotation.Parse("Ingress", o.Annotations)
 	w.Add(ignored...)
 	out.Raw = &model.RawIngress{
@@ -70,6 +74,7 @@ func Convert(o *networkingv1.Ingress) *model.Ingress {
 		TLS:         out.TLS,
 		Findings:    w.All(),
 	}
+
 	delete(out.Raw.Annotations, corev1.LastAppliedConfigAnnotation)
 	annotations(out, nil, &w)
 	return out
@@ -106,6 +111,7 @@ func rule(r *networkingv1.IngressRule, w *model.Warnings) model.IngressRule {
 	if r.HTTP == nil {
 		return out
 	}
+
 	for i := range r.HTTP.Paths {
 		p := &r.HTTP.Paths[i]
 		path := model.IngressPath{Path: cmp.Or(p.Path, "/"), Backend: backend(&p.Backend, "path "+p.Path, w)}
@@ -126,6 +132,7 @@ func backend(b *networkingv1.IngressBackend, where string, w *model.Warnings) mo
 			"nothing else can be reached", where))
 		return model.IngressBackend{}
 	}
+
 	out := model.IngressBackend{Service: b.Service.Name, PortName: b.Service.Port.Name}
 	if out.PortName == "" {
 		var ok bool
@@ -167,10 +174,12 @@ func annotations(out *model.Ingress, class *nginx.GlobalConfig, w *model.Warning
 			useless = append(useless, name)
 		}
 	}
+
 	if len(unsupported) > 0 {
 		w.Add(model.SettingIgnored.Findingf("annotations without effect, because minato does not support them: %s",
 			SummarizeNames(unsupported)))
 	}
+
 	slices.Sort(useless)
 	if len(useless) > 0 {
 		w.Add(model.SettingIgnored.Sharedf("annotations without effect, as in ingress-nginx: %s", SummarizeNames(useless)))
@@ -216,6 +225,7 @@ func addAliases(out *model.Ingress, aliases []string, www bool) {
 	aliases = slices.DeleteFunc(aliases, func(a string) bool {
 		return slices.ContainsFunc(out.Rules, func(r model.IngressRule) bool { return r.Host == a })
 	})
+
 	main := out.AliasedHost()
 	for _, r := range slices.Clone(out.Rules) {
 		var more []model.IngressRule
@@ -225,6 +235,7 @@ func addAliases(out *model.Ingress, aliases []string, www bool) {
 			}
 			aliases = nil
 		}
+
 		if www && r.Host != "" && !strings.HasPrefix(r.Host, "*") {
 			other, has := strings.CutPrefix(r.Host, "www.")
 			if !has {
@@ -232,6 +243,7 @@ func addAliases(out *model.Ingress, aliases []string, www bool) {
 			}
 			more = append(more, model.IngressRule{Host: other, Alias: true, RedirectTo: r.Host})
 		}
+
 		out.Rules = append(out.Rules, more...)
 		for i := range out.TLS {
 			if t := &out.TLS[i]; slices.Contains(t.Hosts, r.Host) {

@@ -18,6 +18,7 @@ func NewAnnotationLookup(ctx context.Context, client API, scope, key string) fun
 		source.DaemonSetKind, source.StatefulSetKind, source.JobKind, source.CronJobKind} {
 		inputs = append(inputs, source.Input{Kind: k})
 	}
+
 	list := func(k source.Kind, namespace string) error {
 		err, done := listed[[2]string{k.Name, namespace}]
 		if !done {
@@ -30,6 +31,7 @@ func NewAnnotationLookup(ctx context.Context, client API, scope, key string) fun
 		}
 		return err
 	}
+
 	return func(ref model.ObjectRef) string {
 		i := slices.IndexFunc(inputs, func(in source.Input) bool { return in.Kind.Name == ref.Kind })
 		if i >= 0 && list(inputs[i].Kind, scope) != nil {

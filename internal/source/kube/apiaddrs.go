@@ -32,11 +32,13 @@ func APIServerHosts(ctx context.Context, client kubernetes.Interface) (_ []strin
 			names[net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port))] = true
 		}
 	}
+
 	for _, name := range []string{"kube-proxy", "kubeadm-config"} {
 		files, err := systemConfigMap(ctx, client, name)
 		if err != nil && !apierrors.IsNotFound(err) {
 			failure = err
 		}
+
 		for key, text := range files {
 			var kubeadm struct {
 				ControlPlaneEndpoint string `json:"controlPlaneEndpoint"`
@@ -84,10 +86,13 @@ func (a *APIAddrResolver) Run(ctx context.Context, kinds WatchOptions) error {
 			return nil
 		}
 	}
+
 	var following sync.WaitGroup
 	defer following.Wait()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	following.Go(func() {
 		const rarely = 10 * time.Minute
 		for pause := 5 * time.Second; ; pause = min(2*pause, rarely) {
@@ -111,8 +116,10 @@ func (a *APIAddrResolver) read(ctx context.Context, lookupTimeout time.Duration)
 	if a.failed {
 		maps.Copy(known, a.known)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
+
 	for _, name := range slices.Concat(names, a.ExtraHosts) {
 		host, _, _ := net.SplitHostPort(name)
 		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
@@ -122,12 +129,14 @@ func (a *APIAddrResolver) read(ctx context.Context, lookupTimeout time.Duration)
 			a.Log.Warn("cannot resolve a name of the API; make sure that no pool has its address", "error", err)
 		}
 	}
+
 	var all []netip.Addr
 	for _, addrs := range known {
 		for _, addr := range addrs {
 			all = append(all, addr.Unmap())
 		}
 	}
+
 	slices.SortFunc(all, netip.Addr.Compare)
 	a.known = known
 	a.Builder.Update(func(b *source.Batch) { b.APIAddrs = slices.Compact(all) })

@@ -63,9 +63,11 @@ func (r *APIErrors) UnreachableErr() error {
 func (r *APIErrors) record(request *http.Request, response *http.Response, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if !errors.Is(request.Context().Err(), context.Canceled) {
 		r.failure = err
 	}
+
 	switch {
 	case errors.As(err, new(*tls.CertificateVerificationError)):
 		r.rejected = err
@@ -76,14 +78,17 @@ func (r *APIErrors) record(request *http.Request, response *http.Response, err e
 		r.rejected = errors.New("the API rejects the credentials")
 		return
 	}
+
 	r.rejected = nil
 	if request.Method != http.MethodGet || isOptional(request.Context()) {
 		return
 	}
+
 	verb := "list "
 	if request.URL.Query().Has("watch") {
 		verb = "watch "
 	}
+
 	at := request.URL.Path
 	switch {
 	case response.StatusCode != http.StatusForbidden:

@@ -74,12 +74,14 @@ func (s *APIServers) NewClient(kubeconfig string) (kubernetes.Interface, error) 
 	} else {
 		cfg, err = clientcmd.BuildConfigFromFlags("", kubeconfig)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read how to reach the API: %w", err)
 	}
 	if kubeconfig == "" { // the known servers take the place of the dialed address, so that must not be a proxy's
 		cfg.Proxy = http.ProxyURL(nil)
 	}
+
 	cfg.QPS = -1 // no limit, because a watcher sends few requests
 	cfg.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		servers, names := s.candidates()
@@ -88,6 +90,7 @@ func (s *APIServers) NewClient(kubeconfig string) (kubernetes.Interface, error) 
 		}
 		return s.dial(ctx, network, slices.Concat([]string{address}, servers, names))
 	}
+
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return recording{next, &s.Errors} })
 	if s.Log != nil {
 		cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return newMonitor(next, s.Log, s.lastTried) })
@@ -113,6 +116,7 @@ func (s *APIServers) dial(ctx context.Context, network string, addresses []strin
 			return limitUnacknowledged(c)
 		},
 	}
+
 	var errs []error
 	for _, address := range addresses {
 		s.mu.Lock()

@@ -56,6 +56,7 @@ func newClient(cfg *rest.Config,
 	if err == nil {
 		custom, err = dynamic.NewForConfigAndClient(cfg, connection)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("make a client for %s: %w", cfg.Host, err)
 	}
@@ -101,6 +102,7 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, k WatchOptions) {
 		Ingresses:     k.Ingresses,
 		Gateways:      k.Gateways,
 	}
+
 	var inputs []source.Input
 	b.Update(func(b *source.Batch) {
 		inputs = source.Inputs(jobs, b.Restrictions, b.LoadBalancing)
@@ -108,8 +110,10 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, k WatchOptions) {
 			b.GatewayAPI.RequireInitialList()
 		}
 	})
+
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	for _, in := range inputs {
 		switch {
 		case in.Omitted || (in.IsCustomResource() && DynamicClient(w.client) == nil):

@@ -103,10 +103,12 @@ func clusterDomains(tree *caddytree.Tree) (domains []string) {
 			if l.Words[0] != "kubernetes" {
 				continue
 			}
+
 			zones := l.Words[1:]
 			if len(zones) == 0 {
 				zones = server.Words
 			}
+
 			for _, z := range zones {
 				z = strings.TrimPrefix(strings.ToLower(z), "dns://")
 				isRange := strings.Contains(z, "/")

@@ -48,12 +48,14 @@ func KubeProxyConfig(ctx context.Context, client kubernetes.Interface) (string, 
 		case err != nil && !apierrors.IsNotFound(err):
 			return "", err
 		}
+
 		for _, key := range append([]string{"config.conf"}, slices.Sorted(maps.Keys(files))...) {
 			if strings.Contains(files[key], "KubeProxyConfiguration") {
 				return files[key], nil
 			}
 		}
 	}
+
 	return "", fmt.Errorf("%w: ConfigMap kube-system/kube-proxy has no KubeProxyConfiguration",
 		ErrKubeProxyConfigUnreadable)
 }
@@ -68,6 +70,7 @@ func systemConfigMap(ctx context.Context, client kubernetes.Interface, name stri
 	if !apierrors.IsForbidden(err) {
 		return nil, err
 	}
+
 	list, err := all.List(ctx, narrowed(metav1.ListOptions{}, source.Query{Name: name}))
 	if err != nil {
 		return nil, err

@@ -46,11 +46,13 @@ func (w *watcher) listerFor(s *store) lister {
 			recheck:  w.recheck,
 		}
 	}
+
 	// An API server that has just started refuses everything for a moment. That must withdraw and open no route.
 	p := &permitted{lister: l, resource: in.Resource, recheck: w.recheck, doubts: 3}
 	if in.Query.Namespace != "" {
 		p.resource += " in " + in.Query.Namespace
 	}
+
 	switch in.OnForbidden {
 	case source.ForbiddenWait:
 		return l
@@ -103,6 +105,7 @@ func (p *permitted) List(ctx context.Context, o metav1.ListOptions) (runtime.Obj
 	if !apierrors.IsForbidden(err) || p.read {
 		return all, err
 	}
+
 	hides := p.absent == nil || !p.absent()
 	if hides && p.doubts > 0 {
 		p.doubts--
@@ -111,6 +114,7 @@ func (p *permitted) List(ctx context.Context, o metav1.ListOptions) (runtime.Obj
 		}
 		return p.List(ctx, o)
 	}
+
 	p.refused = true
 	p.setReported(hides)
 	return &unstructured.UnstructuredList{}, nil

@@ -31,17 +31,21 @@ func ConvertNetworkPolicy(o *networkingv1.NetworkPolicy) (model.NetworkPolicy, e
 		Ingress:   slices.Contains(types, networkingv1.PolicyTypeIngress) || len(types) == 0,
 		Egress:    slices.Contains(types, networkingv1.PolicyTypeEgress) || (len(types) == 0 && len(o.Spec.Egress) > 0),
 	}
+
 	for _, t := range types {
 		if t != networkingv1.PolicyTypeIngress && t != networkingv1.PolicyTypeEgress {
 			r.fail(fmt.Errorf("policyTypes has %q, which is neither Ingress nor Egress", t))
 		}
 	}
+
 	for _, rule := range o.Spec.Ingress {
 		p.IngressRules = append(p.IngressRules, r.rule(rule.From, rule.Ports))
 	}
+
 	for _, rule := range o.Spec.Egress {
 		p.EgressRules = append(p.EgressRules, r.rule(rule.To, rule.Ports))
 	}
+
 	if r.err != nil {
 		return p, fmt.Errorf("read NetworkPolicy %s/%s: %w", o.Namespace, o.Name, r.err)
 	}
@@ -75,10 +79,12 @@ func (r *policyReader) peer(o networkingv1.NetworkPolicyPeer) model.PolicyPeer {
 	if (o.IPBlock == nil) == (o.PodSelector == nil && o.NamespaceSelector == nil) {
 		r.fail(errors.New("a peer needs either an ipBlock or selectors"))
 	}
+
 	p := model.PolicyPeer{Pods: r.selector(o.PodSelector)}
 	if o.NamespaceSelector != nil {
 		p.Namespaces = new(r.selector(o.NamespaceSelector))
 	}
+
 	if o.IPBlock != nil {
 		p.CIDR = r.prefix(o.IPBlock.CIDR)
 		for _, except := range o.IPBlock.Except {
@@ -106,6 +112,7 @@ func (r *policyReader) port(o networkingv1.NetworkPolicyPort) model.PolicyPort {
 	if !ok {
 		r.fail(fmt.Errorf("protocol %q is not TCP, UDP or SCTP", name))
 	}
+
 	first, last := int32(1), int32(math.MaxUint16)
 	switch {
 	case o.Port != nil && o.Port.Type == intstr.Int:
@@ -116,6 +123,7 @@ func (r *policyReader) port(o networkingv1.NetworkPolicyPort) model.PolicyPort {
 	case o.Port != nil:
 		return model.PolicyPort{Protocol: protocol, Name: o.Port.StrVal}
 	}
+
 	if first < 1 || last < first || last > math.MaxUint16 {
 		r.fail(fmt.Errorf("%d-%d is not a range of ports", first, last))
 	}
@@ -126,11 +134,13 @@ func (r *policyReader) selector(o *metav1.LabelSelector) (s model.Selector) {
 	if o == nil {
 		return nil
 	}
+
 	_, err := metav1.LabelSelectorAsSelector(o)
 	r.fail(err)
 	for _, key := range slices.Sorted(maps.Keys(o.MatchLabels)) {
 		s = append(s, model.Requirement{Key: key, Values: []string{o.MatchLabels[key]}})
 	}
+
 	for _, e := range o.MatchExpressions {
 		s = append(s, model.Requirement{
 			Key:    e.Key,

@@ -30,6 +30,7 @@ func (w *watcher) followOwnNode(ctx context.Context, b *source.Builder, name str
 			}
 		}
 	}()
+
 	w.follow(narrow, source.NodeInput(name))
 	if ctx.Err() == nil {
 		w.follow(ctx, source.NodeInput(""))
@@ -44,12 +45,14 @@ func CountNodes(ctx context.Context, client kubernetes.Interface, match func(*mo
 		if err != nil {
 			return 0, 0, err
 		}
+
 		for i := range page.Items {
 			all++
 			if match(source.ConvertNode(&page.Items[i])) {
 				matching++
 			}
 		}
+
 		options.Continue = page.Continue
 		if page.Continue == "" {
 			return all, matching, nil

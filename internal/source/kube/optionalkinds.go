@@ -68,6 +68,7 @@ func (l *optional) Watch(ctx context.Context, o metav1.ListOptions) (watch.Inter
 		if l.found {
 			return nil, apierrors.NewResourceExpired("the API no longer has this kind") // List finds no objects now
 		}
+
 		pause := l.recheck
 		if l.awaitDefinition(ctx) {
 			pause /= 20 // an API server serves a kind a moment after its definition says so
@@ -94,6 +95,7 @@ func (l *optional) awaitDefinition(ctx context.Context) bool {
 	if time.Since(l.refused) < askRightsAgain {
 		return false
 	}
+
 	name := l.kind.GroupResource().String()
 	w, err := l.client.Resource(definitions).Watch(ctx, narrowed(metav1.ListOptions{}, source.Query{Name: name}))
 	if apierrors.IsForbidden(err) {
@@ -103,10 +105,12 @@ func (l *optional) awaitDefinition(ctx context.Context) bool {
 		}
 		l.refused = time.Now()
 	}
+
 	if err != nil {
 		return false
 	}
 	defer w.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -160,6 +164,7 @@ func runOptional(ctx context.Context, r *cache.Reflector, long time.Duration, un
 		if time.Since(start) > time.Minute {
 			backoff = reconnection()
 		}
+
 		pause := backoff.Step()
 		if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 			pause = long
@@ -168,6 +173,7 @@ func runOptional(ctx context.Context, r *cache.Reflector, long time.Duration, un
 			}
 			said = true
 		}
+
 		if wake.Sleep(ctx, pause) != nil {
 			return
 		}

@@ -26,6 +26,7 @@ func AllowedKinds(ctx context.Context, client kubernetes.Interface, poolNamespac
 		}
 		return allowed
 	}
+
 	k.DNS = mayList(source.ConfigMapKind, source.DNSConfigNamespace, source.DNSConfigName)
 	k.LoadBalancing = mayList(source.ConfigMapKind, poolNamespace, metallb.PoolConfigName)
 	k.Ingresses = mayList(source.IngressKind, "", "")

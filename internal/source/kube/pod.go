@@ -35,6 +35,7 @@ func ConvertPod(o *corev1.Pod) model.Pod {
 		StockImage:     stockImage(o),
 		ServiceAccount: cmp.Or(o.Spec.ServiceAccountName, "default"),
 	}
+
 	p.Addr, _ = netip.ParseAddr(o.Status.PodIP) // invalid if the pod has not started yet
 	p.NodeAddr, _ = netip.ParseAddr(o.Status.HostIP)
 	for _, ip := range o.Status.PodIPs {
@@ -42,9 +43,11 @@ func ConvertPod(o *corev1.Pod) model.Pod {
 			p.SecondaryAddr = a
 		}
 	}
+
 	for i := range o.Spec.Containers {
 		addContainer(&p, &o.Spec.Containers[i])
 	}
+
 	for i := range o.Spec.InitContainers {
 		if c := &o.Spec.InitContainers[i]; c.RestartPolicy != nil { // a sidecar, which keeps running
 			addContainer(&p, c)
@@ -52,6 +55,7 @@ func ConvertPod(o *corev1.Pod) model.Pod {
 			p.Containers = append(p.Containers, c.Name)
 		}
 	}
+
 	for _, s := range o.Status.ContainerStatuses {
 		last := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated)
 		if !s.Ready && last != nil && last.ExitCode != 0 {
@@ -63,6 +67,7 @@ func ConvertPod(o *corev1.Pod) model.Pod {
 			}
 		}
 	}
+
 	addResolver(&p, &o.Spec)
 	return p
 }
@@ -72,6 +77,7 @@ func addContainer(p *model.Pod, c *corev1.Container) {
 	if len(c.EnvFrom) > 0 {
 		p.NoProxy = cmp.Or(p.NoProxy, "*") // it may come from there
 	}
+
 	for _, e := range c.Env {
 		switch strings.ToLower(e.Name) {
 		case "http_proxy":
@@ -85,6 +91,7 @@ func addContainer(p *model.Pod, c *corev1.Container) {
 			}
 		}
 	}
+
 	for _, port := range c.Ports {
 		protocol, _ := source.ParseProtocol(port.Protocol) // the API allows only known ones
 		p.Ports = append(p.Ports, model.Port{Name: port.Name, Protocol: protocol, Port: uint16(port.ContainerPort)})
@@ -98,6 +105,7 @@ func addContainer(p *model.Pod, c *corev1.Container) {
 			})
 		}
 	}
+
 	for _, probe := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe, c.StartupProbe} {
 		if port, _ := probed(c, probe); port != 0 {
 			p.Probes = append(p.Probes, podProbe(probe, port))
@@ -138,9 +146,11 @@ func probed(c *corev1.Container, probe *corev1.Probe) (port uint16, text string)
 	default:
 		return 0, "a command"
 	}
+
 	if host != "" {
 		return 0, text
 	}
+
 	for _, p := range c.Ports {
 		if at.Type == intstr.String && p.Name == at.StrVal {
 			return uint16(p.ContainerPort), text
@@ -162,6 +172,7 @@ func addResolver(p *model.Pod, spec *corev1.PodSpec) {
 			p.HostAliases[strings.ToLower(name)] = append(p.HostAliases[strings.ToLower(name)], a)
 		}
 	}
+
 	if c := spec.DNSConfig; c != nil {
 		p.Nameservers, p.Searches = c.Nameservers, c.Searches
 		for _, option := range c.Options {
@@ -191,20 +202,24 @@ func stockImage(o *corev1.Pod) string {
 	if len(o.Spec.Containers) != 1 {
 		return ""
 	}
+
 	c := &o.Spec.Containers[0]
 	configures := func(m corev1.VolumeMount) bool {
 		return strings.Contains(m.MountPath, "conf") || strings.HasPrefix(m.MountPath, "/etc")
 	}
+
 	sets := func(e corev1.EnvVar) bool { return strings.Contains(e.Name, "PORT") }
 	if len(c.Command)+len(c.Args)+len(c.EnvFrom) > 0 || slices.ContainsFunc(c.VolumeMounts, configures) ||
 		slices.ContainsFunc(c.Env, sets) {
 		return ""
 	}
+
 	image, _, _ := strings.Cut(c.Image, "@")
 	folder, name := path.Split(image)
 	if folder != "" && path.Base(folder) != "library" {
 		return ""
 	}
+
 	name, _, _ = strings.Cut(name, ":")
 	return name
 }

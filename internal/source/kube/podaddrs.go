@@ -65,9 +65,11 @@ func (x *podIndex) set(name model.ObjectName, addrs []netip.Addr) {
 			delete(x.owners, key)
 		}
 	}
+
 	for _, a := range addrs {
 		x.owners[namespacedAddr{name.Namespace, a}]++
 	}
+
 	if len(addrs) == 0 {
 		delete(x.addrs, name)
 	} else {

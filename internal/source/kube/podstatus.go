@@ -39,6 +39,7 @@ func DiagnosePod(o *corev1.Pod) NotReadyCause {
 			first = t
 		}
 	}
+
 	switch s := o.Status; {
 	case o.DeletionTimestamp != nil:
 		return NotReadyCause{Message: "it is being deleted", Reason: "Terminating"}
@@ -48,6 +49,7 @@ func DiagnosePod(o *corev1.Pod) NotReadyCause {
 		return NotReadyCause{"it has failed" + detail(cmp.Or(s.Reason, first.Message)) + detail(s.Message), s.Reason, true,
 			first.ExitCode}
 	}
+
 	for _, c := range o.Status.Conditions {
 		switch {
 		case c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse:
@@ -84,14 +86,17 @@ func containerTrouble(o *corev1.Pod, s corev1.ContainerStatus) NotReadyCause {
 			detail(cmp.Or(ended.Message, ended.Reason))),
 			ended.Reason, ended.ExitCode != 0, ended.ExitCode}
 	}
+
 	c, probe := unpassed(o, s)
 	if probe == nil {
 		return NotReadyCause{Message: "is not ready"}
 	}
+
 	what := "does not pass its readiness"
 	if probe == c.StartupProbe {
 		what = "has not passed its startup"
 	}
+
 	_, text := probed(c, probe)
 	return NotReadyCause{Message: what + " probe (" + text + ")"}
 }

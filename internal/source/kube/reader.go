@@ -57,6 +57,7 @@ func (r *Reader) versionsToTry(k source.Kind) ([]string, error) {
 		versions, err := r.served(source.Kind{Group: g.Group, Resource: g.Resource, Versions: g.Versions})
 		return len(versions) > 0 && err == nil
 	}
+
 	switch {
 	case !k.IsCustomResource():
 	case DynamicClient(r.client) == nil:

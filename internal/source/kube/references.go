@@ -15,10 +15,13 @@ func (w *watcher) followNames(ctx context.Context, b *source.Builder, in source.
 		users int // objects that name it
 		stop  context.CancelFunc
 	}
+
 	changed, cancel := b.Subscribe()
 	defer cancel()
+
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	all := map[model.ObjectName]*watched{}
 	last := model.EmptySnapshot()
 	use := func(name model.ObjectName) {
@@ -34,15 +37,18 @@ func (w *watcher) followNames(ctx context.Context, b *source.Builder, in source.
 		}
 		all[name].users++
 	}
+
 	for _, name := range in.StaticRefs {
 		use(name)
 	}
+
 	for {
 		next := b.Current()
 		added, removed := in.DiffRefs(last, next)
 		for _, name := range added {
 			use(name)
 		}
+
 		for _, name := range removed {
 			all[name].users--
 			if all[name].users == 0 {
@@ -51,6 +57,7 @@ func (w *watcher) followNames(ctx context.Context, b *source.Builder, in source.
 				w.queue.push(false, func(b *source.Batch) { in.Delete(b, name) })
 			}
 		}
+
 		last = next
 		select {
 		case <-changed:

@@ -132,15 +132,18 @@ func (r ResourceClient) Each(ctx context.Context, yield func(source.Object)) (ve
 		}
 		return "", err
 	}
+
 	for o := (metav1.ListOptions{Limit: pageSize}); ; {
 		page, err := r.List(ctx, o)
 		if err != nil {
 			return "", err
 		}
+
 		m, err := meta.ListAccessor(page)
 		if err != nil {
 			return "", err
 		}
+
 		// Each object is copied, so that one which is kept does not keep its whole page in memory.
 		err = meta.EachListItemWithAlloc(page, func(o runtime.Object) error { yield(o.(source.Object)); return nil })
 		o.Continue = m.GetContinue()

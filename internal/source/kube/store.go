@@ -166,6 +166,7 @@ func (q *queue) feed(ctx context.Context, b *source.Builder) {
 				turn.Cancel() // or these turns would add up to minutes
 			}
 		}
+
 		edits := q.drain()
 		last = len(edits)
 		b.Update(func(batch *source.Batch) {

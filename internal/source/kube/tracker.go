@@ -182,11 +182,14 @@ func (s trackerStore[V]) Replace(list []any, version string) error {
 		listed[model.NameOf(obj.(source.Object))] = s.convert(obj.(source.Object))
 	}
 	defer s.UpdateResourceVersion(version)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for name := range s.all {
 		s.set(name, listed[name])
 	}
+
 	for name, v := range listed {
 		s.set(name, v)
 	}

@@ -49,12 +49,14 @@ func (a accepted[T]) follow(c *Configuration, all map[model.ObjectName]T) (valid
 			}
 			continue
 		}
+
 		c.objects = append(c.objects, object)
 		if err != nil {
 			c.notes = append(c.notes, model.ConfigNote{Object: object, Reason: model.InvalidConfig, Text: err.Error()})
 		} else {
 			a[n] = all[n]
 		}
+
 		if o, ok := a[n]; ok {
 			valid = append(valid, o)
 		}
@@ -87,16 +89,19 @@ func (c *Configuration) join(b *Objects, config *PoolConfig) {
 	c.poolsElsewhere = len(c.ignored) > 0
 	advertisements := c.advertisements.follow(c, b.L2Advertisements)
 	c.problem = problemIn(c.notes)
+
 	// Of two pools with the same address, the older one keeps it.
 	slices.SortStableFunc(pools, func(a, b *PoolObject) int { return a.created.Compare(b.created) })
 	ranges := map[*PoolObject][]model.AddrRange{}
 	for i, p := range pools {
 		ranges[p] = c.disjoint(p, pools[:i], ranges)
 	}
+
 	slices.SortFunc(pools, func(a, b *PoolObject) int {
 		return cmp.Or(-model.CompareBool(a.selective, b.selective), model.CompareBool(a.priority == 0, b.priority == 0),
 			cmp.Compare(a.priority, b.priority), cmp.Compare(a.pool.Name, b.pool.Name))
 	})
+
 	for _, o := range pools {
 		p := o.pool
 		p.Ranges = ranges[o]
@@ -108,13 +113,16 @@ func (c *Configuration) join(b *Objects, config *PoolConfig) {
 		}
 		c.joined = append(c.joined, p)
 	}
+
 	c.joinBGP(b, config)
 	c.addRoutes(c.bgp.routes, c.joined, func(a *routeConfig, i int) bool { return a.selects(pools[i]) }, b.Nodes)
+
 	// The pools of the ConfigMap have their advertisements already, so this is only for the notes.
 	copies := slices.Clone(config.Pools)
 	for i := range copies {
 		copies[i].BGP = nil
 	}
+
 	c.addRoutes(config.routes, copies, func(a *routeConfig, i int) bool { return a.pools[0] == copies[i].Name },
 		b.Nodes)
 }
@@ -156,11 +164,13 @@ func (c *Configuration) disjoint(p *PoolObject, older []*PoolObject,
 		if slices.ContainsFunc(out, r.Overlaps) {
 			with = "another range of this pool"
 		}
+
 		for _, o := range older {
 			if i := slices.IndexFunc(ranges[o], r.Overlaps); i >= 0 {
 				with = fmt.Sprintf("%s of the older pool %q", ranges[o][i], o.pool.Name)
 			}
 		}
+
 		if with == "" {
 			out = append(out, r)
 			continue

@@ -48,6 +48,7 @@ func (o *BGPObject) setAdvertisement(spec *advertisementSpec) error {
 			Prepend:   spec.Prepend,
 		},
 	}
+
 	a := &o.advertisement
 	var errs [4]error
 	a.selectors, errs[0] = selectors("spec.ipAddressPoolSelectors", spec.PoolSelectors)
@@ -60,6 +61,7 @@ func (o *BGPObject) setAdvertisement(spec *advertisementSpec) error {
 		errs[3] = errors.New("spec.serviceSelectors cannot be used with an aggregation length, because an aggregate " +
 			"also covers the addresses of other Services")
 	}
+
 	return cmp.Or(checkRange("spec.aggregationLength", int64(a.Length4), 0, 32),
 		checkRange("spec.aggregationLengthV6", int64(a.Length6), 0, 128),
 		checkRange("spec.asPathPrepend", int64(a.Prepend), 0, 10), cmp.Or(errs[:]...))
@@ -71,6 +73,7 @@ func (o *BGPObject) withCommunities(aliases map[string]community) *BGPObject {
 	if o.err != nil {
 		return o
 	}
+
 	out := *o
 	a := &out.advertisement
 	for i, text := range a.communities {
@@ -88,6 +91,7 @@ func (o *BGPObject) withCommunities(aliases map[string]community) *BGPObject {
 			a.Communities = append(a.Communities, c.parts[0]<<16|c.parts[1])
 		}
 	}
+
 	slices.Sort(a.Communities)
 	slices.SortFunc(a.LargeCommunities, func(a, b [3]uint32) int { return slices.Compare(a[:], b[:]) })
 	a.Communities, a.LargeCommunities = slices.Compact(a.Communities), slices.Compact(a.LargeCommunities)
@@ -108,6 +112,7 @@ func parseCommunity(text string) (c community, ok bool) {
 	if c.large {
 		count, bits = 3, 32
 	}
+
 	parts := strings.SplitN(text, ":", count)
 	for i, part := range parts {
 		n, err := strconv.ParseUint(part, 10, bits)

@@ -95,6 +95,7 @@ func (p *poolParser) readBGP() {
 		}
 		return cmp.Or(e.Other.check(), err)
 	})
+
 	profiles := map[string]*model.BFDProfile{}
 	for _, o := range c.profiles {
 		if profiles[o.profile.Name] != nil {
@@ -103,6 +104,7 @@ func (p *poolParser) readBGP() {
 			profiles[o.profile.Name] = &o.profile
 		}
 	}
+
 	c.peers = entries(p, p.bgp.peers, "peers", func(o *BGPObject, e *peerEntry) error { return e.set(o, profiles) })
 	for i := range c.Pools {
 		if pool := &c.Pools[i]; pool.Advertised {
@@ -125,6 +127,7 @@ func (e *peerEntry) set(o *BGPObject, profiles map[string]*model.BFDProfile) err
 		Password:  e.Password,
 		MultiHop:  e.MultiHop,
 	}
+
 	err := e.Other.check()
 	for _, s := range e.Nodes {
 		selector := metav1.LabelSelector{MatchLabels: s.Labels}
@@ -135,9 +138,11 @@ func (e *peerEntry) set(o *BGPObject, profiles map[string]*model.BFDProfile) err
 		}
 		spec.NodeSelectors, err = append(spec.NodeSelectors, selector), cmp.Or(err, s.Other.check())
 	}
+
 	if err = cmp.Or(err, o.setPeer(&spec)); err != nil {
 		return err
 	}
+
 	o.peer.Name = o.peer.Session.Remote()
 	if e.Profile != "" {
 		o.peer.BFD = profiles[e.Profile]
@@ -158,6 +163,7 @@ func (p *poolParser) advertise(pool *model.Pool, aliases map[string]community) {
 			LocalPref:   e.LocalPref,
 			Communities: e.Communities,
 		}))
+
 		*o = *o.withCommunities(aliases)
 		if o.err == nil {
 			o.advertisement.Name = fmt.Sprintf("%s-%d", pool.Name, len(pool.BGP)+1)
@@ -166,6 +172,7 @@ func (p *poolParser) advertise(pool *model.Pool, aliases map[string]community) {
 		}
 		return o.err
 	}
+
 	list := p.bgp.advertisements[pool.Name]
 	if isEmpty(list) {
 		_ = set(&BGPObject{object: p.config.object()}, &advertisementEntry{}) // the defaults are valid
@@ -180,11 +187,13 @@ func (p *poolParser) aliases() map[string]community {
 	if isEmpty(n) {
 		return aliases
 	}
+
 	n = resolved(n)
 	if n.Kind != yaml.MappingNode {
 		p.fault(at(n, "bgp-communities must be a mapping of names to communities"))
 		return aliases
 	}
+
 	for i := 0; i < len(n.Content); i += 2 {
 		name, value := n.Content[i], resolved(n.Content[i+1]).Value
 		_, twice := aliases[name.Value]
@@ -205,12 +214,14 @@ func entries[E any](p *poolParser, list *yaml.Node, key string, set func(*BGPObj
 	if list == nil {
 		return nil
 	}
+
 	err := each(list, key, func(n *yaml.Node) error {
 		size := countNodes(n, maxBGPEntry)
 		p.size += max(size, minBGPEntry)
 		if size > maxBGPEntry || p.size > maxBGPConfig {
 			return at(n, "%s are too large, so they are read only up to here", key)
 		}
+
 		var entry E
 		o := &BGPObject{object: p.config.object(), created: p.created, line: n.Line}
 		if err := n.Decode(&entry); err != nil {

@@ -47,27 +47,32 @@ func (c *Configuration) joinBGP(b *Objects, config *PoolConfig) {
 	for name, o := range b.BGPAdvertisements {
 		advertisements[name] = o.withCommunities(aliases)
 	}
+
 	c.bgp.routes = c.bgp.advertisements.follow(c, advertisements)
 	profiles := append(c.bgp.profiles.follow(c, b.BFDProfiles), config.profiles...)
 	peers := c.bgp.peers.follow(c, b.BGPPeers)
 	if c.noteRefused(b) { // with a part of the configuration, a session could withdraw routes
 		peers = nil
 	}
+
 	c.bgp.fromConfigMap = len(peers) == 0
 	if c.bgp.fromConfigMap {
 		peers = config.peers
 	} else if len(config.peers) > 0 {
 		c.notef(config.object(), model.NotServed, "BGPPeers have taken the place of the peers in this ConfigMap")
 	}
+
 	c.joinPeers(b, peers)
 	for _, o := range slices.Concat(peers, c.bgp.routes, profiles) {
 		for _, text := range o.unserved {
 			c.unserved(o, "%s", text)
 		}
 	}
+
 	for _, o := range profiles {
 		c.noteMinimumTTL(o)
 	}
+
 	c.bgp.labels = nil
 	for _, o := range slices.Concat(peers, c.bgp.routes) {
 		c.bgp.labels = append(append(c.bgp.labels, o.peer.Nodes...), o.advertisement.Nodes...)
@@ -90,6 +95,7 @@ func (c *Configuration) joinPeers(b *Objects, all []*BGPObject) {
 		}
 		c.bgp.names[named[i].peer.Name] = true
 	}
+
 	slices.SortStableFunc(named, byAge)
 	secrets := b.BGPSecrets
 	c.bgp.needsSecrets = slices.ContainsFunc(named, (*BGPObject).HasPasswordSecret)
@@ -103,6 +109,7 @@ func (c *Configuration) joinPeers(b *Objects, all []*BGPObject) {
 			c.unserved(o, "%s, so the last complete version of this peer stays in force until the agents restart", lack)
 			o.peer.BGPPeer = last
 		}
+
 		c.noteNoNode(o, b)
 		c.bgp.whole[o.peer.Name] = o.peer.BGPPeer
 		if c.leaveOutDuplicates(o, b.Nodes) {
@@ -122,6 +129,7 @@ func (c *Configuration) aliases(all []*BGPObject) map[string]community {
 		for _, text := range o.unserved {
 			c.unserved(o, "%s", text)
 		}
+
 		var taken []string
 		for _, name := range slices.Sorted(maps.Keys(o.aliases)) {
 			if _, ok := aliases[name]; ok {
@@ -130,6 +138,7 @@ func (c *Configuration) aliases(all []*BGPObject) map[string]community {
 				aliases[name] = o.aliases[name]
 			}
 		}
+
 		if len(taken) > 0 {
 			c.unserved(o, "these aliases are not used, because an older Community defines them: %s", fewNames(taken))
 		}
@@ -167,6 +176,7 @@ func (c *Configuration) addPassword(p *peerConfig, all map[model.ObjectName]BGPS
 	case s.password == "":
 		c.notef(p.Object, model.NotServed, "the session has no password, because that in the Secret %s is empty", name)
 	}
+
 	p.Session.Password = s.password
 	return ""
 }
@@ -205,6 +215,7 @@ func (c *Configuration) leaveOutDuplicates(o *BGPObject, nodes map[model.ObjectN
 		}
 		same = append(same, older.Name)
 	}
+
 	if len(same) > 0 {
 		c.unserved(o, "this peer is not used on the nodes that an older peer for the same router selects: %s", fewNames(same))
 	}
@@ -233,6 +244,7 @@ func subtract(from, other model.Selectors) model.Selectors {
 	if len(from) == 0 {
 		from = model.Selectors{nil}
 	}
+
 	for _, excluded := range other {
 		if len(from)*len(excluded) > maxDerivedSelectors {
 			return nil

@@ -32,6 +32,7 @@ func (c *Configuration) notePeersOf(o *BGPObject) {
 			external = external || !p.Session.IsIBGP()
 		}
 	}
+
 	exists := func(name string) bool { return c.bgp.names[name] }
 	if missing := slices.DeleteFunc(slices.Clone(a.Peers), exists); len(missing) > 0 {
 		c.unserved(o, "spec.peers: there is no valid BGPPeer %s", fewNames(missing))
@@ -96,17 +97,20 @@ func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selec
 			p.BGP = append(p.BGP, a.BGPAdvertisement)
 			used = true
 		}
+
 		if !used && len(a.pools) > 0 {
 			c.unserved(o, "this advertisement has no effect, because there is no valid IPAddressPool %s", fewNames(a.pools))
 		} else if !used {
 			c.unserved(o, "this advertisement has no effect, because it selects no IPAddressPool")
 		}
+
 		for _, text := range []string{narrowed, conflict} {
 			if text != "" {
 				c.unserved(o, "%s", text)
 			}
 		}
 	}
+
 	for i := range pools {
 		c.noteUnadvertised(&pools[i])
 	}
@@ -142,6 +146,7 @@ func (c *Configuration) conflict(a *model.BGPAdvertisement, p *model.Pool,
 			(len(a.Nodes)+len(b.Nodes) > 0 && !selectsAny(b.Nodes, own())) {
 			continue
 		}
+
 		for _, peer := range c.bgp.joined {
 			field := "spec.asPathPrepend"
 			differs := a.Prepend != b.Prepend
@@ -167,16 +172,19 @@ func (c *Configuration) noteUnadvertised(p *model.Pool) {
 		}
 		return
 	}
+
 	reaches := func(ipv6 bool) bool {
 		return slices.ContainsFunc(c.bgp.joined, func(peer model.BGPPeer) bool {
 			return peer.Session.CarriesFamily(ipv6) &&
 				slices.ContainsFunc(p.BGP, func(a model.BGPAdvertisement) bool { return a.AppliesToPeer(peer.Name) })
 		})
 	}
+
 	reason := model.NotServed
 	if p.IsBGPOnly() {
 		reason = model.NotAdvertised
 	}
+
 	const family = "the %[1]s addresses of pool %[2]q are not advertised by BGP, because none of its peers has an %[1]s " +
 		"address or dualStackAddressFamily"
 	ipv4, ipv6 := reaches(false), reaches(true)

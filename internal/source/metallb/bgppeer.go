@@ -77,6 +77,7 @@ func (o *BGPObject) setPeer(spec *peerSpec) error {
 		o.notef("spec.disableMP has no effect: a session carries only the IP family of its peer, unless " +
 			"spec.dualStackAddressFamily is set")
 	}
+
 	var err error
 	o.peer.Nodes, err = selectors("spec.nodeSelectors", spec.NodeSelectors)
 	return cmp.Or(o.setASNs(spec), o.setAddresses(spec), o.setTimers(spec), o.checkPassword(spec), err)
@@ -100,6 +101,7 @@ func (o *BGPObject) setASNs(spec *peerSpec) error {
 	case spec.DynamicASN != "" && spec.DynamicASN != "external":
 		return fmt.Errorf("spec.dynamicASN is %.40q; it must be internal or external", spec.DynamicASN)
 	}
+
 	if s.MultiHop && s.IsIBGP() {
 		s.MultiHop = false
 		o.notef("spec.ebgpMultiHop has no effect, because the session is iBGP")
@@ -114,6 +116,7 @@ func (o *BGPObject) setAddresses(spec *peerSpec) error {
 	case spec.Address != "" && spec.Interface != "":
 		return errors.New("spec.peerAddress and spec.interface are both set; remove one of them")
 	}
+
 	s := &o.peer.Session
 	var errs [3]error
 	s.Addr, errs[0] = optionalAddr("spec.peerAddress", spec.Address)
@@ -147,12 +150,14 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 	if err := cmp.Or(errHold, errKeepalive, errConnect); err != nil {
 		return err
 	}
+
 	switch {
 	case spec.Hold == "" && spec.Keepalive == "":
 		hold = defaultHold
 	case spec.Hold == "":
 		hold = 3 * min(keepalive, maxBGPTimer)
 	}
+
 	whole := hold.Truncate(time.Second)
 	switch {
 	case whole != 0 && whole < 3*time.Second && spec.Hold == "":
@@ -169,12 +174,14 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 	case whole > maxBGPTimer:
 		o.notef("the hold time is shortened to 65535s, which is the longest that BGP allows")
 	}
+
 	s := &o.peer.Session
 	s.Hold = min(whole, maxBGPTimer)
 	s.ConnectRetry = connect
 	if keepalive <= 0 {
 		keepalive = s.Hold / 3
 	}
+
 	s.Keepalive = min(max(keepalive.Truncate(time.Second), time.Second), s.Hold)
 	return nil
 }
@@ -218,9 +225,11 @@ func (o *BGPObject) setProfile(spec *profileSpec) (err error) {
 		err = cmp.Or(err, checkRange(field, int64(n), int64(least), int64(most)))
 		return n
 	}
+
 	interval := func(field string, set *uint32) time.Duration {
 		return time.Duration(number(field, set, 300, 10, 60_000)) * time.Millisecond
 	}
+
 	o.profile = model.BFDProfile{
 		Name:       o.Name().Name,
 		Passive:    spec.Passive,
@@ -229,6 +238,7 @@ func (o *BGPObject) setProfile(spec *profileSpec) (err error) {
 		Multiplier: uint8(number("spec.detectMultiplier", spec.Multiplier, 3, 2, 255)),
 		MinimumTTL: uint8(number("spec.minimumTtl", spec.MinimumTTL, defaultMinimumTTL, 1, 254)),
 	}
+
 	interval("spec.echoInterval", spec.EchoInterval)
 	const noEcho = " has no effect, because minato has no echo mode; BFD detects failures with its control packets"
 	if spec.Echo {

@@ -87,6 +87,7 @@ func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defau
 			})
 		}
 	}
+
 	if config != nil {
 		for _, text := range config.BGPErrors {
 			l.Notes = append(slices.Clip(l.Notes), model.ConfigNote{
@@ -112,6 +113,7 @@ func configure(l *model.LoadBalancing, namespace string, defaults []model.Pool, 
 		l.Origin = "nothing, because there is neither an IPAddressPool nor " + origin
 		return
 	}
+
 	l.Origin, l.Objects = origin, []model.ConfigObject{newest.object()}
 	if valid != nil {
 		l.Pools = valid.Pools
@@ -119,6 +121,7 @@ func configure(l *model.LoadBalancing, namespace string, defaults []model.Pool, 
 			l.Notes = append(l.Notes, model.ConfigNote{Object: newest.object(), Reason: model.NotServed, Text: text})
 		}
 	}
+
 	if newest.Err != nil {
 		l.Problem = newest.Err.Error()
 		l.Notes = append(l.Notes, model.ConfigNote{Object: newest.object(), Reason: model.InvalidConfig, Text: l.Problem})

@@ -97,10 +97,12 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 			Object:        configObject("IPAddressPool", o),
 		},
 	}
+
 	var errs [3]error
 	if len(spec.Addresses) == 0 {
 		errs[2] = errors.New("spec.addresses is empty")
 	}
+
 	for i, s := range spec.Addresses {
 		r, err := model.ParseRange(s)
 		if err != nil {
@@ -109,9 +111,11 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 		}
 		out.pool.Ranges = append(out.pool.Ranges, r)
 	}
+
 	if len(spec.Addresses) > maxPoolRanges {
 		errs[2] = fmt.Errorf("spec.addresses has more than %d ranges; join some of them", maxPoolRanges)
 	}
+
 	if a := spec.ServiceAllocation; a != nil {
 		out.selective = true
 		out.priority = a.Priority
@@ -121,6 +125,7 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 			out.pool.Namespaces = append([]string{}, a.Namespaces...)
 		}
 	}
+
 	out.err = cmp.Or(errs[:]...)
 	return out
 }
@@ -133,6 +138,7 @@ func ConvertL2Advertisement(o *L2Advertisement) *AdvertisementObject {
 		poolChoice:    poolChoice{pools: spec.IPAddressPools},
 		advertisement: model.L2Advertisement{Name: o.Name, Interfaces: spec.Interfaces},
 	}
+
 	a := &out.advertisement
 	var errs [3]error
 	out.selectors, errs[0] = selectors("spec.ipAddressPoolSelectors", spec.IPAddressPoolSelectors)
@@ -177,6 +183,7 @@ func selectors(field string, all []metav1.LabelSelector) (out model.Selectors, e
 		if err != nil {
 			return nil, fmt.Errorf("%s[%d]: %w", field, i, err)
 		}
+
 		requirements, _ := s.Requirements()
 		var one model.Selector
 		for _, r := range requirements {

@@ -58,6 +58,7 @@ func poolsOfConfigMap(o *corev1.ConfigMap) *PoolConfig {
 			Err:  fmt.Errorf("there is no key %q, only %q", poolConfigKey, found),
 		}
 	}
+
 	p := poolParser{
 		config:  &PoolConfig{Name: model.NameOf(o), UID: string(o.UID)},
 		created: o.CreationTimestamp.UTC(),
@@ -79,6 +80,7 @@ func (p *poolParser) parse(text string) error {
 	case err != nil:
 		return fmt.Errorf("not valid YAML: %s", strings.TrimPrefix(redact.ParseError(err), "yaml: "))
 	}
+
 	err = fields(document, "the configuration", map[string]field{
 		"address-pools":   func(n *yaml.Node) error { return each(n, "address-pools", p.pool) },
 		"peers":           keep(&p.bgp.peers),
@@ -88,6 +90,7 @@ func (p *poolParser) parse(text string) error {
 	if err != nil {
 		return err
 	}
+
 	p.readBGP()
 	const ignored = "only the first YAML document is read; put everything into it" // as in MetalLB
 	if more, err := nextDocument(d); err == nil {
@@ -140,6 +143,7 @@ func (p *poolParser) pool(n *yaml.Node) error {
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case pool.Name == "":
 		return at(n, "a pool has no name")
@@ -148,6 +152,7 @@ func (p *poolParser) pool(n *yaml.Node) error {
 	case addresses == nil:
 		return at(n, "pool %q has no addresses", pool.Name)
 	}
+
 	switch protocol {
 	case "layer2":
 		if !isEmpty(advertisements) {
@@ -159,10 +164,12 @@ func (p *poolParser) pool(n *yaml.Node) error {
 	default:
 		return at(n, "pool %q has an unknown protocol %q; the protocols are layer2 and bgp", pool.Name, protocol)
 	}
+
 	err = each(addresses, "addresses", func(n *yaml.Node) error { return p.addRange(&pool, n) })
 	if err == nil && len(pool.Ranges) == 0 {
 		err = at(addresses, "pool %q has no addresses", pool.Name)
 	}
+
 	p.config.Pools = append(p.config.Pools, pool)
 	return err
 }
@@ -173,14 +180,17 @@ func (p *poolParser) addRange(pool *model.Pool, n *yaml.Node) error {
 	if err := into(&s)(n); err != nil {
 		return err
 	}
+
 	r, err := model.ParseRange(s)
 	if err != nil {
 		return at(n, "pool %q: %w", pool.Name, err)
 	}
+
 	p.ranges++
 	if p.ranges > maxPoolRanges {
 		return at(n, "there are more than %d ranges; join some of them", maxPoolRanges)
 	}
+
 	for i := range len(p.config.Pools) + 1 {
 		other := pool
 		if i < len(p.config.Pools) {
@@ -192,6 +202,7 @@ func (p *poolParser) addRange(pool *model.Pool, n *yaml.Node) error {
 			}
 		}
 	}
+
 	pool.Ranges = append(pool.Ranges, r)
 	return nil
 }

@@ -55,6 +55,7 @@ func fields(n *yaml.Node, what string, known map[string]field) error {
 	if n.Kind != yaml.MappingNode {
 		return at(n, "%s must be a mapping with the keys %s", what, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
 	}
+
 	seen := map[string]bool{}
 	for i := 0; i < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]

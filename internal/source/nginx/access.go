@@ -34,6 +34,7 @@ func (r *reader) cors() {
 		}
 		return cmp.Or(s, otherwise)
 	}
+
 	c := &model.CORS{
 		Methods:       names("cors-allow-methods", corsMethods),
 		Headers:       names("cors-allow-headers", corsHeaders),
@@ -41,6 +42,7 @@ func (r *reader) cors() {
 		MaxAge:        r.number("cors-max-age", maxSeconds, corsMaxAge),
 		Credentials:   r.flagOr("cors-allow-credentials", true),
 	}
+
 	all := r.text("cors-allow-origin") == ""
 	for _, o := range r.list("cors-allow-origin") {
 		if corsOrigin.MatchString(o) {
@@ -53,6 +55,7 @@ func (r *reader) cors() {
 			all = true
 		}
 	}
+
 	if all {
 		c.Origins = []string{"*"}
 	}
@@ -74,6 +77,7 @@ func (r *reader) limits() {
 			r.problem(name, "%v", err)
 		}
 	}
+
 	if l.PerSecond+l.PerMinute+l.Connections > 0 {
 		r.Policy.Limits = l
 	}
@@ -86,6 +90,7 @@ func (r *reader) access() {
 	a.Deny = r.ranges("denylist-source-range")
 	a.Basic = r.basic()
 	a.External = r.external()
+
 	// For ingress-nginx, a line break is a part of the value, and every value but "any" means "all".
 	switch strings.Trim(r.written("satisfy"), " \t\r") {
 	case "", "all":
@@ -94,6 +99,7 @@ func (r *reader) access() {
 	default:
 		r.hint("satisfy", `all checks must pass; write "any" or "all"`)
 	}
+
 	if len(a.Allow)+len(a.Deny) > 0 || a.Basic != nil || a.External != nil {
 		r.Policy.Access = &a
 	}
@@ -107,6 +113,7 @@ func (r *reader) basic() *model.BasicAuth {
 	if r.written("auth-type") == "" && secret == "" {
 		return nil
 	}
+
 	switch secretType {
 	case "", "auth-file":
 	case "auth-map":
@@ -114,10 +121,12 @@ func (r *reader) basic() *model.BasicAuth {
 	default:
 		r.close("auth-secret-type", `write "auth-file" or "auth-map"`)
 	}
+
 	if b.Realm == "off" {
 		r.problem("auth-realm", "minato asks for a password, although nginx does not with this realm; remove auth-type "+
 			"and auth-secret if everybody may have access")
 	}
+
 	switch {
 	case kind != "basic":
 		r.close("auth-type", `minato supports only "basic"`)

@@ -40,27 +40,33 @@ func (g *GlobalConfig) readAccessLog(keys *reader) {
 	case json:
 		log.Escape = model.EscapeJSON
 	}
+
 	if unknown := parseLogFormat(cmp.Or(keys.text("log-format-upstream"), defaultLogFormat), log); len(unknown) > 0 {
 		keys.hint("log-format-upstream", "these variables never have a value: $%s", strings.Join(unknown, ", $"))
 	}
+
 	var skipped GlobalConfig // the list has the same syntax as that of blocked headers
 	if err := skipped.block("request_uri", keys.text("skip-access-log-urls")); err != nil {
 		keys.hint("skip-access-log-urls", "%v, so its requests and those of the following entries are logged", err)
 	}
+
 	for _, b := range skipped.BlockedHeaders {
 		log.SkipURLs = append(log.SkipURLs, b.Pattern)
 	}
+
 	all := keys.flag("disable-access-log")
 	http := keys.flag("disable-http-access-log")
 	if !all && !http {
 		g.AccessLog = log
 	}
+
 	const onlyStdout = "minato writes the access log to its standard output; collect it there"
 	for _, key := range []string{"access-log-path", "http-access-log-path"} {
 		if !listed("/dev/stdout /var/log/nginx/access.log", cmp.Or(keys.text(key), "/dev/stdout")) {
 			keys.hint(key, onlyStdout)
 		}
 	}
+
 	if keys.flag("enable-syslog") {
 		keys.hint("enable-syslog", onlyStdout)
 	}
@@ -84,9 +90,11 @@ func parseLogFormat(format string, log *model.AccessLog) (unknown []string) {
 			}
 			name = model.UnknownVariable
 		}
+
 		log.Format = append(log.Format, model.TemplatePart{Literal: format[end:at[0]]}, model.TemplatePart{Variable: name})
 		end = at[1]
 	}
+
 	log.Format = append(log.Format, model.TemplatePart{Literal: format[end:]})
 	return unknown
 }

@@ -25,6 +25,7 @@ func (r *reader) external() *model.ExternalAuth {
 		RequestHeaders:  r.authSnippet(),
 		AlwaysSetCookie: r.flag("auth-always-set-cookie"),
 	}
+
 	address := r.text("auth-url")
 	if strings.Trim(r.written("auth-url"), " ") == "" { // with a line break alone, ingress-nginx serves nothing
 		r.satisfied("auth-cache-key", "auth-cache-duration")
@@ -33,12 +34,14 @@ func (r *reader) external() *model.ExternalAuth {
 		}
 		return nil
 	}
+
 	e.Cache, e.HeadersConfigMap = r.authCache(), r.authHeaderMap()
 	m := authAddress.FindStringSubmatch(address)
 	if m == nil {
 		r.close("auth-url", "it is not an address that begins with http:// or https://")
 		return e
 	}
+
 	e.HTTPS = m[1] == "https"
 	e.Host = m[2]
 	switch {
@@ -49,10 +52,12 @@ func (r *reader) external() *model.ExternalAuth {
 	case r.class != nil && strings.Contains(e.Host+":", ".svc:"):
 		r.problem("auth-url", "unlike minato, ingress-nginx cannot resolve this name without the cluster's domain")
 	}
+
 	path := m[3]
 	if !strings.HasPrefix(path, "/") {
 		path = "/" + path
 	}
+
 	var err error
 	if e.Path, err = r.parse(path); err != nil {
 		r.close("auth-url", "%v", err)
@@ -60,6 +65,7 @@ func (r *reader) external() *model.ExternalAuth {
 	if e.Method != "" && !authMethod.MatchString(e.Method) {
 		r.close("auth-method", "it is not a method")
 	}
+
 	for _, h := range e.ResponseHeaders {
 		if !headerName.MatchString(h) {
 			r.close("auth-response-headers", "%q is not the name of a header", h)
@@ -76,10 +82,12 @@ func (r *reader) signIn() model.Template {
 	if len(to) == 0 || strings.Contains("&"+query, "&"+parameter+"=") {
 		return to
 	}
+
 	separator := "?"
 	if has {
 		separator = "&"
 	}
+
 	back, err := r.parse(separator + parameter + "=$pass_access_scheme://$http_host$escaped_request_uri")
 	if err != nil {
 		r.problem("auth-signin-redirect-param", "%v", err)

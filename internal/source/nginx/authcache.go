@@ -27,6 +27,7 @@ func (r *reader) authCache() *model.AuthCache {
 			return nil
 		}
 	}
+
 	if len(c.Key) == 0 {
 		return nil
 	}
@@ -60,6 +61,7 @@ func (r *reader) authHeaderMap() model.ObjectName {
 	if !strings.Contains(text, "/") {
 		text = r.namespace + "/" + text
 	}
+
 	name, err := model.ParseObjectName(text)
 	switch {
 	case err != nil:

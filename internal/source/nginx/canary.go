@@ -59,6 +59,7 @@ func (r *reader) canary() {
 		Total:          max(100, r.number("canary-weight-total", 1<<30, 100)),
 		IgnoreAffinity: r.option(canaryBehavior, "sticky", "legacy") == "legacy",
 	}
+
 	c.Weight = min(r.number("canary-weight", math.MaxInt32, 0), c.Total)
 
 	if !r.flag("canary") {

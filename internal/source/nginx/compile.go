@@ -66,10 +66,12 @@ func (r *reader) compile(name string, at place) compiled {
 	if text == "" {
 		return compiled{}
 	}
+
 	all, err := nginxconf.Parse(text)
 	if err != nil {
 		return compiled{Snippet: &model.Snippet{FailClosedReason: err.Error()}}
 	}
+
 	c := compiler{r: r, name: name}
 	c.Snippet = c.block(all, at)
 	c.Raw = text
@@ -77,6 +79,7 @@ func (r *reader) compile(name string, at place) compiled {
 	if c.steps > maxSteps {
 		return compiled{Snippet: &model.Snippet{FailClosedReason: fmt.Sprintf("it has more than %d directives", maxSteps)}}
 	}
+
 	list := func(names []string) string {
 		slices.Sort(names)
 		return fmt.Sprintf("%.500s", strings.Join(slices.Compact(names), ", "))
@@ -100,10 +103,12 @@ func (c *compiler) block(all []nginxconf.Directive, at place) *model.Snippet {
 	if err != nil {
 		s.FailClosedReason = fmt.Sprintf("minato cannot follow its directive proxy_pass: %.200s", err)
 	}
+
 	for _, d := range all {
 		if c.steps > maxSteps { // compile refuses the whole snippet
 			break
 		}
+
 		ignored := len(c.needless) + len(c.lacking)
 		switch err := c.directive(s, d, at); {
 		case errors.Is(err, errUnknown):
@@ -113,6 +118,7 @@ func (c *compiler) block(all []nginxconf.Directive, at place) *model.Snippet {
 			s.FailClosedReason = cmp.Or(s.FailClosedReason,
 				fmt.Sprintf("minato cannot read its directive %.50s: %.200s", d.Name, err))
 		}
+
 		if d.HasBlock || (d.Name != "expires" && ignored == len(c.needless)+len(c.lacking)) {
 			c.steps++
 		}
@@ -130,11 +136,13 @@ func (c *compiler) inner(all []nginxconf.Directive, at place, written string) *m
 	if s.FailClosedReason == "" {
 		return s
 	}
+
 	c.passes = c.passes[:passes]
 	whose := "annotation " + AnnotationPrefix + c.name
 	if c.r.configMap != "" {
 		whose = "key " + c.name + " of " + c.r.configMap
 	}
+
 	return &model.Snippet{FailClosedReason: fmt.Sprintf("requests for %q in %s get error 503, because %s; remove it if "+
 		"everybody may have access", written, whose, s.FailClosedReason)}
 }
@@ -163,6 +171,7 @@ func (c *compiler) directive(s *model.Snippet, d nginxconf.Directive, at place) 
 	default:
 		err = c.setting(s, d, at)
 	}
+
 	switch {
 	case err == nil:
 	case tunes(d):
@@ -184,6 +193,7 @@ func (c *compiler) expression(written string, anyCase bool) (*pcre.Regexp, error
 	if anyCase {
 		written = "(?i)" + written
 	}
+
 	e, err := pcre.Compile(written)
 	if err == nil && e.Backtracks() {
 		c.backtracking++
@@ -208,6 +218,7 @@ func (c *compiler) location(s *model.Snippet, d nginxconf.Directive) error {
 	case c.r.class == nil && c.r.configMap == "" && harmless([]nginxconf.Directive{d}):
 		return errUnknown // its requests go to the backends; nginx would look for files
 	}
+
 	l := model.SnippetLocation{
 		Type:    model.PathStringPrefix,
 		Path:    m[2],
@@ -224,6 +235,7 @@ func (c *compiler) location(s *model.Snippet, d nginxconf.Directive) error {
 		l.Type = model.PathRegex
 		l.Pattern = pattern
 	}
+
 	body := slices.DeleteFunc(slices.Clone(d.Block), func(d nginxconf.Directive) bool { return d.Name == "internal" })
 	l.Internal, l.Snippet = len(body) < len(d.Block), c.inner(body, inLocation, l.Raw)
 	s.Locations = append(s.Locations, l)
@@ -236,10 +248,12 @@ func (c *compiler) condition(s *model.Snippet, d nginxconf.Directive, at place) 
 	if last < 0 || !strings.HasPrefix(words[0], "(") || !strings.HasSuffix(words[last], ")") {
 		return errors.New("its condition needs parentheses")
 	}
+
 	words[last] = strings.TrimSuffix(words[last], ")")
 	if words[last] == "" {
 		words = words[:last]
 	}
+
 	words[0] = words[0][1:]
 	if words[0] == "" {
 		words = words[1:]
@@ -247,10 +261,12 @@ func (c *compiler) condition(s *model.Snippet, d nginxconf.Directive, at place) 
 	if (len(words) != 1 && len(words) != 3) || variableName(words[0]) == "" {
 		return errors.New("its condition must begin with a variable")
 	}
+
 	subject, err := c.text(words[0], at)
 	if err != nil {
 		return err
 	}
+
 	out := &model.SnippetIf{Variable: subject[0].Variable, Raw: conditionText(words)}
 	if len(words) == 3 {
 		var operator string
@@ -264,10 +280,12 @@ func (c *compiler) condition(s *model.Snippet, d nginxconf.Directive, at place) 
 			err = errors.New("its condition has no known operator")
 		}
 	}
+
 	body, allowed := map[place]place{inServer: inServerIf, inRule: inIf, inLocation: inIf, inAuth: inAuthIf}[at]
 	if err != nil || !allowed {
 		return cmp.Or(err, errUnknown)
 	}
+
 	out.Then = c.inner(d.Block, body, out.Raw)
 	s.Steps = append(s.Steps, model.SnippetStep{If: out})
 	return nil

@@ -36,6 +36,7 @@ func (g *GlobalConfig) readCompression(keys *reader) {
 		}
 		return e
 	}
+
 	c := &model.Compression{
 		Gzip:   encoding("use-gzip", "gzip", gzipLevel, 9, 256, compressedTypes),
 		Brotli: encoding("enable-brotli", "brotli", brotliLevel, 11, 20, compressedTypes+" application/xml+rss"),
@@ -49,6 +50,7 @@ func (g *GlobalConfig) readCompression(keys *reader) {
 			keys.problem("gzip-disable", "it has no effect, because minato does not support this regular expression")
 		}
 	}
+
 	if c.Gzip != nil || c.Brotli != nil {
 		g.Compression = c
 	}

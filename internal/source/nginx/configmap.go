@@ -72,6 +72,7 @@ func (g *GlobalConfig) ForClass(
 	if g.data == nil { // a fallback is closed without a key
 		out.FailClosed.All = append(out.FailClosed.All, g.FailClosed.All...)
 	}
+
 	out.FailClosedSettings = out.FailClosed.All
 	return out
 }
@@ -105,10 +106,12 @@ func ParseInstallation(in Installation) *GlobalConfig {
 			NoRedirectPrefixes: []string{model.ACMEChallengePath},
 		},
 	}
+
 	keys := keyReader(g.title(), data)
 	for key := range strings.FieldsSeq(inheritedKeys) {
 		g.inherited[key] = keys.written(key)
 	}
+
 	g.named = in.LookupConfigMap
 	g.readFlags(in.Flags)
 	g.readKeys(keys)
@@ -129,6 +132,7 @@ func ParseInstallation(in Installation) *GlobalConfig {
 			g.ignore(key, value)
 		}
 	}
+
 	g.readAuth(data)
 	return g
 }
@@ -217,6 +221,7 @@ func (g *GlobalConfig) protect(key, value string) bool {
 	if !listed(protectionKeys, key) {
 		return false
 	}
+
 	var err error
 	closed, ranges := &g.FailClosed.All, strings.Join(elements(value), ",")
 	switch key {
@@ -238,6 +243,7 @@ func (g *GlobalConfig) protect(key, value string) bool {
 	case "http-snippet", "server-snippet", "location-snippet":
 		return !IsHarmlessSnippet(value) // see readSnippets
 	}
+
 	if err != nil {
 		*closed = append(*closed, fmt.Sprintf("%s (%v)", key, err))
 	}
@@ -254,6 +260,7 @@ func (g *GlobalConfig) block(variable, list string) error {
 		} else if strings.ContainsAny(key, " \t\r\n;") {
 			return fmt.Errorf("%.50q needs quotes", element)
 		}
+
 		key = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\'`, `'`).Replace(key)
 		expr := "(?i)^" + regexp.QuoteMeta(strings.TrimPrefix(key, `\`)) + "$"
 		if rest, ok := strings.CutPrefix(key, "~*"); ok {
@@ -261,6 +268,7 @@ func (g *GlobalConfig) block(variable, list string) error {
 		} else if rest, ok := strings.CutPrefix(key, "~"); ok {
 			expr = rest
 		}
+
 		pattern, err := regexp.Compile(expr)
 		if err != nil {
 			return fmt.Errorf("%.50q is not a regular expression that minato supports", element)
@@ -275,12 +283,14 @@ func (g *GlobalConfig) readAuth(data map[string]string) {
 	if !slices.Contains(g.AccessControlKeys, "global-auth-url") {
 		return
 	}
+
 	r := reader{annotations: map[string]string{}, Settings: Settings{Handled: map[string]bool{}}}
 	for key, value := range data {
 		if name, ok := strings.CutPrefix(key, "global-"); ok {
 			r.annotations[AnnotationPrefix+name] = value
 		}
 	}
+
 	r.readAuthVariables()
 	g.ExternalAuth = r.external()
 	for _, reason := range r.FailClosed {
@@ -297,6 +307,7 @@ func (g *GlobalConfig) EffectiveAccess(
 	if own != nil {
 		a = *own
 	}
+
 	closed = slices.Clone(g.FailClosed.All)
 	if len(a.Allow) == 0 {
 		a.Allow, closed = g.Allow, append(closed, g.FailClosed.Allow...)
@@ -310,6 +321,7 @@ func (g *GlobalConfig) EffectiveAccess(
 	if len(a.Allow)+len(a.Deny) > 0 {
 		closed = append(closed, g.FailClosed.Lists...)
 	}
+
 	if a.External == nil && !o.NoGlobalAuth {
 		a.External, closed = g.ExternalAuth, append(closed, g.FailClosed.External...)
 	}

@@ -23,6 +23,7 @@ func (g *GlobalConfig) readConnections(keys *reader) {
 			keys.problem(k.name, "minato needs at least one second, and uses its default")
 		}
 	}
+
 	c.DisableHTTP2 = !keys.flagOr("use-http2", true)
 
 	const timeout = "proxy-protocol-header-timeout"
@@ -33,6 +34,7 @@ func (g *GlobalConfig) readConnections(keys *reader) {
 			keys.hint(timeout, `write a time such as "5s"`)
 		}
 	}
+
 	const buffers = "large-client-header-buffers"
 	if text := keys.text(buffers); text != "" && !buffersFit(text) {
 		keys.problem(buffers, "the request line and all headers may have %d KB together, and larger requests get error 431",

@@ -26,6 +26,7 @@ func desCrypt(password, salt string) string {
 	for i := range 12 {
 		swaps |= uint64(strings.IndexByte(cryptDigits, salt[i/6])>>(i%6)&1) << (23 - i)
 	}
+
 	var left, right uint64
 	for range 25 {
 		for _, key := range keys {
@@ -33,6 +34,7 @@ func desCrypt(password, salt string) string {
 		}
 		left, right = right, left
 	}
+
 	block := permute(left<<32|right, 64, desFinal[:])
 	out := []byte(salt)
 	for range 11 {

@@ -69,6 +69,7 @@ func (c *compiler) setting(s *model.Snippet, d nginxconf.Directive, at place) (e
 	if len(d.Args) == 1 {
 		one = d.Args[0]
 	}
+
 	switch name := d.Name; {
 	case name == "proxy_set_header", name == "grpc_set_header":
 		return c.backendHeader(s, d, at)
@@ -124,10 +125,12 @@ func (c *compiler) errorRedirect(words []string) error {
 	if last < 1 || !webAddress.MatchString(words[last]) {
 		return errUnknown
 	}
+
 	location, err := c.r.parse(words[last])
 	if err != nil {
 		return err
 	}
+
 	to := &model.StaticResponse{Status: http.StatusFound, Location: location}
 	statuses := words[:last]
 	if code, has := strings.CutPrefix(words[last-1], "="); has {
@@ -136,9 +139,11 @@ func (c *compiler) errorRedirect(words []string) error {
 			to.Status, _ = strconv.Atoi(code)
 		}
 	}
+
 	if c.errorRedirects == nil {
 		c.errorRedirects = map[int]*model.StaticResponse{}
 	}
+
 	for _, text := range statuses {
 		status, err := strconv.Atoi(text)
 		if err != nil || status < http.StatusMultipleChoices || status > 599 {
@@ -185,6 +190,7 @@ func (c *compiler) backendHeader(s *model.Snippet, d nginxconf.Directive, at pla
 	if len(d.Args) != 2 || !headerName.MatchString(d.Args[0]) || oneLine(d.Args[1]) != d.Args[1] {
 		return errArguments
 	}
+
 	name := http.CanonicalHeaderKey(d.Args[0])
 	switch {
 	case name == "Connection", name == "Upgrade", at == inAuth && name == "Content-Length" && d.Args[1] == "":
@@ -201,10 +207,12 @@ func (c *compiler) backendHeader(s *model.Snippet, d nginxconf.Directive, at pla
 		c.needless = append(c.needless, d.Name+" (the paths of Ingresses do not inherit it)")
 		return nil
 	}
+
 	value, err := c.r.parse(d.Args[1])
 	if err != nil {
 		return err
 	}
+
 	h := (model.Header{Name: name, Value: value})
 	if d.Name == "grpc_set_header" {
 		c.grpcHeaders = append(c.grpcHeaders, h)
@@ -241,10 +249,12 @@ func (c *compiler) headers(d nginxconf.Directive) (all []model.Header, err error
 		add(model.Header{Name: d.Args[0], Add: true, Always: always}, d.Args[1])
 		return all, err
 	}
+
 	lines, only, err := headerOptions(d.Args)
 	if err != nil || (input && only != nil) {
 		return nil, errArguments
 	}
+
 	for _, line := range lines {
 		name, value, _ := strings.Cut(line, ":")
 		if clears {
@@ -276,9 +286,11 @@ func headerOptions(words []string) (lines []string, only *model.ResponseMatch, e
 		default:
 			return nil, nil, errArguments
 		}
+
 		only = &m
 		words = words[1:]
 	}
+
 	if len(lines) == 0 {
 		return nil, nil, errArguments
 	}
@@ -294,6 +306,7 @@ func parseExpires(value string) (*model.Expires, error) {
 	case "max":
 		return &model.Expires{Seconds: 315360000, Date: "Thu, 31 Dec 2037 23:55:55 GMT"}, nil
 	}
+
 	value, past := strings.CutPrefix(strings.TrimPrefix(value, "+"), "-")
 	d, err := parseTime(value)
 	if err != nil {

@@ -70,6 +70,7 @@ func ParseFlags(args []string) (all Flags) {
 		if !strings.HasPrefix(args[n], "-") {
 			continue
 		}
+
 		name, value, has := strings.Cut(strings.TrimLeft(args[n], "-"), "=")
 		switch {
 		case name == "":
@@ -97,6 +98,7 @@ func (g *GlobalConfig) readFlags(args []string) {
 		"udp-services-configmap":  &f.UDPServices,
 		"publish-service":         &f.PublishService,
 	}
+
 	perHost, validates := true, true
 	booleans := map[string]*bool{
 		"enable-ssl-passthrough":       &f.SSLPassthrough,
@@ -109,11 +111,13 @@ func (g *GlobalConfig) readFlags(args []string) {
 		"report-status-classes":        &m.StatusClasses,
 		"enable-annotation-validation": &validates,
 	}
+
 	buckets := map[string]*[]float64{
 		"time-buckets":   &m.TimeBuckets,
 		"length-buckets": &m.LengthBuckets,
 		"size-buckets":   &m.SizeBuckets,
 	}
+
 	for _, flag := range ParseFlags(args) {
 		var err error
 		name, value := flag.Name, flag.Value
@@ -143,6 +147,7 @@ func (g *GlobalConfig) readFlags(args []string) {
 		default:
 			g.Findings.Add(model.SettingIgnored.Findingf("flag --%s of ingress-nginx has no effect", name))
 		}
+
 		if err != nil && flag.Name == "disable-catch-all" {
 			g.FailClosed.All = append(g.FailClosed.All, "--"+flag.Name+" (write true or false)")
 		} else if err != nil {

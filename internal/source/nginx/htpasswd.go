@@ -33,6 +33,7 @@ func ParseHtpasswd(file string) (users Users, unusable []InvalidLine) {
 		if line, _, _ = strings.Cut(line, "\r"); strings.TrimSpace(line) == "" || line[0] == '#' {
 			continue
 		}
+
 		user, hash, ok := strings.Cut(line, ":")
 		hash, _, _ = strings.Cut(hash, ":")
 		why := ""
@@ -50,6 +51,7 @@ func ParseHtpasswd(file string) (users Users, unusable []InvalidLine) {
 				why = "it has no hash as `htpasswd` writes them, or a space beside it"
 			}
 		}
+
 		if why != "" {
 			unusable = append(unusable, InvalidLine{i + 1, user, why})
 		}

@@ -182,6 +182,7 @@ func (r *reader) displayValue(name string) string {
 	if r.displayValues == nil {
 		r.displayValues = map[string]string{}
 	}
+
 	r.displayValues[name] = value
 	return value
 }
@@ -223,11 +224,13 @@ func (r *reader) number(name string, most, otherwise int) int {
 	if s == "" {
 		return otherwise
 	}
+
 	n, err := strconv.Atoi(s)
 	report := r.problem
 	if err != nil {
 		report = r.hint
 	}
+
 	if err != nil || n < 0 || n > most {
 		report(name, "write a whole number from 0 to %d", most)
 		if n, err = strconv.Atoi(r.inherited(name)); err == nil && n >= 0 && n <= most {
@@ -271,6 +274,7 @@ func parseSize(text string) (size int64, ok bool) {
 	if s == "" {
 		return 0, true
 	}
+
 	digits := strings.TrimRight(s, "bkmg")
 	shift := 0
 	switch s[len(digits):] {
@@ -284,6 +288,7 @@ func parseSize(text string) (size int64, ok bool) {
 	default:
 		digits = ""
 	}
+
 	n, err := strconv.ParseUint(digits, 10, 62-shift)
 	if err != nil {
 		return 0, false

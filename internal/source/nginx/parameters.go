@@ -69,6 +69,7 @@ func ParseParameters(all ...ParameterMap) *model.ProxyConfig {
 	for _, m := range all {
 		g.addParameters(m)
 	}
+
 	keys := g.readParameters("the parameters")
 	p := new(model.Parameters)
 	p.BackendTimeouts, p.HTTP3 = p.BackendTimeouts.WithDefaultTimeouts(keys.Policy.Upstream), keys.flag("use-http3")
@@ -97,6 +98,7 @@ func ParseParameters(all ...ParameterMap) *model.ProxyConfig {
 	if keys.flag("hsts") {
 		c.Headers.HSTS = g.Headers.HSTS
 	}
+
 	c.FailClosedSettings = append(g.FailClosed.All, g.unsafeParameters(keys)...)
 	c.Findings = slices.Clone(g.Findings)
 	c.Findings.Add(keys.Findings...)
@@ -120,6 +122,7 @@ func (g *GlobalConfig) whyIdle(key string, http3 bool) string {
 	case key == "enable-real-ip" && g.isOn(key) && !g.TrustedProxies.UseRealIP:
 		return "use-proxy-protocol is on, and names the client instead"
 	}
+
 	for _, s := range enablers {
 		on := strings.Fields(s.keys)
 		if strings.HasPrefix(key, s.prefix) && !slices.ContainsFunc(on, g.isOn) {
@@ -163,15 +166,18 @@ func (g *GlobalConfig) addParameters(m ParameterMap) {
 		func(value string) bool { return len(value) > longestParameter }) {
 		m.Data, m.Problem = nil, fmt.Sprintf("it may have %d keys, and %d KB for each", mostParameters, longestParameter>>10)
 	}
+
 	g.ReferencedConfigMaps = append(g.ReferencedConfigMaps, m.Name)
 	if m.Problem != "" {
 		g.FailClosed.All = append(g.FailClosed.All, fmt.Sprintf("ConfigMap %s (%s)", m.Name, m.Problem))
 	}
+
 	written := m.Data
 	m.Data = map[string]string{}
 	for key, value := range written { // a value from a file often has a line break, or a byte order mark
 		m.Data[key] = strings.TrimSpace(strings.TrimPrefix(value, "\ufeff"))
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(m.Data)) {
 		switch why := g.whyUnused(m, key); {
 		case why == "":
@@ -242,6 +248,7 @@ func looksProtecting(key, value string) bool {
 	if _, err := strconv.ParseBool(value); err != nil && value != "" {
 		value = "true"
 	}
+
 	switch {
 	case value == "", listed("ssl-redirect ssl-buffer-size "+allowSnippets, key), strings.HasPrefix(key, "ssl-session-"):
 		return false
@@ -267,6 +274,7 @@ func faultsOf(m ParameterMap, key string) model.Findings {
 	case listed("ssl-protocols ssl-ciphers proxy-real-ip-cidr", key):
 		return nil
 	}
+
 	alone := GlobalConfig{data: map[string]string{key: m.Data[key]}}
 	return alone.readParameters("ConfigMap " + m.Name.String()).Findings
 }
@@ -278,14 +286,17 @@ func (g *GlobalConfig) whyUnused(m ParameterMap, key string) string {
 	} else if meant != key {
 		return "parameters have no such key, but they have " + meant
 	}
+
 	for _, b := range m.Ignored {
 		if listed(b.Keys, key) {
 			return b.Reason
 		}
 	}
+
 	if key == model.InternalParameter && m.TenantOwned && g.isOn(key) && isFalse(m.Data[key]) {
 		return "the GatewayClass makes all its Gateways internal"
 	}
+
 	if most, limited := ceilings[key]; limited && m.TenantOwned {
 		if ofClass, err := strconv.Atoi(g.data[key]); err == nil && (ofClass > 0 || strings.HasSuffix(key, "-level")) {
 			most = max(ofClass, 1)

@@ -31,6 +31,7 @@ func (c *compiler) pass(s *model.Snippet, all []nginxconf.Directive, at place) (
 	if n < 0 || c.r.class == nil || (at != inLocation && at != inIf) {
 		return all, nil
 	}
+
 	p, err := parsePass(all[n].Args)
 	if err == nil {
 		err = cmp.Or(c.r.mayOpen(), c.allowPass(p, at))
@@ -38,6 +39,7 @@ func (c *compiler) pass(s *model.Snippet, all []nginxconf.Directive, at place) (
 	if err != nil {
 		return nil, err
 	}
+
 	var own compiler
 	name := strings.Trim(p.Host, ".")
 	sendName := false
@@ -60,10 +62,12 @@ func (c *compiler) pass(s *model.Snippet, all []nginxconf.Directive, at place) (
 		}
 		return false
 	})
+
 	var outer model.Upstream
 	if c.name == "configuration-snippet" {
 		outer = c.r.Policy.Upstream
 	}
+
 	u := &p.Upstream
 	u.ConnectTimeout = cmp.Or(own.connect, outer.ConnectTimeout)
 	u.ReadTimeout = cmp.Or(own.read, outer.ReadTimeout)
@@ -73,6 +77,7 @@ func (c *compiler) pass(s *model.Snippet, all []nginxconf.Directive, at place) (
 	if sendName && u.Protocol.UsesTLS() {
 		u.ServerName = name
 	}
+
 	s.ProxyPass, c.passes = p, append(c.passes, p)
 	return rest, nil
 }
@@ -82,6 +87,7 @@ func parsePass(words []string) (*model.ProxyPass, error) {
 	if m == nil {
 		return nil, errors.New("it needs an address such as http://NAME.NAMESPACE.svc:PORT/PATH, without variables")
 	}
+
 	p := &model.ProxyPass{
 		Host:      strings.ToLower(strings.Trim(m[2], "[]")),
 		Port:      80,
@@ -93,6 +99,7 @@ func parsePass(words []string) (*model.ProxyPass, error) {
 		p.Port = 443
 		p.Upstream.Protocol = model.HTTPS
 	}
+
 	if m[3] != "" {
 		port, err := strconv.ParseUint(m[3], 10, 16)
 		if err != nil || port == 0 {
@@ -103,6 +110,7 @@ func parsePass(words []string) (*model.ProxyPass, error) {
 			p.Authority = m[2] + ":" + m[3]
 		}
 	}
+
 	if name := serviceHost.FindStringSubmatch(p.Host); name != nil {
 		p.Service = model.ServiceName{Namespace: name[2], Name: name[1]}
 	}

@@ -39,11 +39,13 @@ func ParseRanges(list string) (all []netip.Prefix, err error) {
 	if strings.Trim(list, ", \t\r\n") == "" {
 		return nil, errors.New("it has no address")
 	}
+
 	for part := range strings.SplitSeq(list, ",") {
 		part = strings.TrimSpace(part)
 		if part == "" {
 			return nil, errors.New("it has a comma too many")
 		}
+
 		// Package net reads them, because it turns "::ffff:10.0.0.0/104" into the range of IPv4 that ingress-nginx uses.
 		text := ""
 		if _, network, err := net.ParseCIDR(part); err == nil {
@@ -51,6 +53,7 @@ func ParseRanges(list string) (all []netip.Prefix, err error) {
 		} else if a, ok := netip.AddrFromSlice(net.ParseIP(part)); ok {
 			text = netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen()).String()
 		}
+
 		p, err := netip.ParsePrefix(text)
 		if err != nil {
 			return nil, fmt.Errorf("%.50q is not an address or a range like 10.0.0.0/8", part)

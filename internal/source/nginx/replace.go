@@ -34,6 +34,7 @@ func (r *reader) replacements() {
 	default:
 		p.Location = r.replacement("proxy-redirect-from", from+" "+to)
 	}
+
 	p.CookiePath = r.replacement("proxy-cookie-path", r.validated("proxy-cookie-path"))
 	p.CookieDomain = r.replacement("proxy-cookie-domain", r.validated("proxy-cookie-domain"))
 }
@@ -68,9 +69,11 @@ func (r *reader) parseReplacement(text string, domain bool) (out *model.Replacem
 		words = append(words, strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\'`, `'`).Replace(m[1]+m[2]+m[3]))
 		text = text[len(m[0]):]
 	}
+
 	if len(words) != 2 || text != "" {
 		return nil, errors.New("write the old and the new value, each as one word")
 	}
+
 	out = new(model.Replacement)
 	from, to := words[0], words[1]
 	if expression, is := strings.CutPrefix(from, "~"); is {
@@ -85,6 +88,7 @@ func (r *reader) parseReplacement(text string, domain bool) (out *model.Replacem
 		}
 		out.From, err = r.parse(from)
 	}
+
 	if err == nil {
 		out.To, err = r.parse(to)
 	}

@@ -29,6 +29,7 @@ func (r *reader) restricted() {
 	if r.class == nil {
 		return
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(r.annotations)) {
 		name, ours := strings.CutPrefix(key, AnnotationPrefix)
 		has := func(word string) bool { return strings.Contains(r.annotations[key], word) }
@@ -38,6 +39,7 @@ func (r *reader) restricted() {
 				r.Canary.Forbidden = true
 			}
 		}
+
 		if r.mainDecides(name) {
 			continue
 		}

@@ -25,6 +25,7 @@ func (r *reader) nextUpstream() {
 	if r.class != nil {
 		retry.AnyMethod = r.class.retryAnyMethod
 	}
+
 	for _, word := range words {
 		switch word {
 		case "off":
@@ -41,6 +42,7 @@ func (r *reader) nextUpstream() {
 			return
 		}
 	}
+
 	if len(retry.Codes) > 0 || retry.AnyMethod || retry.NoErrors || retry.NoTimeouts || retry.Timeout > 0 {
 		r.Policy.Retry = &retry
 	}

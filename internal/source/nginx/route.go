@@ -77,6 +77,7 @@ func (r *reader) redirects() {
 	if r.flag("force-ssl-redirect") {
 		r.Policy.HTTPSRedirect = model.RedirectAlways
 	}
+
 	if root := r.text("app-root"); root != "" {
 		if u, err := url.ParseRequestURI(root); err != nil || u.IsAbs() || strings.ContainsAny(root, "$ \r\n") {
 			r.problem("app-root", `write a path like "/app"`)
@@ -84,6 +85,7 @@ func (r *reader) redirects() {
 			r.Policy.AppRoot = root
 		}
 	}
+
 	r.redirect("permanent-redirect", r.number("permanent-redirect-code", 999, 0), http.StatusMovedPermanently,
 		http.StatusPermanentRedirect)
 	r.redirect("temporal-redirect", r.number("temporal-redirect-code", 999, 0), http.StatusFound,
@@ -106,6 +108,7 @@ func (r *reader) redirect(name string, code, usual, highest int) {
 	if to == "" {
 		return
 	}
+
 	t, err := r.parse(to)
 	if !webAddress.MatchString(to) && !strings.HasPrefix(to, "/") {
 		r.close(name, "it is not an address that begins with http:// or https://")
@@ -134,6 +137,7 @@ func (r *reader) backends() {
 	case "GRPCS":
 		u.Protocol = model.GRPCS
 	}
+
 	r.Passthrough = r.flag("ssl-passthrough")
 	for name, d := range map[string]*time.Duration{
 		"proxy-connect-timeout": &u.ConnectTimeout,
@@ -142,15 +146,18 @@ func (r *reader) backends() {
 	} {
 		*d = time.Duration(r.number(name, maxSeconds, 0)) * time.Second
 	}
+
 	r.Policy.MaxAttempts = r.number("proxy-next-upstream-tries", maxTries, 0)
 	if r.text("proxy-next-upstream-tries") == "0" {
 		r.Policy.MaxAttempts = maxTries
 	}
+
 	r.nextUpstream()
 	r.Policy.HashBy = r.hashBy()
 	if r.flag("upstream-hash-by-subset") {
 		r.problem("upstream-hash-by-subset", "minato chooses a single backend for each text")
 	}
+
 	r.satisfied("upstream-hash-by-subset-size")
 	r.option("load-balance", "round_robin", "ewma") // minato prefers backends with fewer requests, which suits both
 	u.UseClusterIP = r.flag("service-upstream") && r.class != nil
@@ -193,11 +200,13 @@ func (r *reader) headers() {
 	if host := r.variables("upstream-vhost"); len(host) > 0 {
 		r.Policy.Host = host
 	}
+
 	if prefix := r.variables("x-forwarded-prefix"); len(prefix) > 0 && r.class != nil && r.text("rewrite-target") == "" {
 		r.hint("x-forwarded-prefix", "it has no effect without rewrite-target")
 	} else if len(prefix) > 0 {
 		r.Policy.RequestHeaders = append(r.Policy.RequestHeaders, model.Header{Name: "X-Forwarded-Prefix", Value: prefix})
 	}
+
 	if m := r.text("custom-headers"); m != "" {
 		namespace, name, ok := strings.Cut(m, "/")
 		if !ok {
@@ -228,6 +237,7 @@ func (r *reader) mirror() {
 	if target == "" {
 		return
 	}
+
 	m := mirrorTarget.FindStringSubmatch(target)
 	if m == nil {
 		r.problem("mirror-target", "write an address like https://example.com$request_uri")
@@ -237,10 +247,12 @@ func (r *reader) mirror() {
 		r.hint("mirror-host", "write a host name")
 		host = ""
 	}
+
 	server, path := m[1], m[3]
 	if path != "" && !strings.Contains(path, "$") {
 		path += "$is_args$args"
 	}
+
 	text, err := r.parse(path)
 	if err != nil {
 		r.problem("mirror-target", "%v", err)
@@ -261,6 +273,7 @@ func (r *reader) errors() {
 		}
 		statuses = append(statuses, status)
 	}
+
 	const disable = "disable-proxy-intercept-errors"
 	if off := r.flag(disable); off && r.class == nil {
 		statuses = nil
@@ -268,6 +281,7 @@ func (r *reader) errors() {
 		offForAll, _ := strconv.ParseBool(r.inherited(disable))
 		r.Policy.PassBackendErrors = offForAll || r.inherited("custom-http-errors") == ""
 	}
+
 	service := r.text("default-backend")
 	switch {
 	case service != "" && !serviceName.MatchString(service):
@@ -299,6 +313,7 @@ func (r *reader) affinity() {
 		MaxAge:          r.number("session-cookie-max-age", maxSeconds, r.number("session-cookie-expires", maxSeconds, 0)),
 		ChangeOnFailure: r.flag("session-cookie-change-on-failure"),
 	}
+
 	r.satisfied("session-cookie-conditional-samesite-none")
 	if kind == "" {
 		return
@@ -311,10 +326,12 @@ func (r *reader) affinity() {
 		r.problem("session-cookie-path", "write a path without spaces and semicolons")
 		a.Path = ""
 	}
+
 	if (&http.Cookie{Name: "a", Domain: a.Domain}).Valid() != nil {
 		r.problem("session-cookie-domain", "write a domain such as example.com")
 		a.Domain = ""
 	}
+
 	a.Cookie = cmp.Or(a.Cookie, "INGRESSCOOKIE")
 	r.Policy.Affinity = a
 }

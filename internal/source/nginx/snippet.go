@@ -42,6 +42,7 @@ func (r *reader) defineVariables(all []nginxconf.Directive) {
 			r.authVariables[name] = meaning
 		}
 	}
+
 	for _, d := range all {
 		switch {
 		case setsAuthVariable(d):
@@ -76,20 +77,24 @@ func (r *reader) snippets() {
 	} else {
 		r.ServerSnippet = server.Snippet
 	}
+
 	if r.class == nil { // nginx would not inherit these
 		r.setRequestHeaders(slices.DeleteFunc(server.proxyHeaders, func(h model.Header) bool {
 			return !ownHeaders.MatchString(h.Name)
 		}))
 	}
+
 	own := r.compile("configuration-snippet", inRule)
 	if own.Snippet != nil && own.FailClosedReason != "" {
 		r.close("configuration-snippet", "%s", own.FailClosedReason)
 	}
+
 	if r.class != nil && own.Snippet != nil && slices.ContainsFunc(own.Locations, func(l model.SnippetLocation) bool {
 		return len(l.Steps) == 0
 	}) {
 		r.problem("configuration-snippet", "unlike minato, ingress-nginx answers a location in it with error 503")
 	}
+
 	r.applyToPaths(own)
 	all := own.Snippet
 	if r.class != nil {
@@ -102,6 +107,7 @@ func (r *reader) snippets() {
 	if all == nil {
 		return
 	}
+
 	s := *all
 	r.addAddresses(s.AddressRules, own.satisfy)
 	r.Policy.ResponseHeaders = append(r.Policy.ResponseHeaders, s.Headers...)
@@ -110,6 +116,7 @@ func (r *reader) snippets() {
 		s.Steps = nil
 		s.ProxyPasses = nil
 	}
+
 	s.Headers = nil
 	s.FailClosedReason = ""
 	if s.String() != "" || s.DefaultType != "" || s.SkipAccessLog {
@@ -124,6 +131,7 @@ func (r *reader) applyToPaths(c compiled) {
 	if p.Upstream.Protocol.UsesHTTP2() {
 		r.setRequestHeaders(c.grpcHeaders)
 	}
+
 	p.Upstream.ConnectTimeout = cmp.Or(c.connect, p.Upstream.ConnectTimeout)
 	p.Upstream.ReadTimeout = cmp.Or(c.read, p.Upstream.ReadTimeout)
 	p.Upstream.SendTimeout = cmp.Or(c.send, p.Upstream.SendTimeout)
@@ -134,6 +142,7 @@ func (r *reader) applyToPaths(c compiled) {
 		maps.Copy(all, p.ErrorRedirects) // the first one counts
 		p.ErrorRedirects = all
 	}
+
 	if c.buffering != "" {
 		p.ProxyOptions.BufferRequest = c.buffering == "on"
 	}
@@ -158,10 +167,12 @@ func (r *reader) addAddresses(rules []model.AddressRule, satisfy string) {
 	if r.Policy.Access != nil {
 		a = *r.Policy.Access
 	}
+
 	a.SatisfyAny = cmp.Or(satisfy, strings.Trim(r.written("satisfy"), " \t\r")) == "any"
 	if r.Policy.Access != nil {
 		r.Policy.Access = &a
 	}
+
 	if g := r.class; g != nil && len(rules) > 0 {
 		if len(g.Allow)+len(g.FailClosed.Allow) > 0 || (len(a.Deny) == 0 && len(g.FailClosed.Deny) > 0) {
 			return // Inherit adds a list after which no rule counts, or closes the Ingress
@@ -170,6 +181,7 @@ func (r *reader) addAddresses(rules []model.AddressRule, satisfy string) {
 			a.Deny = g.Deny
 		}
 	}
+
 	if with := a.WithAddressRules(rules); with != &a {
 		r.Policy.Access = with
 	}
@@ -213,12 +225,14 @@ func (g *GlobalConfig) readSnippets(keys *reader) {
 		}
 		return c
 	}
+
 	top := compile("http-snippet", inHTTP)
 	g.Snippets = model.ControllerSnippets{
 		HTTP:   top.Snippet,
 		Maps:   top.maps,
 		Server: compile("server-snippet", inServer).Snippet,
 	}
+
 	g.snippets = classSnippets{
 		location:  compile("location-snippet", inRule),
 		variables: keys.authVariables,

@@ -34,6 +34,7 @@ func (c *compiler) step(s *model.Snippet, d nginxconf.Directive, at place) (err 
 	case len(d.Args) > 0:
 		err = errArguments
 	}
+
 	if err == nil {
 		s.Steps = append(s.Steps, step)
 	}
@@ -48,6 +49,7 @@ func (c *compiler) answer(words []string, at place) (*model.StaticResponse, erro
 	if len(words) == 0 || len(words) > 2 {
 		return nil, errArguments
 	}
+
 	status, err := strconv.Atoi(words[0])
 	if err != nil || status < http.StatusOK || status > 599 {
 		return nil, errors.New("it has no status")
@@ -55,6 +57,7 @@ func (c *compiler) answer(words []string, at place) (*model.StaticResponse, erro
 	if at >= inAuth && status >= http.StatusMultipleChoices && status != http.StatusForbidden {
 		return nil, errUnknown
 	}
+
 	a := &model.StaticResponse{Status: status}
 	switch {
 	case len(words) == 1:
@@ -70,15 +73,18 @@ func (c *compiler) rewrite(words []string) (*model.SnippetRewrite, error) {
 	if (len(words) != 2 && len(words) != 3) || words[1] == "" || oneLine(words[1]) != words[1] {
 		return nil, errArguments
 	}
+
 	pattern, err := c.expression(words[0], false)
 	if err != nil {
 		return nil, err
 	}
+
 	out := &model.SnippetRewrite{Pattern: pattern}
 	target := words[1]
 	if absolute.MatchString(target) {
 		out.Status = http.StatusFound
 	}
+
 	switch strings.Join(words[2:], "") {
 	case "":
 	case "last":
@@ -92,14 +98,17 @@ func (c *compiler) rewrite(words []string) (*model.SnippetRewrite, error) {
 	default:
 		return nil, errArguments
 	}
+
 	path, _, _ := strings.Cut(target, "?")
 	if out.Path, err = c.r.parse(path); err != nil {
 		return nil, err
 	}
+
 	query, err := c.r.parse(target[len(path):])
 	if err != nil {
 		return nil, err
 	}
+
 	out.Query = withQuery(append(model.Template{{}}, query...), target)
 	return out, nil
 }
@@ -128,24 +137,29 @@ func (c *compiler) variableMap(d nginxconf.Directive) error {
 	if len(words) != 2 || variableName(words[1]) == "" {
 		return errArguments
 	}
+
 	name := variableName(words[1])
 	if _, has := c.r.authVariables[name]; has || knownVariable(name) {
 		return errArguments
 	}
+
 	c.r.defineVariables(namesAsArguments(d.Block))
 	source, err := c.r.parse(words[0])
 	if err != nil {
 		return err
 	}
+
 	m := &model.VariableMap{Source: source, Exact: map[string]model.Template{}, Ranges: map[netip.Prefix]model.Template{}}
 	for _, entry := range d.Block {
 		if err := c.mapEntry(m, entry, d.Name == "geo"); err != nil {
 			return err
 		}
 	}
+
 	if c.maps == nil {
 		c.maps = map[string]*model.VariableMap{}
 	}
+
 	c.maps[model.MapVariablePrefix+name], c.r.authVariables[name] = m, model.MapVariablePrefix+name
 	return nil
 }
@@ -165,6 +179,7 @@ func (c *compiler) mapEntry(m *model.VariableMap, entry nginxconf.Directive, geo
 	if len(entry.Args) != 1 || entry.HasBlock || key == "include" {
 		return errArguments
 	}
+
 	result := model.Template{{Literal: oneLine(entry.Args[0])}}
 	err := error(nil)
 	if !geo {
@@ -172,6 +187,7 @@ func (c *compiler) mapEntry(m *model.VariableMap, entry nginxconf.Directive, geo
 			return err
 		}
 	}
+
 	switch {
 	case key == "default":
 		m.Default = result

@@ -37,9 +37,11 @@ func ParseStreams(name model.ObjectName, protocol model.Protocol, data map[strin
 			out.All = append(out.All, s)
 			continue
 		}
+
 		problem := model.ValueInvalid.Findingf("key %.20s of ConfigMap %s has no effect: %v", key, name, err)
 		out.Findings = append(out.Findings, problem.SharedIf(upstreamToo))
 	}
+
 	slices.SortFunc(out.All, model.Stream.Compare)
 	return out
 }
@@ -59,11 +61,13 @@ func readStream(protocol model.Protocol, key, value string) (model.Stream, error
 	case slices.Contains([]uint16{80, 442, 443, 8181, 10245, 10246, 10247, 10254}, s.Port):
 		return s, errors.New("ingress-nginx reserves this port")
 	}
+
 	malformed := fmt.Errorf("%.100q is not NAMESPACE/SERVICE:PORT", value)
 	parts := strings.Split(value, ":")
 	if s.Service, err = model.ParseObjectName(parts[0]); err != nil || parts[0] == "" || len(parts) < 2 || parts[1] == "" {
 		return s, malformed
 	}
+
 	switch number, err := strconv.Atoi(parts[1]); {
 	case err != nil:
 		s.PortName = parts[1]
@@ -72,6 +76,7 @@ func readStream(protocol model.Protocol, key, value string) (model.Stream, error
 	default:
 		s.ServicePort = uint16(number)
 	}
+
 	if protocol == model.TCP {
 		s.AcceptProxyProtocol = len(parts) >= 3 && strings.EqualFold(parts[2], "PROXY")
 		s.SendProxyProtocol = len(parts) == 4 && strings.EqualFold(parts[3], "PROXY")

@@ -34,6 +34,7 @@ func (c *compiler) substitution(s *model.Snippet, d nginxconf.Directive) error {
 	default:
 		return errArguments
 	}
+
 	s.SubFilter = &sub
 	return nil
 }

@@ -51,15 +51,18 @@ func (r *reader) parse(s string) (model.Template, error) {
 		if at < 0 {
 			at = len(s)
 		}
+
 		if at > 0 {
 			out = append(out, model.TemplatePart{Literal: s[:at]})
 			s = s[at:]
 			continue
 		}
+
 		m := variable.FindStringSubmatchIndex(s)
 		if m == nil || m[0] != 0 {
 			return nil, fmt.Errorf(`"$" begins the name of a variable`)
 		}
+
 		name := variableName(s[:m[1]])
 		if header, ok := r.authVariables[name]; ok {
 			name = header
@@ -68,6 +71,7 @@ func (r *reader) parse(s string) (model.Template, error) {
 		} else if !knownVariable(name) {
 			return nil, unknownVariable(whole, s[:m[1]])
 		}
+
 		out = append(out, model.TemplatePart{Variable: name})
 		s = s[m[1]:]
 	}

@@ -64,11 +64,13 @@ func (r *reader) clientAuth() *model.ClientAuth {
 		}
 		return nil
 	}
+
 	a := &model.ClientAuth{
 		Mode:            model.ClientAuthRequired,
 		VerifyDepth:     r.depth("auth-tls-verify-depth"),
 		PassCertificate: r.flag("auth-tls-pass-certificate-to-upstream"),
 	}
+
 	switch mode := model.ClientAuthMode(r.text("auth-tls-verify-client")); mode {
 	case model.ClientAuthRequired, model.ClientAuthOff, model.ClientAuthOptional, model.ClientAuthOptionalNoCA:
 		a.Mode = mode
@@ -76,6 +78,7 @@ func (r *reader) clientAuth() *model.ClientAuth {
 	default: // also "Off": only the exact word lets more clients in
 		r.hint("auth-tls-verify-client", "clients need a certificate; write one of on, off, optional, optional_no_ca")
 	}
+
 	switch page := r.text("auth-tls-error-page"); {
 	case page == "":
 	case errorPage.MatchString(page),
@@ -87,12 +90,14 @@ func (r *reader) clientAuth() *model.ClientAuth {
 		r.problem("auth-tls-error-page", "clients without a valid certificate get error 400; write an address like "+
 			"https://example.com/help")
 	}
+
 	if subject := r.text("auth-tls-match-cn"); subject != "" {
 		var err error
 		if a.Subject, err = regexp.Compile(subject); err != nil || !strings.HasPrefix(subject, "CN=") {
 			closeHosts("auth-tls-match-cn", `it is not a regular expression that begins with "CN="`)
 		}
 	}
+
 	var ok bool
 	if a.Secret, ok = r.secretName("auth-tls-secret"); !ok {
 		closeHosts("auth-tls-secret", writeSecretName)
@@ -117,6 +122,7 @@ func (r *reader) backendTLS() *model.BackendTLS {
 	if b.SendSNI {
 		r.Policy.Upstream.ServerName = b.ServerName
 	}
+
 	if r.text("proxy-ssl-secret") == "" {
 		for _, name := range []string{"proxy-ssl-ciphers", "proxy-ssl-protocols"} {
 			if r.text(name) != "" {
@@ -130,6 +136,7 @@ func (r *reader) backendTLS() *model.BackendTLS {
 		}
 		return nil
 	}
+
 	if b.Verify && r.class != nil && r.text("proxy-ssl-verify") != "on" {
 		b.Verify = false
 		r.hint("proxy-ssl-verify", `backends are not verified; write "on"`)
@@ -137,11 +144,13 @@ func (r *reader) backendTLS() *model.BackendTLS {
 	if r.class != nil && r.Policy.Upstream.Protocol == model.GRPCS {
 		r.hint("proxy-ssl-secret", "it has no effect on backends with the protocol GRPCS")
 	}
+
 	b.Suites = r.suites("proxy-ssl-ciphers", model.BackendCipherSuites)
 	var ok bool
 	if b.Versions, ok = r.versions("proxy-ssl-protocols"); !ok {
 		r.hint("proxy-ssl-protocols", "write TLSv1.2, TLSv1.3, or both with a space between them")
 	}
+
 	b.Secret, ok = r.secretName("proxy-ssl-secret")
 	switch {
 	case ok:

@@ -17,6 +17,7 @@ func (g *GlobalConfig) readTLS(keys *reader) {
 		keys.flag("proxy-ssl-location-only")
 	t.Suites, t.Curves = keys.suites("ssl-ciphers", model.ClientCipherSuites), keys.curves("ssl-ecdh-curve")
 	t.RejectUnknownSNI, t.OCSPStapling = keys.flag("ssl-reject-handshake"), keys.flag("enable-ocsp")
+
 	// minato has no cache of sessions, so tickets take its place unless they are turned off.
 	t.NoSessionTickets = !keys.flagOr("ssl-session-tickets", keys.flagOr("ssl-session-cache", true))
 	var ok bool
@@ -43,9 +44,11 @@ func (r *reader) versions(name string) (v model.TLSVersions, ok bool) {
 			return 0, false
 		}
 	}
+
 	if old {
 		r.problem(name, "minato speaks no version before TLS 1.2")
 	}
+
 	switch {
 	case has12 == has13:
 		return 0, true
@@ -75,6 +78,7 @@ func (r *reader) curves(name string) (all []tls.CurveID) {
 	if list == "" || list == "auto" {
 		return nil
 	}
+
 	var unknown []string
 	for word := range strings.SplitSeq(list, ":") {
 		if id, ok := curveNames[strings.ToLower(word)]; ok {
@@ -83,6 +87,7 @@ func (r *reader) curves(name string) (all []tls.CurveID) {
 			unknown = append(unknown, word)
 		}
 	}
+
 	r.reportMissing(name, unknown, len(all) > 0)
 	return all
 }
@@ -108,6 +113,7 @@ func (r *reader) suites(name string, usable model.CipherSuites) model.CipherSuit
 			unknown = append(unknown, word)
 		}
 	}
+
 	allowed &^= banned
 	if len(words) > 0 {
 		r.reportMissing(name, unknown, allowed != 0)

@@ -22,6 +22,7 @@ func (g *GlobalConfig) readEdge(keys *reader) {
 		}
 		return on
 	}
+
 	realIP := forwarding("enable-real-ip")
 	forwarded := forwarding("use-forwarded-headers")
 	proxyProtocol := forwarding("use-proxy-protocol")
@@ -37,11 +38,13 @@ func (g *GlobalConfig) readEdge(keys *reader) {
 		NoRequestID:         !keys.flagOr("generate-request-id", true),
 		AllowDots:           !keys.flagOr("ignore-invalid-headers", true),
 	}
+
 	g.TrustedProxies.AllowUnderscores = keys.flag("enable-underscores-in-headers") || g.TrustedProxies.AllowDots
 	const key = "proxy-real-ip-cidr"
 	if _, set := g.data[key]; !set {
 		return
 	}
+
 	g.TrustedProxies.Ranges = nil
 	if list := elements(keys.text(key)); len(list) > 0 {
 		var err error
@@ -75,6 +78,7 @@ func (g *GlobalConfig) readHeaders(keys *reader) {
 	case err != nil: // Helm writes 3.14496e+07 for a number without quotes
 		keys.hint("hsts-max-age", "it is sent as it is, and browsers ignore the header; write a whole number in quotes")
 	}
+
 	h.HSTS = "max-age=" + age
 	if keys.flagOr("hsts-include-subdomains", true) {
 		h.HSTS += "; includeSubDomains"
@@ -85,6 +89,7 @@ func (g *GlobalConfig) readHeaders(keys *reader) {
 	if !keys.flagOr("hsts", true) {
 		h.HSTS = ""
 	}
+
 	h.Hidden, h.Allowed = elements(keys.text("hide-headers")), elements(keys.text("global-allowed-response-headers"))
 	// Without server-tokens, ingress-nginx removes the header that allow-backend-server-header has let through.
 	allowed := keys.flag("allow-backend-server-header")
@@ -104,6 +109,7 @@ func (g *GlobalConfig) headerMap(keys *reader, key string) (all []model.Header, 
 	if err != nil {
 		keys.hint(key, "write the namespace and the name of a ConfigMap, as in default/headers")
 	}
+
 	data, refused := g.namedMap("key "+key, name)
 	for _, header := range slices.Sorted(maps.Keys(data)) {
 		text := strings.TrimSpace(data[header])

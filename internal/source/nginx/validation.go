@@ -105,6 +105,7 @@ func (r *reader) refusedValues() {
 	if !r.validates() || r.class.MaybeOtherController {
 		return
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(r.annotations)) {
 		name, ours := strings.CutPrefix(key, AnnotationPrefix)
 		at := slices.IndexFunc(validations, func(v validation) bool { return ours && listed(v.names, name) })

@@ -83,11 +83,13 @@ func (k *Writer) Run(ctx context.Context) error {
 	changed := wake.New()
 	var watching sync.WaitGroup
 	defer watching.Wait()
+
 	watching.Go(func() {
 		kube.WatchSecret(ctx, k.Client, model.ObjectName{Namespace: k.Namespace, Name: name},
 			func(o *corev1.Secret) { secret.Store(o); changed.Notify() },
 			func(err error) { k.Log.Warn("the account may not watch the Secret "+name, "error", err) })
 	})
+
 	k.known = map[string]string{}
 	return k.WatchSnapshots(ctx, changed, func(s *model.Snapshot, _ bool) time.Duration {
 		if o := secret.Load(); o != nil {
@@ -111,22 +113,26 @@ func (k *Writer) fill(ctx context.Context, o *corev1.Secret, s *model.Snapshot) 
 		}
 		found[apiNames], k.namesAt = strings.Join(names, "\n"), time.Now()
 	}
+
 	have := map[string]string{}
 	for _, key := range []string{heartbeatKey, apiServers, apiNames} {
 		have[key] = string(o.Data[key])
 		k.known[key] = cmp.Or(found[key], have[key], k.known[key])
 	}
+
 	if k.known[heartbeatKey] == "" {
 		k.known[heartbeatKey] = rand.Text() + rand.Text()
 	}
 	if maps.Equal(have, k.known) {
 		return nil
 	}
+
 	o = o.DeepCopy()
 	o.Data = map[string][]byte{}
 	for key, value := range k.known {
 		o.Data[key] = []byte(value)
 	}
+
 	_, err := k.Client.CoreV1().Secrets(k.Namespace).Update(ctx, o, metav1.UpdateOptions{})
 	return err
 }

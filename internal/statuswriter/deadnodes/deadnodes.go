@@ -74,6 +74,7 @@ func (c Config) warnOfRights(verbs string, err error) {
 func (r *record) set(lease *coordinationv1.Lease) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	since := map[string]time.Time{}
 	seen := time.Now()
 	if lease != nil {
@@ -87,6 +88,7 @@ func (r *record) set(lease *coordinationv1.Lease) {
 			}
 		}
 	}
+
 	r.lease = lease
 	r.since = since
 	r.changed.Notify()
@@ -121,6 +123,7 @@ func Watch(ctx context.Context, cfg Config, changed func([]model.Peer)) {
 	r := newRecord()
 	var watching sync.WaitGroup
 	defer watching.Wait()
+
 	watching.Go(func() { r.watch(ctx, cfg) })
 	var last []model.Peer
 	for {
@@ -134,11 +137,13 @@ func Watch(ctx context.Context, cfg Config, changed func([]model.Peer)) {
 				nodes = append(nodes, node)
 			}
 		}
+
 		if !slices.Equal(peers, last) {
 			last = peers
 			changed(peers)
 			cfg.Log.Info("the silent nodes have changed", "nodes", nodes)
 		}
+
 		select {
 		case <-ctx.Done():
 			return

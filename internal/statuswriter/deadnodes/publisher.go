@@ -63,6 +63,7 @@ func (p *Publisher) SetMembership(m heartbeat.Membership) {
 func (p *Publisher) Run(ctx context.Context) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
+
 	watch := sync.OnceFunc(func() { watching.Go(func() { p.record.watch(ctx, p.cfg) }) })
 	var retry time.Duration
 	var last attempt
@@ -72,6 +73,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		if len(m.Peers) > 1 {
 			watch()
 		}
+
 		lease, since := p.record.get()
 		wanted := p.wanted(m, since, now)
 		changed, again := p.record.changed, reaches(since, now, objection, lifetime)
@@ -95,6 +97,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 			last = attempt{lease, wanted, time.Now().Add(retry)}
 			again = time.After(retry)
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -110,6 +113,7 @@ func (p *Publisher) wanted(m *heartbeat.Membership, since map[string]time.Time, 
 	for _, peer := range m.Peers {
 		states[peer.NodeName] = peer.State
 	}
+
 	maps.DeleteFunc(p.reported, func(node string, _ bool) bool { return states[node] != model.PeerDead })
 	for node, at := range since {
 		state, known := states[node]
@@ -121,6 +125,7 @@ func (p *Publisher) wanted(m *heartbeat.Membership, since map[string]time.Time, 
 			nodes = append(nodes, node)
 		}
 	}
+
 	// An agent that has just come back hears the others again one by one.
 	if states[p.self] == model.PeerHealthy && !m.SuspectsLocalFault {
 		for node, state := range states {
@@ -129,6 +134,7 @@ func (p *Publisher) wanted(m *heartbeat.Membership, since map[string]time.Time, 
 			}
 		}
 	}
+
 	slices.Sort(nodes)
 	return nodes
 }
@@ -148,10 +154,12 @@ func (p *Publisher) turn(m *heartbeat.Membership) time.Duration {
 func (p *Publisher) write(ctx context.Context, read *coordinationv1.Lease, nodes []string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTime)
 	defer cancel()
+
 	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: p.cfg.Namespace, Name: LeaseName}}
 	if read != nil {
 		lease = read.DeepCopy()
 	}
+
 	metav1.SetMetaDataAnnotation(&lease.ObjectMeta, Annotation, strings.Join(nodes, ","))
 	lease.Spec.HolderIdentity, lease.Spec.RenewTime = &p.self, new(metav1.NowMicro())
 	leases := leader.NewLeaseClient(p.cfg.Client).Leases(p.cfg.Namespace)
@@ -160,6 +168,7 @@ func (p *Publisher) write(ctx context.Context, read *coordinationv1.Lease, nodes
 	} else {
 		_, err = leases.Update(ctx, lease, metav1.UpdateOptions{})
 	}
+
 	if err == nil {
 		p.cfg.Log.Info("published the silent nodes", "nodes", nodes)
 	}

@@ -138,11 +138,13 @@ func (r *Recorder) set(observer string, about model.ConfigObject, settle time.Du
 	if r.seen[observer] == nil {
 		r.seen[observer] = map[model.ConfigObject][]*entry{}
 	}
+
 	old := map[Warning]*entry{}
 	seen := map[Warning]bool{}
 	for _, e := range r.seen[observer][about] {
 		old[e.Warning] = e
 	}
+
 	var entries []*entry
 	for _, p := range all {
 		if seen[p] {

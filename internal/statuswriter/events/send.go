@@ -64,10 +64,12 @@ func (r *Recorder) send(ctx context.Context, e *entry) (err error) {
 	if r.cfg.OnDue != nil && !e.retried {
 		r.cfg.OnDue(e.about, e.Warning)
 	}
+
 	ref := ObjectReference(e.about)
 	if ref.UID == "" {
 		ref.UID, err = r.lookUpUID(ctx, ref)
 	}
+
 	switch {
 	case ref.Kind == "", apierrors.IsNotFound(err):
 	case err == nil, apierrors.IsForbidden(err): // without a UID, `kubectl get events` still shows it

@@ -52,10 +52,12 @@ func (w *classWriter) reconcile(ctx context.Context, api *model.GatewayAPI, ref 
 	if !class.Served {
 		return w.reportPending(ctx, api, class, have)
 	}
+
 	var errs []error
 	if have.HasFinalizer != class.InUse {
 		errs = append(errs, w.writeFinalizer(ctx, api, class))
 	}
+
 	names := supportedFeatures()
 	if !conditionsCurrent(have.Conditions, class.Conditions, class.Generation) || !slices.Equal(have.Features, names) {
 		err := w.writeClass(ctx, api, class, names)
@@ -75,6 +77,7 @@ func (w *classWriter) reportPending(ctx context.Context, api *model.GatewayAPI, 
 	if has, ok := have.Conditions.Get(model.Accepted); ok && (has.Reason != pending || has.Generation >= c.Generation) {
 		return nil
 	}
+
 	return w.queue.patchStatus(ctx, api, c.ObjectMeta, func(status *apiStatus) error {
 		if has := meta.FindStatusCondition(status.Conditions, model.Accepted); has == nil || has.Reason == pending {
 			meta.SetStatusCondition(&status.Conditions, metav1.Condition{
@@ -129,6 +132,7 @@ func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) erro
 		"metadata":   map[string]any{"name": ref.Name},
 		"spec":       map[string]any{"controllerName": model.GatewayController},
 	}}
+
 	_, err := w.classes().Create(ctx, class, metav1.CreateOptions{FieldManager: manager})
 	switch {
 	case apierrors.IsNotFound(err):

@@ -33,6 +33,7 @@ func AgentsProxyServices(namespace string) func(*model.Snapshot) bool {
 func RunUnlessStandby(ctx context.Context, cfg Config, standby func(*model.Snapshot) bool) error {
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	var stop context.CancelFunc // nil while no Writer runs
 	return cfg.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		switch wait := standby(s); {

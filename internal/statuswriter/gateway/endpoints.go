@@ -27,10 +27,12 @@ func (fs *fronts) slicesOf(s *model.Snapshot, g *model.Gateway, f *frontState,
 		slice.OwnerReferences, all = ownedBy(g), append(all, slice)
 		return slice
 	}
+
 	for _, p := range f.ports {
 		if !p.Proxied || p.TargetPort == 0 {
 			continue
 		}
+
 		for _, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
 			chunks := slices.Chunk(fs.proxies(s, have, p, family == discoveryv1.AddressTypeIPv6), maxEndpoints)
 			for i, endpoints := range slices.Collect(chunks) {
@@ -49,6 +51,7 @@ func (fs *fronts) slicesOf(s *model.Snapshot, g *model.Gateway, f *frontState,
 			}
 		}
 	}
+
 	if shares := source.EncodeShares(f.ports); shares != "" {
 		add("shares", discoveryv1.AddressTypeIPv4).Annotations = map[string]string{source.SharesAnnotation: shares}
 	}
@@ -75,10 +78,12 @@ func (fs *fronts) proxies(s *model.Snapshot, have *model.Service, p model.Gatewa
 		}
 		return nil
 	}
+
 	had := map[string]bool{}
 	for b := range have.Backends(p.Name(), model.TCP) {
 		had[b.NodeName] = had[b.NodeName] || (b.Ready && b.Addr.Port() == p.TargetPort)
 	}
+
 	nodes := new(model.BackendSlice)
 	for _, n := range proxyservice.ProxyNodes(s, had, func(node string) (bool, bool) {
 		return fs.cfg.ListensOnTargetPort(node, p.TargetPort)

@@ -31,15 +31,18 @@ func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, n mode
 	if err := w.release(ctx, s, n, g); err != nil || g == nil || !g.Served {
 		return err
 	}
+
 	f := w.fronts.states[n]
 	if f == nil {
 		f = &frontState{uid: g.UID}
 		w.fronts.states[n] = f
 	}
+
 	frontErr := w.fronts.reconcile(ctx, s, g, f)
 	if apierrors.HasStatusCause(frontErr, "NamespaceTerminating") {
 		return nil
 	}
+
 	r := w.fronts.readinessOf(s, g, f)
 	if f.exhausted {
 		r.again = retryExhausted
@@ -47,6 +50,7 @@ func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, n mode
 	if r.again > 0 {
 		w.gateways.AddAfter(g.Ref, r.again)
 	}
+
 	own := newOwner(api, g.ObjectMeta, g.Conditions, r.gateway, g.Listeners, r)
 	own.want.Addresses = r.addresses
 	f.sets = g.ListenerSets
@@ -80,10 +84,12 @@ func (w *Writer) release(ctx context.Context, s *model.Snapshot, n model.ObjectN
 			return err
 		}
 	}
+
 	if f != nil {
 		w.fronts.hold(f, nil)
 		delete(w.fronts.states, n)
 	}
+
 	if f != nil && (g == nil || g.Controller == "") {
 		for _, set := range f.sets {
 			w.enqueueSet(&s.GatewayAPI, withdrawn(set.ObjectMeta, notProgrammed(
@@ -118,6 +124,7 @@ func newOwner(api *model.GatewayAPI, o model.ObjectMeta, conditions model.Condit
 		programmed.Generation = o.Generation
 		return append(slices.Clip(all), programmed)
 	}
+
 	owner := &listenerOwner{ObjectMeta: o, want: model.ReportedStatus{Conditions: complete(conditions, programmed)}}
 	for _, l := range listeners {
 		attached, _ := api.AttachedRoutes.Get(l.Ref)
@@ -174,6 +181,7 @@ func (w *Writer) writeOwner(ctx context.Context, q *queue, api *model.GatewayAPI
 	if o.current(api) {
 		return nil
 	}
+
 	return q.patchStatus(ctx, api, o.ObjectMeta, func(status *apiStatus) error {
 		status.Conditions = mergeConditions(status.Conditions, o.want.Conditions, o.Generation)
 		old := status.Listeners
@@ -181,9 +189,11 @@ func (w *Writer) writeOwner(ctx context.Context, q *queue, api *model.GatewayAPI
 		for _, l := range o.want.Listeners {
 			status.Listeners = append(status.Listeners, listenerStatus(old, l, o.Generation))
 		}
+
 		if o.Ref.Kind != model.KindGateway {
 			return nil
 		}
+
 		status.AttachedListenerSets, status.Addresses = new(o.want.AttachedListenerSets), emptied(status.Addresses)
 		for _, text := range o.want.Addresses {
 			kind := gatewayv1.IPAddressType
@@ -206,6 +216,7 @@ func listenerStatus(old []gatewayv1.ListenerStatus, l model.ReportedListener,
 	if i := slices.IndexFunc(old, func(o gatewayv1.ListenerStatus) bool { return o.Name == status.Name }); i >= 0 {
 		status.Conditions = old[i].Conditions
 	}
+
 	status.Conditions = mergeConditions(status.Conditions, l.Conditions, generation)
 	for _, kind := range l.Kinds {
 		status.SupportedKinds = append(status.SupportedKinds,

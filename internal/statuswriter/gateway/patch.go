@@ -60,6 +60,7 @@ func (q *queue) patch(ctx context.Context, api *model.GatewayAPI, o model.Object
 	if err := q.limit.Wait(ctx); err != nil {
 		return err
 	}
+
 	client := kube.DynamicClient(q.api.Client).Resource(resourceOf(o.Ref.Kind, path.Base(reported.APIVersion))).
 		Namespace(o.Ref.Namespace)
 	live, err := client.Get(ctx, o.Ref.Name, metav1.GetOptions{})
@@ -71,10 +72,12 @@ func (q *queue) patch(ctx context.Context, api *model.GatewayAPI, o model.Object
 	case string(live.GetUID()) != o.UID, live.GetGeneration() != o.Generation:
 		return nil
 	}
+
 	patch, err := change(live)
 	if patch == nil || err != nil {
 		return err
 	}
+
 	patch.Metadata.ResourceVersion = live.GetResourceVersion()
 	body, err := json.Marshal(patch)
 	if err == nil {
@@ -107,10 +110,12 @@ func (q *queue) patchStatus(ctx context.Context, api *model.GatewayAPI, o model.
 		if err != nil {
 			return nil, fmt.Errorf("decode the status: %w", err)
 		}
+
 		before, _ := json.Marshal(status) // it was just decoded
 		if err := change(&status); err != nil {
 			return nil, err
 		}
+
 		after, err := json.Marshal(status)
 		if err != nil || bytes.Equal(before, after) {
 			return nil, err
@@ -161,14 +166,17 @@ func mergeConditions(have []metav1.Condition, want model.Conditions, generation 
 	all := slices.DeleteFunc(slices.Clone(have), func(c metav1.Condition) bool {
 		return stale(c.Type, c.ObservedGeneration, want, generation)
 	})
+
 	for _, c := range want {
 		if has := meta.FindStatusCondition(all, c.Type); has != nil && has.ObservedGeneration > generation {
 			continue
 		}
+
 		status := metav1.ConditionFalse
 		if c.True {
 			status = metav1.ConditionTrue
 		}
+
 		meta.SetStatusCondition(&all, metav1.Condition{
 			Type:               c.Type,
 			Status:             status,

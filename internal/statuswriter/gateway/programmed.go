@@ -39,6 +39,7 @@ func (fs *fronts) readinessOf(s *model.Snapshot, g *model.Gateway, f *frontState
 	if svc == nil || svc.GatewayUID != g.UID {
 		svc = &model.Service{Name: model.GatewayService(g.Ref.ObjectName)}
 	}
+
 	r := &readiness{ports: map[model.Port]model.Condition{}}
 	r.address = fs.judgeAddresses(s, g, f, svc, r)
 	r.gateway = r.address
@@ -49,6 +50,7 @@ func (fs *fronts) readinessOf(s *model.Snapshot, g *model.Gateway, f *frontState
 			r.gateway = c
 		}
 	}
+
 	switch {
 	case len(f.ports) == 0:
 		r.gateway = notProgrammed(gatewayv1.GatewayReasonInvalid, "it has no valid listener")
@@ -68,14 +70,17 @@ func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontSt
 		r.addresses = model.Strings(svc.ClusterIPs)
 		return programmed()
 	}
+
 	given := slices.DeleteFunc(slices.Clone(svc.LoadBalancerAddrs), func(a netip.Addr) bool {
 		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, fs.cfg.FormerNetworks, a)
 		return stranded || (len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a))
 	})
+
 	r.addresses = model.Strings(given)
 	if len(g.Addresses) == 0 {
 		r.addresses = append(r.addresses, svc.LoadBalancerHosts...)
 	}
+
 	r.addresses = r.addresses[:min(len(r.addresses), maxAddresses)]
 	hint := fmt.Sprintf("see `kubectl -n %s describe service %s`", svc.Name.Namespace, svc.Name.Name)
 	missing := slices.DeleteFunc(slices.Clone(g.Addresses), func(a netip.Addr) bool { return slices.Contains(given, a) })
@@ -83,6 +88,7 @@ func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontSt
 	for _, a := range g.Addresses {
 		families[a.Is6()] = true
 	}
+
 	left := patience - time.Since(f.written)
 	switch {
 	case len(families) < len(g.Addresses):
@@ -96,6 +102,7 @@ func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontSt
 	case len(r.addresses) > 0:
 		return programmed()
 	}
+
 	return notProgrammed(gatewayv1.GatewayReasonAddressNotAssigned, "it waits for an address from a load balancer; %s",
 		hint)
 }

@@ -95,6 +95,7 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 		fs.hold(f, nil)
 		return fs.delete(ctx, have, name, g.UID)
 	}
+
 	if have != nil && frontCurrent(have, g) {
 		fs.hold(f, targetsOf(have))
 	} else if err := fs.write(ctx, s, g, f); err != nil {
@@ -108,6 +109,7 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 			}
 			f.problem = f.refusal.Message
 		}
+
 		f.ports = slices.Clone(g.Ports)
 		switch {
 		case have == nil:
@@ -120,6 +122,7 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 		}
 		return fmt.Errorf("write Service %s: %w", name, err)
 	}
+
 	if have == nil { // only a snapshot with the Service shows which slices it has
 		return nil
 	}
@@ -143,10 +146,12 @@ func frontCurrent(have *model.Service, g *model.Gateway) bool {
 	if slices.ContainsFunc(g.Ports, lacksTarget) {
 		return false
 	}
+
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{
 		Labels:      maps.Clone(have.LoadBalancer.Labels),
 		Annotations: maps.Clone(have.GatewayAnnotations),
 	}}
+
 	svc.Spec.ClusterIPs = model.Strings(have.ClusterIPs)
 	svc.Spec.LoadBalancerSourceRanges = model.Strings(have.SourceRanges)
 	shapeFront(svc, g, g.Ports)
@@ -166,25 +171,30 @@ func (fs *fronts) write(ctx context.Context, s *model.Snapshot, g *model.Gateway
 		if metav1.GetControllerOfNoCopy(svc) == nil && madeFor(g, svc.Labels) {
 			svc.OwnerReferences = append(svc.OwnerReferences, ownedBy(g)...)
 		}
+
 		has := source.ConvertService(svc)
 		if has.GatewayUID != g.UID {
 			f.problem = nameTaken(has.Name)
 			return false
 		}
+
 		fs.assignTargets(s, g, f, targetsOf(&has.Service))
 		if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 			restoreBalancer(&svc.Spec, &initial.Spec)
 		}
+
 		shapeFront(svc, g, slices.DeleteFunc(slices.Clone(f.ports), lacksTarget))
 		if len(svc.Spec.Ports) == 0 { // no target is free, and a Service needs a port
 			return false
 		}
+
 		shaped = svc
 		return true
 	})
 	if sent {
 		f.written = time.Now()
 	}
+
 	if err == nil && shaped != nil {
 		fs.hold(f, targetsOf(&source.ConvertService(shaped).Service))
 	}
@@ -200,11 +210,13 @@ func (fs *fronts) initial(s *model.Snapshot, g *model.Gateway) *corev1.Service {
 	if class == "" && s.LoadBalancing != nil {
 		class = s.LoadBalancing.Class
 	}
+
 	if own := s.Service(fs.cfg.ProxyService); own != nil && own.Type == model.TypeLoadBalancer {
 		author := own.LoadBalancer.StatusAuthor
 		nodePorts = len(own.LoadBalancerAddrs) == 0 || (author != model.AuthorMinato && author != model.AuthorMetalLB)
 		class = own.LoadBalancer.Class
 	}
+
 	svc := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name, OwnerReferences: ownedBy(g)},
 		Spec: corev1.ServiceSpec{
@@ -250,6 +262,7 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	if len(g.Addresses) > 0 {
 		annotations[addressesAnnotation] = strings.Join(model.Strings(g.Addresses), ",")
 	}
+
 	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
 	delete(annotations, ranges)
 	if len(g.SourceRanges) > 0 && !g.IsInternal() {
@@ -258,6 +271,7 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	} else if slices.Contains(strings.Split(svc.Annotations[annotationsAnnotation], ","), ranges) {
 		svc.Spec.LoadBalancerSourceRanges = nil
 	}
+
 	maps.Copy(labels, labelsOf(g))
 	keys := func(m map[string]string) string { return strings.Join(slices.Sorted(maps.Keys(m)), ",") }
 	oldLabels := svc.Annotations[labelsAnnotation]
@@ -277,6 +291,7 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	for _, p := range ports {
 		all = append(all, p.WithHTTP3Port()...)
 	}
+
 	for _, p := range all {
 		port := corev1.ServicePort{
 			Name:       p.Name(),
@@ -293,6 +308,7 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 		}
 		spec.Ports = append(spec.Ports, port)
 	}
+
 	if spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyCluster {
 		spec.HealthCheckNodePort = 0
 	}

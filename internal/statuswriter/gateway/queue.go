@@ -69,12 +69,15 @@ func (q *queue) run(ctx context.Context, workers int, reconcile func(context.Con
 func (q *queue) attempt(ctx context.Context, ref model.ObjectRef,
 	reconcile func(context.Context, model.ObjectRef) error) {
 	defer q.Done(ref)
+
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	var err error
 	if failure := guard.Run(func() { err = reconcile(limited, ref) }); failure != nil {
 		err = failure
 	}
+
 	switch {
 	case ctx.Err() != nil:
 	case err == nil:
@@ -92,6 +95,7 @@ func (q *queue) attempt(ctx context.Context, ref model.ObjectRef,
 func (q *queue) report(ref model.ObjectRef, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	switch _, known := q.failed[ref]; {
 	case err == nil && !known:
 		return
@@ -103,11 +107,13 @@ func (q *queue) report(ref model.ObjectRef, err error) {
 			q.api.Log.Warn("cannot write an object of the Gateway API; trying again", "object", ref, "error", err)
 		}
 	}
+
 	if q.failed[q.shown] == nil {
 		for q.shown = range q.failed {
 			break
 		}
 	}
+
 	var found []status.Observation
 	if err := q.failed[q.shown]; err != nil {
 		text := fmt.Sprintf("%s: %v", q.shown, err)

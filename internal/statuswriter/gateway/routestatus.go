@@ -32,6 +32,7 @@ func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref 
 	if route == nil {
 		return nil
 	}
+
 	e := entries{
 		ObjectMeta: route.ObjectMeta,
 		delegated: func(parent model.ParentRef) bool {
@@ -41,6 +42,7 @@ func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref 
 			return parent.Kind == model.KindGateway && api.Gateway(parent.ObjectName).IsDelegated()
 		},
 	}
+
 	for _, p := range route.Parents {
 		if p.Served && e.find(p.Ref) < 0 { // a parent may be named with and without its namespace
 			e.want = append(e.want, model.ReportedParent{Ref: p.Ref, Conditions: p.Conditions})
@@ -54,10 +56,12 @@ func (w *Writer) reconcilePolicy(ctx context.Context, api *model.GatewayAPI, ref
 	if policy == nil {
 		return nil
 	}
+
 	e := entries{
 		ObjectMeta: policy.ObjectMeta,
 		delegated:  func(parent model.ParentRef) bool { return api.Gateway(parent.ObjectName).IsDelegated() },
 	}
+
 	for _, n := range policy.Ancestors {
 		e.want = append(e.want, model.ReportedParent{
 			Conditions: policy.Conditions,
@@ -134,6 +138,7 @@ func (e *entries) merge(have []json.RawMessage) ([]json.RawMessage, error) {
 		if err := json.Unmarshal(text, &entry); err != nil {
 			return nil, fmt.Errorf("decode the status: %w", err)
 		}
+
 		p := cmp.Or(entry.Parent, entry.Ancestor)
 		parent := model.ParentRef{
 			Group:   p.Group,
@@ -157,6 +162,7 @@ func (e *entries) merge(have []json.RawMessage) ([]json.RawMessage, error) {
 		}
 		all = append(all, text)
 	}
+
 	for i, p := range e.want {
 		if !found[i] && len(all) < e.limit() {
 			all = append(all, e.encode(p.Ref, mergeConditions(nil, p.Conditions, e.Generation)))

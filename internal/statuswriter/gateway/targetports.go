@@ -29,12 +29,14 @@ func (t *targets) choose(used map[uint16]bool) uint16 {
 	for port := range used {
 		start = max(start, int(port)-model.FirstGatewayTargetPort+1)
 	}
+
 	for n := range targetCount {
 		i := (start + n) % targetCount
 		if !used[uint16(model.FirstGatewayTargetPort+i)] && (best < 0 || t.freed[i] < t.freed[best]) {
 			best = i
 		}
 	}
+
 	if best < 0 {
 		return 0
 	}
@@ -93,6 +95,7 @@ func (fs *fronts) assignTargets(s *model.Snapshot, g *model.Gateway, f *frontSta
 			used[p.TargetPort] = true
 		}
 	}
+
 	assign := func(find func(name string) uint16) {
 		for i := range f.ports {
 			if p := &f.ports[i]; p.Proxied && p.TargetPort == 0 {
@@ -103,11 +106,13 @@ func (fs *fronts) assignTargets(s *model.Snapshot, g *model.Gateway, f *frontSta
 			}
 		}
 	}
+
 	assign(func(name string) uint16 { return live[name] })
 	assign(func(name string) uint16 { return f.targets[name] })
 	for _, port := range live { // of ports that this write removes
 		used[port] = true
 	}
+
 	assign(func(string) uint16 { return fs.targets.choose(used) })
 	f.exhausted = slices.ContainsFunc(f.ports, lacksTarget)
 }

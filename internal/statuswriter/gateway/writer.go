@@ -80,6 +80,7 @@ func (w *Writer) Run(ctx context.Context) error {
 	w.fronts = newFronts(w.cfg, w.gateways.limit)
 	var workers sync.WaitGroup
 	defer workers.Wait()
+
 	workers.Go(func() { w.gateways.run(ctx, 1, w.reconcile) })
 	workers.Go(func() { w.bulk.run(ctx, bulkWorkers, w.reconcile) })
 	workers.Go(func() { w.classes.awaitClassKind(ctx) })
@@ -93,6 +94,7 @@ func (w *Writer) Run(ctx context.Context) error {
 			}
 		}
 	})
+
 	return w.cfg.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		if s.GatewayAPI.Synced {
 			w.enqueueGateways(s)
@@ -136,9 +138,11 @@ func (w *Writer) enqueueGateways(s *model.Snapshot) {
 		w.index(n, old, g)
 		w.gateways.Add(gatewayRef(n))
 	})
+
 	if len(w.parents) == 0 {
 		return
 	}
+
 	changes := model.Diff(w.last, s)
 	all := changes.LoadBalancing || w.cfg.forwards(w.last) != w.cfg.forwards(s) ||
 		(changes.Nodes && w.cfg.ProxyService == model.ServiceName{})
@@ -148,6 +152,7 @@ func (w *Writer) enqueueGateways(s *model.Snapshot) {
 			w.gateways.Add(gatewayRef(n))
 		}
 	}
+
 	if all {
 		w.enqueueServed(s)
 	}
@@ -171,6 +176,7 @@ func (w *Writer) index(n model.ObjectName, old, g *model.Gateway) {
 			}
 		}
 	}
+
 	if g != nil {
 		w.parents[serviceRef(model.GatewayService(n))] = n
 		for _, set := range g.ListenerSets {
@@ -192,12 +198,14 @@ func (w *Writer) enqueueStatuses(old, api *model.GatewayAPI) {
 	if !old.Synced && w.cfg.GatewayClass != "" {
 		w.gateways.Add(classRef(w.cfg.GatewayClass))
 	}
+
 	api.Classes.Diff(old.Classes, func(name string, _, _ *model.GatewayClass) { w.gateways.Add(classRef(name)) })
 	api.AttachedRoutes.Diff(old.AttachedRoutes, func(l model.ListenerRef, _, _ int) { later(l.Owner) })
 	api.Routes.Diff(old.Routes, func(ref model.ObjectRef, _, _ *model.Route) { w.bulk.Add(ref) })
 	api.BackendTLSPolicies.Diff(old.BackendTLSPolicies, func(n model.ObjectName, _, _ *model.BackendTLSPolicy) {
 		w.bulk.Add(model.ObjectRef{Kind: model.KindBackendTLSPolicy, ObjectName: n})
 	})
+
 	api.Reported.Diff(old.Reported, func(ref model.ObjectRef, _, _ *model.ReportedStatus) {
 		switch ref.Kind {
 		case model.KindGatewayClass:

@@ -67,6 +67,7 @@ func (e Election) elect(ctx context.Context, slower time.Duration, lead func(con
 		LeaseMeta:  metav1.ObjectMeta{Namespace: e.Lease.Namespace, Name: e.Lease.Name},
 		LockConfig: resourcelock.ResourceLockConfig{Identity: e.Identity + "/" + uuid.NewString()},
 	}
+
 	leading := make(chan context.Context, 1)
 	elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
 		Lock:          lock,
@@ -81,6 +82,7 @@ func (e Election) elect(ctx context.Context, slower time.Duration, lead func(con
 	if err != nil {
 		return fmt.Errorf("prepare the leader election: %w", err)
 	}
+
 	// The lease is renewed until the work has ended, so that no two agents do it.
 	renewing, end := context.WithCancel(context.WithoutCancel(ctx))
 	ended := make(chan struct{})
@@ -88,6 +90,7 @@ func (e Election) elect(ctx context.Context, slower time.Duration, lead func(con
 		defer close(ended)
 		elector.Run(renewing)
 	}()
+
 	if lease := e.await(ctx, slower, leading); lease != nil {
 		work, stop := context.WithCancel(ctx)
 		context.AfterFunc(lease, stop)
@@ -97,6 +100,7 @@ func (e Election) elect(ctx context.Context, slower time.Duration, lead func(con
 		stop()
 		watching.Wait()
 	}
+
 	end()
 	<-ended
 	release(lock)

@@ -26,6 +26,7 @@ func (e Election) AcquireLock(ctx context.Context) (done func(), err error) {
 			return func() {}, err
 		}
 	}
+
 	standing, resign := context.WithCancel(context.WithoutCancel(ctx))
 	won, win := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -33,6 +34,7 @@ func (e Election) AcquireLock(ctx context.Context) (done func(), err error) {
 		defer win()
 		_ = e.Run(standing, func(leading context.Context) { win(); <-leading.Done() }) // it only fails for wrong times
 	})
+
 	<-won.Done()
 	return func() { resign(); running.Wait() }, nil
 }

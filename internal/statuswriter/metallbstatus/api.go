@@ -35,6 +35,7 @@ func (t *table) each(ctx context.Context, yield func(object)) error {
 		if err != nil {
 			return fmt.Errorf("list them: %w", err)
 		}
+
 		for _, u := range page.Items {
 			var o object
 			if runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &o) != nil {
@@ -42,6 +43,7 @@ func (t *table) each(ctx context.Context, yield func(object)) error {
 			}
 			yield(o)
 		}
+
 		options.Continue = page.GetContinue()
 		if options.Continue == "" {
 			return nil
@@ -67,11 +69,13 @@ func (t *table) create(ctx context.Context, o object) error {
 func (t *table) setStatus(ctx context.Context, o object) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	type operation struct {
 		Op    string  `json:"op"`
 		Path  string  `json:"path"`
 		Value content `json:"value"`
 	}
+
 	patch, err := json.Marshal([]operation{{"add", "/status", o.Status}}) // replaces the whole status
 	if err == nil {
 		_, err = t.resource().Patch(ctx, o.Metadata.Name, types.JSONPatchType, patch, metav1.PatchOptions{}, "status")

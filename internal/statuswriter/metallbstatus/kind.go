@@ -137,6 +137,7 @@ func (k kind) object(service model.ServiceName, node string, details []string) o
 		o.Status.Peers = details
 		return o
 	}
+
 	for _, name := range details {
 		o.Status.Interfaces = append(o.Status.Interfaces, link{name})
 	}

@@ -60,6 +60,7 @@ func (t *table) list(ctx context.Context, s *model.Snapshot) {
 	if now := time.Now(); now.Before(t.listAt) || now.Before(t.resumeAt) {
 		return
 	}
+
 	t.forget()
 	t.have = map[model.ServiceName][]written{}
 	err := t.each(ctx, func(o object) {
@@ -77,6 +78,7 @@ func (t *table) list(ctx context.Context, s *model.Snapshot) {
 		t.failed(ctx, s, err)
 		return
 	}
+
 	t.listAt = time.Now().Add(t.cfg.RelistInterval)
 	for svc := range s.Services() {
 		if len(svc.LoadBalancerAddrs) > 0 {
@@ -154,6 +156,7 @@ func (t *table) write(ctx context.Context, s *model.Snapshot, plan *announce.Pla
 			t.queued = nil
 			return max(time.Until(t.listAt), time.Millisecond)
 		}
+
 		if err == errLater {
 			return breather
 		} else if err != nil {
@@ -188,6 +191,7 @@ func (t *table) reconcile(ctx context.Context, s *model.Snapshot, plan *announce
 		}
 		t.remove(service, w.node)
 	}
+
 	for node, details := range wanted {
 		switch i := t.index(service, node); {
 		case i < 0 && t.objects >= t.cfg.MaxObjects:
@@ -210,6 +214,7 @@ func (t *table) put(ctx context.Context, service model.ServiceName, node string,
 		t.have[service] = append(t.have[service], written{node: node})
 		t.objects++
 	}
+
 	err := t.setStatus(ctx, o)
 	switch w := &t.have[service][t.index(service, node)]; {
 	case apierrors.IsNotFound(err): // somebody has deleted it
@@ -237,10 +242,12 @@ func (t *table) failed(ctx context.Context, s *model.Snapshot, err error) {
 		t.pause = min(max(2*t.pause, t.cfg.RetryDelay), 60*t.cfg.RetryDelay)
 		t.resumeAt = time.Now().Add(t.pause)
 	}
+
 	reason := apierrors.ReasonForError(err)
 	if ctx.Err() != nil || t.logged[reason] || !slices.ContainsFunc(s.LoadBalancing.Pools, t.inUse) {
 		return
 	}
+
 	t.logged[reason] = true
 	switch text := t.name + " objects are not written"; {
 	case apierrors.IsNotFound(err):

@@ -56,6 +56,7 @@ func (w *Writer) Run(ctx context.Context) error {
 		return nil
 	}
 	defer w.forget()
+
 	ctx = kube.MarkOptional(ctx)
 	turn := []*table{w.l2, w.bgp}
 	return w.cfg.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
@@ -90,6 +91,7 @@ func (w *Writer) follow(s *model.Snapshot) {
 		w.last, w.plan = s, announce.New(s)
 		return
 	}
+
 	w.last, w.plan = s, before.Next(s)
 	w.plan.Diff(before, func(_ netip.Addr, old, new *announce.Announcement) {
 		if old == nil || new == nil || old.Node != new.Node || !slices.Equal(old.Interfaces, new.Interfaces) ||
@@ -97,14 +99,17 @@ func (w *Writer) follow(s *model.Snapshot) {
 			w.l2.queueUsers(old, new)
 		}
 	})
+
 	w.plan.DiffRoutes(before, "", func(a netip.Addr, new *announce.Announcement) {
 		if old := before.Lookup(a); !new.SameAdvertisers(old) {
 			w.bgp.queueUsers(old, new)
 		}
 	})
+
 	if w.bgp.have == nil || len(s.LoadBalancing.Peers) == 0 {
 		return
 	}
+
 	changes := model.Diff(last, s)
 	nodes := changes.Agents
 	for _, c := range changes.NodeChanges {
@@ -112,6 +117,7 @@ func (w *Writer) follow(s *model.Snapshot) {
 			nodes = append(nodes, c.Name)
 		}
 	}
+
 	for _, node := range nodes {
 		w.bgp.queueChangedOn(node, s, w.plan)
 	}

@@ -34,6 +34,7 @@ func (w Writer) Write(ctx context.Context, initial *corev1.Service,
 	if err := w.RateLimiter.Wait(ctx); err != nil {
 		return false, err
 	}
+
 	services := w.Client.CoreV1().Services(initial.Namespace)
 	live, err := services.Get(ctx, initial.Name, metav1.GetOptions{})
 	missing := apierrors.IsNotFound(err)
@@ -42,6 +43,7 @@ func (w Writer) Write(ctx context.Context, initial *corev1.Service,
 	} else if err != nil {
 		return false, err
 	}
+
 	switch svc := live.DeepCopy(); {
 	case !shape(svc), !missing && reflect.DeepEqual(svc, live):
 		return false, nil
@@ -60,6 +62,7 @@ func (w Writer) Delete(ctx context.Context, name model.ServiceName, sliceNames [
 	if err := w.RateLimiter.Wait(ctx); err != nil {
 		return err
 	}
+
 	services := w.Client.CoreV1().Services(name.Namespace)
 	live, err := services.Get(ctx, name.Name, metav1.GetOptions{})
 	if err == nil && owns(live) {
@@ -68,6 +71,7 @@ func (w Writer) Delete(ctx context.Context, name model.ServiceName, sliceNames [
 				Preconditions: &metav1.Preconditions{UID: &live.UID, ResourceVersion: &live.ResourceVersion}})
 		}
 	}
+
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("delete Service %s: %w", name, err)
 	}

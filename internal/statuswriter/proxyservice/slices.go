@@ -81,6 +81,7 @@ func (w Writer) writeSlice(ctx context.Context, slice *discoveryv1.EndpointSlice
 	if err := w.RateLimiter.Wait(ctx); err != nil {
 		return err
 	}
+
 	client := w.Client.DiscoveryV1().EndpointSlices(slice.Namespace)
 	live, err := client.Get(ctx, slice.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
@@ -90,11 +91,13 @@ func (w Writer) writeSlice(ctx context.Context, slice *discoveryv1.EndpointSlice
 	if err != nil {
 		return err
 	}
+
 	if has, ok := source.ConvertEndpointSlice(live); ok &&
 		has.Service.Name == slice.Labels[discoveryv1.LabelServiceName] &&
 		!has.Headless && IsSliceUpToDate(has.Slice, slice) {
 		return nil // the snapshot is older than the last write
 	}
+
 	slice.ResourceVersion = live.ResourceVersion
 	_, err = client.Update(ctx, slice, metav1.UpdateOptions{FieldManager: w.FieldManager})
 	return err

@@ -60,6 +60,7 @@ func newBudget(files int, memory int64, log *slog.Logger) *Budget {
 		held:       map[Holder]amount{},
 		free:       amount{claims - quick, memory - quick*usualMemory},
 	}
+
 	b.all = b.free
 	b.quick.Store(quick)
 	return b

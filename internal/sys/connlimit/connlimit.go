@@ -79,6 +79,7 @@ func (l *Limits) group(name string) *group {
 	name, _, _ = strings.Cut(name, "/")
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	g := l.groups[name]
 	if g == nil {
 		limit := l.files / other
@@ -88,6 +89,7 @@ func (l *Limits) group(name string) *group {
 		if name == proxies {
 			limit = int(min(int64(limit), l.memory/memoryPerConnection))
 		}
+
 		g = &group{
 			name:    name,
 			limit:   max(limit, 4),
@@ -127,6 +129,7 @@ type group struct {
 func (g *group) enter(client netip.Addr) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	for g.open >= g.limit || (client.IsValid() && g.clients[client] >= g.limit/2) {
 		if c := g.evict(client); c != nil {
 			g.evicted++
@@ -135,6 +138,7 @@ func (g *group) enter(client netip.Addr) bool {
 			g.mu.Lock()
 			continue
 		}
+
 		g.refused++
 		if !g.full {
 			g.full = true
@@ -144,6 +148,7 @@ func (g *group) enter(client netip.Addr) bool {
 		}
 		return false
 	}
+
 	g.open++
 	if client.IsValid() {
 		g.clients[client]++
@@ -196,6 +201,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		client := clientOf(c.RemoteAddr())
 		if !l.group.enter(client) {
 			if t, ok := c.(*net.TCPConn); ok {
@@ -204,6 +210,7 @@ func (l *listener) Accept() (net.Conn, error) {
 			c.Close()
 			continue
 		}
+
 		leave := sync.OnceFunc(func() { l.group.leave(client) })
 		if t, ok := c.(*net.TCPConn); ok {
 			counted := &TCPConn{t, Slot{leave: leave, group: l.group, client: client}}

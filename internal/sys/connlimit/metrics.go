@@ -26,6 +26,7 @@ func (l *Limits) Describe(out chan<- *prometheus.Desc) {
 func (l *Limits) Collect(out chan<- prometheus.Metric) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for _, g := range l.groups {
 		g.mu.Lock()
 		open := g.open
@@ -38,6 +39,7 @@ func (l *Limits) Collect(out chan<- prometheus.Metric) {
 		if g.name != proxies {
 			continue
 		}
+
 		out <- prometheus.MustNewConstMetric(evictedTotal, prometheus.CounterValue, float64(evicted))
 		for r, name := range resourceNames {
 			out <- prometheus.MustNewConstMetric(overloadTotal, prometheus.CounterValue, float64(l.Budget.refused[r].Load()),

@@ -22,11 +22,13 @@ func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 	count := func(handshakes, conns int) (fits bool) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
+
 		g.handshakes += handshakes
 		g.quic[client] += conns
 		if g.quic[client] == 0 {
 			delete(g.quic, client)
 		}
+
 		// it may fill each one
 		most := max(min(g.limit/16, int(b.limits.memory/2/(window.MaxStreams*window.MemoryPerStream))), 2)
 		fits = g.handshakes <= max(g.limit/8, 4) && g.quic[client] <= most
@@ -39,6 +41,7 @@ func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 		count(-1, -1)
 		return nil
 	}
+
 	h := &QUICSlot{Slot{group: g, client: client}, sync.OnceFunc(func() { count(-1, 0) })}
 	h.leave = sync.OnceFunc(func() { h.done(); count(0, -1); g.leave(client) })
 	h.evict = func() { closeConn(); h.Release() }

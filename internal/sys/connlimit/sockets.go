@@ -35,6 +35,7 @@ func (b *Budget) Dial(owner IdleCloser, dial func() (net.Conn, error)) (net.Conn
 		b.refuse(inFiles, Holder{})
 		return nil, ErrBudgetExhausted
 	}
+
 	leave := func() { b.sockets.count(owner, -1) }
 	c, err := dial()
 	if err != nil {
@@ -47,9 +48,11 @@ func (b *Budget) Dial(owner IdleCloser, dial func() (net.Conn, error)) (net.Conn
 func (s *sockets) open(owner IdleCloser) bool {
 	s.opening.Lock()
 	defer s.opening.Unlock()
+
 	if s.count(owner, 1) {
 		return true
 	}
+
 	s.mu.Lock()
 	owners := slices.Collect(maps.Keys(s.byOwner))
 	s.mu.Unlock()
@@ -58,6 +61,7 @@ func (s *sockets) open(owner IdleCloser) bool {
 			o.CloseIdle()
 		}
 	}
+
 	for range 20 { // net/http ends the dials of cancelled requests in other goroutines
 		if s.count(owner, 1) {
 			return true

@@ -87,6 +87,7 @@ func (c *Client) DashboardHandler() http.Handler {
 		},
 		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 	}
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {
 			w.Header().Set("Allow", http.MethodGet)
@@ -155,11 +156,13 @@ func (c *Client) do(ctx context.Context, method, path string, q url.Values, body
 	if err != nil {
 		return nil, fmt.Errorf("ask the instance: %w", err)
 	}
+
 	res, err := c.http.Do(req)
 	var asked *url.Error
 	if errors.As(err, &asked) {
 		err = asked.Err // the user did not type this URL, so leave it out
 	}
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist), neterr.IsRefused(err):
 		return nil, ErrNotRunning

@@ -54,6 +54,7 @@ func checkPeer(conn *net.UnixConn) error {
 	if err != nil {
 		return err
 	}
+
 	var peer *unix.Ucred
 	var asked error
 	err = raw.Control(func(fd uintptr) { peer, asked = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
@@ -77,13 +78,16 @@ func Pipe(ctx context.Context, in io.Reader, out io.Writer) error {
 		return fmt.Errorf("connect to the control socket of this container: %w", err)
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
+
 	if _, err := io.WriteString(out, Greeting); err != nil {
 		return err
 	}
+
 	go func() { // ends with the process; the server then cancels a request that is in progress
 		_, _ = io.Copy(conn, in)
 		_ = conn.CloseWrite()
 	}()
+
 	_, err = io.Copy(out, conn)
 	return err
 }

@@ -135,15 +135,19 @@ func (b Backend) podRoutes() *http.ServeMux {
 	mux.HandleFunc("GET /status", prints(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return b.Status(r.Context(), q, w)
 	}))
+
 	mux.HandleFunc("GET /show/{what}", prints(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return 0, b.Show(r.Context(), r.PathValue("what"), q, w)
 	}))
+
 	mux.HandleFunc("GET /diff", prints(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return b.Diff(r.Context(), q, w)
 	}))
+
 	mux.HandleFunc("GET /flows", streams(func(r *http.Request, q Query, w io.Writer) (int, error) { // may be a long list
 		return 0, b.Flows(r.Context(), q, w)
 	}))
+
 	if b.Inspect != nil {
 		mux.HandleFunc("GET /inspect/{what}", prints(func(r *http.Request, _ Query, w io.Writer) (int, error) {
 			return 0, b.Inspect(r.Context(), r.PathValue("what"), r.URL.Query(), w)
@@ -170,9 +174,11 @@ func (b Backend) routes() http.Handler {
 	mux.HandleFunc("GET /explain", prints(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return b.Explain(r.Context(), r.URL.Query().Get("dest"), q, w)
 	}))
+
 	mux.HandleFunc("GET /check", prints(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return b.Check(r.Context(), q, w)
 	}))
+
 	mux.HandleFunc("POST /probe", b.serveProbe)
 	mux.HandleFunc("POST /hold", b.serveHold)
 	mux.HandleFunc("POST /nodes/{node}/{verb}", answers(func(r *http.Request) (any, error) {
@@ -182,18 +188,22 @@ func (b Backend) routes() http.Handler {
 		}
 		return b.ChangeNode(r.Context(), r.PathValue("verb"), r.PathValue("node"), grace)
 	}))
+
 	mux.HandleFunc("GET /services/{namespace}/{name}", answers(func(r *http.Request) (any, error) {
 		return b.ServiceURLs(r.Context(), r.PathValue("namespace"), r.PathValue("name"))
 	}))
+
 	mux.HandleFunc("GET /services/{namespace}", answers(func(r *http.Request) (any, error) {
 		return b.ServiceNames(r.Context(), r.PathValue("namespace")), nil
 	}))
+
 	mux.HandleFunc("GET /images", answers(func(r *http.Request) (any, error) { return b.Images(r.Context()) }))
 	mux.HandleFunc("POST /images",
 		answers(func(r *http.Request) (any, error) { return b.LoadImages(r.Context(), r.Body) }))
 	mux.HandleFunc("DELETE /images", answers(func(r *http.Request) (any, error) {
 		return b.RemoveImage(r.Context(), r.URL.Query().Get("name"), r.URL.Query().Get("force") == "true")
 	}))
+
 	mux.HandleFunc("GET /backup", func(w http.ResponseWriter, r *http.Request) {
 		if err := b.Backup(r.Context(), w); err != nil {
 			panic(http.ErrAbortHandler) // so that the client notices the incomplete backup

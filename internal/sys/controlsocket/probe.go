@@ -42,6 +42,7 @@ func (c *Client) Probe(ctx context.Context, q url.Values, say func(string), out 
 		return 0, err
 	}
 	defer res.Body.Close()
+
 	for lines := json.NewDecoder(res.Body); ; {
 		var m probeMessage
 		if err := lines.Decode(&m); err != nil {

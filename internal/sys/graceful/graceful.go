@@ -48,6 +48,7 @@ func New(s *http.Server) *Server {
 	if s.ReadHeaderTimeout == 0 {
 		s.ReadHeaderTimeout = header
 	}
+
 	d := &Server{http: s}
 	next := s.Handler
 	observe := s.ConnState
@@ -57,6 +58,7 @@ func New(s *http.Server) *Server {
 		}
 		next.ServeHTTP(w, r)
 	})
+
 	s.ConnState = func(c net.Conn, state http.ConnState) {
 		if observe != nil {
 			observe(c, state)
@@ -86,10 +88,12 @@ func (d *Server) serve(l net.Listener, serve func(net.Listener) error) error {
 		l.Close()
 		return http.ErrServerClosed
 	}
+
 	d.serving.Add(1)
 	d.listeners = append(d.listeners, l)
 	d.mu.Unlock()
 	defer d.serving.Done()
+
 	err := serve(l)
 	if d.draining.Load() && errors.Is(err, net.ErrClosed) {
 		err = http.ErrServerClosed
@@ -118,6 +122,7 @@ func (d *Server) wait(ctx context.Context, linger time.Duration) {
 	begin := time.Now()
 	tick := time.NewTicker(step)
 	defer tick.Stop()
+
 	for {
 		if t := time.Since(begin); t >= linger && (d.asked() || t >= newConn) {
 			return
@@ -154,10 +159,12 @@ func ServeUntilDone(ctx context.Context, s *http.Server, l net.Listener, grace t
 		}
 		ended <- err
 	})
+
 	serve := d.Serve
 	if s.TLSConfig != nil {
 		serve = d.ServeTLS
 	}
+
 	err := serve(l)
 	if !stop() {
 		return <-ended

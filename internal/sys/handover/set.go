@@ -135,14 +135,17 @@ func offer[T any](s *Set, name string, open func() (T, error)) (T, error) {
 	if err != nil || s == nil {
 		return sock, err
 	}
+
 	c, ok := any(sock).(syscall.Conn)
 	if !ok {
 		return sock, fmt.Errorf("socket %s cannot be handed over: %T has no descriptor", name, sock)
 	}
+
 	s.mu.Lock()
 	if s.offered == nil {
 		s.offered = map[string]syscall.Conn{}
 	}
+
 	s.forgetClosed()
 	s.offered[name] = c
 	successor := s.successor

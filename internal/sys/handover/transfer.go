@@ -60,11 +60,13 @@ func (s *Set) Inherit(ctx context.Context, path string) error {
 	if err != nil {
 		return fmt.Errorf("reach the running process: %w", err)
 	}
+
 	s.inherited = map[string]*os.File{}
 	s.conn = c.(*net.UnixConn)
 	s.left = make(chan struct{})
 	giveUp := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer giveUp()
+
 	if err := s.receiveAll(giveUp); err != nil {
 		s.drop()
 		c.Close()
@@ -74,6 +76,7 @@ func (s *Set) Inherit(ctx context.Context, path string) error {
 		}
 		return fmt.Errorf("take over from the running process: %w", err)
 	}
+
 	go s.receiveLater() // Ready and Close wait for its end
 	return nil
 }
@@ -83,12 +86,14 @@ func (s *Set) receiveAll(commit func() bool) error {
 	if err := say(s.conn, msgTake); err != nil {
 		return err
 	}
+
 	_ = s.conn.SetReadDeadline(time.Now().Add(talk))
 	for {
 		text, file, err := read(s.conn)
 		if err != nil {
 			return err
 		}
+
 		name, isSocket := strings.CutPrefix(text, msgSocket)
 		switch {
 		case isSocket && file != nil:
@@ -170,6 +175,7 @@ func (s *Set) AwaitSuccessor(ctx context.Context, path string, release, end func
 	}
 	defer l.Close()
 	defer context.AfterFunc(ctx, func() { l.Close() })()
+
 	for {
 		c, err := l.AcceptUnix()
 		switch {
@@ -178,6 +184,7 @@ func (s *Set) AwaitSuccessor(ctx context.Context, path string, release, end func
 		case err != nil:
 			return false, fmt.Errorf("wait for a successor: %w", err)
 		}
+
 		if err = s.pass(ctx, c); err == nil {
 			l.Close() // from here on, the path belongs to the successor
 			release()
@@ -201,6 +208,7 @@ func listen(path string) (*successors, error) {
 			return nil, fmt.Errorf("clear the socket for successors: %w", err)
 		}
 	}
+
 	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: early, Net: "unixpacket"})
 	if err != nil {
 		return nil, fmt.Errorf("open the socket for successors: %w", err)
@@ -213,6 +221,7 @@ func listen(path string) (*successors, error) {
 		l.Close()
 		return nil, fmt.Errorf("name the socket for successors: %w", err)
 	}
+
 	l.SetUnlinkOnClose(false)
 	return &successors{UnixListener: l, path: path}, nil
 }
@@ -236,10 +245,12 @@ func (s *successors) Close() (err error) {
 // pass sends every open socket. It returns nil once the successor has them all.
 func (s *Set) pass(ctx context.Context, c *net.UnixConn) (err error) {
 	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })()
+
 	_ = c.SetReadDeadline(time.Now().Add(talk))
 	if err := expect(c, msgTake); err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	offered := maps.Clone(s.offered)
 	s.successor = c // sockets that are opened from here on are sent by offer
@@ -251,17 +262,20 @@ func (s *Set) pass(ctx context.Context, c *net.UnixConn) (err error) {
 			s.mu.Unlock()
 		}
 	}()
+
 	for _, name := range slices.Sorted(maps.Keys(offered)) {
 		if err := send(c, name, offered[name]); err != nil {
 			return err
 		}
 	}
+
 	if err := say(c, msgEnd); err != nil {
 		return err
 	}
 	if err := expect(c, msgHave); err != nil {
 		return err
 	}
+
 	_ = c.SetReadDeadline(time.Time{}) // starting may take any amount of time
 	s.mu.Lock()
 	s.handed = true
@@ -318,11 +332,13 @@ func read(c *net.UnixConn) (text string, file *os.File, err error) {
 	if err != nil {
 		return "", nil, err
 	}
+
 	text = string(buf[:n])
 	messages, err := unix.ParseSocketControlMessage(oob[:oobn])
 	if err != nil || len(messages) == 0 {
 		return text, nil, err
 	}
+
 	fds, err := unix.ParseUnixRights(&messages[0])
 	if err != nil || len(fds) == 0 {
 		return text, nil, err

@@ -42,6 +42,7 @@ type idleCollector struct {
 func (c idleCollector) run(ctx context.Context) error {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():

@@ -15,12 +15,14 @@ func MemoryLimit() int64 {
 		text, _ := os.ReadFile("/" + path.Join(file...))
 		return string(text)
 	}
+
 	least := int64(math.MaxInt64)
 	limit := func(number string, unit int64) {
 		if n, err := strconv.ParseInt(strings.TrimSpace(number), 10, 64); err == nil {
 			least = min(least, n*unit)
 		}
 	}
+
 	_, total, _ := strings.Cut(read("proc/meminfo"), "MemTotal:")
 	total, _, _ = strings.Cut(total, "kB")
 	limit(total, 1024)
@@ -29,10 +31,12 @@ func MemoryLimit() int64 {
 		if len(fields) < 3 || (fields[1] != "" && fields[1] != "memory") {
 			continue
 		}
+
 		file := "memory.max"
 		if fields[1] == "memory" { // version 1
 			file = "memory.limit_in_bytes"
 		}
+
 		for group := path.Join("/", fields[2]); ; group = path.Dir(group) {
 			limit(read("sys/fs/cgroup", fields[1], group, file), 1)
 			if group == "/" {

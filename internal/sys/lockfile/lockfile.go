@@ -17,6 +17,7 @@ func Lock(path string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the lock: %w", err)
 	}
+
 	// Any process that can open the file can hold the lock, and earlier versions created some files readable for all
 	// users.
 	if err = f.Chmod(0o600); err == nil {

@@ -29,19 +29,23 @@ func Rotate(path string, descriptors ...int) error {
 	if (err != nil && !errors.Is(err, fs.ErrNotExist)) || (err == nil && fi.Size() < MaxSize) {
 		return err
 	}
+
 	own := writingTo(path, descriptors)
 	if len(own) == 0 || (err == nil && fi.Size() > 2*MaxSize) {
 		return Trim(path)
 	}
+
 	if err == nil { // otherwise somebody has deleted the log
 		if err := errors.Join(shift(path), os.Rename(path, path+".1")); err != nil {
 			return err
 		}
 	}
+
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
 	if err != nil {
 		return err
 	}
+
 	for _, fd := range own {
 		err = errors.Join(err, os.NewSyscallError("dup3", unix.Dup3(int(f.Fd()), fd, 0)))
 	}
@@ -73,11 +77,13 @@ func Trim(path string) error {
 	if err != nil {
 		return err
 	}
+
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+
 	end, err := io.ReadAll(io.NewSectionReader(f, max(0, fi.Size()-2*MaxSize), 2*MaxSize))
 	if err != nil {
 		return err

@@ -18,11 +18,13 @@ func (n NS) Do(fn func() error) error {
 	if n.path == "" {
 		return fn()
 	}
+
 	target, err := unix.Open(n.path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return &fs.PathError{Op: "open network namespace", Path: n.path, Err: err}
 	}
 	defer unix.Close(target)
+
 	runtime.LockOSThread()
 	own, err := unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -30,6 +32,7 @@ func (n NS) Do(fn func() error) error {
 		return fmt.Errorf("open own network namespace: %w", err)
 	}
 	defer unix.Close(own)
+
 	if err := unix.Setns(target, unix.CLONE_NEWNET); err != nil {
 		runtime.UnlockOSThread()
 		return fmt.Errorf("enter network namespace %s: %w", n.path, err)
@@ -39,6 +42,7 @@ func (n NS) Do(fn func() error) error {
 			runtime.UnlockOSThread()
 		}
 	}()
+
 	return fn()
 }
 

@@ -15,6 +15,7 @@ func (n NS) LocalRanges(ipv6 bool) (all []netip.Prefix, err error) {
 	if ipv6 {
 		family = netlink.FAMILY_V6
 	}
+
 	routes, err := RetryDump(func() ([]netlink.Route, error) {
 		return open(n, func() ([]netlink.Route, error) {
 			return netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL},
@@ -24,6 +25,7 @@ func (n NS) LocalRanges(ipv6 bool) (all []netip.Prefix, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the local routes in %s: %w", n, err)
 	}
+
 	for _, r := range routes {
 		if p, err := netip.ParsePrefix(r.Dst.String()); err == nil && !(ipv6 && p.Addr().IsLinkLocalUnicast()) {
 			all = append(all, p)

@@ -26,15 +26,18 @@ func Create(path string) error {
 		}
 	}
 	defer unlock()
+
 	if dir == Dir {
 		if err := mountFolder(); err != nil {
 			return err
 		}
 	}
+
 	f, err := os.OpenFile(path, os.O_RDONLY|os.O_CREATE|os.O_EXCL, 0o444)
 	if err != nil {
 		return fmt.Errorf("create network namespace: %w", err)
 	}
+
 	f.Close()
 	if err := mountNew(path); err != nil {
 		os.Remove(path)
@@ -60,6 +63,7 @@ func Delete(path string) error {
 		!errors.Is(err, unix.ENOENT) {
 		return fmt.Errorf("unmount network namespace %s: %w", path, err)
 	}
+
 	dir := filepath.Dir(path)
 	unlock, err := lock(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -68,6 +72,7 @@ func Delete(path string) error {
 		return err
 	}
 	defer unlock()
+
 	switch err := os.Remove(path); {
 	case errors.Is(err, unix.EBUSY):
 		return fmt.Errorf(
@@ -76,6 +81,7 @@ func Delete(path string) error {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("remove network namespace %s: %w", path, err)
 	}
+
 	if left, err := os.ReadDir(dir); err == nil && len(left) == 0 { // both Create and iproute2 make the folder again
 		if dir == Dir {
 			_ = unix.Unmount(dir, unix.MNT_DETACH)
@@ -91,9 +97,11 @@ func lock(dir string) (unlock func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("open folder of network namespaces: %w", err)
 	}
+
 	for err = unix.EINTR; err == unix.EINTR; {
 		err = unix.Flock(int(f.Fd()), unix.LOCK_EX)
 	}
+
 	var locked, now fs.FileInfo
 	if err == nil {
 		locked, err = f.Stat()

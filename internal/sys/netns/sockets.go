@@ -30,6 +30,7 @@ func (n NS) IsListening(at netip.AddrPort, protocol uint8) (yes bool, err error)
 	default:
 		return false, fmt.Errorf("sockets of protocol %d cannot be listed", protocol)
 	}
+
 	err = n.Do(func() error {
 		for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 			sockets, err := dump(family)

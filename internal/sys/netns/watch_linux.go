@@ -17,6 +17,7 @@ func (n NS) SubscribeRouteEvents(groups ...int) (*os.File, error) {
 	for _, g := range groups {
 		address.Groups |= 1 << (g - 1)
 	}
+
 	fd, err := open(n, func() (int, error) {
 		return unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE)
 	})

@@ -172,6 +172,7 @@ func (b *Batch) AddSet(s Set) {
 	if s.Size > 0 {
 		desc.add(u32(unix.NFTA_SET_DESC_SIZE, s.Size))
 	}
+
 	if s.Flags&Concatenated != 0 {
 		var fields attrs
 		for _, n := range s.FieldLens {
@@ -181,12 +182,14 @@ func (b *Batch) AddSet(s Set) {
 		}
 		desc.add(nested(setDescConcat, fields))
 	}
+
 	if desc != nil {
 		desc = nested(unix.NFTA_SET_DESC, desc)
 	}
 	if s.DefaultTimeoutMS > 0 {
 		timeout = u64(unix.NFTA_SET_TIMEOUT, s.DefaultTimeoutMS)
 	}
+
 	b.add(unix.NFT_MSG_NEWSET, unix.NLM_F_CREATE, s.Family, []string{s.Table, s.Name}, u32(unix.NFTA_SET_FLAGS, s.Flags),
 		u32(unix.NFTA_SET_KEY_TYPE, s.KeyType), u32(unix.NFTA_SET_KEY_LEN, s.KeyLen), data, desc,
 		u32(unix.NFTA_SET_ID, b.n+1), timeout, attr(unix.NFTA_SET_USERDATA, byteOrders(s)))
@@ -240,10 +243,12 @@ func (b *Batch) elements(op, flags uint16, f Family, table, set string, es iter.
 		case len(e.Comment) > MaxCommentLen:
 			b.fail("element comment of %d bytes, %d are allowed", len(e.Comment), MaxCommentLen)
 		}
+
 		if list == 0 {
 			b.add(op, flags, f, []string{table, set})
 			list = b.b.open(unix.NFTA_SET_ELEM_LIST_ELEMENTS)
 		}
+
 		b.b.element(&e, op == unix.NFT_MSG_NEWSETELEM)
 		b.b.close(list)
 		b.end()
@@ -262,6 +267,7 @@ func (a *attrs) element(e *Element, whole bool) {
 	case e.IntervalEnd:
 		a.add(u32(unix.NFTA_SET_ELEM_FLAGS, unix.NFT_SET_ELEM_INTERVAL_END))
 	}
+
 	if !e.CatchAll {
 		a.data(unix.NFTA_SET_ELEM_KEY, e.Key)
 	}
@@ -280,9 +286,11 @@ func (a *attrs) elementData(e *Element) {
 	} else if len(e.Data) > 0 {
 		a.data(unix.NFTA_SET_ELEM_DATA, e.Data)
 	}
+
 	if e.TimeoutMS > 0 {
 		a.add(u64(unix.NFTA_SET_ELEM_TIMEOUT, e.TimeoutMS))
 	}
+
 	if e.HasCounter {
 		// The counter belongs to the element, not to the set. Until Linux 6.10, the kernel allocates counters that it
 		// copies from a set without waiting for memory, and fails if many are needed at once.

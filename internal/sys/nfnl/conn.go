@@ -42,6 +42,7 @@ func (c *Conn) open() error {
 	if err != nil {
 		return os.NewSyscallError("socket", err)
 	}
+
 	if err := cmp.Or(setBuffer(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, sendBuffer),
 		setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBuffer),
 		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_EXT_ACK, 1),
@@ -49,10 +50,12 @@ func (c *Conn) open() error {
 		unix.Close(fd)
 		return os.NewSyscallError("setsockopt", err)
 	}
+
 	if err := unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		unix.Close(fd)
 		return os.NewSyscallError("bind", err)
 	}
+
 	c.fd = fd
 	return nil
 }
@@ -88,11 +91,13 @@ const partBuffer = 64 << 10
 func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.seq++
 	out := message(typ, flags, c.seq, f, req)
 	if err := unix.Sendto(c.fd, out, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return err
 	}
+
 	var spoilt error
 	for {
 		n, _, err := unix.Recvfrom(c.fd, c.buf, unix.MSG_TRUNC)
@@ -104,6 +109,7 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 		case n > len(c.buf):
 			return fmt.Errorf("response of %d bytes, %d are allowed", n, len(c.buf))
 		}
+
 		for m := range messages(c.buf[:n]) {
 			if m.seq != c.seq {
 				continue
@@ -111,12 +117,14 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 			if m.Flags&unix.NLM_F_DUMP_INTR != 0 {
 				spoilt = ErrDumpInterrupted
 			}
+
 			switch {
 			case m.errno != 0:
 				return m.errno
 			case m.last:
 				return spoilt
 			}
+
 			each(m.Body)
 			if flags&unix.NLM_F_DUMP == 0 {
 				return nil
@@ -163,6 +171,7 @@ func (c *Conn) commit(b *Batch) error {
 	case err != nil:
 		return fmt.Errorf("nf_tables: send batch of %d bytes: %w", len(out), err)
 	}
+
 	var refusal *Error
 	outcome := fmt.Errorf("nf_tables: %w", ErrUnknownOutcome) // until the last message is acknowledged, or one is refused
 	for {
@@ -175,6 +184,7 @@ func (c *Conn) commit(b *Batch) error {
 		case err != nil:
 			return fmt.Errorf("nf_tables: %w: %w", ErrUnknownOutcome, err)
 		}
+
 		for m := range messages(c.buf[:n]) {
 			switch {
 			case m.errno != 0 && refusal == nil:

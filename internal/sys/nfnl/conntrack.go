@@ -216,6 +216,7 @@ func decodeTuple(b []byte) (src, dst netip.AddrPort, protocol uint8) {
 			to, _ = netip.AddrFromSlice(v)
 		}
 	}
+
 	var fromPort, toPort uint16
 	for t, v := range Attrs(Attr(b, ctaTupleProto)) {
 		switch {

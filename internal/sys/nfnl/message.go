@@ -32,6 +32,7 @@ func messages(b []byte) iter.Seq[Message] {
 			if n < headerLen || n > len(b) {
 				return
 			}
+
 			typ := binary.NativeEndian.Uint16(b[4:])
 			m := Message{
 				Op:     typ & 0xff,

@@ -15,6 +15,7 @@ func RemoveTables(ns netns.NS, name string, commit func(*Batch) error) error {
 		return err
 	}
 	defer conn.Close()
+
 	b := NewBatch()
 	for _, f := range []Family{IPv4, IPv6, Netdev} {
 		tables, err := conn.Tables(f)

@@ -28,8 +28,10 @@ func WatchFlows(ctx context.Context, ns netns.NS, began, ended func(Flow), misse
 		return err
 	}
 	defer f.Close()
+
 	stop := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
+
 	buf := make([]byte, partBuffer)
 	for {
 		n, err := f.Read(buf)
@@ -42,6 +44,7 @@ func WatchFlows(ctx context.Context, ns netns.NS, began, ended func(Flow), misse
 		case err != nil:
 			return wrap(err, "watch flows")
 		}
+
 		for m := range messages(buf[:n]) {
 			switch {
 			case Attr(m.Body, ctaZone) != nil:
@@ -59,6 +62,7 @@ func openWatch() (*os.File, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("socket", err)
 	}
+
 	err = setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBuffer)
 	if err == nil {
 		err = unix.Bind(fd, &unix.SockaddrNetlink{
@@ -66,6 +70,7 @@ func openWatch() (*os.File, error) {
 			Groups: 1<<(groupConntrackNew-1) | 1<<(groupConntrackDestroy-1),
 		})
 	}
+
 	if err != nil {
 		unix.Close(fd)
 		return nil, wrap(err, "watch flows")

@@ -68,6 +68,7 @@ func (r *relay) Close() error {
 func (r *relay) run() {
 	defer close(r.done)
 	defer r.endAll()
+
 	buf := make([]byte, MaxDatagramSize)
 	for {
 		n, from, err := r.conn.ReadFrom(buf)
@@ -103,18 +104,21 @@ func (r *relay) send(client netip.AddrPort, datagram []byte) error {
 func (r *relay) session(client netip.AddrPort) (*session, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if c := r.sessions[client]; c != nil {
 		return c, nil
 	}
 	if len(r.sessions) >= r.f.cfg.MaxSessions {
 		r.endQuietest()
 	}
+
 	conn, err := r.dial(r.f.ctx)
 	if errors.Is(err, ErrNoTarget) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err
 	}
+
 	c := &session{Conn: conn}
 	c.touch()
 	r.sessions[client] = c
@@ -125,6 +129,7 @@ func (r *relay) session(client netip.AddrPort) (*session, error) {
 // answers forwards the replies to a client, until neither side has sent anything for some time.
 func (r *relay) answers(client netip.AddrPort, c *session) {
 	defer r.end(client, c)
+
 	to := net.UDPAddrFromAddrPort(client)
 	buf := make([]byte, MaxDatagramSize)
 	for {
@@ -133,6 +138,7 @@ func (r *relay) answers(client netip.AddrPort, c *session) {
 		if r.ending() { // checked only now, because SetReadDeadline may have overwritten the deadline of endAll
 			return
 		}
+
 		n, err := c.Read(buf)
 		switch {
 		case err == nil:
@@ -192,6 +198,7 @@ func PipeDatagrams(ctx context.Context, a, b net.Conn) {
 		b.Close()
 	}
 	defer context.AfterFunc(ctx, closeBoth)()
+
 	pass := func(to, from net.Conn) {
 		defer closeBoth()
 		for buf := make([]byte, MaxDatagramSize); ; {
@@ -202,6 +209,7 @@ func PipeDatagrams(ctx context.Context, a, b net.Conn) {
 			_, _ = to.Write(buf[:n]) // any datagram may be lost; the other direction notices a broken connection
 		}
 	}
+
 	var back sync.WaitGroup
 	back.Go(func() { pass(a, b) })
 	pass(b, a)

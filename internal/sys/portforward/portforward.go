@@ -121,12 +121,14 @@ func copyTo(to, from Stream, halfClosed time.Duration) {
 		_ = from.SetReadDeadline(time.Now().Add(halfClosed))
 		n, err = io.Copy(to, from)
 	}
+
 	if err != nil {
 		_ = to.SetLinger(0)
 		to.Close()
 		from.Close()
 		return
 	}
+
 	_ = to.CloseWrite()
 	if halfClosed > 0 {
 		_ = to.SetReadDeadline(time.Now().Add(halfClosed))

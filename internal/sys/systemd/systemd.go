@@ -138,6 +138,7 @@ func stopIf(ctx context.Context, conn *dbus.Conn, name string, matches func(serv
 	if err != nil {
 		return false, fmt.Errorf("read the state of %s: %w", name, err)
 	}
+
 	pid, _ := unit["MainPID"].(uint32)
 	s := service{mainPID: int(pid)}
 	if commands, _ := unit["ExecStart"].([][]any); len(commands) > 0 { // D-Bus decodes a struct as a list of its fields

@@ -39,6 +39,7 @@ func TrackSources(pkg string) error {
 	if err != nil {
 		return err
 	}
+
 	for line := range strings.Lines(sources) {
 		source, err := os.Open(strings.TrimSuffix(line, "\n")) // a folder stands for all its files
 		if err != nil {

@@ -29,6 +29,7 @@ const answerTimeout = 30 * time.Second
 func (c Client) Ports(ctx context.Context, t Target) (ports []Port, err error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
+
 	res, err := c.post(ctx, t, url.Values{}, http.Header{}, http.StatusOK)
 	if err != nil {
 		if c.lacksSubresource(ctx) {
@@ -38,6 +39,7 @@ func (c Client) Ports(ctx context.Context, t Target) (ports []Port, err error) {
 		return nil, err
 	}
 	defer res.Body.Close()
+
 	if err := json.NewDecoder(res.Body).Decode(&ports); err != nil {
 		return nil, fmt.Errorf("read the ports of the Service: %w", err)
 	}
@@ -67,6 +69,7 @@ func (c Client) post(ctx context.Context, t Target, q url.Values, h http.Header,
 	if t.Node != "" {
 		q.Set("node", t.Node)
 	}
+
 	at.RawQuery = q.Encode()
 	res, err := c.send(ctx, http.MethodPost, at, h)
 	if errors.Is(err, io.EOF) || neterr.IsReset(err) { // from a process that is being replaced
@@ -76,9 +79,11 @@ func (c Client) post(ctx context.Context, t Target, q url.Values, h http.Header,
 		return res, err
 	}
 	defer res.Body.Close()
+
 	status := struct {
 		Message string `json:"message"`
 	}{"the API answers " + res.Status}
+
 	_ = json.NewDecoder(io.LimitReader(res.Body, 64<<10)).Decode(&status) // a proxy may answer with another format
 	if res.StatusCode == http.StatusForbidden {
 		status.Message += "; ask for the right to create " + Subresource +

@@ -62,6 +62,7 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 		}
 		return err
 	}
+
 	port, err := strconv.ParseUint(q.Get("port"), 10, 16)
 	t.Port = uint16(port)
 	if err != nil || (t.Protocol != "tcp" && t.Protocol != "udp") ||
@@ -72,20 +73,24 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 		return ErrTooManyConnections
 	}
 	defer s.count(namespace, -1)
+
 	backend, err := s.Services.Dial(r.Context(), t)
 	if err != nil {
 		return err
 	}
 	defer backend.Close()
+
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		return ErrBadRequest
 	}
+
 	// If the client has gone, the copying notices it.
 	fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", upgrade)
 	open, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(lastRequests, end) })()
+
 	client := (stream{conn, buffered})
 	if t.Protocol == "tcp" {
 		portforward.Pipe(open, client, backend.(portforward.Stream), portforward.UntrustedHalfCloseTimeout)
@@ -99,12 +104,14 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 func (s *Server) count(namespace string, change int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.open+change > mostConnections || s.byNamespace[namespace]+change > mostOfNamespace {
 		return false
 	}
 	if s.byNamespace == nil {
 		s.byNamespace = map[string]int{}
 	}
+
 	s.open += change
 	s.byNamespace[namespace] += change
 	if s.byNamespace[namespace] == 0 {

@@ -43,21 +43,25 @@ func Edit(ns netns.NS, ipv6 bool, name string, edit func(*Table) (changed bool))
 		if used, err := inUse(ipv6, name); err != nil || !used {
 			return err
 		}
+
 		s, err := openSocket(ipv6)
 		if err != nil {
 			return err
 		}
 		defer unix.Close(s.fd)
+
 		t := &Table{Name: name, IPv6: ipv6}
 		if s.read(t) == nil && !edit(t) { // without the lock, a change of another program can spoil the reading
 			return nil
 		}
+
 		if lock, err := os.Open(LockFile); err == nil {
 			defer lock.Close()
 			if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 				return err
 			}
 		}
+
 		t = &Table{Name: name, IPv6: ipv6}
 		if err := s.read(t); err != nil || !edit(t) {
 			return err
@@ -130,6 +134,7 @@ func (s socket) read(t *Table) error {
 		First, Last   [len(builtIn)]uint32
 		Entries, Size uint32
 	}
+
 	b := make([]byte, binary.Size(info))
 	copy(b, t.request())
 	if err := s.get(getInfo, b); err != nil {
@@ -138,6 +143,7 @@ func (s socket) read(t *Table) error {
 	if _, err := binary.Decode(b, order, &info); err != nil {
 		return err
 	}
+
 	request, entries := t.list(info.Size, int(info.Size))
 	if err := s.get(getEntries, request); err != nil {
 		return err
@@ -150,19 +156,23 @@ func (s socket) replace(t *Table) error {
 	if err != nil {
 		return err
 	}
+
 	request, err := binary.Append(t.request(), order, h) // ipt_replace
 	if err != nil {
 		return err
 	}
+
 	counted := make([]byte, counterSize*t.entries) // the kernel writes the old table's counters to this address
 	var pinner runtime.Pinner
 	pinner.Pin(&counted[0])
 	defer pinner.Unpin()
+
 	request = order.AppendUint64(order.AppendUint32(request, uint32(t.entries)),
 		uint64(uintptr(unsafe.Pointer(&counted[0]))))
 	if err := s.set(setReplace, append(request, entries...)); err != nil {
 		return err
 	}
+
 	request, counters := t.list(h.Entries, counterSize*len(all))
 	for i, r := range all {
 		if r.index > 0 {

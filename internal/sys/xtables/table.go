@@ -175,9 +175,11 @@ func (t *Table) decode(h hooks, entries []byte) error {
 				t.Chains = append(t.Chains, c)
 			}
 		}
+
 		if v, standard := t.verdict(r); standard && v >= 0 && int(v) != next { // else it has no target, and only counts
 			leadsTo[r.index] = int(v)
 		}
+
 		switch name, info := t.target(r); {
 		case name == errorTarget && next < len(entries):
 			c = &Chain{Name: text(info)}
@@ -187,6 +189,7 @@ func (t *Table) decode(h hooks, entries []byte) error {
 		}
 		at = next
 	}
+
 	for _, c := range t.Chains {
 		last := len(c.Rules) - 1
 		if last < 0 {
@@ -213,6 +216,7 @@ func (t *Table) encode() (h hooks, entries []byte, all []Rule, err error) {
 			h.Size = h.Size + uint32(len(r.entry))
 		}
 	}
+
 	for _, c := range t.Chains {
 		if c.hook == 0 {
 			add(t.head(c.Name))
@@ -224,6 +228,7 @@ func (t *Table) encode() (h hooks, entries []byte, all []Rule, err error) {
 		}
 		add(c.end)
 	}
+
 	add(t.head(errorTarget))
 	for _, r := range all {
 		entries = append(entries, r.entry...)
@@ -239,6 +244,7 @@ func (t *Table) encode() (h hooks, entries []byte, all []Rule, err error) {
 		_, info := t.target(Rule{entry: entries[len(entries)-len(r.entry):]})
 		order.PutUint32(info, to)
 	}
+
 	h.Entries = uint32(len(all))
 	return h, entries, all, nil
 }

@@ -66,15 +66,18 @@ func Parse(text string, files map[string]string) (*Tree, error) {
 	if err := p.servers(); err != nil {
 		return nil, err
 	}
+
 	isServers := func(name string) bool { return path.Ext(name) == ".server" }
 	if slices.ContainsFunc(p.tree.Imports, func(i Import) bool {
 		return isServers(i.Pattern) || slices.ContainsFunc(i.Files, isServers)
 	}) {
 		return &p.tree, nil
 	}
+
 	if err := p.expand(Position{MainFile, 1}, "*.server"); err != nil {
 		return nil, err
 	}
+
 	if _, isSnippet := p.snippets["*.server"]; !isSnippet {
 		last := len(p.tree.Imports) - 1
 		p.tree.ImplicitImports = p.tree.Imports[last].Files
@@ -129,11 +132,13 @@ func (p *parser) server(b *Line) error {
 	if err := p.keys(b); err != nil {
 		return err
 	}
+
 	t, ok := p.peek()
 	braces := ok && t.text == "{"
 	if braces {
 		p.take()
 	}
+
 	keys := strings.Join(b.Words, " ")
 	switch {
 	case len(b.Words) == 0:
@@ -143,8 +148,10 @@ func (p *parser) server(b *Line) error {
 	case !ok:
 		return b.Errorf("%q is not a server block: a { is missing", keys)
 	}
+
 	p.tree.Servers = append(p.tree.Servers, b)
 	closed, err := p.block(b, 0)
+
 	// At the end of the text, CoreDNS also accepts the } of the last directive for that of the server block.
 	if err == nil && braces && !closed && p.last.text != "}" {
 		return p.unclosed(b)
@@ -162,9 +169,11 @@ func (p *parser) keys(b *Line) error {
 		case !ok, t.text == "{", t.first && !comma && len(b.Words) > 0:
 			return nil
 		}
+
 		if t.text == "," {
 			return t.Errorf("a comma must be at the end of a zone, without a space or quotation mark before it")
 		}
+
 		var key string
 		if key, comma = strings.CutSuffix(p.take().text, ","); key != "" {
 			b.Words = append(b.Words, key)
@@ -177,6 +186,7 @@ func (p *parser) snippet(b *Line, name string) error {
 	if _, ok := p.snippets[name]; ok {
 		return b.Errorf("there is already a snippet %s", name)
 	}
+
 	var tokens []token
 	for depth := 1; len(p.rest) > 0; tokens = append(tokens, p.last) {
 		switch p.take().text {
@@ -209,6 +219,7 @@ func (p *parser) block(parent *Line, depth int) (closed bool, err error) {
 		case t.text == "{":
 			return false, t.Errorf("unexpected {: it must be on the line of its directive")
 		}
+
 		l := &Line{Position: t.Position, Words: []string{p.take().text}}
 		parent.Block = append(parent.Block, l)
 		if err := p.arguments(l, depth); err != nil {

@@ -63,11 +63,13 @@ func (p *parser) start() (t token, ok bool, err error) {
 		if t, ok = p.peek(); !ok || t.text != "import" {
 			return t, ok, nil
 		}
+
 		p.take()
 		var args []string
 		for next, ok := p.peek(); ok && !next.first; next, ok = p.peek() {
 			args = append(args, p.take().text)
 		}
+
 		if len(args) != 1 || args[0] == "" {
 			return t, false, t.Errorf("import needs one snippet, file or pattern")
 		}
@@ -94,11 +96,13 @@ func (p *parser) expand(at Position, pattern string) error {
 		p.words += len(p.files)
 		p.tree.Imports = append(p.tree.Imports, found)
 	}
+
 	p.imports, p.words = p.imports+1, p.words+len(tokens)
 	if p.imports > maxImports || p.words > maxWords {
 		return at.Errorf("import %s: there are more than %d imports or %d imported words; does it import itself?",
 			pattern, maxImports, maxWords)
 	}
+
 	p.push(tokens)
 	return nil
 }

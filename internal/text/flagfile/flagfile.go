@@ -57,6 +57,7 @@ func Read(file string, set func(Setting) error) error {
 	if err != nil {
 		return err
 	}
+
 	r := reader{file: file, set: set, lines: map[string]int{}}
 	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var document yaml.Node
@@ -86,6 +87,7 @@ func (r *reader) mapping(n *yaml.Node, merged bool) error {
 	if n.Kind != yaml.MappingNode {
 		return &lineError{r.file, n.Line, errors.New(`expected settings in the form "key: value"` + found(n))}
 	}
+
 	var merges []*yaml.Node
 	for i := 0; i < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
@@ -106,6 +108,7 @@ func (r *reader) mapping(n *yaml.Node, merged bool) error {
 			}
 		}
 	}
+
 	for _, m := range merges {
 		if err := r.mapping(m, true); err != nil {
 			return err
@@ -120,6 +123,7 @@ func (r *reader) setting(s Setting, value *yaml.Node) error {
 	if value.Kind == yaml.SequenceNode {
 		items = value.Content
 	}
+
 	count := 0
 	for _, item := range items {
 		var text string
@@ -134,10 +138,12 @@ func (r *reader) setting(s Setting, value *yaml.Node) error {
 		case item.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0:
 			text = strings.TrimSpace(text) // a block ends with a line break
 		}
+
 		count += 1 + strings.Count(text, ",")
 		if count > maxValues {
 			return fmt.Errorf("%s has more than %d values", s.Name, maxValues)
 		}
+
 		r.size += len(text)
 		if r.size > maxSize {
 			return fmt.Errorf("with the aliases in %s, the values are larger than 1 MiB", s.Name)

@@ -23,6 +23,7 @@ func ExpandPath(text string) (string, error) {
 	case !tilde:
 		return text, nil
 	}
+
 	folder, err := home(name)
 	if err != nil {
 		return "", fmt.Errorf("find the folder %s: %w", first, err)
@@ -44,6 +45,7 @@ func home(name string) (string, error) {
 	default:
 		u, err = user.Current()
 	}
+
 	if err != nil {
 		return "", err
 	}

@@ -43,6 +43,7 @@ func readText(file string) ([]byte, error) {
 		return nil, fmt.Errorf("read the configuration: %w", err)
 	}
 	defer f.Close()
+
 	text, err := io.ReadAll(io.LimitReader(f, maxSize+1))
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
@@ -53,6 +54,7 @@ func readText(file string) ([]byte, error) {
 	if text, _, err = transform.Bytes(encoding.BOMOverride(transform.Nop), text); err != nil {
 		return nil, fmt.Errorf("decode %s: %w", file, err)
 	}
+
 	text = bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")) // where files were joined
 	text = bytes.ReplaceAll(text, []byte("\u00a0"), []byte(" "))    // no-break spaces, as copied from a web page
 	for i, line := range lines(text) {                              // yaml names no line for these errors
@@ -86,6 +88,7 @@ func syntaxError(file string, text []byte, err error) error {
 	} else if fromParser(problem) {
 		line++
 	}
+
 	line = min(max(line, 1), len(all))
 	problem = fmt.Sprintf("invalid YAML at or after %.60q: %s", all[line-1], problem)
 	if strings.HasPrefix(strings.TrimLeft(all[line-1], " "), "\t") {

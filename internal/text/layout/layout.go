@@ -60,6 +60,7 @@ func (l *Lines) Flush(w io.Writer) error {
 	for _, r := range l.rows {
 		column = max(column, Width(r.label)+gap)
 	}
+
 	var b strings.Builder
 	for i, r := range l.rows {
 		if r.verbatim {
@@ -76,6 +77,7 @@ func (l *Lines) Flush(w io.Writer) error {
 			start = strings.Repeat(" ", indent)
 		}
 	}
+
 	l.rows = nil
 	_, err := io.WriteString(w, b.String())
 	return err

@@ -61,6 +61,7 @@ func wrap(start, text string, indent, limit int) string {
 	if limit <= 0 {
 		return start + text
 	}
+
 	var b strings.Builder
 	b.WriteString(start)
 	column := Width(start)

@@ -53,6 +53,7 @@ func Parse(text string) ([]Directive, error) {
 	case strings.ContainsAny(text, "\x00"+backslashes):
 		return nil, errors.New("it has a character that is not allowed")
 	}
+
 	text = strings.ReplaceAll(text, `\\`, backslashes)
 	var parsed *config.Config
 	var err error
@@ -61,6 +62,7 @@ func Parse(text string) ([]Directive, error) {
 	}) != nil || err != nil {
 		return nil, errors.New(`its syntax is not valid; look for a missing ";", quote or brace`)
 	}
+
 	c := comparison{rest: text}
 	all := c.block(parsed.GetDirectives(), 0)
 	c.skip()
@@ -119,10 +121,12 @@ func (c *comparison) block(parsed []config.IDirective, depth int) (all []Directi
 		if c.failed {
 			return nil
 		}
+
 		d := Directive{Name: c.word(p.GetName()), HasBlock: p.GetBlock() != nil}
 		for _, argument := range p.GetParameters() {
 			d.Args = append(d.Args, c.word(argument.Value))
 		}
+
 		switch {
 		case !d.HasBlock:
 			c.take(";", true)
@@ -135,6 +139,7 @@ func (c *comparison) block(parsed []config.IDirective, depth int) (all []Directi
 			d.Block = c.block(p.GetBlock().GetDirectives(), depth+1)
 			c.take("}", true)
 		}
+
 		for c.skip(); !c.failed && strings.HasPrefix(c.rest, ";"); c.skip() { // an empty directive hides nothing
 			c.rest = c.rest[1:]
 		}
@@ -157,6 +162,7 @@ func (c *comparison) lua(code string) string {
 			break
 		}
 	}
+
 	c.take(code, depth == 0 && !luaRest.MatchString(bare))
 	after := strings.TrimLeft(c.rest, " \t\r")
 	lastLine := code[strings.LastIndexByte(code, '\n')+1:]

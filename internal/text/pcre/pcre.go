@@ -45,12 +45,14 @@ func Compile(expression string) (*Regexp, error) {
 	if len(expression) > maxLength || misread.MatchString(strings.ReplaceAll(expression, `\\`, "_")) {
 		return nil, errSyntax
 	}
+
 	var other *regexp2.Regexp
 	var err error
 	compile := func() { other, err = regexp2.Compile(expression, regexp2.RE2, regexp2.OptionMaintainCaptureOrder()) }
 	if guard.Run(compile) != nil || err != nil {
 		return nil, errSyntax
 	}
+
 	other.MatchTimeout = timeLimit
 	r := &Regexp{other: other, names: other.GetGroupNames()}
 	for i, name := range r.names {
@@ -72,6 +74,7 @@ func (r *Regexp) Groups(text string) ([]string, error) {
 	if r.linear != nil {
 		return r.linear.FindStringSubmatch(text), nil
 	}
+
 	m, err := r.other.FindStringMatch(text)
 	if err != nil { // the limit is on the clock, so a process that was paused for a moment gets a second try
 		m, err = r.other.FindStringMatch(text)
@@ -82,6 +85,7 @@ func (r *Regexp) Groups(text string) ([]string, error) {
 	if m == nil {
 		return nil, nil
 	}
+
 	groups := make([]string, m.GroupCount())
 	for i, g := range m.Groups() {
 		if len(g.Captures) > 0 { // ByteRange may panic for a group that took no part

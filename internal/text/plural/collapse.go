@@ -12,6 +12,7 @@ func CollapseSimilar(lines []string) (folded []string) {
 	for _, line := range lines {
 		count[reasonOf(line)]++
 	}
+
 	for _, line := range lines {
 		switch reason := reasonOf(line); {
 		case count[reason] < 3:

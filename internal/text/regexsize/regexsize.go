@@ -35,9 +35,11 @@ func steps(r *syntax.Regexp) int {
 	if r.Op == syntax.OpCharClass {
 		n += len(r.Rune) / 16 // the matcher for short anchored expressions copies the class for each repetition
 	}
+
 	for _, sub := range r.Sub {
 		n += steps(sub)
 	}
+
 	if r.Op == syntax.OpRepeat {
 		n *= max(1, r.Min, r.Max)
 	}

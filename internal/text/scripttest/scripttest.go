@@ -39,6 +39,7 @@ func (s Scripts) run(t *testing.T, file string, section SectionFunc) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	commands := 0
 	for i, f := range a.Files {
 		got, isCommand := section(f.Name, f.Data)
@@ -51,9 +52,11 @@ func (s Scripts) run(t *testing.T, file string, section SectionFunc) {
 		}
 		a.Files[i].Data = []byte(got)
 	}
+
 	if commands == 0 {
 		t.Fatal("the script has no command")
 	}
+
 	if s.Update {
 		if err := os.WriteFile(file, txtar.Format(a), 0o644); err != nil {
 			t.Fatal(err)

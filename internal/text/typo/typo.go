@@ -33,6 +33,7 @@ func edits(a, b string) int {
 	for j := range last {
 		last[j] = j
 	}
+
 	for i := range len(a) {
 		row[0] = i + 1
 		for j := range len(b) {

@@ -37,6 +37,7 @@ func (g *Guide) run(ctx context.Context, s tutorial.Step) error {
 		if err := g.learn(ctx, c.Line, false); err != nil {
 			return err
 		}
+
 		line, err := g.repeatable(ctx, tutorial.Expand(c.Line, g.values))
 		if err != nil {
 			return err

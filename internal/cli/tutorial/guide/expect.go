@@ -18,10 +18,12 @@ func (g *Guide) look(ctx context.Context, s tutorial.Step) (*finding, error) {
 		if err := g.learn(ctx, e.Line+e.Hint, false); err != nil {
 			return nil, err
 		}
+
 		check, err := tutorial.ParseCheck(tutorial.Expand(e.Line, g.values))
 		if err != nil {
 			return nil, err
 		}
+
 		answer, err := ask(ctx, g.Host, check.Command(g.Lesson.Name))
 		if err != nil {
 			return nil, err
@@ -41,18 +43,22 @@ func (g *Guide) await(ctx context.Context, s tutorial.Step) (*finding, error) {
 			limit = podPatience
 		}
 	}
+
 	said := ""
 	defer func() { g.clearLine(said) }()
+
 	for deadline := time.Now().Add(limit); ; {
 		f, err := g.look(ctx, s)
 		if err != nil || f == nil || time.Now().After(deadline) {
 			return f, err
 		}
+
 		if waiting := g.Lang.Sprintf("… waiting: %s", "… 待っています: %s", firstLine(f.want+": "+f.found)); waiting != said {
 			g.clearLine(said)
 			said = waiting
 			g.progress(said)
 		}
+
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():

@@ -73,10 +73,12 @@ func (g *Guide) Run(ctx context.Context) error {
 	if err := g.openNamespace(ctx); err != nil {
 		return err
 	}
+
 	at, err := g.resume(ctx)
 	if err != nil {
 		return err
 	}
+
 	for ; at < len(g.Lesson.Steps); at++ {
 		if err := g.step(ctx, at); err != nil {
 			return err
@@ -98,6 +100,7 @@ func (g *Guide) step(ctx context.Context, at int) error {
 	if err := g.learn(ctx, s.TextBeforeRun(), true); err != nil {
 		return err
 	}
+
 	s = s.Expand(g.values)
 	g.head(at, s)
 	done, err := g.commands(ctx, s)
@@ -107,6 +110,7 @@ func (g *Guide) step(ctx context.Context, at int) error {
 	if done == elsewhere {
 		return g.outcome(ctx, at)
 	}
+
 	for {
 		finding, err := g.await(ctx, g.Lesson.Steps[at])
 		switch {
@@ -115,10 +119,12 @@ func (g *Guide) step(ctx context.Context, at int) error {
 		case finding == nil:
 			return g.outcome(ctx, at)
 		}
+
 		g.tell(*finding)
 		if !g.Interactive {
 			return ErrCheckFailed
 		}
+
 		again, err := g.askAfter(ctx)
 		switch {
 		case err != nil:

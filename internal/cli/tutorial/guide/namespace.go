@@ -25,6 +25,7 @@ func LoadProgress(ctx context.Context, host Host, lesson string) (begun bool, st
 	if strings.TrimSpace(a) == "" {
 		return false, "", nil
 	}
+
 	words := strings.Split(a, " ")
 	switch {
 	case words[0] != lesson:
@@ -69,15 +70,18 @@ func (g *Guide) resume(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	done := slices.IndexFunc(g.Lesson.Steps, func(s tutorial.Step) bool { return s.ID == step })
 	if done < 0 {
 		return 0, nil
 	}
+
 	at := tutorial.ResumeIndex(g.Lesson.Steps, done, func(s tutorial.Step) bool {
 		f, lookErr := g.look(ctx, s)
 		err = lookErr
 		return err == nil && f == nil
 	})
+
 	g.forget()
 	switch {
 	case err != nil:

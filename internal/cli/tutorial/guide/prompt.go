@@ -23,10 +23,12 @@ func (g *Guide) commands(ctx context.Context, s tutorial.Step) (done, error) {
 	if !g.Interactive {
 		return ran, g.run(ctx, s)
 	}
+
 	f, err := g.look(ctx, s)
 	if err != nil {
 		return ran, err
 	}
+
 	// If all conditions are already met, the guide cannot notice that the learner runs the commands elsewhere.
 	watch := f != nil
 	if watch {
@@ -36,6 +38,7 @@ func (g *Guide) commands(ctx context.Context, s tutorial.Step) (done, error) {
 		g.prompt(g.Lang.Sprintf("Enter: run it here   n: next step   s: skip   q: leave",
 			"Enter: ここで実行   n: 次へ   s: 飛ばす   q: 中断"))
 	}
+
 	for {
 		key, ok, err := g.Host.ReadLine(ctx, pause)
 		switch {

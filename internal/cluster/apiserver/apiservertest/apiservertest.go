@@ -34,6 +34,7 @@ func Config(t testing.TB, dir string) apiserver.Config {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return apiserver.Config{
 		Dir:           dir,
 		Listeners:     []net.Listener{listener},
@@ -64,15 +65,18 @@ func StartWithConfig(t testing.TB, cfg apiserver.Config) *apiserver.Server {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
+
 	s, err := apiserver.Start(context.WithoutCancel(ctx), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := s.Stop(); err != nil {
 			t.Errorf("the API ended with: %v", err)
 		}
 	})
+
 	if err := s.WaitReady(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -100,6 +104,7 @@ func Eventually(t testing.TB, condition func(ctx context.Context) string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
+
 	for {
 		missing := condition(ctx)
 		if missing == "" {
@@ -121,17 +126,20 @@ func RegisterNode(t testing.TB, s *apiserver.Server, name string) (stop func()) 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	client := ClientForConfig(t, cfg)
 	ctx, cancel := context.WithCancel(context.Background())
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelHostname: name}}}
 	if _, err = client.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
+
 	room := corev1.ResourceList{
 		"cpu":    resource.MustParse("4"),
 		"memory": resource.MustParse("8Gi"),
 		"pods":   resource.MustParse("110"),
 	}
+
 	status, err := json.Marshal(corev1.Node{Status: corev1.NodeStatus{
 		Allocatable: room,
 		Capacity:    room,
@@ -146,9 +154,11 @@ func RegisterNode(t testing.TB, s *apiserver.Server, name string) (stop func()) 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := client.CoreV1().Nodes().PatchStatus(ctx, name, status); err != nil {
 		t.Fatal(err)
 	}
+
 	renew(t, ctx, client, name)
 	done := make(chan struct{})
 	go func() {
@@ -161,6 +171,7 @@ func RegisterNode(t testing.TB, s *apiserver.Server, name string) (stop func()) 
 			}
 		}
 	}()
+
 	stop = func() { cancel(); <-done }
 	t.Cleanup(stop)
 	Eventually(t, func(ctx context.Context) string {
@@ -188,6 +199,7 @@ func renew(t testing.TB, ctx context.Context, client kubernetes.Interface, name 
 		lease.Spec.RenewTime = &now
 		_, err = leases.Update(ctx, lease, metav1.UpdateOptions{})
 	}
+
 	if err != nil && ctx.Err() == nil {
 		t.Errorf("renewing the Lease of %s: %v", name, err)
 	}

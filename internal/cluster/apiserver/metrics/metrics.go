@@ -71,13 +71,16 @@ func (s Source) nodes(ctx context.Context, byLabel labels.Selector, byField fiel
 	if err != nil {
 		return nil, err
 	}
+
 	nodes = slices.DeleteFunc(nodes, func(n *v1.Node) bool {
 		return !byField.Matches(fields.Set{"metadata.name": n.Name})
 	})
+
 	names := make(map[string]bool)
 	for _, n := range nodes {
 		names[n.Name] = true
 	}
+
 	summaries := s.summaries(ctx, names)
 	for _, n := range nodes {
 		if summary := summaries[n.Name]; summary != nil {
@@ -102,6 +105,7 @@ func (s Source) pods(ctx context.Context, byLabel labels.Selector, byField field
 	if err != nil {
 		return nil, err
 	}
+
 	pods = slices.DeleteFunc(pods, func(p *v1.Pod) bool {
 		return p.Spec.NodeName == "" ||
 			!byField.Matches(fields.Set{
@@ -111,10 +115,12 @@ func (s Source) pods(ctx context.Context, byLabel labels.Selector, byField field
 				"status.phase":       string(p.Status.Phase),
 			})
 	})
+
 	nodes := make(map[string]bool)
 	for _, p := range pods {
 		nodes[p.Spec.NodeName] = true
 	}
+
 	summaries := s.summaries(ctx, nodes)
 	for _, p := range pods {
 		if m := podMetrics(p, summaries[p.Spec.NodeName]); m != nil {
@@ -140,6 +146,7 @@ func (s Source) summaries(ctx context.Context, nodes map[string]bool) map[string
 			}
 		})
 	}
+
 	asking.Wait()
 	return found
 }
@@ -150,12 +157,14 @@ func podMetrics(pod *v1.Pod, s *stats.Summary) *metrics.PodMetrics {
 	if s == nil {
 		return nil
 	}
+
 	i := slices.IndexFunc(s.Pods, func(p stats.PodStats) bool {
 		return p.PodRef.Namespace == pod.Namespace && p.PodRef.Name == pod.Name
 	})
 	if i < 0 {
 		return nil
 	}
+
 	m := &metrics.PodMetrics{ObjectMeta: metadata(pod.ObjectMeta), Window: window}
 	for _, c := range s.Pods[i].Containers {
 		use, at, ok := usage(c.CPU, c.Memory)
@@ -167,6 +176,7 @@ func podMetrics(pod *v1.Pod, s *stats.Summary) *metrics.PodMetrics {
 		}
 		m.Containers = append(m.Containers, metrics.ContainerMetrics{Name: c.Name, Usage: use})
 	}
+
 	if len(m.Containers) == 0 {
 		return nil
 	}

@@ -46,10 +46,12 @@ func (s storage) List(ctx context.Context, options *internalversion.ListOptions)
 	if options != nil && options.FieldSelector != nil {
 		byField = options.FieldSelector
 	}
+
 	found, err := s.read(ctx, byLabel, byField)
 	if err != nil {
 		return nil, err
 	}
+
 	list := s.NewList()
 	return list, meta.SetList(list, found)
 }

@@ -22,13 +22,16 @@ func (a *Authority) SigningKey(name string) (*ecdsa.PrivateKey, error) {
 			err = atomicfile.Write(file, data)
 		}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read the signing key: %w", err)
 	}
+
 	key, err := keyutil.ParsePrivateKeyPEM(data)
 	if err != nil {
 		return nil, fmt.Errorf("read the signing key %s: %w", file, err)
 	}
+
 	ec, ok := key.(*ecdsa.PrivateKey)
 	if !ok {
 		return nil, fmt.Errorf("read the signing key %s: it is a %T instead of an ECDSA key", file, key)

@@ -74,6 +74,7 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the certificates' folder: %w", err)
 	}
+
 	a := &Authority{dir: dir, Lifetime: leafLifetime, now: now, past: earliest}
 	p, cert, key, err := a.read("ca")
 	if err == nil {
@@ -85,13 +86,16 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 		}
 		return a, a.valid()
 	}
+
 	if others, _ := fs.Glob(os.DirFS(dir), "*.pem"); len(others) > 0 || !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("read the certificate authority: %w; put a copy of the file back, or %s", err, a.cure())
 	}
+
 	signer, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("make the authority's key: %w", err)
 	}
+
 	p, err = a.issue("ca", &x509.Certificate{
 		Subject:               pkix.Name{CommonName: "minato"},
 		NotAfter:              a.expiry(caLifetime),
@@ -105,6 +109,7 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 	if _, a.cert, a.key, err = a.read("ca"); err != nil {
 		return nil, fmt.Errorf("read the certificate authority: %w", err)
 	}
+
 	a.pem = p.CertPEM
 	a.Created = true
 	return a, nil
@@ -198,6 +203,7 @@ func (a *Authority) issue(name string, t *x509.Certificate, key crypto.Signer) (
 	if err != nil {
 		return KeyPair{}, fmt.Errorf("choose a serial number: %w", err)
 	}
+
 	t.SerialNumber = serial
 	t.NotBefore = time.Unix(0, 0) // a board without a battery starts in the past
 	parent := a.cert
@@ -206,14 +212,17 @@ func (a *Authority) issue(name string, t *x509.Certificate, key crypto.Signer) (
 		parent = t
 		signer = key
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, t, parent, key.Public(), signer)
 	if err != nil {
 		return KeyPair{}, fmt.Errorf("issue the certificate %s: %w", name, err)
 	}
+
 	keyPEM, err := keyutil.MarshalPrivateKeyToPEM(key)
 	if err != nil {
 		return KeyPair{}, fmt.Errorf("encode the key %s: %w", name, err)
 	}
+
 	p := KeyPair{
 		CertPEM: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
 		KeyPEM:  keyPEM,
@@ -230,6 +239,7 @@ func (a *Authority) read(name string) (KeyPair, *x509.Certificate, crypto.Signer
 	if err != nil {
 		return p, nil, nil, err
 	}
+
 	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type == "CERTIFICATE" {
 			p.CertPEM = pem.EncodeToMemory(block)
@@ -237,6 +247,7 @@ func (a *Authority) read(name string) (KeyPair, *x509.Certificate, crypto.Signer
 			p.KeyPEM = pem.EncodeToMemory(block)
 		}
 	}
+
 	c, err := p.TLSCertificate()
 	if err != nil {
 		return p, nil, nil, err

@@ -27,10 +27,12 @@ func checkLog(data string, log *zap.Logger) error {
 	if _, err := os.Stat(folder); errors.Is(err, fs.ErrNotExist) {
 		return nil // the first start
 	}
+
 	saved, err := savedIndex(filepath.Join(data, "member", "snap", "db"))
 	if err != nil {
 		return err
 	}
+
 	logged, err := scanLog(folder, saved)
 	if err != nil {
 		return fmt.Errorf("read the log: %w", err)
@@ -38,11 +40,13 @@ func checkLog(data string, log *zap.Logger) error {
 	if logged.last < saved {
 		return fmt.Errorf("the log ends with entry %d, the database has entry %d", logged.last, saved)
 	}
+
 	if saved == 0 && logged.last <= 1 && logged.state.GetCommit() == 0 {
 		// A power cut ended the first start before entry 1, which adds the only member, was committed. Nobody could be
 		// elected. Without a log etcd starts anew, and removes wal.tmp.
 		return errors.Join(os.RemoveAll(folder+".tmp"), os.Rename(folder, folder+".tmp"))
 	}
+
 	if logged.redundant > maxRedundant {
 		if err := writeSnapshot(data, saved, logged, log); err != nil {
 			return fmt.Errorf("write a snapshot: %w", err)
@@ -60,11 +64,13 @@ func savedIndex(file string) (index uint64, err error) {
 	if err != nil {
 		return 0, fmt.Errorf("open the database: %w", err)
 	}
+
 	db, err := bolt.Open(file, 0o600, &bolt.Options{ReadOnly: true})
 	if err != nil {
 		return 0, fmt.Errorf("open the database: %w", err)
 	}
 	defer db.Close()
+
 	err = db.View(func(tx *bolt.Tx) error {
 		// The file is mapped into memory: reading a page beyond its end would kill the process with SIGBUS.
 		if info.Size() < tx.Size() {
@@ -99,6 +105,7 @@ func scanLog(folder string, saved uint64) (sum logSummary, err error) {
 	if err != nil {
 		return sum, err
 	}
+
 	var files []fileutil.FileReader
 	for _, name := range names {
 		file, err := os.Open(filepath.Join(folder, name))
@@ -108,6 +115,7 @@ func scanLog(folder string, saved uint64) (sum logSummary, err error) {
 		defer file.Close()
 		files = append(files, fileutil.NewFileReader(file))
 	}
+
 	decoder := wal.NewDecoder(files...)
 	hasSnapshot := false
 	sum.state = new(raftpb.HardState)
@@ -138,6 +146,7 @@ func scanLog(folder string, saved uint64) (sum logSummary, err error) {
 			}
 		}
 	}
+
 	// ErrUnexpectedEOF is an unfinished write, which was never acknowledged.
 	if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 		return sum, err

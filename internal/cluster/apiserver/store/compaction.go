@@ -39,6 +39,7 @@ type housekeeper struct {
 func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()
+
 	for {
 		var err error
 		select {
@@ -49,12 +50,14 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 		case <-h.meter.wrote:
 			err = errors.Join(h.compactBySize(ctx), h.makeRoom(ctx, false))
 		}
+
 		pause := rest
 		if err != nil && ctx.Err() == nil {
 			h.log.Warn("compacting the store failed; trying again", "error", err)
 			pause = 10 * time.Second
 			h.meter.wrote.Notify()
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-time.After(pause):

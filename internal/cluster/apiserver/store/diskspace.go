@@ -31,6 +31,7 @@ func (h *housekeeper) makeRoom(ctx context.Context, tick bool) error {
 		h.etcd.Server.Backend().ForceCommit()
 		h.committed = written
 	}
+
 	size := h.inUse()
 	if size > m.quota && (m.freed.Swap(false) || tick || m.excess.Load() == 0 || m.written.Load()-h.reclaimed > h.step) {
 		before := m.written.Load()
@@ -44,6 +45,7 @@ func (h *housekeeper) makeRoom(ctx context.Context, tick bool) error {
 			size -= m.written.Load() - before
 		}
 	}
+
 	switch was := m.excess.Load() > 0; {
 	case size > m.quota:
 		m.excess.Store(size)
@@ -54,6 +56,7 @@ func (h *housekeeper) makeRoom(ctx context.Context, tick bool) error {
 		m.excess.Store(0)
 		h.log.Info("the store takes new objects again")
 	}
+
 	h.defragment()
 	return nil
 }
@@ -68,6 +71,7 @@ func (h *housekeeper) reclaim(ctx context.Context) error {
 	if err := h.compactNow(ctx, revision); err != nil {
 		return err
 	}
+
 	// The database counts a page as free only some commits after the one that gave it up.
 	for range 3 {
 		if _, err := h.advance(ctx); err != nil {
@@ -86,6 +90,7 @@ func (h *housekeeper) defragment() {
 		time.Since(h.lastDefrag) < defragEvery {
 		return
 	}
+
 	h.lastDefrag = time.Now()
 	dir := h.etcd.Server.Cfg.SnapDir()
 	var disk unix.Statfs_t
@@ -93,9 +98,11 @@ func (h *housekeeper) defragment() {
 		h.log.Debug("the disk has no room to defragment the store", "error", err)
 		return
 	}
+
 	// The log's files stay until the rename is durable: the old database would need them.
 	h.stopPurging()
 	defer h.startPurging()
+
 	err := h.etcd.Server.Defragment()
 	if err == nil {
 		err = atomicfile.SyncDir(dir)

@@ -35,11 +35,13 @@ func Dump(ctx context.Context, client *clientv3.Client) iter.Seq2[Object, error]
 			if revision == 0 {
 				revision = answer.Header.Revision // read later pages at the same revision
 			}
+
 			for _, kv := range answer.Kvs {
 				if !yield(Object{kv.Key, kv.Value, kv.Lease != 0}, nil) {
 					return
 				}
 			}
+
 			if !answer.More {
 				return
 			}
@@ -74,10 +76,12 @@ func Restore(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Obj
 		bytes = 0
 		return nil
 	}
+
 	for o, err := range objects {
 		if err != nil {
 			return err
 		}
+
 		if o.HasLease && lease == 0 {
 			granted, err := client.Grant(ctx, leaseTTL)
 			if err != nil {
@@ -85,10 +89,12 @@ func Restore(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Obj
 			}
 			lease = granted.ID
 		}
+
 		var options []clientv3.OpOption
 		if o.HasLease {
 			options = append(options, clientv3.WithLease(lease))
 		}
+
 		bytes += len(o.Key) + len(o.Value)
 		batch = append(batch, clientv3.OpPut(string(o.Key), string(o.Value), options...))
 		if len(batch) == maxTxnOps ||
@@ -98,6 +104,7 @@ func Restore(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Obj
 			}
 		}
 	}
+
 	if len(batch) == 0 {
 		return nil
 	}

@@ -66,6 +66,7 @@ func classify(dir string, err error) error {
 	is := func(causes ...unix.Errno) bool {
 		return slices.ContainsFunc(causes, func(c unix.Errno) bool { return strings.Contains(err.Error(), c.Error()) })
 	}
+
 	const again = "and start again, nothing saved is lost"
 	switch _, damaged := errors.AsType[unreadable](err); {
 	case is(unix.ENOSPC, unix.EDQUOT):

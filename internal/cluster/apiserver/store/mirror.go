@@ -58,6 +58,7 @@ func (s *Store) NewMirror(ctx context.Context, prefix string,
 	if _, err := s.advance(ctx); err != nil {
 		return nil, err
 	}
+
 	m := &Mirror{
 		disk:        s.NewClient(),
 		isHeartbeat: isHeartbeat,
@@ -65,16 +66,19 @@ func (s *Store) NewMirror(ctx context.Context, prefix string,
 		values:      map[string]*mvccpb.KeyValue{},
 		changed:     make(chan struct{}),
 	}
+
 	answer, err := m.disk.Get(ctx, prefix, clientv3.WithPrefix())
 	if err != nil {
 		m.disk.Close()
 		return nil, fmt.Errorf("read the store: %w", err)
 	}
+
 	for _, kv := range answer.Kvs {
 		kv.CreateRevision = kv.CreateRevision * perRevision
 		kv.ModRevision = kv.ModRevision * perRevision
 		m.values[string(kv.Key)] = kv
 	}
+
 	m.revision = answer.Header.Revision * perRevision
 	m.oldest = m.revision
 	return m, nil
@@ -114,13 +118,16 @@ func (m *Mirror) write(ctx context.Context, key string, expected int64,
 	next *mvccpb.KeyValue) (kubernetes.PutResponse, error) {
 	m.writing.Lock()
 	defer m.writing.Unlock()
+
 	if err := ctx.Err(); err != nil {
 		return kubernetes.PutResponse{}, err
 	}
+
 	old := m.values[key]
 	if (old == nil && expected != 0) || (old != nil && old.ModRevision != expected) {
 		return kubernetes.PutResponse{KV: old, Revision: m.revision}, nil
 	}
+
 	m.unsaved[key] = true
 	revision := m.revision + 1
 	if old == nil || next == nil || revision%perRevision == 0 || !m.isHeartbeat(ctx, key) {
@@ -131,6 +138,7 @@ func (m *Mirror) write(ctx context.Context, key string, expected int64,
 		}
 		revision = max(revision, saved*perRevision)
 	}
+
 	m.record(key, revision, old, next)
 	return kubernetes.PutResponse{Succeeded: true, Revision: revision}, nil
 }
@@ -153,6 +161,7 @@ func (m *Mirror) save(ctx context.Context, key string, kv *mvccpb.KeyValue) (int
 func (m *Mirror) record(key string, revision int64, old, next *mvccpb.KeyValue) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	event := &clientv3.Event{Type: mvccpb.Event_PUT, Kv: next, PrevKv: old}
 	switch {
 	case next == nil:
@@ -165,6 +174,7 @@ func (m *Mirror) record(key string, revision int64, old, next *mvccpb.KeyValue) 
 		next.CreateRevision = old.CreateRevision
 		next.Version = old.Version + 1
 	}
+
 	event.Kv.Key = []byte(key)
 	event.Kv.ModRevision = revision
 	set(m.values, key, next)
@@ -200,6 +210,7 @@ func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*
 	m := r.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	values := m.values
 	switch {
 	case q.Revision > m.revision:
@@ -212,6 +223,7 @@ func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*
 			set(values, string(e.Kv.Key), e.PrevKv)
 		}
 	}
+
 	first, end := string(q.Key), string(q.RangeEnd)
 	var keys []string
 	if end != "" {
@@ -224,6 +236,7 @@ func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*
 	} else if values[first] != nil {
 		keys = []string{first}
 	}
+
 	answer := &etcdserverpb.RangeResponse{
 		Header: &etcdserverpb.ResponseHeader{Revision: m.revision},
 		Count:  int64(len(keys)),
@@ -235,6 +248,7 @@ func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*
 		keys = keys[:q.Limit]
 		answer.More = true
 	}
+
 	for _, key := range keys {
 		answer.Kvs = append(answer.Kvs, values[key])
 	}

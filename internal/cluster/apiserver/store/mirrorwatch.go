@@ -29,12 +29,14 @@ func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv
 	at := &mirrorWatch{first: key, end: string(op.RangeBytes()), revision: op.Rev() - 1}
 	go func() { // ends with ctx
 		defer close(answers)
+
 		for {
 			answer, wait := w.m.next(at)
 			send := answers
 			if wait != nil {
 				send = nil
 			}
+
 			select {
 			case send <- answer:
 				if answer.Canceled {
@@ -60,17 +62,20 @@ type mirrorWatch struct {
 func (m *Mirror) next(w *mirrorWatch) (answer clientv3.WatchResponse, wait <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	answer.Header = &etcdserverpb.ResponseHeader{Revision: m.revision}
 	if w.revision < m.oldest {
 		answer.Canceled = true
 		answer.CompactRevision = m.oldest
 		return answer, nil
 	}
+
 	for _, e := range m.eventsAfter(w.revision) {
 		if inRange(string(e.Kv.Key), w.first, w.end) {
 			answer.Events = append(answer.Events, e)
 		}
 	}
+
 	w.revision = max(w.revision, m.revision)
 	switch {
 	case len(answer.Events) > 0:

@@ -49,11 +49,13 @@ func (m *meter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []*etcd
 	if size == 0 {
 		return nil
 	}
+
 	for _, op := range ops {
 		put := op.GetRequestPut()
 		if put == nil {
 			continue
 		}
+
 		old, err := kv.Range(ctx, &etcdserverpb.RangeRequest{Key: put.Key, Serializable: true})
 		if err != nil {
 			return err
@@ -61,6 +63,7 @@ func (m *meter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []*etcd
 		if len(old.Kvs) == 0 {
 			return m.refusal(size)
 		}
+
 		growth := len(put.Value) - len(old.Kvs[0].Value)
 		if growth > smallGrowth || (growth > 0 && size > m.ceiling) {
 			return m.refusal(size)
@@ -117,16 +120,19 @@ func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
 			return fmt.Errorf("clear the alarm of the store: %w", err)
 		}
 	}
+
 	if alarmed || h.inUse() > quota/2 {
 		h.requestSnapshot() // so that the next start need not read the whole log
 		if err := h.reclaim(ctx); err != nil {
 			return err
 		}
 	}
+
 	least, err := leastQuota(h.dir, h.inUse())
 	if err != nil {
 		return err
 	}
+
 	h.meter.quota = max(quota, least)
 	h.meter.ceiling = max(h.meter.quota, h.inUse()) * 5 / 4
 	h.step = min(h.meter.quota/8, maxStep)

@@ -32,10 +32,12 @@ func writeSnapshot(data string, saved uint64, logged logSummary, log *zap.Logger
 	if err != nil {
 		return err
 	}
+
 	var voters raftpb.ConfState
 	for _, m := range members {
 		voters.Voters = append(voters.Voters, uint64(m.ID))
 	}
+
 	// Only etcd 3.6 reads this file, after a return to an earlier release.
 	err = snap.New(log, dir).SaveSnap(&raftpb.Snapshot{
 		Data:     etcdserver.GetMembershipInfoInV2Format(log, membership.NewClusterFromMembers(log, 0, members)),
@@ -47,8 +49,10 @@ func writeSnapshot(data string, saved uint64, logged logSummary, log *zap.Logger
 	if err := atomicfile.SyncDir(dir); err != nil {
 		return err
 	}
+
 	folder := filepath.Join(data, "member", "wal")
 	record := &walpb.Snapshot{Index: &saved, Term: &logged.savedTerm, ConfState: &voters}
+
 	// etcd ignores a snapshot beyond the commit index, which it writes lazily. An entry in the database is committed.
 	logged.state.Commit = new(max(logged.state.GetCommit(), saved))
 	err = appendSnapshot(folder, record, logged.state, log)
@@ -66,6 +70,7 @@ func syncedMembers(file string) (members []*membership.Member, err error) {
 		return nil, err
 	}
 	defer db.Close()
+
 	err = db.View(func(tx *bolt.Tx) error {
 		bucket := tx.Bucket(schema.Members.Name())
 		if bucket == nil {

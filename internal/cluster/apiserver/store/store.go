@@ -59,6 +59,7 @@ func Start(ctx context.Context, cfg Config) (*Store, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, classify(cfg.Dir, fmt.Errorf("create the store's folder: %w", err))
 	}
+
 	path := filepath.Join(cfg.Dir, "lock")
 	lock, err := lockfile.Lock(path)
 	if errors.Is(err, lockfile.ErrLocked) {
@@ -67,6 +68,7 @@ func Start(ctx context.Context, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, classify(cfg.Dir, err)
 	}
+
 	s := &Store{
 		lock:    lock,
 		failure: newFailure(cfg.Dir),
@@ -98,6 +100,7 @@ func (s *Store) startKeeping(ctx context.Context, quota int64) error {
 		case <-s.failure.done:
 		}
 	}
+
 	go func() { // ends with ctx
 		defer close(ended)
 		s.startPurging()
@@ -109,6 +112,7 @@ func (s *Store) startKeeping(ctx context.Context, quota int64) error {
 			h.run(ctx, compactEvery)
 		}
 	}()
+
 	select {
 	case err := <-prepared:
 		return err
@@ -122,6 +126,7 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 		etcd *embed.Etcd
 		err  error
 	}
+
 	started := make(chan result, 1)
 	go func() { // ends when etcd has started, or by a failure
 		defer func() {
@@ -137,6 +142,7 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 		e, err := embed.StartEtcd(c)
 		started <- result{e, err}
 	}()
+
 	var e *embed.Etcd
 	select {
 	case r := <-started:
@@ -148,6 +154,7 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 	case <-s.failure.done:
 		return s.failure.err
 	}
+
 	s.etcd, s.services = e, newServices(e.Server, s.meter)
 	go func() { // ends with etcd
 		defer close(s.stopped)
@@ -156,6 +163,7 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 		case <-s.failure.done:
 		}
 	}()
+
 	select {
 	case <-e.Server.ReadyNotify():
 		return nil
@@ -177,17 +185,20 @@ func etcdConfig(cfg Config, f *failure) *embed.Config {
 	c := embed.NewConfig()
 	c.Name = "minato"
 	c.Dir = filepath.Join(cfg.Dir, "data")
+
 	// A single member with clients in its own process needs no listeners. The advertised URLs keep etcd's defaults,
 	// because they only identify the member.
 	c.ListenClientUrls, c.ListenPeerUrls = nil, nil
 	c.InitialCluster = c.InitialClusterFromName(c.Name)
 	c.EnableGRPCGateway = false
+
 	// There are no other voters, so the election can be over in a tenth of a second.
 	c.TickMs, c.ElectionMs = 20, 100
 	c.QuotaBackendBytes = -1 // see meter
 	c.MaxWalFiles = 0        // see startPurging
 	c.MaxTxnOps = maxTxnOps
 	c.WatchProgressNotifyInterval = time.Minute // as often as a watch cache sends bookmarks
+
 	// etcd keeps log entries in memory for slow followers, and here there are none.
 	c.SnapshotCount, c.SnapshotCatchUpEntries = 2000, 5
 	c.ZapLoggerBuilder = embed.NewZapLoggerBuilder(newLog(cfg.Log, f))

@@ -17,6 +17,7 @@ type writes struct {
 func (w *writes) record(ops []*etcdserverpb.RequestOp, revision int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	for _, op := range ops {
 		key := op.GetRequestPut().GetKey()
 		if key == nil {

@@ -20,6 +20,7 @@ func (h *History) limitSize() {
 	for i := h.first + len(h.sizes); i < *h.end; i++ {
 		added = append(added, h.event(i).Elem())
 	}
+
 	h.lock.RUnlock()
 	for _, event := range added {
 		// The previous object is usually that of an earlier event, so only the larger of the two counts.
@@ -27,14 +28,18 @@ func (h *History) limitSize() {
 		h.sizes = append(h.sizes, size)
 		h.bytes = h.bytes + size
 	}
+
 	if !h.tooLarge() {
 		return
 	}
+
 	for h.tooLarge() && len(h.sizes) > 1 {
 		h.forget(h.first + 1)
 	}
+
 	h.lock.Lock()
 	defer h.lock.Unlock()
+
 	h.dropBefore(h.first)
 }
 

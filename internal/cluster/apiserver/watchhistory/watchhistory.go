@@ -46,6 +46,7 @@ func New(c *cacher.Cacher) (*History, error) {
 	if ring.Kind() != reflect.Slice || !pointsToStruct(reflect.Zero(ring.Type().Elem())) {
 		return nil, errors.New("upstream's Cacher has no ring of events at watchCache.history.cache")
 	}
+
 	h := &History{cacher: c, ring: reflect.NewAt(ring.Type(), ring.Addr().UnsafePointer()).Elem()}
 	event := reflect.New(ring.Type().Elem().Elem()).Elem()
 	return h, errors.Join(find(cache, "RWMutex", &h.lock), find(history, "capacity", &h.capacity),
@@ -82,6 +83,7 @@ func find[T any](of reflect.Value, name string, pointer **T) error {
 func (h *History) Run(ctx context.Context, changed <-chan struct{}) {
 	tick := time.NewTicker(time.Minute)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -101,18 +103,22 @@ func (h *History) Run(ctx context.Context, changed <-chan struct{}) {
 func (h *History) Trim(now time.Time) {
 	h.lock.Lock()
 	defer h.lock.Unlock()
+
 	capacity := *h.capacity
 	for capacity > *h.least && !h.isFresh(*h.end-capacity/4, now) {
 		capacity = max(capacity/2, *h.least)
 	}
+
 	if capacity == *h.capacity {
 		return
 	}
+
 	h.dropBefore(*h.end - capacity)
 	ring := reflect.MakeSlice(h.ring.Type(), capacity, capacity)
 	for i := *h.start; i < *h.end; i++ {
 		ring.Index(i % capacity).Set(h.event(i))
 	}
+
 	h.ring.Set(ring)
 	*h.capacity = capacity
 }

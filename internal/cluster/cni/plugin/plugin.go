@@ -90,6 +90,7 @@ func run(base string, getenv func(string) string, stdin io.Reader) (string, erro
 	if command == "VERSION" {
 		return version, nil
 	}
+
 	if base == LoopbackName {
 		// The daemon brings lo up. DEL must not bring it down, because the namespace may be the node's own (see
 		// cni.BindNodeNetns).
@@ -98,10 +99,12 @@ func run(base string, getenv func(string) string, stdin io.Reader) (string, erro
 		}
 		return "", nil
 	}
+
 	var c conf
 	if err := json.NewDecoder(stdin).Decode(&c); err != nil {
 		return "", fmt.Errorf("read the network configuration: %w", err)
 	}
+
 	args := parseArgs(getenv("CNI_ARGS"))
 	return ask(c.Socket, Request{
 		Command:      command,
@@ -137,6 +140,7 @@ func ask(socket string, r Request) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	conn, err := net.Dial("unix", socket)
 	if err != nil {
 		if r.Command == "DEL" && (errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, os.ErrNotExist)) {
@@ -145,6 +149,7 @@ func ask(socket string, r Request) (string, error) {
 		return "", fmt.Errorf("ask the minato daemon: %w", err)
 	}
 	defer conn.Close()
+
 	// Write HTTP/1.0 by hand, because net/http would double the plugin's start-up time. The answer ends when the
 	// connection is closed.
 	if _, err := fmt.Fprintf(conn,
@@ -152,14 +157,17 @@ func ask(socket string, r Request) (string, error) {
 		body); err != nil {
 		return "", fmt.Errorf("ask the minato daemon: %w", err)
 	}
+
 	response, err := io.ReadAll(io.LimitReader(conn, 1<<20))
 	if err != nil {
 		return "", fmt.Errorf("read the daemon's answer: %w", err)
 	}
+
 	head, answer, ok := strings.Cut(string(response), "\r\n\r\n")
 	if !ok {
 		return "", fmt.Errorf("the minato daemon hung up after %q", response)
 	}
+
 	answer = strings.TrimSpace(answer)
 	if _, status, _ := strings.Cut(head, " "); !strings.HasPrefix(status, "200") {
 		return "", fmt.Errorf("minato daemon: %s", answer)

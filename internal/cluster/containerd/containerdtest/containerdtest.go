@@ -34,12 +34,14 @@ func Main(m *testing.M) {
 	if !testenv.IsPrivileged() {
 		os.Exit(m.Run())
 	}
+
 	if os.Getenv(inside) != "" {
 		if err := furnish(); err != nil {
 			panic(err)
 		}
 		os.Exit(m.Run())
 	}
+
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 	cmd.Args[0] = os.Args[0]
 	cmd.Env = append(os.Environ(), inside+"=1")
@@ -50,6 +52,7 @@ func Main(m *testing.M) {
 		Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID,
 		Pdeathsig:  syscall.SIGKILL,
 	}
+
 	err := cmd.Run()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
@@ -68,11 +71,13 @@ func furnish() error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return err
 	}
+
 	for target, fs := range map[string]string{"/proc": "proc", "/run": "tmpfs", "/var/lib/cni": "tmpfs"} {
 		if err := unix.Mount(fs, target, fs, 0, ""); err != nil {
 			return err
 		}
 	}
+
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {
 		return err
@@ -116,12 +121,14 @@ func Prepare(t *testing.T) *Env {
 	if err := store.EnsurePauseImage(); err != nil {
 		t.Fatal(err)
 	}
+
 	mirror := httptest.NewServer(store.MirrorHandler(mirrorAuth))
 	t.Cleanup(mirror.Close)
 	run, err := os.MkdirTemp("/run", "containerdtest-") // t.TempDir is too long for the path of a socket
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	config := containerd.Config{
 		Dir:        filepath.Join(dir, "containerd"),
 		RunDir:     run,
@@ -131,6 +138,7 @@ func Prepare(t *testing.T) *Env {
 		MirrorAuth: mirrorAuth,
 		Log:        log,
 	}
+
 	t.Cleanup(func() {
 		if err := containerd.Delete(context.Background(), config); err != nil { // the test's own context has ended
 			t.Error(err)

@@ -49,12 +49,14 @@ func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic
 	if err != nil {
 		return message
 	}
+
 	p := probe{method: http.MethodHead, object: "manifests/" + cmp.Or(digest, tag), login: login}
 	p.registry, p.repository, _ = strings.Cut(repository, "/")
 	settings := f.settingsOf(p.registry)
 	if settings.err != nil {
 		return message + "; " + settings.err.Error()
 	}
+
 	action := "resolve the image"
 	counted := false
 	if failed := failedDownload.FindStringSubmatch(message); failed != nil {
@@ -69,9 +71,11 @@ func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic
 		action = "download " + kind + " " + digest
 		message = action + ": the request failed, and containerd does not report the cause"
 	}
+
 	if counted && f.wasReceived(digest) {
 		return message
 	}
+
 	var causes []string
 	var unchecked string
 	missing := p.method == http.MethodHead // stays true if containerd is right
@@ -79,6 +83,7 @@ func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic
 		if !h.can("pull") || (digest == "" && !h.can("resolve")) {
 			continue
 		}
+
 		err := p.send(ctx, h)
 		if err == nil {
 			if counted {
@@ -86,6 +91,7 @@ func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic
 			}
 			return message
 		}
+
 		if cause, status := describe(err); cause != "" {
 			causes = append(causes, fmt.Sprintf("%.400s", query.ReplaceAllString(cause, "")))
 			missing = missing && status == http.StatusNotFound
@@ -93,6 +99,7 @@ func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic
 			unchecked += "; " + u.Host + " was not checked, because minato cannot log in there"
 		}
 	}
+
 	if missing || len(causes) == 0 {
 		return message + unchecked
 	}

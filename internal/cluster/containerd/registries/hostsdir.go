@@ -67,10 +67,12 @@ func readAll(source string) map[string]registry {
 	if source == "" {
 		return all
 	}
+
 	entries, err := os.ReadDir(source)
 	if err != nil {
 		all[defaultFolder] = registry{err: err}
 	}
+
 	var misplaced error
 	for _, entry := range entries {
 		name := entry.Name()
@@ -86,6 +88,7 @@ func readAll(source string) map[string]registry {
 				filepath.Join(source, "docker.io"))
 		}
 	}
+
 	if misplaced != nil && len(all) == 0 { // beside folders, it may be a CA that they share
 		all[defaultFolder] = registry{err: misplaced}
 	}
@@ -117,14 +120,17 @@ func (f *HostsDir) Refresh() {
 func (f *HostsDir) Sync() ([]ConfigError, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	all := readAll(f.SourceDir)
 	if _, ok := all[defaultFolder]; !ok { // also without settings, it has the mirror
 		all[defaultFolder] = registry{}
 	}
+
 	var errs []error
 	for name, r := range all {
 		errs = append(errs, writeFolder(filepath.Join(f.Dir, name), f.render(r)))
 	}
+
 	if err := cmp.Or(errors.Join(errs...), removeOthers(f.Dir, all)); err != nil {
 		return problems(all), fmt.Errorf("write the registry settings: %w", err)
 	}
@@ -141,6 +147,7 @@ func writeFolder(dir string, files map[string][]byte) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(files)) { // ca-N.pem before the hosts.toml that names it
 		file := filepath.Join(dir, name)
 		if old, err := os.ReadFile(file); err == nil && bytes.Equal(old, files[name]) {
@@ -150,6 +157,7 @@ func writeFolder(dir string, files map[string][]byte) error {
 			return err
 		}
 	}
+
 	if err := removeOthers(dir, files); err != nil || dir == target {
 		return err
 	}

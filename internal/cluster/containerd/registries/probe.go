@@ -40,6 +40,7 @@ func (p probe) locate(h host) (*url.URL, error) {
 	if origin == "docker.io" {
 		origin = "registry-1.docker.io"
 	}
+
 	h.url = cmp.Or(h.url, "https://"+origin+"/v2")
 	base, err := h.parseURL()
 	if err != nil {
@@ -48,6 +49,7 @@ func (p probe) locate(h host) (*url.URL, error) {
 	if !h.OverridePath && path.Base(base.Path) != "v2" {
 		base.Path += "/v2"
 	}
+
 	u := &url.URL{Scheme: base.Scheme, Host: base.Host, Path: path.Join("/", base.Path, p.repository, p.object)}
 	if u.Host != origin {
 		u.RawQuery = "ns=" + url.QueryEscape(p.registry)
@@ -59,14 +61,17 @@ func (p probe) locate(h host) (*url.URL, error) {
 func (p probe) send(ctx context.Context, h host) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
 	u, err := p.locate(h)
 	if err != nil {
 		return err
 	}
+
 	roots, err := x509.SystemCertPool()
 	if err != nil {
 		return err
 	}
+
 	roots.AppendCertsFromPEM(h.authorities)
 	// containerd needs neither TLS nor a valid certificate from a registry on this machine.
 	local := h.url == "" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
@@ -80,10 +85,12 @@ func (p probe) send(ctx context.Context, h host) error {
 			InsecureSkipVerify: local || (h.SkipVerify != nil && *h.SkipVerify),
 		},
 	}
+
 	inner := withHeader{direct, http.Header{}, u}
 	for key, list := range h.Header {
 		inner.header[key] = list
 	}
+
 	client := &http.Client{Transport: inner}
 	request := &http.Request{Method: p.method, URL: u, Header: http.Header{"Accept": {string(accepted)}}}
 	response, err := client.Do(request.Clone(ctx))
@@ -91,16 +98,19 @@ func (p probe) send(ctx context.Context, h host) error {
 		u.Scheme = "http"
 		response, err = client.Do(request.Clone(ctx))
 	}
+
 	if err == nil && response.StatusCode == http.StatusUnauthorized {
 		if client.Transport, err = p.authorize(ctx, inner, response); err != nil {
 			return err
 		}
 		response, err = client.Do(request.Clone(ctx))
 	}
+
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
+
 	return transport.CheckError(response, http.StatusOK)
 }
 
@@ -111,16 +121,19 @@ func (p probe) authorize(ctx context.Context, inner withHeader, refusal *http.Re
 	if err != nil {
 		return nil, err
 	}
+
 	server, err := name.NewRegistry(refusal.Request.URL.Host)
 	if err != nil {
 		return nil, err
 	}
+
 	toRealm := withHeader{next: inner.next}
 	if !inner.trusts(refusal.Request.URL) { // no credentials are for the target of a redirect
 		p.login = authn.Basic{}
 	} else if realm, err := url.Parse(challenge.Parameters["realm"]); err == nil {
 		toRealm = withHeader{inner.next, inner.header, realm}
 	}
+
 	// transport.FromToken would send these over plain HTTP too, and would meet the challenges of other hosts.
 	credentials := &http.Request{Header: http.Header{}}
 	if strings.EqualFold(challenge.Scheme, "bearer") {

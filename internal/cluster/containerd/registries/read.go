@@ -94,14 +94,17 @@ func read(dir string) (r registry) {
 			err = nil
 		}
 	}
+
 	if err != nil {
 		return registry{err: err}
 	}
+
 	unknown, err := r.parse(text)
 	for _, key := range unknown {
 		name := redact.Text(key.String()) // it may start with the URL of a host
 		r.ignored = append(r.ignored, fmt.Errorf("%s: the unknown key %s is ignored; correct or remove it", file, name))
 	}
+
 	// containerd 1.6 also reads Docker's files beside a hosts.toml without hosts.
 	if err == nil && len(r.hosts)+len(r.server.CA)+len(r.server.Client) == 0 {
 		err = r.server.addDockerFiles(dir)
@@ -109,10 +112,12 @@ func read(dir string) (r registry) {
 			r.ignored = append(r.ignored, fmt.Errorf("%s has no effect; add a hosts.toml or a ca.crt", dir))
 		}
 	}
+
 	err = cmp.Or(err, r.server.load(dir))
 	for i := range r.hosts {
 		err = cmp.Or(err, r.hosts[i].load(dir))
 	}
+
 	if err != nil {
 		return registry{err: fmt.Errorf("%s: %w", file, err)}
 	}
@@ -126,11 +131,13 @@ func (r *registry) parse(text []byte) (unknown []toml.Key, err error) {
 		Server string          `toml:"server"`
 		Hosts  map[string]host `toml:"host"`
 	}
+
 	text = bytes.ReplaceAll(text, []byte("\u00a0"), []byte(" ")) // no-break spaces, as copied from a web page
 	meta, err := toml.Decode(string(text), &file)
 	if err != nil {
 		return nil, err
 	}
+
 	r.server = file.host
 	r.server.url = file.Server
 	for _, key := range meta.Keys() { // in the order of the file
@@ -140,12 +147,14 @@ func (r *registry) parse(text []byte) (unknown []toml.Key, err error) {
 		if !strings.EqualFold(key[0], "host") {
 			continue
 		}
+
 		if len(key) == 1 {
 			if meta.Type(key...) != "Hash" {
 				return nil, errors.New(`a host must be written as [host."URL"]`)
 			}
 			continue
 		}
+
 		if h, ok := file.Hosts[key[1]]; ok {
 			h.url = key[1]
 			if h.url == "" {
@@ -155,6 +164,7 @@ func (r *registry) parse(text []byte) (unknown []toml.Key, err error) {
 			delete(file.Hosts, h.url)
 		}
 	}
+
 	for _, key := range meta.Undecoded() {
 		if len(key) > 2 && key[0] == "host" && meta.Type(key...) == "Hash" && !strings.ContainsAny(key[1], ".:") {
 			return nil, fmt.Errorf(`the URL in [%s] needs quotes: [host."URL"]`, key)
@@ -190,16 +200,19 @@ func (h *host) check() error {
 			return fmt.Errorf("%q is not a URL such as https://registry.example.com:5000", redact.URL(h.url))
 		}
 	}
+
 	for _, c := range h.Capabilities {
 		if c := strings.ToLower(c); !slices.Contains(capabilities, c) && c != "referrers" {
 			return fmt.Errorf("unknown capability %q; use pull, resolve or push", c)
 		}
 	}
+
 	for name := range h.Header {
 		if !httpguts.ValidHeaderFieldName(name) {
 			return fmt.Errorf("invalid name of a header: %q", name)
 		}
 	}
+
 	if _, err := time.ParseDuration(cmp.Or(h.DialTimeout, "0")); err != nil {
 		return fmt.Errorf("dial_timeout: %w", err)
 	}
@@ -218,17 +231,20 @@ func (h *host) load(dir string) error {
 	if err := h.check(); err != nil {
 		return err
 	}
+
 	for i, c := range h.Capabilities {
 		if strings.EqualFold(c, "referrers") { // older versions of containerd refuse it
 			h.Capabilities[i] = "push" // pulls need neither, and an empty list would mean all
 		}
 	}
+
 	absolute := func(path string) string {
 		if filepath.IsAbs(path) {
 			return path
 		}
 		return filepath.Join(dir, path)
 	}
+
 	for _, file := range h.CA {
 		text, err := readText(absolute(file))
 		if err != nil {
@@ -239,6 +255,7 @@ func (h *host) load(dir string) error {
 		}
 		h.authorities = slices.Concat(h.authorities, text, []byte("\n"))
 	}
+
 	for i, pair := range h.Client {
 		h.Client[i] = [2]string{absolute(pair[0]), absolute(pair[1])}
 		certificate, err := tls.LoadX509KeyPair(h.Client[i][0], h.Client[i][1])

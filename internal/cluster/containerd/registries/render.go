@@ -21,6 +21,7 @@ func (f *HostsDir) render(r registry) map[string][]byte {
 	if f.MirrorURL != "" {
 		r.hosts = slices.Insert(slices.Clone(r.hosts), 0, mirror)
 	}
+
 	files := map[string][]byte{}
 	var b strings.Builder
 	write := func(prefix string, h host) {
@@ -33,6 +34,7 @@ func (f *HostsDir) render(r registry) map[string][]byte {
 	if r.server.url != "" {
 		fmt.Fprintf(&b, "server = %s\n", encode(r.server.url))
 	}
+
 	write("", r.server)
 	// The parser of containerd 1.x refuses the brackets of an IPv6 address in the name of a table, and containerd 2 takes
 	// the order of hosts only from tables.
@@ -48,6 +50,7 @@ func (f *HostsDir) render(r registry) map[string][]byte {
 			write("", h)
 		}
 	}
+
 	files[hostsFile] = []byte(b.String())
 	return files
 }
@@ -59,6 +62,7 @@ func (h host) write(b *strings.Builder, prefix string) {
 			fmt.Fprintf(b, "%s%s = %s\n", prefix, key, value)
 		}
 	}
+
 	set(len(h.Capabilities) > 0, "capabilities", encode(h.Capabilities))
 	set(len(h.CA) > 0, "ca", encode(h.CA))
 	set(len(h.Client) > 0, "client", encode(h.Client))

@@ -61,9 +61,11 @@ func Pack(dir string) ([]byte, error) {
 			objects = append(objects, object...)
 		}
 	}
+
 	if len(objects) == 0 {
 		return nil, fmt.Errorf("%s has no CRDs of %s", dir, model.GatewayGroup)
 	}
+
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)
 	w.Write(objects) // Close returns the error too

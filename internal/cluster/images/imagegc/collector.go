@@ -90,18 +90,22 @@ func (c *Collector) Run(ctx context.Context) error {
 func (c *Collector) Collect(ctx context.Context, now time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	unused, err := c.unused(ctx, now)
 	if err != nil {
 		return err
 	}
+
 	disk, err := c.StatDisk()
 	if err != nil {
 		return err
 	}
+
 	excess := disk.excess()
 	if excess == 0 {
 		return nil
 	}
+
 	freed, err := c.remove(ctx, unused, excess)
 	if err == nil && freed < excess {
 		err = fmt.Errorf("the disk is %d%% full, and removing all unused images freed only %d of %d bytes",
@@ -127,18 +131,22 @@ func (c *Collector) unused(ctx context.Context, now time.Time) (unused []*cri.Im
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", err)
 	}
+
 	containers, err := c.Runtime.ListContainers(ctx, nil)
 	if err != nil {
 		return nil, fmt.Errorf("list containers: %w", err)
 	}
+
 	keep, err := c.PinnedRefs()
 	if err != nil {
 		return nil, err
 	}
+
 	used := make(map[string]bool) // the IDs and references of the images of all containers
 	for _, container := range containers {
 		used[container.ImageRef], used[container.GetImage().GetImage()] = true, true
 	}
+
 	before := c.seen
 	c.seen = make(map[string]record, len(images))
 	for _, image := range images {
@@ -154,6 +162,7 @@ func (c *Collector) unused(ctx context.Context, now time.Time) (unused []*cri.Im
 			unused = append(unused, image)
 		}
 	}
+
 	slices.SortFunc(unused, func(a, b *cri.Image) int {
 		x, y := c.seen[a.Id], c.seen[b.Id]
 		return cmp.Or(x.used.Compare(y.used), x.first.Compare(y.first))
@@ -181,6 +190,7 @@ func (c *Collector) remove(ctx context.Context, images []*cri.Image, excess uint
 		if err := c.OnRemove(slices.Concat(image.RepoTags, image.RepoDigests)); err != nil {
 			errs = append(errs, err)
 		}
+
 		c.Log.Info("removed an unused image because the disk is nearly full", "image", image.RepoTags, "id", image.Id,
 			"bytes", image.Size)
 		delete(c.seen, image.Id)

@@ -41,16 +41,19 @@ func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string,
 	if ref == images.PauseImage {
 		return nil, errPause
 	}
+
 	loaded, err := r.Store.List()
 	if err != nil {
 		return nil, err
 	}
+
 	var refs []string // of the store; an image that could not be unpacked is only there
 	for _, l := range loaded {
 		if l.Ref == ref || l.DigestRef() == ref {
 			refs = append(refs, l.Ref)
 		}
 	}
+
 	switch tags := image.GetRepoTags(); {
 	case image == nil && len(refs) == 0:
 		return nil, fmt.Errorf("there is no image %s; `minato image list` shows the loaded ones", ref)
@@ -63,11 +66,13 @@ func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string,
 	case len(tags) > 1 && !force:
 		return nil, fmt.Errorf("the image has the tags %s; remove them by name, or add --force", strings.Join(tags, ", "))
 	}
+
 	if !force {
 		if err := r.checkUnused(ctx, image); err != nil {
 			return nil, err
 		}
 	}
+
 	// The store comes first, because the next start would unpack its images again.
 	if err := r.Store.Remove(slices.Concat(refs, image.RepoTags, image.RepoDigests)); err != nil {
 		return nil, err
@@ -87,6 +92,7 @@ func (r Remover) find(ctx context.Context, name string) (ref string, _ *cri.Imag
 	if err != nil {
 		return "", nil, fmt.Errorf("list images: %w", err)
 	}
+
 	if id := imageID.FindStringSubmatch(name); id != nil {
 		for _, image := range all {
 			if strings.HasPrefix(image.Id, "sha256:"+id[1]) {
@@ -94,9 +100,11 @@ func (r Remover) find(ctx context.Context, name string) (ref string, _ *cri.Imag
 			}
 		}
 	}
+
 	if ref, err = images.NormalizeRef(name); err != nil {
 		return "", nil, err
 	}
+
 	for _, image := range all {
 		if names(image, map[string]bool{ref: true}) {
 			return ref, image, nil
@@ -127,15 +135,18 @@ func (r Remover) checkUnused(ctx context.Context, image *cri.Image) error {
 	if err != nil {
 		return fmt.Errorf("list containers: %w", err)
 	}
+
 	var pods []string
 	for _, c := range containers {
 		if names(image, map[string]bool{c.ImageRef: true, c.GetImage().GetImage(): true}) {
 			pods = append(pods, c.Labels["io.kubernetes.pod.namespace"]+"/"+c.Labels["io.kubernetes.pod.name"])
 		}
 	}
+
 	if len(pods) == 0 {
 		return nil
 	}
+
 	slices.Sort(pods)
 	pods = plural.Truncate(slices.Compact(pods), named)
 	return fmt.Errorf("the image is used by pod %s; delete the pods first, or add --force", strings.Join(pods, ", "))

@@ -41,10 +41,12 @@ func (l *Loader) Run(ctx context.Context) error {
 			}
 			err = l.unpack(ctx, loaded, check)
 		}
+
 		if err == nil {
 			<-ctx.Done()
 			return nil
 		}
+
 		l.Log.Warn("unpacking loaded images failed; trying again", "error", err)
 		select {
 		case <-ctx.Done():
@@ -63,11 +65,13 @@ func (l *Loader) unpack(ctx context.Context, loaded []images.Image, check []stri
 			err = PullImages(ctx, l.Runtime, loaded)
 		}
 	}
+
 	err = errors.Join(err, checkErr)
 	var refs []string
 	for _, i := range loaded {
 		refs = append(refs, i.Ref, i.DigestRef())
 	}
+
 	l.OnLoad(refs)
 	return err
 }

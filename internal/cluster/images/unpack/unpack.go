@@ -25,6 +25,7 @@ func PullImages(ctx context.Context, runtime internalapi.ImageManagerService, lo
 	if err != nil {
 		return fmt.Errorf("list the images of the container runtime: %w", err)
 	}
+
 	var errs []error
 	for _, image := range loaded {
 		if slices.ContainsFunc(present, func(p *cri.Image) bool { return is(p, image) }) {

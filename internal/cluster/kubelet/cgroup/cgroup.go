@@ -80,6 +80,7 @@ func removeTree(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, entry := range entries {
 		if !entry.IsDir() {
 			continue
@@ -88,6 +89,7 @@ func removeTree(dir string) error {
 			return err
 		}
 	}
+
 	for deadline := time.Now().Add(time.Second); ; time.Sleep(5 * time.Millisecond) {
 		err := unix.Rmdir(dir)
 		if err == nil || errors.Is(err, unix.ENOENT) {

@@ -65,6 +65,7 @@ func GetLimits(path string) (Limits, error) {
 	if err != nil {
 		return Limits{}, fmt.Errorf("find cgroup hierarchies: %w", err)
 	}
+
 	var l Limits
 	for _, root := range roots {
 		for _, f := range root.settings(l) {
@@ -93,6 +94,7 @@ func (l *Limits) parse(s setting) (err error) {
 		err = errors.Join(err, parseErr)
 		return max(n, 0)
 	}
+
 	switch s.file {
 	case "cpu.shares":
 		l.CPUShares = uint64(number(s.value))

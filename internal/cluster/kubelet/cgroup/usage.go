@@ -31,6 +31,7 @@ func NewMeter() (Meter, error) {
 	if err != nil {
 		return Meter{}, fmt.Errorf("find cgroup hierarchies: %w", err)
 	}
+
 	var m Meter
 	for _, h := range roots {
 		if (h.controls("cpuacct.usage") && !h.version2) || (h.version2 && h.controls("cpu.stat")) {
@@ -40,6 +41,7 @@ func NewMeter() (Meter, error) {
 			m.memory = h
 		}
 	}
+
 	if m.cpu.root == "" || m.memory.root == "" {
 		return Meter{}, errors.New("no cgroup hierarchy counts CPU and memory")
 	}
@@ -57,10 +59,12 @@ func (m Meter) Read(path string) (u Usage, err error) {
 		file = "cpu.stat"
 		of = "usage_usec"
 	}
+
 	cpu, err := numbers(filepath.Join(m.cpu.root, path, file))
 	if err != nil {
 		return u, err
 	}
+
 	u.CPU = time.Duration(cpu[of]) * unit
 	current := "memory.usage_in_bytes"
 	prefix := "total_"
@@ -70,15 +74,18 @@ func (m Meter) Read(path string) (u Usage, err error) {
 		prefix = ""
 		anonymous = "anon"
 	}
+
 	dir := filepath.Join(m.memory.root, path)
 	memory, err := numbers(filepath.Join(dir, current))
 	if err != nil {
 		return u, err
 	}
+
 	stat, err := numbers(filepath.Join(dir, "memory.stat"))
 	if err != nil {
 		return u, err
 	}
+
 	u.Memory, u.RSS = memory[""], stat[anonymous]
 	u.WorkingSet = u.Memory - min(u.Memory, stat[prefix+"inactive_file"]) // as in cAdvisor
 	u.PageFaults = stat[prefix+"pgfault"]
@@ -92,6 +99,7 @@ func numbers(file string) (map[string]uint64, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	found := make(map[string]uint64)
 	for line := range strings.Lines(string(data)) {
 		name, number, named := strings.Cut(strings.TrimSpace(line), " ")

@@ -42,11 +42,13 @@ func (s Sources) ContainerVars(pod *v1.Pod, container *v1.Container) ([]kubecont
 	if pod.Spec.EnableServiceLinks == nil {
 		return nil, fmt.Errorf("nil pod.spec.enableServiceLinks encountered, cannot construct envvars")
 	}
+
 	services := s.serviceVars(pod.Namespace, *pod.Spec.EnableServiceLinks)
 	vars, err := s.fromAll(pod, container)
 	if err != nil {
 		return nil, err
 	}
+
 	expand := expansion.MappingFuncFor(vars, services)
 	for _, e := range container.Env {
 		value := e.Value
@@ -64,15 +66,18 @@ func (s Sources) ContainerVars(pod *v1.Pod, container *v1.Container) ([]kubecont
 		}
 		vars[e.Name] = value
 	}
+
 	for name, value := range services {
 		if _, ok := vars[name]; !ok {
 			vars[name] = value
 		}
 	}
+
 	result := make([]kubecontainer.EnvVar, 0, len(vars))
 	for name, value := range vars {
 		result = append(result, kubecontainer.EnvVar{Name: name, Value: value})
 	}
+
 	slices.SortFunc(result, func(a, b kubecontainer.EnvVar) int { return cmp.Compare(a.Name, b.Name) })
 	return result, nil
 }
@@ -95,10 +100,12 @@ func (s Sources) serviceVars(namespace string, links bool) map[string]string {
 			seen[service.Name] = service
 		}
 	}
+
 	list := make([]*v1.Service, 0, len(seen))
 	for _, service := range seen {
 		list = append(list, service)
 	}
+
 	slices.SortFunc(list, func(a, b *v1.Service) int { return cmp.Compare(a.Name, b.Name) })
 	vars := make(map[string]string)
 	for _, v := range envvars.FromServices(list) {
@@ -186,6 +193,7 @@ func (s Sources) FieldValue(pod *v1.Pod, ref *v1.ObjectFieldSelector) (string, e
 	if err != nil {
 		return "", err
 	}
+
 	switch path {
 	case "spec.nodeName":
 		return pod.Spec.NodeName, nil

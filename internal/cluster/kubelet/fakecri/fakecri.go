@@ -245,6 +245,7 @@ func (r *Runtime) PodSandboxStatus(_ context.Context, id string, _ bool) (respon
 		if s == nil {
 			return notFound("sandbox", id)
 		}
+
 		response = &cri.PodSandboxStatusResponse{Status: &cri.PodSandboxStatus{
 			Id:          id,
 			Metadata:    s.config.Metadata,
@@ -303,6 +304,7 @@ func (r *Runtime) CreateContainer(_ context.Context, sandboxID string, config *c
 		if s := r.sandboxes[sandboxID]; s == nil || !s.ready {
 			return notFound("ready sandbox", sandboxID)
 		}
+
 		for _, c := range r.containers {
 			if c.sandbox != sandboxID || c.config.Metadata.Name != config.Metadata.Name {
 				continue
@@ -314,6 +316,7 @@ func (r *Runtime) CreateContainer(_ context.Context, sandboxID string, config *c
 				return status.Errorf(codes.Unknown, "name of container %s is reserved", config.Metadata.Name)
 			}
 		}
+
 		id = r.id("container")
 		r.containers[id] = &container{sandbox: sandboxID, config: config, created: r.now()}
 		return nil
@@ -346,6 +349,7 @@ func (r *Runtime) StopContainer(ctx context.Context, id string, grace int64) err
 	case <-ctx.Done():
 		return status.FromContextError(ctx.Err()).Err()
 	}
+
 	return r.call("StopContainer", func() error {
 		c := r.containers[id]
 		if c == nil {
@@ -414,6 +418,7 @@ func (r *Runtime) ContainerStatus(_ context.Context, id string, _ bool) (respons
 		if c == nil {
 			return notFound("container", id)
 		}
+
 		s := &cri.ContainerStatus{
 			Id:          id,
 			Metadata:    c.config.Metadata,
@@ -427,6 +432,7 @@ func (r *Runtime) ContainerStatus(_ context.Context, id string, _ bool) (respons
 		if !c.started.IsZero() {
 			s.StartedAt = c.started.UnixNano()
 		}
+
 		if c.state == cri.ContainerState_CONTAINER_EXITED {
 			s.FinishedAt = c.finished.UnixNano()
 			s.Reason = "Error"
@@ -434,6 +440,7 @@ func (r *Runtime) ContainerStatus(_ context.Context, id string, _ bool) (respons
 				s.Reason = "Completed"
 			}
 		}
+
 		response = &cri.ContainerStatusResponse{Status: s}
 		return nil
 	})

@@ -51,12 +51,14 @@ func Read(dir, node string) (pods []*v1.Pod, problems []FileError, err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, nil, fmt.Errorf("static pods: %w", err)
 	}
+
 	from := make(map[types.NamespacedName]string) // the file of each pod
 	for _, entry := range entries {
 		file := filepath.Join(dir, entry.Name())
 		if strings.HasPrefix(entry.Name(), ".") {
 			continue
 		}
+
 		pod, err := read(file, node)
 		switch {
 		case errors.Is(err, fs.ErrNotExist): // removed just now
@@ -83,11 +85,13 @@ func read(file, node string) (*v1.Pod, error) {
 	if !fi.Mode().IsRegular() {
 		return nil, errors.New("no regular file")
 	}
+
 	f, err := os.Open(file)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
+
 	data, err := io.ReadAll(io.LimitReader(f, longest+1))
 	if err != nil {
 		return nil, err
@@ -104,10 +108,12 @@ func decode(data []byte, file, node string) (*v1.Pod, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	object, err := runtime.Decode(legacyscheme.Codecs.UniversalDecoder(), json)
 	if err != nil {
 		return nil, err
 	}
+
 	pod, ok := object.(*api.Pod)
 	switch {
 	case !ok:
@@ -115,6 +121,7 @@ func decode(data []byte, file, node string) (*v1.Pod, error) {
 	case pod.Name == "":
 		return nil, errors.New("the pod needs a name")
 	}
+
 	var written unstructured.Unstructured // without its layout, and the order of its keys
 	if err := written.UnmarshalJSON(json); err != nil {
 		return nil, err
@@ -122,6 +129,7 @@ func decode(data []byte, file, node string) (*v1.Pod, error) {
 	if json, err = written.MarshalJSON(); err != nil {
 		return nil, err
 	}
+
 	mark(pod, json, file, node)
 	podutil.DefaultPodLevelResources(pod)
 	options := podutil.GetValidationOptionsFromPodSpecAndMeta(&pod.Spec, nil, &pod.ObjectMeta, nil)
@@ -131,6 +139,7 @@ func decode(data []byte, file, node string) (*v1.Pod, error) {
 	if _, kind, err := podutil.HasAPIObjectReference(pod); err != nil || kind != "" {
 		return nil, errors.Join(err, fmt.Errorf("static pods may not reference %s", kind))
 	}
+
 	result := new(v1.Pod)
 	if err := corev1.Convert_core_Pod_To_v1_Pod(pod, result, nil); err != nil {
 		return nil, err
@@ -146,14 +155,17 @@ func mark(pod *api.Pod, json []byte, file, node string) {
 		fmt.Fprintf(h, "%shost:%sfile:%s", json, node, file)
 		pod.UID = types.UID(hex.EncodeToString(h.Sum(nil)))
 	}
+
 	pod.Name += "-" + strings.ToLower(node)
 	if pod.Namespace == "" {
 		pod.Namespace = metav1.NamespaceDefault
 	}
+
 	pod.Spec.NodeName = node
 	if pod.Annotations == nil {
 		pod.Annotations = make(map[string]string)
 	}
+
 	pod.Annotations[kubetypes.ConfigHashAnnotationKey] = string(pod.UID)
 	pod.Annotations[kubetypes.ConfigSourceAnnotationKey] = kubetypes.FileSource
 	helper.AddOrUpdateTolerationInPod(pod, &api.Toleration{Operator: "Exists", Effect: api.TaintEffectNoExecute})

@@ -17,14 +17,18 @@ func Watch(ctx context.Context, dir string, changed func()) error {
 	if err != nil {
 		return fmt.Errorf("watch %s: %w", dir, err)
 	}
+
 	events := os.NewFile(uintptr(fd), "inotify")
 	defer events.Close()
+
 	const mask = unix.IN_CLOSE_WRITE | unix.IN_MOVED_TO | unix.IN_MOVED_FROM | unix.IN_DELETE
 	if _, err := unix.InotifyAddWatch(fd, dir, mask); err != nil {
 		return fmt.Errorf("watch %s: %w", dir, err)
 	}
+
 	stop := context.AfterFunc(ctx, func() { events.Close() })
 	defer stop()
+
 	changed() // for changes before the watch
 	for buffer := make([]byte, 4096); ; {
 		if _, err := events.Read(buffer); err != nil {

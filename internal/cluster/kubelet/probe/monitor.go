@@ -60,12 +60,14 @@ type watch struct {
 func (m *Monitor) Watch(c Container) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.stopped || m.watched[c.ID] != nil {
 		return
 	}
 	if m.watched == nil {
 		m.watched = make(map[string]*watch)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	demanding, demanded := context.WithCancel(ctx)
 	started := c.Spec.StartupProbe == nil || c.WasStarted
@@ -79,6 +81,7 @@ func (m *Monitor) Watch(c Container) {
 			Alive:   true,
 		},
 	}
+
 	m.watched[c.ID] = w
 	if c.Spec.StartupProbe != nil || c.Spec.ReadinessProbe != nil || c.Spec.LivenessProbe != nil {
 		m.running.Go(func() { m.run(ctx, demanding, w) })
@@ -134,6 +137,7 @@ func (m *Monitor) run(ctx, demanding context.Context, w *watch) {
 	if spec := w.Spec.StartupProbe; spec != nil && !w.WasStarted && !m.startup(demanding, w, spec) {
 		return
 	}
+
 	var both sync.WaitGroup
 	if spec := w.Spec.LivenessProbe; spec != nil {
 		both.Go(func() {
@@ -148,6 +152,7 @@ func (m *Monitor) run(ctx, demanding context.Context, w *watch) {
 			})
 		})
 	}
+
 	if spec := w.Spec.ReadinessProbe; spec != nil {
 		both.Go(func() {
 			m.repeat(ctx, w, spec, "Readiness", func(r Result) bool {
@@ -182,6 +187,7 @@ func (m *Monitor) repeat(ctx context.Context, w *watch, spec *v1.Probe, kind str
 	ran := max(0, time.Since(w.StartedAt)) // the start is in the future if the clock was set back
 	timer := time.NewTimer(max(0, time.Duration(spec.InitialDelaySeconds)*time.Second-ran))
 	defer timer.Stop()
+
 	var last Result
 	var run int32
 	for {
@@ -190,6 +196,7 @@ func (m *Monitor) repeat(ctx context.Context, w *watch, spec *v1.Probe, kind str
 			return
 		case <-timer.C:
 		}
+
 		timer.Reset(time.Duration(spec.PeriodSeconds) * time.Second)
 		result, ok := m.once(ctx, w, spec, kind)
 		if ctx.Err() != nil {
@@ -198,12 +205,14 @@ func (m *Monitor) repeat(ctx context.Context, w *watch, spec *v1.Probe, kind str
 		if !ok {
 			continue
 		}
+
 		if result == last {
 			run++
 		} else {
 			last = result
 			run = 1
 		}
+
 		threshold := spec.FailureThreshold
 		if result == probe.Success {
 			threshold = spec.SuccessThreshold
@@ -224,9 +233,11 @@ func (m *Monitor) once(ctx context.Context, w *watch, spec *v1.Probe, kind strin
 			break
 		}
 	}
+
 	if ctx.Err() != nil {
 		return "", false
 	}
+
 	switch {
 	case err != nil:
 		m.RecordEvent(w.Container, v1.EventTypeWarning, events.ContainerUnhealthy,
@@ -238,6 +249,7 @@ func (m *Monitor) once(ctx context.Context, w *watch, spec *v1.Probe, kind strin
 	case result == probe.Success:
 		return probe.Success, true
 	}
+
 	m.RecordEvent(w.Container, v1.EventTypeWarning, events.ContainerUnhealthy, kind+" probe failed: "+output)
 	return probe.Failure, true
 }

@@ -82,6 +82,7 @@ func (p Prober) http(ctx context.Context, spec *v1.Probe, c Container, timeout t
 	if err != nil {
 		return probe.Unknown, "", err
 	}
+
 	client := http.Client{
 		Timeout:       timeout,
 		CheckRedirect: httpprobe.RedirectChecker(false),
@@ -100,16 +101,20 @@ func (p Prober) tcp(ctx context.Context, spec *v1.Probe, c Container, timeout ti
 	if err != nil {
 		return probe.Unknown, "", err
 	}
+
 	host := spec.TCPSocket.Host
 	if host == "" {
 		host = c.PodIP
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	conn, err := p.Dial(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(port)))
 	if err != nil {
 		return probe.Failure, err.Error(), nil
 	}
+
 	conn.Close()
 	return probe.Success, "", nil
 }
@@ -127,12 +132,15 @@ func (p Prober) grpc(ctx context.Context, spec *v1.Probe, c Container, timeout t
 		return probe.Unknown, "", err
 	}
 	defer conn.Close()
+
 	service := ""
 	if spec.GRPC.Service != nil {
 		service = *spec.GRPC.Service
 	}
+
 	ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(ctx, nil), timeout)
 	defer cancel()
+
 	response, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{Service: service})
 	switch {
 	case status.Code(err) == codes.Unimplemented:

@@ -50,6 +50,7 @@ func newAccess(node string, clients *x509.CertPool, api kubernetes.Interface) ac
 		if err != nil {
 			return reviews{}, fmt.Errorf("review tokens: %w", err)
 		}
+
 		permissions, err := authorizerfactory.DelegatingAuthorizerConfig{
 			SubjectAccessReviewClient: api.AuthorizationV1(),
 			AllowCacheTTL:             5 * time.Minute,
@@ -59,6 +60,7 @@ func newAccess(node string, clients *x509.CertPool, api kubernetes.Interface) ac
 		if err != nil {
 			return reviews{}, fmt.Errorf("review permissions: %w", err)
 		}
+
 		options := clientcert.DefaultVerifyOptions()
 		options.Roots = clients
 		certificates := clientcert.New(options, clientcert.CommonNameUserConversion)
@@ -75,16 +77,19 @@ func (a access) guard(private http.Handler) http.Handler {
 			private.ServeHTTP(w, r)
 			return
 		}
+
 		reviews, err := a.reviews()
 		if err != nil {
 			fail(w, err)
 			return
 		}
+
 		client, ok, err := reviews.AuthenticateRequest(r)
 		if err != nil || !ok {
 			http.Error(w, "Unauthorized", http.StatusUnauthorized)
 			return
 		}
+
 		needed := a.needed(client.User, r)
 		for _, attributes := range needed {
 			decision, _, refused := reviews.Authorize(r.Context(), attributes)
@@ -94,10 +99,12 @@ func (a access) guard(private http.Handler) http.Handler {
 			}
 			err = cmp.Or(err, refused)
 		}
+
 		if err != nil {
 			fail(w, fmt.Errorf("ask the API for permission: %w", err))
 			return
 		}
+
 		http.Error(w, fmt.Sprintf("Forbidden: user %s may not %s nodes/%s", client.User.GetName(), needed[0].GetVerb(),
 			needed[0].GetSubresource()), http.StatusForbidden)
 	})
@@ -110,6 +117,7 @@ func (a access) needed(client user.Info, r *http.Request) (all []authorizer.Attr
 	if r.Method == http.MethodGet && r.Header.Get("Upgrade") == "" {
 		verb = "get"
 	}
+
 	subresources := []string{"proxy"}
 	switch first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/"); first {
 	case "metrics", "stats":
@@ -119,6 +127,7 @@ func (a access) needed(client user.Info, r *http.Request) (all []authorizer.Attr
 	case "pods":
 		subresources = []string{"pods", "proxy"}
 	}
+
 	for _, subresource := range subresources {
 		all = append(all, authorizer.AttributesRecord{
 			User:            client,

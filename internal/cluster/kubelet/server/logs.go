@@ -41,17 +41,20 @@ func (s Server) logs(w http.ResponseWriter, r *http.Request) {
 		fail(w, err)
 		return
 	}
+
 	options, previous, err := logOptions(r.URL.Query(), time.Now())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	name := r.PathValue("container")
 	c, err := s.logged(r.Context(), pod, name, previous)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	path := s.logFile(pod, c)
 	w.Header().Set("Content-Type", "text/plain")
 	out, errs := streams(r.URL.Query().Get("stream"), &flusher{w})
@@ -80,6 +83,7 @@ func (s Server) logged(ctx context.Context, pod *v1.Pod, container string, previ
 	if err != nil {
 		return nil, err
 	}
+
 	switch {
 	case previous && len(instances) > 1:
 		return instances[1], nil
@@ -132,6 +136,7 @@ func logOptions(q url.Values, now time.Time) (options *logs.LogOptions, previous
 		}
 		*field = &n
 	}
+
 	if text := q.Get("sinceSeconds"); text != "" {
 		n, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || n < 1 {
@@ -139,6 +144,7 @@ func logOptions(q url.Values, now time.Time) (options *logs.LogOptions, previous
 		}
 		options.Since = now.Add(-time.Duration(n) * time.Second)
 	}
+
 	if text := q.Get("sinceTime"); text != "" {
 		if options.Since, err = time.Parse(time.RFC3339, text); err != nil {
 			return nil, false, fmt.Errorf("sinceTime: %w", err)

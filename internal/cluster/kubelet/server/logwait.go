@@ -32,10 +32,12 @@ func (s settled) ContainerStatus(ctx context.Context, id string, verbose bool) (
 	}); err != nil || r.GetStatus().GetState() != cri.ContainerState_CONTAINER_EXITED {
 		return r, err
 	}
+
 	left := settleTime - time.Since(time.Unix(0, r.GetStatus().GetFinishedAt()))
 	if left <= 0 {
 		return r, nil
 	}
+
 	select {
 	case <-ctx.Done():
 		return nil, ctx.Err()

@@ -64,6 +64,7 @@ func (s Server) Serve(ctx context.Context, listener net.Listener, certificate fu
 	clients *x509.CertPool) error {
 	base, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
+
 	server := &http.Server{
 		Handler:           s.handler(clients),
 		ErrorLog:          slog.NewLogLogger(s.Log.Handler(), slog.LevelDebug),
@@ -77,6 +78,7 @@ func (s Server) Serve(ctx context.Context, listener net.Listener, certificate fu
 			NextProtos:     []string{"http/1.1"}, // SPDY and WebSocket take over the connection; HTTP/2 does not allow that
 		},
 	}
+
 	// The grace period is for clients that have just connected. Long requests, such as following a log, end with base.
 	const grace = time.Second
 	return graceful.ServeUntilDone(ctx, server, listener, grace)
@@ -100,6 +102,7 @@ func (s Server) handler(clients *x509.CertPool) http.Handler {
 		private.HandleFunc(method+" /portForward/{namespace}/{pod}", s.portForward)
 		private.HandleFunc(method+" /portForward/{namespace}/{pod}/{uid}", s.portForward)
 	}
+
 	public := http.NewServeMux()
 	public.HandleFunc("GET /healthz", func(w http.ResponseWriter, r *http.Request) { w.Write([]byte("ok")) })
 	public.Handle("/", newAccess(s.NodeName, clients, s.Client).guard(private))
@@ -122,6 +125,7 @@ func (s Server) exec(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return "", err
 		}
+
 		q := r.URL.Query()
 		response, err := s.Runtime.Exec(ctx, &cri.ExecRequest{
 			ContainerId: c.Id,
@@ -145,11 +149,13 @@ func (s Server) attach(w http.ResponseWriter, r *http.Request) {
 		s.attachOnce(w, r, pod, name)
 		return
 	}
+
 	s.stream(w, r, func(ctx context.Context) (string, error) {
 		c, err := s.running(ctx, r)
 		if err != nil {
 			return "", err
 		}
+
 		q := r.URL.Query()
 		tty := isTrue(q, v1.ExecTTYParam)
 		response, err := s.Runtime.Attach(ctx, &cri.AttachRequest{
@@ -169,6 +175,7 @@ func (s Server) portForward(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return "", err
 		}
+
 		var ports []int32
 		for _, text := range r.URL.Query()["port"] {
 			port, err := strconv.ParseUint(text, 10, 16)
@@ -177,6 +184,7 @@ func (s Server) portForward(w http.ResponseWriter, r *http.Request) {
 			}
 			ports = append(ports, int32(port))
 		}
+
 		sandboxes, err := s.Runtime.ListPodSandbox(ctx, &cri.PodSandboxFilter{
 			LabelSelector: map[string]string{kubelettypes.KubernetesPodUIDLabel: string(pod.UID)},
 			State:         &cri.PodSandboxStateValue{State: cri.PodSandboxState_SANDBOX_READY},
@@ -187,6 +195,7 @@ func (s Server) portForward(w http.ResponseWriter, r *http.Request) {
 		if len(sandboxes) == 0 {
 			return "", fmt.Errorf("sandbox of pod %s/%s: %w", pod.Namespace, pod.Name, errNotFound)
 		}
+
 		response, err := s.Runtime.PortForward(ctx, &cri.PortForwardRequest{PodSandboxId: sandboxes[0].Id, Port: ports})
 		return response.GetUrl(), err
 	})
@@ -239,15 +248,18 @@ func (s Server) running(ctx context.Context, r *http.Request) (*cri.Container, e
 	if err != nil {
 		return nil, err
 	}
+
 	containers, err := s.instances(ctx, pod, r.PathValue("container"))
 	if err != nil {
 		return nil, err
 	}
+
 	for _, c := range containers {
 		if c.State == cri.ContainerState_CONTAINER_RUNNING {
 			return c, nil
 		}
 	}
+
 	return nil, fmt.Errorf("running container %s of pod %s/%s: %w", r.PathValue("container"), pod.Namespace, pod.Name,
 		errNotFound)
 }

@@ -37,6 +37,7 @@ func (s Server) metrics() http.Handler {
 			return n
 		}))
 	}
+
 	running("kubelet_running_pods", "Number of pods that have a running container.",
 		func(pod *v1.Pod) int { return min(1, len(RunningContainers(pod))) })
 	running("kubelet_running_containers", "Number of containers that run.",
@@ -107,6 +108,7 @@ func (c containers) Collect(samples chan<- prometheus.Metric) {
 			running[[3]string{pod.Namespace, pod.Name, status.Name}] = status
 		}
 	}
+
 	for _, pod := range c.Summary().Pods {
 		for _, used := range pod.Containers {
 			status := running[[3]string{pod.PodRef.Namespace, pod.PodRef.Name, used.Name}]

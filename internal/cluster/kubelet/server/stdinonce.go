@@ -43,11 +43,13 @@ func (s Server) attachOnce(w http.ResponseWriter, r *http.Request, pod *v1.Pod, 
 		fail(w, err)
 		return
 	}
+
 	options, err := streaming.NewOptions(r)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	a := once{Server: s, pod: pod, container: instances[0]}
 	streaming.ServeAttach(w, r, a, pod.Name, string(pod.UID), name, options, idleTimeout,
 		streaming.DefaultStreamCreationTimeout, streaming.SupportedStreamingProtocols)
@@ -67,6 +69,7 @@ func (a once) AttachContainer(ctx context.Context, _, _, _ string, in io.Reader,
 	var input sync.WaitGroup
 	defer input.Wait()
 	defer cancel()
+
 	if in != nil && a.container.State != cri.ContainerState_CONTAINER_EXITED {
 		input.Go(func() {
 			if err := a.input(ctx, in); err != nil && ctx.Err() == nil {
@@ -74,6 +77,7 @@ func (a once) AttachContainer(ctx context.Context, _, _, _ string, in io.Reader,
 			}
 		})
 	}
+
 	path := a.logFile(a.pod, a.container)
 	seen := a.shown.take(a.container.Id, path)
 	stdout, stderr := &skipper{orDiscard(out), seen.stdout}, &skipper{orDiscard(errs), seen.stderr}
@@ -85,14 +89,17 @@ func (a once) input(ctx context.Context, in io.Reader) error {
 	if _, err := (settled{a.Runtime}).ContainerStatus(ctx, a.container.Id, false); err != nil {
 		return err
 	}
+
 	response, err := a.Runtime.Attach(ctx, &cri.AttachRequest{ContainerId: a.container.Id, Stdin: true})
 	if err != nil {
 		return err
 	}
+
 	location, err := url.Parse(response.Url)
 	if err != nil {
 		return err
 	}
+
 	executor, err := remotecommand.NewSPDYExecutor(&rest.Config{}, http.MethodPost, location)
 	if err != nil {
 		return err

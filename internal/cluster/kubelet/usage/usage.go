@@ -70,12 +70,14 @@ func (s *Sampler) take(now time.Time, g Cgroup, before Sample) {
 	if before.At.IsZero() || u.CPU < before.CPU { // a new cgroup, or one that was created again with the same name
 		before = Sample{At: g.CreatedAt}
 	}
+
 	sample := Sample{Usage: u, At: now}
 	used := u.CPU - before.CPU
 	passed := now.Sub(before.At)
 	if passed > 0 {
 		sample.NanoCores = uint64(float64(used) / passed.Seconds())
 	}
+
 	s.last[g.Path] = sample
 	s.total += used
 }

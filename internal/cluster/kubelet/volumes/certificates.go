@@ -33,6 +33,7 @@ func (v Volumes) credentialFiles(pod *v1.Pod, volume *v1.Volume, source int) (fi
 		spec.CertificateChainPath: chain,
 		spec.CredentialBundlePath: slices.Concat(key, chain),
 	}
+
 	delete(contents, "")
 	for path, content := range contents {
 		if missing != nil {

@@ -32,10 +32,12 @@ func (v Volumes) claimed(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (Vol
 		}
 		return Volume{Path: path, ReadOnly: readOnly, GID: int64(fi.Sys().(*syscall.Stat_t).Gid)}, nil
 	}
+
 	pv, err := v.bound(ctx, pod, spec)
 	if err != nil {
 		return Volume{}, err
 	}
+
 	var path string
 	switch {
 	case pv.Spec.HostPath != nil:
@@ -45,16 +47,19 @@ func (v Volumes) claimed(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (Vol
 	default:
 		err = unsupported(pv.Spec.PersistentVolumeSource, "hostPath, local or a claim without storageClassName")
 	}
+
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(link), 0o755)
 	}
 	if err != nil {
 		return Volume{}, err
 	}
+
 	group, err := strconv.ParseUint(pv.Annotations[volumeutil.VolumeGidAnnotationKey], 10, 31)
 	if err != nil {
 		group = 0 // as upstream, which ignores what is no group
 	}
+
 	tmp := link + ".new" // renamed once it has its group
 	if err := errors.Join(os.RemoveAll(tmp), os.Symlink(path, tmp), os.Lchown(tmp, -1, int(group))); err != nil {
 		return Volume{}, err
@@ -86,36 +91,43 @@ func (v Volumes) bound(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (*v1.P
 	if spec.PersistentVolumeClaim != nil {
 		name = spec.PersistentVolumeClaim.ClaimName
 	}
+
 	core := v.Client.CoreV1()
 	claim, err := core.PersistentVolumeClaims(pod.Namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
+
 	if spec.Ephemeral != nil {
 		if err := ephemeral.VolumeIsForPod(pod, claim); err != nil {
 			return nil, err
 		}
 	}
+
 	switch {
 	case claim.DeletionTimestamp != nil && !slices.Contains(claim.Finalizers, volumeutil.PVCProtectionFinalizer):
 		return nil, fmt.Errorf("PersistentVolumeClaim %s is being deleted", name)
 	case claim.Status.Phase != v1.ClaimBound || claim.Spec.VolumeName == "":
 		return nil, fmt.Errorf("PersistentVolumeClaim %s is not bound; its Events say why", name)
 	}
+
 	pv, err := core.PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
+
 	node, err := core.Nodes().Get(ctx, pod.Spec.NodeName, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
+
 	switch {
 	case pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID:
 		return nil, fmt.Errorf("PersistentVolume %s is not bound to claim %s", pv.Name, name)
 	case pv.Spec.VolumeMode != nil && *pv.Spec.VolumeMode != v1.PersistentVolumeFilesystem:
 		return nil, errors.New("minato has no block devices for pods; use volumeMode Filesystem")
 	}
+
 	if err := storagehelpers.CheckNodeAffinity(pv, node.Labels); err != nil {
 		return nil, fmt.Errorf("PersistentVolume %s cannot be used on %s: %w", pv.Name, node.Name, err)
 	}

@@ -26,6 +26,7 @@ func (v Volumes) memoryDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSourc
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return err
 	}
+
 	mounted, err := mountinfo.Mounted(dir)
 	if err != nil || mounted {
 		return err
@@ -63,6 +64,7 @@ func (v Volumes) RemoveSecretsOnDisk(pod *v1.Pod) (removed bool, err error) {
 		if !inMemory(spec) {
 			continue
 		}
+
 		mounted, err := mountinfo.Mounted(v.Path(pod, spec))
 		if mounted || errors.Is(err, fs.ErrNotExist) {
 			continue

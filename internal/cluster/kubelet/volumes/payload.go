@@ -33,6 +33,7 @@ func (v Volumes) payload(pod *v1.Pod, spec *v1.Volume, src env.Sources) (files, 
 	case spec.Projected != nil:
 		return v.projected(pod, src, spec)
 	}
+
 	return nil, unsupported(spec.VolumeSource,
 		"persistentVolumeClaim, emptyDir, hostPath, configMap, secret, downwardAPI, projected or image")
 }
@@ -74,9 +75,11 @@ func downwardFiles(pod *v1.Pod, src env.Sources, items []v1.DownwardAPIVolumeFil
 		default:
 			err = fmt.Errorf("downwardAPI item %q has no source", item.Path)
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		mode := defaultMode
 		if item.Mode != nil {
 			mode = item.Mode
@@ -96,6 +99,7 @@ func (v Volumes) projected(pod *v1.Pod, src env.Sources, volume *v1.Volume) (fil
 	if spec.DefaultMode == nil {
 		return nil, fmt.Errorf("no defaultMode used, not even the default value for it")
 	}
+
 	result := make(files)
 	for i, source := range spec.Sources {
 		var part files
@@ -119,6 +123,7 @@ func (v Volumes) projected(pod *v1.Pod, src env.Sources, volume *v1.Volume) (fil
 			err = unsupported(source,
 				"configMap, secret, downwardAPI, serviceAccountToken, clusterTrustBundle or podCertificate")
 		}
+
 		if err != nil {
 			return nil, err
 		}
@@ -151,6 +156,7 @@ func (v Volumes) tokenFile(pod *v1.Pod, spec *v1.ServiceAccountTokenProjection, 
 	if spec.Audience != "" {
 		request.Spec.Audiences = []string{spec.Audience}
 	}
+
 	token, err := v.RequestToken(pod.Namespace, pod.Spec.ServiceAccountName, request)
 	if err != nil {
 		return nil, err

@@ -92,6 +92,7 @@ func (v Volumes) sync(ctx context.Context, pod *v1.Pod, spec *v1.Volume, src env
 	case spec.Image != nil:
 		return Volume{}, nil // the runtime mounts the image into each container
 	}
+
 	payload, err := v.payload(pod, spec, src)
 	if err == nil && inMemory(spec) {
 		err = v.secretDir(pod, dir)
@@ -111,9 +112,11 @@ func (v Volumes) emptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSource
 	default:
 		return fmt.Errorf("emptyDir of medium %q: %w", spec.Medium, ErrUnsupported)
 	}
+
 	if _, err := os.Stat(dir); err == nil {
 		return nil
 	}
+
 	tmp := dir + ".new" // renamed once it is complete
 	if err := errors.Join(os.RemoveAll(tmp), os.MkdirAll(tmp, 0o777), os.Chmod(tmp, 0o777),
 		own(pod, tmp, false)); err != nil {
@@ -163,6 +166,7 @@ func hostPath(spec *v1.HostPathVolumeSource) error {
 	if spec.Type == nil {
 		return nil
 	}
+
 	switch *spec.Type {
 	case v1.HostPathUnset:
 		return nil
@@ -177,10 +181,12 @@ func hostPath(spec *v1.HostPathVolumeSource) error {
 		}
 		f.Close()
 	}
+
 	fi, err := os.Stat(spec.Path)
 	if err != nil {
 		return fmt.Errorf("hostPath type check failed: %w", err)
 	}
+
 	is := map[v1.HostPathType]bool{
 		v1.HostPathDirectoryOrCreate: fi.IsDir(),
 		v1.HostPathDirectory:         fi.IsDir(),
@@ -226,6 +232,7 @@ func (v Volumes) PrepareSubpath(pod *v1.Pod, container string, index int, name s
 				container, err)
 		}
 	}
+
 	host, _, err := paths.PrepareSafeSubpath(subpath.Subpath{ // on Linux, the cleanup function does nothing
 		VolumeMountIndex: index,
 		Path:             full,

@@ -116,8 +116,10 @@ func (e *Evaluator) chain(name string) (o Outcome) {
 	if known, ok := e.done[name]; ok {
 		return known
 	}
+
 	e.done[name] = Outcome{accepts: true} // rules that change while they are read can form a loop
 	defer func() { e.done[name] = o }()
+
 	rules, err := e.conn.Rules(e.table.Family, e.table.Name, name)
 	e.fail(err)
 	for i, r := range rules {
@@ -125,6 +127,7 @@ func (e *Evaluator) chain(name string) (o Outcome) {
 		if v == nil {
 			continue
 		}
+
 		ends := true
 		switch v.Code {
 		case nfnl.Drop:
@@ -144,10 +147,12 @@ func (e *Evaluator) chain(name string) (o Outcome) {
 		default:
 			o.accepts = true
 		}
+
 		if o.accepts || (ends && certain) {
 			return o
 		}
 	}
+
 	o.returns = true
 	return o
 }
@@ -215,6 +220,7 @@ func (e *Evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 			regs = registers{}
 			known = false
 		}
+
 		if known && !matches {
 			return nil, true
 		}
@@ -285,14 +291,17 @@ func (e *Evaluator) lookup(name string, regs *registers, from uint32) (element n
 		e.sets, err = e.conn.Sets(e.table.Family, e.table.Name)
 		e.fail(err)
 	}
+
 	i := slices.IndexFunc(e.sets, func(s nfnl.Set) bool { return s.Name == name })
 	if i < 0 {
 		return element, false, false
 	}
+
 	key := regs.load(from, e.sets[i].KeyLen)
 	if !key.complete() {
 		return element, false, false
 	}
+
 	element, found, err = e.conn.Element(e.table.Family, e.table.Name, name, key.value)
 	return element, found && !element.IntervalEnd, err == nil
 }
@@ -330,10 +339,12 @@ func excludesPort(x nfnl.Expr, port uint16) bool {
 		const ports, inverted = 4, 11
 		return len(info) > inverted && info[inverted] == 0 && !between(ports, ports+2)
 	}
+
 	const ofDestination, most, ports, isRange, inverted = 1, 15, 2, 32, 47
 	if len(info) <= inverted || info[0] != ofDestination || info[inverted] != 0 {
 		return false
 	}
+
 	for i := range min(int(info[1]), most) {
 		if at := ports + 2*i; between(at, at) || (info[isRange+i] != 0 && between(at, at+2)) {
 			return false

@@ -92,10 +92,12 @@ func Assign(previous *State, plan Plan) (Change, error) {
 	if plan.ServicePlan == nil {
 		plan.ServicePlan = &nftables.ServicePlan{}
 	}
+
 	before := previous.services[plan.Name]
 	if before == nil {
 		before = &service{}
 	}
+
 	a := assignment{previous: previous, plan: plan, before: before, pools: make([]assigned, len(plan.Pools))}
 	a.ids = previous.ids
 	a.of = &service{name: plan.Name, pools: map[nftables.PoolKey]uint32{}}
@@ -103,6 +105,7 @@ func Assign(previous *State, plan Plan) (Change, error) {
 	if err := a.choosePools(); err != nil {
 		return Change{}, err
 	}
+
 	for i := range a.pools {
 		if p := &a.pools[i]; p.id != 0 {
 			if want := &plan.Pools[i]; want.Slots == nil {
@@ -114,10 +117,12 @@ func Assign(previous *State, plan Plan) (Change, error) {
 			a.admit(p)
 		}
 	}
+
 	a.pointAll()
 	for key, id := range a.of.pools {
 		a.leave(key, id)
 	}
+
 	a.holdAddrs()
 	return a.Change, nil
 }
@@ -158,6 +163,7 @@ func (a *assignment) choosePools() error {
 		}
 		a.pools[i] = assigned{id: a.before.pools[p.Key], class: rules.ClassFromPlan(p.Class), label: label}
 	}
+
 	for f, p := range a.frontends() {
 		p.clients = append(p.clients, f.SourceRanges...)
 		now, exists := a.previous.frontends[f.Key]
@@ -169,6 +175,7 @@ func (a *assignment) choosePools() error {
 			p.id = now.Pool
 		}
 	}
+
 	for i := range a.pools {
 		if p := &a.pools[i]; p.label != "" {
 			if p.id == 0 {
@@ -220,6 +227,7 @@ func (a *assignment) admit(p *assigned) {
 	if len(p.clients) == 0 {
 		return
 	}
+
 	want := map[netip.Prefix]bool{}
 	for _, c := range p.clients {
 		if !want[c] && !a.previous.pool(p.id).allow[c] {
@@ -227,6 +235,7 @@ func (a *assignment) admit(p *assigned) {
 		}
 		want[c] = true
 	}
+
 	for c := range a.previous.pool(p.id).allow {
 		if !want[c] {
 			a.del(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: p.id, Prefix: c})
@@ -276,11 +285,13 @@ func (a *assignment) leave(key nftables.PoolKey, id uint32) {
 		if _, _, ok := a.plan.Frontend(k); ok {
 			continue
 		}
+
 		if a.plan.Reap {
 			a.targets = append(a.targets, target{key: k, gone: true})
 			a.masquerade(k, false)
 			continue
 		}
+
 		waits, a.NeedsReap = true, true
 		if planned {
 			f := a.previous.frontends[k]
@@ -290,10 +301,12 @@ func (a *assignment) leave(key nftables.PoolKey, id uint32) {
 			a.point(k, f)
 		}
 	}
+
 	clean := func(e rules.Element) { a.del(StepClean, e) }
 	if !waits && (!planned || len(a.pools[i].clients) == 0) {
 		pool.each(id, rules.SetSourceRanges, clean)
 	}
+
 	if !waits && !planned {
 		a.fill(id, nil)
 		pool.each(id, rules.SetCount, clean)
@@ -316,6 +329,7 @@ func (a *assignment) holdAddrs() {
 			}
 		}
 	}
+
 	for _, old := range a.before.addrs {
 		if !a.plan.Reap && (old.set == rules.SetVIP || old.set == rules.SetLB) && !slices.Contains(a.of.addrs, old) {
 			a.of.addrs = append(a.of.addrs, old)

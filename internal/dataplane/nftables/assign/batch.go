@@ -53,11 +53,13 @@ func (b *Batch) Add(c Change) {
 			b.size += 2 * len(f.ids)
 		}
 	}
+
 	for _, class := range c.classes {
 		if e := (rules.Element{Set: rules.SetClass, Class: class}); !slices.Contains(b.classes, e) {
 			b.classes = append(b.classes, e)
 		}
 	}
+
 	for _, t := range c.targets {
 		if _, again := b.before[t.key]; !again {
 			now, exists := b.state.frontends[t.key]
@@ -65,6 +67,7 @@ func (b *Batch) Add(c Change) {
 		}
 		b.state.setFrontend(t.key, t.to, t.gone)
 	}
+
 	if c.of != nil {
 		b.state.ids = c.ids
 		b.hold(c.of)
@@ -79,13 +82,16 @@ func (b *Batch) hold(next *service) {
 		now = &service{name: next.name}
 		s.services[next.name] = now
 	}
+
 	for _, id := range next.pools {
 		s.editPool(id, func(p *pool) { p.of = now })
 	}
+
 	for _, a := range next.addrs {
 		s.setHolders(a, holders{s.addrs[a].services + 1, s.addrs[a].inKernel})
 		b.touched[a] = true
 	}
+
 	for _, a := range now.addrs {
 		s.setHolders(a, holders{s.addrs[a].services - 1, s.addrs[a].inKernel})
 		b.touched[a] = true
@@ -121,6 +127,7 @@ func each(lists [][]rules.Element, fill []filling) iter.Seq[*rules.Element] {
 				}
 			}
 		}
+
 		for _, list := range lists {
 			for i := range list {
 				if !yield(&list[i]) {
@@ -150,6 +157,7 @@ func (b *Batch) shared(step Step) (o operations) {
 			}
 		}
 	}
+
 	for a := range b.touched {
 		switch h := b.state.addrs[a]; {
 		case step == StepPrepare && h.services > 0 && !h.inKernel:
@@ -166,9 +174,11 @@ func (b *Batch) MarkCommitted(step Step, o Operations) {
 	for e := range o.Del {
 		b.state.Apply(*e, true)
 	}
+
 	for e := range o.Add {
 		b.state.Apply(*e, false)
 	}
+
 	switch step {
 	case StepSwap:
 		clear(b.before)

@@ -81,6 +81,7 @@ func (s *State) OwnerLookup() func(rules.Element) model.ServiceName {
 			endpoints[ep] = p
 		}
 	}
+
 	return func(e rules.Element) (of model.ServiceName) {
 		switch e.Set {
 		case rules.SetService, rules.SetMasquerade:

@@ -21,6 +21,7 @@ func (a *assignment) fill(id uint32, want []netip.AddrPort) {
 		a.fillEmpty(id, want)
 		return
 	}
+
 	slots := make([]uint32, len(want))
 	used := map[uint32]bool{} // endpoints that stay
 	var moved []uint32        // endpoints that stay, but whose slots are deleted
@@ -28,6 +29,7 @@ func (a *assignment) fill(id uint32, want []netip.AddrPort) {
 	for _, w := range want {
 		missing[w] = true
 	}
+
 	for i, ep := range have {
 		addr, exists := a.previous.endpoint(ep)
 		if !exists || !missing[addr] {
@@ -41,15 +43,18 @@ func (a *assignment) fill(id uint32, want []netip.AddrPort) {
 			moved = append(moved, ep)
 		}
 	}
+
 	fresh := slices.DeleteFunc(slices.Clone(want), func(w netip.AddrPort) bool { return !missing[w] })
 	for i := range slots {
 		if slots[i] != 0 {
 			continue
 		}
+
 		old := uint32(0)
 		if i < len(have) {
 			old = have[i]
 		}
+
 		switch _, exists := a.previous.endpoints[old]; {
 		case len(fresh) > 0 && exists && !used[old]:
 			a.replace(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: old, Target: fresh[0]})

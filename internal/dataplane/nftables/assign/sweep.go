@@ -23,11 +23,13 @@ func Sweep(s *State) (c Change) {
 			used[f.Class], used[f.Class.Base()] = true, true
 		}
 	}
+
 	for k := range s.masq {
 		if s.pool(s.frontends[k].Pool).of == nil {
 			c.del(StepClean, rules.Element{Set: rules.SetMasquerade, Key: k})
 		}
 	}
+
 	needed := make(map[uint32]bool, len(s.endpoints))
 	for id, p := range s.pools {
 		if p.of != nil {
@@ -44,16 +46,19 @@ func Sweep(s *State) (c Change) {
 			})
 		}
 	}
+
 	for ep := range s.endpoints {
 		if !needed[ep] {
 			c.del(StepClean, rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
 		}
 	}
+
 	for class := range s.classes {
 		if !used[class] {
 			c.del(StepClean, rules.Element{Set: rules.SetClass, Class: class})
 		}
 	}
+
 	for a, h := range s.addrs {
 		if h.services == 0 && h.inKernel {
 			c.del(StepClean, a.element())
@@ -69,10 +74,12 @@ func FailClosed(previous *State, plan Plan) (c Change, exposed []nftables.Key) {
 	if plan.ServicePlan == nil {
 		return c, nil
 	}
+
 	var admitted []netip.Prefix // ranges of all frontends together, because frontends may share a pool
 	for i := range plan.Frontends {
 		admitted = append(admitted, plan.Frontends[i].SourceRanges...)
 	}
+
 	for i := range plan.Frontends {
 		f := &plan.Frontends[i]
 		now, exists := previous.frontends[f.Key]

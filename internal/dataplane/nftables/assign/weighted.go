@@ -22,6 +22,7 @@ func (a *assignment) fillWeighted(id uint32, want *nftables.Pool) {
 	for i, ep := range ids {
 		used[ep], missing[ep] = true, want.Slots[i]
 	}
+
 	var free []int
 	for slot, ep := range have {
 		if missing[ep] > 0 {
@@ -30,6 +31,7 @@ func (a *assignment) fillWeighted(id uint32, want *nftables.Pool) {
 			free = append(free, slot)
 		}
 	}
+
 	for _, ep := range ids {
 		for _, slot := range free[:missing[ep]] {
 			a.setSlot(id, slot, have[slot], ep)
@@ -57,12 +59,14 @@ func (a *assignment) identify(id uint32, want *nftables.Pool) []uint32 {
 			removed = append(removed, ep)
 		}
 	}
+
 	var fresh []int
 	for i, ep := range ids {
 		if ep == 0 {
 			fresh = append(fresh, i)
 		}
 	}
+
 	slices.SortStableFunc(removed, func(x, y uint32) int { return cmp.Compare(slots[y], slots[x]) })
 	slices.SortStableFunc(fresh, func(x, y int) int { return cmp.Compare(want.Slots[y], want.Slots[x]) })
 	for n, i := range fresh {

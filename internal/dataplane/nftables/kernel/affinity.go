@@ -52,6 +52,7 @@ func (c *clients) check(l live) (warning string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	full := n >= l.MaxAffinityClients
 	if !counted {
 		listed, err := l.listRules()
@@ -63,8 +64,10 @@ func (c *clients) check(l live) (warning string, err error) {
 		c.forgone = forgone
 		c.checked = true
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	const advice = "shorten sessionAffinityConfig.clientIP.timeoutSeconds of Services with many clients"
 	level := 0
 	switch {
@@ -81,9 +84,11 @@ func (c *clients) check(l live) (warning string, err error) {
 		c.problem = ""
 		c.warned = 0
 	}
+
 	if level <= c.warned {
 		return "", nil
 	}
+
 	c.warned = level
 	return c.problem, nil
 }

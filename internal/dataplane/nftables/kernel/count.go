@@ -62,6 +62,7 @@ type EndpointCounts struct {
 func (a *Applier) ReadConnectionCounts(only model.ServiceName) (all []PoolCounts, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	for _, t := range a.tables {
 		var of []PoolCounts
 		switch {
@@ -76,6 +77,7 @@ func (a *Applier) ReadConnectionCounts(only model.ServiceName) (all []PoolCounts
 		}
 		all = append(all, of...)
 	}
+
 	slices.SortFunc(all, func(a, b PoolCounts) int {
 		return cmp.Or(a.Service.Compare(b.Service), a.PoolKey.Compare(b.PoolKey))
 	})
@@ -94,6 +96,7 @@ func (t *table) connections() (all []PoolCounts, err error) {
 				counted[e.Pool] = c
 			}
 		})
+
 	for name := range t.state.Services() {
 		for k, id := range t.state.Pools(name) {
 			all = append(all, PoolCounts{Service: name, PoolKey: k, ConnectionCounts: counted[id]})
@@ -109,6 +112,7 @@ func (t *table) connectionsOf(name model.ServiceName) (all []PoolCounts, err err
 		if err != nil {
 			return nil, err
 		}
+
 		p := PoolCounts{Service: name, PoolKey: k, ConnectionCounts: c}
 		listed := map[uint32]bool{} // an endpoint may have several slots
 		for ep, addr := range t.state.Endpoints(id) {

@@ -27,12 +27,14 @@ func (a *Applier) Diff(ctx context.Context) ([]string, error) {
 func (a *Applier) DetectDrift(ctx context.Context) (differs bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if a.lost || a.outdated() {
 		return false, nil // the next Program reads or writes everything anyway
 	}
 	if due, err := a.kernel.due(); err != nil || !due {
 		return false, err
 	}
+
 	var found []string
 	if err := a.kernel.compare(func() (err error) {
 		found, err = a.diff(ctx)
@@ -40,6 +42,7 @@ func (a *Applier) DetectDrift(ctx context.Context) (differs bool, err error) {
 	}); err != nil || len(found) == 0 {
 		return false, err
 	}
+
 	a.metrics.repairs.Inc()
 	const shown = 10
 	for _, d := range found[:min(shown, len(found))] {
@@ -72,16 +75,20 @@ func (t *table) diff() (out []string, err error) {
 	if t.outdated {
 		return []string{t.difference("changed", "rules of another version, until the first complete snapshot")}, nil
 	}
+
 	static, classes, err := t.wrongRules()
 	if err != nil {
 		return nil, err
 	}
+
 	for _, c := range static {
 		out = append(out, t.difference("changed", "rules of chain "+c))
 	}
+
 	for _, c := range classes {
 		out = append(out, t.difference("changed", "rules of chain "+c.ChainName()))
 	}
+
 	for _, set := range rules.NodeSets {
 		same, _, err := t.compareNodeSet(set)
 		if err != nil {
@@ -91,6 +98,7 @@ func (t *table) diff() (out []string, err error) {
 			out = append(out, t.difference("changed", "set "+set))
 		}
 	}
+
 	for _, set := range rules.ServiceSets {
 		found, err := t.diffSet(set)
 		if err != nil {
@@ -106,9 +114,11 @@ func (t *table) compareNodeSet(set rules.SetName) (same, catchAll bool, err erro
 	if t.node == nil {
 		return true, false, nil // not written yet
 	}
+
 	raw := func(e nfnl.Element) string {
 		return fmt.Sprintf("%x %x %t %t", e.Key, e.Data, e.CatchAll, e.IntervalEnd)
 	}
+
 	var have, want []string
 	err = t.kernel.Elements(t.ID, t.Name, set, func() {
 		have = have[:0]
@@ -118,9 +128,11 @@ func (t *table) compareNodeSet(set rules.SetName) (same, catchAll bool, err erro
 			have = append(have, raw(e))
 			catchAll = catchAll || e.CatchAll
 		})
+
 	for _, e := range t.node[set] {
 		want = append(want, raw(e))
 	}
+
 	slices.Sort(have)
 	slices.Sort(want)
 	return slices.Equal(have, want), catchAll, ignoreMissing(err)
@@ -139,6 +151,7 @@ func (t *table) diffSet(set rules.SetName) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	t.state.ForEachElement(set, func(e rules.Element) { want += maphash.Comparable(seed, e) })
 	if have == want && foreign == 0 {
 		return nil, nil
@@ -160,6 +173,7 @@ func (t *table) listDifferences(set rules.SetName) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	owner := t.state.OwnerLookup()
 	t.state.ForEachElement(set, func(want rules.Element) {
 		have, ok := kernel[want.KeyOnly()]
@@ -176,9 +190,11 @@ func (t *table) listDifferences(set rules.SetName) ([]string, error) {
 		}
 		out = append(out, d)
 	})
+
 	for _, e := range kernel {
 		out = append(out, t.difference("extra", e.String()))
 	}
+
 	slices.Sort(out)
 	return out, nil
 }

@@ -37,6 +37,7 @@ func (a *Applier) followAddrs(ctx context.Context) {
 func (a *Applier) readAddrs() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	for _, t := range a.tables {
 		if !t.NoFib {
 			continue

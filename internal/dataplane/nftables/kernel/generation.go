@@ -32,16 +32,19 @@ func (w *watched) Commit(b *nfnl.Batch) error {
 	if b.Len() == 0 {
 		return nil
 	}
+
 	b.ExpectGeneration(0)
 	if w.known {
 		b.ExpectGeneration(w.generation)
 	}
+
 	err := w.Kernel.Commit(b)
 	if w.known && errors.Is(err, nfnl.ErrGenerationMismatch) {
 		w.known = false
 		b.ExpectGeneration(0)
 		err = w.Kernel.Commit(b)
 	}
+
 	var refusal *nfnl.Error
 	switch {
 	case err == nil:
@@ -77,6 +80,7 @@ func (w *watched) compare(read func() error) error {
 		w.known = false
 		return err
 	}
+
 	w.at = time.Now()
 	w.took = time.Since(start)
 	w.known, err = w.alone()

@@ -119,6 +119,7 @@ func Open(cfg Config) (*Applier, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
+
 	own := cfg.Kernel == nil
 	if own {
 		conn, err := nfnl.Open(cfg.Netns)
@@ -128,6 +129,7 @@ func Open(cfg Config) (*Applier, error) {
 		cfg.Kernel, cfg.Conntrack = conn, conn
 		cfg.IPv4Only = cfg.IPv4Only || !netns.HasIPv6()
 	}
+
 	a := &Applier{
 		cfg:     cfg,
 		own:     own,
@@ -142,6 +144,7 @@ func Open(cfg Config) (*Applier, error) {
 	if own {
 		a.limits = cmp.Or(cfg.ConntrackLimits, &conntrack.Limits{MaxPerCore: new(0)})
 	}
+
 	liberal := cfg.ConntrackLimits != nil && a.flows.IsLiberal(*cfg.ConntrackLimits)
 	for _, f := range []*rules.Family{rules.IPv4, rules.IPv6} {
 		if !f.Is6 || !cfg.IPv4Only {
@@ -159,6 +162,7 @@ func Open(cfg Config) (*Applier, error) {
 				newTable(a.kernel, r, a.flows.MarkFrontendRemoved, func() { a.flows.MarkTableInstalled(f.ID, a.frontends) }))
 		}
 	}
+
 	if err := errors.Join(a.readAddrs(), a.observe()); err != nil {
 		a.kernel.Close()
 		return nil, err
@@ -174,6 +178,7 @@ func HasTables(ns netns.NS) (bool, error) {
 		return false, err
 	}
 	defer conn.Close()
+
 	for _, f := range []*rules.Family{rules.IPv4, rules.IPv6} {
 		tables, err := conn.Tables(f.ID)
 		if err != nil {
@@ -216,12 +221,15 @@ func (a *Applier) Run(ctx context.Context) error {
 		defer conn.Close()
 		flows, rules = conn, conn
 	}
+
 	var work sync.WaitGroup
 	defer work.Wait()
+
 	work.Go(func() { a.flows.Run(ctx, flows) })
 	work.Go(func() { a.followAddrs(ctx) })
 	check := time.NewTicker(clientsEvery)
 	defer check.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():

@@ -63,11 +63,13 @@ func (t *table) lookup(k nftables.Key) (LookupResult, bool) {
 	if !ok {
 		return LookupResult{}, false
 	}
+
 	out := answerOf(to.Class)
 	out.Service, out.Pool, out.Masquerade = of, to.Pool, t.state.Masquerades(k)
 	if to.Class.HasSourceRanges {
 		out.SourceRanges = t.state.SourceRanges(to.Pool)
 	}
+
 	for _, addr := range t.state.Endpoints(to.Pool) {
 		if len(out.Endpoints) < int(to.Class.Slots) {
 			out.Endpoints = append(out.Endpoints, addr)
@@ -108,10 +110,12 @@ func (l live) answer(k nftables.Key, client netip.Addr) (answer LookupResult, pi
 		}
 		return found, ok
 	}
+
 	svc, ok := look(rules.Element{Set: rules.SetService, Key: k})
 	if !ok {
 		return answer, pin, false, err
 	}
+
 	answer = answerOf(svc.Class)
 	answer.Pool = svc.Pool
 	_, answer.Masquerade = look(rules.Element{Set: rules.SetMasquerade, Key: k})
@@ -120,6 +124,7 @@ func (l live) answer(k nftables.Key, client netip.Addr) (answer LookupResult, pi
 		ep, _ := look(rules.Element{Set: rules.SetEndpoint, Endpoint: slot.Endpoint})
 		answer.Endpoints = append(answer.Endpoints, ep.Target)
 	}
+
 	if err == nil {
 		answer.ConnectionCounts, err = l.poolConnections(svc.Pool)
 	}

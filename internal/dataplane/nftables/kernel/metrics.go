@@ -56,14 +56,17 @@ func newMetrics() metrics {
 		return register.NewHistogramVec(prometheus.HistogramOpts{Name: "kubeproxy_" + name, Help: help, Buckets: buckets},
 			byFamily)
 	}
+
 	counter := func(name, help string) prometheus.Counter {
 		return register.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
+
 	quick := prometheus.ExponentialBuckets(0.0001, 2, 18) // kube-proxy's begin at 1 ms; most runs take less
 	network := append(prometheus.ExponentialBuckets(0.001, 2, 8), 0.25, 0.5)
 	for s := 1.0; s <= 60; s++ {
 		network = append(network, s)
 	}
+
 	return metrics{
 		Registry: all,
 		started:  time.Now(),
@@ -101,9 +104,11 @@ func (m *metrics) changed(c model.ServiceChange) (causes []cause) {
 			before[s] = true
 		}
 	}
+
 	if c.New == nil {
 		return nil
 	}
+
 	for _, s := range c.New.Slices {
 		if before[s] {
 			continue
@@ -137,6 +142,7 @@ func (m *metrics) programmed(c programCall, tables []*table, failed bool) {
 	if c.full {
 		kind = m.full
 	}
+
 	for _, t := range tables {
 		label := t.ID.MetricLabel()
 		if c.worked {
@@ -146,6 +152,7 @@ func (m *metrics) programmed(c programCall, tables []*table, failed bool) {
 		if failed {
 			continue
 		}
+
 		m.last.WithLabelValues(label).Set(float64(now.UnixNano()) / 1e9)
 		for _, cause := range c.causes {
 			if cause.ipv6 == t.Is6 {
@@ -172,24 +179,29 @@ func (a *Applier) Collect(out chan<- prometheus.Metric) {
 	a.metrics.Collect(out)
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	out <- prometheus.MustNewConstMetric(pendingDesc, prometheus.GaugeValue, float64(len(a.dirty)))
 	for _, t := range a.tables {
 		for policy, n := range t.nowhere() {
 			out <- prometheus.MustNewConstMetric(nowhereDesc, prometheus.GaugeValue, float64(n), t.ID.MetricLabel(), policy)
 		}
+
 		for _, set := range []rules.SetName{rules.SetService, rules.SetEndpoint, rules.SetClass, rules.SetMasquerade} {
 			out <- prometheus.MustNewConstMetric(elementsDesc, prometheus.GaugeValue,
 				float64(t.state.Len(set)), t.ID.MetricLabel(),
 				set)
 		}
+
 		listed, err := t.listRules()
 		if err != nil {
 			out <- prometheus.NewInvalidMetric(verdictsDesc, err)
 			continue
 		}
+
 		for v, n := range rules.CountConnections(listed) {
 			out <- prometheus.MustNewConstMetric(verdictsDesc, prometheus.CounterValue, float64(n), t.ID.MetricLabel(), v)
 		}
+
 		t.collectClients(out, listed)
 		t.collectServices(out)
 	}
@@ -228,16 +240,19 @@ func (t *table) collectServices(out chan<- prometheus.Metric) {
 	if t.outdated {
 		return
 	}
+
 	pools, err := t.connections()
 	if err != nil {
 		out <- prometheus.NewInvalidMetric(servicesDesc, err)
 		return
 	}
+
 	sum := map[model.ServiceName]ConnectionCounts{}
 	for _, p := range pools {
 		c := sum[p.Service]
 		sum[p.Service] = ConnectionCounts{c.Forwarded + p.Forwarded, c.Refused + p.Refused, c.Dropped + p.Dropped}
 	}
+
 	for s, c := range sum {
 		for verdict, n := range map[string]uint64{"forwarded": c.Forwarded, "refused": c.Refused, "dropped": c.Dropped} {
 			if n > 0 {

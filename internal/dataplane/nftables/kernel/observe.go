@@ -55,6 +55,7 @@ func (t *table) observe() error {
 	if err != nil {
 		return err
 	}
+
 	i := slices.IndexFunc(tables, func(x nfnl.Table) bool { return x.Name == t.Name })
 	t.outdated = i >= 0 && tables[i].Comment != t.VersionHash()
 	before := t.state
@@ -62,14 +63,17 @@ func (t *table) observe() error {
 	for k := range before.Frontends() { // another process may have deleted them
 		t.ended(k)
 	}
+
 	if t.outdated { // flows through frontends of the old version may have to end too
 		return t.each(rules.SetService, func() {}, func(e rules.Element) { t.ended(e.Key) }, func(nfnl.Element) {})
 	}
+
 	if i >= 0 {
 		if err := t.read(); err != nil {
 			return err
 		}
 	}
+
 	t.unfinished = true
 	err = t.kernel.Elements(t.ID, t.Name, rules.SetServiceCIDRs, func() { t.unfinished = true },
 		func(nfnl.Element) { t.unfinished = false })
@@ -88,6 +92,7 @@ func (t *table) read() error {
 			foreign = nil
 			t.state.ForEachElement(set, func(e rules.Element) { t.state.Apply(e, true) })
 		}
+
 		err := t.each(set, restart, func(e rules.Element) { t.state.Apply(e, false) },
 			func(n nfnl.Element) {
 				foreign = append(foreign, nfnl.Element{
@@ -101,6 +106,7 @@ func (t *table) read() error {
 		}
 		b.DeleteElements(t.ID, t.Name, set, foreign...)
 	}
+
 	if err := t.readAffinity(); err != nil {
 		return err
 	}
@@ -130,17 +136,21 @@ func (t *table) repairRules() error {
 	if err != nil {
 		return err
 	}
+
 	for _, c := range classes {
 		t.state.Apply(rules.Element{Set: rules.SetClass, Class: c}, true)
 	}
+
 	if len(static) == 0 && t.state.HasStaticElements() {
 		return nil
 	}
+
 	b := nfnl.NewBatch()
 	t.Install(b)
 	if err := t.kernel.Commit(b); err != nil {
 		return fmt.Errorf("install rules in table %s %s: %w", t.ID, t.Name, err)
 	}
+
 	t.state.AddStaticElements()
 	return nil
 }
@@ -152,10 +162,12 @@ func (t *table) wrongRules() (static []string, classes []rules.Class, err error)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	listed, err := t.listRules()
 	if err != nil {
 		return nil, nil, err
 	}
+
 	have := comments(listed)
 	want := comments(t.StaticRules())
 	for _, c := range t.Chains() {
@@ -163,6 +175,7 @@ func (t *table) wrongRules() (static []string, classes []rules.Class, err error)
 			static = append(static, c.Name)
 		}
 	}
+
 	t.state.ForEachElement(rules.SetClass, func(e rules.Element) {
 		if c := e.Class; c != rules.RejectClass && c != rules.DropClass &&
 			!slices.Equal(have[c.ChainName()], comments(t.ClassRules(c))[c.ChainName()]) {

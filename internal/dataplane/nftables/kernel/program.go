@@ -25,6 +25,7 @@ import (
 func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map[model.ServiceName]error, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if next.Node == nil {
 		return nil, errors.New("program nftables: the snapshot is of no node")
 	}
@@ -35,6 +36,7 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 		a.flows.SetLimits(*a.limits)
 		a.limits = nil
 	}
+
 	a.flows.MarkChangedServices(next)
 	call := programCall{start: time.Now()}
 	for range 2 { // the second attempt follows after the kernel was read again
@@ -48,9 +50,11 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 			break
 		}
 	}
+
 	if err == nil {
 		a.closeExposed(next, failed)
 	}
+
 	a.metrics.programmed(call, a.tables, err != nil || len(failed) > 0)
 	return failed, err
 }
@@ -64,23 +68,27 @@ func (a *Applier) program(ctx context.Context, next *model.Snapshot, call *progr
 			call.causes = append(call.causes, a.metrics.changed(c)...)
 		}
 	}
+
 	a.seen = next
 	if err := a.programNode(next); err != nil {
 		a.lost = true
 		return nil, err
 	}
+
 	for n := range a.dirty {
 		if next.Service(n) == nil {
 			delete(a.dirty, n)
 			a.gone[n] = true
 		}
 	}
+
 	call.worked = call.worked || len(a.dirty) > 0
 	r, err := a.round(ctx, next, a.dirty, false)
 	maps.Copy(a.gone, r.left)
 	if err != nil {
 		return r.failed, err
 	}
+
 	a.dirty = r.failedNames()
 	if next.Complete {
 		err = a.finishTables()
@@ -112,15 +120,18 @@ func (a *Applier) programNode(next *model.Snapshot) error {
 	if next.Node.Proxy != nil && !a.cfg.NodePortsOnAllAddrs {
 		return errors.New("program nftables: the tables have no rules for NodePorts at all addresses")
 	}
+
 	node := nftables.PlanNode(next.Node)
 	for s := range next.Services() {
 		a.dirty[s.Name] = true
 	}
+
 	for _, t := range a.tables {
 		if err := t.setNode(node, a.cfg.ServiceCIDRs); err != nil {
 			return err
 		}
 	}
+
 	a.node = &node
 	return nil
 }
@@ -130,13 +141,16 @@ func (a *Applier) programNode(next *model.Snapshot) error {
 func (a *Applier) Reap(ctx context.Context, next *model.Snapshot) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if !next.Complete || a.lost || a.outdated() {
 		return nil
 	}
 	defer a.cleanFlows(next)
+
 	for n := range a.dirty {
 		delete(a.gone, n)
 	}
+
 	r, err := a.round(ctx, next, a.gone, true)
 	if err == nil {
 		a.gone, err = r.failedNames(), errors.Join(slices.Collect(maps.Values(r.failed))...)
@@ -161,6 +175,7 @@ func (a *Applier) round(ctx context.Context, next *model.Snapshot, names service
 		left:    services{},
 		plan:    func(n model.ServiceName) assign.Plan { return a.plan(next, n, reap) },
 	}
+
 	err := r.run(ctx, slices.SortedFunc(maps.Keys(names), model.ServiceName.Compare))
 	a.lost = a.lost || err != nil
 	a.sweep = a.sweep || r.refused

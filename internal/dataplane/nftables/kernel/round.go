@@ -96,6 +96,7 @@ func (r *round) divide(ctx context.Context, group []model.ServiceName, err error
 		t.changes.Rollback()
 		t.changes = t.state.NewBatch()
 	}
+
 	var refusal *nfnl.Error
 	switch {
 	case !errors.As(err, &refusal) || outdated(r.tables):
@@ -104,6 +105,7 @@ func (r *round) divide(ctx context.Context, group []model.ServiceName, err error
 		r.failed[group[0]] = err
 		return nil
 	}
+
 	half := len(group) / 2
 	for _, g := range [][]model.ServiceName{group[:half], group[half:]} {
 		r.assign(g, math.MaxInt)

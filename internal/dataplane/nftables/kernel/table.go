@@ -52,6 +52,7 @@ func (t *table) commit(b *nfnl.Batch) error {
 	if t.outdated {
 		return t.replace(changes)
 	}
+
 	for step := range assign.NumSteps {
 		o := changes.Operations(step)
 		b.Reset()
@@ -83,20 +84,24 @@ func (t *table) replace(changes *assign.Batch) error {
 	for _, set := range rules.NodeSets {
 		b.AddElements(t.ID, t.Name, set, t.node[set]...)
 	}
+
 	var steps [assign.NumSteps]assign.Operations
 	for step := range assign.NumSteps {
 		steps[step] = changes.Operations(step)
 		t.write(b, steps[step])
 	}
+
 	if err := t.kernel.Commit(b); err != nil {
 		changes.Rollback()
 		return fmt.Errorf("replace outdated table %s %s: %w", t.ID, t.Name, err)
 	}
+
 	t.outdated = false
 	t.state.AddStaticElements()
 	for step, o := range steps {
 		t.committed(changes, assign.Step(step), o)
 	}
+
 	t.opened()
 	return nil
 }
@@ -109,10 +114,12 @@ func (t *table) write(b *nfnl.Batch, o assign.Operations) {
 			b.DeleteElementsSeq(t.ID, t.Name, set, encoded(o.Del, set, enc.EncodeKey))
 		}
 	}
+
 	t.DeleteClasses(b, classes(o.Del)...)
 	for _, c := range classes(o.Add) {
 		t.AddClass(b, c)
 	}
+
 	endpoints := t.state.Len(rules.SetEndpoint)
 	for _, set := range rules.ServiceSets {
 		if set != rules.SetClass {
@@ -157,10 +164,12 @@ func (t *table) setNode(p nftables.NodePlan, serviceCIDRs []netip.Prefix) error 
 	if t.NoFib {
 		p = p.WithAddrs(t.addrs)
 	}
+
 	t.node = t.NodeElements(p, serviceCIDRs)
 	if t.outdated {
 		return nil // written with the new table, which replaces this one
 	}
+
 	b := nfnl.NewBatch()
 	for _, set := range rules.NodeSets {
 		same, catchAll, err := t.compareNodeSet(set)
@@ -175,6 +184,7 @@ func (t *table) setNode(p nftables.NodePlan, serviceCIDRs []netip.Prefix) error 
 		b.FlushSet(t.ID, t.Name, set)
 		b.AddElements(t.ID, t.Name, set, t.node[set]...)
 	}
+
 	if err := t.kernel.Commit(b); err != nil {
 		return fmt.Errorf("write the node's own addresses to table %s %s: %w", t.ID, t.Name, err)
 	}
@@ -191,19 +201,23 @@ func (t *table) remove() error {
 	if err != nil || !slices.ContainsFunc(tables, func(x nfnl.Table) bool { return x.Name == t.Name }) {
 		return err
 	}
+
 	chains, err := t.kernel.Chains(t.ID, t.Name)
 	if err != nil {
 		return err
 	}
+
 	b := nfnl.NewBatch()
 	for _, c := range chains {
 		if c.Type == "nat" && c.Hook != nfnl.Postrouting {
 			b.FlushChain(t.ID, t.Name, c.Name)
 		}
 	}
+
 	if err := t.kernel.Commit(b); err != nil {
 		return err
 	}
+
 	time.Sleep(transit)
 	b.Reset()
 	b.DeleteTable(t.ID, t.Name)

@@ -20,6 +20,7 @@ func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (rescued []netip.Addr, err e
 		return nil, err
 	}
 	defer conn.Close()
+
 	b := nfnl.NewBatch()
 	for _, a := range addrs {
 		dropped, err := drops(conn, a)
@@ -51,6 +52,7 @@ func drops(conn *nfnl.Conn, a netip.Addr) (inRange bool, err error) {
 	if err != nil || !inRange {
 		return false, ignoreMissing(err)
 	}
+
 	for _, set := range []rules.SetName{rules.SetVIP, rules.SetPassthrough} {
 		if _, found, err := conn.Element(f, DefaultTable, set, a.AsSlice()); found || err != nil {
 			return false, err

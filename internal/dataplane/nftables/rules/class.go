@@ -158,10 +158,12 @@ func (r Table) ClassRules(c Class) []nfnl.Rule {
 		add("look-up failed", decide(nfnl.Drop, ""))
 		return out
 	}
+
 	if c.Unserved > 0 {
 		add("unserved TCP", r.unserved(c, nfnl.Equal), goTo(chainRefused))
 		add("unserved others", r.unserved(c, nfnl.NotEqual), goTo(chainDropped))
 	}
+
 	for _, key := range r.keys() {
 		if c.AffinitySeconds > 0 {
 			add("known client", r.pool(key), r.knownClient(c))
@@ -169,6 +171,7 @@ func (r Table) ClassRules(c Class) []nfnl.Rule {
 		}
 		add(commentRandom, r.pool(key), r.random(c))
 	}
+
 	add("look-up failed", decide(nfnl.Drop, ""))
 	return out
 }

@@ -130,6 +130,7 @@ func (c *Encoder) Decode(set SetName, n nfnl.Element) (e Element, ok bool) {
 	if n.CatchAll {
 		return FallbackCounter, set == SetCount
 	}
+
 	e = Element{Set: set}
 	ok = true
 	k, d := reader{c.Family, n.Key}, reader{c.Family, n.Data}
@@ -162,6 +163,7 @@ func (c *Encoder) Decode(set SetName, n nfnl.Element) (e Element, ok bool) {
 	default:
 		e.Key.Addr = k.addr()
 	}
+
 	same := c.Encode(e)
 	return e, ok && bytes.Equal(same.Key, n.Key) && bytes.Equal(same.KeyEnd, n.KeyEnd) && bytes.Equal(same.Data, n.Data)
 }
@@ -192,10 +194,12 @@ func (f *Family) NodeElements(p nftables.NodePlan, serviceCIDRs []netip.Prefix) 
 		SetServiceCIDRs:  f.intervals(serviceCIDRs, nil),
 		SetNodePorts:     f.intervals(p.NodePortCIDRs, nil),
 	}
+
 	source := p.Source4
 	if f.Is6 {
 		source = p.Source6
 	}
+
 	for _, key := range []uint32{nodeAddress, nodeInside} {
 		if source.IsValid() && (key == nodeAddress || p.UseSourceForInside) {
 			out[SetNode] = append(out[SetNode], nfnl.Element{Key: number(nil, key), Data: f.addr(nil, source)})
@@ -213,6 +217,7 @@ func linkScopes(pods model.InterfaceMatcher) []nfnl.Element {
 		out = append(out, nfnl.Element{Key: nfnl.InterfaceName(name), Data: number(nil, uint32(model.Inside))},
 			nfnl.Element{Key: after, IntervalEnd: true})
 	}
+
 	add("", nfnl.InterfaceNameSize-1)
 	switch {
 	case pods.Name == "":
@@ -235,6 +240,7 @@ func (f *Family) intervals(in []netip.Prefix, data []byte) (out []nfnl.Element) 
 			spans = append(spans, span{first, last.Next()})
 		}
 	}
+
 	slices.SortFunc(spans, func(a, b span) int { return a.first.Compare(b.first) })
 	var joined []span
 	for _, s := range spans {
@@ -246,6 +252,7 @@ func (f *Family) intervals(in []netip.Prefix, data []byte) (out []nfnl.Element) 
 		}
 		joined = append(joined, s)
 	}
+
 	for _, s := range joined {
 		out = append(out, nfnl.Element{Key: f.addr(nil, s.first), Data: data})
 		if s.after.IsValid() {

@@ -163,6 +163,7 @@ func (r Table) sets() []nfnl.Set {
 		{Name: SetPassthrough, KeyType: f.addrType, KeyLen: f.addrLen},
 		{Name: SetCount, KeyType: pair, KeyLen: 8},
 	}
+
 	for i := range sets {
 		sets[i].Family, sets[i].Table = f.ID, r.Name
 	}

@@ -45,6 +45,7 @@ func (r Table) postrouting() []nfnl.Rule {
 		return seq(nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(key)), nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(r.words)),
 			nfnl.SNAT(r.ID, nfnl.R(r.words)))
 	}
+
 	return []nfnl.Rule{
 		r.rule(chainPostrouting, "not translated",
 			nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal),

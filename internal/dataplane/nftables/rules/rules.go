@@ -110,6 +110,7 @@ func (r Table) StaticRules() []nfnl.Rule {
 	add := func(chain, comment string, parts ...[]nfnl.Expr) {
 		out = append(out, r.rule(chain, comment, parts...))
 	}
+
 	add(chainReject, "TCP", seq(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)),
 		nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{byte(model.TCP)}),
 		nfnl.Counter(), nfnl.RejectReset()))
@@ -120,6 +121,7 @@ func (r Table) StaticRules() []nfnl.Rule {
 			out = append(out, r.countEnd(model.Verdict(verdict), to)...)
 		}
 	}
+
 	daddr := r.load(r.daddr, 0)
 	add(chainVIP, "answered by others", seq(daddr, nfnl.Lookup(SetPassthrough, nfnl.R(0))), decide(nfnl.Return, ""))
 	add(chainVIP, "no such port", seq(daddr, nfnl.Lookup(SetVIP, nfnl.R(0))), decide(nfnl.Goto, chainReject))
@@ -133,6 +135,7 @@ func (r Table) StaticRules() []nfnl.Rule {
 			add(chainForward, commentInvalid, invalid(), pod, decide(nfnl.Drop, ""))
 		}
 	}
+
 	add(chainForward, "no such port of a load balancer", seq(daddr, nfnl.Lookup(SetLB, nfnl.R(0))),
 		decide(nfnl.Drop, ""))
 	return append(out, r.postrouting()...)
@@ -220,15 +223,19 @@ func (r Table) addRules(b *nfnl.Batch) {
 	for _, s := range r.sets() {
 		b.AddSet(s)
 	}
+
 	for _, c := range r.Chains() {
 		b.AddChain(c)
 	}
+
 	for _, c := range r.Chains() {
 		b.FlushChain(r.ID, r.Name, c.Name)
 	}
+
 	for _, rule := range r.StaticRules() {
 		b.AddRule(rule)
 	}
+
 	for _, c := range []Class{RejectClass, DropClass} {
 		r.AddClass(b, c)
 	}

@@ -41,8 +41,10 @@ func (a *Applier) Denials() (all []netpol.Denial, missed []string) {
 			missed = append(missed, n.Name)
 		}
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	for i := range all {
 		a.describe(&all[i])
 	}
@@ -71,6 +73,7 @@ func (a *Applier) describe(d *netpol.Denial) {
 	if m := a.members[d.To.Addr()]; m != nil {
 		d.ToPod = m.Name
 	}
+
 	pod := d.From
 	peer := d.To.Addr()
 	if d.Direction == netpol.Ingress {

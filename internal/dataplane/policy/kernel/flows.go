@@ -38,6 +38,7 @@ func (a *Applier) ResetDeniedConnections() error {
 	if !due {
 		return nil
 	}
+
 	awaitPackets()
 	var all []flow
 	err := a.each(func(n *node) error { return n.flows(func(f flow) { all = append(all, f) }) })
@@ -50,9 +51,11 @@ func (a *Applier) ResetDeniedConnections() error {
 			hangUp(f.socket)
 		}
 	}
+
 	for _, f := range all {
 		err = errors.Join(err, f.node.conn.DeleteFlow(f.Flow))
 	}
+
 	if err != nil {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -68,6 +71,7 @@ func (n *node) flows(yield func(flow)) error {
 	if err := n.Netns.Do(func() (err error) { own, err = netns.HostAddrs(); return err }); err != nil {
 		return err
 	}
+
 	for _, family := range n.Families {
 		for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, family.icmp()} {
 			err := n.conn.Flows(nfnl.FamilyOf(family.ClusterDNS), protocol, func(tracked nfnl.Flow) {
@@ -109,6 +113,7 @@ func (a *Applier) findProxies(all []flow) {
 			proxies[tuple{protocol, f.ReplyDst, f.ReplySrc}] = proxy
 		}
 	}
+
 	for i, f := range all {
 		if proxy, ok := proxies[tuple{model.Protocol(f.Protocol), f.Src, f.Dst}]; ok {
 			all[i].from = proxy

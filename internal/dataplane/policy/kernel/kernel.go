@@ -62,6 +62,7 @@ func Open(cfg Config) (*Applier, error) {
 		members:  map[netip.Addr]*policy.Member{},
 		tooLarge: map[model.ObjectName]string{},
 	}
+
 	for _, n := range cfg.Nodes {
 		conn, err := nfnl.Open(n.Netns)
 		if err != nil {
@@ -88,6 +89,7 @@ func (a *Applier) Close() {
 func (a *Applier) Update(c policy.Changes) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	c.Policies = maps.Clone(c.Policies)
 	mayFit := false
 	for name, p := range c.Policies {
@@ -104,6 +106,7 @@ func (a *Applier) Update(c policy.Changes) error {
 		}
 		a.policies[name] = c.Policies[name]
 	}
+
 	for addr, m := range c.Members {
 		a.narrowed = a.narrowed || a.members[addr] != nil
 		a.members[addr] = m
@@ -111,6 +114,7 @@ func (a *Applier) Update(c policy.Changes) error {
 			delete(a.members, addr)
 		}
 	}
+
 	switch {
 	case a.plan == nil && a.settled && len(a.policies) == 0:
 		return nil
@@ -201,6 +205,7 @@ func (a *Applier) rebuild() error {
 			return err
 		}
 	}
+
 	others := map[*node][]nfnl.Table{}
 	found := false
 	err := a.each(func(n *node) (err error) {
@@ -218,6 +223,7 @@ func (a *Applier) rebuild() error {
 		awaitPackets()
 		err = a.each(func(n *node) error { return n.delete(others[n]) })
 	}
+
 	if err == nil {
 		a.plan = plan
 		a.settled = true
@@ -249,20 +255,24 @@ func (a *Applier) prepare(wereCrowded map[model.ObjectName]string) (*policy.Plan
 			}
 			reason = "the kernel has no room for it: " + err.Error()
 		}
+
 		heaviest, most := plan.LargestPolicies(round)
 		if len(heaviest) == 0 ||
 			(fits && (most <= harmless || (!errors.Is(err, unix.ENOMEM) && !errors.Is(err, unix.EMSGSIZE)))) {
 			return nil, err
 		}
+
 		var again []*model.NetworkPolicy
 		for name := range wereCrowded {
 			if p := policies[name]; p != nil && round == 1 {
 				again = append(again, p)
 			}
 		}
+
 		if len(again) > 0 {
 			heaviest = again
 		}
+
 		for _, p := range heaviest {
 			name := model.ObjectName{Namespace: p.Namespace, Name: p.Name}
 			policies[name], crowded[name] = new(netpol.FailClosed(*p)), reason
@@ -277,9 +287,11 @@ const compareEvery = 5 * time.Minute
 func (a *Applier) Reconcile() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if a.plan == nil {
 		return nil
 	}
+
 	err := a.each((*node).checkRules)
 	if err == nil && a.plan.HasUnused() {
 		awaitPackets()

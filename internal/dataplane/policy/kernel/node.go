@@ -55,6 +55,7 @@ func (n *node) prepare(plan *policy.Plan) error {
 			break
 		}
 	}
+
 	b := nfnl.NewBatch()
 	for _, l := range n.layouts() {
 		table := nfnl.Table{Family: l.id(), Name: l.name, Comment: "minato NetworkPolicies"}
@@ -64,15 +65,18 @@ func (n *node) prepare(plan *policy.Plan) error {
 		for _, s := range l.sets() {
 			b.AddSet(s)
 		}
+
 		chains := l.chains()
 		for _, c := range chains {
 			b.AddChain(c.Chain)
 		}
+
 		for _, c := range chains {
 			if !c.isGate() {
 				c.add(b)
 			}
 		}
+
 		for set, elements := range l.elements(plan.Elements()) {
 			b.AddElements(l.id(), l.name, set, elements...)
 		}
@@ -154,6 +158,7 @@ func (l layout) encode(e policy.Element) iter.Seq2[string, nfnl.Element] {
 		if l.fence || (e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.ClusterDNS.Is6()) {
 			return
 		}
+
 		addr := e.Addrs.Addr().AsSlice()
 		id := nfnl.NativeU32(e.Key[0])
 		zero := nfnl.NativeU32(0)
@@ -191,24 +196,29 @@ func (n *node) checkRules() error {
 	if err != nil || generation == n.generation {
 		return err
 	}
+
 	for _, l := range n.layouts() {
 		rules, err := n.conn.Rules(l.id(), l.name, "")
 		if err != nil {
 			return err
 		}
+
 		tables, err := n.conn.Tables(l.id())
 		if err != nil {
 			return err
 		}
+
 		want := 0
 		for _, c := range l.chains() {
 			want += len(c.rules)
 		}
+
 		dormant := slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == l.name && t.Dormant })
 		if len(rules) != want || dormant {
 			return fmt.Errorf("another program has changed table %s %s", l.id(), l.name)
 		}
 	}
+
 	n.generation = generation
 	return nil
 }
@@ -218,16 +228,19 @@ func (n *node) compare(plan *policy.Plan) error {
 	if err := n.checkRules(); err != nil {
 		return err
 	}
+
 	for _, l := range n.layouts() {
 		planned := l.elements(plan.Elements())
 		for _, s := range l.sets() {
 			if s.Flags&nfnl.Dynamic != 0 {
 				continue
 			}
+
 			want, got := map[string]string{}, map[string]string{}
 			for _, e := range planned[s.Name] {
 				want[string(e.Key)] = string(e.Data)
 			}
+
 			err := n.conn.Elements(l.id(), l.name, s.Name, func() { clear(got) },
 				func(e nfnl.Element) { got[string(e.Key)] = string(e.Data) })
 			if err != nil {

@@ -64,15 +64,19 @@ func (p *ProxyConnTracker) add(c net.Conn) {
 		at := a.(endpoint).AddrPort()
 		return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
 	}
+
 	t := tuple{model.TCP, plain(c.LocalAddr()), plain(c.RemoteAddr())}
 	if _, ok := c.(*net.UDPConn); ok {
 		t.protocol = model.UDP
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.sockets == nil {
 		p.sockets = map[tuple]socket{}
 	}
+
 	p.sockets[t] = c.(socket)
 	if len(p.sockets) > 2*p.open+64 {
 		maps.DeleteFunc(p.sockets, func(_ tuple, s socket) bool { return !control(s, func(int) {}) })

@@ -75,12 +75,14 @@ func (l layout) sets() []nfnl.Set {
 	if l.fence {
 		return nil
 	}
+
 	addr := nfnl.TypeAddr4
 	length := uint32(4 * l.words())
 	mark := nfnl.TypeMark
 	if l.ClusterDNS.Is6() {
 		addr = nfnl.TypeAddr6
 	}
+
 	two := nfnl.Concat(mark, mark)
 	three := nfnl.Concat(mark, mark, mark)
 	port := nfnl.Concat(mark, nfnl.TypeProto, nfnl.TypePort)
@@ -99,6 +101,7 @@ func (l layout) sets() []nfnl.Set {
 		{Name: string(policy.SetPortPage), KeyType: port, KeyLen: 12},
 		{Name: setSelf, KeyType: nfnl.Concat(addr, addr), KeyLen: 2 * length},
 	}
+
 	for _, d := range netpol.Directions() {
 		all = append(all, nfnl.Set{
 			Name:             denied(d),
@@ -109,6 +112,7 @@ func (l layout) sets() []nfnl.Set {
 			DefaultTimeoutMS: uint64(DenialTTL.Milliseconds()),
 		})
 	}
+
 	for i := range all {
 		all[i].Family, all[i].Table = l.id(), l.name
 	}
@@ -170,6 +174,7 @@ func (l layout) chains() []chain {
 		return []chain{l.chain("input", slices.Concat(podLink(netpol.Egress), verdict(nfnl.Drop, ""))).
 			at("filter", nfnl.Input, nfnl.PriorityFilter+1)}
 	}
+
 	accept := verdict(nfnl.Accept, "")
 	proxy := netpol.ProxySourceAddr(l.PodCIDR).AsSlice()
 	known := slices.Concat(inState(nfnl.CtStateEstablished|nfnl.CtStateRelated), accept)
@@ -255,6 +260,7 @@ func (l layout) judge(d netpol.Direction, name, otherwise string) []chain {
 		c := l.chain(fmt.Sprint(name, "-", bits), grants(slices.Concat(l.subjects(d), class), subject, anyone.Name)...)
 		entry.rules, all = append(entry.rules, slices.Concat(class, verdict(nfnl.Goto, c.Name))), append(all, c)
 	}
+
 	entry.rules = append(entry.rules, verdict(nfnl.Goto, anyone.Name))
 	return append(all, entry)
 }
@@ -290,6 +296,7 @@ func (l layout) denials(d netpol.Direction) chain {
 		c.rules = append(c.rules, slices.Concat(isNew, hasProtocol(p), ends,
 			exprs{nfnl.Meta(nfnl.MetaL4Proto, port-1), load, nfnl.CountInSet(denied(d), nfnl.R(0))}))
 	}
+
 	c.rules = append(c.rules, append(isNew, nfnl.Counter()))
 	if !l.audit {
 		c.rules = append(c.rules, verdict(nfnl.Drop, ""))

@@ -192,9 +192,11 @@ func splitJSON(file string, first int, text []byte) (all []*Document) {
 		first = first + bytes.Count(value, []byte("\n"))
 		text = text[end:]
 	}
+
 	if len(bytes.TrimSpace(text)) == 0 {
 		return all
 	}
+
 	d := &Document{file: file, first: first, text: text}
 	if m := helmSource.FindSubmatch(text); m != nil {
 		d.source = string(m[1])
@@ -207,6 +209,7 @@ func (d *Document) toJSON() (value []byte, line int, err error) {
 	if json.Valid(d.text) && !wholeFloat.Match(d.text) {
 		return bytes.TrimSpace(d.text), 0, nil
 	}
+
 	value, err = yaml.YAMLToJSON(d.text)
 	kinds := kindLine.FindAllIndex(d.text, 2)
 	template := bytes.Index(d.text, []byte("{{"))
@@ -220,17 +223,20 @@ func (d *Document) toJSON() (value []byte, line int, err error) {
 		errors.As(json.Unmarshal(d.text, new(json.RawMessage)), &syntax):
 		return nil, d.lineAt(max(0, int(syntax.Offset)-1)), fmt.Errorf("invalid JSON: %w", syntax)
 	}
+
 	reason := redact.ParseError(err)
 	if m := yamlError.FindStringSubmatch(reason); m != nil {
 		line, _ = strconv.Atoi(m[1]) // 0 if the parser tells no line
 		reason = m[2]
 	}
+
 	// Rendered manifests have braces too, in the text of alerts and dashboards. So only the lines near the fault count.
 	for _, near := range []int{line - 1, line, line + 1} {
 		if strings.Contains(d.textOf(near), "{{") {
 			return nil, near, errUnrendered
 		}
 	}
+
 	if line == 0 && template >= 0 {
 		return nil, d.lineAt(template), errUnrendered
 	}

@@ -39,6 +39,7 @@ func Read(name string, r io.Reader) ([]byte, error) {
 	if len(text) > maxFileSize {
 		return nil, fmt.Errorf("%s is larger than the limit of %d MiB", name, maxFileSize>>20)
 	}
+
 	// Windows PowerShell writes UTF-16 with a byte order mark. Like kubectl, this reads other text as UTF-8.
 	if text, _, err = transform.Bytes(unicode.BOMOverride(unicode.UTF8.NewDecoder()), text); err != nil {
 		return nil, fmt.Errorf("decode %s: %w", name, err)
@@ -46,6 +47,7 @@ func Read(name string, r io.Reader) ([]byte, error) {
 	if bytes.IndexByte(text, 0) >= 0 {
 		return text, ErrNotText
 	}
+
 	text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
 	text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n"))
 	return bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")), nil // of files that were joined with cat

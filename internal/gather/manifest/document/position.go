@@ -92,15 +92,18 @@ func (d *Document) Locate(field string) Position {
 	if d.locate != nil {
 		return d.locate(field)
 	}
+
 	if d.tree == nil {
 		d.tree = &yamlnode.Node{}
 		if yamlnode.Unmarshal(d.text, d.tree) != nil {
 			d.tree = &yamlnode.Node{}
 		}
 	}
+
 	if len(d.tree.Content) == 0 {
 		return d.position(1)
 	}
+
 	node := d.tree.Content[0]
 	line := node.Line
 	for field = DottedPath(field); field != ""; {
@@ -126,6 +129,7 @@ func child(node *yamlnode.Node, field string) (name, value *yamlnode.Node) {
 	if node.Alias != nil {
 		node = node.Alias
 	}
+
 	if node.Kind == yamlnode.SequenceNode {
 		index, _, _ := strings.Cut(field, ".")
 		if i, err := strconv.Atoi(index); err == nil && i >= 0 && i < len(node.Content) {
@@ -133,6 +137,7 @@ func child(node *yamlnode.Node, field string) (name, value *yamlnode.Node) {
 		}
 		return nil, nil
 	}
+
 	var merged []*yamlnode.Node
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		k, v := node.Content[i], node.Content[i+1]
@@ -145,6 +150,7 @@ func child(node *yamlnode.Node, field string) (name, value *yamlnode.Node) {
 			name, value = k, v // of two equal keys, the last one counts
 		}
 	}
+
 	for i := 0; value == nil && i < len(merged); i++ {
 		name, value = child(merged[i], field)
 	}

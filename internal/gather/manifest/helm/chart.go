@@ -65,6 +65,7 @@ func (c *copier) chart(from, to string) error {
 	if err := c.copy(from, to); err != nil {
 		return err
 	}
+
 	wanted := slices.Concat(metadataIn(to, ChartFile).Dependencies, metadataIn(to, "requirements.yaml").Dependencies)
 	locked := metadataIn(to, "Chart.lock").Dependencies
 	done := map[Chart]bool{}
@@ -76,12 +77,14 @@ func (c *copier) chart(from, to string) error {
 		}) {
 			continue
 		}
+
 		done[d] = true
 		for _, l := range locked {
 			if l.Name == d.Name && satisfies(l.Version, d.Version) {
 				d.Version = l.Version
 			}
 		}
+
 		if err := c.dependency(d, from, filepath.Join(to, "charts", fmt.Sprint("dependency-", i))); err != nil {
 			return err
 		}
@@ -118,6 +121,7 @@ func (c *copier) copy(from, to string) error {
 	case !document.IsDir(from):
 		return fmt.Errorf("%s is neither a file nor a folder, or its links run in a circle", filepath.Base(from))
 	}
+
 	entries, err := os.ReadDir(from)
 	for _, e := range entries {
 		if err == nil && !hiddenName(e.Name()) {

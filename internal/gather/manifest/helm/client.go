@@ -49,6 +49,7 @@ func (c *client) transport(u *url.URL) (t *http.Transport, err error) {
 	if strings.Contains(u.Host, "%") { // the zone of an IPv6 address could match a name with a star
 		return nil, errors.New("its host has a zone")
 	}
+
 	for _, host := range c.hosts {
 		name, _ := path.Match(strings.ToLower(host), strings.ToLower(u.Hostname()))
 		if host == AnyHost {
@@ -57,6 +58,7 @@ func (c *client) transport(u *url.URL) (t *http.Transport, err error) {
 			return c.named, nil
 		}
 	}
+
 	if t == nil {
 		return nil, fmt.Errorf("--helm-download does not name the host %s", u.Hostname())
 	}
@@ -74,6 +76,7 @@ func (c *client) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r = r.Clone(r.Context())
 	r.Header.Del("Referer") // after a redirect, it has the token in the repository's URL
 	answer, err := t.RoundTrip(r)
@@ -83,6 +86,7 @@ func (c *client) RoundTrip(r *http.Request) (*http.Response, error) {
 	if _, err := url.Parse(answer.Header.Get("Location")); err != nil { // net/http would quote it, with its token
 		answer.Header.Del("Location")
 	}
+
 	answer.Body = http.MaxBytesReader(nil, answer.Body, maxBytes)
 	return answer, nil
 }

@@ -61,6 +61,7 @@ func NewRenderer(ctx context.Context, kubeVersion string, hosts []string, progre
 	if err != nil {
 		return nil, fmt.Errorf("--helm needs Helm 3.16 or later: %w", err)
 	}
+
 	r := &Renderer{
 		ctx:         ctx,
 		program:     program,
@@ -71,6 +72,7 @@ func NewRenderer(ctx context.Context, kubeVersion string, hosts []string, progre
 	if r.store, err = newStore(ctx, hosts, progress); err != nil {
 		return nil, err
 	}
+
 	out, err := r.run(nil, func(string) ([]string, error) { return []string{"version", "--template={{.Version}}"}, nil })
 	if err != nil {
 		return nil, fmt.Errorf("run %s with an empty environment: %w; if that is the shim of a version manager, put the "+
@@ -97,6 +99,7 @@ func (r *Renderer) template(rel Release, values []byte) ([]byte, error) {
 	for _, s := range rel.Settings {
 		args = append(args, s.flag())
 	}
+
 	args = append(args, "--", rel.Name)
 	return r.outputs.do(fmt.Sprintf("%q %#v %s", args, rel.Chart, values), func() ([]byte, error) {
 		return r.run(values, func(home string) ([]string, error) {
@@ -113,23 +116,28 @@ func (r *Renderer) template(rel Release, values []byte) ([]byte, error) {
 func (r *Renderer) run(input []byte, prepare func(home string) ([]string, error)) ([]byte, error) {
 	r.slots <- struct{}{}
 	defer func() { <-r.slots }()
+
 	home, err := os.MkdirTemp("", "minato-helm-")
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(home)
+
 	args, err := prepare(home)
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithCancelCause(r.ctx)
 	defer cancel(nil)
 	defer time.AfterFunc(r.timeout, func() { cancel(fmt.Errorf("it takes longer than %v", r.timeout)) }).Stop()
+
 	cmd := exec.CommandContext(ctx, r.program, args...)
 	cmd.Env = []string{"HELM_NO_PLUGINS=1", "HOME=" + home, "TMPDIR=" + home, "TEMP=" + home, "GOMAXPROCS=2"}
 	for name := range strings.FieldsSeq("KUBECONFIG HELM_PLUGINS HELM_CONFIG_HOME HELM_CACHE_HOME HELM_DATA_HOME") {
 		cmd.Env = append(cmd.Env, name+"="+filepath.Join(home, name))
 	}
+
 	out, log := &bounded{full: cancel}, &bounded{full: cancel}
 	cmd.Dir = home
 	cmd.Stdin = bytes.NewReader(input)
@@ -139,6 +147,7 @@ func (r *Renderer) run(input []byte, prepare func(home string) ([]string, error)
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
+
 	go watchMemory(ctx, cmd.Process.Pid, cancel)
 	err = cmd.Wait()
 	switch _, message, refused := strings.Cut("\n"+string(log.text), "\nError: "); {

@@ -30,6 +30,7 @@ func parseIndex(text []byte) (index, error) {
 	} else if yaml.Unmarshal(text, &root) != nil || len(root.Content) == 0 || root.Content[0].Kind != yaml.MappingNode {
 		return nil, errors.New("its index.yaml is not valid")
 	}
+
 	all := index{}
 	for charts := child(root.Content[0], "entries").Content; len(charts) > 1; charts = charts[2:] {
 		for _, e := range charts[1].Content {

@@ -19,12 +19,15 @@ func (c *client) pull(u *url.URL, version string, plainHTTP bool) ([]byte, error
 	if plainHTTP {
 		how = append(how, name.Insecure)
 	}
+
 	repository, err := name.NewRepository(u.Host+"/"+strings.Trim(u.Path, "/"), how...)
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(c.ctx, downloadTime)
 	defer cancel()
+
 	archive, err := pullFrom(repository, version, remote.WithTransport(c), remote.WithContext(ctx))
 	if refused, ok := errors.AsType[*transport.Error](err); ok { // its text has the body of the answer
 		err = statusError(u, refused.StatusCode)
@@ -51,18 +54,22 @@ func pullFrom(repository name.Repository, version string, options ...remote.Opti
 		}
 		version = tags[i]
 	}
+
 	var ref name.Reference = repository.Tag(strings.ReplaceAll(version, "+", "_"))
 	if strings.Contains(version, ":") {
 		ref = repository.Digest(version)
 	}
+
 	artifact, err := remote.Image(ref, options...)
 	if err != nil {
 		return nil, err
 	}
+
 	layers, err := artifact.Layers()
 	if err != nil {
 		return nil, err
 	}
+
 	for _, layer := range layers {
 		if kind, _ := layer.MediaType(); strings.HasSuffix(string(kind), "tar+gzip") {
 			content, err := layer.Compressed() // checks the digest

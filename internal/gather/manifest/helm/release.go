@@ -86,6 +86,7 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 	if r == nil {
 		return func() Result { return Result{Problems: []document.Diagnostic{rel.UnrenderedProblem()}} }
 	}
+
 	values := merge(rel.Values)
 	rel.UnreadValues = append(rel.UnreadValues, rel.unknownPorts(values)...)
 	var rendered []*document.Document
@@ -95,11 +96,13 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 			done <- rel.Err
 			return
 		}
+
 		text, err := r.template(rel, values)
 		if r.rendered.Add(int64(len(text))) > maxRendered {
 			text = nil
 			err = fmt.Errorf("all charts together are larger than %d MiB", maxRendered>>20)
 		}
+
 		for _, d := range document.Split("", text) {
 			if !d.Mentions(definition) && d.IsObject() && lasts(d.Header()) {
 				rendered = append(rendered, d)
@@ -107,6 +110,7 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 		}
 		done <- err
 	}()
+
 	return func() Result {
 		if err := <-done; err != nil {
 			return Result{Problems: []document.Diagnostic{rel.failure(err)}}
@@ -143,6 +147,7 @@ func (rel Release) result(rendered []*document.Document) Result {
 		result.Problems = append(result.Problems, p)
 		lacks = p.Reason
 	}
+
 	file, run := rel.Source.Origin()
 	for _, d := range rendered {
 		value, problem := d.JSON()
@@ -151,6 +156,7 @@ func (rel Release) result(rendered []*document.Document) Result {
 			result.Problems = append(result.Problems, rel.problem("cannot read the output of "+d.Template()))
 			continue
 		}
+
 		template, own := rel.template(d)
 		placed := document.NewRendered(value, file, run, func(field string) document.Position {
 			at := locate(slices.Concat(rel.defaults, rel.Values), d, field)
@@ -162,6 +168,7 @@ func (rel Release) result(rendered []*document.Document) Result {
 			at.Text = ""
 			return at
 		})
+
 		placed.Discovered = true
 		placed.Chart = &document.Chart{Downloaded: !own, MissingValuesNote: lacks}
 		result.Documents = append(result.Documents, placed)

@@ -60,6 +60,7 @@ func (s *store) archive(c Chart) (string, error) {
 	if !strings.Contains(c.Repository, "?") { // a token in the query may end with a slash
 		c.Repository = strings.TrimRight(c.Repository, "/")
 	}
+
 	file := filepath.Join(s.folder, fmt.Sprintf("%x.tgz", sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t", c.Repository,
 		c.Name, c.Version, c.PlainHTTP))))
 	return s.archives.do(file, func() (string, error) {
@@ -69,10 +70,12 @@ func (s *store) archive(c Chart) (string, error) {
 		} else if len(s.hosts) == 0 {
 			return "", errNoDownloads
 		}
+
 		u, err := url.Parse(c.Repository)
 		if err != nil || u.Host == "" { // the text may have a password
 			return "", fmt.Errorf("the repository of chart %s is no URL", c.Name)
 		}
+
 		u.Path = cmp.Or(u.Path, "/") // JoinPath adds no slash to an empty path
 		name := strings.TrimSpace(cmp.Or(c.Name, path.Base(u.Path)) + " " + c.Version)
 		if err := s.download(u, c, name, file); err != nil {
@@ -89,6 +92,7 @@ func (s *store) download(u *url.URL, c Chart, name, file string) (err error) {
 	if s.fetched.Load() > maxFetched {
 		return fmt.Errorf("this run has downloaded %d MiB already", maxFetched>>20)
 	}
+
 	s.progress.Print(layout.Escape(strings.Join(strings.Fields("downloading "+name+" from "+u.Host), " ")))
 	var content []byte
 	if u.Scheme == "oci" {
@@ -96,17 +100,21 @@ func (s *store) download(u *url.URL, c Chart, name, file string) (err error) {
 	} else {
 		content, err = s.fromIndex(u, c)
 	}
+
 	s.fetched.Add(int64(len(content)))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
 		err = errTooLarge
 	} else if err == nil && !bytes.HasPrefix(content, []byte(gzipMagic)) {
 		err = errors.New("the answer is no archive")
 	}
+
 	if err := cmp.Or(err, os.MkdirAll(s.folder, 0o700)); err != nil {
 		return err
 	}
+
 	partial := fmt.Sprint(file, ".", os.Getpid())
 	defer os.Remove(partial)
+
 	if err := os.WriteFile(partial, content, 0o600); err != nil {
 		return err
 	}
@@ -126,19 +134,23 @@ func (s *store) fromIndex(repository *url.URL, c Chart) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var versions []string
 	for _, e := range all[c.Name] {
 		versions = append(versions, e.version)
 	}
+
 	i := choose(versions, c.Version)
 	if i < 0 {
 		return nil, errNoVersion
 	}
+
 	e := all[c.Name][i]
 	link, err := url.Parse(e.url)
 	if err != nil {
 		return nil, errors.New("the index has no valid URL for it")
 	}
+
 	at = at.ResolveReference(link)
 	if !link.IsAbs() && at.Host == repository.Host { // the query may have a token, which is not for other hosts
 		at.RawQuery = cmp.Or(repository.RawQuery, at.RawQuery)
@@ -147,6 +159,7 @@ func (s *store) fromIndex(repository *url.URL, c Chart) ([]byte, error) {
 		at.Path, _, _ = strings.Cut(at.Path, ":")
 		return s.pull(at, e.version, false)
 	}
+
 	// Some servers declare the archive's own gzip as a Content-Encoding. With this header, net/http does not unpack it.
 	content, err := s.get(at, http.Header{"Accept-Encoding": {"identity"}})
 	if err != nil {

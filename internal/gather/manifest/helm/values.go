@@ -27,6 +27,7 @@ func (rel *Release) AddValuesField(d *document.Document, field string) {
 	if bytes.Contains(value, []byte("ENC[AES")) {
 		rel.UnreadValues = append(rel.UnreadValues, "the encrypted parts of "+field)
 	}
+
 	if text := document.DecodeLenient[string](value); text != "" {
 		start := d.Locate(field)
 		rel.add(document.Split(start.File, []byte(text)), func(at document.Position) document.Position {
@@ -124,6 +125,7 @@ func locate(all []Values, rendered *document.Document, field string) (at documen
 	if field == "" {
 		return at
 	}
+
 	most := 1
 	document.WalkLeaves(rendered.Field(field), field, func(field, wanted string) {
 		words := word.FindAllString(rendered.Header().Kind+" "+strings.TrimPrefix(field, "spec."), -1)
@@ -167,12 +169,15 @@ func (rel Release) hideValues(message string) string {
 			}
 		}
 	}
+
 	for _, v := range slices.Concat(rel.defaults, rel.Values) {
 		document.WalkLeaves(v.JSON, "", note)
 	}
+
 	for _, s := range rel.Settings {
 		note(s.Name, s.Value)
 	}
+
 	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) })
 	for _, s := range secrets {
 		message = strings.ReplaceAll(message, s, redact.Mask)

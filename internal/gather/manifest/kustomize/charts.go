@@ -20,6 +20,7 @@ func (c *cleaner) charts(k *Kustomization) (entries []string) {
 	for i := range k.HelmCharts {
 		waits = append(waits, c.Helm.Start(c.release(k, i)))
 	}
+
 	for i, chart := range k.HelmCharts {
 		result := waits[i]()
 		c.Problems, entries = append(c.Problems, result.Problems...), append(entries, c.objects(result.Documents)...)
@@ -47,6 +48,7 @@ func (c *cleaner) release(k *Kustomization, index int) helm.Release {
 	if c.Helm == nil {
 		return rel
 	}
+
 	rel.ValuesGuessed = strings.Contains(rel.Name, "{{")
 	home := resolve(c.folder, cmp.Or(cmp.Or(k.HelmGlobals, new(types.HelmGlobals)).ChartHome, types.HelmDefaultHome))
 	if chart.Repo != "" && chart.Version != "" {
@@ -56,6 +58,7 @@ func (c *cleaner) release(k *Kustomization, index int) helm.Release {
 		rel.SetChartDir(c.RootDir, folder, c.DisplayName)
 		c.Files = append(c.Files, filepath.Join(folder, helm.ChartFile))
 	}
+
 	addFile := func(entry string) {
 		if path := resolve(c.folder, entry); rel.AddValuesFile(c.RootDir, path, c.DisplayName(path)) {
 			c.Files = append(c.Files, path)
@@ -68,6 +71,7 @@ func (c *cleaner) release(k *Kustomization, index int) helm.Release {
 	if chart.ValuesFile != "" && (chart.ValuesMerge != "replace" || len(chart.ValuesInline) == 0) {
 		addFile(chart.ValuesFile)
 	}
+
 	rel.AddValuesField(c.file, rel.SourceField+".valuesInline")
 	if chart.ValuesMerge == "merge" {
 		slices.Reverse(rel.Values)
@@ -75,6 +79,7 @@ func (c *cleaner) release(k *Kustomization, index int) helm.Release {
 			rel.UnreadValues = append(rel.UnreadValues, "the defaults that valuesMerge prefers")
 		}
 	}
+
 	for _, entry := range chart.AdditionalValuesFiles {
 		addFile(entry)
 	}

@@ -41,21 +41,25 @@ func (c *cleaner) clean(k *Kustomization) {
 	if c.folder == c.Dir {
 		c.outerNamespace, k.Resources = k.Namespace, append(k.Resources, c.objects(c.Objects)...)
 	}
+
 	k.Resources = append(k.Resources, c.charts(k)...)
 	k.Generators, k.Transformers = c.plugins("generators", k.Generators, k), c.plugins("transformers", k.Transformers, k)
 	k.Configurations, k.Crds = c.files("configurations", k.Configurations), c.files("crds", k.Crds)
 	for i := range k.ConfigMapGenerator {
 		c.cleanGenerator("configMapGenerator", &k.ConfigMapGenerator[i].GeneratorArgs)
 	}
+
 	for i := range k.SecretGenerator {
 		c.cleanGenerator("secretGenerator", &k.SecretGenerator[i].GeneratorArgs)
 	}
+
 	var replacements []types.ReplacementField
 	for _, r := range k.Replacements {
 		if c.keeps("replacements", &r.Path) {
 			replacements = append(replacements, r)
 		}
 	}
+
 	k.Replacements = replacements
 	c.cleanPatches(k)
 	if path := k.OpenAPI["path"]; path != "" && c.keeps("openapi", &path) {
@@ -65,12 +69,14 @@ func (c *cleaner) clean(k *Kustomization) {
 	} else {
 		k.OpenAPI = nil
 	}
+
 	if k.CommonLabels != nil {
 		k.Labels = append(k.Labels, Label{Pairs: k.CommonLabels, IncludeSelectors: true})
 	}
 	if len(k.Validators) > 0 {
 		c.leaveOut("validators", noPlugins)
 	}
+
 	// The references to vars stay in the objects, where they count as unknown values.
 	k.CommonLabels, k.Vars = nil, nil
 	k.HelmCharts = nil

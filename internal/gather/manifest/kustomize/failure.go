@@ -109,6 +109,7 @@ func (b *build) failure(err error) document.Diagnostic {
 	if b.fault != nil {
 		return *b.fault
 	}
+
 	for _, file := range b.Files {
 		for _, d := range b.documentsOf(file) {
 			if _, problem := d.JSON(); problem != nil && d.Mentions("apiVersion") && isYAML(file) {
@@ -163,6 +164,7 @@ func (b *build) failedJSONPatch(message string) *patch {
 		Op   string `json:"op"`
 		Path string `json:"path"`
 	}
+
 	failedOp := cmp.Or(found[1:]...)
 	namesPath := strings.Contains(message, "/")
 
@@ -197,6 +199,7 @@ func (b *build) causesIn(message string) string {
 			causes = append(causes, cause)
 		}
 	}
+
 	if len(causes) == 0 {
 		return "its message may quote credentials, so it is not shown; run `kustomize build` to see it"
 	}

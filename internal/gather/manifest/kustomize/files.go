@@ -41,6 +41,7 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 	if text, ok := b.served[path]; ok {
 		return text, nil
 	}
+
 	own := filepath.Dir(path) == b.Dir
 	generated := own && b.Resources != nil
 	if generated && filepath.Base(path) == konfig.DefaultKustomizationFileName() {
@@ -49,10 +50,12 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 	if (generated && IsKustomizationFile(path)) || !document.IsFile(path) {
 		return nil, fs.ErrNotExist
 	}
+
 	text, err := b.read(path)
 	if err != nil {
 		return nil, err
 	}
+
 	b.Files = append(b.Files, path)
 	if fault := b.expansionFault(path, text); fault != nil {
 		b.fault = fault
@@ -61,6 +64,7 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 	if !IsKustomizationFile(path) {
 		return text, nil
 	}
+
 	written := b.firstOf(path)
 	var k Kustomization
 	if err := k.Unmarshal(text); err != nil {

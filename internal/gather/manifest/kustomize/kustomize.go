@@ -97,6 +97,7 @@ func ReadOutline(file string) (o Outline) {
 	if !document.IsSafeToRead(document.GitRoot(file), file) {
 		return o
 	}
+
 	text, _ := document.ReadFile(file, file) // Render reports the error
 	for _, d := range document.Split(file, text) {
 		value, _ := d.JSON()
@@ -123,6 +124,7 @@ var library sync.Mutex
 func Render(t Target) Result {
 	library.Lock()
 	defer library.Unlock()
+
 	b := newBuild(t, false)
 	objects, err := b.run()
 	if err != nil && b.partial { // a patch may be for an object of a Gap
@@ -132,6 +134,7 @@ func Render(t Target) Result {
 	if err == nil {
 		err = b.collect(objects)
 	}
+
 	if err != nil {
 		problem := b.failure(err)
 		problem.Warning = problem.Warning || problem.Reason == document.ReasonUnrendered
@@ -172,24 +175,29 @@ func (b *build) collect(objects resmap.ResMap) error {
 		if o.GetKind() == "CustomResourceDefinition" { // they are large, and no connection depends on them
 			continue
 		}
+
 		if o.GetApiVersion() == gapVersion {
 			gap := b.gaps[o.GetAnnotations()[gapAnnotation]]
 			gap.Namespace = o.GetNamespace()
 			b.Unrendered = append(b.Unrendered, gap)
 			continue
 		}
+
 		origin, _ := o.GetOrigin() // a patch may have replaced the annotation
 		if err := o.SetOrigin(nil); err != nil {
 			return err
 		}
+
 		value, err := o.MarshalJSON()
 		if err != nil {
 			return fmt.Errorf("convert %s %s: %w", o.GetKind(), o.GetName(), err)
 		}
+
 		file := ""
 		if origin != nil {
 			file = resolve(b.Dir, cmp.Or(origin.Path, origin.ConfiguredIn))
 		}
+
 		places := &rendered{b, file, value}
 		d := document.NewRendered(value, cmp.Or(file, b.Dir), b.Dir, places.locate)
 		if written := b.written[file]; len(written) > 0 {

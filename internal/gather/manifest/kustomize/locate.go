@@ -48,11 +48,13 @@ func (r *rendered) locate(field string) document.Position {
 		return cmp.Or(r.generated(head.Metadata.Name, strings.TrimSuffix(key, "]"),
 			document.DecodeLenient[string](own.WithContent(r.value).Field(field))), own.Locate(field))
 	}
+
 	path := strings.FieldsFunc(document.DottedPath(field), func(c rune) bool { return c == '.' })
 	now := valueAt(own.WithContent(r.value), field)
 	if len(path) == 0 || bytes.Equal(now, valueAt(own, field)) {
 		return own.Locate(field)
 	}
+
 	keys := slices.DeleteFunc(path, func(key string) bool { _, err := strconv.Atoi(key); return err == nil })
 	key := keys[len(keys)-1]
 	value := strings.Trim(string(now), `"`)
@@ -82,6 +84,7 @@ func (r *rendered) generated(name, key, value string) document.Position {
 			}
 		}
 	}
+
 	if file := GeneratorFile(r.file, name, key); file != "" {
 		return document.Position{File: r.DisplayName(file)}
 	}
@@ -144,6 +147,7 @@ func GeneratorFile(kustomization, name, key string) string {
 	if !IsKustomizationFile(kustomization) || !document.IsFile(kustomization) {
 		return ""
 	}
+
 	text, _ := document.ReadFile(kustomization, kustomization) // Render has read it before
 	for _, d := range document.Split(kustomization, text) {
 		for _, g := range document.DecodeLenient[Kustomization](d.Field("")).ConfigMapGenerator {

@@ -25,9 +25,11 @@ func (c *cleaner) cleanPatches(k *Kustomization) {
 		}
 		all = append(all, c.patch(fmt.Sprintf("patchesStrategicMerge[%d]", i), merge)...)
 	}
+
 	for i, p := range k.Patches {
 		all = append(all, c.patch(fmt.Sprintf("patches[%d]", i), p)...)
 	}
+
 	var late []string // these see the namespace and the prefix of their own kustomization
 	for i, written := range k.PatchesJson6902 {
 		for _, p := range c.patch(fmt.Sprintf("patchesJson6902[%d]", i), written) {
@@ -37,6 +39,7 @@ func (c *cleaner) cleanPatches(k *Kustomization) {
 					`"metadata": {"name": "json6902-%d"}, %s`, len(late), config[1:])))
 		}
 	}
+
 	if len(late) > 0 && len(k.Replacements) > 0 { // these come after them
 		config, _ := json.Marshal(k.Replacements) // they came from JSON
 		late = append(late, c.virtual(fmt.Appendf(nil,
@@ -62,21 +65,25 @@ func (c *cleaner) patch(field string, p Patch) (all []Patch) {
 	if !c.keeps(field, &p.Path) {
 		return nil
 	}
+
 	documents := document.Split("", []byte(p.Patch))
 	if p.Path != "" {
 		documents = c.documentsOf(resolve(c.folder, p.Path))
 	}
+
 	for _, d := range documents {
 		if _, problem := d.JSON(); problem != nil && p.Path == "" && hasAlias([]byte(p.Patch)) {
 			c.report(field, "", problem.Reason, false)
 			return nil
 		}
+
 		written := patch{Document: d, target: p.Target}
 		if p.Path == "" {
 			written.inline = c.file
 			written.field = field
 			written.text = strings.TrimSpace(p.Patch)
 		}
+
 		c.patches = append(c.patches, written)
 		// A patch with a target may find nothing.
 		if h := d.Header(); c.forgiving && p.Target == nil && h.Kind != "" {
@@ -89,6 +96,7 @@ func (c *cleaner) patch(field string, p Patch) (all []Patch) {
 			})
 		}
 	}
+
 	if len(all) == 0 {
 		return []Patch{p}
 	}

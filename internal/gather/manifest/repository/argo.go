@@ -67,15 +67,18 @@ func application(value []byte, at *place) (all []deployer) {
 	if cluster == ownClusterName || strings.HasPrefix(cluster, ownClusterServer) {
 		cluster = ""
 	}
+
 	single := len(a.Spec.Sources) == 0
 	if single {
 		a.Spec.Sources = []json.RawMessage{a.Spec.Source}
 	}
+
 	for i, written := range a.Spec.Sources {
 		s := document.DecodeLenient[argoSource](written)
 		if s.Ref != "" && s.Path+s.Chart == "" { // it only has the values of a chart
 			continue
 		}
+
 		d := deployer{
 			cluster:   cluster,
 			namespace: to.Namespace,
@@ -87,6 +90,7 @@ func application(value []byte, at *place) (all []deployer) {
 				Values:    written,
 			},
 		}
+
 		field := map[bool]string{true: "spec.source", false: fmt.Sprintf("spec.sources[%d]", i)}[single]
 		switch folder := at.find(s.Path, s.isAt); {
 		case s.Chart != "" || (strings.HasPrefix(s.RepoURL, "oci://") && path.Clean(s.Path) == "."):
@@ -175,6 +179,7 @@ func (s *survey) readArgoExclusions() (all []string) {
 			s.documents(file)
 		}
 	}
+
 	for _, documents := range s.read {
 		for _, d := range documents {
 			if d.Mentions("resource.exclusions") {

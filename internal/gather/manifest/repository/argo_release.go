@@ -35,6 +35,7 @@ func (s argoSource) release(application []byte, field, folder string, at *place)
 			} else if strings.HasPrefix(s.RepoURL, "oci://") && path.Base(s.RepoURL) == s.Chart {
 				rel.Chart.Name = ""
 			}
+
 			rel.Settings = h.Parameters
 			rel.KubeVersion = h.KubeVersion
 			rel.APIVersions = h.APIVersions
@@ -48,9 +49,11 @@ func (s argoSource) release(application []byte, field, folder string, at *place)
 					rel.Failf("there is no file %s", all.name(file))
 				}
 			}
+
 			for _, p := range h.FileParameters {
 				rel.UnreadValues = append(rel.UnreadValues, "the file for "+p.Name)
 			}
+
 			// An ApplicationSet has the Application as its template.
 			written, prefix := rel.Source, map[bool]string{true: "spec.template."}[rel.Source.Header().Kind != "Application"]
 			filled := document.NewRendered(application, "", "", func(f string) document.Position {
@@ -61,6 +64,7 @@ func (s argoSource) release(application []byte, field, folder string, at *place)
 			} else {
 				rel.AddValuesField(filled, field)
 			}
+
 			if prefix != "" && placeholder.Match(filled.Field(field)) {
 				rel.UnreadValues = append(rel.UnreadValues, "some parameters of its generator")
 			}

@@ -70,9 +70,11 @@ func applicationSet(value []byte, at *place) (all []deployer) {
 			placing.Match(generator)) {
 			generated = nil
 		}
+
 		for _, p := range selected(generated, generator) {
 			all = append(all, application(s.fill(s.Template, p), at)...)
 		}
+
 		if len(generated) == 0 {
 			namespace := document.DecodeLenient[argoApplication](s.Template).Spec.Destination.Namespace
 			if strings.Contains(namespace, "{{") {
@@ -127,10 +129,12 @@ func selected(all []parameters, generator []byte) []parameters {
 	written := document.DecodeLenient[struct {
 		Selector metav1.LabelSelector `json:"selector"`
 	}](generator).Selector
+
 	var selector model.Selector
 	for key, value := range written.MatchLabels {
 		selector = append(selector, model.Requirement{Key: key, Values: []string{value}})
 	}
+
 	for _, e := range written.MatchExpressions {
 		selector = append(selector, model.Requirement{
 			Key:    e.Key,
@@ -138,9 +142,11 @@ func selected(all []parameters, generator []byte) []parameters {
 			Not:    e.Operator == metav1.LabelSelectorOpNotIn || e.Operator == metav1.LabelSelectorOpDoesNotExist,
 		})
 	}
+
 	if bytes.Contains(generator, []byte(`"clusters":`)) { // the files do not tell their names and labels
 		return all
 	}
+
 	return slices.DeleteFunc(slices.Clone(all), func(p parameters) bool {
 		has := map[string]string{}
 		for _, r := range selector {
@@ -195,12 +201,14 @@ func (s argoSet) files(top string, patterns []argoPattern, at *place) (all []par
 			(start == top && top != document.GitRoot(at.file)) {
 			continue
 		}
+
 		_ = filepath.WalkDir(start, func(file string, _ fs.DirEntry, _ error) error { // the walk returns no error
 			below := filepath.ToSlash(strings.TrimPrefix(file, top+string(filepath.Separator)))
 			if !pattern.MatchString(below) || !document.IsFile(file) || slices.ContainsFunc(patterns,
 				func(p argoPattern) bool { return p.Exclude && glob(p.Path).MatchString(below) }) {
 				return nil
 			}
+
 			for _, d := range at.documents(file) {
 				value, _ := d.JSON()
 				elements := document.DecodeLenient[[]parameters](value)
@@ -236,10 +244,12 @@ func (s argoSet) ofPath(folder, file string) parameters {
 	if s.GoTemplate {
 		return parameters{"path": p}
 	}
+
 	flat := parameters{"path": folder}
 	for name, value := range p {
 		flat["path."+name] = value
 	}
+
 	for i, segment := range segments {
 		flat["path["+strconv.Itoa(i)+"]"] = segment
 	}
@@ -262,6 +272,7 @@ func (s argoSet) fill(value []byte, p parameters) []byte {
 		if !strings.Contains(text, "{{") {
 			return written
 		}
+
 		if s.GoTemplate {
 			text = execute(text, p)
 		} else {
@@ -272,6 +283,7 @@ func (s argoSet) fill(value []byte, p parameters) []byte {
 				return one
 			})
 		}
+
 		quoted, _ := json.Marshal(text) // a string has no error
 		return quoted
 	})
@@ -315,6 +327,7 @@ func execute(text string, p parameters) string {
 			return fallback
 		},
 	}).Parse(text)
+
 	var filled strings.Builder
 	if err != nil || unbounded.MatchString(text) || t.Execute(&filled, p) != nil ||
 		strings.Contains(filled.String(), "<no value>") {

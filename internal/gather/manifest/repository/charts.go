@@ -34,6 +34,7 @@ func (d *deployment) renderCharts(depth int) {
 			Name:      by.Release,
 			Namespace: cmp.Or(by.Namespace, d.namespace),
 		}
+
 		by.chart.complete(&rel, d)
 		if rel.Chart.Dir != "" {
 			rel.SetChartDir(by.chart.at.bound(), rel.Chart.Dir, d.name)
@@ -41,11 +42,13 @@ func (d *deployment) renderCharts(depth int) {
 				d.take(file, by)
 			}
 		}
+
 		if depth > maxDepth {
 			rel.Err = fmt.Errorf("more than %d charts create one another", maxDepth)
 		}
 		waits = append(waits, d.helm.Start(rel))
 	}
+
 	for i, by := range waiting {
 		result := waits[i]()
 		root := d.root(by.cluster)
@@ -67,6 +70,7 @@ func (d *deployment) postRender(result *helm.Result, by deployer, patches []kust
 	if len(patches) == 0 || len(result.Documents) == 0 {
 		return
 	}
+
 	at := by.written.Locate("spec.postRenderers")
 	patched := kustomize.Render(kustomize.Target{
 		Dir:          d.cwd,
@@ -76,6 +80,7 @@ func (d *deployment) postRender(result *helm.Result, by deployer, patches []kust
 		DisplayName:  d.name,
 		Edit:         func(k *kustomize.Kustomization) { k.Patches = slices.Clone(patches) },
 	})
+
 	result.Documents = patched.Documents
 	if patched.Failed { // kustomize's message may quote a Secret
 		result.Complete, result.Problems = false, append(result.Problems, document.Diagnostic{
@@ -102,6 +107,7 @@ func (d *deployment) addChart(file string) {
 		if problem == nil && (meta.Name == "" || meta.Type == "library") {
 			continue
 		}
+
 		d.follow(deployer{
 			written: written,
 			UnrenderedSource: UnrenderedSource{

@@ -40,6 +40,7 @@ func deployersOf(d *document.Document, at *place) (all []deployer, is bool) {
 	if !d.Mentions(".toolkit.fluxcd.io/") && !d.Mentions("argoproj.io/v") && !d.Mentions("helm.cattle.io/") {
 		return nil, false
 	}
+
 	h := d.Header()
 	value, _ := d.JSON()
 	switch group, _, _ := strings.Cut(h.APIVersion, "/"); h.Kind + "." + group {
@@ -54,6 +55,7 @@ func deployersOf(d *document.Document, at *place) (all []deployer, is bool) {
 	default:
 		return nil, false
 	}
+
 	for i := range all {
 		all[i].written = d
 		all[i].Name = h.Kind + " " + strings.TrimPrefix(d.Namespace()+"/"+h.Metadata.Name, "/")
@@ -73,15 +75,18 @@ func (p *place) tops() (all []string) {
 	if p == nil {
 		return nil
 	}
+
 	top := document.GitRoot(p.file)
 	if top != "" {
 		all = append(all, top)
 	}
+
 	// Without git, the folders that the user works in or has named are the limit.
 	known := func(folder string) bool {
 		return document.IsWithin(p.cwd, folder) ||
 			slices.ContainsFunc(p.paths, func(a argument) bool { return a.real != "" && document.IsWithin(a.real, folder) })
 	}
+
 	for folder := filepath.Dir(p.file); folder != top && folder != filepath.Dir(folder); folder = filepath.Dir(folder) {
 		if top != "" || known(folder) {
 			all = append(all, folder)
@@ -137,6 +142,7 @@ func deploy(s *survey, e entry) []*Root {
 	if i := slices.IndexFunc(files, deploysItself); i > 0 { // it may deploy the others, with changes
 		files[0], files[i] = files[i], files[0]
 	}
+
 	for _, file := range files {
 		switch {
 		case e.kustomization:
@@ -191,6 +197,7 @@ func (d *deployment) add(documents []*document.Document, file string, by deploye
 	for _, one := range documents {
 		d.settings.note(one)
 	}
+
 	follow := func(one *document.Document) (is bool) {
 		deployers, is := deployersOf(one, &place{d.survey, file})
 		for _, next := range deployers {
@@ -199,17 +206,20 @@ func (d *deployment) add(documents []*document.Document, file string, by deploye
 		}
 		return is
 	}
+
 	for _, one := range documents {
 		if _, is := deployersOf(one, nil); is && !strings.HasPrefix(one.Header().Kind, "Helm") {
 			one, _ = by.variables.apply(one, d.settings)
 			follow(one)
 			continue
 		}
+
 		d.later = append(d.later, func() {
 			// An entry that one of its own deployers has deployed is there already.
 			if by.written == nil && d.deployedBy[file] == d.entry.files[0] {
 				return
 			}
+
 			one, problems := by.variables.apply(one, d.settings)
 			root.Problems = append(root.Problems, problems...)
 			switch {
@@ -230,6 +240,7 @@ func (d *deployment) follow(next deployer) {
 	if d.seen[key] || len(d.seen) > maxDeployers {
 		return
 	}
+
 	d.seen[key] = true
 	switch {
 	case len(d.seen) > maxDeployers:
@@ -257,6 +268,7 @@ func (d *deployment) render(by deployer) (all []*document.Document) {
 	if d.helm != nil {
 		target.RootDir = (&place{d.survey, filepath.Join(by.folder, helm.ChartFile)}).bound()
 	}
+
 	if !hasKustomization(by.folder) {
 		target.Resources = d.manifestsIn(by)
 		if by.plain != nil {
@@ -278,10 +290,12 @@ func (d *deployment) render(by deployer) (all []*document.Document) {
 			return all
 		}
 	}
+
 	result := kustomize.Render(target)
 	for _, file := range slices.Concat(result.Files, target.Resources) {
 		d.take(file, by)
 	}
+
 	if result.Failed {
 		d.takeAll(by.folder, by)
 		result.Unrendered = []kustomize.UnrenderedSource{{
@@ -289,6 +303,7 @@ func (d *deployment) render(by deployer) (all []*document.Document) {
 			Namespace: by.Namespace,
 		}}
 	}
+
 	root.Problems = append(root.Problems, result.Problems...)
 	for _, gap := range result.Unrendered {
 		if gap.Release != "" {
@@ -300,6 +315,7 @@ func (d *deployment) render(by deployer) (all []*document.Document) {
 			Release:   gap.Release,
 		})
 	}
+
 	for _, one := range result.Documents {
 		all = append(all, one.WithNamespace(by.namespace))
 	}

@@ -65,10 +65,12 @@ func fluxKustomization(d *document.Document, at *place) deployer {
 	if spec.SourceRef.Kind == "ExternalArtifact" {
 		spec.Path = at.beforeArtifact(spec.SourceRef.Name, spec.Path)
 	}
+
 	folder := at.find(spec.Path, func(string) bool { return spec.SourceRef.Name == "flux-system" })
 	if spec.PostBuild != nil {
 		spec.PostBuild.namespace = d.Namespace()
 	}
+
 	return deployer{
 		folder:           folder,
 		cluster:          spec.cluster(),
@@ -106,12 +108,14 @@ func (p *place) beforeArtifact(artifact, inside string) string {
 	if p == nil {
 		return inside
 	}
+
 	files, _ := os.ReadDir(filepath.Dir(p.file)) // without them, the path is not found
 	for _, f := range files {
 		file := filepath.Join(filepath.Dir(p.file), f.Name())
 		if !HasManifestName(file) || !document.IsFile(file) {
 			continue
 		}
+
 		for _, d := range p.documents(file) {
 			value, _ := d.JSON()
 			for _, a := range document.DecodeLenient[withSpec[artifactGenerator]](value).Spec.Artifacts {

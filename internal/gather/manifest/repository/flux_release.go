@@ -68,9 +68,11 @@ func helmRelease(d *document.Document, at *place) deployer {
 			spec.addValues(rel, all)
 		},
 	}
+
 	for _, p := range spec.PostRenderers {
 		chart.patches = append(chart.patches, p.Kustomize.patches())
 	}
+
 	return deployer{
 		cluster: common.cluster(),
 		chart:   chart,
@@ -99,6 +101,7 @@ func (s fluxRelease) findChart(rel *helm.Release, all *deployment, at *place) er
 		ref = chart.SourceRef
 		source = all.source(ref, source.Namespace())
 	}
+
 	switch {
 	case ref.Kind == "GitRepository":
 		folder := at.find(chart.Chart, func(string) bool { return ref.Name == "flux-system" })

@@ -60,6 +60,7 @@ func (v *variables) values(s settings) (all map[string]*string, complete bool) {
 			complete = false
 			continue
 		}
+
 		data := merged(document.DecodeLenient[map[string]string](d.Field("data")),
 			document.DecodeLenient[map[string]string](d.Field("stringData")))
 		plain := from.Kind == "ConfigMap" && d.Field("sops") == nil
@@ -71,6 +72,7 @@ func (v *variables) values(s settings) (all map[string]*string, complete bool) {
 			}
 		}
 	}
+
 	for name, value := range v.Substitute {
 		all[name] = new(textOf(value))
 	}
@@ -88,12 +90,14 @@ func (v *variables) apply(d *document.Document, s settings) (*document.Document,
 		d.Header().Metadata.Labels[optOut] == "disabled" {
 		return d, nil
 	}
+
 	values, complete := v.values(s)
 	value, _ := d.JSON()
 	text, err := yaml.JSONToYAML(value) // Flux replaces in YAML, so a value may turn into a number
 	if err != nil {
 		return d, nil
 	}
+
 	undefined := map[string]string{} // with the reasons
 	value, err = yaml.YAMLToJSON(reference.ReplaceAllFunc(text, func(written []byte) []byte {
 		parts := reference.FindSubmatch(written)
@@ -101,6 +105,7 @@ func (v *variables) apply(d *document.Document, s settings) (*document.Document,
 		if meant := misspelt(string(parts[1]), values); !defined && meant != "" {
 			undefined[string(written)] = fmt.Sprintf("the files define no variable %s; did you mean %s?", parts[1], meant)
 		}
+
 		switch {
 		case value != nil && (*value != "" || parts[2] == nil):
 			return []byte(*value)
@@ -116,6 +121,7 @@ func (v *variables) apply(d *document.Document, s settings) (*document.Document,
 	if err != nil {
 		return d, nil
 	}
+
 	var problems []document.Diagnostic
 	for _, written := range slices.Sorted(maps.Keys(undefined)) {
 		if d.Header().Kind != "Secret" {

@@ -27,9 +27,11 @@ func (r *Repository) addPlain(s *survey, index int) {
 				one.add(at, r.unused(s, file))
 			}
 		}
+
 		if len(one.Documents)+len(one.Unrendered)+len(one.releases) == 0 {
 			continue
 		}
+
 		i := slices.IndexFunc(groups, func(g *Root) bool { return !g.ConflictsWith(one) })
 		if i >= 0 {
 			groups[i].include(one)
@@ -38,9 +40,11 @@ func (r *Repository) addPlain(s *survey, index int) {
 			groups = append(groups, one)
 		}
 	}
+
 	for _, g := range groups {
 		groups = append(groups, g.renderCharts(s)...)
 	}
+
 	if len(groups) == 1 && !slices.ContainsFunc(r.roots, func(root *Root) bool { return root.path == index }) {
 		r.plain.include(groups[0])
 	} else {
@@ -58,6 +62,7 @@ func (r *Repository) unused(s *survey, file string) []*document.Document {
 			Reason:   reason,
 		})
 	}
+
 	switch _, isKustomization := s.outlines[file]; {
 	case isKustomization:
 		remark("no kustomization uses this component")

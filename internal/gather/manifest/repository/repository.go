@@ -57,22 +57,26 @@ func Read(in Input) (*Repository, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := &Repository{plain: &Root{}}
 	for _, e := range s.entries() {
 		if !s.deployed[e.files[0]] || (e.kustomization && s.paths[e.path].only) {
 			r.roots = append(r.roots, deploy(s, e)...)
 		}
 	}
+
 	dropDeployed := func() { // the order of the entries is only a guess of which one deploys which
 		r.roots = slices.DeleteFunc(r.roots, func(root *Root) bool {
 			by := s.deployedBy[root.entry]
 			return by != "" && by != root.entry && s.deployedBy[by] != root.entry
 		})
 	}
+
 	dropDeployed()
 	for i := range s.paths {
 		r.addPlain(s, i)
 	}
+
 	dropDeployed() // plain manifests may deploy the folder of a chart
 	slices.SortStableFunc(r.roots, func(a, b *Root) int { return cmp.Compare(a.Name, b.Name) })
 	r.Problems = append(r.Problems, s.problems...)

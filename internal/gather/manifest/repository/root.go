@@ -92,6 +92,7 @@ func (r *Root) ConflictsWith(other *Root) bool {
 			return slices.ContainsFunc(other.members, own.ConflictsWith)
 		})
 	}
+
 	for _, a := range other.releases {
 		if slices.ContainsFunc(r.releases, func(b deployer) bool {
 			return a.Release == b.Release && a.Namespace == b.Namespace
@@ -99,6 +100,7 @@ func (r *Root) ConflictsWith(other *Root) bool {
 			return true
 		}
 	}
+
 	own := r.allClaims()
 	for name, value := range other.allClaims() {
 		if first, both := own[name]; both && !bytes.Equal(first, value) {
@@ -112,6 +114,7 @@ func (r *Root) allClaims() map[string][]byte {
 	if r.claims == nil {
 		r.claims = map[string][]byte{}
 	}
+
 	for ; r.claimed < len(r.Documents); r.claimed++ {
 		d := r.Documents[r.claimed]
 		h := d.Header()

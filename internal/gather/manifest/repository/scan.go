@@ -63,6 +63,7 @@ func newSurvey(in Input) (*survey, error) {
 		helm:       in.Helm,
 		namespace:  cmp.Or(in.Namespace, "default"),
 	}
+
 	s.argoExclusions = sync.OnceValue(s.readArgoExclusions)
 	all := slices.Clone(in.Paths)
 	for _, typed := range in.Kustomizations {
@@ -74,6 +75,7 @@ func newSurvey(in Input) (*survey, error) {
 			return nil, fmt.Errorf("-k needs a folder on this machine with a kustomization.yaml, and %q is none", typed)
 		}
 	}
+
 	for i, typed := range all {
 		if !slices.Contains(all[:i], typed) {
 			if err := s.addPath(typed, in); err != nil {
@@ -109,6 +111,7 @@ func (s *survey) addPath(typed string, in Input) error {
 		defer f.Close()
 		return s.addStream(typed, f)
 	}
+
 	p := argument{typed: filepath.Dir(typed), real: realPath(filepath.Dir(typed))}
 	file := filepath.Join(p.real, filepath.Base(typed))
 	p.folders, p.only = []folder{{p.real, []string{file}}}, s.noteKustomization(file)
@@ -141,6 +144,7 @@ func (s *survey) keep(file, name string, text []byte, err error) error {
 		})
 		return nil
 	}
+
 	s.read[file] = document.Split(name, text)
 	return err
 }
@@ -229,10 +233,12 @@ func (s *survey) documents(file string) []*document.Document {
 			})
 			return nil
 		}
+
 		text, err := document.ReadFile(name, file)
 		if err := s.keep(file, name, text, err); err != nil {
 			s.problems = append(s.problems, document.Diagnostic{Position: document.Position{File: name}, Reason: err.Error()})
 		}
+
 		for _, d := range s.read[file] {
 			d.Discovered = true
 		}
@@ -258,6 +264,7 @@ func (s *survey) entries() (all []entry) {
 			included[realPath(used)] = true
 		}
 	}
+
 	var sources []source
 	for i, p := range s.paths {
 		for _, f := range p.folders {
@@ -277,11 +284,13 @@ func (s *survey) entries() (all []entry) {
 					}
 				}
 			}
+
 			if len(plain.files) > 0 {
 				all = append(all, plain)
 			}
 		}
 	}
+
 	deploying, deployed := map[string]bool{}, map[string]bool{}
 	for _, one := range sources {
 		if document.IsWithin(one.folder, one.file) { // as the Kustomization of `flux bootstrap` does
@@ -290,6 +299,7 @@ func (s *survey) entries() (all []entry) {
 			deployed[one.folder] = true
 		}
 	}
+
 	for i, e := range all {
 		switch {
 		case e.included: // it is left only in a cycle, or if an unused component has it
@@ -303,6 +313,7 @@ func (s *survey) entries() (all []entry) {
 			}
 		}
 	}
+
 	slices.SortStableFunc(all, func(a, b entry) int { return cmp.Compare(a.rank, b.rank) })
 	if s.helm != nil {
 		all = append(all, s.charts...)
@@ -317,6 +328,7 @@ func (s *survey) sourcesIn(file string) (all []source) {
 	if !filepath.IsAbs(file) {
 		return nil
 	}
+
 	for _, d := range s.documents(file) {
 		deployers, _ := deployersOf(d, &place{s, file})
 		for _, one := range deployers {

@@ -36,6 +36,7 @@ func (r *Repository) lend(clusters []*Root) {
 			}
 		}
 	}
+
 	for _, c := range clusters {
 		var wanted []string
 		for _, d := range c.Documents {
@@ -59,6 +60,7 @@ func (r *Root) borrow(offers []offer) {
 	offers = slices.DeleteFunc(slices.Clone(offers), func(o offer) bool {
 		return o.root == own || o.root.cluster != own.cluster || own.ConflictsWith(o.root)
 	})
+
 	contents := map[string][]byte{}
 	disputed := map[string]bool{}
 	for _, o := range offers {
@@ -67,6 +69,7 @@ func (r *Root) borrow(offers []offer) {
 		disputed[name] = disputed[name] || (contents[name] != nil && !bytes.Equal(contents[name], value))
 		contents[name] = value
 	}
+
 	for _, o := range offers {
 		if name := nameOf(o.Document); !disputed[name] && r.allClaims()[name] == nil {
 			r.SharedDocuments, disputed[name] = append(r.SharedDocuments, o.Document), true

@@ -32,6 +32,7 @@ func AddToReport(w explain.World, namespace string, amend AmendFunc, r *check.Re
 	if w.Pods == nil || w.Workloads == nil {
 		return
 	}
+
 	t := tracer{trace.NewTracer(w), amend}
 	settings := map[place][]outcome{}
 	var order []place
@@ -44,9 +45,11 @@ func AddToReport(w explain.World, namespace string, amend AmendFunc, r *check.Re
 			}
 		}
 	}
+
 	for _, at := range order {
 		report(settings[at], r)
 	}
+
 	if t.SearchBudgetExhausted() {
 		r.NotChecked = append(r.NotChecked, "whether some unknown names are misspelled, because there are too many")
 	}
@@ -77,6 +80,7 @@ func report(all []outcome, r *check.Report) {
 		if o.finding.Code == "" {
 			continue
 		}
+
 		f := check.Entry{
 			Severity:  check.Doubtful,
 			Code:      o.finding.Code,
@@ -96,12 +100,14 @@ func report(all []outcome, r *check.Report) {
 			f.Name = o.ConfigMap
 			f.Reason = fmt.Sprintf("%s, which %d workloads use, names %s: %s", o.Setting, len(all), o.To, o.finding.Text)
 		}
+
 		if !o.alarms || (works && f.Code == model.PolicyBlocks) {
 			f.Severity = check.Note
 			r.Notes = append(r.Notes, f)
 		} else {
 			r.Findings = append(r.Findings, f)
 		}
+
 		if shared {
 			return
 		}

@@ -28,6 +28,7 @@ func (t tracer) callsOf(caller facts.Caller) (all []outcome) {
 		if !ok {
 			continue
 		}
+
 		o := outcome{Call: &check.Call{
 			Kind:       workload.Kind,
 			Namespace:  pod.Namespace,
@@ -43,6 +44,7 @@ func (t tracer) callsOf(caller facts.Caller) (all []outcome) {
 			Code:       r.Code,
 			Cause:      cmp.Or(r.Unknown.Text, r.Cause),
 		}}
+
 		t.judge(&o, c, &r)
 		if r.Code == model.DNSUnused || r.Code == model.PolicyBlocksDNS {
 			if seen[r.Code] {
@@ -50,9 +52,11 @@ func (t tracer) callsOf(caller facts.Caller) (all []outcome) {
 			}
 			seen[r.Code] = o.finding.Code != "" || seen[r.Code]
 		}
+
 		if (r.Code == model.PortMissing || r.Code == model.PortClosed) && c.PortSetting.Name != "" {
 			o.SettingRef = c.PortSetting
 		}
+
 		o.Setting = o.SettingRef.Name
 		o.ConfigMap = o.SettingRef.ConfigMap
 		all = append(all, o)
@@ -69,15 +73,18 @@ func (t tracer) follow(from model.Pod, c facts.Call) (r explain.Result, ok bool)
 	if c.Scheme == "udp" {
 		to.Protocol = model.UDP
 	}
+
 	to.Addr, _ = netip.ParseAddr(c.Host)
 	if !to.Addr.IsValid() {
 		to.Name = c.Host
 	} else if c.Port == 0 || c.Guessed || t.madeUp(to.Addr) {
 		return r, false
 	}
+
 	if c.Port != 0 {
 		to.Port = fmt.Sprint(c.Port)
 	}
+
 	r, err := t.Trace(from, to)
 	if s := t.Snapshot.Service(explain.ParseObjectName(r.Service)); c.Port == 0 && s != nil {
 		for _, p := range s.Ports[:min(len(s.Ports), maxPorts)] {
@@ -87,12 +94,14 @@ func (t tracer) follow(from model.Pod, c facts.Call) (r explain.Result, ok bool)
 			}
 		}
 	}
+
 	if err != nil { // it leads to a namespace that the account may not read, which the report says
 		return r, false
 	}
 	if t.amend != nil {
 		t.amend(&r)
 	}
+
 	inside := r.Service != "" || len(r.Backends) > 0 || r.Code == model.DNSUnused
 	return r, !c.Guessed || inside || (r.Code == model.NameMistaken && c.Port != 0)
 }
@@ -109,6 +118,7 @@ func (t tracer) judge(o *outcome, c facts.Call, r *explain.Result) {
 	if r.Unknown.Text != "" || r.Code == "" {
 		return
 	}
+
 	s := t.Snapshot.Service(explain.ParseObjectName(r.Service))
 	own := s != nil && s.Selector != "" && s.Name.Namespace == o.Namespace && r.From.Pod.Matches(s.Selector)
 	outside := r.Service == "" && !slices.ContainsFunc(r.Backends, func(b explain.Backend) bool { return b.Pod != "" })
@@ -133,6 +143,7 @@ func (t tracer) judge(o *outcome, c facts.Call, r *explain.Result) {
 	default:
 		return
 	}
+
 	o.finding = r.Diagnosis()
 	o.advice = []string{r.Fix}
 	if o.finding.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {

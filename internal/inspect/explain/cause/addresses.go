@@ -37,6 +37,7 @@ func (c *Cluster) index() *addresses {
 	if c.addresses != nil {
 		return c.addresses
 	}
+
 	x := &addresses{map[netip.Addr]*model.Service{}, map[frontendKey]frontend{}, map[netip.Addr]*model.Node{}}
 	for s := range c.Snapshot.Services() {
 		for _, a := range slices.Concat(s.ClusterIPs, s.LoadBalancerAddrs) {
@@ -51,11 +52,13 @@ func (c *Cluster) index() *addresses {
 			x.frontends[key] = cmp.Or(x.frontends[key], frontend{s, &s.Frontends[i]})
 		}
 	}
+
 	for n := range c.Snapshot.Nodes() {
 		for _, a := range n.Addrs {
 			x.nodes[a] = cmp.Or(x.nodes[a], n)
 		}
 	}
+
 	c.addresses = x
 	return x
 }

@@ -14,6 +14,7 @@ func (c *Cluster) APIServerOrigins() (all []explain.Origin) {
 	if first == nil {
 		return nil
 	}
+
 	add := func(o explain.Origin) {
 		o.APIServer = true
 		if !slices.Contains(all, o) {
@@ -34,9 +35,11 @@ func (c *Cluster) APIServerOrigins() (all []explain.Origin) {
 			}
 		}
 	}
+
 	if len(all) > 0 {
 		return all
 	}
+
 	// The node of an API server outside of the cluster only stands in for the choice of a backend.
 	outside := explain.Origin{Kind: explain.FromNode, Node: first.Name}
 	if s := c.Snapshot.Service(model.ServiceName{Namespace: "default", Name: "kubernetes"}); s != nil && !c.FromManifests {
@@ -46,6 +49,7 @@ func (c *Cluster) APIServerOrigins() (all []explain.Origin) {
 			}
 		}
 	}
+
 	if len(all) == 0 {
 		add(outside)
 	}

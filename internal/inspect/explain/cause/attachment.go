@@ -35,6 +35,7 @@ func (a Conditions) DiagnoseAttachment(r *model.Route, p model.RouteParent) (why
 			return why, advice
 		}
 	}
+
 	switch {
 	case len(p.Attachments) > 0:
 		return "", nil
@@ -43,6 +44,7 @@ func (a Conditions) DiagnoseAttachment(r *model.Route, p model.RouteParent) (why
 	case !p.Served || g == nil:
 		return p.UnservedReason, nil
 	}
+
 	c, _ := p.Conditions.Get(model.Accepted)
 	why = fmt.Sprintf("%s (%s)", c.Message, c.Reason)
 	switch {
@@ -66,6 +68,7 @@ func (a Conditions) DiagnoseMissingClass(g *model.Gateway) (why string, advice [
 	if _, ok := a.All.Classes.Get(g.Class); ok || a.Assumptions[g.Ref].Synthesized {
 		return "", nil
 	}
+
 	why = fmt.Sprintf("there is no GatewayClass %q, which %s names", g.Class, g.Ref)
 	var names []string
 	for name := range a.All.Classes.All() {
@@ -76,6 +79,7 @@ func (a Conditions) DiagnoseMissingClass(g *model.Gateway) (why string, advice [
 			names = append(names, name)
 		}
 	}
+
 	if len(names) == 0 {
 		return why, []string{"install an implementation of the Gateway API: Kubernetes has none of its own"}
 	}
@@ -94,6 +98,7 @@ func (a Conditions) missingGateway(n model.ObjectName) []string {
 		}
 		names = append(names, other.String())
 	}
+
 	if len(names) == 0 {
 		return []string{"create the Gateway"}
 	}
@@ -189,9 +194,11 @@ func (a Conditions) DiagnoseBackendPolicy(p *model.BackendTLSPolicy) (why, field
 		}
 		why = "has an unresolved reference"
 	}
+
 	if c.Reason == "TargetNotFound" || c.Reason == "Conflicted" {
 		field = "spec.targetRefs"
 	}
+
 	for _, t := range p.Targets {
 		if a.lacksSection(t) {
 			advice = append(advice, fmt.Sprintf("in %s, set sectionName to the name of a port, or remove it; the ports of "+

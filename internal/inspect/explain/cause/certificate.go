@@ -56,6 +56,7 @@ func (in Ingresses) DiagnoseCertificate(host string, t *table.TLS, byDefault *mo
 	default:
 		d = in.unusableSecret(t, host)
 	}
+
 	d.Text += ", so the proxy shows its default certificate"
 	return d
 }

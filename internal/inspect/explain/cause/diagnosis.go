@@ -57,6 +57,7 @@ func (d diagnosis) run() {
 				"proxy", d.s.Name.Namespace))
 		return
 	}
+
 	all := slices.Collect(d.s.AllBackends())
 	matching := slices.Clone(all)
 	for _, c := range mismatches(d.f) {
@@ -67,6 +68,7 @@ func (d diagnosis) run() {
 		}
 		matching = rest
 	}
+
 	switch {
 	case len(matching) > 0 && d.s.Selector == "":
 		d.found("its endpoints are not ready", "; ", "change `conditions` in EndpointSlice "+d.endpoints[matching[0]])
@@ -97,6 +99,7 @@ func mismatches(f *model.Frontend) []mismatch {
 	if f == nil {
 		return nil
 	}
+
 	return []mismatch{
 		{func(b *model.Backend) bool { return b.Addr.Port() == 0 }, func(_ *model.Backend, slice string) (_, _, _ string) {
 			return fmt.Sprintf("EndpointSlice %s has no ports, so connections to it have no target", slice), ": ",
@@ -129,6 +132,7 @@ func (d diagnosis) mismatched(advice mismatchAdvice, all []*model.Backend) {
 		d.found(advice(all[0], d.endpoints[all[0]]))
 		return
 	}
+
 	if d.s.Selector != "" {
 		if !d.targetPort() {
 			d.found(fmt.Sprintf("its endpoints have ports named %s, and none for port %q", portNames(d.s), d.r.Port), ": ",
@@ -136,6 +140,7 @@ func (d diagnosis) mismatched(advice mismatchAdvice, all []*model.Backend) {
 		}
 		return
 	}
+
 	told := map[string]bool{}
 	for _, b := range all {
 		if slice := d.endpoints[b]; !told[slice] && len(told) < explain.MaxAdvice {
@@ -154,6 +159,7 @@ func (d diagnosis) withoutSelector() {
 		d.r.Advise("correct its EndpointSlices; the notes say what is wrong with them")
 		return
 	}
+
 	if d.Pods != nil {
 		labels := d.Pods.SliceOwners(d.s.Name.Namespace)
 		for _, name := range slices.Sorted(maps.Keys(labels)) {
@@ -172,6 +178,7 @@ func (d diagnosis) withoutSelector() {
 			}
 		}
 	}
+
 	if d.first.Text == "" {
 		d.blame(fmt.Sprintf("Service %s has no selector, so nothing creates endpoints for it", d.s.Name),
 			"add a selector with the labels of its pods, or create an EndpointSlice for it")
@@ -196,11 +203,13 @@ func (d diagnosis) selector() {
 	if d.Pods != nil {
 		here, known = d.Pods.SelectedPods(d.s.Name.Namespace, d.s.Selector)
 	}
+
 	if !known {
 		d.found("no pod matches its selector", ": ",
 			fmt.Sprintf("compare `kubectl -n %s get pods --show-labels` with %s", d.s.Name.Namespace, d.s.Selector))
 		return
 	}
+
 	if len(here) > 0 {
 		d.notYet(here)
 		return
@@ -208,18 +217,21 @@ func (d diagnosis) selector() {
 	if d.podless() {
 		return
 	}
+
 	if pods := d.Pods.PodsMatching(d.s.Selector); len(pods) > 0 {
 		d.hint(fmt.Sprintf("selector %s matches no pod of namespace %s; %s in namespace %s would match, but a Service "+
 			"selects only pods of its own namespace", d.s.Selector, d.s.Name.Namespace, plural.Count(len(pods), "pod"),
 			pods[0].Namespace), "put the Service and its pods into the same namespace")
 		return
 	}
+
 	unmatched := fmt.Sprintf("selector %s matches no pod", d.s.Selector)
 	const cure = "start its pods, or change the selector to their labels"
 	if d.SearchBudgetExhausted() {
 		d.hint(unmatched, cure)
 		return
 	}
+
 	pods := d.Pods.PodsInNamespace(d.s.Name.Namespace)
 	d.ChargeSearchBudget(len(pods))
 	near := nearMisses(d.s.Selector, pods)
@@ -250,14 +262,17 @@ func (d diagnosis) notYet(pods []model.Pod) {
 	for _, p := range pods {
 		phases[p.Phase]++
 	}
+
 	if phases["Running"] > 0 && d.f != nil && d.targetPort() {
 		return
 	}
+
 	d.troubles(pods)
 	var parts []string
 	for _, phase := range slices.Sorted(maps.Keys(phases)) {
 		parts = append(parts, fmt.Sprintf("%d %s", phases[phase], phase))
 	}
+
 	d.found(fmt.Sprintf("selector %s matches %s (%s), of which none is an endpoint", d.s.Selector,
 		plural.Count(len(pods), "pod"), strings.Join(parts, ", ")), ": ", d.describePods())
 }
@@ -271,6 +286,7 @@ func nearMisses(selector string, pods []model.Pod) []string {
 			counts[has]++
 		}
 	}
+
 	kinds := slices.SortedFunc(maps.Keys(counts),
 		func(a, b string) int { return cmp.Or(counts[b]-counts[a], strings.Compare(a, b)) })
 	var near []string
@@ -298,15 +314,18 @@ func instead(requirements []string, labels map[string]string) string {
 			missed = r
 		}
 	}
+
 	k, v, _ := strings.Cut(missed, "=")
 	if have, ok := labels[k]; ok && (len(requirements) > 1 || typo.IsSimilar(have, v)) {
 		return k + "=" + have
 	}
+
 	for _, other := range slices.Sorted(maps.Keys(labels)) {
 		if labels[other] == v || (typo.IsSimilar(other, k) && typo.IsSimilar(labels[other], v)) {
 			return other + "=" + labels[other]
 		}
 	}
+
 	if len(requirements) > 1 {
 		return "no label " + k
 	}

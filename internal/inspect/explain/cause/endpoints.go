@@ -18,10 +18,12 @@ func (c *Cluster) ServiceEndpoints(s *model.Service, r *explain.Result) Endpoint
 	if all != nil {
 		return all
 	}
+
 	all = (Endpoints{})
 	if c.Brief { // only the first question gets the notes
 		c.endpoints[s] = all
 	}
+
 	for _, sl := range s.Slices {
 		for i := range sl.Backends {
 			all[&sl.Backends[i]] = sl.Name
@@ -31,6 +33,7 @@ func (c *Cluster) ServiceEndpoints(s *model.Service, r *explain.Result) Endpoint
 			r.Notef("EndpointSlice %s %s", sl.Name, why)
 		}
 	}
+
 	r.Notes = append(r.Notes, s.Findings.Texts()...)
 	return all
 }

@@ -153,6 +153,7 @@ func (a Gateways) MatchScore(g *model.Gateway, to explain.Destination) (fit int)
 		named = named || HasHost(r, host)
 		attached = attached || (l != nil && route.IsAttached(r, l.Ref) && (len(r.Hostnames) == 0 || HasHost(r, host)))
 	}
+
 	switch {
 	case !named && attached:
 		return MatchAnyHost

@@ -36,6 +36,7 @@ func (in Ingresses) DiagnoseUnclaimed(i *model.Ingress) (why string, advice []st
 		return fmt.Sprintf("minato does not serve its class %q, and no other controller has given it an address", i.Class),
 			i.Findings.Texts(), true
 	}
+
 	advice = in.Workloads.Warnings("Ingress", i.Name)
 	names := strings.Join(slices.Sorted(maps.Keys(in.IngressClasses)), " or ")
 	class, exists := in.IngressClasses[i.Class]
@@ -43,6 +44,7 @@ func (in Ingresses) DiagnoseUnclaimed(i *model.Ingress) (why string, advice []st
 	for _, c := range in.IngressClasses {
 		byDefault = byDefault || c.Default
 	}
+
 	switch {
 	// minato warns of missing classes too
 	case in.IngressClasses == nil || (len(advice) > 0 && (exists || in.ProxyService.Name == "")):
@@ -57,6 +59,7 @@ func (in Ingresses) DiagnoseUnclaimed(i *model.Ingress) (why string, advice []st
 		return fmt.Sprintf("there is no IngressClass %q, and no controller has given it an address", i.Class),
 			[]string{"set spec.ingressClassName to " + names}, true
 	}
+
 	return "no controller has given it an address", []string{fmt.Sprintf("check that the controller %s runs, and that "+
 		"its own Service has an address", cmp.Or(class.Controller, "of the default class"))}, false
 }
@@ -67,6 +70,7 @@ func (in Ingresses) SingleClassSnapshot(to explain.Destination) *model.Snapshot 
 	if !in.APIOnly || to.URL == nil {
 		return in.Snapshot
 	}
+
 	meant := to.Ingress
 	hasHost := func(r model.IngressRule) bool { return r.Host == to.URL.Hostname() }
 	for i := range in.Snapshot.Ingresses() {
@@ -74,9 +78,11 @@ func (in Ingresses) SingleClassSnapshot(to explain.Destination) *model.Snapshot 
 			meant = i
 		}
 	}
+
 	if meant == nil || meant.Class == "" {
 		return in.Snapshot
 	}
+
 	s := in.Snapshot.Edit(func(e *model.Editor) {
 		for i := range in.Snapshot.Ingresses() {
 			// With an address, it may be for another path at a controller of its own.
@@ -86,6 +92,7 @@ func (in Ingresses) SingleClassSnapshot(to explain.Destination) *model.Snapshot 
 			}
 		}
 	})
+
 	s.Revision = in.Snapshot.Revision
 	return s
 }
@@ -127,12 +134,14 @@ func (in Ingresses) SimilarBackendAdvice(name model.ServiceName, port model.Port
 			}
 		}
 	}
+
 	if len(withPort) > 0 {
 		longer = withPort
 	}
 	if len(longer) == 0 {
 		return ""
 	}
+
 	return fmt.Sprintf("name Service %s as the backend, or create Service %s",
 		explain.JoinFirst(longer, " or "), name.Name)
 }
@@ -210,11 +219,13 @@ func (in Ingresses) UnreadDependencies(i *model.Ingress) (all model.Findings) {
 		all.Add(model.UncheckedObject.Findingf("the Secrets and ConfigMaps with which annotations protect Ingresses: " +
 			"with an invalid one, all requests are refused"))
 	}
+
 	for _, f := range i.Findings {
 		if f.Code == model.UncheckedObject {
 			all.Add(f)
 		}
 	}
+
 	if _, known := in.IngressClasses[i.Class]; in.FromManifests && !known && i.TakenOver && i.Class != "" {
 		all.Add(model.UncheckedObject.Findingf("whether a controller serves class %q, which is not in the files", i.Class))
 	}
@@ -260,11 +271,13 @@ func (in Ingresses) DiagnoseUnrouted(plan *route.Plan, e route.Explanation, u *u
 				return model.Finding{Fix: fmt.Sprintf("did you mean the host %s?", h.Name)}
 			}
 		}
+
 		d.Fix = "add a rule for host " + name + " to an Ingress"
 		if IsAddress(name) {
 			d.Fix = "add a rule without a host to an Ingress"
 			d.Text = "the URL has an address, but the proxy chooses the rule and the certificate by the name of the host"
 		}
+
 		if len(hosts) > 0 {
 			labels := strings.Split(name, ".")
 			shared := func(host string) int {
@@ -275,11 +288,13 @@ func (in Ingresses) DiagnoseUnrouted(plan *route.Plan, e route.Explanation, u *u
 		}
 		return d
 	}
+
 	for _, r := range used.AllRules() {
 		if r.OriginalPath != "" && !slices.Contains(paths, r.Type.String()+" "+r.OriginalPath) {
 			paths = append(paths, r.Type.String()+" "+r.OriginalPath)
 		}
 	}
+
 	if len(paths) > 0 && e.NotFound {
 		d.Text = fmt.Sprintf("no rule matches the path %s; host %s has only %s", u.EscapedPath(), name,
 			explain.JoinFirst(paths, ", "))

@@ -26,9 +26,11 @@ func (lb LoadBalancers) DiagnosePending(s *model.Service) (why string, advice []
 			return reports[0], reports[1:]
 		}
 	}
+
 	if problem := lb.allocationProblems()[s.Name]; problem.Text != "" {
 		return problem.Text, slices.DeleteFunc([]string{problem.Fix}, func(fix string) bool { return fix == "" })
 	}
+
 	switch l := lb.Snapshot.LoadBalancing; {
 	case s.LoadBalancer.Class != "" && !l.Serves(s):
 		return fmt.Sprintf("no controller of loadBalancerClass %q has given it one", s.LoadBalancer.Class),
@@ -37,6 +39,7 @@ func (lb LoadBalancers) DiagnosePending(s *model.Service) (why string, advice []
 		return "a pool has a free address, but no controller has assigned it",
 			[]string{"check that the load balancer's controller runs, and watches the namespace of the pools"}
 	}
+
 	return "no load balancer has given it one, and Kubernetes has none of its own",
 		[]string{"install a load balancer and give it a pool of addresses (minato or MetalLB), or use the NodePort"}
 }
@@ -71,6 +74,7 @@ func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announ
 	case a.Node == "":
 		return lb.unannounced(s, a)
 	}
+
 	if reported := lb.Nodes.UnannouncedReason(a.Node, a.Addr); reported != "" { // in the node's words, which include a fix
 		return reported, []string{"check the interfaces of " + a.Node + ", and those in the L2Advertisement"}, true
 	}
@@ -81,6 +85,7 @@ func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announ
 		return fmt.Sprintf("all nodes have the %s, so MetalLB does not announce %s", announce.ExcludedByLabel, a.Addr),
 			[]string{"remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb"}, false
 	}
+
 	// An agent knows the links of its node, and has just said that one of them fits.
 	if own := lb.Snapshot.NodeByName(a.Node).Addr(false); lb.APIOnly && !lb.FromManifests && !lb.AgentsAnnounce &&
 		own.IsValid() && a.Addr.Is4() &&
@@ -132,10 +137,12 @@ func (lb LoadBalancers) unannounced(s *model.Service, a *announce.Announcement) 
 				"without a pod can announce it")
 		}
 	}
+
 	if !lb.APIOnly || lb.Snapshot.AgentsKnown() {
 		advice = append(advice,
 			"`minato show announcements` shows which node announces each address, and why the others do not")
 	}
+
 	return fmt.Sprintf("%s: %s", lb.UnannouncedPrefix(a),
 		cmp.Or(strings.Join(reasons[:min(len(reasons), explain.MaxAddrs)], "; "), a.Reason.String())), advice, true
 }
@@ -153,11 +160,13 @@ func (lb LoadBalancers) BGPRouting(a *announce.Announcement) *explain.BGPRouting
 	if a == nil || !a.UsesBGP() {
 		return nil
 	}
+
 	entries, leftOut := a.BGPAdvertisers()
 	r := &explain.BGPRouting{Entries: []explain.EntryNode{}}
 	for _, l := range leftOut {
 		r.Excluded = append(r.Excluded, explain.ExcludedNode{Node: l.Node, Reason: l.Reason.String()})
 	}
+
 	known := lb.sessionsOf(entries)
 	for _, e := range entries {
 		entry := explain.EntryNode{Node: e.Node, Draining: e.Draining}
@@ -208,18 +217,22 @@ func (lb LoadBalancers) DiagnoseUnadvertised(
 		return fmt.Sprintf("no node advertises %s by BGP, because there is no valid BGPPeer", a),
 			orBGPNotes(l, "create a BGPPeer for the router, in the namespace of the pool")
 	}
+
 	var reasons []string
 	for _, n := range r.Excluded[:min(len(r.Excluded), explain.MaxAddrs)] {
 		reasons = append(reasons, n.Node+": "+n.Reason)
 	}
+
 	advice = []string{"check the nodeSelectors of the BGPAdvertisement and the BGPPeers, and the advertisement's peers"}
 	if !slices.ContainsFunc(l.Peers, func(p model.BGPPeer) bool { return p.Session.CarriesFamily(a.Is6()) }) {
 		advice = []string{"add a BGPPeer with an address of this IP family, or set dualStackAddressFamily in one"}
 	}
+
 	advice = append(advice, orBGPNotes(l)...)
 	if s.ExternalTrafficPolicy == model.Local {
 		advice = append(advice, "set externalTrafficPolicy: Cluster, so that nodes without an endpoint advertise it too")
 	}
+
 	return fmt.Sprintf("no node advertises %s by BGP: %s", a, cmp.Or(strings.Join(reasons, "; "), "there is no node")),
 		advice
 }

@@ -13,6 +13,7 @@ func DiagnoseLiteralPattern(of model.ObjectRef, path string, t model.PathType) (
 	if at < 0 || t == model.PathRegex || !strings.ContainsAny(path, "*|+") {
 		return d, ""
 	}
+
 	start = strings.TrimSuffix(strings.TrimSuffix(path[:at], "?"), ".")
 	prefix := "/" + strings.Trim(start, "/")
 	d = model.PathLiteral.Findingf("the path %s of %s is no pattern: it is compared literally", path, of)

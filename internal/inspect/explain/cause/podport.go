@@ -41,10 +41,12 @@ func (c *Cluster) InspectPodPort(p *model.Pod, at netip.AddrPort, protocol model
 			return among(sockets, at, protocol, p.HostNetwork)
 		}
 	}
+
 	port := at.Port()
 	if protocol == model.TCP && p.HasProbeOnPort(port) {
 		return PortState{Listening: !c.FromManifests && p.NotReadyReason == ""}
 	}
+
 	if usual := stockPorts[p.StockImage]; usual != 0 && protocol == model.TCP && !c.FromManifests {
 		if usual == port || (usual == 80 && port == 443) {
 			return PortState{}
@@ -54,6 +56,7 @@ func (c *Cluster) InspectPodPort(p *model.Pod, at netip.AddrPort, protocol model
 			ports: []uint16{usual},
 		}
 	}
+
 	var l PortState
 	var own []model.Port
 	for _, declared := range p.Ports {
@@ -65,6 +68,7 @@ func (c *Cluster) InspectPodPort(p *model.Pod, at netip.AddrPort, protocol model
 			l.ports = append(l.ports, declared.Port)
 		}
 	}
+
 	if len(own) > 0 {
 		l.Undeclared = true
 		l.doubt = fmt.Sprintf("no container declares port %d/%s, only %s", port, protocol, explain.FormatContainerPorts(own))
@@ -85,6 +89,7 @@ func unprobed(s *model.Service, p *model.Pod, port uint16) (l PortState) {
 	if s == nil || len(p.Probes) == 0 || len(p.Containers) == 0 || !slices.Contains(webPorts, port) {
 		return l
 	}
+
 	probed := p.Probes[0].Port
 	main := true
 	for _, probe := range p.Probes {
@@ -93,10 +98,12 @@ func unprobed(s *model.Service, p *model.Pod, port uint16) (l PortState) {
 		}
 		main = main && probe.Path == "/"
 	}
+
 	declared := slices.ContainsFunc(p.Ports, func(c model.Port) bool { return c.Port == probed })
 	if probed == port || declared || len(portsTo(s, probed)) > 0 || slices.Contains(healthPorts, probed) {
 		return l
 	}
+
 	alone := len(p.Containers) == 1 && len(s.Ports) == 1 && slices.Contains(webPorts, probed)
 	return PortState{
 		Unprobed:  true,
@@ -111,6 +118,7 @@ func among(sockets []model.Socket, at netip.AddrPort, protocol model.Protocol, o
 	if slices.ContainsFunc(sockets, func(s model.Socket) bool { return s.Accepts(at, protocol) }) {
 		return PortState{Listening: true}
 	}
+
 	var l PortState
 	var others []string
 	for _, s := range sockets {
@@ -122,6 +130,7 @@ func among(sockets []model.Socket, at netip.AddrPort, protocol model.Protocol, o
 			l.ports = append(l.ports, s.Addr.Port())
 		}
 	}
+
 	l.RefusalReason = fmt.Sprintf("no program listens at port %d/%s", at.Port(), protocol)
 	slices.Sort(others)
 	if len(others) > 0 {
@@ -152,10 +161,12 @@ func (l *PortCheck) Add(w *Cluster, p model.Pod, at netip.AddrPort) PortState {
 		stockPorts[p.StockImage] != at.Port() {
 		one = unprobed(l.Service, &p, at.Port())
 	}
+
 	l.Pods++
 	if !one.Listening && one.RefusalReason == "" {
 		l.UnverifiedPods++
 	}
+
 	if one.RefusalReason+one.doubt != "" {
 		l.SuspectPods = append(l.SuspectPods, p)
 		if len(l.SuspectPods) == 1 {
@@ -177,6 +188,7 @@ func (l *PortCheck) servedAlready(w *Cluster, p *model.Pod) string {
 	if w.Brief || len(ports) != 1 || ports[0] == l.Port || len(own) == 0 || own[0].Port != l.Port {
 		return ""
 	}
+
 	for s := range w.Snapshot.ServicesInNamespace(p.Namespace) {
 		if s.Selector == "" || !p.Matches(s.Selector) {
 			continue
@@ -231,12 +243,14 @@ func (l *PortCheck) Advice() string {
 	if len(ports) == 1 && ports[0] != l.Port {
 		port = fmt.Sprint(ports[0])
 	}
+
 	for _, other := range ports { // a client of a headless Service often uses the Service's port
 		asked := func(p model.Port) bool { return p.Port == l.Port }
 		if l.Service == nil && slices.ContainsFunc(portsTo(l.RequestedService, other), asked) {
 			port = fmt.Sprint(other, ", the targetPort")
 		}
 	}
+
 	switch p := l.SuspectPods[0]; {
 	case l.FirstSuspect.LoopbackOnly:
 		return listenEverywhere

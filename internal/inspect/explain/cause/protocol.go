@@ -29,20 +29,24 @@ func DiagnoseProtocol(h explain.Hop, s *model.Service, p *model.Pod, port uint16
 	if len(all) == 0 || h.Protocol == "" {
 		return d, false
 	}
+
 	// Some programs take several protocols at one port, so any sign for the one that is sent is enough. Only TLS tells a
 	// client's HTTP from gRPC, and many servers of HTTP/1 also speak HTTP/2.
 	fits := func(e expectation) bool {
 		return e.wire == h.Protocol || (e.wire != explain.TLS && (h.Protocol == explain.H2C ||
 			(h.Protocol == explain.PlainHTTP && h.Sender == explain.SenderClient)))
 	}
+
 	e := all[0]
 	if fits(e) || (!e.certain && slices.ContainsFunc(all, fits)) {
 		return d, false
 	}
+
 	place := fmt.Sprintf("port %d of the backend", port)
 	if s != nil {
 		place = fmt.Sprintf("port %d behind Service %s", port, s.Name)
 	}
+
 	certain = e.certain && !h.Uncertain
 	return h.MismatchFinding(place, e.wire, certain, e.sign), certain
 }
@@ -76,6 +80,7 @@ func ofProgram(p *model.Pod, port uint16) (all []expectation) {
 	if p == nil {
 		return nil
 	}
+
 	for _, probe := range p.Probes {
 		switch {
 		case probe.Port != port:
@@ -87,6 +92,7 @@ func ofProgram(p *model.Pod, port uint16) (all []expectation) {
 			all = append(all, expectation{explain.H2C, "the pod's probe uses gRPC", false})
 		}
 	}
+
 	if port == 80 && stockPorts[p.StockImage] == port {
 		all = append(all, expectation{explain.PlainHTTP, "the image " + p.StockImage + " has no TLS there", true})
 	}
@@ -123,11 +129,13 @@ func byConvention(ports []model.Port, p *model.Pod, port uint16) (all []expectat
 	if w := numbers[port]; w != "" {
 		return []expectation{{wire: w, sign: "by its number"}}
 	}
+
 	if p != nil {
 		if i := slices.IndexFunc(p.Ports, func(c model.Port) bool { return c.Port == port && c.Name == "https" }); i >= 0 {
 			return []expectation{{wire: explain.TLS, sign: "the pod names it https"}}
 		}
 	}
+
 	for _, p := range ports {
 		if w := cmp.Or(names[p.Name], numbers[p.Port]); w != "" {
 			all = append(all, expectation{

@@ -17,10 +17,12 @@ func DiagnoseSignInLoop(plan *route.Plan, rule *table.Rule, asked *url.URL) (d m
 	if page == nil {
 		return d
 	}
+
 	e := plan.Explain(page.Hostname(), page.EscapedPath(), explain.UsesTLS(page))
 	if e.DirectResponse || (e.Host == "" && page.Hostname() != asked.Hostname()) {
 		return d
 	}
+
 	if next := signInPage(e.Rule, page); next != nil && next.Host == page.Host && next.Path == page.Path {
 		d = model.RedirectLoop.Findingf("auth-signin leads to %s, which auth-url of %s protects too, so the proxy redirects "+
 			"that page to itself", explain.ShortenURL(page.String()), e.Rule.Source)

@@ -75,21 +75,25 @@ func (a Conditions) DiagnoseGatewayStatus(g *model.Gateway) (why string, advice 
 	if why, advice = a.DiagnoseMissingClass(g); why != "" {
 		return why, advice, true
 	}
+
 	if c, ok := g.Conditions.Get(model.Accepted); ok && !c.True && c.Reason != "ListenersNotValid" {
 		if c.Reason == "InvalidParameters" && g.Parameters != nil {
 			advice = []string{InvalidParametersFix}
 		}
 		return fmt.Sprintf("%s is not accepted: %s (%s)", g.Ref, c.Message, c.Reason), advice, a.IsManaged(g)
 	}
+
 	if !a.UsesReportedStatus(g) || a.Assumptions[g.Ref].Synthesized {
 		return "", nil, false
 	}
+
 	all := a.ReportedStatus(g.Ref).Conditions
 	if c, refused := FindFalseCondition(all, model.Accepted, g.Generation); refused {
 		// Some controllers say so as soon as one listener is invalid, and serve the others.
 		return fmt.Sprintf("the controller of %s reports %s", g.Ref,
 			FormatCondition(c, 0)), nil, c.Reason != "ListenersNotValid"
 	}
+
 	if !all.IsTrue(model.Accepted) && !all.IsTrue(model.Programmed) {
 		return fmt.Sprintf("no controller has accepted %s", g.Ref), []string{fmt.Sprintf("check that the controller %s runs",
 			cmp.Or(g.Controller, "of class "+g.Class))}, false

@@ -69,6 +69,7 @@ func (t Traefik) Candidates(u *url.URL) (all []TraefikCandidate) {
 			all = append(all, c)
 		}
 	}
+
 	slices.SortStableFunc(all, func(a, b TraefikCandidate) int {
 		return cmp.Or(cmp.Compare(b.Ref.Kind, a.Ref.Kind), cmp.Compare(b.Priority, a.Priority))
 	})
@@ -92,6 +93,7 @@ func atEntryPoint(r *facts.TraefikRoute, u *url.URL) (a netpol.Tristate) {
 	} else if r.TLS {
 		return netpol.No
 	}
+
 	for _, name := range r.EntryPoints {
 		if name == own && cmp.Or(u.Port(), port) == port {
 			return netpol.Yes
@@ -128,10 +130,12 @@ func (q traefikRequest) matches(m facts.TraefikMatcher) netpol.Tristate {
 	case "&&":
 		return min(q.matches(m.Parts[0]), q.matches(m.Parts[1]))
 	}
+
 	a := netpol.No
 	for _, part := range m.Parts {
 		a = max(a, q.matches(part))
 	}
+
 	for _, value := range m.Args {
 		a = max(a, q.has(m.Name, value))
 	}
@@ -228,9 +232,11 @@ func (t Traefik) BackendPort(
 				}
 			}
 		}
+
 		if port != nil {
 			return port, problem
 		}
+
 		written := cmp.Or(b.PortName, fmt.Sprint(b.Port))
 		problem.Field, problem.Finding = b.Field+".port", model.BackendPortMissing.Findingf("Service %s has no port %s",
 			b.Service, written).Fixf("in %s, name a port of the Service, not of its pods: %s", b.Object, explain.FormatPorts(s))
@@ -238,6 +244,7 @@ func (t Traefik) BackendPort(
 			problem.Fix = "remove the quotes, which make a name of the number"
 		}
 	}
+
 	problem.Cause = explain.ServiceRef(b.Service)
 	return nil, problem
 }

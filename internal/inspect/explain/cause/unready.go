@@ -16,6 +16,7 @@ func (d diagnosis) troubles(pods []model.Pod) {
 		if seen[p.NotReadyReason] || len(seen) > explain.MaxAdvice {
 			continue
 		}
+
 		seen[p.NotReadyReason] = true
 		var symptoms []string
 		cause := fmt.Sprintf("pod %s is not ready: %s", p.Name, p.NotReadyReason)
@@ -27,6 +28,7 @@ func (d diagnosis) troubles(pods []model.Pod) {
 				cure = probe.Fix
 			}
 		}
+
 		switch {
 		case cure != "":
 		case p.CrashedContainer != "":
@@ -37,6 +39,7 @@ func (d diagnosis) troubles(pods []model.Pod) {
 		default:
 			cure = d.describePods()
 		}
+
 		d.blame(cause+model.PrefixIfNotEmpty("; ", cmp.Or(symptoms...)), cure)
 		d.r.Advice = append(append(d.r.Advice, cause), symptoms...)
 	}
@@ -48,6 +51,7 @@ func (c *Cluster) probeMistake(p *model.Pod) model.Finding {
 	if p.FailingProbe.Port == 0 {
 		return model.Finding{}
 	}
+
 	program := c.InspectPodPort(p, netip.AddrPortFrom(p.Addr, p.FailingProbe.Port), model.TCP)
 	d := model.Finding{Text: program.RefusalReason}
 	switch ports := program.otherPorts(); {

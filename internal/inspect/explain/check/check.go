@@ -37,28 +37,33 @@ func Run(w explain.World, namespace string) Report {
 		fronts:   map[string]bool{},
 		reported: map[facts.ThirdPartyProblem]bool{},
 	}
+
 	c.Brief = true
 	if c.Pods != nil {
 		c.policies = policy.NewEvaluator(c.Cluster)
 		c.networkPolicies(namespace)
 		c.vendorPolicies(namespace)
 	}
+
 	c.skipCopiedAnnotations()
 	all := w.Snapshot.Services()
 	services := newServiceCheck(c)
 	if namespace != "" {
 		all = w.Snapshot.ServicesInNamespace(namespace)
 	}
+
 	for s := range all {
 		c.report.Services++
 		services.service(s)
 	}
+
 	for i := range w.Snapshot.Ingresses() {
 		if namespace == "" || i.Name.Namespace == namespace {
 			c.report.Ingresses++
 			ingressCheck{c}.ingress(i)
 		}
 	}
+
 	gatewayCheck{c}.gatewayAPI(namespace)
 	c.traefikRoutes(namespace)
 	if _, seen := c.Nodes.CanReadSockets(); !seen && c.report.Services > 0 {
@@ -67,6 +72,7 @@ func Run(w explain.World, namespace string) Report {
 	if !w.FromManifests && namespace != "" && !w.Snapshot.HasNamespace(namespace) && w.VisibleNamespaces == nil {
 		c.report.Errors = append(c.report.Errors, fmt.Sprintf("there is no namespace %q", namespace))
 	}
+
 	slices.SortStableFunc(c.report.Findings, func(a, b Entry) int { return cmp.Compare(c.rank(a), c.rank(b)) })
 	return c.report
 }
@@ -78,6 +84,7 @@ func (c *checker) found(code model.Code, severity Severity, kind string, name mo
 	if severity == Note {
 		all = &c.report.Notes
 	}
+
 	*all = append(*all, Entry{
 		Code:      code,
 		Severity:  severity,

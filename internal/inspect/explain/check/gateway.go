@@ -24,6 +24,7 @@ func (c gatewayCheck) gatewayAPI(namespace string) {
 			c.gatewayAnnotations(g)
 		}
 	}
+
 	for r := range a.All.Routes.Values() {
 		if namespace == "" || r.Ref.Namespace == namespace {
 			c.report.Routes++
@@ -34,6 +35,7 @@ func (c gatewayCheck) gatewayAPI(namespace string) {
 			}
 		}
 	}
+
 	for p := range a.All.BackendTLSPolicies.Values() {
 		if namespace == "" || p.Ref.Namespace == namespace {
 			c.backendPolicy(p)
@@ -57,6 +59,7 @@ func (c gatewayCheck) gateway(g *model.Gateway) {
 		c.unchecked(fmt.Sprintf("%s and its routes, which the controller %s serves", g.Ref, g.Controller))
 		return
 	}
+
 	if why, advice, certain := a.DiagnoseGatewayStatus(g); why != "" {
 		c.found(model.ClassUnserved, severityOf(certain), g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", why,
 			advice...)
@@ -67,11 +70,13 @@ func (c gatewayCheck) gateway(g *model.Gateway) {
 		c.found(model.AddressMissing, severityOf(a.IsManaged(g)), g.Ref.Kind, g.Ref.ObjectName, "spec.addresses",
 			"it has no address: "+why, advice...)
 	}
+
 	if g.Parameters != nil {
 		for _, f := range g.Parameters.Findings {
 			c.found(f.Code, Note, g.Ref.Kind, g.Ref.ObjectName, "spec.infrastructure.parametersRef", f.Text)
 		}
 	}
+
 	if s := c.Snapshot.Service(model.GatewayService(g.Ref.ObjectName)); s != nil && a.IsManaged(g) && !c.FromManifests &&
 		slices.ContainsFunc(g.Ports, func(p model.GatewayPort) bool { return p.Proxied }) &&
 		!s.HasReadyBackend() {
@@ -79,6 +84,7 @@ func (c gatewayCheck) gateway(g *model.Gateway) {
 			"class is ready",
 			"`minato status` shows the state of the proxies")
 	}
+
 	c.listeners(g, g.Listeners)
 	for _, s := range g.ListenerSets {
 		if refused, ok := cause.FindFalseCondition(s.Conditions, model.Accepted, 0); ok && len(s.Listeners) == 0 {
@@ -124,16 +130,19 @@ func (c gatewayCheck) route(r *model.Route) {
 		c.found(model.RouteDetached, Doubtful, r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs", cause.NoParentsReason,
 			cause.NoParentsAdvice)
 	}
+
 	own := false
 	for i, p := range r.Parents {
 		g := a.All.Gateway(p.Gateway)
 		own = own || (g != nil && a.IsManaged(g))
 		c.parent(r, p, fmt.Sprintf("spec.parentRefs[%d]", i))
 	}
+
 	c.displacements(r)
 	for i := 0; r.IsServed() && i < len(r.Rules); i++ {
 		c.rule(r, i, own)
 	}
+
 	for i, p := range r.Parents { // the status would only repeat another finding
 		if why, certain := a.DiagnoseRouteStatus(r, p); why != "" && len(c.report.Findings) == before &&
 			len(p.Attachments) > 0 {
@@ -187,6 +196,7 @@ func (c gatewayCheck) rule(r *model.Route, index int, own bool) {
 	found := func(code model.Code, s Severity, field, why string, advice ...string) *Entry {
 		return c.found(code, s, r.Ref.Kind, r.Ref.ObjectName, field, why, advice...)
 	}
+
 	switch {
 	case rule.Problem != "" && own:
 		found(model.RuleInvalid, Broken, field, fmt.Sprintf("rules[%d] cannot be applied: %s", index, rule.Problem))
@@ -197,11 +207,13 @@ func (c gatewayCheck) rule(r *model.Route, index int, own bool) {
 	case len(rule.Backends) == 0 && rule.Policy.Redirect == nil && len(c.Assumptions[r.Ref].Unchecked) == 0:
 		found(model.RuleInvalid, Doubtful, field, fmt.Sprintf("rules[%d] has neither a backend nor a redirect", index))
 	}
+
 	for i, m := range rule.Matches {
 		if d, _ := cause.DiagnoseLiteralPattern(r.Ref, m.Path, m.Type); d.Text != "" && r.Ref.Kind == model.KindHTTPRoute {
 			found(model.PathLiteral, Doubtful, fmt.Sprintf("%s.matches[%d].path", field, i), d.Text, d.Fix)
 		}
 	}
+
 	for i, b := range rule.Backends {
 		at := fmt.Sprintf("%s.backendRefs[%d]", field, i)
 		switch unknown := a.UnknownBackendReason(own, b); {
@@ -225,6 +237,7 @@ func (c gatewayCheck) rule(r *model.Route, index int, own bool) {
 			}
 		}
 	}
+
 	for _, m := range rule.Mirrors {
 		if m.Backend.Problem != nil && a.UnknownBackendReason(own, m.Backend) == "" {
 			why, advice := a.DiagnoseBackend(r.Ref, m.Backend)
@@ -252,6 +265,7 @@ func (c gatewayCheck) displacements(r *model.Route) {
 			}
 		}
 	}
+
 	for _, one := range lost {
 		c.found(model.PathTaken, severityOf(!used), r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs", "it "+one[0], one[1])
 	}
@@ -263,6 +277,7 @@ func (c gatewayCheck) backendPolicy(p *model.BackendTLSPolicy) {
 	if why == "" {
 		return
 	}
+
 	accepted, _ := p.Conditions.Get(model.Accepted)
 	own := slices.ContainsFunc(p.Ancestors, func(n model.ObjectName) bool {
 		g := a.All.Gateway(n)
@@ -271,6 +286,7 @@ func (c gatewayCheck) backendPolicy(p *model.BackendTLSPolicy) {
 	if accepted.Reason == "TargetNotFound" {
 		why += ", so it does not turn on TLS for that target"
 	}
+
 	// After a conflict, the older policy protects the backend.
 	c.found(model.PolicyInvalid, severityOf(own && !accepted.True && accepted.Reason != "Conflicted"), p.Ref.Kind,
 		p.Ref.ObjectName, field,

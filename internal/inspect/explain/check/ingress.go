@@ -20,6 +20,7 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 	if why, advice, certain := c.Ingresses().DiagnoseUnclaimed(i); why != "" {
 		c.found(model.ClassUnserved, severityOf(certain), "Ingress", i.Name, "spec.ingressClassName", why, advice...)
 	}
+
 	seen := map[model.IngressBackend]bool{}
 	check := func(b model.IngressBackend, field string) {
 		if !seen[b] && b.Service != "" {
@@ -27,11 +28,13 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 		}
 		seen[b] = true
 	}
+
 	canaryPaths := c.RoutePlan("").CanaryPaths(i)
 	// Flagger copies the default backend into a canary, without effect
 	if i.DefaultBackend != nil && len(canaryPaths) == 0 {
 		check(*i.DefaultBackend, "spec.defaultBackend.service")
 	}
+
 	// the API demands backends all the same
 	redirects := i.Policy().StaticResponse != nil && len(i.Policy().StaticResponse.Location) > 0
 	for r, rule := range i.Rules {
@@ -45,16 +48,19 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 			c.literalPath(i, rule, path, fmt.Sprintf("spec.rules[%d].http.paths[%d].path", r, p))
 		}
 	}
+
 	if all := c.RoutePlan("").Findings(i.Name); (!c.APIOnly || !i.TakenOver) && i.Served && all.Has(model.Closed) {
 		c.found(model.Closed, Broken, "Ingress", i.Name, "metadata.annotations", "it asks for protection that minato "+
 			"cannot give, so its requests are refused", all.Texts()...)
 	} else if i.Served {
 		c.ingressNotes(i, all)
 	}
+
 	c.unchecked(c.Ingresses().UnreadDependencies(i).Texts()...)
 	if why := c.Ingresses().AuthFailure(i.Policy()); why != "" && i.Served && i.Canary == nil {
 		c.found(model.AuthUnreachable, Broken, "Ingress", i.Name, "metadata.annotations", "its requests get error 500: "+why)
 	}
+
 	for k, t := range i.TLS {
 		if !c.APIOnly && i.Served && !i.Passthrough && t.Secret != "" && t.Certificate == nil {
 			c.found(model.CertificateMissing, Doubtful, "Ingress", i.Name, fmt.Sprintf("spec.tls[%d].secretName", k),
@@ -100,6 +106,7 @@ func (c *checker) backendProtocol(by model.ObjectRef, field string, h explain.Ho
 	if port == nil {
 		return
 	}
+
 	for b := range s.Backends(port.Name, port.Protocol) { // the first one stands for all
 		var pod *model.Pod
 		if p, ok := c.PodLookup(s)(b.Pod); ok {
@@ -167,6 +174,7 @@ func (c ingressCheck) ingressNotes(i *model.Ingress, all model.Findings) {
 		case model.CanaryUnused, model.ValueInvalid:
 			listed = true
 		}
+
 		if listed {
 			c.found(f.Code, Note, "Ingress", i.Name, "", f.Text)
 		}

@@ -17,14 +17,17 @@ func (c *checker) outage(at model.ObjectRef, field string, o policy.Outage) {
 	if o.Code == "" {
 		return
 	}
+
 	if other, ok := c.policies.FindUnevaluatedPolicy(at.Namespace); ok &&
 		o.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
 		c.unchecked(fmt.Sprintf("%s: %s: %s may allow it", at, o.Text, other))
 		return
 	}
+
 	if !c.PoliciesEnforced {
 		o.Text += " (in a cluster that enforces NetworkPolicies; this one does not)"
 	}
+
 	c.found(o.Code, severityOf(o.Certain && c.PoliciesEnforced && c.PolicyEngine != nil),
 		at.Kind, at.ObjectName, field, o.Text,
 		o.Fix).Cause = cmp.Or(o.Cause, at)
@@ -86,6 +89,7 @@ func (c *checker) networkPolicies(namespace string) {
 		delete(used, "")
 		all = slices.Sorted(maps.Keys(used))
 	}
+
 	for _, namespace := range all {
 		for _, m := range c.policies.Misconfigurations(namespace) {
 			if m.Code == "" {

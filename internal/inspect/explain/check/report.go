@@ -134,6 +134,7 @@ func (r *Report) Merge(other Report, root string) {
 	if root != "" {
 		roots = []string{root}
 	}
+
 	merge := func(all *[]Entry, more []Entry) {
 		earlier := len(*all)
 		for _, f := range more {
@@ -152,6 +153,7 @@ func (r *Report) Merge(other Report, root string) {
 			}
 		}
 	}
+
 	merge(&r.Invalid, other.Invalid)
 	merge(&r.Findings, other.Findings)
 	merge(&r.Notes, other.Notes)
@@ -162,6 +164,7 @@ func (r *Report) Merge(other Report, root string) {
 	for _, c := range r.Calls {
 		listed[*c] = true
 	}
+
 	r.Calls = append(r.Calls, slices.DeleteFunc(other.Calls, func(c *Call) bool { return listed[*c] })...)
 	earlier := len(r.NotChecked)
 	for _, text := range other.NotChecked {
@@ -169,6 +172,7 @@ func (r *Report) Merge(other Report, root string) {
 			r.NotChecked = append(r.NotChecked, text)
 		}
 	}
+
 	r.Services = r.Services + other.Services
 	r.Ingresses = r.Ingresses + other.Ingresses
 	r.Gateways = r.Gateways + other.Gateways

@@ -36,20 +36,25 @@ func (c *serviceCheck) service(s *model.Service) {
 		}
 		return
 	}
+
 	if s.Type == model.TypeExternalName {
 		c.externalName(s)
 		return
 	}
+
 	for _, conflict := range c.conflicts[s.Name] {
 		c.found(model.AddressConflict, Broken, "Service", s.Name, "spec.ports", conflict.String())
 	}
+
 	if (c.LocalDNS && s.Name == c.DNSService) || !c.hasBackends(s) { // the nodes answer for DNS themselves
 		return
 	}
+
 	for i := range s.Ports {
 		c.port(s, i)
 		c.closedPort(s, i)
 	}
+
 	if s.Type == model.TypeLoadBalancer && !c.FromManifests {
 		c.loadBalancer(s)
 	}
@@ -63,12 +68,14 @@ func (c *serviceCheck) externalName(s *model.Service) {
 	if len(labels) == 2 {
 		meant.Namespace = labels[1]
 	}
+
 	if len(labels) <= 2 && meant != s.Name && c.Snapshot.Service(meant) != nil {
 		c.found(model.AliasBroken, Broken, "Service", s.Name, "spec.externalName",
 			fmt.Sprintf("it is an alias of %q, which is looked up without a search path", target),
 			"set externalName to "+c.ServiceFQDN(meant))
 		return
 	}
+
 	_, notAddr := netip.ParseAddr(target)
 	// the target may be a Service that is not known here
 	if notAddr != nil && (c.FromManifests || c.VisibleNamespaces != nil) {
@@ -88,12 +95,14 @@ func (c *serviceCheck) hasBackends(s *model.Service) bool {
 			return true
 		}
 	}
+
 	if s.Selector == "" && c.FromManifests && len(s.Slices) == 0 { // a controller may write its endpoints
 		c.found(model.NoEndpoints, Doubtful, "Service", s.Name, "spec.selector", "it has no selector, and the files have "+
 			"no endpoints for it",
 			"add a selector, or an EndpointSlice with the label kubernetes.io/service-name: "+s.Name.Name)
 		return false
 	}
+
 	var r explain.Result
 	var f *model.Frontend
 	reason, field := "it has no endpoint", "spec.selector"
@@ -104,6 +113,7 @@ func (c *serviceCheck) hasBackends(s *model.Service) bool {
 		f = &model.Frontend{PortName: s.Ports[0].Name, Protocol: s.Ports[0].Protocol}
 		field = "spec.ports[0].targetPort"
 	}
+
 	c.DiagnoseNoBackends(s, f, c.ServiceEndpoints(s, &r), &r)
 	c.broken[s.Name] = reason
 	c.found(model.NoEndpoints, Broken, "Service", s.Name, field, reason, append(r.Advice, s.Findings.Texts()...)...)
@@ -124,6 +134,7 @@ func (c *serviceCheck) port(s *model.Service, index int) {
 			l.Add(c.Cluster, pod, b.Addr)
 		}
 	}
+
 	name := fmt.Sprintf("port %d/%s", p.Port, p.Protocol)
 	switch _, seen := c.Nodes.CanReadSockets(); {
 	case s.Headless && (!ready || len(l.SuspectPods) > 0) && seen: // clients may use other ports than these
@@ -150,6 +161,7 @@ func (c *serviceCheck) loadBalancer(s *model.Service) {
 		c.found(model.AddressMissing, severityOf(!external), "Service", s.Name, "spec.type", "it has no load balancer "+
 			"address: "+why, advice...)
 	}
+
 	for _, a := range s.LoadBalancerAddrs {
 		of := c.AnnouncePlan().Lookup(a)
 		if of != nil {

@@ -17,6 +17,7 @@ func (c *checker) traefikRoutes(namespace string) {
 	if kinds := c.ThirdParty.UnreadRoutes; len(kinds) > 0 {
 		c.unchecked("Traefik's routes, because this account may not list " + explain.JoinFirst(kinds, ", "))
 	}
+
 	absent := len(c.ThirdParty.Routes) > 0 && c.Traefik().IsAbsent()
 	for _, r := range c.ThirdParty.Routes {
 		if namespace != "" && r.Ref.Namespace != namespace {
@@ -37,6 +38,7 @@ func (c *checker) traefikRoute(r *facts.TraefikRoute) {
 	for _, p := range c.Traefik().Problems(r) {
 		c.problem(p, Broken)
 	}
+
 	for _, b := range r.Backends {
 		switch port, _ := c.Traefik().BackendPort(r, b); {
 		case port == nil || b.Share == 0:
@@ -72,6 +74,7 @@ func (c *checker) vendorPolicies(namespace string) {
 	if kinds := c.ThirdParty.UnreadPolicies; len(kinds) > 0 && !c.IsInstance {
 		c.unchecked("other policy APIs, which this account may not list: " + strings.Join(kinds, ", "))
 	}
+
 	for _, p := range c.ThirdParty.Problems {
 		switch {
 		case !concerns(p.Object) || c.IsInstance:
@@ -81,6 +84,7 @@ func (c *checker) vendorPolicies(namespace string) {
 			c.problem(p, Doubtful)
 		}
 	}
+
 	for _, in := range slices.Sorted(maps.Keys(c.ThirdParty.Policies)) {
 		for _, p := range c.ThirdParty.Policies[in] {
 			switch {

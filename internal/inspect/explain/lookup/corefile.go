@@ -15,6 +15,7 @@ func (l *lookup) noServer() bool {
 	if l.LocalDNS || l.FromManifests || l.DNSService.Name == "" {
 		return false
 	}
+
 	s := l.Snapshot.Service(l.DNSService)
 	if s == nil {
 		if l.APIOnly {
@@ -22,11 +23,13 @@ func (l *lookup) noServer() bool {
 		}
 		return false
 	}
+
 	for b := range s.AllBackends() {
 		if b.Protocol == model.UDP && (b.Ready || b.Serving) {
 			return false
 		}
 	}
+
 	l.r.Lookup.DNSDown = true
 	l.r.FailLookup(model.DNSUnavailable, "the cluster's DNS does not answer: Service %s has no ready backend", s.Name)
 	d := l.DiagnoseNoBackends(s, nil, l.ServiceEndpoints(s, l.r), l.r)
@@ -76,6 +79,7 @@ func (l *lookup) stoppedByCorefile(name string, a dns.Resolution) bool {
 	default:
 		return false
 	}
+
 	l.r.Advise("`kubectl -n kube-system edit configmap coredns` changes the Corefile")
 	return true
 }
@@ -85,16 +89,19 @@ func (l *lookup) cannotAsk(name string, a dns.Resolution) bool {
 	meant := (a.CNAME != "" && strings.Contains(name, ".")) || (l.isOutside(l.r.Lookup.Name) && a.CNAME == "")
 	// a stub domain
 	private := l.APIOnly && len(a.Upstreams) > 0 && !slices.Equal(a.Upstreams, l.query("invalid").Upstreams)
+
 	// Upstream servers hardly know a name that the search path has made, unless they are those of its stub domain.
 	made := a.CNAME == "" && a.RewrittenName == "" && name != l.r.Lookup.Name
 	if !meant || (!l.asksNobody() && !private) || (made && (!private || strings.HasSuffix(name, "."+l.Zone.Domain))) {
 		return false
 	}
+
 	own := "." + l.from.Namespace + ".svc." + l.domain
 	if _, service, _ := strings.Cut(name, "."); a.CNAME == "" && l.ServiceByFQDN(service+own) != nil &&
 		(mistake{l}).podName(name+own) {
 		return true // POD.SERVICE only looks like a name outside
 	}
+
 	l.leave(name, cmp.Or(explain.Join(a.Upstreams), "the upstream servers"))
 	return true
 }

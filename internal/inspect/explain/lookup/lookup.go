@@ -60,20 +60,24 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 		found.AnsweredBy = "the hosts file (" + why + ")"
 		return found.Chosen, nil
 	}
+
 	res := resolverOf(l.World, l.from)
 	if !res.cluster {
 		return l.elsewhere(res), nil
 	}
+
 	found.Resolver = res.String()
 	if l.noServer() {
 		return addr, nil
 	}
+
 	if domain := l.Zone.MatchDomain(found.Name); domain != l.domain {
 		if a := l.query(found.Name); l.NamespaceFromFQDN(found.Name) != "" ||
 			(!a.NeedsUpstream && a.AnsweredBy == "" && a.RewrittenName == "") {
 			l.domain = domain
 		}
 	}
+
 	for _, name := range res.searched(l.to.Name) {
 		a := l.query(name)
 		var err error
@@ -82,6 +86,7 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 		} else if a.NeedsUpstream {
 			a.Addrs, err = l.ask(cmp.Or(a.CNAME, a.RewrittenName, name))
 		}
+
 		found.Steps = append(found.Steps, explain.LookupStep{Name: name, Answer: l.answer(name, a, err)})
 		found.CNAME, found.AnsweredBy = a.CNAME, directiveOf(a)
 		s := l.ServiceByFQDN(cmp.Or(a.RewrittenName, name))
@@ -91,6 +96,7 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 		if s != nil && a.CNAME != "" {
 			l.r.Service = s.Name.String()
 		}
+
 		found.Addrs = a.Addrs
 		if len(a.Addrs) > 0 {
 			found.Chosen = l.PickAddr(l.from, a.Addrs)
@@ -102,6 +108,7 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 			}
 			return found.Chosen, nil
 		}
+
 		if !a.NeedsUpstream || (a.CNAME == "" && name != found.Name) {
 			continue
 		}
@@ -152,6 +159,7 @@ func (l *lookup) answer(name string, a dns.Resolution, err error) string {
 	if a.CNAME != "" {
 		alias += "alias of " + a.CNAME + ", "
 	}
+
 	switch {
 	case len(a.Addrs) > 0 && a.AnsweredBy != "":
 		return alias + explain.SummarizeAddrs(a.Addrs) + ", by " + a.AnsweredBy + " in the Corefile"
@@ -166,6 +174,7 @@ func (l *lookup) answer(name string, a dns.Resolution, err error) string {
 	case a.NeedsUpstream:
 		return alias + "no address from the upstream servers"
 	}
+
 	code := "NXDOMAIN"
 	if a.Exists {
 		code = "no address (NODATA)"
@@ -192,6 +201,7 @@ func (l *lookup) alias(cname string, err error) {
 	if len(labels) > 1 {
 		l.askedHere(cname)
 	}
+
 	switch {
 	case err != nil:
 		l.r.FailLookup(model.AliasBroken, "it is an alias of %s, and the upstream servers do not answer: %v", cname, err)
@@ -202,6 +212,7 @@ func (l *lookup) alias(cname string, err error) {
 	default:
 		l.r.FailLookup(model.AliasBroken, "it is an alias of %s, and the upstream servers know no such name", cname)
 	}
+
 	if inside := l.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: labels[0]}); inside != nil &&
 		len(labels) <= 2 {
 		l.r.Advise("if Service %s is meant, its full name is %s", inside.Name, l.ServiceFQDN(inside.Name))
@@ -228,6 +239,7 @@ func (l *lookup) elsewhere(res resolver) netip.Addr {
 			return found.Chosen
 		}
 	}
+
 	if a := l.ingressAddr(l.to.Name); a.IsValid() {
 		return a
 	}
@@ -235,6 +247,7 @@ func (l *lookup) elsewhere(res resolver) netip.Addr {
 		l.leave(found.Name, "the client's own DNS servers")
 		return netip.Addr{}
 	}
+
 	l.notOurs(res)
 	if l.to.URL != nil && l.from.Kind == explain.FromLAN && len(l.r.Advice) == 0 {
 		l.noHost()
@@ -254,6 +267,7 @@ func (l *lookup) notOurs(res resolver) {
 	case res.why != "":
 		who = "this pod (" + res.why + ")"
 	}
+
 	s := IntendedService(l.World, l.to)
 	if s == nil {
 		l.r.FailLookup(model.NameOutside,
@@ -263,6 +277,7 @@ func (l *lookup) notOurs(res resolver) {
 		l.r.FailLookup(model.DNSUnused, "the name %s exists only in the cluster, and %s does not ask the cluster's DNS",
 			l.r.Lookup.Name, who)
 	}
+
 	l.r.Advise("%s", res.advice)
 	switch {
 	case s != nil:
@@ -309,6 +324,7 @@ func (l *lookup) ingressAddr(host string) netip.Addr {
 	if l.to.URL == nil {
 		return netip.Addr{}
 	}
+
 	to := l.to
 	url := *l.to.URL
 	url.Host, to.URL = host, &url
@@ -316,6 +332,7 @@ func (l *lookup) ingressAddr(host string) netip.Addr {
 	if len(classes) == 0 {
 		return netip.Addr{}
 	}
+
 	a := l.frontAddr(classes[0])
 	if a.IsValid() {
 		l.r.Notef("assuming that %s resolves to %s, where Ingresses are served", host, a)
@@ -335,18 +352,21 @@ func (l *lookup) noHost() {
 	for _, class := range plan.Classes() {
 		all = append(all, plan.ClassView(class).Hosts()...)
 	}
+
 	for _, h := range all {
 		if typo.IsSimilar(h.Name, l.to.Name) {
 			l.r.Advise("did you mean %s://%s%s?", l.to.URL.Scheme, h.Name, l.to.URL.EscapedPath())
 		}
 		hosts = append(hosts, cmp.Or(h.Name, "(any)"))
 	}
+
 	hostnames, hints := l.Gateways().Hostnames(l.to.Name)
 	if l.Snapshot.GatewayAPI.Routes.Len() > 0 {
 		l.r.FailLookup(model.RouteMissing,
 			"DNS outside the cluster answers for %s, and no Ingress or route has a rule for it",
 			l.to.Name)
 	}
+
 	l.r.Advice = append(l.r.Advice, hints...)
 	if len(l.r.Advice) > 0 {
 		return
@@ -367,6 +387,7 @@ func (l *lookup) frontAddr(class string) netip.Addr {
 			return all[0]
 		}
 	}
+
 	for i := range l.Snapshot.Ingresses() {
 		// it may be outside the cluster
 		published := i.TakenOverConfig != nil && len(i.TakenOverConfig.Flags.PublishAddresses) > 0
@@ -374,6 +395,7 @@ func (l *lookup) frontAddr(class string) netip.Addr {
 			return i.Addrs[0]
 		}
 	}
+
 	if n := l.DefaultNode(); n != nil {
 		return n.Addr(false)
 	}

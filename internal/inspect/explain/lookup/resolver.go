@@ -51,6 +51,7 @@ func resolverOf(w *explain.World, o explain.Origin) resolver {
 			return resolver{}
 		}
 	}
+
 	policy := pod.DNSPolicy
 	r := resolver{cluster: true, ndots: defaultNdots}
 	switch {
@@ -85,6 +86,7 @@ func resolverOf(w *explain.World, o explain.Origin) resolver {
 		r.search = append([]string{o.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
 			w.NodeSearchPath...)
 	}
+
 	r.search = appendNew(r.search, pod.Searches)
 	if pod.Ndots != nil {
 		r.ndots = *pod.Ndots
@@ -127,10 +129,12 @@ func hosts(w *explain.World, o explain.Origin, name string) (addrs []netip.Addr,
 	case "ip6-localhost", "ip6-loopback":
 		return []netip.Addr{netip.IPv6Loopback()}, "the client itself"
 	}
+
 	p := o.Pod
 	if p == nil {
 		return nil, ""
 	}
+
 	own := cmp.Or(p.Hostname, p.Name)
 	if full := own + "." + w.ServiceFQDN(model.ServiceName{Namespace: p.Namespace, Name: p.Subdomain}); !p.HostNetwork &&
 		(name == own || (name == full && p.Subdomain != "")) {

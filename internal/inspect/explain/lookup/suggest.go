@@ -19,9 +19,11 @@ type mistake struct{ *lookup }
 func (l mistake) explain(steps []explain.LookupStep) (headless *model.Service) {
 	meant := l.meant(steps)
 	defer l.blameService(meant)
+
 	if l.misspelled() {
 		return nil
 	}
+
 	// Without the list of namespaces, the end of a name outside the cluster looks like a namespace.
 	namespace := l.NamespaceFromFQDN(meant)
 	if !l.IsNamespaceVisible(namespace) && !slices.Contains([]string{"com", "org", "net", "io"}, namespace) {
@@ -35,20 +37,24 @@ func (l mistake) explain(steps []explain.LookupStep) (headless *model.Service) {
 	if l.podName(meant) || l.belowMissingService() {
 		return nil
 	}
+
 	if s := l.ServiceByFQDN(meant); s != nil && s.Headless {
 		return s
 	}
+
 	why, ok := dns.Explain(l.Snapshot, l.Zone, meant)
 	if !ok || (len(why.Advice) == 0 && l.isOutside(l.r.Lookup.Name)) {
 		l.unknown(l.r.Lookup.Name)
 		return nil
 	}
+
 	l.r.FailLookup(model.NameMistaken, "%s", why.Text)
 	if s := l.ServiceByFQDN(meant); s != nil && s.Type == model.TypeExternalName {
 		l.r.Code = model.AliasBroken
 	} else if len(why.SimilarServices) > 0 && !slices.ContainsFunc(why.SimilarServices, l.fits) { // as sonarr and radarr, which are unrelated
 		l.r.Code = model.NameMissing
 	}
+
 	l.r.Object, l.r.Advice = explain.ServiceRef(why.MissingService), append(l.r.Advice, why.Advice...)
 	host, _, _ := strings.Cut(meant, ".")
 	if len(l.r.Advice) == 0 && l.Pods != nil {
@@ -57,6 +63,7 @@ func (l mistake) explain(steps []explain.LookupStep) (headless *model.Service) {
 			l.adviseServices(p)
 		}
 	}
+
 	if len(l.r.Advice) == 0 {
 		l.r.Advise("%sfrom another namespace, use SERVICE.NAMESPACE",
 			l.KubectlAdvice("`kubectl get services -A` lists all Services; "))
@@ -110,6 +117,7 @@ func (l mistake) blameName(namespace, meant string) {
 			}
 		}
 	}
+
 	if len(longer) > 0 {
 		closest := slices.MinFunc(longer, func(a, b string) int { return len(a) - len(b) })
 		l.r.SetRootCause(model.Finding{Fix: fmt.Sprintf("did you mean Service %s/%s?", namespace, closest)})
@@ -158,6 +166,7 @@ func (l mistake) meant(steps []explain.LookupStep) string {
 	for i, s := range steps {
 		names[i] = s.Name
 	}
+
 	if strings.HasSuffix(asked, ".pod."+l.domain) || strings.HasSuffix(asked, ".svc."+l.domain) {
 		return asked
 	}
@@ -165,6 +174,7 @@ func (l mistake) meant(steps []explain.LookupStep) string {
 		l.Snapshot.Service(model.ServiceName{Namespace: l.from.Namespace, Name: labels[len(labels)-1]}) != nil {
 		return names[0]
 	}
+
 	for _, suffix := range []string{"", "." + l.domain, ".svc." + l.domain} {
 		if name := asked + suffix; slices.Contains(names, name) && l.isService(name) {
 			return name
@@ -190,6 +200,7 @@ func (l mistake) misspelled() bool {
 		l.r.Advise("connect to localhost: the containers of a pod share its network")
 		return true
 	}
+
 	if n := l.Snapshot.NodeByName(name); n != nil && !l.FromManifests &&
 		l.ServiceByFQDN(name+"."+l.from.Namespace+svc) == nil {
 		l.r.FailLookup(model.NameMistaken, "%s is the name of a node, and the cluster's DNS does not know the names of nodes",
@@ -198,6 +209,7 @@ func (l mistake) misspelled() bool {
 			model.PrefixIfNotEmpty(" ", explain.SummarizeAddrs(n.Addrs)))
 		return true
 	}
+
 	var short, why string
 	if before, domain, ok := strings.Cut(name, ".svc."); ok && domain != l.domain {
 		short = before
@@ -211,9 +223,11 @@ func (l mistake) misspelled() bool {
 	} else {
 		return false
 	}
+
 	if l.ServiceByFQDN(short+svc) == nil && len(l.query(short+svc).Addrs) == 0 {
 		return l.IsNamespaceVisible(l.NamespaceFromFQDN(short+svc)) && l.podName(short+svc)
 	}
+
 	l.r.FailLookup(model.NameMistaken, "%s", why)
 	l.r.Advise("ask for %s", short+svc)
 	return true
@@ -227,10 +241,12 @@ func (l mistake) podName(name string) bool {
 	if l.Pods == nil || short == name || len(labels) < 2 || len(labels) > 3 {
 		return false
 	}
+
 	namespace, host := labels[len(labels)-1], labels[0]
 	if (len(labels) == 2 && l.ServiceByFQDN(name) != nil) || !l.Snapshot.HasNamespace(namespace) {
 		return false
 	}
+
 	pods := l.Pods.PodsInNamespace(namespace)
 	l.ChargeSearchBudget(len(pods))
 	for _, p := range pods {
@@ -255,6 +271,7 @@ func (l mistake) nameOfPod(p model.Pod, host string, below []string) bool {
 	if stateful {
 		field = "serviceName of " + p.Owner
 	}
+
 	s := l.Snapshot.Service(model.ServiceName{Namespace: p.Namespace, Name: p.Subdomain})
 	works := s != nil && p.Hostname != "" && s.Selector != "" && p.Matches(s.Selector)
 	switch {
@@ -295,6 +312,7 @@ func (l mistake) nameOfPod(p model.Pod, host string, below []string) bool {
 	default:
 		return false
 	}
+
 	if works {
 		l.r.Advise("ask for %s.%s", p.Hostname, l.ServiceFQDN(s.Name))
 	} else if len(below) == 0 {
@@ -320,6 +338,7 @@ func (l mistake) adviseServices(p model.Pod) {
 			l.r.Advise("Service %s selects it: ask for %s", s.Name, l.ServiceFQDN(s.Name))
 		}
 	}
+
 	if len(l.r.Advice) == before {
 		object := "pod " + p.Name // kubectl exposes no StatefulSet and no DaemonSet
 		if name, ok := strings.CutPrefix(p.Owner, "Deployment "); ok {

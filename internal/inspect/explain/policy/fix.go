@@ -34,6 +34,7 @@ func (x *fix) add(w flow, j judgement) {
 	case peer.AssumedRange == netpol.Public || (peer.Name != "" && !peer.Addrs.IsSingleIP()):
 		x.refuse("add an ipBlock for port %d with the addresses of %s, which are not known here", j.port, peer.name)
 	}
+
 	for _, v := range views {
 		c := v.connection(w.protocol)
 		denied := netpol.Decide(j.policies, j.direction, c)
@@ -42,6 +43,7 @@ func (x *fix) add(w flow, j judgement) {
 			c.To = netpol.Endpoint{Pod: pod}
 			c.Port = port
 		}
+
 		others, labels := x.strangers(v, j, w.protocol)
 		switch twin := x.allowance.Add(j.direction, c, denied, labels...); {
 		case v.from.pod != nil && !v.from.Pod.Labels.HasStableLabel():
@@ -96,6 +98,7 @@ func (x *fix) sources(w flow, j judgement) []view {
 	views := j.needed
 	outside := w.from.Pod == nil && w.from.node == ""
 	replaced := j.from.isNode() && (!w.from.isNode() || j.from.node != w.from.node)
+
 	// The address of a load balancer may move away from the backend's node.
 	moves := outside && w.masqueraded && !w.nodePort && x.severalNodes()
 	switch {
@@ -115,6 +118,7 @@ func (x *fix) sources(w flow, j judgement) []view {
 			x.refuse("%s of Service %s too", all, s.Name)
 		}
 	}
+
 	switch from := views[0].from; {
 	case from.Pod != nil && from.Pod.Namespace == "":
 		x.refuse("add a rule for the namespace and the labels of %s, which are not known here", from.name)
@@ -150,6 +154,7 @@ func (f *Evaluator) masquerading(to party, port uint16, protocol model.Protocol)
 			}
 		}
 	}
+
 	for _, pod := range f.podsIn(to.Pod.Namespace) { // a policy for this pod selects its like too
 		s := f.doors[door{netip.AddrPortFrom(pod.AddrOfFamily(at.Addr().Is6()), port), protocol}]
 		if s != nil && to.Pod.Labels.MaySelect(pod.Labels) {
@@ -176,6 +181,7 @@ func (x *fix) write(r *explain.PolicyReport) (advice string) {
 	if x.none != "" {
 		return x.none
 	}
+
 	r.SuggestedYAML, r.SuggestedPolicies, r.NeedsLocalPolicy = x.allowance.YAML(),
 		x.allowance.Policies(), x.local
 	switch {

@@ -35,6 +35,7 @@ func (p *policyCheck) flowTo(from party, r *explain.Result, b explain.Backend, p
 	if p.FromManifests && w.toAPI {
 		w.to = party{Endpoint: netpol.Endpoint{Addrs: anyAddr(b.Addr.Addr().Is6())}, name: "the API server"}
 	}
+
 	w.to.Entities.APIServer = netpol.FromBool(w.toAPI)
 	if r.Lookup != nil && r.Lookup.CNAME == "" && r.Service == "" {
 		w.to.Name = r.Lookup.Name
@@ -42,6 +43,7 @@ func (p *policyCheck) flowTo(from party, r *explain.Result, b explain.Backend, p
 	if r.Kind != "" && r.Kind != model.ClusterIP.String() {
 		w.external = p.Snapshot.Service(explain.ParseObjectName(r.Service))
 	}
+
 	if r.Node != "" && r.Addr != b.Addr {
 		w.asked = r.Addr
 		if !from.api { // its flows are judged from each of its places
@@ -91,10 +93,12 @@ func (f *Evaluator) ingressViews(w flow) (views []view) {
 	if f.world.PolicyEngine != nil {
 		return f.ownIngressView(w)
 	}
+
 	ipv6 := w.to.Addrs.Addr().Is6()
 	add := func(from party, when string) {
 		views = append(views, view{from: from, to: w.to, port: w.port, when: when})
 	}
+
 	addNode := func(from party) {
 		tunnel, network, ok := f.tunnel(from.node, ipv6)
 		if ok && f.world.FlannelVXLAN[from.node] {
@@ -109,6 +113,7 @@ func (f *Evaluator) ingressViews(w flow) (views []view) {
 			}
 		}
 	}
+
 	switch {
 	case f.cilium() && (!w.from.isNode() || w.from.node != w.to.node || f.world.FromManifests):
 		return []view{{from: w.from, to: w.to, port: w.port}}
@@ -132,6 +137,7 @@ func (f *Evaluator) ingressViews(w flow) (views []view) {
 				"the connection enters at another node, which masquerades it")
 		}
 	}
+
 	if w.from.host != nil {
 		add(*w.from.host, matchesHostNetwork)
 	}
@@ -159,6 +165,7 @@ func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, pr
 	if len(views) == 0 || subject.Pod == nil || subject.standIn {
 		return j
 	}
+
 	j.view, j.policies = views[0], p.policiesOf(subject.Pod)
 	j.Decision = netpol.Decide(j.policies, d, j.connection(protocol))
 	if other, ok := netpol.OverridingPolicy(j.policies, d, j.connection(protocol), j.Allowed); ok {
@@ -171,6 +178,7 @@ func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, pr
 		j.needed = views[:1]
 		return j
 	}
+
 	opposite := fmt.Sprintf("%s this %s", map[bool]string{true: "blocks", false: "allows"}[j.Allowed == netpol.Yes], d)
 	for i, v := range views {
 		c := v.connection(protocol)
@@ -186,6 +194,7 @@ func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, pr
 			j.doubts = append(j.doubts, fmt.Sprintf("kube-router %s, unlike the specification: %s", opposite, why))
 		}
 	}
+
 	j.doubtAddresses(protocol)
 	return j
 }
@@ -230,10 +239,12 @@ func (d *denial) diagnosis() model.Finding {
 	for _, policy := range j.Policies {
 		rules = append(rules, netpol.DescribeRules(policy, j.direction)...)
 	}
+
 	allowed := fmt.Sprintf("no rule allows any %s", j.direction)
 	if len(rules) > 0 {
 		allowed = fmt.Sprintf("%s is allowed only %s", j.direction, explain.JoinFirst(rules, ", or "))
 	}
+
 	subject, _ := j.direction.Endpoints(j.connection(d.protocol))
 	return model.Finding{
 		Code:  d.mistake.Code,
@@ -249,6 +260,7 @@ func (p *policyCheck) judge(step string, w flow) (d *denial) {
 	if itself && (w.via == "" || p.PolicyEngine != nil) {
 		return nil // the packets stay in the pod, or minato lets them return
 	}
+
 	both := []judgement{p.decide(netpol.Egress, w.from, p.egressViews(w), w.protocol),
 		p.decide(netpol.Ingress, w.to, p.ingressViews(w), w.protocol)}
 	p.doubtHostNetwork(w)
@@ -257,11 +269,13 @@ func (p *policyCheck) judge(step string, w flow) (d *denial) {
 			j.Allowed, j.doubts = netpol.Unknown, append(j.doubts, "the pod reaches itself through the Service: some "+
 				"engines block that unless both directions are allowed")
 		}
+
 		p.record(step, j, w.protocol)
 		if j.Allowed != netpol.No {
 			p.doubtAllowed(step, j, w.protocol)
 			continue
 		}
+
 		hints, mistake := w.hints(j)
 		c := j.connection(w.protocol)
 		if mistake.Text == "" {
@@ -270,6 +284,7 @@ func (p *policyCheck) judge(step string, w flow) (d *denial) {
 				return netpol.Decide(one, j.direction, c).Allowed == netpol.Yes
 			})
 		}
+
 		if d == nil {
 			d = &denial{flow: w, by: named(j.Policies), reason: j.reason(w.protocol), mistake: mistake}
 		}
@@ -315,6 +330,7 @@ func (w flow) hints(j judgement) (hints []string, mistake model.Finding) {
 		return netpol.Decide(j.policies, j.direction,
 			netpol.Connection{From: from, To: to, Port: port, Protocol: w.protocol}).Allowed
 	}
+
 	from := j.from.end(j.to)
 	to := j.to.end(j.from)
 	asked := w.asked.Port()
@@ -328,9 +344,11 @@ func (w flow) hints(j judgement) (hints []string, mistake model.Finding) {
 			mistake.Text = hints[0]
 		}
 	}
+
 	if hint := j.standInHint(); hint != "" {
 		hints = append(hints, hint)
 	}
+
 	var found model.Finding
 	switch {
 	case asked != 0 && decide(from, to, asked) == netpol.Yes:
@@ -349,6 +367,7 @@ func (w flow) hints(j judgement) (hints []string, mistake model.Finding) {
 			Fix:  fmt.Sprintf("allow it with an ipBlock at port %d", j.port),
 		}
 	}
+
 	if found.Text != "" {
 		hints = append(hints, found.Text)
 		found.Code = model.PolicyMismatch
@@ -361,6 +380,7 @@ func (p *policyCheck) record(step string, j judgement, protocol model.Protocol) 
 	if len(j.Policies) == 0 || p.Brief {
 		return
 	}
+
 	d := explain.PolicyDecision{
 		Step:         step,
 		Direction:    string(j.direction),
@@ -376,6 +396,7 @@ func (p *policyCheck) record(step string, j judgement, protocol model.Protocol) 
 			netpol.Unknown: explain.PolicyUnknown,
 		}[j.Allowed],
 	}
+
 	key := fmt.Sprintf("%#v", d)
 	i, ok := p.index[key]
 	if !ok {
@@ -385,6 +406,7 @@ func (p *policyCheck) record(step string, j judgement, protocol model.Protocol) 
 		i = len(p.report.Decisions)
 		p.index[key], p.report.Decisions = i, append(p.report.Decisions, d)
 	}
+
 	if to := &p.report.Decisions[i].To; len(*to) == 0 || (*to)[len(*to)-1] != j.to.name {
 		*to = append(*to, j.to.name)
 		p.report.Decisions[i].DeniedPackets += p.deniedPackets(j, protocol)

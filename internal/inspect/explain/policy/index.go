@@ -19,6 +19,7 @@ func indexOf(all []model.NetworkPolicy) policyIndex {
 			uses[label]++
 		}
 	}
+
 	for i, p := range all {
 		var rarest [2]string
 		if labels := neededLabels(p.Pods); len(labels) > 0 {
@@ -45,11 +46,13 @@ func (f *Evaluator) policiesOf(pod *netpol.Pod) (some []model.NetworkPolicy) {
 	if len(all) == 0 || !pod.Labels.Complete {
 		return all
 	}
+
 	index := f.selectors(pod.Namespace)
 	found := slices.Clone(index[[2]string{}])
 	for key, value := range pod.Labels.Known {
 		found = append(found, index[[2]string{key, value}]...)
 	}
+
 	slices.Sort(found)
 	for _, i := range found {
 		some = append(some, all[i])

@@ -70,10 +70,12 @@ func (j judgement) standInHint() string {
 	if !peer.standIn || peer.Pod == nil {
 		return ""
 	}
+
 	var pods []string
 	for _, pod := range append([]*netpol.Pod{peer.Pod}, peer.Aliases...) {
 		pods = append(pods, fmt.Sprintf("a pod with %s in a namespace with %s", pod.Labels, pod.NamespaceLabels))
 	}
+
 	hint := fmt.Sprintf("for NetworkPolicies, %s is %s", strings.TrimSuffix(peer.name, " of "+peer.node),
 		strings.Join(slices.Compact(pods), ", and also "))
 	for _, pod := range peer.Aliases {

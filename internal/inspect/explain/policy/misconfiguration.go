@@ -34,6 +34,7 @@ func (f *Evaluator) Misconfigurations(namespace string) (all []Misconfiguration)
 			}
 		}
 	}
+
 	for _, m := range f.withoutDNS(namespace) {
 		if !slices.ContainsFunc(all, func(o Misconfiguration) bool { return o.Policy == m.Policy && o.Code == m.Code }) {
 			all = append(all, m)
@@ -50,11 +51,13 @@ func (f *Evaluator) misnamed(p model.NetworkPolicy, d netpol.Direction) (all []M
 		selectsIt := func(peer model.PolicyPeer) bool { // charts often have both forms
 			return peer.Namespaces != nil && len(*peer.Namespaces) > 0 && peer.Namespaces.Matches(labels.Known)
 		}
+
 		m := Misconfiguration{
 			Policy: p.Ref(),
 			Field: fmt.Sprintf("spec.%s[%d].%s[%d].namespaceSelector", d, g.Rule, d.PeerField(),
 				g.Peer),
 		}
+
 		switch {
 		case labels.Known[g.Label] == g.Namespace || slices.ContainsFunc(rules[g.Rule].Peers, selectsIt):
 			continue
@@ -117,6 +120,7 @@ func (j judgement) wrongKey(protocol model.Protocol) (d model.Finding) {
 	if peer.Pod == nil {
 		return d
 	}
+
 	pod := *peer.Pod
 	has := peer.Pod.Labels.Known
 	keys := slices.Sorted(maps.Keys(has))
@@ -127,6 +131,7 @@ func (j judgement) wrongKey(protocol model.Protocol) (d model.Finding) {
 		if i < 0 || r.Not || has[r.Key] != "" {
 			continue
 		}
+
 		pod.Labels.Known, peer.Pod = maps.Clone(has), &pod
 		pod.Labels.Known[r.Key] = has[keys[i]]
 		if netpol.Decide(j.policies, j.direction, c).Allowed == netpol.Yes {
@@ -144,6 +149,7 @@ func (f *Evaluator) withoutDNS(namespace string) (all []Misconfiguration) {
 	if !slices.ContainsFunc(f.policies(namespace), needsNames) {
 		return nil
 	}
+
 	servers := f.dnsServers()
 	for _, pod := range f.workloadsIn(namespace) {
 		j := judgement{direction: netpol.Egress, policies: f.policiesOf(f.ofPod(&pod).Pod)}
@@ -156,6 +162,7 @@ func (f *Evaluator) withoutDNS(namespace string) (all []Misconfiguration) {
 			(f.world.PolicyEngine == nil && slices.ContainsFunc(j.Policies, hasOtherDNS)) {
 			continue
 		}
+
 		if i := slices.IndexFunc(j.Policies, needsNames); i >= 0 {
 			o := outage(model.PolicyBlocksDNS, false,
 				fmt.Sprintf("%s may not reach the cluster's DNS at %d/udp, so no name resolves", pod.Workload(), j.port),
@@ -198,6 +205,7 @@ func (f *Evaluator) dnsServers() (all []view) {
 			}
 		}
 	}
+
 	if len(all) == 0 {
 		return []view{{to: f.usualDNS(), port: 53}}
 	}

@@ -65,11 +65,13 @@ func NewEvaluator(w *cause.Cluster) *Evaluator {
 		}
 		return f.withVendors(all, namespace)
 	})
+
 	f.selectors = remember(func(namespace string) policyIndex { return indexOf(f.policies(namespace)) })
 	f.entrances = sync.OnceValue(func() netpol.ProxyListeners {
 		return netpol.NewProxyListeners(cmp.Or(w.PolicyEngine, new(netpol.EngineState)).Proxy,
 			func(namespace string) map[string]string { return f.labels(namespace).Known })
 	})
+
 	f.workloadsIn = remember(func(namespace string) (all []model.Pod) {
 		seen := map[string]bool{}
 		for _, p := range f.podsIn(namespace) {
@@ -79,6 +81,7 @@ func NewEvaluator(w *cause.Cluster) *Evaluator {
 		}
 		return all
 	})
+
 	f.podsByName = remember(func(namespace string) map[string]*model.Pod {
 		pods := f.podsIn(namespace)
 		byName := map[string]*model.Pod{}
@@ -87,6 +90,7 @@ func NewEvaluator(w *cause.Cluster) *Evaluator {
 		}
 		return byName
 	})
+
 	f.labels = remember(func(namespace string) netpol.Labels {
 		labels, known := w.Pods.NamespaceLabels(namespace)
 		l := netpol.Labels{Known: map[string]string{netpol.NamespaceNameLabel: namespace}, Complete: known}
@@ -229,6 +233,7 @@ func (f *Evaluator) client(o explain.Origin) (p party) {
 		p = f.somePod("any pod in namespace "+o.Namespace, o.Namespace, o.Node)
 		p.anyPod = o.Assumed
 	}
+
 	p.Addrs = single(o.Addr)
 	return p
 }
@@ -250,6 +255,7 @@ func (f *Evaluator) inFamily(p party, ipv6 bool) party {
 	default:
 		p.Addrs = anyAddr(ipv6)
 	}
+
 	if p.host != nil {
 		p.host.Addrs = p.Addrs
 	}
@@ -262,6 +268,7 @@ func (f *Evaluator) server(b explain.Backend) party {
 	if f.isOwnDNS(a) {
 		return f.ownDNS(a)
 	}
+
 	p := party{name: a.String()}
 	n := f.world.Snapshot.NodeByAddr(a)
 	if b.Pod != "" {
@@ -274,6 +281,7 @@ func (f *Evaluator) server(b explain.Backend) party {
 		p.Addrs = single(a)
 		return p
 	}
+
 	p.Addrs = f.inside(a, a.Is6())
 	if p.host != nil {
 		p.host.Addrs = p.Addrs
@@ -324,11 +332,13 @@ func (f *Evaluator) proxyHosts(r *explain.Result) (all []party) {
 			all = append(all, f.server(b))
 		}
 	}
+
 	if len(all) == 0 {
 		for _, name := range r.HTTP.Proxies {
 			all = append(all, f.podNamed(name, ""))
 		}
 	}
+
 	switch {
 	case len(all) > 0:
 		return all
@@ -351,11 +361,13 @@ func (p *policyCheck) meshes(client party) {
 				"%s is part of it", name, role))
 		}
 	}
+
 	report(client, "the client")
 	backends := p.r.Backends
 	if p.r.HTTP != nil {
 		backends = slices.Concat(backends, p.r.HTTP.Backends)
 	}
+
 	for _, b := range backends {
 		report(p.server(b), "a backend")
 	}
@@ -366,6 +378,7 @@ func (p party) mesh() string {
 	if p.Pod == nil {
 		return ""
 	}
+
 	if p.pod != nil {
 		sidecars := map[string]string{
 			"istio-proxy":      "Istio",
@@ -379,6 +392,7 @@ func (p party) mesh() string {
 			}
 		}
 	}
+
 	label := func(key string) string { return cmp.Or(p.Pod.Labels.Known[key], p.Pod.NamespaceLabels.Known[key]) }
 	inject := p.Pod.Labels.Known["sidecar.istio.io/inject"]
 	switch {

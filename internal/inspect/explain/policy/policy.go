@@ -48,16 +48,19 @@ func Apply(f *Evaluator, r *explain.Result, to explain.Destination, services []*
 		follow:    follow,
 		index:     map[string]int{},
 	}
+
 	p.fix.Evaluator = f
 	p.denials = sync.OnceValue(func() []netpol.Denial {
 		all, _ := p.Denials()
 		return all
 	})
+
 	client := p.client(r.From)
 	reached := r.Verdict == explain.Delivered || r.HTTP != nil
 	if l := r.Lookup; l != nil && (len(l.Steps) > 0 || l.ExternalName != "") && l.Resolver != "" {
 		p.queries(client)
 	}
+
 	p.preload(services...)
 	if reached {
 		p.connection(client)
@@ -68,9 +71,11 @@ func Apply(f *Evaluator, r *explain.Result, to explain.Destination, services []*
 			p.meshes(client)
 		}
 	}
+
 	if p.PoliciesEnforced && r.Verdict == explain.Delivered {
 		r.RecordUnknown(p.gap)
 	}
+
 	p.noteVendors(reached)
 	if len(p.report.Decisions) > 0 {
 		p.finish()
@@ -107,6 +112,7 @@ func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*den
 		(p.Brief && protocol != model.UDP) {
 		return nil // the usual case, which needs no list of pods
 	}
+
 	if s == nil || len(s.ClusterIPs) == 0 || p.LocalDNS || p.FromManifests {
 		w := flow{from: p.inFamily(from, false), to: p.usualDNS(), port: 53, protocol: protocol}
 		if s != nil && len(s.ClusterIPs) > 0 && p.PolicyEngine != nil {
@@ -114,11 +120,13 @@ func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*den
 		}
 		return []*denial{p.judge(explain.StepDNS, w)}
 	}
+
 	p.preload(s)
 	r, err := p.follow(netip.AddrPortFrom(s.ClusterIPs[0], 53), protocol)
 	if err != nil {
 		return nil
 	}
+
 	for _, b := range r.Backends {
 		if b.Verdict == explain.Delivered {
 			denials = append(denials, p.judge(explain.StepDNS, p.flowTo(from, r, b, protocol)))
@@ -133,6 +141,7 @@ func (p *policyCheck) connection(client party) {
 		p.toOutside(client, l)
 		return
 	}
+
 	backends := p.r.Backends
 	if len(backends) == 0 && p.PolicyEngine != nil && p.r.Addr.IsValid() { // the node itself answers
 		backends = []explain.Backend{{Addr: p.r.Addr, Verdict: explain.Delivered, SourceReason: explain.SourceUnchanged}}
@@ -140,15 +149,18 @@ func (p *policyCheck) connection(client party) {
 	if len(backends) == 0 && p.r.HTTP != nil {
 		p.doubtWayToProxy(client)
 	}
+
 	p.backends(backends, explain.Dropped, "", func(b explain.Backend) []*denial {
 		if b.ForwardsToService && p.PoliciesEnforced {
 			p.r.Uncheckedf("NetworkPolicies behind an endpoint that is the address of another Service")
 		}
 		return []*denial{p.judge(explain.StepConnection, p.flowTo(client, p.r, b, p.protocol))}
 	})
+
 	if !p.r.From.APIServer {
 		return
 	}
+
 	for _, other := range p.APIServerOrigins()[1:] {
 		for _, b := range backends {
 			if d := p.judge(explain.StepConnection, p.flowTo(p.client(other), p.r, b, p.protocol)); d != nil {
@@ -171,6 +183,7 @@ func (p *policyCheck) toOutside(client party, l *explain.Lookup) {
 	if p.port == 0 {
 		return
 	}
+
 	w := flow{from: p.inFamily(client, false), to: to, port: p.port, protocol: p.protocol}
 	if d := p.judge(explain.StepConnection, w); d != nil {
 		p.allow([]*denial{d})
@@ -188,6 +201,7 @@ func (p *policyCheck) request(q *explain.Request) {
 		})
 		return
 	}
+
 	proxies := p.ingressProxies(p.r)
 	p.backends(q.Backends, explain.Refused, p.r.ProxyName()+" cannot reach its backends, and answers 502 or 504: ",
 		func(b explain.Backend) (denials []*denial) {
@@ -208,6 +222,7 @@ func (p *policyCheck) backends(all []explain.Backend, failure explain.Verdict, p
 		if b.Verdict != explain.Delivered || b.Addr.Port() == 0 {
 			continue
 		}
+
 		denials := judge(b)
 		passes := slices.Contains(denials, nil)
 		open = open || passes
@@ -215,12 +230,14 @@ func (p *policyCheck) backends(all []explain.Backend, failure explain.Verdict, p
 		if len(denials) == 0 {
 			continue
 		}
+
 		p.allow(denials)
 		first = cmp.Or(first, denials[0])
 		if !passes && p.PoliciesEnforced {
 			all[i].Verdict, all[i].OnwardPath = explain.Dropped, "blocked by "+denials[0].by
 		}
 	}
+
 	switch {
 	case first == nil:
 	case !open:
@@ -302,6 +319,7 @@ func (p *policyCheck) finish() {
 	if p.PolicyEngine != nil {
 		p.noteClosed()
 	}
+
 	if !p.PoliciesEnforced {
 		if p.report.SuggestedYAML+p.report.NoFixReason+p.report.NeedsLocalPolicy == "" &&
 			slices.ContainsFunc(p.report.Decisions,
@@ -310,6 +328,7 @@ func (p *policyCheck) finish() {
 		}
 		return
 	}
+
 	for _, d := range p.report.Decisions {
 		if d.IsUnknown() && len(d.Doubts) == 0 {
 			p.r.Uncheckedf("%s: %s", d.PoliciesText, p.missing(d))
@@ -318,6 +337,7 @@ func (p *policyCheck) finish() {
 			p.r.Uncheckedf("%s", doubt)
 		}
 	}
+
 	if p.PolicyEngine == nil && !p.cilium() && slices.ContainsFunc(p.report.Decisions,
 		func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }) {
 		p.r.Uncheckedf("whether the pod network enforces NetworkPolicies: this is assumed. Some engines drop a blocked " +
@@ -333,6 +353,7 @@ func (p *policyCheck) advise(advice string) {
 	case advice != "":
 		p.r.Advise("to allow the connection%s, %s", map[bool]string{false: " in such a cluster"}[p.PoliciesEnforced], advice)
 	}
+
 	switch d := p.blamed; {
 	case d == nil || advice == "" || (d.mistake.Fix != "" && p.report.NoFixReason != ""):
 	case d.mistake.Fix != "":

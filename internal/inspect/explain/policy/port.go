@@ -35,6 +35,7 @@ func (f *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 	if len(f.policies(s.Name.Namespace)) == 0 {
 		return p
 	}
+
 	f.preload(s)
 	var pods []view
 	for b := range s.Backends(port.Name, port.Protocol) {
@@ -48,6 +49,7 @@ func (f *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 		}
 		pods = append(pods, v)
 	}
+
 	p.pods = pods
 	return p
 }
@@ -105,6 +107,7 @@ func (p ServicePort) DeniesAll() Outage {
 	if because == "" {
 		return Outage{}
 	}
+
 	cure := fmt.Sprintf("add an ingress rule for port %d/%s; %s prints one", p.target(), p.port.Protocol,
 		p.question("pod/NAMESPACE/NAME"))
 	if d := p.unselected(netpol.Ingress, p.pods[0].to.Pod, func(one []model.NetworkPolicy) bool {
@@ -113,6 +116,7 @@ func (p ServicePort) DeniesAll() Outage {
 		because = because + "; " + d.Text
 		cure = d.Fix
 	}
+
 	return outage(model.PolicyBlocks, false, fmt.Sprintf("port %d/%s: no client may connect to port %d of its pods%s",
 		p.port.Port, p.port.Protocol, p.target(), because), p.orWrongPort(cure))
 }
@@ -137,12 +141,14 @@ func (p ServicePort) DeniesExistingPods() Outage {
 	if p.closedTo(stranger()) == "" {
 		return Outage{}
 	}
+
 	v, pods := p.pods[0], p.workloadsIn(p.service.Name.Namespace)
 	var peers []model.PolicyPeer
 	for _, backend := range p.pods {
 		peers = append(peers, netpol.IngressPeers(p.policiesOf(backend.to.Pod), backend.to.Pod, backend.port,
 			p.port.Protocol)...)
 	}
+
 	some := func(selects func(model.Selector, map[string]string) bool) bool {
 		return slices.ContainsFunc(peers, func(peer model.PolicyPeer) bool {
 			return slices.ContainsFunc(pods, func(pod model.Pod) bool { return selects(peer.Pods, pod.Labels) })
@@ -151,6 +157,7 @@ func (p ServicePort) DeniesExistingPods() Outage {
 	if some(model.Selector.Matches) || (!p.world.FromManifests && !some(nearlySelects)) {
 		return Outage{}
 	}
+
 	policies := p.admits(v, v.port).Policies
 	return outage(model.PolicyPeerMissing, false,
 		fmt.Sprintf("no existing pod may connect to port %d of its pods: %s allows "+
@@ -190,6 +197,7 @@ func (p ServicePort) DeniesAPIServer() Outage {
 	if len(p.pods) == 0 || p.port.Protocol != model.TCP {
 		return Outage{}
 	}
+
 	for _, hook := range p.world.Pods.Webhooks(p.service.Name) {
 		if hook.Port != p.port.Port {
 			continue
@@ -213,6 +221,7 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	if len(p.pods) == 0 || (!routed && !isExternal(p.service)) {
 		return Outage{}
 	}
+
 	masqueraded := routed || p.service.ExternalTrafficPolicy != model.Local
 	cure := "allow the clients with an ipBlock"
 	if routed {
@@ -221,6 +230,7 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	} else if masqueraded {
 		cure = keepAddresses(p.service.Name.String()) + ", and " + cure
 	}
+
 	if because := p.closedTo(party{}); because != "" {
 		return outage(model.PolicyBlocksOutside, routed || len(p.service.Ports) == 1,
 			"no client outside of the cluster may connect to "+p.place()+because, cure)
@@ -228,6 +238,7 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	if !masqueraded || p.world.FromManifests || p.cilium() {
 		return Outage{}
 	}
+
 	because := p.closed(func(v view) netpol.Decision {
 		for n := range p.world.Snapshot.Nodes() { // one other node stands for all
 			if n.Name != v.to.node {
@@ -239,6 +250,7 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	if because == "" {
 		return Outage{}
 	}
+
 	return outage(model.PolicyBlocksOutside, false, "clients that enter at another node get its address, which may not "+
 		"connect to "+p.place()+because, cure)
 }

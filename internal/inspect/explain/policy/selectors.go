@@ -19,12 +19,14 @@ func (f *Evaluator) nearMiss(s model.Selector, namespace string) (near string, n
 	for _, label := range neededLabels(s) {
 		needed = append(needed, label[0]+"="+label[1])
 	}
+
 	if len(needed) == 0 || f.world.SearchBudgetExhausted() {
 		return "", false
 	}
 	if pods, known := f.world.Pods.SelectedPods(namespace, strings.Join(needed, ",")); !known || len(pods) > 0 {
 		return "", false
 	}
+
 	pods := f.workloadsIn(namespace)
 	f.world.ChargeSearchBudget(len(pods))
 	for _, pod := range pods {
@@ -80,6 +82,7 @@ func (f *Evaluator) misspelled(p model.NetworkPolicy) (all []Misconfiguration) {
 			all = append(all, Misconfiguration{o, p.Ref(), field})
 		}
 	}
+
 	check(p.Pods, p.Namespace, selectorField(p))
 	for _, d := range netpol.Directions() {
 		rules, applies := d.Rules(p)
@@ -101,6 +104,7 @@ func (f *Evaluator) unselected(d netpol.Direction, subject *netpol.Pod,
 	if f.world.SearchBudgetExhausted() {
 		return model.Finding{}
 	}
+
 	f.world.ChargeSearchBudget(len(all))
 	for _, p := range all {
 		selector := p.Pods

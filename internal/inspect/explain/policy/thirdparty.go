@@ -14,6 +14,7 @@ func (f *Evaluator) withVendors(own []model.NetworkPolicy, namespace string) []m
 	if f.world.IsInstance {
 		return own
 	}
+
 	outsideOnly := func(written []model.PolicyRule) []model.PolicyRule {
 		rules := slices.Clone(written)
 		for i := range rules {
@@ -26,6 +27,7 @@ func (f *Evaluator) withVendors(own []model.NetworkPolicy, namespace string) []m
 		}
 		return rules
 	}
+
 	for i, p := range own {
 		if f.cilium() {
 			own[i].IngressRules, own[i].EgressRules = outsideOnly(p.IngressRules), outsideOnly(p.EgressRules)
@@ -95,6 +97,7 @@ func (p party) end(other party) netpol.Endpoint {
 	default:
 		e = netpol.Entities{World: netpol.Yes}
 	}
+
 	end.Entities = e
 	return end
 }
@@ -129,6 +132,7 @@ func (p *policyCheck) noteVendors(reached bool) {
 			"this account may not list %s, which can allow or block the connection",
 			kinds[0]).Fixf("use an account that may, or try --probe"))
 	}
+
 	for _, namespace := range []string{p.r.From.Namespace, explain.ParseObjectName(p.r.Service).Namespace, ""} {
 		if all := p.ThirdParty.Policies[namespace]; p.IsInstance && len(all) > 0 {
 			p.r.Notef("%s", NotEnforcedFinding(all[0]))

@@ -24,6 +24,7 @@ func (p *policyCheck) doubtAllowed(step string, j judgement, protocol model.Prot
 	if (step == explain.StepDNS && protocol != model.UDP) || len(j.policies) == 0 {
 		return
 	}
+
 	what := fmt.Sprintf("%s from %s to %s at %d/%s", j.direction, j.from.name, j.to.name, j.port, protocol)
 	switch from := p.r.From; {
 	case j.overruling.Name != "":
@@ -59,6 +60,7 @@ func (p *policyCheck) doubtWayToProxy(client party) {
 			}
 		}
 	}
+
 	if guard := p.ThirdParty.EnvoyIngressPolicy; guard.Name != "" && p.ofCilium(p.r) {
 		names = append(names, guard.String())
 	}

@@ -27,6 +27,7 @@ func (p printer) backends(label string, all []explain.Backend, left []explain.Ex
 			p.line(first(i, label), "%s", line)
 		}
 	}
+
 	if slice != "" {
 		p.line("listed", "in EndpointSlice %s", slice)
 	}
@@ -37,6 +38,7 @@ func (p printer) backends(label string, all []explain.Backend, left []explain.Ex
 		p.lines("left out", leftOutByNode(left))
 		return
 	}
+
 	for i, l := range left {
 		p.line(first(i, "left out"), "%s", leftOutText(l, slice == ""))
 	}
@@ -137,6 +139,7 @@ func summed[T any](all []T, key func(T) (node, rest string, probability float64)
 		groups[i].endpoints++
 		groups[i].probability += probability
 	}
+
 	slices.SortStableFunc(groups, func(a, b group) int {
 		return cmp.Or(cmp.Compare(b.endpoints, a.endpoints), cmp.Compare(a.node, b.node), cmp.Compare(a.rest, b.rest))
 	})

@@ -131,19 +131,23 @@ func WriteSARIF(w io.Writer, r check.Report, version string) error {
 			invocation.ExecutionSuccessful, invocation.Notifications = false, append(invocation.Notifications, result)
 			continue
 		}
+
 		if !slices.ContainsFunc(driver.Rules, func(r sarifRule) bool { return r.ID == result.RuleID }) {
 			meaning := sarifText{f.Code.Doc().Meaning} // WriteGitHub requires all three texts
 			driver.Rules = append(driver.Rules, sarifRule{result.RuleID, meaning, meaning,
 				sarifText{"To accept such a finding, pass --ignore " + result.RuleID + "=NAMESPACE/NAME."}})
 		}
+
 		var at sarifLocation // code scanning refuses a result without a file
 		at.Physical.Artifact.URI, at.Physical.Region.StartLine = uri(f), max(f.Line, 1)
 		result.Locations = []sarifLocation{at}
 		run.Results = append(run.Results, result)
 	}
+
 	for _, text := range remarks(r) {
 		invocation.Notifications = append(invocation.Notifications, newResult("note", text))
 	}
+
 	run.Invocations = []sarifInvocation{invocation}
 	encoder := json.NewEncoder(w)
 	encoder.SetIndent("", "  ")

@@ -29,6 +29,7 @@ func (f folder) steps() {
 	if r.Policy == model.Local.String() && !(proxied(r) && len(r.Backends) > 0) {
 		f.policy(r)
 	}
+
 	f.direct(r)
 	backends := r.Backends
 	left := r.Excluded
@@ -39,17 +40,20 @@ func (f folder) steps() {
 		f.endpoints("proxies", backends, left)
 		backends, left = nil, nil
 	}
+
 	f.route()
 	if q := r.HTTP; q != nil {
 		backends = q.Backends
 		left = q.Excluded
 	}
+
 	f.endpoints("backends", backends, left)
 	if !failing(r) && oneSource(backends) {
 		why := "source IP " + backends[0].SourceReason
 		source := "the backend sees " + backends[0].Source
 		f.AddFirstFit("client", why+": "+source, source)
 	}
+
 	f.policies()
 	f.lines("kernel", r.KernelDifferences)
 	f.attempt()
@@ -114,12 +118,14 @@ func (f folder) route() {
 		f.AddFirstFit("gateway", g.Name+model.PrefixIfNotEmpty(", listener ", g.ListenerText),
 			g.Name+model.PrefixIfNotEmpty(", listener ", g.Listener))
 	}
+
 	if q != nil {
 		f.optional("tls", q.Certificate)
 		f.optional("route", q.Route)
 	} else if g != nil && !g.Proxied {
 		f.optional("route", g.Route)
 	}
+
 	if g != nil {
 		rest := *g
 		rest.NotAttached = slices.DeleteFunc(slices.Clone(g.NotAttached), func(n explain.UnattachedRoute) bool {
@@ -130,6 +136,7 @@ func (f folder) route() {
 		})
 		f.rule(&rest)
 	}
+
 	if q != nil && q.Route == "" && f.said.fix == "" {
 		f.lines("not used", plural.Truncate(q.UnusedRules, fewLines))
 	}
@@ -148,17 +155,21 @@ func (f folder) endpoints(label string, all []explain.Backend, left []explain.Ex
 			outcomes = append(outcomes, outcome)
 		}
 	}
+
 	for i, outcome := range outcomes[:min(len(outcomes), fewLines)] {
 		texts := summaries(groups[outcome], outcome)
 		f.AddFirstFit(first(i, label), texts[0], texts[1:]...)
 	}
+
 	if len(outcomes) > fewLines {
 		f.Add("", "and "+plural.Count(len(outcomes)-fewLines, "other outcome"))
 	}
+
 	var unused []string
 	for _, l := range left {
 		unused = append(unused, leftOutText(l, false))
 	}
+
 	if len(left) > fewLines || (len(left) > 1 && slices.ContainsFunc(all, answers)) {
 		unused = listed(summed(left, func(l explain.ExcludedBackend) (_, _ string, _ float64) { return "", l.Reason, 0 }),
 			func(g group) string { return plural.Count(g.endpoints, "endpoint") + ": " + g.rest })
@@ -186,6 +197,7 @@ func summaries(all []explain.Backend, outcome string) []string {
 		return []string{explain.FormatAddrPort(c.Addr) + place(c.Pod, c.Node),
 			explain.FormatAddrPort(c.Addr) + place("", c.Node)}
 	}
+
 	var placed, names, nodes []string
 	noun := "pod"
 	port := all[0].Addr.Port()
@@ -202,6 +214,7 @@ func summaries(all []explain.Backend, outcome string) []string {
 		names = append(names, name)
 		nodes = append(nodes, c.Node)
 	}
+
 	count := plural.Count(len(all), noun)
 	if port != 0 {
 		count += fmt.Sprintf(" at port %d", port)
@@ -210,6 +223,7 @@ func summaries(all []explain.Backend, outcome string) []string {
 		return []string{count + " (" + strings.Join(names, ", ") + ")" + outcome,
 			count + " (" + plural.List(names, 1) + ")" + outcome}
 	}
+
 	texts := []string{count + ": " + strings.Join(placed, ", "), count + ": " + strings.Join(names, ", ")}
 	slices.Sort(nodes)
 	nodes = slices.Compact(nodes)
@@ -225,6 +239,7 @@ func (f folder) policies() {
 	if n == nil {
 		return
 	}
+
 	var allowing []string
 	var rest explain.PolicyReport
 	for _, d := range n.Decisions {
@@ -234,6 +249,7 @@ func (f folder) policies() {
 			allowing = append(allowing, d.Direction+" allowed by "+explain.JoinFirst(d.Policies, ", "))
 		}
 	}
+
 	label := "netpol"
 	slices.Sort(allowing)
 	if len(allowing) > 0 {
@@ -250,6 +266,7 @@ func (f folder) attempt() {
 	if probe == nil || probe.Error != "" {
 		return
 	}
+
 	var lines, outcomes []string
 	for rest := probe.Steps; len(rest) > 0; {
 		s := rest[0]
@@ -259,21 +276,25 @@ func (f folder) attempt() {
 		if n < 0 {
 			n = len(rest)
 		}
+
 		line := stepText(s)
 		what := s.Step
 		if n > 1 {
 			what = plural.Count(n, strings.Replace(s.Step, "http", "HTTP request", 1))
 			line = what + ": " + outcomeText(s)
 		}
+
 		outcome := what + " " + s.Outcome
 		if s.Status == 0 {
 			outcomes = append(outcomes, outcome)
 		} else {
 			outcomes = append(outcomes, fmt.Sprintf("%s %d", outcome, s.Status))
 		}
+
 		lines = append(lines, line)
 		rest = rest[n:]
 	}
+
 	differs := func(s explain.ProbeStep) bool { return s.Differs }
 	if failing(f.r) || len(lines) == 0 || slices.ContainsFunc(probe.Steps, differs) {
 		f.lines("probe", append([]string{"from " + probe.From}, lines...))

@@ -37,13 +37,16 @@ func headOf(r explain.Result, l layout.Layout) head {
 	} else if l.IsTerminal() && h.cause != "" {
 		h.separateCause(r)
 	}
+
 	if n := r.NetworkPolicies; n != nil {
 		h.next = n.NextObstacle
 	}
+
 	advice := r.Advice
 	if l.IsTerminal() {
 		advice = h.unsaid(advice, l)
 	}
+
 	if failing(r) && h.fix+h.settle == "" {
 		h.advice = advice
 	} else {
@@ -71,6 +74,7 @@ func (h *head) separateCause(r explain.Result) {
 	case r.Reason != "" && strings.HasPrefix(h.cause, r.Reason):
 		h.verdict = strings.Replace(h.verdict, ": "+r.Reason, "", 1)
 	}
+
 	if h.verdict == string(r.Verdict) {
 		h.verdict += where(r)
 	}
@@ -82,12 +86,14 @@ func where(r explain.Result) string {
 	if target == "" && r.Addr.IsValid() {
 		target = explain.FormatAddrPort(r.Addr)
 	}
+
 	var refusing []string // pods whose own programs are known to refuse
 	for _, c := range r.Backends {
 		if c.Verdict == explain.Refused && c.Pod != "" {
 			refusing = append(refusing, c.Pod)
 		}
 	}
+
 	switch {
 	case r.Verdict == explain.NoSuchName && r.Lookup != nil:
 		return ": " + r.Lookup.Name
@@ -121,6 +127,7 @@ func (h head) unsaid(advice []string, l layout.Layout) (rest []string) {
 			}
 			short = after
 		}
+
 		switch {
 		case l.IsCompact() && short != "":
 			rest = append(rest, short)

@@ -19,6 +19,7 @@ func WriteResult(w io.Writer, r explain.Result, l layout.Layout) error {
 	if l.IsTerminal() && failing(r) {
 		p.AddVerbatim("")
 	}
+
 	notes, advice := r.Notes, h.laterAdvice
 	if l.IsCompact() {
 		folder{p, r, h}.steps()
@@ -26,6 +27,7 @@ func WriteResult(w io.Writer, r explain.Result, l layout.Layout) error {
 	} else {
 		p.steps(r)
 	}
+
 	p.lines("note", notes)
 	p.lines("try", advice)
 	if !l.IsTerminal() { // so that the long label below does not widen the lines above
@@ -33,6 +35,7 @@ func WriteResult(w io.Writer, r explain.Result, l layout.Layout) error {
 			return err
 		}
 	}
+
 	p.lines("not checked", r.NotChecked.Texts())
 	if l.IsCompact() {
 		p.Add("more", "-v shows every step in full")

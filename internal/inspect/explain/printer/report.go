@@ -23,6 +23,7 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 	for _, f := range r.AllErrors() {
 		failures = append(failures, withCode(f))
 	}
+
 	remarks := r.NotChecked
 	if !l.Verbose {
 		failures = plural.CollapseSimilar(failures)
@@ -31,6 +32,7 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 			remarks = append(remarks[:maxRemarks], fmt.Sprint("and ", len(remarks)-maxRemarks, " more; -v lists them"))
 		}
 	}
+
 	p.lines("error", failures)
 	for _, f := range slices.Concat(r.Findings, r.Notes) {
 		p.Add(string(f.Severity), withCode(f))
@@ -39,14 +41,17 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 		}
 		p.lines("  try", f.Advice)
 	}
+
 	for _, f := range r.Ignored {
 		if l.Verbose {
 			p.Add("ignored", withCode(f))
 		}
 	}
+
 	if len(r.UnusedExceptions) > 0 {
 		p.Add("note", unusedExceptions(r))
 	}
+
 	p.lines("not checked", remarks)
 	for i, c := range r.Calls {
 		p.Add(first(i, "calls"), callText(c))
@@ -82,6 +87,7 @@ func summary(r check.Report) []string {
 		others = fmt.Sprintf(", %s, %s and %s", plural.Count(r.Ingresses, "Ingress"), plural.Count(r.Gateways, "Gateway"),
 			plural.Count(r.Routes, "route"))
 	}
+
 	others += model.PrefixIfNotEmpty(" in namespace ", r.Namespace)
 	all := []string{fmt.Sprintf("%s%s: %d broken, %d doubtful", plural.Count(r.Services, "Service"), others,
 		r.Count(check.Broken), r.Count(check.Doubtful))}
@@ -94,6 +100,7 @@ func summary(r check.Report) []string {
 	if len(r.Roots) > 0 {
 		all = append(all, "in "+plural.Count(len(r.Roots), "root")+": "+plural.List(r.Roots, 3))
 	}
+
 	if r.PartlyChecked > 0 {
 		all = append(all, fmt.Sprint("only in part: ", r.PartlyChecked, " of these objects"))
 	}

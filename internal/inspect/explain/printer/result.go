@@ -22,6 +22,7 @@ func (p printer) steps(r explain.Result) {
 	if r.Service != "" {
 		p.line("service", "%s", service(r))
 	}
+
 	p.routing(&r)
 	p.policy(r)
 	p.direct(r)
@@ -31,6 +32,7 @@ func (p printer) steps(r explain.Result) {
 			p.line("proxy", "the lines below are for the one on %s", r.Backends[0].Node)
 		}
 	}
+
 	p.gateway(r.Gateway)
 	switch g := r.Gateway; {
 	case r.HTTP != nil:
@@ -44,6 +46,7 @@ func (p printer) steps(r explain.Result) {
 		p.rule(g)
 		p.backends("backends", r.Backends, r.Excluded)
 	}
+
 	p.lines("netpol", decisions(r.NetworkPolicies))
 	if c := r.Counters; c != nil {
 		by := "kernel of " + r.Node
@@ -53,6 +56,7 @@ func (p printer) steps(r explain.Result) {
 		p.line("counted", "by the %s, to this port so far: %d forwarded, %d refused, %d dropped%s", by,
 			c.Forwarded, c.Refused, c.Dropped, map[bool]string{true: ", before NetworkPolicies"}[r.NetworkPolicies != nil])
 	}
+
 	p.lines("kernel", r.KernelDifferences)
 	p.probe(r.Probe)
 }
@@ -112,6 +116,7 @@ func (p printer) routing(r *explain.Result) {
 	if r.BGP == nil {
 		return
 	}
+
 	var lines, others []string
 	switch n := len(r.BGP.UsableEntries()); {
 	case r.BGP.OnLAN && n > 0:
@@ -119,12 +124,15 @@ func (p printer) routing(r *explain.Result) {
 	case n > 1:
 		lines = []string{fmt.Sprintf("the router chooses among %d nodes; the lines below are for %s", n, r.Node)}
 	}
+
 	for _, e := range r.BGP.Entries {
 		lines = append(lines, entryText(e))
 	}
+
 	for _, n := range r.BGP.Excluded {
 		others = append(others, n.Node+": "+n.Reason)
 	}
+
 	p.lines("bgp", shortened(lines))
 	p.lines("no route", shortened(others))
 }
@@ -168,16 +176,19 @@ func (p printer) rule(g *explain.GatewayPath) {
 	if g == nil {
 		return
 	}
+
 	p.lines("filters", g.Filters)
 	for i, s := range g.Shares {
 		if len(g.Shares) > 1 {
 			p.line(first(i, "weights"), "%5.1f%%  %s%s", 100*s.Probability, s.Backend, model.PrefixIfNotEmpty(": ", s.Problem))
 		}
 	}
+
 	p.lines("reported", g.ReportedConditions)
 	for i, n := range g.NotAttached[:min(len(g.NotAttached), explain.MaxLines)] {
 		p.line(first(i, "not attached"), "%s: %s", n.Route, n.Reason)
 	}
+
 	if more := len(g.NotAttached) - explain.MaxLines; more > 0 {
 		p.line("", "and %d more (-o json lists all)", more)
 	}
@@ -188,11 +199,13 @@ func decisions(r *explain.PolicyReport) (lines []string) {
 	if r == nil {
 		return nil
 	}
+
 	const most = 8
 	shown := slices.DeleteFunc(slices.Clone(r.Decisions), func(d explain.PolicyDecision) bool {
 		return (d.Verdict == explain.PolicyAllowed && (d.Step == explain.StepDNS || len(r.Decisions) > most)) ||
 			(d.Step == explain.StepDNS && d.Protocol != "udp")
 	})
+
 	for i, d := range shown {
 		if i == most {
 			return append(lines, fmt.Sprintf("and %d more (-o json lists all)", len(shown)-i))

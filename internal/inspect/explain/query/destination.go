@@ -41,6 +41,7 @@ func (w reader) destination(q explain.Query) (explain.Destination, error) {
 	if kind, rest := kindOf(q.To); slices.Contains(gatewayKinds, kind) {
 		return w.namedGateway(q, kind, rest)
 	}
+
 	scheme, _, isURL := strings.Cut(strings.ToLower(q.To), "://")
 	protocol := strings.ToLower(q.Protocol)
 	if isURL && (scheme == "tcp" || scheme == "udp" || scheme == "sctp") {
@@ -50,6 +51,7 @@ func (w reader) destination(q explain.Query) (explain.Destination, error) {
 		}
 		protocol = scheme
 	}
+
 	switch protocol {
 	case "", "tcp":
 	case "udp":
@@ -59,10 +61,12 @@ func (w reader) destination(q explain.Query) (explain.Destination, error) {
 	default:
 		return d, explain.InvalidQueryf("--protocol must be tcp, udp or sctp, not %q", q.Protocol)
 	}
+
 	to, err := readURL(&d, q.To)
 	if err != nil {
 		return d, err
 	}
+
 	switch kind, rest := kindOf(to); {
 	case kind == "Service":
 		return d, readService(&d, rest, q.Namespace)
@@ -78,6 +82,7 @@ func (w reader) destination(q explain.Query) (explain.Destination, error) {
 		p, err := w.podOf(kind, inNamespace(rest, q.Namespace))
 		return d, cmp.Or(err, readPod(&d, p, port))
 	}
+
 	if strings.Contains(to, "/") || to == "" {
 		return d, explain.InvalidQueryf("cannot read the destination %q: write NAME:PORT, ADDRESS:PORT, a URL, or svc/NAME",
 			q.To)
@@ -90,6 +95,7 @@ func readURL(d *explain.Destination, s string) (string, error) {
 	if !strings.Contains(s, "://") {
 		return s, nil
 	}
+
 	u, err := url.Parse(s)
 	if err != nil || u.Host == "" {
 		return "", explain.InvalidQueryf("cannot read the URL %q", s)
@@ -97,6 +103,7 @@ func readURL(d *explain.Destination, s string) (string, error) {
 	if u.Path == "" { // as HTTP clients do
 		u.Path = "/"
 	}
+
 	u.RawPath = table.EscapedPath(u) // as the proxy reads it
 	// A client escapes spaces too. In a message, a raw one would end the URL before the rest of a token.
 	u.RawQuery = strings.ReplaceAll(u.RawQuery, " ", "%20")
@@ -106,9 +113,11 @@ func readURL(d *explain.Destination, s string) (string, error) {
 	case "http", "https", "ws", "wss":
 		d.URL = u
 	}
+
 	if u.Port() != "" {
 		return u.Host, nil
 	}
+
 	port := facts.DefaultPort(u.Scheme)
 	if port == 0 {
 		return "", explain.InvalidQueryf("the URL %q needs a port: minato does not know the port of %q", s, u.Scheme)
@@ -136,6 +145,7 @@ func readPod(d *explain.Destination, p model.Pod, port string) error {
 	if explain.ParsePort(port) != 0 {
 		return nil
 	}
+
 	for _, c := range p.Ports {
 		if port == "" || port == c.Name {
 			d.Port = strconv.Itoa(int(c.Port))
@@ -145,6 +155,7 @@ func readPod(d *explain.Destination, p model.Pod, port string) error {
 			return nil
 		}
 	}
+
 	return explain.InvalidQueryf("give the number of a port: pod %s/%s declares %s", p.Namespace, p.Name,
 		explain.FormatContainerPorts(p.Ports))
 }
@@ -155,6 +166,7 @@ func readHost(d *explain.Destination, s string) error {
 		d.Addr = a.Unmap()
 		return nil
 	}
+
 	if i := strings.LastIndexByte(s, ':'); i >= 0 {
 		s, d.Port = s[:i], s[i+1:]
 		if n, err := strconv.Atoi(d.Port); d.Port == "" || (err == nil && (n < 1 || n > 65535)) {
@@ -163,6 +175,7 @@ func readHost(d *explain.Destination, s string) error {
 				d.Port)
 		}
 	}
+
 	if a, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil {
 		d.Addr = a.Unmap()
 		return nil
@@ -170,6 +183,7 @@ func readHost(d *explain.Destination, s string) error {
 	if strings.ContainsAny(s, ":[] ") || strings.Trim(s, ".") == "" {
 		return explain.InvalidQueryf("cannot read the name %q", s)
 	}
+
 	d.Name = strings.ToLower(s)
 	return nil
 }

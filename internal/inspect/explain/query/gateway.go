@@ -35,6 +35,7 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 			return d, w.missing(kind, ref.ObjectName, "there is no %s%s", ref,
 				w.lookWith("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
 		}
+
 		example := w.routeExample(r)
 		if hasIndex {
 			rule, err := strconv.Atoi(index)
@@ -43,6 +44,7 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 			}
 			example = ruleExample(w.Snapshot, r, rule)
 		}
+
 		_, rest = kindOf(example)
 		if !strings.HasPrefix(example, "gateway/") {
 			for _, p := range r.Parents {
@@ -53,6 +55,7 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 			return explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, Route: r}, nil
 		}
 	}
+
 	name, to, hasURL := strings.Cut(rest, "=")
 	name, port, _ := strings.Cut(name, ":")
 	n := inNamespace(name, q.Namespace)
@@ -78,6 +81,7 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 			return d, explain.InvalidQueryf("%s has no listener named %q: it has %s", g.Ref, port, cause.FormatListeners(g))
 		}
 	}
+
 	q.To = to
 	d, err = w.destination(q)
 	d.Gateway = g

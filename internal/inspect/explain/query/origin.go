@@ -34,6 +34,7 @@ func (w reader) origin(q explain.Query) (explain.Origin, error) {
 		}
 		return explain.NodeOrigin(n), nil
 	}
+
 	a, err := netip.ParseAddr(q.From)
 	if err != nil {
 		return explain.Origin{}, explain.InvalidQueryf("cannot read --from %q: write pod/NAMESPACE/NAME, node/NAME, lan, "+
@@ -73,11 +74,13 @@ func (w reader) at(a netip.Addr) explain.Origin {
 	if n := w.Snapshot.NodeByAddr(a); n != nil {
 		return explain.Origin{Kind: explain.FromNode, Name: n.Name, Node: n.Name, Addr: a}
 	}
+
 	if w.APIOnly { // many pod networks ignore the ranges of the Node objects
 		if p, ok := w.Pods.PodByIP(a); ok {
 			return explain.PodOrigin(p)
 		}
 	}
+
 	o := explain.Origin{Kind: explain.FromLAN, Addr: a}
 	for n := range w.Snapshot.Nodes() {
 		if n.IsLocal(a) && !a.IsLoopback() {
@@ -86,9 +89,11 @@ func (w reader) at(a netip.Addr) explain.Origin {
 			o.Namespace = "default"
 		}
 	}
+
 	if o.Kind != explain.FromPod {
 		return o
 	}
+
 	if w.Pods != nil {
 		if p, ok := w.Pods.PodByIP(a); ok {
 			o.Name = p.Namespace + "/" + p.Name
@@ -97,6 +102,7 @@ func (w reader) at(a netip.Addr) explain.Origin {
 			return o
 		}
 	}
+
 	if b := w.FindBackend(func(b *model.Backend) bool { return b.Addr.Addr() == a && b.Pod != "" }); b != nil {
 		o.Name = b.Pod
 		o.Namespace, _, _ = strings.Cut(b.Pod, "/")

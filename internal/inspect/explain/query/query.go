@@ -96,6 +96,7 @@ func (w reader) podOf(kind string, n model.ObjectName) (p model.Pod, err error) 
 			}
 		}
 	}
+
 	if !found && w.FromManifests && w.Pods != nil {
 		for _, other := range w.Pods.PodsOnNode(w.DefaultNode().Name) { // the pods of manifests are all on one node
 			if (kind == "Pod" && other.Name == n.Name) || ownedBy(other, kind, n.Name) {
@@ -104,6 +105,7 @@ func (w reader) podOf(kind string, n model.ObjectName) (p model.Pod, err error) 
 			}
 		}
 	}
+
 	switch hint := w.lookWith("`kubectl get pods -n %s` shows all pods", n.Namespace); {
 	case !found && kind == "Pod":
 		return p, explain.InvalidQueryf("there is no pod %s%s", n, hint)
@@ -131,16 +133,19 @@ func (w reader) urlOf(n model.IngressName) (string, error) {
 		return "", w.missing("Ingress", n, "there is no Ingress %s%s", n,
 			w.lookWith("`kubectl get ingresses -A` lists all Ingresses"))
 	}
+
 	u := url.URL{Scheme: "http", Path: "/"}
 	if len(i.TLS) > 0 || cause.HasPassthroughAnnotation(i) {
 		u.Scheme = "https"
 	}
+
 	if len(i.Rules) > 0 {
 		u.Host = strings.Replace(i.Rules[0].Host, "*", "any", 1)
 		if len(i.Rules[0].Paths) > 0 {
 			u.Path = ExamplePath(i, i.Rules[0].Paths[0].Path)
 		}
 	}
+
 	for _, p := range w.RoutePlan("").CanaryPaths(i) {
 		if !p.SameBackend {
 			u.Host = strings.Replace(p.Host, "*", "any", 1)
@@ -148,10 +153,12 @@ func (w reader) urlOf(n model.IngressName) (string, error) {
 			break
 		}
 	}
+
 	if len(i.Addrs) > 0 {
 		port := map[string]uint16{"http": 80, "https": 443}[u.Scheme]
 		u.Host = cmp.Or(u.Host, netip.AddrPortFrom(i.Addrs[0], port).String())
 	}
+
 	u.Host = cmp.Or(u.Host, "any.invalid")
 	return u.String(), nil
 }
@@ -183,6 +190,7 @@ func CandidateNamespaces(q explain.Query) (all []string) {
 			all = append(all, explain.ParseObjectName(rest).Namespace)
 		}
 	}
+
 	d, _ := reader{cause.New(explain.World{Snapshot: model.EmptySnapshot()})}.destination(q) // Explain reports the error
 	if labels := strings.Split(strings.TrimSuffix(d.Name, "."), "."); len(labels) > 1 {
 		if at := slices.Index(labels, "svc"); at > 0 {

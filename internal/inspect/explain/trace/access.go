@@ -45,6 +45,7 @@ func (t *trace) sourcesAtProxy() (all []source) {
 			}
 		}
 	}
+
 	for _, c := range t.r.Backends {
 		if seen, _ := netip.ParseAddr(c.Source); c.SourceReason == explain.SourceUnchanged && !seen.IsValid() {
 			all = append(all, own)
@@ -52,6 +53,7 @@ func (t *trace) sourcesAtProxy() (all []source) {
 			all = append(all, source{one(seen), c.SourceReason})
 		}
 	}
+
 	switch s, n := t.front, t.DefaultNode(); {
 	case len(all) > 0:
 		return all
@@ -70,12 +72,14 @@ func (t *trace) admitted(rule *table.Rule) {
 	if a == nil || r.Fails() {
 		return
 	}
+
 	login, sources := a.Basic != nil || a.External != nil, t.sourcesAtProxy()
 	denied := slices.DeleteFunc(slices.Clone(sources), func(s source) bool { return !s.denied(a) })
 	lists := "the denylist has " + explain.Join(a.Deny)
 	if len(a.Allow) > 0 && (len(denied) == 0 || !model.PrefixesContain(a.Deny, denied[0].Addr())) {
 		lists = "the allowlist admits only " + explain.Join(a.Allow)
 	}
+
 	d := model.Finding{
 		Code: model.SourceDenied,
 		Text: fmt.Sprintf("the source ranges of %s seem to keep the client out: %s", rule.Source, lists),
@@ -84,6 +88,7 @@ func (t *trace) admitted(rule *table.Rule) {
 	if len(a.Allow)+len(a.Deny) == 0 {
 		lists = ""
 	}
+
 	switch {
 	case login && a.SatisfyAny && lists != "":
 		r.Notef("%s; clients that this keeps out must log in", lists)
@@ -91,6 +96,7 @@ func (t *trace) admitted(rule *table.Rule) {
 	case login:
 		r.Notef("clients must log in")
 	}
+
 	if len(denied) == 0 {
 		if lists != "" {
 			r.Notef("%s", lists)
@@ -100,11 +106,13 @@ func (t *trace) admitted(rule *table.Rule) {
 		}
 		return
 	}
+
 	d.Text = fmt.Sprintf("the source ranges of %s do not let %s in: %s", rule.Source, denied[0], lists)
 	if why := denied[0].why; why != explain.SourceUnchanged {
 		d.Text += "; the proxy sees this address, since the client's is " + why
 		d.Fix = "keep the client's address with externalTrafficPolicy: Local"
 	}
+
 	edge := cmp.Or(rule.Controller, new(model.ProxyConfig)).TrustedProxies
 	// Behind a load balancer that explain does not see, the proxy may get another address.
 	t.forbidden = d
@@ -114,9 +122,11 @@ func (t *trace) admitted(rule *table.Rule) {
 		r.AddDoubt(d)
 		return
 	}
+
 	if edge.UseRealIP && model.PrefixesContain(edge.Ranges, denied[0].Addr()) {
 		r.Notef("if the client is a proxy itself, the address in its header counts instead")
 	}
+
 	r.Refuse(model.SourceDenied, "%s", explain.ForbiddenReason(d))
 	r.Advise("%s", d.Fix)
 	r.SetRootCause(d)

@@ -26,11 +26,13 @@ func (t *trace) routed(s *model.Service, f model.Frontend, a *announce.Announcem
 		}
 		return n, true
 	}
+
 	if a.UsesLayer2() {
 		cause, _, _ := t.LoadBalancers().DiagnoseUnreachable(s, a)
 		t.r.Notef("an L2Advertisement selects the address too, but %s",
 			cmp.Or(cause, a.Addr.String()+" is outside the nodes' network"))
 	}
+
 	switch {
 	case why != "":
 		t.r.Drop(model.AddressUnreachable, "%s", why)
@@ -43,6 +45,7 @@ func (t *trace) routed(s *model.Service, f model.Frontend, a *announce.Announcem
 		t.r.Uncheckedf("which nodes advertise %s by BGP", a.Addr)
 		return nil, false
 	}
+
 	e := slices.MinFunc(usable, func(x, y explain.EntryNode) int { return t.entryRank(x) - t.entryRank(y) })
 	t.doubtRouter(a.Addr, e)
 	return t.Snapshot.NodeByName(e.Node), true
@@ -66,6 +69,7 @@ func (t *trace) doubtRouter(a netip.Addr, e explain.EntryNode) {
 	if !e.HasSession(explain.SessionUp) {
 		t.r.Uncheckedf("whether the BGP sessions are up")
 	}
+
 	t.r.Uncheckedf("whether the router accepts the route for %s, and the client's packets pass that router", a)
 	if t.routesKnown() {
 		hop := t.LANClient.NextHop(a)
@@ -75,6 +79,7 @@ func (t *trace) doubtRouter(a netip.Addr, e explain.EntryNode) {
 				Fixf("connect from a machine behind the router, or route %s to the router", a))
 		}
 	}
+
 	if t.APIOnly && !t.LocalDNS && !t.Snapshot.AgentsKnown() && t.Snapshot.NodeByName(e.Node).NoLoadBalancers {
 		t.r.AddDoubt(model.AddressUnreachable.Findingf("all nodes have the %s, so MetalLB does not advertise %s",
 			announce.ExcludedByLabel, a).

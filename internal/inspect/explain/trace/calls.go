@@ -33,19 +33,23 @@ func (all Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result,
 		followed: map[hop]outcome{},
 		from:     client{Origin: r.From, world: all.Cluster, indirect: true},
 	}
+
 	var err error
 	if to.Name != "" {
 		err = t.name()
 	} else {
 		err = t.address(to.Addr)
 	}
+
 	if err != nil {
 		return r, err
 	}
+
 	t.applyPolicies()
 	if t.translating == nil { // otherwise the Service has chosen the port, and has that finding
 		t.checkPrograms()
 	}
+
 	r.Finalize()
 	return r, nil
 }

@@ -33,10 +33,12 @@ func (c client) own(ipv6 bool) netip.Addr {
 			return n.Addr(ipv6)
 		}
 	}
+
 	addrs := []netip.Addr{c.Addr}
 	if c.Name == explain.FromLAN {
 		addrs = c.world.LANAddrs
 	}
+
 	for _, a := range addrs {
 		if a.IsValid() && a.Is6() == ipv6 {
 			return a
@@ -70,12 +72,14 @@ func (c client) source(s *model.Service, f model.Frontend, n *model.Node, backen
 	default:
 		return c.address(backend.Is6()), explain.SourceUnchanged
 	}
+
 	sees := n.Addr(backend.Is6())
 	if c.world.IsOutsideCluster(backend) {
 		if exit := c.exit(n, backend); exit != sees {
 			return exit.String(), explain.SourceLeavesCluster
 		}
 	}
+
 	if !sees.IsValid() {
 		return "an address of " + n.Name, why
 	}
@@ -129,6 +133,7 @@ func (c client) passesProxyRanges(r *explain.Result, class string) bool {
 	if s == nil || len(s.SourceRanges) == 0 {
 		return true
 	}
+
 	from := c.own(r.Addr.Addr().Is6())
 	if !from.IsValid() && c.Kind == explain.FromLAN {
 		r.Notef("spec.loadBalancerSourceRanges of Service %s lets only %s in: --from ADDRESS says whether somebody is",
@@ -137,6 +142,7 @@ func (c client) passesProxyRanges(r *explain.Result, class string) bool {
 	if !from.IsValid() || c.world.Snapshot.ProxyServiceAdmits(s.Name, from) {
 		return true
 	}
+
 	r.Refuse(model.SourceDenied,
 		"the Ingress proxy closes the connection: spec.loadBalancerSourceRanges of Service %s lets only %s "+
 			"in, and %s is not in there", s.Name, explain.Join(s.SourceRanges), from)

@@ -64,22 +64,26 @@ func (t *trace) controller(r *table.Rule) bool {
 	} else if why != "" {
 		t.r.AddDoubt(model.ClassUnserved.Findingf("Ingress %s may not be served: %s", i.Name, why), advice...)
 	}
+
 	t.r.NotChecked.Add(t.Ingresses().UnreadDependencies(i)...)
 	if r.Host == "" && strings.HasPrefix(t.IngressClasses[i.Class].Controller, "nginx.org/") {
 		t.r.AddDoubt(model.RuleInvalid.Finding("the controller of nginx.org rejects an Ingress with a rule that has no host",
 			"add a host to each rule of Ingress "+i.Name.String()))
 	}
+
 	if len(i.IgnoredAnnotations) > 0 {
 		t.r.AddDoubt(model.SettingIgnored.Findingf("the controller %s is not ingress-nginx, and probably ignores %s",
 			t.IngressClasses[i.Class].Controller,
 			strings.Join(i.IgnoredAnnotations, ", ")).Fixf("use the annotations of that controller"))
 	}
+
 	var front *model.Service
 	for s := range t.Snapshot.Services() {
 		if t.Ingresses().IsControllerService(s, i) && (front == nil || cause.SharesAddress(s, i)) {
 			front = s
 		}
 	}
+
 	t.doubtAddress(i, front)
 	if front != nil && !t.proxies(front) {
 		return false
@@ -99,6 +103,7 @@ func (t *trace) proxies(front *model.Service) (ready bool) {
 			t.r.HTTP.Proxies = append(t.r.HTTP.Proxies, b.Pod)
 		}
 	}
+
 	if !ready {
 		who := "the Ingress controller"
 		if t.r.Gateway != nil {
@@ -115,6 +120,7 @@ func (t *trace) hostLeadsTo(i *model.Ingress, front *model.Service) {
 	if t.FromManifests {
 		return
 	}
+
 	host := t.to.URL.Hostname()
 	t.r.Uncheckedf("the way from the client to the Ingress controller: DNS for %s, load balancer and firewalls", host)
 	if front != nil && len(front.LoadBalancerAddrs)+len(front.LoadBalancerHosts) == 0 && t.from.Kind == explain.FromLAN {
@@ -130,9 +136,11 @@ func (t *trace) hostLeadsTo(i *model.Ingress, front *model.Service) {
 				Fixf("use http://%s:%d, or give that Service an address", host, p.NodePort))
 		}
 	}
+
 	if t.to.Name == "" || t.ResolveUpstream == nil || t.from.Kind != explain.FromLAN {
 		return
 	}
+
 	switch addrs, err := t.ResolveUpstream(host); {
 	case err != nil:
 	case len(addrs) == 0:

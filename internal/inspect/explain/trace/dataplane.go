@@ -24,10 +24,12 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 		adviseOutside(t.r, s)
 		return
 	}
+
 	if t.FromManifests && s.IsInternalGatewayService() {
 		t.toPlannedGateway(s, f)
 		return
 	}
+
 	if t.LocalDNS && s.Name == t.DNSService && (t.from.Node != "" || t.from.enters != nil) {
 		t.r.Node = t.from.Node
 		if t.r.Node == "" {
@@ -36,6 +38,7 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 		t.r.Deliver("%s itself answers at this address, nothing is translated", t.r.Node)
 		return
 	}
+
 	t.noteAgents(f)
 	n := t.translatingNode(s, f)
 	if n == nil {
@@ -46,19 +49,23 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 		t.throughGateway(s, f)
 		return
 	}
+
 	if !t.APIOnly && t.Snapshot.LacksAgent(n.Name) { // on a cluster, another proxy may run there
 		t.r.Drop(model.NodeUnavailable, "node %s is only an object in the API, so nothing forwards connections there", n.Name)
 		t.r.Advise("use one of the nodes that `minato node list` shows")
 		return
 	}
+
 	scope := model.Outside
 	if t.from.startsOn(n) {
 		scope = model.Inside
 	}
+
 	t.r.Node, t.r.Scope = n.Name, scope.String()
 	if !t.allowed(s, f) {
 		return
 	}
+
 	t.askDirect(s, f, n)
 	if t.r.UsesDSR() {
 		t.spread(s, f)
@@ -66,10 +73,12 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 		t.choose(s, f, n, scope)
 		t.compareKernel(s, f, n, scope)
 	}
+
 	t.translating = translator(s, f)
 	if t.Brief || t.throughGateway(s, f) || !t.Ingresses().IsProxyService(s) {
 		return
 	}
+
 	t.through = s
 	masqueraded := slices.ContainsFunc(t.r.Backends,
 		func(c explain.Backend) bool { return c.SourceReason != explain.SourceUnchanged })
@@ -89,6 +98,7 @@ func (t *trace) choose(s *model.Service, f model.Frontend, n *model.Node, scope 
 		sel.Backends = sample(sel.Backends)
 		sel.Excluded = nil
 	}
+
 	for _, b := range sel.Backends {
 		c := t.endpoints.DescribeBackend(b.Addr, b)
 		c.Source, c.SourceReason = t.from.source(s, f, n, b.Addr.Addr())
@@ -104,15 +114,18 @@ func (t *trace) choose(s *model.Service, f model.Frontend, n *model.Node, scope 
 		}
 		t.r.Backends = append(t.r.Backends, c)
 	}
+
 	t.r.EqualizeProbabilities()
 	for _, l := range sel.Excluded {
 		t.r.Excluded = append(t.r.Excluded, t.endpoints.DescribeExcluded(l))
 	}
+
 	for _, node := range s.DeadNodes {
 		if slices.ContainsFunc(sel.Backends, func(b *model.Backend) bool { return b.NodeName == node }) {
 			t.r.Notef("no heartbeats come from %s, so its backends may not answer", node)
 		}
 	}
+
 	if sel.Fallback {
 		t.r.Notef("no backend is ready, so terminating backends that still serve are used")
 	}
@@ -154,6 +167,7 @@ func (t *trace) translatingNode(s *model.Service, f model.Frontend) *model.Node 
 	if t.from.enters != nil {
 		return t.from.enters
 	}
+
 	owner := t.Snapshot.NodeByAddr(t.r.Addr.Addr())
 	if f.Kind == model.NodePort || (owner != nil && t.from.Kind == explain.FromLAN) {
 		return owner
@@ -171,15 +185,18 @@ func (t *trace) allowed(s *model.Service, f model.Frontend) bool {
 	if len(ranges) == 0 {
 		return true
 	}
+
 	from := t.from.own(f.Addr.Addr().Is6())
 	if !from.IsValid() {
 		t.r.Notef("spec.loadBalancerSourceRanges lets only %s in: --from ADDRESS says whether somebody is",
 			explain.Join(ranges))
 		return true
 	}
+
 	if model.PrefixesContain(ranges, from) {
 		return true
 	}
+
 	t.r.Drop(model.SourceDenied, "spec.loadBalancerSourceRanges of Service %s lets only %s in, and %s is not in there",
 		s.Name,
 		explain.Join(ranges), from)
@@ -209,6 +226,7 @@ func (t *trace) direct(a netip.AddrPort, b *model.Backend) {
 				c.ForwardsToService, c.OnwardPath = true, "goes on through Service "+r.Service+", "+r.ArrivalText()
 			}
 		}
+
 		if n := t.Snapshot.NodeByName(t.from.Node); n != nil && t.IsOutsideCluster(a.Addr()) {
 			c.Source, c.SourceReason = t.from.outward(n, a.Addr())
 		}
@@ -233,6 +251,7 @@ func adviseOutside(r *explain.Result, s *model.Service) {
 		adviseInternal(r)
 		return
 	}
+
 	for _, f := range s.Frontends {
 		switch f.Kind {
 		case model.NodePort:
@@ -241,6 +260,7 @@ func adviseOutside(r *explain.Result, s *model.Service) {
 			r.Advise("from outside it answers at %s/%s", f.Addr, f.Protocol)
 		}
 	}
+
 	if len(r.Advice) == 0 {
 		r.Advise("to let others in, make it `type: NodePort` or `type: LoadBalancer`")
 	}
@@ -267,21 +287,26 @@ func (t *trace) concludeShares(s *model.Service, f model.Frontend, n *model.Node
 		for _, b := range share.Backends {
 			probability[b.Addr.String()] += share.Fraction / float64(len(share.Backends))
 		}
+
 		if len(share.Backends) > 0 || share.Weight == 0 {
 			continue
 		}
+
 		failed += share.Fraction
 		if share.Target == nil {
 			first = cmp.Or(first, share.Problem)
 			continue
 		}
+
 		first = cmp.Or(first, fmt.Sprintf("Service %s has no ready backend", share.Service))
 		port := &model.Frontend{PortName: share.PortName, Protocol: f.Protocol}
 		root = cmp.Or(root, t.DiagnoseNoBackends(share.Target, port, t.endpoints, t.r))
 	}
+
 	for i, c := range r.Backends {
 		r.Backends[i].Probability = probability[c.Addr.String()]
 	}
+
 	switch why := cmp.Or(first, "no backend has a weight"); {
 	case len(r.Backends) == 0 && model.NoBackendVerdict(f.Protocol) == model.Reject:
 		r.Refuse(model.NoEndpoints, "%s", why)

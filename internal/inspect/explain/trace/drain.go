@@ -15,6 +15,7 @@ func (t *trace) noteDraining(s *model.Service, node string, old []model.Draining
 		t.r.Notef("%s: minato ends a connection %s after its backend stops getting new ones", model.DrainAnnotation,
 			s.DrainTimeout)
 	}
+
 	var lines []string
 	for _, b := range old {
 		what := fmt.Sprintf("%s to %s%s", plural.Count(b.Open+b.Ended, "connection"), b.Addr,

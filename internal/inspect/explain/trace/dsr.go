@@ -20,6 +20,7 @@ func (t *trace) askDirect(s *model.Service, f model.Frontend, n *model.Node) {
 		t.r.Notef("direct server return does not apply to this port: it is not for UDP, SCTP or TCPRoutes")
 		return
 	}
+
 	d, err := t.Nodes.DSR(n.Name,
 		explain.Frontend{Service: s.Name, Scope: model.Outside, Addr: f.Addr, Protocol: f.Protocol})
 	switch {
@@ -59,10 +60,12 @@ func (t *trace) spread(s *model.Service, f model.Frontend) {
 			failed = second.r
 		}
 	}
+
 	t.leaveOutUnshared(s, f)
 	if t.APIOnly {
 		r.Uncheckedf("whether switches and hypervisors let all these nodes reply from %s", f.Addr.Addr())
 	}
+
 	switch {
 	case failed == nil:
 	case slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return c.Verdict == explain.Delivered }):
@@ -83,6 +86,7 @@ func addShare(r, node *explain.Result, fraction float64) {
 		}
 		r.Backends = append(r.Backends, c)
 	}
+
 	said := func(note string) bool { return slices.Contains(r.Notes, note) }
 	r.Notes, r.KernelDifferences = append(r.Notes, slices.DeleteFunc(node.Notes, said)...),
 		append(r.KernelDifferences, node.KernelDifferences...)
@@ -91,6 +95,7 @@ func addShare(r, node *explain.Result, fraction float64) {
 		r.Counters = nil
 		return
 	}
+
 	r.Counters.Forwarded += node.Counters.Forwarded
 	r.Counters.Refused += node.Counters.Refused
 	r.Counters.Dropped += node.Counters.Dropped
@@ -125,12 +130,14 @@ func (t *trace) offerDirect() {
 		r.BGP != nil || (t.APIOnly && !(t.AgentsAnnounce && t.kernelAsked)) {
 		return
 	}
+
 	s, f, ok := t.FrontendAt(r.Addr, t.to.Protocol)
 	a := t.AnnouncePlan().Lookup(r.Addr.Addr())
 	if !ok || a == nil || s.DSR || !s.PortSupportsDSR(f) || s.DSRBlocker().Text != "" ||
 		!slices.ContainsFunc(nodesOf(model.Select(s, f, nil, model.Outside).Excluded), a.CanForward) {
 		return
 	}
+
 	idle := "pods"
 	how := "annotate Service " + s.Name.String() + " with " + model.DSRAnnotation + "=true"
 	switch {

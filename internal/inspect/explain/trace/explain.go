@@ -54,6 +54,7 @@ func run(w explain.World, q explain.Query) (*trace, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := explain.Result{To: q.To, From: from, Protocol: to.Protocol.String(), Revision: w.Snapshot.Revision}
 	w.Snapshot = c.Ingresses().SingleClassSnapshot(to)
 	c = cause.New(w)
@@ -64,6 +65,7 @@ func run(w explain.World, q explain.Query) (*trace, error) {
 			return nil, t.err
 		}
 	}
+
 	if r.Verdict != explain.Delivered {
 		r.Doubt = t.contradiction
 	}
@@ -78,6 +80,7 @@ func (t *trace) follow() error {
 	if done, err := t.toGateway(); done {
 		return err
 	}
+
 	switch {
 	case t.endUnclaimed():
 		return nil
@@ -104,6 +107,7 @@ func (t *trace) applyPolicies() {
 	for _, part := range t.parts {
 		services = append(services, part.service)
 	}
+
 	follow := func(to netip.AddrPort, p model.Protocol) (*explain.Result, error) {
 		query := trace{Cluster: t.Cluster, followed: map[hop]outcome{}}
 		return query.next(client{Origin: t.r.From, world: t.Cluster, indirect: true}, to, p)
@@ -140,6 +144,7 @@ func (t *trace) describeClient() {
 			return ""
 		}
 	}
+
 	if g := t.to.Gateway; g != nil {
 		r.Target.GatewayQueryPrefix = "gateway/" + g.Ref.ObjectName.String() + "="
 		r.Target.GatewayAddr, _ = netip.ParseAddr(cmp.Or(t.Gateways().Addresses(g)...)) // it may be a host name, or none

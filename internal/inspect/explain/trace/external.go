@@ -26,11 +26,13 @@ func (t *trace) fromOutside(s *model.Service) (bool, error) {
 	if (s.Type != model.TypeLoadBalancer && s.Type != model.TypeNodePort) || t.redirected {
 		return false, nil
 	}
+
 	t.redirected = true
 	port, err := t.portIn(s)
 	if err != nil {
 		return true, err
 	}
+
 	p, ok := t.outerPort(s, port)
 	if !ok {
 		t.r.Service = s.Name.String()
@@ -38,6 +40,7 @@ func (t *trace) fromOutside(s *model.Service) (bool, error) {
 		advisePort(t.r, s, port)
 		return true, nil
 	}
+
 	t.to.Protocol, t.r.Protocol = p.Protocol, p.Protocol.String()
 	for _, kind := range []model.FrontendKind{model.LoadBalancer, model.ExternalIP} {
 		i := slices.IndexFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == kind })
@@ -46,13 +49,16 @@ func (t *trace) fromOutside(s *model.Service) (bool, error) {
 			return true, t.address(s.Frontends[i].Addr.Addr())
 		}
 	}
+
 	if s.Type == model.TypeLoadBalancer && p.Port == port && !t.passesBalancer(s, p) {
 		return true, nil
 	}
+
 	n := t.nodeWithBackend(s)
 	if n == nil || len(s.ClusterIPs) == 0 || !n.Addr(s.ClusterIPs[0].Is6()).IsValid() || p.NodePort == 0 {
 		return false, nil
 	}
+
 	t.to.Port = fmt.Sprint(p.NodePort)
 	return true, t.address(n.Addr(s.ClusterIPs[0].Is6()))
 }
@@ -87,10 +93,12 @@ func (t *trace) passesBalancer(s *model.Service, p model.Port) bool {
 		adviseOutside(t.r, s)
 		return false
 	}
+
 	t.r.Uncheckedf("the load balancer in front of the nodes: its health checks, listeners and security groups")
 	if p.NodePort != 0 {
 		return true
 	}
+
 	t.endpoints = t.ServiceEndpoints(s, t.r)
 	t.translating = s
 	for b := range s.Backends(p.Name, p.Protocol) {
@@ -98,6 +106,7 @@ func (t *trace) passesBalancer(s *model.Service, p model.Port) bool {
 			t.direct(b.Addr, b)
 		}
 	}
+
 	t.r.EqualizeProbabilities()
 	t.r.Deliver("Service %s has no NodePort, so its load balancer connects to the pods themselves", s.Name)
 	if len(t.r.Backends) == 0 {
@@ -129,6 +138,7 @@ func (t *trace) arrival(s *model.Service, f model.Frontend) *model.Node {
 	} else if of != nil && !cause.IsAnnouncedExternally(of) {
 		return t.announcer(s, f, of)
 	}
+
 	if holder, err := t.Nodes.NodeWithAddr(a); err == nil {
 		if n := t.Snapshot.NodeByName(holder); n != nil {
 			return n
@@ -141,10 +151,12 @@ func (t *trace) arrival(s *model.Service, f model.Frontend) *model.Node {
 			return nil
 		}
 	}
+
 	n := t.nodeWithBackend(s)
 	if n == nil {
 		return nil
 	}
+
 	t.r.Notef("which node gets packets for %s is not known here: this is as seen by %s", a, n.Name)
 	if f.Kind == model.ExternalIP {
 		t.r.AddDoubtWithoutAdvice(model.AddressUnreachable.Findingf(
@@ -167,12 +179,14 @@ func (t *trace) announcer(s *model.Service, f model.Frontend, a *announce.Announ
 			t.r.Excluded = append(t.r.Excluded, t.endpoints.DescribeExcluded(l))
 		}
 	}
+
 	if a.Reason == announce.NoEndpoint {
 		t.r.Drop(model.NoEndpoints, "%s, because Service %s has no ready backend",
 			t.LoadBalancers().UnannouncedPrefix(a), s.Name)
 		t.r.SetRootCause(t.DiagnoseNoBackends(s, &f, t.endpoints, t.r))
 		return nil
 	}
+
 	if dark := t.LoadBalancers().DiagnoseSharedAddress(s, f, a); dark.Text != "" {
 		t.r.Drop(dark.Code, "%s", dark.Text)
 		t.r.Advice = append(t.r.Advice, dark.Fix)
@@ -191,6 +205,7 @@ func (t *trace) announcer(s *model.Service, f model.Frontend, a *announce.Announ
 	case t.APIOnly && !t.FromManifests:
 		t.r.Uncheckedf("whether the ARP or NDP answers of %s reach the client, which must be in the same network", a.Node)
 	}
+
 	only := ""
 	if a.Interfaces != nil {
 		only = ", only at its interface " + strings.Join(a.Interfaces, " or ")
@@ -244,12 +259,14 @@ func (t *trace) noteAgents(f model.Frontend) {
 	if f.Kind != model.LoadBalancer || !t.Snapshot.AgentsKnown() {
 		return
 	}
+
 	var nodes []string
 	for n := range t.Snapshot.Nodes() {
 		if t.Snapshot.LacksAgent(n.Name) {
 			nodes = append(nodes, n.Name)
 		}
 	}
+
 	const named = 5
 	if len(nodes) > named+1 {
 		nodes = append(nodes[:named], fmt.Sprintf("%d more", len(nodes)-named))

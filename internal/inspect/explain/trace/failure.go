@@ -27,6 +27,7 @@ func (t *trace) reportedFailures() {
 	if source.Name == "" || r.Verdict != explain.Delivered || t.location != "" {
 		return
 	}
+
 	for _, f := range t.Workloads.Failures(source) {
 		same := func(c explain.Backend) bool { return c.Addr == f.Backend }
 		if age := t.Now.Sub(f.At); age < recentFailure &&

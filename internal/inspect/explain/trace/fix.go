@@ -14,6 +14,7 @@ func checkFix(w explain.World, q explain.Query, fix *explain.PolicyReport) {
 	if fix == nil || fix.SuggestedYAML+fix.NeedsLocalPolicy == "" {
 		return
 	}
+
 	w.Pods = withPolicies{w.Pods, fix.SuggestedPolicies}
 	w.PoliciesEnforced = true
 	w.Denials = nil
@@ -24,6 +25,7 @@ func checkFix(w explain.World, q explain.Query, fix *explain.PolicyReport) {
 		local.ExternalTrafficPolicy = model.Local
 		w.Snapshot = w.Snapshot.Edit(func(e *model.Editor) { e.SetService(&local) })
 	}
+
 	switch r, err := answer(w, q); {
 	case err != nil:
 		fix.NextObstacle = err.Error()

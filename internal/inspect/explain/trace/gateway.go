@@ -37,12 +37,15 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		&explain.GatewayPath{Name: g.Ref.ObjectName.String(), Class: g.Class, Controller: g.Controller}}
 	t.r.Gateway = p.path
 	defer p.notAttached()
+
 	p.assumptions(g.Ref)
 	if p.l != nil {
 		p.path.Listener, p.path.ListenerText = p.l.Ref.Name, route.DescribeListener(p.l)
 	}
+
 	byKernel := p.l != nil && !p.l.Protocol.IsProxied() && p.api.IsManaged(g) && t.r.Addr.IsValid() && t.r.Kind != ""
 	p.path.Proxied = !byKernel
+
 	// so its Service has no endpoints
 	if t.r.Verdict != explain.Delivered && p.l != nil && !p.l.Valid && p.api.IsManaged(g) {
 		why, advice, refused := p.api.DiagnoseGatewayStatus(g)
@@ -54,9 +57,11 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		t.r.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
 		return
 	}
+
 	if (t.r.Verdict != explain.Delivered && !byKernel) || !p.accepted() || !p.listens(port) || p.endDisplaced() {
 		return
 	}
+
 	u := cmp.Or(t.to.URL, &url.URL{Host: t.to.Host()})
 	node := t.proxyNode()
 	e := t.RoutePlan(node).ExplainGateway(g, p.l, u, t.to.IsGRPC())
@@ -65,19 +70,23 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		p.path.Filters, p.path.Location, p.path.Path = route.DescribeFilters(e.Rule.Spec), e.Location, e.Path
 		p.assumptions(e.Rule.Source)
 	}
+
 	if byKernel {
 		p.forwarded(e)
 		return
 	}
+
 	t.r.HTTP = &explain.Request{Host: t.to.Host(), Path: u.EscapedPath(), UnusedRules: e.OtherRules, RewrittenPath: e.Path}
 	if c := g.Parameters; c != nil && c.TrustedProxies.ProxyProtocol {
 		t.r.Uncheckedf("whether the client is one of %v; these must begin with the PROXY protocol", c.TrustedProxies.Ranges)
 	}
+
 	p.certificate()
 	p.answer(e, node)
 	if e.Rule != nil {
 		p.routeReported(p.api.All.Route(e.Rule.Source))
 	}
+
 	t.location = e.Location
 	if e.Rule != nil && t.to.URL != nil {
 		t.hop.Object = e.Rule.Source.String()
@@ -140,6 +149,7 @@ func (p passage) certificate() {
 		p.path.ClientCertificate = true
 		p.r.Uncheckedf("whether the client has a certificate that %s accepts", p.l.Ref)
 	}
+
 	covers := func(c *model.Certificate) bool { return c.Covers(q.Host) }
 	switch i := slices.IndexFunc(p.l.Certificates, covers); {
 	case p.l.Protocol != model.ListenHTTPS && p.l.Protocol != model.ListenTLS:
@@ -185,6 +195,7 @@ func (p passage) answer(e route.GatewayExplanation, node string) {
 		p.fail(model.RouteMissing, 0, "no route of listener "+p.l.Ref.Name+" takes it")
 		return
 	}
+
 	r.HTTP.Route = e.Rule.String()
 	switch {
 	case e.Location != "":
@@ -239,11 +250,13 @@ func (p passage) divide(e route.GatewayExplanation, node string) {
 			}
 			first = cmp.Or(first, share.Problem)
 		}
+
 		if q.Service == "" && s.Kind == "Service" {
 			q.Service = s.Service.String()
 		}
 		p.path.Shares = append(p.path.Shares, share)
 	}
+
 	to := fmt.Sprintf("one of %d backends", len(q.Backends))
 	switch {
 	case len(q.Backends) == 0 && elsewhere == "":
@@ -255,6 +268,7 @@ func (p passage) divide(e route.GatewayExplanation, node string) {
 	case len(q.Backends) == 1 && elsewhere == "":
 		to = q.Backends[0].Addr.String()
 	}
+
 	r.Deliver("the Gateway forwards it by %s, to %s%s", e.Rule.Name(), to, model.PrefixIfNotEmpty(", as ", e.Path))
 	if failed > 0 {
 		r.Doubt = cmp.Or(r.Doubt, fmt.Sprintf("%s of the traffic fails: %s", route.FormatPercent(failed), first))
@@ -275,10 +289,12 @@ func (p passage) addBackends(
 		p.r.Advice = append(p.r.Advice, advice...)
 		return why, invalidBackend(source, s.RouteBackend, why, advice)
 	}
+
 	service := p.Snapshot.Service(s.Service)
 	if s.Pool.Problem != nil || service == nil {
 		return s.Pool.Problem.OrZero().String(), model.Finding{Code: model.BackendInvalid}
 	}
+
 	q, endpoints := p.r.HTTP, p.ServiceEndpoints(service, p.r)
 	p.parts = append(p.parts, part{service, len(q.Backends), len(q.Backends) + len(s.Pool.Backends), p.hopTo(source, s)})
 	p.hop = p.parts[0].hop
@@ -293,12 +309,15 @@ func (p passage) addBackends(
 		}
 		q.Backends = append(q.Backends, c)
 	}
+
 	for _, l := range s.Pool.Excluded {
 		q.Excluded = append(q.Excluded, endpoints.DescribeExcluded(l))
 	}
+
 	if len(s.Pool.Backends) > 0 {
 		return "", d
 	}
+
 	d = p.DiagnoseNoBackends(service, s.Pool.Frontend(service), endpoints, p.r)
 	return fmt.Sprintf("Service %s has no ready backend", s.Service), d
 }
@@ -326,14 +345,17 @@ func (p passage) forwarded(e route.GatewayExplanation) {
 		p.r.SetVerdict(p.r.Verdict, model.RouteMissing, "no route is attached to %s", p.l.Ref)
 		return
 	}
+
 	if e.Rule.Spec.Problem != "" {
 		p.r.Advice = nil
 		p.r.SetVerdict(p.r.Verdict, model.RuleInvalid, "%s: %s", e.Rule.Name(), e.Failure)
 		p.r.SetRootCause(model.Finding{Fix: "correct the rule in " + e.Rule.Source.String()})
 	}
+
 	for _, other := range e.OtherRules {
 		p.r.Notef("not used: %s", other)
 	}
+
 	for _, s := range e.Shares {
 		share := explain.BackendShare{
 			Backend:     route.BackendName(s.RouteBackend),

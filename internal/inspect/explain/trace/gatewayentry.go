@@ -23,15 +23,18 @@ func (t *trace) toGateway() (done bool, err error) {
 	if g := t.to.Gateway; g != nil {
 		return true, t.enterGateway(g)
 	}
+
 	// With minato's own DNS at hand, the look-up decides. Other names than URLs and those from outside may be Services.
 	if !t.APIOnly || t.to.Ingress != nil || t.to.Name == "" || t.inCluster() ||
 		(t.to.URL == nil && t.from.Kind != explain.FromLAN) {
 		return false, nil
 	}
+
 	least := cause.MatchHostname
 	if t.FromManifests && t.from.Kind == explain.FromLAN && !t.ofServiceOnly() {
 		least = cause.MatchAnyHost
 	}
+
 	meant := a.ByHost(t.to, least)
 	resolved := a.ByAddress(t.to.Host())
 	if len(resolved) == 0 && t.ResolveUpstream != nil && t.from.Kind == explain.FromLAN && len(meant) > 0 {
@@ -40,6 +43,7 @@ func (t *trace) toGateway() (done bool, err error) {
 			resolved = append(resolved, a.ByAddress(addr.String())...)
 		}
 	}
+
 	resolved = a.RankByMatch(resolved, t.to, cause.MatchNone)
 	switch {
 	case len(resolved) > 0 && (a.MatchScore(resolved[0], t.to) >= cause.MatchRoute || !t.hasIngress(t.to)):
@@ -74,10 +78,12 @@ func (t *trace) nameToGateway() error {
 	if t.r.Verdict != explain.NoSuchName || t.r.Service != "" || unasked || t.inCluster() {
 		return nil
 	}
+
 	least := cause.MatchHostname
 	if t.from.Kind == explain.FromLAN && t.to.URL != nil && strings.Contains(t.to.Host(), ".") && !t.ofServiceOnly() {
 		least = cause.MatchAnyHost
 	}
+
 	meant := t.Gateways().ByHost(t.to, least)
 	before := *t.r
 	if t.needsClusterDNS(meant) {
@@ -85,6 +91,7 @@ func (t *trace) nameToGateway() error {
 			t.ServiceFQDN(model.GatewayService(meant[0].Ref.ObjectName)))
 		return nil
 	}
+
 	t.r.Verdict = ""
 	t.r.Reason = ""
 	t.r.Advice = nil
@@ -92,6 +99,7 @@ func (t *trace) nameToGateway() error {
 	if len(meant) > 0 && meant[0].Served {
 		return t.enterGateway(meant[0])
 	}
+
 	if len(meant) > 0 && meant[0].Controller != "" {
 		*t.r = before
 		t.r.FailLookup(model.ClassUnserved, "DNS has no address for %s, and minato serves no route for it", t.to.Host())
@@ -115,6 +123,7 @@ func (t *trace) enterGateway(g *model.Gateway) error {
 	if port == 0 {
 		return explain.InvalidQueryf("give the number of a port: %s has the listeners %s", g.Ref, cause.FormatListeners(g))
 	}
+
 	front := a.ProxyService(g)
 	l := a.FindListener(g, port, t.to.Protocol, t.to.Host())
 	byKernel := l != nil && !l.Protocol.IsProxied()
@@ -123,6 +132,7 @@ func (t *trace) enterGateway(g *model.Gateway) error {
 		adviseInternal(t.r)
 		return nil
 	}
+
 	followed := front.IsInternalGatewayService() || (!t.FromManifests && (!t.APIOnly || byKernel))
 	if a.IsManaged(g) && front != nil && len(cause.ProxyServiceAddrs(front)) > 0 && followed {
 		addr := t.PickAddr(t.from.Origin, cause.ProxyServiceAddrs(front))
@@ -132,6 +142,7 @@ func (t *trace) enterGateway(g *model.Gateway) error {
 		}
 		return t.address(addr)
 	}
+
 	t.r.Verdict = explain.Delivered
 	t.followGateway(g, port)
 	if t.r.Verdict == explain.Delivered && !t.FromManifests {
@@ -168,13 +179,16 @@ func (t *trace) leadsToGateway(g *model.Gateway, front *model.Service) {
 			return
 		}
 	}
+
 	if t.r.HTTP != nil && front != nil && !t.proxies(front) {
 		return
 	}
+
 	t.r.Uncheckedf("the way from the client to %s: DNS, load balancer and firewalls", g.Ref)
 	if t.to.Name == "" || t.ResolveUpstream == nil || t.from.Kind != explain.FromLAN || len(addresses) == 0 {
 		return
 	}
+
 	_, notAddr := netip.ParseAddr(addresses[0])
 	switch addrs, err := t.ResolveUpstream(host); {
 	case err != nil:
@@ -196,13 +210,16 @@ func (t *trace) throughGateway(s *model.Service, f model.Frontend) bool {
 	if len(all) == 0 || i < 0 {
 		return false
 	}
+
 	to := t.to
 	to.Port = fmt.Sprint(s.Ports[i].Port)
 	g := t.chooseGateway(all, to)
+
 	// one program serves both APIs
 	if t.Ingresses().IsProxyService(s) && a.MatchScore(g, to) < cause.MatchRoute && t.hasIngress(to) {
 		return false
 	}
+
 	port := s.Ports[i].Port
 	target := explain.ParsePort(s.Ports[i].TargetPort)
 	if !a.IsManaged(g) &&
@@ -217,6 +234,7 @@ func (t *trace) throughGateway(s *model.Service, f model.Frontend) bool {
 			port = target
 		}
 	}
+
 	t.followGateway(g, port)
 	return true
 }
@@ -240,6 +258,7 @@ func (t *trace) besideService() (done bool) {
 	if len(all) == 0 || t.hops > 0 {
 		return false
 	}
+
 	g := t.chooseGateway(all, t.to)
 	listens := len(cause.ListenersOnPort(g, at.Port(), t.to.Protocol)) > 0
 	switch {
@@ -251,10 +270,12 @@ func (t *trace) besideService() (done bool) {
 		t.r.Uncheckedf("the way from the client to %s: no Service has its address", g.Ref)
 		return true
 	}
+
 	t.unserved()
 	if t.r.Verdict == explain.Delivered {
 		return true
 	}
+
 	asked := *t.r
 	t.r.Verdict = explain.Delivered
 	t.r.Advice = nil
@@ -266,6 +287,7 @@ func (t *trace) besideService() (done bool) {
 		t.r.HTTP = nil
 		t.r.SetDiagnosis(asked.Diagnosis())
 	}
+
 	t.r.Verdict = asked.Verdict // no program gets the connection, so none can refuse it
 	return true
 }
@@ -276,6 +298,7 @@ func (t *trace) noteOtherRoutes() {
 	if (t.r.Gateway == nil && t.r.HTTP == nil && t.r.Service != "") || a.All.Gateways.Len() == 0 {
 		return
 	}
+
 	for i, g := range a.ByHost(t.to, cause.MatchRoute) {
 		if i < explain.MaxAdvice && (t.r.Gateway == nil || t.r.Gateway.Name != g.Ref.ObjectName.String()) {
 			at := strings.Join(a.Addresses(g), ", ")
@@ -284,6 +307,7 @@ func (t *trace) noteOtherRoutes() {
 				g.Ref.ObjectName)
 		}
 	}
+
 	if t.r.Gateway != nil && t.hasIngress(t.to) {
 		t.r.Notef("an Ingress has rules for %s too, and the address of the name decides", t.to.Host())
 	}

@@ -19,6 +19,7 @@ func (p passage) accepted() bool {
 	if p.api.UsesReportedStatus(p.g) {
 		p.quote(p.g.Ref, p.api.ReportedStatus(p.g.Ref).Conditions, p.g.Generation, model.Accepted, model.Programmed)
 	}
+
 	why, advice, certain := p.api.DiagnoseGatewayStatus(p.g)
 	if certain {
 		p.r.Refuse(model.ClassUnserved, "%s", why)
@@ -26,6 +27,7 @@ func (p passage) accepted() bool {
 		p.r.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.g.Ref.String())})
 		return false
 	}
+
 	p.r.AddDoubt(model.ClassUnserved.Finding(why, ""), advice...)
 	if why != "" {
 		p.r.Fix = cmp.Or(p.r.Fix, readController)
@@ -33,6 +35,7 @@ func (p passage) accepted() bool {
 	if p.l == nil || !p.api.UsesReportedStatus(p.g) {
 		return true
 	}
+
 	all, generation := p.api.ListenerConditions(p.g, p.l)
 	for _, kind := range []string{model.Accepted, model.ResolvedRefs, model.Programmed} {
 		if c, refused := cause.FindFalseCondition(all, kind, generation); refused {
@@ -64,10 +67,12 @@ func (p passage) routeReported(r *model.Route) {
 	if !p.api.UsesReportedStatus(p.g) {
 		return
 	}
+
 	for _, parent := range r.Parents {
 		if !route.IsAttached(&model.Route{Parents: []model.RouteParent{parent}}, p.l.Ref) {
 			continue
 		}
+
 		all := p.api.ParentConditions(r, parent)
 		p.quote(r.Ref, all, r.Generation, model.Accepted, model.ResolvedRefs)
 		switch why, certain := p.api.DiagnoseRouteStatus(r, parent); {
@@ -89,15 +94,18 @@ func (p passage) backendPolicies(b model.RouteBackend) {
 	if p.l.Passthrough || !p.l.Protocol.IsProxied() || b.Problem != nil { // the backend's problem names an invalid policy
 		return
 	}
+
 	for policy := range p.api.All.BackendTLSPolicies.Values() {
 		why, _, advice := p.api.DiagnoseBackendPolicy(policy)
 		if why == "" || !p.api.PolicyTargetsBackend(policy, b) {
 			continue
 		}
+
 		why = policy.Ref.String() + " " + why
 		if b.Upstream.Trust == nil {
 			why = fmt.Sprintf("%s gets the traffic without TLS, because %s", route.BackendName(b), why)
 		}
+
 		p.r.AddDoubt(model.PolicyInvalid.Finding(why, ""), slices.DeleteFunc(advice,
 			func(text string) bool { return slices.Contains(p.r.Advice, text) })...)
 		if p.r.Doubt == why && !p.r.Fails() {
@@ -141,6 +149,7 @@ func (p passage) notAttached() {
 			p.attachedElsewhere(r)
 		}
 	}
+
 	if p.path.HasListener && p.path.Route == "" && p.r.Verdict != explain.Delivered && len(p.r.Advice) == 0 {
 		_, p.r.Advice = p.api.Hostnames(host)
 		if len(p.r.Advice) == 0 {
@@ -192,6 +201,7 @@ func (t *trace) addNotAttached(r *model.Route, meant func(model.RouteParent) boo
 	if len(r.Parents) == 0 && meant(model.RouteParent{}) {
 		add("", cause.NoParentsReason, cause.NoParentsAdvice)
 	}
+
 	for _, parent := range r.Parents {
 		if why, advice := t.Conditions().DiagnoseAttachment(r, parent); why != "" && meant(parent) {
 			add(parent.Ref.String(), why, advice...)

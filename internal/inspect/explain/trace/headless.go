@@ -18,6 +18,7 @@ func (t *trace) headless(s *model.Service) {
 	for b := range s.AllBackends() {
 		routed = routed || t.entry(b.Addr.Addr()) != nil
 	}
+
 	if t.from.Kind == explain.FromLAN && !routed {
 		t.r.Drop(model.AddressInternal,
 			"a headless Service has only the addresses of its pods, which only pods and nodes of the "+
@@ -25,6 +26,7 @@ func (t *trace) headless(s *model.Service) {
 		t.r.Advise("create a Service of `type: NodePort` or `type: LoadBalancer` with the same selector")
 		return
 	}
+
 	port := explain.ParsePort(t.to.Port)
 	named := t.to.Port
 	ready := map[netip.Addr]*model.Backend{}
@@ -36,6 +38,7 @@ func (t *trace) headless(s *model.Service) {
 			ready[a] = b
 		}
 	}
+
 	shown := map[netip.Addr]bool{}
 	declared := false
 	for b := range s.AllBackends() {
@@ -44,6 +47,7 @@ func (t *trace) headless(s *model.Service) {
 		if shown[a] {
 			continue
 		}
+
 		shown[a] = true
 		all++
 		if r := ready[a]; r != nil {
@@ -52,6 +56,7 @@ func (t *trace) headless(s *model.Service) {
 			}
 			continue
 		}
+
 		l := t.endpoints.DescribeExcluded(model.ExcludedBackend{Backend: b, Reason: model.NotReady})
 		switch {
 		case b.Ready:
@@ -61,6 +66,7 @@ func (t *trace) headless(s *model.Service) {
 		}
 		t.r.Excluded = append(t.r.Excluded, l)
 	}
+
 	t.r.EqualizeProbabilities()
 	if len(t.r.Backends) == 0 {
 		t.r.FailLookup(model.NoEndpoints, "Service %s is headless, and %s: its name gives no address", s.Name, readiness(all))
@@ -70,10 +76,12 @@ func (t *trace) headless(s *model.Service) {
 		}
 		return
 	}
+
 	if port != 0 && !declared && len(s.Ports) > 0 {
 		t.r.Notef("no endpoint has port %d: a headless Service does not translate ports, so clients must use the port "+
 			"of the pods", port)
 	}
+
 	t.r.Deliver("a headless Service has no address of its own; its name resolves to its pods, and ports are " +
 		"not translated")
 	t.r.FailIfNoBackendAnswers()

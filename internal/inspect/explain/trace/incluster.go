@@ -19,6 +19,7 @@ func (t *trace) staysInside() bool {
 			return false
 		}
 	}
+
 	s := t.Snapshot.Service(explain.ParseObjectName(r.Service))
 	switch a := r.Addr.Addr(); {
 	case !a.IsValid():
@@ -28,6 +29,7 @@ func (t *trace) staysInside() bool {
 	case len(r.Backends) == 0:
 		return r.Kind == "" && t.Snapshot.NodeByAddr(a) != nil && t.toProxy(r.Addr.Port())
 	}
+
 	backends := r.Backends
 	proxied := r.Gateway != nil && r.Gateway.Proxied // the kernel forwards other listeners to the backends of a route
 	if r.Kind != "" && s != nil &&

@@ -24,11 +24,13 @@ func (t *trace) compareKernel(s *model.Service, f model.Frontend, n *model.Node,
 		at := explain.Frontend{Service: s.Name, Scope: scope, Addr: t.r.Addr, Protocol: f.Protocol, NodePort: nodePort}
 		held, err = t.Nodes.KernelState(n.Name, at, client)
 	}
+
 	t.kernelAsked = !errors.Is(err, explain.ErrNotVisible)
 	if t.kernelAsked && err != nil {
 		t.r.Uncheckedf("the rules in the kernel of %s: %v", n.Name, err)
 		return
 	}
+
 	if t.kernelAsked {
 		key := nftables.Key{Scope: scope, Addr: t.r.Addr.Addr(), Protocol: f.Protocol, Port: t.r.Addr.Port()}
 		n = cmp.Or(held.Node, n)
@@ -42,6 +44,7 @@ func (t *trace) compareKernel(s *model.Service, f model.Frontend, n *model.Node,
 			differences(t.r, n.Name, plan, pool, held)
 		}
 	}
+
 	t.noteDraining(s, n.Name, held.Old)
 	if s.SessionAffinity > 0 && t.r.Verdict == explain.Delivered {
 		affinity(t.r, s, client, held.Pin, t.kernelAsked)
@@ -56,21 +59,25 @@ func differences(
 	if len(all) == 0 {
 		return
 	}
+
 	for i, d := range all {
 		all[i] = "that of " + node + " " + d
 	}
+
 	r.KernelDifferences = append(r.KernelDifferences, plural.Truncate(all, explain.MaxLines)...)
 	verdicts := map[model.Verdict]explain.Verdict{
 		model.Forward: explain.Delivered,
 		model.Reject:  explain.Refused,
 		model.Drop:    explain.Dropped,
 	}
+
 	switch {
 	case !held.Found:
 		r.Drop(model.KernelDiffers, "the kernel of %s lacks this address, so nothing is translated", node)
 	case held.Verdict != pool.Class.Verdict:
 		r.SetVerdict(verdicts[held.Verdict], model.KernelDiffers, "the kernel of %s differs from the expected rules", node)
 	}
+
 	r.Advise("wait two seconds and ask again, because differences are repaired; if it stays, see `minato status` and "+
 		"`minato diff --node %s`", node)
 }
@@ -91,6 +98,7 @@ func affinity(r *explain.Result, s *model.Service, client netip.Addr, pin explai
 				Reason: "session affinity keeps the client at " + pin.Backend.String(),
 			})
 		}
+
 		r.Backends = r.Backends[i : i+1]
 		r.EqualizeProbabilities()
 		r.FailIfNoBackendAnswers()

@@ -23,6 +23,7 @@ func (nw network) doubt() {
 	if r.Verdict != explain.Delivered || !nw.APIOnly || nw.FromManifests {
 		return
 	}
+
 	backends := r.Backends
 	if r.HTTP != nil && len(backends) == 0 {
 		backends = r.HTTP.Backends
@@ -35,6 +36,7 @@ func (nw network) doubt() {
 		nw.kubeProxy(r.Node)
 		r.Uncheckedf("whether the proxy of %s has programmed these rules", r.Node)
 	}
+
 	start := cmp.Or(r.Node, r.From.Node)
 	if slices.ContainsFunc(backends, func(c explain.Backend) bool {
 		return c.Pod != "" && !r.UsesDSR() &&
@@ -42,17 +44,21 @@ func (nw network) doubt() {
 	}) {
 		r.Uncheckedf("whether the pod network carries packets between the nodes")
 	}
+
 	if r.Policy != "" && r.From.Kind == explain.FromPod && !nw.LocalDNS {
 		nw.ownNode(backends)
 	}
+
 	if r.From.Kind == explain.FromNode && r.Kind == model.ClusterIP.String() && nw.ProxySettings != nil &&
 		len(nw.ProxySettings.ClusterCIDRs) > 0 {
 		r.Notef("the proxy masquerades the connections of nodes, so the backend may see the node's address in the pod " +
 			"network")
 	}
+
 	if r.Lookup != nil && r.Lookup.Resolver != "" {
 		r.Uncheckedf("whether the queries reach the cluster's DNS")
 	}
+
 	for _, c := range append([]explain.Backend{{Node: start}}, backends...) {
 		if n := nw.Snapshot.NodeByName(c.Node); n != nil && !n.Ready {
 			r.AddDoubtWithoutAdvice(model.NodeUnavailable.Findingf("node %s is not Ready", n.Name).Fixf("%s",
@@ -77,6 +83,7 @@ func (nw network) kubeProxy(node string) {
 	if nw.Pods == nil || nw.VisibleNamespaces != nil || nw.Snapshot.AgentsKnown() {
 		return
 	}
+
 	pods, _ := nw.Pods.SelectedPods("kube-system", "k8s-app=kube-proxy")
 	own := slices.DeleteFunc(slices.Clone(pods), func(p model.Pod) bool { return p.Node != node })
 	switch {

@@ -17,6 +17,7 @@ const maxHops = 4
 func (t *trace) onward(n *model.Node, b *model.Backend, kept bool) (v explain.Verdict, why string) {
 	a := b.Addr
 	to := b.Addr.Addr()
+
 	// Many pod networks ignore the ranges of the Node objects.
 	local := n.IsLocal(to) || (t.APIOnly && b.NodeName == n.Name && b.Pod != "")
 	if kept && !local && (!t.APIOnly || b.NodeName == n.Name) && !t.from.startsOn(n) {
@@ -26,6 +27,7 @@ func (t *trace) onward(n *model.Node, b *model.Backend, kept bool) (v explain.Ve
 	if t.InPodRange(to) {
 		return explain.Delivered, ""
 	}
+
 	switch m := t.Snapshot.NodeByAddr(to); {
 	case m == n:
 		listens, known := t.nodeListens(n, a)
@@ -40,6 +42,7 @@ func (t *trace) onward(n *model.Node, b *model.Backend, kept bool) (v explain.Ve
 	case m != nil:
 		return t.enter(n, m, a)
 	}
+
 	switch owner := t.ServiceByAddr(to); {
 	case owner != nil && slices.Contains(owner.LoadBalancerAddrs, to):
 		// Nodes do not forward to such an address. Only a connection that starts on the node itself can reach the node that
@@ -54,6 +57,7 @@ func (t *trace) onward(n *model.Node, b *model.Backend, kept bool) (v explain.Ve
 				}
 			}
 		}
+
 		return explain.Dropped, fmt.Sprintf("it is the load balancer address of Service %s, and an endpoint must be the "+
 			"address of "+
 			"a pod or a machine", owner.Name)
@@ -89,22 +93,26 @@ func (t *trace) enter(from, into *model.Node, a netip.AddrPort) (v explain.Verdi
 	if t.hops >= maxHops {
 		return explain.Dropped, "the connection runs in a circle, because endpoints of Services lead back to the Services"
 	}
+
 	h := hop{from.Name, into.Name, a, t.hops}
 	if o, ok := t.followed[h]; ok {
 		return o.verdict, o.why
 	}
 	defer func() { t.followed[h] = outcome{v, why} }()
+
 	origin := explain.Origin{Kind: explain.FromNode, Name: from.Name, Node: from.Name, Addr: from.Addr(a.Addr().Is6())}
 	r, err := t.next(client{Origin: origin, world: t.Cluster, enters: into, indirect: true}, a, t.to.Protocol)
 	if err != nil {
 		return explain.Dropped, err.Error()
 	}
+
 	if r.Service == "" {
 		if _, known := t.nodeListens(into, a); !known || r.Verdict == explain.Delivered {
 			return explain.Delivered, ""
 		}
 		return r.Verdict, r.Reason
 	}
+
 	if r.Verdict == explain.Delivered {
 		return explain.Delivered, fmt.Sprintf("goes on through Service %s, %s", r.Service, r.ArrivalText())
 	}

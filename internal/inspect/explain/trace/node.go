@@ -16,6 +16,7 @@ func (t *trace) onNode(n *model.Node) {
 	if t.hostPort(n) || (model.IsClassTargetPort(int(a.Port())) && t.classTarget(n)) {
 		return
 	}
+
 	if t.toProxy(a.Port()) {
 		t.r.Deliver("the Ingress proxy of %s answers on ports 80 and 443", n.Name)
 		if t.from.passesProxyRanges(t.r, "") {
@@ -23,6 +24,7 @@ func (t *trace) onNode(n *model.Node) {
 		}
 		return
 	}
+
 	listens, known := t.nodeListens(n, a)
 	for _, p := range model.SystemPorts() {
 		if p.Port == a.Port() && p.Protocol == t.to.Protocol && (listens || !known) && !t.APIOnly {
@@ -31,6 +33,7 @@ func (t *trace) onNode(n *model.Node) {
 			return
 		}
 	}
+
 	switch {
 	case listens:
 		t.r.Deliver("no Service has NodePort %d/%s, but a program on %s itself listens there", a.Port(),
@@ -61,6 +64,7 @@ func (t *trace) onNode(n *model.Node) {
 			"no Service has NodePort %d/%s: %s itself refuses, unless a program on it listens there", a.Port(),
 			t.r.Protocol, n.Name)
 	}
+
 	t.adviseNodePorts(a.Port())
 	if len(t.r.Advice) == 0 {
 		t.adviseInnerServices()
@@ -76,6 +80,7 @@ func (t *trace) hostPort(n *model.Node) bool {
 	if t.Pods == nil {
 		return false
 	}
+
 	a := t.r.Addr
 	for _, p := range t.Pods.PodsOnNode(n.Name) {
 		for _, h := range p.HostPorts {
@@ -83,6 +88,7 @@ func (t *trace) hostPort(n *model.Node) bool {
 			if p.HostNetwork || !p.Addr.IsValid() || !at || h.Port != a.Port() || h.Protocol != t.to.Protocol {
 				continue
 			}
+
 			t.direct(netip.AddrPortFrom(p.AddrOfFamily(a.Addr().Is6()), h.PodPort), &model.Backend{
 				Addr:     a,
 				NodeName: n.Name,
@@ -90,10 +96,12 @@ func (t *trace) hostPort(n *model.Node) bool {
 				Ready:    true,
 				Serving:  true,
 			})
+
 			if c := &t.r.Backends[0]; c.Addr.Addr() == t.from.own(a.Addr().Is6()) {
 				c.Source = n.Addr(a.Addr().Is6()).String()
 				c.SourceReason = "masqueraded because the pod reaches itself through a port of its node"
 			}
+
 			t.r.EqualizeProbabilities()
 			t.r.Deliver("pod %s/%s has port %d of %s, by its hostPort", p.Namespace, p.Name, h.Port, n.Name)
 			t.requestTo(p)
@@ -139,9 +147,11 @@ func (t *trace) atLoopback() {
 			return
 		}
 	}
+
 	if t.ownPort() {
 		return
 	}
+
 	t.r.Refuse(model.PortClosed,
 		"%s always means the client itself, and the client refuses unless a program listens there", a.Addr())
 	t.adviseNodePorts(a.Port())
@@ -157,6 +167,7 @@ func (t *trace) ownPort() bool {
 	if p == nil {
 		return false
 	}
+
 	declares := func(c model.Port) bool { return c.Port == a.Port() && c.Protocol == t.to.Protocol }
 	l := t.InspectPodPort(p, a, t.to.Protocol)
 	if l.LoopbackOnly && t.to.Name != "" { // the name has an address of each family
@@ -168,6 +179,7 @@ func (t *trace) ownPort() bool {
 	if !l.Listening && (l.RefusalReason != "" || !slices.ContainsFunc(p.Ports, declares)) {
 		return false
 	}
+
 	t.r.Deliver("%s is the client's own pod, and one of its containers has port %d", a.Addr(), a.Port())
 	return true
 }
@@ -181,6 +193,7 @@ func (t *trace) classTarget(n *model.Node) bool {
 		if at := plan.TargetPorts(class); t.to.Protocol != model.TCP || (port != at.HTTP && port != at.HTTPS) {
 			continue
 		}
+
 		front := model.ClassService(class)
 		if t.from.Kind == explain.FromLAN {
 			t.r.Refuse(model.AddressInternal,
@@ -189,6 +202,7 @@ func (t *trace) classTarget(n *model.Node) bool {
 			t.r.Advise("connect to the address of that Service")
 			return true
 		}
+
 		t.r.Deliver("the Ingress proxy of %s answers for class %s", n.Name, class)
 		t.through = t.Snapshot.Service(front)
 		t.followRequest()
@@ -203,6 +217,7 @@ func (t *trace) onlyAtLoopback(n *model.Node) bool {
 	if t.Pods == nil {
 		return false
 	}
+
 	for _, p := range t.Pods.PodsOnNode(n.Name) {
 		if p.HostNetwork && !p.IsTerminated() {
 			program := t.InspectPodPort(&p, t.r.Addr, t.to.Protocol)

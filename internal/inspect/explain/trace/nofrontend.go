@@ -26,9 +26,11 @@ func (t *trace) unserved() {
 		t.onNode(n)
 		return
 	}
+
 	if t.toPod(a) {
 		return
 	}
+
 	if t.InServiceRange(a.Addr()) {
 		t.r.Drop(model.AddressUnused, "no Service has the address %s", a.Addr())
 		t.madeUpAddress()
@@ -72,6 +74,7 @@ func (t *trace) ofService(s *model.Service) bool {
 	default:
 		return false
 	}
+
 	t.r.Service = s.Name.String()
 	return true
 }
@@ -83,8 +86,10 @@ func advisePort(r *explain.Result, s *model.Service, port uint16) {
 		Text: fmt.Sprintf("Service %s has only %s", s.Name, explain.FormatPorts(s)),
 		Fix:  fmt.Sprintf("connect to one of these ports, or add port %d to the Service", port),
 	}
+
 	r.Object = explain.ServiceRef(s.Name)
 	defer func() { r.SetRootCause(d) }()
+
 	for _, p := range s.Ports {
 		if p.NodePort == port {
 			d = model.Finding{
@@ -94,6 +99,7 @@ func advisePort(r *explain.Result, s *model.Service, port uint16) {
 			r.Advise("%s: here the port is %d", d.Text, p.Port)
 			return
 		}
+
 		if p.Port == port {
 			r.Advise("it has %d/%s: --protocol %s asks for that", p.Port, p.Protocol, p.Protocol)
 			if r.Protocol != p.Protocol.String() {
@@ -104,6 +110,7 @@ func advisePort(r *explain.Result, s *model.Service, port uint16) {
 			return
 		}
 	}
+
 	for b := range s.AllBackends() {
 		if b.Addr.Port() == port {
 			for _, p := range s.Ports {
@@ -133,6 +140,7 @@ func (t *trace) toPod(a netip.AddrPort) bool {
 	if b == nil || (node == nil && b.Pod == "") {
 		b = t.podBehindNothing(a, node)
 	}
+
 	switch {
 	case b == nil && node == nil:
 		return false
@@ -148,6 +156,7 @@ func (t *trace) toPod(a netip.AddrPort) bool {
 			"port-forward`")
 		return true
 	}
+
 	t.direct(a, b)
 	t.r.EqualizeProbabilities()
 	t.r.Deliver("%s is a pod's own address; no Service is involved", a.Addr())
@@ -165,16 +174,19 @@ func (t *trace) toOutside() {
 		t.r.SetRootCause(model.Finding{Fix: "use an address of the other family, or give the nodes addresses of this one"})
 		return
 	}
+
 	t.r.Deliver("%s is outside the cluster: no Service has it", a)
 	if t.VisibleNamespaces != nil && a.IsPrivate() {
 		t.r.Reason = "no Service that this account may read has the address " + a.String()
 		t.r.Uncheckedf("whether a Service or a pod of another namespace has the address")
 	}
+
 	if n != nil {
 		t.toMachine(t.from.outward(n, a))
 	} else {
 		t.r.Uncheckedf(machineAnswers)
 	}
+
 	if t.APIOnly && t.from.Kind == explain.FromLAN {
 		t.adviseAddresses(t.r.Addr)
 		t.adviseNodePorts(t.r.Addr.Port())
@@ -192,6 +204,7 @@ func (t *trace) podBehindNothing(a netip.AddrPort, node *model.Node) *model.Back
 		b.NodeName = node.Name
 		return b
 	}
+
 	p, ok := t.Pods.PodByIP(a.Addr())
 	if !ok && node != nil { // the API finds pods only by their first address
 		for _, other := range t.Pods.PodsOnNode(node.Name) {
@@ -201,9 +214,11 @@ func (t *trace) podBehindNothing(a netip.AddrPort, node *model.Node) *model.Back
 			}
 		}
 	}
+
 	if !ok {
 		return nil
 	}
+
 	b.NodeName = p.Node
 	b.Pod = p.Namespace + "/" + p.Name
 	return b
@@ -271,6 +286,7 @@ func (t *trace) adviseNodePorts(port uint16) {
 				}
 			}
 		}
+
 		if len(t.r.Advice) > before {
 			return
 		}

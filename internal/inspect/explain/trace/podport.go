@@ -34,12 +34,14 @@ func (t *trace) checkPrograms() {
 	if t.r.HTTP != nil {
 		all = t.r.HTTP.Backends
 	}
+
 	if len(parts) == 0 {
 		if t.to.URL != nil && t.r.HTTP == nil && (t.r.Gateway == nil || !t.r.Gateway.Proxied) {
 			t.hop = explain.Hop{Protocol: explain.URLProtocol(t.to.URL)}
 		}
 		parts = []part{{t.translating, 0, len(all), t.hop}}
 	}
+
 	inPods := programs{Cluster: t.Cluster, r: t.r, protocol: t.to.Protocol}
 	for _, p := range parts {
 		if t.r.Verdict == explain.Delivered {
@@ -58,6 +60,7 @@ func (ps *programs) checkPart(of part, all []explain.Backend) {
 		RequestedService: ps.Snapshot.Service(explain.ParseObjectName(ps.r.Service)),
 		Protocol:         ps.protocol,
 	}
+
 	pods := ps.PodLookup(cmp.Or(service, l.RequestedService))
 	machines := 0
 	seen, _ := ps.Nodes.CanReadSockets()
@@ -68,6 +71,7 @@ func (ps *programs) checkPart(of part, all []explain.Backend) {
 		if c.Verdict != explain.Delivered || c.Addr.Port() == 0 || c.OnwardPath != "" {
 			continue
 		}
+
 		p, ok := pods(c.Pod)
 		switch {
 		case ok:
@@ -78,6 +82,7 @@ func (ps *programs) checkPart(of part, all []explain.Backend) {
 				releases = append(releases, release)
 				label = releaseLabel(p)
 			}
+
 			if one := l.Add(ps.Cluster, p, c.Addr); one.RefusalReason != "" {
 				c.Verdict = explain.Refused
 				c.OnwardPath = one.RefusalReason
@@ -92,6 +97,7 @@ func (ps *programs) checkPart(of part, all []explain.Backend) {
 			machines++
 		}
 	}
+
 	if s := service; s != nil && s.Selector != "" && len(owners) > 1 {
 		ps.r.Notef("selector %s matches the pods of %d workloads: %s", s.Selector, len(owners),
 			strings.Join(owners[:min(len(owners), explain.MaxAddrs)], ", "))
@@ -105,6 +111,7 @@ func (ps *programs) checkPart(of part, all []explain.Backend) {
 				declaring).Fixf("add a label that it lacks to the selector, unless they share the Service"))
 		}
 	}
+
 	if machines > 0 {
 		ps.r.Uncheckedf(machineAnswers)
 	}
@@ -140,9 +147,11 @@ func (ps *programs) concludeListening(l *cause.PortCheck, backends []explain.Bac
 	default:
 		ps.r.Refuse(l.Code(), "%s", l.Problem())
 	}
+
 	if s := l.Service; s != nil && s.Selector != "" && len(l.SuspectPods) == l.Pods && !l.FirstSuspect.LoopbackOnly {
 		ps.unselected(s, l.Port)
 	}
+
 	ps.r.Advise("%s", l.Advice())
 	if l.UsesOtherObjects() {
 		ps.r.AdviceFromOtherPods = append(ps.r.AdviceFromOtherPods, l.Advice())
@@ -185,6 +194,7 @@ func (ps *programs) protocols(h explain.Hop, s *model.Service, backends []explai
 		first = cmp.Or(first, d)
 		whole = whole && certain
 	}
+
 	if first.Text != "" && whole {
 		ps.r.FailRequest(explain.FaultProtocol, explain.ProtocolReason(first), first)
 	} else if first.Text != "" {

@@ -22,14 +22,17 @@ func (t *trace) followRequest() {
 	if r.Verdict != explain.Delivered {
 		return
 	}
+
 	if to.URL == nil {
 		r.Notef("an Ingress proxy answers: `minato explain http://HOST/PATH --from %s` follows a request on to its backends",
 			r.From.FlagValue())
 		return
 	}
+
 	if !t.fitsProxy() || t.followTraefik() {
 		return
 	}
+
 	node := t.proxyNode()
 	host := to.URL.Hostname()
 	path := to.URL.EscapedPath()
@@ -43,6 +46,7 @@ func (t *trace) followRequest() {
 	} else if to.UsesTLS() {
 		q.Certificate = certificate(e, plan.DefaultCertificate(host))
 	}
+
 	t.describeHop(plan, e)
 	var service *model.Service
 	var endpoints cause.Endpoints
@@ -58,18 +62,21 @@ func (t *trace) followRequest() {
 			return
 		}
 	}
+
 	t.translating = service
 	if t.APIOnly && e.Rule != nil && e.Rule.FirstPool().PortName == cause.UseAnnotationPort {
 		r.Deliver("the Ingress controller does what an annotation says about %s", e.Rule.FirstPool().Service.Name)
 		r.Uncheckedf("the action in that annotation")
 		return
 	}
+
 	if t.APIOnly && service != nil && service.Type == model.TypeExternalName {
 		r.Deliver("the Ingress controller passes the request on to %s, if it follows ExternalName Services",
 			service.ExternalName)
 		r.Uncheckedf("whether %s answers, also with the header Host: %s", service.ExternalName, host)
 		return
 	}
+
 	if e.Pool != nil && !e.RedirectsToHTTPS {
 		if service != nil {
 			endpoints = t.ServiceEndpoints(service, r)
@@ -80,6 +87,7 @@ func (t *trace) followRequest() {
 		}
 		addPool(q, e, endpoints, at)
 	}
+
 	verdict := explain.Refused
 	if e.RedirectsToHTTPS || e.DirectResponse || len(q.Backends) > 0 {
 		verdict = explain.Delivered
@@ -90,6 +98,7 @@ func (t *trace) followRequest() {
 		}
 		r.Uncheckedf("whether %s answers, also with the header Host: %s", e.Pool.External, host)
 	}
+
 	if e.Pool != nil && !e.RedirectsToHTTPS && t.Ingresses().AuthFailure(e.Rule.Policy) != "" {
 		q.Backends = nil
 		r.Refuse(model.AuthUnreachable, "the Ingress proxy answers: error 500 by %s: %s", e.Rule,
@@ -97,6 +106,7 @@ func (t *trace) followRequest() {
 		r.SetRootCause(model.Finding{Fix: "start that server, or correct auth-url in " + e.Rule.Source.String()})
 		return
 	}
+
 	r.SetVerdict(verdict, model.RouteMissing, "the Ingress proxy answers: %s", e.Outcome)
 	r.Advice = append(r.Advice, e.Advice...)
 	switch {
@@ -130,6 +140,7 @@ func (t *trace) followRequest() {
 	case service != nil:
 		r.SetRootCause(t.DiagnoseNoBackends(service, e.Pool.Frontend(service), endpoints, r))
 	}
+
 	t.literalIngressPaths(plan, e)
 	if e.Rule != nil && !e.RedirectsToHTTPS && !e.DirectResponse && !e.Rule.Passthrough {
 		t.admitted(e.Rule)
@@ -146,6 +157,7 @@ func (t *trace) ruleFault(e route.Explanation, service *model.Service) model.Fin
 	if e.Rule == nil {
 		return d
 	}
+
 	switch i := t.Snapshot.Ingress(e.Rule.Source.ObjectName); {
 	case d.Code == model.BackendPortMissing:
 		return d.Fixf("in %s, name a port of the Service: %s", e.Rule.Source, explain.FormatPorts(service))
@@ -169,11 +181,13 @@ func (t *trace) meantElsewhere(e route.Explanation) (d model.Finding) {
 			Fix:  fmt.Sprintf("point %s at %s, or create an Ingress for it", host, at),
 		}
 	}
+
 	for i := range t.Snapshot.Ingresses() {
 		if i.Name.Namespace == t.to.Namespace {
 			return d
 		}
 	}
+
 	if t.to.Addr.IsValid() && t.onlyInnerServices() {
 		d.Text = fmt.Sprintf("namespace %s has no Ingress, and its Services can be reached only from within the cluster",
 			t.to.Namespace)
@@ -189,6 +203,7 @@ func (t *trace) describeHop(plan *route.Plan, e route.Explanation) {
 	if e.Rule != nil {
 		i = t.Snapshot.Ingress(e.Rule.Source.ObjectName)
 	}
+
 	switch {
 	case i == nil:
 	case e.Rule.Passthrough:
@@ -204,6 +219,7 @@ func (t *trace) describeHop(plan *route.Plan, e route.Explanation) {
 	default:
 		t.hop.Object = e.Rule.Source.String()
 	}
+
 	host := t.to.Host()
 	if t.to.UsesTLS() && !t.APIOnly {
 		t.certificate = t.Ingresses().DiagnoseCertificate(host, e.TLS, plan.DefaultCertificate(host), i)
@@ -235,6 +251,7 @@ func addPool(q *explain.Request, e route.Explanation, endpoints cause.Endpoints,
 	if e.Rule.Passthrough {
 		forwarded = "cannot pass the client's address on, because the backend ends TLS"
 	}
+
 	for _, b := range pool.Backends {
 		c := endpoints.DescribeBackend(b.Addr, b)
 		c.Probability = 1 / float64(len(pool.Backends))
@@ -246,6 +263,7 @@ func addPool(q *explain.Request, e route.Explanation, endpoints cause.Endpoints,
 		}
 		q.Backends = append(q.Backends, c)
 	}
+
 	for _, l := range pool.Excluded {
 		q.Excluded = append(q.Excluded, endpoints.DescribeExcluded(l))
 	}
@@ -257,6 +275,7 @@ func certificate(e route.Explanation, byDefault *model.Certificate) string {
 	if byDefault != nil {
 		other = "the default certificate, for " + strings.Join(byDefault.Names, ", ")
 	}
+
 	switch {
 	case e.Rule != nil && e.Rule.Passthrough:
 		return "that of the backend, which ends TLS itself"
@@ -285,6 +304,7 @@ func (t *trace) followStream(front *model.Service, f model.Frontend) bool {
 	if at < 0 || r.Verdict != explain.Delivered {
 		return at >= 0
 	}
+
 	s := streams[at]
 	switch pool := s.Pool; {
 	case pool.Problem != nil:
@@ -301,6 +321,7 @@ func (t *trace) followStream(front *model.Service, f model.Frontend) bool {
 	default:
 		r.Deliver("the Ingress proxy forwards %s, to one of %d backends", s, len(pool.Backends))
 	}
+
 	if r.Verdict == explain.Delivered && !s.SendProxyProtocol {
 		r.Notef("the backend sees the address of the Ingress proxy, not that of the client")
 	}

@@ -26,16 +26,19 @@ func (t *trace) fitsProxy() bool {
 			port = t.through.Ports[i].Port
 		}
 	}
+
 	h := explain.Hop{Protocol: explain.URLProtocol(t.to.URL)}
 	expects := map[uint16]explain.AppProtocol{80: explain.PlainHTTP, 443: explain.TLS}[port]
 	if expects == "" || expects == h.Protocol {
 		return true
 	}
+
 	d := h.MismatchFinding(fmt.Sprintf("port %d of the Ingress proxy", asked), expects, !t.APIOnly, "")
 	if t.APIOnly { // a load balancer may terminate TLS
 		t.r.AddDoubt(d)
 		return true
 	}
+
 	t.r.FailRequest(explain.FaultProtocol, explain.ProtocolReason(d), d)
 	return false
 }
@@ -67,6 +70,7 @@ func (t *trace) detour() {
 	if u == nil || r.Verdict != explain.Delivered {
 		return
 	}
+
 	where := "the pod"
 	proxy := (*url.URL)(nil)
 	if p != nil {
@@ -79,6 +83,7 @@ func (t *trace) detour() {
 			return
 		}
 	}
+
 	inside := r.Kind == model.ClusterIP.String() || (r.Kind == "" && r.HTTP == nil &&
 		slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return c.Pod != "" }))
 	switch {
@@ -99,6 +104,7 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 	if r.Target.RedirectURL == nil {
 		return
 	}
+
 	chain := []string{cmp.Or(explain.ResolveRedirect(t.to.URL, t.to.URL.String()), t.to.URL).String()}
 	for last.r.Verdict == explain.Delivered && last.r.Target.RedirectURL != nil {
 		to := last.r.Target.RedirectURL
@@ -114,17 +120,20 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 			r.Uncheckedf("whether %s answers, to which the client is redirected", to)
 			return
 		}
+
 		q.To = asked.RedirectDestination(to)
 		next, err := run(w, q)
 		if err != nil {
 			r.Uncheckedf("the redirect to %s: %v", to, err)
 			return
 		}
+
 		last = next
 		if last.r.Target.RedirectURL == nil || last.certificate.Text != "" {
 			last.conclude()
 		}
 	}
+
 	switch end := last.r; {
 	case last == t:
 	case end.Fails():
@@ -147,6 +156,7 @@ func (t *trace) loop(chain []string, last *trace) {
 			explain.ShortenURL(chain[len(chain)-1])),
 		Fix: "let the redirect lead to a host or a path that another rule serves",
 	}
+
 	switch g := last.r.Gateway; {
 	case chain[len(chain)-1] != chain[len(chain)-2] && !explain.TooManyRedirects(chain):
 		d.Text = fmt.Sprintf("%s redirects back to %s", last.hop.Object, explain.ShortenURL(chain[len(chain)-1]))
@@ -155,6 +165,7 @@ func (t *trace) loop(chain []string, last *trace) {
 		d.Text = fmt.Sprintf("the redirect of %s is also attached to listener %s, to which it leads", g.Route, g.Listener)
 		d.Fix = "attach the redirect only to the listener for HTTP, with sectionName in its parentRefs"
 	}
+
 	t.r.Advice = nil
 	t.r.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain), d)
 }

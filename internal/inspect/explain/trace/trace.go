@@ -70,6 +70,7 @@ func (t *trace) name() error {
 			}
 		}
 	}
+
 	addr, headless, err := lookup.Resolve(t.Cluster, t.to, t.r)
 	t.aliasPorts(t.Snapshot.Service(explain.ParseObjectName(t.r.Service)))
 	switch {
@@ -153,18 +154,21 @@ func (t *trace) address(a netip.Addr) error {
 		t.r.Notef("%s is the external address of the node with the address %s", a, own)
 		a = own
 	}
+
 	a = t.loopback(a, port)
 	t.r.Addr = netip.AddrPortFrom(a, port)
 	if port == 0 {
 		t.r.Deliver("the name resolves to %s; to follow the connection, add a port, as in %s:80", a, t.r.To)
 		return nil
 	}
+
 	if o := t.from; o.Kind == explain.FromLAN && o.Addr.IsValid() && t.LANClient.BlocksClient(o.Addr, a) {
 		t.r.Drop(model.HostBlocks,
 			"the machine that runs minato lets only itself connect to the cluster, and %s is another one", o.Addr)
 		t.r.Advise("let other machines in: `minato up --replace --lan-access`")
 		return nil
 	}
+
 	if n := t.entry(a); n != nil && t.from.enters == nil {
 		t.from.enters = n
 		t.r.Notef("this machine has a route to %s through %s", a, n.Name)
@@ -173,6 +177,7 @@ func (t *trace) address(a netip.Addr) error {
 		t.atLoopback()
 		return nil
 	}
+
 	s, f, ok := t.FrontendAt(t.r.Addr, t.to.Protocol)
 	if !ok && t.to.ProtocolGuessed {
 		if s, f, ok = t.FrontendAt(t.r.Addr, model.UDP); ok {
@@ -180,17 +185,20 @@ func (t *trace) address(a netip.Addr) error {
 			t.r.Protocol = "udp"
 		}
 	}
+
 	if owner := t.ServiceByAddr(a); !ok && t.APIOnly && t.hops == 0 && owner != nil &&
 		owner.Proxied && onlyInFront(owner, a) {
 		if done, err := t.fromOutside(owner); done {
 			return err
 		}
 	}
+
 	if ok {
 		t.forward(s, f)
 	} else if !t.besideService() {
 		t.unserved()
 	}
+
 	t.contenders(s)
 	return nil
 }
@@ -235,6 +243,7 @@ func (t *trace) port(a netip.Addr) (uint16, error) {
 	if n := explain.ParsePort(t.to.Port); n != 0 {
 		return n, nil
 	}
+
 	s := t.ServiceByAddr(a)
 	if s == nil || len(s.Ports) == 0 {
 		if t.to.Port == "" && t.to.Name != "" {
@@ -256,6 +265,7 @@ func (t *trace) portIn(s *model.Service) (uint16, error) {
 	if n := explain.ParsePort(t.to.Port); n != 0 {
 		return n, nil
 	}
+
 	if t.to.Port == "" {
 		asked := func(p model.Port) bool { return t.to.ProtocolGuessed || p.Protocol == t.to.Protocol }
 		if !slices.ContainsFunc(s.Ports, asked) {
@@ -268,6 +278,7 @@ func (t *trace) portIn(s *model.Service) (uint16, error) {
 		}
 		return p.Port, nil
 	}
+
 	for _, p := range s.Ports {
 		if p.Name == t.to.Port {
 			if t.to.ProtocolGuessed {
@@ -276,6 +287,7 @@ func (t *trace) portIn(s *model.Service) (uint16, error) {
 			return p.Port, nil
 		}
 	}
+
 	return 0, explain.InvalidQueryf("Service %s has no port named %q: it has %s", s.Name,
 		t.to.Port, explain.FormatPorts(s))
 }

@@ -19,6 +19,7 @@ func (t *trace) toTraefik() bool {
 		(t.from.Kind != explain.FromLAN && t.ofServiceOnly()) {
 		return false
 	}
+
 	routes := t.Traefik().RoutesByHost(t.to.Host())
 	if len(routes) == 0 {
 		return false
@@ -26,6 +27,7 @@ func (t *trace) toTraefik() bool {
 		t.r.Notef("%s", cause.UnservedRouteReason(routes[0].Ref))
 		return false
 	}
+
 	t.r.Verdict = explain.Delivered
 	if !t.followTraefik() {
 		t.r.Verdict = ""
@@ -44,6 +46,7 @@ func (t *trace) followTraefik() bool {
 		t.Traefik().IsAbsent() {
 		return false
 	}
+
 	r, u, host := t.r, t.to.URL, t.to.Host()
 	all := t.Traefik().Candidates(u)
 	named := t.Traefik().RoutesByHost(host)
@@ -54,10 +57,12 @@ func (t *trace) followTraefik() bool {
 		t.doubtCandidates(all)
 		return false
 	}
+
 	r.HTTP = &explain.Request{Host: host, Path: u.EscapedPath(), Proxies: t.Traefik().ReadyPods(), Traefik: true}
 	if t.to.UsesTLS() {
 		r.Uncheckedf("the certificate for %s, because explain reads no Secrets", host)
 	}
+
 	chosen, skipped := t.chooseRoute(all)
 	if chosen == nil {
 		t.unrouted404(named, skipped)
@@ -66,6 +71,7 @@ func (t *trace) followTraefik() bool {
 	if served && (rival.Host != "" || rival.Rule == nil) {
 		r.RecordUnknown(facts.TraefikCaveatf("an Ingress or a Gateway's route has rules for %s too", host))
 	}
+
 	t.forwardBy(chosen)
 	r.AddDoubt(skipped)
 	return true
@@ -115,6 +121,7 @@ func (t *trace) unrouted404(named []*facts.TraefikRoute, skipped model.Finding) 
 		r.HTTP.UnusedRules = append(r.HTTP.UnusedRules, fmt.Sprintf("%s: %s%s", route, route.Rule,
 			model.PrefixIfNotEmpty(", at ", strings.Join(route.EntryPoints, ", "))))
 	}
+
 	secure := *t.to.URL
 	secure.Scheme = "https"
 	switch similar := t.Traefik().SimilarHost(host); {
@@ -164,6 +171,7 @@ func (t *trace) forwardBy(route *facts.TraefikRoute) {
 			}
 		}
 	}
+
 	switch to := fmt.Sprintf("one of %d backends", len(q.Backends)); {
 	case len(q.Backends) == 0 && elsewhere == "":
 		r.Refuse(model.BackendInvalid, "Traefik answers: error 503 by %s: no backend is ready", route)
@@ -175,6 +183,7 @@ func (t *trace) forwardBy(route *facts.TraefikRoute) {
 	default:
 		r.Deliver("Traefik forwards it by %s, to %s", route, cmp.Or(elsewhere, to))
 	}
+
 	if failed > 0 {
 		root.Text = fmt.Sprintf("%.3g%% of the traffic fails: %s", 100*failed, root.Text)
 		r.AddDoubtWithoutAdvice(root)
@@ -191,9 +200,11 @@ func (t *trace) addTraefikBackends(s *model.Service, port *model.Port, share flo
 			serving = append(serving, b)
 		}
 	}
+
 	if len(serving) == 0 {
 		return t.DiagnoseNoBackends(s, &model.Frontend{PortName: port.Name, Protocol: port.Protocol}, endpoints, t.r)
 	}
+
 	t.parts = append(t.parts, part{service: s, from: len(q.Backends), to: len(q.Backends) + len(serving)})
 	for _, b := range serving {
 		c := endpoints.DescribeBackend(b.Addr, b)

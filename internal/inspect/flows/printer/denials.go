@@ -24,15 +24,18 @@ func (p *printer) denials() (all []netpol.Denial, missed []string) {
 	if p.Denials == nil {
 		return nil, nil
 	}
+
 	other := func(node string) bool {
 		return !slices.ContainsFunc(p.Nodes, func(n Node) bool { return n.Name() == node })
 	}
+
 	only := p.Snapshot().Service(p.ServiceFilter)
 	all, missed = p.Denials()
 	all = slices.DeleteFunc(all, func(d netpol.Denial) bool {
 		return other(d.Node) ||
 			(p.ServiceFilter != model.ServiceName{} && (only == nil || !flows.DenialAffectsService(d, only)))
 	})
+
 	slices.SortFunc(all, func(a, b netpol.Denial) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), a.From.Compare(b.From), a.To.Compare(b.To))
 	})
@@ -62,6 +65,7 @@ func (p *printer) watchDenials(ctx context.Context, all []netpol.Denial) {
 		to        netip.AddrPort
 		protocol  model.Protocol
 	}
+
 	keyOf := func(d netpol.Denial) key { return key{d.Node, d.Direction, d.From, d.To, d.Protocol} }
 	var full []string
 	for wake.Sleep(ctx, denialPause) == nil {
@@ -69,6 +73,7 @@ func (p *printer) watchDenials(ctx context.Context, all []netpol.Denial) {
 		for _, d := range all {
 			before[keyOf(d)] = d.Packets
 		}
+
 		wasFull := full
 		all, full = p.denials()
 		missed := slices.DeleteFunc(slices.Clone(full), func(node string) bool { return slices.Contains(wasFull, node) })
@@ -76,6 +81,7 @@ func (p *printer) watchDenials(ctx context.Context, all []netpol.Denial) {
 		for _, d := range fresh[min(len(fresh), mostDenials):] {
 			missed = append(missed, d.Node)
 		}
+
 		if p.printDenials("new", fresh[:min(len(fresh), mostDenials)], slices.Compact(missed)) != nil {
 			return
 		}

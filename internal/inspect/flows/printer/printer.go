@@ -60,6 +60,7 @@ func Print(ctx context.Context, w io.Writer, cfg Config) error {
 	if cfg.Watch {
 		return p.watch(ctx)
 	}
+
 	for _, n := range cfg.Nodes {
 		if err := n.Flows(ctx, func(t flows.ConntrackEntry) error { return p.print(n, "", t) }); err != nil {
 			return err
@@ -70,6 +71,7 @@ func Print(ctx context.Context, w io.Writer, cfg Config) error {
 			}
 		}
 	}
+
 	denials, missed := p.denials()
 	if err := p.printDenials("", denials, missed); err != nil {
 		return err
@@ -96,8 +98,10 @@ func (p *printer) watch(ctx context.Context) error {
 	if err := p.out.Begin(); err != nil {
 		return err
 	}
+
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+
 	var nodes sync.WaitGroup
 	if p.Denials != nil {
 		nodes.Go(func() {
@@ -105,6 +109,7 @@ func (p *printer) watch(ctx context.Context) error {
 			stop(nil)
 		})
 	}
+
 	for _, n := range p.Nodes {
 		nodes.Go(func() { p.watchEnded(ctx, n) })
 		nodes.Go(func() {
@@ -118,6 +123,7 @@ func (p *printer) watch(ctx context.Context) error {
 			}
 		})
 	}
+
 	nodes.Wait()
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
 		return err
@@ -141,13 +147,16 @@ func (p *printer) watchEnded(ctx context.Context, n Node) {
 func (p *printer) print(by Node, event string, t flows.ConntrackEntry) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.err != nil {
 		return p.err
 	}
+
 	n := p.current().NodeByName(by.Name())
 	if n == nil {
 		n = by.Snapshot().Node
 	}
+
 	flow, ok := p.index.Lookup(n, t)
 	if !ok {
 		return nil
@@ -158,6 +167,7 @@ func (p *printer) print(by Node, event string, t flows.ConntrackEntry) error {
 	if t.Ending.Reason != "" {
 		flow.SetEnding(t.Ending, time.Now())
 	}
+
 	flow.Event = event
 	p.err = p.out.WriteFlow(flow)
 	return p.err

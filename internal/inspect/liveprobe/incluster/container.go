@@ -37,6 +37,7 @@ func (p *prober) container(argv []string) corev1.Container {
 	for i := range argv { // the kubelet expands $(NAME), and turns $$ into $
 		argv[i] = strings.ReplaceAll(argv[i], "$", "$$")
 	}
+
 	return corev1.Container{
 		Name:            "minato-probe-" + rand.String(5),
 		Image:           p.image(),
@@ -61,11 +62,13 @@ func (p *prober) temporaryPod(argv []string) *corev1.Pod {
 		corev1.ResourceCPU:    resource.MustParse("200m"),
 		corev1.ResourceMemory: resource.MustParse("64Mi"),
 	}
+
 	// A ResourceQuota demands both. Requests of zero fit on a full node.
 	c.Resources = corev1.ResourceRequirements{
 		Limits:   small,
 		Requests: corev1.ResourceList{corev1.ResourceCPU: {}, corev1.ResourceMemory: {}},
 	}
+
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name:      c.Name,
@@ -89,6 +92,7 @@ func (p *prober) temporaryPod(argv []string) *corev1.Pod {
 		pod.Spec.HostNetwork = true
 		pod.Spec.DNSPolicy = corev1.DNSDefault
 	}
+
 	if len(validation.IsDNS1123Subdomain(p.from.Node)) > 0 { // an account that sees no node has only a placeholder
 		pod.Spec.NodeName = ""
 		pod.Spec.Tolerations = nil
@@ -102,16 +106,20 @@ func (p *prober) inTemporary(ctx context.Context, pod *corev1.Pod, purpose strin
 	if err := p.allowed(ctx, pod, "create pods", "get pods", "get pods/log", "delete pods"); err != nil {
 		return "", err
 	}
+
 	where := "on "
 	pods := p.api.CoreV1().Pods(pod.Namespace)
 	if pod.Spec.HostNetwork {
 		where = "in the network of "
 	}
+
 	p.Notify(fmt.Sprintf("will create pod %s/%s (image %s) %s%s, and delete it afterwards; it will %s", pod.Namespace,
 		pod.Name, p.image(), where, cmp.Or(pod.Spec.NodeName, "any node"), purpose))
+
 	// A cancelled request might create the pod after the request that deletes it.
 	creating, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestLimit)
 	defer cancel()
+
 	_, err = pods.Create(creating, pod, metav1.CreateOptions{})
 	if apierrors.IsForbidden(err) && pod.Spec.HostNetwork {
 		return "", fmt.Errorf("create a pod in the node's network: %w; choose a namespace that allows it with -n", err)
@@ -127,6 +135,7 @@ func (p *prober) inTemporary(ctx context.Context, pod *corev1.Pod, purpose strin
 				err, pod.Namespace, pod.Name))
 		}
 	}()
+
 	if err != nil {
 		return "", fmt.Errorf("create a pod: %w", err)
 	}
@@ -138,6 +147,7 @@ func (p *prober) inEphemeral(ctx context.Context, pod *corev1.Pod, purpose strin
 	if err := p.allowed(ctx, pod, "patch pods/ephemeralcontainers", "get pods/log"); err != nil {
 		return "", err
 	}
+
 	c := p.container(argv)
 	p.Notify(fmt.Sprintf("will add the ephemeral container %s (image %s) to pod %s/%s; it will %s. It ends by itself, but "+
 		"stays listed in the pod", c.Name, c.Image, pod.Namespace, pod.Name, purpose))
@@ -145,8 +155,10 @@ func (p *prober) inEphemeral(ctx context.Context, pod *corev1.Pod, purpose strin
 	if err != nil {
 		return "", err
 	}
+
 	patching, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
+
 	if _, err := p.api.CoreV1().Pods(pod.Namespace).Patch(patching, pod.Name, types.StrategicMergePatchType, patch,
 		metav1.PatchOptions{}, "ephemeralcontainers"); err != nil {
 		return "", fmt.Errorf("add an ephemeral container to pod %s/%s: %w", pod.Namespace, pod.Name, err)
@@ -159,6 +171,7 @@ func (p *prober) inEphemeral(ctx context.Context, pod *corev1.Pod, purpose strin
 func (p *prober) allowed(ctx context.Context, pod *corev1.Pod, rights ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
+
 	var missing []string
 	for _, right := range rights {
 		verb, path, _ := strings.Cut(right, " ")
@@ -176,6 +189,7 @@ func (p *prober) allowed(ctx context.Context, pod *corev1.Pod, rights ...string)
 			missing = append(missing, right)
 		}
 	}
+
 	if len(missing) > 0 {
 		return fmt.Errorf("your account needs these rights in namespace %s: %s", pod.Namespace, strings.Join(missing, ", "))
 	}
@@ -186,6 +200,7 @@ func (p *prober) allowed(ctx context.Context, pod *corev1.Pod, rights ...string)
 func (p *prober) output(ctx context.Context, pod *corev1.Pod, container string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, runLimit)
 	defer cancel()
+
 	pods := p.api.CoreV1().Pods(pod.Namespace)
 	state := "its node has not started it"
 	for hint := time.Now().Add(requestLimit); ; {
@@ -193,6 +208,7 @@ func (p *prober) output(ctx context.Context, pod *corev1.Pod, container string) 
 			p.Notify("waiting for container " + container + ": " + state)
 			hint = time.Time{}
 		}
+
 		now, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
 		if err != nil && ctx.Err() == nil {
 			return "", fmt.Errorf("wait for the probe: %w", err)
@@ -204,10 +220,12 @@ func (p *prober) output(ctx context.Context, pod *corev1.Pod, container string) 
 				break
 			}
 		}
+
 		if wake.Sleep(ctx, pollEvery) != nil {
 			return "", fmt.Errorf("container %s has not ended after %s: %s", container, runLimit, state)
 		}
 	}
+
 	log, err := pods.GetLogs(pod.Name, &corev1.PodLogOptions{Container: container, LimitBytes: new(int64(maxOutput))}).
 		DoRaw(ctx)
 	if err != nil {
@@ -237,6 +255,7 @@ func progress(pod *corev1.Pod, container string, state *string) (ended bool, err
 				liveprobe.StripControlChars(w.Message)))
 		}
 	}
+
 	if pod.Status.Phase == corev1.PodFailed {
 		return false, errors.New("the pod has failed: " +
 			liveprobe.StripControlChars(pod.Status.Reason+": "+pod.Status.Message))

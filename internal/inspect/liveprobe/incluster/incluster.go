@@ -45,10 +45,12 @@ func Probe(ctx context.Context, cfg Config, r *explain.Result, explainer livepro
 	if err != nil {
 		return liveprobe.RecordFailure(r, err)
 	}
+
 	api, err := kube.NewCommandClient(config)
 	if err != nil {
 		return liveprobe.RecordFailure(r, err)
 	}
+
 	p := &prober{Config: cfg, rest: config, api: api, from: r.From}
 	if r.From.Kind == "lan" {
 		return liveprobe.Probe(ctx, r, liveprobe.LocalProber{
@@ -85,6 +87,7 @@ func (p *prober) run(ctx context.Context, s liveprobe.Steps) (liveprobe.Observat
 		command = ownCommand
 		parse = parseReply
 	}
+
 	var output, from, sidecar string
 	var err error
 	if namespace, name, isPod := strings.Cut(p.from.Name, "/"); isPod {
@@ -102,13 +105,16 @@ func (p *prober) run(ctx context.Context, s liveprobe.Steps) (liveprobe.Observat
 		}
 		output, err = p.inTemporary(ctx, pod, s.String())
 	}
+
 	if err != nil {
 		return liveprobe.Observations{}, err
 	}
+
 	seen, err := parse(s, output)
 	if err != nil {
 		return seen, fmt.Errorf("%w; %s", err, imageAdvice)
 	}
+
 	seen.From, seen.Sidecar = from, sidecar
 	return seen, nil
 }
@@ -143,6 +149,7 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 	if err != nil {
 		return "", err
 	}
+
 	// Only listening sockets are needed. TCP lists them first, so the limit on the output cuts off none of them.
 	var tables string
 	files := []string{"/proc/net/" + protocol, "/proc/net/" + protocol + "6"}
@@ -155,11 +162,13 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 			break
 		}
 	}
+
 	if !strings.Contains(tables, "local_address") && ctx.Err() == nil {
 		for tables, err = p.readTables(ctx, pod, protocol, files); p.fallsBack(err); {
 			tables, err = p.readTables(ctx, pod, protocol, files)
 		}
 	}
+
 	if err == nil && !strings.Contains(tables, "local_address") {
 		err = errors.New("the pod shows no table of sockets")
 	}
@@ -186,11 +195,13 @@ func (p *prober) readTables(ctx context.Context, pod *corev1.Pod, protocol strin
 func (p *prober) exec(ctx context.Context, pod *corev1.Pod, argv ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
+
 	i := slices.IndexFunc(pod.Status.ContainerStatuses,
 		func(c corev1.ContainerStatus) bool { return c.State.Running != nil })
 	if i < 0 {
 		return "", errors.New("no container runs")
 	}
+
 	return podexec.Command{
 		API:       p.api,
 		REST:      p.rest,

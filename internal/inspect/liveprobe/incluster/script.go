@@ -21,12 +21,14 @@ func command(s liveprobe.Steps, delay time.Duration) []string {
 	if s.Addr.IsValid() {
 		addr = s.Addr.String()
 	}
+
 	if s.URL != nil {
 		request = s.HTTPRequest()
 		if s.UsesTLS() {
 			sni = s.URL.Hostname()
 		}
 	}
+
 	seconds := func(d time.Duration) string { return strconv.Itoa(int(d.Seconds())) }
 	argv := []string{"busybox", "sh", "-c", script, "minato-probe", s.Name, addr, strconv.FormatBool(s.IPv6),
 		strconv.Itoa(int(s.Port)), s.Protocol, strconv.Itoa(s.Tries), request, sni, seconds(delay),
@@ -43,6 +45,7 @@ func parse(s liveprobe.Steps, output string) (seen liveprobe.Observations, err e
 	if s.Name != "" {
 		seen.Name.Outcome = liveprobe.NotFound
 	}
+
 	ended := false
 	for line := range strings.Lines(output) {
 		label, text, _ := strings.Cut(liveprobe.StripControlChars(line), " ")
@@ -86,10 +89,12 @@ func parse(s liveprobe.Steps, output string) (seen liveprobe.Observations, err e
 		default:
 			err = fmt.Errorf("the probe printed %q", liveprobe.StripControlChars(line))
 		}
+
 		if err != nil {
 			return seen, err
 		}
 	}
+
 	if !ended || slices.Contains(seen.Backends, liveprobe.Observation{}) {
 		return seen, fmt.Errorf("the probe ended early, after %q",
 			liveprobe.StripControlChars(output[max(0, len(output)-200):]))
@@ -97,10 +102,12 @@ func parse(s liveprobe.Steps, output string) (seen liveprobe.Observations, err e
 	if seen.Name.Outcome == liveprobe.Resolved && seen.Name.Detail != "by /etc/hosts" {
 		seen.Name.Detail = "" // an error for an earlier name of the search path
 	}
+
 	// nslookup does not ask again over TCP if the answer for a headless Service is too large for UDP.
 	if seen.Name.Outcome == liveprobe.NotFound && !s.Addr.IsValid() && s.URL == nil && len(s.Backends) > 12 {
 		seen.Name = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "the answer may be too large for busybox"}
 	}
+
 	seen.Addr = s.ChooseAddr(seen.Addrs)
 	return seen, nil
 }
@@ -117,12 +124,14 @@ func connection(protocol, text string) (liveprobe.Observation, error) {
 	case has("Connection refused"):
 		return liveprobe.Observation{Outcome: liveprobe.Refused}, nil
 	}
+
 	for _, why := range []string{"No route to host", "Host is unreachable", "Network is unreachable",
 		"Network unreachable", "Operation not permitted", "Permission denied"} {
 		if has(why) {
 			return liveprobe.Observation{Outcome: liveprobe.Unreachable, Detail: strings.ToLower(why)}, nil
 		}
 	}
+
 	switch {
 	case protocol == "udp" && has("timed out"):
 		return liveprobe.Observation{Outcome: liveprobe.NoAnswer}, nil

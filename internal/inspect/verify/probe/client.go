@@ -89,6 +89,7 @@ func Observe(ctx context.Context, dial Dialer, probes []Probe, timeout time.Dura
 			o.Answers = slices.Compact(o.Answers)
 		})
 	}
+
 	wg.Wait()
 	return all
 }
@@ -109,18 +110,21 @@ func failure(err error) Failure {
 func (p Probe) connect(ctx context.Context, dial Dialer, timeout time.Duration, o *Observation) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	c, err := dial(ctx, p.Network, p.Address)
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })()
+
 	if local, err := netip.ParseAddrPort(c.LocalAddr().String()); err == nil {
 		o.Local = local.Addr().Unmap()
 	}
 	if p.Kind == KindRecords {
 		return p.query(c)
 	}
+
 	var body []byte
 	status := http.StatusOK
 	if p.Network == "udp" {
@@ -128,13 +132,16 @@ func (p Probe) connect(ctx context.Context, dial Dialer, timeout time.Duration, 
 	} else {
 		status, body, err = p.get(c)
 	}
+
 	if err != nil {
 		return "", err
 	}
+
 	var id identity
 	if p.Kind == KindStatus || status != http.StatusOK || json.Unmarshal(body, &id) != nil || id.Pod == "" {
 		return StatusAnswer(status), nil
 	}
+
 	o.Source = id.Source
 	return id.Pod, nil
 }
@@ -172,6 +179,7 @@ func (p Probe) query(c net.Conn) (string, error) {
 	if err := conn.WriteMsg(new(dns.Msg).SetQuestion(p.Name, p.Type).SetEdns0(conn.UDPSize, false)); err != nil {
 		return "", err
 	}
+
 	m, err := conn.ReadMsg()
 	if err != nil {
 		return "", err
@@ -179,6 +187,7 @@ func (p Probe) query(c net.Conn) (string, error) {
 	if m.Rcode != dns.RcodeSuccess {
 		return dns.RcodeToString[m.Rcode], nil
 	}
+
 	var values []string
 	for _, rr := range m.Answer {
 		if srv, ok := rr.(*dns.SRV); ok { // the priority and the weight are the server's choice

@@ -40,6 +40,7 @@ func HandleRequest(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err := json.NewDecoder(in).Decode(&q); err != nil {
 		return fmt.Errorf("read the probes that `minato verify` sends: %w", err)
 	}
+
 	r := Response{Observations: Observe(ctx, new(net.Dialer).DialContext, q.Probes, q.Timeout)}
 	if len(q.Probes) == 0 {
 		var err error
@@ -70,6 +71,7 @@ func InterfaceAddrs() (all []InterfaceAddr, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the network interfaces: %w", err)
 	}
+
 	for _, l := range links {
 		if l.Name == "kube-ipvs0" || l.Name == "nodelocaldns" || l.Flags&net.FlagUp == 0 {
 			continue

@@ -54,6 +54,7 @@ func Serve(ctx context.Context, pod string, ports []string) error {
 			return fmt.Errorf("%q is not a port such as 8080/tcp or 8080/udp", p)
 		})
 	}
+
 	err := g.Wait()
 	if ctx.Err() == nil {
 		return err
@@ -79,6 +80,7 @@ func serveHTTP(ctx context.Context, l net.Listener, pod string) error {
 		}),
 	}
 	defer context.AfterFunc(ctx, func() { s.Close() })()
+
 	return s.Serve(l)
 }
 

@@ -71,12 +71,14 @@ func (s *Session) Stop(how StopMode) {
 func (s *Session) run() {
 	defer close(s.done)
 	defer s.release()
+
 	m := newMachine(s.cfg.Profile, rand.Uint32()|1)
 	// The peer may still have a session that was paused, and the first packet would end it. So the peer speaks first.
 	transmit := time.NewTimer(max(listenTime, 2*s.cfg.Profile.Receive))
 	detect := time.NewTimer(0)
 	defer transmit.Stop()
 	defer detect.Stop()
+
 	detect.Stop()
 	periodic := func() {
 		if m.transmits() {
@@ -84,6 +86,7 @@ func (s *Session) run() {
 		}
 		transmit.Reset(m.interval() * time.Duration(75+rand.N(16)) / 100) // the jitter of RFC 5880, 6.8.7
 	}
+
 	for {
 		var failure error
 		state, interval := m.state, m.interval()
@@ -110,6 +113,7 @@ func (s *Session) run() {
 				s.send(m.packet(true))
 			}
 		}
+
 		s.up.Store(m.state == packet.StateUp)
 		if m.state != state || m.interval() < interval {
 			periodic()

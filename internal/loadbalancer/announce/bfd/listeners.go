@@ -66,6 +66,7 @@ func (p *Listeners) StartSession(cfg Config, failed func(error)) (*Session, erro
 	if err != nil {
 		return nil, fmt.Errorf("open a socket for BFD: %w", err)
 	}
+
 	s := &Session{
 		cfg:    cfg,
 		out:    out,
@@ -74,15 +75,18 @@ func (p *Listeners) StartSession(cfg Config, failed func(error)) (*Session, erro
 		stop:   make(chan StopMode),
 		done:   make(chan struct{}),
 	}
+
 	at := place{netip.AddrPortFrom(cfg.Local, cfg.Port()), cfg.Device}
 	if err := p.add(at, s); err != nil {
 		out.Close()
 		return nil, err
 	}
+
 	s.release = func() {
 		out.Close()
 		p.remove(at, s)
 	}
+
 	go s.run()
 	return s, nil
 }
@@ -90,6 +94,7 @@ func (p *Listeners) StartSession(cfg Config, failed func(error)) (*Session, erro
 func (p *Listeners) add(at place, s *Session) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	l := p.open[at]
 	if l == nil {
 		conn, err := p.listen(at)
@@ -106,9 +111,11 @@ func (p *Listeners) add(at place, s *Session) error {
 		p.open[at] = l
 		go p.receive(l)
 	}
+
 	if l.sessions[s.cfg.Remote] != nil {
 		return fmt.Errorf("another BGPPeer already uses BFD between %s and %s", s.cfg.Local, s.cfg.Remote)
 	}
+
 	l.sessions[s.cfg.Remote] = s
 	return nil
 }
@@ -165,6 +172,7 @@ func SocketControl(device string, ipv6 bool, more func(fd int) error) func(_, _ 
 		ttl = unix.IPV6_UNICAST_HOPS
 		class = unix.IPV6_TCLASS
 	}
+
 	set := func(fd int) error {
 		if device != "" {
 			if err := unix.BindToDevice(fd, device); err != nil {
@@ -177,6 +185,7 @@ func SocketControl(device string, ipv6 bool, more func(fd int) error) func(_, _ 
 		}
 		return more(fd)
 	}
+
 	return func(_, _ string, c syscall.RawConn) (err error) {
 		closed := c.Control(func(fd uintptr) { err = set(int(fd)) })
 		return errors.Join(closed, err)
@@ -191,16 +200,19 @@ func (p *Listeners) receive(l *listener) {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
+
 		h, valid := parse(buf[:n])
 		if err != nil || !valid {
 			continue
 		}
+
 		p.mu.Lock()
 		s := l.sessions[from.Addr().WithZone("").Unmap()]
 		p.mu.Unlock()
 		if s == nil || ttlOf(control[:controlLength]) < s.cfg.minimumTTL() {
 			continue
 		}
+
 		select {
 		case s.in <- h:
 		default:

@@ -76,6 +76,7 @@ func (d *detector) reconcile(how bfd.StopMode) {
 	if d.session != nil {
 		d.session.Stop(how)
 	}
+
 	d.running = wanted
 	d.session = nil
 	d.err = nil

@@ -69,6 +69,7 @@ func handshake(w *wire, s *model.BGPSession, p path, restarted bool) (*terms, er
 	if err != nil {
 		return nil, fmt.Errorf("encode the OPEN message: %w", err)
 	}
+
 	var m *packet.BGPMessage
 	if err = w.write(ours); err == nil {
 		m, err = w.read(openTimeout)
@@ -80,14 +81,17 @@ func handshake(w *wire, s *model.BGPSession, p path, restarted bool) (*terms, er
 	if err != nil {
 		return nil, err
 	}
+
 	theirs, ok := m.Body.(*packet.BGPOpen)
 	if !ok {
 		return nil, unexpected(m)
 	}
+
 	t, err := negotiate(s, p, theirs)
 	if err != nil {
 		return nil, err
 	}
+
 	_ = w.write(packet.NewBGPKeepAliveMessage()) // after an error, the peer's NOTIFICATION says more
 	if m, err = w.read(openTimeout); err == nil && m.Header.Type != packet.BGP_MSG_KEEPALIVE {
 		err = unexpected(m)
@@ -99,18 +103,22 @@ func handshake(w *wire, s *model.BGPSession, p path, restarted bool) (*terms, er
 // reports whether the peer watches the node with BFD.
 func (c *connection) serve(ctx context.Context, bfd func() bool) error {
 	defer c.table.disconnect()
+
 	c.sent = map[netip.Prefix]bool{}
 	c.unsent = map[netip.Prefix]bool{}
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+
 	// A peer that reads nothing must not delay the end.
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(drainTime+closeTime, func() { c.Close() }) })()
+
 	refresh := wake.New()
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
 		fail(c.receive(refresh))
 	}()
+
 	var keepalives <-chan time.Time
 	var ticker *time.Ticker
 	if c.keepalive > 0 {
@@ -118,6 +126,7 @@ func (c *connection) serve(ctx context.Context, bfd func() bool) error {
 		defer ticker.Stop()
 		keepalives = ticker.C
 	}
+
 	err := c.send(true, false)
 	for err == nil {
 		before := c.keepalive
@@ -126,6 +135,7 @@ func (c *connection) serve(ctx context.Context, bfd func() bool) error {
 			ticker.Reset(c.keepalive)
 			_ = c.write(packet.NewBGPKeepAliveMessage()) // the reader reports a failed connection
 		}
+
 		select {
 		case c.path = <-c.paths:
 			err = c.send(true, false)
@@ -139,6 +149,7 @@ func (c *connection) serve(ctx context.Context, bfd func() bool) error {
 			err = context.Cause(ctx)
 		}
 	}
+
 	how, stopped := errors.AsType[ending](err)
 	switch {
 	case !stopped:
@@ -199,6 +210,7 @@ func (c *connection) send(all, drain bool) error {
 			gone[p.Addr().Is6()] = append(gone[p.Addr().Is6()], p)
 		}
 	}
+
 	for p, a := range changes {
 		delete(c.unsent, p)
 		if a == (interned{}) {
@@ -208,6 +220,7 @@ func (c *connection) send(all, drain bool) error {
 			groups[g] = append(groups[g], p)
 		}
 	}
+
 	var messages []*packet.BGPMessage
 	for g, prefixes := range groups {
 		a := g.attributes.Value()
@@ -217,6 +230,7 @@ func (c *connection) send(all, drain bool) error {
 		if err != nil {
 			c.problem = fmt.Errorf("%s routes are not sent: %w", map[bool]string{false: "IPv4", true: "IPv6"}[g.ipv6], err)
 		}
+
 		for _, p := range prefixes {
 			if err == nil {
 				c.sent[p] = true
@@ -226,6 +240,7 @@ func (c *connection) send(all, drain bool) error {
 			}
 		}
 	}
+
 	for _, prefixes := range gone { // after the new routes, which may be their replacement
 		some, err := withdraw(prefixes)
 		if err != nil {
@@ -233,18 +248,21 @@ func (c *connection) send(all, drain bool) error {
 		}
 		messages = append(messages, some...)
 	}
+
 	if complete && !c.complete {
 		c.complete = true
 		for _, family := range c.families {
 			messages = append(messages, packet.NewEndOfRib(family))
 		}
 	}
+
 	if err := c.write(messages...); err != nil {
 		return err
 	}
 	if len(c.unsent) == 0 {
 		c.problem = nil
 	}
+
 	c.report(len(c.sent), c.problem)
 	return nil
 }

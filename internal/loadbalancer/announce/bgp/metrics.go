@@ -33,6 +33,7 @@ func (s *Speaker) Collect(out chan<- prometheus.Metric) {
 			labels := append([]string{session.Peer, session.Address}, more...)
 			out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 		}
+
 		gauge(upDesc, number[session.Up])
 		gauge(routesDesc, float64(session.Routes))
 		if !session.Since.IsZero() {

@@ -47,6 +47,7 @@ func open(s *model.BGPSession, p path, restarted bool) (*packet.BGPMessage, erro
 			preserved = append(preserved, packet.NewCapGracefulRestartTuple(familyOf(ipv6), true))
 		}
 	}
+
 	if s.GracefulRestart {
 		all = append(all, packet.NewCapGracefulRestart(restarted, false, restartTime, preserved))
 	}
@@ -54,6 +55,7 @@ func open(s *model.BGPSession, p path, restarted bool) (*packet.BGPMessage, erro
 		all = append(all, packet.NewCapExtendedNexthop([]*packet.CapExtendedNexthopTuple{
 			packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)}))
 	}
+
 	return packet.NewBGPOpenMessage(shortASN(s.LocalASN), seconds(s.Hold), p.routerID,
 		[]packet.OptionParameterInterface{packet.NewOptionParameterCapability(all)})
 }
@@ -67,6 +69,7 @@ func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, err
 		return packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil,
 			fmt.Sprintf("the peer has the AS number %d, but "+format, asn, v))
 	}
+
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("the peer's OPEN message is not acceptable: %w", err)
@@ -75,12 +78,14 @@ func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, err
 	case s.PeerASN == 0 && (asn == s.LocalASN || asn == 0):
 		return nil, wrongASN("dynamicASN is external, and the node has %d", s.LocalASN)
 	}
+
 	t := &terms{
 		path:     p,
 		asn:      s.LocalASN,
 		internal: s.IsIBGP(),
 		hold:     time.Duration(min(seconds(s.Hold), theirs.HoldTime)) * time.Second,
 	}
+
 	t.setKeepalive(s.Keepalive)
 	var families []packet.Family
 	for _, c := range capabilities(theirs) {
@@ -95,9 +100,11 @@ func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, err
 			t.ipv6Hops = t.ipv6Hops || (offersIPv6Hops(s, p) && slices.ContainsFunc(c.Tuples, isIPv6HopForIPv4))
 		}
 	}
+
 	if len(families) == 0 {
 		families = append(families, packet.RF_IPv4_UC) // RFC 4760, 8
 	}
+
 	for _, ipv6 := range []bool{false, true} {
 		if s.CarriesFamily(ipv6) && slices.Contains(families, familyOf(ipv6)) {
 			t.families = append(t.families, familyOf(ipv6))

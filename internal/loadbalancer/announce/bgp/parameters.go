@@ -19,15 +19,18 @@ func parseOpen(b []byte) (*packet.BGPOpen, error) {
 	if err := m.DecodeFromBytes(append(b[:fixed:fixed], 0)); err != nil {
 		return nil, err
 	}
+
 	rest := cryptobyte.String(b[fixed:])
 	value := (*cryptobyte.String).ReadUint8LengthPrefixed
 	if len(rest) > 1 && rest[0] != 0 && rest[1] == extended {
 		rest, value = rest[2:], (*cryptobyte.String).ReadUint16LengthPrefixed
 	}
+
 	var parameters cryptobyte.String
 	if !value(&rest, &parameters) {
 		return nil, errCutOff
 	}
+
 	for !parameters.Empty() {
 		var kind uint8
 		var content cryptobyte.String
@@ -56,6 +59,7 @@ func parseCapabilities(rest cryptobyte.String) (used []packet.ParameterCapabilit
 		if !rest.Skip(1) || !rest.ReadUint8LengthPrefixed(&value) {
 			return nil, errCutOff
 		}
+
 		switch packet.BGPCapabilityCode(start[0]) {
 		case packet.BGP_CAP_MULTIPROTOCOL, packet.BGP_CAP_FOUR_OCTET_AS_NUMBER, packet.BGP_CAP_GRACEFUL_RESTART,
 			packet.BGP_CAP_EXTENDED_NEXTHOP:

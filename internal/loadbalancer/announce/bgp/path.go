@@ -43,6 +43,7 @@ func findPath(ctx context.Context, cfg *Config, s *model.BGPSession) (p path, er
 			return p, err
 		}
 	}
+
 	var addrs []netlink.Addr
 	err = cfg.Netns.Do(func() error {
 		dialer := net.Dialer{Control: bfd.SocketControl(p.device, p.remote.Is6(), nil)}
@@ -61,9 +62,11 @@ func findPath(ctx context.Context, cfg *Config, s *model.BGPSession) (p path, er
 	if errors.Is(err, unix.EADDRNOTAVAIL) && s.Source.IsValid() {
 		return p, fmt.Errorf("the node does not have the sourceAddress %s; select its node with nodeSelectors", s.Source)
 	}
+
 	if err != nil {
 		return p, fmt.Errorf("find a route to %s: %w", p.remote, cause(err))
 	}
+
 	p.readAddrs(addrs, cfg.Addrs)
 	p.routerID = cmp.Or(s.RouterID, p.hop4, defaultRouterID(cfg))
 	return p, nil
@@ -85,16 +88,19 @@ func (p path) followHops(ctx context.Context, cfg *Config, changed chan<- path) 
 		if wake.Sleep(ctx, pause) != nil {
 			return
 		}
+
 		var addrs []netlink.Addr
 		if cfg.Netns.Do(func() (err error) { addrs, err = listAddrs(); return err }) != nil {
 			continue
 		}
+
 		next := p
 		next.hop4, next.hop6 = netip.Addr{}, netip.Addr{}
 		next.readAddrs(addrs, cfg.Addrs)
 		if next == p {
 			continue
 		}
+
 		select {
 		case changed <- next:
 			p = next
@@ -122,6 +128,7 @@ func (p *path) readAddrs(all []netlink.Addr, own []netip.Addr) {
 		addr, _ := netip.AddrFromSlice(a.IP)
 		return addr.Unmap()
 	}
+
 	use := func(addr netip.Addr, preferred bool) {
 		hop := &p.hop4
 		if addr.Is6() {
@@ -131,6 +138,7 @@ func (p *path) readAddrs(all []netlink.Addr, own []netip.Addr) {
 			*hop = addr
 		}
 	}
+
 	link := slices.IndexFunc(all, func(a netlink.Addr) bool { return addrOf(a) == p.local })
 	for _, a := range all {
 		remote := net.IP(p.remote.AsSlice())
@@ -140,6 +148,7 @@ func (p *path) readAddrs(all []netlink.Addr, own []netip.Addr) {
 			use(addrOf(a), slices.Contains(own, addrOf(a)))
 		}
 	}
+
 	use(p.local, true)
 	if p.local.Is4() {
 		p.hop4 = p.local // also at the loopback
@@ -155,11 +164,13 @@ func (p path) dial(ctx context.Context, cfg *Config, s *model.BGPSession) (conn 
 		LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(p.local, 0)),
 		Control:   bfd.SocketControl(p.device, p.remote.Is6(), func(fd int) error { return sign(fd, p.remote, s.Password) }),
 	}
+
 	dialer.SetMultipathTCP(false) // it has no signatures
 	err = cfg.Netns.Do(func() error {
 		conn, err = dialer.DialContext(ctx, "tcp", to.String())
 		return err
 	})
+
 	switch {
 	case err == nil:
 		return conn, nil
@@ -176,6 +187,7 @@ func sign(fd int, peer netip.Addr, password model.Password) error {
 	if password == "" {
 		return nil
 	}
+
 	signature := unix.TCPMD5Sig{Keylen: uint16(len(password))}
 	copy(signature.Key[:], password)
 	offset := 2 // of the address in a sockaddr, after the family
@@ -184,6 +196,7 @@ func sign(fd int, peer netip.Addr, password model.Password) error {
 		signature.Addr.Family = unix.AF_INET6
 		offset = 6
 	}
+
 	copy(signature.Addr.Data[offset:], peer.AsSlice())
 	if err := unix.SetsockoptTCPMD5Sig(fd, unix.IPPROTO_TCP, unix.TCP_MD5SIG, &signature); err != nil {
 		return fmt.Errorf("set the password, which needs a kernel with CONFIG_TCP_MD5SIG: %w", err)

@@ -22,6 +22,7 @@ const (
 func takeTurn(s *Speaker) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+
 	granted := make(chan func(), 1)
 	go func() { granted <- s.cfg.AcquireResetLock(ctx) }()
 	for len(renewSessions(s, false)) > 0 { // a session that fails meanwhile has nothing to wait for
@@ -33,6 +34,7 @@ func takeTurn(s *Speaker) {
 		case <-time.After(turnPoll):
 		}
 	}
+
 	cancel()
 	(<-granted)()
 }
@@ -42,12 +44,14 @@ func takeTurn(s *Speaker) {
 func renewSessions(s *Speaker, myTurn bool) (result []*session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var outdated []string
 	for name, session := range s.sessions {
 		if _, is := session.newest(); is {
 			outdated = append(outdated, name)
 		}
 	}
+
 	s.stopSessions(myTurn)
 	s.startSessions()
 	for _, name := range outdated {
@@ -57,6 +61,7 @@ func renewSessions(s *Speaker, myTurn bool) (result []*session) {
 			}
 		}
 	}
+
 	s.queued = !myTurn && len(result) > 0
 	return result
 }

@@ -48,6 +48,7 @@ func (t *routes) set(addr netip.Addr, next []announce.Route, drains func(announc
 	for _, r := range next {
 		t.count(r, 1)
 	}
+
 	t.stopDraining(addr, func(r drainingRoute) bool { return covers(next, r.Route) || !drains(r.Route) })
 	for _, r := range t.planned[addr] {
 		t.count(r, -1)
@@ -57,6 +58,7 @@ func (t *routes) set(addr netip.Addr, next []announce.Route, drains func(announc
 			t.draining[addr] = append(t.draining[addr], drainingRoute{r, time.Now().Add(drainTime)})
 		}
 	}
+
 	t.planned[addr] = next
 	if len(next) == 0 {
 		delete(t.planned, addr)
@@ -96,6 +98,7 @@ func (t *routes) all() iter.Seq[announce.Route] {
 				}
 			}
 		}
+
 		for _, routes := range t.draining {
 			for _, r := range routes {
 				if !yield(r.Route) {

@@ -76,6 +76,7 @@ func newSession(cfg *Config, ports *bfd.Listeners, peer model.BGPPeer) *session 
 			Reason:  notConnected,
 		},
 	}
+
 	s.detector = detector{ports: ports, profile: peer.BFD, failed: s.bfdFailed}
 	return s
 }
@@ -114,15 +115,18 @@ func (s *session) ended() bool {
 // run connects again and again until the session is stopped. It begins when the sessions before it have ended.
 func (s *session) run(before []*session) {
 	defer close(s.done)
+
 	for _, b := range before {
 		<-b.done
 	}
+
 	if s.cfg.PredecessorDone != nil {
 		select {
 		case <-s.cfg.PredecessorDone:
 		case <-s.ctx.Done():
 		}
 	}
+
 	restarted := true
 	pause := retryMin
 	began := time.Now()
@@ -132,6 +136,7 @@ func (s *session) run(before []*session) {
 		if s.ctx.Err() != nil {
 			break
 		}
+
 		if !established.IsZero() {
 			restarted = false
 			refusal = nil
@@ -139,6 +144,7 @@ func (s *session) run(before []*session) {
 				pause = retryMin
 			}
 		}
+
 		// After a NOTIFICATION, routers refuse connections for a while. That must not hide the cause.
 		if n, ok := errors.AsType[notification](err); ok {
 			refusal = err
@@ -146,19 +152,23 @@ func (s *session) run(before []*session) {
 			s.status.Notification = string(n)
 			s.mu.Unlock()
 		}
+
 		reason := err.Error()
 		if refusal != nil && refusal != err {
 			reason = refusal.Error() + "; since then: " + reason
 		}
+
 		s.record(status.BGPSession{Reason: reason}, !established.IsZero() || time.Since(began) > settleTime)
 		select {
 		case <-s.ctx.Done():
 		case <-s.edited:
 		case <-time.After(pause - rand.N(pause/4)): // so that the nodes do not all come back at once
 		}
+
 		peer, _ := s.newest()
 		pause = min(2*pause, cmp.Or(peer.Session.ConnectRetry, retryMax))
 	}
+
 	why, _ := errors.AsType[ending](context.Cause(s.ctx))
 	s.detector.stop(why)
 }
@@ -169,6 +179,7 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 	if err != nil {
 		return established, err
 	}
+
 	// As in FRR, ebgpMultiHop counts even if the peer is in the node's network. Both sides must choose the same port.
 	s.detector.setPath(bfd.Config{
 		Local:    p.local,
@@ -176,11 +187,13 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 		Device:   p.device,
 		MultiHop: s.settings.Interface == "" && (s.settings.MultiHop || (s.settings.IsIBGP() && !p.direct)),
 	})
+
 	conn, err := p.dial(s.ctx, s.cfg, &s.settings)
 	if err != nil {
 		return established, err
 	}
 	defer conn.Close()
+
 	w := newWire(conn)
 	opened := context.AfterFunc(s.ctx, func() { conn.Close() })
 	agreed, err := handshake(w, &s.settings, p, restarted)
@@ -189,8 +202,10 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 		w.notify(err)
 		return established, err
 	}
+
 	ctx, fail := context.WithCancelCause(s.ctx)
 	defer fail(nil)
+
 	s.mu.Lock()
 	s.fail = fail
 	s.mu.Unlock()
@@ -203,10 +218,12 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 			if unsent != nil {
 				problem = unsent.Error()
 			}
+
 			s.keepsRoutes.Store(agreed.gracefulRestart)
 			if s.settings.GracefulRestart && !agreed.gracefulRestart {
 				problem = joinReasons(problem, "the peer does not offer graceful restart")
 			}
+
 			s.record(status.BGPSession{
 				Up:          true,
 				Routes:      routes,
@@ -215,12 +232,14 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 			}, true)
 		},
 	}
+
 	c.wantedKeepalive = func() time.Duration { peer, _ := s.newest(); return peer.Session.Keepalive }
 	if s.settings.CarriesFamily(!p.local.Is6()) {
 		paths := make(chan path)
 		c.paths = paths
 		go p.followHops(ctx, s.cfg, paths)
 	}
+
 	established = time.Now()
 	go s.watchBFD(ctx)
 	return established, c.serve(ctx, func() bool { return s.detector.state() == "up" })
@@ -259,12 +278,14 @@ func (s *session) record(now status.BGPSession, report bool) {
 func (s *session) report() {
 	s.reporting.Lock()
 	defer s.reporting.Unlock()
+
 	peer, _ := s.newest()
 	state := s.state()
 	text := "a BGP session is down"
 	if state.Up {
 		text = "a BGP session is up"
 	}
+
 	if s.reported != text+state.Reason {
 		s.reported = text + state.Reason
 		if state.Reason == "" {

@@ -84,6 +84,7 @@ func New(cfg Config) *Speaker {
 	if cfg.OnSessionChange == nil {
 		cfg.OnSessionChange = func(model.ConfigObject, status.BGPSession) {}
 	}
+
 	s := &Speaker{
 		cfg:      cfg,
 		ports:    bfd.Listeners{Netns: cfg.Netns},
@@ -92,6 +93,7 @@ func New(cfg Config) *Speaker {
 		waiting:  map[netip.Addr]bool{},
 		sessions: map[string]*session{},
 	}
+
 	s.routes = newRoutes(func(r announce.Route, count int) {
 		if session := s.sessions[r.Peer]; session != nil {
 			session.table.count(r, count)
@@ -117,6 +119,7 @@ func (s *Speaker) Withdraw(_ context.Context, next *model.Snapshot) error {
 func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.follow(next)
 	waited := len(s.waiting)
 	for addr := range s.waiting {
@@ -125,9 +128,11 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 			delete(s.waiting, addr)
 		}
 	}
+
 	if waited > 0 && len(s.waiting) == 0 {
 		s.waiting = map[netip.Addr]bool{} // Go maps never shrink, and every round ranges over this one
 	}
+
 	// If nothing could be programmed, the rules of the last process may still work, and End-of-RIB would end its routes.
 	s.complete = s.complete || (next.LoadBalancing != nil && (waited == 0 || len(s.waiting) < waited))
 	s.startSessions()
@@ -143,6 +148,7 @@ func (s *Speaker) follow(next *model.Snapshot) {
 	if len(s.peers) > 0 {
 		plan = s.plan.Next(next)
 	}
+
 	draining := false
 	plan.DiffRoutes(s.plan, s.cfg.Node, func(addr netip.Addr, a *announce.Announcement) {
 		var planned []announce.Route
@@ -157,6 +163,7 @@ func (s *Speaker) follow(next *model.Snapshot) {
 			s.waiting[addr] = true
 		}
 	})
+
 	if draining {
 		time.AfterFunc(drainTime, func() {
 			s.mu.Lock()
@@ -184,10 +191,12 @@ func (s *Speaker) stopSessions(myTurn bool) {
 			session.update(s.peers[i])
 			continue
 		}
+
 		succeeds := func(p model.BGPPeer) bool { // maybe under another name
 			return (p.Name == name || s.sessions[p.Name] == nil) && p.Session.GracefulRestart &&
 				p.Session.Remote() == before.Remote() && p.Session.Source == before.Source
 		}
+
 		switch {
 		case slices.ContainsFunc(s.peers, succeeds) && (session.keepsRoutes.Load() || i < 0):
 			s.retire(session, restarting)
@@ -209,6 +218,7 @@ func (s *Speaker) startSessions() {
 	if s.muted || s.leaving || s.closed {
 		return
 	}
+
 	s.retiring = slices.DeleteFunc(s.retiring, (*session).ended)
 	for _, peer := range s.peers {
 		if s.sessions[peer.Name] != nil {
@@ -241,9 +251,11 @@ func (s *Speaker) suspend(reason *bool, set bool, how ending) {
 		s.mu.Unlock()
 		return
 	}
+
 	for _, session := range s.sessions {
 		s.retire(session, how)
 	}
+
 	retiring := slices.Clone(s.retiring)
 	s.mu.Unlock()
 	for _, session := range retiring {

@@ -60,10 +60,12 @@ func (t *table) count(r announce.Route, n int) {
 		i = len(all)
 		all = append(all, claim{r.Advertisement, r.Draining, 0})
 	}
+
 	all[i].addresses += n
 	if all[i].addresses <= 0 {
 		all = slices.Delete(all, i, i+1)
 	}
+
 	t.claims[r.Prefix] = all
 	if len(all) == 0 {
 		delete(t.claims, r.Prefix)
@@ -75,6 +77,7 @@ func (t *table) count(r announce.Route, n int) {
 func (t *table) commit(complete bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for _, prefix := range t.touched {
 		next := merge(t.claims[prefix])
 		if next == t.routes[prefix] {
@@ -88,9 +91,11 @@ func (t *table) commit(complete bool) {
 			t.changed[prefix] = next
 		}
 	}
+
 	if len(t.changed) > 0 || complete != t.complete {
 		t.wake.Notify()
 	}
+
 	t.touched = nil
 	t.complete = complete
 }
@@ -122,6 +127,7 @@ func merge(claims []claim) interned {
 	if len(claims) == 0 {
 		return interned{}
 	}
+
 	a := attributes{draining: !slices.ContainsFunc(claims, func(c claim) bool { return !c.draining })}
 	var communities []uint32
 	var large [][3]uint32
@@ -133,6 +139,7 @@ func merge(claims []claim) interned {
 			communities, large = append(communities, ad.Communities...), append(large, ad.LargeCommunities...)
 		}
 	}
+
 	slices.Sort(communities)
 	slices.SortFunc(large, func(x, y [3]uint32) int { return slices.Compare(x[:], y[:]) })
 	a.communities = pack(slices.Compact(communities))

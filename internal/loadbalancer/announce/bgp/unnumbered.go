@@ -34,6 +34,7 @@ func findRouter(ctx context.Context, ns netns.NS, link string) (netip.Addr, erro
 	}
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
+
 	conn := ipv6.NewPacketConn(raw)
 	var filter ipv6.ICMPFilter
 	filter.SetAll(true)
@@ -48,6 +49,7 @@ func findRouter(ctx context.Context, ns netns.NS, link string) (netip.Addr, erro
 		if _, err = raw.WriteTo(advertisement[:], &net.IPAddr{IP: net.IPv6linklocalallnodes}); err == nil {
 			_, err = raw.WriteTo(solicitation[:], &net.IPAddr{IP: net.IPv6linklocalallrouters})
 		}
+
 		_ = raw.SetReadDeadline(time.Now().Add(pause))
 		for err == nil {
 			var header *ipv6.ControlMessage
@@ -59,10 +61,12 @@ func findRouter(ctx context.Context, ns netns.NS, link string) (netip.Addr, erro
 				return addr, nil
 			}
 		}
+
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			err = nil
 		}
 	}
+
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("look for a router on %s: %w", link, cause(err))
 	}

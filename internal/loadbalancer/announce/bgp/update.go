@@ -74,6 +74,7 @@ func (t *terms) pathAttributes(a attributes) []packet.PathAttributeInterface {
 			all = append(all, packet.NewPathAttributeAs4Path([]*packet.As4PathParam{long}))
 		}
 	}
+
 	all = append(all, packet.NewPathAttributeAsPath(path))
 	communities := unpack(a.communities)
 	if a.draining && !slices.Contains(communities, gracefulShutdown) {
@@ -82,10 +83,12 @@ func (t *terms) pathAttributes(a attributes) []packet.PathAttributeInterface {
 	if len(communities) > 0 {
 		all = append(all, packet.NewPathAttributeCommunities(communities))
 	}
+
 	var large []*packet.LargeCommunity
 	for c := range slices.Chunk(unpack(a.large), 3) {
 		large = append(large, packet.NewLargeCommunity(c[0], c[1], c[2]))
 	}
+
 	if len(large) > 0 {
 		all = append(all, packet.NewPathAttributeLargeCommunities(large))
 	}
@@ -100,11 +103,13 @@ func (t *terms) advertise(prefixes []netip.Prefix, a attributes) ([]*packet.BGPM
 	if err != nil {
 		return nil, err
 	}
+
 	common := t.pathAttributes(a)
 	size := 0
 	for _, attribute := range common {
 		size += attribute.Len()
 	}
+
 	return updates(prefixes, size, func(nlri []packet.PathNLRI) (*packet.BGPMessage, error) {
 		var hop packet.PathAttributeInterface
 		if hops[0].Is4() {
@@ -140,6 +145,7 @@ func updates(prefixes []netip.Prefix, size int,
 	if fit < 1 {
 		return nil, errTooManyCommunities
 	}
+
 	for some := range slices.Chunk(prefixes, fit) {
 		nlri := make([]packet.PathNLRI, len(some))
 		for i, p := range some {

@@ -44,6 +44,7 @@ func (w *wire) read(hold time.Duration) (*packet.BGPMessage, error) {
 	if hold > 0 {
 		deadline = time.Now().Add(hold)
 	}
+
 	_ = w.SetReadDeadline(deadline)
 	m, err := w.next()
 	switch {
@@ -55,6 +56,7 @@ func (w *wire) read(hold time.Duration) (*packet.BGPMessage, error) {
 	case err != nil:
 		return nil, fmt.Errorf("the peer has sent an invalid message: %w", err)
 	}
+
 	if n, ok := m.Body.(*packet.BGPNotification); ok {
 		return nil, notification(describe(n))
 	}
@@ -66,10 +68,12 @@ func (w *wire) next() (m *packet.BGPMessage, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m = new(packet.BGPMessage)
 	if err := m.Header.DecodeFromBytes(b); err != nil {
 		return nil, err
 	}
+
 	length := int(m.Header.Len)
 	if length > packet.BGP_MAX_MESSAGE_LENGTH {
 		return nil, packet.NewMessageError(packet.BGP_ERROR_MESSAGE_HEADER_ERROR, packet.BGP_ERROR_SUB_BAD_MESSAGE_LENGTH,
@@ -78,11 +82,13 @@ func (w *wire) next() (m *packet.BGPMessage, err error) {
 	if b, err = w.reader.Peek(length); err != nil {
 		return nil, err
 	}
+
 	if m.Header.Type != packet.BGP_MSG_UPDATE {
 		if failure := guard.Run(func() { m, err = parse(m.Header, bytes.Clone(b)) }); failure != nil {
 			err = failure
 		}
 	}
+
 	_, _ = w.reader.Discard(length)
 	return m, err
 }
@@ -105,6 +111,7 @@ func (w *wire) write(all ...*packet.BGPMessage) error {
 		}
 		out = append(out, b...)
 	}
+
 	_ = w.SetWriteDeadline(time.Now().Add(writeTimeout))
 	_, err := w.Write(out)
 	switch {

@@ -90,6 +90,7 @@ func New(cfg Config) (*Applier, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	a := &Applier{cfg: cfg, conn: conn, families: map[nfnl.Family]*family{}}
 	if !cfg.SendsHeartbeats {
 		a.unable = errors.New("it sends no heartbeats")
@@ -98,6 +99,7 @@ func New(cfg Config) (*Applier, error) {
 		a.unable = errors.New("its agent does not run the component proxy")
 		cfg.Commit = conn.Commit
 	}
+
 	for _, id := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		if own := cfg.Node.Addr(id == nfnl.IPv6); own.IsValid() {
 			a.families[id] = &family{table: table{rules: rules{family: id}, conn: conn, commit: cfg.Commit}, own: own}
@@ -108,10 +110,12 @@ func New(cfg Config) (*Applier, error) {
 			}
 		}
 	}
+
 	a.inherited = a.inherited && a.unable == nil
 	if a.inherited {
 		cfg.Path.AdvertiseDSRSupport()
 	}
+
 	a.Reset()
 	cfg.Path.AddPortSource(a.wantedPorts)
 	return a, nil
@@ -150,9 +154,11 @@ func (a *Applier) Run(ctx context.Context) error {
 func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.ServiceName]error, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if a.retired || next.LoadBalancing == nil || a.keepsInherited(next) {
 		return nil, nil
 	}
+
 	first := a.seen == nil
 	a.follow(next)
 	if first {
@@ -166,6 +172,7 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 		}
 		f.changes = ports{}
 	}
+
 	if a.unable == nil && a.failure == nil {
 		a.cfg.Path.AdvertiseDSRSupport()
 	}
@@ -199,11 +206,13 @@ func (a *Applier) follow(next *model.Snapshot) {
 			a.asking[c.Name] = true
 		}
 	}
+
 	a.seen = next
 	if len(a.asking)+len(a.addresses) == 0 {
 		a.plan = nil
 		return
 	}
+
 	a.readLinks()
 	old := cmp.Or(a.plan, &announce.Plan{})
 	known := map[string]*hops{}
@@ -217,6 +226,7 @@ func (a *Applier) follow(next *model.Snapshot) {
 			changed[addr] = true
 		}
 	}
+
 	for addr := range changed {
 		if f := a.families[nfnl.FamilyOf(addr)]; f != nil {
 			a.update(f, addr, known)
@@ -231,10 +241,12 @@ func (a *Applier) update(f *family, addr netip.Addr, known map[string]*hops) {
 	for _, s := range old.spreads {
 		f.changes[s.AddrPort] = nil
 	}
+
 	if planned == nil || len(planned.DSRServices()) == 0 {
 		delete(a.addresses, addr)
 		return
 	}
+
 	now := address{obstacle: a.obstacle(f, planned)}
 	if now.obstacle == "" {
 		for s, frontend := range planned.Frontends() {
@@ -245,6 +257,7 @@ func (a *Applier) update(f *family, addr netip.Addr, known map[string]*hops) {
 		a.cfg.Path.RequestCheck()
 		now.obstacle = a.blocked.NodeWide
 	}
+
 	if now.obstacle == "" {
 		for _, s := range planned.DSRPorts(f.subnets) {
 			if blocked := a.blocked.ForPort(s.AddrPort); blocked != "" {
@@ -268,6 +281,7 @@ func (a *Applier) update(f *family, addr netip.Addr, known map[string]*hops) {
 		}
 		now.hops, f.changes[s.AddrPort] = append(now.hops, known[members]), known[members]
 	}
+
 	now.warning = a.warn(planned, now, old.warning)
 	a.addresses[addr] = now
 }
@@ -315,9 +329,11 @@ func (a *Applier) readLinks() {
 func (a *Applier) DetectDrift(context.Context) (differs bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if a.retired || a.plan == nil {
 		return !a.retired && (a.inherited || a.failure != nil), nil
 	}
+
 	a.readLinks()
 	for _, f := range a.families {
 		if len(f.have) > 0 {

@@ -65,6 +65,7 @@ func (r rules) kinds() []kind {
 		protocol = quoted + 6
 		ports = quoted + 40
 	}
+
 	return []kind{
 		{chain: "segments", match: nfnl.MatchProtocol(unix.IPPROTO_TCP), port: 2, client: h.LoadSource, opensWithSYN: true},
 		{
@@ -124,6 +125,7 @@ func (r rules) all() (all []nfnl.Rule) {
 				Exprs:   slices.Concat(parts...),
 			})
 		}
+
 		in := func(set string) []nfnl.Expr { return append(r.frontend(k), nfnl.Lookup(set, reg)) }
 		add("unknown to conntrack", state(nfnl.CtStateNew|nfnl.CtStateInvalid), k.match, in(setPorts), []nfnl.Expr{
 			nfnl.Meta(nfnl.MetaIIFName, reg), nfnl.Cmp(nfnl.Equal, reg, nfnl.InterfaceName(r.link)),
@@ -133,6 +135,7 @@ func (r rules) all() (all []nfnl.Rule) {
 			add("new, to the first node", syn, fromClient, r.pass(k, setFirst, ttl.Set(mark.Bits|entering)...))
 			add("new, for this node", syn, decide(nfnl.Accept))
 		}
+
 		add("returned to be reset", ttl.Compare(mark.Mask|walking|returning, nfnl.Equal, mark.Bits), decide(nfnl.Accept))
 		add("from the client", fromClient, ttl.Set(mark.Bits|entering))
 		add("maybe only outside the window", state(nfnl.CtStateInvalid), doubt)
@@ -140,6 +143,7 @@ func (r rules) all() (all []nfnl.Rule) {
 		add("to the first node", ttl.Compare(hopsMask, nfnl.Equal, entering), r.pass(k, setFirst))
 		add("to the next node", ttl.Compare(walking, nfnl.NotEqual, 0), r.pass(k, setNext))
 		add("not found, in doubt", ttl.Compare(doubted, nfnl.NotEqual, 0), decide(nfnl.Drop))
+
 		// The first node has an endpoint that resets the connection, and it applies the source ranges.
 		add("not found", r.pass(k, setFirst, ttl.Set(mark.Bits|returning)...))
 	}
@@ -174,6 +178,7 @@ func (r rules) install(b *nfnl.Batch) {
 		KeyType: nfnl.Concat(h.AddrType, nfnl.TypePort),
 		KeyLen:  h.AddrLen + 4,
 	}
+
 	b.AddSet(set)
 	set.Name = setUnsettled
 	set.Flags = nfnl.Timeout
@@ -191,6 +196,7 @@ func (r rules) install(b *nfnl.Batch) {
 			DataLen:  h.AddrLen,
 		})
 	}
+
 	const beforeRelay = nfnl.PriorityMangle - 10
 	b.AddChain(nfnl.Chain{
 		Family:   f,
@@ -200,9 +206,11 @@ func (r rules) install(b *nfnl.Batch) {
 		Hook:     nfnl.Prerouting,
 		Priority: beforeRelay,
 	})
+
 	for _, k := range r.kinds() {
 		b.AddChain(nfnl.Chain{Family: f, Table: tableName, Name: k.chain})
 	}
+
 	for _, rule := range r.all() {
 		b.AddRule(rule)
 	}

@@ -39,6 +39,7 @@ func (a *Applier) warn(planned *announce.Announcement, now address, last string)
 			}
 		}
 	}
+
 	switch {
 	case planned.Node != node && (planned.UsesLayer2() || planned.Reason == announce.NoEndpoint ||
 		!a.seen.IsLeaderCandidate(node)):
@@ -49,6 +50,7 @@ func (a *Applier) warn(planned *announce.Announcement, now address, last string)
 		text = fmt.Sprintf("direct server return for %s leaves out the pods on %s", planned.Addr,
 			strings.Join(slices.Compact(idle), "; "))
 	}
+
 	if text != "" && text != last {
 		var names []model.ServiceName
 		for _, s := range planned.DSRServices() {
@@ -81,18 +83,22 @@ func (a *Applier) Problem() string {
 func (a *Applier) Diff() (lines []string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if a.inherited {
 		return nil, nil
 	}
+
 	for id, f := range a.families {
 		have, _, err := f.read()
 		if err != nil {
 			return nil, err
 		}
+
 		differs := func(at netip.AddrPort, how string) {
 			lines = append(lines, fmt.Sprintf("direct server return for %s: %s", at, how))
 			f.have = nil
 		}
+
 		for at, want := range a.ports(id) {
 			if have[at] == nil {
 				differs(at, "the kernel lacks its rules")
@@ -101,10 +107,12 @@ func (a *Applier) Diff() (lines []string, err error) {
 			}
 			delete(have, at)
 		}
+
 		for at := range have {
 			differs(at, "the kernel has it, but no Service asks for it")
 		}
 	}
+
 	slices.Sort(lines)
 	return lines, nil
 }

@@ -69,6 +69,7 @@ func (t *table) read() (have ports, exists bool, err error) {
 	if err != nil || !intact {
 		return have, exists, err
 	}
+
 	size := t.family.Header().AddrLen
 	each := func(set string, yield func(netip.AddrPort, nfnl.Element)) {
 		err = errors.Join(err, t.conn.Elements(t.family, tableName, set, func() {}, func(e nfnl.Element) {
@@ -78,6 +79,7 @@ func (t *table) read() (have ports, exists bool, err error) {
 			}
 		}))
 	}
+
 	each(setPorts, func(at netip.AddrPort, _ nfnl.Element) { have[at] = new(hops) })
 	for i, set := range hopSets {
 		each(set, func(at netip.AddrPort, e nfnl.Element) {
@@ -120,6 +122,7 @@ func (t *table) change(changes ports) (err error) {
 			t.have = nil
 		}
 	}()
+
 	const portsAtOnce = 16 // for short transactions; all nodes write them in the same order
 	var doubted time.Time
 	for left := slices.SortedFunc(maps.Keys(changes), netip.AddrPort.Compare); len(left) > 0; {
@@ -131,12 +134,14 @@ func (t *table) change(changes ports) (err error) {
 			}
 			doubted = time.Now()
 		}
+
 		some := left[:min(len(left), portsAtOnce)]
 		left = left[len(some):]
 		b := nfnl.NewBatch()
 		for _, at := range some {
 			t.write(b, at, changes[at])
 		}
+
 		if err := t.commit(b); err != nil {
 			return err
 		}
@@ -151,10 +156,12 @@ func (t *table) doubts(changed []netip.AddrPort) *nfnl.Batch {
 		t.remove(b)
 		t.install(b)
 	}
+
 	var keys []nfnl.Element
 	for _, at := range changed {
 		keys = append(keys, nfnl.Element{Key: portKey(at)})
 	}
+
 	b.AddElements(t.family, tableName, setUnsettled, keys...)
 	b.DeleteElements(t.family, tableName, setUnsettled, keys...)
 	b.AddElements(t.family, tableName, setUnsettled, keys...)
@@ -180,9 +187,11 @@ func (t *table) write(b *nfnl.Batch, at netip.AddrPort, want *hops) {
 				added = append(added, e)
 			}
 		}
+
 		b.DeleteElements(t.family, tableName, set, gone...)
 		b.AddElements(t.family, tableName, set, added...)
 	}
+
 	t.have[at] = want
 	if want == nil {
 		delete(t.have, at)

@@ -93,12 +93,15 @@ func (h *hearing) judge(now time.Time, members []Member) Membership {
 	for _, m := range members {
 		away[m.Name] = m.KnownDown
 	}
+
 	maps.DeleteFunc(h.last, func(name string, _ heard) bool { _, is := away[name]; return !is })
 	if h.stoodStill(now) { // others may have taken over
 		h.resume(now)
 	}
+
 	h.excuse(now.Sub(h.judged) - interval)
 	h.judged = now
+
 	// itself is loud
 	loud := 1
 	silent := 0
@@ -118,10 +121,12 @@ func (h *hearing) judge(now time.Time, members []Member) Membership {
 			}
 			continue
 		}
+
 		if now.Sub(l.refused) <= answered {
 			states[name] = model.PeerStopped
 			continue
 		}
+
 		states[name] = model.PeerDead
 		if !away[name] {
 			silent++
@@ -130,6 +135,7 @@ func (h *hearing) judge(now time.Time, members []Member) Membership {
 			}
 		}
 	}
+
 	switch cutOff := loud < silent || (loud == silent && !with); {
 	case cutOff:
 		h.own = model.PeerPartitioned
@@ -139,20 +145,24 @@ func (h *hearing) judge(now time.Time, members []Member) Membership {
 	default:
 		h.own = model.PeerHealthy
 	}
+
 	for name, state := range states {
 		if state == model.PeerNew && h.own == model.PeerHealthy && now.Sub(h.fit) <= patience && h.together(h.last[name]) {
 			states[name] = model.PeerHealthy // it is about to say so
 		}
 	}
+
 	if loud-late < silent+late {
 		h.doubted = now
 	}
+
 	states[h.self] = h.own
 	delete(states, h.witness)
 	v := Membership{
 		WitnessReachable:   h.witness == "" || now.Sub(h.last[h.witness].at) <= parting,
 		SuspectsLocalFault: silent > 0 && now.Sub(h.doubted) <= patience/2,
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(states)) {
 		v.Peers = append(v.Peers, model.Peer{NodeName: name, State: states[name]})
 	}

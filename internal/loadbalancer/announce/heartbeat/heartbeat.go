@@ -186,13 +186,16 @@ func (h *Heartbeat) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	listening := make(chan struct{})
 	go func() { // ended by Close, waited for below
 		defer close(listening)
 		h.listen(conn)
 	}()
+
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
+
 	for ctx.Err() == nil {
 		h.beat(conn, conn)
 		select {
@@ -200,6 +203,7 @@ func (h *Heartbeat) Run(ctx context.Context) error {
 		case <-tick.C:
 		}
 	}
+
 	err = conn.Close()
 	<-listening
 	return err
@@ -234,6 +238,7 @@ func (h *Heartbeat) beat(conn *net.UDPConn, out sender) {
 		h.mu.Unlock()
 		return
 	}
+
 	to := h.cfg.Members()
 	refused := refusals(conn)
 	for _, m := range to {
@@ -241,6 +246,7 @@ func (h *Heartbeat) beat(conn *net.UDPConn, out sender) {
 			h.hearing.refuse(m.Name, h.now())
 		}
 	}
+
 	now := h.hearing.judge(h.now(), to)
 	h.addLinks(now.Peers)
 	h.addAbilities(now.Peers, to)
@@ -254,6 +260,7 @@ func (h *Heartbeat) beat(conn *net.UDPConn, out sender) {
 	if h.cfg.Witness.Name != "" {
 		to = append(slices.Clip(to), h.cfg.Witness)
 	}
+
 	for _, m := range to {
 		if m.Name != h.cfg.Self.Name && m.Addr.IsValid() {
 			h.mu.Lock()
@@ -316,6 +323,7 @@ func (h *Heartbeat) receive(conn sender, packet []byte, from netip.AddrPort) (re
 	case !h.signer.signed(packet):
 		return "signature"
 	}
+
 	h.mu.Lock()
 	paused := h.paused
 	known := m.echo == h.session
@@ -324,6 +332,7 @@ func (h *Heartbeat) receive(conn sender, packet []byte, from netip.AddrPort) (re
 		h.hearing.hear(m.name, m.state, h.now())
 		h.heardLinks[m.name] = h.heardLinks[m.name].update(m.links)
 	}
+
 	h.mu.Unlock()
 	if paused || heard {
 		return ""

@@ -25,18 +25,22 @@ func encodeLinks(links model.LANInterfaces) string {
 	if !slices.ContainsFunc(links, func(l model.LANInterface) bool { return l.Down }) {
 		return ""
 	}
+
 	var lost []netip.Prefix
 	for _, l := range links {
 		if l.Down {
 			lost = append(lost, l.Networks...)
 		}
 	}
+
 	matters := func(l model.LANInterface) bool {
 		return slices.ContainsFunc(l.Networks, func(n netip.Prefix) bool { return slices.ContainsFunc(lost, n.Overlaps) })
 	}
+
 	links = slices.SortedStableFunc(slices.Values(links), func(a, b model.LANInterface) int {
 		return cmp.Or(model.CompareBool(matters(b), matters(a)), model.CompareBool(a.Down, b.Down))
 	})
+
 	for ; ; links = links[:len(links)-1] {
 		if text, _ := json.Marshal(links); len(text) <= maxLinks { // these types cannot fail
 			return string(text)
@@ -123,6 +127,7 @@ func (h *Heartbeat) addLinks(peers []model.Peer) {
 			}
 		}
 	}
+
 	h.sentLinks = (linkReport{})
 	if heard > 0 && readers == heard {
 		h.sentLinks = h.links.at(h.now())

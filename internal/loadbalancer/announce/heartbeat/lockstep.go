@@ -35,18 +35,23 @@ func RunInLockstep(ctx context.Context, all ...*Heartbeat) error {
 		}
 		agents = append(agents, polledAgent{h, conn, raw})
 	}
+
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
+
 	for buf := make([]byte, maxMessage+1); ; rounds.Add(1) {
 		for _, a := range agents {
 			a.drain(buf) // stray packets must not take the room of this round's messages
 		}
+
 		for _, a := range agents {
 			a.beat(a.conn, a)
 		}
+
 		for _, a := range agents {
 			a.drain(buf)
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -78,6 +83,7 @@ func (a polledAgent) drain(buf []byte) {
 			if errors.Is(err, unix.EAGAIN) {
 				return
 			}
+
 			var from netip.AddrPort
 			switch addr := addr.(type) {
 			case *unix.SockaddrInet4:
@@ -87,6 +93,7 @@ func (a polledAgent) drain(buf []byte) {
 			default:
 				continue // an ICMP error about something that was sent
 			}
+
 			if reason := a.receive(a, buf[:n], from); reason != "" {
 				a.refused.WithLabelValues(reason).Inc()
 			}

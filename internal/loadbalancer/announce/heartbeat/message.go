@@ -58,6 +58,7 @@ func parse(b []byte) (m message, ok bool) {
 	if len(b) <= header+sha256.Size || len(b) > maxMessage || string(b[:len(magic)]) != magic {
 		return message{}, false
 	}
+
 	numbers := b[len(magic)+2:]
 	m = message{
 		state:   model.PeerState(b[len(magic)+1]),
@@ -66,6 +67,7 @@ func parse(b []byte) (m message, ok bool) {
 		number:  binary.BigEndian.Uint64(numbers[16:]),
 		name:    string(b[header : len(b)-sha256.Size]),
 	}
+
 	ok = b[len(magic)] == version
 	if b[len(magic)] == withLinks {
 		m.name, m.links, ok = strings.Cut(m.name, "\x00")
@@ -112,12 +114,14 @@ func (g *replayGuard) accept(m message) bool {
 		g.number = m.number
 		return true
 	}
+
 	if g.ended[m.session] {
 		return false
 	}
 	if g.ended == nil {
 		g.ended = map[uint64]bool{}
 	}
+
 	g.ended[g.session] = true
 	g.session, g.number = m.session, m.number
 	return true

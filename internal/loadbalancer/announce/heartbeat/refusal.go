@@ -32,17 +32,20 @@ func refusals(conn *net.UDPConn) (nodes []netip.Addr) {
 	if err != nil {
 		return nil
 	}
+
 	_ = raw.Control(func(fd uintptr) {
 		for message, control := make([]byte, maxMessage), make([]byte, 256); ; {
 			_, n, _, to, err := unix.Recvmsg(int(fd), message, control, unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
 			if err != nil {
 				return // there are no more
 			}
+
 			all, err := unix.ParseSocketControlMessage(control[:n])
 			if err != nil || len(all) == 0 || len(all[0].Data) < 4 ||
 				unix.Errno(binary.NativeEndian.Uint32(all[0].Data)) != unix.ECONNREFUSED {
 				continue
 			}
+
 			switch to := to.(type) {
 			case *unix.SockaddrInet4:
 				nodes = append(nodes, netip.AddrFrom4(to.Addr))

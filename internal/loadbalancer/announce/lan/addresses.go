@@ -20,12 +20,14 @@ type AddressStatus struct {
 func (s *Speaker) Addresses() (all []AddressStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	unlinked := s.unlinked()
 	for a, t := range s.addrs {
 		planned := s.plan.Lookup(a)
 		if planned == nil || !t.until.IsZero() {
 			continue
 		}
+
 		row := AddressStatus{Addr: a, Services: planned.Services}
 		homes := s.homes(a)
 		switch {
@@ -42,6 +44,7 @@ func (s *Speaker) Addresses() (all []AddressStatus) {
 		}
 		all = append(all, row)
 	}
+
 	slices.SortFunc(all, func(a, b AddressStatus) int { return a.Addr.Compare(b.Addr) })
 	return all
 }

@@ -32,6 +32,7 @@ type rival struct {
 func (s *Speaker) claimed(at *port, a netip.Addr, by MAC, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	t := s.addrs[a]
 	if t == nil || !slices.Contains(s.homes(a), at) ||
 		slices.ContainsFunc(s.ports, func(p *port) bool { return p.MAC == by }) {
@@ -41,10 +42,12 @@ func (s *Speaker) claimed(at *port, a netip.Addr, by MAC, now time.Time) {
 		delete(s.addrs, a)
 		return
 	}
+
 	r := &t.rival
 	if r.mac != by || now.Sub(r.last) > forgetAfter {
 		*r = rival{mac: by, first: now, defended: r.defended}
 	}
+
 	r.last = now
 	if now.Sub(r.defended) >= defendInterval {
 		// announces the address, and probes for the other machine
@@ -55,9 +58,11 @@ func (s *Speaker) claimed(at *port, a netip.Addr, by MAC, now time.Time) {
 		}
 		s.wake.Notify()
 	}
+
 	if r.reported || r.isNew(now) || (s.cfg.IsNodeMAC != nil && s.cfg.IsNodeMAC(by[:])) {
 		return
 	}
+
 	r.reported = true
 	s.cfg.Log.Warn("another machine uses a load balancer address", "address", a, "machine",
 		net.HardwareAddr(by[:]).String())

@@ -42,12 +42,14 @@ func (s *Speaker) homes(a netip.Addr) []*port {
 	if names := s.interfaces(a); names != nil {
 		return where(func(p *port) bool { return slices.Contains(names, p.Name) })
 	}
+
 	// Of two links in one network, such as a cable and Wi-Fi, the cluster uses the one with the node's address.
 	if own := where(func(p *port) bool {
 		return model.PrefixesContain(p.Addrs, a) && p.HasAddr(s.cfg.Addr)
 	}); len(own) > 0 {
 		return own
 	}
+
 	if inside := where(func(p *port) bool { return model.PrefixesContain(p.Addrs, a) }); len(inside) > 0 {
 		return inside
 	}
@@ -73,6 +75,7 @@ func (s *Speaker) place(a netip.Addr, t *announced) []*port {
 	if planned == nil || len(s.ports) == 0 {
 		return homes
 	}
+
 	misplaced := len(homes) == 0
 	outside := planned.Interfaces == nil && !model.PrefixesContain(homes[0].Addrs, a) && s.unplugged(a) == ""
 	if misplaced && !t.misplaced {
@@ -80,9 +83,11 @@ func (s *Speaker) place(a netip.Addr, t *announced) []*port {
 		s.cfg.Log.Warn("a load balancer address is not announced", "address", a, "reason", text)
 		s.cfg.OnMissingInterface(planned.Services, text)
 	}
+
 	if outside && !t.outside {
 		s.cfg.OnOutsideSubnet(planned.Services, s.outsideText(a))
 	}
+
 	t.misplaced, t.outside = misplaced, outside
 	return homes
 }

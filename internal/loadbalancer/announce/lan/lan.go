@@ -125,15 +125,18 @@ func New(cfg Config) *Speaker {
 	if cfg.WatchLinks == nil {
 		cfg.WatchLinks = WatchLinks
 	}
+
 	for _, report := range []*func([]model.ServiceName, string){&cfg.OnConflict,
 		&cfg.OnMissingInterface, &cfg.OnOutsideSubnet} {
 		if *report == nil {
 			*report = func([]model.ServiceName, string) {}
 		}
 	}
+
 	if cfg.HasSuccessor == nil {
 		cfg.HasSuccessor = func() bool { return false }
 	}
+
 	return &Speaker{
 		cfg:     cfg,
 		wake:    wake.New(),
@@ -214,6 +217,7 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 func (s *Speaker) take(next *model.Snapshot, held func(model.ServiceName) bool) (some bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.follow(next)
 	if s.muted {
 		return false, nil
@@ -222,6 +226,7 @@ func (s *Speaker) take(next *model.Snapshot, held func(model.ServiceName) bool) 
 		s.peers = next.Peers
 		s.reannounce()
 	}
+
 	for a := range s.waiting {
 		services := s.plan.Lookup(a).Services
 		if !slices.ContainsFunc(services, func(n model.ServiceName) bool { return !held(n) }) {
@@ -231,6 +236,7 @@ func (s *Speaker) take(next *model.Snapshot, held func(model.ServiceName) bool) 
 		s.addrs[a], s.nextDue = &announced{}, time.Time{}
 		s.cfg.Log.Info("announcing a load balancer address", "address", a, "services", services)
 	}
+
 	if len(s.addrs) == 0 {
 		return false, nil // without addresses, no link is needed
 	}
@@ -287,6 +293,7 @@ func (s *Speaker) reannounce() {
 func (s *Speaker) announce(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -318,6 +325,7 @@ func (s *Speaker) announceDue() (next time.Duration, err error) {
 		sent = sent || failure == nil
 		err = errors.Join(err, failure)
 	}
+
 	if sent {
 		return next, nil
 	}
@@ -328,6 +336,7 @@ func (s *Speaker) announceDue() (next time.Duration, err error) {
 func (s *Speaker) due(now time.Time) (due map[*openLink][]netip.Addr, next time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if now.Before(s.nextDue) {
 		return nil, s.nextDue.Sub(now)
 	}
@@ -344,6 +353,7 @@ func (s *Speaker) due(now time.Time) (due map[*openLink][]netip.Addr, next time.
 			}
 			continue
 		}
+
 		if !t.next.After(now) {
 			for _, p := range s.place(a, t) {
 				if p.open != nil {
@@ -357,6 +367,7 @@ func (s *Speaker) due(now time.Time) (due map[*openLink][]netip.Addr, next time.
 			}
 			t.next = now.Add(pause)
 		}
+
 		if t.next.Before(s.nextDue) {
 			s.nextDue = t.next
 		}

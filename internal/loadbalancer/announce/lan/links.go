@@ -95,18 +95,21 @@ func listLinks(ns netns.NS, own []netip.Addr, last []Link) (usable []Link, err e
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, err
 	}
+
 	byLink := map[int][]netip.Prefix{}
 	for _, a := range addrs {
 		if p, err := netip.ParsePrefix(a.IPNet.String()); err == nil {
 			byLink[a.LinkIndex] = append(byLink[a.LinkIndex], p)
 		}
 	}
+
 	for _, link := range links {
 		a := link.Attrs()
 		up, before := a.Flags&net.FlagUp != 0, slices.IndexFunc(last, func(l Link) bool { return l.Index == a.Index })
 		if a.EncapType != "ether" || len(a.HardwareAddr) != len(MAC{}) {
 			continue
 		}
+
 		l := Link{Name: a.Name, Index: a.Index, MAC: MAC(a.HardwareAddr), Addrs: byLink[a.Index]}
 		if !up || !slices.ContainsFunc(own, l.HasAddr) {
 			if a.MasterIndex != 0 || a.RawFlags&unix.IFF_NOARP != 0 || guestLinks.MatchString(a.Name) {

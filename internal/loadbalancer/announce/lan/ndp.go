@@ -82,16 +82,19 @@ func (l *ndpLink) Probe(a netip.Addr) error { return l.Send(multicast(group(a)),
 func (l *ndpLink) join(group netip.Addr) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.closed {
 		return os.ErrClosed
 	}
 	if l.joined[group] {
 		return nil
 	}
+
 	err := error(unix.ENOMEM)
 	if n := len(l.members); n > 0 {
 		err = l.joinBy(l.members[n-1], group)
 	}
+
 	if errors.Is(err, unix.ENOMEM) { // the last socket is full
 		err = l.netns.Do(func() error {
 			fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
@@ -102,9 +105,11 @@ func (l *ndpLink) join(group netip.Addr) error {
 			return l.joinBy(fd, group)
 		})
 	}
+
 	if err != nil {
 		return fmt.Errorf("join multicast group %s: %w", group, err)
 	}
+
 	l.joined[group] = true
 	return nil
 }
@@ -149,15 +154,18 @@ func parseNDP(b []byte) (m Message, ok bool) {
 	if len(b) < solicitLen || b[0]>>4 != 6 || b[6] != unix.IPPROTO_ICMPV6 || b[7] != 255 {
 		return m, false
 	}
+
 	length := int(binary.BigEndian.Uint16(b[4:]))
 	if length < solicitLen-headerLen || headerLen+length > len(b) {
 		return m, false
 	}
+
 	b = b[:headerLen+length]
 	advertised := b[40] == advertisement
 	if (!advertised && b[40] != solicitation) || b[41] != 0 || checksum(b) != 0 {
 		return m, false
 	}
+
 	m.From = netip.AddrFrom16([16]byte(b[8:24]))
 	m.Addr = netip.AddrFrom16([16]byte(b[48:64]))
 	for options := b[solicitLen:]; len(options) > 0; {
@@ -170,6 +178,7 @@ func parseNDP(b []byte) (m Message, ok bool) {
 		}
 		options = options[8*int(options[1]):]
 	}
+
 	if advertised {
 		m.From = m.Addr
 		if m.MAC == (MAC{}) {

@@ -49,6 +49,7 @@ func retry(ctx context.Context, work func() error, failed func(err error, delay 
 		if time.Since(start) > retryMax { // it worked for a while
 			delay = retryMin
 		}
+
 		failed(err, delay)
 		select {
 		case <-ctx.Done():
@@ -62,6 +63,7 @@ func retry(ctx context.Context, work func() error, failed func(err error, delay 
 func (s *Speaker) setLinks(ctx context.Context, running *sync.WaitGroup, links []Link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	old := s.ports
 	s.ports, s.links, s.listed = nil, LinkStates(links), true
 	for _, l := range links {
@@ -69,12 +71,14 @@ func (s *Speaker) setLinks(ctx context.Context, running *sync.WaitGroup, links [
 		if l.Down || !from.IsValid() {
 			continue
 		}
+
 		same := func(p *port) bool { return p.Index == l.Index && p.MAC == l.MAC && p.source(s.cfg.Addr) == from }
 		if i := slices.IndexFunc(old, same); i >= 0 {
 			old[i].Link = l
 			s.ports, old = append(s.ports, old[i]), slices.Delete(old, i, i+1)
 			continue
 		}
+
 		ctx, stop := context.WithCancel(ctx)
 		p := &port{Link: l, stop: stop}
 		s.ports = append(s.ports, p)
@@ -85,9 +89,11 @@ func (s *Speaker) setLinks(ctx context.Context, running *sync.WaitGroup, links [
 			})
 		})
 	}
+
 	for _, p := range old {
 		p.stop()
 	}
+
 	s.reannounce()
 	s.wake.Notify()
 }
@@ -131,6 +137,7 @@ func (s *Speaker) answer(p *port, link Transport) error {
 		if err != nil {
 			return err
 		}
+
 		s.claimed(p, m.From, m.MAC, time.Now())
 		// An announcement gets no answer, or two machines with the address would answer each other for ever.
 		if m.From == m.Addr || !s.IsAnnounced(m.Addr) || !s.answersAt(p, m) {

@@ -24,6 +24,7 @@ func ProbeOwners(ctx context.Context, link Transport, addrs []netip.Addr) (map[n
 	for _, a := range addrs {
 		wanted[a] = true
 	}
+
 	heard := make(chan error, 1)
 	go func() {
 		for {
@@ -40,6 +41,7 @@ func ProbeOwners(ctx context.Context, link Transport, addrs []netip.Addr) (map[n
 			return
 		}
 	}()
+
 	err := probe(ctx, link, addrs)
 	if err = errors.Join(err, link.Close(), <-heard); err != nil {
 		return nil, err
@@ -56,6 +58,7 @@ func probe(ctx context.Context, link Transport, addrs []netip.Addr) error {
 			return nil
 		}
 	}
+
 	for range probes {
 		for i, a := range addrs {
 			if err := link.Probe(a); err != nil {

@@ -94,6 +94,7 @@ func InterfaceByAddr(addr netip.Addr) (*net.Interface, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, l := range links {
 		addrs, err := l.Addrs()
 		if err != nil {
@@ -119,15 +120,18 @@ func openFiltered(link Link, protocol uint16, filter []bpf.Instruction) (_ int, 
 			unix.Close(fd)
 		}
 	}()
+
 	if err := attach(fd, filter); err != nil {
 		return 0, err
 	}
+
 	if wireless(link) {
 		promiscuous := unix.PacketMreq{Ifindex: int32(link.Index), Type: unix.PACKET_MR_PROMISC}
 		if err := unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, &promiscuous); err != nil {
 			return 0, fmt.Errorf("make a wireless link promiscuous: %w", err)
 		}
 	}
+
 	if err := unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: protocol, Ifindex: link.Index}); err != nil {
 		return 0, fmt.Errorf("bind to link %s: %w", link.Name, err)
 	}
@@ -196,6 +200,7 @@ func (s *socket) Send(to MAC, packet []byte) error {
 	if err != nil {
 		return err
 	}
+
 	addr := &unix.SockaddrLinklayer{Protocol: s.protocol, Ifindex: s.Index, Halen: uint8(len(to))}
 	copy(addr.Addr[:], to[:])
 	var failed error

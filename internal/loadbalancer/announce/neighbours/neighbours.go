@@ -98,12 +98,14 @@ func (n *Prober) words() map[netip.Addr]string {
 func (n *Prober) Run(ctx context.Context) error {
 	tick := time.NewTicker(askEvery)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
 		}
+
 		n.mu.Lock()
 		addrs := slices.Collect(maps.Keys(n.known))
 		n.mu.Unlock()

@@ -32,6 +32,7 @@ func (p *Path) probeFirewall(link lan.Link, ports []netip.AddrPort) (dropped []n
 	if err := p.ensureProbeTable(f); err != nil {
 		return nil, err
 	}
+
 	accepted, err := p.acceptedProbes(f)
 	if err != nil {
 		return nil, err
@@ -72,6 +73,7 @@ func (p *Path) ensureProbeTable(f nfnl.Family) error {
 		isProbe := []nfnl.Expr{nfnl.Meta(nfnl.MetaPriority, r), nfnl.Cmp(nfnl.Equal, r, nfnl.NativeU32(probePriority))}
 		return nfnl.Rule{Family: f, Table: tableName, Chain: chain, Exprs: append(isProbe, then...)}
 	}
+
 	rules := []nfnl.Rule{
 		onProbe("first", nfnl.NoTrack()),
 		onProbe("last", nfnl.Lookup(setAccepted, r), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})),
@@ -112,6 +114,7 @@ func sendProbe(link string, to netip.AddrPort) error {
 	if to.Addr().Is6() {
 		level, ttl = unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS
 	}
+
 	err = errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, probePriority),
 		unix.SetsockoptInt(fd, level, ttl, int(DSRMark().Bits)),

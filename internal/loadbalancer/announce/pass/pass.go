@@ -175,6 +175,7 @@ func (p *Path) Check() (inUse bool) {
 	for _, user := range p.users {
 		ports = append(ports, user()...)
 	}
+
 	if len(ports) == 0 {
 		p.setObstacles(&Obstacles{})
 		if err := RemoveRules(p.netns, p.cfg.Commit); err != nil {
@@ -188,6 +189,7 @@ func (p *Path) Check() (inUse bool) {
 		p.cfg.Log.Warn("cannot check whether packets can be passed to other nodes", "error", err)
 		return true
 	}
+
 	p.setObstacles(found)
 	return true
 }
@@ -206,6 +208,7 @@ func (p *Path) findObstacles(all []netip.AddrPort) (*Obstacles, error) {
 		if i < 0 || len(ports) == 0 {
 			continue // the users pass nothing on
 		}
+
 		link := links[i]
 		if len(used) == 0 || used[0].Index != link.Index {
 			used = append(used, link)
@@ -215,9 +218,11 @@ func (p *Path) findObstacles(all []netip.AddrPort) (*Obstacles, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		for _, at := range dropped {
 			found.ports[portOf(at)] = firewallObstacle(link, at)
 		}
+
 		if len(dropped) == len(ports) { // otherwise one Service could take the node away from all others
 			found.NodeWide = cmp.Or(found.NodeWide, firewallObstacle(link, dropped[0]))
 		}
@@ -242,6 +247,7 @@ func (p *Path) ensureTable(f nfnl.Family, stamp string, rules []nfnl.Rule, decla
 	if err != nil {
 		return err
 	}
+
 	if slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == tableName && t.Comment == stamp }) {
 		have, err := p.conn.Rules(f, tableName, "")
 		if err != nil || len(have) == len(rules) {

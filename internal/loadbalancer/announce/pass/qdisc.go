@@ -74,6 +74,7 @@ func egressRules(link lan.Link) (rules []nfnl.Rule) {
 		if f == nfnl.IPv6 {
 			etherType = unix.ETH_P_IPV6
 		}
+
 		ofFamily := []nfnl.Expr{
 			nfnl.Meta(nfnl.MetaEtherType, r), nfnl.Cmp(nfnl.Equal, r, binary.BigEndian.AppendUint16(nil, etherType)),
 		}
@@ -96,12 +97,14 @@ func withFQ(links []lan.Link) (paced []lan.Link, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the queues: %w", err)
 	}
+
 	hasFQ := map[int]bool{}
 	for _, q := range queues {
 		if q.Type() == "fq" {
 			hasFQ[q.Attrs().LinkIndex] = true
 		}
 	}
+
 	if len(hasFQ) == 0 {
 		return nil, nil
 	}
@@ -110,6 +113,7 @@ func withFQ(links []lan.Link) (paced []lan.Link, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the links: %w", err)
 	}
+
 	for _, link := range links {
 		if slices.ContainsFunc(stackOf(link.Index, all), func(index int) bool { return hasFQ[index] }) {
 			paced = append(paced, link)

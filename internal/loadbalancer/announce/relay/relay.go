@@ -92,6 +92,7 @@ func New(cfg Config) (*Relay, error) {
 		moved:     map[netip.Addr]*address{},
 		inherited: true,
 	}
+
 	cfg.Path.AddPortSource(r.ports)
 	return r, nil
 }
@@ -168,6 +169,7 @@ func (r *Relay) follow(next *model.Snapshot) {
 	for addr := range changed {
 		r.update(next, addr, plan.Lookup(addr), gone)
 	}
+
 	// last, so that the next call repeats the work after a panic
 	r.plan = plan
 	r.inherited = false
@@ -232,6 +234,7 @@ func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Ann
 			a.ports = append(a.ports, f.Addr)
 		}
 	}
+
 	r.cfg.Path.RequestCheck()
 
 	if order := a.history.order(s.Peers, r.silence); !slices.Equal(order, a.order) {
@@ -242,6 +245,7 @@ func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Ann
 	if relayed {
 		stored = append(stored, r.elements(s, planned, a)...)
 	}
+
 	r.tables.set(addr, stored)
 
 	if obstacle != "" && planned.Node == r.cfg.Node {

@@ -53,11 +53,13 @@ func install(b *nfnl.Batch, f nfnl.Family, link string) {
 			set.KeyType = nfnl.Concat(h.AddrType, nfnl.TypePort)
 			set.KeyLen = h.AddrLen + 4
 		}
+
 		if hasNode(name) {
 			set.Flags = nfnl.Map
 			set.DataType = h.AddrType
 			set.DataLen = h.AddrLen
 		}
+
 		if expires(name) {
 			set.Flags |= nfnl.Timeout
 		}
@@ -74,6 +76,7 @@ func install(b *nfnl.Batch, f nfnl.Family, link string) {
 		b.AddChain(c)
 		b.FlushChain(f, tableName, c.Name)
 	}
+
 	for _, r := range rules(f, link) {
 		b.AddRule(r)
 	}
@@ -113,6 +116,7 @@ func rules(f nfnl.Family, link string) (all []nfnl.Rule) {
 		fromLink := []nfnl.Expr{nfnl.Meta(nfnl.MetaIIFName, key), nfnl.Cmp(nfnl.Equal, key, nfnl.InterfaceName(link))}
 		return slices.Concat(fromLink, inSet, []nfnl.Expr{nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: chain})})
 	}
+
 	add("prerouting", "unknown to conntrack, and not handled by direct server return", unknown,
 		nfnl.MatchProtocol(unix.IPPROTO_TCP), nfnl.MatchTCPFlags(nfnl.SYN, nfnl.Equal), ttl.MatchWithoutMark(pass.DSRMark()),
 		enter(lookUp(setMoved), "segments"))

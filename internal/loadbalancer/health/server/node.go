@@ -83,6 +83,7 @@ func newFigures(p *apply.Progress) figures {
 			Help:      "Answers of /" + path + ", by status.",
 		}, []string{"code"})
 	}
+
 	return figures{answers("healthz"), answers("livez"),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Namespace: "kubeproxy",
@@ -135,11 +136,13 @@ func (s *Server) keep(ctx context.Context, addrs []netip.Addr, port uint16, h ht
 	if len(addrs) == 0 {
 		addrs = []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	}
+
 	pause := 10 * time.Second
 	warn := time.Now()
 	if s.cfg.Sockets.HasPredecessor() { // the last process may have the port at other addresses, and frees it soon
 		pause, warn = 20*time.Millisecond, warn.Add(pause)
 	}
+
 	for {
 		err := s.serve(ctx, addrs, port, h)
 		if ctx.Err() != nil {
@@ -153,6 +156,7 @@ func (s *Server) keep(ctx context.Context, addrs []netip.Addr, port uint16, h ht
 			s.vacancies.await(ctx)
 			continue
 		}
+
 		if wake.Sleep(ctx, pause) != nil {
 			return
 		}
@@ -165,6 +169,7 @@ func (s *Server) serve(ctx context.Context, addrs []netip.Addr, port uint16, h h
 	if err != nil {
 		return err
 	}
+
 	s.vacancies.wakeAll()
 	server := newHTTP(h)
 	ended := make(chan error, len(listeners))
@@ -172,6 +177,7 @@ func (s *Server) serve(ctx context.Context, addrs []netip.Addr, port uint16, h h
 		s.serves.Go(func() { ended <- server.Serve(l) })
 	}
 	defer server.Close()
+
 	select {
 	case <-ctx.Done():
 		return nil
@@ -191,12 +197,14 @@ func (s *Server) answerNode(w http.ResponseWriter, withNode bool) {
 			}
 		}
 	}
+
 	ok := healthy
 	if withNode {
 		eligible := s.eligible()
 		h.NodeEligible = &eligible
 		ok = ok && eligible
 	}
+
 	status := http.StatusServiceUnavailable
 	answers := s.figures.livez
 	if withNode {
@@ -206,6 +214,7 @@ func (s *Server) answerNode(w http.ResponseWriter, withNode bool) {
 		status = http.StatusOK
 		h.LastUpdated = now
 	}
+
 	answers.WithLabelValues(strconv.Itoa(status)).Inc()
 	body, err := json.Marshal(h)
 	if err != nil {

@@ -97,6 +97,7 @@ func New(cfg Config) *Server {
 	if cfg.MetricsAddrs == nil {
 		cfg.MetricsAddrs = withLoopback(cfg.Addrs)
 	}
+
 	return &Server{
 		cfg:       cfg,
 		figures:   newFigures(cfg.Progress),
@@ -113,9 +114,11 @@ func (s *Server) Name() string { return "health" }
 func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err := ctx.Err(); err != nil || s.closed {
 		return err
 	}
+
 	s.take(next)
 	for name, p := range s.ports {
 		c, ok := s.plan.Checks[name]
@@ -171,13 +174,16 @@ func (s *Server) nodePortAddrs(n *model.Node) []netip.Addr {
 func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err := ctx.Err(); err != nil || s.closed {
 		return err
 	}
+
 	s.take(next)
 	if s.cfg.SkipServicePorts {
 		return nil
 	}
+
 	var errs []error
 	for _, name := range slices.SortedFunc(maps.Keys(s.plan.Checks), model.ServiceName.Compare) {
 		c := s.plan.Checks[name]
@@ -188,9 +194,11 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 			}
 			c.IPv4, c.IPv6 = 0, 0
 		}
+
 		if p == nil {
 			p = s.add(name, c.Port)
 		}
+
 		p.check.Store(&c)
 		if p.taken != nil {
 			s.cfg.OnListenError(name, c.Port, p.taken)
@@ -217,6 +225,7 @@ func (s *Server) add(name model.ServiceName, number uint16) *port {
 	} else if p.taken != nil {
 		return p
 	}
+
 	s.ports[name] = p
 	return p
 }

@@ -28,9 +28,11 @@ func NewFakeClients(t testing.TB, manifests string) (*fake.Clientset, *dynamicfa
 		} else if err != nil {
 			t.Fatal(err)
 		}
+
 		if len(u.Object) == 0 {
 			continue
 		}
+
 		o, err := scheme.Scheme.New(u.GroupVersionKind())
 		if err != nil {
 			custom = append(custom, u)
@@ -41,10 +43,12 @@ func NewFakeClients(t testing.TB, manifests string) (*fake.Clientset, *dynamicfa
 		}
 		own = append(own, o)
 	}
+
 	lists := map[schema.GroupVersionResource]string{}
 	for _, kind := range preflight.CustomResources() {
 		lists[kind] = kind.Resource + "List"
 	}
+
 	return fake.NewSimpleClientset(own...),
 		dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists, custom...)
 }

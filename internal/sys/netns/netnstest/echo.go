@@ -37,6 +37,7 @@ func ServeTCP(t testing.TB, ns netns.NS, name, address string) EchoServer {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var conns sync.WaitGroup
 	conns.Go(func() {
 		for {
@@ -50,6 +51,7 @@ func ServeTCP(t testing.TB, ns netns.NS, name, address string) EchoServer {
 			})
 		}
 	})
+
 	t.Cleanup(func() { l.Close(); conns.Wait() })
 	return EchoServer{name, netip.MustParseAddrPort(l.Addr().String())}
 }
@@ -61,6 +63,7 @@ func ServeUDP(t testing.TB, ns netns.NS, name, address string) EchoServer {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var reader sync.WaitGroup
 	reader.Go(func() {
 		buf := make([]byte, 2048)
@@ -72,6 +75,7 @@ func ServeUDP(t testing.TB, ns netns.NS, name, address string) EchoServer {
 			c.WriteTo(fmt.Appendf(nil, "%s %s", name, peer), peer)
 		}
 	})
+
 	t.Cleanup(func() { c.Close(); reader.Wait() })
 	return EchoServer{name, netip.MustParseAddrPort(c.LocalAddr().String())}
 }
@@ -96,15 +100,18 @@ func EchoWithShortTimeout(ns netns.NS, network, address string) (EchoReply, erro
 func ask(ns netns.NS, network, address string, within time.Duration) (EchoReply, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
+
 	var dialer net.Dialer
 	if network == "udp" {
 		dialer.LocalAddr = &net.UDPAddr{Port: nextPort()}
 	}
+
 	var c net.Conn
 	if err := ns.Do(func() (err error) { c, err = dialer.DialContext(ctx, network, address); return err }); err != nil {
 		return EchoReply{}, err
 	}
 	defer c.Close()
+
 	c.SetDeadline(time.Now().Add(within))
 	if network == "udp" {
 		if _, err := c.Write([]byte("who?")); err != nil {

@@ -77,11 +77,13 @@ func NewNamespace(t testing.TB, role string) netns.NS {
 	if err := netns.Create(path); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := netns.Delete(path); err != nil {
 			t.Error(err)
 		}
 	})
+
 	ns := netns.FromPath(path)
 	Run(t, ns, "sysctl", "net.ipv6.conf.default.accept_dad=0") // addresses are usable at once
 	Run(t, ns, "ip", "link", "set", "lo", "up")
@@ -104,6 +106,7 @@ func AddVethPair(t testing.TB, a netns.NS, aName, aAddr string, b netns.NS, bNam
 		}
 		Run(t, end.ns, "ip", "link", "set", end.name, "up")
 	}
+
 	for deadline := time.Now().Add(LongTimeout); !strings.Contains(Run(t, a, "ip", "link", "show", aName), "state UP"); {
 		if time.Now().After(deadline) {
 			t.Fatalf("link %s of %s does not come up", aName, a)
@@ -193,6 +196,7 @@ func Diff(before, after string) string {
 	for _, l := range strings.Split(after, "\n") {
 		count[l]++
 	}
+
 	var diff strings.Builder
 	for _, l := range strings.Split(before, "\n") {
 		count[l]--
@@ -200,6 +204,7 @@ func Diff(before, after string) string {
 			fmt.Fprintf(&diff, "-%s\n", l)
 		}
 	}
+
 	for _, l := range strings.Split(after, "\n") {
 		if count[l] > 0 {
 			count[l]--

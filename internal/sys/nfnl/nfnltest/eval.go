@@ -55,6 +55,7 @@ type machine struct {
 func (k *Kernel) Run(f nfnl.Family, name, chainName string, p Packet) Result {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	m := &machine{k: k, f: f, t: k.tables[f][name], p: p}
 	if m.t == nil || m.t.chains[chainName] == nil {
 		return Result{Action: "accept"}
@@ -62,13 +63,16 @@ func (k *Kernel) Run(f nfnl.Family, name, chainName string, p Packet) Result {
 	if p.In == "" && m.t.chains[chainName].Hook == nfnl.Prerouting {
 		m.p.In = "eth0"
 	}
+
 	for next := chainName; next != ""; {
 		m.out.Chain = next
 		next = m.chain(m.t.chains[next])
 	}
+
 	if m.out.Action == "" {
 		m.out.Action = "accept"
 	}
+
 	m.out.Mark = m.p.Mark
 	return m.out
 }
@@ -163,6 +167,7 @@ func (m *machine) meta(a func(uint16) []byte) {
 		m.p.Mark = binary.NativeEndian.Uint32(m.value(src, 4))
 		return
 	}
+
 	v, ok := map[nfnl.MetaKey][]byte{
 		nfnl.MetaL4Proto: {m.p.Protocol},
 		nfnl.MetaMark:    nfnl.NativeU32(m.p.Mark),
@@ -189,6 +194,7 @@ func (m *machine) payload(base, offset, length uint32) []byte {
 	if m.f == nfnl.IPv6 {
 		at = 8
 	}
+
 	switch {
 	case base == unix.NFT_PAYLOAD_NETWORK_HEADER && offset == at && length == uint32(len(src)):
 		return src
@@ -259,6 +265,7 @@ func (m *machine) lookup(a func(uint16) []byte) bool {
 		e.Packets++
 		s.elements[elementKey(e)] = e
 	}
+
 	dst := a(unix.NFTA_LOOKUP_DREG)
 	switch {
 	case dst == nil:
@@ -277,6 +284,7 @@ func (s *set) find(key []byte) (best nfnl.Element, ok bool) {
 	if s.Flags&nfnl.Concatenated != 0 {
 		return s.findRanges(key)
 	}
+
 	if s.Flags&nfnl.Interval == 0 {
 		e, ok := s.elements[elementKey(nfnl.Element{Key: key})]
 		if !ok {
@@ -284,6 +292,7 @@ func (s *set) find(key []byte) (best nfnl.Element, ok bool) {
 		}
 		return e, ok
 	}
+
 	for _, e := range s.elements {
 		if e.CatchAll || bytes.Compare(e.Key, key) > 0 {
 			continue
@@ -293,6 +302,7 @@ func (s *set) find(key []byte) (best nfnl.Element, ok bool) {
 			ok = true
 		}
 	}
+
 	if ok && !best.IntervalEnd {
 		return best, true
 	}
@@ -328,6 +338,7 @@ func (m *machine) dynset(a func(uint16) []byte) bool {
 		Key:  m.value(a(unix.NFTA_DYNSET_SREG_KEY), int(s.KeyLen)),
 		Data: m.value(a(unix.NFTA_DYNSET_SREG_DATA), int(s.DataLen)),
 	})
+
 	key := elementKey(e)
 	_, there := s.elements[key]
 	switch {
@@ -348,6 +359,7 @@ func (m *machine) nat(a func(uint16) []byte) {
 	if m.f == nfnl.IPv6 {
 		length = 16
 	}
+
 	addr, _ := netip.AddrFromSlice(m.value(a(unix.NFTA_NAT_REG_ADDR_MIN), length))
 	m.out.Action = "snat"
 	m.out.To = netip.AddrPortFrom(addr, 0)

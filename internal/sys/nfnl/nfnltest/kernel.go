@@ -78,10 +78,12 @@ func (k *Kernel) Commit(b *nfnl.Batch) error {
 	if b.Err() != nil || b.Len() == 0 {
 		return b.Err()
 	}
+
 	fault := FaultNone
 	if k.NextFault != nil {
 		fault = k.NextFault()
 	}
+
 	err := k.apply(b, fault)
 	if err == nil && k.OnCommit != nil {
 		k.OnCommit()
@@ -95,15 +97,18 @@ func (k *Kernel) Commit(b *nfnl.Batch) error {
 func (k *Kernel) apply(b *nfnl.Batch, fault Fault) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	switch fault {
 	case FaultRefused:
 		return &nfnl.Error{Errno: unix.ENOMEM, Index: -1, Message: "fault on purpose"}
 	case FaultRequestLost:
 		return nfnl.ErrUnknownOutcome
 	}
+
 	if e := b.ExpectedGeneration(); e != 0 && e != k.gen {
 		return &nfnl.Error{Errno: nfnl.ErrGenerationMismatch, Index: -1, Message: "commit"}
 	}
+
 	before := k.copyTables()
 	k.changed = false
 	k.flushed = map[*set]bool{}
@@ -115,6 +120,7 @@ func (k *Kernel) apply(b *nfnl.Batch, fault Fault) error {
 		}
 		i++
 	}
+
 	if k.changed {
 		k.gen++
 	}
@@ -217,10 +223,12 @@ func (k *Kernel) Elements(f nfnl.Family, name, setName string, restart func(), y
 			es = append(es, e)
 		}
 	}
+
 	k.mu.Unlock()
 	if s == nil {
 		return fmt.Errorf("list %s %s: %w", name, setName, unix.ENOENT)
 	}
+
 	restart()
 	for _, e := range es {
 		yield(e)
@@ -293,6 +301,7 @@ func (t *table) dump(b *strings.Builder) {
 			b.WriteByte('\n')
 		}
 	}
+
 	for n, c := range sorted(t.chains) {
 		fmt.Fprintf(b, " chain %s %s\n", n, c.Type)
 		for _, r := range c.rules {

@@ -22,10 +22,12 @@ func (k *Kernel) message(m nfnl.Message) unix.Errno {
 	case unix.NFT_MSG_DELTABLE:
 		return remove(k, k.tables[m.Family], name)
 	}
+
 	t := k.tables[m.Family][name]
 	if t == nil {
 		return unix.ENOENT
 	}
+
 	switch m.Op {
 	case unix.NFT_MSG_NEWCHAIN:
 		k.addChain(t, nfnl.DecodeChain(m.Family, m.Body))
@@ -80,6 +82,7 @@ func (t *table) leadsTo(name string) bool {
 			}
 		}
 	}
+
 	for _, s := range t.sets {
 		for _, e := range s.elements {
 			if verdictChain(e.Verdict) == name {
@@ -113,6 +116,7 @@ func (k *Kernel) addRule(t *table, r nfnl.Rule, last bool) unix.Errno {
 	if errno := t.checkRule(r); errno != 0 {
 		return errno
 	}
+
 	k.handle++
 	k.changed = true
 	r.Handle = k.handle
@@ -180,6 +184,7 @@ func (k *Kernel) elements(t *table, s *set, m nfnl.Message) unix.Errno {
 		clear(s.elements)
 		return 0
 	}
+
 	added := map[string]bool{}
 	for e := range nfnl.DecodeElements(m.Body) {
 		e = clone(e)
@@ -201,6 +206,7 @@ func (k *Kernel) elements(t *table, s *set, m nfnl.Message) unix.Errno {
 			put(k, s.elements, key, e)
 		}
 	}
+
 	if !s.apart(added) {
 		return unix.EEXIST
 	}
@@ -213,6 +219,7 @@ func (s *set) overlaps(e nfnl.Element) bool {
 	if s.Flags&nfnl.Concatenated == 0 {
 		return false
 	}
+
 	for _, other := range s.elements {
 		at := uint32(0)
 		common := true
@@ -234,12 +241,14 @@ func (s *set) apart(added map[string]bool) bool {
 	if s.Flags&nfnl.Interval == 0 || s.Flags&nfnl.Concatenated != 0 {
 		return true
 	}
+
 	var bounds []nfnl.Element
 	for _, e := range s.elements {
 		if !e.CatchAll {
 			bounds = append(bounds, e)
 		}
 	}
+
 	slices.SortFunc(bounds, func(a, b nfnl.Element) int {
 		if c := bytes.Compare(a.Key, b.Key); c != 0 || a.IntervalEnd == b.IntervalEnd {
 			return c
@@ -249,6 +258,7 @@ func (s *set) apart(added map[string]bool) bool {
 		}
 		return 1
 	})
+
 	for i, b := range bounds {
 		if b.IntervalEnd != (i%2 == 1) || (b.IntervalEnd && added[elementKey(b)] && !added[elementKey(bounds[i-1])]) {
 			return false
@@ -283,6 +293,7 @@ func (s *set) check(e nfnl.Element, add bool) {
 	if !add || e.IntervalEnd {
 		return
 	}
+
 	switch {
 	case s.Flags&nfnl.Map == 0 && (len(e.Data) > 0 || e.Verdict != nil):
 		bad("data in a set")
