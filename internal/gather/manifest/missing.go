@@ -263,8 +263,11 @@ func (e *UnrenderedSources) endpoints(svc *corev1.Service) model.Finding {
 			(o.kind != "EndpointSlice" || o.meta.Labels["kubernetes.io/service-name"] != svc.Name)) {
 			continue
 		}
-		if written := document.DecodeLenient[struct{ Endpoints, Subsets []json.RawMessage }](o.json); len(written.Endpoints)+
-			len(written.Subsets) > 0 {
+		written := document.DecodeLenient[struct {
+			Endpoints []json.RawMessage `json:"endpoints"`
+			Subsets   []json.RawMessage `json:"subsets"`
+		}](o.json)
+		if len(written.Endpoints) > 0 || len(written.Subsets) > 0 {
 			return model.Finding{}
 		}
 		empty = mayExist("%s is empty, and a controller may fill it", o.key)

@@ -76,6 +76,9 @@ func TestAnAnswerIsCertainUnlessAnUnreadObjectCanChangeIt(t *testing.T) {
 		{"pods have private addresses", public, "api:80", "", 4, true, []string{"assuming that pods have private"}},
 		{"and names outside have public ones", public, "example.org:443", "", 0, true, nil},
 		{"a controller may fill an empty slice", filled, "gpu:80", "", 3, false, []string{"a controller may fill it"}},
+		{"but not one that lists endpoints", strings.Replace(filled, "endpoints: []",
+			"endpoints: [{addresses: [192.0.2.9], conditions: {ready: false}}]", 1), "gpu:80", "", 3, true,
+			[]string{"!a controller may fill it"}},
 		{"the LAN cannot resolve a Service's name", ingress, "http://api", "lan", 5, true,
 			[]string{"exists only in the cluster", "!404"}},
 		{"a policy selects no pod", denyAll + networkPolicy("shop", "allow", "podSelector: {matchLabels: {app: apl}}, "+
