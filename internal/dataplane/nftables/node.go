@@ -26,42 +26,42 @@ type NodePlan struct {
 }
 
 // PlanNode returns the plan for the node itself.
-func PlanNode(n *model.Node) NodePlan {
-	p := NodePlan{Name: n.Name, Zone: n.Zone, Source4: n.Addr(false), Source6: n.Addr(true), node: n}
-	ranges, links := n.PodTrafficSources()
-	for _, c := range ranges {
-		p.InsideCIDRs = append(p.InsideCIDRs, c.Masked())
+func PlanNode(node *model.Node) NodePlan {
+	plan := NodePlan{Name: node.Name, Zone: node.Zone, Source4: node.Addr(false), Source6: node.Addr(true), node: node}
+	podCIDRs, podInterfaces := node.PodTrafficSources()
+	for _, cidr := range podCIDRs {
+		plan.InsideCIDRs = append(plan.InsideCIDRs, cidr.Masked())
 	}
 
-	if n.Proxy == nil {
-		p.UseSourceForInside = true // also to the node itself: masquerading would choose the address of DNS on lo
-		p.InsideCIDRs = append(p.InsideCIDRs, netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"))
-		for _, a := range n.Addrs {
-			p.InsideCIDRs = append(p.InsideCIDRs, netip.PrefixFrom(a, a.BitLen()))
+	if node.Proxy == nil {
+		plan.UseSourceForInside = true // also to the node itself: masquerading would choose the address of DNS on lo
+		plan.InsideCIDRs = append(plan.InsideCIDRs, netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"))
+		for _, a := range node.Addrs {
+			plan.InsideCIDRs = append(plan.InsideCIDRs, netip.PrefixFrom(a, a.BitLen()))
 		}
 	} else {
-		p.NodePortCIDRs = slices.Clone(n.NodePortRanges())
-		for _, all := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
-			if !slices.ContainsFunc(p.NodePortCIDRs, func(r netip.Prefix) bool { return r.Addr().Is6() == all.Is6() }) {
-				p.NodePortCIDRs = append(p.NodePortCIDRs, netip.PrefixFrom(all, 0))
+		plan.NodePortCIDRs = slices.Clone(node.NodePortRanges())
+		for _, unspecified := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+			if !slices.ContainsFunc(plan.NodePortCIDRs, func(r netip.Prefix) bool { return r.Addr().Is6() == unspecified.Is6() }) {
+				plan.NodePortCIDRs = append(plan.NodePortCIDRs, netip.PrefixFrom(unspecified, 0))
 			}
 		}
 	}
 
-	p.InsideCIDRs = model.DisjointPrefixes(p.InsideCIDRs)
-	p.PodInterfaces = links
-	return p
+	plan.InsideCIDRs = model.DisjointPrefixes(plan.InsideCIDRs)
+	plan.PodInterfaces = podInterfaces
+	return plan
 }
 
 // WithAddrs limits NodePorts to the addresses that the machine has now.
-func (p NodePlan) WithAddrs(own []netip.Prefix) NodePlan {
+func (p NodePlan) WithAddrs(localRanges []netip.Prefix) NodePlan {
 	var limited []netip.Prefix
-	for _, a := range own {
-		for _, r := range p.NodePortCIDRs {
-			if a.Overlaps(r) && a.Bits() >= r.Bits() {
-				limited = append(limited, a)
-			} else if a.Overlaps(r) {
-				limited = append(limited, r)
+	for _, local := range localRanges {
+		for _, allowed := range p.NodePortCIDRs {
+			if local.Overlaps(allowed) && local.Bits() >= allowed.Bits() {
+				limited = append(limited, local)
+			} else if local.Overlaps(allowed) {
+				limited = append(limited, allowed)
 			}
 		}
 	}
@@ -71,20 +71,20 @@ func (p NodePlan) WithAddrs(own []netip.Prefix) NodePlan {
 
 // MatchesNode reports whether the plan is also that of n. If so, plans of Services that were made for its node are
 // valid for n.
-func (p NodePlan) MatchesNode(n *model.Node) bool {
-	o := p.node
-	return o == n || (o.Name == n.Name && o.Zone == n.Zone && o.Proxy == n.Proxy && slices.Equal(o.Addrs, n.Addrs) &&
-		slices.Equal(o.PodCIDRs, n.PodCIDRs) && slices.Equal(o.NodePorts, n.NodePorts))
+func (p NodePlan) MatchesNode(node *model.Node) bool {
+	planned := p.node
+	return planned == node || (planned.Name == node.Name && planned.Zone == node.Zone && planned.Proxy == node.Proxy && slices.Equal(planned.Addrs, node.Addrs) &&
+		slices.Equal(planned.PodCIDRs, node.PodCIDRs) && slices.Equal(planned.NodePorts, node.NodePorts))
 }
 
 // FrontendAddrs returns the addresses in the keys of a frontend. minato-agent serves a NodePort at all addresses of the
 // machine, which come and go, so its key has the unspecified address. In `minato up`, the Node lists the addresses.
-func FrontendAddrs(s *model.Service, f model.Frontend, n *model.Node) []netip.Addr {
-	if f.Kind != model.NodePort || n.Proxy != nil {
+func FrontendAddrs(svc *model.Service, f model.Frontend, node *model.Node) []netip.Addr {
+	if f.Kind != model.NodePort || node.Proxy != nil {
 		return []netip.Addr{f.Addr.Addr()}
 	}
-	return slices.DeleteFunc(n.NodePortAddrs(f.Addr.Addr().Is6()), func(a netip.Addr) bool {
-		return s.IsNodePortShadowed(netip.AddrPortFrom(a, f.Addr.Port()), f.Protocol)
+	return slices.DeleteFunc(node.NodePortAddrs(f.Addr.Addr().Is6()), func(a netip.Addr) bool {
+		return svc.IsNodePortShadowed(netip.AddrPortFrom(a, f.Addr.Port()), f.Protocol)
 	})
 }
 

@@ -21,52 +21,52 @@ type ObservedFrontend struct {
 
 // Diff lists how a kernel that holds h differs from the plan. Each entry continues a sentence that begins with
 // "the kernel".
-func (h ObservedFrontend) Diff(f Frontend, p *Pool) (out []string) {
-	differ := func(format string, v ...any) { out = append(out, fmt.Sprintf(format, v...)) }
+func (o ObservedFrontend) Diff(frontend Frontend, pool *Pool) (diffs []string) {
+	report := func(format string, args ...any) { diffs = append(diffs, fmt.Sprintf(format, args...)) }
 	switch {
-	case !h.Found:
-		differ("does not have this address")
-		return out
-	case h.Verdict != p.Class.Verdict:
-		differ("has the verdict %s, planned is %s", h.Verdict, p.Class.Verdict)
-		return out
+	case !o.Found:
+		report("does not have this address")
+		return diffs
+	case o.Verdict != pool.Class.Verdict:
+		report("has the verdict %s, planned is %s", o.Verdict, pool.Class.Verdict)
+		return diffs
 	}
 
-	slots := map[netip.AddrPort]int{}
-	for _, e := range h.Endpoints {
-		slots[e]++
+	slotCounts := map[netip.AddrPort]int{}
+	for _, e := range o.Endpoints {
+		slotCounts[e]++
 	}
 
-	for i, e := range p.Endpoints {
-		have, want := slots[e], p.SlotCount(i)
+	for i, e := range pool.Endpoints {
+		have, want := slotCounts[e], pool.SlotCount(i)
 		switch {
 		case have == 0:
-			differ("does not have backend %s", e)
+			report("does not have backend %s", e)
 		case have != want:
-			differ("has backend %s in %d of %d slots, planned is %d of %d", e, have, len(h.Endpoints), want, p.Class.Slots)
+			report("has backend %s in %d of %d slots, planned is %d of %d", e, have, len(o.Endpoints), want, pool.Class.Slots)
 		}
-		delete(slots, e)
+		delete(slotCounts, e)
 	}
 
-	for _, e := range h.Endpoints {
+	for _, e := range o.Endpoints {
 		switch {
-		case slots[e] == 0: // planned, or already listed
+		case slotCounts[e] == 0: // planned, or already listed
 		case !e.IsValid():
-			differ("chooses a backend at times that it does not have: such connections are dropped")
+			report("chooses a backend at times that it does not have: such connections are dropped")
 		default:
-			differ("has a backend that is not planned: %s", e)
+			report("has a backend that is not planned: %s", e)
 		}
-		delete(slots, e)
+		delete(slotCounts, e)
 	}
 
-	if h.Unserved != p.Class.Unserved {
-		differ("leaves %d of %d connections unserved, planned is %d", h.Unserved, UnservedDenominator, p.Class.Unserved)
+	if o.Unserved != pool.Class.Unserved {
+		report("leaves %d of %d connections unserved, planned is %d", o.Unserved, UnservedDenominator, pool.Class.Unserved)
 	}
-	if p.Class.Verdict == model.Forward && h.Affinity != p.Class.Affinity {
-		differ("has affinity %s, planned is %s", h.Affinity, p.Class.Affinity)
+	if pool.Class.Verdict == model.Forward && o.Affinity != pool.Class.Affinity {
+		report("has affinity %s, planned is %s", o.Affinity, pool.Class.Affinity)
 	}
-	if h.Masquerade != f.Masquerade {
-		differ("has masquerade %t, planned is %t", h.Masquerade, f.Masquerade)
+	if o.Masquerade != frontend.Masquerade {
+		report("has masquerade %t, planned is %t", o.Masquerade, frontend.Masquerade)
 	}
-	return out
+	return diffs
 }

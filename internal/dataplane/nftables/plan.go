@@ -96,42 +96,42 @@ type ServicePlan struct {
 
 // PlanService plans one Service on a node. It returns nil if the node does nothing for the Service. except leaves out
 // the frontends, because a program on the node itself answers at their addresses.
-func PlanService(s *model.Service, n *model.Node, except bool) *ServicePlan {
-	if s == nil || s.Type == model.TypeExternalName || s.Headless {
+func PlanService(svc *model.Service, node *model.Node, excluded bool) *ServicePlan {
+	if svc == nil || svc.Type == model.TypeExternalName || svc.Headless {
 		return nil
 	}
 
-	if except || !s.Proxied {
-		if len(s.ClusterIPs) == 0 {
+	if excluded || !svc.Proxied {
+		if len(svc.ClusterIPs) == 0 {
 			return nil
 		}
-		return &ServicePlan{Name: s.Name, PassthroughIPs: sortedAddrs(s.ClusterIPs)}
+		return &ServicePlan{Name: svc.Name, PassthroughIPs: sortedUniqueAddrs(svc.ClusterIPs)}
 	}
 
-	b := builder{s: s, n: n, plan: &ServicePlan{Name: s.Name}, pools: map[PoolKey]*Pool{}}
-	for _, f := range s.Frontends {
-		b.frontend(f)
+	b := planBuilder{svc: svc, node: node, plan: &ServicePlan{Name: svc.Name}, pools: map[PoolKey]*Pool{}}
+	for _, f := range svc.Frontends {
+		b.addFrontend(f)
 	}
-	return b.finish()
+	return b.finishPlan()
 }
 
-type builder struct {
-	s     *model.Service
-	n     *model.Node
-	plan  *ServicePlan
-	pools map[PoolKey]*Pool
-	keys  []PoolKey // keys of the pools of plan.Frontends, in the same order
-	local []netip.Addr
+type planBuilder struct {
+	svc           *model.Service
+	node          *model.Node
+	plan          *ServicePlan
+	pools         map[PoolKey]*Pool
+	frontendPools []PoolKey // keys of the pools of plan.Frontends, in the same order
+	hairpinIPs    []netip.Addr
 }
 
-// frontend adds f for both scopes, at each of its addresses.
-func (b *builder) frontend(f model.Frontend) {
-	addrs := FrontendAddrs(b.s, f, b.n)
+// addFrontend adds f for both scopes, at each of its addresses.
+func (b *planBuilder) addFrontend(f model.Frontend) {
+	addrs := FrontendAddrs(b.svc, f, b.node)
 	for _, scope := range []model.Scope{model.Outside, model.Inside} {
-		pool := b.pool(f, scope)
-		if scope == model.Inside && b.servesOtherPods(f) {
+		pool := b.getOrCreatePool(f, scope)
+		if scope == model.Inside && b.servesRemotePods(f) {
 			for _, e := range pool.Endpoints {
-				b.local = append(b.local, e.Addr())
+				b.hairpinIPs = append(b.hairpinIPs, e.Addr())
 			}
 		}
 
@@ -139,11 +139,11 @@ func (b *builder) frontend(f model.Frontend) {
 			b.plan.Frontends = append(b.plan.Frontends, Frontend{
 				Key:          Key{scope, a, f.Protocol, f.Addr.Port()},
 				Kind:         f.Kind,
-				Pool:         len(b.keys),
-				Masquerade:   pool.Class.Verdict == model.Forward && b.masquerade(f, scope),
-				SourceRanges: b.s.AllowedSourceRanges(f, b.n),
+				Pool:         len(b.frontendPools),
+				Masquerade:   pool.Class.Verdict == model.Forward && b.needsMasquerade(f, scope),
+				SourceRanges: b.svc.AllowedSourceRanges(f, b.node),
 			})
-			b.keys = append(b.keys, pool.Key)
+			b.frontendPools = append(b.frontendPools, pool.Key)
 		}
 	}
 
@@ -158,35 +158,35 @@ func (b *builder) frontend(f model.Frontend) {
 	}
 }
 
-// servesOtherPods reports whether pods of other nodes reach all endpoints through f without being masqueraded. Such a
+// servesRemotePods reports whether pods of other nodes reach all endpoints through f without being masqueraded. Such a
 // pod may then be its own endpoint.
-func (b *builder) servesOtherPods(f model.Frontend) bool {
-	return b.n.Proxy != nil && len(b.n.Proxy.ClusterCIDRs) > 0 && f.Kind.IsExternal() && !b.masquerade(f, model.Inside)
+func (b *planBuilder) servesRemotePods(f model.Frontend) bool {
+	return b.node.Proxy != nil && len(b.node.Proxy.ClusterCIDRs) > 0 && f.Kind.IsExternal() && !b.needsMasquerade(f, model.Inside)
 }
 
-// pool finds the pool for packets of a scope. Of the frontend's fields, Select uses only port, family and policy.
-func (b *builder) pool(f model.Frontend, scope model.Scope) *Pool {
-	key := PoolKey{f.PortName, f.Protocol, f.Addr.Addr().Is6(), b.s.EffectiveTrafficPolicy(f, scope)}
+// getOrCreatePool finds the pool for packets of a scope. Of the frontend's fields, Select uses only port, family and policy.
+func (b *planBuilder) getOrCreatePool(f model.Frontend, scope model.Scope) *Pool {
+	key := PoolKey{f.PortName, f.Protocol, f.Addr.Addr().Is6(), b.svc.EffectiveTrafficPolicy(f, scope)}
 	if p := b.pools[key]; p != nil {
 		return p
 	}
-	if b.s.HasShares(f.PortName) {
-		b.pools[key] = b.weightedPool(key, model.SelectShares(b.s, f, b.n))
+	if b.svc.HasShares(f.PortName) {
+		b.pools[key] = b.newWeightedPool(key, model.SelectShares(b.svc, f, b.node))
 		return b.pools[key]
 	}
 
-	sel := model.Select(b.s, f, b.n, scope)
-	p := &Pool{Key: key, Class: Class{Verdict: sel.Verdict}}
-	if sel.Verdict == model.Forward {
-		p.Class.Slots = len(sel.Backends)
-		p.Class.Affinity = b.s.SessionAffinity
+	selection := model.Select(b.svc, f, b.node, scope)
+	p := &Pool{Key: key, Class: Class{Verdict: selection.Verdict}}
+	if selection.Verdict == model.Forward {
+		p.Class.Slots = len(selection.Backends)
+		p.Class.Affinity = b.svc.SessionAffinity
 	}
 
-	p.Endpoints = slices.Grow(p.Endpoints, len(sel.Backends))
-	for _, be := range sel.Backends {
-		p.Endpoints = append(p.Endpoints, be.Addr)
-		if runsOn(be, b.n) {
-			b.local = append(b.local, be.Addr.Addr())
+	p.Endpoints = slices.Grow(p.Endpoints, len(selection.Backends))
+	for _, backend := range selection.Backends {
+		p.Endpoints = append(p.Endpoints, backend.Addr)
+		if runsOnNode(backend, b.node) {
+			b.hairpinIPs = append(b.hairpinIPs, backend.Addr.Addr())
 		}
 	}
 
@@ -194,53 +194,53 @@ func (b *builder) pool(f model.Frontend, scope model.Scope) *Pool {
 	return p
 }
 
-// runsOn reports whether a backend is on a node. Users write endpoints without a nodeName, and only for these the
+// runsOnNode reports whether a backend is on a node. Users write endpoints without a nodeName, and only for these the
 // address decides: many network plugins ignore the pod ranges of Nodes, so a range may contain pods of all nodes.
-func runsOn(b *model.Backend, n *model.Node) bool {
-	if b.NodeName != "" {
-		return b.NodeName == n.Name
+func runsOnNode(backend *model.Backend, node *model.Node) bool {
+	if backend.NodeName != "" {
+		return backend.NodeName == node.Name
 	}
-	return n.IsLocal(b.Addr.Addr())
+	return node.IsLocal(backend.Addr.Addr())
 }
 
-// masquerade reports whether connections get an address of the node as their source, so that the replies come back
+// needsMasquerade reports whether connections get an address of the node as their source, so that the replies come back
 // through this node. At external frontends, policy Local preserves the client's address.
-func (b *builder) masquerade(f model.Frontend, scope model.Scope) bool {
+func (b *planBuilder) needsMasquerade(f model.Frontend, scope model.Scope) bool {
 	if f.Kind.IsExternal() {
-		return b.s.EffectiveTrafficPolicy(f, model.Outside) == model.Cluster
+		return b.svc.EffectiveTrafficPolicy(f, model.Outside) == model.Cluster
 	}
-	return b.n.MasqueradesClusterIPs(f.Addr.Addr().Is6(), scope)
+	return b.node.MasqueradesClusterIPs(f.Addr.Addr().Is6(), scope)
 }
 
-// finish sorts the plan and replaces pool keys with indexes. If two frontends have the same key, the first one is kept.
-func (b *builder) finish() *ServicePlan {
-	p := b.plan
-	if len(p.Frontends) == 0 {
+// finishPlan sorts the plan and replaces pool keys with indexes. If two frontends have the same key, the first one is kept.
+func (b *planBuilder) finishPlan() *ServicePlan {
+	plan := b.plan
+	if len(plan.Frontends) == 0 {
 		return nil
 	}
 
 	for _, pool := range b.pools {
-		p.Pools = append(p.Pools, *pool)
+		plan.Pools = append(plan.Pools, *pool)
 	}
 
-	slices.SortFunc(p.Pools, func(a, b Pool) int { return a.Key.Compare(b.Key) })
-	for i := range p.Frontends {
-		f := &p.Frontends[i]
-		f.Pool, _ = slices.BinarySearchFunc(p.Pools, b.keys[f.Pool], func(p Pool, k PoolKey) int { return p.Key.Compare(k) })
+	slices.SortFunc(plan.Pools, func(a, b Pool) int { return a.Key.Compare(b.Key) })
+	for i := range plan.Frontends {
+		f := &plan.Frontends[i]
+		f.Pool, _ = slices.BinarySearchFunc(plan.Pools, b.frontendPools[f.Pool], func(plan Pool, k PoolKey) int { return plan.Key.Compare(k) })
 	}
 
-	slices.SortStableFunc(p.Frontends, func(a, b Frontend) int { return a.Key.Compare(b.Key) })
-	p.Frontends = slices.CompactFunc(p.Frontends, func(a, b Frontend) bool { return a.Key == b.Key })
-	p.ClusterIPs = sortedAddrs(p.ClusterIPs)
-	p.LoadBalancerIPs = sortedAddrs(p.LoadBalancerIPs)
-	p.HairpinIPs = sortedAddrs(b.local)
-	return p
+	slices.SortStableFunc(plan.Frontends, func(a, b Frontend) int { return a.Key.Compare(b.Key) })
+	plan.Frontends = slices.CompactFunc(plan.Frontends, func(a, b Frontend) bool { return a.Key == b.Key })
+	plan.ClusterIPs = sortedUniqueAddrs(plan.ClusterIPs)
+	plan.LoadBalancerIPs = sortedUniqueAddrs(plan.LoadBalancerIPs)
+	plan.HairpinIPs = sortedUniqueAddrs(b.hairpinIPs)
+	return plan
 }
 
-func sortedAddrs(in []netip.Addr) []netip.Addr {
-	out := slices.Clone(in)
-	slices.SortFunc(out, netip.Addr.Compare)
-	return slices.Compact(out)
+func sortedUniqueAddrs(addrs []netip.Addr) []netip.Addr {
+	sorted := slices.Clone(addrs)
+	slices.SortFunc(sorted, netip.Addr.Compare)
+	return slices.Compact(sorted)
 }
 
 // Frontend finds the frontend with a key, and its pool.

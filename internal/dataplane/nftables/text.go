@@ -19,21 +19,21 @@ type Plan struct {
 
 // NewPlan plans a whole snapshot on its node. The Services in except get no frontends, because the node serves them
 // itself.
-func NewPlan(s *model.Snapshot, except map[model.ServiceName]bool) *Plan {
-	p := &Plan{Revision: s.Revision, Node: PlanNode(s.Node)}
-	for svc := range s.Services() {
-		if sp := PlanService(svc, s.Node, except[svc.Name]); sp != nil {
-			p.Services = append(p.Services, sp)
+func NewPlan(snapshot *model.Snapshot, excluded map[model.ServiceName]bool) *Plan {
+	plan := &Plan{Revision: snapshot.Revision, Node: PlanNode(snapshot.Node)}
+	for svc := range snapshot.Services() {
+		if svcPlan := PlanService(svc, snapshot.Node, excluded[svc.Name]); svcPlan != nil {
+			plan.Services = append(plan.Services, svcPlan)
 		}
 	}
-	return p
+	return plan
 }
 
 // WriteText prints the plan, one line for each frontend and endpoint, sorted.
 func (p *Plan) WriteText(w io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "node %s inside=%v source=%v\n", p.Node.Name, p.Node.InsideCIDRs,
-		valid(p.Node.Source4, p.Node.Source6))
+		validAddrs(p.Node.Source4, p.Node.Source6))
 	for _, s := range p.Services {
 		s.writeText(&b)
 	}
@@ -41,8 +41,8 @@ func (p *Plan) WriteText(w io.Writer) error {
 	return err
 }
 
-func valid(in ...netip.Addr) (out []netip.Addr) {
-	for _, a := range in {
+func validAddrs(addrs ...netip.Addr) (out []netip.Addr) {
+	for _, a := range addrs {
 		if a.IsValid() {
 			out = append(out, a)
 		}
@@ -67,7 +67,7 @@ func (p *ServicePlan) writeText(b *strings.Builder) {
 
 	for _, f := range p.Frontends {
 		fmt.Fprintf(b, "  frontend %s %s: %s of pool %s%s\n", f.Key, f.Kind, p.Pools[f.Pool].Class, names[f.Pool],
-			f.attributes())
+			f.formatAttributes())
 	}
 
 	for _, a := range p.ClusterIPs {
@@ -101,13 +101,13 @@ func (p *ServicePlan) poolNames() []string {
 	var names []string
 	for i := range p.Pools {
 		k := p.Pools[i].Key
-		names = append(names, k.text(numbers[port{k.Port, k.Protocol}]))
+		names = append(names, k.formatWithPort(numbers[port{k.Port, k.Protocol}]))
 	}
 	return names
 }
 
-// text formats the key with the number of its port; 0 means that the number is unknown.
-func (k PoolKey) text(number uint16) string {
+// formatWithPort formats the key with the number of its port; 0 means that the number is unknown.
+func (k PoolKey) formatWithPort(number uint16) string {
 	family := "ipv4"
 	port := k.Protocol.String()
 	if k.IPv6 {
@@ -122,11 +122,11 @@ func (k PoolKey) text(number uint16) string {
 	return fmt.Sprintf("%s %s %s", port, family, k.Policy)
 }
 
-func (p *Pool) writeText(b *strings.Builder, name string, hairpin []netip.Addr) {
+func (p *Pool) writeText(b *strings.Builder, name string, hairpinIPs []netip.Addr) {
 	fmt.Fprintf(b, "  pool %s: %s\n", name, p.Class)
 	for i, e := range p.Endpoints {
 		local := ""
-		for _, h := range hairpin {
+		for _, h := range hairpinIPs {
 			if h == e.Addr() {
 				local = " on this node"
 			}
@@ -135,7 +135,7 @@ func (p *Pool) writeText(b *strings.Builder, name string, hairpin []netip.Addr) 
 	}
 }
 
-func (f Frontend) attributes() string {
+func (f Frontend) formatAttributes() string {
 	s := ""
 	if f.Masquerade {
 		s += ", masquerade"
@@ -150,7 +150,7 @@ func (k Key) String() string {
 	return fmt.Sprintf("%s %s/%s", k.Scope, netip.AddrPortFrom(k.Addr, k.Port), k.Protocol)
 }
 
-func (k PoolKey) String() string { return k.text(0) }
+func (k PoolKey) String() string { return k.formatWithPort(0) }
 
 func (c Class) String() string {
 	switch {

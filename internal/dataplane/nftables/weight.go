@@ -15,44 +15,44 @@ const UnservedDenominator = 256
 
 // The least numbers of slots of a pool with several shares. The number is a power of two, so the class rarely changes.
 const (
-	leastSlots       = 256
-	slotsPerEndpoint = 8
-	slotsPerShare    = 64 // so that rounding all small shares up to one slot takes less than 2 % from the others
+	minWeightedSlots    = 256
+	minSlotsPerEndpoint = 8
+	minSlotsPerShare    = 64 // so that rounding all small shares up to one slot takes less than 2 % from the others
 )
 
-// weightedPool makes the pool of a port with shares. The class takes out the connections of the shares without
+// newWeightedPool makes the pool of a port with shares. The class takes out the connections of the shares without
 // endpoints, and the slots divide the rest.
-func (b *builder) weightedPool(key PoolKey, shares []model.ShareSelection) *Pool {
-	all := totalWeight(shares)
+func (b *planBuilder) newWeightedPool(key PoolKey, shares []model.ShareSelection) *Pool {
+	total := totalWeight(shares)
 	shares = slices.DeleteFunc(shares, func(s model.ShareSelection) bool { return s.Verdict != model.Forward })
 	if len(shares) == 0 {
 		return &Pool{Key: key, Class: Class{Verdict: model.NoBackendVerdict(key.Protocol)}}
 	}
 
-	p := &Pool{Key: key, Class: Class{Affinity: b.s.SessionAffinity}}
-	if unserved := all - totalWeight(shares); unserved > 0 {
-		p.Class.Unserved = uint8(min(max(1, scale(unserved, all, UnservedDenominator)), UnservedDenominator-1))
+	pool := &Pool{Key: key, Class: Class{Affinity: b.svc.SessionAffinity}}
+	if unserved := total - totalWeight(shares); unserved > 0 {
+		pool.Class.Unserved = uint8(min(max(1, scaleRounded(unserved, total, UnservedDenominator)), UnservedDenominator-1))
 	}
 
-	slots := map[netip.AddrPort]int{}
-	for share, n := range divideSlots(shares) {
+	slotCounts := map[netip.AddrPort]int{}
+	for share, shareSlots := range divideSlots(shares) {
 		backends := shares[share].Backends
-		for i, be := range backends[:min(n, len(backends))] {
-			slots[be.Addr] += (n - i + len(backends) - 1) / len(backends)
-			if runsOn(be, b.n) {
-				b.local = append(b.local, be.Addr.Addr())
+		for i, backend := range backends[:min(shareSlots, len(backends))] {
+			slotCounts[backend.Addr] += (shareSlots - i + len(backends) - 1) / len(backends)
+			if runsOnNode(backend, b.node) {
+				b.hairpinIPs = append(b.hairpinIPs, backend.Addr.Addr())
 			}
 		}
-		p.Class.Slots += n
+		pool.Class.Slots += shareSlots
 	}
 
-	p.Endpoints = slices.SortedFunc(maps.Keys(slots), netip.AddrPort.Compare)
+	pool.Endpoints = slices.SortedFunc(maps.Keys(slotCounts), netip.AddrPort.Compare)
 	if len(shares) > 1 {
-		for _, e := range p.Endpoints {
-			p.Slots = append(p.Slots, slots[e])
+		for _, e := range pool.Endpoints {
+			pool.Slots = append(pool.Slots, slotCounts[e])
 		}
 	}
-	return p
+	return pool
 }
 
 // divideSlots sorts shares by weight, and returns the number of slots of each one. Each gets at least one. The small
@@ -68,13 +68,13 @@ func divideSlots(shares []model.ShareSelection) (slots []int) {
 		endpoints += len(s.Backends)
 	}
 
-	size := 1 << bits.Len(uint(max(leastSlots, slotsPerEndpoint*endpoints, slotsPerShare*len(shares))-1))
+	size := 1 << bits.Len(uint(max(minWeightedSlots, minSlotsPerEndpoint*endpoints, minSlotsPerShare*len(shares))-1))
 	total := totalWeight(shares)
 	weight := 0
 	used := 0
 	for _, s := range shares {
 		weight += s.Weight
-		n := max(1, scale(weight, total, size)-used)
+		n := max(1, scaleRounded(weight, total, size)-used)
 		slots = append(slots, n)
 		used = used + n
 	}
@@ -88,8 +88,8 @@ func totalWeight(shares []model.ShareSelection) (sum int) {
 	return sum
 }
 
-// scale returns the fraction part/whole of size, rounded.
-func scale(part, whole, size int) int {
+// scaleRounded returns the fraction part/whole of size, rounded.
+func scaleRounded(part, whole, size int) int {
 	return int((int64(part)*int64(size) + int64(whole)/2) / int64(whole))
 }
 
