@@ -41,7 +41,7 @@ func FormatDN(der []byte) string {
 				name = a.Type.String()
 			}
 			if _, err := asn1.Unmarshal(a.Value.FullBytes, &text); known && err == nil {
-				parts = append(parts, name+"="+escape(text))
+				parts = append(parts, name+"="+escapeDNValue(text))
 			} else {
 				parts = append(parts, fmt.Sprintf("%s=#%X", name, a.Value.FullBytes))
 			}
@@ -51,7 +51,7 @@ func FormatDN(der []byte) string {
 	return strings.Join(all, ",")
 }
 
-func escape(value string) string {
+func escapeDNValue(value string) string {
 	var b strings.Builder
 	for i, c := range []byte(value) {
 		switch {

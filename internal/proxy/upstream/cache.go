@@ -36,27 +36,27 @@ func (c *FetchCache) Fetch(ctx context.Context, p *Pool, req *message.Request, k
 
 const (
 	maxCacheSize = 16 << 20
-	maxUnused    = 30 * time.Minute // as in ingress-nginx
+	cacheIdleTTL = 30 * time.Minute // as in ingress-nginx
 )
 
 // FetchCache keeps answers up to maxCacheSize, and drops those first that were not used for the longest time.
 type FetchCache struct {
-	mu     sync.Mutex
-	byKey  map[CacheKey]*list.Element
-	recent list.List // of *answer, the newest first
-	size   int
+	mu    sync.Mutex
+	byKey map[CacheKey]*list.Element
+	lru   list.List // of *answer, the newest first
+	size  int
 }
 
-type answer struct {
-	key         CacheKey
-	status      int
-	header      message.Header
-	variant     [sha256.Size]byte
-	until, used time.Time
-	size        int
+type cacheEntry struct {
+	key                   CacheKey
+	status                int
+	header                message.Header
+	varyHash              [sha256.Size]byte
+	expiresAt, lastUsedAt time.Time
+	size                  int
 }
 
-func (c *FetchCache) get(key CacheKey, request message.Header, now time.Time) *answer {
+func (c *FetchCache) get(key CacheKey, request message.Header, now time.Time) *cacheEntry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -65,25 +65,25 @@ func (c *FetchCache) get(key CacheKey, request message.Header, now time.Time) *a
 		return nil
 	}
 
-	a := e.Value.(*answer)
-	if !now.Before(a.until) || now.Sub(a.used) > maxUnused || a.variant != variant(request, a.header) {
-		c.remove(e)
+	a := e.Value.(*cacheEntry)
+	if !now.Before(a.expiresAt) || now.Sub(a.lastUsedAt) > cacheIdleTTL || a.varyHash != hashVaryHeaders(request, a.header) {
+		c.removeLocked(e)
 		return nil
 	}
 
-	a.used = now
-	c.recent.MoveToFront(e)
+	a.lastUsedAt = now
+	c.lru.MoveToFront(e)
 	return a
 }
 
 func (c *FetchCache) put(key CacheKey, request message.Header, status int, header message.Header, now time.Time) {
-	valid := validFor(header, key.Settings.TTL(status), now)
+	valid := responseTTL(header, key.Settings.TTL(status), now)
 	if valid <= 0 {
 		return
 	}
 
 	const entryOverhead, fieldOverhead = 320, 48
-	a := &answer{key, status, header.Clone(), variant(request, header), now.Add(valid), now, entryOverhead}
+	a := &cacheEntry{key, status, header.Clone(), hashVaryHeaders(request, header), now.Add(valid), now, entryOverhead}
 	for _, f := range header {
 		a.size += len(f.Name) + len(f.Value) + fieldOverhead
 	}
@@ -95,37 +95,37 @@ func (c *FetchCache) put(key CacheKey, request message.Header, status int, heade
 		c.byKey = map[CacheKey]*list.Element{}
 	}
 	if old := c.byKey[key]; old != nil {
-		c.remove(old)
+		c.removeLocked(old)
 	}
 
-	c.byKey[key] = c.recent.PushFront(a)
+	c.byKey[key] = c.lru.PushFront(a)
 	for c.size += a.size; c.size > maxCacheSize; {
-		c.remove(c.recent.Back())
+		c.removeLocked(c.lru.Back())
 	}
 }
 
-func (c *FetchCache) remove(e *list.Element) {
-	a := c.recent.Remove(e).(*answer)
+func (c *FetchCache) removeLocked(e *list.Element) {
+	a := c.lru.Remove(e).(*cacheEntry)
 	c.size -= a.size
 	delete(c.byKey, a.key)
 }
 
-// variant is a digest of the headers of a request that the answer names in Vary.
-func variant(request, answer message.Header) [sha256.Size]byte {
+// hashVaryHeaders is a digest of the headers of a request that the answer names in Vary.
+func hashVaryHeaders(request, answer message.Header) [sha256.Size]byte {
 	var text []byte
-	for _, name := range words(answer.Join("Vary")) {
+	for _, name := range splitTokens(answer.Join("Vary")) {
 		text = strconv.AppendQuote(text, request.Join(name))
 	}
 	return sha256.Sum256(text)
 }
 
-func words(list string) []string {
+func splitTokens(list string) []string {
 	return strings.FieldsFunc(list, func(c rune) bool { return c == ',' || c == ';' || c == ' ' || c == '\t' })
 }
 
-// validFor returns how long an answer may be used. As in nginx, its own headers come before the usual time. Unlike
+// responseTTL returns how long an answer may be used. As in nginx, its own headers come before the usual time. Unlike
 // there, a header that forbids keeping it always counts.
-func validFor(h message.Header, usual time.Duration, now time.Time) time.Duration {
+func responseTTL(h message.Header, usual time.Duration, now time.Time) time.Duration {
 	control := strings.ToLower(h.Join("Cache-Control"))
 	if _, has := h.Lookup("Set-Cookie"); has || h.HasToken("Vary", "*") || strings.Contains(control, "no-cache") ||
 		strings.Contains(control, "no-store") || strings.Contains(control, "private") {
@@ -147,7 +147,7 @@ func validFor(h message.Header, usual time.Duration, now time.Time) time.Duratio
 	}
 
 	for _, directive := range []string{"s-maxage=", "max-age="} {
-		for _, word := range words(control) {
+		for _, word := range splitTokens(control) {
 			if text, has := strings.CutPrefix(word, directive); has {
 				return seconds(text)
 			}

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	maxTries = 3
-	avoidFor = 5 * time.Second // how long others are preferred to a backend that could not be reached
+	defaultMaxTries = 3
+	avoidInterval   = 5 * time.Second // how long others are preferred to a backend that could not be reached
 )
 
 // ErrNoBackend says that a pool is empty.
@@ -30,19 +30,19 @@ type Call struct {
 	Retries    int              // attempts after the first
 	Trace      *Trace           // nil: the attempts are not recorded
 
-	private *Endpoint     // the copy of Endpoint that has the request; nil without a login
-	timer   *attemptTimer // of the last attempt; nil if it has no limit
+	privateEndpoint *Endpoint     // the copy of Endpoint that has the request; nil without a login
+	timer           *attemptTimer // of the last attempt; nil if it has no limit
 }
 
 // RoundTrip sends a request to one of the pool's backends, and to another one where that cannot have done any harm:
 // when no connection came about, so that nothing was sent, or when the request is repeatable.
 func (c *Call) RoundTrip(ctx context.Context, p *Pool, req *message.Request, res *message.Response) error {
 	if c.RetryPolicy != (RetryPolicy{}) {
-		return c.roundTripWithin(ctx, p, req, res)
+		return c.roundTripWithPolicy(ctx, p, req, res)
 	}
-	return c.try(p, func(e *Endpoint) (again bool, err error) {
-		err = c.send(ctx, p, e, req, res)
-		return err != nil && ctx.Err() == nil && (unreached(err) || req.IsReplayable()), err
+	return c.tryBackends(p, func(e *Endpoint) (again bool, err error) {
+		err = c.sendAttempt(ctx, p, e, req, res)
+		return err != nil && ctx.Err() == nil && (isDialError(err) || req.IsReplayable()), err
 	})
 }
 
@@ -54,9 +54,9 @@ type StreamOptions struct {
 }
 
 // Connect returns a connection to one of the pool's backends.
-func (c *Call) Connect(ctx context.Context, p *Pool, how StreamOptions) (conn net.Conn, err error) {
-	err = c.try(p, func(e *Endpoint) (again bool, err error) {
-		conn, err = p.dialer.dialStream(ctx, destination{p.service, e.Addr}, p.Upstream, how)
+func (c *Call) Connect(ctx context.Context, p *Pool, opts StreamOptions) (conn net.Conn, err error) {
+	err = c.tryBackends(p, func(e *Endpoint) (again bool, err error) {
+		conn, err = p.dialer.dialStream(ctx, destination{p.service, e.Addr}, p.Upstream, opts)
 		return ctx.Err() == nil, err
 	})
 	return conn, err
@@ -65,63 +65,63 @@ func (c *Call) Connect(ctx context.Context, p *Pool, how StreamOptions) (conn ne
 // End counts the request no longer at its endpoint.
 func (c *Call) End() {
 	if c.timer != nil {
-		c.timer.end()
+		c.timer.release()
 		c.timer = nil
 	}
-	if c.private != nil {
-		c.private.end()
-		c.private = nil
+	if c.privateEndpoint != nil {
+		c.privateEndpoint.endRequest()
+		c.privateEndpoint = nil
 	}
 	if c.Endpoint != nil {
-		c.Endpoint.end()
+		c.Endpoint.endRequest()
 		c.Endpoint = nil
 	}
 }
 
-// try makes an attempt at one backend after the other, until there is no error, or until another attempt could do harm
+// tryBackends makes an attempt at one backend after the other, until there is no error, or until another attempt could do harm
 // or is of no use, as when the client is gone.
-func (c *Call) try(p *Pool, attempt func(*Endpoint) (again bool, err error)) error {
+func (c *Call) tryBackends(p *Pool, attempt func(*Endpoint) (again bool, err error)) error {
 	if p == nil {
 		return ErrNoBackend
 	}
-	c.loggedIn = p.dialer.logins.endpointOf(c.Downstream, p)
-	return c.tryAfter(nil, p, attempt)
+	c.loginEndpoint = p.dialer.logins.sharedEndpoint(c.Downstream, p)
+	return c.tryRemaining(nil, p, attempt)
 }
 
-func (c *Call) tries() int {
+func (c *Call) maxAttempts() int {
 	if c.Retry != nil {
 		return 1 + c.Retry.Attempts
 	}
-	return cmp.Or(c.MaxTries, maxTries)
+	return cmp.Or(c.MaxTries, defaultMaxTries)
 }
 
-func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (again bool, err error)) error {
-	if err := p.followName(); err != nil {
+func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (again bool, err error)) error {
+	if err := p.refreshExternal(); err != nil {
 		return err
 	}
 
 	err := ErrNoBackend
-	for len(tried) < c.tries() {
+	for len(tried) < c.maxAttempts() {
 		e := c.chooseReachable(*p.endpoints.Load(), tried)
 		if e == nil && c.Retry != nil { // all have had their turn
 			e = c.chooseReachable(*p.endpoints.Load(), nil)
 		}
 
-		if last := p.last.Load(); e == nil && last != nil && (len(tried) == 0 || c.Retry != nil) {
+		if last := p.finalPlan.Load(); e == nil && last != nil && (len(tried) == 0 || c.Retry != nil) {
 			// The rule was edited after the request had found it, so the request gets connections of its own.
 			own := newPool(p.dialer, p.Upstream)
 			own.server = p.server
 			own.service = p.service
-			own.update(last)
-			err = c.tryAfter(tried, own, attempt)
-			own.update(nil)
+			own.applyPlan(last)
+			err = c.tryRemaining(tried, own, attempt)
+			own.applyPlan(nil)
 			return err
 		}
 
 		if e == nil {
 			break
 		}
-		if !e.begin() {
+		if !e.beginRequest() {
 			continue // the endpoints are others by now
 		}
 
@@ -132,10 +132,10 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 		}
 
 		var again bool
-		if again, err = c.Trace.run(e, attempt); err == nil {
-			e.avoid.Store(0)
-			if e.health.Load() != healthy { // cheaper than a write
-				e.health.Store(healthy)
+		if again, err = c.Trace.recordAttempt(e, attempt); err == nil {
+			e.avoidUntil.Store(0)
+			if e.health.Load() != healthOK { // cheaper than a write
+				e.health.Store(healthOK)
 			}
 			return nil
 		}
@@ -145,14 +145,14 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 		}
 
 		tried = append(tried, e)
-		if unreached(err) {
-			e.avoid.Store(time.Now().Add(avoidFor).UnixNano())
+		if isDialError(err) {
+			e.avoidUntil.Store(time.Now().Add(avoidInterval).UnixNano())
 		}
 	}
 	return err
 }
 
-func unreached(err error) bool {
+func isDialError(err error) bool {
 	_, is := errors.AsType[message.DialError](err)
 	return is
 }

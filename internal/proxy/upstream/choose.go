@@ -14,29 +14,29 @@ type Preference struct {
 	HashKey    string
 	MaxTries   int // how many backends are tried at most; 0: three, as in ingress-nginx
 
-	loggedIn *Endpoint // see ntlm.go; usually nil
+	loginEndpoint *Endpoint // see ntlm.go; usually nil
 }
 
-// choose takes the backend of the client's login or session, or that of the request's hash, or else any. It is nil
+// chooseEndpoint takes the backend of the client's login or session, or that of the request's hash, or else any. It is nil
 // when all have been tried.
-func (c *Preference) choose(all, tried []*Endpoint) *Endpoint {
-	if e := c.loggedIn; e != nil && slices.Contains(all, e) && !slices.Contains(tried, e) {
+func (p *Preference) chooseEndpoint(endpoints, tried []*Endpoint) *Endpoint {
+	if e := p.loginEndpoint; e != nil && slices.Contains(endpoints, e) && !slices.Contains(tried, e) {
 		return e
 	}
-	if e := named(all, c.EndpointID); e != nil && !slices.Contains(tried, e) {
+	if e := endpointByID(endpoints, p.EndpointID); e != nil && !slices.Contains(tried, e) {
 		return e
 	}
-	if c.Hashed {
-		return hashed(all, tried, c.HashKey)
+	if p.Hashed {
+		return pickByHash(endpoints, tried, p.HashKey)
 	}
-	return pick(all, tried, time.Now)
+	return pickLeastLoaded(endpoints, tried, time.Now)
 }
 
-func named(all []*Endpoint, id string) *Endpoint {
+func endpointByID(endpoints []*Endpoint, id string) *Endpoint {
 	if id == "" {
 		return nil
 	}
-	for _, e := range all {
+	for _, e := range endpoints {
 		if e.ID == id {
 			return e
 		}
@@ -44,13 +44,13 @@ func named(all []*Endpoint, id string) *Endpoint {
 	return nil
 }
 
-// hashed chooses a backend by the highest hash of the text and the backend (rendezvous hashing). If backends come or
+// pickByHash chooses a backend by the highest hash of the text and the backend (rendezvous hashing). If backends come or
 // go, only the texts of those move.
-func hashed(all, tried []*Endpoint, text string) (best *Endpoint) {
+func pickByHash(endpoints, tried []*Endpoint, key string) (best *Endpoint) {
 	var highest uint64
-	for _, e := range all {
+	for _, e := range endpoints {
 		h := fnv.New64a()
-		h.Write([]byte(e.ID + text))
+		h.Write([]byte(e.ID + key))
 		sum := h.Sum64()
 		sum ^= sum >> 32 // the last bytes hardly change the high bits
 		sum *= 0x9e3779b97f4a7c15
@@ -62,38 +62,38 @@ func hashed(all, tried []*Endpoint, text string) (best *Endpoint) {
 	return best
 }
 
-// pick takes the one with fewer requests under way of two random backends, and one that was reached lately before
+// pickLeastLoaded takes the one with fewer requests under way of two random backends, and one that was reached lately before
 // one that was not. It is nil when there is none that was not tried.
-func pick(all, tried []*Endpoint, now func() time.Time) *Endpoint {
-	n := len(all)
+func pickLeastLoaded(endpoints, tried []*Endpoint, now func() time.Time) *Endpoint {
+	n := len(endpoints)
 	if n == 0 {
 		return nil
 	}
 
 	first := rand.IntN(n)
-	best := all[first]
+	best := endpoints[first]
 	if n > 1 {
-		best = better(best, all[(first+1+rand.IntN(n-1))%n], now)
+		best = betterEndpoint(best, endpoints[(first+1+rand.IntN(n-1))%n], now)
 	}
-	if len(tried) == 0 && !best.avoided(now) {
+	if len(tried) == 0 && !best.isAvoided(now) {
 		return best
 	}
 
 	best = nil
 	for i, start := 0, rand.IntN(n); i < n; i++ {
-		if e := all[(start+i)%n]; !slices.Contains(tried, e) {
-			best = better(best, e, now)
+		if e := endpoints[(start+i)%n]; !slices.Contains(tried, e) {
+			best = betterEndpoint(best, e, now)
 		}
 	}
 	return best
 }
 
-func better(a, b *Endpoint, now func() time.Time) *Endpoint {
+func betterEndpoint(a, b *Endpoint, now func() time.Time) *Endpoint {
 	switch {
 	case a == nil:
 		return b
-	case a.avoided(now) != b.avoided(now):
-		if a.avoided(now) {
+	case a.isAvoided(now) != b.isAvoided(now):
+		if a.isAvoided(now) {
 			return b
 		}
 		return a
@@ -103,7 +103,7 @@ func better(a, b *Endpoint, now func() time.Time) *Endpoint {
 	return a
 }
 
-func (e *Endpoint) avoided(now func() time.Time) bool {
-	until := e.avoid.Load()
+func (e *Endpoint) isAvoided(now func() time.Time) bool {
+	until := e.avoidUntil.Load()
 	return until != 0 && now().UnixNano() < until
 }

@@ -10,7 +10,7 @@ func TestTheLessBusyBackendIsPreferred(t *testing.T) {
 	all[0].inFlight.Store(1)
 	counts := map[*Endpoint]int{}
 	for range 3000 {
-		counts[pick(all, nil, time.Now)]++
+		counts[pickLeastLoaded(all, nil, time.Now)]++
 	}
 	if n := counts[all[0]]; n > 0 {
 		t.Errorf("the busy one was picked %d times", n)
@@ -23,17 +23,17 @@ func TestTheLessBusyBackendIsPreferred(t *testing.T) {
 func TestABackendUnderAvoidanceIsBetterThanNone(t *testing.T) {
 	now := time.Now()
 	avoided, tried := &Endpoint{}, &Endpoint{}
-	avoided.avoid.Store(now.Add(time.Second).UnixNano())
+	avoided.avoidUntil.Store(now.Add(time.Second).UnixNano())
 	clock := func() time.Time { return now }
-	if pick([]*Endpoint{avoided, tried}, []*Endpoint{tried}, clock) != avoided ||
-		pick([]*Endpoint{avoided}, nil, clock) != avoided {
+	if pickLeastLoaded([]*Endpoint{avoided, tried}, []*Endpoint{tried}, clock) != avoided ||
+		pickLeastLoaded([]*Endpoint{avoided}, nil, clock) != avoided {
 		t.Error("it is not picked")
 	}
-	if pick([]*Endpoint{tried}, []*Endpoint{tried}, clock) != nil || pick(nil, nil, clock) != nil {
+	if pickLeastLoaded([]*Endpoint{tried}, []*Endpoint{tried}, clock) != nil || pickLeastLoaded(nil, nil, clock) != nil {
 		t.Error("one is picked where there is none")
 	}
 	for range 100 {
-		if pick([]*Endpoint{avoided, tried}, nil, clock) != tried {
+		if pickLeastLoaded([]*Endpoint{avoided, tried}, nil, clock) != tried {
 			t.Error("it is picked although there is another")
 		}
 	}

@@ -15,10 +15,10 @@ import (
 type BackendConns struct {
 	mu        sync.Mutex
 	lastID    uint32
-	byService map[model.ServiceName]map[uint32]socket
+	byService map[model.ServiceName]map[uint32]trackedConn
 }
 
-type socket struct {
+type trackedConn struct {
 	net.Conn
 	backend netip.AddrPort
 }
@@ -27,44 +27,44 @@ type socket struct {
 func (d *Dialer) DialBackend(ctx context.Context, service model.ServiceName, to model.BackendKey) (net.Conn, error) {
 	c, err := d.Dial(ctx, to.Protocol.String(), to.Backend.String())
 	if s, ok := c.(connlimit.Socket); err == nil && ok {
-		return connlimit.WithCloseHook(s, d.Conns.add(service, socket{c, to.Backend})), nil
+		return connlimit.WithCloseHook(s, d.Conns.add(service, trackedConn{c, to.Backend})), nil
 	}
 	return c, err
 }
 
-func (all *BackendConns) add(service model.ServiceName, s socket) (remove func()) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if all.byService == nil {
-		all.byService = map[model.ServiceName]map[uint32]socket{}
+func (b *BackendConns) add(service model.ServiceName, conn trackedConn) (remove func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.byService == nil {
+		b.byService = map[model.ServiceName]map[uint32]trackedConn{}
 	}
-	if all.byService[service] == nil {
-		all.byService[service] = map[uint32]socket{}
+	if b.byService[service] == nil {
+		b.byService[service] = map[uint32]trackedConn{}
 	}
-	all.lastID++
-	id := all.lastID
-	all.byService[service][id] = s
-	return func() { all.remove(service, id) }
+	b.lastID++
+	id := b.lastID
+	b.byService[service][id] = conn
+	return func() { b.remove(service, id) }
 }
 
-func (all *BackendConns) remove(service model.ServiceName, id uint32) (socket, bool) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	s, ok := all.byService[service][id]
-	delete(all.byService[service], id)
-	if len(all.byService[service]) == 0 {
-		delete(all.byService, service)
+func (b *BackendConns) remove(service model.ServiceName, id uint32) (trackedConn, bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	conn, ok := b.byService[service][id]
+	delete(b.byService[service], id)
+	if len(b.byService[service]) == 0 {
+		delete(b.byService, service)
 	}
-	return s, ok
+	return conn, ok
 }
 
 // List calls yield for each connection to a backend of the Services. Those to a ClusterIP are left to conntrack.
-func (all *BackendConns) List(services map[model.ServiceName]*model.Service, _ *model.Node,
+func (b *BackendConns) List(services map[model.ServiceName]*model.Service, _ *model.Node,
 	yield func(model.Connection)) error {
 	var found []model.Connection
-	all.mu.Lock()
+	b.mu.Lock()
 	for name, service := range services {
-		for id, s := range all.byService[name] {
+		for id, s := range b.byService[name] {
 			if !slices.Contains(service.ClusterIPs, s.backend.Addr()) {
 				found = append(found, model.Connection{
 					Service:    name,
@@ -75,7 +75,7 @@ func (all *BackendConns) List(services map[model.ServiceName]*model.Service, _ *
 		}
 	}
 
-	all.mu.Unlock()
+	b.mu.Unlock()
 	for _, c := range found { // without the mutex, for which every dial waits
 		yield(c)
 	}
@@ -84,10 +84,10 @@ func (all *BackendConns) List(services map[model.ServiceName]*model.Service, _ *
 
 // CloseConnections resets connections, and passes those that were still open to done. Their requests and tunnels then
 // fail.
-func (all *BackendConns) CloseConnections(connections []model.Connection, done func([]model.Connection, error)) error {
+func (b *BackendConns) CloseConnections(connections []model.Connection, done func([]model.Connection, error)) error {
 	var ended []model.Connection
 	for _, c := range connections {
-		s, open := all.remove(c.Service, c.ID)
+		s, open := b.remove(c.Service, c.ID)
 		if tcp, ok := s.Conn.(*net.TCPConn); ok {
 			_ = tcp.SetLinger(0) // queued writes must not reach the old backend; an error says that it is closed
 		}

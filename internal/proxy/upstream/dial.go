@@ -18,8 +18,8 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// maxIdleTime is how long a connection is kept between requests.
-const maxIdleTime = 55 * time.Second
+// maxIdleTimeout is how long a connection is kept between requests.
+const maxIdleTimeout = 55 * time.Second
 
 // Dialer connects to backends. The times count where a route has none of its own.
 type Dialer struct {
@@ -38,8 +38,8 @@ type Dialer struct {
 
 	Conns BackendConns
 
-	cache  lookupCache
-	logins logins
+	dnsCache lookupCache
+	logins   loginTable
 }
 
 // destination is a backend, with its Service if it has one.
@@ -48,124 +48,126 @@ type destination struct {
 	addr    netip.AddrPort
 }
 
-// transport returns the engine for one backend.
-func (d *Dialer) transport(to destination, u model.Upstream) message.Transport {
+// newTransport returns the engine for one backend.
+func (d *Dialer) newTransport(to destination, u model.Upstream) message.Transport {
 	if !u.Protocol.UsesHTTP2() {
-		return d.client(to, u, tlsConfig(u, "http/1.1"))
+		return d.newClient(to, u, newTLSConfig(u, "http/1.1"))
 	}
-	older := u
-	older.Protocol = model.HTTP
+	fallback := u
+	fallback.Protocol = model.HTTP
 	if u.Protocol.UsesTLS() {
-		older.Protocol = model.HTTPS
+		fallback.Protocol = model.HTTPS
 	}
-	return upgrading{d.client(to, u, tlsConfig(u, "h2")), d.transport(to, older)}
+	return upgradeTransport{d.newClient(to, u, newTLSConfig(u, "h2")), d.newTransport(to, fallback)}
 }
 
-// upgrading speaks HTTP/2, but HTTP/1.1 for WebSockets, because HTTP/2 has no upgrades. Most servers know both.
-type upgrading struct{ http2, http1 message.Transport }
+// upgradeTransport speaks HTTP/2, but HTTP/1.1 for WebSockets, because HTTP/2 has no upgrades. Most servers know both.
+type upgradeTransport struct{ http2, http1 message.Transport }
 
-func (t upgrading) RoundTrip(ctx context.Context, req *message.Request, res *message.Response) error {
+func (t upgradeTransport) RoundTrip(ctx context.Context, req *message.Request, res *message.Response) error {
 	if req.Upgrade != "" {
 		return t.http1.RoundTrip(ctx, req, res)
 	}
 	return t.http2.RoundTrip(ctx, req, res)
 }
 
-func (t upgrading) CloseIdle() {
+func (t upgradeTransport) CloseIdle() {
 	t.http2.CloseIdle()
 	t.http1.CloseIdle()
 }
 
-func (d *Dialer) client(to destination, u model.Upstream, secure *tls.Config) (t message.Transport) {
-	dial := func(ctx context.Context) (net.Conn, *wire.BackendConn, error) { return d.dial(ctx, t, to, u, secure) }
-	read, write := d.silence(u)
+func (d *Dialer) newClient(to destination, u model.Upstream, tlsConf *tls.Config) (t message.Transport) {
+	dial := func(ctx context.Context) (net.Conn, *wire.BackendConn, error) {
+		return d.dialHTTP(ctx, t, to, u, tlsConf)
+	}
+	read, write := d.ioTimeouts(u)
 	// A kept connection must not end by its silence, which could happen just when the next request is sent.
-	idle := min(maxIdleTime, min(read, write)*11/12)
+	idle := min(maxIdleTimeout, min(read, write)*11/12)
 	if d.UseNetHTTP || u.Protocol.UsesHTTP2() {
 		return nethttp.NewClient(dial, u.Protocol, read, idle)
 	}
 	return http1.NewClient(dial, idle)
 }
 
-// silence returns how long a backend may send or take nothing.
-func (d *Dialer) silence(u model.Upstream) (read, write time.Duration) {
+// ioTimeouts returns how long a backend may send or take nothing.
+func (d *Dialer) ioTimeouts(u model.Upstream) (read, write time.Duration) {
 	return cmp.Or(u.ReadTimeout, d.IOTimeout), cmp.Or(u.SendTimeout, d.IOTimeout)
 }
 
-// dial connects to a backend that may not be silent for long. secure is nil without TLS.
-func (d *Dialer) dial(ctx context.Context, owner message.Transport, to destination, u model.Upstream,
-	secure *tls.Config) (net.Conn, *wire.BackendConn, error) {
-	c, err := d.connect(ctx, owner, to, u)
+// dialHTTP connects to a backend that may not be silent for long. secure is nil without TLS.
+func (d *Dialer) dialHTTP(ctx context.Context, owner message.Transport, to destination, u model.Upstream,
+	tlsConf *tls.Config) (net.Conn, *wire.BackendConn, error) {
+	raw, err := d.dialTCP(ctx, owner, to, u)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	read, write := d.silence(u)
-	socket, err := wire.NewBackendConn(c, read, write)
+	read, write := d.ioTimeouts(u)
+	socket, err := wire.NewBackendConn(raw, read, write)
 	socket.AckTimeout = cmp.Or(d.AckTimeout, socket.AckTimeout)
-	top := net.Conn(socket)
-	if err == nil && secure != nil {
-		top, err = d.handshake(ctx, socket, u, secure)
+	conn := net.Conn(socket)
+	if err == nil && tlsConf != nil {
+		conn, err = d.handshakeTLS(ctx, socket, u, tlsConf)
 	}
 	if err != nil {
-		c.Close()
-		return nil, nil, dialError(to.addr, err)
+		raw.Close()
+		return nil, nil, newDialError(to.addr, err)
 	}
 
 	traceConnection(ctx)
-	return top, socket, nil
+	return conn, socket, nil
 }
 
 // dialStream connects to a backend that gets a whole connection of a client.
 func (d *Dialer) dialStream(
-	ctx context.Context, to destination, u model.Upstream, how StreamOptions,
+	ctx context.Context, to destination, u model.Upstream, opts StreamOptions,
 ) (net.Conn, error) {
-	c, err := d.connect(ctx, nil, to, u)
+	raw, err := d.dialTCP(ctx, nil, to, u)
 	if err != nil {
 		return nil, err
 	}
 
-	top := c
-	if how.IdleTimeout > 0 {
-		top, err = wire.NewBackendConn(c, how.IdleTimeout, how.IdleTimeout)
+	conn := raw
+	if opts.IdleTimeout > 0 {
+		conn, err = wire.NewBackendConn(raw, opts.IdleTimeout, opts.IdleTimeout)
 	}
 
-	if err == nil && how.Postgres && (!how.TLSTerminated || u.Protocol.UsesTLS()) {
-		if err := d.askPostgres(ctx, top, u); err != nil { // no DialError: any client can cause it at a healthy backend
-			c.Close()
-			return nil, fmt.Errorf("%w: %w", errNoPostgres, err)
+	if err == nil && opts.Postgres && (!opts.TLSTerminated || u.Protocol.UsesTLS()) {
+		if err := d.requestPostgresTLS(ctx, conn, u); err != nil { // no DialError: any client can cause it at a healthy backend
+			raw.Close()
+			return nil, fmt.Errorf("%w: %w", errPostgresTLSRefused, err)
 		}
 	}
 
-	if err == nil && how.TLSTerminated && u.Protocol.UsesTLS() {
-		top, err = d.handshake(ctx, top, u, tlsConfig(u))
+	if err == nil && opts.TLSTerminated && u.Protocol.UsesTLS() {
+		conn, err = d.handshakeTLS(ctx, conn, u, newTLSConfig(u))
 	}
 	if err != nil {
-		c.Close()
-		return nil, dialError(to.addr, err)
+		raw.Close()
+		return nil, newDialError(to.addr, err)
 	}
-	return top, nil
+	return conn, nil
 }
 
-func (d *Dialer) handshake(ctx context.Context, c net.Conn, u model.Upstream, secure *tls.Config) (net.Conn, error) {
+func (d *Dialer) handshakeTLS(ctx context.Context, c net.Conn, u model.Upstream, tlsConf *tls.Config) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.ConnectTimeout, d.ConnectTimeout))
 	defer cancel()
-	client := tls.Client(c, secure)
+	client := tls.Client(c, tlsConf)
 	if err := client.HandshakeContext(ctx); err != nil {
 		return nil, handshakeError{err}
 	}
 	return client, nil
 }
 
-// askPostgres has the same time as a handshake.
-func (d *Dialer) askPostgres(ctx context.Context, c net.Conn, u model.Upstream) error {
+// requestPostgresTLS has the same time as a handshake.
+func (d *Dialer) requestPostgresTLS(ctx context.Context, c net.Conn, u model.Upstream) error {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.ConnectTimeout, d.ConnectTimeout))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
 	return postgres.SendSSLRequest(c)
 }
 
-func (d *Dialer) connect(ctx context.Context, owner connlimit.IdleCloser, to destination,
+func (d *Dialer) dialTCP(ctx context.Context, owner connlimit.IdleCloser, to destination,
 	u model.Upstream) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.ConnectTimeout, d.ConnectTimeout))
 	defer cancel()
@@ -174,11 +176,11 @@ func (d *Dialer) connect(ctx context.Context, owner connlimit.IdleCloser, to des
 		return d.DialBackend(ctx, to.service, model.BackendKey{Backend: to.addr, Protocol: model.TCP})
 	})
 	if err != nil {
-		return nil, dialError(to.addr, err)
+		return nil, newDialError(to.addr, err)
 	}
 	return c, nil
 }
 
-func dialError(addr netip.AddrPort, err error) error {
+func newDialError(addr netip.AddrPort, err error) error {
 	return message.DialError{Err: fmt.Errorf("connect to backend %s: %w", addr, err)}
 }

@@ -18,18 +18,18 @@ func TestARetiredEndpointTakesNoRequestAndEndsWithItsLast(t *testing.T) {
 	closed := new(closes)
 	e := newEndpoint(backendKey{}, closed)
 	for range 2 { // one ends, the other stays under way
-		if !e.begin() {
+		if !e.beginRequest() {
 			t.Fatal("no request may begin")
 		}
 	}
-	e.end()
-	if e.retire(); e.begin() {
+	e.endRequest()
+	if e.retire(); e.beginRequest() {
 		t.Error("a request begins at a retired endpoint")
 	}
 	if closed.n != 0 {
 		t.Error("the connections are closed with a request under way")
 	}
-	if e.end(); closed.n != 1 {
+	if e.endRequest(); closed.n != 1 {
 		t.Errorf("the connections are closed %d times after the last request", closed.n)
 	}
 }

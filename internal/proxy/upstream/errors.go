@@ -15,7 +15,7 @@ type handshakeError struct{ error }
 
 func (e handshakeError) Unwrap() error { return e.error }
 
-var errNoPostgres = errors.New("a client has asked for TLS as one of PostgreSQL, and the backend has not agreed")
+var errPostgresTLSRefused = errors.New("a client has asked for TLS as one of PostgreSQL, and the backend has not agreed")
 
 // StatusError says that a response has a status with which the proxy cannot go on.
 type StatusError int
@@ -25,29 +25,29 @@ func (e StatusError) Error() string { return fmt.Sprintf("the response has statu
 // DescribeFailure says why an attempt has failed, in one of a few sentences. detail continues that sentence, and may be
 // empty. It never quotes a response, because the owner of a route may read it, and a name can lead to any server.
 func DescribeFailure(err error) (cause, detail string) {
-	if unreached(err) {
+	if isDialError(err) {
 		detail = fmt.Sprintf(" (%.300s)", err)
 	}
 
-	_, plain := errors.AsType[tls.RecordHeaderError](err)
-	_, handshake := errors.AsType[handshakeError](err)
-	status, answered := errors.AsType[StatusError](err)
+	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
+	_, handshakeFailed := errors.AsType[handshakeError](err)
+	status, badStatus := errors.AsType[StatusError](err)
 	switch {
-	case answered:
+	case badStatus:
 		return "the response has an unexpected status", fmt.Sprintf(" (%d)", int(status))
 	case errors.Is(err, ErrNoBackend):
 		return ErrNoBackend.Error(), ""
-	case errors.Is(err, errNoPostgres):
-		return errNoPostgres.Error(), ""
+	case errors.Is(err, errPostgresTLSRefused):
+		return errPostgresTLSRefused.Error(), ""
 	case errors.Is(err, message.ErrUnprocessed):
 		return message.ErrUnprocessed.Error(), ""
-	case plain:
+	case notTLS:
 		return "the backend does not speak TLS", detail
-	case handshake:
+	case handshakeFailed:
 		return "the TLS handshake with the backend has failed", detail
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "the port of the backend is closed", detail
-	case unreached(err):
+	case isDialError(err):
 		return "the backend cannot be reached", detail
 	case IsTimeout(err):
 		return "the backend did not answer in time", ""

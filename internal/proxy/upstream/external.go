@@ -16,32 +16,32 @@ import (
 	"minato/internal/route"
 )
 
-// external is the name behind a pool, with the circumstances in which it was last followed. It is immutable.
-type external struct {
+// externalName is the name behind a pool, with the circumstances in which it was last followed. It is immutable.
+type externalName struct {
 	route.ExternalAddr
-	plan  weak.Pointer[route.Plan] // an idle pool must not keep an old snapshot
-	until time.Time
+	plan      weak.Pointer[route.Plan] // an idle pool must not keep an old snapshot
+	expiresAt time.Time
 }
 
-// followName gives a pool of an ExternalName Service or of a Server the endpoints that its name has now.
-func (p *Pool) followName() error {
+// refreshExternal gives a pool of an ExternalName Service or of a Server the endpoints that its name has now.
+func (p *Pool) refreshExternal() error {
 	for {
-		last := p.external.Load()
-		if last == nil {
+		current := p.external.Load()
+		if current == nil {
 			return nil
 		}
 
-		names := p.dialer.Resolver
-		plan := names.Plan()
-		if last.plan.Value() == plan && time.Now().Before(last.until) {
+		resolver := p.dialer.Resolver
+		plan := resolver.Plan()
+		if current.plan.Value() == plan && time.Now().Before(current.expiresAt) {
 			return nil
 		}
 
-		keys, err := names.resolve(p.dialer.BaseContext, target{last.ExternalAddr, p.server}, model.TCP)
-		next := &external{ExternalAddr: last.ExternalAddr}
+		keys, err := resolver.resolveBackends(p.dialer.BaseContext, resolveTarget{current.ExternalAddr, p.server}, model.TCP)
+		next := &externalName{ExternalAddr: current.ExternalAddr}
 		if err == nil {
 			next.plan = weak.Make(plan)
-			next.until = time.Now().Add(time.Second)
+			next.expiresAt = time.Now().Add(time.Second)
 		}
 
 		switch {
@@ -56,38 +56,38 @@ func (p *Pool) followName() error {
 
 // setExternal makes the addresses of a name the endpoints of the pool. If the pool has another name by now, it changes
 // nothing and returns false.
-func (p *Pool) setExternal(e *external, keys []backendKey) bool {
+func (p *Pool) setExternal(e *externalName, keys []backendKey) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if now := p.external.Load(); now == nil || now.ExternalAddr != e.ExternalAddr {
 		return false
 	}
-	p.setEndpoints(keys)
+	p.setEndpointsLocked(keys)
 	p.external.Store(e)
 	return true
 }
 
 const (
-	freshFor      = 5 * time.Second // after which an answer of DNS is renewed in the background
-	usableFor     = time.Minute     // after which requests wait for the new one
-	lookupTimeout = 10 * time.Second
-	maxNames      = 4096
+	dnsFreshTTL    = 5 * time.Second // after which an answer of DNS is renewed in the background
+	dnsStaleTTL    = time.Minute     // after which requests wait for the new one
+	lookupTimeout  = 10 * time.Second
+	maxCachedNames = 4096
 )
 
 // lookupCache has the recent answers of DNS. All requests for a name share one query.
 type lookupCache struct {
 	mu     sync.Mutex
-	byHost map[string]*lookup
+	byHost map[string]*lookupEntry
 }
 
-type lookup struct {
-	addrs   []netip.Addr
-	err     error
-	at      time.Time
-	running chan struct{} // closed at the end of the query; nil if there is none
+type lookupEntry struct {
+	addrs     []netip.Addr
+	err       error
+	updatedAt time.Time
+	queryDone chan struct{} // closed at the end of the query; nil if there is none
 }
 
-func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) {
+func (d *Dialer) lookupHost(ctx context.Context, host string) ([]netip.Addr, error) {
 	if a, err := netip.ParseAddr(strings.TrimSuffix(host, ".")); err == nil {
 		return []netip.Addr{a}, nil
 	}
@@ -97,45 +97,45 @@ func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) 
 		host += "."
 	}
 
-	c := &d.cache
-	c.mu.Lock()
-	l := c.entry(host)
-	age := time.Since(l.at)
-	if age >= freshFor && l.running == nil {
-		l.running = make(chan struct{})
-		go d.renew(strings.Clone(host), l)
+	cache := &d.dnsCache
+	cache.mu.Lock()
+	entry := cache.entryLocked(host)
+	age := time.Since(entry.updatedAt)
+	if age >= dnsFreshTTL && entry.queryDone == nil {
+		entry.queryDone = make(chan struct{})
+		go d.refreshLookup(strings.Clone(host), entry)
 	}
 
-	running := l.running
-	if age >= usableFor || (age >= freshFor && l.err != nil) {
-		c.mu.Unlock()
+	queryDone := entry.queryDone
+	if age >= dnsStaleTTL || (age >= dnsFreshTTL && entry.err != nil) {
+		cache.mu.Unlock()
 		select {
-		case <-running:
+		case <-queryDone:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-		c.mu.Lock()
+		cache.mu.Lock()
 	}
-	defer c.mu.Unlock()
+	defer cache.mu.Unlock()
 
-	return l.addrs, l.err
+	return entry.addrs, entry.err
 }
 
-// entry returns the entry for a name, which may be a new one. The mutex is held.
-func (c *lookupCache) entry(host string) *lookup {
+// entryLocked returns the entry for a name, which may be a new one. The mutex is held.
+func (c *lookupCache) entryLocked(host string) *lookupEntry {
 	if c.byHost[host] == nil {
-		makeRoom(&c.byHost)
-		c.byHost[strings.Clone(host)] = &lookup{}
+		evictIfFull(&c.byHost)
+		c.byHost[strings.Clone(host)] = &lookupEntry{}
 	}
 	return c.byHost[host]
 }
 
-// makeRoom prepares a map for another entry. At maxNames it drops any other one, and returns that.
-func makeRoom[K comparable, V any](m *map[K]*V) (dropped *V) {
+// evictIfFull prepares a map for another entry. At maxCachedNames it drops any other one, and returns that.
+func evictIfFull[K comparable, V any](m *map[K]*V) (evicted *V) {
 	if *m == nil {
 		*m = map[K]*V{}
 	}
-	if len(*m) >= maxNames {
+	if len(*m) >= maxCachedNames {
 		for key, v := range *m {
 			delete(*m, key)
 			return v
@@ -159,10 +159,10 @@ func NewLookupFunc(servers []netip.AddrPort) func(context.Context, string) ([]ne
 					return new(net.Dialer).DialContext(ctx, network, server.String())
 				},
 			}
-			turn, cancel := context.WithTimeout(ctx, lookupTimeout/time.Duration(len(servers)))
-			addrs, err = resolver.LookupNetIP(turn, "ip", host)
+			queryCtx, cancel := context.WithTimeout(ctx, lookupTimeout/time.Duration(len(servers)))
+			addrs, err = resolver.LookupNetIP(queryCtx, "ip", host)
 			cancel()
-			if answered(err) {
+			if isDefinitiveAnswer(err) {
 				break
 			}
 		}
@@ -170,30 +170,30 @@ func NewLookupFunc(servers []netip.AddrPort) func(context.Context, string) ([]ne
 	}
 }
 
-// answered reports whether DNS has said if a name exists.
-func answered(err error) bool {
-	dns, ok := errors.AsType[*net.DNSError](err)
-	return err == nil || (ok && dns.IsNotFound)
+// isDefinitiveAnswer reports whether DNS has said if a name exists.
+func isDefinitiveAnswer(err error) bool {
+	dnsErr, ok := errors.AsType[*net.DNSError](err)
+	return err == nil || (ok && dnsErr.IsNotFound)
 }
 
-// renew asks DNS. The last addresses stay while its servers fail, but not if the name is gone.
-func (d *Dialer) renew(host string, l *lookup) {
+// refreshLookup asks DNS. The last addresses stay while its servers fail, but not if the name is gone.
+func (d *Dialer) refreshLookup(host string, entry *lookupEntry) {
 	ctx, cancel := context.WithTimeout(d.BaseContext, lookupTimeout)
 	defer cancel()
 	addrs, err := d.Lookup(ctx, host)
-	d.cache.mu.Lock()
-	defer d.cache.mu.Unlock()
-	if answered(err) || len(l.addrs) == 0 {
-		l.addrs = distinct(addrs)
-		l.err = err
+	d.dnsCache.mu.Lock()
+	defer d.dnsCache.mu.Unlock()
+	if isDefinitiveAnswer(err) || len(entry.addrs) == 0 {
+		entry.addrs = uniqueAddrs(addrs)
+		entry.err = err
 	}
-	close(l.running)
-	l.at = time.Now()
-	l.running = nil
+	close(entry.queryDone)
+	entry.updatedAt = time.Now()
+	entry.queryDone = nil
 }
 
-// distinct keeps the order of the resolver, which has the addresses first to which there is a route.
-func distinct(addrs []netip.Addr) (all []netip.Addr) {
+// uniqueAddrs keeps the order of the resolver, which has the addresses first to which there is a route.
+func uniqueAddrs(addrs []netip.Addr) (all []netip.Addr) {
 	for _, a := range addrs {
 		a = a.Unmap()
 		if !slices.Contains(all, a) {

@@ -55,18 +55,18 @@ func startOutside(t *testing.T) *outside {
 		}}
 	d.Resolver = &Resolver{Dialer: d, Plan: func() *route.Plan { return plan }}
 	o.pool = newPool(d, model.Upstream{})
-	o.pool.update(&route.Pool{Name: table.PoolName{}, External: route.ExternalAddr{Host: "nas.example", Port: 8080}})
-	t.Cleanup(func() { o.pool.update(nil) })
+	o.pool.applyPlan(&route.Pool{Name: table.PoolName{}, External: route.ExternalAddr{Host: "nas.example", Port: 8080}})
+	t.Cleanup(func() { o.pool.applyPlan(nil) })
 	return o
 }
 
 // resolveTo changes the answer of DNS, and lets the earlier one expire.
 func (o *outside) resolveTo(answer string) {
-	c := &o.pool.dialer.cache
+	c := &o.pool.dialer.dnsCache
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	o.answer, c.entry("nas.example.").at = answer, time.Time{}
-	o.pool.external.Store(&external{ExternalAddr: o.pool.external.Load().ExternalAddr})
+	o.answer, c.entryLocked("nas.example.").updatedAt = answer, time.Time{}
+	o.pool.external.Store(&externalName{ExternalAddr: o.pool.external.Load().ExternalAddr})
 }
 
 func (o *outside) get(t *testing.T) (at string, err error) {
@@ -100,10 +100,10 @@ func TestExternalNamesFollowDNS(t *testing.T) {
 func TestAnswersOfDNSAreKept(t *testing.T) {
 	o := startOutside(t)
 	o.resolveTo("192.0.2.1")
-	l := o.pool.dialer.cache.entry("nas.example.")
+	l := o.pool.dialer.dnsCache.entryLocked("nas.example.")
 	o.get(t)
-	l.at = time.Now().Add(time.Hour) // however slow the test is
-	o.pool.external.Store(&external{ExternalAddr: o.pool.external.Load().ExternalAddr})
+	l.updatedAt = time.Now().Add(time.Hour) // however slow the test is
+	o.pool.external.Store(&externalName{ExternalAddr: o.pool.external.Load().ExternalAddr})
 	if o.get(t); o.queries.Load() != 1 || o.served.Load() != 2 {
 		t.Errorf("%d queries for %d requests", o.queries.Load(), o.served.Load())
 	}

@@ -21,9 +21,9 @@ type FetchResult struct {
 }
 
 const (
-	maxAnswerHead = 64 << 10
-	// maxDropped is how much of an unwanted body is read, so that its connection can be kept.
-	maxDropped = 32 << 10
+	maxFetchHeaderSize = 64 << 10
+	// maxDrainSize is how much of an unwanted body is read, so that its connection can be kept.
+	maxDrainSize = 32 << 10
 )
 
 // Fetch sends a request to one of the backends, and keeps a body of at most limit bytes. It may be called on nil.
@@ -41,14 +41,14 @@ func (p *Pool) Fetch(ctx context.Context, req *message.Request, limit int) (Fetc
 	}
 	defer res.Body.Close()
 
-	if res.Header.Size() > maxAnswerHead {
-		return FetchResult{}, fmt.Errorf("the head of the response has more than %d bytes", maxAnswerHead)
+	if res.Header.Size() > maxFetchHeaderSize {
+		return FetchResult{}, fmt.Errorf("the head of the response has more than %d bytes", maxFetchHeaderSize)
 	}
 
 	a := FetchResult{Status: res.Status, Header: res.Header.Clone()}
 	body := cmp.Or[io.Reader](res.Body.Stream, bytes.NewReader(res.Body.Bytes))
 	if limit == 0 {
-		_, _ = io.CopyN(io.Discard, body, maxDropped) // after an error, the connection is just not kept
+		_, _ = io.CopyN(io.Discard, body, maxDrainSize) // after an error, the connection is just not kept
 	} else if all, err := io.ReadAll(io.LimitReader(body, int64(limit)+1)); err == nil && len(all) <= limit {
 		a.Body = all
 	}
@@ -57,13 +57,13 @@ func (p *Pool) Fetch(ctx context.Context, req *message.Request, limit int) (Fetc
 
 // Post sends content to a URL that a tenant has chosen, and returns a body of at most limit bytes. Any status but 200
 // is an error, so no redirect is followed. The server's certificate is not verified: the body must be signed.
-func (n *Resolver) Post(ctx context.Context, address, contentType string, content []byte, limit int) ([]byte, error) {
-	u, err := url.Parse(address)
+func (r *Resolver) Post(ctx context.Context, rawURL, contentType string, content []byte, limit int) ([]byte, error) {
+	u, err := url.Parse(rawURL)
 	if err != nil {
 		return nil, err
 	}
 
-	pool, err := n.ServerPool(Server{URL: u.Scheme + "://" + u.Host})
+	pool, err := r.ServerPool(Server{URL: u.Scheme + "://" + u.Host})
 	if err != nil {
 		return nil, err
 	}

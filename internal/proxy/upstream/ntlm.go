@@ -20,8 +20,8 @@ type Downstream struct {
 	Addr    netip.Addr       // behind a trusted proxy, the one that this names
 }
 
-// bindsConnection reports whether a request has credentials that a backend may remember for its connection.
-func bindsConnection(h message.Header) bool {
+// hasConnectionAuth reports whether a request has credentials that a backend may remember for its connection.
+func hasConnectionAuth(h message.Header) bool {
 	for i := range h {
 		if !h[i].Is("Authorization") && !h[i].Is("Proxy-Authorization") {
 			continue
@@ -44,8 +44,8 @@ type loginKey struct {
 	forwardedFor [sha256.Size]byte
 }
 
-func (c Downstream) key(p *Pool) loginKey {
-	return loginKey{p, c.Addr, sha256.Sum256([]byte(c.Request.Header.Join("X-Forwarded-For")))}
+func (d Downstream) loginKey(p *Pool) loginKey {
+	return loginKey{p, d.Addr, sha256.Sum256([]byte(d.Request.Header.Join("X-Forwarded-For")))}
 }
 
 type login struct {
@@ -53,24 +53,24 @@ type login struct {
 	shared, private *Endpoint
 }
 
-// maxLogins is for one connection of a client. The oldest login makes room, and its user logs in again.
-const maxLogins = 64
+// maxLoginsPerConn is for one connection of a client. The oldest login makes room, and its user logs in again.
+const maxLoginsPerConn = 64
 
-// logins has the private endpoints for each connection of a client, until that ends.
-type logins struct {
+// loginTable has the private endpoints for each connection of a client, until that ends.
+type loginTable struct {
 	mu     sync.Mutex
 	byConn map[*message.Conn][]login
 }
 
-// endpointOf returns the shared endpoint at which a client has logged in; nil if there is none.
-func (all *logins) endpointOf(c Downstream, p *Pool) *Endpoint {
-	if c.Request == nil || !c.Request.Conn.HasOnClose() {
+// sharedEndpoint returns the shared endpoint at which a client has logged in; nil if there is none.
+func (t *loginTable) sharedEndpoint(client Downstream, p *Pool) *Endpoint {
+	if client.Request == nil || !client.Request.Conn.HasOnClose() {
 		return nil
 	}
-	key := c.key(p)
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	for _, l := range all.byConn[c.Request.Conn] {
+	key := client.loginKey(p)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, l := range t.byConn[client.Request.Conn] {
 		if l.loginKey == key {
 			return l.shared
 		}
@@ -78,58 +78,58 @@ func (all *logins) endpointOf(c Downstream, p *Pool) *Endpoint {
 	return nil
 }
 
-// begin returns the client's private copy of an endpoint, and counts a request there.
-func (all *logins) begin(c Downstream, p *Pool, shared *Endpoint) *Endpoint {
-	all.mu.Lock()
-	defer all.mu.Unlock()
+// beginRequest returns the client's private copy of an endpoint, and counts a request there.
+func (t *loginTable) beginRequest(client Downstream, p *Pool, shared *Endpoint) *Endpoint {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
-	if c.Request == nil || !c.Request.Conn.OnClose(all.forget) {
+	if client.Request == nil || !client.Request.Conn.OnClose(t.forgetConn) {
 		once := p.newEndpoint(shared.backendKey)
-		once.begin()
+		once.beginRequest()
 		once.retire()
 		return once
 	}
 
-	key := c.key(p)
-	have := all.byConn[c.Request.Conn]
+	key := client.loginKey(p)
+	have := t.byConn[client.Request.Conn]
 	at := slices.IndexFunc(have, func(l login) bool { return l.loginKey == key })
 	if at < 0 || have[at].shared != shared {
 		old := max(at, 0)
-		if at >= 0 || len(have) == maxLogins {
+		if at >= 0 || len(have) == maxLoginsPerConn {
 			go have[old].private.retire() // closing TLS may block
 			have = slices.Delete(have, old, old+1)
 		}
-		if all.byConn == nil {
-			all.byConn = map[*message.Conn][]login{}
+		if t.byConn == nil {
+			t.byConn = map[*message.Conn][]login{}
 		}
 		at, have = len(have), append(have, login{key, shared, p.newEndpoint(shared.backendKey)})
-		all.byConn[c.Request.Conn] = have
+		t.byConn[client.Request.Conn] = have
 	}
 
-	have[at].private.begin()
+	have[at].private.beginRequest()
 	return have[at].private
 }
 
-func (all *logins) forget(conn *message.Conn) {
-	all.mu.Lock()
-	ended := all.byConn[conn]
-	delete(all.byConn, conn)
-	all.mu.Unlock()
+func (t *loginTable) forgetConn(conn *message.Conn) {
+	t.mu.Lock()
+	ended := t.byConn[conn]
+	delete(t.byConn, conn)
+	t.mu.Unlock()
 	for _, l := range ended {
 		l.private.retire()
 	}
 }
 
-// send makes one attempt at an endpoint of a pool.
-func (c *Call) send(ctx context.Context, p *Pool, e *Endpoint, req *message.Request, res *message.Response) error {
+// sendAttempt makes one attempt at an endpoint of a pool.
+func (c *Call) sendAttempt(ctx context.Context, p *Pool, e *Endpoint, req *message.Request, res *message.Response) error {
 	transport := e.transport
-	if e == c.loggedIn || bindsConnection(req.Header) {
-		c.private = p.dialer.logins.begin(c.Downstream, p, e)
-		transport = c.private.transport
+	if e == c.loginEndpoint || hasConnectionAuth(req.Header) {
+		c.privateEndpoint = p.dialer.logins.beginRequest(c.Downstream, p, e)
+		transport = c.privateEndpoint.transport
 	}
 	err := transport.RoundTrip(ctx, req, res)
 	if err != nil && (ctx.Err() != nil || IsTimeout(err)) {
-		p.suspect(e, c.Route)
+		p.startProbing(e, c.Route)
 	}
 	return err
 }

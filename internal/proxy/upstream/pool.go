@@ -23,41 +23,41 @@ type Pools struct {
 func NewPools(d *Dialer) Pools { return Pools{dialer: d} }
 
 // Get returns a pool; nil if the plan does not have it.
-func (all Pools) Get(name table.PoolName) *Pool {
-	p, _ := all.byName.Get(name)
+func (ps Pools) Get(name table.PoolName) *Pool {
+	p, _ := ps.byName.Get(name)
 	return p
 }
 
 // Next returns the pools of the next plan. It touches only those that have changed, and they keep their identity,
 // because requests are on their way through them. Call closeGone when requests see the result.
-func (all Pools) Next(old, next *route.Plan) (_ Pools, closeGone func()) {
-	var gone []*Pool
+func (ps Pools) Next(old, next *route.Plan) (_ Pools, closeGone func()) {
+	var removed []*Pool
 	next.PoolChanges(old, func(name table.PoolName, planned *route.Pool) {
-		have := all.Get(name)
+		pool := ps.Get(name)
 		switch {
 		case planned == nil:
-			all.byName = all.byName.Delete(name)
-			gone = append(gone, have)
+			ps.byName = ps.byName.Delete(name)
+			removed = append(removed, pool)
 			return
-		case have == nil:
-			have = newPool(all.dialer, name.Upstream)
-			have.service = name.Service
-			all.byName = all.byName.Set(name, have)
+		case pool == nil:
+			pool = newPool(ps.dialer, name.Upstream)
+			pool.service = name.Service
+			ps.byName = ps.byName.Set(name, pool)
 		}
-		have.update(planned)
+		pool.applyPlan(planned)
 	})
 
-	return all, func() {
-		for _, p := range gone {
-			p.update(nil)
+	return ps, func() {
+		for _, p := range removed {
+			p.applyPlan(nil)
 		}
 	}
 }
 
 // Close ends the connections of all pools.
-func (all Pools) Close() {
-	for p := range all.byName.Values() {
-		p.update(nil)
+func (ps Pools) Close() {
+	for p := range ps.byName.Values() {
+		p.applyPlan(nil)
 	}
 }
 
@@ -68,8 +68,8 @@ type Pool struct {
 	dialer    *Dialer
 	server    Server // zero unless a URL names it
 	endpoints atomic.Pointer[[]*Endpoint]
-	last      atomic.Pointer[route.Pool] // what was planned at its end; nil before
-	external  atomic.Pointer[external]   // nil unless its endpoints come from a name
+	finalPlan atomic.Pointer[route.Pool]   // what was planned at its end; nil before
+	external  atomic.Pointer[externalName] // nil unless its endpoints come from a name
 
 	mu      sync.Mutex // guards planned, and the changes of the fields above
 	planned *route.Pool
@@ -97,16 +97,18 @@ func (p *Pool) Ready() bool {
 	if len(*p.endpoints.Load()) > 0 || p.external.Load() != nil {
 		return true
 	}
-	last := p.last.Load()
+	last := p.finalPlan.Load()
 	return last != nil && last.Ready()
 }
 
 // HasEndpoint reports whether one of the backends has this Endpoint.ID.
-func (p *Pool) HasEndpoint(id string) bool { return p != nil && named(*p.endpoints.Load(), id) != nil }
+func (p *Pool) HasEndpoint(id string) bool {
+	return p != nil && endpointByID(*p.endpoints.Load(), id) != nil
+}
 
-// update takes over what is planned; nil is the pool's end. A backend that is gone gets nothing new: its requests
+// applyPlan takes over what is planned; nil is the pool's end. A backend that is gone gets nothing new: its requests
 // under way go on, and its connections are closed with the last one. Those of logins end when they have been idle.
-func (p *Pool) update(planned *route.Pool) {
+func (p *Pool) applyPlan(planned *route.Pool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -114,37 +116,37 @@ func (p *Pool) update(planned *route.Pool) {
 		return
 	}
 	if planned == nil {
-		p.last.Store(p.planned)
+		p.finalPlan.Store(p.planned)
 	}
 
 	p.planned = planned
 	if planned != nil && planned.External != (route.ExternalAddr{}) {
-		p.external.Store(&external{ExternalAddr: planned.External}) // the next request replaces the endpoints
+		p.external.Store(&externalName{ExternalAddr: planned.External}) // the next request replaces the endpoints
 		return
 	}
 
 	var keys []backendKey
 	if planned != nil {
 		for _, b := range planned.Backends {
-			keys = append(keys, backendKey{Addr: b.Addr, target: b.Pod})
+			keys = append(keys, backendKey{Addr: b.Addr, pod: b.Pod})
 		}
 	}
 
-	p.setEndpoints(keys)
+	p.setEndpointsLocked(keys)
 	p.external.Store(nil)
 }
 
-// setEndpoints keeps the endpoints that stay, with their connections. The mutex is held.
-func (p *Pool) setEndpoints(keys []backendKey) {
-	gone := map[backendKey]*Endpoint{}
+// setEndpointsLocked keeps the endpoints that stay, with their connections. The mutex is held.
+func (p *Pool) setEndpointsLocked(keys []backendKey) {
+	stale := map[backendKey]*Endpoint{}
 	for _, e := range *p.endpoints.Load() {
-		gone[e.backendKey] = e
+		stale[e.backendKey] = e
 	}
 
 	var next []*Endpoint
 	for _, key := range keys {
-		e := gone[key]
-		delete(gone, key)
+		e := stale[key]
+		delete(stale, key)
 		if e == nil {
 			e = p.newEndpoint(key)
 		}
@@ -152,15 +154,15 @@ func (p *Pool) setEndpoints(keys []backendKey) {
 	}
 
 	p.endpoints.Store(&next)
-	for _, e := range gone {
+	for _, e := range stale {
 		e.retire()
 	}
 }
 
 func (p *Pool) newEndpoint(key backendKey) *Endpoint {
 	u := p.Upstream
-	if key.verified {
+	if key.verifyTLS {
 		u.Trust = new(model.BackendTrust)
 	}
-	return newEndpoint(key, p.dialer.transport(destination{p.service, key.Addr}, u))
+	return newEndpoint(key, p.dialer.newTransport(destination{p.service, key.Addr}, u))
 }

@@ -15,39 +15,41 @@ import (
 
 // The values of Endpoint.health. Any response makes an endpoint healthy.
 const (
-	healthy = iota
-	suspected
-	ejected
+	healthOK = iota
+	healthSuspect
+	healthEjected
 )
 
 // probeDelay spares a backend the probe if it answers other requests.
 const probeDelay = time.Second
 
-// suspect probes an endpoint after a request has ended there without a response. route may be nil.
-func (p *Pool) suspect(e *Endpoint, route *model.ObjectRef) {
-	e.health.CompareAndSwap(healthy, suspected)
+// startProbing probes an endpoint after a request has ended there without a response. route may be nil.
+func (p *Pool) startProbing(e *Endpoint, route *model.ObjectRef) {
+	e.health.CompareAndSwap(healthOK, healthSuspect)
 	if e.probing.Swap(true) {
 		return
 	}
 	go func() { // ends with the Dialer's Life at the latest
 		defer e.probing.Store(false)
-		for pause := probeDelay; wake.Sleep(p.dialer.BaseContext, pause) == nil && e.inDoubt(); pause = avoidFor {
-			p.probe(e, route)
+		for pause := probeDelay; wake.Sleep(p.dialer.BaseContext, pause) == nil && e.needsProbe(); pause = avoidInterval {
+			p.probeEndpoint(e, route)
 		}
 	}()
 }
 
-func (e *Endpoint) inDoubt() bool { return e.health.Load() != healthy && e.inFlight.Load() < retired }
+func (e *Endpoint) needsProbe() bool {
+	return e.health.Load() != healthOK && e.inFlight.Load() < retiredBit
+}
 
-func (p *Pool) probe(e *Endpoint, route *model.ObjectRef) {
+func (p *Pool) probeEndpoint(e *Endpoint, route *model.ObjectRef) {
 	d := p.dialer
-	conn, err := d.connect(d.BaseContext, nil, destination{addr: e.Addr}, p.Upstream)
+	conn, err := d.dialTCP(d.BaseContext, nil, destination{addr: e.Addr}, p.Upstream)
 	switch {
 	case err == nil:
 		conn.Close()
-		e.health.Store(healthy)
-	case d.BaseContext.Err() == nil && !errors.Is(err, connlimit.ErrBudgetExhausted) && e.inDoubt():
-		e.health.Store(ejected)
+		e.health.Store(healthOK)
+	case d.BaseContext.Err() == nil && !errors.Is(err, connlimit.ErrBudgetExhausted) && e.needsProbe():
+		e.health.Store(healthEjected)
 		e.transport.CloseIdle() // after its return, these would still wait for their next retransmission
 		if d.OnEject != nil {
 			d.OnEject(route, p, e.Addr, err)
@@ -55,13 +57,13 @@ func (p *Pool) probe(e *Endpoint, route *model.ObjectRef) {
 	}
 }
 
-func (e *Endpoint) isEjected() bool { return e.health.Load() == ejected }
+func (e *Endpoint) isEjected() bool { return e.health.Load() == healthEjected }
 
 // chooseReachable is choose, but takes an ejected endpoint only if there is no other.
-func (c *Preference) chooseReachable(all, tried []*Endpoint) *Endpoint {
-	e := c.choose(all, tried)
+func (p *Preference) chooseReachable(endpoints, tried []*Endpoint) *Endpoint {
+	e := p.chooseEndpoint(endpoints, tried)
 	if e != nil && e.isEjected() {
-		if other := c.choose(slices.DeleteFunc(slices.Clone(all), (*Endpoint).isEjected), tried); other != nil {
+		if other := p.chooseEndpoint(slices.DeleteFunc(slices.Clone(endpoints), (*Endpoint).isEjected), tried); other != nil {
 			return other
 		}
 	}

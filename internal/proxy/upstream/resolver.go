@@ -27,84 +27,84 @@ type Resolver struct {
 	servers serverPools
 }
 
-// target is a name, with the circumstances that decide where it leads.
-type target struct {
+// resolveTarget is a name, with the circumstances that decide where it leads.
+type resolveTarget struct {
 	route.ExternalAddr
 	Server // zero for an ExternalName Service
 }
 
 var errNoAddress = errors.New("it has no address that an Ingress may use")
 
-// resolve is the only place where a name becomes addresses. Callers connect to these and never to the name, so no
+// resolveBackends is the only place where a name becomes addresses. Callers connect to these and never to the name, so no
 // later answer of DNS gets past the checks. No Ingress of another namespace has a say: a name leads to this proxy only
 // if the namespace itself has that host, or if DNS says so.
-func (n *Resolver) resolve(ctx context.Context, t target, protocol model.Protocol) ([]backendKey, error) {
-	plan := n.Plan()
-	l := plan.Resolve(t.ExternalAddr, protocol, n.ClusterDomain, t.URL == "")
-	var own netip.AddrPort
-	if t.Namespace != "" {
-		own = n.LocalListenAddr(t.Class, t.Port)
+func (r *Resolver) resolveBackends(ctx context.Context, target resolveTarget, protocol model.Protocol) ([]backendKey, error) {
+	plan := r.Plan()
+	resolution := plan.Resolve(target.ExternalAddr, protocol, r.ClusterDomain, target.URL == "")
+	var localAddr netip.AddrPort
+	if target.Namespace != "" {
+		localAddr = r.LocalListenAddr(target.Class, target.Port)
 	}
 
-	switch ownHost := !l.IsService && plan.ClassView(t.Class).HasHost(t.Namespace, table.NormalizeHost(t.Host)); {
-	case own.IsValid() && (t.IsRequestHost || ownHost):
-		return []backendKey{{Addr: own}}, nil
-	case t.IsRequestHost && !ownHost: // the proxy is closing, and a client must not name a server of its own
-		return nil, fmt.Errorf("connect to %s: %w", t.ExternalAddr, errNoAddress)
+	switch ownHost := !resolution.IsService && plan.ClassView(target.Class).HasHost(target.Namespace, table.NormalizeHost(target.Host)); {
+	case localAddr.IsValid() && (target.IsRequestHost || ownHost):
+		return []backendKey{{Addr: localAddr}}, nil
+	case target.IsRequestHost && !ownHost: // the proxy is closing, and a client must not name a server of its own
+		return nil, fmt.Errorf("connect to %s: %w", target.ExternalAddr, errNoAddress)
 	}
 
-	addrs, err := n.addresses(ctx, l)
+	addrs, err := r.resolveAddrs(ctx, resolution)
 	if err != nil {
 		return nil, err
 	}
 
-	var found []backendKey
-	for _, a := range addrs {
+	var backends []backendKey
+	for _, addr := range addrs {
 		switch {
-		case own.IsValid() && n.IsProxyAddr(t.Class, a):
-			return []backendKey{{Addr: own}}, nil
-		case protocol != model.TCP || !plan.IsInternalPort(a, slices.Contains(n.ProxyAddrs, a.Addr())):
-			found = append(found, backendKey{Addr: a, verified: t.VerifyTLS && !l.IsService})
+		case localAddr.IsValid() && r.IsProxyAddr(target.Class, addr):
+			return []backendKey{{Addr: localAddr}}, nil
+		case protocol != model.TCP || !plan.IsInternalPort(addr, slices.Contains(r.ProxyAddrs, addr.Addr())):
+			backends = append(backends, backendKey{Addr: addr, verifyTLS: target.VerifyTLS && !resolution.IsService})
 		}
 	}
 
-	if len(found) == 0 {
-		return nil, fmt.Errorf("connect to %s: %w", t.ExternalAddr, errNoAddress)
+	if len(backends) == 0 {
+		return nil, fmt.Errorf("connect to %s: %w", target.ExternalAddr, errNoAddress)
 	}
-	return n.ofOneFamily(found), nil
+	return r.keepPreferredFamily(backends), nil
 }
 
-// addresses asks DNS, unless the cluster has the answer.
-func (n *Resolver) addresses(ctx context.Context, l route.Resolution) (found []netip.AddrPort, err error) {
-	if l.External.Host == "" {
-		return l.Addrs, nil
+// resolveAddrs asks DNS, unless the cluster has the answer.
+func (r *Resolver) resolveAddrs(ctx context.Context, resolution route.Resolution) (allowed []netip.AddrPort, err error) {
+	if resolution.External.Host == "" {
+		return resolution.Addrs, nil
 	}
-	addrs, err := n.Dialer.lookUp(ctx, l.External.Host)
+	addrs, err := r.Dialer.lookupHost(ctx, resolution.External.Host)
 	for _, a := range addrs {
 		if model.IsAllowedUpstreamAddr(a) {
-			found = append(found, netip.AddrPortFrom(a.Unmap(), l.External.Port))
+			allowed = append(allowed, netip.AddrPortFrom(a.Unmap(), resolution.External.Port))
 		}
 	}
-	return found, err
+	return allowed, err
 }
 
-// ofOneFamily prefers IPv4, as ingress-nginx does, unless the proxy has only IPv6.
-func (n *Resolver) ofOneFamily(all []backendKey) []backendKey {
-	ipv6 := slices.ContainsFunc(n.ProxyAddrs, netip.Addr.Is6) &&
-		!slices.ContainsFunc(n.ProxyAddrs, func(a netip.Addr) bool { return a.Is4() && !a.IsLoopback() })
-	if !slices.ContainsFunc(all, func(k backendKey) bool { return k.Addr.Addr().Is6() == ipv6 }) {
-		return all
+// keepPreferredFamily prefers IPv4, as ingress-nginx does, unless the proxy has only IPv6.
+func (r *Resolver) keepPreferredFamily(backends []backendKey) []backendKey {
+	ipv6 := slices.ContainsFunc(r.ProxyAddrs, netip.Addr.Is6) &&
+		!slices.ContainsFunc(r.ProxyAddrs, func(a netip.Addr) bool { return a.Is4() && !a.IsLoopback() })
+	if !slices.ContainsFunc(backends, func(k backendKey) bool { return k.Addr.Addr().Is6() == ipv6 }) {
+		return backends
 	}
-	return slices.DeleteFunc(all, func(k backendKey) bool { return k.Addr.Addr().Is6() != ipv6 })
+	return slices.DeleteFunc(backends, func(k backendKey) bool { return k.Addr.Addr().Is6() != ipv6 })
 }
 
 // ResolveExternalName returns the addresses for the name of an ExternalName Service.
-func (n *Resolver) ResolveExternalName(
-	ctx context.Context, e route.ExternalAddr, p model.Protocol,
-) (all []netip.AddrPort, err error) {
-	keys, err := n.resolve(ctx, target{ExternalAddr: e}, p)
+func (r *Resolver) ResolveExternalName(
+	ctx context.Context, name route.ExternalAddr, protocol model.Protocol,
+) (addrs []netip.AddrPort, err error) {
+	keys, err := r.resolveBackends(ctx, resolveTarget{ExternalAddr: name}, protocol)
 	for _, k := range keys {
-		all = append(all, k.Addr)
+		addrs = append(addrs, k.Addr)
 	}
-	return all, err
+	return addrs, err
 }

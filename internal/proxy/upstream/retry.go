@@ -21,37 +21,37 @@ type RetryPolicy struct {
 	Retry          *model.RetryPolicy // takes the place of Choice.MaxTries; may be nil
 }
 
-var errStatus = errors.New("the status of the response asks for another attempt")
+var errRetryStatus = errors.New("the status of the response asks for another attempt")
 
-// roundTripWithin is RoundTrip with Limits. A status that Retry names repeats a request of any method, if its body is
+// roundTripWithPolicy is RoundTrip with Limits. A status that Retry names repeats a request of any method, if its body is
 // in memory. The response to the last attempt stays as it is.
-func (c *Call) roundTripWithin(ctx context.Context, p *Pool, req *message.Request, res *message.Response) error {
+func (c *Call) roundTripWithPolicy(ctx context.Context, p *Pool, req *message.Request, res *message.Response) error {
 	if c.Retry != nil && c.Retry.NginxSemantics {
 		return c.roundTripAsNginx(ctx, p, req, res)
 	}
 
 	attempts := 0
-	return c.try(p, func(e *Endpoint) (again bool, err error) {
+	return c.tryBackends(p, func(e *Endpoint) (again bool, err error) {
 		attempts++
 		if attempts > 1 && c.Retry != nil {
 			c.backOff(ctx)
 		}
-		if c.overdue() {
+		if c.isPastDeadline() {
 			return false, context.DeadlineExceeded
 		}
 
-		err = c.send(c.limit(ctx), p, e, req, res)
+		err = c.sendAttempt(c.startAttemptTimer(ctx), p, e, req, res)
 		switch {
-		case err != nil && c.timer.expired():
-			return c.Retry != nil && (unreached(err) || req.IsReplayable()), context.DeadlineExceeded
+		case err != nil && c.timer.hasExpired():
+			return c.Retry != nil && (isDialError(err) || req.IsReplayable()), context.DeadlineExceeded
 		case err != nil:
-			return ctx.Err() == nil && (unreached(err) || req.IsReplayable()), err
+			return ctx.Err() == nil && (isDialError(err) || req.IsReplayable()), err
 		case res.Tunnel != nil && c.timer != nil:
 			c.timer.Stop()
-		case attempts < c.tries() && c.Retry != nil && req.Body.Stream == nil && slices.Contains(c.Retry.Codes, res.Status):
+		case attempts < c.maxAttempts() && c.Retry != nil && req.Body.Stream == nil && slices.Contains(c.Retry.Codes, res.Status):
 			res.Body.Close()
 			*res = message.Response{Header: res.Header.Reset()}
-			return ctx.Err() == nil, errStatus
+			return ctx.Err() == nil, errRetryStatus
 		}
 		return false, nil
 	})
@@ -65,39 +65,41 @@ func (c *Call) roundTripAsNginx(ctx context.Context, p *Pool, req *message.Reque
 	attempts := 0
 	repeatable := req.Body.IsBuffered() &&
 		(r.AnyMethod || (req.Method != http.MethodPost && req.Method != http.MethodPatch && req.Method != "LOCK"))
-	return c.try(p, func(e *Endpoint) (again bool, err error) {
+	return c.tryBackends(p, func(e *Endpoint) (again bool, err error) {
 		attempts++
-		err = c.send(ctx, p, e, req, res)
+		err = c.sendAttempt(ctx, p, e, req, res)
 		switch {
-		case attempts == c.tries() || ctx.Err() != nil || (r.Timeout > 0 && time.Since(began) >= r.Timeout):
+		case attempts == c.maxAttempts() || ctx.Err() != nil || (r.Timeout > 0 && time.Since(began) >= r.Timeout):
 			return false, err
 		case err != nil:
 			timeout := IsTimeout(err)
-			return ((timeout && !r.NoTimeouts) || (!timeout && !r.NoErrors)) && (repeatable || unreached(err)), err
+			return ((timeout && !r.NoTimeouts) || (!timeout && !r.NoErrors)) && (repeatable || isDialError(err)), err
 		case repeatable && slices.Contains(r.Codes, res.Status):
 			res.Body.Close()
 			*res = message.Response{Header: res.Header.Reset()}
-			return true, errStatus
+			return true, errRetryStatus
 		}
 		return false, nil
 	})
 }
 
-func (l *RetryPolicy) overdue() bool { return !l.Deadline.IsZero() && !time.Now().Before(l.Deadline) }
+func (r *RetryPolicy) isPastDeadline() bool {
+	return !r.Deadline.IsZero() && !time.Now().Before(r.Deadline)
+}
 
 // backOff waits between two attempts, but not beyond the deadline.
-func (l *RetryPolicy) backOff(ctx context.Context) {
-	wait := l.Retry.Backoff
-	if !l.Deadline.IsZero() {
-		wait = min(wait, time.Until(l.Deadline))
+func (r *RetryPolicy) backOff(ctx context.Context) {
+	wait := r.Retry.Backoff
+	if !r.Deadline.IsZero() {
+		wait = min(wait, time.Until(r.Deadline))
 	}
 	if wait > 0 {
 		_ = wake.Sleep(ctx, wait) // the next attempt sees an ended context itself
 	}
 }
 
-// limit returns the context for the next attempt.
-func (c *Call) limit(ctx context.Context) context.Context {
+// startAttemptTimer returns the context for the next attempt.
+func (c *Call) startAttemptTimer(ctx context.Context) context.Context {
 	at := c.Deadline
 	if own := time.Now().Add(c.AttemptTimeout); c.AttemptTimeout > 0 && (at.IsZero() || own.Before(at)) {
 		at = own
@@ -105,7 +107,7 @@ func (c *Call) limit(ctx context.Context) context.Context {
 	if at.IsZero() {
 		return ctx
 	}
-	t := &attemptTimer{at: at}
+	t := &attemptTimer{deadline: at}
 	t.Context, t.cancel = context.WithCancel(ctx)
 	t.Timer = time.AfterFunc(time.Until(at), t.cancel)
 	c.timer = t
@@ -116,23 +118,23 @@ func (c *Call) limit(ctx context.Context) context.Context {
 type attemptTimer struct {
 	context.Context
 	*time.Timer
-	cancel context.CancelFunc
-	at     time.Time
+	cancel   context.CancelFunc
+	deadline time.Time
 }
 
 // Deadline is for context.Context.
-func (t *attemptTimer) Deadline() (time.Time, bool) { return t.at, true }
+func (t *attemptTimer) Deadline() (time.Time, bool) { return t.deadline, true }
 
-// expired may be called on nil.
-func (t *attemptTimer) expired() bool { return t != nil && !time.Now().Before(t.at) }
+// hasExpired may be called on nil.
+func (t *attemptTimer) hasExpired() bool { return t != nil && !time.Now().Before(t.deadline) }
 
-func (t *attemptTimer) end() {
+func (t *attemptTimer) release() {
 	t.Stop()
 	t.cancel()
 }
 
 // IsTimeout reports whether an attempt has failed because a time limit has passed.
 func IsTimeout(err error) bool {
-	failure, ok := errors.AsType[net.Error](err)
-	return ok && failure.Timeout()
+	netErr, ok := errors.AsType[net.Error](err)
+	return ok && netErr.Timeout()
 }

@@ -19,17 +19,17 @@ type Server struct {
 
 // serverPools has the pools of Servers. They are not planned, because a URL can have the host of a request.
 type serverPools struct {
-	mu  sync.Mutex
-	all map[Server]*Pool
+	mu       sync.Mutex
+	byServer map[Server]*Pool
 }
 
 // ServerPool returns the pool of a server.
-func (n *Resolver) ServerPool(s Server) (*Pool, error) {
-	pools := &n.servers
+func (r *Resolver) ServerPool(s Server) (*Pool, error) {
+	pools := &r.servers
 	pools.mu.Lock()
 	defer pools.mu.Unlock()
 
-	if p := pools.all[s]; p != nil {
+	if p := pools.byServer[s]; p != nil {
 		return p, nil
 	}
 
@@ -37,22 +37,22 @@ func (n *Resolver) ServerPool(s Server) (*Pool, error) {
 	if err != nil {
 		return nil, err
 	}
-	if dropped := makeRoom(&pools.all); dropped != nil {
-		dropped.update(nil)
+	if evicted := evictIfFull(&pools.byServer); evicted != nil {
+		evicted.applyPlan(nil)
 	}
 
-	p := newPool(n.Dialer, upstream)
-	p.server, pools.all[s] = s, p
-	p.update(&route.Pool{External: name})
+	p := newPool(r.Dialer, upstream)
+	p.server, pools.byServer[s] = s, p
+	p.applyPlan(&route.Pool{External: name})
 	return p, nil
 }
 
 // Close ends the connections to all servers.
-func (n *Resolver) Close() {
-	n.servers.mu.Lock()
-	defer n.servers.mu.Unlock()
-	for _, p := range n.servers.all {
-		p.update(nil)
+func (r *Resolver) Close() {
+	r.servers.mu.Lock()
+	defer r.servers.mu.Unlock()
+	for _, p := range r.servers.byServer {
+		p.applyPlan(nil)
 	}
-	clear(n.servers.all)
+	clear(r.servers.byServer)
 }

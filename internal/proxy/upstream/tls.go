@@ -25,17 +25,17 @@ func NewCertPool(cas [][]byte) *x509.CertPool {
 	return pool
 }
 
-// tlsConfig returns the configuration for backends; nil if they do not speak TLS. Unless asked, it verifies nothing, as
+// newTLSConfig returns the configuration for backends; nil if they do not speak TLS. Unless asked, it verifies nothing, as
 // in ingress-nginx: the certificate is rarely made for the address of a pod.
-func tlsConfig(u model.Upstream, protocols ...string) *tls.Config {
+func newTLSConfig(u model.Upstream, protocols ...string) *tls.Config {
 	if !u.Protocol.UsesTLS() {
 		return nil
 	}
 
 	config := &tls.Config{ServerName: u.ServerName, InsecureSkipVerify: true, NextProtos: protocols}
-	if b, ok := u.TLS.Get(); ok {
-		u.ClientCertificate = b.ClientCertificate
-		applyAnnotations(config, b)
+	if settings, ok := u.TLS.Get(); ok {
+		u.ClientCertificate = settings.ClientCertificate
+		applyAnnotations(config, settings)
 	}
 
 	if c := u.ClientCertificate; c != nil {
@@ -51,27 +51,27 @@ func tlsConfig(u model.Upstream, protocols ...string) *tls.Config {
 			}
 			return NewCertPool(u.Trust.CAs)
 		})
-		config.VerifyConnection = func(s tls.ConnectionState) error { return verify(s.PeerCertificates, roots(), u) }
+		config.VerifyConnection = func(s tls.ConnectionState) error { return verifyTLSPolicy(s.PeerCertificates, roots(), u) }
 	}
 	return config
 }
 
 // applyAnnotations sets what an Ingress asks for, besides the proxy's own certificate.
-func applyAnnotations(config *tls.Config, b model.BackendTLS) {
-	config.MinVersion, config.MaxVersion = b.Versions.Range()
-	config.CipherSuites = b.Suites.IDs()
-	if b.SendSNI {
-		config.ServerName = b.ServerName
+func applyAnnotations(config *tls.Config, settings model.BackendTLS) {
+	config.MinVersion, config.MaxVersion = settings.Versions.Range()
+	config.CipherSuites = settings.Suites.IDs()
+	if settings.SendSNI {
+		config.ServerName = settings.ServerName
 	}
-	if b.Verify {
+	if settings.Verify {
 		config.VerifyConnection = func(s tls.ConnectionState) error {
-			return trust.VerifyBackend(s.PeerCertificates, b, time.Now())
+			return trust.VerifyBackend(s.PeerCertificates, settings, time.Now())
 		}
 	}
 }
 
-// verify checks the chain of a backend, which is not empty. crypto/tls could check only the name that it has sent.
-func verify(chain []*x509.Certificate, roots *x509.CertPool, u model.Upstream) error {
+// verifyTLSPolicy checks the chain of a backend, which is not empty. crypto/tls could check only the name that it has sent.
+func verifyTLSPolicy(chain []*x509.Certificate, roots *x509.CertPool, u model.Upstream) error {
 	leaf, options := chain[0], x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
 	listed := slices.ContainsFunc(u.Trust.CAs, func(der []byte) bool { return bytes.Equal(der, leaf.Raw) })
 	switch {

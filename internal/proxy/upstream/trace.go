@@ -20,8 +20,8 @@ type Trace struct {
 	Attempts []Attempt
 	Header   message.Header // of the last response, with KeepHeader
 
-	first     [1]Attempt
-	connected atomic.Pointer[time.Time]
+	firstAttempt [1]Attempt
+	connectedAt  atomic.Pointer[time.Time]
 }
 
 // Attempt is a request to one backend. Its durations count from Start, and are Never for steps that it did not reach.
@@ -53,34 +53,34 @@ func (t *Trace) Value(key any) any {
 func traceConnection(ctx context.Context) {
 	if t, traced := ctx.Value(traceKey{}).(*Trace); traced {
 		now := time.Now()
-		t.connected.Store(&now)
+		t.connectedAt.Store(&now)
 	}
 }
 
-// run makes an attempt. The Trace may be nil.
-func (t *Trace) run(e *Endpoint, attempt func(*Endpoint) (bool, error)) (again bool, err error) {
+// recordAttempt makes an attempt. The Trace may be nil.
+func (t *Trace) recordAttempt(e *Endpoint, attempt func(*Endpoint) (bool, error)) (again bool, err error) {
 	if t == nil {
 		return attempt(e)
 	}
 
 	a := Attempt{Addr: e.Addr, StartTime: time.Now(), HeaderDuration: NotReached, TotalDuration: NotReached}
 	if n := len(t.Attempts); n == 0 {
-		t.Attempts = t.first[:0]
+		t.Attempts = t.firstAttempt[:0]
 	} else if last := &t.Attempts[n-1]; last.TotalDuration == NotReached { // an error page replaces its response
 		last.TotalDuration = a.StartTime.Sub(last.StartTime)
 		last.Length = 0
 	}
 
 	again, err = attempt(e)
-	if at := t.connected.Swap(nil); at != nil {
+	if at := t.connectedAt.Swap(nil); at != nil {
 		a.ConnectDuration = max(0, at.Sub(a.StartTime))
-	} else if unreached(err) {
+	} else if isDialError(err) {
 		a.ConnectDuration = NotReached
 	}
 
 	t.Header = nil
 	if err != nil {
-		a.Status = t.statusOf(err)
+		a.Status = t.statusForError(err)
 		a.TotalDuration = time.Since(a.StartTime)
 	} else {
 		a.Status = t.Response.Status
@@ -95,7 +95,7 @@ func (t *Trace) run(e *Endpoint, attempt func(*Endpoint) (bool, error)) (again b
 	return again, err
 }
 
-func (t *Trace) statusOf(err error) int {
+func (t *Trace) statusForError(err error) int {
 	switch {
 	case t.Err() != nil:
 		return 0
