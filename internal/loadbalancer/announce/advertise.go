@@ -6,32 +6,32 @@ import (
 	"minato/internal/model"
 )
 
-// advertisements returns those that allow nodes to announce an address of the pool for one of its Services. A pool that
+// matchingL2Advertisements returns those that allow nodes to announce an address of the pool for one of its Services. A pool that
 // needs none, and an address that is in no pool, have one that allows everything.
-func advertisements(pool *model.Pool, services []*model.Service) (all []model.L2Advertisement) {
+func matchingL2Advertisements(pool *model.Pool, services []*model.Service) (all []model.L2Advertisement) {
 	if pool == nil || !pool.Advertised {
 		return []model.L2Advertisement{{}}
 	}
 	for _, a := range pool.Advertisements {
-		if selectsAny(a.Services, services) {
+		if selectsAnyService(a.Services, services) {
 			all = append(all, a)
 		}
 	}
 	return all
 }
 
-func selectsAny(by model.Selectors, services []*model.Service) bool {
-	return slices.ContainsFunc(services, func(s *model.Service) bool { return by.Match(s.LoadBalancer.Labels) })
+func selectsAnyService(selectors model.Selectors, services []*model.Service) bool {
+	return slices.ContainsFunc(services, func(s *model.Service) bool { return selectors.Match(s.LoadBalancer.Labels) })
 }
 
-// permission is what advertisements say about a node.
-type permission struct {
+// l2Permission is what advertisements say about a node.
+type l2Permission struct {
 	granted    bool
 	interfaces []string // at which the node may announce; nil: all
 	preference int
 }
 
-func permit(n *model.Node, all []model.L2Advertisement) (p permission) {
+func permissionForNode(n *model.Node, all []model.L2Advertisement) (p l2Permission) {
 	everywhere := false
 	for _, a := range all {
 		if !a.Nodes.Match(n.Labels) {

@@ -57,7 +57,7 @@ const (
 	AgentsTooOld                                // it has no pod, and not all agents are known to allow that
 )
 
-var reasons = [...]string{
+var reasonTexts = [...]string{
 	0:                         "announced",
 	OtherLoadBalancerActive:   "another load balancer runs in the cluster (minato status names it)",
 	NoPool:                    "no pool has this address",
@@ -87,7 +87,7 @@ var reasons = [...]string{
 	AgentsTooOld:              "it has no pod, and may announce without one only if all agents are up to date and heard",
 }
 
-func (r Reason) String() string { return reasons[r] }
+func (r Reason) String() string { return reasonTexts[r] }
 
 // SkippedNode is a node that does not announce an address.
 type SkippedNode struct {
@@ -95,7 +95,7 @@ type SkippedNode struct {
 	Reason Reason
 }
 
-func (l SkippedNode) String() string { return l.Node + ": " + l.Reason.String() }
+func (s SkippedNode) String() string { return s.Node + ": " + s.Reason.String() }
 
 // Announcement is what happens to one address.
 type Announcement struct {
@@ -107,21 +107,21 @@ type Announcement struct {
 	Interfaces []string
 	Reason     Reason // why no node announces it in any way; if it is 0, see LeftOut and Entries
 
-	reach   *reach                    // nil if no node may forward to it
-	choice  *choice                   // nil unless it is announced on the LAN
-	routed  []*model.BGPAdvertisement // that select it
-	cluster cluster                   // of the Plan that has returned the Announcement
+	eligibility       *eligibility              // nil if no node may forward to it
+	election          *election                 // nil unless it is announced on the LAN
+	bgpAdvertisements []*model.BGPAdvertisement // that select it
+	cluster           cluster                   // of the Plan that has returned the Announcement
 }
 
 // SkippedNodes gives the reason for every node that does not announce the address on the LAN. It is not stored, because
 // every change of a node would then change every address.
 func (a *Announcement) SkippedNodes() (all []SkippedNode) {
-	if a.choice == nil {
+	if a.election == nil {
 		return nil
 	}
-	var able [ranks][]SkippedNode
+	var able [numRanks][]SkippedNode
 	for n := range a.cluster.Nodes() {
-		switch r, reason, can := a.choice.reason(a.cluster, n); {
+		switch r, reason, can := a.election.explainNode(a.cluster, n); {
 		case !can:
 			all = append(all, SkippedNode{n.Name, reason})
 		case n.Name != a.Node:
@@ -133,17 +133,17 @@ func (a *Announcement) SkippedNodes() (all []SkippedNode) {
 
 // RunnerUp returns the node that would announce the address without a.Node; empty if none could. It judges all nodes.
 func (a *Announcement) RunnerUp() string {
-	if a.choice == nil {
+	if a.election == nil {
 		return ""
 	}
 
 	var best score
 	for n := range a.cluster.Nodes() {
-		s, why := a.choice.score(a.cluster.judge(n))
+		s, why := a.election.scoreNode(a.cluster.evaluateNode(n))
 		if why != 0 || n.Name == a.Node {
 			continue
 		}
-		if s, ok := a.choice.withEndpoints(s, n); ok && s.beats(best) {
+		if s, ok := a.election.applyEndpointRank(s, n); ok && s.beats(best) {
 			best = s
 		}
 	}
@@ -153,10 +153,10 @@ func (a *Announcement) RunnerUp() string {
 // HasEndpointForNode reports whether a node has an endpoint for the address, whatever its own condition is.
 func (a *Announcement) HasEndpointForNode(node string) bool {
 	n := a.cluster.NodeByName(node)
-	if a.reach == nil || n == nil {
+	if a.eligibility == nil || n == nil {
 		return false
 	}
-	_, ok := a.reach.serves(n)
+	_, ok := a.eligibility.rankNode(n)
 	return ok
 }
 
@@ -166,22 +166,22 @@ func (a *Announcement) Frontends() iter.Seq2[*model.Service, model.Frontend] {
 	for _, name := range a.Services {
 		services = append(services, a.cluster.Service(name))
 	}
-	return frontends(a.Addr, services)
+	return frontendsAt(a.Addr, services)
 }
 
 // CanForward reports whether a node can forward connections to the address, although another node announces it.
 func (a *Announcement) CanForward(node string) bool {
-	if a.choice == nil || node == a.Node || a.cluster.NodeByName(node) == nil {
+	if a.election == nil || node == a.Node || a.cluster.NodeByName(node) == nil {
 		return false
 	}
-	_, reason, _ := a.choice.reason(a.cluster, a.cluster.NodeByName(node))
+	_, reason, _ := a.election.explainNode(a.cluster, a.cluster.NodeByName(node))
 	return reason == NotElected || reason == OnlyTerminating
 }
 
 // Plan is the announcements of all addresses. It is immutable.
 type Plan struct {
-	of  cluster
-	all model.OrderedMap[netip.Addr, *Announcement]
+	cluster       cluster
+	announcements model.OrderedMap[netip.Addr, *Announcement]
 
 	nodesChanged bool
 }
@@ -191,13 +191,13 @@ type Plan struct {
 func (p *Plan) NodesChanged() bool { return p.nodesChanged }
 
 // Snapshot returns the snapshot that was planned.
-func (p *Plan) Snapshot() *model.Snapshot { return p.of.Snapshot }
+func (p *Plan) Snapshot() *model.Snapshot { return p.cluster.Snapshot }
 
 // New plans a snapshot.
 func New(s *model.Snapshot) *Plan { return (&Plan{}).Next(s) }
 
-// addrsOf returns the load balancer addresses of a Service.
-func addrsOf(s *model.Service) []netip.Addr {
+// loadBalancerAddrs returns the load balancer addresses of a Service.
+func loadBalancerAddrs(s *model.Service) []netip.Addr {
 	if s == nil || s.Type != model.TypeLoadBalancer {
 		return nil
 	}
@@ -206,36 +206,36 @@ func addrsOf(s *model.Service) []netip.Addr {
 
 // Announcements lists all of them, sorted by address.
 func (p *Plan) Announcements() (all []*Announcement) {
-	for _, a := range p.all.All() {
-		all = append(all, p.bind(a))
+	for _, a := range p.announcements.All() {
+		all = append(all, p.bindToCluster(a))
 	}
 	return all
 }
 
 // Lookup is what happens to one address, nil when no Service has it.
 func (p *Plan) Lookup(addr netip.Addr) *Announcement {
-	a, _ := p.all.Get(addr)
-	return p.bind(a)
+	a, _ := p.announcements.Get(addr)
+	return p.bindToCluster(a)
 }
 
-// bind returns a copy that knows the nodes of this Plan. Plans share their announcements, so these keep no snapshot.
-func (p *Plan) bind(a *Announcement) *Announcement {
+// bindToCluster returns a copy that knows the nodes of this Plan. Plans share their announcements, so these keep no snapshot.
+func (p *Plan) bindToCluster(a *Announcement) *Announcement {
 	if a == nil {
 		return nil
 	}
 	bound := *a
-	bound.cluster = p.of
+	bound.cluster = p.cluster
 	return &bound
 }
 
 // Diff calls changed for every address that was planned anew since an older plan, nil meaning that no Service has it.
 // After a change of nodes, these are only the addresses that the change concerns.
 func (p *Plan) Diff(older *Plan, changed func(addr netip.Addr, old, new *Announcement)) {
-	p.all.Diff(older.all, func(a netip.Addr, old, new *Announcement) { changed(a, older.bind(old), p.bind(new)) })
+	p.announcements.Diff(older.announcements, func(a netip.Addr, old, new *Announcement) { changed(a, older.bindToCluster(old), p.bindToCluster(new)) })
 }
 
-// plan decides which node announces an address. before is its last plan, and may be nil.
-func (r *round) plan(addr netip.Addr, services []*model.Service, before *Announcement) *Announcement {
+// planAddress decides which node announces an address. before is its last plan, and may be nil.
+func (r *planRound) planAddress(addr netip.Addr, services []*model.Service, before *Announcement) *Announcement {
 	a := &Announcement{Addr: addr}
 	l := r.LoadBalancing
 	for _, s := range services {
@@ -247,10 +247,10 @@ func (r *round) plan(addr netip.Addr, services []*model.Service, before *Announc
 		a.Pool = pool.Name
 	}
 
-	allowed := advertisements(pool, services)
-	routed := routedBy(pool, services)
+	allowed := matchingL2Advertisements(pool, services)
+	routed := matchingBGPAdvertisements(pool, services)
 	elsewhere := l != nil && l.Elsewhere != ""
-	served, ready := state(addr, services)
+	served, ready := frontendStatus(addr, services)
 	switch {
 	case elsewhere && len(l.TakenOver) == 0:
 		a.Reason = OtherLoadBalancerActive
@@ -262,7 +262,7 @@ func (r *round) plan(addr netip.Addr, services []*model.Service, before *Announc
 	case pool == nil:
 		a.Reason = NoPool
 	case len(allowed)+len(routed) == 0:
-		a.Reason, a.reach = NoAdvertisement, newReach(addr, services)
+		a.Reason, a.eligibility = NoAdvertisement, newEligibility(addr, services)
 	}
 
 	switch {
@@ -273,34 +273,34 @@ func (r *round) plan(addr netip.Addr, services []*model.Service, before *Announc
 	case !ready:
 		a.Reason = NoEndpoint
 	default:
-		a.reach = newReach(addr, services)
-		a.routed = routed
+		a.eligibility = newEligibility(addr, services)
+		a.bgpAdvertisements = routed
 		if len(allowed) > 0 {
-			if c := r.choose(a.reach, allowed, before); !elsewhere || !r.staysElsewhere(c) {
-				a.take(c)
+			if c := r.newElection(a.eligibility, allowed, before); !elsewhere || !r.otherLoadBalancerCanAnnounce(c) {
+				a.setElection(c)
 			} else if len(routed) == 0 {
 				a.Reason = OtherLoadBalancerActive
-				a.reach = nil
+				a.eligibility = nil
 			}
 		}
 	}
 	return a
 }
 
-// staysElsewhere reports whether a node that was not taken over can announce an address on the LAN. The speakers that
+// otherLoadBalancerCanAnnounce reports whether a node that was not taken over can announce an address on the LAN. The speakers that
 // remain choose one of themselves, so minato answers only for the addresses that none of them can have.
-func (r *round) staysElsewhere(c *choice) bool {
-	return slices.ContainsFunc(r.candidates(), func(n candidate) bool {
+func (r *planRound) otherLoadBalancerCanAnnounce(c *election) bool {
+	return slices.ContainsFunc(r.allCandidates(), func(n candidate) bool {
 		if r.LoadBalancing.OwnsBGPSessions(n.Name) {
 			return false
 		}
-		_, _, can := c.reason(r.cluster, n.Node)
+		_, _, can := c.explainNode(r.cluster, n.Node)
 		return can
 	})
 }
 
-func (a *Announcement) take(c *choice) {
-	a.choice = c
-	a.Node = c.best.node
-	a.Interfaces = c.best.interfaces
+func (a *Announcement) setElection(c *election) {
+	a.election = c
+	a.Node = c.winner.node
+	a.Interfaces = c.winner.interfaces
 }

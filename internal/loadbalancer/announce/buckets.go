@@ -16,8 +16,8 @@ const (
 	NumBuckets = 256
 	// MaxNodesPerBucket is the number of nodes that are asked for a connection at most.
 	MaxNodesPerBucket = 8
-	// finalists is the number of a bucket's best nodes among which balance chooses.
-	finalists = 3
+	// maxFinalists is the number of a bucket's best nodes among which balance chooses.
+	maxFinalists = 3
 )
 
 // BucketOrders returns, for each bucket, the indexes of the members in the order in which they are asked for a
@@ -47,13 +47,13 @@ func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
 				cmp.Compare(scores[j][b], scores[i][b]))
 		})
 		for _, i := range orders[b] {
-			if members[i].Weight > 0 && len(best[b]) < finalists {
+			if members[i].Weight > 0 && len(best[b]) < maxFinalists {
 				best[b] = append(best[b], i)
 			}
 		}
 	}
 
-	for b, first := range balance(members, &best) {
+	for b, first := range balanceBuckets(members, &best) {
 		orders[b] = slices.Insert(slices.DeleteFunc(orders[b], func(i int) bool { return i == first }), 0, first)
 	}
 
@@ -66,26 +66,26 @@ func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
 	return orders
 }
 
-// balance chooses one of the best nodes for each bucket, or returns nil if no node has a weight. With so few buckets,
+// balanceBuckets chooses one of the best nodes for each bucket, or returns nil if no node has a weight. With so few buckets,
 // the lots alone would miss a node's share by a fifth. Each move lowers the sum of buckets²/weight, so the loop ends.
-func balance(members []DSRMember, best *[NumBuckets][]int) (chosen []int) {
-	if len(best[0]) == 0 {
+func balanceBuckets(members []DSRMember, finalists *[NumBuckets][]int) (chosen []int) {
+	if len(finalists[0]) == 0 {
 		return nil
 	}
 
-	buckets := make([]int, len(members))
-	for _, nodes := range best {
+	bucketCounts := make([]int, len(members))
+	for _, nodes := range finalists {
 		chosen = append(chosen, nodes[0])
-		buckets[nodes[0]]++
+		bucketCounts[nodes[0]]++
 	}
 
 	for moved := true; moved; {
 		moved = false
-		for b, nodes := range best {
+		for b, nodes := range finalists {
 			for _, to := range nodes {
-				if from := chosen[b]; (2*buckets[to]+1)*members[from].Weight < (2*buckets[from]-1)*members[to].Weight {
-					buckets[from]--
-					buckets[to]++
+				if from := chosen[b]; (2*bucketCounts[to]+1)*members[from].Weight < (2*bucketCounts[from]-1)*members[to].Weight {
+					bucketCounts[from]--
+					bucketCounts[to]++
 					chosen[b] = to
 					moved = true
 				}

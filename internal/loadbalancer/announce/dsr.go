@@ -42,138 +42,138 @@ func (a *Announcement) DSRPorts(subnets []netip.Prefix) (all []DSRPort) {
 	if !a.UsesLayer2() && a.Reason != NoEndpoint {
 		return nil
 	}
-	for s, f := range frontends(a.Addr, a.DSRServices()) {
+	for s, f := range frontendsAt(a.Addr, a.DSRServices()) {
 		if s.PortSupportsDSR(f) {
-			all = append(all, a.spread(s, f, subnets))
+			all = append(all, a.planDSRPort(s, f, subnets))
 		}
 	}
 	return all
 }
 
-func (a *Announcement) spread(s *model.Service, f model.Frontend, subnets []netip.Prefix) DSRPort {
+func (a *Announcement) planDSRPort(s *model.Service, f model.Frontend, subnets []netip.Prefix) DSRPort {
 	hosts := map[string]bool{}
 	for b := range s.Backends(f.PortName, f.Protocol) {
 		hosts[b.NodeName] = true
 	}
 
-	var offers []offer
-	var best *standing
+	var offers []dsrCandidate
+	var best *dsrPriority
 	for _, p := range a.cluster.Peers {
 		n := a.cluster.NodeByName(p.NodeName)
 		if n == nil {
 			continue
 		}
 
-		o := offer{DSRMember: DSRMember{Node: n.Name, Addr: n.Addr(a.Addr.Is6()), HasEndpoint: hosts[n.Name]}, state: p.State}
+		o := dsrCandidate{DSRMember: DSRMember{Node: n.Name, Addr: n.Addr(a.Addr.Is6()), HasEndpoint: hosts[n.Name]}, peerState: p.State}
 		var usable model.Selection
 		if o.HasEndpoint {
 			usable = model.Select(s, f, n, model.Outside)
-			o.endpoints = len(usable.Backends)
+			o.numEndpoints = len(usable.Backends)
 		}
 
-		o.why = unreachable(p, o.Addr, subnets)
-		if p.State == model.PeerDead && (o.why != 0 || givesUp(s, n)) {
-			o.why = NodeDead
+		o.skipReason = dsrUnreachableReason(p, o.Addr, subnets)
+		if p.State == model.PeerDead && (o.skipReason != 0 || mayResetDeadNodeConns(s, n)) {
+			o.skipReason = NodeDead
 		}
 
-		o.isMember = o.why == 0
+		o.isMember = o.skipReason == 0
 		if o.isMember {
-			o.standing, o.why = a.standingOf(n, usable)
+			o.priority, o.skipReason = a.nodeDSRPriority(n, usable)
 		}
-		if o.why == 0 && (best == nil || o.standing.compare(*best) < 0) {
-			best = &o.standing
+		if o.skipReason == 0 && (best == nil || o.priority.compare(*best) < 0) {
+			best = &o.priority
 		}
 		offers = append(offers, o)
 	}
 
 	out := DSRPort{AddrPort: f.Addr, Service: s.Name}
 	for _, o := range offers {
-		if o.why == 0 {
-			o.why = o.standing.behind(*best)
+		if o.skipReason == 0 {
+			o.skipReason = o.priority.skipReason(*best)
 		}
-		if o.why == 0 {
-			o.Weight = o.endpoints
-		} else if o.endpoints > 0 {
-			out.SkippedNodes = append(out.SkippedNodes, SkippedNode{o.Node, o.why})
+		if o.skipReason == 0 {
+			o.Weight = o.numEndpoints
+		} else if o.numEndpoints > 0 {
+			out.SkippedNodes = append(out.SkippedNodes, SkippedNode{o.Node, o.skipReason})
 		}
 		if o.isMember {
-			o.MissesHeartbeats = o.Weight == 0 && (o.state == model.PeerDead || o.state == model.PeerStopped)
+			o.MissesHeartbeats = o.Weight == 0 && (o.peerState == model.PeerDead || o.peerState == model.PeerStopped)
 			out.Members = append(out.Members, o.DSRMember)
 		}
 	}
 	return out
 }
 
-// offer is what a node can do for one port.
-type offer struct {
+// dsrCandidate is what a node can do for one port.
+type dsrCandidate struct {
 	DSRMember
-	state     model.PeerState
-	isMember  bool
-	endpoints int
-	standing  standing
-	why       Reason // it gets no new connections
+	peerState    model.PeerState
+	isMember     bool
+	numEndpoints int
+	priority     dsrPriority
+	skipReason   Reason // it gets no new connections
 }
 
-// standing orders the nodes that could get new connections to a port. Only those with the best one do.
-type standing struct {
-	rank       rank
-	unselected bool   // by the L2Advertisements
-	reluctance Reason // why the rank is a reluctant one
+// dsrPriority orders the nodes that could get new connections to a port. Only those with the best one do.
+type dsrPriority struct {
+	rank           rank
+	unselected     bool   // by the L2Advertisements
+	demotionReason Reason // why the rank is a reluctant one
 }
 
-func (s standing) compare(o standing) int {
+func (s dsrPriority) compare(o dsrPriority) int {
 	return cmp.Or(cmp.Compare(s.rank, o.rank), model.CompareBool(s.unselected, o.unselected))
 }
 
-// behind says why a node gets no new connections beside one with the best standing; 0 if it gets some.
-func (s standing) behind(best standing) Reason {
+// skipReason says why a node gets no new connections beside one with the best standing; 0 if it gets some.
+func (s dsrPriority) skipReason(best dsrPriority) Reason {
 	switch {
 	case s.compare(best) == 0:
 		return 0
 	case s.unselected && !best.unselected:
 		return NotSelectedForL2
-	case s.rank >= terminating:
+	case s.rank >= rankTerminating:
 		return OnlyTerminating
 	}
-	return s.reluctance
+	return s.demotionReason
 }
 
-// standingOf judges a node with its usable endpoints of a port. It must be as fit as the announcing node has to be.
-func (a *Announcement) standingOf(n *model.Node, usable model.Selection) (standing, Reason) {
-	if len(usable.Backends) == 0 || a.choice == nil {
-		return standing{}, NoLocalEndpoint
+// nodeDSRPriority judges a node with its usable endpoints of a port. It must be as fit as the announcing node has to be.
+func (a *Announcement) nodeDSRPriority(n *model.Node, usable model.Selection) (dsrPriority, Reason) {
+	if len(usable.Backends) == 0 || a.election == nil {
+		return dsrPriority{}, NoLocalEndpoint
 	}
 
-	judged := a.cluster.judge(n)
-	s, why := a.choice.score(judged)
-	unselected := why == NotSelectedForL2 && a.choice.mayPassOn()
+	judged := a.cluster.evaluateNode(n)
+	s, why := a.election.scoreNode(judged)
+	unselected := why == NotSelectedForL2 && a.election.allowsEdgeAnnouncer()
 	if unselected {
-		s, why = a.choice.scoreAnywhere(judged)
+		s, why = a.election.scoreIgnoringSelectors(judged)
 	}
 	if why != 0 {
-		return standing{}, why
+		return dsrPriority{}, why
 	}
-	if s.unplugged && n.Name != a.Node {
-		return standing{}, NoCarrier
+	if s.noCarrier && n.Name != a.Node {
+		return dsrPriority{}, NoCarrier
 	}
 
 	if usable.Fallback {
-		s.rank += terminating
+		s.rank += rankTerminating
 	}
-	return standing{rank: s.rank, unselected: unselected, reluctance: judged.unfit}, 0
+	return dsrPriority{rank: s.rank, unselected: unselected, demotionReason: judged.unfitReason}, 0
 }
 
 // ConvergencePeriod is how long nodes may disagree about the members without resetting a connection.
 const ConvergencePeriod = 5 * time.Second
 
-// givesUp reports whether the connections to a silent node may be reset. Its agent may only hang, so that takes a
+// mayResetDeadNodeConns reports whether the connections to a silent node may be reset. Its agent may only hang, so that takes a
 // second witness, or a Service that asks for such early resets.
-func givesUp(s *model.Service, n *model.Node) bool {
+func mayResetDeadNodeConns(s *model.Service, n *model.Node) bool {
 	return !n.Ready || (s.DrainTimeout != nil && *s.DrainTimeout <= ConvergencePeriod)
 }
 
-// unreachable says why no packet may be passed to a node; 0 if it may.
-func unreachable(p model.Peer, addr netip.Addr, subnets []netip.Prefix) Reason {
+// dsrUnreachableReason says why no packet may be passed to a node; 0 if it may.
+func dsrUnreachableReason(p model.Peer, addr netip.Addr, subnets []netip.Prefix) Reason {
 	switch {
 	case !p.SupportsDSR:
 		return NoDSRSupport
@@ -186,11 +186,11 @@ func unreachable(p model.Peer, addr netip.Addr, subnets []netip.Prefix) Reason {
 }
 
 // TrafficShares returns each node's fraction of the new connections.
-func (s DSRPort) TrafficShares() map[string]float64 {
+func (p DSRPort) TrafficShares() map[string]float64 {
 	shares := map[string]float64{}
-	for _, order := range BucketOrders(s.Members) {
+	for _, order := range BucketOrders(p.Members) {
 		if len(order) > 0 {
-			shares[s.Members[order[0]].Node] += 1.0 / NumBuckets
+			shares[p.Members[order[0]].Node] += 1.0 / NumBuckets
 		}
 	}
 	return shares

@@ -12,44 +12,44 @@ import (
 // address, whatever the number of nodes.
 func (p *Plan) Next(s *model.Snapshot) *Plan {
 	s = s.ForNode(nil) // the plan is the same for all nodes
-	changes := model.Diff(p.of.Snapshot, s)
-	r := newRound(p.of, s, changes)
-	next := &Plan{of: r.cluster, all: p.all, nodesChanged: r.anew || len(r.changed) > 0}
-	users := users{}
-	moving := s.LoadBalancing != nil && len(s.LoadBalancing.TakenOver) > 0 // see staysElsewhere
-	if r.anew || changes.LoadBalancing || (moving && len(r.changed) > 0) {
-		next.all = model.NewOrderedMap[netip.Addr, *Announcement](netip.Addr.Compare)
+	changes := model.Diff(p.cluster.Snapshot, s)
+	r := newPlanRound(p.cluster, s, changes)
+	next := &Plan{cluster: r.cluster, announcements: p.announcements, nodesChanged: r.replanAll || len(r.changedNodes) > 0}
+	users := servicesByAddr{}
+	moving := s.LoadBalancing != nil && len(s.LoadBalancing.TakenOver) > 0 // see otherLoadBalancerCanAnnounce
+	if r.replanAll || changes.LoadBalancing || (moving && len(r.changedNodes) > 0) {
+		next.announcements = model.NewOrderedMap[netip.Addr, *Announcement](netip.Addr.Compare)
 		for svc := range s.Services() {
-			users.add(svc, svc)
+			users.addAddresses(svc, svc)
 		}
 	} else {
-		p.touched(users, changes.Services)
-		next.all = r.followNodes(p.all, users, changes.Peers)
+		p.collectChangedAddrs(users, changes.Services)
+		next.announcements = r.applyNodeChanges(p.announcements, users, changes.Peers)
 	}
 
 	for a, names := range users {
 		if len(names) > 0 {
-			next.all = next.all.Set(a, r.plan(a, names.services(s), p.Lookup(a)))
+			next.announcements = next.announcements.Set(a, r.planAddress(a, names.resolveSorted(s), p.Lookup(a)))
 		} else {
-			next.all = next.all.Delete(a)
+			next.announcements = next.announcements.Delete(a)
 		}
 	}
 	return next
 }
 
-// round is the step from one Plan to the next.
-type round struct {
+// planRound is the step from one Plan to the next.
+type planRound struct {
 	cluster
-	changed []candidate // nodes that may be judged differently now
-	anew    bool        // this may be so for every node
-	all     []candidate // see candidates
+	changedNodes []candidate // nodes that may be judged differently now
+	replanAll    bool        // this may be so for every node
+	candidates   []candidate // see candidates
 }
 
-func newRound(before cluster, s *model.Snapshot, changes model.Changes) *round {
-	r := &round{cluster: before.next(s, changes)}
-	r.anew = before.Snapshot == nil || before.AgentsKnown() != s.AgentsKnown() ||
-		(before.included == 0) != (r.included == 0) || before.electionV2 != r.electionV2
-	if r.anew {
+func newPlanRound(before cluster, s *model.Snapshot, changes model.Changes) *planRound {
+	r := &planRound{cluster: before.withChanges(s, changes)}
+	r.replanAll = before.Snapshot == nil || before.AgentsKnown() != s.AgentsKnown() ||
+		(before.includedNodes == 0) != (r.includedNodes == 0) || before.electionV2 != r.electionV2
+	if r.replanAll {
 		return r
 	}
 
@@ -67,51 +67,51 @@ func newRound(before cluster, s *model.Snapshot, changes model.Changes) *round {
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if n := s.NodeByName(name); n != nil {
-			r.changed = append(r.changed, r.judge(n))
+			r.changedNodes = append(r.changedNodes, r.evaluateNode(n))
 		} else {
-			r.changed = append(r.changed, candidate{Node: &model.Node{Name: name}, unfit: NodeNotReady})
+			r.changedNodes = append(r.changedNodes, candidate{Node: &model.Node{Name: name}, unfitReason: NodeNotReady})
 		}
 	}
 	return r
 }
 
-// candidates judges all nodes, once in a round.
-func (r *round) candidates() []candidate {
-	if r.all == nil {
+// allCandidates judges all nodes, once in a round.
+func (r *planRound) allCandidates() []candidate {
+	if r.candidates == nil {
 		for n := range r.Nodes() {
-			r.all = append(r.all, r.judge(n))
+			r.candidates = append(r.candidates, r.evaluateNode(n))
 		}
 	}
-	return r.all
+	return r.candidates
 }
 
-// followNodes brings the changed nodes into all announcements that are not planned anew. With renew, each of them is a
+// applyNodeChanges brings the changed nodes into all announcements that are not planned anew. With renew, each of them is a
 // new one afterwards, so that the appliers look at it.
-func (r *round) followNodes(all model.OrderedMap[netip.Addr, *Announcement], planned users,
+func (r *planRound) applyNodeChanges(all model.OrderedMap[netip.Addr, *Announcement], planned servicesByAddr,
 	renew bool) model.OrderedMap[netip.Addr, *Announcement] {
-	if len(r.changed) == 0 {
+	if len(r.changedNodes) == 0 {
 		return all
 	}
 
 	for addr, a := range all.All() {
-		if a.reach == nil || planned[addr] != nil {
+		if a.eligibility == nil || planned[addr] != nil {
 			continue
 		}
 
-		c := a.choice
+		c := a.election
 		if c != nil {
-			c = r.follow(c)
+			c = r.updateElection(c)
 		}
 
 		// With a last resort, the routes of one node depend on the labels of the other hosts.
-		rerouted := a.reach.lastResort && slices.ContainsFunc(r.changed, a.reach.isHost)
-		if c != a.choice || (c != nil && renew) || rerouted {
+		rerouted := a.eligibility.lastResort && slices.ContainsFunc(r.changedNodes, a.eligibility.hasLocalEndpoint)
+		if c != a.election || (c != nil && renew) || rerouted {
 			next := *a
 			if c != nil {
-				next.take(c)
+				next.setElection(c)
 			}
 			if rerouted {
-				next.reach = new(*a.reach) // for DiffRoutes
+				next.eligibility = new(*a.eligibility) // for DiffRoutes
 			}
 			all = all.Set(addr, &next)
 		}
@@ -119,28 +119,28 @@ func (r *round) followNodes(all model.OrderedMap[netip.Addr, *Announcement], pla
 	return all
 }
 
-// users are the Services of each address that is planned anew.
-type users map[netip.Addr]names
+// servicesByAddr are the Services of each address that is planned anew.
+type servicesByAddr map[netip.Addr]serviceSet
 
-type names map[model.ServiceName]bool
+type serviceSet map[model.ServiceName]bool
 
-// add adds every address of where. Its user is svc, if svc has the address too.
-func (u users) add(where, svc *model.Service) {
-	for _, a := range addrsOf(where) {
+// addAddresses adds every address of where. Its user is svc, if svc has the address too.
+func (u servicesByAddr) addAddresses(where, svc *model.Service) {
+	for _, a := range loadBalancerAddrs(where) {
 		if u[a] == nil {
-			u[a] = names{}
+			u[a] = serviceSet{}
 		}
-		if slices.Contains(addrsOf(svc), a) {
+		if slices.Contains(loadBalancerAddrs(svc), a) {
 			u[a][svc.Name] = true
 		}
 	}
 }
 
-// touched adds every address that a changed Service had or has, with its present users.
-func (p *Plan) touched(u users, changed []model.ServiceChange) {
+// collectChangedAddrs adds every address that a changed Service had or has, with its present users.
+func (p *Plan) collectChangedAddrs(u servicesByAddr, changed []model.ServiceChange) {
 	for _, c := range changed {
-		u.add(c.Old, c.New)
-		u.add(c.New, c.New)
+		u.addAddresses(c.Old, c.New)
+		u.addAddresses(c.New, c.New)
 	}
 
 	isNew := map[model.ServiceName]bool{}
@@ -161,7 +161,7 @@ func (p *Plan) touched(u users, changed []model.ServiceChange) {
 	}
 }
 
-func (n names) services(s *model.Snapshot) (all []*model.Service) {
+func (n serviceSet) resolveSorted(s *model.Snapshot) (all []*model.Service) {
 	for _, name := range slices.SortedFunc(maps.Keys(n), model.ServiceName.Compare) {
 		all = append(all, s.Service(name))
 	}

@@ -24,13 +24,13 @@ type BGPAdvertiser struct {
 	Draining bool     // see Route
 }
 
-// routedBy returns the BGP advertisements of a pool that select one of the Services.
-func routedBy(pool *model.Pool, services []*model.Service) (all []*model.BGPAdvertisement) {
+// matchingBGPAdvertisements returns the BGP advertisements of a pool that select one of the Services.
+func matchingBGPAdvertisements(pool *model.Pool, services []*model.Service) (all []*model.BGPAdvertisement) {
 	if pool == nil {
 		return nil
 	}
 	for i := range pool.BGP {
-		if selectsAny(pool.BGP[i].Services, services) {
+		if selectsAnyService(pool.BGP[i].Services, services) {
 			all = append(all, &pool.BGP[i])
 		}
 	}
@@ -38,15 +38,15 @@ func routedBy(pool *model.Pool, services []*model.Service) (all []*model.BGPAdve
 }
 
 // UsesLayer2 reports whether the address is meant to be announced by ARP or NDP, and has endpoints.
-func (a *Announcement) UsesLayer2() bool { return a.choice != nil }
+func (a *Announcement) UsesLayer2() bool { return a.election != nil }
 
 // UsesBGP reports whether the address is meant to be advertised by BGP, and has endpoints.
-func (a *Announcement) UsesBGP() bool { return len(a.routed) > 0 }
+func (a *Announcement) UsesBGP() bool { return len(a.bgpAdvertisements) > 0 }
 
 // CanDrainRoute reports whether a node may keep a route for a moment that is no longer planned: the node can still
 // forward connections to the address, and the prefix is still in its pool.
 func (a *Announcement) CanDrainRoute(node string, prefix netip.Prefix) bool {
-	if !a.HasEndpointForNode(node) || !a.reach.servesFirst(a.cluster.NodeByName(node)) {
+	if !a.HasEndpointForNode(node) || !a.eligibility.servesOldestService(a.cluster.NodeByName(node)) {
 		return false
 	}
 	pool := a.cluster.LoadBalancing.PoolByAddr(a.Addr)
@@ -59,7 +59,7 @@ func (a *Announcement) Routes(node string) []Route {
 	if n == nil || !a.UsesBGP() {
 		return nil
 	}
-	routes, _ := a.routes(n)
+	routes, _ := a.routesForNode(n)
 	return routes
 }
 
@@ -70,7 +70,7 @@ func (a *Announcement) BGPAdvertisers() (entries []BGPAdvertiser, leftOut []Skip
 	}
 
 	for n := range a.cluster.Nodes() {
-		routes, why := a.routes(n)
+		routes, why := a.routesForNode(n)
 		if why == 0 && a.cluster.LacksAgent(n.Name) { // an agent that is not ready yet advertises all the same
 			why = NoAgent
 		}
@@ -91,20 +91,20 @@ func (a *Announcement) BGPAdvertisers() (entries []BGPAdvertiser, leftOut []Skip
 	return entries, leftOut
 }
 
-// routes returns the routes of a node, or the reason why it has none.
-func (a *Announcement) routes(n *model.Node) (all []Route, why Reason) {
-	if why := a.cluster.unfitToRoute(n); why != 0 && (why != ExcludedByLabel || !a.reach.needsExcluded(a.cluster)) {
+// routesForNode returns the routes of a node, or the reason why it has none.
+func (a *Announcement) routesForNode(n *model.Node) (all []Route, why Reason) {
+	if why := a.cluster.bgpUnfitReason(n); why != 0 && (why != ExcludedByLabel || !a.eligibility.needsExcludedNodes(a.cluster)) {
 		return nil, why
 	}
 
-	rank, serves := a.reach.serves(n)
+	rank, serves := a.eligibility.rankNode(n)
 	// With policy Cluster, terminating endpoints are the same for all nodes, so no other node would be better.
-	draining := n.Leaving || (rank == terminating && !a.reach.anywhere)
+	draining := n.Leaving || (rank == rankTerminating && !a.eligibility.servedByAnyNode)
 	l := a.cluster.LoadBalancing
 	ipv6 := a.Addr.Is6()
 	pool := l.PoolByAddr(a.Addr)
 	why = NotSelectedForBGP
-	for _, ad := range a.routed {
+	for _, ad := range a.bgpAdvertisements {
 		if !ad.Nodes.Match(n.Labels) {
 			continue
 		}
@@ -125,21 +125,21 @@ func (a *Announcement) routes(n *model.Node) (all []Route, why Reason) {
 		return nil, why
 	case !serves:
 		return nil, NoLocalEndpoint
-	case !a.reach.servesFirst(n):
+	case !a.eligibility.servesOldestService(n):
 		return nil, OtherServiceHasPrecedence
 	}
 	return all, 0
 }
 
-// unfitToRoute says why a node advertises no address. As in MetalLB, neither heartbeats nor the condition Ready count:
+// bgpUnfitReason says why a node advertises no address. As in MetalLB, neither heartbeats nor the condition Ready count:
 // routers notice a failed node by themselves, and an outage of the control plane must not withdraw all routes.
-func (c cluster) unfitToRoute(n *model.Node) Reason {
+func (c cluster) bgpUnfitReason(n *model.Node) Reason {
 	switch {
 	case !c.LoadBalancing.OwnsBGPSessions(n.Name):
 		return OtherLoadBalancerActive
 	case n.NoNetwork:
 		return NetworkUnavailable
-	case n.NoLoadBalancers && c.included > 0:
+	case n.NoLoadBalancers && c.includedNodes > 0:
 		return ExcludedByLabel
 	}
 	return 0
@@ -162,16 +162,16 @@ func NodeBGPPeers(s *model.Snapshot, node string) (all []model.BGPPeer) {
 // DiffRoutes calls changed for every address whose routes at a node may differ from those in an older plan; with nil if
 // no Service has it any more. Changes of other nodes do not count.
 func (p *Plan) DiffRoutes(older *Plan, node string, changed func(netip.Addr, *Announcement)) {
-	everything := older.of.Snapshot == nil || p.of.Snapshot == nil ||
-		!SameNodeRoutes(older.of.NodeByName(node), p.of.NodeByName(node))
-	p.all.Diff(older.all, func(addr netip.Addr, old, new *Announcement) {
-		if new == nil || (!everything && (old == nil || old.reach != new.reach)) {
-			changed(addr, p.bind(new))
+	everything := older.cluster.Snapshot == nil || p.cluster.Snapshot == nil ||
+		!SameNodeRoutes(older.cluster.NodeByName(node), p.cluster.NodeByName(node))
+	p.announcements.Diff(older.announcements, func(addr netip.Addr, old, new *Announcement) {
+		if new == nil || (!everything && (old == nil || old.eligibility != new.eligibility)) {
+			changed(addr, p.bindToCluster(new))
 		}
 	})
 	if everything {
-		for addr, a := range p.all.All() {
-			changed(addr, p.bind(a))
+		for addr, a := range p.announcements.All() {
+			changed(addr, p.bindToCluster(a))
 		}
 	}
 }
@@ -180,11 +180,11 @@ func (p *Plan) DiffRoutes(older *Plan, node string, changed func(netip.Addr, *An
 // That is certain if only the endpoints of Services with policy Cluster have changed. Both may be nil.
 func (a *Announcement) SameAdvertisers(older *Announcement) bool {
 	everywhere := func(a *Announcement) bool {
-		return a != nil && a.UsesBGP() && !slices.ContainsFunc(a.reach.services,
+		return a != nil && a.UsesBGP() && !slices.ContainsFunc(a.eligibility.services,
 			func(s *model.Service) bool { return s.ExternalTrafficPolicy == model.Local })
 	}
 	return everywhere(a) && everywhere(older) && a.cluster.LoadBalancing == older.cluster.LoadBalancing &&
-		(a.cluster.included > 0) == (older.cluster.included > 0) && slices.Equal(a.routed, older.routed) &&
+		(a.cluster.includedNodes > 0) == (older.cluster.includedNodes > 0) && slices.Equal(a.bgpAdvertisements, older.bgpAdvertisements) &&
 		slices.Equal(a.Services, older.Services)
 }
 

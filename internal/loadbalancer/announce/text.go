@@ -26,7 +26,7 @@ func WriteText(w io.Writer, list []*Announcement) error {
 
 	for _, a := range onLAN {
 		node := cmp.Or(a.Node, "<none>")
-		notBy := reasonsOf(a.SkippedNodes())
+		notBy := formatSkippedNodes(a.SkippedNodes())
 		if a.Interfaces != nil {
 			node += " (" + strings.Join(a.Interfaces, ",") + ")"
 		}
@@ -45,18 +45,18 @@ func WriteText(w io.Writer, list []*Announcement) error {
 
 	for _, a := range routed {
 		entries, leftOut := a.BGPAdvertisers()
-		a.writeRow(t, cmp.Or(byPeers(entries), "<none>"), reasonsOf(leftOut))
+		a.writeRow(t, cmp.Or(formatAdvertisers(entries), "<none>"), formatSkippedNodes(leftOut))
 	}
 	return t.Flush()
 }
 
-func (a *Announcement) writeRow(w io.Writer, by, notBy string) {
+func (a *Announcement) writeRow(w io.Writer, announcers, skipped string) {
 	services := model.Strings(a.Services)
-	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", a.Addr, by, cmp.Or(a.Pool, "-"), strings.Join(services, ","), notBy)
+	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", a.Addr, announcers, cmp.Or(a.Pool, "-"), strings.Join(services, ","), skipped)
 }
 
-// byPeers lists the nodes that have the same peers together, as in "node1,node2 to left; node3 to right".
-func byPeers(entries []BGPAdvertiser) string {
+// formatAdvertisers lists the nodes that have the same peers together, as in "node1,node2 to left; node3 to right".
+func formatAdvertisers(entries []BGPAdvertiser) string {
 	var groups []string
 	nodes := map[string][]string{}
 	for _, e := range entries {
@@ -76,4 +76,6 @@ func byPeers(entries []BGPAdvertiser) string {
 	return strings.Join(groups, "; ")
 }
 
-func reasonsOf(leftOut []SkippedNode) string { return strings.Join(model.Strings(leftOut), "; ") }
+func formatSkippedNodes(leftOut []SkippedNode) string {
+	return strings.Join(model.Strings(leftOut), "; ")
+}
