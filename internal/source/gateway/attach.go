@@ -18,21 +18,21 @@ func (j *join) commitRoute(exists bool) {
 	var groups []model.ObjectRef
 	if exists {
 		r, groups = j.joinRoute()
-		r.Parents = j.graph.shared.attached.share(r.Parents)
+		r.Parents = j.graph.interned.routeParents.intern(r.Parents)
 	}
 
-	j.graph.assign(j.vertex, groups...)
+	j.graph.setGroups(j.vertex, groups...)
 	var changed bool
-	if j.out.Routes, changed = put(j.out.Routes, j.Ref, r); !changed {
+	if j.out.Routes, changed = putIfChanged(j.out.Routes, j.Ref, r); !changed {
 		return
 	}
 
-	j.graph.touchAll(groups)
-	j.count(old.Listeners(), -1)
-	j.count(r.Listeners(), +1)
+	j.graph.invalidateAll(groups)
+	j.countAttachedRoutes(old.Listeners(), -1)
+	j.countAttachedRoutes(r.Listeners(), +1)
 }
 
-func (j *join) count(listeners []model.ListenerRef, step int) {
+func (j *join) countAttachedRoutes(listeners []model.ListenerRef, step int) {
 	for _, l := range listeners {
 		if n, _ := j.out.AttachedRoutes.Get(l); n+step == 0 {
 			j.out.AttachedRoutes = j.out.AttachedRoutes.Delete(l)
@@ -52,22 +52,22 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 	}
 
 	refusals := make([]*problem, len(r.Parents))
-	b := backends{join: j}
+	b := backendResolver{join: j}
 	for i, ref := range j.route.parents {
-		p, of := &r.Parents[i], j.parentOf(ref)
-		*p = model.RouteParent{Ref: ref, Gateway: of.gateway, Served: of.unserved == "", UnservedReason: of.unserved}
+		p, of := &r.Parents[i], j.lookupParent(ref)
+		*p = model.RouteParent{Ref: ref, Gateway: of.gateway, Served: of.unservedReason == "", UnservedReason: of.unservedReason}
 		if !p.Served {
 			continue
 		}
 
-		var taking []admission
-		taking, refusals[i] = j.attach(p, of)
+		var taking []listenerSummary
+		taking, refusals[i] = j.findAcceptingListeners(p, of)
 		for _, l := range taking {
-			p.Attachments = append(p.Attachments, l.attachment())
+			p.Attachments = append(p.Attachments, l.toAttachment())
 			if j.Ref.Kind == model.KindTCPRoute || j.Ref.Kind == model.KindUDPRoute {
-				b.groups = append(b.groups, model.ObjectRef{Kind: streamsOf, ObjectName: of.gateway})
+				b.groups = append(b.groups, model.ObjectRef{Kind: groupStreamRoutes, ObjectName: of.gateway})
 			} else {
-				b.terminated = b.terminated || !l.passthrough
+				b.proxyConnects = b.proxyConnects || !l.passthrough
 			}
 		}
 	}
@@ -78,63 +78,63 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 
 	found := ptr.Deref(j.route.findings, findings{})
 	b.unresolved = slices.Clip(found.unresolved)
-	j.foreign = j.TakeOverAll &&
-		!slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool { return ours(j.out.Gateway(p.Gateway)) })
-	r.Rules = b.resolve(r.Rules)
-	j.closeRules(r.Rules, &found)
+	j.forOtherController = j.TakeOverAll &&
+		!slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool { return isMinatoGateway(j.out.Gateway(p.Gateway)) })
+	r.Rules = b.resolveRules(r.Rules)
+	j.failRestrictedRules(r.Rules, &found)
 	if reflect.DeepEqual(r.Rules, j.route.rules) {
 		r.Rules = j.route.rules // so that only one copy stays in memory
 	}
 
 	for i := range r.Parents {
 		if p := &r.Parents[i]; p.Served {
-			p.Conditions = j.graph.shared.conditions.share(j.routeConditions(found, refusals[i], b.unresolved))
+			p.Conditions = j.graph.interned.conditions.intern(j.routeConditions(found, refusals[i], b.unresolved))
 		}
 	}
 	return r, b.groups
 }
 
 func (j *join) routeConditions(found findings, refusal *problem, unresolved problems) model.Conditions {
-	all := model.Conditions{j.accepted(found.ignored...), j.resolved(unresolved)}
+	all := model.Conditions{j.acceptedCondition(found.ignored...), j.resolvedRefsCondition(unresolved)}
 	switch dropped := found.dropped; {
 	case refusal != nil:
-		all[0] = j.condition(model.Accepted, false, refusal.reason, refusal.message)
+		all[0] = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
 	case len(dropped) == 0:
 	case len(dropped) == len(j.route.rules):
-		all[0] = j.condition(model.Accepted, false, dropped[0].reason, dropped.String())
+		all[0] = j.newCondition(model.Accepted, false, dropped[0].reason, dropped.String())
 	default:
-		all = append(all, j.condition(string(v1.RouteConditionPartiallyInvalid), true,
+		all = append(all, j.newCondition(string(v1.RouteConditionPartiallyInvalid), true,
 			string(v1.RouteReasonUnsupportedValue), "Dropped Rule "+dropped.String()))
 	}
 	return all
 }
 
-// parentOf looks up the parent of a route. The result is never nil.
-func (j *join) parentOf(ref model.ParentRef) *parent {
+// lookupParent looks up the parent of a route. The result is never nil.
+func (j *join) lookupParent(ref model.ParentRef) *routeParent {
 	if ref.Group != model.GatewayGroup || (ref.Kind != model.KindGateway && ref.Kind != model.KindListenerSet) {
-		return &parent{unserved: fmt.Sprintf("the parent %s %s is neither a Gateway nor a ListenerSet",
-			qualified(ref.Group, ref.Kind), ref.ObjectName)}
+		return &routeParent{unservedReason: fmt.Sprintf("the parent %s %s is neither a Gateway nor a ListenerSet",
+			qualifiedKind(ref.Group, ref.Kind), ref.ObjectName)}
 	}
 
-	switch v := j.lookup(ref.ObjectRef); {
+	switch v := j.lookupObject(ref.ObjectRef); {
 	case v == nil:
-		return &parent{unserved: fmt.Sprintf("there is no %s", ref.ObjectRef)}
-	case v.parent == nil && v.set == nil:
-		return &parent{unserved: fmt.Sprintf("%s is set aside", ref.ObjectRef)}
+		return &routeParent{unservedReason: fmt.Sprintf("there is no %s", ref.ObjectRef)}
+	case v.parent == nil && v.listenerSet == nil:
+		return &routeParent{unservedReason: fmt.Sprintf("%s is set aside", ref.ObjectRef)}
 	case v.parent == nil:
-		return &parent{unserved: fmt.Sprintf("the Gateway of %s does not exist", ref.ObjectRef)}
+		return &routeParent{unservedReason: fmt.Sprintf("the Gateway of %s does not exist", ref.ObjectRef)}
 	default:
 		return v.parent
 	}
 }
 
-// attach returns the listeners of a parent that take the route, or the reason why none does.
-func (j *join) attach(p *model.RouteParent, of *parent) (taking []admission, refusal *problem) {
+// findAcceptingListeners returns the listeners of a parent that take the route, or the reason why none does.
+func (j *join) findAcceptingListeners(p *model.RouteParent, of *routeParent) (taking []listenerSummary, refusal *problem) {
 	ref := p.Ref
 	excluded := false
-	var selected, allowing []admission
+	var selected, allowing []listenerSummary
 	var reasons []string
-	suits := func(l admission) bool { return slices.Contains(l.protocol.RouteKinds(), j.Ref.Kind) }
+	suits := func(l listenerSummary) bool { return slices.Contains(l.protocol.RouteKinds(), j.Ref.Kind) }
 	for _, l := range of.listeners {
 		if (ref.Section != "" && ref.Section != l.ref.Name) || (ref.Port != 0 && ref.Port != l.port) {
 			continue
@@ -144,13 +144,13 @@ func (j *join) attach(p *model.RouteParent, of *parent) (taking []admission, ref
 		switch {
 		case !suits(l):
 			reasons = append(reasons, fmt.Sprintf("listener %s has the protocol %s, which takes %s", l.ref.Name, l.protocol,
-				plurals(l.protocol.RouteKinds())))
-		case !slices.Contains(l.kinds, j.Ref.Kind):
+				describeRouteKinds(l.protocol.RouteKinds())))
+		case !slices.Contains(l.routeKinds, j.Ref.Kind):
 			reasons = append(reasons, fmt.Sprintf("listener %s takes no %ss", l.ref.Name, j.Ref.Kind))
-		case !j.admits(l.namespaces, j.Ref.Namespace):
+		case !j.allowsNamespace(l.routeNamespaces, j.Ref.Namespace):
 			excluded = true
-			reasons = append(reasons, fmt.Sprintf("listener %s takes routes %s", l.ref.Name, l.namespaces))
-		case len(j.route.hostnames) > 0 && len(l.attachment().Hostnames(j.route.hostnames)) == 0:
+			reasons = append(reasons, fmt.Sprintf("listener %s takes routes %s", l.ref.Name, l.routeNamespaces))
+		case len(j.route.hostnames) > 0 && len(l.toAttachment().Hostnames(j.route.hostnames)) == 0:
 			allowing = append(allowing, l)
 		default:
 			taking = append(taking, l)
@@ -162,30 +162,30 @@ func (j *join) attach(p *model.RouteParent, of *parent) (taking []admission, ref
 		return taking, nil
 	case len(allowing) > 0:
 		return nil, problemf(v1.RouteReasonNoMatchingListenerHostname, "no hostname of the route fits %s",
-			describe(allowing, func(l admission) string { return l.hostname }))
+			describeListeners(allowing, func(l listenerSummary) string { return l.hostname }))
 	case slices.ContainsFunc(selected, suits):
 		p.NamespaceRefused = excluded
 		return nil, problemf(v1.RouteReasonNotAllowedByListeners, "%s; see allowedRoutes of %s",
 			strings.Join(reasons, "; "), ref.ObjectRef)
 	case len(selected) > 0: // allowedRoutes cannot help
 		return nil, problemf(v1.RouteReasonNotAllowedByListeners, "%s", strings.Join(reasons, "; "))
-	case of.refused != "":
-		return nil, problemf(v1.RouteReasonNoMatchingParent, "%s is not accepted: %s", ref.ObjectRef, of.refused)
+	case of.refusedReason != "":
+		return nil, problemf(v1.RouteReasonNoMatchingParent, "%s is not accepted: %s", ref.ObjectRef, of.refusedReason)
 	}
 
 	return nil, problemf(v1.RouteReasonNoMatchingParent, "no listener fits %s; it has %s", ref,
-		describe(of.listeners, func(l admission) string { return fmt.Sprint("port ", l.port) }))
+		describeListeners(of.listeners, func(l listenerSummary) string { return fmt.Sprint("port ", l.port) }))
 }
 
-func plurals(kinds []string) string {
+func describeRouteKinds(kinds []string) string {
 	if len(kinds) == 0 {
 		return "no routes"
 	}
 	return "only " + strings.Join(kinds, "s and ") + "s"
 }
 
-// describe lists listeners, each with one detail.
-func describe(all []admission, detail func(admission) string) string {
+// describeListeners lists listeners, each with one detail.
+func describeListeners(all []listenerSummary, detail func(listenerSummary) string) string {
 	texts := make([]string, len(all))
 	for i, l := range all {
 		texts[i] = fmt.Sprintf("listener %s (%s)", l.ref.Name, detail(l))
@@ -193,6 +193,6 @@ func describe(all []admission, detail func(admission) string) string {
 	return strings.Join(texts, ", ")
 }
 
-func (l admission) attachment() model.Attachment {
+func (l listenerSummary) toAttachment() model.Attachment {
 	return model.Attachment{Listener: l.ref, Hostname: l.hostname}
 }

@@ -10,46 +10,46 @@ import (
 	"minato/internal/model"
 )
 
-// backends looks up the backends of one route.
-type backends struct {
+// backendResolver looks up the backends of one route.
+type backendResolver struct {
 	*join
-	terminated bool // the proxy opens its own connections to them, so BackendTLSPolicies count
-	unresolved problems
-	groups     []model.ObjectRef // of the route
+	proxyConnects bool // the proxy opens its own connections to them, so BackendTLSPolicies count
+	unresolved    problems
+	groups        []model.ObjectRef // of the route
 }
 
-func (j *join) service(name model.ServiceName) *model.Service {
-	j.read(model.ObjectRef{Kind: KindService, ObjectName: name})
+func (j *join) lookupService(name model.ServiceName) *model.Service {
+	j.dependOn(model.ObjectRef{Kind: KindService, ObjectName: name})
 	return j.Service(name)
 }
 
-// resolve returns a copy of the rules in which every backend has an Upstream or a Problem.
-func (b *backends) resolve(rules []model.RouteRule) []model.RouteRule {
+// resolveRules returns a copy of the rules in which every backend has an Upstream or a Problem.
+func (b *backendResolver) resolveRules(rules []model.RouteRule) []model.RouteRule {
 	rules = slices.Clone(rules)
 	for i := range rules {
 		r := &rules[i]
 		r.Backends, r.Mirrors = slices.Clone(r.Backends), slices.Clone(r.Mirrors)
 		for k := range r.Backends {
-			b.resolveOne(&r.Backends[k], r.Policy.Upstream)
+			b.resolveBackend(&r.Backends[k], r.Policy.Upstream)
 		}
 
 		if r.Auth != nil {
 			r.Auth = new(*r.Auth)
-			b.resolveOne(r.Auth, model.Upstream{})
+			b.resolveBackend(r.Auth, model.Upstream{})
 			if r.Auth.Problem != nil {
 				r.Problem = cmp.Or(r.Problem, "the server of ExternalAuth cannot be asked: "+r.Auth.Problem.Text)
 			}
 		}
 
 		for k := range r.Mirrors {
-			b.resolveOne(&r.Mirrors[k].Backend, r.Policy.Upstream)
+			b.resolveBackend(&r.Mirrors[k].Backend, r.Policy.Upstream)
 		}
 	}
 	return rules
 }
 
-func (b *backends) resolveOne(backend *model.RouteBackend, timeouts model.Upstream) {
-	port, p := b.port(backend)
+func (b *backendResolver) resolveBackend(backend *model.RouteBackend, timeouts model.Upstream) {
+	port, p := b.findServicePort(backend)
 	if p == nil {
 		backend.Upstream = timeouts
 		p = b.chooseProtocol(backend, port)
@@ -71,17 +71,17 @@ func (b *backends) resolveOne(backend *model.RouteBackend, timeouts model.Upstre
 	}
 }
 
-// port finds the port of the Service that a backend names.
-func (b *backends) port(backend *model.RouteBackend) (model.Port, *problem) {
+// findServicePort finds the port of the Service that a backend names.
+func (b *backendResolver) findServicePort(backend *model.RouteBackend) (model.Port, *problem) {
 	to := model.ObjectRef{Kind: backend.Kind, ObjectName: backend.Service}
 	if to.Kind != KindService {
 		return model.Port{}, problemf(v1.RouteReasonInvalidKind, "%s cannot be a backend; minato only uses Services", to)
 	}
-	if p := b.permits(b.Ref, to); p != nil {
+	if p := b.checkGrant(b.Ref, to); p != nil {
 		return model.Port{}, p
 	}
 
-	svc := b.service(backend.Service)
+	svc := b.lookupService(backend.Service)
 	protocol := model.TCP
 	if b.Ref.Kind == model.KindUDPRoute {
 		protocol = model.UDP
@@ -101,13 +101,13 @@ func (b *backends) port(backend *model.RouteBackend) (model.Port, *problem) {
 			strings.ToUpper(protocol.String()), backend.Port)
 	}
 
-	p := b.protectionOf(svc)
-	return svc.Ports[i], p.closes(svc.Ports[i].Name)
+	p := b.findServiceRestrictions(svc)
+	return svc.Ports[i], p.failClosedProblem(svc.Ports[i].Name)
 }
 
 // chooseProtocol says how the proxy talks to a backend, by its appProtocol and its BackendTLSPolicy.
-func (b *backends) chooseProtocol(backend *model.RouteBackend, port model.Port) *problem {
-	if !b.terminated {
+func (b *backendResolver) chooseProtocol(backend *model.RouteBackend, port model.Port) *problem {
+	if !b.proxyConnects {
 		return nil
 	}
 
@@ -120,7 +120,7 @@ func (b *backends) chooseProtocol(backend *model.RouteBackend, port model.Port) 
 		u.Protocol = model.GRPC
 	}
 
-	switch policy := b.policyFor(backend.Service, port.Name); {
+	switch policy := b.findTLSPolicy(backend.Service, port.Name); {
 	case policy != nil && policy.problem != "":
 		backend.Problem = new(model.BackendInvalid.Findingf("%s", policy.problem)) // the policy's status reports it
 	case policy != nil:
@@ -137,17 +137,17 @@ func (b *backends) chooseProtocol(backend *model.RouteBackend, port model.Port) 
 	return nil
 }
 
-// policyFor returns the oldest policy for a port by its name, or else the oldest one for the whole Service.
-func (b *backends) policyFor(service model.ServiceName, port string) *backendTLS {
-	all := b.all(model.ObjectRef{Kind: policiesOf, ObjectName: service})
-	if group := (model.ObjectRef{Kind: routesTo, ObjectName: service}); len(all) > 0 && !slices.Contains(b.groups, group) {
+// findTLSPolicy returns the oldest policy for a port by its name, or else the oldest one for the whole Service.
+func (b *backendResolver) findTLSPolicy(service model.ServiceName, port string) *backendTLS {
+	all := b.membersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: service})
+	if group := (model.ObjectRef{Kind: groupTLSRoutes, ObjectName: service}); len(all) > 0 && !slices.Contains(b.groups, group) {
 		b.groups = append(b.groups, group)
 	}
 	for _, section := range []string{port, ""} {
 		for _, v := range all {
-			if slices.Contains(v.targets(), model.PolicyTarget{Service: service, Section: section}) {
-				b.read(v.Ref)
-				return v.trust
+			if slices.Contains(v.serviceTargets(), model.PolicyTarget{Service: service, Section: section}) {
+				b.dependOn(v.Ref)
+				return v.tlsSettings
 			}
 		}
 	}

@@ -16,12 +16,12 @@ import (
 func (j *join) commitClass(exists bool) {
 	var c *model.GatewayClass
 	if exists {
-		gateways := named(gatewaysOf, "", j.Ref.Name)
-		j.read(gateways)
+		gateways := newObjectRef(groupGateways, "", j.Ref.Name)
+		j.dependOn(gateways)
 		c = &model.GatewayClass{
 			ObjectMeta: j.spec.ObjectMeta,
 			Controller: string(j.class.ControllerName),
-			InUse:      len(j.graph.members[gateways]) > 0,
+			InUse:      len(j.graph.groupMembers[gateways]) > 0,
 		}
 		c.Served = c.Controller == model.GatewayController && (j.Class == "" || j.Class == j.Ref.Name)
 		if c.Served {
@@ -30,21 +30,21 @@ func (j *join) commitClass(exists bool) {
 	}
 
 	var changed bool
-	if j.out.Classes, changed = put(j.out.Classes, j.Ref.Name, c); changed {
+	if j.out.Classes, changed = putIfChanged(j.out.Classes, j.Ref.Name, c); changed {
 		j.graph.Invalidate(j.Ref)
 	}
 }
 
-// parent is what the routes of a Gateway or a ListenerSet depend on. So a new certificate does not make them stale.
-type parent struct {
-	gateway   model.ObjectName
-	unserved  string // empty if this process serves it
-	refused   string // why a ListenerSet has no listeners
-	listeners []admission
+// routeParent is what the routes of a Gateway or a ListenerSet depend on. So a new certificate does not make them stale.
+type routeParent struct {
+	gateway        model.ObjectName
+	unservedReason string // empty if this process serves it
+	refusedReason  string // why a ListenerSet has no listeners
+	listeners      []listenerSummary
 }
 
 // setParent tells the routes of v if p differs from what they know.
-func (j *join) setParent(v *vertex, p *parent) {
+func (j *join) setParent(v *vertex, p *routeParent) {
 	if !reflect.DeepEqual(v.parent, p) {
 		v.parent = p
 		j.graph.Invalidate(v.Ref)
@@ -52,41 +52,41 @@ func (j *join) setParent(v *vertex, p *parent) {
 }
 
 func (s *spec) parentGateway() model.ObjectName {
-	api := s.set.ParentRef
-	group := text(api.Group, model.GatewayGroup)
-	kind := text(api.Kind, model.KindGateway)
+	api := s.listenerSet.ParentRef
+	group := stringOr(api.Group, model.GatewayGroup)
+	kind := stringOr(api.Kind, model.KindGateway)
 	if group != model.GatewayGroup || kind != model.KindGateway {
 		return model.ObjectName{}
 	}
-	return model.ObjectName{Namespace: text(api.Namespace, s.Ref.Namespace), Name: string(api.Name)}
+	return model.ObjectName{Namespace: stringOr(api.Namespace, s.Ref.Namespace), Name: string(api.Name)}
 }
 
 func (j *join) commitGateway(exists bool) {
 	name := j.Ref.ObjectName
-	sets := j.graph.members[model.ObjectRef{Kind: setsOf, ObjectName: name}]
+	sets := j.graph.groupMembers[model.ObjectRef{Kind: groupListenerSets, ObjectName: name}]
 	var g *model.Gateway
 	if exists {
 		g = j.joinGateway()
-		keepListeners(g, j.out.Gateway(name))
+		reuseUnchangedListeners(g, j.out.Gateway(name))
 	} else {
-		j.graph.assign(j.vertex)
+		j.graph.setGroups(j.vertex)
 		j.setParent(j.vertex, nil)
 		for set := range sets {
 			j.setParent(set, nil)
 		}
 	}
-	j.out.Gateways, _ = put(j.out.Gateways, name, g)
+	j.out.Gateways, _ = putIfChanged(j.out.Gateways, name, g)
 }
 
-// keepListeners gives unchanged listeners their old pointers, by which the proxy keeps its TLS settings.
-func keepListeners(g, old *model.Gateway) {
+// reuseUnchangedListeners gives unchanged listeners their old pointers, by which the proxy keeps its TLS settings.
+func reuseUnchangedListeners(g, old *model.Gateway) {
 	if old == nil {
 		return
 	}
 
-	before := map[model.ListenerRef]*model.Listener{}
+	oldByRef := map[model.ListenerRef]*model.Listener{}
 	for _, l := range old.AllListeners() {
-		before[l.Ref] = l
+		oldByRef[l.Ref] = l
 	}
 
 	lists := [][]*model.Listener{g.Listeners}
@@ -96,8 +96,8 @@ func keepListeners(g, old *model.Gateway) {
 
 	for _, list := range lists {
 		for i, l := range list {
-			if reflect.DeepEqual(before[l.Ref], l) {
-				list[i] = before[l.Ref]
+			if reflect.DeepEqual(oldByRef[l.Ref], l) {
+				list[i] = oldByRef[l.Ref]
 			}
 		}
 	}
@@ -105,9 +105,9 @@ func keepListeners(g, old *model.Gateway) {
 
 func (j *join) joinGateway() *model.Gateway {
 	g := &model.Gateway{ObjectMeta: j.spec.ObjectMeta, Class: string(j.gateway.GatewayClassName)}
-	sets := j.all(model.ObjectRef{Kind: setsOf, ObjectName: j.Ref.ObjectName})
-	groups := []model.ObjectRef{named(gatewaysOf, "", g.Class)}
-	j.read(named(model.KindGatewayClass, "", g.Class))
+	sets := j.membersByAge(model.ObjectRef{Kind: groupListenerSets, ObjectName: j.Ref.ObjectName})
+	groups := []model.ObjectRef{newObjectRef(groupGateways, "", g.Class)}
+	j.dependOn(newObjectRef(model.KindGatewayClass, "", g.Class))
 	class, _ := j.out.Classes.Get(g.Class)
 	if class != nil {
 		g.Controller = class.Controller
@@ -117,31 +117,31 @@ func (j *join) joinGateway() *model.Gateway {
 	g.Served = g.Served || j.TakeOverAll
 	if !g.Served {
 		for _, v := range append(sets, j.vertex) {
-			j.setParent(v, &parent{gateway: j.Ref.ObjectName, unserved: unserved(g)})
+			j.setParent(v, &routeParent{gateway: j.Ref.ObjectName, unservedReason: unservedReason(g)})
 		}
-		j.graph.assign(j.vertex, groups...)
+		j.graph.setGroups(j.vertex, groups...)
 		return g
 	}
 
-	j.foreign = j.TakeOverAll && !ours(g)
+	j.forOtherController = j.TakeOverAll && !isMinatoGateway(g)
 	refusal := j.readSettings(g, class)
-	own := j.listenersOf(j.vertex, j.gateway.Listeners)
-	all := append([]*listeners{own}, j.listenersOfSets(sets)...)
+	own := j.readListeners(j.vertex, j.gateway.Listeners)
+	all := append([]*listenerList{own}, j.readListenerSets(sets)...)
 	for _, set := range all[1:] {
-		for _, l := range set.all {
-			l.refusal = cmp.Or(l.refusal, own.protection.closes(""))
+		for _, l := range set.items {
+			l.refusal = cmp.Or(l.refusal, own.restrictions.failClosedProblem(""))
 		}
 	}
 
-	findConflicts(all)
+	markConflicts(all)
 	for _, l := range all {
-		l.finish(refusal)
-		j.setParent(l.owner, &parent{gateway: j.Ref.ObjectName, listeners: l.admissions(), refused: l.refused})
+		l.setConditions(refusal)
+		j.setParent(l.owner, &routeParent{gateway: j.Ref.ObjectName, listeners: l.toSummaries(), refusedReason: l.refusedReason})
 	}
 
-	g.Listeners = own.models()
+	g.Listeners = own.toModel()
 	for _, l := range all[1:] {
-		g.ListenerSets = append(g.ListenerSets, l.listenerSet(refusal))
+		g.ListenerSets = append(g.ListenerSets, l.toListenerSet(refusal))
 	}
 
 	if g.Parameters != nil {
@@ -150,20 +150,20 @@ func (j *join) joinGateway() *model.Gateway {
 		}
 	}
 
-	j.graph.assign(j.vertex, append(groups, j.joinPorts(g)...)...)
+	j.graph.setGroups(j.vertex, append(groups, j.joinPorts(g)...)...)
 	offerHTTP3(j, g)
 	g.Conditions = j.gatewayConditions(g, own, refusal)
 	return g
 }
 
-// ours reports whether a Gateway is meant for minato. Files often lack the class. g may be nil.
-func ours(g *model.Gateway) bool {
+// isMinatoGateway reports whether a Gateway is meant for minato. Files often lack the class. g may be nil.
+func isMinatoGateway(g *model.Gateway) bool {
 	return g != nil && (g.Controller == model.GatewayController ||
 		(g.Controller == "" && g.Class == model.DefaultGatewayClass))
 }
 
-// unserved says why this process does not serve a Gateway.
-func unserved(g *model.Gateway) string {
+// unservedReason says why this process does not serve a Gateway.
+func unservedReason(g *model.Gateway) string {
 	switch g.Controller {
 	case "":
 		return fmt.Sprintf("no controller serves %s, because there is no GatewayClass %s", g.Ref, g.Class)
@@ -177,12 +177,12 @@ func unserved(g *model.Gateway) string {
 func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *problem {
 	var all problems
 	infrastructure := ptr.Deref(j.gateway.Infrastructure, v1.GatewayInfrastructure{})
-	g.Labels, g.Annotations = stringMap(infrastructure.Labels), stringMap(infrastructure.Annotations)
+	g.Labels, g.Annotations = toStringMap(infrastructure.Labels), toStringMap(infrastructure.Annotations)
 	var invalid *problem
-	g.SourceRanges, invalid = j.annotated.sourceRanges()
+	g.SourceRanges, invalid = j.annotations.parseSourceRanges()
 	all.add(invalid)
 	for _, api := range j.gateway.Addresses {
-		kind := text(api.Type, string(v1.IPAddressType))
+		kind := stringOr(api.Type, string(v1.IPAddressType))
 		switch a, err := netip.ParseAddr(api.Value); {
 		case kind == string(v1.IPAddressType) && err == nil:
 			g.Addresses = append(g.Addresses, a.Unmap())
@@ -192,7 +192,7 @@ func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *proble
 		}
 	}
 
-	if !j.foreign {
+	if !j.forOtherController {
 		all = append(all, j.readParameters(g, infrastructure.ParametersRef)...)
 	}
 	if g.IsInternal() && len(g.Addresses) > 0 {
@@ -202,13 +202,13 @@ func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *proble
 	if class != nil && class.Served && !class.Conditions.IsTrue(model.Accepted) {
 		all.add(problemf(v1.GatewayReasonInvalidParameters, "GatewayClass %s is not accepted", g.Class))
 	}
-	if j.foreign || len(all) == 0 {
+	if j.forOtherController || len(all) == 0 {
 		return nil
 	}
 	return &problem{all[0].reason, all.String()}
 }
 
-func stringMap[K, V ~string](api map[K]V) map[string]string {
+func toStringMap[K, V ~string](api map[K]V) map[string]string {
 	if len(api) == 0 {
 		return nil
 	}
@@ -219,34 +219,34 @@ func stringMap[K, V ~string](api map[K]V) map[string]string {
 	return out
 }
 
-func (j *join) listenersOfSets(sets []*vertex) (all []*listeners) {
-	allowed := namespaces{from: v1.NamespacesFromNone, own: j.Ref.Namespace}
+func (j *join) readListenerSets(sets []*vertex) (all []*listenerList) {
+	allowed := namespaceFilter{from: v1.NamespacesFromNone, ownNamespace: j.Ref.Namespace}
 	if api := j.gateway.AllowedListeners; api != nil && api.Namespaces != nil {
 		allowed.from = ptr.Deref(api.Namespaces.From, allowed.from)
 		allowed.selector = api.Namespaces.Selector
 	}
 
 	for _, set := range sets {
-		if !j.admits(allowed, set.Ref.Namespace) {
-			all = append(all, &listeners{
-				owner:      set,
-				protection: protection{owner: set.spec},
-				refused:    fmt.Sprintf("%s takes ListenerSets %s; see its allowedListeners", j.Ref, allowed),
+		if !j.allowsNamespace(allowed, set.Ref.Namespace) {
+			all = append(all, &listenerList{
+				owner:         set,
+				restrictions:  restrictions{owner: set.spec},
+				refusedReason: fmt.Sprintf("%s takes ListenerSets %s; see its allowedListeners", j.Ref, allowed),
 			})
 			continue
 		}
-		entries := make([]v1.Listener, len(set.set.Listeners))
-		for i, e := range set.set.Listeners {
+		entries := make([]v1.Listener, len(set.listenerSet.Listeners))
+		for i, e := range set.listenerSet.Listeners {
 			entries[i] = v1.Listener(e)
 		}
-		all = append(all, j.listenersOf(set, entries))
+		all = append(all, j.readListeners(set, entries))
 	}
 	return all
 }
 
 // gatewayConditions also gives the Gateway its certificate for backends.
-func (j *join) gatewayConditions(g *model.Gateway, own *listeners, refusal *problem) model.Conditions {
-	ignored := append(own.protection.ignored(), j.unreadPolicies()...)
+func (j *join) gatewayConditions(g *model.Gateway, own *listenerList, refusal *problem) model.Conditions {
+	ignored := append(own.restrictions.waivedTitles(), j.describeUnreadableKinds()...)
 	if j.gateway.DefaultScope == v1.GatewayDefaultScopeAll {
 		ignored = append(ignored, "defaultScope, because routes attach only by parentRefs")
 	}
@@ -256,69 +256,69 @@ func (j *join) gatewayConditions(g *model.Gateway, own *listeners, refusal *prob
 
 	settings := ptr.Deref(j.gateway.TLS, v1.GatewayTLSConfig{})
 	for _, l := range g.AllListeners() {
-		if l.Protocol == model.ListenTLS && !l.Passthrough && j.validationAt(l.Port).Validation != nil {
+		if l.Protocol == model.ListenTLS && !l.Passthrough && j.frontendTLSForPort(l.Port).Validation != nil {
 			ignored = append(ignored, fmt.Sprintf("tls.frontend for %s, because it is only for HTTPS", l.Ref))
 		}
 	}
 
-	accepted := j.accepted(ignored...)
+	accepted := j.acceptedCondition(ignored...)
 	if refusal != nil {
-		accepted = j.condition(model.Accepted, false, refusal.reason, refusal.message)
-	} else if invalid := own.invalid(); invalid != "" {
+		accepted = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
+	} else if invalid := own.describeInvalid(); invalid != "" {
 		some := slices.ContainsFunc(g.AllListeners(), func(l *model.Listener) bool { return l.Valid })
-		accepted = j.condition(model.Accepted, some, string(v1.GatewayReasonListenersNotValid),
-			invalid+withoutEffect(ignored))
+		accepted = j.newCondition(model.Accepted, some, string(v1.GatewayReasonListenersNotValid),
+			invalid+ignoredSuffix(ignored))
 	}
 
 	var unresolved problems
 	if b := settings.Backend; b != nil && b.ClientCertificateRef != nil {
 		var p *problem
-		g.ClientCertificate, p = j.certificate(j.Ref, *b.ClientCertificateRef,
+		g.ClientCertificate, p = j.lookupCertificate(j.Ref, *b.ClientCertificateRef,
 			string(v1.GatewayReasonInvalidClientCertificateRef))
 		unresolved.add(p)
 	}
 
-	for _, l := range own.all {
+	for _, l := range own.items {
 		if len(l.unresolved) > 0 {
 			unresolved.add(problemf(v1.GatewayReasonListenersNotResolved, "listener %s: %s", l.Ref.Name, l.unresolved))
 		}
 	}
 
-	all := model.Conditions{j.reportKeys(accepted, g.Parameters), j.resolved(unresolved)}
+	all := model.Conditions{j.withConfigFindings(accepted, g.Parameters), j.resolvedRefsCondition(unresolved)}
 	if !accepted.True {
-		all = append(all, j.condition(model.Programmed, false, string(v1.GatewayReasonInvalid), accepted.Message))
+		all = append(all, j.newCondition(model.Programmed, false, string(v1.GatewayReasonInvalid), accepted.Message))
 	}
 
-	if f := settings.Frontend; f != nil && (insecure(f.Default) ||
-		slices.ContainsFunc(f.PerPort, func(p v1.TLSPortConfig) bool { return insecure(p.TLS) })) {
-		all = append(all, j.condition(string(v1.GatewayConditionInsecureFrontendValidationMode), true,
+	if f := settings.Frontend; f != nil && (allowsInsecureFallback(f.Default) ||
+		slices.ContainsFunc(f.PerPort, func(p v1.TLSPortConfig) bool { return allowsInsecureFallback(p.TLS) })) {
+		all = append(all, j.newCondition(string(v1.GatewayConditionInsecureFrontendValidationMode), true,
 			string(v1.GatewayReasonConfigurationChanged), "clients without a valid certificate are let in"))
 	}
 	return all
 }
 
-func insecure(c v1.TLSConfig) bool {
+func allowsInsecureFallback(c v1.TLSConfig) bool {
 	return c.Validation != nil && c.Validation.Mode == v1.AllowInsecureFallback
 }
 
-// listenerSet returns the set to which the listeners belong. refusal is that of its Gateway.
-func (ls *listeners) listenerSet(refusal *problem) *model.ListenerSet {
+// toListenerSet returns the set to which the listeners belong. refusal is that of its Gateway.
+func (ls *listenerList) toListenerSet(refusal *problem) *model.ListenerSet {
 	s := ls.owner.spec
-	accepted := s.accepted(ls.protection.ignored()...)
-	switch invalid := ls.invalid(); {
-	case ls.refused != "":
-		accepted = s.condition(model.Accepted, false, string(v1.ListenerSetReasonNotAllowed), ls.refused)
+	accepted := s.acceptedCondition(ls.restrictions.waivedTitles()...)
+	switch invalid := ls.describeInvalid(); {
+	case ls.refusedReason != "":
+		accepted = s.newCondition(model.Accepted, false, string(v1.ListenerSetReasonNotAllowed), ls.refusedReason)
 	case refusal != nil:
-		accepted = s.condition(model.Accepted, false, string(v1.ListenerSetReasonParentNotAccepted),
+		accepted = s.newCondition(model.Accepted, false, string(v1.ListenerSetReasonParentNotAccepted),
 			"its Gateway is not accepted")
 	case invalid != "":
-		some := slices.ContainsFunc(ls.all, func(l *listener) bool { return l.Valid })
-		accepted = s.condition(model.Accepted, some, string(v1.ListenerSetReasonListenersNotValid), invalid)
+		some := slices.ContainsFunc(ls.items, func(l *listener) bool { return l.Valid })
+		accepted = s.newCondition(model.Accepted, some, string(v1.ListenerSetReasonListenersNotValid), invalid)
 	}
 
-	set := &model.ListenerSet{ObjectMeta: s.ObjectMeta, Listeners: ls.models(), Conditions: model.Conditions{accepted}}
+	set := &model.ListenerSet{ObjectMeta: s.ObjectMeta, Listeners: ls.toModel(), Conditions: model.Conditions{accepted}}
 	if !accepted.True {
-		set.Conditions = append(set.Conditions, s.condition(model.Programmed, false, accepted.Reason, accepted.Message))
+		set.Conditions = append(set.Conditions, s.newCondition(model.Programmed, false, accepted.Reason, accepted.Message))
 	}
 	return set
 }

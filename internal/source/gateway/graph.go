@@ -41,70 +41,70 @@ type Cluster struct {
 
 // Graph joins the objects of the Gateway API. NewGraph makes one.
 type Graph struct {
-	objects map[model.ObjectRef]*vertex
-	readers sets[model.ObjectRef, *vertex] // by what their last joins have looked at, which need not exist
-	members sets[model.ObjectRef, *vertex] // of each group
-	stale   [phases]map[*vertex]struct{}
-	unread  []string // see SetUnreadableKinds
-	shared  sharedParts
+	objects         map[model.ObjectRef]*vertex
+	dependents      multimap[model.ObjectRef, *vertex] // by what their last joins have looked at, which need not exist
+	groupMembers    multimap[model.ObjectRef, *vertex] // of each group
+	stale           [numPhases]map[*vertex]struct{}
+	unreadableKinds []string // see SetUnreadableKinds
+	interned        internedParts
 
-	statuses   map[model.ObjectRef]*model.ReportedStatus // changed since the last Commit; nil: deleted
-	configMaps map[model.ObjectName]struct{}             // whose readers have changed since then
-	failures   map[*vertex]*guard.PanicError
+	changedStatuses   map[model.ObjectRef]*model.ReportedStatus // changed since the last Commit; nil: deleted
+	changedConfigMaps map[model.ObjectName]struct{}             // whose readers have changed since then
+	failures          map[*vertex]*guard.PanicError
 }
 
 // vertex is an object with what its last join has found.
 type vertex struct {
 	*Object
-	deleted bool
-	reads   []model.ObjectRef
-	groups  []model.ObjectRef
+	deleted      bool
+	dependencies []model.ObjectRef
+	groups       []model.ObjectRef
 
-	parent *parent     // of a Gateway or a ListenerSet
-	trust  *backendTLS // of a BackendTLSPolicy
+	parent      *routeParent // of a Gateway or a ListenerSet
+	tlsSettings *backendTLS  // of a BackendTLSPolicy
 }
 
 // A group stands for all objects of some sort, so that a join can depend on one that is added later. These are the
 // kinds in the names of groups.
 const (
-	grantsIn   = "ReferenceGrants in"     // a namespace
-	gatewaysOf = "Gateways of"            // a class
-	setsOf     = "ListenerSets of"        // a Gateway
-	streamsOf  = "TCP and UDP routes of"  // a Gateway
-	policiesOf = "BackendTLSPolicies of"  // a Service
-	routesTo   = "routes with TLS to"     // a Service that has BackendTLSPolicies
-	claimsOf   = "Gateways with the port" // a target port
+	groupGrants       = "ReferenceGrants in"     // a namespace
+	groupGateways     = "Gateways of"            // a class
+	groupListenerSets = "ListenerSets of"        // a Gateway
+	groupStreamRoutes = "TCP and UDP routes of"  // a Gateway
+	groupTLSPolicies  = "BackendTLSPolicies of"  // a Service
+	groupTLSRoutes    = "routes with TLS to"     // a Service that has BackendTLSPolicies
+	groupPortClaims   = "Gateways with the port" // a target port
 
-	protectorsOf = "policies of vendors for a " // with a kind at its end
-	selectingIn  = "selectors of vendors in"    // a namespace, with its grants for those of others
-	unreadKinds  = "unread kinds"
+	groupThirdPartyPrefix = "policies of vendors for a " // with a kind at its end
+	groupSelectors        = "selectors of vendors in"    // a namespace, with its grants for those of others
+	groupUnreadableKinds  = "unread kinds"
 )
 
 // The objects are joined in this order, because the later ones depend on the earlier ones.
 const (
-	classPhase = iota
-	gatewayPhase
-	policyPhase
-	routePhase
-	phases
+	phaseClasses = iota
+	phaseGateways
+	phasePolicies
+	phaseRoutes
+	numPhases
 )
 
 // NewGraph returns a Graph without objects.
 func NewGraph() *Graph {
 	return &Graph{
-		objects:    map[model.ObjectRef]*vertex{},
-		readers:    sets[model.ObjectRef, *vertex]{},
-		members:    sets[model.ObjectRef, *vertex]{},
-		statuses:   map[model.ObjectRef]*model.ReportedStatus{},
-		configMaps: map[model.ObjectName]struct{}{},
-		failures:   map[*vertex]*guard.PanicError{},
+		objects:           map[model.ObjectRef]*vertex{},
+		dependents:        multimap[model.ObjectRef, *vertex]{},
+		groupMembers:      multimap[model.ObjectRef, *vertex]{},
+		changedStatuses:   map[model.ObjectRef]*model.ReportedStatus{},
+		changedConfigMaps: map[model.ObjectName]struct{}{},
+		failures:          map[*vertex]*guard.PanicError{},
 	}
 }
 
 // Set puts an object in place of the one with its name; nil deletes that one.
 func (g *Graph) Set(ref model.ObjectRef, o *Object) {
 	if o != nil && o.route != nil {
-		o.reported, o.route.parents = g.shared.statuses.share(o.reported), g.shared.parents.share(o.route.parents)
+		o.reported, o.route.parents = g.interned.statuses.intern(o.reported), g.interned.parentRefs.intern(o.route.parents)
 		if g.objects[ref] != nil { // the writer finds changes by pointer, also if somebody has restored an old status
 			o.reported = new(*o.reported)
 		}
@@ -115,25 +115,25 @@ func (g *Graph) Set(ref model.ObjectRef, o *Object) {
 	case o == nil && v == nil:
 		return
 	case o == nil:
-		g.statuses[ref], v.deleted = nil, true
-		g.assign(v)
+		g.changedStatuses[ref], v.deleted = nil, true
+		g.setGroups(v)
 	case v != nil && !v.deleted && sameSpec(v.Object, o):
 		o.spec = v.spec // so that only one copy stays in memory
-		g.statuses[ref], v.Object = o.reported, o
+		g.changedStatuses[ref], v.Object = o.reported, o
 		return
 	default:
 		if v == nil {
 			v = new(vertex)
 			g.objects[ref] = v
 		}
-		g.statuses[ref], v.Object, v.deleted = o.reported, o, false
-		if groups := o.groups(); groups != nil {
-			g.touchAll(v.groups) // it may have changed within its groups
-			g.assign(v, groups...)
+		g.changedStatuses[ref], v.Object, v.deleted = o.reported, o, false
+		if groups := o.staticGroups(); groups != nil {
+			g.invalidateAll(v.groups) // it may have changed within its groups
+			g.setGroups(v, groups...)
 		}
 	}
 
-	if v.set != nil || v.grant != nil || v.vendor != nil { // they have no join of their own
+	if v.listenerSet != nil || v.grant != nil || v.thirdParty != nil { // they have no join of their own
 		v.parent = nil // a ListenerSet may name another Gateway now
 		g.Invalidate(ref)
 		if v.deleted {
@@ -144,38 +144,38 @@ func (g *Graph) Set(ref model.ObjectRef, o *Object) {
 	g.markStale(v)
 }
 
-// groups returns the groups of an object that follow from its spec alone.
-func (s *spec) groups() (all []model.ObjectRef) {
+// staticGroups returns the groups of an object that follow from its spec alone.
+func (s *spec) staticGroups() (groups []model.ObjectRef) {
 	switch {
 	case s.grant != nil:
-		all = append(all, named(grantsIn, "", s.Ref.Namespace))
+		groups = append(groups, newObjectRef(groupGrants, "", s.Ref.Namespace))
 		if slices.ContainsFunc(s.grant.From, func(f v1.ReferenceGrantFrom) bool { return f.Group != model.GatewayGroup }) {
-			all = append(all, named(selectingIn, "", s.Ref.Namespace))
+			groups = append(groups, newObjectRef(groupSelectors, "", s.Ref.Namespace))
 		}
-	case s.vendor != nil:
-		return s.vendor.groups(s.Ref.Namespace)
-	case s.set != nil:
-		return []model.ObjectRef{{Kind: setsOf, ObjectName: s.parentGateway()}}
+	case s.thirdParty != nil:
+		return s.thirdParty.targetGroups(s.Ref.Namespace)
+	case s.listenerSet != nil:
+		return []model.ObjectRef{{Kind: groupListenerSets, ObjectName: s.parentGateway()}}
 	case s.policy != nil:
-		all = []model.ObjectRef{}
-		for _, t := range s.targets() {
-			all = append(all, model.ObjectRef{Kind: policiesOf, ObjectName: t.Service})
+		groups = []model.ObjectRef{}
+		for _, t := range s.serviceTargets() {
+			groups = append(groups, model.ObjectRef{Kind: groupTLSPolicies, ObjectName: t.Service})
 		}
 	}
-	return all
+	return groups
 }
 
-func named(kind, namespace, name string) model.ObjectRef {
+func newObjectRef(kind, namespace, name string) model.ObjectRef {
 	return model.ObjectRef{Kind: kind, ObjectName: model.ObjectName{Namespace: namespace, Name: name}}
 }
 
 // Invalidate records that an object has changed, come or gone.
 func (g *Graph) Invalidate(ref model.ObjectRef) {
-	for v := range g.readers[ref] {
+	for v := range g.dependents[ref] {
 		g.markStale(v)
 	}
 	// Few objects have protectors, so the thousands of others do not record that they have looked for some.
-	if kind, ok := strings.CutPrefix(ref.Kind, protectorsOf); ok {
+	if kind, ok := strings.CutPrefix(ref.Kind, groupThirdPartyPrefix); ok {
 		ref.Kind = kind
 		if kind == KindService {
 			g.Invalidate(ref)
@@ -185,21 +185,21 @@ func (g *Graph) Invalidate(ref model.ObjectRef) {
 	}
 }
 
-func (g *Graph) touchAll(refs []model.ObjectRef) {
+func (g *Graph) invalidateAll(refs []model.ObjectRef) {
 	for _, ref := range refs {
 		g.Invalidate(ref)
 	}
 }
 
 func (g *Graph) markStale(v *vertex) {
-	phase := routePhase
+	phase := phaseRoutes
 	switch {
 	case v.class != nil:
-		phase = classPhase
+		phase = phaseClasses
 	case v.gateway != nil:
-		phase = gatewayPhase
+		phase = phaseGateways
 	case v.policy != nil:
-		phase = policyPhase
+		phase = phasePolicies
 	}
 	if g.stale[phase] == nil {
 		g.stale[phase] = map[*vertex]struct{}{}
@@ -207,17 +207,17 @@ func (g *Graph) markStale(v *vertex) {
 	g.stale[phase][v] = struct{}{}
 }
 
-// assign makes v a member of exactly these groups, and touches those that it enters or leaves.
-func (g *Graph) assign(v *vertex, groups ...model.ObjectRef) {
+// setGroups makes v a member of exactly these groups, and touches those that it enters or leaves.
+func (g *Graph) setGroups(v *vertex, groups ...model.ObjectRef) {
 	for _, group := range v.groups {
 		if !slices.Contains(groups, group) {
-			g.members.remove(group, v)
+			g.groupMembers.remove(group, v)
 			g.Invalidate(group)
 		}
 	}
 	for _, group := range groups {
 		if !slices.Contains(v.groups, group) {
-			g.members.add(group, v)
+			g.groupMembers.add(group, v)
 			g.Invalidate(group)
 		}
 	}
@@ -226,53 +226,53 @@ func (g *Graph) assign(v *vertex, groups ...model.ObjectRef) {
 
 // Commit joins what is stale, and writes the objects that then differ into out.
 func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
-	for phase := 0; phase < phases; phase++ {
+	for phase := 0; phase < numPhases; phase++ {
 		stale := g.stale[phase]
 		g.stale[phase] = nil
 		if len(stale) == 0 {
 			continue
 		}
 		for v := range stale {
-			g.rejoin(&join{Cluster: c, graph: g, vertex: v, out: out})
+			g.rejoinObject(&join{Cluster: c, graph: g, vertex: v, out: out})
 		}
 		phase = -1 // routes give Gateways their shares, and policies their ancestors
 	}
 
-	for ref, status := range g.statuses {
-		out.Reported, _ = put(out.Reported, ref, status)
+	for ref, status := range g.changedStatuses {
+		out.Reported, _ = putIfChanged(out.Reported, ref, status)
 	}
 
-	for name := range g.configMaps {
-		if len(g.readers[model.ObjectRef{Kind: KindConfigMap, ObjectName: name}]) > 0 {
+	for name := range g.changedConfigMaps {
+		if len(g.dependents[model.ObjectRef{Kind: KindConfigMap, ObjectName: name}]) > 0 {
 			out.ConfigMaps = out.ConfigMaps.Set(name, true)
 		} else {
 			out.ConfigMaps = out.ConfigMaps.Delete(name)
 		}
 	}
 
-	if len(g.statuses)+len(g.configMaps) > 0 { // new maps, because Go maps never shrink
-		g.statuses = map[model.ObjectRef]*model.ReportedStatus{}
-		g.configMaps = map[model.ObjectName]struct{}{}
+	if len(g.changedStatuses)+len(g.changedConfigMaps) > 0 { // new maps, because Go maps never shrink
+		g.changedStatuses = map[model.ObjectRef]*model.ReportedStatus{}
+		g.changedConfigMaps = map[model.ObjectName]struct{}{}
 	}
 }
 
-// rejoin joins one object. If that panics, the snapshot does without the object: its last version may rest on a grant
+// rejoinObject joins one object. If that panics, the snapshot does without the object: its last version may rest on a grant
 // that is gone.
-func (g *Graph) rejoin(j *join) {
+func (g *Graph) rejoinObject(j *join) {
 	v := j.vertex
-	for _, ref := range v.reads {
-		g.readers.remove(ref, v)
-		j.noteConfigMap(ref)
+	for _, ref := range v.dependencies {
+		g.dependents.remove(ref, v)
+		j.markConfigMapChanged(ref)
 	}
 
-	v.reads = nil
+	v.dependencies = nil
 	delete(g.failures, v)
 	if failure := guard.Run(func() { j.run(!v.deleted) }); failure != nil {
 		g.failures[v] = failure
 		j.run(false)
 	}
 
-	v.reads = g.shared.reads.share(v.reads)
+	v.dependencies = g.interned.dependencies.intern(v.dependencies)
 	if v.deleted && g.objects[v.Ref] == v {
 		delete(g.objects, v.Ref)
 	}
@@ -287,8 +287,8 @@ func (g *Graph) Failures(yield func(*model.ObjectMeta, *guard.PanicError) bool) 
 	}
 }
 
-// put sets a value, unless an equal one is there, so that unchanged objects keep their pointers. nil deletes it.
-func put[K comparable, V any](m model.OrderedMap[K, *V], key K, v *V) (_ model.OrderedMap[K, *V], changed bool) {
+// putIfChanged sets a value, unless an equal one is there, so that unchanged objects keep their pointers. nil deletes it.
+func putIfChanged[K comparable, V any](m model.OrderedMap[K, *V], key K, v *V) (_ model.OrderedMap[K, *V], changed bool) {
 	switch old, _ := m.Get(key); {
 	case reflect.DeepEqual(old, v):
 		return m, false
@@ -298,11 +298,11 @@ func put[K comparable, V any](m model.OrderedMap[K, *V], key K, v *V) (_ model.O
 	return m.Set(key, v), true
 }
 
-// sets maps keys to sets, and keeps no empty ones.
-type sets[K, V comparable] map[K]map[V]struct{}
+// multimap maps keys to sets, and keeps no empty ones.
+type multimap[K, V comparable] map[K]map[V]struct{}
 
 // add reports whether the value is new.
-func (s sets[K, V]) add(key K, v V) bool {
+func (s multimap[K, V]) add(key K, v V) bool {
 	if s[key] == nil {
 		s[key] = map[V]struct{}{}
 	}
@@ -311,7 +311,7 @@ func (s sets[K, V]) add(key K, v V) bool {
 	return !known
 }
 
-func (s sets[K, V]) remove(key K, v V) {
+func (s multimap[K, V]) remove(key K, v V) {
 	delete(s[key], v)
 	if len(s[key]) == 0 {
 		delete(s, key)
@@ -325,7 +325,7 @@ type join struct {
 	graph *Graph
 	out   *model.GatewayAPI
 
-	foreign bool // with TakeOverAll: the object is for another controller, which may know settings that minato refuses
+	forOtherController bool // with TakeOverAll: the object is for another controller, which may know settings that minato refuses
 }
 
 // run writes the object into the snapshot, or removes it.
@@ -342,33 +342,33 @@ func (j *join) run(exists bool) {
 	}
 }
 
-// read records that the result depends on an object or a group.
-func (j *join) read(ref model.ObjectRef) {
-	if j.graph.readers.add(ref, j.vertex) {
-		j.reads = append(j.reads, ref)
-		j.noteConfigMap(ref)
+// dependOn records that the result depends on an object or a group.
+func (j *join) dependOn(ref model.ObjectRef) {
+	if j.graph.dependents.add(ref, j.vertex) {
+		j.dependencies = append(j.dependencies, ref)
+		j.markConfigMapChanged(ref)
 	}
 }
 
-func (j *join) noteConfigMap(ref model.ObjectRef) {
+func (j *join) markConfigMapChanged(ref model.ObjectRef) {
 	if ref.Kind == KindConfigMap {
-		j.graph.configMaps[ref.ObjectName] = struct{}{}
+		j.graph.changedConfigMaps[ref.ObjectName] = struct{}{}
 	}
 }
 
-// lookup returns another object of the Gateway API; nil if there is none.
-func (j *join) lookup(ref model.ObjectRef) *vertex {
-	j.read(ref)
+// lookupObject returns another object of the Gateway API; nil if there is none.
+func (j *join) lookupObject(ref model.ObjectRef) *vertex {
+	j.dependOn(ref)
 	if v := j.graph.objects[ref]; v != nil && !v.deleted {
 		return v
 	}
 	return nil
 }
 
-// all returns the members of a group, the oldest first.
-func (j *join) all(group model.ObjectRef) []*vertex {
-	j.read(group)
-	return slices.SortedFunc(maps.Keys(j.graph.members[group]), func(a, b *vertex) int {
+// membersByAge returns the members of a group, the oldest first.
+func (j *join) membersByAge(group model.ObjectRef) []*vertex {
+	j.dependOn(group)
+	return slices.SortedFunc(maps.Keys(j.graph.groupMembers[group]), func(a, b *vertex) int {
 		return a.CompareAge(&b.spec.ObjectMeta)
 	})
 }

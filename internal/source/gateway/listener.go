@@ -13,75 +13,75 @@ import (
 	"minato/internal/model"
 )
 
-// listeners are those of one Gateway or ListenerSet.
-type listeners struct {
-	owner      *vertex
-	all        []*listener
-	refused    string // why the Gateway does not allow the ListenerSet
-	protection protection
+// listenerList are those of one Gateway or ListenerSet.
+type listenerList struct {
+	owner         *vertex
+	items         []*listener
+	refusedReason string // why the Gateway does not allow the ListenerSet
+	restrictions  restrictions
 }
 
 // listener is a listener while it is judged.
 type listener struct {
 	*model.Listener
-	namespaces namespaces
+	routeNamespaces namespaceFilter
 
-	refusal    *problem // why it is not accepted
-	conflict   *problem
-	unresolved problems
-	incomplete bool   // it lacks a certificate, or takes no kind of route
-	overlaps   string // the hostname of another listener with TLS that matches some of its names
+	refusal         *problem // why it is not accepted
+	conflict        *problem
+	unresolved      problems
+	incomplete      bool   // it lacks a certificate, or takes no kind of route
+	overlappingHost string // the hostname of another listener with TLS that matches some of its names
 }
 
-func (j *join) listenersOf(owner *vertex, api []v1.Listener) *listeners {
-	ls := &listeners{owner: owner, protection: j.protectionOf(owner.spec)}
-	for _, one := range api {
+func (j *join) readListeners(owner *vertex, api []v1.Listener) *listenerList {
+	list := &listenerList{owner: owner, restrictions: j.findRestrictions(owner.spec)}
+	for _, entry := range api {
 		l := &listener{Listener: &model.Listener{
-			Ref:      model.ListenerRef{Owner: owner.Ref, Name: string(one.Name)},
-			Port:     uint16(one.Port),
-			Protocol: model.ListenerProtocol(one.Protocol),
-			Hostname: text(one.Hostname, ""),
+			Ref:      model.ListenerRef{Owner: owner.Ref, Name: string(entry.Name)},
+			Port:     uint16(entry.Port),
+			Protocol: model.ListenerProtocol(entry.Protocol),
+			Hostname: stringOr(entry.Hostname, ""),
 		}}
-		if one.Port < 1 || one.Port > 65535 {
-			l.refusal = problemf(v1.ListenerReasonPortUnavailable, "there is no port %d", one.Port)
+		if entry.Port < 1 || entry.Port > 65535 {
+			l.refusal = problemf(v1.ListenerReasonPortUnavailable, "there is no port %d", entry.Port)
 		}
 
-		l.readAllowedRoutes(ptr.Deref(one.AllowedRoutes, v1.AllowedRoutes{}))
+		l.readAllowedRoutes(ptr.Deref(entry.AllowedRoutes, v1.AllowedRoutes{}))
 		if l.Protocol == model.ListenHTTPS || l.Protocol == model.ListenTLS {
-			j.readTLS(l, ptr.Deref(one.TLS, v1.ListenerTLSConfig{}))
+			j.readTLS(l, ptr.Deref(entry.TLS, v1.ListenerTLSConfig{}))
 		}
 		if l.Protocol == model.ListenHTTPS {
-			j.readClients(l)
+			j.readClientValidation(l)
 		}
 
-		l.refusal = cmp.Or(l.refusal, ls.protection.closes(l.Ref.Name))
-		ls.all = append(ls.all, l)
+		l.refusal = cmp.Or(l.refusal, list.restrictions.failClosedProblem(l.Ref.Name))
+		list.items = append(list.items, l)
 	}
-	return ls
+	return list
 }
 
 func (l *listener) readAllowedRoutes(api v1.AllowedRoutes) {
-	l.namespaces = namespaces{from: v1.NamespacesFromSame, own: l.Ref.Owner.Namespace}
+	l.routeNamespaces = namespaceFilter{from: v1.NamespacesFromSame, ownNamespace: l.Ref.Owner.Namespace}
 	if n := api.Namespaces; n != nil {
-		l.namespaces.from, l.namespaces.selector = ptr.Deref(n.From, v1.NamespacesFromSame), n.Selector
+		l.routeNamespaces.from, l.routeNamespaces.selector = ptr.Deref(n.From, v1.NamespacesFromSame), n.Selector
 	}
 
-	possible := l.Protocol.RouteKinds()
-	if possible == nil {
+	supportedKinds := l.Protocol.RouteKinds()
+	if supportedKinds == nil {
 		l.refusal = problemf(v1.ListenerReasonUnsupportedProtocol,
 			"protocol %s is not supported; choose HTTP, HTTPS, TLS, TCP or UDP", l.Protocol)
 	}
 	if len(api.Kinds) == 0 {
-		l.RouteKinds = possible
+		l.RouteKinds = supportedKinds
 	}
 
 	for _, k := range api.Kinds {
-		group := text(k.Group, model.GatewayGroup)
+		group := stringOr(k.Group, model.GatewayGroup)
 		kind := string(k.Kind)
 		switch {
-		case group != model.GatewayGroup || !slices.Contains(possible, kind):
+		case group != model.GatewayGroup || !slices.Contains(supportedKinds, kind):
 			l.unresolved.add(problemf(v1.ListenerReasonInvalidRouteKinds, "protocol %s cannot take routes of the kind %s",
-				l.Protocol, qualified(group, kind)))
+				l.Protocol, qualifiedKind(group, kind)))
 		case !slices.Contains(l.RouteKinds, kind):
 			l.RouteKinds = append(l.RouteKinds, kind)
 		}
@@ -94,9 +94,9 @@ func (j *join) readTLS(l *listener, api v1.ListenerTLSConfig) {
 	mode := ptr.Deref(api.Mode, v1.TLSModeTerminate)
 	l.Passthrough = mode == v1.TLSModePassthrough && l.Protocol == model.ListenTLS
 	switch {
-	case len(api.Options) > 0 && !j.foreign: // they may ask for protection, such as client certificates
+	case len(api.Options) > 0 && !j.forOtherController: // they may ask for protection, such as client certificates
 		l.refusal = problemf(v1.ListenerReasonUnsupportedValue, "minato does not know the tls.options %s; remove them",
-			joined(slices.Sorted(maps.Keys(api.Options))))
+			joinWithCommas(slices.Sorted(maps.Keys(api.Options))))
 	case !l.Passthrough && mode != v1.TLSModeTerminate:
 		l.refusal = problemf(v1.ListenerReasonUnsupportedValue, "protocol %s cannot have tls.mode %s", l.Protocol, mode)
 	}
@@ -105,13 +105,13 @@ func (j *join) readTLS(l *listener, api v1.ListenerTLSConfig) {
 		return
 	}
 
-	usable := j.foreign && len(api.CertificateRefs) == 0 // another controller may get certificates elsewhere
+	usable := j.forOtherController && len(api.CertificateRefs) == 0 // another controller may get certificates elsewhere
 	if len(api.CertificateRefs) == 0 && !usable {
 		l.unresolved.add(problemf(invalid, "it needs a certificate; name a Secret in tls.certificateRefs"))
 	}
 
 	for _, ref := range api.CertificateRefs {
-		c, p := j.certificate(l.Ref.Owner, ref, invalid)
+		c, p := j.lookupCertificate(l.Ref.Owner, ref, invalid)
 		l.unresolved.add(p)
 		usable = usable || p == nil
 		if c != nil {
@@ -121,8 +121,8 @@ func (j *join) readTLS(l *listener, api v1.ListenerTLSConfig) {
 	l.incomplete = l.incomplete || !usable
 }
 
-// validationAt returns what the Gateway asks of the clients of a port.
-func (j *join) validationAt(port uint16) v1.TLSConfig {
+// frontendTLSForPort returns what the Gateway asks of the clients of a port.
+func (j *join) frontendTLSForPort(port uint16) v1.TLSConfig {
 	frontend := ptr.Deref(ptr.Deref(j.gateway.TLS, v1.GatewayTLSConfig{}).Frontend, v1.FrontendTLSConfig{})
 	for _, p := range frontend.PerPort {
 		if p.Port == int32(port) {
@@ -132,23 +132,23 @@ func (j *join) validationAt(port uint16) v1.TLSConfig {
 	return frontend.Default
 }
 
-// readClients gives a listener the validation of client certificates.
-func (j *join) readClients(l *listener) {
-	api := j.validationAt(l.Port)
+// readClientValidation gives a listener the validation of client certificates.
+func (j *join) readClientValidation(l *listener) {
+	api := j.frontendTLSForPort(l.Port)
 	if api.Validation == nil {
 		return
 	}
-	der, usable, unresolved := j.authorities(api.Validation.CACertificateRefs,
+	der, usable, unresolved := j.lookupCAs(api.Validation.CACertificateRefs,
 		string(v1.ListenerReasonInvalidCACertificateKind))
-	l.ClientValidation = &model.ClientValidation{CAs: der, Optional: insecure(api)}
+	l.ClientValidation = &model.ClientValidation{CAs: der, Optional: allowsInsecureFallback(api)}
 	l.unresolved = append(l.unresolved, unresolved...)
 	if !usable {
 		l.refusal = problemf(v1.ListenerReasonNoValidCACertificate, "no CA for client certificates is valid: %s", unresolved)
 	}
 }
 
-// why says why the listener does not serve; empty if it does.
-func (l *listener) why() string {
+// invalidReason says why the listener does not serve; empty if it does.
+func (l *listener) invalidReason() string {
 	if p := cmp.Or(l.conflict, l.refusal); p != nil {
 		return p.message
 	}
@@ -158,78 +158,78 @@ func (l *listener) why() string {
 	return ""
 }
 
-// finish gives the listeners their conditions. refusal is that of the whole Gateway, and may be nil.
-func (ls *listeners) finish(refusal *problem) {
+// setConditions gives the listeners their conditions. refusal is that of the whole Gateway, and may be nil.
+func (ls *listenerList) setConditions(refusal *problem) {
 	s := ls.owner.spec
-	for _, l := range ls.all {
-		accepted := s.condition(model.Accepted, true, model.Accepted, "accepted by minato")
+	for _, l := range ls.items {
+		accepted := s.newCondition(model.Accepted, true, model.Accepted, "accepted by minato")
 		if p := cmp.Or(l.conflict, l.refusal); p != nil {
-			accepted = s.condition(model.Accepted, false, p.reason, p.message)
+			accepted = s.newCondition(model.Accepted, false, p.reason, p.message)
 		}
 
-		conflicted := s.condition(string(v1.ListenerConditionConflicted), false, string(v1.ListenerReasonNoConflicts),
+		conflicted := s.newCondition(string(v1.ListenerConditionConflicted), false, string(v1.ListenerReasonNoConflicts),
 			"no other listener has its port and hostname")
 		reason := string(v1.ListenerReasonInvalid)
 		if p := l.conflict; p != nil {
-			conflicted = s.condition(conflicted.Type, true, p.reason, p.message)
+			conflicted = s.newCondition(conflicted.Type, true, p.reason, p.message)
 			reason = p.reason
 		}
 
-		l.Conditions = model.Conditions{accepted, s.resolved(l.unresolved), conflicted}
+		l.Conditions = model.Conditions{accepted, s.resolvedRefsCondition(l.unresolved), conflicted}
 		l.MissingCertificate = l.incomplete && len(l.RouteKinds) > 0 && cmp.Or(refusal, l.conflict, l.refusal) == nil
-		why := l.why()
+		why := l.invalidReason()
 		if why == "" && refusal != nil {
 			why = "its Gateway is not accepted"
 		}
 
 		l.Valid = why == ""
 		if !l.Valid {
-			l.Conditions = append(l.Conditions, s.condition(model.Programmed, false, reason, why))
+			l.Conditions = append(l.Conditions, s.newCondition(model.Programmed, false, reason, why))
 		}
 
-		if l.overlaps != "" {
-			l.Conditions = append(l.Conditions, s.condition(string(v1.ListenerConditionOverlappingTLSConfig), true,
+		if l.overlappingHost != "" {
+			l.Conditions = append(l.Conditions, s.newCondition(string(v1.ListenerConditionOverlappingTLSConfig), true,
 				string(v1.ListenerReasonOverlappingHostnames), fmt.Sprintf("its hostname overlaps with %s of another "+
-					"listener; a client that reuses a connection for the other one gets error 421", l.overlaps)))
+					"listener; a client that reuses a connection for the other one gets error 421", l.overlappingHost)))
 		}
 	}
 }
 
-// invalid lists the listeners that do not serve, with the reasons; empty if all do.
-func (ls *listeners) invalid() string {
+// describeInvalid lists the listeners that do not serve, with the reasons; empty if all do.
+func (ls *listenerList) describeInvalid() string {
 	var all []string
-	for _, l := range ls.all {
-		if why := l.why(); why != "" {
+	for _, l := range ls.items {
+		if why := l.invalidReason(); why != "" {
 			all = append(all, fmt.Sprintf("listener %s: %s", l.Ref.Name, why))
 		}
 	}
-	if len(ls.all) == 0 {
+	if len(ls.items) == 0 {
 		return "it has no listeners"
 	}
 	return strings.Join(all, "; ")
 }
 
-func (ls *listeners) models() (all []*model.Listener) {
-	for _, l := range ls.all {
+func (ls *listenerList) toModel() (all []*model.Listener) {
+	for _, l := range ls.items {
 		all = append(all, l.Listener)
 	}
 	return all
 }
 
-// admission has the parts of a listener that decide which routes it takes, and how it reaches their backends.
-type admission struct {
-	ref         model.ListenerRef
-	port        uint16
-	protocol    model.ListenerProtocol
-	hostname    string
-	kinds       []string
-	namespaces  namespaces
-	passthrough bool
+// listenerSummary has the parts of a listener that decide which routes it takes, and how it reaches their backends.
+type listenerSummary struct {
+	ref             model.ListenerRef
+	port            uint16
+	protocol        model.ListenerProtocol
+	hostname        string
+	routeKinds      []string
+	routeNamespaces namespaceFilter
+	passthrough     bool
 }
 
-func (ls *listeners) admissions() (all []admission) {
-	for _, l := range ls.all {
-		all = append(all, admission{l.Ref, l.Port, l.Protocol, l.Hostname, l.RouteKinds, l.namespaces, l.Passthrough})
+func (ls *listenerList) toSummaries() (all []listenerSummary) {
+	for _, l := range ls.items {
+		all = append(all, listenerSummary{l.Ref, l.Port, l.Protocol, l.Hostname, l.RouteKinds, l.routeNamespaces, l.Passthrough})
 	}
 	return all
 }

@@ -22,11 +22,11 @@ type newerFields struct {
 	} `json:"spec"`
 }
 
-// newerProtection returns the titles of such fields of a Gateway or a ListenerSet, as in protection.bySection. Every
+// newerFieldRestrictions returns the titles of such fields of a Gateway or a ListenerSet, as in protection.titlesBySection. Every
 // filter counts, because the only types are a login and an extension. So does every routability but the default.
-func newerProtection(u *unstructured.Unstructured) map[string][]string {
+func newerFieldRestrictions(u *unstructured.Unstructured) map[string][]string {
 	var fields newerFields
-	var p protection
+	var p restrictions
 	if runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &fields) != nil {
 		p.add("", "a routability that is not a text")
 	}
@@ -42,5 +42,5 @@ func newerProtection(u *unstructured.Unstructured) map[string][]string {
 			p.add(l.Name, "the filters of listener "+l.Name)
 		}
 	}
-	return p.bySection
+	return p.titlesBySection
 }

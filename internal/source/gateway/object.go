@@ -26,17 +26,17 @@ type Kind struct {
 
 // Kinds lists those of the Gateway API.
 func Kinds() []Kind {
-	stable := []string{"v1", "v1beta1"}
-	young := []string{"v1", "v1alpha2"}
+	betaVersions := []string{"v1", "v1beta1"}
+	alphaVersions := []string{"v1", "v1alpha2"}
 	return []Kind{
-		{model.GatewayGroup, model.KindGatewayClass, "gatewayclasses", stable},
-		{model.GatewayGroup, model.KindGateway, "gateways", stable},
+		{model.GatewayGroup, model.KindGatewayClass, "gatewayclasses", betaVersions},
+		{model.GatewayGroup, model.KindGateway, "gateways", betaVersions},
 		{model.GatewayGroup, model.KindListenerSet, "listenersets", []string{"v1"}},
-		{model.GatewayGroup, model.KindHTTPRoute, "httproutes", stable},
-		{model.GatewayGroup, model.KindGRPCRoute, "grpcroutes", young},
+		{model.GatewayGroup, model.KindHTTPRoute, "httproutes", betaVersions},
+		{model.GatewayGroup, model.KindGRPCRoute, "grpcroutes", alphaVersions},
 		{model.GatewayGroup, model.KindTLSRoute, "tlsroutes", []string{"v1", "v1alpha3", "v1alpha2"}},
-		{model.GatewayGroup, model.KindTCPRoute, "tcproutes", young},
-		{model.GatewayGroup, model.KindUDPRoute, "udproutes", young},
+		{model.GatewayGroup, model.KindTCPRoute, "tcproutes", alphaVersions},
+		{model.GatewayGroup, model.KindUDPRoute, "udproutes", alphaVersions},
 		{model.GatewayGroup, model.KindReferenceGrant, "referencegrants", []string{"v1", "v1beta1", "v1alpha2"}},
 		{model.GatewayGroup, model.KindBackendTLSPolicy, "backendtlspolicies", []string{"v1", "v1alpha3"}},
 	}
@@ -68,26 +68,26 @@ type Object struct {
 type spec struct {
 	model.ObjectMeta
 	// Unknown names the fields that v1.6 does not have, as an error text; empty if there are none.
-	Unknown   string
-	labels    string              // as a text, which equal ones share
-	annotated *annotated          // nil if no annotation matters
-	newer     map[string][]string // see newerProtection
+	Unknown           string
+	labels            string              // as a text, which equal ones share
+	annotations       *parsedAnnotations  // nil if no annotation matters
+	newerRestrictions map[string][]string // see newerFieldRestrictions
 
-	class   *v1.GatewayClassSpec
-	gateway *v1.GatewaySpec
-	set     *v1.ListenerSetSpec
-	grant   *v1.ReferenceGrantSpec
-	policy  *v1.BackendTLSPolicySpec
-	route   *routeSpec
-	vendor  *vendorPolicy
+	class       *v1.GatewayClassSpec
+	gateway     *v1.GatewaySpec
+	listenerSet *v1.ListenerSetSpec
+	grant       *v1.ReferenceGrantSpec
+	policy      *v1.BackendTLSPolicySpec
+	route       *routeSpec
+	thirdParty  *thirdPartyPolicy
 }
 
 // Convert converts an object. It fills in the defaults of the CRDs, because files lack them.
 // protects reports whether an annotation asks some controller to keep requests out.
 func Convert(u *unstructured.Unstructured, protects func(key, value string) bool) (*Object, error) {
-	ref := model.ObjectRef{Kind: shared(u.GetKind()), ObjectName: model.ObjectName{Name: u.GetName()}}
+	ref := model.ObjectRef{Kind: internString(u.GetKind()), ObjectName: model.ObjectName{Name: u.GetName()}}
 	if ref.Kind != model.KindGatewayClass {
-		ref.Namespace = shared(cmp.Or(u.GetNamespace(), metav1.NamespaceDefault))
+		ref.Namespace = internString(cmp.Or(u.GetNamespace(), metav1.NamespaceDefault))
 	}
 
 	s := &spec{ObjectMeta: model.ObjectMeta{
@@ -97,46 +97,46 @@ func Convert(u *unstructured.Unstructured, protects func(key, value string) bool
 		Generation: u.GetGeneration(),
 	}}
 
-	s.vendor = readVendorPolicy(u, ref)
-	if s.vendor != nil {
+	s.thirdParty = readThirdPartyPolicy(u, ref)
+	if s.thirdParty != nil {
 		return &Object{spec: s}, nil
 	}
 
-	s.labels, s.annotated = shared(labels.Set(u.GetLabels()).String()), readAnnotations(u, protects)
-	if s.annotated != nil {
-		s.IgnoredAnnotations = s.annotated.ignored
+	s.labels, s.annotations = internString(labels.Set(u.GetLabels()).String()), readAnnotations(u, protects)
+	if s.annotations != nil {
+		s.IgnoredAnnotations = s.annotations.ignored
 	}
 
 	var err error
 	switch ref.Kind {
 	case model.KindGatewayClass:
-		s.class, err = decode[v1.GatewayClassSpec](u, s)
+		s.class, err = decodeSpec[v1.GatewayClassSpec](u, s)
 	case model.KindGateway:
-		s.gateway, err = decode[v1.GatewaySpec](u, s)
+		s.gateway, err = decodeSpec[v1.GatewaySpec](u, s)
 	case model.KindListenerSet:
-		s.set, err = decode[v1.ListenerSetSpec](u, s)
+		s.listenerSet, err = decodeSpec[v1.ListenerSetSpec](u, s)
 	case model.KindReferenceGrant:
-		s.grant, err = decode[v1.ReferenceGrantSpec](u, s)
+		s.grant, err = decodeSpec[v1.ReferenceGrantSpec](u, s)
 		return &Object{spec: s}, err
 	case model.KindBackendTLSPolicy:
-		s.policy, err = decode[v1.BackendTLSPolicySpec](u, s)
+		s.policy, err = decodeSpec[v1.BackendTLSPolicySpec](u, s)
 	default:
 		s.route, err = readRoute(u, s)
 	}
 
-	if s.Unknown != "" && (s.gateway != nil || s.set != nil) {
-		s.newer = newerProtection(u)
+	if s.Unknown != "" && (s.gateway != nil || s.listenerSet != nil) {
+		s.newerRestrictions = newerFieldRestrictions(u)
 	}
 	return &Object{s, readStatus(u, ref.Namespace)}, err
 }
 
-// decode reads the field spec, and records unknown fields in s.
-func decode[T any](u *unstructured.Unstructured, s *spec) (*T, error) {
-	var whole struct {
+// decodeSpec reads the field spec, and records unknown fields in s.
+func decodeSpec[T any](u *unstructured.Unstructured, s *spec) (*T, error) {
+	var wrapper struct {
 		Spec T `json:"spec"`
 	}
-	only := map[string]any{"spec": u.Object["spec"]}
-	err := runtime.DefaultUnstructuredConverter.FromUnstructuredWithValidation(only, &whole, true)
+	specOnly := map[string]any{"spec": u.Object["spec"]}
+	err := runtime.DefaultUnstructuredConverter.FromUnstructuredWithValidation(specOnly, &wrapper, true)
 	if runtime.IsStrictDecodingError(err) {
 		s.Unknown = strings.TrimPrefix(err.Error(), "strict decoding error: ")
 		err = nil
@@ -144,57 +144,57 @@ func decode[T any](u *unstructured.Unstructured, s *spec) (*T, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the spec: %w", err)
 	}
-	return &whole.Spec, nil
+	return &wrapper.Spec, nil
 }
 
 // sameSpec reports whether two versions of an object differ at most in their status. Either may be nil.
 func sameSpec(a, b *Object) bool { return a != nil && b != nil && reflect.DeepEqual(a.spec, b.spec) }
 
-// text returns an optional field as a string, or its default.
-func text[T ~string](field *T, byDefault string) string {
+// stringOr returns an optional field as a string, or its default.
+func stringOr[T ~string](field *T, fallback string) string {
 	if field == nil {
-		return byDefault
+		return fallback
 	}
 	return string(*field)
 }
 
-// maxMessage is far below the API's limit, so that people can read a status.
-const maxMessage = 2000
+// maxMessageLength is far below the API's limit, so that people can read a status.
+const maxMessageLength = 2000
 
-// condition returns a condition for the present generation of the object.
-func (s *spec) condition(kind string, status bool, reason, message string) model.Condition {
-	if runes := []rune(message); len(runes) > maxMessage {
-		message = string(runes[:maxMessage]) + "..."
+// newCondition returns a condition for the present generation of the object.
+func (s *spec) newCondition(conditionType string, status bool, reason, message string) model.Condition {
+	if runes := []rune(message); len(runes) > maxMessageLength {
+		message = string(runes[:maxMessageLength]) + "..."
 	}
-	return model.Condition{Type: kind, True: status, Reason: reason, Message: message, Generation: s.Generation}
+	return model.Condition{Type: conditionType, True: status, Reason: reason, Message: message, Generation: s.Generation}
 }
 
-// accepted returns Accepted=True. Its message names the settings that have no effect.
-func (s *spec) accepted(ignored ...string) model.Condition {
+// acceptedCondition returns Accepted=True. Its message names the settings that have no effect.
+func (s *spec) acceptedCondition(ignored ...string) model.Condition {
 	if s.Unknown != "" {
 		ignored = append(slices.Clip(ignored), s.Unknown)
 	}
-	message := "accepted by minato" + withoutEffect(ignored)
+	message := "accepted by minato" + ignoredSuffix(ignored)
 	if s.IgnoredAnnotations != nil && len(s.IgnoredAnnotations.Metadata) > 0 {
 		message += "; " + strings.Join(s.IgnoredAnnotations.Metadata.Texts(), "; ")
 	}
-	return s.condition(model.Accepted, true, model.Accepted, message)
+	return s.newCondition(model.Accepted, true, model.Accepted, message)
 }
 
-// withoutEffect returns the end of a message that names settings; empty if there are none.
-func withoutEffect(ignored []string) string {
+// ignoredSuffix returns the end of a message that names settings; empty if there are none.
+func ignoredSuffix(ignored []string) string {
 	if len(ignored) == 0 {
 		return ""
 	}
 	return "; without effect: " + strings.Join(ignored, "; ")
 }
 
-// resolved returns the condition ResolvedRefs for the problems of the references.
-func (s *spec) resolved(all problems) model.Condition {
-	if len(all) == 0 {
-		return s.condition(model.ResolvedRefs, true, model.ResolvedRefs, "all references are valid")
+// resolvedRefsCondition returns the condition ResolvedRefs for the problems of the references.
+func (s *spec) resolvedRefsCondition(unresolved problems) model.Condition {
+	if len(unresolved) == 0 {
+		return s.newCondition(model.ResolvedRefs, true, model.ResolvedRefs, "all references are valid")
 	}
-	return s.condition(model.ResolvedRefs, false, all[0].reason, all.String())
+	return s.newCondition(model.ResolvedRefs, false, unresolved[0].reason, unresolved.String())
 }
 
 // problem is the reason and the message of a condition that is not as it should be.
@@ -208,15 +208,15 @@ func problemf[R ~string](reason R, format string, v ...any) *problem {
 type problems []problem
 
 // add adds p, unless it is nil or known.
-func (all *problems) add(p *problem) {
-	if p != nil && !slices.Contains(*all, *p) {
-		*all = append(*all, *p)
+func (ps *problems) add(p *problem) {
+	if p != nil && !slices.Contains(*ps, *p) {
+		*ps = append(*ps, *p)
 	}
 }
 
-func (all problems) String() string {
-	messages := make([]string, len(all))
-	for i, p := range all {
+func (ps problems) String() string {
+	messages := make([]string, len(ps))
+	for i, p := range ps {
 		messages[i] = p.message
 	}
 	return strings.Join(messages, "; ")

@@ -19,17 +19,17 @@ type backendTLS struct {
 	problem    string // why its backends get no requests; empty if they do
 }
 
-// targets returns the Services of a policy. Other kinds belong to other controllers.
-func (s *spec) targets() (all []model.PolicyTarget) {
+// serviceTargets returns the Services of a policy. Other kinds belong to other controllers.
+func (s *spec) serviceTargets() (targets []model.PolicyTarget) {
 	for _, t := range s.policy.TargetRefs {
-		if qualified(string(t.Group), string(t.Kind)) == KindService {
-			all = append(all, model.PolicyTarget{
-				Section: text(t.SectionName, ""),
+		if qualifiedKind(string(t.Group), string(t.Kind)) == KindService {
+			targets = append(targets, model.PolicyTarget{
+				Section: stringOr(t.SectionName, ""),
 				Service: model.ServiceName{Namespace: s.Ref.Namespace, Name: string(t.Name)},
 			})
 		}
 	}
-	return all
+	return targets
 }
 
 func (j *join) commitPolicy(exists bool) {
@@ -38,21 +38,21 @@ func (j *join) commitPolicy(exists bool) {
 	if exists {
 		p, result = j.joinPolicy()
 	}
-	if !reflect.DeepEqual(j.trust, result) { // pools are told apart by the pointer to the trust
-		j.trust = result
+	if !reflect.DeepEqual(j.tlsSettings, result) { // pools are told apart by the pointer to the trust
+		j.tlsSettings = result
 		j.graph.Invalidate(j.Ref)
 	}
-	j.out.BackendTLSPolicies, _ = put(j.out.BackendTLSPolicies, j.Ref.ObjectName, p)
+	j.out.BackendTLSPolicies, _ = putIfChanged(j.out.BackendTLSPolicies, j.Ref.ObjectName, p)
 }
 
 func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
-	p := &model.BackendTLSPolicy{ObjectMeta: j.spec.ObjectMeta, Targets: j.targets(), Ancestors: j.ancestors()}
+	p := &model.BackendTLSPolicy{ObjectMeta: j.spec.ObjectMeta, Targets: j.serviceTargets(), Ancestors: j.findAncestors()}
 	if len(p.Ancestors) == 0 { // so the ConfigMaps of other controllers are not read
 		return p, &backendTLS{problem: fmt.Sprintf("%s is not read yet", j.Ref)}
 	}
 
-	j.foreign = j.TakeOverAll && !slices.ContainsFunc(p.Ancestors, func(n model.ObjectName) bool {
-		return ours(j.out.Gateway(n))
+	j.forOtherController = j.TakeOverAll && !slices.ContainsFunc(p.Ancestors, func(n model.ObjectName) bool {
+		return isMinatoGateway(j.out.Gateway(n))
 	})
 
 	api := j.policy.Validation
@@ -62,16 +62,16 @@ func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
 		refs = append(refs, v1.ObjectReference{Group: ref.Group, Kind: ref.Kind, Name: ref.Name})
 	}
 
-	der, usable, unresolved := j.authorities(refs, string(v1.BackendTLSPolicyReasonInvalidKind))
+	der, usable, unresolved := j.lookupCAs(refs, string(v1.BackendTLSPolicyReasonInvalidKind))
 	trust.CAs = der
 	var invalid *problem
-	switch system := text(api.WellKnownCACertificates, "") == string(v1.WellKnownCACertificatesSystem); {
+	switch system := stringOr(api.WellKnownCACertificates, "") == string(v1.WellKnownCACertificatesSystem); {
 	case len(refs) > 0 && !usable:
 		invalid = problemf(v1.BackendTLSPolicyReasonNoValidCACertificate, "no CA is valid: %s", unresolved)
 	case len(refs) == 0 && !system:
 		invalid = problemf(v1.PolicyReasonInvalid, "it needs caCertificateRefs, or wellKnownCACertificates: System")
-	case !j.foreign:
-		trust.Pinned, invalid = j.readOptions()
+	case !j.forOtherController:
+		trust.Pinned, invalid = j.readPinOption()
 	}
 
 	for _, name := range api.SubjectAltNames {
@@ -85,9 +85,9 @@ func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
 		}
 	}
 
-	p.Conditions = model.Conditions{j.accepted(), j.resolved(unresolved)}
+	p.Conditions = model.Conditions{j.acceptedCondition(), j.resolvedRefsCondition(unresolved)}
 	if refusal := cmp.Or(invalid, j.checkTargets()); refusal != nil {
-		p.Conditions[0] = j.condition(model.Accepted, false, refusal.reason, refusal.message)
+		p.Conditions[0] = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
 	}
 	if invalid != nil {
 		return p, &backendTLS{problem: fmt.Sprintf("%s is invalid: %s", j.Ref, invalid.message)}
@@ -95,14 +95,14 @@ func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
 	return p, &backendTLS{serverName: string(api.Hostname), trust: trust}
 }
 
-func (j *join) readOptions() (pinned bool, invalid *problem) {
-	others := maps.Clone(j.policy.Options)
-	value, given := others[model.PinCertificateOption]
-	delete(others, model.PinCertificateOption)
+func (j *join) readPinOption() (pinned bool, invalid *problem) {
+	unknown := maps.Clone(j.policy.Options)
+	value, given := unknown[model.PinCertificateOption]
+	delete(unknown, model.PinCertificateOption)
 	switch api := j.policy.Validation; {
-	case len(others) > 0:
+	case len(unknown) > 0:
 		invalid = problemf(v1.PolicyReasonInvalid, "minato does not know the options %s; remove them",
-			joined(slices.Sorted(maps.Keys(others))))
+			joinWithCommas(slices.Sorted(maps.Keys(unknown))))
 	case given && value != "true" && value != "false":
 		invalid = problemf(v1.PolicyReasonInvalid, `the option %s is %q; write "true" or "false"`, model.PinCertificateOption,
 			value)
@@ -113,36 +113,36 @@ func (j *join) readOptions() (pinned bool, invalid *problem) {
 	return value == "true", invalid
 }
 
-// ancestors returns the Gateways whose routes use a Service of the policy.
-func (j *join) ancestors() (all []model.ObjectName) {
-	for _, t := range j.targets() {
-		routes := model.ObjectRef{Kind: routesTo, ObjectName: t.Service}
-		j.read(routes)
-		for v := range j.graph.members[routes] {
+// findAncestors returns the Gateways whose routes use a Service of the policy.
+func (j *join) findAncestors() (gateways []model.ObjectName) {
+	for _, t := range j.serviceTargets() {
+		routes := model.ObjectRef{Kind: groupTLSRoutes, ObjectName: t.Service}
+		j.dependOn(routes)
+		for v := range j.graph.groupMembers[routes] {
 			for _, p := range j.out.Route(v.Ref).Parents {
-				if len(p.Attachments) > 0 && !slices.Contains(all, p.Gateway) {
-					all = append(all, p.Gateway)
+				if len(p.Attachments) > 0 && !slices.Contains(gateways, p.Gateway) {
+					gateways = append(gateways, p.Gateway)
 				}
 			}
 		}
 	}
-	slices.SortFunc(all, model.ObjectName.Compare)
-	return all
+	slices.SortFunc(gateways, model.ObjectName.Compare)
+	return gateways
 }
 
 // checkTargets returns why the policy has no effect on one of its targets.
 func (j *join) checkTargets() *problem {
-	for _, t := range j.targets() {
-		for _, v := range j.all(model.ObjectRef{Kind: policiesOf, ObjectName: t.Service}) {
+	for _, t := range j.serviceTargets() {
+		for _, v := range j.membersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: t.Service}) {
 			if v == j.vertex {
 				break
 			}
-			if slices.Contains(v.targets(), t) {
+			if slices.Contains(v.serviceTargets(), t) {
 				return problemf(v1.PolicyReasonConflicted, "the older %s has the same target, Service %s", v.Ref, t.Service)
 			}
 		}
 		hasSection := func(p model.Port) bool { return p.Name == t.Section }
-		if svc := j.service(t.Service); svc != nil && t.Section != "" && !slices.ContainsFunc(svc.Ports, hasSection) {
+		if svc := j.lookupService(t.Service); svc != nil && t.Section != "" && !slices.ContainsFunc(svc.Ports, hasSection) {
 			return problemf(v1.PolicyReasonTargetNotFound, "Service %s has no port with the name %s", t.Service, t.Section)
 		}
 	}

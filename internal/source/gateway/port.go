@@ -10,18 +10,18 @@ import (
 
 // joinPorts gives a Gateway the ports of its listeners. It returns the groups of its target ports.
 func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
-	seen := map[socket]bool{}
+	seen := map[portKey]bool{}
 	for _, l := range g.AllListeners() {
-		at := socket{l.Port, l.Protocol.Transport()}
+		at := portKey{l.Port, l.Protocol.Transport()}
 		p := model.GatewayPort{Number: at.port, Protocol: at.protocol, Proxied: l.Protocol.IsProxied()}
-		if seen[at] || (!l.Valid && (!l.MissingCertificate || j.target(p) == 0)) {
+		if seen[at] || (!l.Valid && (!l.MissingCertificate || j.lookupTargetPort(p) == 0)) {
 			continue
 		}
 		seen[at] = true
 		if p.Proxied {
-			p.TargetPort = j.target(p)
+			p.TargetPort = j.lookupTargetPort(p)
 		} else {
-			p.Route, p.Shares = j.shares(l.Ref)
+			p.Route, p.Shares = j.findShares(l.Ref)
 		}
 		g.Ports = append(g.Ports, p)
 	}
@@ -39,9 +39,9 @@ func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
 		if p.TargetPort == 0 {
 			continue
 		}
-		claim := named(claimsOf, "", strconv.Itoa(int(p.TargetPort)))
+		claim := newObjectRef(groupPortClaims, "", strconv.Itoa(int(p.TargetPort)))
 		claimed = append(claimed, claim)
-		if uses[p.TargetPort] > 1 || !j.wins(claim, p.TargetPort) {
+		if uses[p.TargetPort] > 1 || !j.winsTargetPort(claim, p.TargetPort) {
 			g.Ports[i].TargetPort = 0
 		}
 	}
@@ -61,7 +61,7 @@ func offerHTTP3(j *join, g *model.Gateway) {
 	}
 
 	g.Parameters = new(*g.Parameters) // they may be those of the last snapshot
-	j.read(model.ObjectRef{Kind: KindStreams})
+	j.dependOn(model.ObjectRef{Kind: KindStreams})
 	for i, p := range g.Ports {
 		ignore := func(why string) {
 			g.Parameters.Findings.Add(model.SettingIgnored.Findingf("key use-http3 has no effect at port %d, because %s",
@@ -79,36 +79,36 @@ func offerHTTP3(j *join, g *model.Gateway) {
 	}
 }
 
-// wins reports whether the Gateway gets a target port. Any namespace can edit the Service of its own Gateway, so a
+// winsTargetPort reports whether the Gateway gets a target port. Any namespace can edit the Service of its own Gateway, so a
 // contested port stays with the only Service whose endpoints have it: minato writes those. Otherwise nobody gets it.
-func (j *join) wins(claim model.ObjectRef, port uint16) bool {
+func (j *join) winsTargetPort(claim model.ObjectRef, port uint16) bool {
 	leads := func(v *vertex) bool {
 		front := model.GatewayService(v.Ref.ObjectName)
-		j.read(model.ObjectRef{Kind: KindEndpoints, ObjectName: front})
+		j.dependOn(model.ObjectRef{Kind: KindEndpoints, ObjectName: front})
 		return j.HasProxyEndpoint(front, port)
 	}
-	rivals := slices.DeleteFunc(j.all(claim), func(v *vertex) bool { return v == j.vertex })
+	rivals := slices.DeleteFunc(j.membersByAge(claim), func(v *vertex) bool { return v == j.vertex })
 	return len(rivals) == 0 || (leads(j.vertex) && !slices.ContainsFunc(rivals, leads))
 }
 
-// target returns the targetPort that the Service in front has for a port; 0 if it has no valid one.
-func (j *join) target(p model.GatewayPort) uint16 {
-	front := j.service(model.GatewayService(j.Ref.ObjectName))
-	if front == nil || front.GatewayUID != j.UID {
+// lookupTargetPort returns the targetPort that the Service in front has for a port; 0 if it has no valid one.
+func (j *join) lookupTargetPort(p model.GatewayPort) uint16 {
+	svc := j.lookupService(model.GatewayService(j.Ref.ObjectName))
+	if svc == nil || svc.GatewayUID != j.UID {
 		return 0
 	}
-	for _, have := range front.Ports {
-		target, _ := strconv.Atoi(have.TargetPort)
-		if have.Port == p.Number && have.Protocol == p.Protocol && model.IsGatewayTargetPort(target) {
+	for _, svcPort := range svc.Ports {
+		target, _ := strconv.Atoi(svcPort.TargetPort)
+		if svcPort.Port == p.Number && svcPort.Protocol == p.Protocol && model.IsGatewayTargetPort(target) {
 			return uint16(target)
 		}
 	}
 	return 0
 }
 
-// shares returns the oldest route of a TCP or UDP listener, and its backends.
-func (j *join) shares(l model.ListenerRef) (route model.ObjectRef, all []model.Share) {
-	for _, v := range j.all(model.ObjectRef{Kind: streamsOf, ObjectName: j.Ref.ObjectName}) {
+// findShares returns the oldest route of a TCP or UDP listener, and its backends.
+func (j *join) findShares(l model.ListenerRef) (route model.ObjectRef, shares []model.Share) {
+	for _, v := range j.membersByAge(model.ObjectRef{Kind: groupStreamRoutes, ObjectName: j.Ref.ObjectName}) {
 		r := j.out.Route(v.Ref)
 		if !slices.Contains(r.Listeners(), l) {
 			continue
@@ -120,10 +120,10 @@ func (j *join) shares(l model.ListenerRef) (route model.ObjectRef, all []model.S
 					b.Service = model.ServiceName{}
 					b.Port = 0
 				}
-				all = append(all, model.Share{Service: b.Service, Port: b.Port, Weight: b.Weight})
+				shares = append(shares, model.Share{Service: b.Service, Port: b.Port, Weight: b.Weight})
 			}
 		}
-		return r.Ref, all
+		return r.Ref, shares
 	}
 	return route, nil
 }

@@ -27,9 +27,9 @@ func readStatus(u *unstructured.Unstructured, namespace string) *model.ReportedS
 		_ = runtime.DefaultUnstructuredConverter.FromUnstructured(status, &s)
 	}
 
-	r := &model.ReportedStatus{
-		APIVersion:           shared(u.GetAPIVersion()),
-		Conditions:           conditions(s.Conditions),
+	reported := &model.ReportedStatus{
+		APIVersion:           internString(u.GetAPIVersion()),
+		Conditions:           convertConditions(s.Conditions),
 		AttachedListenerSets: int(ptr.Deref(s.AttachedListenerSets, 0)),
 		HasFinalizer:         slices.Contains(u.GetFinalizers(), v1.GatewayClassFinalizerGatewaysExist),
 	}
@@ -40,10 +40,10 @@ func readStatus(u *unstructured.Unstructured, namespace string) *model.ReportedS
 	}
 
 	for _, p := range s.Parents {
-		r.Parents = append(r.Parents, model.ReportedParent{
+		reported.Parents = append(reported.Parents, model.ReportedParent{
 			Ref:        ConvertParentRef(p.ParentRef, namespace),
-			Controller: shared(p.ControllerName),
-			Conditions: conditions(p.Conditions),
+			Controller: internString(p.ControllerName),
+			Conditions: convertConditions(p.Conditions),
 		})
 	}
 
@@ -51,32 +51,32 @@ func readStatus(u *unstructured.Unstructured, namespace string) *model.ReportedS
 		out := model.ReportedListener{
 			Name:           string(l.Name),
 			AttachedRoutes: int(l.AttachedRoutes),
-			Conditions:     conditions(l.Conditions),
+			Conditions:     convertConditions(l.Conditions),
 		}
 		for _, k := range l.SupportedKinds {
-			out.Kinds = append(out.Kinds, shared(k.Kind))
+			out.Kinds = append(out.Kinds, internString(k.Kind))
 		}
-		r.Listeners = append(r.Listeners, out)
+		reported.Listeners = append(reported.Listeners, out)
 	}
 
 	for _, a := range s.Addresses {
-		r.Addresses = append(r.Addresses, a.Value)
+		reported.Addresses = append(reported.Addresses, a.Value)
 	}
 
 	for _, f := range s.Features {
-		r.Features = append(r.Features, string(f.Name))
+		reported.Features = append(reported.Features, string(f.Name))
 	}
-	return r
+	return reported
 }
 
-func conditions(all []metav1.Condition) model.Conditions {
-	out := slices.Grow(model.Conditions(nil), len(all))
-	for _, c := range all {
+func convertConditions(api []metav1.Condition) model.Conditions {
+	out := slices.Grow(model.Conditions(nil), len(api))
+	for _, c := range api {
 		out = append(out, model.Condition{
-			Type:       shared(c.Type),
+			Type:       internString(c.Type),
 			True:       c.Status == metav1.ConditionTrue,
-			Reason:     shared(c.Reason),
-			Message:    shared(c.Message),
+			Reason:     internString(c.Reason),
+			Message:    internString(c.Message),
 			Generation: c.ObservedGeneration,
 		})
 	}
@@ -85,11 +85,11 @@ func conditions(all []metav1.Condition) model.Conditions {
 
 // ConvertParentRef fills in the defaults of a reference that an object in a namespace has.
 func ConvertParentRef(p v1.ParentReference, namespace string) model.ParentRef {
-	name := model.ObjectName{Namespace: shared(text(p.Namespace, namespace)), Name: shared(p.Name)}
+	name := model.ObjectName{Namespace: internString(stringOr(p.Namespace, namespace)), Name: internString(p.Name)}
 	return model.ParentRef{
-		Group:     shared(text(p.Group, model.GatewayGroup)),
-		ObjectRef: model.ObjectRef{Kind: shared(text(p.Kind, model.KindGateway)), ObjectName: name},
-		Section:   shared(text(p.SectionName, "")),
+		Group:     internString(stringOr(p.Group, model.GatewayGroup)),
+		ObjectRef: model.ObjectRef{Kind: internString(stringOr(p.Kind, model.KindGateway)), ObjectName: name},
+		Section:   internString(stringOr(p.SectionName, "")),
 		Port:      uint16(ptr.Deref(p.Port, 0)),
 	}
 }

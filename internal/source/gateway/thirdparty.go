@@ -13,22 +13,22 @@ import (
 )
 
 // ThirdPartyKinds lists the policies of other vendors that close what they protect.
-func ThirdPartyKinds() (all []Kind) {
+func ThirdPartyKinds() (kinds []Kind) {
 	for _, k := range model.ThirdPartyKinds() {
-		all = append(all, Kind{k.Group, k.Name, k.Resource, k.Versions})
+		kinds = append(kinds, Kind{k.Group, k.Name, k.Resource, k.Versions})
 	}
-	return all
+	return kinds
 }
 
-// vendorPolicy is such a policy. It has no targets if it protects nothing.
-type vendorPolicy struct {
+// thirdPartyPolicy is such a policy. It has no targets if it protects nothing.
+type thirdPartyPolicy struct {
 	group   string
 	title   string // such as "SecurityPolicy default/login (oidc)"
-	targets []vendorTarget
+	targets []thirdPartyTarget
 }
 
-// vendorTarget selects objects by their name, or else by their labels.
-type vendorTarget struct {
+// thirdPartyTarget selects objects by their name, or else by their labels.
+type thirdPartyTarget struct {
 	Kind        string `json:"kind"`
 	Namespace   string `json:"namespace"`
 	Name        string `json:"name"`
@@ -38,36 +38,36 @@ type vendorTarget struct {
 	Namespaces           v1.RouteNamespaces `json:"namespaces"`
 }
 
-// vendorSpec has the fields by which all vendors attach their policies.
-type vendorSpec struct {
-	TargetRef       *vendorTarget  `json:"targetRef"`
-	TargetRefs      []vendorTarget `json:"targetRefs"`
-	TargetSelectors []vendorTarget `json:"targetSelectors"`
+// thirdPartySpec has the fields by which all vendors attach their policies.
+type thirdPartySpec struct {
+	TargetRef       *thirdPartyTarget  `json:"targetRef"`
+	TargetRefs      []thirdPartyTarget `json:"targetRefs"`
+	TargetSelectors []thirdPartyTarget `json:"targetSelectors"`
 
 	Selector metav1.LabelSelector `json:"selector"` // Istio's, for the pods of a Gateway
 	Action   string               `json:"action"`
 }
 
-// readVendorPolicy returns nil if the object has another kind. If its targets cannot be read, it protects all Gateways
+// readThirdPartyPolicy returns nil if the object has another kind. If its targets cannot be read, it protects all Gateways
 // and routes of its namespace.
-func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendorPolicy {
+func readThirdPartyPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *thirdPartyPolicy {
 	i := slices.IndexFunc(model.ThirdPartyKinds(), func(k model.ThirdPartyKind) bool { return k.Name == ref.Kind })
 	if i < 0 {
 		return nil
 	}
 
 	k := model.ThirdPartyKinds()[i]
-	p := &vendorPolicy{group: k.Group, title: ref.String()}
-	if used := slices.DeleteFunc(strings.Fields(k.Fields), func(f string) bool { return !isOn(u, f) }); len(used) > 0 {
+	p := &thirdPartyPolicy{group: k.Group, title: ref.String()}
+	if used := slices.DeleteFunc(strings.Fields(k.Fields), func(f string) bool { return !isFieldEnabled(u, f) }); len(used) > 0 {
 		p.title += " (" + strings.Join(used, ", ") + ")"
 	} else if k.Fields != "" {
 		return p
 	}
 
-	api, err := decode[vendorSpec](u, new(spec))
+	api, err := decodeSpec[thirdPartySpec](u, new(spec))
 	if err != nil {
 		p.title = p.title + ", whose targets cannot be read"
-		p.targets = make([]vendorTarget, 1)
+		p.targets = make([]thirdPartyTarget, 1)
 		return p
 	}
 
@@ -81,7 +81,7 @@ func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendor
 		if class := model.GatewayGroup + "/gateway-class-name"; api.Selector.MatchLabels[class] != "istio-waypoint" {
 			delete(api.Selector.MatchLabels, class) // the move to minato has changed it
 		}
-		p.targets = []vendorTarget{{Kind: model.KindGateway, LabelSelector: api.Selector}}
+		p.targets = []thirdPartyTarget{{Kind: model.KindGateway, LabelSelector: api.Selector}}
 	}
 
 	for i, t := range p.targets {
@@ -91,15 +91,15 @@ func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendor
 	}
 
 	logs := api.Action == "AUDIT" || u.GetAnnotations()["istio.io/dry-run"] == "true"
-	p.targets = slices.DeleteFunc(p.targets, func(t vendorTarget) bool {
+	p.targets = slices.DeleteFunc(p.targets, func(t thirdPartyTarget) bool {
 		// The mesh itself enforces a policy for a Service.
 		return cmp.Or(t.Namespace, ref.Namespace) != ref.Namespace || (istio && (logs || t.Kind == KindService))
 	})
 	return p
 }
 
-// isOn reports whether a field of the spec is set, and does not just turn something off.
-func isOn(u *unstructured.Unstructured, field string) bool {
+// isFieldEnabled reports whether a field of the spec is set, and does not just turn something off.
+func isFieldEnabled(u *unstructured.Unstructured, field string) bool {
 	value, _, _ := unstructured.NestedFieldNoCopy(u.Object, strings.Split("spec."+field, ".")...)
 	if part, ok := value.(map[string]any); ok {
 		return len(part) != 1 || (part["defaultAction"] != "Allow" && (part["disable"] == nil || part["disable"] == false))
@@ -108,16 +108,16 @@ func isOn(u *unstructured.Unstructured, field string) bool {
 }
 
 // RestrictsAccess reports whether the object is the policy of another vendor, and closes its targets.
-func (o *Object) RestrictsAccess() bool { return o.vendor != nil && len(o.vendor.targets) > 0 }
+func (o *Object) RestrictsAccess() bool { return o.thirdParty != nil && len(o.thirdParty.targets) > 0 }
 
-func (p *vendorPolicy) groups(namespace string) []model.ObjectRef {
-	all := []model.ObjectRef{}
+func (p *thirdPartyPolicy) targetGroups(namespace string) []model.ObjectRef {
+	groups := []model.ObjectRef{}
 	for _, t := range p.targets {
 		if t.Name == "" {
-			all = append(all, named(selectingIn, "", namespace))
+			groups = append(groups, newObjectRef(groupSelectors, "", namespace))
 		} else {
-			all = append(all, named(protectorsOf+t.Kind, namespace, t.Name))
+			groups = append(groups, newObjectRef(groupThirdPartyPrefix+t.Kind, namespace, t.Name))
 		}
 	}
-	return all
+	return groups
 }
