@@ -17,113 +17,113 @@ type Answer struct {
 	Answers, Authority, Extra uint16 // records in each section
 }
 
-const maxChain = 10 // CNAMEs followed inside the zone, as with CoreDNS
+const maxCNAMEChain = 10 // CNAMEs followed inside the zone, as with CoreDNS
 
 // AppendAnswer appends the answer to the question n of the given type to msg, which ends with the question at offset
 // 12. The message stays within limit bytes. turn picks which address comes first. It allocates only for the names of
 // endpoints.
-func (v View) AppendAnswer(msg []byte, n *Name, qtype uint16, limit int, turn uint32) ([]byte, Answer) {
-	front, further, own := v.tree.zone.own(n)
-	apex := headerLen + int(n.starts[front])
-	if further != "" {
+func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rotation uint32) ([]byte, Answer) {
+	depth, extraDomain, inZone := v.tree.zone.matchZone(name)
+	apex := headerLen + int(name.starts[depth])
+	if extraDomain != "" {
 		var moved Name
-		if !moved.move(n, front, v.tree.zone.domain) {
-			return v.appendMissing(msg, apex)
+		if !moved.setWithDomain(name, depth, v.tree.zone.domain) {
+			return v.appendNXDomain(msg, apex)
 		}
-		n = &moved
+		name = &moved
 	}
 
-	reverse := v.reverse(n)
-	if reverse != nil && qtype == TypePTR {
-		return reverse.appendPTR(msg, v.tree.zone, v.tree.zone.domain, limit)
+	reverseEntry := v.findReverse(name)
+	if reverseEntry != nil && qtype == TypePTR {
+		return reverseEntry.appendPTR(msg, v.tree.zone, v.tree.zone.domain, limit)
 	}
-	if !own {
+	if !inZone {
 		return msg, Answer{NeedsUpstream: true}
 	}
 
-	e := v.find(n)
-	alias := false
-	if e == nil && reverse == nil {
-		if pod, ok := v.pod(n, front); ok {
+	entry := v.findName(name)
+	addedUnderscores := false
+	if entry == nil && reverseEntry == nil {
+		if pod, ok := v.lookupPodAddr(name, depth); ok {
 			return v.appendPod(msg, pod, qtype, apex)
 		}
-		e = v.alias(n, front)
-		if e == nil && !v.implied(n, front) {
-			if v.podUnknown(n, front) {
+		entry = v.findSRVWithoutUnderscores(name, depth)
+		if entry == nil && !v.existsImplicitly(name, depth) {
+			if v.mayBeUnsyncedPod(name, depth) {
 				return msg, Answer{Rcode: RcodeServFail}
 			}
-			return v.appendMissing(msg, apex)
+			return v.appendNXDomain(msg, apex)
 		}
-		alias = e != nil
+		addedUnderscores = entry != nil
 	}
 
 	switch {
 	case qtype == TypeANY:
 		return AppendANY(msg), Answer{Answers: 1}
-	case qtype == TypeSOA && front == 0:
+	case qtype == TypeSOA && depth == 0:
 		return v.appendSOA(msg, apex), Answer{Answers: 1}
-	case e != nil && (qtype == TypeA || qtype == TypeAAAA) && e.target() != "":
-		return v.appendChain(msg, e, qtype, limit, turn, apex, further)
+	case entry != nil && (qtype == TypeA || qtype == TypeAAAA) && entry.cnameTarget() != "":
+		return v.appendCNAMEChain(msg, entry, qtype, limit, rotation, apex, extraDomain)
 	}
 
-	if e == nil {
-		return v.appendEmpty(msg, apex)
+	if entry == nil {
+		return v.appendNoData(msg, apex)
 	}
 
-	s := e.set(qtype)
-	if s == nil {
-		return v.appendEmpty(msg, apex)
+	set := entry.findRRSet(qtype)
+	if set == nil {
+		return v.appendNoData(msg, apex)
 	}
-	if further != "" && (qtype == TypeSRV || qtype == TypeNS) {
-		return v.appendMoved(msg, e, qtype, further, limit)
+	if extraDomain != "" && (qtype == TypeSRV || qtype == TypeNS) {
+		return v.appendInExtraDomain(msg, entry, qtype, extraDomain, limit)
 	}
 
-	out, a := appendSet(msg, s, limit, turn)
-	if alias {
-		relocate(out[len(msg):], uint16(len(e.name)-n.n))
+	out, answer := appendRRSet(msg, set, limit, rotation)
+	if addedUnderscores {
+		shiftOwnerPointers(out[len(msg):], uint16(len(entry.name)-name.length))
 	}
-	return out, a
+	return out, answer
 }
 
-// find returns the entry of a name; nil if it has none. Those of the names that are made from the addresses of
+// findName returns the entry of a name; nil if it has none. Those of the names that are made from the addresses of
 // endpoints are not kept, because there are so many.
-func (v View) find(n *Name) *entry {
-	e := v.tree.names.find(n.Wire())
-	if e != nil || n.labels != v.tree.zone.labels+4 {
-		return e
+func (v View) findName(name *Name) *nameEntry {
+	entry := v.tree.names.find(name.Wire())
+	if entry != nil || name.labels != v.tree.zone.labels+4 {
+		return entry
 	}
 
-	addr, ok := undash(n.label(0))
+	addr, ok := parseDashedLabel(name.label(0))
 	if !ok {
 		return nil
 	}
 
-	a := v.tree.address(addr)
+	a := v.tree.findAddr(addr)
 	if a == nil {
 		return nil
 	}
 
-	host := a.dashedName(string(n.from(1)))
-	if len(host.items) == 0 || host.name != string(n.Wire()) { // an IPv6 address has other spellings
+	host := a.dashedNameRecords(string(name.suffixFrom(1)))
+	if len(host.items) == 0 || host.name != string(name.Wire()) { // an IPv6 address has other spellings
 		return nil
 	}
-	return render(host, v.tree.zone.ttl)
+	return renderName(host, v.tree.zone.ttl)
 }
 
-// reverse returns the address that a name in in-addr.arpa or ip6.arpa stands for; nil if it is not known.
-func (v View) reverse(n *Name) *address {
-	if addr, ok := n.address(); ok {
-		return v.tree.address(addr)
+// findReverse returns the address that a name in in-addr.arpa or ip6.arpa stands for; nil if it is not known.
+func (v View) findReverse(n *Name) *addrEntry {
+	if addr, ok := n.parseReverseAddr(); ok {
+		return v.tree.findAddr(addr)
 	}
 	return nil
 }
 
-// relocate corrects the additional records of a set for a question whose name is shorter by some bytes, because their
+// shiftOwnerPointers corrects the additional records of a set for a question whose name is shorter by some bytes, because their
 // owners point to targets after the question.
-func relocate(records []byte, shorter uint16) {
-	for at := 0; at < len(records); at = NextRecordOffset(records, at) {
-		if p := binary.BigEndian.Uint16(records[at:]); p != questionPtr {
-			binary.BigEndian.PutUint16(records[at:], p-shorter)
+func shiftOwnerPointers(records []byte, delta uint16) {
+	for offset := 0; offset < len(records); offset = NextRecordOffset(records, offset) {
+		if owner := binary.BigEndian.Uint16(records[offset:]); owner != questionPtr {
+			binary.BigEndian.PutUint16(records[offset:], owner-delta)
 		}
 	}
 }
@@ -133,85 +133,85 @@ func AppendANY(msg []byte) []byte {
 	return append(appendHeader(msg, questionPtr, TypeHINFO, DefaultTTL, 9), "\x07RFC8482\x00"...)
 }
 
-// implied reports whether a name exists without an entry. These are the apexes, and the upper part of a reverse zone.
-func (v View) implied(n *Name, front int) bool {
-	if front == 0 {
+// existsImplicitly reports whether a name exists without an entry. These are the apexes, and the upper part of a reverse zone.
+func (v View) existsImplicitly(n *Name, depth int) bool {
+	if depth == 0 {
 		return true
 	}
-	suffix := string(n.from(n.labels - 2))
-	return (suffix == inAddrArpa && n.labels < 4+2 && numeric(n)) || (suffix == ip6Arpa && n.labels < 32+2 && numeric(n))
+	suffix := string(n.suffixFrom(n.labels - 2))
+	return (suffix == inAddrArpa && n.labels < 4+2 && hasOnlyAddrLabels(n)) || (suffix == ip6Arpa && n.labels < 32+2 && hasOnlyAddrLabels(n))
 }
 
-// numeric reports whether every label of a reverse name could be one of an address.
-func numeric(n *Name) bool {
+// hasOnlyAddrLabels reports whether every label of a reverse name could be one of an address.
+func hasOnlyAddrLabels(n *Name) bool {
 	for i := range n.labels - 2 {
-		l := n.label(i)
-		if _, ok := octet(l); ok {
+		label := n.label(i)
+		if _, ok := parseOctet(label); ok {
 			continue
 		}
-		if _, ok := nibble(l[0]); !ok || len(l) != 1 {
+		if _, ok := parseNibble(label[0]); !ok || len(label) != 1 {
 			return false
 		}
 	}
 	return true
 }
 
-// alias finds _port._protocol names written without their underscores, as CoreDNS does.
-func (v View) alias(n *Name, front int) *entry {
-	if front != 5 || n.labels-front != v.tree.zone.labels || string(n.label(4)) != "svc" {
+// findSRVWithoutUnderscores finds _port._protocol names written without their underscores, as CoreDNS does.
+func (v View) findSRVWithoutUnderscores(n *Name, depth int) *nameEntry {
+	if depth != 5 || n.labels-depth != v.tree.zone.labels || string(n.label(4)) != "svc" {
 		return nil
 	}
 
-	var b [maxName + 2]byte
-	at := 0
+	var buf [maxNameLen + 2]byte
+	end := 0
 	for i := range 2 {
-		l := n.label(i)
-		size := len(l)
-		if l[0] != '_' {
+		label := n.label(i)
+		size := len(label)
+		if label[0] != '_' {
 			size++
 		}
-		b[at] = byte(size)
-		b[at+1] = '_'
-		at += 1 + size
-		copy(b[at-len(l):at], l)
+		buf[end] = byte(size)
+		buf[end+1] = '_'
+		end += 1 + size
+		copy(buf[end-len(label):end], label)
 	}
 
-	rest := n.from(2)
-	if at+len(rest) > maxName {
+	service := n.suffixFrom(2)
+	if end+len(service) > maxNameLen {
 		return nil
 	}
-	return v.tree.names.find(b[:at+copy(b[at:], rest)])
+	return v.tree.names.find(buf[:end+copy(buf[end:], service)])
 }
 
-// pod reads a-b-c-d.NAMESPACE.pod: any address is answered in a namespace that exists, which is the deprecated but
+// lookupPodAddr reads a-b-c-d.NAMESPACE.pod: any address is answered in a namespace that exists, which is the deprecated but
 // required part of the specification in CoreDNS's default mode ("pods insecure").
-func (v View) pod(n *Name, front int) (netip.Addr, bool) {
-	if front != 3 || n.labels-front != v.tree.zone.labels || string(n.label(2)) != "pod" ||
-		v.tree.names.find(n.from(1)) == nil {
+func (v View) lookupPodAddr(n *Name, depth int) (netip.Addr, bool) {
+	if depth != 3 || n.labels-depth != v.tree.zone.labels || string(n.label(2)) != "pod" ||
+		v.tree.names.find(n.suffixFrom(1)) == nil {
 		return netip.Addr{}, false
 	}
-	a, ok := undash(n.label(0))
-	return a, ok && v.tree.zone.options.podName(n.label(1), a)
+	a, ok := parseDashedLabel(n.label(0))
+	return a, ok && v.tree.zone.options.allowsPodName(n.label(1), a)
 }
 
-// podUnknown reports whether a name that was not found may be that of a pod, because the pods were not read yet.
-func (v View) podUnknown(n *Name, front int) bool {
-	if v.tree.zone.options.podsRead() || front != 3 || string(n.label(2)) != "pod" || v.tree.names.find(n.from(1)) == nil {
+// mayBeUnsyncedPod reports whether a name that was not found may be that of a pod, because the pods were not read yet.
+func (v View) mayBeUnsyncedPod(n *Name, depth int) bool {
+	if v.tree.zone.options.podsAreSynced() || depth != 3 || string(n.label(2)) != "pod" || v.tree.names.find(n.suffixFrom(1)) == nil {
 		return false
 	}
-	_, ok := undash(n.label(0))
+	_, ok := parseDashedLabel(n.label(0))
 	return ok
 }
 
-// undash reads "10-244-1-5" or "2001-db8--1".
-func undash(l []byte) (netip.Addr, bool) {
+// parseDashedLabel reads "10-244-1-5" or "2001-db8--1".
+func parseDashedLabel(l []byte) (netip.Addr, bool) {
 	var b [4]byte
 	i := 0
 	rest := l
 	ok := true
 	for ; i < 4 && ok; i++ {
 		part, next, more := bytes.Cut(rest, []byte("-"))
-		if b[i], ok = octet(part); ok && more != (i < 3) {
+		if b[i], ok = parseOctet(part); ok && more != (i < 3) {
 			ok = false
 		}
 		rest = next
@@ -222,7 +222,7 @@ func undash(l []byte) (netip.Addr, bool) {
 	}
 
 	for _, c := range l {
-		if _, hex := nibble(c); !hex && c != '-' {
+		if _, hex := parseNibble(c); !hex && c != '-' {
 			return netip.Addr{}, false
 		}
 	}
@@ -231,78 +231,78 @@ func undash(l []byte) (netip.Addr, bool) {
 	return a, err == nil
 }
 
-func (v View) appendPod(msg []byte, a netip.Addr, qtype uint16, apex int) ([]byte, Answer) {
-	if (a.Is4() && qtype == TypeA) || (a.Is6() && qtype == TypeAAAA) {
-		return appendAddr(msg, questionPtr, v.tree.zone.ttl, a), Answer{Answers: 1}
+func (v View) appendPod(msg []byte, addr netip.Addr, qtype uint16, apex int) ([]byte, Answer) {
+	if (addr.Is4() && qtype == TypeA) || (addr.Is6() && qtype == TypeAAAA) {
+		return appendAddr(msg, questionPtr, v.tree.zone.ttl, addr), Answer{Answers: 1}
 	}
-	return v.appendEmpty(msg, apex)
+	return v.appendNoData(msg, apex)
 }
 
-// appendChain answers an ExternalName: the CNAME and what it leads to. A target in the query's domain without an
+// appendCNAMEChain answers an ExternalName: the CNAME and what it leads to. A target in the query's domain without an
 // answer makes the whole one empty (coredns#6088).
-func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn uint32, apex int,
-	further string) ([]byte, Answer) {
-	question := len(msg)
+func (v View) appendCNAMEChain(msg []byte, entry *nameEntry, qtype uint16, limit int, rotation uint32, apex int,
+	extraDomain string) ([]byte, Answer) {
+	questionEnd := len(msg)
 	owner := uint16(questionPtr)
-	var a Answer
-	var n Name
-	for range maxChain {
-		msg = append(appendHeader(msg, owner, TypeCNAME, v.tree.zone.ttl, len(e.target())), e.target()...)
-		a.Answers++
-		target := len(msg) - len(e.target())
+	var answer Answer
+	var name Name
+	for range maxCNAMEChain {
+		msg = append(appendHeader(msg, owner, TypeCNAME, v.tree.zone.ttl, len(entry.cnameTarget())), entry.cnameTarget()...)
+		answer.Answers++
+		target := len(msg) - len(entry.cnameTarget())
 		if len(msg) > limit || target >= 1<<14 {
-			return msg[:question], Answer{Truncated: true}
+			return msg[:questionEnd], Answer{Truncated: true}
 		}
 
 		owner = 0xC000 | uint16(target)
-		n.Parse(msg[target:])
-		front, domain, own := v.tree.zone.own(&n)
-		if !own || domain != further {
-			a.CNAMETarget = e.target()
-			a.TargetInCluster = own
-			return msg, a
+		name.Parse(msg[target:])
+		front, domain, own := v.tree.zone.matchZone(&name)
+		if !own || domain != extraDomain {
+			answer.CNAMETarget = entry.cnameTarget()
+			answer.TargetInCluster = own
+			return msg, answer
 		}
 
-		if further != "" && !n.move(&n, front, v.tree.zone.domain) {
+		if extraDomain != "" && !name.setWithDomain(&name, front, v.tree.zone.domain) {
 			break
 		}
-		if pod, ok := v.pod(&n, front); ok && pod.Is4() == (qtype == TypeA) {
-			a.Answers++
-			return appendAddr(msg, owner, v.tree.zone.ttl, pod), a
+		if pod, ok := v.lookupPodAddr(&name, front); ok && pod.Is4() == (qtype == TypeA) {
+			answer.Answers++
+			return appendAddr(msg, owner, v.tree.zone.ttl, pod), answer
 		}
 
-		e = v.find(&n)
-		if e == nil {
+		entry = v.findName(&name)
+		if entry == nil {
 			break
 		}
-		if e.target() != "" {
+		if entry.cnameTarget() != "" {
 			continue
 		}
 
-		if s := e.set(qtype); s != nil {
+		if s := entry.findRRSet(qtype); s != nil {
 			start := len(msg)
-			out, end := appendSet(msg, s, limit, turn)
+			out, end := appendRRSet(msg, s, limit, rotation)
 			for ; start < len(out); start += len(s.body) / int(s.answers) {
 				binary.BigEndian.PutUint16(out[start:], owner)
 			}
-			end.Answers += a.Answers
+			end.Answers += answer.Answers
 			return out, end
 		}
 		break
 	}
-	return v.appendEmpty(msg[:question], apex)
+	return v.appendNoData(msg[:questionEnd], apex)
 }
 
-// appendMissing answers that the name does not exist, or, before everything was read, that the server cannot say.
-func (v View) appendMissing(msg []byte, apex int) ([]byte, Answer) {
+// appendNXDomain answers that the name does not exist, or, before everything was read, that the server cannot say.
+func (v View) appendNXDomain(msg []byte, apex int) ([]byte, Answer) {
 	if !v.tree.complete {
 		return msg, Answer{Rcode: RcodeServFail}
 	}
 	return v.appendSOA(msg, apex), Answer{Rcode: RcodeNXDomain, Authority: 1}
 }
 
-// appendEmpty answers that the name exists and has no record of the type.
-func (v View) appendEmpty(msg []byte, apex int) ([]byte, Answer) {
+// appendNoData answers that the name exists and has no record of the type.
+func (v View) appendNoData(msg []byte, apex int) ([]byte, Answer) {
 	return v.appendSOA(msg, apex), Answer{Authority: 1}
 }
 
@@ -319,9 +319,9 @@ func (v View) appendSOA(msg []byte, apex int) []byte {
 	return msg
 }
 
-// appendSet appends as many records of a set as fit. Addresses are rotated, so that clients which take the first one
+// appendRRSet appends as many records of a set as fit. Addresses are rotated, so that clients which take the first one
 // spread; those that are near rotate among themselves and stay in front.
-func appendSet(msg []byte, s *rrset, limit int, turn uint32) ([]byte, Answer) {
+func appendRRSet(msg []byte, s *rrset, limit int, turn uint32) ([]byte, Answer) {
 	room := max(0, limit-len(msg))
 	if s.qtype != TypeA && s.qtype != TypeAAAA {
 		out := append(msg, s.body[:min(room, len(s.body))]...)
@@ -334,14 +334,14 @@ func appendSet(msg []byte, s *rrset, limit int, turn uint32) ([]byte, Answer) {
 			extra = n - answers
 		}
 		a := Answer{Answers: uint16(answers), Extra: uint16(extra)}
-		a.Truncated = a.Answers < s.answers || !s.whole
+		a.Truncated = a.Answers < s.answers || !s.complete
 		return out, a
 	}
 
 	size := len(s.body) / int(s.answers)
 	fit := min(int(s.answers), room/size)
 	left := fit * size
-	near := int(s.near)
+	near := int(s.nearest)
 	for _, part := range [2]string{s.body[:near*size], s.body[near*size:]} {
 		if len(part) == 0 {
 			continue
@@ -353,56 +353,56 @@ func appendSet(msg []byte, s *rrset, limit int, turn uint32) ([]byte, Answer) {
 			left -= len(p)
 		}
 	}
-	return msg, Answer{Answers: uint16(fit), Truncated: fit < int(s.answers) || !s.whole}
+	return msg, Answer{Answers: uint16(fit), Truncated: fit < int(s.answers) || !s.complete}
 }
 
 // TruncateRecords returns the longest run of whole records at the start of body within room bytes, and how many records
 // of the n it holds.
 func TruncateRecords(body []byte, n, room int) (fit []byte, records int) {
-	at := 0
+	end := 0
 	for records < n {
-		next := NextRecordOffset(body, at)
+		next := NextRecordOffset(body, end)
 		if next < 0 || next > room {
 			break
 		}
-		at = next
+		end = next
 		records++
 	}
-	return body[:at], records
+	return body[:end], records
 }
 
 // NextRecordOffset is the offset behind the record at offset at, -1 when it is not whole.
-func NextRecordOffset(b []byte, at int) int {
-	for at < len(b) && b[at] != 0 && b[at] < 0xC0 {
-		at += 1 + int(b[at])
+func NextRecordOffset(b []byte, offset int) int {
+	for offset < len(b) && b[offset] != 0 && b[offset] < 0xC0 {
+		offset += 1 + int(b[offset])
 	}
 
-	if at >= len(b) {
+	if offset >= len(b) {
 		return -1
 	}
-	if b[at] >= 0xC0 {
-		at++
+	if b[offset] >= 0xC0 {
+		offset++
 	}
 
-	at++
-	if at+10 > len(b) {
+	offset++
+	if offset+10 > len(b) {
 		return -1
 	}
 
-	at += 10 + int(binary.BigEndian.Uint16(b[at+8:]))
-	if at > len(b) {
+	offset += 10 + int(binary.BigEndian.Uint16(b[offset+8:]))
+	if offset > len(b) {
 		return -1
 	}
-	return at
+	return offset
 }
 
 // TTLOffset is the offset of the TTL of the record at offset at, which NextRecordOffset found whole.
-func TTLOffset(b []byte, at int) int {
-	for b[at] != 0 && b[at] < 0xC0 {
-		at += 1 + int(b[at])
+func TTLOffset(b []byte, offset int) int {
+	for b[offset] != 0 && b[offset] < 0xC0 {
+		offset += 1 + int(b[offset])
 	}
-	if b[at] >= 0xC0 {
-		at++
+	if b[offset] >= 0xC0 {
+		offset++
 	}
-	return at + 1 + 4
+	return offset + 1 + 4
 }

@@ -159,7 +159,7 @@ func TestReverseNames(t *testing.T) {
 func TestAReverseQueryAllocatesNothing(t *testing.T) {
 	v := tableOf(t, with(model.EmptySnapshot(), numbered(0, 0))).View()
 	for _, addr := range []string{"10.96.0.1", "10.244.0.1"} {
-		q := slices.Grow(question(ReverseName(netip.MustParseAddr(addr)), TypePTR), 512)
+		q := slices.Grow(newQueryMessage(ReverseName(netip.MustParseAddr(addr)), TypePTR), 512)
 		var n Name
 		var a Answer
 		n.Parse(q[headerLen:])
@@ -201,7 +201,7 @@ func TestAnEndpointWhoseNameIsTooLongHasOnlyItsAddress(t *testing.T) {
 	}
 }
 
-func reverseText(a string) string { return text(ReverseName(netip.MustParseAddr(a))) }
+func reverseText(a string) string { return formatName(ReverseName(netip.MustParseAddr(a))) }
 
 func TestExternalNames(t *testing.T) {
 	checkAnswers(t, []asking{
@@ -355,11 +355,11 @@ func TestAHugeHeadlessServiceFillsAMessage(t *testing.T) {
 }
 
 func TestAnAddressOfVeryManyServicesHasOneMessageOfNames(t *testing.T) {
-	var a address
+	var a addrEntry
 	for i := range 1 << 16 {
 		a.names = append(a.names, ptrName{target: fmt.Sprintf("\x05%05d\x00", i)})
 	}
-	if msg, r := a.appendPTR(nil, &zone{}, "", maxMessage); !r.Truncated || r.Answers == 0 || len(msg) > maxMessage {
+	if msg, r := a.appendPTR(nil, &zone{}, "", maxMessageLen); !r.Truncated || r.Answers == 0 || len(msg) > maxMessageLen {
 		t.Errorf("%d names in %d bytes, truncated: %t", r.Answers, len(msg), r.Truncated)
 	}
 }

@@ -10,8 +10,8 @@ import (
 func (z Zone) MatchDomain(name string) string {
 	wire, _ := ParseName(name)
 	if wz, err := newZone(z); err == nil {
-		if domain := wz.domainOf(wire); domain != wz.domain {
-			return strings.TrimSuffix(text(domain), ".")
+		if domain := wz.matchWireDomain(wire); domain != wz.domain {
+			return strings.TrimSuffix(formatName(domain), ".")
 		}
 	}
 	return z.Domain
@@ -20,52 +20,52 @@ func (z Zone) MatchDomain(name string) string {
 // ExtraDomains returns the Options.ExtraDomains that are in force.
 func (v View) ExtraDomains() []string { return v.tree.zone.options.ExtraDomains }
 
-// domainOf is Zone.MatchDomain for wire names.
-func (z *zone) domainOf(wire string) string {
+// matchWireDomain is Zone.MatchDomain for wire names.
+func (z *zone) matchWireDomain(wire string) string {
 	var n Name
 	n.Parse([]byte(wire))
-	_, further, _ := z.own(&n)
-	return cmp.Or(further, z.domain)
+	_, extraDomain, _ := z.matchZone(&n)
+	return cmp.Or(extraDomain, z.domain)
 }
 
-// move sets n to the first labels of another name, followed by a domain. It returns false if that is too long.
-func (n *Name) move(from *Name, front int, domain string) bool {
-	var b [maxName]byte
-	_, ok := n.Parse(append(append(b[:0], from.wire[:from.starts[front]]...), domain...))
+// setWithDomain sets n to the first labels of another name, followed by a domain. It returns false if that is too long.
+func (n *Name) setWithDomain(src *Name, labels int, domain string) bool {
+	var b [maxNameLen]byte
+	_, ok := n.Parse(append(append(b[:0], src.wire[:src.starts[labels]]...), domain...))
 	return ok
 }
 
 // AppendPTR is Append for a query of type PTR whose targets must be in a given domain, which is a wire name.
 func (v View) AppendPTR(msg []byte, n *Name, domain string, limit int) ([]byte, Answer) {
-	if a := v.reverse(n); a != nil {
+	if a := v.findReverse(n); a != nil {
 		return a.appendPTR(msg, v.tree.zone, cmp.Or(domain, v.tree.zone.domain), limit)
 	}
 	return v.AppendAnswer(msg, n, TypePTR, limit, 0)
 }
 
-// appendMoved appends the SRV or NS records of an entry, with their targets moved to a further domain. The data of
+// appendInExtraDomain appends the SRV or NS records of an entry, with their targets moved to a further domain. The data of
 // each such record ends with the uncompressed target, and the owners of the additional records point to the targets.
-func (v View) appendMoved(msg []byte, e *entry, qtype uint16, domain string, limit int) ([]byte, Answer) {
-	s := e.set(qtype)
+func (v View) appendInExtraDomain(msg []byte, e *nameEntry, qtype uint16, domain string, limit int) ([]byte, Answer) {
+	s := e.findRRSet(qtype)
 	question := len(msg)
-	target := recordHeader
+	target := recordHeaderLen
 	if qtype == TypeSRV {
 		target += 6 // priority, weight and port
 	}
 
-	a := Answer{Truncated: !s.whole}
+	a := Answer{Truncated: !s.complete}
 	body := []byte(s.body)
 	at := 0
 	moved := map[int]int{} // the offset of each target in msg, by the offset for which it was rendered
 	for ; a.Answers < s.answers; a.Answers++ {
 		start, next := len(msg), NextRecordOffset(body, at)
 		msg = append(append(msg, body[at:next-len(v.tree.zone.domain)]...), domain...)
-		if len(msg)-start-target > maxName {
+		if len(msg)-start-target > maxNameLen {
 			return msg[:question], Answer{Rcode: RcodeServFail}
 		} else if len(msg) > limit {
 			return msg[:start], Answer{Answers: a.Answers, Truncated: true}
 		}
-		binary.BigEndian.PutUint16(msg[start+recordHeader-2:], uint16(len(msg)-start-recordHeader))
+		binary.BigEndian.PutUint16(msg[start+recordHeaderLen-2:], uint16(len(msg)-start-recordHeaderLen))
 		moved[headerLen+len(e.name)+4+at+target] = start + target
 		at = next
 	}

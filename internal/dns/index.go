@@ -21,22 +21,22 @@ type keyed interface {
 // index is a hash table whose copies share their parts. An edit copies the path to the shards that it touches, a few
 // hundred bytes for each. So a change costs the same at any size.
 type index[V keyed] struct {
-	seed     maphash.Seed
-	branches [1 << rootBits]*branch[V] // by the first bits of the hash of a key
-	len      int
-	edits    uint64 // grows with every copy that may be changed
+	seed       maphash.Seed
+	branches   [1 << rootBits]*branch[V] // by the first bits of the hash of a key
+	len        int
+	generation uint64 // grows with every copy that may be changed
 }
 
 type branch[V keyed] struct {
-	edit   uint64            // that made it
-	shards [fanOut]*shard[V] // by the next bits
+	generation uint64            // that made it
+	shards     [fanOut]*shard[V] // by the next bits
 }
 
 // shard is a small open-addressed hash table; the length is a power of two and at least a quarter is free.
 type shard[V keyed] struct {
-	edit  uint64 // that made it
-	slots []slot[V]
-	n     int
+	generation uint64 // that made it
+	slots      []slot[V]
+	count      int
 }
 
 type slot[V keyed] struct {
@@ -44,7 +44,7 @@ type slot[V keyed] struct {
 	value V // nil: free
 }
 
-func (s slot[V]) used() bool {
+func (s slot[V]) isUsed() bool {
 	var free V
 	return s.value != free
 }
@@ -52,12 +52,12 @@ func (s slot[V]) used() bool {
 // find returns the value of a key; nil if there is none.
 func (x *index[V]) find(key []byte) (none V) {
 	h := maphash.Bytes(x.seed, key)
-	s := x.shard(h)
+	s := x.shardFor(h)
 	if s == nil {
 		return none
 	}
 	mask := len(s.slots) - 1
-	for i := int(h) & mask; s.slots[i].used(); i = (i + 1) & mask {
+	for i := int(h) & mask; s.slots[i].isUsed(); i = (i + 1) & mask {
 		if o := &s.slots[i]; o.hash == h && o.value.key() == string(key) {
 			return o.value
 		}
@@ -65,8 +65,8 @@ func (x *index[V]) find(key []byte) (none V) {
 	return none
 }
 
-// shard is where the values with a hash are, nil when there are none.
-func (x *index[V]) shard(h uint64) *shard[V] {
+// shardFor is where the values with a hash are, nil when there are none.
+func (x *index[V]) shardFor(h uint64) *shard[V] {
 	b := x.branches[h>>(64-rootBits)]
 	if b == nil {
 		return nil
@@ -74,8 +74,8 @@ func (x *index[V]) shard(h uint64) *shard[V] {
 	return b.shards[h>>(64-rootBits-branchBits)%fanOut]
 }
 
-// all goes over the values in no order.
-func (x *index[V]) all() iter.Seq[V] {
+// values goes over the values in no order.
+func (x *index[V]) values() iter.Seq[V] {
 	return func(yield func(V) bool) {
 		for _, b := range x.branches {
 			if b == nil {
@@ -86,7 +86,7 @@ func (x *index[V]) all() iter.Seq[V] {
 					continue
 				}
 				for _, o := range s.slots {
-					if o.used() && !yield(o.value) {
+					if o.isUsed() && !yield(o.value) {
 						return
 					}
 				}
@@ -95,50 +95,50 @@ func (x *index[V]) all() iter.Seq[V] {
 	}
 }
 
-// copy makes a shard of an edit's own with room for one more.
-func (s *shard[V]) copy(edit uint64) *shard[V] {
+// cloneForWrite makes a shard of an edit's own with room for one more.
+func (s *shard[V]) cloneForWrite(generation uint64) *shard[V] {
 	if s == nil {
-		return &shard[V]{edit: edit, slots: make([]slot[V], 4)}
+		return &shard[V]{generation: generation, slots: make([]slot[V], 4)}
 	}
-	c := &shard[V]{edit: edit, slots: s.slots, n: s.n}
-	c.grow()
+	c := &shard[V]{generation: generation, slots: s.slots, count: s.count}
+	c.growIfFull()
 	if len(c.slots) == len(s.slots) {
 		c.slots = slices.Clone(s.slots)
 	}
 	return c
 }
 
-// grow doubles the table when one more value would leave less than a quarter free.
-func (s *shard[V]) grow() {
-	if (s.n+1)*4 <= len(s.slots)*3 {
+// growIfFull doubles the table when one more value would leave less than a quarter free.
+func (s *shard[V]) growIfFull() {
+	if (s.count+1)*4 <= len(s.slots)*3 {
 		return
 	}
 	old := s.slots
 	s.slots = make([]slot[V], 2*len(old))
 	for _, o := range old {
-		if o.used() {
-			s.slots[s.index(o.hash, o.value.key())] = o
+		if o.isUsed() {
+			s.slots[s.slotIndex(o.hash, o.value.key())] = o
 		}
 	}
 }
 
-// index is the slot of a key, or the free one where it belongs.
-func (s *shard[V]) index(h uint64, key string) int {
+// slotIndex is the slot of a key, or the free one where it belongs.
+func (s *shard[V]) slotIndex(h uint64, key string) int {
 	mask := len(s.slots) - 1
 	i := int(h) & mask
-	for s.slots[i].used() && (s.slots[i].hash != h || s.slots[i].value.key() != key) {
+	for s.slots[i].isUsed() && (s.slots[i].hash != h || s.slots[i].value.key() != key) {
 		i = (i + 1) & mask
 	}
 	return i
 }
 
-// remove empties slot i and moves up those behind it which would no longer be found.
-func (s *shard[V]) remove(i int) {
+// removeAt empties slot i and moves up those behind it which would no longer be found.
+func (s *shard[V]) removeAt(i int) {
 	mask := len(s.slots) - 1
-	s.n--
+	s.count--
 	for j := (i + 1) & mask; ; j = (j + 1) & mask {
 		o := s.slots[j]
-		if !o.used() {
+		if !o.isUsed() {
 			break
 		}
 		if home := int(o.hash) & mask; (j-home)&mask >= (j-i)&mask {
@@ -149,23 +149,23 @@ func (s *shard[V]) remove(i int) {
 	s.slots[i] = slot[V]{}
 }
 
-// ownShard is the shard of a hash, as a copy of this edit's own.
-func (x *index[V]) ownShard(h uint64) *shard[V] {
+// writableShard is the shard of a hash, as a copy of this edit's own.
+func (x *index[V]) writableShard(h uint64) *shard[V] {
 	b := &x.branches[h>>(64-rootBits)]
 	switch {
 	case *b == nil:
-		*b = &branch[V]{edit: x.edits}
-	case (*b).edit != x.edits:
+		*b = &branch[V]{generation: x.generation}
+	case (*b).generation != x.generation:
 		c := **b
-		c.edit = x.edits
+		c.generation = x.generation
 		*b = &c
 	}
 
 	s := &(*b).shards[h>>(64-rootBits-branchBits)%fanOut]
-	if *s == nil || (*s).edit != x.edits {
-		*s = (*s).copy(x.edits)
+	if *s == nil || (*s).generation != x.generation {
+		*s = (*s).cloneForWrite(x.generation)
 	} else {
-		(*s).grow()
+		(*s).growIfFull()
 	}
 	return *s
 }
@@ -173,10 +173,10 @@ func (x *index[V]) ownShard(h uint64) *shard[V] {
 // put sets the value of its key. Like delete, it is only for the index of an edit.
 func (x *index[V]) put(v V) {
 	h := maphash.String(x.seed, v.key())
-	s := x.ownShard(h)
-	i := s.index(h, v.key())
-	if !s.slots[i].used() {
-		s.n++
+	s := x.writableShard(h)
+	i := s.slotIndex(h, v.key())
+	if !s.slots[i].isUsed() {
+		s.count++
 		x.len++
 	}
 	s.slots[i] = slot[V]{h, v}
@@ -184,12 +184,12 @@ func (x *index[V]) put(v V) {
 
 func (x *index[V]) delete(key string) {
 	h := maphash.String(x.seed, key)
-	s := x.ownShard(h)
-	if i := s.index(h, key); s.slots[i].used() {
-		s.remove(i)
+	s := x.writableShard(h)
+	if i := s.slotIndex(h, key); s.slots[i].isUsed() {
+		s.removeAt(i)
 		x.len--
 	}
-	if s.n > 0 {
+	if s.count > 0 {
 		return
 	}
 

@@ -7,12 +7,12 @@ import (
 
 func TestDeletedNamesLeaveNothingInTheTree(t *testing.T) {
 	const names = 5000
-	e := newTree(nil).edit()
+	e := newTree(nil).startEdit()
 	for i := range names {
-		e.names.put(&entry{name: fmt.Sprint(i)})
+		e.names.put(&nameEntry{name: fmt.Sprint(i)})
 	}
 	full := e.tree
-	e = full.edit()
+	e = full.startEdit()
 	for i := range names {
 		e.names.delete(fmt.Sprint(i))
 		e.names.delete(fmt.Sprint("unknown", i))
@@ -20,7 +20,7 @@ func TestDeletedNamesLeaveNothingInTheTree(t *testing.T) {
 			t.Fatalf("%s is gone with %d", next, i)
 		}
 	}
-	if e.names.branches != [1 << rootBits]*branch[*entry]{} {
+	if e.names.branches != [1 << rootBits]*branch[*nameEntry]{} {
 		t.Error("an empty tree has branches")
 	}
 	for i := range names {

@@ -41,7 +41,7 @@ const (
 	maxSOATTL  = 5 // of what does not exist: a longer one hides new pods of a StatefulSet (kubernetes#92559)
 )
 
-func (o *Options) ttl() uint32 {
+func (o *Options) effectiveTTL() uint32 {
 	switch {
 	case o.TTL < 0:
 		return 0
@@ -51,18 +51,18 @@ func (o *Options) ttl() uint32 {
 	return uint32(o.TTL)
 }
 
-// exposed reports whether names of the namespace may exist.
-func (o *Options) exposed(namespace string) bool {
+// exposesNamespace reports whether names of the namespace may exist.
+func (o *Options) exposesNamespace(namespace string) bool {
 	return len(o.Namespaces) == 0 || slices.Contains(o.Namespaces, namespace)
 }
 
-// podsRead reports whether all pods were read.
-func (o *Options) podsRead() bool {
+// podsAreSynced reports whether all pods were read.
+func (o *Options) podsAreSynced() bool {
 	return o.Pods != PodsVerified || o.PodsSynced == nil || o.PodsSynced()
 }
 
-// podName reports whether the address is answered as a pod's name, in a namespace that exists.
-func (o *Options) podName(namespace []byte, a netip.Addr) bool {
+// allowsPodName reports whether the address is answered as a pod's name, in a namespace that exists.
+func (o *Options) allowsPodName(namespace []byte, a netip.Addr) bool {
 	switch o.Pods {
 	case PodsInsecure:
 		return true

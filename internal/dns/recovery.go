@@ -7,10 +7,10 @@ func (t *Table) DryRun(s *model.Service, n *model.Node) {
 	z := t.tree.Load().zone
 	r := z.recordsOf(s, n)
 	for _, name := range r.names {
-		render(name, z.ttl)
+		renderName(name, z.ttl)
 	}
-	for _, p := range r.pointers {
-		(&address{string(p.addr.AsSlice()), []ptrName{p.below(r.service)}}).appendPTR(nil, z, z.domain, maxMessage)
+	for _, p := range r.ptrs {
+		(&addrEntry{string(p.addr.AsSlice()), []ptrName{p.storedForm(r.service)}}).appendPTR(nil, z, z.domain, maxMessageLen)
 	}
 }
 

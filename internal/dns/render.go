@@ -31,43 +31,43 @@ const (
 )
 
 const (
-	headerLen    = 12
-	maxMessage   = 65535
-	questionPtr  = 0xC00C // the name at offset 12: the question's
-	sizeA        = 16     // a whole A record whose owner is a pointer
-	sizeAAAA     = 28
-	usualBody    = 256 // bytes; a buffer of this size stays on the stack
-	recordHeader = 12  // of a record whose owner is a pointer
+	headerLen       = 12
+	maxMessageLen   = 65535
+	questionPtr     = 0xC00C // the name at offset 12: the question's
+	sizeA           = 16     // a whole A record whose owner is a pointer
+	sizeAAAA        = 28
+	typicalBodySize = 256 // bytes; a buffer of this size stays on the stack
+	recordHeaderLen = 12  // of a record whose owner is a pointer
 )
 
 // rrset is the ready answer to one type of question at one name.
 type rrset struct {
-	qtype   uint16
-	answers uint16 // number of records that answer
-	extra   uint16 // number of additional records, behind them
-	near    uint16 // A and AAAA: the first ones, which rotate among themselves
-	whole   bool   // false: a message cannot hold more, and records were left out
-	body    string
+	qtype    uint16
+	answers  uint16 // number of records that answer
+	extra    uint16 // number of additional records, behind them
+	nearest  uint16 // A and AAAA: the first ones, which rotate among themselves
+	complete bool   // false: a message cannot hold more, and records were left out
+	body     string
 }
 
-// entry is a name of the tree with everything that is answered there. It is immutable.
-type entry struct {
+// nameEntry is a name of the tree with everything that is answered there. It is immutable.
+type nameEntry struct {
 	name string // wire
 	sets []rrset
 	refs int // namespaces only: the namespace object and the Services in it
 }
 
-func (e *entry) key() string { return e.name }
+func (e *nameEntry) key() string { return e.name }
 
-// target returns the wire name that a CNAME leads to; empty for other entries.
-func (e *entry) target() string {
-	if s := e.set(TypeCNAME); s != nil {
-		return s.body[recordHeader:]
+// cnameTarget returns the wire name that a CNAME leads to; empty for other entries.
+func (e *nameEntry) cnameTarget() string {
+	if s := e.findRRSet(TypeCNAME); s != nil {
+		return s.body[recordHeaderLen:]
 	}
 	return ""
 }
 
-func (e *entry) set(qtype uint16) *rrset {
+func (e *nameEntry) findRRSet(qtype uint16) *rrset {
 	for i := range e.sets {
 		if e.sets[i].qtype == qtype {
 			return &e.sets[i]
@@ -76,90 +76,90 @@ func (e *entry) set(qtype uint16) *rrset {
 	return nil
 }
 
-// render makes the answers of a name. The offset of the answer section follows from the length of the name.
-func render(n named, ttl uint32) *entry {
-	if n.target != "" {
-		return &entry{name: n.name, sets: []rrset{oneName(TypeCNAME, ttl, n.target)}}
+// renderName makes the answers of a name. The offset of the answer section follows from the length of the name.
+func renderName(n nameRecords, ttl uint32) *nameEntry {
+	if n.cname != "" {
+		return &nameEntry{name: n.name, sets: []rrset{singleRecordSet(TypeCNAME, ttl, n.cname)}}
 	}
-	sets := []rrset{addresses(n.items, TypeA, ttl), addresses(n.items, TypeAAAA, ttl), services(n.name, n.items, ttl)}
+	sets := []rrset{renderAddrSet(n.items, TypeA, ttl), renderAddrSet(n.items, TypeAAAA, ttl), renderSRVSet(n.name, n.items, ttl)}
 	sets = slices.DeleteFunc(sets, func(r rrset) bool { return r.answers == 0 })
-	return &entry{name: n.name, sets: append([]rrset(nil), sets...)}
+	return &nameEntry{name: n.name, sets: append([]rrset(nil), sets...)}
 }
 
-// addresses are the A or AAAA records of a name, every address once.
-func addresses(items []item, qtype uint16, ttl uint32) rrset {
-	r := rrset{qtype: qtype, whole: true}
-	body := make([]byte, 0, usualBody)
+// renderAddrSet are the A or AAAA records of a name, every address once.
+func renderAddrSet(items []addrRecord, qtype uint16, ttl uint32) rrset {
+	set := rrset{qtype: qtype, complete: true}
+	body := make([]byte, 0, typicalBodySize)
 	seen := make(map[netip.Addr]bool, len(items))
-	for _, i := range items {
-		if i.addr.Is4() != (qtype == TypeA) || seen[i.addr] {
+	for _, record := range items {
+		if record.addr.Is4() != (qtype == TypeA) || seen[record.addr] {
 			continue
 		}
-		if len(body) > maxMessage-maxName-sizeAAAA {
-			r.whole = false
+		if len(body) > maxMessageLen-maxNameLen-sizeAAAA {
+			set.complete = false
 			break
 		}
-		seen[i.addr] = true
-		body = appendAddr(body, questionPtr, ttl, i.addr)
-		r.answers++
-		if i.near == items[0].near {
-			r.near++
+		seen[record.addr] = true
+		body = appendAddr(body, questionPtr, ttl, record.addr)
+		set.answers++
+		if record.distance == items[0].distance {
+			set.nearest++
 		}
 	}
 
-	r.body = string(body)
-	return r
+	set.body = string(body)
+	return set
 }
 
-// services are the SRV records of a name and, as additional records, the addresses of their targets. Weights are
+// renderSRVSet are the SRV records of a name and, as additional records, the addresses of their targets. Weights are
 // CoreDNS's: 100 divided among all items, before those with the same target and port are taken together.
-func services(name string, items []item, ttl uint32) rrset {
-	r := rrset{qtype: TypeSRV, whole: true}
-	body := make([]byte, 0, usualBody)
+func renderSRVSet(name string, items []addrRecord, ttl uint32) rrset {
+	set := rrset{qtype: TypeSRV, complete: true}
+	body := make([]byte, 0, typicalBodySize)
 	weight := uint16(max(1, math.Floor(100/float64(100*len(items))*100)))
-	at := map[string]int{} // offset in the message of each target
-	type key struct {
+	targetOffsets := map[string]int{} // offset in the message of each target
+	type targetPort struct {
 		target string
 		port   uint16
 	}
 
-	seen := map[key]bool{}
+	seen := map[targetPort]bool{}
 	for _, i := range items {
-		if i.port == 0 || seen[key{i.target, i.port}] {
+		if i.port == 0 || seen[targetPort{i.target, i.port}] {
 			continue
 		}
-		if len(body) > maxMessage-2*maxName-headerLen {
-			r.whole = false
+		if len(body) > maxMessageLen-2*maxNameLen-headerLen {
+			set.complete = false
 			break
 		}
 
-		seen[key{i.target, i.port}] = true
+		seen[targetPort{i.target, i.port}] = true
 		body = appendHeader(body, questionPtr, TypeSRV, ttl, 6+len(i.target))
 		body = binary.BigEndian.AppendUint16(body, 0)
 		body = binary.BigEndian.AppendUint16(body, weight)
 		body = binary.BigEndian.AppendUint16(body, i.port)
-		if _, ok := at[i.target]; !ok {
-			at[i.target] = headerLen + len(name) + 4 + len(body)
+		if _, ok := targetOffsets[i.target]; !ok {
+			targetOffsets[i.target] = headerLen + len(name) + 4 + len(body)
 		}
 
 		body = append(body, i.target...)
-		r.answers++
+		set.answers++
 	}
 
-	glue := slices.DeleteFunc(slices.Clone(items), func(i item) bool { return i.port == 0 })
+	glue := slices.DeleteFunc(slices.Clone(items), func(i addrRecord) bool { return i.port == 0 })
 	slices.SortFunc(glue,
-		func(a, b item) int { return cmp.Or(a.addr.Compare(b.addr), strings.Compare(a.target, b.target)) })
-	glue = slices.CompactFunc(glue, func(a, b item) bool { return a.addr == b.addr && a.target == b.target })
+		func(a, b addrRecord) int { return cmp.Or(a.addr.Compare(b.addr), strings.Compare(a.target, b.target)) })
+	glue = slices.CompactFunc(glue, func(a, b addrRecord) bool { return a.addr == b.addr && a.target == b.target })
 	for _, i := range glue {
 		// A pointer has 14 bits. What lies beyond goes without its address: it is far over any UDP reply.
-		if off, ok := at[i.target]; ok && off < 1<<14 && len(body) < maxMessage-2*maxName-headerLen {
+		if off, ok := targetOffsets[i.target]; ok && off < 1<<14 && len(body) < maxMessageLen-2*maxNameLen-headerLen {
 			body = appendAddr(body, 0xC000|uint16(off), ttl, i.addr)
-			r.extra++
+			set.extra++
 		}
 	}
 
-	r.body = string(body)
-	return r
+	set.body = string(body)
+	return set
 }
 
 func appendHeader(b []byte, owner, qtype uint16, ttl uint32, length int) []byte {
@@ -179,8 +179,8 @@ func appendAddr(b []byte, owner uint16, ttl uint32, a netip.Addr) []byte {
 	return append(appendHeader(b, owner, TypeAAAA, ttl, 16), v[:]...)
 }
 
-// oneName is a set with one record, whose contents are a name.
-func oneName(qtype uint16, ttl uint32, target string) rrset {
-	header := appendHeader(nil, questionPtr, qtype, ttl, len(target))
-	return rrset{qtype: qtype, answers: 1, whole: true, body: string(header) + target}
+// singleRecordSet is a set with one record, whose contents are a name.
+func singleRecordSet(qtype uint16, ttl uint32, data string) rrset {
+	header := appendHeader(nil, questionPtr, qtype, ttl, len(data))
+	return rrset{qtype: qtype, answers: 1, complete: true, body: string(header) + data}
 }

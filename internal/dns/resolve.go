@@ -41,13 +41,13 @@ func (v View) Resolve(name string) (r Resolution) {
 	}
 
 	for _, qtype := range []uint16{TypeA, TypeAAAA} {
-		q := question(wire, qtype)
+		query := newQueryMessage(wire, qtype)
 		var n Name
-		n.Parse(q[headerLen:])
-		msg, a := v.AppendAnswer(q, &n, qtype, maxMessage, 0)
-		r.Exists = r.Exists || (!a.NeedsUpstream && a.Rcode == RcodeSuccess)
-		r.NeedsUpstream = r.NeedsUpstream || a.NeedsUpstream || a.CNAMETarget != ""
-		for _, rr := range unpack(msg[:len(q)], a.Answers, msg[len(q):]) {
+		n.Parse(query[headerLen:])
+		msg, answer := v.AppendAnswer(query, &n, qtype, maxMessageLen, 0)
+		r.Exists = r.Exists || (!answer.NeedsUpstream && answer.Rcode == RcodeSuccess)
+		r.NeedsUpstream = r.NeedsUpstream || answer.NeedsUpstream || answer.CNAMETarget != ""
+		for _, rr := range unpackAnswers(msg[:len(query)], answer.Answers, msg[len(query):]) {
 			r.AddRecord(rr)
 		}
 	}

@@ -22,9 +22,9 @@ func (t *Table) Restore(saved ...[]byte) error {
 		return errors.New("a table that names were published in is not restored")
 	}
 
-	s := sum{namespaces: map[string]bool{}, services: map[model.ServiceName]records{}}
+	state := restoredState{namespaces: map[string]bool{}, services: map[model.ServiceName]serviceRecords{}}
 	for _, b := range saved {
-		if err := s.add(&decoder{b: b, zone: t.zone}); err != nil {
+		if err := state.applyChunk(&decoder{buf: b, zone: t.zone}); err != nil {
 			return err
 		}
 	}
@@ -33,65 +33,65 @@ func (t *Table) Restore(saved ...[]byte) error {
 		return ErrInvalidState
 	}
 
-	e := t.bare()
+	e := t.newBaseTree()
 	t.base = model.EmptySnapshot().Edit(func(edit *model.Editor) {
-		for ns := range s.namespaces {
+		for ns := range state.namespaces {
 			edit.SetNamespace(ns, true)
-			t.refer(e, ns, 1)
+			t.addNamespaceRefs(e, ns, 1)
 		}
 	})
 
-	for name, r := range s.services {
-		t.change(e, name.Namespace, records{}, r)
+	for name, r := range state.services {
+		t.replaceRecords(e, name.Namespace, serviceRecords{}, r)
 	}
 
-	t.overrides = s.services
-	t.round = round{}
+	t.overrides = state.services
+	t.pending = pendingUpdate{}
 	t.restored = true
-	t.nameserver(e, t.serviceAddrs())
-	e.revision = s.revision
+	t.setNameserver(e, t.serviceAddrs())
+	e.revision = state.revision
 	e.complete = true
 	t.tree.Store(e.tree)
 	return nil
 }
 
-// sum is the result of several calls of Append.
-type sum struct {
+// restoredState is the result of several calls of Append.
+type restoredState struct {
 	revision   uint64
 	namespaces map[string]bool
-	services   map[model.ServiceName]records
+	services   map[model.ServiceName]serviceRecords
 }
 
-// add reads what one call of Append appended.
-func (s *sum) add(d *decoder) error {
-	if d.text() != savedForm || d.text() != d.zone.domain {
+// applyChunk reads what one call of Append appended.
+func (s *restoredState) applyChunk(d *decoder) error {
+	if d.readString() != stateFormat || d.readString() != d.zone.domain {
 		return ErrInvalidState
 	}
 
-	s.revision = d.number()
-	for ns := d.text(); ns != ""; ns = d.text() {
+	s.revision = d.readUvarint()
+	for ns := d.readString(); ns != ""; ns = d.readString() {
 		s.namespaces[ns] = true
-		if d.bytes(1)[0] == 0 {
+		if d.readBytes(1)[0] == 0 {
 			delete(s.namespaces, ns)
 		}
 	}
 
-	for ns := d.text(); ns != ""; ns = d.text() {
-		name := model.ServiceName{Namespace: ns, Name: d.text()}
-		s.services[name] = d.records(name)
-		if len(s.services[name].names)+len(s.services[name].pointers) == 0 {
+	for ns := d.readString(); ns != ""; ns = d.readString() {
+		name := model.ServiceName{Namespace: ns, Name: d.readString()}
+		s.services[name] = d.readRecords(name)
+		if len(s.services[name].names)+len(s.services[name].ptrs) == 0 {
 			delete(s.services, name)
 		}
 	}
 
-	if len(d.b) > 0 {
+	if len(d.buf) > 0 {
 		d.fail()
 	}
 	return d.err
 }
 
-// addrs are the addresses behind a name.
-func (r records) addrs(name string) (out []netip.Addr) {
+// addrsOf are the addresses behind a name.
+func (r serviceRecords) addrsOf(name string) (out []netip.Addr) {
 	for _, n := range r.names {
 		if n.name == name {
 			for _, i := range n.items {
@@ -104,50 +104,50 @@ func (r records) addrs(name string) (out []netip.Addr) {
 
 // decoder reads what Append appended. After an error it reads zero values.
 type decoder struct {
-	b    []byte
+	buf  []byte
 	zone *zone
 	err  error
 }
 
 func (d *decoder) fail() {
-	d.b = nil
+	d.buf = nil
 	d.err = ErrInvalidState
 }
 
-func (d *decoder) number() uint64 {
-	v, n := binary.Uvarint(d.b)
+func (d *decoder) readUvarint() uint64 {
+	v, n := binary.Uvarint(d.buf)
 	if n <= 0 {
 		d.fail()
 		return 0
 	}
-	d.b = d.b[n:]
+	d.buf = d.buf[n:]
 	return v
 }
 
-func (d *decoder) bytes(n uint64) []byte {
-	if n > uint64(len(d.b)) {
+func (d *decoder) readBytes(n uint64) []byte {
+	if n > uint64(len(d.buf)) {
 		d.fail()
 		return make([]byte, min(n, 6)) // callers read a few bytes of known size
 	}
-	out := d.b[:n]
-	d.b = d.b[n:]
+	out := d.buf[:n]
+	d.buf = d.buf[n:]
 	return out
 }
 
-func (d *decoder) text() string { return string(d.bytes(d.number())) }
+func (d *decoder) readString() string { return string(d.readBytes(d.readUvarint())) }
 
-func (d *decoder) addr() netip.Addr {
-	n := d.number()
-	a, ok := netip.AddrFromSlice(d.bytes(n))
+func (d *decoder) readAddr() netip.Addr {
+	n := d.readUvarint()
+	a, ok := netip.AddrFromSlice(d.readBytes(n))
 	if !ok {
 		d.fail()
 	}
 	return a
 }
 
-// name reads the front of a name that ends with base; a name that is none is an error.
-func (d *decoder) name(base string) string {
-	wire := d.text() + base
+// readName reads the front of a name that ends with base; a name that is none is an error.
+func (d *decoder) readName(base string) string {
+	wire := d.readString() + base
 	var n Name
 	if length, ok := n.Parse([]byte(wire)); !ok || length != len(wire) || string(n.Wire()) != wire {
 		d.fail()
@@ -155,46 +155,46 @@ func (d *decoder) name(base string) string {
 	return wire
 }
 
-func (d *decoder) records(s model.ServiceName) (r records) {
-	base := d.zone.under(s.Name, s.Namespace, "svc")
+func (d *decoder) readRecords(s model.ServiceName) (r serviceRecords) {
+	base := d.zone.qualify(s.Name, s.Namespace, "svc")
 	if base == "" {
 		d.fail()
 	}
 
 	r.service = base
-	for range d.number() {
-		n := named{name: d.name(base)}
-		n.target = d.text()
-		if n.target != "" {
-			if _, ok := new(Name).Parse([]byte(n.target)); !ok {
+	for range d.readUvarint() {
+		n := nameRecords{name: d.readName(base)}
+		n.cname = d.readString()
+		if n.cname != "" {
+			if _, ok := new(Name).Parse([]byte(n.cname)); !ok {
 				d.fail()
 			}
 		}
 
-		for range d.number() {
-			i := item{target: d.name(base), addr: d.addr()}
-			port := d.bytes(3)
-			i.port, i.near = binary.BigEndian.Uint16(port), port[2]
+		for range d.readUvarint() {
+			i := addrRecord{target: d.readName(base), addr: d.readAddr()}
+			port := d.readBytes(3)
+			i.port, i.distance = binary.BigEndian.Uint16(port), port[2]
 			n.items = append(n.items, i)
 			if d.err != nil {
-				return records{}
+				return serviceRecords{}
 			}
 		}
 
 		r.names = append(r.names, n)
 		if d.err != nil {
-			return records{}
+			return serviceRecords{}
 		}
 	}
 
-	for range d.number() {
-		p := pointer{ptrName: ptrName{target: d.name(base)}, addr: d.addr()}
-		rest := d.bytes(6)
-		p.port, p.times = binary.BigEndian.Uint16(rest), binary.BigEndian.Uint16(rest[2:])
-		p.cluster, p.dashed = rest[4] == 1, rest[5] == 1
-		r.pointers = append(r.pointers, p)
+	for range d.readUvarint() {
+		p := ptrRecord{ptrName: ptrName{target: d.readName(base)}, addr: d.readAddr()}
+		rest := d.readBytes(6)
+		p.port, p.count = binary.BigEndian.Uint16(rest), binary.BigEndian.Uint16(rest[2:])
+		p.isClusterIP, p.dashed = rest[4] == 1, rest[5] == 1
+		r.ptrs = append(r.ptrs, p)
 		if d.err != nil {
-			return records{}
+			return serviceRecords{}
 		}
 	}
 	return r

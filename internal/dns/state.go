@@ -9,14 +9,14 @@ import (
 	"minato/internal/model"
 )
 
-// savedForm is at the beginning of what Append appends. It changes with the format.
-const savedForm = "names 3"
+// stateFormat is at the beginning of what Append appends. It changes with the format.
+const stateFormat = "names 3"
 
 // State is the contents of a complete table at one moment, by Service. It is immutable.
 type State struct {
 	zone      *zone
 	base      *model.Snapshot
-	overrides map[model.ServiceName]records // see Table
+	overrides map[model.ServiceName]serviceRecords // see Table
 }
 
 // State returns the present state, nil before there is a complete one. It is cheap.
@@ -33,43 +33,43 @@ func (t *Table) State() *State {
 // when nothing is. With nil it appends everything. It costs what has changed in between; when options, or the zone of
 // the node, did, it goes over all Services.
 func (s *State) AppendChanges(b []byte, since *State) []byte {
-	was := since
-	if was == nil {
-		was = &State{zone: s.zone, base: model.EmptySnapshot().ForNode(s.base.Node)}
+	old := since
+	if old == nil {
+		old = &State{zone: s.zone, base: model.EmptySnapshot().ForNode(s.base.Node)}
 	}
 
 	start := len(b)
-	b = appendText(appendText(b, savedForm), s.zone.domain)
+	b = appendString(appendString(b, stateFormat), s.zone.domain)
 	b = binary.AppendUvarint(b, s.base.Revision)
-	head := len(b)
-	diff := model.Diff(was.base, s.base)
+	headerEnd := len(b)
+	diff := model.Diff(old.base, s.base)
 	for _, ns := range diff.Namespaces {
-		b = append(appendText(b, ns), byte(existence(s.base.HasNamespace(ns))))
+		b = append(appendString(b, ns), byte(boolToInt(s.base.HasNamespace(ns))))
 	}
 
-	names := len(b)
-	b = appendText(b, "")
-	services := len(b)
-	for _, name := range s.suspects(was, diff.Services) {
-		if now := s.records(name); !now.equal(was.records(name)) {
+	namespacesEnd := len(b)
+	b = appendString(b, "")
+	servicesStart := len(b)
+	for _, name := range s.possiblyChangedServices(old, diff.Services) {
+		if now := s.recordsOf(name); !now.equal(old.recordsOf(name)) {
 			b = s.zone.appendRecords(b, name, now)
 		}
 	}
 
-	if since != nil && names == head && len(b) == services {
+	if since != nil && namespacesEnd == headerEnd && len(b) == servicesStart {
 		return b[:start]
 	}
-	return appendText(b, "")
+	return appendString(b, "")
 }
 
-// suspects are the Services whose records may have changed.
-func (s *State) suspects(was *State, changes []model.ServiceChange) []model.ServiceName {
-	names := make([]model.ServiceName, 0, len(changes)+len(s.overrides)+len(was.overrides))
+// possiblyChangedServices are the Services whose records may have changed.
+func (s *State) possiblyChangedServices(old *State, changes []model.ServiceChange) []model.ServiceName {
+	names := make([]model.ServiceName, 0, len(changes)+len(s.overrides)+len(old.overrides))
 	for _, c := range changes {
 		names = append(names, c.Name)
 	}
-	names = slices.AppendSeq(slices.AppendSeq(names, maps.Keys(s.overrides)), maps.Keys(was.overrides))
-	if s.zone != was.zone || placeOf(s.base.Node) != placeOf(was.base.Node) {
+	names = slices.AppendSeq(slices.AppendSeq(names, maps.Keys(s.overrides)), maps.Keys(old.overrides))
+	if s.zone != old.zone || locationOf(s.base.Node) != locationOf(old.base.Node) {
 		for svc := range s.base.Services() {
 			names = append(names, svc.Name)
 		}
@@ -78,7 +78,7 @@ func (s *State) suspects(was *State, changes []model.ServiceChange) []model.Serv
 	return slices.Compact(names)
 }
 
-func (s *State) records(name model.ServiceName) records {
+func (s *State) recordsOf(name model.ServiceName) serviceRecords {
 	if r, ok := s.overrides[name]; ok {
 		return r
 	}
@@ -87,29 +87,29 @@ func (s *State) records(name model.ServiceName) records {
 
 // appendRecords writes the records of one Service, maybe none. Its names, and those that they point to, end with its
 // own, which is left out.
-func (z *zone) appendRecords(b []byte, name model.ServiceName, r records) []byte {
-	base := z.under(name.Name, name.Namespace, "svc")
-	front := func(b []byte, wire string) []byte { return appendText(b, strings.TrimSuffix(wire, base)) }
-	b = appendText(appendText(b, name.Namespace), name.Name)
+func (z *zone) appendRecords(b []byte, name model.ServiceName, r serviceRecords) []byte {
+	base := z.qualify(name.Name, name.Namespace, "svc")
+	appendPrefix := func(b []byte, wire string) []byte { return appendString(b, strings.TrimSuffix(wire, base)) }
+	b = appendString(appendString(b, name.Namespace), name.Name)
 	b = binary.AppendUvarint(b, uint64(len(r.names)))
 	for _, n := range r.names {
-		b = appendText(front(b, n.name), n.target)
+		b = appendString(appendPrefix(b, n.name), n.cname)
 		b = binary.AppendUvarint(b, uint64(len(n.items)))
 		for _, i := range n.items {
-			b = appendText(front(b, i.target), string(i.addr.AsSlice()))
-			b = append(binary.BigEndian.AppendUint16(b, i.port), i.near)
+			b = appendString(appendPrefix(b, i.target), string(i.addr.AsSlice()))
+			b = append(binary.BigEndian.AppendUint16(b, i.port), i.distance)
 		}
 	}
 
-	b = binary.AppendUvarint(b, uint64(len(r.pointers)))
-	for _, p := range r.pointers {
-		b = appendText(front(b, p.target), string(p.addr.AsSlice()))
-		b = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, p.port), p.times)
-		b = append(b, byte(existence(p.cluster)), byte(existence(p.dashed)))
+	b = binary.AppendUvarint(b, uint64(len(r.ptrs)))
+	for _, p := range r.ptrs {
+		b = appendString(appendPrefix(b, p.target), string(p.addr.AsSlice()))
+		b = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, p.port), p.count)
+		b = append(b, byte(boolToInt(p.isClusterIP)), byte(boolToInt(p.dashed)))
 	}
 	return b
 }
 
-func appendText(b []byte, s string) []byte {
+func appendString(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }

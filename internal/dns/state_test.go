@@ -143,7 +143,7 @@ func TestARestoredTableIsServedUntilTheFirstCompleteSnapshot(t *testing.T) {
 		service("default/gone", "10.96.0.2", []string{"http/tcp/80"}))
 	table := restored(t, saved(t, tableOf(t, old)))
 	look := func(name string) string {
-		return brief(ask(t, table.View(), name+".default.svc.cluster.local.", mdns.TypeA, maxMessage, 0))
+		return brief(ask(t, table.View(), name+".default.svc.cluster.local.", mdns.TypeA, maxMessageLen, 0))
 	}
 	const web, gone, missing = "web.default.svc.cluster.local. 5 A 10.96.0.1", "gone.default.svc.cluster.local. 5 A 10.96.0.2", "NXDOMAIN of cluster.local."
 	for when, next := range map[string]*model.Snapshot{"nothing was read": nil,
@@ -181,7 +181,7 @@ func TestTheNameServerIsRestored(t *testing.T) {
 	table := restored(t,
 		saved(t, tableOf(t, with(model.EmptySnapshot(),
 			service("kube-system/kube-dns", "10.96.0.10", []string{"dns/udp/53"})))))
-	if got, want := brief(ask(t, table.View(), "cluster.local.", mdns.TypeNS, maxMessage,
+	if got, want := brief(ask(t, table.View(), "cluster.local.", mdns.TypeNS, maxMessageLen,
 		0)),
 		"cluster.local. 5 NS kube-dns.kube-system.svc.cluster.local.\n+ kube-dns.kube-system.svc.cluster.local. 5 A 10.96.0.10"; got != want {
 		t.Errorf("%s, want %s", got, want)

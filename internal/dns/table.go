@@ -19,31 +19,31 @@ type Table struct {
 	zone *zone
 	base *model.Snapshot // what was last published
 	// Services whose names are not those of base: withdrawn and not yet published again, or held.
-	overrides map[model.ServiceName]records
-	// plans remembers the records of large Services of base, which otherwise each change would compute again.
-	plans map[*model.Service]records
-	round round
+	overrides map[model.ServiceName]serviceRecords
+	// cachedRecords remembers the records of large Services of base, which otherwise each change would compute again.
+	cachedRecords map[*model.Service]serviceRecords
+	pending       pendingUpdate
 
 	restored bool // the names come from an earlier process, and only a complete snapshot replaces them
 }
 
-// round has the changes of one snapshot, for both phases.
-type round struct {
+// pendingUpdate has the changes of one snapshot, for both phases.
+type pendingUpdate struct {
 	next       *model.Snapshot // nil: nothing is known
-	changes    []change
+	changes    []serviceChange
 	namespaces []string // that came or went
 }
 
-// change is a Service whose records may change.
-type change struct {
-	name          model.ServiceName
-	old, new      *model.Service // in base and in next
-	shown, wanted records
-	// unplanned says that the Service is new, and that Publish computes wanted. So a start holds few records at once.
-	unplanned bool
+// serviceChange is a Service whose records may change.
+type serviceChange struct {
+	name            model.ServiceName
+	old, new        *model.Service // in base and in next
+	served, desired serviceRecords
+	// deferred says that the Service is new, and that Publish computes wanted. So a start holds few records at once.
+	deferred bool
 }
 
-const largePlan = 64 // endpoints
+const minCachedEndpoints = 64 // endpoints
 
 // NewTable makes an empty table. Until a complete snapshot is published, it answers SERVFAIL instead of NXDOMAIN.
 func NewTable(z Zone) (*Table, error) {
@@ -52,23 +52,23 @@ func NewTable(z Zone) (*Table, error) {
 		return nil, err
 	}
 	t := &Table{
-		zone:      wz,
-		base:      model.EmptySnapshot(),
-		overrides: map[model.ServiceName]records{},
-		plans:     map[*model.Service]records{},
+		zone:          wz,
+		base:          model.EmptySnapshot(),
+		overrides:     map[model.ServiceName]serviceRecords{},
+		cachedRecords: map[*model.Service]serviceRecords{},
 	}
-	t.tree.Store(t.bare().tree)
+	t.tree.Store(t.newBaseTree().tree)
 	return t, nil
 }
 
-// bare starts a tree with the names that do not come from Services.
-func (t *Table) bare() edit {
-	e := newTree(t.zone).edit()
+// newBaseTree starts a tree with the names that do not come from Services.
+func (t *Table) newBaseTree() treeEdit {
+	e := newTree(t.zone).startEdit()
 	for _, l := range []string{"svc", "pod", "dns"} {
-		e.names.put(&entry{name: t.zone.under(l)})
+		e.names.put(&nameEntry{name: t.zone.qualify(l)})
 	}
-	e.names.put(&entry{name: t.zone.under("dns-version"), sets: []rrset{oneName(TypeTXT, 28800, "\x051.1.0")}})
-	t.nameserver(e, nil)
+	e.names.put(&nameEntry{name: t.zone.qualify("dns-version"), sets: []rrset{singleRecordSet(TypeTXT, 28800, "\x051.1.0")}})
+	t.setNameserver(e, nil)
 	return e
 }
 
@@ -80,23 +80,23 @@ func (t *Table) SetOptions(o Options) {
 	z := *t.zone
 	z.setOptions(o)
 	t.zone = &z
-	clear(t.plans)
-	t.round = round{}
+	clear(t.cachedRecords)
+	t.pending = pendingUpdate{}
 	old := t.tree.Load()
-	e := t.bare()
-	t.nameserver(e, t.serviceAddrs())
+	e := t.newBaseTree()
+	t.setNameserver(e, t.serviceAddrs())
 	for ns := range t.base.Namespaces() {
-		t.refer(e, ns, 1)
+		t.addNamespaceRefs(e, ns, 1)
 	}
 
 	for s := range t.base.Services() {
 		if _, ok := t.overrides[s.Name]; !ok {
-			t.change(e, s.Name.Namespace, records{}, t.plan(s, t.base.Node))
+			t.replaceRecords(e, s.Name.Namespace, serviceRecords{}, t.baseRecords(s, t.base.Node))
 		}
 	}
 
-	for name, shown := range t.overrides {
-		t.change(e, name.Namespace, records{}, shown)
+	for name, served := range t.overrides {
+		t.replaceRecords(e, name.Namespace, serviceRecords{}, served)
 	}
 
 	e.revision = old.revision
@@ -108,38 +108,38 @@ func (t *Table) SetOptions(o Options) {
 func (t *Table) serviceAddrs() []netip.Addr {
 	name := t.zone.service
 	if r, ok := t.overrides[name]; ok {
-		return r.addrs(t.zone.under(name.Name, name.Namespace, "svc"))
+		return r.addrsOf(t.zone.qualify(name.Name, name.Namespace, "svc"))
 	}
 	return t.base.Service(name).ClusterAddrs()
 }
 
-// nameserver names the server of the zone: the DNS Service where it has addresses, else ns.dns below the domain.
-func (t *Table) nameserver(e edit, service []netip.Addr) {
-	host := t.zone.under("ns", "dns")
+// setNameserver names the server of the zone: the DNS Service where it has addresses, else ns.dns below the domain.
+func (t *Table) setNameserver(e treeEdit, serviceAddrs []netip.Addr) {
+	host := t.zone.qualify("ns", "dns")
 	addrs := t.zone.addrs
-	ns := named{name: host}
-	if len(service) > 0 {
-		host = t.zone.under(t.zone.service.Name, t.zone.service.Namespace, "svc")
-		addrs = service
+	ns := nameRecords{name: host}
+	if len(serviceAddrs) > 0 {
+		host = t.zone.qualify(t.zone.service.Name, t.zone.service.Namespace, "svc")
+		addrs = serviceAddrs
 	}
 
-	r := oneName(TypeNS, t.zone.ttl, host)
-	target := uint16(headerLen + len(t.zone.domain) + 4 + len(r.body) - len(host))
+	nsSet := singleRecordSet(TypeNS, t.zone.ttl, host)
+	hostOffset := uint16(headerLen + len(t.zone.domain) + 4 + len(nsSet.body) - len(host))
 	for _, a := range addrs {
-		ns.items = append(ns.items, item{addr: a})
-		r.body += string(appendAddr(nil, 0xC000|target, t.zone.ttl, a))
-		r.extra++
+		ns.items = append(ns.items, addrRecord{addr: a})
+		nsSet.body += string(appendAddr(nil, 0xC000|hostOffset, t.zone.ttl, a))
+		nsSet.extra++
 	}
 
-	e.names.put(render(ns, t.zone.ttl))
-	e.names.put(&entry{name: t.zone.domain, sets: []rrset{r}})
+	e.names.put(renderName(ns, t.zone.ttl))
+	e.names.put(&nameEntry{name: t.zone.domain, sets: []rrset{nsSet}})
 }
 
 // Name is the component's name in reports of package apply.
 func (t *Table) Name() string { return "dns" }
 
 // Domain is the cluster domain with its final dot.
-func (t *Table) Domain() string { return text(t.tree.Load().zone.domain) }
+func (t *Table) Domain() string { return formatName(t.tree.Load().zone.domain) }
 
 // Ready reports whether a complete snapshot was published, and the reason if not.
 func (t *Table) Ready() (ok bool, reason string) {
@@ -163,22 +163,22 @@ func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	var e edit // mostly nothing goes
-	changes := t.roundTo(next).changes
+	var e treeEdit // mostly nothing goes
+	changes := t.prepareUpdate(next).changes
 	for i := range changes {
 		c := &changes[i]
-		if c.unplanned {
+		if c.deferred {
 			continue
 		}
-		kept := narrow(c.shown, c.wanted)
-		if kept.equal(c.shown) {
+		kept := intersectRecords(c.served, c.desired)
+		if kept.equal(c.served) {
 			continue
 		}
 		if e.tree == nil {
-			e = t.tree.Load().edit()
+			e = t.tree.Load().startEdit()
 		}
-		t.change(e, c.name.Namespace, c.shown, kept)
-		t.overrides[c.name], c.shown = kept, kept
+		t.replaceRecords(e, c.name.Namespace, c.served, kept)
+		t.overrides[c.name], c.served = kept, kept
 	}
 
 	if e.tree != nil {
@@ -201,39 +201,39 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 		return nil // it knows less than what was restored
 	}
 
-	e := t.tree.Load().edit()
-	r := t.roundTo(next)
-	if placeOf(t.base.Node) != placeOf(next.Node) {
-		clear(t.plans)
+	e := t.tree.Load().startEdit()
+	update := t.prepareUpdate(next)
+	if locationOf(t.base.Node) != locationOf(next.Node) {
+		clear(t.cachedRecords)
 	}
 
-	t.overrides = map[model.ServiceName]records{} // one that was large is slow to go through even when it is empty
-	for _, c := range r.changes {
-		if c.unplanned {
-			c.wanted = t.zone.recordsOf(c.new, next.Node)
+	t.overrides = map[model.ServiceName]serviceRecords{} // one that was large is slow to go through even when it is empty
+	for _, c := range update.changes {
+		if c.deferred {
+			c.desired = t.zone.recordsOf(c.new, next.Node)
 		}
 
-		delete(t.plans, c.old)
-		if c.new != nil && len(c.wanted.pointers) >= largePlan {
-			t.plans[c.new] = c.wanted
+		delete(t.cachedRecords, c.old)
+		if c.new != nil && len(c.desired.ptrs) >= minCachedEndpoints {
+			t.cachedRecords[c.new] = c.desired
 		}
 		if held != nil && held(c.name) {
-			t.overrides[c.name] = c.shown
+			t.overrides[c.name] = c.served
 			continue
 		}
 
-		t.change(e, c.name.Namespace, c.shown, c.wanted)
+		t.replaceRecords(e, c.name.Namespace, c.served, c.desired)
 		if c.name == t.zone.service {
-			t.nameserver(e, c.new.ClusterAddrs())
+			t.setNameserver(e, c.new.ClusterAddrs())
 		}
 	}
 
-	for _, ns := range r.namespaces {
-		t.refer(e, ns, existence(next.HasNamespace(ns))-existence(t.base.HasNamespace(ns)))
+	for _, ns := range update.namespaces {
+		t.addNamespaceRefs(e, ns, boolToInt(next.HasNamespace(ns))-boolToInt(t.base.HasNamespace(ns)))
 	}
 
 	t.base = next
-	t.round = round{}
+	t.pending = pendingUpdate{}
 	t.restored = false
 	e.revision = next.Revision
 	e.complete = e.complete || next.Complete
@@ -241,30 +241,30 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 	return nil
 }
 
-// roundTo finds every Service that may show others than the records it has in next: those that differ, and those that
+// prepareUpdate finds every Service that may show others than the records it has in next: those that differ, and those that
 // do not show what base says.
-func (t *Table) roundTo(next *model.Snapshot) *round {
-	if t.round.next == next {
-		return &t.round
+func (t *Table) prepareUpdate(next *model.Snapshot) *pendingUpdate {
+	if t.pending.next == next {
+		return &t.pending
 	}
 
 	diff := model.Diff(t.base, next)
-	r := round{next: next, namespaces: diff.Namespaces, changes: make([]change, 0, len(diff.Services))}
+	update := pendingUpdate{next: next, namespaces: diff.Namespaces, changes: make([]serviceChange, 0, len(diff.Services))}
 	for _, c := range diff.Services {
-		r.changes = append(r.changes, t.changeOf(c.Name, next))
+		update.changes = append(update.changes, t.newServiceChange(c.Name, next))
 	}
 
-	moved := placeOf(t.base.Node) != placeOf(next.Node)
+	moved := locationOf(t.base.Node) != locationOf(next.Node)
 	if len(t.overrides) == 0 && !moved {
-		t.round = r
-		return &t.round
+		t.pending = update
+		return &t.pending
 	}
 
 	listed := make(map[model.ServiceName]bool, len(diff.Services))
 	add := func(n model.ServiceName) {
 		if !listed[n] {
 			listed[n] = true
-			r.changes = append(r.changes, t.changeOf(n, next))
+			update.changes = append(update.changes, t.newServiceChange(n, next))
 		}
 	}
 
@@ -285,44 +285,44 @@ func (t *Table) roundTo(next *model.Snapshot) *round {
 		}
 	}
 
-	t.round = r
-	return &t.round
+	t.pending = update
+	return &t.pending
 }
 
-func (t *Table) changeOf(n model.ServiceName, next *model.Snapshot) change {
-	c := change{name: n, old: t.base.Service(n), new: next.Service(n)}
-	if shown, ok := t.overrides[n]; ok {
-		c.shown = shown
+func (t *Table) newServiceChange(name model.ServiceName, next *model.Snapshot) serviceChange {
+	c := serviceChange{name: name, old: t.base.Service(name), new: next.Service(name)}
+	if shown, ok := t.overrides[name]; ok {
+		c.served = shown
 	} else {
-		c.shown = t.plan(c.old, t.base.Node)
+		c.served = t.baseRecords(c.old, t.base.Node)
 	}
-	c.unplanned = c.shown.equal(records{})
-	if !c.unplanned {
-		c.wanted = t.zone.recordsOf(c.new, next.Node)
+	c.deferred = c.served.equal(serviceRecords{})
+	if !c.deferred {
+		c.desired = t.zone.recordsOf(c.new, next.Node)
 	}
 	return c
 }
 
-// place is what the order of answers depends on.
-type place struct{ node, zone string }
+// nodeLocation is what the order of answers depends on.
+type nodeLocation struct{ node, zone string }
 
-func placeOf(n *model.Node) place {
+func locationOf(n *model.Node) nodeLocation {
 	if n == nil {
-		return place{}
+		return nodeLocation{}
 	}
-	return place{n.Name, n.Zone}
+	return nodeLocation{n.Name, n.Zone}
 }
 
-// plan is recordsOf for a Service of base, which may be remembered.
-func (t *Table) plan(s *model.Service, n *model.Node) records {
-	if r, ok := t.plans[s]; ok {
+// baseRecords is recordsOf for a Service of base, which may be remembered.
+func (t *Table) baseRecords(s *model.Service, n *model.Node) serviceRecords {
+	if r, ok := t.cachedRecords[s]; ok {
 		return r
 	}
 	return t.zone.recordsOf(s, n)
 }
 
-// change replaces the records of one Service. Names with equal contents are not touched.
-func (t *Table) change(e edit, namespace string, from, to records) {
+// replaceRecords replaces the records of one Service. Names with equal contents are not touched.
+func (t *Table) replaceRecords(e treeEdit, namespace string, from, to serviceRecords) {
 	i := 0
 	for _, n := range to.names {
 		for ; i < len(from.names) && from.names[i].name < n.name; i++ {
@@ -334,40 +334,40 @@ func (t *Table) change(e edit, namespace string, from, to records) {
 				continue
 			}
 		}
-		e.names.put(render(n, e.zone.ttl))
+		e.names.put(renderName(n, e.zone.ttl))
 	}
 
 	for ; i < len(from.names); i++ {
 		e.names.delete(from.names[i].name)
 	}
 
-	for _, p := range from.pointers {
-		if _, ok := slices.BinarySearchFunc(to.pointers, p, pointer.compare); !ok {
-			e.point(p.addr, p.below(from.service), false)
+	for _, p := range from.ptrs {
+		if _, ok := slices.BinarySearchFunc(to.ptrs, p, ptrRecord.compare); !ok {
+			e.updatePTRName(p.addr, p.storedForm(from.service), false)
 		}
 	}
 
-	for _, p := range to.pointers {
-		if _, ok := slices.BinarySearchFunc(from.pointers, p, pointer.compare); !ok {
-			e.point(p.addr, p.below(to.service), true)
+	for _, p := range to.ptrs {
+		if _, ok := slices.BinarySearchFunc(from.ptrs, p, ptrRecord.compare); !ok {
+			e.updatePTRName(p.addr, p.storedForm(to.service), true)
 		}
 	}
-	t.refer(e, namespace, existence(len(to.names) > 0)-existence(len(from.names) > 0))
+	t.addNamespaceRefs(e, namespace, boolToInt(len(to.names) > 0)-boolToInt(len(from.names) > 0))
 }
 
-func existence(yes bool) int {
-	if yes {
+func boolToInt(b bool) int {
+	if b {
 		return 1
 	}
 	return 0
 }
 
-// refer counts the reasons for the name of a namespace to exist: the namespace itself, and every Service in it with
+// addNamespaceRefs counts the reasons for the name of a namespace to exist: the namespace itself, and every Service in it with
 // names.
-func (t *Table) refer(e edit, namespace string, delta int) {
+func (t *Table) addNamespaceRefs(e treeEdit, namespace string, delta int) {
 	for _, kind := range []string{"svc", "pod"} {
-		name := t.zone.under(namespace, kind)
-		hidden := !t.zone.options.exposed(namespace) || (kind == "pod" && t.zone.options.Pods == PodsDisabled)
+		name := t.zone.qualify(namespace, kind)
+		hidden := !t.zone.options.exposesNamespace(namespace) || (kind == "pod" && t.zone.options.Pods == PodsDisabled)
 		if name == "" || delta == 0 || hidden {
 			continue
 		}
@@ -380,7 +380,7 @@ func (t *Table) refer(e edit, namespace string, delta int) {
 		if refs == 0 {
 			e.names.delete(name)
 		} else {
-			e.names.put(&entry{name: name, refs: refs})
+			e.names.put(&nameEntry{name: name, refs: refs})
 		}
 	}
 }

@@ -21,11 +21,11 @@ import (
 // dump is everything in a table, for comparison.
 func dump(v View) map[string]string {
 	out := map[string]string{}
-	for e := range v.tree.names.all() {
-		out[text(e.name)] = fmt.Sprintf("%v %d", e.sets, e.refs)
+	for e := range v.tree.names.values() {
+		out[formatName(e.name)] = fmt.Sprintf("%v %d", e.sets, e.refs)
 	}
-	for a := range v.tree.addresses.all() {
-		out[text(ReverseName(a.addr()))] = fmt.Sprint(a.names)
+	for a := range v.tree.addresses.values() {
+		out[formatName(ReverseName(a.addr()))] = fmt.Sprint(a.names)
 	}
 	if n := v.tree.names.len + v.tree.addresses.len; len(out) != n {
 		panic(fmt.Sprintf("%d names are in the table, and it says %d", len(out), n))

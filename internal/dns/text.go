@@ -49,21 +49,21 @@ func (r Record) String() string {
 // out.
 func (v View) Records() []Record {
 	var names [][]Record
-	for e := range v.tree.names.all() {
-		names = append(names, recordsIn(e.name, e.sets...))
+	for e := range v.tree.names.values() {
+		names = append(names, decodeRRSets(e.name, e.sets...))
 	}
 
 	z := v.tree.zone
-	for a := range v.tree.addresses.all() {
+	for a := range v.tree.addresses.values() {
 		reverse := ReverseName(a.addr())
-		body, answer := a.appendPTR(nil, z, z.domain, maxMessage-headerLen-len(reverse)-4)
-		names = append(names, recordsIn(reverse, rrset{qtype: TypePTR, answers: answer.Answers, body: string(body)}))
+		body, answer := a.appendPTR(nil, z, z.domain, maxMessageLen-headerLen-len(reverse)-4)
+		names = append(names, decodeRRSets(reverse, rrset{qtype: TypePTR, answers: answer.Answers, body: string(body)}))
 		for i, n := range a.names {
-			if !n.dashed || a.repeats(i) {
+			if !n.dashed || a.repeatsPreviousName(i) {
 				continue
 			}
-			if host := a.dashedName(n.target); !a.hasHostname([]byte(host.name)) {
-				names = append(names, recordsIn(host.name, render(host, z.ttl).sets...))
+			if host := a.dashedNameRecords(n.target); !a.hasHostname([]byte(host.name)) {
+				names = append(names, decodeRRSets(host.name, renderName(host, z.ttl).sets...))
 			}
 		}
 	}
@@ -72,11 +72,11 @@ func (v View) Records() []Record {
 	return slices.Concat(names...)
 }
 
-// recordsIn returns the records of the sets of a wire name.
-func recordsIn(wire string, sets ...rrset) (out []Record) {
-	name := text(wire)
+// decodeRRSets returns the records of the sets of a wire name.
+func decodeRRSets(wire string, sets ...rrset) (out []Record) {
+	name := formatName(wire)
 	for _, s := range sets {
-		for _, rr := range unpack(question(wire, s.qtype), s.answers, []byte(s.body)) {
+		for _, rr := range unpackAnswers(newQueryMessage(wire, s.qtype), s.answers, []byte(s.body)) {
 			h := rr.Header()
 			out = append(out, Record{name, h.Ttl, mdns.Type(h.Rrtype).String(), strings.TrimPrefix(rr.String(), h.String())})
 		}
@@ -87,15 +87,15 @@ func recordsIn(wire string, sets ...rrset) (out []Record) {
 	return out
 }
 
-// question begins a message with a question about a wire name.
-func question(name string, qtype uint16) []byte {
+// newQueryMessage begins a message with a question about a wire name.
+func newQueryMessage(name string, qtype uint16) []byte {
 	b := append(make([]byte, headerLen), name...)
 	b[5] = 1
 	return append(b, byte(qtype>>8), byte(qtype), 0, 1)
 }
 
-// unpack reads the answers after a question. They are our own, so clients can read them too.
-func unpack(question []byte, answers uint16, body []byte) []mdns.RR {
+// unpackAnswers reads the answers after a question. They are our own, so clients can read them too.
+func unpackAnswers(question []byte, answers uint16, body []byte) []mdns.RR {
 	b := slices.Concat(question, body)
 	binary.BigEndian.PutUint16(b[6:], answers)
 	m := new(mdns.Msg)

@@ -5,8 +5,8 @@ import "hash/maphash"
 // tree is one state of all names. It is immutable, so a reader that holds a tree sees one revision in all its look-ups.
 type tree struct {
 	zone      *zone
-	names     index[*entry]
-	addresses index[*address]
+	names     index[*nameEntry]
+	addresses index[*addrEntry]
 	revision  uint64
 	complete  bool // false: what is not found may exist
 }
@@ -14,17 +14,17 @@ type tree struct {
 func newTree(z *zone) *tree {
 	return &tree{
 		zone:      z,
-		names:     index[*entry]{seed: maphash.MakeSeed()},
-		addresses: index[*address]{seed: maphash.MakeSeed()},
+		names:     index[*nameEntry]{seed: maphash.MakeSeed()},
+		addresses: index[*addrEntry]{seed: maphash.MakeSeed()},
 	}
 }
 
-// edit is a change to a tree which is not yet published. It belongs to one goroutine.
-type edit struct{ *tree }
+// treeEdit is a change to a tree which is not yet published. It belongs to one goroutine.
+type treeEdit struct{ *tree }
 
-func (t *tree) edit() edit {
+func (t *tree) startEdit() treeEdit {
 	c := *t
-	c.names.edits++
-	c.addresses.edits++
-	return edit{&c}
+	c.names.generation++
+	c.addresses.generation++
+	return treeEdit{&c}
 }

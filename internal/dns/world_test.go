@@ -159,7 +159,7 @@ func brief(m *mdns.Msg, a Answer) string {
 	add("", m.Answer)
 	add("+ ", m.Extra)
 	if a.CNAMETarget != "" {
-		out = append(out, "chase "+text(a.CNAMETarget))
+		out = append(out, "chase "+formatName(a.CNAMETarget))
 	}
 	if len(out) > 0 {
 		return strings.Join(out, "\n")

@@ -49,14 +49,14 @@ type Zone struct {
 
 // zone is Zone in wire form.
 type zone struct {
-	domain  string // lower case, with the root label
-	labels  int    // without the root
-	reverse []netip.Prefix
-	addrs   []netip.Addr
-	service model.ServiceName
-	options Options
-	ttl     uint32
-	nested  bool // a further domain may lie below domain
+	domain          string // lower case, with the root label
+	labels          int    // without the root
+	reverseCIDRs    []netip.Prefix
+	addrs           []netip.Addr
+	service         model.ServiceName
+	options         Options
+	ttl             uint32
+	hasNestedDomain bool // a further domain may lie below domain
 }
 
 func newZone(z Zone) (*zone, error) {
@@ -64,49 +64,49 @@ func newZone(z Zone) (*zone, error) {
 	if !ok || domain == "\x00" {
 		return nil, fmt.Errorf("cluster domain %q is not a domain name", z.Domain)
 	}
-	out := &zone{domain: domain, reverse: z.ReverseCIDRs, addrs: z.Addrs, service: z.Service, labels: labels(domain)}
+	out := &zone{domain: domain, reverseCIDRs: z.ReverseCIDRs, addrs: z.Addrs, service: z.Service, labels: countLabels(domain)}
 	out.setOptions(z.Options)
 	return out, nil
 }
 
 func (z *zone) setOptions(o Options) {
-	z.options, z.ttl = o, o.ttl()
-	z.nested = slices.ContainsFunc(o.ExtraDomains, func(d string) bool { return strings.HasSuffix(d, z.domain) })
+	z.options, z.ttl = o, o.effectiveTTL()
+	z.hasNestedDomain = slices.ContainsFunc(o.ExtraDomains, func(d string) bool { return strings.HasSuffix(d, z.domain) })
 }
 
-// labels counts the labels of a wire name without the root.
-func labels(wire string) (n int) {
+// countLabels counts the labels of a wire name without the root.
+func countLabels(wire string) (n int) {
 	for i := 0; wire[i] != 0; i += 1 + int(wire[i]) {
 		n++
 	}
 	return n
 }
 
-// under is the wire name of labels below the domain; "" when it is too long for DNS.
-func (z *zone) under(labels ...string) string {
-	return join(z.domain, labels...)
+// qualify is the wire name of labels below the domain; "" when it is too long for DNS.
+func (z *zone) qualify(labels ...string) string {
+	return prependLabels(z.domain, labels...)
 }
 
-// join puts labels in front of a wire name, in lower case; "" when a label or the name is too long or empty.
-func join(suffix string, labels ...string) string {
-	n := len(suffix)
+// prependLabels puts labels in front of a wire name, in lower case; "" when a label or the name is too long or empty.
+func prependLabels(suffix string, labels ...string) string {
+	length := len(suffix)
 	for _, l := range labels {
 		if l == "" || len(l) > 63 {
 			return ""
 		}
-		n += 1 + len(l)
+		length += 1 + len(l)
 	}
 
-	if suffix == "" || n > maxName {
+	if suffix == "" || length > maxNameLen {
 		return ""
 	}
 
 	var b strings.Builder
-	b.Grow(n)
+	b.Grow(length)
 	for _, l := range labels {
 		b.WriteByte(byte(len(l)))
 		for i := range len(l) {
-			b.WriteByte(lower(l[i]))
+			b.WriteByte(toLower(l[i]))
 		}
 	}
 
@@ -118,7 +118,7 @@ func join(suffix string, labels ...string) string {
 func ReverseName(a netip.Addr) string {
 	if a.Is4() {
 		b := a.As4()
-		return join(inAddrArpa, dec(b[3]), dec(b[2]), dec(b[1]), dec(b[0]))
+		return prependLabels(inAddrArpa, formatOctet(b[3]), formatOctet(b[2]), formatOctet(b[1]), formatOctet(b[0]))
 	}
 	const hex = "0123456789abcdef"
 	b := a.As16()
@@ -129,44 +129,44 @@ func ReverseName(a netip.Addr) string {
 	return string(out) + ip6Arpa
 }
 
-func dec(b byte) string { return strconv.Itoa(int(b)) }
+func formatOctet(b byte) string { return strconv.Itoa(int(b)) }
 
 const (
 	inAddrArpa = "\x07in-addr\x04arpa\x00"
 	ip6Arpa    = "\x03ip6\x04arpa\x00"
 )
 
-// own finds the longest zone of ours that holds the name. front is the number of labels in front of its apex. further
+// matchZone finds the longest zone of ours that holds the name. front is the number of labels in front of its apex. further
 // is the apex if it is one of Options.ExtraDomains.
-func (z *zone) own(n *Name) (front int, further string, ok bool) {
-	front = n.labels - z.labels
-	ok = front >= 0 && string(n.from(front)) == z.domain
-	if ok && !z.nested {
-		return front, "", true
+func (z *zone) matchZone(n *Name) (depth int, extraDomain string, ok bool) {
+	depth = n.labels - z.labels
+	ok = depth >= 0 && string(n.suffixFrom(depth)) == z.domain
+	if ok && !z.hasNestedDomain {
+		return depth, "", true
 	}
 
 	for _, apex := range z.options.ExtraDomains {
-		if i := n.labels - labels(apex); i >= 0 && (!ok || i < front) && string(n.from(i)) == apex {
-			front = i
-			further = apex
+		if i := n.labels - countLabels(apex); i >= 0 && (!ok || i < depth) && string(n.suffixFrom(i)) == apex {
+			depth = i
+			extraDomain = apex
 			ok = true
 		}
 	}
 
 	if ok {
-		return front, further, true
+		return depth, extraDomain, true
 	}
 
-	for _, p := range z.reverse {
-		if front, ok := n.reverseIn(p); ok {
-			return front, "", true
+	for _, p := range z.reverseCIDRs {
+		if depth, ok := n.matchReverseZone(p); ok {
+			return depth, "", true
 		}
 	}
 
 	for _, apex := range z.options.ReverseZones {
-		front = n.labels - labels(apex)
-		if front >= 0 && string(n.from(front)) == apex {
-			return front, "", true
+		depth = n.labels - countLabels(apex)
+		if depth >= 0 && string(n.suffixFrom(depth)) == apex {
+			return depth, "", true
 		}
 	}
 	return 0, "", false
