@@ -12,14 +12,14 @@ type AddressRule struct {
 }
 
 func (r AddressRule) String() string {
-	verb, who := "deny ", "all"
+	action, clients := "deny ", "all"
 	if r.Allow {
-		verb = "allow "
+		action = "allow "
 	}
 	if r.Range.IsValid() {
-		who = r.Range.String()
+		clients = r.Range.String()
 	}
-	return verb + who
+	return action + clients
 }
 
 // DeniesAddress reports whether rules keep a client out. An address that is not valid passes no "deny".
@@ -53,7 +53,7 @@ func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
 			allowed = append(allowed, r.Range)
 			continue
 		case r.Range.IsValid():
-			out.Deny = appendWithout(out.Deny, r.Range, allowed)
+			out.Deny = appendPrefixExcept(out.Deny, r.Range, allowed)
 			continue
 		case r.Allow && out.SatisfyAny:
 			out.Allow = everybody
@@ -72,8 +72,8 @@ func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
 	return &out
 }
 
-// appendWithout appends the parts of a range that lie in none of the holes. In a very long list, it appends more.
-func appendWithout(all []netip.Prefix, whole netip.Prefix, holes []netip.Prefix) []netip.Prefix {
+// appendPrefixExcept appends the parts of a range that lie in none of the holes. In a very long list, it appends more.
+func appendPrefixExcept(all []netip.Prefix, whole netip.Prefix, holes []netip.Prefix) []netip.Prefix {
 	const longest = 10_000
 	var inside []netip.Prefix
 	for _, hole := range holes {
@@ -93,6 +93,6 @@ func appendWithout(all []netip.Prefix, whole netip.Prefix, holes []netip.Prefix)
 	upper := whole.Addr().AsSlice()
 	upper[bits/8] |= 0x80 >> (bits % 8)
 	second, _ := netip.AddrFromSlice(upper) // it has the length of an address
-	all = appendWithout(all, netip.PrefixFrom(whole.Addr(), bits+1), inside)
-	return appendWithout(all, netip.PrefixFrom(second, bits+1), inside)
+	all = appendPrefixExcept(all, netip.PrefixFrom(whole.Addr(), bits+1), inside)
+	return appendPrefixExcept(all, netip.PrefixFrom(second, bits+1), inside)
 }

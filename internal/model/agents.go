@@ -14,8 +14,8 @@ const AgentServiceName = "minato-agent"
 // Above that, only the conditions of the Nodes say which of them work.
 const MaxHeartbeatNodes = 100
 
-// electionCandidates is how many agents stand for election.
-const electionCandidates = 5
+// maxLeaderCandidates is how many agents stand for election.
+const maxLeaderCandidates = 5
 
 // agentKey orders the nodes by a hash. Names that follow each other are often in one rack or zone, and fail together.
 type agentKey struct {
@@ -23,18 +23,18 @@ type agentKey struct {
 	node string
 }
 
-func agentOn(node string) agentKey { return agentKey{crc32.ChecksumIEEE([]byte(node)), node} }
+func newAgentKey(node string) agentKey { return agentKey{crc32.ChecksumIEEE([]byte(node)), node} }
 
-func (k agentKey) compare(o agentKey) int {
-	return cmp.Or(cmp.Compare(k.hash, o.hash), strings.Compare(k.node, o.node))
+func (k agentKey) compare(other agentKey) int {
+	return cmp.Or(cmp.Compare(k.hash, other.hash), strings.Compare(k.node, other.node))
 }
 
 // SetAgent records whether a node has a live agent.
 func (e *Editor) SetAgent(node string, live bool) {
 	if live {
-		e.s.agents = e.s.agents.Set(agentOn(node), true)
+		e.snapshot.agents = e.snapshot.agents.Set(newAgentKey(node), true)
 	} else {
-		e.s.agents = e.s.agents.Delete(agentOn(node))
+		e.snapshot.agents = e.snapshot.agents.Delete(newAgentKey(node))
 	}
 }
 
@@ -44,19 +44,19 @@ func (s *Snapshot) AgentsKnown() bool { return s.agents.Len() > 0 }
 
 // LacksAgent reports whether the API says that a node has no live agent.
 func (s *Snapshot) LacksAgent(node string) bool {
-	live, _ := s.agents.Get(agentOn(node))
+	live, _ := s.agents.Get(newAgentKey(node))
 	return s.AgentsKnown() && !live
 }
 
 // IsLeaderCandidate reports whether the agent of a node is one of the few that may become the leader. All agents come
 // to the same result. If the live agents are not known, every agent stands. The cost does not grow with the cluster.
 func (s *Snapshot) IsLeaderCandidate(node string) bool {
-	before := 0
+	rank := 0
 	for k := range s.agents.All() {
-		if k.node == node || before == electionCandidates {
-			return before < electionCandidates
+		if k.node == node || rank == maxLeaderCandidates {
+			return rank < maxLeaderCandidates
 		}
-		before++
+		rank++
 	}
-	return s.Complete && before == 0
+	return s.Complete && rank == 0
 }

@@ -99,16 +99,16 @@ func (a *BGPAdvertisement) AppliesToPeer(peer string) bool {
 }
 
 // BGPNotes returns the notes that may explain a missing session or route, those about peers first.
-func (l *LoadBalancing) BGPNotes() (all []string) {
+func (l *LoadBalancing) BGPNotes() (notes []string) {
 	for _, kind := range []string{"BGPPeer", "BGPAdvertisement", "BFDProfile", "Community", "ConfigMap"} {
 		for _, n := range l.Notes {
 			// An error in the ConfigMap that is no Problem of the pools is in its settings for BGP.
 			if n.Object.Kind == kind && (kind != "ConfigMap" || (n.Reason == InvalidConfig && l.Problem == "")) {
-				all = append(all, n.String())
+				notes = append(notes, n.String())
 			}
 		}
 	}
-	return all
+	return notes
 }
 
 // AggregatePrefix returns the route for an address of the pool: an aggregate of that length, or the largest one that
@@ -159,8 +159,8 @@ func (p *BGPPeer) writeText(w io.Writer) {
 	fmt.Fprintln(w)
 }
 
-func writeIf[T any](w io.Writer, set bool, format string, value T) {
-	if set {
+func writeIf[T any](w io.Writer, condition bool, format string, value T) {
+	if condition {
 		fmt.Fprintf(w, format, value)
 	}
 }

@@ -54,8 +54,8 @@ func IsClassTargetPort(port int) bool {
 }
 
 var (
-	shortLabel = regexp.MustCompile(`^[a-z0-9-]{0,47}[a-z0-9]$`)
-	notInLabel = regexp.MustCompile(`[^a-z0-9-]`)
+	validClassSuffix  = regexp.MustCompile(`^[a-z0-9-]{0,47}[a-z0-9]$`)
+	invalidLabelChars = regexp.MustCompile(`[^a-z0-9-]`)
 )
 
 // ClassService returns the Service in front of a class with its own address, and IngressService for the empty class.
@@ -64,8 +64,8 @@ func ClassService(class string) ServiceName {
 	if class == "" {
 		return IngressService
 	}
-	if !shortLabel.MatchString(class) {
-		class = fmt.Sprintf("%.39s-%08x", notInLabel.ReplaceAllString(class, "-"), crc32.ChecksumIEEE([]byte(class)))
+	if !validClassSuffix.MatchString(class) {
+		class = fmt.Sprintf("%.39s-%08x", invalidLabelChars.ReplaceAllString(class, "-"), crc32.ChecksumIEEE([]byte(class)))
 	}
 	return ServiceName{Namespace: IngressService.Namespace, Name: IngressService.Name + "-" + class}
 }

@@ -29,10 +29,10 @@ type CodeGroup struct {
 
 // Doc returns the description of a code. One of a later release means just its name.
 func (c Code) Doc() CodeDoc {
-	for _, g := range CodeTable() {
-		for _, row := range g.Codes {
-			if row.Code == c {
-				return row
+	for _, group := range CodeTable() {
+		for _, doc := range group.Codes {
+			if doc.Code == c {
+				return doc
 			}
 		}
 	}

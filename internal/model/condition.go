@@ -22,10 +22,10 @@ type Condition struct {
 
 // String returns a text such as "Accepted=False (NoMatchingParent): there is no listener web".
 func (c Condition) String() string {
-	return fmt.Sprintf("%s=%s (%s): %s", c.Type, c.status(), c.Reason, c.Message)
+	return fmt.Sprintf("%s=%s (%s): %s", c.Type, c.statusText(), c.Reason, c.Message)
 }
 
-func (c Condition) status() string {
+func (c Condition) statusText() string {
 	if c.True {
 		return "True"
 	}
@@ -44,8 +44,8 @@ func (all Conditions) Get(kind string) (c Condition, ok bool) {
 }
 
 // IsTrue reports whether the condition of a type exists and is true.
-func (all Conditions) IsTrue(kind string) bool {
-	c, _ := all.Get(kind)
+func (cs Conditions) IsTrue(kind string) bool {
+	c, _ := cs.Get(kind)
 	return c.True
 }
 

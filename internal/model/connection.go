@@ -52,14 +52,14 @@ type ScheduledClose struct {
 }
 
 // IsDue reports whether the time of the Ending has passed.
-func (e ScheduledClose) IsDue(now time.Time) bool { return e.Reason != "" && e.At.Before(now) }
+func (c ScheduledClose) IsDue(now time.Time) bool { return c.Reason != "" && c.At.Before(now) }
 
 // Earlier returns whichever of e and o comes first.
-func (e ScheduledClose) Earlier(o ScheduledClose) ScheduledClose {
-	if e.Reason == "" || (o.Reason != "" && o.At.Before(e.At)) {
-		return o
+func (c ScheduledClose) Earlier(other ScheduledClose) ScheduledClose {
+	if c.Reason == "" || (other.Reason != "" && other.At.Before(c.At)) {
+		return other
 	}
-	return e
+	return c
 }
 
 // DrainingBackend counts a node's connections to a backend that gets no new ones.

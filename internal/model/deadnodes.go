@@ -26,26 +26,26 @@ func DeadNodes(self string, peers []Peer) (nodes []string) {
 // proportional to the difference between the two snapshots. Otherwise, WithDeadNodes goes over all endpoints once.
 func (s *Snapshot) WithDeadNodes(nodes []string, last *Snapshot) *Snapshot {
 	cp := *s
-	cp.silent = nodes
-	cp.unmarked = s.services
+	cp.deadNodes = nodes
+	cp.unmarkedServices = s.services
 	switch {
 	case len(nodes) == 0:
-	case slices.Equal(nodes, last.silent):
+	case slices.Equal(nodes, last.deadNodes):
 		cp.services = last.services
-		s.services.Diff(last.unmarked, func(n ServiceName, _, now *Service) {
+		s.services.Diff(last.unmarkedServices, func(n ServiceName, _, now *Service) {
 			if now == nil {
 				cp.services = cp.services.Delete(n)
 			} else {
-				cp.services = cp.services.Set(n, now.withSilent(nodes))
+				cp.services = cp.services.Set(n, now.withDeadNodes(nodes))
 			}
 		})
 	default:
 		for name, svc := range s.services.All() {
-			marked := svc.withSilent(nodes)
+			marked := svc.withDeadNodes(nodes)
 			if marked == svc {
 				continue
 			}
-			before, _ := last.unmarked.Get(name)
+			before, _ := last.unmarkedServices.Get(name)
 			if old := last.Service(name); before == svc && slices.Equal(old.DeadNodes, marked.DeadNodes) {
 				marked = old
 			}
@@ -55,8 +55,8 @@ func (s *Snapshot) WithDeadNodes(nodes []string, last *Snapshot) *Snapshot {
 	return &cp
 }
 
-// withSilent returns a copy with those of the nodes that have endpoints of the Service, or s itself if none has.
-func (s *Service) withSilent(nodes []string) *Service {
+// withDeadNodes returns a copy with those of the nodes that have endpoints of the Service, or s itself if none has.
+func (s *Service) withDeadNodes(nodes []string) *Service {
 	var silent []string
 	note := func(of *Service) {
 		for b := range of.AllBackends() {
@@ -114,4 +114,4 @@ func (s *Service) DeadNodeFilter(n *Node, among iter.Seq[*Backend]) func(*Backen
 }
 
 // DeadNodes returns the nodes that WithDeadNodes has marked. The caller must not change the slice.
-func (s *Snapshot) DeadNodes() []string { return s.silent }
+func (s *Snapshot) DeadNodes() []string { return s.deadNodes }

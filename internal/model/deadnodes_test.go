@@ -46,13 +46,13 @@ func TestSelectLeavesOutSilentNodes(t *testing.T) {
 			"drop; 3 no heartbeat from its node; 4 on another node, and the traffic policy is Local"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := service(t, c.policy, c.policy, c.backends...).withSilent([]string{"dead"})
+			s := service(t, c.policy, c.policy, c.backends...).withDeadNodes([]string{"dead"})
 			if got := reasons(Select(s, atClusterIP, &Node{Name: "here", Zone: "a"}, Inside)); got != c.want {
 				t.Errorf("got  %s\nwant %s", got, c.want)
 			}
 		})
 	}
-	s := service(t, Cluster, Cluster, "3 ready node=dead", "4 ready").withSilent([]string{"dead"})
+	s := service(t, Cluster, Cluster, "3 ready node=dead", "4 ready").withDeadNodes([]string{"dead"})
 	if got := reasons(Select(s, atClusterIP, &Node{Name: "dead"}, Inside)); got != "forward 3 4" {
 		t.Errorf("the node itself uses its own endpoints: %s", got)
 	}

@@ -42,8 +42,8 @@ func (c *DNSConfig) writeText(w io.Writer) {
 // SetDNS records the DNS configuration, unless it is unchanged; nil means that there is none. The caller must not use c
 // afterwards.
 func (e *Editor) SetDNS(c *DNSConfig) {
-	e.s.DNSSynced = true
-	if !c.Equal(e.s.DNS) {
-		e.s.DNS = c
+	e.snapshot.DNSSynced = true
+	if !c.Equal(e.snapshot.DNS) {
+		e.snapshot.DNS = c
 	}
 }

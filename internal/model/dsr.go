@@ -2,8 +2,8 @@ package model
 
 import "slices"
 
-// maxDirectPorts bounds the time for which one Service delays others, because each port has its own buckets.
-const maxDirectPorts = 64
+// maxDSRPorts bounds the time for which one Service delays others, because each port has its own buckets.
+const maxDSRPorts = 64
 
 // DSRBlocker says why the Service's own settings rule out direct server return. It is zero if they allow it.
 func (s *Service) DSRBlocker() Finding {
@@ -18,8 +18,8 @@ func (s *Service) DSRBlocker() Finding {
 	case s.SessionAffinity > 0:
 		return SettingIgnored.Finding("session affinity needs all connections of a client on one node",
 			"remove the annotation or the affinity")
-	case len(s.Ports) > maxDirectPorts:
-		return SettingIgnored.Findingf("it is only for Services with up to %d ports", maxDirectPorts)
+	case len(s.Ports) > maxDSRPorts:
+		return SettingIgnored.Findingf("it is only for Services with up to %d ports", maxDSRPorts)
 	case !slices.ContainsFunc(s.Ports, func(p Port) bool { return p.Protocol == TCP }):
 		return SettingIgnored.Findingf("it is only for TCP ports")
 	}

@@ -16,23 +16,23 @@ func IsAllowedUpstreamAddr(a netip.Addr) bool {
 	b := a.As16()
 	a = a.Unmap()
 	switch {
-	case !a.IsGlobalUnicast(), PrefixesContain(onlyForTheMachine, a):
+	case !a.IsGlobalUnicast(), PrefixesContain(hostOnlyPrefixes, a):
 		return false
-	case PrefixesContain(translatedToIPv4, a):
+	case PrefixesContain(nat64Prefixes, a):
 		return IsAllowedUpstreamAddr(netip.AddrFrom4([4]byte(b[12:])))
-	case PrefixesContain(sixToFour, a):
+	case PrefixesContain(sixToFourPrefixes, a):
 		return IsAllowedUpstreamAddr(netip.AddrFrom4([4]byte(b[2:6])))
 	}
 	return true
 }
 
 var (
-	onlyForTheMachine = mustParseRanges("0.0.0.0/8", "::/96", "100.100.100.200/32", "fd00:ec2::/32", "fd20:ce::254/128")
-	translatedToIPv4  = mustParseRanges("64:ff9b::/96", "64:ff9b:1::/48", "::ffff:0:0:0/96")
-	sixToFour         = mustParseRanges("2002::/16")
+	hostOnlyPrefixes  = mustParsePrefixes("0.0.0.0/8", "::/96", "100.100.100.200/32", "fd00:ec2::/32", "fd20:ce::254/128")
+	nat64Prefixes     = mustParsePrefixes("64:ff9b::/96", "64:ff9b:1::/48", "::ffff:0:0:0/96")
+	sixToFourPrefixes = mustParsePrefixes("2002::/16")
 )
 
-func mustParseRanges(texts ...string) (all []netip.Prefix) {
+func mustParsePrefixes(texts ...string) (all []netip.Prefix) {
 	for _, text := range texts {
 		all = append(all, netip.MustParsePrefix(text))
 	}

@@ -21,11 +21,11 @@ type Finding struct {
 var FormatText = fmt.Sprintf
 
 // Findingf returns a Finding with this code.
-func (c Code) Findingf(format string, v ...any) Finding {
+func (c Code) Findingf(format string, args ...any) Finding {
 	if false {
-		_ = fmt.Sprintf(format, v...) // lets go vet check the callers
+		_ = fmt.Sprintf(format, args...) // lets go vet check the callers
 	}
-	return Finding{Code: c, Text: FormatText(format, v...)}
+	return Finding{Code: c, Text: FormatText(format, args...)}
 }
 
 // Finding returns a Finding with this code, a text and a fix. It is the zero value if the text is empty.
@@ -37,16 +37,16 @@ func (c Code) Finding(text, fix string) Finding {
 }
 
 // Sharedf returns a Finding that is Shared.
-func (c Code) Sharedf(format string, v ...any) Finding {
-	return c.Findingf(format, v...).SharedIf(true)
+func (c Code) Sharedf(format string, args ...any) Finding {
+	return c.Findingf(format, args...).SharedIf(true)
 }
 
 // Findings returns a Finding with this code for each text.
-func (c Code) Findings(texts ...string) (all Findings) {
+func (c Code) Findings(texts ...string) (findings Findings) {
 	for _, text := range texts {
-		all = append(all, c.Findingf("%s", text))
+		findings = append(findings, c.Findingf("%s", text))
 	}
-	return all
+	return findings
 }
 
 // SharedIf sets Shared.
@@ -56,8 +56,8 @@ func (f Finding) SharedIf(shared bool) Finding {
 }
 
 // Fixf sets Fix.
-func (f Finding) Fixf(format string, v ...any) Finding {
-	f.Fix = fmt.Sprintf(format, v...)
+func (f Finding) Fixf(format string, args ...any) Finding {
+	f.Fix = fmt.Sprintf(format, args...)
 	return f
 }
 
@@ -94,23 +94,23 @@ func (f *Finding) UnmarshalText(text []byte) error {
 type Findings []Finding
 
 // Add appends the findings that the list lacks. It leaves a shared list unchanged.
-func (all *Findings) Add(more ...Finding) {
-	*all = slices.Clip(*all)
-	for _, f := range more {
-		if !slices.Contains(*all, f) {
-			*all = append(*all, f)
+func (fs *Findings) Add(findings ...Finding) {
+	*fs = slices.Clip(*fs)
+	for _, f := range findings {
+		if !slices.Contains(*fs, f) {
+			*fs = append(*fs, f)
 		}
 	}
 }
 
 // Has reports whether one of the findings has a code.
-func (all Findings) Has(c Code) bool {
-	return slices.ContainsFunc(all, func(f Finding) bool { return f.Code == c })
+func (fs Findings) Has(c Code) bool {
+	return slices.ContainsFunc(fs, func(f Finding) bool { return f.Code == c })
 }
 
 // Texts returns the sentences.
-func (all Findings) Texts() (texts []string) {
-	for _, f := range all {
+func (fs Findings) Texts() (texts []string) {
+	for _, f := range fs {
 		texts = append(texts, f.String())
 	}
 	return texts

@@ -49,8 +49,8 @@ func (r ObjectRef) String() string {
 }
 
 // Compare orders objects by namespace, name and kind.
-func (r ObjectRef) Compare(o ObjectRef) int {
-	return cmp.Or(r.ObjectName.Compare(o.ObjectName), strings.Compare(r.Kind, o.Kind))
+func (r ObjectRef) Compare(other ObjectRef) int {
+	return cmp.Or(r.ObjectName.Compare(other.ObjectName), strings.Compare(r.Kind, other.Kind))
 }
 
 // ObjectMeta has what all objects of the Gateway API share.
@@ -108,7 +108,7 @@ func newGatewayAPI() GatewayAPI {
 	}
 }
 
-func (g *GatewayAPI) same(o *GatewayAPI) bool {
+func (g *GatewayAPI) sameContent(o *GatewayAPI) bool {
 	return g.Synced == o.Synced && g.Classes.root == o.Classes.root && g.Gateways.root == o.Gateways.root &&
 		g.Routes.root == o.Routes.root && g.BackendTLSPolicies.root == o.BackendTLSPolicies.root &&
 		g.AttachedRoutes.root == o.AttachedRoutes.root &&
@@ -117,18 +117,18 @@ func (g *GatewayAPI) same(o *GatewayAPI) bool {
 
 // Gateway finds a Gateway by name; nil if there is none.
 func (g *GatewayAPI) Gateway(n ObjectName) *Gateway {
-	found, _ := g.Gateways.Get(n)
-	return found
+	gateway, _ := g.Gateways.Get(n)
+	return gateway
 }
 
 // Route finds a route; nil if there is none.
 func (g *GatewayAPI) Route(r ObjectRef) *Route {
-	found, _ := g.Routes.Get(r)
-	return found
+	route, _ := g.Routes.Get(r)
+	return route
 }
 
 // GatewayAPI returns the objects of the Gateway API, to change them.
-func (e *Editor) GatewayAPI() *GatewayAPI { return &e.s.GatewayAPI }
+func (e *Editor) GatewayAPI() *GatewayAPI { return &e.snapshot.GatewayAPI }
 
 // GatewayClass is a class of any controller.
 type GatewayClass struct {
@@ -168,11 +168,11 @@ func (g *Gateway) IsDelegated() bool {
 
 // AllListeners returns the listeners of the Gateway, then those of its ListenerSets.
 func (g *Gateway) AllListeners() []*Listener {
-	all := slices.Clip(g.Listeners)
-	for _, s := range g.ListenerSets {
-		all = append(all, s.Listeners...)
+	listeners := slices.Clip(g.Listeners)
+	for _, set := range g.ListenerSets {
+		listeners = append(listeners, set.Listeners...)
 	}
-	return all
+	return listeners
 }
 
 // ForwardingRoute returns the route that gets the connections of a TCP or UDP listener; zero if there is none.
@@ -243,8 +243,8 @@ type ListenerRef struct {
 }
 
 // Compare orders listeners by their owners and names.
-func (r ListenerRef) Compare(o ListenerRef) int {
-	return cmp.Or(r.Owner.Compare(o.Owner), strings.Compare(r.Name, o.Name))
+func (r ListenerRef) Compare(other ListenerRef) int {
+	return cmp.Or(r.Owner.Compare(other.Owner), strings.Compare(r.Name, other.Name))
 }
 
 func (r ListenerRef) String() string { return fmt.Sprintf("listener %s of %s", r.Name, r.Owner) }

@@ -78,12 +78,12 @@ type Attachment struct {
 }
 
 // Hostnames returns those of a route's hostnames that intersect with the listener's. The caller must not change them.
-func (a Attachment) Hostnames(ofRoute []string) []string {
-	misses := func(name string) bool { return !HostnamesIntersect(name, a.Hostname) }
-	if !slices.ContainsFunc(ofRoute, misses) {
-		return ofRoute
+func (a Attachment) Hostnames(routeHostnames []string) []string {
+	isDisjoint := func(name string) bool { return !HostnamesIntersect(name, a.Hostname) }
+	if !slices.ContainsFunc(routeHostnames, isDisjoint) {
+		return routeHostnames
 	}
-	return slices.DeleteFunc(slices.Clone(ofRoute), misses)
+	return slices.DeleteFunc(slices.Clone(routeHostnames), isDisjoint)
 }
 
 // RouteRule is an entry of spec.rules.

@@ -8,12 +8,12 @@ import (
 // writeText prints what the objects come to. It leaves out the messages of conditions, and the reported status.
 func (g *GatewayAPI) writeText(b *strings.Builder) {
 	for c := range g.Classes.Values() {
-		fmt.Fprintf(b, "%s controller=%s used=%t%s\n", c.Ref, c.Controller, c.InUse, c.Conditions.summary())
+		fmt.Fprintf(b, "%s controller=%s used=%t%s\n", c.Ref, c.Controller, c.InUse, c.Conditions.formatSummary())
 	}
 
 	for gateway := range g.Gateways.Values() {
 		fmt.Fprintf(b, "%s class=%s served=%t%s%s\n", gateway.Ref, gateway.Class, gateway.Served,
-			gateway.Conditions.summary(), gateway.Parameters.ParameterSummary())
+			gateway.Conditions.formatSummary(), gateway.Parameters.ParameterSummary())
 		for _, p := range gateway.Ports {
 			if p.Proxied {
 				for _, p := range p.WithHTTP3Port() {
@@ -26,7 +26,7 @@ func (g *GatewayAPI) writeText(b *strings.Builder) {
 
 		g.writeListeners(b, gateway.Listeners)
 		for _, s := range gateway.ListenerSets {
-			fmt.Fprintf(b, "%s%s\n", s.Ref, s.Conditions.summary())
+			fmt.Fprintf(b, "%s%s\n", s.Ref, s.Conditions.formatSummary())
 			g.writeListeners(b, s.Listeners)
 		}
 	}
@@ -36,14 +36,14 @@ func (g *GatewayAPI) writeText(b *strings.Builder) {
 	}
 
 	for p := range g.BackendTLSPolicies.Values() {
-		fmt.Fprintf(b, "%s ancestors=%v%s\n", p.Ref, p.Ancestors, p.Conditions.summary())
+		fmt.Fprintf(b, "%s ancestors=%v%s\n", p.Ref, p.Ancestors, p.Conditions.formatSummary())
 	}
 }
 
-func (g *GatewayAPI) writeListeners(b *strings.Builder, all []*Listener) {
-	for _, l := range all {
+func (g *GatewayAPI) writeListeners(b *strings.Builder, listeners []*Listener) {
+	for _, l := range listeners {
 		routes, _ := g.AttachedRoutes.Get(l.Ref)
-		fmt.Fprintf(b, "  listener %s kinds=%v routes=%d%s\n", l.Ref.Name, l.RouteKinds, routes, l.Conditions.summary())
+		fmt.Fprintf(b, "  listener %s kinds=%v routes=%d%s\n", l.Ref.Name, l.RouteKinds, routes, l.Conditions.formatSummary())
 	}
 }
 
@@ -58,7 +58,7 @@ func (r *Route) writeText(b *strings.Builder) {
 		for _, a := range p.Attachments {
 			listeners = append(listeners, a.Listener.Name)
 		}
-		fmt.Fprintf(b, "  parent %s listeners=%v%s\n", p.Ref.Name, listeners, p.Conditions.summary())
+		fmt.Fprintf(b, "  parent %s listeners=%v%s\n", p.Ref.Name, listeners, p.Conditions.formatSummary())
 	}
 
 	for i, rule := range r.Rules {
@@ -73,8 +73,8 @@ func (r *Route) writeText(b *strings.Builder) {
 	}
 }
 
-// summary lists the conditions, as in " Accepted=True(ListenersNotValid)". It leaves out reasons that say nothing.
-func (all Conditions) summary() string {
+// formatSummary lists the conditions, as in " Accepted=True(ListenersNotValid)". It leaves out reasons that say nothing.
+func (all Conditions) formatSummary() string {
 	var b strings.Builder
 	for _, c := range all {
 		switch {
@@ -82,7 +82,7 @@ func (all Conditions) summary() string {
 		case c.True && c.Reason == c.Type:
 			b.WriteString(" " + c.Type)
 		default:
-			fmt.Fprintf(&b, " %s=%s(%s)", c.Type, c.status(), c.Reason)
+			fmt.Fprintf(&b, " %s=%s(%s)", c.Type, c.statusText(), c.Reason)
 		}
 	}
 	return b.String()

@@ -316,25 +316,25 @@ func (s *Snapshot) Ingresses() iter.Seq[*Ingress] { return s.ingresses.Values() 
 
 // SameIngresses reports whether two snapshots share their Ingresses, the settings of their classes and the default
 // certificate. It compares pointers.
-func (s *Snapshot) SameIngresses(o *Snapshot) bool {
-	return s.ingresses.root == o.ingresses.root && s.DefaultCertificate == o.DefaultCertificate &&
-		slices.Equal(s.TakenOverConfigs, o.TakenOverConfigs) && slices.Equal(s.ClassParameters, o.ClassParameters)
+func (s *Snapshot) SameIngresses(other *Snapshot) bool {
+	return s.ingresses.root == other.ingresses.root && s.DefaultCertificate == other.DefaultCertificate &&
+		slices.Equal(s.TakenOverConfigs, other.TakenOverConfigs) && slices.Equal(s.ClassParameters, other.ClassParameters)
 }
 
 // SetIngress adds i, or replaces the Ingress of the same name. The caller must not change i afterwards.
-func (e *Editor) SetIngress(i *Ingress) { e.s.ingresses = e.s.ingresses.Set(i.Name, i) }
+func (e *Editor) SetIngress(i *Ingress) { e.snapshot.ingresses = e.snapshot.ingresses.Set(i.Name, i) }
 
 // DeleteIngress removes an Ingress.
-func (e *Editor) DeleteIngress(n IngressName) { e.s.ingresses = e.s.ingresses.Delete(n) }
+func (e *Editor) DeleteIngress(n IngressName) { e.snapshot.ingresses = e.snapshot.ingresses.Delete(n) }
 
 // SetIngressesSynced records that Ingresses, classes and certificates have been read at least once.
-func (e *Editor) SetIngressesSynced() { e.s.IngressesSynced = true }
+func (e *Editor) SetIngressesSynced() { e.snapshot.IngressesSynced = true }
 
 // SetDefaultCertificate sets the certificate for hosts that have no other. It is nil if there is none. problem is the
 // reason, or empty if the administrator wants none.
 func (e *Editor) SetDefaultCertificate(c *Certificate, problem string) {
-	e.s.DefaultCertificate = c
-	e.s.DefaultCertificateProblem = problem
+	e.snapshot.DefaultCertificate = c
+	e.snapshot.DefaultCertificateProblem = problem
 }
 
 // IngressChange is an Ingress before and after a change; nil where it did not exist.

@@ -57,9 +57,9 @@ func ParseNodePortAddresses(values []string) (a NodePortAddresses, err error) {
 		case v == "primary":
 			a.Primary = true
 		case v == "localhost":
-			a.Ranges = append(a.Ranges, mustParseRanges("127.0.0.0/8", "::1/128")...)
+			a.Ranges = append(a.Ranges, mustParsePrefixes("127.0.0.0/8", "::1/128")...)
 		case v == "all":
-			a.Ranges = append(a.Ranges, mustParseRanges("0.0.0.0/0", "::/0")...)
+			a.Ranges = append(a.Ranges, mustParsePrefixes("0.0.0.0/0", "::/0")...)
 		case err != nil:
 			return NodePortAddresses{},
 				fmt.Errorf(`%q is neither "primary", "localhost", "all" nor a range such as 10.0.0.0/16`, v)
@@ -91,8 +91,8 @@ func (s KubeProxySettings) WithDefaults(defaults KubeProxySettings) KubeProxySet
 	return s
 }
 
-// longestLinkName is the kernel's limit.
-const longestLinkName = 15
+// maxInterfaceNameLength is the kernel's limit.
+const maxInterfaceNameLength = 15
 
 // Validate returns an error if the mode is unknown, or lacks the name that it needs.
 func (s KubeProxySettings) Validate() error {
@@ -112,9 +112,9 @@ func (s KubeProxySettings) Validate() error {
 	if name == "" {
 		return fmt.Errorf("detect-local-mode %s needs %s", s.DetectLocal, setting)
 	}
-	if len(name) > longestLinkName || strings.ContainsAny(name, "/:* \t\r\n\x00") {
+	if len(name) > maxInterfaceNameLength || strings.ContainsAny(name, "/:* \t\r\n\x00") {
 		return fmt.Errorf("%s %q matches no interface: a name has at most %d bytes, and no spaces, /, : or *", setting,
-			name, longestLinkName)
+			name, maxInterfaceNameLength)
 	}
 	return nil
 }

@@ -61,8 +61,8 @@ func ParseObjectName(text string) (ObjectName, error) {
 }
 
 // Compare orders names by namespace, then name.
-func (n ObjectName) Compare(o ObjectName) int {
-	return cmp.Or(strings.Compare(n.Namespace, o.Namespace), strings.Compare(n.Name, o.Name))
+func (n ObjectName) Compare(other ObjectName) int {
+	return cmp.Or(strings.Compare(n.Namespace, other.Namespace), strings.Compare(n.Name, other.Name))
 }
 
 // CompareBool orders false before true.
@@ -77,11 +77,11 @@ func CompareBool(a, b bool) int {
 }
 
 // Strings returns the text of each value; nil if there are none.
-func Strings[T fmt.Stringer](values []T) (all []string) {
+func Strings[T fmt.Stringer](values []T) (texts []string) {
 	for _, v := range values {
-		all = append(all, v.String())
+		texts = append(texts, v.String())
 	}
-	return all
+	return texts
 }
 
 // Protocol is a transport protocol by its IANA number.
@@ -279,13 +279,13 @@ type Service struct {
 }
 
 // IsNodePortShadowed reports whether the Service's NodePort does not answer at one address of a node.
-func (s *Service) IsNodePortShadowed(at netip.AddrPort, p Protocol) bool {
-	return slices.ContainsFunc(s.ShadowingFrontends, func(f Frontend) bool { return f.Addr == at && f.Protocol == p })
+func (s *Service) IsNodePortShadowed(addr netip.AddrPort, p Protocol) bool {
+	return slices.ContainsFunc(s.ShadowingFrontends, func(f Frontend) bool { return f.Addr == addr && f.Protocol == p })
 }
 
 // CompareAge orders Services as conflicts between them are settled: the oldest first, then by name.
-func (s *Service) CompareAge(o *Service) int {
-	return cmp.Or(s.Created.Compare(o.Created), s.Name.Compare(o.Name))
+func (s *Service) CompareAge(other *Service) int {
+	return cmp.Or(s.Created.Compare(other.Created), s.Name.Compare(other.Name))
 }
 
 // Backends calls yield for every backend of the port named portName and protocol p, in slice order.
@@ -415,8 +415,8 @@ func (n *Node) IsLocal(addr netip.Addr) bool {
 		return true
 	}
 
-	for _, a := range n.Addrs {
-		if a == addr {
+	for _, nodeAddr := range n.Addrs {
+		if nodeAddr == addr {
 			return true
 		}
 	}

@@ -20,9 +20,9 @@ func NewOrderedMap[K, V comparable](compare func(a, b K) int) OrderedMap[K, V] {
 	return OrderedMap[K, V]{compare: compare}
 }
 
-// seed is random in every process, so that no attacker can choose names that make the treaps deep. All maps of a
+// prioritySeed is random in every process, so that no attacker can choose names that make the treaps deep. All maps of a
 // process share it.
-var seed = maphash.MakeSeed()
+var prioritySeed = maphash.MakeSeed()
 
 type treapNode[K, V comparable] struct {
 	key         K
@@ -58,11 +58,11 @@ func (m OrderedMap[K, V]) Set(k K, v V) OrderedMap[K, V] {
 	} else {
 		m.size++
 	}
-	m.root = m.insert(m.root, k, v, maphash.Comparable(seed, k))
+	m.root = m.insertNode(m.root, k, v, maphash.Comparable(prioritySeed, k))
 	return m
 }
 
-func (m OrderedMap[K, V]) insert(n *treapNode[K, V], k K, v V, priority uint64) *treapNode[K, V] {
+func (m OrderedMap[K, V]) insertNode(n *treapNode[K, V], k K, v V, priority uint64) *treapNode[K, V] {
 	if n == nil {
 		return &treapNode[K, V]{key: k, value: v, priority: priority}
 	}
@@ -74,39 +74,39 @@ func (m OrderedMap[K, V]) insert(n *treapNode[K, V], k K, v V, priority uint64) 
 		return &cp
 	}
 
-	if above(priority, k, n, m.compare) {
-		l, r := m.split(n, k)
+	if hasPriorityOver(priority, k, n, m.compare) {
+		l, r := m.splitTree(n, k)
 		return &treapNode[K, V]{key: k, value: v, priority: priority, left: l, right: r}
 	}
 
 	cp := *n
 	if c < 0 {
-		cp.left = m.insert(n.left, k, v, priority)
+		cp.left = m.insertNode(n.left, k, v, priority)
 	} else {
-		cp.right = m.insert(n.right, k, v, priority)
+		cp.right = m.insertNode(n.right, k, v, priority)
 	}
 	return &cp
 }
 
-// above reports whether a new entry belongs above n: the higher priority wins, and the key decides between equal
+// hasPriorityOver reports whether a new entry belongs above n: the higher priority wins, and the key decides between equal
 // hashes.
-func above[K, V comparable](priority uint64, k K, n *treapNode[K, V], compare func(a, b K) int) bool {
+func hasPriorityOver[K, V comparable](priority uint64, k K, n *treapNode[K, V], compare func(a, b K) int) bool {
 	if priority != n.priority {
 		return priority > n.priority
 	}
 	return compare(k, n.key) < 0
 }
 
-func (m OrderedMap[K, V]) split(n *treapNode[K, V], k K) (l, r *treapNode[K, V]) {
+func (m OrderedMap[K, V]) splitTree(n *treapNode[K, V], k K) (l, r *treapNode[K, V]) {
 	if n == nil {
 		return nil, nil
 	}
 	cp := *n
 	if m.compare(k, n.key) < 0 {
-		l, cp.left = m.split(n.left, k)
+		l, cp.left = m.splitTree(n.left, k)
 		return l, &cp
 	}
-	cp.right, r = m.split(n.right, k)
+	cp.right, r = m.splitTree(n.right, k)
 	return &cp, r
 }
 
@@ -115,38 +115,38 @@ func (m OrderedMap[K, V]) Delete(k K) OrderedMap[K, V] {
 	if _, ok := m.Get(k); !ok {
 		return m
 	}
-	m.root = m.remove(m.root, k)
+	m.root = m.removeNode(m.root, k)
 	m.size--
 	return m
 }
 
-func (m OrderedMap[K, V]) remove(n *treapNode[K, V], k K) *treapNode[K, V] {
+func (m OrderedMap[K, V]) removeNode(n *treapNode[K, V], k K) *treapNode[K, V] {
 	c := m.compare(k, n.key)
 	if c == 0 {
-		return m.join(n.left, n.right)
+		return m.joinTrees(n.left, n.right)
 	}
 	cp := *n
 	if c < 0 {
-		cp.left = m.remove(n.left, k)
+		cp.left = m.removeNode(n.left, k)
 	} else {
-		cp.right = m.remove(n.right, k)
+		cp.right = m.removeNode(n.right, k)
 	}
 	return &cp
 }
 
-func (m OrderedMap[K, V]) join(l, r *treapNode[K, V]) *treapNode[K, V] {
+func (m OrderedMap[K, V]) joinTrees(l, r *treapNode[K, V]) *treapNode[K, V] {
 	switch {
 	case l == nil:
 		return r
 	case r == nil:
 		return l
-	case above(l.priority, l.key, r, m.compare):
+	case hasPriorityOver(l.priority, l.key, r, m.compare):
 		cp := *l
-		cp.right = m.join(l.right, r)
+		cp.right = m.joinTrees(l.right, r)
 		return &cp
 	default:
 		cp := *r
-		cp.left = m.join(l, r.left)
+		cp.left = m.joinTrees(l, r.left)
 		return &cp
 	}
 }
@@ -184,10 +184,10 @@ func (n *treapNode[K, V]) walkFrom(first K, compare func(a, b K) int, yield func
 // Diff calls changed for every key whose value differs from the older version, in the order of the keys. The zero V
 // means that the key is absent.
 func (m OrderedMap[K, V]) Diff(older OrderedMap[K, V], changed func(k K, old, new V)) {
-	m.diff(older.root, m.root, changed)
+	m.diffTrees(older.root, m.root, changed)
 }
 
-func (m OrderedMap[K, V]) diff(from, to *treapNode[K, V], changed func(k K, old, new V)) {
+func (m OrderedMap[K, V]) diffTrees(from, to *treapNode[K, V], changed func(k K, old, new V)) {
 	var zero V
 	switch {
 	case from == to:
@@ -196,22 +196,22 @@ func (m OrderedMap[K, V]) diff(from, to *treapNode[K, V], changed func(k K, old,
 	case to == nil:
 		from.walk(func(k K, v V) bool { changed(k, v, zero); return true })
 	case m.compare(from.key, to.key) == 0:
-		m.diff(from.left, to.left, changed)
+		m.diffTrees(from.left, to.left, changed)
 		if from.value != to.value {
 			changed(to.key, from.value, to.value)
 		}
-		m.diff(from.right, to.right, changed)
-	case above(from.priority, from.key, to, m.compare):
+		m.diffTrees(from.right, to.right, changed)
+	case hasPriorityOver(from.priority, from.key, to, m.compare):
 		m.diffAt(from, to, func(l, r *treapNode[K, V]) {
-			m.diff(from.left, l, changed)
+			m.diffTrees(from.left, l, changed)
 			changed(from.key, from.value, zero)
-			m.diff(from.right, r, changed)
+			m.diffTrees(from.right, r, changed)
 		})
 	default:
 		m.diffAt(to, from, func(l, r *treapNode[K, V]) {
-			m.diff(l, to.left, changed)
+			m.diffTrees(l, to.left, changed)
 			changed(to.key, zero, to.value)
-			m.diff(r, to.right, changed)
+			m.diffTrees(r, to.right, changed)
 		})
 	}
 }
@@ -219,5 +219,5 @@ func (m OrderedMap[K, V]) diff(from, to *treapNode[K, V], changed func(k K, old,
 // diffAt splits the tree other at the key of the higher root. That key cannot be in other: it would be the root there
 // too, since the shape depends on the keys alone.
 func (m OrderedMap[K, V]) diffAt(higher, other *treapNode[K, V], f func(l, r *treapNode[K, V])) {
-	f(m.split(other, higher.key))
+	f(m.splitTree(other, higher.key))
 }

@@ -116,7 +116,7 @@ func TestOrderedDiffCostsWhatChanged(t *testing.T) {
 	compared := 0
 	m.compare = func(a, b int) int { compared++; return cmp.Compare(a, b) }
 	changes := 0
-	m.diff(m.root, next.root, func(int, string, string) { changes++ })
+	m.diffTrees(m.root, next.root, func(int, string, string) { changes++ })
 	if changes != 3 || compared > 500 {
 		t.Errorf("%d changes found by %d comparisons of %d keys", changes, compared, n)
 	}

@@ -85,4 +85,4 @@ func (s *Snapshot) SharedAddressParameters() *ProxyConfig {
 }
 
 // SetClassParameters sets Snapshot.ClassParameters. The caller must not change them afterwards.
-func (e *Editor) SetClassParameters(all []*ProxyConfig) { e.s.ClassParameters = all }
+func (e *Editor) SetClassParameters(configs []*ProxyConfig) { e.snapshot.ClassParameters = configs }

@@ -123,12 +123,12 @@ type Sandbox struct {
 	Addrs []netip.Addr
 }
 
-// cronJobRun matches the owner of a pod that a CronJob has started.
-var cronJobRun = regexp.MustCompile(`^Job (.+)-\d{8,}$`)
+// cronJobOwnerPattern matches the owner of a pod that a CronJob has started.
+var cronJobOwnerPattern = regexp.MustCompile(`^Job (.+)-\d{8,}$`)
 
 // Workload returns the owner of a pod, or the pod itself if it stands alone.
 func (p *Pod) Workload() ObjectRef {
-	kind, name, owned := strings.Cut(cronJobRun.ReplaceAllString(p.Owner, "CronJob $1"), " ")
+	kind, name, owned := strings.Cut(cronJobOwnerPattern.ReplaceAllString(p.Owner, "CronJob $1"), " ")
 	if !owned || kind == "Node" {
 		kind = "Pod"
 		name = p.Name

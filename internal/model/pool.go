@@ -26,7 +26,9 @@ func (r AddrRange) Contains(a netip.Addr) bool {
 }
 
 // Overlaps reports whether the ranges have an address in common.
-func (r AddrRange) Overlaps(o AddrRange) bool { return r.Contains(o.First) || o.Contains(r.First) }
+func (r AddrRange) Overlaps(other AddrRange) bool {
+	return r.Contains(other.First) || other.Contains(r.First)
+}
 
 func (r AddrRange) String() string {
 	if r.First == r.Last {
@@ -37,8 +39,8 @@ func (r AddrRange) String() string {
 
 // ParseRange parses FIRST-LAST, a CIDR, or a single address.
 func ParseRange(s string) (AddrRange, error) {
-	if one, err := netip.ParseAddr(strings.TrimSpace(s)); err == nil {
-		return AddrRange{First: one, Last: one}, nil
+	if addr, err := netip.ParseAddr(strings.TrimSpace(s)); err == nil {
+		return AddrRange{First: addr, Last: addr}, nil
 	}
 
 	first, last, isRange := strings.Cut(s, "-")
@@ -201,15 +203,15 @@ func (l *LoadBalancing) OwnsBGPSessions(node string) bool {
 
 // PoolByAddr finds the pool that contains the address; nil if there is none.
 func (l *LoadBalancing) PoolByAddr(a netip.Addr) *Pool {
-	return l.find(func(p *Pool) bool { return p.Contains(a) })
+	return l.findPool(func(p *Pool) bool { return p.Contains(a) })
 }
 
 // PoolByName finds a pool that gives addresses by its name; nil if there is none.
 func (l *LoadBalancing) PoolByName(name string) *Pool {
-	return l.find(func(p *Pool) bool { return p.Name == name && !p.Replaced })
+	return l.findPool(func(p *Pool) bool { return p.Name == name && !p.Replaced })
 }
 
-func (l *LoadBalancing) find(is func(*Pool) bool) *Pool {
+func (l *LoadBalancing) findPool(is func(*Pool) bool) *Pool {
 	if l == nil {
 		return nil
 	}

@@ -93,7 +93,7 @@ func (s *Snapshot) TakenOverConfig(class string) *ProxyConfig {
 }
 
 // SetTakenOverConfigs sets Snapshot.TakenOverConfigs. The caller must not change them afterwards.
-func (e *Editor) SetTakenOverConfigs(all []*ProxyConfig) { e.s.TakenOverConfigs = all }
+func (e *Editor) SetTakenOverConfigs(configs []*ProxyConfig) { e.snapshot.TakenOverConfigs = configs }
 
 // ACMEChallengePath begins the paths at which a certificate authority checks a host. It uses plain HTTP, and no
 // password.

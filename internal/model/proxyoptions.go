@@ -45,8 +45,8 @@ func (p *ProxyOptions) URIAfterRedirect(uri string) string {
 	return uri
 }
 
-// attributes lists the replacements, for people.
-func (p *ProxyOptions) attributes() (all []string) {
+// describeReplacements lists the replacements, for people.
+func (p *ProxyOptions) describeReplacements() (all []string) {
 	for i, r := range [...]*Replacement{p.Location, p.CookieDomain, p.CookiePath} {
 		if r != nil {
 			all = append(all, [...]string{"proxyRedirect=", "cookieDomain=", "cookiePath="}[i]+r.String())

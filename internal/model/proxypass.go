@@ -43,8 +43,8 @@ type SubFilterPair struct{ From, To Template }
 // back.
 const MaxSubFilterLength = 1024
 
-// inside returns the settings of a block with those that it inherits. Either may be nil.
-func (s *SubFilter) inside(outer *SubFilter) *SubFilter {
+// inheritFrom returns the settings of a block with those that it inherits. Either may be nil.
+func (s *SubFilter) inheritFrom(outer *SubFilter) *SubFilter {
 	if s == nil || outer == nil {
 		return cmp.Or(s, outer)
 	}
@@ -58,9 +58,9 @@ func (s *SubFilter) inside(outer *SubFilter) *SubFilter {
 	return out
 }
 
-// then returns the settings of one block that has the directives of both. Either may be nil.
-func (s *SubFilter) then(next *SubFilter) *SubFilter {
-	out := next.inside(s)
+// mergeWith returns the settings of one block that has the directives of both. Either may be nil.
+func (s *SubFilter) mergeWith(next *SubFilter) *SubFilter {
+	out := next.inheritFrom(s)
 	if s != nil && next != nil {
 		out.Pairs, out.Types = slices.Concat(s.Pairs, next.Pairs), slices.Concat(s.Types, next.Types)
 	}

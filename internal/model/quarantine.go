@@ -14,16 +14,16 @@ type QuarantinedObject struct {
 	Fallback string       // what is in force instead
 }
 
-func (a QuarantinedObject) String() string {
-	if a.Object.Kind == "" {
-		return fmt.Sprintf("%s, because %s", a.Fallback, a.Failure)
+func (q QuarantinedObject) String() string {
+	if q.Object.Kind == "" {
+		return fmt.Sprintf("%s, because %s", q.Fallback, q.Failure)
 	}
-	name := a.Object.Name.String()
-	if a.Object.Name.Namespace == "" {
-		name = a.Object.Name.Name
+	name := q.Object.Name.String()
+	if q.Object.Name.Namespace == "" {
+		name = q.Object.Name.Name
 	}
-	return fmt.Sprintf("%s %s is set aside, because %s; until it is changed, %s", a.Object.Kind, name, a.Failure,
-		a.Fallback)
+	return fmt.Sprintf("%s %s is set aside, because %s; until it is changed, %s", q.Object.Kind, name, q.Failure,
+		q.Fallback)
 }
 
 // Planner plans a snapshot without applying it, and returns the Planner that starts from this snapshot. It is pure, and
@@ -87,28 +87,28 @@ func (e *Editor) CopyParts(from *Snapshot, parts ...SnapshotPart) {
 	for _, p := range parts {
 		switch p.Kind {
 		case NodePart:
-			e.s.nodes = copyValue(e.s.nodes, from.nodes, p.Name.Name)
+			e.snapshot.nodes = copyEntry(e.snapshot.nodes, from.nodes, p.Name.Name)
 		case LoadBalancingPart:
-			e.s.LoadBalancing = from.LoadBalancing
+			e.snapshot.LoadBalancing = from.LoadBalancing
 		case ServicePart:
-			e.s.services = copyValue(e.s.services, from.services, p.Name)
+			e.snapshot.services = copyEntry(e.snapshot.services, from.services, p.Name)
 		case IngressPart:
-			e.s.ingresses = copyValue(e.s.ingresses, from.ingresses, p.Name)
+			e.snapshot.ingresses = copyEntry(e.snapshot.ingresses, from.ingresses, p.Name)
 		case DNSPart:
-			e.s.DNS = from.DNS
-			e.s.DNSSynced = from.DNSSynced
+			e.snapshot.DNS = from.DNS
+			e.snapshot.DNSSynced = from.DNSSynced
 		case GatewayPart:
-			api := &e.s.GatewayAPI
+			api := &e.snapshot.GatewayAPI
 			if p.ObjectKind == KindGateway {
-				api.Gateways = copyValue(api.Gateways, from.GatewayAPI.Gateways, p.Name)
+				api.Gateways = copyEntry(api.Gateways, from.GatewayAPI.Gateways, p.Name)
 			} else {
-				api.Routes = copyValue(api.Routes, from.GatewayAPI.Routes, ObjectRef{p.ObjectKind, p.Name})
+				api.Routes = copyEntry(api.Routes, from.GatewayAPI.Routes, ObjectRef{p.ObjectKind, p.Name})
 			}
 		}
 	}
 }
 
-func copyValue[K, V comparable](to, from OrderedMap[K, V], key K) OrderedMap[K, V] {
+func copyEntry[K, V comparable](to, from OrderedMap[K, V], key K) OrderedMap[K, V] {
 	if v, ok := from.Get(key); ok {
 		return to.Set(key, v)
 	}
@@ -117,20 +117,20 @@ func copyValue[K, V comparable](to, from OrderedMap[K, V], key K) OrderedMap[K, 
 
 // WithoutDeadNodes undoes WithDeadNodes.
 func (s *Snapshot) WithoutDeadNodes() *Snapshot {
-	if len(s.silent) == 0 {
+	if len(s.deadNodes) == 0 {
 		return s
 	}
 	cp := *s
-	cp.silent = nil
-	cp.services = s.unmarked
+	cp.deadNodes = nil
+	cp.services = s.unmarkedServices
 	return &cp
 }
 
 // SetQuarantined replaces the list of the objects that are set aside.
-func (e *Editor) SetQuarantined(all []QuarantinedObject) {
-	slices.SortFunc(all, func(a, b QuarantinedObject) int {
+func (e *Editor) SetQuarantined(objects []QuarantinedObject) {
+	slices.SortFunc(objects, func(a, b QuarantinedObject) int {
 		return cmp.Or(a.Object.Name.Compare(b.Object.Name), cmp.Compare(a.Object.Kind, b.Object.Kind),
 			cmp.Compare(a.Failure, b.Failure), cmp.Compare(a.Fallback, b.Fallback))
 	})
-	e.s.Quarantined = slices.Compact(all)
+	e.snapshot.Quarantined = slices.Compact(objects)
 }

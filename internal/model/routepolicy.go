@@ -206,21 +206,21 @@ func (p UpstreamProtocol) UsesTLS() bool { return p == HTTPS || p == GRPCS }
 func (p UpstreamProtocol) UsesHTTP2() bool { return p == GRPC || p == GRPCS }
 
 func (u Upstream) String() string {
-	var all []string
+	var parts []string
 	if u.Protocol != HTTP {
-		all = append(all, "protocol="+u.Protocol.String())
+		parts = append(parts, "protocol="+u.Protocol.String())
 	}
 	if u.ServerName != "" {
-		all = append(all, "serverName="+u.ServerName)
+		parts = append(parts, "serverName="+u.ServerName)
 	}
 
-	all = append(all, u.TLS.attributes()...)
+	parts = append(parts, u.TLS.attributes()...)
 	for i, d := range []time.Duration{u.ConnectTimeout, u.ReadTimeout, u.SendTimeout} {
 		if d != 0 {
-			all = append(all, fmt.Sprintf("%s=%s", [...]string{"connectTimeout", "readTimeout", "sendTimeout"}[i], d))
+			parts = append(parts, fmt.Sprintf("%s=%s", [...]string{"connectTimeout", "readTimeout", "sendTimeout"}[i], d))
 		}
 	}
-	return strings.Join(all, " ")
+	return strings.Join(parts, " ")
 }
 
 // Canary says which requests for the paths of another Ingress go to the backends of this one. The header is asked
@@ -272,10 +272,10 @@ func (p *RoutePolicy) RestrictsAccess() bool { return p.Access != nil }
 
 // Attributes lists the parts that are set, for people. The passwords are not among them.
 func (p *RoutePolicy) Attributes() []string {
-	var all []string
+	var attrs []string
 	add := func(set bool, format string, v ...any) {
 		if set {
-			all = append(all, fmt.Sprintf(format, v...))
+			attrs = append(attrs, fmt.Sprintf(format, v...))
 		}
 	}
 
@@ -286,8 +286,8 @@ func (p *RoutePolicy) Attributes() []string {
 	}
 
 	if a := p.Access; a != nil {
-		add(len(a.Allow) > 0, "allow=%s", prefixes(a.Allow))
-		add(len(a.Deny) > 0, "deny=%s", prefixes(a.Deny))
+		add(len(a.Allow) > 0, "allow=%s", formatPrefixes(a.Allow))
+		add(len(a.Deny) > 0, "deny=%s", formatPrefixes(a.Deny))
 		add(a.Basic != nil, "auth=basic")
 		add(a.External != nil, "auth=external")
 		add(a.SatisfyAny, "satisfy=any")
@@ -306,7 +306,7 @@ func (p *RoutePolicy) Attributes() []string {
 	add(p.MaxBody > 0, "maxBody=%d", p.MaxBody)
 	add(p.ResponseRate > 0, "rate=%d/s", p.ResponseRate)
 	add(p.SkipAccessLog, "unlogged")
-	all = append(all, p.ProxyOptions.attributes()...)
+	attrs = append(attrs, p.ProxyOptions.describeReplacements()...)
 	add(len(p.Rewrite) > 0, "rewrite=%s%s", p.Rewrite, p.RewriteQuery)
 	add(len(p.Host) > 0, "host=%s", p.Host)
 	if p.Affinity != nil {
@@ -322,8 +322,8 @@ func (p *RoutePolicy) Attributes() []string {
 	}
 
 	headers := slices.Concat(p.RequestHeaders, p.ResponseHeaders)
-	add(len(headers) > 0, "headers=%s", headerNames(headers))
-	return all
+	add(len(headers) > 0, "headers=%s", joinHeaderNames(headers))
+	return attrs
 }
 
 // CustomErrorList returns the statuses that the default backend answers, such as "404,503".
@@ -331,7 +331,7 @@ func (p *RoutePolicy) CustomErrorList() string {
 	return strings.ReplaceAll(strings.Trim(fmt.Sprint(p.CustomErrors), "[]"), " ", ",")
 }
 
-func prefixes(all []netip.Prefix) string {
+func formatPrefixes(all []netip.Prefix) string {
 	const shown = 3
 	text := Strings(all[:min(len(all), shown)])
 	if more := len(all) - shown; more > 0 {
@@ -340,7 +340,7 @@ func prefixes(all []netip.Prefix) string {
 	return strings.Join(text, ",")
 }
 
-func headerNames(all []Header) string {
+func joinHeaderNames(all []Header) string {
 	names := make([]string, 0, len(all))
 	for _, h := range all {
 		names = append(names, h.Name)

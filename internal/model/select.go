@@ -124,11 +124,11 @@ func (s *Service) EffectiveTrafficPolicy(f Frontend, scope Scope) TrafficPolicy 
 // For a port with shares, the result has the backends of all shares. SelectShares says how connections are divided.
 func Select(s *Service, f Frontend, n *Node, scope Scope) Selection {
 	if s.HasShares(f.PortName) {
-		return joinShares(SelectShares(s, f, n), f.Protocol)
+		return mergeShareSelections(SelectShares(s, f, n), f.Protocol)
 	}
 
 	sel := Selection{Policy: s.EffectiveTrafficPolicy(f, scope)}
-	all, left := candidates(s, f)
+	all, left := candidateBackends(s, f)
 	unheard := s.DeadNodeFilter(n, slices.Values(all))
 	all = slices.DeleteFunc(all, func(b *Backend) bool {
 		out := unheard(b)
@@ -148,10 +148,10 @@ func Select(s *Service, f Frontend, n *Node, scope Scope) Selection {
 			return 0
 		}
 	} else if n != nil {
-		usable = hinted(all, n)
+		usable = topologyFilter(all, n)
 	}
 
-	choose(&sel, all, usable)
+	chooseBackends(&sel, all, usable)
 	switch {
 	case len(sel.Backends) > 0:
 		sel.Verdict = Forward
@@ -163,10 +163,10 @@ func Select(s *Service, f Frontend, n *Node, scope Scope) Selection {
 	return sel
 }
 
-// candidates returns the backends of the frontend's port and family, sorted, each address once. Two backends can have
+// candidateBackends returns the backends of the frontend's port and family, sorted, each address once. Two backends can have
 // the same address for a moment: a new pod reuses the address of a deleted one, or a backend moves between slices. The
 // one that is not terminating counts.
-func candidates(s *Service, f Frontend) (all []*Backend, left []ExcludedBackend) {
+func candidateBackends(s *Service, f Frontend) (all []*Backend, left []ExcludedBackend) {
 	ipv6 := f.Addr.Addr().Is6()
 	for b := range s.Backends(f.PortName, f.Protocol) {
 		if b.Addr.Addr().Is6() == ipv6 {
@@ -197,14 +197,14 @@ func compareBackends(a, b *Backend) int {
 		CompareBool(b.Serving, a.Serving), strings.Compare(a.NodeName, b.NodeName), strings.Compare(a.Pod, b.Pod))
 }
 
-// choose takes the usable backends that are ready. If there are none, it takes terminating backends that still serve;
+// chooseBackends takes the usable backends that are ready. If there are none, it takes terminating backends that still serve;
 // topology hints do not apply to these, but policy Local does.
-func choose(sel *Selection, all []*Backend, usable func(*Backend) ExclusionReason) {
+func chooseBackends(sel *Selection, all []*Backend, usable func(*Backend) ExclusionReason) {
 	start := len(sel.Excluded)
 	for _, b := range all {
 		switch r := usable(b); {
 		case !b.Ready:
-			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, unready(b)})
+			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, notReadyReason(b)})
 		case r != 0:
 			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, r})
 		default:
@@ -225,13 +225,13 @@ func choose(sel *Selection, all []*Backend, usable func(*Backend) ExclusionReaso
 		case b.Serving && b.Terminating:
 			sel.Backends = append(sel.Backends, b)
 		default:
-			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, unready(b)})
+			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, notReadyReason(b)})
 		}
 	}
 	sel.Fallback = len(sel.Backends) > 0
 }
 
-func unready(b *Backend) ExclusionReason {
+func notReadyReason(b *Backend) ExclusionReason {
 	switch {
 	case b.Terminating && b.Serving:
 		return Terminating
@@ -241,9 +241,9 @@ func unready(b *Backend) ExclusionReason {
 	return NotReady
 }
 
-// hinted returns the topology rule that applies. Hints count only if every ready backend has them and at least one
+// topologyFilter returns the topology rule that applies. Hints count only if every ready backend has them and at least one
 // backend is hinted for this node, or else for this zone.
-func hinted(all []*Backend, n *Node) func(*Backend) ExclusionReason {
+func topologyFilter(all []*Backend, n *Node) func(*Backend) ExclusionReason {
 	ready := false
 	allNodes := true
 	allZones := true

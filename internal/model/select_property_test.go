@@ -41,7 +41,7 @@ func drawService(t *rapid.T) *Service {
 		s.Slices = append(s.Slices, sl)
 	}
 	if rapid.Bool().Draw(t, "silent") {
-		return s.withSilent([]string{"there"})
+		return s.withDeadNodes([]string{"there"})
 	}
 	return s
 }

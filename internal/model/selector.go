@@ -33,32 +33,32 @@ func (s Selector) String() string {
 		return "everything"
 	}
 
-	all := make([]string, len(s))
+	terms := make([]string, len(s))
 	for i, r := range s {
 		switch {
 		case len(r.Values) == 0 && r.Not:
-			all[i] = "!" + r.Key
+			terms[i] = "!" + r.Key
 		case len(r.Values) == 0:
-			all[i] = r.Key
+			terms[i] = r.Key
 		case len(r.Values) == 1 && r.Not:
-			all[i] = r.Key + "!=" + r.Values[0]
+			terms[i] = r.Key + "!=" + r.Values[0]
 		case len(r.Values) == 1:
-			all[i] = r.Key + "=" + r.Values[0]
+			terms[i] = r.Key + "=" + r.Values[0]
 		case r.Not:
-			all[i] = r.Key + " notin (" + strings.Join(r.Values, ",") + ")"
+			terms[i] = r.Key + " notin (" + strings.Join(r.Values, ",") + ")"
 		default:
-			all[i] = r.Key + " in (" + strings.Join(r.Values, ",") + ")"
+			terms[i] = r.Key + " in (" + strings.Join(r.Values, ",") + ")"
 		}
 	}
-	return strings.Join(all, ",")
+	return strings.Join(terms, ",")
 }
 
 // Selectors are alternatives: an object is selected if one of them selects it, or if there are none.
 type Selectors []Selector
 
 // Match reports whether an object with these labels is selected.
-func (all Selectors) Match(labels map[string]string) bool {
-	return len(all) == 0 || slices.ContainsFunc(all, func(s Selector) bool { return s.Matches(labels) })
+func (ss Selectors) Match(labels map[string]string) bool {
+	return len(ss) == 0 || slices.ContainsFunc(ss, func(s Selector) bool { return s.Matches(labels) })
 }
 
-func (all Selectors) String() string { return strings.Join(Strings(all), " or ") }
+func (ss Selectors) String() string { return strings.Join(Strings(ss), " or ") }

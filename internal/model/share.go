@@ -96,8 +96,8 @@ func SelectShares(s *Service, f Frontend, n *Node) (all []ShareSelection) {
 	return all
 }
 
-// joinShares makes one Selection of those of all shares. It forwards if any share does.
-func joinShares(shares []ShareSelection, p Protocol) Selection {
+// mergeShareSelections makes one Selection of those of all shares. It forwards if any share does.
+func mergeShareSelections(shares []ShareSelection, p Protocol) Selection {
 	sel := Selection{Verdict: NoBackendVerdict(p)}
 	ready := false
 	for _, share := range shares {

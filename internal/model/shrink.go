@@ -9,11 +9,11 @@ type PeakSize int
 // ShouldShrink takes the current size, and reports whether it is time to Shrink the maps. That needs seven deletions
 // for each key that is left, so it adds a constant to the cost of one.
 func (p *PeakSize) ShouldShrink(size int) bool {
-	passed := *p >= 64 && size <= int(*p)/8
-	if passed || size > int(*p) {
+	shrink := *p >= 64 && size <= int(*p)/8
+	if shrink || size > int(*p) {
 		*p = PeakSize(size)
 	}
-	return passed
+	return shrink
 }
 
 // ShrinkMap replaces a map by a copy without spare room, which maps.Clone would keep.

@@ -37,14 +37,14 @@ type Snapshot struct {
 
 	GatewayAPI GatewayAPI
 
-	silent     []string                          // nodes, see WithDeadNodes
-	unmarked   OrderedMap[ServiceName, *Service] // services before WithDeadNodes
-	services   OrderedMap[ServiceName, *Service]
-	ingresses  OrderedMap[IngressName, *Ingress]
-	nodes      OrderedMap[string, *Node]
-	agents     OrderedMap[agentKey, bool] // the nodes with a live agent
-	namespaces OrderedMap[string, string] // each name has itself as its value
-	conflicts  []Conflict
+	deadNodes        []string                          // nodes, see WithDeadNodes
+	unmarkedServices OrderedMap[ServiceName, *Service] // services before WithDeadNodes
+	services         OrderedMap[ServiceName, *Service]
+	ingresses        OrderedMap[IngressName, *Ingress]
+	nodes            OrderedMap[string, *Node]
+	agents           OrderedMap[agentKey, bool] // the nodes with a live agent
+	namespaces       OrderedMap[string, string] // each name has itself as its value
+	conflicts        []Conflict
 }
 
 // EmptySnapshot returns a snapshot without any objects. It is not complete.
@@ -89,8 +89,8 @@ func (s *Snapshot) Services() iter.Seq[*Service] { return s.services.Values() }
 // others.
 func (s *Snapshot) ServicesInNamespace(namespace string) iter.Seq[*Service] {
 	return func(yield func(*Service) bool) {
-		for n, v := range s.services.From(ServiceName{Namespace: namespace}) {
-			if n.Namespace != namespace || !yield(v) {
+		for n, svc := range s.services.From(ServiceName{Namespace: namespace}) {
+			if n.Namespace != namespace || !yield(svc) {
 				return
 			}
 		}
@@ -125,9 +125,9 @@ func (s *Snapshot) Conflicts() []Conflict { return s.conflicts }
 func (s *Snapshot) Edit(edit func(*Editor)) *Snapshot {
 	cp := *s
 	cp.Revision++
-	e := Editor{s: &cp}
+	e := Editor{snapshot: &cp}
 	edit(&e)
-	e.s = nil
+	e.snapshot = nil
 	return &cp
 }
 
@@ -140,36 +140,38 @@ func (s *Snapshot) SameContent(o *Snapshot) bool {
 		s.ingresses.root == o.ingresses.root && s.nodes.root == o.nodes.root && s.namespaces.root == o.namespaces.root &&
 		s.agents.root == o.agents.root && slices.Equal(s.conflicts, o.conflicts) &&
 		slices.Equal(s.Quarantined, o.Quarantined) &&
-		s.GatewayAPI.same(&o.GatewayAPI) && slices.Equal(s.TakenOverConfigs, o.TakenOverConfigs) &&
+		s.GatewayAPI.sameContent(&o.GatewayAPI) && slices.Equal(s.TakenOverConfigs, o.TakenOverConfigs) &&
 		slices.Equal(s.ClassParameters, o.ClassParameters)
 }
 
 // Editor changes a snapshot before it is published. It must not be kept after With returns.
-type Editor struct{ s *Snapshot }
+type Editor struct{ snapshot *Snapshot }
 
 // SetService adds svc, or replaces the Service of the same name. The caller must not change svc afterwards.
-func (e *Editor) SetService(svc *Service) { e.s.services = e.s.services.Set(svc.Name, svc) }
+func (e *Editor) SetService(svc *Service) {
+	e.snapshot.services = e.snapshot.services.Set(svc.Name, svc)
+}
 
 // DeleteService removes a Service.
-func (e *Editor) DeleteService(n ServiceName) { e.s.services = e.s.services.Delete(n) }
+func (e *Editor) DeleteService(n ServiceName) { e.snapshot.services = e.snapshot.services.Delete(n) }
 
 // SetNode adds n, or replaces the node of the same name, unless n is equal to it. The caller must not change n
 // afterwards.
 func (e *Editor) SetNode(n *Node) {
-	if old, _ := e.s.nodes.Get(n.Name); !reflect.DeepEqual(old, n) {
-		e.s.nodes = e.s.nodes.Set(n.Name, n)
+	if old, _ := e.snapshot.nodes.Get(n.Name); !reflect.DeepEqual(old, n) {
+		e.snapshot.nodes = e.snapshot.nodes.Set(n.Name, n)
 	}
 }
 
 // DeleteNode removes a node.
-func (e *Editor) DeleteNode(name string) { e.s.nodes = e.s.nodes.Delete(name) }
+func (e *Editor) DeleteNode(name string) { e.snapshot.nodes = e.snapshot.nodes.Delete(name) }
 
 // SetNamespace records whether a namespace exists.
 func (e *Editor) SetNamespace(name string, exists bool) {
 	if exists {
-		e.s.namespaces = e.s.namespaces.Set(name, name)
+		e.snapshot.namespaces = e.snapshot.namespaces.Set(name, name)
 	} else {
-		e.s.namespaces = e.s.namespaces.Delete(name)
+		e.snapshot.namespaces = e.snapshot.namespaces.Delete(name)
 	}
 }
 
@@ -179,19 +181,19 @@ func (e *Editor) SetConflicts(c []Conflict) {
 	slices.SortFunc(c, func(a, b Conflict) int {
 		return cmp.Or(a.Addr.Compare(b.Addr), cmp.Compare(a.Protocol, b.Protocol), a.Loser.Compare(b.Loser))
 	})
-	e.s.conflicts = c
+	e.snapshot.conflicts = c
 }
 
 // SetLoadBalancing replaces the pools and their settings, unless l is equal to them. The caller must not change l
 // afterwards.
 func (e *Editor) SetLoadBalancing(l *LoadBalancing) {
-	if !reflect.DeepEqual(e.s.LoadBalancing, l) {
-		e.s.LoadBalancing = l
+	if !reflect.DeepEqual(e.snapshot.LoadBalancing, l) {
+		e.snapshot.LoadBalancing = l
 	}
 }
 
 // SetComplete records that every source has been read at least once.
-func (e *Editor) SetComplete() { e.s.Complete = true }
+func (e *Editor) SetComplete() { e.snapshot.Complete = true }
 
 // ServiceChange is a Service before and after a change; nil where it did not exist.
 type ServiceChange struct {

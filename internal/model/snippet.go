@@ -122,7 +122,7 @@ func (s SnippetSettings) Inherit(outer SnippetSettings) SnippetSettings {
 	s.Expires = cmp.Or(s.Expires, outer.Expires)
 	s.DefaultType = cmp.Or(s.DefaultType, outer.DefaultType)
 	s.SkipAccessLog = s.SkipAccessLog || outer.SkipAccessLog
-	s.SubFilter = s.SubFilter.inside(outer.SubFilter)
+	s.SubFilter = s.SubFilter.inheritFrom(outer.SubFilter)
 	if len(s.ProxyPassHeaders) == 0 {
 		s.ProxyPassHeaders = outer.ProxyPassHeaders
 	}
@@ -162,7 +162,7 @@ func (s *Snippet) Merge(next *Snippet) *Snippet {
 	out.AddressRules, out.ProxyPasses = slices.Concat(s.AddressRules, next.AddressRules),
 		slices.Concat(s.ProxyPasses, next.ProxyPasses)
 	out.ProxyPassHeaders = slices.Concat(s.ProxyPassHeaders, next.ProxyPassHeaders)
-	out.SubFilter = s.SubFilter.then(next.SubFilter)
+	out.SubFilter = s.SubFilter.mergeWith(next.SubFilter)
 	return out
 }
 
@@ -208,33 +208,33 @@ func (s *Snippet) String() string {
 		return "closed"
 	}
 
-	all := append(Strings(s.Steps), Strings(s.AddressRules)...)
+	parts := append(Strings(s.Steps), Strings(s.AddressRules)...)
 	for _, l := range s.Locations {
-		all = append(all, fmt.Sprintf("%s {%s}", l.Raw, l.Snippet))
+		parts = append(parts, fmt.Sprintf("%s {%s}", l.Raw, l.Snippet))
 	}
 
 	if len(s.AuthSteps) > 0 {
-		all = append(all, fmt.Sprintf("auth {%s}", &Snippet{Steps: s.AuthSteps}))
+		parts = append(parts, fmt.Sprintf("auth {%s}", &Snippet{Steps: s.AuthSteps}))
 	}
 
 	for _, h := range slices.Concat(s.InputHeaders, s.Headers) {
-		all = append(all, "header "+h.Name)
+		parts = append(parts, "header "+h.Name)
 	}
 
 	for _, name := range s.HiddenHeaders {
-		all = append(all, "hide "+name)
+		parts = append(parts, "hide "+name)
 	}
 
 	if s.Expires != nil {
-		all = append(all, "expires")
+		parts = append(parts, "expires")
 	}
 	if s.SubFilter != nil {
-		all = append(all, "sub_filter")
+		parts = append(parts, "sub_filter")
 	}
 	if s.ProxyPass != nil {
-		all = append(all, s.ProxyPass.Raw)
+		parts = append(parts, s.ProxyPass.Raw)
 	}
-	return strings.Join(all, "; ")
+	return strings.Join(parts, "; ")
 }
 
 func (s SnippetStep) String() string {

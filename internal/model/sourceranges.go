@@ -14,8 +14,8 @@ func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 		return nil
 	}
 
-	var out []netip.Prefix
-	self := false
+	var allowed []netip.Prefix
+	includesNode := false
 	for _, p := range s.SourceRanges {
 		if p.Addr().Is6() != f.Addr.Addr().Is6() {
 			continue
@@ -23,14 +23,14 @@ func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 		if p.Bits() == 0 {
 			return nil
 		}
-		self = self || (n != nil && slices.ContainsFunc(n.Addrs, p.Contains))
-		out = append(out, p.Masked())
+		includesNode = includesNode || (n != nil && slices.ContainsFunc(n.Addrs, p.Contains))
+		allowed = append(allowed, p.Masked())
 	}
 
-	if self {
-		out = append(out, netip.PrefixFrom(f.Addr.Addr(), f.Addr.Addr().BitLen()))
+	if includesNode {
+		allowed = append(allowed, netip.PrefixFrom(f.Addr.Addr(), f.Addr.Addr().BitLen()))
 	}
-	return DisjointPrefixes(out)
+	return DisjointPrefixes(allowed)
 }
 
 // IngressService is the Service in front of the Ingress proxies.
@@ -64,15 +64,15 @@ func (s *Snapshot) IsNodeOrPod(client netip.Addr) bool {
 }
 
 // DisjointPrefixes sorts prefixes and drops those that lie within another one.
-func DisjointPrefixes(in []netip.Prefix) []netip.Prefix {
-	slices.SortFunc(in, netip.Prefix.Compare)
-	var out []netip.Prefix
-	for _, p := range in {
-		if len(out) == 0 || !out[len(out)-1].Overlaps(p) {
-			out = append(out, p)
+func DisjointPrefixes(prefixes []netip.Prefix) []netip.Prefix {
+	slices.SortFunc(prefixes, netip.Prefix.Compare)
+	var disjoint []netip.Prefix
+	for _, p := range prefixes {
+		if len(disjoint) == 0 || !disjoint[len(disjoint)-1].Overlaps(p) {
+			disjoint = append(disjoint, p)
 		}
 	}
-	return out
+	return disjoint
 }
 
 // PrefixesContain reports whether an address lies in one of the ranges.

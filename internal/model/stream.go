@@ -24,8 +24,8 @@ type Stream struct {
 func (s Stream) Name() string { return fmt.Sprintf("%s-%d", s.Protocol, s.Port) }
 
 // Compare orders streams by protocol, then port.
-func (s Stream) Compare(o Stream) int {
-	return cmp.Or(cmp.Compare(s.Protocol, o.Protocol), cmp.Compare(s.Port, o.Port))
+func (s Stream) Compare(other Stream) int {
+	return cmp.Or(cmp.Compare(s.Protocol, other.Protocol), cmp.Compare(s.Port, other.Port))
 }
 
 // StreamSettings are the keys of the ConfigMap of ingress-nginx that apply to all streams of a class.
@@ -39,9 +39,9 @@ type StreamSettings struct {
 // The ports at which the proxies of a node listen for streams. Each class has a block of them.
 const (
 	FirstStreamTargetPort = 24000
-	LastStreamTargetPort  = FirstStreamTargetPort + streamBlocks*MaxStreams - 1
+	LastStreamTargetPort  = FirstStreamTargetPort + maxStreamClasses*MaxStreams - 1
 	MaxStreams            = 250 // of one class, for each protocol
-	streamBlocks          = 16
+	maxStreamClasses      = 16
 )
 
 // StreamTargetPort returns the port at which the proxies listen for a stream of a class, which is one of all. In a pod,
@@ -55,7 +55,7 @@ func StreamTargetPort(all []*ProxyConfig, class string, s Stream, pod bool) uint
 	}
 
 	block := slices.IndexFunc(all, func(c *ProxyConfig) bool { return c.Class == class })
-	if block < 0 || block >= streamBlocks {
+	if block < 0 || block >= maxStreamClasses {
 		return 0
 	}
 
@@ -81,8 +81,8 @@ func IsStreamTargetPort(all []*ProxyConfig, port uint16) bool {
 }
 
 // HasUDPStream reports whether udp-services of some class has a port. HTTP/3 of a Gateway yields that port.
-func HasUDPStream(all []*ProxyConfig, port uint16) bool {
-	return slices.ContainsFunc(all, func(c *ProxyConfig) bool {
+func HasUDPStream(configs []*ProxyConfig, port uint16) bool {
+	return slices.ContainsFunc(configs, func(c *ProxyConfig) bool {
 		return slices.ContainsFunc(c.Streams, func(s Stream) bool { return s.Protocol == UDP && s.Port == port })
 	})
 }

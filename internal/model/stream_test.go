@@ -7,7 +7,7 @@ import (
 
 func TestEveryStreamHasItsOwnTargetOnANode(t *testing.T) {
 	var all []*ProxyConfig
-	for n := range streamBlocks {
+	for n := range maxStreamClasses {
 		c := &ProxyConfig{Class: fmt.Sprint("class", n)}
 		for k := range MaxStreams {
 			c.Streams = append(c.Streams, Stream{Protocol: TCP, Port: uint16(22 + 50*k)})

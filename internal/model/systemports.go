@@ -39,10 +39,10 @@ func SystemPorts() []SystemPort {
 
 // String says which Service, or which part of the cluster, uses the address.
 func (c Conflict) String() string {
-	at := c.Addr.String()
+	addr := c.Addr.String()
 	holder := fmt.Sprintf("Service %s, which is older", c.Winner)
 	if c.Addr.Addr().IsUnspecified() {
-		at = fmt.Sprintf("NodePort %d", c.Addr.Port())
+		addr = fmt.Sprintf("NodePort %d", c.Addr.Port())
 	}
 
 	switch {
@@ -53,5 +53,5 @@ func (c Conflict) String() string {
 	case c.Allocated:
 		holder = fmt.Sprintf("Service %s, whose load balancer address it is", c.Winner)
 	}
-	return fmt.Sprintf("%s/%s belongs to %s", at, c.Protocol, holder)
+	return fmt.Sprintf("%s/%s belongs to %s", addr, c.Protocol, holder)
 }

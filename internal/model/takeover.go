@@ -10,13 +10,13 @@ import (
 	"unicode"
 )
 
-// listElements divides the value of a flag.
-func listElements(list string) []string {
+// splitList divides the value of a flag.
+func splitList(list string) []string {
 	return strings.FieldsFunc(list, func(c rune) bool { return c == ',' || unicode.IsSpace(c) })
 }
 
 // TakenOverClasses returns the classes that are taken over.
-func (p IngressPolicy) TakenOverClasses() []string { return listElements(p.TakeOverClass) }
+func (p IngressPolicy) TakenOverClasses() []string { return splitList(p.TakeOverClass) }
 
 // TakesOver reports whether a class is taken over.
 func (p IngressPolicy) TakesOver(class string) bool {
@@ -25,17 +25,17 @@ func (p IngressPolicy) TakesOver(class string) bool {
 
 // AddTakeOverClasses adds a value of the flag --take-over-class.
 func (p *IngressPolicy) AddTakeOverClasses(list string) error {
-	p.TakeOverClass = strings.Join(append(p.TakenOverClasses(), listElements(list)...), ",")
+	p.TakeOverClass = strings.Join(append(p.TakenOverClasses(), splitList(list)...), ",")
 	return nil
 }
 
 // AddTakeOverConfigMaps adds a value of the flag --take-over-configmap.
 func (p *IngressPolicy) AddTakeOverConfigMaps(list string) error {
-	all := strings.Join(append(listElements(p.TakeOverConfigMap), listElements(list)...), ",")
-	if _, err := parseConfigMaps(all); err != nil {
+	combined := strings.Join(append(splitList(p.TakeOverConfigMap), splitList(list)...), ",")
+	if _, err := parseConfigMaps(combined); err != nil {
 		return err
 	}
-	p.TakeOverConfigMap = all
+	p.TakeOverConfigMap = combined
 	return nil
 }
 
@@ -52,11 +52,11 @@ func (p IngressPolicy) ValidateTakeOver() (err error) {
 		check("take-over-configmap", p.TakeOverConfigMap, class)
 	}
 
-	for _, m := range flagLine.FindAllStringSubmatch(p.TakeOverFlags, -1) {
+	for _, m := range flagLinePattern.FindAllStringSubmatch(p.TakeOverFlags, -1) {
 		check("take-over-flag", m[0], m[1])
 	}
 
-	for _, m := range defaultLine.FindAllStringSubmatch(p.TakeOverDefaults, -1) {
+	for _, m := range defaultLinePattern.FindAllStringSubmatch(p.TakeOverDefaults, -1) {
 		check("take-over-default", m[0], m[1])
 	}
 	return err
@@ -73,13 +73,13 @@ func (p IngressPolicy) ClassConfigMap(class string) (name ObjectName, named bool
 
 // ConfigMaps returns the ConfigMaps that the administrator has named, by class. That for all other classes is at "".
 func (p IngressPolicy) ConfigMaps() map[string]ObjectName {
-	all, _ := parseConfigMaps(p.TakeOverConfigMap) // AddTakeOverConfigMaps has checked it
-	return all
+	byClass, _ := parseConfigMaps(p.TakeOverConfigMap) // AddTakeOverConfigMaps has checked it
+	return byClass
 }
 
 func parseConfigMaps(list string) (map[string]ObjectName, error) {
 	all := map[string]ObjectName{}
-	for _, element := range listElements(list) {
+	for _, element := range splitList(list) {
 		class, text, forOne := strings.Cut(element, "=")
 		if !forOne {
 			class = ""
@@ -105,21 +105,21 @@ func parseConfigMaps(list string) (map[string]ObjectName, error) {
 
 // AddTakeOverFlag adds a value of the flag --take-over-flag, which has a line for each flag of ingress-nginx.
 func (p *IngressPolicy) AddTakeOverFlag(lines string) error {
-	return addLines(&p.TakeOverFlags, lines, flagLine, "[CLASS:]--FLAG=VALUE")
+	return appendSettingLines(&p.TakeOverFlags, lines, flagLinePattern, "[CLASS:]--FLAG=VALUE")
 }
 
 // AddTakeOverDefault adds a value of the flag --take-over-default, which has a line for each key of the ConfigMap.
 func (p *IngressPolicy) AddTakeOverDefault(lines string) error {
-	return addLines(&p.TakeOverDefaults, lines, defaultLine, "[CLASS:]KEY=VALUE")
+	return appendSettingLines(&p.TakeOverDefaults, lines, defaultLinePattern, "[CLASS:]KEY=VALUE")
 }
 
 // These match a class, which may be missing, and a setting.
 var (
-	flagLine    = regexp.MustCompile(`(?m)^(?:([\w.-]+):)?(--?[a-z][\w-]*(?:=.*)?)$`)
-	defaultLine = regexp.MustCompile(`(?m)^(?:([\w.-]+):)?([a-z][\w-]*=.*)$`)
+	flagLinePattern    = regexp.MustCompile(`(?m)^(?:([\w.-]+):)?(--?[a-z][\w-]*(?:=.*)?)$`)
+	defaultLinePattern = regexp.MustCompile(`(?m)^(?:([\w.-]+):)?([a-z][\w-]*=.*)$`)
 )
 
-func addLines(to *string, lines string, form *regexp.Regexp, usage string) error {
+func appendSettingLines(to *string, lines string, form *regexp.Regexp, usage string) error {
 	for line := range strings.Lines(lines) {
 		line = strings.TrimSpace(line)
 		switch {
@@ -133,8 +133,8 @@ func addLines(to *string, lines string, form *regexp.Regexp, usage string) error
 	return nil
 }
 
-// linesOf returns the settings for all classes, and then those for one class, so that the latter count.
-func linesOf(class, lines string, form *regexp.Regexp) []string {
+// settingsForClass returns the settings for all classes, and then those for one class, so that the latter count.
+func settingsForClass(class, lines string, form *regexp.Regexp) []string {
 	byClass := map[string][]string{}
 	for _, m := range form.FindAllStringSubmatch(lines, -1) {
 		byClass[m[1]] = append(byClass[m[1]], m[2])
@@ -147,15 +147,15 @@ func linesOf(class, lines string, form *regexp.Regexp) []string {
 
 // ClassFlags returns the flags that the controller of a class had.
 func (p IngressPolicy) ClassFlags(class string) []string {
-	return linesOf(class, p.TakeOverFlags, flagLine)
+	return settingsForClass(class, p.TakeOverFlags, flagLinePattern)
 }
 
 // ClassDefaults returns the values for the keys that the ConfigMap of a class lacks.
 func (p IngressPolicy) ClassDefaults(class string) map[string]string {
-	all := map[string]string{}
-	for _, line := range linesOf(class, p.TakeOverDefaults, defaultLine) {
+	defaults := map[string]string{}
+	for _, line := range settingsForClass(class, p.TakeOverDefaults, defaultLinePattern) {
 		key, value, _ := strings.Cut(line, "=")
-		all[key] = value
+		defaults[key] = value
 	}
-	return all
+	return defaults
 }

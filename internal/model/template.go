@@ -21,16 +21,16 @@ func (t Template) String() string {
 
 // How many bytes the values of variables may have: in one text, and in all texts of an Expansion.
 const (
-	maxInText      = 64 << 10
-	maxInExpansion = 256 << 10
+	maxTemplateBytes = 64 << 10
+	maxRequestBytes  = 256 << 10
 )
 
 // Expander gives texts the values of their variables, for one request. It is the only way to do so, because a tenant
 // can repeat a variable whose value a client chooses. The zero value is ready.
-type Expander struct{ size int }
+type Expander struct{ expandedBytes int }
 
 // LimitExceeded reports whether the values were too long. Some texts are empty then, so the request must not go on.
-func (e *Expander) LimitExceeded() bool { return e.size > maxInExpansion }
+func (e *Expander) LimitExceeded() bool { return e.expandedBytes > maxRequestBytes }
 
 // Expand returns a text with the values of its variables.
 func (e *Expander) Expand(t Template, value func(variable string) string) string {
@@ -44,9 +44,9 @@ func (e *Expander) Expand(t Template, value func(variable string) string) string
 		part := p.Literal
 		if p.Variable != "" && !e.LimitExceeded() {
 			part = value(p.Variable)
-			size, e.size = size+len(part), e.size+len(part)
-			if size > maxInText {
-				e.size += maxInExpansion
+			size, e.expandedBytes = size+len(part), e.expandedBytes+len(part)
+			if size > maxTemplateBytes {
+				e.expandedBytes += maxRequestBytes
 			}
 		}
 		if e.LimitExceeded() {

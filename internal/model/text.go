@@ -85,10 +85,10 @@ func (s *ServiceShare) writeText(b *strings.Builder, p Protocol) {
 }
 
 func (s *Service) attributes() string {
-	var a []string
+	var attrs []string
 	add := func(on bool, format string, v ...any) {
 		if on {
-			a = append(a, " "+fmt.Sprintf(format, v...))
+			attrs = append(attrs, " "+fmt.Sprintf(format, v...))
 		}
 	}
 
@@ -114,20 +114,20 @@ func (s *Service) attributes() string {
 	add(s.LoadBalancer.PreferLast, "last-address")
 	add(len(s.LoadBalancerAddrs) > 0, "loadBalancerAddrs=%v", s.LoadBalancerAddrs)
 	add(len(s.DeadNodes) > 0, "silent=%v", s.DeadNodes)
-	return strings.Join(a, "")
+	return strings.Join(attrs, "")
 }
 
-func (n *Node) attributes() (a string) {
+func (n *Node) attributes() (attrs string) {
 	if n.NoLoadBalancers {
-		a += " noLoadBalancers"
+		attrs += " noLoadBalancers"
 	}
 	if n.Unknown {
-		a += " unknown"
+		attrs += " unknown"
 	}
 	if n.Leaving {
-		a += " leaving"
+		attrs += " leaving"
 	}
-	return a
+	return attrs
 }
 
 func (f Frontend) String() string {

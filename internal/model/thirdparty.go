@@ -16,25 +16,25 @@ const IstioGroup = "security.istio.io"
 const KongPluginsAnnotation = "konghq.com/plugins"
 
 // ThirdPartyKinds lists the policies that close what they protect. The proxies need the right to read them.
-func ThirdPartyKinds() []ThirdPartyKind { return slices.Clip(vendorKinds) }
+func ThirdPartyKinds() []ThirdPartyKind { return slices.Clip(thirdPartyKinds) }
 
 var (
-	alpha       = []string{"v1alpha1"}
-	vendorKinds = []ThirdPartyKind{
-		{"gateway.envoyproxy.io", "SecurityPolicy", "securitypolicies", alpha,
+	alphaVersions   = []string{"v1alpha1"}
+	thirdPartyKinds = []ThirdPartyKind{
+		{"gateway.envoyproxy.io", "SecurityPolicy", "securitypolicies", alphaVersions,
 			"apiKeyAuth authorization basicAuth extAuth jwt oidc"},
-		{"gateway.envoyproxy.io", "ClientTrafficPolicy", "clienttrafficpolicies", alpha, "tls.clientValidation"},
-		{"gateway.kgateway.dev", "TrafficPolicy", "trafficpolicies", alpha,
+		{"gateway.envoyproxy.io", "ClientTrafficPolicy", "clienttrafficpolicies", alphaVersions, "tls.clientValidation"},
+		{"gateway.kgateway.dev", "TrafficPolicy", "trafficpolicies", alphaVersions,
 			"acl apiKeyAuth basicAuth extAuth jwt jwtAuth oauth2 rbac"},
-		{"gateway.kgateway.dev", "ListenerPolicy", "listenerpolicies", alpha, "default.clientCertificateValidation"},
-		{"agentgateway.dev", "AgentgatewayPolicy", "agentgatewaypolicies", alpha,
+		{"gateway.kgateway.dev", "ListenerPolicy", "listenerpolicies", alphaVersions, "default.clientCertificateValidation"},
+		{"agentgateway.dev", "AgentgatewayPolicy", "agentgatewaypolicies", alphaVersions,
 			"backend.extAuth backend.mcp.authentication backend.mcp.authorization frontend.networkAuthorization " +
 				"traffic.apiKeyAuthentication traffic.authorization traffic.basicAuthentication traffic.extAuth " +
 				"traffic.jwtAuthentication"},
 		{IstioGroup, "AuthorizationPolicy", "authorizationpolicies", []string{"v1", "v1beta1"}, ""},
 		{IstioGroup, "RequestAuthentication", "requestauthentications", []string{"v1", "v1beta1"}, "jwtRules"},
 		{"kuadrant.io", "AuthPolicy", "authpolicies", []string{"v1", "v1beta3", "v1beta2"}, ""},
-		{"extensions.kuadrant.io", "OIDCPolicy", "oidcpolicies", alpha, ""},
+		{"extensions.kuadrant.io", "OIDCPolicy", "oidcpolicies", alphaVersions, ""},
 		{"networking.gke.io", "GCPAuthzPolicy", "gcpauthzpolicies", []string{"v1"}, ""},
 		{"networking.gke.io", "GCPBackendPolicy", "gcpbackendpolicies", []string{"v1"},
 			"default.iap.enabled default.securityPolicy"},
@@ -42,8 +42,8 @@ var (
 			"options.extauth options.jwtProvidersStaged options.rbac"},
 		{"gateway.solo.io", "VirtualHostOption", "virtualhostoptions", []string{"v1"},
 			"options.extauth options.jwt options.jwtStaged options.rbac"},
-		{"gateway.nginx.org", "SnippetsPolicy", "snippetspolicies", alpha, "snippets"},
-		{"microgateway.airlock.com", "AccessControlPolicy", "accesscontrolpolicies", alpha, ""},
-		{"application-networking.k8s.aws", "IAMAuthPolicy", "iamauthpolicies", alpha, ""},
+		{"gateway.nginx.org", "SnippetsPolicy", "snippetspolicies", alphaVersions, "snippets"},
+		{"microgateway.airlock.com", "AccessControlPolicy", "accesscontrolpolicies", alphaVersions, ""},
+		{"application-networking.k8s.aws", "IAMAuthPolicy", "iamauthpolicies", alphaVersions, ""},
 	}
 )

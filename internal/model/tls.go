@@ -24,14 +24,14 @@ type TLSPolicy struct {
 func (p *TLSPolicy) HasClientAuth() bool { return p != nil && p.ClientAuth != nil }
 
 // Secrets returns the Secrets that the policy, which may be nil, names.
-func (p *TLSPolicy) Secrets() (all []ObjectName) {
+func (p *TLSPolicy) Secrets() (secrets []ObjectName) {
 	if p.HasClientAuth() {
-		all = append(all, p.ClientAuth.Secret)
+		secrets = append(secrets, p.ClientAuth.Secret)
 	}
 	if p != nil && p.BackendTLS != nil {
-		all = append(all, p.BackendTLS.Secret)
+		secrets = append(secrets, p.BackendTLS.Secret)
 	}
-	return all
+	return secrets
 }
 
 // CABundle are the CAs in a Secret. As long as the Secret is unchanged, the pointer stays the same.
@@ -74,11 +74,11 @@ func (a ClientAuth) IsAsStrictAs(o ClientAuth) bool {
 }
 
 // Equal reports whether two settings have the same effect.
-func (a ClientAuth) Equal(o ClientAuth) bool {
-	if a.Subject != nil && o.Subject != nil && a.Subject.String() == o.Subject.String() {
-		a.Subject = o.Subject
+func (a ClientAuth) Equal(other ClientAuth) bool {
+	if a.Subject != nil && other.Subject != nil && a.Subject.String() == other.Subject.String() {
+		a.Subject = other.Subject
 	}
-	return a == o
+	return a == other
 }
 
 // BackendTLS is how the proxy uses TLS with the backends of an Ingress.
@@ -118,15 +118,15 @@ func (r BackendTLSRef) Compare(o BackendTLSRef) int {
 }
 
 // attributes lists the parts that are set, for people.
-func (r BackendTLSRef) attributes() (all []string) {
-	b, _ := r.Get()
-	if b.Verify {
-		all = append(all, "verify="+b.ServerName, "ca="+b.Secret.String())
+func (r BackendTLSRef) attributes() (attrs []string) {
+	settings, _ := r.Get()
+	if settings.Verify {
+		attrs = append(attrs, "verify="+settings.ServerName, "ca="+settings.Secret.String())
 	}
-	if b.ClientCertificate != nil {
-		all = append(all, "showsCertificate")
+	if settings.ClientCertificate != nil {
+		attrs = append(attrs, "showsCertificate")
 	}
-	return all
+	return attrs
 }
 
 // TLSVersions is a set of the versions of TLS that minato speaks. The zero value has both.
@@ -179,13 +179,13 @@ const (
 )
 
 // IDs returns the numbers of the suites; nil if there is none.
-func (s CipherSuites) IDs() (all []uint16) {
+func (s CipherSuites) IDs() (ids []uint16) {
 	for i, suite := range KnownCipherSuites {
 		if s&(1<<i) != 0 {
-			all = append(all, suite.ID)
+			ids = append(ids, suite.ID)
 		}
 	}
-	return all
+	return ids
 }
 
 // TLSOptions narrows what the proxy agrees to with a client. The zero value narrows nothing, and none allows more.
@@ -200,9 +200,9 @@ type TLSOptions struct {
 }
 
 // IsZero reports whether h changes nothing.
-func (h TLSOptions) IsZero() bool {
-	return h.Versions == 0 && h.Suites == 0 && len(h.Curves) == 0 && !h.NoSessionTickets &&
-		!h.RejectUnknownSNI && !h.OCSPStapling
+func (o TLSOptions) IsZero() bool {
+	return o.Versions == 0 && o.Suites == 0 && len(o.Curves) == 0 && !o.NoSessionTickets &&
+		!o.RejectUnknownSNI && !o.OCSPStapling
 }
 
 // Accepts reports whether a handshake with these settings can have a result.
@@ -227,15 +227,15 @@ type HostTLS struct {
 }
 
 // Attributes lists the parts that are set, for people. t may be nil.
-func (t *HostTLS) Attributes() (all []string) {
+func (t *HostTLS) Attributes() (attrs []string) {
 	if t == nil || t.ClientAuth == nil {
 		return nil
 	}
-	all = []string{"clientCertificate=" + string(t.ClientAuth.Mode), "clientCA=" + t.ClientAuth.Secret.String()}
+	attrs = []string{"clientCertificate=" + string(t.ClientAuth.Mode), "clientCA=" + t.ClientAuth.Secret.String()}
 	if s := t.ClientAuth.Subject; s != nil {
-		all = append(all, "clientSubject="+s.String())
+		attrs = append(attrs, "clientSubject="+s.String())
 	}
-	return all
+	return attrs
 }
 
 // ClientRequirement says what a client needs to be let in, as the end of a sentence; empty if it needs nothing. t may
