@@ -9,29 +9,29 @@ import (
 
 // This file has the ways in which backends may read a path.
 
-// lenient reads an unescaped path as the most lenient backends do: backslashes divide elements, and parameters after a
+// lenientForms reads an unescaped path as the most lenient backends do: backslashes divide elements, and parameters after a
 // semicolon do not count. Some then remove empty elements, and others do not.
-func lenient(unescaped string) []string {
-	elements := strings.Split(strings.ReplaceAll(unescaped, "\\", "/"), "/")
-	for i, e := range elements {
-		elements[i], _, _ = strings.Cut(e, ";")
+func lenientForms(unescaped string) []string {
+	segments := strings.Split(strings.ReplaceAll(unescaped, "\\", "/"), "/")
+	for i, segment := range segments {
+		segments[i], _, _ = strings.Cut(segment, ";")
 	}
-	whole := strings.Join(elements, "/")
-	clean := path.Clean(whole)
-	if strings.HasSuffix(whole, "/") && clean != "/" {
+	joined := strings.Join(segments, "/")
+	clean := path.Clean(joined)
+	if strings.HasSuffix(joined, "/") && clean != "/" {
 		clean += "/"
 	}
-	return []string{clean, whole}
+	return []string{clean, joined}
 }
 
-// unescapeAll unescapes a path again and again, as a chain of servers may.
-func unescapeAll(escaped string) string {
+// unescapeRepeatedly unescapes a path again and again, as a chain of servers may.
+func unescapeRepeatedly(escaped string) string {
 	for range 3 {
-		d, err := url.PathUnescape(escaped)
-		if err != nil || d == escaped {
+		unescaped, err := url.PathUnescape(escaped)
+		if err != nil || unescaped == escaped {
 			break
 		}
-		escaped = d
+		escaped = unescaped
 	}
 	return escaped
 }
@@ -39,11 +39,11 @@ func unescapeAll(escaped string) string {
 // maxControlRuns bounds the readings of a path, because each one costs a look-up.
 const maxControlRuns = 4
 
-// oddReadings returns the readings of an unescaped path with backslashes or control characters. A backend may keep the
+// unsafeCharForms returns the readings of an unescaped path with backslashes or control characters. A backend may keep the
 // latter, strip them, or end the path at any of them.
-func oddReadings(unescaped string) (all []string, err error) {
+func unsafeCharForms(unescaped string) (all []string, err error) {
 	pieces := strings.FieldsFunc(unescaped, isControl)
-	if len(pieces) > maxControlRuns+1 || hasSteps(unescaped) {
+	if len(pieces) > maxControlRuns+1 || hasDotSegment(unescaped) {
 		return nil, ErrAmbiguousPath
 	}
 
@@ -54,10 +54,10 @@ func oddReadings(unescaped string) (all []string, err error) {
 
 	for _, form := range slices.Compact(forms) {
 		slashes := strings.ReplaceAll(form, "\\", "/")
-		all = append(append(all, mergeSlashes(form), mergeSlashes(slashes)), lenient(form)...)
+		all = append(append(all, mergeSlashes(form), mergeSlashes(slashes)), lenientForms(form)...)
 		if strings.HasPrefix(slashes, "//") { // its first element may be taken for a host
 			_, rest, _ := strings.Cut(strings.TrimLeft(slashes, "/"), "/")
-			all = append(all, lenient("/"+rest)...)
+			all = append(all, lenientForms("/"+rest)...)
 		}
 	}
 	return all, nil
@@ -65,12 +65,12 @@ func oddReadings(unescaped string) (all []string, err error) {
 
 func isControl(r rune) bool { return r < ' ' || r == 0x7f }
 
-// isOdd reports whether backends disagree about a character of a path.
-func isOdd(r rune) bool { return isControl(r) || r == '\\' }
+// isUnsafeChar reports whether backends disagree about a character of a path.
+func isUnsafeChar(r rune) bool { return isControl(r) || r == '\\' }
 
-// hasSteps reports whether "." or ".." stands between separators of any kind, or before a parameter.
-func hasSteps(text string) bool {
-	for part := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == '/' || isOdd(r) }) {
+// hasDotSegment reports whether "." or ".." stands between separators of any kind, or before a parameter.
+func hasDotSegment(text string) bool {
+	for part := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == '/' || isUnsafeChar(r) }) {
 		if name, _, _ := strings.Cut(part, ";"); (name == "." || name == "..") && name != text {
 			return true
 		}

@@ -110,27 +110,27 @@ type PoolUse struct {
 }
 
 // Pools returns all pools that the rule needs. A pool may appear more than once.
-func (r *Rule) Pools() (all []PoolUse) {
+func (r *Rule) Pools() (uses []PoolUse) {
 	for _, b := range r.Backends {
 		if b.ErrorStatus == 0 {
-			all = append(all, PoolUse{b.Pool, b.Source})
+			uses = append(uses, PoolUse{b.Pool, b.Source})
 		}
 		if b.Fallback != nil {
-			all = append(all, PoolUse{*b.Fallback, r.Source})
+			uses = append(uses, PoolUse{*b.Fallback, r.Source})
 		}
 	}
 
 	for _, m := range r.Mirrors {
-		all = append(all, PoolUse{m.Pool, r.Source})
+		uses = append(uses, PoolUse{m.Pool, r.Source})
 	}
 
 	if r.AuthPool != nil {
-		all = append(all, PoolUse{*r.AuthPool, r.Source})
+		uses = append(uses, PoolUse{*r.AuthPool, r.Source})
 	}
 	if r.ErrorPool != nil {
-		all = append(all, PoolUse{*r.ErrorPool, r.Source})
+		uses = append(uses, PoolUse{*r.ErrorPool, r.Source})
 	}
-	return append(append(all, r.passPools()...), r.ServerBlock.passPools()...)
+	return append(append(uses, r.proxyPassPools()...), r.ServerBlock.proxyPassPools()...)
 }
 
 // PoolName names one port of a Service: by number, by name, or by neither for the first one. Rules that talk to the
@@ -190,22 +190,22 @@ func (n PoolName) ServicePort() string { return cmp.Or(n.PortName, strconv.Itoa(
 
 // Compare orders pools by their Services first. A look-up calls it many times, and the Service nearly always decides,
 // so it compares the other fields only if needed.
-func (n PoolName) Compare(o PoolName) int {
-	if c := strings.Compare(n.Service.Namespace, o.Service.Namespace); c != 0 {
+func (n PoolName) Compare(other PoolName) int {
+	if c := strings.Compare(n.Service.Namespace, other.Service.Namespace); c != 0 {
 		return c
 	}
-	if c := strings.Compare(n.Service.Name, o.Service.Name); c != 0 || n == o {
+	if c := strings.Compare(n.Service.Name, other.Service.Name); c != 0 || n == other {
 		return c
 	}
 
-	a, b := n.Upstream, o.Upstream
-	return cmp.Or(cmp.Compare(n.Port, o.Port), cmp.Compare(n.PortName, o.PortName), cmp.Compare(a.Protocol, b.Protocol),
+	a, b := n.Upstream, other.Upstream
+	return cmp.Or(cmp.Compare(n.Port, other.Port), cmp.Compare(n.PortName, other.PortName), cmp.Compare(a.Protocol, b.Protocol),
 		cmp.Compare(a.ServerName, b.ServerName), cmp.Compare(a.ConnectTimeout, b.ConnectTimeout),
 		cmp.Compare(a.ReadTimeout, b.ReadTimeout),
-		model.CompareBool(n.NoExternalNames, o.NoExternalNames), model.CompareBool(a.UseClusterIP, b.UseClusterIP),
+		model.CompareBool(n.NoExternalNames, other.NoExternalNames), model.CompareBool(a.UseClusterIP, b.UseClusterIP),
 		cmp.Compare(a.SendTimeout, b.SendTimeout), comparePointers(a.Trust, b.Trust),
 		comparePointers(a.ClientCertificate, b.ClientCertificate),
-		a.TLS.Compare(b.TLS), cmp.Compare(n.Host, o.Host), model.CompareBool(n.AllowTargetPort, o.AllowTargetPort))
+		a.TLS.Compare(b.TLS), cmp.Compare(n.Host, other.Host), model.CompareBool(n.AllowTargetPort, other.AllowTargetPort))
 }
 
 // comparePointers gives an order that agrees with ==, which one by content would not.

@@ -9,74 +9,74 @@ import (
 // Rules are the rules of a host, in the order that their compiler has chosen. The first one that matches gets a
 // request. The zero value has none.
 type Rules struct {
-	all   []*Rule
-	index *index // nil if there are so few that trying all is faster
+	ordered []*Rule
+	index   *pathIndex // nil if there are so few that trying all is faster
 }
 
-// index has the positions of rules, each list in ascending order.
-type index struct {
-	byPath  map[string][]int // by Match.Path, which begins every path that the rule matches
-	lengths []int            // of the keys of byPath, ascending
-	regex   []int
+// pathIndex has the positions of rules, each list in ascending order.
+type pathIndex struct {
+	byPath      map[string][]int // by Match.Path, which begins every path that the rule matches
+	pathLengths []int            // of the keys of byPath, ascending
+	regexRules  []int
 }
 
-// maxUnindexed is the largest number of rules without an index. It also saves most hosts the memory of a map.
-const maxUnindexed = 8
+// maxUnindexedRules is the largest number of rules without an index. It also saves most hosts the memory of a map.
+const maxUnindexedRules = 8
 
 // NewRules keeps rules in their order. The caller must not change them afterwards.
 func NewRules(ordered ...*Rule) Rules {
-	if len(ordered) <= maxUnindexed {
-		return Rules{all: ordered}
+	if len(ordered) <= maxUnindexedRules {
+		return Rules{ordered: ordered}
 	}
 
-	x := &index{byPath: map[string][]int{}}
+	x := &pathIndex{byPath: map[string][]int{}}
 	for at, r := range ordered {
 		if r.Type == model.PathRegex {
-			x.regex = append(x.regex, at)
+			x.regexRules = append(x.regexRules, at)
 			continue
 		}
 		x.byPath[r.Path] = append(x.byPath[r.Path], at)
-		if n, known := slices.BinarySearch(x.lengths, len(r.Path)); !known {
-			x.lengths = slices.Insert(x.lengths, n, len(r.Path))
+		if n, known := slices.BinarySearch(x.pathLengths, len(r.Path)); !known {
+			x.pathLengths = slices.Insert(x.pathLengths, n, len(r.Path))
 		}
 	}
 	return Rules{ordered, x}
 }
 
 // All returns the rules in their order. The caller must not change the slice.
-func (r Rules) All() []*Rule { return slices.Clip(r.all) }
+func (r Rules) All() []*Rule { return slices.Clip(r.ordered) }
 
 // FirstMatch returns the first rule that matches a request; nil if there is none.
-func (r Rules) FirstMatch(path string, value Variables) *Rule {
+func (r Rules) FirstMatch(path string, vars Variables) *Rule {
 	if r.index == nil {
-		for _, rule := range r.all {
-			if rule.Matches(path, value) {
+		for _, rule := range r.ordered {
+			if rule.Matches(path, vars) {
 				return rule
 			}
 		}
 		return nil
 	}
 
-	best := len(r.all)
-	try := func(positions []int) {
-		for _, at := range positions {
-			if at >= best || r.all[at].Matches(path, value) {
-				best = min(best, at)
+	best := len(r.ordered)
+	tryRules := func(positions []int) {
+		for _, pos := range positions {
+			if pos >= best || r.ordered[pos].Matches(path, vars) {
+				best = min(best, pos)
 				return
 			}
 		}
 	}
 
-	for _, n := range r.index.lengths {
-		if n > len(path) {
+	for _, length := range r.index.pathLengths {
+		if length > len(path) {
 			break
 		}
-		try(r.index.byPath[path[:n]])
+		tryRules(r.index.byPath[path[:length]])
 	}
 
-	try(r.index.regex)
-	if best == len(r.all) {
+	tryRules(r.index.regexRules)
+	if best == len(r.ordered) {
 		return nil
 	}
-	return r.all[best]
+	return r.ordered[best]
 }

@@ -6,29 +6,29 @@ import (
 	"minato/internal/model"
 )
 
-// place is where a request is served: at a rule, at a location of a snippet, or nowhere.
-type place struct {
+// destination is where a request is served: at a rule, at a location of a snippet, or nowhere.
+type destination struct {
 	rule     *Rule
 	location *model.SnippetLocation
 }
 
-// findPlace chooses between locations and the rule for a path, which may be nil. As in nginx, an exact path comes
+// findDestination chooses between locations and the rule for a path, which may be nil. As in nginx, an exact path comes
 // first, then the first regular expression, then the longest beginning.
-func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, error) {
+func findDestination(all []model.SnippetLocation, rule *Rule, path string) (destination, error) {
 	var longest, withSlash *model.SnippetLocation
 	for i := range all {
 		switch l := &all[i]; {
 		case l.Type == model.PathExact && l.Path == path:
-			return place{location: l}, nil
+			return destination{location: l}, nil
 		case l.Type == model.PathStringPrefix && strings.HasPrefix(path, l.Path) &&
 			(longest == nil || len(l.Path) > len(longest.Path)):
 			longest = l
-		case lacksSlash(l, path):
+		case needsSlashRedirect(l, path):
 			withSlash = l
 		}
 	}
 
-	best := place{rule: rule}
+	best := destination{rule: rule}
 	if rule != nil && rule.Path == path && (rule.Type == model.PathExact || rule.Type == model.PathPrefix) {
 		if rule.Type == model.PathExact || !strings.HasSuffix(rule.OriginalPath, "/") {
 			return best, nil // ingress-nginx also makes an exact location of a Prefix
@@ -38,11 +38,11 @@ func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, err
 
 	if withSlash != nil && (longest == nil || longest.Path != path) &&
 		(rule == nil || rule.Type != model.PathStringPrefix || rule.Path != path) {
-		return place{location: withSlash}, nil
+		return destination{location: withSlash}, nil
 	}
 
-	if longest != nil && beats(longest, rule) {
-		best = (place{location: longest})
+	if longest != nil && locationOutranksRule(longest, rule) {
+		best = (destination{location: longest})
 		if longest.NoRegex {
 			return best, nil
 		}
@@ -52,20 +52,20 @@ func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, err
 	for i := range all {
 		if l := &all[i]; l.Type == model.PathRegex && !(l.AfterIngressPaths && regexRule) {
 			if groups, err := l.Pattern.Groups(path); groups != nil || err != nil {
-				return place{location: l}, err
+				return destination{location: l}, err
 			}
 		}
 	}
 
 	if regexRule {
-		return place{rule: rule}, nil
+		return destination{rule: rule}, nil
 	}
 	return best, nil
 }
 
-// beats reports whether a location has a longer beginning than a rule. nginx refuses two with the same one; here the
+// locationOutranksRule reports whether a location has a longer beginning than a rule. nginx refuses two with the same one; here the
 // location then counts if it has anything to say.
-func beats(l *model.SnippetLocation, rule *Rule) bool {
+func locationOutranksRule(l *model.SnippetLocation, rule *Rule) bool {
 	if rule == nil || rule.Type == model.PathRegex {
 		return true
 	}

@@ -39,9 +39,9 @@ type Result struct {
 	Unmatched   *Rule          // of the host; counts only without a Rule
 	Security    *model.HostTLS // of the host, also without a Rule; may be nil
 
-	part          string // the Owner of the part that has decided; empty if the host has no Parts
-	hasOwnReading bool   // the host has NativeVariant
-	hasTLS        bool   // the namespace of Rule has TLS for its host, or for a more specific one with the same name
+	partition        string // the Owner of the part that has decided; empty if the host has no Parts
+	hasNativeVariant bool   // the host has NativeVariant
+	hasTLS           bool   // the namespace of Rule has TLS for its host, or for a more specific one with the same name
 }
 
 // RedirectsToHTTPS reports whether the request is redirected if the client has used plain HTTP.
@@ -55,7 +55,7 @@ func (r Result) RedirectsToHTTPS() bool {
 }
 
 // Lookup finds the rule for a request. It allocates nothing, unless it refuses the request or runs snippets.
-func (t Table) Lookup(q Request, value Variables) Result { return t.Port(q.Port).Lookup(q, value) }
+func (t Table) Lookup(req Request, vars Variables) Result { return t.Port(req.Port).Lookup(req, vars) }
 
 // Lookup is Table.Lookup at this port, whatever q.Port is.
 func (p *Port) Lookup(q Request, value Variables) Result {
@@ -67,15 +67,15 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 		return Result{Misdirected: true}
 	}
 
-	found := l.match(&q, q.Path.Normalized, ruleSet{}, value)
-	if p.answersProbe(q, found.Rule) {
+	found := l.matchPath(&q, q.Path.Normalized, ruleSelector{}, value)
+	if p.isHealthProbe(q, found.Rule) {
 		return Result{Rule: p.HealthRule}
 	}
 
-	hasOwnReading := found.hasOwnReading
-	ok := l.tryOtherReadings(&found, &q, ruleSet{}, value)
+	hasOwnReading := found.hasNativeVariant
+	ok := l.checkAlternativePaths(&found, &q, ruleSelector{}, value)
 	if ok && hasOwnReading && cmp.Or(found.Rule, p.Fallback) != nil {
-		ok = l.tryOwnReading(&found, &q, value)
+		ok = l.checkNativeVariant(&found, &q, value)
 	}
 	if !ok {
 		return found
@@ -83,48 +83,48 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 
 	if found.Rule == nil {
 		found.Rule = p.Fallback
-		if p.Fallback.runs() && found.SnippetRule == nil {
+		if p.Fallback.needsSnippetRun() && found.SnippetRule == nil {
 			alone := Listener{Hosts: HostMap[*Host]{}.With(HostPattern{}, &Host{Rules: NewRules(p.Fallback)})}
-			ran := alone.match(&q, q.Path.Normalized, ruleSet{}, value)
-			alone.tryOtherReadings(&ran, &q, ruleSet{}, value)
+			ran := alone.matchPath(&q, q.Path.Normalized, ruleSelector{}, value)
+			alone.checkAlternativePaths(&ran, &q, ruleSelector{}, value)
 			found.SnippetRule, found.Rule = p.Fallback, ran.Rule
 		}
 	}
 
-	if r := cmp.Or(found.Rule, found.Unmatched); r != nil && r.blocks(value) {
-		found.Rule = r.refusal(errorAnswer(403, "Forbidden", "Requests from this client are not allowed."))
+	if r := cmp.Or(found.Rule, found.Unmatched); r != nil && r.isBlockedByHeader(value) {
+		found.Rule = r.rejectionRule(errorResponse(403, "Forbidden", "Requests from this client are not allowed."))
 	}
 	return found
 }
 
-// ruleSet says which rules of a host a look-up uses.
-type ruleSet struct {
-	ownReading bool
-	part       string // the Owner of one of its Parts; empty: the path chooses
+// ruleSelector says which rules of a host a look-up uses.
+type ruleSelector struct {
+	nativeVariant bool
+	partition     string // the Owner of one of its Parts; empty: the path chooses
 }
 
-// tryOwnReading adds the protection of the host's NativeVariant to a result. It returns false if the request is refused
+// checkNativeVariant adds the protection of the host's NativeVariant to a result. It returns false if the request is refused
 // as ambiguous.
-func (l *Listener) tryOwnReading(found *Result, q *Request, value Variables) bool {
-	lookUp := func(in ruleSet) Result {
-		other := l.match(q, q.Path.Normalized, in, value)
-		l.tryOtherReadings(&other, q, in, value) // a refusal is the strictest result
+func (l *Listener) checkNativeVariant(found *Result, q *Request, value Variables) bool {
+	lookUp := func(in ruleSelector) Result {
+		other := l.matchPath(q, q.Path.Normalized, in, value)
+		l.checkAlternativePaths(&other, q, in, value) // a refusal is the strictest result
 		return other
 	}
-	first, own := found.part, lookUp(ruleSet{ownReading: true})
-	if ok := found.tighten(own); !ok || first == own.part {
+	first, own := found.partition, lookUp(ruleSelector{nativeVariant: true})
+	if ok := found.keepStricter(own); !ok || first == own.partition {
 		return ok
 	}
 	// The readings have chosen two namespaces. The one that gets the request decides by both, as if it were alone.
-	*found = lookUp(ruleSet{part: found.part})
-	return found.tighten(lookUp(ruleSet{ownReading: true, part: found.part}))
+	*found = lookUp(ruleSelector{partition: found.partition})
+	return found.keepStricter(lookUp(ruleSelector{nativeVariant: true, partition: found.partition}))
 }
 
-// tryOtherReadings adds the protection of the other readings of a request to a result. It returns false if the request
+// checkAlternativePaths adds the protection of the other readings of a request to a result. It returns false if the request
 // is refused as ambiguous.
-func (l *Listener) tryOtherReadings(found *Result, q *Request, in ruleSet, value Variables) bool {
+func (l *Listener) checkAlternativePaths(found *Result, q *Request, in ruleSelector, value Variables) bool {
 	withTarget := func(path, target string) Result {
-		return l.match(q, path, in, func(name string) string {
+		return l.matchPath(q, path, in, func(name string) string {
 			if name == "request_uri" {
 				return target
 			}
@@ -133,18 +133,18 @@ func (l *Listener) tryOtherReadings(found *Result, q *Request, in ruleSet, value
 	}
 
 	// Conditions see the address in its normal form, but nginx shows it to them as the client wrote it.
-	if found.readsTarget() && value(RawRequestURIVariable) != value("request_uri") {
-		found.tighten(withTarget(q.Path.Normalized, value(RawRequestURIVariable)))
+	if found.readsRequestURI() && value(RawRequestURIVariable) != value("request_uri") {
+		found.keepStricter(withTarget(q.Path.Normalized, value(RawRequestURIVariable)))
 	}
 
 	for _, reading := range q.Path.Alternatives {
-		other := l.match(q, reading, in, value)
-		if (!q.Path.HasUnsafeEscapes && !found.tighten(other)) || (q.Path.HasUnsafeEscapes && !found.confirm(other)) {
+		other := l.matchPath(q, reading, in, value)
+		if (!q.Path.HasUnsafeEscapes && !found.keepStricter(other)) || (q.Path.HasUnsafeEscapes && !found.requireSameRule(other)) {
 			return false
 		}
-		if q.Path.HasUnsafeEscapes && other.readsTarget() {
+		if q.Path.HasUnsafeEscapes && other.readsRequestURI() {
 			query := strings.TrimPrefix(value("request_uri"), q.Path.Escaped)
-			if !found.confirm(withTarget(reading, Escape(reading)+query)) {
+			if !found.requireSameRule(withTarget(reading, Escape(reading)+query)) {
 				return false
 			}
 		}
@@ -152,13 +152,13 @@ func (l *Listener) tryOtherReadings(found *Result, q *Request, in ruleSet, value
 	return true
 }
 
-func (r *Result) readsTarget() bool {
-	return r.Rule != nil && r.Rule.SnippetResult != nil && r.Rule.SnippetResult.readsTarget
+func (r *Result) readsRequestURI() bool {
+	return r.Rule != nil && r.Rule.SnippetResult != nil && r.Rule.SnippetResult.readsRequestURI
 }
 
-// answersProbe reports whether Health comes before the rule for a request, which may be nil. As in nginx, it gives way
+// isHealthProbe reports whether Health comes before the rule for a request, which may be nil. As in nginx, it gives way
 // to a regular expression, and to a path that is as long. It takes nothing from a class that was not taken over.
-func (p *Port) answersProbe(q Request, r *Rule) bool {
+func (p *Port) isHealthProbe(q Request, r *Rule) bool {
 	return p.HealthRule != nil && p.HealthRule.MatchesPath(q.Path.Normalized) && !p.ServesHost(q.Host) &&
 		(r == nil || (r.Controller.IsTakenOver() && r.Type != model.PathRegex && len(r.Path) < len(p.HealthRule.Path)))
 }
@@ -166,37 +166,37 @@ func (p *Port) answersProbe(q Request, r *Rule) bool {
 // ForwardsStreams reports whether the listener gives whole TLS connections to backends, and reads no requests.
 func (l *Listener) ForwardsStreams() bool { return l.Spec != nil && l.Spec.Protocol == model.ListenTLS }
 
-// match finds the rule for one reading of a path.
-func (l *Listener) match(q *Request, path string, in ruleSet, value Variables) (found Result) {
+// matchPath finds the rule for one reading of a path.
+func (l *Listener) matchPath(q *Request, path string, in ruleSelector, value Variables) (found Result) {
 	var room [3]*TLS // of the name, its wildcard and every name
 	secured := room[:0]
-	l.Hosts.find(q.Host, func(h *Host) bool {
+	l.Hosts.findMostSpecific(q.Host, func(h *Host) bool {
 		if h.TLS != nil {
 			secured = append(secured, h.TLS)
 		}
 
-		found.hasOwnReading = h.NativeVariant != nil
-		if found.hasOwnReading && in.ownReading {
+		found.hasNativeVariant = h.NativeVariant != nil
+		if found.hasNativeVariant && in.nativeVariant {
 			h = h.NativeVariant
 		}
 
 		if h.Partitions != nil {
-			switch n := slices.IndexFunc(h.Partitions, func(part *Host) bool { return part.OwnerNamespace == in.part }); {
+			switch n := slices.IndexFunc(h.Partitions, func(part *Host) bool { return part.OwnerNamespace == in.partition }); {
 			case n >= 0:
 				h = h.Partitions[n]
 			case q.Path.HasUnsafeEscapes:
-				h = h.partFor(path, value)
+				h = h.partitionFor(path, value)
 			default:
-				h = h.partFor(q.Path.Normalized, value)
+				h = h.partitionFor(q.Path.Normalized, value)
 			}
-			found.part = h.OwnerNamespace
+			found.partition = h.OwnerNamespace
 		}
 
 		found.Rule = h.Rules.FirstMatch(path, value)
 		found.hasTLS = slices.ContainsFunc(secured, func(t *TLS) bool { return t.ForNamespace(h.OwnerNamespace) != nil })
 		found.Security = h.Security
 		found.Unmatched = h.Unmatched
-		if found.Rule.runs() || (found.Rule == nil && h.ServerBlock != nil) {
+		if found.Rule.needsSnippetRun() || (found.Rule == nil && h.ServerBlock != nil) {
 			found.SnippetRule = cmp.Or(found.Rule, h.ServerBlock)
 			found.Rule = h.runSnippets(found.Rule, path, q.Path, value)
 		}
@@ -210,13 +210,13 @@ func (p *Port) Listener(name string) *Listener {
 	if p == nil {
 		return nil
 	}
-	return p.Listeners.find(name, func(*Listener) bool { return true })
+	return p.Listeners.findMostSpecific(name, func(*Listener) bool { return true })
 }
 
-// host returns the most specific host for a name that accept takes; nil if there is none.
-func (p *Port) host(name string, accept func(*Host) bool) *Host {
+// findHost returns the most specific host for a name that accept takes; nil if there is none.
+func (p *Port) findHost(name string, accept func(*Host) bool) *Host {
 	if l := p.Listener(name); l != nil {
-		return l.Hosts.find(name, accept)
+		return l.Hosts.findMostSpecific(name, accept)
 	}
 	return nil
 }
@@ -224,7 +224,7 @@ func (p *Port) host(name string, accept func(*Host) bool) *Host {
 // Host returns the first host that decides about the requests for a name; nil if there is none. It skips hosts that
 // only have a certificate.
 func (p *Port) Host(name string) *Host {
-	return p.host(name, func(h *Host) bool { return !h.FallThrough || h.Passthrough != nil || len(h.Rules.All()) > 0 })
+	return p.findHost(name, func(h *Host) bool { return !h.FallThrough || h.Passthrough != nil || len(h.Rules.All()) > 0 })
 }
 
 // ServesHost reports whether there are rules for a name or for its wildcard. Rules for every name do not count.
@@ -239,7 +239,7 @@ func (p *Port) HostTLS(sni string) (found *TLS) {
 	ruling := p.Host(sni)
 	noDefault := p.DefaultCertificate(sni) == nil
 	var standIn *TLS
-	p.host(sni, func(h *Host) bool {
+	p.findHost(sni, func(h *Host) bool {
 		switch {
 		case h.Name == "" && !noDefault:
 		case ruling == nil:

@@ -26,30 +26,30 @@ type trieEntry[K comparable, V any] struct {
 }
 
 const (
-	trieBits  = 4
-	trieWidth = 1 << trieBits
-	maxLeaf   = 8 // entries
+	trieBits       = 4
+	trieWidth      = 1 << trieBits
+	maxLeafEntries = 8 // entries
 )
 
 // Empty reports whether the map has no keys.
 func (m Map[K, V]) Empty() bool { return m.root == nil }
 
 // Get returns the value of a key.
-func (m Map[K, V]) Get(k K) (v V, ok bool) {
+func (m Map[K, V]) Get(key K) (v V, ok bool) {
 	if m.root == nil {
 		return v, false
 	}
 
-	n, hash := m.root, maphash.Comparable(m.seed, k)
-	for rest := hash; n.children != nil; rest >>= trieBits {
-		n = n.children[rest%trieWidth]
+	n, hash := m.root, maphash.Comparable(m.seed, key)
+	for hashBits := hash; n.children != nil; hashBits >>= trieBits {
+		n = n.children[hashBits%trieWidth]
 		if n == nil {
 			return v, false
 		}
 	}
 
 	for i := range n.entries {
-		if e := &n.entries[i]; e.hash == hash && e.key == k {
+		if e := &n.entries[i]; e.hash == hash && e.key == key {
 			return e.value, true
 		}
 	}
@@ -57,19 +57,19 @@ func (m Map[K, V]) Get(k K) (v V, ok bool) {
 }
 
 // Set returns a map in which k has the value v.
-func (m Map[K, V]) Set(k K, v V) Map[K, V] {
+func (m Map[K, V]) Set(key K, value V) Map[K, V] {
 	if m.root == nil {
 		m.seed = maphash.MakeSeed()
 	}
-	hash := maphash.Comparable(m.seed, k)
-	m.root = m.root.replace(hash, 0, k, trieEntry[K, V]{hash, k, v})
+	hash := maphash.Comparable(m.seed, key)
+	m.root = m.root.replaceEntry(hash, 0, key, trieEntry[K, V]{hash, key, value})
 	return m
 }
 
 // Delete returns the map without the key k.
-func (m Map[K, V]) Delete(k K) Map[K, V] {
+func (m Map[K, V]) Delete(key K) Map[K, V] {
 	if m.root != nil {
-		m.root = m.root.replace(maphash.Comparable(m.seed, k), 0, k)
+		m.root = m.root.replaceEntry(maphash.Comparable(m.seed, key), 0, key)
 	}
 	return m
 }
@@ -77,20 +77,20 @@ func (m Map[K, V]) Delete(k K) Map[K, V] {
 // Values iterates over the values in no order.
 func (m Map[K, V]) Values() iter.Seq[V] { return func(yield func(V) bool) { m.root.walk(yield) } }
 
-// replace returns a copy of n with one entry or none in place of that for k. shift is the number of bits of the hash
+// replaceEntry returns a copy of n with one entry or none in place of that for k. shift is the number of bits of the hash
 // that lead to n. A node without entries is nil.
-func (n *trieNode[K, V]) replace(hash uint64, shift int, k K, with ...trieEntry[K, V]) *trieNode[K, V] {
+func (n *trieNode[K, V]) replaceEntry(hash uint64, shift int, key K, replacement ...trieEntry[K, V]) *trieNode[K, V] {
 	if n == nil {
-		return newTrie(slices.Clone(with), shift)
+		return newTrie(slices.Clone(replacement), shift)
 	}
 	if n.children == nil {
-		others := slices.DeleteFunc(slices.Clone(n.entries), func(e trieEntry[K, V]) bool { return e.key == k })
-		return newTrie(slices.Concat(others, with), shift)
+		others := slices.DeleteFunc(slices.Clone(n.entries), func(e trieEntry[K, V]) bool { return e.key == key })
+		return newTrie(slices.Concat(others, replacement), shift)
 	}
 
 	children := *n.children
-	at := (hash >> shift) % trieWidth
-	children[at] = children[at].replace(hash, shift+trieBits, k, with...)
+	slot := (hash >> shift) % trieWidth
+	children[slot] = children[slot].replaceEntry(hash, shift+trieBits, key, replacement...)
 	if children == [trieWidth]*trieNode[K, V]{} {
 		return nil
 	}
@@ -102,13 +102,13 @@ func newTrie[K comparable, V any](entries []trieEntry[K, V], shift int) *trieNod
 	switch {
 	case len(entries) == 0:
 		return nil
-	case len(entries) <= maxLeaf || shift >= 64:
+	case len(entries) <= maxLeafEntries || shift >= 64:
 		return &trieNode[K, V]{entries: entries}
 	}
 	n := &trieNode[K, V]{children: new([trieWidth]*trieNode[K, V])}
 	for _, e := range entries {
-		at := (e.hash >> shift) % trieWidth
-		n.children[at] = n.children[at].replace(e.hash, shift+trieBits, e.key, e)
+		slot := (e.hash >> shift) % trieWidth
+		n.children[slot] = n.children[slot].replaceEntry(e.hash, shift+trieBits, e.key, e)
 	}
 	return n
 }

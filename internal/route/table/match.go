@@ -22,12 +22,12 @@ type Match struct {
 }
 
 // Matches reports whether a request is for the rule. path has the form of Path.Normalized.
-func (m *Match) Matches(path string, value Variables) bool {
+func (m *Match) Matches(path string, vars Variables) bool {
 	if !m.MatchesPath(path) {
 		return false
 	}
 	for _, c := range m.Conditions {
-		if !c.holds(value) {
+		if !c.isMet(vars) {
 			return false
 		}
 	}
@@ -91,20 +91,20 @@ func (c Condition) WithPattern(pattern *regexp.Regexp) Condition {
 	return Condition{Variable: c.Variable, Pattern: pattern}
 }
 
-func (c Condition) holds(value Variables) bool {
+func (c Condition) isMet(value Variables) bool {
 	v := value(c.Variable)
 	return v != "" && (v == c.Value || (c.Pattern != nil && c.Pattern.MatchString(v)))
 }
 
 // String has the value even if that is a credential, so it tells conditions apart. People get Redacted.
 func (c Condition) String() string {
-	return c.format(func(_, value string) string { return value })
+	return c.formatWith(func(_, value string) string { return value })
 }
 
 // Redacted is like String, but hides a value that may be a credential.
-func (c Condition) Redacted() string { return c.format(redact.Value) }
+func (c Condition) Redacted() string { return c.formatWith(redact.Value) }
 
-func (c Condition) format(show func(name, value string) string) string {
+func (c Condition) formatWith(show func(name, value string) string) string {
 	kind, name, _ := strings.Cut(c.Variable, "_")
 	what := map[string]string{"http": "header " + name, "cookie": "cookie " + name, "arg": "argument " + name}[kind]
 	if c.Pattern != nil {

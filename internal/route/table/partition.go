@@ -2,9 +2,9 @@ package table
 
 import "slices"
 
-// partFor returns the part whose rule for a path has the highest rank. Without any rule, it is the first part that may
+// partitionFor returns the part whose rule for a path has the highest rank. Without any rule, it is the first part that may
 // answer by a snippet.
-func (h *Host) partFor(path string, value Variables) *Host {
+func (h *Host) partitionFor(path string, value Variables) *Host {
 	chosen := h.Partitions[0]
 	best := (*Rule)(nil)
 	for _, part := range h.Partitions {
@@ -19,9 +19,9 @@ func (h *Host) partFor(path string, value Variables) *Host {
 }
 
 // ComparePartitions compares the ranks of rules in different Parts. The first numbers count only if both have one.
-func (r Rank) ComparePartitions(o Rank) int {
-	if r[0] == 0 || o[0] == 0 {
-		return slices.Compare(r[1:], o[1:])
+func (r Rank) ComparePartitions(other Rank) int {
+	if r[0] == 0 || other[0] == 0 {
+		return slices.Compare(r[1:], other[1:])
 	}
-	return slices.Compare(r[:], o[:])
+	return slices.Compare(r[:], other[:])
 }

@@ -14,7 +14,7 @@ var ErrAmbiguousPath = errors.New("ambiguous path")
 
 // Path is the path of a request: as rules match it, and as backends get it.
 type Path struct {
-	Normalized   string   // without escapes, "." and ".." elements and empty elements; but see keepEscaped
+	Normalized   string   // without escapes, "." and ".." elements and empty elements; but see escapeUnsafe
 	Escaped      string   // the same elements as the client escaped them, and the empty ones between them
 	Alternatives []string // in the form of Match, as backends may read Escaped otherwise
 	// HasUnsafeEscapes says that it has an escaped backslash or control character. Others may then have them unescaped. So
@@ -34,7 +34,7 @@ func ParsePath(escaped string) (Path, error) {
 	if !strings.HasPrefix(escaped, "/") {
 		return Path{}, ErrAmbiguousPath
 	}
-	if plain(escaped) {
+	if isNormalizedPath(escaped) {
 		return Path{Normalized: escaped, Escaped: escaped}, nil
 	}
 
@@ -42,7 +42,7 @@ func ParsePath(escaped string) (Path, error) {
 	elements := strings.Split(escaped[1:], "/")
 	for i, e := range elements {
 		d, err := url.PathUnescape(e)
-		if err != nil || strings.ContainsFunc(e, isOdd) || strings.Contains(d, "\x00") {
+		if err != nil || strings.ContainsFunc(e, isUnsafeChar) || strings.Contains(d, "\x00") {
 			return Path{}, ErrAmbiguousPath
 		}
 
@@ -57,10 +57,10 @@ func ParsePath(escaped string) (Path, error) {
 				return Path{}, ErrAmbiguousPath
 			}
 			matched, kept = matched[:n-1], kept[:n-1]
-		case hasSteps(d):
+		case hasDotSegment(d):
 			return Path{}, ErrAmbiguousPath
 		case d != "." && (d != "" || len(matched) > 0):
-			matched = append(matched, keepEscaped(d, "%/"))
+			matched = append(matched, escapeUnsafe(d, "%/"))
 			kept = append(kept, e)
 			continue
 		}
@@ -73,17 +73,17 @@ func ParsePath(escaped string) (Path, error) {
 	whole := "/" + strings.Join(matched, "/")
 	p := Path{Normalized: mergeSlashes(whole), Escaped: "/" + strings.Join(kept, "/")}
 	once, _ := url.PathUnescape(p.Escaped) // as nginx reads it
-	fully := unescapeAll(p.Escaped)
-	others := lenient(fully)
+	fully := unescapeRepeatedly(p.Escaped)
+	others := lenientForms(fully)
 	for i := range others {
-		others[i] = keepEscaped(others[i], "")
+		others[i] = escapeUnsafe(others[i], "")
 	}
 
 	others = append(others, whole, mergeSlashes(once))
-	p.HasUnsafeEscapes = strings.ContainsFunc(once, isOdd)
+	p.HasUnsafeEscapes = strings.ContainsFunc(once, isUnsafeChar)
 	if p.HasUnsafeEscapes {
 		for _, unescaped := range slices.Compact([]string{once, fully}) {
-			more, err := oddReadings(unescaped)
+			more, err := unsafeCharForms(unescaped)
 			if err != nil {
 				return Path{}, err
 			}
@@ -99,9 +99,9 @@ func ParsePath(escaped string) (Path, error) {
 	return p, nil
 }
 
-// parseMade is ParsePath for a path that a rule has made, in the form of Path.Normalized.
-func parseMade(path string) (Path, error) {
-	return ParsePath(keepEscaped(Escape("/"+strings.TrimPrefix(path, "/")), ""))
+// parseRewrittenPath is ParsePath for a path that a rule has made, in the form of Path.Normalized.
+func parseRewrittenPath(path string) (Path, error) {
+	return ParsePath(escapeUnsafe(Escape("/"+strings.TrimPrefix(path, "/")), ""))
 }
 
 func mergeSlashes(path string) string {
@@ -121,36 +121,36 @@ func EscapedPath(u *url.URL) string {
 	return cmp.Or(escaped, "/")
 }
 
-// keepEscaped escapes some characters, besides backslashes and control characters. In Path.Normalized, they are "%" and
+// escapeUnsafe escapes some characters, besides backslashes and control characters. In Path.Normalized, they are "%" and
 // "/".
-func keepEscaped(text, special string) string {
-	return escapeIf(text, func(c byte) bool { return isOdd(rune(c)) || strings.IndexByte(special, c) >= 0 })
+func escapeUnsafe(text, special string) string {
+	return escapeIf(text, func(c byte) bool { return isUnsafeChar(rune(c)) || strings.IndexByte(special, c) >= 0 })
 }
 
-func escapeIf(text string, wanted func(byte) bool) string {
+func escapeIf(text string, shouldEscape func(byte) bool) string {
 	var b strings.Builder
-	done := 0
+	copied := 0
 	for i := range len(text) {
-		if wanted(text[i]) {
-			b.WriteString(text[done:i])
+		if shouldEscape(text[i]) {
+			b.WriteString(text[copied:i])
 			fmt.Fprintf(&b, "%%%02X", text[i])
-			done = i + 1
+			copied = i + 1
 		}
 	}
-	return b.String() + text[done:]
+	return b.String() + text[copied:]
 }
 
-// plain reports whether the path is in its normal form already. Most paths are, and cost nothing more.
-func plain(s string) bool {
-	for i := range len(s) {
-		if s[i] < ' ' || s[i] == 0x7f {
+// isNormalizedPath reports whether the path is in its normal form already. Most paths are, and cost nothing more.
+func isNormalizedPath(path string) bool {
+	for i := range len(path) {
+		if path[i] < ' ' || path[i] == 0x7f {
 			return false
 		}
-		switch s[i] {
+		switch path[i] {
 		case '%', ';', '\\':
 			return false
 		case '/':
-			if i+1 < len(s) && (s[i+1] == '/' || s[i+1] == '.') {
+			if i+1 < len(path) && (path[i+1] == '/' || path[i+1] == '.') {
 				return false
 			}
 		}
@@ -166,7 +166,7 @@ func NormalizeRulePath(written string, exact bool) (string, error) {
 	if _, err := url.PathUnescape(written); err != nil {
 		written = strings.ReplaceAll(written, "%", "%25")
 	}
-	p, err := ParsePath(keepEscaped(written, ""))
+	p, err := ParsePath(escapeUnsafe(written, ""))
 	if p.HasUnsafeEscapes {
 		err = ErrAmbiguousPath
 	}
@@ -177,11 +177,11 @@ func NormalizeRulePath(written string, exact bool) (string, error) {
 }
 
 // Escape encodes a path in the form of Path.Normalized for a request or an address.
-func Escape(match string) string {
-	if _, err := url.PathUnescape(match); err != nil {
-		match = strings.ReplaceAll(match, "%", "%25")
+func Escape(path string) string {
+	if _, err := url.PathUnescape(path); err != nil {
+		path = strings.ReplaceAll(path, "%", "%25")
 	}
-	return escapeIf(match, needsEscape)
+	return escapeIf(path, needsEscape)
 }
 
 // NeedsEscaping reports whether a path has a byte that a request must not contain unescaped.

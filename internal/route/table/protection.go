@@ -33,13 +33,13 @@ func (r *Rule) AtLeastAsStrict(o *Rule) bool {
 	allow := len(b.Allow) == 0 || (len(a.Allow) > 0 && model.PrefixesCover(b.Allow, a.Allow))
 	basic := b.Basic == nil || (a.Basic != nil && r.Source.Namespace == o.Source.Namespace &&
 		a.Basic.Secret == b.Basic.Secret)
-	external := b.External == nil || (a.External != nil && asksTheSame(a.External, b.External) && r.SameAuthPool(o))
+	external := b.External == nil || (a.External != nil && externalAuthCovers(a.External, b.External) && r.SameAuthPool(o))
 	return !a.SatisfyAny && allow && model.PrefixesCover(a.Deny, b.Deny) && basic && external
 }
 
-// asksTheSame reports whether a server for authentication gets the same question by a as by b, and its backends no
+// externalAuthCovers reports whether a server for authentication gets the same question by a as by b, and its backends no
 // further headers of the client.
-func asksTheSame(a, b *model.ExternalAuth) bool {
+func externalAuthCovers(a, b *model.ExternalAuth) bool {
 	return a.Host == b.Host && a.HTTPS == b.HTTPS && a.Method == b.Method && slices.Equal(a.Path, b.Path) &&
 		reflect.DeepEqual(a.RequestHeaders, b.RequestHeaders) && reflect.DeepEqual(a.Filter, b.Filter) &&
 		(a.Cache == nil || reflect.DeepEqual(a.Cache, b.Cache)) &&
@@ -47,8 +47,8 @@ func asksTheSame(a, b *model.ExternalAuth) bool {
 }
 
 // SameAuthPool reports whether two rules have the same AuthPool, or none.
-func (r *Rule) SameAuthPool(o *Rule) bool {
-	return r.AuthPool.OrZero() == o.AuthPool.OrZero()
+func (r *Rule) SameAuthPool(other *Rule) bool {
+	return r.AuthPool.OrZero() == other.AuthPool.OrZero()
 }
 
 // SameLocation reports whether two results of look-ups come from the same path of the same object, and from the same
@@ -57,20 +57,20 @@ func (r *Rule) SameLocation(o *Rule) bool {
 	if r == nil || o == nil {
 		return r == o
 	}
-	a := cmp.Or(r.SnippetResult, &noRun)
-	b := cmp.Or(o.SnippetResult, &noRun)
+	a := cmp.Or(r.SnippetResult, &emptySnippetResult)
+	b := cmp.Or(o.SnippetResult, &emptySnippetResult)
 	return r.Source == o.Source && r.Index == o.Index && r.OriginalPath == o.OriginalPath &&
 		r.BlocksAll() == o.BlocksAll() &&
 		a.AnsweredBy == b.AnsweredBy && a.ProxyPass == b.ProxyPass
 }
 
-var noRun SnippetResult
+var emptySnippetResult SnippetResult
 
-// tighten takes the stricter of two results. If neither is, it refuses the request, and returns false.
-func (r *Result) tighten(other Result) bool {
-	stricter, ok := stricterOf(*r, other)
+// keepStricter takes the stricter of two results. If neither is, it refuses the request, and returns false.
+func (r *Result) keepStricter(other Result) bool {
+	stricter, ok := stricterResult(*r, other)
 	if !ok {
-		r.refuse(other)
+		r.rejectAsAmbiguous(other)
 		return false
 	}
 	stricter.SnippetRule = cmp.Or(r.SnippetRule, other.SnippetRule)
@@ -78,26 +78,26 @@ func (r *Result) tighten(other Result) bool {
 	return true
 }
 
-// confirm keeps the result if another one has the same rule, and no more protection. Otherwise it refuses the request,
+// requireSameRule keeps the result if another one has the same rule, and no more protection. Otherwise it refuses the request,
 // and returns false.
-func (r *Result) confirm(other Result) bool {
+func (r *Result) requireSameRule(other Result) bool {
 	same := r.Rule.SameLocation(other.Rule) && (other.Rule == nil || r.Rule.AtLeastAsStrict(other.Rule))
 	r.SnippetRule = cmp.Or(r.SnippetRule, other.SnippetRule)
 	if !same {
-		r.refuse(other)
+		r.rejectAsAmbiguous(other)
 	}
 	return same
 }
 
-// refuse answers a request whose readings have two results.
-func (r *Result) refuse(other Result) {
-	r.Rule = cmp.Or(r.Rule, other.Rule).refusal(ambiguous)
+// rejectAsAmbiguous answers a request whose readings have two results.
+func (r *Result) rejectAsAmbiguous(other Result) {
+	r.Rule = cmp.Or(r.Rule, other.Rule).rejectionRule(ambiguousPathResponse)
 	r.SnippetRule = cmp.Or(r.SnippetRule, other.SnippetRule)
 }
 
-// stricterOf chooses between the results for two readings of a path. A rule that keeps requests out also gets those
+// stricterResult chooses between the results for two readings of a path. A rule that keeps requests out also gets those
 // that only some backends would read as its path. ok is false if neither protection includes the other.
-func stricterOf(first, other Result) (stricter Result, ok bool) {
+func stricterResult(first, other Result) (stricter Result, ok bool) {
 	a, b := first.Rule, other.Rule
 	switch {
 	case b == nil || !b.RestrictsAccess() || (a != nil && a.AtLeastAsStrict(b)):
@@ -112,7 +112,7 @@ func stricterOf(first, other Result) (stricter Result, ok bool) {
 	return Result{}, false
 }
 
-func (r *Rule) blocks(value Variables) bool {
+func (r *Rule) isBlockedByHeader(value Variables) bool {
 	for _, b := range r.HeaderBlocks {
 		if b.Pattern.MatchString(value(b.Variable)) || b.Pattern.MatchString(value(AllValuesPrefix+b.Variable)) {
 			return true
@@ -121,21 +121,23 @@ func (r *Rule) blocks(value Variables) bool {
 	return false
 }
 
-func errorAnswer(status int, title, text string) *model.StaticResponse {
+func errorResponse(status int, title, text string) *model.StaticResponse {
 	return &model.StaticResponse{
 		Status: status,
 		Body:   model.Template{{Literal: fmt.Sprintf("%d %s\n%s\n", status, title, text)}},
 	}
 }
 
-var ambiguous = errorAnswer(400, "Bad Request", "The path is ambiguous.")
+var ambiguousPathResponse = errorResponse(400, "Bad Request", "The path is ambiguous.")
 
 // HasAmbiguousPath reports whether a look-up has refused a request because of the readings of its path. r may be nil.
-func (r *Rule) HasAmbiguousPath() bool { return r != nil && r.Policy.StaticResponse == ambiguous }
+func (r *Rule) HasAmbiguousPath() bool {
+	return r != nil && r.Policy.StaticResponse == ambiguousPathResponse
+}
 
-// refusal returns a rule that answers one request for r with an error.
-func (r *Rule) refusal(answer *model.StaticResponse) *Rule {
-	out := &Rule{
+// rejectionRule returns a rule that answers one request for r with an error.
+func (r *Rule) rejectionRule(response *model.StaticResponse) *Rule {
+	rejection := &Rule{
 		Match:                r.Match,
 		Source:               r.Source,
 		Host:                 r.Host,
@@ -144,8 +146,8 @@ func (r *Rule) refusal(answer *model.StaticResponse) *Rule {
 		HSTS:                 r.HSTS,
 		Controller:           r.Controller,
 		ResponseBlocksAccess: true,
-		Policy:               &model.RoutePolicy{StaticResponse: answer},
+		Policy:               &model.RoutePolicy{StaticResponse: response},
 	}
-	out.Conditions = nil
-	return out
+	rejection.Conditions = nil
+	return rejection
 }

@@ -59,35 +59,35 @@ type Rank [5]uint16
 
 // String returns what the rule matches, and where it leads.
 func (r *Rule) String() string {
-	what := r.Type.String() + " " + cmp.Or(r.Path, "/")
+	match := r.Type.String() + " " + cmp.Or(r.Path, "/")
 	switch {
 	case r.SnippetResult != nil && r.SnippetResult.BaseRule == nil:
-		what = r.SnippetResult.AnsweredBy
+		match = r.SnippetResult.AnsweredBy
 	case r.Default:
-		what = "default"
+		match = "default"
 	case r.Passthrough:
-		what = "passthrough"
+		match = "passthrough"
 	}
 
 	for _, c := range r.Conditions {
-		what += " with " + c.Redacted()
+		match += " with " + c.Redacted()
 	}
 
 	main := r.MainBackend()
-	to := main.String()
-	if a := r.Policy.StaticResponse; a != nil {
-		to = fmt.Sprintf("answer %d", a.Status)
-		if len(a.Location) > 0 {
-			to += " to " + redact.URL(a.Location.String())
+	target := main.String()
+	if response := r.Policy.StaticResponse; response != nil {
+		target = fmt.Sprintf("answer %d", response.Status)
+		if len(response.Location) > 0 {
+			target += " to " + redact.URL(response.Location.String())
 		}
 	}
-	return fmt.Sprintf("%s -> %s (%s)", what, to, main.Source)
+	return fmt.Sprintf("%s -> %s (%s)", match, target, main.Source)
 }
 
 // Variable returns the value of a variable that follows from the rule. For nil, these are empty.
 func (r *Rule) Variable(name string) (value string, ok bool) {
 	if r == nil {
-		r = &noRule
+		r = &emptyRule
 	}
 
 	switch name {
@@ -96,7 +96,7 @@ func (r *Rule) Variable(name string) (value string, ok bool) {
 	case "ingress_name":
 		return r.Source.Name, true
 	case "server_name":
-		return r.serverName(), r != &noRule
+		return r.serverName(), r != &emptyRule
 	case "location_path":
 		return r.OriginalPath, true
 	case "service_name":
@@ -112,7 +112,7 @@ func (r *Rule) Variable(name string) (value string, ok bool) {
 	return "", false
 }
 
-var noRule Rule
+var emptyRule Rule
 
 func (r *Rule) serverName() string { return cmp.Or(r.MainHost, r.Host, "_") }
 
@@ -131,8 +131,8 @@ func (r *Rule) CaptureGroups(path Path) []string {
 // RewritePath returns the path for the backend. Like every path, it is brought into its normal form, so that parts of a
 // request cannot become steps to other folders. It returns ErrAmbiguousPath if that is impossible.
 func (r *Rule) RewritePath(path Path) (Path, error) {
-	if r.SnippetResult != nil && r.SnippetResult.target.Escaped != "" {
-		return r.SnippetResult.target, nil
+	if r.SnippetResult != nil && r.SnippetResult.proxyPassPath.Escaped != "" {
+		return r.SnippetResult.proxyPassPath, nil
 	}
 	if r.SnippetResult != nil && r.SnippetResult.Rewritten {
 		path = r.SnippetResult.Path
@@ -146,16 +146,16 @@ func (r *Rule) RewritePath(path Path) (Path, error) {
 		return Path{}, ErrAmbiguousPath
 	}
 
-	var texts model.Expander
-	to := texts.Expand(r.Rewrite, func(group string) string { return groupOf(groups, group) })
-	if texts.LimitExceeded() {
+	var expander model.Expander
+	rewritten := expander.Expand(r.Rewrite, func(group string) string { return captureGroup(groups, group) })
+	if expander.LimitExceeded() {
 		return Path{}, ErrAmbiguousPath
 	}
-	return parseMade(to)
+	return parseRewrittenPath(rewritten)
 }
 
-// groupOf returns the group with a number from 1 to 9; empty if the expression has no such group.
-func groupOf(groups []string, number string) string {
+// captureGroup returns the group with a number from 1 to 9; empty if the expression has no such group.
+func captureGroup(groups []string, number string) string {
 	if n := int(number[0] - '0'); n < len(groups) {
 		return groups[n]
 	}
@@ -163,20 +163,20 @@ func groupOf(groups []string, number string) string {
 }
 
 // RedirectURL returns the address, without a query, to which a redirect of the rule sends a request.
-func (r *Rule) RedirectURL(to *model.Redirect, scheme, host, port string, path Path) string {
-	scheme = cmp.Or(to.Scheme, scheme)
-	host = cmp.Or(to.Host, host)
-	if to.Port != 0 {
-		port = strconv.Itoa(int(to.Port))
-	} else if to.Scheme != "" {
+func (r *Rule) RedirectURL(redirect *model.Redirect, scheme, host, port string, path Path) string {
+	scheme = cmp.Or(redirect.Scheme, scheme)
+	host = cmp.Or(redirect.Host, host)
+	if redirect.Port != 0 {
+		port = strconv.Itoa(int(redirect.Port))
+	} else if redirect.Scheme != "" {
 		port = DefaultPort(scheme)
 	}
 
 	if port != DefaultPort(scheme) {
 		host += ":" + port
 	}
-	if to.Path != nil {
-		path.Escaped = r.ApplyPathChange(path, to.Path)
+	if redirect.Path != nil {
+		path.Escaped = r.ApplyPathChange(path, redirect.Path)
 	}
 	return scheme + "://" + host + path.Escaped
 }
@@ -191,7 +191,7 @@ func DefaultPort(scheme string) string {
 
 // ApplyPathChange returns the escaped path that a change makes of the path of a request for the rule.
 func (r *Rule) ApplyPathChange(path Path, change *model.PathModifier) string {
-	to := Escape(change.Value)
+	changed := Escape(change.Value)
 	if change.Prefix {
 		// The prefix is cut off by its number of elements, because the client may have escaped them in any way.
 		rest := path.Escaped
@@ -199,7 +199,7 @@ func (r *Rule) ApplyPathChange(path Path, change *model.PathModifier) string {
 			rest = strings.TrimLeft(rest, "/")
 			rest = rest[strings.IndexByte(rest+"/", '/'):]
 		}
-		to = strings.TrimSuffix(to, "/") + rest
+		changed = strings.TrimSuffix(changed, "/") + rest
 	}
-	return "/" + strings.TrimLeft(to, "/") // see ParsePath
+	return "/" + strings.TrimLeft(changed, "/") // see ParsePath
 }

@@ -18,13 +18,13 @@ import (
 //
 // The result is an ordinary rule, so the proxy, explain and the check of ambiguous paths all see the same outcome.
 
-// maxSearches is how often nginx searches a location again after a rewrite.
-const maxSearches = 10
+// maxLocationSearches is how often nginx searches a location again after a rewrite.
+const maxLocationSearches = 10
 
-var errTooLong = errors.New("snippets do not come to an end")
+var errSnippetLimit = errors.New("snippets do not come to an end")
 
-// runs reports whether the outcome for a request depends on more than the rule. r may be nil.
-func (r *Rule) runs() bool {
+// needsSnippetRun reports whether the outcome for a request depends on more than the rule. r may be nil.
+func (r *Rule) needsSnippetRun() bool {
 	return r != nil && (r.ServerBlock != nil || r.Backtracking != nil || r.Policy.Snippet.DependsOnRequest())
 }
 
@@ -34,35 +34,35 @@ func (h *Host) runSnippets(matched *Rule, path string, q Path, request Variables
 		return matched
 	}
 
-	r := runner{
+	r := snippetRunner{
 		SnippetResult: &SnippetResult{Path: Path{Normalized: path}},
 		host:          h,
 		rule:          matched,
-		server:        h.ServerBlock,
-		sent:          q,
+		serverBlock:   h.ServerBlock,
+		clientPath:    q,
 	}
 	if matched != nil {
-		r.server = matched.ServerBlock
+		r.serverBlock = matched.ServerBlock
 	}
 
-	first := cmp.Or(matched, r.server)
-	out, err := r.serve(func(name string) string { return r.value(request, name) })
+	first := cmp.Or(matched, r.serverBlock)
+	out, err := r.run(func(name string) string { return r.lookupVariable(request, name) })
 	switch {
 	case errors.Is(err, ErrAmbiguousPath):
-		return first.refusal(ambiguous)
-	case err != nil || r.texts.LimitExceeded():
-		return first.refusal(errorAnswer(500, "Internal Server Error", "The rules for this address take too long."))
+		return first.rejectionRule(ambiguousPathResponse)
+	case err != nil || r.expander.LimitExceeded():
+		return first.rejectionRule(errorResponse(500, "Internal Server Error", "The rules for this address take too long."))
 	}
 	return out
 }
 
-func (r *runner) serve(value Variables) (*Rule, error) {
+func (r *snippetRunner) run(value Variables) (*Rule, error) {
 	var locations []model.SnippetLocation
-	if r.server != nil {
-		s := r.server.Policy.Snippet
-		if _, err := r.steps(value, s.Steps); err != nil || r.answer != nil {
+	if r.serverBlock != nil {
+		s := r.serverBlock.Policy.Snippet
+		if _, err := r.runSteps(value, s.Steps); err != nil || r.response != nil {
 			r.AnsweredBy = "server-snippet"
-			return r.ownAnswer(r.server, s.SnippetSettings), err
+			return r.standaloneRule(r.serverBlock, s.SnippetSettings), err
 		}
 		locations = s.Locations
 	}
@@ -71,11 +71,11 @@ func (r *runner) serve(value Variables) (*Rule, error) {
 		return r.rule, nil // its redirect comes before all locations
 	}
 
-	for range maxSearches + 1 {
-		r.moved = false
-		r.branch = nil
+	for range maxLocationSearches + 1 {
+		r.searchAgain = false
+		r.activeIf = nil
 		r.AnsweredBy = ""
-		to, err := r.search(value, locations)
+		to, err := r.searchLocation(value, locations)
 		if err != nil {
 			return nil, err
 		}
@@ -84,26 +84,26 @@ func (r *runner) serve(value Variables) (*Rule, error) {
 		r.rule = to.rule
 		switch {
 		case to.rule != nil:
-			out, err = r.enterRule(value)
+			out, err = r.runRule(value)
 		case to.location != nil:
-			out, err = r.enterLocation(value, to.location, r.server, r.server.Policy.Snippet.SnippetSettings)
-		case r.server != nil && r.denied(value, r.server.Policy.Snippet.AddressRules):
+			out, err = r.runLocation(value, to.location, r.serverBlock, r.serverBlock.Policy.Snippet.SnippetSettings)
+		case r.serverBlock != nil && r.isClientDenied(value, r.serverBlock.Policy.Snippet.AddressRules):
 			r.AnsweredBy = "server-snippet"
-			r.answer = forbidden
-			return r.ownAnswer(r.server, r.server.Policy.Snippet.SnippetSettings), nil
+			r.response = forbiddenResponse
+			return r.standaloneRule(r.serverBlock, r.serverBlock.Policy.Snippet.SnippetSettings), nil
 		}
 
-		if err != nil || out != nil || !r.moved {
+		if err != nil || out != nil || !r.searchAgain {
 			return out, err
 		}
 	}
-	return nil, errTooLong
+	return nil, errSnippetLimit
 }
 
-// search finds the place for the path. Lookup checks the other readings of the client's path, but not of a new one.
-func (r *runner) search(value Variables, locations []model.SnippetLocation) (place, error) {
-	find := func(path string) (place, error) {
-		return findPlace(locations, r.host.Rules.FirstMatch(path, value), path)
+// searchLocation finds the place for the path. Lookup checks the other readings of the client's path, but not of a new one.
+func (r *snippetRunner) searchLocation(value Variables, locations []model.SnippetLocation) (destination, error) {
+	find := func(path string) (destination, error) {
+		return findDestination(locations, r.host.Rules.FirstMatch(path, value), path)
 	}
 
 	to, err := find(r.Path.Normalized)
@@ -120,95 +120,95 @@ func (r *runner) search(value Variables, locations []model.SnippetLocation) (pla
 	return to, err
 }
 
-// enterRule runs the snippet of a rule. It returns nil if the location must be searched again.
-func (r *runner) enterRule(value Variables) (*Rule, error) {
+// runRule runs the snippet of a rule. It returns nil if the location must be searched again.
+func (r *snippetRunner) runRule(value Variables) (*Rule, error) {
 	rule := r.rule
 	if rule.FailsClosed() {
 		return rule, nil
 	}
-	if err := r.matchRule(); err != nil {
+	if err := r.captureRuleGroups(); err != nil {
 		return nil, err
 	}
 
-	s := cmp.Or(rule.Policy.Snippet, noSnippet)
+	s := cmp.Or(rule.Policy.Snippet, emptySnippet)
 	settings := s.SnippetSettings
 	settings.Headers = rule.Policy.ResponseHeaders
 	settings.ProxyPassHeaders = nil
-	nested, err := findPlace(s.Locations, nil, r.Path.Normalized)
+	nested, err := findDestination(s.Locations, nil, r.Path.Normalized)
 	if err != nil {
 		return nil, err
 	}
 
 	if nested.location != nil {
-		out, err := r.enterLocation(value, nested.location, rule, settings)
+		out, err := r.runLocation(value, nested.location, rule, settings)
 		if err == nil && r.ProxyPass != nil {
-			err = r.askAuthSteps(value, out, s.AuthSteps)
+			err = r.runAuthSteps(value, out, s.AuthSteps)
 		}
 		return out, err
 	}
 
-	stopped, err := r.steps(value, s.Steps)
+	stopped, err := r.runSteps(value, s.Steps)
 	if err != nil {
 		return nil, err
 	}
 
 	// rewrite-target and the redirects of annotations are the last steps of a location.
 	if !stopped && (len(rule.Rewrite) > 0 || rule.Policy.StaticResponse != nil) && rule.MatchesPath(r.Path.Normalized) {
-		r.moved, err = false, r.matchRule()
+		r.searchAgain, err = false, r.captureRuleGroups()
 		if err != nil {
 			return nil, err
 		}
 	}
 
-	if r.moved && r.answer == nil && (stopped || rule.Policy.StaticResponse == nil) {
+	if r.searchAgain && r.response == nil && (stopped || rule.Policy.StaticResponse == nil) {
 		return nil, nil
 	}
 
-	out := r.derive(rule, settings)
-	if r.branch != nil && rule.Controller != nil && out.Policy.CORS != nil && value("request_method") != "OPTIONS" {
+	out := r.deriveRule(rule, settings)
+	if r.activeIf != nil && rule.Controller != nil && out.Policy.CORS != nil && value("request_method") != "OPTIONS" {
 		out.Policy.CORS = nil // ingress-nginx sets these headers in an earlier "if"
 	}
 	if stopped {
 		out.Rewrite, out.Policy.RewriteQuery = nil, nil
 	}
-	if to := r.passOf(s); to != nil && out.Policy.StaticResponse == nil {
-		r.divert(out, to)
+	if to := r.activeProxyPass(s); to != nil && out.Policy.StaticResponse == nil {
+		r.applyProxyPass(out, to)
 	}
-	return out, r.askAuthSteps(value, out, s.AuthSteps)
+	return out, r.runAuthSteps(value, out, s.AuthSteps)
 }
 
-// matchRule takes the groups of the rule's expression.
-func (r *runner) matchRule() error {
+// captureRuleGroups takes the groups of the rule's expression.
+func (r *snippetRunner) captureRuleGroups() error {
 	switch {
 	case r.rule.Backtracking != nil:
 		groups, err := r.rule.Backtracking.Groups(r.Path.Normalized)
 		if err != nil || groups == nil { // it was chosen because an earlier search took too long
-			return errTooLong
+			return errSnippetLimit
 		}
-		r.keepGroups(groups, r.rule.Backtracking.Names(), true)
+		r.storeGroups(groups, r.rule.Backtracking.Names(), true)
 	case r.rule.Regexp != nil:
-		r.keepGroups(r.rule.Regexp.FindStringSubmatch(r.Path.Normalized), r.rule.Regexp.SubexpNames(), true)
+		r.storeGroups(r.rule.Regexp.FindStringSubmatch(r.Path.Normalized), r.rule.Regexp.SubexpNames(), true)
 	}
 	return nil
 }
 
-// askAuthSteps changes the access control of out if the steps answer in place of the server of auth-url.
-func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetStep) error {
-	if r.answer != nil || out.Policy.Access == nil || out.Policy.Access.External == nil {
+// runAuthSteps changes the access control of out if the steps answer in place of the server of auth-url.
+func (r *snippetRunner) runAuthSteps(value Variables, out *Rule, steps []model.SnippetStep) error {
+	if r.response != nil || out.Policy.Access == nil || out.Policy.Access.External == nil {
 		return nil
 	}
 
 	groups := r.groups
-	ofPath := r.groupsOfPath
+	ofPath := r.groupsFromPath
 	input := out.Policy.Snippet.InputHeaders
-	_, err := r.steps(func(name string) string { return r.afterInput(input, value, name) }, steps)
+	_, err := r.runSteps(func(name string) string { return r.variableAfterHeaderChanges(input, value, name) }, steps)
 	r.groups = groups
-	r.groupsOfPath = ofPath
-	if err != nil || r.answer == nil {
+	r.groupsFromPath = ofPath
+	if err != nil || r.response == nil {
 		return err
 	}
-	if r.answer.Status >= 300 {
-		r.stop(out)
+	if r.response.Status >= 300 {
+		r.applyResponse(out)
 		return nil
 	}
 
@@ -229,14 +229,14 @@ func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetS
 	return nil
 }
 
-// afterInput returns the value that a variable has after more_set_input_headers and more_clear_input_headers.
-func (r *runner) afterInput(changes []model.Header, value Variables, name string) string {
+// variableAfterHeaderChanges returns the value that a variable has after more_set_input_headers and more_clear_input_headers.
+func (r *snippetRunner) variableAfterHeaderChanges(changes []model.Header, value Variables, name string) string {
 	kind, header, _ := strings.Cut(strings.ReplaceAll(name, "_", "-"), "-")
 	for _, change := range slices.Backward(changes) {
 		start, wildcard := strings.CutSuffix(strings.ReplaceAll(strings.ToLower(change.Name), "_", "-"), "*")
 		switch names := func(h string) bool { return h == start || (wildcard && strings.HasPrefix(h, start)) }; {
 		case kind == "http" && names(header):
-			return r.texts.Expand(change.Value, value)
+			return r.expander.Expand(change.Value, value)
 		case kind == "cookie" && names(kind):
 			return ""
 		}
@@ -244,78 +244,78 @@ func (r *runner) afterInput(changes []model.Header, value Variables, name string
 	return value(name)
 }
 
-// enterLocation runs a location of a snippet. It returns nil if the request goes elsewhere.
-func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Rule,
+// runLocation runs a location of a snippet. It returns nil if the request goes elsewhere.
+func (r *snippetRunner) runLocation(value Variables, l *model.SnippetLocation, of *Rule,
 	outer model.SnippetSettings) (*Rule, error) {
 	r.AnsweredBy = l.Raw
 	settings := l.Inherit(outer)
-	rewrites := r.rewrites
+	rewrites := r.rewriteCount
 	if l.Pattern != nil {
-		if _, err := r.match(l.Pattern, r.Path.Normalized, true); err != nil {
+		if _, err := r.matchAndCapture(l.Pattern, r.Path.Normalized, true); err != nil {
 			return nil, err
 		}
 	}
 
-	switch nested, err := findPlace(l.Locations, nil, r.Path.Normalized); {
+	switch nested, err := findDestination(l.Locations, nil, r.Path.Normalized); {
 	case err != nil:
 		return nil, err
 	case l.Internal && !r.Rewritten:
-		r.answer = notFound
+		r.response = notFoundResponse
 	case l.FailClosedReason != "":
-		r.closed = l.FailClosedReason
-		r.answer = unavailable
-	case lacksSlash(l, r.Path.Normalized):
+		r.failClosedReason = l.FailClosedReason
+		r.response = unavailableResponse
+	case needsSlashRedirect(l, r.Path.Normalized):
 		to := model.Template{{Literal: Escape(l.Path)}, {Variable: "is_args"}, {Variable: "args"}}
-		r.give(value, 301, to, nil)
+		r.setResponse(value, 301, to, nil)
 	case nested.location != nil:
-		return r.enterLocation(value, nested.location, of, settings)
+		return r.runLocation(value, nested.location, of, settings)
 	default:
-		if _, err := r.steps(value, l.Steps); err != nil || (r.moved && r.answer == nil) {
+		if _, err := r.runSteps(value, l.Steps); err != nil || (r.searchAgain && r.response == nil) {
 			return nil, err
 		}
 	}
 
-	if r.answer == nil && r.denied(value, settings.AddressRules) {
-		r.answer = forbidden
+	if r.response == nil && r.isClientDenied(value, settings.AddressRules) {
+		r.response = forbiddenResponse
 	}
 
-	if to := r.passOf(l.Snippet); to != nil && r.answer == nil {
-		if r.rewrites > rewrites {
-			return r.passOn(to, "", of, settings)
+	if to := r.activeProxyPass(l.Snippet); to != nil && r.response == nil {
+		if r.rewriteCount > rewrites {
+			return r.proxyPassRule(to, "", of, settings)
 		}
-		return r.passOn(to, l.Path, of, settings)
+		return r.proxyPassRule(to, l.Path, of, settings)
 	}
 
-	r.answer = cmp.Or(r.answer, notFound) // nginx would look for a file, and ingress-nginx has none
-	return r.ownAnswer(of, settings), nil
+	r.response = cmp.Or(r.response, notFoundResponse) // nginx would look for a file, and ingress-nginx has none
+	return r.standaloneRule(of, settings), nil
 }
 
-func (r *runner) denied(value Variables, rules []model.AddressRule) bool {
+func (r *snippetRunner) isClientDenied(vars Variables, rules []model.AddressRule) bool {
 	if len(rules) == 0 {
 		return false
 	}
-	client, _ := netip.ParseAddr(value("remote_addr")) // Denies is strict with one that is not valid
+	client, _ := netip.ParseAddr(vars("remote_addr")) // Denies is strict with one that is not valid
 	return model.DeniesAddress(rules, client.WithZone("").Unmap())
 }
 
 var (
-	noSnippet   = new(model.Snippet)
-	forbidden   = errorAnswer(403, "Forbidden", "Requests from this address are not allowed.")
-	notFound    = errorAnswer(404, "Not Found", "This address has no backend.")
-	unavailable = &model.StaticResponse{Status: 503}
+	emptySnippet        = new(model.Snippet)
+	forbiddenResponse   = errorResponse(403, "Forbidden", "Requests from this address are not allowed.")
+	notFoundResponse    = errorResponse(404, "Not Found", "This address has no backend.")
+	unavailableResponse = &model.StaticResponse{Status: 503}
 )
 
-// ownAnswer returns the rule for an answer that is given outside of the location of a rule.
-func (r *runner) ownAnswer(of *Rule, settings model.SnippetSettings) *Rule {
-	out := r.derive(of, settings)
+// standaloneRule returns the rule for an answer that is given outside of the location of a rule.
+func (r *snippetRunner) standaloneRule(base *Rule, settings model.SnippetSettings) *Rule {
+	out := r.deriveRule(base, settings)
 	out.Policy.CORS, r.BaseRule = nil, nil
 	return out
 }
 
-// derive returns a copy of a rule with the outcome of the steps. As in nginx, the last true "if" has its settings.
-func (r *runner) derive(from *Rule, settings model.SnippetSettings) *Rule {
-	if r.branch != nil {
-		settings = r.branch.Inherit(settings)
+// deriveRule returns a copy of a rule with the outcome of the steps. As in nginx, the last true "if" has its settings.
+func (r *snippetRunner) deriveRule(from *Rule, settings model.SnippetSettings) *Rule {
+	if r.activeIf != nil {
+		settings = r.activeIf.Inherit(settings)
 	}
 
 	out := *from
@@ -327,15 +327,15 @@ func (r *runner) derive(from *Rule, settings model.SnippetSettings) *Rule {
 	policy.ResponseHeaders = settings.Headers
 	policy.AppRoot = ""
 	policy.SkipAccessLog = policy.SkipAccessLog || settings.SkipAccessLog
-	if r.answer != nil {
-		r.stop(&out)
+	if r.response != nil {
+		r.applyResponse(&out)
 	}
 	return &out
 }
 
-func (r *runner) stop(out *Rule) {
-	out.Policy.StaticResponse = r.answer
-	out.ResponseBlocksAccess = true
-	out.FailClosedReason = r.closed
-	out.Backends, out.Rewrite = nil, nil
+func (r *snippetRunner) applyResponse(rule *Rule) {
+	rule.Policy.StaticResponse = r.response
+	rule.ResponseBlocksAccess = true
+	rule.FailClosedReason = r.failClosedReason
+	rule.Backends, rule.Rewrite = nil, nil
 }

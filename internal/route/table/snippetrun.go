@@ -21,11 +21,11 @@ type SnippetResult struct {
 	ProxyPass        *model.ProxyPass // that gets the request; nil: none
 	OmitProxyHeaders bool             // its server gets none of the usual headers of the proxy
 
-	target       Path // for the server of Pass; zero: the same as for a backend
-	variables    map[string]string
-	groups       []string
-	groupsOfPath bool // they are without escapes
-	readsTarget  bool // a step has read $request_uri
+	proxyPassPath   Path // for the server of Pass; zero: the same as for a backend
+	variables       map[string]string
+	groups          []string
+	groupsFromPath  bool // they are without escapes
+	readsRequestURI bool // a step has read $request_uri
 }
 
 // RawRequestURIVariable is the variable for the path and the query as the client wrote them.
@@ -40,7 +40,7 @@ func (r *SnippetResult) Variable(name string) (value string, ok bool) {
 	switch {
 	case r == nil:
 	case len(name) == 1:
-		return groupOf(r.groups, name), true
+		return captureGroup(r.groups, name), true
 	case strings.HasPrefix(name, model.SetVariablePrefix):
 		return r.variables[name], true
 	case name == "uri" || name == "document_uri":
@@ -76,28 +76,28 @@ func QueryVariable(query, name string) (value string, ok bool) {
 	return "", ok
 }
 
-// runner has the state of a Run while snippets run. The Variables are not a field, because they would then escape to
+// snippetRunner has the state of a Run while snippets run. The Variables are not a field, because they would then escape to
 // the heap for every request.
-type runner struct {
+type snippetRunner struct {
 	*SnippetResult
-	host         *Host
-	rule, server *Rule // each may be nil
-	sent         Path  // by the client
+	host              *Host
+	rule, serverBlock *Rule // each may be nil
+	clientPath        Path  // by the client
 
-	texts    model.Expander
-	rewrites int
-	moved    bool           // the location must be searched again
-	branch   *model.Snippet // of the last "if" that held
-	answer   *model.StaticResponse
-	closed   string
+	expander         model.Expander
+	rewriteCount     int
+	searchAgain      bool           // the location must be searched again
+	activeIf         *model.Snippet // of the last "if" that held
+	response         *model.StaticResponse
+	failClosedReason string
 }
 
-func (r *runner) value(request Variables, name string) string {
+func (r *snippetRunner) lookupVariable(request Variables, name string) string {
 	if value, ok := r.Variable(name); ok {
 		return value
 	}
 	if name == "server_name" {
-		return cmp.Or(r.rule, r.server, &noRule).serverName()
+		return cmp.Or(r.rule, r.serverBlock, &emptyRule).serverName()
 	}
 	if value, ok := r.rule.Variable(name); ok {
 		return value
@@ -107,33 +107,33 @@ func (r *runner) value(request Variables, name string) string {
 	}
 
 	if strings.HasPrefix(name, model.MapVariablePrefix) {
-		for _, rule := range [...]*Rule{r.rule, r.server} {
+		for _, rule := range [...]*Rule{r.rule, r.serverBlock} {
 			if rule != nil && rule.Controller != nil {
-				return rule.Controller.Snippets.Maps[name].Value(&r.texts,
-					func(name string) string { return r.value(request, name) })
+				return rule.Controller.Snippets.Maps[name].Value(&r.expander,
+					func(name string) string { return r.lookupVariable(request, name) })
 			}
 		}
 	}
 
-	r.readsTarget = r.readsTarget || name == "request_uri"
+	r.readsRequestURI = r.readsRequestURI || name == "request_uri"
 	return request(name)
 }
 
-// steps runs steps until one of them stops the others.
-func (r *runner) steps(value Variables, all []model.SnippetStep) (stopped bool, err error) {
+// runSteps runs steps until one of them stops the others.
+func (r *snippetRunner) runSteps(value Variables, all []model.SnippetStep) (stopped bool, err error) {
 	for _, s := range all {
 		switch {
 		case s.Set != nil:
-			r.set(value, s.Set)
+			r.runSet(value, s.Set)
 		case s.Rewrite != nil:
-			stopped, err = r.rewrite(value, s.Rewrite)
+			stopped, err = r.runRewrite(value, s.Rewrite)
 		case s.Return != nil:
-			r.give(value, s.Return.Status, s.Return.Location, s.Return.Body)
+			r.setResponse(value, s.Return.Status, s.Return.Location, s.Return.Body)
 			return true, nil
 		case s.If != nil:
-			stopped, err = r.choose(value, s.If)
+			stopped, err = r.runIf(value, s.If)
 		default:
-			stopped, r.moved = true, false
+			stopped, r.searchAgain = true, false
 		}
 
 		if stopped || err != nil {
@@ -143,36 +143,36 @@ func (r *runner) steps(value Variables, all []model.SnippetStep) (stopped bool, 
 	return false, nil
 }
 
-func (r *runner) set(value Variables, s *model.SnippetSet) {
-	text := r.texts.Expand(s.Value, value)
+func (r *snippetRunner) runSet(value Variables, s *model.SnippetSet) {
+	text := r.expander.Expand(s.Value, value)
 	if s.Variable == "args" {
 		r.setQuery("?" + text)
 	} else {
-		r.assign(s.Variable, text)
+		r.setVariable(s.Variable, text)
 	}
 }
 
-func (r *runner) assign(name, value string) {
+func (r *snippetRunner) setVariable(name, value string) {
 	if r.variables == nil {
 		r.variables = map[string]string{}
 	}
 	r.variables[name] = value
 }
 
-func (r *runner) setQuery(query string) {
+func (r *snippetRunner) setQuery(query string) {
 	r.QueryRewritten, r.Query = true, EscapeArgument(query, "#")
 	if query == "?" {
 		r.Query = ""
 	}
 }
 
-func (r *runner) choose(value Variables, c *model.SnippetIf) (stopped bool, err error) {
+func (r *snippetRunner) runIf(value Variables, c *model.SnippetIf) (stopped bool, err error) {
 	subject := value(c.Variable)
 	holds := subject != "" && subject != "0"
 	if c.Pattern != nil {
-		holds, err = r.match(c.Pattern, subject, c.Variable == "uri" || c.Variable == "document_uri")
+		holds, err = r.matchAndCapture(c.Pattern, subject, c.Variable == "uri" || c.Variable == "document_uri")
 	} else if c.HasValue {
-		holds = subject == r.texts.Expand(c.Value, value)
+		holds = subject == r.expander.Expand(c.Value, value)
 	}
 
 	if err != nil || holds == c.Negated {
@@ -180,97 +180,97 @@ func (r *runner) choose(value Variables, c *model.SnippetIf) (stopped bool, err 
 	}
 
 	if c.Then.FailClosedReason != "" {
-		r.closed = c.Then.FailClosedReason
-		r.answer = unavailable
+		r.failClosedReason = c.Then.FailClosedReason
+		r.response = unavailableResponse
 		return true, nil
 	}
 
-	r.branch = c.Then
-	return r.steps(value, c.Then.Steps)
+	r.activeIf = c.Then
+	return r.runSteps(value, c.Then.Steps)
 }
 
-func (r *runner) match(e model.Regexp, text string, ofPath bool) (bool, error) {
-	groups, err := e.Groups(text)
-	r.keepGroups(groups, e.Names(), ofPath)
+func (r *snippetRunner) matchAndCapture(pattern model.Regexp, text string, ofPath bool) (bool, error) {
+	groups, err := pattern.Groups(text)
+	r.storeGroups(groups, pattern.Names(), ofPath)
 	return groups != nil, err
 }
 
-func (r *runner) keepGroups(groups, names []string, ofPath bool) {
+func (r *snippetRunner) storeGroups(groups, names []string, ofPath bool) {
 	r.groups = groups
-	r.groupsOfPath = ofPath
+	r.groupsFromPath = ofPath
 	for i, name := range names[:min(len(names), len(groups))] {
 		if name != "" {
-			r.assign(model.SetVariablePrefix+strings.ToLower(name), groups[i])
+			r.setVariable(model.SetVariablePrefix+strings.ToLower(name), groups[i])
 		}
 	}
 }
 
-func (r *runner) rewrite(value Variables, w *model.SnippetRewrite) (stopped bool, err error) {
-	if matches, err := r.match(w.Pattern, r.Path.Normalized, true); !matches {
+func (r *snippetRunner) runRewrite(value Variables, w *model.SnippetRewrite) (stopped bool, err error) {
+	if matches, err := r.matchAndCapture(w.Pattern, r.Path.Normalized, true); !matches {
 		return false, err
 	}
 	if w.Status != 0 {
-		r.give(value, w.Status, slices.Concat(w.Path, w.Query), nil)
+		r.setResponse(value, w.Status, slices.Concat(w.Path, w.Query), nil)
 		return true, nil
 	}
 
-	to := r.texts.Expand(w.Path, value)
-	query := r.texts.Expand(w.Query, func(name string) string { return r.inQuery(name, value(name)) })
+	to := r.expander.Expand(w.Path, value)
+	query := r.expander.Expand(w.Query, func(name string) string { return r.escapeForQuery(name, value(name)) })
 
 	// nginx would keep "..", so the location would not be the one for the path that the backend reads.
-	if hasSteps(to) {
+	if hasDotSegment(to) {
 		return true, ErrAmbiguousPath
 	}
 
 	r.setQuery(query)
-	r.Path, err = parseMade(to)
+	r.Path, err = parseRewrittenPath(to)
 	r.Rewritten = true
-	r.moved = !w.Break
-	r.rewrites = r.rewrites + 1
+	r.searchAgain = !w.Break
+	r.rewriteCount = r.rewriteCount + 1
 	return w.Last || w.Break, err
 }
 
-// give answers the request. The texts are expanded now, because later steps could change their variables.
-func (r *runner) give(value Variables, status int, location, body model.Template) {
+// setResponse answers the request. The texts are expanded now, because later steps could change their variables.
+func (r *snippetRunner) setResponse(value Variables, status int, location, body model.Template) {
 	query := slices.IndexFunc(location, func(p model.TemplatePart) bool { return strings.Contains(p.Literal, "?") })
 	if query < 0 {
 		query = len(location)
 	}
-	path := r.texts.Expand(location[:query], func(name string) string { return r.inPath(name, value(name)) })
-	rest := r.texts.Expand(location[query:], func(name string) string { return r.inQuery(name, value(name)) })
-	text := r.texts.Expand(body, value)
-	r.answer = &model.StaticResponse{Status: status, Body: model.Template{{Literal: text}}}
+	path := r.expander.Expand(location[:query], func(name string) string { return r.escapeForPath(name, value(name)) })
+	rest := r.expander.Expand(location[query:], func(name string) string { return r.escapeForQuery(name, value(name)) })
+	text := r.expander.Expand(body, value)
+	r.response = &model.StaticResponse{Status: status, Body: model.Template{{Literal: text}}}
 	if len(location) > 0 {
-		r.answer.Location = model.Template{{Literal: path + rest}}
+		r.response.Location = model.Template{{Literal: path + rest}}
 	}
 }
 
-// ofPath reports whether a variable is a part of the path, and so has lost its escapes.
-func (r *runner) ofPath(name string) bool {
-	return name == "uri" || name == "document_uri" || (len(name) == 1 && r.groupsOfPath)
+// isPathVariable reports whether a variable is a part of the path, and so has lost its escapes.
+func (r *snippetRunner) isPathVariable(name string) bool {
+	return name == "uri" || name == "document_uri" || (len(name) == 1 && r.groupsFromPath)
 }
 
-func (r *runner) inPath(name, value string) string {
-	if r.ofPath(name) {
+func (r *snippetRunner) escapeForPath(name, value string) string {
+	if r.isPathVariable(name) {
 		return Escape(value)
 	}
 	return EscapeArgument(value, "")
 }
 
-func (r *runner) inQuery(name, value string) string {
-	if r.ofPath(name) {
-		return EscapePathForQuery(value, r.sent.Escaped)
+func (r *snippetRunner) escapeForQuery(name, value string) string {
+	if r.isPathVariable(name) {
+		return EscapePathForQuery(value, r.clientPath.Escaped)
 	}
 	return EscapeArgument(value, "")
 }
 
 // EscapePathForQuery escapes a part of a path for a query. nginx does so only if the path that was sent has an escape
 // or a plus, so "/a&b" gives two arguments and "/a%26b" gives one.
-func EscapePathForQuery(part, sent string) string {
-	if plain, err := url.PathUnescape(part); err == nil {
-		part = plain
+func EscapePathForQuery(part, clientPath string) string {
+	if unescaped, err := url.PathUnescape(part); err == nil {
+		part = unescaped
 	}
-	if !strings.ContainsAny(sent, "%+") {
+	if !strings.ContainsAny(clientPath, "%+") {
 		return EscapeArgument(part, "#")
 	}
 	return EscapeArgument(part, "\"#%&+;<>?\\^`{|}")

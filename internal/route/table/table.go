@@ -37,11 +37,11 @@ type Table struct {
 }
 
 // With returns the table with p in place of the port with the same number.
-func (t Table) With(p *Port) Table {
+func (t Table) With(port *Port) Table {
 	if t.ports.Len() == 0 {
 		t.ports = model.NewOrderedMap[uint16, *Port](cmp.Compare)
 	}
-	return Table{t.ports.Set(p.Number, p)}
+	return Table{t.ports.Set(port.Number, port)}
 }
 
 // Without returns the table without the port with a number.
@@ -54,9 +54,9 @@ func (t Table) Port(number uint16) *Port {
 }
 
 // Equal reports whether two tables have the same ports. It compares pointers.
-func (t Table) Equal(o Table) bool {
+func (t Table) Equal(other Table) bool {
 	equal := true
-	t.ports.Diff(o.ports, func(uint16, *Port, *Port) { equal = false })
+	t.ports.Diff(other.ports, func(uint16, *Port, *Port) { equal = false })
 	return equal
 }
 

@@ -205,7 +205,7 @@ func TestTheFirstMatchingRuleWins(t *testing.T) {
 	methods := rapid.SampledFrom([][]Condition{nil, {MethodCondition("GET")}, {MethodCondition("PUT")}})
 	rapid.Check(t, func(t *rapid.T) {
 		var rules []*Rule
-		for n := range rapid.IntRange(0, 3*maxUnindexed).Draw(t, "rules") {
+		for n := range rapid.IntRange(0, 3*maxUnindexedRules).Draw(t, "rules") {
 			r := ruleTo(fmt.Sprint(n), paths.Draw(t, "path"), methods.Draw(t, "method")...)
 			if r.Type = types.Draw(t, "type"); r.Type == model.PathRegex {
 				r.Regexp = regexp.MustCompile(r.Path + "b$")
