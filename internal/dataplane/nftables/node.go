@@ -7,25 +7,30 @@ import (
 	"minato/internal/model"
 )
 
-// NodePlan contains everything that follows from the node itself, and not from a Service.
+// NodePlan is the part of the plan that depends only on the node, and not on any Service.
 type NodePlan struct {
 	Name string
 	Zone string
-	// A connection has scope Inside if it starts on the node, if its source is in Inside, or if it arrives at
-	// PodInterfaces. The node's own connections from other sources than Inside are masqueraded, as kube-proxy does it.
+
+	// InsideCIDRs and PodInterfaces define scope Inside. A connection has that scope if it starts on the node, if its
+	// source is in InsideCIDRs, or if it arrives on one of PodInterfaces. As in kube-proxy, connections that start on
+	// the node with a source outside InsideCIDRs are masqueraded.
 	InsideCIDRs   []netip.Prefix
 	PodInterfaces model.InterfaceMatcher
-	// Source4 and Source6 answer pings to load balancers. They are also the source of masqueraded connections over the
-	// pod links of `minato up`, which have only link-local addresses, and with UseSourceForInside of all to Inside.
-	Source4, Source6   netip.Addr
+
+	// Source4 and Source6 are the node's own addresses. They answer pings to LoadBalancer IPs. They are also the source
+	// of masqueraded connections over the pod interfaces of `minato up`, which have only link-local addresses.
+	Source4, Source6 netip.Addr
+	// UseSourceForInside makes Source4 and Source6 the source of all masqueraded connections to InsideCIDRs.
 	UseSourceForInside bool
-	// NodePortCIDRs contains the machine's addresses at which frontends with an unspecified address answer.
+
+	// NodePortCIDRs selects the machine's addresses at which frontends with the unspecified address are served.
 	NodePortCIDRs []netip.Prefix
 
-	node *model.Node
+	node *model.Node // the node for which the plan was computed
 }
 
-// PlanNode returns the plan for the node itself.
+// PlanNode computes the part of the plan that does not depend on Services.
 func PlanNode(node *model.Node) NodePlan {
 	plan := NodePlan{Name: node.Name, Zone: node.Zone, Source4: node.Addr(false), Source6: node.Addr(true), node: node}
 	podCIDRs, podInterfaces := node.PodTrafficSources()
@@ -33,19 +38,15 @@ func PlanNode(node *model.Node) NodePlan {
 		plan.InsideCIDRs = append(plan.InsideCIDRs, cidr.Masked())
 	}
 
-	if node.Proxy == nil {
-		plan.UseSourceForInside = true // also to the node itself: masquerading would choose the address of DNS on lo
+	if node.Proxy == nil { // a node of `minato up`
+		// This includes connections to the node itself, for which masquerading would pick the DNS address on lo.
+		plan.UseSourceForInside = true
 		plan.InsideCIDRs = append(plan.InsideCIDRs, netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"))
-		for _, a := range node.Addrs {
-			plan.InsideCIDRs = append(plan.InsideCIDRs, netip.PrefixFrom(a, a.BitLen()))
+		for _, addr := range node.Addrs {
+			plan.InsideCIDRs = append(plan.InsideCIDRs, netip.PrefixFrom(addr, addr.BitLen()))
 		}
 	} else {
-		plan.NodePortCIDRs = slices.Clone(node.NodePortRanges())
-		for _, unspecified := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
-			if !slices.ContainsFunc(plan.NodePortCIDRs, func(r netip.Prefix) bool { return r.Addr().Is6() == unspecified.Is6() }) {
-				plan.NodePortCIDRs = append(plan.NodePortCIDRs, netip.PrefixFrom(unspecified, 0))
-			}
-		}
+		plan.NodePortCIDRs = nodePortCIDRs(node)
 	}
 
 	plan.InsideCIDRs = model.DisjointPrefixes(plan.InsideCIDRs)
@@ -53,7 +54,21 @@ func PlanNode(node *model.Node) NodePlan {
 	return plan
 }
 
-// WithAddrs limits NodePorts to the addresses that the machine has now.
+// nodePortCIDRs returns the ranges in which the node serves NodePorts. An IP family without a configured range gets
+// one that contains all its addresses.
+func nodePortCIDRs(node *model.Node) []netip.Prefix {
+	cidrs := slices.Clone(node.NodePortRanges())
+	for _, unspecified := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+		sameFamily := func(cidr netip.Prefix) bool { return cidr.Addr().Is6() == unspecified.Is6() }
+		if !slices.ContainsFunc(cidrs, sameFamily) {
+			cidrs = append(cidrs, netip.PrefixFrom(unspecified, 0))
+		}
+	}
+	return cidrs
+}
+
+// WithAddrs returns a copy of the plan whose NodePortCIDRs are narrowed to localRanges, the machine's current
+// addresses.
 func (p NodePlan) WithAddrs(localRanges []netip.Prefix) NodePlan {
 	var limited []netip.Prefix
 	for _, local := range localRanges {
@@ -65,30 +80,43 @@ func (p NodePlan) WithAddrs(localRanges []netip.Prefix) NodePlan {
 			}
 		}
 	}
+
 	p.NodePortCIDRs = limited
 	return p
 }
 
-// MatchesNode reports whether the plan is also that of n. If so, plans of Services that were made for its node are
-// valid for n.
+// MatchesNode reports whether node equals the plan's node in every field that affects planning. If so, this plan and
+// the Service plans computed for its node are still valid.
 func (p NodePlan) MatchesNode(node *model.Node) bool {
 	planned := p.node
-	return planned == node || (planned.Name == node.Name && planned.Zone == node.Zone && planned.Proxy == node.Proxy && slices.Equal(planned.Addrs, node.Addrs) &&
-		slices.Equal(planned.PodCIDRs, node.PodCIDRs) && slices.Equal(planned.NodePorts, node.NodePorts))
+	if planned == node {
+		return true
+	}
+
+	return planned.Name == node.Name &&
+		planned.Zone == node.Zone &&
+		planned.Proxy == node.Proxy &&
+		slices.Equal(planned.Addrs, node.Addrs) &&
+		slices.Equal(planned.PodCIDRs, node.PodCIDRs) &&
+		slices.Equal(planned.NodePorts, node.NodePorts)
 }
 
-// FrontendAddrs returns the addresses in the keys of a frontend. minato-agent serves a NodePort at all addresses of the
-// machine, which come and go, so its key has the unspecified address. In `minato up`, the Node lists the addresses.
+// FrontendAddrs returns the addresses under which a frontend is programmed. minato-agent serves a NodePort at all
+// addresses of the machine, which can change at any time, so it uses the unspecified address. `minato up` uses the
+// addresses that the Node lists.
 func FrontendAddrs(svc *model.Service, f model.Frontend, node *model.Node) []netip.Addr {
 	if f.Kind != model.NodePort || node.Proxy != nil {
 		return []netip.Addr{f.Addr.Addr()}
 	}
-	return slices.DeleteFunc(node.NodePortAddrs(f.Addr.Addr().Is6()), func(a netip.Addr) bool {
-		return svc.IsNodePortShadowed(netip.AddrPortFrom(a, f.Addr.Port()), f.Protocol)
+
+	addrs := node.NodePortAddrs(f.Addr.Addr().Is6())
+	return slices.DeleteFunc(addrs, func(addr netip.Addr) bool {
+		return svc.IsNodePortShadowed(netip.AddrPortFrom(addr, f.Addr.Port()), f.Protocol)
 	})
 }
 
-// WithUnspecifiedAddr returns the key of the NodePort that serves k, if k's address belongs to the machine.
+// WithUnspecifiedAddr returns k with its address replaced by 0.0.0.0 or ::. If k's address belongs to the machine, the
+// result is the key of the NodePort that serves k.
 func (k Key) WithUnspecifiedAddr() Key {
 	if k.Addr.Is6() {
 		k.Addr = netip.IPv6Unspecified()

@@ -8,21 +8,23 @@ import (
 	"minato/internal/model"
 )
 
-// ObservedFrontend is what a kernel has for one frontend. It is read element by element, as a packet would look it up.
+// ObservedFrontend is the kernel's state for one frontend. It is read element by element, in the order in which a
+// packet looks them up.
 type ObservedFrontend struct {
 	Found    bool          `json:"Found"`
 	Verdict  model.Verdict `json:"Verdict"`
 	Affinity time.Duration `json:"Affinity"`
-	// in any order; an invalid one stands for a slot whose endpoint is missing
+	// Endpoints has one entry for each slot, in any order. An entry is invalid if the slot's endpoint is missing.
 	Endpoints  []netip.AddrPort `json:"Endpoints"`
 	Masquerade bool             `json:"Masquerade"`
-	Unserved   uint8            `json:"Unserved"` // as in Class
+	Unserved   uint8            `json:"Unserved"` // see Class.Unserved
 }
 
-// Diff lists how a kernel that holds h differs from the plan. Each entry continues a sentence that begins with
-// "the kernel".
+// Diff lists the differences between the observed frontend and the planned frontend with its pool. Each entry continues
+// a sentence that begins with "the kernel".
 func (o ObservedFrontend) Diff(frontend Frontend, pool *Pool) (diffs []string) {
 	report := func(format string, args ...any) { diffs = append(diffs, fmt.Sprintf(format, args...)) }
+
 	switch {
 	case !o.Found:
 		report("does not have this address")
@@ -37,20 +39,22 @@ func (o ObservedFrontend) Diff(frontend Frontend, pool *Pool) (diffs []string) {
 		slotCounts[e]++
 	}
 
-	for i, e := range pool.Endpoints {
-		have, want := slotCounts[e], pool.SlotCount(i)
+	for i, endpoint := range pool.Endpoints {
+		have := slotCounts[endpoint]
+		want := pool.SlotCount(i)
 		switch {
 		case have == 0:
-			report("does not have backend %s", e)
+			report("does not have backend %s", endpoint)
 		case have != want:
-			report("has backend %s in %d of %d slots, planned is %d of %d", e, have, len(o.Endpoints), want, pool.Class.Slots)
+			report("has backend %s in %d of %d slots, planned is %d of %d",
+				endpoint, have, len(o.Endpoints), want, pool.Class.Slots)
 		}
-		delete(slotCounts, e)
+		delete(slotCounts, endpoint)
 	}
 
 	for _, e := range o.Endpoints {
 		switch {
-		case slotCounts[e] == 0: // planned, or already listed
+		case slotCounts[e] == 0: // planned, or already reported
 		case !e.IsValid():
 			report("chooses a backend at times that it does not have: such connections are dropped")
 		default:

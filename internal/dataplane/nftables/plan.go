@@ -1,12 +1,11 @@
-// Package nftables plans the L4 data path. For each address and port, and each kind of client, it decides to which
-// endpoints connections are forwarded, or whether they are refused or dropped. It also decides which connections get
-// the node's own address as their source.
+// Package nftables plans the L4 data path. For each address, port and client scope, it decides whether connections are
+// refused, dropped or forwarded, and to which endpoints. It also decides which connections are masqueraded.
 //
 // A plan is a pure function of one Service and one node. It consists of frontends, pools of endpoints and classes, and
-// contains no ids, no registers and no history. It follows the rules of kube-proxy in
+// contains no IDs, no registers and no history. It follows the rules of kube-proxy in
 // k8s.io/kubernetes/pkg/proxy/nftables (setupNFTables, syncProxyRules). model.Select chooses the endpoints.
 //
-// This package does not talk to the kernel: package kernel below it assigns ids and programs the maps.
+// This package does not talk to the kernel. The subpackage kernel assigns IDs and programs the maps.
 package nftables
 
 import (
@@ -32,14 +31,16 @@ func (k Key) Compare(o Key) int {
 		cmp.Compare(k.Scope, o.Scope))
 }
 
-// Class says what happens to connections: they are forwarded by one of N slots, refused, or dropped. All frontends
-// of a class share one chain of rules.
+// Class describes how connections are handled: they are refused, dropped, or forwarded to the endpoint in a randomly
+// chosen slot. All frontends of a class share one chain of rules.
 type Class struct {
-	Verdict  model.Verdict
-	Slots    int           // number of slots, only with Forward
-	Affinity time.Duration // how long a client keeps its endpoint after its last connection; 0: always random
-	// Unserved of UnservedDenominator connections get the verdict model.NoBackendVerdict instead of an endpoint, only with
-	// Forward.
+	Verdict model.Verdict
+	// Slots is the number of slots to choose from. It is set only if Verdict is Forward.
+	Slots int
+	// Affinity is how long a client keeps its endpoint after its last connection. 0 disables session affinity.
+	Affinity time.Duration
+	// Unserved is the fraction of connections, in units of 1/UnservedDenominator, that get model.NoBackendVerdict
+	// instead of an endpoint. It is set only if Verdict is Forward.
 	Unserved uint8
 }
 
@@ -63,39 +64,39 @@ type Pool struct {
 	Key       PoolKey
 	Class     Class
 	Endpoints []netip.AddrPort // sorted, without duplicates
-	Slots     []int            // how many slots each endpoint has; nil: one
+	Slots     []int            // number of slots of each endpoint; nil means one slot each
 }
 
-// Frontend is one address and port at which a Service answers packets of one scope.
+// Frontend is one address and port at which a Service accepts connections from one scope.
 type Frontend struct {
 	Key
 	Kind       model.FrontendKind
 	Pool       int  // index in ServicePlan.Pools
 	Masquerade bool // connections get the node's own address as their source
-	// SourceRanges are the client ranges that may use the frontend; empty: all clients.
+	// SourceRanges lists the client CIDRs that may connect. If it is empty, all clients may.
 	SourceRanges []netip.Prefix
 }
 
-// ServicePlan contains everything that one node does for one Service.
+// ServicePlan describes how one node handles the traffic of one Service.
 type ServicePlan struct {
 	Name      model.ServiceName
 	Pools     []Pool     // sorted by key
 	Frontends []Frontend // sorted by key
-	// HairpinIPs contains the endpoints that may reach themselves through this node: usually those on it. Such a
-	// connection needs another source address.
+	// HairpinIPs lists the endpoints that may connect to themselves through this node, usually the local ones. Such a
+	// connection must be masqueraded.
 	HairpinIPs []netip.Addr
 	// ClusterIPs refuse connections to every port that is not a frontend.
 	ClusterIPs []netip.Addr
-	// LoadBalancerIPs are addresses that answer pings. They drop packets to ports without a frontend: no interface has
-	// these addresses, so such packets would circulate between the router and the node. Only addresses that are minato's
-	// alone are included.
+	// LoadBalancerIPs answer pings, and drop packets to ports without a frontend. No interface has these addresses, so
+	// such packets would otherwise loop between the router and the node. Addresses that minato shares with the host or
+	// with another load balancer are not included.
 	LoadBalancerIPs []netip.Addr
-	// PassthroughIPs contains ClusterIPs that another program serves: this node's DNS server, or another proxy.
+	// PassthroughIPs lists the ClusterIPs that are served by this node's DNS server or by another proxy.
 	PassthroughIPs []netip.Addr
 }
 
-// PlanService plans one Service on a node. It returns nil if the node does nothing for the Service. except leaves out
-// the frontends, because a program on the node itself answers at their addresses.
+// PlanService plans one Service on a node. It returns nil if the node does nothing for the Service. An excluded Service
+// gets no frontends, because a process on the node itself listens at its addresses.
 func PlanService(svc *model.Service, node *model.Node, excluded bool) *ServicePlan {
 	if svc == nil || svc.Type == model.TypeExternalName || svc.Headless {
 		return nil
@@ -115,16 +116,17 @@ func PlanService(svc *model.Service, node *model.Node, excluded bool) *ServicePl
 	return b.finishPlan()
 }
 
+// planBuilder collects the frontends and pools of one ServicePlan.
 type planBuilder struct {
 	svc           *model.Service
 	node          *model.Node
 	plan          *ServicePlan
 	pools         map[PoolKey]*Pool
-	frontendPools []PoolKey // keys of the pools of plan.Frontends, in the same order
-	hairpinIPs    []netip.Addr
+	frontendPools []PoolKey    // the pool of each entry in plan.Frontends
+	hairpinIPs    []netip.Addr // unsorted, with duplicates
 }
 
-// addFrontend adds f for both scopes, at each of its addresses.
+// addFrontend adds f to the plan for both scopes, at each of its addresses.
 func (b *planBuilder) addFrontend(f model.Frontend) {
 	addrs := FrontendAddrs(b.svc, f, b.node)
 	for _, scope := range []model.Scope{model.Outside, model.Inside} {
@@ -135,9 +137,9 @@ func (b *planBuilder) addFrontend(f model.Frontend) {
 			}
 		}
 
-		for _, a := range addrs {
+		for _, addr := range addrs {
 			b.plan.Frontends = append(b.plan.Frontends, Frontend{
-				Key:          Key{scope, a, f.Protocol, f.Addr.Port()},
+				Key:          Key{Scope: scope, Addr: addr, Protocol: f.Protocol, Port: f.Addr.Port()},
 				Kind:         f.Kind,
 				Pool:         len(b.frontendPools),
 				Masquerade:   pool.Class.Verdict == model.Forward && b.needsMasquerade(f, scope),
@@ -158,18 +160,26 @@ func (b *planBuilder) addFrontend(f model.Frontend) {
 	}
 }
 
-// servesRemotePods reports whether pods of other nodes reach all endpoints through f without being masqueraded. Such a
-// pod may then be its own endpoint.
+// servesRemotePods reports whether pods on other nodes reach all endpoints through f without being masqueraded. Such a
+// pod may be forwarded to itself, so every endpoint is a hairpin IP.
 func (b *planBuilder) servesRemotePods(f model.Frontend) bool {
-	return b.node.Proxy != nil && len(b.node.Proxy.ClusterCIDRs) > 0 && f.Kind.IsExternal() && !b.needsMasquerade(f, model.Inside)
+	knowsClusterCIDRs := b.node.Proxy != nil && len(b.node.Proxy.ClusterCIDRs) > 0
+	return knowsClusterCIDRs && f.Kind.IsExternal() && !b.needsMasquerade(f, model.Inside)
 }
 
-// getOrCreatePool finds the pool for packets of a scope. Of the frontend's fields, Select uses only port, family and policy.
+// getOrCreatePool returns the pool that serves connections to f from scope. Frontends with the same port, IP family and
+// traffic policy share a pool, because model.Select depends on no other field of a frontend.
 func (b *planBuilder) getOrCreatePool(f model.Frontend, scope model.Scope) *Pool {
-	key := PoolKey{f.PortName, f.Protocol, f.Addr.Addr().Is6(), b.svc.EffectiveTrafficPolicy(f, scope)}
+	key := PoolKey{
+		Port:     f.PortName,
+		Protocol: f.Protocol,
+		IPv6:     f.Addr.Addr().Is6(),
+		Policy:   b.svc.EffectiveTrafficPolicy(f, scope),
+	}
 	if p := b.pools[key]; p != nil {
 		return p
 	}
+
 	if b.svc.HasShares(f.PortName) {
 		b.pools[key] = b.newWeightedPool(key, model.SelectShares(b.svc, f, b.node))
 		return b.pools[key]
@@ -194,8 +204,8 @@ func (b *planBuilder) getOrCreatePool(f model.Frontend, scope model.Scope) *Pool
 	return p
 }
 
-// runsOnNode reports whether a backend is on a node. Users write endpoints without a nodeName, and only for these the
-// address decides: many network plugins ignore the pod ranges of Nodes, so a range may contain pods of all nodes.
+// runsOnNode reports whether a backend runs on node. The address decides only if the endpoint has no nodeName, as when
+// a user wrote it by hand. Many CNI plugins ignore a Node's pod CIDRs, so such a CIDR may contain pods of any node.
 func runsOnNode(backend *model.Backend, node *model.Node) bool {
 	if backend.NodeName != "" {
 		return backend.NodeName == node.Name
@@ -203,8 +213,8 @@ func runsOnNode(backend *model.Backend, node *model.Node) bool {
 	return node.IsLocal(backend.Addr.Addr())
 }
 
-// needsMasquerade reports whether connections get an address of the node as their source, so that the replies come back
-// through this node. At external frontends, policy Local preserves the client's address.
+// needsMasquerade reports whether connections to f from scope get a node address as their source, so that replies
+// return through this node. At external frontends, traffic policy Local preserves the client's address.
 func (b *planBuilder) needsMasquerade(f model.Frontend, scope model.Scope) bool {
 	if f.Kind.IsExternal() {
 		return b.svc.EffectiveTrafficPolicy(f, model.Outside) == model.Cluster
@@ -212,7 +222,8 @@ func (b *planBuilder) needsMasquerade(f model.Frontend, scope model.Scope) bool 
 	return b.node.MasqueradesClusterIPs(f.Addr.Addr().Is6(), scope)
 }
 
-// finishPlan sorts the plan and replaces pool keys with indexes. If two frontends have the same key, the first one is kept.
+// finishPlan sorts the plan and sets each frontend's pool index. If two frontends have the same key, the first one is
+// kept. It returns nil if the plan has no frontends.
 func (b *planBuilder) finishPlan() *ServicePlan {
 	plan := b.plan
 	if len(plan.Frontends) == 0 {
@@ -222,15 +233,17 @@ func (b *planBuilder) finishPlan() *ServicePlan {
 	for _, pool := range b.pools {
 		plan.Pools = append(plan.Pools, *pool)
 	}
-
 	slices.SortFunc(plan.Pools, func(a, b Pool) int { return a.Key.Compare(b.Key) })
+
+	comparePool := func(pool Pool, key PoolKey) int { return pool.Key.Compare(key) }
 	for i := range plan.Frontends {
 		f := &plan.Frontends[i]
-		f.Pool, _ = slices.BinarySearchFunc(plan.Pools, b.frontendPools[f.Pool], func(plan Pool, k PoolKey) int { return plan.Key.Compare(k) })
+		f.Pool, _ = slices.BinarySearchFunc(plan.Pools, b.frontendPools[f.Pool], comparePool)
 	}
 
 	slices.SortStableFunc(plan.Frontends, func(a, b Frontend) int { return a.Key.Compare(b.Key) })
 	plan.Frontends = slices.CompactFunc(plan.Frontends, func(a, b Frontend) bool { return a.Key == b.Key })
+
 	plan.ClusterIPs = sortedUniqueAddrs(plan.ClusterIPs)
 	plan.LoadBalancerIPs = sortedUniqueAddrs(plan.LoadBalancerIPs)
 	plan.HairpinIPs = sortedUniqueAddrs(b.hairpinIPs)
@@ -243,11 +256,12 @@ func sortedUniqueAddrs(addrs []netip.Addr) []netip.Addr {
 	return slices.Compact(sorted)
 }
 
-// Frontend finds the frontend with a key, and its pool.
+// Frontend returns the frontend with key k and its pool, and reports whether it exists. p may be nil.
 func (p *ServicePlan) Frontend(k Key) (Frontend, *Pool, bool) {
 	if p == nil {
 		return Frontend{}, nil, false
 	}
+
 	i, ok := slices.BinarySearchFunc(p.Frontends, k, func(f Frontend, k Key) int { return f.Key.Compare(k) })
 	if !ok {
 		return Frontend{}, nil, false

@@ -4,21 +4,22 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"minato/internal/model"
 )
 
-// Plan is the plan of a whole snapshot, for `minato show`, golden files and tests. The data path plans each Service
-// separately.
+// Plan is the plan of a whole snapshot. It is used by `minato show`, golden files and tests; the data path plans each
+// Service separately.
 type Plan struct {
 	Revision uint64
 	Node     NodePlan
 	Services []*ServicePlan // sorted by name
 }
 
-// NewPlan plans a whole snapshot on its node. The Services in except get no frontends, because the node serves them
-// itself.
+// NewPlan plans all Services of a snapshot on its node. Excluded Services get no frontends, because the node serves
+// them itself.
 func NewPlan(snapshot *model.Snapshot, excluded map[model.ServiceName]bool) *Plan {
 	plan := &Plan{Revision: snapshot.Revision, Node: PlanNode(snapshot.Node)}
 	for svc := range snapshot.Services() {
@@ -37,6 +38,7 @@ func (p *Plan) WriteText(w io.Writer) error {
 	for _, s := range p.Services {
 		s.writeText(&b)
 	}
+
 	_, err := io.WriteString(w, b.String())
 	return err
 }
@@ -61,30 +63,29 @@ func (p *ServicePlan) WriteText(w io.Writer) error {
 func (p *ServicePlan) writeText(b *strings.Builder) {
 	fmt.Fprintf(b, "service %s\n", p.Name)
 	names := p.poolNames()
+
 	for i := range p.Pools {
 		p.Pools[i].writeText(b, names[i], p.HairpinIPs)
 	}
 
 	for _, f := range p.Frontends {
-		fmt.Fprintf(b, "  frontend %s %s: %s of pool %s%s\n", f.Key, f.Kind, p.Pools[f.Pool].Class, names[f.Pool],
-			f.formatAttributes())
+		class := p.Pools[f.Pool].Class
+		fmt.Fprintf(b, "  frontend %s %s: %s of pool %s%s\n", f.Key, f.Kind, class, names[f.Pool], f.formatAttributes())
 	}
 
 	for _, a := range p.ClusterIPs {
 		fmt.Fprintf(b, "  refuse other ports of %s\n", a)
 	}
-
 	for _, a := range p.LoadBalancerIPs {
 		fmt.Fprintf(b, "  drop other ports of %s, answer its pings\n", a)
 	}
-
 	for _, a := range p.PassthroughIPs {
 		fmt.Fprintf(b, "  leave %s alone\n", a)
 	}
 }
 
-// poolNames names the pools by their ports as kubectl does: "http 80/tcp". The port number is missing if the node has
-// the port only as a NodePort.
+// poolNames returns a display name for each pool, with the port written as kubectl does: "http 80/tcp". The port number
+// is omitted if the node serves the port only as a NodePort.
 func (p *ServicePlan) poolNames() []string {
 	type port struct {
 		name     string
@@ -94,25 +95,28 @@ func (p *ServicePlan) poolNames() []string {
 	numbers := map[port]uint16{}
 	for _, f := range p.Frontends {
 		if f.Kind != model.NodePort {
-			numbers[port{p.Pools[f.Pool].Key.Port, f.Protocol}] = f.Port
+			key := port{name: p.Pools[f.Pool].Key.Port, protocol: f.Protocol}
+			numbers[key] = f.Port
 		}
 	}
 
 	var names []string
 	for i := range p.Pools {
-		k := p.Pools[i].Key
-		names = append(names, k.formatWithPort(numbers[port{k.Port, k.Protocol}]))
+		key := p.Pools[i].Key
+		number := numbers[port{name: key.Port, protocol: key.Protocol}]
+		names = append(names, key.formatWithPort(number))
 	}
 	return names
 }
 
-// formatWithPort formats the key with the number of its port; 0 means that the number is unknown.
+// formatWithPort formats the key with its port number, which is omitted if it is 0.
 func (k PoolKey) formatWithPort(number uint16) string {
 	family := "ipv4"
-	port := k.Protocol.String()
 	if k.IPv6 {
 		family = "ipv6"
 	}
+
+	port := k.Protocol.String()
 	if number > 0 {
 		port = fmt.Sprintf("%d/%s", number, port)
 	}
@@ -124,14 +128,12 @@ func (k PoolKey) formatWithPort(number uint16) string {
 
 func (p *Pool) writeText(b *strings.Builder, name string, hairpinIPs []netip.Addr) {
 	fmt.Fprintf(b, "  pool %s: %s\n", name, p.Class)
-	for i, e := range p.Endpoints {
-		local := ""
-		for _, h := range hairpinIPs {
-			if h == e.Addr() {
-				local = " on this node"
-			}
+	for i, endpoint := range p.Endpoints {
+		suffix := ""
+		if slices.Contains(hairpinIPs, endpoint.Addr()) {
+			suffix = " on this node"
 		}
-		fmt.Fprintf(b, "    endpoint %s probability=%.3f%s\n", e, p.Probability(i), local)
+		fmt.Fprintf(b, "    endpoint %s probability=%.3f%s\n", endpoint, p.Probability(i), suffix)
 	}
 }
 
@@ -157,8 +159,8 @@ func (c Class) String() string {
 	case c.Verdict != model.Forward:
 		return c.Verdict.String()
 	case c.Unserved > 0:
-		return fmt.Sprintf("%d/%d unserved, else %s", c.Unserved, UnservedDenominator,
-			Class{Slots: c.Slots, Affinity: c.Affinity})
+		served := Class{Slots: c.Slots, Affinity: c.Affinity}
+		return fmt.Sprintf("%d/%d unserved, else %s", c.Unserved, UnservedDenominator, served)
 	case c.Affinity > 0:
 		return fmt.Sprintf("affinity %s over %d", c.Affinity, c.Slots)
 	}

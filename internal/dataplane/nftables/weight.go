@@ -13,15 +13,16 @@ import (
 // UnservedDenominator is the denominator of Class.Unserved.
 const UnservedDenominator = 256
 
-// The least numbers of slots of a pool with several shares. The number is a power of two, so the class rarely changes.
+// Lower bounds for the number of slots in a pool with several shares. The actual number is the next power of two, so
+// that the pool's class rarely changes.
 const (
 	minWeightedSlots    = 256
 	minSlotsPerEndpoint = 8
-	minSlotsPerShare    = 64 // so that rounding all small shares up to one slot takes less than 2 % from the others
+	minSlotsPerShare    = 64 // rounding all small shares up to one slot then costs the others less than 2%
 )
 
-// newWeightedPool makes the pool of a port with shares. The class takes out the connections of the shares without
-// endpoints, and the slots divide the rest.
+// newWeightedPool builds the pool of a port whose traffic is split into weighted shares. The weight of shares without
+// endpoints becomes Class.Unserved. The other shares divide the slots among themselves.
 func (b *planBuilder) newWeightedPool(key PoolKey, shares []model.ShareSelection) *Pool {
 	total := totalWeight(shares)
 	shares = slices.DeleteFunc(shares, func(s model.ShareSelection) bool { return s.Verdict != model.Forward })
@@ -31,12 +32,14 @@ func (b *planBuilder) newWeightedPool(key PoolKey, shares []model.ShareSelection
 
 	pool := &Pool{Key: key, Class: Class{Affinity: b.svc.SessionAffinity}}
 	if unserved := total - totalWeight(shares); unserved > 0 {
-		pool.Class.Unserved = uint8(min(max(1, scaleRounded(unserved, total, UnservedDenominator)), UnservedDenominator-1))
+		fraction := scaleRounded(unserved, total, UnservedDenominator)
+		pool.Class.Unserved = uint8(min(max(1, fraction), UnservedDenominator-1))
 	}
 
 	slotCounts := map[netip.AddrPort]int{}
 	for share, shareSlots := range divideSlots(shares) {
 		backends := shares[share].Backends
+		// Deal the share's slots to its backends in turn. If there are too few slots, the last backends get none.
 		for i, backend := range backends[:min(shareSlots, len(backends))] {
 			slotCounts[backend.Addr] += (shareSlots - i + len(backends) - 1) / len(backends)
 			if runsOnNode(backend, b.node) {
@@ -55,8 +58,8 @@ func (b *planBuilder) newWeightedPool(key PoolKey, shares []model.ShareSelection
 	return pool
 }
 
-// divideSlots sorts shares by weight, and returns the number of slots of each one. Each gets at least one. The small
-// shares come first, so that the large ones make up for that.
+// divideSlots sorts shares by weight in place, and returns the number of slots for each share, at least one. Small
+// shares come first, so that the large ones absorb the slots lost by rounding up.
 func divideSlots(shares []model.ShareSelection) (slots []int) {
 	if len(shares) == 1 {
 		return []int{len(shares[0].Backends)}
@@ -68,15 +71,16 @@ func divideSlots(shares []model.ShareSelection) (slots []int) {
 		endpoints += len(s.Backends)
 	}
 
-	size := 1 << bits.Len(uint(max(minWeightedSlots, minSlotsPerEndpoint*endpoints, minSlotsPerShare*len(shares))-1))
+	minSize := max(minWeightedSlots, minSlotsPerEndpoint*endpoints, minSlotsPerShare*len(shares))
+	size := 1 << bits.Len(uint(minSize-1)) // round up to a power of two
+
 	total := totalWeight(shares)
-	weight := 0
-	used := 0
-	for _, s := range shares {
-		weight += s.Weight
-		n := max(1, scaleRounded(weight, total, size)-used)
+	var weightSoFar, slotsSoFar int
+	for _, share := range shares {
+		weightSoFar += share.Weight
+		n := max(1, scaleRounded(weightSoFar, total, size)-slotsSoFar)
 		slots = append(slots, n)
-		used = used + n
+		slotsSoFar += n
 	}
 	return slots
 }
@@ -88,12 +92,12 @@ func totalWeight(shares []model.ShareSelection) (sum int) {
 	return sum
 }
 
-// scaleRounded returns the fraction part/whole of size, rounded.
+// scaleRounded returns size * part / whole, rounded to the nearest integer.
 func scaleRounded(part, whole, size int) int {
 	return int((int64(part)*int64(size) + int64(whole)/2) / int64(whole))
 }
 
-// SlotCount returns how many slots the endpoint with an index has.
+// SlotCount returns the number of slots of p.Endpoints[endpoint].
 func (p *Pool) SlotCount(endpoint int) int {
 	if p.Slots == nil {
 		return 1
@@ -101,7 +105,8 @@ func (p *Pool) SlotCount(endpoint int) int {
 	return p.Slots[endpoint]
 }
 
-// Probability returns the fraction of new connections that the endpoint with an index gets.
+// Probability returns the fraction of new connections that go to p.Endpoints[endpoint].
 func (p *Pool) Probability(endpoint int) float64 {
-	return (1 - float64(p.Class.Unserved)/UnservedDenominator) * float64(p.SlotCount(endpoint)) / float64(p.Class.Slots)
+	served := 1 - float64(p.Class.Unserved)/UnservedDenominator
+	return served * float64(p.SlotCount(endpoint)) / float64(p.Class.Slots)
 }
