@@ -29,21 +29,21 @@ var (
 
 // The second word has the seconds, then a byte for Unserved, and the bit that makes a class guarded.
 const (
-	unservedShift = 23
-	guardBit      = 1 << 31
+	unservedShift   = 23
+	sourceRangesBit = 1 << 31
 )
 
-func (c Class) words(b []byte) []byte {
+func (c Class) appendWords(b []byte) []byte {
 	second := c.AffinitySeconds | uint32(c.Unserved)<<unservedShift
 	if c.HasSourceRanges {
-		second |= guardBit
+		second |= sourceRangesBit
 	}
-	return number(number(b, c.Slots), second)
+	return appendUint32(appendUint32(b, c.Slots), second)
 }
 
-func (r *reader) class() Class {
-	n, second := r.number(), r.number()
-	return Class{n, second % (1 << unservedShift), second&guardBit != 0, uint8(second >> unservedShift)}
+func (r *fieldReader) readClass() Class {
+	n, second := r.readUint32(), r.readUint32()
+	return Class{n, second % (1 << unservedShift), second&sourceRangesBit != 0, uint8(second >> unservedShift)}
 }
 
 // Base returns the class that applies to the admitted clients of a guarded class.
@@ -51,8 +51,8 @@ func (c Class) Base() Class {
 	return Class{Slots: c.Slots, AffinitySeconds: c.AffinitySeconds, Unserved: c.Unserved}
 }
 
-// longestAffinity is the API's limit of sessionAffinityConfig.clientIP.timeoutSeconds.
-const longestAffinity = 86400 * time.Second
+// maxAffinity is the API's limit of sessionAffinityConfig.clientIP.timeoutSeconds.
+const maxAffinity = 86400 * time.Second
 
 // ClassFromPlan converts a planned class. The result is not guarded: it admits clients of any address.
 func ClassFromPlan(c nftables.Class) Class {
@@ -64,7 +64,7 @@ func ClassFromPlan(c nftables.Class) Class {
 	}
 	return Class{
 		Slots:           uint32(c.Slots),
-		AffinitySeconds: uint32(math.Ceil(min(c.Affinity, longestAffinity).Seconds())),
+		AffinitySeconds: uint32(math.Ceil(min(c.Affinity, maxAffinity).Seconds())),
 		Unserved:        c.Unserved,
 	}
 }
@@ -91,8 +91,8 @@ func (c Class) String() string {
 	return c.ToPlan().String()
 }
 
-// affinityChains is the prefix of the names of all chains with session affinity, and of no other chain.
-const affinityChains = "affinity-"
+// affinityChainPrefix is the prefix of the names of all chains with session affinity, and of no other chain.
+const affinityChainPrefix = "affinity-"
 
 // commentRandom marks the rule that chooses a random endpoint.
 const commentRandom = "random endpoint"
@@ -110,141 +110,141 @@ func (c Class) ChainName() string {
 		return fmt.Sprintf("%s-unserved-%d", Class{Slots: c.Slots, AffinitySeconds: c.AffinitySeconds}.ChainName(),
 			c.Unserved)
 	case c.AffinitySeconds > 0:
-		return fmt.Sprintf(affinityChains+"%d-over-%d", c.AffinitySeconds, c.Slots)
+		return fmt.Sprintf(affinityChainPrefix+"%d-over-%d", c.AffinitySeconds, c.Slots)
 	}
 	return fmt.Sprintf("random-over-%d", c.Slots)
 }
 
 // AddClass writes the class's chain and its element of the class map. The chain may exist already. A guarded class
 // needs its base, which must be added first.
-func (r Table) AddClass(b *nfnl.Batch, c Class) {
+func (t Table) AddClass(b *nfnl.Batch, c Class) {
 	if c != RejectClass && c != DropClass {
-		b.AddChain(nfnl.Chain{Family: r.ID, Table: r.Name, Name: c.ChainName()})
-		b.FlushChain(r.ID, r.Name, c.ChainName())
-		for _, rule := range r.ClassRules(c) {
+		b.AddChain(nfnl.Chain{Family: t.ID, Table: t.Name, Name: c.ChainName()})
+		b.FlushChain(t.ID, t.Name, c.ChainName())
+		for _, rule := range t.ClassRules(c) {
 			b.AddRule(rule)
 		}
 	}
-	b.AddElements(r.ID, r.Name, SetClass, nfnl.Element{
-		Key:     c.words(nil),
+	b.AddElements(t.ID, t.Name, SetClass, nfnl.Element{
+		Key:     c.appendWords(nil),
 		Verdict: &nfnl.Verdict{Code: nfnl.Goto, Chain: c.ChainName()},
 	})
 }
 
 // DeleteClasses deletes the elements and chains of classes. It empties all chains first, because one may lead to
 // another.
-func (r Table) DeleteClasses(b *nfnl.Batch, classes ...Class) {
+func (t Table) DeleteClasses(b *nfnl.Batch, classes ...Class) {
 	for _, c := range classes {
-		b.DeleteElements(r.ID, r.Name, SetClass, nfnl.Element{Key: c.words(nil)})
-		b.FlushChain(r.ID, r.Name, c.ChainName())
+		b.DeleteElements(t.ID, t.Name, SetClass, nfnl.Element{Key: c.appendWords(nil)})
+		b.FlushChain(t.ID, t.Name, c.ChainName())
 	}
 	for _, c := range classes {
-		b.DeleteChain(r.ID, r.Name, c.ChainName())
+		b.DeleteChain(t.ID, t.Name, c.ChainName())
 	}
 }
 
 // ClassRules returns the rules of the class's chain. A rule ends when one of its look-ups finds nothing. The last rule
 // drops the packet. A packet that arrives between two changes is therefore dropped, and the client sends it again; it
 // never enters conntrack untranslated.
-func (r Table) ClassRules(c Class) []nfnl.Rule {
+func (t Table) ClassRules(c Class) []nfnl.Rule {
 	chain := c.ChainName()
-	var out []nfnl.Rule
-	add := func(comment string, parts ...[]nfnl.Expr) { out = append(out, r.rule(chain, comment, parts...)) }
+	var rules []nfnl.Rule
+	add := func(comment string, parts ...[]nfnl.Expr) { rules = append(rules, t.newRule(chain, comment, parts...)) }
 	if c.HasSourceRanges {
-		load, key, _ := r.client()
-		pool := r.pool(r.key()) // NodePorts have no source ranges
-		add("client in range", pool, seq(load, nfnl.Lookup(SetSourceRanges, key)), decide(nfnl.Goto, c.Base().ChainName()))
-		add("client not in range", pool, r.counted(model.Drop), decide(nfnl.Drop, ""))
-		add("look-up failed", decide(nfnl.Drop, ""))
-		return out
+		load, key, _ := t.loadClientAddr()
+		pool := t.lookupPool(t.loadKey()) // NodePorts have no source ranges
+		add("client in range", pool, exprs(load, nfnl.Lookup(SetSourceRanges, key)), countedVerdict(nfnl.Goto, c.Base().ChainName()))
+		add("client not in range", pool, t.countForPool(model.Drop), countedVerdict(nfnl.Drop, ""))
+		add("look-up failed", countedVerdict(nfnl.Drop, ""))
+		return rules
 	}
 
 	if c.Unserved > 0 {
-		add("unserved TCP", r.unserved(c, nfnl.Equal), goTo(chainRefused))
-		add("unserved others", r.unserved(c, nfnl.NotEqual), goTo(chainDropped))
+		add("unserved TCP", t.matchUnserved(c, nfnl.Equal), goTo(chainRefused))
+		add("unserved others", t.matchUnserved(c, nfnl.NotEqual), goTo(chainDropped))
 	}
 
-	for _, key := range r.keys() {
+	for _, key := range t.keyLoaders() {
 		if c.AffinitySeconds > 0 {
-			add("known client", r.pool(key), r.knownClient(c))
-			add("new client", r.pool(key), r.newClient(c))
+			add("known client", t.lookupPool(key), t.forwardKnownClient(c))
+			add("new client", t.lookupPool(key), t.forwardNewClient(c))
 		}
-		add(commentRandom, r.pool(key), r.random(c))
+		add(commentRandom, t.lookupPool(key), t.forwardToRandomEndpoint(c))
 	}
 
-	add("look-up failed", decide(nfnl.Drop, ""))
-	return out
+	add("look-up failed", countedVerdict(nfnl.Drop, ""))
+	return rules
 }
 
-// unserved matches the unserved part of the packets whose protocol is TCP, or is not. The kernel compares byte by byte,
+// matchUnserved matches the unserved part of the packets whose protocol is TCP, or is not. The kernel compares byte by byte,
 // which is right in either byte order because both numbers fit into one byte.
-func (r Table) unserved(c Class, tcp nfnl.CmpOp) []nfnl.Expr {
-	return slices.Concat(seq(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(tcp, nfnl.R(0), []byte{byte(model.TCP)})),
-		r.draw(nftables.UnservedDenominator, nfnl.R(0)),
-		seq(nfnl.Cmp(nfnl.Less, nfnl.R(0), nfnl.NativeU32(uint32(c.Unserved)))))
+func (t Table) matchUnserved(c Class, compareTCP nfnl.CmpOp) []nfnl.Expr {
+	return slices.Concat(exprs(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(compareTCP, nfnl.R(0), []byte{byte(model.TCP)})),
+		t.loadRandom(nftables.UnservedDenominator, nfnl.R(0)),
+		exprs(nfnl.Cmp(nfnl.Less, nfnl.R(0), nfnl.NativeU32(uint32(c.Unserved)))))
 }
 
-// draw loads a random number below n.
-func (r Table) draw(n uint32, dst nfnl.Reg) []nfnl.Expr {
-	if r.NoNumgen {
+// loadRandom loads a random number below n.
+func (t Table) loadRandom(n uint32, dst nfnl.Reg) []nfnl.Expr {
+	if t.NoNumgen {
 		return nfnl.HashedRandom(n, dst)
 	}
-	return seq(nfnl.Random(n, dst))
+	return exprs(nfnl.Random(n, dst))
 }
 
-// pool looks up the packet's frontend again. It loads an unused word, the pool, and the class, whose registers later
+// lookupPool looks up the packet's frontend again. It loads an unused word, the pool, and the class, whose registers later
 // steps overwrite.
-func (f *Family) pool(key []nfnl.Expr) []nfnl.Expr {
-	return append(slices.Clip(key), f.service())
+func (f *Family) lookupPool(loadKey []nfnl.Expr) []nfnl.Expr {
+	return append(slices.Clip(loadKey), f.lookupService())
 }
 
-func (r Table) random(c Class) []nfnl.Expr {
-	pool := nfnl.R(r.rAfter() + 1)
-	return slices.Concat(r.draw(c.Slots, pool+1), seq(
+func (t Table) forwardToRandomEndpoint(c Class) []nfnl.Expr {
+	pool := nfnl.R(t.regAfterKey() + 1)
+	return slices.Concat(t.loadRandom(c.Slots, pool+1), exprs(
 		nfnl.LookupMap(SetSlot, pool, pool+2),
 		nfnl.LookupMap(SetEndpoint, pool+3, nfnl.R(0)),
-	), r.forward())
+	), t.countAndForward())
 }
 
-// forward counts the connection and sends it to the address and port in the first registers.
-func (f *Family) forward() []nfnl.Expr {
-	return append(f.counted(model.Forward), nfnl.Counter(), nfnl.DNAT(f.ID, nfnl.R(0), nfnl.R(f.words)))
+// countAndForward counts the connection and sends it to the address and port in the first registers.
+func (f *Family) countAndForward() []nfnl.Expr {
+	return append(f.countForPool(model.Forward), nfnl.Counter(), nfnl.DNAT(f.ID, nfnl.R(0), nfnl.R(f.addrWords)))
 }
 
-// client loads the client's address into the registers after the pool. Both together are the key of aff. It also
+// loadClientAddr loads the client's address into the registers after the pool. Both together are the key of aff. It also
 // returns the first free register.
-func (f *Family) client() (load nfnl.Expr, key, after nfnl.Reg) {
-	key = nfnl.R(f.rAfter() + 1)
-	after = key + 1 + nfnl.Reg(f.words)
-	return nfnl.Payload(nfnl.NetworkHeader, f.saddr, f.addrLen, key+1), key, after
+func (f *Family) loadClientAddr() (load nfnl.Expr, key, nextFree nfnl.Reg) {
+	key = nfnl.R(f.regAfterKey() + 1)
+	nextFree = key + 1 + nfnl.Reg(f.addrWords)
+	return nfnl.Payload(nfnl.NetworkHeader, f.saddrOffset, f.addrLen, key+1), key, nextFree
 }
 
-func (c Class) timeout() uint64 { return uint64(c.AffinitySeconds) * 1000 }
+func (c Class) affinityTimeoutMS() uint64 { return uint64(c.AffinitySeconds) * 1000 }
 
-// knownClient forwards to the endpoint that the client had before, if it still exists, and restarts the client's
+// forwardKnownClient forwards to the endpoint that the client had before, if it still exists, and restarts the client's
 // timeout.
-func (f *Family) knownClient(c Class) []nfnl.Expr {
-	load, key, found := f.client()
-	return append(seq(load,
-		nfnl.LookupMap(SetAffinity, key, found),
-		nfnl.LookupMap(SetEndpoint, found+1, nfnl.R(0)),
-		nfnl.Dynset(SetAffinity, nfnl.DynsetUpdate, key, found, c.timeout()),
-	), f.forward()...)
+func (f *Family) forwardKnownClient(c Class) []nfnl.Expr {
+	load, key, result := f.loadClientAddr()
+	return append(exprs(load,
+		nfnl.LookupMap(SetAffinity, key, result),
+		nfnl.LookupMap(SetEndpoint, result+1, nfnl.R(0)),
+		nfnl.Dynset(SetAffinity, nfnl.DynsetUpdate, key, result, c.affinityTimeoutMS()),
+	), f.countAndForward()...)
 }
 
-// newClient deletes the record of an endpoint that is gone, chooses a new endpoint and remembers it. The key of slot
+// forwardNewClient deletes the record of an endpoint that is gone, chooses a new endpoint and remembers it. The key of slot
 // needs the pool right before the random number, so the pool is copied there, by a bitwise operation that changes no
 // bit.
-func (r Table) newClient(c Class) []nfnl.Expr {
-	load, key, found := r.client()
+func (t Table) forwardNewClient(c Class) []nfnl.Expr {
+	load, key, found := t.loadClientAddr()
 	slot := nfnl.R(12)
-	if r.Is6 {
+	if t.Is6 {
 		slot = nfnl.R(3) // part of the address in R0, which is no longer needed; all other registers are in use
 	}
-	return slices.Concat(seq(load, nfnl.Dynset(SetAffinity, nfnl.DynsetDelete, key, key, 0)), r.draw(c.Slots, slot+1), seq(
+	return slices.Concat(exprs(load, nfnl.Dynset(SetAffinity, nfnl.DynsetDelete, key, key, 0)), t.loadRandom(c.Slots, slot+1), exprs(
 		nfnl.Bitwise(key, slot, nfnl.NativeU32(math.MaxUint32), nfnl.NativeU32(0)),
 		nfnl.LookupMap(SetSlot, slot, found),
 		nfnl.LookupMap(SetEndpoint, found+1, nfnl.R(0)),
-		nfnl.Dynset(SetAffinity, nfnl.DynsetAdd, key, found, c.timeout()),
-	), r.forward())
+		nfnl.Dynset(SetAffinity, nfnl.DynsetAdd, key, found, c.affinityTimeoutMS()),
+	), t.countAndForward())
 }

@@ -18,48 +18,48 @@ const NumVerdicts = model.Drop + 1
 // only its count, and not its connections.
 var FallbackCounter = Element{Set: SetCount}
 
-// counted looks up the pool's counter. It expects the pool in the register into which pool() loads it, and overwrites
+// countForPool looks up the pool's counter. It expects the pool in the register into which pool() loads it, and overwrites
 // the register after that.
-func (f *Family) counted(v model.Verdict) []nfnl.Expr {
-	pool := nfnl.R(f.rAfter() + 1)
-	return seq(nfnl.Immediate(pool+1, nfnl.NativeU32(uint32(v))), nfnl.Lookup(SetCount, pool))
+func (f *Family) countForPool(v model.Verdict) []nfnl.Expr {
+	pool := nfnl.R(f.regAfterKey() + 1)
+	return exprs(nfnl.Immediate(pool+1, nfnl.NativeU32(uint32(v))), nfnl.Lookup(SetCount, pool))
 }
 
-// countEnd returns the rules of the chain of a class without endpoints.
-func (r Table) countEnd(v model.Verdict, to string) (out []nfnl.Rule) {
+// countingRules returns the rules of the chain of a class without endpoints.
+func (t Table) countingRules(v model.Verdict, to string) (out []nfnl.Rule) {
 	chain := map[model.Verdict]string{model.Reject: chainRefused, model.Drop: chainDropped}[v]
-	for _, key := range r.keys() {
-		out = append(out, r.rule(chain, "count", r.pool(key), r.counted(v), goTo(to)))
+	for _, key := range t.keyLoaders() {
+		out = append(out, t.newRule(chain, "count", t.lookupPool(key), t.countForPool(v), goTo(to)))
 	}
-	return append(out, r.rule(chain, "look-up failed", goTo(to)))
+	return append(out, t.newRule(chain, "look-up failed", goTo(to)))
 }
 
 // CountConnections adds up the counters of the rules. Only the first packet of a connection reaches a chain that
 // translates, so each counted packet is a new connection.
 func CountConnections(rules []nfnl.Rule) map[string]uint64 {
-	sum := map[string]uint64{"forwarded": 0, "refused": 0, "dropped": 0}
+	counts := map[string]uint64{"forwarded": 0, "refused": 0, "dropped": 0}
 	for _, r := range rules {
-		if v, n := outcome(r); v != "" && r.Comment != commentPing && r.Comment != commentInvalid {
-			sum[v] += n
+		if v, n := ruleOutcome(r); v != "" && r.Comment != commentPing && r.Comment != commentInvalid {
+			counts[v] += n
 		}
 	}
-	return sum
+	return counts
 }
 
 // CountAffinityOverflows adds up the connections whose clients could not be remembered. In the chain of a class with
 // session affinity, they reach the rule after the one that remembers the client.
 func CountAffinityOverflows(rules []nfnl.Rule) (sum uint64) {
 	for _, r := range rules {
-		if r.Comment == commentRandom && strings.HasPrefix(r.Chain, affinityChains) {
-			_, n := outcome(r)
+		if r.Comment == commentRandom && strings.HasPrefix(r.Chain, affinityChainPrefix) {
+			_, n := ruleOutcome(r)
 			sum += n
 		}
 	}
 	return sum
 }
 
-// outcome returns the verdict of a rule, and the number of packets that it has counted.
-func outcome(r nfnl.Rule) (verdict string, n uint64) {
+// ruleOutcome returns the verdict of a rule, and the number of packets that it has counted.
+func ruleOutcome(r nfnl.Rule) (verdict string, packets uint64) {
 	for _, e := range r.Exprs {
 		switch e.Name {
 		case "nat":

@@ -67,154 +67,154 @@ type Encoder struct {
 }
 
 // EncodeKey encodes only the key of an element.
-func (c *Encoder) EncodeKey(e Element) nfnl.Element {
+func (en *Encoder) EncodeKey(e Element) nfnl.Element {
 	if e == FallbackCounter {
 		return nfnl.Element{CatchAll: true}
 	}
-	c.buf = c.appendKey(c.buf[:0], e)
-	n := nfnl.Element{Key: c.buf}
+	en.buf = en.appendKey(en.buf[:0], e)
+	raw := nfnl.Element{Key: en.buf}
 	if e.Set == SetSourceRanges {
-		_, last := bounds(e.Prefix)
-		n.KeyEnd = c.addr(number(nil, e.Pool), last)
+		_, last := prefixBounds(e.Prefix)
+		raw.KeyEnd = en.appendAddr(appendUint32(nil, e.Pool), last)
 	}
-	return n
+	return raw
 }
 
 // Encode encodes an element with its data.
-func (c *Encoder) Encode(e Element) nfnl.Element {
-	n := c.EncodeKey(e)
-	keyLen := len(c.buf)
-	c.buf = c.appendData(c.buf, e)
-	n.Data = c.buf[keyLen:]
-	n.Comment = e.Label
-	n.HasCounter = e.Set == SetCount && e != FallbackCounter
-	return n
+func (en *Encoder) Encode(e Element) nfnl.Element {
+	raw := en.EncodeKey(e)
+	keyLen := len(en.buf)
+	en.buf = en.appendData(en.buf, e)
+	raw.Data = en.buf[keyLen:]
+	raw.Comment = e.Label
+	raw.HasCounter = e.Set == SetCount && e != FallbackCounter
+	return raw
 }
 
-func (c *Encoder) appendKey(b []byte, e Element) []byte {
+func (en *Encoder) appendKey(b []byte, e Element) []byte {
 	switch e.Set {
 	case SetService, SetMasquerade:
-		b = c.addr(number(b, uint32(e.Key.Scope)), e.Key.Addr)
-		return port(append(b, byte(e.Key.Protocol), 0, 0, 0), e.Key.Port)
+		b = en.appendAddr(appendUint32(b, uint32(e.Key.Scope)), e.Key.Addr)
+		return appendPort(append(b, byte(e.Key.Protocol), 0, 0, 0), e.Key.Port)
 	case SetSlot:
-		return number(number(b, e.Pool), e.Slot)
+		return appendUint32(appendUint32(b, e.Pool), e.Slot)
 	case SetEndpoint:
-		return number(b, e.Endpoint)
+		return appendUint32(b, e.Endpoint)
 	case SetHairpin:
-		return c.addr(c.addr(b, e.Key.Addr), e.Key.Addr)
+		return en.appendAddr(en.appendAddr(b, e.Key.Addr), e.Key.Addr)
 	case SetClass:
-		return e.Class.words(b)
+		return e.Class.appendWords(b)
 	case SetSourceRanges:
-		return c.addr(number(b, e.Pool), e.Prefix.Addr())
+		return en.appendAddr(appendUint32(b, e.Pool), e.Prefix.Addr())
 	case SetCount:
-		return number(number(b, e.Pool), uint32(e.Verdict))
+		return appendUint32(appendUint32(b, e.Pool), uint32(e.Verdict))
 	}
-	return c.addr(b, e.Key.Addr)
+	return en.appendAddr(b, e.Key.Addr)
 }
 
-func (c *Encoder) appendData(b []byte, e Element) []byte {
+func (en *Encoder) appendData(b []byte, e Element) []byte {
 	switch e.Set {
 	case SetService:
-		return e.Class.words(number(number(b, 0), e.Pool))
+		return e.Class.appendWords(appendUint32(appendUint32(b, 0), e.Pool))
 	case SetSlot:
-		return number(number(b, 0), e.Endpoint)
+		return appendUint32(appendUint32(b, 0), e.Endpoint)
 	case SetEndpoint:
-		return port(c.addr(b, e.Target.Addr()), e.Target.Port())
+		return appendPort(en.appendAddr(b, e.Target.Addr()), e.Target.Port())
 	}
 	return b
 }
 
 // Decode is the reverse of Whole. It reports false for an element that Whole cannot have written. Such an element
 // differs after it was decoded and encoded again.
-func (c *Encoder) Decode(set SetName, n nfnl.Element) (e Element, ok bool) {
-	if n.CatchAll {
+func (en *Encoder) Decode(set SetName, raw nfnl.Element) (e Element, ok bool) {
+	if raw.CatchAll {
 		return FallbackCounter, set == SetCount
 	}
 
 	e = Element{Set: set}
 	ok = true
-	k, d := reader{c.Family, n.Key}, reader{c.Family, n.Data}
+	k, d := fieldReader{en.Family, raw.Key}, fieldReader{en.Family, raw.Data}
 	switch set {
 	case SetService:
-		e.Key = k.frontend()
-		d.number()
-		e.Pool, e.Class, e.Label = d.number(), d.class(), n.Comment
+		e.Key = k.readFrontendKey()
+		d.readUint32()
+		e.Pool, e.Class, e.Label = d.readUint32(), d.readClass(), raw.Comment
 	case SetMasquerade:
-		e.Key = k.frontend()
+		e.Key = k.readFrontendKey()
 	case SetSlot:
-		e.Pool, e.Slot = k.number(), k.number()
-		d.number()
-		e.Endpoint = d.number()
+		e.Pool, e.Slot = k.readUint32(), k.readUint32()
+		d.readUint32()
+		e.Endpoint = d.readUint32()
 		ok = e.Slot < MaxSlots
 	case SetEndpoint:
-		e.Endpoint = k.number()
-		addr := d.addr()
-		e.Target = netip.AddrPortFrom(addr, d.port())
+		e.Endpoint = k.readUint32()
+		addr := d.readAddr()
+		e.Target = netip.AddrPortFrom(addr, d.readPort())
 	case SetClass:
-		e.Class = k.class()
-		ok = n.Verdict != nil && n.Verdict.Chain == e.Class.ChainName()
+		e.Class = k.readClass()
+		ok = raw.Verdict != nil && raw.Verdict.Chain == e.Class.ChainName()
 	case SetSourceRanges:
-		end := reader{c.Family, n.KeyEnd}
-		end.number()
-		e.Pool, e.Prefix = k.number(), prefixOf(k.addr(), end.addr())
+		end := fieldReader{en.Family, raw.KeyEnd}
+		end.readUint32()
+		e.Pool, e.Prefix = k.readUint32(), commonPrefix(k.readAddr(), end.readAddr())
 	case SetCount:
-		e.Pool, e.Verdict = k.number(), model.Verdict(k.number())
+		e.Pool, e.Verdict = k.readUint32(), model.Verdict(k.readUint32())
 		ok = e.Verdict < NumVerdicts
 	default:
-		e.Key.Addr = k.addr()
+		e.Key.Addr = k.readAddr()
 	}
 
-	same := c.Encode(e)
-	return e, ok && bytes.Equal(same.Key, n.Key) && bytes.Equal(same.KeyEnd, n.KeyEnd) && bytes.Equal(same.Data, n.Data)
+	same := en.Encode(e)
+	return e, ok && bytes.Equal(same.Key, raw.Key) && bytes.Equal(same.KeyEnd, raw.KeyEnd) && bytes.Equal(same.Data, raw.Data)
 }
 
 // AffinityKey returns the key of a pool's client in set aff.
 func (f *Family) AffinityKey(pool uint32, client netip.Addr) []byte {
-	return f.addr(number(nil, pool), client)
+	return f.appendAddr(appendUint32(nil, pool), client)
 }
 
 // AffinityEndpoint returns the endpoint that an element of aff remembers.
-func (f *Family) AffinityEndpoint(n nfnl.Element) uint32 {
-	d := reader{f, n.Data}
-	d.number()
-	return d.number()
+func (f *Family) AffinityEndpoint(raw nfnl.Element) uint32 {
+	data := fieldReader{f, raw.Data}
+	data.readUint32()
+	return data.readUint32()
 }
 
 // NodeElements returns the complete contents of NodeSets.
-func (f *Family) NodeElements(p nftables.NodePlan, serviceCIDRs []netip.Prefix) map[SetName][]nfnl.Element {
-	inside := number(number(nil, 0), uint32(model.Inside))
-	outside := number(number(nil, 0), uint32(model.Outside))
+func (f *Family) NodeElements(plan nftables.NodePlan, serviceCIDRs []netip.Prefix) map[SetName][]nfnl.Element {
+	inside := appendUint32(appendUint32(nil, 0), uint32(model.Inside))
+	outside := appendUint32(appendUint32(nil, 0), uint32(model.Outside))
 	scope := []nfnl.Element{{CatchAll: true, Data: outside}}
-	scope = append(scope, f.intervals(p.InsideCIDRs, inside)...)
-	out := map[SetName][]nfnl.Element{
+	scope = append(scope, f.intervalElements(plan.InsideCIDRs, inside)...)
+	elements := map[SetName][]nfnl.Element{
 		SetScope:         scope,
-		SetLink:          linkScopes(p.PodInterfaces),
+		SetLink:          interfaceScopeElements(plan.PodInterfaces),
 		SetNode:          nil,
 		SetCombinedScope: {{CatchAll: true, Data: inside}, {Key: outside, Data: outside}},
-		SetServiceCIDRs:  f.intervals(serviceCIDRs, nil),
-		SetNodePorts:     f.intervals(p.NodePortCIDRs, nil),
+		SetServiceCIDRs:  f.intervalElements(serviceCIDRs, nil),
+		SetNodePorts:     f.intervalElements(plan.NodePortCIDRs, nil),
 	}
 
-	source := p.Source4
+	source := plan.Source4
 	if f.Is6 {
-		source = p.Source6
+		source = plan.Source6
 	}
 
-	for _, key := range []uint32{nodeAddress, nodeInside} {
-		if source.IsValid() && (key == nodeAddress || p.UseSourceForInside) {
-			out[SetNode] = append(out[SetNode], nfnl.Element{Key: number(nil, key), Data: f.addr(nil, source)})
+	for _, key := range []uint32{nodeKeyAddress, nodeKeyInside} {
+		if source.IsValid() && (key == nodeKeyAddress || plan.UseSourceForInside) {
+			elements[SetNode] = append(elements[SetNode], nfnl.Element{Key: appendUint32(nil, key), Data: f.appendAddr(nil, source)})
 		}
 	}
-	return out
+	return elements
 }
 
-// linkScopes returns the elements of SetLink. Packets that start on the node have a link with an empty name.
-func linkScopes(pods model.InterfaceMatcher) []nfnl.Element {
-	out := []nfnl.Element{{CatchAll: true, Data: number(nil, uint32(model.Outside))}}
+// interfaceScopeElements returns the elements of SetLink. Packets that start on the node have a link with an empty name.
+func interfaceScopeElements(pods model.InterfaceMatcher) []nfnl.Element {
+	out := []nfnl.Element{{CatchAll: true, Data: appendUint32(nil, uint32(model.Outside))}}
 	add := func(name string, last int) { // names that are equal up to the byte last
 		after := nfnl.InterfaceName(name)
 		after[last]++
-		out = append(out, nfnl.Element{Key: nfnl.InterfaceName(name), Data: number(nil, uint32(model.Inside))},
+		out = append(out, nfnl.Element{Key: nfnl.InterfaceName(name), Data: appendUint32(nil, uint32(model.Inside))},
 			nfnl.Element{Key: after, IntervalEnd: true})
 	}
 
@@ -229,14 +229,14 @@ func linkScopes(pods model.InterfaceMatcher) []nfnl.Element {
 	return out
 }
 
-// intervals converts the prefixes of the family into elements: for each range its first address, and the first address
+// intervalElements converts the prefixes of the family into elements: for each range its first address, and the first address
 // after it. It joins adjacent ranges, because the kernel refuses the same address twice.
-func (f *Family) intervals(in []netip.Prefix, data []byte) (out []nfnl.Element) {
+func (f *Family) intervalElements(in []netip.Prefix, data []byte) (out []nfnl.Element) {
 	type span struct{ first, after netip.Addr } // after is invalid if the range ends with the last address of all
 	var spans []span
 	for _, p := range in {
 		if p.Addr().Is6() == f.Is6 {
-			first, last := bounds(p)
+			first, last := prefixBounds(p)
 			spans = append(spans, span{first, last.Next()})
 		}
 	}
@@ -254,9 +254,9 @@ func (f *Family) intervals(in []netip.Prefix, data []byte) (out []nfnl.Element) 
 	}
 
 	for _, s := range joined {
-		out = append(out, nfnl.Element{Key: f.addr(nil, s.first), Data: data})
+		out = append(out, nfnl.Element{Key: f.appendAddr(nil, s.first), Data: data})
 		if s.after.IsValid() {
-			out = append(out, nfnl.Element{Key: f.addr(nil, s.after), IntervalEnd: true})
+			out = append(out, nfnl.Element{Key: f.appendAddr(nil, s.after), IntervalEnd: true})
 		}
 	}
 	return out

@@ -33,7 +33,7 @@ const (
 	SetScope         = "scope"   // source address (intervals)             -> 0 . scope
 	SetLink          = "link"    // name of the incoming link (intervals)  -> scope
 	SetCombinedScope = "either"  // scope of the source . of the link      -> 0 . scope
-	SetNode          = "node"    // nodeAddress or nodeInside              -> the node's own address
+	SetNode          = "node"    // nodeKeyAddress or nodeKeyInside              -> the node's own address
 	SetServiceCIDRs  = "range"   // addresses of the Service CIDRs (intervals)
 	SetService       = "svc"     // scope . address . protocol . port      -> 0 . pool . endpoints . affinity
 	SetClass         = "class"   // endpoints . affinity                   -> goto its chain
@@ -53,51 +53,51 @@ const (
 
 // The keys of SetNode.
 const (
-	nodeAddress = 0 // for pings, and for the pod links of `minato up`
-	nodeInside  = 1 // for connections to addresses of scope Inside; without it they get the address of their link
+	nodeKeyAddress = 0 // for pings, and for the pod links of `minato up`
+	nodeKeyInside  = 1 // for connections to addresses of scope Inside; without it they get the address of their link
 )
 
 // Family holds the differences between the tables for IPv4 and IPv6.
 type Family struct {
-	ID           nfnl.Family
-	Is6          bool
-	addrType     nfnl.Type
-	addrLen      uint32
-	words        int // number of registers that an address takes
-	saddr, daddr uint32
-	icmp         uint8 // protocol number
-	echoRequest  uint8
+	ID                       nfnl.Family
+	Is6                      bool
+	addrType                 nfnl.Type
+	addrLen                  uint32
+	addrWords                int // number of registers that an address takes
+	saddrOffset, daddrOffset uint32
+	icmpProtocol             uint8 // protocol number
+	echoRequestType          uint8
 }
 
 // IPv4 and IPv6 are the families that a node can have.
 var (
 	IPv4 = &Family{
-		ID:          nfnl.IPv4,
-		addrType:    nfnl.TypeAddr4,
-		addrLen:     4,
-		words:       1,
-		saddr:       12,
-		daddr:       16,
-		icmp:        unix.IPPROTO_ICMP,
-		echoRequest: 8,
+		ID:              nfnl.IPv4,
+		addrType:        nfnl.TypeAddr4,
+		addrLen:         4,
+		addrWords:       1,
+		saddrOffset:     12,
+		daddrOffset:     16,
+		icmpProtocol:    unix.IPPROTO_ICMP,
+		echoRequestType: 8,
 	}
 	IPv6 = &Family{
-		ID:          nfnl.IPv6,
-		Is6:         true,
-		addrType:    nfnl.TypeAddr6,
-		addrLen:     16,
-		words:       4,
-		saddr:       8,
-		daddr:       24,
-		icmp:        unix.IPPROTO_ICMPV6,
-		echoRequest: 128,
+		ID:              nfnl.IPv6,
+		Is6:             true,
+		addrType:        nfnl.TypeAddr6,
+		addrLen:         16,
+		addrWords:       4,
+		saddrOffset:     8,
+		daddrOffset:     24,
+		icmpProtocol:    unix.IPPROTO_ICMPV6,
+		echoRequestType: 128,
 	}
 )
 
-// sets returns the sets of the table, in an order in which they can be created.
-func (r Table) sets() []nfnl.Set {
+// setDefinitions returns the sets of the table, in an order in which they can be created.
+func (t Table) setDefinitions() []nfnl.Set {
 	const mark = nfnl.TypeMark
-	f := r.Family
+	f := t.Family
 	key := nfnl.Concat(mark, f.addrType, nfnl.TypeProto, nfnl.TypePort)
 	pair := nfnl.Concat(mark, mark)
 	sets := []nfnl.Set{
@@ -146,7 +146,7 @@ func (r Table) sets() []nfnl.Set {
 			KeyLen:           f.addrLen + 4,
 			DataType:         pair,
 			DataLen:          8,
-			Size:             uint32(r.MaxAffinityClients),
+			Size:             uint32(t.MaxAffinityClients),
 			DefaultTimeoutMS: 10800 * 1000,
 		},
 		{
@@ -165,12 +165,12 @@ func (r Table) sets() []nfnl.Set {
 	}
 
 	for i := range sets {
-		sets[i].Family, sets[i].Table = f.ID, r.Name
+		sets[i].Family, sets[i].Table = f.ID, t.Name
 	}
 	return sets
 }
 
-func (f *Family) addr(b []byte, a netip.Addr) []byte {
+func (f *Family) appendAddr(b []byte, a netip.Addr) []byte {
 	if f.Is6 {
 		v := a.As16()
 		return append(b, v[:]...)
@@ -179,39 +179,42 @@ func (f *Family) addr(b []byte, a netip.Addr) []byte {
 	return append(b, v[:]...)
 }
 
-func number(b []byte, v uint32) []byte { return binary.NativeEndian.AppendUint32(b, v) }
-func port(b []byte, p uint16) []byte   { return append(b, byte(p>>8), byte(p), 0, 0) }
+func appendUint32(b []byte, v uint32) []byte { return binary.NativeEndian.AppendUint32(b, v) }
+func appendPort(b []byte, p uint16) []byte   { return append(b, byte(p>>8), byte(p), 0, 0) }
 
-// reader decodes the bytes that addr, number and port have encoded. It reads missing bytes as zeros.
-type reader struct {
-	f *Family
-	b []byte
+// fieldReader decodes the bytes that addr, number and port have encoded. It reads missing bytes as zeros.
+type fieldReader struct {
+	family *Family
+	buf    []byte
 }
 
-func (r *reader) take(n int) []byte {
-	if len(r.b) < n {
+func (r *fieldReader) readBytes(n int) []byte {
+	if len(r.buf) < n {
 		return make([]byte, n)
 	}
-	v := r.b[:n]
-	r.b = r.b[n:]
+	v := r.buf[:n]
+	r.buf = r.buf[n:]
 	return v
 }
 
-func (r *reader) number() uint32   { return binary.NativeEndian.Uint32(r.take(4)) }
-func (r *reader) port() uint16     { return binary.BigEndian.Uint16(r.take(4)) }
-func (r *reader) addr() netip.Addr { a, _ := netip.AddrFromSlice(r.take(int(r.f.addrLen))); return a }
+func (r *fieldReader) readUint32() uint32 { return binary.NativeEndian.Uint32(r.readBytes(4)) }
+func (r *fieldReader) readPort() uint16   { return binary.BigEndian.Uint16(r.readBytes(4)) }
+func (r *fieldReader) readAddr() netip.Addr {
+	a, _ := netip.AddrFromSlice(r.readBytes(int(r.family.addrLen)))
+	return a
+}
 
-func (r *reader) frontend() nftables.Key {
+func (r *fieldReader) readFrontendKey() nftables.Key {
 	return nftables.Key{
-		Scope:    model.Scope(r.number()),
-		Addr:     r.addr(),
-		Protocol: model.Protocol(r.take(4)[0]),
-		Port:     r.port(),
+		Scope:    model.Scope(r.readUint32()),
+		Addr:     r.readAddr(),
+		Protocol: model.Protocol(r.readBytes(4)[0]),
+		Port:     r.readPort(),
 	}
 }
 
-// bounds returns the first and the last address of a prefix.
-func bounds(p netip.Prefix) (first, last netip.Addr) {
+// prefixBounds returns the first and the last address of a prefix.
+func prefixBounds(p netip.Prefix) (first, last netip.Addr) {
 	first = p.Masked().Addr()
 	b := first.AsSlice()
 	for i := p.Bits(); i < first.BitLen(); i++ {
@@ -221,8 +224,8 @@ func bounds(p netip.Prefix) (first, last netip.Addr) {
 	return first, last
 }
 
-// prefixOf returns the longest prefix that contains both addresses.
-func prefixOf(first, last netip.Addr) netip.Prefix {
+// commonPrefix returns the longest prefix that contains both addresses.
+func commonPrefix(first, last netip.Addr) netip.Prefix {
 	p := netip.PrefixFrom(first, first.BitLen())
 	for !p.Contains(last) {
 		p, _ = first.Prefix(p.Bits() - 1)

@@ -43,7 +43,7 @@ const (
 	chainOutput      = "output"
 	chainForward     = "forward"
 	chainPostrouting = "postrouting"
-	chainOwn         = "own"      // connections to frontends that start on the node
+	chainLocalOrigin = "own"      // connections to frontends that start on the node
 	chainFrontend    = "frontend" // all connections to frontends
 	chainVIP         = "vip"
 	chainSource      = "source"
@@ -70,19 +70,19 @@ type Table struct {
 }
 
 // AdaptToKernel returns the table with the rules that a kernel can run.
-func (r Table) AdaptToKernel(kernel *nfnl.Conn) Table {
-	r.NoNumgen, r.NoFib = kernel.LacksExpr(r.ID, nfnl.Random(2, nfnl.R(0))), r.NodePortsOnAllAddrs && kernel.LacksFIB(r.ID)
-	return r
+func (t Table) AdaptToKernel(kernel *nfnl.Conn) Table {
+	t.NoNumgen, t.NoFib = kernel.LacksExpr(t.ID, nfnl.Random(2, nfnl.R(0))), t.NodePortsOnAllAddrs && kernel.LacksFIB(t.ID)
+	return t
 }
 
-func (r Table) Chains() []nfnl.Chain {
+func (t Table) Chains() []nfnl.Chain {
 	base := func(name, typ string, hook nfnl.Hook, priority int32) nfnl.Chain {
-		return nfnl.Chain{Family: r.ID, Table: r.Name, Name: name, Type: typ, Hook: hook, Priority: priority}
+		return nfnl.Chain{Family: t.ID, Table: t.Name, Name: name, Type: typ, Hook: hook, Priority: priority}
 	}
-	plain := func(name string) nfnl.Chain { return nfnl.Chain{Family: r.ID, Table: r.Name, Name: name} }
+	plain := func(name string) nfnl.Chain { return nfnl.Chain{Family: t.ID, Table: t.Name, Name: name} }
 	return []nfnl.Chain{
 		plain(chainReject), plain(chainDrop), plain(chainRefused), plain(chainDropped), plain(chainVIP), plain(chainSource),
-		plain(chainFrontend), plain(chainOwn),
+		plain(chainFrontend), plain(chainLocalOrigin),
 		base(chainPrerouting, "nat", nfnl.Prerouting, nfnl.PriorityServices),
 		base(chainOutput, "nat", nfnl.Output, nfnl.PriorityServices),
 		base(chainForward, "filter", nfnl.Forward, nfnl.PriorityFilter),
@@ -90,105 +90,105 @@ func (r Table) Chains() []nfnl.Chain {
 	}
 }
 
-func (r Table) rule(chain, comment string, parts ...[]nfnl.Expr) nfnl.Rule {
-	rule := nfnl.Rule{Family: r.ID, Table: r.Name, Chain: chain, Comment: comment}
+func (t Table) newRule(chain, comment string, parts ...[]nfnl.Expr) nfnl.Rule {
+	rule := nfnl.Rule{Family: t.ID, Table: t.Name, Chain: chain, Comment: comment}
 	for _, p := range parts {
 		rule.Exprs = append(rule.Exprs, p...)
 	}
 	return rule
 }
 
-func seq(e ...nfnl.Expr) []nfnl.Expr { return e }
+func exprs(e ...nfnl.Expr) []nfnl.Expr { return e }
 
-func decide(code nfnl.VerdictCode, chain string) []nfnl.Expr {
-	return seq(nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: code, Chain: chain}))
+func countedVerdict(code nfnl.VerdictCode, chain string) []nfnl.Expr {
+	return exprs(nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: code, Chain: chain}))
 }
 
 // StaticRules returns the rules of all chains except the class chains.
-func (r Table) StaticRules() []nfnl.Rule {
+func (t Table) StaticRules() []nfnl.Rule {
 	var out []nfnl.Rule
 	add := func(chain, comment string, parts ...[]nfnl.Expr) {
-		out = append(out, r.rule(chain, comment, parts...))
+		out = append(out, t.newRule(chain, comment, parts...))
 	}
 
-	add(chainReject, "TCP", seq(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)),
+	add(chainReject, "TCP", exprs(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)),
 		nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{byte(model.TCP)}),
 		nfnl.Counter(), nfnl.RejectReset()))
-	add(chainReject, "others", seq(nfnl.Counter(), nfnl.RejectPortUnreachable(r.ID)))
-	add(chainDrop, "all", decide(nfnl.Drop, ""))
+	add(chainReject, "others", exprs(nfnl.Counter(), nfnl.RejectPortUnreachable(t.ID)))
+	add(chainDrop, "all", countedVerdict(nfnl.Drop, ""))
 	for verdict, to := range []string{model.Reject: chainReject, model.Drop: chainDrop} {
 		if to != "" {
-			out = append(out, r.countEnd(model.Verdict(verdict), to)...)
+			out = append(out, t.countingRules(model.Verdict(verdict), to)...)
 		}
 	}
 
-	daddr := r.load(r.daddr, 0)
-	add(chainVIP, "answered by others", seq(daddr, nfnl.Lookup(SetPassthrough, nfnl.R(0))), decide(nfnl.Return, ""))
-	add(chainVIP, "no such port", seq(daddr, nfnl.Lookup(SetVIP, nfnl.R(0))), decide(nfnl.Goto, chainReject))
-	add(chainVIP, "no such Service", decide(nfnl.Drop, ""))
-	out = slices.Concat(out, r.frontend(), r.own(),
-		r.entry(chainPrerouting, chainFrontend), r.entry(chainOutput, chainOwn))
-	endpoint := seq(r.load(r.saddr, 0), r.load(r.saddr, r.words), nfnl.Lookup(SetHairpin, nfnl.R(0)))
-	fromPod := append(r.scope(), nfnl.Cmp(nfnl.Equal, nfnl.R(rKey), nfnl.NativeU32(uint32(model.Inside))))
-	for _, pod := range [][]nfnl.Expr{fromPod, r.inside(r.daddr), endpoint} {
-		if !r.ConntrackLiberal {
-			add(chainForward, commentInvalid, invalid(), pod, decide(nfnl.Drop, ""))
+	daddr := t.loadAddr(t.daddrOffset, 0)
+	add(chainVIP, "answered by others", exprs(daddr, nfnl.Lookup(SetPassthrough, nfnl.R(0))), countedVerdict(nfnl.Return, ""))
+	add(chainVIP, "no such port", exprs(daddr, nfnl.Lookup(SetVIP, nfnl.R(0))), countedVerdict(nfnl.Goto, chainReject))
+	add(chainVIP, "no such Service", countedVerdict(nfnl.Drop, ""))
+	out = slices.Concat(out, t.frontendRules(), t.localOriginRules(),
+		t.entryRules(chainPrerouting, chainFrontend), t.entryRules(chainOutput, chainLocalOrigin))
+	endpoint := exprs(t.loadAddr(t.saddrOffset, 0), t.loadAddr(t.saddrOffset, t.addrWords), nfnl.Lookup(SetHairpin, nfnl.R(0)))
+	fromPod := append(t.loadScope(), nfnl.Cmp(nfnl.Equal, nfnl.R(regKey), nfnl.NativeU32(uint32(model.Inside))))
+	for _, pod := range [][]nfnl.Expr{fromPod, t.matchInside(t.daddrOffset), endpoint} {
+		if !t.ConntrackLiberal {
+			add(chainForward, commentInvalid, matchInvalidTCP(), pod, countedVerdict(nfnl.Drop, ""))
 		}
 	}
 
-	add(chainForward, "no such port of a load balancer", seq(daddr, nfnl.Lookup(SetLB, nfnl.R(0))),
-		decide(nfnl.Drop, ""))
-	return append(out, r.postrouting()...)
+	add(chainForward, "no such port of a load balancer", exprs(daddr, nfnl.Lookup(SetLB, nfnl.R(0))),
+		countedVerdict(nfnl.Drop, ""))
+	return append(out, t.postroutingRules()...)
 }
 
-// entry returns the rules of a base chain that translates. They send connections to frontends to the chain next. Each
+// entryRules returns the rules of a base chain that translates. They send connections to frontends to the chain next. Each
 // frontend is in svc with both scopes, so these rules need not look up the packet's scope.
-func (r Table) entry(chain, next string) (out []nfnl.Rule) {
-	add := func(comment string, parts ...[]nfnl.Expr) { out = append(out, r.rule(chain, comment, parts...)) }
-	daddr := r.load(r.daddr, 0)
-	if r.NodePortsOnAllAddrs { // such a packet would match the key of a NodePort, at any link
-		add("unspecified address", seq(daddr, nfnl.Cmp(nfnl.Equal, nfnl.R(0), make([]byte, r.addrLen)),
+func (t Table) entryRules(chain, next string) (out []nfnl.Rule) {
+	add := func(comment string, parts ...[]nfnl.Expr) { out = append(out, t.newRule(chain, comment, parts...)) }
+	daddr := t.loadAddr(t.daddrOffset, 0)
+	if t.NodePortsOnAllAddrs { // such a packet would match the key of a NodePort, at any link
+		add("unspecified address", exprs(daddr, nfnl.Cmp(nfnl.Equal, nfnl.R(0), make([]byte, t.addrLen)),
 			nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Return})))
 	}
-	add("frontend", outside(), r.destination(r.address()), seq(r.service()), goTo(next))
-	if r.NodePortsOnAllAddrs {
-		add("NodePort", outside(), r.nodePort(), goTo(next))
+	add("frontend", loadScopeOutside(), t.loadDestination(t.loadDestAddr()), exprs(t.lookupService()), goTo(next))
+	if t.NodePortsOnAllAddrs {
+		add("NodePort", loadScopeOutside(), t.matchNodePort(), goTo(next))
 	}
-	add("rest of the service range", r.restOfRange())
-	add(commentPing, r.ping(daddr))
+	add("rest of the service range", t.dispatchServiceCIDRs())
+	add(commentPing, t.answerPing(daddr))
 	return out
 }
 
-// frontend returns the rules that mark a connection for masquerading, and send it to the chain of its class.
-func (r Table) frontend() (out []nfnl.Rule) {
-	svc := nfnl.R(r.rAfter())
-	for _, key := range r.keys() {
+// frontendRules returns the rules that mark a connection for masquerading, and send it to the chain of its class.
+func (t Table) frontendRules() (out []nfnl.Rule) {
+	svc := nfnl.R(t.regAfterKey())
+	for _, key := range t.keyLoaders() {
 		out = append(out,
-			r.rule(chainFrontend, "masquerade", key, seq(nfnl.Lookup(SetMasquerade, nfnl.R(rKey))), setMark(MasqueradeMark)),
-			r.rule(chainFrontend, "to its class", key,
-				seq(r.service(), nfnl.LookupVerdict(SetClass, svc+2))))
+			t.newRule(chainFrontend, "masquerade", key, exprs(nfnl.Lookup(SetMasquerade, nfnl.R(regKey))), setMasqueradeMark(MasqueradeMark)),
+			t.newRule(chainFrontend, "to its class", key,
+				exprs(t.lookupService(), nfnl.LookupVerdict(SetClass, svc+2))))
 	}
-	for _, key := range r.keys() {
+	for _, key := range t.keyLoaders() {
 		out = append(out,
-			r.rule(chainFrontend, "without a class", key, seq(r.service()), decide(nfnl.Drop, "")))
+			t.newRule(chainFrontend, "without a class", key, exprs(t.lookupService()), countedVerdict(nfnl.Drop, "")))
 	}
 	// After a restart, the two scopes of a removed frontend may be deleted one after the other.
-	return append(out, r.rule(chainFrontend, "no longer a frontend", setMark(0), r.restOfRange()))
+	return append(out, t.newRule(chainFrontend, "no longer a frontend", setMasqueradeMark(0), t.dispatchServiceCIDRs()))
 }
 
-// restOfRange sends packets to the Service ranges to chainVIP.
-func (f *Family) restOfRange() []nfnl.Expr {
-	return append(seq(f.load(f.daddr, 0), nfnl.Lookup(SetServiceCIDRs, nfnl.R(0))), decide(nfnl.Goto, chainVIP)...)
+// dispatchServiceCIDRs sends packets to the Service ranges to chainVIP.
+func (f *Family) dispatchServiceCIDRs() []nfnl.Expr {
+	return append(exprs(f.loadAddr(f.daddrOffset, 0), nfnl.Lookup(SetServiceCIDRs, nfnl.R(0))), countedVerdict(nfnl.Goto, chainVIP)...)
 }
 
 // commentInvalid marks the rules that count single packets instead of connections.
 const commentInvalid = "not in order"
 
-// invalid matches TCP packets that conntrack does not recognize as part of a connection. Conntrack does not translate
+// matchInvalidTCP matches TCP packets that conntrack does not recognize as part of a connection. Conntrack does not translate
 // such a packet, and a client would reset the connection because the reply comes from an unknown address
 // (kubernetes/kubernetes#74839). Only packets of pods and of this node's endpoints are dropped: of other machines'
 // connections, this node may see only one direction.
-func invalid() []nfnl.Expr {
+func matchInvalidTCP() []nfnl.Expr {
 	return append(nfnl.MatchBits(nfnl.Ct(nfnl.CtState, nfnl.R(0)), nfnl.CtStateInvalid, nfnl.NotEqual),
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{byte(model.TCP)}))
 }
@@ -196,66 +196,66 @@ func invalid() []nfnl.Expr {
 // commentPing marks the rule that counts pings, which are not connections.
 const commentPing = "ping"
 
-// ping lets the node answer echo requests to the address of a load balancer.
-func (f *Family) ping(daddr nfnl.Expr) []nfnl.Expr {
-	return seq(
-		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{f.icmp}),
-		nfnl.Payload(nfnl.TransportHeader, 0, 1, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{f.echoRequest}),
+// answerPing lets the node answer echo requests to the address of a load balancer.
+func (f *Family) answerPing(daddr nfnl.Expr) []nfnl.Expr {
+	return exprs(
+		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{f.icmpProtocol}),
+		nfnl.Payload(nfnl.TransportHeader, 0, 1, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{f.echoRequestType}),
 		daddr, nfnl.Lookup(SetLB, nfnl.R(0)),
-		nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(nodeAddress)), nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(f.words)),
-		nfnl.Counter(), nfnl.DNATAddr(f.ID, nfnl.R(f.words)))
+		nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(nodeKeyAddress)), nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(f.addrWords)),
+		nfnl.Counter(), nfnl.DNATAddr(f.ID, nfnl.R(f.addrWords)))
 }
 
 // Install writes all static parts into the batch. If the table exists with the same stamp, Install restores its chains
 // and rules, and leaves its elements alone.
-func (r Table) Install(b *nfnl.Batch) {
-	b.AddTable(nfnl.Table{Family: r.ID, Name: r.Name, Comment: r.VersionHash()})
-	r.body(b)
+func (t Table) Install(b *nfnl.Batch) {
+	b.AddTable(nfnl.Table{Family: t.ID, Name: t.Name, Comment: t.VersionHash()})
+	t.addStaticContent(b)
 }
 
-func (r Table) body(b *nfnl.Batch) {
-	r.addRules(b)
-	b.AddElements(r.ID, r.Name, SetCount, nfnl.Element{CatchAll: true})
+func (t Table) addStaticContent(b *nfnl.Batch) {
+	t.addRules(b)
+	b.AddElements(t.ID, t.Name, SetCount, nfnl.Element{CatchAll: true})
 }
 
 // addRules writes the sets, and the static chains with their rules.
-func (r Table) addRules(b *nfnl.Batch) {
-	for _, s := range r.sets() {
+func (t Table) addRules(b *nfnl.Batch) {
+	for _, s := range t.setDefinitions() {
 		b.AddSet(s)
 	}
 
-	for _, c := range r.Chains() {
+	for _, c := range t.Chains() {
 		b.AddChain(c)
 	}
 
-	for _, c := range r.Chains() {
-		b.FlushChain(r.ID, r.Name, c.Name)
+	for _, c := range t.Chains() {
+		b.FlushChain(t.ID, t.Name, c.Name)
 	}
 
-	for _, rule := range r.StaticRules() {
+	for _, rule := range t.StaticRules() {
 		b.AddRule(rule)
 	}
 
 	for _, c := range []Class{RejectClass, DropClass} {
-		r.AddClass(b, c)
+		t.AddClass(b, c)
 	}
 }
 
 // AddSampleClasses writes one class of each kind. Together with Install, that is every kind of rule that a table can
 // have.
-func (r Table) AddSampleClasses(b *nfnl.Batch) {
+func (t Table) AddSampleClasses(b *nfnl.Batch) {
 	for _, c := range []Class{{Slots: 1}, {Slots: 1, AffinitySeconds: 1}, {Slots: 1, HasSourceRanges: true},
 		{Slots: 1, Unserved: 1}} {
-		r.AddClass(b, c)
+		t.AddClass(b, c)
 	}
 }
 
 // VersionHash identifies the version of the sets and rules by a hash of their content. It is stored as the table's
 // comment.
-func (r Table) VersionHash() string {
+func (t Table) VersionHash() string {
 	b := nfnl.NewBatch()
-	r.body(b)
-	r.AddSampleClasses(b)
+	t.addStaticContent(b)
+	t.AddSampleClasses(b)
 	h := fnv.New64a()
 	for m := range b.Messages() {
 		h.Write(m.Body)
