@@ -36,34 +36,38 @@ type Plan struct {
 
 // Change contains the operations that bring one Service from a State to its plan.
 type Change struct {
-	NeedsReap bool // some frontends wait for Reap
-	steps     [NumSteps]operations
-	targets   []target
-	classes   []rules.Class // classes whose chain is missing; the base of a guarded class comes first
-	of        *service      // the new state of the Service; nil: unchanged
-	dropped   []nftables.PoolKey
-	ids
+	NeedsReap       bool // some frontends wait for Reap
+	steps           [NumSteps]stepOperations
+	frontendUpdates []frontendUpdate
+	newClasses      []rules.Class // classes whose chain is missing; the base of a guarded class comes first
+	service         *service      // the new state of the Service; nil: unchanged
+	removedPools    []nftables.PoolKey
+	lastIDs
 }
 
-type operations struct {
-	del, add []rules.Element
-	fill     []filling // further elements to add
+type stepOperations struct {
+	del, add     []rules.Element
+	initialFills []initialFill // further elements to add
 }
 
-// target is the new destination of a frontend.
-type target struct {
-	key  nftables.Key
-	to   Frontend
-	gone bool
+// frontendUpdate is the new destination of a frontend.
+type frontendUpdate struct {
+	key      nftables.Key
+	frontend Frontend
+	deleted  bool
 }
 
-func (c *Change) add(s Step, e rules.Element) { c.steps[s].add = append(c.steps[s].add, e) }
-func (c *Change) del(s Step, e rules.Element) { c.steps[s].del = append(c.steps[s].del, e) }
+func (c *Change) addElement(step Step, e rules.Element) {
+	c.steps[step].add = append(c.steps[step].add, e)
+}
+func (c *Change) deleteElement(step Step, e rules.Element) {
+	c.steps[step].del = append(c.steps[step].del, e)
+}
 
-// replace deletes the element with e's key and adds e.
-func (c *Change) replace(s Step, e rules.Element) {
-	c.del(s, e.KeyOnly())
-	c.add(s, e)
+// replaceElement deletes the element with e's key and adds e.
+func (c *Change) replaceElement(step Step, e rules.Element) {
+	c.deleteElement(step, e.KeyOnly())
+	c.addElement(step, e)
 }
 
 // TooLargeError says that a port of a Service exceeds a limit of the tables.
@@ -98,56 +102,56 @@ func Assign(previous *State, plan Plan) (Change, error) {
 		before = &service{}
 	}
 
-	a := assignment{previous: previous, plan: plan, before: before, pools: make([]assigned, len(plan.Pools))}
-	a.ids = previous.ids
-	a.of = &service{name: plan.Name, pools: map[nftables.PoolKey]uint32{}}
-	maps.Copy(a.of.pools, before.pools)
-	if err := a.choosePools(); err != nil {
+	a := assignment{previous: previous, plan: plan, oldService: before, pools: make([]assignedPool, len(plan.Pools))}
+	a.lastIDs = previous.lastIDs
+	a.service = &service{name: plan.Name, pools: map[nftables.PoolKey]uint32{}}
+	maps.Copy(a.service.pools, before.pools)
+	if err := a.choosePoolIDs(); err != nil {
 		return Change{}, err
 	}
 
 	for i := range a.pools {
 		if p := &a.pools[i]; p.id != 0 {
 			if want := &plan.Pools[i]; want.Slots == nil {
-				a.fill(p.id, want.Endpoints)
+				a.syncSlots(p.id, want.Endpoints)
 			} else {
-				a.fillWeighted(p.id, want)
+				a.syncWeightedSlots(p.id, want)
 			}
-			a.count(p, &plan.Pools[i])
-			a.admit(p)
+			a.addCounters(p, &plan.Pools[i])
+			a.syncSourceRanges(p)
 		}
 	}
 
-	a.pointAll()
-	for key, id := range a.of.pools {
-		a.leave(key, id)
+	a.updateFrontends()
+	for key, id := range a.service.pools {
+		a.removeUnplanned(key, id)
 	}
 
-	a.holdAddrs()
+	a.collectAddrs()
 	return a.Change, nil
 }
 
 // assignment is the computation for one Service. It modifies only its own Change.
 type assignment struct {
 	Change
-	previous *State
-	plan     Plan
-	before   *service
-	pools    []assigned // one for each pool of the plan
+	previous   *State
+	plan       Plan
+	oldService *service
+	pools      []assignedPool // one for each pool of the plan
 }
 
-// assigned is a pool of the plan with its id in the kernel. Pools of the other IP family have no id.
-type assigned struct {
-	id      uint32
-	class   rules.Class
-	label   string
-	clients []netip.Prefix // client ranges of its guarded frontends
+// assignedPool is a pool of the plan with its id in the kernel. Pools of the other IP family have no id.
+type assignedPool struct {
+	id           uint32
+	class        rules.Class
+	label        string
+	sourceRanges []netip.Prefix // client ranges of its guarded frontends
 }
 
-// choosePools finds an id for each pool of the plan. It prefers the pool that the Service already has. After a restart
+// choosePoolIDs finds an id for each pool of the plan. It prefers the pool that the Service already has. After a restart
 // no Service has a pool, so it adopts the pool to which the frontend leads, if the label is the same. Otherwise it
 // takes a new id.
-func (a *assignment) choosePools() error {
+func (a *assignment) choosePoolIDs() error {
 	for i := range a.pools {
 		p := &a.plan.Pools[i]
 		if p.Key.IPv6 != a.previous.is6 {
@@ -161,13 +165,13 @@ func (a *assignment) choosePools() error {
 		if n := len(label); n > nfnl.MaxCommentLen {
 			return &TooLargeError{"shorten the names of Service and port", n, nfnl.MaxCommentLen}
 		}
-		a.pools[i] = assigned{id: a.before.pools[p.Key], class: rules.ClassFromPlan(p.Class), label: label}
+		a.pools[i] = assignedPool{id: a.oldService.pools[p.Key], class: rules.ClassFromPlan(p.Class), label: label}
 	}
 
-	for f, p := range a.frontends() {
-		p.clients = append(p.clients, f.SourceRanges...)
+	for f, p := range a.plannedFrontends() {
+		p.sourceRanges = append(p.sourceRanges, f.SourceRanges...)
 		now, exists := a.previous.frontends[f.Key]
-		switch of := a.previous.pool(now.Pool).of; {
+		switch of := a.previous.poolByID(now.Pool).owner; {
 		case !exists:
 		case of != nil && of.name != a.plan.Name && a.plan.WantsFrontend(of.name, f.Key):
 			return &ConflictError{f.Key, of.name}
@@ -179,17 +183,17 @@ func (a *assignment) choosePools() error {
 	for i := range a.pools {
 		if p := &a.pools[i]; p.label != "" {
 			if p.id == 0 {
-				p.id = nextID(&a.ids.pool, a.previous.pools)
+				p.id = nextFreeID(&a.lastIDs.pool, a.previous.pools)
 			}
-			a.of.pools[a.plan.Pools[i].Key] = p.id
+			a.service.pools[a.plan.Pools[i].Key] = p.id
 		}
 	}
 	return nil
 }
 
-// frontends returns the plan's frontends of this table's IP family, with their pools.
-func (a *assignment) frontends() iter.Seq2[*nftables.Frontend, *assigned] {
-	return func(yield func(*nftables.Frontend, *assigned) bool) {
+// plannedFrontends returns the plan's frontends of this table's IP family, with their pools.
+func (a *assignment) plannedFrontends() iter.Seq2[*nftables.Frontend, *assignedPool] {
+	return func(yield func(*nftables.Frontend, *assignedPool) bool) {
 		for i := range a.plan.Frontends {
 			if f := &a.plan.Frontends[i]; f.Addr.Is6() == a.previous.is6 && !yield(f, &a.pools[f.Pool]) {
 				return
@@ -198,9 +202,9 @@ func (a *assignment) frontends() iter.Seq2[*nftables.Frontend, *assigned] {
 	}
 }
 
-// nextID returns the next free id. After four billion ids it starts again at 1. By then, every client that was
+// nextFreeID returns the next free id. After four billion ids it starts again at 1. By then, every client that was
 // remembered under such an old id has been forgotten.
-func nextID[V any](last *uint32, taken map[uint32]V) uint32 {
+func nextFreeID[V any](last *uint32, taken map[uint32]V) uint32 {
 	for {
 		*last++
 		if _, ok := taken[*last]; !ok && *last != 0 {
@@ -209,77 +213,77 @@ func nextID[V any](last *uint32, taken map[uint32]V) uint32 {
 	}
 }
 
-// count adds the counters that a pool needs for its verdicts. A counter that is no longer needed stays, and keeps its
+// addCounters adds the counters that a pool needs for its verdicts. A counter that is no longer needed stays, and keeps its
 // value.
-func (a *assignment) count(p *assigned, want *nftables.Pool) {
-	for v, has := range a.previous.pool(p.id).counts {
-		if v := model.Verdict(v); !has && (v == want.Class.Verdict || (v == model.Drop && len(p.clients) > 0) ||
+func (a *assignment) addCounters(p *assignedPool, want *nftables.Pool) {
+	for v, has := range a.previous.poolByID(p.id).hasCounter {
+		if v := model.Verdict(v); !has && (v == want.Class.Verdict || (v == model.Drop && len(p.sourceRanges) > 0) ||
 			(v == model.NoBackendVerdict(want.Key.Protocol) && want.Class.Unserved > 0)) {
-			a.add(StepPrepare, rules.Element{Set: rules.SetCount, Pool: p.id, Verdict: v})
+			a.addElement(StepPrepare, rules.Element{Set: rules.SetCount, Pool: p.id, Verdict: v})
 		}
 	}
 }
 
-// admit changes the client ranges of a pool to those of the plan. The kernel refuses ranges that overlap, so the same
+// syncSourceRanges changes the client ranges of a pool to those of the plan. The kernel refuses ranges that overlap, so the same
 // transaction deletes the old ranges and adds the new ones. If the plan has no ranges, the old ones stay until no
 // frontend uses them; leave deletes them then.
-func (a *assignment) admit(p *assigned) {
-	if len(p.clients) == 0 {
+func (a *assignment) syncSourceRanges(p *assignedPool) {
+	if len(p.sourceRanges) == 0 {
 		return
 	}
 
 	want := map[netip.Prefix]bool{}
-	for _, c := range p.clients {
-		if !want[c] && !a.previous.pool(p.id).allow[c] {
-			a.add(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: p.id, Prefix: c})
+	for _, cidr := range p.sourceRanges {
+		if !want[cidr] && !a.previous.poolByID(p.id).sourceRanges[cidr] {
+			a.addElement(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: p.id, Prefix: cidr})
 		}
-		want[c] = true
+		want[cidr] = true
 	}
 
-	for c := range a.previous.pool(p.id).allow {
-		if !want[c] {
-			a.del(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: p.id, Prefix: c})
+	for cidr := range a.previous.poolByID(p.id).sourceRanges {
+		if !want[cidr] {
+			a.deleteElement(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: p.id, Prefix: cidr})
 		}
 	}
 }
 
-// pointAll directs every frontend of the plan to its pool and class.
-func (a *assignment) pointAll() {
-	for f, p := range a.frontends() {
+// updateFrontends directs every frontend of the plan to its pool and class.
+func (a *assignment) updateFrontends() {
+	for f, p := range a.plannedFrontends() {
 		class := p.class
 		class.HasSourceRanges = len(f.SourceRanges) > 0
-		a.point(f.Key, Frontend{p.id, class, p.label})
-		a.masquerade(f.Key, f.Masquerade)
+		a.updateFrontend(f.Key, Frontend{p.id, class, p.label})
+		a.setMasquerade(f.Key, f.Masquerade)
 	}
 }
 
-func (a *assignment) point(k nftables.Key, to Frontend) {
+func (a *assignment) updateFrontend(k nftables.Key, to Frontend) {
 	if now, exists := a.previous.frontends[k]; !exists || now != to {
-		a.targets = append(a.targets, target{key: k, to: to})
+		a.frontendUpdates = append(a.frontendUpdates, frontendUpdate{key: k, frontend: to})
 	}
 	for _, c := range []rules.Class{to.Class.Base(), to.Class} {
 		if !a.previous.classes[c] && c != rules.RejectClass && c != rules.DropClass {
-			a.classes = append(a.classes, c)
+			a.newClasses = append(a.newClasses, c)
 		}
 	}
 }
 
-func (a *assignment) masquerade(k nftables.Key, want bool) {
+func (a *assignment) setMasquerade(k nftables.Key, want bool) {
 	e := rules.Element{Set: rules.SetMasquerade, Key: k}
-	switch now := a.previous.masq[k]; {
+	switch now := a.previous.masqueraded[k]; {
 	case want && !now:
-		a.add(StepPrepare, e)
+		a.addElement(StepPrepare, e)
 	case !want && now:
-		a.del(StepClean, e)
+		a.deleteElement(StepClean, e)
 	}
 }
 
-// leave deletes the parts of a pool that are no longer in the plan. Without Reap, removed frontends stay, and so does
+// removeUnplanned deletes the parts of a pool that are no longer in the plan. Without Reap, removed frontends stay, and so does
 // their pool. If the pool is still in the plan, they follow its changes.
-func (a *assignment) leave(key nftables.PoolKey, id uint32) {
+func (a *assignment) removeUnplanned(key nftables.PoolKey, id uint32) {
 	i, planned := slices.BinarySearchFunc(a.plan.Pools, key,
 		func(p nftables.Pool, k nftables.PoolKey) int { return p.Key.Compare(k) })
-	pool := a.previous.pool(id)
+	pool := a.previous.poolByID(id)
 	waits := false
 	for _, k := range pool.frontends {
 		if _, _, ok := a.plan.Frontend(k); ok {
@@ -287,8 +291,8 @@ func (a *assignment) leave(key nftables.PoolKey, id uint32) {
 		}
 
 		if a.plan.Reap {
-			a.targets = append(a.targets, target{key: k, gone: true})
-			a.masquerade(k, false)
+			a.frontendUpdates = append(a.frontendUpdates, frontendUpdate{key: k, deleted: true})
+			a.setMasquerade(k, false)
 			continue
 		}
 
@@ -298,25 +302,25 @@ func (a *assignment) leave(key nftables.PoolKey, id uint32) {
 			guarded := f.Class.HasSourceRanges
 			f.Class = a.pools[i].class
 			f.Class.HasSourceRanges = guarded
-			a.point(k, f)
+			a.updateFrontend(k, f)
 		}
 	}
 
-	clean := func(e rules.Element) { a.del(StepClean, e) }
-	if !waits && (!planned || len(a.pools[i].clients) == 0) {
-		pool.each(id, rules.SetSourceRanges, clean)
+	clean := func(e rules.Element) { a.deleteElement(StepClean, e) }
+	if !waits && (!planned || len(a.pools[i].sourceRanges) == 0) {
+		pool.forEachElement(id, rules.SetSourceRanges, clean)
 	}
 
 	if !waits && !planned {
-		a.fill(id, nil)
-		pool.each(id, rules.SetCount, clean)
-		a.dropped = append(a.dropped, key)
+		a.syncSlots(id, nil)
+		pool.forEachElement(id, rules.SetCount, clean)
+		a.removedPools = append(a.removedPools, key)
 	}
 }
 
-// holdAddrs collects the addresses of the plan. Without Reap, it keeps removed addresses too, so that their other ports
+// collectAddrs collects the addresses of the plan. Without Reap, it keeps removed addresses too, so that their other ports
 // stay closed.
-func (a *assignment) holdAddrs() {
+func (a *assignment) collectAddrs() {
 	for set, addrs := range map[rules.SetName][]netip.Addr{
 		rules.SetHairpin:     a.plan.HairpinIPs,
 		rules.SetVIP:         a.plan.ClusterIPs,
@@ -325,14 +329,14 @@ func (a *assignment) holdAddrs() {
 	} {
 		for _, addr := range addrs {
 			if addr.Is6() == a.previous.is6 {
-				a.of.addrs = append(a.of.addrs, address{set, addr})
+				a.service.addrs = append(a.service.addrs, sharedAddr{set, addr})
 			}
 		}
 	}
 
-	for _, old := range a.before.addrs {
-		if !a.plan.Reap && (old.set == rules.SetVIP || old.set == rules.SetLB) && !slices.Contains(a.of.addrs, old) {
-			a.of.addrs = append(a.of.addrs, old)
+	for _, old := range a.oldService.addrs {
+		if !a.plan.Reap && (old.set == rules.SetVIP || old.set == rules.SetLB) && !slices.Contains(a.service.addrs, old) {
+			a.service.addrs = append(a.service.addrs, old)
 		}
 	}
 }

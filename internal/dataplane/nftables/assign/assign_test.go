@@ -186,7 +186,7 @@ func TestIdsAreNeverGivenTwice(t *testing.T) {
 func TestIdsBeginAnewWithOneThatIsFree(t *testing.T) {
 	k := newKernelInWords()
 	k.assign(t, false, 1) // endpoint 1 of pool 1
-	k.state.ids = ids{endpoint: math.MaxUint32 - 1, pool: math.MaxUint32}
+	k.state.lastIDs = lastIDs{endpoint: math.MaxUint32 - 1, pool: math.MaxUint32}
 	want := `
 1: +ep(4294967295->10.0.0.2) +slot(1->4294967295) +ep(2->10.0.0.3) +slot(2->2)
 2: -svc +svc(random over 3)`
@@ -199,8 +199,8 @@ func TestIdsBeginAnewWithOneThatIsFree(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := (map[nftables.PoolKey]uint32{{}: 2}); !maps.Equal(c.of.pools, want) {
-		t.Errorf("pools are %v, want %v", c.of.pools, want)
+	if want := (map[nftables.PoolKey]uint32{{}: 2}); !maps.Equal(c.service.pools, want) {
+		t.Errorf("pools are %v, want %v", c.service.pools, want)
 	}
 }
 
@@ -238,8 +238,8 @@ func TestPoolIsRepairedFromAnyState(t *testing.T) {
 			spoil(k.state, 1)
 			k.assign(t, false, 1, 2, 3)
 			var got []string
-			for _, ep := range k.state.pool(1).slots {
-				got = append(got, k.state.unpack(k.state.endpoints[ep]).Addr().String())
+			for _, ep := range k.state.poolByID(1).slots {
+				got = append(got, k.state.unpackAddr(k.state.endpoints[ep]).Addr().String())
 			}
 			slices.Sort(got)
 			if diff := cmp.Diff([]string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}, got); diff != "" {

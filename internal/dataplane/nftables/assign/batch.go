@@ -30,73 +30,73 @@ type Operations struct{ Del, Add iter.Seq[*rules.Element] }
 // Batch collects the Changes of several Services that are committed together. Its State contains their new frontends at
 // once, so that the next Change starts from there.
 type Batch struct {
-	state   *State
-	changes []Change
-	before  map[nftables.Key]target // the frontends that the kernel still has
-	touched map[address]bool
-	classes []rules.Element // that the kernel does not have yet
-	size    int
+	state        *State
+	changes      []Change
+	oldFrontends map[nftables.Key]frontendUpdate // the frontends that the kernel still has
+	changedAddrs map[sharedAddr]bool
+	newClasses   []rules.Element // that the kernel does not have yet
+	size         int
 }
 
 // NewBatch returns an empty Batch.
 func (s *State) NewBatch() *Batch {
-	return &Batch{state: s, before: map[nftables.Key]target{}, touched: map[address]bool{}}
+	return &Batch{state: s, oldFrontends: map[nftables.Key]frontendUpdate{}, changedAddrs: map[sharedAddr]bool{}}
 }
 
 // Add adds a change. Assign must have computed it from the current State.
 func (b *Batch) Add(c Change) {
 	b.changes = append(b.changes, c)
-	b.size += len(c.targets)
+	b.size += len(c.frontendUpdates)
 	for i := range c.steps {
 		b.size += len(c.steps[i].del) + len(c.steps[i].add)
-		for _, f := range c.steps[i].fill {
-			b.size += 2 * len(f.ids)
+		for _, f := range c.steps[i].initialFills {
+			b.size += 2 * len(f.endpointIDs)
 		}
 	}
 
-	for _, class := range c.classes {
-		if e := (rules.Element{Set: rules.SetClass, Class: class}); !slices.Contains(b.classes, e) {
-			b.classes = append(b.classes, e)
+	for _, class := range c.newClasses {
+		if e := (rules.Element{Set: rules.SetClass, Class: class}); !slices.Contains(b.newClasses, e) {
+			b.newClasses = append(b.newClasses, e)
 		}
 	}
 
-	for _, t := range c.targets {
-		if _, again := b.before[t.key]; !again {
+	for _, t := range c.frontendUpdates {
+		if _, again := b.oldFrontends[t.key]; !again {
 			now, exists := b.state.frontends[t.key]
-			b.before[t.key] = target{t.key, now, !exists}
+			b.oldFrontends[t.key] = frontendUpdate{t.key, now, !exists}
 		}
-		b.state.setFrontend(t.key, t.to, t.gone)
+		b.state.setFrontend(t.key, t.frontend, t.deleted)
 	}
 
-	if c.of != nil {
-		b.state.ids = c.ids
-		b.hold(c.of)
+	if c.service != nil {
+		b.state.lastIDs = c.lastIDs
+		b.updateService(c.service)
 	}
 }
 
-// hold assigns pools and addresses to a Service, whether or not the kernel has them yet.
-func (b *Batch) hold(next *service) {
+// updateService assigns pools and addresses to a Service, whether or not the kernel has them yet.
+func (b *Batch) updateService(next *service) {
 	s := b.state
-	now := s.services[next.name]
-	if now == nil {
-		now = &service{name: next.name}
-		s.services[next.name] = now
+	current := s.services[next.name]
+	if current == nil {
+		current = &service{name: next.name}
+		s.services[next.name] = current
 	}
 
 	for _, id := range next.pools {
-		s.editPool(id, func(p *pool) { p.of = now })
+		s.editPool(id, func(p *pool) { p.owner = current })
 	}
 
-	for _, a := range next.addrs {
-		s.setHolders(a, holders{s.addrs[a].services + 1, s.addrs[a].inKernel})
-		b.touched[a] = true
+	for _, addr := range next.addrs {
+		s.setAddrUsage(addr, addrUsage{s.addrs[addr].refCount + 1, s.addrs[addr].inKernel})
+		b.changedAddrs[addr] = true
 	}
 
-	for _, a := range now.addrs {
-		s.setHolders(a, holders{s.addrs[a].services - 1, s.addrs[a].inKernel})
-		b.touched[a] = true
+	for _, addr := range current.addrs {
+		s.setAddrUsage(addr, addrUsage{s.addrs[addr].refCount - 1, s.addrs[addr].inKernel})
+		b.changedAddrs[addr] = true
 	}
-	*now = *next
+	*current = *next
 }
 
 // Len returns the approximate number of operations.
@@ -104,25 +104,25 @@ func (b *Batch) Len() int { return b.size }
 
 // Operations returns the operations of a step.
 func (b *Batch) Operations(step Step) Operations {
-	shared := b.shared(step)
+	shared := b.sharedOperations(step)
 	del := [][]rules.Element{shared.del}
 	add := [][]rules.Element{shared.add}
-	var fill []filling
+	var fills []initialFill
 	for i := range b.changes {
 		del = append(del, b.changes[i].steps[step].del)
 		add = append(add, b.changes[i].steps[step].add)
-		fill = append(fill, b.changes[i].steps[step].fill...)
+		fills = append(fills, b.changes[i].steps[step].initialFills...)
 	}
-	return Operations{each(del, nil), each(add, fill)}
+	return Operations{iterateElements(del, nil), iterateElements(add, fills)}
 }
 
-func each(lists [][]rules.Element, fill []filling) iter.Seq[*rules.Element] {
+func iterateElements(lists [][]rules.Element, fills []initialFill) iter.Seq[*rules.Element] {
 	return func(yield func(*rules.Element) bool) {
-		if len(fill) > 0 {
-			ep := rules.Element{Set: rules.SetEndpoint}
+		if len(fills) > 0 {
+			endpoint := rules.Element{Set: rules.SetEndpoint}
 			slot := rules.Element{Set: rules.SetSlot}
-			for _, f := range fill {
-				if !f.each(&ep, &slot, yield) {
+			for _, f := range fills {
+				if !f.yieldElements(&endpoint, &slot, yield) {
 					return
 				}
 			}
@@ -138,75 +138,75 @@ func each(lists [][]rules.Element, fill []filling) iter.Seq[*rules.Element] {
 	}
 }
 
-// shared returns the operations for elements that several Services may share.
-func (b *Batch) shared(step Step) (o operations) {
+// sharedOperations returns the operations for elements that several Services may share.
+func (b *Batch) sharedOperations(step Step) (o stepOperations) {
 	switch step {
 	case StepPrepare:
-		o.add = slices.Clone(b.classes)
+		o.add = slices.Clone(b.newClasses)
 	case StepSwap:
-		for k, before := range b.before {
+		for k, before := range b.oldFrontends {
 			now, exists := b.state.frontends[k]
-			if exists == !before.gone && now == before.to {
+			if exists == !before.deleted && now == before.frontend {
 				continue
 			}
-			if !before.gone {
+			if !before.deleted {
 				o.del = append(o.del, rules.Element{Set: rules.SetService, Key: k})
 			}
 			if exists {
-				o.add = append(o.add, now.element(k))
+				o.add = append(o.add, now.toElement(k))
 			}
 		}
 	}
 
-	for a := range b.touched {
+	for a := range b.changedAddrs {
 		switch h := b.state.addrs[a]; {
-		case step == StepPrepare && h.services > 0 && !h.inKernel:
-			o.add = append(o.add, a.element())
-		case step == StepClean && h.services == 0 && h.inKernel:
-			o.del = append(o.del, a.element())
+		case step == StepPrepare && h.refCount > 0 && !h.inKernel:
+			o.add = append(o.add, a.toElement())
+		case step == StepClean && h.refCount == 0 && h.inKernel:
+			o.del = append(o.del, a.toElement())
 		}
 	}
 	return o
 }
 
 // MarkCommitted updates the State after the kernel has accepted a step.
-func (b *Batch) MarkCommitted(step Step, o Operations) {
-	for e := range o.Del {
+func (b *Batch) MarkCommitted(step Step, ops Operations) {
+	for e := range ops.Del {
 		b.state.Apply(*e, true)
 	}
 
-	for e := range o.Add {
+	for e := range ops.Add {
 		b.state.Apply(*e, false)
 	}
 
 	switch step {
 	case StepSwap:
-		clear(b.before)
+		clear(b.oldFrontends)
 	case StepClean:
 		for _, c := range b.changes {
-			if c.of != nil {
-				b.state.giveUp(c.of.name, c.dropped)
+			if c.service != nil {
+				b.state.releasePools(c.service.name, c.removedPools)
 			}
 		}
-		b.state.shrink()
+		b.state.shrinkMaps()
 	}
 }
 
-// giveUp removes from a Service the pools that the kernel no longer has.
-func (s *State) giveUp(name model.ServiceName, pools []nftables.PoolKey) {
-	of := s.services[name]
+// releasePools removes from a Service the pools that the kernel no longer has.
+func (s *State) releasePools(name model.ServiceName, pools []nftables.PoolKey) {
+	svc := s.services[name]
 	for _, k := range pools {
-		s.editPool(of.pools[k], func(p *pool) { p.of = nil })
-		delete(of.pools, k)
+		s.editPool(svc.pools[k], func(p *pool) { p.owner = nil })
+		delete(svc.pools, k)
 	}
-	if len(of.pools)+len(of.addrs) == 0 {
+	if len(svc.pools)+len(svc.addrs) == 0 {
 		delete(s.services, name)
 	}
 }
 
 // Rollback restores the frontends whose changes the kernel has not accepted.
 func (b *Batch) Rollback() {
-	for k, before := range b.before {
-		b.state.setFrontend(k, before.to, before.gone)
+	for k, before := range b.oldFrontends {
+		b.state.setFrontend(k, before.frontend, before.deleted)
 	}
 }

@@ -14,29 +14,29 @@ import (
 )
 
 // Frontend returns the pool and class of an address and port, and the Service that owns it.
-func (s *State) Frontend(k nftables.Key) (f Frontend, of model.ServiceName, ok bool) {
+func (s *State) Frontend(k nftables.Key) (f Frontend, owner model.ServiceName, ok bool) {
 	f, ok = s.frontends[k]
-	return f, s.pool(f.Pool).name(), ok
+	return f, s.poolByID(f.Pool).ownerName(), ok
 }
 
-func (p *pool) name() model.ServiceName {
-	if p.of == nil {
+func (p *pool) ownerName() model.ServiceName {
+	if p.owner == nil {
 		return model.ServiceName{}
 	}
-	return p.of.name
+	return p.owner.name
 }
 
 // Frontends returns all frontends.
 func (s *State) Frontends() iter.Seq2[nftables.Key, Frontend] { return maps.All(s.frontends) }
 
 // Masquerades reports whether connections to a frontend get the node's own address as their source.
-func (s *State) Masquerades(k nftables.Key) bool { return s.masq[k] }
+func (s *State) Masquerades(k nftables.Key) bool { return s.masqueraded[k] }
 
 // Endpoints returns the endpoints of a pool with their ids, in the order of their slots.
 func (s *State) Endpoints(pool uint32) iter.Seq2[uint32, netip.AddrPort] {
 	return func(yield func(uint32, netip.AddrPort) bool) {
-		for _, ep := range s.pool(pool).slots {
-			if addr, _ := s.endpoint(ep); !yield(ep, addr) {
+		for _, ep := range s.poolByID(pool).slots {
+			if addr, _ := s.endpointAddr(ep); !yield(ep, addr) {
 				return
 			}
 		}
@@ -45,12 +45,12 @@ func (s *State) Endpoints(pool uint32) iter.Seq2[uint32, netip.AddrPort] {
 
 // SourceRanges returns the client ranges of a pool's guarded frontends, sorted.
 func (s *State) SourceRanges(pool uint32) []netip.Prefix {
-	return slices.SortedFunc(maps.Keys(s.pool(pool).allow), netip.Prefix.Compare)
+	return slices.SortedFunc(maps.Keys(s.poolByID(pool).sourceRanges), netip.Prefix.Compare)
 }
 
 // Pools returns the pools of a Service.
-func (s *State) Pools(of model.ServiceName) map[nftables.PoolKey]uint32 {
-	if svc := s.services[of]; svc != nil {
+func (s *State) Pools(name model.ServiceName) map[nftables.PoolKey]uint32 {
+	if svc := s.services[name]; svc != nil {
 		return svc.pools
 	}
 	return nil
@@ -60,13 +60,13 @@ func (s *State) Pools(of model.ServiceName) map[nftables.PoolKey]uint32 {
 func (s *State) Services() iter.Seq[model.ServiceName] { return maps.Keys(s.services) }
 
 // IsClusterIP reports whether an address is a ClusterIP, whose unused ports are refused.
-func (s *State) IsClusterIP(a netip.Addr) bool { return s.addrs[address{rules.SetVIP, a}].inKernel }
+func (s *State) IsClusterIP(a netip.Addr) bool { return s.addrs[sharedAddr{rules.SetVIP, a}].inKernel }
 
 // Len returns the number of elements of a set. It does not support the sets of pools and addresses.
 func (s *State) Len(set rules.SetName) int {
 	return map[rules.SetName]int{
 		rules.SetService:    len(s.frontends),
-		rules.SetMasquerade: len(s.masq),
+		rules.SetMasquerade: len(s.masqueraded),
 		rules.SetEndpoint:   len(s.endpoints),
 		rules.SetClass:      len(s.classes),
 	}[set]
@@ -75,24 +75,24 @@ func (s *State) Len(set rules.SetName) int {
 // OwnerLookup returns a function that finds the Service to which an element belongs. It finds none for elements that
 // several Services share.
 func (s *State) OwnerLookup() func(rules.Element) model.ServiceName {
-	endpoints := map[uint32]*pool{}
+	poolsByEndpoint := map[uint32]*pool{}
 	for _, p := range s.pools {
 		for _, ep := range p.slots {
-			endpoints[ep] = p
+			poolsByEndpoint[ep] = p
 		}
 	}
 
-	return func(e rules.Element) (of model.ServiceName) {
+	return func(e rules.Element) (owner model.ServiceName) {
 		switch e.Set {
 		case rules.SetService, rules.SetMasquerade:
-			_, of, _ = s.Frontend(e.Key)
+			_, owner, _ = s.Frontend(e.Key)
 		case rules.SetSlot:
-			of = s.pool(e.Pool).name()
+			owner = s.poolByID(e.Pool).ownerName()
 		case rules.SetEndpoint:
-			if p := endpoints[e.Endpoint]; p != nil {
-				of = p.name()
+			if p := poolsByEndpoint[e.Endpoint]; p != nil {
+				owner = p.ownerName()
 			}
 		}
-		return of
+		return owner
 	}
 }

@@ -15,53 +15,53 @@ import (
 // Sweep returns the change that deletes all elements without a Service: leftovers of a previous process, and of changes
 // that failed half-way. It examines everything, so it is used only after a start and after errors.
 func Sweep(s *State) (c Change) {
-	used := map[rules.Class]bool{rules.RejectClass: true, rules.DropClass: true}
+	usedClasses := map[rules.Class]bool{rules.RejectClass: true, rules.DropClass: true}
 	for k, f := range s.frontends {
-		if s.pool(f.Pool).of == nil {
-			c.targets = append(c.targets, target{key: k, gone: true})
+		if s.poolByID(f.Pool).owner == nil {
+			c.frontendUpdates = append(c.frontendUpdates, frontendUpdate{key: k, deleted: true})
 		} else {
-			used[f.Class], used[f.Class.Base()] = true, true
+			usedClasses[f.Class], usedClasses[f.Class.Base()] = true, true
 		}
 	}
 
-	for k := range s.masq {
-		if s.pool(s.frontends[k].Pool).of == nil {
-			c.del(StepClean, rules.Element{Set: rules.SetMasquerade, Key: k})
+	for k := range s.masqueraded {
+		if s.poolByID(s.frontends[k].Pool).owner == nil {
+			c.deleteElement(StepClean, rules.Element{Set: rules.SetMasquerade, Key: k})
 		}
 	}
 
-	needed := make(map[uint32]bool, len(s.endpoints))
+	usedEndpoints := make(map[uint32]bool, len(s.endpoints))
 	for id, p := range s.pools {
-		if p.of != nil {
+		if p.owner != nil {
 			for _, ep := range p.slots {
-				needed[ep] = true
+				usedEndpoints[ep] = true
 			}
 			continue
 		}
 		for _, set := range []rules.SetName{rules.SetSlot, rules.SetSourceRanges, rules.SetCount} {
-			p.each(id, set, func(e rules.Element) {
+			p.forEachElement(id, set, func(e rules.Element) {
 				if e != rules.FallbackCounter {
-					c.del(StepClean, e.KeyOnly())
+					c.deleteElement(StepClean, e.KeyOnly())
 				}
 			})
 		}
 	}
 
 	for ep := range s.endpoints {
-		if !needed[ep] {
-			c.del(StepClean, rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
+		if !usedEndpoints[ep] {
+			c.deleteElement(StepClean, rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
 		}
 	}
 
 	for class := range s.classes {
-		if !used[class] {
-			c.del(StepClean, rules.Element{Set: rules.SetClass, Class: class})
+		if !usedClasses[class] {
+			c.deleteElement(StepClean, rules.Element{Set: rules.SetClass, Class: class})
 		}
 	}
 
 	for a, h := range s.addrs {
-		if h.services == 0 && h.inKernel {
-			c.del(StepClean, a.element())
+		if h.refCount == 0 && h.inKernel {
+			c.deleteElement(StepClean, a.toElement())
 		}
 	}
 	return c
@@ -83,15 +83,15 @@ func FailClosed(previous *State, plan Plan) (c Change, exposed []nftables.Key) {
 	for i := range plan.Frontends {
 		f := &plan.Frontends[i]
 		now, exists := previous.frontends[f.Key]
-		p := previous.pool(now.Pool)
+		p := previous.poolByID(now.Pool)
 		if !exists || len(f.SourceRanges) == 0 ||
-			(p.of != nil && p.of.name != plan.Name && plan.WantsFrontend(p.of.name, f.Key)) {
+			(p.owner != nil && p.owner.name != plan.Name && plan.WantsFrontend(p.owner.name, f.Key)) {
 			continue
 		}
-		if !now.Class.HasSourceRanges || !model.PrefixesCover(admitted, slices.Collect(maps.Keys(p.allow))) {
+		if !now.Class.HasSourceRanges || !model.PrefixesCover(admitted, slices.Collect(maps.Keys(p.sourceRanges))) {
 			exposed = append(exposed, f.Key)
 			now.Class = rules.DropClass
-			c.targets = append(c.targets, target{key: f.Key, to: now})
+			c.frontendUpdates = append(c.frontendUpdates, frontendUpdate{key: f.Key, frontend: now})
 		}
 	}
 	return c, exposed

@@ -52,8 +52,8 @@ func (k *kernelInWords) weigh(t *testing.T, want weights) (added map[rules.SetNa
 		if step != StepClean {
 			inUse = max(inUse, int(before.Class.Slots))
 		}
-		for i, ep := range k.state.pool(k.state.frontends[key].Pool).slots[:inUse] {
-			if _, ok := k.state.endpoint(ep); !ok {
+		for i, ep := range k.state.poolByID(k.state.frontends[key].Pool).slots[:inUse] {
+			if _, ok := k.state.endpointAddr(ep); !ok {
 				t.Fatalf("after step %d, slot %d has no endpoint", step, i)
 			}
 		}
