@@ -32,11 +32,11 @@ var (
 	sixToFourPrefixes = mustParsePrefixes("2002::/16")
 )
 
-func mustParsePrefixes(texts ...string) (all []netip.Prefix) {
+func mustParsePrefixes(texts ...string) (prefixes []netip.Prefix) {
 	for _, text := range texts {
-		all = append(all, netip.MustParsePrefix(text))
+		prefixes = append(prefixes, netip.MustParsePrefix(text))
 	}
-	return all
+	return prefixes
 }
 
 // AuthCache says for how long the answers of the server of auth-url are used again, and for which requests.

@@ -74,9 +74,9 @@ func (r *Route) writeText(b *strings.Builder) {
 }
 
 // formatSummary lists the conditions, as in " Accepted=True(ListenersNotValid)". It leaves out reasons that say nothing.
-func (all Conditions) formatSummary() string {
+func (cs Conditions) formatSummary() string {
 	var b strings.Builder
-	for _, c := range all {
+	for _, c := range cs {
 		switch {
 		case c.Reason == "NoConflicts":
 		case c.True && c.Reason == c.Type:

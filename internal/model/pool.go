@@ -211,12 +211,12 @@ func (l *LoadBalancing) PoolByName(name string) *Pool {
 	return l.findPool(func(p *Pool) bool { return p.Name == name && !p.Replaced })
 }
 
-func (l *LoadBalancing) findPool(is func(*Pool) bool) *Pool {
+func (l *LoadBalancing) findPool(matches func(*Pool) bool) *Pool {
 	if l == nil {
 		return nil
 	}
 	for i := range l.Pools {
-		if is(&l.Pools[i]) {
+		if matches(&l.Pools[i]) {
 			return &l.Pools[i]
 		}
 	}

@@ -340,9 +340,9 @@ func formatPrefixes(all []netip.Prefix) string {
 	return strings.Join(text, ",")
 }
 
-func joinHeaderNames(all []Header) string {
-	names := make([]string, 0, len(all))
-	for _, h := range all {
+func joinHeaderNames(headers []Header) string {
+	names := make([]string, 0, len(headers))
+	for _, h := range headers {
 		names = append(names, h.Name)
 	}
 	return strings.Join(names, ",")
