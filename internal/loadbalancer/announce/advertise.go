@@ -6,52 +6,58 @@ import (
 	"minato/internal/model"
 )
 
-// matchingL2Advertisements returns those that allow nodes to announce an address of the pool for one of its Services. A pool that
-// needs none, and an address that is in no pool, have one that allows everything.
-func matchingL2Advertisements(pool *model.Pool, services []*model.Service) (all []model.L2Advertisement) {
+// matchingL2Advertisements returns the pool's L2Advertisements that select at least one of the Services. If pool is nil
+// or requires no advertisement, it returns a single advertisement that allows every node and interface.
+func matchingL2Advertisements(pool *model.Pool, services []*model.Service) []model.L2Advertisement {
 	if pool == nil || !pool.Advertised {
 		return []model.L2Advertisement{{}}
 	}
-	for _, a := range pool.Advertisements {
-		if selectsAnyService(a.Services, services) {
-			all = append(all, a)
+
+	var matching []model.L2Advertisement
+	for _, ad := range pool.Advertisements {
+		if selectsAnyService(ad.Services, services) {
+			matching = append(matching, ad)
 		}
 	}
-	return all
+	return matching
 }
 
 func selectsAnyService(selectors model.Selectors, services []*model.Service) bool {
-	return slices.ContainsFunc(services, func(s *model.Service) bool { return selectors.Match(s.LoadBalancer.Labels) })
+	return slices.ContainsFunc(services, func(svc *model.Service) bool {
+		return selectors.Match(svc.LoadBalancer.Labels)
+	})
 }
 
-// l2Permission is what advertisements say about a node.
+// l2Permission is the combined effect of an address's L2Advertisements on one node.
 type l2Permission struct {
-	granted    bool
-	interfaces []string // at which the node may announce; nil: all
-	preference int
+	granted    bool     // at least one advertisement selects the node
+	interfaces []string // the interfaces on which the node may announce; nil allows all
+	preference int      // the sum of the weights of all node preferences that match
 }
 
-func permissionForNode(n *model.Node, all []model.L2Advertisement) (p l2Permission) {
-	everywhere := false
-	for _, a := range all {
-		if !a.Nodes.Match(n.Labels) {
+// permissionForNode merges the L2Advertisements that select the node.
+func permissionForNode(node *model.Node, ads []model.L2Advertisement) l2Permission {
+	var perm l2Permission
+	allInterfaces := false
+	for _, ad := range ads {
+		if !ad.Nodes.Match(node.Labels) {
 			continue
 		}
-		p.granted = true
-		everywhere = everywhere || len(a.Interfaces) == 0
-		p.interfaces = append(p.interfaces, a.Interfaces...)
-		for _, preferred := range a.Preferred {
-			if preferred.Nodes.Matches(n.Labels) {
-				p.preference += preferred.Weight
+
+		perm.granted = true
+		allInterfaces = allInterfaces || len(ad.Interfaces) == 0
+		perm.interfaces = append(perm.interfaces, ad.Interfaces...)
+		for _, preferred := range ad.Preferred {
+			if preferred.Nodes.Matches(node.Labels) {
+				perm.preference += preferred.Weight
 			}
 		}
 	}
 
-	if everywhere {
-		p.interfaces = nil
+	if allInterfaces {
+		perm.interfaces = nil
 	}
-
-	slices.Sort(p.interfaces)
-	p.interfaces = slices.Compact(p.interfaces)
-	return p
+	slices.Sort(perm.interfaces)
+	perm.interfaces = slices.Compact(perm.interfaces)
+	return perm
 }

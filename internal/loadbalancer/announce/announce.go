@@ -1,19 +1,22 @@
-// Package announce plans which nodes announce each load balancer address, with the reason why every other node does
-// not. eligibility.go finds the nodes that can serve an address. Each of them advertises it by BGP (routes.go), and one
-// of them is chosen to announce it on the LAN (election.go). With direct server return, that node spreads the
-// connections over the others (dsr.go), and needs no pod itself (edge.go). sharing.go settles Services that share an
-// address.
+// Package announce plans which nodes announce each load balancer address, and explains why the other nodes do not.
+//
+//   - eligibility.go finds the nodes that can serve an address.
+//   - routes.go plans the BGP routes that each of these nodes advertises.
+//   - election.go elects the one node that announces the address on the LAN.
+//   - dsr.go plans how that node distributes connections to other nodes with direct server return (DSR).
+//   - edge.go lets a node without a pod announce an address that uses DSR.
+//   - sharing.go decides which Service has precedence when several share an address.
 //
 // On the LAN, an address has one announcer at a time, because all its traffic goes to the node that answers for it.
-// The announcer is chosen by rendezvous hashing. So every node comes to the same result by itself, and when a node
-// goes, only its own addresses move. The hash is MetalLB's (its speaker/layer2_controller.go): a cluster
-// that switches from MetalLB keeps its announcers.
+// The announcer is elected by rendezvous hashing. Every node therefore computes the same result on its own, and when a
+// node fails, only its own addresses move. The hash is the same as in MetalLB's speaker/layer2_controller.go, so a
+// cluster that migrates from MetalLB keeps its announcers.
 //
-// A node counts as alive while its Node object is Ready and the heartbeats of its agent are heard (Snapshot.Peers),
-// which tell of a failure sooner than a Lease. A node that is cut off from most others announces nothing, so that after
-// a network partition only one side announces. A node is left out too if the API says that it has no live agent.
+// A node counts as alive while its Node object is Ready and its agent's heartbeats arrive (Snapshot.Peers). Heartbeats
+// reveal a failure sooner than a Lease does. A node that is cut off from most other nodes announces nothing, so that
+// only one side of a network partition announces. A node is also skipped if the API reports no live agent on it.
 //
-// It sends no packets: packages announce/lan and announce/bgp do. It gives no addresses: package ipam does.
+// This package sends no packets; announce/lan and announce/bgp do. Addresses are allocated by package ipam.
 package announce
 
 import (
@@ -24,37 +27,38 @@ import (
 	"minato/internal/model"
 )
 
-// Reason says why a node does not announce an address, or why no node does.
+// Reason explains why a node does not announce an address, or why no node does. The zero value means that nothing
+// prevents the announcement.
 type Reason uint8
 
-// The reasons. The first ones are about the address, and the others about a node.
+// Reasons for not announcing an address. Some apply to the address as a whole, others to a single node.
 const (
 	OtherLoadBalancerActive   Reason = iota + 1 // another load balancer runs, and both would answer
-	NoPool                                      // no pool has the address
-	NoFrontend                                  // no Service in force has a frontend there
+	NoPool                                      // no pool contains the address
+	NoFrontend                                  // no Service has an active frontend at the address
 	NoEndpoint                                  // none of its Services has a ready endpoint
 	NoAdvertisement                             // no advertisement selects its pool and one of its Services
-	ExcludedByLabel                             // by a label of the node
+	ExcludedByLabel                             // the node's label excludes it from load balancers
 	NotSelectedForL2                            // no L2Advertisement of the address selects the node
 	NodeNotReady                                // the node is not Ready
 	NoAddressInFamily                           // the node has no address of the IP family
-	NodeDead                                    // its agent no longer sends heartbeats
-	NodePartitioned                             // its agent hears fewer than half of the other agents
-	NodeRecovering                              // its agent has only just come back
-	NodeLeaving                                 // it is being removed from the cluster
+	NodeDead                                    // the node's agent no longer sends heartbeats
+	NodePartitioned                             // the node's agent hears fewer than half of the other agents
+	NodeRecovering                              // the node's agent has only just come back
+	NodeLeaving                                 // the node is being removed from the cluster
 	NoLocalEndpoint                             // externalTrafficPolicy is Local, and no endpoint on the node can serve
 	OnlyTerminating                             // externalTrafficPolicy is Local, and the node's endpoints are terminating
-	NotElected                                  // another node announces it
-	NoAgent                                     // the API knows no live agent on the node, and none is heard
-	OwnedByOtherLoadBalancer                    // its Services belong to another load balancer
+	NotElected                                  // another node won the election
+	NoAgent                                     // the API reports no live agent on the node, and no heartbeats arrive
+	OwnedByOtherLoadBalancer                    // the Services belong to another load balancer
 	NotSelectedForBGP                           // no BGPAdvertisement of the address selects the node
 	NoBGPPeer                                   // the node has no session with a peer that should get the address
 	NetworkUnavailable                          // the node has the condition NetworkUnavailable
-	NoCarrier                                   // the links on which the node would announce the address are down
-	NoDSRSupport                                // its heartbeats do not say that it takes part in direct server return
-	OtherSubnet                                 // packets cannot be passed to it by MAC address
-	OtherServiceHasPrecedence                   // it lacks the pods of a Service that has precedence at a shared address
-	AgentsTooOld                                // it has no pod, and not all agents are known to allow that
+	NoCarrier                                   // the node's interfaces for the address are down
+	NoDSRSupport                                // the node's heartbeats do not advertise DSR support
+	OtherSubnet                                 // the node is on another subnet, so it cannot be reached by MAC address
+	OtherServiceHasPrecedence                   // the node lacks pods of the Service with precedence at a shared address
+	AgentsTooOld                                // the node has no pod, and not all agents are known to support that
 )
 
 var reasonTexts = [...]string{
@@ -97,67 +101,78 @@ type SkippedNode struct {
 
 func (s SkippedNode) String() string { return s.Node + ": " + s.Reason.String() }
 
-// Announcement is what happens to one address.
+// Announcement describes how one load balancer address is announced, and by which nodes.
 type Announcement struct {
 	Addr     netip.Addr
-	Services []model.ServiceName // that have it, sorted
+	Services []model.ServiceName // the Services that use the address, sorted
 	Pool     string
-	Node     string // that announces it on the LAN; empty: none
-	// Interfaces of the node, of which the announcement may use only these; nil: all.
+	Node     string // the node that announces the address on the LAN; empty if there is none
+	// Interfaces restricts the announcement to these interfaces of Node. Nil allows all interfaces.
 	Interfaces []string
-	Reason     Reason // why no node announces it in any way; if it is 0, see LeftOut and Entries
+	// Reason explains why the address is not announced at all. If it is 0, SkippedNodes and BGPAdvertisers give the
+	// reasons for individual nodes.
+	Reason Reason
 
-	eligibility       *eligibility              // nil if no node may forward to it
-	election          *election                 // nil unless it is announced on the LAN
-	bgpAdvertisements []*model.BGPAdvertisement // that select it
-	cluster           cluster                   // of the Plan that has returned the Announcement
+	eligibility       *eligibility              // nil if no node may forward traffic for the address
+	election          *election                 // nil unless the address is announced on the LAN
+	bgpAdvertisements []*model.BGPAdvertisement // the BGPAdvertisements that select the address
+	cluster           cluster                   // set by the Plan that returns the Announcement
 }
 
-// SkippedNodes gives the reason for every node that does not announce the address on the LAN. It is not stored, because
-// every change of a node would then change every address.
-func (a *Announcement) SkippedNodes() (all []SkippedNode) {
+// SkippedNodes returns every node that does not announce the address on the LAN, with the reason. Ineligible nodes come
+// first, followed by the eligible ones in order of rank. The list is computed on demand, because storing it would make
+// every node change affect every address.
+func (a *Announcement) SkippedNodes() []SkippedNode {
 	if a.election == nil {
 		return nil
 	}
-	var able [numRanks][]SkippedNode
-	for n := range a.cluster.Nodes() {
-		switch r, reason, can := a.election.explainNode(a.cluster, n); {
-		case !can:
-			all = append(all, SkippedNode{n.Name, reason})
-		case n.Name != a.Node:
-			able[r] = append(able[r], SkippedNode{n.Name, reason})
+
+	var ineligible []SkippedNode
+	var eligibleByRank [numRanks][]SkippedNode
+	for node := range a.cluster.Nodes() {
+		nodeRank, reason, eligible := a.election.explainNode(a.cluster, node)
+		skipped := SkippedNode{Node: node.Name, Reason: reason}
+		switch {
+		case !eligible:
+			ineligible = append(ineligible, skipped)
+		case node.Name != a.Node:
+			eligibleByRank[nodeRank] = append(eligibleByRank[nodeRank], skipped)
 		}
 	}
-	return append(all, slices.Concat(able[:]...)...)
+	return append(ineligible, slices.Concat(eligibleByRank[:]...)...)
 }
 
-// RunnerUp returns the node that would announce the address without a.Node; empty if none could. It judges all nodes.
+// RunnerUp returns the node that would announce the address if a.Node were gone, or "" if no other node could. It
+// evaluates every node in the cluster.
 func (a *Announcement) RunnerUp() string {
 	if a.election == nil {
 		return ""
 	}
 
 	var best score
-	for n := range a.cluster.Nodes() {
-		s, why := a.election.scoreNode(a.cluster.evaluateNode(n))
-		if why != 0 || n.Name == a.Node {
+	for node := range a.cluster.Nodes() {
+		s, reason := a.election.scoreNode(a.cluster.evaluateNode(node))
+		if reason != 0 || node.Name == a.Node {
 			continue
 		}
-		if s, ok := a.election.applyEndpointRank(s, n); ok && s.beats(best) {
+
+		s, canServe := a.election.applyEndpointRank(s, node)
+		if canServe && s.beats(best) {
 			best = s
 		}
 	}
 	return best.node
 }
 
-// HasEndpointForNode reports whether a node has an endpoint for the address, whatever its own condition is.
+// HasEndpointForNode reports whether the node has an endpoint to forward the address's traffic to. The health of the
+// node itself is ignored.
 func (a *Announcement) HasEndpointForNode(node string) bool {
 	n := a.cluster.NodeByName(node)
 	if a.eligibility == nil || n == nil {
 		return false
 	}
-	_, ok := a.eligibility.rankNode(n)
-	return ok
+	_, canServe := a.eligibility.rankNode(n)
+	return canServe
 }
 
 // Frontends returns the frontends at the address, with their Services.
@@ -178,7 +193,7 @@ func (a *Announcement) CanForward(node string) bool {
 	return reason == NotElected || reason == OnlyTerminating
 }
 
-// Plan is the announcements of all addresses. It is immutable.
+// Plan holds the announcements of all load balancer addresses in a snapshot. It is immutable.
 type Plan struct {
 	cluster       cluster
 	announcements model.OrderedMap[netip.Addr, *Announcement]
@@ -186,39 +201,41 @@ type Plan struct {
 	nodesChanged bool
 }
 
-// NodesChanged reports whether any node may be judged differently than in the Plan before. Able may then have another
-// result, also for addresses that Diff does not report.
+// NodesChanged reports whether the state of any node may differ from the previous Plan. If so, CanForward may return a
+// different result even for addresses that Diff does not report.
 func (p *Plan) NodesChanged() bool { return p.nodesChanged }
 
-// Snapshot returns the snapshot that was planned.
+// Snapshot returns the snapshot that the Plan was computed from.
 func (p *Plan) Snapshot() *model.Snapshot { return p.cluster.Snapshot }
 
-// New plans a snapshot.
+// New computes the Plan for a snapshot from scratch.
 func New(s *model.Snapshot) *Plan { return (&Plan{}).Next(s) }
 
-// loadBalancerAddrs returns the load balancer addresses of a Service.
-func loadBalancerAddrs(s *model.Service) []netip.Addr {
-	if s == nil || s.Type != model.TypeLoadBalancer {
+// loadBalancerAddrs returns the addresses of a Service of type LoadBalancer. svc may be nil.
+func loadBalancerAddrs(svc *model.Service) []netip.Addr {
+	if svc == nil || svc.Type != model.TypeLoadBalancer {
 		return nil
 	}
-	return s.LoadBalancerAddrs
+	return svc.LoadBalancerAddrs
 }
 
-// Announcements lists all of them, sorted by address.
-func (p *Plan) Announcements() (all []*Announcement) {
+// Announcements returns all announcements, sorted by address.
+func (p *Plan) Announcements() []*Announcement {
+	var announcements []*Announcement
 	for _, a := range p.announcements.All() {
-		all = append(all, p.bindToCluster(a))
+		announcements = append(announcements, p.bindToCluster(a))
 	}
-	return all
+	return announcements
 }
 
-// Lookup is what happens to one address, nil when no Service has it.
+// Lookup returns the announcement for addr, or nil if no Service uses that address.
 func (p *Plan) Lookup(addr netip.Addr) *Announcement {
 	a, _ := p.announcements.Get(addr)
 	return p.bindToCluster(a)
 }
 
-// bindToCluster returns a copy that knows the nodes of this Plan. Plans share their announcements, so these keep no snapshot.
+// bindToCluster returns a copy of the announcement that refers to this Plan's snapshot. Stored announcements are shared
+// between Plans, so they cannot hold a snapshot themselves.
 func (p *Plan) bindToCluster(a *Announcement) *Announcement {
 	if a == nil {
 		return nil
@@ -228,79 +245,109 @@ func (p *Plan) bindToCluster(a *Announcement) *Announcement {
 	return &bound
 }
 
-// Diff calls changed for every address that was planned anew since an older plan, nil meaning that no Service has it.
-// After a change of nodes, these are only the addresses that the change concerns.
+// Diff calls changed for every address that has been replanned since the older Plan. A nil announcement means that no
+// Service uses the address in that Plan. After a node change, only the affected addresses are reported.
 func (p *Plan) Diff(older *Plan, changed func(addr netip.Addr, old, new *Announcement)) {
-	p.announcements.Diff(older.announcements, func(a netip.Addr, old, new *Announcement) { changed(a, older.bindToCluster(old), p.bindToCluster(new)) })
+	p.announcements.Diff(older.announcements, func(addr netip.Addr, old, new *Announcement) {
+		changed(addr, older.bindToCluster(old), p.bindToCluster(new))
+	})
 }
 
-// planAddress decides which node announces an address. before is its last plan, and may be nil.
-func (r *planRound) planAddress(addr netip.Addr, services []*model.Service, before *Announcement) *Announcement {
+// planAddress decides how an address is announced, and by which node. previous is the address's announcement in the
+// previous Plan, and may be nil.
+func (r *planRound) planAddress(addr netip.Addr, services []*model.Service, previous *Announcement) *Announcement {
 	a := &Announcement{Addr: addr}
-	l := r.LoadBalancing
-	for _, s := range services {
-		a.Services = append(a.Services, s.Name)
+	for _, svc := range services {
+		a.Services = append(a.Services, svc.Name)
 	}
 
-	pool := l.PoolByAddr(addr)
+	pool := r.LoadBalancing.PoolByAddr(addr)
 	if pool != nil {
 		a.Pool = pool.Name
 	}
 
-	allowed := matchingL2Advertisements(pool, services)
-	routed := matchingBGPAdvertisements(pool, services)
-	elsewhere := l != nil && l.Elsewhere != ""
-	served, ready := frontendStatus(addr, services)
-	switch {
-	case elsewhere && len(l.TakenOver) == 0:
-		a.Reason = OtherLoadBalancerActive
-	case l != nil && (pool != nil || l.Problem != "") &&
-		!slices.ContainsFunc(services, func(s *model.Service) bool { return l.Serves(s) && !l.HasForeignStatus(s) }):
-		a.Reason = OwnedByOtherLoadBalancer
-	case l != nil && l.Problem != "" && pool == nil:
-		// Its pool may be the one with the error, so the address stays announced.
-	case pool == nil:
-		a.Reason = NoPool
-	case len(allowed)+len(routed) == 0:
-		a.Reason, a.eligibility = NoAdvertisement, newEligibility(addr, services)
+	a.Reason = r.checkOwnership(pool, services)
+	if a.Reason != 0 {
+		return a
 	}
 
-	switch {
-	case a.Reason != 0:
-		return a
-	case !served:
-		a.Reason = NoFrontend
-	case !ready:
-		a.Reason = NoEndpoint
-	default:
+	l2Ads := matchingL2Advertisements(pool, services)
+	bgpAds := matchingBGPAdvertisements(pool, services)
+	if len(l2Ads)+len(bgpAds) == 0 {
+		a.Reason = NoAdvertisement
 		a.eligibility = newEligibility(addr, services)
-		a.bgpAdvertisements = routed
-		if len(allowed) > 0 {
-			if c := r.newElection(a.eligibility, allowed, before); !elsewhere || !r.otherLoadBalancerCanAnnounce(c) {
-				a.setElection(c)
-			} else if len(routed) == 0 {
-				a.Reason = OtherLoadBalancerActive
-				a.eligibility = nil
-			}
-		}
+		return a
+	}
+
+	hasFrontend, hasEndpoint := frontendStatus(addr, services)
+	if !hasFrontend {
+		a.Reason = NoFrontend
+		return a
+	}
+	if !hasEndpoint {
+		a.Reason = NoEndpoint
+		return a
+	}
+
+	a.eligibility = newEligibility(addr, services)
+	a.bgpAdvertisements = bgpAds
+	if len(l2Ads) == 0 {
+		return a
+	}
+
+	e := r.newElection(a.eligibility, l2Ads, previous)
+	leftToOtherLoadBalancer := r.hasOtherLoadBalancer() && r.otherLoadBalancerCanAnnounce(e)
+	if !leftToOtherLoadBalancer {
+		a.setElection(e)
+	} else if len(bgpAds) == 0 {
+		a.Reason = OtherLoadBalancerActive
+		a.eligibility = nil
 	}
 	return a
 }
 
-// otherLoadBalancerCanAnnounce reports whether a node that was not taken over can announce an address on the LAN. The speakers that
-// remain choose one of themselves, so minato answers only for the addresses that none of them can have.
-func (r *planRound) otherLoadBalancerCanAnnounce(c *election) bool {
-	return slices.ContainsFunc(r.allCandidates(), func(n candidate) bool {
-		if r.LoadBalancing.OwnsBGPSessions(n.Name) {
+// checkOwnership returns the reason why minato is not responsible for an address, or 0 if it is. pool is the pool that
+// contains the address, and may be nil.
+func (r *planRound) checkOwnership(pool *model.Pool, services []*model.Service) Reason {
+	lb := r.LoadBalancing
+	if r.hasOtherLoadBalancer() && len(lb.TakenOver) == 0 {
+		return OtherLoadBalancerActive
+	}
+
+	// While the configuration is invalid, an address without a pool stays announced: the error may be in its pool.
+	configInvalid := lb != nil && lb.Problem != ""
+	if pool == nil && !configInvalid {
+		return NoPool
+	}
+
+	isOurs := func(svc *model.Service) bool { return lb.Serves(svc) && !lb.HasForeignStatus(svc) }
+	if lb != nil && !slices.ContainsFunc(services, isOurs) {
+		return OwnedByOtherLoadBalancer
+	}
+	return 0
+}
+
+// hasOtherLoadBalancer reports whether another load balancer in the cluster serves the same Services.
+func (r *planRound) hasOtherLoadBalancer() bool {
+	return r.LoadBalancing != nil && r.LoadBalancing.Elsewhere != ""
+}
+
+// otherLoadBalancerCanAnnounce reports whether a node that minato has not taken over yet can announce the address on
+// the LAN. The other load balancer's remaining speakers elect an announcer among themselves, so minato only announces
+// addresses that none of them can.
+func (r *planRound) otherLoadBalancerCanAnnounce(e *election) bool {
+	return slices.ContainsFunc(r.allCandidates(), func(node candidate) bool {
+		if r.LoadBalancing.OwnsBGPSessions(node.Name) {
 			return false
 		}
-		_, _, can := c.explainNode(r.cluster, n.Node)
-		return can
+		_, _, eligible := e.explainNode(r.cluster, node.Node)
+		return eligible
 	})
 }
 
-func (a *Announcement) setElection(c *election) {
-	a.election = c
-	a.Node = c.winner.node
-	a.Interfaces = c.winner.interfaces
+// setElection stores the election and makes its winner the announcing node.
+func (a *Announcement) setElection(e *election) {
+	a.election = e
+	a.Node = e.winner.node
+	a.Interfaces = e.winner.interfaces
 }

@@ -10,64 +10,79 @@ import (
 	"minato/internal/model"
 )
 
-// Agents of all releases must agree on the orders, so neither these numbers nor the hashes may change.
+// Agents of all releases must compute the same bucket orders, so neither these constants nor the hashes may change.
 const (
-	// NumBuckets is the number of groups into which the kernel hashes clients, by their addresses and ports.
+	// NumBuckets is the number of buckets into which the kernel hashes connections, by client address and port.
 	NumBuckets = 256
-	// MaxNodesPerBucket is the number of nodes that are asked for a connection at most.
+	// MaxNodesPerBucket is the maximum number of nodes that are tried for one connection.
 	MaxNodesPerBucket = 8
-	// maxFinalists is the number of a bucket's best nodes among which balance chooses.
+	// maxFinalists is how many of a bucket's highest-scoring nodes balanceBuckets may choose from.
 	maxFinalists = 3
 )
 
-// BucketOrders returns, for each bucket, the indexes of the members in the order in which they are asked for a
-// connection. The first one gets the new connections.
+// BucketOrders returns, for each bucket, the indexes of the members in the order in which they are tried for a
+// connection. The first member receives the bucket's new connections.
 //
-// The order comes from rendezvous hashing, in which each endpoint draws a lot for its node. So after a change, the node
-// that has a bucket's older connections is usually the second one. A host without a weight keeps one lot, and so stays
-// near its place.
+// The order comes from rendezvous hashing. After a membership change, the node that holds a bucket's existing
+// connections is therefore usually the second one.
 func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
-	scores := make([][NumBuckets]uint64, len(members))
-	for i, m := range members {
-		seed := sha256.Sum256([]byte(m.Node))
-		lots := rand.NewPCG(binary.BigEndian.Uint64(seed[:]), binary.BigEndian.Uint64(seed[8:]))
-		for n := range max(m.Weight, 1) * NumBuckets {
-			scores[i][n%NumBuckets] = max(scores[i][n%NumBuckets], lots.Uint64())
-		}
-	}
+	scores := bucketScores(members)
 
-	var best [NumBuckets][]int
-	for b := range orders {
-		orders[b] = make([]int, len(members))
+	var finalists [NumBuckets][]int
+	for bucket := range orders {
+		order := make([]int, len(members))
 		for i := range members {
-			orders[b][i] = i
+			order[i] = i
 		}
-		slices.SortFunc(orders[b], func(i, j int) int {
-			return cmp.Or(model.CompareBool(members[j].HasEndpoint, members[i].HasEndpoint),
-				cmp.Compare(scores[j][b], scores[i][b]))
+		slices.SortFunc(order, func(i, j int) int {
+			return cmp.Or(
+				model.CompareBool(members[j].HasEndpoint, members[i].HasEndpoint),
+				cmp.Compare(scores[j][bucket], scores[i][bucket]),
+			)
 		})
-		for _, i := range orders[b] {
-			if members[i].Weight > 0 && len(best[b]) < maxFinalists {
-				best[b] = append(best[b], i)
+		orders[bucket] = order
+
+		for _, i := range order {
+			if members[i].Weight > 0 && len(finalists[bucket]) < maxFinalists {
+				finalists[bucket] = append(finalists[bucket], i)
 			}
 		}
 	}
 
-	for b, first := range balanceBuckets(members, &best) {
-		orders[b] = slices.Insert(slices.DeleteFunc(orders[b], func(i int) bool { return i == first }), 0, first)
+	// Move the member that was chosen for each bucket to the front.
+	for bucket, first := range balanceBuckets(members, &finalists) {
+		others := slices.DeleteFunc(orders[bucket], func(i int) bool { return i == first })
+		orders[bucket] = slices.Insert(others, 0, first)
 	}
 
-	for b := range orders {
-		orders[b] = orders[b][:min(len(members), MaxNodesPerBucket)]
-		slices.SortStableFunc(orders[b], func(i, j int) int { // a dead node would hide those after it
+	// Truncate the orders. Nodes that may be dead go last, because packets would not reach the nodes behind them.
+	for bucket := range orders {
+		orders[bucket] = orders[bucket][:min(len(members), MaxNodesPerBucket)]
+		slices.SortStableFunc(orders[bucket], func(i, j int) int {
 			return model.CompareBool(members[i].MissesHeartbeats, members[j].MissesHeartbeats)
 		})
 	}
 	return orders
 }
 
-// balanceBuckets chooses one of the best nodes for each bucket, or returns nil if no node has a weight. With so few buckets,
-// the lots alone would miss a node's share by a fifth. Each move lowers the sum of buckets²/weight, so the loop ends.
+// bucketScores returns the rendezvous hash score of each member for each bucket. A member draws one pseudo-random
+// number per unit of weight and keeps the highest. A member with weight 0 still draws one, so that it stays near its
+// previous position in the order.
+func bucketScores(members []DSRMember) [][NumBuckets]uint64 {
+	scores := make([][NumBuckets]uint64, len(members))
+	for i, member := range members {
+		seed := sha256.Sum256([]byte(member.Node))
+		rng := rand.NewPCG(binary.BigEndian.Uint64(seed[:]), binary.BigEndian.Uint64(seed[8:]))
+		for draw := range max(member.Weight, 1) * NumBuckets {
+			bucket := draw % NumBuckets
+			scores[i][bucket] = max(scores[i][bucket], rng.Uint64())
+		}
+	}
+	return scores
+}
+
+// balanceBuckets chooses one finalist for each bucket, so that each member's share of the buckets is close to its share
+// of the weight. With so few buckets, hashing alone would be off by a fifth. It returns nil if all weights are 0.
 func balanceBuckets(members []DSRMember, finalists *[NumBuckets][]int) (chosen []int) {
 	if len(finalists[0]) == 0 {
 		return nil
@@ -79,14 +94,18 @@ func balanceBuckets(members []DSRMember, finalists *[NumBuckets][]int) (chosen [
 		bucketCounts[nodes[0]]++
 	}
 
+	// A bucket only moves if that lowers the sum of count²/weight over all members, so the loop terminates.
 	for moved := true; moved; {
 		moved = false
-		for b, nodes := range finalists {
+		for bucket, nodes := range finalists {
 			for _, to := range nodes {
-				if from := chosen[b]; (2*bucketCounts[to]+1)*members[from].Weight < (2*bucketCounts[from]-1)*members[to].Weight {
+				from := chosen[bucket]
+				cost := (2*bucketCounts[to] + 1) * members[from].Weight
+				gain := (2*bucketCounts[from] - 1) * members[to].Weight
+				if cost < gain {
 					bucketCounts[from]--
 					bucketCounts[to]++
-					chosen[b] = to
+					chosen[bucket] = to
 					moved = true
 				}
 			}

@@ -6,108 +6,117 @@ import (
 	"minato/internal/model"
 )
 
-// cluster is a snapshot, with what it takes to judge one node without a look at the others.
+// cluster is a snapshot plus the cluster-wide facts that are needed to evaluate one node without scanning the others.
 type cluster struct {
 	*model.Snapshot
-	includedNodes int  // nodes without the label that excludes them
+	includedNodes int  // the number of nodes without the exclude-from-external-load-balancers label
 	electionV2    bool // see allSupportElectionV2
 }
 
-func (c cluster) withChanges(s *model.Snapshot, changes model.Changes) cluster {
-	c.Snapshot = s
-	for _, n := range changes.NodeChanges {
-		if n.Old != nil && !n.Old.NoLoadBalancers {
+// withChanges returns a copy of c that is updated to the given snapshot.
+func (c cluster) withChanges(snapshot *model.Snapshot, changes model.Changes) cluster {
+	c.Snapshot = snapshot
+	for _, change := range changes.NodeChanges {
+		if change.Old != nil && !change.Old.NoLoadBalancers {
 			c.includedNodes--
 		}
-		if n.New != nil && !n.New.NoLoadBalancers {
+		if change.New != nil && !change.New.NoLoadBalancers {
 			c.includedNodes++
 		}
 	}
 
 	if changes.Peers {
-		c.electionV2 = allSupportElectionV2(s.Peers)
+		c.electionV2 = allSupportElectionV2(snapshot.Peers)
 	}
 	return c
 }
 
-// allSupportElectionV2 reports whether the rules of sharing.go and edge.go may choose the announcer. Each agent computes
-// the election alone, so all that may announce must have said that they know these rules.
+// allSupportElectionV2 reports whether the election may use the rules in sharing.go and edge.go. Each agent computes
+// the election on its own, so every agent that may announce must have advertised support for these rules.
 //
-// One agent that has heard them all speaks for the others. So an agent agrees with the rest although it has started
-// after a node has died, or does not hear one of the nodes.
-func allSupportElectionV2(peers []model.Peer) (known bool) {
-	for _, p := range peers {
-		if p.State >= model.PeerDead {
-			continue // those that start later never learn its version
+// It is enough that one agent has seen all peers. An agent therefore agrees with the others even if it started after a
+// node died, or receives no heartbeats from one node.
+func allSupportElectionV2(peers []model.Peer) bool {
+	anySeenAll := false
+	for _, peer := range peers {
+		if peer.State >= model.PeerDead {
+			continue // agents that start later never learn a dead peer's version
 		}
-		if !p.ElectionV2 {
+		if !peer.ElectionV2 {
 			return false
 		}
-		known = known || p.SeenAllPeers
+		anySeenAll = anySeenAll || peer.SeenAllPeers
 	}
-	return known
+	return anySeenAll
 }
 
-// candidate is a node with the reason why it cannot announce any address, 0 when it can.
+// candidate is a node together with the state that affects its election for any address.
 type candidate struct {
 	*model.Node
-	unfitReason Reason
-	// onlyExcluded says that nothing but its label keeps it from announcing.
+	unfitReason Reason // why the node should not announce any address; 0 if it is fit
+	// onlyExcluded is true if only the exclude-from-external-load-balancers label keeps the node from announcing.
 	onlyExcluded  bool
-	lanInterfaces *model.LANInterfaces // see model.Peer
-	supportsDSR   bool                 // the same
+	lanInterfaces *model.LANInterfaces // copied from the node's model.Peer
+	supportsDSR   bool                 // copied from the node's model.Peer
 }
 
-// isRecoveringOrLeaving reports whether the node announces only if no other node can. After a pause of the whole machine, all are
-// new.
+// isRecoveringOrLeaving reports whether the node should announce only if no other node can. Such nodes are not ruled
+// out, because all nodes are recovering after the whole machine has been paused.
 func (c candidate) isRecoveringOrLeaving() bool {
 	return c.unfitReason == NodeRecovering || c.unfitReason == NodeLeaving
 }
 
-// evaluateNode judges a node. The label that excludes a node does not count where every node has it, as in a cluster of one.
+// evaluateNode determines whether a node is fit to announce addresses. The exclude-from-external-load-balancers label
+// is ignored if every node has it, as in a single-node cluster.
 //
-// An agent that is heard is alive, even if its pod is not ready yet, and agents that do not read the agents' Service
-// expect it to announce. An agent that hears only itself knows that the others do not hear it.
-func (c cluster) evaluateNode(n *model.Node) candidate {
-	result := candidate{Node: n}
+// An agent whose heartbeats arrive counts as alive even if its pod is not ready yet, because agents that do not read
+// the agents' Service expect it to announce. This does not apply to an agent that hears only itself: the other agents
+// do not hear it either.
+func (c cluster) evaluateNode(node *model.Node) candidate {
+	result := candidate{Node: node}
 	state := model.PeerHealthy
-	heard := false
-	if i := slices.IndexFunc(c.Peers, func(p model.Peer) bool { return p.NodeName == n.Name }); i >= 0 {
+	hasHeartbeats := false
+
+	i := slices.IndexFunc(c.Peers, func(peer model.Peer) bool { return peer.NodeName == node.Name })
+	if i >= 0 {
 		result.lanInterfaces = c.Peers[i].Interfaces
-		state = c.Peers[i].State
-		heard = len(c.Peers) > 1
 		result.supportsDSR = c.Peers[i].SupportsDSR
+		state = c.Peers[i].State
+		hasHeartbeats = len(c.Peers) > 1
 	}
 
 	switch {
-	case !n.Ready:
+	case !node.Ready:
 		result.unfitReason = NodeNotReady
 	case state >= model.PeerDead:
 		result.unfitReason = NodeDead
 	case state == model.PeerPartitioned:
 		result.unfitReason = NodePartitioned
-	case n.NoLoadBalancers && c.includedNodes > 0:
-		result.unfitReason, result.onlyExcluded = ExcludedByLabel, heard || !c.LacksAgent(n.Name)
-	case !heard && c.LacksAgent(n.Name):
+	case node.NoLoadBalancers && c.includedNodes > 0:
+		result.unfitReason = ExcludedByLabel
+		result.onlyExcluded = hasHeartbeats || !c.LacksAgent(node.Name)
+	case !hasHeartbeats && c.LacksAgent(node.Name):
 		result.unfitReason = NoAgent
 	case state == model.PeerNew:
 		result.unfitReason = NodeRecovering
-	case n.Leaving:
+	case node.Leaving:
 		result.unfitReason = NodeLeaving
 	}
 	return result
 }
 
-// rank orders the nodes that can forward connections. A node announces an address only if no other node has a better
-// rank.
+// rank orders the nodes that can forward connections; lower is better. A node announces an address only if no other
+// node has a better rank.
 type rank int
 
+// Each rank is followed by its demoted variant, for nodes that are recovering, leaving or only a last resort. A node's
+// rank is the sum of its endpoint rank and its demotion, so the order of these constants matters.
 const (
-	rankReady              rank = iota // it has a ready endpoint
-	rankReadyDemoted                   // the same, but the node is new or leaving
-	rankTerminating                    // its endpoints serve, but will soon be gone
-	rankTerminatingDemoted             // the same, and the node is new or leaving
-	rankSharesOnly                     // it serves only ports with shares, as every node does
-	rankSharesOnlyDemoted              // the same, and the node is new or leaving
+	rankReady rank = iota // the node has a ready endpoint
+	rankReadyDemoted
+	rankTerminating // the node's endpoints are serving, but terminating
+	rankTerminatingDemoted
+	rankSharesOnly // the node serves only ports with Service.Shares, which every node does
+	rankSharesOnlyDemoted
 	numRanks
 )

@@ -8,174 +8,192 @@ import (
 	"minato/internal/model"
 )
 
-// DSRPort is a TCP port of an address with direct server return, and the nodes that share its connections.
+// DSRPort is a TCP port that uses direct server return (DSR), with the nodes that share its connections.
 type DSRPort struct {
 	AddrPort netip.AddrPort
 	Service  model.ServiceName
 	Members  []DSRMember // sorted by name
-	// the nodes with usable endpoints that get no new connections, as far as they were ever heard
+	// SkippedNodes lists the nodes that have usable endpoints but receive no new connections. Nodes that have never
+	// sent a heartbeat are omitted.
 	SkippedNodes []SkippedNode
 }
 
-// DSRMember is a node that may have connections. A node without endpoints is one too: its pods may still run.
+// DSRMember is a node that may hold connections to a DSRPort. Nodes without endpoints are members too, because their
+// pods may still be running.
 type DSRMember struct {
 	Node             string
 	Addr             netip.Addr
-	Weight           int  // its endpoints that get new connections
-	HasEndpoint      bool // it has an endpoint, in any condition
-	MissesHeartbeats bool // no heartbeats come, so the node may be dead, or have old orders
+	Weight           int  // the number of endpoints on the node that receive new connections
+	HasEndpoint      bool // the node has an endpoint, ready or not
+	MissesHeartbeats bool // no heartbeats arrive, so the node may be dead or use outdated bucket orders
 }
 
-// DSRServices returns the Services of the address that ask for direct server return.
-func (a *Announcement) DSRServices() (all []*model.Service) {
+// DSRServices returns the Services at the address that request direct server return.
+func (a *Announcement) DSRServices() []*model.Service {
+	var services []*model.Service
 	for _, name := range a.Services {
-		if s := a.cluster.Service(name); s.DSR {
-			all = append(all, s)
+		if svc := a.cluster.Service(name); svc.DSR {
+			services = append(services, svc)
 		}
 	}
-	return all
+	return services
 }
 
-// DSRPorts returns the ports with direct server return, as a node in the given subnets plans them. An address without
-// ready endpoints keeps them, for the connections that are still open.
-func (a *Announcement) DSRPorts(subnets []netip.Prefix) (all []DSRPort) {
+// DSRPorts returns the ports of the address that use direct server return, as seen from a node in the given subnets.
+// An address without ready endpoints keeps its ports, so that open connections continue to work.
+func (a *Announcement) DSRPorts(subnets []netip.Prefix) []DSRPort {
 	if !a.UsesLayer2() && a.Reason != NoEndpoint {
 		return nil
 	}
-	for s, f := range frontendsAt(a.Addr, a.DSRServices()) {
-		if s.PortSupportsDSR(f) {
-			all = append(all, a.planDSRPort(s, f, subnets))
+
+	var ports []DSRPort
+	for svc, frontend := range frontendsAt(a.Addr, a.DSRServices()) {
+		if svc.PortSupportsDSR(frontend) {
+			ports = append(ports, a.planDSRPort(svc, frontend, subnets))
 		}
 	}
-	return all
+	return ports
 }
 
-func (a *Announcement) planDSRPort(s *model.Service, f model.Frontend, subnets []netip.Prefix) DSRPort {
-	hosts := map[string]bool{}
-	for b := range s.Backends(f.PortName, f.Protocol) {
-		hosts[b.NodeName] = true
+// planDSRPort determines the members of one DSR port and their weights.
+func (a *Announcement) planDSRPort(svc *model.Service, frontend model.Frontend, subnets []netip.Prefix) DSRPort {
+	candidates, best := a.dsrCandidates(svc, frontend, subnets)
+
+	port := DSRPort{AddrPort: frontend.Addr, Service: svc.Name}
+	for _, c := range candidates {
+		if c.skipReason == 0 {
+			c.skipReason = c.priority.skipReason(*best)
+		}
+
+		if c.skipReason == 0 {
+			c.Weight = c.numEndpoints
+		} else if c.numEndpoints > 0 {
+			port.SkippedNodes = append(port.SkippedNodes, SkippedNode{Node: c.Node, Reason: c.skipReason})
+		}
+
+		if c.isMember {
+			c.MissesHeartbeats = c.Weight == 0 && (c.peerState == model.PeerDead || c.peerState == model.PeerStopped)
+			port.Members = append(port.Members, c.DSRMember)
+		}
+	}
+	return port
+}
+
+// dsrCandidates evaluates every peer's node for one DSR port. It also returns the best priority among the nodes that
+// can accept new connections, or nil if no node can.
+func (a *Announcement) dsrCandidates(svc *model.Service, frontend model.Frontend,
+	subnets []netip.Prefix) (candidates []dsrCandidate, best *dsrPriority) {
+	hasEndpoint := map[string]bool{}
+	for backend := range svc.Backends(frontend.PortName, frontend.Protocol) {
+		hasEndpoint[backend.NodeName] = true
 	}
 
-	var offers []dsrCandidate
-	var best *dsrPriority
-	for _, p := range a.cluster.Peers {
-		n := a.cluster.NodeByName(p.NodeName)
-		if n == nil {
+	for _, peer := range a.cluster.Peers {
+		node := a.cluster.NodeByName(peer.NodeName)
+		if node == nil {
 			continue
 		}
 
-		o := dsrCandidate{DSRMember: DSRMember{Node: n.Name, Addr: n.Addr(a.Addr.Is6()), HasEndpoint: hosts[n.Name]}, peerState: p.State}
+		member := DSRMember{Node: node.Name, Addr: node.Addr(a.Addr.Is6()), HasEndpoint: hasEndpoint[node.Name]}
+		c := dsrCandidate{DSRMember: member, peerState: peer.State}
 		var usable model.Selection
-		if o.HasEndpoint {
-			usable = model.Select(s, f, n, model.Outside)
-			o.numEndpoints = len(usable.Backends)
+		if c.HasEndpoint {
+			usable = model.Select(svc, frontend, node, model.Outside)
+			c.numEndpoints = len(usable.Backends)
 		}
 
-		o.skipReason = dsrUnreachableReason(p, o.Addr, subnets)
-		if p.State == model.PeerDead && (o.skipReason != 0 || mayResetDeadNodeConns(s, n)) {
-			o.skipReason = NodeDead
+		c.skipReason = dsrUnreachableReason(peer, c.Addr, subnets)
+		if peer.State == model.PeerDead && (c.skipReason != 0 || mayResetDeadNodeConns(svc, node)) {
+			c.skipReason = NodeDead
 		}
 
-		o.isMember = o.skipReason == 0
-		if o.isMember {
-			o.priority, o.skipReason = a.nodeDSRPriority(n, usable)
+		c.isMember = c.skipReason == 0
+		if c.isMember {
+			c.priority, c.skipReason = a.nodeDSRPriority(node, usable)
 		}
-		if o.skipReason == 0 && (best == nil || o.priority.compare(*best) < 0) {
-			best = &o.priority
+		if c.skipReason == 0 && (best == nil || c.priority.compare(*best) < 0) {
+			best = &c.priority
 		}
-		offers = append(offers, o)
+		candidates = append(candidates, c)
 	}
-
-	out := DSRPort{AddrPort: f.Addr, Service: s.Name}
-	for _, o := range offers {
-		if o.skipReason == 0 {
-			o.skipReason = o.priority.skipReason(*best)
-		}
-		if o.skipReason == 0 {
-			o.Weight = o.numEndpoints
-		} else if o.numEndpoints > 0 {
-			out.SkippedNodes = append(out.SkippedNodes, SkippedNode{o.Node, o.skipReason})
-		}
-		if o.isMember {
-			o.MissesHeartbeats = o.Weight == 0 && (o.peerState == model.PeerDead || o.peerState == model.PeerStopped)
-			out.Members = append(out.Members, o.DSRMember)
-		}
-	}
-	return out
+	return candidates, best
 }
 
-// dsrCandidate is what a node can do for one port.
+// dsrCandidate is a node that is being considered as a member of one DSR port.
 type dsrCandidate struct {
 	DSRMember
 	peerState    model.PeerState
 	isMember     bool
-	numEndpoints int
+	numEndpoints int // the number of usable endpoints on the node
 	priority     dsrPriority
-	skipReason   Reason // it gets no new connections
+	skipReason   Reason // why the node receives no new connections; 0 if it does
 }
 
-// dsrPriority orders the nodes that could get new connections to a port. Only those with the best one do.
+// dsrPriority orders the nodes that could receive new connections to a port. Only the nodes with the best priority
+// receive any.
 type dsrPriority struct {
 	rank           rank
-	unselected     bool   // by the L2Advertisements
-	demotionReason Reason // why the rank is a reluctant one
+	unselected     bool   // no L2Advertisement selects the node
+	demotionReason Reason // why the rank is demoted, if it is
 }
 
-func (s dsrPriority) compare(o dsrPriority) int {
-	return cmp.Or(cmp.Compare(s.rank, o.rank), model.CompareBool(s.unselected, o.unselected))
+func (p dsrPriority) compare(other dsrPriority) int {
+	return cmp.Or(cmp.Compare(p.rank, other.rank), model.CompareBool(p.unselected, other.unselected))
 }
 
-// skipReason says why a node gets no new connections beside one with the best standing; 0 if it gets some.
-func (s dsrPriority) skipReason(best dsrPriority) Reason {
+// skipReason explains why a node with priority p receives no new connections. It returns 0 if p ties with best.
+func (p dsrPriority) skipReason(best dsrPriority) Reason {
 	switch {
-	case s.compare(best) == 0:
+	case p.compare(best) == 0:
 		return 0
-	case s.unselected && !best.unselected:
+	case p.unselected && !best.unselected:
 		return NotSelectedForL2
-	case s.rank >= rankTerminating:
+	case p.rank >= rankTerminating:
 		return OnlyTerminating
 	}
-	return s.demotionReason
+	return p.demotionReason
 }
 
-// nodeDSRPriority judges a node with its usable endpoints of a port. It must be as fit as the announcing node has to be.
-func (a *Announcement) nodeDSRPriority(n *model.Node, usable model.Selection) (dsrPriority, Reason) {
+// nodeDSRPriority returns a node's priority for a port, given its usable endpoints, or the reason why it cannot accept
+// new connections. The node must meet the same health requirements as an announcing node.
+func (a *Announcement) nodeDSRPriority(node *model.Node, usable model.Selection) (dsrPriority, Reason) {
 	if len(usable.Backends) == 0 || a.election == nil {
 		return dsrPriority{}, NoLocalEndpoint
 	}
 
-	judged := a.cluster.evaluateNode(n)
-	s, why := a.election.scoreNode(judged)
-	unselected := why == NotSelectedForL2 && a.election.allowsEdgeAnnouncer()
+	cand := a.cluster.evaluateNode(node)
+	s, reason := a.election.scoreNode(cand)
+	unselected := reason == NotSelectedForL2 && a.election.allowsEdgeAnnouncer()
 	if unselected {
-		s, why = a.election.scoreIgnoringSelectors(judged)
+		s, reason = a.election.scoreIgnoringSelectors(cand)
 	}
-	if why != 0 {
-		return dsrPriority{}, why
+	if reason != 0 {
+		return dsrPriority{}, reason
 	}
-	if s.noCarrier && n.Name != a.Node {
+	if s.noCarrier && node.Name != a.Node {
 		return dsrPriority{}, NoCarrier
 	}
 
 	if usable.Fallback {
 		s.rank += rankTerminating
 	}
-	return dsrPriority{rank: s.rank, unselected: unselected, demotionReason: judged.unfitReason}, 0
+	return dsrPriority{rank: s.rank, unselected: unselected, demotionReason: cand.unfitReason}, 0
 }
 
-// ConvergencePeriod is how long nodes may disagree about the members without resetting a connection.
+// ConvergencePeriod is how long nodes may disagree about the members of a DSR port without resetting a connection.
 const ConvergencePeriod = 5 * time.Second
 
-// mayResetDeadNodeConns reports whether the connections to a silent node may be reset. Its agent may only hang, so that takes a
-// second witness, or a Service that asks for such early resets.
-func mayResetDeadNodeConns(s *model.Service, n *model.Node) bool {
-	return !n.Ready || (s.DrainTimeout != nil && *s.DrainTimeout <= ConvergencePeriod)
+// mayResetDeadNodeConns reports whether the connections to a node that misses heartbeats may be reset. The node's agent
+// may merely be hung, so the Node must also be NotReady, or the Service must request early resets with a short drain
+// timeout.
+func mayResetDeadNodeConns(svc *model.Service, node *model.Node) bool {
+	return !node.Ready || (svc.DrainTimeout != nil && *svc.DrainTimeout <= ConvergencePeriod)
 }
 
-// dsrUnreachableReason says why no packet may be passed to a node; 0 if it may.
-func dsrUnreachableReason(p model.Peer, addr netip.Addr, subnets []netip.Prefix) Reason {
+// dsrUnreachableReason returns the reason why packets cannot be passed to the peer at addr, or 0 if they can.
+func dsrUnreachableReason(peer model.Peer, addr netip.Addr, subnets []netip.Prefix) Reason {
 	switch {
-	case !p.SupportsDSR:
+	case !peer.SupportsDSR:
 		return NoDSRSupport
 	case !addr.IsValid():
 		return NoAddressInFamily

@@ -6,67 +6,76 @@ import (
 	"minato/internal/model"
 )
 
-// This file lets a node without a pod announce an address with direct server return. That happens only if no node that
-// the L2Advertisements select has a pod, as when they select the nodes at the edge of a network.
+// This file lets a node without a pod (an edge node) announce an address that uses direct server return. That happens
+// only if none of the nodes that the L2Advertisements select has a pod, for example because they select the nodes at
+// the edge of a network.
 
-// allowsEdgeAnnouncer reports whether nodes without a pod may announce the address, and unselected nodes may get connections.
-func (c *election) allowsEdgeAnnouncer() bool { return c.electionV2 && c.usesDSR() }
+// allowsEdgeAnnouncer reports whether a node without a pod may announce the address. If so, nodes that no
+// L2Advertisement selects may receive its connections.
+func (e *election) allowsEdgeAnnouncer() bool { return e.electionV2 && e.usesDSR() }
 
-func (c *election) usesDSR() bool {
-	return slices.ContainsFunc(c.services, func(s *model.Service) bool { return s.DSR })
+// usesDSR reports whether any Service at the address requests direct server return.
+func (e *election) usesDSR() bool {
+	return slices.ContainsFunc(e.services, func(svc *model.Service) bool { return svc.DSR })
 }
 
-// reasonForNodeWithoutPod says why a selected node without a pod does not announce the address.
-func (c *election) reasonForNodeWithoutPod(in cluster, n candidate) Reason {
-	isUnselected := func(host string) bool {
-		node := in.NodeByName(host)
-		return node != nil && !permissionForNode(node, c.advertisements).granted
+// reasonForNodeWithoutPod explains why a node that is selected but has no pod does not announce the address.
+func (e *election) reasonForNodeWithoutPod(c cluster, cand candidate) Reason {
+	isUnselected := func(name string) bool {
+		node := c.NodeByName(name)
+		return node != nil && !permissionForNode(node, e.advertisements).granted
 	}
+	needsEdgeNode := e.winner.node == "" && e.usesDSR() && slices.ContainsFunc(e.endpointNodes, isUnselected)
 
 	switch {
-	case c.winner.node != "" || !c.usesDSR() || !slices.ContainsFunc(c.endpointNodes, isUnselected):
+	case !needsEdgeNode:
 		return NoLocalEndpoint
-	case !c.electionV2:
+	case !e.electionV2:
 		return AgentsTooOld
-	case !n.supportsDSR:
+	case !cand.supportsDSR:
 		return NoDSRSupport
 	}
 	return NoLocalEndpoint
 }
 
-// bestEdgeNode returns the best selected node that can pass packets on. It is zero unless some node can receive them.
-func (r *planRound) bestEdgeNode(c *election) (best score) {
-	if !slices.ContainsFunc(r.allCandidates(), c.canReceiveDSR) {
+// bestEdgeNode returns the score of the best selected node that supports DSR. It returns the zero score if there is no
+// such node, or if no node could receive the connections.
+func (r *planRound) bestEdgeNode(e *election) score {
+	if !slices.ContainsFunc(r.allCandidates(), e.canReceiveDSR) {
 		return score{}
 	}
-	for _, n := range r.allCandidates() {
-		if s, why := c.scoreNode(n); why == 0 && n.supportsDSR && s.beats(best) {
+
+	var best score
+	for _, cand := range r.allCandidates() {
+		s, reason := e.scoreNode(cand)
+		if reason == 0 && cand.supportsDSR && s.beats(best) {
 			best = s
 		}
 	}
 	return best
 }
 
-// canReceiveDSR reports whether a node can take connections that the announcing node passes on.
-func (c *election) canReceiveDSR(n candidate) bool {
-	if !n.supportsDSR || !c.hasLocalEndpoint(n) {
+// canReceiveDSR reports whether a node can accept the connections that the announcing node passes on.
+func (e *election) canReceiveDSR(cand candidate) bool {
+	if !cand.supportsDSR || !e.hasLocalEndpoint(cand) {
 		return false
 	}
-	if _, why := c.scoreIgnoringSelectors(n); why != 0 {
+	if _, reason := e.scoreIgnoringSelectors(cand); reason != 0 {
 		return false
 	}
 
-	for i, s := range c.services {
-		if _, serves := c.rankNodeForServices(n.Node, c.services[i:i+1]); serves && s.DSR {
+	for i, svc := range e.services {
+		_, canServe := e.rankNodeForServices(cand.Node, e.services[i:i+1])
+		if canServe && svc.DSR {
 			return true
 		}
 	}
 	return false
 }
 
-// scoreIgnoringSelectors is the score of a node if an L2Advertisement selected all nodes.
-func (c *election) scoreIgnoringSelectors(n candidate) (score, Reason) {
-	open := *c
-	open.advertisements = []model.L2Advertisement{{}}
-	return open.scoreNode(n)
+// scoreIgnoringSelectors scores a node as if an L2Advertisement selected all nodes.
+func (e *election) scoreIgnoringSelectors(cand candidate) (score, Reason) {
+	unrestricted := *e
+	unrestricted.advertisements = []model.L2Advertisement{{}}
+	return unrestricted.scoreNode(cand)
 }

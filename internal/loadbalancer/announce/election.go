@@ -10,26 +10,27 @@ import (
 	"minato/internal/model"
 )
 
-// election is the node that announces an address, with enough about the other nodes to follow their changes. It is
-// immutable.
+// election records which node announces an address on the LAN. It keeps enough about the other nodes to be updated
+// incrementally when they change. It is immutable.
 //
-// All nodes without an endpoint forward connections alike. So the announcer is either the best node by hash, or one of
-// the hosts.
+// All nodes without a local endpoint forward connections equally well. The winner is therefore either the best node by
+// hash, or one of the nodes with endpoints.
 type election struct {
 	*eligibility
-	hashSuffix     string // of the text that is hashed
+	hashSuffix     string // appended to the node name before hashing
 	advertisements []model.L2Advertisement
 	electionV2     bool // see allSupportElectionV2
 
-	shortlist    *shortlist // nil unless anywhere
-	winner       score      // zero: no node can announce the address
-	winnerIsEdge bool       // best has no endpoint; see edge.go
+	shortlist    *shortlist // nil unless servedByAnyNode
+	winner       score      // zero if no node can announce the address
+	winnerIsEdge bool       // the winner has no endpoint; see edge.go
 }
 
-// score orders the nodes for one address. The lowest one wins.
+// score orders the nodes in the election for one address. The lowest score wins.
 type score struct {
 	node string
-	// noCarrier nodes come last. If one is chosen all the same, its agent reports the link.
+	// noCarrier is true if the node's interface for the address is down. Such nodes come last. If one wins anyway, its
+	// agent reports the interface.
 	noCarrier    bool
 	serviceRanks serviceRanks
 	rank         rank
@@ -37,150 +38,181 @@ type score struct {
 	hash [sha256.Size]byte
 }
 
-func (s score) compare(o score) int {
-	return cmp.Or(model.CompareBool(s.noCarrier, o.noCarrier), cmp.Compare(s.serviceRanks, o.serviceRanks),
-		cmp.Compare(s.rank, o.rank), cmp.Compare(o.preference, s.preference), bytes.Compare(s.hash[:], o.hash[:]))
+func (s score) compare(other score) int {
+	return cmp.Or(
+		model.CompareBool(s.noCarrier, other.noCarrier),
+		cmp.Compare(s.serviceRanks, other.serviceRanks),
+		cmp.Compare(s.rank, other.rank),
+		cmp.Compare(other.preference, s.preference), // a higher preference is better
+		bytes.Compare(s.hash[:], other.hash[:]),
+	)
 }
 
-// beats reports whether s is better than o, which may be zero.
-func (s score) beats(o score) bool { return o.node == "" || s.compare(o) < 0 }
+// beats reports whether s is better than other. Every score beats the zero score.
+func (s score) beats(other score) bool { return other.node == "" || s.compare(other) < 0 }
 
-// scoreNode is the score of a node if it has a ready endpoint. With a reason other than 0, it cannot announce the address.
-func (c *election) scoreNode(n candidate) (score, Reason) {
-	s := score{node: n.Name, l2Permission: permissionForNode(n.Node, c.advertisements)}
-	reluctant := n.isRecoveringOrLeaving() || (n.onlyExcluded && c.lastResort)
+// scoreNode returns the score that a node would have with a ready endpoint. If the reason is not 0, the node cannot
+// announce the address.
+func (e *election) scoreNode(cand candidate) (score, Reason) {
+	s := score{node: cand.Name, l2Permission: permissionForNode(cand.Node, e.advertisements)}
+	demoted := cand.isRecoveringOrLeaving() || (cand.onlyExcluded && e.lastResort)
 	switch {
 	case !s.granted:
 		return s, NotSelectedForL2
-	case n.unfitReason != 0 && !reluctant:
-		return s, n.unfitReason
-	case !n.Addr(c.addr.Is6()).IsValid():
+	case cand.unfitReason != 0 && !demoted:
+		return s, cand.unfitReason
+	case !cand.Addr(e.addr.Is6()).IsValid():
 		return s, NoAddressInFamily
-	case reluctant:
+	case demoted:
 		s.rank = rankReadyDemoted
 	}
+	s.noCarrier = cand.lanInterfaces.DownInterface(e.addr, s.interfaces) != ""
 
-	s.noCarrier = n.lanInterfaces.DownInterface(c.addr, s.interfaces) != ""
-	var text [128]byte
-	s.hash = sha256.Sum256(append(append(text[:0], n.Name...), c.hashSuffix...))
+	var buf [128]byte
+	hashInput := append(buf[:0], cand.Name...)
+	hashInput = append(hashInput, e.hashSuffix...)
+	s.hash = sha256.Sum256(hashInput)
 	return s, 0
 }
 
-// applyEndpointRank corrects a score by the backends that the node has. ok is false if it has none.
-func (c *election) applyEndpointRank(s score, n *model.Node) (_ score, ok bool) {
-	r, ok := c.rankNode(n)
-	if c.electionV2 {
-		s.serviceRanks = c.rankPerService(n, s.rank)
+// applyEndpointRank adjusts a result of scoreNode for the endpoints that the node actually has. It returns false if the
+// node cannot serve the address.
+func (e *election) applyEndpointRank(s score, node *model.Node) (score, bool) {
+	endpointRank, canServe := e.rankNode(node)
+	if e.electionV2 {
+		s.serviceRanks = e.rankPerService(node, s.rank)
 	}
-	s.rank += r
-	return s, ok
+	s.rank += endpointRank
+	return s, canServe
 }
 
-// explainNode says why a node is not the announcer. can is true if the node could be, with the rank r.
-func (c *election) explainNode(in cluster, n *model.Node) (r rank, why Reason, can bool) {
-	judged := in.evaluateNode(n)
-	s, why := c.scoreNode(judged)
-	if why != 0 {
-		return 0, why, false
+// explainNode returns the reason why a node did not win the election. If the node could announce the address, eligible
+// is true and nodeRank is its rank.
+func (e *election) explainNode(c cluster, node *model.Node) (nodeRank rank, reason Reason, eligible bool) {
+	cand := c.evaluateNode(node)
+	s, reason := e.scoreNode(cand)
+	if reason != 0 {
+		return 0, reason, false
 	}
 
-	if c.winnerIsEdge && !judged.supportsDSR {
+	if e.winnerIsEdge && !cand.supportsDSR {
 		return 0, NoDSRSupport, false
 	}
-
-	if !c.winnerIsEdge {
-		if s, can = c.applyEndpointRank(s, n); !can {
-			return 0, c.reasonForNodeWithoutPod(in, judged), false
+	if !e.winnerIsEdge {
+		s, eligible = e.applyEndpointRank(s, node)
+		if !eligible {
+			return 0, e.reasonForNodeWithoutPod(c, cand), false
 		}
 	}
 
 	switch {
-	case s.noCarrier && n.Name != c.winner.node:
+	case s.noCarrier && node.Name != e.winner.node:
 		return s.rank, NoCarrier, true
-	case s.rank == c.winner.rank && s.serviceRanks == c.winner.serviceRanks:
+	case s.rank == e.winner.rank && s.serviceRanks == e.winner.serviceRanks:
 		return s.rank, NotElected, true
-	case s.rank >= rankSharesOnly && c.winner.rank < rankSharesOnly:
+	case s.rank >= rankSharesOnly && e.winner.rank < rankSharesOnly:
 		return s.rank, NoLocalEndpoint, true
-	case s.rank >= rankTerminating && s.rank < rankSharesOnly && s.rank != c.winner.rank:
+	case s.rank >= rankTerminating && s.rank < rankSharesOnly && s.rank != e.winner.rank:
 		return s.rank, OnlyTerminating, true
-	case s.serviceRanks != c.winner.serviceRanks && (s.rank <= c.winner.rank || !c.servesOldestService(n)):
+	case s.serviceRanks != e.winner.serviceRanks && (s.rank <= e.winner.rank || !e.servesOldestService(node)):
 		return s.rank, OtherServiceHasPrecedence, true
 	}
-	return s.rank, judged.unfitReason, true
+	return s.rank, cand.unfitReason, true
 }
 
-// newElection makes the choice for an address. It goes on with the shortlist of before if that still applies.
-func (r *planRound) newElection(to *eligibility, allowed []model.L2Advertisement, before *Announcement) *election {
-	c := &election{eligibility: to, hashSuffix: "#" + to.addr.String(), advertisements: allowed, electionV2: r.electionV2}
-	switch {
-	case !c.servedByAnyNode:
-	case r.replanAll || before == nil || before.election == nil || before.election.shortlist == nil ||
-		!reflect.DeepEqual(before.election.advertisements, allowed):
-		c.shortlist = r.newShortlist(c)
-	default:
-		c.shortlist = r.updateShortlist(c, before.election.shortlist)
+// newElection elects the announcer of an address. It reuses the shortlist of the previous announcement if that is still
+// valid. previous may be nil.
+func (r *planRound) newElection(elig *eligibility, ads []model.L2Advertisement, previous *Announcement) *election {
+	e := &election{
+		eligibility:    elig,
+		hashSuffix:     "#" + elig.addr.String(),
+		advertisements: ads,
+		electionV2:     r.electionV2,
 	}
-	r.electWinner(c)
-	return c
+
+	if e.servedByAnyNode {
+		if r.canReuseShortlist(previous, ads) {
+			e.shortlist = r.updateShortlist(e, previous.election.shortlist)
+		} else {
+			e.shortlist = r.newShortlist(e)
+		}
+	}
+
+	r.electWinner(e)
+	return e
 }
 
-// updateElection returns the choice after the changes of nodes; c itself if they do not concern it.
-func (r *planRound) updateElection(c *election) *election {
-	list := c.shortlist
+// canReuseShortlist reports whether the previous announcement has a shortlist that only needs the changed nodes
+// applied.
+func (r *planRound) canReuseShortlist(previous *Announcement, ads []model.L2Advertisement) bool {
+	if r.replanAll || previous == nil || previous.election == nil {
+		return false
+	}
+	return previous.election.shortlist != nil && reflect.DeepEqual(previous.election.advertisements, ads)
+}
+
+// updateElection applies this round's node changes to an election. It returns e itself if they do not affect it.
+func (r *planRound) updateElection(e *election) *election {
+	list := e.shortlist
 	if list != nil {
-		list = r.updateShortlist(c, list)
+		list = r.updateShortlist(e, list)
 	}
 
-	contested := slices.ContainsFunc(r.changedNodes, func(n candidate) bool {
-		if !c.hasLocalEndpoint(n) {
+	winnerMayChange := slices.ContainsFunc(r.changedNodes, func(cand candidate) bool {
+		if !e.hasLocalEndpoint(cand) {
 			return false
 		}
-		s, why := c.scoreNode(n)
-		return n.Name == c.winner.node || (why == 0 && s.beats(c.winner))
+		s, reason := e.scoreNode(cand)
+		return cand.Name == e.winner.node || (reason == 0 && s.beats(e.winner))
 	})
 
-	withoutPod := c.winnerIsEdge || (c.winner.node == "" && c.allowsEdgeAnnouncer()) // then any node may matter
-	if list == c.shortlist && !contested && !withoutPod {
-		return c
+	// If an edge node has won or could win, a change of any node may matter.
+	needsEdgeNode := e.winnerIsEdge || (e.winner.node == "" && e.allowsEdgeAnnouncer())
+	if list == e.shortlist && !winnerMayChange && !needsEdgeNode {
+		return e
 	}
 
-	next := *c
+	next := *e
 	next.shortlist = list
 	r.electWinner(&next)
 	return &next
 }
 
-// electWinner sets the announcer of a new choice.
-func (r *planRound) electWinner(c *election) {
-	c.winner = r.bestNodeWithEndpoints(c)
-	c.winnerIsEdge = false
-	if c.winner.node == "" && c.allowsEdgeAnnouncer() {
-		c.winner = r.bestEdgeNode(c)
-		c.winnerIsEdge = c.winner.node != ""
+// electWinner sets the winner of a new election. It falls back to an edge node if no node with endpoints is eligible.
+func (r *planRound) electWinner(e *election) {
+	e.winner = r.bestNodeWithEndpoints(e)
+	e.winnerIsEdge = false
+	if e.winner.node == "" && e.allowsEdgeAnnouncer() {
+		e.winner = r.bestEdgeNode(e)
+		e.winnerIsEdge = e.winner.node != ""
 	}
 }
 
-// bestNodeWithEndpoints finds the announcer. Endpoints only make a score worse, so it usually looks at those of one node.
-func (r *planRound) bestNodeWithEndpoints(c *election) (best score) {
-	var hopeful []score
-	if c.shortlist != nil && len(c.shortlist.scores) > 0 {
-		hopeful = append(hopeful, c.shortlist.scores[0])
+// bestNodeWithEndpoints returns the score of the best node that can serve the address, or the zero score if none can.
+func (r *planRound) bestNodeWithEndpoints(e *election) score {
+	var contenders []score
+	if e.shortlist != nil && len(e.shortlist.scores) > 0 {
+		contenders = append(contenders, e.shortlist.scores[0])
 	}
-
-	for _, name := range c.endpointNodes {
-		if n := r.NodeByName(name); n != nil {
-			if s, why := c.scoreNode(r.evaluateNode(n)); why == 0 {
-				hopeful = append(hopeful, s)
-			}
+	for _, name := range e.endpointNodes {
+		node := r.NodeByName(name)
+		if node == nil {
+			continue
+		}
+		if s, reason := e.scoreNode(r.evaluateNode(node)); reason == 0 {
+			contenders = append(contenders, s)
 		}
 	}
+	slices.SortFunc(contenders, score.compare)
 
-	slices.SortFunc(hopeful, score.compare)
-	for _, s := range hopeful {
-		if !s.beats(best) {
+	// applyEndpointRank can only make a score worse, so the loop usually inspects the endpoints of just one node.
+	var best score
+	for _, contender := range contenders {
+		if !contender.beats(best) {
 			break
 		}
-		if s, ok := c.applyEndpointRank(s, r.NodeByName(s.node)); ok && s.beats(best) {
+		s, canServe := e.applyEndpointRank(contender, r.NodeByName(contender.node))
+		if canServe && s.beats(best) {
 			best = s
 		}
 	}

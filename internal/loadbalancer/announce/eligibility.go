@@ -7,94 +7,108 @@ import (
 	"minato/internal/model"
 )
 
-// eligibility knows which nodes can serve an address, whatever announces it. It is immutable.
+// eligibility describes which nodes can serve an address, whether it is announced on the LAN or by BGP. It is
+// immutable.
 type eligibility struct {
 	addr            netip.Addr
 	services        []*model.Service
-	servedByAnyNode bool     // a Service has policy Cluster, or shares
-	endpointNodes   []string // nodes with endpoints of the Services that have policy Local, sorted
-	// lastResort says that only the hosts can serve the address, and that all its Services allow excluded ones then.
+	servedByAnyNode bool     // a Service has traffic policy Cluster, or has Shares
+	endpointNodes   []string // the nodes with endpoints of the Services with traffic policy Local, sorted
+	// lastResort is true if only endpointNodes can serve the address, and all its Services allow falling back to nodes
+	// that are excluded by label.
 	lastResort       bool
-	decidingServices []*model.Service // nil unless the address is shared; see sharing.go
+	decidingServices []*model.Service // nil unless the address is shared; see selectDecidingServices
 }
 
 func newEligibility(addr netip.Addr, services []*model.Service) *eligibility {
-	r := &eligibility{addr: addr, services: services, decidingServices: selectDecidingServices(addr, services)}
-	for _, s := range services {
-		if s.ExternalTrafficPolicy != model.Local {
-			r.servedByAnyNode = true
+	e := &eligibility{addr: addr, services: services, decidingServices: selectDecidingServices(addr, services)}
+	for _, svc := range services {
+		if svc.ExternalTrafficPolicy != model.Local {
+			e.servedByAnyNode = true
 			continue
 		}
-		r.servedByAnyNode = r.servedByAnyNode || len(s.Shares) > 0
-		for b := range s.AllBackends() {
-			if b.Ready || b.Serving {
-				r.endpointNodes = append(r.endpointNodes, b.NodeName)
+
+		e.servedByAnyNode = e.servedByAnyNode || len(svc.Shares) > 0
+		for backend := range svc.AllBackends() {
+			if backend.Ready || backend.Serving {
+				e.endpointNodes = append(e.endpointNodes, backend.NodeName)
 			}
 		}
 	}
+	slices.Sort(e.endpointNodes)
+	e.endpointNodes = slices.Compact(e.endpointNodes)
 
-	slices.Sort(r.endpointNodes)
-	r.endpointNodes = slices.Compact(r.endpointNodes)
-	r.lastResort = !r.servedByAnyNode &&
-		!slices.ContainsFunc(services, func(s *model.Service) bool { return !s.LoadBalancer.LastResort })
-	return r
+	forbidsLastResort := func(svc *model.Service) bool { return !svc.LoadBalancer.LastResort }
+	e.lastResort = !e.servedByAnyNode && !slices.ContainsFunc(services, forbidsLastResort)
+	return e
 }
 
-// needsExcludedNodes reports whether excluded nodes advertise the address, because no other node has a ready endpoint.
-func (r *eligibility) needsExcludedNodes(in cluster) bool {
-	return r.lastResort && !slices.ContainsFunc(r.endpointNodes, func(name string) bool {
-		n := in.NodeByName(name)
-		if n == nil || n.NoLoadBalancers {
+// needsExcludedNodes reports whether nodes that are excluded by label must advertise the address as a last resort,
+// because no other node has a ready endpoint.
+func (e *eligibility) needsExcludedNodes(c cluster) bool {
+	isIncludedAndReady := func(name string) bool {
+		node := c.NodeByName(name)
+		if node == nil || node.NoLoadBalancers {
 			return false
 		}
-		rank, serves := r.rankNode(n)
-		return serves && rank == rankReady
-	})
+		nodeRank, canServe := e.rankNode(node)
+		return canServe && nodeRank == rankReady
+	}
+	return e.lastResort && !slices.ContainsFunc(e.endpointNodes, isIncludedAndReady)
 }
 
-func (r *eligibility) hasLocalEndpoint(n candidate) bool {
-	_, host := slices.BinarySearch(r.endpointNodes, n.Name)
-	return host
+// hasLocalEndpoint reports whether the node runs a ready or serving endpoint of a Service with traffic policy Local.
+func (e *eligibility) hasLocalEndpoint(cand candidate) bool {
+	_, found := slices.BinarySearch(e.endpointNodes, cand.Name)
+	return found
 }
 
-// rankNode ranks a node by the backends that it has for connections from outside, at any port of the address. ok is false
-// if it has none. A port with shares is served by any node, if only to refuse connections, so the other ports decide.
-func (r *eligibility) rankNode(n *model.Node) (_ rank, ok bool) {
-	return r.rankNodeForServices(n, r.services)
+// rankNode ranks a node by its backends for external connections, on any port of the address. It returns false if the
+// node cannot serve any port. Every node serves a port with Shares, if only to refuse connections, so the other ports
+// determine the rank.
+func (e *eligibility) rankNode(node *model.Node) (rank, bool) {
+	return e.rankNodeForServices(node, e.services)
 }
 
-// rankNodeForServices is like serves, for some of the Services.
-func (r *eligibility) rankNodeForServices(n *model.Node, services []*model.Service) (_ rank, ok bool) {
-	_, host := slices.BinarySearch(r.endpointNodes, n.Name)
-	shares := false
-	for svc, f := range frontendsAt(r.addr, services) {
-		if svc.HasShares(f.PortName) {
-			shares = true
+// rankNodeForServices is like rankNode, but considers only the given Services.
+func (e *eligibility) rankNodeForServices(node *model.Node, services []*model.Service) (rank, bool) {
+	_, hasLocalEndpoint := slices.BinarySearch(e.endpointNodes, node.Name)
+
+	var hasShares, hasTerminating bool
+	for svc, frontend := range frontendsAt(e.addr, services) {
+		if svc.HasShares(frontend.PortName) {
+			hasShares = true
 			continue
 		}
-		if svc.ExternalTrafficPolicy == model.Local && !host {
+		if svc.ExternalTrafficPolicy == model.Local && !hasLocalEndpoint {
 			continue
 		}
-		if sel := model.Select(svc, f, n, model.Outside); sel.Verdict == model.Forward {
-			if !sel.Fallback {
-				return rankReady, true
-			}
-			ok = true
+
+		selection := model.Select(svc, frontend, node, model.Outside)
+		if selection.Verdict != model.Forward {
+			continue
 		}
+		if !selection.Fallback {
+			return rankReady, true
+		}
+		hasTerminating = true
 	}
 
-	if ok {
+	if hasTerminating {
 		return rankTerminating, true
 	}
-	return rankSharesOnly, shares
+	return rankSharesOnly, hasShares
 }
 
-// frontendsAt goes over the frontends that Services have at an address.
+// frontendsAt iterates over the load balancer frontends that the Services have at addr.
 func frontendsAt(addr netip.Addr, services []*model.Service) func(yield func(*model.Service, model.Frontend) bool) {
 	return func(yield func(*model.Service, model.Frontend) bool) {
-		for _, s := range services {
-			for _, f := range s.Frontends {
-				if f.Kind == model.LoadBalancer && f.Addr.Addr() == addr && !yield(s, f) {
+		for _, svc := range services {
+			for _, frontend := range svc.Frontends {
+				if frontend.Kind != model.LoadBalancer || frontend.Addr.Addr() != addr {
+					continue
+				}
+				if !yield(svc, frontend) {
 					return
 				}
 			}
@@ -102,12 +116,14 @@ func frontendsAt(addr netip.Addr, services []*model.Service) func(yield func(*mo
 	}
 }
 
-// frontendStatus reports whether any Service has a frontend at an address, and whether one of them has a ready endpoint or
-// shares. Clients of invalid shares must be refused, so such an address is announced too.
-func frontendStatus(addr netip.Addr, services []*model.Service) (served, ready bool) {
-	for s, f := range frontendsAt(addr, services) {
-		served = true
-		ready = ready || s.HasShares(f.PortName) || model.Select(s, f, nil, model.Outside).Verdict != model.Reject
+// frontendStatus reports whether any of the Services has a frontend at addr, and whether any such frontend has a usable
+// endpoint. A port with Shares always counts as having one: even if its shares are invalid, the address must be
+// announced so that clients are refused.
+func frontendStatus(addr netip.Addr, services []*model.Service) (hasFrontend, hasEndpoint bool) {
+	for svc, frontend := range frontendsAt(addr, services) {
+		hasFrontend = true
+		hasEndpoint = hasEndpoint || svc.HasShares(frontend.PortName) ||
+			model.Select(svc, frontend, nil, model.Outside).Verdict != model.Reject
 	}
-	return served, ready
+	return hasFrontend, hasEndpoint
 }

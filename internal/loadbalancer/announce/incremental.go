@@ -8,162 +8,179 @@ import (
 	"minato/internal/model"
 )
 
-// Next plans the next snapshot, in time proportional to what differs. A change of a node costs one hash for each
-// address, whatever the number of nodes.
+// Next returns the Plan for a newer snapshot, in time proportional to the changes. A node change costs one hash per
+// address, regardless of the number of nodes.
 func (p *Plan) Next(s *model.Snapshot) *Plan {
 	s = s.ForNode(nil) // the plan is the same for all nodes
 	changes := model.Diff(p.cluster.Snapshot, s)
-	r := newPlanRound(p.cluster, s, changes)
-	next := &Plan{cluster: r.cluster, announcements: p.announcements, nodesChanged: r.replanAll || len(r.changedNodes) > 0}
-	users := servicesByAddr{}
-	moving := s.LoadBalancing != nil && len(s.LoadBalancing.TakenOver) > 0 // see otherLoadBalancerCanAnnounce
-	if r.replanAll || changes.LoadBalancing || (moving && len(r.changedNodes) > 0) {
-		next.announcements = model.NewOrderedMap[netip.Addr, *Announcement](netip.Addr.Compare)
-		for svc := range s.Services() {
-			users.addAddresses(svc, svc)
-		}
-	} else {
-		p.collectChangedAddrs(users, changes.Services)
-		next.announcements = r.applyNodeChanges(p.announcements, users, changes.Peers)
+	round := newPlanRound(p.cluster, s, changes)
+	next := &Plan{
+		cluster:       round.cluster,
+		announcements: p.announcements,
+		nodesChanged:  round.replanAll || len(round.changedNodes) > 0,
 	}
 
-	for a, names := range users {
-		if len(names) > 0 {
-			next.announcements = next.announcements.Set(a, r.planAddress(a, names.resolveSorted(s), p.Lookup(a)))
-		} else {
-			next.announcements = next.announcements.Delete(a)
+	// During a migration, any node change can affect any address; see otherLoadBalancerCanAnnounce.
+	migrating := s.LoadBalancing != nil && len(s.LoadBalancing.TakenOver) > 0
+	toPlan := servicesByAddr{}
+	if round.replanAll || changes.LoadBalancing || (migrating && len(round.changedNodes) > 0) {
+		next.announcements = model.NewOrderedMap[netip.Addr, *Announcement](netip.Addr.Compare)
+		for svc := range s.Services() {
+			toPlan.addAddresses(svc, svc)
 		}
+	} else {
+		p.collectChangedAddrs(toPlan, changes.Services)
+		next.announcements = round.applyNodeChanges(p.announcements, toPlan, changes.Peers)
+	}
+
+	for addr, names := range toPlan {
+		if len(names) == 0 {
+			next.announcements = next.announcements.Delete(addr)
+			continue
+		}
+		announcement := round.planAddress(addr, names.resolveSorted(s), p.Lookup(addr))
+		next.announcements = next.announcements.Set(addr, announcement)
 	}
 	return next
 }
 
-// planRound is the step from one Plan to the next.
+// planRound holds the working state for computing one Plan from the previous one.
 type planRound struct {
 	cluster
-	changedNodes []candidate // nodes that may be judged differently now
-	replanAll    bool        // this may be so for every node
-	candidates   []candidate // see candidates
+	changedNodes []candidate // the nodes whose state may have changed
+	replanAll    bool        // every node may be affected; changedNodes is then empty
+	candidates   []candidate // the cached result of allCandidates
 }
 
-func newPlanRound(before cluster, s *model.Snapshot, changes model.Changes) *planRound {
-	r := &planRound{cluster: before.withChanges(s, changes)}
-	r.replanAll = before.Snapshot == nil || before.AgentsKnown() != s.AgentsKnown() ||
-		(before.includedNodes == 0) != (r.includedNodes == 0) || before.electionV2 != r.electionV2
+// newPlanRound starts a round, and determines which nodes have changed since the previous Plan.
+func newPlanRound(previous cluster, snapshot *model.Snapshot, changes model.Changes) *planRound {
+	r := &planRound{cluster: previous.withChanges(snapshot, changes)}
+	r.replanAll = previous.Snapshot == nil ||
+		previous.AgentsKnown() != snapshot.AgentsKnown() ||
+		(previous.includedNodes == 0) != (r.includedNodes == 0) ||
+		previous.electionV2 != r.electionV2
 	if r.replanAll {
 		return r
 	}
 
 	names := slices.Clone(changes.Agents)
-	for _, c := range changes.NodeChanges {
-		names = append(names, c.Name)
+	for _, change := range changes.NodeChanges {
+		names = append(names, change.Name)
 	}
-
 	if changes.Peers {
-		for _, p := range slices.Concat(before.Peers, s.Peers) {
-			names = append(names, p.NodeName)
+		for _, peer := range slices.Concat(previous.Peers, snapshot.Peers) {
+			names = append(names, peer.NodeName)
 		}
 	}
-
 	slices.Sort(names)
+
 	for _, name := range slices.Compact(names) {
-		if n := s.NodeByName(name); n != nil {
-			r.changedNodes = append(r.changedNodes, r.evaluateNode(n))
+		if node := snapshot.NodeByName(name); node != nil {
+			r.changedNodes = append(r.changedNodes, r.evaluateNode(node))
 		} else {
-			r.changedNodes = append(r.changedNodes, candidate{Node: &model.Node{Name: name}, unfitReason: NodeNotReady})
+			deleted := candidate{Node: &model.Node{Name: name}, unfitReason: NodeNotReady}
+			r.changedNodes = append(r.changedNodes, deleted)
 		}
 	}
 	return r
 }
 
-// allCandidates judges all nodes, once in a round.
+// allCandidates evaluates every node in the cluster. The result is cached for the rest of the round.
 func (r *planRound) allCandidates() []candidate {
 	if r.candidates == nil {
-		for n := range r.Nodes() {
-			r.candidates = append(r.candidates, r.evaluateNode(n))
+		for node := range r.Nodes() {
+			r.candidates = append(r.candidates, r.evaluateNode(node))
 		}
 	}
 	return r.candidates
 }
 
-// applyNodeChanges brings the changed nodes into all announcements that are not planned anew. With renew, each of them is a
-// new one afterwards, so that the appliers look at it.
-func (r *planRound) applyNodeChanges(all model.OrderedMap[netip.Addr, *Announcement], planned servicesByAddr,
-	renew bool) model.OrderedMap[netip.Addr, *Announcement] {
+// applyNodeChanges updates the announcements for this round's changed nodes. It skips the addresses in toPlan, which
+// are replanned anyway. If peersChanged is true, every LAN announcement is replaced by a copy, so that Diff reports it
+// to the appliers.
+func (r *planRound) applyNodeChanges(announcements model.OrderedMap[netip.Addr, *Announcement], toPlan servicesByAddr,
+	peersChanged bool) model.OrderedMap[netip.Addr, *Announcement] {
 	if len(r.changedNodes) == 0 {
-		return all
+		return announcements
 	}
 
-	for addr, a := range all.All() {
-		if a.eligibility == nil || planned[addr] != nil {
+	for addr, a := range announcements.All() {
+		if a.eligibility == nil || toPlan[addr] != nil {
 			continue
 		}
 
-		c := a.election
-		if c != nil {
-			c = r.updateElection(c)
+		e := a.election
+		if e != nil {
+			e = r.updateElection(e)
+		}
+		lanChanged := e != a.election || (e != nil && peersChanged)
+
+		// With lastResort, one node's routes depend on the labels of the other nodes that have endpoints.
+		routesChanged := a.eligibility.lastResort && slices.ContainsFunc(r.changedNodes, a.eligibility.hasLocalEndpoint)
+		if !lanChanged && !routesChanged {
+			continue
 		}
 
-		// With a last resort, the routes of one node depend on the labels of the other hosts.
-		rerouted := a.eligibility.lastResort && slices.ContainsFunc(r.changedNodes, a.eligibility.hasLocalEndpoint)
-		if c != a.election || (c != nil && renew) || rerouted {
-			next := *a
-			if c != nil {
-				next.setElection(c)
-			}
-			if rerouted {
-				next.eligibility = new(*a.eligibility) // for DiffRoutes
-			}
-			all = all.Set(addr, &next)
+		next := *a
+		if e != nil {
+			next.setElection(e)
 		}
+		if routesChanged {
+			next.eligibility = new(*a.eligibility) // DiffRoutes compares this pointer
+		}
+		announcements = announcements.Set(addr, &next)
 	}
-	return all
+	return announcements
 }
 
-// servicesByAddr are the Services of each address that is planned anew.
+// servicesByAddr maps each address that must be replanned to the Services that use it. An empty set means that the
+// address is no longer used.
 type servicesByAddr map[netip.Addr]serviceSet
 
 type serviceSet map[model.ServiceName]bool
 
-// addAddresses adds every address of where. Its user is svc, if svc has the address too.
-func (u servicesByAddr) addAddresses(where, svc *model.Service) {
-	for _, a := range loadBalancerAddrs(where) {
-		if u[a] == nil {
-			u[a] = serviceSet{}
+// addAddresses adds all load balancer addresses of one version of a Service. It records the Service only under the
+// addresses that its current version has. Either argument may be nil.
+func (m servicesByAddr) addAddresses(version, current *model.Service) {
+	for _, addr := range loadBalancerAddrs(version) {
+		if m[addr] == nil {
+			m[addr] = serviceSet{}
 		}
-		if slices.Contains(loadBalancerAddrs(svc), a) {
-			u[a][svc.Name] = true
+		if slices.Contains(loadBalancerAddrs(current), addr) {
+			m[addr][current.Name] = true
 		}
 	}
 }
 
-// collectChangedAddrs adds every address that a changed Service had or has, with its present users.
-func (p *Plan) collectChangedAddrs(u servicesByAddr, changed []model.ServiceChange) {
-	for _, c := range changed {
-		u.addAddresses(c.Old, c.New)
-		u.addAddresses(c.New, c.New)
+// collectChangedAddrs adds the old and new addresses of every changed Service to toPlan, each with all the Services
+// that use it now.
+func (p *Plan) collectChangedAddrs(toPlan servicesByAddr, changes []model.ServiceChange) {
+	isChanged := map[model.ServiceName]bool{}
+	for _, change := range changes {
+		toPlan.addAddresses(change.Old, change.New)
+		toPlan.addAddresses(change.New, change.New)
+		isChanged[change.Name] = true
 	}
 
-	isNew := map[model.ServiceName]bool{}
-	for _, c := range changed {
-		isNew[c.Name] = true
-	}
-
-	for a := range u {
-		before := p.Lookup(a)
-		if before == nil {
+	// Unchanged Services that share one of these addresses still use it.
+	for addr := range toPlan {
+		previous := p.Lookup(addr)
+		if previous == nil {
 			continue
 		}
-		for _, n := range before.Services {
-			if !isNew[n] {
-				u[a][n] = true
+		for _, name := range previous.Services {
+			if !isChanged[name] {
+				toPlan[addr][name] = true
 			}
 		}
 	}
 }
 
-func (n serviceSet) resolveSorted(s *model.Snapshot) (all []*model.Service) {
-	for _, name := range slices.SortedFunc(maps.Keys(n), model.ServiceName.Compare) {
-		all = append(all, s.Service(name))
+// resolveSorted looks up the Services in the snapshot and returns them sorted by name.
+func (s serviceSet) resolveSorted(snapshot *model.Snapshot) []*model.Service {
+	var services []*model.Service
+	for _, name := range slices.SortedFunc(maps.Keys(s), model.ServiceName.Compare) {
+		services = append(services, snapshot.Service(name))
 	}
-	return all
+	return services
 }

@@ -13,7 +13,8 @@ type Route struct {
 	Peer          string
 	Prefix        netip.Prefix
 	Advertisement *model.BGPAdvertisement
-	// Draining says that the node will soon withdraw the route: it is leaving, or its endpoints are terminating.
+	// Draining is true if the node will soon withdraw the route, because the node is leaving or its endpoints are
+	// terminating.
 	Draining bool
 }
 
@@ -21,20 +22,22 @@ type Route struct {
 type BGPAdvertiser struct {
 	Node     string
 	Peers    []string // sorted
-	Draining bool     // see Route
+	Draining bool     // see Route.Draining
 }
 
-// matchingBGPAdvertisements returns the BGP advertisements of a pool that select one of the Services.
-func matchingBGPAdvertisements(pool *model.Pool, services []*model.Service) (all []*model.BGPAdvertisement) {
+// matchingBGPAdvertisements returns the pool's BGPAdvertisements that select at least one of the Services.
+func matchingBGPAdvertisements(pool *model.Pool, services []*model.Service) []*model.BGPAdvertisement {
 	if pool == nil {
 		return nil
 	}
+
+	var matching []*model.BGPAdvertisement
 	for i := range pool.BGP {
 		if selectsAnyService(pool.BGP[i].Services, services) {
-			all = append(all, &pool.BGP[i])
+			matching = append(matching, &pool.BGP[i])
 		}
 	}
-	return all
+	return matching
 }
 
 // UsesLayer2 reports whether the address is meant to be announced by ARP or NDP, and has endpoints.
@@ -43,8 +46,8 @@ func (a *Announcement) UsesLayer2() bool { return a.election != nil }
 // UsesBGP reports whether the address is meant to be advertised by BGP, and has endpoints.
 func (a *Announcement) UsesBGP() bool { return len(a.bgpAdvertisements) > 0 }
 
-// CanDrainRoute reports whether a node may keep a route for a moment that is no longer planned: the node can still
-// forward connections to the address, and the prefix is still in its pool.
+// CanDrainRoute reports whether a node may briefly keep advertising a route that is no longer planned. This requires
+// that the node can still forward connections to the address, and that the prefix is still in the address's pool.
 func (a *Announcement) CanDrainRoute(node string, prefix netip.Prefix) bool {
 	if !a.HasEndpointForNode(node) || !a.eligibility.servesOldestService(a.cluster.NodeByName(node)) {
 		return false
@@ -63,76 +66,87 @@ func (a *Announcement) Routes(node string) []Route {
 	return routes
 }
 
-// BGPAdvertisers lists the nodes that advertise the address by BGP, and gives the reason for every other node.
-func (a *Announcement) BGPAdvertisers() (entries []BGPAdvertiser, leftOut []SkippedNode) {
+// BGPAdvertisers returns the nodes that advertise the address by BGP, and the other nodes with the reason why they do
+// not.
+func (a *Announcement) BGPAdvertisers() (advertisers []BGPAdvertiser, skipped []SkippedNode) {
 	if !a.UsesBGP() {
 		return nil, nil
 	}
 
-	for n := range a.cluster.Nodes() {
-		routes, why := a.routesForNode(n)
-		if why == 0 && a.cluster.LacksAgent(n.Name) { // an agent that is not ready yet advertises all the same
-			why = NoAgent
+	for node := range a.cluster.Nodes() {
+		routes, reason := a.routesForNode(node)
+		// routesForNode does not check this, because an agent that is not ready yet must still advertise its routes.
+		if reason == 0 && a.cluster.LacksAgent(node.Name) {
+			reason = NoAgent
 		}
-		if why != 0 {
-			leftOut = append(leftOut, SkippedNode{n.Name, why})
+		if reason != 0 {
+			skipped = append(skipped, SkippedNode{Node: node.Name, Reason: reason})
 			continue
 		}
 
-		e := BGPAdvertiser{Node: n.Name, Draining: routes[0].Draining}
-		for _, r := range routes {
-			e.Peers = append(e.Peers, r.Peer)
+		advertiser := BGPAdvertiser{Node: node.Name, Draining: routes[0].Draining}
+		for _, route := range routes {
+			advertiser.Peers = append(advertiser.Peers, route.Peer)
 		}
-
-		slices.Sort(e.Peers)
-		e.Peers = slices.Compact(e.Peers)
-		entries = append(entries, e)
+		slices.Sort(advertiser.Peers)
+		advertiser.Peers = slices.Compact(advertiser.Peers)
+		advertisers = append(advertisers, advertiser)
 	}
-	return entries, leftOut
+	return advertisers, skipped
 }
 
-// routesForNode returns the routes of a node, or the reason why it has none.
-func (a *Announcement) routesForNode(n *model.Node) (all []Route, why Reason) {
-	if why := a.cluster.bgpUnfitReason(n); why != 0 && (why != ExcludedByLabel || !a.eligibility.needsExcludedNodes(a.cluster)) {
-		return nil, why
+// routesForNode returns the routes that a node advertises for the address, or the reason why it advertises none.
+func (a *Announcement) routesForNode(node *model.Node) ([]Route, Reason) {
+	unfitReason := a.cluster.bgpUnfitReason(node)
+	isLastResort := unfitReason == ExcludedByLabel && a.eligibility.needsExcludedNodes(a.cluster)
+	if unfitReason != 0 && !isLastResort {
+		return nil, unfitReason
 	}
 
-	rank, serves := a.eligibility.rankNode(n)
-	// With policy Cluster, terminating endpoints are the same for all nodes, so no other node would be better.
-	draining := n.Leaving || (rank == rankTerminating && !a.eligibility.servedByAnyNode)
-	l := a.cluster.LoadBalancing
+	nodeRank, canServe := a.eligibility.rankNode(node)
+	// With traffic policy Cluster, all nodes use the same terminating endpoints, so draining this node would not help.
+	draining := node.Leaving || (nodeRank == rankTerminating && !a.eligibility.servedByAnyNode)
+
+	lb := a.cluster.LoadBalancing
+	pool := lb.PoolByAddr(a.Addr)
 	ipv6 := a.Addr.Is6()
-	pool := l.PoolByAddr(a.Addr)
-	why = NotSelectedForBGP
+	var routes []Route
+	selected := false
 	for _, ad := range a.bgpAdvertisements {
-		if !ad.Nodes.Match(n.Labels) {
+		if !ad.Nodes.Match(node.Labels) {
 			continue
 		}
-		why = NoBGPPeer
-		length := ad.Length4
+		selected = true
+
+		prefixLen := ad.Length4
 		if ipv6 {
-			length = ad.Length6
+			prefixLen = ad.Length6
 		}
-		for i := range l.Peers {
-			if p := &l.Peers[i]; ad.AppliesToPeer(p.Name) && p.Nodes.Match(n.Labels) && p.Session.CarriesFamily(ipv6) {
-				all = append(all, Route{p.Name, pool.AggregatePrefix(a.Addr, length), ad, draining})
+		for i := range lb.Peers {
+			peer := &lb.Peers[i]
+			if ad.AppliesToPeer(peer.Name) && peer.Nodes.Match(node.Labels) && peer.Session.CarriesFamily(ipv6) {
+				prefix := pool.AggregatePrefix(a.Addr, prefixLen)
+				routes = append(routes, Route{Peer: peer.Name, Prefix: prefix, Advertisement: ad, Draining: draining})
 			}
 		}
 	}
 
 	switch {
-	case len(all) == 0:
-		return nil, why
-	case !serves:
+	case !selected:
+		return nil, NotSelectedForBGP
+	case len(routes) == 0:
+		return nil, NoBGPPeer
+	case !canServe:
 		return nil, NoLocalEndpoint
-	case !a.eligibility.servesOldestService(n):
+	case !a.eligibility.servesOldestService(node):
 		return nil, OtherServiceHasPrecedence
 	}
-	return all, 0
+	return routes, 0
 }
 
-// bgpUnfitReason says why a node advertises no address. As in MetalLB, neither heartbeats nor the condition Ready count:
-// routers notice a failed node by themselves, and an outage of the control plane must not withdraw all routes.
+// bgpUnfitReason returns the reason why a node should not advertise any address by BGP, or 0 if it may. As in MetalLB,
+// heartbeats and the Ready condition are ignored: routers detect a failed node on their own, and a control plane outage
+// must not withdraw all routes.
 func (c cluster) bgpUnfitReason(n *model.Node) Reason {
 	switch {
 	case !c.LoadBalancing.OwnsBGPSessions(n.Name):
@@ -145,51 +159,78 @@ func (c cluster) bgpUnfitReason(n *model.Node) Reason {
 	return 0
 }
 
-// NodeBGPPeers returns the peers with which a node has sessions.
-func NodeBGPPeers(s *model.Snapshot, node string) (all []model.BGPPeer) {
-	l, n := s.LoadBalancing, s.NodeByName(node)
-	if l == nil || n == nil || !l.OwnsBGPSessions(node) {
+// NodeBGPPeers returns the BGP peers with which a node should have sessions.
+func NodeBGPPeers(s *model.Snapshot, node string) []model.BGPPeer {
+	lb := s.LoadBalancing
+	n := s.NodeByName(node)
+	if lb == nil || n == nil || !lb.OwnsBGPSessions(node) {
 		return nil
 	}
-	for _, p := range l.Peers {
-		if p.Nodes.Match(n.Labels) {
-			all = append(all, p)
+
+	var peers []model.BGPPeer
+	for _, peer := range lb.Peers {
+		if peer.Nodes.Match(n.Labels) {
+			peers = append(peers, peer)
 		}
 	}
-	return all
+	return peers
 }
 
-// DiffRoutes calls changed for every address whose routes at a node may differ from those in an older plan; with nil if
-// no Service has it any more. Changes of other nodes do not count.
+// DiffRoutes calls changed for every address whose routes on the given node may have changed since the older Plan. The
+// announcement is nil if no Service uses the address any more. Changes that only affect other nodes are not reported.
 func (p *Plan) DiffRoutes(older *Plan, node string, changed func(netip.Addr, *Announcement)) {
-	everything := older.cluster.Snapshot == nil || p.cluster.Snapshot == nil ||
+	reportAll := older.cluster.Snapshot == nil || p.cluster.Snapshot == nil ||
 		!SameNodeRoutes(older.cluster.NodeByName(node), p.cluster.NodeByName(node))
+
 	p.announcements.Diff(older.announcements, func(addr netip.Addr, old, new *Announcement) {
-		if new == nil || (!everything && (old == nil || old.eligibility != new.eligibility)) {
+		if new == nil {
+			changed(addr, nil)
+			return
+		}
+		replanned := old == nil || old.eligibility != new.eligibility
+		if replanned && !reportAll {
 			changed(addr, p.bindToCluster(new))
 		}
 	})
-	if everything {
+
+	if reportAll {
 		for addr, a := range p.announcements.All() {
 			changed(addr, p.bindToCluster(a))
 		}
 	}
 }
 
-// SameAdvertisers reports whether the change from an older announcement leaves the peers of every node as they are.
-// That is certain if only the endpoints of Services with policy Cluster have changed. Both may be nil.
+// SameAdvertisers reports whether every node is certain to advertise the address to the same peers as in the older
+// announcement. That is the case if only the endpoints of Services with traffic policy Cluster have changed. Both a and
+// older may be nil.
 func (a *Announcement) SameAdvertisers(older *Announcement) bool {
-	everywhere := func(a *Announcement) bool {
-		return a != nil && a.UsesBGP() && !slices.ContainsFunc(a.eligibility.services,
-			func(s *model.Service) bool { return s.ExternalTrafficPolicy == model.Local })
+	if !a.usesBGPWithClusterPolicy() || !older.usesBGPWithClusterPolicy() {
+		return false
 	}
-	return everywhere(a) && everywhere(older) && a.cluster.LoadBalancing == older.cluster.LoadBalancing &&
-		(a.cluster.includedNodes > 0) == (older.cluster.includedNodes > 0) && slices.Equal(a.bgpAdvertisements, older.bgpAdvertisements) &&
+	return a.cluster.LoadBalancing == older.cluster.LoadBalancing &&
+		(a.cluster.includedNodes > 0) == (older.cluster.includedNodes > 0) &&
+		slices.Equal(a.bgpAdvertisements, older.bgpAdvertisements) &&
 		slices.Equal(a.Services, older.Services)
 }
 
-// SameNodeRoutes reports whether two versions of a node have the same routes. Each may be nil.
+// usesBGPWithClusterPolicy reports whether the address is advertised by BGP and none of its Services has traffic policy
+// Local. a may be nil.
+func (a *Announcement) usesBGPWithClusterPolicy() bool {
+	isLocal := func(svc *model.Service) bool { return svc.ExternalTrafficPolicy == model.Local }
+	return a != nil && a.UsesBGP() && !slices.ContainsFunc(a.eligibility.services, isLocal)
+}
+
+// SameNodeRoutes reports whether two versions of a node agree in all fields that affect its BGP routes. Either may be
+// nil.
 func SameNodeRoutes(a, b *model.Node) bool {
-	return a == b || (a != nil && b != nil && a.NoNetwork == b.NoNetwork && a.NoLoadBalancers == b.NoLoadBalancers &&
-		a.Leaving == b.Leaving && maps.Equal(a.Labels, b.Labels))
+	if a == b {
+		return true
+	}
+	if a == nil || b == nil {
+		return false
+	}
+	return a.NoNetwork == b.NoNetwork &&
+		a.NoLoadBalancers == b.NoLoadBalancers &&
+		a.Leaving == b.Leaving &&
+		maps.Equal(a.Labels, b.Labels)
 }

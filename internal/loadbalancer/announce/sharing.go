@@ -8,16 +8,18 @@ import (
 	"minato/internal/model"
 )
 
-// This file is about Services of policy Local that share an address, but not their pods. All packets for the address
-// enter at one node, which may lack the pods of some of them.
+// This file handles Services with traffic policy Local that share an address but have different pods. All packets for
+// the address arrive at one node, which may have no pod of some of these Services.
 
-// localServicesByAge returns the Services of policy Local, the oldest first. It returns nil if there are no two to choose between.
+// localServicesByAge returns the Services with traffic policy Local, oldest first. It returns nil if there are fewer
+// than two.
 func localServicesByAge(services []*model.Service) []*model.Service {
 	if len(services) < 2 {
 		return nil
 	}
-	local := slices.DeleteFunc(slices.Clone(services), func(s *model.Service) bool {
-		return s.ExternalTrafficPolicy != model.Local
+
+	local := slices.DeleteFunc(slices.Clone(services), func(svc *model.Service) bool {
+		return svc.ExternalTrafficPolicy != model.Local
 	})
 	if len(local) < 2 {
 		return nil
@@ -27,121 +29,147 @@ func localServicesByAge(services []*model.Service) []*model.Service {
 	return local
 }
 
-// selectDecidingServices returns the Services whose pods decide which node gets an address. The first is the oldest one with an
-// endpoint, so that a new Service takes nothing away. The others are of its namespace, because another namespace could
-// move the address back and forth until connections are lost.
+// selectDecidingServices returns the Services whose pods determine which node announces a shared address. The first is
+// the oldest Service with an endpoint, so that a new Service cannot take traffic away from it. The others must be in
+// the same namespace; otherwise another namespace could move the address back and forth until connections are lost.
 func selectDecidingServices(addr netip.Addr, services []*model.Service) []*model.Service {
-	local := slices.DeleteFunc(localServicesByAge(services), func(s *model.Service) bool {
-		_, hasEndpoints := frontendStatus(addr, []*model.Service{s})
-		return !hasEndpoints
+	local := slices.DeleteFunc(localServicesByAge(services), func(svc *model.Service) bool {
+		_, hasEndpoint := frontendStatus(addr, []*model.Service{svc})
+		return !hasEndpoint
 	})
 	if len(local) == 0 {
 		return nil
 	}
 
 	namespace := local[0].Name.Namespace
-	return slices.DeleteFunc(local, func(s *model.Service) bool { return s.Name.Namespace != namespace })
+	return slices.DeleteFunc(local, func(svc *model.Service) bool { return svc.Name.Namespace != namespace })
 }
 
-// serviceRanks has a node's rank for each of the deciding Services. The lower one is better, and it is empty for a fit
-// node with ready endpoints of all.
+// serviceRanks holds a node's rank for each deciding Service, one byte per Service, so that it can be compared as a
+// string. Lower is better. It is empty for a fit node that has ready endpoints of all these Services.
 type serviceRanks string
 
-// rankPerService adds base, the rank of the node itself, to those of its endpoints.
-func (r *eligibility) rankPerService(n *model.Node, base rank) serviceRanks {
+// rankPerService ranks a node for each deciding Service. base is the rank of the node itself, and is added to the rank
+// of its endpoints.
+func (e *eligibility) rankPerService(node *model.Node, base rank) serviceRanks {
 	var ranks []byte
-	for i := range r.decidingServices {
-		rank, _ := r.rankNodeForServices(n, r.decidingServices[i:i+1])
-		ranks = append(ranks, byte(base+rank))
+	for i := range e.decidingServices {
+		endpointRank, _ := e.rankNodeForServices(node, e.decidingServices[i:i+1])
+		ranks = append(ranks, byte(base+endpointRank))
 	}
-	return serviceRanks(strings.TrimRight(string(ranks), string(rune(rankReady))))
+
+	const readyByte = string(rune(rankReady))
+	return serviceRanks(strings.TrimRight(string(ranks), readyByte))
 }
 
-// servesOldestService reports whether a node has an endpoint of the first deciding Service, if there is one.
-func (r *eligibility) servesOldestService(n *model.Node) bool {
-	if len(r.decidingServices) == 0 {
+// servesOldestService reports whether a node has an endpoint of the oldest deciding Service. It returns true if there
+// are no deciding Services.
+func (e *eligibility) servesOldestService(node *model.Node) bool {
+	if len(e.decidingServices) == 0 {
 		return true
 	}
-	_, serves := r.rankNodeForServices(n, r.decidingServices[:1])
-	return serves
+	_, canServe := e.rankNodeForServices(node, e.decidingServices[:1])
+	return canServe
 }
 
-// UnreachableFinding says why a Service with ready endpoints loses connections to the address, although that is
-// announced. The result is zero if it does not.
-func (a *Announcement) UnreachableFinding(s *model.Service) model.Finding {
-	if !a.mayLackPods(s) {
+// UnreachableFinding explains why a Service loses traffic although it has ready endpoints and its address is announced.
+// It returns the zero Finding if no traffic is lost.
+func (a *Announcement) UnreachableFinding(svc *model.Service) model.Finding {
+	if !a.mayLackPods(svc) {
 		return model.Finding{}
 	}
 
-	entries, _ := a.BGPAdvertisers()
-	for _, f := range frontendsAt(a.Addr, []*model.Service{s}) {
-		if found := a.UnreachableOnLANFinding(s, f); found.Text != "" {
-			return found
+	advertisers, _ := a.BGPAdvertisers()
+	for _, frontend := range frontendsAt(a.Addr, []*model.Service{svc}) {
+		if finding := a.UnreachableOnLANFinding(svc, frontend); finding.Text != "" {
+			return finding
 		}
-		for _, e := range entries {
-			if needsLocalPod(s, f) && !a.nodeHasBackend(s, f, e.Node) {
-				return model.AddressUnreachable.Findingf("port %d/%s loses the traffic that enters at %s, which "+
-					"advertises %s%s, and has no ready pod of this Service", f.Addr.Port(), f.Protocol, e.Node, a.Addr,
-					a.olderServiceClause(s)).Fixf("%s", fixDedicatedAddress)
+
+		for _, advertiser := range advertisers {
+			if needsLocalPod(svc, frontend) && !a.nodeHasBackend(svc, frontend, advertiser.Node) {
+				finding := model.AddressUnreachable.Findingf(
+					"port %d/%s loses the traffic that enters at %s, which "+
+						"advertises %s%s, and has no ready pod of this Service",
+					frontend.Addr.Port(), frontend.Protocol, advertiser.Node, a.Addr, a.olderServiceClause(svc))
+				return finding.Fixf("%s", ownAddrFix)
 			}
 		}
 	}
 	return model.Finding{}
 }
 
-// UnreachableOnLANFinding is like Unreached, for one frontend and the node that announces it on the LAN.
-func (a *Announcement) UnreachableOnLANFinding(s *model.Service, f model.Frontend) model.Finding {
-	if a.Node == "" || !a.mayLackPods(s) || !needsLocalPod(s, f) || a.nodeHasBackend(s, f, a.Node) || a.isDeliveredByDSR(s, f) {
+// UnreachableOnLANFinding is like UnreachableFinding, but checks only one frontend and only the node that announces the
+// address on the LAN.
+func (a *Announcement) UnreachableOnLANFinding(svc *model.Service, frontend model.Frontend) model.Finding {
+	if a.Node == "" || !a.mayLackPods(svc) || !needsLocalPod(svc, frontend) {
 		return model.Finding{}
 	}
-	return model.AddressUnreachable.Findingf("port %d/%s gets no traffic at %s, because %s announces that address%s, "+
-		"and has no ready pod of this Service", f.Addr.Port(), f.Protocol, a.Addr, a.Node, a.olderServiceClause(s)).
-		Fixf("%s", a.suggestFix(s, f))
+	if a.nodeHasBackend(svc, frontend, a.Node) || a.isDeliveredByDSR(svc, frontend) {
+		return model.Finding{}
+	}
+
+	finding := model.AddressUnreachable.Findingf(
+		"port %d/%s gets no traffic at %s, because %s announces that address%s, "+
+			"and has no ready pod of this Service",
+		frontend.Addr.Port(), frontend.Protocol, a.Addr, a.Node, a.olderServiceClause(svc))
+	return finding.Fixf("%s", a.suggestFix(svc, frontend))
 }
 
-// mayLackPods reports whether a node may get the address although it has no pod of a Service.
-func (a *Announcement) mayLackPods(s *model.Service) bool {
-	withoutPod := a.election != nil && a.election.winnerIsEdge
-	return a.eligibility != nil && s.ExternalTrafficPolicy == model.Local && (len(a.Services) > 1 || withoutPod)
+// mayLackPods reports whether svc has traffic policy Local, and yet a node without any of its pods may announce the
+// address. This can happen if the address is shared, or announced by an edge node.
+func (a *Announcement) mayLackPods(svc *model.Service) bool {
+	announcedByEdge := a.election != nil && a.election.winnerIsEdge
+	return a.eligibility != nil && svc.ExternalTrafficPolicy == model.Local && (len(a.Services) > 1 || announcedByEdge)
 }
 
-// needsLocalPod reports whether a frontend has endpoints, which only their own nodes lead to.
-func needsLocalPod(s *model.Service, f model.Frontend) bool {
-	return !s.HasShares(f.PortName) && model.Select(s, f, nil, model.Outside).Verdict != model.Reject
+// needsLocalPod reports whether a frontend of a Service with traffic policy Local has endpoints that are only reachable
+// through their own nodes. Ports with Shares are reachable through any node.
+func needsLocalPod(svc *model.Service, frontend model.Frontend) bool {
+	return !svc.HasShares(frontend.PortName) && model.Select(svc, frontend, nil, model.Outside).Verdict != model.Reject
 }
 
-// olderServiceClause names the Service that comes before s, as a part of a sentence.
-func (a *Announcement) olderServiceClause(s *model.Service) string {
-	if len(a.eligibility.decidingServices) == 0 || a.eligibility.decidingServices[0].Name == s.Name {
+// olderServiceClause returns a phrase for a finding that names the Service with precedence over svc, or "" if there is
+// none.
+func (a *Announcement) olderServiceClause(svc *model.Service) string {
+	deciding := a.eligibility.decidingServices
+	if len(deciding) == 0 || deciding[0].Name == svc.Name {
 		return ""
 	}
-	return " for the older Service " + a.eligibility.decidingServices[0].Name.String()
+	return " for the older Service " + deciding[0].Name.String()
 }
 
-const fixDedicatedAddress = "give the Service an address of its own, or run its pods on the same nodes as those of the others"
+const ownAddrFix = "give the Service an address of its own, or run its pods on the same nodes as those of the others"
 
-func (a *Announcement) suggestFix(s *model.Service, f model.Frontend) string {
+// suggestFix returns advice for a frontend that receives no traffic because the announcing node has no pod for it.
+func (a *Announcement) suggestFix(svc *model.Service, frontend model.Frontend) string {
 	switch {
-	case a.election.winnerIsEdge && !s.PortSupportsDSR(f):
+	case a.election.winnerIsEdge && !svc.PortSupportsDSR(frontend):
 		return "run a pod on a node that the L2Advertisement selects; direct server return spreads only TCP"
-	case s.PortSupportsDSR(f) && !s.DSR:
-		return fixDedicatedAddress + ", or annotate it with " + model.DSRAnnotation + "=true"
-	case s.PortSupportsDSR(f):
+	case svc.PortSupportsDSR(frontend) && !svc.DSR:
+		return ownAddrFix + ", or annotate it with " + model.DSRAnnotation + "=true"
+	case svc.PortSupportsDSR(frontend):
 		return "see `minato show announcements` for the nodes that take no part in direct server return"
 	}
-	return fixDedicatedAddress
+	return ownAddrFix
 }
 
-func (a *Announcement) nodeHasBackend(s *model.Service, f model.Frontend, node string) bool {
-	return model.Select(s, f, a.cluster.NodeByName(node), model.Outside).Verdict == model.Forward
+// nodeHasBackend reports whether a node can forward external connections to a backend of the frontend.
+func (a *Announcement) nodeHasBackend(svc *model.Service, frontend model.Frontend, node string) bool {
+	return model.Select(svc, frontend, a.cluster.NodeByName(node), model.Outside).Verdict == model.Forward
 }
 
-// isDeliveredByDSR reports whether the announcing node passes the connections to a port on, and some node receives them.
-func (a *Announcement) isDeliveredByDSR(s *model.Service, f model.Frontend) bool {
-	takesPart := func(node string) bool {
-		n := a.cluster.NodeByName(node)
-		return n != nil && a.cluster.evaluateNode(n).supportsDSR
+// isDeliveredByDSR reports whether the announcing node uses direct server return for the frontend, and at least one
+// node can receive its connections.
+func (a *Announcement) isDeliveredByDSR(svc *model.Service, frontend model.Frontend) bool {
+	supportsDSR := func(name string) bool {
+		node := a.cluster.NodeByName(name)
+		return node != nil && a.cluster.evaluateNode(node).supportsDSR
 	}
-	receives := func(node string) bool { return takesPart(node) && a.nodeHasBackend(s, f, node) }
-	return s.DSR && s.PortSupportsDSR(f) && takesPart(a.Node) && slices.ContainsFunc(a.eligibility.endpointNodes, receives)
+	if !svc.DSR || !svc.PortSupportsDSR(frontend) || !supportsDSR(a.Node) {
+		return false
+	}
+
+	return slices.ContainsFunc(a.eligibility.endpointNodes, func(name string) bool {
+		return supportsDSR(name) && a.nodeHasBackend(svc, frontend, name)
+	})
 }

@@ -2,53 +2,63 @@ package announce
 
 import "slices"
 
-// maxShortlistLength is how many of the best nodes can go before an address has to be hashed with all nodes again.
+// maxShortlistLength limits the size of a shortlist. Only when all its nodes have dropped out must the address be
+// hashed with every node again.
 const maxShortlistLength = 6
 
-// shortlist has the best nodes for an address, whatever its endpoints. It is immutable once a choice has it.
+// shortlist holds the best-scoring nodes for an address, ignoring endpoints. It is immutable once an election refers to
+// it.
 type shortlist struct {
-	scores []score // sorted
-	cutoff score   // every node that beats it is in scores; zero: all nodes are
+	scores []score // sorted, best first
+	cutoff score   // every node that beats this score is listed; zero if all eligible nodes are listed
 }
 
+// add inserts a score if it beats the cutoff. If the list overflows, its worst score becomes the new cutoff.
 func (l *shortlist) add(s score) {
 	if !s.beats(l.cutoff) {
 		return
 	}
+
 	i, _ := slices.BinarySearchFunc(l.scores, s, score.compare)
 	l.scores = slices.Insert(l.scores, i, s)
 	if len(l.scores) > maxShortlistLength {
-		l.scores, l.cutoff = l.scores[:maxShortlistLength], l.scores[maxShortlistLength]
+		l.cutoff = l.scores[maxShortlistLength]
+		l.scores = l.scores[:maxShortlistLength]
 	}
 }
 
-func (r *planRound) newShortlist(c *election) *shortlist {
-	l := &shortlist{}
-	for _, n := range r.allCandidates() {
-		if s, why := c.scoreNode(n); why == 0 {
-			l.add(s)
+// newShortlist builds the shortlist for an election by scoring every node.
+func (r *planRound) newShortlist(e *election) *shortlist {
+	list := &shortlist{}
+	for _, cand := range r.allCandidates() {
+		if s, reason := e.scoreNode(cand); reason == 0 {
+			list.add(s)
 		}
 	}
-	return l
+	return list
 }
 
-// updateShortlist returns the list after the changes of nodes; old itself if they do not concern it.
-func (r *planRound) updateShortlist(c *election, old *shortlist) *shortlist {
-	l := old
-	for _, n := range r.changedNodes {
-		listed := func(s score) bool { return s.node == n.Name }
-		s, why := c.scoreNode(n)
-		if !slices.ContainsFunc(l.scores, listed) && (why != 0 || !s.beats(l.cutoff)) {
+// updateShortlist applies this round's node changes to a copy of old. It returns old itself if they do not affect it.
+func (r *planRound) updateShortlist(e *election, old *shortlist) *shortlist {
+	list := old
+	for _, cand := range r.changedNodes {
+		isThisNode := func(s score) bool { return s.node == cand.Name }
+		s, reason := e.scoreNode(cand)
+		qualifies := reason == 0 && s.beats(list.cutoff)
+		if !qualifies && !slices.ContainsFunc(list.scores, isThisNode) {
 			continue
 		}
-		l = (&shortlist{slices.DeleteFunc(slices.Clone(l.scores), listed), l.cutoff})
-		if why == 0 {
-			l.add(s)
+
+		others := slices.DeleteFunc(slices.Clone(list.scores), isThisNode)
+		list = &shortlist{scores: others, cutoff: list.cutoff}
+		if reason == 0 {
+			list.add(s)
 		}
 	}
 
-	if len(l.scores) == 0 && l.cutoff.node != "" {
-		return r.newShortlist(c)
+	exhausted := len(list.scores) == 0 && list.cutoff.node != ""
+	if exhausted {
+		return r.newShortlist(e)
 	}
-	return l
+	return list
 }

@@ -14,68 +14,69 @@ import (
 // WriteText prints the plan: one line for each address, with the reason for every node that does not announce it.
 func (p *Plan) WriteText(w io.Writer) error { return WriteText(w, p.Announcements()) }
 
-// WriteText prints some announcements as a table. The addresses of BGP have a second table, and an address that uses
-// both ways is in both.
+// WriteText prints announcements as two tables, one for the LAN and one for BGP. An address that is announced in both
+// ways appears in both tables.
 func WriteText(w io.Writer, list []*Announcement) error {
-	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	onLAN := slices.DeleteFunc(slices.Clone(list), func(a *Announcement) bool { return a.UsesBGP() && !a.UsesLayer2() })
-	routed := slices.DeleteFunc(slices.Clone(list), func(a *Announcement) bool { return !a.UsesBGP() })
-	if len(onLAN) > 0 || len(routed) == 0 {
-		fmt.Fprintln(t, "ADDRESS\tNODE\tPOOL\tSERVICES\tNOT BY")
-	}
+	overBGP := slices.DeleteFunc(slices.Clone(list), func(a *Announcement) bool { return !a.UsesBGP() })
+	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 
+	if len(onLAN) > 0 || len(overBGP) == 0 {
+		fmt.Fprintln(table, "ADDRESS\tNODE\tPOOL\tSERVICES\tNOT BY")
+	}
 	for _, a := range onLAN {
 		node := cmp.Or(a.Node, "<none>")
-		notBy := formatSkippedNodes(a.SkippedNodes())
 		if a.Interfaces != nil {
 			node += " (" + strings.Join(a.Interfaces, ",") + ")"
 		}
+		skipped := formatSkippedNodes(a.SkippedNodes())
 		if a.Reason != 0 {
-			notBy = "any node: " + a.Reason.String()
+			skipped = "any node: " + a.Reason.String()
 		}
-		a.writeRow(t, node, notBy)
+		a.writeRow(table, node, skipped)
 	}
 
-	if len(onLAN) > 0 && len(routed) > 0 {
-		fmt.Fprintln(t)
-	}
-	if len(routed) > 0 {
-		fmt.Fprintln(t, "ADDRESS\tADVERTISED BY BGP\tPOOL\tSERVICES\tNOT BY")
+	if len(onLAN) > 0 && len(overBGP) > 0 {
+		fmt.Fprintln(table)
 	}
 
-	for _, a := range routed {
-		entries, leftOut := a.BGPAdvertisers()
-		a.writeRow(t, cmp.Or(formatAdvertisers(entries), "<none>"), formatSkippedNodes(leftOut))
+	if len(overBGP) > 0 {
+		fmt.Fprintln(table, "ADDRESS\tADVERTISED BY BGP\tPOOL\tSERVICES\tNOT BY")
 	}
-	return t.Flush()
+	for _, a := range overBGP {
+		advertisers, skipped := a.BGPAdvertisers()
+		nodes := cmp.Or(formatAdvertisers(advertisers), "<none>")
+		a.writeRow(table, nodes, formatSkippedNodes(skipped))
+	}
+	return table.Flush()
 }
 
 func (a *Announcement) writeRow(w io.Writer, announcers, skipped string) {
-	services := model.Strings(a.Services)
-	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", a.Addr, announcers, cmp.Or(a.Pool, "-"), strings.Join(services, ","), skipped)
+	services := strings.Join(model.Strings(a.Services), ",")
+	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", a.Addr, announcers, cmp.Or(a.Pool, "-"), services, skipped)
 }
 
-// formatAdvertisers lists the nodes that have the same peers together, as in "node1,node2 to left; node3 to right".
-func formatAdvertisers(entries []BGPAdvertiser) string {
+// formatAdvertisers lists the nodes, grouped by their BGP peers, as in "node1,node2 to left; node3 to right".
+func formatAdvertisers(advertisers []BGPAdvertiser) string {
 	var groups []string
-	nodes := map[string][]string{}
-	for _, e := range entries {
-		peers := strings.Join(e.Peers, ",")
-		if e.Draining {
+	nodesByPeers := map[string][]string{}
+	for _, advertiser := range advertisers {
+		peers := strings.Join(advertiser.Peers, ",")
+		if advertiser.Draining {
 			peers += " (draining)"
 		}
-		if nodes[peers] == nil {
+		if nodesByPeers[peers] == nil {
 			groups = append(groups, peers)
 		}
-		nodes[peers] = append(nodes[peers], e.Node)
+		nodesByPeers[peers] = append(nodesByPeers[peers], advertiser.Node)
 	}
 
 	for i, peers := range groups {
-		groups[i] = strings.Join(nodes[peers], ",") + " to " + peers
+		groups[i] = strings.Join(nodesByPeers[peers], ",") + " to " + peers
 	}
 	return strings.Join(groups, "; ")
 }
 
-func formatSkippedNodes(leftOut []SkippedNode) string {
-	return strings.Join(model.Strings(leftOut), "; ")
+func formatSkippedNodes(skipped []SkippedNode) string {
+	return strings.Join(model.Strings(skipped), "; ")
 }
