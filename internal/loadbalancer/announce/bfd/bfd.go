@@ -20,8 +20,8 @@ import (
 	"minato/internal/model"
 )
 
-// listenTime is how long a new session waits for a packet before it sends one.
-const listenTime = 3 * time.Second
+// minFirstPacketDelay is how long a new session waits for a packet before it sends one.
+const minFirstPacketDelay = 3 * time.Second
 
 // Config describes a session.
 type Config struct {
@@ -33,12 +33,12 @@ type Config struct {
 
 // Session watches one peer. Its methods are safe for concurrent use.
 type Session struct {
-	cfg     Config
-	out     *net.UDPConn
-	in      chan packet.BFDHeader
-	failed  func(error)
-	release func()
-	up      atomic.Bool
+	cfg          Config
+	sendConn     *net.UDPConn
+	received     chan packet.BFDHeader
+	onFailure    func(error)
+	closeSockets func()
+	up           atomic.Bool
 
 	stop chan StopMode
 	done chan struct{}
@@ -60,9 +60,9 @@ const (
 )
 
 // Stop ends the session.
-func (s *Session) Stop(how StopMode) {
+func (s *Session) Stop(mode StopMode) {
 	select {
-	case s.stop <- how:
+	case s.stop <- mode:
 	case <-s.done:
 	}
 	<-s.done
@@ -70,63 +70,63 @@ func (s *Session) Stop(how StopMode) {
 
 func (s *Session) run() {
 	defer close(s.done)
-	defer s.release()
+	defer s.closeSockets()
 
-	m := newMachine(s.cfg.Profile, rand.Uint32()|1)
+	m := newStateMachine(s.cfg.Profile, rand.Uint32()|1)
 	// The peer may still have a session that was paused, and the first packet would end it. So the peer speaks first.
-	transmit := time.NewTimer(max(listenTime, 2*s.cfg.Profile.Receive))
+	transmit := time.NewTimer(max(minFirstPacketDelay, 2*s.cfg.Profile.Receive))
 	detect := time.NewTimer(0)
 	defer transmit.Stop()
 	defer detect.Stop()
 
 	detect.Stop()
 	periodic := func() {
-		if m.transmits() {
-			s.send(m.packet(false))
+		if m.shouldTransmit() {
+			s.sendPacket(m.nextPacket(false))
 		}
-		transmit.Reset(m.interval() * time.Duration(75+rand.N(16)) / 100) // the jitter of RFC 5880, 6.8.7
+		transmit.Reset(m.transmitInterval() * time.Duration(75+rand.N(16)) / 100) // the jitter of RFC 5880, 6.8.7
 	}
 
 	for {
 		var failure error
-		state, interval := m.state, m.interval()
+		state, interval := m.state, m.transmitInterval()
 		select {
 		case how := <-s.stop:
-			m.stop(how == StopForHandover)
+			m.prepareStop(how == StopForHandover)
 			for i := 0; how != StopSilently && i < 3; i++ { // one may get lost
-				s.send(m.packet(false))
+				s.sendPacket(m.nextPacket(false))
 			}
 			s.up.Store(false)
 			return
 		case <-transmit.C:
 			periodic()
 		case <-detect.C:
-			failure = m.expire()
-		case p := <-s.in:
-			m.resume(p)
-			if !m.accepts(p) {
+			failure = m.handleTimeout()
+		case p := <-s.received:
+			m.resumeSession(p)
+			if !m.acceptsPacket(p) {
 				continue
 			}
-			failure = m.receive(p)
+			failure = m.handlePacket(p)
 			detect.Reset(m.detectionTime())
 			if p.Poll {
-				s.send(m.packet(true))
+				s.sendPacket(m.nextPacket(true))
 			}
 		}
 
 		s.up.Store(m.state == packet.StateUp)
-		if m.state != state || m.interval() < interval {
+		if m.state != state || m.transmitInterval() < interval {
 			periodic()
 		}
 		if failure != nil {
-			s.failed(failure)
+			s.onFailure(failure)
 		}
 	}
 }
 
-// send ignores errors, because the detection of lost packets is what BFD is for.
-func (s *Session) send(p packet.BFDHeader) {
+// sendPacket ignores errors, because the detection of lost packets is what BFD is for.
+func (s *Session) sendPacket(p packet.BFDHeader) {
 	if b, err := p.MarshalBinary(); err == nil {
-		_, _ = s.out.WriteToUDPAddrPort(b, netip.AddrPortFrom(s.cfg.Remote, s.cfg.Port()))
+		_, _ = s.sendConn.WriteToUDPAddrPort(b, netip.AddrPortFrom(s.cfg.Remote, s.cfg.Port()))
 	}
 }

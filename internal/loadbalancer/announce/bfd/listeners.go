@@ -46,11 +46,11 @@ func (c Config) minimumTTL() int {
 type Listeners struct {
 	Netns netns.NS
 
-	mu   sync.Mutex
-	open map[place]*listener
+	mu        sync.Mutex
+	listeners map[bindAddr]*listener
 }
 
-type place struct {
+type bindAddr struct {
 	addr   netip.AddrPort
 	device string
 }
@@ -62,54 +62,54 @@ type listener struct {
 
 // StartSession starts a session. It calls failed whenever the session was up and has failed; failed must not block.
 func (p *Listeners) StartSession(cfg Config, failed func(error)) (*Session, error) {
-	out, err := p.source(cfg)
+	out, err := p.openSendSocket(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("open a socket for BFD: %w", err)
 	}
 
 	s := &Session{
-		cfg:    cfg,
-		out:    out,
-		in:     make(chan packet.BFDHeader, 8),
-		failed: failed,
-		stop:   make(chan StopMode),
-		done:   make(chan struct{}),
+		cfg:       cfg,
+		sendConn:  out,
+		received:  make(chan packet.BFDHeader, 8),
+		onFailure: failed,
+		stop:      make(chan StopMode),
+		done:      make(chan struct{}),
 	}
 
-	at := place{netip.AddrPortFrom(cfg.Local, cfg.Port()), cfg.Device}
-	if err := p.add(at, s); err != nil {
+	at := bindAddr{netip.AddrPortFrom(cfg.Local, cfg.Port()), cfg.Device}
+	if err := p.addSession(at, s); err != nil {
 		out.Close()
 		return nil, err
 	}
 
-	s.release = func() {
+	s.closeSockets = func() {
 		out.Close()
-		p.remove(at, s)
+		p.removeSession(at, s)
 	}
 
 	go s.run()
 	return s, nil
 }
 
-func (p *Listeners) add(at place, s *Session) error {
+func (p *Listeners) addSession(at bindAddr, s *Session) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	l := p.open[at]
+	l := p.listeners[at]
 	if l == nil {
-		conn, err := p.listen(at)
+		conn, err := p.listenUDP(at)
 		if errors.Is(err, unix.EADDRINUSE) {
 			return fmt.Errorf("another program has UDP port %d, which BFD needs", at.addr.Port())
 		}
 		if err != nil {
 			return fmt.Errorf("listen for BFD: %w", err)
 		}
-		if p.open == nil {
-			p.open = map[place]*listener{}
+		if p.listeners == nil {
+			p.listeners = map[bindAddr]*listener{}
 		}
 		l = &listener{conn, map[netip.Addr]*Session{}}
-		p.open[at] = l
-		go p.receive(l)
+		p.listeners[at] = l
+		go p.receiveLoop(l)
 	}
 
 	if l.sessions[s.cfg.Remote] != nil {
@@ -120,31 +120,31 @@ func (p *Listeners) add(at place, s *Session) error {
 	return nil
 }
 
-func (p *Listeners) remove(at place, s *Session) {
+func (p *Listeners) removeSession(at bindAddr, s *Session) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l := p.open[at]
+	l := p.listeners[at]
 	delete(l.sessions, s.cfg.Remote)
 	if len(l.sessions) == 0 {
 		l.conn.Close()
-		delete(p.open, at)
+		delete(p.listeners, at)
 	}
 }
 
-// source opens the sending socket of a session. RFC 5881 wants a constant source port, so the port is derived from the
+// openSendSocket opens the sending socket of a session. RFC 5881 wants a constant source port, so the port is derived from the
 // peer's address, and a successor gets the same one. If it is taken, source tries the following ports.
-func (p *Listeners) source(cfg Config) (conn *net.UDPConn, err error) {
+func (p *Listeners) openSendSocket(cfg Config) (conn *net.UDPConn, err error) {
 	first := crc32.ChecksumIEEE(cfg.Remote.AsSlice())
 	for i := range uint32(100) {
 		port := uint16(firstSourcePort + (first+i)%(1<<16-firstSourcePort))
-		if conn, err = p.listen(place{netip.AddrPortFrom(cfg.Local, port), cfg.Device}); !errors.Is(err, unix.EADDRINUSE) {
+		if conn, err = p.listenUDP(bindAddr{netip.AddrPortFrom(cfg.Local, port), cfg.Device}); !errors.Is(err, unix.EADDRINUSE) {
 			break
 		}
 	}
 	return conn, err
 }
 
-func (p *Listeners) listen(at place) (conn *net.UDPConn, err error) {
+func (p *Listeners) listenUDP(at bindAddr) (conn *net.UDPConn, err error) {
 	ipv6 := at.addr.Addr().Is6()
 	config := net.ListenConfig{Control: SocketControl(at.device, ipv6, func(fd int) error {
 		if ipv6 {
@@ -192,8 +192,8 @@ func SocketControl(device string, ipv6 bool, more func(fd int) error) func(_, _ 
 	}
 }
 
-// receive passes packets to their sessions until the socket is closed.
-func (p *Listeners) receive(l *listener) {
+// receiveLoop passes packets to their sessions until the socket is closed.
+func (p *Listeners) receiveLoop(l *listener) {
 	var buf, control [128]byte
 	for {
 		n, controlLength, _, from, err := l.conn.ReadMsgUDPAddrPort(buf[:], control[:])
@@ -201,7 +201,7 @@ func (p *Listeners) receive(l *listener) {
 			return
 		}
 
-		h, valid := parse(buf[:n])
+		h, valid := parsePacket(buf[:n])
 		if err != nil || !valid {
 			continue
 		}
@@ -209,19 +209,19 @@ func (p *Listeners) receive(l *listener) {
 		p.mu.Lock()
 		s := l.sessions[from.Addr().WithZone("").Unmap()]
 		p.mu.Unlock()
-		if s == nil || ttlOf(control[:controlLength]) < s.cfg.minimumTTL() {
+		if s == nil || parseTTL(control[:controlLength]) < s.cfg.minimumTTL() {
 			continue
 		}
 
 		select {
-		case s.in <- h:
+		case s.received <- h:
 		default:
 		}
 	}
 }
 
-// parse reads a control packet. Bytes after its length are padding (RFC 5880, 6.8.6, and RFC 9764).
-func parse(b []byte) (h packet.BFDHeader, valid bool) {
+// parsePacket reads a control packet. Bytes after its length are padding (RFC 5880, 6.8.6, and RFC 9764).
+func parsePacket(b []byte) (h packet.BFDHeader, valid bool) {
 	const flags, length, authenticated, multipoint = 1, 3, 0x04, 0x01
 	if len(b) <= length || int(b[length]) > len(b) {
 		return h, false
@@ -230,8 +230,8 @@ func parse(b []byte) (h packet.BFDHeader, valid bool) {
 	return h, err == nil && b[flags]&(authenticated|multipoint) == 0
 }
 
-// ttlOf reads the only control message that the socket has asked for.
-func ttlOf(control []byte) int {
+// parseTTL reads the only control message that the socket has asked for.
+func parseTTL(control []byte) int {
 	all, err := unix.ParseSocketControlMessage(control)
 	if err != nil || len(all) != 1 || len(all[0].Data) != 4 {
 		return 0

@@ -31,32 +31,34 @@ func TestStates(t *testing.T) {
 		{initial, up, up, false},
 		{up, disabled, down, false}, {up, down, down, true}, {up, initial, up, false}, {up, up, up, false},
 	} {
-		m := newMachine(profile, 1)
+		m := newStateMachine(profile, 1)
 		m.state = tt.own
-		if err := m.receive(fromPeer(tt.peer)); m.state != tt.want || (err != nil) != tt.fails {
+		if err := m.handlePacket(fromPeer(tt.peer)); m.state != tt.want || (err != nil) != tt.fails {
 			t.Errorf("%s, and the peer says %s: %s, %v", tt.own, tt.peer, m.state, err)
 		}
-		if err := m.expire(); m.state != down || (err != nil) != (tt.want == up) || m.packet(false).YourDiscriminator != 0 {
+		if err := m.handleTimeout(); m.state != down || (err != nil) != (tt.want == up) ||
+			m.nextPacket(false).YourDiscriminator != 0 {
 			t.Errorf("%s after the detection time: %+v, %v", tt.want, m, err)
 		}
 	}
 }
 
 func TestTimersAreSlowUntilTheSessionIsUp(t *testing.T) {
-	m := newMachine(profile, 1)
-	if m.interval() != time.Second {
-		t.Errorf("the first interval is %s", m.interval())
+	m := newStateMachine(profile, 1)
+	if m.transmitInterval() != time.Second {
+		t.Errorf("the first interval is %s", m.transmitInterval())
 	}
-	_ = m.receive(fromPeer(initial))
-	if m.interval() != profile.Transmit || m.detectionTime() != 1500*time.Millisecond || !m.packet(false).Poll {
-		t.Errorf("the interval is %s, the detection time %s: %+v", m.interval(), m.detectionTime(), m)
+	_ = m.handlePacket(fromPeer(initial))
+	if m.transmitInterval() != profile.Transmit || m.detectionTime() != 1500*time.Millisecond ||
+		!m.nextPacket(false).Poll {
+		t.Errorf("the interval is %s, the detection time %s: %+v", m.transmitInterval(), m.detectionTime(), m)
 	}
-	if answer := m.packet(true); answer.Poll {
+	if answer := m.nextPacket(true); answer.Poll {
 		t.Error("a packet has both Poll and Final")
 	}
 	final := fromPeer(up)
 	final.Final, final.RequiredMinRxInterval = true, 700_000
-	if _ = m.receive(final); m.packet(false).Poll || m.interval() != 700*time.Millisecond {
+	if _ = m.handlePacket(final); m.nextPacket(false).Poll || m.transmitInterval() != 700*time.Millisecond {
 		t.Errorf("after Final: %+v", m)
 	}
 }
@@ -69,31 +71,31 @@ func TestInvalidPacketsAreIgnored(t *testing.T) {
 		"for another session":  func(p *packet.BFDHeader) { p.YourDiscriminator = 9 },
 		"up, and for no other": func(p *packet.BFDHeader) { p.YourDiscriminator = 0 },
 	} {
-		m, p := newMachine(profile, 1), fromPeer(up)
-		valid := m.accepts(p)
-		if edit(&p); !valid || m.accepts(p) {
-			t.Errorf("%s: accepted before: %t, and now: %t", name, valid, m.accepts(p))
+		m, p := newStateMachine(profile, 1), fromPeer(up)
+		valid := m.acceptsPacket(p)
+		if edit(&p); !valid || m.acceptsPacket(p) {
+			t.Errorf("%s: accepted before: %t, and now: %t", name, valid, m.acceptsPacket(p))
 		}
 	}
 }
 
 func TestOnlyASessionThatHasNotSpokenTakesAnotherOver(t *testing.T) {
 	for _, spoken := range []bool{false, true} {
-		m := newMachine(profile, 7)
+		m := newStateMachine(profile, 7)
 		if spoken {
-			m.packet(false)
+			m.nextPacket(false)
 		}
-		if m.resume(fromPeer(up)); m.accepts(fromPeer(up)) == spoken {
+		if m.resumeSession(fromPeer(up)); m.acceptsPacket(fromPeer(up)) == spoken {
 			t.Errorf("it has spoken: %t; its discriminator is %d", spoken, m.discriminator)
 		}
 	}
 }
 
 func TestAPassiveSessionWaitsForItsPeer(t *testing.T) {
-	m := newMachine(model.BFDProfile{Passive: true}, 1)
-	before := m.transmits()
-	if _ = m.receive(fromPeer(down)); before || !m.transmits() {
-		t.Errorf("it transmits before the peer: %t, and after it: %t", before, m.transmits())
+	m := newStateMachine(model.BFDProfile{Passive: true}, 1)
+	before := m.shouldTransmit()
+	if _ = m.handlePacket(fromPeer(down)); before || !m.shouldTransmit() {
+		t.Errorf("it transmits before the peer: %t, and after it: %t", before, m.shouldTransmit())
 	}
 }
 
@@ -105,7 +107,7 @@ func TestAPacketMayBePaddedButNotCutOff(t *testing.T) {
 	}
 	padded := append(b, make([]byte, 100)...)
 	for n := range len(padded) + 1 {
-		if got, valid := parse(padded[:n]); valid != (n >= len(b)) || valid && got != sent {
+		if got, valid := parsePacket(padded[:n]); valid != (n >= len(b)) || valid && got != sent {
 			t.Errorf("with %d bytes: %+v, valid: %t", n, got, valid)
 		}
 	}
