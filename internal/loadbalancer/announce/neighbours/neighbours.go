@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	askEvery = time.Minute
-	// freeAfter is how long an address must go unanswered to count as free. Phones sleep for minutes.
-	freeAfter = 15 * time.Minute
+	probeInterval = time.Minute
+	// claimTTL is how long an address must go unanswered to count as free. Phones sleep for minutes.
+	claimTTL = 15 * time.Minute
 )
 
 // Config is what Neighbours work with. All must be set.
@@ -38,26 +38,26 @@ type Config struct {
 type Prober struct {
 	cfg Config
 
-	mu    sync.Mutex
-	known map[netip.Addr]claim
+	mu     sync.Mutex
+	claims map[netip.Addr]claim
 }
 
 // claim says that another machine has an address.
 type claim struct {
-	owner lan.MAC
-	last  time.Time
+	owner      lan.MAC
+	answeredAt time.Time
 }
 
 // New makes Neighbours without any known address.
-func New(cfg Config) *Prober { return &Prober{cfg: cfg, known: map[netip.Addr]claim{}} }
+func New(cfg Config) *Prober { return &Prober{cfg: cfg, claims: map[netip.Addr]claim{}} }
 
 // Probe probes for addresses and returns those that another machine has, in order.
-func (n *Prober) Probe(ctx context.Context, addrs []netip.Addr) ([]netip.Addr, error) {
-	owners, err := n.cfg.Probe(ctx, addrs)
+func (p *Prober) Probe(ctx context.Context, addrs []netip.Addr) ([]netip.Addr, error) {
+	owners, err := p.cfg.Probe(ctx, addrs)
 	if err != nil {
 		return nil, err
 	}
-	n.record(owners, time.Now())
+	p.updateClaims(owners, time.Now())
 	return slices.SortedFunc(maps.Keys(owners), netip.Addr.Compare), nil
 }
 
@@ -66,54 +66,54 @@ func (c claim) String() string {
 }
 
 // AddrsInUse returns all addresses that other machines have, with their owners in words.
-func (n *Prober) AddrsInUse() map[netip.Addr]string {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.words()
+func (p *Prober) AddrsInUse() map[netip.Addr]string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.describeClaims()
 }
 
-// record adds the owners that have just answered, and removes those that have been silent for long.
-func (n *Prober) record(owners map[netip.Addr]lan.MAC, now time.Time) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	before := n.words()
-	for a, mac := range owners {
-		n.known[a] = claim{mac, now}
+// updateClaims adds the owners that have just answered, and removes those that have been silent for long.
+func (p *Prober) updateClaims(owners map[netip.Addr]lan.MAC, now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	before := p.describeClaims()
+	for addr, mac := range owners {
+		p.claims[addr] = claim{mac, now}
 	}
-	maps.DeleteFunc(n.known, func(_ netip.Addr, c claim) bool { return now.Sub(c.last) >= freeAfter })
-	if after := n.words(); !maps.Equal(before, after) {
-		n.cfg.OnChange(after)
+	maps.DeleteFunc(p.claims, func(_ netip.Addr, c claim) bool { return now.Sub(c.answeredAt) >= claimTTL })
+	if after := p.describeClaims(); !maps.Equal(before, after) {
+		p.cfg.OnChange(after)
 	}
 }
 
-func (n *Prober) words() map[netip.Addr]string {
-	all := make(map[netip.Addr]string, len(n.known))
-	for a, c := range n.known {
-		all[a] = c.String()
+func (p *Prober) describeClaims() map[netip.Addr]string {
+	owners := make(map[netip.Addr]string, len(p.claims))
+	for addr, c := range p.claims {
+		owners[addr] = c.String()
 	}
-	return all
+	return owners
 }
 
 // Run probes for the addresses in use again and again until ctx ends, and then returns nil.
-func (n *Prober) Run(ctx context.Context) error {
-	tick := time.NewTicker(askEvery)
-	defer tick.Stop()
+func (p *Prober) Run(ctx context.Context) error {
+	ticker := time.NewTicker(probeInterval)
+	defer ticker.Stop()
 
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-ticker.C:
 		}
 
-		n.mu.Lock()
-		addrs := slices.Collect(maps.Keys(n.known))
-		n.mu.Unlock()
+		p.mu.Lock()
+		addrs := slices.Collect(maps.Keys(p.claims))
+		p.mu.Unlock()
 		if len(addrs) == 0 {
 			continue
 		}
-		if _, err := n.Probe(ctx, addrs); err != nil && ctx.Err() == nil {
-			n.cfg.Log.Warn("probing for the addresses of other machines failed; trying again", "in", askEvery, "error", err)
+		if _, err := p.Probe(ctx, addrs); err != nil && ctx.Err() == nil {
+			p.cfg.Log.Warn("probing for the addresses of other machines failed; trying again", "in", probeInterval, "error", err)
 		}
 	}
 }
