@@ -19,8 +19,8 @@ import (
 // untracked like a copy, and the last one counts and drops it. So it is counted only if the firewalls in between accept
 // it, whatever program has written them.
 const (
-	probePriority = 0x6d696e61 // tells probes from other packets; CNI plugins use the bits of the packet mark
-	setAccepted   = "accepted" // its only element has the counter
+	probePriority   = 0x6d696e61 // tells probes from other packets; CNI plugins use the bits of the packet mark
+	acceptedSetName = "accepted" // its only element has the counter
 )
 
 // acceptedKey is the key of that element.
@@ -28,18 +28,18 @@ func acceptedKey() []byte { return nfnl.NativeU32(probePriority) }
 
 // probeFirewall returns those ports of one IP family for which a firewall drops the copies.
 func (p *Path) probeFirewall(link lan.Link, ports []netip.AddrPort) (dropped []netip.AddrPort, err error) {
-	f := nfnl.FamilyOf(ports[0].Addr())
-	if err := p.ensureProbeTable(f); err != nil {
+	family := nfnl.FamilyOf(ports[0].Addr())
+	if err := p.ensureProbeTable(family); err != nil {
 		return nil, err
 	}
 
-	accepted, err := p.acceptedProbes(f)
+	accepted, err := p.countAcceptedProbes(family)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, to := range ports {
-		err := p.netns.Do(func() error { return sendProbe(link.Name, to) })
+	for _, dst := range ports {
+		err := p.netns.Do(func() error { return sendProbe(link.Name, dst) })
 		if errors.Is(err, unix.ENETUNREACH) || errors.Is(err, unix.EADDRNOTAVAIL) {
 			continue // unlike a copy, the probe needs a route and a source address
 		}
@@ -48,23 +48,23 @@ func (p *Path) probeFirewall(link lan.Link, ports []netip.AddrPort) (dropped []n
 		}
 
 		before := accepted
-		if accepted, err = p.acceptedProbes(f); err != nil {
+		if accepted, err = p.countAcceptedProbes(family); err != nil {
 			return nil, err
 		}
 		if accepted == before {
-			dropped = append(dropped, to)
+			dropped = append(dropped, dst)
 		}
 	}
 	return dropped, nil
 }
 
-func firewallObstacle(link lan.Link, to netip.AddrPort) string {
+func firewallObstacle(link lan.Link, dst netip.AddrPort) string {
 	iptables := "iptables"
-	if to.Addr().Is6() {
+	if dst.Addr().Is6() {
 		iptables = "ip6tables"
 	}
 	return fmt.Sprintf("its firewall drops untracked packets in the chain OUTPUT, such as those to port %d; accept "+
-		"them, as with `%s -I OUTPUT -o %s -m conntrack --ctstate UNTRACKED -j ACCEPT`", to.Port(), iptables, link.Name)
+		"them, as with `%s -I OUTPUT -o %s -m conntrack --ctstate UNTRACKED -j ACCEPT`", dst.Port(), iptables, link.Name)
 }
 
 func (p *Path) ensureProbeTable(f nfnl.Family) error {
@@ -76,12 +76,12 @@ func (p *Path) ensureProbeTable(f nfnl.Family) error {
 
 	rules := []nfnl.Rule{
 		onProbe("first", nfnl.NoTrack()),
-		onProbe("last", nfnl.Lookup(setAccepted, r), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})),
+		onProbe("last", nfnl.Lookup(acceptedSetName, r), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})),
 	}
 
 	return p.ensureTable(f, "probes of the firewall, for packets that are passed on", rules, func(b *nfnl.Batch) {
-		b.AddSet(nfnl.Set{Family: f, Table: tableName, Name: setAccepted, KeyType: nfnl.TypeMark, KeyLen: 4})
-		b.AddElements(f, tableName, setAccepted, nfnl.Element{Key: acceptedKey(), HasCounter: true})
+		b.AddSet(nfnl.Set{Family: f, Table: tableName, Name: acceptedSetName, KeyType: nfnl.TypeMark, KeyLen: 4})
+		b.AddElements(f, tableName, acceptedSetName, nfnl.Element{Key: acceptedKey(), HasCounter: true})
 
 		chain := nfnl.Chain{Family: f, Table: tableName, Type: "filter", Hook: nfnl.Output}
 		chain.Name = "first"
@@ -93,17 +93,17 @@ func (p *Path) ensureProbeTable(f nfnl.Family) error {
 	})
 }
 
-func (p *Path) acceptedProbes(f nfnl.Family) (uint64, error) {
-	e, found, err := p.conn.Element(f, tableName, setAccepted, acceptedKey())
+func (p *Path) countAcceptedProbes(f nfnl.Family) (uint64, error) {
+	e, found, err := p.conn.Element(f, tableName, acceptedSetName, acceptedKey())
 	if err == nil && !found {
-		err = fmt.Errorf("the set %s of table %s %s is empty", setAccepted, f, tableName)
+		err = fmt.Errorf("the set %s of table %s %s is empty", acceptedSetName, f, tableName)
 	}
 	return e.Packets, err
 }
 
 // sendProbe sends one SYN in the namespace of the calling thread. It has passed the hook when sendProbe returns.
-func sendProbe(link string, to netip.AddrPort) error {
-	family, addr := netns.Sockaddr(to)
+func sendProbe(linkName string, dst netip.AddrPort) error {
+	family, addr := netns.Sockaddr(dst)
 	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, unix.IPPROTO_TCP)
 	if err != nil {
 		return fmt.Errorf("open a socket for a probe: %w", err)
@@ -111,14 +111,14 @@ func sendProbe(link string, to netip.AddrPort) error {
 	defer unix.Close(fd)
 
 	level, ttl := unix.IPPROTO_IP, unix.IP_TTL
-	if to.Addr().Is6() {
+	if dst.Addr().Is6() {
 		level, ttl = unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS
 	}
 
 	err = errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, probePriority),
 		unix.SetsockoptInt(fd, level, ttl, int(DSRMark().Bits)),
-		unix.BindToDevice(fd, link))
+		unix.BindToDevice(fd, linkName))
 	if err != nil {
 		return fmt.Errorf("prepare the socket for a probe: %w", err)
 	}

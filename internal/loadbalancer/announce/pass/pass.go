@@ -48,33 +48,35 @@ type Config struct {
 // Obstacles says why the node would drop packets that it passes on, and what helps. It is immutable.
 type Obstacles struct {
 	NodeWide string // concerns all ports; empty if nothing does
-	ports    map[port]string
+	byPort   map[portKey]string
 }
 
-// port stands for all addresses of an IP family, because firewalls tell ports apart more often than addresses.
-type port struct {
+// portKey stands for all addresses of an IP family, because firewalls tell ports apart more often than addresses.
+type portKey struct {
 	ipv6   bool
 	number uint16
 }
 
-func portOf(at netip.AddrPort) port { return port{at.Addr().Is6(), at.Port()} }
+func portKeyOf(addr netip.AddrPort) portKey { return portKey{addr.Addr().Is6(), addr.Port()} }
 
 // ForPort returns the obstacle for the packets to one TCP port; empty if there is none.
-func (o *Obstacles) ForPort(at netip.AddrPort) string { return cmp.Or(o.NodeWide, o.ports[portOf(at)]) }
+func (o *Obstacles) ForPort(addr netip.AddrPort) string {
+	return cmp.Or(o.NodeWide, o.byPort[portKeyOf(addr)])
+}
 
 // Path is the way on which a node's copies leave it. Its methods may be called from any goroutine.
 type Path struct {
-	cfg    Config
-	netns  netns.NS
-	conn   *nfnl.Conn
-	needed wake.Signal
+	cfg            Config
+	netns          netns.NS
+	conn           *nfnl.Conn
+	checkRequested wake.Signal
 
-	checking sync.Mutex
-	users    []func() []netip.AddrPort
+	checkMu     sync.Mutex
+	portSources []func() []netip.AddrPort
 
-	mu        sync.Mutex
-	joined    bool
-	obstacles *Obstacles
+	mu           sync.Mutex
+	advertiseDSR bool
+	obstacles    *Obstacles
 }
 
 // New returns a Path that has no obstacle until it is checked.
@@ -87,7 +89,7 @@ func New(cfg Config) (*Path, error) {
 	if cfg.Commit == nil {
 		cfg.Commit = conn.Commit
 	}
-	return &Path{cfg: cfg, netns: ns, conn: conn, needed: wake.New(), obstacles: &Obstacles{}}, nil
+	return &Path{cfg: cfg, netns: ns, conn: conn, checkRequested: wake.New(), obstacles: &Obstacles{}}, nil
 }
 
 // Close leaves the rules in the kernel, so that connections go on.
@@ -100,26 +102,26 @@ func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
 
 // AddPortSource adds a function that lists the TCP ports whose packets are passed on, or would be without an obstacle.
 func (p *Path) AddPortSource(ports func() []netip.AddrPort) {
-	p.checking.Lock()
-	defer p.checking.Unlock()
-	p.users = append(p.users, ports)
+	p.checkMu.Lock()
+	defer p.checkMu.Unlock()
+	p.portSources = append(p.portSources, ports)
 }
 
 // RequestCheck makes an idle Path ask its users for their ports. It does not block.
-func (p *Path) RequestCheck() { p.needed.Notify() }
+func (p *Path) RequestCheck() { p.checkRequested.Notify() }
 
 // AdvertiseDSRSupport tells the other nodes that they may pass packets to this one, as long as it has no obstacle.
 func (p *Path) AdvertiseDSRSupport() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.joined = true
-	p.tellPeers()
+	p.advertiseDSR = true
+	p.publishDSRSupportLocked()
 }
 
-// tellPeers needs the mutex.
-func (p *Path) tellPeers() {
+// publishDSRSupportLocked needs the mutex.
+func (p *Path) publishDSRSupportLocked() {
 	if p.cfg.SetSupportsDSR != nil {
-		p.cfg.SetSupportsDSR(p.joined && p.obstacles.NodeWide == "")
+		p.cfg.SetSupportsDSR(p.advertiseDSR && p.obstacles.NodeWide == "")
 	}
 }
 
@@ -130,50 +132,50 @@ func (p *Path) Obstacles() *Obstacles {
 	return p.obstacles
 }
 
-func (p *Path) setObstacles(found *Obstacles) {
+func (p *Path) setObstacles(obstacles *Obstacles) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	old := p.obstacles
-	if found.NodeWide == old.NodeWide && maps.Equal(found.ports, old.ports) {
+	if obstacles.NodeWide == old.NodeWide && maps.Equal(obstacles.byPort, old.byPort) {
 		return
 	}
 
-	p.obstacles = found
-	p.tellPeers()
-	if p.cfg.OnObstacleChange != nil && found.NodeWide != old.NodeWide {
-		p.cfg.OnObstacleChange(found.NodeWide)
+	p.obstacles = obstacles
+	p.publishDSRSupportLocked()
+	if p.cfg.OnObstacleChange != nil && obstacles.NodeWide != old.NodeWide {
+		p.cfg.OnObstacleChange(obstacles.NodeWide)
 	}
 }
 
 // Run checks the Path while it is needed, until ctx ends. Then it returns nil.
 func (p *Path) Run(ctx context.Context) error {
 	var tick <-chan time.Time
-	needed := p.needed
+	requests := p.checkRequested
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick:
-		case <-needed:
+		case <-requests:
 		}
 
 		tick = nil
-		needed = p.needed
+		requests = p.checkRequested
 		if p.Check() {
 			tick = time.After(checkInterval)
-			needed = nil
+			requests = nil
 		}
 	}
 }
 
 // Check looks for obstacles, and reports whether the Path is in use.
 func (p *Path) Check() (inUse bool) {
-	p.checking.Lock()
-	defer p.checking.Unlock()
+	p.checkMu.Lock()
+	defer p.checkMu.Unlock()
 
 	var ports []netip.AddrPort
-	for _, user := range p.users {
-		ports = append(ports, user()...)
+	for _, listPorts := range p.portSources {
+		ports = append(ports, listPorts()...)
 	}
 
 	if len(ports) == 0 {
@@ -184,13 +186,13 @@ func (p *Path) Check() (inUse bool) {
 		return false
 	}
 
-	found, err := p.findObstacles(ports)
+	obstacles, err := p.findObstacles(ports)
 	if err != nil {
 		p.cfg.Log.Warn("cannot check whether packets can be passed to other nodes", "error", err)
 		return true
 	}
 
-	p.setObstacles(found)
+	p.setObstacles(obstacles)
 	return true
 }
 
@@ -200,10 +202,10 @@ func (p *Path) findObstacles(all []netip.AddrPort) (*Obstacles, error) {
 		return nil, err
 	}
 
-	found := &Obstacles{ports: map[port]string{}}
+	found := &Obstacles{byPort: map[portKey]string{}}
 	var used []lan.Link
 	for _, own := range []netip.Addr{p.cfg.Node.Addr(false), p.cfg.Node.Addr(true)} {
-		ports := samples(all, own.Is6())
+		ports := samplePorts(all, own.Is6())
 		i := slices.IndexFunc(links, func(l lan.Link) bool { return l.HasAddr(own) })
 		if i < 0 || len(ports) == 0 {
 			continue // the users pass nothing on
@@ -220,7 +222,7 @@ func (p *Path) findObstacles(all []netip.AddrPort) (*Obstacles, error) {
 		}
 
 		for _, at := range dropped {
-			found.ports[portOf(at)] = firewallObstacle(link, at)
+			found.byPort[portKeyOf(at)] = firewallObstacle(link, at)
 		}
 
 		if len(dropped) == len(ports) { // otherwise one Service could take the node away from all others
@@ -228,13 +230,13 @@ func (p *Path) findObstacles(all []netip.AddrPort) (*Obstacles, error) {
 		}
 	}
 
-	queue, err := p.cureQueues(used)
+	queue, err := p.ensureFQWorkaround(used)
 	found.NodeWide = cmp.Or(found.NodeWide, queue)
 	return found, err
 }
 
-// samples returns one address for each port of an IP family, from the lowest port on.
-func samples(all []netip.AddrPort, ipv6 bool) []netip.AddrPort {
+// samplePorts returns one address for each port of an IP family, from the lowest port on.
+func samplePorts(all []netip.AddrPort, ipv6 bool) []netip.AddrPort {
 	some := slices.DeleteFunc(slices.Clone(all), func(at netip.AddrPort) bool { return at.Addr().Is6() != ipv6 })
 	slices.SortFunc(some, func(a, b netip.AddrPort) int { return cmp.Or(cmp.Compare(a.Port(), b.Port()), a.Compare(b)) })
 	some = slices.CompactFunc(some, func(a, b netip.AddrPort) bool { return a.Port() == b.Port() })
@@ -242,23 +244,23 @@ func samples(all []netip.AddrPort, ipv6 bool) []netip.AddrPort {
 }
 
 // ensureTable writes a table unless the kernel has it with all its rules. stamp is the table's comment.
-func (p *Path) ensureTable(f nfnl.Family, stamp string, rules []nfnl.Rule, declare func(*nfnl.Batch)) error {
-	tables, err := p.conn.Tables(f)
+func (p *Path) ensureTable(family nfnl.Family, comment string, rules []nfnl.Rule, declare func(*nfnl.Batch)) error {
+	tables, err := p.conn.Tables(family)
 	if err != nil {
 		return err
 	}
 
-	if slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == tableName && t.Comment == stamp }) {
-		have, err := p.conn.Rules(f, tableName, "")
+	if slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == tableName && t.Comment == comment }) {
+		have, err := p.conn.Rules(family, tableName, "")
 		if err != nil || len(have) == len(rules) {
 			return err
 		}
 	}
 
 	b := nfnl.NewBatch()
-	b.AddTable(nfnl.Table{Family: f, Name: tableName}) // so that it can be deleted
-	b.DeleteTable(f, tableName)
-	b.AddTable(nfnl.Table{Family: f, Name: tableName, Comment: stamp})
+	b.AddTable(nfnl.Table{Family: family, Name: tableName}) // so that it can be deleted
+	b.DeleteTable(family, tableName)
+	b.AddTable(nfnl.Table{Family: family, Name: tableName, Comment: comment})
 	declare(b)
 	for _, r := range rules {
 		b.AddRule(r)
