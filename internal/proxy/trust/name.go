@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// attributeNames are the short names that OpenSSL has for the usual parts of a name.
+// attributeNames maps the OIDs of common attributes of a distinguished name to OpenSSL's short names.
 var attributeNames = map[string]string{
 	"2.5.4.3": "CN", "2.5.4.4": "SN", "2.5.4.5": "serialNumber", "2.5.4.6": "C", "2.5.4.7": "L", "2.5.4.8": "ST",
 	"2.5.4.9": "street", "2.5.4.10": "O", "2.5.4.11": "OU", "2.5.4.12": "title", "2.5.4.13": "description",
@@ -17,48 +17,60 @@ var attributeNames = map[string]string{
 	"1.2.840.113549.1.9.2": "unstructuredName", "0.9.2342.19200300.100.1.1": "UID", "0.9.2342.19200300.100.1.25": "DC",
 }
 
-// attributeSET is one element of a name. Package asn1 takes the end of the type's name for its tag.
+// attributeSET is one relative distinguished name (RDN). The type name must end in SET, because that makes
+// encoding/asn1 decode it as an ASN.1 SET.
 type attributeSET []struct {
 	Type  asn1.ObjectIdentifier
 	Value asn1.RawValue
 }
 
-// FormatDN writes the subject or the issuer of a certificate as nginx does (RFC 2253), in printable ASCII. Package pkix
-// would change the order of the parts, and write an e-mail address as a number.
+// FormatDN formats the DER-encoded subject or issuer of a certificate as nginx does (RFC 2253), in printable ASCII.
+// Package pkix is not used because it reorders the attributes and prints an email address in numeric form.
 func FormatDN(der []byte) string {
-	var elements []attributeSET
-	if _, err := asn1.Unmarshal(der, &elements); err != nil {
+	var rdns []attributeSET
+	if _, err := asn1.Unmarshal(der, &rdns); err != nil {
 		return ""
 	}
 
-	var all []string
-	for _, element := range slices.Backward(elements) {
-		var parts []string
-		for _, a := range slices.Backward(element) {
-			var text string
-			name, known := attributeNames[a.Type.String()]
-			if !known {
-				name = a.Type.String()
-			}
-			if _, err := asn1.Unmarshal(a.Value.FullBytes, &text); known && err == nil {
-				parts = append(parts, name+"="+escapeDNValue(text))
-			} else {
-				parts = append(parts, fmt.Sprintf("%s=#%X", name, a.Value.FullBytes))
-			}
+	var formatted []string
+	for _, rdn := range slices.Backward(rdns) {
+		var attrs []string
+		for _, attr := range slices.Backward(rdn) {
+			attrs = append(attrs, formatAttribute(attr.Type, attr.Value))
 		}
-		all = append(all, strings.Join(parts, "+"))
+		formatted = append(formatted, strings.Join(attrs, "+"))
 	}
-	return strings.Join(all, ",")
+	return strings.Join(formatted, ",")
 }
 
+// formatAttribute returns "name=value". The value is in hex if the attribute is unknown or is not a string.
+func formatAttribute(oid asn1.ObjectIdentifier, value asn1.RawValue) string {
+	name, known := attributeNames[oid.String()]
+	if !known {
+		name = oid.String()
+	}
+
+	var text string
+	_, err := asn1.Unmarshal(value.FullBytes, &text)
+	if !known || err != nil {
+		return fmt.Sprintf("%s=#%X", name, value.FullBytes)
+	}
+	return name + "=" + escapeDNValue(text)
+}
+
+// escapeDNValue escapes the special characters of RFC 2253, and writes bytes other than printable ASCII in hex.
 func escapeDNValue(value string) string {
 	var b strings.Builder
 	for i, c := range []byte(value) {
-		switch {
-		case c < ' ' || c >= 0x7f:
+		if c < ' ' || c >= 0x7f {
 			fmt.Fprintf(&b, `\%02X`, c)
 			continue
-		case strings.IndexByte(`,+"\<>;`, c) >= 0, i == 0 && c == '#', c == ' ' && (i == 0 || i == len(value)-1):
+		}
+
+		special := strings.IndexByte(`,+"\<>;`, c) >= 0
+		leadingHash := i == 0 && c == '#'
+		outerSpace := c == ' ' && (i == 0 || i == len(value)-1)
+		if special || leadingHash || outerSpace {
 			b.WriteByte('\\')
 		}
 		b.WriteByte(c)

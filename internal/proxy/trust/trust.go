@@ -1,5 +1,5 @@
-// Package trust verifies the certificates of the clients and backends of Ingresses. It decides as OpenSSL does in
-// nginx, and has the same words for the result, because backends read them.
+// Package trust verifies the TLS certificates of Ingress clients and backends. It follows the rules of OpenSSL as nginx
+// uses it, and returns OpenSSL's error messages, because backends read them.
 package trust
 
 import (
@@ -12,7 +12,7 @@ import (
 	"minato/internal/model"
 )
 
-// VerifyError says why a certificate is not valid.
+// VerifyError is OpenSSL's message for why a certificate is invalid. The empty value means that it is valid.
 type VerifyError string
 
 func (e VerifyError) Error() string { return string(e) }
@@ -36,7 +36,7 @@ func (e VerifyError) IsUnknownCA() bool {
 	return e == errSelfSigned || e == errUnknownRoot || e == errUnknownIssuer || e == errIncompleteChain
 }
 
-// VerifyClient verifies the certificates that a client has sent, its own first. The result is empty if they are valid.
+// VerifyClient verifies the certificate chain that a client presented, leaf first. It returns "" if the chain is valid.
 func VerifyClient(certs []*x509.Certificate, auth *model.ClientAuth, now time.Time) VerifyError {
 	chains, failure := buildChains(certs, auth.CAs, auth.VerifyDepth, x509.ExtKeyUsageClientAuth, now)
 	for _, chain := range chains {
@@ -48,20 +48,22 @@ func VerifyClient(certs []*x509.Certificate, auth *model.ClientAuth, now time.Ti
 	return failure
 }
 
-// VerifyBackend verifies the certificates that a backend has sent, its own first.
+// VerifyBackend verifies the certificate chain that a backend presented, leaf first, and the host name in the leaf.
 func VerifyBackend(certs []*x509.Certificate, settings model.BackendTLS, now time.Time) error {
-	if _, failure := buildChains(certs, settings.CAs, settings.VerifyDepth, x509.ExtKeyUsageServerAuth, now); failure != "" {
+	_, failure := buildChains(certs, settings.CAs, settings.VerifyDepth, x509.ExtKeyUsageServerAuth, now)
+	if failure != "" {
 		return failure
 	}
+
 	leaf := certs[0]
-	if len(leaf.DNSNames) == 0 { // crypto/x509 no longer reads the common name
-		return (&x509.Certificate{DNSNames: []string{leaf.Subject.CommonName}, IPAddresses: leaf.IPAddresses}).
-			VerifyHostname(settings.ServerName)
+	if len(leaf.DNSNames) == 0 {
+		// crypto/x509 no longer falls back to the common name, so present it as a DNS name.
+		leaf = &x509.Certificate{DNSNames: []string{leaf.Subject.CommonName}, IPAddresses: leaf.IPAddresses}
 	}
 	return leaf.VerifyHostname(settings.ServerName)
 }
 
-// buildChains returns the chains from a certificate to a root, or why there is none.
+// buildChains returns the valid chains from the leaf, certs[0], to a root in cas, or the reason why there is none.
 func buildChains(certs []*x509.Certificate, cas *model.CABundle, maxDepth int, purpose x509.ExtKeyUsage,
 	now time.Time) ([][]*x509.Certificate, VerifyError) {
 	leaf := certs[0]
@@ -72,11 +74,9 @@ func buildChains(certs []*x509.Certificate, cas *model.CABundle, maxDepth int, p
 		return nil, errExpired
 	case now.Before(leaf.NotBefore):
 		return nil, errNotYetValid
-	case len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !slices.Contains(leaf.ExtKeyUsage, purpose),
-		purpose == x509.ExtKeyUsageClientAuth && leaf.KeyUsage != 0 &&
-			leaf.KeyUsage&(x509.KeyUsageDigitalSignature|x509.KeyUsageKeyAgreement) == 0:
+	case !allowsPurpose(leaf, purpose):
 		return nil, errWrongPurpose
-	case cas.Roots == nil: // crypto/x509 would use those of the system
+	case cas.Roots == nil: // crypto/x509 would fall back to the system roots
 		return nil, unknownCAError(certs)
 	}
 
@@ -86,32 +86,46 @@ func buildChains(certs []*x509.Certificate, cas *model.CABundle, maxDepth int, p
 		CurrentTime:   now,
 		KeyUsages:     []x509.ExtKeyUsage{purpose},
 	}
-
-	for _, c := range slices.Concat(cas.Intermediates, certs[1:]) {
-		options.Intermediates.AddCert(c)
+	for _, cert := range slices.Concat(cas.Intermediates, certs[1:]) {
+		options.Intermediates.AddCert(cert)
 	}
 
 	chains, err := leaf.Verify(options)
-	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown {
+	if _, unknownCA := errors.AsType[x509.UnknownAuthorityError](err); unknownCA {
 		return nil, unknownCAError(certs)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, errRejected
 	}
 
-	// Neither the certificate itself nor the root counts for the depth.
-	chains = slices.DeleteFunc(chains, func(c []*x509.Certificate) bool { return len(c)-2 > maxDepth })
+	// The depth counts only intermediates, not the leaf or the root.
+	chains = slices.DeleteFunc(chains, func(chain []*x509.Certificate) bool { return len(chain)-2 > maxDepth })
 	if len(chains) == 0 {
-		return nil, errIncompleteChain // OpenSSL stops looking for the root
+		return nil, errIncompleteChain // OpenSSL stops looking for the root at the maximum depth
 	}
 	return chains, ""
 }
 
+// allowsPurpose reports whether the key usage extensions of cert permit purpose. A missing extension restricts nothing.
+func allowsPurpose(cert *x509.Certificate, purpose x509.ExtKeyUsage) bool {
+	hasExtKeyUsage := len(cert.ExtKeyUsage)+len(cert.UnknownExtKeyUsage) > 0
+	if hasExtKeyUsage && !slices.Contains(cert.ExtKeyUsage, purpose) {
+		return false
+	}
+	if purpose == x509.ExtKeyUsageClientAuth && cert.KeyUsage != 0 {
+		return cert.KeyUsage&(x509.KeyUsageDigitalSignature|x509.KeyUsageKeyAgreement) != 0
+	}
+	return true
+}
+
+// unknownCAError returns the error that OpenSSL reports for a chain that does not lead to a trusted root.
 func unknownCAError(certs []*x509.Certificate) VerifyError {
 	last := certs[len(certs)-1]
-	switch root := bytes.Equal(last.RawIssuer, last.RawSubject); {
-	case root && len(certs) == 1:
+	endsInRoot := bytes.Equal(last.RawIssuer, last.RawSubject)
+	switch {
+	case endsInRoot && len(certs) == 1:
 		return errSelfSigned
-	case root:
+	case endsInRoot:
 		return errUnknownRoot
 	case len(certs) == 1:
 		return errUnknownIssuer
@@ -119,31 +133,43 @@ func unknownCAError(certs []*x509.Certificate) VerifyError {
 	return errIncompleteChain
 }
 
-// checkRevocations looks up each certificate of a chain. If there is any list, each CA needs one that is current.
+// checkRevocations checks the certificates of a chain against the revocation lists (CRLs). If any CRL is configured,
+// every CA in the chain must have a current one.
 func checkRevocations(chain []*x509.Certificate, crls []*x509.RevocationList, now time.Time) VerifyError {
 	if len(crls) == 0 {
 		return ""
 	}
 
-	for n, c := range chain[:max(1, len(chain)-1)] {
-		issuer := chain[min(n+1, len(chain)-1)]
-		failure := errMissingCRL
-		names := func(e x509.RevocationListEntry) bool { return e.SerialNumber.Cmp(c.SerialNumber) == 0 }
-		for _, list := range crls {
-			switch {
-			case !bytes.Equal(list.RawIssuer, issuer.RawSubject) || list.CheckSignatureFrom(issuer) != nil:
-			case slices.ContainsFunc(list.RevokedCertificateEntries, names):
-				return errRevoked
-			case !now.Before(list.ThisUpdate) && (list.NextUpdate.IsZero() || !now.After(list.NextUpdate)):
-				failure = ""
-			case failure != "":
-				failure = errExpiredCRL
-			}
-		}
-
-		if failure != "" {
+	// The root is checked only if it is the whole chain, and is then its own issuer.
+	rootIndex := len(chain) - 1
+	for i, cert := range chain[:max(1, rootIndex)] {
+		issuer := chain[min(i+1, rootIndex)]
+		if failure := checkRevocation(cert, issuer, crls, now); failure != "" {
 			return failure
 		}
 	}
 	return ""
+}
+
+// checkRevocation returns "" if issuer has signed a current CRL, and none of its CRLs lists cert.
+func checkRevocation(cert, issuer *x509.Certificate, crls []*x509.RevocationList, now time.Time) VerifyError {
+	matchesCert := func(e x509.RevocationListEntry) bool { return e.SerialNumber.Cmp(cert.SerialNumber) == 0 }
+
+	failure := errMissingCRL
+	for _, crl := range crls {
+		if !bytes.Equal(crl.RawIssuer, issuer.RawSubject) || crl.CheckSignatureFrom(issuer) != nil {
+			continue
+		}
+		if slices.ContainsFunc(crl.RevokedCertificateEntries, matchesCert) {
+			return errRevoked
+		}
+
+		isCurrent := !now.Before(crl.ThisUpdate) && (crl.NextUpdate.IsZero() || !now.After(crl.NextUpdate))
+		if isCurrent {
+			failure = ""
+		} else if failure != "" {
+			failure = errExpiredCRL
+		}
+	}
+	return failure
 }

@@ -14,78 +14,91 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// CacheKey says which requests get the same answer. Settings that have changed are another pointer, so their answers
-// are not used again.
+const (
+	maxCacheSize = 16 << 20         // in bytes
+	cacheIdleTTL = 30 * time.Minute // an entry expires if it is unused for this long, as in ingress-nginx
+)
+
+// CacheKey identifies the requests that share a cached response. Settings is compared by pointer, so a change of the
+// settings invalidates the responses that were cached under the old ones.
 type CacheKey struct {
 	Settings    *model.AuthCache
 	RequestHash [sha256.Size]byte
 }
 
-// Fetch is Pool.Resolve without a body, unless an earlier answer with the same key is still valid. The caller must not
-// change the header.
-func (c *FetchCache) Fetch(ctx context.Context, p *Pool, req *message.Request, key CacheKey) (FetchResult, error) {
-	if e := c.get(key, req.Header, time.Now()); e != nil {
-		return FetchResult{Status: e.status, Header: e.header}, nil
-	}
-	a, err := p.Fetch(ctx, req, 0)
-	if err == nil {
-		c.put(key, req.Header, a.Status, a.Header, time.Now())
-	}
-	return a, err
-}
-
-const (
-	maxCacheSize = 16 << 20
-	cacheIdleTTL = 30 * time.Minute // as in ingress-nginx
-)
-
-// FetchCache keeps answers up to maxCacheSize, and drops those first that were not used for the longest time.
+// FetchCache is an LRU cache of response statuses and headers, limited to maxCacheSize. The zero value is ready to use.
 type FetchCache struct {
 	mu    sync.Mutex
 	byKey map[CacheKey]*list.Element
-	lru   list.List // of *answer, the newest first
+	lru   list.List // holds *cacheEntry, most recently used first
 	size  int
 }
 
 type cacheEntry struct {
-	key                   CacheKey
-	status                int
-	header                message.Header
-	varyHash              [sha256.Size]byte
-	expiresAt, lastUsedAt time.Time
-	size                  int
+	key        CacheKey
+	status     int
+	header     message.Header
+	varyHash   [sha256.Size]byte
+	expiresAt  time.Time
+	lastUsedAt time.Time
+	size       int
 }
 
-func (c *FetchCache) get(key CacheKey, request message.Header, now time.Time) *cacheEntry {
+// Fetch returns the cached response for key, or else calls Pool.Fetch and caches the result. The body is always
+// discarded. The caller must not modify the returned header.
+func (c *FetchCache) Fetch(ctx context.Context, p *Pool, req *message.Request, key CacheKey) (FetchResult, error) {
+	if entry := c.get(key, req.Header, time.Now()); entry != nil {
+		return FetchResult{Status: entry.status, Header: entry.header}, nil
+	}
+
+	result, err := p.Fetch(ctx, req, 0)
+	if err == nil {
+		c.put(key, req.Header, result.Status, result.Header, time.Now())
+	}
+	return result, err
+}
+
+// get returns the entry for key, or nil if there is none that is still valid for a request with these headers.
+func (c *FetchCache) get(key CacheKey, reqHeader message.Header, now time.Time) *cacheEntry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	e := c.byKey[key]
-	if e == nil {
+	elem := c.byKey[key]
+	if elem == nil {
 		return nil
 	}
 
-	a := e.Value.(*cacheEntry)
-	if !now.Before(a.expiresAt) || now.Sub(a.lastUsedAt) > cacheIdleTTL || a.varyHash != hashVaryHeaders(request, a.header) {
-		c.removeLocked(e)
+	entry := elem.Value.(*cacheEntry)
+	expired := !now.Before(entry.expiresAt) || now.Sub(entry.lastUsedAt) > cacheIdleTTL
+	if expired || entry.varyHash != hashVaryHeaders(reqHeader, entry.header) {
+		c.removeLocked(elem)
 		return nil
 	}
 
-	a.lastUsedAt = now
-	c.lru.MoveToFront(e)
-	return a
+	entry.lastUsedAt = now
+	c.lru.MoveToFront(elem)
+	return entry
 }
 
-func (c *FetchCache) put(key CacheKey, request message.Header, status int, header message.Header, now time.Time) {
-	valid := responseTTL(header, key.Settings.TTL(status), now)
-	if valid <= 0 {
+// put stores a response if it is cacheable, and evicts the least recently used entries beyond maxCacheSize.
+func (c *FetchCache) put(key CacheKey, reqHeader message.Header, status int, resHeader message.Header, now time.Time) {
+	ttl := responseTTL(resHeader, key.Settings.TTL(status), now)
+	if ttl <= 0 {
 		return
 	}
 
 	const entryOverhead, fieldOverhead = 320, 48
-	a := &cacheEntry{key, status, header.Clone(), hashVaryHeaders(request, header), now.Add(valid), now, entryOverhead}
-	for _, f := range header {
-		a.size += len(f.Name) + len(f.Value) + fieldOverhead
+	entry := &cacheEntry{
+		key:        key,
+		status:     status,
+		header:     resHeader.Clone(),
+		varyHash:   hashVaryHeaders(reqHeader, resHeader),
+		expiresAt:  now.Add(ttl),
+		lastUsedAt: now,
+		size:       entryOverhead,
+	}
+	for _, field := range resHeader {
+		entry.size += len(field.Name) + len(field.Value) + fieldOverhead
 	}
 
 	c.mu.Lock()
@@ -97,66 +110,78 @@ func (c *FetchCache) put(key CacheKey, request message.Header, status int, heade
 	if old := c.byKey[key]; old != nil {
 		c.removeLocked(old)
 	}
+	c.byKey[key] = c.lru.PushFront(entry)
+	c.size += entry.size
 
-	c.byKey[key] = c.lru.PushFront(a)
-	for c.size += a.size; c.size > maxCacheSize; {
+	for c.size > maxCacheSize {
 		c.removeLocked(c.lru.Back())
 	}
 }
 
-func (c *FetchCache) removeLocked(e *list.Element) {
-	a := c.lru.Remove(e).(*cacheEntry)
-	c.size -= a.size
-	delete(c.byKey, a.key)
+func (c *FetchCache) removeLocked(elem *list.Element) {
+	entry := c.lru.Remove(elem).(*cacheEntry)
+	c.size -= entry.size
+	delete(c.byKey, entry.key)
 }
 
-// hashVaryHeaders is a digest of the headers of a request that the answer names in Vary.
-func hashVaryHeaders(request, answer message.Header) [sha256.Size]byte {
-	var text []byte
-	for _, name := range splitTokens(answer.Join("Vary")) {
-		text = strconv.AppendQuote(text, request.Join(name))
+// hashVaryHeaders hashes the values of the request headers that the response lists in its Vary header.
+func hashVaryHeaders(reqHeader, resHeader message.Header) [sha256.Size]byte {
+	var values []byte
+	for _, name := range splitTokens(resHeader.Join("Vary")) {
+		values = strconv.AppendQuote(values, reqHeader.Join(name))
 	}
-	return sha256.Sum256(text)
+	return sha256.Sum256(values)
 }
 
-func splitTokens(list string) []string {
-	return strings.FieldsFunc(list, func(c rune) bool { return c == ',' || c == ';' || c == ' ' || c == '\t' })
+func splitTokens(value string) []string {
+	return strings.FieldsFunc(value, func(c rune) bool { return c == ',' || c == ';' || c == ' ' || c == '\t' })
 }
 
-// responseTTL returns how long an answer may be used. As in nginx, its own headers come before the usual time. Unlike
-// there, a header that forbids keeping it always counts.
-func responseTTL(h message.Header, usual time.Duration, now time.Time) time.Duration {
-	control := strings.ToLower(h.Join("Cache-Control"))
-	if _, has := h.Lookup("Set-Cookie"); has || h.HasToken("Vary", "*") || strings.Contains(control, "no-cache") ||
-		strings.Contains(control, "no-store") || strings.Contains(control, "private") {
+// responseTTL returns how long a response may be cached. As in nginx, the response's headers override defaultTTL.
+// Unlike in nginx, a header that forbids caching always wins.
+func responseTTL(h message.Header, defaultTTL time.Duration, now time.Time) time.Duration {
+	cacheControl := strings.ToLower(h.Join("Cache-Control"))
+	if forbidsCaching(h, cacheControl) {
 		return 0
 	}
 
-	seconds := func(text string) time.Duration {
-		n, err := strconv.ParseUint(text, 10, 32)
-		if err != nil {
-			return 0
+	if value, ok := h.Lookup("X-Accel-Expires"); ok {
+		if unixTime, absolute := strings.CutPrefix(value, "@"); absolute {
+			return time.Unix(0, 0).Add(parseSeconds(unixTime)).Sub(now)
 		}
-		return time.Duration(n) * time.Second
-	}
-	if text, has := h.Lookup("X-Accel-Expires"); has {
-		if at, absolute := strings.CutPrefix(text, "@"); absolute {
-			return time.Unix(0, 0).Add(seconds(at)).Sub(now)
-		}
-		return seconds(text)
+		return parseSeconds(value)
 	}
 
 	for _, directive := range []string{"s-maxage=", "max-age="} {
-		for _, word := range splitTokens(control) {
-			if text, has := strings.CutPrefix(word, directive); has {
-				return seconds(text)
+		for _, token := range splitTokens(cacheControl) {
+			if value, ok := strings.CutPrefix(token, directive); ok {
+				return parseSeconds(value)
 			}
 		}
 	}
 
-	if text, has := h.Lookup("Expires"); has {
-		at, _ := time.Parse(http.TimeFormat, text) // any other date counts as long ago
-		return at.Sub(now)
+	if value, ok := h.Lookup("Expires"); ok {
+		expiresAt, _ := time.Parse(http.TimeFormat, value) // an invalid date counts as already expired
+		return expiresAt.Sub(now)
 	}
-	return usual
+	return defaultTTL
+}
+
+// forbidsCaching reports whether a response must not be cached. cacheControl is its Cache-Control header in lower case.
+func forbidsCaching(h message.Header, cacheControl string) bool {
+	_, setsCookie := h.Lookup("Set-Cookie")
+	return setsCookie ||
+		h.HasToken("Vary", "*") ||
+		strings.Contains(cacheControl, "no-cache") ||
+		strings.Contains(cacheControl, "no-store") ||
+		strings.Contains(cacheControl, "private")
+}
+
+// parseSeconds parses a whole number of seconds. It returns 0 for invalid input.
+func parseSeconds(value string) time.Duration {
+	seconds, err := strconv.ParseUint(value, 10, 32)
+	if err != nil {
+		return 0
+	}
+	return time.Duration(seconds) * time.Second
 }

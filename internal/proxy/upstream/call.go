@@ -14,55 +14,57 @@ import (
 
 const (
 	defaultMaxTries = 3
-	avoidInterval   = 5 * time.Second // how long others are preferred to a backend that could not be reached
+	avoidInterval   = 5 * time.Second // how long a backend is avoided after a failed dial
 )
 
-// ErrNoBackend says that a pool is empty.
+// ErrNoBackend is returned when a pool has no backend for a request.
 var ErrNoBackend = errors.New("no backend is ready")
 
-// Call is one request on its way through a pool. It counts at its Endpoint until End.
+// Call tracks one request while it is sent to the backends of a pool, including retries. The request counts as in
+// flight at its Endpoint until End is called.
 type Call struct {
 	Preference
 	RetryPolicy
 	Downstream Downstream
-	Route      *model.ObjectRef // for Dialer.OnEject; may be nil
-	Endpoint   *Endpoint        // that has the request, or had it last; nil if none had
+	Route      *model.ObjectRef // passed to Dialer.OnEject; may be nil
+	Endpoint   *Endpoint        // the endpoint of the latest attempt; nil before the first
 	Retries    int              // attempts after the first
-	Trace      *Trace           // nil: the attempts are not recorded
+	Trace      *Trace           // records the attempts; may be nil
 
-	privateEndpoint *Endpoint     // the copy of Endpoint that has the request; nil without a login
-	timer           *attemptTimer // of the last attempt; nil if it has no limit
+	privateEndpoint *Endpoint     // the client's private copy of Endpoint for NTLM; usually nil
+	timer           *attemptTimer // limits the latest attempt; nil if it has no timeout
 }
 
-// RoundTrip sends a request to one of the pool's backends, and to another one where that cannot have done any harm:
-// when no connection came about, so that nothing was sent, or when the request is repeatable.
+// RoundTrip sends a request to one of the pool's backends. By default it retries on another backend only if that is
+// safe: when the dial failed, so that nothing was sent, or when the request can be replayed.
 func (c *Call) RoundTrip(ctx context.Context, p *Pool, req *message.Request, res *message.Response) error {
 	if c.RetryPolicy != (RetryPolicy{}) {
 		return c.roundTripWithPolicy(ctx, p, req, res)
 	}
-	return c.tryBackends(p, func(e *Endpoint) (again bool, err error) {
+	return c.tryBackends(p, func(e *Endpoint) (retry bool, err error) {
 		err = c.sendAttempt(ctx, p, e, req, res)
-		return err != nil && ctx.Err() == nil && (isDialError(err) || req.IsReplayable()), err
+		return err != nil && ctx.Err() == nil && isSafeToRetry(req, err), err
 	})
 }
 
-// StreamOptions says how a whole connection of a client goes to a backend.
+// StreamOptions configures a backend connection that carries a client's raw TCP stream.
 type StreamOptions struct {
-	TLSTerminated bool          // the proxy has terminated TLS, so it begins its own if the pool wants TLS
-	Postgres      bool          // see message.Conn
-	IdleTimeout   time.Duration // in which neither side sends anything; 0 means no limit
+	TLSTerminated bool          // the proxy terminated the client's TLS, so it re-encrypts if the pool uses TLS
+	Postgres      bool          // the backend expects PostgreSQL's SSLRequest before TLS
+	IdleTimeout   time.Duration // how long both sides may send nothing; 0 means no limit
 }
 
 // Connect returns a connection to one of the pool's backends.
 func (c *Call) Connect(ctx context.Context, p *Pool, opts StreamOptions) (conn net.Conn, err error) {
-	err = c.tryBackends(p, func(e *Endpoint) (again bool, err error) {
-		conn, err = p.dialer.dialStream(ctx, destination{p.service, e.Addr}, p.Upstream, opts)
+	err = c.tryBackends(p, func(e *Endpoint) (retry bool, err error) {
+		dest := destination{service: p.service, addr: e.Addr}
+		conn, err = p.dialer.dialStream(ctx, dest, p.Upstream, opts)
 		return ctx.Err() == nil, err
 	})
 	return conn, err
 }
 
-// End counts the request no longer at its endpoint.
+// End stops the attempt timer and releases the endpoint, so that the request no longer counts as in flight.
 func (c *Call) End() {
 	if c.timer != nil {
 		c.timer.release()
@@ -78,9 +80,9 @@ func (c *Call) End() {
 	}
 }
 
-// tryBackends makes an attempt at one backend after the other, until there is no error, or until another attempt could do harm
-// or is of no use, as when the client is gone.
-func (c *Call) tryBackends(p *Pool, attempt func(*Endpoint) (again bool, err error)) error {
+// tryBackends calls attempt for one backend after another. It stops when an attempt succeeds, when the attempts are
+// used up, or when attempt returns retry == false because a retry would be unsafe or useless.
+func (c *Call) tryBackends(p *Pool, attempt func(*Endpoint) (retry bool, err error)) error {
 	if p == nil {
 		return ErrNoBackend
 	}
@@ -95,7 +97,8 @@ func (c *Call) maxAttempts() int {
 	return cmp.Or(c.MaxTries, defaultMaxTries)
 }
 
-func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (again bool, err error)) error {
+// tryRemaining is the retry loop of tryBackends. tried lists the endpoints that have already failed.
+func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (retry bool, err error)) error {
 	if err := p.refreshExternal(); err != nil {
 		return err
 	}
@@ -103,26 +106,23 @@ func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) 
 	err := ErrNoBackend
 	for len(tried) < c.maxAttempts() {
 		e := c.chooseReachable(*p.endpoints.Load(), tried)
-		if e == nil && c.Retry != nil { // all have had their turn
+		if e == nil && c.Retry != nil { // every endpoint was tried, but a retry policy may use one again
 			e = c.chooseReachable(*p.endpoints.Load(), nil)
 		}
 
-		if last := p.finalPlan.Load(); e == nil && last != nil && (len(tried) == 0 || c.Retry != nil) {
-			// The rule was edited after the request had found it, so the request gets connections of its own.
-			own := newPool(p.dialer, p.Upstream)
-			own.server = p.server
-			own.service = p.service
-			own.applyPlan(last)
-			err = c.tryRemaining(tried, own, attempt)
-			own.applyPlan(nil)
+		finalPlan := p.finalPlan.Load()
+		if e == nil && finalPlan != nil && (len(tried) == 0 || c.Retry != nil) {
+			// The route was edited after the request matched it, and its pool is closed. Use a temporary copy.
+			tempPool := p.copyWithPlan(finalPlan)
+			err = c.tryRemaining(tried, tempPool, attempt)
+			tempPool.applyPlan(nil)
 			return err
 		}
-
 		if e == nil {
 			break
 		}
 		if !e.beginRequest() {
-			continue // the endpoints are others by now
+			continue // the endpoint has just been retired, so choose from the new list
 		}
 
 		c.End()
@@ -131,16 +131,13 @@ func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) 
 			c.Retries++
 		}
 
-		var again bool
-		if again, err = c.Trace.recordAttempt(e, attempt); err == nil {
-			e.avoidUntil.Store(0)
-			if e.health.Load() != healthOK { // cheaper than a write
-				e.health.Store(healthOK)
-			}
+		var retry bool
+		retry, err = c.Trace.recordAttempt(e, attempt)
+		if err == nil {
+			e.markHealthy()
 			return nil
 		}
-
-		if !again || errors.Is(err, connlimit.ErrBudgetExhausted) {
+		if !retry || errors.Is(err, connlimit.ErrBudgetExhausted) {
 			break
 		}
 
@@ -152,7 +149,13 @@ func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) 
 	return err
 }
 
+// isSafeToRetry reports whether req may be sent again after it failed with err.
+func isSafeToRetry(req *message.Request, err error) bool {
+	return isDialError(err) || req.IsReplayable()
+}
+
+// isDialError reports whether err occurred while connecting, so that the backend has not received the request.
 func isDialError(err error) bool {
-	_, is := errors.AsType[message.DialError](err)
-	return is
+	_, ok := errors.AsType[message.DialError](err)
+	return ok
 }

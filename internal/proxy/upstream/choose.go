@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// Preference says which backend a request prefers. The zero value takes any.
+// Preference controls which backend is chosen for a request. The zero value allows any backend.
 type Preference struct {
-	EndpointID string // of the Endpoint that has the client's session
-	Hashed     bool   // requests with the same Key go to the same backend
+	EndpointID string // the Endpoint.ID from the client's session affinity cookie
+	Hashed     bool   // send requests with the same HashKey to the same backend
 	HashKey    string
-	MaxTries   int // how many backends are tried at most; 0: three, as in ingress-nginx
+	MaxTries   int // maximum number of backends to try; 0 means three, as in ingress-nginx
 
-	loginEndpoint *Endpoint // see ntlm.go; usually nil
+	loginEndpoint *Endpoint // where the client has authenticated with NTLM; usually nil
 }
 
-// chooseEndpoint takes the backend of the client's login or session, or that of the request's hash, or else any. It is nil
-// when all have been tried.
+// chooseEndpoint selects the endpoint for the next attempt. It considers the client's NTLM login first, then session
+// affinity, then the hash key, and finally the load. It returns nil if every endpoint has been tried.
 func (p *Preference) chooseEndpoint(endpoints, tried []*Endpoint) *Endpoint {
 	if e := p.loginEndpoint; e != nil && slices.Contains(endpoints, e) && !slices.Contains(tried, e) {
 		return e
@@ -44,16 +44,17 @@ func endpointByID(endpoints []*Endpoint, id string) *Endpoint {
 	return nil
 }
 
-// pickByHash chooses a backend by the highest hash of the text and the backend (rendezvous hashing). If backends come or
-// go, only the texts of those move.
+// pickByHash returns the untried endpoint with the highest hash of its ID and key (rendezvous hashing). When an
+// endpoint is added or removed, only the keys of that endpoint move.
 func pickByHash(endpoints, tried []*Endpoint, key string) (best *Endpoint) {
 	var highest uint64
 	for _, e := range endpoints {
 		h := fnv.New64a()
 		h.Write([]byte(e.ID + key))
 		sum := h.Sum64()
-		sum ^= sum >> 32 // the last bytes hardly change the high bits
+		sum ^= sum >> 32 // mix the bits, because in FNV the last bytes barely affect the high bits
 		sum *= 0x9e3779b97f4a7c15
+
 		if (best == nil || sum > highest) && !slices.Contains(tried, e) {
 			best = e
 			highest = sum
@@ -62,8 +63,8 @@ func pickByHash(endpoints, tried []*Endpoint, key string) (best *Endpoint) {
 	return best
 }
 
-// pickLeastLoaded takes the one with fewer requests under way of two random backends, and one that was reached lately before
-// one that was not. It is nil when there is none that was not tried.
+// pickLeastLoaded compares two random endpoints and returns the one with fewer requests in flight (power of two
+// choices). It prefers endpoints without a recent dial failure, and returns nil if every endpoint has been tried.
 func pickLeastLoaded(endpoints, tried []*Endpoint, now func() time.Time) *Endpoint {
 	n := len(endpoints)
 	if n == 0 {
@@ -73,21 +74,27 @@ func pickLeastLoaded(endpoints, tried []*Endpoint, now func() time.Time) *Endpoi
 	first := rand.IntN(n)
 	best := endpoints[first]
 	if n > 1 {
-		best = betterEndpoint(best, endpoints[(first+1+rand.IntN(n-1))%n], now)
+		second := (first + 1 + rand.IntN(n-1)) % n
+		best = betterEndpoint(best, endpoints[second], now)
 	}
 	if len(tried) == 0 && !best.isAvoided(now) {
 		return best
 	}
 
+	// This is a retry, or both choices have failed recently, so compare all endpoints.
 	best = nil
-	for i, start := 0, rand.IntN(n); i < n; i++ {
-		if e := endpoints[(start+i)%n]; !slices.Contains(tried, e) {
+	start := rand.IntN(n)
+	for i := range n {
+		e := endpoints[(start+i)%n]
+		if !slices.Contains(tried, e) {
 			best = betterEndpoint(best, e, now)
 		}
 	}
 	return best
 }
 
+// betterEndpoint returns the endpoint that is not being avoided, or else the one with fewer requests in flight.
+// a may be nil.
 func betterEndpoint(a, b *Endpoint, now func() time.Time) *Endpoint {
 	switch {
 	case a == nil:
@@ -103,6 +110,7 @@ func betterEndpoint(a, b *Endpoint, now func() time.Time) *Endpoint {
 	return a
 }
 
+// isAvoided reports whether a dial to the endpoint has failed within the last avoidInterval.
 func (e *Endpoint) isAvoided(now func() time.Time) bool {
 	until := e.avoidUntil.Load()
 	return until != 0 && now().UnixNano() < until

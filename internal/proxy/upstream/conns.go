@@ -11,7 +11,8 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// BackendConns has the proxy's TCP connections to backends, and is their drainer.ConnTable. The zero value is ready.
+// BackendConns tracks the proxy's open TCP connections to backends, so that they can be drained. It implements
+// drainer.ConnTable. The zero value is ready to use.
 type BackendConns struct {
 	mu        sync.Mutex
 	lastID    uint32
@@ -23,24 +24,29 @@ type trackedConn struct {
 	backend netip.AddrPort
 }
 
-// DialBackend connects to a backend of a Service. A TCP connection is in Sockets until it is closed.
+// DialBackend connects to a backend of a Service. TCP connections are tracked in d.Conns until they are closed.
 func (d *Dialer) DialBackend(ctx context.Context, service model.ServiceName, to model.BackendKey) (net.Conn, error) {
-	c, err := d.Dial(ctx, to.Protocol.String(), to.Backend.String())
-	if s, ok := c.(connlimit.Socket); err == nil && ok {
-		return connlimit.WithCloseHook(s, d.Conns.add(service, trackedConn{c, to.Backend})), nil
+	conn, err := d.Dial(ctx, to.Protocol.String(), to.Backend.String())
+	socket, ok := conn.(connlimit.Socket)
+	if err != nil || !ok {
+		return conn, err
 	}
-	return c, err
+
+	untrack := d.Conns.add(service, trackedConn{Conn: conn, backend: to.Backend})
+	return connlimit.WithCloseHook(socket, untrack), nil
 }
 
 func (b *BackendConns) add(service model.ServiceName, conn trackedConn) (remove func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.byService == nil {
 		b.byService = map[model.ServiceName]map[uint32]trackedConn{}
 	}
 	if b.byService[service] == nil {
 		b.byService[service] = map[uint32]trackedConn{}
 	}
+
 	b.lastID++
 	id := b.lastID
 	b.byService[service][id] = conn
@@ -50,6 +56,7 @@ func (b *BackendConns) add(service model.ServiceName, conn trackedConn) (remove 
 func (b *BackendConns) remove(service model.ServiceName, id uint32) (trackedConn, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	conn, ok := b.byService[service][id]
 	delete(b.byService[service], id)
 	if len(b.byService[service]) == 0 {
@@ -58,44 +65,49 @@ func (b *BackendConns) remove(service model.ServiceName, id uint32) (trackedConn
 	return conn, ok
 }
 
-// List calls yield for each connection to a backend of the Services. Those to a ClusterIP are left to conntrack.
+// List calls yield for each tracked connection to a backend of the given Services. It skips connections to a
+// ClusterIP, which are found through conntrack instead.
 func (b *BackendConns) List(services map[model.ServiceName]*model.Service, _ *model.Node,
 	yield func(model.Connection)) error {
-	var found []model.Connection
+	var conns []model.Connection
 	b.mu.Lock()
 	for name, service := range services {
-		for id, s := range b.byService[name] {
-			if !slices.Contains(service.ClusterIPs, s.backend.Addr()) {
-				found = append(found, model.Connection{
-					Service:    name,
-					ID:         id,
-					BackendKey: model.BackendKey{Backend: s.backend, Protocol: model.TCP},
-				})
+		for id, conn := range b.byService[name] {
+			if slices.Contains(service.ClusterIPs, conn.backend.Addr()) {
+				continue
 			}
+			conns = append(conns, model.Connection{
+				Service:    name,
+				ID:         id,
+				BackendKey: model.BackendKey{Backend: conn.backend, Protocol: model.TCP},
+			})
 		}
 	}
-
 	b.mu.Unlock()
-	for _, c := range found { // without the mutex, for which every dial waits
-		yield(c)
+
+	// Call yield without the mutex, because every dial needs it.
+	for _, conn := range conns {
+		yield(conn)
 	}
 	return nil
 }
 
-// CloseConnections resets connections, and passes those that were still open to done. Their requests and tunnels then
-// fail.
+// CloseConnections resets the given connections, which fails their requests and tunnels. It calls done with the
+// connections that were still open.
 func (b *BackendConns) CloseConnections(connections []model.Connection, done func([]model.Connection, error)) error {
-	var ended []model.Connection
+	var closed []model.Connection
 	for _, c := range connections {
-		s, open := b.remove(c.Service, c.ID)
-		if tcp, ok := s.Conn.(*net.TCPConn); ok {
-			_ = tcp.SetLinger(0) // queued writes must not reach the old backend; an error says that it is closed
+		tracked, wasOpen := b.remove(c.Service, c.ID)
+		if tcp, ok := tracked.Conn.(*net.TCPConn); ok {
+			// Discard queued writes, which must not reach the old backend. This fails only on a closed socket.
+			_ = tcp.SetLinger(0)
 		}
-		if open {
-			s.Close()
-			ended = append(ended, c)
+		if wasOpen {
+			tracked.Close()
+			closed = append(closed, c)
 		}
 	}
-	done(ended, nil)
+
+	done(closed, nil)
 	return nil
 }

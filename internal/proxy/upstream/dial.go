@@ -18,22 +18,23 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// maxIdleTimeout is how long a connection is kept between requests.
+// maxIdleTimeout is the longest time that a keep-alive connection to a backend stays open between requests.
 const maxIdleTimeout = 55 * time.Second
 
-// Dialer connects to backends. The times count where a route has none of its own.
+// Dialer connects to backends. Its timeouts are the defaults for routes that do not set their own.
 type Dialer struct {
 	Dial           func(ctx context.Context, network, address string) (net.Conn, error)
-	BaseContext    context.Context // of all dials
+	BaseContext    context.Context // cancels all dials when it is done
 	ConnectTimeout time.Duration
-	IOTimeout      time.Duration     // in which a backend sends or takes nothing
-	AckTimeout     time.Duration     // see wire.BackendConn.AckTimeout; 0: its default
-	Resolver       *Resolver         // finds the backends behind names
-	UseNetHTTP     bool              // HTTP/1.1 is spoken by net/http
-	Budget         *connlimit.Budget // counts the connections; may be nil
-	// Lookup asks DNS for the names outside of the cluster; see NewLookupFunc.
+	IOTimeout      time.Duration     // how long a read from or a write to a backend may block
+	AckTimeout     time.Duration     // see wire.BackendConn.AckTimeout; 0 keeps its default
+	Resolver       *Resolver         // resolves ExternalName Services and URLs
+	UseNetHTTP     bool              // use net/http for HTTP/1.1 instead of package http1
+	Budget         *connlimit.Budget // limits the number of connections; may be nil
+	// Lookup resolves host names outside the cluster; see NewLookupFunc.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
-	// OnEject is called after each failed probe, with the Route of the Call that has caused the first. It may be nil.
+	// OnEject is called after each failed probe of a backend. route is the Route of the Call that triggered the probing.
+	// OnEject may be nil.
 	OnEject func(route *model.ObjectRef, p *Pool, backend netip.AddrPort, err error)
 
 	Conns BackendConns
@@ -42,27 +43,35 @@ type Dialer struct {
 	logins   loginTable
 }
 
-// destination is a backend, with its Service if it has one.
+// destination is the address of a backend, and the Service that it belongs to, if any.
 type destination struct {
 	service model.ServiceName
 	addr    netip.AddrPort
 }
 
-// newTransport returns the engine for one backend.
+// newTransport returns the HTTP client for one backend.
 func (d *Dialer) newTransport(to destination, u model.Upstream) message.Transport {
 	if !u.Protocol.UsesHTTP2() {
 		return d.newClient(to, u, newTLSConfig(u, "http/1.1"))
 	}
+
 	fallback := u
 	fallback.Protocol = model.HTTP
 	if u.Protocol.UsesTLS() {
 		fallback.Protocol = model.HTTPS
 	}
-	return upgradeTransport{d.newClient(to, u, newTLSConfig(u, "h2")), d.newTransport(to, fallback)}
+	return upgradeTransport{
+		http2: d.newClient(to, u, newTLSConfig(u, "h2")),
+		http1: d.newTransport(to, fallback),
+	}
 }
 
-// upgradeTransport speaks HTTP/2, but HTTP/1.1 for WebSockets, because HTTP/2 has no upgrades. Most servers know both.
-type upgradeTransport struct{ http2, http1 message.Transport }
+// upgradeTransport sends requests over HTTP/2, except for upgrades such as WebSockets, which need HTTP/1.1. Most
+// servers support both versions.
+type upgradeTransport struct {
+	http2 message.Transport
+	http1 message.Transport
+}
 
 func (t upgradeTransport) RoundTrip(ctx context.Context, req *message.Request, res *message.Response) error {
 	if req.Upgrade != "" {
@@ -76,25 +85,29 @@ func (t upgradeTransport) CloseIdle() {
 	t.http1.CloseIdle()
 }
 
-func (d *Dialer) newClient(to destination, u model.Upstream, tlsConf *tls.Config) (t message.Transport) {
+// newClient returns a client that speaks a single HTTP version to one backend. tlsConf is nil for plain text.
+func (d *Dialer) newClient(to destination, u model.Upstream, tlsConf *tls.Config) (client message.Transport) {
 	dial := func(ctx context.Context) (net.Conn, *wire.BackendConn, error) {
-		return d.dialHTTP(ctx, t, to, u, tlsConf)
+		return d.dialHTTP(ctx, client, to, u, tlsConf)
 	}
-	read, write := d.ioTimeouts(u)
-	// A kept connection must not end by its silence, which could happen just when the next request is sent.
-	idle := min(maxIdleTimeout, min(read, write)*11/12)
+
+	// Close idle connections before the I/O timeout does, because that could expire just as the next request is sent.
+	readTimeout, writeTimeout := d.ioTimeouts(u)
+	idleTimeout := min(maxIdleTimeout, min(readTimeout, writeTimeout)*11/12)
+
 	if d.UseNetHTTP || u.Protocol.UsesHTTP2() {
-		return nethttp.NewClient(dial, u.Protocol, read, idle)
+		return nethttp.NewClient(dial, u.Protocol, readTimeout, idleTimeout)
 	}
-	return http1.NewClient(dial, idle)
+	return http1.NewClient(dial, idleTimeout)
 }
 
-// ioTimeouts returns how long a backend may send or take nothing.
+// ioTimeouts returns the read and write timeouts of u, with the Dialer's IOTimeout as the default.
 func (d *Dialer) ioTimeouts(u model.Upstream) (read, write time.Duration) {
 	return cmp.Or(u.ReadTimeout, d.IOTimeout), cmp.Or(u.SendTimeout, d.IOTimeout)
 }
 
-// dialHTTP connects to a backend that may not be silent for long. secure is nil without TLS.
+// dialHTTP connects to a backend and applies the read and write timeouts. It returns the connection for HTTP, which
+// uses TLS unless tlsConf is nil, and the socket beneath it.
 func (d *Dialer) dialHTTP(ctx context.Context, owner message.Transport, to destination, u model.Upstream,
 	tlsConf *tls.Config) (net.Conn, *wire.BackendConn, error) {
 	raw, err := d.dialTCP(ctx, owner, to, u)
@@ -102,9 +115,10 @@ func (d *Dialer) dialHTTP(ctx context.Context, owner message.Transport, to desti
 		return nil, nil, err
 	}
 
-	read, write := d.ioTimeouts(u)
-	socket, err := wire.NewBackendConn(raw, read, write)
+	readTimeout, writeTimeout := d.ioTimeouts(u)
+	socket, err := wire.NewBackendConn(raw, readTimeout, writeTimeout)
 	socket.AckTimeout = cmp.Or(d.AckTimeout, socket.AckTimeout)
+
 	conn := net.Conn(socket)
 	if err == nil && tlsConf != nil {
 		conn, err = d.handshakeTLS(ctx, socket, u, tlsConf)
@@ -118,7 +132,7 @@ func (d *Dialer) dialHTTP(ctx context.Context, owner message.Transport, to desti
 	return conn, socket, nil
 }
 
-// dialStream connects to a backend that gets a whole connection of a client.
+// dialStream connects to a backend that receives a client's raw TCP stream.
 func (d *Dialer) dialStream(
 	ctx context.Context, to destination, u model.Upstream, opts StreamOptions,
 ) (net.Conn, error) {
@@ -132,8 +146,10 @@ func (d *Dialer) dialStream(
 		conn, err = wire.NewBackendConn(raw, opts.IdleTimeout, opts.IdleTimeout)
 	}
 
-	if err == nil && opts.Postgres && (!opts.TLSTerminated || u.Protocol.UsesTLS()) {
-		if err := d.requestPostgresTLS(ctx, conn, u); err != nil { // no DialError: any client can cause it at a healthy backend
+	sendSSLRequest := opts.Postgres && (!opts.TLSTerminated || u.Protocol.UsesTLS())
+	if err == nil && sendSSLRequest {
+		if err := d.requestPostgresTLS(ctx, conn, u); err != nil {
+			// This is not a DialError, because any client can cause it at a healthy backend.
 			raw.Close()
 			return nil, fmt.Errorf("%w: %w", errPostgresTLSRefused, err)
 		}
@@ -149,36 +165,43 @@ func (d *Dialer) dialStream(
 	return conn, nil
 }
 
-func (d *Dialer) handshakeTLS(ctx context.Context, c net.Conn, u model.Upstream, tlsConf *tls.Config) (net.Conn, error) {
+// handshakeTLS performs the client side of a TLS handshake on c, within the connect timeout.
+func (d *Dialer) handshakeTLS(ctx context.Context, c net.Conn, u model.Upstream, config *tls.Config) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.ConnectTimeout, d.ConnectTimeout))
 	defer cancel()
-	client := tls.Client(c, tlsConf)
+
+	client := tls.Client(c, config)
 	if err := client.HandshakeContext(ctx); err != nil {
 		return nil, handshakeError{err}
 	}
 	return client, nil
 }
 
-// requestPostgresTLS has the same time as a handshake.
+// requestPostgresTLS asks a PostgreSQL backend to switch to TLS. It closes c if the connect timeout expires first.
 func (d *Dialer) requestPostgresTLS(ctx context.Context, c net.Conn, u model.Upstream) error {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.ConnectTimeout, d.ConnectTimeout))
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { c.Close() })()
+	stop := context.AfterFunc(ctx, func() { c.Close() })
+	defer stop()
+
 	return postgres.SendSSLRequest(c)
 }
 
+// dialTCP opens a TCP connection to a backend, within the connect timeout and the connection budget.
 func (d *Dialer) dialTCP(ctx context.Context, owner connlimit.IdleCloser, to destination,
 	u model.Upstream) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.ConnectTimeout, d.ConnectTimeout))
 	defer cancel()
-	defer context.AfterFunc(d.BaseContext, cancel)()
-	c, err := d.Budget.Dial(owner, func() (net.Conn, error) {
+	stop := context.AfterFunc(d.BaseContext, cancel)
+	defer stop()
+
+	conn, err := d.Budget.Dial(owner, func() (net.Conn, error) {
 		return d.DialBackend(ctx, to.service, model.BackendKey{Backend: to.addr, Protocol: model.TCP})
 	})
 	if err != nil {
 		return nil, newDialError(to.addr, err)
 	}
-	return c, nil
+	return conn, nil
 }
 
 func newDialError(addr netip.AddrPort, err error) error {

@@ -9,21 +9,22 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// Endpoint is one backend with connections of its own.
+// Endpoint is one backend of a Pool, together with the connections to it.
 type Endpoint struct {
 	backendKey
-	ID         string // names it in cookies; all nodes have the same, and it does not show the address
+	ID         string // used in affinity cookies; equal on all nodes, and hides the address
 	transport  message.Transport
-	inFlight   atomic.Int64 // requests under way, and retired where no more may begin
-	avoidUntil atomic.Int64 // until when others are preferred, in Unix nanoseconds
-	health     atomic.Int32 // see probe.go
+	inFlight   atomic.Int64 // number of requests in flight, plus retiredBit once retired
+	avoidUntil atomic.Int64 // other endpoints are preferred until this time, in Unix nanoseconds
+	health     atomic.Int32 // healthOK, healthSuspect or healthEjected
 	probing    atomic.Bool
 }
 
+// backendKey identifies an Endpoint across updates of its Pool.
 type backendKey struct {
 	Addr      netip.AddrPort
-	pod       string // the pod: another one at the same address is another endpoint
-	verifyTLS bool   // with TLS, the CAs of the system must vouch for it
+	pod       string // a new pod that reuses the address is a different endpoint
+	verifyTLS bool   // verify its certificate against the system roots
 }
 
 func newEndpoint(key backendKey, t message.Transport) *Endpoint {
@@ -31,10 +32,10 @@ func newEndpoint(key backendKey, t message.Transport) *Endpoint {
 	return &Endpoint{backendKey: key, ID: hex.EncodeToString(sum[:8]), transport: t}
 }
 
-// retiredBit is more than there are requests.
+// retiredBit is added to Endpoint.inFlight when the endpoint is retired. It is far above any real number of requests.
 const retiredBit = 1 << 62
 
-// beginRequest counts a request, unless the endpoint is retired.
+// beginRequest counts a request as in flight. It returns false if the endpoint is retired.
 func (e *Endpoint) beginRequest() bool {
 	if e.inFlight.Add(1) > retiredBit {
 		e.endRequest()
@@ -43,14 +44,15 @@ func (e *Endpoint) beginRequest() bool {
 	return true
 }
 
+// endRequest undoes beginRequest. The last request of a retired endpoint closes its connections.
 func (e *Endpoint) endRequest() {
 	if e.inFlight.Add(-1) == retiredBit {
 		e.transport.CloseIdle()
 	}
 }
 
-// retire closes the connections when no request is under way any more. Before, it could cost one its answer: an
-// http.Transport takes a connection for idle while a response without a body is still on its way to the caller.
+// retire refuses new requests, and closes the connections once no request is in flight. Closing them earlier could lose
+// a response: http.Transport considers a connection idle before a response without a body has reached the caller.
 func (e *Endpoint) retire() {
 	if e.inFlight.Add(retiredBit) == retiredBit {
 		e.transport.CloseIdle()

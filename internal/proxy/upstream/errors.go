@@ -10,20 +10,22 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// handshakeError says that a backend was reached, but not with TLS.
+// handshakeError reports that the TCP connection to a backend succeeded but the TLS handshake failed.
 type handshakeError struct{ error }
 
 func (e handshakeError) Unwrap() error { return e.error }
 
-var errPostgresTLSRefused = errors.New("a client has asked for TLS as one of PostgreSQL, and the backend has not agreed")
+var errPostgresTLSRefused = errors.New(
+	"a client has asked for TLS as one of PostgreSQL, and the backend has not agreed")
 
-// StatusError says that a response has a status with which the proxy cannot go on.
+// StatusError is the error for a response with an unexpected HTTP status code.
 type StatusError int
 
 func (e StatusError) Error() string { return fmt.Sprintf("the response has status %d", int(e)) }
 
-// DescribeFailure says why an attempt has failed, in one of a few sentences. detail continues that sentence, and may be
-// empty. It never quotes a response, because the owner of a route may read it, and a name can lead to any server.
+// DescribeFailure explains why an attempt failed. cause is one of a few fixed sentences, and detail, which may be
+// empty, continues it. Neither quotes the response, because the owner of a route can read the result and could point
+// the route at any server.
 func DescribeFailure(err error) (cause, detail string) {
 	if isDialError(err) {
 		detail = fmt.Sprintf(" (%.300s)", err)

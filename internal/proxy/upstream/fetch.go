@@ -13,26 +13,29 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// FetchResult is the response to a request that the proxy makes for itself.
+// FetchResult is the response to a request that the proxy itself originates, such as an authentication subrequest.
 type FetchResult struct {
 	Status int
 	Header message.Header
-	Body   []byte // nil if it is too long, or has broken off
+	Body   []byte // nil if the body exceeds the limit or could not be read completely
 }
 
 const (
 	maxFetchHeaderSize = 64 << 10
-	// maxDrainSize is how much of an unwanted body is read, so that its connection can be kept.
+	// maxDrainSize is how much of an unwanted body is read and discarded so that the connection can be reused.
 	maxDrainSize = 32 << 10
 )
 
-// Fetch sends a request to one of the backends, and keeps a body of at most limit bytes. It may be called on nil.
+// Fetch sends a request to one of the pool's backends, and returns the response with a body of at most limit bytes. A
+// nil Pool returns ErrNoBackend.
 func (p *Pool) Fetch(ctx context.Context, req *message.Request, limit int) (FetchResult, error) {
 	if p == nil {
 		return FetchResult{}, ErrNoBackend
 	}
 
-	call := Call{RetryPolicy: RetryPolicy{Deadline: time.Now().Add(p.dialer.IOTimeout)}} // the body may have no end
+	// Set a deadline, because the body might never end.
+	deadline := time.Now().Add(p.dialer.IOTimeout)
+	call := Call{RetryPolicy: RetryPolicy{Deadline: deadline}}
 	defer call.End()
 
 	var res message.Response
@@ -45,18 +48,23 @@ func (p *Pool) Fetch(ctx context.Context, req *message.Request, limit int) (Fetc
 		return FetchResult{}, fmt.Errorf("the head of the response has more than %d bytes", maxFetchHeaderSize)
 	}
 
-	a := FetchResult{Status: res.Status, Header: res.Header.Clone()}
+	result := FetchResult{Status: res.Status, Header: res.Header.Clone()}
 	body := cmp.Or[io.Reader](res.Body.Stream, bytes.NewReader(res.Body.Bytes))
 	if limit == 0 {
-		_, _ = io.CopyN(io.Discard, body, maxDrainSize) // after an error, the connection is just not kept
-	} else if all, err := io.ReadAll(io.LimitReader(body, int64(limit)+1)); err == nil && len(all) <= limit {
-		a.Body = all
+		_, _ = io.CopyN(io.Discard, body, maxDrainSize) // an error only means that the connection is not reused
+		return result, nil
 	}
-	return a, nil
+
+	content, err := io.ReadAll(io.LimitReader(body, int64(limit)+1))
+	if err == nil && len(content) <= limit {
+		result.Body = content
+	}
+	return result, nil
 }
 
-// Post sends content to a URL that a tenant has chosen, and returns a body of at most limit bytes. Any status but 200
-// is an error, so no redirect is followed. The server's certificate is not verified: the body must be signed.
+// Post sends content to a URL that a tenant has chosen, and returns a body of at most limit bytes. Any status other
+// than 200 is an error, so redirects are not followed. The server's certificate is not verified, so the caller must
+// check a signature in the body.
 func (r *Resolver) Post(ctx context.Context, rawURL, contentType string, content []byte, limit int) ([]byte, error) {
 	u, err := url.Parse(rawURL)
 	if err != nil {
@@ -71,14 +79,16 @@ func (r *Resolver) Post(ctx context.Context, rawURL, contentType string, content
 	req := message.Request{Method: http.MethodPost, Host: u.Host, CloseConn: true, Body: message.BytesBody(content)}
 	req.SetTarget(u.RequestURI())
 	req.Header.Add("Content-Type", contentType)
-	switch a, err := pool.Fetch(ctx, &req, limit); {
-	case err != nil:
+
+	result, err := pool.Fetch(ctx, &req, limit)
+	if err != nil {
 		return nil, err
-	case a.Status != http.StatusOK:
-		return nil, StatusError(a.Status)
-	case a.Body == nil:
-		return nil, fmt.Errorf("the response has broken off, or has more than %d bytes", limit)
-	default:
-		return a.Body, nil
 	}
+	if result.Status != http.StatusOK {
+		return nil, StatusError(result.Status)
+	}
+	if result.Body == nil {
+		return nil, fmt.Errorf("the response has broken off, or has more than %d bytes", limit)
+	}
+	return result.Body, nil
 }

@@ -11,21 +11,24 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// With NTLM and Negotiate, a backend logs in a connection and not a request (RFC 4559, section 6). So such credentials
-// never travel over a shared connection. Their client gets a private copy of the Endpoint, with its own connections.
+// NTLM and Negotiate authenticate a connection, not a request (RFC 4559, section 6). Such credentials must therefore
+// never be sent over a shared backend connection. Instead, the client gets a private copy of the Endpoint with its own
+// connections.
 
-// Downstream says whom a request is for. With the zero value, a connection that has logged in is not used again.
+// Downstream identifies the client of a request. With the zero value, a backend connection that was authenticated with
+// NTLM is never reused.
 type Downstream struct {
-	Request *message.Request // as the client has sent it
-	Addr    netip.Addr       // behind a trusted proxy, the one that this names
+	Request *message.Request // the client's original request
+	Addr    netip.Addr       // the client's address; behind a trusted proxy, the forwarded address
 }
 
-// hasConnectionAuth reports whether a request has credentials that a backend may remember for its connection.
+// hasConnectionAuth reports whether a request uses an authentication scheme that a backend may bind to the connection.
 func hasConnectionAuth(h message.Header) bool {
 	for i := range h {
 		if !h[i].Is("Authorization") && !h[i].Is("Proxy-Authorization") {
 			continue
 		}
+
 		value := strings.TrimLeft(h[i].Value, " \t")
 		for _, scheme := range [...]string{"NTLM", "Negotiate", "Nego2", "Kerberos", "CredSSP"} {
 			if len(value) >= len(scheme) && strings.EqualFold(value[:len(scheme)], scheme) {
@@ -36,8 +39,8 @@ func hasConnectionAuth(h message.Header) bool {
 	return false
 }
 
-// loginKey tells the logins of one connection apart. It has X-Forwarded-For even if that is not trusted, because any
-// proxy in front may use its connection for several clients.
+// loginKey distinguishes the users that share one client connection. It includes X-Forwarded-For even if that header is
+// not trusted, because any downstream proxy may use one connection for several clients.
 type loginKey struct {
 	pool         *Pool
 	client       netip.Addr
@@ -45,31 +48,37 @@ type loginKey struct {
 }
 
 func (d Downstream) loginKey(p *Pool) loginKey {
-	return loginKey{p, d.Addr, sha256.Sum256([]byte(d.Request.Header.Join("X-Forwarded-For")))}
+	forwardedFor := d.Request.Header.Join("X-Forwarded-For")
+	return loginKey{pool: p, client: d.Addr, forwardedFor: sha256.Sum256([]byte(forwardedFor))}
 }
 
+// login records the endpoint at which a user has authenticated.
 type login struct {
 	loginKey
-	shared, private *Endpoint
+	shared  *Endpoint // the endpoint in the pool
+	private *Endpoint // the user's copy of it, which holds the authenticated connections
 }
 
-// maxLoginsPerConn is for one connection of a client. The oldest login makes room, and its user logs in again.
+// maxLoginsPerConn limits the logins of one client connection. Beyond it the oldest login is evicted, and its user has
+// to authenticate again.
 const maxLoginsPerConn = 64
 
-// loginTable has the private endpoints for each connection of a client, until that ends.
+// loginTable holds the logins of each client connection until that connection closes.
 type loginTable struct {
 	mu     sync.Mutex
 	byConn map[*message.Conn][]login
 }
 
-// sharedEndpoint returns the shared endpoint at which a client has logged in; nil if there is none.
+// sharedEndpoint returns the endpoint of p at which the client has authenticated, or nil if there is none.
 func (t *loginTable) sharedEndpoint(client Downstream, p *Pool) *Endpoint {
 	if client.Request == nil || !client.Request.Conn.HasOnClose() {
 		return nil
 	}
+
 	key := client.loginKey(p)
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for _, l := range t.byConn[client.Request.Conn] {
 		if l.loginKey == key {
 			return l.shared
@@ -78,55 +87,66 @@ func (t *loginTable) sharedEndpoint(client Downstream, p *Pool) *Endpoint {
 	return nil
 }
 
-// beginRequest returns the client's private copy of an endpoint, and counts a request there.
+// beginRequest returns the client's private copy of the shared endpoint, and counts a request as in flight on it.
 func (t *loginTable) beginRequest(client Downstream, p *Pool, shared *Endpoint) *Endpoint {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
+	// Without an open client connection to tie the login to, the copy serves only this request.
 	if client.Request == nil || !client.Request.Conn.OnClose(t.forgetConn) {
-		once := p.newEndpoint(shared.backendKey)
-		once.beginRequest()
-		once.retire()
-		return once
+		singleUse := p.newEndpoint(shared.backendKey)
+		singleUse.beginRequest()
+		singleUse.retire()
+		return singleUse
 	}
 
 	key := client.loginKey(p)
-	have := t.byConn[client.Request.Conn]
-	at := slices.IndexFunc(have, func(l login) bool { return l.loginKey == key })
-	if at < 0 || have[at].shared != shared {
-		old := max(at, 0)
-		if at >= 0 || len(have) == maxLoginsPerConn {
-			go have[old].private.retire() // closing TLS may block
-			have = slices.Delete(have, old, old+1)
-		}
-		if t.byConn == nil {
-			t.byConn = map[*message.Conn][]login{}
-		}
-		at, have = len(have), append(have, login{key, shared, p.newEndpoint(shared.backendKey)})
-		t.byConn[client.Request.Conn] = have
+	logins := t.byConn[client.Request.Conn]
+	index := slices.IndexFunc(logins, func(l login) bool { return l.loginKey == key })
+	if index >= 0 && logins[index].shared == shared {
+		logins[index].private.beginRequest()
+		return logins[index].private
 	}
 
-	have[at].private.beginRequest()
-	return have[at].private
+	// Evict this user's login at another endpoint, or else the oldest login if the list is full.
+	if index >= 0 || len(logins) == maxLoginsPerConn {
+		evict := max(index, 0)
+		go logins[evict].private.retire() // closing a TLS connection may block
+		logins = slices.Delete(logins, evict, evict+1)
+	}
+
+	if t.byConn == nil {
+		t.byConn = map[*message.Conn][]login{}
+	}
+	private := p.newEndpoint(shared.backendKey)
+	t.byConn[client.Request.Conn] = append(logins, login{loginKey: key, shared: shared, private: private})
+	private.beginRequest()
+	return private
 }
 
+// forgetConn retires the private endpoints of a client connection that has closed.
 func (t *loginTable) forgetConn(conn *message.Conn) {
 	t.mu.Lock()
-	ended := t.byConn[conn]
+	logins := t.byConn[conn]
 	delete(t.byConn, conn)
 	t.mu.Unlock()
-	for _, l := range ended {
+
+	for _, l := range logins {
 		l.private.retire()
 	}
 }
 
-// sendAttempt makes one attempt at an endpoint of a pool.
-func (c *Call) sendAttempt(ctx context.Context, p *Pool, e *Endpoint, req *message.Request, res *message.Response) error {
+// sendAttempt sends the request to e once, over the client's private connections if it uses NTLM. If the attempt is
+// canceled or times out, it starts probing the endpoint.
+func (c *Call) sendAttempt(
+	ctx context.Context, p *Pool, e *Endpoint, req *message.Request, res *message.Response,
+) error {
 	transport := e.transport
 	if e == c.loginEndpoint || hasConnectionAuth(req.Header) {
 		c.privateEndpoint = p.dialer.logins.beginRequest(c.Downstream, p, e)
 		transport = c.privateEndpoint.transport
 	}
+
 	err := transport.RoundTrip(ctx, req, res)
 	if err != nil && (ctx.Err() != nil || IsTimeout(err)) {
 		p.startProbing(e, c.Route)

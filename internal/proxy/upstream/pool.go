@@ -1,7 +1,8 @@
-// Package upstream chooses the backend for a request, connects to it, and tries another one where that does no harm.
+// Package upstream chooses a backend for a request, connects to it, and retries on another backend when that is safe.
 //
-// A Pool has the backends behind one port of a Service, and an Endpoint is one of them with its connections. A change
-// of endpoints changes the Pool in place: requests under way go on to a backend that is gone, new ones go elsewhere.
+// A Pool holds the backends of one Service port, and an Endpoint is one backend with its connections. When the
+// endpoints change, the Pool is updated in place: requests in flight finish on a removed backend, and new requests go
+// elsewhere.
 package upstream
 
 import (
@@ -13,33 +14,34 @@ import (
 	"minato/internal/route/table"
 )
 
-// Pools has the pools of one plan. It is immutable.
+// Pools is the immutable set of backend pools of one routing plan.
 type Pools struct {
 	dialer *Dialer
 	byName table.Map[table.PoolName, *Pool]
 }
 
-// NewPools returns the pools of a plan without routes.
+// NewPools returns an empty set of pools that connect through d.
 func NewPools(d *Dialer) Pools { return Pools{dialer: d} }
 
-// Get returns a pool; nil if the plan does not have it.
+// Get returns the named pool, or nil if the plan has none.
 func (ps Pools) Get(name table.PoolName) *Pool {
 	p, _ := ps.byName.Get(name)
 	return p
 }
 
-// Next returns the pools of the next plan. It touches only those that have changed, and they keep their identity,
-// because requests are on their way through them. Call closeGone when requests see the result.
+// Next returns the pools for the next plan. It touches only the pools that changed, and updates them in place because
+// requests are still using them. Call closeGone after publishing the result, to close the pools that were removed.
 func (ps Pools) Next(old, next *route.Plan) (_ Pools, closeGone func()) {
 	var removed []*Pool
 	next.PoolChanges(old, func(name table.PoolName, planned *route.Pool) {
 		pool := ps.Get(name)
-		switch {
-		case planned == nil:
+		if planned == nil {
 			ps.byName = ps.byName.Delete(name)
 			removed = append(removed, pool)
 			return
-		case pool == nil:
+		}
+
+		if pool == nil {
 			pool = newPool(ps.dialer, name.Upstream)
 			pool.service = name.Service
 			ps.byName = ps.byName.Set(name, pool)
@@ -54,24 +56,25 @@ func (ps Pools) Next(old, next *route.Plan) (_ Pools, closeGone func()) {
 	}
 }
 
-// Close ends the connections of all pools.
+// Close closes every pool. Requests in flight still finish.
 func (ps Pools) Close() {
 	for p := range ps.byName.Values() {
 		p.applyPlan(nil)
 	}
 }
 
-// Pool is the backends of one route.Pool, over its whole life. Ready and Has may be called on nil.
+// Pool holds the live endpoints of one route.Pool, and persists across plan updates. Ready and HasEndpoint may be
+// called on a nil Pool.
 type Pool struct {
 	Upstream  model.Upstream
-	service   model.ServiceName // zero if it has none
+	service   model.ServiceName // zero if the backends do not belong to a Service
 	dialer    *Dialer
-	server    Server // zero unless a URL names it
+	server    Server // set only for pools from Resolver.ServerPool
 	endpoints atomic.Pointer[[]*Endpoint]
-	finalPlan atomic.Pointer[route.Pool]   // what was planned at its end; nil before
-	external  atomic.Pointer[externalName] // nil unless its endpoints come from a name
+	finalPlan atomic.Pointer[route.Pool]   // the last plan of a closed pool; nil while it is open
+	external  atomic.Pointer[externalName] // nil unless the endpoints come from a DNS name
 
-	mu      sync.Mutex // guards planned, and the changes of the fields above
+	mu      sync.Mutex // guards planned, and serializes writes to the fields above
 	planned *route.Pool
 }
 
@@ -81,7 +84,17 @@ func newPool(d *Dialer, u model.Upstream) *Pool {
 	return p
 }
 
-// DisplayName names the pool in a sentence.
+// copyWithPlan returns a new pool that has the settings of p and the backends in planned. It shares no connections
+// with p.
+func (p *Pool) copyWithPlan(planned *route.Pool) *Pool {
+	pool := newPool(p.dialer, p.Upstream)
+	pool.server = p.server
+	pool.service = p.service
+	pool.applyPlan(planned)
+	return pool
+}
+
+// DisplayName returns a description of the pool for use in messages, such as "Service default/web".
 func (p *Pool) DisplayName() string {
 	if p.service.Name == "" {
 		return "the server of a snippet"
@@ -89,7 +102,7 @@ func (p *Pool) DisplayName() string {
 	return "Service " + p.service.String()
 }
 
-// Ready reports whether there is a backend.
+// Ready reports whether the pool has a backend, or a DNS name that may resolve to one.
 func (p *Pool) Ready() bool {
 	if p == nil {
 		return false
@@ -97,17 +110,18 @@ func (p *Pool) Ready() bool {
 	if len(*p.endpoints.Load()) > 0 || p.external.Load() != nil {
 		return true
 	}
-	last := p.finalPlan.Load()
-	return last != nil && last.Ready()
+	finalPlan := p.finalPlan.Load()
+	return finalPlan != nil && finalPlan.Ready()
 }
 
-// HasEndpoint reports whether one of the backends has this Endpoint.ID.
+// HasEndpoint reports whether the pool contains an Endpoint with the given ID.
 func (p *Pool) HasEndpoint(id string) bool {
 	return p != nil && endpointByID(*p.endpoints.Load(), id) != nil
 }
 
-// applyPlan takes over what is planned; nil is the pool's end. A backend that is gone gets nothing new: its requests
-// under way go on, and its connections are closed with the last one. Those of logins end when they have been idle.
+// applyPlan updates the pool's endpoints to match planned; nil closes the pool. A removed backend gets no new requests,
+// and its connections are closed when its last request finishes. Private NTLM connections stay until their idle
+// timeout.
 func (p *Pool) applyPlan(planned *route.Pool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -115,11 +129,12 @@ func (p *Pool) applyPlan(planned *route.Pool) {
 	if p.planned == planned && planned != nil {
 		return
 	}
+
 	if planned == nil {
 		p.finalPlan.Store(p.planned)
 	}
-
 	p.planned = planned
+
 	if planned != nil && planned.External != (route.ExternalAddr{}) {
 		p.external.Store(&externalName{ExternalAddr: planned.External}) // the next request replaces the endpoints
 		return
@@ -131,12 +146,12 @@ func (p *Pool) applyPlan(planned *route.Pool) {
 			keys = append(keys, backendKey{Addr: b.Addr, pod: b.Pod})
 		}
 	}
-
 	p.setEndpointsLocked(keys)
 	p.external.Store(nil)
 }
 
-// setEndpointsLocked keeps the endpoints that stay, with their connections. The mutex is held.
+// setEndpointsLocked replaces the pool's endpoints. Unchanged endpoints keep their connections, and removed ones are
+// retired. The caller must hold p.mu.
 func (p *Pool) setEndpointsLocked(keys []backendKey) {
 	stale := map[backendKey]*Endpoint{}
 	for _, e := range *p.endpoints.Load() {
@@ -164,5 +179,6 @@ func (p *Pool) newEndpoint(key backendKey) *Endpoint {
 	if key.verifyTLS {
 		u.Trust = new(model.BackendTrust)
 	}
-	return newEndpoint(key, p.dialer.newTransport(destination{p.service, key.Addr}, u))
+	dest := destination{service: p.service, addr: key.Addr}
+	return newEndpoint(key, p.dialer.newTransport(dest, u))
 }

@@ -10,8 +10,9 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// A client that gives up proves nothing about its backend: its deadline may be short, or the backend's packets may be
-// dropped. So the proxy connects to that backend by itself, with the whole timeout, and only this probe can eject it.
+// A canceled request does not prove that its backend is down: the backend's packets may be dropped, but the client's
+// deadline may also just be short. So the proxy probes such a backend by connecting to it with the full connect
+// timeout. Only a failed probe ejects a backend.
 
 // The values of Endpoint.health. Any response makes an endpoint healthy.
 const (
@@ -20,52 +21,80 @@ const (
 	healthEjected
 )
 
-// probeDelay spares a backend the probe if it answers other requests.
+// probeDelay is the wait before the first probe. A backend that answers another request in this time is not probed.
 const probeDelay = time.Second
 
-// startProbing probes an endpoint after a request has ended there without a response. route may be nil.
+// startProbing marks an endpoint as suspect after a request got no response from it. It then probes the endpoint in
+// the background until it is healthy or retired, or the Dialer's BaseContext is done. route may be nil.
 func (p *Pool) startProbing(e *Endpoint, route *model.ObjectRef) {
 	e.health.CompareAndSwap(healthOK, healthSuspect)
-	if e.probing.Swap(true) {
+	alreadyProbing := e.probing.Swap(true)
+	if alreadyProbing {
 		return
 	}
-	go func() { // ends with the Dialer's Life at the latest
+
+	go func() {
 		defer e.probing.Store(false)
-		for pause := probeDelay; wake.Sleep(p.dialer.BaseContext, pause) == nil && e.needsProbe(); pause = avoidInterval {
+
+		delay := probeDelay
+		for {
+			err := wake.Sleep(p.dialer.BaseContext, delay)
+			if err != nil || !e.needsProbe() {
+				return
+			}
 			p.probeEndpoint(e, route)
+			delay = avoidInterval
 		}
 	}()
 }
 
+// probeEndpoint opens a TCP connection to e, and marks e as healthy or ejects it, depending on the result.
+func (p *Pool) probeEndpoint(e *Endpoint, route *model.ObjectRef) {
+	d := p.dialer
+	conn, err := d.dialTCP(d.BaseContext, nil, destination{addr: e.Addr}, p.Upstream)
+	if err == nil {
+		conn.Close()
+		e.health.Store(healthOK)
+		return
+	}
+
+	isLocalFailure := d.BaseContext.Err() != nil || errors.Is(err, connlimit.ErrBudgetExhausted)
+	if isLocalFailure || !e.needsProbe() {
+		return
+	}
+
+	e.health.Store(healthEjected)
+	e.transport.CloseIdle() // once the backend is back, old connections would stall until their next retransmission
+	if d.OnEject != nil {
+		d.OnEject(route, p, e.Addr, err)
+	}
+}
+
+// needsProbe reports whether the endpoint is suspect or ejected, and has not been retired.
 func (e *Endpoint) needsProbe() bool {
 	return e.health.Load() != healthOK && e.inFlight.Load() < retiredBit
 }
 
-func (p *Pool) probeEndpoint(e *Endpoint, route *model.ObjectRef) {
-	d := p.dialer
-	conn, err := d.dialTCP(d.BaseContext, nil, destination{addr: e.Addr}, p.Upstream)
-	switch {
-	case err == nil:
-		conn.Close()
+func (e *Endpoint) isEjected() bool { return e.health.Load() == healthEjected }
+
+// markHealthy clears the endpoint's failure state after a successful attempt.
+func (e *Endpoint) markHealthy() {
+	e.avoidUntil.Store(0)
+	if e.health.Load() != healthOK { // a load is cheaper than a store
 		e.health.Store(healthOK)
-	case d.BaseContext.Err() == nil && !errors.Is(err, connlimit.ErrBudgetExhausted) && e.needsProbe():
-		e.health.Store(healthEjected)
-		e.transport.CloseIdle() // after its return, these would still wait for their next retransmission
-		if d.OnEject != nil {
-			d.OnEject(route, p, e.Addr, err)
-		}
 	}
 }
 
-func (e *Endpoint) isEjected() bool { return e.health.Load() == healthEjected }
-
-// chooseReachable is choose, but takes an ejected endpoint only if there is no other.
+// chooseReachable is like chooseEndpoint, but returns an ejected endpoint only if no other one is left.
 func (p *Preference) chooseReachable(endpoints, tried []*Endpoint) *Endpoint {
 	e := p.chooseEndpoint(endpoints, tried)
-	if e != nil && e.isEjected() {
-		if other := p.chooseEndpoint(slices.DeleteFunc(slices.Clone(endpoints), (*Endpoint).isEjected), tried); other != nil {
-			return other
-		}
+	if e == nil || !e.isEjected() {
+		return e
+	}
+
+	reachable := slices.DeleteFunc(slices.Clone(endpoints), (*Endpoint).isEjected)
+	if other := p.chooseEndpoint(reachable, tried); other != nil {
+		return other
 	}
 	return e
 }

@@ -12,22 +12,22 @@ import (
 	"minato/internal/route/table"
 )
 
-// Resolver finds the backends behind a name: that of an ExternalName Service, or the host of a URL.
+// Resolver resolves the name of an ExternalName Service, or the host of a URL, to backend addresses.
 type Resolver struct {
 	Dialer        *Dialer
-	ClusterDomain string       // of the cluster
-	ProxyAddrs    []netip.Addr // of the proxy
+	ClusterDomain string       // such as "cluster.local"
+	ProxyAddrs    []netip.Addr // the proxy's own IP addresses
 	Plan          func() *route.Plan
-	// LocalListenAddr returns where this proxy takes the requests of a class for port 80 or 443; the zero value if it does
-	// not.
+	// LocalListenAddr returns the address on which this proxy serves port 80 or 443 of an IngressClass, or the zero value
+	// if it does not serve that port.
 	LocalListenAddr func(class string, port uint16) netip.AddrPort
-	// IsProxyAddr reports whether clients reach the proxies of a class at an address.
+	// IsProxyAddr reports whether at is an address where clients reach the proxies of an IngressClass.
 	IsProxyAddr func(class string, at netip.AddrPort) bool
 
 	servers serverPools
 }
 
-// resolveTarget is a name, with the circumstances that decide where it leads.
+// resolveTarget is a host and port to resolve, together with the Server settings that affect the result.
 type resolveTarget struct {
 	route.ExternalAddr
 	Server // zero for an ExternalName Service
@@ -35,21 +35,29 @@ type resolveTarget struct {
 
 var errNoAddress = errors.New("it has no address that an Ingress may use")
 
-// resolveBackends is the only place where a name becomes addresses. Callers connect to these and never to the name, so no
-// later answer of DNS gets past the checks. No Ingress of another namespace has a say: a name leads to this proxy only
-// if the namespace itself has that host, or if DNS says so.
-func (r *Resolver) resolveBackends(ctx context.Context, target resolveTarget, protocol model.Protocol) ([]backendKey, error) {
+// resolveBackends resolves a name to the backends that an Ingress may connect to. It is the only place where names
+// become addresses. Callers dial these addresses and never the name, so a later DNS answer cannot bypass the checks.
+//
+// Ingresses in other namespaces cannot influence the result: a name leads back to this proxy only if the target's own
+// namespace has that host, or if DNS returns the proxy's address.
+func (r *Resolver) resolveBackends(
+	ctx context.Context, target resolveTarget, protocol model.Protocol,
+) ([]backendKey, error) {
 	plan := r.Plan()
-	resolution := plan.Resolve(target.ExternalAddr, protocol, r.ClusterDomain, target.URL == "")
+	useSearchDomains := target.URL == ""
+	resolution := plan.Resolve(target.ExternalAddr, protocol, r.ClusterDomain, useSearchDomains)
+
 	var localAddr netip.AddrPort
 	if target.Namespace != "" {
 		localAddr = r.LocalListenAddr(target.Class, target.Port)
 	}
-
-	switch ownHost := !resolution.IsService && plan.ClassView(target.Class).HasHost(target.Namespace, table.NormalizeHost(target.Host)); {
-	case localAddr.IsValid() && (target.IsRequestHost || ownHost):
+	namespaceHasHost := !resolution.IsService &&
+		plan.ClassView(target.Class).HasHost(target.Namespace, table.NormalizeHost(target.Host))
+	if localAddr.IsValid() && (target.IsRequestHost || namespaceHasHost) {
 		return []backendKey{{Addr: localAddr}}, nil
-	case target.IsRequestHost && !ownHost: // the proxy is closing, and a client must not name a server of its own
+	}
+	if target.IsRequestHost && !namespaceHasHost {
+		// The proxy is shutting down. Do not fall back to DNS, which would let a client choose the server.
 		return nil, fmt.Errorf("connect to %s: %w", target.ExternalAddr, errNoAddress)
 	}
 
@@ -60,12 +68,13 @@ func (r *Resolver) resolveBackends(ctx context.Context, target resolveTarget, pr
 
 	var backends []backendKey
 	for _, addr := range addrs {
-		switch {
-		case localAddr.IsValid() && r.IsProxyAddr(target.Class, addr):
+		if localAddr.IsValid() && r.IsProxyAddr(target.Class, addr) {
 			return []backendKey{{Addr: localAddr}}, nil
-		case protocol != model.TCP || !plan.IsInternalPort(addr, slices.Contains(r.ProxyAddrs, addr.Addr())):
-			backends = append(backends, backendKey{Addr: addr, verifyTLS: target.VerifyTLS && !resolution.IsService})
 		}
+		if protocol == model.TCP && plan.IsInternalPort(addr, slices.Contains(r.ProxyAddrs, addr.Addr())) {
+			continue
+		}
+		backends = append(backends, backendKey{Addr: addr, verifyTLS: target.VerifyTLS && !resolution.IsService})
 	}
 
 	if len(backends) == 0 {
@@ -74,28 +83,34 @@ func (r *Resolver) resolveBackends(ctx context.Context, target resolveTarget, pr
 	return r.keepPreferredFamily(backends), nil
 }
 
-// resolveAddrs asks DNS, unless the cluster has the answer.
-func (r *Resolver) resolveAddrs(ctx context.Context, resolution route.Resolution) (allowed []netip.AddrPort, err error) {
+// resolveAddrs returns the addresses that the plan found inside the cluster. For a host outside the cluster, it queries
+// DNS and drops the addresses that are not allowed as upstreams.
+func (r *Resolver) resolveAddrs(ctx context.Context, resolution route.Resolution) ([]netip.AddrPort, error) {
 	if resolution.External.Host == "" {
 		return resolution.Addrs, nil
 	}
+
 	addrs, err := r.Dialer.lookupHost(ctx, resolution.External.Host)
-	for _, a := range addrs {
-		if model.IsAllowedUpstreamAddr(a) {
-			allowed = append(allowed, netip.AddrPortFrom(a.Unmap(), resolution.External.Port))
+	var allowed []netip.AddrPort
+	for _, addr := range addrs {
+		if model.IsAllowedUpstreamAddr(addr) {
+			allowed = append(allowed, netip.AddrPortFrom(addr.Unmap(), resolution.External.Port))
 		}
 	}
 	return allowed, err
 }
 
-// keepPreferredFamily prefers IPv4, as ingress-nginx does, unless the proxy has only IPv6.
+// keepPreferredFamily reduces backends to one IP family. It prefers IPv4, as ingress-nginx does, unless the proxy has
+// only IPv6 addresses.
 func (r *Resolver) keepPreferredFamily(backends []backendKey) []backendKey {
-	ipv6 := slices.ContainsFunc(r.ProxyAddrs, netip.Addr.Is6) &&
-		!slices.ContainsFunc(r.ProxyAddrs, func(a netip.Addr) bool { return a.Is4() && !a.IsLoopback() })
-	if !slices.ContainsFunc(backends, func(k backendKey) bool { return k.Addr.Addr().Is6() == ipv6 }) {
+	isUsableIPv4 := func(addr netip.Addr) bool { return addr.Is4() && !addr.IsLoopback() }
+	preferIPv6 := slices.ContainsFunc(r.ProxyAddrs, netip.Addr.Is6) && !slices.ContainsFunc(r.ProxyAddrs, isUsableIPv4)
+
+	isPreferred := func(key backendKey) bool { return key.Addr.Addr().Is6() == preferIPv6 }
+	if !slices.ContainsFunc(backends, isPreferred) {
 		return backends
 	}
-	return slices.DeleteFunc(backends, func(k backendKey) bool { return k.Addr.Addr().Is6() != ipv6 })
+	return slices.DeleteFunc(backends, func(key backendKey) bool { return !isPreferred(key) })
 }
 
 // ResolveExternalName returns the addresses for the name of an ExternalName Service.

@@ -13,25 +13,25 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// RetryPolicy are the timeouts and retries that a route asks for. The timeouts last until the response has ended, but
-// do not end a WebSocket.
+// RetryPolicy holds the timeouts and retry settings of a route. The timeouts apply until the end of the response body,
+// but do not close a WebSocket.
 type RetryPolicy struct {
-	Deadline       time.Time          // of all attempts; zero: none
-	AttemptTimeout time.Duration      // 0: none
-	Retry          *model.RetryPolicy // takes the place of Choice.MaxTries; may be nil
+	Deadline       time.Time          // for all attempts together; zero means no limit
+	AttemptTimeout time.Duration      // for each attempt; 0 means no limit
+	Retry          *model.RetryPolicy // overrides Preference.MaxTries; may be nil
 }
 
 var errRetryStatus = errors.New("the status of the response asks for another attempt")
 
-// roundTripWithPolicy is RoundTrip with Limits. A status that Retry names repeats a request of any method, if its body is
-// in memory. The response to the last attempt stays as it is.
+// roundTripWithPolicy implements RoundTrip for a Call that has a RetryPolicy. A status listed in Retry.Codes triggers a
+// retry for any method, provided that the request body is in memory. The last attempt's response is returned as is.
 func (c *Call) roundTripWithPolicy(ctx context.Context, p *Pool, req *message.Request, res *message.Response) error {
 	if c.Retry != nil && c.Retry.NginxSemantics {
 		return c.roundTripAsNginx(ctx, p, req, res)
 	}
 
-	attempts := 0
-	return c.tryBackends(p, func(e *Endpoint) (again bool, err error) {
+	var attempts int
+	return c.tryBackends(p, func(e *Endpoint) (retry bool, err error) {
 		attempts++
 		if attempts > 1 && c.Retry != nil {
 			c.backOff(ctx)
@@ -40,47 +40,65 @@ func (c *Call) roundTripWithPolicy(ctx context.Context, p *Pool, req *message.Re
 			return false, context.DeadlineExceeded
 		}
 
-		err = c.sendAttempt(c.startAttemptTimer(ctx), p, e, req, res)
-		switch {
-		case err != nil && c.timer.hasExpired():
-			return c.Retry != nil && (isDialError(err) || req.IsReplayable()), context.DeadlineExceeded
-		case err != nil:
-			return ctx.Err() == nil && (isDialError(err) || req.IsReplayable()), err
-		case res.Tunnel != nil && c.timer != nil:
+		attemptCtx := c.startAttemptTimer(ctx)
+		err = c.sendAttempt(attemptCtx, p, e, req, res)
+		if err != nil && c.timer.hasExpired() {
+			return c.Retry != nil && isSafeToRetry(req, err), context.DeadlineExceeded
+		}
+		if err != nil {
+			return ctx.Err() == nil && isSafeToRetry(req, err), err
+		}
+
+		if res.Tunnel != nil && c.timer != nil {
 			c.timer.Stop()
-		case attempts < c.maxAttempts() && c.Retry != nil && req.Body.Stream == nil && slices.Contains(c.Retry.Codes, res.Status):
-			res.Body.Close()
-			*res = message.Response{Header: res.Header.Reset()}
+			return false, nil
+		}
+
+		canRetry := attempts < c.maxAttempts() && c.Retry != nil && req.Body.Stream == nil
+		if canRetry && slices.Contains(c.Retry.Codes, res.Status) {
+			discardResponse(res)
 			return ctx.Err() == nil, errRetryStatus
 		}
 		return false, nil
 	})
 }
 
-// roundTripAsNginx is RoundTrip with the conditions of proxy-next-upstream. If the pool is smaller than the number of
-// attempts, a backend gets the request again.
+// roundTripAsNginx implements RoundTrip with the retry conditions of nginx's proxy-next-upstream. If the pool has fewer
+// backends than there are attempts, a backend may get the request more than once.
 func (c *Call) roundTripAsNginx(ctx context.Context, p *Pool, req *message.Request, res *message.Response) error {
-	r := c.Retry
-	began := time.Now()
-	attempts := 0
-	repeatable := req.Body.IsBuffered() &&
-		(r.AnyMethod || (req.Method != http.MethodPost && req.Method != http.MethodPatch && req.Method != "LOCK"))
-	return c.tryBackends(p, func(e *Endpoint) (again bool, err error) {
+	policy := c.Retry
+	start := time.Now()
+	idempotent := req.Method != http.MethodPost && req.Method != http.MethodPatch && req.Method != "LOCK"
+	replayable := req.Body.IsBuffered() && (policy.AnyMethod || idempotent)
+
+	var attempts int
+	return c.tryBackends(p, func(e *Endpoint) (retry bool, err error) {
 		attempts++
 		err = c.sendAttempt(ctx, p, e, req, res)
-		switch {
-		case attempts == c.maxAttempts() || ctx.Err() != nil || (r.Timeout > 0 && time.Since(began) >= r.Timeout):
+		if attempts == c.maxAttempts() || ctx.Err() != nil {
 			return false, err
-		case err != nil:
-			timeout := IsTimeout(err)
-			return ((timeout && !r.NoTimeouts) || (!timeout && !r.NoErrors)) && (repeatable || isDialError(err)), err
-		case repeatable && slices.Contains(r.Codes, res.Status):
-			res.Body.Close()
-			*res = message.Response{Header: res.Header.Reset()}
+		}
+		if policy.Timeout > 0 && time.Since(start) >= policy.Timeout {
+			return false, err
+		}
+
+		if err != nil {
+			timedOut := IsTimeout(err)
+			policyAllows := (timedOut && !policy.NoTimeouts) || (!timedOut && !policy.NoErrors)
+			return policyAllows && (replayable || isDialError(err)), err
+		}
+		if replayable && slices.Contains(policy.Codes, res.Status) {
+			discardResponse(res)
 			return true, errRetryStatus
 		}
 		return false, nil
 	})
+}
+
+// discardResponse closes the body of res and clears res for the next attempt.
+func discardResponse(res *message.Response) {
+	res.Body.Close()
+	*res = message.Response{Header: res.Header.Reset()}
 }
 
 func (r *RetryPolicy) isPastDeadline() bool {
@@ -94,27 +112,30 @@ func (r *RetryPolicy) backOff(ctx context.Context) {
 		wait = min(wait, time.Until(r.Deadline))
 	}
 	if wait > 0 {
-		_ = wake.Sleep(ctx, wait) // the next attempt sees an ended context itself
+		_ = wake.Sleep(ctx, wait) // the next attempt notices a canceled context
 	}
 }
 
-// startAttemptTimer returns the context for the next attempt.
+// startAttemptTimer returns the context for the next attempt. It expires after AttemptTimeout or at the overall
+// Deadline, whichever comes first.
 func (c *Call) startAttemptTimer(ctx context.Context) context.Context {
-	at := c.Deadline
-	if own := time.Now().Add(c.AttemptTimeout); c.AttemptTimeout > 0 && (at.IsZero() || own.Before(at)) {
-		at = own
+	deadline := c.Deadline
+	attemptDeadline := time.Now().Add(c.AttemptTimeout)
+	if c.AttemptTimeout > 0 && (deadline.IsZero() || attemptDeadline.Before(deadline)) {
+		deadline = attemptDeadline
 	}
-	if at.IsZero() {
+	if deadline.IsZero() {
 		return ctx
 	}
-	t := &attemptTimer{deadline: at}
-	t.Context, t.cancel = context.WithCancel(ctx)
-	t.Timer = time.AfterFunc(time.Until(at), t.cancel)
-	c.timer = t
-	return t
+
+	timer := &attemptTimer{deadline: deadline}
+	timer.Context, timer.cancel = context.WithCancel(ctx)
+	timer.Timer = time.AfterFunc(time.Until(deadline), timer.cancel)
+	c.timer = timer
+	return timer
 }
 
-// attemptTimer is a context with a deadline that Stop lifts.
+// attemptTimer is a context whose deadline can be removed by calling Stop, as a WebSocket requires.
 type attemptTimer struct {
 	context.Context
 	*time.Timer
@@ -122,10 +143,10 @@ type attemptTimer struct {
 	deadline time.Time
 }
 
-// Deadline is for context.Context.
+// Deadline implements context.Context.
 func (t *attemptTimer) Deadline() (time.Time, bool) { return t.deadline, true }
 
-// hasExpired may be called on nil.
+// hasExpired reports whether the deadline has passed. It returns false for a nil timer.
 func (t *attemptTimer) hasExpired() bool { return t != nil && !time.Now().Before(t.deadline) }
 
 func (t *attemptTimer) release() {
@@ -133,7 +154,7 @@ func (t *attemptTimer) release() {
 	t.cancel()
 }
 
-// IsTimeout reports whether an attempt has failed because a time limit has passed.
+// IsTimeout reports whether err is, or wraps, a timeout.
 func IsTimeout(err error) bool {
 	netErr, ok := errors.AsType[net.Error](err)
 	return ok && netErr.Timeout()

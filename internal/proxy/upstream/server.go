@@ -6,24 +6,26 @@ import (
 	"minato/internal/route"
 )
 
-// Server is a server that is named by a URL, such as one for authentication.
+// Server describes an upstream that is given by a URL instead of a Service, such as an external authentication server.
 type Server struct {
 	URL string // without a path, such as "https://example.com"
-	// Namespace and Class are those of the Ingress that names it. Without a namespace, no name leads to this proxy.
+	// Namespace and Class belong to the Ingress that refers to the server. If Namespace is empty, the URL is never
+	// short-circuited to this proxy's own listener.
 	Namespace, Class string
-	IsRequestHost    bool // its host is the one that a client has asked this proxy for
-	// VerifyTLS demands a valid certificate of servers outside of the cluster. Those inside rarely have one that anybody
-	// else trusts.
+	IsRequestHost    bool // the URL's host comes from the client's request
+	// VerifyTLS requires a valid certificate from servers outside the cluster. Servers inside it are exempt, because they
+	// rarely have a publicly trusted certificate.
 	VerifyTLS bool
 }
 
-// serverPools has the pools of Servers. They are not planned, because a URL can have the host of a request.
+// serverPools holds the pool of each Server. These pools are created on demand and not from the plan, because a URL can
+// contain the host of a request.
 type serverPools struct {
 	mu       sync.Mutex
 	byServer map[Server]*Pool
 }
 
-// ServerPool returns the pool of a server.
+// ServerPool returns the pool for a server, and creates it on first use.
 func (r *Resolver) ServerPool(s Server) (*Pool, error) {
 	pools := &r.servers
 	pools.mu.Lock()
@@ -37,20 +39,23 @@ func (r *Resolver) ServerPool(s Server) (*Pool, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if evicted := evictIfFull(&pools.byServer); evicted != nil {
 		evicted.applyPlan(nil)
 	}
 
 	p := newPool(r.Dialer, upstream)
-	p.server, pools.byServer[s] = s, p
+	p.server = s
+	pools.byServer[s] = p
 	p.applyPlan(&route.Pool{External: name})
 	return p, nil
 }
 
-// Close ends the connections to all servers.
+// Close closes the pools of all servers.
 func (r *Resolver) Close() {
 	r.servers.mu.Lock()
 	defer r.servers.mu.Unlock()
+
 	for _, p := range r.servers.byServer {
 		p.applyPlan(nil)
 	}

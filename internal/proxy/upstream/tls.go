@@ -14,7 +14,7 @@ import (
 	"minato/internal/proxy/trust"
 )
 
-// NewCertPool returns the pool of CAs that are given as DER. One that cannot be parsed vouches for nobody.
+// NewCertPool returns a pool of the given DER-encoded CA certificates. It skips certificates that cannot be parsed.
 func NewCertPool(cas [][]byte) *x509.CertPool {
 	pool := x509.NewCertPool()
 	for _, der := range cas {
@@ -25,8 +25,8 @@ func NewCertPool(cas [][]byte) *x509.CertPool {
 	return pool
 }
 
-// newTLSConfig returns the configuration for backends; nil if they do not speak TLS. Unless asked, it verifies nothing, as
-// in ingress-nginx: the certificate is rarely made for the address of a pod.
+// newTLSConfig returns the TLS configuration for connecting to the backends of u, or nil if they do not use TLS. As in
+// ingress-nginx, certificates are not verified by default, because they are rarely issued for a pod's address.
 func newTLSConfig(u model.Upstream, protocols ...string) *tls.Config {
 	if !u.Protocol.UsesTLS() {
 		return nil
@@ -47,16 +47,18 @@ func newTLSConfig(u model.Upstream, protocols ...string) *tls.Config {
 	if u.Trust != nil {
 		roots := sync.OnceValue(func() *x509.CertPool {
 			if len(u.Trust.CAs) == 0 {
-				return nil // those of the system
+				return nil // use the system roots
 			}
 			return NewCertPool(u.Trust.CAs)
 		})
-		config.VerifyConnection = func(s tls.ConnectionState) error { return verifyTLSPolicy(s.PeerCertificates, roots(), u) }
+		config.VerifyConnection = func(s tls.ConnectionState) error {
+			return verifyTLSPolicy(s.PeerCertificates, roots(), u)
+		}
 	}
 	return config
 }
 
-// applyAnnotations sets what an Ingress asks for, besides the proxy's own certificate.
+// applyAnnotations copies the backend TLS settings of an Ingress to config, except for the client certificate.
 func applyAnnotations(config *tls.Config, settings model.BackendTLS) {
 	config.MinVersion, config.MaxVersion = settings.Versions.Range()
 	config.CipherSuites = settings.Suites.IDs()
@@ -70,34 +72,36 @@ func applyAnnotations(config *tls.Config, settings model.BackendTLS) {
 	}
 }
 
-// verifyTLSPolicy checks the chain of a backend, which is not empty. crypto/tls could check only the name that it has sent.
+// verifyTLSPolicy checks a backend's certificate chain, which must not be empty, against u.Trust. The check in
+// crypto/tls is not enough, because it can only match the name that was sent as SNI.
 func verifyTLSPolicy(chain []*x509.Certificate, roots *x509.CertPool, u model.Upstream) error {
-	leaf, options := chain[0], x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-	listed := slices.ContainsFunc(u.Trust.CAs, func(der []byte) bool { return bytes.Equal(der, leaf.Raw) })
+	leaf := chain[0]
+	leafIsListed := slices.ContainsFunc(u.Trust.CAs, func(der []byte) bool { return bytes.Equal(der, leaf.Raw) })
+	hasSAN := len(leaf.DNSNames)+len(leaf.IPAddresses)+len(leaf.URIs) > 0
 	switch {
-	case u.Trust.Pinned && listed:
+	case u.Trust.Pinned && leafIsListed:
 		return nil
 	case u.Trust.Pinned:
 		return fmt.Errorf("the certificate is not the one that BackendTLSPolicy %s pins", u.Trust.Policy)
-	case listed && len(leaf.DNSNames)+len(leaf.IPAddresses)+len(leaf.URIs) == 0:
+	case leafIsListed && !hasSAN:
 		return fmt.Errorf(`the certificate has only a common name; give BackendTLSPolicy %s the option %s: "true"`,
 			u.Trust.Policy, model.PinCertificateOption)
 	}
 
-	for _, c := range chain[1:] {
-		options.Intermediates.AddCert(c)
+	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+	for _, cert := range chain[1:] {
+		options.Intermediates.AddCert(cert)
 	}
-
 	if _, err := leaf.Verify(options); err != nil {
 		return err
 	}
 
-	names, uris := u.Trust.Hostnames, u.Trust.URIs
-	if len(names)+len(uris) == 0 {
+	if len(u.Trust.Hostnames)+len(u.Trust.URIs) == 0 {
 		return leaf.VerifyHostname(u.ServerName)
 	}
-	if slices.ContainsFunc(names, func(name string) bool { return leaf.VerifyHostname(name) == nil }) ||
-		slices.ContainsFunc(leaf.URIs, func(uri *url.URL) bool { return slices.Contains(uris, uri.String()) }) {
+	matchesLeaf := func(name string) bool { return leaf.VerifyHostname(name) == nil }
+	isTrustedURI := func(uri *url.URL) bool { return slices.Contains(u.Trust.URIs, uri.String()) }
+	if slices.ContainsFunc(u.Trust.Hostnames, matchesLeaf) || slices.ContainsFunc(leaf.URIs, isTrustedURI) {
 		return nil
 	}
 	return fmt.Errorf("the certificate has none of the subjectAltNames of BackendTLSPolicy %s", u.Trust.Policy)

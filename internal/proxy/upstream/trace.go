@@ -10,38 +10,40 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// Trace records the attempts of a Call. It must also be the context of the Call, so that it learns of new connections.
-// A dial may outlive its request, so a Trace is never used again.
+// Trace records the attempts of a Call. It must also be passed as the Call's context, so that the dialer can report new
+// connections to it. A Trace must not be reused, because a dial may outlive its request.
 type Trace struct {
 	context.Context
-	Response   *message.Response // that the Call fills
+	Response   *message.Response // the response that the Call fills in
 	KeepHeader bool
 
 	Attempts []Attempt
-	Header   message.Header // of the last response, with KeepHeader
+	Header   message.Header // a copy of the last response's header, if KeepHeader is set
 
+	// initial storage for Attempts, which saves an allocation
 	firstAttempt [1]Attempt
 	connectedAt  atomic.Pointer[time.Time]
 }
 
-// Attempt is a request to one backend. Its durations count from Start, and are Never for steps that it did not reach.
+// Attempt records one request to one backend. Its durations are measured from StartTime, and are NotReached for steps
+// that did not happen.
 type Attempt struct {
 	Addr      netip.AddrPort
-	Status    int   // of the response, or 502 or 504 if there is none; 0: the client went away
-	Length    int64 // of the body of the response; may be message.UnknownLength
+	Status    int   // the response status; 502 or 504 without a response, 0 if the client went away
+	Length    int64 // the size of the response body; may be message.UnknownLength
 	StartTime time.Time
 
-	ConnectDuration time.Duration // 0 on a connection that was kept
+	ConnectDuration time.Duration // 0 on a reused connection
 	HeaderDuration  time.Duration
-	TotalDuration   time.Duration // by an error, or by the next attempt
+	TotalDuration   time.Duration // set when the attempt fails, or when the next one starts
 }
 
-// NotReached is the duration until a step that has not happened.
+// NotReached is the duration recorded for a step that did not happen.
 const NotReached time.Duration = -1
 
 type traceKey struct{}
 
-// Value is for context.Context.
+// Value implements context.Context.
 func (t *Trace) Value(key any) any {
 	if key == (traceKey{}) {
 		return t
@@ -57,44 +59,47 @@ func traceConnection(ctx context.Context) {
 	}
 }
 
-// recordAttempt makes an attempt. The Trace may be nil.
-func (t *Trace) recordAttempt(e *Endpoint, attempt func(*Endpoint) (bool, error)) (again bool, err error) {
+// recordAttempt calls send and records its timing and result. On a nil Trace it only calls send.
+func (t *Trace) recordAttempt(e *Endpoint, send func(*Endpoint) (bool, error)) (retry bool, err error) {
 	if t == nil {
-		return attempt(e)
+		return send(e)
 	}
 
-	a := Attempt{Addr: e.Addr, StartTime: time.Now(), HeaderDuration: NotReached, TotalDuration: NotReached}
+	attempt := Attempt{Addr: e.Addr, StartTime: time.Now(), HeaderDuration: NotReached, TotalDuration: NotReached}
 	if n := len(t.Attempts); n == 0 {
 		t.Attempts = t.firstAttempt[:0]
-	} else if last := &t.Attempts[n-1]; last.TotalDuration == NotReached { // an error page replaces its response
-		last.TotalDuration = a.StartTime.Sub(last.StartTime)
+	} else if last := &t.Attempts[n-1]; last.TotalDuration == NotReached {
+		// The previous attempt got a response, which an error page now replaces.
+		last.TotalDuration = attempt.StartTime.Sub(last.StartTime)
 		last.Length = 0
 	}
 
-	again, err = attempt(e)
-	if at := t.connectedAt.Swap(nil); at != nil {
-		a.ConnectDuration = max(0, at.Sub(a.StartTime))
+	retry, err = send(e)
+	connectedAt := t.connectedAt.Swap(nil)
+	if connectedAt != nil {
+		attempt.ConnectDuration = max(0, connectedAt.Sub(attempt.StartTime))
 	} else if isDialError(err) {
-		a.ConnectDuration = NotReached
+		attempt.ConnectDuration = NotReached
 	}
 
 	t.Header = nil
 	if err != nil {
-		a.Status = t.statusForError(err)
-		a.TotalDuration = time.Since(a.StartTime)
+		attempt.Status = t.statusForError(err)
+		attempt.TotalDuration = time.Since(attempt.StartTime)
 	} else {
-		a.Status = t.Response.Status
-		a.Length = t.Response.Body.Length
-		a.HeaderDuration = time.Since(a.StartTime)
+		attempt.Status = t.Response.Status
+		attempt.Length = t.Response.Body.Length
+		attempt.HeaderDuration = time.Since(attempt.StartTime)
 		if t.KeepHeader {
 			t.Header = t.Response.Header.Clone()
 		}
 	}
 
-	t.Attempts = append(t.Attempts, a)
-	return again, err
+	t.Attempts = append(t.Attempts, attempt)
+	return retry, err
 }
 
+// statusForError returns the Attempt.Status for an attempt that failed with err.
 func (t *Trace) statusForError(err error) int {
 	switch {
 	case t.Err() != nil:
