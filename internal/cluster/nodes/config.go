@@ -26,7 +26,7 @@
 //	hostnode.go, machine.go          a Host node: the machine itself is the node
 //	ranges.go                        whether the machine uses the addresses for something else
 //	defaultroutes.go, overlaps.go         which routes are default routes, and which networks the ranges hide
-//	serviceranges.go, rangeguard.go              which addresses in the ranges the cluster has, and the rules that guard them
+//	serviceranges.go, rangeguard.go              the addresses in use, and the rules that drop all others
 //	policyrouting.go                        rules that keep the cluster reachable beside the policy rules of a VPN
 //	query.go                         questions of `minato explain`
 //	netlink.go, veth.go, sysctl.go     links, addresses, routes and kernel parameters of any namespace

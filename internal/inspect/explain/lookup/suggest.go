@@ -51,7 +51,8 @@ func (l mistake) explain(steps []explain.LookupStep) (headless *model.Service) {
 	l.r.FailLookup(model.NameMistaken, "%s", why.Text)
 	if s := l.ServiceByFQDN(meant); s != nil && s.Type == model.TypeExternalName {
 		l.r.Code = model.AliasBroken
-	} else if len(why.SimilarServices) > 0 && !slices.ContainsFunc(why.SimilarServices, l.fits) { // as sonarr and radarr, which are unrelated
+	} else if len(why.SimilarServices) > 0 && !slices.ContainsFunc(why.SimilarServices, l.fits) {
+		// as sonarr and radarr, which are unrelated
 		l.r.Code = model.NameMissing
 	}
 
