@@ -7,15 +7,16 @@ import (
 	"strings"
 )
 
-// This file has the ways in which backends may read a path.
+// This file lists the ways in which backends may interpret a path.
 
-// lenientForms reads an unescaped path as the most lenient backends do: backslashes divide elements, and parameters after a
-// semicolon do not count. Some then remove empty elements, and others do not.
+// lenientForms interprets an unescaped path like the most lenient backends, which treat backslashes as separators and
+// ignore parameters after a semicolon. It returns two forms, because only some backends remove empty segments.
 func lenientForms(unescaped string) []string {
 	segments := strings.Split(strings.ReplaceAll(unescaped, "\\", "/"), "/")
 	for i, segment := range segments {
 		segments[i], _, _ = strings.Cut(segment, ";")
 	}
+
 	joined := strings.Join(segments, "/")
 	clean := path.Clean(joined)
 	if strings.HasSuffix(joined, "/") && clean != "/" {
@@ -24,7 +25,7 @@ func lenientForms(unescaped string) []string {
 	return []string{clean, joined}
 }
 
-// unescapeRepeatedly unescapes a path again and again, as a chain of servers may.
+// unescapeRepeatedly unescapes a path up to three times, as a chain of servers might.
 func unescapeRepeatedly(escaped string) string {
 	for range 3 {
 		unescaped, err := url.PathUnescape(escaped)
@@ -36,42 +37,50 @@ func unescapeRepeatedly(escaped string) string {
 	return escaped
 }
 
-// maxControlRuns bounds the readings of a path, because each one costs a look-up.
+// maxControlRuns limits the runs of control characters within a path. Each run adds alternative forms of the path, and
+// each form costs a lookup.
 const maxControlRuns = 4
 
-// unsafeCharForms returns the readings of an unescaped path with backslashes or control characters. A backend may keep the
-// latter, strip them, or end the path at any of them.
-func unsafeCharForms(unescaped string) (all []string, err error) {
+// unsafeCharForms returns the ways in which backends may interpret an unescaped path that contains backslashes or
+// control characters. A backend may keep control characters, strip them, or truncate the path at any of them.
+func unsafeCharForms(unescaped string) ([]string, error) {
 	pieces := strings.FieldsFunc(unescaped, isControl)
 	if len(pieces) > maxControlRuns+1 || hasDotSegment(unescaped) {
 		return nil, ErrAmbiguousPath
 	}
 
-	forms := []string{unescaped}
+	variants := []string{unescaped}
 	for n := range pieces {
-		forms = append(forms, strings.Join(pieces[:n+1], ""))
+		variants = append(variants, strings.Join(pieces[:n+1], ""))
 	}
 
-	for _, form := range slices.Compact(forms) {
-		slashes := strings.ReplaceAll(form, "\\", "/")
-		all = append(append(all, mergeSlashes(form), mergeSlashes(slashes)), lenientForms(form)...)
-		if strings.HasPrefix(slashes, "//") { // its first element may be taken for a host
-			_, rest, _ := strings.Cut(strings.TrimLeft(slashes, "/"), "/")
-			all = append(all, lenientForms("/"+rest)...)
+	var forms []string
+	for _, variant := range slices.Compact(variants) {
+		slashed := strings.ReplaceAll(variant, "\\", "/")
+		forms = append(forms, mergeSlashes(variant), mergeSlashes(slashed))
+		forms = append(forms, lenientForms(variant)...)
+
+		// A backend may take the first segment of "//a/b" for a host name.
+		if strings.HasPrefix(slashed, "//") {
+			_, afterHost, _ := strings.Cut(strings.TrimLeft(slashed, "/"), "/")
+			forms = append(forms, lenientForms("/"+afterHost)...)
 		}
 	}
-	return all, nil
+	return forms, nil
 }
 
 func isControl(r rune) bool { return r < ' ' || r == 0x7f }
 
-// isUnsafeChar reports whether backends disagree about a character of a path.
+// isUnsafeChar reports whether r is a backslash or a control character, which backends interpret differently in a path.
 func isUnsafeChar(r rune) bool { return isControl(r) || r == '\\' }
 
-// hasDotSegment reports whether "." or ".." stands between separators of any kind, or before a parameter.
+// hasDotSegment reports whether text contains a "." or ".." segment next to a slash, a backslash or a control
+// character, or before a ";" parameter. A text that is just "." or ".." does not count.
 func hasDotSegment(text string) bool {
-	for part := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == '/' || isUnsafeChar(r) }) {
-		if name, _, _ := strings.Cut(part, ";"); (name == "." || name == "..") && name != text {
+	isSeparator := func(r rune) bool { return r == '/' || isUnsafeChar(r) }
+	for segment := range strings.FieldsFuncSeq(text, isSeparator) {
+		name, _, _ := strings.Cut(segment, ";")
+		if (name == "." || name == "..") && name != text {
 			return true
 		}
 	}

@@ -11,25 +11,26 @@ import (
 	"minato/internal/model"
 )
 
-// Backend gets a share of the requests of a rule.
+// Backend is a destination that receives a weighted share of a rule's requests.
 type Backend struct {
 	Pool   PoolName
-	Weight int       // its share is Weight of the rule's TotalWeight
-	Source ObjectRef // names the pool; it need not be the source of the rule
-	// ErrorStatus is the error that answers its share, because the reference to it is invalid; 0: Pool answers.
+	Weight int       // the backend's share is Weight divided by Rule.TotalWeight
+	Source ObjectRef // the object that refers to the pool, which may differ from the rule's source
+	// ErrorStatus is the HTTP status that requests get because the backend reference is invalid. It is 0 for a valid one.
 	ErrorStatus int
-	// Fallback gets its share while Pool has no ready endpoint. With nil, these requests fail.
+	// Fallback receives the backend's requests while Pool has no ready endpoint. If it is nil, those requests fail.
 	Fallback *PoolName
-	Policy   *model.RoutePolicy // the filters for its share, after those of the rule; nil: none
+	Policy   *model.RoutePolicy // per-backend filters, applied after the rule's filters; may be nil
 }
 
-// Mirror is a pool that gets copies of Weight of Total requests.
+// Mirror is a pool that receives a copy of Weight out of every Total requests.
 type Mirror struct {
 	Pool          PoolName
 	Weight, Total int
 }
 
-// ReadyPool returns the pool for a request: Pool, or else Fallback. It calls ready only if there is a Fallback.
+// ReadyPool returns Fallback if it is set and Pool is not ready, and Pool otherwise. It calls ready only if there is a
+// Fallback.
 func (b *Backend) ReadyPool(ready func(PoolName) bool) PoolName {
 	if b.Fallback == nil || ready(b.Pool) {
 		return b.Pool
@@ -52,13 +53,13 @@ func (r *Rule) TotalWeight() (total int) {
 	return total
 }
 
-// ChooseBackend returns the backend for a random number, which must not be negative. It returns nil if no backend has
-// any weight.
+// ChooseBackend picks a backend by weight, using a non-negative random number. It returns nil if all weights are zero.
 func (r *Rule) ChooseBackend(random int) *Backend {
 	total := r.TotalWeight()
 	if total == 0 {
 		return nil
 	}
+
 	random %= total
 	for i := 1; i < len(r.Backends); i++ {
 		random -= r.Backends[i].Weight
@@ -69,8 +70,8 @@ func (r *Rule) ChooseBackend(random int) *Backend {
 	return &r.Backends[0]
 }
 
-// FirstPool returns the pool of the first backend, which stands for the rule where only one can be named. It returns
-// the zero value if the rule has no backends.
+// FirstPool returns the pool of the first backend, for callers that can name only one pool per rule. It returns the
+// zero value if the rule has no backends.
 func (r *Rule) FirstPool() PoolName {
 	if len(r.Backends) == 0 {
 		return PoolName{}
@@ -78,12 +79,13 @@ func (r *Rule) FirstPool() PoolName {
 	return r.Backends[0].Pool
 }
 
-// MainBackend returns the backend that gets all requests, or else the first one. If the rule has none, the result has
-// only a Source.
+// MainBackend returns the backend that receives all requests, or the first backend if they are split. If the rule has
+// no backends, only Source is set in the result.
 func (r *Rule) MainBackend() Backend {
 	if len(r.Backends) == 0 {
 		return Backend{Source: r.Source}
 	}
+
 	total := r.TotalWeight()
 	for _, b := range r.Backends {
 		if b.Weight == total {
@@ -94,59 +96,68 @@ func (r *Rule) MainBackend() Backend {
 }
 
 // SamePools reports whether two rules have the same backends, and the same pools for errors and authentication.
-func (r *Rule) SamePools(o *Rule) bool {
-	return r.ErrorPool.OrZero() == o.ErrorPool.OrZero() && r.SameAuthPool(o) &&
-		slices.EqualFunc(r.Backends, o.Backends, func(a, b Backend) bool {
-			same := a.Fallback.OrZero() == b.Fallback.OrZero()
-			a.Fallback = b.Fallback
-			return same && a == b
-		})
+func (r *Rule) SamePools(other *Rule) bool {
+	return r.ErrorPool.OrZero() == other.ErrorPool.OrZero() &&
+		r.SameAuthPool(other) &&
+		slices.EqualFunc(r.Backends, other.Backends, sameBackend)
 }
 
-// PoolUse is a pool with the object that names it.
+// sameBackend reports whether two backends are equal, comparing Fallback by value rather than by pointer.
+func sameBackend(a, b Backend) bool {
+	if a.Fallback.OrZero() != b.Fallback.OrZero() {
+		return false
+	}
+	a.Fallback = b.Fallback
+	return a == b
+}
+
+// PoolUse is a reference to a pool, together with the object that contains the reference.
 type PoolUse struct {
 	Pool   PoolName
 	Source ObjectRef
 }
 
 // Pools returns all pools that the rule needs. A pool may appear more than once.
-func (r *Rule) Pools() (uses []PoolUse) {
+func (r *Rule) Pools() []PoolUse {
+	var uses []PoolUse
 	for _, b := range r.Backends {
 		if b.ErrorStatus == 0 {
-			uses = append(uses, PoolUse{b.Pool, b.Source})
+			uses = append(uses, PoolUse{Pool: b.Pool, Source: b.Source})
 		}
 		if b.Fallback != nil {
-			uses = append(uses, PoolUse{*b.Fallback, r.Source})
+			uses = append(uses, PoolUse{Pool: *b.Fallback, Source: r.Source})
 		}
 	}
 
 	for _, m := range r.Mirrors {
-		uses = append(uses, PoolUse{m.Pool, r.Source})
+		uses = append(uses, PoolUse{Pool: m.Pool, Source: r.Source})
 	}
-
 	if r.AuthPool != nil {
-		uses = append(uses, PoolUse{*r.AuthPool, r.Source})
+		uses = append(uses, PoolUse{Pool: *r.AuthPool, Source: r.Source})
 	}
 	if r.ErrorPool != nil {
-		uses = append(uses, PoolUse{*r.ErrorPool, r.Source})
+		uses = append(uses, PoolUse{Pool: *r.ErrorPool, Source: r.Source})
 	}
-	return append(append(uses, r.proxyPassPools()...), r.ServerBlock.proxyPassPools()...)
+
+	uses = append(uses, r.proxyPassPools()...)
+	return append(uses, r.ServerBlock.proxyPassPools()...)
 }
 
-// PoolName names one port of a Service: by number, by name, or by neither for the first one. Rules that talk to the
-// endpoints in different ways have different pools.
+// PoolName identifies one port of a Service, by number or by name. If both are zero, it means the first port. Rules
+// that connect to the same endpoints with different Upstream settings use different pools.
 type PoolName struct {
 	Service  model.ServiceName
-	Host     string // a name or an address that takes the place of Service
+	Host     string // a host name or IP address to use instead of Service
 	Upstream model.Upstream
 	PortName string
 	Port     uint16
-	// NoExternalNames says that the Service may not have the type ExternalName.
+	// NoExternalNames forbids Services of type ExternalName.
 	NoExternalNames bool
-	AllowTargetPort bool // the port may also be a targetPort; the first one of the Service that fits counts
+	// AllowTargetPort lets the port also match a targetPort. The first matching port of the Service is used.
+	AllowTargetPort bool
 }
 
-// UpstreamName returns the name that ingress-nginx gives to the pool; empty if it has no Service.
+// UpstreamName returns the name that ingress-nginx gives the pool, or "" if the pool has no Service.
 func (n PoolName) UpstreamName() string {
 	if n.Service.Name == "" {
 		return ""
@@ -157,10 +168,10 @@ func (n PoolName) UpstreamName() string {
 // IsZero reports whether n names no pool.
 func (n PoolName) IsZero() bool { return n == PoolName{} }
 
-// OrZero returns the name of an optional pool, or the zero value for nil.
+// OrZero returns *n, or the zero value if n is nil.
 func (n *PoolName) OrZero() PoolName { return *cmp.Or(n, &PoolName{}) }
 
-// OrNil is the reverse of OrZero.
+// OrNil returns a pointer to a copy of n, or nil if n is the zero value.
 func (n PoolName) OrNil() *PoolName {
 	if n.IsZero() {
 		return nil
@@ -185,11 +196,11 @@ func (n PoolName) String() string {
 	return fmt.Sprintf("%s:%d", n.Service, n.Port)
 }
 
-// ServicePort returns the port as the rule names it.
+// ServicePort returns the port's name if it is set, and its number otherwise.
 func (n PoolName) ServicePort() string { return cmp.Or(n.PortName, strconv.Itoa(int(n.Port))) }
 
-// Compare orders pools by their Services first. A look-up calls it many times, and the Service nearly always decides,
-// so it compares the other fields only if needed.
+// Compare orders pool names, by Service first. Each lookup calls it many times and the Service nearly always decides,
+// so the other fields are compared only if needed.
 func (n PoolName) Compare(other PoolName) int {
 	if c := strings.Compare(n.Service.Namespace, other.Service.Namespace); c != 0 {
 		return c
@@ -199,16 +210,25 @@ func (n PoolName) Compare(other PoolName) int {
 	}
 
 	a, b := n.Upstream, other.Upstream
-	return cmp.Or(cmp.Compare(n.Port, other.Port), cmp.Compare(n.PortName, other.PortName), cmp.Compare(a.Protocol, b.Protocol),
-		cmp.Compare(a.ServerName, b.ServerName), cmp.Compare(a.ConnectTimeout, b.ConnectTimeout),
+	return cmp.Or(
+		cmp.Compare(n.Port, other.Port),
+		cmp.Compare(n.PortName, other.PortName),
+		cmp.Compare(a.Protocol, b.Protocol),
+		cmp.Compare(a.ServerName, b.ServerName),
+		cmp.Compare(a.ConnectTimeout, b.ConnectTimeout),
 		cmp.Compare(a.ReadTimeout, b.ReadTimeout),
-		model.CompareBool(n.NoExternalNames, other.NoExternalNames), model.CompareBool(a.UseClusterIP, b.UseClusterIP),
-		cmp.Compare(a.SendTimeout, b.SendTimeout), comparePointers(a.Trust, b.Trust),
+		model.CompareBool(n.NoExternalNames, other.NoExternalNames),
+		model.CompareBool(a.UseClusterIP, b.UseClusterIP),
+		cmp.Compare(a.SendTimeout, b.SendTimeout),
+		comparePointers(a.Trust, b.Trust),
 		comparePointers(a.ClientCertificate, b.ClientCertificate),
-		a.TLS.Compare(b.TLS), cmp.Compare(n.Host, other.Host), model.CompareBool(n.AllowTargetPort, other.AllowTargetPort))
+		a.TLS.Compare(b.TLS),
+		cmp.Compare(n.Host, other.Host),
+		model.CompareBool(n.AllowTargetPort, other.AllowTargetPort),
+	)
 }
 
-// comparePointers gives an order that agrees with ==, which one by content would not.
+// comparePointers orders two pointers by address. Unlike an order by content, this is consistent with ==.
 func comparePointers[T any](a, b *T) int {
 	return cmp.Compare(reflect.ValueOf(a).Pointer(), reflect.ValueOf(b).Pointer())
 }

@@ -7,22 +7,24 @@ import (
 	"minato/internal/model"
 )
 
-// HostPattern stands for one or more host names.
+// HostPattern matches one or more host names.
 type HostPattern struct {
-	Name string // in lower case: a name, a wildcard such as "*.example.com", or empty for every name
-	// MultiLabel lets a wildcard stand for one or more labels. Otherwise it stands for exactly one.
+	Name string // a lower-case name, a wildcard such as "*.example.com", or empty to match every name
+	// MultiLabel lets a wildcard match one or more labels instead of exactly one.
 	MultiLabel bool
 }
 
-// mapKey is ".example.com" for "*.example.com", so a look-up can use the end of a name without copying it.
+// mapKey returns the pattern's key in a HostMap. The key of "*.example.com" is ".example.com", so a lookup can use a
+// suffix of the host name without copying it.
 func (p HostPattern) mapKey() string { return strings.TrimPrefix(p.Name, "*") }
 
-// HostMap maps patterns to values. It is immutable, and the zero value is empty.
+// HostMap maps host patterns to values. It is immutable, and the zero value is empty.
 type HostMap[V any] struct {
-	patterns   Map[string, V] // by Pattern.key
-	multiLabel Map[string, V] // the same, for wildcards with MultiLabel
+	patterns   Map[string, V] // all patterns except multi-label wildcards, by HostPattern.mapKey
+	multiLabel Map[string, V] // multi-label wildcards, by HostPattern.mapKey
 }
 
+// mapFor returns the map that stores patterns of p's kind.
 func (h *HostMap[V]) mapFor(p HostPattern) *Map[string, V] {
 	if p.MultiLabel && strings.HasPrefix(p.Name, "*") {
 		return &h.multiLabel
@@ -30,30 +32,30 @@ func (h *HostMap[V]) mapFor(p HostPattern) *Map[string, V] {
 	return &h.patterns
 }
 
-// With returns a copy in which a pattern has the value v.
+// With returns a copy of the map in which p has the value v.
 func (h HostMap[V]) With(p HostPattern, v V) HostMap[V] {
 	m := h.mapFor(p)
 	*m = m.Set(p.mapKey(), v)
 	return h
 }
 
-// Without returns a copy without a pattern.
+// Without returns a copy of the map without p.
 func (h HostMap[V]) Without(p HostPattern) HostMap[V] {
 	m := h.mapFor(p)
 	*m = m.Delete(p.mapKey())
 	return h
 }
 
-// Get returns the value of exactly this pattern; the zero value if there is none.
+// Get returns the value stored for exactly the pattern p, or the zero value if there is none.
 func (h HostMap[V]) Get(p HostPattern) V {
 	v, _ := h.mapFor(p).Get(p.mapKey())
 	return v
 }
 
-// Empty reports whether there is no pattern.
+// Empty reports whether the map has no patterns.
 func (h HostMap[V]) Empty() bool { return h.patterns.Empty() && h.multiLabel.Empty() }
 
-// All iterates over all values in no order.
+// All iterates over all values in unspecified order.
 func (h HostMap[V]) All() iter.Seq[V] {
 	return func(yield func(V) bool) {
 		for _, m := range []Map[string, V]{h.patterns, h.multiLabel} {
@@ -66,10 +68,11 @@ func (h HostMap[V]) All() iter.Seq[V] {
 	}
 }
 
-// findMostSpecific returns the first value for a name that accept takes; the zero value if there is none. It tries the name itself,
-// then its wildcards from the longest to the shortest, then the pattern for every name.
-func (h *HostMap[V]) findMostSpecific(name string, accept func(V) bool) (none V) {
-	if name != "" && name[0] != '.' { // a name that begins with a dot is invalid, and must not match a wildcard's key
+// findMostSpecific returns the most specific value for name that satisfies accept, or the zero value if there is none.
+// It tries the name itself, then its wildcards from longest to shortest, then the pattern that matches every name.
+func (h *HostMap[V]) findMostSpecific(name string, accept func(V) bool) (zero V) {
+	// A name that starts with a dot is invalid, and must not match the key of a wildcard.
+	if name != "" && name[0] != '.' {
 		if v, ok := h.patterns.Get(name); ok && accept(v) {
 			return v
 		}
@@ -91,10 +94,10 @@ func (h *HostMap[V]) findMostSpecific(name string, accept func(V) bool) (none V)
 	if v, ok := h.patterns.Get(""); ok && accept(v) {
 		return v
 	}
-	return none
+	return zero
 }
 
-// trimFirstLabel returns a name from its first dot on; empty if it has none.
+// trimFirstLabel returns the part of name that starts at its first dot, or "" if it has no dot.
 func trimFirstLabel(name string) string {
 	if dot := strings.IndexByte(name, '.'); dot >= 0 {
 		return name[dot:]
@@ -102,7 +105,7 @@ func trimFirstLabel(name string) string {
 	return ""
 }
 
-// NormalizeHost returns the host of a Host header as rules write it: in lower case, without port and final dot.
+// NormalizeHost converts a Host header to the form that rules use: lower case, without port and trailing dot.
 func NormalizeHost(header string) string {
 	if !isNormalizedHost(header) {
 		header, _ = model.SplitHost(strings.ToLower(header))
@@ -111,7 +114,7 @@ func NormalizeHost(header string) string {
 	return header
 }
 
-// isNormalizedHost reports whether Hostname has nothing to change, which is the usual case.
+// isNormalizedHost reports whether NormalizeHost would leave host unchanged, which is the usual case.
 func isNormalizedHost(host string) bool {
 	for i := range len(host) {
 		if c := host[i]; c == ':' || ('A' <= c && c <= 'Z') {

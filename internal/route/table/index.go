@@ -6,47 +6,48 @@ import (
 	"minato/internal/model"
 )
 
-// Rules are the rules of a host, in the order that their compiler has chosen. The first one that matches gets a
-// request. The zero value has none.
+// Rules is the list of a host's rules, in the order chosen by their compiler. The first matching rule handles a
+// request. The zero value is an empty list.
 type Rules struct {
 	ordered []*Rule
-	index   *pathIndex // nil if there are so few that trying all is faster
+	index   *pathIndex // nil if there are so few rules that trying all of them is faster
 }
 
-// pathIndex has the positions of rules, each list in ascending order.
+// pathIndex finds the rules that may match a path. It stores positions in Rules.ordered, in ascending order.
 type pathIndex struct {
-	byPath      map[string][]int // by Match.Path, which begins every path that the rule matches
-	pathLengths []int            // of the keys of byPath, ascending
-	regexRules  []int
+	byPath      map[string][]int // keyed by Match.Path, which is a prefix of every path that the rule matches
+	pathLengths []int            // the distinct lengths of the keys of byPath, ascending
+	regexRules  []int            // rules with a regular expression, which may match any path
 }
 
-// maxUnindexedRules is the largest number of rules without an index. It also saves most hosts the memory of a map.
+// maxUnindexedRules is the largest number of rules that are searched linearly. It saves most hosts the memory of a map.
 const maxUnindexedRules = 8
 
-// NewRules keeps rules in their order. The caller must not change them afterwards.
+// NewRules returns a list of the given rules, in the given order. The caller must not modify them afterwards.
 func NewRules(ordered ...*Rule) Rules {
 	if len(ordered) <= maxUnindexedRules {
 		return Rules{ordered: ordered}
 	}
 
-	x := &pathIndex{byPath: map[string][]int{}}
-	for at, r := range ordered {
-		if r.Type == model.PathRegex {
-			x.regexRules = append(x.regexRules, at)
+	index := &pathIndex{byPath: map[string][]int{}}
+	for pos, rule := range ordered {
+		if rule.Type == model.PathRegex {
+			index.regexRules = append(index.regexRules, pos)
 			continue
 		}
-		x.byPath[r.Path] = append(x.byPath[r.Path], at)
-		if n, known := slices.BinarySearch(x.pathLengths, len(r.Path)); !known {
-			x.pathLengths = slices.Insert(x.pathLengths, n, len(r.Path))
+
+		index.byPath[rule.Path] = append(index.byPath[rule.Path], pos)
+		if i, found := slices.BinarySearch(index.pathLengths, len(rule.Path)); !found {
+			index.pathLengths = slices.Insert(index.pathLengths, i, len(rule.Path))
 		}
 	}
-	return Rules{ordered, x}
+	return Rules{ordered: ordered, index: index}
 }
 
 // All returns the rules in their order. The caller must not change the slice.
 func (r Rules) All() []*Rule { return slices.Clip(r.ordered) }
 
-// FirstMatch returns the first rule that matches a request; nil if there is none.
+// FirstMatch returns the first rule that matches a request, or nil if none does.
 func (r Rules) FirstMatch(path string, vars Variables) *Rule {
 	if r.index == nil {
 		for _, rule := range r.ordered {
@@ -57,6 +58,7 @@ func (r Rules) FirstMatch(path string, vars Variables) *Rule {
 		return nil
 	}
 
+	// Find the lowest position of a matching rule among the candidates from the index.
 	best := len(r.ordered)
 	tryRules := func(positions []int) {
 		for _, pos := range positions {
@@ -73,8 +75,8 @@ func (r Rules) FirstMatch(path string, vars Variables) *Rule {
 		}
 		tryRules(r.index.byPath[path[:length]])
 	}
-
 	tryRules(r.index.regexRules)
+
 	if best == len(r.ordered) {
 		return nil
 	}

@@ -6,73 +6,102 @@ import (
 	"minato/internal/model"
 )
 
-// destination is where a request is served: at a rule, at a location of a snippet, or nowhere.
+// destination is where a request is served: at a rule or at a location block of a snippet. If both fields are nil,
+// nothing matches the request.
 type destination struct {
 	rule     *Rule
 	location *model.SnippetLocation
 }
 
-// findDestination chooses between locations and the rule for a path, which may be nil. As in nginx, an exact path comes
-// first, then the first regular expression, then the longest beginning.
-func findDestination(all []model.SnippetLocation, rule *Rule, path string) (destination, error) {
-	var longest, withSlash *model.SnippetLocation
-	for i := range all {
-		switch l := &all[i]; {
-		case l.Type == model.PathExact && l.Path == path:
-			return destination{location: l}, nil
-		case l.Type == model.PathStringPrefix && strings.HasPrefix(path, l.Path) &&
-			(longest == nil || len(l.Path) > len(longest.Path)):
-			longest = l
-		case needsSlashRedirect(l, path):
-			withSlash = l
-		}
+// findDestination chooses between the location blocks of a snippet and the rule that matches path, which may be nil.
+// As in nginx, an exact path wins, then the first matching regular expression, then the longest prefix.
+func findDestination(locations []model.SnippetLocation, rule *Rule, path string) (destination, error) {
+	exact, longest, withSlash := matchLiteralLocations(locations, path)
+	if exact != nil {
+		return destination{location: exact}, nil
 	}
 
 	best := destination{rule: rule}
-	if rule != nil && rule.Path == path && (rule.Type == model.PathExact || rule.Type == model.PathPrefix) {
-		if rule.Type == model.PathExact || !strings.HasSuffix(rule.OriginalPath, "/") {
-			return best, nil // ingress-nginx also makes an exact location of a Prefix
+	if rule.hasPath(model.PathExact, path) {
+		return best, nil
+	}
+	if rule.hasPath(model.PathPrefix, path) {
+		if !strings.HasSuffix(rule.OriginalPath, "/") {
+			return best, nil // ingress-nginx also generates an exact location for a Prefix path
 		}
-		rule = nil // for nginx, "/a/" is not for "/a"
+		rule = nil // in nginx, "/a/" does not match "/a"
 	}
 
-	if withSlash != nil && (longest == nil || longest.Path != path) &&
-		(rule == nil || rule.Type != model.PathStringPrefix || rule.Path != path) {
+	// nginx redirects "/a" to the location "/a/", unless "/a" is a prefix location itself.
+	isPrefixLocation := (longest != nil && longest.Path == path) || rule.hasPath(model.PathStringPrefix, path)
+	if withSlash != nil && !isPrefixLocation {
 		return destination{location: withSlash}, nil
 	}
 
 	if longest != nil && locationOutranksRule(longest, rule) {
-		best = (destination{location: longest})
+		best = destination{location: longest}
 		if longest.NoRegex {
 			return best, nil
 		}
 	}
 
-	regexRule := rule != nil && rule.Type == model.PathRegex
-	for i := range all {
-		if l := &all[i]; l.Type == model.PathRegex && !(l.AfterIngressPaths && regexRule) {
-			if groups, err := l.Pattern.Groups(path); groups != nil || err != nil {
-				return destination{location: l}, err
-			}
+	ruleIsRegex := rule != nil && rule.Type == model.PathRegex
+	for i := range locations {
+		loc := &locations[i]
+		if loc.Type != model.PathRegex || (loc.AfterIngressPaths && ruleIsRegex) {
+			continue
+		}
+		groups, err := loc.Pattern.Groups(path)
+		if groups != nil || err != nil {
+			return destination{location: loc}, err
 		}
 	}
 
-	if regexRule {
+	if ruleIsRegex {
 		return destination{rule: rule}, nil
 	}
 	return best, nil
 }
 
-// locationOutranksRule reports whether a location has a longer beginning than a rule. nginx refuses two with the same one; here the
-// location then counts if it has anything to say.
-func locationOutranksRule(l *model.SnippetLocation, rule *Rule) bool {
+// matchLiteralLocations returns the exact location for path, if there is one. Otherwise it returns the longest matching
+// prefix location, and the location that nginx would redirect to by appending a slash. Each result may be nil.
+func matchLiteralLocations(
+	locations []model.SnippetLocation, path string,
+) (exact, longest, withSlash *model.SnippetLocation) {
+	for i := range locations {
+		loc := &locations[i]
+		switch {
+		case loc.Type == model.PathExact && loc.Path == path:
+			return loc, nil, nil
+		case loc.Type == model.PathStringPrefix && strings.HasPrefix(path, loc.Path):
+			if longest == nil || len(loc.Path) > len(longest.Path) {
+				longest = loc
+			}
+		case needsSlashRedirect(loc, path):
+			withSlash = loc
+		}
+	}
+	return nil, longest, withSlash
+}
+
+// hasPath reports whether the rule has exactly this path type and path. r may be nil.
+func (r *Rule) hasPath(pathType model.PathType, path string) bool {
+	return r != nil && r.Type == pathType && r.Path == path
+}
+
+// locationOutranksRule reports whether a prefix location is longer than the prefix of a rule, which may be nil. nginx
+// rejects two locations with the same prefix. Here the location wins such a tie if it affects how requests are handled.
+func locationOutranksRule(loc *model.SnippetLocation, rule *Rule) bool {
 	if rule == nil || rule.Type == model.PathRegex {
 		return true
 	}
-	length := len(rule.Path)
+
+	ruleLength := len(rule.Path)
 	if rule.Type == model.PathPrefix {
-		length++ // for its slash
+		ruleLength++ // count the trailing slash
 	}
-	return len(l.Path) > length || (len(l.Path) == length &&
-		(l.DependsOnRequest() || l.ProxyPass != nil || l.FailClosedReason != "" || len(l.AddressRules) > 0))
+	if len(loc.Path) != ruleLength {
+		return len(loc.Path) > ruleLength
+	}
+	return loc.DependsOnRequest() || loc.ProxyPass != nil || loc.FailClosedReason != "" || len(loc.AddressRules) > 0
 }

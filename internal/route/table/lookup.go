@@ -8,19 +8,19 @@ import (
 	"minato/internal/model"
 )
 
-// Request has the parts of a request that every look-up needs.
+// Request holds the parts of a request that every lookup needs.
 type Request struct {
 	Port uint16 // the Number of a Port
-	SNI  string // the server name of the connection, in the form of Hostname; counts only at a port with TLS
-	Host string // in the form of Hostname
+	SNI  string // the TLS server name, normalized by NormalizeHost; ignored on a port without TLS
+	Host string // normalized by NormalizeHost
 	Path Path
 }
 
-// Variables returns the other parts of a request, by the names that they have in a model.Template. It is not a field of
+// Variables looks up the other parts of a request by their variable names in a model.Template. It is not a field of
 // Request, because a closure in that struct would escape to the heap.
 type Variables = func(name string) string
 
-// DefaultVariables is the Variables of a GET request without headers, cookies and arguments.
+// DefaultVariables implements Variables for a GET request without headers, cookies or query parameters.
 func DefaultVariables(name string) string {
 	if name == methodVariable {
 		return "GET"
@@ -28,123 +28,160 @@ func DefaultVariables(name string) string {
 	return ""
 }
 
-// Result is the outcome of a look-up.
+// Result is the outcome of a lookup.
 type Result struct {
-	Rule *Rule // nil: error 404, or 421 if Misdirected
-	// Misdirected says that the host is not served on this connection, so the client must open another one.
+	Rule *Rule // if nil, the request gets a 404, or a 421 if Misdirected is set
+	// Misdirected means that the host is not served on this connection, so the client must open another one.
 	Misdirected bool
-	// SnippetRule is the rule at which snippets have begun to run; nil if none have. They may have read variables that are
-	// only known with its Controller, or with the client's certificate.
+	// SnippetRule is the rule at which snippets started to run, or nil if none ran. They may have read variables that
+	// depend on that rule's Controller, or on the client certificate.
 	SnippetRule *Rule
-	Unmatched   *Rule          // of the host; counts only without a Rule
-	Security    *model.HostTLS // of the host, also without a Rule; may be nil
+	Unmatched   *Rule          // the host's Unmatched rule; applies only if Rule is nil
+	Security    *model.HostTLS // the host's TLS requirements, which apply even if Rule is nil; may be nil
 
-	partition        string // the Owner of the part that has decided; empty if the host has no Parts
-	hasNativeVariant bool   // the host has NativeVariant
-	hasTLS           bool   // the namespace of Rule has TLS for its host, or for a more specific one with the same name
+	partition        string // OwnerNamespace of the chosen partition; empty if the host has no Partitions
+	hasNativeVariant bool   // the host has a NativeVariant
+	hasTLS           bool   // Rule's namespace configures TLS for Rule's host, or for a more specific matching host
 }
 
-// RedirectsToHTTPS reports whether the request is redirected if the client has used plain HTTP.
+// RedirectsToHTTPS reports whether the request is redirected to HTTPS if it arrived over plain HTTP.
 func (r Result) RedirectsToHTTPS() bool {
 	rule := cmp.Or(r.Rule, r.Unmatched)
 	if rule == nil {
 		return false
 	}
-	when := rule.Policy.HTTPSRedirect
-	return when == model.RedirectAlways || (when == model.RedirectTLSHosts && r.hasTLS)
+	mode := rule.Policy.HTTPSRedirect
+	return mode == model.RedirectAlways || (mode == model.RedirectTLSHosts && r.hasTLS)
 }
 
-// Lookup finds the rule for a request. It allocates nothing, unless it refuses the request or runs snippets.
+// Lookup finds the rule for a request. It does not allocate, unless it rejects the request or runs snippets.
 func (t Table) Lookup(req Request, vars Variables) Result { return t.Port(req.Port).Lookup(req, vars) }
 
-// Lookup is Table.Lookup at this port, whatever q.Port is.
-func (p *Port) Lookup(q Request, value Variables) Result {
-	l := p.Listener(q.Host)
-	if l == nil {
+// Lookup is like Table.Lookup, but uses this port regardless of req.Port.
+func (p *Port) Lookup(req Request, vars Variables) Result {
+	listener := p.Listener(req.Host)
+	if listener == nil {
 		return Result{}
 	}
-	if p.TLS && (l.ForwardsStreams() || (q.SNI != q.Host && p.Listener(q.SNI) != l)) {
+	if p.isMisdirected(&req, listener) {
 		return Result{Misdirected: true}
 	}
 
-	found := l.matchPath(&q, q.Path.Normalized, ruleSelector{}, value)
-	if p.isHealthProbe(q, found.Rule) {
+	result := listener.matchPath(&req, req.Path.Normalized, ruleSelector{}, vars)
+	if p.isHealthProbe(req, result.Rule) {
 		return Result{Rule: p.HealthRule}
 	}
 
-	hasOwnReading := found.hasNativeVariant
-	ok := l.checkAlternativePaths(&found, &q, ruleSelector{}, value)
-	if ok && hasOwnReading && cmp.Or(found.Rule, p.Fallback) != nil {
-		ok = l.checkNativeVariant(&found, &q, value)
+	hasNativeVariant := result.hasNativeVariant // the next step may replace result
+	ok := listener.checkAlternativePaths(&result, &req, ruleSelector{}, vars)
+	if ok && hasNativeVariant && cmp.Or(result.Rule, p.Fallback) != nil {
+		ok = listener.checkNativeVariant(&result, &req, vars)
 	}
 	if !ok {
-		return found
+		return result
 	}
 
-	if found.Rule == nil {
-		found.Rule = p.Fallback
-		if p.Fallback.needsSnippetRun() && found.SnippetRule == nil {
-			alone := Listener{Hosts: HostMap[*Host]{}.With(HostPattern{}, &Host{Rules: NewRules(p.Fallback)})}
-			ran := alone.matchPath(&q, q.Path.Normalized, ruleSelector{}, value)
-			alone.checkAlternativePaths(&ran, &q, ruleSelector{}, value)
-			found.SnippetRule, found.Rule = p.Fallback, ran.Rule
-		}
+	if result.Rule == nil {
+		p.applyFallback(&result, &req, vars)
 	}
 
-	if r := cmp.Or(found.Rule, found.Unmatched); r != nil && r.isBlockedByHeader(value) {
-		found.Rule = r.rejectionRule(errorResponse(403, "Forbidden", "Requests from this client are not allowed."))
+	rule := cmp.Or(result.Rule, result.Unmatched)
+	if rule != nil && rule.isBlockedByHeader(vars) {
+		result.Rule = rule.rejectionRule(errorResponse(403, "Forbidden", "Requests from this client are not allowed."))
 	}
-	return found
+	return result
 }
 
-// ruleSelector says which rules of a host a look-up uses.
+// isMisdirected reports whether a request arrived on a TLS connection that cannot serve it. listener is the listener
+// for the request's host.
+func (p *Port) isMisdirected(req *Request, listener *Listener) bool {
+	if !p.TLS {
+		return false
+	}
+	return listener.ForwardsStreams() || (req.SNI != req.Host && p.Listener(req.SNI) != listener)
+}
+
+// applyFallback sets the port's Fallback as the rule of result. It runs the snippets of that rule, unless other
+// snippets have already run for the request.
+func (p *Port) applyFallback(result *Result, req *Request, vars Variables) {
+	result.Rule = p.Fallback
+	if !p.Fallback.needsSnippetRun() || result.SnippetRule != nil {
+		return
+	}
+
+	host := &Host{Rules: NewRules(p.Fallback)}
+	listener := Listener{Hosts: HostMap[*Host]{}.With(HostPattern{}, host)}
+	fallback := listener.matchPath(req, req.Path.Normalized, ruleSelector{}, vars)
+	listener.checkAlternativePaths(&fallback, req, ruleSelector{}, vars)
+
+	result.SnippetRule = p.Fallback
+	result.Rule = fallback.Rule
+}
+
+// ruleSelector selects which rules of a host a lookup uses.
 type ruleSelector struct {
-	nativeVariant bool
-	partition     string // the Owner of one of its Parts; empty: the path chooses
+	nativeVariant bool   // use Host.NativeVariant, if there is one
+	partition     string // OwnerNamespace of the partition to use; if empty, the path decides
 }
 
-// checkNativeVariant adds the protection of the host's NativeVariant to a result. It returns false if the request is refused
-// as ambiguous.
-func (l *Listener) checkNativeVariant(found *Result, q *Request, value Variables) bool {
-	lookUp := func(in ruleSelector) Result {
-		other := l.matchPath(q, q.Path.Normalized, in, value)
-		l.checkAlternativePaths(&other, q, in, value) // a refusal is the strictest result
+// checkNativeVariant repeats the lookup in the host's NativeVariant, and keeps the stricter result. It returns false if
+// the request is rejected as ambiguous.
+func (l *Listener) checkNativeVariant(result *Result, req *Request, vars Variables) bool {
+	lookup := func(selector ruleSelector) Result {
+		other := l.matchPath(req, req.Path.Normalized, selector, vars)
+		l.checkAlternativePaths(&other, req, selector, vars) // a rejection is the strictest result
 		return other
 	}
-	first, own := found.partition, lookUp(ruleSelector{nativeVariant: true})
-	if ok := found.keepStricter(own); !ok || first == own.partition {
-		return ok
+
+	firstPartition := result.partition
+	native := lookup(ruleSelector{nativeVariant: true})
+	if !result.keepStricter(native) {
+		return false
 	}
-	// The readings have chosen two namespaces. The one that gets the request decides by both, as if it were alone.
-	*found = lookUp(ruleSelector{partition: found.partition})
-	return found.keepStricter(lookUp(ruleSelector{nativeVariant: true, partition: found.partition}))
+	if firstPartition == native.partition {
+		return true
+	}
+
+	// The two variants chose different namespaces. Compare both variants again, only within the namespace that won.
+	*result = lookup(ruleSelector{partition: result.partition})
+	native = lookup(ruleSelector{nativeVariant: true, partition: result.partition})
+	return result.keepStricter(native)
 }
 
-// checkAlternativePaths adds the protection of the other readings of a request to a result. It returns false if the request
-// is refused as ambiguous.
-func (l *Listener) checkAlternativePaths(found *Result, q *Request, in ruleSelector, value Variables) bool {
-	withTarget := func(path, target string) Result {
-		return l.matchPath(q, path, in, func(name string) string {
+// checkAlternativePaths repeats the lookup for every other way in which a backend may interpret the path, and keeps the
+// strictest result. It returns false if the request is rejected as ambiguous.
+func (l *Listener) checkAlternativePaths(result *Result, req *Request, selector ruleSelector, vars Variables) bool {
+	matchWithURI := func(path, requestURI string) Result {
+		return l.matchPath(req, path, selector, func(name string) string {
 			if name == "request_uri" {
-				return target
+				return requestURI
 			}
-			return value(name)
+			return vars(name)
 		})
 	}
 
-	// Conditions see the address in its normal form, but nginx shows it to them as the client wrote it.
-	if found.readsRequestURI() && value(RawRequestURIVariable) != value("request_uri") {
-		found.keepStricter(withTarget(q.Path.Normalized, value(RawRequestURIVariable)))
+	// Snippets see the normalized $request_uri here, but in nginx they see it as the client sent it. Check both.
+	if result.readsRequestURI() && vars(RawRequestURIVariable) != vars("request_uri") {
+		result.keepStricter(matchWithURI(req.Path.Normalized, vars(RawRequestURIVariable)))
 	}
 
-	for _, reading := range q.Path.Alternatives {
-		other := l.matchPath(q, reading, in, value)
-		if (!q.Path.HasUnsafeEscapes && !found.keepStricter(other)) || (q.Path.HasUnsafeEscapes && !found.requireSameRule(other)) {
+	for _, path := range req.Path.Alternatives {
+		other := l.matchPath(req, path, selector, vars)
+		if !req.Path.HasUnsafeEscapes {
+			if !result.keepStricter(other) {
+				return false
+			}
+			continue
+		}
+
+		// With unsafe escapes, an alternative may only confirm the result, never replace it.
+		if !result.requireSameRule(other) {
 			return false
 		}
-		if q.Path.HasUnsafeEscapes && other.readsRequestURI() {
-			query := strings.TrimPrefix(value("request_uri"), q.Path.Escaped)
-			if !found.requireSameRule(withTarget(reading, Escape(reading)+query)) {
+		if other.readsRequestURI() {
+			query := strings.TrimPrefix(vars("request_uri"), req.Path.Escaped)
+			other = matchWithURI(path, Escape(path)+query)
+			if !result.requireSameRule(other) {
 				return false
 			}
 		}
@@ -152,60 +189,65 @@ func (l *Listener) checkAlternativePaths(found *Result, q *Request, in ruleSelec
 	return true
 }
 
+// readsRequestURI reports whether a snippet read $request_uri to produce the result.
 func (r *Result) readsRequestURI() bool {
 	return r.Rule != nil && r.Rule.SnippetResult != nil && r.Rule.SnippetResult.readsRequestURI
 }
 
-// isHealthProbe reports whether Health comes before the rule for a request, which may be nil. As in nginx, it gives way
-// to a regular expression, and to a path that is as long. It takes nothing from a class that was not taken over.
-func (p *Port) isHealthProbe(q Request, r *Rule) bool {
-	return p.HealthRule != nil && p.HealthRule.MatchesPath(q.Path.Normalized) && !p.ServesHost(q.Host) &&
-		(r == nil || (r.Controller.IsTakenOver() && r.Type != model.PathRegex && len(r.Path) < len(p.HealthRule.Path)))
+// isHealthProbe reports whether HealthRule answers a request instead of the matched rule, which may be nil. As in
+// nginx, a regular expression or a path that is at least as long wins over HealthRule. So does every rule of a class
+// that was not taken over.
+func (p *Port) isHealthProbe(req Request, matched *Rule) bool {
+	if p.HealthRule == nil || !p.HealthRule.MatchesPath(req.Path.Normalized) || p.ServesHost(req.Host) {
+		return false
+	}
+	if matched == nil {
+		return true
+	}
+	return matched.Controller.IsTakenOver() && matched.Type != model.PathRegex &&
+		len(matched.Path) < len(p.HealthRule.Path)
 }
 
-// ForwardsStreams reports whether the listener gives whole TLS connections to backends, and reads no requests.
+// ForwardsStreams reports whether the listener forwards whole TLS connections to backends, without parsing requests.
 func (l *Listener) ForwardsStreams() bool { return l.Spec != nil && l.Spec.Protocol == model.ListenTLS }
 
-// matchPath finds the rule for one reading of a path.
-func (l *Listener) matchPath(q *Request, path string, in ruleSelector, value Variables) (found Result) {
-	var room [3]*TLS // of the name, its wildcard and every name
-	secured := room[:0]
-	l.Hosts.findMostSpecific(q.Host, func(h *Host) bool {
-		if h.TLS != nil {
-			secured = append(secured, h.TLS)
+// matchPath finds the rule for one interpretation of the request's path, and runs its snippets.
+func (l *Listener) matchPath(req *Request, path string, selector ruleSelector, vars Variables) (result Result) {
+	var buf [3]*TLS // room for the exact name, its wildcard and the catch-all host
+	tlsEntries := buf[:0]
+
+	l.Hosts.findMostSpecific(req.Host, func(host *Host) bool {
+		if host.TLS != nil {
+			tlsEntries = append(tlsEntries, host.TLS)
 		}
 
-		found.hasNativeVariant = h.NativeVariant != nil
-		if found.hasNativeVariant && in.nativeVariant {
-			h = h.NativeVariant
+		result.hasNativeVariant = host.NativeVariant != nil
+		if result.hasNativeVariant && selector.nativeVariant {
+			host = host.NativeVariant
+		}
+		if host.Partitions != nil {
+			host = host.selectPartition(selector.partition, req, path, vars)
+			result.partition = host.OwnerNamespace
 		}
 
-		if h.Partitions != nil {
-			switch n := slices.IndexFunc(h.Partitions, func(part *Host) bool { return part.OwnerNamespace == in.partition }); {
-			case n >= 0:
-				h = h.Partitions[n]
-			case q.Path.HasUnsafeEscapes:
-				h = h.partitionFor(path, value)
-			default:
-				h = h.partitionFor(q.Path.Normalized, value)
-			}
-			found.partition = h.OwnerNamespace
-		}
+		result.Rule = host.Rules.FirstMatch(path, vars)
+		result.hasTLS = slices.ContainsFunc(tlsEntries, func(t *TLS) bool {
+			return t.ForNamespace(host.OwnerNamespace) != nil
+		})
+		result.Security = host.Security
+		result.Unmatched = host.Unmatched
 
-		found.Rule = h.Rules.FirstMatch(path, value)
-		found.hasTLS = slices.ContainsFunc(secured, func(t *TLS) bool { return t.ForNamespace(h.OwnerNamespace) != nil })
-		found.Security = h.Security
-		found.Unmatched = h.Unmatched
-		if found.Rule.needsSnippetRun() || (found.Rule == nil && h.ServerBlock != nil) {
-			found.SnippetRule = cmp.Or(found.Rule, h.ServerBlock)
-			found.Rule = h.runSnippets(found.Rule, path, q.Path, value)
+		if result.Rule.needsSnippetRun() || (result.Rule == nil && host.ServerBlock != nil) {
+			result.SnippetRule = cmp.Or(result.Rule, host.ServerBlock)
+			result.Rule = host.runSnippets(result.Rule, path, req.Path, vars)
 		}
-		return found.Rule != nil || !h.FallThrough
+		return result.Rule != nil || !host.FallThrough
 	})
-	return found
+	return result
 }
 
-// Listener returns the listener for a name; nil if there is none. Like all methods of Port, it may be called on nil.
+// Listener returns the listener for a host name, or nil if there is none. Like all methods of Port, it may be called on
+// a nil port.
 func (p *Port) Listener(name string) *Listener {
 	if p == nil {
 		return nil
@@ -213,7 +255,7 @@ func (p *Port) Listener(name string) *Listener {
 	return p.Listeners.findMostSpecific(name, func(*Listener) bool { return true })
 }
 
-// findHost returns the most specific host for a name that accept takes; nil if there is none.
+// findHost returns the most specific host for name that satisfies accept, or nil if there is none.
 func (p *Port) findHost(name string, accept func(*Host) bool) *Host {
 	if l := p.Listener(name); l != nil {
 		return l.Hosts.findMostSpecific(name, accept)
@@ -221,44 +263,60 @@ func (p *Port) findHost(name string, accept func(*Host) bool) *Host {
 	return nil
 }
 
-// Host returns the first host that decides about the requests for a name; nil if there is none. It skips hosts that
-// only have a certificate.
+// Host returns the most specific host that handles requests for name, or nil if there is none. It skips hosts that only
+// have a certificate.
 func (p *Port) Host(name string) *Host {
-	return p.findHost(name, func(h *Host) bool { return !h.FallThrough || h.Passthrough != nil || len(h.Rules.All()) > 0 })
+	return p.findHost(name, func(h *Host) bool {
+		return !h.FallThrough || h.Passthrough != nil || len(h.Rules.All()) > 0
+	})
 }
 
-// ServesHost reports whether there are rules for a name or for its wildcard. Rules for every name do not count.
+// ServesHost reports whether there are rules for name or for a wildcard that matches it. Rules without a host do not
+// count.
 func (p *Port) ServesHost(name string) bool {
 	h := p.Host(name)
 	return h != nil && h.Name != ""
 }
 
-// HostTLS returns the TLS of the most specific host for a server name; nil if there is none. Only the namespace that
-// gets the requests for the name has a say. But any rule without a host can stand in for a missing default certificate.
-func (p *Port) HostTLS(sni string) (found *TLS) {
-	ruling := p.Host(sni)
-	noDefault := p.DefaultCertificate(sni) == nil
-	var standIn *TLS
+// HostTLS returns the TLS entry of the most specific host for a server name, or nil if there is none. Only entries that
+// apply to the namespace that receives the name's requests count. As an exception, the entry of any rule without a host
+// can substitute for a missing default certificate.
+func (p *Port) HostTLS(sni string) *TLS {
+	serving := p.Host(sni)
+	hasDefault := p.DefaultCertificate(sni) != nil
+
+	var entry, substitute *TLS
 	p.findHost(sni, func(h *Host) bool {
 		switch {
-		case h.Name == "" && !noDefault:
-		case ruling == nil:
-			found = h.TLS
+		case h.Name == "" && hasDefault:
+			// The default certificate takes precedence.
+		case serving == nil:
+			entry = h.TLS
 		default:
-			found = cmp.Or(h.TLS.ForNamespace(ruling.OwnerNamespace), h.OtherNamespacesTLS.ForNamespace(ruling.OwnerNamespace))
-			for t := h.TLS; t != nil && standIn == nil && noDefault; t = t.Next {
-				if h.Name == "" || (ruling.Name == "" && t.AnyHost) {
-					standIn = t
-				}
+			namespace := serving.OwnerNamespace
+			entry = cmp.Or(h.TLS.ForNamespace(namespace), h.OtherNamespacesTLS.ForNamespace(namespace))
+			if substitute == nil && !hasDefault {
+				substitute = h.substituteTLS(serving)
 			}
 		}
-		return found != nil
+		return entry != nil
 	})
-	return cmp.Or(found, standIn)
+	return cmp.Or(entry, substitute)
 }
 
-// Certificate returns the certificate for a server name: that of its host, or else that of its listener. It returns nil
-// if neither has one.
+// substituteTLS returns the first TLS entry of h that may substitute for a missing default certificate, or nil. serving
+// is the host that handles the requests.
+func (h *Host) substituteTLS(serving *Host) *TLS {
+	for entry := h.TLS; entry != nil; entry = entry.Next {
+		if h.Name == "" || (serving.Name == "" && entry.AnyHost) {
+			return entry
+		}
+	}
+	return nil
+}
+
+// Certificate returns the certificate of the host for a server name, or else the default certificate. It returns nil if
+// there is neither.
 func (p *Port) Certificate(sni string) *model.Certificate {
 	if t := p.HostTLS(sni); t != nil && t.Certificate != nil {
 		return t.Certificate
@@ -266,7 +324,8 @@ func (p *Port) Certificate(sni string) *model.Certificate {
 	return p.DefaultCertificate(sni)
 }
 
-// DefaultCertificate returns the certificate for a server name whose host has none; nil if there is none.
+// DefaultCertificate returns the certificate to use for a server name whose host has none: the default of the host's
+// class, or else the listener's certificate. It returns nil if there is neither.
 func (p *Port) DefaultCertificate(sni string) *model.Certificate {
 	if h := p.Host(sni); h != nil && h.DefaultCertificate != nil {
 		return h.DefaultCertificate
@@ -277,8 +336,7 @@ func (p *Port) DefaultCertificate(sni string) *model.Certificate {
 	return nil
 }
 
-// PassthroughRule returns the rule for TLS connections that go to a backend as they are, by their server name. It
-// returns nil if the proxy terminates TLS.
+// PassthroughRule returns the TLS passthrough rule for a server name, or nil if the proxy terminates TLS.
 func (p *Port) PassthroughRule(sni string) *Rule {
 	if p == nil || !p.HasPassthrough {
 		return nil

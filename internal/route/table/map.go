@@ -6,14 +6,15 @@ import (
 	"slices"
 )
 
-// Map is an immutable hash map, for the look-ups that every request needs. With thousands of keys, it finds one several
-// times faster than model.OrderedMap. Set and Delete copy only the way to their key. The zero value is empty.
+// Map is an immutable hash map for the lookups that every request needs. With thousands of keys, it is several times
+// faster than model.OrderedMap. Set and Delete copy only the nodes on the path to their key. The zero value is empty.
 type Map[K comparable, V any] struct {
 	root *trieNode[K, V]
-	seed maphash.Seed // random, so that nobody can choose names whose hashes collide
+	seed maphash.Seed // random, so that an attacker cannot choose keys whose hashes collide
 }
 
-// trieNode is a leaf with entries, or has children for the next trieBits bits of a hash.
+// trieNode is either a leaf with entries, or an inner node whose children are indexed by the next trieBits bits of the
+// hash.
 type trieNode[K comparable, V any] struct {
 	children *[trieWidth]*trieNode[K, V]
 	entries  []trieEntry[K, V]
@@ -26,21 +27,22 @@ type trieEntry[K comparable, V any] struct {
 }
 
 const (
-	trieBits       = 4
+	trieBits       = 4 // hash bits consumed per level
 	trieWidth      = 1 << trieBits
-	maxLeafEntries = 8 // entries
+	maxLeafEntries = 8 // a leaf with more entries is split
 )
 
 // Empty reports whether the map has no keys.
 func (m Map[K, V]) Empty() bool { return m.root == nil }
 
-// Get returns the value of a key.
+// Get returns the value of key, and whether the key is present.
 func (m Map[K, V]) Get(key K) (v V, ok bool) {
 	if m.root == nil {
 		return v, false
 	}
 
-	n, hash := m.root, maphash.Comparable(m.seed, key)
+	hash := maphash.Comparable(m.seed, key)
+	n := m.root
 	for hashBits := hash; n.children != nil; hashBits >>= trieBits {
 		n = n.children[hashBits%trieWidth]
 		if n == nil {
@@ -56,7 +58,7 @@ func (m Map[K, V]) Get(key K) (v V, ok bool) {
 	return v, false
 }
 
-// Set returns a map in which k has the value v.
+// Set returns a copy of the map in which key has the given value.
 func (m Map[K, V]) Set(key K, value V) Map[K, V] {
 	if m.root == nil {
 		m.seed = maphash.MakeSeed()
@@ -66,7 +68,7 @@ func (m Map[K, V]) Set(key K, value V) Map[K, V] {
 	return m
 }
 
-// Delete returns the map without the key k.
+// Delete returns a copy of the map without key.
 func (m Map[K, V]) Delete(key K) Map[K, V] {
 	if m.root != nil {
 		m.root = m.root.replaceEntry(maphash.Comparable(m.seed, key), 0, key)
@@ -74,11 +76,13 @@ func (m Map[K, V]) Delete(key K) Map[K, V] {
 	return m
 }
 
-// Values iterates over the values in no order.
-func (m Map[K, V]) Values() iter.Seq[V] { return func(yield func(V) bool) { m.root.walk(yield) } }
+// Values iterates over the values in unspecified order.
+func (m Map[K, V]) Values() iter.Seq[V] {
+	return func(yield func(V) bool) { m.root.walk(yield) }
+}
 
-// replaceEntry returns a copy of n with one entry or none in place of that for k. shift is the number of bits of the hash
-// that lead to n. A node without entries is nil.
+// replaceEntry returns a copy of n in which the entry for key is replaced, or removed if no replacement is given. shift
+// is the number of hash bits consumed on the path to n. An empty node is represented by nil.
 func (n *trieNode[K, V]) replaceEntry(hash uint64, shift int, key K, replacement ...trieEntry[K, V]) *trieNode[K, V] {
 	if n == nil {
 		return newTrie(slices.Clone(replacement), shift)
@@ -97,7 +101,7 @@ func (n *trieNode[K, V]) replaceEntry(hash uint64, shift int, key K, replacement
 	return &trieNode[K, V]{children: &children}
 }
 
-// newTrie returns the node for entries whose hashes agree in the first shift bits.
+// newTrie builds a node for entries whose hashes have the same lowest shift bits.
 func newTrie[K comparable, V any](entries []trieEntry[K, V], shift int) *trieNode[K, V] {
 	switch {
 	case len(entries) == 0:
@@ -105,6 +109,7 @@ func newTrie[K comparable, V any](entries []trieEntry[K, V], shift int) *trieNod
 	case len(entries) <= maxLeafEntries || shift >= 64:
 		return &trieNode[K, V]{entries: entries}
 	}
+
 	n := &trieNode[K, V]{children: new([trieWidth]*trieNode[K, V])}
 	for _, e := range entries {
 		slot := (e.hash >> shift) % trieWidth
@@ -113,12 +118,25 @@ func newTrie[K comparable, V any](entries []trieEntry[K, V], shift int) *trieNod
 	return n
 }
 
+// walk calls yield for every value below n. It stops and returns false as soon as yield returns false.
 func (n *trieNode[K, V]) walk(yield func(V) bool) bool {
 	if n == nil {
 		return true
 	}
+
 	if n.children != nil {
-		return !slices.ContainsFunc(n.children[:], func(child *trieNode[K, V]) bool { return !child.walk(yield) })
+		for _, child := range n.children {
+			if !child.walk(yield) {
+				return false
+			}
+		}
+		return true
 	}
-	return !slices.ContainsFunc(n.entries, func(e trieEntry[K, V]) bool { return !yield(e.value) })
+
+	for _, e := range n.entries {
+		if !yield(e.value) {
+			return false
+		}
+	}
+	return true
 }

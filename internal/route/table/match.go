@@ -1,7 +1,6 @@
 package table
 
 import (
-	"cmp"
 	"regexp"
 	"strings"
 
@@ -9,19 +8,19 @@ import (
 	"minato/internal/text/redact"
 )
 
-// Match says which requests of a host a rule is for. The zero value is for all.
+// Match describes which requests of a host a rule applies to. The zero value matches all requests.
 type Match struct {
 	Type model.PathType
-	// Path has the form of Path.Normalized. A prefix has no "/" at its end, so "" is every path. With PathRegex, it is the
-	// expression as people see it.
+	// Path is normalized like Path.Normalized. A prefix has no trailing slash, so "" matches every path. With PathRegex,
+	// it is the expression as shown to users.
 	Path   string
-	Regexp *regexp.Regexp // only with PathRegex
-	// Backtracking is an expression that RE2 lacks; nil: none. Regexp then matches at least its paths.
+	Regexp *regexp.Regexp // set only with PathRegex
+	// Backtracking is set if RE2 does not support the expression. Regexp then matches a superset of its paths.
 	Backtracking model.Regexp
-	Conditions   []Condition // all must hold
+	Conditions   []Condition // all must be met
 }
 
-// Matches reports whether a request is for the rule. path has the form of Path.Normalized.
+// Matches reports whether a request matches the path and all conditions. path must be normalized like Path.Normalized.
 func (m *Match) Matches(path string, vars Variables) bool {
 	if !m.MatchesPath(path) {
 		return false
@@ -34,7 +33,7 @@ func (m *Match) Matches(path string, vars Variables) bool {
 	return true
 }
 
-// MatchesPath is Matches without the conditions.
+// MatchesPath is like Matches, but ignores the conditions.
 func (m *Match) MatchesPath(path string) bool {
 	switch m.Type {
 	case model.PathExact:
@@ -42,23 +41,27 @@ func (m *Match) MatchesPath(path string) bool {
 	case model.PathStringPrefix:
 		return strings.HasPrefix(path, m.Path)
 	case model.PathRegex:
-		if matches := m.Regexp.MatchString(path); !matches || m.Backtracking == nil {
-			return matches
+		if !m.Regexp.MatchString(path) {
+			return false
 		}
+		if m.Backtracking == nil {
+			return true
+		}
+		// An error counts as a match, so that no later rule gets the request. Lookup then rejects it.
 		groups, err := m.Backtracking.Groups(path)
-		return groups != nil || err != nil // then no later rule gets the request, and Lookup refuses it
+		return groups != nil || err != nil
 	}
 
 	rest, ok := strings.CutPrefix(path, m.Path)
 	return ok && (rest == "" || rest[0] == '/')
 }
 
-// Condition is what a rule asks of a request beside its host and path. It never holds for a part that is absent or
-// empty.
+// Condition is a requirement on a request's method, header, query parameter or cookie. It is never met by a missing or
+// empty value.
 type Condition struct {
-	Variable string // see Variables
+	Variable string // the name to look up in Variables
 	Value    string
-	Pattern  *regexp.Regexp // that the value has to match; nil: it has to be Value
+	Pattern  *regexp.Regexp // if set, the value must match it instead of being equal to Value
 }
 
 const methodVariable = "request_method"
@@ -68,15 +71,15 @@ func MethodCondition(method string) Condition {
 	return Condition{Variable: methodVariable, Value: method}
 }
 
-// HeaderCondition returns the condition that a header has this value. At the port of a Gateway, the values of a
-// repeated header are joined by commas. For an Ingress the first one counts, and "_" in the name stands for "-", as in
+// HeaderCondition returns the condition that a header has this value. On a Gateway port, the values of a repeated
+// header are joined by commas. For an Ingress, only the first value counts and "_" in the name matches "-", as in
 // nginx.
 func HeaderCondition(name, value string) Condition {
 	return Condition{Variable: "http_" + name, Value: value}
 }
 
-// QueryCondition returns the condition that the first argument of the query with a name has this value. At the port of
-// a Gateway, both are compared without their escapes, and case matters.
+// QueryCondition returns the condition that the first query parameter with this name has this value. On a Gateway port,
+// name and value are compared unescaped and case-sensitively.
 func QueryCondition(name, value string) Condition {
 	return Condition{Variable: "arg_" + name, Value: value}
 }
@@ -91,12 +94,16 @@ func (c Condition) WithPattern(pattern *regexp.Regexp) Condition {
 	return Condition{Variable: c.Variable, Pattern: pattern}
 }
 
-func (c Condition) isMet(value Variables) bool {
-	v := value(c.Variable)
-	return v != "" && (v == c.Value || (c.Pattern != nil && c.Pattern.MatchString(v)))
+func (c Condition) isMet(vars Variables) bool {
+	value := vars(c.Variable)
+	if value == "" {
+		return false
+	}
+	return value == c.Value || (c.Pattern != nil && c.Pattern.MatchString(value))
 }
 
-// String has the value even if that is a credential, so it tells conditions apart. People get Redacted.
+// String formats the condition with its value, even if that is a credential, so that different conditions have
+// different strings. Use Redacted for output to users.
 func (c Condition) String() string {
 	return c.formatWith(func(_, value string) string { return value })
 }
@@ -104,11 +111,21 @@ func (c Condition) String() string {
 // Redacted is like String, but hides a value that may be a credential.
 func (c Condition) Redacted() string { return c.formatWith(redact.Value) }
 
-func (c Condition) formatWith(show func(name, value string) string) string {
+// formatWith describes the condition, passing its value or pattern through formatValue.
+func (c Condition) formatWith(formatValue func(name, value string) string) string {
 	kind, name, _ := strings.Cut(c.Variable, "_")
-	what := map[string]string{"http": "header " + name, "cookie": "cookie " + name, "arg": "argument " + name}[kind]
-	if c.Pattern != nil {
-		return cmp.Or(what, name) + "~" + show(name, c.Pattern.String())
+	subject := name
+	switch kind {
+	case "http":
+		subject = "header " + name
+	case "cookie":
+		subject = "cookie " + name
+	case "arg":
+		subject = "argument " + name
 	}
-	return cmp.Or(what, name) + "=" + show(name, c.Value)
+
+	if c.Pattern != nil {
+		return subject + "~" + formatValue(name, c.Pattern.String())
+	}
+	return subject + "=" + formatValue(name, c.Value)
 }

@@ -2,23 +2,40 @@ package table
 
 import "slices"
 
-// partitionFor returns the part whose rule for a path has the highest rank. Without any rule, it is the first part that may
-// answer by a snippet.
-func (h *Host) partitionFor(path string, value Variables) *Host {
+// selectPartition returns the partition of namespace. If there is none, the request's normalized path decides, or the
+// alternative in path if the request has unsafe escapes.
+func (h *Host) selectPartition(namespace string, req *Request, path string, vars Variables) *Host {
+	for _, partition := range h.Partitions {
+		if partition.OwnerNamespace == namespace {
+			return partition
+		}
+	}
+
+	if req.Path.HasUnsafeEscapes {
+		return h.partitionFor(path, vars)
+	}
+	return h.partitionFor(req.Path.Normalized, vars)
+}
+
+// partitionFor returns the partition whose rule for path has the highest rank. If no rule matches, it prefers the first
+// partition with a server snippet, which may still answer the request.
+func (h *Host) partitionFor(path string, vars Variables) *Host {
 	chosen := h.Partitions[0]
-	best := (*Rule)(nil)
-	for _, part := range h.Partitions {
-		r := part.Rules.FirstMatch(path, value)
-		if (r != nil && (best == nil || r.Rank.ComparePartitions(best.Rank) > 0)) ||
-			(best == nil && chosen.ServerBlock == nil && part.ServerBlock != nil) {
-			chosen = part
-			best = r
+	var best *Rule
+	for _, partition := range h.Partitions {
+		rule := partition.Rules.FirstMatch(path, vars)
+		outranksBest := rule != nil && (best == nil || rule.Rank.ComparePartitions(best.Rank) > 0)
+		isFirstWithSnippet := best == nil && chosen.ServerBlock == nil && partition.ServerBlock != nil
+		if outranksBest || isFirstWithSnippet {
+			chosen = partition
+			best = rule
 		}
 	}
 	return chosen
 }
 
-// ComparePartitions compares the ranks of rules in different Parts. The first numbers count only if both have one.
+// ComparePartitions compares the ranks of two rules from different partitions of a host. The first element counts only
+// if it is non-zero in both ranks.
 func (r Rank) ComparePartitions(other Rank) int {
 	if r[0] == 0 || other[0] == 0 {
 		return slices.Compare(r[1:], other[1:])

@@ -9,27 +9,32 @@ import (
 	"strings"
 )
 
-// ErrAmbiguousPath means that the proxy and a backend could read the path of a request differently.
+// ErrAmbiguousPath means that the proxy and a backend could interpret the path of a request differently.
 var ErrAmbiguousPath = errors.New("ambiguous path")
 
-// Path is the path of a request: as rules match it, and as backends get it.
+// Path is a parsed request path, in the form that rules match and in the form that backends receive.
 type Path struct {
-	Normalized   string   // without escapes, "." and ".." elements and empty elements; but see escapeUnsafe
-	Escaped      string   // the same elements as the client escaped them, and the empty ones between them
-	Alternatives []string // in the form of Match, as backends may read Escaped otherwise
-	// HasUnsafeEscapes says that it has an escaped backslash or control character. Others may then have them unescaped. So
-	// these only serve to check that all readings have the same rule, and nothing is made of them.
+	// Normalized is the form that rules match: unescaped, and without ".", ".." or empty segments. Only "%", "/",
+	// backslashes and control characters stay escaped within a segment.
+	Normalized string
+	// Escaped is the form that backends receive: the same segments as the client escaped them, and the empty segments
+	// between them.
+	Escaped string
+	// Alternatives lists the other ways in which backends may interpret Escaped, in the form that rules match.
+	Alternatives []string
+	// HasUnsafeEscapes is true if the path contains an escaped backslash or control character. Alternatives may then
+	// contain these characters unescaped. Use them only to check that they match the same rule, never to build a path.
 	HasUnsafeEscapes bool
 }
 
-// ParsePath resolves "." and ".." in the escaped path of a request. As in nginx, empty elements do not count for rules,
-// but backends get them, because a path can contain an address ("/300x200/https://example.org/a.png"). Only those at
-// the start are removed: some backends take "//a/b" for the path "/b" of host a. An escaped slash is a character like
-// any other, because names such as RabbitMQ's virtual host "/" contain it.
+// ParsePath resolves "." and ".." in the escaped path of a request. As in nginx, rules ignore empty segments but
+// backends receive them, because a path can contain a URL ("/300x200/https://example.org/a.png"). Only leading empty
+// segments are removed, because some backends take "//a/b" for the path "/b" on host a. An escaped slash is an ordinary
+// character, because names such as RabbitMQ's virtual host "/" contain it.
 //
-// It returns ErrAmbiguousPath for everything that a backend could take for a way to other elements (as in
-// CVE-2025-66490 and its relatives): NUL, a backslash or a control character without its escape, ".." above the root,
-// "..;", and "." or ".." beside an escaped slash, backslash or control character.
+// It returns ErrAmbiguousPath for everything that could allow path traversal in a backend (as in CVE-2025-66490 and
+// similar bugs): NUL, an unescaped backslash or control character, ".." above the root, "..;", and "." or ".." next to
+// an escaped slash, backslash or control character.
 func ParsePath(escaped string) (Path, error) {
 	if !strings.HasPrefix(escaped, "/") {
 		return Path{}, ErrAmbiguousPath
@@ -38,70 +43,92 @@ func ParsePath(escaped string) (Path, error) {
 		return Path{Normalized: escaped, Escaped: escaped}, nil
 	}
 
-	var matched, kept []string
-	elements := strings.Split(escaped[1:], "/")
-	for i, e := range elements {
-		d, err := url.PathUnescape(e)
-		if err != nil || strings.ContainsFunc(e, isUnsafeChar) || strings.Contains(d, "\x00") {
-			return Path{}, ErrAmbiguousPath
+	normalized, original, err := resolveSegments(strings.Split(escaped[1:], "/"))
+	if err != nil {
+		return Path{}, err
+	}
+
+	unmerged := "/" + strings.Join(normalized, "/")
+	path := Path{Normalized: mergeSlashes(unmerged), Escaped: "/" + strings.Join(original, "/")}
+	if err := path.addAlternatives(unmerged); err != nil {
+		return Path{}, err
+	}
+	return path, nil
+}
+
+// resolveSegments resolves the "." and ".." segments of an escaped path, and drops leading empty segments. It returns
+// the remaining segments twice: normalized, and as the client escaped them.
+func resolveSegments(segments []string) (normalized, original []string, err error) {
+	for i, segment := range segments {
+		unescaped, err := url.PathUnescape(segment)
+		if err != nil || strings.ContainsFunc(segment, isUnsafeChar) || strings.Contains(unescaped, "\x00") {
+			return nil, nil, ErrAmbiguousPath
 		}
 
-		last := i == len(elements)-1
+		isLeadingEmpty := unescaped == "" && len(normalized) == 0
 		switch {
-		case d == "..":
-			n := len(matched)
-			for n > 0 && matched[n-1] == "" {
+		case unescaped == "..":
+			// Remove the last non-empty segment, and the empty segments after it.
+			n := len(normalized)
+			for n > 0 && normalized[n-1] == "" {
 				n--
 			}
 			if n == 0 {
-				return Path{}, ErrAmbiguousPath
+				return nil, nil, ErrAmbiguousPath
 			}
-			matched, kept = matched[:n-1], kept[:n-1]
-		case hasDotSegment(d):
-			return Path{}, ErrAmbiguousPath
-		case d != "." && (d != "" || len(matched) > 0):
-			matched = append(matched, escapeUnsafe(d, "%/"))
-			kept = append(kept, e)
+			normalized = normalized[:n-1]
+			original = original[:n-1]
+		case hasDotSegment(unescaped):
+			return nil, nil, ErrAmbiguousPath
+		case unescaped != "." && !isLeadingEmpty:
+			normalized = append(normalized, escapeUnsafe(unescaped, "%/"))
+			original = append(original, segment)
 			continue
 		}
 
-		if last { // "/a/", "/a/." and "/a/b/.." are the folder a
-			matched, kept = append(matched, ""), append(kept, "")
+		// Keep a trailing slash: "/a/", "/a/." and "/a/b/.." all name the directory a.
+		if i == len(segments)-1 {
+			normalized = append(normalized, "")
+			original = append(original, "")
 		}
 	}
-
-	whole := "/" + strings.Join(matched, "/")
-	p := Path{Normalized: mergeSlashes(whole), Escaped: "/" + strings.Join(kept, "/")}
-	once, _ := url.PathUnescape(p.Escaped) // as nginx reads it
-	fully := unescapeRepeatedly(p.Escaped)
-	others := lenientForms(fully)
-	for i := range others {
-		others[i] = escapeUnsafe(others[i], "")
-	}
-
-	others = append(others, whole, mergeSlashes(once))
-	p.HasUnsafeEscapes = strings.ContainsFunc(once, isUnsafeChar)
-	if p.HasUnsafeEscapes {
-		for _, unescaped := range slices.Compact([]string{once, fully}) {
-			more, err := unsafeCharForms(unescaped)
-			if err != nil {
-				return Path{}, err
-			}
-			others = append(others, more...)
-		}
-	}
-
-	for _, other := range others {
-		if other != p.Normalized && !slices.Contains(p.Alternatives, other) {
-			p.Alternatives = append(p.Alternatives, other)
-		}
-	}
-	return p, nil
+	return normalized, original, nil
 }
 
-// parseRewrittenPath is ParsePath for a path that a rule has made, in the form of Path.Normalized.
+// addAlternatives sets Alternatives and HasUnsafeEscapes. unmerged is the normalized path with its empty segments.
+func (p *Path) addAlternatives(unmerged string) error {
+	unescapedOnce, _ := url.PathUnescape(p.Escaped) // as nginx interprets it
+	unescapedFully := unescapeRepeatedly(p.Escaped)
+
+	candidates := lenientForms(unescapedFully)
+	for i := range candidates {
+		candidates[i] = escapeUnsafe(candidates[i], "")
+	}
+	candidates = append(candidates, unmerged, mergeSlashes(unescapedOnce))
+
+	p.HasUnsafeEscapes = strings.ContainsFunc(unescapedOnce, isUnsafeChar)
+	if p.HasUnsafeEscapes {
+		for _, unescaped := range slices.Compact([]string{unescapedOnce, unescapedFully}) {
+			forms, err := unsafeCharForms(unescaped)
+			if err != nil {
+				return err
+			}
+			candidates = append(candidates, forms...)
+		}
+	}
+
+	for _, candidate := range candidates {
+		if candidate != p.Normalized && !slices.Contains(p.Alternatives, candidate) {
+			p.Alternatives = append(p.Alternatives, candidate)
+		}
+	}
+	return nil
+}
+
+// parseRewrittenPath is like ParsePath for the result of a rewrite, which is unescaped like Path.Normalized.
 func parseRewrittenPath(path string) (Path, error) {
-	return ParsePath(escapeUnsafe(Escape("/"+strings.TrimPrefix(path, "/")), ""))
+	escaped := Escape("/" + strings.TrimPrefix(path, "/"))
+	return ParsePath(escapeUnsafe(escaped, ""))
 }
 
 func mergeSlashes(path string) string {
@@ -111,8 +138,8 @@ func mergeSlashes(path string) string {
 	return path
 }
 
-// EscapedPath returns the path of an address for ParsePath. If a character lacks its escape, url.URL.EscapedPath
-// escapes the whole path anew, and makes "/" of "%2F".
+// EscapedPath returns the escaped path of u, as input for ParsePath. url.URL.EscapedPath alone is not enough: if any
+// character lacks its escape, it re-escapes the whole path and turns "%2F" into "/".
 func EscapedPath(u *url.URL) string {
 	escaped := u.EscapedPath()
 	if u.RawPath != "" && u.RawPath != escaped {
@@ -121,12 +148,12 @@ func EscapedPath(u *url.URL) string {
 	return cmp.Or(escaped, "/")
 }
 
-// escapeUnsafe escapes some characters, besides backslashes and control characters. In Path.Normalized, they are "%" and
-// "/".
-func escapeUnsafe(text, special string) string {
-	return escapeIf(text, func(c byte) bool { return isUnsafeChar(rune(c)) || strings.IndexByte(special, c) >= 0 })
+// escapeUnsafe percent-encodes backslashes, control characters and the bytes listed in extra.
+func escapeUnsafe(text, extra string) string {
+	return escapeIf(text, func(c byte) bool { return isUnsafeChar(rune(c)) || strings.IndexByte(extra, c) >= 0 })
 }
 
+// escapeIf percent-encodes the bytes of text for which shouldEscape returns true.
 func escapeIf(text string, shouldEscape func(byte) bool) string {
 	var b strings.Builder
 	copied := 0
@@ -140,7 +167,7 @@ func escapeIf(text string, shouldEscape func(byte) bool) string {
 	return b.String() + text[copied:]
 }
 
-// isNormalizedPath reports whether the path is in its normal form already. Most paths are, and cost nothing more.
+// isNormalizedPath reports whether path clearly needs no normalization. This is the fast path for most requests.
 func isNormalizedPath(path string) bool {
 	for i := range len(path) {
 		if path[i] < ' ' || path[i] == 0x7f {
@@ -158,25 +185,29 @@ func isNormalizedPath(path string) bool {
 	return true
 }
 
-// NormalizeRulePath returns the path of a rule in the form of Path.Normalized. A prefix has no slash at its end. An odd
-// path is returned with ErrAmbiguousPath: the readings of its requests have other rules, so its rule can only make them
-// fail.
+// NormalizeRulePath converts the path of a rule to the form of Path.Normalized. Unless exact is set, the path is a
+// prefix and loses its trailing slash.
+//
+// A path with unsafe escapes is returned together with ErrAmbiguousPath. The alternative forms of its requests match
+// other rules, so its own rule can only make those requests fail.
 func NormalizeRulePath(written string, exact bool) (string, error) {
-	// Users write paths without escapes. A valid escape means what it means in a request.
+	// Users write paths unescaped, but a valid escape has the same meaning as in a request.
 	if _, err := url.PathUnescape(written); err != nil {
 		written = strings.ReplaceAll(written, "%", "%25")
 	}
-	p, err := ParsePath(escapeUnsafe(written, ""))
-	if p.HasUnsafeEscapes {
+
+	path, err := ParsePath(escapeUnsafe(written, ""))
+	if path.HasUnsafeEscapes {
 		err = ErrAmbiguousPath
 	}
+
 	if !exact {
-		return strings.TrimSuffix(p.Normalized, "/"), err
+		return strings.TrimSuffix(path.Normalized, "/"), err
 	}
-	return p.Normalized, err
+	return path.Normalized, err
 }
 
-// Escape encodes a path in the form of Path.Normalized for a request or an address.
+// Escape percent-encodes a normalized path for use in a request or a URL.
 func Escape(path string) string {
 	if _, err := url.PathUnescape(path); err != nil {
 		path = strings.ReplaceAll(path, "%", "%25")
@@ -184,7 +215,7 @@ func Escape(path string) string {
 	return escapeIf(path, needsEscape)
 }
 
-// NeedsEscaping reports whether a path has a byte that a request must not contain unescaped.
+// NeedsEscaping reports whether path contains a byte that must be escaped in a request.
 func NeedsEscaping(path string) bool {
 	for i := range len(path) {
 		if needsEscape(path[i]) {
@@ -195,5 +226,11 @@ func NeedsEscaping(path string) bool {
 }
 
 func needsEscape(c byte) bool {
-	return (c <= '#' && c != '!') || (c >= '{' && c != '~') || c == '<' || c == '>' || c == '?' || c == '^' || c == '`'
+	switch c {
+	case '!', '~':
+		return false
+	case '<', '>', '?', '^', '`':
+		return true
+	}
+	return c <= '#' || c >= '{'
 }

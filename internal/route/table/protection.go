@@ -9,41 +9,54 @@ import (
 	"minato/internal/model"
 )
 
-// FailsClosed reports whether all requests are refused, because the rule asks for protection that minato cannot give.
+// FailsClosed reports whether the rule rejects all requests, because it asks for protection that minato cannot provide.
 func (r *Rule) FailsClosed() bool { return r.FailClosedReason != "" }
 
-// BlocksAll reports whether all requests are kept from the backends on purpose.
+// BlocksAll reports whether the rule deliberately keeps all requests from its backends.
 func (r *Rule) BlocksAll() bool { return r.FailsClosed() || r.ResponseBlocksAccess }
 
-// RestrictsAccess reports whether some requests are kept from the backends.
+// RestrictsAccess reports whether the rule keeps at least some requests from its backends.
 func (r *Rule) RestrictsAccess() bool { return r.BlocksAll() || r.Policy.RestrictsAccess() }
 
-// AtLeastAsStrict reports whether r surely keeps out all the requests that o does.
-func (r *Rule) AtLeastAsStrict(o *Rule) bool {
-	a, b := r.Policy.Access, o.Policy.Access
+// AtLeastAsStrict reports whether r is certain to reject every request that other rejects.
+func (r *Rule) AtLeastAsStrict(other *Rule) bool {
+	a, b := r.Policy.Access, other.Policy.Access
 	switch {
-	case r.BlocksAll() || !o.RestrictsAccess():
+	case r.BlocksAll() || !other.RestrictsAccess():
 		return true
-	case o.BlocksAll() || a == nil:
+	case other.BlocksAll() || a == nil:
 		return false
-	case (a == b || reflect.DeepEqual(a, b)) && r.SameAuthPool(o):
+	case (a == b || reflect.DeepEqual(a, b)) && r.SameAuthPool(other):
 		return true
 	}
 
-	allow := len(b.Allow) == 0 || (len(a.Allow) > 0 && model.PrefixesCover(b.Allow, a.Allow))
-	basic := b.Basic == nil || (a.Basic != nil && r.Source.Namespace == o.Source.Namespace &&
-		a.Basic.Secret == b.Basic.Secret)
-	external := b.External == nil || (a.External != nil && externalAuthCovers(a.External, b.External) && r.SameAuthPool(o))
-	return !a.SatisfyAny && allow && model.PrefixesCover(a.Deny, b.Deny) && basic && external
+	coversAllowlist := len(b.Allow) == 0 || (len(a.Allow) > 0 && model.PrefixesCover(b.Allow, a.Allow))
+	coversBasicAuth := b.Basic == nil ||
+		(a.Basic != nil && r.Source.Namespace == other.Source.Namespace && a.Basic.Secret == b.Basic.Secret)
+	coversExternalAuth := b.External == nil ||
+		(a.External != nil && externalAuthCovers(a.External, b.External) && r.SameAuthPool(other))
+	return !a.SatisfyAny && coversAllowlist && model.PrefixesCover(a.Deny, b.Deny) &&
+		coversBasicAuth && coversExternalAuth
 }
 
-// externalAuthCovers reports whether a server for authentication gets the same question by a as by b, and its backends no
-// further headers of the client.
+// externalAuthCovers reports whether a is at least as strict as b. Both must send the same request to the
+// authentication server, and a must not let clients set a header that b takes from that server's response.
 func externalAuthCovers(a, b *model.ExternalAuth) bool {
-	return a.Host == b.Host && a.HTTPS == b.HTTPS && a.Method == b.Method && slices.Equal(a.Path, b.Path) &&
-		reflect.DeepEqual(a.RequestHeaders, b.RequestHeaders) && reflect.DeepEqual(a.Filter, b.Filter) &&
-		(a.Cache == nil || reflect.DeepEqual(a.Cache, b.Cache)) &&
-		!slices.ContainsFunc(b.ResponseHeaders, func(name string) bool { return !slices.Contains(a.ResponseHeaders, name) })
+	sameRequest := a.Host == b.Host && a.HTTPS == b.HTTPS && a.Method == b.Method && slices.Equal(a.Path, b.Path) &&
+		reflect.DeepEqual(a.RequestHeaders, b.RequestHeaders) && reflect.DeepEqual(a.Filter, b.Filter)
+	if !sameRequest {
+		return false
+	}
+	if a.Cache != nil && !reflect.DeepEqual(a.Cache, b.Cache) {
+		return false
+	}
+
+	for _, name := range b.ResponseHeaders {
+		if !slices.Contains(a.ResponseHeaders, name) {
+			return false
+		}
+	}
+	return true
 }
 
 // SameAuthPool reports whether two rules have the same AuthPool, or none.
@@ -51,35 +64,38 @@ func (r *Rule) SameAuthPool(other *Rule) bool {
 	return r.AuthPool.OrZero() == other.AuthPool.OrZero()
 }
 
-// SameLocation reports whether two results of look-ups come from the same path of the same object, and from the same
-// part of its snippets. Either may be nil.
-func (r *Rule) SameLocation(o *Rule) bool {
-	if r == nil || o == nil {
-		return r == o
+// SameLocation reports whether two rules returned by lookups come from the same path of the same object, and from the
+// same block of its snippets. Either rule may be nil.
+func (r *Rule) SameLocation(other *Rule) bool {
+	if r == nil || other == nil {
+		return r == other
 	}
+
 	a := cmp.Or(r.SnippetResult, &emptySnippetResult)
-	b := cmp.Or(o.SnippetResult, &emptySnippetResult)
-	return r.Source == o.Source && r.Index == o.Index && r.OriginalPath == o.OriginalPath &&
-		r.BlocksAll() == o.BlocksAll() &&
-		a.AnsweredBy == b.AnsweredBy && a.ProxyPass == b.ProxyPass
+	b := cmp.Or(other.SnippetResult, &emptySnippetResult)
+	samePath := r.Source == other.Source && r.Index == other.Index && r.OriginalPath == other.OriginalPath
+	sameBlock := a.AnsweredBy == b.AnsweredBy && a.ProxyPass == b.ProxyPass
+	return samePath && sameBlock && r.BlocksAll() == other.BlocksAll()
 }
 
 var emptySnippetResult SnippetResult
 
-// keepStricter takes the stricter of two results. If neither is, it refuses the request, and returns false.
+// keepStricter replaces r with the stricter of r and other. If it cannot choose one, it rejects the request and returns
+// false.
 func (r *Result) keepStricter(other Result) bool {
 	stricter, ok := stricterResult(*r, other)
 	if !ok {
 		r.rejectAsAmbiguous(other)
 		return false
 	}
+
 	stricter.SnippetRule = cmp.Or(r.SnippetRule, other.SnippetRule)
 	*r = stricter
 	return true
 }
 
-// requireSameRule keeps the result if another one has the same rule, and no more protection. Otherwise it refuses the request,
-// and returns false.
+// requireSameRule checks that other has the same rule as r, and no stricter access control. Otherwise it rejects the
+// request and returns false.
 func (r *Result) requireSameRule(other Result) bool {
 	same := r.Rule.SameLocation(other.Rule) && (other.Rule == nil || r.Rule.AtLeastAsStrict(other.Rule))
 	r.SnippetRule = cmp.Or(r.SnippetRule, other.SnippetRule)
@@ -89,32 +105,49 @@ func (r *Result) requireSameRule(other Result) bool {
 	return same
 }
 
-// rejectAsAmbiguous answers a request whose readings have two results.
+// rejectAsAmbiguous turns r into a 400 response, because another interpretation of the path gave a conflicting result.
 func (r *Result) rejectAsAmbiguous(other Result) {
 	r.Rule = cmp.Or(r.Rule, other.Rule).rejectionRule(ambiguousPathResponse)
 	r.SnippetRule = cmp.Or(r.SnippetRule, other.SnippetRule)
 }
 
-// stricterResult chooses between the results for two readings of a path. A rule that keeps requests out also gets those
-// that only some backends would read as its path. ok is false if neither protection includes the other.
+// stricterResult chooses between the results for two interpretations of a path. A rule with access control wins even if
+// only some backends would interpret the request as its path. ok is false if neither result is safe to use.
 func stricterResult(first, other Result) (stricter Result, ok bool) {
 	a, b := first.Rule, other.Rule
-	switch {
-	case b == nil || !b.RestrictsAccess() || (a != nil && a.AtLeastAsStrict(b)):
+	if b == nil || !b.RestrictsAccess() {
 		return first, true
-	// its path is made of the other reading
-	case !b.BlocksAll() && b.SnippetResult != nil && (b.SnippetResult.Rewritten || len(b.Rewrite) > 0):
-	case !b.BlocksAll() && ((a != nil && a.SnippetResult != nil && a.SnippetResult.Rewritten) ||
-		(b.SnippetResult != nil && b.SnippetResult.ProxyPass != nil)):
-	case a == nil || b.AtLeastAsStrict(a):
+	}
+	if a != nil && a.AtLeastAsStrict(b) {
+		return first, true
+	}
+
+	// After a rewrite or a proxy_pass, the backend's path would depend on which interpretation was chosen.
+	firstRewritten := a != nil && a.SnippetResult != nil && a.SnippetResult.Rewritten
+	if !b.BlocksAll() && (firstRewritten || b.isReroutedAfterSnippets()) {
+		return Result{}, false
+	}
+
+	if a == nil || b.AtLeastAsStrict(a) {
 		return other, true
 	}
 	return Result{}, false
 }
 
-func (r *Rule) isBlockedByHeader(value Variables) bool {
-	for _, b := range r.HeaderBlocks {
-		if b.Pattern.MatchString(value(b.Variable)) || b.Pattern.MatchString(value(AllValuesPrefix+b.Variable)) {
+// isReroutedAfterSnippets reports whether snippets ran for the request, and it is now rewritten or sent to a proxy_pass
+// server.
+func (r *Rule) isReroutedAfterSnippets() bool {
+	result := r.SnippetResult
+	return result != nil && (result.Rewritten || len(r.Rewrite) > 0 || result.ProxyPass != nil)
+}
+
+// isBlockedByHeader reports whether a header of the request matches one of the rule's HeaderBlocks.
+func (r *Rule) isBlockedByHeader(vars Variables) bool {
+	for _, block := range r.HeaderBlocks {
+		if block.Pattern.MatchString(vars(block.Variable)) {
+			return true
+		}
+		if block.Pattern.MatchString(vars(AllValuesPrefix + block.Variable)) {
 			return true
 		}
 	}
@@ -130,12 +163,12 @@ func errorResponse(status int, title, text string) *model.StaticResponse {
 
 var ambiguousPathResponse = errorResponse(400, "Bad Request", "The path is ambiguous.")
 
-// HasAmbiguousPath reports whether a look-up has refused a request because of the readings of its path. r may be nil.
+// HasAmbiguousPath reports whether r is the rule with which a lookup rejects an ambiguous path. r may be nil.
 func (r *Rule) HasAmbiguousPath() bool {
 	return r != nil && r.Policy.StaticResponse == ambiguousPathResponse
 }
 
-// rejectionRule returns a rule that answers one request for r with an error.
+// rejectionRule returns a rule that replaces r for a single request, and answers it with an error response.
 func (r *Rule) rejectionRule(response *model.StaticResponse) *Rule {
 	rejection := &Rule{
 		Match:                r.Match,

@@ -8,7 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// proxyPassPool returns the pool for the server of a proxy_pass.
+// proxyPassPool returns the name of the pool for the target of a proxy_pass directive.
 func proxyPassPool(pass *model.ProxyPass) PoolName {
 	pool := PoolName{Service: pass.Service, Port: pass.Port, Upstream: pass.Upstream}
 	if pass.Service.Name == "" {
@@ -17,93 +17,121 @@ func proxyPassPool(pass *model.ProxyPass) PoolName {
 	return pool
 }
 
-// proxyPassPools returns the pools that the snippet of a rule names. r may be nil.
-func (r *Rule) proxyPassPools() (all []PoolUse) {
-	if r != nil && r.Policy != nil && r.Policy.Snippet != nil {
-		for _, p := range r.Policy.Snippet.ProxyPasses {
-			all = append(all, PoolUse{proxyPassPool(p), r.Source})
-		}
+// proxyPassPools returns the pools of all proxy_pass directives in the rule's snippet. r may be nil.
+func (r *Rule) proxyPassPools() []PoolUse {
+	if r == nil || r.Policy == nil || r.Policy.Snippet == nil {
+		return nil
 	}
-	return all
+
+	var uses []PoolUse
+	for _, pass := range r.Policy.Snippet.ProxyPasses {
+		uses = append(uses, PoolUse{Pool: proxyPassPool(pass), Source: r.Source})
+	}
+	return uses
 }
 
-// activeProxyPass returns the proxy_pass of the last "if" that held, or else that of the block around it; nil if there is none.
+// activeProxyPass returns the proxy_pass of the last "if" whose condition was true, or else the proxy_pass of the
+// enclosing block. It returns nil if neither has one.
 func (r *snippetRunner) activeProxyPass(block *model.Snippet) *model.ProxyPass {
-	return cmp.Or(cmp.Or(r.activeIf, emptySnippet).ProxyPass, block.ProxyPass)
+	if r.activeIf != nil && r.activeIf.ProxyPass != nil {
+		return r.activeIf.ProxyPass
+	}
+	return block.ProxyPass
 }
 
-// applyProxyPass gives a request to the server of a proxy_pass, in place of the backends of out.
-func (r *snippetRunner) applyProxyPass(out *Rule, to *model.ProxyPass) {
-	p := out.Policy
-	r.ProxyPass, out.Backends = to, []Backend{{Pool: proxyPassPool(to), Weight: 1, Source: out.Source}}
-	p.Upstream = to.Upstream
-	p.Affinity = nil
-	p.HashBy = nil
-	p.MaxBody = *cmp.Or(to.MaxBody, &p.MaxBody)
+// applyProxyPass replaces the backends of rule with the target of a proxy_pass.
+func (r *snippetRunner) applyProxyPass(rule *Rule, pass *model.ProxyPass) {
+	r.ProxyPass = pass
+	rule.Backends = []Backend{{Pool: proxyPassPool(pass), Weight: 1, Source: rule.Source}}
+
+	policy := rule.Policy
+	policy.Upstream = pass.Upstream
+	policy.Affinity = nil
+	policy.HashBy = nil
+	if pass.MaxBody != nil {
+		policy.MaxBody = *pass.MaxBody
+	}
 }
 
-// proxyPassRule returns the rule for a request that a location gives to another server. Within the location of a rule, it
-// keeps the protection of that rule. start is the part of the path that the location stands for; it is empty after a
-// rewrite within the location, whose result nginx sends as it is.
-func (r *snippetRunner) proxyPassRule(to *model.ProxyPass, start string, of *Rule, settings model.SnippetSettings) (*Rule, error) {
-	if to.Path != "" && start != "" {
-		path := to.Path + strings.TrimPrefix(r.Path.Normalized, start)
-		if hasDotSegment(path) { // "/css../admin" must not leave the folder
+// proxyPassRule returns the rule for a request that a location block forwards with proxy_pass. parent is the rule or
+// server block that contains the location, and the result keeps a parent rule's access control.
+//
+// prefix is the part of the path that the location matched. It is empty after a rewrite inside the location, because
+// nginx sends a rewritten path unchanged.
+func (r *snippetRunner) proxyPassRule(
+	pass *model.ProxyPass, prefix string, parent *Rule, settings model.SnippetSettings,
+) (*Rule, error) {
+	if pass.Path != "" && prefix != "" {
+		path := pass.Path + strings.TrimPrefix(r.Path.Normalized, prefix)
+		if hasDotSegment(path) { // "/css../admin" must not escape from the directory
 			return nil, ErrAmbiguousPath
 		}
+
 		var err error
-		if r.proxyPassPath, err = parseRewrittenPath(path); err != nil {
+		r.proxyPassPath, err = parseRewrittenPath(path)
+		if err != nil {
 			return nil, err
 		}
 	}
 
-	out := r.standaloneRule(of, settings)
-	r.applyProxyPass(out, to)
-	p := out.Policy
-	p.StaticResponse = nil
-	p.RewriteQuery = nil
-	out.Rewrite = nil
-	out.ResponseBlocksAccess = false
-	if of == r.serverBlock {
-		p.ProxyOptions.BufferRequest = true
-		if len(to.BlockedCIDRs) > 0 {
-			p.Access = &model.AccessControl{Deny: to.BlockedCIDRs}
-		}
-		if !to.NoRedirect {
-			if to.Path == "" || start == "" {
-				start = "/"
-			}
-			p.ProxyOptions.Location = &model.Replacement{
-				From: model.Template{{Literal: to.Origin() + cmp.Or(to.Path, "/")}},
-				To:   model.Template{{Literal: start}},
-			}
-		}
+	rule := r.standaloneRule(parent, settings)
+	r.applyProxyPass(rule, pass)
+	rule.Policy.StaticResponse = nil
+	rule.Policy.RewriteQuery = nil
+	rule.Rewrite = nil
+	rule.ResponseBlocksAccess = false
+
+	inServerBlock := parent == r.serverBlock
+	if inServerBlock {
+		setServerProxyPassDefaults(rule.Policy, pass, prefix)
 	}
 
-	r.OmitProxyHeaders = of == r.serverBlock || len(settings.ProxyPassHeaders) > 0
+	r.OmitProxyHeaders = inServerBlock || len(settings.ProxyPassHeaders) > 0
 	if r.OmitProxyHeaders {
-		setProxyPassHeaders(p, to, settings.ProxyPassHeaders)
+		setProxyPassHeaders(rule.Policy, pass, settings.ProxyPassHeaders)
 	}
-	return out, nil
+	return rule, nil
 }
 
-// setProxyPassHeaders replaces the headers of a policy, as one proxy_set_header does in nginx. The server may trust the old
-// ones, so they must not come from the client.
-func setProxyPassHeaders(p *model.RoutePolicy, to *model.ProxyPass, all []model.Header) {
-	p.Host, p.RequestHeaders = model.Template{{Literal: to.Authority}}, slices.Clone(p.RequestHeaders)
-	for i := range p.RequestHeaders {
-		p.RequestHeaders[i].Value = nil
+// setServerProxyPassDefaults configures policy for a proxy_pass in a location of the server block, where no rule's
+// settings apply. It buffers requests, denies the blocked CIDRs and rewrites the Location header of redirects.
+func setServerProxyPassDefaults(policy *model.RoutePolicy, pass *model.ProxyPass, prefix string) {
+	policy.ProxyOptions.BufferRequest = true
+	if len(pass.BlockedCIDRs) > 0 {
+		policy.Access = &model.AccessControl{Deny: pass.BlockedCIDRs}
 	}
-	for _, h := range all {
-		if h.Name != "Host" {
-			p.RequestHeaders = append(p.RequestHeaders, h)
-		} else if len(h.Value) > 0 {
-			p.Host = h.Value
+	if pass.NoRedirect {
+		return
+	}
+
+	if pass.Path == "" || prefix == "" {
+		prefix = "/"
+	}
+	policy.ProxyOptions.Location = &model.Replacement{
+		From: model.Template{{Literal: pass.Origin() + cmp.Or(pass.Path, "/")}},
+		To:   model.Template{{Literal: prefix}},
+	}
+}
+
+// setProxyPassHeaders replaces all request headers of policy, as a single proxy_set_header does in nginx. The old
+// headers are removed from the request, because the server may trust them and they must not come from the client.
+func setProxyPassHeaders(policy *model.RoutePolicy, pass *model.ProxyPass, headers []model.Header) {
+	policy.Host = model.Template{{Literal: pass.Authority}}
+	policy.RequestHeaders = slices.Clone(policy.RequestHeaders)
+	for i := range policy.RequestHeaders {
+		policy.RequestHeaders[i].Value = nil
+	}
+
+	for _, header := range headers {
+		if header.Name != "Host" {
+			policy.RequestHeaders = append(policy.RequestHeaders, header)
+		} else if len(header.Value) > 0 {
+			policy.Host = header.Value
 		}
 	}
 }
 
-// needsSlashRedirect reports whether nginx redirects a path to that of a location, which has one more slash.
+// needsSlashRedirect reports whether nginx redirects path to loc, a proxy_pass location for path plus a trailing slash.
 func needsSlashRedirect(loc *model.SnippetLocation, path string) bool {
 	return loc.ProxyPass != nil && loc.Type != model.PathRegex && len(loc.Path) == len(path)+1 &&
 		strings.TrimSuffix(loc.Path, "/") == path

@@ -10,54 +10,54 @@ import (
 	"minato/internal/text/redact"
 )
 
-// Rule matches requests of a host, and says what happens to them.
+// Rule matches requests for a host, and describes how they are handled.
 type Rule struct {
 	Match
 	Source       ObjectRef
-	Index        int    // in spec.rules of a route
-	Host         string // the Name of its host
-	MainHost     string // the host of which Host is an alias; empty if it is none
-	OriginalPath string // the path as Source has it
-	Rank         Rank   // only for routes, and for the Parts of a host
-	Default      bool   // it is for the requests that match no other rule of its host, and is shown so
-	// Passthrough says that the rule is for whole TLS connections, and not for requests.
+	Index        int    // position in spec.rules of a Gateway API route
+	Host         string // the Name of the Host that contains the rule
+	MainHost     string // the host that Host is an alias of; empty if Host is not an alias
+	OriginalPath string // the path as written in Source
+	Rank         Rank   // set only for Gateway API routes, and for rules in Host.Partitions
+	Default      bool   // the rule serves requests that match no other rule of its host, and is shown as "default"
+	// Passthrough is true if the rule forwards whole TLS connections instead of requests.
 	Passthrough bool
 
-	// ResponseBlocksAccess says that the proxy's own answer is meant to keep requests from the backends, as "return 403"
-	// for /metrics is, or a rule without a valid backend. A redirect that a compiler adds for convenience protects
-	// nothing.
+	// ResponseBlocksAccess is true if the proxy's own response is meant to keep requests from the backends. Examples are
+	// "return 403" for /metrics, and a rule without a valid backend. It is false for a redirect that a compiler adds for
+	// convenience.
 	ResponseBlocksAccess bool
-	// FailClosedReason says why all requests get error 503: Source asks for protection that minato cannot give. It is
-	// empty for a rule that is open.
+	// FailClosedReason is set if Source asks for protection that minato cannot provide. It explains why all requests get
+	// a 503.
 	FailClosedReason string
-	HeaderBlocks     []model.HeaderDenyRule // requests that match any of them get error 403
+	HeaderBlocks     []model.HeaderDenyRule // requests that match any of these get a 403
 
-	Policy *model.RoutePolicy // never nil; rules share it
-	// Controller has the settings of the class of Source, if that was taken over or has parameters; nil otherwise.
+	Policy *model.RoutePolicy // never nil; shared between rules
+	// Controller holds the settings of Source's class. It is nil unless that class was taken over or has parameters.
 	Controller *model.ProxyConfig
-	// Rewrite is the path for the backend, with the groups of Regexp; empty: as requested. Policy.Rewrite only says what
-	// Source has asked for.
+	// Rewrite is the template of the path sent to the backend, and may refer to the groups of Regexp. If it is empty, the
+	// path is unchanged. Policy.Rewrite only records what Source asked for.
 	Rewrite    model.Template
-	CookiePath string // of the cookie for Policy.Affinity
-	HSTS       string // the header Strict-Transport-Security of responses over HTTPS; empty: none
+	CookiePath string // Path attribute of the session affinity cookie
+	HSTS       string // Strict-Transport-Security header of HTTPS responses; empty to send none
 
-	// ServerBlock stands for the server block around the rule, if its Policy.Snippet has steps or locations; nil
-	// otherwise.
+	// ServerBlock represents the nginx server block around the rule. It is nil unless the snippet of that block has steps
+	// or locations.
 	ServerBlock   *Rule
-	SnippetResult *SnippetResult // only in the copy of a rule that Lookup returns after snippets have run
+	SnippetResult *SnippetResult // set only in the copy of a rule that Lookup returns after running snippets
 
-	Backends []Backend // empty if Policy has an Answer
-	Mirrors  []Mirror  // beside those of Policy
-	// ErrorPool answers the statuses in Policy.Errors. With Policy.DefaultBackend, it also answers all requests while
-	// no endpoint is ready. It is nil if the rule has no such pool.
+	Backends []Backend // empty if Policy has a StaticResponse
+	Mirrors  []Mirror  // in addition to Policy.Mirrors
+	// ErrorPool serves the error pages for Policy.CustomErrors. If Policy.DefaultBackend is set, it also serves all
+	// requests while no endpoint is ready. It may be nil.
 	ErrorPool *PoolName
-	AuthPool  *PoolName // the server of the filter ExternalAuth; nil: there is none
+	AuthPool  *PoolName // the server of the ExternalAuth filter; may be nil
 }
 
-// Rank says how specific a match is. Its numbers are compared in turn, and the greater one comes first.
+// Rank expresses how specific a match is. Ranks are compared element by element, and the greater one takes precedence.
 type Rank [5]uint16
 
-// String returns what the rule matches, and where it leads.
+// String describes what the rule matches and where it sends requests.
 func (r *Rule) String() string {
 	match := r.Type.String() + " " + cmp.Or(r.Path, "/")
 	switch {
@@ -68,7 +68,6 @@ func (r *Rule) String() string {
 	case r.Passthrough:
 		match = "passthrough"
 	}
-
 	for _, c := range r.Conditions {
 		match += " with " + c.Redacted()
 	}
@@ -84,7 +83,8 @@ func (r *Rule) String() string {
 	return fmt.Sprintf("%s -> %s (%s)", match, target, main.Source)
 }
 
-// Variable returns the value of a variable that follows from the rule. For nil, these are empty.
+// Variable returns the value of an nginx variable that depends on the rule, such as $namespace or $service_name. If r
+// is nil, the values are empty.
 func (r *Rule) Variable(name string) (value string, ok bool) {
 	if r == nil {
 		r = &emptyRule
@@ -114,10 +114,11 @@ func (r *Rule) Variable(name string) (value string, ok bool) {
 
 var emptyRule Rule
 
+// serverName returns the value of $server_name, which is "_" for a rule without a host.
 func (r *Rule) serverName() string { return cmp.Or(r.MainHost, r.Host, "_") }
 
-// CaptureGroups returns what the groups of a regular expression match in a path, the whole match first. It returns nil
-// for rules of other types.
+// CaptureGroups returns the submatches of the rule's regular expression in path, starting with the whole match. It
+// returns nil for rules of other path types. If snippets have run, it returns the groups that were captured last.
 func (r *Rule) CaptureGroups(path Path) []string {
 	if r.SnippetResult != nil {
 		return r.SnippetResult.groups
@@ -128,8 +129,8 @@ func (r *Rule) CaptureGroups(path Path) []string {
 	return r.Regexp.FindStringSubmatch(path.Normalized)
 }
 
-// RewritePath returns the path for the backend. Like every path, it is brought into its normal form, so that parts of a
-// request cannot become steps to other folders. It returns ErrAmbiguousPath if that is impossible.
+// RewritePath returns the path to send to the backend. A rewritten path is normalized like any other, so that captured
+// parts of the request cannot cause path traversal. It returns ErrAmbiguousPath if that is impossible.
 func (r *Rule) RewritePath(path Path) (Path, error) {
 	if r.SnippetResult != nil && r.SnippetResult.proxyPassPath.Escaped != "" {
 		return r.SnippetResult.proxyPassPath, nil
@@ -142,7 +143,7 @@ func (r *Rule) RewritePath(path Path) (Path, error) {
 	}
 
 	groups := r.CaptureGroups(path)
-	if groups == nil && r.Regexp != nil { // only some backends read the path as that of this rule
+	if groups == nil && r.Regexp != nil { // only an alternative form of the path matched this rule
 		return Path{}, ErrAmbiguousPath
 	}
 
@@ -154,7 +155,7 @@ func (r *Rule) RewritePath(path Path) (Path, error) {
 	return parseRewrittenPath(rewritten)
 }
 
-// captureGroup returns the group with a number from 1 to 9; empty if the expression has no such group.
+// captureGroup returns the group whose number is given as a digit from "1" to "9", or "" if there is no such group.
 func captureGroup(groups []string, number string) string {
 	if n := int(number[0] - '0'); n < len(groups) {
 		return groups[n]
@@ -162,7 +163,7 @@ func captureGroup(groups []string, number string) string {
 	return ""
 }
 
-// RedirectURL returns the address, without a query, to which a redirect of the rule sends a request.
+// RedirectURL returns the URL, without a query, to which a redirect filter of the rule sends a request.
 func (r *Rule) RedirectURL(redirect *model.Redirect, scheme, host, port string, path Path) string {
 	scheme = cmp.Or(redirect.Scheme, scheme)
 	host = cmp.Or(redirect.Host, host)
@@ -181,7 +182,7 @@ func (r *Rule) RedirectURL(redirect *model.Redirect, scheme, host, port string, 
 	return scheme + "://" + host + path.Escaped
 }
 
-// DefaultPort returns the port that a URL with this scheme leaves out.
+// DefaultPort returns the port that is implied by a URL scheme.
 func DefaultPort(scheme string) string {
 	if scheme == "https" {
 		return "443"
@@ -189,11 +190,12 @@ func DefaultPort(scheme string) string {
 	return "80"
 }
 
-// ApplyPathChange returns the escaped path that a change makes of the path of a request for the rule.
+// ApplyPathChange applies a rewrite or redirect path modifier to a request path that matched the rule. It returns the
+// escaped result.
 func (r *Rule) ApplyPathChange(path Path, change *model.PathModifier) string {
 	changed := Escape(change.Value)
 	if change.Prefix {
-		// The prefix is cut off by its number of elements, because the client may have escaped them in any way.
+		// Remove the prefix by counting its segments, because the client may have escaped them in any way.
 		rest := path.Escaped
 		for range strings.Count(r.Path, "/") {
 			rest = strings.TrimLeft(rest, "/")
@@ -201,5 +203,5 @@ func (r *Rule) ApplyPathChange(path Path, change *model.PathModifier) string {
 		}
 		changed = strings.TrimSuffix(changed, "/") + rest
 	}
-	return "/" + strings.TrimLeft(changed, "/") // see ParsePath
+	return "/" + strings.TrimLeft(changed, "/") // a backend could take "//a" for a host name; see ParsePath
 }

@@ -10,118 +10,142 @@ import (
 	"minato/internal/model"
 )
 
-// This file takes a request through snippets, in the phases of nginx:
+// This file runs snippets for a request, in the same phases as nginx:
 //
-//	steps of the server ─► search the location ─► its steps ─► a rule for this one request
-//	                             ▲                    │
-//	                             └─ the path is new ──┘
+//	server steps ─► search for the location ─► location steps ─► a rule for this one request
+//	                           ▲                      │
+//	                           └─ path was rewritten ─┘
 //
-// The result is an ordinary rule, so the proxy, explain and the check of ambiguous paths all see the same outcome.
+// The result is an ordinary rule, so the proxy, explain and the check for ambiguous paths all see the same outcome.
 
-// maxLocationSearches is how often nginx searches a location again after a rewrite.
+// maxLocationSearches is how many times nginx repeats the location search after rewrites.
 const maxLocationSearches = 10
 
+// errSnippetLimit means that rewrites loop, or that a regular expression took too long to match.
 var errSnippetLimit = errors.New("snippets do not come to an end")
 
-// needsSnippetRun reports whether the outcome for a request depends on more than the rule. r may be nil.
+// needsSnippetRun reports whether the outcome of the rule can only be determined per request, because of snippets or a
+// backtracking expression. r may be nil.
 func (r *Rule) needsSnippetRun() bool {
 	return r != nil && (r.ServerBlock != nil || r.Backtracking != nil || r.Policy.Snippet.DependsOnRequest())
 }
 
-// runSnippets returns the rule for a request, or nil. matched is the rule for its path, and may be nil too.
-func (h *Host) runSnippets(matched *Rule, path string, q Path, request Variables) *Rule {
+// runSnippets runs the snippets for a request and returns the resulting rule, or nil if nothing serves the request.
+// matched is the rule that matches path, and may be nil.
+func (h *Host) runSnippets(matched *Rule, path string, clientPath Path, requestVars Variables) *Rule {
 	if matched != nil && matched.FailsClosed() {
 		return matched
 	}
 
-	r := snippetRunner{
+	runner := snippetRunner{
 		SnippetResult: &SnippetResult{Path: Path{Normalized: path}},
 		host:          h,
 		rule:          matched,
 		serverBlock:   h.ServerBlock,
-		clientPath:    q,
+		clientPath:    clientPath,
 	}
 	if matched != nil {
-		r.serverBlock = matched.ServerBlock
+		runner.serverBlock = matched.ServerBlock
 	}
+	initial := cmp.Or(matched, runner.serverBlock)
 
-	first := cmp.Or(matched, r.serverBlock)
-	out, err := r.run(func(name string) string { return r.lookupVariable(request, name) })
+	rule, err := runner.run(func(name string) string { return runner.lookupVariable(requestVars, name) })
 	switch {
 	case errors.Is(err, ErrAmbiguousPath):
-		return first.rejectionRule(ambiguousPathResponse)
-	case err != nil || r.expander.LimitExceeded():
-		return first.rejectionRule(errorResponse(500, "Internal Server Error", "The rules for this address take too long."))
+		return initial.rejectionRule(ambiguousPathResponse)
+	case err != nil || runner.expander.LimitExceeded():
+		response := errorResponse(500, "Internal Server Error", "The rules for this address take too long.")
+		return initial.rejectionRule(response)
 	}
-	return out
+	return rule
 }
 
-func (r *snippetRunner) run(value Variables) (*Rule, error) {
+// run executes the server block, then searches and runs locations until the path is no longer rewritten.
+func (r *snippetRunner) run(vars Variables) (*Rule, error) {
+	var server *model.Snippet
 	var locations []model.SnippetLocation
 	if r.serverBlock != nil {
-		s := r.serverBlock.Policy.Snippet
-		if _, err := r.runSteps(value, s.Steps); err != nil || r.response != nil {
+		server = r.serverBlock.Policy.Snippet
+		_, err := r.runSteps(vars, server.Steps)
+		if err != nil || r.response != nil {
 			r.AnsweredBy = "server-snippet"
-			return r.standaloneRule(r.serverBlock, s.SnippetSettings), err
+			return r.standaloneRule(r.serverBlock, server.SnippetSettings), err
 		}
-		locations = s.Locations
+		locations = server.Locations
 	}
 
-	if r.rule != nil && r.rule.Policy.AppRoot != "" && r.Path.Normalized == "/" && !r.Rewritten {
-		return r.rule, nil // its redirect comes before all locations
+	isRootRequest := r.Path.Normalized == "/" && !r.Rewritten
+	if r.rule != nil && r.rule.Policy.AppRoot != "" && isRootRequest {
+		return r.rule, nil // the app-root redirect takes precedence over all locations
 	}
 
 	for range maxLocationSearches + 1 {
 		r.searchAgain = false
 		r.activeIf = nil
 		r.AnsweredBy = ""
-		to, err := r.searchLocation(value, locations)
+		dest, err := r.searchLocation(vars, locations)
 		if err != nil {
 			return nil, err
 		}
 
-		var out *Rule
-		r.rule = to.rule
+		var result *Rule
+		r.rule = dest.rule
 		switch {
-		case to.rule != nil:
-			out, err = r.runRule(value)
-		case to.location != nil:
-			out, err = r.runLocation(value, to.location, r.serverBlock, r.serverBlock.Policy.Snippet.SnippetSettings)
-		case r.serverBlock != nil && r.isClientDenied(value, r.serverBlock.Policy.Snippet.AddressRules):
+		case dest.rule != nil:
+			result, err = r.runRule(vars)
+		case dest.location != nil:
+			result, err = r.runLocation(vars, dest.location, r.serverBlock, server.SnippetSettings)
+		case r.serverBlock != nil && r.isClientDenied(vars, server.AddressRules):
 			r.AnsweredBy = "server-snippet"
 			r.response = forbiddenResponse
-			return r.standaloneRule(r.serverBlock, r.serverBlock.Policy.Snippet.SnippetSettings), nil
+			return r.standaloneRule(r.serverBlock, server.SnippetSettings), nil
 		}
 
-		if err != nil || out != nil || !r.searchAgain {
-			return out, err
+		if err != nil || result != nil || !r.searchAgain {
+			return result, err
 		}
 	}
 	return nil, errSnippetLimit
 }
 
-// searchLocation finds the place for the path. Lookup checks the other readings of the client's path, but not of a new one.
-func (r *snippetRunner) searchLocation(value Variables, locations []model.SnippetLocation) (destination, error) {
+// searchLocation finds the destination for the current path. It also checks the alternatives of a rewritten path,
+// because Lookup checks only the alternatives of the client's path.
+func (r *snippetRunner) searchLocation(vars Variables, locations []model.SnippetLocation) (destination, error) {
 	find := func(path string) (destination, error) {
-		return findDestination(locations, r.host.Rules.FirstMatch(path, value), path)
+		return findDestination(locations, r.host.Rules.FirstMatch(path, vars), path)
 	}
 
-	to, err := find(r.Path.Normalized)
-	for _, reading := range r.Path.Alternatives {
-		other, err := find(reading)
+	dest, err := find(r.Path.Normalized)
+	for _, path := range r.Path.Alternatives {
+		other, err := find(path)
 		if err != nil {
-			return to, err
+			return dest, err
 		}
-		if o := other.rule; other.location != to.location || (o != nil && (o.Policy.Snippet.MayReject() ||
-			(o != to.rule && o.RestrictsAccess() && (to.rule == nil || !to.rule.AtLeastAsStrict(o))))) {
-			return to, ErrAmbiguousPath
+		if dest.mayBypass(other) {
+			return dest, ErrAmbiguousPath
 		}
 	}
-	return to, err
+	return dest, err
 }
 
-// runRule runs the snippet of a rule. It returns nil if the location must be searched again.
-func (r *snippetRunner) runRule(value Variables) (*Rule, error) {
+// mayBypass reports whether serving a request at d could bypass the access control of other, where an alternative form
+// of the same path leads.
+func (d destination) mayBypass(other destination) bool {
+	switch {
+	case other.location != d.location:
+		return true
+	case other.rule == nil:
+		return false
+	case other.rule.Policy.Snippet.MayReject():
+		return true
+	case other.rule == d.rule || !other.rule.RestrictsAccess():
+		return false
+	}
+	return d.rule == nil || !d.rule.AtLeastAsStrict(other.rule)
+}
+
+// runRule runs the snippet of the current rule. It returns a nil rule if the location must be searched again.
+func (r *snippetRunner) runRule(vars Variables) (*Rule, error) {
 	rule := r.rule
 	if rule.FailsClosed() {
 		return rule, nil
@@ -130,171 +154,203 @@ func (r *snippetRunner) runRule(value Variables) (*Rule, error) {
 		return nil, err
 	}
 
-	s := cmp.Or(rule.Policy.Snippet, emptySnippet)
-	settings := s.SnippetSettings
+	snippet := cmp.Or(rule.Policy.Snippet, emptySnippet)
+	settings := snippet.SnippetSettings
 	settings.Headers = rule.Policy.ResponseHeaders
 	settings.ProxyPassHeaders = nil
-	nested, err := findDestination(s.Locations, nil, r.Path.Normalized)
+
+	nested, err := findDestination(snippet.Locations, nil, r.Path.Normalized)
 	if err != nil {
 		return nil, err
 	}
-
 	if nested.location != nil {
-		out, err := r.runLocation(value, nested.location, rule, settings)
+		result, err := r.runLocation(vars, nested.location, rule, settings)
 		if err == nil && r.ProxyPass != nil {
-			err = r.runAuthSteps(value, out, s.AuthSteps)
+			err = r.runAuthSteps(vars, result, snippet.AuthSteps)
 		}
-		return out, err
+		return result, err
 	}
 
-	stopped, err := r.runSteps(value, s.Steps)
+	stopped, err := r.runSteps(vars, snippet.Steps)
 	if err != nil {
 		return nil, err
 	}
 
-	// rewrite-target and the redirects of annotations are the last steps of a location.
-	if !stopped && (len(rule.Rewrite) > 0 || rule.Policy.StaticResponse != nil) && rule.MatchesPath(r.Path.Normalized) {
-		r.searchAgain, err = false, r.captureRuleGroups()
-		if err != nil {
+	// The rewrite-target and redirect annotations are the last steps of a location.
+	hasAnnotationStep := len(rule.Rewrite) > 0 || rule.Policy.StaticResponse != nil
+	if !stopped && hasAnnotationStep && rule.MatchesPath(r.Path.Normalized) {
+		r.searchAgain = false
+		if err := r.captureRuleGroups(); err != nil {
 			return nil, err
 		}
 	}
 
-	if r.searchAgain && r.response == nil && (stopped || rule.Policy.StaticResponse == nil) {
+	answered := r.response != nil || (!stopped && rule.Policy.StaticResponse != nil)
+	if r.searchAgain && !answered {
 		return nil, nil
 	}
 
-	out := r.deriveRule(rule, settings)
-	if r.activeIf != nil && rule.Controller != nil && out.Policy.CORS != nil && value("request_method") != "OPTIONS" {
-		out.Policy.CORS = nil // ingress-nginx sets these headers in an earlier "if"
+	result := r.deriveRule(rule, settings)
+	hasCORSOutsideIf := r.activeIf != nil && rule.Controller != nil && result.Policy.CORS != nil
+	if hasCORSOutsideIf && vars("request_method") != "OPTIONS" {
+		result.Policy.CORS = nil // ingress-nginx sets these headers in an earlier "if", and only the last one applies
 	}
 	if stopped {
-		out.Rewrite, out.Policy.RewriteQuery = nil, nil
+		result.Rewrite = nil
+		result.Policy.RewriteQuery = nil
 	}
-	if to := r.activeProxyPass(s); to != nil && out.Policy.StaticResponse == nil {
-		r.applyProxyPass(out, to)
+	if pass := r.activeProxyPass(snippet); pass != nil && result.Policy.StaticResponse == nil {
+		r.applyProxyPass(result, pass)
 	}
-	return out, r.runAuthSteps(value, out, s.AuthSteps)
+	return result, r.runAuthSteps(vars, result, snippet.AuthSteps)
 }
 
-// captureRuleGroups takes the groups of the rule's expression.
+// captureRuleGroups matches the current rule's regular expression, if any, against the path and stores its groups.
 func (r *snippetRunner) captureRuleGroups() error {
 	switch {
 	case r.rule.Backtracking != nil:
 		groups, err := r.rule.Backtracking.Groups(r.Path.Normalized)
-		if err != nil || groups == nil { // it was chosen because an earlier search took too long
+		if err != nil || groups == nil { // without a match, the rule was only chosen because matching took too long
 			return errSnippetLimit
 		}
-		r.storeGroups(groups, r.rule.Backtracking.Names(), true)
+		r.storeGroups(groups, r.rule.Backtracking.Names(), fromPath)
 	case r.rule.Regexp != nil:
-		r.storeGroups(r.rule.Regexp.FindStringSubmatch(r.Path.Normalized), r.rule.Regexp.SubexpNames(), true)
+		groups := r.rule.Regexp.FindStringSubmatch(r.Path.Normalized)
+		r.storeGroups(groups, r.rule.Regexp.SubexpNames(), fromPath)
 	}
 	return nil
 }
 
-// runAuthSteps changes the access control of out if the steps answer in place of the server of auth-url.
-func (r *snippetRunner) runAuthSteps(value Variables, out *Rule, steps []model.SnippetStep) error {
-	if r.response != nil || out.Policy.Access == nil || out.Policy.Access.External == nil {
+// runAuthSteps runs the steps of auth-snippet, which may respond instead of the auth-url server. A status of 300 or
+// more rejects the request. A lower status removes external authentication from rule.
+func (r *snippetRunner) runAuthSteps(vars Variables, rule *Rule, steps []model.SnippetStep) error {
+	if r.response != nil || rule.Policy.Access == nil || rule.Policy.Access.External == nil {
 		return nil
 	}
 
-	groups := r.groups
-	ofPath := r.groupsFromPath
-	input := out.Policy.Snippet.InputHeaders
-	_, err := r.runSteps(func(name string) string { return r.variableAfterHeaderChanges(input, value, name) }, steps)
-	r.groups = groups
-	r.groupsFromPath = ofPath
+	headerChanges := rule.Policy.Snippet.InputHeaders
+	authVars := func(name string) string { return r.variableAfterHeaderChanges(headerChanges, vars, name) }
+
+	// The steps must not change the capture groups of the main request.
+	groups, groupsFromPath := r.groups, r.groupsFromPath
+	_, err := r.runSteps(authVars, steps)
+	r.groups, r.groupsFromPath = groups, groupsFromPath
 	if err != nil || r.response == nil {
 		return err
 	}
+
 	if r.response.Status >= 300 {
-		r.applyResponse(out)
+		r.applyResponse(rule)
 		return nil
 	}
-
-	access := *out.Policy.Access
-	headers := slices.Clip(out.Policy.RequestHeaders)
-
-	// the backend trusts them, so they must not come from the client
-	for _, name := range access.External.ResponseHeaders {
-		headers = append(headers, model.Header{Name: name})
-	}
-
-	access.External = nil
-	out.Policy.Access = nil
-	out.Policy.RequestHeaders = headers
-	if !access.SatisfyAny && (len(access.Allow)+len(access.Deny) > 0 || access.Basic != nil) {
-		out.Policy.Access = &access
-	}
+	skipExternalAuth(rule.Policy)
 	return nil
 }
 
-// variableAfterHeaderChanges returns the value that a variable has after more_set_input_headers and more_clear_input_headers.
-func (r *snippetRunner) variableAfterHeaderChanges(changes []model.Header, value Variables, name string) string {
+// skipExternalAuth changes policy as if external authentication had allowed the request.
+func skipExternalAuth(policy *model.RoutePolicy) {
+	access := *policy.Access
+
+	// The backend trusts the headers of the authentication server, so they must not come from the client.
+	headers := slices.Clip(policy.RequestHeaders)
+	for _, name := range access.External.ResponseHeaders {
+		headers = append(headers, model.Header{Name: name})
+	}
+	policy.RequestHeaders = headers
+
+	access.External = nil
+	policy.Access = nil
+	hasOtherChecks := len(access.Allow)+len(access.Deny) > 0 || access.Basic != nil
+	if !access.SatisfyAny && hasOtherChecks {
+		policy.Access = &access
+	}
+}
+
+// variableAfterHeaderChanges returns the value that a variable has after more_set_input_headers and
+// more_clear_input_headers have been applied.
+func (r *snippetRunner) variableAfterHeaderChanges(changes []model.Header, vars Variables, name string) string {
 	kind, header, _ := strings.Cut(strings.ReplaceAll(name, "_", "-"), "-")
 	for _, change := range slices.Backward(changes) {
-		start, wildcard := strings.CutSuffix(strings.ReplaceAll(strings.ToLower(change.Name), "_", "-"), "*")
-		switch names := func(h string) bool { return h == start || (wildcard && strings.HasPrefix(h, start)) }; {
-		case kind == "http" && names(header):
-			return r.expander.Expand(change.Value, value)
-		case kind == "cookie" && names(kind):
+		pattern := strings.ReplaceAll(strings.ToLower(change.Name), "_", "-")
+		switch {
+		case kind == "http" && matchesHeaderPattern(pattern, header):
+			return r.expander.Expand(change.Value, vars)
+		case kind == "cookie" && matchesHeaderPattern(pattern, "cookie"):
 			return ""
 		}
 	}
-	return value(name)
+	return vars(name)
 }
 
-// runLocation runs a location of a snippet. It returns nil if the request goes elsewhere.
-func (r *snippetRunner) runLocation(value Variables, l *model.SnippetLocation, of *Rule,
-	outer model.SnippetSettings) (*Rule, error) {
-	r.AnsweredBy = l.Raw
-	settings := l.Inherit(outer)
-	rewrites := r.rewriteCount
-	if l.Pattern != nil {
-		if _, err := r.matchAndCapture(l.Pattern, r.Path.Normalized, true); err != nil {
+// matchesHeaderPattern reports whether a header name matches pattern, which may end in the wildcard "*".
+func matchesHeaderPattern(pattern, name string) bool {
+	if prefix, ok := strings.CutSuffix(pattern, "*"); ok {
+		return strings.HasPrefix(name, prefix)
+	}
+	return name == pattern
+}
+
+// runLocation runs a location block inside parent, which is a rule or the server block. It returns a nil rule if the
+// location must be searched again.
+func (r *snippetRunner) runLocation(
+	vars Variables, loc *model.SnippetLocation, parent *Rule, outer model.SnippetSettings,
+) (*Rule, error) {
+	r.AnsweredBy = loc.Raw
+	settings := loc.Inherit(outer)
+	rewritesBefore := r.rewriteCount
+	if loc.Pattern != nil {
+		if _, err := r.matchAndCapture(loc.Pattern, r.Path.Normalized, fromPath); err != nil {
 			return nil, err
 		}
 	}
 
-	switch nested, err := findDestination(l.Locations, nil, r.Path.Normalized); {
-	case err != nil:
+	nested, err := findDestination(loc.Locations, nil, r.Path.Normalized)
+	if err != nil {
 		return nil, err
-	case l.Internal && !r.Rewritten:
+	}
+
+	switch {
+	case loc.Internal && !r.Rewritten:
 		r.response = notFoundResponse
-	case l.FailClosedReason != "":
-		r.failClosedReason = l.FailClosedReason
+	case loc.FailClosedReason != "":
+		r.failClosedReason = loc.FailClosedReason
 		r.response = unavailableResponse
-	case needsSlashRedirect(l, r.Path.Normalized):
-		to := model.Template{{Literal: Escape(l.Path)}, {Variable: "is_args"}, {Variable: "args"}}
-		r.setResponse(value, 301, to, nil)
+	case needsSlashRedirect(loc, r.Path.Normalized):
+		target := model.Template{{Literal: Escape(loc.Path)}, {Variable: "is_args"}, {Variable: "args"}}
+		r.setResponse(vars, 301, target, nil)
 	case nested.location != nil:
-		return r.runLocation(value, nested.location, of, settings)
+		return r.runLocation(vars, nested.location, parent, settings)
 	default:
-		if _, err := r.runSteps(value, l.Steps); err != nil || (r.searchAgain && r.response == nil) {
+		if _, err := r.runSteps(vars, loc.Steps); err != nil {
 			return nil, err
+		}
+		if r.searchAgain && r.response == nil {
+			return nil, nil
 		}
 	}
 
-	if r.response == nil && r.isClientDenied(value, settings.AddressRules) {
+	if r.response == nil && r.isClientDenied(vars, settings.AddressRules) {
 		r.response = forbiddenResponse
 	}
 
-	if to := r.activeProxyPass(l.Snippet); to != nil && r.response == nil {
-		if r.rewriteCount > rewrites {
-			return r.proxyPassRule(to, "", of, settings)
+	if pass := r.activeProxyPass(loc.Snippet); pass != nil && r.response == nil {
+		prefix := loc.Path
+		if r.rewriteCount > rewritesBefore {
+			prefix = ""
 		}
-		return r.proxyPassRule(to, l.Path, of, settings)
+		return r.proxyPassRule(pass, prefix, parent, settings)
 	}
 
 	r.response = cmp.Or(r.response, notFoundResponse) // nginx would look for a file, and ingress-nginx has none
-	return r.standaloneRule(of, settings), nil
+	return r.standaloneRule(parent, settings), nil
 }
 
+// isClientDenied reports whether allow and deny directives reject the client's address.
 func (r *snippetRunner) isClientDenied(vars Variables, rules []model.AddressRule) bool {
 	if len(rules) == 0 {
 		return false
 	}
-	client, _ := netip.ParseAddr(vars("remote_addr")) // Denies is strict with one that is not valid
+	client, _ := netip.ParseAddr(vars("remote_addr")) // an invalid address passes no deny directive
 	return model.DeniesAddress(rules, client.WithZone("").Unmap())
 }
 
@@ -305,37 +361,43 @@ var (
 	unavailableResponse = &model.StaticResponse{Status: 503}
 )
 
-// standaloneRule returns the rule for an answer that is given outside of the location of a rule.
+// standaloneRule returns the rule for a request that a server block or a snippet's location handles itself. The result
+// is derived from base, but has no BaseRule and no CORS settings.
 func (r *snippetRunner) standaloneRule(base *Rule, settings model.SnippetSettings) *Rule {
 	out := r.deriveRule(base, settings)
-	out.Policy.CORS, r.BaseRule = nil, nil
+	out.Policy.CORS = nil
+	r.BaseRule = nil
 	return out
 }
 
-// deriveRule returns a copy of a rule with the outcome of the steps. As in nginx, the last true "if" has its settings.
-func (r *snippetRunner) deriveRule(from *Rule, settings model.SnippetSettings) *Rule {
+// deriveRule returns a copy of base that contains the outcome of the steps. As in nginx, the settings of the last "if"
+// whose condition was true apply.
+func (r *snippetRunner) deriveRule(base *Rule, settings model.SnippetSettings) *Rule {
 	if r.activeIf != nil {
 		settings = r.activeIf.Inherit(settings)
 	}
+	r.BaseRule = base
 
-	out := *from
-	policy := *from.Policy
-	out.Policy = &policy
-	out.SnippetResult = r.SnippetResult
-	r.BaseRule = from
+	policy := *base.Policy
 	policy.Snippet = &model.Snippet{SnippetSettings: settings}
 	policy.ResponseHeaders = settings.Headers
 	policy.AppRoot = ""
 	policy.SkipAccessLog = policy.SkipAccessLog || settings.SkipAccessLog
+
+	derived := *base
+	derived.Policy = &policy
+	derived.SnippetResult = r.SnippetResult
 	if r.response != nil {
-		r.applyResponse(&out)
+		r.applyResponse(&derived)
 	}
-	return &out
+	return &derived
 }
 
+// applyResponse makes rule answer with the snippet's response instead of forwarding the request.
 func (r *snippetRunner) applyResponse(rule *Rule) {
 	rule.Policy.StaticResponse = r.response
 	rule.ResponseBlocksAccess = true
 	rule.FailClosedReason = r.failClosedReason
-	rule.Backends, rule.Rewrite = nil, nil
+	rule.Backends = nil
+	rule.Rewrite = nil
 }

@@ -9,33 +9,33 @@ import (
 	"minato/internal/model"
 )
 
-// SnippetResult is what snippets have made of one request.
+// SnippetResult is the outcome of running snippets for one request.
 type SnippetResult struct {
-	BaseRule       *Rule  // the rule of the table that serves it; nil if a snippet answers before that
-	AnsweredBy     string // the part of a snippet that answers then
+	BaseRule       *Rule  // the table's rule that serves the request; nil if a snippet handles it first
+	AnsweredBy     string // the block of the snippet that handles the request if BaseRule is nil
 	Rewritten      bool
-	Path           Path // only Match is set unless it is Rewritten
+	Path           Path // only Normalized is set, unless Rewritten is true
 	QueryRewritten bool
-	Query          string // with QueryRewritten: that for the backend, with "?" before it
+	Query          string // the query for the backend, with its leading "?"; valid only if QueryRewritten is true
 
-	ProxyPass        *model.ProxyPass // that gets the request; nil: none
-	OmitProxyHeaders bool             // its server gets none of the usual headers of the proxy
+	ProxyPass        *model.ProxyPass // the proxy_pass directive that forwards the request, or nil
+	OmitProxyHeaders bool             // the proxy_pass server gets none of the proxy's usual headers
 
-	proxyPassPath   Path // for the server of Pass; zero: the same as for a backend
+	proxyPassPath   Path // the path for the proxy_pass server; if zero, it gets the same path as a backend
 	variables       map[string]string
-	groups          []string
-	groupsFromPath  bool // they are without escapes
-	readsRequestURI bool // a step has read $request_uri
+	groups          []string // capture groups of the last regular expression
+	groupsFromPath  bool     // groups were captured from the path, so they are unescaped
+	readsRequestURI bool     // a step has read $request_uri
 }
 
-// RawRequestURIVariable is the variable for the path and the query as the client wrote them.
+// RawRequestURIVariable is the variable that holds the path and query exactly as the client sent them.
 const RawRequestURIVariable = "raw_request_uri"
 
-// AllValuesPrefix comes before the variable for a header to get all its values. nginx joins them, so a condition sees
-// each.
+// AllValuesPrefix is prepended to a header's variable name to get all values of a repeated header. nginx joins the
+// values, so a condition sees each of them.
 const AllValuesPrefix = "all_"
 
-// Variable returns the value of a variable that snippets decide about. r may be nil.
+// Variable returns the value of a variable that snippets can set or change, such as $1 or $uri. r may be nil.
 func (r *SnippetResult) Variable(name string) (value string, ok bool) {
 	switch {
 	case r == nil:
@@ -53,46 +53,58 @@ func (r *SnippetResult) Variable(name string) (value string, ok bool) {
 	return "", false
 }
 
-// QueryVariable returns the value of a variable that follows from a query, as it is written there.
+// QueryVariable returns the value of a variable that is derived from query, such as $args or $arg_name. The value is
+// not unescaped.
 func QueryVariable(query, name string) (value string, ok bool) {
 	args := strings.TrimPrefix(query, "?")
 	switch name {
 	case "args", "query_string":
 		return args, true
 	case "is_args":
-		return "?"[:min(1, len(args))], true
-	case "and_args": // none of nginx's: the query for an address that has one
-		return "&"[:min(1, len(args))] + args, true
+		if args == "" {
+			return "", true
+		}
+		return "?", true
+	case "and_args": // not an nginx variable: appends the query to a URL that already has one
+		if args == "" {
+			return "", true
+		}
+		return "&" + args, true
 	}
 
-	wanted, ok := strings.CutPrefix(name, "arg_")
-	if ok {
-		for part := range strings.SplitSeq(args, "&") {
-			if key, value, has := strings.Cut(part, "="); has && strings.EqualFold(key, wanted) {
-				return value, true
-			}
+	argName, ok := strings.CutPrefix(name, "arg_")
+	if !ok {
+		return "", false
+	}
+	for pair := range strings.SplitSeq(args, "&") {
+		key, value, hasValue := strings.Cut(pair, "=")
+		if hasValue && strings.EqualFold(key, argName) {
+			return value, true
 		}
 	}
-	return "", ok
+	return "", true
 }
 
-// snippetRunner has the state of a Run while snippets run. The Variables are not a field, because they would then escape to
-// the heap for every request.
+// snippetRunner holds the state of one request while snippets run. The request's Variables are not a field, because
+// they would then escape to the heap for every request.
 type snippetRunner struct {
 	*SnippetResult
-	host              *Host
-	rule, serverBlock *Rule // each may be nil
-	clientPath        Path  // by the client
+	host        *Host
+	rule        *Rule // the rule that matches the current path; may be nil
+	serverBlock *Rule // may be nil
+	clientPath  Path  // the path before any rewrite
 
 	expander         model.Expander
 	rewriteCount     int
-	searchAgain      bool           // the location must be searched again
-	activeIf         *model.Snippet // of the last "if" that held
-	response         *model.StaticResponse
+	searchAgain      bool                  // a rewrite requires a new location search
+	activeIf         *model.Snippet        // body of the last "if" whose condition was true
+	response         *model.StaticResponse // set once a snippet has answered the request
 	failClosedReason string
 }
 
-func (r *snippetRunner) lookupVariable(request Variables, name string) string {
+// lookupVariable returns the value of a variable as snippets see it. Variables that depend on neither the snippets nor
+// the rule come from requestVars.
+func (r *snippetRunner) lookupVariable(requestVars Variables, name string) string {
 	if value, ok := r.Variable(name); ok {
 		return value
 	}
@@ -103,37 +115,40 @@ func (r *snippetRunner) lookupVariable(request Variables, name string) string {
 		return value
 	}
 	if strings.HasPrefix(name, "http_") && name != "http_host" {
-		return request(AllValuesPrefix + name)
+		return requestVars(AllValuesPrefix + name)
 	}
 
 	if strings.HasPrefix(name, model.MapVariablePrefix) {
 		for _, rule := range [...]*Rule{r.rule, r.serverBlock} {
 			if rule != nil && rule.Controller != nil {
-				return rule.Controller.Snippets.Maps[name].Value(&r.expander,
-					func(name string) string { return r.lookupVariable(request, name) })
+				vars := func(name string) string { return r.lookupVariable(requestVars, name) }
+				return rule.Controller.Snippets.Maps[name].Value(&r.expander, vars)
 			}
 		}
 	}
 
-	r.readsRequestURI = r.readsRequestURI || name == "request_uri"
-	return request(name)
+	if name == "request_uri" {
+		r.readsRequestURI = true
+	}
+	return requestVars(name)
 }
 
-// runSteps runs steps until one of them stops the others.
-func (r *snippetRunner) runSteps(value Variables, all []model.SnippetStep) (stopped bool, err error) {
-	for _, s := range all {
+// runSteps runs steps in order. It stops early, and says so, at a return, a break, an error or a rewrite with a flag.
+func (r *snippetRunner) runSteps(vars Variables, steps []model.SnippetStep) (stopped bool, err error) {
+	for _, step := range steps {
 		switch {
-		case s.Set != nil:
-			r.runSet(value, s.Set)
-		case s.Rewrite != nil:
-			stopped, err = r.runRewrite(value, s.Rewrite)
-		case s.Return != nil:
-			r.setResponse(value, s.Return.Status, s.Return.Location, s.Return.Body)
+		case step.Set != nil:
+			r.runSet(vars, step.Set)
+		case step.Rewrite != nil:
+			stopped, err = r.runRewrite(vars, step.Rewrite)
+		case step.Return != nil:
+			r.setResponse(vars, step.Return.Status, step.Return.Location, step.Return.Body)
 			return true, nil
-		case s.If != nil:
-			stopped, err = r.runIf(value, s.If)
-		default:
-			stopped, r.searchAgain = true, false
+		case step.If != nil:
+			stopped, err = r.runIf(vars, step.If)
+		default: // the break directive
+			stopped = true
+			r.searchAgain = false
 		}
 
 		if stopped || err != nil {
@@ -143,12 +158,13 @@ func (r *snippetRunner) runSteps(value Variables, all []model.SnippetStep) (stop
 	return false, nil
 }
 
-func (r *snippetRunner) runSet(value Variables, s *model.SnippetSet) {
-	text := r.expander.Expand(s.Value, value)
-	if s.Variable == "args" {
-		r.setQuery("?" + text)
+// runSet runs a set directive. Setting $args replaces the query.
+func (r *snippetRunner) runSet(vars Variables, set *model.SnippetSet) {
+	value := r.expander.Expand(set.Value, vars)
+	if set.Variable == "args" {
+		r.setQuery("?" + value)
 	} else {
-		r.setVariable(s.Variable, text)
+		r.setVariable(set.Variable, value)
 	}
 }
 
@@ -159,45 +175,56 @@ func (r *snippetRunner) setVariable(name, value string) {
 	r.variables[name] = value
 }
 
+// setQuery replaces the query for the backend. query includes its leading "?".
 func (r *snippetRunner) setQuery(query string) {
-	r.QueryRewritten, r.Query = true, EscapeArgument(query, "#")
+	r.QueryRewritten = true
+	r.Query = EscapeArgument(query, "#")
 	if query == "?" {
 		r.Query = ""
 	}
 }
 
-func (r *snippetRunner) runIf(value Variables, c *model.SnippetIf) (stopped bool, err error) {
-	subject := value(c.Variable)
-	holds := subject != "" && subject != "0"
-	if c.Pattern != nil {
-		holds, err = r.matchAndCapture(c.Pattern, subject, c.Variable == "uri" || c.Variable == "document_uri")
-	} else if c.HasValue {
-		holds = subject == r.expander.Expand(c.Value, value)
+// runIf evaluates the condition of an "if" block, and runs its steps if the condition is true.
+func (r *snippetRunner) runIf(vars Variables, block *model.SnippetIf) (stopped bool, err error) {
+	value := vars(block.Variable)
+	var matches bool
+	switch {
+	case block.Pattern != nil:
+		isPath := block.Variable == "uri" || block.Variable == "document_uri"
+		matches, err = r.matchAndCapture(block.Pattern, value, isPath)
+	case block.HasValue:
+		matches = value == r.expander.Expand(block.Value, vars)
+	default:
+		matches = value != "" && value != "0"
 	}
-
-	if err != nil || holds == c.Negated {
+	if err != nil || matches == block.Negated {
 		return false, err
 	}
 
-	if c.Then.FailClosedReason != "" {
-		r.failClosedReason = c.Then.FailClosedReason
+	if block.Then.FailClosedReason != "" {
+		r.failClosedReason = block.Then.FailClosedReason
 		r.response = unavailableResponse
 		return true, nil
 	}
 
-	r.activeIf = c.Then
-	return r.runSteps(value, c.Then.Steps)
+	r.activeIf = block.Then
+	return r.runSteps(vars, block.Then.Steps)
 }
 
-func (r *snippetRunner) matchAndCapture(pattern model.Regexp, text string, ofPath bool) (bool, error) {
+// fromPath tells matchAndCapture and storeGroups that the matched text is the request path.
+const fromPath = true
+
+// matchAndCapture reports whether text matches pattern, and replaces the stored capture groups.
+func (r *snippetRunner) matchAndCapture(pattern model.Regexp, text string, isPath bool) (bool, error) {
 	groups, err := pattern.Groups(text)
-	r.storeGroups(groups, pattern.Names(), ofPath)
+	r.storeGroups(groups, pattern.Names(), isPath)
 	return groups != nil, err
 }
 
-func (r *snippetRunner) storeGroups(groups, names []string, ofPath bool) {
+// storeGroups makes capture groups available as $1 to $9, and named groups as variables.
+func (r *snippetRunner) storeGroups(groups, names []string, isPath bool) {
 	r.groups = groups
-	r.groupsFromPath = ofPath
+	r.groupsFromPath = isPath
 	for i, name := range names[:min(len(names), len(groups))] {
 		if name != "" {
 			r.setVariable(model.SetVariablePrefix+strings.ToLower(name), groups[i])
@@ -205,51 +232,58 @@ func (r *snippetRunner) storeGroups(groups, names []string, ofPath bool) {
 	}
 }
 
-func (r *snippetRunner) runRewrite(value Variables, w *model.SnippetRewrite) (stopped bool, err error) {
-	if matches, err := r.matchAndCapture(w.Pattern, r.Path.Normalized, true); !matches {
+// runRewrite runs a rewrite directive. If its pattern matches, it redirects the client or changes the path and query.
+func (r *snippetRunner) runRewrite(vars Variables, rewrite *model.SnippetRewrite) (stopped bool, err error) {
+	matches, err := r.matchAndCapture(rewrite.Pattern, r.Path.Normalized, fromPath)
+	if !matches {
 		return false, err
 	}
-	if w.Status != 0 {
-		r.setResponse(value, w.Status, slices.Concat(w.Path, w.Query), nil)
+	if rewrite.Status != 0 {
+		r.setResponse(vars, rewrite.Status, slices.Concat(rewrite.Path, rewrite.Query), nil)
 		return true, nil
 	}
 
-	to := r.expander.Expand(w.Path, value)
-	query := r.expander.Expand(w.Query, func(name string) string { return r.escapeForQuery(name, value(name)) })
+	path := r.expander.Expand(rewrite.Path, vars)
+	query := r.expander.Expand(rewrite.Query, func(name string) string { return r.escapeForQuery(name, vars(name)) })
 
-	// nginx would keep "..", so the location would not be the one for the path that the backend reads.
-	if hasDotSegment(to) {
+	// nginx would keep "..", so it would choose the location for a different path than the one the backend serves.
+	if hasDotSegment(path) {
 		return true, ErrAmbiguousPath
 	}
 
 	r.setQuery(query)
-	r.Path, err = parseRewrittenPath(to)
+	r.Path, err = parseRewrittenPath(path)
 	r.Rewritten = true
-	r.searchAgain = !w.Break
-	r.rewriteCount = r.rewriteCount + 1
-	return w.Last || w.Break, err
+	r.searchAgain = !rewrite.Break
+	r.rewriteCount++
+	return rewrite.Last || rewrite.Break, err
 }
 
-// setResponse answers the request. The texts are expanded now, because later steps could change their variables.
-func (r *snippetRunner) setResponse(value Variables, status int, location, body model.Template) {
-	query := slices.IndexFunc(location, func(p model.TemplatePart) bool { return strings.Contains(p.Literal, "?") })
-	if query < 0 {
-		query = len(location)
+// setResponse answers the request. It expands the templates now, because later steps could change their variables.
+func (r *snippetRunner) setResponse(vars Variables, status int, location, body model.Template) {
+	queryStart := slices.IndexFunc(location, func(p model.TemplatePart) bool { return strings.Contains(p.Literal, "?") })
+	if queryStart < 0 {
+		queryStart = len(location)
 	}
-	path := r.expander.Expand(location[:query], func(name string) string { return r.escapeForPath(name, value(name)) })
-	rest := r.expander.Expand(location[query:], func(name string) string { return r.escapeForQuery(name, value(name)) })
-	text := r.expander.Expand(body, value)
+
+	pathVars := func(name string) string { return r.escapeForPath(name, vars(name)) }
+	queryVars := func(name string) string { return r.escapeForQuery(name, vars(name)) }
+	path := r.expander.Expand(location[:queryStart], pathVars)
+	query := r.expander.Expand(location[queryStart:], queryVars)
+	text := r.expander.Expand(body, vars)
+
 	r.response = &model.StaticResponse{Status: status, Body: model.Template{{Literal: text}}}
 	if len(location) > 0 {
-		r.response.Location = model.Template{{Literal: path + rest}}
+		r.response.Location = model.Template{{Literal: path + query}}
 	}
 }
 
-// isPathVariable reports whether a variable is a part of the path, and so has lost its escapes.
+// isPathVariable reports whether a variable holds a part of the path, and has therefore been unescaped.
 func (r *snippetRunner) isPathVariable(name string) bool {
 	return name == "uri" || name == "document_uri" || (len(name) == 1 && r.groupsFromPath)
 }
 
+// escapeForPath escapes the value of the named variable for use in the path of a URL.
 func (r *snippetRunner) escapeForPath(name, value string) string {
 	if r.isPathVariable(name) {
 		return Escape(value)
@@ -257,6 +291,7 @@ func (r *snippetRunner) escapeForPath(name, value string) string {
 	return EscapeArgument(value, "")
 }
 
+// escapeForQuery escapes the value of the named variable for use in the query of a URL.
 func (r *snippetRunner) escapeForQuery(name, value string) string {
 	if r.isPathVariable(name) {
 		return EscapePathForQuery(value, r.clientPath.Escaped)
@@ -264,8 +299,8 @@ func (r *snippetRunner) escapeForQuery(name, value string) string {
 	return EscapeArgument(value, "")
 }
 
-// EscapePathForQuery escapes a part of a path for a query. nginx does so only if the path that was sent has an escape
-// or a plus, so "/a&b" gives two arguments and "/a%26b" gives one.
+// EscapePathForQuery escapes a part of a path for use in a query. Like nginx, it escapes separators only if clientPath
+// contains an escape or a plus sign. So "/a&b" becomes two query parameters, and "/a%26b" becomes one.
 func EscapePathForQuery(part, clientPath string) string {
 	if unescaped, err := url.PathUnescape(part); err == nil {
 		part = unescaped
@@ -276,7 +311,7 @@ func EscapePathForQuery(part, clientPath string) string {
 	return EscapeArgument(part, "\"#%&+;<>?\\^`{|}")
 }
 
-// EscapeArgument escapes some characters, besides spaces, control characters and those outside of ASCII.
+// EscapeArgument percent-encodes spaces, control characters, non-ASCII bytes and the bytes listed in special.
 func EscapeArgument(text, special string) string {
 	return escapeIf(text, func(c byte) bool { return c <= ' ' || c >= 0x7f || strings.IndexByte(special, c) >= 0 })
 }

@@ -1,27 +1,27 @@
-// Package table is the route table of the HTTP proxy, and finds the rule for a request. It knows neither Ingresses nor
-// Gateways: a compiler for each API fills it, and whatever differs between the APIs is data.
+// Package table is the route table of the HTTP proxy, and finds the rule for a request. It does not depend on the
+// Ingress or Gateway API: a compiler for each API fills the table, and expresses the differences as data.
 //
 //	Table ─► Port ─► Listener ─► Host ─► Rule ─► Backend ─► PoolName
 //	      by      by SNI      by Host  the first  by
 //	      socket  and Host             that       weight
 //	                                   matches
 //
-// All values are immutable, and a changed table shares everything else with the one before. The table only names pools;
-// package route has their endpoints.
+// All values are immutable, and an updated table shares its unchanged parts with the previous one. The table refers to
+// pools only by name; package route tracks their endpoints.
 //
 // The files, in reading order:
 //
 //	table.go       ports, listeners and hosts
 //	lookup.go      finds the rule for a request, and the certificate for a connection
-//	hosts.go       finds names and wildcards
-//	partition.go        chooses among the namespaces of a host
-//	rule.go        what happens to the requests of a rule
-//	match.go       which requests a rule is for
-//	index.go       finds the first rule that matches, without trying all
-//	snippet.go     takes a request through the snippets of nginx (location.go, snippetrun.go)
-//	backend.go     divides the requests of a rule among pools
-//	protection.go  keeps requests from passing by a rule that protects
-//	path.go        brings paths into their normal form
+//	hosts.go       matches host names and wildcards
+//	partition.go   chooses among the namespaces that share a host
+//	rule.go        rules, rewrites and redirects
+//	match.go       matches paths, methods, headers, query parameters and cookies
+//	index.go       finds the first matching rule without trying all of them
+//	snippet.go     runs nginx snippets for a request (with location.go, snippetrun.go and proxypass.go)
+//	backend.go     splits the requests of a rule among pools
+//	protection.go  keeps requests from bypassing access control
+//	path.go        normalizes paths (altpaths.go lists how backends may interpret them differently)
 //	map.go         an immutable hash map
 package table
 
@@ -31,12 +31,12 @@ import (
 	"minato/internal/model"
 )
 
-// Table has the ports of a proxy. The zero value has none.
+// Table holds the ports of a proxy. The zero value is an empty table.
 type Table struct {
 	ports model.OrderedMap[uint16, *Port]
 }
 
-// With returns the table with p in place of the port with the same number.
+// With returns a copy of the table that contains port, replacing any port with the same number.
 func (t Table) With(port *Port) Table {
 	if t.ports.Len() == 0 {
 		t.ports = model.NewOrderedMap[uint16, *Port](cmp.Compare)
@@ -44,82 +44,88 @@ func (t Table) With(port *Port) Table {
 	return Table{t.ports.Set(port.Number, port)}
 }
 
-// Without returns the table without the port with a number.
+// Without returns a copy of the table without the port that has the given number.
 func (t Table) Without(number uint16) Table { return Table{t.ports.Delete(number)} }
 
-// Port returns the port with a number; nil if there is none.
+// Port returns the port with the given number, or nil if there is none.
 func (t Table) Port(number uint16) *Port {
 	p, _ := t.ports.Get(number)
 	return p
 }
 
-// Equal reports whether two tables have the same ports. It compares pointers.
+// Equal reports whether two tables have the same ports. Ports are compared by pointer, not by content.
 func (t Table) Equal(other Table) bool {
 	equal := true
 	t.ports.Diff(other.ports, func(uint16, *Port, *Port) { equal = false })
 	return equal
 }
 
-// Changes calls changed for every port that differs from an older table. A port that does not exist is nil.
+// Changes calls changed for every port that was added, modified or removed since the older table. A removed port is
+// passed as nil.
 func (t Table) Changes(older Table, changed func(number uint16, p *Port)) {
 	t.ports.Diff(older.ports, func(number uint16, _, p *Port) { changed(number, p) })
 }
 
-// Port has everything that is reachable through one socket of the proxy. No request gets to a rule of another port.
+// Port holds all routes that are reachable through one socket of the proxy. A request never reaches a rule of another
+// port.
 type Port struct {
-	Number uint16 // identifies the socket; clients may connect to another number
-	// Owner is the Gateway of the port, whose clients connect to Public. Both are zero for the ports of Ingresses.
+	Number uint16 // identifies the socket; clients may connect to a different port number
+	// Owner is the Gateway that the port belongs to, and Public is the port number that its clients connect to. Both are
+	// zero for Ingress ports.
 	Owner     model.ObjectName
 	Public    uint16
 	TLS       bool
 	HTTP3     bool // the same Number is also served over UDP
 	Listeners HostMap[*Listener]
-	// Controller has the settings for connections, and for requests without a rule. At the port of a Gateway, they count
-	// for all requests. It is nil unless the port belongs to a class that was taken over, or has parameters.
+	// Controller holds the settings for connections and for requests that match no rule. On a Gateway port, they apply
+	// to all requests. It is nil unless the port's class was taken over or has parameters.
 	Controller *model.ProxyConfig
-	Fallback   *Rule // for the requests that match no other one; nil: they get error 404
-	HealthRule *Rule // answers the probes of load balancers, which name no host; may be nil
-	// HasPassthrough says that some host has a Passthrough, so the proxy must keep the start of each connection.
+	Fallback   *Rule // serves requests that match no other rule; if nil, they get a 404
+	HealthRule *Rule // answers the health probes of load balancers, which name no host; may be nil
+	// HasPassthrough is true if any host uses TLS passthrough. The proxy must then buffer the start of each connection.
 	HasPassthrough bool
 }
 
-// Listener has the hosts for some of the names at a port. A request belongs to the listener with the most specific
-// pattern for its name, and never gets to a rule of another one.
+// Listener holds the hosts for a subset of the names served on a port. A request belongs to the listener whose pattern
+// matches its host name most specifically, and never reaches a rule of another listener.
 type Listener struct {
-	Certificate *model.Certificate // for names whose hosts have none; nil: the proxy's own
+	Certificate *model.Certificate // used for hosts without a certificate; if nil, the proxy uses its own
 	Hosts       HostMap[*Host]
-	// Spec is the listener of a Gateway, with its protocol, certificates and client validation; nil for Ingresses. With
-	// the protocol TLS, the rules for its connections are the Passthrough of its hosts, also if the proxy terminates TLS.
+	// Spec is the Gateway listener, with its protocol, certificates and client validation. It is nil for Ingresses. With
+	// protocol TLS, connections are routed by Host.Passthrough, even if the proxy terminates TLS.
 	Spec *model.Listener
 }
 
-// Host has the rules and the certificate for a name or a wildcard.
+// Host holds the rules and the certificate for a host name or a wildcard.
 type Host struct {
 	HostPattern
 	Rules Rules
-	// OwnerNamespace is the namespace that decides about the connections for the host; empty if it has no rules of
-	// Ingresses.
+	// OwnerNamespace is the namespace that controls the host's connection settings, such as its certificate. It is empty
+	// if the host has no Ingress rules.
 	OwnerNamespace string
-	// Partitions has a host for each namespace, if several have rules here. One of them decides alone about a request, and
-	// Rules only lists the rules of all.
+	// Partitions has one Host per namespace, if several namespaces have rules for this host. Each request is handled by
+	// a single partition. Rules then only lists the rules of all partitions.
 	Partitions []*Host
-	// NativeVariant is the host again, with the paths read as in minato's own classes. It gets the requests for
-	// which it has the stricter rule. It is usually nil.
+	// NativeVariant is the same host compiled with minato's own path semantics instead of those of ingress-nginx. It
+	// handles the requests for which its rule is the stricter one. It is usually nil.
 	NativeVariant *Host
-	// ServerBlock is Rule.ServerZone for the requests that match none of Rules; nil if there are no snippets for them.
+	// ServerBlock is like Rule.ServerBlock, for requests that match no rule. It is nil if no snippet applies to them.
 	ServerBlock *Rule
-	// FallThrough lets the less specific hosts of the same listener have the requests that match none of Rules.
-	FallThrough        bool
-	TLS                *TLS           // nil: nobody has configured TLS for the host
-	OtherNamespacesTLS *TLS           // of a wildcard: what other namespaces have configured, for their own hosts below it
-	Security           *model.HostTLS // nil: it asks nothing of connections
-	// Unmatched has the checks that come before error 404 for requests without a rule; nil: there are none.
+	// FallThrough passes requests that match no rule on to the less specific hosts of the same listener.
+	FallThrough bool
+	TLS         *TLS // nil if TLS is not configured for the host
+	// OtherNamespacesTLS holds the certificates that other namespaces configured for this wildcard. They apply only to
+	// hosts of those namespaces that match the wildcard.
+	OtherNamespacesTLS *TLS
+	Security           *model.HostTLS // requirements for TLS connections, such as client certificates; may be nil
+	// Unmatched holds the checks that run before a request that matches no rule gets a 404. It may be nil.
 	Unmatched *Rule
-	// DefaultCertificate is that of its class, and comes before that of the listener; usually nil.
+	// DefaultCertificate is the default certificate of the host's class, which overrides Listener.Certificate. It is
+	// usually nil.
 	DefaultCertificate *model.Certificate
-	// Passthrough is the rule for TLS connections that go to a backend as they are; nil: the proxy terminates TLS.
+	// Passthrough is the rule that forwards TLS connections to a backend. It is nil if the proxy terminates TLS.
 	Passthrough *Rule
-	Streams     []*Rule // all rules for TLS connections, in their order; the first one is Passthrough
+	Streams     []*Rule // all rules for whole TLS connections, in order of precedence; the first one is Passthrough
 }
 
 // AllRules returns the rules in the order in which they are tried, with Passthrough first.
@@ -130,17 +136,18 @@ func (h *Host) AllRules() []*Rule {
 	return append([]*Rule{h.Passthrough}, h.Rules.All()...)
 }
 
-// TLS is the certificate of a host.
+// TLS is the certificate that an object configures for a host. The entries of different namespaces form a linked list.
 type TLS struct {
-	Certificate *model.Certificate // nil: that of the listener
-	Secret      string             // namespace and name; empty if none is named
+	Certificate *model.Certificate // if nil, the default certificate is used
+	Secret      string             // namespace/name of the Secret; empty if Source names none
 	Source      ObjectRef
-	Shared      bool // it also counts for the rules of other namespaces
-	AnyHost     bool // its source has rules for every host
-	Next        *TLS // that of another namespace for the same host; nil if there is none
+	Shared      bool // the entry also applies to the rules of other namespaces
+	AnyHost     bool // Source has rules without a host, which match every host
+	Next        *TLS // another namespace's entry for the same host, or nil
 }
 
-// ForNamespace returns the entry that counts for the rules of a namespace; nil if none does. t may be nil.
+// ForNamespace returns the first entry of the list that applies to the rules of namespace, or nil if none does. t may
+// be nil.
 func (t *TLS) ForNamespace(namespace string) *TLS {
 	for t != nil && !t.Shared && t.Source.Namespace != namespace {
 		t = t.Next
@@ -148,7 +155,7 @@ func (t *TLS) ForNamespace(namespace string) *TLS {
 	return t
 }
 
-// Append returns the entries of t, which may be nil, and then those of next.
+// Append returns a list with the entries of t followed by the entries of next. t may be nil, and is not modified.
 func (t *TLS) Append(next *TLS) *TLS {
 	if t == nil {
 		return next
