@@ -7,9 +7,9 @@ import (
 	"minato/internal/model"
 )
 
-// aliasOf returns the Ingress whose annotation server-alias makes a host another name of one of its own. It returns nil
+// aliasOwner returns the Ingress whose annotation server-alias makes a host another name of one of its own. It returns nil
 // if the host has rules of its own, or redirects. Of several, the one whose host nginx reads first counts.
-func aliasOf(key string, claims []*model.Ingress) (winner *model.Ingress) {
+func aliasOwner(key string, claims []*model.Ingress) (winner *model.Ingress) {
 	for _, i := range claims {
 		for _, r := range i.Rules {
 			switch {
@@ -40,32 +40,32 @@ func aliasKeys(i *model.Ingress, key string) (keys []string) {
 
 // addAlias gives h the rules of the host for which the Ingress by has made it an alias: those of all its Ingresses,
 // with their protection. An Ingress that may not use that host gets only what its own namespace has there.
-func (h *host) addAlias(by *model.Ingress, claims []*model.Ingress, named func(string) []*model.Ingress) {
+func (h *hostBuilder) addAlias(by *model.Ingress, claims []*model.Ingress, named func(string) []*model.Ingress) {
 	mainKey := hostKey(by.AliasedHost())
 	all := named(mainKey)
-	if (mainKey == "" && !by.SharesHosts) || !slices.Contains(keepOwner(newHost(mainKey), all), by) {
+	if (mainKey == "" && !by.SharesHosts) || !slices.Contains(enforceOwnership(newHostBuilder(mainKey), all), by) {
 		all = slices.DeleteFunc(slices.Clone(all), func(i *model.Ingress) bool {
 			return i.Name.Namespace != by.Name.Namespace
 		})
 	}
 
-	main := newHost(mainKey)
-	main.ownReading = h.ownReading
-	main.compile(all, named) // it has rules of its own, so it is no alias
-	h.ruled, h.ruleSet, h.twoReadings = true, main.ruleSet, main.twoReadings
-	for _, r := range h.all() {
-		r.MainHost = main.name
+	main := newHostBuilder(mainKey)
+	main.variant = h.variant
+	main.addIngresses(all, named) // it has rules of its own, so it is no alias
+	h.hasRules, h.ruleSet, h.needsNativeVariant = true, main.ruleSet, main.needsNativeVariant
+	for _, r := range h.allRules() {
+		r.MainHost = main.hostname
 	}
 
 	for _, i := range claims {
 		h.addTLS(i)
-		if hasRules(i, h.key) && i.AliasedHost() != by.AliasedHost() {
-			h.note(i.Name, model.HostTaken.Findingf("the alias %s has no effect, because Ingress %s gives it to %s", h.name,
-				by.Name, main.title()))
+		if hasRulesForHost(i, h.key) && i.AliasedHost() != by.AliasedHost() {
+			h.addFinding(i.Name, model.HostTaken.Findingf("the alias %s has no effect, because Ingress %s gives it to %s", h.hostname,
+				by.Name, main.describeHost()))
 		}
 	}
 
-	if t := main.tls; t != nil && t.Certificate != nil && t.Certificate.Covers(h.name) {
+	if t := main.tls; t != nil && t.Certificate != nil && t.Certificate.Covers(h.hostname) {
 		h.tls = cmp.Or(h.tls, t)
 	}
 }

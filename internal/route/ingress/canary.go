@@ -31,9 +31,9 @@ func (c *Compiled) CanaryPaths(i *model.Ingress) []CanaryPath {
 	seen := map[string]bool{}
 	for _, r := range i.Rules {
 		key := hostKey(r.Host)
-		host, _ := c.reports.Get(key)
+		host, _ := c.reportsByHost.Get(key)
 		if host != nil && !seen[key] {
-			paths = append(paths, host.canaries[i.Name]...)
+			paths = append(paths, host.canaryPaths[i.Name]...)
 		}
 		seen[key] = true
 	}
@@ -51,7 +51,7 @@ func IsCopiedPath(canaryPaths []CanaryPath, host string, path model.IngressPath)
 func (c *Compiled) hasCanaryWithoutAffinity(main *model.Ingress) bool {
 	splitsMain := func(p CanaryPath) bool { return p.MainIngress == main.Name && !p.SameBackend }
 	for key := range hostKeys(main) {
-		for _, i := range c.naming(key) {
+		for _, i := range c.ingressesForHost(key) {
 			if isCanary(i) && i.Canary.IgnoreAffinity && slices.ContainsFunc(c.CanaryPaths(i), splitsMain) {
 				return true
 			}
@@ -76,26 +76,26 @@ func (c *Compiled) hasOnlyCopies(i *model.Ingress) bool {
 	return paths > 0 && copies == paths
 }
 
-// writtenPath is a path with its backend, as an Ingress of a namespace has written it.
-type writtenPath struct {
+// namespacedPath is a path with its backend, as an Ingress of a namespace has written it.
+type namespacedPath struct {
 	namespace string
 	model.IngressPath
 }
 
 // addCanaries lets the canaries among all Ingresses of the host share the requests of the others.
-func (h *host) addCanaries(all []*model.Ingress) {
+func (h *hostBuilder) addCanaries(all []*model.Ingress) {
 	if !slices.ContainsFunc(all, isCanary) {
 		return
 	}
 
 	// A copy is recognized by what was written, because the original path may have lost its rule to an older Ingress.
-	originals := map[writtenPath]model.IngressName{}
+	originals := map[namespacedPath]model.IngressName{}
 	for _, i := range all {
 		if isCanary(i) {
 			continue
 		}
-		for _, p := range h.pathsOf(i) {
-			originals[writtenPath{i.Name.Namespace, p}] = i.Name
+		for _, p := range h.pathsForHost(i) {
+			originals[namespacedPath{i.Name.Namespace, p}] = i.Name
 		}
 	}
 
@@ -106,8 +106,8 @@ func (h *host) addCanaries(all []*model.Ingress) {
 	}
 }
 
-// pathsOf returns the paths that an Ingress has for the host.
-func (h *host) pathsOf(i *model.Ingress) []model.IngressPath {
+// pathsForHost returns the paths that an Ingress has for the host.
+func (h *hostBuilder) pathsForHost(i *model.Ingress) []model.IngressPath {
 	var paths []model.IngressPath
 	for _, r := range i.Rules {
 		if hostKey(r.Host) == h.key {
@@ -118,9 +118,9 @@ func (h *host) pathsOf(i *model.Ingress) []model.IngressPath {
 }
 
 // addCanary adds all paths that a canary has for the host.
-func (h *host) addCanary(i *model.Ingress, originals map[writtenPath]model.IngressName) {
+func (h *hostBuilder) addCanary(i *model.Ingress, originals map[namespacedPath]model.IngressName) {
 	if i.DefaultBackend != nil && len(i.Rules) == 0 && h.key == "" {
-		h.note(i.Name, model.CanaryUnused.Findingf("this canary gets no requests, because it has only a default backend; "+
+		h.addFinding(i.Name, model.CanaryUnused.Findingf("this canary gets no requests, because it has only a default backend; "+
 			"give it and its main Ingress a rule for path /"))
 	}
 
@@ -128,8 +128,8 @@ func (h *host) addCanary(i *model.Ingress, originals map[writtenPath]model.Ingre
 		return // Compiled.Report names the annotation
 	}
 
-	for _, p := range h.pathsOf(i) {
-		if main, copied := originals[writtenPath{i.Name.Namespace, p}]; copied {
+	for _, p := range h.pathsForHost(i) {
+		if main, copied := originals[namespacedPath{i.Name.Namespace, p}]; copied {
 			h.recordCanary(i, CanaryPath{IngressPath: p, MainIngress: main, SameBackend: true})
 		} else {
 			h.addCanaryPath(i, p)
@@ -139,15 +139,15 @@ func (h *host) addCanary(i *model.Ingress, originals map[writtenPath]model.Ingre
 
 // addCanaryPath lets a canary share the requests of the main Ingress for the same path. A canary of another namespace
 // would take what belongs to somebody else.
-func (h *host) addCanaryPath(i *model.Ingress, p model.IngressPath) {
-	main, valid := h.mainRule(i, p)
+func (h *hostBuilder) addCanaryPath(i *model.Ingress, p model.IngressPath) {
+	main, valid := h.findMainRule(i, p)
 	if !valid {
 		return
 	}
 
 	if main == nil || main.Source.Namespace != i.Name.Namespace {
-		h.note(i.Name, model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because no main "+
-			"Ingress in its namespace has the same path", p.Path, h.title()))
+		h.addFinding(i.Name, model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because no main "+
+			"Ingress in its namespace has the same path", p.Path, h.describeHost()))
 		return
 	}
 
@@ -157,23 +157,23 @@ func (h *host) addCanaryPath(i *model.Ingress, p model.IngressPath) {
 	case pool == main.FirstPool(): // the main Ingress spells the path differently
 		h.recordCanary(i, CanaryPath{IngressPath: p, MainIngress: main.Source.ObjectName, SameBackend: true})
 	case len(main.Backends) > 1:
-		h.note(i.Name, model.CanaryUnused.Findingf("path %q of %s already has the canary %s; delete one of the two",
-			p.Path, h.title(), main.Backends[1].Source.ObjectName))
+		h.addFinding(i.Name, model.CanaryUnused.Findingf("path %q of %s already has the canary %s; delete one of the two",
+			p.Path, h.describeHost(), main.Backends[1].Source.ObjectName))
 	case main.Policy.StaticResponse != nil:
 		answer := main.Policy.StaticResponse
 		unused := model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because Ingress %s "+
-			"answers them with status %d, without a backend", p.Path, h.title(), main.Source.ObjectName, answer.Status)
-		h.note(i.Name, unused.SharedIf(!answer.AfterAccessControl))
+			"answers them with status %d, without a backend", p.Path, h.describeHost(), main.Source.ObjectName, answer.Status)
+		h.addFinding(i.Name, unused.SharedIf(!answer.AfterAccessControl))
 	default:
-		h.split(main, i, pool)
+		h.splitWithCanary(main, i, pool)
 		h.recordCanary(i, CanaryPath{IngressPath: p, MainIngress: main.Source.ObjectName})
-		h.reportIgnored(i, main.of)
+		h.reportIgnoredAnnotations(i, main.ingress)
 	}
 }
 
-// reportIgnored names the annotations of a canary that have no effect. It leaves out those with the value of the main
+// reportIgnoredAnnotations names the annotations of a canary that have no effect. It leaves out those with the value of the main
 // Ingress, because Flagger copies them all.
-func (h *host) reportIgnored(canary, main *model.Ingress) {
+func (h *hostBuilder) reportIgnoredAnnotations(canary, main *model.Ingress) {
 	if canary.Raw == nil || main.Raw == nil {
 		return
 	}
@@ -191,42 +191,42 @@ func (h *host) reportIgnored(canary, main *model.Ingress) {
 
 	ignored := model.SettingIgnored.Sharedf("annotations without effect, because a canary inherits the settings of "+
 		"its main Ingress %s: %s", main.Name, strings.Join(plural.Truncate(differing, model.MaxWarnings), ", "))
-	h.note(canary.Name, ignored.CausedBy("Ingress", main.Name))
+	h.addFinding(canary.Name, ignored.CausedBy("Ingress", main.Name))
 }
 
-// mainRule returns the rule for the same requests as a path of a canary, or nil. valid is false if the path matches no
+// findMainRule returns the rule for the same requests as a path of a canary, or nil. valid is false if the path matches no
 // request.
-func (h *host) mainRule(i *model.Ingress, p model.IngressPath) (main *rule, valid bool) {
-	p.Type = h.typeOf(i, p, h.regex)
-	wanted := bareRule(i)
-	if problem := wanted.setPath(p, h.regex); problem != "" {
+func (h *hostBuilder) findMainRule(i *model.Ingress, p model.IngressPath) (main *ruleBuilder, valid bool) {
+	p.Type = h.effectivePathType(i, p, h.hasRegex)
+	wanted := newBareRule(i)
+	if problem := wanted.setPath(p, h.hasRegex); problem != "" {
 		return nil, false
 	}
 
-	directory := h.same(table.Match{Type: model.PathRegex, Path: p.Path + "/"}) // see fitExpression
+	directory := h.ruleWithMatch(table.Match{Type: model.PathRegex, Path: p.Path + "/"}) // see adjustRegexPath
 	if directory != nil && directory.OriginalPath == p.Path && p.Type != model.PathExact {
 		return directory, true
 	}
-	return h.same(wanted.Match), true
+	return h.ruleWithMatch(wanted.Match), true
 }
 
 // recordCanary keeps a path for Compiled.CanaryPaths.
-func (r *report) recordCanary(i *model.Ingress, p CanaryPath) {
-	if r.canaries == nil {
-		r.canaries = map[model.IngressName][]CanaryPath{}
+func (r *hostReport) recordCanary(i *model.Ingress, p CanaryPath) {
+	if r.canaryPaths == nil {
+		r.canaryPaths = map[model.IngressName][]CanaryPath{}
 	}
-	p.Host = r.name
-	r.canaries[i.Name] = append(r.canaries[i.Name], p)
+	p.Host = r.hostname
+	r.canaryPaths[i.Name] = append(r.canaryPaths[i.Name], p)
 }
 
-// split gives a canary its share of a rule, and adds rules for requests that say what they want. These have both
+// splitWithCanary gives a canary its share of a rule, and adds rules for requests that say what they want. These have both
 // backends as well, because a client with a session stays at its endpoint.
-func (s *ruleSet) split(main *rule, canary *model.Ingress, pool table.PoolName) {
+func (s *ruleSet) splitWithCanary(main *ruleBuilder, canary *model.Ingress, pool table.PoolName) {
 	c, mainPool := canary.Canary, main.FirstPool()
 	if c.IgnoreAffinity && main.Policy.Affinity != nil {
 		affinity := *main.Policy.Affinity
 		affinity.IgnoreInCanary = true
-		main.changePolicy(func(p *model.RoutePolicy) { p.Affinity = &affinity })
+		main.editPolicy(func(p *model.RoutePolicy) { p.Affinity = &affinity })
 	}
 
 	// The canary's own annotations choose among its endpoints.

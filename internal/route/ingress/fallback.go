@@ -8,40 +8,40 @@ import (
 	"minato/internal/route/table"
 )
 
-// addDefault adds the default backend of an Ingress: for the hosts in its rules, or else for every host.
-func (h *host) addDefault(i *model.Ingress, rules []claimedRule) {
+// addDefaultBackend adds the default backend of an Ingress: for the hosts in its rules, or else for every host.
+func (h *hostBuilder) addDefaultBackend(i *model.Ingress, rules []ingressRule) {
 	switch {
-	case i.DefaultBackend == nil || !hasRules(i, h.key) || h.yieldsToCatchAll(i):
+	case i.DefaultBackend == nil || !hasRulesForHost(i, h.key) || h.yieldsToCatchAll(i):
 		return
 	case len(i.Rules) == 0 && i.Policy().StaticResponse != nil:
-		h.unlike(i, "ignores the redirect of an Ingress without rules")
+		h.reportNginxDifference(i, "ignores the redirect of an Ingress without rules")
 	case len(i.Rules) == 0:
 	case h.key == "":
-		h.unlike(i, "ignores a default backend beside rules without a host")
-	case h.locations != nil && i != rules[0].ingress && h.asNginx(i):
-		h.note(i.Name, model.PathTaken.Sharedf("its default backend has no effect for %s, as in ingress-nginx, because "+
-			"Ingress %s is older; move it there, or add a rule for path /", h.title(), rules[0].ingress.Name))
+		h.reportNginxDifference(i, "ignores a default backend beside rules without a host")
+	case h.locationOwners != nil && i != rules[0].ingress && h.emulateNginx(i):
+		h.addFinding(i.Name, model.PathTaken.Sharedf("its default backend has no effect for %s, as in ingress-nginx, because "+
+			"Ingress %s is older; move it there, or add a rule for path /", h.describeHost(), rules[0].ingress.Name))
 		return
 	}
 
-	r := newRule(i, *i.DefaultBackend, h.name)
-	h.ruled, r.Default = true, true
-	h.setDefault(r)
+	r := newRule(i, *i.DefaultBackend, h.hostname)
+	h.hasRules, r.Default = true, true
+	h.claimDefault(r)
 }
 
-func (h *host) setDefault(r *rule) {
-	if h.byDefault == nil {
-		h.byDefault = r
-	} else if h.byDefault.of != r.of {
-		h.note(r.of.Name, model.PathTaken.Findingf("the default backend of %s is that of the older %s; delete one of the "+
-			"two", h.title(), h.byDefault.Source))
+func (h *hostBuilder) claimDefault(r *ruleBuilder) {
+	if h.defaultRule == nil {
+		h.defaultRule = r
+	} else if h.defaultRule.ingress != r.ingress {
+		h.addFinding(r.ingress.Name, model.PathTaken.Findingf("the default backend of %s is that of the older %s; delete one of the "+
+			"two", h.describeHost(), h.defaultRule.Source))
 	}
 }
 
-// addClassDefault gives the paths without a rule to the default backend of the class. As in ingress-nginx, they have
+// addClassDefaultBackend gives the paths without a rule to the default backend of the class. As in ingress-nginx, they have
 // the annotations of the host's oldest Ingress.
-func (h *host) addClassDefault(rules []claimedRule) {
-	if len(rules) == 0 || h.byDefault != nil || rules[0].RedirectTo != "" {
+func (h *hostBuilder) addClassDefaultBackend(rules []ingressRule) {
+	if len(rules) == 0 || h.defaultRule != nil || rules[0].RedirectTo != "" {
 		return
 	}
 
@@ -51,19 +51,19 @@ func (h *host) addClassDefault(rules []claimedRule) {
 	}
 
 	if i.TakenOverConfig.Flags.DefaultBackend.Name == "" {
-		if h.name != "" { // rules without a host may be those of any class
-			h.unmatched = notFoundRule(i, h.name)
+		if h.hostname != "" { // rules without a host may be those of any class
+			h.unmatched = notFoundRule(i, h.hostname)
 		}
 		return
 	}
 
-	h.byDefault = newRule(i, model.IngressBackend{}, h.name)
-	h.byDefault.Default = true
-	h.byDefault.Backends[0].Pool = table.PoolName{Service: i.TakenOverConfig.Flags.DefaultBackend}
+	h.defaultRule = newRule(i, model.IngressBackend{}, h.hostname)
+	h.defaultRule.Default = true
+	h.defaultRule.Backends[0].Pool = table.PoolName{Service: i.TakenOverConfig.Flags.DefaultBackend}
 }
 
 // notFoundRule ends with error 404, after the redirect to HTTPS, the limits and the access control of an Ingress.
-func notFoundRule(i *model.Ingress, host string) *rule {
+func notFoundRule(i *model.Ingress, host string) *ruleBuilder {
 	r := newRule(i, model.IngressBackend{}, host)
 	p := i.Policy()
 	r.Default = true

@@ -10,36 +10,38 @@ import (
 	"minato/internal/text/pcre"
 )
 
-// host is a host of the table while it is compiled.
-type host struct {
-	*report
-	key       string
-	ruled     bool // some rule is for it; otherwise it has only a certificate
-	tls       *table.TLS
-	othersTLS *table.TLS
+// hostBuilder is a host of the table while it is compiled.
+type hostBuilder struct {
+	*hostReport
+	key                string
+	hasRules           bool // some rule is for it; otherwise it has only a certificate
+	tls                *table.TLS
+	otherNamespacesTLS *table.TLS
 	ruleSet
 
-	namespace    string // of the oldest Ingress with rules for it
-	backtracking int    // number of paths that RE2 lacks
+	ownerNamespace    string // of the oldest Ingress with rules for it
+	backtrackingCount int    // number of paths that RE2 lacks
 
-	ownReading bool                        // paths are read as in minato's own classes
-	locations  map[location]*model.Ingress // nil unless all Ingresses were taken over
-	catchAll   *model.Ingress              // see catchAllOf
-	yielded    *rule                       // the first one for "/" whose place catchAll has taken
+	variant        bool                             // paths are read as in minato's own classes
+	locationOwners map[nginxLocation]*model.Ingress // nil unless all Ingresses were taken over
+	catchAll       *model.Ingress                   // see findCatchAll
+	displacedRoot  *ruleBuilder                     // the first one for "/" whose place catchAll has taken
 	// Of a part:
-	classRegex bool           // its class reads all paths as regular expressions
-	handshake  *model.HostTLS // that an older namespace has decided about; nil if there is none
+	classUsesRegex bool           // its class reads all paths as regular expressions
+	sharedSecurity *model.HostTLS // that an older namespace has decided about; nil if there is none
 }
 
-func newHost(key string) *host { return &host{key: key, report: &report{name: patternOf(key).Name}} }
+func newHostBuilder(key string) *hostBuilder {
+	return &hostBuilder{key: key, hostReport: &hostReport{hostname: patternForKey(key).Name}}
+}
 
-// compile compiles a host from the Ingresses that name it, the oldest first. If two claim the same path, the older
+// addIngresses compiles a host from the Ingresses that name it, the oldest first. If two claim the same path, the older
 // one gets it, and the other one has a problem. named returns the Ingresses of another host, for an alias.
-func (h *host) compile(all []*model.Ingress, named func(key string) []*model.Ingress) {
+func (h *hostBuilder) addIngresses(all []*model.Ingress, named func(key string) []*model.Ingress) {
 	key := h.key
-	all = keepOwner(h, all)
+	all = enforceOwnership(h, all)
 	claims := slices.DeleteFunc(slices.Clone(all), isCanary)
-	if by := aliasOf(key, claims); by != nil {
+	if by := aliasOwner(key, claims); by != nil {
 		h.addAlias(by, claims, named)
 	} else {
 		h.addRules(claims)
@@ -48,32 +50,32 @@ func (h *host) compile(all []*model.Ingress, named func(key string) []*model.Ing
 	h.addCanaries(all)
 	for _, i := range all {
 		if slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool { return !r.Alias && hostKey(r.Host) == key }) {
-			h.closeHost(i)
+			h.applyHostFailClosed(i)
 		}
 	}
 	h.addSecurity(all)
 }
 
-// finish returns the host for the table, and completes its report.
-func (h *host) finish() *table.Host {
+// build returns the host for the table, and completes its report.
+func (h *hostBuilder) build() *table.Host {
 	// A host that has only a certificate leaves its requests to its wildcard, or to the rules without a host.
 	out := &table.Host{
-		HostPattern:        patternOf(h.key),
+		HostPattern:        patternForKey(h.key),
 		TLS:                h.tls,
 		Security:           h.security,
-		FallThrough:        !h.ruled,
-		ServerBlock:        h.server,
-		OwnerNamespace:     h.namespace,
-		OtherNamespacesTLS: h.othersTLS,
+		FallThrough:        !h.hasRules,
+		ServerBlock:        h.serverBlock,
+		OwnerNamespace:     h.ownerNamespace,
+		OtherNamespacesTLS: h.otherNamespacesTLS,
 	}
 	if h.unmatched != nil {
-		out.Unmatched = h.unmatched.finish(h.name)
+		out.Unmatched = h.unmatched.build(h.hostname)
 	}
 
 	var ordered []*table.Rule
-	for _, r := range h.all() {
-		compiled := r.finish(h.name)
-		h.addRule(compiled)
+	for _, r := range h.allRules() {
+		compiled := r.build(h.hostname)
+		h.recordRule(compiled)
 		if r.Passthrough {
 			out.Passthrough = compiled
 		} else {
@@ -81,8 +83,8 @@ func (h *host) finish() *table.Host {
 		}
 	}
 
-	if h.server != nil {
-		h.addRule(h.server)
+	if h.serverBlock != nil {
+		h.recordRule(h.serverBlock)
 	}
 
 	out.Rules = table.NewRules(ordered...)
@@ -90,17 +92,17 @@ func (h *host) finish() *table.Host {
 }
 
 // addRules adds the rules and the certificate of a host that is no alias.
-func (h *host) addRules(claims []*model.Ingress) {
-	rules, regex := h.arrange(claims)
+func (h *hostBuilder) addRules(claims []*model.Ingress) {
+	rules, regex := h.orderedRules(claims)
 	for _, r := range rules {
-		h.ruled = true
+		h.hasRules = true
 		h.addPaths(r, regex)
 	}
 
-	h.warnOfHidden()
-	h.reportAliases(rules)
+	h.reportShadowedPaths()
+	h.reportAliasDifferences(rules)
 	for _, i := range claims {
-		h.addDefault(i, rules)
+		h.addDefaultBackend(i, rules)
 	}
 
 	h.addPassthrough(claims)
@@ -108,66 +110,66 @@ func (h *host) addRules(claims []*model.Ingress) {
 		h.addTLS(i)
 	}
 
-	h.addRoot(rules)
-	h.addClassDefault(rules)
+	h.addRootResponse(rules)
+	h.addClassDefaultBackend(rules)
 	h.addAppRoot(rules)
 	if !regex {
-		h.addSlashes(rules)
+		h.addSlashRedirects(rules)
 	}
 	h.addSnippets(rules)
 }
 
-// arrange returns the rules of the host in their order, and whether their paths are regular expressions.
-func (h *host) arrange(claims []*model.Ingress) (rules []claimedRule, regex bool) {
-	rules = h.claimedRules(claims)
+// orderedRules returns the rules of the host in their order, and whether their paths are regular expressions.
+func (h *hostBuilder) orderedRules(claims []*model.Ingress) (rules []ingressRule, regex bool) {
+	rules = h.collectRules(claims)
 	if h.key == "" {
-		h.catchAll = catchAllOf(claims)
+		h.catchAll = findCatchAll(claims)
 	}
-	return rules, h.arrangeAsNginx(rules, h.classRegex || slices.ContainsFunc(rules, claimedRule.regex))
+	return rules, h.applyNginxOrder(rules, h.classUsesRegex || slices.ContainsFunc(rules, ingressRule.usesRegex))
 }
 
 func isCanary(i *model.Ingress) bool { return i.Canary != nil }
 
-// claimedRule is a rule for a host, with the Ingress that has it.
-type claimedRule struct {
+// ingressRule is a rule for a host, with the Ingress that has it.
+type ingressRule struct {
 	ingress *model.Ingress
 	model.IngressRule
 }
 
-// regex reports whether ingress-nginx reads the paths of the host as regular expressions because of this rule.
-func (r claimedRule) regex() bool {
+// usesRegex reports whether ingress-nginx reads the paths of the host as regular expressions because of this rule.
+func (r ingressRule) usesRegex() bool {
 	return r.ingress.UseRegex || slices.ContainsFunc(r.Paths, func(p model.IngressPath) bool {
-		return asksForRegex(r.ingress, p.Path)
+		return requiresRegex(r.ingress, p.Path)
 	})
 }
 
-// claimedRules returns the rules for a host that is no alias. Redirects from "www." count only if no Ingress names the
+// collectRules returns the rules for a host that is no alias. Redirects from "www." count only if no Ingress names the
 // host itself.
-func (h *host) claimedRules(claims []*model.Ingress) (all []claimedRule) {
+func (h *hostBuilder) collectRules(claims []*model.Ingress) (all []ingressRule) {
 	named := false
 	for _, i := range claims {
 		for _, r := range i.Rules {
 			if hostKey(r.Host) == h.key {
-				all = append(all, claimedRule{i, r})
+				all = append(all, ingressRule{i, r})
 				named = named || !r.Alias
 			}
 		}
 	}
 
-	return slices.DeleteFunc(all, func(r claimedRule) bool {
+	return slices.DeleteFunc(all, func(r ingressRule) bool {
 		if r.Alias && r.RedirectTo == "" {
-			h.note(r.ingress.Name, model.HostTaken.Findingf("the alias %s has no effect, because another Ingress has rules "+
-				"for this host", h.name))
+			h.addFinding(r.ingress.Name, model.HostTaken.Findingf("the alias %s has no effect, because another Ingress has rules "+
+				"for this host", h.hostname))
 			return true
 		}
 		return r.Alias && named
 	})
 }
 
-func (h *host) addPaths(claimed claimedRule, regex bool) {
+func (h *hostBuilder) addPaths(claimed ingressRule, regex bool) {
 	i := claimed.ingress
 	if claimed.RedirectTo != "" {
-		r := newRule(i, model.IngressBackend{}, h.name)
+		r := newRule(i, model.IngressBackend{}, h.hostname)
 		r.OriginalPath = "/"
 		r.redirectToHost(claimed.RedirectTo)
 		h.add(r)
@@ -175,72 +177,72 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 	}
 
 	for _, p := range claimed.Paths {
-		r := newRule(i, p.Backend, h.name)
-		p.Type = h.typeOf(i, p, regex)
+		r := newRule(i, p.Backend, h.hostname)
+		p.Type = h.effectivePathType(i, p, regex)
 		problem := r.setPath(p, regex)
-		if regex && !h.fitExpression(r, p) {
+		if regex && !h.adjustRegexPath(r, p) {
 			continue
 		}
-		if isRoot(p) && h.yieldsToCatchAll(i) {
-			h.yielded = cmp.Or(h.yielded, r)
+		if isRootPrefix(p) && h.yieldsToCatchAll(i) {
+			h.displacedRoot = cmp.Or(h.displacedRoot, r)
 			continue
 		}
 		if regex && r.Regexp == nil {
-			h.backtracking++
-			problem = r.setBacktracking(h.backtracking <= pcre.MaxBacktracking)
+			h.backtrackingCount++
+			problem = r.setBacktracking(h.backtrackingCount <= pcre.MaxBacktracking)
 		}
 
 		if problem != "" {
-			h.note(i.Name, model.ValueInvalid.Findingf("path %q of %s matches no request: %s", p.Path, h.title(), problem))
+			h.addFinding(i.Name, model.ValueInvalid.Findingf("path %q of %s matches no request: %s", p.Path, h.describeHost(), problem))
 			if !regex && r.Path != "" && (r.RestrictsAccess() || r.Policy.Snippet.MayReject()) {
 				h.add(r) // or an open rule would get its requests
 			}
 			continue
 		}
 
-		r.exempt()
-		h.reportPath(r)
-		h.claim(r)
+		r.applyExemptions()
+		h.reportPathDifferences(r)
+		h.claimPath(r)
 	}
 }
 
-// claim adds the rule for a path, or reports who has that path.
-func (h *host) claim(r *rule) {
+// claimPath adds the rule for a path, or reports who has that path.
+func (h *hostBuilder) claimPath(r *ruleBuilder) {
 	switch have := h.add(r); {
 	case have == nil:
 	case have.Source == r.Source:
-		h.note(r.of.Name, model.PathTaken.Findingf("%s path %q of %s appears twice, and the first one counts; delete the "+
+		h.addFinding(r.ingress.Name, model.PathTaken.Findingf("%s path %q of %s appears twice, and the first one counts; delete the "+
 			"other", r.Type,
-			r.OriginalPath, h.title()))
+			r.OriginalPath, h.describeHost()))
 	default:
-		h.note(r.of.Name, model.PathTaken.Sharedf("%s path %q of %s already belongs to the older %s; choose another "+
-			"host or path", r.Type, r.OriginalPath, h.title(), have.Source).
+		h.addFinding(r.ingress.Name, model.PathTaken.Sharedf("%s path %q of %s already belongs to the older %s; choose another "+
+			"host or path", r.Type, r.OriginalPath, h.describeHost(), have.Source).
 			CausedBy(have.Source.Kind, have.Source.ObjectName))
 	}
 }
 
-// hasRules reports whether the rules of an Ingress are for a host. An Ingress without rules counts for every host that
+// hasRulesForHost reports whether the rules of an Ingress are for a host. An Ingress without rules counts for every host that
 // no rule names.
-func hasRules(i *model.Ingress, key string) bool {
+func hasRulesForHost(i *model.Ingress, key string) bool {
 	return (len(i.Rules) == 0 && key == "") ||
 		slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool { return hostKey(r.Host) == key })
 }
 
-// addRoot gives paths without a rule the answer of the host's oldest Ingress, as ingress-nginx does. Ingresses rely on
+// addRootResponse gives paths without a rule the answer of the host's oldest Ingress, as ingress-nginx does. Ingresses rely on
 // it that have no path at all and only redirect.
-func (h *host) addRoot(rules []claimedRule) {
-	if len(rules) == 0 || h.name == "" || h.byDefault != nil {
+func (h *hostBuilder) addRootResponse(rules []ingressRule) {
+	if len(rules) == 0 || h.hostname == "" || h.defaultRule != nil {
 		return
 	}
 
-	r := newRule(rules[0].ingress, model.IngressBackend{}, h.name)
+	r := newRule(rules[0].ingress, model.IngressBackend{}, h.hostname)
 	if r.Policy.StaticResponse == nil {
 		if !r.Policy.Snippet.MayReject() {
 			return
 		}
 		r.Backends, r.ErrorPool = nil, nil
-		r.changePolicy(func(p *model.RoutePolicy) {
-			p.StaticResponse = &model.StaticResponse{Status: 404, AfterAccessControl: r.of.TakenOver}
+		r.editPolicy(func(p *model.RoutePolicy) {
+			p.StaticResponse = &model.StaticResponse{Status: 404, AfterAccessControl: r.ingress.TakenOver}
 			if !p.StaticResponse.AfterAccessControl && len(p.Snippet.ProxyPasses) == 0 { // their servers need its protection
 				p.Access = nil
 			}
@@ -251,9 +253,9 @@ func (h *host) addRoot(rules []claimedRule) {
 	h.add(r)
 }
 
-// addSlashes redirects "/path" to "/path/" where only the latter has a rule, as nginx does. The API wants it otherwise
+// addSlashRedirects redirects "/path" to "/path/" where only the latter has a rule, as nginx does. The API wants it otherwise
 // for the types Exact and Prefix, so there it is done only for Ingresses that were made for ingress-nginx.
-func (h *host) addSlashes(rules []claimedRule) {
+func (h *hostBuilder) addSlashRedirects(rules []ingressRule) {
 	for _, claimed := range rules {
 		for _, p := range claimed.Paths {
 			path, err := table.NormalizeRulePath(p.Path, true)
@@ -261,11 +263,11 @@ func (h *host) addSlashes(rules []claimedRule) {
 			if err != nil || !slash || without == "" || (p.Type != model.PathStringPrefix && !claimed.ingress.TakenOver) {
 				continue
 			}
-			if other := h.same(table.Match{Path: without}); other != nil && !strings.HasSuffix(other.OriginalPath, "/") {
+			if other := h.ruleWithMatch(table.Match{Path: without}); other != nil && !strings.HasSuffix(other.OriginalPath, "/") {
 				continue
 			}
-			r := bareRule(claimed.ingress)
-			r.Type, r.Path, r.OriginalPath, r.convenience = model.PathExact, without, p.Path, true
+			r := newBareRule(claimed.ingress)
+			r.Type, r.Path, r.OriginalPath, r.isSlashRedirect = model.PathExact, without, p.Path, true
 			r.redirectToPath(path)
 			h.add(r)
 		}

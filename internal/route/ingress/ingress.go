@@ -50,16 +50,16 @@ func Ref(n model.IngressName) table.ObjectRef { return table.ObjectRef{Kind: "In
 
 // Compiled has the hosts of all Ingresses. It is immutable. New and Next make one.
 type Compiled struct {
-	hosts        table.HostMap[*table.Host]
-	claims       model.OrderedMap[string, *claims] // by hostKey
-	reports      model.OrderedMap[string, *report] // the same
-	served       int                               // number of Ingresses
-	adopted      map[string]int                    // the same, by the class that was taken over
-	passthroughs int                               // number of hosts with a Passthrough
+	hosts            table.HostMap[*table.Host]
+	claimsByHost     model.OrderedMap[string, *hostClaims] // by hostKey
+	reportsByHost    model.OrderedMap[string, *hostReport] // the same
+	servedCount      int                                   // number of Ingresses
+	takenOverCounts  map[string]int                        // the same, by the class that was taken over
+	passthroughCount int                                   // number of hosts with a Passthrough
 }
 
-// claims are the Ingresses that name a host, the oldest first.
-type claims struct{ all []*model.Ingress }
+// hostClaims are the Ingresses that name a host, the oldest first.
+type hostClaims struct{ ingresses []*model.Ingress }
 
 // HostChange is a host before and after a change; nil where it did not exist.
 type HostChange struct{ Old, New *table.Host }
@@ -67,9 +67,9 @@ type HostChange struct{ Old, New *table.Host }
 // New returns the result for no Ingresses.
 func New() *Compiled {
 	return &Compiled{
-		adopted: map[string]int{},
-		claims:  model.NewOrderedMap[string, *claims](strings.Compare),
-		reports: model.NewOrderedMap[string, *report](strings.Compare),
+		takenOverCounts: map[string]int{},
+		claimsByHost:    model.NewOrderedMap[string, *hostClaims](strings.Compare),
+		reportsByHost:   model.NewOrderedMap[string, *hostReport](strings.Compare),
 	}
 }
 
@@ -80,44 +80,44 @@ func (c *Compiled) Next(changes []model.IngressChange) (next *Compiled, hosts []
 	}
 
 	n := *c
-	n.adopted = maps.Clone(c.adopted)
+	n.takenOverCounts = maps.Clone(c.takenOverCounts)
 	for key := range n.updateClaims(changes) {
-		pattern := patternOf(key)
+		pattern := patternForKey(key)
 		change := HostChange{Old: n.hosts.Get(pattern)}
-		if all := n.naming(key); len(all) > 0 {
-			var r *report
-			change.New, r = n.compile(key, all)
+		if all := n.ingressesForHost(key); len(all) > 0 {
+			var r *hostReport
+			change.New, r = n.compileHost(key, all)
 			change.New.DefaultCertificate = classCertificate(key, all)
-			n.hosts, n.reports = n.hosts.With(pattern, change.New), n.reports.Set(key, r)
+			n.hosts, n.reportsByHost = n.hosts.With(pattern, change.New), n.reportsByHost.Set(key, r)
 		} else {
-			n.hosts, n.reports = n.hosts.Without(pattern), n.reports.Delete(key)
+			n.hosts, n.reportsByHost = n.hosts.Without(pattern), n.reportsByHost.Delete(key)
 		}
-		n.passthroughs += countPassthrough(change.New) - countPassthrough(change.Old)
+		n.passthroughCount += countPassthrough(change.New) - countPassthrough(change.Old)
 		hosts = append(hosts, change)
 	}
 	return &n, hosts
 }
 
-func (c *Compiled) compile(key string, all []*model.Ingress) (*table.Host, *report) {
-	h, r := c.compileReading(key, all, false)
-	slices.SortFunc(r.uses, ruleUse.compare)
-	if r.twoReadings {
-		second, _ := c.compileReading(key, all, true)
-		r.addOwnReading(h, second)
+func (c *Compiled) compileHost(key string, all []*model.Ingress) (*table.Host, *hostReport) {
+	h, r := c.compileVariant(key, all, false)
+	slices.SortFunc(r.poolUses, poolUse.compareByIngress)
+	if r.needsNativeVariant {
+		second, _ := c.compileVariant(key, all, true)
+		r.attachNativeVariant(h, second)
 	}
 	return h, r
 }
 
-func (c *Compiled) compileReading(key string, all []*model.Ingress, ownReading bool) (*table.Host, *report) {
+func (c *Compiled) compileVariant(key string, all []*model.Ingress, ownReading bool) (*table.Host, *hostReport) {
 	if key == "" {
-		if groups := byNamespace(all); groups != nil {
-			return compileParts(all, groups, ownReading)
+		if groups := groupByNamespace(all); groups != nil {
+			return compilePartitions(all, groups, ownReading)
 		}
 	}
-	h := newHost(key)
-	h.ownReading = ownReading
-	h.compile(all, c.naming)
-	return h.finish(), h.report
+	h := newHostBuilder(key)
+	h.variant = ownReading
+	h.addIngresses(all, c.ingressesForHost)
+	return h.build(), h.hostReport
 }
 
 // updateClaims records which hosts the changed Ingresses name. It returns the keys of the hosts that may differ now.
@@ -126,12 +126,12 @@ func (c *Compiled) updateClaims(changes []model.IngressChange) (dirty map[string
 	for _, change := range changes {
 		for key := range hostKeys(change.Old) {
 			old := func(i *model.Ingress) bool { return i == change.Old }
-			c.setClaims(key, slices.DeleteFunc(slices.Clone(c.naming(key)), old))
+			c.setClaims(key, slices.DeleteFunc(slices.Clone(c.ingressesForHost(key)), old))
 			dirty[key] = true
 		}
 
 		for key := range hostKeys(change.New) {
-			all := c.naming(key)
+			all := c.ingressesForHost(key)
 			at := slices.IndexFunc(all, change.New.TakesPrecedence)
 			if at < 0 {
 				at = len(all)
@@ -140,12 +140,12 @@ func (c *Compiled) updateClaims(changes []model.IngressChange) (dirty map[string
 			dirty[key] = true
 		}
 
-		c.count(change.New, 1)
-		c.count(change.Old, -1)
+		c.adjustCounts(change.New, 1)
+		c.adjustCounts(change.Old, -1)
 	}
 
 	for _, key := range slices.Collect(maps.Keys(dirty)) {
-		for _, i := range c.naming(key) {
+		for _, i := range c.ingressesForHost(key) {
 			for _, alias := range aliasKeys(i, key) {
 				dirty[alias] = true
 			}
@@ -154,35 +154,35 @@ func (c *Compiled) updateClaims(changes []model.IngressChange) (dirty map[string
 	return dirty
 }
 
-// naming returns the Ingresses that name a host, the oldest first.
-func (c *Compiled) naming(key string) []*model.Ingress {
-	if found, _ := c.claims.Get(key); found != nil {
-		return found.all
+// ingressesForHost returns the Ingresses that name a host, the oldest first.
+func (c *Compiled) ingressesForHost(key string) []*model.Ingress {
+	if found, _ := c.claimsByHost.Get(key); found != nil {
+		return found.ingresses
 	}
 	return nil
 }
 
 func (c *Compiled) setClaims(key string, all []*model.Ingress) {
 	if len(all) == 0 {
-		c.claims = c.claims.Delete(key)
+		c.claimsByHost = c.claimsByHost.Delete(key)
 	} else {
-		c.claims = c.claims.Set(key, &claims{all})
+		c.claimsByHost = c.claimsByHost.Set(key, &hostClaims{all})
 	}
 }
 
-// count adds or subtracts an Ingress, which may be nil.
-func (c *Compiled) count(i *model.Ingress, by int) {
+// adjustCounts adds or subtracts an Ingress, which may be nil.
+func (c *Compiled) adjustCounts(i *model.Ingress, by int) {
 	if i == nil || !i.Served || i.Canary != nil {
 		return
 	}
-	c.served += by
+	c.servedCount += by
 	if i.TakenOverConfig != nil {
-		c.adopted[i.TakenOverConfig.Class] += by
+		c.takenOverCounts[i.TakenOverConfig.Class] += by
 	}
 }
 
 // HasOnlyClass reports whether all Ingresses belong to one class that was taken over.
-func (c *Compiled) HasOnlyClass(class string) bool { return c.adopted[class] == c.served }
+func (c *Compiled) HasOnlyClass(class string) bool { return c.takenOverCounts[class] == c.servedCount }
 
 func countPassthrough(h *table.Host) int {
 	if h != nil && h.Passthrough != nil {
@@ -192,7 +192,7 @@ func countPassthrough(h *table.Host) int {
 }
 
 // Empty reports whether there is nothing to serve: no Ingress of minato's class.
-func (c *Compiled) Empty() bool { return c.served == 0 }
+func (c *Compiled) Empty() bool { return c.servedCount == 0 }
 
 // Hosts returns the hosts, which are the same at both ports.
 func (c *Compiled) Hosts() table.HostMap[*table.Host] { return c.hosts }
@@ -219,7 +219,7 @@ func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate
 	secure := plain
 	secure.Number = HTTPSPort
 	secure.TLS = true
-	secure.HasPassthrough = c.passthroughs > 0
+	secure.HasPassthrough = c.passthroughCount > 0
 	secure.HTTP3 = class.HTTP3Enabled()
 	return t.With(&plain).With(&secure)
 }
@@ -228,8 +228,8 @@ func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate
 // of a host.
 func hostKey(host string) string { return strings.TrimPrefix(host, "*") }
 
-// patternOf is the reverse of hostKey.
-func patternOf(key string) table.HostPattern {
+// patternForKey is the reverse of hostKey.
+func patternForKey(key string) table.HostPattern {
 	if strings.HasPrefix(key, ".") {
 		return table.HostPattern{Name: "*" + key}
 	}

@@ -10,33 +10,33 @@ import (
 
 // This file names the habits of ingress-nginx that minato does not share, for the Ingresses that were taken over.
 
-func (r *report) unlike(i *model.Ingress, format string, v ...any) {
-	if ofNginx(i) {
-		r.note(i.Name, model.SettingIgnored.Findingf("unlike minato, ingress-nginx "+format, v...))
+func (r *hostReport) reportNginxDifference(i *model.Ingress, format string, v ...any) {
+	if isFromNginx(i) {
+		r.addFinding(i.Name, model.SettingIgnored.Findingf("unlike minato, ingress-nginx "+format, v...))
 	}
 }
 
-// suspectPath matches what ingress-nginx takes for an attempt to read its files.
-var suspectPath = regexp.MustCompile(
+// nginxForbiddenPath matches what ingress-nginx takes for an attempt to read its files.
+var nginxForbiddenPath = regexp.MustCompile(
 	`/etc/(group|ingress-controller|nginx|passwd|shadow)|/var/run/secrets|_by_lua|(alias|root).*;`)
 
-// reportPath compares one rule.
-func (h *host) reportPath(r *rule) {
-	exact := h.locations[location{r.OriginalPath, true}]
-	prefix := h.locations[location{r.OriginalPath, false}]
+// reportPathDifferences compares one rule.
+func (h *hostBuilder) reportPathDifferences(r *ruleBuilder) {
+	exact := h.locationOwners[nginxLocation{r.OriginalPath, true}]
+	prefix := h.locationOwners[nginxLocation{r.OriginalPath, false}]
 	switch {
-	case !r.of.TakenOver:
-	case suspectPath.MatchString(r.OriginalPath):
-		h.unlike(r.of, "does not serve an Ingress with the path %q", r.OriginalPath)
+	case !r.ingress.TakenOver:
+	case nginxForbiddenPath.MatchString(r.OriginalPath):
+		h.reportNginxDifference(r.ingress, "does not serve an Ingress with the path %q", r.OriginalPath)
 	case r.Type != model.PathRegex && strings.TrimSuffix(r.Path, "/") != strings.TrimSuffix(r.OriginalPath, "/"):
-		h.unlike(r.of, "does not read the path %q as %q", r.OriginalPath, r.Path)
-	case exact != nil && prefix != nil && r.of != exact && r.of != prefix:
-		h.unlike(r.of, "may keep a third rule for path %q of %s; delete one", r.OriginalPath, h.title())
+		h.reportNginxDifference(r.ingress, "does not read the path %q as %q", r.OriginalPath, r.Path)
+	case exact != nil && prefix != nil && r.ingress != exact && r.ingress != prefix:
+		h.reportNginxDifference(r.ingress, "may keep a third rule for path %q of %s; delete one", r.OriginalPath, h.describeHost())
 	}
 }
 
-// reportAliases compares the other names of the host.
-func (h *host) reportAliases(rules []claimedRule) {
+// reportAliasDifferences compares the other names of the host.
+func (h *hostBuilder) reportAliasDifferences(rules []ingressRule) {
 	var first []string
 	for _, r := range rules {
 		aliases := aliasKeys(r.ingress, h.key)
@@ -44,22 +44,22 @@ func (h *host) reportAliases(rules []claimedRule) {
 			first = aliases
 		}
 		for _, key := range aliases {
-			name := patternOf(key).Name
+			name := patternForKey(key).Name
 			if !slices.Contains(first, key) {
-				h.unlike(r.ingress, "ignores the alias %s, because an older Ingress has aliases for %s", name, h.title())
+				h.reportNginxDifference(r.ingress, "ignores the alias %s, because an older Ingress has aliases for %s", name, h.describeHost())
 			} else if strings.HasPrefix(name, "*") {
-				h.unlike(r.ingress, "also takes names with more labels for the alias %s, before any wildcard host", name)
+				h.reportNginxDifference(r.ingress, "also takes names with more labels for the alias %s, before any wildcard host", name)
 			}
 		}
 	}
 }
 
-// reportCatchAll compares the rules without a host of several namespaces.
-func (h *host) reportCatchAll(all []*model.Ingress) {
-	by := catchAllOf(all)
-	for _, r := range h.claimedRules(all) {
-		if by != nil && by.Name.Namespace != r.ingress.Name.Namespace && slices.ContainsFunc(r.Paths, isRoot) {
-			h.unlike(r.ingress, `gives its path "/" without a host to the default backend of Ingress %s`, by.Name)
+// reportCatchAllDifferences compares the rules without a host of several namespaces.
+func (h *hostBuilder) reportCatchAllDifferences(all []*model.Ingress) {
+	by := findCatchAll(all)
+	for _, r := range h.collectRules(all) {
+		if by != nil && by.Name.Namespace != r.ingress.Name.Namespace && slices.ContainsFunc(r.Paths, isRootPrefix) {
+			h.reportNginxDifference(r.ingress, `gives its path "/" without a host to the default backend of Ingress %s`, by.Name)
 		}
 	}
 }

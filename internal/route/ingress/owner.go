@@ -8,15 +8,15 @@ import (
 	"minato/internal/model"
 )
 
-// keepOwner returns the Ingresses that may use the host, of those that name it. A host belongs to the namespace of the
+// enforceOwnership returns the Ingresses that may use the host, of those that name it. A host belongs to the namespace of the
 // oldest Ingress that has rules for it. Rules without a host belong to nobody: each one only adds its paths.
-func keepOwner(h *host, all []*model.Ingress) []*model.Ingress {
-	owner := ownerOf(h.key, all)
+func enforceOwnership(h *hostBuilder, all []*model.Ingress) []*model.Ingress {
+	owner := findHostOwner(h.key, all)
 	if owner == nil {
 		return all
 	}
 
-	h.namespace = owner.Name.Namespace
+	h.ownerNamespace = owner.Name.Namespace
 	if h.key == "" {
 		return all
 	}
@@ -26,25 +26,25 @@ func keepOwner(h *host, all []*model.Ingress) []*model.Ingress {
 		if i.SharesHosts || i.Name.Namespace == owner.Name.Namespace {
 			return false
 		}
-		if hasRules(i, h.key) { // an Ingress with TLS alone does not ask for requests
-			h.refuse(i)
+		if hasRulesForHost(i, h.key) { // an Ingress with TLS alone does not ask for requests
+			h.reportRejected(i)
 		}
-		if strings.HasPrefix(h.name, "*") && i.Canary == nil {
-			others := &host{key: h.key, report: h.report, tls: h.othersTLS}
+		if strings.HasPrefix(h.hostname, "*") && i.Canary == nil {
+			others := &hostBuilder{key: h.key, hostReport: h.hostReport, tls: h.otherNamespacesTLS}
 			others.addTLS(i)
-			h.othersTLS = others.tls
+			h.otherNamespacesTLS = others.tls
 		}
 		return true
 	})
 }
 
-// ownerOf returns the oldest Ingress with rules for a host; nil if there is none. An alias counts only if no Ingress
+// findHostOwner returns the oldest Ingress with rules for a host; nil if there is none. An alias counts only if no Ingress
 // names the host itself.
-func ownerOf(key string, all []*model.Ingress) *model.Ingress {
+func findHostOwner(key string, all []*model.Ingress) *model.Ingress {
 	for _, alias := range []bool{false, true} {
 		rule := func(r model.IngressRule) bool { return r.Alias == alias && hostKey(r.Host) == key }
 		for _, i := range all {
-			if i.Canary == nil && (slices.ContainsFunc(i.Rules, rule) || (key == "" && hasRules(i, key))) {
+			if i.Canary == nil && (slices.ContainsFunc(i.Rules, rule) || (key == "" && hasRulesForHost(i, key))) {
 				return i
 			}
 		}
@@ -52,29 +52,29 @@ func ownerOf(key string, all []*model.Ingress) *model.Ingress {
 	return nil
 }
 
-// refuse tells both sides that an Ingress cannot use the host. The owner is told only of the first one, because anybody
+// reportRejected tells both sides that an Ingress cannot use the host. The owner is told only of the first one, because anybody
 // can create many.
-func (r *report) refuse(other *model.Ingress) {
+func (r *hostReport) reportRejected(other *model.Ingress) {
 	i := other.Name
 	what := "they have"
 	if other.RestrictsAccess() {
 		what = "they and their protection have"
 	}
-	if len(r.refused) == 0 {
-		r.note(r.owner, model.HostTaken.Findingf("Ingress %s of another namespace has rules for %s too; %s no effect, "+
-			"because the host belongs to this namespace", i, r.title(), what))
+	if len(r.rejected) == 0 {
+		r.addFinding(r.owner, model.HostTaken.Findingf("Ingress %s of another namespace has rules for %s too; %s no effect, "+
+			"because the host belongs to this namespace", i, r.describeHost(), what))
 	}
 
-	r.refused = append(r.refused, i)
-	r.note(i, model.HostTaken.Findingf("this Ingress gets no requests for %s, which belongs to namespace %s: Ingress "+
+	r.rejected = append(r.rejected, i)
+	r.addFinding(i, model.HostTaken.Findingf("this Ingress gets no requests for %s, which belongs to namespace %s: Ingress "+
 		"%s is the oldest one with rules for it; choose another host, or let namespaces share hosts with --share-hosts",
-		r.title(),
+		r.describeHost(),
 		r.owner.Namespace, r.owner))
 }
 
 // classCertificate returns the default certificate of the class whose Ingress owns a host; nil if there is none.
 func classCertificate(key string, all []*model.Ingress) *model.Certificate {
-	if c := cmp.Or(ownerOf(key, all), all[0]).TakenOverConfig; c != nil {
+	if c := cmp.Or(findHostOwner(key, all), all[0]).TakenOverConfig; c != nil {
 		return c.DefaultCertificate
 	}
 	return nil

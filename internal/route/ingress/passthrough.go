@@ -8,26 +8,26 @@ import (
 
 // addPassthrough lets a backend terminate TLS if an Ingress with rules for the host asks for it. As in ingress-nginx,
 // this counts for the whole host, and the backend is that of path "/", not that of a regular expression.
-func (h *host) addPassthrough(claims []*model.Ingress) {
+func (h *hostBuilder) addPassthrough(claims []*model.Ingress) {
 	for _, i := range claims {
-		if !i.Passthrough || !hasRules(i, h.key) {
+		if !i.Passthrough || !hasRulesForHost(i, h.key) {
 			continue
 		}
-		switch root := h.find("/"); {
+		switch root := h.lookupPath("/"); {
 		case root != nil && root.Policy.StaticResponse != nil: // no backend: the host only redirects
-		case root == nil || h.name == "" || (root.Type == model.PathRegex && root.OriginalPath != "/"):
-			h.note(i.Name, model.SettingIgnored.Findingf("annotation ssl-passthrough has no effect for %s, because it needs "+
-				"a host and a backend for path /; TLS ends at the proxy", h.title()))
+		case root == nil || h.hostname == "" || (root.Type == model.PathRegex && root.OriginalPath != "/"):
+			h.addFinding(i.Name, model.SettingIgnored.Findingf("annotation ssl-passthrough has no effect for %s, because it needs "+
+				"a host and a backend for path /; TLS ends at the proxy", h.describeHost()))
 		default:
-			h.passthrough = passthroughRule(root, h.all())
+			h.passthrough = passthroughRule(root, h.allRules())
 		}
 		return
 	}
 }
 
 // passthroughRule returns the rule that leads all TLS connections of a host to the backend of root.
-func passthroughRule(root *rule, all []*rule) *rule {
-	out := bareRule(root.of)
+func passthroughRule(root *ruleBuilder, all []*ruleBuilder) *ruleBuilder {
+	out := newBareRule(root.ingress)
 	out.Passthrough = true
 	out.Backends = root.Backends
 	out.Policy = &model.RoutePolicy{HTTPSRedirect: model.RedirectNever}
@@ -48,6 +48,6 @@ func passthroughRule(root *rule, all []*rule) *rule {
 		}
 	}
 
-	out.close(protection)
+	out.failClosed(protection)
 	return out
 }

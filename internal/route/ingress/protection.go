@@ -10,8 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// close refuses all requests of the rule if p asks for any protection.
-func (r *rule) close(p model.UnsupportedProtection) {
+// failClosed refuses all requests of the rule if p asks for any protection.
+func (r *ruleBuilder) failClosed(p model.UnsupportedProtection) {
 	r.protection = p
 	if p.IsRequested() {
 		r.FailClosedReason = FailClosedFinding(p, r.Passthrough).String()
@@ -44,19 +44,19 @@ func FailClosedFinding(p model.UnsupportedProtection, passthrough bool) model.Fi
 	}
 }
 
-// widened returns an expression that matches at least the paths of one that only nginx supports, such as one with a
+// literalPrefixRegexp returns an expression that matches at least the paths of one that only nginx supports, such as one with a
 // look-ahead: all those that begin with its first plain characters.
-func widened(written string) *regexp.Regexp {
-	return regexp.MustCompile("(?i)^" + regexp.QuoteMeta(plainBeginning(written)))
+func literalPrefixRegexp(written string) *regexp.Regexp {
+	return regexp.MustCompile("(?i)^" + regexp.QuoteMeta(literalPrefix(written)))
 }
 
-// plainBeginning returns the characters with which every match of an expression begins.
-func plainBeginning(written string) string {
+// literalPrefix returns the characters with which every match of an expression begins.
+func literalPrefix(written string) string {
 	end := strings.IndexAny(written, `\.+*?()|[]{}^$`)
 	switch {
 	case end < 0:
 		end = len(written)
-	case end == 0 || hasAlternatives(written):
+	case end == 0 || mayHaveTopLevelAlternation(written):
 		end = 0
 	case strings.Contains("*?{", written[end:end+1]): // the character before it may be missing
 		end = strings.LastIndexByte(written[:end-1], '/') + 1
@@ -64,8 +64,8 @@ func plainBeginning(written string) string {
 	return strings.ToValidUTF8(written[:end], "")
 }
 
-// hasAlternatives reports whether an expression may have a "|" outside of all groups.
-func hasAlternatives(written string) bool {
+// mayHaveTopLevelAlternation reports whether an expression may have a "|" outside of all groups.
+func mayHaveTopLevelAlternation(written string) bool {
 	if strings.ContainsAny(written, `[\#`) { // parentheses may then be plain characters
 		return strings.Contains(written, "|")
 	}
@@ -84,10 +84,10 @@ func hasAlternatives(written string) bool {
 	return false
 }
 
-// warnOfHidden tells both sides if a regular expression takes the requests of a shorter one that has more protection.
+// reportShadowedPaths tells both sides if a regular expression takes the requests of a shorter one that has more protection.
 // The order stays, because it is that of ingress-nginx.
-func (h *host) warnOfHidden() {
-	if !h.regex {
+func (h *hostBuilder) reportShadowedPaths() {
+	if !h.hasRegex {
 		return
 	}
 
@@ -97,28 +97,28 @@ func (h *host) warnOfHidden() {
 			continue
 		}
 
-		weaker := func(o *rule) bool { return !o.AtLeastAsStrict(&r.Rule) }
+		weaker := func(o *ruleBuilder) bool { return !o.AtLeastAsStrict(&r.Rule) }
 		if !slices.ContainsFunc(paths[:n], weaker) {
 			continue
 		}
 
-		start := shortestMatch(r.Regexp)
+		start := samplePath(r.Regexp)
 		for _, path := range []string{start, strings.TrimSuffix(start, "/") + "/~"} {
-			if o := h.find(path); o != nil && r.Regexp.MatchString(path) && weaker(o) {
+			if o := h.lookupPath(path); o != nil && r.Regexp.MatchString(path) && weaker(o) {
 				text := fmt.Sprintf("path %q of %s hides the protected path %q of %s on %s, so requests "+
 					"for %s lack that protection. As in ingress-nginx, the longer of two regular expressions is tried "+
 					"first; make the protected path the longer one", o.OriginalPath, o.Source, r.OriginalPath, r.Source,
-					h.title(), strings.TrimSuffix(path, "~"))
-				h.note(r.of.Name, model.PathTaken.Sharedf("%s", text))
-				h.note(o.of.Name, model.PathTaken.Sharedf("%s", text))
+					h.describeHost(), strings.TrimSuffix(path, "~"))
+				h.addFinding(r.ingress.Name, model.PathTaken.Sharedf("%s", text))
+				h.addFinding(o.ingress.Name, model.PathTaken.Sharedf("%s", text))
 				break
 			}
 		}
 	}
 }
 
-// shortestMatch returns a short path that an expression is likely to match.
-func shortestMatch(expr *regexp.Regexp) string {
+// samplePath returns a short path that an expression is likely to match.
+func samplePath(expr *regexp.Regexp) string {
 	tree, err := syntax.Parse(strings.TrimPrefix(expr.String(), "(?i)"), syntax.Perl)
 	if err != nil {
 		return "/"

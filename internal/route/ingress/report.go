@@ -29,7 +29,7 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 
 	switch protection := i.Protection(); {
 	case !i.Served || !protection.IsRequested():
-	case !isCanary(i) || closesWholeHost(i) || i.Server.VerifiesBackends:
+	case !isCanary(i) || failsWholeHostClosed(i) || i.Server.VerifiesBackends:
 		out.Findings.Add(model.Closed.Findingf("%s", FailClosedFinding(protection, false).String()))
 	case i.Canary.Forbidden:
 		out.Findings.Add(model.CanaryUnused.Findingf("this canary gets no requests, because of %s",
@@ -40,9 +40,9 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 	}
 
 	for key := range hostKeys(i) {
-		if host, _ := c.reports.Get(key); host != nil {
+		if host, _ := c.reportsByHost.Get(key); host != nil {
 			out.Findings = append(out.Findings, host.findings[i.Name]...)
-			out.Pools = append(out.Pools, host.poolsOf(i.Name)...)
+			out.Pools = append(out.Pools, host.poolsUsedBy(i.Name)...)
 		}
 	}
 
@@ -55,10 +55,10 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 
 // HostRejections lists the Ingresses that may not use a host, each with the reason.
 func (c *Compiled) HostRejections(h *table.Host) (reasons []string) {
-	r, _ := c.reports.Get(hostKey(h.Name))
-	for _, i := range r.refused {
+	r, _ := c.reportsByHost.Get(hostKey(h.Name))
+	for _, i := range r.rejected {
 		reasons = append(reasons,
-			fmt.Sprintf("Ingress %s: %s belongs to namespace %s", i, r.title(), r.owner.Namespace))
+			fmt.Sprintf("Ingress %s: %s belongs to namespace %s", i, r.describeHost(), r.owner.Namespace))
 	}
 	return reasons
 }
@@ -86,25 +86,25 @@ func UnservedFindings(s *model.Snapshot, host string) (all model.Findings) {
 	return all
 }
 
-// report has what the compiler has found out about one host.
-type report struct {
-	name        string              // of the host, as the rules have it
-	owner       model.IngressName   // the host belongs to its namespace; empty if it belongs to nobody
-	refused     []model.IngressName // Ingresses of other namespaces with rules for it
-	findings    map[model.IngressName]model.Findings
-	canaries    map[model.IngressName][]CanaryPath
-	uses        []ruleUse // sorted by Ingress when the host is compiled
-	twoReadings bool      // see nginxpath.go
+// hostReport has what the compiler has found out about one host.
+type hostReport struct {
+	hostname           string              // of the host, as the rules have it
+	owner              model.IngressName   // the host belongs to its namespace; empty if it belongs to nobody
+	rejected           []model.IngressName // Ingresses of other namespaces with rules for it
+	findings           map[model.IngressName]model.Findings
+	canaryPaths        map[model.IngressName][]CanaryPath
+	poolUses           []poolUse // sorted by Ingress when the host is compiled
+	needsNativeVariant bool      // see nginxpath.go
 }
 
-func (r *report) title() string {
-	if r.name == "" {
+func (r *hostReport) describeHost() string {
+	if r.hostname == "" {
 		return "rules without a host"
 	}
-	return "host " + r.name
+	return "host " + r.hostname
 }
 
-func (r *report) note(i model.IngressName, f model.Finding) {
+func (r *hostReport) addFinding(i model.IngressName, f model.Finding) {
 	if r.findings == nil {
 		r.findings = map[model.IngressName]model.Findings{}
 	}
@@ -114,32 +114,32 @@ func (r *report) note(i model.IngressName, f model.Finding) {
 	}
 }
 
-// ruleUse is a rule in which an Ingress names a pool.
-type ruleUse struct {
-	by   model.IngressName
-	rule *table.Rule
+// poolUse is a rule in which an Ingress names a pool.
+type poolUse struct {
+	ingress model.IngressName
+	rule    *table.Rule
 }
 
-func (u ruleUse) compare(o ruleUse) int { return u.by.Compare(o.by) }
+func (u poolUse) compareByIngress(o poolUse) int { return u.ingress.Compare(o.ingress) }
 
-// addRule records who names the pools of a finished rule, and whether it is closed.
-func (r *report) addRule(rule *table.Rule) {
+// recordRule records who names the pools of a finished rule, and whether it is closed.
+func (r *hostReport) recordRule(rule *table.Rule) {
 	if rule.FailsClosed() { // by its own or another Ingress's annotations
-		r.note(rule.Source.ObjectName, model.Closed.Findingf("%s", rule.FailClosedReason))
+		r.addFinding(rule.Source.ObjectName, model.Closed.Findingf("%s", rule.FailClosedReason))
 	}
-	first := len(r.uses)
+	first := len(r.poolUses)
 	for _, pool := range rule.Pools() {
-		if use := (ruleUse{pool.Source.ObjectName, rule}); !slices.Contains(r.uses[first:], use) {
-			r.uses = append(r.uses, use)
+		if use := (poolUse{pool.Source.ObjectName, rule}); !slices.Contains(r.poolUses[first:], use) {
+			r.poolUses = append(r.poolUses, use)
 		}
 	}
 }
 
-// poolsOf returns the pools that an Ingress names for the host.
-func (r *report) poolsOf(i model.IngressName) (all []table.PoolName) {
-	at, _ := slices.BinarySearchFunc(r.uses, ruleUse{by: i}, ruleUse.compare)
-	for ; at < len(r.uses) && r.uses[at].by == i; at++ {
-		for _, use := range r.uses[at].rule.Pools() {
+// poolsUsedBy returns the pools that an Ingress names for the host.
+func (r *hostReport) poolsUsedBy(i model.IngressName) (all []table.PoolName) {
+	at, _ := slices.BinarySearchFunc(r.poolUses, poolUse{ingress: i}, poolUse.compareByIngress)
+	for ; at < len(r.poolUses) && r.poolUses[at].ingress == i; at++ {
+		for _, use := range r.poolUses[at].rule.Pools() {
 			if use.Source.ObjectName == i {
 				all = append(all, use.Pool)
 			}

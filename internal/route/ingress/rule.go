@@ -11,28 +11,30 @@ import (
 	"minato/internal/text/pcre"
 )
 
-// rule is a rule of the table while it is compiled.
-type rule struct {
+// ruleBuilder is a rule of the table while it is compiled.
+type ruleBuilder struct {
 	table.Rule
-	of          *model.Ingress
-	protection  model.UnsupportedProtection // that minato cannot give; only close sets it
-	convenience bool                        // nobody has written it: it only adds a slash
+	ingress         *model.Ingress
+	protection      model.UnsupportedProtection // that minato cannot give; only close sets it
+	isSlashRedirect bool                        // nobody has written it: it only adds a slash
 }
 
-// hsts is the value that ingress-nginx sends. Browsers ignore it if they do not trust the certificate.
-const hsts = "max-age=31536000; includeSubDomains"
+// defaultHSTS is the value that ingress-nginx sends. Browsers ignore it if they do not trust the certificate.
+const defaultHSTS = "max-age=31536000; includeSubDomains"
 
-// bareRule returns a rule that belongs to an Ingress, but has none of its settings.
-func bareRule(i *model.Ingress) *rule { return &rule{Rule: table.Rule{Source: Ref(i.Name)}, of: i} }
+// newBareRule returns a rule that belongs to an Ingress, but has none of its settings.
+func newBareRule(i *model.Ingress) *ruleBuilder {
+	return &ruleBuilder{Rule: table.Rule{Source: Ref(i.Name)}, ingress: i}
+}
 
 // newRule returns a rule with the settings of an Ingress, for every path of a host.
-func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
-	r := bareRule(i)
+func newRule(i *model.Ingress, b model.IngressBackend, host string) *ruleBuilder {
+	r := newBareRule(i)
 	r.Policy, r.ResponseBlocksAccess = i.Policy(), i.Policy().StaticResponse != nil
 	if c := i.TakenOverConfig; c != nil {
 		r.HSTS = c.Headers.HSTS
 	} else if i.TakenOver {
-		r.HSTS = hsts
+		r.HSTS = defaultHSTS
 	}
 
 	if i.Policy().StaticResponse == nil {
@@ -51,7 +53,7 @@ func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
 		protection.Annotations = []string{"auth-url ($host needs a rule with a host)"}
 	}
 
-	r.close(protection)
+	r.failClosed(protection)
 	return r
 }
 
@@ -68,11 +70,11 @@ func PoolName(i *model.Ingress, b model.IngressBackend, u model.Upstream) table.
 }
 
 // setPath sets what the rule matches. It returns a problem if that can be nothing.
-func (r *rule) setPath(p model.IngressPath, regex bool) (problem string) {
+func (r *ruleBuilder) setPath(p model.IngressPath, regex bool) (problem string) {
 	r.OriginalPath = p.Path
 	r.Type = p.Type
 	if regex {
-		r.setExpression(r.OriginalPath)
+		r.setRegexPath(r.OriginalPath)
 		return ""
 	}
 
@@ -88,17 +90,17 @@ func (r *rule) setPath(p model.IngressPath, regex bool) (problem string) {
 	return ""
 }
 
-// setExpression reads the path as ingress-nginx does where regular expressions are used: without regard to case, and
+// setRegexPath reads the path as ingress-nginx does where regular expressions are used: without regard to case, and
 // matching the beginning of a request's path. Regexp is nil if RE2 lacks the expression.
-func (r *rule) setExpression(path string) {
+func (r *ruleBuilder) setRegexPath(path string) {
 	r.Type = model.PathRegex
 	r.Path = path
 	r.Regexp, _ = regexp.Compile("(?i)^" + path)
 }
 
 // setBacktracking compiles an expression that RE2 lacks, if the host has room for it.
-func (r *rule) setBacktracking(room bool) (problem string) {
-	r.Regexp = widened(r.OriginalPath)
+func (r *ruleBuilder) setBacktracking(room bool) (problem string) {
+	r.Regexp = literalPrefixRegexp(r.OriginalPath)
 	if room {
 		if e, err := pcre.Compile("(?i)^" + r.Path); err == nil {
 			r.Backtracking = e
@@ -114,13 +116,13 @@ func (r *rule) setBacktracking(room bool) (problem string) {
 	protection := r.protection // whatever it means, its requests must not reach a backend unprotected
 	protection.Annotations = append(slices.Clip(protection.Annotations),
 		fmt.Sprintf("path %s (an expression that minato does not support)", r.OriginalPath))
-	r.close(protection)
+	r.failClosed(protection)
 	return ""
 }
 
-// redirect lets the rule answer every request with a redirect. address begins with the host; the scheme stays.
-func (r *rule) redirect(status int, address ...model.TemplatePart) {
-	location := append(model.Template{variable("scheme"), literal("://")}, address...)
+// setRedirect lets the rule answer every request with a redirect. address begins with the host; the scheme stays.
+func (r *ruleBuilder) setRedirect(status int, address ...model.TemplatePart) {
+	location := append(model.Template{variablePart("scheme"), literalPart("://")}, address...)
 	r.Policy = &model.RoutePolicy{
 		HTTPSRedirect:  model.RedirectNever,
 		StaticResponse: &model.StaticResponse{Status: status, Location: location},
@@ -130,22 +132,22 @@ func (r *rule) redirect(status int, address ...model.TemplatePart) {
 	r.ErrorPool = nil
 }
 
-func literal(s string) model.TemplatePart     { return model.TemplatePart{Literal: s} }
-func variable(name string) model.TemplatePart { return model.TemplatePart{Variable: name} }
+func literalPart(s string) model.TemplatePart     { return model.TemplatePart{Literal: s} }
+func variablePart(name string) model.TemplatePart { return model.TemplatePart{Variable: name} }
 
-// changePolicy gives the rule a changed copy of its policy, which it shares with its Ingress.
-func (r *rule) changePolicy(change func(*model.RoutePolicy)) {
+// editPolicy gives the rule a changed copy of its policy, which it shares with its Ingress.
+func (r *ruleBuilder) editPolicy(change func(*model.RoutePolicy)) {
 	policy := *r.Policy
 	change(&policy)
 	r.Policy = &policy
 }
 
-// finish returns the rule for the table, with the parts that follow from its path and its policy.
-func (r *rule) finish(host string) *table.Rule {
+// build returns the rule for the table, with the parts that follow from its path and its policy.
+func (r *ruleBuilder) build(host string) *table.Rule {
 	out := r.Rule
 	out.Host = host
-	asRoot := r.Default && ofNginx(r.of) && host != "" // ingress-nginx makes the path "/" of it
-	if (r.Type == model.PathRegex || asRoot) && rewrites(r.Policy.Rewrite, cmp.Or(r.OriginalPath, "/")) {
+	asRoot := r.Default && isFromNginx(r.ingress) && host != "" // ingress-nginx makes the path "/" of it
+	if (r.Type == model.PathRegex || asRoot) && rewritesPath(r.Policy.Rewrite, cmp.Or(r.OriginalPath, "/")) {
 		out.Rewrite = r.Policy.Rewrite
 	}
 
@@ -159,14 +161,14 @@ func (r *rule) finish(host string) *table.Rule {
 		out.CookiePath = r.OriginalPath
 	}
 
-	if c := r.of.ProxyConfig(); c != nil {
+	if c := r.ingress.ProxyConfig(); c != nil {
 		out.HeaderBlocks = c.BlockedHeaders
 		out.Controller = c
 	}
 	return &out
 }
 
-// rewrites reports whether a path is rewritten. As in ingress-nginx, it is not if the target is the path itself.
-func rewrites(target model.Template, path string) bool {
+// rewritesPath reports whether a path is rewritten. As in ingress-nginx, it is not if the target is the path itself.
+func rewritesPath(target model.Template, path string) bool {
 	return len(target) > 0 && (len(target) > 1 || target[0].Variable != "" || target[0].Literal != path)
 }

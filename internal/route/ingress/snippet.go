@@ -9,23 +9,23 @@ import (
 	"minato/internal/route/table"
 )
 
-// serverKey has what the server block of a rule is made of. Each part may be nil.
-type serverKey struct {
-	oldest, own *model.Ingress
-	class       *model.ProxyConfig
+// serverBlockKey has what the server block of a rule is made of. Each part may be nil.
+type serverBlockKey struct {
+	oldest, additional *model.Ingress
+	class              *model.ProxyConfig
 }
 
-// heirKey is equal for the rules that inherit the same, so that the work does not grow with paths times directives.
-type heirKey struct {
-	of                  *model.Ingress
-	snippet             *model.Snippet
-	headers             int
-	noAccess, ownAccess bool
+// inheritanceKey is equal for the rules that inherit the same, so that the work does not grow with paths times directives.
+type inheritanceKey struct {
+	ingress                     *model.Ingress
+	snippet                     *model.Snippet
+	headerCount                 int
+	noAccess, usesIngressAccess bool
 }
 
 // addSnippets gives each rule the server-snippet of the oldest Ingress that has one, and the snippets of its class.
 // Outside of classes that were taken over, the rules of a younger Ingress also get its own.
-func (h *host) addSnippets(rules []claimedRule) {
+func (h *hostBuilder) addSnippets(rules []ingressRule) {
 	if len(rules) > 0 && rules[0].RedirectTo != "" { // a host that only redirects is another server
 		return
 	}
@@ -37,65 +37,65 @@ func (h *host) addSnippets(rules []claimedRule) {
 		}
 	}
 
-	servers := map[serverKey]*table.Rule{}
-	serverOf := func(r *rule) *table.Rule {
-		key := serverKey{class: r.of.TakenOverConfig}
+	servers := map[serverBlockKey]*table.Rule{}
+	serverOf := func(r *ruleBuilder) *table.Rule {
+		key := serverBlockKey{class: r.ingress.TakenOverConfig}
 		if len(with) > 0 {
 			key.oldest = with[0]
 		}
-		if own := r.of.Server.Snippet; own != nil && (key.oldest == nil || own.Raw != key.oldest.Server.Snippet.Raw) {
-			key.own = r.of
+		if own := r.ingress.Server.Snippet; own != nil && (key.oldest == nil || own.Raw != key.oldest.Server.Snippet.Raw) {
+			key.additional = r.ingress
 		}
 
-		if key.own != nil && key.oldest != nil && r.of.TakenOver {
-			key.own = nil
-			h.note(r.of.Name, model.SettingIgnored.Sharedf("its server-snippet has no effect for %s, as in ingress-nginx, "+
-				"because the older Ingress %s has one; move the directives there", h.title(), key.oldest.Name))
+		if key.additional != nil && key.oldest != nil && r.ingress.TakenOver {
+			key.additional = nil
+			h.addFinding(r.ingress.Name, model.SettingIgnored.Sharedf("its server-snippet has no effect for %s, as in ingress-nginx, "+
+				"because the older Ingress %s has one; move the directives there", h.describeHost(), key.oldest.Name))
 		}
 
 		if _, has := servers[key]; !has {
-			servers[key] = h.newServer(key, r.of)
+			servers[key] = h.newServerBlock(key, r.ingress)
 		}
 		return servers[key]
 	}
 
-	heirs := map[heirKey]*rule{}
-	for _, r := range append(h.all(), h.unmatched) {
+	heirs := map[inheritanceKey]*ruleBuilder{}
+	for _, r := range append(h.allRules(), h.unmatched) {
 		if r == nil || r.Passthrough {
 			continue
 		}
 		p := r.Policy
-		key := heirKey{r.of, p.Snippet, len(p.ResponseHeaders), p.Access == nil, p.Access == r.of.Policy().Access}
+		key := inheritanceKey{r.ingress, p.Snippet, len(p.ResponseHeaders), p.Access == nil, p.Access == r.ingress.Policy().Access}
 		if first := heirs[key]; first == nil {
-			h.reportClosed(r.of, p.Snippet)
-			r.inherit(serverOf(r))
+			h.reportFailClosedSnippet(r.ingress, p.Snippet)
+			r.inheritServerBlock(serverOf(r))
 			heirs[key] = r
 		} else if first.Policy.Snippet != p.Snippet {
-			r.inheritLike(first)
+			r.copyInheritedSettings(first)
 		}
 	}
 
-	closed := func(r claimedRule) bool {
+	closed := func(r ingressRule) bool {
 		return r.ingress.Protection().CoversHosts || len(r.ingress.Protection().ConfigMapReasons) > 0
 	}
 	if len(rules) > 0 && !slices.ContainsFunc(rules, closed) {
-		h.server = serverOf(bareRule(append(with, rules[0].ingress)[0]))
+		h.serverBlock = serverOf(newBareRule(append(with, rules[0].ingress)[0]))
 	}
-	h.closePassthrough()
+	h.failPassthroughClosed()
 }
 
-// newServer returns the rule that stands for a server block; nil if it has no directives.
-func (h *host) newServer(key serverKey, of *model.Ingress) *table.Rule {
+// newServerBlock returns the rule that stands for a server block; nil if it has no directives.
+func (h *hostBuilder) newServerBlock(key serverBlockKey, of *model.Ingress) *table.Rule {
 	var s *model.Snippet
-	for _, i := range []*model.Ingress{key.oldest, key.own} {
+	for _, i := range []*model.Ingress{key.oldest, key.additional} {
 		if i != nil {
-			h.reportClosed(i, i.Server.Snippet)
+			h.reportFailClosedSnippet(i, i.Server.Snippet)
 			s = s.Merge(i.Server.Snippet)
 		}
 	}
 
 	if key.class != nil {
-		h.reportClosed(of, key.class.Snippets.Server)
+		h.reportFailClosedSnippet(of, key.class.Snippets.Server)
 		s = s.Merge(key.class.Snippets.Server)
 		if top := key.class.Snippets.HTTP; top != nil {
 			inside := *cmp.Or(s, new(model.Snippet))
@@ -108,28 +108,28 @@ func (h *host) newServer(key serverKey, of *model.Ingress) *table.Rule {
 		return nil
 	}
 
-	r := bareRule(cmp.Or(key.oldest, of))
+	r := newBareRule(cmp.Or(key.oldest, of))
 	r.Policy = &model.RoutePolicy{HTTPSRedirect: model.RedirectNever, Snippet: s}
-	return r.finish(h.name)
+	return r.build(h.hostname)
 }
 
 // withClassSnippets gives a rule that belongs to no host the snippets of its class.
 func withClassSnippets(bare table.Rule) *table.Rule {
-	r := &rule{Rule: bare, of: &model.Ingress{TakenOver: true, TakenOverConfig: bare.Controller}}
-	r.inherit(newHost("").newServer(serverKey{class: bare.Controller}, r.of))
+	r := &ruleBuilder{Rule: bare, ingress: &model.Ingress{TakenOver: true, TakenOverConfig: bare.Controller}}
+	r.inheritServerBlock(newHostBuilder("").newServerBlock(serverBlockKey{class: bare.Controller}, r.ingress))
 	return &r.Rule
 }
 
-func (h *host) reportClosed(i *model.Ingress, s *model.Snippet) {
+func (h *hostBuilder) reportFailClosedSnippet(i *model.Ingress, s *model.Snippet) {
 	const most = 10
 	reasons := s.FailClosedReasons()
 	for _, reason := range reasons[:min(len(reasons), most)] {
-		h.note(i.Name, model.Closed.Findingf("%s", reason))
+		h.addFinding(i.Name, model.Closed.Findingf("%s", reason))
 	}
 }
 
-// inherit gives a rule the settings of its server, which may be nil.
-func (r *rule) inherit(server *table.Rule) {
+// inheritServerBlock gives a rule the settings of its server, which may be nil.
+func (r *ruleBuilder) inheritServerBlock(server *table.Rule) {
 	if server == nil {
 		return
 	}
@@ -139,7 +139,7 @@ func (r *rule) inherit(server *table.Rule) {
 		r.ServerBlock = server
 	}
 
-	r.changePolicy(func(p *model.RoutePolicy) {
+	r.editPolicy(func(p *model.RoutePolicy) {
 		s := *cmp.Or(p.Snippet, new(model.Snippet))
 		if len(s.AddressRules) == 0 && len(outer.AddressRules) > 0 {
 			if a := p.Access; a != nil && a.SatisfyAny && len(a.Deny) > 0 && len(a.Allow) == 0 {
@@ -152,7 +152,7 @@ func (r *rule) inherit(server *table.Rule) {
 		s.SnippetSettings = s.Inherit(outer.SnippetSettings)
 		s.Headers, p.Snippet, p.SkipAccessLog = nil, &s, p.SkipAccessLog || s.SkipAccessLog
 		switch {
-		case !r.of.TakenOver:
+		case !r.ingress.TakenOver:
 			p.ResponseHeaders = slices.Concat(outer.Headers, p.ResponseHeaders)
 		case p.Access != nil && p.Access.External != nil: // ingress-nginx writes an add_header for its cookies
 			added := func(h model.Header) bool { return h.Add }
@@ -163,9 +163,9 @@ func (r *rule) inherit(server *table.Rule) {
 	})
 }
 
-func (r *rule) inheritLike(other *rule) {
+func (r *ruleBuilder) copyInheritedSettings(other *ruleBuilder) {
 	r.ServerBlock = other.ServerBlock
-	r.changePolicy(func(p *model.RoutePolicy) {
+	r.editPolicy(func(p *model.RoutePolicy) {
 		o := other.Policy
 		p.Snippet = o.Snippet
 		p.ResponseHeaders = o.ResponseHeaders
@@ -174,19 +174,19 @@ func (r *rule) inheritLike(other *rule) {
 	})
 }
 
-// closePassthrough closes TLS connections to a Service whose requests a snippet protects.
-func (h *host) closePassthrough() {
+// failPassthroughClosed closes TLS connections to a Service whose requests a snippet protects.
+func (h *hostBuilder) failPassthroughClosed() {
 	p := h.passthrough
 	if p == nil || p.FailsClosed() {
 		return
 	}
 
-	for _, r := range h.all() {
+	for _, r := range h.allRules() {
 		s := r.Policy.Snippet
 		if r.FirstPool().Service == p.FirstPool().Service && s != nil && (s.MayReject() ||
 			(r.ServerBlock != nil && r.ServerBlock.Policy.Snippet.MayReject()) ||
 			(len(s.AddressRules) > 0 && r.Policy.Access != p.Policy.Access)) {
-			p.close(model.UnsupportedProtection{Annotations: []string{
+			p.failClosed(model.UnsupportedProtection{Annotations: []string{
 				fmt.Sprintf("the snippets for %s (impossible with ssl-passthrough)", r.Source)}})
 			return
 		}

@@ -11,9 +11,9 @@ import (
 
 // addSecurity merges what the Ingresses of a host ask of TLS. As in ingress-nginx, the oldest one with a setting
 // decides for all, even if it is a canary.
-func (h *host) addSecurity(all []*model.Ingress) {
-	oldest := slices.IndexFunc(all, func(i *model.Ingress) bool { return i.Canary == nil && hasRules(i, h.key) })
-	if oldest < 0 || !h.ruled {
+func (h *hostBuilder) addSecurity(all []*model.Ingress) {
+	oldest := slices.IndexFunc(all, func(i *model.Ingress) bool { return i.Canary == nil && hasRulesForHost(i, h.key) })
+	if oldest < 0 || !h.hasRules {
 		return
 	}
 
@@ -30,53 +30,53 @@ func (h *host) addSecurity(all []*model.Ingress) {
 	for _, i := range all {
 		switch suites := i.Policy().TLS.Suites; {
 		case i.Canary != nil || suites == 0:
-		case h.handshake != nil && h.handshake.Suites != suites:
-			h.note(i.Name, model.SettingIgnored.Findingf("annotation ssl-ciphers has no effect, because another namespace "+
-				"has older %s", h.title()))
+		case h.sharedSecurity != nil && h.sharedSecurity.Suites != suites:
+			h.addFinding(i.Name, model.SettingIgnored.Findingf("annotation ssl-ciphers has no effect, because another namespace "+
+				"has older %s", h.describeHost()))
 		default:
 			t.Suites = cmp.Or(t.Suites, suites)
 		}
 	}
 
-	t.ClientAuth = cmp.Or(t.ClientAuth, h.clientAuth(all))
+	t.ClientAuth = cmp.Or(t.ClientAuth, h.mergeClientAuth(all))
 	if t.ClientAuth != nil || t.Suites != 0 || (t.ProxyConfig != nil && !t.ProxyConfig.TLS.IsZero()) {
 		h.security = new(t)
 	}
 	if len(all) > 0 {
-		h.secureBackends(all)
+		h.applyBackendTLS(all)
 	}
 }
 
-// clientAuth returns the settings for the client certificates of the host; nil if it has none.
-func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
+// mergeClientAuth returns the settings for the client certificates of the host; nil if it has none.
+func (h *hostBuilder) mergeClientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 	var by *model.Ingress
 	for _, i := range all {
 		switch a := i.Policy().TLS.ClientAuth; {
 		case a == nil:
-		case h.handshake != nil && !h.handshake.ClientAuth.RequestsCertificate():
-			h.closeAll(i, "other namespaces have rules without a host too")
+		case h.sharedSecurity != nil && !h.sharedSecurity.ClientAuth.RequestsCertificate():
+			h.failAllClosed(i, "other namespaces have rules without a host too")
 		case chosen == nil:
 			chosen = a
 			by = i
 		case a.Equal(*chosen):
-		case i.TakenOver && by.TakenOver && (byNginxAge(i, by) < 0 || !h.hasPaths(by)) && h.hasPaths(i):
+		case i.TakenOver && by.TakenOver && (compareNginxAge(i, by) < 0 || !h.hasPaths(by)) && h.hasPaths(i):
 			// ingress-nginx chooses i, so the stricter of the two counts.
 			if a.IsAsStrictAs(*chosen) {
 				chosen = a
 				by = i
 			} else {
-				h.unlike(by, "takes the annotations auth-tls-* of Ingress %s", i.Name)
+				h.reportNginxDifference(by, "takes the annotations auth-tls-* of Ingress %s", i.Name)
 				if !chosen.IsAsStrictAs(*a) {
-					h.closeAll(i, fmt.Sprintf("Ingress %s has other annotations auth-tls-* for this host", by.Name))
+					h.failAllClosed(i, fmt.Sprintf("Ingress %s has other annotations auth-tls-* for this host", by.Name))
 				}
 			}
 		case i.TakenOver:
-			h.note(i.Name, model.SettingIgnored.Sharedf("the annotations auth-tls-* have no effect for %s, because those of "+
-				"the older Ingress %s count for all its paths; write the same in both", h.title(), by.Name))
+			h.addFinding(i.Name, model.SettingIgnored.Sharedf("the annotations auth-tls-* have no effect for %s, because those of "+
+				"the older Ingress %s count for all its paths; write the same in both", h.describeHost(), by.Name))
 		default:
-			h.closeWhere(i, fmt.Sprintf("the older Ingress %s has other annotations auth-tls-* for this host", by.Name),
-				func(r *rule) bool {
-					return r.of == i || slices.ContainsFunc(r.Backends, func(b table.Backend) bool {
+			h.failRulesClosed(i, fmt.Sprintf("the older Ingress %s has other annotations auth-tls-* for this host", by.Name),
+				func(r *ruleBuilder) bool {
+					return r.ingress == i || slices.ContainsFunc(r.Backends, func(b table.Backend) bool {
 						return b.Source == Ref(i.Name)
 					})
 				})
@@ -87,61 +87,61 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 		return chosen
 	}
 
-	h.closeWhere(by, "impossible with ssl-passthrough", func(r *rule) bool { return r.Passthrough })
-	plain := func(r *rule) bool {
-		when := r.of.Policy().HTTPSRedirect
+	h.failRulesClosed(by, "impossible with ssl-passthrough", func(r *ruleBuilder) bool { return r.Passthrough })
+	plain := func(r *ruleBuilder) bool {
+		when := r.ingress.Policy().HTTPSRedirect
 		return when == model.RedirectNever || (when == model.RedirectTLSHosts && h.tls == nil)
 	}
-	if chosen.Mode == model.ClientAuthRequired && chosen.Subject == nil && slices.ContainsFunc(h.all(), plain) {
-		h.note(by.Name, model.ProtectionWeak.Sharedf("requests for %s over plain HTTP need no client certificate; add the "+
-			"host to spec.tls, and do not turn ssl-redirect off", h.title()))
+	if chosen.Mode == model.ClientAuthRequired && chosen.Subject == nil && slices.ContainsFunc(h.allRules(), plain) {
+		h.addFinding(by.Name, model.ProtectionWeak.Sharedf("requests for %s over plain HTTP need no client certificate; add the "+
+			"host to spec.tls, and do not turn ssl-redirect off", h.describeHost()))
 	}
 	return chosen
 }
 
-func (h *host) hasPaths(i *model.Ingress) bool {
+func (h *hostBuilder) hasPaths(i *model.Ingress) bool {
 	return slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool {
 		return hostKey(r.Host) == h.key && len(r.Paths) > 0
 	})
 }
 
-func (h *host) closeAll(by *model.Ingress, reason string) {
-	h.closeUnruled()
-	h.closeWhere(by, reason, func(*rule) bool { return true })
+func (h *hostBuilder) failAllClosed(by *model.Ingress, reason string) {
+	h.failUnmatchedClosed()
+	h.failRulesClosed(by, reason, func(*ruleBuilder) bool { return true })
 }
 
-// closeWhere closes some rules, because the client certificates that an Ingress asks for cannot be checked.
-func (h *host) closeWhere(by *model.Ingress, reason string, concerned func(*rule) bool) {
-	for _, r := range h.all() {
+// failRulesClosed closes some rules, because the client certificates that an Ingress asks for cannot be checked.
+func (h *hostBuilder) failRulesClosed(by *model.Ingress, reason string, concerned func(*ruleBuilder) bool) {
+	for _, r := range h.allRules() {
 		if r.FailsClosed() || !concerned(r) {
 			continue
 		}
 		p := model.UnsupportedProtection{Annotations: []string{"auth-tls-secret (" + reason + ")"}}
-		if r.of != by {
+		if r.ingress != by {
 			p.From = &by.Name
 		}
-		r.close(p)
+		r.failClosed(p)
 	}
 }
 
-// secureBackends says how each rule uses TLS with its backends.
-func (h *host) secureBackends(all []*model.Ingress) {
-	for _, r := range h.all() {
+// applyBackendTLS says how each rule uses TLS with its backends.
+func (h *hostBuilder) applyBackendTLS(all []*model.Ingress) {
+	for _, r := range h.allRules() {
 		protocol := r.FirstPool().Upstream.Protocol
 		// ingress-nginx has no such settings for gRPC.
-		if r.Passthrough || !protocol.UsesTLS() || (protocol == model.GRPCS && r.of.TakenOverConfig != nil) {
+		if r.Passthrough || !protocol.UsesTLS() || (protocol == model.GRPCS && r.ingress.TakenOverConfig != nil) {
 			continue
 		}
 
-		b, ok := h.backendTLS(r, all)
+		b, ok := h.backendTLSFor(r, all)
 		if !ok {
 			continue
 		}
 
-		if b.Verify && b.ServerName == unnamedBackend {
-			h.note(r.of.Name, model.ValueInvalid.Sharedf("requests get error 502 unless the certificates of the backends are "+
+		if b.Verify && b.ServerName == defaultBackendServerName {
+			h.addFinding(r.ingress.Name, model.ValueInvalid.Sharedf("requests get error 502 unless the certificates of the backends are "+
 				"for the name "+
-				unnamedBackend+"; write their name into the annotation proxy-ssl-name"))
+				defaultBackendServerName+"; write their name into the annotation proxy-ssl-name"))
 		}
 
 		r.Backends = slices.Clone(r.Backends)
@@ -157,12 +157,12 @@ func (h *host) secureBackends(all []*model.Ingress) {
 	}
 }
 
-// unnamedBackend is the name that ingress-nginx has for all backends.
-const unnamedBackend = "upstream_balancer"
+// defaultBackendServerName is the name that ingress-nginx has for all backends.
+const defaultBackendServerName = "upstream_balancer"
 
-// backendTLS returns the settings for the backends of a rule; ok is false if there are none. As in nginx, each one that
+// backendTLSFor returns the settings for the backends of a rule; ok is false if there are none. As in nginx, each one that
 // its Ingress lacks comes from the oldest Ingress of the host that has CAs.
-func (h *host) backendTLS(r *rule, all []*model.Ingress) (b model.BackendTLS, ok bool) {
+func (h *hostBuilder) backendTLSFor(r *ruleBuilder, all []*model.Ingress) (b model.BackendTLS, ok bool) {
 	shared := slices.IndexFunc(all, func(i *model.Ingress) bool {
 		return i.Policy().TLS.BackendTLS != nil && i.Policy().TLS.BackendTLS.CAs != nil &&
 			(i.TakenOverConfig == nil || !i.TakenOverConfig.TLS.BackendTLSPerIngress)
@@ -174,7 +174,7 @@ func (h *host) backendTLS(r *rule, all []*model.Ingress) (b model.BackendTLS, ok
 		b.SendSNI = b.SendSNI && b.ServerName != ""
 	}
 
-	if p := r.of.Policy().TLS; p != nil && p.BackendTLS != nil {
+	if p := r.ingress.Policy().TLS; p != nil && p.BackendTLS != nil {
 		own := *p.BackendTLS
 		inherited := b
 		if own.CAs != nil || !ok {
@@ -186,6 +186,6 @@ func (h *host) backendTLS(r *rule, all []*model.Ingress) (b model.BackendTLS, ok
 		ok = true
 	}
 
-	b.ServerName = cmp.Or(b.ServerName, unnamedBackend)
+	b.ServerName = cmp.Or(b.ServerName, defaultBackendServerName)
 	return b, ok
 }
