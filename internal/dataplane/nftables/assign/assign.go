@@ -1,13 +1,13 @@
 //go:build linux
 
-// Package assign computes which elements of a table change when Services change. It decides everything that depends on
-// earlier states: the ids of pools and endpoints, and the slot of each endpoint.
+// Package assign computes which elements of an nftables table change when Services change. It makes every decision that
+// depends on earlier state: the IDs of pools and endpoints, and the slot of each endpoint.
 //
-// Assign is a pure function of a State and the plan of one Service. A Batch collects Changes and divides them into
-// transactions, in an order that never breaks a look-up: from any State, and after each transaction, a frontend of a
-// class with N slots finds them all, and every slot finds its endpoint.
+// Assign is a pure function of a State and the plan of one Service. A Batch collects the resulting Changes and splits
+// them into transactions, in an order that never breaks a lookup. Starting from any State, and after each transaction,
+// a frontend whose class has N slots finds all N, and every slot finds its endpoint.
 //
-// It does not choose endpoints (model.Select does), and it does not talk to the kernel.
+// This package does not choose endpoints (model.Select does), and it does not talk to the kernel.
 package assign
 
 import (
@@ -25,8 +25,9 @@ import (
 
 // Plan is the desired state of one Service.
 type Plan struct {
-	Name                  model.ServiceName
-	*nftables.ServicePlan // nil: the Service needs nothing
+	Name model.ServiceName
+	// ServicePlan is nil if the Service needs no elements.
+	*nftables.ServicePlan
 	// Reap deletes the frontends that are no longer in the plan. Without it they stay and keep their endpoints.
 	Reap bool
 	// WantsFrontend reports whether the plan of another Service contains a frontend. Assign calls it only if two Services
@@ -34,23 +35,32 @@ type Plan struct {
 	WantsFrontend func(model.ServiceName, nftables.Key) bool
 }
 
-// Change contains the operations that bring one Service from a State to its plan.
+// conflictsWith reports whether owner, the current owner of a frontend, is another Service that still wants it. owner
+// may be nil.
+func (p *Plan) conflictsWith(owner *service, key nftables.Key) bool {
+	return owner != nil && owner.name != p.Name && p.WantsFrontend(owner.name, key)
+}
+
+// Change holds the operations that bring one Service from its current State to its plan.
 type Change struct {
-	NeedsReap       bool // some frontends wait for Reap
+	// NeedsReap is true if removed frontends were kept because Plan.Reap was not set.
+	NeedsReap bool
+
 	steps           [NumSteps]stepOperations
 	frontendUpdates []frontendUpdate
-	newClasses      []rules.Class // classes whose chain is missing; the base of a guarded class comes first
-	service         *service      // the new state of the Service; nil: unchanged
-	removedPools    []nftables.PoolKey
+	newClasses      []rules.Class      // classes without a chain yet; each comes after its base class
+	service         *service           // the Service's new pools and addresses; nil if they do not change
+	removedPools    []nftables.PoolKey // pools that StepClean deletes
 	lastIDs
 }
 
+// stepOperations lists the elements that one Step deletes and adds.
 type stepOperations struct {
 	del, add     []rules.Element
-	initialFills []initialFill // further elements to add
+	initialFills []initialFill // more elements to add, in compact form
 }
 
-// frontendUpdate is the new destination of a frontend.
+// frontendUpdate points a frontend at a pool and class, or deletes it.
 type frontendUpdate struct {
 	key      nftables.Key
 	frontend Frontend
@@ -60,6 +70,7 @@ type frontendUpdate struct {
 func (c *Change) addElement(step Step, e rules.Element) {
 	c.steps[step].add = append(c.steps[step].add, e)
 }
+
 func (c *Change) deleteElement(step Step, e rules.Element) {
 	c.steps[step].del = append(c.steps[step].del, e)
 }
@@ -70,9 +81,9 @@ func (c *Change) replaceElement(step Step, e rules.Element) {
 	c.addElement(step, e)
 }
 
-// TooLargeError says that a port of a Service exceeds a limit of the tables.
+// TooLargeError reports that a Service port exceeds a limit of the tables.
 type TooLargeError struct {
-	Advice       string // advice to the user
+	Advice       string // how the user can get below the limit
 	Count, Limit int
 }
 
@@ -80,7 +91,7 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("%s: %d of at most %d", e.Advice, e.Count, e.Limit)
 }
 
-// ConflictError says that a frontend already belongs to another Service.
+// ConflictError reports that a frontend already belongs to another Service.
 type ConflictError struct {
 	Key    nftables.Key
 	Winner model.ServiceName
@@ -97,32 +108,26 @@ func Assign(previous *State, plan Plan) (Change, error) {
 		plan.ServicePlan = &nftables.ServicePlan{}
 	}
 
-	before := previous.services[plan.Name]
-	if before == nil {
-		before = &service{}
+	oldService := previous.services[plan.Name]
+	if oldService == nil {
+		oldService = &service{}
 	}
 
-	a := assignment{previous: previous, plan: plan, oldService: before, pools: make([]assignedPool, len(plan.Pools))}
+	a := assignment{previous: previous, plan: plan, oldService: oldService, pools: make([]assignedPool, len(plan.Pools))}
 	a.lastIDs = previous.lastIDs
 	a.service = &service{name: plan.Name, pools: map[nftables.PoolKey]uint32{}}
-	maps.Copy(a.service.pools, before.pools)
+	maps.Copy(a.service.pools, oldService.pools)
+
 	if err := a.choosePoolIDs(); err != nil {
 		return Change{}, err
 	}
-
 	for i := range a.pools {
-		if p := &a.pools[i]; p.id != 0 {
-			if want := &plan.Pools[i]; want.Slots == nil {
-				a.syncSlots(p.id, want.Endpoints)
-			} else {
-				a.syncWeightedSlots(p.id, want)
-			}
-			a.addCounters(p, &plan.Pools[i])
-			a.syncSourceRanges(p)
+		if a.pools[i].id != 0 {
+			a.syncPool(&a.pools[i], &plan.Pools[i])
 		}
 	}
-
 	a.updateFrontends()
+
 	for key, id := range a.service.pools {
 		a.removeUnplanned(key, id)
 	}
@@ -131,79 +136,102 @@ func Assign(previous *State, plan Plan) (Change, error) {
 	return a.Change, nil
 }
 
-// assignment is the computation for one Service. It modifies only its own Change.
+// assignment holds the working state of one call of Assign. It modifies only its own Change, never the previous State.
 type assignment struct {
 	Change
 	previous   *State
 	plan       Plan
-	oldService *service
-	pools      []assignedPool // one for each pool of the plan
+	oldService *service       // the Service in the previous State; empty if it is new
+	pools      []assignedPool // parallel to plan.Pools
 }
 
-// assignedPool is a pool of the plan with its id in the kernel. Pools of the other IP family have no id.
+// assignedPool is a planned pool with its ID in the kernel. It stays zero for a pool of the other IP family.
 type assignedPool struct {
 	id           uint32
 	class        rules.Class
 	label        string
-	sourceRanges []netip.Prefix // client ranges of its guarded frontends
+	sourceRanges []netip.Prefix // source ranges of all frontends that use the pool
 }
 
-// choosePoolIDs finds an id for each pool of the plan. It prefers the pool that the Service already has. After a restart
-// no Service has a pool, so it adopts the pool to which the frontend leads, if the label is the same. Otherwise it
-// takes a new id.
+// choosePoolIDs finds an ID for each planned pool. It prefers the ID that the Service already has. After a restart no
+// Service owns a pool, so it adopts the pool that a frontend points to, if the label matches. Otherwise it allocates a
+// new ID.
 func (a *assignment) choosePoolIDs() error {
-	for i := range a.pools {
-		p := &a.plan.Pools[i]
-		if p.Key.IPv6 != a.previous.is6 {
+	if err := a.initPools(); err != nil {
+		return err
+	}
+
+	for frontend, pool := range a.plannedFrontends() {
+		pool.sourceRanges = append(pool.sourceRanges, frontend.SourceRanges...)
+
+		current, exists := a.previous.frontends[frontend.Key]
+		if !exists {
 			continue
 		}
-		label := fmt.Sprintf("%s %s/%s %s", a.plan.Name, p.Key.Port, p.Key.Protocol, p.Key.Policy)
-		if n := max(len(p.Endpoints), p.Class.Slots); n > rules.MaxSlots {
-			return &TooLargeError{fmt.Sprintf("spread the endpoints of port %q over more Services", p.Key.Port), n,
-				rules.MaxSlots}
+		owner := a.previous.poolByID(current.Pool).owner
+		if a.plan.conflictsWith(owner, frontend.Key) {
+			return &ConflictError{Key: frontend.Key, Winner: owner.name}
 		}
-		if n := len(label); n > nfnl.MaxCommentLen {
-			return &TooLargeError{"shorten the names of Service and port", n, nfnl.MaxCommentLen}
-		}
-		a.pools[i] = assignedPool{id: a.oldService.pools[p.Key], class: rules.ClassFromPlan(p.Class), label: label}
-	}
-
-	for f, p := range a.plannedFrontends() {
-		p.sourceRanges = append(p.sourceRanges, f.SourceRanges...)
-		now, exists := a.previous.frontends[f.Key]
-		switch of := a.previous.poolByID(now.Pool).owner; {
-		case !exists:
-		case of != nil && of.name != a.plan.Name && a.plan.WantsFrontend(of.name, f.Key):
-			return &ConflictError{f.Key, of.name}
-		case of == nil && p.id == 0 && now.label == p.label:
-			p.id = now.Pool
+		if owner == nil && pool.id == 0 && current.label == pool.label {
+			pool.id = current.Pool
 		}
 	}
 
 	for i := range a.pools {
-		if p := &a.pools[i]; p.label != "" {
-			if p.id == 0 {
-				p.id = nextFreeID(&a.lastIDs.pool, a.previous.pools)
-			}
-			a.service.pools[a.plan.Pools[i].Key] = p.id
+		pool := &a.pools[i]
+		if pool.label == "" { // other IP family
+			continue
 		}
+		if pool.id == 0 {
+			pool.id = nextFreeID(&a.lastIDs.pool, a.previous.pools)
+		}
+		a.service.pools[a.plan.Pools[i].Key] = pool.id
 	}
 	return nil
 }
 
-// plannedFrontends returns the plan's frontends of this table's IP family, with their pools.
+// initPools sets the class, the label and the previous ID of each planned pool of this table's IP family. It returns a
+// TooLargeError if a pool does not fit into the table.
+func (a *assignment) initPools() error {
+	for i := range a.pools {
+		planned := &a.plan.Pools[i]
+		key := planned.Key
+		if key.IPv6 != a.previous.is6 {
+			continue
+		}
+
+		if size := max(len(planned.Endpoints), planned.Class.Slots); size > rules.MaxSlots {
+			advice := fmt.Sprintf("spread the endpoints of port %q over more Services", key.Port)
+			return &TooLargeError{Advice: advice, Count: size, Limit: rules.MaxSlots}
+		}
+
+		label := fmt.Sprintf("%s %s/%s %s", a.plan.Name, key.Port, key.Protocol, key.Policy)
+		if n := len(label); n > nfnl.MaxCommentLen {
+			return &TooLargeError{Advice: "shorten the names of Service and port", Count: n, Limit: nfnl.MaxCommentLen}
+		}
+
+		a.pools[i] = assignedPool{id: a.oldService.pools[key], class: rules.ClassFromPlan(planned.Class), label: label}
+	}
+	return nil
+}
+
+// plannedFrontends iterates over the planned frontends of this table's IP family, each with its pool.
 func (a *assignment) plannedFrontends() iter.Seq2[*nftables.Frontend, *assignedPool] {
 	return func(yield func(*nftables.Frontend, *assignedPool) bool) {
 		for i := range a.plan.Frontends {
-			if f := &a.plan.Frontends[i]; f.Addr.Is6() == a.previous.is6 && !yield(f, &a.pools[f.Pool]) {
+			f := &a.plan.Frontends[i]
+			if f.Addr.Is6() != a.previous.is6 {
+				continue
+			}
+			if !yield(f, &a.pools[f.Pool]) {
 				return
 			}
 		}
 	}
 }
 
-// nextFreeID returns the next free id. After four billion ids it starts again at 1. By then, every client that was
-// remembered under such an old id has been forgotten.
+// nextFreeID advances *last to the next ID that is not taken, and returns it. After four billion IDs it wraps around
+// to 1. By then, every session affinity entry that refers to such an old ID has expired.
 func nextFreeID[V any](last *uint32, taken map[uint32]V) uint32 {
 	for {
 		*last++
@@ -213,129 +241,162 @@ func nextFreeID[V any](last *uint32, taken map[uint32]V) uint32 {
 	}
 }
 
-// addCounters adds the counters that a pool needs for its verdicts. A counter that is no longer needed stays, and keeps its
-// value.
-func (a *assignment) addCounters(p *assignedPool, want *nftables.Pool) {
-	for v, has := range a.previous.poolByID(p.id).hasCounter {
-		if v := model.Verdict(v); !has && (v == want.Class.Verdict || (v == model.Drop && len(p.sourceRanges) > 0) ||
-			(v == model.NoBackendVerdict(want.Key.Protocol) && want.Class.Unserved > 0)) {
-			a.addElement(StepPrepare, rules.Element{Set: rules.SetCount, Pool: p.id, Verdict: v})
+// syncPool brings the slots, counters and source ranges of a pool in line with the plan.
+func (a *assignment) syncPool(pool *assignedPool, want *nftables.Pool) {
+	if want.Slots == nil {
+		a.syncSlots(pool.id, want.Endpoints)
+	} else {
+		a.syncWeightedSlots(pool.id, want)
+	}
+	a.addCounters(pool, want)
+	a.syncSourceRanges(pool)
+}
+
+// addCounters adds a counter for each verdict that connections to the pool can get. A counter that is no longer needed
+// stays, and keeps its value.
+func (a *assignment) addCounters(pool *assignedPool, want *nftables.Pool) {
+	for i, exists := range a.previous.poolByID(pool.id).hasCounter {
+		if exists {
+			continue
+		}
+
+		verdict := model.Verdict(i)
+		forSourceRanges := verdict == model.Drop && len(pool.sourceRanges) > 0
+		forUnserved := verdict == model.NoBackendVerdict(want.Key.Protocol) && want.Class.Unserved > 0
+		if verdict == want.Class.Verdict || forSourceRanges || forUnserved {
+			a.addElement(StepPrepare, rules.Element{Set: rules.SetCount, Pool: pool.id, Verdict: verdict})
 		}
 	}
 }
 
-// syncSourceRanges changes the client ranges of a pool to those of the plan. The kernel refuses ranges that overlap, so the same
-// transaction deletes the old ranges and adds the new ones. If the plan has no ranges, the old ones stay until no
-// frontend uses them; leave deletes them then.
-func (a *assignment) syncSourceRanges(p *assignedPool) {
-	if len(p.sourceRanges) == 0 {
+// syncSourceRanges replaces the source ranges of a pool with the planned ones. The kernel rejects overlapping ranges,
+// so one transaction both deletes the old ranges and adds the new ones. If the plan has no ranges, the old ones stay
+// until no frontend uses them; removeUnplanned then deletes them.
+func (a *assignment) syncSourceRanges(pool *assignedPool) {
+	if len(pool.sourceRanges) == 0 {
 		return
 	}
 
+	have := a.previous.poolByID(pool.id).sourceRanges
 	want := map[netip.Prefix]bool{}
-	for _, cidr := range p.sourceRanges {
-		if !want[cidr] && !a.previous.poolByID(p.id).sourceRanges[cidr] {
-			a.addElement(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: p.id, Prefix: cidr})
+	for _, cidr := range pool.sourceRanges {
+		if !want[cidr] && !have[cidr] {
+			a.addElement(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: pool.id, Prefix: cidr})
 		}
 		want[cidr] = true
 	}
 
-	for cidr := range a.previous.poolByID(p.id).sourceRanges {
+	for cidr := range have {
 		if !want[cidr] {
-			a.deleteElement(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: p.id, Prefix: cidr})
+			a.deleteElement(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: pool.id, Prefix: cidr})
 		}
 	}
 }
 
-// updateFrontends directs every frontend of the plan to its pool and class.
+// updateFrontends points every planned frontend at its pool and class.
 func (a *assignment) updateFrontends() {
-	for f, p := range a.plannedFrontends() {
-		class := p.class
-		class.HasSourceRanges = len(f.SourceRanges) > 0
-		a.updateFrontend(f.Key, Frontend{p.id, class, p.label})
-		a.setMasquerade(f.Key, f.Masquerade)
+	for frontend, pool := range a.plannedFrontends() {
+		class := pool.class
+		class.HasSourceRanges = len(frontend.SourceRanges) > 0
+		a.updateFrontend(frontend.Key, Frontend{Pool: pool.id, Class: class, label: pool.label})
+		a.setMasquerade(frontend.Key, frontend.Masquerade)
 	}
 }
 
-func (a *assignment) updateFrontend(k nftables.Key, to Frontend) {
-	if now, exists := a.previous.frontends[k]; !exists || now != to {
-		a.frontendUpdates = append(a.frontendUpdates, frontendUpdate{key: k, frontend: to})
+// updateFrontend records an update if the frontend differs from want, and requests any class chain that want needs.
+func (a *assignment) updateFrontend(key nftables.Key, want Frontend) {
+	if current, exists := a.previous.frontends[key]; !exists || current != want {
+		a.frontendUpdates = append(a.frontendUpdates, frontendUpdate{key: key, frontend: want})
 	}
-	for _, c := range []rules.Class{to.Class.Base(), to.Class} {
-		if !a.previous.classes[c] && c != rules.RejectClass && c != rules.DropClass {
-			a.newClasses = append(a.newClasses, c)
+
+	for _, class := range []rules.Class{want.Class.Base(), want.Class} {
+		isStatic := class == rules.RejectClass || class == rules.DropClass
+		if !isStatic && !a.previous.classes[class] {
+			a.newClasses = append(a.newClasses, class)
 		}
 	}
 }
 
-func (a *assignment) setMasquerade(k nftables.Key, want bool) {
-	e := rules.Element{Set: rules.SetMasquerade, Key: k}
-	switch now := a.previous.masqueraded[k]; {
-	case want && !now:
+// setMasquerade turns masquerading of a frontend on before the frontend changes, or off afterwards.
+func (a *assignment) setMasquerade(key nftables.Key, want bool) {
+	e := rules.Element{Set: rules.SetMasquerade, Key: key}
+	have := a.previous.masqueraded[key]
+	switch {
+	case want && !have:
 		a.addElement(StepPrepare, e)
-	case !want && now:
+	case !want && have:
 		a.deleteElement(StepClean, e)
 	}
 }
 
-// removeUnplanned deletes the parts of a pool that are no longer in the plan. Without Reap, removed frontends stay, and so does
-// their pool. If the pool is still in the plan, they follow its changes.
-func (a *assignment) removeUnplanned(key nftables.PoolKey, id uint32) {
-	i, planned := slices.BinarySearchFunc(a.plan.Pools, key,
-		func(p nftables.Pool, k nftables.PoolKey) int { return p.Key.Compare(k) })
-	pool := a.previous.poolByID(id)
-	waits := false
-	for _, k := range pool.frontends {
-		if _, _, ok := a.plan.Frontend(k); ok {
+// removeUnplanned deletes the frontends and source ranges of a pool that are no longer in the plan, and the pool itself
+// if it is not planned either. Without Reap, removed frontends stay, and so does their pool. If that pool is still
+// planned, they follow its class.
+func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
+	i, isPlanned := slices.BinarySearchFunc(a.plan.Pools, key, func(p nftables.Pool, k nftables.PoolKey) int {
+		return p.Key.Compare(k)
+	})
+	pool := a.previous.poolByID(poolID)
+
+	awaitsReap := false
+	for _, frontendKey := range pool.frontends {
+		if _, _, ok := a.plan.Frontend(frontendKey); ok {
 			continue
 		}
-
 		if a.plan.Reap {
-			a.frontendUpdates = append(a.frontendUpdates, frontendUpdate{key: k, deleted: true})
-			a.setMasquerade(k, false)
+			a.frontendUpdates = append(a.frontendUpdates, frontendUpdate{key: frontendKey, deleted: true})
+			a.setMasquerade(frontendKey, false)
 			continue
 		}
 
-		waits, a.NeedsReap = true, true
-		if planned {
-			f := a.previous.frontends[k]
-			guarded := f.Class.HasSourceRanges
-			f.Class = a.pools[i].class
-			f.Class.HasSourceRanges = guarded
-			a.updateFrontend(k, f)
+		awaitsReap = true
+		if isPlanned {
+			frontend := a.previous.frontends[frontendKey]
+			class := a.pools[i].class
+			class.HasSourceRanges = frontend.Class.HasSourceRanges
+			frontend.Class = class
+			a.updateFrontend(frontendKey, frontend)
 		}
 	}
-
-	clean := func(e rules.Element) { a.deleteElement(StepClean, e) }
-	if !waits && (!planned || len(a.pools[i].sourceRanges) == 0) {
-		pool.forEachElement(id, rules.SetSourceRanges, clean)
+	if awaitsReap {
+		a.NeedsReap = true
+		return
 	}
 
-	if !waits && !planned {
-		a.syncSlots(id, nil)
-		pool.forEachElement(id, rules.SetCount, clean)
+	deleteOnClean := func(e rules.Element) { a.deleteElement(StepClean, e) }
+	if !isPlanned || len(a.pools[i].sourceRanges) == 0 {
+		pool.forEachElement(poolID, rules.SetSourceRanges, deleteOnClean)
+	}
+	if !isPlanned {
+		a.syncSlots(poolID, nil)
+		pool.forEachElement(poolID, rules.SetCount, deleteOnClean)
 		a.removedPools = append(a.removedPools, key)
 	}
 }
 
-// collectAddrs collects the addresses of the plan. Without Reap, it keeps removed addresses too, so that their other ports
-// stay closed.
+// collectAddrs records the shared addresses that the Service needs. Without Reap, it also keeps removed ClusterIPs and
+// LoadBalancer IPs, so that their unused ports stay closed.
 func (a *assignment) collectAddrs() {
-	for set, addrs := range map[rules.SetName][]netip.Addr{
+	addrsBySet := map[rules.SetName][]netip.Addr{
 		rules.SetHairpin:     a.plan.HairpinIPs,
 		rules.SetVIP:         a.plan.ClusterIPs,
 		rules.SetLB:          a.plan.LoadBalancerIPs,
 		rules.SetPassthrough: a.plan.PassthroughIPs,
-	} {
+	}
+	for set, addrs := range addrsBySet {
 		for _, addr := range addrs {
 			if addr.Is6() == a.previous.is6 {
-				a.service.addrs = append(a.service.addrs, sharedAddr{set, addr})
+				a.service.addrs = append(a.service.addrs, sharedAddr{set: set, addr: addr})
 			}
 		}
 	}
+	if a.plan.Reap {
+		return
+	}
 
 	for _, old := range a.oldService.addrs {
-		if !a.plan.Reap && (old.set == rules.SetVIP || old.set == rules.SetLB) && !slices.Contains(a.service.addrs, old) {
+		closesPorts := old.set == rules.SetVIP || old.set == rules.SetLB
+		if closesPorts && !slices.Contains(a.service.addrs, old) {
 			a.service.addrs = append(a.service.addrs, old)
 		}
 	}

@@ -11,61 +11,63 @@ import (
 	"minato/internal/model"
 )
 
-// Step is one of the transactions of a Batch. A look-up always reads the newest elements, even if they changed while
-// the packet was being processed. So everything that a step refers to must exist since the step before.
+// Step is one of the transactions of a Batch. A lookup always reads the newest elements, even if they changed while the
+// packet was being processed. So everything that a step refers to must have been added by an earlier step.
 type Step int
 
-// The steps, in their order.
+// The steps, in the order in which they are committed.
 const (
-	StepPrepare Step = iota // adds endpoints, slots and chains; gives slots to other endpoints
-	StepSwap                // directs frontends to other pools and classes, or deletes them
+	StepPrepare Step = iota // adds endpoints, slots and chains, and reassigns slots
+	StepSwap                // points frontends at other pools and classes, or deletes them
 	StepClean               // deletes everything that is no longer referenced
 	NumSteps
 )
 
-// Operations are the elements to delete and to add in one step. The deletions come first, so that an element can be
-// replaced. Each element is valid only until the next one.
+// Operations lists the elements to delete and to add in one step. Deletions are applied first, so that an element can
+// be replaced. The iterators reuse their memory: an element is valid only until the next one is yielded.
 type Operations struct{ Del, Add iter.Seq[*rules.Element] }
 
-// Batch collects the Changes of several Services that are committed together. Its State contains their new frontends at
-// once, so that the next Change starts from there.
+// Batch collects the Changes of several Services that are committed together. The new frontends of each Change are
+// written to the State immediately, so that the next Change is computed against them.
 type Batch struct {
 	state        *State
 	changes      []Change
-	oldFrontends map[nftables.Key]frontendUpdate // the frontends that the kernel still has
-	changedAddrs map[sharedAddr]bool
-	newClasses   []rules.Element // that the kernel does not have yet
-	size         int
+	oldFrontends map[nftables.Key]frontendUpdate // changed frontends as the kernel still has them
+	changedAddrs map[sharedAddr]bool             // addresses whose reference count may have changed
+	newClasses   []rules.Element                 // classes that the kernel does not have yet
+	size         int                             // approximate number of operations
 }
 
-// NewBatch returns an empty Batch.
+// NewBatch returns an empty Batch that modifies s.
 func (s *State) NewBatch() *Batch {
 	return &Batch{state: s, oldFrontends: map[nftables.Key]frontendUpdate{}, changedAddrs: map[sharedAddr]bool{}}
 }
 
-// Add adds a change. Assign must have computed it from the current State.
+// Add appends a change to the batch. The change must have been computed from the current State.
 func (b *Batch) Add(c Change) {
 	b.changes = append(b.changes, c)
+
 	b.size += len(c.frontendUpdates)
 	for i := range c.steps {
 		b.size += len(c.steps[i].del) + len(c.steps[i].add)
-		for _, f := range c.steps[i].initialFills {
-			b.size += 2 * len(f.endpointIDs)
+		for _, fill := range c.steps[i].initialFills {
+			b.size += 2 * len(fill.endpointIDs) // an endpoint and its slot
 		}
 	}
 
 	for _, class := range c.newClasses {
-		if e := (rules.Element{Set: rules.SetClass, Class: class}); !slices.Contains(b.newClasses, e) {
+		e := rules.Element{Set: rules.SetClass, Class: class}
+		if !slices.Contains(b.newClasses, e) {
 			b.newClasses = append(b.newClasses, e)
 		}
 	}
 
-	for _, t := range c.frontendUpdates {
-		if _, again := b.oldFrontends[t.key]; !again {
-			now, exists := b.state.frontends[t.key]
-			b.oldFrontends[t.key] = frontendUpdate{t.key, now, !exists}
+	for _, update := range c.frontendUpdates {
+		if _, saved := b.oldFrontends[update.key]; !saved {
+			current, exists := b.state.frontends[update.key]
+			b.oldFrontends[update.key] = frontendUpdate{key: update.key, frontend: current, deleted: !exists}
 		}
-		b.state.setFrontend(t.key, t.frontend, t.deleted)
+		b.state.setFrontend(update.key, update.frontend, update.deleted)
 	}
 
 	if c.service != nil {
@@ -74,7 +76,8 @@ func (b *Batch) Add(c Change) {
 	}
 }
 
-// updateService assigns pools and addresses to a Service, whether or not the kernel has them yet.
+// updateService records in the State that a Service owns the pools and uses the addresses in next, even if the kernel
+// does not have them yet.
 func (b *Batch) updateService(next *service) {
 	s := b.state
 	current := s.services[next.name]
@@ -88,34 +91,43 @@ func (b *Batch) updateService(next *service) {
 	}
 
 	for _, addr := range next.addrs {
-		s.setAddrUsage(addr, addrUsage{s.addrs[addr].refCount + 1, s.addrs[addr].inKernel})
-		b.changedAddrs[addr] = true
+		b.addAddrRefs(addr, 1)
+	}
+	for _, addr := range current.addrs {
+		b.addAddrRefs(addr, -1)
 	}
 
-	for _, addr := range current.addrs {
-		s.setAddrUsage(addr, addrUsage{s.addrs[addr].refCount - 1, s.addrs[addr].inKernel})
-		b.changedAddrs[addr] = true
-	}
 	*current = *next
+}
+
+// addAddrRefs changes the number of Services that use addr by delta.
+func (b *Batch) addAddrRefs(addr sharedAddr, delta int) {
+	usage := b.state.addrs[addr]
+	usage.refCount += delta
+	b.state.setAddrUsage(addr, usage)
+	b.changedAddrs[addr] = true
 }
 
 // Len returns the approximate number of operations.
 func (b *Batch) Len() int { return b.size }
 
-// Operations returns the operations of a step.
+// Operations returns the elements to delete and to add in one step, for all changes of the batch.
 func (b *Batch) Operations(step Step) Operations {
 	shared := b.sharedOperations(step)
 	del := [][]rules.Element{shared.del}
 	add := [][]rules.Element{shared.add}
 	var fills []initialFill
 	for i := range b.changes {
-		del = append(del, b.changes[i].steps[step].del)
-		add = append(add, b.changes[i].steps[step].add)
-		fills = append(fills, b.changes[i].steps[step].initialFills...)
+		ops := &b.changes[i].steps[step]
+		del = append(del, ops.del)
+		add = append(add, ops.add)
+		fills = append(fills, ops.initialFills...)
 	}
-	return Operations{iterateElements(del, nil), iterateElements(add, fills)}
+
+	return Operations{Del: iterateElements(del, nil), Add: iterateElements(add, fills)}
 }
 
+// iterateElements yields the elements of fills, and then those of lists.
 func iterateElements(lists [][]rules.Element, fills []initialFill) iter.Seq[*rules.Element] {
 	return func(yield func(*rules.Element) bool) {
 		if len(fills) > 0 {
@@ -138,45 +150,49 @@ func iterateElements(lists [][]rules.Element, fills []initialFill) iter.Seq[*rul
 	}
 }
 
-// sharedOperations returns the operations for elements that several Services may share.
-func (b *Batch) sharedOperations(step Step) (o stepOperations) {
+// sharedOperations returns a step's operations on classes, frontends and addresses. Several Changes may touch the same
+// one of these, so only the net result is sent to the kernel.
+func (b *Batch) sharedOperations(step Step) stepOperations {
+	var ops stepOperations
 	switch step {
 	case StepPrepare:
-		o.add = slices.Clone(b.newClasses)
+		ops.add = slices.Clone(b.newClasses)
 	case StepSwap:
-		for k, before := range b.oldFrontends {
-			now, exists := b.state.frontends[k]
-			if exists == !before.deleted && now == before.frontend {
+		for key, old := range b.oldFrontends {
+			current, exists := b.state.frontends[key]
+			existed := !old.deleted
+			if exists == existed && current == old.frontend {
 				continue
 			}
-			if !before.deleted {
-				o.del = append(o.del, rules.Element{Set: rules.SetService, Key: k})
+
+			if existed {
+				ops.del = append(ops.del, rules.Element{Set: rules.SetService, Key: key})
 			}
 			if exists {
-				o.add = append(o.add, now.toElement(k))
+				ops.add = append(ops.add, current.toElement(key))
 			}
 		}
 	}
 
-	for a := range b.changedAddrs {
-		switch h := b.state.addrs[a]; {
-		case step == StepPrepare && h.refCount > 0 && !h.inKernel:
-			o.add = append(o.add, a.toElement())
-		case step == StepClean && h.refCount == 0 && h.inKernel:
-			o.del = append(o.del, a.toElement())
+	for addr := range b.changedAddrs {
+		usage := b.state.addrs[addr]
+		switch {
+		case step == StepPrepare && usage.refCount > 0 && !usage.inKernel:
+			ops.add = append(ops.add, addr.toElement())
+		case step == StepClean && usage.refCount == 0 && usage.inKernel:
+			ops.del = append(ops.del, addr.toElement())
 		}
 	}
-	return o
+	return ops
 }
 
 // MarkCommitted updates the State after the kernel has accepted a step.
 func (b *Batch) MarkCommitted(step Step, ops Operations) {
 	for e := range ops.Del {
-		b.state.Apply(*e, true)
+		b.state.Delete(*e)
 	}
-
 	for e := range ops.Add {
-		b.state.Apply(*e, false)
+		b.state.Add(*e)
 	}
 
 	switch step {
@@ -192,21 +208,22 @@ func (b *Batch) MarkCommitted(step Step, ops Operations) {
 	}
 }
 
-// releasePools removes from a Service the pools that the kernel no longer has.
+// releasePools removes deleted pools from a Service. It forgets the Service once it has no pools and no addresses.
 func (s *State) releasePools(name model.ServiceName, pools []nftables.PoolKey) {
 	svc := s.services[name]
 	for _, k := range pools {
 		s.editPool(svc.pools[k], func(p *pool) { p.owner = nil })
 		delete(svc.pools, k)
 	}
+
 	if len(svc.pools)+len(svc.addrs) == 0 {
 		delete(s.services, name)
 	}
 }
 
-// Rollback restores the frontends whose changes the kernel has not accepted.
+// Rollback restores the previous value, in the State, of each frontend whose change the kernel has not accepted.
 func (b *Batch) Rollback() {
-	for k, before := range b.oldFrontends {
-		b.state.setFrontend(k, before.frontend, before.deleted)
+	for key, old := range b.oldFrontends {
+		b.state.setFrontend(key, old.frontend, old.deleted)
 	}
 }

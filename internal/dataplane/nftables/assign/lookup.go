@@ -13,12 +13,13 @@ import (
 	"minato/internal/model"
 )
 
-// Frontend returns the pool and class of an address and port, and the Service that owns it.
+// Frontend returns the pool and class of the frontend with key k, and the Service that owns it.
 func (s *State) Frontend(k nftables.Key) (f Frontend, owner model.ServiceName, ok bool) {
 	f, ok = s.frontends[k]
 	return f, s.poolByID(f.Pool).ownerName(), ok
 }
 
+// ownerName returns the name of the Service that owns the pool, or the zero name if it has no owner.
 func (p *pool) ownerName() model.ServiceName {
 	if p.owner == nil {
 		return model.ServiceName{}
@@ -26,29 +27,30 @@ func (p *pool) ownerName() model.ServiceName {
 	return p.owner.name
 }
 
-// Frontends returns all frontends.
+// Frontends iterates over all frontends, in any order.
 func (s *State) Frontends() iter.Seq2[nftables.Key, Frontend] { return maps.All(s.frontends) }
 
-// Masquerades reports whether connections to a frontend get the node's own address as their source.
+// Masquerades reports whether connections to the frontend with key k are masqueraded.
 func (s *State) Masquerades(k nftables.Key) bool { return s.masqueraded[k] }
 
-// Endpoints returns the endpoints of a pool with their ids, in the order of their slots.
+// Endpoints iterates over the slots of a pool in order, and yields the ID and address of each slot's endpoint.
 func (s *State) Endpoints(pool uint32) iter.Seq2[uint32, netip.AddrPort] {
 	return func(yield func(uint32, netip.AddrPort) bool) {
-		for _, ep := range s.poolByID(pool).slots {
-			if addr, _ := s.endpointAddr(ep); !yield(ep, addr) {
+		for _, id := range s.poolByID(pool).slots {
+			addr, _ := s.endpointAddr(id)
+			if !yield(id, addr) {
 				return
 			}
 		}
 	}
 }
 
-// SourceRanges returns the client ranges of a pool's guarded frontends, sorted.
+// SourceRanges returns the sorted client CIDRs that may connect to those of a pool's frontends that have source ranges.
 func (s *State) SourceRanges(pool uint32) []netip.Prefix {
 	return slices.SortedFunc(maps.Keys(s.poolByID(pool).sourceRanges), netip.Prefix.Compare)
 }
 
-// Pools returns the pools of a Service.
+// Pools returns the IDs of a Service's pools.
 func (s *State) Pools(name model.ServiceName) map[nftables.PoolKey]uint32 {
 	if svc := s.services[name]; svc != nil {
 		return svc.pools
@@ -56,24 +58,32 @@ func (s *State) Pools(name model.ServiceName) map[nftables.PoolKey]uint32 {
 	return nil
 }
 
-// Services returns all Services that have pools or addresses.
+// Services iterates over the Services that have pools or addresses.
 func (s *State) Services() iter.Seq[model.ServiceName] { return maps.Keys(s.services) }
 
-// IsClusterIP reports whether an address is a ClusterIP, whose unused ports are refused.
-func (s *State) IsClusterIP(a netip.Addr) bool { return s.addrs[sharedAddr{rules.SetVIP, a}].inKernel }
-
-// Len returns the number of elements of a set. It does not support the sets of pools and addresses.
-func (s *State) Len(set rules.SetName) int {
-	return map[rules.SetName]int{
-		rules.SetService:    len(s.frontends),
-		rules.SetMasquerade: len(s.masqueraded),
-		rules.SetEndpoint:   len(s.endpoints),
-		rules.SetClass:      len(s.classes),
-	}[set]
+// IsClusterIP reports whether addr is programmed as a ClusterIP, whose unused ports refuse connections.
+func (s *State) IsClusterIP(addr netip.Addr) bool {
+	return s.addrs[sharedAddr{set: rules.SetVIP, addr: addr}].inKernel
 }
 
-// OwnerLookup returns a function that finds the Service to which an element belongs. It finds none for elements that
-// several Services share.
+// Len returns the number of elements in the set of frontends, masqueraded frontends, endpoints or classes. It returns 0
+// for any other set.
+func (s *State) Len(set rules.SetName) int {
+	switch set {
+	case rules.SetService:
+		return len(s.frontends)
+	case rules.SetMasquerade:
+		return len(s.masqueraded)
+	case rules.SetEndpoint:
+		return len(s.endpoints)
+	case rules.SetClass:
+		return len(s.classes)
+	}
+	return 0
+}
+
+// OwnerLookup returns a function that finds the Service that owns a frontend, slot or endpoint element. For other
+// elements, such as those that several Services share, that function returns the zero name.
 func (s *State) OwnerLookup() func(rules.Element) model.ServiceName {
 	poolsByEndpoint := map[uint32]*pool{}
 	for _, p := range s.pools {

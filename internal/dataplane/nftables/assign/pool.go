@@ -9,11 +9,11 @@ import (
 	"minato/internal/dataplane/nftables/rules"
 )
 
-// syncSlots brings the slots of a pool to the desired endpoints, with as few operations as there are changes. A pool of n
-// endpoints has exactly n slots, so that each endpoint is chosen equally often.
+// syncSlots makes the slots of a pool hold the wanted endpoints, with only as many operations as there are changes. A
+// pool of n endpoints has exactly n slots, so that each endpoint is equally likely.
 //
-// Slots change in the first step. Each one moves from one existing endpoint to another, so frontends can still use
-// their previous class. Surplus slots and removed endpoints are deleted in the last step, when no frontend uses them
+// Slots are reassigned in StepPrepare. A slot always moves from one existing endpoint to another, so frontends can keep
+// using their previous class. Surplus slots and removed endpoints are deleted in StepClean, when no frontend uses them
 // any more.
 func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 	have := a.previous.poolByID(poolID).slots
@@ -22,58 +22,66 @@ func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 		return
 	}
 
-	slots := make([]uint32, len(want))
-	used := map[uint32]bool{} // endpoints that stay
-	var displaced []uint32    // endpoints that stay, but whose slots are deleted
 	missing := make(map[netip.AddrPort]bool, len(want))
-	for _, w := range want {
-		missing[w] = true
+	for _, addr := range want {
+		missing[addr] = true
 	}
 
-	for i, ep := range have {
-		addr, exists := a.previous.endpointAddr(ep)
+	// Keep the endpoints that are still wanted, in their old slots if those remain.
+	slots := make([]uint32, len(want))
+	used := map[uint32]bool{}
+	var displaced []uint32 // kept endpoints whose slots are deleted
+	for i, id := range have {
+		addr, exists := a.previous.endpointAddr(id)
 		if !exists || !missing[addr] {
 			continue
 		}
+
 		delete(missing, addr)
-		used[ep] = true
+		used[id] = true
 		if i < len(slots) {
-			slots[i] = ep
+			slots[i] = id
 		} else {
-			displaced = append(displaced, ep)
+			displaced = append(displaced, id)
 		}
 	}
 
-	added := slices.DeleteFunc(slices.Clone(want), func(w netip.AddrPort) bool { return !missing[w] })
+	// Fill the empty slots with new and displaced endpoints.
+	added := slices.DeleteFunc(slices.Clone(want), func(addr netip.AddrPort) bool { return !missing[addr] })
 	for i := range slots {
 		if slots[i] != 0 {
 			continue
 		}
 
-		old := uint32(0)
+		var oldID uint32
 		if i < len(have) {
-			old = have[i]
+			oldID = have[i]
 		}
+		_, oldExists := a.previous.endpoints[oldID]
 
-		switch _, exists := a.previous.endpoints[old]; {
-		case len(added) > 0 && exists && !used[old]:
-			a.replaceElement(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: old, Target: added[0]})
-			slots[i], added, used[old] = old, added[1:], true
+		switch {
+		case len(added) > 0 && oldExists && !used[oldID]: // a new endpoint takes over the ID of a removed one
+			a.replaceElement(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: oldID, Target: added[0]})
+			slots[i] = oldID
+			used[oldID] = true
+			added = added[1:]
 		case len(displaced) > 0:
-			slots[i], displaced = displaced[0], displaced[1:]
+			slots[i] = displaced[0]
+			displaced = displaced[1:]
 		default:
 			slots[i] = nextFreeID(&a.lastIDs.endpoint, a.previous.endpoints)
 			a.addElement(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: slots[i], Target: added[0]})
 			added = added[1:]
 		}
-		a.setSlot(poolID, i, old, slots[i])
+		a.setSlot(poolID, i, oldID, slots[i])
 	}
+
 	a.deleteSurplus(poolID, len(slots), used)
 }
 
-// setSlot moves a slot from one endpoint to another. from is 0 for a new slot.
+// setSlot reassigns a slot from one endpoint ID to another. from is 0 if the slot is new.
 func (a *assignment) setSlot(poolID uint32, slot int, from, to uint32) {
-	e := (rules.Element{Set: rules.SetSlot, Pool: poolID, Slot: uint32(slot), Endpoint: to})
+	e := rules.Element{Set: rules.SetSlot, Pool: poolID, Slot: uint32(slot), Endpoint: to}
 	if from == 0 {
 		a.addElement(StepPrepare, e)
 	} else if from != to {
@@ -81,7 +89,7 @@ func (a *assignment) setSlot(poolID uint32, slot int, from, to uint32) {
 	}
 }
 
-// deleteSurplus deletes the slots of a pool from the number size on, and its endpoints that are not used.
+// deleteSurplus shrinks a pool to size slots, and deletes its endpoints that are not in used.
 func (a *assignment) deleteSurplus(poolID uint32, size int, used map[uint32]bool) {
 	for i, ep := range a.previous.poolByID(poolID).slots {
 		if ep == 0 {
@@ -91,13 +99,13 @@ func (a *assignment) deleteSurplus(poolID uint32, size int, used map[uint32]bool
 			a.deleteElement(StepClean, rules.Element{Set: rules.SetSlot, Pool: poolID, Slot: uint32(i)})
 		}
 		if _, exists := a.previous.endpoints[ep]; exists && !used[ep] {
-			used[ep] = true // an endpoint is deleted only once, even if several slots have it
+			used[ep] = true // delete it only once, even if it is in several slots
 			a.deleteElement(StepClean, rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
 		}
 	}
 }
 
-// initialFill contains the endpoints that a pool without slots gets in step Prepare, in the order of their slots. A first
+// initialFill is a compact list of the endpoints that an empty pool gets in StepPrepare, in slot order. The initial
 // sync consists of little else, and two rules.Elements for each endpoint would take more memory than the whole State.
 type initialFill struct {
 	pool        uint32
@@ -105,16 +113,19 @@ type initialFill struct {
 	targets     []netip.AddrPort
 }
 
+// fillEmptyPool gives each wanted endpoint a new ID and a slot in a pool that has no slots yet.
 func (a *assignment) fillEmptyPool(poolID uint32, want []netip.AddrPort) {
 	ids := make([]uint32, len(want))
 	for i := range ids {
 		ids[i] = nextFreeID(&a.lastIDs.endpoint, a.previous.endpoints)
 	}
-	a.steps[StepPrepare].initialFills = append(a.steps[StepPrepare].initialFills, initialFill{poolID, ids, want})
+
+	fill := initialFill{pool: poolID, endpointIDs: ids, targets: want}
+	a.steps[StepPrepare].initialFills = append(a.steps[StepPrepare].initialFills, fill)
 }
 
-// yieldElements yields the endpoints and the slots. It reuses the two elements that it is given, and reports whether yield wants
-// more.
+// yieldElements yields an endpoint element and a slot element for each endpoint, reusing the two elements passed in. It
+// returns false if yield stopped the iteration.
 func (f initialFill) yieldElements(endpoint, slot *rules.Element, yield func(*rules.Element) bool) bool {
 	for i, id := range f.endpointIDs {
 		endpoint.Endpoint = id

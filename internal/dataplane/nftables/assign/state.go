@@ -11,24 +11,24 @@ import (
 	"minato/internal/model"
 )
 
-// State describes the elements in the maps of one table, and the Services that own them. Only Apply changes elements:
-// after the kernel has accepted the same change, or after reading them from the kernel. Frontends are the exception:
-// while a Batch is being committed, they are already in their new state.
+// State mirrors the elements of one nftables table, and records which Service owns each of them. Elements change only
+// through Apply, after the kernel has accepted the same change or after they were read from the kernel. Frontends are
+// the exception: a Batch updates them before it is committed.
 type State struct {
 	is6         bool
 	frontends   map[nftables.Key]Frontend
 	masqueraded map[nftables.Key]bool
-	pools       map[uint32]*pool
-	endpoints   map[uint32]packedAddr
+	pools       map[uint32]*pool      // by pool ID
+	endpoints   map[uint32]packedAddr // by endpoint ID
 	addrs       map[sharedAddr]addrUsage
 	classes     map[rules.Class]bool
 	services    map[model.ServiceName]*service
-	peak        model.PeakSize // of services
+	peak        model.PeakSize // largest size of services, for shrinkMaps
 	lastIDs
 }
 
-// packedAddr is the address and port of an endpoint. Unlike a netip.AddrPort it has no pointer, so the garbage
-// collector skips the largest map of a State, and that map is smaller by two fifths.
+// packedAddr is the address and port of an endpoint. Unlike netip.AddrPort it contains no pointer, so the garbage
+// collector skips the largest map of a State. That map is also 40% smaller.
 type packedAddr struct {
 	addr [16]byte
 	port uint16
@@ -42,7 +42,7 @@ func (s *State) unpackAddr(p packedAddr) netip.AddrPort {
 	return netip.AddrPortFrom(addr, p.port)
 }
 
-// endpointAddr returns the address and port of the endpoint with an id.
+// endpointAddr returns the address and port of the endpoint with the given ID.
 func (s *State) endpointAddr(id uint32) (addr netip.AddrPort, exists bool) {
 	if p, exists := s.endpoints[id]; exists {
 		return s.unpackAddr(p), true
@@ -50,48 +50,48 @@ func (s *State) endpointAddr(id uint32) (addr netip.AddrPort, exists bool) {
 	return netip.AddrPort{}, false
 }
 
-// lastIDs are the last ids that were assigned. An id is not used again before all others were used. Otherwise a remembered
-// client, or a packet that is being processed, could reach another Service by an old id. New ids start after the
-// highest one in the kernel.
+// lastIDs holds the most recently allocated pool ID and endpoint ID. Allocation continues after the highest ID in the
+// kernel, and reuses an ID only after all others were used. Otherwise a session affinity entry or a packet in flight
+// could reach another Service through an old ID.
 type lastIDs struct{ pool, endpoint uint32 }
 
-// Frontend is the destination of an address and port.
+// Frontend is the pool and class that serve an address and port.
 type Frontend struct {
 	Pool  uint32
 	Class rules.Class
-	label string // names the pool in the kernel
+	label string // the element's comment, which identifies the pool after a restart
 }
 
 // pool is a list of endpoints that several frontends share.
 type pool struct {
-	owner        *service       // nil: the pool belongs to no Service
-	frontends    []nftables.Key // frontends that lead to this pool
-	slots        []uint32       // the endpoint of each slot; 0: the slot is empty
+	owner        *service       // nil if the pool belongs to no Service
+	frontends    []nftables.Key // frontends that point to this pool
+	slots        []uint32       // endpoint ID in each slot; 0 if the slot is empty
 	sourceRanges map[netip.Prefix]bool
-	hasCounter   [rules.NumVerdicts]bool
+	hasCounter   [rules.NumVerdicts]bool // indexed by model.Verdict
 }
 
-// service has the pools and addresses of one Service. A pool is in it before the kernel has the pool, and until the
-// kernel has deleted it.
+// service lists the pools and addresses of one Service. A pool is listed before the kernel has it, and stays listed
+// until the kernel has deleted it.
 type service struct {
 	name  model.ServiceName
 	pools map[nftables.PoolKey]uint32
 	addrs []sharedAddr
 }
 
-// sharedAddr is an element that several Services may need.
+// sharedAddr is an element of one of the address sets, such as a ClusterIP. Several Services may need the same one.
 type sharedAddr struct {
 	set  rules.SetName
 	addr netip.Addr
 }
 
-// addrUsage records how many Services need an address, and whether the kernel has it.
+// addrUsage records how many Services need a sharedAddr, and whether the kernel has it.
 type addrUsage struct {
 	refCount int
 	inKernel bool
 }
 
-// NewState returns the State of an empty table. It does not reuse the ids that before has assigned. before may be nil.
+// NewState returns the State of an empty table. If previous is not nil, ID allocation continues where it stopped.
 func NewState(f *rules.Family, previous *State) *State {
 	s := &State{
 		is6:         f.Is6,
@@ -109,35 +109,45 @@ func NewState(f *rules.Family, previous *State) *State {
 	return s
 }
 
-// Apply adds or deletes an element.
+// Add records that the kernel has an element.
+func (s *State) Add(e rules.Element) { s.Apply(e, false) }
+
+// Delete records that the kernel no longer has an element.
+func (s *State) Delete(e rules.Element) { s.Apply(e, true) }
+
+// Apply adds an element to the State, or deletes it if del is true.
 func (s *State) Apply(e rules.Element, del bool) {
 	switch e.Set {
 	case rules.SetService:
-		s.setFrontend(e.Key, Frontend{e.Pool, e.Class, e.Label}, del)
+		s.setFrontend(e.Key, Frontend{Pool: e.Pool, Class: e.Class, label: e.Label}, del)
 	case rules.SetMasquerade:
 		setOrDelete(s.masqueraded, e.Key, true, del)
 	case rules.SetEndpoint:
-		setOrDelete(s.endpoints, e.Endpoint, packedAddr{e.Target.Addr().As16(), e.Target.Port()}, del)
+		target := packedAddr{addr: e.Target.Addr().As16(), port: e.Target.Port()}
+		setOrDelete(s.endpoints, e.Endpoint, target, del)
 		s.lastIDs.endpoint = max(s.lastIDs.endpoint, e.Endpoint)
 	case rules.SetClass:
 		setOrDelete(s.classes, e.Class, true, del)
 	case rules.SetSlot, rules.SetSourceRanges, rules.SetCount:
 		s.editPool(e.Pool, func(p *pool) { p.applyElement(e, del) })
 	default:
-		a := sharedAddr{e.Set, e.Key.Addr}
-		s.setAddrUsage(a, addrUsage{s.addrs[a].refCount, !del})
+		addr := sharedAddr{set: e.Set, addr: e.Key.Addr}
+		s.setAddrUsage(addr, addrUsage{refCount: s.addrs[addr].refCount, inKernel: !del})
 	}
 }
 
+// shrinkMaps releases the memory of the maps once the number of Services has fallen far below its peak.
 func (s *State) shrinkMaps() {
-	if s.peak.ShouldShrink(len(s.services)) {
-		model.ShrinkMap(&s.frontends)
-		model.ShrinkMap(&s.masqueraded)
-		model.ShrinkMap(&s.pools)
-		model.ShrinkMap(&s.endpoints)
-		model.ShrinkMap(&s.addrs)
-		model.ShrinkMap(&s.services)
+	if !s.peak.ShouldShrink(len(s.services)) {
+		return
 	}
+
+	model.ShrinkMap(&s.frontends)
+	model.ShrinkMap(&s.masqueraded)
+	model.ShrinkMap(&s.pools)
+	model.ShrinkMap(&s.endpoints)
+	model.ShrinkMap(&s.addrs)
+	model.ShrinkMap(&s.services)
 }
 
 func setOrDelete[K comparable, V any](m map[K]V, k K, v V, del bool) {
@@ -148,23 +158,31 @@ func setOrDelete[K comparable, V any](m map[K]V, k K, v V, del bool) {
 	}
 }
 
-func (s *State) setAddrUsage(a sharedAddr, usage addrUsage) {
-	setOrDelete(s.addrs, a, usage, usage == addrUsage{})
+// setAddrUsage stores the usage of an address. It forgets an address that is neither needed nor in the kernel.
+func (s *State) setAddrUsage(addr sharedAddr, usage addrUsage) {
+	unused := usage == addrUsage{}
+	setOrDelete(s.addrs, addr, usage, unused)
 }
 
-func (s *State) setFrontend(k nftables.Key, f Frontend, del bool) {
-	if now, ok := s.frontends[k]; ok && (del || now.Pool != f.Pool) {
-		s.editPool(now.Pool, func(p *pool) {
-			p.frontends = slices.DeleteFunc(p.frontends, func(x nftables.Key) bool { return x == k })
+// setFrontend stores or deletes a frontend, and updates the frontend lists of its old and new pool.
+func (s *State) setFrontend(key nftables.Key, frontend Frontend, del bool) {
+	old, existed := s.frontends[key]
+	poolChanged := old.Pool != frontend.Pool
+
+	if existed && (del || poolChanged) {
+		s.editPool(old.Pool, func(p *pool) {
+			p.frontends = slices.DeleteFunc(p.frontends, func(k nftables.Key) bool { return k == key })
 		})
 	}
-	if now, ok := s.frontends[k]; !del && (!ok || now.Pool != f.Pool) {
-		s.editPool(f.Pool, func(p *pool) { p.frontends = append(p.frontends, k) })
+	if !del && (!existed || poolChanged) {
+		s.editPool(frontend.Pool, func(p *pool) { p.frontends = append(p.frontends, key) })
 	}
-	setOrDelete(s.frontends, k, f, del)
+
+	setOrDelete(s.frontends, key, frontend, del)
 }
 
-// editPool changes a pool. It creates the pool with its first element, and deletes it after the last one.
+// editPool calls edit on the pool with the given ID. It creates the pool if necessary, and deletes it if it is unused
+// afterwards.
 func (s *State) editPool(id uint32, edit func(*pool)) {
 	p := s.pools[id]
 	if p == nil {
@@ -172,13 +190,21 @@ func (s *State) editPool(id uint32, edit func(*pool)) {
 		s.pools[id] = p
 		s.lastIDs.pool = max(s.lastIDs.pool, id)
 	}
+
 	edit(p)
-	if p.owner == nil && len(p.frontends)+len(p.slots)+len(p.sourceRanges) == 0 && p.hasCounter == [rules.NumVerdicts]bool{} {
+	if p.isUnused() {
 		delete(s.pools, id)
 	}
 }
 
-// poolByID returns the pool with an id, never nil. Callers must not modify it.
+// isUnused reports whether the pool has no owner and no elements.
+func (p *pool) isUnused() bool {
+	return p.owner == nil &&
+		len(p.frontends)+len(p.slots)+len(p.sourceRanges) == 0 &&
+		p.hasCounter == [rules.NumVerdicts]bool{}
+}
+
+// poolByID returns the pool with the given ID, or an empty pool if there is none. Callers must not modify it.
 func (s *State) poolByID(id uint32) *pool {
 	if p := s.pools[id]; p != nil {
 		return p
@@ -186,6 +212,7 @@ func (s *State) poolByID(id uint32) *pool {
 	return &pool{}
 }
 
+// applyElement adds or deletes a source range, a counter or a slot of the pool.
 func (p *pool) applyElement(e rules.Element, del bool) {
 	switch e.Set {
 	case rules.SetSourceRanges:
@@ -203,25 +230,28 @@ func (p *pool) applyElement(e rules.Element, del bool) {
 		if del {
 			p.slots[e.Slot] = 0
 		}
+
+		// Drop empty slots at the end.
 		for len(p.slots) > 0 && p.slots[len(p.slots)-1] == 0 {
 			p.slots = p.slots[:len(p.slots)-1]
 		}
 	}
 }
 
-// AddStaticElements adds the elements that are installed together with the rules.
+// AddStaticElements records the elements that are installed together with the rules.
 func (s *State) AddStaticElements() {
-	s.classes[rules.RejectClass], s.classes[rules.DropClass] = true, true
-	s.Apply(rules.FallbackCounter, false)
+	s.classes[rules.RejectClass] = true
+	s.classes[rules.DropClass] = true
+	s.Add(rules.FallbackCounter)
 }
 
-// HasStaticElements reports whether all elements exist that are installed together with the rules.
+// HasStaticElements reports whether the State has all elements that are installed together with the rules.
 func (s *State) HasStaticElements() bool {
 	return s.classes[rules.RejectClass] && s.classes[rules.DropClass] &&
 		s.poolByID(rules.FallbackCounter.Pool).hasCounter[rules.FallbackCounter.Verdict]
 }
 
-// ReserveEndpointID records that clients may be remembered for an endpoint, so that no other endpoint gets its id.
+// ReserveEndpointID keeps an ID from being allocated, because session affinity entries may still refer to it.
 func (s *State) ReserveEndpointID(endpoint uint32) {
 	s.lastIDs.endpoint = max(s.lastIDs.endpoint, endpoint)
 }
@@ -238,8 +268,8 @@ func (s *State) ForEachElement(set rules.SetName, yield func(rules.Element)) {
 			yield(rules.Element{Set: set, Key: k})
 		}
 	case rules.SetEndpoint:
-		for id, t := range s.endpoints {
-			yield(rules.Element{Set: set, Endpoint: id, Target: s.unpackAddr(t)})
+		for id, target := range s.endpoints {
+			yield(rules.Element{Set: set, Endpoint: id, Target: s.unpackAddr(target)})
 		}
 	case rules.SetClass:
 		for c := range s.classes {
@@ -250,15 +280,15 @@ func (s *State) ForEachElement(set rules.SetName, yield func(rules.Element)) {
 			p.forEachElement(id, set, yield)
 		}
 	default:
-		for a, h := range s.addrs {
-			if a.set == set && h.inKernel {
-				yield(a.toElement())
+		for addr, usage := range s.addrs {
+			if addr.set == set && usage.inKernel {
+				yield(addr.toElement())
 			}
 		}
 	}
 }
 
-// forEachElement calls yield for each element that the pool with this id has in a set.
+// forEachElement calls yield for each of the pool's elements in one set. id is the pool's own ID.
 func (p *pool) forEachElement(id uint32, set rules.SetName, yield func(rules.Element)) {
 	switch set {
 	case rules.SetSlot:

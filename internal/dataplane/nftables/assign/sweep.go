@@ -12,87 +12,101 @@ import (
 	"minato/internal/model"
 )
 
-// Sweep returns the change that deletes all elements without a Service: leftovers of a previous process, and of changes
-// that failed half-way. It examines everything, so it is used only after a start and after errors.
-func Sweep(s *State) (c Change) {
+// Sweep returns the change that deletes all elements that belong to no Service. These are left over from a previous
+// process, or from changes that failed halfway. Sweep visits every element, so it is used only after startup and after
+// errors.
+func Sweep(s *State) Change {
+	var change Change
+
 	usedClasses := map[rules.Class]bool{rules.RejectClass: true, rules.DropClass: true}
-	for k, f := range s.frontends {
-		if s.poolByID(f.Pool).owner == nil {
-			c.frontendUpdates = append(c.frontendUpdates, frontendUpdate{key: k, deleted: true})
-		} else {
-			usedClasses[f.Class], usedClasses[f.Class.Base()] = true, true
+	for key, frontend := range s.frontends {
+		if s.poolByID(frontend.Pool).owner == nil {
+			change.frontendUpdates = append(change.frontendUpdates, frontendUpdate{key: key, deleted: true})
+			continue
 		}
+		usedClasses[frontend.Class] = true
+		usedClasses[frontend.Class.Base()] = true
 	}
 
-	for k := range s.masqueraded {
-		if s.poolByID(s.frontends[k].Pool).owner == nil {
-			c.deleteElement(StepClean, rules.Element{Set: rules.SetMasquerade, Key: k})
+	for key := range s.masqueraded {
+		if s.poolByID(s.frontends[key].Pool).owner == nil {
+			change.deleteElement(StepClean, rules.Element{Set: rules.SetMasquerade, Key: key})
 		}
 	}
 
 	usedEndpoints := make(map[uint32]bool, len(s.endpoints))
-	for id, p := range s.pools {
-		if p.owner != nil {
-			for _, ep := range p.slots {
-				usedEndpoints[ep] = true
-			}
+	for poolID, pool := range s.pools {
+		if pool.owner == nil {
+			change.deletePoolElements(poolID, pool)
 			continue
 		}
-		for _, set := range []rules.SetName{rules.SetSlot, rules.SetSourceRanges, rules.SetCount} {
-			p.forEachElement(id, set, func(e rules.Element) {
-				if e != rules.FallbackCounter {
-					c.deleteElement(StepClean, e.KeyOnly())
-				}
-			})
+		for _, id := range pool.slots {
+			usedEndpoints[id] = true
 		}
 	}
 
-	for ep := range s.endpoints {
-		if !usedEndpoints[ep] {
-			c.deleteElement(StepClean, rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
+	for id := range s.endpoints {
+		if !usedEndpoints[id] {
+			change.deleteElement(StepClean, rules.Element{Set: rules.SetEndpoint, Endpoint: id})
 		}
 	}
 
 	for class := range s.classes {
 		if !usedClasses[class] {
-			c.deleteElement(StepClean, rules.Element{Set: rules.SetClass, Class: class})
+			change.deleteElement(StepClean, rules.Element{Set: rules.SetClass, Class: class})
 		}
 	}
 
-	for a, h := range s.addrs {
-		if h.refCount == 0 && h.inKernel {
-			c.deleteElement(StepClean, a.toElement())
+	for addr, usage := range s.addrs {
+		if usage.refCount == 0 && usage.inKernel {
+			change.deleteElement(StepClean, addr.toElement())
 		}
 	}
-	return c
+	return change
 }
 
-// FailClosed is for a Service that cannot be programmed. It finds the frontends that still admit clients whom the plan
-// excludes, and returns the change that drops new connections to them. exposed lists these frontends, including those
-// that were closed before.
-func FailClosed(previous *State, plan Plan) (c Change, exposed []nftables.Key) {
+// deletePoolElements deletes the slots, source ranges and counters of a pool, except for the fallback counter.
+func (c *Change) deletePoolElements(poolID uint32, p *pool) {
+	for _, set := range []rules.SetName{rules.SetSlot, rules.SetSourceRanges, rules.SetCount} {
+		p.forEachElement(poolID, set, func(e rules.Element) {
+			if e != rules.FallbackCounter {
+				c.deleteElement(StepClean, e.KeyOnly())
+			}
+		})
+	}
+}
+
+// FailClosed protects a Service that cannot be programmed. It finds the frontends that still admit clients outside the
+// planned source ranges, and returns the change that drops all new connections to them. exposed lists these frontends,
+// including those that an earlier call has already closed.
+func FailClosed(previous *State, plan Plan) (change Change, exposed []nftables.Key) {
 	if plan.ServicePlan == nil {
-		return c, nil
+		return change, nil
 	}
 
-	var admitted []netip.Prefix // ranges of all frontends together, because frontends may share a pool
+	// Frontends may share a pool, so compare with the ranges of all frontends together.
+	var allowed []netip.Prefix
 	for i := range plan.Frontends {
-		admitted = append(admitted, plan.Frontends[i].SourceRanges...)
+		allowed = append(allowed, plan.Frontends[i].SourceRanges...)
 	}
 
 	for i := range plan.Frontends {
-		f := &plan.Frontends[i]
-		now, exists := previous.frontends[f.Key]
-		p := previous.poolByID(now.Pool)
-		if !exists || len(f.SourceRanges) == 0 ||
-			(p.owner != nil && p.owner.name != plan.Name && plan.WantsFrontend(p.owner.name, f.Key)) {
+		planned := &plan.Frontends[i]
+		current, exists := previous.frontends[planned.Key]
+		if !exists || len(planned.SourceRanges) == 0 {
 			continue
 		}
-		if !now.Class.HasSourceRanges || !model.PrefixesCover(admitted, slices.Collect(maps.Keys(p.sourceRanges))) {
-			exposed = append(exposed, f.Key)
-			now.Class = rules.DropClass
-			c.frontendUpdates = append(c.frontendUpdates, frontendUpdate{key: f.Key, frontend: now})
+		pool := previous.poolByID(current.Pool)
+		if plan.conflictsWith(pool.owner, planned.Key) {
+			continue
 		}
+		if current.Class.HasSourceRanges && model.PrefixesCover(allowed, slices.Collect(maps.Keys(pool.sourceRanges))) {
+			continue
+		}
+
+		exposed = append(exposed, planned.Key)
+		current.Class = rules.DropClass
+		change.frontendUpdates = append(change.frontendUpdates, frontendUpdate{key: planned.Key, frontend: current})
 	}
-	return c, exposed
+	return change, exposed
 }

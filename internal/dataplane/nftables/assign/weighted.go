@@ -11,67 +11,76 @@ import (
 	"minato/internal/dataplane/nftables/rules"
 )
 
-// syncWeightedSlots is fill for a pool whose endpoints have several slots. Each endpoint still has one id. A slot changes
-// only if its endpoint has too many.
+// syncWeightedSlots is like syncSlots, for a pool in which an endpoint can have several slots. Each endpoint still has
+// a single ID. A slot is reassigned only if its endpoint has too many.
 func (a *assignment) syncWeightedSlots(poolID uint32, want *nftables.Pool) {
 	have := make([]uint32, want.Class.Slots)
 	copy(have, a.previous.poolByID(poolID).slots)
+
 	endpointIDs := a.assignEndpointIDs(poolID, want)
 	used := map[uint32]bool{}
-	missingSlots := map[uint32]int{}
-	for i, ep := range endpointIDs {
-		used[ep], missingSlots[ep] = true, want.Slots[i]
+	missingSlots := map[uint32]int{} // by endpoint ID
+	for i, id := range endpointIDs {
+		used[id] = true
+		missingSlots[id] = want.Slots[i]
 	}
 
+	// Each endpoint keeps as many of its slots as it needs.
 	var freeSlots []int
-	for slot, ep := range have {
-		if missingSlots[ep] > 0 {
-			missingSlots[ep]--
+	for slot, id := range have {
+		if missingSlots[id] > 0 {
+			missingSlots[id]--
 		} else {
 			freeSlots = append(freeSlots, slot)
 		}
 	}
 
-	for _, ep := range endpointIDs {
-		for _, slot := range freeSlots[:missingSlots[ep]] {
-			a.setSlot(poolID, slot, have[slot], ep)
+	// The other slots go to the endpoints that have too few.
+	for _, id := range endpointIDs {
+		for _, slot := range freeSlots[:missingSlots[id]] {
+			a.setSlot(poolID, slot, have[slot], id)
 		}
-		freeSlots = freeSlots[missingSlots[ep]:]
+		freeSlots = freeSlots[missingSlots[id]:]
 	}
+
 	a.deleteSurplus(poolID, len(have), used)
 }
 
-// assignEndpointIDs returns the id of each endpoint of a weighted pool, and writes the new endpoints. These take over the ids of
-// removed endpoints, and with them the slots. Both are paired in the order of their numbers of slots.
+// assignEndpointIDs returns the ID of each endpoint of a weighted pool, and adds the elements of new endpoints. A new
+// endpoint takes over the ID of a removed one, and with it the slots. New and removed endpoints are paired in
+// descending order of their slot counts.
 func (a *assignment) assignEndpointIDs(poolID uint32, want *nftables.Pool) []uint32 {
 	ids := make([]uint32, len(want.Endpoints))
-	slotCounts := map[uint32]int{}
+	slotCounts := map[uint32]int{} // by endpoint ID
 	var removed []uint32
-	for _, ep := range a.previous.poolByID(poolID).slots {
-		addr, exists := a.previous.endpointAddr(ep)
-		slotCounts[ep]++
-		if !exists || slotCounts[ep] > 1 {
+	for _, id := range a.previous.poolByID(poolID).slots {
+		addr, exists := a.previous.endpointAddr(id)
+		slotCounts[id]++
+		if !exists || slotCounts[id] > 1 {
 			continue
 		}
-		if i, ok := slices.BinarySearchFunc(want.Endpoints, addr, netip.AddrPort.Compare); ok && ids[i] == 0 {
-			ids[i] = ep
+
+		i, wanted := slices.BinarySearchFunc(want.Endpoints, addr, netip.AddrPort.Compare)
+		if wanted && ids[i] == 0 {
+			ids[i] = id
 		} else {
-			removed = append(removed, ep)
+			removed = append(removed, id)
 		}
 	}
 
-	var added []int
-	for i, ep := range ids {
-		if ep == 0 {
+	var added []int // indexes into want.Endpoints
+	for i, id := range ids {
+		if id == 0 {
 			added = append(added, i)
 		}
 	}
 
 	slices.SortStableFunc(removed, func(x, y uint32) int { return cmp.Compare(slotCounts[y], slotCounts[x]) })
 	slices.SortStableFunc(added, func(x, y int) int { return cmp.Compare(want.Slots[y], want.Slots[x]) })
-	for n, i := range added {
-		if n < len(removed) {
-			ids[i] = removed[n]
+
+	for rank, i := range added {
+		if rank < len(removed) {
+			ids[i] = removed[rank]
 			a.deleteElement(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: ids[i]})
 		} else {
 			ids[i] = nextFreeID(&a.lastIDs.endpoint, a.previous.endpoints)
