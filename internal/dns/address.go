@@ -5,17 +5,19 @@ import (
 	"slices"
 )
 
-// addrEntry is a ClusterIP or the address of an endpoint, with the names that lead to it. It is immutable. There are very
-// many addresses and few queries about them, so their answers are not prepared.
+// addrEntry is a ClusterIP or an endpoint address, together with the names that resolve to it. It is immutable. A
+// cluster has very many addresses and gets few queries about them, so their answers are rendered on demand.
 type addrEntry struct {
-	rawAddr string // 4 or 16
-	// names is sorted, and never empty. A dashed target lacks its first label, so that endpoints share the rest.
-	names []ptrName
+	rawAddr string    // 4 bytes for IPv4, 16 for IPv6
+	names   []ptrName // sorted, never empty, and in the form that ptrName.storedForm returns
 }
 
-func (a ptrName) compare(b ptrName) int { return ptrRecord{ptrName: a}.compare(ptrRecord{ptrName: b}) }
+func (a ptrName) compare(b ptrName) int {
+	return ptrRecord{ptrName: a}.compare(ptrRecord{ptrName: b})
+}
 
-// storedForm returns the name for address.names, given the wire name of its Service.
+// storedForm returns the name as addrEntry.names stores it. A dashed name is reduced to service, the wire name of its
+// Service, so that all endpoints share one string. Its first label can be derived from the address.
 func (a ptrName) storedForm(service string) ptrName {
 	if a.dashed {
 		a.target = service
@@ -30,61 +32,76 @@ func (a *addrEntry) addr() netip.Addr {
 	return addr
 }
 
-// findAddr finds an address; nil if no name leads to it.
+// findAddr returns the entry of an address, or nil if no name resolves to it.
 func (t *tree) findAddr(a netip.Addr) *addrEntry { return t.addresses.find(a.AsSlice()) }
 
-// updatePTRName adds or removes one name of an address that several Services may name.
-func (e treeEdit) updatePTRName(addr netip.Addr, name ptrName, add bool) {
-	a := &addrEntry{rawAddr: string(addr.AsSlice())}
-	if old := e.findAddr(addr); old != nil {
-		a.names = slices.Clone(old.names)
-	}
-
-	i, found := slices.BinarySearchFunc(a.names, name, ptrName.compare)
-	if found {
-		a.names = slices.Delete(a.names, i, i+1)
-	}
-	if add {
-		a.names = slices.Insert(a.names, i, name)
-	}
-
-	if len(a.names) == 0 {
-		e.addresses.delete(a.rawAddr)
-	} else {
-		e.addresses.put(a)
-	}
+// addPTRName records that a name resolves to addr. Several Services may have names for the same address.
+func (e treeEdit) addPTRName(addr netip.Addr, name ptrName) {
+	entry, i := e.copyAddrWithoutName(addr, name)
+	entry.names = slices.Insert(entry.names, i, name)
+	e.addresses.put(entry)
 }
 
-// repeatsPreviousName reports whether the i-th name differs from the one before it only in its port.
+// removePTRName removes one name of addr. Removing the last name removes the address too.
+func (e treeEdit) removePTRName(addr netip.Addr, name ptrName) {
+	entry, _ := e.copyAddrWithoutName(addr, name)
+	if len(entry.names) == 0 {
+		e.addresses.delete(entry.rawAddr)
+		return
+	}
+	e.addresses.put(entry)
+}
+
+// copyAddrWithoutName returns a copy of the entry of addr that does not contain name, and the index at which name would
+// be inserted.
+func (e treeEdit) copyAddrWithoutName(addr netip.Addr, name ptrName) (*addrEntry, int) {
+	entry := &addrEntry{rawAddr: string(addr.AsSlice())}
+	if old := e.findAddr(addr); old != nil {
+		entry.names = slices.Clone(old.names)
+	}
+
+	i, found := slices.BinarySearchFunc(entry.names, name, ptrName.compare)
+	if found {
+		entry.names = slices.Delete(entry.names, i, i+1)
+	}
+	return entry, i
+}
+
+// repeatsPreviousName reports whether a.names[i] is the same name as a.names[i-1], listed again for another port.
 func (a *addrEntry) repeatsPreviousName(i int) bool {
 	return i > 0 && a.names[i].target == a.names[i-1].target && a.names[i].dashed == a.names[i-1].dashed
 }
 
-// hasHostname reports whether a name is among those that are not dashed. A pod may be called like its address.
+// hasHostname reports whether target is one of the address's non-dashed names. Callers use it to avoid duplicates,
+// because a pod's hostname may be the same as its dashed address.
 func (a *addrEntry) hasHostname(target []byte) bool {
-	for _, n := range a.names {
-		if n.dashed || n.target == string(target) { // the dashed ones come last
-			return !n.dashed
+	for _, name := range a.names {
+		if name.dashed {
+			return false // dashed names are sorted last
+		}
+		if name.target == string(target) {
+			return true
 		}
 	}
 	return false
 }
 
-// appendPTR appends as many PTR records as fit. A ClusterIP has one, and an endpoint has one for each Service. Their
-// targets end with domain in place of the zone's own.
+// appendPTR appends as many PTR records for the address as fit into limit bytes. A ClusterIP has one record, and an
+// endpoint has one for each of its Services. In the targets, the cluster domain is replaced by domain.
 func (a *addrEntry) appendPTR(msg []byte, z *zone, domain string, limit int) (_ []byte, answer Answer) {
 	questionEnd := len(msg)
 	for i, name := range a.names {
-		if (i > 0 && a.names[0].isClusterIP) || a.repeatsPreviousName(i) {
+		hiddenByClusterIP := i > 0 && a.names[0].isClusterIP
+		if hiddenByClusterIP || a.repeatsPreviousName(i) {
 			continue
 		}
 
 		target := make([]byte, 0, maxNameLen)
 		if name.dashed {
-			target = appendDashedLabel(append(target, 0), a.addr())
+			target = append(target, 0) // placeholder for the length of the label
+			target = appendDashedLabel(target, a.addr())
 			target[0] = byte(len(target) - 1)
 		}
-
 		target = append(target, name.target...)
 		if name.dashed && a.hasHostname(target) {
 			continue
@@ -99,27 +116,35 @@ func (a *addrEntry) appendPTR(msg []byte, z *zone, domain string, limit int) (_ 
 			break
 		}
 
-		msg = append(appendHeader(msg, questionPtr, TypePTR, z.ttl, len(target)), target...)
+		msg = appendHeader(msg, questionPtr, TypePTR, z.ttl, len(target))
+		msg = append(msg, target...)
 		answer.Answers++
 	}
 	return msg, answer
 }
 
-// dashedNameRecords returns the contents of the name that is made from the address, below the Service with a wire name. It has
-// no items if there is no such name.
+// dashedNameRecords returns the records of the address's dashed name, such as 10-244-1-5.SERVICE. service is the wire
+// name of the Service. The result has no items if the address has no dashed name in that Service.
 func (a *addrEntry) dashedNameRecords(service string) nameRecords {
 	addr := a.addr()
 	host := nameRecords{name: prependLabels(service, dashedLabel(addr))}
 	for _, name := range a.names {
-		if name.dashed && name.target == service {
-			host.items = append(host.items, slices.Repeat([]addrRecord{{target: host.name, addr: addr, port: name.port}}, int(name.count))...)
+		if !name.dashed || name.target != service {
+			continue
+		}
+		for range name.count {
+			host.items = append(host.items, addrRecord{target: host.name, addr: addr, port: name.port})
 		}
 	}
 	return host
 }
 
-// dashedLabel is "10-244-1-5" or "2001-db8--1"; a final dash gets a zero, as with CoreDNS.
-func dashedLabel(a netip.Addr) string { return string(appendDashedLabel(make([]byte, 0, 48), a)) }
+// dashedLabel formats an address as a DNS label, such as "10-244-1-5" or "2001-db8--1". As in CoreDNS, a zero is
+// appended if the label would end in a dash.
+func dashedLabel(addr netip.Addr) string {
+	buf := make([]byte, 0, 48)
+	return string(appendDashedLabel(buf, addr))
+}
 
 func appendDashedLabel(b []byte, a netip.Addr) []byte {
 	start := len(b)

@@ -6,31 +6,39 @@ import (
 	"net/netip"
 )
 
-// Answer says what View.AppendAnswer has appended to the question, and what an upstream must still answer.
+// Answer describes the records that View.AppendAnswer appended, and any work that is left for an upstream.
 type Answer struct {
-	NeedsUpstream   bool   // not ours: nothing was appended, the question is for an upstream
-	TargetInCluster bool   // Chase is in another domain of the cluster, so its server block decides who resolves it
-	CNAMETarget     string // the answer ends in a CNAME to this wire name, which an upstream must resolve; "" for none
-	Rcode           uint8
-	Truncated       bool
+	// NeedsUpstream is true if the name is outside the cluster's zones. Nothing was appended.
+	NeedsUpstream bool
+	// TargetInCluster is true if CNAMETarget is in another domain of the cluster. The server block of that domain then
+	// decides how the target is resolved.
+	TargetInCluster bool
+	// CNAMETarget is the wire name that the caller must still resolve if the answer ends in a CNAME. Otherwise it is
+	// empty.
+	CNAMETarget string
 
-	Answers, Authority, Extra uint16 // records in each section
+	Rcode     uint8
+	Truncated bool
+
+	Answers, Authority, Extra uint16 // number of records in each section
 }
 
-const maxCNAMEChain = 10 // CNAMEs followed inside the zone, as with CoreDNS
+// maxCNAMEChain is how many CNAMEs are followed inside the zone. CoreDNS has the same limit.
+const maxCNAMEChain = 10
 
-// AppendAnswer appends the answer to the question n of the given type to msg, which ends with the question at offset
-// 12. The message stays within limit bytes. turn picks which address comes first. It allocates only for the names of
-// endpoints.
+// AppendAnswer appends the records for name and qtype to msg, which must hold just the header and the question. The
+// message stays within limit bytes. rotation selects which address comes first. Only the names of endpoints cause
+// allocations.
 func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rotation uint32) ([]byte, Answer) {
 	depth, extraDomain, inZone := v.tree.zone.matchZone(name)
 	apex := headerLen + int(name.starts[depth])
 	if extraDomain != "" {
-		var moved Name
-		if !moved.setWithDomain(name, depth, v.tree.zone.domain) {
+		// Extra domains have no records of their own, so look the name up in the cluster domain.
+		var clusterName Name
+		if !clusterName.setWithDomain(name, depth, v.tree.zone.domain) {
 			return v.appendNXDomain(msg, apex)
 		}
-		name = &moved
+		name = &clusterName
 	}
 
 	reverseEntry := v.findReverse(name)
@@ -47,6 +55,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 		if pod, ok := v.lookupPodAddr(name, depth); ok {
 			return v.appendPod(msg, pod, qtype, apex)
 		}
+
 		entry = v.findSRVWithoutUnderscores(name, depth)
 		if entry == nil && !v.existsImplicitly(name, depth) {
 			if v.mayBeUnsyncedPod(name, depth) {
@@ -62,12 +71,10 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 		return AppendANY(msg), Answer{Answers: 1}
 	case qtype == TypeSOA && depth == 0:
 		return v.appendSOA(msg, apex), Answer{Answers: 1}
-	case entry != nil && (qtype == TypeA || qtype == TypeAAAA) && entry.cnameTarget() != "":
-		return v.appendCNAMEChain(msg, entry, qtype, limit, rotation, apex, extraDomain)
-	}
-
-	if entry == nil {
+	case entry == nil:
 		return v.appendNoData(msg, apex)
+	case (qtype == TypeA || qtype == TypeAAAA) && entry.cnameTarget() != "":
+		return v.appendCNAMEChain(msg, entry, qtype, limit, rotation, apex, extraDomain)
 	}
 
 	set := entry.findRRSet(qtype)
@@ -85,11 +92,13 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 	return out, answer
 }
 
-// findName returns the entry of a name; nil if it has none. Those of the names that are made from the addresses of
-// endpoints are not kept, because there are so many.
+// findName returns the entry of a name, or nil if it has none. Dashed endpoint names, such as
+// 10-244-1-5.SERVICE.NAMESPACE.svc, are too numerous to store, so their entries are rendered on demand.
 func (v View) findName(name *Name) *nameEntry {
+	const endpointDepth = 4 // ENDPOINT.SERVICE.NAMESPACE.svc
+
 	entry := v.tree.names.find(name.Wire())
-	if entry != nil || name.labels != v.tree.zone.labels+4 {
+	if entry != nil || name.labels != v.tree.zone.labels+endpointDepth {
 		return entry
 	}
 
@@ -97,20 +106,21 @@ func (v View) findName(name *Name) *nameEntry {
 	if !ok {
 		return nil
 	}
-
-	a := v.tree.findAddr(addr)
-	if a == nil {
+	endpoint := v.tree.findAddr(addr)
+	if endpoint == nil {
 		return nil
 	}
 
-	host := a.dashedNameRecords(string(name.suffixFrom(1)))
-	if len(host.items) == 0 || host.name != string(name.Wire()) { // an IPv6 address has other spellings
+	// An IPv6 address has several spellings, and only the canonical one exists as a name.
+	host := endpoint.dashedNameRecords(string(name.suffixFrom(1)))
+	if len(host.items) == 0 || host.name != string(name.Wire()) {
 		return nil
 	}
 	return renderName(host, v.tree.zone.ttl)
 }
 
-// findReverse returns the address that a name in in-addr.arpa or ip6.arpa stands for; nil if it is not known.
+// findReverse returns the entry of the address that a name in in-addr.arpa or ip6.arpa encodes, or nil if there is
+// none.
 func (v View) findReverse(n *Name) *addrEntry {
 	if addr, ok := n.parseReverseAddr(); ok {
 		return v.tree.findAddr(addr)
@@ -118,8 +128,9 @@ func (v View) findReverse(n *Name) *addrEntry {
 	return nil
 }
 
-// shiftOwnerPointers corrects the additional records of a set for a question whose name is shorter by some bytes, because their
-// owners point to targets after the question.
+// shiftOwnerPointers moves the compression pointers of additional records back by delta bytes. They point to targets
+// behind the question, so they must be adjusted if the queried name is shorter than the name that the records were
+// rendered for.
 func shiftOwnerPointers(records []byte, delta uint16) {
 	for offset := 0; offset < len(records); offset = NextRecordOffset(records, offset) {
 		if owner := binary.BigEndian.Uint16(records[offset:]); owner != questionPtr {
@@ -128,23 +139,32 @@ func shiftOwnerPointers(records []byte, delta uint16) {
 	}
 }
 
-// AppendANY appends the one small record with which questions of type ANY are answered (RFC 8482, 4.2).
+// AppendANY appends the single HINFO record that serves as the minimal answer to ANY queries (RFC 8482, 4.2).
 func AppendANY(msg []byte) []byte {
-	return append(appendHeader(msg, questionPtr, TypeHINFO, DefaultTTL, 9), "\x07RFC8482\x00"...)
+	const data = "\x07RFC8482\x00"
+	msg = appendHeader(msg, questionPtr, TypeHINFO, DefaultTTL, len(data))
+	return append(msg, data...)
 }
 
-// existsImplicitly reports whether a name exists without an entry. These are the apexes, and the upper part of a reverse zone.
+// existsImplicitly reports whether a name exists although it has no entry. That is true for the apex of a zone, and for
+// a reverse name that encodes only part of an address. depth is the number of labels below the apex.
 func (v View) existsImplicitly(n *Name, depth int) bool {
 	if depth == 0 {
 		return true
 	}
-	suffix := string(n.suffixFrom(n.labels - 2))
-	return (suffix == inAddrArpa && n.labels < 4+2 && hasOnlyAddrLabels(n)) || (suffix == ip6Arpa && n.labels < 32+2 && hasOnlyAddrLabels(n))
+
+	switch string(n.suffixFrom(n.labels - arpaLabels)) {
+	case inAddrArpa:
+		return n.labels < reverseIPv4Labels && hasOnlyAddrLabels(n)
+	case ip6Arpa:
+		return n.labels < reverseIPv6Labels && hasOnlyAddrLabels(n)
+	}
+	return false
 }
 
-// hasOnlyAddrLabels reports whether every label of a reverse name could be one of an address.
+// hasOnlyAddrLabels reports whether every label of a reverse name, apart from the arpa suffix, is an octet or a nibble.
 func hasOnlyAddrLabels(n *Name) bool {
-	for i := range n.labels - 2 {
+	for i := range n.labels - arpaLabels {
 		label := n.label(i)
 		if _, ok := parseOctet(label); ok {
 			continue
@@ -156,12 +176,15 @@ func hasOnlyAddrLabels(n *Name) bool {
 	return true
 }
 
-// findSRVWithoutUnderscores finds _port._protocol names written without their underscores, as CoreDNS does.
+// findSRVWithoutUnderscores looks up PORT.PROTOCOL.SERVICE.NAMESPACE.svc as if its first two labels began with an
+// underscore. CoreDNS accepts such names too.
 func (v View) findSRVWithoutUnderscores(n *Name, depth int) *nameEntry {
-	if depth != 5 || n.labels-depth != v.tree.zone.labels || string(n.label(4)) != "svc" {
+	inClusterDomain := n.labels-depth == v.tree.zone.labels
+	if depth != 5 || !inClusterDomain || string(n.label(4)) != "svc" {
 		return nil
 	}
 
+	// Copy the port and protocol labels, adding the underscore where it is missing.
 	var buf [maxNameLen + 2]byte
 	end := 0
 	for i := range 2 {
@@ -180,57 +203,72 @@ func (v View) findSRVWithoutUnderscores(n *Name, depth int) *nameEntry {
 	if end+len(service) > maxNameLen {
 		return nil
 	}
-	return v.tree.names.find(buf[:end+copy(buf[end:], service)])
+	end += copy(buf[end:], service)
+	return v.tree.names.find(buf[:end])
 }
 
-// lookupPodAddr reads a-b-c-d.NAMESPACE.pod: any address is answered in a namespace that exists, which is the deprecated but
-// required part of the specification in CoreDNS's default mode ("pods insecure").
+// lookupPodAddr returns the address in a name of the form 10-244-1-5.NAMESPACE.pod, if Options.Pods allows that name.
+// In the default mode ("pods insecure" in CoreDNS), any address is answered in a namespace that exists. The
+// specification deprecates these names, but still requires them.
 func (v View) lookupPodAddr(n *Name, depth int) (netip.Addr, bool) {
-	if depth != 3 || n.labels-depth != v.tree.zone.labels || string(n.label(2)) != "pod" ||
-		v.tree.names.find(n.suffixFrom(1)) == nil {
+	inClusterDomain := n.labels-depth == v.tree.zone.labels
+	if !inClusterDomain || !v.isInPodNamespace(n, depth) {
 		return netip.Addr{}, false
 	}
-	a, ok := parseDashedLabel(n.label(0))
-	return a, ok && v.tree.zone.options.allowsPodName(n.label(1), a)
+
+	addr, ok := parseDashedLabel(n.label(0))
+	return addr, ok && v.tree.zone.options.allowsPodName(n.label(1), addr)
 }
 
-// mayBeUnsyncedPod reports whether a name that was not found may be that of a pod, because the pods were not read yet.
+// isInPodNamespace reports whether a name has the form LABEL.NAMESPACE.pod, with a namespace that exists.
+func (v View) isInPodNamespace(n *Name, depth int) bool {
+	return depth == 3 && string(n.label(2)) == "pod" && v.tree.names.find(n.suffixFrom(1)) != nil
+}
+
+// mayBeUnsyncedPod reports whether a name that was not found could still belong to a pod, because the initial sync of
+// pods has not finished.
 func (v View) mayBeUnsyncedPod(n *Name, depth int) bool {
-	if v.tree.zone.options.podsAreSynced() || depth != 3 || string(n.label(2)) != "pod" || v.tree.names.find(n.suffixFrom(1)) == nil {
+	if v.tree.zone.options.podsAreSynced() || !v.isInPodNamespace(n, depth) {
 		return false
 	}
 	_, ok := parseDashedLabel(n.label(0))
 	return ok
 }
 
-// parseDashedLabel reads "10-244-1-5" or "2001-db8--1".
-func parseDashedLabel(l []byte) (netip.Addr, bool) {
-	var b [4]byte
-	i := 0
-	rest := l
-	ok := true
-	for ; i < 4 && ok; i++ {
-		part, next, more := bytes.Cut(rest, []byte("-"))
-		if b[i], ok = parseOctet(part); ok && more != (i < 3) {
-			ok = false
-		}
-		rest = next
+// parseDashedLabel parses an address that is written as a DNS label, such as "10-244-1-5" or "2001-db8--1".
+func parseDashedLabel(label []byte) (netip.Addr, bool) {
+	if addr, ok := parseDashedIPv4(label); ok {
+		return addr, true
 	}
 
-	if ok {
-		return netip.AddrFrom4(b), true
-	}
-
-	for _, c := range l {
-		if _, hex := parseNibble(c); !hex && c != '-' {
+	for _, c := range label {
+		if _, isHex := parseNibble(c); !isHex && c != '-' {
 			return netip.Addr{}, false
 		}
 	}
 
-	a, err := netip.ParseAddr(string(bytes.ReplaceAll(l, []byte("-"), []byte(":"))))
-	return a, err == nil
+	withColons := bytes.ReplaceAll(label, []byte("-"), []byte(":"))
+	addr, err := netip.ParseAddr(string(withColons))
+	return addr, err == nil
 }
 
+// parseDashedIPv4 parses a label such as "10-244-1-5" without allocating.
+func parseDashedIPv4(label []byte) (netip.Addr, bool) {
+	var octets [4]byte
+	for i := range octets {
+		part, rest, hasDash := bytes.Cut(label, []byte("-"))
+		octet, ok := parseOctet(part)
+		needsDash := i < len(octets)-1
+		if !ok || hasDash != needsDash {
+			return netip.Addr{}, false
+		}
+		octets[i] = octet
+		label = rest
+	}
+	return netip.AddrFrom4(octets), true
+}
+
+// appendPod appends the address of a pod name, or a NODATA answer if qtype does not match the address family.
 func (v View) appendPod(msg []byte, addr netip.Addr, qtype uint16, apex int) ([]byte, Answer) {
 	if (addr.Is4() && qtype == TypeA) || (addr.Is6() && qtype == TypeAAAA) {
 		return appendAddr(msg, questionPtr, v.tree.zone.ttl, addr), Answer{Answers: 1}
@@ -238,37 +276,47 @@ func (v View) appendPod(msg []byte, addr netip.Addr, qtype uint16, apex int) ([]
 	return v.appendNoData(msg, apex)
 }
 
-// appendCNAMEChain answers an ExternalName: the CNAME and what it leads to. A target in the query's domain without an
-// answer makes the whole one empty (coredns#6088).
-func (v View) appendCNAMEChain(msg []byte, entry *nameEntry, qtype uint16, limit int, rotation uint32, apex int,
-	extraDomain string) ([]byte, Answer) {
+// appendCNAMEChain answers an A or AAAA query for an ExternalName Service. It appends the CNAME, and follows it as long
+// as the targets are in the domain of the query. If such a target has no address, the whole answer is NODATA
+// (coredns#6088).
+func (v View) appendCNAMEChain(
+	msg []byte, entry *nameEntry, qtype uint16, limit int, rotation uint32, apex int, extraDomain string,
+) ([]byte, Answer) {
+	z := v.tree.zone
 	questionEnd := len(msg)
 	owner := uint16(questionPtr)
 	var answer Answer
 	var name Name
+
 	for range maxCNAMEChain {
-		msg = append(appendHeader(msg, owner, TypeCNAME, v.tree.zone.ttl, len(entry.cnameTarget())), entry.cnameTarget()...)
+		// Append the CNAME. Its target is the owner of the next record.
+		target := entry.cnameTarget()
+		msg = appendHeader(msg, owner, TypeCNAME, z.ttl, len(target))
+		targetOffset := len(msg)
+		msg = append(msg, target...)
 		answer.Answers++
-		target := len(msg) - len(entry.cnameTarget())
-		if len(msg) > limit || target >= 1<<14 {
+		if len(msg) > limit || targetOffset > maxPointerOffset {
 			return msg[:questionEnd], Answer{Truncated: true}
 		}
+		owner = pointerBits | uint16(targetOffset)
 
-		owner = 0xC000 | uint16(target)
-		name.Parse(msg[target:])
-		front, domain, own := v.tree.zone.matchZone(&name)
-		if !own || domain != extraDomain {
-			answer.CNAMETarget = entry.cnameTarget()
-			answer.TargetInCluster = own
+		// The caller resolves targets in other domains.
+		name.Parse(msg[targetOffset:])
+		depth, targetDomain, inZone := z.matchZone(&name)
+		if !inZone || targetDomain != extraDomain {
+			answer.CNAMETarget = target
+			answer.TargetInCluster = inZone
 			return msg, answer
 		}
 
-		if extraDomain != "" && !name.setWithDomain(&name, front, v.tree.zone.domain) {
-			break
+		if extraDomain != "" {
+			if ok := name.setWithDomain(&name, depth, z.domain); !ok {
+				break
+			}
 		}
-		if pod, ok := v.lookupPodAddr(&name, front); ok && pod.Is4() == (qtype == TypeA) {
+		if pod, ok := v.lookupPodAddr(&name, depth); ok && pod.Is4() == (qtype == TypeA) {
 			answer.Answers++
-			return appendAddr(msg, owner, v.tree.zone.ttl, pod), answer
+			return appendAddr(msg, owner, z.ttl, pod), answer
 		}
 
 		entry = v.findName(&name)
@@ -278,22 +326,24 @@ func (v View) appendCNAMEChain(msg []byte, entry *nameEntry, qtype uint16, limit
 		if entry.cnameTarget() != "" {
 			continue
 		}
-
-		if s := entry.findRRSet(qtype); s != nil {
-			start := len(msg)
-			out, end := appendRRSet(msg, s, limit, rotation)
-			for ; start < len(out); start += len(s.body) / int(s.answers) {
-				binary.BigEndian.PutUint16(out[start:], owner)
-			}
-			end.Answers += answer.Answers
-			return out, end
+		set := entry.findRRSet(qtype)
+		if set == nil {
+			break
 		}
-		break
+
+		// The chain ends in addresses. They were rendered with the question as their owner, so correct that.
+		out, final := appendRRSet(msg, set, limit, rotation)
+		for offset := len(msg); offset < len(out); offset += set.addrRecordLen() {
+			binary.BigEndian.PutUint16(out[offset:], owner)
+		}
+		final.Answers += answer.Answers
+		return out, final
 	}
 	return v.appendNoData(msg[:questionEnd], apex)
 }
 
-// appendNXDomain answers that the name does not exist, or, before everything was read, that the server cannot say.
+// appendNXDomain answers that the name does not exist. Until the initial sync has finished that is not certain, so it
+// answers SERVFAIL instead.
 func (v View) appendNXDomain(msg []byte, apex int) ([]byte, Answer) {
 	if !v.tree.complete {
 		return msg, Answer{Rcode: RcodeServFail}
@@ -301,63 +351,83 @@ func (v View) appendNXDomain(msg []byte, apex int) ([]byte, Answer) {
 	return v.appendSOA(msg, apex), Answer{Rcode: RcodeNXDomain, Authority: 1}
 }
 
-// appendNoData answers that the name exists and has no record of the type.
+// appendNoData answers that the name exists, but has no records of the queried type.
 func (v View) appendNoData(msg []byte, apex int) ([]byte, Answer) {
 	return v.appendSOA(msg, apex), Answer{Authority: 1}
 }
 
-// appendSOA appends the SOA record of the zone whose name stands at offset apex. The serial is the revision.
+// appendSOA appends the SOA record of a zone. apex is the offset of the zone's name in msg. The serial number is the
+// revision of the table.
 func (v View) appendSOA(msg []byte, apex int) []byte {
-	owner := 0xC000 | uint16(apex)
+	const (
+		nameserver = "\x02ns\x03dns"  // followed by a pointer to the apex
+		mailbox    = "\x0ahostmaster" // followed by a pointer to the apex
+		dataLen    = len(nameserver) + 2 + len(mailbox) + 2 + 5*4
+
+		refresh = 7200
+		retry   = 1800
+		expire  = 86400
+	)
+
+	owner := pointerBits | uint16(apex)
 	ttl := min(v.tree.zone.ttl, maxSOATTL)
-	msg = appendHeader(msg, owner, TypeSOA, ttl, 9+13+20)
-	msg = binary.BigEndian.AppendUint16(append(msg, "\x02ns\x03dns"...), owner)
-	msg = binary.BigEndian.AppendUint16(append(msg, "\x0ahostmaster"...), owner)
-	for _, n := range [...]uint32{uint32(v.tree.revision), 7200, 1800, 86400, ttl} {
-		msg = binary.BigEndian.AppendUint32(msg, n)
+	msg = appendHeader(msg, owner, TypeSOA, ttl, dataLen)
+	msg = binary.BigEndian.AppendUint16(append(msg, nameserver...), owner)
+	msg = binary.BigEndian.AppendUint16(append(msg, mailbox...), owner)
+	for _, field := range [...]uint32{uint32(v.tree.revision), refresh, retry, expire, ttl} {
+		msg = binary.BigEndian.AppendUint32(msg, field)
 	}
 	return msg
 }
 
-// appendRRSet appends as many records of a set as fit. Addresses are rotated, so that clients which take the first one
-// spread; those that are near rotate among themselves and stay in front.
-func appendRRSet(msg []byte, s *rrset, limit int, turn uint32) ([]byte, Answer) {
+// appendRRSet appends as many records of a set as fit into a message of limit bytes.
+func appendRRSet(msg []byte, set *rrset, limit int, rotation uint32) ([]byte, Answer) {
 	room := max(0, limit-len(msg))
-	if s.qtype != TypeA && s.qtype != TypeAAAA {
-		out := append(msg, s.body[:min(room, len(s.body))]...)
-		answers := int(s.answers)
-		extra := int(s.extra)
-		if len(s.body) > room {
-			body, n := TruncateRecords(out[len(msg):], answers+extra, room)
-			out = out[:len(msg)+len(body)]
-			answers = min(answers, n)
-			extra = n - answers
-		}
-		a := Answer{Answers: uint16(answers), Extra: uint16(extra)}
-		a.Truncated = a.Answers < s.answers || !s.complete
-		return out, a
+	if set.qtype == TypeA || set.qtype == TypeAAAA {
+		return appendRotatedAddrs(msg, set, room, rotation)
 	}
 
-	size := len(s.body) / int(s.answers)
-	fit := min(int(s.answers), room/size)
-	left := fit * size
-	near := int(s.nearest)
-	for _, part := range [2]string{s.body[:near*size], s.body[near*size:]} {
-		if len(part) == 0 {
-			continue
-		}
-		cut := int(turn) % (len(part) / size) * size
-		for _, p := range [2]string{part[cut:], part[:cut]} {
-			p = p[:min(left, len(p))]
-			msg = append(msg, p...)
-			left -= len(p)
-		}
+	out := append(msg, set.body[:min(room, len(set.body))]...)
+	answers := int(set.answers)
+	extra := int(set.extra)
+	if len(set.body) > room {
+		body, kept := TruncateRecords(out[len(msg):], answers+extra, room)
+		out = out[:len(msg)+len(body)]
+		answers = min(answers, kept)
+		extra = kept - answers
 	}
-	return msg, Answer{Answers: uint16(fit), Truncated: fit < int(s.answers) || !s.complete}
+
+	truncated := answers < int(set.answers) || !set.complete
+	return out, Answer{Answers: uint16(answers), Extra: uint16(extra), Truncated: truncated}
 }
 
-// TruncateRecords returns the longest run of whole records at the start of body within room bytes, and how many records
-// of the n it holds.
+// appendRotatedAddrs appends as many A or AAAA records as fit into room bytes. It rotates their order, to spread the
+// load of clients that always use the first address. The nearest addresses rotate separately and stay at the front.
+func appendRotatedAddrs(msg []byte, set *rrset, room int, rotation uint32) ([]byte, Answer) {
+	recordLen := set.addrRecordLen()
+	count := min(int(set.answers), room/recordLen)
+	remaining := count * recordLen
+	nearestEnd := int(set.nearest) * recordLen
+
+	for _, group := range [2]string{set.body[:nearestEnd], set.body[nearestEnd:]} {
+		if len(group) == 0 {
+			continue
+		}
+		first := int(rotation) % (len(group) / recordLen)
+		cut := first * recordLen
+		for _, part := range [2]string{group[cut:], group[:cut]} {
+			part = part[:min(remaining, len(part))]
+			msg = append(msg, part...)
+			remaining -= len(part)
+		}
+	}
+
+	truncated := count < int(set.answers) || !set.complete
+	return msg, Answer{Answers: uint16(count), Truncated: truncated}
+}
+
+// TruncateRecords cuts body, which holds n records, after the last whole record that fits into room bytes. It returns
+// the shortened body and the number of records in it.
 func TruncateRecords(body []byte, n, room int) (fit []byte, records int) {
 	end := 0
 	for records < n {
@@ -371,32 +441,35 @@ func TruncateRecords(body []byte, n, room int) (fit []byte, records int) {
 	return body[:end], records
 }
 
-// NextRecordOffset is the offset behind the record at offset at, -1 when it is not whole.
+// NextRecordOffset returns the offset just past the record that starts at offset, or -1 if that record is incomplete.
 func NextRecordOffset(b []byte, offset int) int {
+	const fixedLen = 10 // type, class, TTL and data length
+
+	// Skip the owner name, which ends in the root label or in a two-byte compression pointer.
 	for offset < len(b) && b[offset] != 0 && b[offset] < 0xC0 {
 		offset += 1 + int(b[offset])
 	}
-
 	if offset >= len(b) {
 		return -1
 	}
 	if b[offset] >= 0xC0 {
 		offset++
 	}
-
 	offset++
-	if offset+10 > len(b) {
+
+	if offset+fixedLen > len(b) {
 		return -1
 	}
-
-	offset += 10 + int(binary.BigEndian.Uint16(b[offset+8:]))
+	dataLen := int(binary.BigEndian.Uint16(b[offset+8:]))
+	offset += fixedLen + dataLen
 	if offset > len(b) {
 		return -1
 	}
 	return offset
 }
 
-// TTLOffset is the offset of the TTL of the record at offset at, which NextRecordOffset found whole.
+// TTLOffset returns the offset of the TTL field in the record that starts at offset. The caller must first check with
+// NextRecordOffset that the record is complete.
 func TTLOffset(b []byte, offset int) int {
 	for b[offset] != 0 && b[offset] < 0xC0 {
 		offset += 1 + int(b[offset])
@@ -404,5 +477,5 @@ func TTLOffset(b []byte, offset int) int {
 	if b[offset] >= 0xC0 {
 		offset++
 	}
-	return offset + 1 + 4
+	return offset + 1 + typeClassLen
 }

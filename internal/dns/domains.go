@@ -6,21 +6,25 @@ import (
 	"strings"
 )
 
-// MatchDomain returns the longest domain of the cluster that contains a name, or Domain if none does.
+// MatchDomain returns the longest domain of the cluster that contains name, or z.Domain if none does.
 func (z Zone) MatchDomain(name string) string {
-	wire, _ := ParseName(name)
-	if wz, err := newZone(z); err == nil {
-		if domain := wz.matchWireDomain(wire); domain != wz.domain {
-			return strings.TrimSuffix(formatName(domain), ".")
-		}
+	wireZone, err := newZone(z)
+	if err != nil {
+		return z.Domain
 	}
-	return z.Domain
+
+	wire, _ := ParseName(name)
+	domain := wireZone.matchWireDomain(wire)
+	if domain == wireZone.domain {
+		return z.Domain
+	}
+	return strings.TrimSuffix(formatName(domain), ".")
 }
 
-// ExtraDomains returns the Options.ExtraDomains that are in force.
+// ExtraDomains returns the current value of Options.ExtraDomains.
 func (v View) ExtraDomains() []string { return v.tree.zone.options.ExtraDomains }
 
-// matchWireDomain is Zone.MatchDomain for wire names.
+// matchWireDomain is like Zone.MatchDomain, but takes and returns wire names.
 func (z *zone) matchWireDomain(wire string) string {
 	var n Name
 	n.Parse([]byte(wire))
@@ -28,14 +32,17 @@ func (z *zone) matchWireDomain(wire string) string {
 	return cmp.Or(extraDomain, z.domain)
 }
 
-// setWithDomain sets n to the first labels of another name, followed by a domain. It returns false if that is too long.
+// setWithDomain sets n to the first labels of src, followed by domain. It returns false if the result is too long.
 func (n *Name) setWithDomain(src *Name, labels int, domain string) bool {
-	var b [maxNameLen]byte
-	_, ok := n.Parse(append(append(b[:0], src.wire[:src.starts[labels]]...), domain...))
+	var buf [maxNameLen]byte
+	wire := append(buf[:0], src.wire[:src.starts[labels]]...)
+	wire = append(wire, domain...)
+	_, ok := n.Parse(wire)
 	return ok
 }
 
-// AppendPTR is Append for a query of type PTR whose targets must be in a given domain, which is a wire name.
+// AppendPTR is like AppendAnswer for a PTR query, but puts the targets into the given domain. domain is a wire name; if
+// it is empty, the cluster domain is used.
 func (v View) AppendPTR(msg []byte, n *Name, domain string, limit int) ([]byte, Answer) {
 	if a := v.findReverse(n); a != nil {
 		return a.appendPTR(msg, v.tree.zone, cmp.Or(domain, v.tree.zone.domain), limit)
@@ -43,41 +50,56 @@ func (v View) AppendPTR(msg []byte, n *Name, domain string, limit int) ([]byte, 
 	return v.AppendAnswer(msg, n, TypePTR, limit, 0)
 }
 
-// appendInExtraDomain appends the SRV or NS records of an entry, with their targets moved to a further domain. The data of
-// each such record ends with the uncompressed target, and the owners of the additional records point to the targets.
-func (v View) appendInExtraDomain(msg []byte, e *nameEntry, qtype uint16, domain string, limit int) ([]byte, Answer) {
-	s := e.findRRSet(qtype)
-	question := len(msg)
-	target := recordHeaderLen
+// appendInExtraDomain appends the SRV or NS records of an entry, and replaces the cluster domain in their targets by an
+// extra domain. It relies on how they were rendered: each record ends with its uncompressed target, and the owner of
+// each additional record is a pointer to a target.
+func (v View) appendInExtraDomain(
+	msg []byte, entry *nameEntry, qtype uint16, domain string, limit int,
+) ([]byte, Answer) {
+	set := entry.findRRSet(qtype)
+	body := []byte(set.body)
+	answer := Answer{Truncated: !set.complete}
+	questionEnd := len(msg)
+
+	targetStart := recordHeaderLen // offset of the target within a record
 	if qtype == TypeSRV {
-		target += 6 // priority, weight and port
+		targetStart += srvFixedLen
 	}
 
-	a := Answer{Truncated: !s.complete}
-	body := []byte(s.body)
-	at := 0
-	moved := map[int]int{} // the offset of each target in msg, by the offset for which it was rendered
-	for ; a.Answers < s.answers; a.Answers++ {
-		start, next := len(msg), NextRecordOffset(body, at)
-		msg = append(append(msg, body[at:next-len(v.tree.zone.domain)]...), domain...)
-		if len(msg)-start-target > maxNameLen {
-			return msg[:question], Answer{Rcode: RcodeServFail}
-		} else if len(msg) > limit {
-			return msg[:start], Answer{Answers: a.Answers, Truncated: true}
+	// Copy the answer records, and remember where each target has moved to.
+	movedTargets := map[int]int{} // offset as rendered -> offset in msg
+	offset := 0
+	for range set.answers {
+		start := len(msg)
+		next := NextRecordOffset(body, offset)
+		msg = append(msg, body[offset:next-len(v.tree.zone.domain)]...)
+		msg = append(msg, domain...)
+
+		recordLen := len(msg) - start
+		if recordLen-targetStart > maxNameLen {
+			return msg[:questionEnd], Answer{Rcode: RcodeServFail}
 		}
-		binary.BigEndian.PutUint16(msg[start+recordHeaderLen-2:], uint16(len(msg)-start-recordHeaderLen))
-		moved[headerLen+len(e.name)+4+at+target] = start + target
-		at = next
+		if len(msg) > limit {
+			return msg[:start], Answer{Answers: answer.Answers, Truncated: true}
+		}
+
+		binary.BigEndian.PutUint16(msg[start+recordHeaderLen-2:], uint16(recordLen-recordHeaderLen)) // data length
+		movedTargets[answerSectionOffset(entry.name)+offset+targetStart] = start + targetStart
+		answer.Answers++
+		offset = next
 	}
 
-	for range s.extra {
-		next := NextRecordOffset(body, at)
-		owner := moved[int(binary.BigEndian.Uint16(body[at:])&^0xC000)]
-		if owner < 1<<14 && len(msg)+next-at <= limit {
-			msg = append(binary.BigEndian.AppendUint16(msg, 0xC000|uint16(owner)), body[at+2:next]...)
-			a.Extra++
+	// Copy the additional records that fit, and point their owners to the moved targets.
+	for range set.extra {
+		next := NextRecordOffset(body, offset)
+		oldOwner := int(binary.BigEndian.Uint16(body[offset:]) &^ pointerBits)
+		owner := movedTargets[oldOwner]
+		if owner <= maxPointerOffset && len(msg)+next-offset <= limit {
+			msg = binary.BigEndian.AppendUint16(msg, pointerBits|uint16(owner))
+			msg = append(msg, body[offset+2:next]...)
+			answer.Extra++
 		}
-		at = next
+		offset = next
 	}
-	return msg, a
+	return msg, answer
 }

@@ -10,18 +10,19 @@ import (
 	"minato/internal/text/typo"
 )
 
-// Explanation says why a fully qualified name has no address, and which name may be meant.
+// Explanation says why a fully qualified name has no address, and suggests names that the user may have meant.
 type Explanation struct {
 	Text   string
 	Advice []string
-	// MissingService is the Service that would have the name; zero if it exists, or if the name has another form.
+	// MissingService is the Service that the name refers to, if that Service does not exist. Otherwise it is zero.
 	MissingService model.ServiceName
-	// SimilarServices has the Services that Advice suggests in place of Missing.
+	// SimilarServices lists the Services that Advice suggests instead of MissingService.
 	SimilarServices []*model.Service
 }
 
-// Explain says why a name has no address in s; ok is false when it has one, or when it is not in an own zone. It is
-// pure. It goes over all namespaces, so it is only for questions of users.
+// Explain returns the reason why a name has no address in s. ok is false if the name has an address, or is outside the
+// cluster's domains. Explain has no side effects. It scans all namespaces, so it is meant for diagnostics and not for
+// serving queries.
 func Explain(s *model.Snapshot, z Zone, name string) (r Explanation, ok bool) {
 	wz, err := newZone(z)
 	if err != nil {
@@ -30,7 +31,8 @@ func Explain(s *model.Snapshot, z Zone, name string) (r Explanation, ok bool) {
 	return explainName(s, wz, name, 0)
 }
 
-func explainName(s *model.Snapshot, z *zone, name string, aliasDepth int) (r Explanation, ok bool) {
+// explainName implements Explain. aliasDepth is the number of ExternalName Services that were followed to reach name.
+func explainName(s *model.Snapshot, z *zone, name string, aliasDepth int) (Explanation, bool) {
 	wire, valid := ParseName(name)
 	if !valid {
 		return Explanation{Text: fmt.Sprintf("%q is not a domain name: a label is empty or longer than 63 bytes", name)}, true
@@ -38,12 +40,13 @@ func explainName(s *model.Snapshot, z *zone, name string, aliasDepth int) (r Exp
 
 	name = strings.TrimSuffix(formatName(wire), ".")
 	domain := z.matchWireDomain(wire)
-	prefix, inDomain := strings.CutSuffix("."+name, "."+strings.TrimSuffix(formatName(domain), "."))
-	if aliasDepth > 0 && domain != z.domain && !strings.HasSuffix(prefix, ".svc") {
-		return r, false // a further domain may share its other names with an upstream, by fallthrough
-	}
-	if !inDomain {
-		return r, false
+	suffix := "." + strings.TrimSuffix(formatName(domain), ".")
+	prefix, inDomain := strings.CutSuffix("."+name, suffix)
+
+	// With fallthrough, an upstream may answer the names of an extra domain that are not below svc.
+	mayFallThrough := aliasDepth > 0 && domain != z.domain && !strings.HasSuffix(prefix, ".svc")
+	if mayFallThrough || !inDomain {
+		return Explanation{}, false
 	}
 
 	x := explainer{
@@ -62,16 +65,18 @@ func explainName(s *model.Snapshot, z *zone, name string, aliasDepth int) (r Exp
 	return x.result, x.result.Text != ""
 }
 
+// maxAdvice limits the number of suggestions in an Explanation.
 const maxAdvice = 3
 
+// explainer builds the Explanation of one name.
 type explainer struct {
 	snapshot        *model.Snapshot
 	zone            *zone
-	domain          string // wire name of the domain that has the name
-	name            string
-	clusterWireName string   // moved to the cluster domain
-	labels          []string // below the domain
-	aliasDepth      int      // followed so far
+	domain          string   // wire name of the domain that contains the name
+	name            string   // the name as text, without the final dot
+	clusterWireName string   // the name in wire format, with domain replaced by the cluster domain
+	labels          []string // the labels of the name below domain
+	aliasDepth      int      // number of ExternalName Services followed so far
 	result          Explanation
 }
 
@@ -85,11 +90,12 @@ func (x *explainer) addAdvice(format string, args ...any) {
 	}
 }
 
-// qualify is a name below the domain.
+// qualify joins labels and appends the domain of the name that is being explained.
 func (x *explainer) qualify(labels ...string) string {
 	return strings.Join(labels, ".") + "." + strings.TrimSuffix(formatName(x.domain), ".")
 }
 
+// run fills in x.result. It leaves the text empty if it finds nothing wrong with the name.
 func (x *explainer) run() {
 	n := len(x.labels)
 	if n == 0 {
@@ -117,6 +123,8 @@ func (x *explainer) run() {
 	}
 }
 
+// explainMissingNamespace explains a name whose namespace does not exist. It checks whether the user left out the
+// namespace, swapped it with the Service, or misspelled it.
 func (x *explainer) explainMissingNamespace(ns string) {
 	n := len(x.labels)
 	for other := range x.snapshot.Namespaces() {
@@ -129,10 +137,13 @@ func (x *explainer) explainMissingNamespace(ns string) {
 
 	x.setReason("there is no namespace %q", ns)
 	if n >= 3 {
-		x.result.MissingService = model.ServiceName{Namespace: ns, Name: x.labels[n-3]}
-	}
-	if n >= 3 && x.snapshot.Service(model.ServiceName{Namespace: x.labels[n-3], Name: ns}) != nil {
-		x.addAdvice("the Service comes first: %s", x.qualify(ns, x.labels[n-3], "svc"))
+		service := x.labels[n-3]
+		x.result.MissingService = model.ServiceName{Namespace: ns, Name: service}
+
+		swapped := model.ServiceName{Namespace: service, Name: ns}
+		if x.snapshot.Service(swapped) != nil {
+			x.addAdvice("the Service comes first: %s", x.qualify(ns, service, "svc"))
+		}
 	}
 
 	for other := range x.snapshot.Namespaces() {
@@ -142,15 +153,18 @@ func (x *explainer) explainMissingNamespace(ns string) {
 	}
 }
 
+// explainPodName explains a name below NAMESPACE.pod that is not a dashed address.
 func (x *explainer) explainPodName() {
 	label := x.labels[len(x.labels)-3]
 	if _, ok := parseDashedLabel([]byte(label)); !ok || len(x.labels) > 3 {
 		x.setReason("names of pods are their addresses with dashes, as in %s",
 			x.qualify("10-244-1-5", x.labels[len(x.labels)-2], "pod"))
-		x.addAdvice("a pod has a name of its own below a headless Service: set its hostname and subdomain, or use a StatefulSet")
+		x.addAdvice(
+			"a pod has a name of its own below a headless Service: set its hostname and subdomain, or use a StatefulSet")
 	}
 }
 
+// explainServiceName explains the name of a Service, or a name below it.
 func (x *explainer) explainServiceName(name model.ServiceName) {
 	svc := x.snapshot.Service(name)
 	if svc == nil {
@@ -158,22 +172,25 @@ func (x *explainer) explainServiceName(name model.ServiceName) {
 		return
 	}
 
-	subLabels := x.labels[:len(x.labels)-3]
 	records := x.zone.recordsOf(svc, nil)
-	var own nameRecords
-	if i := slices.IndexFunc(records.names, func(k nameRecords) bool { return k.name == x.clusterWireName }); i >= 0 {
-		own = records.names[i]
+	var match nameRecords
+	if i := slices.IndexFunc(records.names, func(n nameRecords) bool { return n.name == x.clusterWireName }); i >= 0 {
+		match = records.names[i]
+	}
+	isDashedName := func(p ptrRecord) bool { return p.dashed && p.target == x.clusterWireName }
+	if len(match.items) > 0 || slices.ContainsFunc(records.ptrs, isDashedName) {
+		return // the name has an address
 	}
 
+	subLabels := x.labels[:len(x.labels)-3]
 	switch {
-	case len(own.items) > 0:
-	case slices.ContainsFunc(records.ptrs, func(p ptrRecord) bool { return p.dashed && p.target == x.clusterWireName }):
-	case own.cname != "":
-		x.explainExternalName(name, strings.TrimSuffix(formatName(own.cname), "."))
+	case match.cname != "":
+		x.explainExternalName(name, strings.TrimSuffix(formatName(match.cname), "."))
 	case svc.Type == model.TypeExternalName && len(subLabels) > 0:
 		x.setReason("Service %s is an alias (ExternalName): there are no names below it", name)
 	case svc.Type == model.TypeExternalName:
-		x.setReason("the externalName of Service %s, %q, is an address: DNS has aliases to names only", name, svc.ExternalName)
+		x.setReason("the externalName of Service %s, %q, is an address: DNS has aliases to names only",
+			name, svc.ExternalName)
 		x.addAdvice("use a Service without a selector and an EndpointSlice with the address")
 	case svc.Headless && len(records.names) == 0:
 		x.explainNoEndpoints(svc)
@@ -184,7 +201,8 @@ func (x *explainer) explainServiceName(name model.ServiceName) {
 	}
 }
 
-// explainExternalName follows an ExternalName. A target outside the cluster is left to the upstreams.
+// explainExternalName explains why the target of an ExternalName Service has no address. Targets outside the cluster
+// are not checked, because upstreams resolve them.
 func (x *explainer) explainExternalName(name model.ServiceName, target string) {
 	if x.aliasDepth >= maxCNAMEChain {
 		x.setReason("the aliases from Service %s lead in a circle", name)
@@ -198,10 +216,13 @@ func (x *explainer) explainExternalName(name model.ServiceName, target string) {
 	}
 }
 
+// explainMissingService suggests Services with the same name in other namespaces, and Services with a similar name in
+// the same namespace.
 func (x *explainer) explainMissingService(name model.ServiceName) {
 	x.setReason("there is no Service %s", name)
-	subLabels := slices.Clip(x.labels[:len(x.labels)-3]) // such as the name of a pod
 	x.result.MissingService = name
+	subLabels := slices.Clip(x.labels[:len(x.labels)-3]) // for example, the hostname of a pod
+
 	for namespace := range x.snapshot.Namespaces() {
 		svc := x.snapshot.Service(model.ServiceName{Namespace: namespace, Name: name.Name})
 		if svc == nil {
@@ -224,14 +245,11 @@ func (x *explainer) explainMissingService(name model.ServiceName) {
 
 // explainNoEndpoints explains that the name of a headless Service does not exist while no pod is ready (coredns#6210).
 func (x *explainer) explainNoEndpoints(svc *model.Service) {
-	notReady := 0
-	seen := map[netip.Addr]bool{}
-	for b := range svc.AllBackends() {
-		if !seen[b.Addr.Addr()] {
-			notReady++
-		}
-		seen[b.Addr.Addr()] = true
+	addrs := map[netip.Addr]bool{}
+	for backend := range svc.AllBackends() {
+		addrs[backend.Addr.Addr()] = true
 	}
+	notReady := len(addrs)
 
 	switch {
 	case notReady > 0:
@@ -244,14 +262,18 @@ func (x *explainer) explainNoEndpoints(svc *model.Service) {
 	}
 }
 
+// explainMissingEndpoint explains why no ready endpoint of svc has the name label. It points out a matching endpoint
+// that is not ready, or else suggests similar hostnames.
 func (x *explainer) explainMissingEndpoint(svc *model.Service, label string) {
 	x.setReason("no ready endpoint of Service %s is called %q", svc.Name, label)
+
 	for b := range svc.AllBackends() {
 		if !b.Ready && (b.Hostname == label || dashedLabel(b.Addr.Addr()) == label) {
 			x.addAdvice("%s is there, and is not ready", b.Addr.Addr())
 			return
 		}
 	}
+
 	for b := range svc.AllBackends() {
 		if b.Ready && typo.IsSimilar(b.Hostname, label) {
 			x.addAdvice("did you mean %s?", b.Hostname)
@@ -259,6 +281,7 @@ func (x *explainer) explainMissingEndpoint(svc *model.Service, label string) {
 	}
 }
 
+// explainMissingPort explains an SRV name that matches no port of svc, and lists the named ports.
 func (x *explainer) explainMissingPort(svc *model.Service, subLabels []string) {
 	x.setReason("Service %s has no port called %s", svc.Name, strings.Join(subLabels, "."))
 	for _, p := range svc.Ports {

@@ -7,74 +7,86 @@ import (
 )
 
 const (
-	rootBits   = 7
-	branchBits = 6
+	rootBits   = 7 // hash bits that select a branch
+	branchBits = 6 // hash bits that select a shard within the branch
 	fanOut     = 1 << branchBits
 )
 
-// keyed is a pointer to a value that has its key in it.
+// keyed is the constraint for the values of an index: pointers to structs that contain their own key.
 type keyed interface {
 	comparable
 	key() string
 }
 
-// index is a hash table whose copies share their parts. An edit copies the path to the shards that it touches, a few
-// hundred bytes for each. So a change costs the same at any size.
+// index is a copy-on-write hash table with three levels: root, branches and shards. An edit copies only the branches
+// and shards that it modifies, a few hundred bytes each, so the cost of a change does not depend on the size of the
+// table.
 type index[V keyed] struct {
 	seed       maphash.Seed
-	branches   [1 << rootBits]*branch[V] // by the first bits of the hash of a key
+	branches   [1 << rootBits]*branch[V] // indexed by branchIndex
 	len        int
-	generation uint64 // grows with every copy that may be changed
+	generation uint64 // incremented for each edit; parts from older generations are shared and read-only
 }
 
+// branch is the middle level of an index.
 type branch[V keyed] struct {
-	generation uint64            // that made it
-	shards     [fanOut]*shard[V] // by the next bits
+	generation uint64            // generation of the edit that created the branch
+	shards     [fanOut]*shard[V] // indexed by shardIndex
 }
 
-// shard is a small open-addressed hash table; the length is a power of two and at least a quarter is free.
+// shard is a small hash table with linear probing. The number of slots is a power of two, and at least a quarter of
+// them are free.
 type shard[V keyed] struct {
-	generation uint64 // that made it
+	generation uint64 // generation of the edit that created the shard
 	slots      []slot[V]
-	count      int
+	count      int // number of used slots
 }
 
 type slot[V keyed] struct {
 	hash  uint64
-	value V // nil: free
+	value V // nil if the slot is free
 }
+
+// branchIndex selects a branch by the top bits of a hash.
+func branchIndex(hash uint64) uint64 { return hash >> (64 - rootBits) }
+
+// shardIndex selects a shard by the bits of a hash that follow those of branchIndex.
+func shardIndex(hash uint64) uint64 { return (hash >> (64 - rootBits - branchBits)) % fanOut }
 
 func (s slot[V]) isUsed() bool {
 	var free V
 	return s.value != free
 }
 
-// find returns the value of a key; nil if there is none.
-func (x *index[V]) find(key []byte) (none V) {
-	h := maphash.Bytes(x.seed, key)
-	s := x.shardFor(h)
+// find returns the value stored under key, or nil if there is none.
+func (x *index[V]) find(key []byte) V {
+	var none V
+	hash := maphash.Bytes(x.seed, key)
+	s := x.shardFor(hash)
 	if s == nil {
 		return none
 	}
+
 	mask := len(s.slots) - 1
-	for i := int(h) & mask; s.slots[i].isUsed(); i = (i + 1) & mask {
-		if o := &s.slots[i]; o.hash == h && o.value.key() == string(key) {
-			return o.value
+	for i := int(hash) & mask; s.slots[i].isUsed(); i = (i + 1) & mask {
+		candidate := &s.slots[i]
+		if candidate.hash == hash && candidate.value.key() == string(key) {
+			return candidate.value
 		}
 	}
 	return none
 }
 
-// shardFor is where the values with a hash are, nil when there are none.
-func (x *index[V]) shardFor(h uint64) *shard[V] {
-	b := x.branches[h>>(64-rootBits)]
+// shardFor returns the shard that a hash belongs to, or nil if that shard is empty.
+func (x *index[V]) shardFor(hash uint64) *shard[V] {
+	b := x.branches[branchIndex(hash)]
 	if b == nil {
 		return nil
 	}
-	return b.shards[h>>(64-rootBits-branchBits)%fanOut]
+	return b.shards[shardIndex(hash)]
 }
 
-// values goes over the values in no order.
+// values iterates over all values in no particular order.
 func (x *index[V]) values() iter.Seq[V] {
 	return func(yield func(V) bool) {
 		for _, b := range x.branches {
@@ -85,8 +97,8 @@ func (x *index[V]) values() iter.Seq[V] {
 				if s == nil {
 					continue
 				}
-				for _, o := range s.slots {
-					if o.isUsed() && !yield(o.value) {
+				for _, slot := range s.slots {
+					if slot.isUsed() && !yield(slot.value) {
 						return
 					}
 				}
@@ -95,97 +107,104 @@ func (x *index[V]) values() iter.Seq[V] {
 	}
 }
 
-// cloneForWrite makes a shard of an edit's own with room for one more.
+// cloneForWrite returns a copy of s that belongs to the given generation and has room for one more value. If s is nil,
+// it returns an empty shard.
 func (s *shard[V]) cloneForWrite(generation uint64) *shard[V] {
 	if s == nil {
 		return &shard[V]{generation: generation, slots: make([]slot[V], 4)}
 	}
-	c := &shard[V]{generation: generation, slots: s.slots, count: s.count}
-	c.growIfFull()
-	if len(c.slots) == len(s.slots) {
-		c.slots = slices.Clone(s.slots)
+
+	clone := &shard[V]{generation: generation, slots: s.slots, count: s.count}
+	clone.growIfFull()
+	if len(clone.slots) == len(s.slots) { // it did not grow, so the slots are still shared
+		clone.slots = slices.Clone(s.slots)
 	}
-	return c
+	return clone
 }
 
-// growIfFull doubles the table when one more value would leave less than a quarter free.
+// growIfFull doubles the number of slots if one more value would leave less than a quarter of them free.
 func (s *shard[V]) growIfFull() {
 	if (s.count+1)*4 <= len(s.slots)*3 {
 		return
 	}
-	old := s.slots
-	s.slots = make([]slot[V], 2*len(old))
-	for _, o := range old {
-		if o.isUsed() {
-			s.slots[s.slotIndex(o.hash, o.value.key())] = o
+
+	oldSlots := s.slots
+	s.slots = make([]slot[V], 2*len(oldSlots))
+	for _, old := range oldSlots {
+		if old.isUsed() {
+			i := s.slotIndex(old.hash, old.value.key())
+			s.slots[i] = old
 		}
 	}
 }
 
-// slotIndex is the slot of a key, or the free one where it belongs.
-func (s *shard[V]) slotIndex(h uint64, key string) int {
+// slotIndex returns the index of the slot that holds key, or of the free slot where key would be inserted.
+func (s *shard[V]) slotIndex(hash uint64, key string) int {
 	mask := len(s.slots) - 1
-	i := int(h) & mask
-	for s.slots[i].isUsed() && (s.slots[i].hash != h || s.slots[i].value.key() != key) {
+	i := int(hash) & mask
+	for s.slots[i].isUsed() && (s.slots[i].hash != hash || s.slots[i].value.key() != key) {
 		i = (i + 1) & mask
 	}
 	return i
 }
 
-// removeAt empties slot i and moves up those behind it which would no longer be found.
-func (s *shard[V]) removeAt(i int) {
+// removeAt frees a slot. Linear probing stops at a free slot, so later values that would become unreachable are shifted
+// back into the gap.
+func (s *shard[V]) removeAt(gap int) {
 	mask := len(s.slots) - 1
+	for i := (gap + 1) & mask; s.slots[i].isUsed(); i = (i + 1) & mask {
+		home := int(s.slots[i].hash) & mask
+		probeCrossesGap := (i-home)&mask >= (i-gap)&mask
+		if probeCrossesGap {
+			s.slots[gap] = s.slots[i]
+			gap = i
+		}
+	}
+
+	s.slots[gap] = slot[V]{}
 	s.count--
-	for j := (i + 1) & mask; ; j = (j + 1) & mask {
-		o := s.slots[j]
-		if !o.isUsed() {
-			break
-		}
-		if home := int(o.hash) & mask; (j-home)&mask >= (j-i)&mask {
-			s.slots[i] = o
-			i = j
-		}
-	}
-	s.slots[i] = slot[V]{}
 }
 
-// writableShard is the shard of a hash, as a copy of this edit's own.
-func (x *index[V]) writableShard(h uint64) *shard[V] {
-	b := &x.branches[h>>(64-rootBits)]
+// writableShard returns the shard for a hash, with room for one more value. It first copies the branch and the shard if
+// they are still shared with an older generation.
+func (x *index[V]) writableShard(hash uint64) *shard[V] {
+	b := x.branches[branchIndex(hash)]
 	switch {
-	case *b == nil:
-		*b = &branch[V]{generation: x.generation}
-	case (*b).generation != x.generation:
-		c := **b
-		c.generation = x.generation
-		*b = &c
+	case b == nil:
+		b = &branch[V]{generation: x.generation}
+	case b.generation != x.generation:
+		b = &branch[V]{generation: x.generation, shards: b.shards}
+	}
+	x.branches[branchIndex(hash)] = b
+
+	s := b.shards[shardIndex(hash)]
+	if s != nil && s.generation == x.generation {
+		s.growIfFull()
+		return s
 	}
 
-	s := &(*b).shards[h>>(64-rootBits-branchBits)%fanOut]
-	if *s == nil || (*s).generation != x.generation {
-		*s = (*s).cloneForWrite(x.generation)
-	} else {
-		(*s).growIfFull()
-	}
-	return *s
+	s = s.cloneForWrite(x.generation)
+	b.shards[shardIndex(hash)] = s
+	return s
 }
 
-// put sets the value of its key. Like delete, it is only for the index of an edit.
-func (x *index[V]) put(v V) {
-	h := maphash.String(x.seed, v.key())
-	s := x.writableShard(h)
-	i := s.slotIndex(h, v.key())
+// put stores a value under its key, replacing any previous value. Only the index of a treeEdit may be modified.
+func (x *index[V]) put(value V) {
+	hash := maphash.String(x.seed, value.key())
+	s := x.writableShard(hash)
+	i := s.slotIndex(hash, value.key())
 	if !s.slots[i].isUsed() {
 		s.count++
 		x.len++
 	}
-	s.slots[i] = slot[V]{h, v}
+	s.slots[i] = slot[V]{hash: hash, value: value}
 }
 
+// delete removes the value stored under key, if any. Only the index of a treeEdit may be modified.
 func (x *index[V]) delete(key string) {
-	h := maphash.String(x.seed, key)
-	s := x.writableShard(h)
-	if i := s.slotIndex(h, key); s.slots[i].isUsed() {
+	hash := maphash.String(x.seed, key)
+	s := x.writableShard(hash)
+	if i := s.slotIndex(hash, key); s.slots[i].isUsed() {
 		s.removeAt(i)
 		x.len--
 	}
@@ -193,10 +212,10 @@ func (x *index[V]) delete(key string) {
 		return
 	}
 
-	// Empty shards are small, but each would keep a whole page of the heap.
-	b := &x.branches[h>>(64-rootBits)]
-	(*b).shards[h>>(64-rootBits-branchBits)%fanOut] = nil
-	if (*b).shards == [fanOut]*shard[V]{} {
-		*b = nil
+	// Drop empty shards and branches. They are small, but each could keep a whole heap page alive.
+	b := x.branches[branchIndex(hash)]
+	b.shards[shardIndex(hash)] = nil
+	if b.shards == [fanOut]*shard[V]{} {
+		x.branches[branchIndex(hash)] = nil
 	}
 }

@@ -6,23 +6,32 @@ import (
 )
 
 const (
-	maxNameLen = 255 // bytes of a name on the wire, with the root label (RFC 1035, 3.1)
-	maxLabels  = 127
+	maxNameLen  = 255 // bytes on the wire, including the root label (RFC 1035, 3.1)
+	maxLabelLen = 63
+	maxLabels   = 127
+
+	rootName = "\x00" // "." in wire format
+
+	arpaLabels        = 2 // labels in "in-addr.arpa" and in "ip6.arpa"
+	reverseIPv4Labels = 4 + arpaLabels
+	reverseIPv6Labels = 32 + arpaLabels
 )
 
-// Name is the name of a question: lower-cased wire bytes and where its labels start. It is reused from query to
-// query, so that parsing allocates nothing.
+// Name is a parsed query name in lower-case wire format. A Name can be reused for the next query, so that parsing does
+// not allocate.
 type Name struct {
 	wire   [maxNameLen]byte
-	length int // bytes, with the root label
-	starts [maxLabels + 1]uint8
-	labels int // without the root
+	length int                  // used bytes of wire, including the root label
+	starts [maxLabels + 1]uint8 // offset of each label in wire
+	labels int                  // number of labels, not counting the root
 }
 
-// Parse reads an uncompressed name at the start of b and returns its length on the wire. A pointer, a label of more
-// than 63 bytes, or a name of more than 255 is refused: no honest client puts one into a question.
+// Parse reads an uncompressed name from the start of b and returns its length on the wire. It rejects compression
+// pointers, labels longer than 63 bytes and names longer than 255 bytes, because no legitimate client sends them in a
+// query.
 func (n *Name) Parse(b []byte) (length int, ok bool) {
-	n.length, n.labels = 0, 0
+	n.length = 0
+	n.labels = 0
 	for i := 0; i < len(b) && i < maxNameLen; {
 		labelLen := int(b[i])
 		if labelLen == 0 {
@@ -32,31 +41,32 @@ func (n *Name) Parse(b []byte) (length int, ok bool) {
 			return n.length, true
 		}
 
-		if labelLen > 63 || i+1+labelLen >= len(b) || i+1+labelLen >= maxNameLen {
+		next := i + 1 + labelLen
+		if labelLen > maxLabelLen || next >= len(b) || next >= maxNameLen {
 			return 0, false
 		}
 
 		n.starts[n.labels] = uint8(i)
 		n.labels++
 		n.wire[i] = byte(labelLen)
-		for j := i + 1; j <= i+labelLen; j++ {
+		for j := i + 1; j < next; j++ {
 			n.wire[j] = toLower(b[j])
 		}
-		i += 1 + labelLen
+		i = next
 	}
 	return 0, false
 }
 
-// Wire is the lower-cased name. It is valid until the next Parse.
+// Wire returns the name in lower-case wire format. The result is valid until the next call to Parse.
 func (n *Name) Wire() []byte { return n.wire[:n.length] }
 
-// String is the name as text, with its final dot.
+// String returns the name as text, with its final dot.
 func (n *Name) String() string { return formatName(string(n.Wire())) }
 
-// suffixFrom is the name without its first i labels.
+// suffixFrom returns the name in wire format without its first i labels.
 func (n *Name) suffixFrom(i int) []byte { return n.wire[n.starts[i]:n.length] }
 
-// label is the i-th label from the left, without its length byte.
+// label returns the i-th label from the left, without its length byte.
 func (n *Name) label(i int) []byte {
 	start := int(n.starts[i])
 	return n.wire[start+1 : start+1+int(n.wire[start])]
@@ -69,73 +79,90 @@ func toLower(c byte) byte {
 	return c
 }
 
-// matchReverseZone reports whether n belongs to the reverse zone of p, and how many labels stand in front of the zone's
-// apex. Zones are cut at whole octets or nibbles: 10.96.0.0/12 is sixteen zones of two octets.
-func (n *Name) matchReverseZone(p netip.Prefix) (depth int, ok bool) {
-	a, depth, ok := n.parseReversePrefix(p.Addr().Is4(), p.Bits())
-	return depth, ok && p.Contains(a)
+// matchReverseZone reports whether n is in a reverse zone of prefix. depth is the number of labels of n below the apex
+// of that zone. Zones are cut at whole octets or nibbles, so 10.96.0.0/12 consists of sixteen /16 zones.
+func (n *Name) matchReverseZone(prefix netip.Prefix) (depth int, ok bool) {
+	var addr netip.Addr
+	if prefix.Addr().Is4() {
+		addr, depth, ok = n.parseReverseIPv4(prefix.Bits())
+	} else {
+		addr, depth, ok = n.parseReverseIPv6(prefix.Bits())
+	}
+	return depth, ok && prefix.Contains(addr)
 }
 
-// parseReverseAddr returns the address whose reverse name is n.
-func (n *Name) parseReverseAddr() (a netip.Addr, ok bool) {
+// parseReverseAddr returns the address that n encodes, if n is a complete name in in-addr.arpa or ip6.arpa.
+func (n *Name) parseReverseAddr() (addr netip.Addr, ok bool) {
 	switch n.labels {
-	case 4 + 2:
-		a, _, ok = n.parseReversePrefix(true, 32)
-	case 32 + 2:
-		a, _, ok = n.parseReversePrefix(false, 128)
+	case reverseIPv4Labels:
+		addr, _, ok = n.parseReverseIPv4(32)
+	case reverseIPv6Labels:
+		addr, _, ok = n.parseReverseIPv6(128)
 	}
-	return a, ok
+	return addr, ok
 }
 
-// parseReversePrefix reads at least the first bits of an address from the end of n. front is the number of labels that are left.
-func (n *Name) parseReversePrefix(ipv4 bool, bits int) (_ netip.Addr, front int, ok bool) {
-	var b [16]byte
-	if ipv4 {
-		k := (bits + 7) / 8
-		front = n.labels - 2 - k
-		if front < 0 || string(n.suffixFrom(front+k)) != inAddrArpa {
-			return netip.Addr{}, 0, false
-		}
-		for i := range k {
-			if b[i], ok = parseOctet(n.label(front + k - 1 - i)); !ok {
-				return netip.Addr{}, 0, false
-			}
-		}
-		return netip.AddrFrom4([4]byte(b[:4])), front, true
-	}
-
-	k := (bits + 3) / 4
-	front = n.labels - 2 - k
-	if front < 0 || string(n.suffixFrom(front+k)) != ip6Arpa {
+// parseReverseIPv4 parses the first bits of an address, rounded up to whole octets, from a name in in-addr.arpa. depth
+// is the number of leading labels that were not needed.
+func (n *Name) parseReverseIPv4(bits int) (_ netip.Addr, depth int, ok bool) {
+	octets := (bits + 7) / 8
+	suffixStart := n.labels - arpaLabels
+	depth = suffixStart - octets
+	if depth < 0 || string(n.suffixFrom(suffixStart)) != inAddrArpa {
 		return netip.Addr{}, 0, false
 	}
 
-	for i := range k {
-		l := n.label(front + k - 1 - i)
-		v, ok := parseNibble(l[0])
-		if !ok || len(l) != 1 {
+	var addr [4]byte
+	for i := range octets {
+		addr[i], ok = parseOctet(n.label(suffixStart - 1 - i))
+		if !ok {
 			return netip.Addr{}, 0, false
 		}
-		b[i/2] |= v << (4 * (1 - i%2))
 	}
-	return netip.AddrFrom16(b), front, true
+	return netip.AddrFrom4(addr), depth, true
 }
 
-// parseOctet reads "0" to "255", without leading zeros.
+// parseReverseIPv6 parses the first bits of an address, rounded up to whole nibbles, from a name in ip6.arpa. depth is
+// the number of leading labels that were not needed.
+func (n *Name) parseReverseIPv6(bits int) (_ netip.Addr, depth int, ok bool) {
+	nibbles := (bits + 3) / 4
+	suffixStart := n.labels - arpaLabels
+	depth = suffixStart - nibbles
+	if depth < 0 || string(n.suffixFrom(suffixStart)) != ip6Arpa {
+		return netip.Addr{}, 0, false
+	}
+
+	var addr [16]byte
+	for i := range nibbles {
+		label := n.label(suffixStart - 1 - i)
+		nibble, ok := parseNibble(label[0])
+		if !ok || len(label) != 1 {
+			return netip.Addr{}, 0, false
+		}
+		shift := 4 * (1 - i%2) // the high nibble comes first
+		addr[i/2] |= nibble << shift
+	}
+	return netip.AddrFrom16(addr), depth, true
+}
+
+// parseOctet parses a decimal number from 0 to 255. Leading zeros are not allowed.
 func parseOctet(label []byte) (byte, bool) {
-	if len(label) == 0 || len(label) > 3 || (len(label) > 1 && label[0] == '0') {
+	hasLeadingZero := len(label) > 1 && label[0] == '0'
+	if len(label) == 0 || len(label) > 3 || hasLeadingZero {
 		return 0, false
 	}
-	v := 0
+
+	value := 0
 	for _, c := range label {
 		if c < '0' || c > '9' {
 			return 0, false
 		}
-		v = v*10 + int(c-'0')
+		value = value*10 + int(c-'0')
 	}
-	return byte(v), v <= 255
+	return byte(value), value <= 255
 }
 
+// parseNibble parses a lower-case hexadecimal digit.
 func parseNibble(c byte) (byte, bool) {
 	switch {
 	case '0' <= c && c <= '9':
@@ -146,32 +173,34 @@ func parseNibble(c byte) (byte, bool) {
 	return 0, false
 }
 
-// ParseName turns text into a lower-cased wire name. It knows no escapes: what comes from Kubernetes has none.
+// ParseName converts a name from text to lower-case wire format. It does not support escapes, because Kubernetes names
+// have none.
 func ParseName(s string) (wire string, ok bool) {
 	s = strings.TrimSuffix(s, ".")
 	if s == "" {
-		return "\x00", true
+		return rootName, true
 	}
-	wire = prependLabels("\x00", strings.Split(s, ".")...)
+	wire = prependLabels(rootName, strings.Split(s, ".")...)
 	return wire, wire != ""
 }
 
-// formatName prints a wire name with its final dot. Bytes that would be taken for something else are escaped as in a zone
-// file (RFC 1035, 5.1), so that two different names never print alike.
+// formatName converts a wire name to text, with its final dot. Special and unprintable bytes are escaped as in a zone
+// file (RFC 1035, 5.1), so that different names never have the same text.
 func formatName(wire string) string {
-	if wire == "\x00" {
+	if wire == rootName {
 		return "."
 	}
 
 	var b strings.Builder
 	for i := 0; i < len(wire) && wire[i] != 0; i += 1 + int(wire[i]) {
-		for _, c := range []byte(wire[i+1 : i+1+int(wire[i])]) {
+		label := wire[i+1 : i+1+int(wire[i])]
+		for _, c := range []byte(label) {
 			switch {
 			case c == '.' || c == '\\':
 				b.WriteByte('\\')
 				b.WriteByte(c)
 			case c <= ' ' || c > '~':
-				b.WriteString("\\" + string([]byte{'0' + c/100, '0' + c/10%10, '0' + c%10}))
+				b.Write([]byte{'\\', '0' + c/100, '0' + c/10%10, '0' + c%10}) // \DDD, in decimal
 			default:
 				b.WriteByte(c)
 			}

@@ -5,40 +5,48 @@ import (
 	"slices"
 )
 
-// PodMode says which names such as 10-244-1-5.NAMESPACE.pod exist. The modes are those of CoreDNS.
+// PodMode selects which pod names, such as 10-244-1-5.NAMESPACE.pod, are answered. The modes are the same as in
+// CoreDNS.
 type PodMode uint8
 
 const (
-	PodsInsecure PodMode = iota // any address, in a namespace that exists: what kubeadm sets, and the default
-	PodsDisabled                // none
-	PodsVerified                // addresses of pods of that namespace
+	PodsInsecure PodMode = iota // any address in an existing namespace; this is the default, and kubeadm sets it too
+	PodsDisabled                // no pod names
+	PodsVerified                // only the addresses of pods in that namespace
 )
 
-// Options are those of CoreDNS's plugin kubernetes. The zero value is the default.
+// Options holds the options of CoreDNS's kubernetes plugin. The zero value selects the defaults.
 type Options struct {
 	Pods PodMode
-	// PodExists reports for PodsVerified whether a pod of the namespace has the address, given as text. It is called
-	// at any time and from any goroutine. Nil: no pod has.
+	// PodExists reports whether a pod in the namespace has the address. It is used with PodsVerified, and may be called at
+	// any time from any goroutine. If it is nil, no pod exists.
 	PodExists func(namespace, addr string) bool
-	// PodsSynced reports whether PodExists knows the pods yet; nil: it does. Before, names of pods that it does not
-	// find get SERVFAIL.
-	PodsSynced         func() bool
-	TTL                int      // seconds; 0: 5, negative: 0
-	EndpointPodNames   bool     // endpoints without a hostname are called as their pods are
-	NoEndpoints        bool     // no names of endpoints, and so none of headless Services
-	IgnoreEmptyService bool     // a Service without ready endpoints does not exist
-	Namespaces         []string // those whose names exist; empty: all
-	// ReverseZones are wire names of reverse zones that are ours, like "\x07in-addr\x04arpa\x00". They count beside
-	// the ranges of Zone.ReverseCIDRs, which minato-agent does not know.
+	// PodsSynced reports whether the initial sync of pods has finished. Until then, queries for unknown pod names get
+	// SERVFAIL. If it is nil, pods count as synced.
+	PodsSynced func() bool
+
+	TTL                int      // in seconds; 0 selects DefaultTTL, and a negative value selects a TTL of 0
+	EndpointPodNames   bool     // name endpoints that have no hostname after their pod
+	NoEndpoints        bool     // serve no endpoint names, and therefore no headless Services
+	IgnoreEmptyService bool     // treat a Service without ready endpoints as nonexistent
+	Namespaces         []string // namespaces to serve; empty means all
+
+	// ReverseZones lists the wire names of reverse zones that the cluster is authoritative for, such as
+	// "\x07in-addr\x04arpa\x00". They apply in addition to Zone.ReverseCIDRs, which minato-agent does not know.
 	ReverseZones []string
-	// ExtraDomains are wire names of further domains that have the same names as Zone.Domain. They have no records of
-	// their own: a query is looked up in Zone.Domain.
+	// ExtraDomains lists the wire names of additional domains that mirror Zone.Domain. They have no records of their own,
+	// so queries for them are looked up in Zone.Domain.
 	ExtraDomains []string
 }
 
 const (
-	DefaultTTL = 5 // seconds, CoreDNS's default; nothing of ours caches the own zone, so it bounds what clients keep
-	maxSOATTL  = 5 // of what does not exist: a longer one hides new pods of a StatefulSet (kubernetes#92559)
+	// DefaultTTL is the default TTL of records in seconds, as in CoreDNS. The server never caches the cluster's zones, so
+	// this also limits how long clients see outdated records.
+	DefaultTTL = 5
+
+	// maxSOATTL limits how many seconds clients cache negative answers. A longer time would hide new pods of a StatefulSet
+	// (kubernetes#92559).
+	maxSOATTL = 5
 )
 
 func (o *Options) effectiveTTL() uint32 {
@@ -51,17 +59,18 @@ func (o *Options) effectiveTTL() uint32 {
 	return uint32(o.TTL)
 }
 
-// exposesNamespace reports whether names of the namespace may exist.
+// exposesNamespace reports whether names in the namespace are served.
 func (o *Options) exposesNamespace(namespace string) bool {
 	return len(o.Namespaces) == 0 || slices.Contains(o.Namespaces, namespace)
 }
 
-// podsAreSynced reports whether all pods were read.
+// podsAreSynced reports whether the initial sync of pods has finished, or is not needed in this mode.
 func (o *Options) podsAreSynced() bool {
 	return o.Pods != PodsVerified || o.PodsSynced == nil || o.PodsSynced()
 }
 
-// allowsPodName reports whether the address is answered as a pod's name, in a namespace that exists.
+// allowsPodName reports whether the pod mode allows a pod name for the address. The caller checks that the namespace
+// exists.
 func (o *Options) allowsPodName(namespace []byte, a netip.Addr) bool {
 	switch o.Pods {
 	case PodsInsecure:

@@ -9,61 +9,74 @@ import (
 	"minato/internal/model"
 )
 
-// serviceRecords are the names and records of one Service in canonical order, so that equal records are equal values.
+// serviceRecords holds the DNS records of one Service. They are sorted, so that two sets of records can be compared
+// element by element.
 type serviceRecords struct {
-	service string // its own wire name
+	service string // wire name of the Service
 	names   []nameRecords
 	ptrs    []ptrRecord
 }
 
-// nameRecords is a name below the cluster domain with its contents. A name without items and target exists only because there
-// are names below it: an empty non-terminal (RFC 8020).
+// nameRecords holds the records of one name below the cluster domain. A name with neither items nor a CNAME is an empty
+// non-terminal: it exists only because there are names below it (RFC 8020).
 type nameRecords struct {
-	name  string // wire
+	name  string // in wire format
 	items []addrRecord
-	cname string // of an ExternalName, in wire form
+	cname string // wire name of the target, for an ExternalName Service
 }
 
-// addrRecord is one address and port behind a name. A name's A, AAAA and SRV records all follow from its items.
+// addrRecord is one address and port that a name resolves to. The A, AAAA and SRV records of the name are derived from
+// it.
 type addrRecord struct {
-	target   string // wire name that SRV records point to
+	target   string // wire name that the SRV record points to
 	addr     netip.Addr
-	port     uint16 // 0: no SRV record, as for a Service without ports
-	distance uint8  // 0 first, for topology; see distance
+	port     uint16 // 0 means no SRV record, as for a Service without ports
+	distance uint8  // lower values are answered first; see topologyDistance
 }
 
 func (a addrRecord) compare(b addrRecord) int {
-	return cmp.Or(cmp.Compare(a.distance, b.distance), a.addr.Compare(b.addr), cmp.Compare(a.port, b.port),
-		strings.Compare(a.target, b.target))
+	return cmp.Or(
+		cmp.Compare(a.distance, b.distance),
+		a.addr.Compare(b.addr),
+		cmp.Compare(a.port, b.port),
+		strings.Compare(a.target, b.target),
+	)
 }
 
-// ptrRecord is one PTR record.
+// ptrRecord maps an address back to one of its names.
 type ptrRecord struct {
 	addr netip.Addr
 	ptrName
 }
 
-// ptrName is a name that leads to an address.
+// ptrName is a name that resolves to an address, and so the target of a PTR record.
 type ptrName struct {
-	target      string // wire
-	port        uint16 // of the endpoint; 0: none
-	count       uint16 // how often the Service lists the same endpoint; the weights of SRV records depend on it
-	isClusterIP bool   // addr is a ClusterIP: it is named by one Service, whoever else has it as an endpoint
-	dashed      bool   // the target is made from the address, and stands behind one with a hostname
+	target      string // in wire format
+	port        uint16 // port of the endpoint, or 0
+	count       uint16 // how often the Service lists this endpoint; SRV weights depend on it
+	isClusterIP bool   // the address is a ClusterIP, so this name hides any endpoint names that it also has
+	dashed      bool   // the first label of target is the address with dashes, not a hostname
 }
 
+// compare sorts the names of ClusterIPs first, then hostnames, and dashed names last.
 func (a ptrRecord) compare(b ptrRecord) int {
-	return cmp.Or(compareTrueFirst(a.isClusterIP, b.isClusterIP), compareTrueFirst(b.dashed, a.dashed), strings.Compare(a.target, b.target),
-		a.addr.Compare(b.addr), cmp.Compare(a.port, b.port), cmp.Compare(a.count, b.count))
+	return cmp.Or(
+		compareTrueFirst(a.isClusterIP, b.isClusterIP),
+		compareTrueFirst(b.dashed, a.dashed),
+		strings.Compare(a.target, b.target),
+		a.addr.Compare(b.addr),
+		cmp.Compare(a.port, b.port),
+		cmp.Compare(a.count, b.count),
+	)
 }
 
-// equalExceptCount reports whether only the times differ.
+// equalExceptCount reports whether a and b are equal when their count is ignored.
 func (a ptrRecord) equalExceptCount(b ptrRecord) bool {
 	a.count = b.count
 	return a == b
 }
 
-// compareTrueFirst orders true in front of false.
+// compareTrueFirst is a comparison function that sorts true before false.
 func compareTrueFirst(a, b bool) int {
 	switch {
 	case a == b:
@@ -74,27 +87,31 @@ func compareTrueFirst(a, b bool) int {
 	return 1
 }
 
-// recordsOf computes the records of s as node n sees them: the topology preference of a headless Service orders its
-// answers. It is pure; a nil Service has none.
+// recordsOf computes the records that node serves for svc, which may be nil. The node matters because a headless
+// Service with a topology preference lists nearby endpoints first. recordsOf has no side effects.
 func (z *zone) recordsOf(svc *model.Service, node *model.Node) serviceRecords {
 	if svc == nil || !z.options.exposesNamespace(svc.Name.Namespace) {
 		return serviceRecords{}
 	}
-
-	base := z.qualify(svc.Name.Name, svc.Name.Namespace, "svc")
-	if base == "" {
+	name := z.serviceWireName(svc.Name)
+	if name == "" {
 		return serviceRecords{}
 	}
 
-	builder := recordBuilder{service: base, usePodNames: z.options.EndpointPodNames, names: make([]nameRecords, 0, 1+2*len(svc.Ports))}
-	switch {
-	case svc.Type == model.TypeExternalName:
+	builder := recordBuilder{
+		service:     name,
+		usePodNames: z.options.EndpointPodNames,
+		names:       make([]nameRecords, 0, 1+2*len(svc.Ports)),
+	}
+	if svc.Type == model.TypeExternalName {
 		builder.addExternalName(svc.ExternalName)
 		return builder.build()
-	case !svc.Headless:
-		builder.addClusterIPs(svc, z.options.IgnoreEmptyService && !svc.HasReadyBackend())
 	}
 
+	if !svc.Headless {
+		ptrOnly := z.options.IgnoreEmptyService && !svc.HasReadyBackend()
+		builder.addClusterIPs(svc, ptrOnly)
+	}
 	if !z.options.NoEndpoints {
 		builder.addEndpoints(svc, node)
 	}
@@ -104,133 +121,145 @@ func (z *zone) recordsOf(svc *model.Service, node *model.Node) serviceRecords {
 // recordBuilder collects the records of one Service.
 type recordBuilder struct {
 	service     string // wire name of the Service
-	usePodNames bool
+	usePodNames bool   // see Options.EndpointPodNames
 	names       []nameRecords
-	indexByName map[string]int // index in names; made when there are many
+	indexByName map[string]int // position in names; nil while there are at most maxLinearSearchNames
 	ptrs        []ptrRecord
 }
 
-const maxLinearSearchNames = 16 // that are looked through faster than a map is made
+// maxLinearSearchNames is the number of names up to which a linear search is faster than building a map.
+const maxLinearSearchNames = 16
 
-// findOrAddName finds a name, or adds it. It is valid until the next call.
-func (g *recordBuilder) findOrAddName(name string) *nameRecords {
-	if g.indexByName == nil {
-		for i := range g.names {
-			if g.names[i].name == name {
-				return &g.names[i]
+// findOrAddName returns the records of a name, adding the name if it is new. The pointer is valid until the next call.
+func (b *recordBuilder) findOrAddName(name string) *nameRecords {
+	if b.indexByName == nil {
+		for i := range b.names {
+			if b.names[i].name == name {
+				return &b.names[i]
 			}
 		}
-	} else if i, ok := g.indexByName[name]; ok {
-		return &g.names[i]
+	} else if i, ok := b.indexByName[name]; ok {
+		return &b.names[i]
 	}
 
-	g.names = append(g.names, nameRecords{name: name})
-	if g.indexByName != nil {
-		g.indexByName[name] = len(g.names) - 1
-	} else if len(g.names) > maxLinearSearchNames {
-		g.indexByName = make(map[string]int, 4*maxLinearSearchNames)
-		for i := range g.names {
-			g.indexByName[g.names[i].name] = i
+	b.names = append(b.names, nameRecords{name: name})
+	last := len(b.names) - 1
+	if b.indexByName != nil {
+		b.indexByName[name] = last
+	} else if len(b.names) > maxLinearSearchNames {
+		b.indexByName = make(map[string]int, 4*maxLinearSearchNames)
+		for i := range b.names {
+			b.indexByName[b.names[i].name] = i
 		}
 	}
-	return &g.names[len(g.names)-1]
+	return &b.names[last]
 }
 
-func (g *recordBuilder) addRecord(name string, record addrRecord) {
-	if name != "" {
-		n := g.findOrAddName(name)
-		n.items = append(n.items, record)
-	}
-}
-
-// addPort adds the item under the Service and, when the port has a name, under _port._protocol.
-func (g *recordBuilder) addPort(port string, p model.Protocol, record addrRecord) {
-	g.addRecord(g.service, record)
-	if port == "" {
+// addRecord adds a record to a name. It ignores an empty name, which results from a name that is too long for DNS.
+func (b *recordBuilder) addRecord(name string, record addrRecord) {
+	if name == "" {
 		return
 	}
-	protocol := prependLabels(g.service, "_"+p.String())
-	if name := prependLabels(protocol, "_"+port); name != "" {
-		g.findOrAddName(protocol)
-		g.addRecord(name, record)
+	n := b.findOrAddName(name)
+	n.items = append(n.items, record)
+}
+
+// addPort adds a record to the name of the Service. For a named port, it also adds it to _PORT._PROTOCOL.SERVICE.
+func (b *recordBuilder) addPort(portName string, protocol model.Protocol, record addrRecord) {
+	b.addRecord(b.service, record)
+	if portName == "" {
+		return
+	}
+
+	protocolName := prependLabels(b.service, "_"+protocol.String())
+	srvName := prependLabels(protocolName, "_"+portName)
+	if srvName != "" {
+		b.findOrAddName(protocolName) // an empty non-terminal
+		b.addRecord(srvName, record)
 	}
 }
 
-// addExternalName is a CNAME. An address is no name: such a Service has no records, as with CoreDNS (coredns#2324).
-func (g *recordBuilder) addExternalName(target string) {
+// addExternalName adds the CNAME of an ExternalName Service. If the target is an IP address, the Service gets no
+// records, as in CoreDNS (coredns#2324).
+func (b *recordBuilder) addExternalName(target string) {
 	if _, err := netip.ParseAddr(target); err == nil {
 		return
 	}
-	if wire, ok := ParseName(target); ok && wire != "\x00" {
-		g.findOrAddName(g.service).cname = wire
+	if wire, ok := ParseName(target); ok && wire != rootName {
+		b.findOrAddName(b.service).cname = wire
 	}
 }
 
-// addClusterIPs are the records of the Service's own addresses. The addresses have their names also when, by an option, a
-// Service without endpoints has none.
-func (g *recordBuilder) addClusterIPs(svc *model.Service, ptrOnly bool) {
-	for _, a := range svc.ClusterIPs {
-		g.ptrs = append(g.ptrs, ptrRecord{a, ptrName{target: g.service, count: 1, isClusterIP: true}})
+// addClusterIPs adds the records for the ClusterIPs of svc. With ptrOnly it adds just their PTR records, which remain
+// even when Options.IgnoreEmptyService hides the Service.
+func (b *recordBuilder) addClusterIPs(svc *model.Service, ptrOnly bool) {
+	name := ptrName{target: b.service, count: 1, isClusterIP: true}
+	for _, addr := range svc.ClusterIPs {
+		b.ptrs = append(b.ptrs, ptrRecord{addr: addr, ptrName: name})
 		if ptrOnly {
 			continue
 		}
-		for _, p := range svc.Ports {
-			g.addPort(p.Name, p.Protocol, addrRecord{target: g.service, addr: a, port: p.Port})
+		for _, port := range svc.Ports {
+			b.addPort(port.Name, port.Protocol, addrRecord{target: b.service, addr: addr, port: port.Port})
 		}
 	}
 }
 
-// addEndpoints are the names of single endpoints and, for a headless Service, its own records. ClusterIP Services have
-// names of endpoints too, as with CoreDNS: the PTR record of a pod points to one. An endpoint on a node that has just
-// died keeps its own name, but the Service's name no longer leads to it.
-func (g *recordBuilder) addEndpoints(svc *model.Service, node *model.Node) {
+// addEndpoints adds a name for each ready endpoint. For a headless Service, it also adds the endpoints to the name of
+// the Service, except for those on a node that has just died.
+//
+// As in CoreDNS, the endpoints of ClusterIP Services get names too, because the PTR record of a pod points to one.
+func (b *recordBuilder) addEndpoints(svc *model.Service, node *model.Node) {
 	backends := 0
 	for _, slice := range svc.Slices {
 		backends += len(slice.Backends)
 	}
+	b.ptrs = slices.Grow(b.ptrs, backends)
 
-	g.ptrs = slices.Grow(g.ptrs, backends)
 	onDeadNode := svc.DeadNodeFilter(nil, svc.AllBackends())
 	for backend := range svc.AllBackends() {
 		if !backend.Ready {
 			continue
 		}
 
-		name, dashed := g.endpointName(backend)
+		name, dashed := b.endpointName(backend)
 		record := addrRecord{target: name, addr: backend.Addr.Addr(), port: backend.Addr.Port()}
-		if !dashed {
-			g.addRecord(name, record)
+		if !dashed { // dashed names are rendered on demand; see View.findName
+			b.addRecord(name, record)
 		}
 
 		if name == "" { // too long for DNS, so no record can point to it
 			record.port = 0
 		} else {
-			g.ptrs = append(g.ptrs, ptrRecord{record.addr, ptrName{target: name, port: record.port, count: 1, dashed: dashed}})
+			ptr := ptrName{target: name, port: record.port, count: 1, dashed: dashed}
+			b.ptrs = append(b.ptrs, ptrRecord{addr: record.addr, ptrName: ptr})
 		}
 
 		if svc.Headless && !onDeadNode(backend) {
 			record.distance = topologyDistance(svc, backend, node)
-			g.addPort(backend.PortName, backend.Protocol, record)
+			b.addPort(backend.PortName, backend.Protocol, record)
 		}
 	}
 }
 
-// endpointName is the name of one endpoint: its hostname, its pod's name where that is wanted and is a label, else its
-// address with dashes.
-func (g *recordBuilder) endpointName(backend *model.Backend) (name string, dashed bool) {
+// endpointName returns the wire name of an endpoint. Its first label is the hostname if there is one, else the pod's
+// name if that is enabled and short enough, else the address with dashes.
+func (b *recordBuilder) endpointName(backend *model.Backend) (name string, dashed bool) {
 	if backend.Hostname != "" {
-		return prependLabels(g.service, backend.Hostname), false
+		return prependLabels(b.service, backend.Hostname), false
 	}
-	if _, pod, ok := strings.Cut(backend.Pod, "/"); ok && g.usePodNames && len(pod) <= 63 {
-		return prependLabels(g.service, pod), false
+	if _, pod, ok := strings.Cut(backend.Pod, "/"); ok && b.usePodNames && len(pod) <= maxLabelLen {
+		return prependLabels(b.service, pod), false
 	}
-	return prependLabels(g.service, dashedLabel(backend.Addr.Addr())), true
+	return prependLabels(b.service, dashedLabel(backend.Addr.Addr())), true
 }
 
-// topologyDistance orders answers by trafficDistribution: near endpoints first, none left out, which the specification allows.
+// topologyDistance ranks a backend by the Service's trafficDistribution, as seen from node. Answers list lower values
+// first. They never omit distant endpoints, so they still follow the DNS specification.
 func topologyDistance(svc *model.Service, backend *model.Backend, node *model.Node) uint8 {
+	hasPreference := svc.PreferSameNode || svc.PreferSameZone
 	switch {
-	case node == nil || node.Name == "" || (!svc.PreferSameNode && !svc.PreferSameZone):
+	case node == nil || node.Name == "" || !hasPreference:
 		return 0
 	case svc.PreferSameNode && backend.NodeName == node.Name:
 		return 0
@@ -240,41 +269,45 @@ func topologyDistance(svc *model.Service, backend *model.Backend, node *model.No
 	return 2
 }
 
-func (g *recordBuilder) build() serviceRecords {
-	r := serviceRecords{service: g.service, names: g.names, ptrs: g.ptrs[:0]}
-	for i := range r.names {
-		slices.SortFunc(r.names[i].items, addrRecord.compare)
+// build sorts the collected records, merges duplicate PTR records, and returns the result.
+func (b *recordBuilder) build() serviceRecords {
+	for i := range b.names {
+		slices.SortFunc(b.names[i].items, addrRecord.compare)
 	}
+	slices.SortFunc(b.names, func(x, y nameRecords) int { return strings.Compare(x.name, y.name) })
+	slices.SortFunc(b.ptrs, ptrRecord.compare)
 
-	slices.SortFunc(r.names, func(a, b nameRecords) int { return strings.Compare(a.name, b.name) })
-	slices.SortFunc(g.ptrs, ptrRecord.compare)
-	for _, p := range g.ptrs {
-		if i := len(r.ptrs) - 1; i >= 0 && r.ptrs[i].equalExceptCount(p) {
-			r.ptrs[i].count++
+	merged := b.ptrs[:0]
+	for _, ptr := range b.ptrs {
+		if last := len(merged) - 1; last >= 0 && merged[last].equalExceptCount(ptr) {
+			merged[last].count++
 		} else {
-			r.ptrs = append(r.ptrs, p)
+			merged = append(merged, ptr)
 		}
 	}
-	return r
+	return serviceRecords{service: b.service, names: b.names, ptrs: merged}
 }
 
+// equal reports whether a and b have the same records. It does not compare their names.
 func (a nameRecords) equal(b nameRecords) bool {
 	return a.cname == b.cname && slices.Equal(a.items, b.items)
 }
 
-func (a serviceRecords) equal(b serviceRecords) bool {
-	return slices.EqualFunc(a.names, b.names, func(x, y nameRecords) bool { return x.name == y.name && x.equal(y) }) &&
-		slices.Equal(a.ptrs, b.ptrs)
+func (r serviceRecords) equal(other serviceRecords) bool {
+	sameName := func(a, b nameRecords) bool { return a.name == b.name && a.equal(b) }
+	return slices.EqualFunc(r.names, other.names, sameName) && slices.Equal(r.ptrs, other.ptrs)
 }
 
-// intersectRecords returns what old and next have in common, which may be answered during the change from one to the other. A
-// name whose contents differ completely keeps the old ones. Their addresses stay programmed until the new ones are
-// published, and clients would cache an NXDOMAIN in between.
+// intersectRecords returns the records that old and next have in common. They are safe to serve during the transition
+// from old to next.
+//
+// A name that has no record in common keeps all its old ones, because clients would otherwise cache an NXDOMAIN. The
+// old addresses stay programmed until the new ones are published.
 func intersectRecords(old, next serviceRecords) serviceRecords {
 	common := serviceRecords{service: old.service}
+	compareName := func(n nameRecords, name string) int { return strings.Compare(n.name, name) }
 	for _, oldName := range old.names {
-		i, ok := slices.BinarySearchFunc(next.names, oldName.name,
-			func(n nameRecords, name string) int { return strings.Compare(n.name, name) })
+		i, ok := slices.BinarySearchFunc(next.names, oldName.name, compareName)
 		if !ok {
 			continue
 		}
@@ -285,7 +318,6 @@ func intersectRecords(old, next serviceRecords) serviceRecords {
 				kept.items = append(kept.items, record)
 			}
 		}
-
 		if len(kept.items) == 0 {
 			kept.items = oldName.items
 		}
@@ -296,7 +328,6 @@ func intersectRecords(old, next serviceRecords) serviceRecords {
 	for _, p := range next.ptrs {
 		remainingAddrs[p.addr] = true
 	}
-
 	for _, p := range old.ptrs {
 		if remainingAddrs[p.addr] {
 			common.ptrs = append(common.ptrs, p)

@@ -2,17 +2,19 @@ package dns
 
 import "minato/internal/model"
 
-// DryRun computes and renders the records of a Service, and changes nothing. It serves to find a plan that panics.
-func (t *Table) DryRun(s *model.Service, n *model.Node) {
+// DryRun computes and renders the records of a Service without changing the table. After a panic, it helps to find the
+// Service that caused it.
+func (t *Table) DryRun(svc *model.Service, node *model.Node) {
 	z := t.tree.Load().zone
-	r := z.recordsOf(s, n)
-	for _, name := range r.names {
+	records := z.recordsOf(svc, node)
+	for _, name := range records.names {
 		renderName(name, z.ttl)
 	}
-	for _, p := range r.ptrs {
-		(&addrEntry{string(p.addr.AsSlice()), []ptrName{p.storedForm(r.service)}}).appendPTR(nil, z, z.domain, maxMessageLen)
+	for _, ptr := range records.ptrs {
+		entry := addrEntry{rawAddr: string(ptr.addr.AsSlice()), names: []ptrName{ptr.storedForm(records.service)}}
+		entry.appendPTR(nil, z, z.domain, maxMessageLen)
 	}
 }
 
-// Reset builds the names again from the last published snapshot, after a phase has panicked.
+// Reset rebuilds the table from the last published snapshot. It is called after Withdraw or Publish has panicked.
 func (t *Table) Reset() { t.SetOptions(t.tree.Load().zone.options) }

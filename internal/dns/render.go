@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Types and codes of DNS messages that this package speaks (RFC 1035, 3596, 2782, 8482).
+// The record types and response codes that this package uses (RFC 1035, 3596, 2782, 8482).
 const (
 	TypeA     = 1
 	TypeNS    = 2
@@ -30,36 +30,48 @@ const (
 	RcodeRefused  = 5
 )
 
+// Sizes in the wire format, in bytes. Record sizes assume that the owner name is a compression pointer.
 const (
 	headerLen       = 12
-	maxMessageLen   = 65535
-	questionPtr     = 0xC00C // the name at offset 12: the question's
-	sizeA           = 16     // a whole A record whose owner is a pointer
+	typeClassLen    = 4 // the type and class that follow a name
+	recordHeaderLen = 12
+	srvFixedLen     = 6 // the priority, weight and port that precede an SRV target
+	sizeA           = 16
 	sizeAAAA        = 28
-	typicalBodySize = 256 // bytes; a buffer of this size stays on the stack
-	recordHeaderLen = 12  // of a record whose owner is a pointer
+	maxMessageLen   = 65535
+	typicalBodySize = 256 // initial buffer for a record set, small enough to stay on the stack
 )
 
-// rrset is the ready answer to one type of question at one name.
+// Name compression (RFC 1035, 4.1.4).
+const (
+	pointerBits      = 0xC000                  // marks the remaining 14 bits as an offset into the message
+	maxPointerOffset = 1<<14 - 1               // highest offset that a pointer can reach
+	questionPtr      = pointerBits | headerLen // points to the name in the question
+)
+
+// rrset is the pre-rendered answer for one name and query type.
 type rrset struct {
 	qtype    uint16
-	answers  uint16 // number of records that answer
-	extra    uint16 // number of additional records, behind them
-	nearest  uint16 // A and AAAA: the first ones, which rotate among themselves
-	complete bool   // false: a message cannot hold more, and records were left out
-	body     string
+	answers  uint16 // number of answer records
+	extra    uint16 // number of additional records, which follow the answers
+	nearest  uint16 // number of leading A or AAAA records that have the lowest topology distance
+	complete bool   // false if records were left out because no message could hold them
+	body     string // the records in wire format
 }
 
-// nameEntry is a name of the tree with everything that is answered there. It is immutable.
+// addrRecordLen returns the size of each record in an A or AAAA set.
+func (s *rrset) addrRecordLen() int { return len(s.body) / int(s.answers) }
+
+// nameEntry is a name in the tree, with its pre-rendered answers. It is immutable.
 type nameEntry struct {
-	name string // wire
+	name string // in wire format
 	sets []rrset
-	refs int // namespaces only: the namespace object and the Services in it
+	refs int // for the name of a namespace: its reference count; see Table.addNamespaceRefs
 }
 
 func (e *nameEntry) key() string { return e.name }
 
-// cnameTarget returns the wire name that a CNAME leads to; empty for other entries.
+// cnameTarget returns the wire name that the entry's CNAME points to, or "" if it has no CNAME.
 func (e *nameEntry) cnameTarget() string {
 	if s := e.findRRSet(TypeCNAME); s != nil {
 		return s.body[recordHeaderLen:]
@@ -76,17 +88,25 @@ func (e *nameEntry) findRRSet(qtype uint16) *rrset {
 	return nil
 }
 
-// renderName makes the answers of a name. The offset of the answer section follows from the length of the name.
+// answerSectionOffset returns the offset of the first answer record in a reply to a query for a wire name.
+func answerSectionOffset(name string) int { return headerLen + len(name) + typeClassLen }
+
+// renderName renders the answers of a name in wire format.
 func renderName(n nameRecords, ttl uint32) *nameEntry {
 	if n.cname != "" {
 		return &nameEntry{name: n.name, sets: []rrset{singleRecordSet(TypeCNAME, ttl, n.cname)}}
 	}
-	sets := []rrset{renderAddrSet(n.items, TypeA, ttl), renderAddrSet(n.items, TypeAAAA, ttl), renderSRVSet(n.name, n.items, ttl)}
-	sets = slices.DeleteFunc(sets, func(r rrset) bool { return r.answers == 0 })
+
+	sets := []rrset{
+		renderAddrSet(n.items, TypeA, ttl),
+		renderAddrSet(n.items, TypeAAAA, ttl),
+		renderSRVSet(n.name, n.items, ttl),
+	}
+	sets = slices.DeleteFunc(sets, func(set rrset) bool { return set.answers == 0 })
 	return &nameEntry{name: n.name, sets: append([]rrset(nil), sets...)}
 }
 
-// renderAddrSet are the A or AAAA records of a name, every address once.
+// renderAddrSet renders the A or AAAA records of a name, without duplicates.
 func renderAddrSet(items []addrRecord, qtype uint16, ttl uint32) rrset {
 	set := rrset{qtype: qtype, complete: true}
 	body := make([]byte, 0, typicalBodySize)
@@ -99,6 +119,7 @@ func renderAddrSet(items []addrRecord, qtype uint16, ttl uint32) rrset {
 			set.complete = false
 			break
 		}
+
 		seen[record.addr] = true
 		body = appendAddr(body, questionPtr, ttl, record.addr)
 		set.answers++
@@ -111,49 +132,49 @@ func renderAddrSet(items []addrRecord, qtype uint16, ttl uint32) rrset {
 	return set
 }
 
-// renderSRVSet are the SRV records of a name and, as additional records, the addresses of their targets. Weights are
-// CoreDNS's: 100 divided among all items, before those with the same target and port are taken together.
+// renderSRVSet renders the SRV records of a name, followed by the addresses of their targets as additional records.
+// Weights are computed as in CoreDNS: 100 is divided by the number of items, before duplicates of the same target and
+// port are dropped.
 func renderSRVSet(name string, items []addrRecord, ttl uint32) rrset {
-	set := rrset{qtype: TypeSRV, complete: true}
-	body := make([]byte, 0, typicalBodySize)
-	weight := uint16(max(1, math.Floor(100/float64(100*len(items))*100)))
-	targetOffsets := map[string]int{} // offset in the message of each target
+	const maxBodyLen = maxMessageLen - 2*maxNameLen - headerLen
 	type targetPort struct {
 		target string
 		port   uint16
 	}
 
+	set := rrset{qtype: TypeSRV, complete: true}
+	body := make([]byte, 0, typicalBodySize)
+	weight := uint16(max(1, math.Floor(100/float64(100*len(items))*100)))
+	targetOffsets := map[string]int{} // where each target first appears in the message
 	seen := map[targetPort]bool{}
-	for _, i := range items {
-		if i.port == 0 || seen[targetPort{i.target, i.port}] {
+
+	for _, item := range items {
+		key := targetPort{target: item.target, port: item.port}
+		if item.port == 0 || seen[key] {
 			continue
 		}
-		if len(body) > maxMessageLen-2*maxNameLen-headerLen {
+		if len(body) > maxBodyLen {
 			set.complete = false
 			break
 		}
+		seen[key] = true
 
-		seen[targetPort{i.target, i.port}] = true
-		body = appendHeader(body, questionPtr, TypeSRV, ttl, 6+len(i.target))
-		body = binary.BigEndian.AppendUint16(body, 0)
+		body = appendHeader(body, questionPtr, TypeSRV, ttl, srvFixedLen+len(item.target))
+		body = binary.BigEndian.AppendUint16(body, 0) // priority
 		body = binary.BigEndian.AppendUint16(body, weight)
-		body = binary.BigEndian.AppendUint16(body, i.port)
-		if _, ok := targetOffsets[i.target]; !ok {
-			targetOffsets[i.target] = headerLen + len(name) + 4 + len(body)
+		body = binary.BigEndian.AppendUint16(body, item.port)
+		if _, ok := targetOffsets[item.target]; !ok {
+			targetOffsets[item.target] = answerSectionOffset(name) + len(body)
 		}
-
-		body = append(body, i.target...)
+		body = append(body, item.target...)
 		set.answers++
 	}
 
-	glue := slices.DeleteFunc(slices.Clone(items), func(i addrRecord) bool { return i.port == 0 })
-	slices.SortFunc(glue,
-		func(a, b addrRecord) int { return cmp.Or(a.addr.Compare(b.addr), strings.Compare(a.target, b.target)) })
-	glue = slices.CompactFunc(glue, func(a, b addrRecord) bool { return a.addr == b.addr && a.target == b.target })
-	for _, i := range glue {
-		// A pointer has 14 bits. What lies beyond goes without its address: it is far over any UDP reply.
-		if off, ok := targetOffsets[i.target]; ok && off < 1<<14 && len(body) < maxMessageLen-2*maxNameLen-headerLen {
-			body = appendAddr(body, 0xC000|uint16(off), ttl, i.addr)
+	// A target that no compression pointer can reach gets no address. Such a reply is far too large for UDP anyway.
+	for _, glue := range glueRecords(items) {
+		offset, ok := targetOffsets[glue.target]
+		if ok && offset <= maxPointerOffset && len(body) < maxBodyLen {
+			body = appendAddr(body, pointerBits|uint16(offset), ttl, glue.addr)
 			set.extra++
 		}
 	}
@@ -162,6 +183,17 @@ func renderSRVSet(name string, items []addrRecord, ttl uint32) rrset {
 	return set
 }
 
+// glueRecords returns one item for each distinct address and SRV target, sorted by address.
+func glueRecords(items []addrRecord) []addrRecord {
+	glue := slices.DeleteFunc(slices.Clone(items), func(item addrRecord) bool { return item.port == 0 })
+	slices.SortFunc(glue, func(a, b addrRecord) int {
+		return cmp.Or(a.addr.Compare(b.addr), strings.Compare(a.target, b.target))
+	})
+	return slices.CompactFunc(glue, func(a, b addrRecord) bool { return a.addr == b.addr && a.target == b.target })
+}
+
+// appendHeader appends the part of a record that precedes its data. owner is a compression pointer, and length is the
+// size of the data.
 func appendHeader(b []byte, owner, qtype uint16, ttl uint32, length int) []byte {
 	b = binary.BigEndian.AppendUint16(b, owner)
 	b = binary.BigEndian.AppendUint16(b, qtype)
@@ -170,6 +202,7 @@ func appendHeader(b []byte, owner, qtype uint16, ttl uint32, length int) []byte 
 	return binary.BigEndian.AppendUint16(b, uint16(length))
 }
 
+// appendAddr appends an A or AAAA record. owner is a compression pointer.
 func appendAddr(b []byte, owner uint16, ttl uint32, a netip.Addr) []byte {
 	if a.Is4() {
 		v := a.As4()
@@ -179,7 +212,7 @@ func appendAddr(b []byte, owner uint16, ttl uint32, a netip.Addr) []byte {
 	return append(appendHeader(b, owner, TypeAAAA, ttl, 16), v[:]...)
 }
 
-// singleRecordSet is a set with one record, whose contents are a name.
+// singleRecordSet returns a set that consists of one record with the given data.
 func singleRecordSet(qtype uint16, ttl uint32, data string) rrset {
 	header := appendHeader(nil, questionPtr, qtype, ttl, len(data))
 	return rrset{qtype: qtype, answers: 1, complete: true, body: string(header) + data}

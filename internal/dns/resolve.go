@@ -7,21 +7,24 @@ import (
 	mdns "github.com/miekg/dns"
 )
 
-// Resolution is what a client learns when it asks for the addresses of a name.
+// Resolution is the result that a client gets when it looks up the addresses of a name.
 type Resolution struct {
-	Exists        bool         // NOERROR, perhaps without an address
-	NeedsUpstream bool         // the name, or where its CNAME leads, is for an upstream to answer
-	CNAME         string       // the last alias followed, without its final dot; empty when there was none
-	Addrs         []netip.Addr // of both families
+	Exists        bool         // the response code is NOERROR, although there may be no addresses
+	NeedsUpstream bool         // an upstream must resolve the name, or the target of its CNAME
+	CNAME         string       // target of the last CNAME, without its final dot; empty if there was none
+	Addrs         []netip.Addr // IPv4 and IPv6
 
-	// What a Corefile has done.
-	RewrittenName string // the name that was looked up instead
-	// the directive that has answered: hosts, template or acl; forward if none takes the name
+	// The remaining fields describe the effect of the Corefile.
+
+	// RewrittenName is the name that was looked up instead, if the query was rewritten.
+	RewrittenName string
+	// AnsweredBy is the directive that answered: hosts, template or acl. It is "forward" if no directive handles the name.
 	AnsweredBy string
-	Upstreams  []netip.AddrPort // the upstreams for a name outside; none: those of the machine
+	// Upstreams lists the servers that a name outside the cluster is forwarded to. Empty means the host's resolvers.
+	Upstreams []netip.AddrPort
 }
 
-// AddRecord takes the address or the alias of a record.
+// AddRecord adds an A, AAAA or CNAME record to the result. It ignores other types.
 func (r *Resolution) AddRecord(rr mdns.RR) {
 	switch rr := rr.(type) {
 	case *mdns.A:
@@ -33,23 +36,30 @@ func (r *Resolution) AddRecord(rr mdns.RR) {
 	}
 }
 
-// Resolve answers a fully qualified name as the server would, for programs in this process.
-func (v View) Resolve(name string) (r Resolution) {
+// Resolve looks up the addresses of a fully qualified name in the table. It gives callers in this process the same
+// answer as the server would.
+func (v View) Resolve(name string) Resolution {
 	wire, ok := ParseName(name)
 	if !ok {
-		return r
+		return Resolution{}
 	}
 
+	var result Resolution
 	for _, qtype := range []uint16{TypeA, TypeAAAA} {
 		query := newQueryMessage(wire, qtype)
-		var n Name
-		n.Parse(query[headerLen:])
-		msg, answer := v.AppendAnswer(query, &n, qtype, maxMessageLen, 0)
-		r.Exists = r.Exists || (!answer.NeedsUpstream && answer.Rcode == RcodeSuccess)
-		r.NeedsUpstream = r.NeedsUpstream || answer.NeedsUpstream || answer.CNAMETarget != ""
+		var qname Name
+		qname.Parse(query[headerLen:])
+		msg, answer := v.AppendAnswer(query, &qname, qtype, maxMessageLen, 0)
+
+		if !answer.NeedsUpstream && answer.Rcode == RcodeSuccess {
+			result.Exists = true
+		}
+		if answer.NeedsUpstream || answer.CNAMETarget != "" {
+			result.NeedsUpstream = true
+		}
 		for _, rr := range unpackAnswers(msg[:len(query)], answer.Answers, msg[len(query):]) {
-			r.AddRecord(rr)
+			result.AddRecord(rr)
 		}
 	}
-	return r
+	return result
 }

@@ -8,12 +8,14 @@ import (
 	"minato/internal/model"
 )
 
-// ErrInvalidState means that Restore got something else than Append has appended for this zone.
+// ErrInvalidState is returned by Restore for data that State.AppendChanges did not write for this cluster domain.
 var ErrInvalidState = errors.New("not a saved table of this cluster domain")
 
-// Restore fills an empty table with what Append appended in another process: everything, and then what was new, in that
-// order. It is served until the first complete snapshot is published; then a Service that is held keeps the records
-// from here. Nothing changes on error.
+// Restore fills an empty table with the state that another process saved with State.AppendChanges. The first chunk must
+// be a full state, followed by the changes in order. On error, the table is unchanged.
+//
+// The restored records are served until the first complete snapshot is published. A Service that Publish holds back
+// keeps them even then.
 func (t *Table) Restore(saved ...[]byte) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -21,16 +23,15 @@ func (t *Table) Restore(saved ...[]byte) error {
 	if t.base.Revision > 0 {
 		return errors.New("a table that names were published in is not restored")
 	}
-
-	state := restoredState{namespaces: map[string]bool{}, services: map[model.ServiceName]serviceRecords{}}
-	for _, b := range saved {
-		if err := state.applyChunk(&decoder{buf: b, zone: t.zone}); err != nil {
-			return err
-		}
-	}
-
 	if len(saved) == 0 {
 		return ErrInvalidState
+	}
+
+	state := restoredState{namespaces: map[string]bool{}, services: map[model.ServiceName]serviceRecords{}}
+	for _, chunk := range saved {
+		if err := state.applyChunk(&decoder{buf: chunk, zone: t.zone}); err != nil {
+			return err
+		}
 	}
 
 	e := t.newBaseTree()
@@ -40,7 +41,6 @@ func (t *Table) Restore(saved ...[]byte) error {
 			t.addNamespaceRefs(e, ns, 1)
 		}
 	})
-
 	for name, r := range state.services {
 		t.replaceRecords(e, name.Namespace, serviceRecords{}, r)
 	}
@@ -49,37 +49,46 @@ func (t *Table) Restore(saved ...[]byte) error {
 	t.pending = pendingUpdate{}
 	t.restored = true
 	t.setNameserver(e, t.serviceAddrs())
+
 	e.revision = state.revision
 	e.complete = true
 	t.tree.Store(e.tree)
 	return nil
 }
 
-// restoredState is the result of several calls of Append.
+// restoredState accumulates the chunks that State.AppendChanges wrote.
 type restoredState struct {
 	revision   uint64
 	namespaces map[string]bool
 	services   map[model.ServiceName]serviceRecords
 }
 
-// applyChunk reads what one call of Append appended.
+// applyChunk decodes the output of one call to State.AppendChanges, and applies it to s.
 func (s *restoredState) applyChunk(d *decoder) error {
-	if d.readString() != stateFormat || d.readString() != d.zone.domain {
+	if format := d.readString(); format != stateFormat {
 		return ErrInvalidState
 	}
-
+	if domain := d.readString(); domain != d.zone.domain {
+		return ErrInvalidState
+	}
 	s.revision = d.readUvarint()
+
+	// The changed namespaces come first, and then the changed Services. An empty string ends each list.
 	for ns := d.readString(); ns != ""; ns = d.readString() {
-		s.namespaces[ns] = true
-		if d.readBytes(1)[0] == 0 {
+		exists := d.readBytes(1)[0] != 0
+		if exists {
+			s.namespaces[ns] = true
+		} else {
 			delete(s.namespaces, ns)
 		}
 	}
 
 	for ns := d.readString(); ns != ""; ns = d.readString() {
 		name := model.ServiceName{Namespace: ns, Name: d.readString()}
-		s.services[name] = d.readRecords(name)
-		if len(s.services[name].names)+len(s.services[name].ptrs) == 0 {
+		records := d.readRecords(name)
+		if len(records.names) > 0 || len(records.ptrs) > 0 {
+			s.services[name] = records
+		} else {
 			delete(s.services, name)
 		}
 	}
@@ -90,19 +99,21 @@ func (s *restoredState) applyChunk(d *decoder) error {
 	return d.err
 }
 
-// addrsOf are the addresses behind a name.
-func (r serviceRecords) addrsOf(name string) (out []netip.Addr) {
+// addrsOf returns the addresses that a wire name resolves to.
+func (r serviceRecords) addrsOf(name string) []netip.Addr {
+	var addrs []netip.Addr
 	for _, n := range r.names {
-		if n.name == name {
-			for _, i := range n.items {
-				out = append(out, i.addr)
-			}
+		if n.name != name {
+			continue
+		}
+		for _, item := range n.items {
+			addrs = append(addrs, item.addr)
 		}
 	}
-	return out
+	return addrs
 }
 
-// decoder reads what Append appended. After an error it reads zero values.
+// decoder reads the format that State.AppendChanges writes. After an error, all reads return zero values.
 type decoder struct {
 	buf  []byte
 	zone *zone
@@ -127,75 +138,101 @@ func (d *decoder) readUvarint() uint64 {
 func (d *decoder) readBytes(n uint64) []byte {
 	if n > uint64(len(d.buf)) {
 		d.fail()
-		return make([]byte, min(n, 6)) // callers read a few bytes of known size
+		return make([]byte, min(n, 6)) // callers index into fixed-size fields of up to 6 bytes
 	}
 	out := d.buf[:n]
 	d.buf = d.buf[n:]
 	return out
 }
 
-func (d *decoder) readString() string { return string(d.readBytes(d.readUvarint())) }
+func (d *decoder) readString() string {
+	length := d.readUvarint()
+	return string(d.readBytes(length))
+}
 
 func (d *decoder) readAddr() netip.Addr {
-	n := d.readUvarint()
-	a, ok := netip.AddrFromSlice(d.readBytes(n))
+	length := d.readUvarint()
+	addr, ok := netip.AddrFromSlice(d.readBytes(length))
 	if !ok {
 		d.fail()
 	}
-	return a
+	return addr
 }
 
-// readName reads the front of a name that ends with base; a name that is none is an error.
-func (d *decoder) readName(base string) string {
-	wire := d.readString() + base
-	var n Name
-	if length, ok := n.Parse([]byte(wire)); !ok || length != len(wire) || string(n.Wire()) != wire {
+// readName reads the leading labels of a name and appends suffix. It fails unless the result is a valid lower-case wire
+// name.
+func (d *decoder) readName(suffix string) string {
+	wire := d.readString() + suffix
+
+	var parsed Name
+	length, ok := parsed.Parse([]byte(wire))
+	if !ok || length != len(wire) || string(parsed.Wire()) != wire {
 		d.fail()
 	}
 	return wire
 }
 
-func (d *decoder) readRecords(s model.ServiceName) (r serviceRecords) {
-	base := d.zone.qualify(s.Name, s.Namespace, "svc")
-	if base == "" {
+// readRecords reads the records of one Service, as written by zone.appendRecords.
+func (d *decoder) readRecords(name model.ServiceName) serviceRecords {
+	records := serviceRecords{service: d.zone.serviceWireName(name)}
+	if records.service == "" {
 		d.fail()
 	}
 
-	r.service = base
-	for range d.readUvarint() {
-		n := nameRecords{name: d.readName(base)}
-		n.cname = d.readString()
-		if n.cname != "" {
-			if _, ok := new(Name).Parse([]byte(n.cname)); !ok {
-				d.fail()
-			}
-		}
-
-		for range d.readUvarint() {
-			i := addrRecord{target: d.readName(base), addr: d.readAddr()}
-			port := d.readBytes(3)
-			i.port, i.distance = binary.BigEndian.Uint16(port), port[2]
-			n.items = append(n.items, i)
-			if d.err != nil {
-				return serviceRecords{}
-			}
-		}
-
-		r.names = append(r.names, n)
+	nameCount := d.readUvarint()
+	for range nameCount {
+		records.names = append(records.names, d.readNameRecords(records.service))
 		if d.err != nil {
 			return serviceRecords{}
 		}
 	}
 
-	for range d.readUvarint() {
-		p := ptrRecord{ptrName: ptrName{target: d.readName(base)}, addr: d.readAddr()}
-		rest := d.readBytes(6)
-		p.port, p.count = binary.BigEndian.Uint16(rest), binary.BigEndian.Uint16(rest[2:])
-		p.isClusterIP, p.dashed = rest[4] == 1, rest[5] == 1
-		r.ptrs = append(r.ptrs, p)
+	ptrCount := d.readUvarint()
+	for range ptrCount {
+		records.ptrs = append(records.ptrs, d.readPTRRecord(records.service))
 		if d.err != nil {
 			return serviceRecords{}
 		}
 	}
-	return r
+	return records
+}
+
+// readNameRecords reads one name with its records. service is the wire name of its Service.
+func (d *decoder) readNameRecords(service string) nameRecords {
+	var n nameRecords
+	n.name = d.readName(service)
+	n.cname = d.readString()
+	if n.cname != "" {
+		if _, ok := new(Name).Parse([]byte(n.cname)); !ok {
+			d.fail()
+		}
+	}
+
+	itemCount := d.readUvarint()
+	for range itemCount {
+		var item addrRecord
+		item.target = d.readName(service)
+		item.addr = d.readAddr()
+		item.port = binary.BigEndian.Uint16(d.readBytes(2))
+		item.distance = d.readBytes(1)[0]
+		if d.err != nil {
+			return nameRecords{}
+		}
+		n.items = append(n.items, item)
+	}
+	return n
+}
+
+// readPTRRecord reads one PTR record. service is the wire name of its Service.
+func (d *decoder) readPTRRecord(service string) ptrRecord {
+	var ptr ptrRecord
+	ptr.target = d.readName(service)
+	ptr.addr = d.readAddr()
+
+	fields := d.readBytes(6)
+	ptr.port = binary.BigEndian.Uint16(fields)
+	ptr.count = binary.BigEndian.Uint16(fields[2:])
+	ptr.isClusterIP = fields[4] == 1
+	ptr.dashed = fields[5] == 1
+	return ptr
 }

@@ -9,17 +9,18 @@ import (
 	"minato/internal/model"
 )
 
-// stateFormat is at the beginning of what Append appends. It changes with the format.
+// stateFormat is the version marker at the start of each chunk that State.AppendChanges writes. It must change whenever
+// the format does.
 const stateFormat = "names 3"
 
-// State is the contents of a complete table at one moment, by Service. It is immutable.
+// State is an immutable snapshot of a complete Table, from which the table can be saved to disk.
 type State struct {
 	zone      *zone
 	base      *model.Snapshot
-	overrides map[model.ServiceName]serviceRecords // see Table
+	overrides map[model.ServiceName]serviceRecords // see Table.overrides
 }
 
-// State returns the present state, nil before there is a complete one. It is cheap.
+// State returns the current state of the table, or nil if no complete snapshot was published yet. It is cheap.
 func (t *Table) State() *State {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -29,87 +30,110 @@ func (t *Table) State() *State {
 	return &State{zone: t.zone, base: t.base, overrides: maps.Clone(t.overrides)}
 }
 
-// AppendChanges appends what is new since an older state of the same table, in the form that Restore reads, and nothing
-// when nothing is. With nil it appends everything. It costs what has changed in between; when options, or the zone of
-// the node, did, it goes over all Services.
+// AppendChanges appends the changes since an older state of the same table, in the format that Table.Restore reads. It
+// appends nothing if nothing has changed, and the full state if since is nil.
+//
+// The cost is proportional to the changes. Only a change of the options or of the node's topology zone makes it scan
+// all Services.
 func (s *State) AppendChanges(b []byte, since *State) []byte {
 	old := since
 	if old == nil {
 		old = &State{zone: s.zone, base: model.EmptySnapshot().ForNode(s.base.Node)}
 	}
+	diff := model.Diff(old.base, s.base)
 
 	start := len(b)
-	b = appendString(appendString(b, stateFormat), s.zone.domain)
+	b = appendString(b, stateFormat)
+	b = appendString(b, s.zone.domain)
 	b = binary.AppendUvarint(b, s.base.Revision)
-	headerEnd := len(b)
-	diff := model.Diff(old.base, s.base)
-	for _, ns := range diff.Namespaces {
-		b = append(appendString(b, ns), byte(boolToInt(s.base.HasNamespace(ns))))
-	}
 
-	namespacesEnd := len(b)
-	b = appendString(b, "")
-	servicesStart := len(b)
+	for _, ns := range diff.Namespaces {
+		b = appendString(b, ns)
+		b = appendBool(b, s.base.HasNamespace(ns))
+	}
+	b = appendString(b, "") // ends the namespaces
+
+	changed := len(diff.Namespaces) > 0
 	for _, name := range s.possiblyChangedServices(old, diff.Services) {
-		if now := s.recordsOf(name); !now.equal(old.recordsOf(name)) {
-			b = s.zone.appendRecords(b, name, now)
+		records := s.recordsOf(name)
+		if !records.equal(old.recordsOf(name)) {
+			b = s.zone.appendRecords(b, name, records)
+			changed = true
 		}
 	}
 
-	if since != nil && namespacesEnd == headerEnd && len(b) == servicesStart {
+	if since != nil && !changed {
 		return b[:start]
 	}
-	return appendString(b, "")
+	return appendString(b, "") // ends the Services
 }
 
-// possiblyChangedServices are the Services whose records may have changed.
+// possiblyChangedServices returns the sorted names of the Services whose records may differ between old and s.
 func (s *State) possiblyChangedServices(old *State, changes []model.ServiceChange) []model.ServiceName {
 	names := make([]model.ServiceName, 0, len(changes)+len(s.overrides)+len(old.overrides))
-	for _, c := range changes {
-		names = append(names, c.Name)
+	for _, change := range changes {
+		names = append(names, change.Name)
 	}
-	names = slices.AppendSeq(slices.AppendSeq(names, maps.Keys(s.overrides)), maps.Keys(old.overrides))
+	names = slices.AppendSeq(names, maps.Keys(s.overrides))
+	names = slices.AppendSeq(names, maps.Keys(old.overrides))
+
+	// New options or a new node location can affect any Service.
 	if s.zone != old.zone || locationOf(s.base.Node) != locationOf(old.base.Node) {
 		for svc := range s.base.Services() {
 			names = append(names, svc.Name)
 		}
 	}
+
 	slices.SortFunc(names, model.ServiceName.Compare)
 	return slices.Compact(names)
 }
 
+// recordsOf returns the records that are served for a Service in this state.
 func (s *State) recordsOf(name model.ServiceName) serviceRecords {
-	if r, ok := s.overrides[name]; ok {
-		return r
+	if records, ok := s.overrides[name]; ok {
+		return records
 	}
 	return s.zone.recordsOf(s.base.Service(name), s.base.Node)
 }
 
-// appendRecords writes the records of one Service, maybe none. Its names, and those that they point to, end with its
-// own, which is left out.
-func (z *zone) appendRecords(b []byte, name model.ServiceName, r serviceRecords) []byte {
-	base := z.qualify(name.Name, name.Namespace, "svc")
-	appendPrefix := func(b []byte, wire string) []byte { return appendString(b, strings.TrimSuffix(wire, base)) }
-	b = appendString(appendString(b, name.Namespace), name.Name)
-	b = binary.AppendUvarint(b, uint64(len(r.names)))
-	for _, n := range r.names {
-		b = appendString(appendPrefix(b, n.name), n.cname)
+// appendRecords encodes the records of one Service, which may be empty. All its names and SRV and PTR targets end with
+// the name of the Service, so that suffix is omitted.
+func (z *zone) appendRecords(b []byte, name model.ServiceName, records serviceRecords) []byte {
+	service := z.serviceWireName(name)
+	b = appendString(b, name.Namespace)
+	b = appendString(b, name.Name)
+
+	b = binary.AppendUvarint(b, uint64(len(records.names)))
+	for _, n := range records.names {
+		b = appendString(b, strings.TrimSuffix(n.name, service))
+		b = appendString(b, n.cname)
 		b = binary.AppendUvarint(b, uint64(len(n.items)))
-		for _, i := range n.items {
-			b = appendString(appendPrefix(b, i.target), string(i.addr.AsSlice()))
-			b = append(binary.BigEndian.AppendUint16(b, i.port), i.distance)
+		for _, item := range n.items {
+			b = appendString(b, strings.TrimSuffix(item.target, service))
+			b = appendString(b, string(item.addr.AsSlice()))
+			b = binary.BigEndian.AppendUint16(b, item.port)
+			b = append(b, item.distance)
 		}
 	}
 
-	b = binary.AppendUvarint(b, uint64(len(r.ptrs)))
-	for _, p := range r.ptrs {
-		b = appendString(appendPrefix(b, p.target), string(p.addr.AsSlice()))
-		b = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, p.port), p.count)
-		b = append(b, byte(boolToInt(p.isClusterIP)), byte(boolToInt(p.dashed)))
+	b = binary.AppendUvarint(b, uint64(len(records.ptrs)))
+	for _, ptr := range records.ptrs {
+		b = appendString(b, strings.TrimSuffix(ptr.target, service))
+		b = appendString(b, string(ptr.addr.AsSlice()))
+		b = binary.BigEndian.AppendUint16(b, ptr.port)
+		b = binary.BigEndian.AppendUint16(b, ptr.count)
+		b = appendBool(b, ptr.isClusterIP)
+		b = appendBool(b, ptr.dashed)
 	}
 	return b
 }
 
+// appendString appends s, prefixed with its length.
 func appendString(b []byte, s string) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
+	b = binary.AppendUvarint(b, uint64(len(s)))
+	return append(b, s...)
+}
+
+func appendBool(b []byte, value bool) []byte {
+	return append(b, byte(boolToInt(value)))
 }

@@ -10,47 +10,52 @@ import (
 	"minato/internal/model"
 )
 
-// Table has the names of the cluster as one node sees it. Any number of readers can take a View at any time. Withdraw
-// and Publish are the phases of package apply, and must not be called at the same time.
+// Table holds the DNS records of the cluster as one node serves them. Any number of readers can take a View at any
+// time. Withdraw and Publish implement the phases of package apply, and must not be called concurrently.
 type Table struct {
 	tree atomic.Pointer[tree]
 
 	mu   sync.Mutex
 	zone *zone
-	base *model.Snapshot // what was last published
-	// Services whose names are not those of base: withdrawn and not yet published again, or held.
+	base *model.Snapshot // the last published snapshot
+	// overrides holds the served records of Services for which they differ from base. These Services were withdrawn and
+	// not yet published again, or are held back.
 	overrides map[model.ServiceName]serviceRecords
-	// cachedRecords remembers the records of large Services of base, which otherwise each change would compute again.
+	// cachedRecords holds the records of large Services in base, so that they are not recomputed on every change.
 	cachedRecords map[*model.Service]serviceRecords
 	pending       pendingUpdate
 
-	restored bool // the names come from an earlier process, and only a complete snapshot replaces them
+	restored bool // the records come from an earlier process, and only a complete snapshot may replace them
 }
 
-// pendingUpdate has the changes of one snapshot, for both phases.
+// pendingUpdate holds the changes from Table.base to the next snapshot. Withdraw and Publish share it, so that they are
+// computed only once.
 type pendingUpdate struct {
-	next       *model.Snapshot // nil: nothing is known
+	next       *model.Snapshot // nil if no update is pending
 	changes    []serviceChange
-	namespaces []string // that came or went
+	namespaces []string // namespaces that were added or removed
 }
 
-// serviceChange is a Service whose records may change.
+// serviceChange describes a Service whose records may change.
 type serviceChange struct {
 	name            model.ServiceName
-	old, new        *model.Service // in base and in next
+	old, new        *model.Service // the Service in Table.base and in the next snapshot
 	served, desired serviceRecords
-	// deferred says that the Service is new, and that Publish computes wanted. So a start holds few records at once.
+	// deferred is true if nothing is served for the Service yet. Publish then computes desired itself, so that the initial
+	// sync holds only a few records in memory at a time.
 	deferred bool
 }
 
-const minCachedEndpoints = 64 // endpoints
+// minCachedEndpoints is the number of endpoints from which the records of a Service are kept in Table.cachedRecords.
+const minCachedEndpoints = 64
 
-// NewTable makes an empty table. Until a complete snapshot is published, it answers SERVFAIL instead of NXDOMAIN.
+// NewTable returns an empty table. Until a complete snapshot is published, it answers SERVFAIL instead of NXDOMAIN.
 func NewTable(z Zone) (*Table, error) {
 	wz, err := newZone(z)
 	if err != nil {
 		return nil, err
 	}
+
 	t := &Table{
 		zone:          wz,
 		base:          model.EmptySnapshot(),
@@ -61,84 +66,89 @@ func NewTable(z Zone) (*Table, error) {
 	return t, nil
 }
 
-// newBaseTree starts a tree with the names that do not come from Services.
+// newBaseTree starts a new tree that contains only the fixed names, which do not depend on any Service.
 func (t *Table) newBaseTree() treeEdit {
-	e := newTree(t.zone).startEdit()
-	for _, l := range []string{"svc", "pod", "dns"} {
-		e.names.put(&nameEntry{name: t.zone.qualify(l)})
+	edit := newTree(t.zone).startEdit()
+	for _, label := range []string{"svc", "pod", "dns"} {
+		edit.names.put(&nameEntry{name: t.zone.qualify(label)})
 	}
-	e.names.put(&nameEntry{name: t.zone.qualify("dns-version"), sets: []rrset{singleRecordSet(TypeTXT, 28800, "\x051.1.0")}})
-	t.setNameserver(e, nil)
-	return e
+
+	schemaVersion := singleRecordSet(TypeTXT, 28800, "\x051.1.0")
+	edit.names.put(&nameEntry{name: t.zone.qualify("dns-version"), sets: []rrset{schemaVersion}})
+
+	t.setNameserver(edit, nil)
+	return edit
 }
 
-// SetOptions changes the options in one step for all names. It is rare, and goes over all Services.
-func (t *Table) SetOptions(o Options) {
+// SetOptions replaces the options, and atomically switches all names to them. It rebuilds the records of all Services,
+// which is acceptable because options rarely change.
+func (t *Table) SetOptions(options Options) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	z := *t.zone
-	z.setOptions(o)
+	z.setOptions(options)
 	t.zone = &z
 	clear(t.cachedRecords)
 	t.pending = pendingUpdate{}
-	old := t.tree.Load()
-	e := t.newBaseTree()
-	t.setNameserver(e, t.serviceAddrs())
-	for ns := range t.base.Namespaces() {
-		t.addNamespaceRefs(e, ns, 1)
-	}
 
-	for s := range t.base.Services() {
-		if _, ok := t.overrides[s.Name]; !ok {
-			t.replaceRecords(e, s.Name.Namespace, serviceRecords{}, t.baseRecords(s, t.base.Node))
+	old := t.tree.Load()
+	edit := t.newBaseTree()
+	t.setNameserver(edit, t.serviceAddrs())
+	for ns := range t.base.Namespaces() {
+		t.addNamespaceRefs(edit, ns, 1)
+	}
+	for svc := range t.base.Services() {
+		if _, ok := t.overrides[svc.Name]; !ok {
+			t.replaceRecords(edit, svc.Name.Namespace, serviceRecords{}, t.baseRecords(svc, t.base.Node))
 		}
 	}
-
 	for name, served := range t.overrides {
-		t.replaceRecords(e, name.Namespace, serviceRecords{}, served)
+		t.replaceRecords(edit, name.Namespace, serviceRecords{}, served)
 	}
 
-	e.revision = old.revision
-	e.complete = old.complete
-	t.tree.Store(e.tree)
+	edit.revision = old.revision
+	edit.complete = old.complete
+	t.tree.Store(edit.tree)
 }
 
-// serviceAddrs are the addresses that the DNS Service has in the table.
+// serviceAddrs returns the addresses that the table serves for the DNS Service.
 func (t *Table) serviceAddrs() []netip.Addr {
 	name := t.zone.service
-	if r, ok := t.overrides[name]; ok {
-		return r.addrsOf(t.zone.qualify(name.Name, name.Namespace, "svc"))
+	if records, ok := t.overrides[name]; ok {
+		return records.addrsOf(t.zone.serviceWireName(name))
 	}
 	return t.base.Service(name).ClusterAddrs()
 }
 
-// setNameserver names the server of the zone: the DNS Service where it has addresses, else ns.dns below the domain.
-func (t *Table) setNameserver(e treeEdit, serviceAddrs []netip.Addr) {
-	host := t.zone.qualify("ns", "dns")
+// setNameserver writes the NS record of the zone and the addresses of ns.dns.DOMAIN. The NS record points to the DNS
+// Service if that has addresses, and to ns.dns.DOMAIN otherwise.
+func (t *Table) setNameserver(edit treeEdit, serviceAddrs []netip.Addr) {
+	nsDNS := nameRecords{name: t.zone.qualify("ns", "dns")}
+	host := nsDNS.name
 	addrs := t.zone.addrs
-	ns := nameRecords{name: host}
 	if len(serviceAddrs) > 0 {
-		host = t.zone.qualify(t.zone.service.Name, t.zone.service.Namespace, "svc")
+		host = t.zone.serviceWireName(t.zone.service)
 		addrs = serviceAddrs
 	}
 
+	// The addresses also follow the NS record as glue.
 	nsSet := singleRecordSet(TypeNS, t.zone.ttl, host)
-	hostOffset := uint16(headerLen + len(t.zone.domain) + 4 + len(nsSet.body) - len(host))
-	for _, a := range addrs {
-		ns.items = append(ns.items, addrRecord{addr: a})
-		nsSet.body += string(appendAddr(nil, 0xC000|hostOffset, t.zone.ttl, a))
+	hostOffset := uint16(answerSectionOffset(t.zone.domain) + recordHeaderLen)
+	for _, addr := range addrs {
+		nsDNS.items = append(nsDNS.items, addrRecord{addr: addr})
+		nsSet.body += string(appendAddr(nil, pointerBits|hostOffset, t.zone.ttl, addr))
 		nsSet.extra++
 	}
 
-	e.names.put(renderName(ns, t.zone.ttl))
-	e.names.put(&nameEntry{name: t.zone.domain, sets: []rrset{nsSet}})
+	edit.names.put(renderName(nsDNS, t.zone.ttl))
+	edit.names.put(&nameEntry{name: t.zone.domain, sets: []rrset{nsSet}})
 }
 
-// Name is the component's name in reports of package apply.
+// Name returns the component's name for the reports of package apply.
 func (t *Table) Name() string { return "dns" }
 
-// Domain is the cluster domain with its final dot.
+// Domain returns the cluster domain with its final dot.
 func (t *Table) Domain() string { return formatName(t.tree.Load().zone.domain) }
 
 // Ready reports whether a complete snapshot was published, and the reason if not.
@@ -149,46 +159,52 @@ func (t *Table) Ready() (ok bool, reason string) {
 	return false, "waiting for the first complete reading of Services"
 }
 
-// Revision is the number of the snapshot that was last published.
+// Revision returns the revision of the last published snapshot.
 func (t *Table) Revision() uint64 { return t.tree.Load().revision }
 
-// Withdraw removes the records that next no longer has. A name whose contents change completely keeps the old ones
-// until Publish: their addresses stay programmed until the phase reap, and clients would cache the answer that the name
-// is gone. For a snapshot that is not complete, it removes nothing.
+// Withdraw removes the records that are no longer in next. It does nothing if next is not complete.
+//
+// A name whose records all change keeps the old ones until Publish, because clients would otherwise cache that the name
+// is gone. The old addresses stay programmed until the reap phase.
 func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
-	if err := ctx.Err(); err != nil || !next.Complete {
+	if err := ctx.Err(); err != nil {
 		return err
+	}
+	if !next.Complete {
+		return nil
 	}
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	var e treeEdit // mostly nothing goes
+	var edit treeEdit // started lazily, because most updates remove nothing
 	changes := t.prepareUpdate(next).changes
 	for i := range changes {
-		c := &changes[i]
-		if c.deferred {
+		change := &changes[i]
+		if change.deferred {
 			continue
 		}
-		kept := intersectRecords(c.served, c.desired)
-		if kept.equal(c.served) {
+		kept := intersectRecords(change.served, change.desired)
+		if kept.equal(change.served) {
 			continue
 		}
-		if e.tree == nil {
-			e = t.tree.Load().startEdit()
+
+		if edit.tree == nil {
+			edit = t.tree.Load().startEdit()
 		}
-		t.replaceRecords(e, c.name.Namespace, c.served, kept)
-		t.overrides[c.name], c.served = kept, kept
+		t.replaceRecords(edit, change.name.Namespace, change.served, kept)
+		t.overrides[change.name] = kept
+		change.served = kept
 	}
 
-	if e.tree != nil {
-		t.tree.Store(e.tree)
+	if edit.tree != nil {
+		t.tree.Store(edit.tree)
 	}
 	return nil
 }
 
-// Publish adds the records of next. A Service that is held, because its programming failed, keeps its records until a
-// Publish no longer holds it.
+// Publish starts serving the records of next. held reports which Services are held back because programming them
+// failed. Those keep their current records until a later Publish no longer holds them.
 func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -198,90 +214,96 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 	defer t.mu.Unlock()
 
 	if t.restored && !next.Complete {
-		return nil // it knows less than what was restored
+		return nil // the restored records are better than a partial snapshot
 	}
 
-	e := t.tree.Load().startEdit()
+	edit := t.tree.Load().startEdit()
 	update := t.prepareUpdate(next)
 	if locationOf(t.base.Node) != locationOf(next.Node) {
 		clear(t.cachedRecords)
 	}
 
-	t.overrides = map[model.ServiceName]serviceRecords{} // one that was large is slow to go through even when it is empty
-	for _, c := range update.changes {
-		if c.deferred {
-			c.desired = t.zone.recordsOf(c.new, next.Node)
+	// Use a new map, because ranging over one that was once large stays slow even after it is cleared.
+	t.overrides = map[model.ServiceName]serviceRecords{}
+	for _, change := range update.changes {
+		if change.deferred {
+			change.desired = t.zone.recordsOf(change.new, next.Node)
 		}
 
-		delete(t.cachedRecords, c.old)
-		if c.new != nil && len(c.desired.ptrs) >= minCachedEndpoints {
-			t.cachedRecords[c.new] = c.desired
+		delete(t.cachedRecords, change.old)
+		if change.new != nil && len(change.desired.ptrs) >= minCachedEndpoints {
+			t.cachedRecords[change.new] = change.desired
 		}
-		if held != nil && held(c.name) {
-			t.overrides[c.name] = c.served
+
+		if held != nil && held(change.name) {
+			t.overrides[change.name] = change.served
 			continue
 		}
 
-		t.replaceRecords(e, c.name.Namespace, c.served, c.desired)
-		if c.name == t.zone.service {
-			t.setNameserver(e, c.new.ClusterAddrs())
+		t.replaceRecords(edit, change.name.Namespace, change.served, change.desired)
+		if change.name == t.zone.service {
+			t.setNameserver(edit, change.new.ClusterAddrs())
 		}
 	}
 
 	for _, ns := range update.namespaces {
-		t.addNamespaceRefs(e, ns, boolToInt(next.HasNamespace(ns))-boolToInt(t.base.HasNamespace(ns)))
+		delta := boolToInt(next.HasNamespace(ns)) - boolToInt(t.base.HasNamespace(ns))
+		t.addNamespaceRefs(edit, ns, delta)
 	}
 
 	t.base = next
 	t.pending = pendingUpdate{}
 	t.restored = false
-	e.revision = next.Revision
-	e.complete = e.complete || next.Complete
-	t.tree.Store(e.tree)
+
+	edit.revision = next.Revision
+	edit.complete = edit.complete || next.Complete
+	t.tree.Store(edit.tree)
 	return nil
 }
 
-// prepareUpdate finds every Service that may show others than the records it has in next: those that differ, and those that
-// do not show what base says.
+// prepareUpdate finds the Services whose served records may differ from those in next. These are the Services that
+// changed since t.base, those with overrides, and those that depend on the node's location if that has changed. The
+// result is kept in t.pending for the next phase.
 func (t *Table) prepareUpdate(next *model.Snapshot) *pendingUpdate {
 	if t.pending.next == next {
 		return &t.pending
 	}
 
 	diff := model.Diff(t.base, next)
-	update := pendingUpdate{next: next, namespaces: diff.Namespaces, changes: make([]serviceChange, 0, len(diff.Services))}
-	for _, c := range diff.Services {
-		update.changes = append(update.changes, t.newServiceChange(c.Name, next))
+	update := pendingUpdate{
+		next:       next,
+		namespaces: diff.Namespaces,
+		changes:    make([]serviceChange, 0, len(diff.Services)),
+	}
+	for _, change := range diff.Services {
+		update.changes = append(update.changes, t.newServiceChange(change.Name, next))
 	}
 
-	moved := locationOf(t.base.Node) != locationOf(next.Node)
-	if len(t.overrides) == 0 && !moved {
+	nodeMoved := locationOf(t.base.Node) != locationOf(next.Node)
+	if len(t.overrides) == 0 && !nodeMoved {
 		t.pending = update
 		return &t.pending
 	}
 
-	listed := make(map[model.ServiceName]bool, len(diff.Services))
-	add := func(n model.ServiceName) {
-		if !listed[n] {
-			listed[n] = true
-			update.changes = append(update.changes, t.newServiceChange(n, next))
-		}
+	included := make(map[model.ServiceName]bool, len(diff.Services))
+	for _, change := range diff.Services {
+		included[change.Name] = true
 	}
-
-	for _, c := range diff.Services {
-		listed[c.Name] = true
+	include := func(name model.ServiceName) {
+		if !included[name] {
+			included[name] = true
+			update.changes = append(update.changes, t.newServiceChange(name, next))
+		}
 	}
 
 	for name := range t.overrides {
-		add(name)
+		include(name)
 	}
-
-	for s := range next.Services() {
-		if !moved { // rare: this node got another zone
-			break
-		}
-		if s.Headless && (s.PreferSameNode || s.PreferSameZone) {
-			add(s.Name)
+	if nodeMoved { // rare: the node has a new topology zone
+		for svc := range next.Services() {
+			if svc.Headless && (svc.PreferSameNode || svc.PreferSameZone) {
+				include(svc.Name)
+			}
 		}
 	}
 
@@ -289,70 +311,81 @@ func (t *Table) prepareUpdate(next *model.Snapshot) *pendingUpdate {
 	return &t.pending
 }
 
+// newServiceChange collects the records that are served for a Service now, and those that it has in next.
 func (t *Table) newServiceChange(name model.ServiceName, next *model.Snapshot) serviceChange {
-	c := serviceChange{name: name, old: t.base.Service(name), new: next.Service(name)}
-	if shown, ok := t.overrides[name]; ok {
-		c.served = shown
+	change := serviceChange{name: name, old: t.base.Service(name), new: next.Service(name)}
+	if served, ok := t.overrides[name]; ok {
+		change.served = served
 	} else {
-		c.served = t.baseRecords(c.old, t.base.Node)
+		change.served = t.baseRecords(change.old, t.base.Node)
 	}
-	c.deferred = c.served.equal(serviceRecords{})
-	if !c.deferred {
-		c.desired = t.zone.recordsOf(c.new, next.Node)
+
+	change.deferred = change.served.equal(serviceRecords{})
+	if !change.deferred {
+		change.desired = t.zone.recordsOf(change.new, next.Node)
 	}
-	return c
+	return change
 }
 
-// nodeLocation is what the order of answers depends on.
+// nodeLocation holds the properties of a node that affect the order of addresses in answers.
 type nodeLocation struct{ node, zone string }
 
-func locationOf(n *model.Node) nodeLocation {
-	if n == nil {
+func locationOf(node *model.Node) nodeLocation {
+	if node == nil {
 		return nodeLocation{}
 	}
-	return nodeLocation{n.Name, n.Zone}
+	return nodeLocation{node: node.Name, zone: node.Zone}
 }
 
-// baseRecords is recordsOf for a Service of base, which may be remembered.
-func (t *Table) baseRecords(s *model.Service, n *model.Node) serviceRecords {
-	if r, ok := t.cachedRecords[s]; ok {
-		return r
+// baseRecords returns the records of a Service in t.base, from t.cachedRecords if possible.
+func (t *Table) baseRecords(svc *model.Service, node *model.Node) serviceRecords {
+	if records, ok := t.cachedRecords[svc]; ok {
+		return records
 	}
-	return t.zone.recordsOf(s, n)
+	return t.zone.recordsOf(svc, node)
 }
 
-// replaceRecords replaces the records of one Service. Names with equal contents are not touched.
-func (t *Table) replaceRecords(e treeEdit, namespace string, from, to serviceRecords) {
-	i := 0
-	for _, n := range to.names {
-		for ; i < len(from.names) && from.names[i].name < n.name; i++ {
-			e.names.delete(from.names[i].name)
-		}
-		if i < len(from.names) && from.names[i].name == n.name {
-			i++
-			if from.names[i-1].equal(n) {
-				continue
-			}
-		}
-		e.names.put(renderName(n, e.zone.ttl))
-	}
+// replaceRecords replaces the records of one Service in the tree. Unchanged names are not touched.
+func (t *Table) replaceRecords(edit treeEdit, namespace string, from, to serviceRecords) {
+	edit.replaceNames(from.names, to.names)
 
-	for ; i < len(from.names); i++ {
-		e.names.delete(from.names[i].name)
+	for _, ptr := range from.ptrs {
+		if _, kept := slices.BinarySearchFunc(to.ptrs, ptr, ptrRecord.compare); !kept {
+			edit.removePTRName(ptr.addr, ptr.storedForm(from.service))
+		}
 	}
-
-	for _, p := range from.ptrs {
-		if _, ok := slices.BinarySearchFunc(to.ptrs, p, ptrRecord.compare); !ok {
-			e.updatePTRName(p.addr, p.storedForm(from.service), false)
+	for _, ptr := range to.ptrs {
+		if _, existed := slices.BinarySearchFunc(from.ptrs, ptr, ptrRecord.compare); !existed {
+			edit.addPTRName(ptr.addr, ptr.storedForm(to.service))
 		}
 	}
 
-	for _, p := range to.ptrs {
-		if _, ok := slices.BinarySearchFunc(from.ptrs, p, ptrRecord.compare); !ok {
-			e.updatePTRName(p.addr, p.storedForm(to.service), true)
+	delta := boolToInt(len(to.names) > 0) - boolToInt(len(from.names) > 0)
+	t.addNamespaceRefs(edit, namespace, delta)
+}
+
+// replaceNames walks two sorted lists of names in parallel. It deletes the names that are only in from, and renders
+// those that are new or changed in to.
+func (e treeEdit) replaceNames(from, to []nameRecords) {
+	for _, next := range to {
+		for len(from) > 0 && from[0].name < next.name {
+			e.names.delete(from[0].name)
+			from = from[1:]
+		}
+
+		unchanged := false
+		if len(from) > 0 && from[0].name == next.name {
+			unchanged = from[0].equal(next)
+			from = from[1:]
+		}
+		if !unchanged {
+			e.names.put(renderName(next, e.zone.ttl))
 		}
 	}
-	t.addNamespaceRefs(e, namespace, boolToInt(len(to.names) > 0)-boolToInt(len(from.names) > 0))
+
+	for _, old := range from {
+		e.names.delete(old.name)
+	}
 }
 
 func boolToInt(b bool) int {
@@ -362,8 +395,8 @@ func boolToInt(b bool) int {
 	return 0
 }
 
-// addNamespaceRefs counts the reasons for the name of a namespace to exist: the namespace itself, and every Service in it with
-// names.
+// addNamespaceRefs adds delta to the reference counts of NAMESPACE.svc and NAMESPACE.pod. These names exist while their
+// count is not zero. The Namespace object holds one reference, and so does each of its Services that has names.
 func (t *Table) addNamespaceRefs(e treeEdit, namespace string, delta int) {
 	for _, kind := range []string{"svc", "pod"} {
 		name := t.zone.qualify(namespace, kind)
@@ -376,7 +409,6 @@ func (t *Table) addNamespaceRefs(e treeEdit, namespace string, delta int) {
 		if old := e.names.find([]byte(name)); old != nil {
 			refs += old.refs
 		}
-
 		if refs == 0 {
 			e.names.delete(name)
 		} else {
@@ -385,8 +417,8 @@ func (t *Table) addNamespaceRefs(e treeEdit, namespace string, delta int) {
 	}
 }
 
-// View is one state of the table. It is cheap to take and does not change.
+// View is an immutable snapshot of a Table. Taking one is cheap.
 type View struct{ tree *tree }
 
-// View returns the present state.
+// View returns the current contents of the table.
 func (t *Table) View() View { return View{t.tree.Load()} }

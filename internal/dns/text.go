@@ -11,8 +11,8 @@ import (
 	mdns "github.com/miekg/dns"
 )
 
-// WriteText prints every record that is served from the table, as lines of a zone file sorted by name. It reads the
-// wire answers themselves, so it cannot differ from what a client gets. Names that only exist are comments.
+// WriteText prints all records of the table in zone file format, sorted by name. It decodes the rendered answers, so
+// the output cannot differ from what clients receive. Names without records are printed as comments.
 func (t *Table) WriteText(w io.Writer) error { return t.View().WriteText(w) }
 
 // WriteText prints the view; see Table.WriteText.
@@ -28,8 +28,8 @@ func (v View) WriteText(w io.Writer) error {
 	return err
 }
 
-// Record is one record of the table. A name that is there without records of its own, because names exist below it,
-// is a Record without a Type.
+// Record is one record of the table. An empty non-terminal, which exists only because there are names below it, is a
+// Record without a Type.
 type Record struct {
 	Name string `json:"name"`
 	TTL  uint32 `json:"ttl,omitempty"`
@@ -37,7 +37,7 @@ type Record struct {
 	Data string `json:"data,omitempty"`
 }
 
-// String is the line of a zone file, or a comment.
+// String formats the record as a line of a zone file. A record without a Type becomes a comment.
 func (r Record) String() string {
 	if r.Type == "" {
 		return r.Name + "\t; empty, names exist below it"
@@ -45,60 +45,76 @@ func (r Record) String() string {
 	return fmt.Sprintf("%s\t%d\tIN\t%s\t%s", r.Name, r.TTL, r.Type, r.Data)
 }
 
-// Records are all records that are served, sorted by name. Additional records repeat what other names say and are left
-// out.
+// Records returns all records that are served, sorted by name. It omits additional records, because they duplicate the
+// records of other names.
 func (v View) Records() []Record {
-	var names [][]Record
-	for e := range v.tree.names.values() {
-		names = append(names, decodeRRSets(e.name, e.sets...))
+	var groups [][]Record // one for each name
+	for entry := range v.tree.names.values() {
+		groups = append(groups, decodeRRSets(entry.name, entry.sets...))
 	}
 
+	// PTR records and dashed names are not stored, so render them here.
 	z := v.tree.zone
-	for a := range v.tree.addresses.values() {
-		reverse := ReverseName(a.addr())
-		body, answer := a.appendPTR(nil, z, z.domain, maxMessageLen-headerLen-len(reverse)-4)
-		names = append(names, decodeRRSets(reverse, rrset{qtype: TypePTR, answers: answer.Answers, body: string(body)}))
-		for i, n := range a.names {
-			if !n.dashed || a.repeatsPreviousName(i) {
+	for entry := range v.tree.addresses.values() {
+		reverseName := ReverseName(entry.addr())
+		body, answer := entry.appendPTR(nil, z, z.domain, maxMessageLen-answerSectionOffset(reverseName))
+		ptrSet := rrset{qtype: TypePTR, answers: answer.Answers, body: string(body)}
+		groups = append(groups, decodeRRSets(reverseName, ptrSet))
+
+		for i, name := range entry.names {
+			if !name.dashed || entry.repeatsPreviousName(i) {
 				continue
 			}
-			if host := a.dashedNameRecords(n.target); !a.hasHostname([]byte(host.name)) {
-				names = append(names, decodeRRSets(host.name, renderName(host, z.ttl).sets...))
+			host := entry.dashedNameRecords(name.target)
+			if !entry.hasHostname([]byte(host.name)) {
+				groups = append(groups, decodeRRSets(host.name, renderName(host, z.ttl).sets...))
 			}
 		}
 	}
 
-	slices.SortFunc(names, func(a, b []Record) int { return strings.Compare(a[0].String(), b[0].String()) })
-	return slices.Concat(names...)
+	slices.SortFunc(groups, func(a, b []Record) int { return strings.Compare(a[0].String(), b[0].String()) })
+	return slices.Concat(groups...)
 }
 
-// decodeRRSets returns the records of the sets of a wire name.
-func decodeRRSets(wire string, sets ...rrset) (out []Record) {
+// decodeRRSets converts the rendered answers of a wire name to Records. If there are none, it returns one Record
+// without a Type.
+func decodeRRSets(wire string, sets ...rrset) []Record {
 	name := formatName(wire)
-	for _, s := range sets {
-		for _, rr := range unpackAnswers(newQueryMessage(wire, s.qtype), s.answers, []byte(s.body)) {
-			h := rr.Header()
-			out = append(out, Record{name, h.Ttl, mdns.Type(h.Rrtype).String(), strings.TrimPrefix(rr.String(), h.String())})
+	var records []Record
+	for _, set := range sets {
+		query := newQueryMessage(wire, set.qtype)
+		for _, rr := range unpackAnswers(query, set.answers, []byte(set.body)) {
+			header := rr.Header()
+			records = append(records, Record{
+				Name: name,
+				TTL:  header.Ttl,
+				Type: mdns.Type(header.Rrtype).String(),
+				Data: strings.TrimPrefix(rr.String(), header.String()),
+			})
 		}
 	}
-	if len(out) == 0 {
+
+	if len(records) == 0 {
 		return []Record{{Name: name}}
 	}
-	return out
+	return records
 }
 
-// newQueryMessage begins a message with a question about a wire name.
+// newQueryMessage returns a message that consists of a header and one question for a wire name.
 func newQueryMessage(name string, qtype uint16) []byte {
-	b := append(make([]byte, headerLen), name...)
-	b[5] = 1
-	return append(b, byte(qtype>>8), byte(qtype), 0, 1)
+	msg := make([]byte, headerLen)
+	msg[5] = 1 // QDCOUNT
+	msg = append(msg, name...)
+	msg = binary.BigEndian.AppendUint16(msg, qtype)
+	return binary.BigEndian.AppendUint16(msg, 1) // class IN
 }
 
-// unpackAnswers reads the answers after a question. They are our own, so clients can read them too.
-func unpackAnswers(question []byte, answers uint16, body []byte) []mdns.RR {
-	b := slices.Concat(question, body)
-	binary.BigEndian.PutUint16(b[6:], answers)
-	m := new(mdns.Msg)
-	_ = m.Unpack(b)
-	return m.Answer
+// unpackAnswers decodes the first count records of body, which was rendered as the answer to query.
+func unpackAnswers(query []byte, count uint16, body []byte) []mdns.RR {
+	wire := slices.Concat(query, body)
+	binary.BigEndian.PutUint16(wire[6:], count) // ANCOUNT
+
+	msg := new(mdns.Msg)
+	_ = msg.Unpack(wire) // this package rendered the records, so they are well-formed
+	return msg.Answer
 }

@@ -2,13 +2,13 @@ package dns
 
 import "hash/maphash"
 
-// tree is one state of all names. It is immutable, so a reader that holds a tree sees one revision in all its look-ups.
+// tree holds all names and addresses at one revision. It is immutable, so all lookups in the same tree are consistent.
 type tree struct {
 	zone      *zone
 	names     index[*nameEntry]
 	addresses index[*addrEntry]
 	revision  uint64
-	complete  bool // false: what is not found may exist
+	complete  bool // false until the initial sync has finished, so names may still be missing
 }
 
 func newTree(z *zone) *tree {
@@ -19,12 +19,13 @@ func newTree(z *zone) *tree {
 	}
 }
 
-// treeEdit is a change to a tree which is not yet published. It belongs to one goroutine.
+// treeEdit is a writable copy of a tree that is not published yet. It is not safe for concurrent use.
 type treeEdit struct{ *tree }
 
+// startEdit returns a writable copy of t. The copy shares its contents with t until they are modified.
 func (t *tree) startEdit() treeEdit {
-	c := *t
-	c.names.generation++
-	c.addresses.generation++
-	return treeEdit{&c}
+	clone := *t
+	clone.names.generation++
+	clone.addresses.generation++
+	return treeEdit{tree: &clone}
 }

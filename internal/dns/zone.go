@@ -1,30 +1,29 @@
-// Package dns turns a Snapshot into names and records, and keeps them as wire answers that are ready to send.
+// Package dns turns a Snapshot into DNS records, and stores them as wire-format answers that are ready to send.
 //
-// A Table holds one immutable tree of names behind an atomic pointer. Readers take a View, never wait and never
-// allocate; the writer replaces the few shards that a change of Services touches. Answers follow the Kubernetes DNS
-// specification (kubernetes/dns docs/specification.md, 1.1.0) and, where that is silent, CoreDNS's plugin kubernetes.
-// Owner names are pointers to the question, so the spelling of the question is preserved. Explain says of a name why
-// it does or does not exist.
+// A Table holds an immutable tree of names behind an atomic pointer. Readers take a View, and never block or allocate.
+// The writer replaces only the few shards that a change of Services touches. Answers follow the Kubernetes DNS
+// specification (kubernetes/dns docs/specification.md, 1.1.0). Where that leaves a case open, they follow CoreDNS's
+// kubernetes plugin. Owner names are compression pointers to the question, which preserves the client's letter case.
 //
-//	zone.go     Zone: the part of the name space that is the cluster's own
-//	options.go  the options of CoreDNS's plugin kubernetes
-//	plan.go     computes the names and records of a Service
-//	render.go   turns them into answers in wire format
-//	address.go  answers for the addresses, on demand: PTR records, and names such as 10-244-1-5
-//	tree.go     one state of all names and addresses
-//	index.go    finds them, and copies what a change touches
-//	table.go    Table: follows the snapshots, in the phases of package apply
-//	name.go     the name of a question
-//	answer.go   answers a question
-//	domains.go  answers in further domains, from the records of the cluster domain
-//	resolve.go  answers questions of this process
-//	text.go     prints all records
-//	state.go    encodes a table and its changes for the disk
-//	restore.go  reads them again
-//	explain.go  says why a name has no address
-//	similar.go  finds names that may be typing errors for one another
+//	zone.go      Zone: the domains that the cluster is authoritative for
+//	options.go   the options of CoreDNS's kubernetes plugin
+//	plan.go      computes the records of a Service
+//	render.go    renders records in wire format
+//	address.go   renders PTR records and names such as 10-244-1-5 on demand
+//	tree.go      all names and addresses at one revision
+//	index.go     the copy-on-write hash table that the tree uses
+//	table.go     Table: applies snapshots in the phases of package apply
+//	recovery.go  recovers the table after a panic
+//	name.go      parses and formats names
+//	answer.go    answers a query
+//	domains.go   answers in extra domains, from the records of the cluster domain
+//	resolve.go   resolves names for callers in this process
+//	text.go      prints all records
+//	state.go     encodes a table and its changes, to be saved on disk
+//	restore.go   restores a table from saved state
+//	explain.go   explains why a name has no address
 //
-// It opens no sockets and forwards nothing: package server does.
+// This package opens no sockets and forwards no queries; see package server for that.
 package dns
 
 import (
@@ -37,44 +36,58 @@ import (
 	"minato/internal/model"
 )
 
-// Zone says which part of the name space is the cluster's own. It is never forwarded.
+// Zone describes the names that the cluster is authoritative for. Queries for them are not forwarded.
 type Zone struct {
-	Domain string // cluster domain, "cluster.local"
-	// service and pod ranges, whose reverse zones are the cluster's own too; see Options.ReverseZones
+	// Domain is the cluster domain, such as "cluster.local".
+	Domain string
+	// ReverseCIDRs lists the Service and pod ranges, whose reverse zones also belong to the cluster. See also
+	// Options.ReverseZones.
 	ReverseCIDRs []netip.Prefix
-	Addrs        []netip.Addr // addresses of the DNS service, for ns.dns.DOMAIN
-	Service      model.ServiceName
-	Options      Options
+	// Addrs lists the addresses of the DNS service, which ns.dns.DOMAIN resolves to.
+	Addrs []netip.Addr
+	// Service is the DNS Service. If it has addresses, the NS record points to it.
+	Service model.ServiceName
+	Options Options
 }
 
-// zone is Zone in wire form.
+// zone is a validated Zone, with its domain in wire format.
 type zone struct {
-	domain          string // lower case, with the root label
-	labels          int    // without the root
+	domain          string // lower-case wire name, including the root label
+	labels          int    // number of labels in domain, not counting the root
 	reverseCIDRs    []netip.Prefix
 	addrs           []netip.Addr
 	service         model.ServiceName
 	options         Options
 	ttl             uint32
-	hasNestedDomain bool // a further domain may lie below domain
+	hasNestedDomain bool // an extra domain may be a subdomain of domain
 }
 
 func newZone(z Zone) (*zone, error) {
 	domain, ok := ParseName(z.Domain)
-	if !ok || domain == "\x00" {
+	if !ok || domain == rootName {
 		return nil, fmt.Errorf("cluster domain %q is not a domain name", z.Domain)
 	}
-	out := &zone{domain: domain, reverseCIDRs: z.ReverseCIDRs, addrs: z.Addrs, service: z.Service, labels: countLabels(domain)}
-	out.setOptions(z.Options)
-	return out, nil
+
+	parsed := &zone{
+		domain:       domain,
+		labels:       countLabels(domain),
+		reverseCIDRs: z.ReverseCIDRs,
+		addrs:        z.Addrs,
+		service:      z.Service,
+	}
+	parsed.setOptions(z.Options)
+	return parsed, nil
 }
 
-func (z *zone) setOptions(o Options) {
-	z.options, z.ttl = o, o.effectiveTTL()
-	z.hasNestedDomain = slices.ContainsFunc(o.ExtraDomains, func(d string) bool { return strings.HasSuffix(d, z.domain) })
+func (z *zone) setOptions(options Options) {
+	z.options = options
+	z.ttl = options.effectiveTTL()
+	z.hasNestedDomain = slices.ContainsFunc(options.ExtraDomains, func(domain string) bool {
+		return strings.HasSuffix(domain, z.domain)
+	})
 }
 
-// countLabels counts the labels of a wire name without the root.
+// countLabels returns the number of labels in a wire name, not counting the root.
 func countLabels(wire string) (n int) {
 	for i := 0; wire[i] != 0; i += 1 + int(wire[i]) {
 		n++
@@ -82,44 +95,49 @@ func countLabels(wire string) (n int) {
 	return n
 }
 
-// qualify is the wire name of labels below the domain; "" when it is too long for DNS.
+// qualify returns the wire name that consists of labels and the cluster domain, or "" if that is not a valid name.
 func (z *zone) qualify(labels ...string) string {
 	return prependLabels(z.domain, labels...)
 }
 
-// prependLabels puts labels in front of a wire name, in lower case; "" when a label or the name is too long or empty.
+// serviceWireName returns the wire name SERVICE.NAMESPACE.svc.DOMAIN, or "" if that is not a valid name.
+func (z *zone) serviceWireName(name model.ServiceName) string {
+	return z.qualify(name.Name, name.Namespace, "svc")
+}
+
+// prependLabels converts labels to lower case and puts them in front of the wire name suffix. It returns "" if suffix
+// or a label is empty, or if a label or the result is too long.
 func prependLabels(suffix string, labels ...string) string {
 	length := len(suffix)
-	for _, l := range labels {
-		if l == "" || len(l) > 63 {
+	for _, label := range labels {
+		if label == "" || len(label) > maxLabelLen {
 			return ""
 		}
-		length += 1 + len(l)
+		length += 1 + len(label)
 	}
-
 	if suffix == "" || length > maxNameLen {
 		return ""
 	}
 
 	var b strings.Builder
 	b.Grow(length)
-	for _, l := range labels {
-		b.WriteByte(byte(len(l)))
-		for i := range len(l) {
-			b.WriteByte(toLower(l[i]))
+	for _, label := range labels {
+		b.WriteByte(byte(len(label)))
+		for i := range len(label) {
+			b.WriteByte(toLower(label[i]))
 		}
 	}
-
 	b.WriteString(suffix)
 	return b.String()
 }
 
-// ReverseName is the wire name in in-addr.arpa or ip6.arpa that stands for an address.
+// ReverseName returns the wire name of an address in in-addr.arpa or ip6.arpa.
 func ReverseName(a netip.Addr) string {
 	if a.Is4() {
 		b := a.As4()
 		return prependLabels(inAddrArpa, formatOctet(b[3]), formatOctet(b[2]), formatOctet(b[1]), formatOctet(b[0]))
 	}
+
 	const hex = "0123456789abcdef"
 	b := a.As16()
 	out := make([]byte, 0, 64+len(ip6Arpa))
@@ -136,38 +154,41 @@ const (
 	ip6Arpa    = "\x03ip6\x04arpa\x00"
 )
 
-// matchZone finds the longest zone of ours that holds the name. front is the number of labels in front of its apex. further
-// is the apex if it is one of Options.ExtraDomains.
+// matchZone finds the zone of the cluster that contains n, preferring the longest domain. depth is the number of labels
+// of n below the apex of that zone. If the zone is one of Options.ExtraDomains, extraDomain is its wire name.
 func (z *zone) matchZone(n *Name) (depth int, extraDomain string, ok bool) {
-	depth = n.labels - z.labels
-	ok = depth >= 0 && string(n.suffixFrom(depth)) == z.domain
+	depth, ok = n.depthBelow(z.domain, z.labels)
 	if ok && !z.hasNestedDomain {
 		return depth, "", true
 	}
 
-	for _, apex := range z.options.ExtraDomains {
-		if i := n.labels - countLabels(apex); i >= 0 && (!ok || i < depth) && string(n.suffixFrom(i)) == apex {
-			depth = i
-			extraDomain = apex
+	for _, domain := range z.options.ExtraDomains {
+		domainDepth, contains := n.depthBelow(domain, countLabels(domain))
+		if contains && (!ok || domainDepth < depth) {
+			depth = domainDepth
+			extraDomain = domain
 			ok = true
 		}
 	}
-
 	if ok {
 		return depth, extraDomain, true
 	}
 
-	for _, p := range z.reverseCIDRs {
-		if depth, ok := n.matchReverseZone(p); ok {
+	for _, cidr := range z.reverseCIDRs {
+		if depth, ok := n.matchReverseZone(cidr); ok {
 			return depth, "", true
 		}
 	}
-
 	for _, apex := range z.options.ReverseZones {
-		depth = n.labels - countLabels(apex)
-		if depth >= 0 && string(n.suffixFrom(depth)) == apex {
+		if depth, ok := n.depthBelow(apex, countLabels(apex)); ok {
 			return depth, "", true
 		}
 	}
 	return 0, "", false
+}
+
+// depthBelow reports whether n is equal to or below the wire name apex, and returns how many labels n has below it.
+func (n *Name) depthBelow(apex string, apexLabels int) (depth int, ok bool) {
+	depth = n.labels - apexLabels
+	return depth, depth >= 0 && string(n.suffixFrom(depth)) == apex
 }
