@@ -40,7 +40,7 @@ func deliver(t *testing.T, clients int, of []int, replies [][]byte) (got [][]str
 	for i, b := range replies {
 		m.QueueReply(i, b)
 	}
-	messages = len(m.pack())
+	messages = len(m.packReplies())
 	if err := m.Flush(); err != nil {
 		t.Fatal(err)
 	}

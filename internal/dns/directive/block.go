@@ -17,25 +17,25 @@ type BlockSettings struct {
 
 // A block without a Server answers all of the cluster's names, as there is no Corefile to say which.
 var (
-	implicit     = BlockSettings{Empty: true}
-	wholeCluster ClusterLookup
+	implicitSettings     = BlockSettings{Empty: true}
+	defaultClusterLookup ClusterLookup
 )
 
 // Block is a compiled server block.
 type Block struct {
 	Chain []CompiledStep
 
-	zone   string // wire
-	server *BlockSettings
-	routes []*Route
+	zone     string // wire
+	settings *BlockSettings
+	routes   []*Route
 }
 
 // Shuffles reports whether the block has a loadbalance directive.
-func (b *Block) Shuffles() bool { return b.server.Shuffle }
+func (b *Block) Shuffles() bool { return b.settings.Shuffle }
 
 // FallbackRcode is the response code for a query that has passed the whole chain.
 func (b *Block) FallbackRcode() int {
-	if b.server.Empty {
+	if b.settings.Empty {
 		return mdns.RcodeRefused
 	}
 	return mdns.RcodeServerFailure
@@ -43,10 +43,10 @@ func (b *Block) FallbackRcode() int {
 
 // LimitTTLs gives the records of a reply the TTL that the block's cache would give them.
 func (b *Block) LimitTTLs(q *Query, r *Reply) {
-	if b.server.Cache == nil || len(b.server.Cache.Zones) == 0 {
+	if b.settings.Cache == nil || len(b.settings.Cache.Zones) == 0 {
 		return
 	}
-	b.server.Cache.ApplyTTLs(&mdns.Msg{
+	b.settings.Cache.ApplyTTLs(&mdns.Msg{
 		MsgHdr:   mdns.MsgHdr{Rcode: r.Rcode},
 		Answer:   r.Answer,
 		Ns:       r.Ns,

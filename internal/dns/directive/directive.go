@@ -43,13 +43,13 @@ func (s Settings) Validate() error {
 // Blocks are compiled Settings. They are immutable.
 type Blocks struct {
 	Settings
-	blocks []*Block // the longest zone first; the last one has all names
-	plain  bool
+	blocks              []*Block // the longest zone first; the last one has all names
+	onlyKubernetesSteps bool
 }
 
 // Compile checks the settings and prepares them for questions.
 func (s Settings) Compile() (*Blocks, error) {
-	c := &Blocks{Settings: s, plain: true}
+	c := &Blocks{Settings: s, onlyKubernetesSteps: true}
 	var errs []error
 	byZone := map[string]*Block{}
 	in := func(server string) *Block {
@@ -58,7 +58,7 @@ func (s Settings) Compile() (*Blocks, error) {
 			errs = append(errs, fmt.Errorf("server block %q: not a domain name", server))
 		}
 		if byZone[zone] == nil {
-			byZone[zone] = &Block{zone: zone, server: &implicit}
+			byZone[zone] = &Block{zone: zone, settings: &implicitSettings}
 			c.blocks = append(c.blocks, byZone[zone])
 		}
 		return byZone[zone]
@@ -66,7 +66,7 @@ func (s Settings) Compile() (*Blocks, error) {
 
 	in(".")
 	for _, server := range s.Servers {
-		in(server.Zone).server = &server
+		in(server.Zone).settings = &server
 	}
 
 	for _, inner := range s.Ports {
@@ -77,7 +77,7 @@ func (s Settings) Compile() (*Blocks, error) {
 		handle, err := step.Plugin.Compile()
 		b := in(step.ServerZone)
 		b.Chain, errs = append(b.Chain, CompiledStep{step.Name, handle}), append(errs, err)
-		c.plain = c.plain && step.Name == "kubernetes"
+		c.onlyKubernetesSteps = c.onlyKubernetesSteps && step.Name == "kubernetes"
 	}
 
 	for _, r := range s.Forward {
@@ -86,10 +86,10 @@ func (s Settings) Compile() (*Blocks, error) {
 	}
 
 	for _, b := range c.blocks {
-		if b.server == &implicit {
-			b.Chain = append(b.Chain, CompiledStep{Handle: func(*Query) Action { return &wholeCluster }})
+		if b.settings == &implicitSettings {
+			b.Chain = append(b.Chain, CompiledStep{Handle: func(*Query) Action { return &defaultClusterLookup }})
 		}
-		b.Chain = append(b.Chain, CompiledStep{Handle: c.machine}, CompiledStep{Handle: b.forward})
+		b.Chain = append(b.Chain, CompiledStep{Handle: c.answerHostDNSName}, CompiledStep{Handle: b.handleForward})
 	}
 
 	slices.SortStableFunc(c.blocks, func(a, b *Block) int { return len(b.zone) - len(a.zone) })
@@ -97,13 +97,15 @@ func (s Settings) Compile() (*Blocks, error) {
 }
 
 // OnlyForwards reports whether no plugin but forward can apply to a wire name outside the cluster.
-func (c *Blocks) OnlyForwards(name []byte) bool { return c.plain && !c.isMachine(name) }
+func (c *Blocks) OnlyForwards(name []byte) bool {
+	return c.onlyKubernetesSteps && !c.isHostDNSName(name)
+}
 
 // Match returns the server block of a name in wire format.
 func (c *Blocks) Match(name []byte) *Block {
 	last := len(c.blocks) - 1
 	for _, b := range c.blocks[:last] {
-		if within(name, b.zone) {
+		if isInZone(name, b.zone) {
 			return b
 		}
 	}

@@ -11,48 +11,48 @@ import (
 	"minato/internal/dns"
 )
 
-// maxAliases ends CNAMEs that lead to each other.
-const maxAliases = 8
+// maxCNAMEChain ends CNAMEs that lead to each other.
+const maxCNAMEChain = 8
 
 // Resolve says what a client learns when it asks for the addresses of a name, and which directive decides. It walks the
 // same chain as package server, but sends nothing. cluster answers for the kubernetes directive.
-func (c *Blocks) Resolve(cluster func(string) dns.Resolution, name string, client netip.Addr) dns.Resolution {
-	return c.resolve(cluster, name, client, 0)
+func (c *Blocks) Resolve(resolveInCluster func(string) dns.Resolution, name string, client netip.Addr) dns.Resolution {
+	return c.resolveWithCNAMEs(resolveInCluster, name, client, 0)
 }
 
-func (c *Blocks) resolve(cluster func(string) dns.Resolution, name string, client netip.Addr,
-	aliases int) dns.Resolution {
+func (c *Blocks) resolveWithCNAMEs(resolveInCluster func(string) dns.Resolution, name string, client netip.Addr,
+	cnameDepth int) dns.Resolution {
 	wire, ok := dns.ParseName(name)
-	if !ok || aliases > maxAliases {
+	if !ok || cnameDepth > maxCNAMEChain {
 		return dns.Resolution{}
 	}
 
 	chain := c.Match([]byte(wire)).Chain
-	r, _ := walk(chain, cluster, name, Query{Type: mdns.TypeA, Client: client})
+	result, _ := simulateChain(chain, resolveInCluster, name, Query{Type: mdns.TypeA, Client: client})
 
 	// The cluster gives both families at once. Of plugins, only records count: many Corefiles just turn IPv6 off.
-	v6, replied := walk(chain, cluster, name, Query{Type: mdns.TypeAAAA, Client: client})
+	v6, replied := simulateChain(chain, resolveInCluster, name, Query{Type: mdns.TypeAAAA, Client: client})
 	v6.Addrs = slices.DeleteFunc(v6.Addrs, netip.Addr.Is4)
 	if replied && (len(v6.Addrs) > 0 || v6.CNAME != "") {
-		v6.Addrs = append(slices.DeleteFunc(r.Addrs, netip.Addr.Is6), v6.Addrs...)
-		v6.CNAME = cmp.Or(v6.CNAME, r.CNAME)
-		r = v6
+		v6.Addrs = append(slices.DeleteFunc(result.Addrs, netip.Addr.Is6), v6.Addrs...)
+		v6.CNAME = cmp.Or(v6.CNAME, result.CNAME)
+		result = v6
 	}
 
-	if r.CNAME != "" && len(r.Addrs) == 0 && (r.NeedsUpstream || r.AnsweredBy != "") {
-		target := c.resolve(cluster, r.CNAME, client, aliases+1)
-		r.Addrs = target.Addrs
-		r.NeedsUpstream = target.NeedsUpstream
-		r.Upstreams = target.Upstreams
-		r.AnsweredBy = cmp.Or(r.AnsweredBy, target.AnsweredBy)
-		r.CNAME = cmp.Or(target.CNAME, target.RewrittenName, r.CNAME)
+	if result.CNAME != "" && len(result.Addrs) == 0 && (result.NeedsUpstream || result.AnsweredBy != "") {
+		target := c.resolveWithCNAMEs(resolveInCluster, result.CNAME, client, cnameDepth+1)
+		result.Addrs = target.Addrs
+		result.NeedsUpstream = target.NeedsUpstream
+		result.Upstreams = target.Upstreams
+		result.AnsweredBy = cmp.Or(result.AnsweredBy, target.AnsweredBy)
+		result.CNAME = cmp.Or(target.CNAME, target.RewrittenName, result.CNAME)
 	}
-	return r
+	return result
 }
 
-// walk passes one query down a chain. replied says that a plugin has made the records.
-func walk(
-	chain []CompiledStep, cluster func(string) dns.Resolution, name string, q Query,
+// simulateChain passes one query down a chain. replied says that a plugin has made the records.
+func simulateChain(
+	chain []CompiledStep, resolveInCluster func(string) dns.Resolution, name string, q Query,
 ) (r dns.Resolution, replied bool) {
 	wire, ok := dns.ParseName(name)
 	if !ok {
@@ -61,26 +61,26 @@ func walk(
 
 	q.Name = new(dns.Name)
 	q.Name.Parse([]byte(wire))
-	for i, link := range chain {
-		switch action := link.Handle(&q).(type) {
+	for i, step := range chain {
+		switch action := step.Handle(&q).(type) {
 		case *QueryRewrite:
-			to := strings.TrimSuffix(action.Name, ".")
-			r, replied = walk(chain[i+1:], cluster, to, Query{Type: action.Type, Client: q.Client})
+			rewritten := strings.TrimSuffix(action.Name, ".")
+			r, replied = simulateChain(chain[i+1:], resolveInCluster, rewritten, Query{Type: action.Type, Client: q.Client})
 			if !strings.EqualFold(action.Name, q.Name.String()) {
-				r.RewrittenName = to
+				r.RewrittenName = rewritten
 			}
 			return r, replied
 		case *Denial:
-			return dns.Resolution{AnsweredBy: link.Name}, false
+			return dns.Resolution{AnsweredBy: step.Name}, false
 		case *Reply:
-			r.AnsweredBy = link.Name
+			r.AnsweredBy = step.Name
 			r.Exists = action.Rcode == mdns.RcodeSuccess
 			for _, rr := range action.Answer {
 				r.AddRecord(rr)
 			}
 			return r, true
 		case *ClusterLookup:
-			if r := cluster(name); r.Exists || (!r.NeedsUpstream && !action.Fallthrough.Contains(q.Name.Wire())) {
+			if r := resolveInCluster(name); r.Exists || (!r.NeedsUpstream && !action.Fallthrough.Contains(q.Name.Wire())) {
 				return r, false
 			}
 		case *Route:

@@ -26,18 +26,18 @@ type Route struct {
 	except Zones
 }
 
-func (b *Block) addRoute(r forward.Rule) error {
-	zone, ok := dns.ParseName(r.Zone)
+func (b *Block) addRoute(rule forward.Rule) error {
+	zone, ok := dns.ParseName(rule.Zone)
 	if !ok {
-		return fmt.Errorf("forward %q: not a domain name", r.Zone)
+		return fmt.Errorf("forward %q: not a domain name", rule.Zone)
 	}
-	except, err := ParseZones(r.Except)
+	except, err := ParseZones(rule.Except)
 	if err != nil {
-		return fmt.Errorf("forward %s: except: %w", r.Zone, err)
+		return fmt.Errorf("forward %s: except: %w", rule.Zone, err)
 	}
 	// A rewritten name that comes back may belong to another block, unless this one has all names.
-	r.AllowLoop = b.zone != "\x00" && b.server.RewritesNames
-	b.routes = append(b.routes, &Route{Rule: r, zone: zone, except: except})
+	rule.AllowLoop = b.zone != "\x00" && b.settings.RewritesNames
+	b.routes = append(b.routes, &Route{Rule: rule, zone: zone, except: except})
 	return nil
 }
 
@@ -55,21 +55,21 @@ func (c *Blocks) Routes() iter.Seq[*Route] {
 }
 
 // MatchRoute finds the route of a name in wire format, nil when there is none.
-func (c *Blocks) MatchRoute(name []byte) *Route { return c.Match(name).route(name) }
+func (c *Blocks) MatchRoute(name []byte) *Route { return c.Match(name).matchRoute(name) }
 
-// route finds the block's route for a wire name, nil when there is none. As with CoreDNS, an exception never holds
+// matchRoute finds the block's route for a wire name, nil when there is none. As with CoreDNS, an exception never holds
 // for the name of the route's own zone.
-func (b *Block) route(name []byte) *Route {
+func (b *Block) matchRoute(name []byte) *Route {
 	for _, r := range b.routes {
-		if string(name) == r.zone || (within(name, r.zone) && !r.except.Contains(name)) {
+		if string(name) == r.zone || (isInZone(name, r.zone) && !r.except.Contains(name)) {
 			return r
 		}
 	}
 	return nil
 }
 
-func (b *Block) forward(q *Query) Action {
-	if r := b.route(q.Name.Wire()); r != nil {
+func (b *Block) handleForward(q *Query) Action {
+	if r := b.matchRoute(q.Name.Wire()); r != nil {
 		return r
 	}
 	return nil

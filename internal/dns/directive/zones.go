@@ -10,21 +10,21 @@ import (
 type Zones []string
 
 // ParseZones converts names to wire format.
-func ParseZones(names []string) (out Zones, err error) {
+func ParseZones(names []string) (zones Zones, err error) {
 	for _, name := range names {
 		wire, ok := dns.ParseName(name)
 		if !ok {
 			return nil, fmt.Errorf("%q is not a domain name", name)
 		}
-		out = append(out, wire)
+		zones = append(zones, wire)
 	}
-	return out, nil
+	return zones, nil
 }
 
 // Contains reports whether one of the zones contains a wire name.
 func (z Zones) Contains(name []byte) bool {
 	for _, zone := range z {
-		if within(name, zone) {
+		if isInZone(name, zone) {
 			return true
 		}
 	}
@@ -32,17 +32,17 @@ func (z Zones) Contains(name []byte) bool {
 }
 
 // LongestMatch returns the longest zone that contains a wire name, or "".
-func (z Zones) LongestMatch(name []byte) (found string) {
+func (z Zones) LongestMatch(name []byte) (longest string) {
 	for _, zone := range z {
-		if len(zone) > len(found) && within(name, zone) {
-			found = zone
+		if len(zone) > len(longest) && isInZone(name, zone) {
+			longest = zone
 		}
 	}
-	return found
+	return longest
 }
 
-// within reports whether a wire name is a zone's apex or below it.
-func within(name []byte, zone string) bool {
+// isInZone reports whether a wire name is a zone's apex or below it.
+func isInZone(name []byte, zone string) bool {
 	for len(name) > len(zone) && name[0] != 0 {
 		name = name[1+int(name[0]):]
 	}

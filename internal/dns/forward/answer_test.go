@@ -15,7 +15,7 @@ func FuzzUpstreamAnswers(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
-		m := new(dns.Msg).SetQuestion("a.test.", dns.TypeA).SetEdns0(udpSize, true)
+		m := new(dns.Msg).SetQuestion("a.test.", dns.TypeA).SetEdns0(ednsUDPSize, true)
 		m.Answer, m.Ns, m.Compress = []dns.RR{rr, rr}, []dns.RR{rr}, true
 		wire, err := m.Pack()
 		if err != nil {
@@ -24,7 +24,7 @@ func FuzzUpstreamAnswers(f *testing.F) {
 		f.Add(wire)
 	}
 	f.Fuzz(func(t *testing.T, wire []byte) {
-		for _, c := range []*CacheConfig{&defaultCaching, {Zones: []string{"."}}} {
+		for _, c := range []*CacheConfig{&defaultCacheConfig, {Zones: []string{"."}}} {
 			m := new(dns.Msg)
 			if m.Unpack(wire) != nil || len(m.Question) != 1 {
 				return // exchange does not pass it on
@@ -46,7 +46,7 @@ func FuzzUpstreamAnswers(f *testing.F) {
 				return
 			}
 			a.stale, a.staleTTL = true, 7
-			if got := a.Append(slices.Clone(a.wire[:a.records])); !slices.Equal(got, want) {
+			if got := a.Append(slices.Clone(a.wire[:a.recordsOffset])); !slices.Equal(got, want) {
 				t.Errorf("got  %x\nwant %x", got, want)
 			}
 		}

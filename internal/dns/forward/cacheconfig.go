@@ -46,8 +46,8 @@ type ServeStale struct {
 	PreferPositive  bool          // an answer with records is not replaced by one without
 }
 
-// defaultCaching is for a Rule without a Caching. It changes no TTL; see defaultLifetime.
-var defaultCaching = CacheConfig{
+// defaultCacheConfig is for a Rule without a Caching. It changes no TTL; see defaultLifetime.
+var defaultCacheConfig = CacheConfig{
 	Zones:      []string{"."},
 	FailureTTL: time.Second, // the least that RFC 9520, 3.2, allows
 	Prefetch:   Prefetch{MinHits: 2, MaxHitInterval: time.Minute, Percent: 10},
@@ -72,7 +72,7 @@ func (c *CacheConfig) Covers(name string) bool { return inZones(name, c.Zones) }
 // ApplyTTLs sets the TTLs of a message without an OPT record as CoreDNS's cache does. It returns how long the message
 // may be cached.
 func (c *CacheConfig) ApplyTTLs(m *dns.Msg) time.Duration {
-	if c == &defaultCaching {
+	if c == &defaultCacheConfig {
 		return defaultLifetime(m)
 	}
 
@@ -95,7 +95,7 @@ func (c *CacheConfig) ApplyTTLs(m *dns.Msg) time.Duration {
 	switch {
 	case m.Rcode == dns.RcodeServerFailure || m.Rcode == dns.RcodeNotImplemented:
 		kind = TTLLimits{Min: c.FailureTTL, Max: c.FailureTTL, DisabledZones: c.Denial.DisabledZones}
-	case success && resolves(m):
+	case success && hasQueriedType(m):
 	case success && soa, m.Rcode == dns.RcodeNameError && empty:
 		kind = c.Denial
 		cached = soa
@@ -123,13 +123,13 @@ func hasType(records []dns.RR, rrtype uint16) bool {
 	return slices.ContainsFunc(records, func(rr dns.RR) bool { return rr.Header().Rrtype == rrtype })
 }
 
-// resolves reports whether a message has a record of the type that was asked for, for the name or one of its aliases.
-func resolves(m *dns.Msg) bool {
-	name := m.Question[0].Name
-	qtype := m.Question[0].Qtype
-	for range min(len(m.Answer), 32) { // aliases may form a loop
+// hasQueriedType reports whether a message has a record of the type that was asked for, for the name or one of its aliases.
+func hasQueriedType(msg *dns.Msg) bool {
+	name := msg.Question[0].Name
+	qtype := msg.Question[0].Qtype
+	for range min(len(msg.Answer), 32) { // aliases may form a loop
 		target := ""
-		for _, rr := range m.Answer {
+		for _, rr := range msg.Answer {
 			if !strings.EqualFold(rr.Header().Name, name) {
 				continue
 			}
@@ -151,19 +151,19 @@ func resolves(m *dns.Msg) bool {
 
 // defaultLifetime is how long a message may be cached without a Corefile: for the lowest TTL of its answers, or as the
 // SOA record of a negative answer says (RFC 2308, 5). A message without either is not cached.
-func defaultLifetime(m *dns.Msg) time.Duration {
-	if !conclusive(m.Rcode) {
-		return defaultCaching.FailureTTL
+func defaultLifetime(msg *dns.Msg) time.Duration {
+	if !isConclusiveRcode(msg.Rcode) {
+		return defaultCacheConfig.FailureTTL
 	}
 
 	seconds := uint32(math.MaxInt32)
-	for _, rr := range m.Answer {
+	for _, rr := range msg.Answer {
 		seconds = min(seconds, rr.Header().Ttl)
 	}
 
-	if m.Rcode == dns.RcodeNameError || len(m.Answer) == 0 {
+	if msg.Rcode == dns.RcodeNameError || len(msg.Answer) == 0 {
 		negative := uint32(0)
-		for _, rr := range m.Ns {
+		for _, rr := range msg.Ns {
 			if soa, ok := rr.(*dns.SOA); ok {
 				negative = min(soa.Hdr.Ttl, soa.Minttl)
 			}
@@ -176,7 +176,7 @@ func defaultLifetime(m *dns.Msg) time.Duration {
 // prefetchWindow is the last part of an answer's lifetime, in which it may be renewed.
 func (c *CacheConfig) prefetchWindow(lifetime time.Duration) time.Duration {
 	window := lifetime / 100 * time.Duration(c.Prefetch.Percent)
-	if c == &defaultCaching {
+	if c == &defaultCacheConfig {
 		return window
 	}
 	return (window + time.Second - 1).Truncate(time.Second) // CoreDNS rounds up to seconds

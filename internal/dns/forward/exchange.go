@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	headerLen = 12
-	udpSize   = 1232 // of answers; such a packet needs no fragments on any usual link (DNS Flag Day 2020)
-	readSize  = 4096 // of a UDP packet, because some upstreams ignore udpSize; a longer one counts as truncated
+	headerLen      = 12
+	ednsUDPSize    = 1232 // of answers; such a packet needs no fragments on any usual link (DNS Flag Day 2020)
+	maxUDPReadSize = 4096 // of a UDP packet, because some upstreams ignore ednsUDPSize; a longer one counts as truncated
 
-	// restTimeout limits an attempt to get the rest of a truncated answer, because a firewall may drop it.
-	restTimeout = time.Second
+	// truncationRetryTimeout limits an attempt to get the rest of a truncated answer, because a firewall may drop it.
+	truncationRetryTimeout = time.Second
 )
 
 var errMalformed = errors.New("malformed message")
@@ -30,98 +30,98 @@ type request struct {
 	overTCP     bool // the client has asked over TCP
 	edns        bool // with an OPT record
 	ad          bool // the client has set the AD bit
-	again       bool // it was asked before without an answer, so kept connections may be dead
+	isRetry     bool // it was asked before without an answer, so kept connections may be dead
 	noRecursion bool
 }
 
-// accepts reports whether an answer ends the search. A client over TCP has no other way to get the rest.
-func (q request) accepts(a *Answer) bool { return !a.Truncated || !q.overTCP }
+// acceptsAnswer reports whether an answer ends the search. A client over TCP has no other way to get the rest.
+func (q request) acceptsAnswer(a *Answer) bool { return !a.Truncated || !q.overTCP }
 
-// message returns the query with a random id. It has the AD bit, because the answer is shared with clients that want
+// buildMessage returns the query with a random id. It has the AD bit, because the answer is shared with clients that want
 // to know (RFC 6840, 5.7). Some upstreams drop such queries, so a retry has the client's own bit.
-func (q request) message() *dns.Msg {
-	m := new(dns.Msg).SetQuestion(q.text(), q.Type)
+func (q request) buildMessage() *dns.Msg {
+	m := new(dns.Msg).SetQuestion(q.fqdn(), q.Type)
 	m.CheckingDisabled = q.CheckingDisabled
 	m.RecursionDesired = !q.noRecursion
-	m.AuthenticatedData = q.ad || !q.again
+	m.AuthenticatedData = q.ad || !q.isRetry
 	if q.DNSSEC || q.edns {
-		m.SetEdns0(udpSize, q.DNSSEC)
+		m.SetEdns0(ednsUDPSize, q.DNSSEC)
 	}
 	return m
 }
 
-// ask sends the query as the client has: over the same transport, and with or without EDNS. The upstream may drop TCP
+// query sends the query as the client has: over the same transport, and with or without EDNS. The upstream may drop TCP
 // or EDNS, so a retry starts without them. A timeout that is not 0 limits each wait for an answer.
-func (u *upstream) ask(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
-	q.edns = q.edns && !q.again
-	if u.noUDP || (q.overTCP && !u.preferUDP && !q.again) {
-		m, err := q.negotiate(ctx, u.overStream, timeout)
-		if err == nil || u.noUDP || timedOut(err) { // otherwise, the upstream may serve UDP only
+func (u *upstream) query(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
+	q.edns = q.edns && !q.isRetry
+	if u.tcpOnly || (q.overTCP && !u.preferUDP && !q.isRetry) {
+		m, err := q.sendWithEDNSFallback(ctx, u.queryTCP, timeout)
+		if err == nil || u.tcpOnly || isTimeout(err) { // otherwise, the upstream may serve UDP only
 			return m, err
 		}
 	}
-	return q.negotiate(ctx, u.overUDPFirst, timeout)
+	return q.sendWithEDNSFallback(ctx, u.queryUDPThenTCP, timeout)
 }
 
 // transport sends a query to an upstream, and returns the answer.
 type transport func(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error)
 
-// negotiate repeats a query without EDNS if the upstream rejects that. The DO bit needs EDNS, and is never dropped.
-func (q request) negotiate(ctx context.Context, send transport, timeout time.Duration) (*dns.Msg, error) {
+// sendWithEDNSFallback repeats a query without EDNS if the upstream rejects that. The DO bit needs EDNS, and is never dropped.
+func (q request) sendWithEDNSFallback(ctx context.Context, send transport, timeout time.Duration) (*dns.Msg, error) {
 	m, err := send(ctx, q, timeout)
-	if err == nil && q.edns && !q.DNSSEC && refusesOPT(m) {
+	if err == nil && q.edns && !q.DNSSEC && rejectsEDNS(m) {
 		q.edns = false
 		return send(ctx, q, timeout)
 	}
 	return m, err
 }
 
-// overUDPFirst asks again over TCP if the answer is truncated or cut off. If that fails, a truncated answer stands.
-func (u *upstream) overUDPFirst(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
-	m, err := u.overUDP(ctx, q, timeout)
+// queryUDPThenTCP asks again over TCP if the answer is truncated or cut off. If that fails, a truncated answer stands.
+func (u *upstream) queryUDPThenTCP(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
+	m, err := u.queryUDP(ctx, q, timeout)
 	if !errors.Is(err, errMalformed) && (err != nil || !m.Truncated) {
 		return m, err
 	}
 
-	limit := restTimeout
-	if q.overTCP && !q.again {
-		limit = budget - restTimeout
+	limit := truncationRetryTimeout
+	if q.overTCP && !q.isRetry {
+		limit = raceTimeout - truncationRetryTimeout
 	}
 
 	streamCtx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
-	if whole, err := u.overStream(streamCtx, q, timeout); err == nil {
+	if whole, err := u.queryTCP(streamCtx, q, timeout); err == nil {
 		return whole, nil
 	}
 
 	if !q.edns { // it may fit into a larger packet
 		q.edns = true
-		if more, err := u.overUDP(ctx, q, restTimeout); err == nil && improves(more, m) {
+		if more, err := u.queryUDP(ctx, q, truncationRetryTimeout); err == nil && isBetterThanTruncated(more, m) {
 			return more, nil
 		}
 	}
 	return m, err
 }
 
-// improves reports whether an answer is better than a truncated one, which is nil if it was malformed.
-func improves(m, truncated *dns.Msg) bool {
-	whole := !m.Truncated && conclusive(m.Rcode)
+// isBetterThanTruncated reports whether an answer is better than a truncated one, which is nil if it was malformed.
+func isBetterThanTruncated(m, truncated *dns.Msg) bool {
+	whole := !m.Truncated && isConclusiveRcode(m.Rcode)
 	return whole || (truncated != nil && len(m.Answer) > len(truncated.Answer))
 }
 
-func timedOut(err error) bool {
+func isTimeout(err error) bool {
 	e, ok := errors.AsType[net.Error](err)
 	return ok && e.Timeout()
 }
 
-func refusesOPT(m *dns.Msg) bool {
+func rejectsEDNS(m *dns.Msg) bool {
 	return (m.Rcode == dns.RcodeFormatError || m.Rcode == dns.RcodeNotImplemented) && m.IsEdns0() == nil
 }
 
-// overUDP asks once. Every question has a socket of its own with a random port, and a random id, so that answers are
+// queryUDP asks once. Every question has a socket of its own with a random port, and a random id, so that answers are
 // hard to forge.
-func (u *upstream) overUDP(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
+func (u *upstream) queryUDP(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
 	conn, err := u.connect(ctx, "udp")
 	if err != nil {
 		return nil, fmt.Errorf("connect to upstream %s: %w", u.addr, err)
@@ -134,16 +134,16 @@ func (u *upstream) overUDP(ctx context.Context, q request, timeout time.Duration
 	return m, nil
 }
 
-func (u *upstream) overStream(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
-	m, err := u.streams.ask(ctx, q, timeout)
+func (u *upstream) queryTCP(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
+	m, err := u.conns.query(ctx, q, timeout)
 	if err != nil {
 		return nil, fmt.Errorf("ask upstream %s over TCP: %w", u.addr, err)
 	}
 	return m, nil
 }
 
-// dial opens a socket in the namespace from which the upstream can be reached. from may be zero.
-func (c Config) dial(ctx context.Context, network string, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
+// dialUpstream opens a socket in the namespace from which the upstream can be reached. from may be zero.
+func (c Config) dialUpstream(ctx context.Context, network string, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
 	ns := c.Netns
 	if slices.ContainsFunc(c.ClusterCIDRs, func(p netip.Prefix) bool { return p.Contains(to.Addr().Unmap()) }) {
 		ns = c.ClusterNetns
@@ -174,9 +174,9 @@ func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Durat
 	}
 	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
 
-	question := q.message()
-	c := dns.Conn{Conn: conn, UDPSize: readSize}
-	if err := c.WriteMsg(question); err != nil {
+	query := q.buildMessage()
+	c := dns.Conn{Conn: conn, UDPSize: maxUDPReadSize}
+	if err := c.WriteMsg(query); err != nil {
 		return nil, err
 	}
 
@@ -189,36 +189,36 @@ func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Durat
 			return nil, err
 		}
 
-		m := new(dns.Msg)
-		err = m.Unpack(wire)
+		reply := new(dns.Msg)
+		err = reply.Unpack(wire)
 		switch {
-		case rejects(m, question):
-			return new(dns.Msg).SetRcode(question, m.Rcode), nil
-		case !answers(m, question):
-		case err != nil && m.Truncated: // in the middle of a record
-			return &dns.Msg{MsgHdr: m.MsgHdr, Question: m.Question}, nil
+		case isHeaderOnlyError(reply, query):
+			return new(dns.Msg).SetRcode(query, reply.Rcode), nil
+		case !isReplyTo(reply, query):
+		case err != nil && reply.Truncated: // in the middle of a record
+			return &dns.Msg{MsgHdr: reply.MsgHdr, Question: reply.Question}, nil
 		case err != nil:
 			return nil, fmt.Errorf("%w: %w", errMalformed, err)
-		case len(m.Answer) < int(header.Ancount) && !m.Truncated: // Unpack accepts a cut between two records
-			return nil, fmt.Errorf("%w: %d of %d answer records", errMalformed, len(m.Answer), header.Ancount)
+		case len(reply.Answer) < int(header.Ancount) && !reply.Truncated: // Unpack accepts a cut between two records
+			return nil, fmt.Errorf("%w: %d of %d answer records", errMalformed, len(reply.Answer), header.Ancount)
 		default:
-			return m, nil
+			return reply, nil
 		}
 	}
 }
 
-// rejects reports whether m is an error without a question, as servers send for a query that they cannot parse or do
+// isHeaderOnlyError reports whether m is an error without a question, as servers send for a query that they cannot parse or do
 // not serve. Only its response code is used, and none of these says anything about a name.
-func rejects(m, sent *dns.Msg) bool {
-	return m.Response && m.Id == sent.Id && len(m.Question) == 0 && slices.Contains(
-		[]int{dns.RcodeFormatError, dns.RcodeServerFailure, dns.RcodeNotImplemented, dns.RcodeRefused}, m.Rcode)
+func isHeaderOnlyError(reply, sent *dns.Msg) bool {
+	return reply.Response && reply.Id == sent.Id && len(reply.Question) == 0 && slices.Contains(
+		[]int{dns.RcodeFormatError, dns.RcodeServerFailure, dns.RcodeNotImplemented, dns.RcodeRefused}, reply.Rcode)
 }
 
-// answers reports whether m has the id and the question that were sent.
-func answers(m, sent *dns.Msg) bool {
-	if !m.Response || m.Id != sent.Id || len(m.Question) != 1 {
+// isReplyTo reports whether m has the id and the question that were sent.
+func isReplyTo(reply, sent *dns.Msg) bool {
+	if !reply.Response || reply.Id != sent.Id || len(reply.Question) != 1 {
 		return false
 	}
-	got, want := m.Question[0], sent.Question[0]
+	got, want := reply.Question[0], sent.Question[0]
 	return strings.EqualFold(got.Name, want.Name) && got.Qtype == want.Qtype && got.Qclass == want.Qclass
 }

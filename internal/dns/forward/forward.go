@@ -39,8 +39,8 @@ type Query struct {
 	CheckingDisabled bool // even if the upstream cannot validate it (CD)
 }
 
-// text returns the name as it is written.
-func (q Query) text() string {
+// fqdn returns the name as it is written.
+func (q Query) fqdn() string {
 	name, _, _ := dns.UnpackDomainName([]byte(q.Name), 0) // the server has parsed it before
 	return name
 }
@@ -75,26 +75,26 @@ type Forwarder struct {
 	probes  sync.Map // wire name of a probe in progress -> *atomic.Bool, true when it came back
 	metrics *metrics
 
-	ctx    context.Context // of all lookups
-	cancel context.CancelFunc
-	wg     sync.WaitGroup // of all lookups
-	pools  sync.WaitGroup // of the updates and health checks of all pools
+	ctx       context.Context // of all lookups
+	cancel    context.CancelFunc
+	lookupsWG sync.WaitGroup // of all lookups
+	poolsWG   sync.WaitGroup // of the updates and health checks of all pools
 
 	mu      sync.Mutex
 	lookups map[lookupKey]*lookup
-	ended   bool
+	closed  bool
 }
 
 // lookupKey keeps clients over TCP apart, because a lookup for clients over UDP may end with a partial answer.
 type lookupKey struct {
-	key
+	cacheKey
 	overTCP bool
 }
 
 // lookup is a question in progress.
 type lookup struct {
-	overdue *Answer  // the stale answer, once clients have waited too long; guarded by Forwarder.mu
-	waiting []waiter // guarded by Forwarder.mu
+	staleAnswer *Answer  // the stale answer, once clients have waited too long; guarded by Forwarder.mu
+	waiters     []waiter // guarded by Forwarder.mu
 }
 
 // waiter is a client that waits for an answer.
@@ -105,7 +105,7 @@ type waiter struct {
 
 // New returns a Forwarder without upstreams.
 func New(cfg Config) *Forwarder {
-	f := &Forwarder{cfg: cfg, dial: cfg.dial, lookups: map[lookupKey]*lookup{}}
+	f := &Forwarder{cfg: cfg, dial: cfg.dialUpstream, lookups: map[lookupKey]*lookup{}}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	f.metrics = newMetrics(cfg.ServerLabel, &f.cache)
 	return f
@@ -117,11 +117,11 @@ func (f *Forwarder) Cancel() { f.cancel() }
 // Close waits for all lookups, and then ends the Forwarder. New questions get SERVFAIL.
 func (f *Forwarder) Close() {
 	f.mu.Lock()
-	f.ended = true
+	f.closed = true
 	f.mu.Unlock()
-	f.wg.Wait()
+	f.lookupsWG.Wait()
 	f.cancel()
-	f.pools.Wait()
+	f.poolsWG.Wait()
 }
 
 // ClearCache removes all answers, because new upstreams may answer differently.
@@ -129,50 +129,50 @@ func (f *Forwarder) ClearCache() { f.cache.clear() }
 
 // LookupCache returns the answer in the cache, or nil. It renews answers that are often used before they expire.
 func (p *Pool) LookupCache(q Query) *Answer {
-	f := p.f
-	if len(p.caching.Zones) == 0 {
+	f := p.forwarder
+	if len(p.cacheConfig.Zones) == 0 {
 		return nil
 	}
 
 	f.metrics.cacheRequests.Inc()
-	a, renew := f.cache.get(key{q, p}, time.Now())
-	if a == nil {
+	answer, prefetch := f.cache.get(cacheKey{q, p}, time.Now())
+	if answer == nil {
 		f.metrics.cacheMisses.Inc()
 		return nil
 	}
 
-	f.metrics.cacheHits[a.kind()].Inc()
-	if a.stale {
-		f.metrics.stale.Inc()
+	f.metrics.cacheHits[answer.kindIndex()].Inc()
+	if answer.stale {
+		f.metrics.servedStale.Inc()
 	}
-	if renew {
-		f.renew(p, q)
+	if prefetch {
+		f.startPrefetch(p, q)
 	}
-	return a
+	return answer
 }
 
 // Resolve looks up the answer for a client, and then calls deliver once, possibly before Ask returns.
 func (p *Pool) Resolve(q Query, client Client, deliver func(*Answer)) {
-	f := p.f
+	f := p.forwarder
 	f.mu.Lock()
-	l := f.lookups[lookupKey{key{q, p}, client.TCP}]
+	l := f.lookups[lookupKey{cacheKey{q, p}, client.TCP}]
 	var now *Answer
 	switch {
-	case l != nil && l.overdue != nil:
-		now = l.overdue
-		f.metrics.stale.Inc()
-	case f.ended:
+	case l != nil && l.staleAnswer != nil:
+		now = l.staleAnswer
+		f.metrics.servedStale.Inc()
+	case f.closed:
 		now = &Answer{Rcode: dns.RcodeServerFailure}
 	default:
-		now = p.admit(client.Addr, l == nil)
+		now = p.checkLimitsLocked(client.Addr, l == nil)
 	}
 
 	if now == nil {
 		p.usage.addWaiters(client.Addr, 1)
 		if l == nil {
-			l = f.start(p, request{Query: q, overTCP: client.TCP, edns: client.EDNS, ad: client.AD})
+			l = f.startLookupLocked(p, request{Query: q, overTCP: client.TCP, edns: client.EDNS, ad: client.AD})
 		}
-		l.waiting = append(l.waiting, waiter{client.Addr, deliver})
+		l.waiters = append(l.waiters, waiter{client.Addr, deliver})
 	}
 
 	f.mu.Unlock()
@@ -186,72 +186,72 @@ func (f *Forwarder) PendingQueries() (n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, l := range f.lookups {
-		n += len(l.waiting)
+		n += len(l.waiters)
 	}
 	return n
 }
 
-// renew refreshes a cached answer if the limits allow it.
-func (f *Forwarder) renew(p *Pool, q Query) {
+// startPrefetch refreshes a cached answer if the limits allow it.
+func (f *Forwarder) startPrefetch(p *Pool, q Query) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.lookups[lookupKey{key: key{q, p}}] == nil && p.usage.lookups < (p.maxLookups()+1)/2 && !f.ended {
-		f.metrics.renewed.Inc()
-		f.start(p, request{Query: q, edns: true, ad: true})
+	if f.lookups[lookupKey{cacheKey: cacheKey{q, p}}] == nil && p.usage.lookups < (p.maxLookups()+1)/2 && !f.closed {
+		f.metrics.prefetches.Inc()
+		f.startLookupLocked(p, request{Query: q, edns: true, ad: true})
 	}
 }
 
-// start begins a lookup. f.mu is held.
-func (f *Forwarder) start(p *Pool, q request) *lookup {
+// startLookupLocked begins a lookup. f.mu is held.
+func (f *Forwarder) startLookupLocked(p *Pool, q request) *lookup {
 	l := new(lookup)
-	f.lookups[lookupKey{key{q.Query, p}, q.overTCP}] = l
+	f.lookups[lookupKey{cacheKey{q.Query, p}, q.overTCP}] = l
 	p.usage.lookups++
-	f.wg.Go(func() { f.run(l, p, q) })
+	f.lookupsWG.Go(func() { f.runLookup(l, p, q) })
 	return l
 }
 
-// run asks the upstreams and answers every client that waits. If the settings allow it, clients get a stale answer when
+// runLookup asks the upstreams and answers every client that waits. If the settings allow it, clients get a stale answer when
 // no upstream answers, or when they have waited for long.
-func (f *Forwarder) run(l *lookup, p *Pool, q request) {
-	k := key{q.Query, p}
-	if old := f.cache.stale(k, time.Now()); old != nil && p.caching.ServeStale.VerifyTimeout > 0 {
-		late := time.AfterFunc(p.caching.ServeStale.VerifyTimeout, func() {
+func (f *Forwarder) runLookup(l *lookup, p *Pool, q request) {
+	key := cacheKey{q.Query, p}
+	if stale := f.cache.getStale(key, time.Now()); stale != nil && p.cacheConfig.ServeStale.VerifyTimeout > 0 {
+		timer := time.AfterFunc(p.cacheConfig.ServeStale.VerifyTimeout, func() {
 			f.mu.Lock()
-			l.overdue = old
+			l.staleAnswer = stale
 			f.mu.Unlock()
-			f.deliver(l, p, old)
+			f.deliverToWaiters(l, p, stale)
 		})
-		defer late.Stop()
+		defer timer.Stop()
 	}
 
-	a := p.resolve(f.ctx, q)
-	if a == nil {
-		a = failure(q.Query, p.caching)
-	} else if a.Truncated && a.Answers == 0 && q.overTCP { // over TCP, a client would take it for NODATA
-		a = &Answer{Rcode: dns.RcodeServerFailure}
+	answer := p.resolveWithNext(f.ctx, q)
+	if answer == nil {
+		answer = newFailureAnswer(q.Query, p.cacheConfig)
+	} else if answer.Truncated && answer.Answers == 0 && q.overTCP { // over TCP, a client would take it for NODATA
+		answer = &Answer{Rcode: dns.RcodeServerFailure}
 	}
 
-	a = f.cache.put(k, a, time.Now())
+	answer = f.cache.put(key, answer, time.Now())
 	f.mu.Lock()
-	delete(f.lookups, lookupKey{k, q.overTCP}) // the next client starts a new lookup
+	delete(f.lookups, lookupKey{key, q.overTCP}) // the next client starts a new lookup
 	p.usage.lookups--
 	f.mu.Unlock()
-	f.deliver(l, p, a)
+	f.deliverToWaiters(l, p, answer)
 }
 
-// deliver gives an answer to all clients that wait for a lookup.
-func (f *Forwarder) deliver(l *lookup, p *Pool, a *Answer) {
+// deliverToWaiters gives an answer to all clients that wait for a lookup.
+func (f *Forwarder) deliverToWaiters(l *lookup, p *Pool, a *Answer) {
 	f.mu.Lock()
-	waiting := l.waiting
-	l.waiting = nil
-	for _, w := range waiting {
+	waiters := l.waiters
+	l.waiters = nil
+	for _, w := range waiters {
 		p.usage.addWaiters(w.client, -1)
 	}
 	f.mu.Unlock()
 	if a.stale {
-		f.metrics.stale.Add(float64(len(waiting)))
+		f.metrics.servedStale.Add(float64(len(waiters)))
 	}
-	for _, w := range waiting {
+	for _, w := range waiters {
 		w.deliver(a)
 	}
 }

@@ -100,9 +100,9 @@ func TestAnUpstreamThatFailsIsNotAskedFirstAgain(t *testing.T) {
 	for _, delay := range []time.Duration{0, 200 * time.Millisecond} {
 		simulate(t, delay.String(), func(s *simulation) {
 			p := s.pool(Rule{}, silent, mock{udp: late(delay, first.udp)})
-			for i := range downAfter + 5 {
+			for i := range maxConsecutiveFailures + 5 {
 				got, took := s.ask(p, "a.example.")
-				if got != "192.0.2.1 0" || i == 0 && took == delay || i >= downAfter && took != delay {
+				if got != "192.0.2.1 0" || i == 0 && took == delay || i >= maxConsecutiveFailures && took != delay {
 					s.t.Errorf("question %d: %s after %s", i, got, took)
 				}
 			}
@@ -112,9 +112,10 @@ func TestAnUpstreamThatFailsIsNotAskedFirstAgain(t *testing.T) {
 
 func TestResolvConfIsFollowed(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "resolv.conf")
-	p := &Pool{f: New(Config{Log: discard, ListenAddrs: []netip.AddrPort{netip.MustParseAddrPort("10.96.0.10:53")}}),
+	p := &Pool{forwarder: New(Config{Log: discard,
+		ListenAddrs: []netip.AddrPort{netip.MustParseAddrPort("10.96.0.10:53")}}),
 		rule: Rule{ResolvConf: file}}
-	p.list.Store(new([]*upstream))
+	p.upstreams.Store(new([]*upstream))
 	steps := []struct{ contents, want string }{
 		{"nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch lan\n", "[127.0.0.53:53]"},
 		{"nameserver 192.0.2.1\nnameserver fe80::1%eth0\n", "[192.0.2.1:53 [fe80::1%eth0]:53]"},
@@ -125,18 +126,18 @@ func TestResolvConfIsFollowed(t *testing.T) {
 		if err := os.WriteFile(file, []byte(s.contents), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		p.load()
+		p.reloadUpstreams()
 		var got []netip.AddrPort
-		for _, u := range *p.list.Load() {
+		for _, u := range *p.upstreams.Load() {
 			got = append(got, u.addr)
 		}
 		if fmt.Sprint(got) != s.want {
 			t.Errorf("after %q: %v, want %s", s.contents, got, s.want)
 		}
 	}
-	before := p.list.Load()
+	before := p.upstreams.Load()
 	os.Remove(file)
-	if p.load(); p.list.Load() != before {
+	if p.reloadUpstreams(); p.upstreams.Load() != before {
 		t.Error("a file that is gone for a moment changed the list")
 	}
 }

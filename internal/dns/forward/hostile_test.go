@@ -26,33 +26,33 @@ func TestAMuchSlowerUpstreamGoesBehindAFastOneAndIsTriedAgainLater(t *testing.T)
 	p := &Pool{}
 	slow, fast := &upstream{addr: netip.MustParseAddrPort("192.0.2.1:53")}, &upstream{addr: netip.MustParseAddrPort(
 		"192.0.2.2:53")}
-	p.list.Store(&[]*upstream{slow, fast})
-	slow.took(200*time.Millisecond, now, false)
-	fast.took(2*time.Millisecond, now, false)
-	if got := p.order(now); got[0] != fast {
+	p.upstreams.Store(&[]*upstream{slow, fast})
+	slow.recordRTT(200*time.Millisecond, now, false)
+	fast.recordRTT(2*time.Millisecond, now, false)
+	if got := p.orderByLatency(now); got[0] != fast {
 		t.Error("the slow one is asked first")
 	}
-	if got := p.order(now.Add(time.Minute)); got[0] != slow {
+	if got := p.orderByLatency(now.Add(time.Minute)); got[0] != slow {
 		t.Error("the one that was slow a minute ago is not tried again")
 	}
 	near := &upstream{addr: netip.MustParseAddrPort("192.0.2.3:53")}
-	near.took(5*time.Millisecond, now, false)
-	p.list.Store(&[]*upstream{near, fast})
-	if got := p.order(now); got[0] != near {
+	near.recordRTT(5*time.Millisecond, now, false)
+	p.upstreams.Store(&[]*upstream{near, fast})
+	if got := p.orderByLatency(now); got[0] != near {
 		t.Error("a small difference changed the given order")
 	}
 }
 
 func TestASlowerAnswerThatWasNotWaitedForMakesAnUpstreamSlower(t *testing.T) {
 	now, u := time.Now(), &upstream{}
-	u.took(10*time.Millisecond, now, false)
-	u.took(5*time.Millisecond, now, true) // given up earlier than it usually answers: says nothing
-	if u.usual(now) != 10*time.Millisecond {
-		t.Errorf("usual time is %v", u.usual(now))
+	u.recordRTT(10*time.Millisecond, now, false)
+	u.recordRTT(5*time.Millisecond, now, true) // given up earlier than it usually answers: says nothing
+	if u.estimatedRTT(now) != 10*time.Millisecond {
+		t.Errorf("usual time is %v", u.estimatedRTT(now))
 	}
-	u.took(90*time.Millisecond, now, true)
-	if u.usual(now) != 20*time.Millisecond {
-		t.Errorf("usual time is %v, want 20ms", u.usual(now))
+	u.recordRTT(90*time.Millisecond, now, true)
+	if u.estimatedRTT(now) != 20*time.Millisecond {
+		t.Errorf("usual time is %v, want 20ms", u.estimatedRTT(now))
 	}
 }
 
@@ -83,7 +83,7 @@ func TestAClientThatWaitsLongGetsWhatWasKnown(t *testing.T) {
 func TestWhatIsAskedForOftenIsRenewedBeforeItsTimeIsOver(t *testing.T) {
 	var c cache
 	k, now := named("k"), time.Now()
-	c.put(k, &Answer{received: now, keep: 100 * time.Second}, now)
+	c.put(k, &Answer{receivedAt: now, cacheTTL: 100 * time.Second}, now)
 	for _, at := range []time.Duration{10 * time.Second, 80 * time.Second} {
 		if _, renew := c.get(k, now.Add(at)); renew {
 			t.Errorf("after %v renew is %t", at, renew)
@@ -106,7 +106,7 @@ func TestARenewalAsksTheUpstreamOnce(t *testing.T) {
 			s.want(p, "a.example.", "192.0.2.1 32", 0)
 		}
 		s.wantAsked(0, 0)
-		if n := testutil.ToFloat64(s.f.metrics.renewed); n != 1 {
+		if n := testutil.ToFloat64(s.f.metrics.prefetches); n != 1 {
 			s.t.Errorf("%v renewals, want 1", n)
 		}
 	})
@@ -115,7 +115,7 @@ func TestARenewalAsksTheUpstreamOnce(t *testing.T) {
 func TestTheCacheIsBoundedInBytesAndForgetsWhatIsNotUsed(t *testing.T) {
 	var c cache
 	now := time.Now()
-	big := func() *Answer { return &Answer{received: now, keep: time.Hour, wire: make([]byte, 4096)} }
+	big := func() *Answer { return &Answer{receivedAt: now, cacheTTL: time.Hour, wire: make([]byte, 4096)} }
 	c.put(named("used"), big(), now)
 	for i := range 20_000 {
 		c.put(named(fmt.Sprint("other", i)), big(), now)
@@ -123,8 +123,8 @@ func TestTheCacheIsBoundedInBytesAndForgetsWhatIsNotUsed(t *testing.T) {
 			t.Fatalf("forgotten after %d others, though it was always used", i)
 		}
 	}
-	if c.bytes > cacheBytes || c.bytes < cacheBytes/2 {
-		t.Errorf("%d bytes are kept, want at most %d and not much less", c.bytes, cacheBytes)
+	if c.bytes > maxCacheBytes || c.bytes < maxCacheBytes/2 {
+		t.Errorf("%d bytes are kept, want at most %d and not much less", c.bytes, maxCacheBytes)
 	}
 }
 

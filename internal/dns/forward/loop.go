@@ -12,10 +12,10 @@ import (
 	"minato/internal/dns"
 )
 
-// probe finds out whether an upstream sends our questions back to this server, where they would loop until the time is
+// probeForLoop finds out whether an upstream sends our questions back to this server, where they would loop until the time is
 // over. It asks for a random name that nobody can guess (CVE-2026-26018), and looks whether that question arrives here.
 // The name is in the zone for which the upstream is asked, because a stub domain's server may send all others here.
-func (f *Forwarder) probe(ctx context.Context, u *upstream, zone string) {
+func (f *Forwarder) probeForLoop(ctx context.Context, u *upstream, zone string) {
 	var b [16]byte
 	rand.Read(b[:])
 	name, ok := dns.ParseName(fmt.Sprintf("%x.%x.%s", b[:8], b[8:], strings.TrimSuffix(zone, ".")))
@@ -23,22 +23,22 @@ func (f *Forwarder) probe(ctx context.Context, u *upstream, zone string) {
 		return
 	}
 
-	var back atomic.Bool
-	f.probes.Store(name, &back)
+	var loopedBack atomic.Bool
+	f.probes.Store(name, &loopedBack)
 	defer f.probes.Delete(name)
 
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 
-	_, err := u.ask(ctx, request{Query: Query{Name: name, Type: mdns.TypeHINFO}}, 0)
-	switch was := u.loop.Load(); {
-	case back.Load() && !was:
+	_, err := u.query(ctx, request{Query: Query{Name: name, Type: mdns.TypeHINFO}}, 0)
+	switch was := u.looping.Load(); {
+	case loopedBack.Load() && !was:
 		f.cfg.Log.Warn("dns: an upstream sends questions back to this server, so it is not used until that ends",
 			"upstream", u.addr)
-		u.loop.Store(true)
-	case !back.Load() && was && err == nil:
+		u.looping.Store(true)
+	case !loopedBack.Load() && was && err == nil:
 		f.cfg.Log.Info("dns: an upstream no longer sends questions back, so it is used again", "upstream", u.addr)
-		u.loop.Store(false)
+		u.looping.Store(false)
 	}
 }
 

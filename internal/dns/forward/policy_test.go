@@ -72,17 +72,17 @@ func TestWhenTheNextUpstreamIsAsked(t *testing.T) {
 		"after a failover code":   {failover, []mock{refusing, unknown, second}, "192.0.2.2 0", 0, []int{0, 1, 2}},
 		"not after the last one":  {failover, []mock{refusing, unknown}, "NXDOMAIN", 0, []int{0, 1}},
 		"after one that is off":   {RetryConfig{}, []mock{{}, second}, "192.0.2.2 0", 0, []int{1}},
-		"after two seconds":       {RetryConfig{}, []mock{silent, second}, "192.0.2.2 0", patience, []int{0, 1}},
+		"after two seconds":       {RetryConfig{}, []mock{silent, second}, "192.0.2.2 0", attemptTimeout, []int{0, 1}},
 		"after read_timeout": {RetryConfig{Timeout: time.Millisecond}, []mock{silent, second}, "192.0.2.2 0",
 			time.Millisecond, []int{0, 1}},
-		"not within read_timeout": {RetryConfig{Timeout: time.Minute}, []mock{{udp: late(2*budget, first.udp)}, second},
-			"192.0.2.1 0", 2 * budget, []int{0}},
+		"not within read_timeout": {RetryConfig{Timeout: time.Minute}, []mock{{udp: late(2*raceTimeout, first.udp)}, second},
+			"192.0.2.1 0", 2 * raceTimeout, []int{0}},
 		"twice each": {RetryConfig{Timeout: time.Millisecond}, []mock{silent, silent}, "SERVFAIL",
-			4*time.Millisecond + minPause, []int{0, 1, 0, 1}},
+			4*time.Millisecond + minRetryDelay, []int{0, 1, 0, 1}},
 		"not after max_connect_attempts": {RetryConfig{MaxAttempts: 1}, []mock{silent, second},
-			"SERVFAIL", patience, []int{0}},
+			"SERVFAIL", attemptTimeout, []int{0}},
 		"until the time is over": {RetryConfig{MaxAttempts: -1, MaxFails: -1}, []mock{silent}, "SERVFAIL",
-			3*patience + 2*minPause, []int{0, 0, 0}},
+			3*attemptTimeout + 2*minRetryDelay, []int{0, 0, 0}},
 	} {
 		simulate(t, what, func(s *simulation) {
 			s.want(s.pool(sequential(c.retries), c.mocks...), "a.example.", c.answer, c.after)
@@ -97,8 +97,8 @@ func TestHealthChecksDecideWhetherAnUpstreamIsSkipped(t *testing.T) {
 			HealthCheckNoRec: true}),
 			silent, second)
 		for range 3 { // after 0, 1 and 2 failed checks
-			s.want(p, "a.example.", "192.0.2.2 0", patience)
-			time.Sleep(time.Minute - patience + time.Second/2)
+			s.want(p, "a.example.", "192.0.2.2 0", attemptTimeout)
+			time.Sleep(time.Minute - attemptTimeout + time.Second/2)
 		}
 		time.Sleep(5 * time.Second)
 		s.want(p, "a.example.", "192.0.2.2 0", 0)
@@ -118,7 +118,7 @@ func TestHealthChecksDecideWhetherAnUpstreamIsSkipped(t *testing.T) {
 			}
 		}}, second)
 		for range 5 {
-			s.want(p, "lame.example.", "192.0.2.2 0", patience)
+			s.want(p, "lame.example.", "192.0.2.2 0", attemptTimeout)
 		}
 		s.want(p, "a.example.", "192.0.2.1 0", 0)
 	})
@@ -128,9 +128,9 @@ func TestHealthChecksDecideWhetherAnUpstreamIsSkipped(t *testing.T) {
 		answer  string
 		after   time.Duration
 	}{
-		"never with max_fails 0":    {RetryConfig{MaxFails: -1}, []mock{silent, second}, "192.0.2.2 0", patience},
-		"not before max_fails":      {RetryConfig{MaxFails: 1000}, []mock{silent, second}, "192.0.2.2 0", patience},
-		"one is asked if all are":   {RetryConfig{}, []mock{silent, silent}, "SERVFAIL", patience},
+		"never with max_fails 0":    {RetryConfig{MaxFails: -1}, []mock{silent, second}, "192.0.2.2 0", attemptTimeout},
+		"not before max_fails":      {RetryConfig{MaxFails: 1000}, []mock{silent, second}, "192.0.2.2 0", attemptTimeout},
+		"one is asked if all are":   {RetryConfig{}, []mock{silent, silent}, "SERVFAIL", attemptTimeout},
 		"none is asked if failfast": {RetryConfig{FailFast: true}, []mock{silent, silent}, "SERVFAIL", 0},
 	} {
 		simulate(t, what, func(s *simulation) {
@@ -218,7 +218,7 @@ func TestConnectionsAreKeptAsLongAsTheRuleSays(t *testing.T) {
 			go s.ask(p, fmt.Sprintf("n%d.example.", i))
 		}
 		time.Sleep(time.Second)
-		streams := &(*p.list.Load())[0].streams
+		streams := &(*p.upstreams.Load())[0].conns
 		streams.mu.Lock()
 		defer streams.mu.Unlock()
 		if got := len(streams.idle); got != 3 {
@@ -236,7 +236,7 @@ func TestTheUpstreamsOfResolvConfTakeTheirPlaceInTheList(t *testing.T) {
 	simulate(t, "", func(s *simulation) {
 		p := s.pool(Rule{Upstreams: []netip.AddrPort{mockAddr(0), mockAddr(2)}, ResolvConf: file, ResolvConfIndex: 1})
 		var got []netip.AddrPort
-		for _, u := range p.listed() {
+		for _, u := range p.orderByPolicy() {
 			got = append(got, u.addr)
 		}
 		if want := []netip.AddrPort{mockAddr(0), mockAddr(1), mockAddr(2)}; !slices.Equal(got, want) {

@@ -53,8 +53,8 @@ func (r Rule) String() string {
 	return strings.TrimSuffix(zone, ".")
 }
 
-// apex is the narrower one of the rule's zone and that of its server block, fully qualified.
-func (r *Rule) apex() string {
+// effectiveZone is the narrower one of the rule's zone and that of its server block, fully qualified.
+func (r *Rule) effectiveZone() string {
 	zone, server := dns.Fqdn(r.Zone), dns.Fqdn(r.ServerZone)
 	if dns.IsSubDomain(zone, server) {
 		return server
@@ -62,15 +62,15 @@ func (r *Rule) apex() string {
 	return zone
 }
 
-// handles reports whether the rule applies to a fully qualified name. As with CoreDNS, Except never holds for the
+// appliesTo reports whether the rule applies to a fully qualified name. As with CoreDNS, Except never holds for the
 // zone's own name.
-func (r *Rule) handles(name string) bool {
+func (r *Rule) appliesTo(name string) bool {
 	zone := dns.Fqdn(r.Zone)
 	return strings.EqualFold(zone, name) || (dns.IsSubDomain(zone, name) && !inZones(name, r.Except))
 }
 
-// passesOn reports whether the next Rule is asked after an answer.
-func (r *Rule) passesOn(a *Answer) bool {
+// shouldTryNext reports whether the next Rule is asked after an answer.
+func (r *Rule) shouldTryNext(a *Answer) bool {
 	return slices.Contains(r.NextRcodes, a.Rcode) || (r.NextOnNoData && a.Rcode == dns.RcodeSuccess && a.Answers == 0)
 }
 

@@ -31,7 +31,7 @@ func truncated(w mdns.ResponseWriter, q *mdns.Msg) {
 }
 
 func TestASlowUpstreamAnswersAsLongAsAQuestionMayTake(t *testing.T) {
-	const slow = budget - time.Second // longer than an upstream is waited for before it is asked again
+	const slow = raceTimeout - time.Second // longer than an upstream is waited for before it is asked again
 	good := dnstest.Answering("192.0.2.1", 60)
 	answer := mock{udp: late(slow, good)}
 	server, client := certificate(t)
@@ -51,7 +51,7 @@ func TestASlowUpstreamAnswersAsLongAsAQuestionMayTake(t *testing.T) {
 	} {
 		simulate(t, what, func(s *simulation) {
 			got, took := s.ask(s.pool(c.rule, c.mocks...), "www.example.com.")
-			if got != "192.0.2.1 60" || took < slow || took > slow+2*hedgeMin {
+			if got != "192.0.2.1 60" || took < slow || took > slow+2*minHedgeDelay {
 				s.t.Errorf("got %s after %s", got, took)
 			}
 		})
@@ -81,10 +81,10 @@ func TestSecondAttemptsOpenNoMoreSocketsThanTheLimitAllows(t *testing.T) {
 		for range 1000 {
 			time.Sleep(time.Millisecond)
 			synctest.Wait()
-			most = max(most, p.sockets.Load())
+			most = max(most, p.openSockets.Load())
 		}
-		if most < questions || most > p.maxSockets() || p.sockets.Load() != 0 {
-			s.t.Errorf("%d sockets were open at a time, and %d still are; the limit is %d", most, p.sockets.Load(),
+		if most < questions || most > p.maxSockets() || p.openSockets.Load() != 0 {
+			s.t.Errorf("%d sockets were open at a time, and %d still are; the limit is %d", most, p.openSockets.Load(),
 				p.maxSockets())
 		}
 		for range questions {

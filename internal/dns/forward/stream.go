@@ -14,62 +14,62 @@ import (
 )
 
 const (
-	defaultMaxIdle = 8 // connections of one upstream
-	defaultIdleFor = 10 * time.Second
+	defaultMaxIdle     = 8 // connections of one upstream
+	defaultIdleTimeout = 10 * time.Second
 )
 
-// streams has the connections over TCP or TLS to one upstream. They are expensive to open, so they are kept for the
+// connPool has the connections over TCP or TLS to one upstream. They are expensive to open, so they are kept for the
 // next question. It is safe for concurrent use.
-type streams struct {
-	connect func(ctx context.Context, network string) (net.Conn, error)
-	tls     *tls.Config // nil: plain TCP
-	reuse   ConnReuse
+type connPool struct {
+	connect   func(ctx context.Context, network string) (net.Conn, error)
+	tlsConfig *tls.Config // nil: plain TCP
+	reuse     ConnReuse
 
 	mu     sync.Mutex
-	idle   []*stream // the last one was used last
+	idle   []*pooledConn // the last one was used last
 	closed bool
 }
 
-type stream struct {
+type pooledConn struct {
 	net.Conn
-	opened, used time.Time
+	openedAt, lastUsedAt time.Time
 }
 
-// ask asks on a connection that no other question uses at the same time. If the upstream has closed a kept connection,
+// query asks on a connection that no other question uses at the same time. If the upstream has closed a kept connection,
 // it tries another one. A timeout that is not 0 limits the wait for the answer.
-func (c *streams) ask(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
+func (c *connPool) query(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
 	for {
-		var conn *stream
-		if !q.again {
-			conn = c.take()
+		var conn *pooledConn
+		if !q.isRetry {
+			conn = c.takeIdle()
 		}
 
 		kept := conn != nil
 		if !kept {
 			var err error
-			if conn, err = c.dial(ctx, timeout > 0); err != nil {
+			if conn, err = c.openConn(ctx, timeout > 0); err != nil {
 				return nil, fmt.Errorf("connect: %w", err)
 			}
 		}
 
 		m, err := q.exchange(ctx, conn, timeout)
 		if err == nil {
-			c.put(conn)
+			c.putIdle(conn)
 			return m, nil
 		}
 
 		conn.Close()
-		if !kept || ctx.Err() != nil || (timeout > 0 && timedOut(err)) {
+		if !kept || ctx.Err() != nil || (timeout > 0 && isTimeout(err)) {
 			return nil, err
 		}
 	}
 }
 
-// dial opens a connection. With limited, it leaves time for another attempt.
-func (c *streams) dial(ctx context.Context, limited bool) (*stream, error) {
+// openConn opens a connection. With limited, it leaves time for another attempt.
+func (c *connPool) openConn(ctx context.Context, limited bool) (*pooledConn, error) {
 	if limited {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, patience)
+		ctx, cancel = context.WithTimeout(ctx, attemptTimeout)
 		defer cancel()
 	}
 
@@ -78,20 +78,20 @@ func (c *streams) dial(ctx context.Context, limited bool) (*stream, error) {
 		return nil, err
 	}
 
-	if c.tls != nil {
-		secure := tls.Client(conn, c.tls)
+	if c.tlsConfig != nil {
+		secure := tls.Client(conn, c.tlsConfig)
 		if err := secure.HandshakeContext(ctx); err != nil {
 			conn.Close()
 			return nil, err
 		}
 		conn = secure
 	}
-	return &stream{Conn: conn, opened: time.Now()}, nil
+	return &pooledConn{Conn: conn, openedAt: time.Now()}, nil
 }
 
-// take returns a kept connection, nil when there is none.
-func (c *streams) take() *stream {
-	c.expire()
+// takeIdle returns a kept connection, nil when there is none.
+func (c *connPool) takeIdle() *pooledConn {
+	c.closeExpired()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.idle) == 0 {
@@ -102,7 +102,7 @@ func (c *streams) take() *stream {
 	return last
 }
 
-func (c *streams) put(conn *stream) {
+func (c *connPool) putIdle(conn *pooledConn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed || c.reuse.IdleTimeout < 0 || len(c.idle) >= cmp.Or(c.reuse.MaxIdle, defaultMaxIdle) ||
@@ -110,17 +110,17 @@ func (c *streams) put(conn *stream) {
 		conn.Close()
 		return
 	}
-	conn.used = time.Now()
+	conn.lastUsedAt = time.Now()
 	c.idle = append(c.idle, conn)
 }
 
-// expire closes the kept connections that are too old.
-func (c *streams) expire() {
+// closeExpired closes the kept connections that are too old.
+func (c *connPool) closeExpired() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.idle = slices.DeleteFunc(c.idle, func(s *stream) bool {
-		old := time.Since(s.used) >= cmp.Or(c.reuse.IdleTimeout, defaultIdleFor) ||
-			(c.reuse.MaxAge > 0 && time.Since(s.opened) >= c.reuse.MaxAge)
+	c.idle = slices.DeleteFunc(c.idle, func(s *pooledConn) bool {
+		old := time.Since(s.lastUsedAt) >= cmp.Or(c.reuse.IdleTimeout, defaultIdleTimeout) ||
+			(c.reuse.MaxAge > 0 && time.Since(s.openedAt) >= c.reuse.MaxAge)
 		if old {
 			s.Close()
 		}
@@ -129,7 +129,7 @@ func (c *streams) expire() {
 }
 
 // close closes the kept connections, and keeps no others.
-func (c *streams) close() {
+func (c *connPool) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.idle {

@@ -11,54 +11,54 @@ import (
 )
 
 const (
-	downAfter = 2
-	downFor   = 10 * time.Second
-	rttForget = 10 * time.Second // half-life of the round-trip time of an upstream that is not asked
+	maxConsecutiveFailures = 2
+	downTimeout            = 10 * time.Second
+	rttHalfLife            = 10 * time.Second // half-life of the round-trip time of an upstream that is not asked
 )
 
 // upstream is one resolver. It is safe for concurrent use.
 type upstream struct {
 	addr      netip.AddrPort
 	connect   func(ctx context.Context, network string) (net.Conn, error)
-	streams   streams
-	noUDP     bool
+	conns     connPool
+	tcpOnly   bool
 	preferUDP bool
 
-	asked  atomic.Bool  // it was asked at least once, so it was or will be probed for a loop
-	loop   atomic.Bool  // it sends our questions back to this server
-	failed atomic.Int32 // failures in a row
-	beaten atomic.Int32 // calls of overtaken in a row
-	down   atomic.Int64 // unix nanoseconds until which other upstreams are preferred
+	everQueried atomic.Bool  // it was asked at least once, so it was or will be probed for a loop
+	looping     atomic.Bool  // it sends our questions back to this server
+	failures    atomic.Int32 // failures in a row
+	lostRaces   atomic.Int32 // calls of overtaken in a row
+	downUntil   atomic.Int64 // unix nanoseconds until which other upstreams are preferred
 
-	checking     atomic.Bool  // health checks are in progress
-	failedChecks atomic.Int64 // in a row
+	healthCheckRunning atomic.Bool  // health checks are in progress
+	failedHealthChecks atomic.Int64 // in a row
 
-	rtt   atomic.Int64 // smoothed, in nanoseconds; 0: not known
-	rttAt atomic.Int64 // when it was measured, in unix nanoseconds
+	rtt           atomic.Int64 // smoothed, in nanoseconds; 0: not known
+	rttMeasuredAt atomic.Int64 // when it was measured, in unix nanoseconds
 }
 
-func (f *Forwarder) newUpstream(a netip.AddrPort, r *Rule) *upstream {
-	t, secure := r.TLS[a]
-	u := &upstream{addr: a, noUDP: r.ForceTCP || secure, preferUDP: r.PreferUDP}
+func (f *Forwarder) newUpstream(addr netip.AddrPort, rule *Rule) *upstream {
+	tlsConfig, useTLS := rule.TLS[addr]
+	u := &upstream{addr: addr, tcpOnly: rule.ForceTCP || useTLS, preferUDP: rule.PreferUDP}
 	u.connect = func(ctx context.Context, network string) (net.Conn, error) {
-		return f.dial(ctx, network, r.SourceAddr, a)
+		return f.dial(ctx, network, rule.SourceAddr, addr)
 	}
 
-	u.streams.connect = u.connect
-	u.streams.reuse = r.ConnReuse
-	if secure {
-		u.streams.tls = &tls.Config{
-			ServerName:   cmp.Or(t.ServerName, a.Addr().String()),
-			RootCAs:      t.RootCAs,
-			Certificates: t.Certificates,
+	u.conns.connect = u.connect
+	u.conns.reuse = rule.ConnReuse
+	if useTLS {
+		u.conns.tlsConfig = &tls.Config{
+			ServerName:   cmp.Or(tlsConfig.ServerName, addr.Addr().String()),
+			RootCAs:      tlsConfig.RootCAs,
+			Certificates: tlsConfig.Certificates,
 			MinVersion:   tls.VersionTLS12,
 		}
 	}
 	return u
 }
 
-// took records how long an answer took, smoothed as in RFC 6298. With atLeast, d is the time without an answer.
-func (u *upstream) took(d time.Duration, now time.Time, atLeast bool) {
+// recordRTT records how long an answer took, smoothed as in RFC 6298. With atLeast, d is the time without an answer.
+func (u *upstream) recordRTT(d time.Duration, now time.Time, atLeast bool) {
 	old := time.Duration(u.rtt.Load())
 	switch {
 	case atLeast && d <= old:
@@ -67,40 +67,40 @@ func (u *upstream) took(d time.Duration, now time.Time, atLeast bool) {
 		d = old + (d-old)/8
 	}
 	u.rtt.Store(int64(max(d, 1)))
-	u.rttAt.Store(now.UnixNano())
+	u.rttMeasuredAt.Store(now.UnixNano())
 }
 
-// usual is how long the upstream usually needs for an answer, 0 when that is not known. It shrinks with time, so that a
+// estimatedRTT is how long the upstream usually needs for an answer, 0 when that is not known. It shrinks with time, so that a
 // slow upstream gets another chance.
-func (u *upstream) usual(now time.Time) time.Duration {
-	idle := now.UnixNano() - u.rttAt.Load()
-	return time.Duration(u.rtt.Load() >> min(max(idle, 0)/int64(rttForget), 62))
+func (u *upstream) estimatedRTT(now time.Time) time.Duration {
+	idle := now.UnixNano() - u.rttMeasuredAt.Load()
+	return time.Duration(u.rtt.Load() >> min(max(idle, 0)/int64(rttHalfLife), 62))
 }
 
-// note counts failures, which decide about the order of upstreams. It reports whether u has just gone down.
-func (u *upstream) note(err error, now time.Time) bool {
+// recordOutcome counts failures, which decide about the order of upstreams. It reports whether u has just gone down.
+func (u *upstream) recordOutcome(err error, now time.Time) bool {
 	if err == nil {
-		u.failed.Store(0)
-		u.beaten.Store(0)
-		u.down.Store(0)
+		u.failures.Store(0)
+		u.lostRaces.Store(0)
+		u.downUntil.Store(0)
 		return false
 	}
-	n := u.failed.Add(1)
-	if n >= downAfter {
-		u.down.Store(now.Add(downFor).UnixNano())
+	n := u.failures.Add(1)
+	if n >= maxConsecutiveFailures {
+		u.downUntil.Store(now.Add(downTimeout).UnixNano())
 	}
-	return n == downAfter
+	return n == maxConsecutiveFailures
 }
 
-// overtaken records that an upstream which was asked later has answered first. After downAfter times in a row, others
+// recordLostRace records that an upstream which was asked later has answered first. After maxConsecutiveFailures times in a row, others
 // are preferred: u may be silent, and no question waits long enough to find out.
-func (u *upstream) overtaken(now time.Time) {
-	if u.beaten.Add(1) >= downAfter {
-		u.down.Store(now.Add(downFor).UnixNano())
+func (u *upstream) recordLostRace(now time.Time) {
+	if u.lostRaces.Add(1) >= maxConsecutiveFailures {
+		u.downUntil.Store(now.Add(downTimeout).UnixNano())
 	}
 }
 
-func (u *upstream) isDown(now time.Time) bool { return u.down.Load() > now.UnixNano() }
+func (u *upstream) isDown(now time.Time) bool { return u.downUntil.Load() > now.UnixNano() }
 
-// retire closes idle connections when u is no longer in use.
-func (u *upstream) retire() { u.streams.close() }
+// closeConns closes idle connections when u is no longer in use.
+func (u *upstream) closeConns() { u.conns.close() }

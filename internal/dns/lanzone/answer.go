@@ -10,52 +10,52 @@ import (
 	"minato/internal/dns/directive"
 )
 
-// ttl is in seconds, also for names that do not exist. It is short, because people try a name right after they have
+// recordTTL is in seconds, also for names that do not exist. It is short, because people try a name right after they have
 // created it.
-const ttl = 5
+const recordTTL = 5
 
 // Answer answers a query. It refuses every name outside the zone.
 func (z *Zone) Answer(q directive.Query) *directive.Reply {
 	wire, name := string(q.Name.Wire()), q.Name.String()
-	key := keyOf(wire)
-	if !strings.HasPrefix(key, z.apex) {
+	key := reverseLabels(wire)
+	if !strings.HasPrefix(key, z.apexKey) {
 		return &directive.Reply{Rcode: mdns.RcodeRefused}
 	}
-	if key == z.apex && q.Type == mdns.TypeSOA {
-		return &directive.Reply{Answer: z.soa()}
+	if key == z.apexKey && q.Type == mdns.TypeSOA {
+		return &directive.Reply{Answer: z.soaRecords()}
 	}
 
-	addrs, exists := z.lookup(wire, strings.TrimSuffix(name, "."))
+	addrs, exists := z.lookupAddrs(wire, strings.TrimSuffix(name, "."))
 	reply := new(directive.Reply)
 	for _, a := range addrs {
 		switch {
 		case a.Is4() && (q.Type == mdns.TypeA || q.Type == mdns.TypeANY):
-			reply.Answer = append(reply.Answer, &mdns.A{Hdr: header(name, mdns.TypeA), A: a.AsSlice()})
+			reply.Answer = append(reply.Answer, &mdns.A{Hdr: newRRHeader(name, mdns.TypeA), A: a.AsSlice()})
 		case a.Is6() && (q.Type == mdns.TypeAAAA || q.Type == mdns.TypeANY):
-			reply.Answer = append(reply.Answer, &mdns.AAAA{Hdr: header(name, mdns.TypeAAAA), AAAA: a.AsSlice()})
+			reply.Answer = append(reply.Answer, &mdns.AAAA{Hdr: newRRHeader(name, mdns.TypeAAAA), AAAA: a.AsSlice()})
 		}
 	}
 
 	if len(reply.Answer) == 0 {
-		reply.Ns = z.soa()
+		reply.Ns = z.soaRecords()
 	}
-	if !exists && key != z.apex && !z.hasBelow(key) {
+	if !exists && key != z.apexKey && !z.hasNamesBelow(key) {
 		reply.Rcode = mdns.RcodeNameError
 	}
 	return reply
 }
 
-// lookup tries a name of the zone, and then its wildcards from the longest to the shortest, as the proxy does. Unlike
+// lookupAddrs tries a name of the zone, and then its wildcards from the longest to the shortest, as the proxy does. Unlike
 // in a zone file, a longer name hides no wildcard: otherwise any namespace could remove the names of another one.
-func (z *Zone) lookup(wire, name string) (addrs []netip.Addr, exists bool) {
-	key := keyOf(wire)
+func (z *Zone) lookupAddrs(wire, name string) (addrs []netip.Addr, exists bool) {
+	key := reverseLabels(wire)
 	for labels, wildcard := 0, ""; ; labels, wildcard = labels+1, "\x01*" {
 		if e, ok := z.names.Get(key + wildcard); ok {
 			if addrs, exists = z.addrsOf(e, name, labels); exists {
 				return addrs, true
 			}
 		}
-		if key == z.apex {
+		if key == z.apexKey {
 			return nil, false
 		}
 		first := 1 + int(wire[0])
@@ -64,13 +64,13 @@ func (z *Zone) lookup(wire, name string) (addrs []netip.Addr, exists bool) {
 }
 
 // addrsOf returns the addresses of the owner's first object that has some. A route has those of all its Gateways.
-func (z *Zone) addrsOf(e *entry, name string, labels int) (addrs []netip.Addr, exists bool) {
+func (z *Zone) addrsOf(e *nameEntry, name string, wildcardLabels int) (addrs []netip.Addr, exists bool) {
 	for i, c := range e.claims {
-		if len(addrs) > 0 && c.by != e.claims[i-1].by {
+		if len(addrs) > 0 && c.object != e.claims[i-1].object {
 			break
 		}
-		if c.by.Namespace == e.owner && c.covers(z.snapshot, name, labels) {
-			addrs = append(addrs, c.addrs(z.snapshot)...)
+		if c.object.Namespace == e.owner && c.coversName(z.snapshot, name, wildcardLabels) {
+			addrs = append(addrs, c.statusAddrs(z.snapshot)...)
 			exists = true
 		}
 	}
@@ -78,28 +78,28 @@ func (z *Zone) addrsOf(e *entry, name string, labels int) (addrs []netip.Addr, e
 	return slices.Compact(addrs), exists
 }
 
-// hasBelow reports whether there are longer names. Resolvers take NXDOMAIN to mean that there are none (RFC 8020).
-func (z *Zone) hasBelow(key string) bool {
+// hasNamesBelow reports whether there are longer names. Resolvers take NXDOMAIN to mean that there are none (RFC 8020).
+func (z *Zone) hasNamesBelow(key string) bool {
 	for next := range z.names.From(key + "\x00") {
 		return strings.HasPrefix(next, key)
 	}
 	return false
 }
 
-func (z *Zone) soa() []mdns.RR {
+func (z *Zone) soaRecords() []mdns.RR {
 	apex := mdns.Fqdn(z.name)
 	return []mdns.RR{&mdns.SOA{
-		Hdr:     header(apex, mdns.TypeSOA),
+		Hdr:     newRRHeader(apex, mdns.TypeSOA),
 		Ns:      apex,
 		Mbox:    "nobody.invalid.", // as in RFC 6303
 		Serial:  uint32(z.snapshot.Revision),
 		Refresh: 7200,
 		Retry:   1800,
 		Expire:  86400,
-		Minttl:  ttl,
+		Minttl:  recordTTL,
 	}}
 }
 
-func header(name string, kind uint16) mdns.RR_Header {
-	return mdns.RR_Header{Name: name, Rrtype: kind, Class: mdns.ClassINET, Ttl: ttl}
+func newRRHeader(name string, rrtype uint16) mdns.RR_Header {
+	return mdns.RR_Header{Name: name, Rrtype: rrtype, Class: mdns.ClassINET, Ttl: recordTTL}
 }

@@ -15,100 +15,100 @@ const (
 
 // claim is the wish of an object for a name. It has no addresses, so a new address changes no claim.
 type claim struct {
-	name     string // may be a wildcard
-	by       model.ObjectRef
-	created  int64
-	gateway  model.ObjectName // this and listener are zero for Services and Ingresses
-	listener model.ListenerRef
+	name      string // may be a wildcard
+	object    model.ObjectRef
+	createdAt int64
+	gateway   model.ObjectName // this and listener are zero for Services and Ingresses
+	listener  model.ListenerRef
 }
 
 // compare puts a Service first, and then the oldest object.
-func (c claim) compare(o claim) int {
-	return cmp.Or(model.CompareBool(o.by.Kind == kindService, c.by.Kind == kindService),
-		cmp.Compare(c.created, o.created), c.by.Compare(o.by))
+func (c claim) compare(other claim) int {
+	return cmp.Or(model.CompareBool(other.object.Kind == kindService, c.object.Kind == kindService),
+		cmp.Compare(c.createdAt, other.createdAt), c.object.Compare(other.object))
 }
 
-func (z *Zone) ofService(s *model.Service) []claim {
-	if s == nil || s.Type != model.TypeLoadBalancer {
+func (z *Zone) serviceClaims(svc *model.Service) []claim {
+	if svc == nil || svc.Type != model.TypeLoadBalancer {
 		return nil
 	}
 	return []claim{{
-		name: s.Name.Name + "." + s.Name.Namespace + "." + z.name,
-		by:   model.ObjectRef{Kind: kindService, ObjectName: s.Name},
+		name:   svc.Name.Name + "." + svc.Name.Namespace + "." + z.name,
+		object: model.ObjectRef{Kind: kindService, ObjectName: svc.Name},
 	}}
 }
 
-func ofIngress(i *model.Ingress) (all []claim) {
-	if i == nil || !i.Served || i.Canary != nil {
+func ingressClaims(ingress *model.Ingress) (claims []claim) {
+	if ingress == nil || !ingress.Served || ingress.Canary != nil {
 		return nil
 	}
-	for _, r := range i.Rules {
-		all = append(all, claim{
-			name:    r.Host,
-			by:      model.ObjectRef{Kind: kindIngress, ObjectName: i.Name},
-			created: i.Created.Unix(),
+	for _, rule := range ingress.Rules {
+		claims = append(claims, claim{
+			name:      rule.Host,
+			object:    model.ObjectRef{Kind: kindIngress, ObjectName: ingress.Name},
+			createdAt: ingress.Created.Unix(),
 		})
 	}
-	return all
+	return claims
 }
 
-func ofGateway(g *model.Gateway) (all []claim) {
-	if g == nil {
+func gatewayClaims(gateway *model.Gateway) (claims []claim) {
+	if gateway == nil {
 		return nil
 	}
 
-	add := func(by model.ObjectMeta, listeners []*model.Listener) {
+	add := func(object model.ObjectMeta, listeners []*model.Listener) {
 		for _, l := range listeners {
 			if l.Valid || l.MissingCertificate { // a certificate by ACME needs the name first
-				all = append(all, claim{l.Hostname, by.Ref, by.Created.Unix(), g.Ref.ObjectName, l.Ref})
+				claims = append(claims, claim{l.Hostname, object.Ref, object.Created.Unix(), gateway.Ref.ObjectName, l.Ref})
 			}
 		}
 	}
 
-	add(g.ObjectMeta, g.Listeners)
-	for _, set := range g.ListenerSets {
+	add(gateway.ObjectMeta, gateway.Listeners)
+	for _, set := range gateway.ListenerSets {
 		add(set.ObjectMeta, set.Listeners)
 	}
-	return all
+	return claims
 }
 
-func ofRoute(r *model.Route) (all []claim) {
-	if r == nil {
+func routeClaims(route *model.Route) (claims []claim) {
+	if route == nil {
 		return nil
 	}
 
-	for _, p := range r.Parents {
-		if !p.Conditions.IsTrue(model.Accepted) {
+	for _, parent := range route.Parents {
+		if !parent.Conditions.IsTrue(model.Accepted) {
 			continue
 		}
-		for _, a := range p.Attachments {
-			for _, name := range a.Hostnames(r.Hostnames) {
-				all = append(all, claim{name, r.Ref, r.Created.Unix(), p.Gateway, a.Listener})
+		for _, attachment := range parent.Attachments {
+			for _, name := range attachment.Hostnames(route.Hostnames) {
+				claims = append(claims, claim{name, route.Ref, route.Created.Unix(), parent.Gateway, attachment.Listener})
 			}
 		}
 	}
-	return all
+	return claims
 }
 
-// covers reports whether the claim counts for a name, of which its wildcard stands for the first labels. The wildcard
+// coversName reports whether the claim counts for a name, of which its wildcard stands for the first labels. The wildcard
 // of an Ingress stands for one label. That of a route may be wider than its listener allows.
-func (c claim) covers(s *model.Snapshot, name string, labels int) bool {
-	g := s.GatewayAPI.Gateway(c.gateway)
-	if g == nil {
-		return labels <= 1
+func (c claim) coversName(s *model.Snapshot, name string, wildcardLabels int) bool {
+	gateway := s.GatewayAPI.Gateway(c.gateway)
+	if gateway == nil {
+		return wildcardLabels <= 1
 	}
-	return slices.ContainsFunc(g.AllListeners(), func(l *model.Listener) bool {
+	return slices.ContainsFunc(gateway.AllListeners(), func(l *model.Listener) bool {
 		return l.Ref == c.listener && model.HostnameCovers(l.Hostname, name)
 	})
 }
 
-// addrs returns the addresses in the status of the claim's Service, Ingress or Gateway.
-func (c claim) addrs(s *model.Snapshot) (all []netip.Addr) {
-	switch c.by.Kind {
+// statusAddrs returns the addresses in the status of the claim's Service, Ingress or Gateway.
+func (c claim) statusAddrs(s *model.Snapshot) (addrs []netip.Addr) {
+	switch c.object.Kind {
 	case kindService:
-		return s.Service(c.by.ObjectName).LoadBalancerAddrs
+		return s.Service(c.object.ObjectName).LoadBalancerAddrs
 	case kindIngress:
-		return s.Ingress(c.by.ObjectName).Addrs
+		return s.Ingress(c.object.ObjectName).Addrs
 	}
 
 	if s.Service(model.GatewayService(c.gateway)).IsInternalGatewayService() { // the LAN cannot reach a ClusterIP
@@ -118,9 +118,9 @@ func (c claim) addrs(s *model.Snapshot) (all []netip.Addr) {
 	if status, ok := s.GatewayAPI.Reported.Get(model.ObjectRef{Kind: model.KindGateway, ObjectName: c.gateway}); ok {
 		for _, text := range status.Addresses {
 			if a, err := netip.ParseAddr(text); err == nil { // others are host names
-				all = append(all, a)
+				addrs = append(addrs, a)
 			}
 		}
 	}
-	return all
+	return addrs
 }

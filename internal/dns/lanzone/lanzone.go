@@ -21,17 +21,17 @@ import (
 // Zone has the names at one revision. It is immutable. New and Next make one.
 type Zone struct {
 	name     string // without the final dot
-	apex     string // the key of name
+	apexKey  string // the key of name
 	snapshot *model.Snapshot
-	names    model.OrderedMap[string, *entry] // by key
-	// contested has the owner of each name that several namespaces ask for. The next process needs it, because the API
+	names    model.OrderedMap[string, *nameEntry] // by key
+	// contestedOwners has the owner of each name that several namespaces ask for. The next process needs it, because the API
 	// does not record when an object was given a name.
-	contested model.OrderedMap[string, string]
-	inherited map[string]string // contested of the last process; only for the first snapshot
+	contestedOwners model.OrderedMap[string, string]
+	inheritedOwners map[string]string // contested of the last process; only for the first snapshot
 }
 
-// entry has the claims to one name, in the order of claim.compare, and the namespace whose claims count.
-type entry struct {
+// nameEntry has the claims to one name, in the order of claim.compare, and the namespace whose claims count.
+type nameEntry struct {
 	claims []claim
 	owner  string
 }
@@ -43,17 +43,17 @@ func New(name string, inherited map[string]string) (*Zone, error) {
 		return nil, fmt.Errorf("zone %q is not a domain name", name)
 	}
 	return &Zone{
-		name:      name,
-		apex:      keyOf(wire),
-		snapshot:  model.EmptySnapshot(),
-		inherited: inherited,
-		contested: model.NewOrderedMap[string, string](strings.Compare),
-		names:     model.NewOrderedMap[string, *entry](strings.Compare),
+		name:            name,
+		apexKey:         reverseLabels(wire),
+		snapshot:        model.EmptySnapshot(),
+		inheritedOwners: inherited,
+		contestedOwners: model.NewOrderedMap[string, string](strings.Compare),
+		names:           model.NewOrderedMap[string, *nameEntry](strings.Compare),
 	}, nil
 }
 
-// keyOf reverses the labels of a wire name, so that the key of a name begins with the keys of its parents.
-func keyOf(wire string) (key string) {
+// reverseLabels reverses the labels of a wire name, so that the key of a name begins with the keys of its parents.
+func reverseLabels(wire string) (key string) {
 	for wire[0] != 0 {
 		end := 1 + int(wire[0])
 		key = wire[:end] + key
@@ -63,11 +63,11 @@ func keyOf(wire string) (key string) {
 }
 
 // ContestedOwners returns the owning namespace of each name that several namespaces ask for.
-func (z *Zone) ContestedOwners() map[string]string { return maps.Collect(z.contested.All()) }
+func (z *Zone) ContestedOwners() map[string]string { return maps.Collect(z.contestedOwners.All()) }
 
 // ContestedOwnersChanged reports whether Contested differs from that of an older zone.
 func (z *Zone) ContestedOwnersChanged(older *Zone) (differs bool) {
-	z.contested.Diff(older.contested, func(_, _, _ string) { differs = true })
+	z.contestedOwners.Diff(older.contestedOwners, func(_, _, _ string) { differs = true })
 	return differs
 }
 
@@ -81,7 +81,7 @@ func (z *Zone) Next(s *model.Snapshot) *Zone {
 
 		for _, c := range slices.Concat(old, now) {
 			if _, has := edited[c.name]; !has {
-				edited[c.name] = slices.Clone(z.entry(c.name).claims)
+				edited[c.name] = slices.Clone(z.entryFor(c.name).claims)
 			}
 		}
 
@@ -97,72 +97,72 @@ func (z *Zone) Next(s *model.Snapshot) *Zone {
 	changes := model.Diff(z.snapshot, s)
 	last := &z.snapshot.GatewayAPI
 	for _, c := range changes.Services {
-		replace(z.ofService(c.Old), z.ofService(c.New))
+		replace(z.serviceClaims(c.Old), z.serviceClaims(c.New))
 	}
 
 	for _, c := range changes.Ingresses {
-		replace(ofIngress(c.Old), ofIngress(c.New))
+		replace(ingressClaims(c.Old), ingressClaims(c.New))
 	}
 
 	s.GatewayAPI.Gateways.Diff(last.Gateways, func(_ model.ObjectName, old, now *model.Gateway) {
-		replace(ofGateway(old), ofGateway(now))
+		replace(gatewayClaims(old), gatewayClaims(now))
 	})
 
 	s.GatewayAPI.Routes.Diff(last.Routes, func(_ model.ObjectRef, old, now *model.Route) {
-		replace(ofRoute(old), ofRoute(now))
+		replace(routeClaims(old), routeClaims(now))
 	})
 
 	next := *z
 	next.snapshot = s
 	for name, claims := range edited {
-		next.set(name, claims)
+		next.setClaims(name, claims)
 	}
 
-	next.inherited = nil
+	next.inheritedOwners = nil
 	return &next
 }
 
-// key returns the key of a name in text form; ok is false unless the name is in the zone.
-func (z *Zone) key(name string) (key string, ok bool) {
+// keyInZone returns the key of a name in text form; ok is false unless the name is in the zone.
+func (z *Zone) keyInZone(name string) (key string, ok bool) {
 	wire, ok := dns.ParseName(name)
 	if !ok {
 		return "", false
 	}
-	key = keyOf(wire)
-	return key, strings.HasPrefix(key, z.apex)
+	key = reverseLabels(wire)
+	return key, strings.HasPrefix(key, z.apexKey)
 }
 
-// entry returns the entry of a name, or an empty one.
-func (z *Zone) entry(name string) entry {
-	key, _ := z.key(name)
+// entryFor returns the entry of a name, or an empty one.
+func (z *Zone) entryFor(name string) nameEntry {
+	key, _ := z.keyInZone(name)
 	if e, ok := z.names.Get(key); ok {
 		return *e
 	}
-	return entry{owner: z.inherited[name]}
+	return nameEntry{owner: z.inheritedOwners[name]}
 }
 
-// set replaces the claims to a name. A namespace keeps the name as long as it asks for it, because age alone would let
+// setClaims replaces the claims to a name. A namespace keeps the name as long as it asks for it, because age alone would let
 // anybody take a name by adding it to an older object. Only a Service comes first: its name contains its namespace.
-func (z *Zone) set(name string, claims []claim) {
-	key, ok := z.key(name)
+func (z *Zone) setClaims(name string, claims []claim) {
+	key, ok := z.keyInZone(name)
 	if !ok {
 		return
 	}
 
-	owner := z.entry(name).owner
-	z.contested = z.contested.Delete(name)
+	owner := z.entryFor(name).owner
+	z.contestedOwners = z.contestedOwners.Delete(name)
 	if len(claims) == 0 {
 		z.names = z.names.Delete(key)
 		return
 	}
 
 	slices.SortFunc(claims, claim.compare)
-	owns := func(c claim) bool { return c.by.Namespace == owner }
-	if claims[0].by.Kind == kindService || !slices.ContainsFunc(claims, owns) {
-		owner = claims[0].by.Namespace
+	owns := func(c claim) bool { return c.object.Namespace == owner }
+	if claims[0].object.Kind == kindService || !slices.ContainsFunc(claims, owns) {
+		owner = claims[0].object.Namespace
 	}
 	if slices.ContainsFunc(claims, func(c claim) bool { return !owns(c) }) {
-		z.contested = z.contested.Set(name, owner)
+		z.contestedOwners = z.contestedOwners.Set(name, owner)
 	}
-	z.names = z.names.Set(key, &entry{claims, owner})
+	z.names = z.names.Set(key, &nameEntry{claims, owner})
 }

@@ -193,8 +193,8 @@ func TestANamespaceKeepsItsNameAsLongAsItAsksForIt(t *testing.T) {
 			t.Errorf("%s, after a restart: got %s and %v, want %s", step.what, got, restarted.ContestedOwners(), step.want)
 		}
 	}
-	if z.names.Len()+z.contested.Len() > 0 {
-		t.Errorf("%d names and %d owners are left", z.names.Len(), z.contested.Len())
+	if z.names.Len()+z.contestedOwners.Len() > 0 {
+		t.Errorf("%d names and %d owners are left", z.names.Len(), z.contestedOwners.Len())
 	}
 }
 

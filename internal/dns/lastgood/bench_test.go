@@ -24,7 +24,7 @@ func BenchmarkChange(b *testing.B) {
 				e.SetComplete()
 			})
 			p.show(b, snapshot)
-			p.write()
+			p.writeChanges()
 			at, bytes, n := stat(b, p.cfg.File), int64(0), 0
 			b.ReportAllocs()
 			for b.Loop() {
@@ -33,7 +33,7 @@ func BenchmarkChange(b *testing.B) {
 				snapshot = snapshot.Edit(func(e *model.Editor) { e.SetService(numbered(n%size.services, size.endpoints, n)) })
 				p.show(b, snapshot)
 				b.StartTimer()
-				if !p.write() {
+				if !p.writeChanges() {
 					b.Fatal("a change was not written")
 				}
 				b.StopTimer()

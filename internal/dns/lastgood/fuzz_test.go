@@ -16,7 +16,7 @@ func FuzzRestore(f *testing.F) {
 		e.SetComplete()
 	}))
 	now := content{table: p.table.State(), config: &model.DNSConfig{Corefile: "x"}}
-	b := now.since(content{})[header:]
+	b := now.encodeChangesSince(content{})[frameHeaderLen:]
 	f.Add(b, len(now.table.AppendChanges(nil, nil)), []byte("null"), 0)
 	f.Fuzz(func(t *testing.T, first []byte, firstTable int, second []byte, secondTable int) {
 		file := []byte(magic)
@@ -24,8 +24,8 @@ func FuzzRestore(f *testing.F) {
 			b     []byte
 			table int
 		}{{first, firstTable}, {second, secondTable}} {
-			b := append(make([]byte, header), frame.b...)
-			seal(b, min(max(frame.table, 0), len(frame.b)))
+			b := append(make([]byte, frameHeaderLen), frame.b...)
+			writeFrameHeader(b, min(max(frame.table, 0), len(frame.b)))
 			file = append(file, b...)
 		}
 		again := start(t, filepath.Join(t.TempDir(), "names"))

@@ -46,9 +46,9 @@ type Store struct {
 	cfg     Config
 	changed wake.Signal
 
-	file    journal // only Run uses this field and those below
-	written content // content of the file; empty: the file must be rewritten
-	told    string  // the last error that was logged
+	journal         journal // only Run uses this field and those below
+	written         content // content of the file; empty: the file must be rewritten
+	lastLoggedError string  // the last error that was logged
 }
 
 // content is the state of a process that is written to the file.
@@ -61,7 +61,7 @@ type content struct {
 func New(cfg Config) *Store {
 	cfg.WriteDelay = cmp.Or(cfg.WriteDelay, 50*time.Millisecond)
 	cfg.MinWriteInterval = cmp.Or(cfg.MinWriteInterval, time.Second)
-	return &Store{cfg: cfg, changed: wake.New(), file: journal{path: cfg.File, floor: 256 << 10}}
+	return &Store{cfg: cfg, changed: wake.New(), journal: journal{path: cfg.File, minRewriteBytes: 256 << 10}}
 }
 
 // Name returns the component's name in reports.
@@ -71,159 +71,159 @@ func (*Store) Name() string { return "dns on disk" }
 func (*Store) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
 // Publish tells Run to write the file soon.
-func (k *Store) Publish(context.Context, *model.Snapshot, func(model.ServiceName) bool) error {
-	k.changed.Notify()
+func (s *Store) Publish(context.Context, *model.Snapshot, func(model.ServiceName) bool) error {
+	s.changed.Notify()
 	return nil
 }
 
 // Run writes the file after changes until ctx ends, and then a last time if something has changed. It returns nil.
-func (k *Store) Run(ctx context.Context) error {
-	defer k.file.close()
+func (s *Store) Run(ctx context.Context) error {
+	defer s.journal.close()
 
 	const share = 100
 	var next time.Time // earliest time of the next write
 	for {
 		select {
 		case <-ctx.Done():
-			k.write()
+			s.writeChanges()
 			return nil
-		case <-k.changed:
+		case <-s.changed:
 		}
-		if wake.Sleep(ctx, max(k.cfg.WriteDelay, time.Until(next))) != nil {
+		if wake.Sleep(ctx, max(s.cfg.WriteDelay, time.Until(next))) != nil {
 			continue
 		}
 		began := time.Now()
-		if k.write() {
-			next = time.Now().Add(max(k.cfg.MinWriteInterval, share*time.Since(began)))
+		if s.writeChanges() {
+			next = time.Now().Add(max(s.cfg.MinWriteInterval, share*time.Since(began)))
 		}
 	}
 }
 
-// write updates the file and reports whether there was something to write. After an error, the next change rewrites the
+// writeChanges updates the file and reports whether there was something to write. After an error, the next change rewrites the
 // whole file. An error that repeats is logged only once.
-func (k *Store) write() bool {
-	now := content{k.cfg.Table.State(), k.cfg.Corefile.ActiveConfig()}
-	if now.table == nil || k.cfg.File == "" {
+func (s *Store) writeChanges() bool {
+	current := content{s.cfg.Table.State(), s.cfg.Corefile.ActiveConfig()}
+	if current.table == nil || s.cfg.File == "" {
 		return false
 	}
 
-	b := now.since(k.written)
-	if len(b) == 0 {
-		k.written = now // otherwise the same comparison would be repeated every time
+	frame := current.encodeChangesSince(s.written)
+	if len(frame) == 0 {
+		s.written = current // otherwise the same comparison would be repeated every time
 		return false
 	}
-	if k.written.table != nil && !k.file.takes(b) {
-		k.written = content{}
-		b = now.since(k.written)
+	if s.written.table != nil && !s.journal.canAppend(frame) {
+		s.written = content{}
+		frame = current.encodeChangesSince(s.written)
 	}
 
-	put := k.file.append
-	if k.written.table == nil {
-		put = k.file.replace
+	put := s.journal.appendFrame
+	if s.written.table == nil {
+		put = s.journal.rewriteFile
 	}
 
-	if err := put(b); err != nil {
-		if err.Error() != k.told {
-			k.cfg.Log.Warn("dns: the last good names are not kept on disk: after a crash names are unknown until the API is up",
+	if err := put(frame); err != nil {
+		if err.Error() != s.lastLoggedError {
+			s.cfg.Log.Warn("dns: the last good names are not kept on disk: after a crash names are unknown until the API is up",
 				"error", err)
 		}
-		k.told = err.Error()
-		k.written = content{}
+		s.lastLoggedError = err.Error()
+		s.written = content{}
 		return true
 	}
 
-	k.told = ""
-	k.written = now
+	s.lastLoggedError = ""
+	s.written = current
 	return true
 }
 
-// since returns a frame with the changes since old, or nil if there are none.
-func (c content) since(old content) []byte {
-	b := c.table.AppendChanges(make([]byte, header), old.table)
-	table := len(b) - header
+// encodeChangesSince returns a frame with the changes since old, or nil if there are none.
+func (c content) encodeChangesSince(old content) []byte {
+	frame := c.table.AppendChanges(make([]byte, frameHeaderLen), old.table)
+	tableLen := len(frame) - frameHeaderLen
 	if old.table == nil || !c.config.Equal(old.config) {
-		text, err := json.Marshal(c.config)
+		configJSON, err := json.Marshal(c.config)
 		if err != nil {
 			panic(err) // cannot happen: the configuration consists of strings and a map
 		}
-		b = append(b, text...)
+		frame = append(frame, configJSON...)
 	}
 
-	if len(b) == header {
+	if len(frame) == frameHeaderLen {
 		return nil
 	}
 
-	seal(b, table)
-	return b
+	writeFrameHeader(frame, tableLen)
+	return frame
 }
 
 // Restore loads the file into the table and the Corefile, which must still be empty. It reports whether a table was
 // restored. A missing file is normal; an unusable file is logged and ignored.
-func (k *Store) Restore() bool {
-	info, err := os.Stat(k.cfg.File)
+func (s *Store) Restore() bool {
+	info, err := os.Stat(s.cfg.File)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false
 	}
 
-	lost := 0
+	damagedBytes := 0
 	if err == nil {
-		lost, err = k.restore()
+		damagedBytes, err = s.restoreFromFile()
 	}
 
 	if err != nil {
-		k.cfg.Log.Warn("dns: the last good names are not served: names are unknown until the API is up", "file", k.cfg.File,
+		s.cfg.Log.Warn("dns: the last good names are not served: names are unknown until the API is up", "file", s.cfg.File,
 			"error", err)
 		return false
 	}
 
-	k.cfg.Log.Info("dns: serving the names of the last run until the API is up", "file", k.cfg.File, "written",
+	s.cfg.Log.Info("dns: serving the names of the last run until the API is up", "file", s.cfg.File, "written",
 		info.ModTime())
-	if lost > 0 {
-		k.cfg.Log.Warn("dns: the end of the last good names is damaged: what changed last is unknown until the API is up",
-			"file", k.cfg.File, "bytes", lost)
+	if damagedBytes > 0 {
+		s.cfg.Log.Warn("dns: the end of the last good names is damaged: what changed last is unknown until the API is up",
+			"file", s.cfg.File, "bytes", damagedBytes)
 	}
 	return true
 }
 
 // RestoreCorefile loads only the Corefile, for a process that has no use for the last names. It stays in force if the
 // one in the API is invalid.
-func (k *Store) RestoreCorefile() {
-	if _, config, _, err := k.read(); err == nil && config != nil { // without a usable file, there is no earlier one
-		k.cfg.Corefile.Restore(config)
+func (s *Store) RestoreCorefile() {
+	if _, config, _, err := s.readFile(); err == nil && config != nil { // without a usable file, there is no earlier one
+		s.cfg.Corefile.Restore(config)
 	}
 }
 
-// restore returns the number of bytes at the end of the file that could not be used.
-func (k *Store) restore() (lost int, err error) {
-	tables, config, lost, err := k.read()
+// restoreFromFile returns the number of bytes at the end of the file that could not be used.
+func (s *Store) restoreFromFile() (damagedBytes int, err error) {
+	tables, config, damagedBytes, err := s.readFile()
 	if err != nil {
 		return 0, err
 	}
-	if err := k.cfg.Table.Restore(tables...); err != nil {
+	if err := s.cfg.Table.Restore(tables...); err != nil {
 		return 0, err
 	}
 	if config != nil {
-		k.cfg.Corefile.Restore(config)
+		s.cfg.Corefile.Restore(config)
 	}
-	return lost, nil
+	return damagedBytes, nil
 }
 
-// read returns the content of the file, and the number of damaged bytes at its end.
-func (k *Store) read() (tables [][]byte, config *model.DNSConfig, lost int, err error) {
-	b, err := os.ReadFile(k.cfg.File)
+// readFile returns the content of the file, and the number of damaged bytes at its end.
+func (s *Store) readFile() (tables [][]byte, config *model.DNSConfig, damagedBytes int, err error) {
+	data, err := os.ReadFile(s.cfg.File)
 	if err != nil {
 		return nil, nil, 0, err
 	}
 
-	lost = len(b) - len(magic)
-	var last []byte
-	for table, config := range frames(b) {
-		lost -= header + len(table) + len(config)
+	damagedBytes = len(data) - len(magic)
+	var lastConfig []byte
+	for table, config := range readFrames(data) {
+		damagedBytes -= frameHeaderLen + len(table) + len(config)
 		if len(table) > 0 {
 			tables = append(tables, table)
 		}
 		if len(config) > 0 {
-			last = config
+			lastConfig = config
 		}
 	}
 
@@ -231,8 +231,8 @@ func (k *Store) read() (tables [][]byte, config *model.DNSConfig, lost int, err 
 		return nil, nil, 0, errDamaged
 	}
 
-	if err := json.Unmarshal(last, &config); err != nil {
+	if err := json.Unmarshal(lastConfig, &config); err != nil {
 		return nil, nil, 0, fmt.Errorf("%w: %w", errDamaged, err)
 	}
-	return tables, config, lost, nil
+	return tables, config, damagedBytes, nil
 }

@@ -121,7 +121,7 @@ func TestADamagedFileIsToldOfAndIgnored(t *testing.T) {
 	good := filepath.Join(dir, "good")
 	p := start(t, good)
 	p.publish(t, "web")
-	p.write()
+	p.writeChanges()
 	whole := read(t, good)
 	damaged := map[string][]byte{
 		"empty": {}, "cut": whole[:len(whole)-1], "other": []byte("something else, of more bytes than a header has"),
@@ -154,7 +154,7 @@ func TestWhatIsTornOrDamagedAndWhatFollowsItIsLost(t *testing.T) {
 	var states [][]dns.Record
 	for _, services := range [][]string{{"web"}, {"web", "other"}, {"other"}} {
 		p.publish(t, services...)
-		p.write()
+		p.writeChanges()
 		ends, states = append(ends, len(read(t, p.cfg.File))), append(states, p.table.View().Records())
 	}
 	whole := read(t, p.cfg.File)
@@ -204,23 +204,23 @@ func fill(t *testing.T, file string, b []byte) {
 func TestNothingIsWrittenThatIsThereAlready(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "dns")
 	p := start(t, file)
-	if p.write() {
+	if p.writeChanges() {
 		t.Error("a table that is not complete was written")
 	}
 	p.publish(t, "web")
-	if !p.write() || p.write() {
+	if !p.writeChanges() || p.writeChanges() {
 		t.Error("want one writing")
 	}
 	p.publish(t, "web", "more")
-	if !p.write() {
+	if !p.writeChanges() {
 		t.Error("what is new was not written")
 	}
 	p.settings.config = &model.DNSConfig{Corefile: "x"}
-	if !p.write() {
+	if !p.writeChanges() {
 		t.Error("the new Corefile was not written")
 	}
 	p.publish(t, "web", "more")
-	if before := p.written.table; p.write() || p.written.table == before {
+	if before := p.written.table; p.writeChanges() || p.written.table == before {
 		t.Error("Services with the same records are written, or compared each time")
 	}
 }
@@ -229,7 +229,7 @@ func TestAFileThatCannotBeReplacedIsToldOfOnceAndLeavesTheOldOne(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "dns")
 	first := start(t, file)
 	first.publish(t, "web")
-	first.write()
+	first.writeChanges()
 	inTheWay := filepath.Join(file+".new", "in the way")
 	if err := os.MkdirAll(inTheWay, 0o700); err != nil {
 		t.Fatal(err)
@@ -237,7 +237,7 @@ func TestAFileThatCannotBeReplacedIsToldOfOnceAndLeavesTheOldOne(t *testing.T) {
 	p := start(t, file)
 	for _, name := range []string{"a", "b", "c"} {
 		p.publish(t, "web", name)
-		p.write()
+		p.writeChanges()
 	}
 	if n := strings.Count(p.log.String(), "level=WARN"); n != 1 {
 		t.Errorf("told of %d times:\n%s", n, &p.log)
@@ -249,7 +249,7 @@ func TestAFileThatCannotBeReplacedIsToldOfOnceAndLeavesTheOldOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.publish(t, "d")
-	p.write()
+	p.writeChanges()
 	if again := start(t, file); !again.Restore() || !again.knows("d") || again.knows("web") {
 		t.Error("nothing is written after the error is gone")
 	}
@@ -259,21 +259,21 @@ func TestAFileThatCannotBeReplacedIsToldOfOnceAndLeavesTheOldOne(t *testing.T) {
 func TestAfterAFrameThatCouldNotBeAppendedTheFileIsWrittenAnew(t *testing.T) {
 	p := start(t, filepath.Join(t.TempDir(), "dns"))
 	p.publish(t, "web")
-	p.write()
-	if _, err := p.file.file.WriteString("torn"); err != nil {
+	p.writeChanges()
+	if _, err := p.journal.file.WriteString("torn"); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.file.file.Close(); err != nil {
+	if err := p.journal.file.Close(); err != nil {
 		t.Fatal(err)
 	}
 	p.publish(t, "web", "more")
-	if p.write(); strings.Count(p.log.String(), "level=WARN") != 1 {
+	if p.writeChanges(); strings.Count(p.log.String(), "level=WARN") != 1 {
 		t.Errorf("want to be told: %s", &p.log)
 	}
 	if again := start(t, p.cfg.File); !again.Restore() || !again.knows("web") || again.knows("more") {
 		t.Error("what was written before is gone")
 	}
-	if !p.write() || p.write() {
+	if !p.writeChanges() || p.writeChanges() {
 		t.Error("want one more writing")
 	}
 	if again := start(t, p.cfg.File); !again.Restore() || !again.knows("more") ||
@@ -290,7 +290,7 @@ func TestAFileThatIsNoLongerInItsPlaceIsWrittenAnew(t *testing.T) {
 	for i, p := range []*process{first, second, first, first, second} {
 		name := fmt.Sprint("web", i)
 		p.publish(t, name)
-		p.write()
+		p.writeChanges()
 		if again := start(t, file); !again.Restore() || !again.knows(name) {
 			t.Errorf("%s was not written", name)
 		}
@@ -299,7 +299,7 @@ func TestAFileThatIsNoLongerInItsPlaceIsWrittenAnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	second.publish(t, "last")
-	second.write()
+	second.writeChanges()
 	if again := start(t, file); !again.Restore() || !again.knows("last") {
 		t.Error("the file that was removed was not made anew")
 	}

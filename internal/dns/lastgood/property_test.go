@@ -33,7 +33,7 @@ func TestWhatIsRestoredIsWhatWasLastWritten(t *testing.T) {
 		}
 		h := &history{t: t, world: model.EmptySnapshot().Edit((*model.Editor).SetComplete), frames: frames}
 		h.start(filepath.Join(dir, "names"))
-		defer func() { h.now.file.close() }()
+		defer func() { h.now.journal.close() }()
 		r.Repeat(map[string]func(*rapid.T){
 			"":         h.check,
 			"edit":     h.edit,
@@ -51,7 +51,7 @@ func TestWhatIsRestoredIsWhatWasLastWritten(t *testing.T) {
 
 func (h *history) start(file string) {
 	h.now = start(h.t, file)
-	h.now.file.floor = 500 // bytes; reached after a few changes
+	h.now.journal.minRewriteBytes = 500 // bytes; reached after a few changes
 }
 
 func (h *history) check(r *rapid.T) {
@@ -117,10 +117,10 @@ func (h *history) corefile(r *rapid.T) {
 }
 
 func (h *history) write(r *rapid.T) {
-	before := h.now.file.info
+	before := h.now.journal.info
 	names := h.now.table.View().Records()
-	if h.now.write() {
-		h.frames[h.now.file.info == before]++
+	if h.now.writeChanges() {
+		h.frames[h.now.journal.info == before]++
 		h.names, h.config = names, h.now.settings.config
 	} else if h.names != nil && h.now.table.State() != nil && !slices.Equal(h.names, names) {
 		r.Fatalf("%v was not written, but %v before", names, h.names)
@@ -129,7 +129,7 @@ func (h *history) write(r *rapid.T) {
 
 // crash starts another process, which restores the file before it reads the API.
 func (h *history) crash(r *rapid.T) {
-	h.now.file.close()
+	h.now.journal.close()
 	h.start(h.now.cfg.File)
 	h.now.Restore()
 	if rapid.Bool().Draw(r, "read the API") {
@@ -138,7 +138,7 @@ func (h *history) crash(r *rapid.T) {
 }
 
 func (h *history) remove(*rapid.T) {
-	if err := ignore(os.Remove(h.now.cfg.File)); err != nil {
+	if err := ignoreNotExist(os.Remove(h.now.cfg.File)); err != nil {
 		h.t.Fatal(err)
 	}
 	h.names = nil

@@ -13,9 +13,9 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// ours is the label of IPv4 addresses that a server has added, by which the next one knows them after a crash. IPv6 has
+// addrLabel is the label of IPv4 addresses that a server has added, by which the next one knows them after a crash. IPv6 has
 // none.
-const ours = "lo:minato-dns"
+const addrLabel = "lo:minato-dns"
 
 // addAddrs adds the addresses to lo of the namespace, so that packets to them never leave the node. It skips loopback
 // addresses and those that somebody else has added, and returns the others.
@@ -30,11 +30,11 @@ func addAddrs(ns netns.NS, addrs []netip.Addr) (added []netip.Addr, err error) {
 			if a.IsLoopback() {
 				continue
 			}
-			err := netlink.AddrAdd(lo, hostAddr(a))
+			err := netlink.AddrAdd(lo, loopbackAddr(a))
 			if err != nil && !errors.Is(err, unix.EEXIST) {
 				return fmt.Errorf("add the DNS address %s to lo: %w", a, err)
 			}
-			if err == nil || labelled(lo, a) {
+			if err == nil || hasLabeledAddr(lo, a) {
 				added = append(added, a)
 			}
 		}
@@ -55,7 +55,7 @@ func removeAddrs(ns netns.NS, addrs []netip.Addr) error {
 			return fmt.Errorf("find lo: %w", err)
 		}
 		for _, a := range addrs {
-			if err := netlink.AddrDel(lo, hostAddr(a)); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
+			if err := netlink.AddrDel(lo, loopbackAddr(a)); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
 				return fmt.Errorf("remove the DNS address %s from lo: %w", a, err)
 			}
 		}
@@ -63,21 +63,21 @@ func removeAddrs(ns netns.NS, addrs []netip.Addr) error {
 	})
 }
 
-// labelled reports whether lo has the address with our label.
-func labelled(lo netlink.Link, a netip.Addr) bool {
+// hasLabeledAddr reports whether lo has the address with our label.
+func hasLabeledAddr(lo netlink.Link, a netip.Addr) bool {
 	addrs, err := netlink.AddrList(lo, netlink.FAMILY_V4)
-	return err == nil && slices.ContainsFunc(addrs, func(have netlink.Addr) bool {
-		return have.Label == ours && have.IP.Equal(a.AsSlice())
+	return err == nil && slices.ContainsFunc(addrs, func(existing netlink.Addr) bool {
+		return existing.Label == addrLabel && existing.IP.Equal(a.AsSlice())
 	})
 }
 
-func hostAddr(a netip.Addr) *netlink.Addr {
-	out := &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}}
+func loopbackAddr(a netip.Addr) *netlink.Addr {
+	addr := &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}}
 	if a.Is4() {
-		out.Label = ours
-		out.Scope = unix.RT_SCOPE_HOST
+		addr.Label = addrLabel
+		addr.Scope = unix.RT_SCOPE_HOST
 	} else {
-		out.Flags = unix.IFA_F_NODAD
+		addr.Flags = unix.IFA_F_NODAD
 	}
-	return out
+	return addr
 }

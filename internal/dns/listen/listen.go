@@ -50,44 +50,44 @@ type Sockets struct {
 	Metrics   []net.Listener
 	Inherited bool // an old process reads from them too
 
-	cfg       Config
-	added     []netip.Addr
-	redirects []redirect
+	cfg        Config
+	addedAddrs []netip.Addr
+	redirects  []redirect
 }
 
 // Open adds the addresses to lo and opens all sockets, or takes them over from an old process. If the port for metrics
 // cannot be opened, this is only logged, because DNS works without it.
 func Open(ctx context.Context, cfg Config) (*Sockets, error) {
 	s := &Sockets{cfg: cfg}
-	if err := s.open(ctx); err != nil {
+	if err := s.openAll(ctx); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
 }
 
-func (s *Sockets) open(ctx context.Context) (err error) {
+func (s *Sockets) openAll(ctx context.Context) (err error) {
 	if !s.cfg.AddrsExist {
-		if s.added, err = addAddrs(s.cfg.Netns, s.cfg.Addrs); err != nil {
+		if s.addedAddrs, err = addAddrs(s.cfg.Netns, s.cfg.Addrs); err != nil {
 			return err
 		}
 	}
 
-	for _, a := range s.cfg.Addrs {
-		if err := s.openDNS(ctx, netip.AddrPortFrom(a, s.cfg.Port)); err != nil {
+	for _, addr := range s.cfg.Addrs {
+		if err := s.openDNS(ctx, netip.AddrPortFrom(addr, s.cfg.Port)); err != nil {
 			return fmt.Errorf("listen for DNS in the namespace of node %s: %w", s.cfg.Netns, err)
 		}
 		if s.cfg.MetricsPort == 0 {
 			continue
 		}
-		at := netip.AddrPortFrom(a, s.cfg.MetricsPort)
-		l, err := s.listenTCP(ctx, at)
+		metricsAddr := netip.AddrPortFrom(addr, s.cfg.MetricsPort)
+		l, err := s.listenTCP(ctx, metricsAddr)
 		if err != nil {
-			s.cfg.Log.Warn("dns: no metrics", "address", at, "error", err)
+			s.cfg.Log.Warn("dns: no metrics", "address", metricsAddr, "error", err)
 			continue
 		}
 		s.Metrics = append(s.Metrics, l)
 	}
-	return s.redirect()
+	return s.installRedirects()
 }
 
 // StopReading makes the server read no more questions. It can still answer those that it has read.
@@ -119,46 +119,46 @@ func (s *Sockets) Close() error {
 	if len(s.redirects) > 0 {
 		err = setRedirects(s.cfg.Netns, nil)
 	}
-	return errors.Join(err, removeAddrs(s.cfg.Netns, s.added))
+	return errors.Join(err, removeAddrs(s.cfg.Netns, s.addedAddrs))
 }
 
 // openDNS opens the sockets of one address.
-func (s *Sockets) openDNS(ctx context.Context, at netip.AddrPort) error {
-	l, err := s.listenTCP(ctx, at)
+func (s *Sockets) openDNS(ctx context.Context, addr netip.AddrPort) error {
+	l, err := s.listenTCP(ctx, addr)
 	if err != nil {
-		return taken(at, "TCP", err)
+		return explainPortInUse(addr, "TCP", err)
 	}
 
 	s.TCP = append(s.TCP, l)
-	here := at // where the first socket is, and so all that share its port
+	here := addr // where the first socket is, and so all that share its port
 	for i := range s.cfg.UDPSocketsPerAddr {
-		name := fmt.Sprintf("dns/%s/udp/%s/%d", s.cfg.Netns, at, i)
+		name := fmt.Sprintf("dns/%s/udp/%s/%d", s.cfg.Netns, addr, i)
 		inherited := true
 		c, err := s.cfg.Handover.PacketConn(name, func() (net.PacketConn, error) {
 			inherited = false
 			if i > 0 {
 				return s.listenUDP(ctx, here, false)
 			}
-			return elsewhere(at, s.cfg,
-				func(at netip.AddrPort) (net.PacketConn, error) { return s.listenUDP(ctx, at, true) })
+			return listenWithFallback(addr, s.cfg,
+				func(addr netip.AddrPort) (net.PacketConn, error) { return s.listenUDP(ctx, addr, true) })
 		})
 		if err != nil {
-			return taken(at, "UDP", err)
+			return explainPortInUse(addr, "UDP", err)
 		}
 
 		u := c.(*net.UDPConn)
 		s.UDP = append(s.UDP, u)
 		s.Inherited = s.Inherited || inherited
 		if i == 0 {
-			here = netip.AddrPortFrom(at.Addr(), u.LocalAddr().(*net.UDPAddr).AddrPort().Port())
-			s.redirected(at, unix.IPPROTO_UDP, here)
+			here = netip.AddrPortFrom(addr.Addr(), u.LocalAddr().(*net.UDPAddr).AddrPort().Port())
+			s.recordRedirect(addr, unix.IPPROTO_UDP, here)
 		}
 		if err := u.SetReadBuffer(1 << 20); err != nil { // room for bursts; the kernel may give less
 			return fmt.Errorf("set the size of the receive buffer: %w", err)
 		}
 
-		if at.Addr().Is4() {
-			if err := unfragmented(u); err != nil {
+		if addr.Addr().Is4() {
+			if err := disableFragmentation(u); err != nil {
 				return fmt.Errorf("turn off fragmentation: %w", err)
 			}
 		}
@@ -167,51 +167,51 @@ func (s *Sockets) openDNS(ctx context.Context, at netip.AddrPort) error {
 }
 
 // listenTCP opens a TCP port, or takes it over from an old process.
-func (s *Sockets) listenTCP(ctx context.Context, at netip.AddrPort) (net.Listener, error) {
-	l, err := s.cfg.Handover.Listener("dns/"+s.cfg.Netns.String()+"/tcp/"+at.String(), func() (net.Listener, error) {
-		return elsewhere(at, s.cfg, func(at netip.AddrPort) (net.Listener, error) {
-			return s.cfg.Netns.Listen(ctx, "tcp", at.String())
+func (s *Sockets) listenTCP(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
+	l, err := s.cfg.Handover.Listener("dns/"+s.cfg.Netns.String()+"/tcp/"+addr.String(), func() (net.Listener, error) {
+		return listenWithFallback(addr, s.cfg, func(addr netip.AddrPort) (net.Listener, error) {
+			return s.cfg.Netns.Listen(ctx, "tcp", addr.String())
 		})
 	})
 	if err == nil {
-		s.redirected(at, unix.IPPROTO_TCP, l.Addr().(*net.TCPAddr).AddrPort())
+		s.recordRedirect(addr, unix.IPPROTO_TCP, l.Addr().(*net.TCPAddr).AddrPort())
 	}
 	return l, err
 }
 
 // listenUDP opens one of the sockets that share the port by SO_REUSEPORT. Another program of root could share it too
 // without notice, so the first call opens the port without that option, which fails if the port is in use.
-func (s *Sockets) listenUDP(ctx context.Context, at netip.AddrPort, first bool) (net.PacketConn, error) {
+func (s *Sockets) listenUDP(ctx context.Context, addr netip.AddrPort, first bool) (net.PacketConn, error) {
 	if first {
-		probe, err := s.cfg.Netns.ListenPacket(ctx, "udp", at.String())
+		probe, err := s.cfg.Netns.ListenPacket(ctx, "udp", addr.String())
 		if err != nil {
 			return nil, err
 		}
 		probe.Close()
 	}
-	return s.cfg.Netns.ListenPacketShared(ctx, "udp", at.String())
+	return s.cfg.Netns.ListenPacketShared(ctx, "udp", addr.String())
 }
 
-// unfragmented forbids the fragmentation of replies (RFC 9715), because fragments can be forged, and no reply is too
+// disableFragmentation forbids the fragmentation of replies (RFC 9715), because fragments can be forged, and no reply is too
 // long for a usual link. The kernel ignores reports of a smaller MTU, and need not find an IP id. IPv6 needs none of
 // this: routers never fragment, and no reply is longer than the smallest MTU.
-func unfragmented(c *net.UDPConn) error {
+func disableFragmentation(c *net.UDPConn) error {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return err
 	}
-	cerr := raw.Control(func(fd uintptr) {
+	controlErr := raw.Control(func(fd uintptr) {
 		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE)
 	})
-	return errors.Join(cerr, err)
+	return errors.Join(controlErr, err)
 }
 
-// taken explains the error of a port that is in use.
-func taken(at netip.AddrPort, protocol string, err error) error {
+// explainPortInUse explains the error of a port that is in use.
+func explainPortInUse(addr netip.AddrPort, protocol string, err error) error {
 	if errors.Is(err, unix.EADDRINUSE) {
 		return fmt.Errorf(
 			"%w: another program has %s %s; stop it, or let it listen on other addresses (`ss -lnp 'sport = %d'` names it)",
-			ErrPortInUse, protocol, at, at.Port())
+			ErrPortInUse, protocol, addr, addr.Port())
 	}
 	return err
 }

@@ -9,8 +9,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// keepInterval is how often Keep looks at the addresses and redirects.
-const keepInterval = time.Second
+// reconcileInterval is how often Keep looks at the addresses and redirects.
+const reconcileInterval = time.Second
 
 // Reconcile restores the addresses and redirects after another program has removed them, as a firewall does with `nft
 // flush ruleset`. It returns when ctx ends, which has to be before Close, or at once if the namespace is not shared.
@@ -19,22 +19,22 @@ func (s *Sockets) Reconcile(ctx context.Context) {
 		return
 	}
 
-	tick := time.NewTicker(keepInterval)
-	defer tick.Stop()
+	ticker := time.NewTicker(reconcileInterval)
+	defer ticker.Stop()
 
-	var k keeper
-	defer k.close()
+	var repairer redirectRepairer
+	defer repairer.close()
 
 	for failed := false; ; {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-ticker.C:
 		}
 		if s.cfg.Handover.HasSuccessor() {
 			return
 		}
-		err := errors.Join(s.repairAddrs(), k.repairRedirects(s))
+		err := errors.Join(s.repairAddrs(), repairer.repairRedirects(s))
 		if err != nil && !failed {
 			s.cfg.Log.Error("dns: cannot restore the address or the redirect of port 53; trying again", "error", err)
 		}
@@ -45,45 +45,45 @@ func (s *Sockets) Reconcile(ctx context.Context) {
 func (s *Sockets) repairAddrs() error {
 	added, err := addAddrs(s.cfg.Netns, s.cfg.Addrs)
 	for _, a := range added {
-		if !slices.Contains(s.added, a) {
-			s.added = append(s.added, a)
+		if !slices.Contains(s.addedAddrs, a) {
+			s.addedAddrs = append(s.addedAddrs, a)
 		}
 	}
 	return err
 }
 
-// keeper remembers the last look at the redirects.
-type keeper struct {
+// redirectRepairer remembers the last look at the redirects.
+type redirectRepairer struct {
 	conn       *nfnl.Conn
 	generation uint32
 }
 
-func (k *keeper) close() {
-	if k.conn != nil {
-		k.conn.Close()
+func (r *redirectRepairer) close() {
+	if r.conn != nil {
+		r.conn.Close()
 	}
 }
 
 // repairRedirects compares the ports too, because a saved ruleset may bring back those of an earlier process.
-func (k *keeper) repairRedirects(s *Sockets) (err error) {
-	if k.conn == nil {
-		if k.conn, err = nfnl.Open(s.cfg.Netns); err != nil {
+func (r *redirectRepairer) repairRedirects(s *Sockets) (err error) {
+	if r.conn == nil {
+		if r.conn, err = nfnl.Open(s.cfg.Netns); err != nil {
 			return err
 		}
 	}
 
-	generation, err := k.conn.Generation()
-	if err != nil || generation == k.generation {
+	generation, err := r.conn.Generation()
+	if err != nil || generation == r.generation {
 		return err
 	}
 
-	intact, err := hasRedirects(k.conn, s.redirects)
+	intact, err := hasRedirects(r.conn, s.redirects)
 	if err == nil && !intact {
 		s.cfg.Log.Info("dns: restoring the redirect of port 53")
 		err = setRedirects(s.cfg.Netns, s.redirects)
 	}
 	if err == nil {
-		k.generation = generation
+		r.generation = generation
 	}
 	return err
 }

@@ -19,37 +19,37 @@ const RedirectTable = "minato-dns"
 
 // redirect sends packets for one port of an address to another port of it.
 type redirect struct {
-	addr     netip.Addr
-	protocol byte // of IP
-	from, to uint16
+	addr             netip.Addr
+	protocol         byte // of IP
+	fromPort, toPort uint16
 }
 
 // setRedirects replaces the redirects of the namespace, in one step for each IP family. Without any it removes those
 // that a killed process has left. Open connections keep their translation.
-func setRedirects(ns netns.NS, all []redirect) error {
+func setRedirects(ns netns.NS, redirects []redirect) error {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return fmt.Errorf("redirect port 53: %w", err)
 	}
 	defer conn.Close()
 
-	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
-		tables, err := conn.Tables(f)
+	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
+		tables, err := conn.Tables(family)
 		if err != nil {
 			return fmt.Errorf("redirect port 53: %w", err)
 		}
 
-		own := slices.DeleteFunc(slices.Clone(all), func(r redirect) bool { return r.addr.Is6() != (f == nfnl.IPv6) })
-		b := nfnl.NewBatch()
+		familyRedirects := slices.DeleteFunc(slices.Clone(redirects), func(r redirect) bool { return r.addr.Is6() != (family == nfnl.IPv6) })
+		batch := nfnl.NewBatch()
 		if slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == RedirectTable }) {
-			b.DeleteTable(f, RedirectTable)
+			batch.DeleteTable(family, RedirectTable)
 		}
 
-		addRedirects(b, f, own)
-		if b.Len() == 0 {
+		addRedirects(batch, family, familyRedirects)
+		if batch.Len() == 0 {
 			continue
 		}
-		if err := conn.Commit(b); err != nil {
+		if err := conn.Commit(batch); err != nil {
 			return fmt.Errorf("redirect port 53: %w", err)
 		}
 	}
@@ -57,11 +57,11 @@ func setRedirects(ns netns.NS, all []redirect) error {
 }
 
 // hasRedirects reports whether both chains have a rule with the port of each redirect.
-func hasRedirects(conn *nfnl.Conn, all []redirect) (bool, error) {
-	for _, r := range all {
+func hasRedirects(conn *nfnl.Conn, redirects []redirect) (bool, error) {
+	for _, r := range redirects {
 		for _, chain := range []string{"prerouting", "output"} {
 			rules, err := conn.Rules(nfnl.FamilyOf(r.addr), RedirectTable, chain)
-			if err != nil || !slices.ContainsFunc(rules, r.isTargetOf) {
+			if err != nil || !slices.ContainsFunc(rules, r.matchesRule) {
 				return false, err
 			}
 		}
@@ -69,37 +69,37 @@ func hasRedirects(conn *nfnl.Conn, all []redirect) (bool, error) {
 	return true, nil
 }
 
-func (r redirect) isTargetOf(rule nfnl.Rule) bool {
+func (r redirect) matchesRule(rule nfnl.Rule) bool {
 	return slices.ContainsFunc(rule.Exprs, func(e nfnl.Expr) bool {
 		value, _ := nfnl.DecodeData(nfnl.Attr(e.Data, unix.NFTA_IMMEDIATE_DATA))
-		return e.Name == "immediate" && len(value) == 2 && binary.BigEndian.Uint16(value) == r.to
+		return e.Name == "immediate" && len(value) == 2 && binary.BigEndian.Uint16(value) == r.toPort
 	})
 }
 
 // addRedirects adds the table. Its chains come before those of the Service layer, because the first chain that
 // translates a connection wins.
-func addRedirects(b *nfnl.Batch, f nfnl.Family, all []redirect) {
-	if len(all) == 0 {
+func addRedirects(batch *nfnl.Batch, family nfnl.Family, redirects []redirect) {
+	if len(redirects) == 0 {
 		return
 	}
 
-	b.AddTable(nfnl.Table{Family: f, Name: RedirectTable})
+	batch.AddTable(nfnl.Table{Family: family, Name: RedirectTable})
 	for name, hook := range map[string]nfnl.Hook{"prerouting": nfnl.Prerouting, "output": nfnl.Output} {
-		b.AddChain(nfnl.Chain{
-			Family:   f,
+		batch.AddChain(nfnl.Chain{
+			Family:   family,
 			Table:    RedirectTable,
 			Name:     name,
 			Type:     "nat",
 			Hook:     hook,
 			Priority: nfnl.PriorityServices - 1,
 		})
-		for _, r := range all {
-			b.AddRule(nfnl.Rule{Family: f, Table: RedirectTable, Chain: name, Exprs: r.exprs(f)})
+		for _, r := range redirects {
+			batch.AddRule(nfnl.Rule{Family: family, Table: RedirectTable, Chain: name, Exprs: r.ruleExprs(family)})
 		}
 	}
 }
 
-func (r redirect) exprs(f nfnl.Family) []nfnl.Expr {
+func (r redirect) ruleExprs(f nfnl.Family) []nfnl.Expr {
 	offset := uint32(16) // of the destination in the header (RFC 791, 3.1)
 	if f == nfnl.IPv6 {
 		offset = 24 // RFC 8200, 3
@@ -109,45 +109,45 @@ func (r redirect) exprs(f nfnl.Family) []nfnl.Expr {
 	return []nfnl.Expr{
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{r.protocol}),
 		nfnl.Payload(nfnl.NetworkHeader, offset, uint32(len(addr)), nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), addr),
-		nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), port(r.from)),
-		nfnl.Immediate(nfnl.R(0), addr), nfnl.Immediate(nfnl.R(4), port(r.to)), nfnl.DNAT(f, nfnl.R(0), nfnl.R(4)),
+		nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), port(r.fromPort)),
+		nfnl.Immediate(nfnl.R(0), addr), nfnl.Immediate(nfnl.R(4), port(r.toPort)), nfnl.DNAT(f, nfnl.R(0), nfnl.R(4)),
 	}
 }
 
-// elsewhere opens a socket at an address or, where the port is shared or another program has it, at a free port of the
+// listenWithFallback opens a socket at an address or, where the port is shared or another program has it, at a free port of the
 // address, to which the port can be redirected.
-func elsewhere[T any](at netip.AddrPort, cfg Config, open func(netip.AddrPort) (T, error)) (T, error) {
-	free := netip.AddrPortFrom(at.Addr(), 0)
-	if cfg.AddrsExist || at.Addr().IsLoopback() { // packets to loopback, or from a Service, are not translated again
-		return open(at)
+func listenWithFallback[T any](addr netip.AddrPort, cfg Config, open func(netip.AddrPort) (T, error)) (T, error) {
+	anyPort := netip.AddrPortFrom(addr.Addr(), 0)
+	if cfg.AddrsExist || addr.Addr().IsLoopback() { // packets to loopback, or from a Service, are not translated again
+		return open(addr)
 	}
 	if cfg.SharedNetns {
-		return open(free)
+		return open(anyPort)
 	}
-	c, err := open(at)
+	c, err := open(addr)
 	if errors.Is(err, unix.EADDRINUSE) {
-		return open(free)
+		return open(anyPort)
 	}
 	return c, err
 }
 
-// redirected adds a redirect if a socket has another port than the usual one.
-func (s *Sockets) redirected(at netip.AddrPort, protocol byte, to netip.AddrPort) {
-	if to.Port() != at.Port() {
-		s.redirects = append(s.redirects, redirect{at.Addr(), protocol, at.Port(), to.Port()})
+// recordRedirect adds a redirect if a socket has another port than the usual one.
+func (s *Sockets) recordRedirect(wanted netip.AddrPort, protocol byte, bound netip.AddrPort) {
+	if bound.Port() != wanted.Port() {
+		s.redirects = append(s.redirects, redirect{wanted.Addr(), protocol, wanted.Port(), bound.Port()})
 	}
 }
 
-// redirect sends packets for the usual ports to the sockets.
-func (s *Sockets) redirect() error {
+// installRedirects sends packets for the usual ports to the sockets.
+func (s *Sockets) installRedirects() error {
 	if s.cfg.AddrsExist || !slices.ContainsFunc(s.cfg.Addrs, func(a netip.Addr) bool { return !a.IsLoopback() }) {
 		return nil
 	}
 	for _, r := range s.redirects {
 		if !s.cfg.SharedNetns {
 			s.cfg.Log.Warn("dns: another program has the port, so it is redirected; to end that, stop the program or let it "+
-				"listen on other addresses, and restart", "address", netip.AddrPortFrom(r.addr, r.from),
-				"protocol", protocolName(r.protocol), "port", r.to, "see", fmt.Sprintf("ss -lnp 'sport = %d'", r.from))
+				"listen on other addresses, and restart", "address", netip.AddrPortFrom(r.addr, r.fromPort),
+				"protocol", protocolName(r.protocol), "port", r.toPort, "see", fmt.Sprintf("ss -lnp 'sport = %d'", r.fromPort))
 		}
 	}
 	return setRedirects(s.cfg.Netns, s.redirects)

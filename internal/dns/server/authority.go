@@ -19,7 +19,7 @@ func (a Authority) Serve(ctx context.Context, socks *listen.Sockets, log *slog.L
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var wg sync.WaitGroup
-	s.serve(serving, stop, &wg, socks)
+	s.serveSockets(serving, stop, &wg, socks)
 	<-serving.Done()
 	socks.StopReading()
 	wg.Wait()
@@ -29,10 +29,10 @@ func (a Authority) Serve(ctx context.Context, socks *listen.Sockets, log *slog.L
 	return context.Cause(serving)
 }
 
-func (r *responder) fromAuthority(out []byte) []byte {
-	reply := r.s.authority(directive.Query{Name: &r.q.name, Type: r.q.qtype, Client: r.client})
+func (r *responder) answerFromAuthority(out []byte) []byte {
+	reply := r.server.authority(directive.Query{Name: &r.query.name, Type: r.query.qtype, Client: r.client})
 	if reply.Rcode == dns.RcodeRefused {
-		return r.finish(out, 0, reply.Rcode, 0, 0, 0)
+		return r.finishAndCount(out, 0, reply.Rcode, 0, 0, 0)
 	}
-	return r.q.write(out, flagAA, reply)
+	return r.query.writeRecords(out, flagAA, reply)
 }

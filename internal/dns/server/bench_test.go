@@ -28,12 +28,12 @@ func BenchmarkRespond(b *testing.B) {
 		{"NXDOMAIN by search list", "www.example.com.default.svc.cluster.local."},
 	} {
 		b.Run(c.kind, func(b *testing.B) {
-			r := responder{s: s, count: s.newCounters("udp", false)}
+			r := responder{server: s, counters: s.newCounters("udp", false)}
 			q := pack(b, dnstest.Question(c.name, mdns.TypeA).SetEdns0(1232, false))
-			out := make([]byte, 0, maxUDP)
+			out := make([]byte, 0, maxUDPSize)
 			b.ReportAllocs()
 			for b.Loop() {
-				out = r.respond(out, q, maxUDP)
+				out = r.respond(out, q, maxUDPSize)
 			}
 		})
 	}
@@ -91,11 +91,11 @@ func BenchmarkCached(b *testing.B) {
 		Settings: asking(dnstest.Start(b, dnstest.Answering("192.0.2.1", 60)))})
 	question := dnstest.Question("www.example.com.", mdns.TypeA)
 	dnstest.Exchange(b, "udp", at, question)
-	r := responder{s: s, count: s.newCounters("udp", false)}
-	q, out := pack(b, question), make([]byte, 0, maxUDP)
+	r := responder{server: s, counters: s.newCounters("udp", false)}
+	q, out := pack(b, question), make([]byte, 0, maxUDPSize)
 	b.ReportAllocs()
 	for b.Loop() {
-		out = r.respond(out, q, maxUDP)
+		out = r.respond(out, q, maxUDPSize)
 	}
 }
 
@@ -107,11 +107,11 @@ func BenchmarkChain(b *testing.B) {
 		b.Run(c.kind, func(b *testing.B) {
 			s, _ := startServer(b, Config{Table: testTable(b, world())})
 			applyCorefile(b, s, ". {; "+c.lines+"; kubernetes cluster.local in-addr.arpa ip6.arpa; cache 30; }")
-			r := responder{s: s, count: s.newCounters("udp", false)}
-			q, out := pack(b, web()), make([]byte, 0, maxUDP)
+			r := responder{server: s, counters: s.newCounters("udp", false)}
+			q, out := pack(b, web()), make([]byte, 0, maxUDPSize)
 			b.ReportAllocs()
 			for b.Loop() {
-				out = r.respond(out, q, maxUDP)
+				out = r.respond(out, q, maxUDPSize)
 			}
 		})
 	}

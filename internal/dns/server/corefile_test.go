@@ -58,7 +58,7 @@ func TestServerBlocksOfACorefile(t *testing.T) {
 		`ROOT; template IN A corp {; answer "{{ .Name }} CNAME out.SVC"; }; }`: {
 			{"1", "a.corp.", "NOERROR out.SVC www.example.com. 192.0.2.1"}},
 		`ROOT; template IN A corp {; answer "{{ .Name }} CNAME a.corp."; }; }`: {
-			{"1", "a.corp.", "NOERROR" + strings.Repeat(" a.corp.", maxAliases+1)}},
+			{"1", "a.corp.", "NOERROR" + strings.Repeat(" a.corp.", maxCNAMEChain+1)}},
 	} {
 		files := map[string]string{"custom.hosts": "192.0.2.8 www.example.com\r\n"}
 		if strings.Contains(text, "(up)") {

@@ -108,7 +108,7 @@ func TestLimitsHoldInAFurtherDomain(t *testing.T) {
 	if m := ask("tcp", strings.Repeat("long.", 49)+"corp.", mdns.TypeA); m.Rcode != mdns.RcodeNameError {
 		t.Errorf("a name that is too long for the cluster domain: got %v", m)
 	}
-	if m := ask("tcp", "ping.default.svc.cluster.local.", mdns.TypeA); len(m.Answer) != maxAliases+1 {
+	if m := ask("tcp", "ping.default.svc.cluster.local.", mdns.TypeA); len(m.Answer) != maxCNAMEChain+1 {
 		t.Errorf("a loop of aliases: got %v", m)
 	}
 }

@@ -19,8 +19,8 @@ func respondTo(t testing.TB, b []byte) *mdns.Msg {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := responder{s: s, count: s.newCounters("udp", false)}
-	out := r.respond(nil, b, maxUDP)
+	r := responder{server: s, counters: s.newCounters("udp", false)}
+	out := r.respond(nil, b, maxUDPSize)
 	if len(out) == 0 {
 		return nil
 	}
@@ -128,13 +128,13 @@ func TestOnlyAClientWithEDNSGetsIt(t *testing.T) {
 	q := web().SetEdns0(4096, true)
 	q.IsEdns0().Option = append(q.IsEdns0().Option, &mdns.EDNS0_LOCAL{Code: 100, Data: []byte{1}})
 	o := respondTo(t, pack(t, q)).IsEdns0()
-	if o == nil || o.UDPSize() != maxUDP || !o.Do() || o.Version() != 0 || len(o.Option) != 0 {
-		t.Errorf("want an OPT record of %d bytes with DO and without options, got %v", maxUDP, o)
+	if o == nil || o.UDPSize() != maxUDPSize || !o.Do() || o.Version() != 0 || len(o.Option) != 0 {
+		t.Errorf("want an OPT record of %d bytes with DO and without options, got %v", maxUDPSize, o)
 	}
 }
 
 func TestRepliesRespectTheSizeThatTheClientTakes(t *testing.T) {
-	for _, c := range []struct{ edns, most int }{{0, 512}, {100, 512}, {800, 800}, {4096, maxUDP}} {
+	for _, c := range []struct{ edns, most int }{{0, 512}, {100, 512}, {800, 800}, {4096, maxUDPSize}} {
 		q := dnstest.Question("many.default.svc.cluster.local.", mdns.TypeA)
 		if c.edns > 0 {
 			q.SetEdns0(uint16(c.edns), false)
@@ -204,7 +204,7 @@ func TestOneClientCannotTakeAllConnections(t *testing.T) {
 			c.Close()
 		}
 	}()
-	for range tcpPerClient {
+	for range maxTCPConnsPerClient {
 		c, err := net.Dial("tcp", server)
 		if err != nil {
 			t.Fatal(err)
@@ -213,7 +213,7 @@ func TestOneClientCannotTakeAllConnections(t *testing.T) {
 		b := pack(t, web())
 		c.Write(append([]byte{byte(len(b) >> 8), byte(len(b))}, b...))
 		if _, err := (&mdns.Conn{Conn: c}).ReadMsg(); err != nil {
-			t.Fatalf("connection %d of %d was not served: %v", len(open), tcpPerClient, err)
+			t.Fatalf("connection %d of %d was not served: %v", len(open), maxTCPConnsPerClient, err)
 		}
 	}
 	c, err := net.Dial("tcp", server)
@@ -241,15 +241,15 @@ func TestNoAllocationForOwnNames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := responder{s: s, count: s.newCounters("udp", false)}
-	out := make([]byte, 0, maxUDP)
+	r := responder{server: s, counters: s.newCounters("udp", false)}
+	out := make([]byte, 0, maxUDPSize)
 	for name, qtype := range map[string]uint16{
 		"web.default.svc.cluster.local.": mdns.TypeA, "_http._tcp.web.default.svc.cluster.local.": mdns.TypeSRV,
 		"www.example.com.default.svc.cluster.local.": mdns.TypeAAAA, "many.default.svc.cluster.local.": mdns.TypeA,
 		"1.1.96.10.in-addr.arpa.": mdns.TypePTR, "10-244-1-1.default.pod.cluster.local.": mdns.TypeA,
 	} {
 		b := pack(t, dnstest.Question(name, qtype).SetEdns0(1232, false))
-		if n := testing.AllocsPerRun(100, func() { out = r.respond(out, b, maxUDP) }); n != 0 {
+		if n := testing.AllocsPerRun(100, func() { out = r.respond(out, b, maxUDPSize) }); n != 0 {
 			t.Errorf("%s: %v allocations", name, n)
 		}
 	}
@@ -270,9 +270,9 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var q query
-		if q.parse(b, maxUDP) && q.rcode == 0 {
+		if q.parse(b, maxUDPSize) && q.rcode == 0 {
 			m := new(mdns.Msg)
-			if err := m.Unpack(b[:q.end]); err != nil && m.Question == nil {
+			if err := m.Unpack(b[:q.questionEnd]); err != nil && m.Question == nil {
 				t.Fatalf("the other refuses the question: %v", err)
 			}
 			other := m.Question[0]
@@ -285,8 +285,8 @@ func FuzzParse(f *testing.F) {
 				t.Fatalf("name %q, the other reads %q (%v)", q.name.Wire(), wire[:n], err)
 			}
 		}
-		r := responder{s: s, count: s.newCounters("udp", false)}
-		for _, limit := range []int{maxUDP, maxTCP} {
+		r := responder{server: s, counters: s.newCounters("udp", false)}
+		for _, limit := range []int{maxUDPSize, maxTCPSize} {
 			out := r.respond(nil, b, limit)
 			if len(out) == 0 {
 				continue

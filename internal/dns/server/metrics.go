@@ -16,29 +16,29 @@ var countedTypes = [...]uint16{
 	mdns.TypeANY, 0,
 }
 
-const ownZone, otherZone = 0, 1
+const clusterZone, externalZone = 0, 1
 
-// counters are the counters of one socket, so that threads do not compete for them. They may be read at any time.
-type counters struct {
+// socketCounters are the counters of one socket, so that threads do not compete for them. They may be read at any time.
+type socketCounters struct {
 	proto, family string
 	zones         [2]zoneCounters // our own, others
 }
 
 type zoneCounters struct {
-	types    [len(countedTypes)]atomic.Uint64
-	rcodes   [17]atomic.Uint64 // by response code; the last is BADVERS
-	do       atomic.Uint64
-	asked    histogram // bytes of questions
-	replied  histogram // bytes of replies
-	duration histogram // nanoseconds
+	types         [len(countedTypes)]atomic.Uint64
+	rcodes        [17]atomic.Uint64 // by response code; the last is BADVERS
+	dnssecQueries atomic.Uint64
+	querySizes    histogram // bytes of questions
+	replySizes    histogram // bytes of replies
+	duration      histogram // nanoseconds
 }
 
-func (c *counters) question(zone int, q *query) {
+func (c *socketCounters) countQuery(zone int, q *query) {
 	z := &c.zones[zone]
-	if q.do {
-		z.do.Add(1)
+	if q.dnssecOK {
+		z.dnssecQueries.Add(1)
 	}
-	z.asked.observe(int64(q.length), sizeBuckets)
+	z.querySizes.observe(int64(q.length), sizeBuckets)
 	last := len(countedTypes) - 1
 	for i, t := range countedTypes[:last] {
 		if t == q.qtype {
@@ -49,14 +49,14 @@ func (c *counters) question(zone int, q *query) {
 	z.types[last].Add(1)
 }
 
-func (c *counters) reply(zone, rcode int) {
+func (c *socketCounters) countRcode(zone, rcode int) {
 	c.zones[zone].rcodes[min(rcode, rcodeBadVersion)].Add(1)
 }
 
-// sent counts a reply, with its size and the time since the question came.
-func (c *counters) sent(zone, size int, took time.Duration) {
-	c.zones[zone].replied.observe(int64(size), sizeBuckets)
-	c.zones[zone].duration.observe(int64(took), durationBuckets)
+// observeReply counts a reply, with its size and the time since the question came.
+func (c *socketCounters) observeReply(zone, size int, elapsed time.Duration) {
+	c.zones[zone].replySizes.observe(int64(size), sizeBuckets)
+	c.zones[zone].duration.observe(int64(elapsed), durationBuckets)
 }
 
 // Buckets are CoreDNS's: plugin/metrics/vars and plugin.TimeBuckets.
@@ -85,31 +85,31 @@ func (h *histogram) observe(v int64, buckets []int64) {
 	h.sum.Add(v)
 }
 
-// tally is a sum of histograms in the form that Prometheus needs.
-type tally struct {
+// histogramSum is a sum of histograms in the form that Prometheus needs.
+type histogramSum struct {
 	count, sum float64
 	buckets    map[float64]uint64 // cumulative
 }
 
-// add adds a histogram; unit turns its values into those of the metric.
-func (t *tally) add(h *histogram, buckets []int64, unit float64) {
-	if t.buckets == nil {
-		t.buckets = make(map[float64]uint64, len(buckets))
+// addHistogram adds a histogram; unit turns its values into those of the metric.
+func (s *histogramSum) addHistogram(h *histogram, buckets []int64, unit float64) {
+	if s.buckets == nil {
+		s.buckets = make(map[float64]uint64, len(buckets))
 	}
 	total := uint64(0)
 	for i := range h.counts {
 		total += h.counts[i].Load()
 		if i < len(buckets) {
-			t.buckets[float64(buckets[i])*unit] += total
+			s.buckets[float64(buckets[i])*unit] += total
 		}
 	}
-	t.count += float64(total)
-	t.sum += float64(h.sum.Load()) * unit
+	s.count += float64(total)
+	s.sum += float64(h.sum.Load()) * unit
 }
 
 // newCounters adds the counters of one more socket.
-func (s *Server) newCounters(proto string, ipv6 bool) *counters {
-	c := &counters{proto: proto, family: "1"}
+func (s *Server) newCounters(proto string, ipv6 bool) *socketCounters {
+	c := &socketCounters{proto: proto, family: "1"}
 	if ipv6 {
 		c.family = "2"
 	}
@@ -125,7 +125,7 @@ func (s *Server) RequestCount() uint64 {
 	s.countersMu.Lock()
 	defer s.countersMu.Unlock()
 
-	n := s.accepted.Load()
+	n := s.acceptedConns.Load()
 	for _, c := range s.counters {
 		if c.proto != "udp" {
 			continue

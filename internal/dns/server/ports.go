@@ -24,7 +24,7 @@ type innerServers struct {
 // innerServer is a Server with its own upstreams and cache.
 type innerServer struct {
 	*Server
-	at   netip.AddrPort
+	addr netip.AddrPort
 	stop func()
 }
 
@@ -50,7 +50,7 @@ func (s *Server) configurePorts(c directive.Settings) (directive.Settings, error
 		if in.byPort[port] != nil {
 			continue
 		}
-		started, err := s.startInner()
+		started, err := s.startInnerServer()
 		if err != nil {
 			return c, fmt.Errorf("serve the server blocks of port %d: %w", port, err)
 		}
@@ -65,28 +65,28 @@ func (s *Server) configurePorts(c directive.Settings) (directive.Settings, error
 	}
 
 	for port, settings := range c.Ports {
-		if err := in.byPort[port].Configure(in.redirect(settings)); err != nil {
+		if err := in.byPort[port].Configure(in.redirectForwards(settings)); err != nil {
 			return c, err
 		}
 	}
-	return in.redirect(c), nil
+	return in.redirectForwards(c), nil
 }
 
-// redirect replaces the Corefile's ports in forwards by those of the inner servers.
-func (in *innerServers) redirect(c directive.Settings) directive.Settings {
-	rules := make([]forward.Rule, len(c.Forward))
-	for i, r := range c.Forward {
-		r.Upstreams = slices.Clone(r.Upstreams)
-		for j, u := range r.Upstreams {
-			if inner := in.byPort[u.Port()]; inner != nil && u.Addr() == localhost {
-				r.Upstreams[j] = inner.at
+// redirectForwards replaces the Corefile's ports in forwards by those of the inner servers.
+func (in *innerServers) redirectForwards(settings directive.Settings) directive.Settings {
+	rules := make([]forward.Rule, len(settings.Forward))
+	for i, rule := range settings.Forward {
+		rule.Upstreams = slices.Clone(rule.Upstreams)
+		for j, upstream := range rule.Upstreams {
+			if inner := in.byPort[upstream.Port()]; inner != nil && upstream.Addr() == localhost {
+				rule.Upstreams[j] = inner.addr
 			}
 		}
-		rules[i] = r
+		rules[i] = rule
 	}
-	c.Forward = rules
-	c.Ports = nil
-	return c
+	settings.Forward = rules
+	settings.Ports = nil
+	return settings
 }
 
 // close stops all inner servers for good.
@@ -100,17 +100,17 @@ func (in *innerServers) close() {
 	in.closed = true
 }
 
-// startInner starts a server without settings, in the namespace from which upstreams are asked.
-func (s *Server) startInner() (*innerServer, error) {
-	udp, tcp, err := s.listenInner()
+// startInnerServer starts a server without settings, in the namespace from which upstreams are asked.
+func (s *Server) startInnerServer() (*innerServer, error) {
+	udp, tcp, err := s.listenOnLoopback()
 	if err != nil {
 		return nil, err
 	}
 
-	at := netip.AddrPortFrom(localhost, udp.LocalAddr().(*net.UDPAddr).AddrPort().Port())
+	addr := netip.AddrPortFrom(localhost, udp.LocalAddr().(*net.UDPAddr).AddrPort().Port())
 	cfg := s.cfg
 	cfg.Addrs = []netip.Addr{localhost}
-	cfg.Port = at.Port()
+	cfg.Port = addr.Port()
 	cfg.Settings = directive.Settings{}
 	inner, err := New(cfg)
 	if err != nil {
@@ -129,20 +129,20 @@ func (s *Server) startInner() (*innerServer, error) {
 		})
 	}
 
-	return &innerServer{inner, at, func() {
+	return &innerServer{inner, addr, func() {
 		cancel()
 		udp.Close()
 		tcp.Close()
-		inner.forward.Cancel()
+		inner.forwarder.Cancel()
 		wg.Wait()
-		inner.forward.Close()
+		inner.forwarder.Close()
 	}}, nil
 }
 
-// listenInner opens a port of loopback that is free for both UDP and TCP.
-func (s *Server) listenInner() (*net.UDPConn, *net.TCPListener, error) {
-	const tries = 20
-	for try := 1; ; try++ {
+// listenOnLoopback opens a port of loopback that is free for both UDP and TCP.
+func (s *Server) listenOnLoopback() (*net.UDPConn, *net.TCPListener, error) {
+	const maxAttempts = 20
+	for attempt := 1; ; attempt++ {
 		udp, err := s.cfg.UpstreamNetns.ListenPacket(context.Background(), "udp4", "127.0.0.1:0")
 		if err != nil {
 			return nil, nil, err
@@ -152,7 +152,7 @@ func (s *Server) listenInner() (*net.UDPConn, *net.TCPListener, error) {
 			return udp.(*net.UDPConn), tcp.(*net.TCPListener), nil
 		}
 		udp.Close()
-		if try == tries {
+		if attempt == maxAttempts {
 			return nil, nil, err
 		}
 	}

@@ -10,23 +10,23 @@ import (
 	"minato/internal/dns/directive"
 )
 
-// answerInstead answers a rewritten question. The reply has the name and type of b's question.
-func (r *responder) answerInstead(
+// answerRewritten answers a rewritten question. The reply has the name and type of b's question.
+func (r *responder) answerRewritten(
 	instead *directive.QueryRewrite, rest []directive.CompiledStep, out, b []byte,
 ) []byte {
 	wire := make([]byte, 255)
 	asked := new(mdns.Msg)
 	n, err := mdns.PackDomainName(mdns.Fqdn(instead.Name), wire, 0, nil, false) // the client's name may have escapes
 	if err != nil || asked.Unpack(out) != nil {
-		return r.outsideCluster(&directive.Denial{Rcode: dns.RcodeServFail}, out, b)
+		return r.answerExternal(&directive.Denial{Rcode: dns.RcodeServFail}, out, b)
 	}
 
 	other := append(bytes.Clone(b[:headerLen]), wire[:n]...)
 	other = binary.BigEndian.AppendUint16(other, instead.Type)
 	other = binary.BigEndian.AppendUint16(other, classIN)
-	other = append(other, b[r.q.end:]...)
+	other = append(other, b[r.query.questionEnd:]...)
 
-	limit := r.q.limit
+	limit := r.query.maxReplyLen
 	restore := func(reply []byte) []byte {
 		m := new(mdns.Msg)
 		if m.Unpack(reply) != nil || len(m.Question) != 1 {
@@ -50,28 +50,28 @@ func (r *responder) answerInstead(
 	}
 
 	inner := responder{
-		s:       r.s,
-		count:   r.count,
-		client:  r.client,
-		began:   r.began,
-		turn:    r.turn,
-		set:     r.set,
-		tcp:     r.tcp,
-		block:   r.block,
-		aliases: r.aliases,
-		later: func() func([]byte) {
-			send := r.postpone()
+		server:     r.server,
+		counters:   r.counters,
+		client:     r.client,
+		receivedAt: r.receivedAt,
+		rotation:   r.rotation,
+		blocks:     r.blocks,
+		overTCP:    r.overTCP,
+		block:      r.block,
+		cnameDepth: r.cnameDepth,
+		deferReply: func() func([]byte) {
+			send := r.deferObservedReply()
 			return func(reply []byte) { send(restore(reply)) }
 		},
 	}
 
-	inner.q.parse(other, max(limit, maxUDP))
-	if inner.q.rcode != 0 { // a type such as AXFR
-		return r.outsideCluster(&directive.Denial{Rcode: inner.q.rcode}, out, b)
+	inner.query.parse(other, max(limit, maxUDPSize))
+	if inner.query.rcode != 0 { // a type such as AXFR
+		return r.answerExternal(&directive.Denial{Rcode: inner.query.rcode}, out, b)
 	}
 
-	inner.zone = otherZone
-	reply := inner.run(rest, inner.q.start(nil, other), other)
+	inner.zone = externalZone
+	reply := inner.runChain(rest, inner.query.startReply(nil, other), other)
 	r.zone = inner.zone
 	if len(reply) == 0 {
 		return out[:0]

@@ -84,21 +84,21 @@ type Config struct {
 
 // Server is the DNS server of one node. Make it with New and call Run once. It is a prometheus.Collector.
 type Server struct {
-	cfg   Config
-	log   *slog.Logger
-	state atomic.Pointer[string] // why it does not answer; nil: it does
+	cfg            Config
+	log            *slog.Logger
+	notReadyReason atomic.Pointer[string] // why it does not answer; nil: it does
 
 	authority Authority // if set, it answers in place of the table and the settings
 
-	settings             atomic.Pointer[directive.Blocks]
-	forward              *forward.Forwarder
-	failures, rejections sampler // for the log
-	inner                innerServers
-	refused              atomic.Uint64 // questions of clients outside Config.AllowedClients
-	accepted             atomic.Uint64 // TCP connections
+	settings                         atomic.Pointer[directive.Blocks]
+	forwarder                        *forward.Forwarder
+	failureSampler, rejectionSampler logSampler // for the log
+	inner                            innerServers
+	refusedQueries                   atomic.Uint64 // questions of clients outside Config.AllowedClients
+	acceptedConns                    atomic.Uint64 // TCP connections
 
 	countersMu sync.Mutex
-	counters   []*counters
+	counters   []*socketCounters
 }
 
 // New makes a server that does not listen yet.
@@ -117,15 +117,15 @@ func New(cfg Config) (*Server, error) {
 	}
 
 	s := &Server{cfg: cfg, log: cfg.Log}
-	var own []netip.AddrPort
+	var listenAddrs []netip.AddrPort
 	for _, a := range cfg.Addrs {
-		own = append(own, netip.AddrPortFrom(a, cfg.Port))
+		listenAddrs = append(listenAddrs, netip.AddrPortFrom(a, cfg.Port))
 	}
 
-	s.forward = forward.New(forward.Config{
-		ListenAddrs:  own,
+	s.forwarder = forward.New(forward.Config{
+		ListenAddrs:  listenAddrs,
 		Netns:        cfg.UpstreamNetns,
-		ServerLabel:  s.name(),
+		ServerLabel:  s.serverLabel(),
 		Log:          cfg.Log,
 		ClusterCIDRs: cfg.ClusterCIDRs,
 		ClusterNetns: cfg.Netns,
@@ -136,32 +136,32 @@ func New(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("configure the DNS server: %w", err)
 	}
 
-	s.notReady("not started")
+	s.setNotReady("not started")
 	return s, nil
 }
 
-// name is the name of the server in metrics, as in CoreDNS.
-func (s *Server) name() string { return fmt.Sprintf("dns://:%d", s.cfg.Port) }
+// serverLabel is the name of the server in metrics, as in CoreDNS.
+func (s *Server) serverLabel() string { return fmt.Sprintf("dns://:%d", s.cfg.Port) }
 
-func (s *Server) notReady(reason string) { s.state.Store(&reason) }
+func (s *Server) setNotReady(reason string) { s.notReadyReason.Store(&reason) }
 
 // Configure changes the settings. If it fails, nothing changes. Questions that are with upstreams go on. It must not be
 // called by several goroutines at the same time.
-func (s *Server) Configure(c directive.Settings) error {
-	c, err := s.configurePorts(c)
+func (s *Server) Configure(settings directive.Settings) error {
+	settings, err := s.configurePorts(settings)
 	if err != nil {
 		return err
 	}
 
-	c.HostAddrs = s.cfg.HostAddrs
-	next, err := c.Compile()
+	settings.HostAddrs = s.cfg.HostAddrs
+	next, err := settings.Compile()
 	if err != nil {
 		return err
 	}
 
 	last := map[string]*forward.Pool{} // of each server block
 	for r := range next.Routes() {
-		pool := s.forward.NewPool(r.Rule)
+		pool := s.forwarder.NewPool(r.Rule)
 		if before := last[r.ServerZone]; before != nil {
 			before.SetNext(pool)
 		}
@@ -169,7 +169,7 @@ func (s *Server) Configure(c directive.Settings) error {
 	}
 
 	old := s.settings.Swap(next)
-	s.forward.ClearCache()
+	s.forwarder.ClearCache()
 	for r := range old.Routes() {
 		r.Pool.Close()
 	}
@@ -179,8 +179,8 @@ func (s *Server) Configure(c directive.Settings) error {
 // Directives returns the settings in force.
 func (s *Server) Directives() *directive.Blocks { return s.settings.Load() }
 
-// admits reports whether questions of a client are answered.
-func (s *Server) admits(client netip.Addr) bool {
+// isClientAllowed reports whether questions of a client are answered.
+func (s *Server) isClientAllowed(client netip.Addr) bool {
 	client = client.WithZone("") // no range contains an address with a zone
 	switch {
 	case client.IsLoopback() || slices.Contains(s.cfg.Addrs, client):
@@ -195,21 +195,21 @@ func (s *Server) admits(client netip.Addr) bool {
 
 // Ready reports whether questions about the own zones are answered, and the reason if not.
 func (s *Server) Ready() (ok bool, reason string) {
-	if r := s.state.Load(); r != nil {
+	if r := s.notReadyReason.Load(); r != nil {
 		return false, *r
 	}
 	return s.cfg.Table.Ready()
 }
 
-// grace is how long upstreams have to answer the last questions when the server stops.
-const grace = 2 * time.Second
+// shutdownGracePeriod is how long upstreams have to answer the last questions when the server stops.
+const shutdownGracePeriod = 2 * time.Second
 
 // Run listens until ctx ends, and then returns nil. It fails if it cannot listen; see listen for the exception. When it
 // returns, everything that it has started and added is gone.
 func (s *Server) Run(ctx context.Context) (err error) {
-	defer s.notReady("stopped")
+	defer s.setNotReady("stopped")
 	defer s.inner.close()
-	defer s.forward.Close()
+	defer s.forwarder.Close()
 
 	// An endpoint waits without a socket, so that clients are refused at once and can try another one. But a successor
 	// has to claim the old process's sockets before that process ends.
@@ -218,8 +218,8 @@ func (s *Server) Run(ctx context.Context) (err error) {
 		return nil
 	}
 
-	s.notReady("starting to listen")
-	socks, err := s.listen(ctx)
+	s.setNotReady("starting to listen")
+	socks, err := s.openSockets(ctx)
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return nil
 	}
@@ -240,7 +240,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 
 	var wg sync.WaitGroup
 	wg.Go(func() { socks.Reconcile(serving) })
-	s.serve(serving, stop, &wg, socks)
+	s.serveSockets(serving, stop, &wg, socks)
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(s)
 	metrics := http.NewServeMux()
@@ -253,24 +253,24 @@ func (s *Server) Run(ctx context.Context) (err error) {
 		})
 	}
 
-	s.state.Store(nil)
+	s.notReadyReason.Store(nil)
 	s.log.Info("dns: listening", "addresses", s.cfg.Addrs, "port", s.cfg.Port, "namespace", s.cfg.Netns.String(),
 		"sockets", len(socks.UDP))
 	<-serving.Done()
-	s.notReady("stopping")
+	s.setNotReady("stopping")
 	socks.StopReading()
-	defer time.AfterFunc(grace, s.forward.Cancel).Stop()
+	defer time.AfterFunc(shutdownGracePeriod, s.forwarder.Cancel).Stop()
 
 	wg.Wait()
-	s.forward.Close() // while the sockets are there to send the last answers
+	s.forwarder.Close() // while the sockets are there to send the last answers
 	if ctx.Err() != nil {
 		return nil
 	}
 	return context.Cause(serving)
 }
 
-// serve starts a goroutine for each socket. One that fails calls stop.
-func (s *Server) serve(serving context.Context, stop func(error), wg *sync.WaitGroup, socks *listen.Sockets) {
+// serveSockets starts a goroutine for each socket. One that fails calls stop.
+func (s *Server) serveSockets(serving context.Context, stop func(error), wg *sync.WaitGroup, socks *listen.Sockets) {
 	serve := func(f func() error) {
 		wg.Go(func() {
 			if err := f(); err != nil {
@@ -286,12 +286,12 @@ func (s *Server) serve(serving context.Context, stop func(error), wg *sync.WaitG
 	}
 }
 
-// relisten is how often the server tries to get its port from another program.
-const relisten = 2 * time.Second
+// listenRetryInterval is how often the server tries to get its port from another program.
+const listenRetryInterval = 2 * time.Second
 
-// listen opens the sockets. At the machine's own addresses, another program may have the port; then listen waits until
+// openSockets opens the sockets. At the machine's own addresses, another program may have the port; then listen waits until
 // the port is free.
-func (s *Server) listen(ctx context.Context) (*listen.Sockets, error) {
+func (s *Server) openSockets(ctx context.Context) (*listen.Sockets, error) {
 	for warned := false; ; warned = true {
 		socks, err := listen.Open(ctx, listen.Config{
 			Netns:             s.cfg.Netns,
@@ -308,11 +308,11 @@ func (s *Server) listen(ctx context.Context) (*listen.Sockets, error) {
 			return socks, err
 		}
 
-		s.notReady(err.Error())
+		s.setNotReady(err.Error())
 		if !warned {
 			s.log.Warn("dns: this node answers no questions until the port is free", "error", err)
 		}
-		if wake.Sleep(ctx, relisten) != nil {
+		if wake.Sleep(ctx, listenRetryInterval) != nil {
 			return nil, ctx.Err()
 		}
 	}
@@ -326,7 +326,7 @@ func (s *Server) awaitSettings(ctx context.Context) error {
 			break
 		}
 
-		s.notReady(missing.Error())
+		s.setNotReady(missing.Error())
 		if err := wake.Sleep(ctx, 5*time.Millisecond); err != nil {
 			return err
 		}
@@ -337,7 +337,7 @@ func (s *Server) awaitSettings(ctx context.Context) error {
 // awaitTable leaves questions to the old process until the table is complete.
 func (s *Server) awaitTable(ctx context.Context) {
 	const pause, limit = 2 * time.Millisecond, time.Minute
-	s.notReady("waiting until all Services are read, while the old process answers")
+	s.setNotReady("waiting until all Services are read, while the old process answers")
 	for deadline := time.Now().Add(limit); ctx.Err() == nil && time.Now().Before(deadline); time.Sleep(pause) {
 		if ok, _ := s.cfg.Table.Ready(); ok {
 			return

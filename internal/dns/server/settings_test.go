@@ -246,13 +246,13 @@ func TestOnlyClientsOfTheClusterAreAnswered(t *testing.T) {
 		"10.244.3.4": true, "127.0.0.1": true, "10.96.0.10": true, "10.245.0.1": false, "192.0.2.1": false,
 		"2001:db8::1": false, "fe80::1%eth0": true, "198.51.100.1": true,
 	} {
-		if got := s.admits(netip.MustParseAddr(client)); got != want {
+		if got := s.isClientAllowed(netip.MustParseAddr(client)); got != want {
 			t.Errorf("%s is admitted: %t", client, got)
 		}
 	}
-	r := responder{s: s, count: s.newCounters("udp", false)}
+	r := responder{server: s, counters: s.newCounters("udp", false)}
 	m := new(mdns.Msg)
-	if err := m.Unpack(r.refuse(nil, pack(t, web()))); err != nil || m.Rcode != mdns.RcodeRefused ||
+	if err := m.Unpack(r.refuseClient(nil, pack(t, web()))); err != nil || m.Rcode != mdns.RcodeRefused ||
 		len(m.Answer)+len(m.Ns)+len(m.Extra) != 0 {
 		t.Errorf("another client got %v (%v), want REFUSED and nothing else", m, err)
 	}

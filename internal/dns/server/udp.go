@@ -13,14 +13,14 @@ import (
 
 // serveUDP reads, answers and writes on one socket until it is closed.
 func (s *Server) serveUDP(c *net.UDPConn) error {
-	m, err := batch.New(c, maxUDP+512)
+	m, err := batch.New(c, maxUDPSize+512)
 	if err != nil {
 		return fmt.Errorf("serve UDP socket %s: %w", c.LocalAddr(), err)
 	}
 
 	var from netip.AddrPort // of the present message
-	r := responder{s: s, count: s.newCounters("udp", c.LocalAddr().(*net.UDPAddr).IP.To4() == nil)}
-	r.later = func() func([]byte) {
+	r := responder{server: s, counters: s.newCounters("udp", c.LocalAddr().(*net.UDPAddr).IP.To4() == nil)}
+	r.deferReply = func() func([]byte) {
 		to := from
 		return func(reply []byte) { c.WriteToUDPAddrPort(reply, to) } //nolint:errcheck // the client asks again
 	}
@@ -42,15 +42,15 @@ func (s *Server) serveUDP(c *net.UDPConn) error {
 
 		failed = 0
 		replies := 0
-		r.began = time.Now()
+		r.receivedAt = time.Now()
 		for i := range n {
 			from = m.Sender(i)
 			r.client = from.Addr()
 			var b []byte
-			if s.admits(r.client) {
-				b = r.respond(m.ReplyBuffer(), m.Message(i), maxUDP)
+			if s.isClientAllowed(r.client) {
+				b = r.respond(m.ReplyBuffer(), m.Message(i), maxUDPSize)
 			} else {
-				b = r.refuse(m.ReplyBuffer(), m.Message(i))
+				b = r.refuseClient(m.ReplyBuffer(), m.Message(i))
 			}
 			if len(b) > 0 {
 				m.QueueReply(i, b)
@@ -63,9 +63,9 @@ func (s *Server) serveUDP(c *net.UDPConn) error {
 			return nil
 		}
 
-		took := time.Since(r.began)
+		took := time.Since(r.receivedAt)
 		for _, reply := range sent[:replies] {
-			r.count.sent(reply.zone, reply.size, took)
+			r.counters.observeReply(reply.zone, reply.size, took)
 		}
 	}
 }

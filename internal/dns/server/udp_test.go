@@ -21,7 +21,7 @@ func TestNoAllocationFromTheSocketAndBack(t *testing.T) {
 			}
 			defer listening.Close()
 			conn := listening.(*net.UDPConn)
-			m, err := batch.New(conn, maxUDP+512)
+			m, err := batch.New(conn, maxUDPSize+512)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -30,13 +30,13 @@ func TestNoAllocationFromTheSocketAndBack(t *testing.T) {
 				t.Fatal(err)
 			}
 			var from netip.AddrPort
-			r := responder{s: s, count: s.newCounters("udp", false)}
+			r := responder{server: s, counters: s.newCounters("udp", false)}
 			client, err := net.DialUDP("udp", nil, conn.LocalAddr().(*net.UDPAddr))
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer client.Close()
-			q, reply := pack(t, web().SetEdns0(1232, false)), make([]byte, maxUDP)
+			q, reply := pack(t, web().SetEdns0(1232, false)), make([]byte, maxUDPSize)
 			round := func() {
 				if _, err := client.Write(q); err != nil {
 					t.Fatal(err)
@@ -45,7 +45,7 @@ func TestNoAllocationFromTheSocketAndBack(t *testing.T) {
 					t.Fatalf("read %d messages: %v", n, err)
 				}
 				from = m.Sender(0)
-				m.QueueReply(0, r.respond(m.ReplyBuffer(), m.Message(0), maxUDP))
+				m.QueueReply(0, r.respond(m.ReplyBuffer(), m.Message(0), maxUDPSize))
 				if err := m.Flush(); err != nil {
 					t.Fatal(err)
 				}

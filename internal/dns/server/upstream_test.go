@@ -160,7 +160,7 @@ func TestMoreQuestionsThanMaxConcurrentAreRefused(t *testing.T) {
 	ask("a.example.com.")
 	ask("b.example.com.")
 	waiting := func(n int) func() bool {
-		return func() bool { return s.forward.PendingQueries() == n }
+		return func() bool { return s.forwarder.PendingQueries() == n }
 	}
 	dnstest.Await(t, "both to wait", waiting(2))
 	for range 3 {
