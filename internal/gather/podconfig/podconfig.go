@@ -39,45 +39,45 @@ type Value struct {
 	WordFields map[int]string
 }
 
-// unknown takes the place of a variable whose value cannot be read.
-const unknown = "\x00"
+// unresolvedVariable takes the place of a variable whose value cannot be read.
+const unresolvedVariable = "\x00"
 
-// reference matches $(NAME) of Kubernetes, the variables of shells and of Spring, and templates.
-var reference = regexp.MustCompile(`\$\([\w.-]+\)|\$\{[^{}]*\}|\$\w+|\{\{[^{}]*\}\}|%\(\w+\)s`)
+// variableRefRE matches $(NAME) of Kubernetes, the variables of shells and of Spring, and templates.
+var variableRefRE = regexp.MustCompile(`\$\([\w.-]+\)|\$\{[^{}]*\}|\$\w+|\{\{[^{}]*\}\}|%\(\w+\)s`)
 
-// maxText limits a value with its variables, which may double from one variable to the next.
-const maxText = 1 << 20
+// maxExpandedLen limits a value with its variables, which may double from one variable to the next.
+const maxExpandedLen = 1 << 20
 
-// container collects the settings of one container.
-type container struct {
+// containerReader collects the settings of one container.
+type containerReader struct {
 	*corev1.Container
-	pod       *corev1.Pod
-	index     int
-	field     string
-	configMap func(name string) *corev1.ConfigMap
-	variables map[string]Value
+	pod          *corev1.Pod
+	index        int
+	fieldPath    string
+	getConfigMap func(name string) *corev1.ConfigMap
+	variables    map[string]Value
 }
 
 // Values returns the settings of all containers, with the values of the variables in them. configMap returns nil for a
 // ConfigMap that cannot be read.
-func Values(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (all []Value) {
+func Values(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (values []Value) {
 	containers := slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers)
 	for i := range containers {
-		c := container{&containers[i], pod, i, fmt.Sprintf("spec.containers[%d]", i), configMap, map[string]Value{}}
+		c := containerReader{&containers[i], pod, i, fmt.Sprintf("spec.containers[%d]", i), configMap, map[string]Value{}}
 		if init := i - len(pod.Spec.Containers); init >= 0 {
-			c.field = fmt.Sprintf("spec.initContainers[%d]", init)
+			c.fieldPath = fmt.Sprintf("spec.initContainers[%d]", init)
 		}
 		c.readVariables()
 		for _, name := range slices.Sorted(maps.Keys(c.variables)) {
-			all = append(all, c.variables[name])
+			values = append(values, c.variables[name])
 		}
-		all = append(append(all, c.command()), c.files()...)
+		values = append(append(values, c.commandLine()), c.mountedFiles()...)
 	}
-	return all
+	return values
 }
 
 // readVariables follows the kubelet: env comes after envFrom, and may refer to the variables before it.
-func (c container) readVariables() {
+func (c containerReader) readVariables() {
 	set := func(at facts.Setting, text string) {
 		c.variables[at.Name] = Value{Setting: at, Text: text, Unexpanded: text, ContainerIndex: c.index}
 	}
@@ -86,57 +86,57 @@ func (c container) readVariables() {
 		if from.ConfigMapRef == nil {
 			continue
 		}
-		for key, text := range c.data(from.ConfigMapRef.Name) {
-			set(inConfigMap(from.Prefix+key, from.ConfigMapRef.Name, key), text)
+		for key, text := range c.configMapData(from.ConfigMapRef.Name) {
+			set(configMapSetting(from.Prefix+key, from.ConfigMapRef.Name, key), text)
 		}
 	}
 
 	for i, e := range c.Env {
-		at := facts.Setting{Name: e.Name, Field: fmt.Sprintf("%s.env[%d].value", c.field, i)}
+		at := facts.Setting{Name: e.Name, Field: fmt.Sprintf("%s.env[%d].value", c.fieldPath, i)}
 		switch from := e.ValueFrom; {
 		case from == nil:
-			c.variables[e.Name] = Value{Setting: at, Text: c.expand(e.Value), Unexpanded: e.Value, ContainerIndex: c.index}
+			c.variables[e.Name] = Value{Setting: at, Text: c.expandVariables(e.Value), Unexpanded: e.Value, ContainerIndex: c.index}
 		case from.FieldRef != nil && from.FieldRef.FieldPath == "metadata.namespace":
 			set(at, c.pod.Namespace)
 		case from.ConfigMapKeyRef != nil:
 			ref := from.ConfigMapKeyRef
-			set(inConfigMap(e.Name, ref.Name, ref.Key), cmp.Or(c.data(ref.Name)[ref.Key], unknown))
+			set(configMapSetting(e.Name, ref.Name, ref.Key), cmp.Or(c.configMapData(ref.Name)[ref.Key], unresolvedVariable))
 		default:
-			set(at, unknown)
+			set(at, unresolvedVariable)
 		}
 	}
 }
 
-func inConfigMap(name, configMap, key string) facts.Setting {
+func configMapSetting(name, configMap, key string) facts.Setting {
 	return facts.Setting{Name: name, ConfigMap: configMap, Field: "data[" + key + "]"}
 }
 
-func (c container) data(configMap string) map[string]string {
-	if o := c.configMap(configMap); o != nil {
+func (c containerReader) configMapData(configMap string) map[string]string {
+	if o := c.getConfigMap(configMap); o != nil {
 		return o.Data
 	}
 	return nil
 }
 
-// expand replaces the references to variables. It leaves out credentials, which would lose their names.
-func (c container) expand(text string) string {
+// expandVariables replaces the references to variables. It leaves out credentials, which would lose their names.
+func (c containerReader) expandVariables(text string) string {
 	if !strings.Contains(text, "$") && !strings.Contains(text, "{{") && !strings.Contains(text, "%(") {
 		return text
 	}
-	room := maxText - len(text)
-	return reference.ReplaceAllStringFunc(text, func(written string) string {
+	bytesLeft := maxExpandedLen - len(text)
+	return variableRefRE.ReplaceAllStringFunc(text, func(written string) string {
 		name, _, _ := strings.Cut(strings.Trim(written, "$(){}"), ":") // without a default
 		v, ok := c.variables[name]
-		if !ok || roleOf(name) == secret || len(v.Text) > room || strings.Contains(v.Text, "\n") {
-			return unknown
+		if !ok || classifyKey(name) == roleSecret || len(v.Text) > bytesLeft || strings.Contains(v.Text, "\n") {
+			return unresolvedVariable
 		}
-		room -= len(v.Text)
+		bytesLeft -= len(v.Text)
 		return v.Text
 	})
 }
 
-// command joins the words, because a flag and its value are often two of them.
-func (c container) command() Value {
+// commandLine joins the words, because a flag and its value are often two of them.
+func (c containerReader) commandLine() Value {
 	v := Value{
 		Setting:        facts.Setting{Name: "the command of " + c.Name},
 		Kind:           KindCommand,
@@ -147,11 +147,11 @@ func (c container) command() Value {
 	var text strings.Builder
 	words := slices.Concat(c.Command, c.Args)
 	for i, word := range words {
-		v.WordFields[text.Len()] = fmt.Sprintf("%s.command[%d]", c.field, i)
+		v.WordFields[text.Len()] = fmt.Sprintf("%s.command[%d]", c.fieldPath, i)
 		if i >= len(c.Command) {
-			v.WordFields[text.Len()] = fmt.Sprintf("%s.args[%d]", c.field, i-len(c.Command))
+			v.WordFields[text.Len()] = fmt.Sprintf("%s.args[%d]", c.fieldPath, i-len(c.Command))
 		}
-		text.WriteString(c.expand(word) + " ")
+		text.WriteString(c.expandVariables(word) + " ")
 	}
 
 	v.Text = text.String()
@@ -159,11 +159,11 @@ func (c container) command() Value {
 	return v
 }
 
-// files returns the keys of the ConfigMaps that the container mounts.
-func (c container) files() (all []Value) {
+// mountedFiles returns the keys of the ConfigMaps that the container mounts.
+func (c containerReader) mountedFiles() (all []Value) {
 	for _, mount := range c.VolumeMounts {
 		add := func(configMap string, items []corev1.KeyToPath) {
-			data := c.data(configMap)
+			data := c.configMapData(configMap)
 			for _, key := range slices.Sorted(maps.Keys(data)) {
 				i := slices.IndexFunc(items, func(item corev1.KeyToPath) bool { return item.Key == key })
 				file := key
@@ -173,10 +173,10 @@ func (c container) files() (all []Value) {
 
 				if (i >= 0 || len(items) == 0) && (mount.SubPath == "" || mount.SubPath == file) {
 					all = append(all, Value{
-						Setting:        inConfigMap(key, configMap, key),
+						Setting:        configMapSetting(key, configMap, key),
 						Kind:           KindFile,
 						ContainerIndex: c.index,
-						Text:           c.expand(strings.TrimPrefix(data[key], "\ufeff")),
+						Text:           c.expandVariables(strings.TrimPrefix(data[key], "\ufeff")),
 						Unexpanded:     data[key],
 					})
 				}
