@@ -13,48 +13,60 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Class is a nftables.Class as the kernel stores it: two words in the data of svc, which are also the key of map class.
+// Class is an nftables.Class as the kernel stores it. It is encoded as two 32-bit words, which are part of the data in
+// SetService and form the key of SetClass.
 type Class struct {
-	Slots           uint32 // slots; 0: none
-	AffinitySeconds uint32 // duration of session affinity; 0: none
-	HasSourceRanges bool   // only clients in the pool's ranges are admitted
-	Unserved        uint8  // as in nftables.Class
+	Slots           uint32 // number of slots; 0 if connections are not forwarded
+	AffinitySeconds uint32 // session affinity timeout; 0 disables affinity
+	HasSourceRanges bool   // only clients in the pool's source ranges may connect
+	Unserved        uint8  // see nftables.Class.Unserved
 }
 
-// The classes without endpoints.
+// RejectClass and DropClass are the two classes without endpoints. AffinitySeconds only serves to tell them apart.
 var (
 	RejectClass = Class{}
 	DropClass   = Class{AffinitySeconds: 1}
 )
 
-// The second word has the seconds, then a byte for Unserved, and the bit that makes a class guarded.
+// The second word of an encoded Class holds AffinitySeconds in the low bits, then one byte for Unserved, and
+// HasSourceRanges in the top bit.
 const (
 	unservedShift   = 23
 	sourceRangesBit = 1 << 31
 )
 
+// appendWords appends the two words that encode the class.
 func (c Class) appendWords(b []byte) []byte {
-	second := c.AffinitySeconds | uint32(c.Unserved)<<unservedShift
+	packed := c.AffinitySeconds | uint32(c.Unserved)<<unservedShift
 	if c.HasSourceRanges {
-		second |= sourceRangesBit
+		packed |= sourceRangesBit
 	}
-	return appendUint32(appendUint32(b, c.Slots), second)
+
+	b = appendUint32(b, c.Slots)
+	return appendUint32(b, packed)
 }
 
+// readClass decodes the two words that Class.appendWords has written.
 func (r *fieldReader) readClass() Class {
-	n, second := r.readUint32(), r.readUint32()
-	return Class{n, second % (1 << unservedShift), second&sourceRangesBit != 0, uint8(second >> unservedShift)}
+	slots := r.readUint32()
+	packed := r.readUint32()
+	return Class{
+		Slots:           slots,
+		AffinitySeconds: packed % (1 << unservedShift),
+		HasSourceRanges: packed&sourceRangesBit != 0,
+		Unserved:        uint8(packed >> unservedShift),
+	}
 }
 
-// Base returns the class that applies to the admitted clients of a guarded class.
+// Base returns the class without its source range check. It applies to the clients that pass that check.
 func (c Class) Base() Class {
 	return Class{Slots: c.Slots, AffinitySeconds: c.AffinitySeconds, Unserved: c.Unserved}
 }
 
-// maxAffinity is the API's limit of sessionAffinityConfig.clientIP.timeoutSeconds.
+// maxAffinity is the largest sessionAffinityConfig.clientIP.timeoutSeconds that the API accepts.
 const maxAffinity = 86400 * time.Second
 
-// ClassFromPlan converts a planned class. The result is not guarded: it admits clients of any address.
+// ClassFromPlan converts a planned class to the kernel's form. The result has no source range check.
 func ClassFromPlan(c nftables.Class) Class {
 	switch c.Verdict {
 	case model.Reject:
@@ -62,14 +74,16 @@ func ClassFromPlan(c nftables.Class) Class {
 	case model.Drop:
 		return DropClass
 	}
+
+	affinity := min(c.Affinity, maxAffinity)
 	return Class{
 		Slots:           uint32(c.Slots),
-		AffinitySeconds: uint32(math.Ceil(min(c.Affinity, maxAffinity).Seconds())),
+		AffinitySeconds: uint32(math.Ceil(affinity.Seconds())),
 		Unserved:        c.Unserved,
 	}
 }
 
-// ToPlan is the reverse of ClassOf.
+// ToPlan is the inverse of ClassFromPlan.
 func (c Class) ToPlan() nftables.Class {
 	switch c.Base() {
 	case RejectClass:
@@ -77,6 +91,7 @@ func (c Class) ToPlan() nftables.Class {
 	case DropClass:
 		return nftables.Class{Verdict: model.Drop}
 	}
+
 	return nftables.Class{
 		Slots:    int(c.Slots),
 		Affinity: time.Duration(c.AffinitySeconds) * time.Second,
@@ -91,7 +106,7 @@ func (c Class) String() string {
 	return c.ToPlan().String()
 }
 
-// affinityChainPrefix is the prefix of the names of all chains with session affinity, and of no other chain.
+// affinityChainPrefix starts the name of every chain with session affinity, and of no other chain.
 const affinityChainPrefix = "affinity-"
 
 // commentRandom marks the rule that chooses a random endpoint.
@@ -107,16 +122,16 @@ func (c Class) ChainName() string {
 	case c == DropClass:
 		return chainDropped
 	case c.Unserved > 0:
-		return fmt.Sprintf("%s-unserved-%d", Class{Slots: c.Slots, AffinitySeconds: c.AffinitySeconds}.ChainName(),
-			c.Unserved)
+		served := Class{Slots: c.Slots, AffinitySeconds: c.AffinitySeconds}
+		return fmt.Sprintf("%s-unserved-%d", served.ChainName(), c.Unserved)
 	case c.AffinitySeconds > 0:
 		return fmt.Sprintf(affinityChainPrefix+"%d-over-%d", c.AffinitySeconds, c.Slots)
 	}
 	return fmt.Sprintf("random-over-%d", c.Slots)
 }
 
-// AddClass writes the class's chain and its element of the class map. The chain may exist already. A guarded class
-// needs its base, which must be added first.
+// AddClass adds the class's chain and its element of SetClass to the batch. The chain may already exist. A class with
+// source ranges jumps to its base class, which must be added first.
 func (t Table) AddClass(b *nfnl.Batch, c Class) {
 	if c != RejectClass && c != DropClass {
 		b.AddChain(nfnl.Chain{Family: t.ID, Table: t.Name, Name: c.ChainName()})
@@ -125,14 +140,15 @@ func (t Table) AddClass(b *nfnl.Batch, c Class) {
 			b.AddRule(rule)
 		}
 	}
+
 	b.AddElements(t.ID, t.Name, SetClass, nfnl.Element{
 		Key:     c.appendWords(nil),
 		Verdict: &nfnl.Verdict{Code: nfnl.Goto, Chain: c.ChainName()},
 	})
 }
 
-// DeleteClasses deletes the elements and chains of classes. It empties all chains first, because one may lead to
-// another.
+// DeleteClasses deletes the elements and chains of classes. It flushes all chains before it deletes any, because one
+// may jump to another.
 func (t Table) DeleteClasses(b *nfnl.Batch, classes ...Class) {
 	for _, c := range classes {
 		b.DeleteElements(t.ID, t.Name, SetClass, nfnl.Element{Key: c.appendWords(nil)})
@@ -143,18 +159,23 @@ func (t Table) DeleteClasses(b *nfnl.Batch, classes ...Class) {
 	}
 }
 
-// ClassRules returns the rules of the class's chain. A rule ends when one of its look-ups finds nothing. The last rule
-// drops the packet. A packet that arrives between two changes is therefore dropped, and the client sends it again; it
-// never enters conntrack untranslated.
+// ClassRules returns the rules of the class's chain. A rule stops at the first lookup that finds nothing, and the last
+// rule drops the packet. A packet that arrives between two transactions is therefore dropped and retransmitted; it
+// never enters conntrack without DNAT.
 func (t Table) ClassRules(c Class) []nfnl.Rule {
 	chain := c.ChainName()
 	var rules []nfnl.Rule
-	add := func(comment string, parts ...[]nfnl.Expr) { rules = append(rules, t.newRule(chain, comment, parts...)) }
+	add := func(comment string, parts ...[]nfnl.Expr) {
+		rules = append(rules, t.newRule(chain, comment, parts...))
+	}
+
 	if c.HasSourceRanges {
-		load, key, _ := t.loadClientAddr()
-		pool := t.lookupPool(t.loadKey()) // NodePorts have no source ranges
-		add("client in range", pool, exprs(load, nfnl.Lookup(SetSourceRanges, key)), countedVerdict(nfnl.Goto, c.Base().ChainName()))
-		add("client not in range", pool, t.countForPool(model.Drop), countedVerdict(nfnl.Drop, ""))
+		loadClient, clientKey, _ := t.loadClientAddr()
+		matchClient := exprs(loadClient, nfnl.Lookup(SetSourceRanges, clientKey))
+		lookupPool := t.lookupPool(t.loadKey()) // NodePorts have no source ranges, so their key is not tried
+
+		add("client in range", lookupPool, matchClient, countedVerdict(nfnl.Goto, c.Base().ChainName()))
+		add("client not in range", lookupPool, t.countForPool(model.Drop), countedVerdict(nfnl.Drop, ""))
 		add("look-up failed", countedVerdict(nfnl.Drop, ""))
 		return rules
 	}
@@ -164,27 +185,30 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 		add("unserved others", t.matchUnserved(c, nfnl.NotEqual), goTo(chainDropped))
 	}
 
-	for _, key := range t.keyLoaders() {
+	for _, loadKey := range t.keyLoaders() {
 		if c.AffinitySeconds > 0 {
-			add("known client", t.lookupPool(key), t.forwardKnownClient(c))
-			add("new client", t.lookupPool(key), t.forwardNewClient(c))
+			add("known client", t.lookupPool(loadKey), t.forwardKnownClient(c))
+			add("new client", t.lookupPool(loadKey), t.forwardNewClient(c))
 		}
-		add(commentRandom, t.lookupPool(key), t.forwardToRandomEndpoint(c))
+		add(commentRandom, t.lookupPool(loadKey), t.forwardToRandomEndpoint(c))
 	}
 
 	add("look-up failed", countedVerdict(nfnl.Drop, ""))
 	return rules
 }
 
-// matchUnserved matches the unserved part of the packets whose protocol is TCP, or is not. The kernel compares byte by byte,
-// which is right in either byte order because both numbers fit into one byte.
+// matchUnserved matches a random fraction of packets, as given by c.Unserved. compareTCP selects either TCP packets
+// (Equal) or all others (NotEqual). The kernel compares the random number byte by byte, which works in either byte
+// order because both numbers fit into one byte.
 func (t Table) matchUnserved(c Class, compareTCP nfnl.CmpOp) []nfnl.Expr {
-	return slices.Concat(exprs(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(compareTCP, nfnl.R(0), []byte{byte(model.TCP)})),
+	return slices.Concat(
+		matchProtocol(compareTCP, byte(model.TCP)),
 		t.loadRandom(nftables.UnservedDenominator, nfnl.R(0)),
-		exprs(nfnl.Cmp(nfnl.Less, nfnl.R(0), nfnl.NativeU32(uint32(c.Unserved)))))
+		exprs(nfnl.Cmp(nfnl.Less, nfnl.R(0), nfnl.NativeU32(uint32(c.Unserved)))),
+	)
 }
 
-// loadRandom loads a random number below n.
+// loadRandom loads a random number below n into register dst.
 func (t Table) loadRandom(n uint32, dst nfnl.Reg) []nfnl.Expr {
 	if t.NoNumgen {
 		return nfnl.HashedRandom(n, dst)
@@ -192,59 +216,69 @@ func (t Table) loadRandom(n uint32, dst nfnl.Reg) []nfnl.Expr {
 	return exprs(nfnl.Random(n, dst))
 }
 
-// lookupPool looks up the packet's frontend again. It loads an unused word, the pool, and the class, whose registers later
-// steps overwrite.
+// lookupPool runs loadKey and looks up the packet's frontend, which leaves the pool ID in poolRegister. The class
+// follows in the next two registers, which later expressions overwrite.
 func (f *Family) lookupPool(loadKey []nfnl.Expr) []nfnl.Expr {
 	return append(slices.Clip(loadKey), f.lookupService())
 }
 
+// forwardToRandomEndpoint picks a random slot of the pool and forwards the connection to the slot's endpoint.
 func (t Table) forwardToRandomEndpoint(c Class) []nfnl.Expr {
-	pool := nfnl.R(t.regAfterKey() + 1)
-	return slices.Concat(t.loadRandom(c.Slots, pool+1), exprs(
+	pool := t.poolRegister()
+	lookupEndpoint := exprs(
 		nfnl.LookupMap(SetSlot, pool, pool+2),
 		nfnl.LookupMap(SetEndpoint, pool+3, nfnl.R(0)),
-	), t.countAndForward())
+	)
+	return slices.Concat(t.loadRandom(c.Slots, pool+1), lookupEndpoint, t.countAndForward())
 }
 
-// countAndForward counts the connection and sends it to the address and port in the first registers.
+// countAndForward counts the connection and DNATs it to the address and port in the first registers.
 func (f *Family) countAndForward() []nfnl.Expr {
 	return append(f.countForPool(model.Forward), nfnl.Counter(), nfnl.DNAT(f.ID, nfnl.R(0), nfnl.R(f.addrWords)))
 }
 
-// loadClientAddr loads the client's address into the registers after the pool. Both together are the key of aff. It also
-// returns the first free register.
+// loadClientAddr returns an expression that loads the client's address into the registers after the pool ID. Together
+// they form the key of SetAffinity and SetSourceRanges, which starts at register key and ends before nextFree.
 func (f *Family) loadClientAddr() (load nfnl.Expr, key, nextFree nfnl.Reg) {
-	key = nfnl.R(f.regAfterKey() + 1)
+	key = f.poolRegister()
 	nextFree = key + 1 + nfnl.Reg(f.addrWords)
-	return nfnl.Payload(nfnl.NetworkHeader, f.saddrOffset, f.addrLen, key+1), key, nextFree
+	load = nfnl.Payload(nfnl.NetworkHeader, f.saddrOffset, f.addrLen, key+1)
+	return load, key, nextFree
 }
 
 func (c Class) affinityTimeoutMS() uint64 { return uint64(c.AffinitySeconds) * 1000 }
 
-// forwardKnownClient forwards to the endpoint that the client had before, if it still exists, and restarts the client's
-// timeout.
+// forwardKnownClient forwards a client to its previous endpoint, if that still exists, and restarts the client's
+// affinity timeout.
 func (f *Family) forwardKnownClient(c Class) []nfnl.Expr {
-	load, key, result := f.loadClientAddr()
-	return append(exprs(load,
+	loadClient, key, result := f.loadClientAddr()
+	lookupEndpoint := exprs(
+		loadClient,
 		nfnl.LookupMap(SetAffinity, key, result),
 		nfnl.LookupMap(SetEndpoint, result+1, nfnl.R(0)),
 		nfnl.Dynset(SetAffinity, nfnl.DynsetUpdate, key, result, c.affinityTimeoutMS()),
-	), f.countAndForward()...)
+	)
+	return append(lookupEndpoint, f.countAndForward()...)
 }
 
-// forwardNewClient deletes the record of an endpoint that is gone, chooses a new endpoint and remembers it. The key of slot
-// needs the pool right before the random number, so the pool is copied there, by a bitwise operation that changes no
-// bit.
+// forwardNewClient forwards a client to a random endpoint and records that choice in SetAffinity. It first deletes the
+// client's old entry, whose endpoint no longer exists.
 func (t Table) forwardNewClient(c Class) []nfnl.Expr {
-	load, key, found := t.loadClientAddr()
-	slot := nfnl.R(12)
+	loadClient, key, result := t.loadClientAddr()
+	deleteOldEntry := exprs(loadClient, nfnl.Dynset(SetAffinity, nfnl.DynsetDelete, key, key, 0))
+
+	// The key of SetSlot is the pool ID followed by the random number. The pool ID is copied into place by a bitwise
+	// operation that changes no bit.
+	slotKey := nfnl.R(12)
 	if t.Is6 {
-		slot = nfnl.R(3) // part of the address in R0, which is no longer needed; all other registers are in use
+		slotKey = nfnl.R(3) // part of the address in R0, which is no longer needed; all other registers are in use
 	}
-	return slices.Concat(exprs(load, nfnl.Dynset(SetAffinity, nfnl.DynsetDelete, key, key, 0)), t.loadRandom(c.Slots, slot+1), exprs(
-		nfnl.Bitwise(key, slot, nfnl.NativeU32(math.MaxUint32), nfnl.NativeU32(0)),
-		nfnl.LookupMap(SetSlot, slot, found),
-		nfnl.LookupMap(SetEndpoint, found+1, nfnl.R(0)),
-		nfnl.Dynset(SetAffinity, nfnl.DynsetAdd, key, found, c.affinityTimeoutMS()),
-	), t.countAndForward())
+	chooseEndpoint := exprs(
+		nfnl.Bitwise(key, slotKey, nfnl.NativeU32(math.MaxUint32), nfnl.NativeU32(0)),
+		nfnl.LookupMap(SetSlot, slotKey, result),
+		nfnl.LookupMap(SetEndpoint, result+1, nfnl.R(0)),
+		nfnl.Dynset(SetAffinity, nfnl.DynsetAdd, key, result, c.affinityTimeoutMS()),
+	)
+
+	return slices.Concat(deleteOldEntry, t.loadRandom(c.Slots, slotKey+1), chooseEndpoint, t.countAndForward())
 }

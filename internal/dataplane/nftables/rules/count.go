@@ -11,54 +11,57 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// NumVerdicts is the number of different verdicts on a connection to a pool.
+// NumVerdicts is the number of model.Verdict values. A pool can have one counter for each.
 const NumVerdicts = model.Drop + 1
 
-// FallbackCounter is the element that matches if another process has deleted the counter of a pool. The pool then loses
-// only its count, and not its connections.
+// FallbackCounter is the catch-all element of SetCount. It matches if another process has deleted a pool's counter, so
+// that the pool loses only its count and not its connections.
 var FallbackCounter = Element{Set: SetCount}
 
-// countForPool looks up the pool's counter. It expects the pool in the register into which pool() loads it, and overwrites
-// the register after that.
-func (f *Family) countForPool(v model.Verdict) []nfnl.Expr {
-	pool := nfnl.R(f.regAfterKey() + 1)
-	return exprs(nfnl.Immediate(pool+1, nfnl.NativeU32(uint32(v))), nfnl.Lookup(SetCount, pool))
+// countForPool increments the pool's counter for a verdict, by looking it up in SetCount. It expects the pool ID in
+// poolRegister, and overwrites the next register.
+func (f *Family) countForPool(verdict model.Verdict) []nfnl.Expr {
+	pool := f.poolRegister()
+	return exprs(nfnl.Immediate(pool+1, nfnl.NativeU32(uint32(verdict))), nfnl.Lookup(SetCount, pool))
 }
 
-// countingRules returns the rules of the chain of a class without endpoints.
-func (t Table) countingRules(v model.Verdict, to string) (out []nfnl.Rule) {
-	chain := map[model.Verdict]string{model.Reject: chainRefused, model.Drop: chainDropped}[v]
-	for _, key := range t.keyLoaders() {
-		out = append(out, t.newRule(chain, "count", t.lookupPool(key), t.countForPool(v), goTo(to)))
+// countingRules returns the rules of chainRefused or chainDropped. They count the connection for its pool, and then go
+// to the chain next, which carries out the verdict.
+func (t Table) countingRules(chain string, verdict model.Verdict, next string) []nfnl.Rule {
+	var rules []nfnl.Rule
+	for _, loadKey := range t.keyLoaders() {
+		rules = append(rules, t.newRule(chain, "count", t.lookupPool(loadKey), t.countForPool(verdict), goTo(next)))
 	}
-	return append(out, t.newRule(chain, "look-up failed", goTo(to)))
+	return append(rules, t.newRule(chain, "look-up failed", goTo(next)))
 }
 
-// CountConnections adds up the counters of the rules. Only the first packet of a connection reaches a chain that
-// translates, so each counted packet is a new connection.
+// CountConnections sums the counters of the rules by outcome: forwarded, refused or dropped. Only the first packet of a
+// connection reaches a NAT chain, so each counted packet is a new connection.
 func CountConnections(rules []nfnl.Rule) map[string]uint64 {
 	counts := map[string]uint64{"forwarded": 0, "refused": 0, "dropped": 0}
-	for _, r := range rules {
-		if v, n := ruleOutcome(r); v != "" && r.Comment != commentPing && r.Comment != commentInvalid {
-			counts[v] += n
+	for _, rule := range rules {
+		verdict, packets := ruleOutcome(rule)
+		if verdict != "" && rule.Comment != commentPing && rule.Comment != commentInvalid {
+			counts[verdict] += packets
 		}
 	}
 	return counts
 }
 
-// CountAffinityOverflows adds up the connections whose clients could not be remembered. In the chain of a class with
-// session affinity, they reach the rule after the one that remembers the client.
+// CountAffinityOverflows returns the number of connections whose client did not fit into SetAffinity. In a chain with
+// session affinity, these connections fall through to the rule that picks a random endpoint.
 func CountAffinityOverflows(rules []nfnl.Rule) (sum uint64) {
-	for _, r := range rules {
-		if r.Comment == commentRandom && strings.HasPrefix(r.Chain, affinityChainPrefix) {
-			_, n := ruleOutcome(r)
-			sum += n
+	for _, rule := range rules {
+		if rule.Comment == commentRandom && strings.HasPrefix(rule.Chain, affinityChainPrefix) {
+			_, packets := ruleOutcome(rule)
+			sum += packets
 		}
 	}
 	return sum
 }
 
-// ruleOutcome returns the verdict of a rule, and the number of packets that it has counted.
+// ruleOutcome returns whether a rule forwards, refuses or drops packets, and how many it has counted. verdict is empty
+// for any other rule.
 func ruleOutcome(r nfnl.Rule) (verdict string, packets uint64) {
 	for _, e := range r.Exprs {
 		switch e.Name {
@@ -67,7 +70,8 @@ func ruleOutcome(r nfnl.Rule) (verdict string, packets uint64) {
 		case "reject":
 			verdict = "refused"
 		case "immediate":
-			if _, v := nfnl.DecodeData(nfnl.Attr(e.Data, unix.NFTA_IMMEDIATE_DATA)); v != nil && v.Code == nfnl.Drop {
+			_, decoded := nfnl.DecodeData(nfnl.Attr(e.Data, unix.NFTA_IMMEDIATE_DATA))
+			if decoded != nil && decoded.Code == nfnl.Drop {
 				verdict = "dropped"
 			}
 		}

@@ -11,79 +11,108 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// The key of svc fills the registers from regKey to regAfterKey-1.
+// Register numbers. The key of SetService occupies the registers from regKey up to, but not including, regAfterKey.
 const (
 	regFirst = 0
 	regKey   = 1
 )
 
+// regAfterKey returns the first register after the key of SetService: scope, address, protocol and port.
 func (f *Family) regAfterKey() int { return regKey + f.addrWords + 3 }
 
-// loadAddr loads the address at an offset of the packet.
+// poolRegister returns the register in which lookupService leaves the pool ID.
+func (f *Family) poolRegister() nfnl.Reg { return nfnl.R(f.regAfterKey() + 1) }
+
+// loadAddr loads the address at an offset in the IP header into the registers from register on.
 func (f *Family) loadAddr(offset uint32, register int) nfnl.Expr {
 	return nfnl.Payload(nfnl.NetworkHeader, offset, f.addrLen, nfnl.R(register))
 }
 
-// matchInside matches a packet whose address at an offset has scope Inside.
-func (f *Family) matchInside(offset uint32) []nfnl.Expr {
-	return exprs(f.loadAddr(offset, regFirst), nfnl.LookupMap(SetScope, nfnl.R(regFirst), nfnl.R(regFirst)),
-		nfnl.Cmp(nfnl.Equal, nfnl.R(regKey), nfnl.NativeU32(uint32(model.Inside))))
+// matchProtocol compares the packet's L4 protocol with a protocol number.
+func matchProtocol(op nfnl.CmpOp, protocol byte) []nfnl.Expr {
+	return exprs(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(op, nfnl.R(0), []byte{protocol}))
 }
 
-// loadScope loads the packet's scope into regKey: Inside if its source or its link says so. A rule cannot branch, and old
-// kernels cannot combine two registers, so a map computes the "or".
+// matchInside matches a packet if the address at an offset in its IP header has scope Inside.
+func (f *Family) matchInside(offset uint32) []nfnl.Expr {
+	return exprs(
+		f.loadAddr(offset, regFirst),
+		nfnl.LookupMap(SetScope, nfnl.R(regFirst), nfnl.R(regFirst)),
+		nfnl.Cmp(nfnl.Equal, nfnl.R(regKey), nfnl.NativeU32(uint32(model.Inside))),
+	)
+}
+
+// loadScope loads the packet's scope into regKey. The scope is Inside if the source address or the incoming interface
+// is inside. A rule cannot branch, and old kernels cannot combine two registers, so a map computes the "or".
 func (f *Family) loadScope() []nfnl.Expr {
 	return exprs(
-		f.loadAddr(f.saddrOffset, regFirst), nfnl.LookupMap(SetScope, nfnl.R(regFirst), nfnl.R(regFirst)),
-		nfnl.Meta(nfnl.MetaIIFName, nfnl.R(regKey+1)), nfnl.LookupMap(SetLink, nfnl.R(regKey+1), nfnl.R(regKey+1)),
+		f.loadAddr(f.saddrOffset, regFirst),
+		nfnl.LookupMap(SetScope, nfnl.R(regFirst), nfnl.R(regFirst)),
+		nfnl.Meta(nfnl.MetaIIFName, nfnl.R(regKey+1)),
+		nfnl.LookupMap(SetLink, nfnl.R(regKey+1), nfnl.R(regKey+1)),
 		nfnl.LookupMap(SetCombinedScope, nfnl.R(regKey), nfnl.R(regFirst)),
 	)
 }
 
-// loadDestAddr loads the packet's destination address into the key.
+// loadDestAddr loads the packet's destination address into the key of SetService.
 func (f *Family) loadDestAddr() nfnl.Expr { return f.loadAddr(f.daddrOffset, regKey+1) }
 
-// loadDestination loads the key after the scope: an address, and the packet's protocol and port.
+// loadDestination loads the key of SetService except for the scope. loadAddr provides the address; the protocol and the
+// destination port come from the packet.
 func (f *Family) loadDestination(loadAddr nfnl.Expr) []nfnl.Expr {
-	return exprs(loadAddr, nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(regKey+1+f.addrWords)),
-		nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(regKey+2+f.addrWords)))
+	return exprs(
+		loadAddr,
+		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(regKey+1+f.addrWords)),
+		nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(regKey+2+f.addrWords)),
+	)
 }
 
-// loadKey loads scope . address . protocol . port of the packet into the registers from regKey on.
+// loadKey loads the packet's key for SetService (scope . address . protocol . port) into the registers from regKey on.
 func (f *Family) loadKey() []nfnl.Expr {
 	return append(f.loadScope(), f.loadDestination(f.loadDestAddr())...)
 }
 
-// lookupService looks the key up in svc, and loads its data into the four registers from regAfterKey on. Rules that only ask
-// whether the key exists load them too, because Linux before 6.5 refuses a look-up in a map that loads nothing.
+// lookupService looks up the loaded key in SetService, and loads the data into the four registers from regAfterKey on.
+// Rules that only test whether the key exists load the data too, because Linux before 6.5 rejects a map lookup that
+// loads nothing.
 func (f *Family) lookupService() nfnl.Expr {
 	return nfnl.LookupMap(SetService, nfnl.R(regKey), nfnl.R(f.regAfterKey()))
 }
 
-// loadScopeOutside loads the scope Outside into regKey, whatever the packet's own scope is.
+// loadScopeOutside loads the scope Outside into regKey, regardless of the packet's actual scope.
 func loadScopeOutside() []nfnl.Expr {
 	return exprs(nfnl.Immediate(nfnl.R(regKey), nfnl.NativeU32(uint32(model.Outside))))
 }
 
-// matchNodePort is like destination, but loads the unspecified address. It matches only packets to an address of the machine
-// that answers NodePorts. Package localhost serves those at the loopback.
+// matchNodePort matches packets to a NodePort at a local address that serves NodePorts. Like loadDestination, it loads
+// the key except for the scope, but with the unspecified address. It does not match loopback addresses, whose NodePorts
+// package localhost serves.
 func (t Table) matchNodePort() []nfnl.Expr {
 	loopback := []byte{127}
 	if t.Is6 {
 		loopback = netip.IPv6Loopback().AsSlice()
 	}
-	match := append(t.loadDestination(nfnl.Immediate(nfnl.R(regKey+1), make([]byte, t.addrLen))),
-		t.lookupService(), // before the look-up of the route, which costs more
-		t.loadAddr(t.daddrOffset, t.regAfterKey()), nfnl.Cmp(nfnl.NotEqual, nfnl.R(t.regAfterKey()), loopback),
-		nfnl.Lookup(SetNodePorts, nfnl.R(t.regAfterKey())))
+
+	loadUnspecified := nfnl.Immediate(nfnl.R(regKey+1), make([]byte, t.addrLen))
+	daddr := t.regAfterKey()
+	match := append(t.loadDestination(loadUnspecified),
+		t.lookupService(), // comes before the route lookup, which is more expensive
+		t.loadAddr(t.daddrOffset, daddr),
+		nfnl.Cmp(nfnl.NotEqual, nfnl.R(daddr), loopback),
+		nfnl.Lookup(SetNodePorts, nfnl.R(daddr)),
+	)
 	if t.NoFib {
 		return match
 	}
+
 	return append(match,
-		nfnl.DestinationType(nfnl.R(regFirst)), nfnl.Cmp(nfnl.Equal, nfnl.R(regFirst), nfnl.NativeU32(unix.RTN_LOCAL)))
+		nfnl.DestinationType(nfnl.R(regFirst)),
+		nfnl.Cmp(nfnl.Equal, nfnl.R(regFirst), nfnl.NativeU32(unix.RTN_LOCAL)),
+	)
 }
 
-// keyLoaders returns the ways to load a packet's key, in the order in which the rules try them.
+// keyLoaders returns the alternative expression lists that load a packet's key, in the order in which the rules try
+// them: first with the destination address, then as a NodePort.
 func (t Table) keyLoaders() [][]nfnl.Expr {
 	if t.NodePortsOnAllAddrs {
 		return [][]nfnl.Expr{t.loadKey(), append(t.loadScope(), t.matchNodePort()...)}

@@ -3,69 +3,70 @@
 package rules
 
 import (
-	"encoding/binary"
-	"net/netip"
-
 	"golang.org/x/sys/unix"
 
-	"minato/internal/dataplane/nftables"
-	"minato/internal/model"
 	"minato/internal/sys/nfnl"
 )
 
 // SetName names one of the sets and maps of a table.
 type SetName = string
 
-// ServiceSets depend on the Services, and NodeSets on the node alone.
-var (
-	ServiceSets = []SetName{SetService, SetClass, SetSlot, SetEndpoint, SetSourceRanges,
-		SetMasquerade, SetHairpin, SetVIP, SetLB,
-		SetPassthrough, SetCount}
-	NodeSets = []SetName{SetScope, SetLink, SetCombinedScope, SetServiceCIDRs, SetNode, SetNodePorts}
-)
+// ServiceSets lists the sets whose elements depend on the Services.
+var ServiceSets = []SetName{
+	SetService, SetClass, SetSlot, SetEndpoint, SetSourceRanges, SetMasquerade,
+	SetHairpin, SetVIP, SetLB, SetPassthrough, SetCount,
+}
+
+// NodeSets lists the sets whose elements depend only on the node.
+var NodeSets = []SetName{SetScope, SetLink, SetCombinedScope, SetServiceCIDRs, SetNode, SetNodePorts}
 
 // MaxSlots is the largest number of slots that a pool can have.
 const MaxSlots = 1 << 20
 
-// The sets. Some values are the key of another look-up. They are in the second word of their map's data, after an
-// unused word: nft 1.0.6 aborts when it lists a rule whose look-up key comes from the first word of another look-up.
+// The sets and maps of a table, each with its key and, after the arrow, its data. If the data is the key of another
+// lookup, it follows an unused word, shown as 0. The reason is that nft 1.0.6 aborts when it lists a rule whose lookup
+// key comes from the first word of another lookup's result.
 const (
 	SetScope         = "scope"   // source address (intervals)             -> 0 . scope
-	SetLink          = "link"    // name of the incoming link (intervals)  -> scope
-	SetCombinedScope = "either"  // scope of the source . of the link      -> 0 . scope
-	SetNode          = "node"    // nodeKeyAddress or nodeKeyInside              -> the node's own address
-	SetServiceCIDRs  = "range"   // addresses of the Service CIDRs (intervals)
-	SetService       = "svc"     // scope . address . protocol . port      -> 0 . pool . endpoints . affinity
-	SetClass         = "class"   // endpoints . affinity                   -> goto its chain
-	SetSlot          = "slot"    // pool . number of the slot              -> 0 . endpoint
+	SetLink          = "link"    // incoming interface name (intervals)    -> scope
+	SetCombinedScope = "either"  // source scope . interface scope         -> 0 . scope
+	SetNode          = "node"    // nodeKeyAddress or nodeKeyInside        -> the node's own address
+	SetServiceCIDRs  = "range"   // addresses in the Service CIDRs (intervals)
+	SetService       = "svc"     // scope . address . protocol . port      -> 0 . pool . slots . affinity
+	SetClass         = "class"   // slots . affinity                       -> goto the class's chain
+	SetSlot          = "slot"    // pool . slot number                     -> 0 . endpoint
 	SetEndpoint      = "ep"      // endpoint                               -> address . port
-	SetAffinity      = "aff"     // pool . client address                  -> 0 . endpoint, filled by the rules
-	SetSourceRanges  = "allow"   // pool . client address (ranges) of clients in spec.loadBalancerSourceRanges
+	SetAffinity      = "aff"     // pool . client address                  -> 0 . endpoint; the rules fill this map
+	SetSourceRanges  = "allow"   // pool . client address (ranges), from spec.loadBalancerSourceRanges
 	SetMasquerade    = "masq"    // scope . address . protocol . port of connections to masquerade
 	SetHairpin       = "hairpin" // address . address of endpoints on this node
-	SetVIP           = "vip"     // ClusterIPs; ports without a frontend are refused
-	SetLB            = "lb"      // load balancer addresses; they answer pings, and other ports drop packets
-	SetPassthrough   = "pass"    // ClusterIPs that another program serves
-	SetCount         = "count"   // pool . verdict, with a counter of connections
+	SetVIP           = "vip"     // ClusterIPs; ports without a frontend refuse connections
+	SetLB            = "lb"      // LoadBalancer IPs; they answer pings, and ports without a frontend drop packets
+	SetPassthrough   = "pass"    // ClusterIPs that another process serves
+	SetCount         = "count"   // pool . verdict, with a connection counter
 
-	SetNodePorts = "nodeports" // addresses that answer NodePorts if the machine has them (intervals)
+	SetNodePorts = "nodeports" // addresses that serve NodePorts if the machine has them (intervals)
 )
 
 // The keys of SetNode.
 const (
-	nodeKeyAddress = 0 // for pings, and for the pod links of `minato up`
-	nodeKeyInside  = 1 // for connections to addresses of scope Inside; without it they get the address of their link
+	// nodeKeyAddress selects the address that answers pings, and that is the SNAT source on the pod interfaces of
+	// `minato up`.
+	nodeKeyAddress = 0
+	// nodeKeyInside selects the SNAT source for connections to addresses of scope Inside. If the element is missing,
+	// they get the address of the outgoing interface.
+	nodeKeyInside = 1
 )
 
-// Family holds the differences between the tables for IPv4 and IPv6.
+// Family holds everything that differs between the tables for IPv4 and IPv6.
 type Family struct {
 	ID                       nfnl.Family
 	Is6                      bool
 	addrType                 nfnl.Type
-	addrLen                  uint32
-	addrWords                int // number of registers that an address takes
-	saddrOffset, daddrOffset uint32
-	icmpProtocol             uint8 // protocol number
+	addrLen                  uint32 // in bytes
+	addrWords                int    // number of registers that an address occupies
+	saddrOffset, daddrOffset uint32 // position of the source and destination address in the IP header
+	icmpProtocol             uint8
 	echoRequestType          uint8
 }
 
@@ -100,6 +101,7 @@ func (t Table) setDefinitions() []nfnl.Set {
 	f := t.Family
 	key := nfnl.Concat(mark, f.addrType, nfnl.TypeProto, nfnl.TypePort)
 	pair := nfnl.Concat(mark, mark)
+
 	sets := []nfnl.Set{
 		{
 			Name:     SetScope,
@@ -165,70 +167,8 @@ func (t Table) setDefinitions() []nfnl.Set {
 	}
 
 	for i := range sets {
-		sets[i].Family, sets[i].Table = f.ID, t.Name
+		sets[i].Family = f.ID
+		sets[i].Table = t.Name
 	}
 	return sets
-}
-
-func (f *Family) appendAddr(b []byte, a netip.Addr) []byte {
-	if f.Is6 {
-		v := a.As16()
-		return append(b, v[:]...)
-	}
-	v := a.As4()
-	return append(b, v[:]...)
-}
-
-func appendUint32(b []byte, v uint32) []byte { return binary.NativeEndian.AppendUint32(b, v) }
-func appendPort(b []byte, p uint16) []byte   { return append(b, byte(p>>8), byte(p), 0, 0) }
-
-// fieldReader decodes the bytes that addr, number and port have encoded. It reads missing bytes as zeros.
-type fieldReader struct {
-	family *Family
-	buf    []byte
-}
-
-func (r *fieldReader) readBytes(n int) []byte {
-	if len(r.buf) < n {
-		return make([]byte, n)
-	}
-	v := r.buf[:n]
-	r.buf = r.buf[n:]
-	return v
-}
-
-func (r *fieldReader) readUint32() uint32 { return binary.NativeEndian.Uint32(r.readBytes(4)) }
-func (r *fieldReader) readPort() uint16   { return binary.BigEndian.Uint16(r.readBytes(4)) }
-func (r *fieldReader) readAddr() netip.Addr {
-	a, _ := netip.AddrFromSlice(r.readBytes(int(r.family.addrLen)))
-	return a
-}
-
-func (r *fieldReader) readFrontendKey() nftables.Key {
-	return nftables.Key{
-		Scope:    model.Scope(r.readUint32()),
-		Addr:     r.readAddr(),
-		Protocol: model.Protocol(r.readBytes(4)[0]),
-		Port:     r.readPort(),
-	}
-}
-
-// prefixBounds returns the first and the last address of a prefix.
-func prefixBounds(p netip.Prefix) (first, last netip.Addr) {
-	first = p.Masked().Addr()
-	b := first.AsSlice()
-	for i := p.Bits(); i < first.BitLen(); i++ {
-		b[i/8] |= 0x80 >> (i % 8)
-	}
-	last, _ = netip.AddrFromSlice(b)
-	return first, last
-}
-
-// commonPrefix returns the longest prefix that contains both addresses.
-func commonPrefix(first, last netip.Addr) netip.Prefix {
-	p := netip.PrefixFrom(first, first.BitLen())
-	for !p.Contains(last) {
-		p, _ = first.Prefix(p.Bits() - 1)
-	}
-	return p
 }

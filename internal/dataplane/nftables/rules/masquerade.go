@@ -3,60 +3,76 @@
 package rules
 
 import (
+	"slices"
+
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
 )
 
-// MasqueradeMark is the bit of a packet's mark that says that its connection will be masqueraded. The decision needs
-// the link at which the packet has arrived, which postrouting does not always know. It is kube-proxy's bit, because
-// network plugins leave it alone, and flannel does not masquerade such packets itself.
+// MasqueradeMark is the packet mark bit that requests masquerading of the packet's connection. A mark is needed because
+// the decision depends on the incoming interface, which postrouting does not always know. It is kube-proxy's bit,
+// because CNI plugins leave that bit alone, and flannel does not masquerade such packets itself.
 const MasqueradeMark = 1 << 14
 
-// setMasqueradeMark sets or clears MasqueradeMark, and keeps the other bits.
+// setMasqueradeMark sets the packet's MasqueradeMark bit to mark, which is MasqueradeMark or 0. The other bits keep
+// their values.
 func setMasqueradeMark(mark uint32) []nfnl.Expr {
-	return exprs(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)),
+	return exprs(
+		nfnl.Meta(nfnl.MetaMark, nfnl.R(0)),
 		nfnl.Bitwise(nfnl.R(0), nfnl.R(0), nfnl.NativeU32(^uint32(MasqueradeMark)), nfnl.NativeU32(mark)),
-		nfnl.SetMeta(nfnl.MetaMark, nfnl.R(0)))
+		nfnl.SetMeta(nfnl.MetaMark, nfnl.R(0)),
+	)
 }
 
-func goTo(chain string) []nfnl.Expr {
-	return exprs(nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: chain}))
-}
-
-// localOriginRules returns the rules for connections that start on the node. They use the pools of pods, but the kernel has chosen
-// their source for the frontend's address, and an endpoint may have no route to it.
+// localOriginRules returns the rules that decide whether to masquerade a connection that starts on the node. Such a
+// connection uses the same pools as pods do. But the kernel chose its source address to reach the frontend, and the
+// endpoint may have no route back to that address.
 func (t Table) localOriginRules() []nfnl.Rule {
 	next := goTo(chainFrontend)
 	masquerade := setMasqueradeMark(MasqueradeMark)
+	masqueradedFromOutside := slices.Concat(
+		loadScopeOutside(),
+		t.loadDestination(t.loadDestAddr()),
+		exprs(nfnl.Lookup(SetMasquerade, nfnl.R(regKey))),
+	)
+
 	return []nfnl.Rule{
 		t.newRule(chainLocalOrigin, "source is inside", t.matchInside(t.saddrOffset), next),
-		t.newRule(chainLocalOrigin, "masquerade as for other machines", loadScopeOutside(), t.loadDestination(t.loadDestAddr()),
-			exprs(nfnl.Lookup(SetMasquerade, nfnl.R(regKey))), masquerade, next),
-		t.newRule(chainLocalOrigin, "ClusterIP", exprs(t.loadAddr(t.daddrOffset, 0), nfnl.Lookup(SetVIP, nfnl.R(0))), next),
+		t.newRule(chainLocalOrigin, "masquerade as for other machines", masqueradedFromOutside, masquerade, next),
+		t.newRule(chainLocalOrigin, "ClusterIP", t.matchDestAddrIn(SetVIP), next),
 		t.newRule(chainLocalOrigin, "external address", masquerade, next),
 	}
 }
 
-// postroutingRules gives translated connections an address of the node as their source, where that is necessary. It clears
-// the mark, because a tunnel would pass it on to the outer packet.
+// postroutingRules returns the rules that SNAT marked connections and hairpin connections to an address of the node.
+// They clear the mark, because a tunnel would copy it to the outer packet.
 func (t Table) postroutingRules() []nfnl.Rule {
-	pair := exprs(t.loadAddr(t.saddrOffset, 0), t.loadAddr(t.daddrOffset, t.addrWords), nfnl.Lookup(SetHairpin, nfnl.R(0)))
-	source := func(key uint32) []nfnl.Expr {
-		return exprs(nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(key)), nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(t.addrWords)),
-			nfnl.SNAT(t.ID, nfnl.R(t.addrWords)))
-	}
+	notTranslated := nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal)
+	isMarked := nfnl.MatchBits(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), MasqueradeMark, nfnl.NotEqual)
+	isHairpin := exprs(
+		t.loadAddr(t.saddrOffset, 0),
+		t.loadAddr(t.daddrOffset, t.addrWords),
+		nfnl.Lookup(SetHairpin, nfnl.R(0)),
+	)
+	toPodInterface := nfnl.MatchMaxLengthName(nfnl.MetaOIFName, model.PodInterfacePrefix)
 
 	return []nfnl.Rule{
-		t.newRule(chainPostrouting, "not translated",
-			nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal),
-			exprs(nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Return}))),
-		t.newRule(chainPostrouting, "masquerade",
-			nfnl.MatchBits(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), MasqueradeMark, nfnl.NotEqual),
-			setMasqueradeMark(0), countedVerdict(nfnl.Goto, chainSource)),
-		t.newRule(chainPostrouting, "to itself", pair, countedVerdict(nfnl.Goto, chainSource)),
-		t.newRule(chainSource, "pod link of minato up", nfnl.MatchMaxLengthName(nfnl.MetaOIFName, model.PodInterfacePrefix),
-			source(nodeKeyAddress)),
-		t.newRule(chainSource, "inside a node of minato up", t.matchInside(t.daddrOffset), source(nodeKeyInside)),
+		t.newRule(chainPostrouting, "not translated", notTranslated, returnFromChain()),
+		t.newRule(chainPostrouting, "masquerade", isMarked, setMasqueradeMark(0), countedVerdict(nfnl.Goto, chainSource)),
+		t.newRule(chainPostrouting, "to itself", isHairpin, countedVerdict(nfnl.Goto, chainSource)),
+
+		t.newRule(chainSource, "pod link of minato up", toPodInterface, t.snatToNodeAddr(nodeKeyAddress)),
+		t.newRule(chainSource, "inside a node of minato up", t.matchInside(t.daddrOffset), t.snatToNodeAddr(nodeKeyInside)),
 		t.newRule(chainSource, "address of the outgoing link", exprs(nfnl.Masquerade())),
 	}
+}
+
+// snatToNodeAddr sets the connection's source to the address that SetNode has for key. The rule does not match if there
+// is none.
+func (f *Family) snatToNodeAddr(key uint32) []nfnl.Expr {
+	return exprs(
+		nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(key)),
+		nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(f.addrWords)),
+		nfnl.SNAT(f.ID, nfnl.R(f.addrWords)),
+	)
 }

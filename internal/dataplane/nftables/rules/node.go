@@ -1,0 +1,121 @@
+//go:build linux
+
+package rules
+
+import (
+	"net/netip"
+	"slices"
+
+	"minato/internal/dataplane/nftables"
+	"minato/internal/model"
+	"minato/internal/sys/nfnl"
+)
+
+// NodeElements returns the complete contents of each of the NodeSets.
+func (f *Family) NodeElements(plan nftables.NodePlan, serviceCIDRs []netip.Prefix) map[SetName][]nfnl.Element {
+	inside := appendPadded(nil, uint32(model.Inside))
+	outside := appendPadded(nil, uint32(model.Outside))
+	sourceScopes := []nfnl.Element{{CatchAll: true, Data: outside}}
+	sourceScopes = append(sourceScopes, f.intervalElements(plan.InsideCIDRs, inside)...)
+
+	return map[SetName][]nfnl.Element{
+		SetScope:         sourceScopes,
+		SetLink:          interfaceScopeElements(plan.PodInterfaces),
+		SetNode:          f.nodeAddrElements(plan),
+		SetCombinedScope: {{CatchAll: true, Data: inside}, {Key: outside, Data: outside}},
+		SetServiceCIDRs:  f.intervalElements(serviceCIDRs, nil),
+		SetNodePorts:     f.intervalElements(plan.NodePortCIDRs, nil),
+	}
+}
+
+// nodeAddrElements returns the elements of SetNode. There are none if the node has no address of this family.
+func (f *Family) nodeAddrElements(plan nftables.NodePlan) []nfnl.Element {
+	source := plan.Source4
+	if f.Is6 {
+		source = plan.Source6
+	}
+	if !source.IsValid() {
+		return nil
+	}
+
+	addr := f.appendAddr(nil, source)
+	elements := []nfnl.Element{{Key: appendUint32(nil, nodeKeyAddress), Data: addr}}
+	if plan.UseSourceForInside {
+		elements = append(elements, nfnl.Element{Key: appendUint32(nil, nodeKeyInside), Data: addr})
+	}
+	return elements
+}
+
+// interfaceScopeElements returns the elements of SetLink. The scope is Inside for pod interfaces, and for the empty
+// interface name, which packets have if they start on the node.
+func interfaceScopeElements(pods model.InterfaceMatcher) []nfnl.Element {
+	elements := []nfnl.Element{{CatchAll: true, Data: appendUint32(nil, uint32(model.Outside))}}
+
+	// addInside adds the interval of all names that equal name up to and including the byte at lastIndex.
+	addInside := func(name string, lastIndex int) {
+		end := nfnl.InterfaceName(name)
+		end[lastIndex]++
+		elements = append(elements,
+			nfnl.Element{Key: nfnl.InterfaceName(name), Data: appendUint32(nil, uint32(model.Inside))},
+			nfnl.Element{Key: end, IntervalEnd: true},
+		)
+	}
+
+	addInside("", nfnl.InterfaceNameSize-1)
+	switch {
+	case pods.Name == "":
+	case pods.Prefix:
+		addInside(pods.Name, len(pods.Name)-1)
+	default:
+		addInside(pods.Name, nfnl.InterfaceNameSize-1)
+	}
+	return elements
+}
+
+// intervalElements converts the prefixes of this family into the elements of an interval set. Each range becomes two
+// elements: its first address, which carries data, and the first address after it.
+func (f *Family) intervalElements(prefixes []netip.Prefix, data []byte) []nfnl.Element {
+	var ranges []addrRange
+	for _, prefix := range prefixes {
+		if prefix.Addr().Is6() == f.Is6 {
+			first, last := prefixBounds(prefix)
+			ranges = append(ranges, addrRange{start: first, end: last.Next()})
+		}
+	}
+
+	var elements []nfnl.Element
+	for _, r := range mergeRanges(ranges) {
+		elements = append(elements, nfnl.Element{Key: f.appendAddr(nil, r.start), Data: data})
+		if r.end.IsValid() {
+			elements = append(elements, nfnl.Element{Key: f.appendAddr(nil, r.end), IntervalEnd: true})
+		}
+	}
+	return elements
+}
+
+// addrRange is a half-open range of addresses. end is invalid if the range includes the family's highest address.
+type addrRange struct{ start, end netip.Addr }
+
+// mergeRanges sorts ranges and joins those that overlap or touch, because the kernel rejects an interval set that has
+// the same address twice.
+func mergeRanges(ranges []addrRange) []addrRange {
+	slices.SortFunc(ranges, func(a, b addrRange) int { return a.start.Compare(b.start) })
+
+	var merged []addrRange
+	for _, next := range ranges {
+		if len(merged) == 0 {
+			merged = append(merged, next)
+			continue
+		}
+
+		last := &merged[len(merged)-1]
+		switch {
+		case !last.end.IsValid(): // last already covers all higher addresses
+		case next.start.Compare(last.end) > 0:
+			merged = append(merged, next)
+		case !next.end.IsValid() || next.end.Compare(last.end) > 0:
+			last.end = next.end
+		}
+	}
+	return merged
+}
