@@ -18,25 +18,25 @@ import (
 // otherwise.
 const DefaultMaxAffinityClients = 1 << 18
 
-// clientsEvery is how often Run checks how many clients are remembered.
-const clientsEvery = 5 * time.Second
+// affinityCheckInterval is how often Run checks how many clients are remembered.
+const affinityCheckInterval = 5 * time.Second
 
-// clients records how full the set of remembered clients of a table is. Packets add clients to this set, so the
+// affinityUsage records how full the set of remembered clients of a table is. Packets add clients to this set, so the
 // Applier's own transactions do not show how full it is.
-type clients struct {
-	mu      sync.Mutex
-	problem string // empty: there is room
-	warned  int    // 1: of little room, 2: of no room
-	forgone uint64 // connections without room for their client
-	checked bool   // forgone has been read at least once
+type affinityUsage struct {
+	mu                  sync.Mutex
+	warning             string // empty: there is room
+	warnedLevel         int    // 1: of little room, 2: of no room
+	overflows           uint64 // connections without room for their client
+	hasOverflowBaseline bool   // forgone has been read at least once
 }
 
-// checkClients warns once when there is little room left for clients, and once when there is none. It asks k, because
+// checkAffinityUsage warns once when there is little room left for clients, and once when there is none. It asks k, because
 // the Applier's own socket may be busy with Program.
-func (a *Applier) checkClients(k Kernel) {
+func (a *Applier) checkAffinityUsage(conn Kernel) {
 	log := a.cfg.Log.With("namespace", a.cfg.Netns.String())
 	for _, t := range a.tables {
-		warning, err := t.clients.check(live{t.Table, k})
+		warning, err := t.affinity.checkCapacity(tableReader{t.Table, conn})
 		if err != nil {
 			log.Warn("cannot count the clients that session affinity remembers", "error", err)
 		} else if warning != "" {
@@ -45,9 +45,9 @@ func (a *Applier) checkClients(k Kernel) {
 	}
 }
 
-// check returns a warning, or nothing if the same warning was given before. Some kernels do not count elements; there,
+// checkCapacity returns a warning, or nothing if the same warning was given before. Some kernels do not count elements; there,
 // only the counter of a rule shows that a client found no room.
-func (c *clients) check(l live) (warning string, err error) {
+func (c *affinityUsage) checkCapacity(l tableReader) (warning string, err error) {
 	n, counted, err := l.kernel.Count(l.ID, l.Name, rules.SetAffinity)
 	if err != nil {
 		return "", err
@@ -60,9 +60,9 @@ func (c *clients) check(l live) (warning string, err error) {
 			return "", err
 		}
 		forgone := rules.CountAffinityOverflows(listed)
-		full = c.checked && forgone > c.forgone
-		c.forgone = forgone
-		c.checked = true
+		full = c.hasOverflowBaseline && forgone > c.overflows
+		c.overflows = forgone
+		c.hasOverflowBaseline = true
 	}
 
 	c.mu.Lock()
@@ -73,60 +73,60 @@ func (c *clients) check(l live) (warning string, err error) {
 	switch {
 	case full:
 		level = 2
-		c.problem = fmt.Sprintf(
+		c.warning = fmt.Sprintf(
 			"%s: session affinity has no room for more than %d clients of %s, and further ones get any endpoint",
 			advice, l.MaxAffinityClients, l.ID.MetricLabel())
 	case 10*n >= 9*l.MaxAffinityClients:
 		level = 1
-		c.problem = fmt.Sprintf("%s: session affinity remembers %d of at most %d clients of %s", advice, n,
+		c.warning = fmt.Sprintf("%s: session affinity remembers %d of at most %d clients of %s", advice, n,
 			l.MaxAffinityClients, l.ID.MetricLabel())
 	default:
-		c.problem = ""
-		c.warned = 0
+		c.warning = ""
+		c.warnedLevel = 0
 	}
 
-	if level <= c.warned {
+	if level <= c.warnedLevel {
 		return "", nil
 	}
 
-	c.warned = level
-	return c.problem, nil
+	c.warnedLevel = level
+	return c.warning, nil
 }
 
 // AffinityWarning returns a warning if session affinity has little or no room left for clients, and otherwise an empty
 // string. It reports the last check of Run, which is at most a few seconds old.
 func (a *Applier) AffinityWarning() string {
-	var all []string
+	var warnings []string
 	for _, t := range a.tables {
-		t.clients.mu.Lock()
-		if p := t.clients.problem; p != "" {
-			all = append(all, p)
+		t.affinity.mu.Lock()
+		if p := t.affinity.warning; p != "" {
+			warnings = append(warnings, p)
 		}
-		t.clients.mu.Unlock()
+		t.affinity.mu.Unlock()
 	}
-	return strings.Join(all, "; ")
+	return strings.Join(warnings, "; ")
 }
 
 var (
-	clientsDesc = prometheus.NewDesc("minato_affinity_clients",
+	affinityClientsDesc = prometheus.NewDesc("minato_affinity_clients",
 		"Clients remembered for session affinity, once for each Service port. Missing if the kernel does not count them.",
-		[]string{byFamily}, nil)
-	roomDesc = prometheus.NewDesc("minato_affinity_clients_limit",
-		"Limit of remembered clients. Further clients get any endpoint.", []string{byFamily}, nil)
-	forgoneDesc = prometheus.NewDesc("minato_affinity_forgone_total",
-		"Connections of clients that could not be remembered, because there was no room.", []string{byFamily}, nil)
+		[]string{familyLabel}, nil)
+	affinityLimitDesc = prometheus.NewDesc("minato_affinity_clients_limit",
+		"Limit of remembered clients. Further clients get any endpoint.", []string{familyLabel}, nil)
+	affinityOverflowsDesc = prometheus.NewDesc("minato_affinity_forgone_total",
+		"Connections of clients that could not be remembered, because there was no room.", []string{familyLabel}, nil)
 )
 
-// collectClients reports how many clients are remembered. This takes only microseconds, because the kernel counts them.
-func (l live) collectClients(out chan<- prometheus.Metric, listed []nfnl.Rule) {
-	label := l.ID.MetricLabel()
-	out <- prometheus.MustNewConstMetric(roomDesc, prometheus.GaugeValue, float64(l.MaxAffinityClients), label)
-	out <- prometheus.MustNewConstMetric(forgoneDesc, prometheus.CounterValue,
+// collectAffinityMetrics reports how many clients are remembered. This takes only microseconds, because the kernel counts them.
+func (r tableReader) collectAffinityMetrics(out chan<- prometheus.Metric, listed []nfnl.Rule) {
+	label := r.ID.MetricLabel()
+	out <- prometheus.MustNewConstMetric(affinityLimitDesc, prometheus.GaugeValue, float64(r.MaxAffinityClients), label)
+	out <- prometheus.MustNewConstMetric(affinityOverflowsDesc, prometheus.CounterValue,
 		float64(rules.CountAffinityOverflows(listed)), label)
-	switch n, ok, err := l.kernel.Count(l.ID, l.Name, rules.SetAffinity); {
+	switch n, ok, err := r.kernel.Count(r.ID, r.Name, rules.SetAffinity); {
 	case err != nil:
-		out <- prometheus.NewInvalidMetric(clientsDesc, err)
+		out <- prometheus.NewInvalidMetric(affinityClientsDesc, err)
 	case ok:
-		out <- prometheus.MustNewConstMetric(clientsDesc, prometheus.GaugeValue, float64(n), label)
+		out <- prometheus.MustNewConstMetric(affinityClientsDesc, prometheus.GaugeValue, float64(n), label)
 	}
 }

@@ -17,11 +17,11 @@ import (
 // chain looks up last. Those of an endpoint are counted in set ep, which the chain looks up anyway. The count of a
 // Service starts with its pool, and does not shrink when an endpoint is removed.
 
-// countedEndpoints is how many endpoints of a table have counters. A counter takes 16 bytes for each processor, and
+// maxCountedEndpoints is how many endpoints of a table have counters. A counter takes 16 bytes for each processor, and
 // doubles the time to add or read an element, so more of them would cost too much. Pools always have counters.
 // Each counter is created explicitly, and not by the set: kernels before 6.10 allocate those without waiting for
 // memory, so a large batch fails.
-const countedEndpoints = 1 << 14
+const maxCountedEndpoints = 1 << 14
 
 // ConnectionCounts are the numbers of new connections that the kernel has counted. If a connection is refused or
 // dropped, each packet that the client sends again counts again.
@@ -29,8 +29,8 @@ type ConnectionCounts struct {
 	Forwarded, Refused, Dropped uint64
 }
 
-func (c *ConnectionCounts) add(v model.Verdict, n uint64) {
-	switch v {
+func (c *ConnectionCounts) add(verdict model.Verdict, n uint64) {
+	switch verdict {
 	case model.Forward:
 		c.Forwarded += n
 	case model.Reject:
@@ -59,33 +59,33 @@ type EndpointCounts struct {
 // ReadConnectionCounts reads the counters of all Services, sorted. If only is not the zero name, it reads that Service
 // alone, with its endpoints. Reading all takes some milliseconds at 10,000 Services; no change is programmed during
 // that time.
-func (a *Applier) ReadConnectionCounts(only model.ServiceName) (all []PoolCounts, err error) {
+func (a *Applier) ReadConnectionCounts(only model.ServiceName) (counts []PoolCounts, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
 	for _, t := range a.tables {
-		var of []PoolCounts
+		var tableCounts []PoolCounts
 		switch {
 		case t.outdated:
 		case only == model.ServiceName{}:
-			of, err = t.connections()
+			tableCounts, err = t.readAllCounts()
 		default:
-			of, err = t.connectionsOf(only)
+			tableCounts, err = t.readServiceCounts(only)
 		}
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, of...)
+		counts = append(counts, tableCounts...)
 	}
 
-	slices.SortFunc(all, func(a, b PoolCounts) int {
+	slices.SortFunc(counts, func(a, b PoolCounts) int {
 		return cmp.Or(a.Service.Compare(b.Service), a.PoolKey.Compare(b.PoolKey))
 	})
-	return all, nil
+	return counts, nil
 }
 
-// connections reads the counters of all pools.
-func (t *table) connections() (all []PoolCounts, err error) {
+// readAllCounts reads the counters of all pools.
+func (t *table) readAllCounts() (all []PoolCounts, err error) {
 	var counted map[uint32]ConnectionCounts // by pool
 	enc := rules.Encoder{Family: t.Family}
 	err = t.kernel.Elements(t.ID, t.Name, rules.SetCount, func() { counted = map[uint32]ConnectionCounts{} },
@@ -105,10 +105,10 @@ func (t *table) connections() (all []PoolCounts, err error) {
 	return all, ignoreMissing(err)
 }
 
-// connectionsOf reads the counters of one Service, pool by pool.
-func (t *table) connectionsOf(name model.ServiceName) (all []PoolCounts, err error) {
+// readServiceCounts reads the counters of one Service, pool by pool.
+func (t *table) readServiceCounts(name model.ServiceName) (all []PoolCounts, err error) {
 	for k, id := range t.state.Pools(name) {
-		c, err := t.poolConnections(id)
+		c, err := t.readPoolCounts(id)
 		if err != nil {
 			return nil, err
 		}
@@ -120,7 +120,7 @@ func (t *table) connectionsOf(name model.ServiceName) (all []PoolCounts, err err
 				continue
 			}
 			listed[ep] = true
-			n, _, err := t.raw(rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
+			n, _, err := t.getRawElement(rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
 			if err != nil {
 				return nil, err
 			}
@@ -131,14 +131,14 @@ func (t *table) connectionsOf(name model.ServiceName) (all []PoolCounts, err err
 	return all, nil
 }
 
-// poolConnections reads the counters of one pool.
-func (l live) poolConnections(id uint32) (c ConnectionCounts, err error) {
-	for v := range rules.NumVerdicts {
-		n, _, err := l.raw(rules.Element{Set: rules.SetCount, Pool: id, Verdict: v})
+// readPoolCounts reads the counters of one pool.
+func (r tableReader) readPoolCounts(poolID uint32) (counts ConnectionCounts, err error) {
+	for verdict := range rules.NumVerdicts {
+		raw, _, err := r.getRawElement(rules.Element{Set: rules.SetCount, Pool: poolID, Verdict: verdict})
 		if err != nil {
-			return c, err
+			return counts, err
 		}
-		c.add(v, n.Packets)
+		counts.add(verdict, raw.Packets)
 	}
-	return c, nil
+	return counts, nil
 }

@@ -18,7 +18,7 @@ import (
 func (a *Applier) Diff(ctx context.Context) ([]string, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.diff(ctx)
+	return a.diffTables(ctx)
 }
 
 // DetectDrift checks whether another process has changed the tables. If so, it logs the differences, and the next
@@ -28,16 +28,16 @@ func (a *Applier) DetectDrift(ctx context.Context) (differs bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if a.lost || a.outdated() {
+	if a.needsResync || a.hasOutdatedTable() {
 		return false, nil // the next Program reads or writes everything anyway
 	}
-	if due, err := a.kernel.due(); err != nil || !due {
+	if due, err := a.kernel.isComparisonDue(); err != nil || !due {
 		return false, err
 	}
 
 	var found []string
-	if err := a.kernel.compare(func() (err error) {
-		found, err = a.diff(ctx)
+	if err := a.kernel.runComparison(func() (err error) {
+		found, err = a.diffTables(ctx)
 		return err
 	}); err != nil || len(found) == 0 {
 		return false, err
@@ -49,44 +49,44 @@ func (a *Applier) DetectDrift(ctx context.Context) (differs bool, err error) {
 		a.cfg.Log.Warn("nftables are not as they were programmed and are repaired", "namespace", a.cfg.Netns.String(),
 			"difference", d, "differences", len(found))
 	}
-	return true, a.observe()
+	return true, a.resyncTables()
 }
 
-func (a *Applier) diff(ctx context.Context) (all []string, err error) {
+func (a *Applier) diffTables(ctx context.Context) (diffs []string, err error) {
 	for _, t := range a.tables {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		found, err := t.diff()
+		tableDiffs, err := t.diffTable()
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, found...)
+		diffs = append(diffs, tableDiffs...)
 	}
-	return all, nil
+	return diffs, nil
 }
 
-// difference describes one place. kind is "missing", "extra" or "changed".
-func (t *table) difference(kind, what string) string {
+// formatDifference describes one place. kind is "missing", "extra" or "changed".
+func (t *table) formatDifference(kind, what string) string {
 	return fmt.Sprintf("%s in %s %s: %s", kind, t.ID, t.Name, what)
 }
 
-func (t *table) diff() (out []string, err error) {
+func (t *table) diffTable() (diffs []string, err error) {
 	if t.outdated {
-		return []string{t.difference("changed", "rules of another version, until the first complete snapshot")}, nil
+		return []string{t.formatDifference("changed", "rules of another version, until the first complete snapshot")}, nil
 	}
 
-	static, classes, err := t.wrongRules()
+	static, classes, err := t.findWrongRules()
 	if err != nil {
 		return nil, err
 	}
 
 	for _, c := range static {
-		out = append(out, t.difference("changed", "rules of chain "+c))
+		diffs = append(diffs, t.formatDifference("changed", "rules of chain "+c))
 	}
 
 	for _, c := range classes {
-		out = append(out, t.difference("changed", "rules of chain "+c.ChainName()))
+		diffs = append(diffs, t.formatDifference("changed", "rules of chain "+c.ChainName()))
 	}
 
 	for _, set := range rules.NodeSets {
@@ -95,23 +95,23 @@ func (t *table) diff() (out []string, err error) {
 			return nil, err
 		}
 		if !same {
-			out = append(out, t.difference("changed", "set "+set))
+			diffs = append(diffs, t.formatDifference("changed", "set "+set))
 		}
 	}
 
 	for _, set := range rules.ServiceSets {
-		found, err := t.diffSet(set)
+		setDiffs, err := t.diffSet(set)
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, found...)
+		diffs = append(diffs, setDiffs...)
 	}
-	return out, nil
+	return diffs, nil
 }
 
 // compareNodeSet compares a set that is always written as a whole, and reports whether it has a catch-all element now.
 func (t *table) compareNodeSet(set rules.SetName) (same, catchAll bool, err error) {
-	if t.node == nil {
+	if t.nodeElements == nil {
 		return true, false, nil // not written yet
 	}
 
@@ -129,7 +129,7 @@ func (t *table) compareNodeSet(set rules.SetName) (same, catchAll bool, err erro
 			catchAll = catchAll || e.CatchAll
 		})
 
-	for _, e := range t.node[set] {
+	for _, e := range t.nodeElements[set] {
 		want = append(want, raw(e))
 	}
 
@@ -143,7 +143,7 @@ func (t *table) diffSet(set rules.SetName) ([]string, error) {
 	seed := maphash.MakeSeed()
 	var have, want uint64
 	foreign := 0
-	err := t.each(set, func() {
+	err := t.forEachElement(set, func() {
 		have = 0
 		foreign = 0
 	},
@@ -162,13 +162,13 @@ func (t *table) diffSet(set rules.SetName) ([]string, error) {
 func (t *table) listDifferences(set rules.SetName) ([]string, error) {
 	var kernel map[rules.Element]rules.Element
 	var out []string
-	err := t.each(set, func() {
+	err := t.forEachElement(set, func() {
 		kernel = map[rules.Element]rules.Element{}
 		out = nil
 	},
 		func(e rules.Element) { kernel[e.KeyOnly()] = e },
 		func(n nfnl.Element) {
-			out = append(out, t.difference("extra", fmt.Sprintf("%s %x: %x", set, n.Key, n.Data)))
+			out = append(out, t.formatDifference("extra", fmt.Sprintf("%s %x: %x", set, n.Key, n.Data)))
 		})
 	if err != nil {
 		return nil, err
@@ -178,12 +178,12 @@ func (t *table) listDifferences(set rules.SetName) ([]string, error) {
 	t.state.ForEachElement(set, func(want rules.Element) {
 		have, ok := kernel[want.KeyOnly()]
 		delete(kernel, want.KeyOnly())
-		d := t.difference("missing", want.String())
+		d := t.formatDifference("missing", want.String())
 		switch {
 		case have == want:
 			return
 		case ok:
-			d = t.difference("changed", fmt.Sprintf("%s, should be %s", have, want))
+			d = t.formatDifference("changed", fmt.Sprintf("%s, should be %s", have, want))
 		}
 		if o := owner(want); o != (model.ServiceName{}) {
 			d += fmt.Sprintf(" (%s)", o)
@@ -192,7 +192,7 @@ func (t *table) listDifferences(set rules.SetName) ([]string, error) {
 	})
 
 	for _, e := range kernel {
-		out = append(out, t.difference("extra", e.String()))
+		out = append(out, t.formatDifference("extra", e.String()))
 	}
 
 	slices.Sort(out)

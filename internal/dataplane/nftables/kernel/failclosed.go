@@ -31,20 +31,20 @@ func (e *SourceRangeError) Error() string {
 
 func (e *SourceRangeError) Unwrap() error { return e.Cause }
 
-// closeExposed protects frontends of failed Services that still admit clients whom the new plan excludes: they drop all
+// closeExposedFrontends protects frontends of failed Services that still admit clients whom the new plan excludes: they drop all
 // new connections. Apart from that, a failed Service keeps what it had.
-func (a *Applier) closeExposed(next *model.Snapshot, failed failures) {
-	a.closed = services{}
+func (a *Applier) closeExposedFrontends(next *model.Snapshot, failed serviceErrors) {
+	a.failedClosed = serviceSet{}
 	for n, cause := range failed {
 		for _, t := range a.tables {
-			c, exposed := assign.FailClosed(t.state, a.plan(next, n, false))
+			c, exposed := assign.FailClosed(t.state, a.planService(next, n, false))
 			if len(exposed) == 0 {
 				continue
 			}
-			t.changes.Add(c)
-			err := t.commit(nfnl.NewBatch())
-			a.lost = a.lost || err != nil
-			a.closed[n] = err == nil
+			t.pending.Add(c)
+			err := t.commitPending(nfnl.NewBatch())
+			a.needsResync = a.needsResync || err != nil
+			a.failedClosed[n] = err == nil
 			failed[n] = &SourceRangeError{Frontend: exposed[0], FailClosedErr: err, Cause: cause}
 		}
 	}

@@ -24,17 +24,17 @@ func (a *Applier) CheckKernelSupport() error {
 	return nil
 }
 
-// followAddrs keeps the addresses of the machine in the tables that cannot ask fib, until ctx ends.
-func (a *Applier) followAddrs(ctx context.Context) {
+// watchLocalAddrs keeps the addresses of the machine in the tables that cannot ask fib, until ctx ends.
+func (a *Applier) watchLocalAddrs(ctx context.Context) {
 	for slices.ContainsFunc(a.tables, func(t *table) bool { return t.NoFib }) && ctx.Err() == nil {
-		if err := a.cfg.Netns.WatchLinks(ctx, a.readAddrs, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE); err != nil {
+		if err := a.cfg.Netns.WatchLinks(ctx, a.refreshLocalAddrs, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE); err != nil {
 			a.cfg.Log.Warn("NodePorts do not follow the addresses of the machine; trying again", "error", err)
 			_ = wake.Sleep(ctx, time.Second) // the loop sees whether ctx has ended
 		}
 	}
 }
 
-func (a *Applier) readAddrs() error {
+func (a *Applier) refreshLocalAddrs() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
@@ -43,8 +43,8 @@ func (a *Applier) readAddrs() error {
 			continue
 		}
 		var err error
-		if t.addrs, err = a.cfg.Netns.LocalRanges(t.Is6); err == nil && a.node != nil {
-			err = t.setNode(*a.node, a.cfg.ServiceCIDRs)
+		if t.localAddrs, err = a.cfg.Netns.LocalRanges(t.Is6); err == nil && a.node != nil {
+			err = t.writeNodeSets(*a.node, a.cfg.ServiceCIDRs)
 		}
 		if err != nil {
 			return err

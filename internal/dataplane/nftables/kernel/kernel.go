@@ -87,24 +87,24 @@ type Config struct {
 // Applier keeps the tables of one node in line with the newest snapshot. Its methods may be called from any goroutine;
 // they run one after another.
 type Applier struct {
-	cfg     Config
-	own     bool // the Applier opened the socket itself, in cfg.Netns
-	kernel  *watched
-	flows   *conntrack.Cleaner
-	metrics metrics
+	cfg      Config
+	ownsConn bool // the Applier opened the socket itself, in cfg.Netns
+	kernel   *generationTracker
+	flows    *conntrack.Cleaner
+	metrics  metrics
 
-	mu     sync.Mutex
-	tables []*table
-	limits *conntrack.Limits                    // still to be set; nil: none
-	except services                             // Services that the node itself serves
-	node   *nftables.NodePlan                   // in the kernel; nil: not known
-	seen   *model.Snapshot                      // of the last Program; nil: all Services have to be planned
-	dirty  services                             // to be planned again, although they did not change since
-	gone   services                             // some of their elements wait for Reap
-	closed services                             // failed Services that drop connections to exclude clients
-	reread map[model.ServiceName]*model.Service // Services that the kernel refused even after it was read again
-	sweep  bool                                 // there may be elements that belong to no Service
-	lost   bool                                 // the kernel has to be read before anything else
+	mu            sync.Mutex
+	tables        []*table
+	pendingLimits *conntrack.Limits                    // still to be set; nil: none
+	excluded      serviceSet                           // Services that the node itself serves
+	node          *nftables.NodePlan                   // in the kernel; nil: not known
+	lastSnapshot  *model.Snapshot                      // of the last Program; nil: all Services have to be planned
+	dirty         serviceSet                           // to be planned again, although they did not change since
+	awaitingReap  serviceSet                           // some of their elements wait for Reap
+	failedClosed  serviceSet                           // failed Services that drop connections to exclude clients
+	resyncedFor   map[model.ServiceName]*model.Service // Services that the kernel refused even after it was read again
+	needsSweep    bool                                 // there may be elements that belong to no Service
+	needsResync   bool                                 // the kernel has to be read before anything else
 }
 
 // Open opens the node's nf_tables and reads what a previous process left there. It adopts a table with the present
@@ -131,18 +131,18 @@ func Open(cfg Config) (*Applier, error) {
 	}
 
 	a := &Applier{
-		cfg:     cfg,
-		own:     own,
-		kernel:  &watched{Kernel: cfg.Kernel},
-		flows:   conntrack.New(cfg.Conntrack, cfg.Netns, cfg.Log),
-		metrics: newMetrics(),
-		except:  services{},
-		dirty:   services{},
-		gone:    services{},
-		reread:  map[model.ServiceName]*model.Service{},
+		cfg:          cfg,
+		ownsConn:     own,
+		kernel:       &generationTracker{Kernel: cfg.Kernel},
+		flows:        conntrack.New(cfg.Conntrack, cfg.Netns, cfg.Log),
+		metrics:      newMetrics(),
+		excluded:     serviceSet{},
+		dirty:        serviceSet{},
+		awaitingReap: serviceSet{},
+		resyncedFor:  map[model.ServiceName]*model.Service{},
 	}
 	if own {
-		a.limits = cmp.Or(cfg.ConntrackLimits, &conntrack.Limits{MaxPerCore: new(0)})
+		a.pendingLimits = cmp.Or(cfg.ConntrackLimits, &conntrack.Limits{MaxPerCore: new(0)})
 	}
 
 	liberal := cfg.ConntrackLimits != nil && a.flows.IsLiberal(*cfg.ConntrackLimits)
@@ -159,11 +159,11 @@ func Open(cfg Config) (*Applier, error) {
 				r = r.AdaptToKernel(conn)
 			}
 			a.tables = append(a.tables,
-				newTable(a.kernel, r, a.flows.MarkFrontendRemoved, func() { a.flows.MarkTableInstalled(f.ID, a.frontends) }))
+				newTable(a.kernel, r, a.flows.MarkFrontendRemoved, func() { a.flows.MarkTableInstalled(f.ID, a.lookupMasqueradedEndpoints) }))
 		}
 	}
 
-	if err := errors.Join(a.readAddrs(), a.observe()); err != nil {
+	if err := errors.Join(a.refreshLocalAddrs(), a.resyncTables()); err != nil {
 		a.kernel.Close()
 		return nil, err
 	}
@@ -199,21 +199,21 @@ func (a *Applier) Name() string { return "nftables" }
 func (a *Applier) SetExcluded(names ...model.ServiceName) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	maps.Copy(a.dirty, a.except)
-	a.except = services{}
+	maps.Copy(a.dirty, a.excluded)
+	a.excluded = serviceSet{}
 	for _, n := range names {
-		a.except[n], a.dirty[n] = true, true
+		a.excluded[n], a.dirty[n] = true, true
 	}
 }
 
-func (a *Applier) outdated() bool { return outdated(a.tables) }
+func (a *Applier) hasOutdatedTable() bool { return anyOutdated(a.tables) }
 
 // Run does the periodic work until ctx ends, and then returns nil: it deletes stale flows, and checks how many clients
 // session affinity remembers. It uses a socket of its own, because Program would have to wait if they shared one.
 func (a *Applier) Run(ctx context.Context) error {
 	flows := a.cfg.Conntrack
 	rules := a.cfg.Kernel
-	if a.own {
+	if a.ownsConn {
 		conn, err := nfnl.Open(a.cfg.Netns)
 		if err != nil {
 			return err
@@ -226,8 +226,8 @@ func (a *Applier) Run(ctx context.Context) error {
 	defer work.Wait()
 
 	work.Go(func() { a.flows.Run(ctx, flows) })
-	work.Go(func() { a.followAddrs(ctx) })
-	check := time.NewTicker(clientsEvery)
+	work.Go(func() { a.watchLocalAddrs(ctx) })
+	check := time.NewTicker(affinityCheckInterval)
 	defer check.Stop()
 
 	for {
@@ -235,7 +235,7 @@ func (a *Applier) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-check.C:
-			a.checkClients(rules)
+			a.checkAffinityUsage(rules)
 		}
 	}
 }
@@ -256,7 +256,7 @@ func (a *Applier) Remove(ctx context.Context) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := t.remove(); err != nil {
+		if err := t.deleteTable(); err != nil {
 			return err
 		}
 	}

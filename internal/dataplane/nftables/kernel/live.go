@@ -11,21 +11,21 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// live reads a table as the kernel has it now. It records nothing, so it may be used at any time.
-type live struct {
+// tableReader reads a table as the kernel has it now. It records nothing, so it may be used at any time.
+type tableReader struct {
 	rules.Table
 	kernel Kernel
 }
 
-// each calls yield for each element of a set. Elements that this program cannot have written go to foreign. If the set
+// forEachElement calls yield for each element of a set. Elements that this program cannot have written go to foreign. If the set
 // changes meanwhile, each calls restart and begins again.
-func (l live) each(set rules.SetName, restart func(), yield func(rules.Element), foreign func(nfnl.Element)) error {
-	enc := rules.Encoder{Family: l.Family}
-	err := l.kernel.Elements(l.ID, l.Name, set, restart, func(n nfnl.Element) {
-		if e, ok := enc.Decode(set, n); ok {
+func (r tableReader) forEachElement(set rules.SetName, restart func(), yield func(rules.Element), yieldForeign func(nfnl.Element)) error {
+	enc := rules.Encoder{Family: r.Family}
+	err := r.kernel.Elements(r.ID, r.Name, set, restart, func(raw nfnl.Element) {
+		if e, ok := enc.Decode(set, raw); ok {
 			yield(e)
 		} else {
-			foreign(n)
+			yieldForeign(raw)
 		}
 	})
 	return ignoreMissing(err)
@@ -40,24 +40,24 @@ func ignoreMissing(err error) error {
 }
 
 // listRules lists the rules of all chains.
-func (l live) listRules() ([]nfnl.Rule, error) {
-	listed, err := l.kernel.Rules(l.ID, l.Name, "")
+func (r tableReader) listRules() ([]nfnl.Rule, error) {
+	listed, err := r.kernel.Rules(r.ID, r.Name, "")
 	return listed, ignoreMissing(err)
 }
 
-// raw returns the element with e's key as the kernel encodes it.
-func (l live) raw(e rules.Element) (n nfnl.Element, ok bool, err error) {
-	enc := rules.Encoder{Family: l.Family}
-	return l.kernel.Element(l.ID, l.Name, e.Set, enc.EncodeKey(e).Key)
+// getRawElement returns the element with e's key as the kernel encodes it.
+func (r tableReader) getRawElement(e rules.Element) (raw nfnl.Element, ok bool, err error) {
+	enc := rules.Encoder{Family: r.Family}
+	return r.kernel.Element(r.ID, r.Name, e.Set, enc.EncodeKey(e).Key)
 }
 
-// one returns the element with e's key, or the zero element if there is none.
-func (l live) one(e rules.Element) (rules.Element, bool, error) {
-	n, ok, err := l.raw(e)
+// getElement returns the element with e's key, or the zero element if there is none.
+func (r tableReader) getElement(e rules.Element) (rules.Element, bool, error) {
+	raw, ok, err := r.getRawElement(e)
 	if err != nil || !ok {
 		return rules.Element{}, false, err
 	}
-	enc := rules.Encoder{Family: l.Family}
-	e, ok = enc.Decode(e.Set, n)
+	enc := rules.Encoder{Family: r.Family}
+	e, ok = enc.Decode(e.Set, raw)
 	return e, ok, nil
 }

@@ -29,27 +29,27 @@ type LookupResult struct {
 func (a *Applier) Lookup(k nftables.Key) (LookupResult, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.lookup(k)
+	return a.lookupLocked(k)
 }
 
-// frontends implements conntrack.FrontendLookup.
-func (a *Applier) frontends(k nftables.Key) (masqueraded []netip.AddrPort, ok bool) {
-	answer, ok := a.Lookup(k)
-	if !answer.Masquerade {
+// lookupMasqueradedEndpoints implements conntrack.FrontendLookup.
+func (a *Applier) lookupMasqueradedEndpoints(k nftables.Key) (masqueraded []netip.AddrPort, ok bool) {
+	result, ok := a.Lookup(k)
+	if !result.Masquerade {
 		return nil, ok
 	}
-	return answer.Endpoints, ok
+	return result.Endpoints, ok
 }
 
-func (a *Applier) lookup(k nftables.Key) (LookupResult, bool) {
-	if t := a.table(k); t != nil {
-		return t.lookup(k)
+func (a *Applier) lookupLocked(k nftables.Key) (LookupResult, bool) {
+	if t := a.tableFor(k); t != nil {
+		return t.lookupCommitted(k)
 	}
 	return LookupResult{}, false
 }
 
-// table returns the table of the key's IP family, nil if there is none.
-func (a *Applier) table(k nftables.Key) *table {
+// tableFor returns the table of the key's IP family, nil if there is none.
+func (a *Applier) tableFor(k nftables.Key) *table {
 	for _, t := range a.tables {
 		if t.Is6 == k.Addr.Is6() {
 			return t
@@ -58,13 +58,13 @@ func (a *Applier) table(k nftables.Key) *table {
 	return nil
 }
 
-func (t *table) lookup(k nftables.Key) (LookupResult, bool) {
+func (t *table) lookupCommitted(k nftables.Key) (LookupResult, bool) {
 	to, of, ok := t.state.Frontend(k)
 	if !ok {
 		return LookupResult{}, false
 	}
 
-	out := answerOf(to.Class)
+	out := resultFromClass(to.Class)
 	out.Service, out.Pool, out.Masquerade = of, to.Pool, t.state.Masquerades(k)
 	if to.Class.HasSourceRanges {
 		out.SourceRanges = t.state.SourceRanges(to.Pool)
@@ -78,8 +78,8 @@ func (t *table) lookup(k nftables.Key) (LookupResult, bool) {
 	return out, true
 }
 
-// answerOf returns the part of the answer that follows from the class alone.
-func answerOf(c rules.Class) LookupResult {
+// resultFromClass returns the part of the answer that follows from the class alone.
+func resultFromClass(c rules.Class) LookupResult {
 	p := c.ToPlan()
 	return LookupResult{Verdict: p.Verdict, Affinity: p.Affinity, Unserved: p.Unserved}
 }
@@ -96,17 +96,17 @@ type AffinityEntry struct {
 // Answer.Service and Answer.SourceRanges stay empty.
 func (a *Applier) LookupInKernel(
 	k nftables.Key, client netip.Addr,
-) (answer LookupResult, pin AffinityEntry, ok bool, err error) {
-	if t := a.table(k); t != nil {
-		return t.answer(k, client)
+) (result LookupResult, affinity AffinityEntry, ok bool, err error) {
+	if t := a.tableFor(k); t != nil {
+		return t.lookupInKernel(k, client)
 	}
-	return answer, pin, false, nil
+	return result, affinity, false, nil
 }
 
-func (l live) answer(k nftables.Key, client netip.Addr) (answer LookupResult, pin AffinityEntry, ok bool, err error) {
+func (r tableReader) lookupInKernel(k nftables.Key, client netip.Addr) (answer LookupResult, pin AffinityEntry, ok bool, err error) {
 	look := func(e rules.Element) (found rules.Element, ok bool) { // finds nothing after an error
 		if err == nil {
-			found, ok, err = l.one(e)
+			found, ok, err = r.getElement(e)
 		}
 		return found, ok
 	}
@@ -116,7 +116,7 @@ func (l live) answer(k nftables.Key, client netip.Addr) (answer LookupResult, pi
 		return answer, pin, false, err
 	}
 
-	answer = answerOf(svc.Class)
+	answer = resultFromClass(svc.Class)
 	answer.Pool = svc.Pool
 	_, answer.Masquerade = look(rules.Element{Set: rules.SetMasquerade, Key: k})
 	for i := range svc.Class.Slots {
@@ -126,20 +126,20 @@ func (l live) answer(k nftables.Key, client netip.Addr) (answer LookupResult, pi
 	}
 
 	if err == nil {
-		answer.ConnectionCounts, err = l.poolConnections(svc.Pool)
+		answer.ConnectionCounts, err = r.readPoolCounts(svc.Pool)
 	}
 	if err == nil && answer.Affinity > 0 && client.IsValid() {
-		pin, err = l.pin(svc.Pool, client)
+		pin, err = r.readAffinityEntry(svc.Pool, client)
 	}
 	return answer, pin, err == nil, err
 }
 
-// pin reads which endpoint the rules remember for a client. An endpoint that no longer exists does not count.
-func (l live) pin(pool uint32, client netip.Addr) (AffinityEntry, error) {
-	n, ok, err := l.kernel.Element(l.ID, l.Name, rules.SetAffinity, l.AffinityKey(pool, client))
+// readAffinityEntry reads which endpoint the rules remember for a client. An endpoint that no longer exists does not count.
+func (r tableReader) readAffinityEntry(pool uint32, client netip.Addr) (AffinityEntry, error) {
+	n, ok, err := r.kernel.Element(r.ID, r.Name, rules.SetAffinity, r.AffinityKey(pool, client))
 	if err != nil || !ok {
 		return AffinityEntry{}, err
 	}
-	ep, _, err := l.one(rules.Element{Set: rules.SetEndpoint, Endpoint: l.AffinityEndpoint(n)})
+	ep, _, err := r.getElement(rules.Element{Set: rules.SetEndpoint, Endpoint: r.AffinityEndpoint(n)})
 	return AffinityEntry{ep.Target, time.Duration(n.ExpiresMS) * time.Millisecond}, err
 }

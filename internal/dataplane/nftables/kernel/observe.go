@@ -15,26 +15,26 @@ import (
 	"minato/internal/sys/version"
 )
 
-// observe reads all tables again. Afterwards all Services have to be planned again.
-func (a *Applier) observe() error {
-	a.lost = true
-	a.sweep = true
+// resyncTables reads all tables again. Afterwards all Services have to be planned again.
+func (a *Applier) resyncTables() error {
+	a.needsResync = true
+	a.needsSweep = true
 	a.node = nil
-	a.seen = nil
-	return explainFloor(a.kernel.compare(func() error {
+	a.lastSnapshot = nil
+	return explainKernelError(a.kernel.runComparison(func() error {
 		for _, t := range a.tables {
-			if err := t.observe(); err != nil {
+			if err := t.reloadFromKernel(); err != nil {
 				return err
 			}
 		}
-		a.lost = false
+		a.needsResync = false
 		return nil
 	}))
 }
 
-// explainFloor names the cause of an error that an old kernel or a missing module causes. The version alone decides
+// explainKernelError names the cause of an error that an old kernel or a missing module causes. The version alone decides
 // nothing, because distributions add features to old kernels.
-func explainFloor(err error) error {
+func explainKernelError(err error) error {
 	var system unix.Utsname
 	_ = unix.Uname(&system) // cannot fail
 	release := unix.ByteSliceToString(system.Release[:])
@@ -48,9 +48,9 @@ func explainFloor(err error) error {
 	return err
 }
 
-// observe reads the table from the kernel, and creates it if it is missing. Afterwards no element is assigned to a
+// reloadFromKernel reads the table from the kernel, and creates it if it is missing. Afterwards no element is assigned to a
 // Service.
-func (t *table) observe() error {
+func (t *table) reloadFromKernel() error {
 	tables, err := t.kernel.Tables(t.ID)
 	if err != nil {
 		return err
@@ -59,32 +59,32 @@ func (t *table) observe() error {
 	i := slices.IndexFunc(tables, func(x nfnl.Table) bool { return x.Name == t.Name })
 	t.outdated = i >= 0 && tables[i].Comment != t.VersionHash()
 	before := t.state
-	t.reset()
+	t.resetState()
 	for k := range before.Frontends() { // another process may have deleted them
-		t.ended(k)
+		t.onFrontendRemoved(k)
 	}
 
 	if t.outdated { // flows through frontends of the old version may have to end too
-		return t.each(rules.SetService, func() {}, func(e rules.Element) { t.ended(e.Key) }, func(nfnl.Element) {})
+		return t.forEachElement(rules.SetService, func() {}, func(e rules.Element) { t.onFrontendRemoved(e.Key) }, func(nfnl.Element) {})
 	}
 
 	if i >= 0 {
-		if err := t.read(); err != nil {
+		if err := t.loadElements(); err != nil {
 			return err
 		}
 	}
 
-	t.unfinished = true
-	err = t.kernel.Elements(t.ID, t.Name, rules.SetServiceCIDRs, func() { t.unfinished = true },
-		func(nfnl.Element) { t.unfinished = false })
+	t.awaitingServices = true
+	err = t.kernel.Elements(t.ID, t.Name, rules.SetServiceCIDRs, func() { t.awaitingServices = true },
+		func(nfnl.Element) { t.awaitingServices = false })
 	if err = ignoreMissing(err); err != nil {
 		return err
 	}
 	return t.repairRules()
 }
 
-// read fills the state from the kernel. It deletes elements that this program cannot have written.
-func (t *table) read() error {
+// loadElements fills the state from the kernel. It deletes elements that this program cannot have written.
+func (t *table) loadElements() error {
 	b := nfnl.NewBatch()
 	for _, set := range rules.ServiceSets {
 		var foreign []nfnl.Element
@@ -93,7 +93,7 @@ func (t *table) read() error {
 			t.state.ForEachElement(set, func(e rules.Element) { t.state.Apply(e, true) })
 		}
 
-		err := t.each(set, restart, func(e rules.Element) { t.state.Apply(e, false) },
+		err := t.forEachElement(set, restart, func(e rules.Element) { t.state.Apply(e, false) },
 			func(n nfnl.Element) {
 				foreign = append(foreign, nfnl.Element{
 					Key:      bytes.Clone(n.Key),
@@ -107,7 +107,7 @@ func (t *table) read() error {
 		b.DeleteElements(t.ID, t.Name, set, foreign...)
 	}
 
-	if err := t.readAffinity(); err != nil {
+	if err := t.reserveAffinityIDs(); err != nil {
 		return err
 	}
 	if err := t.kernel.Commit(b); err != nil {
@@ -116,10 +116,10 @@ func (t *table) read() error {
 	return nil
 }
 
-// readAffinity learns which endpoint ids are remembered for clients, because no other endpoint may get these ids.
+// reserveAffinityIDs learns which endpoint ids are remembered for clients, because no other endpoint may get these ids.
 // Packets change this set all the time, so a dump may be interrupted. That does no harm: each element that stays in the
 // set appears in at least one of the attempts.
-func (t *table) readAffinity() error {
+func (t *table) reserveAffinityIDs() error {
 	err := t.kernel.Elements(t.ID, t.Name, rules.SetAffinity, func() {}, func(n nfnl.Element) {
 		t.state.ReserveEndpointID(t.AffinityEndpoint(n))
 	})
@@ -132,7 +132,7 @@ func (t *table) readAffinity() error {
 // repairRules restores the chains and rules that differ from the expected ones. It only forgets wrong class chains:
 // they are created again when a frontend needs them.
 func (t *table) repairRules() error {
-	static, classes, err := t.wrongRules()
+	static, classes, err := t.findWrongRules()
 	if err != nil {
 		return err
 	}
@@ -155,9 +155,9 @@ func (t *table) repairRules() error {
 	return nil
 }
 
-// wrongRules compares the rules of each chain with the expected ones, by order and comment. It returns the static
+// findWrongRules compares the rules of each chain with the expected ones, by order and comment. It returns the static
 // chains and the classes that differ.
-func (t *table) wrongRules() (static []string, classes []rules.Class, err error) {
+func (t *table) findWrongRules() (static []string, classes []rules.Class, err error) {
 	chains, err := t.kernel.Chains(t.ID, t.Name)
 	if err != nil {
 		return nil, nil, err
@@ -168,8 +168,8 @@ func (t *table) wrongRules() (static []string, classes []rules.Class, err error)
 		return nil, nil, err
 	}
 
-	have := comments(listed)
-	want := comments(t.StaticRules())
+	have := commentsByChain(listed)
+	want := commentsByChain(t.StaticRules())
 	for _, c := range t.Chains() {
 		if !slices.Contains(chains, c) || !slices.Equal(have[c.Name], want[c.Name]) {
 			static = append(static, c.Name)
@@ -178,14 +178,14 @@ func (t *table) wrongRules() (static []string, classes []rules.Class, err error)
 
 	t.state.ForEachElement(rules.SetClass, func(e rules.Element) {
 		if c := e.Class; c != rules.RejectClass && c != rules.DropClass &&
-			!slices.Equal(have[c.ChainName()], comments(t.ClassRules(c))[c.ChainName()]) {
+			!slices.Equal(have[c.ChainName()], commentsByChain(t.ClassRules(c))[c.ChainName()]) {
 			classes = append(classes, c)
 		}
 	})
 	return static, classes, nil
 }
 
-func comments(rules []nfnl.Rule) map[string][]string {
+func commentsByChain(rules []nfnl.Rule) map[string][]string {
 	out := map[string][]string{}
 	for _, r := range rules {
 		out[r.Chain] = append(out[r.Chain], r.Comment)

@@ -29,85 +29,85 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 	if next.Node == nil {
 		return nil, errors.New("program nftables: the snapshot is of no node")
 	}
-	if a.outdated() && !next.Complete {
+	if a.hasOutdatedTable() && !next.Complete {
 		return nil, nil
 	}
-	if a.limits != nil {
-		a.flows.SetLimits(*a.limits)
-		a.limits = nil
+	if a.pendingLimits != nil {
+		a.flows.SetLimits(*a.pendingLimits)
+		a.pendingLimits = nil
 	}
 
 	a.flows.MarkChangedServices(next)
-	call := programCall{start: time.Now()}
+	stats := programStats{startedAt: time.Now()}
 	for range 2 { // the second attempt follows after the kernel was read again
-		if a.lost {
-			if err := a.observe(); err != nil {
+		if a.needsResync {
+			if err := a.resyncTables(); err != nil {
 				return nil, err
 			}
 		}
-		failed, err = a.program(ctx, next, &call)
-		if !a.lost || ctx.Err() != nil {
+		failed, err = a.programServices(ctx, next, &stats)
+		if !a.needsResync || ctx.Err() != nil {
 			break
 		}
 	}
 
 	if err == nil {
-		a.closeExposed(next, failed)
+		a.closeExposedFrontends(next, failed)
 	}
 
-	a.metrics.programmed(call, a.tables, err != nil || len(failed) > 0)
+	a.metrics.recordProgram(stats, a.tables, err != nil || len(failed) > 0)
 	return failed, err
 }
 
-// program plans and commits the Services that differ from those in the kernel.
-func (a *Applier) program(ctx context.Context, next *model.Snapshot, call *programCall) (failures, error) {
-	call.full = call.full || a.seen == nil
-	for _, c := range model.Diff(a.seen, next).Services {
+// programServices plans and commits the Services that differ from those in the kernel.
+func (a *Applier) programServices(ctx context.Context, next *model.Snapshot, stats *programStats) (serviceErrors, error) {
+	stats.isFullSync = stats.isFullSync || a.lastSnapshot == nil
+	for _, c := range model.Diff(a.lastSnapshot, next).Services {
 		a.dirty[c.Name] = true
-		if !call.full {
-			call.causes = append(call.causes, a.metrics.changed(c)...)
+		if !stats.isFullSync {
+			stats.triggers = append(stats.triggers, a.metrics.recordServiceChange(c)...)
 		}
 	}
 
-	a.seen = next
+	a.lastSnapshot = next
 	if err := a.programNode(next); err != nil {
-		a.lost = true
+		a.needsResync = true
 		return nil, err
 	}
 
 	for n := range a.dirty {
 		if next.Service(n) == nil {
 			delete(a.dirty, n)
-			a.gone[n] = true
+			a.awaitingReap[n] = true
 		}
 	}
 
-	call.worked = call.worked || len(a.dirty) > 0
-	r, err := a.round(ctx, next, a.dirty, false)
-	maps.Copy(a.gone, r.left)
+	stats.hadChanges = stats.hadChanges || len(a.dirty) > 0
+	r, err := a.runRound(ctx, next, a.dirty, false)
+	maps.Copy(a.awaitingReap, r.needsReap)
 	if err != nil {
 		return r.failed, err
 	}
 
 	a.dirty = r.failedNames()
 	if next.Complete {
-		err = a.finishTables()
+		err = a.enableServiceCIDRs()
 	}
 	return r.failed, err
 }
 
-// finishTables writes the service ranges of new tables, now that these have all Services.
-func (a *Applier) finishTables() error {
+// enableServiceCIDRs writes the service ranges of new tables, now that these have all Services.
+func (a *Applier) enableServiceCIDRs() error {
 	for _, t := range a.tables {
-		if !t.unfinished {
+		if !t.awaitingServices {
 			continue
 		}
-		t.unfinished = false
-		if err := t.setNode(*a.node, a.cfg.ServiceCIDRs); err != nil {
-			a.lost = true
+		t.awaitingServices = false
+		if err := t.writeNodeSets(*a.node, a.cfg.ServiceCIDRs); err != nil {
+			a.needsResync = true
 			return err
 		}
-		t.opened()
+		t.onInstalled()
 	}
 	return nil
 }
@@ -127,7 +127,7 @@ func (a *Applier) programNode(next *model.Snapshot) error {
 	}
 
 	for _, t := range a.tables {
-		if err := t.setNode(node, a.cfg.ServiceCIDRs); err != nil {
+		if err := t.writeNodeSets(node, a.cfg.ServiceCIDRs); err != nil {
 			return err
 		}
 	}
@@ -142,59 +142,59 @@ func (a *Applier) Reap(ctx context.Context, next *model.Snapshot) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if !next.Complete || a.lost || a.outdated() {
+	if !next.Complete || a.needsResync || a.hasOutdatedTable() {
 		return nil
 	}
-	defer a.cleanFlows(next)
+	defer a.deleteStaleFlows(next)
 
 	for n := range a.dirty {
-		delete(a.gone, n)
+		delete(a.awaitingReap, n)
 	}
 
-	r, err := a.round(ctx, next, a.gone, true)
+	r, err := a.runRound(ctx, next, a.awaitingReap, true)
 	if err == nil {
-		a.gone, err = r.failedNames(), errors.Join(slices.Collect(maps.Values(r.failed))...)
+		a.awaitingReap, err = r.failedNames(), errors.Join(slices.Collect(maps.Values(r.failed))...)
 	}
 	if err != nil {
-		a.metrics.cleanups.Inc()
+		a.metrics.cleanupFailures.Inc()
 		return fmt.Errorf("delete frontends: %w", err)
 	}
-	if a.sweep && len(a.dirty) == 0 {
-		return a.sweepAll()
+	if a.needsSweep && len(a.dirty) == 0 {
+		return a.sweepTables()
 	}
 	return nil
 }
 
-// round brings some Services to their plans, and records what has to happen in the next round.
-func (a *Applier) round(ctx context.Context, next *model.Snapshot, names services, reap bool) (*round, error) {
-	r := &round{
-		tables:  a.tables,
-		metrics: &a.metrics,
-		batch:   nfnl.NewBatch(),
-		failed:  failures{},
-		left:    services{},
-		plan:    func(n model.ServiceName) assign.Plan { return a.plan(next, n, reap) },
+// runRound brings some Services to their plans, and records what has to happen in the next round.
+func (a *Applier) runRound(ctx context.Context, next *model.Snapshot, names serviceSet, reap bool) (*syncRound, error) {
+	r := &syncRound{
+		tables:      a.tables,
+		metrics:     &a.metrics,
+		batch:       nfnl.NewBatch(),
+		failed:      serviceErrors{},
+		needsReap:   serviceSet{},
+		planService: func(n model.ServiceName) assign.Plan { return a.planService(next, n, reap) },
 	}
 
 	err := r.run(ctx, slices.SortedFunc(maps.Keys(names), model.ServiceName.Compare))
-	a.lost = a.lost || err != nil
-	a.sweep = a.sweep || r.refused
-	maps.DeleteFunc(a.reread, func(n model.ServiceName, _ *model.Service) bool { return names[n] && r.failed[n] == nil })
+	a.needsResync = a.needsResync || err != nil
+	a.needsSweep = a.needsSweep || r.commitFailed
+	maps.DeleteFunc(a.resyncedFor, func(n model.ServiceName, _ *model.Service) bool { return names[n] && r.failed[n] == nil })
 	for n, err := range r.failed {
 		var refusal *nfnl.Error
-		if svc := next.Service(n); errors.As(err, &refusal) && (svc == nil || a.reread[n] != svc) {
+		if svc := next.Service(n); errors.As(err, &refusal) && (svc == nil || a.resyncedFor[n] != svc) {
 			// the kernel may differ from the recorded state
-			a.lost = true
-			a.reread[n] = svc
+			a.needsResync = true
+			a.resyncedFor[n] = svc
 		}
 	}
 	return r, err
 }
 
-// plan returns what a snapshot requires for a Service.
-func (a *Applier) plan(next *model.Snapshot, n model.ServiceName, reap bool) assign.Plan {
+// planService returns what a snapshot requires for a Service.
+func (a *Applier) planService(next *model.Snapshot, n model.ServiceName, reap bool) assign.Plan {
 	plan := func(n model.ServiceName) *nftables.ServicePlan {
-		return nftables.PlanService(next.Service(n), next.Node, a.except[n])
+		return nftables.PlanService(next.Service(n), next.Node, a.excluded[n])
 	}
 	return assign.Plan{
 		Name:        n,
@@ -207,30 +207,30 @@ func (a *Applier) plan(next *model.Snapshot, n model.ServiceName, reap bool) ass
 	}
 }
 
-// sweepAll deletes the elements that belong to no Service.
-func (a *Applier) sweepAll() error {
+// sweepTables deletes the elements that belong to no Service.
+func (a *Applier) sweepTables() error {
 	for _, t := range a.tables {
-		t.changes.Add(assign.Sweep(t.state))
-		if err := t.commit(nfnl.NewBatch()); err != nil {
-			a.lost = true
+		t.pending.Add(assign.Sweep(t.state))
+		if err := t.commitPending(nfnl.NewBatch()); err != nil {
+			a.needsResync = true
 			return fmt.Errorf("delete elements that belong to no Service: %w", err)
 		}
 	}
-	a.sweep = false
+	a.needsSweep = false
 	return nil
 }
 
-// cleanFlows deletes the flows that no longer lead anywhere.
-func (a *Applier) cleanFlows(next *model.Snapshot) {
+// deleteStaleFlows deletes the flows that no longer lead anywhere.
+func (a *Applier) deleteStaleFlows(next *model.Snapshot) {
 	a.flows.Clean(conntrack.ProgrammedState{
 		Snapshot:     next,
-		Excluded:     a.except,
+		Excluded:     a.excluded,
 		Pending:      a.dirty,
-		FailedClosed: a.closed,
+		FailedClosed: a.failedClosed,
 		HasFrontend: func(k nftables.Key) bool {
-			_, ok := a.lookup(k)
+			_, ok := a.lookupLocked(k)
 			if !ok && slices.Contains(next.Node.Addrs, k.Addr) { // earlier versions had a NodePort at each address
-				_, ok = a.lookup(k.WithUnspecifiedAddr())
+				_, ok = a.lookupLocked(k.WithUnspecifiedAddr())
 			}
 			return ok
 		},

@@ -6,5 +6,5 @@ package kernel
 func (a *Applier) Reset() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.lost = true
+	a.needsResync = true
 }

@@ -13,7 +13,7 @@ func (a *Applier) SetServiceCIDRs(ranges []netip.Prefix) error {
 		return nil
 	}
 	for _, t := range a.tables {
-		if err := t.setNode(*a.node, ranges); err != nil {
+		if err := t.writeNodeSets(*a.node, ranges); err != nil {
 			return err
 		}
 	}

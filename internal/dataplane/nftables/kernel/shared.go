@@ -19,6 +19,6 @@ func (a *Applier) Commit(b *nfnl.Batch) error {
 func (a *Applier) HasFrontend(k nftables.Key) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	_, ok := a.lookup(k)
+	_, ok := a.lookupLocked(k)
 	return ok
 }

@@ -17,78 +17,78 @@ import (
 
 // table is the nftables table of one IP family.
 type table struct {
-	live
+	tableReader
 	state   *assign.State
-	changes *assign.Batch // to be committed next
+	pending *assign.Batch // to be committed next
 	// outdated: the kernel has a table of this name with other rules. The first commit replaces it.
 	outdated bool
-	// unfinished: the table has no service ranges yet, because it is new and its Services are not all written. Until then
+	// awaitingServices: the table has no service ranges yet, because it is new and its Services are not all written. Until then
 	// it must not drop or refuse connections to other addresses of these ranges: kube-proxy may still serve them.
-	unfinished bool
-	node       map[rules.SetName][]nfnl.Element // contents of the sets that depend on the node alone
-	addrs      []netip.Prefix                   // of the machine; only with NoFib
-	clients    clients
-	ended      func(nftables.Key) // called for each frontend that was deleted or replaced
-	opened     func()             // called when a new table has all Services
+	awaitingServices  bool
+	nodeElements      map[rules.SetName][]nfnl.Element // contents of the sets that depend on the node alone
+	localAddrs        []netip.Prefix                   // of the machine; only with NoFib
+	affinity          affinityUsage
+	onFrontendRemoved func(nftables.Key) // called for each frontend that was deleted or replaced
+	onInstalled       func()             // called when a new table has all Services
 }
 
 func newTable(k Kernel, r rules.Table, ended func(nftables.Key), opened func()) *table {
-	t := &table{live: live{r, k}, ended: ended, opened: opened}
-	t.reset()
+	t := &table{tableReader: tableReader{r, k}, onFrontendRemoved: ended, onInstalled: opened}
+	t.resetState()
 	return t
 }
 
-// reset forgets everything except which ids are used up.
-func (t *table) reset() {
+// resetState forgets everything except which ids are used up.
+func (t *table) resetState() {
 	t.state = assign.NewState(t.Family, t.state)
-	t.changes = t.state.NewBatch()
+	t.pending = t.state.NewBatch()
 }
 
-// commit sends the changes to the kernel step by step, and updates the state after each step. After an error, the state
+// commitPending sends the changes to the kernel step by step, and updates the state after each step. After an error, the state
 // still equals the kernel, unless the error is nfnl.ErrUnknownOutcome. b provides memory.
-func (t *table) commit(b *nfnl.Batch) error {
-	changes := t.changes
-	t.changes = t.state.NewBatch()
+func (t *table) commitPending(b *nfnl.Batch) error {
+	changes := t.pending
+	t.pending = t.state.NewBatch()
 	if t.outdated {
-		return t.replace(changes)
+		return t.replaceTable(changes)
 	}
 
 	for step := range assign.NumSteps {
 		o := changes.Operations(step)
 		b.Reset()
-		t.write(b, o)
+		t.encodeOperations(b, o)
 		if err := t.kernel.Commit(b); err != nil {
 			changes.Rollback()
 			return err
 		}
-		t.committed(changes, step, o)
+		t.markCommitted(changes, step, o)
 	}
 	return nil
 }
 
-// committed updates the state after the kernel has accepted a step.
-func (t *table) committed(changes *assign.Batch, step assign.Step, o assign.Operations) {
-	changes.MarkCommitted(step, o)
-	for e := range o.Del {
+// markCommitted updates the state after the kernel has accepted a step.
+func (t *table) markCommitted(changes *assign.Batch, step assign.Step, ops assign.Operations) {
+	changes.MarkCommitted(step, ops)
+	for e := range ops.Del {
 		if e.Set == rules.SetService {
-			t.ended(e.Key)
+			t.onFrontendRemoved(e.Key)
 		}
 	}
 }
 
-// replace replaces an outdated table by one with the present rules and all elements, in one transaction.
-func (t *table) replace(changes *assign.Batch) error {
+// replaceTable replaces an outdated table by one with the present rules and all elements, in one transaction.
+func (t *table) replaceTable(changes *assign.Batch) error {
 	b := nfnl.NewBatch()
 	b.DeleteTable(t.ID, t.Name)
 	t.Install(b)
 	for _, set := range rules.NodeSets {
-		b.AddElements(t.ID, t.Name, set, t.node[set]...)
+		b.AddElements(t.ID, t.Name, set, t.nodeElements[set]...)
 	}
 
 	var steps [assign.NumSteps]assign.Operations
 	for step := range assign.NumSteps {
 		steps[step] = changes.Operations(step)
-		t.write(b, steps[step])
+		t.encodeOperations(b, steps[step])
 	}
 
 	if err := t.kernel.Commit(b); err != nil {
@@ -99,34 +99,34 @@ func (t *table) replace(changes *assign.Batch) error {
 	t.outdated = false
 	t.state.AddStaticElements()
 	for step, o := range steps {
-		t.committed(changes, assign.Step(step), o)
+		t.markCommitted(changes, assign.Step(step), o)
 	}
 
-	t.opened()
+	t.onInstalled()
 	return nil
 }
 
-// write encodes operations grouped by set, which takes fewer messages.
-func (t *table) write(b *nfnl.Batch, o assign.Operations) {
+// encodeOperations encodes operations grouped by set, which takes fewer messages.
+func (t *table) encodeOperations(b *nfnl.Batch, o assign.Operations) {
 	enc := rules.Encoder{Family: t.Family}
 	for _, set := range rules.ServiceSets {
 		if set != rules.SetClass {
-			b.DeleteElementsSeq(t.ID, t.Name, set, encoded(o.Del, set, enc.EncodeKey))
+			b.DeleteElementsSeq(t.ID, t.Name, set, encodeSet(o.Del, set, enc.EncodeKey))
 		}
 	}
 
-	t.DeleteClasses(b, classes(o.Del)...)
-	for _, c := range classes(o.Add) {
+	t.DeleteClasses(b, extractClasses(o.Del)...)
+	for _, c := range extractClasses(o.Add) {
 		t.AddClass(b, c)
 	}
 
 	endpoints := t.state.Len(rules.SetEndpoint)
 	for _, set := range rules.ServiceSets {
 		if set != rules.SetClass {
-			b.AddElementsSeq(t.ID, t.Name, set, encoded(o.Add, set, func(e rules.Element) nfnl.Element {
+			b.AddElementsSeq(t.ID, t.Name, set, encodeSet(o.Add, set, func(e rules.Element) nfnl.Element {
 				n := enc.Encode(e)
 				if set == rules.SetEndpoint {
-					n.HasCounter = endpoints < countedEndpoints
+					n.HasCounter = endpoints < maxCountedEndpoints
 					endpoints++
 				}
 				return n
@@ -135,8 +135,8 @@ func (t *table) write(b *nfnl.Batch, o assign.Operations) {
 	}
 }
 
-// encoded yields the elements of one set. Each is valid only until the next one.
-func encoded(all iter.Seq[*rules.Element], set rules.SetName, encode func(rules.Element) nfnl.Element,
+// encodeSet yields the elements of one set. Each is valid only until the next one.
+func encodeSet(all iter.Seq[*rules.Element], set rules.SetName, encode func(rules.Element) nfnl.Element,
 ) iter.Seq[nfnl.Element] {
 	return func(yield func(nfnl.Element) bool) {
 		for e := range all {
@@ -147,7 +147,7 @@ func encoded(all iter.Seq[*rules.Element], set rules.SetName, encode func(rules.
 	}
 }
 
-func classes(all iter.Seq[*rules.Element]) (out []rules.Class) {
+func extractClasses(all iter.Seq[*rules.Element]) (out []rules.Class) {
 	for e := range all {
 		if e.Set == rules.SetClass {
 			out = append(out, e.Class)
@@ -156,16 +156,16 @@ func classes(all iter.Seq[*rules.Element]) (out []rules.Class) {
 	return out
 }
 
-// setNode writes the sets that depend on the node alone, in one transaction. It skips sets that are already right.
-func (t *table) setNode(p nftables.NodePlan, serviceCIDRs []netip.Prefix) error {
-	if t.unfinished {
+// writeNodeSets writes the sets that depend on the node alone, in one transaction. It skips sets that are already right.
+func (t *table) writeNodeSets(plan nftables.NodePlan, serviceCIDRs []netip.Prefix) error {
+	if t.awaitingServices {
 		serviceCIDRs = nil
 	}
 	if t.NoFib {
-		p = p.WithAddrs(t.addrs)
+		plan = plan.WithAddrs(t.localAddrs)
 	}
 
-	t.node = t.NodeElements(p, serviceCIDRs)
+	t.nodeElements = t.NodeElements(plan, serviceCIDRs)
 	if t.outdated {
 		return nil // written with the new table, which replaces this one
 	}
@@ -182,7 +182,7 @@ func (t *table) setNode(p nftables.NodePlan, serviceCIDRs []netip.Prefix) error 
 			b.DeleteElements(t.ID, t.Name, set, nfnl.Element{CatchAll: true})
 		}
 		b.FlushSet(t.ID, t.Name, set)
-		b.AddElements(t.ID, t.Name, set, t.node[set]...)
+		b.AddElements(t.ID, t.Name, set, t.nodeElements[set]...)
 	}
 
 	if err := t.kernel.Commit(b); err != nil {
@@ -191,12 +191,12 @@ func (t *table) setNode(p nftables.NodePlan, serviceCIDRs []netip.Prefix) error 
 	return nil
 }
 
-// transit is longer than a packet needs from one hook of netfilter to the next.
-const transit = 50 * time.Millisecond
+// packetDrainDelay is longer than a packet needs from one hook of netfilter to the next.
+const packetDrainDelay = 50 * time.Millisecond
 
-// remove deletes the table. First it only stops translating new connections: a packet that is translated but no longer
+// deleteTable deletes the table. First it only stops translating new connections: a packet that is translated but no longer
 // masqueraded would lead its connection astray for good.
-func (t *table) remove() error {
+func (t *table) deleteTable() error {
 	tables, err := t.kernel.Tables(t.ID)
 	if err != nil || !slices.ContainsFunc(tables, func(x nfnl.Table) bool { return x.Name == t.Name }) {
 		return err
@@ -218,7 +218,7 @@ func (t *table) remove() error {
 		return err
 	}
 
-	time.Sleep(transit)
+	time.Sleep(packetDrainDelay)
 	b.Reset()
 	b.DeleteTable(t.ID, t.Name)
 	return t.kernel.Commit(b)

@@ -14,7 +14,7 @@ import (
 // UnblockAddrs makes addresses reachable that the Service ranges in the kernel cut off, and returns these addresses. It
 // removes the ranges of their family; the next complete snapshot brings the right ones. It needs no Applier, and works
 // on the tables of earlier versions, also while their agent runs.
-func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (rescued []netip.Addr, err error) {
+func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (unblocked []netip.Addr, err error) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return nil, err
@@ -22,21 +22,21 @@ func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (rescued []netip.Addr, err e
 	defer conn.Close()
 
 	b := nfnl.NewBatch()
-	for _, a := range addrs {
-		dropped, err := drops(conn, a)
+	for _, addr := range addrs {
+		blocked, err := isBlocked(conn, addr)
 		if err != nil {
-			return nil, explainFloor(err)
+			return nil, explainKernelError(err)
 		}
-		if dropped && !slices.Contains(rescued, a) {
-			rescued = append(rescued, a)
-			b.FlushSet(nfnl.FamilyOf(a), DefaultTable, rules.SetServiceCIDRs)
+		if blocked && !slices.Contains(unblocked, addr) {
+			unblocked = append(unblocked, addr)
+			b.FlushSet(nfnl.FamilyOf(addr), DefaultTable, rules.SetServiceCIDRs)
 		}
 	}
-	return rescued, conn.Commit(b)
+	return unblocked, conn.Commit(b)
 }
 
-// drops reports whether an address is in a Service range, and is no ClusterIP.
-func drops(conn *nfnl.Conn, a netip.Addr) (inRange bool, err error) {
+// isBlocked reports whether an address is in a Service range, and is no ClusterIP.
+func isBlocked(conn *nfnl.Conn, a netip.Addr) (inRange bool, err error) {
 	f := nfnl.FamilyOf(a)
 	var nearest netip.Addr // the last bound of a range up to a
 	err = conn.Elements(f, DefaultTable, rules.SetServiceCIDRs, func() {
