@@ -12,51 +12,66 @@ import (
 	"minato/internal/model"
 )
 
-// CallFinder finds the calls of pods. It scans a file only once, however many pods use it. The zero value is ready.
+// CallFinder finds the addresses that pods are configured to call. It scans each file only once, however many pods
+// mount it. The zero value is ready to use.
 type CallFinder struct{ callsByFile map[fileKey][]facts.Call }
 
+// fileKey identifies a mounted file. It includes the text, because variables can differ between pods.
 type fileKey struct {
 	facts.Setting
 	text string
 }
 
-// nonConfigFileRE matches the files that are pages, texts, certificates or dashboards.
+// nonConfigFileRE matches the names of files that hold no settings, such as web pages, certificates and dashboards.
 var nonConfigFileRE = regexp.MustCompile(`(?i)\.(html?|css|js|md|svg|txt|sql|crt|pem|key|pub)$|dashboard|htpasswd`)
 
-// Calls returns the addresses that a pod is configured to call, each one once.
-func (f *CallFinder) Calls(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (all []facts.Call) {
+// Calls returns the addresses that a pod is configured to call, without duplicates.
+func (f *CallFinder) Calls(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) []facts.Call {
 	if f.callsByFile == nil {
 		f.callsByFile = map[fileKey][]facts.Call{}
 	}
 
 	values := Values(pod, configMap)
-	ports := map[portScope]portSetting{}
-	for _, v := range values {
-		if shared, isPort := keyStem(v.Name); isPort && shared != "" && v.Kind == KindEnv { // PORT is the pod's own
-			ports[portScope{shared, v.ContainerIndex}] = portSetting{parsePort(strings.TrimSpace(v.Text)), v.Setting}
-		}
-	}
+	envPorts := findEnvPorts(values)
 
+	var calls []facts.Call
 	for _, v := range values {
 		key := fileKey{v.Setting, v.Text}
-		switch calls, scanned := f.callsByFile[key]; {
+		fileCalls, scanned := f.callsByFile[key]
+		switch {
 		case v.Kind != KindFile:
-			all = append(all, scanValue(v, ports)...)
+			calls = append(calls, scanValue(v, envPorts)...)
 		case scanned:
-			all = append(all, calls...)
+			calls = append(calls, fileCalls...)
 		case !nonConfigFileRE.MatchString(v.Name):
 			f.callsByFile[key] = scanValue(v, nil)
-			all = append(all, f.callsByFile[key]...)
+			calls = append(calls, f.callsByFile[key]...)
 		}
 	}
-	return dedupeCalls(all)
+	return dedupeCalls(calls)
 }
 
-// dedupeCalls keeps the first call to each address. A host without a port adds nothing to one with a port.
+// findEnvPorts returns the environment variables that hold the port of another host, such as DB_PORT. A plain PORT is
+// the pod's own port, so it is skipped.
+func findEnvPorts(values []Value) map[portScope]portSetting {
+	ports := map[portScope]portSetting{}
+	for _, v := range values {
+		stem, isPort := keyStem(v.Name)
+		if isPort && stem != "" && v.Kind == KindEnv {
+			scope := portScope{stem: stem, block: v.ContainerIndex}
+			ports[scope] = portSetting{number: parsePort(strings.TrimSpace(v.Text)), setting: v.Setting}
+		}
+	}
+	return ports
+}
+
+// dedupeCalls keeps one call for each address, and prefers certain calls to guessed ones. A call without a port is
+// dropped if another call has the same host with a port.
 func dedupeCalls(calls []facts.Call) []facts.Call {
 	slices.SortStableFunc(calls, func(a, b facts.Call) int {
 		return cmp.Or(model.CompareBool(a.Port == 0, b.Port == 0), model.CompareBool(a.Guessed, b.Guessed))
 	})
+
 	seen := map[string]bool{}
 	return slices.DeleteFunc(calls, func(c facts.Call) bool {
 		isDuplicate := seen[c.Address()]

@@ -7,7 +7,7 @@ import (
 	"minato/internal/gather/facts"
 )
 
-// The commands that take a host without a key. Only -P is the port of MySQL's clients.
+// These patterns match the arguments of commands such as nc and psql, which name a host without a descriptive key.
 var (
 	netcatArgsRE   = regexp.MustCompile(`^(?:\s+-(?:[wiq]\s*\d+|[a-zA-Z]+\d*))*\s+` + hostPattern + `\s+([\d\x00]+)`)
 	nslookupArgsRE = regexp.MustCompile(`^ +` + hostPattern + `(?:$|[\s;])`)
@@ -15,12 +15,13 @@ var (
 	portFlagRE     = regexp.MustCompile(`^[^;|&]*?\s(?:-([pP])\s*|--port[= ])["']?(\d+)\b`)
 )
 
-// maxArgumentsLen limits the bytes that are searched after a command.
+// maxArgumentsLen is the number of bytes after a command that are searched for a host.
 const maxArgumentsLen = 200
 
-// scanCommandArgs reads the arguments of a known command.
+// scanCommandArgs records the host in the arguments of a well-known command. It ignores other commands.
 func (s *scanner) scanCommandArgs(command, arguments string, offset int) {
-	if len(arguments) > maxArgumentsLen { // a part of a host or a port would be a wrong one
+	if len(arguments) > maxArgumentsLen {
+		// Cut at a space, because half a host or port would be a wrong one.
 		arguments = arguments[:strings.LastIndexByte(arguments[:maxArgumentsLen], ' ')+1]
 	}
 
@@ -30,24 +31,39 @@ func (s *scanner) scanCommandArgs(command, arguments string, offset int) {
 	case "nc", "ncat", "netcat":
 		if m := netcatArgsRE.FindStringSubmatch(arguments); m != nil {
 			s.key = command
-			s.recordCall(facts.Call{Host: m[1], Port: parsePort(m[2])}, offset, false)
+			s.recordCall(facts.Call{Host: m[1], Port: parsePort(m[2])}, offset, portFinal)
 		}
 	case "nslookup":
 		if m := nslookupArgsRE.FindStringSubmatch(arguments); m != nil {
 			s.key = command
-			s.recordCall(facts.Call{Host: m[1]}, offset, false)
+			s.recordCall(facts.Call{Host: m[1]}, offset, portFinal)
 		}
 	case "psql", "pg_isready", "pg_dump", "pg_dumpall", "redis-cli", "mysql", "mysqladmin", "mysqldump", "mariadb":
-		// If there is a second host, one of them may be in a password.
-		if m := hostFlagRE.FindStringSubmatch(arguments); m != nil && !hostFlagRE.MatchString(arguments[len(m[0]):]) {
-			c := facts.Call{Host: m[1]}
-			if p := portFlagRE.FindStringSubmatch(arguments); p != nil && (command[0] != 'm' || p[1] != "p") {
-				c.Port = parsePort(p[2])
-			}
-			s.key = command
-			s.recordCall(c, offset, false)
+		s.scanDatabaseClientArgs(command, arguments, offset)
+	}
+}
+
+// scanDatabaseClientArgs records the host and port in the flags of a database client.
+func (s *scanner) scanDatabaseClientArgs(command, arguments string, offset int) {
+	host := hostFlagRE.FindStringSubmatch(arguments)
+	if host == nil {
+		return
+	}
+	if hostFlagRE.MatchString(arguments[len(host[0]):]) {
+		return // with two hosts, one of them may be part of a password
+	}
+
+	call := facts.Call{Host: host[1]}
+	if port := portFlagRE.FindStringSubmatch(arguments); port != nil {
+		// MySQL and MariaDB clients take the port as -P. Their -p is the password.
+		isPassword := command[0] == 'm' && port[1] == "p"
+		if !isPassword {
+			call.Port = parsePort(port[2])
 		}
 	}
+
+	s.key = command
+	s.recordCall(call, offset, portFinal)
 }
 
 var (
@@ -55,7 +71,8 @@ var (
 	chownRE     = regexp.MustCompile(`\bchown( +-\S+)* +\S+`)
 )
 
-// normalizeLine gives SQL Server's addresses the usual form, and blanks out USER:GROUP. Offsets stay the same.
+// normalizeLine rewrites SQL Server's "host,port" as "host:port", and blanks out chown's USER:GROUP, which looks like
+// an address. The length of the line stays the same, so offsets remain valid.
 func normalizeLine(line string) string {
 	if strings.Contains(line, ",") {
 		for _, m := range sqlServerRE.FindAllStringSubmatchIndex(line, -1) {
@@ -65,6 +82,7 @@ func normalizeLine(line string) string {
 			}
 		}
 	}
+
 	if !strings.Contains(line, "chown") {
 		return line
 	}

@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// keyRole is what the name of a setting says about its value.
+// keyRole is the kind of value that a setting holds, judging by its name.
 type keyRole uint8
 
 const (
 	roleNone      keyRole = iota
 	roleSecret            // a credential
-	roleUnrelated         // an address to listen at, one for browsers, or something that only looks like one
-	roleAddress           // usually with a port
-	roleHost              // its port may have a setting of its own
+	roleUnrelated         // a listen address, a URL for browsers, or text that only looks like an address
+	roleAddress           // an address, usually with a port
+	roleHost              // a host name, whose port may be in another setting
 )
 
 func wordSet(words string) map[string]bool {
@@ -40,7 +40,7 @@ var (
 	nginxDirectives = wordSet("proxy_pass grpc_pass fastcgi_pass uwsgi_pass scgi_pass")
 )
 
-// splitName splits a name in any of the usual styles, such as DB_HOST, --db-host or dbHost.
+// splitName splits a name such as DB_HOST, --db-host or dbHost into lower-case words.
 func splitName(name string) []string {
 	if strings.ToLower(name) != name && strings.ToUpper(name) != name {
 		name = camelCaseRE.ReplaceAllString(name, "$1 $2")
@@ -48,7 +48,8 @@ func splitName(name string) []string {
 	return strings.FieldsFunc(strings.ToLower(name), func(c rune) bool { return c < 'a' || c > 'z' })
 }
 
-// classifyKey lets the last word decide between credentials and addresses, as in AUTH_URL and DB_HOST_PASSWORD.
+// classifyKey returns the role of a setting by its name. The last word takes precedence: AUTH_URL is an address, and
+// DB_HOST_PASSWORD is a secret.
 func classifyKey(name string) keyRole {
 	words := splitName(name)
 	if len(words) == 0 {
@@ -68,6 +69,7 @@ func classifyKey(name string) keyRole {
 	case addressWords[last], nginxDirectives[name]:
 		role = roleAddress
 	case strings.HasSuffix(last, "port"):
+		// A port is no secret, even in AUTH_PORT.
 	case has(secretWords) || secretPartsRE.MatchString(text):
 		return roleSecret
 	}
@@ -78,18 +80,22 @@ func classifyKey(name string) keyRole {
 	return role
 }
 
-// keyStem returns the part of a name that its host and its port share, as "db" for DB_HOST, DB_PORT and PGPORT.
-func keyStem(name string) (shared string, isPort bool) {
-	text := strings.TrimSuffix(strings.TrimSuffix(strings.Join(splitName(name), ""), "number"), "value")
-	for _, end := range []string{"port", "host", "hostname", "server", "address", "addr", "url", "endpoint"} {
-		if before, ok := strings.CutSuffix(text, end); ok {
-			return before + strings.Map(keepDigit, name), end == "port"
+// keyStem returns the part of a name that a host setting and its port setting share, such as "db" for DB_HOST and
+// DB_PORT. Digits are part of the stem, so that DB1_HOST and DB2_HOST differ.
+func keyStem(name string) (stem string, isPort bool) {
+	text := strings.Join(splitName(name), "")
+	text = strings.TrimSuffix(text, "number")
+	text = strings.TrimSuffix(text, "value")
+
+	for _, suffix := range []string{"port", "host", "hostname", "server", "address", "addr", "url", "endpoint"} {
+		if prefix, ok := strings.CutSuffix(text, suffix); ok {
+			return prefix + strings.Map(keepDigit, name), suffix == "port"
 		}
 	}
 	return unresolvedVariable, false
 }
 
-// keepDigit tells DB1_HOST from DB2_HOST.
+// keepDigit is a mapping for strings.Map that drops everything but digits.
 func keepDigit(c rune) rune {
 	if c < '0' || c > '9' {
 		return -1

@@ -1,8 +1,7 @@
-// Package podconfig reads how a pod is configured, and finds the addresses that it is meant to call: in its variables,
-// its commands, and the ConfigMaps that it uses.
+// Package podconfig finds the addresses that a pod is configured to call. It searches the pod's environment variables,
+// its commands, and the ConfigMaps that it mounts.
 //
-// It reads no Secrets. Of an address it returns only the scheme, the host and the port, because a password may stand
-// beside them.
+// It reads no Secrets. It returns only the scheme, host and port of an address, because the rest may hold a password.
 package podconfig
 
 import (
@@ -13,19 +12,19 @@ import (
 	"slices"
 	"strings"
 
-	"minato/internal/gather/facts"
-
 	corev1 "k8s.io/api/core/v1"
+
+	"minato/internal/gather/facts"
 )
 
-// ValueKind is the kind of a Value.
+// ValueKind says where in a container's configuration a Value comes from.
 type ValueKind uint8
 
-// The forms.
+// The kinds of values.
 const (
-	KindEnv     ValueKind = iota
-	KindCommand           // with the arguments
-	KindFile
+	KindEnv     ValueKind = iota // an environment variable
+	KindCommand                  // the command with its arguments
+	KindFile                     // a file mounted from a ConfigMap
 )
 
 // Value is one setting of a container.
@@ -33,19 +32,19 @@ type Value struct {
 	facts.Setting
 	Kind           ValueKind
 	Text           string
-	Unexpanded     string // Text with the references to variables in place of their values
+	Unexpanded     string // Text before references to variables were expanded
 	ContainerIndex int
-	// WordFields has the field of each word of a Command, by the offset in Text at which that word starts.
+	// WordFields maps the offset of each word in a command's Text to the pod field that holds the word.
 	WordFields map[int]string
 }
 
-// unresolvedVariable takes the place of a variable whose value cannot be read.
+// unresolvedVariable replaces a reference to a variable whose value cannot be read.
 const unresolvedVariable = "\x00"
 
-// variableRefRE matches $(NAME) of Kubernetes, the variables of shells and of Spring, and templates.
+// variableRefRE matches a reference to a variable: Kubernetes' $(NAME), and the forms of shells, Spring and templates.
 var variableRefRE = regexp.MustCompile(`\$\([\w.-]+\)|\$\{[^{}]*\}|\$\w+|\{\{[^{}]*\}\}|%\(\w+\)s`)
 
-// maxExpandedLen limits a value with its variables, which may double from one variable to the next.
+// maxExpandedLen limits the size of a value after expansion. Without it, the size could double with each variable.
 const maxExpandedLen = 1 << 20
 
 // containerReader collects the settings of one container.
@@ -58,25 +57,35 @@ type containerReader struct {
 	variables    map[string]Value
 }
 
-// Values returns the settings of all containers, with the values of the variables in them. configMap returns nil for a
-// ConfigMap that cannot be read.
+// Values returns the settings of all containers of a pod, with references to variables expanded. configMap must return
+// nil for a ConfigMap that cannot be read.
 func Values(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (values []Value) {
 	containers := slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers)
 	for i := range containers {
-		c := containerReader{&containers[i], pod, i, fmt.Sprintf("spec.containers[%d]", i), configMap, map[string]Value{}}
-		if init := i - len(pod.Spec.Containers); init >= 0 {
-			c.fieldPath = fmt.Sprintf("spec.initContainers[%d]", init)
+		c := containerReader{
+			Container:    &containers[i],
+			pod:          pod,
+			index:        i,
+			fieldPath:    fmt.Sprintf("spec.containers[%d]", i),
+			getConfigMap: configMap,
+			variables:    map[string]Value{},
 		}
+		if initIndex := i - len(pod.Spec.Containers); initIndex >= 0 {
+			c.fieldPath = fmt.Sprintf("spec.initContainers[%d]", initIndex)
+		}
+
 		c.readVariables()
 		for _, name := range slices.Sorted(maps.Keys(c.variables)) {
 			values = append(values, c.variables[name])
 		}
-		values = append(append(values, c.commandLine()), c.mountedFiles()...)
+		values = append(values, c.commandLine())
+		values = append(values, c.mountedFiles()...)
 	}
 	return values
 }
 
-// readVariables follows the kubelet: env comes after envFrom, and may refer to the variables before it.
+// readVariables reads the environment in the kubelet's order: env overrides envFrom, and may refer to earlier
+// variables.
 func (c containerReader) readVariables() {
 	set := func(at facts.Setting, text string) {
 		c.variables[at.Name] = Value{Setting: at, Text: text, Unexpanded: text, ContainerIndex: c.index}
@@ -95,7 +104,12 @@ func (c containerReader) readVariables() {
 		at := facts.Setting{Name: e.Name, Field: fmt.Sprintf("%s.env[%d].value", c.fieldPath, i)}
 		switch from := e.ValueFrom; {
 		case from == nil:
-			c.variables[e.Name] = Value{Setting: at, Text: c.expandVariables(e.Value), Unexpanded: e.Value, ContainerIndex: c.index}
+			c.variables[e.Name] = Value{
+				Setting:        at,
+				Text:           c.expandVariables(e.Value),
+				Unexpanded:     e.Value,
+				ContainerIndex: c.index,
+			}
 		case from.FieldRef != nil && from.FieldRef.FieldPath == "metadata.namespace":
 			set(at, c.pod.Namespace)
 		case from.ConfigMapKeyRef != nil:
@@ -118,11 +132,13 @@ func (c containerReader) configMapData(configMap string) map[string]string {
 	return nil
 }
 
-// expandVariables replaces the references to variables. It leaves out credentials, which would lose their names.
+// expandVariables replaces references to variables with their values. It does not expand credentials, because only
+// their names mark them as secret.
 func (c containerReader) expandVariables(text string) string {
 	if !strings.Contains(text, "$") && !strings.Contains(text, "{{") && !strings.Contains(text, "%(") {
 		return text
 	}
+
 	bytesLeft := maxExpandedLen - len(text)
 	return variableRefRE.ReplaceAllStringFunc(text, func(written string) string {
 		name, _, _ := strings.Cut(strings.Trim(written, "$(){}"), ":") // without a default
@@ -135,7 +151,7 @@ func (c containerReader) expandVariables(text string) string {
 	})
 }
 
-// commandLine joins the words, because a flag and its value are often two of them.
+// commandLine returns the command and its arguments as one text, because a flag and its value are often separate words.
 func (c containerReader) commandLine() Value {
 	v := Value{
 		Setting:        facts.Setting{Name: "the command of " + c.Name},
@@ -159,41 +175,51 @@ func (c containerReader) commandLine() Value {
 	return v
 }
 
-// mountedFiles returns the keys of the ConfigMaps that the container mounts.
-func (c containerReader) mountedFiles() (all []Value) {
+// mountedFiles returns the files that the container mounts from ConfigMaps.
+func (c containerReader) mountedFiles() (files []Value) {
 	for _, mount := range c.VolumeMounts {
-		add := func(configMap string, items []corev1.KeyToPath) {
-			data := c.configMapData(configMap)
-			for _, key := range slices.Sorted(maps.Keys(data)) {
-				i := slices.IndexFunc(items, func(item corev1.KeyToPath) bool { return item.Key == key })
-				file := key
-				if i >= 0 {
-					file = items[i].Path
-				}
-
-				if (i >= 0 || len(items) == 0) && (mount.SubPath == "" || mount.SubPath == file) {
-					all = append(all, Value{
-						Setting:        configMapSetting(key, configMap, key),
-						Kind:           KindFile,
-						ContainerIndex: c.index,
-						Text:           c.expandVariables(strings.TrimPrefix(data[key], "\ufeff")),
-						Unexpanded:     data[key],
-					})
-				}
+		for _, volume := range c.pod.Spec.Volumes {
+			if volume.Name != mount.Name {
+				continue
 			}
-		}
 
-		for _, v := range c.pod.Spec.Volumes {
-			if v.Name == mount.Name && v.ConfigMap != nil {
-				add(v.ConfigMap.Name, v.ConfigMap.Items)
-			} else if v.Name == mount.Name && v.Projected != nil {
-				for _, s := range v.Projected.Sources {
-					if s.ConfigMap != nil {
-						add(s.ConfigMap.Name, s.ConfigMap.Items)
+			switch {
+			case volume.ConfigMap != nil:
+				files = append(files, c.configMapFiles(mount, volume.ConfigMap.Name, volume.ConfigMap.Items)...)
+			case volume.Projected != nil:
+				for _, source := range volume.Projected.Sources {
+					if source.ConfigMap != nil {
+						files = append(files, c.configMapFiles(mount, source.ConfigMap.Name, source.ConfigMap.Items)...)
 					}
 				}
 			}
 		}
 	}
-	return all
+	return files
+}
+
+// configMapFiles returns the keys of a ConfigMap that are visible in a mount. Empty items select all keys.
+func (c containerReader) configMapFiles(mount corev1.VolumeMount, name string, items []corev1.KeyToPath) []Value {
+	var files []Value
+	data := c.configMapData(name)
+	for _, key := range slices.Sorted(maps.Keys(data)) {
+		path := key
+		i := slices.IndexFunc(items, func(item corev1.KeyToPath) bool { return item.Key == key })
+		if i >= 0 {
+			path = items[i].Path
+		}
+
+		selected := i >= 0 || len(items) == 0
+		mounted := mount.SubPath == "" || mount.SubPath == path
+		if selected && mounted {
+			files = append(files, Value{
+				Setting:        configMapSetting(key, name, key),
+				Kind:           KindFile,
+				ContainerIndex: c.index,
+				Text:           c.expandVariables(strings.TrimPrefix(data[key], "\ufeff")),
+				Unexpanded:     data[key],
+			})
+		}
+	}
+	return files
 }

@@ -11,11 +11,20 @@ import (
 	"minato/internal/gather/facts"
 )
 
-// portScope is where a host looks for its port: among the variables of a container, or in one block of a text.
+// portScope pairs a host setting with its port setting. Both have the same key stem, and are in the same block of a
+// file or among the environment variables of the same container.
 type portScope struct {
-	stem  string
-	block int
+	stem  string // see keyStem
+	block int    // the ID of the block, or the index of the container
 }
+
+// portSource says whether a separate setting, such as DB_PORT, may still supply the port of a call.
+type portSource bool
+
+const (
+	portFinal       portSource = false
+	portFromSetting portSource = true
+)
 
 type portSetting struct {
 	number  uint16 // 0 if it is not known
@@ -26,23 +35,24 @@ type portSetting struct {
 type scanner struct {
 	Value
 	calls            []facts.Call
-	callsWithoutPort map[int]portScope // the calls that a port setting may complete, by their index
+	callsWithoutPort map[int]portScope // by index in calls; a port setting may complete them
 	ports            map[portScope]portSetting
-	// isSourceCode says that the value is source code, in which a plain word is a variable.
+	// isSourceCode is true if the value is a source file. A plain word in it is a variable, not a host.
 	isSourceCode bool
 
-	lineOffset     int    // the offset of the line
+	lineOffset     int    // where the current line starts in Text
 	wordContinues  bool   // a backslash continues the last word of the line, which may be a password
-	key            string // the last word that may name the next ones
-	parentKey      string // of the list that the line is an item of
+	key            string // the most recent word that may be the key of the following words
+	parentKey      string // the key of the enclosing block, such as the name of a YAML list
 	blocks         []block
-	nginxUpstreams map[string]bool // the upstreams of nginx, which only look like hosts
+	nginxUpstreams map[string]bool // names of nginx upstream blocks, which only look like hosts
 }
 
 // block is a run of lines with the same indentation.
 type block struct {
-	indent, id int
-	lastKey    string // of its last line
+	indent  int
+	id      int    // the offset of its first line
+	lastKey string // the first word of its latest line
 }
 
 const hostPattern = `(\[[0-9a-fA-F:]+\]|[a-zA-Z0-9\x00][\w\x00.-]*)`
@@ -55,8 +65,16 @@ var (
 	assignmentRE = regexp.MustCompile(`^["']?\s*[:=]\s*["'\[]*$`)
 )
 
-// scanValue returns the calls of a value. variables has the port settings among the pod's variables.
-func scanValue(v Value, variables map[portScope]portSetting) []facts.Call {
+// scanValue returns the calls in a value. envPorts has the port settings among the pod's environment variables.
+func scanValue(v Value, envPorts map[portScope]portSetting) []facts.Call {
+	role := classifyKey(v.Name)
+	if role == roleSecret && v.Kind != KindCommand {
+		return nil
+	}
+	if role == roleUnrelated && v.Kind == KindEnv {
+		return nil
+	}
+
 	s := scanner{
 		Value:            v,
 		callsWithoutPort: map[int]portScope{},
@@ -64,31 +82,48 @@ func scanValue(v Value, variables map[portScope]portSetting) []facts.Call {
 		nginxUpstreams:   map[string]bool{},
 		isSourceCode:     v.Kind == KindFile && sourceFileRE.MatchString(v.Name),
 	}
-	if r := classifyKey(v.Name); v.Kind != KindCommand && (r == roleSecret || (r == roleUnrelated && v.Kind == KindEnv)) {
-		return nil
-	}
-
 	for line := range strings.Lines(v.Text) {
 		s.scanLine(line)
 		s.lineOffset += len(line)
 	}
 
-	for i, at := range s.callsWithoutPort {
-		c := &s.calls[i]
-		port, found := s.ports[at]
-		for shared := at.stem; v.Kind == KindEnv && !found && len(shared) > 1; shared = shared[1:] {
-			port, found = variables[portScope{shared, v.ContainerIndex}] // API_PORT may belong to SHOP_API_URL
+	s.completePorts(envPorts)
+
+	return slices.DeleteFunc(s.calls, func(call facts.Call) bool {
+		return s.nginxUpstreams[call.Host] && call.PortSetting == facts.Setting{}
+	})
+}
+
+// completePorts gives the calls without a port the port from the matching setting, if there is one.
+func (s *scanner) completePorts(envPorts map[portScope]portSetting) {
+	for i, scope := range s.callsWithoutPort {
+		call := &s.calls[i]
+		if port, ok := s.findPort(scope, envPorts); ok {
+			call.Port = port.number
+			call.PortSetting = port.setting
 		}
-		if found {
-			c.Port = port.number
-			c.PortSetting = port.setting
+
+		// In a file, a bare word may be anything, such as the label of a metric.
+		if s.Kind == KindFile && call.Port == 0 && !isClusterName(call.Host) {
+			call.Guessed = true
 		}
-		c.Guessed = c.Guessed || (v.Kind == KindFile && c.Port == 0 && !isClusterName(c.Host)) // such as a label of a metric
+	}
+}
+
+// findPort returns the port setting for a host. Among environment variables, a suffix of the stem matches too:
+// API_PORT may belong to SHOP_API_URL.
+func (s *scanner) findPort(scope portScope, envPorts map[portScope]portSetting) (portSetting, bool) {
+	port, ok := s.ports[scope]
+	if ok || s.Kind != KindEnv {
+		return port, ok
 	}
 
-	return slices.DeleteFunc(s.calls, func(c facts.Call) bool {
-		return s.nginxUpstreams[c.Host] && c.PortSetting == facts.Setting{}
-	})
+	for stem := scope.stem; len(stem) > 1; stem = stem[1:] {
+		if port, ok := envPorts[portScope{stem: stem, block: s.ContainerIndex}]; ok {
+			return port, true
+		}
+	}
+	return portSetting{}, false
 }
 
 func (s *scanner) scanLine(line string) {
@@ -100,58 +135,75 @@ func (s *scanner) scanLine(line string) {
 		s.trackBlock(line)
 	}
 
-	line, open := s.stripComment(line)
-	if open {
+	line, inPassword := s.stripComment(line)
+	if inPassword {
 		return
 	}
-
 	line = normalizeLine(line)
+
 	s.key = s.parentKey
 	if s.Kind == KindEnv {
 		s.key = s.Name
 	}
 
-	assigned := s.key != ""
+	// URLs and the plain words between them alternate.
+	expectValue := s.key != ""
 	from := 0
-	urls := findSchemes(line)
-	for i, at := range urls {
-		end := len(line)
-		if i+1 < len(urls) {
-			end = urls[i+1][0]
+	schemes := findSchemes(line)
+	for i, match := range schemes {
+		schemeStart, schemeEnd := match[0], match[1]
+		nextURL := len(line)
+		if i+1 < len(schemes) {
+			nextURL = schemes[i+1][0]
 		}
-		s.scanWords(line[:at[0]], from, assigned)
-		from = at[1] + s.scanURL(line[at[0]:at[1]-len("://")], line[at[1]:end], at[0])
-		assigned = false
+
+		s.scanWords(line[:schemeStart], from, expectValue)
+
+		scheme := line[schemeStart : schemeEnd-len("://")]
+		from = schemeEnd + s.scanURL(scheme, line[schemeEnd:nextURL], schemeStart)
+		expectValue = false
 	}
-	s.scanWords(line, from, assigned)
+	s.scanWords(line, from, expectValue)
 }
 
-// findSchemes returns the places of the schemes of URLs, without those that may be a part of the password before them.
-func findSchemes(line string) (all [][]int) {
+// findSchemes returns the start and end of each URL scheme in a line. It skips a scheme that may be part of the
+// previous URL's password.
+func findSchemes(line string) (schemes [][]int) {
 	if !strings.Contains(line, "://") {
 		return nil
 	}
-	for _, at := range schemeRE.FindAllStringIndex(line, -1) {
-		rest := line[at[1]:]
-		if len(all) == 0 || strings.ContainsAny(line[all[len(all)-1][1]:at[0]], " \t") ||
-			!strings.Contains(rest[:indexOrEnd(rest, " \t")], "@") {
-			all = append(all, at)
+
+	for _, match := range schemeRE.FindAllStringIndex(line, -1) {
+		if len(schemes) > 0 {
+			sincePrevious := line[schemes[len(schemes)-1][1]:match[0]]
+			rest := line[match[1]:]
+			restOfWord := rest[:indexOrEnd(rest, " \t")]
+			if !strings.ContainsAny(sincePrevious, " \t") && strings.Contains(restOfWord, "@") {
+				continue
+			}
 		}
+		schemes = append(schemes, match)
 	}
-	return all
+	return schemes
 }
 
-// trackBlock finds the block of a line, in which hosts and ports belong together, and the key above it.
+// trackBlock updates the stack of blocks for a line of a file, and sets parentKey. A host and a port belong together
+// only within one block.
 func (s *scanner) trackBlock(line string) {
 	text := strings.TrimLeft(line, " \t-")
 	indent := len(line) - len(text)
-	item := strings.Contains(line[:len(line)-len(text)], "-")
-	for n := len(s.blocks); n > 0 && (s.blocks[n-1].indent > indent ||
-		(s.blocks[n-1].indent == indent && (item || strings.HasPrefix(text, "[")))); n-- {
+
+	// A list item or an INI section starts a new block at the same indentation.
+	startsBlock := strings.Contains(line[:indent], "-") || strings.HasPrefix(text, "[")
+	for len(s.blocks) > 0 {
+		top := s.blocks[len(s.blocks)-1]
+		if top.indent < indent || (top.indent == indent && !startsBlock) {
+			break
+		}
 		if strings.TrimSpace(text) == "" { // only dashes
 			return
 		}
-		s.blocks = s.blocks[:n-1]
+		s.blocks = s.blocks[:len(s.blocks)-1]
 	}
 
 	if n := len(s.blocks); n == 0 || s.blocks[n-1].indent < indent {
@@ -163,137 +215,184 @@ func (s *scanner) trackBlock(line string) {
 	s.parentKey = ""
 	if n > 1 {
 		s.parentKey = s.blocks[n-2].lastKey
-	} else if !strings.Contains(strings.TrimSpace(s.Text), "\n") { // a file for each setting
+	} else if !strings.Contains(strings.TrimSpace(s.Text), "\n") { // the file holds one setting, and is named after it
 		s.parentKey = s.Name
 	}
 }
 
-// scanURL reads what follows a scheme, and returns the length of the URL. An @ that is not in the authority may end a
-// password with a slash or a space, so nothing before it counts.
-func (s *scanner) scanURL(written, rest string, offset int) (length int) {
+// scanURL records the hosts of a URL. rest is the text after "://", and the result is how many of its bytes belong to
+// the URL.
+func (s *scanner) scanURL(rawScheme, rest string, offset int) (length int) {
 	length = indexOrEnd(rest, " \t\n\"'`")
 	authority := rest[:indexOrEnd(rest[:length], "/?#")]
-	if i := strings.LastIndexByte(rest, '@'); i >= len(authority) || (i >= 0 && urlOptionRE.MatchString(rest[:i])) {
-		return i + indexOrEnd(rest[i:], " \t\n")
+
+	// An @ after the authority may end a password that contains a slash or a space. An @ after an option may be part
+	// of a password. In both cases, nothing before it is safe to report.
+	if at := strings.LastIndexByte(rest, '@'); at >= 0 {
+		if at >= len(authority) || urlOptionRE.MatchString(rest[:at]) {
+			return at + indexOrEnd(rest[at:], " \t\n")
+		}
 	}
 
-	c := facts.Call{Scheme: strings.ToLower(strings.TrimPrefix(written, "jdbc:"))}
-	c.Scheme, _, _ = strings.Cut(c.Scheme[strings.LastIndexByte(c.Scheme, ':')+1:], "+") // as in postgresql+psycopg
+	scheme := baseScheme(rawScheme)
 	hosts := authority[strings.LastIndexByte(authority, '@')+1:]
-	if c.Scheme == "dns" && authority == "" { // a target of gRPC
-		c.Scheme = ""
+	if scheme == "dns" && authority == "" { // a gRPC target, as in dns:///db:50051
+		scheme = ""
 		hosts = strings.TrimPrefix(rest[:length], "/")
 	}
+	hosts = hosts[:indexOrEnd(hosts, ";&")]
 
-	for one := range strings.SplitSeq(hosts[:indexOrEnd(hosts, ";&")], ",") {
-		m := hostPortRE.FindStringSubmatch(one)
-		if m == nil || strings.HasSuffix(written, "+srv") {
+	for hostPort := range strings.SplitSeq(hosts, ",") {
+		m := hostPortRE.FindStringSubmatch(hostPort)
+		if m == nil || strings.HasSuffix(rawScheme, "+srv") {
 			break
 		}
 
-		c.Host, c.Port, c.Guessed = m[1], parsePort(m[2]), s.Kind != KindEnv && s.currentRole() < roleAddress
-		usual := facts.DefaultPort(c.Scheme)
-		if strings.HasPrefix(one[len(m[1]):], ":") {
-			if c.Port != 0 || strings.Contains(m[2], unresolvedVariable) {
-				s.recordCall(c, offset, false)
+		host, port := m[1], m[2]
+		call := facts.Call{
+			Scheme:  scheme,
+			Host:    host,
+			Port:    parsePort(port),
+			Guessed: s.Kind != KindEnv && s.currentRole() < roleAddress,
+		}
+		if !strings.HasPrefix(hostPort[len(host):], ":") {
+			call.Port = facts.DefaultPort(scheme)
+			if call.Port != 0 {
+				s.recordCall(call, offset, portFromSetting)
 			}
-		} else {
-			c.Port = usual
-			if usual != 0 {
-				s.recordCall(c, offset, true)
-			}
+		} else if call.Port != 0 || strings.Contains(port, unresolvedVariable) {
+			s.recordCall(call, offset, portFinal)
 		}
 	}
 	return length
 }
 
-// currentRole is that of the current key. The key above a line can make all of its values credentials.
+// baseScheme returns the protocol of a compound scheme, such as "postgresql" for jdbc:postgresql or postgresql+psycopg.
+func baseScheme(scheme string) string {
+	scheme = strings.ToLower(strings.TrimPrefix(scheme, "jdbc:"))
+	scheme = scheme[strings.LastIndexByte(scheme, ':')+1:]
+	scheme, _, _ = strings.Cut(scheme, "+")
+	return scheme
+}
+
+// currentRole returns the role of the current key. A parent key can mark all values below it as secret or unrelated.
 func (s *scanner) currentRole() keyRole {
-	r := classifyKey(s.key)
-	if above := classifyKey(s.parentKey); above == roleUnrelated || (above == roleSecret && r == roleNone) {
-		return above
+	role := classifyKey(s.key)
+	parentRole := classifyKey(s.parentKey)
+	if parentRole == roleUnrelated || (parentRole == roleSecret && role == roleNone) {
+		return parentRole
 	}
-	return r
+	return role
 }
 
-// scanWords reads a line from an offset on. assigned says that its first word is the value of the current key.
-func (s *scanner) scanWords(line string, from int, assigned bool) {
+// scanWords records the hosts and ports among the words of line[from:]. expectValue is true if the first word is the
+// value of the current key.
+func (s *scanner) scanWords(line string, from int, expectValue bool) {
 	if i := strings.LastIndexByte(line[from:], '@'); i >= 0 {
-		from = s.skipCredentials(line, from, from+i, assigned)
-		assigned = false
+		from = s.skipCredentials(line, from, from+i, expectValue)
+		expectValue = false
 	}
 
-	all := wordRE.FindAllStringIndex(line[from:], -1)
-	for i, at := range all {
-		start, end := from+at[0], from+at[1]
-		text := line[start:end]
-		next := len(line)
-		if i+1 < len(all) {
-			next = from + all[i+1][0]
+	words := wordRE.FindAllStringIndex(line[from:], -1)
+	for i, match := range words {
+		start, end := from+match[0], from+match[1]
+		word := line[start:end]
+		isLast := i+1 == len(words)
+		separator := line[end:]
+		if !isLast {
+			separator = line[end : from+words[i+1][0]]
 		}
 
-		names := strings.HasSuffix(text, ":") || text[0] == '-' || strings.Contains(line[end:next], "=") ||
-			assignmentRE.MatchString(line[end:next])
-		switch {
-		case text == ":" || (text == "-" && s.Kind == KindFile):
-			assigned = s.key != ""
-		case !names && s.scanValueWord(text, start, assigned && (len(all) == i+1 || !s.isKeyInherited() ||
-			strings.Contains(line[end:next], ","))):
-			assigned = assigned && !strings.Contains(line[end:next], ";")
-		case s.currentRole() == roleSecret && (assigned || !names): // a list of credentials has no further keys
-			assigned = false
-			if s.Kind == KindCommand && text[0] == '-' {
-				s.key = text
-				assigned = true
-			}
-		default:
-			s.scanCommandArgs(text, line[end:], start)
-			s.key = strings.TrimSuffix(text, ":")
-			assigned = names || (s.Kind == KindFile && len(all) == 2 && strings.EqualFold(text, "host")) // as in Fluent Bit
+		if word == ":" || (word == "-" && s.Kind == KindFile) {
+			expectValue = s.key != ""
+			continue
 		}
+
+		isKey := looksLikeKey(word, separator)
+		if !isKey {
+			// A word that other words follow may be part of a sentence, unless its key is on the same line.
+			isWholeValue := expectValue && (isLast || !s.isKeyInherited() || strings.Contains(separator, ","))
+			if s.scanValueWord(word, start, isWholeValue) {
+				expectValue = expectValue && !strings.Contains(separator, ";")
+				continue
+			}
+		}
+
+		// A credential must not become the key of the next word. Only the next flag of a command ends the secret.
+		if s.currentRole() == roleSecret && (expectValue || !isKey) {
+			expectValue = s.Kind == KindCommand && word[0] == '-'
+			if expectValue {
+				s.key = word
+			}
+			continue
+		}
+
+		s.scanCommandArgs(word, line[end:], start)
+		s.key = strings.TrimSuffix(word, ":")
+		isFluentBitHost := s.Kind == KindFile && len(words) == 2 && strings.EqualFold(word, "host") // "Host db"
+		expectValue = isKey || isFluentBitHost
 	}
 }
 
-// isKeyInherited reports whether the current key is not in the line, which may then be a sentence or a directive.
+// looksLikeKey reports whether a word is a flag, or is followed by a separator that assigns a value to it.
+func looksLikeKey(word, separator string) bool {
+	if strings.HasSuffix(word, ":") || word[0] == '-' {
+		return true
+	}
+	return strings.Contains(separator, "=") || assignmentRE.MatchString(separator)
+}
+
+// isKeyInherited reports whether the current key comes from the variable's name or the parent block, and not from the
+// line itself. Such a line may be a sentence or a directive.
 func (s *scanner) isKeyInherited() bool {
 	return (s.Kind == KindEnv && s.key == s.Name) || (s.Kind == KindFile && s.key == s.parentKey)
 }
 
-// scanValueWord reads a word that is no key, and reports whether it is a host or a port. assigned says that it is the whole
-// value of its key, and not a word of a sentence.
-func (s *scanner) scanValueWord(text string, offset int, assigned bool) bool {
-	if shared, isPort := keyStem(s.key); isPort && (parsePort(text) != 0 || text == unresolvedVariable) {
-		s.ports[portScope{shared, s.blockID()}] = portSetting{parsePort(text), s.settingAt(offset)}
+// scanValueWord records a word if it is a host or a port, and reports whether it is one. isWholeValue is true if the
+// word is the entire value of its key, and not part of a sentence.
+func (s *scanner) scanValueWord(word string, offset int, isWholeValue bool) bool {
+	stem, isPortKey := keyStem(s.key)
+	if isPortKey && (parsePort(word) != 0 || word == unresolvedVariable) {
+		scope := portScope{stem: stem, block: s.blockID()}
+		s.ports[scope] = portSetting{number: parsePort(word), setting: s.settingAt(offset)}
 		return true
 	}
 
-	m := hostPortRE.FindStringSubmatch(text)
+	m := hostPortRE.FindStringSubmatch(word)
 	if m == nil {
 		return false
 	}
-	if s.isSourceCode && !isClusterName(m[1]) {
+	host, port := m[1], m[2]
+	inCluster := isClusterName(host)
+	if s.isSourceCode && !inCluster {
 		return false
 	}
 
-	r := s.currentRole()
-	hasPort := strings.HasPrefix(text[len(m[1]):], ":")
-	c := facts.Call{Host: m[1], Port: parsePort(m[2]), Guessed: r < roleAddress && !isClusterName(m[1])}
+	role := s.currentRole()
+	hasPort := strings.HasPrefix(word[len(host):], ":")
+	call := facts.Call{Host: host, Port: parsePort(port), Guessed: role < roleAddress && !inCluster}
 	switch {
-	case hasPort && c.Port == 0 && m[2] != unresolvedVariable, c.Guessed && c.Port < 20: // redis:7 is an image
+	case hasPort && call.Port == 0 && port != unresolvedVariable:
 		return false
-	case !hasPort && r >= roleAddress && assigned:
-		c.Guessed = r != roleHost && !isClusterName(c.Host)
-	case !hasPort && !isClusterName(c.Host):
+	case call.Guessed && call.Port < 20: // redis:7 is an image
+		return false
+	case hasPort:
+		s.recordCall(call, offset, portFinal)
+		return true
+	case role >= roleAddress && isWholeValue:
+		call.Guessed = role != roleHost && !inCluster
+	case !inCluster:
 		return false
 	}
 
-	s.recordCall(c, offset, !hasPort)
+	s.recordCall(call, offset, portFromSetting)
 	return true
 }
 
-// isClusterName reports whether a host has the form that only the names of Services have.
+// isClusterName reports whether host is the DNS name of a Service, such as db.shop.svc.
 func isClusterName(host string) bool { return strings.Contains(host+".", ".svc.") }
 
+// blockID identifies the current block. Outside of files, each line is its own block.
 func (s *scanner) blockID() int {
 	if len(s.blocks) == 0 {
 		return s.lineOffset
@@ -303,40 +402,58 @@ func (s *scanner) blockID() int {
 
 var notHosts = wordSet("localhost true false yes no on off none null auto any all default host")
 
-// recordCall keeps a call, unless it is to the pod itself. open says that the text has no port.
-func (s *scanner) recordCall(c facts.Call, offset int, open bool) {
-	c.Host = strings.ToLower(strings.Trim(c.Host, "[]"))
-	a, notAddr := netip.ParseAddr(c.Host)
-	if r := s.currentRole(); r == roleSecret || r == roleUnrelated || strings.Contains(c.Host, unresolvedVariable) ||
-		notHosts[strings.TrimSuffix(c.Host, ".")] ||
-		(notAddr == nil && !a.IsGlobalUnicast()) || (notAddr != nil && !strings.ContainsFunc(c.Host, unicode.IsLetter)) {
+// recordCall adds a call to the result. It skips credentials, and hosts that cannot be another workload.
+func (s *scanner) recordCall(call facts.Call, offset int, source portSource) {
+	role := s.currentRole()
+	if role == roleSecret || role == roleUnrelated {
 		return
 	}
 
-	c.HostSetting = s.settingAt(offset)
-	if open {
-		shared, _ := keyStem(s.key)
-		s.callsWithoutPort[len(s.calls)] = portScope{shared, s.blockID()}
-	} else {
-		c.PortSetting = c.HostSetting
+	call.Host = strings.ToLower(strings.Trim(call.Host, "[]"))
+	if !isRemoteHost(call.Host) {
+		return
 	}
-	s.calls = append(s.calls, c)
+
+	call.HostSetting = s.settingAt(offset)
+	if source == portFromSetting {
+		stem, _ := keyStem(s.key)
+		s.callsWithoutPort[len(s.calls)] = portScope{stem: stem, block: s.blockID()}
+	} else {
+		call.PortSetting = call.HostSetting
+	}
+	s.calls = append(s.calls, call)
 }
 
-// settingAt returns the place of an offset in the current line.
+// isRemoteHost reports whether host can name something other than the pod itself.
+func isRemoteHost(host string) bool {
+	if strings.Contains(host, unresolvedVariable) || notHosts[strings.TrimSuffix(host, ".")] {
+		return false
+	}
+	if addr, err := netip.ParseAddr(host); err == nil {
+		return addr.IsGlobalUnicast()
+	}
+	return strings.ContainsFunc(host, unicode.IsLetter) // a number is no host name
+}
+
+// settingAt returns the field and line of the pod's configuration that hold an offset of the current line.
 func (s *scanner) settingAt(offset int) facts.Setting {
-	at := s.Setting
-	first := 0
+	offset += s.lineOffset
+
+	// Each word of a command is in a field of its own.
+	setting := s.Setting
+	fieldStart := 0
 	for start, field := range s.WordFields {
-		if start <= s.lineOffset+offset && start >= first {
-			first = start
-			at.Field = field
+		if start <= offset && start >= fieldStart {
+			fieldStart = start
+			setting.Field = field
 		}
 	}
-	at.Line = strings.Count(s.Text[first:s.lineOffset+offset], "\n")
-	return at
+
+	setting.Line = strings.Count(s.Text[fieldStart:offset], "\n")
+	return setting
 }
 
+// parsePort returns a port number, or 0 if the text is not one.
 func parsePort(port string) uint16 {
 	n, err := strconv.ParseUint(port, 10, 16)
 	if err != nil {
