@@ -62,7 +62,8 @@ func (j *judge) nameFailure(rest finding) finding {
 			", and create the pod again"}
 	} else if rest.verdict == explain.Delivered && j.seen.Addr.IsValid() {
 		f.reason += "; the address " + j.addr().String() + " works"
-	} else if o.Outcome == NoAnswer && rest.verdict == explain.Dropped { // the queries most likely fail for the same reason
+	} else if o.Outcome == NoAnswer && rest.verdict == explain.Dropped {
+		// the queries most likely fail for the same reason
 		f.reason = f.reason + ", and without the name, " + rest.reason
 		f.advice = rest.advice
 	}
