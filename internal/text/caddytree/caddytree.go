@@ -63,7 +63,7 @@ const MainFile = "Corefile"
 func Parse(text string, files map[string]string) (*Tree, error) {
 	p := &parser{files: files, snippets: map[string][]token{}}
 	p.push(lex(MainFile, text))
-	if err := p.servers(); err != nil {
+	if err := p.parseServerBlocks(); err != nil {
 		return nil, err
 	}
 
@@ -74,7 +74,7 @@ func Parse(text string, files map[string]string) (*Tree, error) {
 		return &p.tree, nil
 	}
 
-	if err := p.expand(Position{MainFile, 1}, "*.server"); err != nil {
+	if err := p.expandImport(Position{MainFile, 1}, "*.server"); err != nil {
 		return nil, err
 	}
 
@@ -83,15 +83,15 @@ func Parse(text string, files map[string]string) (*Tree, error) {
 		p.tree.ImplicitImports = p.tree.Imports[last].Files
 		p.tree.Imports = p.tree.Imports[:last]
 	}
-	return &p.tree, p.servers()
+	return &p.tree, p.parseServerBlocks()
 }
 
-var variable = regexp.MustCompile(`\{\$[^}]+\}|\{%.+?%\}`)
+var envVarRE = regexp.MustCompile(`\{\$[^}]+\}|\{%.+?%\}`)
 
 // FirstEnvVar returns the first environment variable that CoreDNS would expand in the words, "" if there is none.
 func FirstEnvVar(words ...string) string {
 	for _, w := range words {
-		if v := variable.FindString(w); v != "" {
+		if v := envVarRE.FindString(w); v != "" {
 			return v
 		}
 	}
@@ -99,37 +99,37 @@ func FirstEnvVar(words ...string) string {
 }
 
 type parser struct {
-	files    map[string]string
-	snippets map[string][]token
-	rest     []token // the next one is the last
-	last     token   // that was taken
-	tree     Tree
+	files     map[string]string
+	snippets  map[string][]token
+	pending   []token // the next one is the last
+	lastTaken token   // that was taken
+	tree      Tree
 
-	imports, words int // so far
+	importCount, importedWords int // so far
 }
 
-// servers reads server blocks and snippets up to the end.
-func (p *parser) servers() error {
+// parseServerBlocks reads server blocks and snippets up to the end.
+func (p *parser) parseServerBlocks() error {
 	for {
-		t, ok, err := p.start()
+		t, ok, err := p.startLine()
 		switch {
 		case !ok:
 			return err
-		case t.text == "}" && len(p.rest) == 1 && len(p.tree.Servers) > 0:
+		case t.text == "}" && len(p.pending) == 1 && len(p.tree.Servers) > 0:
 			p.take() // CoreDNS takes a surplus } at the very end for a zone, which does no harm
 		case t.text == "}":
 			return t.Errorf("unexpected }: it closes no block")
 		default:
-			if err := p.server(&Line{Position: t.Position}); err != nil {
+			if err := p.parseServerBlock(&Line{Position: t.Position}); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// server reads one server block or snippet. The { may be on the next line, and the last block needs no braces.
-func (p *parser) server(b *Line) error {
-	if err := p.keys(b); err != nil {
+// parseServerBlock reads one server block or snippet. The { may be on the next line, and the last block needs no braces.
+func (p *parser) parseServerBlock(block *Line) error {
+	if err := p.parseZones(block); err != nil {
 		return err
 	}
 
@@ -139,34 +139,34 @@ func (p *parser) server(b *Line) error {
 		p.take()
 	}
 
-	keys := strings.Join(b.Words, " ")
+	keys := strings.Join(block.Words, " ")
 	switch {
-	case len(b.Words) == 0:
-		return b.Errorf("this server block has no zone")
-	case len(b.Words) == 1 && braces && strings.HasPrefix(keys, "(") && strings.HasSuffix(keys, ")"):
-		return p.snippet(b, keys[1:len(keys)-1])
+	case len(block.Words) == 0:
+		return block.Errorf("this server block has no zone")
+	case len(block.Words) == 1 && braces && strings.HasPrefix(keys, "(") && strings.HasSuffix(keys, ")"):
+		return p.parseSnippet(block, keys[1:len(keys)-1])
 	case !ok:
-		return b.Errorf("%q is not a server block: a { is missing", keys)
+		return block.Errorf("%q is not a server block: a { is missing", keys)
 	}
 
-	p.tree.Servers = append(p.tree.Servers, b)
-	closed, err := p.block(b, 0)
+	p.tree.Servers = append(p.tree.Servers, block)
+	closed, err := p.parseBlock(block, 0)
 
 	// At the end of the text, CoreDNS also accepts the } of the last directive for that of the server block.
-	if err == nil && braces && !closed && p.last.text != "}" {
-		return p.unclosed(b)
+	if err == nil && braces && !closed && p.lastTaken.text != "}" {
+		return p.unclosedError(block)
 	}
 	return err
 }
 
-// keys reads the zones of a server block. After a comma they go on, also on the next line.
-func (p *parser) keys(b *Line) error {
+// parseZones reads the zones of a server block. After a comma they go on, also on the next line.
+func (p *parser) parseZones(block *Line) error {
 	for comma := false; ; {
 		t, ok := p.peek()
 		switch {
 		case comma && (!ok || t.text == "{"):
-			return b.Errorf("a zone must follow the comma")
-		case !ok, t.text == "{", t.first && !comma && len(b.Words) > 0:
+			return block.Errorf("a zone must follow the comma")
+		case !ok, t.text == "{", t.startsLine && !comma && len(block.Words) > 0:
 			return nil
 		}
 
@@ -176,19 +176,19 @@ func (p *parser) keys(b *Line) error {
 
 		var key string
 		if key, comma = strings.CutSuffix(p.take().text, ","); key != "" {
-			b.Words = append(b.Words, key)
+			block.Words = append(block.Words, key)
 		}
 	}
 }
 
-// snippet keeps the words of "(NAME) { ... }", which replace every later "import NAME".
-func (p *parser) snippet(b *Line, name string) error {
+// parseSnippet keeps the words of "(NAME) { ... }", which replace every later "import NAME".
+func (p *parser) parseSnippet(block *Line, name string) error {
 	if _, ok := p.snippets[name]; ok {
-		return b.Errorf("there is already a snippet %s", name)
+		return block.Errorf("there is already a snippet %s", name)
 	}
 
 	var tokens []token
-	for depth := 1; len(p.rest) > 0; tokens = append(tokens, p.last) {
+	for depth := 1; len(p.pending) > 0; tokens = append(tokens, p.lastTaken) {
 		switch p.take().text {
 		case "{":
 			depth++
@@ -200,16 +200,16 @@ func (p *parser) snippet(b *Line, name string) error {
 			}
 		}
 	}
-	return p.unclosed(b)
+	return p.unclosedError(block)
 }
 
 // maxDepth is far more than any plugin of CoreDNS nests its blocks.
 const maxDepth = 16
 
-// block reads lines up to a } or the end. Depth 0 has the directives of a server block.
-func (p *parser) block(parent *Line, depth int) (closed bool, err error) {
+// parseBlock reads lines up to a } or the end. Depth 0 has the directives of a server block.
+func (p *parser) parseBlock(parent *Line, depth int) (closed bool, err error) {
 	for {
-		t, ok, err := p.start()
+		t, ok, err := p.startLine()
 		switch {
 		case !ok:
 			return false, err
@@ -222,46 +222,46 @@ func (p *parser) block(parent *Line, depth int) (closed bool, err error) {
 
 		l := &Line{Position: t.Position, Words: []string{p.take().text}}
 		parent.Block = append(parent.Block, l)
-		if err := p.arguments(l, depth); err != nil {
+		if err := p.parseArguments(l, depth); err != nil {
 			return false, err
 		}
 	}
 }
 
-// arguments reads the rest of a line, and the block that the line opens.
-func (p *parser) arguments(l *Line, depth int) error {
+// parseArguments reads the rest of a line, and the block that the line opens.
+func (p *parser) parseArguments(line *Line, depth int) error {
 	opened := false
-	for t, ok := p.peek(); ok && !t.first; t, ok = p.peek() {
+	for t, ok := p.peek(); ok && !t.startsLine; t, ok = p.peek() {
 		switch {
 		case t.text == "}" && depth == 0:
 			return t.Errorf("unexpected }: the } of a server block must be on a line of its own")
 		case t.text == "}":
-			l.ClosesBlock = !opened
+			line.ClosesBlock = !opened
 			return nil
 		case opened:
 			return t.Errorf("unexpected %q after }: it must be on a line of its own", t.text)
 		case t.text != "{":
-			l.Words = append(l.Words, p.take().text)
+			line.Words = append(line.Words, p.take().text)
 		case depth == maxDepth:
 			return t.Errorf("more than %d blocks are nested", maxDepth)
 		default:
 			p.take()
-			closed, err := p.block(l, depth+1)
+			closed, err := p.parseBlock(line, depth+1)
 			opened = true
 			if err != nil {
 				return err
 			} else if !closed {
-				return p.unclosed(l)
+				return p.unclosedError(line)
 			}
 		}
 	}
 	return nil
 }
 
-// unclosed is the error for a block that the end of the text interrupts.
-func (p *parser) unclosed(l *Line) error {
-	if strings.Contains(p.last.text, "\n") {
-		return p.last.Errorf("a quotation mark is never closed")
+// unclosedError is the error for a block that the end of the text interrupts.
+func (p *parser) unclosedError(l *Line) error {
+	if strings.Contains(p.lastTaken.text, "\n") {
+		return p.lastTaken.Errorf("a quotation mark is never closed")
 	}
 	return l.Errorf("this { is never closed")
 }

@@ -12,53 +12,53 @@ import (
 // token is a word of a file.
 type token struct {
 	Position
-	text  string
-	first bool // of its line
+	text       string
+	startsLine bool // of its line
 }
 
 // lex divides a file into words with CoreDNS's lexer. caddyfile.Parse must not be used instead: it would open the files
 // of this machine, and expand the variables of this process.
-func lex(file, text string) (out []token) {
+func lex(file, text string) (tokens []token) {
 	d := caddyfile.NewDispenser(file, strings.NewReader(text))
 	for end := 0; d.Next(); end = d.Line() + strings.Count(d.Val(), "\n") {
-		out = append(out, token{Position{file, d.Line()}, d.Val(), d.Line() > end})
+		tokens = append(tokens, token{Position{file, d.Line()}, d.Val(), d.Line() > end})
 	}
-	return out
+	return tokens
 }
 
 // These limits end imports that import themselves, or that multiply each other.
 const (
-	maxImports = 10_000
-	maxWords   = 1 << 20 // that imports add
+	maxImports       = 10_000
+	maxImportedWords = 1 << 20 // that imports add
 )
 
 // push puts tokens before those that are left.
 func (p *parser) push(tokens []token) {
 	for _, t := range slices.Backward(tokens) {
-		p.rest = append(p.rest, t)
+		p.pending = append(p.pending, t)
 	}
 	if len(tokens) > 0 {
-		p.rest[len(p.rest)-1].first = true
+		p.pending[len(p.pending)-1].startsLine = true
 	}
 }
 
 // peek returns the next token; ok is false at the end.
 func (p *parser) peek() (t token, ok bool) {
-	if len(p.rest) == 0 {
+	if len(p.pending) == 0 {
 		return token{}, false
 	}
-	return p.rest[len(p.rest)-1], true
+	return p.pending[len(p.pending)-1], true
 }
 
 // take removes the next token, which must exist.
 func (p *parser) take() token {
-	p.last = p.rest[len(p.rest)-1]
-	p.rest = p.rest[:len(p.rest)-1]
-	return p.last
+	p.lastTaken = p.pending[len(p.pending)-1]
+	p.pending = p.pending[:len(p.pending)-1]
+	return p.lastTaken
 }
 
-// start returns the first token of the next line, after it has replaced the imports there.
-func (p *parser) start() (t token, ok bool, err error) {
+// startLine returns the first token of the next line, after it has replaced the imports there.
+func (p *parser) startLine() (t token, ok bool, err error) {
 	for {
 		if t, ok = p.peek(); !ok || t.text != "import" {
 			return t, ok, nil
@@ -66,22 +66,22 @@ func (p *parser) start() (t token, ok bool, err error) {
 
 		p.take()
 		var args []string
-		for next, ok := p.peek(); ok && !next.first; next, ok = p.peek() {
+		for next, ok := p.peek(); ok && !next.startsLine; next, ok = p.peek() {
 			args = append(args, p.take().text)
 		}
 
 		if len(args) != 1 || args[0] == "" {
 			return t, false, t.Errorf("import needs one snippet, file or pattern")
 		}
-		if err := p.expand(t.Position, args[0]); err != nil {
+		if err := p.expandImport(t.Position, args[0]); err != nil {
 			return t, false, err
 		}
 	}
 }
 
-// expand inserts a snippet, or the files whose names match a pattern. Only the last element of the pattern counts: the
+// expandImport inserts a snippet, or the files whose names match a pattern. Only the last element of the pattern counts: the
 // folder is the one where CoreDNS's container has the files.
-func (p *parser) expand(at Position, pattern string) error {
+func (p *parser) expandImport(at Position, pattern string) error {
 	tokens, isSnippet := p.snippets[pattern]
 	if !isSnippet {
 		found := Import{Position: at, Pattern: pattern}
@@ -89,18 +89,18 @@ func (p *parser) expand(at Position, pattern string) error {
 			if ok, err := path.Match(path.Base(pattern), name); err != nil {
 				return at.Errorf("import %s: %v", pattern, err)
 			} else if ok {
-				p.words += len(p.files[name]) / 64 // comments take time too
+				p.importedWords += len(p.files[name]) / 64 // comments take time too
 				found.Files, tokens = append(found.Files, name), append(tokens, lex(name, p.files[name])...)
 			}
 		}
-		p.words += len(p.files)
+		p.importedWords += len(p.files)
 		p.tree.Imports = append(p.tree.Imports, found)
 	}
 
-	p.imports, p.words = p.imports+1, p.words+len(tokens)
-	if p.imports > maxImports || p.words > maxWords {
+	p.importCount, p.importedWords = p.importCount+1, p.importedWords+len(tokens)
+	if p.importCount > maxImports || p.importedWords > maxImportedWords {
 		return at.Errorf("import %s: there are more than %d imports or %d imported words; does it import itself?",
-			pattern, maxImports, maxWords)
+			pattern, maxImports, maxImportedWords)
 	}
 
 	p.push(tokens)

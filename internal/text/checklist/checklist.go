@@ -28,9 +28,9 @@ type Result struct {
 }
 
 // WorstLevel returns the most severe level among the findings.
-func WorstLevel(all []Result) Level {
+func WorstLevel(results []Result) Level {
 	worst := OK
-	for _, f := range all {
+	for _, f := range results {
 		if f.Level == Fail || (f.Level == Warn && worst == OK) {
 			worst = f.Level
 		}
@@ -39,10 +39,10 @@ func WorstLevel(all []Result) Level {
 }
 
 // Print writes the findings for people; paint colours a level.
-func Print(w io.Writer, all []Result, paint func(Level) string) error {
+func Print(w io.Writer, results []Result, paint func(Level) string) error {
 	const levelWidth, checkWidth = 6, 12
 	var b strings.Builder
-	for _, f := range all {
+	for _, f := range results {
 		fmt.Fprintf(&b, "%s%*s%-*s%s\n", paint(f.Level), levelWidth-len(f.Level), "", checkWidth, f.Check, f.Message)
 		if f.Fix != "" {
 			fmt.Fprintf(&b, "%*s=> %s\n", levelWidth+checkWidth, "", f.Fix)
@@ -53,8 +53,8 @@ func Print(w io.Writer, all []Result, paint func(Level) string) error {
 }
 
 // PrintJSON writes the findings for programs.
-func PrintJSON(w io.Writer, all []Result) error {
+func PrintJSON(w io.Writer, results []Result) error {
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")
-	return e.Encode(all)
+	return e.Encode(results)
 }

@@ -15,7 +15,7 @@ import (
 const (
 	maxSize   = 1 << 20 // as that of a ConfigMap
 	maxValues = 10000   // of one key
-	maxKey    = 100     // bytes
+	maxKeyLen = 100     // bytes
 )
 
 // Setting is one key of a file.
@@ -58,7 +58,7 @@ func Read(file string, set func(Setting) error) error {
 		return err
 	}
 
-	r := reader{file: file, set: set, lines: map[string]int{}}
+	r := reader{file: file, set: set, keyLines: map[string]int{}}
 	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var document yaml.Node
 		if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
@@ -67,7 +67,7 @@ func Read(file string, set func(Setting) error) error {
 			return syntaxError(file, text, err)
 		}
 		if top := document.Content[0]; !isNull(top) {
-			if err := r.mapping(top, false); err != nil {
+			if err := r.readMapping(top, false); err != nil {
 				return err
 			}
 		}
@@ -76,49 +76,49 @@ func Read(file string, set func(Setting) error) error {
 
 // reader walks the nodes of a file. yaml's own decoding would compare each key with all others.
 type reader struct {
-	file  string
-	set   func(Setting) error
-	lines map[string]int // of the keys that are set
-	size  int            // of their values
+	file       string
+	set        func(Setting) error
+	keyLines   map[string]int // of the keys that are set
+	valueBytes int            // of their values
 }
 
-// mapping sets the keys of n. If n is merged into another mapping with <<, keys that are already set keep their values.
-func (r *reader) mapping(n *yaml.Node, merged bool) error {
+// readMapping sets the keys of n. If n is merged into another mapping with <<, keys that are already set keep their values.
+func (r *reader) readMapping(n *yaml.Node, merged bool) error {
 	if n.Kind != yaml.MappingNode {
-		return &lineError{r.file, n.Line, errors.New(`expected settings in the form "key: value"` + found(n))}
+		return &lineError{r.file, n.Line, errors.New(`expected settings in the form "key: value"` + describeUnexpected(n))}
 	}
 
 	var merges []*yaml.Node
 	for i := 0; i < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
-		s := Setting{File: r.file, Line: key.Line, Name: resolved(key).Value}
-		switch first, again := r.lines[s.Name]; {
+		s := Setting{File: r.file, Line: key.Line, Name: resolveAlias(key).Value}
+		switch first, again := r.keyLines[s.Name]; {
 		case key.ShortTag() == "!!merge" && value.Kind == yaml.SequenceNode:
 			merges = append(merges, value.Content...)
 		case key.ShortTag() == "!!merge":
 			merges = append(merges, value)
-		case resolved(key).Kind != yaml.ScalarNode || len(s.Name) > maxKey:
-			return s.WrapError(errors.New("a key must be the name of a flag" + found(key)))
+		case resolveAlias(key).Kind != yaml.ScalarNode || len(s.Name) > maxKeyLen:
+			return s.WrapError(errors.New("a key must be the name of a flag" + describeUnexpected(key)))
 		case again && !merged:
 			return s.WrapError(fmt.Errorf("%s is already set in line %d; remove one of the two", s.Name, first))
 		case !again:
-			r.lines[s.Name] = s.Line
-			if err := r.setting(s, resolved(value)); err != nil {
+			r.keyLines[s.Name] = s.Line
+			if err := r.readSetting(s, resolveAlias(value)); err != nil {
 				return s.WrapError(err)
 			}
 		}
 	}
 
 	for _, m := range merges {
-		if err := r.mapping(m, true); err != nil {
+		if err := r.readMapping(m, true); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// setting adds the values to s, and sets it.
-func (r *reader) setting(s Setting, value *yaml.Node) error {
+// readSetting adds the values to s, and sets it.
+func (r *reader) readSetting(s Setting, value *yaml.Node) error {
 	items := []*yaml.Node{value}
 	if value.Kind == yaml.SequenceNode {
 		items = value.Content
@@ -127,7 +127,7 @@ func (r *reader) setting(s Setting, value *yaml.Node) error {
 	count := 0
 	for _, item := range items {
 		var text string
-		item = resolved(item)
+		item = resolveAlias(item)
 		switch {
 		case isNull(item) && (item == value || item.Value == ""):
 			continue
@@ -144,8 +144,8 @@ func (r *reader) setting(s Setting, value *yaml.Node) error {
 			return fmt.Errorf("%s has more than %d values", s.Name, maxValues)
 		}
 
-		r.size += len(text)
-		if r.size > maxSize {
+		r.valueBytes += len(text)
+		if r.valueBytes > maxSize {
 			return fmt.Errorf("with the aliases in %s, the values are larger than 1 MiB", s.Name)
 		}
 		s.Values = append(s.Values, text)
@@ -153,7 +153,7 @@ func (r *reader) setting(s Setting, value *yaml.Node) error {
 	return r.set(s)
 }
 
-func resolved(n *yaml.Node) *yaml.Node {
+func resolveAlias(n *yaml.Node) *yaml.Node {
 	if n.Kind == yaml.AliasNode {
 		return n.Alias
 	}
@@ -162,8 +162,8 @@ func resolved(n *yaml.Node) *yaml.Node {
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
 
-// found quotes the text of an unexpected node for an error, if it has one.
-func found(n *yaml.Node) string {
+// describeUnexpected quotes the text of an unexpected node for an error, if it has one.
+func describeUnexpected(n *yaml.Node) string {
 	if n.Value == "" {
 		return ""
 	}

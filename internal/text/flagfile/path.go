@@ -24,15 +24,15 @@ func ExpandPath(text string) (string, error) {
 		return text, nil
 	}
 
-	folder, err := home(name)
+	dir, err := homeDir(name)
 	if err != nil {
 		return "", fmt.Errorf("find the folder %s: %w", first, err)
 	}
-	return filepath.Join(folder, rest), nil
+	return filepath.Join(dir, rest), nil
 }
 
-// home returns the home folder of a user. Without a name, it is that of the caller, also through sudo.
-func home(name string) (string, error) {
+// homeDir returns the home folder of a user. Without a name, it is that of the caller, also through sudo.
+func homeDir(name string) (string, error) {
 	var u *user.User
 	var err error
 	switch caller := os.Getenv("SUDO_UID"); {

@@ -57,7 +57,7 @@ func readText(file string) ([]byte, error) {
 
 	text = bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")) // where files were joined
 	text = bytes.ReplaceAll(text, []byte("\u00a0"), []byte(" "))    // no-break spaces, as copied from a web page
-	for i, line := range lines(text) {                              // yaml names no line for these errors
+	for i, line := range splitLines(text) {                         // yaml names no line for these errors
 		if !utf8.ValidString(line) || strings.ContainsFunc(line, isControl) {
 			return nil, &lineError{file, i + 1,
 				fmt.Errorf("%.60q has a character that YAML does not allow; save the file as UTF-8", line)}
@@ -68,37 +68,37 @@ func readText(file string) ([]byte, error) {
 
 func isControl(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\u0085' }
 
-func lines(text []byte) []string {
+func splitLines(text []byte) []string {
 	return strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)), "\n")
 }
 
 var (
-	yamlError     = regexp.MustCompile(`^(?s)(?:yaml: )?(?:line (\d+): )?(.*)`)
-	unknownAnchor = regexp.MustCompile(`^unknown anchor '(.*)'`)
+	yamlErrorRE     = regexp.MustCompile(`^(?s)(?:yaml: )?(?:line (\d+): )?(.*)`)
+	unknownAnchorRE = regexp.MustCompile(`^unknown anchor '(.*)'`)
 )
 
 // syntaxError quotes the line of an error of package yaml, which has the number only in its text.
 func syntaxError(file string, text []byte, err error) error {
-	all := lines(text)
-	parts := yamlError.FindStringSubmatch(err.Error())
+	lines := splitLines(text)
+	parts := yamlErrorRE.FindStringSubmatch(err.Error())
 	line, _ := strconv.Atoi(parts[1]) // it is left out for the first line
 	problem := parts[2]
-	if anchor := unknownAnchor.FindStringSubmatch(problem); anchor != nil {
-		line = 1 + slices.IndexFunc(all, func(l string) bool { return strings.Contains(l, "*"+anchor[1]) })
-	} else if fromParser(problem) {
+	if anchor := unknownAnchorRE.FindStringSubmatch(problem); anchor != nil {
+		line = 1 + slices.IndexFunc(lines, func(l string) bool { return strings.Contains(l, "*"+anchor[1]) })
+	} else if isZeroBasedError(problem) {
 		line++
 	}
 
-	line = min(max(line, 1), len(all))
-	problem = fmt.Sprintf("invalid YAML at or after %.60q: %s", all[line-1], problem)
-	if strings.HasPrefix(strings.TrimLeft(all[line-1], " "), "\t") {
+	line = min(max(line, 1), len(lines))
+	problem = fmt.Sprintf("invalid YAML at or after %.60q: %s", lines[line-1], problem)
+	if strings.HasPrefix(strings.TrimLeft(lines[line-1], " "), "\t") {
 		problem += "; indent with spaces, not tabs"
 	}
 	return &lineError{file, line, errors.New(problem)}
 }
 
-// fromParser reports whether a problem is one of those for which yaml counts the lines from 0.
-func fromParser(problem string) bool {
+// isZeroBasedError reports whether a problem is one of those for which yaml counts the lines from 0.
+func isZeroBasedError(problem string) bool {
 	rest, ok := strings.CutPrefix(problem, "did not find expected ")
 	return ok && (rest == "key" || rest == "node content" || strings.HasPrefix(rest, "',' or") ||
 		strings.HasPrefix(rest, "'-'") || strings.HasPrefix(rest, "<"))

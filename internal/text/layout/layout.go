@@ -20,8 +20,8 @@ func (l Layout) IsTerminal() bool { return l.Width > 0 }
 // IsCompact reports whether the healthy parts should be summarized.
 func (l Layout) IsCompact() bool { return l.IsTerminal() && !l.Verbose }
 
-// gap is the space between the widest label and the texts.
-const gap = 2
+// labelGap is the space between the widest label and the texts.
+const labelGap = 2
 
 // Lines collects labelled lines, and prints them with their texts in one column.
 type Lines struct {
@@ -58,7 +58,7 @@ func (l *Lines) AddVerbatim(text string) {
 func (l *Lines) Flush(w io.Writer) error {
 	column := 0
 	for _, r := range l.rows {
-		column = max(column, Width(r.label)+gap)
+		column = max(column, Width(r.label)+labelGap)
 	}
 
 	var b strings.Builder
@@ -68,12 +68,12 @@ func (l *Lines) Flush(w io.Writer) error {
 			continue
 		}
 		indent := column
-		if l.IsTerminal() && (l.continues(i) || l.continues(i+1)) {
-			indent += gap // tells the rest of an item from the next item
+		if l.IsTerminal() && (l.continuesList(i) || l.continuesList(i+1)) {
+			indent += labelGap // tells the rest of an item from the next item
 		}
 		start := r.label + strings.Repeat(" ", column-Width(r.label))
-		for line := range strings.SplitSeq(Escape(l.fitting(r.texts, column)), "\n") {
-			b.WriteString(wrap(start, line, indent, l.Width) + "\n")
+		for line := range strings.SplitSeq(Escape(l.firstFit(r.texts, column)), "\n") {
+			b.WriteString(wrapText(start, line, indent, l.Width) + "\n")
 			start = strings.Repeat(" ", indent)
 		}
 	}
@@ -83,12 +83,12 @@ func (l *Lines) Flush(w io.Writer) error {
 	return err
 }
 
-// continues reports whether a row is a further item of a list.
-func (l *Lines) continues(i int) bool {
+// continuesList reports whether a row is a further item of a list.
+func (l *Lines) continuesList(i int) bool {
 	return i < len(l.rows) && l.rows[i].label == "" && !l.rows[i].verbatim
 }
 
-func (l *Lines) fitting(texts []string, column int) string {
+func (l *Lines) firstFit(texts []string, column int) string {
 	fits := func(text string) bool { return !l.IsTerminal() || column+Width(Escape(text)) <= l.Width }
 	if i := slices.IndexFunc(texts, fits); i >= 0 {
 		return texts[i]

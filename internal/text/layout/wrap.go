@@ -52,12 +52,12 @@ func runeWidth(r rune) int {
 
 // Wrap returns a prefix and an escaped text, in lines of at most limit columns; 0 is no limit.
 func Wrap(prefix, text string, limit int) string {
-	return wrap(prefix, Escape(text), Width(prefix), limit)
+	return wrapText(prefix, Escape(text), Width(prefix), limit)
 }
 
-// wrap appends text to start, in lines of at most limit columns; 0 is no limit. A word that is too long for the
+// wrapText appends text to start, in lines of at most limit columns; 0 is no limit. A word that is too long for the
 // indentation moves to the left. If it is still too long, the terminal breaks it, and joins it again in a copy.
-func wrap(start, text string, indent, limit int) string {
+func wrapText(start, text string, indent, limit int) string {
 	if limit <= 0 {
 		return start + text
 	}
@@ -65,10 +65,10 @@ func wrap(start, text string, indent, limit int) string {
 	var b strings.Builder
 	b.WriteString(start)
 	column := Width(start)
-	for i, word := range words(text, limit-indent) {
+	for i, word := range splitWords(text, limit-indent) {
 		if i > 0 && column+Width(word) > limit {
 			word = strings.TrimLeft(word, " ")
-			column = max(gap, min(indent, limit-Width(word)))
+			column = max(labelGap, min(indent, limit-Width(word)))
 			b.WriteString("\n" + strings.Repeat(" ", column))
 		}
 		b.WriteString(word)
@@ -77,18 +77,18 @@ func wrap(start, text string, indent, limit int) string {
 	return b.String()
 }
 
-// words splits text at the places where a line may end. Each word keeps the spaces before it.
-func words(text string, room int) (all []string) {
+// splitWords splits text at the places where a line may end. Each word keeps the spaces before it.
+func splitWords(text string, room int) (words []string) {
 	for text = strings.TrimRight(text, " "); text != ""; {
 		word := text[:wordEnd(text)]
 		text = text[len(word):]
 		if Width(strings.TrimLeft(word, " ")) > room && !strings.Contains(word, "`") {
-			all = append(all, splitWide(word)...)
+			words = append(words, splitAtWideRunes(word)...)
 		} else {
-			all = append(all, word)
+			words = append(words, word)
 		}
 	}
-	return all
+	return words
 }
 
 // wordEnd returns the end of the first word. Spaces between two backticks belong to the word.
@@ -102,8 +102,8 @@ func wordEnd(text string) int {
 	return i
 }
 
-// splitWide splits a word before each wide character, because Chinese and Japanese have no spaces.
-func splitWide(word string) (parts []string) {
+// splitAtWideRunes splits a word before each wide character, because Chinese and Japanese have no spaces.
+func splitAtWideRunes(word string) (parts []string) {
 	begin := 0
 	for i, r := range word {
 		if runeWidth(r) == 2 && strings.TrimLeft(word[begin:i], " ") != "" {

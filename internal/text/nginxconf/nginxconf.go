@@ -31,18 +31,18 @@ const (
 	maxBlocks = 2000 // gonginx recurses without a limit
 	maxDepth  = 8
 
-	// backslashes stands for `\\` while gonginx reads, which would take the quote in `\\"` for an escaped one.
-	backslashes = "\uE000"
+	// backslashPlaceholder stands for `\\` while gonginx reads, which would take the quote in `\\"` for an escaped one.
+	backslashPlaceholder = "\uE000"
 )
 
 var (
-	// word matches the words that end at the same place for nginx and gonginx.
-	word = regexp.MustCompile(`(?s)^(?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|` +
+	// unambiguousWordRE matches the words that end at the same place for nginx and gonginx.
+	unambiguousWordRE = regexp.MustCompile(`(?s)^(?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|` +
 		`(?:[^\s;{}\\"'#\x60]|\\[^\s;{}]|\$\{\w+\})(?:[^\s;{}\\]|\\[^\s;{}]|\$\{\w+\})*)$`)
-	escapes = strings.NewReplacer(backslashes, `\`, `\"`, `"`, `\'`, `'`, `\t`, "\t", `\r`, "\r", `\n`, "\n")
-	// luaText matches the strings and comments of Lua, in which braces do not count for nginx.
-	luaText = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|--(?:[^\[\n][^\n]*)?\n`)
-	luaRest = regexp.MustCompile(`["']|--|\[=*\[`)
+	unescaper = strings.NewReplacer(backslashPlaceholder, `\`, `\"`, `"`, `\'`, `'`, `\t`, "\t", `\r`, "\r", `\n`, "\n")
+	// luaStringOrCommentRE matches the strings and comments of Lua, in which braces do not count for nginx.
+	luaStringOrCommentRE = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|--(?:[^\[\n][^\n]*)?\n`)
+	luaUnmatchedRE       = regexp.MustCompile(`["']|--|\[=*\[`)
 )
 
 // Parse returns the directives of a text.
@@ -50,11 +50,11 @@ func Parse(text string) ([]Directive, error) {
 	switch {
 	case len(text) > maxSize || strings.Count(text, "{") > maxBlocks:
 		return nil, errors.New("it is too large")
-	case strings.ContainsAny(text, "\x00"+backslashes):
+	case strings.ContainsAny(text, "\x00"+backslashPlaceholder):
 		return nil, errors.New("it has a character that is not allowed")
 	}
 
-	text = strings.ReplaceAll(text, `\\`, backslashes)
+	text = strings.ReplaceAll(text, `\\`, backslashPlaceholder)
 	var parsed *config.Config
 	var err error
 	if guard.Run(func() {
@@ -63,24 +63,24 @@ func Parse(text string) ([]Directive, error) {
 		return nil, errors.New(`its syntax is not valid; look for a missing ";", quote or brace`)
 	}
 
-	c := comparison{rest: text}
-	all := c.block(parsed.GetDirectives(), 0)
-	c.skip()
+	c := verifier{rest: text}
+	directives := c.verifyBlock(parsed.GetDirectives(), 0)
+	c.skipSpace()
 	if c.failed || c.rest != "" {
 		before := text[:len(text)-len(c.rest)] // the text itself may have a credential
 		column := len(before) - strings.LastIndexByte(before, '\n')
 		return nil, fmt.Errorf("its syntax is not clear in line %d, column %d", strings.Count(before, "\n")+1, column)
 	}
-	return all, nil
+	return directives, nil
 }
 
-// comparison follows the text along the directives that gonginx has found.
-type comparison struct {
+// verifier follows the text along the directives that gonginx has found.
+type verifier struct {
 	rest   string
 	failed bool // then rest begins at the difference
 }
 
-func (c *comparison) skip() {
+func (c *verifier) skipSpace() {
 	for !c.failed {
 		c.rest = strings.TrimLeft(c.rest, " \t\r\n")
 		if !strings.HasPrefix(c.rest, "#") {
@@ -90,9 +90,9 @@ func (c *comparison) skip() {
 	}
 }
 
-// take passes the next token, if it is the expected one and ok.
-func (c *comparison) take(token string, ok bool) {
-	c.skip()
+// expectToken passes the next token, if it is the expected one and ok.
+func (c *verifier) expectToken(token string, ok bool) {
+	c.skipSpace()
 	if c.failed || !ok || !strings.HasPrefix(c.rest, token) {
 		c.failed = true
 		return
@@ -100,9 +100,9 @@ func (c *comparison) take(token string, ok bool) {
 	c.rest = c.rest[len(token):]
 }
 
-func (c *comparison) word(written string) string {
+func (c *verifier) verifyWord(written string) string {
 	plain := written != "" && !strings.ContainsAny(written, " \t\r\n\f;{}\\\"'#`") // most are, and word is slow
-	c.take(written, plain || word.MatchString(written))
+	c.expectToken(written, plain || unambiguousWordRE.MatchString(written))
 	if c.failed {
 		return ""
 	}
@@ -112,45 +112,45 @@ func (c *comparison) word(written string) string {
 		ends = ends + ")"
 	}
 	c.failed = c.rest == "" || !strings.Contains(ends, c.rest[:1])
-	return escapes.Replace(written)
+	return unescaper.Replace(written)
 }
 
-func (c *comparison) block(parsed []config.IDirective, depth int) (all []Directive) {
+func (c *verifier) verifyBlock(parsed []config.IDirective, depth int) (directives []Directive) {
 	c.failed = c.failed || depth > maxDepth
 	for _, p := range parsed {
 		if c.failed {
 			return nil
 		}
 
-		d := Directive{Name: c.word(p.GetName()), HasBlock: p.GetBlock() != nil}
+		d := Directive{Name: c.verifyWord(p.GetName()), HasBlock: p.GetBlock() != nil}
 		for _, argument := range p.GetParameters() {
-			d.Args = append(d.Args, c.word(argument.Value))
+			d.Args = append(d.Args, c.verifyWord(argument.Value))
 		}
 
 		switch {
 		case !d.HasBlock:
-			c.take(";", true)
+			c.expectToken(";", true)
 		case strings.HasSuffix(d.Name, "_by_lua_block"):
-			c.take("{", true)
-			d.Lua = c.lua(p.GetBlock().GetCodeBlock())
-			c.take("}", true)
+			c.expectToken("{", true)
+			d.Lua = c.verifyLua(p.GetBlock().GetCodeBlock())
+			c.expectToken("}", true)
 		default:
-			c.take("{", true)
-			d.Block = c.block(p.GetBlock().GetDirectives(), depth+1)
-			c.take("}", true)
+			c.expectToken("{", true)
+			d.Block = c.verifyBlock(p.GetBlock().GetDirectives(), depth+1)
+			c.expectToken("}", true)
 		}
 
-		for c.skip(); !c.failed && strings.HasPrefix(c.rest, ";"); c.skip() { // an empty directive hides nothing
+		for c.skipSpace(); !c.failed && strings.HasPrefix(c.rest, ";"); c.skipSpace() { // an empty directive hides nothing
 			c.rest = c.rest[1:]
 		}
-		all = append(all, d)
+		directives = append(directives, d)
 	}
-	return all
+	return directives
 }
 
-// lua passes code whose end is the same whether or not braces count in its strings and comments.
-func (c *comparison) lua(code string) string {
-	bare := luaText.ReplaceAllString(code+"\n", " ")
+// verifyLua passes code whose end is the same whether or not braces count in its strings and comments.
+func (c *verifier) verifyLua(code string) string {
+	bare := luaStringOrCommentRE.ReplaceAllString(code+"\n", " ")
 	depth := 0
 	for _, char := range bare {
 		if char == '{' {
@@ -163,7 +163,7 @@ func (c *comparison) lua(code string) string {
 		}
 	}
 
-	c.take(code, depth == 0 && !luaRest.MatchString(bare))
+	c.expectToken(code, depth == 0 && !luaUnmatchedRE.MatchString(bare))
 	after := strings.TrimLeft(c.rest, " \t\r")
 	lastLine := code[strings.LastIndexByte(code, '\n')+1:]
 	c.failed = c.failed || (strings.Contains(lastLine, "--") && !strings.HasPrefix(after, "\n"))

@@ -15,9 +15,9 @@ import (
 
 const (
 	// MaxBacktracking is how many expressions that backtrack a host or a snippet may have. Their times add up.
-	MaxBacktracking = 32
-	maxLength       = 1000 // of an expression that backtracks
-	timeLimit       = 50 * time.Millisecond
+	MaxBacktracking    = 32
+	maxBacktrackingLen = 1000 // of an expression that backtracks
+	matchTimeout       = 50 * time.Millisecond
 )
 
 var (
@@ -26,15 +26,15 @@ var (
 	ErrTimeout = errors.New("a regular expression takes too long")
 )
 
-// misread matches what means something else to regexp2 than to nginx: the subtraction of classes, and escapes such as
+// incompatibleSyntaxRE matches what means something else to regexp2 than to nginx: the subtraction of classes, and escapes such as
 // \K and \h, which it takes for plain letters.
-var misread = regexp.MustCompile(`-\[[^\]]*\]\]|\\[<>ceghijlmoquvyCEFGHIJKLMNOQRTUVXY]`)
+var incompatibleSyntaxRE = regexp.MustCompile(`-\[[^\]]*\]\]|\\[<>ceghijlmoquvyCEFGHIJKLMNOQRTUVXY]`)
 
 // Regexp is safe for concurrent use.
 type Regexp struct {
-	linear *regexp.Regexp
-	other  *regexp2.Regexp
-	names  []string
+	linear       *regexp.Regexp
+	backtracking *regexp2.Regexp
+	names        []string
 }
 
 // Compile compiles an expression.
@@ -42,19 +42,21 @@ func Compile(expression string) (*Regexp, error) {
 	if linear, err := regexp.Compile(expression); err == nil {
 		return &Regexp{linear: linear, names: linear.SubexpNames()}, nil
 	}
-	if len(expression) > maxLength || misread.MatchString(strings.ReplaceAll(expression, `\\`, "_")) {
+	if len(expression) > maxBacktrackingLen || incompatibleSyntaxRE.MatchString(strings.ReplaceAll(expression, `\\`, "_")) {
 		return nil, errSyntax
 	}
 
-	var other *regexp2.Regexp
+	var backtracking *regexp2.Regexp
 	var err error
-	compile := func() { other, err = regexp2.Compile(expression, regexp2.RE2, regexp2.OptionMaintainCaptureOrder()) }
+	compile := func() {
+		backtracking, err = regexp2.Compile(expression, regexp2.RE2, regexp2.OptionMaintainCaptureOrder())
+	}
 	if guard.Run(compile) != nil || err != nil {
 		return nil, errSyntax
 	}
 
-	other.MatchTimeout = timeLimit
-	r := &Regexp{other: other, names: other.GetGroupNames()}
+	backtracking.MatchTimeout = matchTimeout
+	r := &Regexp{backtracking: backtracking, names: backtracking.GetGroupNames()}
 	for i, name := range r.names {
 		if name != "" && name[0] <= '9' {
 			r.names[i] = ""
@@ -64,7 +66,7 @@ func Compile(expression string) (*Regexp, error) {
 }
 
 // Backtracks reports whether Groups may return ErrTimeout.
-func (r *Regexp) Backtracks() bool { return r.other != nil }
+func (r *Regexp) Backtracks() bool { return r.backtracking != nil }
 
 // Names returns the name of each group, which is empty if it has only a number.
 func (r *Regexp) Names() []string { return r.names }
@@ -75,9 +77,9 @@ func (r *Regexp) Groups(text string) ([]string, error) {
 		return r.linear.FindStringSubmatch(text), nil
 	}
 
-	m, err := r.other.FindStringMatch(text)
+	m, err := r.backtracking.FindStringMatch(text)
 	if err != nil { // the limit is on the clock, so a process that was paused for a moment gets a second try
-		m, err = r.other.FindStringMatch(text)
+		m, err = r.backtracking.FindStringMatch(text)
 	}
 	if err != nil {
 		return nil, ErrTimeout
@@ -100,5 +102,5 @@ func (r *Regexp) String() string {
 	if r.linear != nil {
 		return r.linear.String()
 	}
-	return r.other.String()
+	return r.backtracking.String()
 }

@@ -10,11 +10,11 @@ func CollapseSimilar(lines []string) (folded []string) {
 	count := map[string]int{}
 	shown := map[string]bool{}
 	for _, line := range lines {
-		count[reasonOf(line)]++
+		count[trailingReason(line)]++
 	}
 
 	for _, line := range lines {
-		switch reason := reasonOf(line); {
+		switch reason := trailingReason(line); {
 		case count[reason] < 3:
 			folded = append(folded, line)
 		case !shown[reason]:
@@ -24,8 +24,8 @@ func CollapseSimilar(lines []string) (folded []string) {
 	return folded
 }
 
-// reasonOf returns the shortest text after a colon that has at least four words, or else the whole line.
-func reasonOf(line string) string {
+// trailingReason returns the shortest text after a colon that has at least four words, or else the whole line.
+func trailingReason(line string) string {
 	for {
 		_, rest, found := strings.Cut(line, ": ")
 		if !found || strings.Count(rest, " ") < 3 {

@@ -7,27 +7,27 @@ import (
 )
 
 // Count is "1 node" or "2 nodes".
-func Count(n int, thing string) string {
-	if n != 1 && strings.HasSuffix(thing, "ss") {
-		thing += "es"
+func Count(n int, noun string) string {
+	if n != 1 && strings.HasSuffix(noun, "ss") {
+		noun += "es"
 	} else if n != 1 {
-		thing += "s"
+		noun += "s"
 	}
-	return strconv.Itoa(n) + " " + thing
+	return strconv.Itoa(n) + " " + noun
 }
 
 // Truncate returns the first ones of many texts, and then one such as "and 3 more".
-func Truncate(all []string, most int) []string {
-	if len(all) <= most {
-		return all
+func Truncate(items []string, limit int) []string {
+	if len(items) <= limit {
+		return items
 	}
-	return append(all[:most:most], "and "+strconv.Itoa(len(all)-most)+" more")
+	return append(items[:limit:limit], "and "+strconv.Itoa(len(items)-limit)+" more")
 }
 
 // List is "a, b", or "a, b and 3 more".
-func List(all []string, most int) string {
-	if len(all) <= most {
-		return strings.Join(all, ", ")
+func List(items []string, limit int) string {
+	if len(items) <= limit {
+		return strings.Join(items, ", ")
 	}
-	return strings.Join(all[:most], ", ") + " " + Truncate(all, most)[most]
+	return strings.Join(items[:limit], ", ") + " " + Truncate(items, limit)[limit]
 }

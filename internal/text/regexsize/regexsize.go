@@ -10,13 +10,13 @@ import (
 // Max is the limit for all regular expressions of one API object.
 const Max = 500_000
 
-// wideClass matches the classes of characters that take milliseconds to parse, because they reach beyond ASCII.
-var wideClass = regexp.MustCompile(`\\[pP]|-\\x\{|-[^\x00-\x7f]`)
+// wideClassRE matches the classes of characters that take milliseconds to parse, because they reach beyond ASCII.
+var wideClassRE = regexp.MustCompile(`\\[pP]|-\\x\{|-[^\x00-\x7f]`)
 
 // Estimate estimates the number of instructions of a regular expression, with its repetitions written out.
 func Estimate(expression string) int {
 	const wideClassSize = 2000
-	size := wideClassSize * len(wideClass.FindAllStringIndex(expression, -1))
+	size := wideClassSize * len(wideClassRE.FindAllStringIndex(expression, -1))
 	if size > Max || !strings.Contains(expression, "{") {
 		return size + len(expression)
 	}
@@ -24,10 +24,10 @@ func Estimate(expression string) int {
 	if err != nil {
 		return size + len(expression)
 	}
-	return size + steps(parsed)
+	return size + countInstructions(parsed)
 }
 
-func steps(r *syntax.Regexp) int {
+func countInstructions(r *syntax.Regexp) int {
 	n := 1
 	if r.Op == syntax.OpLiteral {
 		n = len(r.Rune)
@@ -37,7 +37,7 @@ func steps(r *syntax.Regexp) int {
 	}
 
 	for _, sub := range r.Sub {
-		n += steps(sub)
+		n += countInstructions(sub)
 	}
 
 	if r.Op == syntax.OpRepeat {

@@ -24,17 +24,17 @@ type Scripts struct {
 
 // Run runs each script as a subtest, with the Section that begin returns for it.
 func (s Scripts) Run(t *testing.T, begin func(*testing.T) SectionFunc) {
-	folder, err := filepath.Abs(s.Dir) // a script may change the working directory
-	files, _ := filepath.Glob(filepath.Join(folder, "*.txtar"))
+	dir, err := filepath.Abs(s.Dir) // a script may change the working directory
+	files, _ := filepath.Glob(filepath.Join(dir, "*.txtar"))
 	if err != nil || len(files) < max(s.MinScripts, 1) {
 		t.Fatalf("found only %d scripts in %s: %v", len(files), s.Dir, err)
 	}
 	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txtar"), func(t *testing.T) { s.run(t, file, begin(t)) })
+		t.Run(strings.TrimSuffix(filepath.Base(file), ".txtar"), func(t *testing.T) { s.runScript(t, file, begin(t)) })
 	}
 }
 
-func (s Scripts) run(t *testing.T, file string, section SectionFunc) {
+func (s Scripts) runScript(t *testing.T, file string, section SectionFunc) {
 	a, err := txtar.ParseFile(file)
 	if err != nil {
 		t.Fatal(err)

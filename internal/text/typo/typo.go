@@ -13,7 +13,7 @@ func IsSimilar(a, b string) bool {
 	if min(len(a), len(b)) > 4 {
 		limit = 2
 	}
-	return a != b && abs(len(a)-len(b)) <= limit && edits(a, b) <= limit
+	return a != b && abs(len(a)-len(b)) <= limit && editDistance(a, b) <= limit
 }
 
 // ContainsWords reports whether a name has all words of a shorter or equal one. Charts add their release, their own
@@ -25,8 +25,8 @@ func ContainsWords(name, short string) bool {
 
 func abs(n int) int { return max(n, -n) }
 
-// edits counts them (Damerau-Levenshtein, optimal string alignment).
-func edits(a, b string) int {
+// editDistance counts them (Damerau-Levenshtein, optimal string alignment).
+func editDistance(a, b string) int {
 	before := make([]int, len(b)+1)
 	last := make([]int, len(b)+1)
 	row := make([]int, len(b)+1)
