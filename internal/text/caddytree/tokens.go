@@ -13,26 +13,32 @@ import (
 type token struct {
 	Position
 	text       string
-	startsLine bool // of its line
+	startsLine bool
 }
 
 // lex divides a file into words with CoreDNS's lexer. caddyfile.Parse must not be used instead: it would open the files
 // of this machine, and expand the variables of this process.
 func lex(file, text string) (tokens []token) {
 	d := caddyfile.NewDispenser(file, strings.NewReader(text))
-	for end := 0; d.Next(); end = d.Line() + strings.Count(d.Val(), "\n") {
-		tokens = append(tokens, token{Position{file, d.Line()}, d.Val(), d.Line() > end})
+	previousEnd := 0 // the line on which the previous token ends; a quoted token may span lines
+	for d.Next() {
+		tokens = append(tokens, token{
+			Position:   Position{File: file, LineNumber: d.Line()},
+			text:       d.Val(),
+			startsLine: d.Line() > previousEnd,
+		})
+		previousEnd = d.Line() + strings.Count(d.Val(), "\n")
 	}
 	return tokens
 }
 
-// These limits end imports that import themselves, or that multiply each other.
+// These limits stop imports that are recursive or that grow exponentially.
 const (
 	maxImports       = 10_000
-	maxImportedWords = 1 << 20 // that imports add
+	maxImportedWords = 1 << 20
 )
 
-// push puts tokens before those that are left.
+// push inserts tokens in front of the pending ones.
 func (p *parser) push(tokens []token) {
 	for _, t := range slices.Backward(tokens) {
 		p.pending = append(p.pending, t)
@@ -57,10 +63,12 @@ func (p *parser) take() token {
 	return p.lastTaken
 }
 
-// startLine returns the first token of the next line, after it has replaced the imports there.
+// startLine expands any imports at the current position, and returns the first token of the next line without taking
+// it.
 func (p *parser) startLine() (t token, ok bool, err error) {
 	for {
-		if t, ok = p.peek(); !ok || t.text != "import" {
+		t, ok = p.peek()
+		if !ok || t.text != "import" {
 			return t, ok, nil
 		}
 
@@ -79,25 +87,29 @@ func (p *parser) startLine() (t token, ok bool, err error) {
 	}
 }
 
-// expandImport inserts a snippet, or the files whose names match a pattern. Only the last element of the pattern counts: the
-// folder is the one where CoreDNS's container has the files.
+// expandImport inserts a snippet, or the files whose names match a pattern. The pattern's directory is ignored, because
+// it is only the mount point in CoreDNS's container.
 func (p *parser) expandImport(at Position, pattern string) error {
 	tokens, isSnippet := p.snippets[pattern]
 	if !isSnippet {
 		found := Import{Position: at, Pattern: pattern}
 		for _, name := range slices.Sorted(maps.Keys(p.files)) {
-			if ok, err := path.Match(path.Base(pattern), name); err != nil {
+			matches, err := path.Match(path.Base(pattern), name)
+			if err != nil {
 				return at.Errorf("import %s: %v", pattern, err)
-			} else if ok {
-				p.importedWords += len(p.files[name]) / 64 // comments take time too
-				found.Files, tokens = append(found.Files, name), append(tokens, lex(name, p.files[name])...)
+			}
+			if matches {
+				p.importedWords += len(p.files[name]) / 64 // comments take time to lex too
+				found.Files = append(found.Files, name)
+				tokens = append(tokens, lex(name, p.files[name])...)
 			}
 		}
 		p.importedWords += len(p.files)
 		p.tree.Imports = append(p.tree.Imports, found)
 	}
 
-	p.importCount, p.importedWords = p.importCount+1, p.importedWords+len(tokens)
+	p.importCount++
+	p.importedWords += len(tokens)
 	if p.importCount > maxImports || p.importedWords > maxImportedWords {
 		return at.Errorf("import %s: there are more than %d imports or %d imported words; does it import itself?",
 			pattern, maxImports, maxImportedWords)

@@ -1,4 +1,4 @@
-// Package checklist prints the findings of `minato doctor`, about a machine or about a cluster.
+// Package checklist prints the results of `minato doctor`, for a machine or for a cluster.
 package checklist
 
 import (
@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Level is the severity of a finding.
+// Level is the severity of a Result.
 type Level string
 
 // OK means no problem. Warn means that something works less well or may fail later. Fail means that something does
@@ -27,7 +27,7 @@ type Result struct {
 	Fix     string `json:"do,omitempty"` // suggested fix in one line; empty if OK
 }
 
-// WorstLevel returns the most severe level among the findings.
+// WorstLevel returns the most severe level among the results.
 func WorstLevel(results []Result) Level {
 	worst := OK
 	for _, f := range results {
@@ -38,9 +38,10 @@ func WorstLevel(results []Result) Level {
 	return worst
 }
 
-// Print writes the findings for people; paint colours a level.
+// Print writes the results as text. paint returns a level in its color.
 func Print(w io.Writer, results []Result, paint func(Level) string) error {
 	const levelWidth, checkWidth = 6, 12
+
 	var b strings.Builder
 	for _, f := range results {
 		fmt.Fprintf(&b, "%s%*s%-*s%s\n", paint(f.Level), levelWidth-len(f.Level), "", checkWidth, f.Check, f.Message)
@@ -48,11 +49,12 @@ func Print(w io.Writer, results []Result, paint func(Level) string) error {
 			fmt.Fprintf(&b, "%*s=> %s\n", levelWidth+checkWidth, "", f.Fix)
 		}
 	}
+
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
-// PrintJSON writes the findings for programs.
+// PrintJSON writes the results as JSON.
 func PrintJSON(w io.Writer, results []Result) error {
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")

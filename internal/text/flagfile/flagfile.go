@@ -13,8 +13,8 @@ import (
 
 // The limits of a file. They also hold after aliases are resolved.
 const (
-	maxSize   = 1 << 20 // as that of a ConfigMap
-	maxValues = 10000   // of one key
+	maxSize   = 1 << 20 // the same as for a ConfigMap
+	maxValues = 10000   // per key
 	maxKeyLen = 100     // bytes
 )
 
@@ -31,7 +31,7 @@ type Setting struct {
 // WrapError adds the file and the line to an error, which should name the key.
 func (s Setting) WrapError(err error) error { return &lineError{s.File, s.Line, err} }
 
-// SingleValue returns the value of a setting that is no list; empty if there is none.
+// SingleValue returns the setting's only value, or "" if it has none. It fails for a list of several values.
 func (s Setting) SingleValue() (string, error) {
 	if len(s.Values) > 1 {
 		return "", fmt.Errorf("%s takes one value, not a list of %d", s.Name, len(s.Values))
@@ -59,31 +59,44 @@ func Read(file string, set func(Setting) error) error {
 	}
 
 	r := reader{file: file, set: set, keyLines: map[string]int{}}
-	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	for {
 		var document yaml.Node
-		if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
+		err := decoder.Decode(&document)
+		if errors.Is(err, io.EOF) {
 			return nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return syntaxError(file, text, err)
 		}
+
 		if top := document.Content[0]; !isNull(top) {
-			if err := r.readMapping(top, false); err != nil {
+			if err := r.readMapping(top, topLevel); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// reader walks the nodes of a file. yaml's own decoding would compare each key with all others.
+// reader walks the YAML nodes of a file. It replaces the library's decoding, whose check for duplicate keys is
+// quadratic.
 type reader struct {
 	file       string
 	set        func(Setting) error
-	keyLines   map[string]int // of the keys that are set
-	valueBytes int            // of their values
+	keyLines   map[string]int // the line on which each key was first set
+	valueBytes int            // the total size of all values so far
 }
 
-// readMapping sets the keys of n. If n is merged into another mapping with <<, keys that are already set keep their values.
-func (r *reader) readMapping(n *yaml.Node, merged bool) error {
+// mappingKind says how a YAML mapping is used.
+type mappingKind int
+
+const (
+	topLevel mappingKind = iota
+	mergedIn             // with <<; keys that are already set keep their values
+)
+
+// readMapping calls set for each key of a mapping, and then for the mappings that it merges.
+func (r *reader) readMapping(n *yaml.Node, kind mappingKind) error {
 	if n.Kind != yaml.MappingNode {
 		return &lineError{r.file, n.Line, errors.New(`expected settings in the form "key: value"` + describeUnexpected(n))}
 	}
@@ -92,16 +105,17 @@ func (r *reader) readMapping(n *yaml.Node, merged bool) error {
 	for i := 0; i < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
 		s := Setting{File: r.file, Line: key.Line, Name: resolveAlias(key).Value}
-		switch first, again := r.keyLines[s.Name]; {
+		firstLine, duplicate := r.keyLines[s.Name]
+		switch {
 		case key.ShortTag() == "!!merge" && value.Kind == yaml.SequenceNode:
 			merges = append(merges, value.Content...)
 		case key.ShortTag() == "!!merge":
 			merges = append(merges, value)
 		case resolveAlias(key).Kind != yaml.ScalarNode || len(s.Name) > maxKeyLen:
 			return s.WrapError(errors.New("a key must be the name of a flag" + describeUnexpected(key)))
-		case again && !merged:
-			return s.WrapError(fmt.Errorf("%s is already set in line %d; remove one of the two", s.Name, first))
-		case !again:
+		case duplicate && kind == topLevel:
+			return s.WrapError(fmt.Errorf("%s is already set in line %d; remove one of the two", s.Name, firstLine))
+		case !duplicate:
 			r.keyLines[s.Name] = s.Line
 			if err := r.readSetting(s, resolveAlias(value)); err != nil {
 				return s.WrapError(err)
@@ -110,14 +124,14 @@ func (r *reader) readMapping(n *yaml.Node, merged bool) error {
 	}
 
 	for _, m := range merges {
-		if err := r.readMapping(m, true); err != nil {
+		if err := r.readMapping(m, mergedIn); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// readSetting adds the values to s, and sets it.
+// readSetting fills s.Values from a scalar or a list, and passes s to set.
 func (r *reader) readSetting(s Setting, value *yaml.Node) error {
 	items := []*yaml.Node{value}
 	if value.Kind == yaml.SequenceNode {
@@ -162,7 +176,7 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
 
-// describeUnexpected quotes the text of an unexpected node for an error, if it has one.
+// describeUnexpected returns the end of an error message that quotes an unexpected node, or "" if the node has no text.
 func describeUnexpected(n *yaml.Node) string {
 	if n.Value == "" {
 		return ""

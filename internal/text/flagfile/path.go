@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// ExpandPath replaces ~, ~USER or $HOME at the start of a path by a home folder. No shell does that in a configuration
-// file, or after the = of a flag.
+// ExpandPath replaces a leading ~, ~USER or $HOME with the home directory. No shell does that in a configuration file,
+// or after the = of a flag.
 func ExpandPath(text string) (string, error) {
 	first, rest, _ := strings.Cut(text, "/")
 	name, tilde := strings.CutPrefix(first, "~")
@@ -31,7 +31,7 @@ func ExpandPath(text string) (string, error) {
 	return filepath.Join(dir, rest), nil
 }
 
-// homeDir returns the home folder of a user. Without a name, it is that of the caller, also through sudo.
+// homeDir returns the home directory of a user. An empty name means the calling user, also under sudo.
 func homeDir(name string) (string, error) {
 	var u *user.User
 	var err error
@@ -52,13 +52,16 @@ func homeDir(name string) (string, error) {
 	return u.HomeDir, nil
 }
 
-// ExpandFilePath is like Path, for a file that is read into memory, such as a kubeconfig. The file need not exist.
+// ExpandFilePath is ExpandPath for a file that will be read into memory, such as a kubeconfig. It rejects devices and
+// huge files. The file need not exist.
 func ExpandFilePath(text string) (string, error) {
 	path, err := ExpandPath(text)
 	if err != nil {
 		return "", err
 	}
-	switch file, err := os.Stat(path); {
+
+	file, err := os.Stat(path)
+	switch {
 	case err != nil: // the code that opens the file knows whether it must exist
 	case file.Mode()&fs.ModeDevice != 0 && path != os.DevNull:
 		return "", errors.New("must be a file, not a device")

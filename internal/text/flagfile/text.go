@@ -24,7 +24,8 @@ type lineError struct {
 	err  error
 }
 
-// Error leaves out the middle of a long text, which quotes a long value.
+// Error returns the message with its file and line. It cuts the middle out of a long message, which may quote a huge
+// value.
 func (e *lineError) Error() string {
 	const half = 200
 	text := e.err.Error()
@@ -51,13 +52,17 @@ func readText(file string) ([]byte, error) {
 	if len(text) > maxSize {
 		return nil, fmt.Errorf("%s is larger than 1 MiB, the limit of a configuration file", file)
 	}
-	if text, _, err = transform.Bytes(encoding.BOMOverride(transform.Nop), text); err != nil {
+
+	text, _, err = transform.Bytes(encoding.BOMOverride(transform.Nop), text)
+	if err != nil {
 		return nil, fmt.Errorf("decode %s: %w", file, err)
 	}
 
 	text = bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")) // where files were joined
 	text = bytes.ReplaceAll(text, []byte("\u00a0"), []byte(" "))    // no-break spaces, as copied from a web page
-	for i, line := range splitLines(text) {                         // yaml names no line for these errors
+
+	// The YAML parser would reject these characters without naming the line.
+	for i, line := range splitLines(text) {
 		if !utf8.ValidString(line) || strings.ContainsFunc(line, isControl) {
 			return nil, &lineError{file, i + 1,
 				fmt.Errorf("%.60q has a character that YAML does not allow; save the file as UTF-8", line)}
@@ -77,7 +82,7 @@ var (
 	unknownAnchorRE = regexp.MustCompile(`^unknown anchor '(.*)'`)
 )
 
-// syntaxError quotes the line of an error of package yaml, which has the number only in its text.
+// syntaxError adds the offending line to an error of the YAML parser, which has the line number only in its message.
 func syntaxError(file string, text []byte, err error) error {
 	lines := splitLines(text)
 	parts := yamlErrorRE.FindStringSubmatch(err.Error())
@@ -97,9 +102,12 @@ func syntaxError(file string, text []byte, err error) error {
 	return &lineError{file, line, errors.New(problem)}
 }
 
-// isZeroBasedError reports whether a problem is one of those for which yaml counts the lines from 0.
+// isZeroBasedError reports whether the YAML parser counts lines from 0 for this message.
 func isZeroBasedError(problem string) bool {
 	rest, ok := strings.CutPrefix(problem, "did not find expected ")
-	return ok && (rest == "key" || rest == "node content" || strings.HasPrefix(rest, "',' or") ||
-		strings.HasPrefix(rest, "'-'") || strings.HasPrefix(rest, "<"))
+	if !ok {
+		return false
+	}
+	return rest == "key" || rest == "node content" ||
+		strings.HasPrefix(rest, "',' or") || strings.HasPrefix(rest, "'-'") || strings.HasPrefix(rest, "<")
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Layout says where a text goes. The zero value stands for a pipe or a file.
+// Layout describes the output device. The zero value is a pipe or a file.
 type Layout struct {
 	Width   int  // columns of the terminal; 0 if there is none
 	Verbose bool // show everything on a terminal too
@@ -67,10 +67,12 @@ func (l *Lines) Flush(w io.Writer) error {
 			b.WriteString(Escape(r.texts[0]) + "\n")
 			continue
 		}
+
 		indent := column
 		if l.IsTerminal() && (l.continuesList(i) || l.continuesList(i+1)) {
-			indent += labelGap // tells the rest of an item from the next item
+			indent += labelGap // a deeper indent sets a wrapped line apart from the next item
 		}
+
 		start := r.label + strings.Repeat(" ", column-Width(r.label))
 		for line := range strings.SplitSeq(Escape(l.firstFit(r.texts, column)), "\n") {
 			b.WriteString(wrapText(start, line, indent, l.Width) + "\n")
@@ -83,11 +85,12 @@ func (l *Lines) Flush(w io.Writer) error {
 	return err
 }
 
-// continuesList reports whether a row is a further item of a list.
+// continuesList reports whether row i has no label, and so belongs to the list above it.
 func (l *Lines) continuesList(i int) bool {
 	return i < len(l.rows) && l.rows[i].label == "" && !l.rows[i].verbatim
 }
 
+// firstFit returns the first text that fits on one line, or else the last text.
 func (l *Lines) firstFit(texts []string, column int) string {
 	fits := func(text string) bool { return !l.IsTerminal() || column+Width(Escape(text)) <= l.Width }
 	if i := slices.IndexFunc(texts, fits); i >= 0 {

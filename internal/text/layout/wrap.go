@@ -15,11 +15,12 @@ func Escape(text string) string {
 	var b strings.Builder
 	for len(text) > 0 {
 		r, size := utf8.DecodeRuneInString(text)
-		switch char := text[:size]; {
+		char := text[:size]
+		isInvalid := r == utf8.RuneError && size == 1
+		switch {
 		case r == '\t':
 			b.WriteByte(' ')
-		case r == utf8.RuneError && size == 1,
-			r != '\n' && unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp):
+		case isInvalid || isControl(r):
 			b.WriteString(strings.Trim(strconv.QuoteToASCII(char), `"`))
 		default:
 			b.WriteString(char)
@@ -27,6 +28,11 @@ func Escape(text string) string {
 		text = text[size:]
 	}
 	return b.String()
+}
+
+// isControl reports whether a rune controls a terminal or reorders its text. A line feed does not count.
+func isControl(r rune) bool {
+	return r != '\n' && unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
 }
 
 // Width returns the number of columns that a terminal needs for a text without control characters.
@@ -50,13 +56,13 @@ func runeWidth(r rune) int {
 	return 1
 }
 
-// Wrap returns a prefix and an escaped text, in lines of at most limit columns; 0 is no limit.
+// Wrap escapes text, puts prefix before it, and breaks it into lines of at most limit columns. 0 means no limit.
 func Wrap(prefix, text string, limit int) string {
 	return wrapText(prefix, Escape(text), Width(prefix), limit)
 }
 
-// wrapText appends text to start, in lines of at most limit columns; 0 is no limit. A word that is too long for the
-// indentation moves to the left. If it is still too long, the terminal breaks it, and joins it again in a copy.
+// wrapText appends text to start, in lines of at most limit columns. 0 means no limit. A word that does not fit after
+// the indentation is indented less. It is never broken, so that it can be copied from the terminal in one piece.
 func wrapText(start, text string, indent, limit int) string {
 	if limit <= 0 {
 		return start + text
@@ -77,7 +83,7 @@ func wrapText(start, text string, indent, limit int) string {
 	return b.String()
 }
 
-// splitWords splits text at the places where a line may end. Each word keeps the spaces before it.
+// splitWords splits text wherever a line may break. Each word keeps its leading spaces.
 func splitWords(text string, room int) (words []string) {
 	for text = strings.TrimRight(text, " "); text != ""; {
 		word := text[:wordEnd(text)]
@@ -96,7 +102,7 @@ func wordEnd(text string) int {
 	i := len(text) - len(strings.TrimLeft(text, " "))
 	for ; i < len(text) && text[i] != ' '; i++ {
 		if text[i] == '`' {
-			i += 1 + strings.IndexByte(text[i+1:], '`') // stays if there is no second one
+			i += 1 + strings.IndexByte(text[i+1:], '`') // i is unchanged if there is no closing backtick
 		}
 	}
 	return i

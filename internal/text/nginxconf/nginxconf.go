@@ -1,8 +1,8 @@
 // Package nginxconf reads text in the syntax of nginx's configuration, with the parser of gonginx. It knows no
 // directive, and opens no file.
 //
-// gonginx reads some text otherwise than nginx does, and skips what it does not expect. A directive could so hide in a
-// comment or a string. Therefore Parse compares the result with the text, and refuses text that has two readings.
+// gonginx parses some text differently from nginx, and skips what it does not expect. A directive could therefore hide
+// in a comment or a string. Parse compares the result with the text, and rejects text that is ambiguous.
 package nginxconf
 
 import (
@@ -17,7 +17,7 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// Directive is a name with its arguments, which are without quotes and escapes.
+// Directive is an nginx directive. Quotes and escapes are removed from its arguments.
 type Directive struct {
 	Name     string
 	Args     []string
@@ -31,7 +31,7 @@ const (
 	maxBlocks = 2000 // gonginx recurses without a limit
 	maxDepth  = 8
 
-	// backslashPlaceholder stands for `\\` while gonginx reads, which would take the quote in `\\"` for an escaped one.
+	// backslashPlaceholder replaces `\\` while gonginx parses. gonginx would take the quote in `\\"` for an escaped one.
 	backslashPlaceholder = "\uE000"
 )
 
@@ -40,7 +40,7 @@ var (
 	unambiguousWordRE = regexp.MustCompile(`(?s)^(?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|` +
 		`(?:[^\s;{}\\"'#\x60]|\\[^\s;{}]|\$\{\w+\})(?:[^\s;{}\\]|\\[^\s;{}]|\$\{\w+\})*)$`)
 	unescaper = strings.NewReplacer(backslashPlaceholder, `\`, `\"`, `"`, `\'`, `'`, `\t`, "\t", `\r`, "\r", `\n`, "\n")
-	// luaStringOrCommentRE matches the strings and comments of Lua, in which braces do not count for nginx.
+	// luaStringOrCommentRE matches Lua's strings and comments, in which nginx ignores braces.
 	luaStringOrCommentRE = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|--(?:[^\[\n][^\n]*)?\n`)
 	luaUnmatchedRE       = regexp.MustCompile(`["']|--|\[=*\[`)
 )
@@ -57,99 +57,110 @@ func Parse(text string) ([]Directive, error) {
 	text = strings.ReplaceAll(text, `\\`, backslashPlaceholder)
 	var parsed *config.Config
 	var err error
-	if guard.Run(func() {
+	panicErr := guard.Run(func() {
 		parsed, err = parser.NewStringParser(text, parser.WithSkipValidDirectivesErr(), parser.WithSkipComments()).Parse()
-	}) != nil || err != nil {
+	})
+	if panicErr != nil || err != nil {
 		return nil, errors.New(`its syntax is not valid; look for a missing ";", quote or brace`)
 	}
 
-	c := verifier{rest: text}
-	directives := c.verifyBlock(parsed.GetDirectives(), 0)
-	c.skipSpace()
-	if c.failed || c.rest != "" {
-		before := text[:len(text)-len(c.rest)] // the text itself may have a credential
+	v := verifier{rest: text}
+	directives := v.verifyBlock(parsed.GetDirectives(), 0)
+	v.skipSpace()
+	if v.failed || v.rest != "" {
+		before := text[:len(text)-len(v.rest)] // the text itself may have a credential
 		column := len(before) - strings.LastIndexByte(before, '\n')
 		return nil, fmt.Errorf("its syntax is not clear in line %d, column %d", strings.Count(before, "\n")+1, column)
 	}
 	return directives, nil
 }
 
-// verifier follows the text along the directives that gonginx has found.
+// verifier checks that the directives which gonginx found cover the whole text, token by token.
 type verifier struct {
-	rest   string
-	failed bool // then rest begins at the difference
+	rest   string // the text that is not checked yet; after a failure, it starts at the mismatch
+	failed bool
 }
 
-func (c *verifier) skipSpace() {
-	for !c.failed {
-		c.rest = strings.TrimLeft(c.rest, " \t\r\n")
-		if !strings.HasPrefix(c.rest, "#") {
+// skipSpace skips white space and comments.
+func (v *verifier) skipSpace() {
+	for !v.failed {
+		v.rest = strings.TrimLeft(v.rest, " \t\r\n")
+		if !strings.HasPrefix(v.rest, "#") {
 			return
 		}
-		_, c.rest, _ = strings.Cut(c.rest, "\n")
+		_, v.rest, _ = strings.Cut(v.rest, "\n")
 	}
 }
 
-// expectToken passes the next token, if it is the expected one and ok.
-func (c *verifier) expectToken(token string, ok bool) {
-	c.skipSpace()
-	if c.failed || !ok || !strings.HasPrefix(c.rest, token) {
-		c.failed = true
+// expectToken consumes token. It fails if the text continues with something else, or if valid is false.
+func (v *verifier) expectToken(token string, valid bool) {
+	v.skipSpace()
+	if v.failed || !valid || !strings.HasPrefix(v.rest, token) {
+		v.failed = true
 		return
 	}
-	c.rest = c.rest[len(token):]
+	v.rest = v.rest[len(token):]
 }
 
-func (c *verifier) verifyWord(written string) string {
-	plain := written != "" && !strings.ContainsAny(written, " \t\r\n\f;{}\\\"'#`") // most are, and word is slow
-	c.expectToken(written, plain || unambiguousWordRE.MatchString(written))
-	if c.failed {
+// verifyWord consumes a name or an argument, and returns it without quotes and escapes.
+func (v *verifier) verifyWord(written string) string {
+	// Most words have no special characters, and need not pass the slow regular expression.
+	plain := written != "" && !strings.ContainsAny(written, " \t\r\n\f;{}\\\"'#`")
+	v.expectToken(written, plain || unambiguousWordRE.MatchString(written))
+	if v.failed {
 		return ""
 	}
-	ends := " \t\r\n;{"
+
+	delimiters := " \t\r\n;{"
 	if written[0] == '"' || written[0] == '\'' {
 		written = written[1 : len(written)-1]
-		ends = ends + ")"
+		delimiters += ")"
 	}
-	c.failed = c.rest == "" || !strings.Contains(ends, c.rest[:1])
+	v.failed = v.rest == "" || !strings.Contains(delimiters, v.rest[:1])
 	return unescaper.Replace(written)
 }
 
-func (c *verifier) verifyBlock(parsed []config.IDirective, depth int) (directives []Directive) {
-	c.failed = c.failed || depth > maxDepth
+// verifyBlock consumes the text of the parsed directives, and converts them.
+func (v *verifier) verifyBlock(parsed []config.IDirective, depth int) (directives []Directive) {
+	v.failed = v.failed || depth > maxDepth
 	for _, p := range parsed {
-		if c.failed {
+		if v.failed {
 			return nil
 		}
 
-		d := Directive{Name: c.verifyWord(p.GetName()), HasBlock: p.GetBlock() != nil}
+		d := Directive{Name: v.verifyWord(p.GetName()), HasBlock: p.GetBlock() != nil}
 		for _, argument := range p.GetParameters() {
-			d.Args = append(d.Args, c.verifyWord(argument.Value))
+			d.Args = append(d.Args, v.verifyWord(argument.Value))
 		}
 
 		switch {
 		case !d.HasBlock:
-			c.expectToken(";", true)
+			v.expectToken(";", true)
 		case strings.HasSuffix(d.Name, "_by_lua_block"):
-			c.expectToken("{", true)
-			d.Lua = c.verifyLua(p.GetBlock().GetCodeBlock())
-			c.expectToken("}", true)
+			v.expectToken("{", true)
+			d.Lua = v.verifyLua(p.GetBlock().GetCodeBlock())
+			v.expectToken("}", true)
 		default:
-			c.expectToken("{", true)
-			d.Block = c.verifyBlock(p.GetBlock().GetDirectives(), depth+1)
-			c.expectToken("}", true)
+			v.expectToken("{", true)
+			d.Block = v.verifyBlock(p.GetBlock().GetDirectives(), depth+1)
+			v.expectToken("}", true)
 		}
 
-		for c.skipSpace(); !c.failed && strings.HasPrefix(c.rest, ";"); c.skipSpace() { // an empty directive hides nothing
-			c.rest = c.rest[1:]
+		// Extra semicolons are empty directives, which hide nothing.
+		v.skipSpace()
+		for !v.failed && strings.HasPrefix(v.rest, ";") {
+			v.rest = v.rest[1:]
+			v.skipSpace()
 		}
+
 		directives = append(directives, d)
 	}
 	return directives
 }
 
-// verifyLua passes code whose end is the same whether or not braces count in its strings and comments.
-func (c *verifier) verifyLua(code string) string {
+// verifyLua consumes a block of Lua code. It fails if a brace in a string or a comment could change where the block
+// ends.
+func (v *verifier) verifyLua(code string) string {
 	bare := luaStringOrCommentRE.ReplaceAllString(code+"\n", " ")
 	depth := 0
 	for _, char := range bare {
@@ -163,9 +174,10 @@ func (c *verifier) verifyLua(code string) string {
 		}
 	}
 
-	c.expectToken(code, depth == 0 && !luaUnmatchedRE.MatchString(bare))
-	after := strings.TrimLeft(c.rest, " \t\r")
+	v.expectToken(code, depth == 0 && !luaUnmatchedRE.MatchString(bare))
+
+	after := strings.TrimLeft(v.rest, " \t\r")
 	lastLine := code[strings.LastIndexByte(code, '\n')+1:]
-	c.failed = c.failed || (strings.Contains(lastLine, "--") && !strings.HasPrefix(after, "\n"))
+	v.failed = v.failed || (strings.Contains(lastLine, "--") && !strings.HasPrefix(after, "\n"))
 	return code
 }

@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// CollapseSimilar keeps only the first of three or more lines that end in the same reason, and adds their number.
+// CollapseSimilar shortens a list of messages. If three or more end in the same reason, it keeps only the first, and
+// appends how many more there are.
 func CollapseSimilar(lines []string) (folded []string) {
 	count := map[string]int{}
 	shown := map[string]bool{}
@@ -18,7 +19,8 @@ func CollapseSimilar(lines []string) (folded []string) {
 		case count[reason] < 3:
 			folded = append(folded, line)
 		case !shown[reason]:
-			folded, shown[reason] = append(folded, fmt.Sprint(line, "; the same for ", count[reason]-1, " more")), true
+			folded = append(folded, fmt.Sprint(line, "; the same for ", count[reason]-1, " more"))
+			shown[reason] = true
 		}
 	}
 	return folded

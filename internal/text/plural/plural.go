@@ -1,4 +1,4 @@
-// Package plural writes numbers of things in English.
+// Package plural formats counts and lists in English.
 package plural
 
 import (
@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Count is "1 node" or "2 nodes".
+// Count returns a number with its noun, such as "1 node" or "2 nodes".
 func Count(n int, noun string) string {
 	if n != 1 && strings.HasSuffix(noun, "ss") {
 		noun += "es"
@@ -16,7 +16,7 @@ func Count(n int, noun string) string {
 	return strconv.Itoa(n) + " " + noun
 }
 
-// Truncate returns the first ones of many texts, and then one such as "and 3 more".
+// Truncate returns the first limit items. If there are more, it appends an item such as "and 3 more".
 func Truncate(items []string, limit int) []string {
 	if len(items) <= limit {
 		return items
@@ -24,7 +24,7 @@ func Truncate(items []string, limit int) []string {
 	return append(items[:limit:limit], "and "+strconv.Itoa(len(items)-limit)+" more")
 }
 
-// List is "a, b", or "a, b and 3 more".
+// List joins the first limit items, as in "a, b" or "a, b and 3 more".
 func List(items []string, limit int) string {
 	if len(items) <= limit {
 		return strings.Join(items, ", ")

@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// Mask takes the place of a credential.
+// Mask replaces a credential.
 const Mask = "***"
 
 // urlInText matches a URL in double quotes, or else a word that may be a URL or a path with a query.

@@ -11,7 +11,7 @@ const (
 )
 
 var (
-	// schemePrefix matches all up to the host, as in "git::https://" and "gateway/web=https://".
+	// schemePrefix matches everything before the host, as in "git::https://" and "gateway/web=https://".
 	schemePrefix = regexp.MustCompile(`^[^:@?]*(?:::[\w+]+)?://`)
 	// startsWithHost matches a URL without userinfo, after its scheme.
 	startsWithHost = regexp.MustCompile(`^` + anyHost + `(?::\d+)?(?:[/?#]|$)`)
@@ -33,7 +33,8 @@ func URL(address string) string {
 	return scheme + hideQuery(hideUserinfo(address[len(scheme):]))
 }
 
-// hideUserinfo takes a URL without its scheme. It hides the user too, because tokens are often given as the user.
+// hideUserinfo masks the userinfo of a URL without its scheme. It masks the user too, because tokens are often given as
+// the user.
 func hideUserinfo(address string) string {
 	end := userinfoEnd(address)
 	if end > 0 && address[:end] != "git" {
@@ -42,8 +43,8 @@ func hideUserinfo(address string) string {
 	return nestedUserinfo.ReplaceAllString(address, "://"+Mask+"@")
 }
 
-// userinfoEnd returns the index of the @ before the host, or -1. A password may contain any character, and so may the
-// query. In doubt, more is taken for the password.
+// userinfoEnd returns the index of the @ before the host, or -1. Both a password and a query may contain any character.
+// When in doubt, it takes more of the text as the password.
 func userinfoEnd(address string) int {
 	isPath := strings.HasPrefix(address, "/") && !strings.HasPrefix(address, "//")
 	if isPath || (startsWithHost.MatchString(address) && !onlyLooksLikeHost.MatchString(address)) {

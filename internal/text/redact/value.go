@@ -9,11 +9,11 @@ var (
 	// credentialName matches parts of names anywhere. Short words must stand alone, so that "design" is no "sig".
 	credentialName = regexp.MustCompile(`(?i)pass|pwd|secret|token|key|cred|auth|cookie|session|sessid|jwt|bearer|` +
 		`signature|hmac|salt|dsn|cert|remember|verify|[cx]srf|(?:^|[^a-z])(?:pw|pin|otp|sig|sid|code|hash)(?:[^a-z]|$)`)
-	// harmlessWord matches the everyday words that credentialName would find a part of. Any other word fails closed. So
-	// does "bypass" alone, whose value often opens a firewall.
+	// harmlessWord matches everyday words that contain a credentialName, such as "keyword". All other words count as
+	// credentials. That includes "bypass", whose value often opens a firewall.
 	harmlessWord = regexp.MustCompile(`(?i)keyword|keyboard|authors?(?:[^a-z]|$)|passthrough|passenger|` +
 		`(?:country|region|lang|language|locale|currency|status|error|zip|postal|area)[-_]code`)
-	// switchValue matches values that keep nobody out, whatever their name is.
+	// switchValue matches booleans and similar values, which are no secret under any name.
 	switchValue = regexp.MustCompile(`(?i)^(?:|0|1|true|false|on|off|yes|no|always|never)$`)
 	// authScheme matches the value of an Authorization header.
 	authScheme = regexp.MustCompile(`(?i)\b(?:bearer|basic) +\S`)

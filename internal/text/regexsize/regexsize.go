@@ -1,4 +1,4 @@
-// Package regexsize estimates the work of a regular expression before it is compiled.
+// Package regexsize estimates the cost of a regular expression before it is compiled.
 package regexsize
 
 import (
@@ -13,13 +13,14 @@ const Max = 500_000
 // wideClassRE matches the classes of characters that take milliseconds to parse, because they reach beyond ASCII.
 var wideClassRE = regexp.MustCompile(`\\[pP]|-\\x\{|-[^\x00-\x7f]`)
 
-// Estimate estimates the number of instructions of a regular expression, with its repetitions written out.
+// Estimate returns the approximate number of instructions of an expression, with its repetitions expanded.
 func Estimate(expression string) int {
 	const wideClassSize = 2000
 	size := wideClassSize * len(wideClassRE.FindAllStringIndex(expression, -1))
 	if size > Max || !strings.Contains(expression, "{") {
 		return size + len(expression)
 	}
+
 	parsed, err := syntax.Parse(expression, syntax.Perl)
 	if err != nil {
 		return size + len(expression)

@@ -12,17 +12,17 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 )
 
-// SectionFunc takes one section of a script. For a command, it returns the output and true.
+// SectionFunc handles one section of a script. For a command, it returns the output and true.
 type SectionFunc func(name string, text []byte) (output string, isCommand bool)
 
-// Scripts are the archives in one folder.
+// Scripts is a directory of txtar archives.
 type Scripts struct {
 	Dir        string
-	MinScripts int  // fewer scripts mean that some were lost
+	MinScripts int  // the test fails with fewer scripts, because some must have been lost
 	Update     bool // write the output into the scripts, and do not compare it
 }
 
-// Run runs each script as a subtest, with the Section that begin returns for it.
+// Run runs each script as a subtest. It calls begin once per script, for the function that handles its sections.
 func (s Scripts) Run(t *testing.T, begin func(*testing.T) SectionFunc) {
 	dir, err := filepath.Abs(s.Dir) // a script may change the working directory
 	files, _ := filepath.Glob(filepath.Join(dir, "*.txtar"))

@@ -1,4 +1,4 @@
-// Package typo says which names somebody may have meant.
+// Package typo finds names that are similar to a misspelled one.
 package typo
 
 import (
@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// IsSimilar reports whether one of two different names may be a typing error for the other: they are one letter put in,
-// left out, changed or swapped with the next apart, or two in names of more than four letters.
+// IsSimilar reports whether two different names may be a typo of each other. Their edit distance must be 1, or at most
+// 2 for names of more than four letters.
 func IsSimilar(a, b string) bool {
 	limit := 1
 	if min(len(a), len(b)) > 4 {
@@ -25,7 +25,8 @@ func ContainsWords(name, short string) bool {
 
 func abs(n int) int { return max(n, -n) }
 
-// editDistance counts them (Damerau-Levenshtein, optimal string alignment).
+// editDistance returns the number of insertions, deletions, substitutions and swaps of adjacent letters that turn a
+// into b (Damerau-Levenshtein, optimal string alignment).
 func editDistance(a, b string) int {
 	before := make([]int, len(b)+1)
 	last := make([]int, len(b)+1)
