@@ -33,7 +33,7 @@ func (p Position) Errorf(format string, v ...any) error {
 	return &Error{p, redact.Text(fmt.Sprintf(format, v...))}
 }
 
-// Line is a server block with its keys, a directive or an option, with the lines of the block that it opens.
+// Line is a server block, a directive or an option. If it opens a block, Block holds the lines inside.
 type Line struct {
 	Position
 	Words       []string // at least one
@@ -41,14 +41,14 @@ type Line struct {
 	ClosesBlock bool // the } of the enclosing block is on this line
 }
 
-// Import is an import of files.
+// Import records an import directive that names files, and not a snippet.
 type Import struct {
 	Position
 	Pattern string
-	Files   []string // those that match
+	Files   []string // the files that match Pattern
 }
 
-// Tree is a Corefile in which all imports are replaced.
+// Tree is a parsed Corefile with all imports expanded.
 type Tree struct {
 	Servers         []*Line
 	Imports         []Import
@@ -58,8 +58,8 @@ type Tree struct {
 // MainFile is the name of the Corefile in positions.
 const MainFile = "Corefile"
 
-// Parse parses a Corefile that can import the files, which are keyed by name. Files whose names end with .server have
-// further server blocks, even if the Corefile imports none of them: clusters with coredns-custom work that way.
+// Parse parses a Corefile. files has the files that it may import, by name. Files named *.server are added as server
+// blocks even if the Corefile does not import them, as clusters with a coredns-custom ConfigMap expect.
 func Parse(text string, files map[string]string) (*Tree, error) {
 	p := &parser{files: files, snippets: map[string][]token{}}
 	p.push(lex(MainFile, text))
@@ -67,14 +67,11 @@ func Parse(text string, files map[string]string) (*Tree, error) {
 		return nil, err
 	}
 
-	isServers := func(name string) bool { return path.Ext(name) == ".server" }
-	if slices.ContainsFunc(p.tree.Imports, func(i Import) bool {
-		return isServers(i.Pattern) || slices.ContainsFunc(i.Files, isServers)
-	}) {
+	if slices.ContainsFunc(p.tree.Imports, importsServerFiles) {
 		return &p.tree, nil
 	}
 
-	if err := p.expandImport(Position{MainFile, 1}, "*.server"); err != nil {
+	if err := p.expandImport(Position{File: MainFile, LineNumber: 1}, "*.server"); err != nil {
 		return nil, err
 	}
 
@@ -84,6 +81,12 @@ func Parse(text string, files map[string]string) (*Tree, error) {
 		p.tree.Imports = p.tree.Imports[:last]
 	}
 	return &p.tree, p.parseServerBlocks()
+}
+
+// importsServerFiles reports whether an import names or matches a *.server file.
+func importsServerFiles(i Import) bool {
+	isServerFile := func(name string) bool { return path.Ext(name) == ".server" }
+	return isServerFile(i.Pattern) || slices.ContainsFunc(i.Files, isServerFile)
 }
 
 var envVarRE = regexp.MustCompile(`\{\$[^}]+\}|\{%.+?%\}`)
@@ -101,11 +104,11 @@ func FirstEnvVar(words ...string) string {
 type parser struct {
 	files     map[string]string
 	snippets  map[string][]token
-	pending   []token // the next one is the last
-	lastTaken token   // that was taken
+	pending   []token // a stack: the next token is the last element
+	lastTaken token
 	tree      Tree
 
-	importCount, importedWords int // so far
+	importCount, importedWords int // running totals, for the limits on imports
 }
 
 // parseServerBlocks reads server blocks and snippets up to the end.
@@ -127,7 +130,8 @@ func (p *parser) parseServerBlocks() error {
 	}
 }
 
-// parseServerBlock reads one server block or snippet. The { may be on the next line, and the last block needs no braces.
+// parseServerBlock reads one server block or snippet. The { may be on the next line, and the last block needs no
+// braces.
 func (p *parser) parseServerBlock(block *Line) error {
 	if err := p.parseZones(block); err != nil {
 		return err
@@ -159,7 +163,7 @@ func (p *parser) parseServerBlock(block *Line) error {
 	return err
 }
 
-// parseZones reads the zones of a server block. After a comma they go on, also on the next line.
+// parseZones reads the zones of a server block. After a comma, the list may continue on the next line.
 func (p *parser) parseZones(block *Line) error {
 	for comma := false; ; {
 		t, ok := p.peek()
@@ -175,21 +179,23 @@ func (p *parser) parseZones(block *Line) error {
 		}
 
 		var key string
-		if key, comma = strings.CutSuffix(p.take().text, ","); key != "" {
+		key, comma = strings.CutSuffix(p.take().text, ",")
+		if key != "" {
 			block.Words = append(block.Words, key)
 		}
 	}
 }
 
-// parseSnippet keeps the words of "(NAME) { ... }", which replace every later "import NAME".
+// parseSnippet stores the tokens of "(NAME) { ... }". They replace every later "import NAME".
 func (p *parser) parseSnippet(block *Line, name string) error {
 	if _, ok := p.snippets[name]; ok {
 		return block.Errorf("there is already a snippet %s", name)
 	}
 
 	var tokens []token
-	for depth := 1; len(p.pending) > 0; tokens = append(tokens, p.lastTaken) {
-		switch p.take().text {
+	for depth := 1; len(p.pending) > 0; {
+		t := p.take()
+		switch t.text {
 		case "{":
 			depth++
 		case "}":
@@ -199,6 +205,7 @@ func (p *parser) parseSnippet(block *Line, name string) error {
 				return nil
 			}
 		}
+		tokens = append(tokens, t)
 	}
 	return p.unclosedError(block)
 }
@@ -206,7 +213,7 @@ func (p *parser) parseSnippet(block *Line, name string) error {
 // maxDepth is far more than any plugin of CoreDNS nests its blocks.
 const maxDepth = 16
 
-// parseBlock reads lines up to a } or the end. Depth 0 has the directives of a server block.
+// parseBlock reads lines up to a closing brace or the end of the text. depth is 0 for the directives of a server block.
 func (p *parser) parseBlock(parent *Line, depth int) (closed bool, err error) {
 	for {
 		t, ok, err := p.startLine()
@@ -250,7 +257,8 @@ func (p *parser) parseArguments(line *Line, depth int) error {
 			opened = true
 			if err != nil {
 				return err
-			} else if !closed {
+			}
+			if !closed {
 				return p.unclosedError(line)
 			}
 		}
@@ -258,7 +266,7 @@ func (p *parser) parseArguments(line *Line, depth int) error {
 	return nil
 }
 
-// unclosedError is the error for a block that the end of the text interrupts.
+// unclosedError returns the error for a block that is still open at the end of the text.
 func (p *parser) unclosedError(l *Line) error {
 	if strings.Contains(p.lastTaken.text, "\n") {
 		return p.lastTaken.Errorf("a quotation mark is never closed")

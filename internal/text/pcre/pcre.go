@@ -1,5 +1,5 @@
-// Package pcre compiles the regular expressions that people write for nginx. It uses RE2, whose time is linear. Only
-// for what RE2 lacks, such as look-ahead and back references, it uses a matcher that backtracks, with a time limit.
+// Package pcre compiles the regular expressions that people write for nginx. It prefers RE2, which matches in linear
+// time. An expression that needs look-ahead or back references gets a backtracking matcher with a timeout.
 package pcre
 
 import (
@@ -14,23 +14,23 @@ import (
 )
 
 const (
-	// MaxBacktracking is how many expressions that backtrack a host or a snippet may have. Their times add up.
+	// MaxBacktracking limits the backtracking expressions of one host or snippet, because their timeouts add up.
 	MaxBacktracking    = 32
-	maxBacktrackingLen = 1000 // of an expression that backtracks
+	maxBacktrackingLen = 1000
 	matchTimeout       = 50 * time.Millisecond
 )
 
 var (
 	errSyntax = errors.New("it is not a regular expression that minato supports")
-	// ErrTimeout means that nobody knows whether the text matches.
+	// ErrTimeout means that matching was aborted, so it is unknown whether the text matches.
 	ErrTimeout = errors.New("a regular expression takes too long")
 )
 
-// incompatibleSyntaxRE matches what means something else to regexp2 than to nginx: the subtraction of classes, and escapes such as
-// \K and \h, which it takes for plain letters.
+// incompatibleSyntaxRE matches syntax that regexp2 interprets differently from nginx: class subtraction, and escapes
+// such as \K and \h, which regexp2 takes for plain letters.
 var incompatibleSyntaxRE = regexp.MustCompile(`-\[[^\]]*\]\]|\\[<>ceghijlmoquvyCEFGHIJKLMNOQRTUVXY]`)
 
-// Regexp is safe for concurrent use.
+// Regexp is a compiled expression. It is safe for concurrent use.
 type Regexp struct {
 	linear       *regexp.Regexp
 	backtracking *regexp2.Regexp
@@ -42,7 +42,8 @@ func Compile(expression string) (*Regexp, error) {
 	if linear, err := regexp.Compile(expression); err == nil {
 		return &Regexp{linear: linear, names: linear.SubexpNames()}, nil
 	}
-	if len(expression) > maxBacktrackingLen || incompatibleSyntaxRE.MatchString(strings.ReplaceAll(expression, `\\`, "_")) {
+	if len(expression) > maxBacktrackingLen ||
+		incompatibleSyntaxRE.MatchString(strings.ReplaceAll(expression, `\\`, "_")) {
 		return nil, errSyntax
 	}
 
@@ -68,7 +69,7 @@ func Compile(expression string) (*Regexp, error) {
 // Backtracks reports whether Groups may return ErrTimeout.
 func (r *Regexp) Backtracks() bool { return r.backtracking != nil }
 
-// Names returns the name of each group, which is empty if it has only a number.
+// Names returns the name of each capture group, or "" for an unnamed one.
 func (r *Regexp) Names() []string { return r.names }
 
 // Groups returns the first match in a text, and then its groups. It returns nil if there is no match.
@@ -78,7 +79,7 @@ func (r *Regexp) Groups(text string) ([]string, error) {
 	}
 
 	m, err := r.backtracking.FindStringMatch(text)
-	if err != nil { // the limit is on the clock, so a process that was paused for a moment gets a second try
+	if err != nil { // the timeout is wall-clock time, so retry once in case the process was paused
 		m, err = r.backtracking.FindStringMatch(text)
 	}
 	if err != nil {
