@@ -15,9 +15,10 @@ import (
 	"minato/internal/source/annotation"
 )
 
-// recordKongAnnotations lists those of a route that have no effect. Kong has annotations where others have filters.
-func (r *ruleReader) recordKongAnnotations(all map[string]string) {
-	for key := range all {
+// recordKongAnnotations reports the Kong annotations of a route as ignored. Kong uses annotations where other
+// implementations use filters.
+func (r *ruleReader) recordKongAnnotations(annotations map[string]string) {
+	for key := range annotations {
 		if strings.HasPrefix(key, "konghq.com/") {
 			r.ignored = append(r.ignored, "the annotation "+key)
 		}
@@ -25,64 +26,70 @@ func (r *ruleReader) recordKongAnnotations(all map[string]string) {
 	slices.Sort(r.ignored)
 }
 
-// parsedAnnotations has what the annotations of an object say about protection, and what is wrong with them.
+// parsedAnnotations holds the access control annotations of an object, and the annotations that minato ignores.
 type parsedAnnotations struct {
-	restrictionTitles []string // each as "the annotation NAME"
-	serveUnprotected  bool
-	rawSourceRanges   string                    // of the clients of a Gateway
-	ignored           *model.IgnoredAnnotations // nil: none
+	restrictionTitles []string                  // restrictions that minato cannot enforce, as "the annotation NAME"
+	serveUnprotected  bool                      // model.ServeUnprotectedAnnotation is enabled
+	rawSourceRanges   string                    // comma-separated CIDRs of the clients that may use a Gateway
+	ignored           *model.IgnoredAnnotations // nil if no annotation is ignored
 }
 
-// sourceRangesLookalike matches the names that people write for the annotation with source ranges, such as one without ".beta".
+// sourceRangesLookalike matches common misspellings of the source ranges annotation, such as one without ".beta".
 var sourceRangesLookalike = regexp.MustCompile(`(?i)(load.?balancer|lb).?source.?ranges?$`)
 
-// readAnnotations also reads those in spec.infrastructure. It returns nil if none matters.
-func readAnnotations(u *unstructured.Unstructured, protects func(key, value string) bool) *parsedAnnotations {
-	own := u.GetAnnotations()
-	forService, _, _ := unstructured.NestedStringMap(u.Object, "spec", "infrastructure", "annotations")
-	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
-	values, ignored := annotation.Parse(u.GetKind(), own)
-	a := parsedAnnotations{
+// readAnnotations parses the annotations in metadata and spec.infrastructure. It returns nil if none is relevant.
+func readAnnotations(u *unstructured.Unstructured, restrictsAccess func(key, value string) bool) *parsedAnnotations {
+	const rangesKey = corev1.AnnotationLoadBalancerSourceRangesKey
+
+	metadata := u.GetAnnotations()
+	infrastructure, _, _ := unstructured.NestedStringMap(u.Object, "spec", "infrastructure", "annotations")
+	values, ignored := annotation.Parse(u.GetKind(), metadata)
+	parsed := parsedAnnotations{
 		serveUnprotected: values.Enabled(model.ServeUnprotectedAnnotation),
-		rawSourceRanges:  strings.TrimSpace(cmp.Or(forService[ranges], own[ranges])),
+		rawSourceRanges:  strings.TrimSpace(cmp.Or(infrastructure[rangesKey], metadata[rangesKey])),
 	}
 
-	_, ignoredForService := annotation.Parse("Service", forService)
+	_, ignoredForService := annotation.Parse("Service", infrastructure)
 	if len(ignored)+len(ignoredForService) > 0 {
-		a.ignored = &model.IgnoredAnnotations{Metadata: ignored, Infrastructure: ignoredForService}
+		parsed.ignored = &model.IgnoredAnnotations{Metadata: ignored, Infrastructure: ignoredForService}
 	}
 
-	for _, all := range []map[string]string{own, forService} {
-		for key, value := range all {
-			if key != ranges && sourceRangesLookalike.MatchString(key) && u.GetKind() == model.KindGateway &&
-				!slices.Contains([]string{"", a.rawSourceRanges}, strings.TrimSpace(value)) {
-				a.restrictionTitles = append(a.restrictionTitles, "the annotation "+key+" (write "+ranges+")")
-			} else if protects(key, value) {
-				a.restrictionTitles = append(a.restrictionTitles, "the annotation "+key)
+	for _, annotations := range []map[string]string{metadata, infrastructure} {
+		for key, value := range annotations {
+			misspelled := key != rangesKey && sourceRangesLookalike.MatchString(key) && u.GetKind() == model.KindGateway
+			ranges := strings.TrimSpace(value)
+			switch {
+			case misspelled && ranges != "" && ranges != parsed.rawSourceRanges:
+				parsed.restrictionTitles = append(parsed.restrictionTitles, "the annotation "+key+" (write "+rangesKey+")")
+			case restrictsAccess(key, value):
+				parsed.restrictionTitles = append(parsed.restrictionTitles, "the annotation "+key)
 			}
 		}
 	}
+	slices.Sort(parsed.restrictionTitles)
 
-	slices.Sort(a.restrictionTitles)
-
-	if len(a.restrictionTitles) == 0 && a.ignored == nil && !a.serveUnprotected && a.rawSourceRanges == "" {
+	hasAccessControl := len(parsed.restrictionTitles) > 0 || parsed.serveUnprotected || parsed.rawSourceRanges != ""
+	if !hasAccessControl && parsed.ignored == nil {
 		return nil
 	}
-	return &a
+	return &parsed
 }
 
-// parseSourceRanges reads the ranges of a Gateway. a may be nil.
-func (a *parsedAnnotations) parseSourceRanges() (all []netip.Prefix, invalid *problem) {
+// parseSourceRanges returns the CIDRs in the source ranges annotation of a Gateway. The receiver may be nil.
+func (a *parsedAnnotations) parseSourceRanges() (ranges []netip.Prefix, invalid *problem) {
 	if a == nil || a.rawSourceRanges == "" {
 		return nil, nil
 	}
-	for text := range strings.SplitSeq(strings.TrimSuffix(a.rawSourceRanges, ","), ",") {
-		p, err := netip.ParsePrefix(strings.TrimSpace(text))
-		if err != nil || p.Addr().Is4In6() {
+
+	list := strings.TrimSuffix(a.rawSourceRanges, ",")
+	for cidr := range strings.SplitSeq(list, ",") {
+		cidr = strings.TrimSpace(cidr)
+		prefix, err := netip.ParsePrefix(cidr)
+		if err != nil || prefix.Addr().Is4In6() {
 			return nil, problemf(v1.GatewayReasonInvalidParameters, "%q in the annotation %s is not a range such as "+
-				"192.0.2.0/24", strings.TrimSpace(text), corev1.AnnotationLoadBalancerSourceRangesKey)
+				"192.0.2.0/24", cidr, corev1.AnnotationLoadBalancerSourceRangesKey)
 		}
-		all = append(all, p.Masked())
+		ranges = append(ranges, prefix.Masked())
 	}
-	return all, nil
+	return ranges, nil
 }

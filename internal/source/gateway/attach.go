@@ -12,111 +12,137 @@ import (
 	"minato/internal/model"
 )
 
+// commitRoute writes the route to the snapshot, or removes it, and updates the route counts of its listeners.
 func (j *join) commitRoute(exists bool) {
 	old := j.out.Route(j.Ref)
-	var r *model.Route
+
+	var route *model.Route
 	var groups []model.ObjectRef
 	if exists {
-		r, groups = j.joinRoute()
-		r.Parents = j.graph.interned.routeParents.intern(r.Parents)
+		route, groups = j.joinRoute()
+		route.Parents = j.graph.interned.routeParents.intern(route.Parents)
 	}
-
 	j.graph.setGroups(j.vertex, groups...)
+
 	var changed bool
-	if j.out.Routes, changed = putIfChanged(j.out.Routes, j.Ref, r); !changed {
+	j.out.Routes, changed = putIfChanged(j.out.Routes, j.Ref, route)
+	if !changed {
 		return
 	}
 
 	j.graph.invalidateAll(groups)
 	j.countAttachedRoutes(old.Listeners(), -1)
-	j.countAttachedRoutes(r.Listeners(), +1)
+	j.countAttachedRoutes(route.Listeners(), +1)
 }
 
-func (j *join) countAttachedRoutes(listeners []model.ListenerRef, step int) {
+// countAttachedRoutes adds delta to the number of routes that are attached to each of the listeners.
+func (j *join) countAttachedRoutes(listeners []model.ListenerRef, delta int) {
 	for _, l := range listeners {
-		if n, _ := j.out.AttachedRoutes.Get(l); n+step == 0 {
+		count, _ := j.out.AttachedRoutes.Get(l)
+		count += delta
+		if count == 0 {
 			j.out.AttachedRoutes = j.out.AttachedRoutes.Delete(l)
 		} else {
-			j.out.AttachedRoutes = j.out.AttachedRoutes.Set(l, n+step)
+			j.out.AttachedRoutes = j.out.AttachedRoutes.Set(l, count)
 		}
 	}
 }
 
-// joinRoute returns the route with the groups that it belongs to.
+// joinRoute attaches the route to its parents and resolves its backends. It also returns the dependency groups that
+// the route belongs to.
 func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
-	r := &model.Route{
+	route := &model.Route{
 		ObjectMeta: j.spec.ObjectMeta,
 		Hostnames:  j.route.hostnames,
 		Rules:      j.route.rules,
 		Parents:    make([]model.RouteParent, len(j.route.parents)),
 	}
 
-	refusals := make([]*problem, len(r.Parents))
-	b := backendResolver{join: j}
+	resolver := backendResolver{join: j}
+	refusals := j.attachToParents(route, &resolver)
+	if !route.IsServed() {
+		return route, nil
+	}
+
+	isMinatoParent := func(p model.RouteParent) bool { return isMinatoGateway(j.out.Gateway(p.Gateway)) }
+	j.forOtherController = j.TakeOverAll && !slices.ContainsFunc(route.Parents, isMinatoParent)
+
+	routeFindings := ptr.Deref(j.route.findings, findings{})
+	resolver.unresolved = slices.Clip(routeFindings.unresolved)
+	route.Rules = resolver.resolveRules(route.Rules)
+	j.failRestrictedRules(route.Rules, &routeFindings)
+	if reflect.DeepEqual(route.Rules, j.route.rules) {
+		route.Rules = j.route.rules // keep only one copy in memory
+	}
+
+	for i := range route.Parents {
+		parent := &route.Parents[i]
+		if parent.Served {
+			conditions := j.routeConditions(routeFindings, refusals[i], resolver.unresolved)
+			parent.Conditions = j.graph.interned.conditions.intern(conditions)
+		}
+	}
+	return route, resolver.groups
+}
+
+// attachToParents fills in route.Parents, and tells the resolver how the listeners reach the backends. For each
+// parent, it returns the reason why that parent refuses the route, or nil.
+func (j *join) attachToParents(route *model.Route, resolver *backendResolver) []*problem {
+	refusals := make([]*problem, len(route.Parents))
 	for i, ref := range j.route.parents {
-		p, of := &r.Parents[i], j.lookupParent(ref)
-		*p = model.RouteParent{Ref: ref, Gateway: of.gateway, Served: of.unservedReason == "", UnservedReason: of.unservedReason}
-		if !p.Served {
+		parent := j.lookupParent(ref)
+		status := &route.Parents[i]
+		*status = model.RouteParent{
+			Ref:            ref,
+			Gateway:        parent.gateway,
+			Served:         parent.unservedReason == "",
+			UnservedReason: parent.unservedReason,
+		}
+		if !status.Served {
 			continue
 		}
 
-		var taking []listenerSummary
-		taking, refusals[i] = j.findAcceptingListeners(p, of)
-		for _, l := range taking {
-			p.Attachments = append(p.Attachments, l.toAttachment())
+		var accepting []listenerSummary
+		accepting, refusals[i] = j.findAcceptingListeners(status, parent)
+		for _, l := range accepting {
+			status.Attachments = append(status.Attachments, l.toAttachment())
 			if j.Ref.Kind == model.KindTCPRoute || j.Ref.Kind == model.KindUDPRoute {
-				b.groups = append(b.groups, model.ObjectRef{Kind: groupStreamRoutes, ObjectName: of.gateway})
-			} else {
-				b.proxyConnects = b.proxyConnects || !l.passthrough
+				resolver.groups = append(resolver.groups, model.ObjectRef{Kind: groupStreamRoutes, ObjectName: parent.gateway})
+			} else if !l.passthrough {
+				resolver.proxyConnects = true
 			}
 		}
 	}
-
-	if !r.IsServed() {
-		return r, nil
-	}
-
-	found := ptr.Deref(j.route.findings, findings{})
-	b.unresolved = slices.Clip(found.unresolved)
-	j.forOtherController = j.TakeOverAll &&
-		!slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool { return isMinatoGateway(j.out.Gateway(p.Gateway)) })
-	r.Rules = b.resolveRules(r.Rules)
-	j.failRestrictedRules(r.Rules, &found)
-	if reflect.DeepEqual(r.Rules, j.route.rules) {
-		r.Rules = j.route.rules // so that only one copy stays in memory
-	}
-
-	for i := range r.Parents {
-		if p := &r.Parents[i]; p.Served {
-			p.Conditions = j.graph.interned.conditions.intern(j.routeConditions(found, refusals[i], b.unresolved))
-		}
-	}
-	return r, b.groups
+	return refusals
 }
 
-func (j *join) routeConditions(found findings, refusal *problem, unresolved problems) model.Conditions {
-	all := model.Conditions{j.acceptedCondition(found.ignored...), j.resolvedRefsCondition(unresolved)}
-	switch dropped := found.dropped; {
+// routeConditions returns the status conditions of the route for one parent. refusal is nil if the route is attached.
+func (j *join) routeConditions(routeFindings findings, refusal *problem, unresolved problems) model.Conditions {
+	conditions := model.Conditions{j.acceptedCondition(routeFindings.ignored...), j.resolvedRefsCondition(unresolved)}
+
+	dropped := routeFindings.dropped
+	switch {
 	case refusal != nil:
-		all[0] = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
-	case len(dropped) == 0:
+		conditions[0] = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
+	case len(dropped) == 0: // fully accepted
 	case len(dropped) == len(j.route.rules):
-		all[0] = j.newCondition(model.Accepted, false, dropped[0].reason, dropped.String())
+		conditions[0] = j.newCondition(model.Accepted, false, dropped[0].reason, dropped.String())
 	default:
-		all = append(all, j.newCondition(string(v1.RouteConditionPartiallyInvalid), true,
+		conditions = append(conditions, j.newCondition(string(v1.RouteConditionPartiallyInvalid), true,
 			string(v1.RouteReasonUnsupportedValue), "Dropped Rule "+dropped.String()))
 	}
-	return all
+	return conditions
 }
 
-// lookupParent looks up the parent of a route. The result is never nil.
+// lookupParent resolves a parentRef. It never returns nil: an unusable parent has an unservedReason.
 func (j *join) lookupParent(ref model.ParentRef) *routeParent {
 	if ref.Group != model.GatewayGroup || (ref.Kind != model.KindGateway && ref.Kind != model.KindListenerSet) {
 		return &routeParent{unservedReason: fmt.Sprintf("the parent %s %s is neither a Gateway nor a ListenerSet",
 			qualifiedKind(ref.Group, ref.Kind), ref.ObjectName)}
 	}
 
-	switch v := j.lookupObject(ref.ObjectRef); {
+	v := j.lookupObject(ref.ObjectRef)
+	switch {
 	case v == nil:
 		return &routeParent{unservedReason: fmt.Sprintf("there is no %s", ref.ObjectRef)}
 	case v.parent == nil && v.listenerSet == nil:
@@ -128,55 +154,58 @@ func (j *join) lookupParent(ref model.ParentRef) *routeParent {
 	}
 }
 
-// findAcceptingListeners returns the listeners of a parent that take the route, or the reason why none does.
-func (j *join) findAcceptingListeners(p *model.RouteParent, of *routeParent) (taking []listenerSummary, refusal *problem) {
-	ref := p.Ref
-	excluded := false
-	var selected, allowing []listenerSummary
+// findAcceptingListeners returns the listeners of a parent that accept the route, or the reason why none does. In the
+// latter case it may also set status.NamespaceRefused.
+func (j *join) findAcceptingListeners(status *model.RouteParent, parent *routeParent) ([]listenerSummary, *problem) {
+	ref := status.Ref
+	protocolMatches := func(l listenerSummary) bool { return slices.Contains(l.protocol.RouteKinds(), j.Ref.Kind) }
+
+	var selected, wrongHostname, accepting []listenerSummary
 	var reasons []string
-	suits := func(l listenerSummary) bool { return slices.Contains(l.protocol.RouteKinds(), j.Ref.Kind) }
-	for _, l := range of.listeners {
+	var namespaceRefused bool
+	for _, l := range parent.listeners {
 		if (ref.Section != "" && ref.Section != l.ref.Name) || (ref.Port != 0 && ref.Port != l.port) {
 			continue
 		}
 
 		selected = append(selected, l)
 		switch {
-		case !suits(l):
+		case !protocolMatches(l):
 			reasons = append(reasons, fmt.Sprintf("listener %s has the protocol %s, which takes %s", l.ref.Name, l.protocol,
 				describeRouteKinds(l.protocol.RouteKinds())))
 		case !slices.Contains(l.routeKinds, j.Ref.Kind):
 			reasons = append(reasons, fmt.Sprintf("listener %s takes no %ss", l.ref.Name, j.Ref.Kind))
 		case !j.allowsNamespace(l.routeNamespaces, j.Ref.Namespace):
-			excluded = true
+			namespaceRefused = true
 			reasons = append(reasons, fmt.Sprintf("listener %s takes routes %s", l.ref.Name, l.routeNamespaces))
 		case len(j.route.hostnames) > 0 && len(l.toAttachment().Hostnames(j.route.hostnames)) == 0:
-			allowing = append(allowing, l)
+			wrongHostname = append(wrongHostname, l)
 		default:
-			taking = append(taking, l)
+			accepting = append(accepting, l)
 		}
 	}
 
 	switch {
-	case len(taking) > 0:
-		return taking, nil
-	case len(allowing) > 0:
-		return nil, problemf(v1.RouteReasonNoMatchingListenerHostname, "no hostname of the route fits %s",
-			describeListeners(allowing, func(l listenerSummary) string { return l.hostname }))
-	case slices.ContainsFunc(selected, suits):
-		p.NamespaceRefused = excluded
+	case len(accepting) > 0:
+		return accepting, nil
+	case len(wrongHostname) > 0:
+		hostnames := describeListeners(wrongHostname, func(l listenerSummary) string { return l.hostname })
+		return nil, problemf(v1.RouteReasonNoMatchingListenerHostname, "no hostname of the route fits %s", hostnames)
+	case slices.ContainsFunc(selected, protocolMatches):
+		status.NamespaceRefused = namespaceRefused
 		return nil, problemf(v1.RouteReasonNotAllowedByListeners, "%s; see allowedRoutes of %s",
 			strings.Join(reasons, "; "), ref.ObjectRef)
-	case len(selected) > 0: // allowedRoutes cannot help
+	case len(selected) > 0: // the protocol is wrong, so changing allowedRoutes would not help
 		return nil, problemf(v1.RouteReasonNotAllowedByListeners, "%s", strings.Join(reasons, "; "))
-	case of.refusedReason != "":
-		return nil, problemf(v1.RouteReasonNoMatchingParent, "%s is not accepted: %s", ref.ObjectRef, of.refusedReason)
+	case parent.refusedReason != "":
+		return nil, problemf(v1.RouteReasonNoMatchingParent, "%s is not accepted: %s", ref.ObjectRef, parent.refusedReason)
 	}
 
-	return nil, problemf(v1.RouteReasonNoMatchingParent, "no listener fits %s; it has %s", ref,
-		describeListeners(of.listeners, func(l listenerSummary) string { return fmt.Sprint("port ", l.port) }))
+	ports := describeListeners(parent.listeners, func(l listenerSummary) string { return fmt.Sprint("port ", l.port) })
+	return nil, problemf(v1.RouteReasonNoMatchingParent, "no listener fits %s; it has %s", ref, ports)
 }
 
+// describeRouteKinds formats route kinds for a message, such as "only HTTPRoutes and GRPCRoutes".
 func describeRouteKinds(kinds []string) string {
 	if len(kinds) == 0 {
 		return "no routes"
@@ -184,10 +213,10 @@ func describeRouteKinds(kinds []string) string {
 	return "only " + strings.Join(kinds, "s and ") + "s"
 }
 
-// describeListeners lists listeners, each with one detail.
-func describeListeners(all []listenerSummary, detail func(listenerSummary) string) string {
-	texts := make([]string, len(all))
-	for i, l := range all {
+// describeListeners formats listeners for a message, each as "listener NAME (DETAIL)".
+func describeListeners(listeners []listenerSummary, detail func(listenerSummary) string) string {
+	texts := make([]string, len(listeners))
+	for i, l := range listeners {
 		texts[i] = fmt.Sprintf("listener %s (%s)", l.ref.Name, detail(l))
 	}
 	return strings.Join(texts, ", ")

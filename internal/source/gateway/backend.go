@@ -10,14 +10,15 @@ import (
 	"minato/internal/model"
 )
 
-// backendResolver looks up the backends of one route.
+// backendResolver resolves the backendRefs of one route.
 type backendResolver struct {
 	*join
-	proxyConnects bool // the proxy opens its own connections to them, so BackendTLSPolicies count
-	unresolved    problems
-	groups        []model.ObjectRef // of the route
+	proxyConnects bool              // the proxy opens its own connections to the backends, so BackendTLSPolicies apply
+	unresolved    problems          // reported in the route's ResolvedRefs condition
+	groups        []model.ObjectRef // dependency groups that the route belongs to
 }
 
+// lookupService returns a Service, or nil if it does not exist, and records the dependency on it.
 func (j *join) lookupService(name model.ServiceName) *model.Service {
 	j.dependOn(model.ObjectRef{Kind: KindService, ObjectName: name})
 	return j.Service(name)
@@ -27,127 +28,142 @@ func (j *join) lookupService(name model.ServiceName) *model.Service {
 func (b *backendResolver) resolveRules(rules []model.RouteRule) []model.RouteRule {
 	rules = slices.Clone(rules)
 	for i := range rules {
-		r := &rules[i]
-		r.Backends, r.Mirrors = slices.Clone(r.Backends), slices.Clone(r.Mirrors)
-		for k := range r.Backends {
-			b.resolveBackend(&r.Backends[k], r.Policy.Upstream)
+		rule := &rules[i]
+
+		rule.Backends = slices.Clone(rule.Backends)
+		for k := range rule.Backends {
+			b.resolveBackend(&rule.Backends[k], rule.Policy.Upstream)
 		}
 
-		if r.Auth != nil {
-			r.Auth = new(*r.Auth)
-			b.resolveBackend(r.Auth, model.Upstream{})
-			if r.Auth.Problem != nil {
-				r.Problem = cmp.Or(r.Problem, "the server of ExternalAuth cannot be asked: "+r.Auth.Problem.Text)
+		if rule.Auth != nil {
+			rule.Auth = new(*rule.Auth)
+			b.resolveBackend(rule.Auth, model.Upstream{})
+			if rule.Auth.Problem != nil {
+				rule.Problem = cmp.Or(rule.Problem, "the server of ExternalAuth cannot be asked: "+rule.Auth.Problem.Text)
 			}
 		}
 
-		for k := range r.Mirrors {
-			b.resolveBackend(&r.Mirrors[k].Backend, r.Policy.Upstream)
+		rule.Mirrors = slices.Clone(rule.Mirrors)
+		for k := range rule.Mirrors {
+			b.resolveBackend(&rule.Mirrors[k].Backend, rule.Policy.Upstream)
 		}
 	}
 	return rules
 }
 
+// resolveBackend sets the Upstream of a backend, or its Problem if the backend cannot be used.
 func (b *backendResolver) resolveBackend(backend *model.RouteBackend, timeouts model.Upstream) {
 	port, p := b.findServicePort(backend)
 	if p == nil {
 		backend.Upstream = timeouts
 		p = b.chooseProtocol(backend, port)
 	}
-
-	if p != nil {
-		code := model.BackendInvalid
-		switch v1.RouteConditionReason(p.reason) {
-		case v1.RouteReasonRefNotPermitted:
-			code = model.BackendNotPermitted
-		case v1.RouteReasonBackendNotFound:
-			code = model.BackendMissing
-			if b.Service(backend.Service) != nil {
-				code = model.BackendPortMissing
-			}
-		}
-		backend.Problem = new(code.Findingf("%s", p.message).CausedBy(backend.Kind, backend.Service))
-		b.unresolved.add(p)
+	if p == nil {
+		return
 	}
+
+	code := model.BackendInvalid
+	switch v1.RouteConditionReason(p.reason) {
+	case v1.RouteReasonRefNotPermitted:
+		code = model.BackendNotPermitted
+	case v1.RouteReasonBackendNotFound:
+		code = model.BackendMissing
+		if b.Service(backend.Service) != nil {
+			code = model.BackendPortMissing
+		}
+	}
+
+	finding := code.Findingf("%s", p.message).CausedBy(backend.Kind, backend.Service)
+	backend.Problem = &finding
+	b.unresolved.add(p)
 }
 
-// findServicePort finds the port of the Service that a backend names.
+// findServicePort returns the Service port that a backend refers to, or the reason why the route cannot use it.
 func (b *backendResolver) findServicePort(backend *model.RouteBackend) (model.Port, *problem) {
-	to := model.ObjectRef{Kind: backend.Kind, ObjectName: backend.Service}
-	if to.Kind != KindService {
-		return model.Port{}, problemf(v1.RouteReasonInvalidKind, "%s cannot be a backend; minato only uses Services", to)
+	target := model.ObjectRef{Kind: backend.Kind, ObjectName: backend.Service}
+	if target.Kind != KindService {
+		return model.Port{}, problemf(v1.RouteReasonInvalidKind, "%s cannot be a backend; minato only uses Services", target)
 	}
-	if p := b.checkGrant(b.Ref, to); p != nil {
+	if p := b.checkGrant(b.Ref, target); p != nil {
 		return model.Port{}, p
 	}
 
 	svc := b.lookupService(backend.Service)
+	switch {
+	case svc == nil:
+		return model.Port{}, problemf(v1.RouteReasonBackendNotFound, "there is no %s", target)
+	case svc.Type == model.TypeExternalName: // it could point at any host (CVE-2021-25740)
+		return model.Port{}, problemf(v1.RouteReasonInvalidKind, "%s has the type ExternalName, which cannot be a "+
+			"backend; name a Service with a selector or with EndpointSlices", target)
+	}
+
 	protocol := model.TCP
 	if b.Ref.Kind == model.KindUDPRoute {
 		protocol = model.UDP
 	}
-
-	switch {
-	case svc == nil:
-		return model.Port{}, problemf(v1.RouteReasonBackendNotFound, "there is no %s", to)
-	case svc.Type == model.TypeExternalName: // it could lead anywhere (CVE-2021-25740)
-		return model.Port{}, problemf(v1.RouteReasonInvalidKind, "%s has the type ExternalName, which cannot be a "+
-			"backend; name a Service with a selector or with EndpointSlices", to)
-	}
-
 	i := slices.IndexFunc(svc.Ports, func(p model.Port) bool { return p.Port == backend.Port && p.Protocol == protocol })
 	if i < 0 {
-		return model.Port{}, problemf(v1.RouteReasonBackendNotFound, "%s has no %s port %d", to,
+		return model.Port{}, problemf(v1.RouteReasonBackendNotFound, "%s has no %s port %d", target,
 			strings.ToUpper(protocol.String()), backend.Port)
 	}
 
-	p := b.findServiceRestrictions(svc)
-	return svc.Ports[i], p.failClosedProblem(svc.Ports[i].Name)
+	port := svc.Ports[i]
+	restricted := b.findServiceRestrictions(svc)
+	return port, restricted.failClosedProblem(port.Name)
 }
 
-// chooseProtocol says how the proxy talks to a backend, by its appProtocol and its BackendTLSPolicy.
+// chooseProtocol sets the protocol and TLS settings that the proxy uses for a backend. They follow from the port's
+// appProtocol and BackendTLSPolicy.
 func (b *backendResolver) chooseProtocol(backend *model.RouteBackend, port model.Port) *problem {
 	if !b.proxyConnects {
 		return nil
 	}
 
-	u := &backend.Upstream
-	application := strings.ToLower(port.AppProtocol)
-	http := b.Ref.Kind != model.KindTLSRoute
-	http2 := b.Ref.Kind == model.KindGRPCRoute ||
-		(http && slices.Contains([]string{"kubernetes.io/h2c", "h2c", "http2", "grpc"}, application))
-	if http2 {
-		u.Protocol = model.GRPC
+	upstream := &backend.Upstream
+	appProtocol := strings.ToLower(port.AppProtocol)
+	isHTTP := b.Ref.Kind != model.KindTLSRoute
+	portUsesHTTP2 := slices.Contains([]string{"kubernetes.io/h2c", "h2c", "http2", "grpc"}, appProtocol)
+	isHTTP2 := b.Ref.Kind == model.KindGRPCRoute || (isHTTP && portUsesHTTP2)
+	if isHTTP2 {
+		upstream.Protocol = model.GRPC
 	}
 
-	switch policy := b.findTLSPolicy(backend.Service, port.Name); {
+	policy := b.findTLSPolicy(backend.Service, port.Name)
+	switch {
 	case policy != nil && policy.problem != "":
-		backend.Problem = new(model.BackendInvalid.Findingf("%s", policy.problem)) // the policy's status reports it
+		// The problem is not returned, because the status of the policy reports it.
+		backend.Problem = new(model.BackendInvalid.Findingf("%s", policy.problem))
 	case policy != nil:
-		u.Protocol = model.HTTPS
-		u.ServerName = policy.serverName
-		u.Trust = policy.trust
-		if http2 {
-			u.Protocol = model.GRPCS
+		upstream.Protocol = model.HTTPS
+		upstream.ServerName = policy.serverName
+		upstream.Trust = policy.trust
+		if isHTTP2 {
+			upstream.Protocol = model.GRPCS
 		}
-	case http && (application == "https" || application == "kubernetes.io/wss"):
+	case isHTTP && (appProtocol == "https" || appProtocol == "kubernetes.io/wss"):
 		return problemf(v1.RouteReasonUnsupportedProtocol, "port %d of Service %s has the appProtocol %s, so it needs a "+
 			"BackendTLSPolicy", port.Port, backend.Service, port.AppProtocol)
 	}
 	return nil
 }
 
-// findTLSPolicy returns the oldest policy for a port by its name, or else the oldest one for the whole Service.
-func (b *backendResolver) findTLSPolicy(service model.ServiceName, port string) *backendTLS {
-	all := b.membersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: service})
-	if group := (model.ObjectRef{Kind: groupTLSRoutes, ObjectName: service}); len(all) > 0 && !slices.Contains(b.groups, group) {
-		b.groups = append(b.groups, group)
+// findTLSPolicy returns the settings of the oldest BackendTLSPolicy that targets the named port. It falls back to the
+// oldest policy for the whole Service, and returns nil if there is none.
+func (b *backendResolver) findTLSPolicy(service model.ServiceName, portName string) *backendTLS {
+	policies := b.membersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: service})
+
+	// The policies find their ancestor Gateways through this group.
+	routes := model.ObjectRef{Kind: groupTLSRoutes, ObjectName: service}
+	if len(policies) > 0 && !slices.Contains(b.groups, routes) {
+		b.groups = append(b.groups, routes)
 	}
-	for _, section := range []string{port, ""} {
-		for _, v := range all {
-			if slices.Contains(v.serviceTargets(), model.PolicyTarget{Service: service, Section: section}) {
-				b.dependOn(v.Ref)
-				return v.tlsSettings
+
+	for _, section := range []string{portName, ""} {
+		target := model.PolicyTarget{Service: service, Section: section}
+		for _, policy := range policies {
+			if slices.Contains(policy.serviceTargets(), target) {
+				b.dependOn(policy.Ref)
+				return policy.tlsSettings
 			}
 		}
 	}

@@ -9,89 +9,108 @@ import (
 	"minato/internal/model"
 )
 
-// portKey is a port at the address of a Gateway.
+// portKey identifies a TCP or UDP port of a Gateway.
 type portKey struct {
 	port     uint16
 	protocol model.Protocol
 }
 
-// hostKey is a hostname at a socket.
+// hostKey identifies a hostname on a port of a Gateway.
 type hostKey struct {
 	portKey
 	hostname string
 }
 
-func (l *listener) portKey() portKey { return portKey{l.Port, l.Protocol.Transport()} }
+func (l *listener) portKey() portKey {
+	return portKey{port: l.Port, protocol: l.Protocol.Transport()}
+}
 
-// usesTLS reports whether connections begin with a TLS handshake. Such listeners can share a port, by the server name.
+// usesTLS reports whether connections begin with a TLS handshake. Such listeners can share a port through SNI.
 func (l *listener) usesTLS() bool {
 	return l.Protocol == model.ListenHTTPS || l.Protocol == model.ListenTLS
 }
 
-// listenerClaims has the listeners that hold ports and hostnames.
+// listenerClaims records which listener of a Gateway owns each port and hostname.
 type listenerClaims struct {
 	byPort map[portKey]*listener
 	byHost map[hostKey]*listener
 }
 
-// markConflicts marks the listeners that cannot be told apart. Within one object, all of them lose. Otherwise the
-// earlier object wins, also while its listener lacks a certificate, so that nobody can take its names in that time.
-func markConflicts(all []*listenerList) {
-	c := listenerClaims{map[portKey]*listener{}, map[hostKey]*listener{}}
-	for _, ls := range all {
+// markConflicts marks the listeners whose traffic cannot be told apart. If they belong to the same Gateway or
+// ListenerSet, all of them lose. Otherwise the earlier list wins. It wins even while its listener lacks a certificate,
+// so that nobody can take over the hostname in the meantime.
+func markConflicts(lists []*listenerList) {
+	claims := listenerClaims{byPort: map[portKey]*listener{}, byHost: map[hostKey]*listener{}}
+	for _, list := range lists {
+		// Check against the earlier lists.
 		var candidates []*listener
-		for _, l := range ls.items {
+		for _, l := range list.items {
 			if l.Protocol.RouteKinds() == nil {
 				continue
 			}
-			l.conflict = cmp.Or(conflictBetween(l, c.byPort[l.portKey()]), conflictBetween(l, c.byHost[hostKey{l.portKey(), l.Hostname}]))
+			portOwner := claims.byPort[l.portKey()]
+			hostOwner := claims.byHost[hostKey{l.portKey(), l.Hostname}]
+			l.conflict = cmp.Or(conflictBetween(l, portOwner), conflictBetween(l, hostOwner))
 			if l.conflict == nil {
 				candidates = append(candidates, l)
 			}
 		}
 
+		// Check within this list. Comparing all pairs is fine, because a list has at most 64 listeners.
 		for _, l := range candidates {
-			for _, other := range candidates { // an object has at most 64
+			for _, other := range candidates {
 				l.conflict = cmp.Or(l.conflict, conflictBetween(l, other))
 			}
-			c.byPort[l.portKey()] = cmp.Or(c.byPort[l.portKey()], l)
-			c.byHost[hostKey{l.portKey(), l.Hostname}] = l
+			port := l.portKey()
+			claims.byPort[port] = cmp.Or(claims.byPort[port], l)
+			claims.byHost[hostKey{port, l.Hostname}] = l
 		}
 	}
 
-	for _, ls := range all {
-		for _, l := range ls.items {
-			c.markOverlaps(l)
+	for _, list := range lists {
+		for _, l := range list.items {
+			claims.markOverlaps(l)
 		}
 	}
 }
 
-// conflictBetween returns why l cannot serve beside other, which may be nil.
+// conflictBetween returns the reason why two listeners cannot both be served, or nil if they can. other may be nil.
 func conflictBetween(l, other *listener) *problem {
-	switch {
-	case other == nil || other == l || other.portKey() != l.portKey():
+	if other == nil || other == l || other.portKey() != l.portKey() {
 		return nil
-	case (l.Protocol != other.Protocol && (!l.usesTLS() || !other.usesTLS())) || !l.Protocol.IsProxied():
+	}
+
+	compatible := l.Protocol == other.Protocol || (l.usesTLS() && other.usesTLS())
+	if !compatible || !l.Protocol.IsProxied() {
 		return problemf(v1.ListenerReasonProtocolConflict, "%s has port %d for the protocol %s", other.Ref, l.Port,
 			other.Protocol)
-	case l.Hostname == other.Hostname:
+	}
+	if l.Hostname == other.Hostname {
 		return problemf(v1.ListenerReasonHostnameConflict, "%s has the same port and hostname", other.Ref)
 	}
 	return nil
 }
 
-// markOverlaps marks a listener with TLS, and each one whose hostname covers its own.
+// markOverlaps finds the listeners on the same port whose wildcard or empty hostname covers the hostname of the TLS
+// listener l. It marks both sides as overlapping.
 func (c listenerClaims) markOverlaps(l *listener) {
-	if !l.usesTLS() || l.conflict != nil {
+	if !l.usesTLS() || l.conflict != nil || l.Hostname == "" {
 		return
 	}
-	for rest := strings.TrimPrefix(l.Hostname, "*."); l.Hostname != "" && rest != ""; {
-		wider := ""
-		if _, rest, _ = strings.Cut(rest, "."); rest != "" {
-			wider = "*." + rest
+
+	// For a.example.com, try *.example.com, *.com and the empty hostname.
+	domain := strings.TrimPrefix(l.Hostname, "*.")
+	for domain != "" {
+		_, domain, _ = strings.Cut(domain, ".")
+		var wildcard string
+		if domain != "" {
+			wildcard = "*." + domain
 		}
-		if other := c.byHost[hostKey{l.portKey(), wider}]; other != nil && other.conflict == nil {
-			l.overlappingHost, other.overlappingHost = cmp.Or(l.overlappingHost, wider, "every name"), cmp.Or(other.overlappingHost, l.Hostname)
+
+		other := c.byHost[hostKey{l.portKey(), wildcard}]
+		if other != nil && other.conflict == nil {
+			l.overlappingHost = cmp.Or(l.overlappingHost, wildcard, "every name")
+			other.overlappingHost = cmp.Or(other.overlappingHost, l.Hostname)
 		}
 	}
 }

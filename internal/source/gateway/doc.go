@@ -1,21 +1,23 @@
-// Package gateway turns the objects of the Gateway API into those of the model: it attaches routes to listeners, checks
-// grants and conflicts, and computes the conditions. The route table, the status and explain all read this one result.
+// Package gateway converts Gateway API objects into model objects. It attaches routes to listeners, checks
+// ReferenceGrants and conflicts, and computes status conditions. The route table, the status writer and explain all
+// use this one result.
 //
-// Read converts an object by itself. Graph joins the objects. It records what each join has looked at, so a change
-// costs only the objects that depend on it. Neither does any I/O.
+// There are two steps, and neither does any I/O. Convert parses a single object. Graph then joins the objects, which
+// means that it resolves the references between them. It records the dependencies of each join, so that a change
+// recomputes only the affected objects.
 //
 // The files, in reading order:
 //
-//	object.go     the kinds, and how an object is read; status.go reads its status
+//	object.go     lists the kinds and converts an object; status.go reads its status
 //	rule.go       reads the rules of routes, with match.go and filter.go
-//	graph.go      finds what a change makes stale, and joins it again
-//	reference.go  looks up grants, certificates and CAs
-//	gateway.go    joins classes, Gateways and ListenerSets
-//	parameters.go looks up their parameters, and says who may set which key
-//	listener.go   judges a listener, and conflict.go the listeners of a Gateway together
-//	port.go       gives a Gateway its ports
+//	graph.go      tracks dependencies and joins stale objects again
+//	reference.go  looks up ReferenceGrants, certificates and CAs
+//	gateway.go    joins GatewayClasses, Gateways and ListenerSets
+//	parameters.go resolves parametersRef, and limits the keys that a tenant may set
+//	listener.go   validates a listener; conflict.go finds conflicts between listeners
+//	port.go       computes the ports of a Gateway
 //	attach.go     attaches a route to its parents
-//	backend.go    looks up the backends of a route
+//	backend.go    resolves the backends of a route
 //	policy.go     joins BackendTLSPolicies
-//	protection.go finds what minato cannot enforce: policies of other vendors (thirdparty.go), and annotations
+//	protection.go fails closed on access restrictions that minato cannot enforce (thirdparty.go, annotation.go)
 package gateway

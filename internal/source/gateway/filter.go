@@ -12,10 +12,11 @@ import (
 	"minato/internal/model"
 )
 
-// toHTTPFilters converts the filters of a GRPCRoute, all of which an HTTPRoute has too.
-func toHTTPFilters(api []v1.GRPCRouteFilter) (all []v1.HTTPRouteFilter) {
+// toHTTPFilters converts GRPCRoute filters to the equivalent HTTPRoute filters.
+func toHTTPFilters(api []v1.GRPCRouteFilter) []v1.HTTPRouteFilter {
+	var filters []v1.HTTPRouteFilter
 	for _, f := range api {
-		all = append(all, v1.HTTPRouteFilter{
+		filters = append(filters, v1.HTTPRouteFilter{
 			Type:                   v1.HTTPRouteFilterType(f.Type),
 			ExtensionRef:           f.ExtensionRef,
 			RequestHeaderModifier:  f.RequestHeaderModifier,
@@ -23,39 +24,41 @@ func toHTTPFilters(api []v1.GRPCRouteFilter) (all []v1.HTTPRouteFilter) {
 			RequestMirror:          f.RequestMirror,
 		})
 	}
-	return all
+	return filters
 }
 
-// readFilters reads the filters of a rule or a backend into p. A filter that cannot be applied fails the rule.
-func (r *ruleReader) readFilters(api []v1.HTTPRouteFilter, p *model.RoutePolicy,
+// readFilters stores the filters of a rule or backendRef in policy, except for the mirrors, which it returns. A filter
+// that cannot be applied fails the rule.
+func (r *ruleReader) readFilters(api []v1.HTTPRouteFilter, policy *model.RoutePolicy,
 	matches []model.RouteMatch) (mirrors []model.RouteMirror) {
+	isDateHeader := func(name string) bool { return strings.EqualFold(name, "Date") }
 	seen := map[v1.HTTPRouteFilterType]bool{}
 	for _, f := range api {
 		switch {
 		case f.Type == v1.HTTPRouteFilterRequestMirror && f.RequestMirror != nil:
 			mirrors = append(mirrors, r.readMirror(f.RequestMirror))
 		case f.Type == v1.HTTPRouteFilterExtensionRef && f.ExtensionRef != nil:
-			r.failRule(problemf(v1.RouteReasonInvalidKind, "minato does not have the filter %s %s",
-				qualifiedKind(string(f.ExtensionRef.Group), string(f.ExtensionRef.Kind)), f.ExtensionRef.Name))
+			kind := qualifiedKind(string(f.ExtensionRef.Group), string(f.ExtensionRef.Kind))
+			r.failRule(problemf(v1.RouteReasonInvalidKind, "minato does not have the filter %s %s", kind, f.ExtensionRef.Name))
 		case seen[f.Type]:
 			r.failRule(problemf(v1.RouteReasonIncompatibleFilters, "the filter %s appears twice", f.Type))
 		case f.Type == v1.HTTPRouteFilterRequestHeaderModifier && f.RequestHeaderModifier != nil:
-			p.RequestHeaders = r.readHeaderFilter(f.RequestHeaderModifier)
+			policy.RequestHeaders = r.readHeaderFilter(f.RequestHeaderModifier)
 		case f.Type == v1.HTTPRouteFilterResponseHeaderModifier && f.ResponseHeaderModifier != nil:
-			p.ResponseHeaders = r.readHeaderFilter(f.ResponseHeaderModifier)
-			if slices.ContainsFunc(f.ResponseHeaderModifier.Remove, func(h string) bool {
-				return strings.EqualFold(h, "Date")
-			}) {
+			policy.ResponseHeaders = r.readHeaderFilter(f.ResponseHeaderModifier)
+			if slices.ContainsFunc(f.ResponseHeaderModifier.Remove, isDateHeader) {
 				r.ignored = append(r.ignored, "the removal of header Date, which every response has")
 			}
 		case f.Type == v1.HTTPRouteFilterRequestRedirect && f.RequestRedirect != nil:
-			p.Redirect = r.readRedirect(f.RequestRedirect, matches)
+			policy.Redirect = r.readRedirect(f.RequestRedirect, matches)
 		case f.Type == v1.HTTPRouteFilterURLRewrite && f.URLRewrite != nil:
-			p.Host, p.PathModifier = literalTemplate(stringOr(f.URLRewrite.Hostname, "")), r.readPathModifier(f.URLRewrite.Path, matches)
+			policy.Host = literalTemplate(stringOr(f.URLRewrite.Hostname, ""))
+			policy.PathModifier = r.readPathModifier(f.URLRewrite.Path, matches)
 		case f.Type == v1.HTTPRouteFilterExternalAuth && f.ExternalAuth != nil:
-			p.Access = r.readExternalAuth(f.ExternalAuth, seen[v1.HTTPRouteFilterRequestHeaderModifier])
+			afterHeaderFilter := seen[v1.HTTPRouteFilterRequestHeaderModifier]
+			policy.Access = r.readExternalAuth(f.ExternalAuth, afterHeaderFilter)
 		case f.Type == v1.HTTPRouteFilterCORS && f.CORS != nil:
-			p.CORS = convertCORS(f.CORS)
+			policy.CORS = convertCORS(f.CORS)
 		default:
 			r.failUnsupported("the filter %s is not supported, or lacks its settings", f.Type)
 		}
@@ -66,32 +69,34 @@ func (r *ruleReader) readFilters(api []v1.HTTPRouteFilter, p *model.RoutePolicy,
 		r.failRule(problemf(v1.RouteReasonIncompatibleFilters, "RequestRedirect and URLRewrite cannot be used together"))
 	}
 
-	r.extractHostHeader(p)
+	r.extractHostHeader(policy)
 	return mirrors
 }
 
-// mayRequireAuth reports whether a rule has a filter that may ask for a login.
+// mayRequireAuth reports whether any of the filters could require clients to authenticate.
 func mayRequireAuth(api []v1.HTTPRouteFilter) bool {
 	return slices.ContainsFunc(api, func(f v1.HTTPRouteFilter) bool {
 		return f.Type == v1.HTTPRouteFilterExtensionRef || f.Type == v1.HTTPRouteFilterExternalAuth
 	})
 }
 
-// extractHostHeader moves a Host out of the request's headers, because it is no ordinary one.
-func (r *ruleReader) extractHostHeader(p *model.RoutePolicy) {
-	p.RequestHeaders = slices.DeleteFunc(p.RequestHeaders, func(h model.Header) bool {
+// extractHostHeader moves a change of the Host header from policy.RequestHeaders to policy.Host, because Host is not
+// an ordinary header. If policy.Host is already set, it keeps its value.
+func (r *ruleReader) extractHostHeader(policy *model.RoutePolicy) {
+	policy.RequestHeaders = slices.DeleteFunc(policy.RequestHeaders, func(h model.Header) bool {
 		switch {
 		case !strings.EqualFold(h.Name, "Host"):
 			return false
 		case len(h.Value) == 0 || !httpguts.ValidHostHeader(h.Value.String()):
 			r.failUnsupported("the header Host can only be set to a valid host")
-		case len(p.Host) == 0:
-			p.Host = h.Value
+		case len(policy.Host) == 0:
+			policy.Host = h.Value
 		}
 		return true
 	})
 }
 
+// literalTemplate returns a template without variables, or nil if s is empty.
 func literalTemplate(s string) model.Template {
 	if s == "" {
 		return nil
@@ -99,37 +104,52 @@ func literalTemplate(s string) model.Template {
 	return model.Template{{Literal: s}}
 }
 
-func isValidHeaderName(name string) bool { return httpguts.ValidHeaderFieldName(name) }
+func isValidHeaderName(name string) bool {
+	return httpguts.ValidHeaderFieldName(name)
+}
 
-// connectionHeaders belong to one connection or to the framing, so only the proxy's engines write them.
+// connectionHeaders lists the hop-by-hop and framing headers, which only the proxy itself may write. Each name has a
+// space on both sides.
 const connectionHeaders = " connection content-length keep-alive proxy-connection te trailer transfer-encoding upgrade "
 
-func (r *ruleReader) readHeaderFilter(api *v1.HTTPHeaderFilter) (all []model.Header) {
-	change := func(name, value string, add bool) {
+// readHeaderFilter converts a header modifier to a list of changes. A removal becomes a change to the empty value.
+func (r *ruleReader) readHeaderFilter(api *v1.HTTPHeaderFilter) []model.Header {
+	var changes []model.Header
+	record := func(change model.Header, value string) {
 		switch {
-		case !isValidHeaderName(name) || !httpguts.ValidHeaderFieldValue(value):
-			r.failUnsupported("header %q has a name or a value that HTTP does not allow", name)
-		case strings.Contains(connectionHeaders, " "+strings.ToLower(name)+" "):
-			r.ignored = append(r.ignored, "the change of header "+name+", which the proxy writes itself")
+		case !isValidHeaderName(change.Name) || !httpguts.ValidHeaderFieldValue(value):
+			r.failUnsupported("header %q has a name or a value that HTTP does not allow", change.Name)
+		case strings.Contains(connectionHeaders, " "+strings.ToLower(change.Name)+" "):
+			r.ignored = append(r.ignored, "the change of header "+change.Name+", which the proxy writes itself")
 		default:
-			all = append(all, model.Header{Name: name, Value: literalTemplate(value), Add: add, Always: true})
+			change.Value = literalTemplate(value)
+			change.Always = true
+			changes = append(changes, change)
 		}
 	}
 
-	for add, list := range [...][]v1.HTTPHeader{api.Set, api.Add} {
-		for i, h := range list { // of equal names, only the first one counts
-			if !slices.ContainsFunc(list[:i], func(o v1.HTTPHeader) bool {
-				return strings.EqualFold(string(o.Name), string(h.Name))
-			}) {
-				change(string(h.Name), h.Value, add == 1)
-			}
+	// If a list repeats a name, only the first entry counts.
+	for i, h := range api.Set {
+		if !containsHeader(api.Set[:i], h.Name) {
+			record(model.Header{Name: string(h.Name)}, h.Value)
+		}
+	}
+	for i, h := range api.Add {
+		if !containsHeader(api.Add[:i], h.Name) {
+			record(model.Header{Name: string(h.Name), Add: true}, h.Value)
 		}
 	}
 
 	for _, name := range api.Remove {
-		change(name, "", false)
+		record(model.Header{Name: name}, "")
 	}
-	return all
+	return changes
+}
+
+func containsHeader(headers []v1.HTTPHeader, name v1.HTTPHeaderName) bool {
+	return slices.ContainsFunc(headers, func(h v1.HTTPHeader) bool {
+		return strings.EqualFold(string(h.Name), string(name))
+	})
 }
 
 func (r *ruleReader) readRedirect(api *v1.HTTPRequestRedirectFilter, matches []model.RouteMatch) *model.Redirect {
@@ -140,6 +160,7 @@ func (r *ruleReader) readRedirect(api *v1.HTTPRequestRedirectFilter, matches []m
 		Port:   uint16(ptr.Deref(api.Port, 0)),
 		Path:   r.readPathModifier(api.Path, matches),
 	}
+
 	if !slices.Contains([]int{301, 302, 303, 307, 308}, out.Status) {
 		r.failUnsupported("a redirect cannot have the status %d", out.Status)
 	}
@@ -149,16 +170,20 @@ func (r *ruleReader) readRedirect(api *v1.HTTPRequestRedirectFilter, matches []m
 	return out
 }
 
+// readPathModifier converts the path of a RequestRedirect or URLRewrite filter. It returns nil if api is nil.
 func (r *ruleReader) readPathModifier(api *v1.HTTPPathModifier, matches []model.RouteMatch) *model.PathModifier {
+	if api == nil {
+		return nil
+	}
+
+	isNotPrefix := func(m model.RouteMatch) bool { return m.Type != model.PathPrefix }
 	var change model.PathModifier
 	switch {
-	case api == nil:
-		return nil
 	case api.Type == v1.FullPathHTTPPathModifier && api.ReplaceFullPath != nil:
 		change.Value = *api.ReplaceFullPath
 	case api.Type != v1.PrefixMatchHTTPPathModifier || api.ReplacePrefixMatch == nil:
 		r.failUnsupported("a path cannot be changed by the type %s, or its value is missing", api.Type)
-	case slices.ContainsFunc(matches, func(m model.RouteMatch) bool { return m.Type != model.PathPrefix }):
+	case slices.ContainsFunc(matches, isNotPrefix):
 		r.failUnsupported("ReplacePrefixMatch needs matches of the type PathPrefix")
 	default:
 		change = model.PathModifier{Prefix: true, Value: *api.ReplacePrefixMatch}
@@ -169,20 +194,24 @@ func (r *ruleReader) readPathModifier(api *v1.HTTPPathModifier, matches []model.
 }
 
 func (r *ruleReader) readMirror(api *v1.HTTPRequestMirrorFilter) model.RouteMirror {
-	m := model.RouteMirror{
+	mirror := model.RouteMirror{
 		Backend: r.readBackend(v1.BackendRef{BackendObjectReference: api.BackendRef}, nil, nil),
 		Weight:  int(ptr.Deref(api.Percent, 100)),
 		Total:   100,
 	}
-	if f := api.Fraction; f != nil {
-		m.Weight, m.Total = int(f.Numerator), int(ptr.Deref(f.Denominator, 100))
+	if api.Fraction != nil {
+		mirror.Weight = int(api.Fraction.Numerator)
+		mirror.Total = int(ptr.Deref(api.Fraction.Denominator, 100))
 	}
-	if m.Total < 1 || m.Weight < 0 || m.Weight > m.Total {
-		r.failUnsupported("a mirror cannot get %d of %d requests", m.Weight, m.Total)
+
+	if mirror.Total < 1 || mirror.Weight < 0 || mirror.Weight > mirror.Total {
+		r.failUnsupported("a mirror cannot get %d of %d requests", mirror.Weight, mirror.Total)
 	}
-	return m
+	return mirror
 }
 
+// readExternalAuth converts an ExternalAuth filter, and stores its auth server in r.authBackend. afterHeaderFilter says
+// whether a RequestHeaderModifier comes before the filter.
 func (r *ruleReader) readExternalAuth(api *v1.HTTPExternalAuthFilter, afterHeaderFilter bool) *model.AccessControl {
 	if api.ExternalAuthProtocol != v1.HTTPRouteExternalAuthHTTPProtocol {
 		r.failUnsupported("the filter ExternalAuth supports only the protocol HTTP, not %q", api.ExternalAuthProtocol)
@@ -193,7 +222,7 @@ func (r *ruleReader) readExternalAuth(api *v1.HTTPExternalAuthFilter, afterHeade
 		httpConfig.Path = "/" + httpConfig.Path
 	}
 
-	// As in Envoy, a final slash stays. Authelia takes what follows it for the client's path.
+	// A trailing slash is kept, as in Envoy. Authelia treats everything after it as the client's path.
 	filter := &model.AuthFilter{
 		Prefix:            httpConfig.Path,
 		AfterHeaderFilter: afterHeaderFilter,
@@ -208,7 +237,8 @@ func (r *ruleReader) readExternalAuth(api *v1.HTTPExternalAuthFilter, afterHeade
 		}
 	}
 
-	r.authBackend = new(r.readBackend(v1.BackendRef{BackendObjectReference: api.BackendRef}, nil, nil))
+	backend := r.readBackend(v1.BackendRef{BackendObjectReference: api.BackendRef}, nil, nil)
+	r.authBackend = &backend
 	return &model.AccessControl{External: &model.ExternalAuth{
 		Filter:          filter,
 		ResponseHeaders: httpConfig.AllowedResponseHeaders,

@@ -13,44 +13,48 @@ import (
 	"minato/internal/model"
 )
 
+// commitClass writes the GatewayClass to the snapshot, or removes it.
 func (j *join) commitClass(exists bool) {
-	var c *model.GatewayClass
+	var class *model.GatewayClass
 	if exists {
 		gateways := newObjectRef(groupGateways, "", j.Ref.Name)
 		j.dependOn(gateways)
-		c = &model.GatewayClass{
+		class = &model.GatewayClass{
 			ObjectMeta: j.spec.ObjectMeta,
 			Controller: string(j.class.ControllerName),
 			InUse:      len(j.graph.groupMembers[gateways]) > 0,
 		}
-		c.Served = c.Controller == model.GatewayController && (j.Class == "" || j.Class == j.Ref.Name)
-		if c.Served {
-			c.Conditions = j.classConditions()
+		class.Served = class.Controller == model.GatewayController && (j.Class == "" || j.Class == j.Ref.Name)
+		if class.Served {
+			class.Conditions = j.classConditions()
 		}
 	}
 
 	var changed bool
-	if j.out.Classes, changed = putIfChanged(j.out.Classes, j.Ref.Name, c); changed {
+	j.out.Classes, changed = putIfChanged(j.out.Classes, j.Ref.Name, class)
+	if changed {
 		j.graph.Invalidate(j.Ref)
 	}
 }
 
-// routeParent is what the routes of a Gateway or a ListenerSet depend on. So a new certificate does not make them stale.
+// routeParent is the part of a Gateway or ListenerSet that routes depend on. It leaves out everything else, so that a
+// renewed certificate, for example, does not invalidate the routes.
 type routeParent struct {
 	gateway        model.ObjectName
-	unservedReason string // empty if this process serves it
-	refusedReason  string // why a ListenerSet has no listeners
+	unservedReason string // empty if this process serves the parent
+	refusedReason  string // why the Gateway does not allow the ListenerSet, which then has no listeners
 	listeners      []listenerSummary
 }
 
-// setParent tells the routes of v if p differs from what they know.
-func (j *join) setParent(v *vertex, p *routeParent) {
-	if !reflect.DeepEqual(v.parent, p) {
-		v.parent = p
+// setParent updates the routeParent of a Gateway or ListenerSet, and invalidates its routes if that is a change.
+func (j *join) setParent(v *vertex, parent *routeParent) {
+	if !reflect.DeepEqual(v.parent, parent) {
+		v.parent = parent
 		j.graph.Invalidate(v.Ref)
 	}
 }
 
+// parentGateway returns the Gateway that a ListenerSet refers to, or the zero name if its parent has another kind.
 func (s *spec) parentGateway() model.ObjectName {
 	api := s.listenerSet.ParentRef
 	group := stringOr(api.Group, model.GatewayGroup)
@@ -61,9 +65,11 @@ func (s *spec) parentGateway() model.ObjectName {
 	return model.ObjectName{Namespace: stringOr(api.Namespace, s.Ref.Namespace), Name: string(api.Name)}
 }
 
+// commitGateway writes the Gateway and its ListenerSets to the snapshot, or removes them.
 func (j *join) commitGateway(exists bool) {
 	name := j.Ref.ObjectName
-	sets := j.graph.groupMembers[model.ObjectRef{Kind: groupListenerSets, ObjectName: name}]
+	listenerSets := j.graph.groupMembers[model.ObjectRef{Kind: groupListenerSets, ObjectName: name}]
+
 	var g *model.Gateway
 	if exists {
 		g = j.joinGateway()
@@ -71,14 +77,16 @@ func (j *join) commitGateway(exists bool) {
 	} else {
 		j.graph.setGroups(j.vertex)
 		j.setParent(j.vertex, nil)
-		for set := range sets {
+		for set := range listenerSets {
 			j.setParent(set, nil)
 		}
 	}
+
 	j.out.Gateways, _ = putIfChanged(j.out.Gateways, name, g)
 }
 
-// reuseUnchangedListeners gives unchanged listeners their old pointers, by which the proxy keeps its TLS settings.
+// reuseUnchangedListeners replaces each unchanged listener of g with the pointer from the old Gateway. The proxy keeps
+// a listener's TLS settings for as long as the pointer stays the same.
 func reuseUnchangedListeners(g, old *model.Gateway) {
 	if old == nil {
 		return
@@ -103,10 +111,13 @@ func reuseUnchangedListeners(g, old *model.Gateway) {
 	}
 }
 
+// joinGateway resolves the class, settings, listeners and ports of the Gateway, and computes its conditions.
 func (j *join) joinGateway() *model.Gateway {
+	name := j.Ref.ObjectName
 	g := &model.Gateway{ObjectMeta: j.spec.ObjectMeta, Class: string(j.gateway.GatewayClassName)}
-	sets := j.membersByAge(model.ObjectRef{Kind: groupListenerSets, ObjectName: j.Ref.ObjectName})
+	listenerSets := j.membersByAge(model.ObjectRef{Kind: groupListenerSets, ObjectName: name})
 	groups := []model.ObjectRef{newObjectRef(groupGateways, "", g.Class)}
+
 	j.dependOn(newObjectRef(model.KindGatewayClass, "", g.Class))
 	class, _ := j.out.Classes.Get(g.Class)
 	if class != nil {
@@ -116,8 +127,8 @@ func (j *join) joinGateway() *model.Gateway {
 
 	g.Served = g.Served || j.TakeOverAll
 	if !g.Served {
-		for _, v := range append(sets, j.vertex) {
-			j.setParent(v, &routeParent{gateway: j.Ref.ObjectName, unservedReason: unservedReason(g)})
+		for _, v := range append(listenerSets, j.vertex) {
+			j.setParent(v, &routeParent{gateway: name, unservedReason: unservedReason(g)})
 		}
 		j.graph.setGroups(j.vertex, groups...)
 		return g
@@ -125,23 +136,43 @@ func (j *join) joinGateway() *model.Gateway {
 
 	j.forOtherController = j.TakeOverAll && !isMinatoGateway(g)
 	refusal := j.readSettings(g, class)
-	own := j.readListeners(j.vertex, j.gateway.Listeners)
-	all := append([]*listenerList{own}, j.readListenerSets(sets)...)
-	for _, set := range all[1:] {
-		for _, l := range set.items {
-			l.refusal = cmp.Or(l.refusal, own.restrictions.failClosedProblem(""))
+	gatewayListeners := j.joinListeners(g, listenerSets, refusal)
+
+	groups = append(groups, j.joinPorts(g)...)
+	j.graph.setGroups(j.vertex, groups...)
+	offerHTTP3(j, g)
+
+	g.Conditions = j.gatewayConditions(g, gatewayListeners, refusal)
+	return g
+}
+
+// joinListeners fills in the listeners and ListenerSets of g, and returns the listeners of the Gateway's own spec.
+// refusal is the reason why the whole Gateway is not accepted, or nil.
+func (j *join) joinListeners(g *model.Gateway, listenerSets []*vertex, refusal *problem) *listenerList {
+	gatewayListeners := j.readListeners(j.vertex, j.gateway.Listeners)
+	setListeners := j.readListenerSets(listenerSets)
+
+	// A restriction on the whole Gateway also covers its ListenerSets.
+	for _, list := range setListeners {
+		for _, l := range list.items {
+			l.refusal = cmp.Or(l.refusal, gatewayListeners.restrictions.failClosedProblem(""))
 		}
 	}
 
-	markConflicts(all)
-	for _, l := range all {
-		l.setConditions(refusal)
-		j.setParent(l.owner, &routeParent{gateway: j.Ref.ObjectName, listeners: l.toSummaries(), refusedReason: l.refusedReason})
+	lists := append([]*listenerList{gatewayListeners}, setListeners...)
+	markConflicts(lists)
+	for _, list := range lists {
+		list.setConditions(refusal)
+		j.setParent(list.owner, &routeParent{
+			gateway:       j.Ref.ObjectName,
+			listeners:     list.toSummaries(),
+			refusedReason: list.refusedReason,
+		})
 	}
 
-	g.Listeners = own.toModel()
-	for _, l := range all[1:] {
-		g.ListenerSets = append(g.ListenerSets, l.toListenerSet(refusal))
+	g.Listeners = gatewayListeners.toModel()
+	for _, list := range setListeners {
+		g.ListenerSets = append(g.ListenerSets, list.toListenerSet(refusal))
 	}
 
 	if g.Parameters != nil {
@@ -149,20 +180,19 @@ func (j *join) joinGateway() *model.Gateway {
 			l.TLSOptions = g.Parameters.TLS.TLSOptions
 		}
 	}
-
-	j.graph.setGroups(j.vertex, append(groups, j.joinPorts(g)...)...)
-	offerHTTP3(j, g)
-	g.Conditions = j.gatewayConditions(g, own, refusal)
-	return g
+	return gatewayListeners
 }
 
-// isMinatoGateway reports whether a Gateway is meant for minato. Files often lack the class. g may be nil.
+// isMinatoGateway reports whether a Gateway, which may be nil, is meant for minato. Manifest files often omit the
+// GatewayClass object, so the default class name is enough if the controller is unknown.
 func isMinatoGateway(g *model.Gateway) bool {
-	return g != nil && (g.Controller == model.GatewayController ||
-		(g.Controller == "" && g.Class == model.DefaultGatewayClass))
+	if g == nil {
+		return false
+	}
+	return g.Controller == model.GatewayController || (g.Controller == "" && g.Class == model.DefaultGatewayClass)
 }
 
-// unservedReason says why this process does not serve a Gateway.
+// unservedReason explains to the user why this process does not serve a Gateway.
 func unservedReason(g *model.Gateway) string {
 	switch g.Controller {
 	case "":
@@ -173,39 +203,45 @@ func unservedReason(g *model.Gateway) string {
 	return fmt.Sprintf("%s has the class %s, which belongs to %s", g.Ref, g.Class, g.Controller)
 }
 
-// readSettings reads addresses, infrastructure and parameters. It returns why the whole Gateway is refused, if it is.
+// readSettings fills in the infrastructure, source ranges, addresses and parameters of g. It returns the reason why
+// the whole Gateway is not accepted, or nil.
 func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *problem {
-	var all problems
 	infrastructure := ptr.Deref(j.gateway.Infrastructure, v1.GatewayInfrastructure{})
-	g.Labels, g.Annotations = toStringMap(infrastructure.Labels), toStringMap(infrastructure.Annotations)
-	var invalid *problem
-	g.SourceRanges, invalid = j.annotations.parseSourceRanges()
-	all.add(invalid)
+	g.Labels = toStringMap(infrastructure.Labels)
+	g.Annotations = toStringMap(infrastructure.Annotations)
+
+	var refusals problems
+	ranges, invalid := j.annotations.parseSourceRanges()
+	g.SourceRanges = ranges
+	refusals.add(invalid)
+
 	for _, api := range j.gateway.Addresses {
-		kind := stringOr(api.Type, string(v1.IPAddressType))
-		switch a, err := netip.ParseAddr(api.Value); {
-		case kind == string(v1.IPAddressType) && err == nil:
-			g.Addresses = append(g.Addresses, a.Unmap())
-		case kind != string(v1.IPAddressType) || api.Value != "":
-			all.add(problemf(v1.GatewayReasonUnsupportedAddress,
-				"address %q of type %s is not supported; give an IP address, or none", api.Value, kind))
+		addrType := stringOr(api.Type, string(v1.IPAddressType))
+		addr, err := netip.ParseAddr(api.Value)
+		switch {
+		case addrType == string(v1.IPAddressType) && err == nil:
+			g.Addresses = append(g.Addresses, addr.Unmap())
+		case addrType != string(v1.IPAddressType) || api.Value != "":
+			refusals.add(problemf(v1.GatewayReasonUnsupportedAddress,
+				"address %q of type %s is not supported; give an IP address, or none", api.Value, addrType))
 		}
 	}
 
 	if !j.forOtherController {
-		all = append(all, j.readParameters(g, infrastructure.ParametersRef)...)
+		refusals = append(refusals, j.readParameters(g, infrastructure.ParametersRef)...)
 	}
 	if g.IsInternal() && len(g.Addresses) > 0 {
-		all.add(problemf(v1.GatewayReasonInvalidParameters, "the parameter %s gives it only a ClusterIP, but "+
+		refusals.add(problemf(v1.GatewayReasonInvalidParameters, "the parameter %s gives it only a ClusterIP, but "+
 			"spec.addresses asks for a load balancer IP; remove one of the two", model.InternalParameter))
 	}
 	if class != nil && class.Served && !class.Conditions.IsTrue(model.Accepted) {
-		all.add(problemf(v1.GatewayReasonInvalidParameters, "GatewayClass %s is not accepted", g.Class))
+		refusals.add(problemf(v1.GatewayReasonInvalidParameters, "GatewayClass %s is not accepted", g.Class))
 	}
-	if j.forOtherController || len(all) == 0 {
+
+	if j.forOtherController || len(refusals) == 0 {
 		return nil
 	}
-	return &problem{all[0].reason, all.String()}
+	return &problem{reason: refusals[0].reason, message: refusals.String()}
 }
 
 func toStringMap[K, V ~string](api map[K]V) map[string]string {
@@ -219,34 +255,77 @@ func toStringMap[K, V ~string](api map[K]V) map[string]string {
 	return out
 }
 
-func (j *join) readListenerSets(sets []*vertex) (all []*listenerList) {
+// readListenerSets returns the listeners of each ListenerSet. A set that the Gateway's allowedListeners does not allow
+// gets an empty list with a refusedReason.
+func (j *join) readListenerSets(sets []*vertex) []*listenerList {
 	allowed := namespaceFilter{from: v1.NamespacesFromNone, ownNamespace: j.Ref.Namespace}
 	if api := j.gateway.AllowedListeners; api != nil && api.Namespaces != nil {
 		allowed.from = ptr.Deref(api.Namespaces.From, allowed.from)
 		allowed.selector = api.Namespaces.Selector
 	}
 
+	var lists []*listenerList
 	for _, set := range sets {
 		if !j.allowsNamespace(allowed, set.Ref.Namespace) {
-			all = append(all, &listenerList{
+			lists = append(lists, &listenerList{
 				owner:         set,
 				restrictions:  restrictions{owner: set.spec},
 				refusedReason: fmt.Sprintf("%s takes ListenerSets %s; see its allowedListeners", j.Ref, allowed),
 			})
 			continue
 		}
+
 		entries := make([]v1.Listener, len(set.listenerSet.Listeners))
-		for i, e := range set.listenerSet.Listeners {
-			entries[i] = v1.Listener(e)
+		for i, entry := range set.listenerSet.Listeners {
+			entries[i] = v1.Listener(entry)
 		}
-		all = append(all, j.readListeners(set, entries))
+		lists = append(lists, j.readListeners(set, entries))
 	}
-	return all
+	return lists
 }
 
-// gatewayConditions also gives the Gateway its certificate for backends.
-func (j *join) gatewayConditions(g *model.Gateway, own *listenerList, refusal *problem) model.Conditions {
-	ignored := append(own.restrictions.waivedTitles(), j.describeUnreadableKinds()...)
+// gatewayConditions returns the status conditions of the Gateway. It also sets g.ClientCertificate, because the result
+// of that lookup is part of ResolvedRefs.
+func (j *join) gatewayConditions(g *model.Gateway, listeners *listenerList, refusal *problem) model.Conditions {
+	ignored := j.ignoredGatewaySettings(g, listeners)
+	accepted := j.acceptedCondition(ignored...)
+	if refusal != nil {
+		accepted = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
+	} else if invalid := listeners.describeInvalid(); invalid != "" {
+		anyValid := slices.ContainsFunc(g.AllListeners(), func(l *model.Listener) bool { return l.Valid })
+		accepted = j.newCondition(model.Accepted, anyValid, string(v1.GatewayReasonListenersNotValid),
+			invalid+ignoredSuffix(ignored))
+	}
+
+	var unresolved problems
+	tlsConfig := ptr.Deref(j.gateway.TLS, v1.GatewayTLSConfig{})
+	if backend := tlsConfig.Backend; backend != nil && backend.ClientCertificateRef != nil {
+		cert, p := j.lookupCertificate(j.Ref, *backend.ClientCertificateRef,
+			string(v1.GatewayReasonInvalidClientCertificateRef))
+		g.ClientCertificate = cert
+		unresolved.add(p)
+	}
+	for _, l := range listeners.items {
+		if len(l.unresolved) > 0 {
+			unresolved.add(problemf(v1.GatewayReasonListenersNotResolved, "listener %s: %s", l.Ref.Name, l.unresolved))
+		}
+	}
+
+	conditions := model.Conditions{j.withConfigFindings(accepted, g.Parameters), j.resolvedRefsCondition(unresolved)}
+	if !accepted.True {
+		notProgrammed := j.newCondition(model.Programmed, false, string(v1.GatewayReasonInvalid), accepted.Message)
+		conditions = append(conditions, notProgrammed)
+	}
+	if hasInsecureFallback(tlsConfig.Frontend) {
+		conditions = append(conditions, j.newCondition(string(v1.GatewayConditionInsecureFrontendValidationMode), true,
+			string(v1.GatewayReasonConfigurationChanged), "clients without a valid certificate are let in"))
+	}
+	return conditions
+}
+
+// ignoredGatewaySettings describes the settings of the Gateway that have no effect, for its Accepted condition.
+func (j *join) ignoredGatewaySettings(g *model.Gateway, listeners *listenerList) []string {
+	ignored := append(listeners.restrictions.waivedTitles(), j.describeUnreadableKinds()...)
 	if j.gateway.DefaultScope == v1.GatewayDefaultScopeAll {
 		ignored = append(ignored, "defaultScope, because routes attach only by parentRefs")
 	}
@@ -254,71 +333,52 @@ func (j *join) gatewayConditions(g *model.Gateway, own *listenerList, refusal *p
 		ignored = append(ignored, "the source ranges, because they do not apply to a ClusterIP")
 	}
 
-	settings := ptr.Deref(j.gateway.TLS, v1.GatewayTLSConfig{})
 	for _, l := range g.AllListeners() {
 		if l.Protocol == model.ListenTLS && !l.Passthrough && j.frontendTLSForPort(l.Port).Validation != nil {
 			ignored = append(ignored, fmt.Sprintf("tls.frontend for %s, because it is only for HTTPS", l.Ref))
 		}
 	}
+	return ignored
+}
 
-	accepted := j.acceptedCondition(ignored...)
-	if refusal != nil {
-		accepted = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
-	} else if invalid := own.describeInvalid(); invalid != "" {
-		some := slices.ContainsFunc(g.AllListeners(), func(l *model.Listener) bool { return l.Valid })
-		accepted = j.newCondition(model.Accepted, some, string(v1.GatewayReasonListenersNotValid),
-			invalid+ignoredSuffix(ignored))
+// hasInsecureFallback reports whether the default or any per-port setting admits clients without a valid certificate.
+func hasInsecureFallback(frontend *v1.FrontendTLSConfig) bool {
+	if frontend == nil {
+		return false
 	}
-
-	var unresolved problems
-	if b := settings.Backend; b != nil && b.ClientCertificateRef != nil {
-		var p *problem
-		g.ClientCertificate, p = j.lookupCertificate(j.Ref, *b.ClientCertificateRef,
-			string(v1.GatewayReasonInvalidClientCertificateRef))
-		unresolved.add(p)
-	}
-
-	for _, l := range own.items {
-		if len(l.unresolved) > 0 {
-			unresolved.add(problemf(v1.GatewayReasonListenersNotResolved, "listener %s: %s", l.Ref.Name, l.unresolved))
-		}
-	}
-
-	all := model.Conditions{j.withConfigFindings(accepted, g.Parameters), j.resolvedRefsCondition(unresolved)}
-	if !accepted.True {
-		all = append(all, j.newCondition(model.Programmed, false, string(v1.GatewayReasonInvalid), accepted.Message))
-	}
-
-	if f := settings.Frontend; f != nil && (allowsInsecureFallback(f.Default) ||
-		slices.ContainsFunc(f.PerPort, func(p v1.TLSPortConfig) bool { return allowsInsecureFallback(p.TLS) })) {
-		all = append(all, j.newCondition(string(v1.GatewayConditionInsecureFrontendValidationMode), true,
-			string(v1.GatewayReasonConfigurationChanged), "clients without a valid certificate are let in"))
-	}
-	return all
+	isInsecure := func(port v1.TLSPortConfig) bool { return allowsInsecureFallback(port.TLS) }
+	return allowsInsecureFallback(frontend.Default) || slices.ContainsFunc(frontend.PerPort, isInsecure)
 }
 
 func allowsInsecureFallback(c v1.TLSConfig) bool {
 	return c.Validation != nil && c.Validation.Mode == v1.AllowInsecureFallback
 }
 
-// toListenerSet returns the set to which the listeners belong. refusal is that of its Gateway.
-func (ls *listenerList) toListenerSet(refusal *problem) *model.ListenerSet {
-	s := ls.owner.spec
-	accepted := s.acceptedCondition(ls.restrictions.waivedTitles()...)
-	switch invalid := ls.describeInvalid(); {
+// toListenerSet converts the list to a ListenerSet with its conditions. gatewayRefusal is the reason why the parent
+// Gateway is not accepted, or nil.
+func (ls *listenerList) toListenerSet(gatewayRefusal *problem) *model.ListenerSet {
+	owner := ls.owner.spec
+	accepted := owner.acceptedCondition(ls.restrictions.waivedTitles()...)
+	invalid := ls.describeInvalid()
+	switch {
 	case ls.refusedReason != "":
-		accepted = s.newCondition(model.Accepted, false, string(v1.ListenerSetReasonNotAllowed), ls.refusedReason)
-	case refusal != nil:
-		accepted = s.newCondition(model.Accepted, false, string(v1.ListenerSetReasonParentNotAccepted),
+		accepted = owner.newCondition(model.Accepted, false, string(v1.ListenerSetReasonNotAllowed), ls.refusedReason)
+	case gatewayRefusal != nil:
+		accepted = owner.newCondition(model.Accepted, false, string(v1.ListenerSetReasonParentNotAccepted),
 			"its Gateway is not accepted")
 	case invalid != "":
-		some := slices.ContainsFunc(ls.items, func(l *listener) bool { return l.Valid })
-		accepted = s.newCondition(model.Accepted, some, string(v1.ListenerSetReasonListenersNotValid), invalid)
+		anyValid := slices.ContainsFunc(ls.items, func(l *listener) bool { return l.Valid })
+		accepted = owner.newCondition(model.Accepted, anyValid, string(v1.ListenerSetReasonListenersNotValid), invalid)
 	}
 
-	set := &model.ListenerSet{ObjectMeta: s.ObjectMeta, Listeners: ls.toModel(), Conditions: model.Conditions{accepted}}
+	set := &model.ListenerSet{
+		ObjectMeta: owner.ObjectMeta,
+		Listeners:  ls.toModel(),
+		Conditions: model.Conditions{accepted},
+	}
 	if !accepted.True {
-		set.Conditions = append(set.Conditions, s.newCondition(model.Programmed, false, accepted.Reason, accepted.Message))
+		notProgrammed := owner.newCondition(model.Programmed, false, accepted.Reason, accepted.Message)
+		set.Conditions = append(set.Conditions, notProgrammed)
 	}
 	return set
 }

@@ -13,74 +13,83 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// The kinds outside of the Gateway API that joins look at. Graph.Invalidate must be told about their changes.
+// Kinds outside the Gateway API that joins depend on. The caller must report their changes to Graph.Invalidate.
 const (
 	KindService   = "Service"
 	KindEndpoints = "Endpoints" // all EndpointSlices of a Service
 	KindSecret    = "Secret"
 	KindConfigMap = "ConfigMap"
 	KindNamespace = "Namespace"
-	KindStreams   = "Streams" // all ports of udp-services; it has no name
+	KindStreams   = "Streams" // all ports of udp-services; the reference has no name
 )
 
-// Cluster gives a Graph the objects outside of the Gateway API, and says which classes it serves.
+// Cluster lets a Graph look up objects outside the Gateway API, and selects the GatewayClasses to serve.
 type Cluster struct {
-	Service          func(model.ServiceName) *model.Service          // nil if there is none; it needs no endpoints
-	HasProxyEndpoint func(front model.ServiceName, port uint16) bool // whether it has an endpoint with the port
+	// Service returns nil if the Service does not exist. The result does not need endpoints.
+	Service func(model.ServiceName) *model.Service
+	// HasProxyEndpoint reports whether minato has given the Service of a Gateway an endpoint with this port.
+	HasProxyEndpoint func(service model.ServiceName, port uint16) bool
 	Certificate      func(secret model.ObjectName) (c *model.Certificate, problem string)
 	CAs              func(configMap model.ObjectName) (der [][]byte, problem string)
 	NamespaceLabels  func(namespace string) map[string]string
-	Parameters       func(configMap model.ObjectName) (_ nginx.ParameterMap, read bool)
-	HasUDPStream     func(udpPort uint16) bool // whether udp-services has it; a pod listens at that very port
+	// Parameters returns the ConfigMap of a parametersRef. loaded is false while it is still being fetched.
+	Parameters func(configMap model.ObjectName) (_ nginx.ParameterMap, loaded bool)
+	// HasUDPStream reports whether udp-services uses the port. The proxy pods listen on that same port number.
+	HasUDPStream func(udpPort uint16) bool
 
-	Class string // the only one of minato's classes that is served; empty: all are
-	// TakeOverAll serves every Gateway, and takes missing certificates and CAs for valid. It is for reading clusters and
-	// files, whose Secrets are not known.
+	// Class restricts the Graph to one of minato's GatewayClasses. If it is empty, all of them are served.
+	Class string
+	// TakeOverAll serves every Gateway, and treats missing certificates and CAs as valid. It is used to analyze clusters
+	// and manifest files, whose Secrets are not available.
 	TakeOverAll bool
 }
 
-// Graph joins the objects of the Gateway API. NewGraph makes one.
+// Graph joins Gateway API objects and tracks the dependencies between them. Create one with NewGraph.
 type Graph struct {
 	objects         map[model.ObjectRef]*vertex
-	dependents      multimap[model.ObjectRef, *vertex] // by what their last joins have looked at, which need not exist
-	groupMembers    multimap[model.ObjectRef, *vertex] // of each group
+	dependents      multimap[model.ObjectRef, *vertex] // keyed by the object or group, which need not exist
+	groupMembers    multimap[model.ObjectRef, *vertex]
 	stale           [numPhases]map[*vertex]struct{}
 	unreadableKinds []string // see SetUnreadableKinds
 	interned        internedParts
 
-	changedStatuses   map[model.ObjectRef]*model.ReportedStatus // changed since the last Commit; nil: deleted
-	changedConfigMaps map[model.ObjectName]struct{}             // whose readers have changed since then
+	changedStatuses   map[model.ObjectRef]*model.ReportedStatus // since the last Commit; nil means deleted
+	changedConfigMaps map[model.ObjectName]struct{}             // ConfigMaps whose dependents have changed
 	failures          map[*vertex]*guard.PanicError
 }
 
-// vertex is an object with what its last join has found.
+// vertex is an object in the Graph, together with the results of its last join.
 type vertex struct {
 	*Object
 	deleted      bool
 	dependencies []model.ObjectRef
 	groups       []model.ObjectRef
 
-	parent      *routeParent // of a Gateway or a ListenerSet
-	tlsSettings *backendTLS  // of a BackendTLSPolicy
+	parent      *routeParent // set for a Gateway or ListenerSet
+	tlsSettings *backendTLS  // set for a BackendTLSPolicy
 }
 
-// A group stands for all objects of some sort, so that a join can depend on one that is added later. These are the
-// kinds in the names of groups.
+// A group is a named set of objects. A join that depends on a group is repeated when a member is added or removed, so
+// it can depend on objects that do not exist yet. A group is identified by an ObjectRef with one of these kinds.
 const (
-	groupGrants       = "ReferenceGrants in"     // a namespace
-	groupGateways     = "Gateways of"            // a class
-	groupListenerSets = "ListenerSets of"        // a Gateway
-	groupStreamRoutes = "TCP and UDP routes of"  // a Gateway
-	groupTLSPolicies  = "BackendTLSPolicies of"  // a Service
-	groupTLSRoutes    = "routes with TLS to"     // a Service that has BackendTLSPolicies
-	groupPortClaims   = "Gateways with the port" // a target port
+	groupGrants       = "ReferenceGrants in"     // one group per namespace
+	groupGateways     = "Gateways of"            // one group per GatewayClass
+	groupListenerSets = "ListenerSets of"        // one group per Gateway
+	groupStreamRoutes = "TCP and UDP routes of"  // one group per Gateway
+	groupTLSPolicies  = "BackendTLSPolicies of"  // one group per Service
+	groupTLSRoutes    = "routes with TLS to"     // one group per Service that has BackendTLSPolicies
+	groupPortClaims   = "Gateways with the port" // one group per target port
 
-	groupThirdPartyPrefix = "policies of vendors for a " // with a kind at its end
-	groupSelectors        = "selectors of vendors in"    // a namespace, with its grants for those of others
-	groupUnreadableKinds  = "unread kinds"
+	// groupThirdPartyPrefix, followed by a kind, holds the third-party policies that target an object by name.
+	groupThirdPartyPrefix = "policies of vendors for a "
+	// groupSelectors holds the third-party policies with label selectors in a namespace. It also holds the
+	// ReferenceGrants that may admit such policies from other namespaces.
+	groupSelectors = "selectors of vendors in"
+	// groupUnreadableKinds has no members. SetUnreadableKinds invalidates it.
+	groupUnreadableKinds = "unread kinds"
 )
 
-// The objects are joined in this order, because the later ones depend on the earlier ones.
+// Objects are joined in the order of these phases, because later phases depend on earlier ones.
 const (
 	phaseClasses = iota
 	phaseGateways
@@ -101,40 +110,47 @@ func NewGraph() *Graph {
 	}
 }
 
-// Set puts an object in place of the one with its name; nil deletes that one.
-func (g *Graph) Set(ref model.ObjectRef, o *Object) {
-	if o != nil && o.route != nil {
-		o.reported, o.route.parents = g.interned.statuses.intern(o.reported), g.interned.parentRefs.intern(o.route.parents)
-		if g.objects[ref] != nil { // the writer finds changes by pointer, also if somebody has restored an old status
-			o.reported = new(*o.reported)
+// Set adds or replaces the object with the given reference. A nil object deletes it.
+func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
+	if obj != nil && obj.route != nil {
+		obj.reported = g.interned.statuses.intern(obj.reported)
+		obj.route.parents = g.interned.parentRefs.intern(obj.route.parents)
+		if g.objects[ref] != nil {
+			// The status writer detects changes by pointer. It must also notice when somebody restores an old status.
+			obj.reported = new(*obj.reported)
 		}
 	}
 
 	v := g.objects[ref]
 	switch {
-	case o == nil && v == nil:
+	case obj == nil && v == nil:
 		return
-	case o == nil:
-		g.changedStatuses[ref], v.deleted = nil, true
+	case obj == nil:
+		g.changedStatuses[ref] = nil
+		v.deleted = true
 		g.setGroups(v)
-	case v != nil && !v.deleted && sameSpec(v.Object, o):
-		o.spec = v.spec // so that only one copy stays in memory
-		g.changedStatuses[ref], v.Object = o.reported, o
+	case v != nil && !v.deleted && sameSpec(v.Object, obj):
+		obj.spec = v.spec // keep only one copy in memory
+		g.changedStatuses[ref] = obj.reported
+		v.Object = obj
 		return
 	default:
 		if v == nil {
 			v = new(vertex)
 			g.objects[ref] = v
 		}
-		g.changedStatuses[ref], v.Object, v.deleted = o.reported, o, false
-		if groups := o.staticGroups(); groups != nil {
-			g.invalidateAll(v.groups) // it may have changed within its groups
+		g.changedStatuses[ref] = obj.reported
+		v.Object = obj
+		v.deleted = false
+		if groups := obj.staticGroups(); groups != nil {
+			g.invalidateAll(v.groups) // the object has changed, even if it stays in the same groups
 			g.setGroups(v, groups...)
 		}
 	}
 
-	if v.listenerSet != nil || v.grant != nil || v.thirdParty != nil { // they have no join of their own
-		v.parent = nil // a ListenerSet may name another Gateway now
+	// These kinds have no join of their own. Only their dependents are joined again.
+	if v.listenerSet != nil || v.grant != nil || v.thirdParty != nil {
+		v.parent = nil // a ListenerSet may refer to another Gateway now
 		g.Invalidate(ref)
 		if v.deleted {
 			delete(g.objects, ref)
@@ -144,12 +160,15 @@ func (g *Graph) Set(ref model.ObjectRef, o *Object) {
 	g.markStale(v)
 }
 
-// staticGroups returns the groups of an object that follow from its spec alone.
-func (s *spec) staticGroups() (groups []model.ObjectRef) {
+// staticGroups returns the dependency groups that follow from the spec alone. It returns nil, as opposed to an empty
+// slice, for the kinds whose groups are left to their join.
+func (s *spec) staticGroups() []model.ObjectRef {
+	var groups []model.ObjectRef
 	switch {
 	case s.grant != nil:
 		groups = append(groups, newObjectRef(groupGrants, "", s.Ref.Namespace))
-		if slices.ContainsFunc(s.grant.From, func(f v1.ReferenceGrantFrom) bool { return f.Group != model.GatewayGroup }) {
+		isThirdParty := func(from v1.ReferenceGrantFrom) bool { return from.Group != model.GatewayGroup }
+		if slices.ContainsFunc(s.grant.From, isThirdParty) {
 			groups = append(groups, newObjectRef(groupSelectors, "", s.Ref.Namespace))
 		}
 	case s.thirdParty != nil:
@@ -158,8 +177,8 @@ func (s *spec) staticGroups() (groups []model.ObjectRef) {
 		return []model.ObjectRef{{Kind: groupListenerSets, ObjectName: s.parentGateway()}}
 	case s.policy != nil:
 		groups = []model.ObjectRef{}
-		for _, t := range s.serviceTargets() {
-			groups = append(groups, model.ObjectRef{Kind: groupTLSPolicies, ObjectName: t.Service})
+		for _, target := range s.serviceTargets() {
+			groups = append(groups, model.ObjectRef{Kind: groupTLSPolicies, ObjectName: target.Service})
 		}
 	}
 	return groups
@@ -169,19 +188,23 @@ func newObjectRef(kind, namespace, name string) model.ObjectRef {
 	return model.ObjectRef{Kind: kind, ObjectName: model.ObjectName{Namespace: namespace, Name: name}}
 }
 
-// Invalidate records that an object has changed, come or gone.
+// Invalidate records that an object was added, changed or deleted. The next Commit joins its dependents again.
 func (g *Graph) Invalidate(ref model.ObjectRef) {
 	for v := range g.dependents[ref] {
 		g.markStale(v)
 	}
-	// Few objects have protectors, so the thousands of others do not record that they have looked for some.
-	if kind, ok := strings.CutPrefix(ref.Kind, groupThirdPartyPrefix); ok {
-		ref.Kind = kind
-		if kind == KindService {
-			g.Invalidate(ref)
-		} else if v := g.objects[ref]; v != nil && (v.route != nil || v.gateway != nil) {
-			g.markStale(v)
-		}
+
+	// Few objects are the target of a third-party policy, so the thousands of others do not record a dependency on
+	// their policy group. Instead, the target is derived from the name of the group.
+	targetKind, ok := strings.CutPrefix(ref.Kind, groupThirdPartyPrefix)
+	if !ok {
+		return
+	}
+	target := model.ObjectRef{Kind: targetKind, ObjectName: ref.ObjectName}
+	if targetKind == KindService {
+		g.Invalidate(target)
+	} else if v := g.objects[target]; v != nil && (v.route != nil || v.gateway != nil) {
+		g.markStale(v)
 	}
 }
 
@@ -191,6 +214,7 @@ func (g *Graph) invalidateAll(refs []model.ObjectRef) {
 	}
 }
 
+// markStale queues v to be joined in the next Commit.
 func (g *Graph) markStale(v *vertex) {
 	phase := phaseRoutes
 	switch {
@@ -201,13 +225,14 @@ func (g *Graph) markStale(v *vertex) {
 	case v.policy != nil:
 		phase = phasePolicies
 	}
+
 	if g.stale[phase] == nil {
 		g.stale[phase] = map[*vertex]struct{}{}
 	}
 	g.stale[phase][v] = struct{}{}
 }
 
-// setGroups makes v a member of exactly these groups, and touches those that it enters or leaves.
+// setGroups makes v a member of exactly these groups, and invalidates every group that it enters or leaves.
 func (g *Graph) setGroups(v *vertex, groups ...model.ObjectRef) {
 	for _, group := range v.groups {
 		if !slices.Contains(groups, group) {
@@ -224,7 +249,7 @@ func (g *Graph) setGroups(v *vertex, groups ...model.ObjectRef) {
 	v.groups = groups
 }
 
-// Commit joins what is stale, and writes the objects that then differ into out.
+// Commit joins all stale objects, and updates out with the results that have changed.
 func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 	for phase := 0; phase < numPhases; phase++ {
 		stale := g.stale[phase]
@@ -232,10 +257,14 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 		if len(stale) == 0 {
 			continue
 		}
+
 		for v := range stale {
 			g.rejoinObject(&join{Cluster: c, graph: g, vertex: v, out: out})
 		}
-		phase = -1 // routes give Gateways their shares, and policies their ancestors
+
+		// Start over, because a join can invalidate an earlier phase. Routes determine the TCP and UDP backends of
+		// Gateways, and the ancestors of policies.
+		phase = -1
 	}
 
 	for ref, status := range g.changedStatuses {
@@ -250,26 +279,28 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 		}
 	}
 
-	if len(g.changedStatuses)+len(g.changedConfigMaps) > 0 { // new maps, because Go maps never shrink
+	// Replace the maps instead of clearing them, because Go maps never shrink.
+	if len(g.changedStatuses)+len(g.changedConfigMaps) > 0 {
 		g.changedStatuses = map[model.ObjectRef]*model.ReportedStatus{}
 		g.changedConfigMaps = map[model.ObjectName]struct{}{}
 	}
 }
 
-// rejoinObject joins one object. If that panics, the snapshot does without the object: its last version may rest on a grant
-// that is gone.
+// rejoinObject joins one object and replaces its recorded dependencies. If the join panics, the object is removed from
+// the snapshot. Keeping its last version would be unsafe, because that may rely on a revoked ReferenceGrant.
 func (g *Graph) rejoinObject(j *join) {
 	v := j.vertex
 	for _, ref := range v.dependencies {
 		g.dependents.remove(ref, v)
 		j.markConfigMapChanged(ref)
 	}
-
 	v.dependencies = nil
 	delete(g.failures, v)
-	if failure := guard.Run(func() { j.run(!v.deleted) }); failure != nil {
+
+	failure := guard.Run(func() { j.run(!v.deleted) })
+	if failure != nil {
 		g.failures[v] = failure
-		j.run(false)
+		j.run(false) // as if the object did not exist
 	}
 
 	v.dependencies = g.interned.dependencies.intern(v.dependencies)
@@ -287,9 +318,12 @@ func (g *Graph) Failures(yield func(*model.ObjectMeta, *guard.PanicError) bool) 
 	}
 }
 
-// putIfChanged sets a value, unless an equal one is there, so that unchanged objects keep their pointers. nil deletes it.
-func putIfChanged[K comparable, V any](m model.OrderedMap[K, *V], key K, v *V) (_ model.OrderedMap[K, *V], changed bool) {
-	switch old, _ := m.Get(key); {
+// putIfChanged stores v under key unless m already has an equal value, so that unchanged objects keep their pointers.
+// A nil v deletes the key.
+func putIfChanged[K comparable, V any](m model.OrderedMap[K, *V], key K,
+	v *V) (_ model.OrderedMap[K, *V], changed bool) {
+	old, _ := m.Get(key)
+	switch {
 	case reflect.DeepEqual(old, v):
 		return m, false
 	case v == nil:
@@ -298,37 +332,40 @@ func putIfChanged[K comparable, V any](m model.OrderedMap[K, *V], key K, v *V) (
 	return m.Set(key, v), true
 }
 
-// multimap maps keys to sets, and keeps no empty ones.
+// multimap maps each key to a set of values. A key is removed together with its last value.
 type multimap[K, V comparable] map[K]map[V]struct{}
 
-// add reports whether the value is new.
-func (s multimap[K, V]) add(key K, v V) bool {
-	if s[key] == nil {
-		s[key] = map[V]struct{}{}
+// add inserts v into the set for key, and reports whether it was missing before.
+func (m multimap[K, V]) add(key K, v V) bool {
+	if m[key] == nil {
+		m[key] = map[V]struct{}{}
 	}
-	_, known := s[key][v]
-	s[key][v] = struct{}{}
-	return !known
+	_, exists := m[key][v]
+	m[key][v] = struct{}{}
+	return !exists
 }
 
-func (s multimap[K, V]) remove(key K, v V) {
-	delete(s[key], v)
-	if len(s[key]) == 0 {
-		delete(s, key)
+func (m multimap[K, V]) remove(key K, v V) {
+	delete(m[key], v)
+	if len(m[key]) == 0 {
+		delete(m, key)
 	}
 }
 
-// join is the work on one stale object. It looks at other objects only through methods that record it.
+// join holds the state for resolving the references of one stale object. Other objects must be read through methods
+// that record the dependency, such as lookupObject and membersByAge.
 type join struct {
 	Cluster
 	*vertex
 	graph *Graph
 	out   *model.GatewayAPI
 
-	forOtherController bool // with TakeOverAll: the object is for another controller, which may know settings that minato refuses
+	// forOtherController is set with TakeOverAll if the object belongs to another controller. That controller may
+	// support settings that minato rejects.
+	forOtherController bool
 }
 
-// run writes the object into the snapshot, or removes it.
+// run writes the object to the snapshot, or removes it if exists is false.
 func (j *join) run(exists bool) {
 	switch {
 	case j.class != nil:
@@ -342,7 +379,7 @@ func (j *join) run(exists bool) {
 	}
 }
 
-// dependOn records that the result depends on an object or a group.
+// dependOn records that the object must be joined again when the given object or group changes.
 func (j *join) dependOn(ref model.ObjectRef) {
 	if j.graph.dependents.add(ref, j.vertex) {
 		j.dependencies = append(j.dependencies, ref)
@@ -350,13 +387,14 @@ func (j *join) dependOn(ref model.ObjectRef) {
 	}
 }
 
+// markConfigMapChanged makes the next Commit check whether a ConfigMap is still in use. It ignores other kinds.
 func (j *join) markConfigMapChanged(ref model.ObjectRef) {
 	if ref.Kind == KindConfigMap {
 		j.graph.changedConfigMaps[ref.ObjectName] = struct{}{}
 	}
 }
 
-// lookupObject returns another object of the Gateway API; nil if there is none.
+// lookupObject returns another Gateway API object, or nil if it does not exist, and records the dependency on it.
 func (j *join) lookupObject(ref model.ObjectRef) *vertex {
 	j.dependOn(ref)
 	if v := j.graph.objects[ref]; v != nil && !v.deleted {
@@ -365,7 +403,7 @@ func (j *join) lookupObject(ref model.ObjectRef) *vertex {
 	return nil
 }
 
-// membersByAge returns the members of a group, the oldest first.
+// membersByAge returns the members of a group, oldest first, and records the dependency on the group.
 func (j *join) membersByAge(group model.ObjectRef) []*vertex {
 	j.dependOn(group)
 	return slices.SortedFunc(maps.Keys(j.graph.groupMembers[group]), func(a, b *vertex) int {

@@ -8,27 +8,32 @@ import (
 	"minato/internal/model"
 )
 
-// Thousands of routes repeat the same few names, parents and conditions. These are immutable, so equal ones can be
-// shared. Nothing with a filter or a credential is.
+// Thousands of routes repeat the same few names, parents and conditions. These values are immutable, so they are
+// interned to save memory. Values that contain a filter or a credential are never interned.
 
-// internString returns a string that equal ones share.
-func internString[T ~string](s T) string { return unique.Make(string(s)).Value() }
+// internString returns a copy of s that shares its memory with equal strings.
+func internString[T ~string](s T) string {
+	return unique.Make(string(s)).Value()
+}
 
-// recentValues has the last few different values, the newest first.
+// recentValues holds the last few distinct values, newest first.
 type recentValues[T any] []T
 
 const maxRecentValues = 8
 
-// intern returns an earlier value that equals v, or else v.
+// intern returns a recent value that is deeply equal to v. If there is none, it remembers v and returns it.
 func (r *recentValues[T]) intern(v T) T {
-	if at := slices.IndexFunc(*r, func(old T) bool { return reflect.DeepEqual(old, v) }); at >= 0 {
-		return (*r)[at]
+	i := slices.IndexFunc(*r, func(old T) bool { return reflect.DeepEqual(old, v) })
+	if i >= 0 {
+		return (*r)[i]
 	}
-	*r = slices.Insert((*r)[:min(len(*r), maxRecentValues-1)], 0, v)
+
+	keep := min(len(*r), maxRecentValues-1)
+	*r = slices.Insert((*r)[:keep], 0, v)
 	return v
 }
 
-// internedParts are the parts of routes that a Graph keeps only once.
+// internedParts holds the values that a Graph shares between routes.
 type internedParts struct {
 	statuses     recentValues[*model.ReportedStatus]
 	parentRefs   recentValues[[]model.ParentRef]

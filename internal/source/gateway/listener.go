@@ -13,7 +13,7 @@ import (
 	"minato/internal/model"
 )
 
-// listenerList are those of one Gateway or ListenerSet.
+// listenerList holds the listeners of one Gateway or ListenerSet.
 type listenerList struct {
 	owner         *vertex
 	items         []*listener
@@ -21,18 +21,19 @@ type listenerList struct {
 	restrictions  restrictions
 }
 
-// listener is a listener while it is judged.
+// listener is a model.Listener together with the problems that its validation has found so far.
 type listener struct {
 	*model.Listener
 	routeNamespaces namespaceFilter
 
-	refusal         *problem // why it is not accepted
+	refusal         *problem // why the listener is not accepted
 	conflict        *problem
 	unresolved      problems
-	incomplete      bool   // it lacks a certificate, or takes no kind of route
-	overlappingHost string // the hostname of another listener with TLS that matches some of its names
+	incomplete      bool   // the listener has no usable certificate, or allows no route kind
+	overlappingHost string // hostname of another TLS listener that matches some of the same names
 }
 
+// readListeners converts and validates the listeners of a Gateway or ListenerSet. It does not check for conflicts.
 func (j *join) readListeners(owner *vertex, api []v1.Listener) *listenerList {
 	list := &listenerList{owner: owner, restrictions: j.findRestrictions(owner.spec)}
 	for _, entry := range api {
@@ -60,10 +61,12 @@ func (j *join) readListeners(owner *vertex, api []v1.Listener) *listenerList {
 	return list
 }
 
+// readAllowedRoutes sets the namespaces and kinds of the routes that may attach to the listener.
 func (l *listener) readAllowedRoutes(api v1.AllowedRoutes) {
 	l.routeNamespaces = namespaceFilter{from: v1.NamespacesFromSame, ownNamespace: l.Ref.Owner.Namespace}
-	if n := api.Namespaces; n != nil {
-		l.routeNamespaces.from, l.routeNamespaces.selector = ptr.Deref(n.From, v1.NamespacesFromSame), n.Selector
+	if api.Namespaces != nil {
+		l.routeNamespaces.from = ptr.Deref(api.Namespaces.From, v1.NamespacesFromSame)
+		l.routeNamespaces.selector = api.Namespaces.Selector
 	}
 
 	supportedKinds := l.Protocol.RouteKinds()
@@ -89,41 +92,46 @@ func (l *listener) readAllowedRoutes(api v1.AllowedRoutes) {
 	l.incomplete = len(l.RouteKinds) == 0
 }
 
+// readTLS validates the TLS mode and options of a listener, and looks up its certificates.
 func (j *join) readTLS(l *listener, api v1.ListenerTLSConfig) {
-	const invalid = string(v1.ListenerReasonInvalidCertificateRef)
+	const invalidReason = string(v1.ListenerReasonInvalidCertificateRef)
+
 	mode := ptr.Deref(api.Mode, v1.TLSModeTerminate)
 	l.Passthrough = mode == v1.TLSModePassthrough && l.Protocol == model.ListenTLS
 	switch {
-	case len(api.Options) > 0 && !j.forOtherController: // they may ask for protection, such as client certificates
+	case len(api.Options) > 0 && !j.forOtherController:
+		// Options cannot be ignored, because they may restrict access, for example by requiring client certificates.
+		options := slices.Sorted(maps.Keys(api.Options))
 		l.refusal = problemf(v1.ListenerReasonUnsupportedValue, "minato does not know the tls.options %s; remove them",
-			joinWithCommas(slices.Sorted(maps.Keys(api.Options))))
+			joinWithCommas(options))
 	case !l.Passthrough && mode != v1.TLSModeTerminate:
 		l.refusal = problemf(v1.ListenerReasonUnsupportedValue, "protocol %s cannot have tls.mode %s", l.Protocol, mode)
 	}
-
 	if l.Passthrough {
 		return
 	}
 
-	usable := j.forOtherController && len(api.CertificateRefs) == 0 // another controller may get certificates elsewhere
+	// Another controller may get its certificates from elsewhere.
+	usable := j.forOtherController && len(api.CertificateRefs) == 0
 	if len(api.CertificateRefs) == 0 && !usable {
-		l.unresolved.add(problemf(invalid, "it needs a certificate; name a Secret in tls.certificateRefs"))
+		l.unresolved.add(problemf(invalidReason, "it needs a certificate; name a Secret in tls.certificateRefs"))
 	}
 
 	for _, ref := range api.CertificateRefs {
-		c, p := j.lookupCertificate(l.Ref.Owner, ref, invalid)
+		cert, p := j.lookupCertificate(l.Ref.Owner, ref, invalidReason)
 		l.unresolved.add(p)
 		usable = usable || p == nil
-		if c != nil {
-			l.Certificates = append(l.Certificates, c)
+		if cert != nil {
+			l.Certificates = append(l.Certificates, cert)
 		}
 	}
 	l.incomplete = l.incomplete || !usable
 }
 
-// frontendTLSForPort returns what the Gateway asks of the clients of a port.
+// frontendTLSForPort returns the Gateway's client certificate settings for a port: the per-port entry, or the default.
 func (j *join) frontendTLSForPort(port uint16) v1.TLSConfig {
-	frontend := ptr.Deref(ptr.Deref(j.gateway.TLS, v1.GatewayTLSConfig{}).Frontend, v1.FrontendTLSConfig{})
+	tlsConfig := ptr.Deref(j.gateway.TLS, v1.GatewayTLSConfig{})
+	frontend := ptr.Deref(tlsConfig.Frontend, v1.FrontendTLSConfig{})
 	for _, p := range frontend.PerPort {
 		if p.Port == int32(port) {
 			return p.TLS
@@ -132,12 +140,14 @@ func (j *join) frontendTLSForPort(port uint16) v1.TLSConfig {
 	return frontend.Default
 }
 
-// readClientValidation gives a listener the validation of client certificates.
+// readClientValidation sets up client certificate validation for a listener, if the Gateway asks for it. The listener
+// is refused if none of the CAs is usable.
 func (j *join) readClientValidation(l *listener) {
 	api := j.frontendTLSForPort(l.Port)
 	if api.Validation == nil {
 		return
 	}
+
 	der, usable, unresolved := j.lookupCAs(api.Validation.CACertificateRefs,
 		string(v1.ListenerReasonInvalidCACertificateKind))
 	l.ClientValidation = &model.ClientValidation{CAs: der, Optional: allowsInsecureFallback(api)}
@@ -147,7 +157,7 @@ func (j *join) readClientValidation(l *listener) {
 	}
 }
 
-// invalidReason says why the listener does not serve; empty if it does.
+// invalidReason explains why the listener cannot serve traffic. It returns "" for a valid listener.
 func (l *listener) invalidReason() string {
 	if p := cmp.Or(l.conflict, l.refusal); p != nil {
 		return p.message
@@ -158,65 +168,71 @@ func (l *listener) invalidReason() string {
 	return ""
 }
 
-// setConditions gives the listeners their conditions. refusal is that of the whole Gateway, and may be nil.
-func (ls *listenerList) setConditions(refusal *problem) {
-	s := ls.owner.spec
+// setConditions sets the conditions and the validity of each listener. gatewayRefusal is the reason why the whole
+// Gateway is not accepted, or nil.
+func (ls *listenerList) setConditions(gatewayRefusal *problem) {
+	owner := ls.owner.spec
 	for _, l := range ls.items {
-		accepted := s.newCondition(model.Accepted, true, model.Accepted, "accepted by minato")
-		if p := cmp.Or(l.conflict, l.refusal); p != nil {
-			accepted = s.newCondition(model.Accepted, false, p.reason, p.message)
+		refusal := cmp.Or(l.conflict, l.refusal)
+		accepted := owner.newCondition(model.Accepted, true, model.Accepted, "accepted by minato")
+		if refusal != nil {
+			accepted = owner.newCondition(model.Accepted, false, refusal.reason, refusal.message)
 		}
 
-		conflicted := s.newCondition(string(v1.ListenerConditionConflicted), false, string(v1.ListenerReasonNoConflicts),
-			"no other listener has its port and hostname")
+		conflicted := owner.newCondition(string(v1.ListenerConditionConflicted), false,
+			string(v1.ListenerReasonNoConflicts), "no other listener has its port and hostname")
 		reason := string(v1.ListenerReasonInvalid)
-		if p := l.conflict; p != nil {
-			conflicted = s.newCondition(conflicted.Type, true, p.reason, p.message)
-			reason = p.reason
+		if l.conflict != nil {
+			conflicted = owner.newCondition(conflicted.Type, true, l.conflict.reason, l.conflict.message)
+			reason = l.conflict.reason
 		}
 
-		l.Conditions = model.Conditions{accepted, s.resolvedRefsCondition(l.unresolved), conflicted}
-		l.MissingCertificate = l.incomplete && len(l.RouteKinds) > 0 && cmp.Or(refusal, l.conflict, l.refusal) == nil
-		why := l.invalidReason()
-		if why == "" && refusal != nil {
-			why = "its Gateway is not accepted"
-		}
+		l.Conditions = model.Conditions{accepted, owner.resolvedRefsCondition(l.unresolved), conflicted}
+		l.MissingCertificate = l.incomplete && len(l.RouteKinds) > 0 && gatewayRefusal == nil && refusal == nil
 
-		l.Valid = why == ""
+		message := l.invalidReason()
+		if message == "" && gatewayRefusal != nil {
+			message = "its Gateway is not accepted"
+		}
+		l.Valid = message == ""
 		if !l.Valid {
-			l.Conditions = append(l.Conditions, s.newCondition(model.Programmed, false, reason, why))
+			l.Conditions = append(l.Conditions, owner.newCondition(model.Programmed, false, reason, message))
 		}
 
 		if l.overlappingHost != "" {
-			l.Conditions = append(l.Conditions, s.newCondition(string(v1.ListenerConditionOverlappingTLSConfig), true,
-				string(v1.ListenerReasonOverlappingHostnames), fmt.Sprintf("its hostname overlaps with %s of another "+
-					"listener; a client that reuses a connection for the other one gets error 421", l.overlappingHost)))
+			warning := fmt.Sprintf("its hostname overlaps with %s of another "+
+				"listener; a client that reuses a connection for the other one gets error 421", l.overlappingHost)
+			l.Conditions = append(l.Conditions, owner.newCondition(string(v1.ListenerConditionOverlappingTLSConfig), true,
+				string(v1.ListenerReasonOverlappingHostnames), warning))
 		}
 	}
 }
 
-// describeInvalid lists the listeners that do not serve, with the reasons; empty if all do.
+// describeInvalid returns a message that lists the invalid listeners with their reasons, or "" if all are valid. A
+// list without listeners is invalid too.
 func (ls *listenerList) describeInvalid() string {
-	var all []string
-	for _, l := range ls.items {
-		if why := l.invalidReason(); why != "" {
-			all = append(all, fmt.Sprintf("listener %s: %s", l.Ref.Name, why))
-		}
-	}
 	if len(ls.items) == 0 {
 		return "it has no listeners"
 	}
-	return strings.Join(all, "; ")
-}
 
-func (ls *listenerList) toModel() (all []*model.Listener) {
+	var messages []string
 	for _, l := range ls.items {
-		all = append(all, l.Listener)
+		if reason := l.invalidReason(); reason != "" {
+			messages = append(messages, fmt.Sprintf("listener %s: %s", l.Ref.Name, reason))
+		}
 	}
-	return all
+	return strings.Join(messages, "; ")
 }
 
-// listenerSummary has the parts of a listener that decide which routes it takes, and how it reaches their backends.
+func (ls *listenerList) toModel() []*model.Listener {
+	var listeners []*model.Listener
+	for _, l := range ls.items {
+		listeners = append(listeners, l.Listener)
+	}
+	return listeners
+}
+
+// listenerSummary holds the fields of a listener that decide which routes attach, and how their backends are reached.
 type listenerSummary struct {
 	ref             model.ListenerRef
 	port            uint16
@@ -227,9 +243,18 @@ type listenerSummary struct {
 	passthrough     bool
 }
 
-func (ls *listenerList) toSummaries() (all []listenerSummary) {
+func (ls *listenerList) toSummaries() []listenerSummary {
+	var summaries []listenerSummary
 	for _, l := range ls.items {
-		all = append(all, listenerSummary{l.Ref, l.Port, l.Protocol, l.Hostname, l.RouteKinds, l.routeNamespaces, l.Passthrough})
+		summaries = append(summaries, listenerSummary{
+			ref:             l.Ref,
+			port:            l.Port,
+			protocol:        l.Protocol,
+			hostname:        l.Hostname,
+			routeKinds:      l.RouteKinds,
+			routeNamespaces: l.routeNamespaces,
+			passthrough:     l.Passthrough,
+		})
 	}
-	return all
+	return summaries
 }

@@ -16,104 +16,126 @@ import (
 	"minato/internal/text/regexsize"
 )
 
-// The types of matches.
+// Match types, as the Gateway API spells them.
 const (
 	matchExact  = "Exact"
 	matchPrefix = "PathPrefix"
 	matchRegex  = "RegularExpression"
 )
 
-// readHTTPMatch reads a match. ok is false if nobody can say which requests it is for.
-func (r *ruleReader) readHTTPMatch(api v1.HTTPRouteMatch) (m model.RouteMatch, ok bool) {
+// readHTTPMatch converts an HTTPRoute match. ok is false if part of it is invalid, so that it is unknown which requests
+// it should select.
+func (r *ruleReader) readHTTPMatch(api v1.HTTPRouteMatch) (match model.RouteMatch, ok bool) {
 	path := ptr.Deref(api.Path, v1.HTTPPathMatch{})
-	m = model.RouteMatch{Path: stringOr(path.Value, "/"), Method: stringOr(api.Method, "")}
-	switch kind := stringOr(path.Type, matchPrefix); kind {
+	match = model.RouteMatch{Path: stringOr(path.Value, "/"), Method: stringOr(api.Method, "")}
+
+	matchType := stringOr(path.Type, matchPrefix)
+	switch matchType {
 	case matchExact, matchPrefix:
-		if kind == matchExact {
-			m.Type = model.PathExact
+		if matchType == matchExact {
+			match.Type = model.PathExact
 		}
-		ok = r.checkPath(m.Path)
+		ok = r.checkPath(match.Path)
 		if !ok {
-			return m, false
+			return match, false
 		}
 	case matchRegex:
-		m.Type, m.Regexp = model.PathRegex, r.compileRegex("", m.Path)
-		ok = m.Regexp != nil
+		match.Type = model.PathRegex
+		match.Regexp = r.compileRegex("", match.Path)
+		ok = match.Regexp != nil
 	default:
-		r.failUnsupported("a path cannot be matched by the type %s", kind)
+		r.failUnsupported("a path cannot be matched by the type %s", matchType)
 	}
 
-	for _, h := range api.Headers {
-		ok = r.addValueMatch(&m.Headers, strings.ToLower(string(h.Name)), h.Value, stringOr(h.Type, matchExact)) && ok
+	for _, header := range api.Headers {
+		name := strings.ToLower(string(header.Name))
+		valid := r.addValueMatch(&match.Headers, name, header.Value, stringOr(header.Type, matchExact))
+		ok = ok && valid
 	}
 
-	for _, q := range api.QueryParams {
-		ok = r.addValueMatch(&m.Query, string(q.Name), q.Value, stringOr(q.Type, matchExact)) && ok
+	for _, param := range api.QueryParams {
+		valid := r.addValueMatch(&match.Query, string(param.Name), param.Value, stringOr(param.Type, matchExact))
+		ok = ok && valid
 	}
-	return m, ok
+	return match, ok
 }
 
-// widenMatch makes a match that could not be read take at least the requests that it was meant for, as far as the beginning
-// of its path tells. It already lacks its unreadable conditions.
-func widenMatch(m *model.RouteMatch) (ok bool) {
-	if m.Type == model.PathRegex && m.Regexp == nil {
-		start := strings.TrimPrefix(m.Path, "^")
-		if end := strings.IndexAny(start, `\.+*?()|[]{}^$`); end >= 0 {
-			if strings.Contains("*?{", start[end:end+1]) { // the character before it is optional
-				end = max(0, end-1)
-			}
-			start = strings.ToValidUTF8(start[:end], "")
+// widenMatch makes an invalid match select at least the requests that it was meant for, by replacing an invalid path
+// regex with its literal prefix. Invalid header and query conditions have already been left out. It reports whether
+// the result is usable.
+func widenMatch(match *model.RouteMatch) bool {
+	if match.Type != model.PathRegex || match.Regexp != nil {
+		return true
+	}
+
+	prefix := strings.TrimPrefix(match.Path, "^")
+	if end := strings.IndexAny(prefix, `\.+*?()|[]{}^$`); end >= 0 {
+		if strings.Contains("*?{", prefix[end:end+1]) { // a quantifier can make the previous character optional
+			end = max(0, end-1)
 		}
-		m.Regexp, _ = regexp.Compile("^" + regexp.QuoteMeta(start))
+		prefix = strings.ToValidUTF8(prefix[:end], "")
 	}
-	return m.Type != model.PathRegex || m.Regexp != nil
+
+	match.Regexp, _ = regexp.Compile("^" + regexp.QuoteMeta(prefix))
+	return match.Regexp != nil
 }
 
-// checkPath reports whether a path of a match or a filter can be that of a request.
+// checkPath reports whether the path of a match or filter is absolute and unambiguous. If not, it fails the rule.
 func (r *ruleReader) checkPath(path string) bool {
 	valid := strings.HasPrefix(path, "/") && !ambiguousPath.MatchString(path)
 	if !valid {
-		r.failUnsupported("path %q must begin with a slash, and have no backslash, control character or step such as ..", path)
+		r.failUnsupported("path %q must begin with a slash, and have no backslash, control character or step such as ..",
+			path)
 	}
 	return valid
 }
 
-// ambiguousPath matches the paths that backends read in several ways, with or without escapes.
+// ambiguousPath matches backslashes, control characters and dot segments, whether escaped or not. Backends disagree on
+// the meaning of such paths.
 var ambiguousPath = regexp.MustCompile(
 	`(?i)[\\\x00-\x1f\x7f]|%5c|%[01][0-9a-f]|%7f|(/|%2f)(\.|%2e){1,2}($|/|%2f|;|%3b)`)
 
-func (r *ruleReader) readGRPCMatch(api v1.GRPCRouteMatch) (m model.RouteMatch, ok bool) {
-	given := ptr.Deref(api.Method, v1.GRPCMethodMatch{})
-	service := stringOr(given.Service, "")
-	method := stringOr(given.Method, "")
-	m = model.RouteMatch{Path: "/" + service, ServiceLength: len(service), MethodLength: len(method)}
-	switch kind := stringOr(given.Type, matchExact); {
-	case kind == matchRegex:
-		m.Type, m.Path = model.PathRegex, "/"+pathSegmentRegex(service)+"/"+pathSegmentRegex(method)
-	case kind != matchExact:
-		r.failUnsupported("a method cannot be matched by the type %s", kind)
-		return m, false
+// readGRPCMatch converts a GRPCRoute match to a match on the path /service/method. ok is false if part of it is
+// invalid.
+func (r *ruleReader) readGRPCMatch(api v1.GRPCRouteMatch) (match model.RouteMatch, ok bool) {
+	methodMatch := ptr.Deref(api.Method, v1.GRPCMethodMatch{})
+	service := stringOr(methodMatch.Service, "")
+	method := stringOr(methodMatch.Method, "")
+	match = model.RouteMatch{Path: "/" + service, ServiceLength: len(service), MethodLength: len(method)}
+
+	matchType := stringOr(methodMatch.Type, matchExact)
+	switch {
+	case matchType == matchRegex:
+		match.Type = model.PathRegex
+		match.Path = "/" + pathSegmentRegex(service) + "/" + pathSegmentRegex(method)
+	case matchType != matchExact:
+		r.failUnsupported("a method cannot be matched by the type %s", matchType)
+		return match, false
 	case method != "" && service == "":
-		m.Type, m.Path = model.PathRegex, "/[^/]+/"+regexp.QuoteMeta(method)
+		match.Type = model.PathRegex
+		match.Path = "/[^/]+/" + regexp.QuoteMeta(method)
 	case method != "":
-		m.Type = model.PathExact
-		m.Path = m.Path + "/" + method
+		match.Type = model.PathExact
+		match.Path += "/" + method
 	}
 
-	if m.Type == model.PathRegex {
-		m.Regexp = r.compileRegex("", m.Path)
-		ok = m.Regexp != nil
+	if match.Type == model.PathRegex {
+		match.Regexp = r.compileRegex("", match.Path)
+		ok = match.Regexp != nil
 	} else {
-		ok = r.checkPath(m.Path)
+		ok = r.checkPath(match.Path)
 	}
 
-	for _, h := range api.Headers {
-		ok = r.addValueMatch(&m.Headers, strings.ToLower(string(h.Name)), h.Value, stringOr(h.Type, matchExact)) && ok
+	for _, header := range api.Headers {
+		name := strings.ToLower(string(header.Name))
+		valid := r.addValueMatch(&match.Headers, name, header.Value, stringOr(header.Type, matchExact))
+		ok = ok && valid
 	}
-	return m, ok
+	return match, ok
 }
 
-// pathSegmentRegex returns the expression for a service or a method as a part of that for the path.
+// pathSegmentRegex strips the anchors from the regex for a gRPC service or method, so that it can be embedded in the
+// regex for the whole path. An empty regex matches any segment.
 func pathSegmentRegex(expression string) string {
 	expression = strings.TrimPrefix(expression, "^")
 	if !strings.HasSuffix(expression, `\$`) {
@@ -122,7 +144,8 @@ func pathSegmentRegex(expression string) string {
 	return "(?:" + cmp.Or(expression, "[^/]+") + ")"
 }
 
-// addValueMatch adds the match of a header or an argument. Of several with the same name, only the first one counts.
+// addValueMatch appends a header or query parameter match, and reports whether it is valid. If several matches have the
+// same name, only the first one counts.
 func (r *ruleReader) addValueMatch(matches *[]model.ValueMatch, name, value, kind string) (ok bool) {
 	if slices.ContainsFunc(*matches, func(v model.ValueMatch) bool { return v.Name == name }) {
 		return true
@@ -145,8 +168,8 @@ func (r *ruleReader) addValueMatch(matches *[]model.ValueMatch, name, value, kin
 	return true
 }
 
-// compileRegex returns an expression of RE2 that matches whole values, as Envoy's do; nil after a failure. name is that of
-// the header or the argument, and is empty for a path.
+// compileRegex compiles an RE2 expression that must match the whole value, as in Envoy. On an error it fails the rule
+// and returns nil. name is the header or query parameter being matched, or empty for a path.
 func (r *ruleReader) compileRegex(name, expression string) *regexp.Regexp {
 	if r.regexSize <= regexsize.Max {
 		r.regexSize += regexsize.Estimate(expression)
@@ -156,11 +179,11 @@ func (r *ruleReader) compileRegex(name, expression string) *regexp.Regexp {
 		return nil
 	}
 
-	compiled, err := regexp.Compile(expression) // alone first: "a)|(b" would be valid in parentheses
+	// Compile the bare expression first, because "a)|(b" would become valid in parentheses.
+	compiled, err := regexp.Compile(expression)
 	if err == nil {
 		compiled, err = regexp.Compile("^(?:" + expression + ")$")
 	}
-
 	if err != nil {
 		shown := strconv.Quote(expression)
 		if name != "" {

@@ -8,8 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// newerFields are those of Gateway API 1.7 that keep clients out. A cluster may have these CRDs, and the types of this
-// package lack them.
+// newerFields holds the fields of Gateway API 1.7 that restrict access. A cluster may have those CRDs, although the Go
+// types that this package uses lack the fields.
 type newerFields struct {
 	Spec struct {
 		Addresses []struct {
@@ -22,25 +22,27 @@ type newerFields struct {
 	} `json:"spec"`
 }
 
-// newerFieldRestrictions returns the titles of such fields of a Gateway or a ListenerSet, as in protection.titlesBySection. Every
-// filter counts, because the only types are a login and an extension. So does every routability but the default.
+// newerFieldRestrictions describes the newerFields that a Gateway or ListenerSet uses, in the format of
+// restrictions.titlesBySection. Every listener filter counts as a restriction, because the only filter types are
+// authentication and extensions. So does every routability other than the default.
 func newerFieldRestrictions(u *unstructured.Unstructured) map[string][]string {
 	var fields newerFields
-	var p restrictions
-	if runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &fields) != nil {
-		p.add("", "a routability that is not a text")
+	var result restrictions
+	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &fields); err != nil {
+		result.add("", "a routability that is not a text")
 	}
 
-	for _, a := range fields.Spec.Addresses {
-		if a.Routability != "" {
-			p.add("", fmt.Sprintf("the routability %q", a.Routability))
+	for _, addr := range fields.Spec.Addresses {
+		if addr.Routability != "" {
+			result.add("", fmt.Sprintf("the routability %q", addr.Routability))
 		}
 	}
 
+	emptyFilters := []string{"", "{}", "[]", `{"requests":[]}`}
 	for _, l := range fields.Spec.Listeners {
-		if !slices.Contains([]string{"", "{}", "[]", `{"requests":[]}`}, string(l.Filters.Raw)) {
-			p.add(l.Name, "the filters of listener "+l.Name)
+		if !slices.Contains(emptyFilters, string(l.Filters.Raw)) {
+			result.add(l.Name, "the filters of listener "+l.Name)
 		}
 	}
-	return p.titlesBySection
+	return result.titlesBySection
 }

@@ -18,31 +18,32 @@ import (
 	"minato/internal/text/redact"
 )
 
-// Kind is a kind that minato reads for Gateways. No two have the same name.
+// Kind describes a Kubernetes kind that minato reads for Gateways. Names are unique, even across API groups.
 type Kind struct {
 	Group, Name, Resource string
-	Versions              []string // that have the same fields, the newest first
+	Versions              []string // API versions with the same fields, newest first
 }
 
-// Kinds lists those of the Gateway API.
+// Kinds returns the Gateway API kinds that minato reads.
 func Kinds() []Kind {
-	betaVersions := []string{"v1", "v1beta1"}
-	alphaVersions := []string{"v1", "v1alpha2"}
+	newKind := func(name, resource string, versions ...string) Kind {
+		return Kind{Group: model.GatewayGroup, Name: name, Resource: resource, Versions: versions}
+	}
 	return []Kind{
-		{model.GatewayGroup, model.KindGatewayClass, "gatewayclasses", betaVersions},
-		{model.GatewayGroup, model.KindGateway, "gateways", betaVersions},
-		{model.GatewayGroup, model.KindListenerSet, "listenersets", []string{"v1"}},
-		{model.GatewayGroup, model.KindHTTPRoute, "httproutes", betaVersions},
-		{model.GatewayGroup, model.KindGRPCRoute, "grpcroutes", alphaVersions},
-		{model.GatewayGroup, model.KindTLSRoute, "tlsroutes", []string{"v1", "v1alpha3", "v1alpha2"}},
-		{model.GatewayGroup, model.KindTCPRoute, "tcproutes", alphaVersions},
-		{model.GatewayGroup, model.KindUDPRoute, "udproutes", alphaVersions},
-		{model.GatewayGroup, model.KindReferenceGrant, "referencegrants", []string{"v1", "v1beta1", "v1alpha2"}},
-		{model.GatewayGroup, model.KindBackendTLSPolicy, "backendtlspolicies", []string{"v1", "v1alpha3"}},
+		newKind(model.KindGatewayClass, "gatewayclasses", "v1", "v1beta1"),
+		newKind(model.KindGateway, "gateways", "v1", "v1beta1"),
+		newKind(model.KindListenerSet, "listenersets", "v1"),
+		newKind(model.KindHTTPRoute, "httproutes", "v1", "v1beta1"),
+		newKind(model.KindGRPCRoute, "grpcroutes", "v1", "v1alpha2"),
+		newKind(model.KindTLSRoute, "tlsroutes", "v1", "v1alpha3", "v1alpha2"),
+		newKind(model.KindTCPRoute, "tcproutes", "v1", "v1alpha2"),
+		newKind(model.KindUDPRoute, "udproutes", "v1", "v1alpha2"),
+		newKind(model.KindReferenceGrant, "referencegrants", "v1", "v1beta1", "v1alpha2"),
+		newKind(model.KindBackendTLSPolicy, "backendtlspolicies", "v1", "v1alpha3"),
 	}
 }
 
-// AllKinds lists Kinds and ThirdPartyKinds.
+// AllKinds returns Kinds followed by ThirdPartyKinds.
 func AllKinds() []Kind { return append(Kinds(), ThirdPartyKinds()...) }
 
 // GroupVersionResource returns the resource of the kind in one version.
@@ -50,7 +51,7 @@ func (k Kind) GroupVersionResource(version string) schema.GroupVersionResource {
 	return schema.GroupVersionResource{Group: k.Group, Version: version, Resource: k.Resource}
 }
 
-// IsSupportedKind reports whether Read takes objects with this apiVersion and kind.
+// IsSupportedKind reports whether Convert accepts objects with this apiVersion and kind.
 func IsSupportedKind(apiVersion, kind string) bool {
 	group, version, _ := strings.Cut(apiVersion, "/")
 	return slices.ContainsFunc(AllKinds(), func(k Kind) bool {
@@ -58,19 +59,19 @@ func IsSupportedKind(apiVersion, kind string) bool {
 	})
 }
 
-// Object is an object of any of AllKinds, before it is joined with others.
+// Object is a converted object of one of AllKinds. Its references to other objects are not resolved yet.
 type Object struct {
 	*spec
-	reported *model.ReportedStatus // nil for a ReferenceGrant, and for the policy of a vendor
+	reported *model.ReportedStatus // nil for ReferenceGrants and third-party policies
 }
 
-// spec has everything of an object but its status. One of the pointers is set.
+// spec holds an object without its status. Exactly one of the pointers from class to thirdParty is set.
 type spec struct {
 	model.ObjectMeta
-	// Unknown names the fields that v1.6 does not have, as an error text; empty if there are none.
+	// Unknown is an error text that names the fields that Gateway API 1.6 does not have. It is empty if there are none.
 	Unknown           string
-	labels            string              // as a text, which equal ones share
-	annotations       *parsedAnnotations  // nil if no annotation matters
+	labels            string              // in selector syntax, so that they can be interned
+	annotations       *parsedAnnotations  // nil if no annotation is relevant
 	newerRestrictions map[string][]string // see newerFieldRestrictions
 
 	class       *v1.GatewayClassSpec
@@ -82,9 +83,9 @@ type spec struct {
 	thirdParty  *thirdPartyPolicy
 }
 
-// Convert converts an object. It fills in the defaults of the CRDs, because files lack them.
-// protects reports whether an annotation asks some controller to keep requests out.
-func Convert(u *unstructured.Unstructured, protects func(key, value string) bool) (*Object, error) {
+// Convert parses an object of one of AllKinds. It fills in the defaults of the CRDs, because manifest files lack them.
+// restrictsAccess reports whether an annotation asks some controller to restrict access.
+func Convert(u *unstructured.Unstructured, restrictsAccess func(key, value string) bool) (*Object, error) {
 	ref := model.ObjectRef{Kind: internString(u.GetKind()), ObjectName: model.ObjectName{Name: u.GetName()}}
 	if ref.Kind != model.KindGatewayClass {
 		ref.Namespace = internString(cmp.Or(u.GetNamespace(), metav1.NamespaceDefault))
@@ -102,7 +103,8 @@ func Convert(u *unstructured.Unstructured, protects func(key, value string) bool
 		return &Object{spec: s}, nil
 	}
 
-	s.labels, s.annotations = internString(labels.Set(u.GetLabels()).String()), readAnnotations(u, protects)
+	s.labels = internString(labels.Set(u.GetLabels()).String())
+	s.annotations = readAnnotations(u, restrictsAccess)
 	if s.annotations != nil {
 		s.IgnoredAnnotations = s.annotations.ignored
 	}
@@ -127,10 +129,10 @@ func Convert(u *unstructured.Unstructured, protects func(key, value string) bool
 	if s.Unknown != "" && (s.gateway != nil || s.listenerSet != nil) {
 		s.newerRestrictions = newerFieldRestrictions(u)
 	}
-	return &Object{s, readStatus(u, ref.Namespace)}, err
+	return &Object{spec: s, reported: readStatus(u, ref.Namespace)}, err
 }
 
-// decodeSpec reads the field spec, and records unknown fields in s.
+// decodeSpec decodes the spec field of an object. Unknown fields are not an error; they are recorded in s.Unknown.
 func decodeSpec[T any](u *unstructured.Unstructured, s *spec) (*T, error) {
 	var wrapper struct {
 		Spec T `json:"spec"`
@@ -148,9 +150,11 @@ func decodeSpec[T any](u *unstructured.Unstructured, s *spec) (*T, error) {
 }
 
 // sameSpec reports whether two versions of an object differ at most in their status. Either may be nil.
-func sameSpec(a, b *Object) bool { return a != nil && b != nil && reflect.DeepEqual(a.spec, b.spec) }
+func sameSpec(a, b *Object) bool {
+	return a != nil && b != nil && reflect.DeepEqual(a.spec, b.spec)
+}
 
-// stringOr returns an optional field as a string, or its default.
+// stringOr returns the value of an optional field, or fallback if the field is not set.
 func stringOr[T ~string](field *T, fallback string) string {
 	if field == nil {
 		return fallback
@@ -158,10 +162,11 @@ func stringOr[T ~string](field *T, fallback string) string {
 	return string(*field)
 }
 
-// maxMessageLength is far below the API's limit, so that people can read a status.
+// maxMessageLength limits the characters in a condition message. It is far below the API's limit, so that the status
+// stays readable.
 const maxMessageLength = 2000
 
-// newCondition returns a condition for the present generation of the object.
+// newCondition returns a condition for the current generation of the object. Long messages are truncated.
 func (s *spec) newCondition(conditionType string, status bool, reason, message string) model.Condition {
 	if runes := []rune(message); len(runes) > maxMessageLength {
 		message = string(runes[:maxMessageLength]) + "..."
@@ -169,19 +174,21 @@ func (s *spec) newCondition(conditionType string, status bool, reason, message s
 	return model.Condition{Type: conditionType, True: status, Reason: reason, Message: message, Generation: s.Generation}
 }
 
-// acceptedCondition returns Accepted=True. Its message names the settings that have no effect.
+// acceptedCondition returns the condition Accepted=True. Its message lists the settings that have no effect.
 func (s *spec) acceptedCondition(ignored ...string) model.Condition {
 	if s.Unknown != "" {
 		ignored = append(slices.Clip(ignored), s.Unknown)
 	}
+
 	message := "accepted by minato" + ignoredSuffix(ignored)
 	if s.IgnoredAnnotations != nil && len(s.IgnoredAnnotations.Metadata) > 0 {
 		message += "; " + strings.Join(s.IgnoredAnnotations.Metadata.Texts(), "; ")
 	}
+
 	return s.newCondition(model.Accepted, true, model.Accepted, message)
 }
 
-// ignoredSuffix returns the end of a message that names settings; empty if there are none.
+// ignoredSuffix formats the ignored settings for the end of a condition message. It returns "" if there are none.
 func ignoredSuffix(ignored []string) string {
 	if len(ignored) == 0 {
 		return ""
@@ -189,7 +196,7 @@ func ignoredSuffix(ignored []string) string {
 	return "; without effect: " + strings.Join(ignored, "; ")
 }
 
-// resolvedRefsCondition returns the condition ResolvedRefs for the problems of the references.
+// resolvedRefsCondition returns the ResolvedRefs condition, which is true if there are no unresolved references.
 func (s *spec) resolvedRefsCondition(unresolved problems) model.Condition {
 	if len(unresolved) == 0 {
 		return s.newCondition(model.ResolvedRefs, true, model.ResolvedRefs, "all references are valid")
@@ -197,17 +204,19 @@ func (s *spec) resolvedRefsCondition(unresolved problems) model.Condition {
 	return s.newCondition(model.ResolvedRefs, false, unresolved[0].reason, unresolved.String())
 }
 
-// problem is the reason and the message of a condition that is not as it should be.
+// problem holds the reason and message for a status condition that reports an error.
 type problem struct{ reason, message string }
 
-func problemf[R ~string](reason R, format string, v ...any) *problem {
-	return &problem{string(reason), redact.Text(fmt.Sprintf(format, v...))}
+// problemf returns a problem with a formatted message, from which credentials are redacted.
+func problemf[R ~string](reason R, format string, args ...any) *problem {
+	message := fmt.Sprintf(format, args...)
+	return &problem{reason: string(reason), message: redact.Text(message)}
 }
 
-// problems are those of one condition. The first one gives the reason.
+// problems lists the problems to report in one condition. The condition takes its reason from the first one.
 type problems []problem
 
-// add adds p, unless it is nil or known.
+// add appends p, unless it is nil or already in the list.
 func (ps *problems) add(p *problem) {
 	if p != nil && !slices.Contains(*ps, *p) {
 		*ps = append(*ps, *p)

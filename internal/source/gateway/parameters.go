@@ -12,121 +12,153 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// parameterSources collects the ConfigMaps of a class and of a Gateway.
+// parameterSources collects the ConfigMaps that the parametersRefs of a GatewayClass and a Gateway refer to.
 type parameterSources struct {
 	configMaps  []nginx.ParameterMap
-	pending     bool     // one of them has been asked for, and the answer is still missing
-	invalidRefs problems // references that name no ConfigMap
+	pending     bool     // at least one of the ConfigMaps is still being fetched
+	invalidRefs problems // references that cannot refer to a ConfigMap
 }
 
-// IsInvalidName reports whether no ConfigMap or Secret can have a name.
+// IsInvalidName reports whether n is not a valid name for a ConfigMap or Secret.
 func IsInvalidName(n model.ObjectName) bool {
-	return n.Name == "" || // the usual case, for which the validation would format its errors
-		len(validation.IsDNS1123Label(n.Namespace))+len(validation.IsDNS1123Subdomain(n.Name)) > 0
+	if n.Name == "" { // the usual case; skip the validation, which would format its error messages
+		return true
+	}
+	return len(validation.IsDNS1123Label(n.Namespace)) > 0 || len(validation.IsDNS1123Subdomain(n.Name)) > 0
 }
 
-// addConfigMap looks up the target of a parametersRef, and returns it for further settings; nil if it cannot be a ConfigMap.
-func (p *parameterSources) addConfigMap(j *join, to model.ObjectRef) *nginx.ParameterMap {
-	if to.Kind != KindConfigMap || IsInvalidName(to.ObjectName) {
+// addConfigMap looks up the target of a parametersRef, and returns the new entry so that the caller can adjust it. It
+// returns nil if the reference is invalid.
+func (p *parameterSources) addConfigMap(j *join, target model.ObjectRef) *nginx.ParameterMap {
+	if target.Kind != KindConfigMap || IsInvalidName(target.ObjectName) {
 		p.invalidRefs.add(problemf(v1.GatewayReasonInvalidParameters, "minato does not read %s; let parametersRef name a "+
-			`ConfigMap, with the group "" and, in a GatewayClass, with its namespace`, to))
+			`ConfigMap, with the group "" and, in a GatewayClass, with its namespace`, target))
 		return nil
 	}
-	j.dependOn(to)
-	m, read := j.Parameters(to.ObjectName)
-	p.configMaps = append(p.configMaps, m)
-	p.pending = p.pending || !read
+
+	j.dependOn(target)
+	configMap, loaded := j.Parameters(target.ObjectName)
+	p.configMaps = append(p.configMaps, configMap)
+	p.pending = p.pending || !loaded
 	return &p.configMaps[len(p.configMaps)-1]
 }
 
-// classParameters looks up those of a class, which may be nil.
-func (j *join) classParameters(class *vertex) (p parameterSources) {
+// classParameters looks up the parametersRef of a GatewayClass. class may be nil.
+func (j *join) classParameters(class *vertex) parameterSources {
+	var sources parameterSources
 	if class != nil && class.class.ParametersRef != nil {
-		api := class.class.ParametersRef
-		p.addConfigMap(j, newObjectRef(qualifiedKind(string(api.Group), string(api.Kind)), stringOr(api.Namespace, ""), string(api.Name)))
+		ref := class.class.ParametersRef
+		kind := qualifiedKind(string(ref.Group), string(ref.Kind))
+		sources.addConfigMap(j, newObjectRef(kind, stringOr(ref.Namespace, ""), string(ref.Name)))
 	}
-	return p
+	return sources
 }
 
-// parseConfig returns the settings, or nil without any ConfigMap, and why their owner is refused.
+// parseConfig merges the ConfigMaps into one configuration, which is nil if there are none. It also returns the
+// problems that prevent the GatewayClass or Gateway from being accepted.
 func (p *parameterSources) parseConfig() (*model.ProxyConfig, problems) {
 	if len(p.configMaps) == 0 {
 		return nil, p.invalidRefs
 	}
-	c := nginx.ParseParameters(p.configMaps...)
-	all := p.invalidRefs
-	if len(c.FailClosedSettings) > 0 {
-		all.add(problemf(v1.GatewayReasonInvalidParameters, "its parameters cannot be used: %s",
-			strings.Join(c.FailClosedSettings, ", ")))
+
+	config := nginx.ParseParameters(p.configMaps...)
+	refusals := p.invalidRefs
+	if len(config.FailClosedSettings) > 0 {
+		refusals.add(problemf(v1.GatewayReasonInvalidParameters, "its parameters cannot be used: %s",
+			strings.Join(config.FailClosedSettings, ", ")))
 	}
-	return c, all
+	return config, refusals
 }
 
-// classConditions judges the parameters of a served class. While they are not read, its last verdict stays.
+// classConditions validates the parameters of a served GatewayClass and returns its conditions. While the ConfigMap is
+// still being fetched, the class keeps its previous conditions.
 func (j *join) classConditions() model.Conditions {
-	p := j.classParameters(j.vertex)
-	if old, _ := j.out.Classes.Get(j.Ref.Name); p.pending && old != nil && old.Served {
+	sources := j.classParameters(j.vertex)
+	old, _ := j.out.Classes.Get(j.Ref.Name)
+	if sources.pending && old != nil && old.Served {
 		return old.Conditions
 	}
-	c, refused := p.parseConfig()
-	if len(refused) > 0 {
-		return model.Conditions{j.newCondition(model.Accepted, false, string(v1.GatewayClassReasonInvalidParameters),
-			refused.String())}
+
+	config, refusals := sources.parseConfig()
+	if len(refusals) > 0 {
+		reason := string(v1.GatewayClassReasonInvalidParameters)
+		return model.Conditions{j.newCondition(model.Accepted, false, reason, refusals.String())}
 	}
-	return model.Conditions{j.withConfigFindings(j.acceptedCondition(), c)}
+	return model.Conditions{j.withConfigFindings(j.acceptedCondition(), config)}
 }
 
-// withConfigFindings adds the keys that do not work as they are written to the message of a condition. c may be nil.
-func (j *join) withConfigFindings(to model.Condition, c *model.ProxyConfig) model.Condition {
-	if c == nil {
-		return to
+// withConfigFindings appends the findings of config, such as ignored keys, to the message of a condition. config may
+// be nil.
+func (j *join) withConfigFindings(cond model.Condition, config *model.ProxyConfig) model.Condition {
+	if config == nil {
+		return cond
 	}
-	texts := append([]string{to.Message}, c.Findings.Texts()...)
-	return j.newCondition(to.Type, to.True, to.Reason, strings.Join(texts, "; "))
+	texts := append([]string{cond.Message}, config.Findings.Texts()...)
+	return j.newCondition(cond.Type, cond.True, cond.Reason, strings.Join(texts, "; "))
 }
 
-// readParameters gives a Gateway its settings, and returns why it is refused.
-func (j *join) readParameters(g *model.Gateway, api *v1.LocalParametersReference) (refused problems) {
-	p := j.classParameters(j.lookupObject(newObjectRef(model.KindGatewayClass, "", g.Class)))
-	// A Gateway in the namespace of the class's ConfigMap is no tenant, because its owner could edit that ConfigMap too.
-	tenant := len(p.configMaps) == 0 || p.configMaps[0].Name.Namespace != j.Ref.Namespace
-	if api != nil {
-		to := newObjectRef(qualifiedKind(string(api.Group), string(api.Kind)), j.Ref.Namespace, api.Name)
-		if m := p.addConfigMap(j, to); m != nil && tenant {
-			m.TenantOwned = true
-			if j.allowsOtherNamespaces() {
-				m.Ignored = append(m.Ignored, nginx.IgnoredKeys{
-					Keys: nginx.TrustedProxyKeys,
-					Reason: "the Gateway is open to other " +
-						"namespaces, whose backends rely on the client's address; set it in the parameters of the GatewayClass",
-				})
-			}
+// readParameters sets g.Parameters from the ConfigMaps of the GatewayClass and of the Gateway itself. It returns the
+// problems that prevent the Gateway from being accepted.
+func (j *join) readParameters(g *model.Gateway, ref *v1.LocalParametersReference) problems {
+	class := j.lookupObject(newObjectRef(model.KindGatewayClass, "", g.Class))
+	sources := j.classParameters(class)
+
+	// A Gateway in the namespace of the class's ConfigMap is not a tenant, because its owner could edit that ConfigMap
+	// too.
+	isTenant := len(sources.configMaps) == 0 || sources.configMaps[0].Name.Namespace != j.Ref.Namespace
+	if ref != nil {
+		kind := qualifiedKind(string(ref.Group), string(ref.Kind))
+		configMap := sources.addConfigMap(j, newObjectRef(kind, j.Ref.Namespace, ref.Name))
+		if configMap != nil && isTenant {
+			j.restrictTenantKeys(configMap)
 		}
 	}
 
-	g.Parameters, refused = p.parseConfig()
-	// A Gateway that serves must not stop for the moment between a new parametersRef and its ConfigMap. But its owner's
-	// trust in proxies ends as soon as it takes the routes of others.
+	config, refusals := sources.parseConfig()
+	g.Parameters = config
+
 	old := j.out.Gateway(j.Ref.ObjectName)
-	if !p.pending || old == nil || old.UID != g.UID || old.Class != g.Class || !old.Conditions.IsTrue(model.Accepted) {
-		return refused
+	wasAccepted := old != nil && old.UID == g.UID && old.Class == g.Class && old.Conditions.IsTrue(model.Accepted)
+	if !sources.pending || !wasAccepted {
+		return refusals
 	}
 
-	ofClass := g.Parameters.TrustedProxies
+	// A running Gateway must not stop while the ConfigMap of a new parametersRef is fetched, so it keeps its old
+	// parameters. But a tenant's trusted proxies are dropped as soon as the Gateway is open to other namespaces.
+	classProxies := config.TrustedProxies
 	g.Parameters = old.Parameters
-	if g.Parameters != nil && tenant && j.allowsOtherNamespaces() {
+	if g.Parameters != nil && isTenant && j.allowsOtherNamespaces() {
 		g.Parameters = new(*old.Parameters)
-		g.Parameters.TrustedProxies = ofClass
+		g.Parameters.TrustedProxies = classProxies
 	}
-	return p.invalidRefs
+	return sources.invalidRefs
 }
 
-// allowsOtherNamespaces reports whether routes of other namespaces may attach to the Gateway. A ListenerSet can let in any.
-func (j *join) allowsOtherNamespaces() bool {
-	sets := ptr.Deref(ptr.Deref(j.gateway.AllowedListeners, v1.AllowedListeners{}).Namespaces, v1.ListenerNamespaces{})
-	return ptr.Deref(sets.From, v1.NamespacesFromNone) != v1.NamespacesFromNone ||
-		slices.ContainsFunc(j.gateway.Listeners, func(l v1.Listener) bool {
-			routes := ptr.Deref(ptr.Deref(l.AllowedRoutes, v1.AllowedRoutes{}).Namespaces, v1.RouteNamespaces{})
-			return ptr.Deref(routes.From, v1.NamespacesFromSame) != v1.NamespacesFromSame
+// restrictTenantKeys marks the Gateway's ConfigMap as owned by a tenant. If the Gateway is open to other namespaces,
+// the tenant may not choose the trusted proxies either.
+func (j *join) restrictTenantKeys(configMap *nginx.ParameterMap) {
+	configMap.TenantOwned = true
+	if j.allowsOtherNamespaces() {
+		configMap.Ignored = append(configMap.Ignored, nginx.IgnoredKeys{
+			Keys: nginx.TrustedProxyKeys,
+			Reason: "the Gateway is open to other " +
+				"namespaces, whose backends rely on the client's address; set it in the parameters of the GatewayClass",
 		})
+	}
+}
+
+// allowsOtherNamespaces reports whether routes from other namespaces may attach to the Gateway. Allowing ListenerSets
+// is enough for that, because a ListenerSet can admit any namespace.
+func (j *join) allowsOtherNamespaces() bool {
+	allowedListeners := ptr.Deref(j.gateway.AllowedListeners, v1.AllowedListeners{})
+	setNamespaces := ptr.Deref(allowedListeners.Namespaces, v1.ListenerNamespaces{})
+	if ptr.Deref(setNamespaces.From, v1.NamespacesFromNone) != v1.NamespacesFromNone {
+		return true
+	}
+
+	return slices.ContainsFunc(j.gateway.Listeners, func(l v1.Listener) bool {
+		allowedRoutes := ptr.Deref(l.AllowedRoutes, v1.AllowedRoutes{})
+		routeNamespaces := ptr.Deref(allowedRoutes.Namespaces, v1.RouteNamespaces{})
+		return ptr.Deref(routeNamespaces.From, v1.NamespacesFromSame) != v1.NamespacesFromSame
+	})
 }

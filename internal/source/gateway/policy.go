@@ -12,14 +12,14 @@ import (
 	"minato/internal/model"
 )
 
-// backendTLS is what routes take from a BackendTLSPolicy.
+// backendTLS holds the settings of a BackendTLSPolicy that routes depend on.
 type backendTLS struct {
 	serverName string
 	trust      *model.BackendTrust
-	problem    string // why its backends get no requests; empty if they do
+	problem    string // why the backends get no requests; empty if the policy is usable
 }
 
-// serviceTargets returns the Services of a policy. Other kinds belong to other controllers.
+// serviceTargets returns the Services that a BackendTLSPolicy targets. Other kinds are left to other controllers.
 func (s *spec) serviceTargets() (targets []model.PolicyTarget) {
 	for _, t := range s.policy.TargetRefs {
 		if qualifiedKind(string(t.Group), string(t.Kind)) == KindService {
@@ -32,43 +32,65 @@ func (s *spec) serviceTargets() (targets []model.PolicyTarget) {
 	return targets
 }
 
+// commitPolicy writes the BackendTLSPolicy to the snapshot, or removes it.
 func (j *join) commitPolicy(exists bool) {
-	var p *model.BackendTLSPolicy
-	result := &backendTLS{problem: fmt.Sprintf("%s is set aside", j.Ref)}
+	var policy *model.BackendTLSPolicy
+	settings := &backendTLS{problem: fmt.Sprintf("%s is set aside", j.Ref)}
 	if exists {
-		p, result = j.joinPolicy()
+		policy, settings = j.joinPolicy()
 	}
-	if !reflect.DeepEqual(j.tlsSettings, result) { // pools are told apart by the pointer to the trust
-		j.tlsSettings = result
+
+	// Unchanged settings keep their pointer, because the proxy tells connection pools apart by the trust pointer.
+	if !reflect.DeepEqual(j.tlsSettings, settings) {
+		j.tlsSettings = settings
 		j.graph.Invalidate(j.Ref)
 	}
-	j.out.BackendTLSPolicies, _ = putIfChanged(j.out.BackendTLSPolicies, j.Ref.ObjectName, p)
+	j.out.BackendTLSPolicies, _ = putIfChanged(j.out.BackendTLSPolicies, j.Ref.ObjectName, policy)
 }
 
+// joinPolicy validates the BackendTLSPolicy. It returns the policy with its conditions, and the settings for routes.
 func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
-	p := &model.BackendTLSPolicy{ObjectMeta: j.spec.ObjectMeta, Targets: j.serviceTargets(), Ancestors: j.findAncestors()}
-	if len(p.Ancestors) == 0 { // so the ConfigMaps of other controllers are not read
-		return p, &backendTLS{problem: fmt.Sprintf("%s is not read yet", j.Ref)}
+	policy := &model.BackendTLSPolicy{
+		ObjectMeta: j.spec.ObjectMeta,
+		Targets:    j.serviceTargets(),
+		Ancestors:  j.findAncestors(),
+	}
+	if len(policy.Ancestors) == 0 { // avoid reading ConfigMaps that only other controllers need
+		return policy, &backendTLS{problem: fmt.Sprintf("%s is not read yet", j.Ref)}
 	}
 
-	j.forOtherController = j.TakeOverAll && !slices.ContainsFunc(p.Ancestors, func(n model.ObjectName) bool {
-		return isMinatoGateway(j.out.Gateway(n))
-	})
+	isMinatoAncestor := func(name model.ObjectName) bool { return isMinatoGateway(j.out.Gateway(name)) }
+	j.forOtherController = j.TakeOverAll && !slices.ContainsFunc(policy.Ancestors, isMinatoAncestor)
 
+	trust, unresolved, invalid := j.readBackendTrust()
+	policy.Conditions = model.Conditions{j.acceptedCondition(), j.resolvedRefsCondition(unresolved)}
+	targetProblem := j.checkTargets()
+	if refusal := cmp.Or(invalid, targetProblem); refusal != nil {
+		policy.Conditions[0] = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
+	}
+
+	if invalid != nil {
+		return policy, &backendTLS{problem: fmt.Sprintf("%s is invalid: %s", j.Ref, invalid.message)}
+	}
+	return policy, &backendTLS{serverName: string(j.policy.Validation.Hostname), trust: trust}
+}
+
+// readBackendTrust reads the CAs, options and subjectAltNames of the BackendTLSPolicy. unresolved lists the CA
+// references that cannot be used, and invalid is set if the whole policy is unusable.
+func (j *join) readBackendTrust() (trust *model.BackendTrust, unresolved problems, invalid *problem) {
 	api := j.policy.Validation
-	trust := &model.BackendTrust{Policy: j.Ref.ObjectName}
 	var refs []v1.ObjectReference
 	for _, ref := range api.CACertificateRefs {
 		refs = append(refs, v1.ObjectReference{Group: ref.Group, Kind: ref.Kind, Name: ref.Name})
 	}
-
 	der, usable, unresolved := j.lookupCAs(refs, string(v1.BackendTLSPolicyReasonInvalidKind))
-	trust.CAs = der
-	var invalid *problem
-	switch system := stringOr(api.WellKnownCACertificates, "") == string(v1.WellKnownCACertificatesSystem); {
+	trust = &model.BackendTrust{Policy: j.Ref.ObjectName, CAs: der}
+
+	usesSystemCAs := stringOr(api.WellKnownCACertificates, "") == string(v1.WellKnownCACertificatesSystem)
+	switch {
 	case len(refs) > 0 && !usable:
 		invalid = problemf(v1.BackendTLSPolicyReasonNoValidCACertificate, "no CA is valid: %s", unresolved)
-	case len(refs) == 0 && !system:
+	case len(refs) == 0 && !usesSystemCAs:
 		invalid = problemf(v1.PolicyReasonInvalid, "it needs caCertificateRefs, or wellKnownCACertificates: System")
 	case !j.forOtherController:
 		trust.Pinned, invalid = j.readPinOption()
@@ -84,26 +106,21 @@ func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
 			invalid = problemf(v1.PolicyReasonInvalid, "subjectAltNames cannot have the type %s", name.Type)
 		}
 	}
-
-	p.Conditions = model.Conditions{j.acceptedCondition(), j.resolvedRefsCondition(unresolved)}
-	if refusal := cmp.Or(invalid, j.checkTargets()); refusal != nil {
-		p.Conditions[0] = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
-	}
-	if invalid != nil {
-		return p, &backendTLS{problem: fmt.Sprintf("%s is invalid: %s", j.Ref, invalid.message)}
-	}
-	return p, &backendTLS{serverName: string(api.Hostname), trust: trust}
+	return trust, unresolved, invalid
 }
 
+// readPinOption reports whether the BackendTLSPolicy pins the backend's certificate. Any other option is invalid.
 func (j *join) readPinOption() (pinned bool, invalid *problem) {
+	value, isSet := j.policy.Options[model.PinCertificateOption]
 	unknown := maps.Clone(j.policy.Options)
-	value, given := unknown[model.PinCertificateOption]
 	delete(unknown, model.PinCertificateOption)
-	switch api := j.policy.Validation; {
+
+	api := j.policy.Validation
+	switch {
 	case len(unknown) > 0:
-		invalid = problemf(v1.PolicyReasonInvalid, "minato does not know the options %s; remove them",
-			joinWithCommas(slices.Sorted(maps.Keys(unknown))))
-	case given && value != "true" && value != "false":
+		names := slices.Sorted(maps.Keys(unknown))
+		invalid = problemf(v1.PolicyReasonInvalid, "minato does not know the options %s; remove them", joinWithCommas(names))
+	case isSet && value != "true" && value != "false":
 		invalid = problemf(v1.PolicyReasonInvalid, `the option %s is %q; write "true" or "false"`, model.PinCertificateOption,
 			value)
 	case value == "true" && (len(api.CACertificateRefs) == 0 || len(api.SubjectAltNames) > 0):
@@ -113,37 +130,45 @@ func (j *join) readPinOption() (pinned bool, invalid *problem) {
 	return value == "true", invalid
 }
 
-// findAncestors returns the Gateways whose routes use a Service of the policy.
-func (j *join) findAncestors() (gateways []model.ObjectName) {
-	for _, t := range j.serviceTargets() {
-		routes := model.ObjectRef{Kind: groupTLSRoutes, ObjectName: t.Service}
+// findAncestors returns the Gateways whose routes use a Service that the BackendTLSPolicy targets, sorted by name.
+func (j *join) findAncestors() []model.ObjectName {
+	var gateways []model.ObjectName
+	for _, target := range j.serviceTargets() {
+		routes := model.ObjectRef{Kind: groupTLSRoutes, ObjectName: target.Service}
 		j.dependOn(routes)
-		for v := range j.graph.groupMembers[routes] {
-			for _, p := range j.out.Route(v.Ref).Parents {
-				if len(p.Attachments) > 0 && !slices.Contains(gateways, p.Gateway) {
-					gateways = append(gateways, p.Gateway)
+		for route := range j.graph.groupMembers[routes] {
+			for _, parent := range j.out.Route(route.Ref).Parents {
+				if len(parent.Attachments) > 0 && !slices.Contains(gateways, parent.Gateway) {
+					gateways = append(gateways, parent.Gateway)
 				}
 			}
 		}
 	}
+
 	slices.SortFunc(gateways, model.ObjectName.Compare)
 	return gateways
 }
 
-// checkTargets returns why the policy has no effect on one of its targets.
+// checkTargets returns a problem if the BackendTLSPolicy has no effect on one of its targets, because an older policy
+// has the same target or the port does not exist.
 func (j *join) checkTargets() *problem {
-	for _, t := range j.serviceTargets() {
-		for _, v := range j.membersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: t.Service}) {
-			if v == j.vertex {
+	for _, target := range j.serviceTargets() {
+		policies := j.membersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: target.Service})
+		for _, older := range policies {
+			if older == j.vertex {
 				break
 			}
-			if slices.Contains(v.serviceTargets(), t) {
-				return problemf(v1.PolicyReasonConflicted, "the older %s has the same target, Service %s", v.Ref, t.Service)
+			if slices.Contains(older.serviceTargets(), target) {
+				return problemf(v1.PolicyReasonConflicted, "the older %s has the same target, Service %s", older.Ref,
+					target.Service)
 			}
 		}
-		hasSection := func(p model.Port) bool { return p.Name == t.Section }
-		if svc := j.lookupService(t.Service); svc != nil && t.Section != "" && !slices.ContainsFunc(svc.Ports, hasSection) {
-			return problemf(v1.PolicyReasonTargetNotFound, "Service %s has no port with the name %s", t.Service, t.Section)
+
+		svc := j.lookupService(target.Service)
+		isTargetPort := func(p model.Port) bool { return p.Name == target.Section }
+		if svc != nil && target.Section != "" && !slices.ContainsFunc(svc.Ports, isTargetPort) {
+			return problemf(v1.PolicyReasonTargetNotFound, "Service %s has no port with the name %s", target.Service,
+				target.Section)
 		}
 	}
 	return nil

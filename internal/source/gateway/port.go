@@ -8,95 +8,123 @@ import (
 	"minato/internal/model"
 )
 
-// joinPorts gives a Gateway the ports of its listeners. It returns the groups of its target ports.
-func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
+// joinPorts sets g.Ports from the listeners. It returns the dependency groups of the target ports that g claims.
+func (j *join) joinPorts(g *model.Gateway) []model.ObjectRef {
 	seen := map[portKey]bool{}
 	for _, l := range g.AllListeners() {
-		at := portKey{l.Port, l.Protocol.Transport()}
-		p := model.GatewayPort{Number: at.port, Protocol: at.protocol, Proxied: l.Protocol.IsProxied()}
-		if seen[at] || (!l.Valid && (!l.MissingCertificate || j.lookupTargetPort(p) == 0)) {
+		key := portKey{port: l.Port, protocol: l.Protocol.Transport()}
+		if seen[key] {
 			continue
 		}
-		seen[at] = true
-		if p.Proxied {
-			p.TargetPort = j.lookupTargetPort(p)
-		} else {
-			p.Route, p.Shares = j.findShares(l.Ref)
+
+		// A listener that only lacks its certificate keeps a port that it already has.
+		port := model.GatewayPort{Number: key.port, Protocol: key.protocol, Proxied: l.Protocol.IsProxied()}
+		needsPort := l.Valid || (l.MissingCertificate && j.lookupTargetPort(port) != 0)
+		if !needsPort {
+			continue
 		}
-		g.Ports = append(g.Ports, p)
+
+		seen[key] = true
+		if port.Proxied {
+			port.TargetPort = j.lookupTargetPort(port)
+		} else {
+			port.Route, port.Shares = j.findShares(l.Ref)
+		}
+		g.Ports = append(g.Ports, port)
 	}
 
 	slices.SortFunc(g.Ports, func(a, b model.GatewayPort) int {
 		return cmp.Or(cmp.Compare(a.Number, b.Number), cmp.Compare(a.Protocol, b.Protocol))
 	})
+	return j.claimTargetPorts(g)
+}
 
-	uses := map[uint16]int{}
-	for _, p := range g.Ports {
-		uses[p.TargetPort]++
+// claimTargetPorts clears each target port that g uses twice or loses to another Gateway. It returns the dependency
+// groups of all target ports that g has asked for.
+func (j *join) claimTargetPorts(g *model.Gateway) []model.ObjectRef {
+	useCounts := map[uint16]int{}
+	for _, port := range g.Ports {
+		useCounts[port.TargetPort]++
 	}
 
-	for i, p := range g.Ports {
-		if p.TargetPort == 0 {
+	var claims []model.ObjectRef
+	for i, port := range g.Ports {
+		if port.TargetPort == 0 {
 			continue
 		}
-		claim := newObjectRef(groupPortClaims, "", strconv.Itoa(int(p.TargetPort)))
-		claimed = append(claimed, claim)
-		if uses[p.TargetPort] > 1 || !j.winsTargetPort(claim, p.TargetPort) {
+		claim := newObjectRef(groupPortClaims, "", strconv.Itoa(int(port.TargetPort)))
+		claims = append(claims, claim)
+		if useCounts[port.TargetPort] > 1 || !j.winsTargetPort(claim, port.TargetPort) {
 			g.Ports[i].TargetPort = 0
 		}
 	}
-	return claimed
+	return claims
 }
 
-// offerHTTP3 gives HTTP/3 to the ports with HTTPS, if the parameters ask for it. Other users of UDP keep theirs.
+// offerHTTP3 enables HTTP/3 on the HTTPS ports of a Gateway, if its parameters ask for it. It skips ports that a UDP
+// listener or udp-services already uses.
 func offerHTTP3(j *join, g *model.Gateway) {
 	if !g.Parameters.HTTP3Enabled() {
 		return
 	}
 
-	secure, taken := map[uint16]bool{}, map[uint16]bool{}
+	httpsPorts := map[uint16]bool{}
+	udpPorts := map[uint16]bool{}
 	for _, l := range g.AllListeners() {
-		secure[l.Port] = secure[l.Port] || (l.Protocol == model.ListenHTTPS && (l.Valid || l.MissingCertificate))
-		taken[l.Port] = taken[l.Port] || (l.Protocol == model.ListenUDP && l.Valid)
+		switch {
+		case l.Protocol == model.ListenHTTPS && (l.Valid || l.MissingCertificate):
+			httpsPorts[l.Port] = true
+		case l.Protocol == model.ListenUDP && l.Valid:
+			udpPorts[l.Port] = true
+		}
 	}
 
-	g.Parameters = new(*g.Parameters) // they may be those of the last snapshot
+	g.Parameters = new(*g.Parameters) // copy before adding findings; the last snapshot may share the parameters
+	reportSkipped := func(port uint16, reason string) {
+		finding := model.SettingIgnored.Findingf("key use-http3 has no effect at port %d, because %s", port, reason)
+		g.Parameters.Findings.Add(finding)
+	}
+
 	j.dependOn(model.ObjectRef{Kind: KindStreams})
-	for i, p := range g.Ports {
-		ignore := func(why string) {
-			g.Parameters.Findings.Add(model.SettingIgnored.Findingf("key use-http3 has no effect at port %d, because %s",
-				p.Number, why))
+	for i, port := range g.Ports {
+		if !port.Proxied || !httpsPorts[port.Number] {
+			continue
 		}
 		switch {
-		case !p.Proxied || !secure[p.Number]:
-		case taken[p.Number]:
-			ignore("a UDP listener has that port")
-		case j.HasUDPStream(p.TargetPort):
-			ignore("udp-services has its targetPort; change that in the Gateway's Service")
+		case udpPorts[port.Number]:
+			reportSkipped(port.Number, "a UDP listener has that port")
+		case j.HasUDPStream(port.TargetPort):
+			reportSkipped(port.Number, "udp-services has its targetPort; change that in the Gateway's Service")
 		default:
 			g.Ports[i].HTTP3 = true
 		}
 	}
 }
 
-// winsTargetPort reports whether the Gateway gets a target port. Any namespace can edit the Service of its own Gateway, so a
-// contested port stays with the only Service whose endpoints have it: minato writes those. Otherwise nobody gets it.
+// winsTargetPort reports whether the Gateway may use a target port. Any tenant can edit the Service of its own Gateway,
+// but minato writes the endpoints. So a contested port goes to the only Gateway whose endpoints already have it. If
+// there is no such Gateway, none gets the port.
 func (j *join) winsTargetPort(claim model.ObjectRef, port uint16) bool {
-	leads := func(v *vertex) bool {
-		front := model.GatewayService(v.Ref.ObjectName)
-		j.dependOn(model.ObjectRef{Kind: KindEndpoints, ObjectName: front})
-		return j.HasProxyEndpoint(front, port)
+	hasEndpoint := func(gateway *vertex) bool {
+		service := model.GatewayService(gateway.Ref.ObjectName)
+		j.dependOn(model.ObjectRef{Kind: KindEndpoints, ObjectName: service})
+		return j.HasProxyEndpoint(service, port)
 	}
-	rivals := slices.DeleteFunc(j.membersByAge(claim), func(v *vertex) bool { return v == j.vertex })
-	return len(rivals) == 0 || (leads(j.vertex) && !slices.ContainsFunc(rivals, leads))
+
+	competitors := slices.DeleteFunc(j.membersByAge(claim), func(v *vertex) bool { return v == j.vertex })
+	if len(competitors) == 0 {
+		return true
+	}
+	return hasEndpoint(j.vertex) && !slices.ContainsFunc(competitors, hasEndpoint)
 }
 
-// lookupTargetPort returns the targetPort that the Service in front has for a port; 0 if it has no valid one.
+// lookupTargetPort returns the targetPort that the Gateway's Service has for a port, or 0 if it has no valid one.
 func (j *join) lookupTargetPort(p model.GatewayPort) uint16 {
 	svc := j.lookupService(model.GatewayService(j.Ref.ObjectName))
 	if svc == nil || svc.GatewayUID != j.UID {
 		return 0
 	}
+
 	for _, svcPort := range svc.Ports {
 		target, _ := strconv.Atoi(svcPort.TargetPort)
 		if svcPort.Port == p.Number && svcPort.Protocol == p.Protocol && model.IsGatewayTargetPort(target) {
@@ -106,24 +134,27 @@ func (j *join) lookupTargetPort(p model.GatewayPort) uint16 {
 	return 0
 }
 
-// findShares returns the oldest route of a TCP or UDP listener, and its backends.
-func (j *join) findShares(l model.ListenerRef) (route model.ObjectRef, shares []model.Share) {
-	for _, v := range j.membersByAge(model.ObjectRef{Kind: groupStreamRoutes, ObjectName: j.Ref.ObjectName}) {
-		r := j.out.Route(v.Ref)
-		if !slices.Contains(r.Listeners(), l) {
+// findShares returns the oldest route that is attached to a TCP or UDP listener, and the weighted backends of that
+// route. An invalid backend keeps its weight but has no Service, so that its connections fail.
+func (j *join) findShares(listener model.ListenerRef) (model.ObjectRef, []model.Share) {
+	streamRoutes := j.membersByAge(model.ObjectRef{Kind: groupStreamRoutes, ObjectName: j.Ref.ObjectName})
+	for _, v := range streamRoutes {
+		route := j.out.Route(v.Ref)
+		if !slices.Contains(route.Listeners(), listener) {
 			continue
 		}
 
-		for _, rule := range r.Rules {
-			for _, b := range rule.Backends {
-				if b.Problem != nil || rule.Problem != "" {
-					b.Service = model.ServiceName{}
-					b.Port = 0
+		var shares []model.Share
+		for _, rule := range route.Rules {
+			for _, backend := range rule.Backends {
+				if backend.Problem != nil || rule.Problem != "" {
+					backend.Service = model.ServiceName{}
+					backend.Port = 0
 				}
-				shares = append(shares, model.Share{Service: b.Service, Port: b.Port, Weight: b.Weight})
+				shares = append(shares, model.Share{Service: backend.Service, Port: backend.Port, Weight: backend.Weight})
 			}
 		}
-		return r.Ref, shares
+		return route.Ref, shares
 	}
-	return route, nil
+	return model.ObjectRef{}, nil
 }

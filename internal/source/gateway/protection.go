@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -14,167 +13,202 @@ import (
 	"minato/internal/model"
 )
 
-// restrictions is what an object is protected by, and minato cannot enforce.
+// restrictions lists the access restrictions on an object that minato cannot enforce, such as third-party policies.
+// The affected traffic fails closed, unless the owner waives the restrictions.
 type restrictions struct {
-	titlesBySection map[string][]string // the titles of policies and annotations; the empty section is the whole object
-	owner           *spec               // its annotation can do without them
+	// titlesBySection describes the restrictions on each listener, rule or port. The key "" means the whole object.
+	titlesBySection map[string][]string
+	owner           *spec // the object that can waive them with model.ServeUnprotectedAnnotation
 }
 
-// findRestrictions finds the protection of a Gateway, a ListenerSet or a route. Another controller enforces its own.
+// findRestrictions returns the unenforceable restrictions on a Gateway, ListenerSet or route. An object of another
+// controller has none, because that controller enforces them itself.
 func (j *join) findRestrictions(s *spec) restrictions {
-	p := restrictions{owner: s}
+	result := restrictions{owner: s}
 	if j.forOtherController {
-		return p
+		return result
 	}
+
 	if s.annotations != nil {
-		p.add("", s.annotations.restrictionTitles...)
+		result.add("", s.annotations.restrictionTitles...)
 	}
-
 	for section, titles := range s.newerRestrictions {
-		p.add(section, titles...)
+		result.add(section, titles...)
 	}
 
-	j.addPoliciesByName(&p, s.Ref)
-	for _, v := range j.findSelectorPolicies(s.Ref.Namespace) {
-		for _, t := range v.thirdParty.targets {
-			if t.Name == "" && j.selectorMatches(v, t, s) {
-				p.add(t.SectionName, v.thirdParty.title)
+	j.addPoliciesByName(&result, s.Ref)
+	for _, policy := range j.findSelectorPolicies(s.Ref.Namespace) {
+		for _, target := range policy.thirdParty.targets {
+			if target.Name == "" && j.selectorMatches(policy, target, s) {
+				result.add(target.SectionName, policy.thirdParty.title)
 			}
 		}
 	}
-	return p
+	return result
 }
 
-// findServiceRestrictions finds the protection of a backend. The labels of Services are not kept, so a selector takes all.
+// findServiceRestrictions returns the unenforceable restrictions on a backend Service. The labels of Services are not
+// stored, so a selector is assumed to match every Service in its namespace.
 func (b *backendResolver) findServiceRestrictions(svc *model.Service) restrictions {
-	p := restrictions{owner: b.spec}
+	result := restrictions{owner: b.spec}
 	if b.forOtherController {
-		return p
-	}
-	if svc.HasKongPlugins {
-		p.add("", "the annotation "+model.KongPluginsAnnotation+" of Service "+svc.Name.String())
+		return result
 	}
 
-	b.addPoliciesByName(&p, model.ObjectRef{Kind: KindService, ObjectName: svc.Name})
-	for _, v := range b.findSelectorPolicies(svc.Name.Namespace) {
-		for _, t := range v.thirdParty.targets {
-			if t.Name == "" && t.Kind == KindService && v.Ref.Namespace == svc.Name.Namespace {
-				p.add(t.SectionName, v.thirdParty.title)
+	if svc.HasKongPlugins {
+		result.add("", "the annotation "+model.KongPluginsAnnotation+" of Service "+svc.Name.String())
+	}
+
+	b.addPoliciesByName(&result, model.ObjectRef{Kind: KindService, ObjectName: svc.Name})
+	for _, policy := range b.findSelectorPolicies(svc.Name.Namespace) {
+		for _, target := range policy.thirdParty.targets {
+			if target.Name == "" && target.Kind == KindService && policy.Ref.Namespace == svc.Name.Namespace {
+				result.add(target.SectionName, policy.thirdParty.title)
 			}
 		}
 	}
-	return p
+	return result
 }
 
-// addPoliciesByName adds the policies that name an object.
-func (j *join) addPoliciesByName(p *restrictions, ref model.ObjectRef) {
+// addPoliciesByName finds the third-party policies that target an object by name, and adds them to result.
+func (j *join) addPoliciesByName(result *restrictions, ref model.ObjectRef) {
 	group := model.ObjectRef{Kind: groupThirdPartyPrefix + ref.Kind, ObjectName: ref.ObjectName}
-	if ref.Kind == model.KindListenerSet { // for the other kinds, see Graph.Invalidate
+	if ref.Kind == model.KindListenerSet { // Graph.Invalidate handles the other kinds without a recorded dependency
 		j.dependOn(group)
 	}
-	for v := range j.graph.groupMembers[group] {
-		for _, t := range v.thirdParty.targets {
-			if t.Kind == ref.Kind && t.Name == ref.Name {
-				p.add(t.SectionName, v.thirdParty.title)
+
+	for policy := range j.graph.groupMembers[group] {
+		for _, target := range policy.thirdParty.targets {
+			if target.Kind == ref.Kind && target.Name == ref.Name {
+				result.add(target.SectionName, policy.thirdParty.title)
 			}
 		}
 	}
 }
 
-// findSelectorPolicies returns the policies with selectors in a namespace, and in those that its grants name.
+// findSelectorPolicies returns the third-party policies whose label selectors could match objects in a namespace. They
+// come from the namespace itself, and from the namespaces that its ReferenceGrants name.
 func (j *join) findSelectorPolicies(namespace string) []*vertex {
-	all := j.membersByAge(newObjectRef(groupSelectors, "", namespace))
-	for _, v := range all {
-		for _, from := range ptr.Deref(v.grant, v1.ReferenceGrantSpec{}).From {
-			all = append(all, j.membersByAge(newObjectRef(groupSelectors, "", string(from.Namespace)))...)
+	members := j.membersByAge(newObjectRef(groupSelectors, "", namespace))
+	for _, v := range members {
+		if v.grant == nil {
+			continue
+		}
+		for _, from := range v.grant.From {
+			group := newObjectRef(groupSelectors, "", string(from.Namespace))
+			members = append(members, j.membersByAge(group)...)
 		}
 	}
-	return slices.DeleteFunc(all, func(v *vertex) bool { return v.thirdParty == nil })
+	return slices.DeleteFunc(members, func(v *vertex) bool { return v.thirdParty == nil })
 }
 
-// selectorMatches reports whether a selector of a policy takes an object. An invalid one takes all that it may.
-func (j *join) selectorMatches(policy *vertex, t thirdPartyTarget, s *spec) bool {
-	in := namespaceFilter{ptr.Deref(t.Namespaces.From, v1.NamespacesFromSame), policy.Ref.Namespace, t.Namespaces.Selector}
-	to := model.ObjectRef{Kind: qualifiedKind(model.GatewayGroup, s.Ref.Kind), ObjectName: s.Ref.ObjectName}
-	if cmp.Or(t.Kind, s.Ref.Kind) != s.Ref.Kind || !j.allowsNamespace(in, s.Ref.Namespace) ||
-		!j.isGranted(policy.thirdParty.group, policy.Ref, to) {
+// selectorMatches reports whether a selector target of a third-party policy matches the object s. An invalid label
+// selector matches every object that the policy is allowed to target.
+func (j *join) selectorMatches(policy *vertex, target thirdPartyTarget, s *spec) bool {
+	if target.Kind != "" && target.Kind != s.Ref.Kind {
 		return false
 	}
 
-	have, _ := labels.ConvertSelectorToLabelsMap(s.labels)               // the API has checked them
-	if policy.thirdParty.group == model.IstioGroup && s.gateway != nil { // it selects the pods that it makes for a Gateway
-		have = labels.Merge(labels.Set{
-			"service.istio.io/canonical-name":     s.Ref.Name + "-istio",
-			"service.istio.io/canonical-revision": "latest",
-		}, have)
-		maps.Copy(have, toStringMap(ptr.Deref(s.gateway.Infrastructure, v1.GatewayInfrastructure{}).Labels))
-		have[model.GatewayGroup+"/gateway-name"], have["istio.io/gateway-name"] = s.Ref.Name, s.Ref.Name
+	namespaces := namespaceFilter{
+		from:         ptr.Deref(target.Namespaces.From, v1.NamespacesFromSame),
+		ownNamespace: policy.Ref.Namespace,
+		selector:     target.Namespaces.Selector,
+	}
+	object := model.ObjectRef{Kind: qualifiedKind(model.GatewayGroup, s.Ref.Kind), ObjectName: s.Ref.ObjectName}
+	if !j.allowsNamespace(namespaces, s.Ref.Namespace) || !j.isGranted(policy.thirdParty.group, policy.Ref, object) {
+		return false
 	}
 
-	selector, err := metav1.LabelSelectorAsSelector(&t.LabelSelector)
-	return err != nil || selector.Matches(have)
-}
-
-func (p *restrictions) add(section string, titles ...string) {
-	if p.titlesBySection == nil {
-		p.titlesBySection = map[string][]string{}
+	objectLabels, _ := labels.ConvertSelectorToLabelsMap(s.labels) // the API server has validated them
+	if policy.thirdParty.group == model.IstioGroup && s.gateway != nil {
+		objectLabels = istioPodLabels(s, objectLabels)
 	}
-	p.titlesBySection[section] = append(p.titlesBySection[section], titles...)
+
+	selector, err := metav1.LabelSelectorAsSelector(&target.LabelSelector)
+	return err != nil || selector.Matches(objectLabels)
 }
 
-func (p *restrictions) isWaived() bool {
-	return p.owner.annotations != nil && p.owner.annotations.serveUnprotected
+// istioPodLabels returns the labels of the pods that Istio would create for a Gateway. Istio's policies select those
+// pods rather than the Gateway.
+func istioPodLabels(s *spec, gatewayLabels labels.Set) labels.Set {
+	podLabels := labels.Merge(labels.Set{
+		"service.istio.io/canonical-name":     s.Ref.Name + "-istio",
+		"service.istio.io/canonical-revision": "latest",
+	}, gatewayLabels)
+
+	infrastructure := ptr.Deref(s.gateway.Infrastructure, v1.GatewayInfrastructure{})
+	maps.Copy(podLabels, toStringMap(infrastructure.Labels))
+	podLabels[model.GatewayGroup+"/gateway-name"] = s.Ref.Name
+	podLabels["istio.io/gateway-name"] = s.Ref.Name
+	return podLabels
 }
 
-// failClosedProblem says why a section is not served; nil if it is.
-func (p *restrictions) failClosedProblem(section string) *problem {
-	titles := sortedUnion(p.titlesBySection[""], p.titlesBySection[section])
-	if len(titles) == 0 || p.isWaived() {
+func (r *restrictions) add(section string, titles ...string) {
+	if r.titlesBySection == nil {
+		r.titlesBySection = map[string][]string{}
+	}
+	r.titlesBySection[section] = append(r.titlesBySection[section], titles...)
+}
+
+// isWaived reports whether the owner has asked to be served without the restrictions.
+func (r *restrictions) isWaived() bool {
+	return r.owner.annotations != nil && r.owner.annotations.serveUnprotected
+}
+
+// failClosedProblem returns the reason why a listener, rule or port must fail closed, or nil if it can be served.
+func (r *restrictions) failClosedProblem(section string) *problem {
+	titles := sortedUnion(r.titlesBySection[""], r.titlesBySection[section])
+	if len(titles) == 0 || r.isWaived() {
 		return nil
 	}
 	return problemf(v1.RouteReasonUnsupportedValue, "it is closed, because minato cannot enforce %s; remove that, or "+
 		"give %s the annotation %s=true to do without it", strings.Join(titles, " and "),
-		p.owner.Ref, model.ServeUnprotectedAnnotation)
+		r.owner.Ref, model.ServeUnprotectedAnnotation)
 }
 
-// waivedTitles lists what the owner does without.
-func (p *restrictions) waivedTitles() []string {
-	if !p.isWaived() {
+// waivedTitles describes the restrictions that the owner has waived, so that its status can list them as ignored.
+func (r *restrictions) waivedTitles() []string {
+	if !r.isWaived() {
 		return nil
 	}
-	return sortedUnion(slices.Collect(maps.Values(p.titlesBySection))...)
+	lists := slices.Collect(maps.Values(r.titlesBySection))
+	return sortedUnion(lists...)
 }
 
 func sortedUnion(lists ...[]string) []string {
-	all := slices.Concat(lists...)
-	slices.Sort(all)
-	return slices.Compact(all)
+	union := slices.Concat(lists...)
+	slices.Sort(union)
+	return slices.Compact(union)
 }
 
-// failRestrictedRules fails the protected rules of the route, and adds that to what was found in it.
-func (j *join) failRestrictedRules(rules []model.RouteRule, found *findings) {
-	p := j.findRestrictions(j.spec)
-	for _, title := range p.waivedTitles() {
-		if !slices.Contains(found.ignored, title) {
-			found.ignored = append(slices.Clip(found.ignored), title)
+// failRestrictedRules makes the route's rules fail closed if they have a restriction that minato cannot enforce. It
+// adds the failed rules and the waived restrictions to routeFindings.
+func (j *join) failRestrictedRules(rules []model.RouteRule, routeFindings *findings) {
+	restricted := j.findRestrictions(j.spec)
+	for _, title := range restricted.waivedTitles() {
+		if !slices.Contains(routeFindings.ignored, title) {
+			routeFindings.ignored = append(slices.Clip(routeFindings.ignored), title)
 		}
 	}
 
 	for i := range rules {
-		r := &rules[i]
-		why := p.failClosedProblem(r.Name)
-		if why == nil {
+		rule := &rules[i]
+		failure := restricted.failClosedProblem(rule.Name)
+		if failure == nil {
 			continue
 		}
-		// The requests of a match that cannot be read must not go to another rule.
-		r.Matches = slices.Concat(r.Matches, found.widenedMatches[i])
+
+		// Requests that an invalid match was meant for must not fall through to another rule.
+		rule.Matches = slices.Concat(rule.Matches, routeFindings.widenedMatches[i])
 		if j.route.rules[i].Problem == "" {
-			r.Problem, found.dropped = why.message, append(slices.Clip(found.dropped), *ruleProblem(i, r, why))
+			rule.Problem = failure.message
+			dropped := ruleProblem(i, rule, failure)
+			routeFindings.dropped = append(slices.Clip(routeFindings.dropped), *dropped)
 		}
 	}
 }
 
-// SetUnreadableKinds names the ThirdPartyKinds that the cluster has, but that minato may not read.
+// SetUnreadableKinds records the ThirdPartyKinds that exist in the cluster, but that minato has no permission to read.
 func (g *Graph) SetUnreadableKinds(kinds []string) {
 	if !slices.Equal(kinds, g.unreadableKinds) {
 		g.unreadableKinds = kinds
@@ -182,12 +216,15 @@ func (g *Graph) SetUnreadableKinds(kinds []string) {
 	}
 }
 
-// describeUnreadableKinds says which policies could protect a Gateway or its routes without closing them.
+// describeUnreadableKinds returns a status warning if minato cannot read some kinds of third-party policies. Such a
+// policy could target the Gateway or its routes without making them fail closed.
 func (j *join) describeUnreadableKinds() []string {
 	j.dependOn(model.ObjectRef{Kind: groupUnreadableKinds})
 	if len(j.graph.unreadableKinds) == 0 {
 		return nil
 	}
-	return []string{"every " + strings.Join(j.graph.unreadableKinds, " and ") + ", which minato may not read, so whatever they " +
+
+	kinds := strings.Join(j.graph.unreadableKinds, " and ")
+	return []string{"every " + kinds + ", which minato may not read, so whatever they " +
 		"protect is open; install the manifests of this release"}
 }

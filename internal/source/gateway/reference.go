@@ -11,8 +11,8 @@ import (
 	"minato/internal/model"
 )
 
-// checkGrant returns a problem unless from may refer to an object of the core group. It does not look at that object, so
-// the status does not tell what another namespace has.
+// checkGrant returns a problem if a reference to a core API object is not permitted. It never looks up the target, so
+// the status cannot reveal what exists in another namespace.
 func (j *join) checkGrant(from, to model.ObjectRef) *problem {
 	if j.isGranted(model.GatewayGroup, from, to) {
 		return nil
@@ -21,7 +21,8 @@ func (j *join) checkGrant(from, to model.ObjectRef) *problem {
 		to.Namespace, from.Kind, from.Namespace, to)
 }
 
-// isGranted reports whether an object of a group may refer to another one, whose kind is qualified.
+// isGranted reports whether from, an object of the given API group, may refer to another object. A reference across
+// namespaces needs a ReferenceGrant. to.Kind must be in the format of qualifiedKind.
 func (j *join) isGranted(group string, from, to model.ObjectRef) bool {
 	if from.Namespace == to.Namespace {
 		return true
@@ -30,7 +31,6 @@ func (j *join) isGranted(group string, from, to model.ObjectRef) bool {
 	isFrom := func(f v1.ReferenceGrantFrom) bool {
 		return string(f.Group) == group && string(f.Kind) == from.Kind && string(f.Namespace) == from.Namespace
 	}
-
 	isTo := func(t v1.ReferenceGrantTo) bool {
 		return qualifiedKind(string(t.Group), string(t.Kind)) == to.Kind && stringOr(t.Name, to.Name) == to.Name
 	}
@@ -45,12 +45,12 @@ func (j *join) isGranted(group string, from, to model.ObjectRef) bool {
 	return false
 }
 
-// lookupCertificate looks up a Secret. invalid is the reason for all problems but a missing grant. With TakeOverAll, both
-// results may be nil.
+// lookupCertificate returns the certificate in a Secret. invalidReason is the condition reason for every problem except
+// a missing ReferenceGrant. With TakeOverAll, both results may be nil.
 func (j *join) lookupCertificate(from model.ObjectRef, api v1.SecretObjectReference,
 	invalidReason string) (*model.Certificate, *problem) {
-	to := newObjectRef(qualifiedKind(stringOr(api.Group, ""), stringOr(api.Kind, KindSecret)), stringOr(api.Namespace, from.Namespace),
-		string(api.Name))
+	kind := qualifiedKind(stringOr(api.Group, ""), stringOr(api.Kind, KindSecret))
+	to := newObjectRef(kind, stringOr(api.Namespace, from.Namespace), string(api.Name))
 	if p := j.checkGrant(from, to); p != nil {
 		return nil, p
 	}
@@ -66,11 +66,13 @@ func (j *join) lookupCertificate(from model.ObjectRef, api v1.SecretObjectRefere
 	return cert, nil
 }
 
-// lookupCAs looks up the ConfigMaps with CAs. usable is false if none of them can be used. wrongKind is the reason
-// for references to other kinds.
-func (j *join) lookupCAs(refs []v1.ObjectReference, wrongKindReason string) (der [][]byte, usable bool, unresolved problems) {
-	for _, api := range refs {
-		to := newObjectRef(qualifiedKind(string(api.Group), string(api.Kind)), stringOr(api.Namespace, j.Ref.Namespace), string(api.Name))
+// lookupCAs returns the CA certificates in the referenced ConfigMaps. usable is true if at least one reference is
+// valid. wrongKindReason is the condition reason for a reference to another kind.
+func (j *join) lookupCAs(refs []v1.ObjectReference,
+	wrongKindReason string) (der [][]byte, usable bool, unresolved problems) {
+	for _, ref := range refs {
+		kind := qualifiedKind(string(ref.Group), string(ref.Kind))
+		to := newObjectRef(kind, stringOr(ref.Namespace, j.Ref.Namespace), string(ref.Name))
 		certs, p := j.lookupCAConfigMap(to, wrongKindReason)
 		der = append(der, certs...)
 		usable = usable || p == nil
@@ -79,6 +81,7 @@ func (j *join) lookupCAs(refs []v1.ObjectReference, wrongKindReason string) (der
 	return der, usable, unresolved
 }
 
+// lookupCAConfigMap returns the CA certificates in one ConfigMap. With TakeOverAll, both results may be nil.
 func (j *join) lookupCAConfigMap(to model.ObjectRef, wrongKindReason string) ([][]byte, *problem) {
 	const invalid = v1.ListenerReasonInvalidCACertificateRef
 	if to.Kind != KindConfigMap {
@@ -87,7 +90,7 @@ func (j *join) lookupCAConfigMap(to model.ObjectRef, wrongKindReason string) ([]
 	if p := j.checkGrant(j.Ref, to); p != nil {
 		return nil, p
 	}
-	if len(validation.IsDNS1123Subdomain(to.Name)) > 0 { // nobody could watch it
+	if len(validation.IsDNS1123Subdomain(to.Name)) > 0 { // such a name cannot be watched
 		return nil, problemf(invalid, "no ConfigMap can have the name %q", to.Name)
 	}
 
@@ -99,14 +102,14 @@ func (j *join) lookupCAConfigMap(to model.ObjectRef, wrongKindReason string) ([]
 	return der, nil
 }
 
-// namespaceFilter says from which namespaces a Gateway takes ListenerSets, or a listener takes routes.
+// namespaceFilter selects the namespaces from which a Gateway accepts ListenerSets, or a listener accepts routes.
 type namespaceFilter struct {
 	from         v1.FromNamespaces
 	ownNamespace string
 	selector     *metav1.LabelSelector
 }
 
-// allowsNamespace reports whether objects of a namespace are taken. An invalid selector takes none.
+// allowsNamespace reports whether the filter selects a namespace. An invalid label selector selects none.
 func (j *join) allowsNamespace(filter namespaceFilter, namespace string) bool {
 	switch filter.from {
 	case v1.NamespacesFromAll:
@@ -116,7 +119,7 @@ func (j *join) allowsNamespace(filter namespaceFilter, namespace string) bool {
 	case v1.NamespacesFromSelector:
 		j.dependOn(newObjectRef(KindNamespace, "", namespace))
 		selector, err := metav1.LabelSelectorAsSelector(filter.selector)
-		// The API gives every namespace this label, but files lack it.
+		// The API server adds this label to every namespace, but manifest files lack it.
 		namespaceLabels := labels.Merge(j.NamespaceLabels(namespace), labels.Set{"kubernetes.io/metadata.name": namespace})
 		return err == nil && selector.Matches(namespaceLabels)
 	}

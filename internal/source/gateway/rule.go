@@ -14,7 +14,7 @@ import (
 	"minato/internal/model"
 )
 
-// routeSpec is a route of any kind whose references are not looked up yet.
+// routeSpec is a route of any kind whose references are not resolved yet.
 type routeSpec struct {
 	parents   []model.ParentRef
 	hostnames []string
@@ -22,35 +22,41 @@ type routeSpec struct {
 	findings  *findings // nil if there are none
 }
 
-// findings are the parts of a route that minato cannot follow.
+// findings lists the parts of a route that minato cannot apply.
 type findings struct {
 	dropped    problems // one for each rule that cannot be applied
-	unresolved problems // references to filters
-	ignored    []string // settings that need no effect
-	// widenedMatches stands in for the matches that cannot be read, by their rules. It counts if a rule is protected.
+	unresolved problems // references to extension filters
+	ignored    []string // settings that are safe to ignore
+	// widenedMatches holds replacements for invalid matches, by rule index. They are used if the rule fails closed.
 	widenedMatches map[int][]model.RouteMatch
 }
 
-// ruleReader reads the rules of one route.
+// ruleReader converts the rules of one route and collects their problems.
 type ruleReader struct {
 	findings
 	route       model.ObjectRef
-	ruleIndex   int                 // of the present rule
-	regexSize   int                 // of all expressions so far
-	failure     *problem            // the first one of the present rule
-	authBackend *model.RouteBackend // of its filter ExternalAuth
+	ruleIndex   int                 // index of the current rule
+	regexSize   int                 // estimated size of the route's regular expressions so far
+	failure     *problem            // first failure of the current rule
+	authBackend *model.RouteBackend // auth server of the current rule's ExternalAuth filter
 }
 
-func (r *ruleReader) failRule(p *problem) { r.failure = cmp.Or(r.failure, p) }
-
-func (r *ruleReader) failUnsupported(format string, v ...any) {
-	r.failRule(problemf(v1.RouteReasonUnsupportedValue, format, v...))
+// failRule marks the current rule as failed. Only its first failure is reported.
+func (r *ruleReader) failRule(p *problem) {
+	r.failure = cmp.Or(r.failure, p)
 }
 
+// failUnsupported fails the current rule with the reason UnsupportedValue.
+func (r *ruleReader) failUnsupported(format string, args ...any) {
+	r.failRule(problemf(v1.RouteReasonUnsupportedValue, format, args...))
+}
+
+// readRoute converts the spec of a route of any kind. It records unknown fields in s.
 func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 	r := &ruleReader{route: s.Ref}
-	out := new(routeSpec)
 	r.recordKongAnnotations(u.GetAnnotations())
+
+	route := new(routeSpec)
 	var common v1.CommonRouteSpec
 	var hostnames []v1.Hostname
 	switch s.Ref.Kind {
@@ -62,14 +68,18 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 		if len(api.Rules) == 0 {
 			api.Rules = make([]v1.HTTPRouteRule, 1)
 		}
-		common, hostnames, out.rules = api.CommonRouteSpec, api.Hostnames, readRules(r, api.Rules, r.readHTTPRule)
+		common = api.CommonRouteSpec
+		hostnames = api.Hostnames
+		route.rules = readRules(r, api.Rules, r.readHTTPRule)
 	case model.KindGRPCRoute:
 		api, err := decodeSpec[v1.GRPCRouteSpec](u, s)
 		if err != nil {
 			return nil, err
 		}
-		common, hostnames, out.rules = api.CommonRouteSpec, api.Hostnames, readRules(r, api.Rules, r.readGRPCRule)
-	default: // TCPRoute and UDPRoute have the fields of TLSRoute, except for the hostnames
+		common = api.CommonRouteSpec
+		hostnames = api.Hostnames
+		route.rules = readRules(r, api.Rules, r.readGRPCRule)
+	default: // TCPRoute and UDPRoute have the same fields as TLSRoute, except for the hostnames
 		api, err := decodeSpec[v1.TLSRouteSpec](u, s)
 		if err != nil {
 			return nil, err
@@ -78,28 +88,28 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 			s.Unknown = `unknown field "spec.hostnames"`
 			api.Hostnames = nil
 		}
-		common, hostnames, out.rules = api.CommonRouteSpec, api.Hostnames, readRules(r, api.Rules, r.readStreamRule)
+		common = api.CommonRouteSpec
+		hostnames = api.Hostnames
+		route.rules = readRules(r, api.Rules, r.readStreamRule)
+	}
+
+	for _, ref := range common.ParentRefs {
+		route.parents = append(route.parents, ConvertParentRef(ref, r.route.Namespace))
+	}
+	for _, hostname := range hostnames {
+		route.hostnames = append(route.hostnames, string(hostname))
 	}
 
 	if common.UseDefaultGateways == v1.GatewayDefaultScopeAll {
 		r.ignored = append(r.ignored, "useDefaultGateways, because routes attach only by parentRefs")
 	}
-
-	for _, p := range common.ParentRefs {
-		out.parents = append(out.parents, ConvertParentRef(p, r.route.Namespace))
-	}
-
-	for _, h := range hostnames {
-		out.hostnames = append(out.hostnames, string(h))
-	}
-
 	if len(r.dropped)+len(r.unresolved)+len(r.ignored) > 0 {
-		out.findings = new(r.findings)
+		route.findings = new(r.findings)
 	}
-	return out, nil
+	return route, nil
 }
 
-// readRules reads each rule with read, and records those that fail.
+// readRules converts each rule with read, and records the failed rules in r.
 func readRules[T any](r *ruleReader, api []T, read func(T) model.RouteRule) []model.RouteRule {
 	rules := make([]model.RouteRule, len(api))
 	for i := range api {
@@ -122,37 +132,47 @@ func readRules[T any](r *ruleReader, api []T, read func(T) model.RouteRule) []mo
 	return rules
 }
 
-// ruleProblem words the failure of a rule for the status of its route.
+// ruleProblem formats the failure of a rule for the status of its route.
 func ruleProblem(index int, rule *model.RouteRule, failure *problem) *problem {
-	p := &problem{failure.reason, fmt.Sprintf("spec.rules[%d]: %s", index, failure.message)}
+	p := &problem{reason: failure.reason, message: fmt.Sprintf("spec.rules[%d]: %s", index, failure.message)}
 	if len(rule.Matches) > 0 {
 		p.message += "; the requests of this rule get error 500"
 	}
 	return p
 }
 
-// addMatch adds a match to a rule. One that is not ok matches nothing, unless the rule is protected.
-func (r *ruleReader) addMatch(rule *model.RouteRule, m model.RouteMatch, ok bool, filters []v1.HTTPRouteFilter) {
-	switch {
-	case !ok && !widenMatch(&m):
-	case ok || mayRequireAuth(filters):
-		rule.Matches = append(rule.Matches, m)
-	case r.widenedMatches == nil:
-		r.widenedMatches = map[int][]model.RouteMatch{r.ruleIndex: {m}}
-	default:
-		r.widenedMatches[r.ruleIndex] = append(r.widenedMatches[r.ruleIndex], m)
+// addMatch adds a match to a rule. An invalid match selects nothing, unless the rule restricts access: then it is
+// widened, so that its requests fail closed. Third-party policies are not known yet, so the widened match is saved in
+// case one targets the rule.
+func (r *ruleReader) addMatch(rule *model.RouteRule, match model.RouteMatch, valid bool, filters []v1.HTTPRouteFilter) {
+	if !valid {
+		usable := widenMatch(&match)
+		if !usable {
+			return
+		}
 	}
+	if valid || mayRequireAuth(filters) {
+		rule.Matches = append(rule.Matches, match)
+		return
+	}
+
+	if r.widenedMatches == nil {
+		r.widenedMatches = map[int][]model.RouteMatch{}
+	}
+	r.widenedMatches[r.ruleIndex] = append(r.widenedMatches[r.ruleIndex], match)
 }
 
-// How long a backend may be silent, where that is not the proxy's default. Streams have no field for it.
+// Limits for the time between two reads from, or writes to, a backend.
 const (
-	defaultIdleTimeout = time.Minute
-	streamIdleTimeout  = time.Hour
-	unlimitedTimeout   = 365 * 24 * time.Hour
+	defaultIdleTimeout = time.Minute          // the proxy's default
+	streamIdleTimeout  = time.Hour            // for gRPC and other streams, whose routes have no timeout field
+	unlimitedTimeout   = 365 * 24 * time.Hour // for rules that disable their timeouts with 0s
 )
 
-// streamPolicy is shared by the rules for streams that have no settings.
-var streamPolicy = &model.RoutePolicy{Upstream: model.Upstream{ReadTimeout: streamIdleTimeout, SendTimeout: streamIdleTimeout}}
+// streamPolicy is shared by all gRPC, TLS, TCP and UDP rules that have no settings of their own.
+var streamPolicy = &model.RoutePolicy{
+	Upstream: model.Upstream{ReadTimeout: streamIdleTimeout, SendTimeout: streamIdleTimeout},
+}
 
 func (r *ruleReader) readHTTPRule(api v1.HTTPRouteRule) model.RouteRule {
 	rule := model.RouteRule{Name: stringOr(api.Name, ""), Policy: model.DefaultRoutePolicy}
@@ -170,7 +190,8 @@ func (r *ruleReader) readHTTPRule(api v1.HTTPRouteRule) model.RouteRule {
 		rule.Mirrors = r.readFilters(api.Filters, rule.Policy, rule.Matches)
 		rule.Auth = r.authBackend
 		r.readTimeouts(api.Timeouts, rule.Policy)
-		rule.Policy.Retry, rule.Policy.Affinity = r.readRetry(api.Retry), r.readSessionPersistence(api.SessionPersistence)
+		rule.Policy.Retry = r.readRetry(api.Retry)
+		rule.Policy.Affinity = r.readSessionPersistence(api.SessionPersistence)
 	}
 
 	for _, b := range api.BackendRefs {
@@ -202,6 +223,7 @@ func (r *ruleReader) readGRPCRule(api v1.GRPCRouteRule) model.RouteRule {
 	return rule
 }
 
+// readStreamRule converts a rule of a TLSRoute, TCPRoute or UDPRoute.
 func (r *ruleReader) readStreamRule(api v1.TLSRouteRule) model.RouteRule {
 	rule := model.RouteRule{Name: stringOr(api.Name, ""), Policy: streamPolicy}
 	for _, b := range api.BackendRefs {
@@ -210,27 +232,33 @@ func (r *ruleReader) readStreamRule(api v1.TLSRouteRule) model.RouteRule {
 	return rule
 }
 
+// readBackend converts a backendRef and its filters. matches are the matches of the rule that the backend belongs to.
 func (r *ruleReader) readBackend(api v1.BackendRef, filters []v1.HTTPRouteFilter,
 	matches []model.RouteMatch) model.RouteBackend {
-	b := model.RouteBackend{
-		Kind:    internString(qualifiedKind(stringOr(api.Group, ""), stringOr(api.Kind, KindService))),
-		Service: model.ServiceName{Namespace: internString(stringOr(api.Namespace, r.route.Namespace)), Name: string(api.Name)},
+	kind := qualifiedKind(stringOr(api.Group, ""), stringOr(api.Kind, KindService))
+	namespace := stringOr(api.Namespace, r.route.Namespace)
+	backend := model.RouteBackend{
+		Kind:    internString(kind),
+		Service: model.ServiceName{Namespace: internString(namespace), Name: string(api.Name)},
 		Port:    uint16(ptr.Deref(api.Port, 0)),
 		Weight:  max(0, int(ptr.Deref(api.Weight, 1))),
 	}
-	if len(filters) > 0 {
-		b.Policy = new(model.RoutePolicy)
-		if mirrors := r.readFilters(filters, b.Policy, matches); len(mirrors) > 0 {
-			r.failUnsupported("RequestMirror is not supported in a backendRef; move it to the filters of the rule")
-		}
-		if b.Policy.Access != nil {
-			r.failUnsupported("ExternalAuth is not supported in a backendRef; move it to the filters of the rule")
-		}
+	if len(filters) == 0 {
+		return backend
 	}
-	return b
+
+	backend.Policy = new(model.RoutePolicy)
+	mirrors := r.readFilters(filters, backend.Policy, matches)
+	if len(mirrors) > 0 {
+		r.failUnsupported("RequestMirror is not supported in a backendRef; move it to the filters of the rule")
+	}
+	if backend.Policy.Access != nil {
+		r.failUnsupported("ExternalAuth is not supported in a backendRef; move it to the filters of the rule")
+	}
+	return backend
 }
 
-// qualifiedKind returns a kind with its group, unless that is the core group. Some manifests call that one "core".
+// qualifiedKind returns "Kind.group", or just the kind for the core group, which some manifests call "core".
 func qualifiedKind(group, kind string) string {
 	if group == "" || group == "core" {
 		return kind
@@ -238,18 +266,22 @@ func qualifiedKind(group, kind string) string {
 	return kind + "." + group
 }
 
-func (r *ruleReader) readTimeouts(api *v1.HTTPRouteTimeouts, p *model.RoutePolicy) {
+// readTimeouts stores the timeouts of a rule in policy. It raises the idle timeouts if they would expire first.
+func (r *ruleReader) readTimeouts(api *v1.HTTPRouteTimeouts, policy *model.RoutePolicy) {
 	if api == nil || (api.Request == nil && api.BackendRequest == nil) {
 		return
 	}
-	p.Timeout, p.AttemptTimeout = r.parseDuration(api.Request), r.parseDuration(api.BackendRequest)
-	if silence := cmp.Or(p.AttemptTimeout, p.Timeout, unlimitedTimeout); silence > defaultIdleTimeout {
-		p.Upstream.ReadTimeout = silence
-		p.Upstream.SendTimeout = silence
+	policy.Timeout = r.parseDuration(api.Request)
+	policy.AttemptTimeout = r.parseDuration(api.BackendRequest)
+
+	idleTimeout := cmp.Or(policy.AttemptTimeout, policy.Timeout, unlimitedTimeout)
+	if idleTimeout > defaultIdleTimeout {
+		policy.Upstream.ReadTimeout = idleTimeout
+		policy.Upstream.SendTimeout = idleTimeout
 	}
 }
 
-// parseDuration returns 0 for a field that is not set.
+// parseDuration parses an optional duration, and returns 0 if it is not set. An invalid duration fails the rule.
 func (r *ruleReader) parseDuration(api *v1.Duration) time.Duration {
 	d, err := time.ParseDuration(stringOr(api, "0s"))
 	if err != nil || d < 0 {
@@ -277,16 +309,21 @@ func (r *ruleReader) readSessionPersistence(api *v1.SessionPersistence) *model.C
 	}
 
 	// Each rule needs a cookie of its own, or their sessions would replace each other.
-	defaultName := fmt.Sprintf("minato-session-%08x", crc32.ChecksumIEEE(fmt.Append(nil, r.route, r.ruleIndex)))
+	ruleHash := crc32.ChecksumIEEE(fmt.Append(nil, r.route, r.ruleIndex))
+	defaultName := fmt.Sprintf("minato-session-%08x", ruleHash)
 	affinity := &model.CookieAffinity{Cookie: stringOr(api.SessionName, defaultName), Path: "/", ChangeOnFailure: true}
-	permanent := stringOr(ptr.Deref(api.CookieConfig, v1.CookieConfig{}).LifetimeType, "") == "Permanent"
-	switch kind := stringOr(api.Type, "Cookie"); {
-	case kind != "Cookie":
-		r.failUnsupported("sessionPersistence of type %s is not supported; use the type Cookie", kind)
+	cookieConfig := ptr.Deref(api.CookieConfig, v1.CookieConfig{})
+	permanent := stringOr(cookieConfig.LifetimeType, "") == "Permanent"
+
+	sessionType := stringOr(api.Type, "Cookie")
+	switch {
+	case sessionType != "Cookie":
+		r.failUnsupported("sessionPersistence of type %s is not supported; use the type Cookie", sessionType)
 	case !isValidHeaderName(affinity.Cookie):
 		r.failUnsupported("sessionName %q cannot be the name of a cookie", affinity.Cookie)
 	case permanent:
-		affinity.MaxAge = int((r.parseDuration(api.AbsoluteTimeout) + time.Second - 1) / time.Second)
+		lifetime := r.parseDuration(api.AbsoluteTimeout)
+		affinity.MaxAge = int((lifetime + time.Second - 1) / time.Second) // rounded up
 	case api.AbsoluteTimeout != nil:
 		r.ignored = append(r.ignored, "absoluteTimeout, unless cookieConfig.lifetimeType is Permanent")
 	}

@@ -12,7 +12,7 @@ import (
 	"minato/internal/model"
 )
 
-// anyStatus has the fields of the status of every kind.
+// anyStatus combines the status fields of all Gateway API kinds, so that one type can decode any of them.
 type anyStatus struct {
 	v1.GatewayStatus `json:",inline"`
 	Parents          []v1.RouteParentStatus    `json:"parents"`
@@ -20,7 +20,8 @@ type anyStatus struct {
 	Features         []v1.SupportedFeature     `json:"supportedFeatures"`
 }
 
-// readStatus reads the status of an object. One that does not fit the types counts as far as it could be read.
+// readStatus converts the status that an object currently has in the API. If the status is malformed, it keeps the
+// fields that could be decoded.
 func readStatus(u *unstructured.Unstructured, namespace string) *model.ReportedStatus {
 	var s anyStatus
 	if status, ok := u.Object["status"].(map[string]any); ok {
@@ -34,11 +35,14 @@ func readStatus(u *unstructured.Unstructured, namespace string) *model.ReportedS
 		HasFinalizer:         slices.Contains(u.GetFinalizers(), v1.GatewayClassFinalizerGatewaysExist),
 	}
 
+	// The ancestors of a policy are treated like the parents of a route.
 	for _, a := range s.Ancestors {
-		s.Parents = append(s.Parents,
-			v1.RouteParentStatus{ParentRef: a.AncestorRef, ControllerName: a.ControllerName, Conditions: a.Conditions})
+		s.Parents = append(s.Parents, v1.RouteParentStatus{
+			ParentRef:      a.AncestorRef,
+			ControllerName: a.ControllerName,
+			Conditions:     a.Conditions,
+		})
 	}
-
 	for _, p := range s.Parents {
 		reported.Parents = append(reported.Parents, model.ReportedParent{
 			Ref:        ConvertParentRef(p.ParentRef, namespace),
@@ -83,7 +87,7 @@ func convertConditions(api []metav1.Condition) model.Conditions {
 	return out
 }
 
-// ConvertParentRef fills in the defaults of a reference that an object in a namespace has.
+// ConvertParentRef converts a parentRef and fills in its defaults. namespace is the namespace of the referring object.
 func ConvertParentRef(p v1.ParentReference, namespace string) model.ParentRef {
 	name := model.ObjectName{Namespace: internString(stringOr(p.Namespace, namespace)), Name: internString(p.Name)}
 	return model.ParentRef{

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -12,22 +11,23 @@ import (
 	"minato/internal/model"
 )
 
-// ThirdPartyKinds lists the policies of other vendors that close what they protect.
+// ThirdPartyKinds returns the kinds of other implementations' access policies. minato cannot enforce these policies, so
+// their targets fail closed.
 func ThirdPartyKinds() (kinds []Kind) {
 	for _, k := range model.ThirdPartyKinds() {
-		kinds = append(kinds, Kind{k.Group, k.Name, k.Resource, k.Versions})
+		kinds = append(kinds, Kind{Group: k.Group, Name: k.Name, Resource: k.Resource, Versions: k.Versions})
 	}
 	return kinds
 }
 
-// thirdPartyPolicy is such a policy. It has no targets if it protects nothing.
+// thirdPartyPolicy is an object of one of ThirdPartyKinds. It has no targets if it does not restrict access.
 type thirdPartyPolicy struct {
 	group   string
 	title   string // such as "SecurityPolicy default/login (oidc)"
 	targets []thirdPartyTarget
 }
 
-// thirdPartyTarget selects objects by their name, or else by their labels.
+// thirdPartyTarget selects objects by name or, if Name is empty, by label.
 type thirdPartyTarget struct {
 	Kind        string `json:"kind"`
 	Namespace   string `json:"namespace"`
@@ -38,78 +38,101 @@ type thirdPartyTarget struct {
 	Namespaces           v1.RouteNamespaces `json:"namespaces"`
 }
 
-// thirdPartySpec has the fields by which all vendors attach their policies.
+// thirdPartySpec combines the fields that the various implementations use to attach a policy to its targets.
 type thirdPartySpec struct {
 	TargetRef       *thirdPartyTarget  `json:"targetRef"`
 	TargetRefs      []thirdPartyTarget `json:"targetRefs"`
 	TargetSelectors []thirdPartyTarget `json:"targetSelectors"`
 
-	Selector metav1.LabelSelector `json:"selector"` // Istio's, for the pods of a Gateway
+	Selector metav1.LabelSelector `json:"selector"` // Istio selects the pods of a Gateway with it
 	Action   string               `json:"action"`
 }
 
-// readThirdPartyPolicy returns nil if the object has another kind. If its targets cannot be read, it protects all Gateways
-// and routes of its namespace.
+// readThirdPartyPolicy converts an object of one of ThirdPartyKinds, and returns nil for any other kind. A policy whose
+// targets cannot be decoded is assumed to target all Gateways and routes in its namespace.
 func readThirdPartyPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *thirdPartyPolicy {
 	i := slices.IndexFunc(model.ThirdPartyKinds(), func(k model.ThirdPartyKind) bool { return k.Name == ref.Kind })
 	if i < 0 {
 		return nil
 	}
+	kind := model.ThirdPartyKinds()[i]
+	policy := &thirdPartyPolicy{group: kind.Group, title: ref.String()}
 
-	k := model.ThirdPartyKinds()[i]
-	p := &thirdPartyPolicy{group: k.Group, title: ref.String()}
-	if used := slices.DeleteFunc(strings.Fields(k.Fields), func(f string) bool { return !isFieldEnabled(u, f) }); len(used) > 0 {
-		p.title += " (" + strings.Join(used, ", ") + ")"
-	} else if k.Fields != "" {
-		return p
+	// Some kinds restrict access only if certain fields are enabled.
+	enabled := slices.DeleteFunc(strings.Fields(kind.Fields), func(field string) bool { return !isFieldEnabled(u, field) })
+	if len(enabled) > 0 {
+		policy.title += " (" + strings.Join(enabled, ", ") + ")"
+	} else if kind.Fields != "" {
+		return policy
 	}
 
 	api, err := decodeSpec[thirdPartySpec](u, new(spec))
 	if err != nil {
-		p.title = p.title + ", whose targets cannot be read"
-		p.targets = make([]thirdPartyTarget, 1)
-		return p
+		policy.title += ", whose targets cannot be read"
+		policy.targets = make([]thirdPartyTarget, 1) // the zero target matches everything
+		return policy
 	}
 
-	p.targets = append(api.TargetRefs, api.TargetSelectors...)
-	if api.TargetRef != nil {
-		p.targets = append(p.targets, *api.TargetRef)
-	}
-
-	istio := k.Group == model.IstioGroup
-	if istio && len(p.targets) == 0 {
-		if class := model.GatewayGroup + "/gateway-class-name"; api.Selector.MatchLabels[class] != "istio-waypoint" {
-			delete(api.Selector.MatchLabels, class) // the move to minato has changed it
+	isIstio := kind.Group == model.IstioGroup
+	logsOnly := api.Action == "AUDIT" || u.GetAnnotations()["istio.io/dry-run"] == "true"
+	policy.targets = slices.DeleteFunc(api.collectTargets(isIstio), func(target thirdPartyTarget) bool {
+		if target.Namespace != "" && target.Namespace != ref.Namespace {
+			return true
 		}
-		p.targets = []thirdPartyTarget{{Kind: model.KindGateway, LabelSelector: api.Selector}}
-	}
-
-	for i, t := range p.targets {
-		if t.Kind == "XListenerSet" { // the earlier name of the kind
-			p.targets[i].Kind = model.KindListenerSet
-		}
-	}
-
-	logs := api.Action == "AUDIT" || u.GetAnnotations()["istio.io/dry-run"] == "true"
-	p.targets = slices.DeleteFunc(p.targets, func(t thirdPartyTarget) bool {
-		// The mesh itself enforces a policy for a Service.
-		return cmp.Or(t.Namespace, ref.Namespace) != ref.Namespace || (istio && (logs || t.Kind == KindService))
+		// The mesh itself enforces an Istio policy for a Service.
+		return isIstio && (logsOnly || target.Kind == KindService)
 	})
-	return p
+	return policy
 }
 
-// isFieldEnabled reports whether a field of the spec is set, and does not just turn something off.
-func isFieldEnabled(u *unstructured.Unstructured, field string) bool {
-	value, _, _ := unstructured.NestedFieldNoCopy(u.Object, strings.Split("spec."+field, ".")...)
-	if part, ok := value.(map[string]any); ok {
-		return len(part) != 1 || (part["defaultAction"] != "Allow" && (part["disable"] == nil || part["disable"] == false))
+// collectTargets merges all target fields into one list. An Istio policy without targets applies to the Gateways whose
+// pods match its selector.
+func (s *thirdPartySpec) collectTargets(isIstio bool) []thirdPartyTarget {
+	targets := append(s.TargetRefs, s.TargetSelectors...)
+	if s.TargetRef != nil {
+		targets = append(targets, *s.TargetRef)
 	}
-	return value != nil && value != false && value != ""
+
+	if isIstio && len(targets) == 0 {
+		const classLabel = model.GatewayGroup + "/gateway-class-name"
+		if s.Selector.MatchLabels[classLabel] != "istio-waypoint" {
+			delete(s.Selector.MatchLabels, classLabel) // the migration to minato has changed the class
+		}
+		targets = []thirdPartyTarget{{Kind: model.KindGateway, LabelSelector: s.Selector}}
+	}
+
+	for i, target := range targets {
+		if target.Kind == "XListenerSet" { // the former name of the kind
+			targets[i].Kind = model.KindListenerSet
+		}
+	}
+	return targets
 }
 
-// RestrictsAccess reports whether the object is the policy of another vendor, and closes its targets.
-func (o *Object) RestrictsAccess() bool { return o.thirdParty != nil && len(o.thirdParty.targets) > 0 }
+// isFieldEnabled reports whether a spec field, given as a dotted path, is set to a value that enables something. An
+// object with only "defaultAction: Allow" or "disable" does not count.
+func isFieldEnabled(u *unstructured.Unstructured, field string) bool {
+	path := strings.Split("spec."+field, ".")
+	value, _, _ := unstructured.NestedFieldNoCopy(u.Object, path...)
+	object, ok := value.(map[string]any)
+	if !ok {
+		return value != nil && value != false && value != ""
+	}
+	if len(object) != 1 {
+		return true
+	}
 
+	allowsAll := object["defaultAction"] == "Allow"
+	disabled := object["disable"] != nil && object["disable"] != false
+	return !allowsAll && !disabled
+}
+
+// RestrictsAccess reports whether the object is a third-party policy that makes its targets fail closed.
+func (o *Object) RestrictsAccess() bool {
+	return o.thirdParty != nil && len(o.thirdParty.targets) > 0
+}
+
+// targetGroups returns the dependency groups through which the policy's targets find it. The result is never nil.
 func (p *thirdPartyPolicy) targetGroups(namespace string) []model.ObjectRef {
 	groups := []model.ObjectRef{}
 	for _, t := range p.targets {
