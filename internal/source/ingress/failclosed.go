@@ -12,30 +12,30 @@ import (
 // MayRestrictAccess reports whether an Ingress may ask to keep requests out. It judges by the names of the annotations,
 // because their values may be the cause of the panic.
 func MayRestrictAccess(o *networkingv1.Ingress) bool {
-	return asksFor(o, demandPaths) || asksFor(o, demandHosts)
+	return hasIntent(o, intentRestrictPaths) || hasIntent(o, intentRestrictHosts)
 }
 
 // MayRestrictHosts is MayRestrictAccess for all paths of its hosts.
-func MayRestrictHosts(o *networkingv1.Ingress) bool { return asksFor(o, demandHosts) }
+func MayRestrictHosts(o *networkingv1.Ingress) bool { return hasIntent(o, intentRestrictHosts) }
 
-func asksFor(o *networkingv1.Ingress, want demandKind) bool {
+func hasIntent(o *networkingv1.Ingress, want annotationIntent) bool {
 	for key := range o.Annotations {
-		if kind, _ := demanded(key, "unreadable"); kind == want {
+		if kind, _ := classifyAnnotation(key, "unreadable"); kind == want {
 			return true
 		}
 	}
 	return false
 }
 
-// matching are the annotations that decide which requests an Ingress gets.
-const matching = "ingress.class use-regex rewrite-target server-alias canary ssl-passthrough"
+// routingAnnotations are the annotations that decide which requests an Ingress gets.
+const routingAnnotations = "ingress.class use-regex rewrite-target server-alias canary ssl-passthrough"
 
 // KeepRoutingAnnotations returns a copy of o with only the annotations that decide which requests it gets.
 func KeepRoutingAnnotations(o *networkingv1.Ingress) *networkingv1.Ingress {
 	plain := *o
 	plain.Annotations = maps.Clone(o.Annotations)
 	maps.DeleteFunc(plain.Annotations, func(key, _ string) bool {
-		return !MatchesAny(matching, key[strings.LastIndexByte(key, '/')+1:])
+		return !MatchesAny(routingAnnotations, key[strings.LastIndexByte(key, '/')+1:])
 	})
 	return &plain
 }

@@ -45,16 +45,16 @@ func Convert(o *networkingv1.Ingress) *model.Ingress {
 		out.SpecClassName = field
 	}
 	if d := o.Spec.DefaultBackend; d != nil {
-		b := backend(d, "defaultBackend", &w)
+		b := convertBackend(d, "defaultBackend", &w)
 		out.DefaultBackend = &b
 	}
 
 	for i := range o.Spec.Rules {
-		out.Rules = append(out.Rules, rule(&o.Spec.Rules[i], &w))
+		out.Rules = append(out.Rules, convertRule(&o.Spec.Rules[i], &w))
 	}
 
 	for _, t := range o.Spec.TLS {
-		out.TLS = append(out.TLS, model.IngressTLS{Hosts: lower(t.Hosts), Secret: t.SecretName})
+		out.TLS = append(out.TLS, model.IngressTLS{Hosts: lowercaseHosts(t.Hosts), Secret: t.SecretName})
 	}
 
 	for _, in := range o.Status.LoadBalancer.Ingress {
@@ -76,7 +76,7 @@ func Convert(o *networkingv1.Ingress) *model.Ingress {
 	}
 
 	delete(out.Raw.Annotations, corev1.LastAppliedConfigAnnotation)
-	annotations(out, nil, &w)
+	applyAnnotations(out, nil, &w)
 	return out
 }
 
@@ -87,7 +87,7 @@ func ReparseAnnotations(i *model.Ingress, class *nginx.GlobalConfig) {
 	}
 	var w model.Warnings
 	w.Add(i.Raw.Findings...)
-	annotations(i, class, &w)
+	applyAnnotations(i, class, &w)
 }
 
 // ClassName returns the class that an Ingress names; empty if it has none.
@@ -98,7 +98,7 @@ func ClassName(o *networkingv1.Ingress) string {
 	return ptr.Deref(o.Spec.IngressClassName, "")
 }
 
-func lower(hosts []string) []string {
+func lowercaseHosts(hosts []string) []string {
 	out := make([]string, 0, len(hosts))
 	for _, h := range hosts {
 		out = append(out, strings.ToLower(h))
@@ -106,7 +106,7 @@ func lower(hosts []string) []string {
 	return out
 }
 
-func rule(r *networkingv1.IngressRule, w *model.Warnings) model.IngressRule {
+func convertRule(r *networkingv1.IngressRule, w *model.Warnings) model.IngressRule {
 	out := model.IngressRule{Host: strings.ToLower(r.Host)}
 	if r.HTTP == nil {
 		return out
@@ -114,7 +114,7 @@ func rule(r *networkingv1.IngressRule, w *model.Warnings) model.IngressRule {
 
 	for i := range r.HTTP.Paths {
 		p := &r.HTTP.Paths[i]
-		path := model.IngressPath{Path: cmp.Or(p.Path, "/"), Backend: backend(&p.Backend, "path "+p.Path, w)}
+		path := model.IngressPath{Path: cmp.Or(p.Path, "/"), Backend: convertBackend(&p.Backend, "path "+p.Path, w)}
 		switch ptr.Deref(p.PathType, "") {
 		case networkingv1.PathTypeExact:
 			path.Type = model.PathExact
@@ -126,7 +126,7 @@ func rule(r *networkingv1.IngressRule, w *model.Warnings) model.IngressRule {
 	return out
 }
 
-func backend(b *networkingv1.IngressBackend, where string, w *model.Warnings) model.IngressBackend {
+func convertBackend(b *networkingv1.IngressBackend, where string, w *model.Warnings) model.IngressBackend {
 	if b.Service == nil {
 		w.Add(model.BackendInvalid.Findingf("%s: its backend is not a Service: name a Service, because "+
 			"nothing else can be reached", where))
@@ -144,10 +144,10 @@ func backend(b *networkingv1.IngressBackend, where string, w *model.Warnings) mo
 	return out
 }
 
-// annotations reads those of ingress-nginx, and reports the others: an Ingress that was made for another controller
+// applyAnnotations reads those of ingress-nginx, and reports the others: an Ingress that was made for another controller
 // must not behave differently in silence.
-func annotations(out *model.Ingress, class *nginx.GlobalConfig, w *model.Warnings) {
-	all := withUsualPrefix(out.Raw.Annotations, class)
+func applyAnnotations(out *model.Ingress, class *nginx.GlobalConfig, w *model.Warnings) {
+	all := withDefaultPrefix(out.Raw.Annotations, class)
 	n := nginx.ParseAnnotations(class, out.Name.Namespace, all)
 	out.Rules, out.TLS = slices.Clip(out.Raw.Rules), slices.Clone(out.Raw.TLS)
 	out.SetPolicy(n.Policy)
@@ -157,7 +157,7 @@ func annotations(out *model.Ingress, class *nginx.GlobalConfig, w *model.Warning
 	out.SetProtection(model.UnsupportedProtection{Annotations: n.FailClosed, CoversHosts: n.FailClosedHosts})
 	addAliases(out, n.Aliases, n.WWWRedirect)
 	w.Add(n.Findings...)
-	out.Server, out.Overrides = serverSettings(all), overrides(all)
+	out.Server, out.Overrides = parseServerSettings(all), parseOverrides(all)
 	out.Server.Snippet = n.ServerSnippet
 	n.Handled[enableGlobalAuth] = out.Overrides.NoGlobalAuth
 	if n.Canary != nil {
@@ -166,9 +166,9 @@ func annotations(out *model.Ingress, class *nginx.GlobalConfig, w *model.Warning
 
 	var unsupported []string
 	useless := ignoredByNginx(all, n.Handled, class)
-	for _, name := range demandsOf(out, all, n.Handled) {
-		kind, _ := demanded(name, all[name])
-		if kind != demandNothing || (nginx.IsUnsupported(name) && !isOff(all[name])) {
+	for _, name := range applyUnhandledAnnotations(out, all, n.Handled) {
+		kind, _ := classifyAnnotation(name, all[name])
+		if kind != intentNone || (nginx.IsUnsupported(name) && !isOff(all[name])) {
 			unsupported = append(unsupported, name)
 		} else {
 			useless = append(useless, name)
@@ -186,23 +186,23 @@ func annotations(out *model.Ingress, class *nginx.GlobalConfig, w *model.Warning
 	}
 	if out.Protection().IsRequested() {
 		closed := out.EditProtection()
-		closed.Annotations = fewReasons(closed.Annotations)
+		closed.Annotations = truncateReasons(closed.Annotations)
 	}
 	out.Findings = w.All()
 }
 
 const enableGlobalAuth = nginx.AnnotationPrefix + "enable-global-auth"
 
-// serverSettings reads the annotations that count for all Ingresses of a host.
-func serverSettings(all map[string]string) (s model.ServerSettings) {
+// parseServerSettings reads the annotations that count for all Ingresses of a host.
+func parseServerSettings(all map[string]string) (s model.ServerSettings) {
 	s.ClientCertificates = all[nginx.AnnotationPrefix+"auth-tls-secret"] != ""
 	s.VerifiesBackends = all[nginx.AnnotationPrefix+"proxy-ssl-secret"] != "" &&
 		strings.EqualFold(strings.TrimSpace(all[nginx.AnnotationPrefix+"proxy-ssl-verify"]), "on")
 	return s
 }
 
-// overrides reads the annotations by which an Ingress departs from the ConfigMap of ingress-nginx.
-func overrides(all map[string]string) model.IngressOverrides {
+// parseOverrides reads the annotations by which an Ingress departs from the ConfigMap of ingress-nginx.
+func parseOverrides(all map[string]string) model.IngressOverrides {
 	off := func(name string) bool {
 		on, err := strconv.ParseBool(all[name])
 		return err == nil && !on
@@ -255,8 +255,8 @@ func addAliases(out *model.Ingress, aliases []string, www bool) {
 	}
 }
 
-// withUsualPrefix returns the annotations as a controller with another prefix reads them. It ignores the usual one.
-func withUsualPrefix(all map[string]string, class *nginx.GlobalConfig) map[string]string {
+// withDefaultPrefix returns the annotations as a controller with another prefix reads them. It ignores the usual one.
+func withDefaultPrefix(all map[string]string, class *nginx.GlobalConfig) map[string]string {
 	if class == nil || class.Flags.AnnotationsPrefix == "" || class.Flags.AnnotationsPrefix == nginx.AnnotationPrefix {
 		return all
 	}
@@ -271,8 +271,8 @@ func withUsualPrefix(all map[string]string, class *nginx.GlobalConfig) map[strin
 	return out
 }
 
-// fewReasons shortens the reasons for closing an Ingress, because each of its routes repeats them.
-func fewReasons(all []string) []string {
+// truncateReasons shortens the reasons for closing an Ingress, because each of its routes repeats them.
+func truncateReasons(all []string) []string {
 	all = plural.Truncate(all, model.MaxWarnings)
 	for i, reason := range all {
 		all[i] = fmt.Sprintf("%.500s", reason)
