@@ -23,17 +23,17 @@ const logVariables = "request status body_bytes_sent bytes_sent request_length r
 	"upstream_cache_status remote_port"
 
 var (
-	logVariable = regexp.MustCompile(`\$(?:\w+|\{\w+\})`)
+	logVariablePattern = regexp.MustCompile(`\$(?:\w+|\{\w+\})`)
 	// ingress-nginx writes the format between single quotes, so nginx reads escapes in it, and joins several strings.
-	logQuoting = regexp.MustCompile(`\\["'\\tnr]|'\s+'`)
-	unquoted   = map[string]string{`\"`: `"`, `\'`: `'`, `\\`: `\`, `\t`: "\t", `\n`: "\n", `\r`: "\r"}
+	logEscapePattern = regexp.MustCompile(`\\["'\\tnr]|'\s+'`)
+	logEscapes       = map[string]string{`\"`: `"`, `\'`: `'`, `\\`: `\`, `\t`: "\t", `\n`: "\n", `\r`: "\r"}
 )
 
 // readAccessLog reads the keys for the access log.
 func (g *GlobalConfig) readAccessLog(keys *reader) {
-	log := &model.AccessLog{LogUnknownHosts: keys.flag("enable-access-log-for-default-backend")}
-	none := keys.flag("log-format-escape-none")
-	json := keys.flag("log-format-escape-json")
+	log := &model.AccessLog{LogUnknownHosts: keys.getBool("enable-access-log-for-default-backend")}
+	none := keys.getBool("log-format-escape-none")
+	json := keys.getBool("log-format-escape-json")
 	switch {
 	case none:
 		log.Escape = model.EscapeNone
@@ -41,50 +41,50 @@ func (g *GlobalConfig) readAccessLog(keys *reader) {
 		log.Escape = model.EscapeJSON
 	}
 
-	if unknown := parseLogFormat(cmp.Or(keys.text("log-format-upstream"), defaultLogFormat), log); len(unknown) > 0 {
-		keys.hint("log-format-upstream", "these variables never have a value: $%s", strings.Join(unknown, ", $"))
+	if unknown := parseLogFormat(cmp.Or(keys.getString("log-format-upstream"), defaultLogFormat), log); len(unknown) > 0 {
+		keys.reportHint("log-format-upstream", "these variables never have a value: $%s", strings.Join(unknown, ", $"))
 	}
 
 	var skipped GlobalConfig // the list has the same syntax as that of blocked headers
-	if err := skipped.block("request_uri", keys.text("skip-access-log-urls")); err != nil {
-		keys.hint("skip-access-log-urls", "%v, so its requests and those of the following entries are logged", err)
+	if err := skipped.addBlockedHeaders("request_uri", keys.getString("skip-access-log-urls")); err != nil {
+		keys.reportHint("skip-access-log-urls", "%v, so its requests and those of the following entries are logged", err)
 	}
 
 	for _, b := range skipped.BlockedHeaders {
 		log.SkipURLs = append(log.SkipURLs, b.Pattern)
 	}
 
-	all := keys.flag("disable-access-log")
-	http := keys.flag("disable-http-access-log")
+	all := keys.getBool("disable-access-log")
+	http := keys.getBool("disable-http-access-log")
 	if !all && !http {
 		g.AccessLog = log
 	}
 
 	const onlyStdout = "minato writes the access log to its standard output; collect it there"
 	for _, key := range []string{"access-log-path", "http-access-log-path"} {
-		if !listed("/dev/stdout /var/log/nginx/access.log", cmp.Or(keys.text(key), "/dev/stdout")) {
-			keys.hint(key, onlyStdout)
+		if !containsWord("/dev/stdout /var/log/nginx/access.log", cmp.Or(keys.getString(key), "/dev/stdout")) {
+			keys.reportHint(key, onlyStdout)
 		}
 	}
 
-	if keys.flag("enable-syslog") {
-		keys.hint("enable-syslog", onlyStdout)
+	if keys.getBool("enable-syslog") {
+		keys.reportHint("enable-syslog", onlyStdout)
 	}
-	keys.satisfied("syslog-host", "syslog-port")
+	keys.markHandled("syslog-host", "syslog-port")
 }
 
 // parseLogFormat fills in the format of a log, and returns the variables that the proxy does not know.
 func parseLogFormat(format string, log *model.AccessLog) (unknown []string) {
-	format = logQuoting.ReplaceAllStringFunc(format, func(s string) string { return unquoted[s] })
+	format = logEscapePattern.ReplaceAllStringFunc(format, func(s string) string { return logEscapes[s] })
 	end := 0
-	for _, at := range logVariable.FindAllStringIndex(format, -1) {
+	for _, at := range logVariablePattern.FindAllStringIndex(format, -1) {
 		name := strings.ToLower(strings.Trim(format[at[0]:at[1]], "${}"))
-		switch _, err := new(reader).parse("${" + name + "}"); {
+		switch _, err := new(reader).parseTemplate("${" + name + "}"); {
 		case strings.HasPrefix(name, "upstream_http_"):
 			log.UsesBackendHeaders = true
 		case strings.HasPrefix(name, "sent_http_"):
 			log.UsesSentHeaders = true
-		case err != nil && !listed(logVariables, name):
+		case err != nil && !containsWord(logVariables, name):
 			if !slices.Contains(unknown, name) {
 				unknown = append(unknown, name)
 			}

@@ -12,15 +12,15 @@ import (
 	"minato/internal/model"
 )
 
-// authCache reads which answers of the server of auth-url are used again; nil if none is.
-func (r *reader) authCache() *model.AuthCache {
-	c := &model.AuthCache{Key: r.variables("auth-cache-key")}
-	for _, entry := range elements(cmp.Or(r.text("auth-cache-duration"), "200 202 401 5m")) {
-		times, ok := cacheTimes(entry)
+// readAuthCache reads which answers of the server of auth-url are used again; nil if none is.
+func (r *reader) readAuthCache() *model.AuthCache {
+	c := &model.AuthCache{Key: r.getTemplate("auth-cache-key")}
+	for _, entry := range splitList(cmp.Or(r.getString("auth-cache-duration"), "200 202 401 5m")) {
+		times, ok := parseCacheDuration(entry)
 		if !ok && r.class != nil { // ingress-nginx refuses the requests too
-			r.close("auth-cache-duration", "%.50q is not a list of statuses with a time", entry)
+			r.failClosed("auth-cache-duration", "%.50q is not a list of statuses with a time", entry)
 		} else if !ok {
-			r.problem("auth-cache-duration", `no answer is kept; write statuses and a time, like "200 202 10m, 401 30s"`)
+			r.reportProblem("auth-cache-duration", `no answer is kept; write statuses and a time, like "200 202 10m, 401 30s"`)
 		}
 		c.TTLs = append(c.TTLs, times...)
 		if !ok {
@@ -34,11 +34,11 @@ func (r *reader) authCache() *model.AuthCache {
 	return c
 }
 
-var cacheEntry = regexp.MustCompile(`^((?:(?:[1-5]\d\d|any) +)*)((?:\d+(?:ms|[yMwdhms]) *)+)$`)
+var cacheDurationPattern = regexp.MustCompile(`^((?:(?:[1-5]\d\d|any) +)*)((?:\d+(?:ms|[yMwdhms]) *)+)$`)
 
-// cacheTimes reads the arguments of proxy_cache_valid.
-func cacheTimes(entry string) (all []model.StatusTTL, ok bool) {
-	m := cacheEntry.FindStringSubmatch(entry)
+// parseCacheDuration reads the arguments of proxy_cache_valid.
+func parseCacheDuration(entry string) (all []model.StatusTTL, ok bool) {
+	m := cacheDurationPattern.FindStringSubmatch(entry)
 	if m == nil {
 		return nil, false
 	}
@@ -50,11 +50,11 @@ func cacheTimes(entry string) (all []model.StatusTTL, ok bool) {
 	return all, ok
 }
 
-// authHeaderMap reads the name of the ConfigMap with headers for the server of auth-url. That server would learn its
+// readAuthHeadersRef reads the name of the ConfigMap with headers for the server of auth-url. That server would learn its
 // content, so it must be in the namespace of the Ingress, unless the administrator allows others.
-func (r *reader) authHeaderMap() model.ObjectName {
+func (r *reader) readAuthHeadersRef() model.ObjectName {
 	const annotation = "auth-proxy-set-headers"
-	text := r.text(annotation)
+	text := r.getString(annotation)
 	if text == "" || r.namespace == "" { // global-auth-url has no such key
 		return model.ObjectName{}
 	}
@@ -65,9 +65,9 @@ func (r *reader) authHeaderMap() model.ObjectName {
 	name, err := model.ParseObjectName(text)
 	switch {
 	case err != nil:
-		r.close(annotation, "%v", err)
+		r.failClosed(annotation, "%v", err)
 	case name.Namespace != r.namespace && (r.class == nil || !r.class.TLS.AllowCrossNamespace):
-		r.close(annotation, "it names a ConfigMap of another namespace")
+		r.failClosed(annotation, "it names a ConfigMap of another namespace")
 	default:
 		return name
 	}
@@ -79,10 +79,10 @@ func ParseAuthHeaders(data map[string]string) (all []model.Header, err error) {
 	var r reader
 	for _, name := range slices.Sorted(maps.Keys(data)) {
 		text := strings.TrimSpace(data[name])
-		if !headerName.MatchString(name) || strings.ContainsFunc(text, func(c rune) bool { return c < ' ' || c == 0x7f }) {
+		if !headerNamePattern.MatchString(name) || strings.ContainsFunc(text, func(c rune) bool { return c < ' ' || c == 0x7f }) {
 			return nil, fmt.Errorf("key %.50q and its value are not a header", name)
 		}
-		value, err := r.parse(text)
+		value, err := r.parseTemplate(text)
 		if err != nil {
 			return nil, fmt.Errorf("key %.50q: %w", name, err)
 		}

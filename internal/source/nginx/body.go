@@ -1,7 +1,7 @@
 package nginx
 
-// bodies reads how requests and responses pass. Responses are always streamed, so their buffers need no settings.
-func (r *reader) bodies() {
+// readBodyOptions reads how requests and responses pass. Responses are always streamed, so their buffers need no settings.
+func (r *reader) readBodyOptions() {
 	p := &r.Policy.ProxyOptions
 	options := []string{"off", "on"}
 	limit := int64(0)
@@ -10,23 +10,23 @@ func (r *reader) bodies() {
 		limit = 1 << 20
 	}
 
-	r.Policy.MaxBody = r.size("proxy-body-size", limit)
+	r.Policy.MaxBody = r.getSize("proxy-body-size", limit)
 	for _, name := range []string{"proxy-buffer-size", "proxy-busy-buffers-size", "proxy-max-temp-file-size"} {
-		r.size(name, 0)
+		r.getSize(name, 0)
 	}
 
-	r.number("proxy-buffers-number", 1<<20, 0)
-	r.option("proxy-buffering", "off", "on")
-	memory := r.size("client-body-buffer-size", 0)
-	if r.option("proxy-request-buffering", options...) == "on" {
+	r.getInt("proxy-buffers-number", 1<<20, 0)
+	r.getEnum("proxy-buffering", "off", "on")
+	memory := r.getSize("client-body-buffer-size", 0)
+	if r.getEnum("proxy-request-buffering", options...) == "on" {
 		p.BufferRequest = true
 		p.BufferMemory = memory
 	}
-	if r.option("proxy-http-version", "1.1", "1.0") == "1.0" {
-		r.problem("proxy-http-version", "minato uses HTTP/1.1")
+	if r.getEnum("proxy-http-version", "1.1", "1.0") == "1.0" {
+		r.reportProblem("proxy-http-version", "minato uses HTTP/1.1")
 	}
 
-	p.DisableKeepAlive = r.option("connection-proxy-header", "keep-alive", "close") == "close"
-	r.replacements()
-	r.redirectForms()
+	p.DisableKeepAlive = r.getEnum("connection-proxy-header", "keep-alive", "close") == "close"
+	r.readReplacements()
+	r.readRedirectOptions()
 }

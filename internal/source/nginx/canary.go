@@ -11,18 +11,18 @@ import (
 	"minato/internal/text/redact"
 )
 
-const canaryBehavior = "affinity-canary-behavior"
+const canaryBehaviorAnnotation = "affinity-canary-behavior"
 
-// canarySetting matches the names that ingress-nginx reads from a canary. They choose its requests and its endpoints,
+// canaryAnnotationPattern matches the names that ingress-nginx reads from a canary. They choose its requests and its endpoints,
 // or they apply to the whole host.
-var canarySetting = regexp.MustCompile(`^(canary.*|` + canaryBehavior +
+var canaryAnnotationPattern = regexp.MustCompile(`^(canary.*|` + canaryBehaviorAnnotation +
 	`|upstream-hash-by.*|load-balance|service-upstream|auth-tls-.*|proxy-ssl-.*)$`)
 
 // AppliesToCanary reports whether an annotation has an effect on a canary. A canary inherits all other settings from
 // its main Ingress.
 func AppliesToCanary(annotation string) bool {
 	name, ours := strings.CutPrefix(annotation, AnnotationPrefix)
-	return ours && canarySetting.MatchString(name)
+	return ours && canaryAnnotationPattern.MatchString(name)
 }
 
 func isCanary(annotations map[string]string) bool {
@@ -30,7 +30,7 @@ func isCanary(annotations map[string]string) bool {
 	if value == "" {
 		return false
 	}
-	on, _ := strconv.ParseBool(value) // reader.canary reports an invalid value
+	on, _ := strconv.ParseBool(value) // reader.readCanary reports an invalid value
 	return on
 }
 
@@ -45,33 +45,33 @@ func effectiveAnnotations(all map[string]string) map[string]string {
 	return effective
 }
 
-// mainDecides reports whether the Ingress is a canary that inherits the setting with this name.
-func (r *reader) mainDecides(name string) bool {
-	return r.Canary != nil && !canarySetting.MatchString(name)
+// isInheritedByCanary reports whether the Ingress is a canary that inherits the setting with this name.
+func (r *reader) isInheritedByCanary(name string) bool {
+	return r.Canary != nil && !canaryAnnotationPattern.MatchString(name)
 }
 
-func (r *reader) canary() {
+func (r *reader) readCanary() {
 	c := &model.Canary{
-		Header:         r.text("canary-by-header"),
-		HeaderValue:    r.text("canary-by-header-value"),
-		HeaderPattern:  r.text("canary-by-header-pattern"),
-		Cookie:         r.text("canary-by-cookie"),
-		Total:          max(100, r.number("canary-weight-total", 1<<30, 100)),
-		IgnoreAffinity: r.option(canaryBehavior, "sticky", "legacy") == "legacy",
+		Header:         r.getString("canary-by-header"),
+		HeaderValue:    r.getString("canary-by-header-value"),
+		HeaderPattern:  r.getString("canary-by-header-pattern"),
+		Cookie:         r.getString("canary-by-cookie"),
+		Total:          max(100, r.getInt("canary-weight-total", 1<<30, 100)),
+		IgnoreAffinity: r.getEnum(canaryBehaviorAnnotation, "sticky", "legacy") == "legacy",
 	}
 
-	c.Weight = min(r.number("canary-weight", math.MaxInt32, 0), c.Total)
+	c.Weight = min(r.getInt("canary-weight", math.MaxInt32, 0), c.Total)
 
-	if !r.flag("canary") {
+	if !r.getBool("canary") {
 		if c.IgnoreAffinity {
-			r.hint(canaryBehavior, "it has no effect on a main Ingress; put it on the canary Ingress")
+			r.reportHint(canaryBehaviorAnnotation, "it has no effect on a main Ingress; put it on the canary Ingress")
 			r.Findings[len(r.Findings)-1].Cause.Kind = model.KindCanaryBehavior
 		}
 		return
 	}
 
 	if _, err := regexp.Compile(c.HeaderPattern); err != nil {
-		r.problem("canary-by-header-pattern", "%s", redact.ParseError(err))
+		r.reportProblem("canary-by-header-pattern", "%s", redact.ParseError(err))
 		c.Header, c.HeaderPattern = "", ""
 	}
 	r.Canary = c

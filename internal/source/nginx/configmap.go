@@ -29,12 +29,12 @@ type GlobalConfig struct {
 	// MaybeOtherController says that the class may have belonged to another program than ingress-nginx.
 	MaybeOtherController bool
 
-	snippets  classSnippets
-	data      map[string]string // of the ConfigMap
-	named     ConfigMapLookup   // only while it is read
-	inherited map[string]string // values for the annotations that an Ingress lacks
+	snippets           classSnippets
+	data               map[string]string // of the ConfigMap
+	lookupConfigMap    ConfigMapLookup   // only while it is read
+	annotationDefaults map[string]string // values for the annotations that an Ingress lacks
 
-	restrictions
+	annotationRestrictions
 	retryAnyMethod bool // requests such as POST are sent to a second backend too
 }
 
@@ -77,15 +77,15 @@ func (g *GlobalConfig) ForClass(
 	return out
 }
 
-func (g *GlobalConfig) title() string {
+func (g *GlobalConfig) configMapTitle() string {
 	if g.ConfigMap == (model.ObjectName{}) {
 		return "--take-over-default"
 	}
 	return "ConfigMap " + g.ConfigMap.String()
 }
 
-// inheritedKeys are the keys of the ConfigMap that are defaults for the annotations of the same names.
-const inheritedKeys = "client-body-buffer-size custom-http-errors disable-proxy-intercept-errors force-ssl-redirect " +
+// annotationDefaultKeys are the keys of the ConfigMap that are defaults for the annotations of the same names.
+const annotationDefaultKeys = "client-body-buffer-size custom-http-errors disable-proxy-intercept-errors force-ssl-redirect " +
 	"limit-rate limit-rate-after load-balance preserve-trailing-slash proxy-body-size proxy-buffer-size proxy-buffering " +
 	"proxy-buffers-number proxy-busy-buffers-size proxy-connect-timeout proxy-cookie-domain proxy-cookie-path " +
 	"proxy-http-version proxy-max-temp-file-size proxy-next-upstream proxy-next-upstream-timeout " +
@@ -97,8 +97,8 @@ const inheritedKeys = "client-body-buffer-size custom-http-errors disable-proxy-
 func ParseInstallation(in Installation) *GlobalConfig {
 	data := in.Data
 	g := &GlobalConfig{
-		data:      data,
-		inherited: map[string]string{},
+		data:               data,
+		annotationDefaults: map[string]string{},
 		ProxyConfig: model.ProxyConfig{
 			Class:              in.Class,
 			ConfigMap:          in.ConfigMap,
@@ -107,33 +107,33 @@ func ParseInstallation(in Installation) *GlobalConfig {
 		},
 	}
 
-	keys := keyReader(g.title(), data)
-	for key := range strings.FieldsSeq(inheritedKeys) {
-		g.inherited[key] = keys.written(key)
+	keys := newKeyReader(g.configMapTitle(), data)
+	for key := range strings.FieldsSeq(annotationDefaultKeys) {
+		g.annotationDefaults[key] = keys.getRaw(key)
 	}
 
-	g.named = in.LookupConfigMap
+	g.lookupConfigMap = in.LookupConfigMap
 	g.readFlags(in.Flags)
 	g.readKeys(keys)
-	g.named = nil
+	g.lookupConfigMap = nil
 	g.Findings.Add(keys.Findings...)
 	for _, key := range slices.Sorted(maps.Keys(data)) {
 		value := strings.TrimSpace(data[key])
 		switch on, _ := strconv.ParseBool(value); {
 		case key == "no-auth-locations":
-			g.NoAuthPrefixes = locations(data[key])
+			g.NoAuthPrefixes = splitPaths(data[key])
 		case key == "no-tls-redirect-locations":
-			g.NoRedirectPrefixes = locations(data[key])
-		case len(elements(value)) == 0:
+			g.NoRedirectPrefixes = splitPaths(data[key])
+		case len(splitList(value)) == 0:
 		case key == "enable-modsecurity" && !on:
-		case g.protect(key, value):
+		case g.readAccessControlKey(key, value):
 			g.AccessControlKeys = append(g.AccessControlKeys, key)
 		case !strings.HasPrefix(key, "global-auth-") && !keys.Handled[AnnotationPrefix+key]:
-			g.ignore(key, value)
+			g.recordIgnoredKey(key, value)
 		}
 	}
 
-	g.readAuth(data)
+	g.readGlobalAuth(data)
 	return g
 }
 
@@ -142,37 +142,37 @@ func (g *GlobalConfig) readKeys(keys *reader) {
 	g.readCompression(keys)
 	g.readRedirectStatus(keys)
 	g.readStreams(keys)
-	g.retryAnyMethod = keys.flag("retry-non-idempotent")
+	g.retryAnyMethod = keys.getBool("retry-non-idempotent")
 	g.readConnections(keys)
 	g.readAccessLog(keys)
 	g.readTLS(keys)
-	g.readEdge(keys)
+	g.readTrustedProxies(keys)
 	g.readRestrictions(keys)
 	g.readSnippets(keys)
 	g.readHeaders(keys)
-	g.RateLimitStatus, g.ConnLimitStatus = keys.status("limit-req-status-code"), keys.status("limit-conn-status-code")
+	g.RateLimitStatus, g.ConnLimitStatus = keys.getLimitStatus("limit-req-status-code"), keys.getLimitStatus("limit-conn-status-code")
 }
 
-// status reads the status for requests beyond a limit.
-func (r *reader) status(name string) int {
-	status := r.number(name, 599, http.StatusServiceUnavailable)
+// getLimitStatus reads the status for requests beyond a limit.
+func (r *reader) getLimitStatus(name string) int {
+	status := r.getInt(name, 599, http.StatusServiceUnavailable)
 	if status < http.StatusBadRequest {
-		r.problem(name, "write a status from 400 to 599")
+		r.reportProblem(name, "write a status from 400 to 599")
 		return http.StatusServiceUnavailable
 	}
 	return status
 }
 
-// namedMap returns the data of a ConfigMap that a key or a flag names. If there is none, the class has a problem.
-func (g *GlobalConfig) namedMap(by string, name model.ObjectName) (data map[string]string, refused bool) {
+// loadConfigMap returns the data of a ConfigMap that a key or a flag names. If there is none, the class has a problem.
+func (g *GlobalConfig) loadConfigMap(by string, name model.ObjectName) (data map[string]string, refused bool) {
 	if name == (model.ObjectName{}) {
 		return nil, false
 	}
 	g.ReferencedConfigMaps = append(g.ReferencedConfigMaps, name)
-	if g.named == nil {
+	if g.lookupConfigMap == nil {
 		return nil, false
 	}
-	data, problem, refused := g.named(name)
+	data, problem, refused := g.lookupConfigMap(name)
 	if problem != "" {
 		g.Findings.Add(model.ConfigMapUnusable.Findingf("%s has no effect, because ConfigMap %s cannot be used: %s", by, name,
 			problem).SharedIf(!refused)) // ingress-nginx goes on without it too
@@ -185,24 +185,26 @@ func (g *GlobalConfig) namedMap(by string, name model.ObjectName) (data map[stri
 const unsupportedKeys = "bind-address default-type disable-ipv6 enable-opentelemetry limit-conn-zone-variable " +
 	"main-snippet stream-snippet retry-non-idempotent use-geoip2"
 
-// ignore records a key that nobody has read.
-func (g *GlobalConfig) ignore(key, value string) {
-	if on, err := strconv.ParseBool(value); !listed(unsupportedKeys, key) || (err == nil && !on) {
+// recordIgnoredKey records a key that nobody has read.
+func (g *GlobalConfig) recordIgnoredKey(key, value string) {
+	if on, err := strconv.ParseBool(value); !containsWord(unsupportedKeys, key) || (err == nil && !on) {
 		g.IgnoredKeys = append(g.IgnoredKeys, key)
 		return
 	}
 	g.Findings.Add(model.SettingIgnored.Findingf("key %s of %s has no effect, because minato does not support it", key,
-		g.title()))
+		g.configMapTitle()))
 }
 
-// elements divides a list as ingress-nginx does in its ConfigMap, where empty parts do no harm.
-func elements(list string) []string { return divide(list, unicode.IsSpace) }
+// splitList divides a list as ingress-nginx does in its ConfigMap, where empty parts do no harm.
+func splitList(list string) []string { return splitAndTrim(list, unicode.IsSpace) }
 
-// locations divides a list of paths. For ingress-nginx, a line break is a part of a path, which then exempts nothing.
-func locations(list string) []string { return divide(list, func(c rune) bool { return c == ' ' }) }
+// splitPaths divides a list of paths. For ingress-nginx, a line break is a part of a path, which then exempts nothing.
+func splitPaths(list string) []string {
+	return splitAndTrim(list, func(c rune) bool { return c == ' ' })
+}
 
-// divide returns the trimmed parts between commas, except the empty ones.
-func divide(list string, trim func(rune) bool) (all []string) {
+// splitAndTrim returns the trimmed parts between commas, except the empty ones.
+func splitAndTrim(list string, trim func(rune) bool) (all []string) {
 	for part := range strings.SplitSeq(list, ",") {
 		part = strings.TrimFunc(part, trim)
 		if part != "" {
@@ -212,18 +214,18 @@ func divide(list string, trim func(rune) bool) (all []string) {
 	return all
 }
 
-// protectionKeys are those that protect reads.
-const protectionKeys = "whitelist-source-range denylist-source-range block-cidrs block-user-agents block-referers " +
+// accessControlKeys are those that protect reads.
+const accessControlKeys = "whitelist-source-range denylist-source-range block-cidrs block-user-agents block-referers " +
 	"global-auth-url enable-modsecurity http-snippet server-snippet location-snippet"
 
-// protect reads a key, and reports whether it may keep requests out.
-func (g *GlobalConfig) protect(key, value string) bool {
-	if !listed(protectionKeys, key) {
+// readAccessControlKey reads a key, and reports whether it may keep requests out.
+func (g *GlobalConfig) readAccessControlKey(key, value string) bool {
+	if !containsWord(accessControlKeys, key) {
 		return false
 	}
 
 	var err error
-	closed, ranges := &g.FailClosed.All, strings.Join(elements(value), ",")
+	closed, ranges := &g.FailClosed.All, strings.Join(splitList(value), ",")
 	switch key {
 	case "whitelist-source-range":
 		g.Allow, err = ParseRanges(ranges)
@@ -234,10 +236,10 @@ func (g *GlobalConfig) protect(key, value string) bool {
 	case "block-cidrs":
 		g.BlockedCIDRs, err = ParseRanges(ranges)
 	case "block-user-agents":
-		err = g.block("http_user_agent", value)
+		err = g.addBlockedHeaders("http_user_agent", value)
 	case "block-referers":
-		err = g.block("http_referer", value)
-	case "global-auth-url": // see readAuth
+		err = g.addBlockedHeaders("http_referer", value)
+	case "global-auth-url": // see readGlobalAuth
 	case "enable-modsecurity":
 		g.FailClosed.ModSecurity = []string{key + " (minato has no ModSecurity)"}
 	case "http-snippet", "server-snippet", "location-snippet":
@@ -250,10 +252,10 @@ func (g *GlobalConfig) protect(key, value string) bool {
 	return true
 }
 
-// block reads values of a header that are refused. They are keys of a map of nginx: "~" begins a regular expression,
+// addBlockedHeaders reads values of a header that are refused. They are keys of a map of nginx: "~" begins a regular expression,
 // "~*" one that ignores case, and other keys are whole values in any case.
-func (g *GlobalConfig) block(variable, list string) error {
-	for _, element := range elements(list) {
+func (g *GlobalConfig) addBlockedHeaders(variable, list string) error {
+	for _, element := range splitList(list) {
 		key := element
 		if n := len(key); n > 1 && key[0] == key[n-1] && (key[0] == '"' || key[0] == '\'') {
 			key = key[1 : n-1]
@@ -278,8 +280,8 @@ func (g *GlobalConfig) block(variable, list string) error {
 	return nil
 }
 
-// readAuth reads the keys global-auth-*, which mean the same as the annotations auth-*.
-func (g *GlobalConfig) readAuth(data map[string]string) {
+// readGlobalAuth reads the keys global-auth-*, which mean the same as the annotations auth-*.
+func (g *GlobalConfig) readGlobalAuth(data map[string]string) {
 	if !slices.Contains(g.AccessControlKeys, "global-auth-url") {
 		return
 	}
@@ -291,8 +293,8 @@ func (g *GlobalConfig) readAuth(data map[string]string) {
 		}
 	}
 
-	r.readAuthVariables()
-	g.ExternalAuth = r.external()
+	r.collectSnippetVariables()
+	g.ExternalAuth = r.readExternalAuth()
 	for _, reason := range r.FailClosed {
 		g.FailClosed.External = append(g.FailClosed.External, "global-"+strings.TrimPrefix(reason, AnnotationPrefix))
 	}
@@ -334,9 +336,9 @@ func (g *GlobalConfig) EffectiveAccess(
 	return &a, closed
 }
 
-// keyReader reads the keys of a ConfigMap as if they were annotations. Those that nobody asks it for have no effect.
-func keyReader(title string, data map[string]string) *reader {
-	keys := &reader{configMap: title, annotations: map[string]string{}, Settings: Settings{Handled: map[string]bool{}}}
+// newKeyReader reads the keys of a ConfigMap as if they were annotations. Those that nobody asks it for have no effect.
+func newKeyReader(title string, data map[string]string) *reader {
+	keys := &reader{configMapTitle: title, annotations: map[string]string{}, Settings: Settings{Handled: map[string]bool{}}}
 	for key, value := range data {
 		keys.annotations[AnnotationPrefix+key] = value
 	}

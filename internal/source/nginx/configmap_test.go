@@ -24,7 +24,7 @@ func FuzzConfigMap(f *testing.F) {
 			"global-auth-signin": snippet, "http-snippet": snippet})
 		g := ParseConfigMap(model.ObjectName{}, map[string]string{key: value})
 		access, closed := g.EffectiveAccess(nil, model.IngressOverrides{})
-		if len(elements(value)) > 0 && access == nil && len(closed)+len(g.BlockedHeaders) == 0 {
+		if len(splitList(value)) > 0 && access == nil && len(closed)+len(g.BlockedHeaders) == 0 {
 			t.Errorf("%s %q has no effect", key, value)
 		}
 	})

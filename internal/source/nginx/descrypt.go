@@ -11,7 +11,7 @@ import (
 // crypto/des cannot compute it, because the salt changes the inside of the cipher.
 type desHash string
 
-func readDESCrypt(hash string) (htpasswd.EncodedPasswd, error) { return desHash(hash), nil }
+func parseDESCrypt(hash string) (htpasswd.EncodedPasswd, error) { return desHash(hash), nil }
 
 func (h desHash) MatchesPassword(password string) bool {
 	return subtle.ConstantTimeCompare([]byte(desCrypt(password, string(h[:2]))), []byte(h)) == 1
@@ -21,7 +21,7 @@ const cryptDigits = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstu
 
 // desCrypt encrypts a block of zeros 25 times, with the first 8 characters of the password as the key.
 func desCrypt(password, salt string) string {
-	keys := desKeys(password)
+	keys := desRoundKeys(password)
 	var swaps uint64 // each bit of the salt swaps a bit of the expansion with the one 24 places later
 	for i := range 12 {
 		swaps |= uint64(strings.IndexByte(cryptDigits, salt[i/6])>>(i%6)&1) << (23 - i)
@@ -35,7 +35,7 @@ func desCrypt(password, salt string) string {
 		left, right = right, left
 	}
 
-	block := permute(left<<32|right, 64, desFinal[:])
+	block := permuteBits(left<<32|right, 64, desFinal[:])
 	out := []byte(salt)
 	for range 11 {
 		out = append(out, cryptDigits[block>>58])
@@ -44,18 +44,18 @@ func desCrypt(password, salt string) string {
 	return string(out)
 }
 
-// desKeys returns the keys of the 16 rounds.
-func desKeys(password string) (keys [16]uint64) {
+// desRoundKeys returns the keys of the 16 rounds.
+func desRoundKeys(password string) (keys [16]uint64) {
 	var key uint64
 	for i := range min(len(password), 8) {
 		key |= uint64(password[i]<<1) << (56 - 8*i)
 	}
 	const half = 1<<28 - 1
-	key = permute(key, 64, desChoice1[:])
+	key = permuteBits(key, 64, desChoice1[:])
 	c, d := key>>28, key&half
 	for i, by := range [16]int{1, 1, 2, 2, 2, 2, 2, 2, 1, 2, 2, 2, 2, 2, 2, 1} {
 		c, d = (c<<by|c>>(28-by))&half, (d<<by|d>>(28-by))&half
-		keys[i] = permute(c<<28|d, 56, desChoice2[:])
+		keys[i] = permuteBits(c<<28|d, 56, desChoice2[:])
 	}
 	return keys
 }
@@ -74,11 +74,11 @@ func desRound(right, key, swaps uint64) uint64 {
 		row, column := six>>4&2|six&1, six>>1&15
 		out = out<<4 | box[row]>>(60-4*column)&15
 	}
-	return permute(out, 32, desPermutation[:])
+	return permuteBits(out, 32, desPermutation[:])
 }
 
-// permute picks bits from a number with width bits. The table counts them from the highest, which is 1.
-func permute(in uint64, width uint8, table []uint8) (out uint64) {
+// permuteBits picks bits from a number with width bits. The table counts them from the highest, which is 1.
+func permuteBits(in uint64, width uint8, table []uint8) (out uint64) {
 	for _, bit := range table {
 		out = out<<1 | in>>(width-bit)&1
 	}

@@ -10,16 +10,16 @@ import (
 	"minato/internal/model"
 )
 
-// switches are the flags of ingress-nginx and of its logging that need no value.
-const switches = "watch-ingress-without-class ingress-class-by-name profiling update-status update-status-on-shutdown " +
+// booleanFlags are the flags of ingress-nginx and of its logging that need no value.
+const booleanFlags = "watch-ingress-without-class ingress-class-by-name profiling update-status update-status-on-shutdown " +
 	"report-node-internal-ip-address version enable-ssl-passthrough disable-leader-election disable-svc-external-name " +
 	"enable-annotation-validation enable-ssl-chain-completion enable-metrics metrics-per-host " +
 	"metrics-per-undefined-host report-status-classes disable-catch-all disable-full-test deep-inspect " +
 	"disable-sync-events enable-topology-aware-routing logtostderr alsologtostderr add_dir_header one_output " +
 	"skip_headers skip_log_headers"
 
-// processFlags only concern the process of ingress-nginx, or say what minato is told in another way.
-const processFlags = "apiserver-host certificate-authority kubeconfig ingress-class ingress-class-by-name configmap " +
+// processOnlyFlags only concern the process of ingress-nginx, or say what minato is told in another way.
+const processOnlyFlags = "apiserver-host certificate-authority kubeconfig ingress-class ingress-class-by-name configmap " +
 	"publish-service sync-period sync-rate-limit profiling profiler-port health-check-timeout " +
 	"healthz-port healthz-host election-id election-ttl disable-leader-election update-status-on-shutdown " +
 	"status-update-interval deep-inspect monitor-max-batch-size http-port https-port " +
@@ -28,10 +28,10 @@ const processFlags = "apiserver-host certificate-authority kubeconfig ingress-cl
 	"post-shutdown-grace-period dynamic-configuration-retries disable-sync-events v vmodule logtostderr " +
 	"alsologtostderr stderrthreshold add_dir_header one_output skip_headers skip_log_headers"
 
-func listed(list, name string) bool { return slices.Contains(strings.Fields(list), name) }
+func containsWord(list, name string) bool { return slices.Contains(strings.Fields(list), name) }
 
 // IsProcessOnlyFlag reports whether a flag, without its dashes, changes nothing for the requests that minato serves.
-func IsProcessOnlyFlag(name string) bool { return listed(processFlags, name) }
+func IsProcessOnlyFlag(name string) bool { return containsWord(processOnlyFlags, name) }
 
 // Flag is a flag of ingress-nginx, without its dashes.
 type Flag struct{ Name, Value string }
@@ -40,8 +40,8 @@ type Flag struct{ Name, Value string }
 type Flags []Flag
 
 // Value returns the value of a flag; empty if it is not given.
-func (all Flags) Value(name string) (value string) {
-	for _, f := range all {
+func (fs Flags) Value(name string) (value string) {
+	for _, f := range fs {
 		if f.Name == name {
 			value = f.Value
 		}
@@ -50,18 +50,18 @@ func (all Flags) Value(name string) (value string) {
 }
 
 // HasBool reports whether a switch is given with this value, in any spelling.
-func (all Flags) HasBool(name string, want bool) bool {
-	on, err := strconv.ParseBool(all.Value(name))
+func (fs Flags) HasBool(name string, want bool) bool {
+	on, err := strconv.ParseBool(fs.Value(name))
 	return err == nil && on == want
 }
 
 // Port returns the port in a flag, which may also have an address.
-func (all Flags) Port(name string, usual int32) int32 {
-	value := all.Value(name)
+func (fs Flags) Port(name string, fallback int32) int32 {
+	value := fs.Value(name)
 	if n, err := strconv.ParseUint(value[strings.LastIndex(value, ":")+1:], 10, 16); err == nil {
 		return int32(n)
 	}
-	return usual
+	return fallback
 }
 
 // ParseFlags returns the flags among the arguments of a container. It skips other words, such as the program's name.
@@ -76,7 +76,7 @@ func ParseFlags(args []string) (all Flags) {
 		case name == "":
 			continue
 		case has:
-		case listed(switches, name):
+		case containsWord(booleanFlags, name):
 			value = "true"
 		case n+1 < len(args) && !strings.HasPrefix(args[n+1], "-"):
 			n++
@@ -129,9 +129,9 @@ func (g *GlobalConfig) readFlags(args []string) {
 		case buckets[name] != nil:
 			*buckets[name], err = parseBuckets(value)
 		case name == "exclude-socket-metrics":
-			m.Excluded = append(m.Excluded, elements(value)...)
+			m.Excluded = append(m.Excluded, splitList(value)...)
 		case name == "publish-status-address":
-			f.PublishAddresses = elements(value)
+			f.PublishAddresses = splitList(value)
 		case name == "health-check-path":
 			f.HealthPath = value
 		case name == "controller-class":
@@ -143,7 +143,7 @@ func (g *GlobalConfig) readFlags(args []string) {
 		case name == "watch-namespace-selector" && value != "":
 			g.FailClosed.All = append(g.FailClosed.All, "--"+name+" (minato does not read the labels of namespaces)")
 		case IsProcessOnlyFlag(name), value == "", name == "update-status" && value == "true":
-		case value == "false" && name != "update-status" && listed(switches, name):
+		case value == "false" && name != "update-status" && containsWord(booleanFlags, name):
 		default:
 			g.Findings.Add(model.SettingIgnored.Findingf("flag --%s of ingress-nginx has no effect", name))
 		}
@@ -159,7 +159,7 @@ func (g *GlobalConfig) readFlags(args []string) {
 
 // parseBuckets reads the upper bounds of a histogram.
 func parseBuckets(list string) (all []float64, err error) {
-	for _, text := range elements(list) {
+	for _, text := range splitList(list) {
 		bound, err := strconv.ParseFloat(text, 64)
 		if err != nil || math.IsNaN(bound) || (len(all) > 0 && bound <= all[len(all)-1]) {
 			return nil, fmt.Errorf("%q is not a list of growing numbers", list)

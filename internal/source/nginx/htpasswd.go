@@ -46,7 +46,7 @@ func ParseHtpasswd(file string) (users Users, unusable []InvalidLine) {
 		case known:
 			why = "only the first line of a user counts"
 		default:
-			users[user] = readHash(hash)
+			users[user] = parseHash(hash)
 			if users[user] == nil {
 				why = "it has no hash as `htpasswd` writes them, or a space beside it"
 			}
@@ -59,24 +59,24 @@ func ParseHtpasswd(file string) (users Users, unusable []InvalidLine) {
 	return users, unusable
 }
 
-// hashes are the ways to store a password. Their forms are checked here, because the library accepts more than nginx,
+// hashFormats are the ways to store a password. Their forms are checked here, because the library accepts more than nginx,
 // and panics on some invalid numbers of rounds. They also bound the time that a check takes.
-var hashes = []struct {
+var hashFormats = []struct {
 	form *regexp.Regexp
 	read htpasswd.PasswdParser
 }{
 	{regexp.MustCompile(`^\$(apr1|1)\$[ -#%-~]{0,8}\$[./0-9A-Za-z]{22}$`), htpasswd.AcceptMd5},
 	{regexp.MustCompile(`^\$2[abxy]\$(0[4-9]|1[0-9])\$[./0-9A-Za-z]{53}$`), htpasswd.AcceptBcrypt},
-	{regexp.MustCompile(`^\$[56]\$(rounds=[1-9][0-9]{3,6}\$)?[!-#%-~]{1,16}\$[./0-9A-Za-z]{43,86}$`), readSHACrypt},
+	{regexp.MustCompile(`^\$[56]\$(rounds=[1-9][0-9]{3,6}\$)?[!-#%-~]{1,16}\$[./0-9A-Za-z]{43,86}$`), parseSHACrypt},
 	{regexp.MustCompile(`^\{SHA\}`), htpasswd.AcceptSha},
 	{regexp.MustCompile(`^\{SSHA\}`), htpasswd.AcceptSsha},
-	{regexp.MustCompile(`^\{PLAIN\}`), readPlain},
-	{regexp.MustCompile(`^[./0-9A-Za-z]{13}$`), readDESCrypt},
+	{regexp.MustCompile(`^\{PLAIN\}`), parsePlainPassword},
+	{regexp.MustCompile(`^[./0-9A-Za-z]{13}$`), parseDESCrypt},
 }
 
-// readHash returns nil if no password can have this hash.
-func readHash(hash string) htpasswd.EncodedPasswd {
-	for _, h := range hashes {
+// parseHash returns nil if no password can have this hash.
+func parseHash(hash string) htpasswd.EncodedPasswd {
+	for _, h := range hashFormats {
 		if h.form.MatchString(hash) {
 			if p, err := h.read(hash); err == nil {
 				return p
@@ -86,8 +86,8 @@ func readHash(hash string) htpasswd.EncodedPasswd {
 	return nil
 }
 
-// readSHACrypt refuses a hash that has rounds in the place of its salt.
-func readSHACrypt(hash string) (htpasswd.EncodedPasswd, error) {
+// parseSHACrypt refuses a hash that has rounds in the place of its salt.
+func parseSHACrypt(hash string) (htpasswd.EncodedPasswd, error) {
 	if parts := strings.Split(hash, "$"); strings.HasPrefix(parts[len(parts)-2], "rounds=") {
 		return nil, errors.New("no salt")
 	}
@@ -97,7 +97,7 @@ func readSHACrypt(hash string) (htpasswd.EncodedPasswd, error) {
 // plainPassword is the digest of a password that a file has in plain text, so that memory does not have it too.
 type plainPassword [sha256.Size]byte
 
-func readPlain(hash string) (htpasswd.EncodedPasswd, error) {
+func parsePlainPassword(hash string) (htpasswd.EncodedPasswd, error) {
 	return plainPassword(sha256.Sum256([]byte(strings.TrimPrefix(hash, "{PLAIN}")))), nil
 }
 

@@ -56,106 +56,106 @@ type Settings struct {
 func ParseAnnotations(class *GlobalConfig, namespace string, annotations map[string]string) Settings {
 	r := reader{class: class, namespace: namespace, Settings: Settings{Handled: map[string]bool{}}}
 	r.annotations = effectiveAnnotations(annotations)
-	r.readAuthVariables()
-	r.paths()
-	r.redirects()
-	r.backends()
-	r.tls()
-	r.bodies()
-	r.headers()
-	r.mirror()
-	r.errors()
-	r.affinity()
-	r.canary()
-	r.cors()
-	r.limits()
-	r.access()
-	r.Policy.SkipAccessLog = !r.flagOr("enable-access-log", true)
-	r.snippets()
+	r.collectSnippetVariables()
+	r.readRewrite()
+	r.readRedirects()
+	r.readBackendOptions()
+	r.readTLSPolicy()
+	r.readBodyOptions()
+	r.readHeaderOptions()
+	r.readMirror()
+	r.readCustomErrors()
+	r.readAffinity()
+	r.readCanary()
+	r.readCORS()
+	r.readRateLimits()
+	r.readAccessControl()
+	r.Policy.SkipAccessLog = !r.getBoolOr("enable-access-log", true)
+	r.readSnippets()
 
 	r.annotations = annotations // ingress-nginx may drop a canary for a value that it would never use
-	r.restricted()
-	r.refusedValues()
+	r.checkRestrictions()
+	r.reportRejectedValues()
 	return r.Settings
 }
 
-// unsupported are the annotations that have an effect in ingress-nginx, but none here. Those for protection are not
+// unsupportedAnnotations are the annotations that have an effect in ingress-nginx, but none here. Those for protection are not
 // among them, because they are never ignored.
-const unsupported = " " +
+const unsupportedAnnotations = " " +
 	"enable-opentelemetry enable-rewrite-log fastcgi-index fastcgi-params-configmap " +
 	"http2-push-preload opentelemetry-operation-name opentelemetry-trust-incoming-span "
 
 // IsUnsupported reports whether an annotation has an effect only in ingress-nginx.
 func IsUnsupported(annotation string) bool {
 	name, ours := strings.CutPrefix(annotation, AnnotationPrefix)
-	return ours && strings.Contains(unsupported, " "+name+" ")
+	return ours && strings.Contains(unsupportedAnnotations, " "+name+" ")
 }
 
 // reader collects the Settings. Its methods mark every annotation that they ask for as read.
 type reader struct {
 	Settings
-	class         *GlobalConfig // nil unless the class was taken over
-	configMap     string        // its name, if the annotations are the keys of a ConfigMap
-	noFallback    bool          // a list of which minato supports nothing is refused by the caller, which says so
-	namespace     string
-	annotations   map[string]string
-	reported      []string            // the names that have a finding
-	displayValues map[string]string   // see displayValue
-	authVariables map[string]string   // see readAuthVariables
-	authSteps     []model.SnippetStep // see authSnippet
+	class            *GlobalConfig // nil unless the class was taken over
+	configMapTitle   string        // its name, if the annotations are the keys of a ConfigMap
+	noFallback       bool          // a list of which minato supports nothing is refused by the caller, which says so
+	namespace        string
+	annotations      map[string]string
+	reportedNames    []string            // the names that have a finding
+	displayValues    map[string]string   // see displayValue
+	snippetVariables map[string]string   // see collectSnippetVariables
+	authSteps        []model.SnippetStep // see readAuthSnippet
 }
 
-// text returns a value without the spaces around it; empty if the annotation is not set.
-func (r *reader) text(name string) string { return strings.TrimSpace(r.written(name)) }
+// getString returns a value without the spaces around it; empty if the annotation is not set.
+func (r *reader) getString(name string) string { return strings.TrimSpace(r.getRaw(name)) }
 
-// written returns a value as it is. If the annotation is not set, it is the default of the class, or else empty.
-func (r *reader) written(name string) string {
+// getRaw returns a value as it is. If the annotation is not set, it is the default of the class, or else empty.
+func (r *reader) getRaw(name string) string {
 	if len(r.annotations) == 0 { // the key would be allocated, for each of a hundred names
-		return r.inherited(name)
+		return r.classDefault(name)
 	}
 	value, given := r.annotations[AnnotationPrefix+name]
 	if given {
 		r.Handled[AnnotationPrefix+name] = true
 	}
-	return cmp.Or(value, r.inherited(name))
+	return cmp.Or(value, r.classDefault(name))
 }
 
-// inherited returns the default of the class for an annotation; empty if there is none.
-func (r *reader) inherited(name string) string {
+// classDefault returns the default of the class for an annotation; empty if there is none.
+func (r *reader) classDefault(name string) string {
 	if r.class == nil {
 		return ""
 	}
-	return r.class.inherited[name]
+	return r.class.annotationDefaults[name]
 }
 
-// satisfied marks annotations that need nothing, because minato always does what they ask for.
-func (r *reader) satisfied(names ...string) {
+// markHandled marks annotations that need nothing, because minato always does what they ask for.
+func (r *reader) markHandled(names ...string) {
 	for _, n := range names {
-		r.text(n)
+		r.getString(n)
 	}
 }
 
-func (r *reader) problem(name, format string, v ...any) {
+func (r *reader) reportProblem(name, format string, v ...any) {
 	what := "annotation " + AnnotationPrefix + name
-	if r.configMap != "" {
-		what = "key " + name + " of " + r.configMap
+	if r.configMapTitle != "" {
+		what = "key " + name + " of " + r.configMapTitle
 	} else if r.class != nil && r.annotations[AnnotationPrefix+name] == "" {
-		what = "key " + name + " of " + r.class.title()
+		what = "key " + name + " of " + r.class.configMapTitle()
 	}
 	value := r.displayValue(name)
 	if !strings.HasSuffix(name, "-snippet") { // any argument of a directive may be a credential
 		what += fmt.Sprintf(" is %q", value)
 	}
 
-	r.reported = append(r.reported, name)
+	r.reportedNames = append(r.reportedNames, name)
 	r.Findings = append(r.Findings, model.ValueInvalid.Findingf("%s: %s", what, redact.Text(fmt.Sprintf(format, v...))))
 }
 
-// takesURL matches the names whose value is one address.
-var takesURL = regexp.MustCompile(`-(url|signin|redirect|redirect-from|redirect-to|target|root|page)$`)
+// urlAnnotation matches the names whose value is one address.
+var urlAnnotation = regexp.MustCompile(`-(url|signin|redirect|redirect-from|redirect-to|target|root|page)$`)
 
-// takesHost matches the names whose value has host names. People may put a login before them, without a scheme.
-var takesHost = regexp.MustCompile(`(host|-alias|-domain|-origin|-ssl-name)$`)
+// hostAnnotation matches the names whose value has host names. People may put a login before them, without a scheme.
+var hostAnnotation = regexp.MustCompile(`(host|-alias|-domain|-origin|-ssl-name)$`)
 
 // displayValue returns a value for a finding, without its credentials. A long list may have a problem for each of its
 // parts, so the result is short, and is computed once.
@@ -165,11 +165,11 @@ func (r *reader) displayValue(name string) string {
 		return value
 	}
 
-	value := r.written(name)
+	value := r.getRaw(name)
 	switch {
 	case name == "canary-by-header-value", name == "canary-by-header-pattern":
-		value = redact.Value(r.text("canary-by-header"), value)
-	case takesURL.MatchString(name), takesHost.MatchString(name):
+		value = redact.Value(r.getString("canary-by-header"), value)
+	case urlAnnotation.MatchString(name), hostAnnotation.MatchString(name):
 		value = redact.URL(value)
 	default:
 		value = redact.Text(value)
@@ -187,30 +187,30 @@ func (r *reader) displayValue(name string) string {
 	return value
 }
 
-// hint reports a problem that has the same result in ingress-nginx.
-func (r *reader) hint(name, format string, v ...any) {
-	r.problem(name, format, v...)
+// reportHint reports a problem that has the same result in ingress-nginx.
+func (r *reader) reportHint(name, format string, v ...any) {
+	r.reportProblem(name, format, v...)
 	r.Findings[len(r.Findings)-1].Shared = true
 }
 
-// close refuses all requests, because the protection by an annotation cannot be given.
-func (r *reader) close(name, format string, v ...any) {
+// failClosed refuses all requests, because the protection by an annotation cannot be given.
+func (r *reader) failClosed(name, format string, v ...any) {
 	r.FailClosed = append(r.FailClosed, AnnotationPrefix+name+" ("+redact.Text(fmt.Sprintf(format, v...))+")")
 }
 
-// flag returns false if the annotation is not set.
-func (r *reader) flag(name string) bool { return r.flagOr(name, false) }
+// getBool returns false if the annotation is not set.
+func (r *reader) getBool(name string) bool { return r.getBoolOr(name, false) }
 
-// flagOr reads a boolean. As in ingress-nginx, a value with spaces around it is invalid.
-func (r *reader) flagOr(name string, otherwise bool) bool {
-	s := r.written(name)
+// getBoolOr reads a boolean. As in ingress-nginx, a value with spaces around it is invalid.
+func (r *reader) getBoolOr(name string, otherwise bool) bool {
+	s := r.getRaw(name)
 	if s == "" {
 		return otherwise
 	}
 	on, err := strconv.ParseBool(s)
 	if err != nil {
-		r.hint(name, `write "true" or "false"`)
-		if on, err = strconv.ParseBool(r.inherited(name)); err == nil {
+		r.reportHint(name, `write "true" or "false"`)
+		if on, err = strconv.ParseBool(r.classDefault(name)); err == nil {
 			return on
 		}
 		return otherwise
@@ -218,22 +218,22 @@ func (r *reader) flagOr(name string, otherwise bool) bool {
 	return on
 }
 
-// number returns a whole number between 0 and most, and the default if the annotation is not set.
-func (r *reader) number(name string, most, otherwise int) int {
-	s := r.text(name)
+// getInt returns a whole number between 0 and most, and the default if the annotation is not set.
+func (r *reader) getInt(name string, most, otherwise int) int {
+	s := r.getString(name)
 	if s == "" {
 		return otherwise
 	}
 
 	n, err := strconv.Atoi(s)
-	report := r.problem
+	report := r.reportProblem
 	if err != nil {
-		report = r.hint
+		report = r.reportHint
 	}
 
 	if err != nil || n < 0 || n > most {
 		report(name, "write a whole number from 0 to %d", most)
-		if n, err = strconv.Atoi(r.inherited(name)); err == nil && n >= 0 && n <= most {
+		if n, err = strconv.Atoi(r.classDefault(name)); err == nil && n >= 0 && n <= most {
 			return n
 		}
 		return otherwise
@@ -241,28 +241,28 @@ func (r *reader) number(name string, most, otherwise int) int {
 	return n
 }
 
-// option returns one of the options, and the first one if the annotation is not set. Upper and lower case are the same.
-func (r *reader) option(name string, options ...string) string {
-	s := r.text(name)
+// getEnum returns one of the options, and the first one if the annotation is not set. Upper and lower case are the same.
+func (r *reader) getEnum(name string, options ...string) string {
+	s := r.getString(name)
 	if s == "" {
 		return options[0]
 	}
 	i := slices.IndexFunc(options, func(o string) bool { return strings.EqualFold(o, s) })
 	if i < 0 {
-		r.hint(name, "write one of %s", strings.Join(options, ", "))
-		i = max(0, slices.Index(options, strings.TrimSpace(r.inherited(name))))
+		r.reportHint(name, "write one of %s", strings.Join(options, ", "))
+		i = max(0, slices.Index(options, strings.TrimSpace(r.classDefault(name))))
 	}
 	return options[i]
 }
 
-// size returns 0 if the annotation is not set. For an invalid value, it returns the default of the class, or otherwise.
-func (r *reader) size(name string, otherwise int64) int64 {
-	n, ok := parseSize(r.text(name))
+// getSize returns 0 if the annotation is not set. For an invalid value, it returns the default of the class, or otherwise.
+func (r *reader) getSize(name string, otherwise int64) int64 {
+	n, ok := parseSize(r.getString(name))
 	if ok {
 		return n
 	}
-	r.hint(name, `write a size like "8m", or "0" for no limit`)
-	if n, ok = parseSize(r.inherited(name)); ok && r.inherited(name) != "" {
+	r.reportHint(name, `write a size like "8m", or "0" for no limit`)
+	if n, ok = parseSize(r.classDefault(name)); ok && r.classDefault(name) != "" {
 		return n
 	}
 	return otherwise
@@ -296,7 +296,7 @@ func parseSize(text string) (size int64, ok bool) {
 	return int64(n) << shift, true
 }
 
-// list returns the parts of a value between commas.
-func (r *reader) list(name string) []string {
-	return strings.FieldsFunc(r.text(name), func(c rune) bool { return strings.ContainsRune(", \t\r\n", c) })
+// getList returns the parts of a value between commas.
+func (r *reader) getList(name string) []string {
+	return strings.FieldsFunc(r.getString(name), func(c rune) bool { return strings.ContainsRune(", \t\r\n", c) })
 }

@@ -166,15 +166,15 @@ func TestAnnotations(t *testing.T) {
 			get: cors(func(c *model.CORS) any { return strings.Join(c.Origins, " ") }), want: "https://*.example.com",
 			absent: "*"},
 		{name: "cors-allow-methods", valid: "GET, PUT", invalid: "GET;", with: "enable-cors=true",
-			get: cors(func(c *model.CORS) any { return c.Methods }), want: "GET, PUT", absent: corsMethods},
+			get: cors(func(c *model.CORS) any { return c.Methods }), want: "GET, PUT", absent: defaultCORSMethods},
 		{name: "cors-allow-headers", valid: "X-A,X-B", invalid: "X-A;", with: "enable-cors=true",
-			get: cors(func(c *model.CORS) any { return c.Headers }), want: "X-A,X-B", absent: corsHeaders},
+			get: cors(func(c *model.CORS) any { return c.Headers }), want: "X-A,X-B", absent: defaultCORSHeaders},
 		{name: "cors-expose-headers", valid: "*", invalid: "a:b", with: "enable-cors=true",
 			get: cors(func(c *model.CORS) any { return c.ExposeHeaders }), want: "*", absent: ""},
 		{name: "cors-allow-credentials", valid: "false", invalid: "no", with: "enable-cors=true",
 			get: cors(func(c *model.CORS) any { return c.Credentials }), want: false, absent: true},
 		{name: "cors-max-age", valid: "600", invalid: "10m", with: "enable-cors=true",
-			get: cors(func(c *model.CORS) any { return c.MaxAge }), want: 600, absent: corsMaxAge},
+			get: cors(func(c *model.CORS) any { return c.MaxAge }), want: 600, absent: defaultCORSMaxAge},
 		{name: "limit-rps", valid: "5", invalid: "5/s", get: limits(func(l *model.RateLimits) any { return l.PerSecond }),
 			want: 5},
 		{name: "limit-rpm", valid: "60", invalid: "x", get: limits(func(l *model.RateLimits) any { return l.PerMinute }),
@@ -182,7 +182,7 @@ func TestAnnotations(t *testing.T) {
 		{name: "limit-connections", valid: "2", invalid: "x",
 			get: limits(func(l *model.RateLimits) any { return l.Connections }), want: 2},
 		{name: "limit-burst-multiplier", valid: "2", invalid: "x", with: "limit-rps=5",
-			get: limits(func(l *model.RateLimits) any { return l.Burst }), want: 2, absent: burst},
+			get: limits(func(l *model.RateLimits) any { return l.Burst }), want: 2, absent: defaultBurstMultiplier},
 		{name: "limit-whitelist", valid: "10.0.0.0/8", invalid: "10.0.0.0/99", with: "limit-rps=5",
 			get: limits(func(l *model.RateLimits) any { return len(l.Except) }), want: 1, absent: 0},
 		{name: "limit-rate", valid: "100", invalid: "100k",
@@ -422,7 +422,7 @@ func FuzzRead(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name, value string) {
 		s := ParseAnnotations(nil, "default", map[string]string{AnnotationPrefix + name: value})
 		for _, h := range s.Policy.ResponseHeaders {
-			if !headerName.MatchString(h.Name) {
+			if !headerNamePattern.MatchString(h.Name) {
 				t.Errorf("%q gives the header %q", value, h.Name)
 			}
 		}

@@ -8,28 +8,28 @@ import (
 	"strings"
 )
 
-// renamed returns which of two names of an annotation counts. As in ingress-nginx, the old one counts only if it has a
+// chooseName returns which of two names of an annotation counts. As in ingress-nginx, the old one counts only if it has a
 // value and the new one has none.
-func (r *reader) renamed(name, old string) string {
-	value, oldValue := r.written(name), r.written(old)
+func (r *reader) chooseName(name, old string) string {
+	value, oldValue := r.getRaw(name), r.getRaw(old)
 	switch {
 	case oldValue == "":
 	case value == "":
 		return old
 	case value != oldValue:
-		r.hint(old, "it has no effect beside %s", name)
+		r.reportHint(old, "it has no effect beside %s", name)
 	}
 	return name
 }
 
-// ranges reads a list that keeps clients out. If it is set but empty or invalid, the Ingress is closed.
-func (r *reader) ranges(name string) []netip.Prefix {
+// readSourceRanges reads a list that keeps clients out. If it is set but empty or invalid, the Ingress is closed.
+func (r *reader) readSourceRanges(name string) []netip.Prefix {
 	if _, set := r.annotations[AnnotationPrefix+name]; !set {
 		return nil
 	}
-	all, err := ParseRanges(r.written(name))
+	all, err := ParseRanges(r.getRaw(name))
 	if err != nil {
-		r.close(name, "%v", err)
+		r.failClosed(name, "%v", err)
 	}
 	return all
 }

@@ -10,11 +10,11 @@ import (
 	"minato/internal/model"
 )
 
-// nextUpstream reads when a request goes to another backend. Tries must be read before.
-func (r *reader) nextUpstream() {
+// readRetryPolicy reads when a request goes to another backend. Tries must be read before.
+func (r *reader) readRetryPolicy() {
 	const name = "proxy-next-upstream"
-	words := strings.Fields(cmp.Or(r.text(name), "error timeout"))
-	within := time.Duration(r.number(name+"-timeout", maxSeconds, 0)) * time.Second
+	words := strings.Fields(cmp.Or(r.getString(name), "error timeout"))
+	within := time.Duration(r.getInt(name+"-timeout", maxSeconds, 0)) * time.Second
 	retry := model.RetryPolicy{
 		Attempts:       cmp.Or(r.Policy.MaxAttempts, 3) - 1,
 		NginxSemantics: true,
@@ -38,7 +38,7 @@ func (r *reader) nextUpstream() {
 			status, _ := strconv.Atoi(strings.TrimPrefix(word, "http_"))
 			retry.Codes = append(retry.Codes, status)
 		default:
-			r.problem(name, "%.30q is not a condition of nginx", word)
+			r.reportProblem(name, "%.30q is not a condition of nginx", word)
 			return
 		}
 	}

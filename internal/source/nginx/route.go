@@ -21,45 +21,45 @@ const (
 )
 
 var (
-	headerValue = regexp.MustCompile(`^[ -~]+$`)
-	headerName  = regexp.MustCompile(`^[A-Za-z0-9_-]+$`)
-	hostName    = regexp.MustCompile(`^(\*\.)?[a-z0-9]([a-z0-9._-]*[a-z0-9])?$`)
-	// mirrorTarget matches a server, its host, and a path that may begin with a variable.
-	mirrorTarget = regexp.MustCompile(`^(https?://([A-Za-z0-9._-]+|\[[0-9a-fA-F:.]+\])(?::\d+)?)([/$]\S*)?$`)
-	serviceName  = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?$`)
-	webAddress   = regexp.MustCompile(`^(https?|\$scheme|\$\{scheme\})://[^/\s]`)
+	headerValuePattern = regexp.MustCompile(`^[ -~]+$`)
+	headerNamePattern  = regexp.MustCompile(`^[A-Za-z0-9_-]+$`)
+	hostnamePattern    = regexp.MustCompile(`^(\*\.)?[a-z0-9]([a-z0-9._-]*[a-z0-9])?$`)
+	// mirrorTargetPattern matches a server, its host, and a path that may begin with a variable.
+	mirrorTargetPattern = regexp.MustCompile(`^(https?://([A-Za-z0-9._-]+|\[[0-9a-fA-F:.]+\])(?::\d+)?)([/$]\S*)?$`)
+	serviceNamePattern  = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?$`)
+	absoluteURLPattern  = regexp.MustCompile(`^(https?|\$scheme|\$\{scheme\})://[^/\s]`)
 )
 
-// paths reads how paths are matched and rewritten.
-func (r *reader) paths() {
-	r.Regex = r.flag("use-regex")
-	target := r.text("rewrite-target")
-	t := r.variables("rewrite-target")
+// readRewrite reads how paths are matched and rewritten.
+func (r *reader) readRewrite() {
+	r.Regex = r.getBool("use-regex")
+	target := r.getString("rewrite-target")
+	t := r.getTemplate("rewrite-target")
 	switch {
-	case webAddress.MatchString(target) && len(t) == 0:
-		r.close("rewrite-target", "minato cannot read its address")
-	case webAddress.MatchString(target):
+	case absoluteURLPattern.MatchString(target) && len(t) == 0:
+		r.failClosed("rewrite-target", "minato cannot read its address")
+	case absoluteURLPattern.MatchString(target):
 		r.Regex, r.Policy.StaticResponse = true, &model.StaticResponse{
 			Status:   http.StatusFound,
-			Location: withQuery(t, target),
+			Location: appendRequestQuery(t, target),
 		}
 	case strings.ContainsAny(target, "# \t\r\n"):
-		r.problem("rewrite-target", "write a path without spaces")
+		r.reportProblem("rewrite-target", "write a path without spaces")
 	case slices.ContainsFunc(t, func(p model.TemplatePart) bool { return len(p.Variable) > 1 }):
-		r.problem("rewrite-target", "it can only have groups of the path, such as $1")
+		r.reportProblem("rewrite-target", "it can only have groups of the path, such as $1")
 	case len(t) > 0:
 		path, query, has := strings.Cut(target, "?")
-		r.Policy.Rewrite, _ = r.parse(path) // parts of what is read already
+		r.Policy.Rewrite, _ = r.parseTemplate(path) // parts of what is read already
 		if has {
-			own, _ := r.parse("?" + query)
-			r.Policy.RewriteQuery = withQuery(own, target)
+			own, _ := r.parseTemplate("?" + query)
+			r.Policy.RewriteQuery = appendRequestQuery(own, target)
 		}
 	}
 }
 
-// withQuery adds the query of the request to the address of a redirect, as nginx's rewrite does: after the address's
+// appendRequestQuery adds the query of the request to the address of a redirect, as nginx's rewrite does: after the address's
 // own one, and not if the address ends with "?".
-func withQuery(address model.Template, written string) model.Template {
+func appendRequestQuery(address model.Template, written string) model.Template {
 	switch last := &address[len(address)-1]; {
 	case strings.HasSuffix(written, "?"):
 		last.Literal = strings.TrimSuffix(last.Literal, "?")
@@ -70,52 +70,52 @@ func withQuery(address model.Template, written string) model.Template {
 	return append(address, model.TemplatePart{Variable: "is_args"}, model.TemplatePart{Variable: "args"})
 }
 
-func (r *reader) redirects() {
-	if !r.flagOr("ssl-redirect", true) {
+func (r *reader) readRedirects() {
+	if !r.getBoolOr("ssl-redirect", true) {
 		r.Policy.HTTPSRedirect = model.RedirectNever
 	}
-	if r.flag("force-ssl-redirect") {
+	if r.getBool("force-ssl-redirect") {
 		r.Policy.HTTPSRedirect = model.RedirectAlways
 	}
 
-	if root := r.text("app-root"); root != "" {
+	if root := r.getString("app-root"); root != "" {
 		if u, err := url.ParseRequestURI(root); err != nil || u.IsAbs() || strings.ContainsAny(root, "$ \r\n") {
-			r.problem("app-root", `write a path like "/app"`)
+			r.reportProblem("app-root", `write a path like "/app"`)
 		} else {
 			r.Policy.AppRoot = root
 		}
 	}
 
-	r.redirect("permanent-redirect", r.number("permanent-redirect-code", 999, 0), http.StatusMovedPermanently,
+	r.readFixedRedirect("permanent-redirect", r.getInt("permanent-redirect-code", 999, 0), http.StatusMovedPermanently,
 		http.StatusPermanentRedirect)
-	r.redirect("temporal-redirect", r.number("temporal-redirect-code", 999, 0), http.StatusFound,
+	r.readFixedRedirect("temporal-redirect", r.getInt("temporal-redirect-code", 999, 0), http.StatusFound,
 		http.StatusTemporaryRedirect)
-	r.WWWRedirect = r.flag("from-to-www-redirect")
-	for _, name := range r.list("server-alias") {
+	r.WWWRedirect = r.getBool("from-to-www-redirect")
+	for _, name := range r.getList("server-alias") {
 		name = strings.ToLower(name)
-		if hostName.MatchString(name) {
+		if hostnamePattern.MatchString(name) {
 			r.Aliases = append(r.Aliases, name)
 		} else {
-			r.problem("server-alias", "%s is not a host name; regular expressions are not supported here",
+			r.reportProblem("server-alias", "%s is not a host name; regular expressions are not supported here",
 				redact.URL(name))
 		}
 	}
 }
 
-// redirect answers requests with a redirect. If it cannot be read, requests must not reach the backend either.
-func (r *reader) redirect(name string, code, usual, highest int) {
-	to := r.text(name)
+// readFixedRedirect answers requests with a redirect. If it cannot be read, requests must not reach the backend either.
+func (r *reader) readFixedRedirect(name string, code, usual, highest int) {
+	to := r.getString(name)
 	if to == "" {
 		return
 	}
 
-	t, err := r.parse(to)
-	if !webAddress.MatchString(to) && !strings.HasPrefix(to, "/") {
-		r.close(name, "it is not an address that begins with http:// or https://")
+	t, err := r.parseTemplate(to)
+	if !absoluteURLPattern.MatchString(to) && !strings.HasPrefix(to, "/") {
+		r.failClosed(name, "it is not an address that begins with http:// or https://")
 		return
 	}
 	if err != nil {
-		r.close(name, "%v", err)
+		r.failClosed(name, "%v", err)
 		return
 	}
 	if code < http.StatusMultipleChoices || code > highest {
@@ -124,12 +124,12 @@ func (r *reader) redirect(name string, code, usual, highest int) {
 	r.Policy.StaticResponse = &model.StaticResponse{Status: code, Location: t}
 }
 
-// backends reads how the proxy talks to the backends, and how it chooses one.
-func (r *reader) backends() {
+// readBackendOptions reads how the proxy talks to the backends, and how it chooses one.
+func (r *reader) readBackendOptions() {
 	u := &r.Policy.Upstream
-	switch p := r.option("backend-protocol", "HTTP", "HTTPS", "GRPC", "GRPCS", "AUTO_HTTP", "FCGI"); p {
+	switch p := r.getEnum("backend-protocol", "HTTP", "HTTPS", "GRPC", "GRPCS", "AUTO_HTTP", "FCGI"); p {
 	case "AUTO_HTTP", "FCGI":
-		r.problem("backend-protocol", "minato uses HTTP, because it does not support this protocol")
+		r.reportProblem("backend-protocol", "minato uses HTTP, because it does not support this protocol")
 	case "HTTPS":
 		u.Protocol = model.HTTPS
 	case "GRPC":
@@ -138,83 +138,83 @@ func (r *reader) backends() {
 		u.Protocol = model.GRPCS
 	}
 
-	r.Passthrough = r.flag("ssl-passthrough")
+	r.Passthrough = r.getBool("ssl-passthrough")
 	for name, d := range map[string]*time.Duration{
 		"proxy-connect-timeout": &u.ConnectTimeout,
 		"proxy-read-timeout":    &u.ReadTimeout,
 		"proxy-send-timeout":    &u.SendTimeout,
 	} {
-		*d = time.Duration(r.number(name, maxSeconds, 0)) * time.Second
+		*d = time.Duration(r.getInt(name, maxSeconds, 0)) * time.Second
 	}
 
-	r.Policy.MaxAttempts = r.number("proxy-next-upstream-tries", maxTries, 0)
-	if r.text("proxy-next-upstream-tries") == "0" {
+	r.Policy.MaxAttempts = r.getInt("proxy-next-upstream-tries", maxTries, 0)
+	if r.getString("proxy-next-upstream-tries") == "0" {
 		r.Policy.MaxAttempts = maxTries
 	}
 
-	r.nextUpstream()
-	r.Policy.HashBy = r.hashBy()
-	if r.flag("upstream-hash-by-subset") {
-		r.problem("upstream-hash-by-subset", "minato chooses a single backend for each text")
+	r.readRetryPolicy()
+	r.Policy.HashBy = r.readHashKey()
+	if r.getBool("upstream-hash-by-subset") {
+		r.reportProblem("upstream-hash-by-subset", "minato chooses a single backend for each text")
 	}
 
-	r.satisfied("upstream-hash-by-subset-size")
-	r.option("load-balance", "round_robin", "ewma") // minato prefers backends with fewer requests, which suits both
-	u.UseClusterIP = r.flag("service-upstream") && r.class != nil
+	r.markHandled("upstream-hash-by-subset-size")
+	r.getEnum("load-balance", "round_robin", "ewma") // minato prefers backends with fewer requests, which suits both
+	u.UseClusterIP = r.getBool("service-upstream") && r.class != nil
 }
 
-// nginxVariable matches the names that the modules of ingress-nginx may define.
-var nginxVariable = regexp.MustCompile(`^(binary|body|bytes|connection|content|document|geoip2?|gzip|hostname|https?|` +
+// moduleVariablePattern matches the names that the modules of ingress-nginx may define.
+var moduleVariablePattern = regexp.MustCompile(`^(binary|body|bytes|connection|content|document|geoip2?|gzip|hostname|https?|` +
 	`invalid|limit|msec|nginx|opentelemetry|pass|pid|pipe|proxy|realip|remote|request|sent|server|ssl|status|tcpinfo|time|` +
 	`upstream)(_|$)`)
 
-// hashBy reads the text that chooses a backend. ingress-nginx takes a variable that nobody defines as empty.
-func (r *reader) hashBy() model.Template {
+// readHashKey reads the text that chooses a backend. ingress-nginx takes a variable that nobody defines as empty.
+func (r *reader) readHashKey() model.Template {
 	const name = "upstream-hash-by"
-	text := r.text(name)
-	_, err := r.parse(text)
+	text := r.getString(name)
+	_, err := r.parseTemplate(text)
 	if err != nil && isCanary(r.annotations) {
 		return nil // a snippet of the main Ingress may define the variable, so that Ingress's key is used
 	}
 	if err == nil || r.class == nil {
-		return r.variables(name)
+		return r.getTemplate(name)
 	}
 
 	snippets := fmt.Sprint(r.class.data["http-snippet"], r.class.data["server-snippet"], r.class.data["location-snippet"],
 		r.annotations[AnnotationPrefix+"server-snippet"], r.annotations[AnnotationPrefix+"configuration-snippet"])
-	by, err := r.parse(variable.ReplaceAllStringFunc(text, func(v string) string {
+	by, err := r.parseTemplate(variablePattern.ReplaceAllStringFunc(text, func(v string) string {
 		word := strings.Trim(v, "${}")
-		if _, err := r.parse(v); err == nil || nginxVariable.MatchString(word) || strings.Contains(snippets, word) {
+		if _, err := r.parseTemplate(v); err == nil || moduleVariablePattern.MatchString(word) || strings.Contains(snippets, word) {
 			return v
 		}
-		r.hint(name, "there is no variable %s, so it is the same for all requests", v)
+		r.reportHint(name, "there is no variable %s, so it is the same for all requests", v)
 		return "-"
 	}))
 	if err != nil {
-		r.problem(name, "%v", err)
+		r.reportProblem(name, "%v", err)
 	}
 	return by
 }
 
-func (r *reader) headers() {
-	if host := r.variables("upstream-vhost"); len(host) > 0 {
+func (r *reader) readHeaderOptions() {
+	if host := r.getTemplate("upstream-vhost"); len(host) > 0 {
 		r.Policy.Host = host
 	}
 
-	if prefix := r.variables("x-forwarded-prefix"); len(prefix) > 0 && r.class != nil && r.text("rewrite-target") == "" {
-		r.hint("x-forwarded-prefix", "it has no effect without rewrite-target")
+	if prefix := r.getTemplate("x-forwarded-prefix"); len(prefix) > 0 && r.class != nil && r.getString("rewrite-target") == "" {
+		r.reportHint("x-forwarded-prefix", "it has no effect without rewrite-target")
 	} else if len(prefix) > 0 {
 		r.Policy.RequestHeaders = append(r.Policy.RequestHeaders, model.Header{Name: "X-Forwarded-Prefix", Value: prefix})
 	}
 
-	if m := r.text("custom-headers"); m != "" {
+	if m := r.getString("custom-headers"); m != "" {
 		namespace, name, ok := strings.Cut(m, "/")
 		if !ok {
 			namespace = r.namespace
 			name = m
 		}
 		if strings.Contains(name, "/") {
-			r.problem("custom-headers", "write the namespace and the name of a ConfigMap, as in default/headers")
+			r.reportProblem("custom-headers", "write the namespace and the name of a ConfigMap, as in default/headers")
 			return
 		}
 		r.Policy.HeadersConfigMap = model.ObjectName{Namespace: namespace, Name: name}
@@ -226,25 +226,25 @@ func (r *reader) headers() {
 func ParseResponseHeader(name, value string) (h model.Header, ok bool) {
 	value = strings.TrimSpace(value)
 	return model.Header{Name: http.CanonicalHeaderKey(name), Value: model.Template{{Literal: value}}},
-		headerName.MatchString(name) && headerValue.MatchString(value)
+		headerNamePattern.MatchString(name) && headerValuePattern.MatchString(value)
 }
 
-// mirror reads where copies of requests are sent. A path without variables gets the query of the request, as in nginx.
-func (r *reader) mirror() {
-	host := r.text("mirror-host")
-	withoutBody := r.option("mirror-request-body", "on", "off") == "off"
-	target := r.text("mirror-target")
+// readMirror reads where copies of requests are sent. A path without variables gets the query of the request, as in nginx.
+func (r *reader) readMirror() {
+	host := r.getString("mirror-host")
+	withoutBody := r.getEnum("mirror-request-body", "on", "off") == "off"
+	target := r.getString("mirror-target")
 	if target == "" {
 		return
 	}
 
-	m := mirrorTarget.FindStringSubmatch(target)
+	m := mirrorTargetPattern.FindStringSubmatch(target)
 	if m == nil {
-		r.problem("mirror-target", "write an address like https://example.com$request_uri")
+		r.reportProblem("mirror-target", "write an address like https://example.com$request_uri")
 		return
 	}
 	if strings.ContainsAny(host, " \t\r\n") {
-		r.hint("mirror-host", "write a host name")
+		r.reportHint("mirror-host", "write a host name")
 		host = ""
 	}
 
@@ -253,21 +253,21 @@ func (r *reader) mirror() {
 		path += "$is_args$args"
 	}
 
-	text, err := r.parse(path)
+	text, err := r.parseTemplate(path)
 	if err != nil {
-		r.problem("mirror-target", "%v", err)
+		r.reportProblem("mirror-target", "%v", err)
 		return
 	}
 	r.Policy.Mirrors = []model.Mirror{{Server: server, Path: text, Host: cmp.Or(host, m[2]), WithoutBody: withoutBody}}
 }
 
-// errors reads which errors the default backend answers instead of the proxy or a backend.
-func (r *reader) errors() {
+// readCustomErrors reads which errors the default backend answers instead of the proxy or a backend.
+func (r *reader) readCustomErrors() {
 	var statuses []int
-	for _, s := range r.list("custom-http-errors") {
+	for _, s := range r.getList("custom-http-errors") {
 		status, err := strconv.Atoi(s)
 		if err != nil || status < http.StatusMultipleChoices || status > 599 {
-			r.problem("custom-http-errors", "write statuses from 300 to 599, such as 404,503")
+			r.reportProblem("custom-http-errors", "write statuses from 300 to 599, such as 404,503")
 			statuses = nil
 			break
 		}
@@ -275,60 +275,60 @@ func (r *reader) errors() {
 	}
 
 	const disable = "disable-proxy-intercept-errors"
-	if off := r.flag(disable); off && r.class == nil {
+	if off := r.getBool(disable); off && r.class == nil {
 		statuses = nil
 	} else if off { // an Ingress cannot undo what the ConfigMap has turned on
-		offForAll, _ := strconv.ParseBool(r.inherited(disable))
-		r.Policy.PassBackendErrors = offForAll || r.inherited("custom-http-errors") == ""
+		offForAll, _ := strconv.ParseBool(r.classDefault(disable))
+		r.Policy.PassBackendErrors = offForAll || r.classDefault("custom-http-errors") == ""
 	}
 
-	service := r.text("default-backend")
+	service := r.getString("default-backend")
 	switch {
-	case service != "" && !serviceName.MatchString(service):
-		r.problem("default-backend", "write the name of a Service")
+	case service != "" && !serviceNamePattern.MatchString(service):
+		r.reportProblem("default-backend", "write the name of a Service")
 	case service != "":
 		r.Policy.DefaultBackend.Service = service
 		r.Policy.CustomErrors = statuses
 	case r.class != nil:
 		r.Policy.CustomErrors = statuses
 		if len(statuses) > 0 && r.class.Flags.DefaultBackend.Name == "" {
-			r.hint("custom-http-errors", "these errors become error 404, because there is no default backend; name a "+
+			r.reportHint("custom-http-errors", "these errors become error 404, because there is no default backend; name a "+
 				"Service in default-backend, or with --take-over-flag=--default-backend-service=NAMESPACE/NAME")
 		}
 	case len(statuses) > 0:
-		r.problem("custom-http-errors", "it has no effect, because there is no default backend for all Ingresses; "+
+		r.reportProblem("custom-http-errors", "it has no effect, because there is no default backend for all Ingresses; "+
 			"name a Service for errors in default-backend")
 	}
 }
 
-func (r *reader) affinity() {
-	kind := r.option("affinity", "", "cookie")
-	r.option("affinity-mode", "balanced", "persistent") // both keep a client at its backend as long as that is there
+func (r *reader) readAffinity() {
+	kind := r.getEnum("affinity", "", "cookie")
+	r.getEnum("affinity-mode", "balanced", "persistent") // both keep a client at its backend as long as that is there
 	a := &model.CookieAffinity{
-		Cookie:          r.text("session-cookie-name"),
-		Path:            r.text("session-cookie-path"),
-		Domain:          r.text("session-cookie-domain"),
-		SameSite:        r.option("session-cookie-samesite", "", "None", "Lax", "Strict"),
-		Secure:          r.flag("session-cookie-secure"),
-		MaxAge:          r.number("session-cookie-max-age", maxSeconds, r.number("session-cookie-expires", maxSeconds, 0)),
-		ChangeOnFailure: r.flag("session-cookie-change-on-failure"),
+		Cookie:          r.getString("session-cookie-name"),
+		Path:            r.getString("session-cookie-path"),
+		Domain:          r.getString("session-cookie-domain"),
+		SameSite:        r.getEnum("session-cookie-samesite", "", "None", "Lax", "Strict"),
+		Secure:          r.getBool("session-cookie-secure"),
+		MaxAge:          r.getInt("session-cookie-max-age", maxSeconds, r.getInt("session-cookie-expires", maxSeconds, 0)),
+		ChangeOnFailure: r.getBool("session-cookie-change-on-failure"),
 	}
 
-	r.satisfied("session-cookie-conditional-samesite-none")
+	r.markHandled("session-cookie-conditional-samesite-none")
 	if kind == "" {
 		return
 	}
-	if a.Cookie != "" && !headerName.MatchString(strings.ReplaceAll(a.Cookie, ".", "-")) {
-		r.problem("session-cookie-name", "write letters, digits, dots, - and _")
+	if a.Cookie != "" && !headerNamePattern.MatchString(strings.ReplaceAll(a.Cookie, ".", "-")) {
+		r.reportProblem("session-cookie-name", "write letters, digits, dots, - and _")
 		a.Cookie = ""
 	}
 	if strings.ContainsAny(a.Path, "; \r\n") {
-		r.problem("session-cookie-path", "write a path without spaces and semicolons")
+		r.reportProblem("session-cookie-path", "write a path without spaces and semicolons")
 		a.Path = ""
 	}
 
 	if (&http.Cookie{Name: "a", Domain: a.Domain}).Valid() != nil {
-		r.problem("session-cookie-domain", "write a domain such as example.com")
+		r.reportProblem("session-cookie-domain", "write a domain such as example.com")
 		a.Domain = ""
 	}
 

@@ -15,18 +15,18 @@ import (
 // snippetNames are the annotations and keys whose snippets may define variables.
 var snippetNames = []string{"server-snippet", "configuration-snippet", "location-snippet", "auth-snippet"}
 
-// steering matches the variables with which ingress-nginx decides about a request. Setting them would change nothing.
-var steering = regexp.MustCompile(
+// reservedVariablePattern matches the variables with which ingress-nginx decides about a request. Setting them would change nothing.
+var reservedVariablePattern = regexp.MustCompile(
 	`^((force_(no_)?)?ssl_redirect|proxy_alternative_upstream_name|limit_rate|auth_path)$`)
 
-// groupName matches the name of a group in a regular expression.
-var groupName = regexp.MustCompile(`\(\?P?<([A-Za-z_]\w*)>`)
+// namedGroupPattern matches the name of a group in a regular expression.
+var namedGroupPattern = regexp.MustCompile(`\(\?P?<([A-Za-z_]\w*)>`)
 
-// readAuthVariables finds the variables that snippets define, because other annotations use them too.
-func (r *reader) readAuthVariables() {
-	r.authVariables = map[string]string{}
+// collectSnippetVariables finds the variables that snippets define, because other annotations use them too.
+func (r *reader) collectSnippetVariables() {
+	r.snippetVariables = map[string]string{}
 	if r.class != nil {
-		maps.Copy(r.authVariables, r.class.snippets.variables)
+		maps.Copy(r.snippetVariables, r.class.snippets.variables)
 	}
 	for _, name := range snippetNames {
 		if text := r.annotations[AnnotationPrefix+name]; text != "" {
@@ -38,19 +38,19 @@ func (r *reader) readAuthVariables() {
 
 func (r *reader) defineVariables(all []nginxconf.Directive) {
 	define := func(name, meaning string) {
-		if _, has := r.authVariables[name]; !has && !knownVariable(name) && !steering.MatchString(name) {
-			r.authVariables[name] = meaning
+		if _, has := r.snippetVariables[name]; !has && !isKnownVariable(name) && !reservedVariablePattern.MatchString(name) {
+			r.snippetVariables[name] = meaning
 		}
 	}
 
 	for _, d := range all {
 		switch {
 		case setsAuthVariable(d):
-			r.authVariables[variableName(d.Args[0])] = variableName(d.Args[1])
+			r.snippetVariables[variableName(d.Args[0])] = variableName(d.Args[1])
 		case d.Name == "set" && len(d.Args) == 2:
 			define(variableName(d.Args[0]), model.SetVariablePrefix+variableName(d.Args[0]))
 		default:
-			for _, m := range groupName.FindAllStringSubmatch(strings.Join(d.Args, " "), -1) {
+			for _, m := range namedGroupPattern.FindAllStringSubmatch(strings.Join(d.Args, " "), -1) {
 				define(strings.ToLower(m[1]), model.SetVariablePrefix+strings.ToLower(m[1]))
 			}
 		}
@@ -61,18 +61,18 @@ func (r *reader) defineVariables(all []nginxconf.Directive) {
 // setsAuthVariable reports whether a directive names a header or a cookie in the answer of the server of auth-url.
 func setsAuthVariable(d nginxconf.Directive) bool {
 	if d.Name != "auth_request_set" || len(d.Args) != 2 || variableName(d.Args[0]) == "" ||
-		knownVariable(variableName(d.Args[0])) {
+		isKnownVariable(variableName(d.Args[0])) {
 		return false
 	}
 	from := variableName(d.Args[1])
 	return strings.HasPrefix(from, "upstream_http_") || strings.HasPrefix(from, "upstream_cookie_")
 }
 
-// snippets reads the snippets of an Ingress. It comes after the annotations that they override.
-func (r *reader) snippets() {
-	server := r.compile("server-snippet", inServer)
+// readSnippets reads the snippets of an Ingress. It comes after the annotations that they override.
+func (r *reader) readSnippets() {
+	server := r.compileSnippet("server-snippet", contextServer)
 	if server.Snippet != nil && server.FailClosedReason != "" {
-		r.close("server-snippet", "%s", server.FailClosedReason)
+		r.failClosed("server-snippet", "%s", server.FailClosedReason)
 		r.FailClosedHosts = true
 	} else {
 		r.ServerSnippet = server.Snippet
@@ -80,25 +80,25 @@ func (r *reader) snippets() {
 
 	if r.class == nil { // nginx would not inherit these
 		r.setRequestHeaders(slices.DeleteFunc(server.proxyHeaders, func(h model.Header) bool {
-			return !ownHeaders.MatchString(h.Name)
+			return !proxyOwnedHeaders.MatchString(h.Name)
 		}))
 	}
 
-	own := r.compile("configuration-snippet", inRule)
+	own := r.compileSnippet("configuration-snippet", contextPath)
 	if own.Snippet != nil && own.FailClosedReason != "" {
-		r.close("configuration-snippet", "%s", own.FailClosedReason)
+		r.failClosed("configuration-snippet", "%s", own.FailClosedReason)
 	}
 
 	if r.class != nil && own.Snippet != nil && slices.ContainsFunc(own.Locations, func(l model.SnippetLocation) bool {
 		return len(l.Steps) == 0
 	}) {
-		r.problem("configuration-snippet", "unlike minato, ingress-nginx answers a location in it with error 503")
+		r.reportProblem("configuration-snippet", "unlike minato, ingress-nginx answers a location in it with error 503")
 	}
 
-	r.applyToPaths(own)
+	r.applySnippetSettings(own)
 	all := own.Snippet
 	if r.class != nil {
-		r.applyToPaths(r.class.snippets.location)
+		r.applySnippetSettings(r.class.snippets.location)
 		all = all.Merge(r.class.snippets.location.Snippet)
 	}
 	if len(r.authSteps) > 0 && r.Policy.Access != nil && r.Policy.Access.External != nil {
@@ -109,7 +109,7 @@ func (r *reader) snippets() {
 	}
 
 	s := *all
-	r.addAddresses(s.AddressRules, own.satisfy)
+	r.addAddressRules(s.AddressRules, own.satisfy)
 	r.Policy.ResponseHeaders = append(r.Policy.ResponseHeaders, s.Headers...)
 	if len(s.Steps) > 0 && s.Steps[0].Return != nil && len(s.Locations) == 0 {
 		r.Policy.StaticResponse = s.Steps[0].Return
@@ -124,17 +124,17 @@ func (r *reader) snippets() {
 	}
 }
 
-// applyToPaths sets the fields of the policy for which a snippet has directives.
-func (r *reader) applyToPaths(c compiled) {
+// applySnippetSettings sets the fields of the policy for which a snippet has directives.
+func (r *reader) applySnippetSettings(c compiledSnippet) {
 	p := &r.Policy
 	r.setRequestHeaders(c.proxyHeaders)
 	if p.Upstream.Protocol.UsesHTTP2() {
 		r.setRequestHeaders(c.grpcHeaders)
 	}
 
-	p.Upstream.ConnectTimeout = cmp.Or(c.connect, p.Upstream.ConnectTimeout)
-	p.Upstream.ReadTimeout = cmp.Or(c.read, p.Upstream.ReadTimeout)
-	p.Upstream.SendTimeout = cmp.Or(c.send, p.Upstream.SendTimeout)
+	p.Upstream.ConnectTimeout = cmp.Or(c.connectTimeout, p.Upstream.ConnectTimeout)
+	p.Upstream.ReadTimeout = cmp.Or(c.readTimeout, p.Upstream.ReadTimeout)
+	p.Upstream.SendTimeout = cmp.Or(c.sendTimeout, p.Upstream.SendTimeout)
 	p.SkipAccessLog = p.SkipAccessLog ||
 		(c.Snippet != nil && c.SkipAccessLog)
 	if len(c.errorRedirects) > 0 {
@@ -143,8 +143,8 @@ func (r *reader) applyToPaths(c compiled) {
 		p.ErrorRedirects = all
 	}
 
-	if c.buffering != "" {
-		p.ProxyOptions.BufferRequest = c.buffering == "on"
+	if c.requestBuffering != "" {
+		p.ProxyOptions.BufferRequest = c.requestBuffering == "on"
 	}
 	if c.maxBody != nil {
 		p.MaxBody = *c.maxBody
@@ -161,14 +161,14 @@ func (r *reader) setRequestHeaders(all []model.Header) {
 	}
 }
 
-// addAddresses puts the rules of a snippet behind the lists of the annotations, or else behind those of the ConfigMap.
-func (r *reader) addAddresses(rules []model.AddressRule, satisfy string) {
+// addAddressRules puts the rules of a snippet behind the lists of the annotations, or else behind those of the ConfigMap.
+func (r *reader) addAddressRules(rules []model.AddressRule, satisfy string) {
 	var a model.AccessControl
 	if r.Policy.Access != nil {
 		a = *r.Policy.Access
 	}
 
-	a.SatisfyAny = cmp.Or(satisfy, strings.Trim(r.written("satisfy"), " \t\r")) == "any"
+	a.SatisfyAny = cmp.Or(satisfy, strings.Trim(r.getRaw("satisfy"), " \t\r")) == "any"
 	if r.Policy.Access != nil {
 		r.Policy.Access = &a
 	}
@@ -187,17 +187,17 @@ func (r *reader) addAddresses(rules []model.AddressRule, satisfy string) {
 	}
 }
 
-// authSnippet reads the headers of requests to the server of auth-url, and the steps that answer in its place.
-func (r *reader) authSnippet() []model.Header {
-	c := r.compile("auth-snippet", inAuth)
+// readAuthSnippet reads the headers of requests to the server of auth-url, and the steps that answer in its place.
+func (r *reader) readAuthSnippet() []model.Header {
+	c := r.compileSnippet("auth-snippet", contextAuth)
 	switch {
 	case c.Snippet == nil:
 	case c.FailClosedReason != "":
-		r.close("auth-snippet", "%s", c.FailClosedReason)
+		r.failClosed("auth-snippet", "%s", c.FailClosedReason)
 	case r.namespace == "" && c.DependsOnRequest(): // that of the ConfigMap
-		r.close("auth-snippet", "minato supports only proxy_set_header here")
-	case c.DependsOnRequest() && r.mayOpen() != nil:
-		r.close("auth-snippet", "%v", r.mayOpen())
+		r.failClosed("auth-snippet", "minato supports only proxy_set_header here")
+	case c.DependsOnRequest() && r.checkSnippetsAllowed() != nil:
+		r.failClosed("auth-snippet", "%v", r.checkSnippetsAllowed())
 	default:
 		r.authSteps = c.Steps
 	}
@@ -206,36 +206,36 @@ func (r *reader) authSnippet() []model.Header {
 
 // classSnippets is what the Ingresses of a class need of the snippets in its ConfigMap.
 type classSnippets struct {
-	location  compiled
+	location  compiledSnippet
 	upstreams []string          // their names
-	variables map[string]string // see reader.authVariables
+	variables map[string]string // see reader.snippetVariables
 }
 
 // readSnippets reads the snippets of the ConfigMap.
 func (g *GlobalConfig) readSnippets(keys *reader) {
-	keys.readAuthVariables()
-	compile := func(key string, at place) compiled {
-		c := keys.compile(key, at)
+	keys.collectSnippetVariables()
+	compile := func(key string, at blockContext) compiledSnippet {
+		c := keys.compileSnippet(key, at)
 		if c.Snippet != nil && c.FailClosedReason != "" {
 			g.FailClosed.All = append(g.FailClosed.All, key+" ("+c.FailClosedReason+")")
-			return compiled{}
+			return compiledSnippet{}
 		}
-		if c.listsAddresses {
+		if c.hasAddressRules {
 			g.FailClosed.All = append(g.FailClosed.All, g.FailClosed.Lists...)
 		}
 		return c
 	}
 
-	top := compile("http-snippet", inHTTP)
+	top := compile("http-snippet", contextHTTP)
 	g.Snippets = model.ControllerSnippets{
 		HTTP:   top.Snippet,
-		Maps:   top.maps,
-		Server: compile("server-snippet", inServer).Snippet,
+		Maps:   top.variableMaps,
+		Server: compile("server-snippet", contextServer).Snippet,
 	}
 
 	g.snippets = classSnippets{
-		location:  compile("location-snippet", inRule),
-		variables: keys.authVariables,
+		location:  compile("location-snippet", contextPath),
+		variables: keys.snippetVariables,
 		upstreams: top.upstreams,
 	}
 	if s := g.Snippets.Server; s != nil {
@@ -248,19 +248,19 @@ func (g *GlobalConfig) readSnippets(keys *reader) {
 // IsHarmlessSnippet reports whether a snippet of any controller that uses nginx keeps nobody out.
 func IsHarmlessSnippet(snippet string) bool {
 	all, err := nginxconf.Parse(snippet)
-	return err == nil && harmless(all)
+	return err == nil && areHarmless(all)
 }
 
-func harmless(all []nginxconf.Directive) bool {
+func areHarmless(all []nginxconf.Directive) bool {
 	return !slices.ContainsFunc(all, func(d nginxconf.Directive) bool {
 		switch d.Name {
 		case "location", "if":
-			return len(d.Block) == 0 || !harmless(d.Block)
+			return len(d.Block) == 0 || !areHarmless(d.Block)
 		case "proxy_set_header":
-			return len(d.Args) != 2 || !ownHeaders.MatchString(http.CanonicalHeaderKey(d.Args[0]))
+			return len(d.Args) != 2 || !proxyOwnedHeaders.MatchString(http.CanonicalHeaderKey(d.Args[0]))
 		case "add_header", "more_set_headers", "more_clear_headers", "expires", "default_type", "map", "geo":
 			return false
 		}
-		return !tunes(d) && !lacking(d)
+		return !isUnneeded(d) && !isIgnorable(d)
 	})
 }

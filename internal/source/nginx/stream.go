@@ -23,11 +23,11 @@ type Streams struct {
 // values NAMESPACE/SERVICE:PORT[:PROXY[:PROXY]].
 func ParseStreams(name model.ObjectName, protocol model.Protocol, data map[string]string) (out Streams) {
 	for _, key := range slices.Sorted(maps.Keys(data)) {
-		s, err := readStream(protocol, key, data[key])
+		s, err := parseStream(protocol, key, data[key])
 		upstreamToo := err != nil
 		switch {
 		case err != nil:
-		case protocol == model.TCP && proxyPort(s.Port):
+		case protocol == model.TCP && isProxyPort(s.Port):
 			err = errors.New("minato's proxies need this port themselves; choose another one")
 		case slices.ContainsFunc(out.All, func(o model.Stream) bool { return o.Port == s.Port }):
 			err = errors.New("another key names the same port")
@@ -46,13 +46,13 @@ func ParseStreams(name model.ObjectName, protocol model.Protocol, data map[strin
 	return out
 }
 
-// proxyPort reports whether an Ingress pod listens at a port for HTTP, metrics, health checks or Gateways.
-func proxyPort(port uint16) bool {
+// isProxyPort reports whether an Ingress pod listens at a port for HTTP, metrics, health checks or Gateways.
+func isProxyPort(port uint16) bool {
 	return slices.Contains([]uint16{10080, 10443, model.MetricsPort, model.HealthPort}, port) ||
 		model.IsGatewayTargetPort(int(port))
 }
 
-func readStream(protocol model.Protocol, key, value string) (model.Stream, error) {
+func parseStream(protocol model.Protocol, key, value string) (model.Stream, error) {
 	port, err := strconv.ParseUint(key, 10, 16)
 	s := model.Stream{Protocol: protocol, Port: uint16(port)}
 	switch {
@@ -86,9 +86,9 @@ func readStream(protocol model.Protocol, key, value string) (model.Stream, error
 
 // readStreams reads the ConfigMaps that the flags name, and the keys for their ports.
 func (g *GlobalConfig) readStreams(keys *reader) {
-	g.StreamSettings = keys.streamSettings()
+	g.StreamSettings = keys.readStreamSettings()
 	read := func(protocol model.Protocol, name model.ObjectName) {
-		data, _ := g.namedMap(fmt.Sprintf("flag --%s-services-configmap", protocol), name)
+		data, _ := g.loadConfigMap(fmt.Sprintf("flag --%s-services-configmap", protocol), name)
 		s := ParseStreams(name, protocol, data)
 		g.Streams, g.Findings = append(g.Streams, s.All...), append(g.Findings, s.Findings...)
 	}
@@ -96,28 +96,28 @@ func (g *GlobalConfig) readStreams(keys *reader) {
 	read(model.UDP, g.Flags.UDPServices)
 }
 
-// streamSettings reads the keys of the controller's ConfigMap for all streams.
-func (r *reader) streamSettings() model.StreamSettings {
+// readStreamSettings reads the keys of the controller's ConfigMap for all streams.
+func (r *reader) readStreamSettings() model.StreamSettings {
 	s := model.StreamSettings{
-		IdleTimeout:  r.timeSpan("proxy-stream-timeout", 10*time.Minute),
-		Responses:    r.number("proxy-stream-responses", math.MaxInt32, 1),
-		MaxAttempts:  r.number("proxy-stream-next-upstream-tries", math.MaxInt32, 3),
-		RetryTimeout: r.timeSpan("proxy-stream-next-upstream-timeout", 10*time.Minute),
+		IdleTimeout:  r.getDuration("proxy-stream-timeout", 10*time.Minute),
+		Responses:    r.getInt("proxy-stream-responses", math.MaxInt32, 1),
+		MaxAttempts:  r.getInt("proxy-stream-next-upstream-tries", math.MaxInt32, 3),
+		RetryTimeout: r.getDuration("proxy-stream-next-upstream-timeout", 10*time.Minute),
 	}
-	if !r.flagOr("proxy-stream-next-upstream", true) {
+	if !r.getBoolOr("proxy-stream-next-upstream", true) {
 		s.MaxAttempts = 1
 	}
 	return s
 }
 
-// timeSpan reads a time such as "1h30m".
-func (r *reader) timeSpan(name string, otherwise time.Duration) time.Duration {
-	if r.text(name) == "" {
+// getDuration reads a time such as "1h30m".
+func (r *reader) getDuration(name string, otherwise time.Duration) time.Duration {
+	if r.getString(name) == "" {
 		return otherwise
 	}
-	d, _, ok := parseTimeSpan(r.text(name))
+	d, _, ok := parseTimeSpan(r.getString(name))
 	if !ok {
-		r.problem(name, `write a time like "600s" or "1h"`)
+		r.reportProblem(name, `write a time like "600s" or "1h"`)
 		return otherwise
 	}
 	return d

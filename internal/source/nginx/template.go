@@ -11,28 +11,28 @@ import (
 	"minato/internal/text/redact"
 )
 
-// variable matches a variable in a text: $name or ${name}. A group of an expression has one digit.
-var variable = regexp.MustCompile(`\$(?:[1-9]|\{[1-9]\}|[A-Za-z_]\w*|\{[A-Za-z_]\w*\})`)
+// variablePattern matches a variable in a text: $name or ${name}. A group of an expression has one digit.
+var variablePattern = regexp.MustCompile(`\$(?:[1-9]|\{[1-9]\}|[A-Za-z_]\w*|\{[A-Za-z_]\w*\})`)
 
-// requestVariable matches the variables that follow from a request and its rule.
-var requestVariable = regexp.MustCompile(`^([1-9]|scheme|https|host|http_host|best_http_host|server_name|request|` +
+// requestVariablePattern matches the variables that follow from a request and its rule.
+var requestVariablePattern = regexp.MustCompile(`^([1-9]|scheme|https|host|http_host|best_http_host|server_name|request|` +
 	`request_uri|escaped_request_uri|uri|document_uri|args|query_string|is_args|remote_addr|binary_remote_addr|` +
 	`realip_remote_addr|request_method|server_port|server_protocol|req_id|request_id|pass_access_scheme|pass_port|` +
 	`pass_server_port|proxy_add_x_forwarded_for|remote_user|content_type|content_length|connection_upgrade|msec|` +
 	`time_iso8601|status|literal_dollar|namespace|ingress_name|service_name|service_port|location_path|` +
 	`proxy_host|proxy_upstream_name|(http|arg|cookie|sent_http)_.+)$`)
 
-// knownVariables has an entry for each part of the proxy that has variables. See exchange.value in package filter.
-var knownVariables = []*regexp.Regexp{requestVariable, tlsVariable}
+// knownVariablePatterns has an entry for each part of the proxy that has variables. See exchange.value in package filter.
+var knownVariablePatterns = []*regexp.Regexp{requestVariablePattern, tlsVariablePattern}
 
-func knownVariable(name string) bool {
-	return slices.ContainsFunc(knownVariables, func(known *regexp.Regexp) bool { return known.MatchString(name) })
+func isKnownVariable(name string) bool {
+	return slices.ContainsFunc(knownVariablePatterns, func(known *regexp.Regexp) bool { return known.MatchString(name) })
 }
 
 // variableName returns the name if a text is just one variable, and is empty otherwise. Only names of cookies keep
 // their case.
 func variableName(text string) string {
-	if variable.FindString(text) != text {
+	if variablePattern.FindString(text) != text {
 		return ""
 	}
 	name := strings.Trim(text, "${}")
@@ -42,8 +42,8 @@ func variableName(text string) string {
 	return strings.ToLower(name)
 }
 
-// parse reads a text with variables. It has an error for a variable that the proxy does not know.
-func (r *reader) parse(s string) (model.Template, error) {
+// parseTemplate reads a text with variables. It has an error for a variable that the proxy does not know.
+func (r *reader) parseTemplate(s string) (model.Template, error) {
 	var out model.Template
 	whole := s
 	for s != "" {
@@ -58,18 +58,18 @@ func (r *reader) parse(s string) (model.Template, error) {
 			continue
 		}
 
-		m := variable.FindStringSubmatchIndex(s)
+		m := variablePattern.FindStringSubmatchIndex(s)
 		if m == nil || m[0] != 0 {
 			return nil, fmt.Errorf(`"$" begins the name of a variable`)
 		}
 
 		name := variableName(s[:m[1]])
-		if header, ok := r.authVariables[name]; ok {
+		if header, ok := r.snippetVariables[name]; ok {
 			name = header
 		} else if header, ok := strings.CutPrefix(name, "upstream_http_"); ok {
 			name = "sent_http_" + header // that of the backend; in a model.Template, the name is for the server of auth-url
-		} else if !knownVariable(name) {
-			return nil, unknownVariable(whole, s[:m[1]])
+		} else if !isKnownVariable(name) {
+			return nil, unknownVariableError(whole, s[:m[1]])
 		}
 
 		out = append(out, model.TemplatePart{Variable: name})
@@ -78,19 +78,19 @@ func (r *reader) parse(s string) (model.Template, error) {
 	return out, nil
 }
 
-// unknownVariable returns the error for a variable in a text. It names none that may be a part of a URL's password.
-func unknownVariable(text, written string) error {
+// unknownVariableError returns the error for a variable in a text. It names none that may be a part of a URL's password.
+func unknownVariableError(text, written string) error {
 	if !strings.Contains(redact.URL(text), written) {
 		return errors.New("a variable in its login or its query is not known")
 	}
 	return fmt.Errorf("variable $%s is not known", variableName(written))
 }
 
-// variables reads an annotation as text with variables.
-func (r *reader) variables(name string) model.Template {
-	t, err := r.parse(r.text(name))
+// getTemplate reads an annotation as text with variables.
+func (r *reader) getTemplate(name string) model.Template {
+	t, err := r.parseTemplate(r.getString(name))
 	if err != nil {
-		r.problem(name, "%v", err)
+		r.reportProblem(name, "%v", err)
 	}
 	return t
 }

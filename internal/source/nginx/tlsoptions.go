@@ -13,26 +13,26 @@ import (
 // class never make a connection weaker than another class allows.
 func (g *GlobalConfig) readTLS(keys *reader) {
 	t := &g.TLS
-	t.AllowCrossNamespace, t.BackendTLSPerIngress = keys.flag("allow-cross-namespace-resources"),
-		keys.flag("proxy-ssl-location-only")
-	t.Suites, t.Curves = keys.suites("ssl-ciphers", model.ClientCipherSuites), keys.curves("ssl-ecdh-curve")
-	t.RejectUnknownSNI, t.OCSPStapling = keys.flag("ssl-reject-handshake"), keys.flag("enable-ocsp")
+	t.AllowCrossNamespace, t.BackendTLSPerIngress = keys.getBool("allow-cross-namespace-resources"),
+		keys.getBool("proxy-ssl-location-only")
+	t.Suites, t.Curves = keys.getCipherSuites("ssl-ciphers", model.ClientCipherSuites), keys.getCurves("ssl-ecdh-curve")
+	t.RejectUnknownSNI, t.OCSPStapling = keys.getBool("ssl-reject-handshake"), keys.getBool("enable-ocsp")
 
 	// minato has no cache of sessions, so tickets take its place unless they are turned off.
-	t.NoSessionTickets = !keys.flagOr("ssl-session-tickets", keys.flagOr("ssl-session-cache", true))
+	t.NoSessionTickets = !keys.getBoolOr("ssl-session-tickets", keys.getBoolOr("ssl-session-cache", true))
 	var ok bool
-	if t.Versions, ok = keys.versions("ssl-protocols"); !ok {
+	if t.Versions, ok = keys.getTLSVersions("ssl-protocols"); !ok {
 		g.FailClosed.All = append(g.FailClosed.All, "ssl-protocols (it is not a list like \"TLSv1.2 TLSv1.3\")")
 	}
 	if IsOff(keys.annotations[AnnotationPrefix+"ssl-early-data"]) { // if it is on, it is reported as without effect
-		keys.satisfied("ssl-early-data")
+		keys.markHandled("ssl-early-data")
 	}
 }
 
-// versions reads a list of versions of TLS; ok is false if it has another word.
-func (r *reader) versions(name string) (v model.TLSVersions, ok bool) {
+// getTLSVersions reads a list of versions of TLS; ok is false if it has another word.
+func (r *reader) getTLSVersions(name string) (v model.TLSVersions, ok bool) {
 	var has12, has13, old bool
-	for word := range strings.FieldsSeq(strings.ToLower(r.text(name))) {
+	for word := range strings.FieldsSeq(strings.ToLower(r.getString(name))) {
 		switch word {
 		case "tlsv1.2":
 			has12 = true
@@ -46,7 +46,7 @@ func (r *reader) versions(name string) (v model.TLSVersions, ok bool) {
 	}
 
 	if old {
-		r.problem(name, "minato speaks no version before TLS 1.2")
+		r.reportProblem(name, "minato speaks no version before TLS 1.2")
 	}
 
 	switch {
@@ -58,7 +58,7 @@ func (r *reader) versions(name string) (v model.TLSVersions, ok bool) {
 	return model.OnlyTLS13, true
 }
 
-var curveNames = map[string]tls.CurveID{
+var curvesByName = map[string]tls.CurveID{
 	"x25519":             tls.X25519,
 	"prime256v1":         tls.CurveP256,
 	"secp256r1":          tls.CurveP256,
@@ -72,35 +72,35 @@ var curveNames = map[string]tls.CurveID{
 	"secp384r1mlkem1024": tls.SecP384r1MLKEM1024,
 }
 
-// curves reads a list of groups for the key exchange; nil stands for the usual ones.
-func (r *reader) curves(name string) (all []tls.CurveID) {
-	list := r.text(name)
+// getCurves reads a list of groups for the key exchange; nil stands for the usual ones.
+func (r *reader) getCurves(name string) (all []tls.CurveID) {
+	list := r.getString(name)
 	if list == "" || list == "auto" {
 		return nil
 	}
 
 	var unknown []string
 	for word := range strings.SplitSeq(list, ":") {
-		if id, ok := curveNames[strings.ToLower(word)]; ok {
+		if id, ok := curvesByName[strings.ToLower(word)]; ok {
 			all = append(all, id)
 		} else {
 			unknown = append(unknown, word)
 		}
 	}
 
-	r.reportMissing(name, unknown, len(all) > 0)
+	r.reportUnsupportedWords(name, unknown, len(all) > 0)
 	return all
 }
 
-// suites reads a list in the language of `openssl ciphers`, and returns those of the usable suites that it allows.
+// getCipherSuites reads a list in the language of `openssl ciphers`, and returns those of the usable suites that it allows.
 // Their order is lost, because crypto/tls has its own.
-func (r *reader) suites(name string, usable model.CipherSuites) model.CipherSuites {
+func (r *reader) getCipherSuites(name string, usable model.CipherSuites) model.CipherSuites {
 	var allowed, banned model.CipherSuites
 	var unknown []string
-	words := strings.FieldsFunc(r.text(name), func(c rune) bool { return strings.ContainsRune(":,; \t\r\n", c) })
+	words := strings.FieldsFunc(r.getString(name), func(c rune) bool { return strings.ContainsRune(":,; \t\r\n", c) })
 	for _, word := range words {
 		word, _, _ = strings.Cut(word, "@") // @STRENGTH sorts, and no level of security excludes a usable suite for all keys
-		named := suitesNamed(strings.TrimLeft(word, "!+-")) & usable
+		named := matchCipherSuites(strings.TrimLeft(word, "!+-")) & usable
 		switch {
 		case word == "", word[0] == '+': // it only changes the order
 		case word[0] == '!':
@@ -109,38 +109,38 @@ func (r *reader) suites(name string, usable model.CipherSuites) model.CipherSuit
 			allowed &^= named
 		case named != 0:
 			allowed |= named
-		case !rarelyUsed(word):
+		case !isUsuallyIneffective(word):
 			unknown = append(unknown, word)
 		}
 	}
 
 	allowed &^= banned
 	if len(words) > 0 {
-		r.reportMissing(name, unknown, allowed != 0)
+		r.reportUnsupportedWords(name, unknown, allowed != 0)
 	}
 	return allowed
 }
 
-// rarelyUsed reports whether a word of a list of ciphers usually has no effect in ingress-nginx: DHE needs
+// isUsuallyIneffective reports whether a word of a list of ciphers usually has no effect in ingress-nginx: DHE needs
 // ssl-dh-param, which is reported, and the list does not count for TLS 1.3.
-func rarelyUsed(word string) bool {
+func isUsuallyIneffective(word string) bool {
 	return slices.ContainsFunc([]string{"DHE", "EDH", "TLS_AES", "TLS_CHACHA20"}, func(start string) bool {
 		return strings.HasPrefix(word, start)
 	})
 }
 
-// reportMissing reports the words of a list that minato does not support. left says that it supports others.
-func (r *reader) reportMissing(name string, unknown []string, left bool) {
+// reportUnsupportedWords reports the words of a list that minato does not support. left says that it supports others.
+func (r *reader) reportUnsupportedWords(name string, unknown []string, left bool) {
 	unknown = plural.Truncate(unknown, 3)
 	if !left && !r.noFallback {
-		r.problem(name, "minato supports none of these, and uses its usual ones")
+		r.reportProblem(name, "minato supports none of these, and uses its usual ones")
 	} else if left && len(unknown) > 0 {
-		r.problem(name, "minato uses only a part of this list, without %.200s", strings.Join(unknown, ", "))
+		r.reportProblem(name, "minato uses only a part of this list, without %.200s", strings.Join(unknown, ", "))
 	}
 }
 
-// suitesNamed returns the suites for a name, a keyword, or keywords that are joined by "+".
-func suitesNamed(word string) (all model.CipherSuites) {
+// matchCipherSuites returns the suites for a name, a keyword, or keywords that are joined by "+".
+func matchCipherSuites(word string) (all model.CipherSuites) {
 	for i, suite := range model.KnownCipherSuites {
 		lacks := func(keyword string) bool { return !hasKeyword(suite, keyword) }
 		if !slices.ContainsFunc(strings.Split(word, "+"), lacks) {

@@ -31,7 +31,7 @@ func TestListsOfCiphersMeanTheSameAsInOpenSSL(t *testing.T) {
 		}
 		r := reader{annotations: map[string]string{AnnotationPrefix + "list": list},
 			Settings: Settings{Handled: map[string]bool{}}}
-		if got := r.suites("list", model.BackendCipherSuites); got != want {
+		if got := r.getCipherSuites("list", model.BackendCipherSuites); got != want {
 			t.Errorf("%s: %010b, want %010b", list, got, want)
 		}
 	}

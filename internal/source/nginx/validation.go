@@ -16,27 +16,27 @@ import (
 type reaction string
 
 const (
-	ignores    reaction = "ignores this value"
-	drops      reaction = "does not serve an Ingress with this value"
-	opensLogin reaction = "ignores auth-url beside this value"
+	reactionIgnoreValue reaction = "ignores this value"
+	reactionDropIngress reaction = "does not serve an Ingress with this value"
+	reactionSkipAuth    reaction = "ignores auth-url beside this value"
 )
 
-// validation is a row of the table of what ingress-nginx accepts.
-type validation struct {
+// validationRule is a row of the table of what ingress-nginx accepts.
+type validationRule struct {
 	names    string
 	accepts  func(value string) bool
 	reaction reaction
 }
 
-// matching compiles its pattern at the first use, because most processes never validate an annotation.
-func matching(pattern string) func(string) bool {
+// regexValidator compiles its pattern at the first use, because most processes never validate an annotation.
+func regexValidator(pattern string) func(string) bool {
 	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^(" + pattern + ")$") })
 	return func(value string) bool { return compiled().MatchString(value) }
 }
 
-// nameWith accepts the characters of names and paths, and some more.
-func nameWith(more string) func(string) bool {
-	return matching(`[-\w.~/:` + regexp.QuoteMeta(more) + `]*`)
+// charsetValidator accepts the characters of names and paths, and some more.
+func charsetValidator(more string) func(string) bool {
+	return regexValidator(`[-\w.~/:` + regexp.QuoteMeta(more) + `]*`)
 }
 
 func isBool(value string) bool {
@@ -44,87 +44,89 @@ func isBool(value string) bool {
 	return err == nil
 }
 
-const ofURLs, ofExpressions = ",?&=", `^$[](){}*+?|&=\`
+const urlChars, regexChars = ",?&=", `^$[](){}*+?|&=\`
 
 var (
-	isServer = matching(`\s*[-\w.~/:` + regexp.QuoteMeta(ofExpressions) + `]*\s*`)
-	isURL    = nameWith(ofURLs + " ")
+	isValidServer = regexValidator(`\s*[-\w.~/:` + regexp.QuoteMeta(regexChars) + `]*\s*`)
+	isValidURL    = charsetValidator(urlChars + " ")
 )
 
-// validations leaves out the annotations for which both programs take the default.
-var validations = []validation{
+// validationRules leaves out the annotations for which both programs take the default.
+var validationRules = []validationRule{
 	{"from-to-www-redirect relative-redirects ssl-passthrough upstream-hash-by-subset " +
-		"auth-tls-pass-certificate-to-upstream", isBool, drops},
+		"auth-tls-pass-certificate-to-upstream", isBool, reactionDropIngress},
 	{"permanent-redirect-code temporal-redirect-code limit-rps limit-rpm limit-connections upstream-hash-by-subset-size",
-		matching(`[-+]?\d+`), drops},
-	{"permanent-redirect temporal-redirect", nameWith(ofURLs), drops},
-	{"x-forwarded-prefix", nameWith("$ "), drops},
-	{"upstream-vhost", isServer, drops},
+		regexValidator(`[-+]?\d+`), reactionDropIngress},
+	{"permanent-redirect temporal-redirect", charsetValidator(urlChars), reactionDropIngress},
+	{"x-forwarded-prefix", charsetValidator("$ "), reactionDropIngress},
+	{"upstream-vhost", isValidServer, reactionDropIngress},
 	{"server-alias", func(list string) bool {
-		return !slices.ContainsFunc(strings.Split(list, ","), func(name string) bool { return !isServer(name) })
-	}, drops},
-	{"upstream-hash-by", matching(`[-\w${} ]*`), drops},
-	{"load-balance", matching(`\s*(round_robin|chash|chashsubset|sticky_balanced|sticky_persistent|ewma)\s*`), drops},
-	{"connection-proxy-header", matching(` *(close|keep-alive) *`), drops},
-	{"client-body-buffer-size", matching(`(?i)[\d ]+[bkmg]? *`), drops},
-	{"custom-http-errors", matching(`( *[45]\d\d *,? *)*`), drops},
-	{"ssl-ciphers", matching(`[-\w!:+@= ]*`), drops},
-	{"default-backend", matching(`[a-z]([-a-z\d]*[a-z\d])?`), drops},
-	{"auth-realm", nameWith(" "), drops},
-	{"auth-url", nameWith(ofURLs + "$ "), drops},
-	{"auth-response-headers", matching(` *[-\w]* *(, *[-\w]* *)*`), drops},
-	{"auth-proxy-set-headers", matching(`.+/.+`), drops},
-	{"auth-tls-error-page", matching(`[-\w./:@ ]*`), drops},
-	{"auth-request-redirect", isURL, opensLogin},
-	{"auth-always-set-cookie", isBool, opensLogin},
-	{"auth-signin", nameWith(ofURLs + "$ "), ignores},
-	{"auth-signin-redirect-param session-cookie-path", isURL, ignores},
-	{"auth-cache-key", matching(`[-\w${} ]*`), ignores},
-	{"rewrite-target app-root", nameWith("$"), ignores},
-	{"mirror-target mirror-host proxy-ssl-name", isServer, ignores},
-	{"cors-allow-origin", matching(`[^\r\n]*`), ignores},
-	{"cors-allow-headers", matching(`[-\w, ]*`), ignores},
-	{"cors-allow-methods", matching(`( *[A-Za-z]+ *,? *)+`), ignores},
-	{"cors-expose-headers", matching(`[-\w*, ]*`), ignores},
-	{"canary-by-header canary-by-header-value canary-by-cookie session-cookie-name session-cookie-domain", nameWith(" "),
-		ignores},
-	{"canary-by-header-pattern", nameWith(ofExpressions), ignores},
+		return !slices.ContainsFunc(strings.Split(list, ","), func(name string) bool { return !isValidServer(name) })
+	}, reactionDropIngress},
+	{"upstream-hash-by", regexValidator(`[-\w${} ]*`), reactionDropIngress},
+	{"load-balance", regexValidator(`\s*(round_robin|chash|chashsubset|sticky_balanced|sticky_persistent|ewma)\s*`), reactionDropIngress},
+	{"connection-proxy-header", regexValidator(` *(close|keep-alive) *`), reactionDropIngress},
+	{"client-body-buffer-size", regexValidator(`(?i)[\d ]+[bkmg]? *`), reactionDropIngress},
+	{"custom-http-errors", regexValidator(`( *[45]\d\d *,? *)*`), reactionDropIngress},
+	{"ssl-ciphers", regexValidator(`[-\w!:+@= ]*`), reactionDropIngress},
+	{"default-backend", regexValidator(`[a-z]([-a-z\d]*[a-z\d])?`), reactionDropIngress},
+	{"auth-realm", charsetValidator(" "), reactionDropIngress},
+	{"auth-url", charsetValidator(urlChars + "$ "), reactionDropIngress},
+	{"auth-response-headers", regexValidator(` *[-\w]* *(, *[-\w]* *)*`), reactionDropIngress},
+	{"auth-proxy-set-headers", regexValidator(`.+/.+`), reactionDropIngress},
+	{"auth-tls-error-page", regexValidator(`[-\w./:@ ]*`), reactionDropIngress},
+	{"auth-request-redirect", isValidURL, reactionSkipAuth},
+	{"auth-always-set-cookie", isBool, reactionSkipAuth},
+	{"auth-signin", charsetValidator(urlChars + "$ "), reactionIgnoreValue},
+	{"auth-signin-redirect-param session-cookie-path", isValidURL, reactionIgnoreValue},
+	{"auth-cache-key", regexValidator(`[-\w${} ]*`), reactionIgnoreValue},
+	{"rewrite-target app-root", charsetValidator("$"), reactionIgnoreValue},
+	{"mirror-target mirror-host proxy-ssl-name", isValidServer, reactionIgnoreValue},
+	{"cors-allow-origin", regexValidator(`[^\r\n]*`), reactionIgnoreValue},
+	{"cors-allow-headers", regexValidator(`[-\w, ]*`), reactionIgnoreValue},
+	{"cors-allow-methods", regexValidator(`( *[A-Za-z]+ *,? *)+`), reactionIgnoreValue},
+	{"cors-expose-headers", regexValidator(`[-\w*, ]*`), reactionIgnoreValue},
+	{"canary-by-header canary-by-header-value canary-by-cookie session-cookie-name session-cookie-domain", charsetValidator(" "),
+		reactionIgnoreValue},
+	{"canary-by-header-pattern", charsetValidator(regexChars), reactionIgnoreValue},
 	{"canary-weight canary-weight-total cors-max-age limit-burst-multiplier limit-rate limit-rate-after " +
 		"proxy-connect-timeout proxy-read-timeout proxy-send-timeout proxy-next-upstream-tries",
-		matching(`[-+]?\d+`), ignores},
-	{"affinity affinity-canary-behavior proxy-request-buffering mirror-request-body", matching(`[^A-Z]*`), ignores},
-	{"session-cookie-samesite", matching(`\s*(None|Lax|Strict)\s*`), ignores},
-	{"proxy-body-size", matching(`(?i) *\d+[kmg]? *`), ignores},
+		regexValidator(`[-+]?\d+`), reactionIgnoreValue},
+	{"affinity affinity-canary-behavior proxy-request-buffering mirror-request-body", regexValidator(`[^A-Z]*`), reactionIgnoreValue},
+	{"session-cookie-samesite", regexValidator(`\s*(None|Lax|Strict)\s*`), reactionIgnoreValue},
+	{"proxy-body-size", regexValidator(`(?i) *\d+[kmg]? *`), reactionIgnoreValue},
 }
 
-// validates reports whether the controller of the class has validated annotations.
-func (r *reader) validates() bool { return r.class != nil && !r.class.Flags.NoAnnotationValidation }
+// isValidationEnabled reports whether the controller of the class has validated annotations.
+func (r *reader) isValidationEnabled() bool {
+	return r.class != nil && !r.class.Flags.NoAnnotationValidation
+}
 
-// refusedValues reports the values that have another result in ingress-nginx, because it refuses them.
-func (r *reader) refusedValues() {
-	if !r.validates() || r.class.MaybeOtherController {
+// reportRejectedValues reports the values that have another result in ingress-nginx, because it refuses them.
+func (r *reader) reportRejectedValues() {
+	if !r.isValidationEnabled() || r.class.MaybeOtherController {
 		return
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(r.annotations)) {
 		name, ours := strings.CutPrefix(key, AnnotationPrefix)
-		at := slices.IndexFunc(validations, func(v validation) bool { return ours && listed(v.names, name) })
-		if value := r.annotations[key]; at < 0 || value == "" || validations[at].accepts(value) || r.idle(name) {
+		at := slices.IndexFunc(validationRules, func(v validationRule) bool { return ours && containsWord(v.names, name) })
+		if value := r.annotations[key]; at < 0 || value == "" || validationRules[at].accepts(value) || r.isUnusedAuthAnnotation(name) {
 			continue
 		}
 
-		does := validations[at].reaction
-		if does != drops && r.mainDecides(name) {
+		does := validationRules[at].reaction
+		if does != reactionDropIngress && r.isInheritedByCanary(name) {
 			continue
 		}
-		if does != ignores || !slices.Contains(r.reported, name) {
-			r.problem(name, "unlike minato, ingress-nginx 1.15 %s", does)
+		if does != reactionIgnoreValue || !slices.Contains(r.reportedNames, name) {
+			r.reportProblem(name, "unlike minato, ingress-nginx 1.15 %s", does)
 		}
 	}
 }
 
-// idle reports whether an annotation belongs to a kind of login that the Ingress lacks.
-func (r *reader) idle(name string) bool {
+// isUnusedAuthAnnotation reports whether an annotation belongs to a kind of login that the Ingress lacks.
+func (r *reader) isUnusedAuthAnnotation(name string) bool {
 	main := "auth-url"
 	if name == "auth-realm" {
 		main = "auth-type"
