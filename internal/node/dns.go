@@ -24,8 +24,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// resolvConf lists the resolvers of this machine.
-const resolvConf = "/etc/resolv.conf"
+// resolvConfPath lists the resolvers of this machine.
+const resolvConfPath = "/etc/resolv.conf"
 
 // DNSConfig is what the DNS of a node works with. Port, Clients, Upstreams and Shared may be left out, and so may
 // PodExists and PodsSynced.
@@ -53,28 +53,28 @@ type DNSConfig struct {
 // DNS answers questions on a node. It is made before the Node, because it works without an API: after a crash, the pods
 // are still there and ask, and they get the names that the last process knew.
 type DNS struct {
-	cfg      DNSConfig
-	at       netip.AddrPort // where it answers, among others
-	members  *members       // nil without a Port
-	table    *dns.Table
-	server   *dnsserver.Server
-	corefile *corefile.Applier
-	lastGood *lastgood.Store
-	restored bool // it has the names and the Corefile of the last process
+	cfg        DNSConfig
+	listenAddr netip.AddrPort  // where it answers, among others
+	clients    *clusterClients // nil without a Port
+	table      *dns.Table
+	server     *dnsserver.Server
+	corefile   *corefile.Applier
+	lastGood   *lastgood.Store
+	restored   bool // it has the names and the Corefile of the last process
 }
 
 // NewDNS makes the DNS of a node.
 func NewDNS(cfg DNSConfig) (*DNS, error) {
 	d := &DNS{cfg: cfg}
 	ns := netns.FromPath(cfg.Node.Netns)
-	host := d.host()
-	defaults := directive.Settings{LogErrors: true, Forward: []forward.Rule{host.Resolvers}}
+	env := d.corefileEnv()
+	defaults := directive.Settings{LogErrors: true, Forward: []forward.Rule{env.Resolvers}}
 	var err error
 	if d.table, err = dns.NewTable(cfg.Zone); err != nil {
 		return nil, err
 	}
 
-	c := dnsserver.Config{
+	serverCfg := dnsserver.Config{
 		Netns: ns,
 
 		Addrs: cfg.Zone.Addrs,
@@ -96,26 +96,26 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 
 		HostAddrs: cfg.HostAddrs,
 
-		CheckConfigured: d.configured,
+		CheckConfigured: d.checkConfigured,
 		// the host cannot reach these ranges; other upstreams are asked from its namespace
 		ClusterCIDRs: cfg.Zone.ReverseCIDRs,
 	}
 	if cfg.Port != 0 { // the LAN can reach the node's addresses; metrics are among those of the node
-		d.members = newMembers(cfg.Node)
-		c.Addrs = cfg.Node.Addrs
-		c.AddrsExist = true
-		c.Port = cfg.Port
-		c.MetricsPort = 0
-		c.IsClusterClient = d.members.has
+		d.clients = newClusterClients(cfg.Node)
+		serverCfg.Addrs = cfg.Node.Addrs
+		serverCfg.AddrsExist = true
+		serverCfg.Port = cfg.Port
+		serverCfg.MetricsPort = 0
+		serverCfg.IsClusterClient = d.clients.contains
 	}
 
-	if d.server, err = dnsserver.New(c); err != nil {
+	if d.server, err = dnsserver.New(serverCfg); err != nil {
 		return nil, err
 	}
 
-	d.at = netip.AddrPortFrom(c.Addrs[0], c.Port)
+	d.listenAddr = netip.AddrPortFrom(serverCfg.Addrs[0], serverCfg.Port)
 	d.corefile = &corefile.Applier{
-		Env:        host,
+		Env:        env,
 		Table:      d.table,
 		Server:     d.server,
 		Log:        cfg.Log,
@@ -132,7 +132,7 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 		return nil, fmt.Errorf("create the folder of node %s: %w", cfg.Node.Name, err)
 	}
 
-	if d.outlived() {
+	if d.canRestoreNames() {
 		d.restored = d.lastGood.Restore() && d.corefile.Problem() == ""
 	} else {
 		d.lastGood.RestoreCorefile()
@@ -140,8 +140,8 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 	return d, nil
 }
 
-// outlived reports whether the names that the last process has written are of use until the API has been read.
-func (d *DNS) outlived() bool {
+// canRestoreNames reports whether the names that the last process has written are of use until the API has been read.
+func (d *DNS) canRestoreNames() bool {
 	if d.cfg.Port != 0 {
 		return true // whoever can ask has the rules for Services, also from another program or on another node
 	}
@@ -155,11 +155,11 @@ func (d *DNS) outlived() bool {
 	return err == nil && programmed // the addresses of the last process still work
 }
 
-// host is what a Corefile cannot know of this machine.
-func (d *DNS) host() corefile.Environment {
+// corefileEnv is what a Corefile cannot know of this machine.
+func (d *DNS) corefileEnv() corefile.Environment {
 	resolvers := forward.Rule{Zone: ".", Upstreams: d.cfg.Upstreams, PreferUDP: true}
 	if len(d.cfg.Upstreams) == 0 {
-		resolvers.ResolvConf = resolvConf
+		resolvers.ResolvConf = resolvConfPath
 	}
 	return corefile.Environment{
 		Domain:          d.cfg.Zone.Domain,
@@ -175,9 +175,9 @@ func (d *DNS) publishers() []apply.Publisher {
 	return []apply.Publisher{d.corefile, d.table, d.lastGood}
 }
 
-// configured returns an error until the server has a Corefile, from the API or from the last process. Without it, the
+// checkConfigured returns an error until the server has a Corefile, from the API or from the last process. Without it, the
 // server would ignore its acl, and send the names of private zones to the wrong upstreams.
-func (d *DNS) configured() error {
+func (d *DNS) checkConfigured() error {
 	if ready, reason := d.table.Ready(); d.cfg.InPod && !d.restored && !ready {
 		return errors.New(reason) // a container that has restarted may still be an endpoint
 	}
@@ -210,7 +210,7 @@ func (d *DNS) saveNames(ctx context.Context) error {
 
 // ValidateCorefile returns the problems of a Corefile.
 func (d *DNS) ValidateCorefile(c *model.DNSConfig) []model.DNSProblem {
-	return corefile.Validate(c, d.host())
+	return corefile.Validate(c, d.corefileEnv())
 }
 
 // RequestCount counts the queries over UDP and the connections over TCP.

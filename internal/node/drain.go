@@ -16,28 +16,28 @@ func (n *Node) openDrainer() {
 		c.Tables = append(c.Tables, n.ingress.BackendConns())
 	}
 
-	if n.proxy != nil {
+	if n.dataplane != nil {
 		r := reset.New(reset.Config{
 			Netns:         n.netns,
-			Dataplane:     n.proxy,
+			Dataplane:     n.dataplane,
 			Excluded:      n.cfg.ExcludedServices,
 			ReportProblem: func(problem string) { n.cfg.Board.SetNote(n.Name(), n.drainer.Name(), problem) },
 		})
 
 		c.Tables = append(c.Tables, r)
-		n.run("resets", r.Run)
+		n.addComponent("resets", r.Run)
 
-		inherited, err := reset.OpenInherited(n.netns, n.proxy)
+		inherited, err := reset.OpenInherited(n.netns, n.dataplane)
 		if err != nil {
 			n.cfg.Log.Warn("cannot read which connections belong to deleted Services; they may be reset", "error", err)
 		}
 
 		c.Inherited = inherited
-		n.run("inherited connections", inherited.Run)
+		n.addComponent("inherited connections", inherited.Run)
 	}
 
 	n.drainer = drainer.New(c)
-	n.run("drain", n.drainer.Run)
+	n.addComponent("drain", n.drainer.Run)
 }
 
 // Ending returns when the node ends a connection, if nothing changes.
@@ -49,14 +49,14 @@ func (n *Node) Ending(c model.Connection) model.ScheduledClose {
 }
 
 // Ended returns the flows that the node has ended lately, the oldest first.
-func (n *Node) Ended() (all []flows.ConntrackEntry) {
+func (n *Node) Ended() (entries []flows.ConntrackEntry) {
 	if n.drainer == nil {
 		return nil
 	}
 
 	for _, e := range n.drainer.History() {
 		if e.Frontend.IsValid() {
-			all = append(all, flows.ConntrackEntry{
+			entries = append(entries, flows.ConntrackEntry{
 				Protocol:   e.Protocol,
 				Client:     e.Client,
 				To:         e.Frontend,
@@ -69,5 +69,5 @@ func (n *Node) Ended() (all []flows.ConntrackEntry) {
 			})
 		}
 	}
-	return all
+	return entries
 }

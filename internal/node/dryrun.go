@@ -16,8 +16,8 @@ var (
 	_ = []apply.Resetter{(*kernel.Applier)(nil), (*dns.Table)(nil), (*corefile.Applier)(nil)}
 )
 
-// planner runs the plans of this node, to find the objects for which they panic.
-func (n *Node) planner() model.Planner {
+// dryRunPlanner runs the plans of this node, to find the objects for which they panic.
+func (n *Node) dryRunPlanner() model.Planner {
 	if d := n.cfg.DNS; d != nil {
 		return dryrun.NewPlanner(dryrun.Config{PlanDNS: d.table.DryRun, CheckCorefile: d.ValidateCorefile})
 	}

@@ -13,9 +13,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// openPassing prepares the relay and direct server return, which pass packets to other nodes. Their rules stay after
+// openRelayAndDSR prepares the relay and direct server return, which pass packets to other nodes. Their rules stay after
 // Close.
-func (n *Node) openPassing() (*relay.Relay, error) {
+func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	cfg := n.cfg
 	var commit func(*nfnl.Batch) error
 	if cfg.Dataplane != nil {
@@ -33,8 +33,8 @@ func (n *Node) openPassing() (*relay.Relay, error) {
 		return nil, err
 	}
 
-	n.close = append(n.close, path.Close)
-	n.run("path to other nodes", path.Run)
+	n.closers = append(n.closers, path.Close)
+	n.addComponent("path to other nodes", path.Run)
 
 	// A node that is added to `minato up` is new, although its process takes over from another one.
 	existed, err := kernel.HasTables(n.netns)
@@ -48,30 +48,30 @@ func (n *Node) openPassing() (*relay.Relay, error) {
 		Addr:           cfg.Node.Addrs[0],
 		Path:           path,
 		HasPredecessor: existed && cfg.Sockets.HasPredecessor(),
-		Warn:           n.warn("RelayUnavailable"),
+		Warn:           n.eventRecorder("RelayUnavailable"),
 		Log:            cfg.Log,
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	n.close = append(n.close, r.Close)
+	n.closers = append(n.closers, r.Close)
 
-	n.direct, err = dsr.New(dsr.Config{
+	n.dsr, err = dsr.New(dsr.Config{
 		Node:            cfg.Node,
 		Commit:          commit,
 		Path:            path,
 		SendsHeartbeats: cfg.LoadBalancer.SetSupportsDSR != nil,
 		PredecessorDone: cfg.Sockets.PredecessorDone(),
-		Warn:            n.warn("DirectServerReturnUnavailable"),
+		Warn:            n.eventRecorder("DirectServerReturnUnavailable"),
 		Log:             cfg.Log,
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	n.close = append(n.close, n.direct.Close)
-	n.serve(n.direct.Name(), n.direct.Run)
+	n.closers = append(n.closers, n.dsr.Close)
+	n.addServer(n.dsr.Name(), n.dsr.Run)
 	return r, nil
 }
 
@@ -83,24 +83,24 @@ func (n *Node) reportObstacle(obstacle string) {
 			"connections end when their IP moves to it: " + obstacle
 		n.cfg.Log.Warn("cannot pass packets to other nodes", "reason", obstacle)
 	}
-	n.cfg.Board.SetNote(n.Name(), n.direct.Name(), note)
+	n.cfg.Board.SetNote(n.Name(), n.dsr.Name(), note)
 }
 
 // DSRStatus says how the node spreads the connections to a TCP port, or why it does not.
 func (n *Node) DSRStatus(at netip.AddrPort) explain.DSR {
-	s, obstacle := n.spread(at)
+	s, obstacle := n.findDSRPort(at)
 	if s == nil {
 		return explain.DSR{FallbackReason: obstacle}
 	}
 	return explain.DescribeDSR(*s)
 }
 
-// spread returns nil unless the node has direct server return for a TCP port.
-func (n *Node) spread(at netip.AddrPort) (s *announce.DSRPort, obstacle string) {
-	if n.direct == nil {
+// findDSRPort returns nil unless the node has direct server return for a TCP port.
+func (n *Node) findDSRPort(at netip.AddrPort) (s *announce.DSRPort, obstacle string) {
+	if n.dsr == nil {
 		return nil, "it does not pass packets to other nodes"
 	}
-	all, obstacle := n.direct.DSRPorts(at.Addr())
+	all, obstacle := n.dsr.DSRPorts(at.Addr())
 	if i := slices.IndexFunc(all, func(s announce.DSRPort) bool { return s.AddrPort == at }); i >= 0 {
 		s = &all[i]
 	}

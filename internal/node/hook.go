@@ -7,15 +7,15 @@ import (
 	"minato/internal/model"
 )
 
-// hooked is a data path with Proxy.BeforeProgram.
-type hooked struct {
+// hookedDataplane is a data path with Proxy.BeforeProgram.
+type hookedDataplane struct {
 	*kernel.Applier
-	before func(*model.Snapshot)
+	beforeProgram func(*model.Snapshot)
 }
 
-func (h hooked) Program(ctx context.Context, next *model.Snapshot) (map[model.ServiceName]error, error) {
-	if h.before != nil {
-		h.before(next)
+func (h hookedDataplane) Program(ctx context.Context, next *model.Snapshot) (map[model.ServiceName]error, error) {
+	if h.beforeProgram != nil {
+		h.beforeProgram(next)
 	}
 	return h.Applier.Program(ctx, next)
 }

@@ -9,33 +9,33 @@ import (
 	"minato/internal/model"
 )
 
-// members is an apply.Publisher that knows the addresses of the cluster's nodes and pods.
-type members struct {
-	shown  *model.Snapshot
-	ranges atomic.Pointer[ranges]
+// clusterClients is an apply.Publisher that knows the addresses of the cluster's nodes and pods.
+type clusterClients struct {
+	lastSnapshot *model.Snapshot
+	ranges       atomic.Pointer[prefixSet]
 }
 
-// newMembers makes members that know one node, until the API tells more.
-func newMembers(n model.Node) *members {
-	m := &members{}
-	m.ranges.Store(rangesOf(n.Addrs, n.PodCIDRs))
+// newClusterClients makes members that know one node, until the API tells more.
+func newClusterClients(n model.Node) *clusterClients {
+	m := &clusterClients{}
+	m.ranges.Store(newPrefixSet(n.Addrs, n.PodCIDRs))
 	return m
 }
 
 // Name is the component's name in reports.
-func (*members) Name() string { return "dns clients" }
+func (*clusterClients) Name() string { return "dns clients" }
 
 // Withdraw does nothing: the pods of a node that has left may still ask.
-func (*members) Withdraw(context.Context, *model.Snapshot) error { return nil }
+func (*clusterClients) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
 // Publish learns the nodes of next, if they have changed.
-func (m *members) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
+func (m *clusterClients) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
 	if !next.Complete {
 		return nil
 	}
 
-	changed := model.Diff(m.shown, next).NodeAddrsChanged() || !slices.Equal(clusterCIDRs(m.shown), clusterCIDRs(next))
-	m.shown = next
+	changed := model.Diff(m.lastSnapshot, next).NodeAddrsChanged() || !slices.Equal(clusterCIDRs(m.lastSnapshot), clusterCIDRs(next))
+	m.lastSnapshot = next
 	if !changed {
 		return nil
 	}
@@ -46,7 +46,7 @@ func (m *members) Publish(_ context.Context, next *model.Snapshot, _ func(model.
 		addrs, pods = append(addrs, n.Addrs...), append(pods, n.PodCIDRs...)
 	}
 
-	m.ranges.Store(rangesOf(addrs, pods))
+	m.ranges.Store(newPrefixSet(addrs, pods))
 	return nil
 }
 
@@ -58,21 +58,21 @@ func clusterCIDRs(s *model.Snapshot) []netip.Prefix {
 	return s.Node.Proxy.ClusterCIDRs
 }
 
-// has reports whether an address belongs to a node or to a pod. It may be called at any time.
-func (m *members) has(a netip.Addr) bool { return m.ranges.Load().contain(a) }
+// contains reports whether an address belongs to a node or to a pod. It may be called at any time.
+func (m *clusterClients) contains(a netip.Addr) bool { return m.ranges.Load().contains(a) }
 
-// ranges are any number of address ranges. Finding an address takes a few lookups: one for each length of a prefix.
-type ranges struct {
-	lengths []int
-	all     map[netip.Prefix]bool
+// prefixSet are any number of address ranges. Finding an address takes a few lookups: one for each length of a prefix.
+type prefixSet struct {
+	prefixLengths []int
+	prefixes      map[netip.Prefix]bool
 }
 
-func rangesOf(addrs []netip.Addr, prefixes []netip.Prefix) *ranges {
-	r := &ranges{all: make(map[netip.Prefix]bool, len(addrs)+len(prefixes))}
+func newPrefixSet(addrs []netip.Addr, prefixes []netip.Prefix) *prefixSet {
+	r := &prefixSet{prefixes: make(map[netip.Prefix]bool, len(addrs)+len(prefixes))}
 	add := func(p netip.Prefix) {
-		r.all[p.Masked()] = true
-		if !slices.Contains(r.lengths, p.Bits()) {
-			r.lengths = append(r.lengths, p.Bits())
+		r.prefixes[p.Masked()] = true
+		if !slices.Contains(r.prefixLengths, p.Bits()) {
+			r.prefixLengths = append(r.prefixLengths, p.Bits())
 		}
 	}
 
@@ -86,9 +86,9 @@ func rangesOf(addrs []netip.Addr, prefixes []netip.Prefix) *ranges {
 	return r
 }
 
-func (r *ranges) contain(a netip.Addr) bool {
-	return slices.ContainsFunc(r.lengths, func(bits int) bool {
+func (r *prefixSet) contains(a netip.Addr) bool {
+	return slices.ContainsFunc(r.prefixLengths, func(bits int) bool {
 		p, err := a.Prefix(bits) // an error if an IPv4 address has fewer bits
-		return err == nil && r.all[p]
+		return err == nil && r.prefixes[p]
 	})
 }

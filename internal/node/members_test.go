@@ -13,11 +13,11 @@ func TestNodesAndPodsAreMembers(t *testing.T) {
 			PodCIDRs: []netip.Prefix{netip.MustParsePrefix(pods)}}
 	}
 	one, two := node("one", "203.0.113.1", "2001:db8:1::/64"), node("two", "2001:db8::2", "198.51.100.0/24")
-	m := newMembers(*one)
+	m := newClusterClients(*one)
 	expect := func(when string, want map[string]bool) {
 		t.Helper()
 		for addr, is := range want {
-			if got := m.has(netip.MustParseAddr(addr)); got != is {
+			if got := m.contains(netip.MustParseAddr(addr)); got != is {
 				t.Errorf("%s: %s is a member: %t", when, addr, got)
 			}
 		}

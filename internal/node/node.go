@@ -132,24 +132,24 @@ type Node struct {
 	cfg        Config
 	netns      netns.NS
 	components []component
-	close      []func() error
+	closers    []func() error
 	muted      atomic.Bool
 
-	proxy    *kernel.Applier
-	drainer  *drainer.Drainer
-	loopback *localhost.Server
-	speakers []*lan.Speaker
-	bgp      *bgp.Speaker
-	direct   *dsr.Applier
-	ingress  *proxy.Server
-	health   *healthserver.Server
+	dataplane *kernel.Applier
+	drainer   *drainer.Drainer
+	loopback  *localhost.Server
+	speakers  []*lan.Speaker
+	bgp       *bgp.Speaker
+	dsr       *dsr.Applier
+	ingress   *proxy.Server
+	health    *healthserver.Server
 }
 
 // component runs as long as the Node. One that serves clients runs until the next process has taken over.
 type component struct {
-	name   string
-	serves bool
-	run    func(context.Context) error
+	name          string
+	servesClients bool
+	run           func(context.Context) error
 }
 
 // New makes a Node, and starts nothing of it.
@@ -158,15 +158,15 @@ func New(cfg Config) (*Node, error) {
 	if cfg.RecordWarning == nil {
 		n.cfg.RecordWarning = func(model.ServiceName, string, string) {}
 	}
-	if err := n.connect(); err != nil {
+	if err := n.buildComponents(); err != nil {
 		n.Close()
 		return nil, err
 	}
 	return n, nil
 }
 
-// connect makes the parts, and the loop that brings each snapshot to them.
-func (n *Node) connect() error {
+// buildComponents makes the parts, and the loop that brings each snapshot to them.
+func (n *Node) buildComponents() error {
 	cfg := &n.cfg
 	progress := new(apply.Progress)
 	metrics := append([]prometheus.Collector{cfg.Board.Collector(cfg.Node.Name),
@@ -177,14 +177,14 @@ func (n *Node) connect() error {
 	if d := cfg.DNS; d != nil {
 		d.corefile.ReportDifferences = func(text string) { cfg.Board.SetNote(cfg.Node.Name, d.corefile.Name(), text) }
 		publishers = append(publishers, d.publishers()...)
-		if d.members != nil {
-			publishers = append(publishers, d.members)
+		if d.clients != nil {
+			publishers = append(publishers, d.clients)
 		}
 		metrics = append(metrics, d.server)
 	}
 
 	if cfg.LoadBalancer != nil {
-		announcers, err := n.announcers()
+		announcers, err := n.openLANAnnouncers()
 		if err != nil {
 			return err
 		}
@@ -200,23 +200,23 @@ func (n *Node) connect() error {
 	}
 
 	if cfg.Dataplane != nil {
-		if err := n.openProxy(); err != nil {
+		if err := n.openDataplane(); err != nil {
 			return err
 		}
-		programmers, metrics = append(programmers, hooked{n.proxy, cfg.Dataplane.BeforeProgram}), append(metrics, n.proxy)
+		programmers, metrics = append(programmers, hookedDataplane{n.dataplane, cfg.Dataplane.BeforeProgram}), append(metrics, n.dataplane)
 	}
 
-	if n.direct != nil {
-		programmers = append(programmers, n.direct)
+	if n.dsr != nil {
+		programmers = append(programmers, n.dsr)
 	}
 
 	if cfg.Dataplane != nil && cfg.Dataplane.Settings != nil {
-		openings, err := firewall.New(n.netns, n.proxy.Commit, cfg.Log)
+		openings, err := firewall.New(n.netns, n.dataplane.Commit, cfg.Log)
 		if err != nil {
 			return err
 		}
-		n.close, publishers = append(n.close, openings.Close), append(publishers, openings)
-		n.run("firewall", openings.Run)
+		n.closers, publishers = append(n.closers, openings.Close), append(publishers, openings)
+		n.addComponent("firewall", openings.Run)
 	}
 
 	if cfg.Dataplane != nil || cfg.Ingress != nil {
@@ -248,13 +248,13 @@ func (n *Node) connect() error {
 	})
 
 	n.health = health
-	n.serve("health checks", health.Run)
+	n.addServer("health checks", health.Run)
 	publishers = append(publishers, health)
 	if n.loopback != nil {
 		publishers = append(publishers, n.loopback)
 	}
 
-	n.run("data path", apply.New(apply.Config{
+	n.addComponent("data path", apply.New(apply.Config{
 		Source:      cfg.Source,
 		Node:        cfg.Node,
 		Board:       cfg.Board,
@@ -262,67 +262,69 @@ func (n *Node) connect() error {
 		Progress:    progress,
 		Programmers: programmers,
 		Publishers:  publishers,
-		Plan:        n.planner(),
+		Plan:        n.dryRunPlanner(),
 		Paused:      n.muted.Load,
 	}).Run)
 	return nil
 }
 
-func (n *Node) run(name string, f func(context.Context) error) {
+func (n *Node) addComponent(name string, f func(context.Context) error) {
 	n.components = append(n.components, component{name, false, f})
 }
 
-func (n *Node) serve(name string, f func(context.Context) error) {
+func (n *Node) addServer(name string, f func(context.Context) error) {
 	n.components = append(n.components, component{name, true, f})
 }
 
-// openProxy opens the data path. Close leaves its table in the kernel, so that connections continue.
-func (n *Node) openProxy() (err error) {
-	p := n.cfg.Dataplane
-	n.cfg.Node.Proxy = p.Settings
-	n.proxy, err = kernel.Open(kernel.Config{
+// openDataplane opens the data path. Close leaves its table in the kernel, so that connections continue.
+func (n *Node) openDataplane() (err error) {
+	cfg := n.cfg.Dataplane
+	n.cfg.Node.Proxy = cfg.Settings
+	n.dataplane, err = kernel.Open(kernel.Config{
 		Netns:               n.netns,
-		ServiceCIDRs:        p.ServiceCIDRs,
-		IPv4Only:            p.IPv4Only,
-		MaxAffinityClients:  p.MaxAffinityClients,
-		NodePortsOnAllAddrs: p.Settings != nil,
-		ConntrackLimits:     p.Conntrack,
+		ServiceCIDRs:        cfg.ServiceCIDRs,
+		IPv4Only:            cfg.IPv4Only,
+		MaxAffinityClients:  cfg.MaxAffinityClients,
+		NodePortsOnAllAddrs: cfg.Settings != nil,
+		ConntrackLimits:     cfg.Conntrack,
 		Log:                 n.cfg.Log,
 	})
 	if err != nil {
 		return err
 	}
 
-	n.close = append(n.close, n.proxy.Close)
-	if err := n.proxy.CheckKernelSupport(); err != nil {
+	n.closers = append(n.closers, n.dataplane.Close)
+	if err := n.dataplane.CheckKernelSupport(); err != nil {
 		return err
 	}
 
-	n.proxy.SetExcluded(slices.Collect(maps.Keys(n.cfg.ExcludedServices))...)
-	n.run("flows", n.proxy.Run)
-	if p.LocalhostNodePorts {
+	n.dataplane.SetExcluded(slices.Collect(maps.Keys(n.cfg.ExcludedServices))...)
+	n.addComponent("flows", n.dataplane.Run)
+	if cfg.LocalhostNodePorts {
 		n.loopback = localhost.New(localhost.Config{Netns: n.netns, Sockets: n.cfg.Sockets, Log: n.cfg.Log})
-		n.serve("NodePorts at the loopback", n.loopback.Run)
+		n.addServer("NodePorts at the loopback", n.loopback.Run)
 	}
 	return nil
 }
 
 // SetServiceCIDRs replaces the ranges that the data path guards. The node must have a Proxy.
-func (n *Node) SetServiceCIDRs(ranges []netip.Prefix) error { return n.proxy.SetServiceCIDRs(ranges) }
+func (n *Node) SetServiceCIDRs(ranges []netip.Prefix) error {
+	return n.dataplane.SetServiceCIDRs(ranges)
+}
 
 // Commit commits a change of another table; see kernel.Applier.Commit. The node must have a Proxy.
-func (n *Node) Commit(b *nfnl.Batch) error { return n.proxy.Commit(b) }
+func (n *Node) Commit(b *nfnl.Batch) error { return n.dataplane.Commit(b) }
 
-// announcers make the addresses of load balancers known on the node's links. Where these can move to another node, a
+// openLANAnnouncers make the addresses of load balancers known on the node's links. Where these can move to another node, a
 // relay keeps their connections open; its rules stay after Close.
-func (n *Node) announcers() (all []apply.Publisher, err error) {
+func (n *Node) openLANAnnouncers() (announcers []apply.Publisher, err error) {
 	cfg := n.cfg
 	if !cfg.LoadBalancer.SingleNode {
-		r, err := n.openPassing()
+		r, err := n.openRelayAndDSR()
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, r)
+		announcers = append(announcers, r)
 	}
 
 	for _, addr := range []netip.Addr{cfg.Node.Addr(false), cfg.Node.Addr(true)} {
@@ -337,20 +339,20 @@ func (n *Node) announcers() (all []apply.Publisher, err error) {
 			ExtraAddrs:         cfg.Node.Addrs,
 			Log:                cfg.Log,
 			HasSuccessor:       cfg.Sockets.HasSuccessor,
-			OnConflict:         n.warn("AddressConflict"),
-			OnMissingInterface: n.warn("announceFailed"),
+			OnConflict:         n.eventRecorder("AddressConflict"),
+			OnMissingInterface: n.eventRecorder("announceFailed"),
 			IsNodeMAC:          cfg.LoadBalancer.IsNodeMAC,
 			MayHaveFailedOver:  cfg.LoadBalancer.MayHaveFailedOver,
 		}
 		if cfg.LoadBalancer.WarnOffSubnet {
-			c.OnOutsideSubnet = n.warn("AddressOutsideNetwork")
+			c.OnOutsideSubnet = n.eventRecorder("AddressOutsideNetwork")
 		}
 
 		s := lan.New(c)
-		n.speakers, all = append(n.speakers, s), append(all, s)
-		n.serve(s.Name()+" announcements", s.Run)
+		n.speakers, announcers = append(n.speakers, s), append(announcers, s)
+		n.addServer(s.Name()+" announcements", s.Run)
 	}
-	return all, nil
+	return announcers, nil
 }
 
 // openBGP makes the BGP speaker. Its sessions last until the next process is ready to open its own.
@@ -369,11 +371,11 @@ func (n *Node) openBGP() {
 	})
 
 	cfg.Board.SetBGPSessionSource(cfg.Node.Name, n.bgp.Sessions)
-	n.serve("BGP", n.bgp.Run)
+	n.addServer("BGP", n.bgp.Run)
 }
 
-// warn returns a function that records an Event about several Services.
-func (n *Node) warn(reason string) func([]model.ServiceName, string) {
+// eventRecorder returns a function that records an Event about several Services.
+func (n *Node) eventRecorder(reason string) func([]model.ServiceName, string) {
 	return func(services []model.ServiceName, text string) {
 		for _, s := range services {
 			n.cfg.RecordWarning(s, reason, text)
@@ -382,36 +384,36 @@ func (n *Node) warn(reason string) func([]model.ServiceName, string) {
 }
 
 func (n *Node) openIngress() error {
-	i := n.cfg.Ingress
-	certificate, err := proxy.LoadOrCreateCertificate(i.DefaultCertificateFile)
+	cfg := n.cfg.Ingress
+	certificate, err := proxy.LoadOrCreateCertificate(cfg.DefaultCertificateFile)
 	if err != nil {
 		return err
 	}
 
 	n.ingress, err = proxy.New(proxy.Config{
-		Settings:           i.Settings,
+		Settings:           cfg.Settings,
 		Netns:              n.netns,
 		Sockets:            n.cfg.Sockets,
 		Addrs:              n.cfg.Node.Addrs,
-		SharedNetns:        i.SharedNetns,
-		ProxyServicePorts:  i.ProxyServicePorts,
+		SharedNetns:        cfg.SharedNetns,
+		ProxyServicePorts:  cfg.ProxyServicePorts,
 		DefaultCertificate: certificate,
 		Log:                n.cfg.Log,
-		OnChange:           i.OnListenChange,
-		GracePeriod:        i.GracePeriod,
-		ClusterDomain:      i.ClusterDomain,
-		Nameservers:        i.Nameservers,
-		Pod:                i.Pod,
-		Spool:              i.Spool,
-		Budget:             i.Budget,
-		Dial:               i.Dial,
-		OnBackendFailure:   i.OnFailure,
+		OnChange:           cfg.OnListenChange,
+		GracePeriod:        cfg.GracePeriod,
+		ClusterDomain:      cfg.ClusterDomain,
+		Nameservers:        cfg.Nameservers,
+		Pod:                cfg.Pod,
+		Spool:              cfg.Spool,
+		Budget:             cfg.Budget,
+		Dial:               cfg.Dial,
+		OnBackendFailure:   cfg.OnFailure,
 	})
 	if err != nil {
 		return err
 	}
 
-	n.serve("ingress", n.ingress.Run)
+	n.addServer("ingress", n.ingress.Run)
 	return nil
 }
 
@@ -422,7 +424,7 @@ type StartFunc func(name string, f func(context.Context) error)
 // should run until the next process has taken over their sockets.
 func (n *Node) Start(run, serve StartFunc) {
 	for _, c := range n.components {
-		if c.serves {
+		if c.servesClients {
 			serve(c.name, c.run)
 		} else {
 			run(c.name, c.run)
@@ -432,7 +434,7 @@ func (n *Node) Start(run, serve StartFunc) {
 
 // Close closes what New has opened, after all components have ended. What the kernel was told stays in force.
 func (n *Node) Close() {
-	for _, f := range n.close {
+	for _, f := range n.closers {
 		_ = f()
 	}
 }

@@ -111,7 +111,7 @@ func TestANodeWithoutPartsAnswers(t *testing.T) {
 		t.Errorf("ports %v, known: %t, settled: %t, problems: %v", ports, known, n.IngressPortsKnown(), n.Problems())
 	}
 	for _, view := range []string{"nftables", "connections", "routes", "dns"} {
-		if _, err := n.show(view, model.ServiceName{}); err == nil {
+		if _, err := n.buildView(view, model.ServiceName{}); err == nil {
 			t.Errorf("it shows %s", view)
 		}
 	}

@@ -30,9 +30,9 @@ type Pod struct {
 	metrics  http.Handler
 	progress apply.Progress
 
-	complete atomic.Bool                              // everything has been read and applied, at least once
-	unready  atomic.Bool                              // see SetUnready
-	process  atomic.Pointer[corefile.ProcessSettings] // never nil
+	synced          atomic.Bool                              // everything has been read and applied, at least once
+	unready         atomic.Bool                              // see SetUnready
+	processSettings atomic.Pointer[corefile.ProcessSettings] // never nil
 }
 
 // NewPod makes a Pod, and starts nothing of it. The Config's Node has the pod's addresses and no name, because the
@@ -41,17 +41,17 @@ type Pod struct {
 func NewPod(cfg Config) (*Pod, error) {
 	n := &Node{cfg: cfg}
 	p := &Pod{node: n}
-	p.process.Store(new(corefile.ProcessSettings))
+	p.processSettings.Store(new(corefile.ProcessSettings))
 	metrics := prometheus.NewRegistry()
 	metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		cfg.Board.Collector(""), status.QuarantineCollector(cfg.Source.Current), status.BuildInfoCollector())
 	metrics.MustRegister(cfg.Collectors...)
 	var publishers []apply.Publisher
 	if d := cfg.DNS; d != nil {
-		publishers = append(d.publishers(), d.members)
+		publishers = append(d.publishers(), d.clients)
 		metrics.MustRegister(d.server)
-		n.serve("DNS", d.server.Run)
-		n.run("names on disk", d.saveNames)
+		n.addServer("DNS", d.server.Run)
+		n.addComponent("names on disk", d.saveNames)
 	} else if cfg.Ingress != nil {
 		if err := n.openIngress(); err != nil {
 			return nil, err
@@ -62,15 +62,15 @@ func NewPod(cfg Config) (*Pod, error) {
 	}
 
 	p.metrics = promhttp.HandlerFor(metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
-	n.serve("probes and metrics", p.serveHTTP)
-	n.run("data path", apply.New(apply.Config{
+	n.addServer("probes and metrics", p.serveHTTP)
+	n.addComponent("data path", apply.New(apply.Config{
 		Source:     cfg.Source,
 		Node:       cfg.Node,
 		Board:      cfg.Board,
 		Log:        cfg.Log,
 		Progress:   &p.progress,
-		Publishers: append(publishers, readiness{p}),
-		Plan:       n.planner(),
+		Publishers: append(publishers, readinessPublisher{p}),
+		Plan:       n.dryRunPlanner(),
 	}).Run)
 	return p, nil
 }
@@ -81,26 +81,26 @@ func (p *Pod) Start(run, serve StartFunc) { p.node.Start(run, serve) }
 // Node returns the part of the Pod that answers questions about its state. It has no Proxy.
 func (p *Pod) Node() *Node { return p.node }
 
-// readiness is the last apply.Publisher of a Pod.
-type readiness struct{ *Pod }
+// readinessPublisher is the last apply.Publisher of a Pod.
+type readinessPublisher struct{ *Pod }
 
-func (readiness) Name() string { return "readiness" }
+func (readinessPublisher) Name() string { return "readiness" }
 
-func (readiness) Withdraw(context.Context, *model.Snapshot) error { return nil }
+func (readinessPublisher) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
 // Publish waits for a valid Corefile, because a new pod has no earlier one. So a rollout keeps the pods that have.
-func (r readiness) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
+func (r readinessPublisher) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
 	complete := next.Complete
 	if r.node.ingress != nil {
 		complete = next.IngressesSynced && next.GatewayAPI.Synced
 	}
 	if d := r.node.cfg.DNS; d != nil {
 		process := d.corefile.ProcessSettings()
-		r.process.Store(&process)
+		r.processSettings.Store(&process)
 		complete = d.corefile.HasValidConfig()
 	}
 	if complete {
-		r.complete.Store(true)
+		r.synced.Store(true)
 	}
 	return nil
 }
@@ -109,9 +109,9 @@ func (r readiness) Publish(_ context.Context, next *model.Snapshot, _ func(model
 func (p *Pod) Ready() error {
 	d := p.node.cfg.DNS
 	switch {
-	case !p.complete.Load() && d != nil && d.corefile.Problem() != "":
+	case !p.synced.Load() && d != nil && d.corefile.Problem() != "":
 		return errInvalidCorefile
-	case !p.complete.Load():
+	case !p.synced.Load():
 		return errors.New("not all objects have been read from the API; see the log")
 	case d != nil:
 		if ok, reason := d.server.Ready(); !ok {
@@ -131,15 +131,15 @@ func (p *Pod) Ready() error {
 func (p *Pod) SetUnready(unready bool) { p.unready.Store(unready) }
 
 // Lameduck is how long the Corefile wants the Pod to go on after it is told to end.
-func (p *Pod) Lameduck() time.Duration { return p.process.Load().Lameduck }
+func (p *Pod) Lameduck() time.Duration { return p.processSettings.Load().Lameduck }
 
-// stuck is how long a change may wait before the liveness probe fails, as in kube-proxy.
-const stuck = time.Minute
+// livenessTimeout is how long a change may wait before the liveness probe fails, as in kube-proxy.
+const livenessTimeout = time.Minute
 
-// probes answers at the paths of the agent and of CoreDNS.
-func (p *Pod) probes() *http.ServeMux {
+// probeMux answers at the paths of the agent and of CoreDNS.
+func (p *Pod) probeMux() *http.ServeMux {
 	live := func(w http.ResponseWriter, _ *http.Request) {
-		if waiting, reached := p.progress.Times(); !reached.IsZero() && !waiting.IsZero() && time.Since(waiting) > stuck {
+		if waiting, reached := p.progress.Times(); !reached.IsZero() && !waiting.IsZero() && time.Since(waiting) > livenessTimeout {
 			http.Error(w, "changes are no longer applied", http.StatusServiceUnavailable)
 			return
 		}
@@ -186,14 +186,14 @@ func (p *Pod) httpAddresses() map[string]bool {
 		port = model.DNSMetricsPort
 	}
 
-	all := map[string]bool{":" + strconv.Itoa(model.HealthPort): false, net.JoinHostPort(host, strconv.Itoa(port)): true}
-	for _, address := range p.process.Load().HTTPAddrs {
+	addrs := map[string]bool{":" + strconv.Itoa(model.HealthPort): false, net.JoinHostPort(host, strconv.Itoa(port)): true}
+	for _, address := range p.processSettings.Load().HTTPAddrs {
 		_, number, _ := net.SplitHostPort(address) // package corefile has checked it
 		if number != strconv.Itoa(port) && number != strconv.Itoa(model.HealthPort) {
-			all[address] = host == ""
+			addrs[address] = host == ""
 		}
 	}
-	return all
+	return addrs
 }
 
 // serveHTTP follows httpAddresses until ctx ends. It keeps trying an address that cannot be opened.
@@ -204,15 +204,15 @@ func (p *Pod) serveHTTP(ctx context.Context) error {
 	open := map[string]context.CancelFunc{}
 	failed := map[string]bool{}
 	for {
-		wanted := p.httpAddresses()
+		desired := p.httpAddresses()
 		for address, stop := range open {
-			if _, ok := wanted[address]; !ok {
+			if _, ok := desired[address]; !ok {
 				stop()
 				delete(open, address)
 			}
 		}
 
-		for address, withMetrics := range wanted {
+		for address, withMetrics := range desired {
 			if open[address] != nil {
 				continue
 			}
@@ -229,7 +229,7 @@ func (p *Pod) serveHTTP(ctx context.Context) error {
 				continue
 			}
 
-			mux := p.probes()
+			mux := p.probeMux()
 			if withMetrics {
 				mux.Handle("/metrics", p.metrics)
 			}

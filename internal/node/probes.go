@@ -24,7 +24,7 @@ func (d *DNS) serveProbes(ctx context.Context) error {
 	if d.cfg.Port == 0 && !d.cfg.SharedNetns {
 		health, ready := http.NewServeMux(), http.NewServeMux()
 		health.HandleFunc("/health", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "OK") })
-		ready.HandleFunc("/ready", d.answerReady)
+		ready.HandleFunc("/ready", d.handleReady)
 		for _, addr := range d.cfg.Zone.Addrs {
 			servers.Go(func() { d.serveHTTP(ctx, netip.AddrPortFrom(addr, 8080), health) })
 			servers.Go(func() { d.serveHTTP(ctx, netip.AddrPortFrom(addr, 8181), ready) })
@@ -34,7 +34,7 @@ func (d *DNS) serveProbes(ctx context.Context) error {
 	return nil
 }
 
-func (d *DNS) answerReady(w http.ResponseWriter, _ *http.Request) {
+func (d *DNS) handleReady(w http.ResponseWriter, _ *http.Request) {
 	if ok, reason := d.server.Ready(); !ok {
 		http.Error(w, "kubernetes: "+reason, http.StatusServiceUnavailable)
 		return

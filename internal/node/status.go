@@ -64,11 +64,11 @@ func (n *Node) Problems() (all []ComponentProblem) {
 	if n.ingress != nil {
 		add("ingress proxy", n.ingress.Problem())
 	}
-	if n.proxy != nil {
-		add(n.proxy.Name(), n.proxy.AffinityWarning())
+	if n.dataplane != nil {
+		add(n.dataplane.Name(), n.dataplane.AffinityWarning())
 	}
-	if n.direct != nil {
-		add(n.direct.Name(), n.direct.Problem())
+	if n.dsr != nil {
+		add(n.dsr.Name(), n.dsr.Problem())
 	}
 
 	for _, s := range n.speakers {
@@ -78,11 +78,11 @@ func (n *Node) Problems() (all []ComponentProblem) {
 }
 
 // AnnouncedAddrs lists the load balancer addresses for which this node is chosen.
-func (n *Node) AnnouncedAddrs() (all []lan.AddressStatus) {
+func (n *Node) AnnouncedAddrs() (addrs []lan.AddressStatus) {
 	for _, s := range n.speakers {
-		all = append(all, s.Addresses()...)
+		addrs = append(addrs, s.Addresses()...)
 	}
-	return all
+	return addrs
 }
 
 // IngressPorts returns the ports of the HTTP proxy; they are 0 while it does not listen. known is false while the proxy
@@ -125,7 +125,7 @@ func (n *Node) WaitForRelease() {
 func (n *Node) ExplainInput() explain.World {
 	w := explain.World{
 		Snapshot:       n.cfg.Source.Current(),
-		NodeSearchPath: searchPath(resolvConf),
+		NodeSearchPath: readSearchPath(resolvConfPath),
 		ProxyService:   statuswriter.ProxyService,
 		Now:            time.Now(),
 	}
@@ -136,7 +136,7 @@ func (n *Node) ExplainInput() explain.World {
 	if d := n.cfg.DNS; d != nil {
 		w.Names = d.table.View()
 		w.Zone = d.cfg.Zone
-		w.ResolveUpstream = n.resolve
+		w.ResolveUpstream = n.resolveUpstream
 		w.Zone.Options.ExtraDomains = d.table.View().ExtraDomains()
 		w.DNSService = w.Zone.Service
 		w.LocalDNS = n.cfg.ExcludedServices[w.Zone.Service]
@@ -148,11 +148,11 @@ func (n *Node) ExplainInput() explain.World {
 // resolveTimeout is a little longer than the time that the DNS server gives its upstream servers.
 const resolveTimeout = 6 * time.Second
 
-// resolve asks the node's DNS as a pod does, for names that only upstream servers know.
-func (n *Node) resolve(name string) ([]netip.Addr, error) {
+// resolveUpstream asks the node's DNS as a pod does, for names that only upstream servers know.
+func (n *Node) resolveUpstream(name string) ([]netip.Addr, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), resolveTimeout)
 	defer cancel()
-	return dnsserver.LookupAddrs(ctx, n.netns, n.cfg.DNS.at, name)
+	return dnsserver.LookupAddrs(ctx, n.netns, n.cfg.DNS.listenAddr, name)
 }
 
 // UnannouncedReason says why the node cannot announce an address for which it is chosen; empty if it can.
@@ -177,21 +177,21 @@ func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.Kern
 		}
 	}
 
-	answer, pin, found, err := n.proxy.LookupInKernel(key, client)
-	held := explain.KernelState{
-		ObservedFrontend: heldBy(answer, found),
+	answer, pin, found, err := n.dataplane.LookupInKernel(key, client)
+	state := explain.KernelState{
+		ObservedFrontend: toObservedFrontend(answer, found),
 		Pin:              explain.AffinityPin{Backend: pin.Endpoint, TTL: pin.TTL},
 		Counted:          explain.Counters(answer.ConnectionCounts),
 		Node:             self,
 		Direct:           new(n.DSRStatus(f.Addr)),
 	}
 	if err == nil {
-		held.Old, err = n.drainer.OldBackends(f.Service)
+		state.Old, err = n.drainer.OldBackends(f.Service)
 	}
-	return held, err
+	return state, err
 }
 
-func heldBy(a kernel.LookupResult, found bool) nftables.ObservedFrontend {
+func toObservedFrontend(a kernel.LookupResult, found bool) nftables.ObservedFrontend {
 	return nftables.ObservedFrontend{
 		Found:      found,
 		Verdict:    a.Verdict,
@@ -202,9 +202,9 @@ func heldBy(a kernel.LookupResult, found bool) nftables.ObservedFrontend {
 	}
 }
 
-// searchPath returns the search path in a resolv.conf: the last "search" or "domain" counts (resolv.conf(5)). Without
+// readSearchPath returns the search path in a resolv.conf: the last "search" or "domain" counts (resolv.conf(5)). Without
 // the file it is empty.
-func searchPath(file string) (path []string) {
+func readSearchPath(file string) (path []string) {
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return nil
@@ -220,12 +220,12 @@ func searchPath(file string) (path []string) {
 
 // WriteView writes a view of how Services are programmed on the node: of all, or of the one that q selects.
 func (n *Node) WriteView(w io.Writer, view string, q controlsocket.Query) error {
-	only, err := show.ResolveService(n.Snapshot(), q)
+	service, err := show.ResolveService(n.Snapshot(), q)
 	if err != nil {
 		return err
 	}
 
-	v, err := n.show(view, only)
+	v, err := n.buildView(view, service)
 	switch {
 	case errors.Is(err, show.ErrUnknownView):
 		return fmt.Errorf("there is no %q to show; choose one of %s: %w", view, strings.Join(show.Views, ", "),
@@ -238,10 +238,10 @@ func (n *Node) WriteView(w io.Writer, view string, q controlsocket.Query) error 
 	return v.WriteText(w)
 }
 
-func (n *Node) show(view string, only model.ServiceName) (show.View, error) {
+func (n *Node) buildView(view string, service model.ServiceName) (show.View, error) {
 	absent := map[string]bool{
-		"nftables":    n.proxy == nil,
-		"connections": n.proxy == nil,
+		"nftables":    n.dataplane == nil,
+		"connections": n.dataplane == nil,
 		"routes":      n.ingress == nil,
 		"dns":         n.cfg.DNS == nil,
 	}
@@ -252,12 +252,12 @@ func (n *Node) show(view string, only model.ServiceName) (show.View, error) {
 	w := show.World{
 		Snapshot:          n.Snapshot(),
 		NodeLocalServices: n.cfg.ExcludedServices,
-		Connections:       n.connections,
+		Connections:       n.connectionCounters,
 		Sessions:          n.cfg.Board.BGPSessions(),
 		DSR:               n.DSRStatus,
 		KernelState: func(k nftables.Key) (nftables.ObservedFrontend, error) {
-			answer, _, found, err := n.proxy.LookupInKernel(k, netip.Addr{})
-			return heldBy(answer, found), err
+			answer, _, found, err := n.dataplane.LookupInKernel(k, netip.Addr{})
+			return toObservedFrontend(answer, found), err
 		},
 	}
 
@@ -265,7 +265,7 @@ func (n *Node) show(view string, only model.ServiceName) (show.View, error) {
 	if n.cfg.DNS != nil {
 		w.Names = n.cfg.DNS.table.View()
 	}
-	return show.NewView(view, w, only)
+	return show.NewView(view, w, service)
 }
 
 // RoutePlan returns what the node's HTTP proxy does now; nil if it has none.
@@ -278,17 +278,17 @@ func (n *Node) RoutePlan() *route.Plan {
 
 // Diff compares the node's kernel with the plan.
 func (n *Node) Diff(ctx context.Context) ([]string, error) {
-	lines, err := n.proxy.Diff(ctx)
-	if err != nil || n.direct == nil {
+	lines, err := n.dataplane.Diff(ctx)
+	if err != nil || n.dsr == nil {
 		return lines, err
 	}
-	more, err := n.direct.Diff()
+	more, err := n.dsr.Diff()
 	return append(lines, more...), err
 }
 
-// connections reads the kernel's connection counters.
-func (n *Node) connections(only model.ServiceName) ([]show.ConnectionCounters, error) {
-	pools, err := n.proxy.ReadConnectionCounts(only)
+// connectionCounters reads the kernel's connection counters.
+func (n *Node) connectionCounters(service model.ServiceName) ([]show.ConnectionCounters, error) {
+	pools, err := n.dataplane.ReadConnectionCounts(service)
 	rows := []show.ConnectionCounters{}
 	for _, p := range pools {
 		r := show.ConnectionCounters{
@@ -331,7 +331,7 @@ func (n *Node) Flows(ctx context.Context, yield func(flows.ConntrackEntry) error
 			var stop error
 			err := conn.Flows(family, uint8(protocol), func(f nfnl.Flow) {
 				if stop == nil {
-					stop = yield(n.tracked(f))
+					stop = yield(n.toConntrackEntry(f))
 				}
 			})
 			if err := errors.Join(ctx.Err(), stop, err); err != nil {
@@ -345,16 +345,16 @@ func (n *Node) Flows(ctx context.Context, yield func(flows.ConntrackEntry) error
 // WatchFlows calls yield for every connection that begins ("new") or ends ("end"), until ctx ends; then it returns nil.
 // It calls missed when events were lost.
 func (n *Node) WatchFlows(ctx context.Context, yield func(event string, t flows.ConntrackEntry), missed func()) error {
-	err := nfnl.WatchFlows(ctx, n.netns, func(f nfnl.Flow) { yield("new", n.tracked(f)) },
-		func(f nfnl.Flow) { yield("end", n.tracked(f)) }, missed)
+	err := nfnl.WatchFlows(ctx, n.netns, func(f nfnl.Flow) { yield("new", n.toConntrackEntry(f)) },
+		func(f nfnl.Flow) { yield("end", n.toConntrackEntry(f)) }, missed)
 	if err != nil {
 		return fmt.Errorf("node %s: %w", n.Name(), err)
 	}
 	return nil
 }
 
-func (n *Node) tracked(f nfnl.Flow) flows.ConntrackEntry {
-	spread, _ := n.spread(f.Dst)
+func (n *Node) toConntrackEntry(f nfnl.Flow) flows.ConntrackEntry {
+	spread, _ := n.findDSRPort(f.Dst)
 	return flows.ConntrackEntry{
 		Protocol:   model.Protocol(f.Protocol),
 		Client:     f.Src,
