@@ -27,80 +27,72 @@ import (
 // resolvConfPath lists the resolvers of this machine.
 const resolvConfPath = "/etc/resolv.conf"
 
-// DNSConfig is what the DNS of a node works with. Port, Clients, Upstreams and Shared may be left out, and so may
-// PodExists and PodsSynced.
+// DNSConfig configures the DNS server of a node. Node, Sockets, Log and Zone are required.
 type DNSConfig struct {
-	Node    model.Node // its Name and its namespace; with Port also its Addrs and PodCIDRs
+	Node    model.Node // only Name and Netns are used; with Port also Addrs and PodCIDRs
 	Sockets *handover.Set
 	Log     *slog.Logger
 
 	Zone dns.Zone // the cluster's own names
-	// Port makes the server an endpoint of the DNS Service: it answers at the node's own addresses, on this port. 0: it
-	// answers at the Service's addresses, the zone's Addrs, on port 53.
+	// Port, if set, makes the server an endpoint of the DNS Service, which listens on this port of the node's own
+	// addresses. If it is 0, the server listens on port 53 of the Service's ClusterIPs (Zone.Addrs).
 	Port uint16
-	// whose questions are answered; none: everybody's. With Port, nodes and pods may always ask
+	// AllowedClients restricts who may send queries; empty allows everyone. With Port, nodes and pods are always allowed.
 	AllowedClients []netip.Prefix
-	Upstreams      []netip.AddrPort // know all other names; none: those in this machine's resolv.conf
-	HostAddrs      []netip.Addr     // of model.HostDNSName; none: that name is forwarded
-	SharedNetns    bool             // other programs may want port 53 in the namespace too
-	StateFile      string           // keeps the names for the next process; empty: they are not kept
-	InPod          bool             // Node stands for an ordinary pod, see NewPod
+	Upstreams      []netip.AddrPort // resolvers for all other names; empty: those in resolv.conf
+	HostAddrs      []netip.Addr     // the addresses of model.HostDNSName; empty: forward that name
+	SharedNetns    bool             // other processes in the namespace may need port 53 too
+	StateFile      string           // where to save the records for the next process; may be empty
+	InPod          bool             // the server runs in an ordinary pod; see NewPod
 
-	PodExists  func(namespace, addr string) bool // whether a pod of the namespace has the address
-	PodsSynced func() bool                       // whether PodExists knows the pods yet
+	PodExists  func(namespace, addr string) bool // reports whether a pod in the namespace has the IP
+	PodsSynced func() bool                       // reports whether PodExists has finished its initial sync
 }
 
-// DNS answers questions on a node. It is made before the Node, because it works without an API: after a crash, the pods
-// are still there and ask, and they get the names that the last process knew.
+// DNS is the DNS server of a node. It is created before the Node, because it works without the API: after a crash, pods
+// keep sending queries, and get the records that the previous process saved.
 type DNS struct {
 	cfg        DNSConfig
-	listenAddr netip.AddrPort  // where it answers, among others
+	listenAddr netip.AddrPort  // the first of the addresses that it listens on
 	clients    *clusterClients // nil without a Port
 	table      *dns.Table
 	server     *dnsserver.Server
 	corefile   *corefile.Applier
 	lastGood   *lastgood.Store
-	restored   bool // it has the names and the Corefile of the last process
+	restored   bool // the records and the Corefile of the previous process were loaded
 }
 
-// NewDNS makes the DNS of a node.
+// NewDNS creates the DNS server of a node, and restores its saved state. It does not start the server.
 func NewDNS(cfg DNSConfig) (*DNS, error) {
 	d := &DNS{cfg: cfg}
 	ns := netns.FromPath(cfg.Node.Netns)
 	env := d.corefileEnv()
 	defaults := directive.Settings{LogErrors: true, Forward: []forward.Rule{env.Resolvers}}
+
 	var err error
-	if d.table, err = dns.NewTable(cfg.Zone); err != nil {
+	d.table, err = dns.NewTable(cfg.Zone)
+	if err != nil {
 		return nil, err
 	}
 
 	serverCfg := dnsserver.Config{
-		Netns: ns,
-
-		Addrs: cfg.Zone.Addrs,
-
-		Port: 53,
-
-		Table: d.table,
-
-		Log: cfg.Log,
-
-		Handover: cfg.Sockets,
-
-		SharedNetns: cfg.SharedNetns,
-		MetricsPort: 9153,
-
-		AllowedClients: cfg.AllowedClients,
-
-		Settings: defaults,
-
-		HostAddrs: cfg.HostAddrs,
-
+		Netns:           ns,
+		Addrs:           cfg.Zone.Addrs,
+		Port:            53,
+		Table:           d.table,
+		Log:             cfg.Log,
+		Handover:        cfg.Sockets,
+		SharedNetns:     cfg.SharedNetns,
+		MetricsPort:     9153,
+		AllowedClients:  cfg.AllowedClients,
+		Settings:        defaults,
+		HostAddrs:       cfg.HostAddrs,
 		CheckConfigured: d.checkConfigured,
-		// the host cannot reach these ranges; other upstreams are asked from its namespace
+		// The host cannot reach these ranges. All other upstreams are queried from its namespace.
 		ClusterCIDRs: cfg.Zone.ReverseCIDRs,
 	}
-	if cfg.Port != 0 { // the LAN can reach the node's addresses; metrics are among those of the node
+	if cfg.Port != 0 {
+		// The LAN can reach the node's addresses, so clients are checked. The node serves the metrics.
 		d.clients = newClusterClients(cfg.Node)
 		serverCfg.Addrs = cfg.Node.Addrs
 		serverCfg.AddrsExist = true
@@ -109,7 +101,8 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 		serverCfg.IsClusterClient = d.clients.contains
 	}
 
-	if d.server, err = dnsserver.New(serverCfg); err != nil {
+	d.server, err = dnsserver.New(serverCfg)
+	if err != nil {
 		return nil, err
 	}
 
@@ -140,22 +133,23 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 	return d, nil
 }
 
-// canRestoreNames reports whether the names that the last process has written are of use until the API has been read.
+// canRestoreNames reports whether the records that the previous process saved are safe to serve until the initial sync.
 func (d *DNS) canRestoreNames() bool {
 	if d.cfg.Port != 0 {
-		return true // whoever can ask has the rules for Services, also from another program or on another node
+		return true // any client that reaches the server also has rules for Services, from minato or another proxy
 	}
 	if d.cfg.Sockets.HasPredecessor() {
-		return false // the last process knows more, and answers until this one has read the API
+		return false // the previous process is more up to date, and answers until this one has synced
 	}
+
 	programmed, err := kernel.HasTables(netns.FromPath(d.cfg.Node.Netns))
 	if err != nil {
 		d.cfg.Log.Warn("cannot read nftables; no names are known until the API is up", "error", err)
 	}
-	return err == nil && programmed // the addresses of the last process still work
+	return err == nil && programmed // the saved ClusterIPs are still programmed
 }
 
-// corefileEnv is what a Corefile cannot know of this machine.
+// corefileEnv returns the facts about this machine that are needed to interpret a Corefile.
 func (d *DNS) corefileEnv() corefile.Environment {
 	resolvers := forward.Rule{Zone: ".", Upstreams: d.cfg.Upstreams, PreferUDP: true}
 	if len(d.cfg.Upstreams) == 0 {
@@ -169,16 +163,17 @@ func (d *DNS) corefileEnv() corefile.Environment {
 	}
 }
 
-// publishers lists the parts that follow the snapshots. The Corefile comes first, because new options make the table
-// compute all its names again: a start would hold them twice.
+// publishers returns the components that receive each snapshot. The Corefile comes first: new options make the table
+// recompute all records, so in any other order a start would hold them twice in memory.
 func (d *DNS) publishers() []apply.Publisher {
 	return []apply.Publisher{d.corefile, d.table, d.lastGood}
 }
 
-// checkConfigured returns an error until the server has a Corefile, from the API or from the last process. Without it, the
-// server would ignore its acl, and send the names of private zones to the wrong upstreams.
+// checkConfigured returns an error until the server has a Corefile, from the API or from the previous process. Without
+// one, the server would ignore its acl, and send queries for private zones to the wrong upstreams.
 func (d *DNS) checkConfigured() error {
-	if ready, reason := d.table.Ready(); d.cfg.InPod && !d.restored && !ready {
+	ready, reason := d.table.Ready()
+	if d.cfg.InPod && !d.restored && !ready {
 		return errors.New(reason) // a container that has restarted may still be an endpoint
 	}
 
@@ -190,15 +185,15 @@ func (d *DNS) checkConfigured() error {
 	case d.cfg.InPod:
 		return errInvalidCorefile // other pods answer meanwhile
 	}
-	return nil // a node gets queries whatever its DNS does, so it answers for the cluster's own names
+	return nil // a node receives queries in any case, so it at least answers for cluster names
 }
 
 var errInvalidCorefile = errors.New("the Corefile has an error; see the Events of its ConfigMap")
 
 func (d *DNS) hasValidCorefile() bool { return d.restored || d.corefile.HasValidConfig() }
 
-// saveNames keeps the names on disk. It begins only with a valid Corefile, or the next process would restore the
-// defaults.
+// saveNames keeps the records on disk up to date. It waits for a valid Corefile first, or the next process would
+// restore the default settings.
 func (d *DNS) saveNames(ctx context.Context) error {
 	for !d.hasValidCorefile() {
 		if wake.Sleep(ctx, 10*time.Millisecond) != nil {
@@ -213,7 +208,7 @@ func (d *DNS) ValidateCorefile(c *model.DNSConfig) []model.DNSProblem {
 	return corefile.Validate(c, d.corefileEnv())
 }
 
-// RequestCount counts the queries over UDP and the connections over TCP.
+// RequestCount returns the number of UDP queries and TCP connections so far.
 func (d *DNS) RequestCount() uint64 { return d.server.RequestCount() }
 
 // Start starts the server. See Node.Start.

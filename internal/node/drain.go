@@ -9,7 +9,7 @@ import (
 	"minato/internal/model"
 )
 
-// openDrainer makes the Drainer for the data path and the HTTP proxy, as far as the Node has them.
+// openDrainer creates the Drainer for the dataplane and the HTTP proxy, whichever the Node has.
 func (n *Node) openDrainer() {
 	c := drainer.Config{KeepDeadNodeConns: n.cfg.KeepDeadConnections, Paused: n.muted.Load, Log: n.cfg.Log}
 	if n.ingress != nil {
@@ -23,7 +23,6 @@ func (n *Node) openDrainer() {
 			Excluded:      n.cfg.ExcludedServices,
 			ReportProblem: func(problem string) { n.cfg.Board.SetNote(n.Name(), n.drainer.Name(), problem) },
 		})
-
 		c.Tables = append(c.Tables, r)
 		n.addComponent("resets", r.Run)
 
@@ -31,7 +30,6 @@ func (n *Node) openDrainer() {
 		if err != nil {
 			n.cfg.Log.Warn("cannot read which connections belong to deleted Services; they may be reset", "error", err)
 		}
-
 		c.Inherited = inherited
 		n.addComponent("inherited connections", inherited.Run)
 	}
@@ -40,7 +38,7 @@ func (n *Node) openDrainer() {
 	n.addComponent("drain", n.drainer.Run)
 }
 
-// Ending returns when the node ends a connection, if nothing changes.
+// Ending returns when the node will close a connection, if nothing changes.
 func (n *Node) Ending(c model.Connection) model.ScheduledClose {
 	if n.drainer == nil {
 		return model.ScheduledClose{}
@@ -48,7 +46,7 @@ func (n *Node) Ending(c model.Connection) model.ScheduledClose {
 	return n.drainer.ScheduledClose(c)
 }
 
-// Ended returns the flows that the node has ended lately, the oldest first.
+// Ended returns the flows that the node has closed recently, oldest first.
 func (n *Node) Ended() (entries []flows.ConntrackEntry) {
 	if n.drainer == nil {
 		return nil

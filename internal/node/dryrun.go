@@ -16,7 +16,8 @@ var (
 	_ = []apply.Resetter{(*kernel.Applier)(nil), (*dns.Table)(nil), (*corefile.Applier)(nil)}
 )
 
-// dryRunPlanner runs the plans of this node, to find the objects for which they panic.
+// dryRunPlanner returns a function that runs this node's plans without applying them, to find objects that cause a
+// panic.
 func (n *Node) dryRunPlanner() model.Planner {
 	if d := n.cfg.DNS; d != nil {
 		return dryrun.NewPlanner(dryrun.Config{PlanDNS: d.table.DryRun, CheckCorefile: d.ValidateCorefile})

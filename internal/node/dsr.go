@@ -13,8 +13,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// openRelayAndDSR prepares the relay and direct server return, which pass packets to other nodes. Their rules stay after
-// Close.
+// openRelayAndDSR creates the relay and the applier for direct server return, which both pass packets to other nodes.
+// Their rules stay in the kernel after Close.
 func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	cfg := n.cfg
 	var commit func(*nfnl.Batch) error
@@ -32,11 +32,10 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	if err != nil {
 		return nil, err
 	}
-
 	n.closers = append(n.closers, path.Close)
 	n.addComponent("path to other nodes", path.Run)
 
-	// A node that is added to `minato up` is new, although its process takes over from another one.
+	// A node that was just added to `minato up` has no previous rules, even though its process replaces an older one.
 	existed, err := kernel.HasTables(n.netns)
 	if err != nil {
 		return nil, err
@@ -54,7 +53,6 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	if err != nil {
 		return nil, err
 	}
-
 	n.closers = append(n.closers, r.Close)
 
 	n.dsr, err = dsr.New(dsr.Config{
@@ -69,13 +67,13 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	if err != nil {
 		return nil, err
 	}
-
 	n.closers = append(n.closers, n.dsr.Close)
 	n.addServer(n.dsr.Name(), n.dsr.Run)
 	return r, nil
 }
 
-// reportObstacle shows in the status why the node cannot pass packets on; "" if it can again.
+// reportObstacle shows in the status why the node cannot pass packets to other nodes. An empty obstacle clears the
+// note.
 func (n *Node) reportObstacle(obstacle string) {
 	note := ""
 	if obstacle != "" {
@@ -86,7 +84,7 @@ func (n *Node) reportObstacle(obstacle string) {
 	n.cfg.Board.SetNote(n.Name(), n.dsr.Name(), note)
 }
 
-// DSRStatus says how the node spreads the connections to a TCP port, or why it does not.
+// DSRStatus describes how the node distributes connections to a TCP port with direct server return, or why it does not.
 func (n *Node) DSRStatus(at netip.AddrPort) explain.DSR {
 	s, obstacle := n.findDSRPort(at)
 	if s == nil {
@@ -95,14 +93,16 @@ func (n *Node) DSRStatus(at netip.AddrPort) explain.DSR {
 	return explain.DescribeDSR(*s)
 }
 
-// findDSRPort returns nil unless the node has direct server return for a TCP port.
-func (n *Node) findDSRPort(at netip.AddrPort) (s *announce.DSRPort, obstacle string) {
+// findDSRPort returns the direct server return state of a TCP port. If the port has none, it returns nil, and the
+// obstacle if one is known.
+func (n *Node) findDSRPort(addr netip.AddrPort) (port *announce.DSRPort, obstacle string) {
 	if n.dsr == nil {
 		return nil, "it does not pass packets to other nodes"
 	}
-	all, obstacle := n.dsr.DSRPorts(at.Addr())
-	if i := slices.IndexFunc(all, func(s announce.DSRPort) bool { return s.AddrPort == at }); i >= 0 {
-		s = &all[i]
+
+	ports, obstacle := n.dsr.DSRPorts(addr.Addr())
+	if i := slices.IndexFunc(ports, func(p announce.DSRPort) bool { return p.AddrPort == addr }); i >= 0 {
+		port = &ports[i]
 	}
-	return s, obstacle
+	return port, obstacle
 }

@@ -7,7 +7,7 @@ import (
 	"minato/internal/model"
 )
 
-// hookedDataplane is a data path with Proxy.BeforeProgram.
+// hookedDataplane calls DataplaneConfig.BeforeProgram before it programs a snapshot.
 type hookedDataplane struct {
 	*kernel.Applier
 	beforeProgram func(*model.Snapshot)

@@ -23,29 +23,33 @@ import (
 	"minato/internal/sys/graceful"
 )
 
-// Pod is DNS or Ingress in an ordinary pod; with neither, it is the controller. It needs no privileges, and programs
-// nothing. Its methods may be called from any goroutine.
+// Pod runs DNS or the Ingress proxy in an ordinary pod. With neither, it serves only the probes and metrics of the
+// controller. It needs no privileges, and programs nothing. It is safe for concurrent use.
 type Pod struct {
 	node     *Node
 	metrics  http.Handler
 	progress apply.Progress
 
-	synced          atomic.Bool                              // everything has been read and applied, at least once
+	synced          atomic.Bool                              // the initial sync has been applied
 	unready         atomic.Bool                              // see SetUnready
 	processSettings atomic.Pointer[corefile.ProcessSettings] // never nil
 }
 
-// NewPod makes a Pod, and starts nothing of it. The Config's Node has the pod's addresses and no name, because the
-// clients are on all nodes. The first of the MetricsAddrs counts. Without one, all addresses serve the metrics, but in
-// the controller only the loopback does.
+// NewPod creates a Pod. Call Start to run it. cfg.Node has the pod's addresses but no name, because its clients are on
+// all nodes.
+//
+// Only the first of cfg.MetricsAddrs is used. Without one, metrics are served on all addresses, or in the controller
+// only on loopback.
 func NewPod(cfg Config) (*Pod, error) {
 	n := &Node{cfg: cfg}
 	p := &Pod{node: n}
 	p.processSettings.Store(new(corefile.ProcessSettings))
+
 	metrics := prometheus.NewRegistry()
 	metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		cfg.Board.Collector(""), status.QuarantineCollector(cfg.Source.Current), status.BuildInfoCollector())
 	metrics.MustRegister(cfg.Collectors...)
+
 	var publishers []apply.Publisher
 	if d := cfg.DNS; d != nil {
 		publishers = append(d.publishers(), d.clients)
@@ -78,17 +82,18 @@ func NewPod(cfg Config) (*Pod, error) {
 // Start starts all components. See Node.Start.
 func (p *Pod) Start(run, serve StartFunc) { p.node.Start(run, serve) }
 
-// Node returns the part of the Pod that answers questions about its state. It has no Proxy.
+// Node returns the Node that reports the Pod's state. It has no dataplane.
 func (p *Pod) Node() *Node { return p.node }
 
-// readinessPublisher is the last apply.Publisher of a Pod.
+// readinessPublisher marks the Pod as synced. It is the last apply.Publisher, so all others have the snapshot by then.
 type readinessPublisher struct{ *Pod }
 
 func (readinessPublisher) Name() string { return "readiness" }
 
 func (readinessPublisher) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
-// Publish waits for a valid Corefile, because a new pod has no earlier one. So a rollout keeps the pods that have.
+// Publish also requires a valid Corefile, because a new pod has no earlier one to fall back to. A rollout with an
+// invalid Corefile therefore keeps the old pods.
 func (r readinessPublisher) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
 	complete := next.Complete
 	if r.node.ingress != nil {
@@ -105,7 +110,7 @@ func (r readinessPublisher) Publish(_ context.Context, next *model.Snapshot, _ f
 	return nil
 }
 
-// Ready returns nil if the Pod serves clients with a complete state.
+// Ready returns nil if the Pod has finished its initial sync and serves clients.
 func (p *Pod) Ready() error {
 	d := p.node.cfg.DNS
 	switch {
@@ -127,19 +132,20 @@ func (p *Pod) Ready() error {
 	return nil
 }
 
-// SetUnready makes the readiness probe fail although the Pod serves, or pass again.
+// SetUnready makes the readiness probe fail while the Pod keeps serving. With false, the probe can pass again.
 func (p *Pod) SetUnready(unready bool) { p.unready.Store(unready) }
 
-// Lameduck is how long the Corefile wants the Pod to go on after it is told to end.
+// Lameduck returns how long the Pod keeps serving after it is told to stop, as set in the Corefile.
 func (p *Pod) Lameduck() time.Duration { return p.processSettings.Load().Lameduck }
 
-// livenessTimeout is how long a change may wait before the liveness probe fails, as in kube-proxy.
+// livenessTimeout is how long a change may stay unapplied before the liveness probe fails, as in kube-proxy.
 const livenessTimeout = time.Minute
 
-// probeMux answers at the paths of the agent and of CoreDNS.
+// probeMux serves the liveness and readiness probes, at both the agent's paths and CoreDNS's.
 func (p *Pod) probeMux() *http.ServeMux {
 	live := func(w http.ResponseWriter, _ *http.Request) {
-		if waiting, reached := p.progress.Times(); !reached.IsZero() && !waiting.IsZero() && time.Since(waiting) > livenessTimeout {
+		waitingSince, appliedAt := p.progress.Times()
+		if !appliedAt.IsZero() && !waitingSince.IsZero() && time.Since(waitingSince) > livenessTimeout {
 			http.Error(w, "changes are no longer applied", http.StatusServiceUnavailable)
 			return
 		}
@@ -165,7 +171,7 @@ func (p *Pod) probeMux() *http.ServeMux {
 	return mux
 }
 
-// httpAddresses returns where the Pod answers probes, and whether it also serves the metrics there.
+// httpAddresses returns the addresses at which the Pod answers probes. The value is true where it also serves metrics.
 func (p *Pod) httpAddresses() map[string]bool {
 	cfg := &p.node.cfg
 	host := ""
@@ -174,7 +180,7 @@ func (p *Pod) httpAddresses() map[string]bool {
 		host = cfg.MetricsAddrs[0].String()
 	}
 
-	if cfg.DNS == nil && cfg.Ingress == nil { // in the network of a node, whose agent has the usual ports
+	if cfg.DNS == nil && cfg.Ingress == nil { // the controller uses the host network, where the agent has the usual ports
 		port := strconv.Itoa(model.ControllerPort)
 		if len(cfg.MetricsAddrs) > 0 && host == "" {
 			return map[string]bool{":" + port: true}
@@ -186,7 +192,10 @@ func (p *Pod) httpAddresses() map[string]bool {
 		port = model.DNSMetricsPort
 	}
 
-	addrs := map[string]bool{":" + strconv.Itoa(model.HealthPort): false, net.JoinHostPort(host, strconv.Itoa(port)): true}
+	addrs := map[string]bool{
+		":" + strconv.Itoa(model.HealthPort):       false,
+		net.JoinHostPort(host, strconv.Itoa(port)): true,
+	}
 	for _, address := range p.processSettings.Load().HTTPAddrs {
 		_, number, _ := net.SplitHostPort(address) // package corefile has checked it
 		if number != strconv.Itoa(port) && number != strconv.Itoa(model.HealthPort) {
@@ -196,7 +205,8 @@ func (p *Pod) httpAddresses() map[string]bool {
 	return addrs
 }
 
-// serveHTTP follows httpAddresses until ctx ends. It keeps trying an address that cannot be opened.
+// serveHTTP keeps a server running on each of httpAddresses until ctx is canceled. It retries an address that it cannot
+// listen on.
 func (p *Pod) serveHTTP(ctx context.Context) error {
 	var servers sync.WaitGroup
 	defer servers.Wait()
@@ -223,7 +233,6 @@ func (p *Pod) serveHTTP(ctx context.Context) error {
 			if err != nil && !failed[address] {
 				p.node.cfg.Log.Warn("cannot serve probes and metrics; trying again", "address", address, "error", err)
 			}
-
 			failed[address] = err != nil
 			if err != nil {
 				continue

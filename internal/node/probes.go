@@ -16,11 +16,12 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// serveProbes answers /health and /ready at CoreDNS's ports of the DNS addresses, until ctx ends. It does nothing where
-// other programs may want these ports.
+// serveProbes serves /health and /ready on the DNS addresses, at CoreDNS's ports, until ctx is canceled. It serves
+// nothing in a namespace where other processes may need these ports.
 func (d *DNS) serveProbes(ctx context.Context) error {
 	var servers sync.WaitGroup
 	defer servers.Wait()
+
 	if d.cfg.Port == 0 && !d.cfg.SharedNetns {
 		health, ready := http.NewServeMux(), http.NewServeMux()
 		health.HandleFunc("/health", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "OK") })
@@ -30,6 +31,7 @@ func (d *DNS) serveProbes(ctx context.Context) error {
 			servers.Go(func() { d.serveHTTP(ctx, netip.AddrPortFrom(addr, 8181), ready) })
 		}
 	}
+
 	<-ctx.Done()
 	return nil
 }
@@ -42,19 +44,25 @@ func (d *DNS) handleReady(w http.ResponseWriter, _ *http.Request) {
 	_, _ = io.WriteString(w, "OK")
 }
 
-// serveHTTP only logs errors, because DNS works without the port.
+// serveHTTP serves one probe port. It only logs errors, because DNS works without the port.
 func (d *DNS) serveHTTP(ctx context.Context, at netip.AddrPort, h http.Handler) {
 	ns := netns.FromPath(d.cfg.Node.Netns)
-	early := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
+	freeBind := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		// The DNS server may not have added the address yet.
-		failed := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1) })
-		return errors.Join(failed, err)
+		controlErr := c.Control(func(fd uintptr) {
+			err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1)
+		})
+		return errors.Join(controlErr, err)
 	}}
-
-	l, err := d.cfg.Sockets.Listener("dns/"+ns.String()+"/tcp/"+at.String(), func() (l net.Listener, err error) {
-		err = ns.Do(func() (err error) { l, err = early.Listen(ctx, "tcp", at.String()); return err })
+	listen := func() (l net.Listener, err error) {
+		err = ns.Do(func() (err error) {
+			l, err = freeBind.Listen(ctx, "tcp", at.String())
+			return err
+		})
 		return l, err
-	})
+	}
+
+	l, err := d.cfg.Sockets.Listener("dns/"+ns.String()+"/tcp/"+at.String(), listen)
 	if err == nil {
 		err = graceful.ServeUntilDone(ctx, &http.Server{Handler: h}, l, 0)
 	}

@@ -16,6 +16,7 @@ import (
 	dnsserver "minato/internal/dns/server"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/flows"
+	"minato/internal/inspect/report"
 	"minato/internal/inspect/show"
 	"minato/internal/loadbalancer/announce/lan"
 	"minato/internal/model"
@@ -32,7 +33,7 @@ func (n *Node) Name() string { return n.cfg.Node.Name }
 // Netns is the node's network namespace.
 func (n *Node) Netns() netns.NS { return n.netns }
 
-// Snapshot is the newest snapshot that the node knows, as this node sees it.
+// Snapshot returns the newest snapshot, from this node's point of view.
 func (n *Node) Snapshot() *model.Snapshot {
 	s := n.cfg.Source.Current()
 	if api := s.NodeByName(n.cfg.Node.Name); api != nil {
@@ -41,19 +42,17 @@ func (n *Node) Snapshot() *model.Snapshot {
 	return s.ForNode(&n.cfg.Node)
 }
 
-// Ready returns the error with which /readyz fails, if it does.
+// Ready returns the reason why /readyz fails, or nil.
 func (n *Node) Ready() error { return n.health.CheckReady() }
 
-// ComponentProblem is the state of a part that does not work as it should.
-type ComponentProblem struct{ Component, Text string }
-
-// Problems lists what is wrong beyond the errors on the status board.
-func (n *Node) Problems() (all []ComponentProblem) {
-	add := func(part, text string) {
+// Problems returns the components' problems that are not on the status board.
+func (n *Node) Problems() (problems []report.ComponentError) {
+	add := func(component, text string) {
 		if text != "" {
-			all = append(all, ComponentProblem{part, text})
+			problems = append(problems, report.ComponentError{Node: n.Name(), Part: component, Error: text})
 		}
 	}
+
 	if d := n.cfg.DNS; d != nil {
 		if ready, reason := d.server.Ready(); !ready {
 			add("dns server", reason)
@@ -74,10 +73,10 @@ func (n *Node) Problems() (all []ComponentProblem) {
 	for _, s := range n.speakers {
 		add(s.Name(), s.Problem())
 	}
-	return all
+	return problems
 }
 
-// AnnouncedAddrs lists the load balancer addresses for which this node is chosen.
+// AnnouncedAddrs returns the LoadBalancer IPs that this node was elected to announce.
 func (n *Node) AnnouncedAddrs() (addrs []lan.AddressStatus) {
 	for _, s := range n.speakers {
 		addrs = append(addrs, s.Addresses()...)
@@ -94,8 +93,8 @@ func (n *Node) IngressPorts() (ports route.Ports, known bool) {
 	return n.ingress.ListenPorts()
 }
 
-// IngressPortsKnown reports whether the HTTP proxy has decided at which ports it listens. Before that, the last process
-// must not end, because its ports would be closed.
+// IngressPortsKnown reports whether the HTTP proxy has decided which ports it listens on. The previous process must not
+// exit before that, or its ports would be closed.
 func (n *Node) IngressPortsKnown() bool {
 	_, known := n.IngressPorts()
 	return known && (n.ingress == nil || n.ingress.GatewaysSynced())
@@ -110,8 +109,8 @@ func (n *Node) ServesTargetPort(port uint16) (listening, known bool) {
 	return n.ingress.ListensOnTargetPort(port)
 }
 
-// WaitForRelease returns when the node reads nothing more from clients at its loopback, and has no BGP session. The
-// components that serve clients must have been told to end.
+// WaitForRelease blocks until the node has stopped reading from its loopback NodePorts, and has closed its BGP
+// sessions. The caller must have stopped the components that serve clients.
 func (n *Node) WaitForRelease() {
 	if n.loopback != nil {
 		<-n.loopback.Closed()
@@ -121,7 +120,7 @@ func (n *Node) WaitForRelease() {
 	}
 }
 
-// ExplainInput is what this node knows for an explanation. A caller that knows more, such as the pods, adds it.
+// ExplainInput returns this node's input for explain. The caller adds what the node does not know, such as the pods.
 func (n *Node) ExplainInput() explain.World {
 	w := explain.World{
 		Snapshot:       n.cfg.Source.Current(),
@@ -148,14 +147,14 @@ func (n *Node) ExplainInput() explain.World {
 // resolveTimeout is a little longer than the time that the DNS server gives its upstream servers.
 const resolveTimeout = 6 * time.Second
 
-// resolveUpstream asks the node's DNS as a pod does, for names that only upstream servers know.
+// resolveUpstream queries the node's DNS server as a pod would. explain uses it for names outside the cluster.
 func (n *Node) resolveUpstream(name string) ([]netip.Addr, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), resolveTimeout)
 	defer cancel()
 	return dnsserver.LookupAddrs(ctx, n.netns, n.cfg.DNS.listenAddr, name)
 }
 
-// UnannouncedReason says why the node cannot announce an address for which it is chosen; empty if it can.
+// UnannouncedReason returns why the node cannot announce an address that it was elected for, or "" if it can.
 func (n *Node) UnannouncedReason(a netip.Addr) string {
 	for _, s := range n.speakers {
 		if text := s.NoInterfaceReason(a); text != "" {
@@ -202,23 +201,24 @@ func toObservedFrontend(a kernel.LookupResult, found bool) nftables.ObservedFron
 	}
 }
 
-// readSearchPath returns the search path in a resolv.conf: the last "search" or "domain" counts (resolv.conf(5)). Without
-// the file it is empty.
+// readSearchPath returns the search path of a resolv.conf, or nil if the file cannot be read. The last "search" or
+// "domain" line wins; see resolv.conf(5).
 func readSearchPath(file string) (path []string) {
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return nil
 	}
+
 	for line := range strings.Lines(string(data)) {
-		switch f := strings.Fields(line); {
-		case len(f) > 1 && (f[0] == "search" || f[0] == "domain"):
-			path = slices.DeleteFunc(f[1:], func(s string) bool { return s == "." })
+		fields := strings.Fields(line)
+		if len(fields) > 1 && (fields[0] == "search" || fields[0] == "domain") {
+			path = slices.DeleteFunc(fields[1:], func(s string) bool { return s == "." })
 		}
 	}
 	return path
 }
 
-// WriteView writes a view of how Services are programmed on the node: of all, or of the one that q selects.
+// WriteView writes one view of `minato show`, for all Services or for the one that q selects.
 func (n *Node) WriteView(w io.Writer, view string, q controlsocket.Query) error {
 	service, err := show.ResolveService(n.Snapshot(), q)
 	if err != nil {
@@ -268,7 +268,7 @@ func (n *Node) buildView(view string, service model.ServiceName) (show.View, err
 	return show.NewView(view, w, service)
 }
 
-// RoutePlan returns what the node's HTTP proxy does now; nil if it has none.
+// RoutePlan returns the current plan of the node's HTTP proxy, or nil if the node has none.
 func (n *Node) RoutePlan() *route.Plan {
 	if n.ingress == nil {
 		return nil
@@ -317,8 +317,8 @@ func (n *Node) connectionCounters(service model.ServiceName) ([]show.ConnectionC
 	return rows, err
 }
 
-// Flows calls yield for every connection that the node tracks now, until yield or ctx returns an error. It uses a
-// socket of its own, so that a slow reader blocks nobody.
+// Flows calls yield for every conntrack entry of the node, until yield fails or ctx is canceled. It opens its own
+// socket, so that a slow reader blocks nobody.
 func (n *Node) Flows(ctx context.Context, yield func(flows.ConntrackEntry) error) error {
 	conn, err := nfnl.Open(n.netns)
 	if err != nil {
@@ -342,11 +342,12 @@ func (n *Node) Flows(ctx context.Context, yield func(flows.ConntrackEntry) error
 	return nil
 }
 
-// WatchFlows calls yield for every connection that begins ("new") or ends ("end"), until ctx ends; then it returns nil.
-// It calls missed when events were lost.
+// WatchFlows calls yield whenever a connection starts ("new") or closes ("end"), and missed when events were lost. It
+// returns nil when ctx is canceled.
 func (n *Node) WatchFlows(ctx context.Context, yield func(event string, t flows.ConntrackEntry), missed func()) error {
-	err := nfnl.WatchFlows(ctx, n.netns, func(f nfnl.Flow) { yield("new", n.toConntrackEntry(f)) },
-		func(f nfnl.Flow) { yield("end", n.toConntrackEntry(f)) }, missed)
+	onNew := func(f nfnl.Flow) { yield("new", n.toConntrackEntry(f)) }
+	onEnd := func(f nfnl.Flow) { yield("end", n.toConntrackEntry(f)) }
+	err := nfnl.WatchFlows(ctx, n.netns, onNew, onEnd, missed)
 	if err != nil {
 		return fmt.Errorf("node %s: %w", n.Name(), err)
 	}

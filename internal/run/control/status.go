@@ -61,9 +61,7 @@ func (c control) state(now time.Time) state {
 	}
 
 	for _, n := range c.Fleet.Nodes {
-		for _, p := range n.Services.Problems() {
-			s.Problems = append(s.Problems, report.ComponentError{Node: n.Name, Part: p.Component, Error: p.Text})
-		}
+		s.Problems = append(s.Problems, n.Services.Problems()...)
 	}
 
 	problems, warnings := report.Findings(c.Board, snapshot)

@@ -74,13 +74,7 @@ func (p *Process) report() report.Pod {
 		}
 	}
 
-	for _, problem := range p.Node.Problems() {
-		r.Problems = append(r.Problems, report.ComponentError{
-			Node:  p.Node.Name(),
-			Part:  problem.Component,
-			Error: problem.Text,
-		})
-	}
+	r.Problems = append(r.Problems, p.Node.Problems()...)
 
 	problems, warnings := report.Findings(p.Board, s)
 	r.Problems = append(r.Problems, problems...)

@@ -9,13 +9,14 @@ import (
 	"minato/internal/model"
 )
 
-// clusterClients is an apply.Publisher that knows the addresses of the cluster's nodes and pods.
+// clusterClients tracks the addresses of the cluster's nodes and pods, which may always query DNS. It is an
+// apply.Publisher.
 type clusterClients struct {
 	lastSnapshot *model.Snapshot
 	ranges       atomic.Pointer[prefixSet]
 }
 
-// newClusterClients makes members that know one node, until the API tells more.
+// newClusterClients starts with the addresses of one node. The others follow with the first complete snapshot.
 func newClusterClients(n model.Node) *clusterClients {
 	m := &clusterClients{}
 	m.ranges.Store(newPrefixSet(n.Addrs, n.PodCIDRs))
@@ -25,16 +26,17 @@ func newClusterClients(n model.Node) *clusterClients {
 // Name is the component's name in reports.
 func (*clusterClients) Name() string { return "dns clients" }
 
-// Withdraw does nothing: the pods of a node that has left may still ask.
+// Withdraw does nothing, because the pods of a removed node may still send queries.
 func (*clusterClients) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
-// Publish learns the nodes of next, if they have changed.
+// Publish updates the addresses if the nodes or the cluster CIDRs have changed.
 func (m *clusterClients) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
 	if !next.Complete {
 		return nil
 	}
 
-	changed := model.Diff(m.lastSnapshot, next).NodeAddrsChanged() || !slices.Equal(clusterCIDRs(m.lastSnapshot), clusterCIDRs(next))
+	changed := model.Diff(m.lastSnapshot, next).NodeAddrsChanged() ||
+		!slices.Equal(clusterCIDRs(m.lastSnapshot), clusterCIDRs(next))
 	m.lastSnapshot = next
 	if !changed {
 		return nil
@@ -43,14 +45,15 @@ func (m *clusterClients) Publish(_ context.Context, next *model.Snapshot, _ func
 	var addrs []netip.Addr
 	pods := slices.Clone(clusterCIDRs(next))
 	for n := range next.Nodes() {
-		addrs, pods = append(addrs, n.Addrs...), append(pods, n.PodCIDRs...)
+		addrs = append(addrs, n.Addrs...)
+		pods = append(pods, n.PodCIDRs...)
 	}
 
 	m.ranges.Store(newPrefixSet(addrs, pods))
 	return nil
 }
 
-// clusterCIDRs returns the ranges of all pods, because some pod networks ignore those of the Nodes. s may be nil.
+// clusterCIDRs returns the cluster-wide pod ranges, because some CNI plugins ignore the Nodes' podCIDRs. s may be nil.
 func clusterCIDRs(s *model.Snapshot) []netip.Prefix {
 	if s == nil || s.Node == nil || s.Node.Proxy == nil {
 		return nil
@@ -58,10 +61,10 @@ func clusterCIDRs(s *model.Snapshot) []netip.Prefix {
 	return s.Node.Proxy.ClusterCIDRs
 }
 
-// contains reports whether an address belongs to a node or to a pod. It may be called at any time.
+// contains reports whether an address belongs to a node or a pod. It is safe for concurrent use.
 func (m *clusterClients) contains(a netip.Addr) bool { return m.ranges.Load().contains(a) }
 
-// prefixSet are any number of address ranges. Finding an address takes a few lookups: one for each length of a prefix.
+// prefixSet is a set of IP prefixes. Finding an address takes one map lookup for each distinct prefix length.
 type prefixSet struct {
 	prefixLengths []int
 	prefixes      map[netip.Prefix]bool
@@ -79,7 +82,6 @@ func newPrefixSet(addrs []netip.Addr, prefixes []netip.Prefix) *prefixSet {
 	for _, a := range addrs {
 		add(netip.PrefixFrom(a, a.BitLen()))
 	}
-
 	for _, p := range prefixes {
 		add(p)
 	}

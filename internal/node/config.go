@@ -1,0 +1,101 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"minato/internal/apply"
+	"minato/internal/apply/status"
+	"minato/internal/dataplane/conntrack"
+	"minato/internal/model"
+	"minato/internal/proxy"
+	"minato/internal/proxy/spool"
+	"minato/internal/route"
+	"minato/internal/sys/connlimit"
+	"minato/internal/sys/handover"
+)
+
+// Config configures a Node. Node, Source, Board, Sockets and Log are required. A nil component is disabled.
+type Config struct {
+	Node    model.Node // Name and Netns; the other fields are defaults until the API has the Node
+	Source  apply.Source
+	Board   *status.Board
+	Sockets *handover.Set // the listening sockets that pass from one process to the next
+	Log     *slog.Logger
+	// RecordWarning records an Event about a Service. It must not block, and may be nil.
+	RecordWarning func(service model.ServiceName, reason, text string)
+
+	// ExcludedServices are served by the node itself, such as DNS. The dataplane has no rules for them.
+	ExcludedServices map[model.ServiceName]bool
+
+	Collectors   []prometheus.Collector // additional metrics
+	MetricsAddrs []netip.Addr           // where to serve /metrics; nil: the node's addresses and loopback
+	// HealthOnAllAddrs serves /healthz and /livez at every address of the machine, as kube-proxy does, and not only at
+	// those of Node. MetricsAddrs must be set then.
+	HealthOnAllAddrs bool
+	HealthPort       uint16 // 0: model.HealthPort
+	// CheckReady is an additional check for /readyz. It may be nil.
+	CheckReady func() error
+
+	KeepDeadConnections bool // see drain.NewTimers
+
+	Dataplane    *DataplaneConfig
+	DNS          *DNS
+	LoadBalancer *LoadBalancerConfig
+	Ingress      *IngressConfig
+}
+
+// DataplaneConfig configures the nftables dataplane.
+type DataplaneConfig struct {
+	// BeforeProgram is called with each snapshot before it is programmed, and may call SetServiceCIDRs. It may be nil.
+	BeforeProgram func(*model.Snapshot)
+	Conntrack     *conntrack.Limits // nil: see kernel.Config
+
+	ServiceCIDRs       []netip.Prefix // unallocated IPs in them are dropped, unused ports refused
+	IPv4Only           bool
+	MaxAffinityClients int  // per IP family; 0: kernel.DefaultMaxAffinityClients
+	LocalhostNodePorts bool // NodePorts also answer at 127.0.0.1 and ::1
+	// Settings are kube-proxy's settings, for a node whose network a CNI plugin has set up. They are nil in `minato up`.
+	Settings *model.KubeProxySettings
+}
+
+// LoadBalancerConfig configures how LoadBalancer IPs are announced, on the LAN and by BGP.
+type LoadBalancerConfig struct {
+	SingleNode        bool                                // there are no other nodes, so addresses never move
+	WarnOffSubnet     bool                                // record Events about IPs outside the subnets of all interfaces
+	ForwardsAfterExit bool                                // the node keeps forwarding after this process exits
+	IsNodeMAC         func(net.HardwareAddr) bool         // see lan.Config
+	AwaitTurn         func(context.Context) (done func()) // see bgp.Config
+	MayHaveFailedOver func() bool                         // see heartbeat.Heartbeat; nil without heartbeats
+	SetSupportsDSR    func(bool)                          // see heartbeat.Heartbeat; nil without heartbeats
+	// OnSessionChange records an Event about a BGP session. It must not block, and may be nil.
+	OnSessionChange func(peer model.ConfigObject, s status.BGPSession)
+}
+
+// IngressConfig configures the HTTP proxy.
+type IngressConfig struct {
+	route.Settings
+	ClusterDomain          string
+	Nameservers            []netip.AddrPort // for names outside the cluster; empty: those in resolv.conf
+	DefaultCertificateFile string           // for hosts without a certificate; see proxy.LoadOrCreateCertificate
+	SharedNetns            bool             // other processes in the namespace may hold ports 80 and 443
+	ProxyServicePorts      route.Ports      // the target ports of the proxy's own Service; may be zero
+	OnListenChange         func()           // called when the proxy starts or stops listening; must not block
+
+	// The remaining fields are passed to proxy.Config.
+	GracePeriod time.Duration
+	Pod         *proxy.PodConfig
+	Spool       *spool.Store
+	Budget      *connlimit.Budget
+	OnFailure   func(model.BackendFailure)
+	Dial        func(ctx context.Context, network, address string) (net.Conn, error)
+}
+
+// BaseMemory is the memory that an agent or a pod needs in a small cluster. The rest of its limit is for proxied
+// requests.
+const BaseMemory = 64 << 20
