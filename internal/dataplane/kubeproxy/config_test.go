@@ -55,7 +55,7 @@ func TestSettingsAreFollowedOrReported(t *testing.T) {
 		"nodePortAddresses: [10.0.0.0/8]":                 {`"ranges":["10.0.0.0/8"]`},
 		"nodePortAddresses: 10.0.0.0/8":                   {`"primary":true`, "wrong type"},
 		"conntrack: {maxPerCore: 0, min: -1}":             {`"MaxPerCore":0,"Min":null`, "conntrack.min: -1"},
-		"conntrack: {udpTimeout: 1m, min: 1000000}":       {`"UDP":60000000000`, `"Min":1000000`},
+		"conntrack: {udpTimeout: 1m, min: 1000000}":       {`"UDPTimeout":60000000000`, `"Min":1000000`},
 		"mode: ipvs\niptables: {masqueradeBit: 12}":       {"iptables.masqueradeBit: 12"},
 		"mode: ipvs\niptables: {syncPeriod: 1m}":          {"ignored=[]"},
 		"mode: IPVS":                                      {"localhost=false", "unknown mode"},

@@ -47,7 +47,7 @@ func TestTheUpstreamsOfAForward(t *testing.T) {
 		"/etc/coredns/upstreams": {Upstreams: list("192.0.2.9:53")},
 	} {
 		c := parse(t, inBlock("forward . "+to), map[string]string{"upstreams": "nameserver 192.0.2.9\r\n"})
-		diff := cmp.Diff(want, c.Server.Forward[0], values, cmpopts.IgnoreFields(want, "Server", "Zone", "Cache"))
+		diff := cmp.Diff(want, c.Server.Forward[0], values, cmpopts.IgnoreFields(want, "ServerZone", "Zone", "Cache"))
 		if diff != "" || len(c.Warnings) > 0 {
 			t.Errorf("%s: %s%v", to, diff, c.Warnings)
 		}
@@ -76,7 +76,7 @@ func TestTheOptionsOfAForward(t *testing.T) {
 	} {
 		c := parse(t, inBlock("forward . 192.0.2.1 {;"+options+";}"), nil)
 		diff := cmp.Diff(want, c.Server.Forward[0], values,
-			cmpopts.IgnoreFields(want, "Server", "Zone", "Upstreams", "Cache"))
+			cmpopts.IgnoreFields(want, "ServerZone", "Zone", "Upstreams", "Cache"))
 		if diff != "" || len(c.Warnings) > 0 {
 			t.Errorf("%s: %s%v", options, diff, c.Warnings)
 		}

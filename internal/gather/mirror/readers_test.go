@@ -43,7 +43,7 @@ const otherInputs = `
 `
 
 func TestTheWatchLoadAndTheMirrorGiveEqualSnapshots(t *testing.T) {
-	names, err := filepath.Glob("../testdata/*.txtar")
+	names, err := filepath.Glob("../../source/testdata/*.txtar")
 	if err != nil || len(names) < 20 {
 		t.Fatalf("found %d scripts: %v", len(names), err)
 	}
