@@ -14,29 +14,38 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// DefaultMaxAffinityClients is how many clients session affinity remembers in each IP family, unless Config says
-// otherwise.
+// DefaultMaxAffinityClients is the default number of clients that session affinity remembers for each IP family.
 const DefaultMaxAffinityClients = 1 << 18
 
-// affinityCheckInterval is how often Run checks how many clients are remembered.
+// affinityCheckInterval is how often Run checks how full the session affinity maps are.
 const affinityCheckInterval = 5 * time.Second
 
-// affinityUsage records how full the set of remembered clients of a table is. Packets add clients to this set, so the
-// Applier's own transactions do not show how full it is.
+// usageLevel says how full a session affinity map is.
+type usageLevel int
+
+const (
+	usageNormal     usageLevel = iota
+	usageAlmostFull            // at least 90%
+	usageFull
+)
+
+// affinityUsage tracks how full a table's session affinity map is. The map has to be polled, because packets add its
+// entries, not the Applier's transactions.
 type affinityUsage struct {
-	mu                  sync.Mutex
-	warning             string // empty: there is room
-	warnedLevel         int    // 1: of little room, 2: of no room
-	overflows           uint64 // connections without room for their client
-	hasOverflowBaseline bool   // forgone has been read at least once
+	mu          sync.Mutex
+	warning     string     // empty while the map has room
+	warnedLevel usageLevel // highest level that was logged since the map last had room
+
+	overflows           uint64 // connections whose client did not fit into the map, at the last check
+	hasOverflowBaseline bool   // overflows has been read at least once
 }
 
-// checkAffinityUsage warns once when there is little room left for clients, and once when there is none. It asks k, because
-// the Applier's own socket may be busy with Program.
+// checkAffinityUsage logs one warning when a session affinity map is almost full, and one when it is full. It reads
+// through conn, because the Applier's own socket may be busy with Program.
 func (a *Applier) checkAffinityUsage(conn Kernel) {
 	log := a.cfg.Log.With("namespace", a.cfg.Netns.String())
 	for _, t := range a.tables {
-		warning, err := t.affinity.checkCapacity(tableReader{t.Table, conn})
+		warning, err := t.affinity.checkCapacity(tableReader{Table: t.Table, kernel: conn})
 		if err != nil {
 			log.Warn("cannot count the clients that session affinity remembers", "error", err)
 		} else if warning != "" {
@@ -45,62 +54,61 @@ func (a *Applier) checkAffinityUsage(conn Kernel) {
 	}
 }
 
-// checkCapacity returns a warning, or nothing if the same warning was given before. Some kernels do not count elements; there,
-// only the counter of a rule shows that a client found no room.
-func (c *affinityUsage) checkCapacity(l tableReader) (warning string, err error) {
-	n, counted, err := l.kernel.Count(l.ID, l.Name, rules.SetAffinity)
+// checkCapacity reads how full the map is, and returns a warning if it has reached a new level. Some kernels do not
+// count elements. On those, only a rule's counter shows that a client did not fit.
+func (u *affinityUsage) checkCapacity(r tableReader) (warning string, err error) {
+	clients, counted, err := r.kernel.Count(r.ID, r.Name, rules.SetAffinity)
 	if err != nil {
 		return "", err
 	}
 
-	full := n >= l.MaxAffinityClients
+	isFull := clients >= r.MaxAffinityClients
 	if !counted {
-		listed, err := l.listRules()
+		listed, err := r.listRules()
 		if err != nil {
 			return "", err
 		}
-		forgone := rules.CountAffinityOverflows(listed)
-		full = c.hasOverflowBaseline && forgone > c.overflows
-		c.overflows = forgone
-		c.hasOverflowBaseline = true
+		overflows := rules.CountAffinityOverflows(listed)
+		isFull = u.hasOverflowBaseline && overflows > u.overflows
+		u.overflows = overflows
+		u.hasOverflowBaseline = true
 	}
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	u.mu.Lock()
+	defer u.mu.Unlock()
 
 	const advice = "shorten sessionAffinityConfig.clientIP.timeoutSeconds of Services with many clients"
-	level := 0
+	level := usageNormal
 	switch {
-	case full:
-		level = 2
-		c.warning = fmt.Sprintf(
+	case isFull:
+		level = usageFull
+		u.warning = fmt.Sprintf(
 			"%s: session affinity has no room for more than %d clients of %s, and further ones get any endpoint",
-			advice, l.MaxAffinityClients, l.ID.MetricLabel())
-	case 10*n >= 9*l.MaxAffinityClients:
-		level = 1
-		c.warning = fmt.Sprintf("%s: session affinity remembers %d of at most %d clients of %s", advice, n,
-			l.MaxAffinityClients, l.ID.MetricLabel())
+			advice, r.MaxAffinityClients, r.ID.MetricLabel())
+	case 10*clients >= 9*r.MaxAffinityClients:
+		level = usageAlmostFull
+		u.warning = fmt.Sprintf("%s: session affinity remembers %d of at most %d clients of %s",
+			advice, clients, r.MaxAffinityClients, r.ID.MetricLabel())
 	default:
-		c.warning = ""
-		c.warnedLevel = 0
+		u.warning = ""
+		u.warnedLevel = usageNormal
 	}
 
-	if level <= c.warnedLevel {
+	if level <= u.warnedLevel {
 		return "", nil
 	}
-
-	c.warnedLevel = level
-	return c.warning, nil
+	u.warnedLevel = level
+	return u.warning, nil
 }
 
-// AffinityWarning returns a warning if session affinity has little or no room left for clients, and otherwise an empty
-// string. It reports the last check of Run, which is at most a few seconds old.
+// AffinityWarning returns a warning if a session affinity map is full or almost full, and otherwise an empty string. It
+// reports the result of Run's last check, which is at most a few seconds old.
 func (a *Applier) AffinityWarning() string {
 	var warnings []string
 	for _, t := range a.tables {
 		t.affinity.mu.Lock()
-		if p := t.affinity.warning; p != "" {
-			warnings = append(warnings, p)
+		if t.affinity.warning != "" {
+			warnings = append(warnings, t.affinity.warning)
 		}
 		t.affinity.mu.Unlock()
 	}
@@ -117,16 +125,20 @@ var (
 		"Connections of clients that could not be remembered, because there was no room.", []string{familyLabel}, nil)
 )
 
-// collectAffinityMetrics reports how many clients are remembered. This takes only microseconds, because the kernel counts them.
+// collectAffinityMetrics reports the size, the limit and the overflows of the session affinity map. listed holds the
+// table's rules. This takes only microseconds, because the kernel keeps count of the elements.
 func (r tableReader) collectAffinityMetrics(out chan<- prometheus.Metric, listed []nfnl.Rule) {
-	label := r.ID.MetricLabel()
-	out <- prometheus.MustNewConstMetric(affinityLimitDesc, prometheus.GaugeValue, float64(r.MaxAffinityClients), label)
-	out <- prometheus.MustNewConstMetric(affinityOverflowsDesc, prometheus.CounterValue,
-		float64(rules.CountAffinityOverflows(listed)), label)
-	switch n, ok, err := r.kernel.Count(r.ID, r.Name, rules.SetAffinity); {
+	family := r.ID.MetricLabel()
+	out <- prometheus.MustNewConstMetric(affinityLimitDesc, prometheus.GaugeValue, float64(r.MaxAffinityClients), family)
+
+	overflows := rules.CountAffinityOverflows(listed)
+	out <- prometheus.MustNewConstMetric(affinityOverflowsDesc, prometheus.CounterValue, float64(overflows), family)
+
+	clients, counted, err := r.kernel.Count(r.ID, r.Name, rules.SetAffinity)
+	switch {
 	case err != nil:
 		out <- prometheus.NewInvalidMetric(affinityClientsDesc, err)
-	case ok:
-		out <- prometheus.MustNewConstMetric(affinityClientsDesc, prometheus.GaugeValue, float64(n), label)
+	case counted:
+		out <- prometheus.MustNewConstMetric(affinityClientsDesc, prometheus.GaugeValue, float64(clients), family)
 	}
 }

@@ -13,18 +13,19 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Connections are counted by counters in elements. The connections of a pool are counted in set count, which the pool's
-// chain looks up last. Those of an endpoint are counted in set ep, which the chain looks up anyway. The count of a
-// Service starts with its pool, and does not shrink when an endpoint is removed.
+// The kernel counts connections in counters that are attached to set elements. A pool's counters are in SetCount, which
+// its chain looks up last. An endpoint's counter is in SetEndpoint, which the chain looks up anyway. A Service's count
+// starts when its pool is created, and does not decrease when an endpoint is removed.
 
-// maxCountedEndpoints is how many endpoints of a table have counters. A counter takes 16 bytes for each processor, and
-// doubles the time to add or read an element, so more of them would cost too much. Pools always have counters.
-// Each counter is created explicitly, and not by the set: kernels before 6.10 allocate those without waiting for
-// memory, so a large batch fails.
+// maxCountedEndpoints limits how many endpoints of a table get a counter. A counter takes 16 bytes per CPU, and doubles
+// the time to add or read an element. Pools always have counters.
+//
+// Counters are created one by one, instead of being declared on the set. Kernels before 6.10 allocate a set's counters
+// without waiting for memory, which makes a large batch fail.
 const maxCountedEndpoints = 1 << 14
 
-// ConnectionCounts are the numbers of new connections that the kernel has counted. If a connection is refused or
-// dropped, each packet that the client sends again counts again.
+// ConnectionCounts holds the numbers of new connections that the kernel has counted, by verdict. For a refused or
+// dropped connection, each retransmission counts again.
 type ConnectionCounts struct {
 	Forwarded, Refused, Dropped uint64
 }
@@ -40,25 +41,26 @@ func (c *ConnectionCounts) add(verdict model.Verdict, n uint64) {
 	}
 }
 
-// PoolCounts are the connections to one port of a Service, by IP family and traffic policy. Counting starts when
-// the port's first frontend is programmed. The counts survive a restart of this process, but not a change of the rules.
+// PoolCounts holds the connection counts of one Service port, for one IP family and traffic policy. Counting starts
+// when the port's first frontend is programmed. The counts survive a restart of this process, but not a change of the
+// rules.
 type PoolCounts struct {
 	Service model.ServiceName
 	nftables.PoolKey
 	ConnectionCounts
-	Endpoints []EndpointCounts // only if a single Service was asked for
+	Endpoints []EndpointCounts // set only when a single Service was requested
 }
 
-// EndpointCounts are the connections forwarded to one endpoint.
+// EndpointCounts holds the number of connections forwarded to one endpoint.
 type EndpointCounts struct {
 	Addr      netip.AddrPort
 	Forwarded uint64
-	Counted   bool // false: there were too many endpoints to count each
+	Counted   bool // false if the table had too many endpoints to give this one a counter
 }
 
-// ReadConnectionCounts reads the counters of all Services, sorted. If only is not the zero name, it reads that Service
-// alone, with its endpoints. Reading all takes some milliseconds at 10,000 Services; no change is programmed during
-// that time.
+// ReadConnectionCounts returns the counters of all Services, sorted. If only is not the zero name, it reads just that
+// Service, including its endpoints. Reading all counters takes a few milliseconds for 10,000 Services, and blocks
+// Program for that time.
 func (a *Applier) ReadConnectionCounts(only model.ServiceName) (counts []PoolCounts, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -84,51 +86,62 @@ func (a *Applier) ReadConnectionCounts(only model.ServiceName) (counts []PoolCou
 	return counts, nil
 }
 
-// readAllCounts reads the counters of all pools.
-func (t *table) readAllCounts() (all []PoolCounts, err error) {
-	var counted map[uint32]ConnectionCounts // by pool
+// readAllCounts reads the counters of all pools in the table.
+func (t *table) readAllCounts() ([]PoolCounts, error) {
+	var countsByPool map[uint32]ConnectionCounts
+	restart := func() { countsByPool = map[uint32]ConnectionCounts{} }
 	enc := rules.Encoder{Family: t.Family}
-	err = t.kernel.Elements(t.ID, t.Name, rules.SetCount, func() { counted = map[uint32]ConnectionCounts{} },
-		func(n nfnl.Element) {
-			if e, ok := enc.Decode(rules.SetCount, n); ok && n.Packets > 0 {
-				c := counted[e.Pool]
-				c.add(e.Verdict, n.Packets)
-				counted[e.Pool] = c
-			}
-		})
+	err := t.kernel.Elements(t.ID, t.Name, rules.SetCount, restart, func(raw nfnl.Element) {
+		if e, ok := enc.Decode(rules.SetCount, raw); ok && raw.Packets > 0 {
+			counts := countsByPool[e.Pool]
+			counts.add(e.Verdict, raw.Packets)
+			countsByPool[e.Pool] = counts
+		}
+	})
 
+	var pools []PoolCounts
 	for name := range t.state.Services() {
-		for k, id := range t.state.Pools(name) {
-			all = append(all, PoolCounts{Service: name, PoolKey: k, ConnectionCounts: counted[id]})
+		for key, id := range t.state.Pools(name) {
+			pools = append(pools, PoolCounts{Service: name, PoolKey: key, ConnectionCounts: countsByPool[id]})
 		}
 	}
-	return all, ignoreMissing(err)
+	return pools, ignoreMissing(err)
 }
 
-// readServiceCounts reads the counters of one Service, pool by pool.
-func (t *table) readServiceCounts(name model.ServiceName) (all []PoolCounts, err error) {
-	for k, id := range t.state.Pools(name) {
-		c, err := t.readPoolCounts(id)
+// readServiceCounts reads the counters of one Service's pools and of their endpoints.
+func (t *table) readServiceCounts(name model.ServiceName) ([]PoolCounts, error) {
+	var pools []PoolCounts
+	for key, poolID := range t.state.Pools(name) {
+		counts, err := t.readPoolCounts(poolID)
 		if err != nil {
 			return nil, err
 		}
-
-		p := PoolCounts{Service: name, PoolKey: k, ConnectionCounts: c}
-		listed := map[uint32]bool{} // an endpoint may have several slots
-		for ep, addr := range t.state.Endpoints(id) {
-			if listed[ep] {
-				continue
-			}
-			listed[ep] = true
-			n, _, err := t.getRawElement(rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
-			if err != nil {
-				return nil, err
-			}
-			p.Endpoints = append(p.Endpoints, EndpointCounts{addr, n.Packets, n.HasCounter})
+		endpoints, err := t.readEndpointCounts(poolID)
+		if err != nil {
+			return nil, err
 		}
-		all = append(all, p)
+		pools = append(pools, PoolCounts{Service: name, PoolKey: key, ConnectionCounts: counts, Endpoints: endpoints})
 	}
-	return all, nil
+	return pools, nil
+}
+
+// readEndpointCounts reads the counter of each endpoint of a pool.
+func (t *table) readEndpointCounts(poolID uint32) ([]EndpointCounts, error) {
+	var endpoints []EndpointCounts
+	seen := map[uint32]bool{} // an endpoint may be in several slots
+	for id, addr := range t.state.Endpoints(poolID) {
+		if seen[id] {
+			continue
+		}
+		seen[id] = true
+
+		raw, _, err := t.getRawElement(rules.Element{Set: rules.SetEndpoint, Endpoint: id})
+		if err != nil {
+			return nil, err
+		}
+		endpoints = append(endpoints, EndpointCounts{Addr: addr, Forwarded: raw.Packets, Counted: raw.HasCounter})
+	}
+	return endpoints, nil
 }
 
 // readPoolCounts reads the counters of one pool.

@@ -13,8 +13,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Diff lists where the kernel differs from what was programmed, such as "missing in ip minato: ep 1: 10.244.1.2:8080
-// (default/web)". It reads every element and changes nothing.
+// Diff lists the differences between the kernel and the programmed state, such as "missing in ip minato: ep 1:
+// 10.244.1.2:8080 (default/web)". It reads every element and changes nothing.
 func (a *Applier) Diff(ctx context.Context) ([]string, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -22,8 +22,8 @@ func (a *Applier) Diff(ctx context.Context) ([]string, error) {
 }
 
 // DetectDrift checks whether another process has changed the tables. If so, it logs the differences, and the next
-// Program repairs them. Usually this costs one small request: the generation of the namespace's ruleset shows whether
-// another process has committed anything. Every half hour, Observe compares the tables in any case.
+// Program repairs them. Usually this costs one small request, because the generation number of the namespace's ruleset
+// shows whether another process has committed anything. Every half hour, the tables are compared regardless.
 func (a *Applier) DetectDrift(ctx context.Context) (differs bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -31,24 +31,27 @@ func (a *Applier) DetectDrift(ctx context.Context) (differs bool, err error) {
 	if a.needsResync || a.hasOutdatedTable() {
 		return false, nil // the next Program reads or writes everything anyway
 	}
-	if due, err := a.kernel.isComparisonDue(); err != nil || !due {
+	due, err := a.kernel.isComparisonDue()
+	if err != nil || !due {
 		return false, err
 	}
 
-	var found []string
-	if err := a.kernel.runComparison(func() (err error) {
-		found, err = a.diffTables(ctx)
+	var diffs []string
+	err = a.kernel.runComparison(func() (err error) {
+		diffs, err = a.diffTables(ctx)
 		return err
-	}); err != nil || len(found) == 0 {
+	})
+	if err != nil || len(diffs) == 0 {
 		return false, err
 	}
 
 	a.metrics.repairs.Inc()
-	const shown = 10
-	for _, d := range found[:min(shown, len(found))] {
+	const maxLogged = 10
+	for _, diff := range diffs[:min(maxLogged, len(diffs))] {
 		a.cfg.Log.Warn("nftables are not as they were programmed and are repaired", "namespace", a.cfg.Netns.String(),
-			"difference", d, "differences", len(found))
+			"difference", diff, "differences", len(diffs))
 	}
+
 	return true, a.resyncTables()
 }
 
@@ -66,27 +69,28 @@ func (a *Applier) diffTables(ctx context.Context) (diffs []string, err error) {
 	return diffs, nil
 }
 
-// formatDifference describes one place. kind is "missing", "extra" or "changed".
+// formatDifference formats one entry of Diff. kind is "missing", "extra" or "changed".
 func (t *table) formatDifference(kind, what string) string {
 	return fmt.Sprintf("%s in %s %s: %s", kind, t.ID, t.Name, what)
 }
 
-func (t *table) diffTable() (diffs []string, err error) {
+// diffTable compares the table's rules and sets in the kernel with the programmed state.
+func (t *table) diffTable() ([]string, error) {
 	if t.outdated {
 		return []string{t.formatDifference("changed", "rules of another version, until the first complete snapshot")}, nil
 	}
 
-	static, classes, err := t.findWrongRules()
+	staticChains, classes, err := t.findWrongRules()
 	if err != nil {
 		return nil, err
 	}
 
-	for _, c := range static {
-		diffs = append(diffs, t.formatDifference("changed", "rules of chain "+c))
+	var diffs []string
+	for _, chain := range staticChains {
+		diffs = append(diffs, t.formatDifference("changed", "rules of chain "+chain))
 	}
-
-	for _, c := range classes {
-		diffs = append(diffs, t.formatDifference("changed", "rules of chain "+c.ChainName()))
+	for _, class := range classes {
+		diffs = append(diffs, t.formatDifference("changed", "rules of chain "+class.ChainName()))
 	}
 
 	for _, set := range rules.NodeSets {
@@ -109,92 +113,101 @@ func (t *table) diffTable() (diffs []string, err error) {
 	return diffs, nil
 }
 
-// compareNodeSet compares a set that is always written as a whole, and reports whether it has a catch-all element now.
-func (t *table) compareNodeSet(set rules.SetName) (same, catchAll bool, err error) {
+// compareNodeSet reports whether one of the rules.NodeSets has the expected elements in the kernel, and whether it
+// currently has a catch-all element.
+func (t *table) compareNodeSet(set rules.SetName) (same, hasCatchAll bool, err error) {
 	if t.nodeElements == nil {
 		return true, false, nil // not written yet
 	}
 
-	raw := func(e nfnl.Element) string {
+	format := func(e nfnl.Element) string {
 		return fmt.Sprintf("%x %x %t %t", e.Key, e.Data, e.CatchAll, e.IntervalEnd)
 	}
 
-	var have, want []string
-	err = t.kernel.Elements(t.ID, t.Name, set, func() {
+	var have []string
+	restart := func() {
 		have = have[:0]
-		catchAll = false
-	},
-		func(e nfnl.Element) {
-			have = append(have, raw(e))
-			catchAll = catchAll || e.CatchAll
-		})
+		hasCatchAll = false
+	}
+	err = t.kernel.Elements(t.ID, t.Name, set, restart, func(e nfnl.Element) {
+		have = append(have, format(e))
+		hasCatchAll = hasCatchAll || e.CatchAll
+	})
 
+	var want []string
 	for _, e := range t.nodeElements[set] {
-		want = append(want, raw(e))
+		want = append(want, format(e))
 	}
 
 	slices.Sort(have)
 	slices.Sort(want)
-	return slices.Equal(have, want), catchAll, ignoreMissing(err)
+	return slices.Equal(have, want), hasCatchAll, ignoreMissing(err)
 }
 
-// diffSet first compares sums of hashes, which takes no memory. It compares elements only if the sums differ.
+// diffSet compares one of the rules.ServiceSets in the kernel with the programmed state. It first compares sums of
+// hashes, which needs no memory, and compares single elements only if the sums differ.
 func (t *table) diffSet(set rules.SetName) ([]string, error) {
 	seed := maphash.MakeSeed()
-	var have, want uint64
-	foreign := 0
-	err := t.forEachElement(set, func() {
-		have = 0
-		foreign = 0
-	},
-		func(e rules.Element) { have += maphash.Comparable(seed, e) }, func(nfnl.Element) { foreign++ })
-	if err != nil {
+
+	var kernelSum uint64
+	var hasForeign bool
+	restart := func() {
+		kernelSum = 0
+		hasForeign = false
+	}
+	addHash := func(e rules.Element) { kernelSum += maphash.Comparable(seed, e) }
+	markForeign := func(nfnl.Element) { hasForeign = true }
+	if err := t.forEachElement(set, restart, addHash, markForeign); err != nil {
 		return nil, err
 	}
 
-	t.state.ForEachElement(set, func(e rules.Element) { want += maphash.Comparable(seed, e) })
-	if have == want && foreign == 0 {
+	var stateSum uint64
+	t.state.ForEachElement(set, func(e rules.Element) { stateSum += maphash.Comparable(seed, e) })
+
+	if kernelSum == stateSum && !hasForeign {
 		return nil, nil
 	}
 	return t.listDifferences(set)
 }
 
+// listDifferences returns the missing, changed and extra elements of a set in the kernel, sorted.
 func (t *table) listDifferences(set rules.SetName) ([]string, error) {
-	var kernel map[rules.Element]rules.Element
-	var out []string
-	err := t.forEachElement(set, func() {
-		kernel = map[rules.Element]rules.Element{}
-		out = nil
-	},
-		func(e rules.Element) { kernel[e.KeyOnly()] = e },
-		func(n nfnl.Element) {
-			out = append(out, t.formatDifference("extra", fmt.Sprintf("%s %x: %x", set, n.Key, n.Data)))
-		})
-	if err != nil {
+	var inKernel map[rules.Element]rules.Element // by key
+	var diffs []string
+	restart := func() {
+		inKernel = map[rules.Element]rules.Element{}
+		diffs = nil
+	}
+	store := func(e rules.Element) { inKernel[e.KeyOnly()] = e }
+	reportForeign := func(raw nfnl.Element) {
+		diffs = append(diffs, t.formatDifference("extra", fmt.Sprintf("%s %x: %x", set, raw.Key, raw.Data)))
+	}
+	if err := t.forEachElement(set, restart, store, reportForeign); err != nil {
 		return nil, err
 	}
 
-	owner := t.state.OwnerLookup()
+	ownerOf := t.state.OwnerLookup()
 	t.state.ForEachElement(set, func(want rules.Element) {
-		have, ok := kernel[want.KeyOnly()]
-		delete(kernel, want.KeyOnly())
-		d := t.formatDifference("missing", want.String())
-		switch {
-		case have == want:
+		have, exists := inKernel[want.KeyOnly()]
+		delete(inKernel, want.KeyOnly())
+		if have == want {
 			return
-		case ok:
-			d = t.formatDifference("changed", fmt.Sprintf("%s, should be %s", have, want))
 		}
-		if o := owner(want); o != (model.ServiceName{}) {
-			d += fmt.Sprintf(" (%s)", o)
+
+		diff := t.formatDifference("missing", want.String())
+		if exists {
+			diff = t.formatDifference("changed", fmt.Sprintf("%s, should be %s", have, want))
 		}
-		out = append(out, d)
+		if owner := ownerOf(want); owner != (model.ServiceName{}) {
+			diff += fmt.Sprintf(" (%s)", owner)
+		}
+		diffs = append(diffs, diff)
 	})
 
-	for _, e := range kernel {
-		out = append(out, t.formatDifference("extra", e.String()))
+	for _, e := range inKernel {
+		diffs = append(diffs, t.formatDifference("extra", e.String()))
 	}
 
-	slices.Sort(out)
-	return out, nil
+	slices.Sort(diffs)
+	return diffs, nil
 }

@@ -11,12 +11,12 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// SourceRangeError says that a Service could not be programmed while the kernel still admits clients that its source
-// ranges now exclude. It also says whether new connections are dropped instead.
+// SourceRangeError reports that a Service could not be programmed, and that its previous rules admit clients outside
+// its new source ranges.
 type SourceRangeError struct {
-	Frontend      nftables.Key // one of the frontends concerned
-	FailClosedErr error        // nil: new connections are dropped
-	Cause         error
+	Frontend      nftables.Key // one of the affected frontends
+	FailClosedErr error        // why new connections could not be blocked; nil if they are now dropped
+	Cause         error        // why the Service could not be programmed
 }
 
 func (e *SourceRangeError) Error() string {
@@ -31,21 +31,25 @@ func (e *SourceRangeError) Error() string {
 
 func (e *SourceRangeError) Unwrap() error { return e.Cause }
 
-// closeExposedFrontends protects frontends of failed Services that still admit clients whom the new plan excludes: they drop all
-// new connections. Apart from that, a failed Service keeps what it had.
+// closeExposedFrontends drops all new connections to those frontends of failed Services that still admit clients
+// outside the new source ranges. It wraps the error of each such Service in a SourceRangeError. Otherwise, a failed
+// Service keeps its previous state.
 func (a *Applier) closeExposedFrontends(next *model.Snapshot, failed serviceErrors) {
 	a.failedClosed = serviceSet{}
-	for n, cause := range failed {
+	for name, cause := range failed {
 		for _, t := range a.tables {
-			c, exposed := assign.FailClosed(t.state, a.planService(next, n, false))
+			change, exposed := assign.FailClosed(t.state, a.planService(next, name, keepRemoved))
 			if len(exposed) == 0 {
 				continue
 			}
-			t.pending.Add(c)
+
+			t.pending.Add(change)
 			err := t.commitPending(nfnl.NewBatch())
-			a.needsResync = a.needsResync || err != nil
-			a.failedClosed[n] = err == nil
-			failed[n] = &SourceRangeError{Frontend: exposed[0], FailClosedErr: err, Cause: cause}
+			if err != nil {
+				a.needsResync = true
+			}
+			a.failedClosed[name] = err == nil
+			failed[name] = &SourceRangeError{Frontend: exposed[0], FailClosedErr: err, Cause: cause}
 		}
 	}
 }

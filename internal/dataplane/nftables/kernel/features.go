@@ -14,26 +14,32 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// CheckKernelSupport returns an error if the kernel cannot choose among endpoints. Only the first Service would show
-// that, since a table without Services has no such rule.
+// CheckKernelSupport returns an error if the kernel has no expression that can pick a random endpoint. Without this
+// check the problem would appear only with the first Service, because an empty table has no such rule.
 func (a *Applier) CheckKernelSupport() error {
-	conn, real := a.cfg.Kernel.(*nfnl.Conn)
-	if t := a.tables[0]; real && t.NoNumgen && conn.LacksExpr(t.ID, nfnl.HashedRandom(2, nfnl.R(0))...) {
+	conn, isRealKernel := a.cfg.Kernel.(*nfnl.Conn)
+	t := a.tables[0]
+	if isRealKernel && t.NoNumgen && conn.LacksExpr(t.ID, nfnl.HashedRandom(2, nfnl.R(0))...) {
 		return errors.New("the kernel has neither nft_numgen nor nft_hash; `minato doctor` on this machine has the cure")
 	}
 	return nil
 }
 
-// watchLocalAddrs keeps the addresses of the machine in the tables that cannot ask fib, until ctx ends.
+// watchLocalAddrs keeps the NodePort addresses in sync with the machine's addresses until ctx is canceled. This is
+// needed only if the kernel lacks the fib expression; otherwise it returns immediately.
 func (a *Applier) watchLocalAddrs(ctx context.Context) {
-	for slices.ContainsFunc(a.tables, func(t *table) bool { return t.NoFib }) && ctx.Err() == nil {
-		if err := a.cfg.Netns.WatchLinks(ctx, a.refreshLocalAddrs, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE); err != nil {
+	lacksFib := func(t *table) bool { return t.NoFib }
+	for slices.ContainsFunc(a.tables, lacksFib) && ctx.Err() == nil {
+		err := a.cfg.Netns.WatchLinks(ctx, a.refreshLocalAddrs, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE)
+		if err != nil {
 			a.cfg.Log.Warn("NodePorts do not follow the addresses of the machine; trying again", "error", err)
-			_ = wake.Sleep(ctx, time.Second) // the loop sees whether ctx has ended
+			_ = wake.Sleep(ctx, time.Second) // the loop condition checks for cancellation
 		}
 	}
 }
 
+// refreshLocalAddrs reads the machine's addresses for each table that cannot use fib. If the node is already
+// programmed, it also writes them to the kernel.
 func (a *Applier) refreshLocalAddrs() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -42,11 +48,17 @@ func (a *Applier) refreshLocalAddrs() error {
 		if !t.NoFib {
 			continue
 		}
+
 		var err error
-		if t.localAddrs, err = a.cfg.Netns.LocalRanges(t.Is6); err == nil && a.node != nil {
-			err = t.writeNodeSets(*a.node, a.cfg.ServiceCIDRs)
-		}
+		t.localAddrs, err = a.cfg.Netns.LocalRanges(t.Is6)
 		if err != nil {
+			return err
+		}
+
+		if a.node == nil {
+			continue
+		}
+		if err := t.writeNodeSets(*a.node, a.cfg.ServiceCIDRs); err != nil {
 			return err
 		}
 	}

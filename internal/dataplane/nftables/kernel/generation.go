@@ -10,30 +10,32 @@ import (
 )
 
 const (
-	// compareInterval is how often the tables are compared even if no other process has changed anything.
+	// compareInterval is how often the tables are compared even if no other process has committed anything.
 	compareInterval = 30 * time.Minute
-	// comparePauseFactor limits comparisons to a twentieth of the time, however often other processes change their own tables.
+	// comparePauseFactor makes the pause after a comparison this many times as long as the comparison. That bounds the
+	// CPU time when other processes change their own tables constantly.
 	comparePauseFactor = 20
 )
 
-// generationTracker remembers the generation of the ruleset at which kernel and State were equal. A different generation shows
-// that another process has committed something since, to any table.
+// generationTracker wraps a Kernel and remembers the ruleset generation at which the kernel last matched the recorded
+// state. A different generation shows that another process has committed something since, to any table.
 type generationTracker struct {
 	Kernel
-	inSync              bool
+	inSync              bool // the kernel matched the recorded state at generation
 	generation          uint32
-	lastComparedAt      time.Time     // of the last comparison
-	lastCompareDuration time.Duration // duration of the last comparison
+	lastComparedAt      time.Time
+	lastCompareDuration time.Duration
 }
 
-// Commit commits on the condition that no other process has committed in the meantime. If one has, Commit remembers
-// that and commits the batch all the same.
+// Commit commits a batch, and notices whether another process has committed since the last known generation. The batch
+// is committed in either case.
 func (t *generationTracker) Commit(b *nfnl.Batch) error {
 	if b.Len() == 0 {
 		return nil
 	}
 
-	b.ExpectGeneration(0)
+	const anyGeneration = 0
+	b.ExpectGeneration(anyGeneration)
 	if t.inSync {
 		b.ExpectGeneration(t.generation)
 	}
@@ -41,42 +43,50 @@ func (t *generationTracker) Commit(b *nfnl.Batch) error {
 	err := t.Kernel.Commit(b)
 	if t.inSync && errors.Is(err, nfnl.ErrGenerationMismatch) {
 		t.inSync = false
-		b.ExpectGeneration(0)
+		b.ExpectGeneration(anyGeneration)
 		err = t.Kernel.Commit(b)
 	}
-
-	var refusal *nfnl.Error
-	switch {
-	case err == nil:
-		return t.recordOwnCommit()
-	case !errors.As(err, &refusal):
-		t.inSync = false
+	if err != nil {
+		if !isRejection(err) {
+			t.inSync = false
+		}
+		return err
 	}
-	return err
+
+	t.recordOwnCommit()
+	return nil
 }
 
-// recordOwnCommit records the generation after a commit of our own. A commit that changed nothing leaves it as it was.
-func (t *generationTracker) recordOwnCommit() error {
+// isRejection reports whether err is the kernel's rejection of a request. A rejected transaction has changed nothing.
+func isRejection(err error) bool {
+	var rejection *nfnl.Error
+	return errors.As(err, &rejection)
+}
+
+// recordOwnCommit reads the generation after a successful commit. Our commit has advanced it by one, or by zero if it
+// changed nothing. Any other value, or a failure to read it, leaves the tracker out of sync.
+func (t *generationTracker) recordOwnCommit() {
 	if !t.inSync {
-		return nil
+		return
 	}
-	g, err := t.Generation()
-	t.inSync = err == nil && (g == t.generation || g == t.generation+1)
-	t.generation = g
-	return nil // the commit itself succeeded
+
+	generation, err := t.Generation()
+	t.inSync = err == nil && (generation == t.generation || generation == t.generation+1)
+	t.generation = generation
 }
 
-// runComparison calls read, which compares the kernel with State or reads it into State. From then on, the generation shows
-// whether another process has committed something, even if that happened during the call.
+// runComparison calls read, which must compare the kernel with the recorded state or load that state from the kernel.
+// Afterwards the generation reveals any commit by another process, even one that happened during the call.
 func (t *generationTracker) runComparison(read func() error) error {
 	start := time.Now()
-	g, err := t.Generation()
+	generation, err := t.Generation()
 	t.inSync = err == nil
-	t.generation = g
-	if err == nil {
-		err = read()
-	}
+	t.generation = generation
 	if err != nil {
+		return err
+	}
+
+	if err := read(); err != nil {
 		t.inSync = false
 		return err
 	}
@@ -87,22 +97,27 @@ func (t *generationTracker) runComparison(read func() error) error {
 	return err
 }
 
-// isUnchanged reports whether no other process has changed anything.
+// isUnchanged reports whether the generation proves that no other process has committed anything.
 func (t *generationTracker) isUnchanged() (bool, error) {
 	if !t.inSync {
 		return false, nil
 	}
-	g, err := t.Generation()
-	return err == nil && g == t.generation, err
+
+	generation, err := t.Generation()
+	return err == nil && generation == t.generation, err
 }
 
-// isComparisonDue reports whether the tables have to be compared: because another process has changed something, or because the
-// last comparison is long ago.
+// isComparisonDue reports whether the tables should be compared now, either because another process has committed
+// something or because compareInterval has passed.
 func (t *generationTracker) isComparisonDue() (bool, error) {
-	since := time.Since(t.lastComparedAt)
-	if since < comparePauseFactor*t.lastCompareDuration {
+	elapsed := time.Since(t.lastComparedAt)
+	if elapsed < comparePauseFactor*t.lastCompareDuration {
 		return false, nil
 	}
-	alone, err := t.isUnchanged()
-	return err == nil && (!alone || since > compareInterval), err
+
+	unchanged, err := t.isUnchanged()
+	if err != nil {
+		return false, err
+	}
+	return !unchanged || elapsed > compareInterval, nil
 }

@@ -2,31 +2,32 @@
 
 // Package kernel programs the plan of package nftables into the nf_tables of one node's network namespace.
 //
-// An Applier knows what it last committed (assign.State). For each changed Service, assign.Assign computes the elements
-// to change. The Applier commits them in steps, and between two steps every look-up still finds what it needs. So the
-// work is proportional to the change, whatever the number of Services. The Applier reads the kernel again when it
-// starts, after errors and on request; it finds and repairs changes that another process made to the table. It adopts
-// the ids that are in the kernel, so a restart changes no element.
+// An Applier remembers what it last committed, in an assign.State. For each changed Service, assign.Assign computes the
+// elements to change. The Applier commits them in steps, so that every lookup still succeeds between two steps. The
+// work is therefore proportional to the change, not to the number of Services.
 //
-// It does not choose backends (model.Select does) and does not watch the API. It touches no table but its own, one for
-// each IP family. Package conntrack deletes the flows that lead nowhere, as the last step of Reap.
+// The Applier reads the kernel at startup, after errors and on request. That lets it find and repair changes that
+// another process made to its tables. It adopts the IDs that are in the kernel, so a restart changes no element.
 //
-//	kernel.go    opens and closes the tables
-//	program.go   finds the Services that have changed, and later deletes what is gone
-//	round.go     assigns and commits Services in groups
-//	table.go     commits the changes of one table
-//	generation.go   notices commits of other processes
-//	shared.go     commits and looks up for other parts of this process
-//	failclosed.go   closes frontends whose source ranges cannot be programmed
-//	observe.go   reads and repairs the tables
-//	diff.go      compares them with what was programmed
-//	live.go      reads single elements
-//	lookup.go    tells where a connection goes
-//	count.go     counts connections
-//	affinity.go  warns when session affinity has no room for more clients
-//	unblock.go    removes Service ranges that cut off the node
-//	features.go     serves on a kernel without numgen or fib
-//	metrics.go   exports metrics
+// This package does not choose backends (model.Select does) and does not watch the API. It modifies only its own
+// tables, one for each IP family. As the last step of Reap, package conntrack deletes stale flows.
+//
+//	kernel.go      opens and closes the tables
+//	program.go     finds the Services that have changed, and later deletes removed ones
+//	round.go       assigns and commits Services in groups
+//	table.go       commits the changes of one table
+//	generation.go  notices commits by other processes
+//	shared.go      offers commits and lookups to other parts of this process
+//	failclosed.go  closes frontends whose source ranges cannot be programmed
+//	observe.go     reads and repairs the tables
+//	diff.go        compares the tables with the programmed state
+//	live.go        reads single elements
+//	lookup.go      finds out where a connection goes
+//	count.go       reads connection counters
+//	affinity.go    warns when a session affinity map fills up
+//	unblock.go     removes Service CIDRs that cut off the node
+//	features.go    supports kernels without numgen or fib
+//	metrics.go     exports metrics
 package kernel
 
 import (
@@ -48,7 +49,7 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Kernel is the nf_tables of one network namespace. *nfnl.Conn is the real one.
+// Kernel gives access to the nf_tables of one network namespace. *nfnl.Conn implements it.
 type Kernel interface {
 	Commit(*nfnl.Batch) error
 	Generation() (uint32, error)
@@ -61,31 +62,31 @@ type Kernel interface {
 	Close() error
 }
 
-// DefaultTable is the name of the tables when Config has none.
+// DefaultTable is the default name of the nftables tables.
 const DefaultTable = "minato"
 
-// Config configures an Applier. Every field may be left zero.
+// Config configures an Applier. All fields are optional.
 type Config struct {
-	Netns        netns.NS        // the node's namespace
-	Kernel       Kernel          // an open connection to use instead of Netns; Close closes it
-	Conntrack    conntrack.Table // used together with Kernel; nil: no flows are deleted
-	Table        string          // name of the tables; default: DefaultTable
-	IPv4Only     bool            // no table for IPv6
-	ServiceCIDRs []netip.Prefix  // packets to unused addresses in them are dropped, to unused ports refused
-	// ConntrackLimits are those of conntrack, which the first Program sets. If they are nil, it sets only the timeouts,
-	// because the size belongs to the whole machine.
+	Netns        netns.NS        // the node's network namespace
+	Kernel       Kernel          // an open connection to use instead of opening one in Netns; Close closes it
+	Conntrack    conntrack.Table // used together with Kernel; if nil, no flows are deleted
+	Table        string          // name of the tables; defaults to DefaultTable
+	IPv4Only     bool            // do not create a table for IPv6
+	ServiceCIDRs []netip.Prefix  // packets to unallocated addresses in them are dropped, and to unused ports refused
+	// ConntrackLimits are applied by the first Program. If they are nil, only the default timeouts are set, because the
+	// size of the conntrack table affects the whole machine.
 	ConntrackLimits *conntrack.Limits
-	// MaxAffinityClients is how many clients are remembered for each IP family; the default is DefaultMaxAffinityClients.
-	// The limit is part of the rules, so changing it replaces the tables.
+	// MaxAffinityClients is how many clients session affinity remembers for each IP family. It defaults to
+	// DefaultMaxAffinityClients. The limit is part of the rules, so changing it replaces the tables.
 	MaxAffinityClients int
-	// NodePortsOnAllAddrs is needed for a node with ProxySettings, whose NodePorts answer at all addresses of the machine.
-	// It is part of the rules too.
+	// NodePortsOnAllAddrs serves NodePorts at all addresses of the machine, which a node with model.KubeProxySettings
+	// requires. Changing it also replaces the tables.
 	NodePortsOnAllAddrs bool
 	Log                 *slog.Logger
 }
 
-// Applier keeps the tables of one node in line with the newest snapshot. Its methods may be called from any goroutine;
-// they run one after another.
+// Applier keeps the tables of one node in sync with the newest snapshot. Its methods are safe for concurrent use; they
+// run one after another.
 type Applier struct {
 	cfg      Config
 	ownsConn bool // the Applier opened the socket itself, in cfg.Netns
@@ -95,20 +96,25 @@ type Applier struct {
 
 	mu            sync.Mutex
 	tables        []*table
-	pendingLimits *conntrack.Limits                    // still to be set; nil: none
-	excluded      serviceSet                           // Services that the node itself serves
-	node          *nftables.NodePlan                   // in the kernel; nil: not known
-	lastSnapshot  *model.Snapshot                      // of the last Program; nil: all Services have to be planned
-	dirty         serviceSet                           // to be planned again, although they did not change since
-	awaitingReap  serviceSet                           // some of their elements wait for Reap
-	failedClosed  serviceSet                           // failed Services that drop connections to exclude clients
-	resyncedFor   map[model.ServiceName]*model.Service // Services that the kernel refused even after it was read again
-	needsSweep    bool                                 // there may be elements that belong to no Service
-	needsResync   bool                                 // the kernel has to be read before anything else
+	pendingLimits *conntrack.Limits  // for the next Program to set; nil if there are none
+	node          *nftables.NodePlan // the node plan in the kernel; nil if it is unknown
+	lastSnapshot  *model.Snapshot    // passed to the last Program; nil if all Services must be planned again
+
+	excluded     serviceSet // Services that the node itself serves
+	dirty        serviceSet // Services that the next Program must plan, even if they did not change
+	awaitingReap serviceSet // Services with elements that Reap must delete
+	failedClosed serviceSet // failed Services that drop new connections to enforce their source ranges
+
+	// resyncedFor holds the version of each rejected Service that has already triggered a resync. If the kernel rejects
+	// the same version again, another resync would not help.
+	resyncedFor map[model.ServiceName]*model.Service
+	needsSweep  bool // there may be elements that belong to no Service
+	needsResync bool // the recorded state may be wrong, so the kernel must be read first
 }
 
-// Open opens the node's nf_tables and reads what a previous process left there. It adopts a table with the present
-// rules. A table with other rules keeps working until the first complete snapshot replaces it in one transaction.
+// Open connects to the node's nf_tables and reads the tables that a previous process left there. It adopts a table that
+// has this version's rules. A table with other rules keeps working until the first complete snapshot replaces it in one
+// transaction.
 func Open(cfg Config) (*Applier, error) {
 	if cfg.Table == "" {
 		cfg.Table = DefaultTable
@@ -120,19 +126,20 @@ func Open(cfg Config) (*Applier, error) {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 
-	own := cfg.Kernel == nil
-	if own {
+	ownsConn := cfg.Kernel == nil
+	if ownsConn {
 		conn, err := nfnl.Open(cfg.Netns)
 		if err != nil {
 			return nil, err
 		}
-		cfg.Kernel, cfg.Conntrack = conn, conn
+		cfg.Kernel = conn
+		cfg.Conntrack = conn
 		cfg.IPv4Only = cfg.IPv4Only || !netns.HasIPv6()
 	}
 
 	a := &Applier{
 		cfg:          cfg,
-		ownsConn:     own,
+		ownsConn:     ownsConn,
 		kernel:       &generationTracker{Kernel: cfg.Kernel},
 		flows:        conntrack.New(cfg.Conntrack, cfg.Netns, cfg.Log),
 		metrics:      newMetrics(),
@@ -141,37 +148,46 @@ func Open(cfg Config) (*Applier, error) {
 		awaitingReap: serviceSet{},
 		resyncedFor:  map[model.ServiceName]*model.Service{},
 	}
-	if own {
+	if ownsConn {
 		a.pendingLimits = cmp.Or(cfg.ConntrackLimits, &conntrack.Limits{MaxPerCore: new(0)})
 	}
+	a.initTables()
 
-	liberal := cfg.ConntrackLimits != nil && a.flows.IsLiberal(*cfg.ConntrackLimits)
-	for _, f := range []*rules.Family{rules.IPv4, rules.IPv6} {
-		if !f.Is6 || !cfg.IPv4Only {
-			r := rules.Table{
-				Family:              f,
-				Name:                cfg.Table,
-				MaxAffinityClients:  cfg.MaxAffinityClients,
-				NodePortsOnAllAddrs: cfg.NodePortsOnAllAddrs,
-				ConntrackLiberal:    liberal,
-			}
-			if conn, real := cfg.Kernel.(*nfnl.Conn); real {
-				r = r.AdaptToKernel(conn)
-			}
-			a.tables = append(a.tables,
-				newTable(a.kernel, r, a.flows.MarkFrontendRemoved, func() { a.flows.MarkTableInstalled(f.ID, a.lookupMasqueradedEndpoints) }))
-		}
-	}
-
-	if err := errors.Join(a.refreshLocalAddrs(), a.resyncTables()); err != nil {
+	addrsErr := a.refreshLocalAddrs()
+	resyncErr := a.resyncTables()
+	if err := errors.Join(addrsErr, resyncErr); err != nil {
 		a.kernel.Close()
 		return nil, err
 	}
 	return a, nil
 }
 
-// HasTables reports whether a node's namespace has minato's tables. If so, the addresses that an earlier process
-// programmed still work.
+// initTables sets up a.tables, with one empty table for each enabled IP family.
+func (a *Applier) initTables() {
+	liberal := a.cfg.ConntrackLimits != nil && a.flows.IsLiberal(*a.cfg.ConntrackLimits)
+	for _, family := range []*rules.Family{rules.IPv4, rules.IPv6} {
+		if family.Is6 && a.cfg.IPv4Only {
+			continue
+		}
+
+		spec := rules.Table{
+			Family:              family,
+			Name:                a.cfg.Table,
+			MaxAffinityClients:  a.cfg.MaxAffinityClients,
+			NodePortsOnAllAddrs: a.cfg.NodePortsOnAllAddrs,
+			ConntrackLiberal:    liberal,
+		}
+		if conn, ok := a.cfg.Kernel.(*nfnl.Conn); ok {
+			spec = spec.AdaptToKernel(conn)
+		}
+
+		onInstalled := func() { a.flows.MarkTableInstalled(family.ID, a.lookupMasqueradedEndpoints) }
+		a.tables = append(a.tables, newTable(a.kernel, spec, a.flows.MarkFrontendRemoved, onInstalled))
+	}
+}
+
+// HasTables reports whether a network namespace contains minato's tables. If so, the Service addresses that an earlier
+// process programmed still work.
 func HasTables(ns netns.NS) (bool, error) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
@@ -191,67 +207,72 @@ func HasTables(ns netns.NS) (bool, error) {
 	return false, nil
 }
 
-// Name names the component in the status.
+// Name returns the name of this component in status reports.
 func (a *Applier) Name() string { return "nftables" }
 
-// SetExcluded leaves out the frontends of these Services from the next Program on, because the node itself answers at
-// their addresses: for example kube-dns while the node-local DNS server runs. Each call replaces the previous list.
+// SetExcluded replaces the list of Services that get no frontends, starting with the next Program. The node itself
+// listens at their addresses: for example at those of kube-dns, while the node-local DNS server runs.
 func (a *Applier) SetExcluded(names ...model.ServiceName) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	maps.Copy(a.dirty, a.excluded)
 	a.excluded = serviceSet{}
-	for _, n := range names {
-		a.excluded[n], a.dirty[n] = true, true
+	for _, name := range names {
+		a.excluded[name] = true
+		a.dirty[name] = true
 	}
 }
 
 func (a *Applier) hasOutdatedTable() bool { return anyOutdated(a.tables) }
 
-// Run does the periodic work until ctx ends, and then returns nil: it deletes stale flows, and checks how many clients
-// session affinity remembers. It uses a socket of its own, because Program would have to wait if they shared one.
+// Run does the background work until ctx is canceled, and then returns nil. It deletes stale flows, follows the
+// machine's addresses if necessary, and checks how full the session affinity maps are. It opens a socket of its own, so
+// that Program does not have to wait for it.
 func (a *Applier) Run(ctx context.Context) error {
-	flows := a.cfg.Conntrack
-	rules := a.cfg.Kernel
+	conntrackConn := a.cfg.Conntrack
+	nftConn := a.cfg.Kernel
 	if a.ownsConn {
 		conn, err := nfnl.Open(a.cfg.Netns)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
-		flows, rules = conn, conn
+		conntrackConn = conn
+		nftConn = conn
 	}
 
-	var work sync.WaitGroup
-	defer work.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { a.flows.Run(ctx, conntrackConn) })
+	wg.Go(func() { a.watchLocalAddrs(ctx) })
 
-	work.Go(func() { a.flows.Run(ctx, flows) })
-	work.Go(func() { a.watchLocalAddrs(ctx) })
-	check := time.NewTicker(affinityCheckInterval)
-	defer check.Stop()
-
+	ticker := time.NewTicker(affinityCheckInterval)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-check.C:
-			a.checkAffinityUsage(rules)
+		case <-ticker.C:
+			a.checkAffinityUsage(nftConn)
 		}
 	}
 }
 
-// Close closes the socket. The tables stay and keep working.
+// Close closes the socket. The tables stay in the kernel and keep working.
 func (a *Applier) Close() error {
 	a.flows.FlushUntranslated()
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.kernel.Close()
 }
 
-// Remove deletes the tables. Afterwards the Applier can only be closed.
+// Remove deletes the tables from the kernel. Afterwards, only Close may be called.
 func (a *Applier) Remove(ctx context.Context) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	for _, t := range a.tables {
 		if err := ctx.Err(); err != nil {
 			return err

@@ -11,15 +11,17 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// tableReader reads a table as the kernel has it now. It records nothing, so it may be used at any time.
+// tableReader reads a table directly from the kernel. It keeps no state, so it may be used at any time.
 type tableReader struct {
 	rules.Table
 	kernel Kernel
 }
 
-// forEachElement calls yield for each element of a set. Elements that this program cannot have written go to foreign. If the set
-// changes meanwhile, each calls restart and begins again.
-func (r tableReader) forEachElement(set rules.SetName, restart func(), yield func(rules.Element), yieldForeign func(nfnl.Element)) error {
+// forEachElement calls yield for each element of a set, or yieldForeign if minato cannot have written the element. If
+// the set changes during the listing, it calls restart and starts over.
+func (r tableReader) forEachElement(
+	set rules.SetName, restart func(), yield func(rules.Element), yieldForeign func(nfnl.Element),
+) error {
 	enc := rules.Encoder{Family: r.Family}
 	err := r.kernel.Elements(r.ID, r.Name, set, restart, func(raw nfnl.Element) {
 		if e, ok := enc.Decode(set, raw); ok {
@@ -31,7 +33,8 @@ func (r tableReader) forEachElement(set rules.SetName, restart func(), yield fun
 	return ignoreMissing(err)
 }
 
-// ignoreMissing treats a missing set as an empty one. The set is created together with the rules.
+// ignoreMissing returns nil if err is ENOENT, so that a missing set counts as empty. The set will be created together
+// with the rules.
 func ignoreMissing(err error) error {
 	if errors.Is(err, unix.ENOENT) {
 		return nil
@@ -45,18 +48,19 @@ func (r tableReader) listRules() ([]nfnl.Rule, error) {
 	return listed, ignoreMissing(err)
 }
 
-// getRawElement returns the element with e's key as the kernel encodes it.
+// getRawElement fetches the element with e's key from the kernel, without decoding it.
 func (r tableReader) getRawElement(e rules.Element) (raw nfnl.Element, ok bool, err error) {
 	enc := rules.Encoder{Family: r.Family}
 	return r.kernel.Element(r.ID, r.Name, e.Set, enc.EncodeKey(e).Key)
 }
 
-// getElement returns the element with e's key, or the zero element if there is none.
+// getElement fetches and decodes the element with e's key. It returns the zero element and false if there is none.
 func (r tableReader) getElement(e rules.Element) (rules.Element, bool, error) {
 	raw, ok, err := r.getRawElement(e)
 	if err != nil || !ok {
 		return rules.Element{}, false, err
 	}
+
 	enc := rules.Encoder{Family: r.Family}
 	e, ok = enc.Decode(e.Set, raw)
 	return e, ok, nil

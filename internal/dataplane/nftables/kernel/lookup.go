@@ -11,28 +11,30 @@ import (
 	"minato/internal/model"
 )
 
-// LookupResult is what the kernel does with a new connection.
+// LookupResult describes how the kernel handles a new connection to a frontend.
 type LookupResult struct {
-	Service          model.ServiceName
-	Verdict          model.Verdict
-	Affinity         time.Duration
-	Endpoints        []netip.AddrPort // in the order of their slots, each equally likely; one may have several
-	Unserved         uint8            // as in nftables.Class
-	Masquerade       bool
-	SourceRanges     []netip.Prefix // client ranges that are admitted; empty: all clients
-	Pool             uint32
-	ConnectionCounts // of the pool; only Read fills them in
+	Service      model.ServiceName
+	Verdict      model.Verdict
+	Affinity     time.Duration
+	Endpoints    []netip.AddrPort // one entry for each slot, all equally likely; an endpoint may appear repeatedly
+	Unserved     uint8            // see nftables.Class.Unserved
+	Masquerade   bool
+	SourceRanges []netip.Prefix // client CIDRs that may connect; if empty, all clients may
+	Pool         uint32
+	// ConnectionCounts are the pool's counters. Only LookupInKernel fills them in.
+	ConnectionCounts
 }
 
-// Lookup returns what happens to a new connection with the key, according to the last committed elements. It reports
-// false if the address and port are no frontend.
+// Lookup returns how a new connection to k is handled, according to the last committed elements. It reports false if k
+// is not a frontend.
 func (a *Applier) Lookup(k nftables.Key) (LookupResult, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.lookupLocked(k)
 }
 
-// lookupMasqueradedEndpoints implements conntrack.FrontendLookup.
+// lookupMasqueradedEndpoints reports whether k is a frontend, and returns its endpoints if it masquerades. It is a
+// conntrack.FrontendLookup.
 func (a *Applier) lookupMasqueradedEndpoints(k nftables.Key) (masqueraded []netip.AddrPort, ok bool) {
 	result, ok := a.Lookup(k)
 	if !result.Masquerade {
@@ -41,6 +43,7 @@ func (a *Applier) lookupMasqueradedEndpoints(k nftables.Key) (masqueraded []neti
 	return result.Endpoints, ok
 }
 
+// lookupLocked is like Lookup. a.mu must be held.
 func (a *Applier) lookupLocked(k nftables.Key) (LookupResult, bool) {
 	if t := a.tableFor(k); t != nil {
 		return t.lookupCommitted(k)
@@ -48,7 +51,7 @@ func (a *Applier) lookupLocked(k nftables.Key) (LookupResult, bool) {
 	return LookupResult{}, false
 }
 
-// tableFor returns the table of the key's IP family, nil if there is none.
+// tableFor returns the table for the key's IP family, or nil if that family is disabled.
 func (a *Applier) tableFor(k nftables.Key) *table {
 	for _, t := range a.tables {
 		if t.Is6 == k.Addr.Is6() {
@@ -58,42 +61,46 @@ func (a *Applier) tableFor(k nftables.Key) *table {
 	return nil
 }
 
+// lookupCommitted looks up a frontend in the recorded state, without reading the kernel.
 func (t *table) lookupCommitted(k nftables.Key) (LookupResult, bool) {
-	to, of, ok := t.state.Frontend(k)
+	frontend, owner, ok := t.state.Frontend(k)
 	if !ok {
 		return LookupResult{}, false
 	}
 
-	out := resultFromClass(to.Class)
-	out.Service, out.Pool, out.Masquerade = of, to.Pool, t.state.Masquerades(k)
-	if to.Class.HasSourceRanges {
-		out.SourceRanges = t.state.SourceRanges(to.Pool)
+	result := resultFromClass(frontend.Class)
+	result.Service = owner
+	result.Pool = frontend.Pool
+	result.Masquerade = t.state.Masquerades(k)
+	if frontend.Class.HasSourceRanges {
+		result.SourceRanges = t.state.SourceRanges(frontend.Pool)
 	}
 
-	for _, addr := range t.state.Endpoints(to.Pool) {
-		if len(out.Endpoints) < int(to.Class.Slots) {
-			out.Endpoints = append(out.Endpoints, addr)
+	for _, addr := range t.state.Endpoints(frontend.Pool) {
+		if len(result.Endpoints) < int(frontend.Class.Slots) {
+			result.Endpoints = append(result.Endpoints, addr)
 		}
 	}
-	return out, true
+	return result, true
 }
 
-// resultFromClass returns the part of the answer that follows from the class alone.
-func resultFromClass(c rules.Class) LookupResult {
-	p := c.ToPlan()
-	return LookupResult{Verdict: p.Verdict, Affinity: p.Affinity, Unserved: p.Unserved}
+// resultFromClass returns a LookupResult with the fields that the class alone determines.
+func resultFromClass(class rules.Class) LookupResult {
+	planned := class.ToPlan()
+	return LookupResult{Verdict: planned.Verdict, Affinity: planned.Affinity, Unserved: planned.Unserved}
 }
 
 // AffinityEntry is the endpoint to which session affinity sends a client.
 type AffinityEntry struct {
-	Endpoint netip.AddrPort // invalid: none
-	TTL      time.Duration  // time until the client is forgotten
+	Endpoint netip.AddrPort // invalid if the client has no endpoint
+	TTL      time.Duration  // time until the entry expires
 }
 
-// LookupInKernel looks up in the kernel what happens to a new connection with the key, element by element as a packet
-// would. It also looks up the session affinity of one client, if client is valid. A missing endpoint is returned as the
-// zero AddrPort. Unlike Lookup, Read does not rely on what was committed, and it does not wait for Program.
-// Answer.Service and Answer.SourceRanges stay empty.
+// LookupInKernel reads from the kernel how a new connection to k is handled, element by element as a packet would. If
+// client is valid, it also returns that client's session affinity entry. Unlike Lookup, it does not rely on the
+// recorded state, and does not wait for Program.
+//
+// A missing endpoint appears as the zero AddrPort. The result's Service and SourceRanges stay empty.
 func (a *Applier) LookupInKernel(
 	k nftables.Key, client netip.Addr,
 ) (result LookupResult, affinity AffinityEntry, ok bool, err error) {
@@ -103,43 +110,48 @@ func (a *Applier) LookupInKernel(
 	return result, affinity, false, nil
 }
 
-func (r tableReader) lookupInKernel(k nftables.Key, client netip.Addr) (answer LookupResult, pin AffinityEntry, ok bool, err error) {
-	look := func(e rules.Element) (found rules.Element, ok bool) { // finds nothing after an error
+func (r tableReader) lookupInKernel(
+	k nftables.Key, client netip.Addr,
+) (result LookupResult, affinity AffinityEntry, ok bool, err error) {
+	// get stores the first error in err, and finds nothing from then on.
+	get := func(key rules.Element) (e rules.Element, ok bool) {
 		if err == nil {
-			found, ok, err = r.getElement(e)
+			e, ok, err = r.getElement(key)
 		}
-		return found, ok
+		return e, ok
 	}
 
-	svc, ok := look(rules.Element{Set: rules.SetService, Key: k})
+	frontend, ok := get(rules.Element{Set: rules.SetService, Key: k})
 	if !ok {
-		return answer, pin, false, err
+		return result, affinity, false, err
 	}
 
-	answer = resultFromClass(svc.Class)
-	answer.Pool = svc.Pool
-	_, answer.Masquerade = look(rules.Element{Set: rules.SetMasquerade, Key: k})
-	for i := range svc.Class.Slots {
-		slot, _ := look(rules.Element{Set: rules.SetSlot, Pool: svc.Pool, Slot: i})
-		ep, _ := look(rules.Element{Set: rules.SetEndpoint, Endpoint: slot.Endpoint})
-		answer.Endpoints = append(answer.Endpoints, ep.Target)
+	result = resultFromClass(frontend.Class)
+	result.Pool = frontend.Pool
+	_, result.Masquerade = get(rules.Element{Set: rules.SetMasquerade, Key: k})
+	for i := range frontend.Class.Slots {
+		slot, _ := get(rules.Element{Set: rules.SetSlot, Pool: frontend.Pool, Slot: i})
+		endpoint, _ := get(rules.Element{Set: rules.SetEndpoint, Endpoint: slot.Endpoint})
+		result.Endpoints = append(result.Endpoints, endpoint.Target)
 	}
 
 	if err == nil {
-		answer.ConnectionCounts, err = r.readPoolCounts(svc.Pool)
+		result.ConnectionCounts, err = r.readPoolCounts(frontend.Pool)
 	}
-	if err == nil && answer.Affinity > 0 && client.IsValid() {
-		pin, err = r.readAffinityEntry(svc.Pool, client)
+	if err == nil && result.Affinity > 0 && client.IsValid() {
+		affinity, err = r.readAffinityEntry(frontend.Pool, client)
 	}
-	return answer, pin, err == nil, err
+	return result, affinity, err == nil, err
 }
 
-// readAffinityEntry reads which endpoint the rules remember for a client. An endpoint that no longer exists does not count.
+// readAffinityEntry reads which endpoint of a pool the kernel remembers for a client. The entry's Endpoint is invalid
+// if that endpoint no longer exists.
 func (r tableReader) readAffinityEntry(pool uint32, client netip.Addr) (AffinityEntry, error) {
-	n, ok, err := r.kernel.Element(r.ID, r.Name, rules.SetAffinity, r.AffinityKey(pool, client))
+	raw, ok, err := r.kernel.Element(r.ID, r.Name, rules.SetAffinity, r.AffinityKey(pool, client))
 	if err != nil || !ok {
 		return AffinityEntry{}, err
 	}
-	ep, _, err := r.getElement(rules.Element{Set: rules.SetEndpoint, Endpoint: r.AffinityEndpoint(n)})
-	return AffinityEntry{ep.Target, time.Duration(n.ExpiresMS) * time.Millisecond}, err
+
+	endpoint, _, err := r.getElement(rules.Element{Set: rules.SetEndpoint, Endpoint: r.AffinityEndpoint(raw)})
+	return AffinityEntry{Endpoint: endpoint.Target, TTL: time.Duration(raw.ExpiresMS) * time.Millisecond}, err
 }

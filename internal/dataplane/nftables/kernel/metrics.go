@@ -13,14 +13,14 @@ import (
 	"minato/internal/model"
 )
 
-// metrics describe the work of an Applier. Metrics that kube-proxy has too carry kube-proxy's names
-// (pkg/proxy/metrics). One call of Program counts for both IP families, because it programs both.
+// metrics holds the Prometheus metrics of an Applier. Those that kube-proxy also has use its names (pkg/proxy/metrics).
+// One call of Program counts for both IP families, because it programs both.
 type metrics struct {
 	*prometheus.Registry
 	startedAt           time.Time
 	syncDuration        *prometheus.HistogramVec
-	fullSyncDuration    *prometheus.HistogramVec // runs that planned all Services
-	partialSyncDuration *prometheus.HistogramVec // all other runs
+	fullSyncDuration    *prometheus.HistogramVec // syncs that planned all Services
+	partialSyncDuration *prometheus.HistogramVec // all other syncs
 	lastSyncTimestamp   *prometheus.GaugeVec
 	programmingDuration *prometheus.HistogramVec
 	serviceChanges      prometheus.Counter
@@ -51,20 +51,20 @@ var (
 func newMetrics() metrics {
 	registry := prometheus.NewRegistry()
 	factory := promauto.With(registry)
-	byFamily := []string{familyLabel}
+	labels := []string{familyLabel}
 	histogram := func(name, help string, buckets []float64) *prometheus.HistogramVec {
-		return factory.NewHistogramVec(prometheus.HistogramOpts{Name: "kubeproxy_" + name, Help: help, Buckets: buckets},
-			byFamily)
+		opts := prometheus.HistogramOpts{Name: "kubeproxy_" + name, Help: help, Buckets: buckets}
+		return factory.NewHistogramVec(opts, labels)
 	}
-
 	counter := func(name, help string) prometheus.Counter {
 		return factory.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
 
-	syncBuckets := prometheus.ExponentialBuckets(0.0001, 2, 18) // kube-proxy's begin at 1 ms; most runs take less
+	// kube-proxy's buckets start at 1 ms, but most of our syncs take less.
+	syncBuckets := prometheus.ExponentialBuckets(0.0001, 2, 18)
 	programmingBuckets := append(prometheus.ExponentialBuckets(0.001, 2, 8), 0.25, 0.5)
-	for s := 1.0; s <= 60; s++ {
-		programmingBuckets = append(programmingBuckets, s)
+	for seconds := 1.0; seconds <= 60; seconds++ {
+		programmingBuckets = append(programmingBuckets, seconds)
 	}
 
 	return metrics{
@@ -78,15 +78,16 @@ func newMetrics() metrics {
 		lastSyncTimestamp: factory.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "kubeproxy_sync_proxy_rules_last_timestamp_seconds",
 			Help: "Last time at which the kernel had all changes.",
-		}, byFamily),
+		}, labels),
 		programmingDuration: histogram("network_programming_duration_seconds",
 			"Time from the trigger of an endpoint change, as noted in the API, until the kernel has it.", programmingBuckets),
-		serviceChanges:  counter("kubeproxy_sync_proxy_rules_service_changes_total", "Changes of Services."),
-		endpointChanges: counter("kubeproxy_sync_proxy_rules_endpoint_changes_total", "Changes of EndpointSlices of Services."),
+		serviceChanges: counter("kubeproxy_sync_proxy_rules_service_changes_total", "Changes of Services."),
+		endpointChanges: counter("kubeproxy_sync_proxy_rules_endpoint_changes_total",
+			"Changes of EndpointSlices of Services."),
 		syncFailures: factory.NewCounterVec(prometheus.CounterOpts{
 			Name: "kubeproxy_sync_proxy_rules_nftables_sync_failures_total",
 			Help: "Transactions that failed.",
-		}, byFamily),
+		}, labels),
 		cleanupFailures: counter("kubeproxy_sync_proxy_rules_nftables_cleanup_failures_total",
 			"Failures to delete what is no longer needed."),
 		repairs: counter("minato_nftables_repairs_total",
@@ -94,69 +95,72 @@ func newMetrics() metrics {
 	}
 }
 
-// recordServiceChange records a change of a Service. It returns the causes of the new endpoints that appeared since this process
-// started.
+// recordServiceChange counts a change of a Service and of its EndpointSlices. It returns a trigger for each changed
+// slice whose change was triggered after this process started.
 func (m *metrics) recordServiceChange(change model.ServiceChange) (triggers []changeTrigger) {
 	m.serviceChanges.Inc()
-	oldSlices := map[*model.BackendSlice]bool{}
-	if change.Old != nil {
-		for _, s := range change.Old.Slices {
-			oldSlices[s] = true
-		}
-	}
-
 	if change.New == nil {
 		return nil
 	}
 
-	for _, s := range change.New.Slices {
-		if oldSlices[s] {
+	oldSlices := map[*model.BackendSlice]bool{}
+	if change.Old != nil {
+		for _, slice := range change.Old.Slices {
+			oldSlices[slice] = true
+		}
+	}
+
+	for _, slice := range change.New.Slices {
+		if oldSlices[slice] {
 			continue
 		}
 		m.endpointChanges.Inc()
-		if s.TriggeredAt.After(m.startedAt) {
-			triggers = append(triggers, changeTrigger{s.TriggeredAt, s.IPv6})
+		if slice.TriggeredAt.After(m.startedAt) {
+			triggers = append(triggers, changeTrigger{triggeredAt: slice.TriggeredAt, ipv6: slice.IPv6})
 		}
 	}
 	return triggers
 }
 
-// changeTrigger is the time at which the cause of a change happened.
+// changeTrigger is the time of the event that caused an EndpointSlice to change. The network programming latency is
+// measured from it.
 type changeTrigger struct {
 	triggeredAt time.Time
 	ipv6        bool
 }
 
-// programStats describes a call of Program.
+// programStats collects the facts about one call of Program that the metrics need.
 type programStats struct {
 	startedAt  time.Time
-	hadChanges bool            // there was something to do
-	isFullSync bool            // all Services were planned
-	triggers   []changeTrigger // of the changes
+	hadChanges bool // at least one Service was planned
+	isFullSync bool // all Services were planned
+	failed     bool // the call failed, or at least one Service did
+	triggers   []changeTrigger
 }
 
-// recordProgram records a call of Program.
-func (m *metrics) recordProgram(c programStats, tables []*table, failed bool) {
+// recordProgram updates the sync metrics after a call of Program.
+func (m *metrics) recordProgram(stats programStats, tables []*table) {
 	now := time.Now()
-	kind := m.partialSyncDuration
-	if c.isFullSync {
-		kind = m.fullSyncDuration
+	duration := now.Sub(stats.startedAt).Seconds()
+	fullOrPartial := m.partialSyncDuration
+	if stats.isFullSync {
+		fullOrPartial = m.fullSyncDuration
 	}
 
 	for _, t := range tables {
-		label := t.ID.MetricLabel()
-		if c.hadChanges {
-			m.syncDuration.WithLabelValues(label).Observe(now.Sub(c.startedAt).Seconds())
-			kind.WithLabelValues(label).Observe(now.Sub(c.startedAt).Seconds())
+		family := t.ID.MetricLabel()
+		if stats.hadChanges {
+			m.syncDuration.WithLabelValues(family).Observe(duration)
+			fullOrPartial.WithLabelValues(family).Observe(duration)
 		}
-		if failed {
+		if stats.failed {
 			continue
 		}
 
-		m.lastSyncTimestamp.WithLabelValues(label).Set(float64(now.UnixNano()) / 1e9)
-		for _, cause := range c.triggers {
-			if cause.ipv6 == t.Is6 {
-				m.programmingDuration.WithLabelValues(label).Observe(now.Sub(cause.triggeredAt).Seconds())
+		m.lastSyncTimestamp.WithLabelValues(family).Set(float64(now.UnixNano()) / 1e9)
+		for _, trigger := range stats.triggers {
+			if trigger.ipv6 == t.Is6 {
+				m.programmingDuration.WithLabelValues(family).Observe(now.Sub(trigger.triggeredAt).Seconds())
 			}
 		}
 	}
@@ -166,65 +170,74 @@ func (m *metrics) recordProgram(c programStats, tables []*table, failed bool) {
 func (a *Applier) Describe(out chan<- *prometheus.Desc) {
 	a.flows.Describe(out)
 	a.metrics.Describe(out)
-	for _, d := range []*prometheus.Desc{elementsDesc, connectionsDesc, serviceConnectionsDesc, pendingChangesDesc, noLocalEndpointsDesc, affinityClientsDesc,
-		affinityLimitDesc, affinityOverflowsDesc} {
-		out <- d
+
+	descs := []*prometheus.Desc{
+		elementsDesc, connectionsDesc, serviceConnectionsDesc, pendingChangesDesc, noLocalEndpointsDesc,
+		affinityClientsDesc, affinityLimitDesc, affinityOverflowsDesc,
+	}
+	for _, desc := range descs {
+		out <- desc
 	}
 }
 
-// Collect implements prometheus.Collector. It reads the counters of the rules and of the Services, but not those of the
-// endpoints: they would add a time series for every endpoint that ever existed. Connections returns them.
+// Collect implements prometheus.Collector. It exports the counters of the rules and of the Services. Endpoint counters
+// would add a time series for every endpoint that ever existed, so only ReadConnectionCounts returns them.
 func (a *Applier) Collect(out chan<- prometheus.Metric) {
 	a.flows.Collect(out)
 	a.metrics.Collect(out)
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
 	out <- prometheus.MustNewConstMetric(pendingChangesDesc, prometheus.GaugeValue, float64(len(a.dirty)))
 	for _, t := range a.tables {
-		for policy, n := range t.countPoolsWithoutLocalEndpoints() {
-			out <- prometheus.MustNewConstMetric(noLocalEndpointsDesc, prometheus.GaugeValue, float64(n), t.ID.MetricLabel(), policy)
-		}
-
-		for _, set := range []rules.SetName{rules.SetService, rules.SetEndpoint, rules.SetClass, rules.SetMasquerade} {
-			out <- prometheus.MustNewConstMetric(elementsDesc, prometheus.GaugeValue,
-				float64(t.state.Len(set)), t.ID.MetricLabel(),
-				set)
-		}
-
-		listed, err := t.listRules()
-		if err != nil {
-			out <- prometheus.NewInvalidMetric(connectionsDesc, err)
-			continue
-		}
-
-		for v, n := range rules.CountConnections(listed) {
-			out <- prometheus.MustNewConstMetric(connectionsDesc, prometheus.CounterValue, float64(n), t.ID.MetricLabel(), v)
-		}
-
-		t.collectAffinityMetrics(out, listed)
-		t.collectServiceMetrics(out)
+		t.collectMetrics(out)
 	}
 }
 
-// countPoolsWithoutLocalEndpoints counts the pools that drop all their connections, by the traffic policy that causes it. UDP ports with
-// only invalid shares drop them too, but not because of a policy.
+// collectMetrics reports the metrics of one IP family.
+func (t *table) collectMetrics(out chan<- prometheus.Metric) {
+	family := t.ID.MetricLabel()
+	for policy, n := range t.countPoolsWithoutLocalEndpoints() {
+		out <- prometheus.MustNewConstMetric(noLocalEndpointsDesc, prometheus.GaugeValue, float64(n), family, policy)
+	}
+	for _, set := range []rules.SetName{rules.SetService, rules.SetEndpoint, rules.SetClass, rules.SetMasquerade} {
+		out <- prometheus.MustNewConstMetric(elementsDesc, prometheus.GaugeValue, float64(t.state.Len(set)), family, set)
+	}
+
+	listed, err := t.listRules()
+	if err != nil {
+		out <- prometheus.NewInvalidMetric(connectionsDesc, err)
+		return
+	}
+	for verdict, n := range rules.CountConnections(listed) {
+		out <- prometheus.MustNewConstMetric(connectionsDesc, prometheus.CounterValue, float64(n), family, verdict)
+	}
+
+	t.collectAffinityMetrics(out, listed)
+	t.collectServiceMetrics(out)
+}
+
+// countPoolsWithoutLocalEndpoints counts the pools that drop all connections because of a traffic policy Local,
+// separately for the internal and the external policy. It skips UDP ports whose shares are all invalid: they also drop
+// everything, but not because of a policy.
 func (t *table) countPoolsWithoutLocalEndpoints() map[string]int {
-	pools := map[string]map[uint32]bool{"internal": {}, "external": {}}
-	for k, to := range t.state.Frontends() {
-		if to.Class.Base() != rules.DropClass || !t.hasLocalPolicy(k) {
+	internal := map[uint32]bool{}
+	external := map[uint32]bool{}
+	for key, frontend := range t.state.Frontends() {
+		if frontend.Class.Base() != rules.DropClass || !t.hasLocalPolicy(key) {
 			continue
 		}
-		policy := "external"
-		if t.state.IsClusterIP(k.Addr) {
-			policy = "internal"
+		if t.state.IsClusterIP(key.Addr) {
+			internal[frontend.Pool] = true
+		} else {
+			external[frontend.Pool] = true
 		}
-		pools[policy][to.Pool] = true
 	}
-	return map[string]int{"internal": len(pools["internal"]), "external": len(pools["external"])}
+	return map[string]int{"internal": len(internal), "external": len(external)}
 }
 
-// hasLocalPolicy reports whether the pool of a frontend has policy Local.
+// hasLocalPolicy reports whether the pool of a frontend has traffic policy Local.
 func (t *table) hasLocalPolicy(k nftables.Key) bool {
 	frontend, owner, _ := t.state.Frontend(k)
 	for key, id := range t.state.Pools(owner) {
@@ -235,7 +248,7 @@ func (t *table) hasLocalPolicy(k nftables.Key) bool {
 	return false
 }
 
-// collectServiceMetrics adds up the connections of the ports of each Service.
+// collectServiceMetrics reports the connection counts of each Service, summed over its ports.
 func (t *table) collectServiceMetrics(out chan<- prometheus.Metric) {
 	if t.outdated {
 		return
@@ -247,18 +260,22 @@ func (t *table) collectServiceMetrics(out chan<- prometheus.Metric) {
 		return
 	}
 
-	sum := map[model.ServiceName]ConnectionCounts{}
-	for _, p := range pools {
-		c := sum[p.Service]
-		sum[p.Service] = ConnectionCounts{c.Forwarded + p.Forwarded, c.Refused + p.Refused, c.Dropped + p.Dropped}
+	totals := map[model.ServiceName]ConnectionCounts{}
+	for _, pool := range pools {
+		total := totals[pool.Service]
+		total.Forwarded += pool.Forwarded
+		total.Refused += pool.Refused
+		total.Dropped += pool.Dropped
+		totals[pool.Service] = total
 	}
 
-	for s, c := range sum {
-		for verdict, n := range map[string]uint64{"forwarded": c.Forwarded, "refused": c.Refused, "dropped": c.Dropped} {
+	family := t.ID.MetricLabel()
+	for name, total := range totals {
+		byVerdict := map[string]uint64{"forwarded": total.Forwarded, "refused": total.Refused, "dropped": total.Dropped}
+		for verdict, n := range byVerdict {
 			if n > 0 {
 				out <- prometheus.MustNewConstMetric(serviceConnectionsDesc, prometheus.CounterValue, float64(n),
-					t.ID.MetricLabel(), s.Namespace,
-					s.Name, verdict)
+					family, name.Namespace, name.Name, verdict)
 			}
 		}
 	}

@@ -15,13 +15,15 @@ import (
 	"minato/internal/sys/version"
 )
 
-// resyncTables reads all tables again. Afterwards all Services have to be planned again.
+// resyncTables discards the recorded state and reloads all tables from the kernel. The next Program then plans all
+// Services again.
 func (a *Applier) resyncTables() error {
 	a.needsResync = true
 	a.needsSweep = true
 	a.node = nil
 	a.lastSnapshot = nil
-	return explainKernelError(a.kernel.runComparison(func() error {
+
+	err := a.kernel.runComparison(func() error {
 		for _, t := range a.tables {
 			if err := t.reloadFromKernel(); err != nil {
 				return err
@@ -29,18 +31,20 @@ func (a *Applier) resyncTables() error {
 		}
 		a.needsResync = false
 		return nil
-	}))
+	})
+	return explainKernelError(err)
 }
 
-// explainKernelError names the cause of an error that an old kernel or a missing module causes. The version alone decides
-// nothing, because distributions add features to old kernels.
+// explainKernelError adds a hint to an error that an old kernel or a missing module probably caused. An old version is
+// not an error by itself, because distributions backport features.
 func explainKernelError(err error) error {
-	var system unix.Utsname
-	_ = unix.Uname(&system) // cannot fail
-	release := unix.ByteSliceToString(system.Release[:])
-	var refusal *nfnl.Error
+	var uname unix.Utsname
+	_ = unix.Uname(&uname) // cannot fail
+	release := unix.ByteSliceToString(uname.Release[:])
+
+	var rejection *nfnl.Error
 	switch {
-	case errors.As(err, &refusal) && refusal.Errno != unix.EPERM && version.IsOlder(release, version.MinimumKernel):
+	case errors.As(err, &rejection) && rejection.Errno != unix.EPERM && version.IsOlder(release, version.MinimumKernel):
 		return fmt.Errorf("this is Linux %s, but minato needs Linux %s or newer: %w", release, version.MinimumKernel, err)
 	case nfnl.IsUnsupported(err):
 		return fmt.Errorf("a kernel module of nf_tables may be missing; `minato doctor` on this machine names it: %w", err)
@@ -48,60 +52,70 @@ func explainKernelError(err error) error {
 	return err
 }
 
-// reloadFromKernel reads the table from the kernel, and creates it if it is missing. Afterwards no element is assigned to a
-// Service.
+// reloadFromKernel replaces the recorded state with the kernel's elements. It creates the table if it is missing, and
+// repairs its rules. Afterwards no element is assigned to a Service.
 func (t *table) reloadFromKernel() error {
 	tables, err := t.kernel.Tables(t.ID)
 	if err != nil {
 		return err
 	}
+	i := slices.IndexFunc(tables, func(listed nfnl.Table) bool { return listed.Name == t.Name })
+	exists := i >= 0
+	t.outdated = exists && tables[i].Comment != t.VersionHash()
 
-	i := slices.IndexFunc(tables, func(x nfnl.Table) bool { return x.Name == t.Name })
-	t.outdated = i >= 0 && tables[i].Comment != t.VersionHash()
-	before := t.state
+	previous := t.state
 	t.resetState()
-	for k := range before.Frontends() { // another process may have deleted them
-		t.onFrontendRemoved(k)
+	for key := range previous.Frontends() {
+		t.onFrontendRemoved(key) // another process may have deleted it
 	}
 
-	if t.outdated { // flows through frontends of the old version may have to end too
-		return t.forEachElement(rules.SetService, func() {}, func(e rules.Element) { t.onFrontendRemoved(e.Key) }, func(nfnl.Element) {})
+	if t.outdated {
+		// The frontends of the old version will be replaced, so their flows may become stale too.
+		markRemoved := func(e rules.Element) { t.onFrontendRemoved(e.Key) }
+		return t.forEachElement(rules.SetService, func() {}, markRemoved, func(nfnl.Element) {})
 	}
 
-	if i >= 0 {
+	if exists {
 		if err := t.loadElements(); err != nil {
 			return err
 		}
 	}
-
-	t.awaitingServices = true
-	err = t.kernel.Elements(t.ID, t.Name, rules.SetServiceCIDRs, func() { t.awaitingServices = true },
-		func(nfnl.Element) { t.awaitingServices = false })
-	if err = ignoreMissing(err); err != nil {
+	if err := t.loadAwaitingServices(); err != nil {
 		return err
 	}
 	return t.repairRules()
 }
 
-// loadElements fills the state from the kernel. It deletes elements that this program cannot have written.
+// loadAwaitingServices sets t.awaitingServices if the table in the kernel has no Service CIDRs, and clears it
+// otherwise.
+func (t *table) loadAwaitingServices() error {
+	t.awaitingServices = true
+	restart := func() { t.awaitingServices = true }
+	err := t.kernel.Elements(t.ID, t.Name, rules.SetServiceCIDRs, restart, func(nfnl.Element) {
+		t.awaitingServices = false
+	})
+	return ignoreMissing(err)
+}
+
+// loadElements adds the kernel's elements to the recorded state. It deletes elements that minato cannot have written
+// from the kernel.
 func (t *table) loadElements() error {
 	b := nfnl.NewBatch()
 	for _, set := range rules.ServiceSets {
 		var foreign []nfnl.Element
 		restart := func() {
 			foreign = nil
-			t.state.ForEachElement(set, func(e rules.Element) { t.state.Apply(e, true) })
+			t.state.ForEachElement(set, t.state.Delete)
+		}
+		collectForeign := func(raw nfnl.Element) {
+			foreign = append(foreign, nfnl.Element{
+				Key:      bytes.Clone(raw.Key),
+				KeyEnd:   bytes.Clone(raw.KeyEnd),
+				CatchAll: raw.CatchAll,
+			})
 		}
 
-		err := t.forEachElement(set, restart, func(e rules.Element) { t.state.Apply(e, false) },
-			func(n nfnl.Element) {
-				foreign = append(foreign, nfnl.Element{
-					Key:      bytes.Clone(n.Key),
-					KeyEnd:   bytes.Clone(n.KeyEnd),
-					CatchAll: n.CatchAll,
-				})
-			})
-		if err != nil {
+		if err := t.forEachElement(set, restart, t.state.Add, collectForeign); err != nil {
 			return err
 		}
 		b.DeleteElements(t.ID, t.Name, set, foreign...)
@@ -110,18 +124,19 @@ func (t *table) loadElements() error {
 	if err := t.reserveAffinityIDs(); err != nil {
 		return err
 	}
+
 	if err := t.kernel.Commit(b); err != nil {
 		return fmt.Errorf("delete foreign elements from table %s %s: %w", t.ID, t.Name, err)
 	}
 	return nil
 }
 
-// reserveAffinityIDs learns which endpoint ids are remembered for clients, because no other endpoint may get these ids.
-// Packets change this set all the time, so a dump may be interrupted. That does no harm: each element that stays in the
-// set appears in at least one of the attempts.
+// reserveAffinityIDs reserves the endpoint IDs that session affinity entries refer to, so that no other endpoint gets
+// them. Packets change the affinity map all the time, so the dump may be interrupted. That does no harm: an entry that
+// stays in the map appears in at least one of the attempts.
 func (t *table) reserveAffinityIDs() error {
-	err := t.kernel.Elements(t.ID, t.Name, rules.SetAffinity, func() {}, func(n nfnl.Element) {
-		t.state.ReserveEndpointID(t.AffinityEndpoint(n))
+	err := t.kernel.Elements(t.ID, t.Name, rules.SetAffinity, func() {}, func(raw nfnl.Element) {
+		t.state.ReserveEndpointID(t.AffinityEndpoint(raw))
 	})
 	if errors.Is(err, nfnl.ErrDumpInterrupted) {
 		return nil
@@ -129,19 +144,18 @@ func (t *table) reserveAffinityIDs() error {
 	return ignoreMissing(err)
 }
 
-// repairRules restores the chains and rules that differ from the expected ones. It only forgets wrong class chains:
-// they are created again when a frontend needs them.
+// repairRules restores the static chains and rules if they differ from the expected ones. A wrong class chain is only
+// removed from the recorded state, so that it is written again when a frontend needs it.
 func (t *table) repairRules() error {
-	static, classes, err := t.findWrongRules()
+	staticChains, classes, err := t.findWrongRules()
 	if err != nil {
 		return err
 	}
 
-	for _, c := range classes {
-		t.state.Apply(rules.Element{Set: rules.SetClass, Class: c}, true)
+	for _, class := range classes {
+		t.state.Delete(rules.Element{Set: rules.SetClass, Class: class})
 	}
-
-	if len(static) == 0 && t.state.HasStaticElements() {
+	if len(staticChains) == 0 && t.state.HasStaticElements() {
 		return nil
 	}
 
@@ -155,40 +169,45 @@ func (t *table) repairRules() error {
 	return nil
 }
 
-// findWrongRules compares the rules of each chain with the expected ones, by order and comment. It returns the static
-// chains and the classes that differ.
-func (t *table) findWrongRules() (static []string, classes []rules.Class, err error) {
+// findWrongRules returns the static chains and the classes whose rules in the kernel differ from the expected ones. It
+// compares only the order and the comments of the rules.
+func (t *table) findWrongRules() (staticChains []string, classes []rules.Class, err error) {
 	chains, err := t.kernel.Chains(t.ID, t.Name)
 	if err != nil {
 		return nil, nil, err
 	}
-
 	listed, err := t.listRules()
 	if err != nil {
 		return nil, nil, err
 	}
-
 	have := commentsByChain(listed)
+
 	want := commentsByChain(t.StaticRules())
-	for _, c := range t.Chains() {
-		if !slices.Contains(chains, c) || !slices.Equal(have[c.Name], want[c.Name]) {
-			static = append(static, c.Name)
+	for _, chain := range t.Chains() {
+		if !slices.Contains(chains, chain) || !slices.Equal(have[chain.Name], want[chain.Name]) {
+			staticChains = append(staticChains, chain.Name)
 		}
 	}
 
 	t.state.ForEachElement(rules.SetClass, func(e rules.Element) {
-		if c := e.Class; c != rules.RejectClass && c != rules.DropClass &&
-			!slices.Equal(have[c.ChainName()], commentsByChain(t.ClassRules(c))[c.ChainName()]) {
-			classes = append(classes, c)
+		if e.Class == rules.RejectClass || e.Class == rules.DropClass {
+			return // their chains are static
+		}
+
+		chain := e.Class.ChainName()
+		want := commentsByChain(t.ClassRules(e.Class))
+		if !slices.Equal(have[chain], want[chain]) {
+			classes = append(classes, e.Class)
 		}
 	})
-	return static, classes, nil
+	return staticChains, classes, nil
 }
 
+// commentsByChain returns the comments of each chain's rules, in order.
 func commentsByChain(rules []nfnl.Rule) map[string][]string {
-	out := map[string][]string{}
-	for _, r := range rules {
-		out[r.Chain] = append(out[r.Chain], r.Comment)
+	comments := map[string][]string{}
+	for _, rule := range rules {
+		comments[rule.Chain] = append(comments[rule.Chain], rule.Comment)
 	}
-	return out
+	return comments
 }

@@ -17,11 +17,19 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Program makes every frontend of next work. It adds and changes frontends; those that are not in next stay until Reap.
-// It processes only the Services that changed since the last call, and those that failed then.
+// reapMode says whether a sync deletes the frontends that are no longer in the snapshot.
+type reapMode bool
+
+const (
+	keepRemoved   reapMode = false
+	deleteRemoved reapMode = true
+)
+
+// Program adds and updates frontends until every frontend of next works. Frontends that are not in next stay until
+// Reap. It processes only the Services that changed since the last call, and those that failed in it.
 //
-// failed has the Services that could not be programmed. They keep their previous frontends; all other Services are
-// programmed. An err means that the state of the whole node is unknown. The next call then reads the kernel first.
+// failed holds the Services that could not be programmed. They keep their previous frontends, and do not affect other
+// Services. A non-nil err means that the state of the whole node is unknown; the next call then reads the kernel first.
 func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map[model.ServiceName]error, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -32,14 +40,16 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 	if a.hasOutdatedTable() && !next.Complete {
 		return nil, nil
 	}
+
 	if a.pendingLimits != nil {
 		a.flows.SetLimits(*a.pendingLimits)
 		a.pendingLimits = nil
 	}
-
 	a.flows.MarkChangedServices(next)
+
+	// If the first attempt casts doubt on the recorded state, read the kernel and try once more.
 	stats := programStats{startedAt: time.Now()}
-	for range 2 { // the second attempt follows after the kernel was read again
+	for range 2 {
 		if a.needsResync {
 			if err := a.resyncTables(); err != nil {
 				return nil, err
@@ -50,58 +60,67 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 			break
 		}
 	}
-
 	if err == nil {
 		a.closeExposedFrontends(next, failed)
 	}
 
-	a.metrics.recordProgram(stats, a.tables, err != nil || len(failed) > 0)
+	stats.failed = err != nil || len(failed) > 0
+	a.metrics.recordProgram(stats, a.tables)
 	return failed, err
 }
 
-// programServices plans and commits the Services that differ from those in the kernel.
-func (a *Applier) programServices(ctx context.Context, next *model.Snapshot, stats *programStats) (serviceErrors, error) {
-	stats.isFullSync = stats.isFullSync || a.lastSnapshot == nil
-	for _, c := range model.Diff(a.lastSnapshot, next).Services {
-		a.dirty[c.Name] = true
+// programServices is one attempt of Program. It plans and commits the Services that have changed or are dirty.
+func (a *Applier) programServices(
+	ctx context.Context, next *model.Snapshot, stats *programStats,
+) (serviceErrors, error) {
+	if a.lastSnapshot == nil {
+		stats.isFullSync = true
+	}
+	for _, change := range model.Diff(a.lastSnapshot, next).Services {
+		a.dirty[change.Name] = true
 		if !stats.isFullSync {
-			stats.triggers = append(stats.triggers, a.metrics.recordServiceChange(c)...)
+			triggers := a.metrics.recordServiceChange(change)
+			stats.triggers = append(stats.triggers, triggers...)
 		}
 	}
-
 	a.lastSnapshot = next
+
 	if err := a.programNode(next); err != nil {
 		a.needsResync = true
 		return nil, err
 	}
 
-	for n := range a.dirty {
-		if next.Service(n) == nil {
-			delete(a.dirty, n)
-			a.awaitingReap[n] = true
+	// Deleted Services are left to Reap.
+	for name := range a.dirty {
+		if next.Service(name) == nil {
+			delete(a.dirty, name)
+			a.awaitingReap[name] = true
 		}
 	}
-
-	stats.hadChanges = stats.hadChanges || len(a.dirty) > 0
-	r, err := a.runRound(ctx, next, a.dirty, false)
-	maps.Copy(a.awaitingReap, r.needsReap)
-	if err != nil {
-		return r.failed, err
+	if len(a.dirty) > 0 {
+		stats.hadChanges = true
 	}
 
-	a.dirty = r.failedNames()
+	round, err := a.runRound(ctx, next, a.dirty, keepRemoved)
+	maps.Copy(a.awaitingReap, round.needsReap)
+	if err != nil {
+		return round.failed, err
+	}
+	a.dirty = round.failedNames()
+
 	if next.Complete {
 		err = a.enableServiceCIDRs()
 	}
-	return r.failed, err
+	return round.failed, err
 }
 
-// enableServiceCIDRs writes the service ranges of new tables, now that these have all Services.
+// enableServiceCIDRs writes the Service CIDRs to each new table, now that it has all Services.
 func (a *Applier) enableServiceCIDRs() error {
 	for _, t := range a.tables {
 		if !t.awaitingServices {
 			continue
 		}
+
 		t.awaitingServices = false
 		if err := t.writeNodeSets(*a.node, a.cfg.ServiceCIDRs); err != nil {
 			a.needsResync = true
@@ -112,7 +131,7 @@ func (a *Applier) enableServiceCIDRs() error {
 	return nil
 }
 
-// programNode writes the node's own addresses. If they have changed, all Services must be planned again.
+// programNode writes the node's own addresses if they have changed. In that case it also marks all Services as dirty.
 func (a *Applier) programNode(next *model.Snapshot) error {
 	if a.node != nil && a.node.MatchesNode(next.Node) {
 		return nil
@@ -121,23 +140,22 @@ func (a *Applier) programNode(next *model.Snapshot) error {
 		return errors.New("program nftables: the tables have no rules for NodePorts at all addresses")
 	}
 
-	node := nftables.PlanNode(next.Node)
-	for s := range next.Services() {
-		a.dirty[s.Name] = true
+	for svc := range next.Services() {
+		a.dirty[svc.Name] = true
 	}
 
+	node := nftables.PlanNode(next.Node)
 	for _, t := range a.tables {
 		if err := t.writeNodeSets(node, a.cfg.ServiceCIDRs); err != nil {
 			return err
 		}
 	}
-
 	a.node = &node
 	return nil
 }
 
-// Reap deletes everything that next does not have. It does nothing until a snapshot is complete. A Service that could
-// not be programmed keeps its previous frontends.
+// Reap deletes all elements that are not in next, and then the stale conntrack flows. It does nothing until a snapshot
+// is complete. A Service that could not be programmed keeps its previous frontends.
 func (a *Applier) Reap(ctx context.Context, next *model.Snapshot) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -147,61 +165,76 @@ func (a *Applier) Reap(ctx context.Context, next *model.Snapshot) error {
 	}
 	defer a.deleteStaleFlows(next)
 
-	for n := range a.dirty {
-		delete(a.awaitingReap, n)
+	for name := range a.dirty {
+		delete(a.awaitingReap, name)
 	}
 
-	r, err := a.runRound(ctx, next, a.awaitingReap, true)
+	round, err := a.runRound(ctx, next, a.awaitingReap, deleteRemoved)
 	if err == nil {
-		a.awaitingReap, err = r.failedNames(), errors.Join(slices.Collect(maps.Values(r.failed))...)
+		a.awaitingReap = round.failedNames()
+		errs := slices.Collect(maps.Values(round.failed))
+		err = errors.Join(errs...)
 	}
 	if err != nil {
 		a.metrics.cleanupFailures.Inc()
 		return fmt.Errorf("delete frontends: %w", err)
 	}
+
 	if a.needsSweep && len(a.dirty) == 0 {
 		return a.sweepTables()
 	}
 	return nil
 }
 
-// runRound brings some Services to their plans, and records what has to happen in the next round.
-func (a *Applier) runRound(ctx context.Context, next *model.Snapshot, names serviceSet, reap bool) (*syncRound, error) {
-	r := &syncRound{
+// runRound syncs the named Services to their plans, and records whether a resync or a sweep is needed afterwards. It
+// returns the round even if there is an error.
+func (a *Applier) runRound(
+	ctx context.Context, next *model.Snapshot, names serviceSet, mode reapMode,
+) (*syncRound, error) {
+	round := &syncRound{
 		tables:      a.tables,
 		metrics:     &a.metrics,
 		batch:       nfnl.NewBatch(),
 		failed:      serviceErrors{},
 		needsReap:   serviceSet{},
-		planService: func(n model.ServiceName) assign.Plan { return a.planService(next, n, reap) },
+		planService: func(name model.ServiceName) assign.Plan { return a.planService(next, name, mode) },
 	}
 
-	err := r.run(ctx, slices.SortedFunc(maps.Keys(names), model.ServiceName.Compare))
-	a.needsResync = a.needsResync || err != nil
-	a.needsSweep = a.needsSweep || r.commitFailed
-	maps.DeleteFunc(a.resyncedFor, func(n model.ServiceName, _ *model.Service) bool { return names[n] && r.failed[n] == nil })
-	for n, err := range r.failed {
-		var refusal *nfnl.Error
-		if svc := next.Service(n); errors.As(err, &refusal) && (svc == nil || a.resyncedFor[n] != svc) {
-			// the kernel may differ from the recorded state
+	err := round.run(ctx, slices.SortedFunc(maps.Keys(names), model.ServiceName.Compare))
+	if err != nil {
+		a.needsResync = true
+	}
+	if round.commitFailed {
+		a.needsSweep = true
+	}
+
+	// A rejection may mean that the kernel differs from the recorded state. Resync once for each version of a Service.
+	maps.DeleteFunc(a.resyncedFor, func(name model.ServiceName, _ *model.Service) bool {
+		return names[name] && round.failed[name] == nil
+	})
+	for name, cause := range round.failed {
+		svc := next.Service(name)
+		alreadyResynced := svc != nil && a.resyncedFor[name] == svc
+		if isRejection(cause) && !alreadyResynced {
 			a.needsResync = true
-			a.resyncedFor[n] = svc
+			a.resyncedFor[name] = svc
 		}
 	}
-	return r, err
+	return round, err
 }
 
-// planService returns what a snapshot requires for a Service.
-func (a *Applier) planService(next *model.Snapshot, n model.ServiceName, reap bool) assign.Plan {
-	plan := func(n model.ServiceName) *nftables.ServicePlan {
-		return nftables.PlanService(next.Service(n), next.Node, a.excluded[n])
+// planService returns the desired state of one Service in a snapshot.
+func (a *Applier) planService(next *model.Snapshot, name model.ServiceName, mode reapMode) assign.Plan {
+	planFor := func(name model.ServiceName) *nftables.ServicePlan {
+		return nftables.PlanService(next.Service(name), next.Node, a.excluded[name])
 	}
+
 	return assign.Plan{
-		Name:        n,
-		ServicePlan: plan(n),
-		Reap:        reap,
+		Name:        name,
+		ServicePlan: planFor(name),
+		Reap:        mode == deleteRemoved,
 		WantsFrontend: func(other model.ServiceName, k nftables.Key) bool {
-			_, _, wants := plan(other).Frontend(k)
+			_, _, wants := planFor(other).Frontend(k)
 			return wants
 		},
 	}
@@ -216,23 +249,27 @@ func (a *Applier) sweepTables() error {
 			return fmt.Errorf("delete elements that belong to no Service: %w", err)
 		}
 	}
+
 	a.needsSweep = false
 	return nil
 }
 
-// deleteStaleFlows deletes the flows that no longer lead anywhere.
+// deleteStaleFlows deletes the conntrack flows whose frontend or endpoint no longer exists.
 func (a *Applier) deleteStaleFlows(next *model.Snapshot) {
+	hasFrontend := func(k nftables.Key) bool {
+		_, ok := a.lookupLocked(k)
+		if !ok && slices.Contains(next.Node.Addrs, k.Addr) {
+			// Earlier versions programmed a NodePort at each node address. It now has the unspecified address.
+			_, ok = a.lookupLocked(k.WithUnspecifiedAddr())
+		}
+		return ok
+	}
+
 	a.flows.Clean(conntrack.ProgrammedState{
 		Snapshot:     next,
 		Excluded:     a.excluded,
 		Pending:      a.dirty,
 		FailedClosed: a.failedClosed,
-		HasFrontend: func(k nftables.Key) bool {
-			_, ok := a.lookupLocked(k)
-			if !ok && slices.Contains(next.Node.Addrs, k.Addr) { // earlier versions had a NodePort at each address
-				_, ok = a.lookupLocked(k.WithUnspecifiedAddr())
-			}
-			return ok
-		},
+		HasFrontend:  hasFrontend,
 	})
 }

@@ -2,7 +2,8 @@
 
 package kernel
 
-// Reset distrusts the recorded state after a phase has panicked. The next Program reads the kernel first.
+// Reset marks the recorded state as unreliable, so that the next Program reads the kernel first. It is called after a
+// panic.
 func (a *Applier) Reset() {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -4,7 +4,6 @@ package kernel
 
 import (
 	"context"
-	"errors"
 	"math"
 	"slices"
 
@@ -17,28 +16,31 @@ import (
 // processes wait for the kernel's lock.
 const maxBatchOperations = 20000
 
-// serviceSet is a set of Services. failures has the errors of those that could not be programmed.
-type (
-	serviceSet    map[model.ServiceName]bool
-	serviceErrors map[model.ServiceName]error
-)
+// serviceSet is a set of Service names.
+type serviceSet map[model.ServiceName]bool
 
-// syncRound brings Services to their plans. It commits them in groups, and finds out which of them fail.
+// serviceErrors maps each Service that could not be programmed to its error.
+type serviceErrors map[model.ServiceName]error
+
+// syncRound syncs a list of Services to their plans. It commits them in groups, and finds out which of them fail.
 type syncRound struct {
-	tables       []*table
-	metrics      *metrics
-	planService  func(model.ServiceName) assign.Plan
-	batch        *nfnl.Batch // memory that all commits share
+	tables      []*table
+	metrics     *metrics
+	planService func(model.ServiceName) assign.Plan
+	batch       *nfnl.Batch // buffer that all commits reuse
+
 	failed       serviceErrors
-	needsReap    serviceSet // some of their elements wait for Reap
-	commitFailed bool       // a commit failed, so the first steps of a change may be left over
+	needsReap    serviceSet // Services with removed frontends that were kept
+	commitFailed bool       // a commit failed, so elements from the first steps of a change may be left over
 }
 
+// run syncs the named Services, and replaces outdated tables even if there are no Services.
 func (r *syncRound) run(ctx context.Context, names []model.ServiceName) error {
 	limit := maxBatchOperations
 	if anyOutdated(r.tables) {
-		limit = math.MaxInt // one transaction replaces the table
+		limit = math.MaxInt // a single transaction replaces the table
 	}
+
 	for len(names) > 0 || anyOutdated(r.tables) {
 		n := r.assignGroup(names, limit)
 		if err := r.commitGroup(ctx, names[:n]); err != nil {
@@ -53,21 +55,25 @@ func anyOutdated(tables []*table) bool {
 	return slices.ContainsFunc(tables, func(t *table) bool { return t.outdated })
 }
 
-// assignGroup assigns Services from the head of names until there are enough operations for one commit. It returns their
-// number.
-func (r *syncRound) assignGroup(names []model.ServiceName, limit int) (n int) {
-	for operations := 0; n < len(names) && operations < limit; n++ {
+// assignGroup computes the changes of the first Services in names and queues them in the tables, until limit operations
+// are pending. It returns how many Services it has processed.
+func (r *syncRound) assignGroup(names []model.ServiceName, limit int) int {
+	var n, operations int
+	for n < len(names) && operations < limit {
 		plan := r.planService(names[n])
+		n++
+
 		operations = 0
 		for _, t := range r.tables {
-			c, err := assign.Assign(t.state, plan)
+			change, err := assign.Assign(t.state, plan)
 			if err != nil {
 				r.failed[plan.Name] = err
 				continue
 			}
-			t.pending.Add(c)
+
+			t.pending.Add(change)
 			operations += t.pending.Len()
-			if c.NeedsReap {
+			if change.NeedsReap {
 				r.needsReap[plan.Name] = true
 			}
 		}
@@ -75,11 +81,12 @@ func (r *syncRound) assignGroup(names []model.ServiceName, limit int) (n int) {
 	return n
 }
 
-// commitGroup commits the changes of a group of Services.
+// commitGroup commits the pending changes of a group of Services. If that fails, it isolates the Services at fault.
 func (r *syncRound) commitGroup(ctx context.Context, group []model.ServiceName) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	for _, t := range r.tables {
 		if err := t.commitPending(r.batch); err != nil {
 			r.metrics.syncFailures.WithLabelValues(t.ID.MetricLabel()).Inc()
@@ -89,7 +96,8 @@ func (r *syncRound) commitGroup(ctx context.Context, group []model.ServiceName) 
 	return nil
 }
 
-// bisectFailure finds the Services that cause the error of a group: it tries each half of the group, and so on.
+// bisectFailure finds the Services that made the commit of a group fail with err, by retrying each half of the group
+// recursively. It returns err if that cannot be blamed on single Services.
 func (r *syncRound) bisectFailure(ctx context.Context, group []model.ServiceName, err error) error {
 	r.commitFailed = true
 	for _, t := range r.tables {
@@ -97,19 +105,18 @@ func (r *syncRound) bisectFailure(ctx context.Context, group []model.ServiceName
 		t.pending = t.state.NewBatch()
 	}
 
-	var refusal *nfnl.Error
-	switch {
-	case !errors.As(err, &refusal) || anyOutdated(r.tables):
+	if !isRejection(err) || anyOutdated(r.tables) {
 		return err
-	case len(group) == 1:
+	}
+	if len(group) == 1 {
 		r.failed[group[0]] = err
 		return nil
 	}
 
-	half := len(group) / 2
-	for _, g := range [][]model.ServiceName{group[:half], group[half:]} {
-		r.assignGroup(g, math.MaxInt)
-		if err := r.commitGroup(ctx, g); err != nil {
+	middle := len(group) / 2
+	for _, half := range [][]model.ServiceName{group[:middle], group[middle:]} {
+		r.assignGroup(half, math.MaxInt)
+		if err := r.commitGroup(ctx, half); err != nil {
 			return err
 		}
 	}
@@ -119,8 +126,8 @@ func (r *syncRound) bisectFailure(ctx context.Context, group []model.ServiceName
 // failedNames returns the names of the Services that failed.
 func (r *syncRound) failedNames() serviceSet {
 	names := serviceSet{}
-	for n := range r.failed {
-		names[n] = true
+	for name := range r.failed {
+		names[name] = true
 	}
 	return names
 }

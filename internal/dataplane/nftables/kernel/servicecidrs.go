@@ -4,14 +4,16 @@ package kernel
 
 import "net/netip"
 
-// SetServiceCIDRs replaces Config.ServiceCIDRs, and writes them to the kernel if the node is programmed already.
+// SetServiceCIDRs replaces Config.ServiceCIDRs. If the node is already programmed, it also writes them to the kernel.
 func (a *Applier) SetServiceCIDRs(ranges []netip.Prefix) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	a.cfg.ServiceCIDRs = ranges
 	if a.node == nil {
 		return nil
 	}
+
 	for _, t := range a.tables {
 		if err := t.writeNodeSets(*a.node, ranges); err != nil {
 			return err

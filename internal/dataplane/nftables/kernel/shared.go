@@ -7,8 +7,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Commit commits a change of another table. Observe would take it for a change by another process if it came through
-// another socket, and would compare all elements.
+// Commit commits a change to another nftables table through the Applier's socket. If it went through a different
+// socket, DetectDrift would mistake it for a change by another process, and would compare all elements.
 func (a *Applier) Commit(b *nfnl.Batch) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

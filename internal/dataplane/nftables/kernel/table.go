@@ -15,37 +15,44 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// table is the nftables table of one IP family.
+// table manages the nftables table of one IP family.
 type table struct {
 	tableReader
 	state   *assign.State
-	pending *assign.Batch // to be committed next
-	// outdated: the kernel has a table of this name with other rules. The first commit replaces it.
+	pending *assign.Batch // changes for the next commit
+
+	// outdated is true if the kernel has a table of this name with other rules. The first commit replaces it.
 	outdated bool
-	// awaitingServices: the table has no service ranges yet, because it is new and its Services are not all written. Until then
-	// it must not drop or refuse connections to other addresses of these ranges: kube-proxy may still serve them.
-	awaitingServices  bool
-	nodeElements      map[rules.SetName][]nfnl.Element // contents of the sets that depend on the node alone
-	localAddrs        []netip.Prefix                   // of the machine; only with NoFib
-	affinity          affinityUsage
+	// awaitingServices is true while a new table does not have all Services yet. Until then the Service CIDRs are left
+	// out, so that the table does not drop or refuse connections that kube-proxy may still serve.
+	awaitingServices bool
+
+	nodeElements map[rules.SetName][]nfnl.Element // desired contents of rules.NodeSets
+	localAddrs   []netip.Prefix                   // the machine's addresses; set only with NoFib
+	affinity     affinityUsage
+
 	onFrontendRemoved func(nftables.Key) // called for each frontend that was deleted or replaced
-	onInstalled       func()             // called when a new table has all Services
+	onInstalled       func()             // called once a new table has all Services
 }
 
-func newTable(k Kernel, r rules.Table, ended func(nftables.Key), opened func()) *table {
-	t := &table{tableReader: tableReader{r, k}, onFrontendRemoved: ended, onInstalled: opened}
+func newTable(kernel Kernel, spec rules.Table, onFrontendRemoved func(nftables.Key), onInstalled func()) *table {
+	t := &table{
+		tableReader:       tableReader{Table: spec, kernel: kernel},
+		onFrontendRemoved: onFrontendRemoved,
+		onInstalled:       onInstalled,
+	}
 	t.resetState()
 	return t
 }
 
-// resetState forgets everything except which ids are used up.
+// resetState discards the recorded state and the pending changes. It remembers only which IDs were already allocated.
 func (t *table) resetState() {
 	t.state = assign.NewState(t.Family, t.state)
 	t.pending = t.state.NewBatch()
 }
 
-// commitPending sends the changes to the kernel step by step, and updates the state after each step. After an error, the state
-// still equals the kernel, unless the error is nfnl.ErrUnknownOutcome. b provides memory.
+// commitPending sends the pending changes to the kernel step by step, and updates the state after each step. It uses b
+// as a buffer. After an error the state still matches the kernel, unless the error is nfnl.ErrUnknownOutcome.
 func (t *table) commitPending(b *nfnl.Batch) error {
 	changes := t.pending
 	t.pending = t.state.NewBatch()
@@ -54,19 +61,19 @@ func (t *table) commitPending(b *nfnl.Batch) error {
 	}
 
 	for step := range assign.NumSteps {
-		o := changes.Operations(step)
+		ops := changes.Operations(step)
 		b.Reset()
-		t.encodeOperations(b, o)
+		t.encodeOperations(b, ops)
 		if err := t.kernel.Commit(b); err != nil {
 			changes.Rollback()
 			return err
 		}
-		t.markCommitted(changes, step, o)
+		t.markCommitted(changes, step, ops)
 	}
 	return nil
 }
 
-// markCommitted updates the state after the kernel has accepted a step.
+// markCommitted updates the state after the kernel has accepted a step, and reports the frontends that it deleted.
 func (t *table) markCommitted(changes *assign.Batch, step assign.Step, ops assign.Operations) {
 	changes.MarkCommitted(step, ops)
 	for e := range ops.Del {
@@ -76,7 +83,7 @@ func (t *table) markCommitted(changes *assign.Batch, step assign.Step, ops assig
 	}
 }
 
-// replaceTable replaces an outdated table by one with the present rules and all elements, in one transaction.
+// replaceTable replaces an outdated table with one that has this version's rules and all elements, in one transaction.
 func (t *table) replaceTable(changes *assign.Batch) error {
 	b := nfnl.NewBatch()
 	b.DeleteTable(t.ID, t.Name)
@@ -98,48 +105,51 @@ func (t *table) replaceTable(changes *assign.Batch) error {
 
 	t.outdated = false
 	t.state.AddStaticElements()
-	for step, o := range steps {
-		t.markCommitted(changes, assign.Step(step), o)
+	for step, ops := range steps {
+		t.markCommitted(changes, assign.Step(step), ops)
 	}
 
 	t.onInstalled()
 	return nil
 }
 
-// encodeOperations encodes operations grouped by set, which takes fewer messages.
-func (t *table) encodeOperations(b *nfnl.Batch, o assign.Operations) {
+// encodeOperations appends one step's operations to b. It groups them by set, which takes fewer netlink messages.
+func (t *table) encodeOperations(b *nfnl.Batch, ops assign.Operations) {
 	enc := rules.Encoder{Family: t.Family}
 	for _, set := range rules.ServiceSets {
 		if set != rules.SetClass {
-			b.DeleteElementsSeq(t.ID, t.Name, set, encodeSet(o.Del, set, enc.EncodeKey))
+			b.DeleteElementsSeq(t.ID, t.Name, set, encodeSet(ops.Del, set, enc.EncodeKey))
 		}
 	}
 
-	t.DeleteClasses(b, extractClasses(o.Del)...)
-	for _, c := range extractClasses(o.Add) {
-		t.AddClass(b, c)
+	// Classes are handled separately, because each one comes with a chain.
+	t.DeleteClasses(b, extractClasses(ops.Del)...)
+	for _, class := range extractClasses(ops.Add) {
+		t.AddClass(b, class)
 	}
 
 	endpoints := t.state.Len(rules.SetEndpoint)
+	encodeWithCounter := func(e rules.Element) nfnl.Element {
+		raw := enc.Encode(e)
+		if e.Set == rules.SetEndpoint {
+			raw.HasCounter = endpoints < maxCountedEndpoints
+			endpoints++
+		}
+		return raw
+	}
 	for _, set := range rules.ServiceSets {
 		if set != rules.SetClass {
-			b.AddElementsSeq(t.ID, t.Name, set, encodeSet(o.Add, set, func(e rules.Element) nfnl.Element {
-				n := enc.Encode(e)
-				if set == rules.SetEndpoint {
-					n.HasCounter = endpoints < maxCountedEndpoints
-					endpoints++
-				}
-				return n
-			}))
+			b.AddElementsSeq(t.ID, t.Name, set, encodeSet(ops.Add, set, encodeWithCounter))
 		}
 	}
 }
 
-// encodeSet yields the elements of one set. Each is valid only until the next one.
-func encodeSet(all iter.Seq[*rules.Element], set rules.SetName, encode func(rules.Element) nfnl.Element,
+// encodeSet yields the encoded form of the elements that belong to one set. Each is valid only until the next one.
+func encodeSet(
+	elements iter.Seq[*rules.Element], set rules.SetName, encode func(rules.Element) nfnl.Element,
 ) iter.Seq[nfnl.Element] {
 	return func(yield func(nfnl.Element) bool) {
-		for e := range all {
+		for e := range elements {
 			if e.Set == set && !yield(encode(*e)) {
 				return
 			}
@@ -147,16 +157,19 @@ func encodeSet(all iter.Seq[*rules.Element], set rules.SetName, encode func(rule
 	}
 }
 
-func extractClasses(all iter.Seq[*rules.Element]) (out []rules.Class) {
-	for e := range all {
+// extractClasses returns the classes of the elements that belong to rules.SetClass.
+func extractClasses(elements iter.Seq[*rules.Element]) []rules.Class {
+	var classes []rules.Class
+	for e := range elements {
 		if e.Set == rules.SetClass {
-			out = append(out, e.Class)
+			classes = append(classes, e.Class)
 		}
 	}
-	return out
+	return classes
 }
 
-// writeNodeSets writes the sets that depend on the node alone, in one transaction. It skips sets that are already right.
+// writeNodeSets writes the sets that depend only on the node, in one transaction. It skips sets that are already
+// correct.
 func (t *table) writeNodeSets(plan nftables.NodePlan, serviceCIDRs []netip.Prefix) error {
 	if t.awaitingServices {
 		serviceCIDRs = nil
@@ -167,18 +180,20 @@ func (t *table) writeNodeSets(plan nftables.NodePlan, serviceCIDRs []netip.Prefi
 
 	t.nodeElements = t.NodeElements(plan, serviceCIDRs)
 	if t.outdated {
-		return nil // written with the new table, which replaces this one
+		return nil // replaceTable writes them together with the new table
 	}
 
 	b := nfnl.NewBatch()
 	for _, set := range rules.NodeSets {
-		same, catchAll, err := t.compareNodeSet(set)
+		same, hasCatchAll, err := t.compareNodeSet(set)
 		if err != nil {
 			return err
-		} else if same {
+		}
+		if same {
 			continue
 		}
-		if catchAll { // see FlushSet
+
+		if hasCatchAll { // older kernels need this before a flush; see nfnl.Batch.FlushSet
 			b.DeleteElements(t.ID, t.Name, set, nfnl.Element{CatchAll: true})
 		}
 		b.FlushSet(t.ID, t.Name, set)
@@ -191,15 +206,18 @@ func (t *table) writeNodeSets(plan nftables.NodePlan, serviceCIDRs []netip.Prefi
 	return nil
 }
 
-// packetDrainDelay is longer than a packet needs from one hook of netfilter to the next.
+// packetDrainDelay is longer than the time that a packet takes from one netfilter hook to the next.
 const packetDrainDelay = 50 * time.Millisecond
 
-// deleteTable deletes the table. First it only stops translating new connections: a packet that is translated but no longer
-// masqueraded would lead its connection astray for good.
+// deleteTable deletes the table from the kernel. It first stops DNAT of new connections, and waits for packets in
+// flight. A packet that got DNAT but missed masquerading would break its connection permanently.
 func (t *table) deleteTable() error {
 	tables, err := t.kernel.Tables(t.ID)
-	if err != nil || !slices.ContainsFunc(tables, func(x nfnl.Table) bool { return x.Name == t.Name }) {
+	if err != nil {
 		return err
+	}
+	if !slices.ContainsFunc(tables, func(listed nfnl.Table) bool { return listed.Name == t.Name }) {
+		return nil
 	}
 
 	chains, err := t.kernel.Chains(t.ID, t.Name)
@@ -213,12 +231,11 @@ func (t *table) deleteTable() error {
 			b.FlushChain(t.ID, t.Name, c.Name)
 		}
 	}
-
 	if err := t.kernel.Commit(b); err != nil {
 		return err
 	}
-
 	time.Sleep(packetDrainDelay)
+
 	b.Reset()
 	b.DeleteTable(t.ID, t.Name)
 	return t.kernel.Commit(b)

@@ -11,9 +11,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// UnblockAddrs makes addresses reachable that the Service ranges in the kernel cut off, and returns these addresses. It
-// removes the ranges of their family; the next complete snapshot brings the right ones. It needs no Applier, and works
-// on the tables of earlier versions, also while their agent runs.
+// UnblockAddrs restores access to those of addrs that the Service CIDRs in the kernel block, and returns them. It
+// removes all Service CIDRs of their IP family; the next complete snapshot writes the correct ones. It needs no
+// Applier, and also works on the tables of earlier versions, even while their agent runs.
 func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (unblocked []netip.Addr, err error) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
@@ -35,26 +35,31 @@ func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (unblocked []netip.Addr, err
 	return unblocked, conn.Commit(b)
 }
 
-// isBlocked reports whether an address is in a Service range, and is no ClusterIP.
-func isBlocked(conn *nfnl.Conn, a netip.Addr) (inRange bool, err error) {
-	f := nfnl.FamilyOf(a)
-	var nearest netip.Addr // the last bound of a range up to a
-	err = conn.Elements(f, DefaultTable, rules.SetServiceCIDRs, func() {
+// isBlocked reports whether the rules drop packets to addr, because it is in a Service CIDR but is not a ClusterIP.
+func isBlocked(conn *nfnl.Conn, addr netip.Addr) (bool, error) {
+	family := nfnl.FamilyOf(addr)
+
+	// addr is in an interval if the highest boundary at or below it starts one.
+	var nearest netip.Addr
+	var inRange bool
+	restart := func() {
 		nearest = netip.Addr{}
 		inRange = false
-	},
-		func(e nfnl.Element) {
-			if bound, _ := netip.AddrFromSlice(e.Key); !a.Less(bound) && nearest.Less(bound) {
-				nearest = bound
-				inRange = !e.IntervalEnd
-			}
-		})
+	}
+	err := conn.Elements(family, DefaultTable, rules.SetServiceCIDRs, restart, func(e nfnl.Element) {
+		boundary, _ := netip.AddrFromSlice(e.Key)
+		if !addr.Less(boundary) && nearest.Less(boundary) {
+			nearest = boundary
+			inRange = !e.IntervalEnd
+		}
+	})
 	if err != nil || !inRange {
 		return false, ignoreMissing(err)
 	}
 
 	for _, set := range []rules.SetName{rules.SetVIP, rules.SetPassthrough} {
-		if _, found, err := conn.Element(f, DefaultTable, set, a.AsSlice()); found || err != nil {
+		_, isClusterIP, err := conn.Element(family, DefaultTable, set, addr.AsSlice())
+		if err != nil || isClusterIP {
 			return false, err
 		}
 	}
