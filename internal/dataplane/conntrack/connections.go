@@ -31,7 +31,7 @@ func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service,
 	for _, s := range services {
 		for _, f := range s.Frontends {
 			t.ports[f.Addr.Port()] = true
-			for _, d := range destinations(s, f, node) {
+			for _, d := range frontendDestinations(s, f, node) {
 				to[d] = port{s.Name, f}
 			}
 		}

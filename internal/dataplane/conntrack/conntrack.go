@@ -54,62 +54,62 @@ type Table interface {
 
 // Cleaner deletes stale flows of one node. Its methods may be called from any goroutine.
 type Cleaner struct {
-	table   Table
-	netns   netns.NS
-	log     *slog.Logger
-	took    prometheus.Histogram
-	deleted *prometheus.CounterVec
+	table        Table
+	netns        netns.NS
+	log          *slog.Logger
+	syncDuration prometheus.Histogram
+	deletedFlows *prometheus.CounterVec
 
-	mu      sync.Mutex
-	seen    *model.Snapshot
-	stale   map[model.ServiceName]bool // Services whose flows have to be checked
-	ended   map[destination]bool       // frontends that the kernel may no longer have
-	lost    map[model.ServiceName]unanswered
-	pending map[model.ServiceName]bool     // Services that could not be programmed yet
-	work    wake.Signal                    // for Run: lost has new entries
-	waiting []nfnl.Flow                    // stale, but maybe about to be answered
-	late    wake.Signal                    // for Run: waiting has new entries
-	opened  map[nfnl.Family]FrontendLookup // see Opened
-	early   wake.Signal                    // for Run: opened has new entries
+	mu               sync.Mutex
+	lastSnapshot     *model.Snapshot
+	staleServices    map[model.ServiceName]bool // Services whose flows have to be checked
+	removedFrontends map[destination]bool       // frontends that the kernel may no longer have
+	lostEndpoints    map[model.ServiceName]lostEndpoints
+	pendingServices  map[model.ServiceName]bool     // Services that could not be programmed yet
+	lostSignal       wake.Signal                    // for Run: lost has new entries
+	postponedFlows   []nfnl.Flow                    // stale, but maybe about to be answered
+	postponedSignal  wake.Signal                    // for Run: waiting has new entries
+	newTables        map[nfnl.Family]FrontendLookup // see Opened
+	newTableSignal   wake.Signal                    // for Run: opened has new entries
 
-	terminated  map[netip.AddrPort]time.Time // TCP endpoints, and when they were removed
-	termination wake.Signal                  // for Run: terminated has entries
+	terminatedAt     map[netip.AddrPort]time.Time // TCP endpoints, and when they were removed
+	terminatedSignal wake.Signal                  // for Run: terminated has entries
 }
 
 // New returns a Cleaner. If t is nil, it deletes nothing.
-func New(t Table, ns netns.NS, log *slog.Logger) *Cleaner {
+func New(table Table, ns netns.NS, log *slog.Logger) *Cleaner {
 	return &Cleaner{
-		table: t,
+		table: table,
 		netns: ns,
 		log:   log.With("namespace", ns.String()),
-		took: prometheus.NewHistogram(prometheus.HistogramOpts{
+		syncDuration: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "kubeproxy_conntrack_reconciler_sync_duration_seconds",
 			Help:    "How long it took to find and delete flows to endpoints that are gone.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 18),
 		}),
-		deleted: prometheus.NewCounterVec(prometheus.CounterOpts{
+		deletedFlows: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "kubeproxy_conntrack_reconciler_deleted_entries_total",
 			Help: "Flows to endpoints that are gone, deleted.",
 		}, []string{"ip_family"}),
-		stale:       map[model.ServiceName]bool{},
-		ended:       map[destination]bool{},
-		lost:        map[model.ServiceName]unanswered{},
-		opened:      map[nfnl.Family]FrontendLookup{},
-		work:        wake.New(),
-		late:        wake.New(),
-		early:       wake.New(),
-		terminated:  map[netip.AddrPort]time.Time{},
-		termination: wake.New(),
+		staleServices:    map[model.ServiceName]bool{},
+		removedFrontends: map[destination]bool{},
+		lostEndpoints:    map[model.ServiceName]lostEndpoints{},
+		newTables:        map[nfnl.Family]FrontendLookup{},
+		lostSignal:       wake.New(),
+		postponedSignal:  wake.New(),
+		newTableSignal:   wake.New(),
+		terminatedAt:     map[netip.AddrPort]time.Time{},
+		terminatedSignal: wake.New(),
 	}
 }
 
-// endless reports whether clients of this protocol do not notice that their endpoint is gone.
-func endless(p model.Protocol) bool { return p == model.UDP || p == model.SCTP }
+// needsFlowCleanup reports whether clients of this protocol do not notice that their endpoint is gone.
+func needsFlowCleanup(p model.Protocol) bool { return p == model.UDP || p == model.SCTP }
 
-// leavesFlows reports whether a change of a Service can leave stale flows at its remaining frontends. This happens if
+// canLeaveStaleFlows reports whether a change of a Service can leave stale flows at its remaining frontends. This happens if
 // an endpoint is removed, if the first endpoint is added, if an address becomes a frontend (earlier flows to it were
 // not translated), or if clients are excluded.
-func leavesFlows(c model.ServiceChange) bool {
+func canLeaveStaleFlows(c model.ServiceChange) bool {
 	if c.New == nil || !c.New.Proxied {
 		return false
 	}
@@ -122,13 +122,13 @@ func leavesFlows(c model.ServiceChange) bool {
 	same := sameBackends(&old, c.New)
 	for _, f := range c.New.Frontends {
 		switch {
-		case !endless(f.Protocol):
+		case !needsFlowCleanup(f.Protocol):
 		case !slices.Equal(old.ShadowingFrontends, c.New.ShadowingFrontends):
 			return true
-		case !slices.Contains(old.Frontends, f), excludes(old.AllowedSourceRanges(f, nil), c.New.AllowedSourceRanges(f, nil)):
+		case !slices.Contains(old.Frontends, f), excludesClients(old.AllowedSourceRanges(f, nil), c.New.AllowedSourceRanges(f, nil)):
 			return true
 		case same:
-		case left(serving(&old, f), serving(c.New, f)):
+		case needsEndpointCleanup(servingEndpoints(&old, f), servingEndpoints(c.New, f)):
 			return true
 		}
 	}
@@ -140,12 +140,12 @@ func sameBackends(a, b *model.Service) bool {
 	return slices.Equal(a.Slices, b.Slices) && len(a.Shares)+len(b.Shares) == 0
 }
 
-// excludes reports whether some clients lose access. An empty list of ranges admits all clients.
-func excludes(before, after []netip.Prefix) bool {
+// excludesClients reports whether some clients lose access. An empty list of ranges admits all clients.
+func excludesClients(before, after []netip.Prefix) bool {
 	return len(after) > 0 && (len(before) == 0 || !model.PrefixesCover(after, before))
 }
 
-func left(before, after map[netip.AddrPort]bool) bool {
+func needsEndpointCleanup(before, after map[netip.AddrPort]bool) bool {
 	if len(before) == 0 && len(after) > 0 {
 		return true
 	}
@@ -157,8 +157,8 @@ func left(before, after map[netip.AddrPort]bool) bool {
 	return false
 }
 
-// serving returns the endpoints of a frontend that accept packets, on all nodes, including terminating ones.
-func serving(s *model.Service, f model.Frontend) map[netip.AddrPort]bool {
+// servingEndpoints returns the endpoints of a frontend that accept packets, on all nodes, including terminating ones.
+func servingEndpoints(s *model.Service, f model.Frontend) map[netip.AddrPort]bool {
 	out := map[netip.AddrPort]bool{}
 	for b := range s.ReachableBackends(f.PortName, f.Protocol) {
 		if (b.Ready || b.Serving) && b.Addr.Addr().Is6() == f.Addr.Addr().Is6() {
@@ -174,26 +174,26 @@ type destination struct {
 	addr     netip.AddrPort
 }
 
-// admission says which flows to a destination are kept.
-type admission struct {
-	endpoints map[netip.AddrPort]bool
-	clients   []netip.Prefix // client ranges that are admitted; empty: all clients
-	ended     bool           // the destination is no longer a frontend: only flows that were never translated are kept
+// flowPolicy says which flows to a destination are kept.
+type flowPolicy struct {
+	endpoints       map[netip.AddrPort]bool
+	sourceRanges    []netip.Prefix // client ranges that are admitted; empty: all clients
+	frontendRemoved bool           // the destination is no longer a frontend: only flows that were never translated are kept
 }
 
-func (a admission) keeps(f nfnl.Flow) bool {
-	if a.ended {
+func (a flowPolicy) keepsFlow(f nfnl.Flow) bool {
+	if a.frontendRemoved {
 		return f.ReplySrc == f.Dst
 	}
-	return a.endpoints[f.ReplySrc] && (len(a.clients) == 0 || model.PrefixesContain(a.clients, f.Src.Addr()))
+	return a.endpoints[f.ReplySrc] && (len(a.sourceRanges) == 0 || model.PrefixesContain(a.sourceRanges, f.Src.Addr()))
 }
 
 // MarkFrontendRemoved records that a frontend was deleted or replaced. Clean then asks whether the kernel still has it.
 func (c *Cleaner) MarkFrontendRemoved(k nftables.Key) {
-	if endless(k.Protocol) {
+	if needsFlowCleanup(k.Protocol) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.ended[destination{k.Protocol, netip.AddrPortFrom(k.Addr, k.Port)}] = true
+		c.removedFrontends[destination{k.Protocol, netip.AddrPortFrom(k.Addr, k.Port)}] = true
 	}
 }
 
@@ -205,14 +205,14 @@ func (c *Cleaner) MarkChangedServices(next *model.Snapshot) {
 	if c.table == nil || !next.Complete {
 		return
 	}
-	for _, change := range model.Diff(c.seen, next).Services {
-		if leavesFlows(change) {
-			c.stale[change.Name] = true
+	for _, change := range model.Diff(c.lastSnapshot, next).Services {
+		if canLeaveStaleFlows(change) {
+			c.staleServices[change.Name] = true
 		}
-		c.noteUnanswered(change, next.Node)
-		c.noteTerminated(change)
+		c.recordLostEndpoints(change, next.Node)
+		c.recordTerminatedEndpoints(change)
 	}
-	c.seen = next
+	c.lastSnapshot = next
 }
 
 // ProgrammedState describes how much of a snapshot the kernel has.
@@ -230,68 +230,68 @@ func (c *Cleaner) Clean(r ProgrammedState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	admitted := map[destination]admission{}
-	for d := range c.ended {
+	admitted := map[destination]flowPolicy{}
+	for d := range c.removedFrontends {
 		if k := (nftables.Key{Addr: d.addr.Addr(), Protocol: d.protocol, Port: d.addr.Port()}); !r.HasFrontend(k) {
-			admitted[d] = admission{ended: true}
+			admitted[d] = flowPolicy{frontendRemoved: true}
 		}
 	}
 
-	for n := range c.stale {
+	for n := range c.staleServices {
 		s := r.Snapshot.Service(n)
 		if s == nil || !s.Proxied || r.Excluded[n] || (r.Pending[n] && !r.FailedClosed[n]) {
 			continue
 		}
 		for _, f := range s.Frontends {
-			if endless(f.Protocol) {
-				a := admission{endpoints: serving(s, f), clients: s.AllowedSourceRanges(f, r.Snapshot.Node)}
-				for _, d := range destinations(s, f, r.Snapshot.Node) {
+			if needsFlowCleanup(f.Protocol) {
+				a := flowPolicy{endpoints: servingEndpoints(s, f), sourceRanges: s.AllowedSourceRanges(f, r.Snapshot.Node)}
+				for _, d := range frontendDestinations(s, f, r.Snapshot.Node) {
 					admitted[d] = a
 				}
 			}
 		}
 	}
 
-	if c.table == nil || c.delete(admitted, r.HasFrontend) {
-		c.ended = map[destination]bool{} // Go maps never shrink, so ranging over the old one would stay slow
-		stale := c.stale
-		c.stale = map[model.ServiceName]bool{}
+	if c.table == nil || c.deleteStaleFlows(admitted, r.HasFrontend) {
+		c.removedFrontends = map[destination]bool{} // Go maps never shrink, so ranging over the old one would stay slow
+		stale := c.staleServices
+		c.staleServices = map[model.ServiceName]bool{}
 		for n := range stale {
 			if r.Pending[n] {
-				c.stale[n] = true
+				c.staleServices[n] = true
 			}
 		}
 	}
 
-	c.pending = maps.Clone(r.Pending)
-	if len(c.lost) > 0 {
-		c.work.Notify()
+	c.pendingServices = maps.Clone(r.Pending)
+	if len(c.lostEndpoints) > 0 {
+		c.lostSignal.Notify()
 	}
 }
 
-// destinations returns the addresses to which clients of a frontend send. The unspecified address stands for all
+// frontendDestinations returns the addresses to which clients of a frontend send. The unspecified address stands for all
 // addresses of the machine.
-func destinations(s *model.Service, f model.Frontend, node *model.Node) (all []destination) {
+func frontendDestinations(s *model.Service, f model.Frontend, node *model.Node) (all []destination) {
 	for _, a := range nftables.FrontendAddrs(s, f, node) {
 		all = append(all, destination{f.Protocol, netip.AddrPortFrom(a, f.Addr.Port())})
 	}
 	return all
 }
 
-// delete deletes the flows that are not admitted to their destinations.
-func (c *Cleaner) delete(admitted map[destination]admission, has func(nftables.Key) bool) (ok bool) {
+// deleteStaleFlows deletes the flows that are not admitted to their destinations.
+func (c *Cleaner) deleteStaleFlows(admitted map[destination]flowPolicy, has func(nftables.Key) bool) (ok bool) {
 	if len(admitted) == 0 {
 		return true
 	}
 
 	start := time.Now()
 	var dns []nfnl.Flow
-	n, err := deleteFlows(c, c.table, admitted, has, func(a admission, f nfnl.Flow) bool {
+	n, err := deleteMatchingFlows(c, c.table, admitted, has, func(a flowPolicy, f nfnl.Flow) bool {
 		switch translated := f.ReplySrc != f.Dst; {
-		case a.keeps(f):
+		case a.keepsFlow(f):
 		case translated && f.State == nfnl.Unreplied:
-			c.postpone(f)
-		case translated && isDNS(f) && !a.ended && !a.endpoints[f.ReplySrc]:
+			c.postponeDeletion(f)
+		case translated && isDNSFlow(f) && !a.frontendRemoved && !a.endpoints[f.ReplySrc]:
 			dns = append(dns, f)
 		default:
 			return true
@@ -299,8 +299,8 @@ func (c *Cleaner) delete(admitted map[destination]admission, has func(nftables.K
 		return false
 	})
 
-	n, err = n+len(dns), errors.Join(err, c.deleteDNS(dns))
-	c.took.Observe(time.Since(start).Seconds())
+	n, err = n+len(dns), errors.Join(err, c.deleteDNSFlows(dns))
+	c.syncDuration.Observe(time.Since(start).Seconds())
 	if err != nil {
 		c.log.Warn("stale flows may be left until the next change", "error", err)
 		return false
@@ -311,8 +311,8 @@ func (c *Cleaner) delete(admitted map[destination]admission, has func(nftables.K
 	return true
 }
 
-// deleteFlows deletes the stale ones of the flows that findFlows finds.
-func deleteFlows[V any](c *Cleaner, t Table, to map[destination]V, has func(nftables.Key) bool,
+// deleteMatchingFlows deletes the stale ones of the flows that findFlows finds.
+func deleteMatchingFlows[V any](c *Cleaner, t Table, to map[destination]V, has func(nftables.Key) bool,
 	stale func(V, nfnl.Flow) bool) (n int, err error) {
 	var found []nfnl.Flow
 	err = findFlows(c.netns, t, to, has, func(v V, f nfnl.Flow) {
@@ -320,7 +320,7 @@ func deleteFlows[V any](c *Cleaner, t Table, to map[destination]V, has func(nfta
 			found = append(found, f)
 		}
 	})
-	return len(found), errors.Join(err, c.deleteAll(t, found))
+	return len(found), errors.Join(err, c.deleteFlows(t, found))
 }
 
 // findFlows calls yield for the flows to some destinations. It lists conntrack once for each protocol and IP family,
@@ -337,7 +337,7 @@ func findFlows[V any](ns netns.NS, t Table, to map[destination]V, has func(nftab
 		kinds[kind{nfnl.FamilyOf(d.addr.Addr()), d.protocol}] = true
 	}
 
-	machine := machine{ns, map[netip.Addr]bool{}}
+	machine := localAddrCache{ns, map[netip.Addr]bool{}}
 	shadowed := map[nftables.Key]bool{} // has may take a lock
 	var errs []error
 	for k := range kinds {
@@ -349,7 +349,7 @@ func findFlows[V any](ns netns.NS, t Table, to map[destination]V, has func(nftab
 				if _, asked := shadowed[key]; ok && !asked {
 					shadowed[key] = has(key)
 				}
-				ok = ok && !shadowed[key] && machine.has(key.Addr)
+				ok = ok && !shadowed[key] && machine.isLocal(key.Addr)
 			}
 			if ok {
 				yield(v, f)
@@ -359,11 +359,11 @@ func findFlows[V any](ns netns.NS, t Table, to map[destination]V, has func(nftab
 	return errors.Join(errs...)
 }
 
-func (c *Cleaner) deleteAll(t Table, flows []nfnl.Flow) error {
+func (c *Cleaner) deleteFlows(t Table, flows []nfnl.Flow) error {
 	var errs []error
 	for _, f := range flows {
 		errs = append(errs, t.DeleteFlow(f))
-		c.deleted.WithLabelValues(f.Family.MetricLabel()).Inc()
+		c.deletedFlows.WithLabelValues(f.Family.MetricLabel()).Inc()
 	}
 	return errors.Join(errs...)
 }

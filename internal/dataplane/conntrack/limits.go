@@ -33,24 +33,24 @@ func defaultLimits() Limits {
 // SetLimits sets the limits in the node's namespace. A setting that may not be changed stays, and the log says so.
 func (c *Cleaner) SetLimits(l Limits) {
 	_ = c.netns.Do(func() error {
-		l.set(settings, machineCPUs(), c.log)
+		l.writeSysctls(sysctlDir, countOnlineCPUs(), c.log)
 		return nil
 	})
 }
 
 // IsLiberal reports whether conntrack accepts TCP packets outside of the window, now or after SetLimits.
 func (c *Cleaner) IsLiberal(l Limits) bool {
-	return *l.WithDefaults(defaultLimits()).BeLiberal || c.setting("nf_conntrack_tcp_be_liberal") == "1"
+	return *l.WithDefaults(defaultLimits()).BeLiberal || c.readSysctl("nf_conntrack_tcp_be_liberal") == "1"
 }
 
-// machineCPUs counts the CPUs that are online, also those that this process may not use.
-func machineCPUs() int {
+// countOnlineCPUs counts the CPUs that are online, also those that this process may not use.
+func countOnlineCPUs() int {
 	online, _ := filepath.Glob("/sys/devices/system/cpu/cpu[0-9]*/topology")
 	return max(len(online), runtime.NumCPU())
 }
 
-// entries returns the value for nf_conntrack_max; 0: leave it. No field may be nil.
-func (l Limits) entries(cpus int) int {
+// maxEntries returns the value for nf_conntrack_max; 0: leave it. No field may be nil.
+func (l Limits) maxEntries(cpus int) int {
 	const mostScaled = 1 << 20
 	switch scaled := *l.MaxPerCore * cpus; {
 	case scaled == 0:
@@ -62,8 +62,8 @@ func (l Limits) entries(cpus int) int {
 	}
 }
 
-// set writes the limits to the files of a folder.
-func (l Limits) set(folder string, cpus int, log *slog.Logger) {
+// writeSysctls writes the limits to the files of a folder.
+func (l Limits) writeSysctls(folder string, cpus int, log *slog.Logger) {
 	read := func(name string) int {
 		text, _ := os.ReadFile(folder + "nf_conntrack_" + name)
 		n, _ := strconv.Atoi(strings.TrimSpace(string(text)))
@@ -74,7 +74,7 @@ func (l Limits) set(folder string, cpus int, log *slog.Logger) {
 		if value == 0 || read(name) == value {
 			return value != 0
 		}
-		err := write(folder+"nf_conntrack_"+name, strconv.Itoa(value))
+		err := writeSysctl(folder+"nf_conntrack_"+name, strconv.Itoa(value))
 		if err != nil {
 			log.Warn("conntrack keeps its own setting", "setting", "nf_conntrack_"+name, "wanted", value, "error", err)
 		}
@@ -84,7 +84,7 @@ func (l Limits) set(folder string, cpus int, log *slog.Logger) {
 	chosen := l.MaxPerCore != nil || l.Min != nil // a mere default does not lower what the administrator has raised
 	l = l.WithDefaults(defaultLimits())
 	const entriesPerBucket = 4
-	if n := l.entries(cpus); (chosen || read("max") < n) && set("max", n) && read("buckets") < n/entriesPerBucket {
+	if n := l.maxEntries(cpus); (chosen || read("max") < n) && set("max", n) && read("buckets") < n/entriesPerBucket {
 		set("buckets", n/entriesPerBucket)
 	}
 
@@ -97,9 +97,9 @@ func (l Limits) set(folder string, cpus int, log *slog.Logger) {
 	}
 }
 
-// write writes a setting of the thread's namespace. A container that is not privileged can only read /proc/sys; deploy/
+// writeSysctl writes a setting of the thread's namespace. A container that is not privileged can only read /proc/sys; deploy/
 // gives that of minato-agent the same folder below /host, too.
-func write(file, value string) error {
+func writeSysctl(file, value string) error {
 	err := os.WriteFile(file, []byte(value), 0)
 	if errors.Is(err, unix.EROFS) {
 		err = os.WriteFile("/host"+file, []byte(value), 0)

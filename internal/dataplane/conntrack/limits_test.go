@@ -36,7 +36,7 @@ func TestLimitsAreThoseOfKubeProxy(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		c.limits.set(folder, c.cpus, slog.New(slog.DiscardHandler))
+		c.limits.writeSysctls(folder, c.cpus, slog.New(slog.DiscardHandler))
 		var got []string
 		for _, n := range names {
 			value, _ := os.ReadFile(folder + "nf_conntrack_" + n)

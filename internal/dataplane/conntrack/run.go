@@ -15,23 +15,23 @@ import (
 // of the Cleaner's own table, because Clean would have to wait if they shared one.
 func (c *Cleaner) Run(ctx context.Context, t Table) {
 	var all sync.WaitGroup
-	all.Go(func() { c.deleteWaiting(ctx, t) })
-	all.Go(func() { c.deleteEarly(ctx, t) })
-	all.Go(func() { c.deleteLost(ctx, t) })
-	all.Go(func() { c.deleteTerminated(ctx, t) })
+	all.Go(func() { c.runPostponedCleanup(ctx, t) })
+	all.Go(func() { c.runUntranslatedCleanup(ctx, t) })
+	all.Go(func() { c.runLostCleanup(ctx, t) })
+	all.Go(func() { c.runTerminatedCleanup(ctx, t) })
 	all.Wait()
 }
 
 // How long Run collects endpoints that disappeared, and the shortest time between two searches for their flows.
 const (
-	searchRest  = 100 * time.Millisecond
-	searchLeast = time.Second
-	searchShare = 300 // the pause is also at least this many times as long as the last search
+	searchDelay       = 100 * time.Millisecond
+	minSearchInterval = time.Second
+	searchPauseFactor = 300 // the pause is also at least this many times as long as the last search
 )
 
-// searchRarely searches for the flows of the endpoints that take returns. It pauses after each search, because a
+// runThrottledSearch searches for the flows of the endpoints that take returns. It pauses after each search, because a
 // rollout removes endpoints all the time.
-func searchRarely[M ~map[K]V, K comparable, V any](ctx context.Context, work wake.Signal, take func() M,
+func runThrottledSearch[M ~map[K]V, K comparable, V any](ctx context.Context, work wake.Signal, take func() M,
 	search func(M)) {
 	var next time.Time
 	for {
@@ -40,13 +40,13 @@ func searchRarely[M ~map[K]V, K comparable, V any](ctx context.Context, work wak
 			return
 		case <-work:
 		}
-		if wake.Sleep(ctx, max(searchRest, time.Until(next))) != nil {
+		if wake.Sleep(ctx, max(searchDelay, time.Until(next))) != nil {
 			return
 		}
 		if endpoints := take(); len(endpoints) > 0 {
 			start := time.Now()
 			search(endpoints)
-			next = time.Now().Add(max(searchLeast, searchShare*time.Since(start)))
+			next = time.Now().Add(max(minSearchInterval, searchPauseFactor*time.Since(start)))
 		}
 	}
 }

@@ -15,44 +15,44 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// unanswered has the TCP endpoints that disappeared without terminating, because their node died for example. The key
+// lostEndpoints has the TCP endpoints that disappeared without terminating, because their node died for example. The key
 // is the address and port to which clients connected.
-type unanswered map[destination]map[netip.AddrPort]bool
+type lostEndpoints map[destination]map[netip.AddrPort]bool
 
-// noteUnanswered records the endpoints that a change has removed, and forgets those that have come back. It does not
+// recordLostEndpoints records the endpoints that a change has removed, and forgets those that have come back. It does not
 // know about endpoints that disappeared while no process was running.
-func (c *Cleaner) noteUnanswered(change model.ServiceChange, node *model.Node) {
+func (c *Cleaner) recordLostEndpoints(change model.ServiceChange, node *model.Node) {
 	if change.New == nil || change.Old == nil || !change.New.Proxied || !change.Old.Proxied ||
 		(sameBackends(change.Old, change.New) && slices.Equal(change.Old.DeadNodes, change.New.DeadNodes)) {
 		return
 	}
 
-	lost := c.lost[change.Name]
+	lost := c.lostEndpoints[change.Name]
 	for _, f := range change.New.Frontends {
 		if f.Protocol != model.TCP {
 			continue
 		}
 
-		gone, there := changes(change.Old, change.New, f)
+		gone, there := diffEndpoints(change.Old, change.New, f)
 		if len(gone) == 0 && len(lost) == 0 {
 			continue
 		}
 		if lost == nil {
-			lost = unanswered{}
-			c.lost[change.Name] = lost
+			lost = lostEndpoints{}
+			c.lostEndpoints[change.Name] = lost
 		}
 
-		for _, d := range destinations(change.New, f, node) {
-			lost.change(d, gone, there)
+		for _, d := range frontendDestinations(change.New, f, node) {
+			lost.updateDestination(d, gone, there)
 		}
 	}
 
 	if lost != nil && len(lost) == 0 {
-		delete(c.lost, change.Name)
+		delete(c.lostEndpoints, change.Name)
 	}
 }
 
-func (u unanswered) change(d destination, gone []netip.AddrPort, there map[netip.AddrPort]bool) {
+func (u lostEndpoints) updateDestination(d destination, gone []netip.AddrPort, there map[netip.AddrPort]bool) {
 	if u[d] == nil {
 		u[d] = map[netip.AddrPort]bool{}
 	}
@@ -72,9 +72,9 @@ func (u unanswered) change(d destination, gone []netip.AddrPort, there map[netip
 	}
 }
 
-// changes returns the endpoints of a frontend that disappeared without terminating, and those that exist now. Those on
+// diffEndpoints returns the endpoints of a frontend that disappeared without terminating, and those that exist now. Those on
 // a silent node count as gone.
-func changes(before, after *model.Service, f model.Frontend) (gone []netip.AddrPort, there map[netip.AddrPort]bool) {
+func diffEndpoints(before, after *model.Service, f model.Frontend) (gone []netip.AddrPort, there map[netip.AddrPort]bool) {
 	there = map[netip.AddrPort]bool{}
 	for b := range after.ReachableBackends(f.PortName, f.Protocol) {
 		if (b.Ready || b.Serving || b.Terminating) && !slices.Contains(after.DeadNodes, b.NodeName) {
@@ -89,56 +89,56 @@ func changes(before, after *model.Service, f model.Frontend) (gone []netip.AddrP
 	return gone, there
 }
 
-// takeUnanswered removes and returns the recorded endpoints of all programmed Services. Those of the others stay,
+// takeLostEndpoints removes and returns the recorded endpoints of all programmed Services. Those of the others stay,
 // because clients would create the same flows again.
-func (c *Cleaner) takeUnanswered() unanswered {
+func (c *Cleaner) takeLostEndpoints() lostEndpoints {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	all := unanswered{}
-	for n, lost := range c.lost {
-		if !c.pending[n] {
+	all := lostEndpoints{}
+	for n, lost := range c.lostEndpoints {
+		if !c.pendingServices[n] {
 			maps.Copy(all, lost)
-			delete(c.lost, n)
+			delete(c.lostEndpoints, n)
 		}
 	}
 	return all
 }
 
-// answerTime is how long endpoints that are gone have to answer datagrams that they have received.
-const answerTime = time.Second
+// replyGracePeriod is how long endpoints that are gone have to answer datagrams that they have received.
+const replyGracePeriod = time.Second
 
-// postpone deletes a flow after answerTime. The mutex is held.
-func (c *Cleaner) postpone(f nfnl.Flow) {
-	c.waiting = append(c.waiting, f)
-	c.late.Notify()
+// postponeDeletion deletes a flow after replyGracePeriod. The mutex is held.
+func (c *Cleaner) postponeDeletion(f nfnl.Flow) {
+	c.postponedFlows = append(c.postponedFlows, f)
+	c.postponedSignal.Notify()
 }
 
-func (c *Cleaner) deleteWaiting(ctx context.Context, t Table) {
+func (c *Cleaner) runPostponedCleanup(ctx context.Context, t Table) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-c.late:
+		case <-c.postponedSignal:
 		}
 
 		c.mu.Lock()
-		waiting := c.waiting
-		c.waiting = nil
+		waiting := c.postponedFlows
+		c.postponedFlows = nil
 		c.mu.Unlock()
-		if wake.Sleep(ctx, answerTime) != nil {
+		if wake.Sleep(ctx, replyGracePeriod) != nil {
 			return
 		}
-		if err := c.deleteAll(t, waiting); err != nil {
+		if err := c.deleteFlows(t, waiting); err != nil {
 			c.log.Warn("a client may get no answer", "error", err)
 		}
 	}
 }
 
-// deleteLost deletes the TCP flows that endpoints did not answer before they disappeared.
-func (c *Cleaner) deleteLost(ctx context.Context, t Table) {
-	searchRarely(ctx, c.work, c.takeUnanswered, func(lost unanswered) {
+// runLostCleanup deletes the TCP flows that endpoints did not answer before they disappeared.
+func (c *Cleaner) runLostCleanup(ctx context.Context, t Table) {
+	runThrottledSearch(ctx, c.lostSignal, c.takeLostEndpoints, func(lost lostEndpoints) {
 		none := func(nftables.Key) bool { return false } // the endpoints tell whose flow it is
-		if _, err := deleteFlows(c, t, lost, none, func(gone map[netip.AddrPort]bool, f nfnl.Flow) bool {
+		if _, err := deleteMatchingFlows(c, t, lost, none, func(gone map[netip.AddrPort]bool, f nfnl.Flow) bool {
 			return f.State == nfnl.SYNSent && gone[f.ReplySrc]
 		}); err != nil {
 			c.log.Warn("connections to endpoints that are gone may wait for an answer", "error", err)

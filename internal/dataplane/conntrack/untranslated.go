@@ -24,44 +24,44 @@ func (c *Cleaner) MarkTableInstalled(f nfnl.Family, frontends FrontendLookup) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.table != nil {
-		c.opened[f] = frontends
-		c.early.Notify()
+		c.newTables[f] = frontends
+		c.newTableSignal.Notify()
 	}
 }
 
 // FlushUntranslated does what Run has left of the work for Opened, because the next process cannot know that the table
 // is new.
-func (c *Cleaner) FlushUntranslated() { c.searchOpened(c.table) }
+func (c *Cleaner) FlushUntranslated() { c.cleanNewTables(c.table) }
 
-func (c *Cleaner) deleteEarly(ctx context.Context, t Table) {
+func (c *Cleaner) runUntranslatedCleanup(ctx context.Context, t Table) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-c.early:
+		case <-c.newTableSignal:
 		}
-		if wake.Sleep(ctx, searchRest) != nil { // for packets that have passed the hook already
+		if wake.Sleep(ctx, searchDelay) != nil { // for packets that have passed the hook already
 			return
 		}
-		c.searchOpened(t)
+		c.cleanNewTables(t)
 	}
 }
 
-func (c *Cleaner) searchOpened(t Table) {
+func (c *Cleaner) cleanNewTables(t Table) {
 	c.mu.Lock()
-	opened := c.opened
-	c.opened = map[nfnl.Family]FrontendLookup{}
+	opened := c.newTables
+	c.newTables = map[nfnl.Family]FrontendLookup{}
 	c.mu.Unlock()
 	for family, frontends := range opened {
-		if err := c.deleteAstray(t, family, frontends); err != nil {
+		if err := c.deleteUntranslatedFlows(t, family, frontends); err != nil {
 			c.log.Warn("connections from before the rules may wait for an answer", "error", err)
 		}
 	}
 }
 
-// deleteAstray deletes the unanswered TCP flows to frontends that lack a translation. A flow of UDP may be unanswered
+// deleteUntranslatedFlows deletes the unanswered TCP flows to frontends that lack a translation. A flow of UDP may be unanswered
 // and healthy, so Clean alone judges those.
-func (c *Cleaner) deleteAstray(t Table, family nfnl.Family, frontends FrontendLookup) error {
+func (c *Cleaner) deleteUntranslatedFlows(t Table, family nfnl.Family, frontends FrontendLookup) error {
 	waiting := map[netip.AddrPort][]nfnl.Flow{}
 	err := t.Flows(family, uint8(model.TCP), func(f nfnl.Flow) {
 		if f.State == nfnl.SYNSent {
@@ -84,5 +84,5 @@ func (c *Cleaner) deleteAstray(t Table, family nfnl.Family, frontends FrontendLo
 			}
 		}
 	}
-	return errors.Join(err, c.deleteAll(t, astray))
+	return errors.Join(err, c.deleteFlows(t, astray))
 }
