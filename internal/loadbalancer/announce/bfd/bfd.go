@@ -1,11 +1,12 @@
 //go:build linux
 
-// Package bfd detects within a fraction of a second that a BGP peer has failed, and lets the peer do the same. It is
-// the asynchronous mode of RFC 5880, over one hop (RFC 5881) or several (RFC 5883), without echo and authentication.
+// Package bfd implements Bidirectional Forwarding Detection, which lets a node and its BGP peer detect each other's
+// failure within a fraction of a second. It supports the asynchronous mode of RFC 5880, single-hop (RFC 5881) and
+// multihop (RFC 5883). Echo mode and authentication are not supported.
 //
-//	bfd.go      a session, which runs the timers
+//	bfd.go           sessions and their timers
 //	statemachine.go  the state machine, without I/O
-//	listeners.go    the sockets
+//	listeners.go     the sockets
 package bfd
 
 import (
@@ -20,18 +21,18 @@ import (
 	"minato/internal/model"
 )
 
-// minFirstPacketDelay is how long a new session waits for a packet before it sends one.
+// minFirstPacketDelay is the minimum time that a new session waits for a packet from the peer before it sends its own.
 const minFirstPacketDelay = 3 * time.Second
 
-// Config describes a session.
+// Config configures a BFD session.
 type Config struct {
 	Local, Remote netip.Addr
-	Device        string // to which the sockets are bound; may be empty
+	Device        string // the interface to bind the sockets to; may be empty
 	MultiHop      bool
 	Profile       model.BFDProfile
 }
 
-// Session watches one peer. Its methods are safe for concurrent use.
+// Session is a BFD session with one peer. Its methods are safe for concurrent use.
 type Session struct {
 	cfg          Config
 	sendConn     *net.UDPConn
@@ -44,22 +45,23 @@ type Session struct {
 	done chan struct{}
 }
 
-// IsUp reports whether both sides hear each other.
+// IsUp reports whether the session is in state Up, which means that both sides receive each other's packets.
 func (s *Session) IsUp() bool { return s.up.Load() }
 
-// StopMode is what the peer is told when a session stops.
+// StopMode determines what the peer is told when a session stops.
 type StopMode int
 
-// The endings.
 const (
-	StopSilently  StopMode = iota // nothing, so it detects a failure
-	StopAdminDown                 // that BFD is turned off, which is no failure (RFC 5882, 3.2)
-	// StopForHandover asks the peer for patience, until the next session takes this one over. BIRD 2.0 takes Disable for a
-	// failure.
+	// StopSilently sends nothing, so the peer detects a failure.
+	StopSilently StopMode = iota
+	// StopAdminDown tells the peer that BFD is disabled, which is not a failure (RFC 5882, 3.2).
+	StopAdminDown
+	// StopForHandover raises the transmit interval, so that the peer waits until the next session takes this one over.
+	// StopAdminDown cannot be used for this, because BIRD 2.0 treats it as a failure.
 	StopForHandover
 )
 
-// Stop ends the session.
+// Stop stops the session and waits until its sockets are released.
 func (s *Session) Stop(mode StopMode) {
 	select {
 	case s.stop <- mode:
@@ -68,55 +70,59 @@ func (s *Session) Stop(mode StopMode) {
 	<-s.done
 }
 
+// run drives the state machine with timers and received packets until the session is stopped.
 func (s *Session) run() {
 	defer close(s.done)
 	defer s.closeSockets()
 
-	m := newStateMachine(s.cfg.Profile, rand.Uint32()|1)
-	// The peer may still have a session that was paused, and the first packet would end it. So the peer speaks first.
-	transmit := time.NewTimer(max(minFirstPacketDelay, 2*s.cfg.Profile.Receive))
-	detect := time.NewTimer(0)
-	defer transmit.Stop()
-	defer detect.Stop()
+	machine := newStateMachine(s.cfg.Profile, rand.Uint32()|1) // the discriminator must not be 0
 
-	detect.Stop()
-	periodic := func() {
-		if m.shouldTransmit() {
-			s.sendPacket(m.nextPacket(false))
+	// Let the peer send first. It may still have a session from a handover, which our first packet would take down.
+	transmitTimer := time.NewTimer(max(minFirstPacketDelay, 2*s.cfg.Profile.Receive))
+	defer transmitTimer.Stop()
+
+	// The detection timer starts with the first received packet.
+	detectTimer := time.NewTimer(0)
+	detectTimer.Stop()
+	defer detectTimer.Stop()
+
+	sendPeriodic := func() {
+		if machine.shouldTransmit() {
+			s.sendPacket(machine.nextPacket(regularPacket))
 		}
-		transmit.Reset(m.transmitInterval() * time.Duration(75+rand.N(16)) / 100) // the jitter of RFC 5880, 6.8.7
+		jitterPercent := time.Duration(75 + rand.N(16)) // RFC 5880, 6.8.7
+		transmitTimer.Reset(machine.transmitInterval() * jitterPercent / 100)
 	}
 
 	for {
 		var failure error
-		state, interval := m.state, m.transmitInterval()
+		oldState := machine.state
+		oldInterval := machine.transmitInterval()
+
 		select {
-		case how := <-s.stop:
-			m.prepareStop(how == StopForHandover)
-			for i := 0; how != StopSilently && i < 3; i++ { // one may get lost
-				s.sendPacket(m.nextPacket(false))
-			}
+		case mode := <-s.stop:
+			s.sendStopPackets(machine, mode)
 			s.up.Store(false)
 			return
-		case <-transmit.C:
-			periodic()
-		case <-detect.C:
-			failure = m.handleTimeout()
+		case <-transmitTimer.C:
+			sendPeriodic()
+		case <-detectTimer.C:
+			failure = machine.handleTimeout()
 		case p := <-s.received:
-			m.resumeSession(p)
-			if !m.acceptsPacket(p) {
+			machine.resumeSession(p)
+			if !machine.acceptsPacket(p) {
 				continue
 			}
-			failure = m.handlePacket(p)
-			detect.Reset(m.detectionTime())
+			failure = machine.handlePacket(p)
+			detectTimer.Reset(machine.detectionTime())
 			if p.Poll {
-				s.sendPacket(m.nextPacket(true))
+				s.sendPacket(machine.nextPacket(finalPacket))
 			}
 		}
 
-		s.up.Store(m.state == packet.StateUp)
-		if m.state != state || m.transmitInterval() < interval {
-			periodic()
+		s.up.Store(machine.state == packet.StateUp)
+		if machine.state != oldState || machine.transmitInterval() < oldInterval {
+			sendPeriodic()
 		}
 		if failure != nil {
 			s.onFailure(failure)
@@ -124,9 +130,22 @@ func (s *Session) run() {
 	}
 }
 
-// sendPacket ignores errors, because the detection of lost packets is what BFD is for.
-func (s *Session) sendPacket(p packet.BFDHeader) {
-	if b, err := p.MarshalBinary(); err == nil {
-		_, _ = s.sendConn.WriteToUDPAddrPort(b, netip.AddrPortFrom(s.cfg.Remote, s.cfg.Port()))
+// sendStopPackets tells the peer that the session is stopping, unless mode is StopSilently.
+func (s *Session) sendStopPackets(machine *stateMachine, mode StopMode) {
+	machine.prepareStop(mode)
+	if mode == StopSilently {
+		return
 	}
+	for range 3 { // a single packet may get lost
+		s.sendPacket(machine.nextPacket(regularPacket))
+	}
+}
+
+// sendPacket sends a control packet to the peer. Errors are ignored, because BFD itself detects lost packets.
+func (s *Session) sendPacket(p packet.BFDHeader) {
+	data, err := p.MarshalBinary()
+	if err != nil {
+		return
+	}
+	_, _ = s.sendConn.WriteToUDPAddrPort(data, netip.AddrPortFrom(s.cfg.Remote, s.cfg.Port()))
 }

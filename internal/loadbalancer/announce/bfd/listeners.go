@@ -20,12 +20,13 @@ import (
 )
 
 const (
-	singleHopPort, multiHopPort = 3784, 4784
-	firstSourcePort             = 49152
-	maxTTL                      = 255
+	singleHopPort   = 3784
+	multiHopPort    = 4784
+	firstSourcePort = 49152
+	maxTTL          = 255
 )
 
-// Port is the UDP port at which both sides listen.
+// Port returns the UDP port on which both sides listen.
 func (c Config) Port() uint16 {
 	if c.MultiHop {
 		return multiHopPort
@@ -33,7 +34,8 @@ func (c Config) Port() uint16 {
 	return singleHopPort
 }
 
-// minimumTTL keeps machines that are further away than the peer from ending the session.
+// minimumTTL returns the lowest TTL that a received packet may have. The limit prevents hosts that are further away
+// than the peer from taking the session down.
 func (c Config) minimumTTL() int {
 	if c.MultiHop {
 		return int(c.Profile.MinimumTTL)
@@ -41,8 +43,8 @@ func (c Config) minimumTTL() int {
 	return maxTTL
 }
 
-// Listeners has the listening sockets of a node. A socket is open only while a session needs it, and only at the
-// address of that session. It is safe for concurrent use.
+// Listeners manages the listening BFD sockets of a node. A socket is open only while a session needs it, and is bound
+// to that session's local address. Listeners is safe for concurrent use.
 type Listeners struct {
 	Netns netns.NS
 
@@ -50,191 +52,219 @@ type Listeners struct {
 	listeners map[bindAddr]*listener
 }
 
+// bindAddr is the local address of a socket, and the interface that it is bound to, if any.
 type bindAddr struct {
 	addr   netip.AddrPort
 	device string
 }
 
+// listener is a listening socket, shared by all sessions with the same bindAddr.
 type listener struct {
 	conn     *net.UDPConn
-	sessions map[netip.Addr]*Session // by peer; guarded by Ports.mu
+	sessions map[netip.Addr]*Session // keyed by peer address; guarded by Listeners.mu
 }
 
-// StartSession starts a session. It calls failed whenever the session was up and has failed; failed must not block.
-func (p *Listeners) StartSession(cfg Config, failed func(error)) (*Session, error) {
-	out, err := p.openSendSocket(cfg)
+// StartSession starts a BFD session. It calls onFailure whenever the session fails after having been up; onFailure must
+// not block.
+func (ls *Listeners) StartSession(cfg Config, onFailure func(error)) (*Session, error) {
+	sendConn, err := ls.openSendSocket(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("open a socket for BFD: %w", err)
 	}
 
 	s := &Session{
 		cfg:       cfg,
-		sendConn:  out,
+		sendConn:  sendConn,
 		received:  make(chan packet.BFDHeader, 8),
-		onFailure: failed,
+		onFailure: onFailure,
 		stop:      make(chan StopMode),
 		done:      make(chan struct{}),
 	}
 
-	at := bindAddr{netip.AddrPortFrom(cfg.Local, cfg.Port()), cfg.Device}
-	if err := p.addSession(at, s); err != nil {
-		out.Close()
+	bind := bindAddr{addr: netip.AddrPortFrom(cfg.Local, cfg.Port()), device: cfg.Device}
+	if err := ls.addSession(bind, s); err != nil {
+		sendConn.Close()
 		return nil, err
 	}
-
 	s.closeSockets = func() {
-		out.Close()
-		p.removeSession(at, s)
+		sendConn.Close()
+		ls.removeSession(bind, s)
 	}
 
 	go s.run()
 	return s, nil
 }
 
-func (p *Listeners) addSession(at bindAddr, s *Session) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// addSession registers a session with the listener for bind, and opens that listener if necessary.
+func (ls *Listeners) addSession(bind bindAddr, s *Session) error {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
 
-	l := p.listeners[at]
+	l := ls.listeners[bind]
 	if l == nil {
-		conn, err := p.listenUDP(at)
+		conn, err := ls.listenUDP(bind)
 		if errors.Is(err, unix.EADDRINUSE) {
-			return fmt.Errorf("another program has UDP port %d, which BFD needs", at.addr.Port())
+			return fmt.Errorf("another program has UDP port %d, which BFD needs", bind.addr.Port())
 		}
 		if err != nil {
 			return fmt.Errorf("listen for BFD: %w", err)
 		}
-		if p.listeners == nil {
-			p.listeners = map[bindAddr]*listener{}
+
+		if ls.listeners == nil {
+			ls.listeners = map[bindAddr]*listener{}
 		}
-		l = &listener{conn, map[netip.Addr]*Session{}}
-		p.listeners[at] = l
-		go p.receiveLoop(l)
+		l = &listener{conn: conn, sessions: map[netip.Addr]*Session{}}
+		ls.listeners[bind] = l
+		go ls.receiveLoop(l)
 	}
 
 	if l.sessions[s.cfg.Remote] != nil {
 		return fmt.Errorf("another BGPPeer already uses BFD between %s and %s", s.cfg.Local, s.cfg.Remote)
 	}
-
 	l.sessions[s.cfg.Remote] = s
 	return nil
 }
 
-func (p *Listeners) removeSession(at bindAddr, s *Session) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	l := p.listeners[at]
+// removeSession unregisters a session, and closes its listener if no other session uses it.
+func (ls *Listeners) removeSession(bind bindAddr, s *Session) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+
+	l := ls.listeners[bind]
 	delete(l.sessions, s.cfg.Remote)
 	if len(l.sessions) == 0 {
 		l.conn.Close()
-		delete(p.listeners, at)
+		delete(ls.listeners, bind)
 	}
 }
 
-// openSendSocket opens the sending socket of a session. RFC 5881 wants a constant source port, so the port is derived from the
-// peer's address, and a successor gets the same one. If it is taken, source tries the following ports.
-func (p *Listeners) openSendSocket(cfg Config) (conn *net.UDPConn, err error) {
-	first := crc32.ChecksumIEEE(cfg.Remote.AsSlice())
-	for i := range uint32(100) {
-		port := uint16(firstSourcePort + (first+i)%(1<<16-firstSourcePort))
-		if conn, err = p.listenUDP(bindAddr{netip.AddrPortFrom(cfg.Local, port), cfg.Device}); !errors.Is(err, unix.EADDRINUSE) {
+// openSendSocket opens the socket from which a session sends. RFC 5881 requires a constant source port, so the port is
+// derived from the peer's address, and the next process gets the same one. If it is in use, the following ports are
+// tried.
+func (ls *Listeners) openSendSocket(cfg Config) (conn *net.UDPConn, err error) {
+	const maxAttempts = 100
+	const numSourcePorts = 1<<16 - firstSourcePort
+
+	hash := crc32.ChecksumIEEE(cfg.Remote.AsSlice())
+	for i := range uint32(maxAttempts) {
+		port := uint16(firstSourcePort + (hash+i)%numSourcePorts)
+		conn, err = ls.listenUDP(bindAddr{addr: netip.AddrPortFrom(cfg.Local, port), device: cfg.Device})
+		if !errors.Is(err, unix.EADDRINUSE) {
 			break
 		}
 	}
 	return conn, err
 }
 
-func (p *Listeners) listenUDP(at bindAddr) (conn *net.UDPConn, err error) {
-	ipv6 := at.addr.Addr().Is6()
-	config := net.ListenConfig{Control: SocketControl(at.device, ipv6, func(fd int) error {
+// listenUDP opens a UDP socket in the node's network namespace. The socket reports the TTL of received packets.
+func (ls *Listeners) listenUDP(bind bindAddr) (conn *net.UDPConn, err error) {
+	ipv6 := bind.addr.Addr().Is6()
+	enableRecvTTL := func(fd int) error {
 		if ipv6 {
 			return unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVHOPLIMIT, 1)
 		}
 		return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_RECVTTL, 1)
-	})}
-	err = p.Netns.Do(func() error {
-		c, err := config.ListenPacket(context.Background(), "udp", at.addr.String())
-		conn, _ = c.(*net.UDPConn)
+	}
+	config := net.ListenConfig{Control: SocketControl(bind.device, ipv6, enableRecvTTL)}
+
+	err = ls.Netns.Do(func() error {
+		packetConn, err := config.ListenPacket(context.Background(), "udp", bind.addr.String())
+		conn, _ = packetConn.(*net.UDPConn)
 		return err
 	})
 	return conn, err
 }
 
-// SocketControl prepares a socket for a routing protocol: its packets have the highest TTL (RFC 5082) and the class of
-// network control. device may be empty, and more may be nil.
-func SocketControl(device string, ipv6 bool, more func(fd int) error) func(_, _ string, c syscall.RawConn) error {
-	const networkControl = 0xc0
+// SocketControl returns a Control function for net.Dialer or net.ListenConfig that prepares a socket for a routing
+// protocol. Packets are sent with the maximum TTL (RFC 5082) and the traffic class for network control. If device is
+// not empty, the socket is bound to that interface. If configure is not nil, it is called to set further options.
+func SocketControl(device string, ipv6 bool, configure func(fd int) error) func(_, _ string, c syscall.RawConn) error {
+	const classNetworkControl = 0xc0
+
 	level := unix.IPPROTO_IP
-	ttl := unix.IP_TTL
-	class := unix.IP_TOS
+	ttlOption := unix.IP_TTL
+	classOption := unix.IP_TOS
 	if ipv6 {
 		level = unix.IPPROTO_IPV6
-		ttl = unix.IPV6_UNICAST_HOPS
-		class = unix.IPV6_TCLASS
+		ttlOption = unix.IPV6_UNICAST_HOPS
+		classOption = unix.IPV6_TCLASS
 	}
 
-	set := func(fd int) error {
+	setOptions := func(fd int) error {
 		if device != "" {
 			if err := unix.BindToDevice(fd, device); err != nil {
 				return fmt.Errorf("use the interface %s: %w", device, err)
 			}
 		}
-		err := errors.Join(unix.SetsockoptInt(fd, level, ttl, maxTTL), unix.SetsockoptInt(fd, level, class, networkControl))
-		if err != nil || more == nil {
+
+		err := errors.Join(
+			unix.SetsockoptInt(fd, level, ttlOption, maxTTL),
+			unix.SetsockoptInt(fd, level, classOption, classNetworkControl),
+		)
+		if err != nil || configure == nil {
 			return err
 		}
-		return more(fd)
+		return configure(fd)
 	}
 
-	return func(_, _ string, c syscall.RawConn) (err error) {
-		closed := c.Control(func(fd uintptr) { err = set(int(fd)) })
-		return errors.Join(closed, err)
+	return func(_, _ string, c syscall.RawConn) error {
+		var optionsErr error
+		controlErr := c.Control(func(fd uintptr) { optionsErr = setOptions(int(fd)) })
+		return errors.Join(controlErr, optionsErr)
 	}
 }
 
-// receiveLoop passes packets to their sessions until the socket is closed.
-func (p *Listeners) receiveLoop(l *listener) {
-	var buf, control [128]byte
+// receiveLoop dispatches received packets to their sessions until the listener's socket is closed.
+func (ls *Listeners) receiveLoop(l *listener) {
+	var buf, oob [128]byte
 	for {
-		n, controlLength, _, from, err := l.conn.ReadMsgUDPAddrPort(buf[:], control[:])
+		n, oobLen, _, from, err := l.conn.ReadMsgUDPAddrPort(buf[:], oob[:])
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
 
-		h, valid := parsePacket(buf[:n])
+		header, valid := parsePacket(buf[:n])
 		if err != nil || !valid {
 			continue
 		}
 
-		p.mu.Lock()
-		s := l.sessions[from.Addr().WithZone("").Unmap()]
-		p.mu.Unlock()
-		if s == nil || parseTTL(control[:controlLength]) < s.cfg.minimumTTL() {
+		ls.mu.Lock()
+		session := l.sessions[from.Addr().WithZone("").Unmap()]
+		ls.mu.Unlock()
+		if session == nil || parseTTL(oob[:oobLen]) < session.cfg.minimumTTL() {
 			continue
 		}
 
 		select {
-		case s.received <- h:
-		default:
+		case session.received <- header:
+		default: // the session's queue is full
 		}
 	}
 }
 
-// parsePacket reads a control packet. Bytes after its length are padding (RFC 5880, 6.8.6, and RFC 9764).
-func parsePacket(b []byte) (h packet.BFDHeader, valid bool) {
-	const flags, length, authenticated, multipoint = 1, 3, 0x04, 0x01
-	if len(b) <= length || int(b[length]) > len(b) {
-		return h, false
+// parsePacket parses a BFD control packet. Bytes beyond the packet's Length field are padding and are ignored
+// (RFC 5880, 6.8.6, and RFC 9764). Authenticated and multipoint packets are reported as invalid.
+func parsePacket(data []byte) (header packet.BFDHeader, valid bool) {
+	const (
+		flagsOffset       = 1
+		lengthOffset      = 3
+		flagAuthenticated = 0x04
+		flagMultipoint    = 0x01
+	)
+	if len(data) <= lengthOffset || int(data[lengthOffset]) > len(data) {
+		return header, false
 	}
-	err := h.UnmarshalBinary(b[:b[length]])
-	return h, err == nil && b[flags]&(authenticated|multipoint) == 0
+
+	err := header.UnmarshalBinary(data[:data[lengthOffset]])
+	return header, err == nil && data[flagsOffset]&(flagAuthenticated|flagMultipoint) == 0
 }
 
-// parseTTL reads the only control message that the socket has asked for.
-func parseTTL(control []byte) int {
-	all, err := unix.ParseSocketControlMessage(control)
-	if err != nil || len(all) != 1 || len(all[0].Data) != 4 {
+// parseTTL extracts a received packet's TTL from its socket control messages, or returns 0 if it is missing. The TTL is
+// the only control message that the socket has requested.
+func parseTTL(oob []byte) int {
+	messages, err := unix.ParseSocketControlMessage(oob)
+	if err != nil || len(messages) != 1 || len(messages[0].Data) != 4 {
 		return 0
 	}
-	return int(binary.NativeEndian.Uint32(all[0].Data))
+	return int(binary.NativeEndian.Uint32(messages[0].Data))
 }

@@ -15,19 +15,26 @@ import (
 const (
 	// slowInterval is the shortest time between packets while a session is not up (RFC 5880, 6.8.3).
 	slowInterval = time.Second
-	// handoverInterval is the time between packets that a paused session announces. The peer waits for several of them.
+	// handoverInterval is the transmit interval that a session announces when it stops for a handover. The peer waits for
+	// several of these intervals before it declares a failure.
 	handoverInterval = 5 * time.Second
 )
 
-// stateMachine is the state of a session (RFC 5880, 6.8).
+// Arguments for nextPacket.
+const (
+	regularPacket = false
+	finalPacket   = true // the reply to a packet with the Poll bit
+)
+
+// stateMachine holds the state variables of a BFD session (RFC 5880, 6.8). It performs no I/O.
 type stateMachine struct {
 	profile       model.BFDProfile
 	discriminator uint32
 	state         packet.StateType
 	diagnostic    packet.DiagnosticType
-	hasSent       bool             // a packet was sent
+	hasSent       bool             // at least one packet has been sent
 	polling       bool             // the peer has not confirmed the new interval yet
-	remote        packet.BFDHeader // the last packet of the peer
+	remote        packet.BFDHeader // the last packet received from the peer
 }
 
 func newStateMachine(profile model.BFDProfile, discriminator uint32) *stateMachine {
@@ -41,6 +48,7 @@ func newStateMachine(profile model.BFDProfile, discriminator uint32) *stateMachi
 
 func fromMicroseconds(n uint32) time.Duration { return time.Duration(n) * time.Microsecond }
 
+// desiredInterval returns the minimum transmit interval that this side announces to the peer.
 func (m *stateMachine) desiredInterval() time.Duration {
 	if m.state == packet.StateUp {
 		return m.profile.Transmit
@@ -48,21 +56,24 @@ func (m *stateMachine) desiredInterval() time.Duration {
 	return max(m.profile.Transmit, slowInterval)
 }
 
-// transmitInterval is the longest time between two periodic packets.
+// transmitInterval returns the negotiated time between two periodic packets, before jitter is applied.
 func (m *stateMachine) transmitInterval() time.Duration {
 	return max(m.desiredInterval(), fromMicroseconds(m.remote.RequiredMinRxInterval))
 }
 
-// shouldTransmit reports whether periodic packets may be sent.
+// shouldTransmit reports whether periodic packets may be sent. The peer can turn them off, and a passive session must
+// wait for the peer's first packet.
 func (m *stateMachine) shouldTransmit() bool {
 	return m.remote.RequiredMinRxInterval != 0 && (!m.profile.Passive || m.remote.MyDiscriminator != 0)
 }
 
+// detectionTime returns how long the session waits for a packet before it declares the peer down.
 func (m *stateMachine) detectionTime() time.Duration {
 	interval := max(m.profile.Receive, fromMicroseconds(m.remote.DesiredMinTxInterval))
 	return time.Duration(m.remote.DetectTimeMultiplier) * interval
 }
 
+// nextPacket builds the next control packet, and records that the session has sent one. final sets the Final bit.
 func (m *stateMachine) nextPacket(final bool) packet.BFDHeader {
 	m.hasSent = true
 	return packet.BFDHeader{
@@ -79,7 +90,8 @@ func (m *stateMachine) nextPacket(final bool) packet.BFDHeader {
 	}
 }
 
-// resumeSession takes over the session that the peer still has with an earlier process, if p belongs to one.
+// resumeSession takes over a session that the peer still has with the previous process, if p belongs to one. This is
+// only possible before the first packet has been sent.
 func (m *stateMachine) resumeSession(p packet.BFDHeader) {
 	if !m.hasSent && p.State == packet.StateUp && p.YourDiscriminator != 0 {
 		m.discriminator = p.YourDiscriminator
@@ -87,29 +99,36 @@ func (m *stateMachine) resumeSession(p packet.BFDHeader) {
 	}
 }
 
-// prepareStop sets the state for the last packets.
-func (m *stateMachine) prepareStop(pause bool) {
-	if pause && m.state == packet.StateUp {
+// prepareStop sets the state for the last packets of the session. A handover is only possible while the session is up;
+// in all other cases the session goes to AdminDown.
+func (m *stateMachine) prepareStop(mode StopMode) {
+	if mode == StopForHandover && m.state == packet.StateUp {
 		m.profile.Transmit = max(m.profile.Transmit, handoverInterval)
 		m.polling = true
-	} else {
-		m.state = packet.StateAdminDown
-		m.diagnostic = packet.DiagnosticAdministrativelyDown
-		m.polling = false
+		return
 	}
+
+	m.state = packet.StateAdminDown
+	m.diagnostic = packet.DiagnosticAdministrativelyDown
+	m.polling = false
 }
 
-// acceptsPacket reports whether a packet is valid, and belongs to this session.
+// acceptsPacket reports whether a packet is valid and belongs to this session.
 func (m *stateMachine) acceptsPacket(p packet.BFDHeader) bool {
-	down := p.State == packet.StateDown || p.State == packet.StateAdminDown
-	return p.Version == 1 && p.DetectTimeMultiplier != 0 && p.MyDiscriminator != 0 &&
-		(p.YourDiscriminator == m.discriminator || (p.YourDiscriminator == 0 && down))
+	if p.Version != 1 || p.DetectTimeMultiplier == 0 || p.MyDiscriminator == 0 {
+		return false
+	}
+
+	// A peer that is down may not know our discriminator yet.
+	peerIsDown := p.State == packet.StateDown || p.State == packet.StateAdminDown
+	return p.YourDiscriminator == m.discriminator || (p.YourDiscriminator == 0 && peerIsDown)
 }
 
-// handlePacket follows a packet of the peer. It returns an error if the session has failed.
+// handlePacket updates the state for a packet from the peer. It returns an error if the session was up and has failed.
 func (m *stateMachine) handlePacket(p packet.BFDHeader) (failure error) {
 	m.remote = p
 	m.polling = m.polling && !p.Final
+
 	switch {
 	case p.State == packet.StateAdminDown:
 		if m.state != packet.StateDown {
@@ -129,7 +148,7 @@ func (m *stateMachine) handlePacket(p packet.BFDHeader) (failure error) {
 	return nil
 }
 
-// handleTimeout follows the end of the detection time. It returns an error if the session has failed.
+// handleTimeout takes the session down after the detection time has expired. It returns an error if the session was up.
 func (m *stateMachine) handleTimeout() (failure error) {
 	if m.state == packet.StateUp {
 		failure = fmt.Errorf("BFD: no packet from the peer for %s", m.detectionTime())
