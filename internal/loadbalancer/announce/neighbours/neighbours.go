@@ -1,8 +1,8 @@
-// Package neighbours finds out which load balancer addresses belong to other machines, where the nodes are on a network
-// that is not the cluster's own.
+// Package neighbours detects load balancer addresses that are already used by other machines. This matters when the
+// nodes share their network with machines outside the cluster.
 //
-// It probes for an address before a Service gets it, and keeps probing for addresses in use until they are free. It
-// decides nothing: package ipam gives no address that is in the Taken of a snapshot.
+// It probes an address before a Service gets it, and keeps probing addresses that are in use until they become free. It
+// makes no decisions itself: package ipam does not allocate addresses that are listed in model.LoadBalancing.Taken.
 package neighbours
 
 import (
@@ -20,21 +20,22 @@ import (
 
 const (
 	probeInterval = time.Minute
-	// claimTTL is how long an address must go unanswered to count as free. Phones sleep for minutes.
+	// claimTTL is how long an address must go unanswered before it counts as free. It is long because phones sleep for
+	// minutes.
 	claimTTL = 15 * time.Minute
 )
 
-// Config is what Neighbours work with. All must be set.
+// Config configures a Prober. All fields are required.
 type Config struct {
-	// Probe returns the owners of those addresses that another machine has.
+	// Probe queries the LAN for the given addresses, and returns the MAC address of each one that another machine uses.
 	Probe func(context.Context, []netip.Addr) (map[netip.Addr]lan.MAC, error)
-	// OnChange is called after every change, with all addresses that other machines have and their owners in words. It
-	// must not call Neighbours.
+	// OnChange is called after every change with the new result of AddrsInUse. It must not call the Prober's methods.
 	OnChange func(map[netip.Addr]string)
 	Log      *slog.Logger
 }
 
-// Prober are the other machines of a network. New makes them; Run keeps them up to date.
+// Prober tracks the addresses that other machines on the LAN use. Create one with New, and call Run to keep it up to
+// date.
 type Prober struct {
 	cfg Config
 
@@ -42,16 +43,18 @@ type Prober struct {
 	claims map[netip.Addr]claim
 }
 
-// claim says that another machine has an address.
+// claim records that another machine has answered a probe for an address.
 type claim struct {
 	owner      lan.MAC
 	answeredAt time.Time
 }
 
-// New makes Neighbours without any known address.
-func New(cfg Config) *Prober { return &Prober{cfg: cfg, claims: map[netip.Addr]claim{}} }
+// New returns a Prober that does not know any addresses yet.
+func New(cfg Config) *Prober {
+	return &Prober{cfg: cfg, claims: map[netip.Addr]claim{}}
+}
 
-// Probe probes for addresses and returns those that another machine has, in order.
+// Probe probes the given addresses and returns the ones that another machine uses, sorted.
 func (p *Prober) Probe(ctx context.Context, addrs []netip.Addr) ([]netip.Addr, error) {
 	owners, err := p.cfg.Probe(ctx, addrs)
 	if err != nil {
@@ -65,27 +68,31 @@ func (c claim) String() string {
 	return "another machine on the LAN, " + net.HardwareAddr(c.owner[:]).String()
 }
 
-// AddrsInUse returns all addresses that other machines have, with their owners in words.
+// AddrsInUse returns all addresses that other machines use, each with a description of its owner for the user.
 func (p *Prober) AddrsInUse() map[netip.Addr]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.describeClaims()
 }
 
-// updateClaims adds the owners that have just answered, and removes those that have been silent for long.
+// updateClaims records the owners that have just answered, and removes claims older than claimTTL. It calls OnChange if
+// the result of AddrsInUse has changed.
 func (p *Prober) updateClaims(owners map[netip.Addr]lan.MAC, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	before := p.describeClaims()
 	for addr, mac := range owners {
-		p.claims[addr] = claim{mac, now}
+		p.claims[addr] = claim{owner: mac, answeredAt: now}
 	}
 	maps.DeleteFunc(p.claims, func(_ netip.Addr, c claim) bool { return now.Sub(c.answeredAt) >= claimTTL })
+
 	if after := p.describeClaims(); !maps.Equal(before, after) {
 		p.cfg.OnChange(after)
 	}
 }
 
+// describeClaims returns a description of the owner of each claimed address. The caller must hold p.mu.
 func (p *Prober) describeClaims() map[netip.Addr]string {
 	owners := make(map[netip.Addr]string, len(p.claims))
 	for addr, c := range p.claims {
@@ -94,7 +101,7 @@ func (p *Prober) describeClaims() map[netip.Addr]string {
 	return owners
 }
 
-// Run probes for the addresses in use again and again until ctx ends, and then returns nil.
+// Run periodically probes the addresses that are in use, until ctx is canceled. It always returns nil.
 func (p *Prober) Run(ctx context.Context) error {
 	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
@@ -112,6 +119,7 @@ func (p *Prober) Run(ctx context.Context) error {
 		if len(addrs) == 0 {
 			continue
 		}
+
 		if _, err := p.Probe(ctx, addrs); err != nil && ctx.Err() == nil {
 			p.cfg.Log.Warn("probing for the addresses of other machines failed; trying again", "in", probeInterval, "error", err)
 		}
