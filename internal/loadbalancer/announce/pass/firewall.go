@@ -15,18 +15,22 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// A probe is a SYN to a load balancer address that never leaves the node. The first chain of the hook OUTPUT makes it
-// untracked like a copy, and the last one counts and drops it. So it is counted only if the firewalls in between accept
-// it, whatever program has written them.
+// A probe is a SYN to a load balancer address that never leaves the node. The first chain in the OUTPUT hook marks it
+// as untracked, like a copy made by dup. The last chain counts and drops it. A probe is therefore counted only if every
+// firewall in between accepts it, no matter which tool installed that firewall.
 const (
-	probePriority   = 0x6d696e61 // tells probes from other packets; CNI plugins use the bits of the packet mark
-	acceptedSetName = "accepted" // its only element has the counter
+	// probePriority is the packet priority that identifies probes. The packet mark is not used, because CNI plugins
+	// claim its bits.
+	probePriority = 0x6d696e61
+	// acceptedSetName names a set with a single element, whose counter counts the accepted probes.
+	acceptedSetName = "accepted"
 )
 
-// acceptedKey is the key of that element.
+// acceptedKey returns the key of the set element that counts the accepted probes.
 func acceptedKey() []byte { return nfnl.NativeU32(probePriority) }
 
-// probeFirewall returns those ports of one IP family for which a firewall drops the copies.
+// probeFirewall sends a probe to each port, and returns the ports for which a firewall dropped it. All ports must be of
+// the same IP family.
 func (p *Path) probeFirewall(link lan.Link, ports []netip.AddrPort) (dropped []netip.AddrPort, err error) {
 	family := nfnl.FamilyOf(ports[0].Addr())
 	if err := p.ensureProbeTable(family); err != nil {
@@ -48,7 +52,8 @@ func (p *Path) probeFirewall(link lan.Link, ports []netip.AddrPort) (dropped []n
 		}
 
 		before := accepted
-		if accepted, err = p.countAcceptedProbes(family); err != nil {
+		accepted, err = p.countAcceptedProbes(family)
+		if err != nil {
 			return nil, err
 		}
 		if accepted == before {
@@ -58,6 +63,7 @@ func (p *Path) probeFirewall(link lan.Link, ports []netip.AddrPort) (dropped []n
 	return dropped, nil
 }
 
+// firewallObstacle returns a message that tells the user that the firewall drops packets to dst, and how to fix that.
 func firewallObstacle(link lan.Link, dst netip.AddrPort) string {
 	iptables := "iptables"
 	if dst.Addr().Is6() {
@@ -67,41 +73,48 @@ func firewallObstacle(link lan.Link, dst netip.AddrPort) string {
 		"them, as with `%s -I OUTPUT -o %s -m conntrack --ctstate UNTRACKED -j ACCEPT`", dst.Port(), iptables, link.Name)
 }
 
-func (p *Path) ensureProbeTable(f nfnl.Family) error {
-	r := nfnl.R(0)
-	onProbe := func(chain string, then ...nfnl.Expr) nfnl.Rule {
-		isProbe := []nfnl.Expr{nfnl.Meta(nfnl.MetaPriority, r), nfnl.Cmp(nfnl.Equal, r, nfnl.NativeU32(probePriority))}
-		return nfnl.Rule{Family: f, Table: tableName, Chain: chain, Exprs: append(isProbe, then...)}
+// ensureProbeTable installs the two OUTPUT chains that untrack, count and drop probes, unless they already exist.
+func (p *Path) ensureProbeTable(family nfnl.Family) error {
+	reg := nfnl.R(0)
+	probeRule := func(chain string, actions ...nfnl.Expr) nfnl.Rule {
+		matchProbe := []nfnl.Expr{
+			nfnl.Meta(nfnl.MetaPriority, reg),
+			nfnl.Cmp(nfnl.Equal, reg, nfnl.NativeU32(probePriority)),
+		}
+		return nfnl.Rule{Family: family, Table: tableName, Chain: chain, Exprs: append(matchProbe, actions...)}
 	}
-
 	rules := []nfnl.Rule{
-		onProbe("first", nfnl.NoTrack()),
-		onProbe("last", nfnl.Lookup(acceptedSetName, r), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})),
+		probeRule("first", nfnl.NoTrack()),
+		probeRule("last", nfnl.Lookup(acceptedSetName, reg), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})),
 	}
 
-	return p.ensureTable(f, "probes of the firewall, for packets that are passed on", rules, func(b *nfnl.Batch) {
-		b.AddSet(nfnl.Set{Family: f, Table: tableName, Name: acceptedSetName, KeyType: nfnl.TypeMark, KeyLen: 4})
-		b.AddElements(f, tableName, acceptedSetName, nfnl.Element{Key: acceptedKey(), HasCounter: true})
+	declare := func(b *nfnl.Batch) {
+		b.AddSet(nfnl.Set{Family: family, Table: tableName, Name: acceptedSetName, KeyType: nfnl.TypeMark, KeyLen: 4})
+		b.AddElements(family, tableName, acceptedSetName, nfnl.Element{Key: acceptedKey(), HasCounter: true})
 
-		chain := nfnl.Chain{Family: f, Table: tableName, Type: "filter", Hook: nfnl.Output}
+		chain := nfnl.Chain{Family: family, Table: tableName, Type: "filter", Hook: nfnl.Output}
 		chain.Name = "first"
 		chain.Priority = nfnl.PriorityRaw - 1
 		b.AddChain(chain)
+
 		chain.Name = "last"
 		chain.Priority = math.MaxInt32 - 1
 		b.AddChain(chain)
-	})
-}
-
-func (p *Path) countAcceptedProbes(f nfnl.Family) (uint64, error) {
-	e, found, err := p.conn.Element(f, tableName, acceptedSetName, acceptedKey())
-	if err == nil && !found {
-		err = fmt.Errorf("the set %s of table %s %s is empty", acceptedSetName, f, tableName)
 	}
-	return e.Packets, err
+	return p.ensureTable(family, "probes of the firewall, for packets that are passed on", rules, declare)
 }
 
-// sendProbe sends one SYN in the namespace of the calling thread. It has passed the hook when sendProbe returns.
+// countAcceptedProbes returns the number of probes that have passed all firewalls so far.
+func (p *Path) countAcceptedProbes(family nfnl.Family) (uint64, error) {
+	element, found, err := p.conn.Element(family, tableName, acceptedSetName, acceptedKey())
+	if err == nil && !found {
+		err = fmt.Errorf("the set %s of table %s %s is empty", acceptedSetName, family, tableName)
+	}
+	return element.Packets, err
+}
+
+// sendProbe sends one SYN in the network namespace of the calling thread. When it returns, the packet has already
+// traversed the OUTPUT hook.
 func sendProbe(linkName string, dst netip.AddrPort) error {
 	family, addr := netns.Sockaddr(dst)
 	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, unix.IPPROTO_TCP)

@@ -1,14 +1,14 @@
 //go:build linux
 
-// Package pass has what the relay and direct server return share. Both pass a client's packet to another node, with
-// the statement dup of nftables, and count its hops in the TTL (ttl.go).
+// Package pass contains the code that packages relay and dsr share. Both pass a client's packet to another node with
+// the nftables dup statement, and count its hops in the TTL (ttl.go).
 //
-// Such a copy differs from a forwarded packet in two ways, and each can make the node drop it:
+// A copy made by dup differs from a forwarded packet in two ways, and each can cause the node to drop it:
 //
-//   - It keeps the time at which it was received, which the queue fq takes for a departure time (qdisc.go).
-//   - It passes the hook OUTPUT, and conntrack does not track it (firewall.go).
+//   - It keeps its receive timestamp, which the fq qdisc mistakes for a departure time (qdisc.go).
+//   - It traverses the OUTPUT hook, and conntrack does not track it (firewall.go).
 //
-// A Path cures the first, and finds out about the second. It does both only while the node passes packets on.
+// A Path works around the first problem and detects the second. It does so only while the node passes packets on.
 package pass
 
 import (
@@ -32,54 +32,60 @@ const (
 	tableName = "minato-pass"
 
 	checkInterval = 5 * time.Second
-	maxProbes     = 256 // ports that are tried in one check
+	maxProbes     = 256 // the maximum number of ports to probe per IP family in one check
 )
 
-// Config is what a Path works with.
+// Config configures a Path.
 type Config struct {
-	Node   model.Node              // its namespace and its Addrs
+	Node   model.Node              // only Netns and Addrs are used
 	Commit func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
-	// SetSupportsDSR tells the other nodes whether they may pass packets to this one. It is nil without heartbeats.
-	SetSupportsDSR   func(bool)
-	OnObstacleChange func(obstacle string) // is called when Obstacles.NodeWide changes; it may be nil
+	// SetSupportsDSR tells the other nodes whether they may pass packets to this one. It is nil if heartbeats are off.
+	SetSupportsDSR func(bool)
+	// OnObstacleChange is called when Obstacles.NodeWide changes. It may be nil.
+	OnObstacleChange func(obstacle string)
 	Log              *slog.Logger
 }
 
-// Obstacles says why the node would drop packets that it passes on, and what helps. It is immutable.
+// Obstacles lists the reasons why the node would drop packets that it passes on. Each is a message for the user that
+// includes a fix. Obstacles is immutable.
 type Obstacles struct {
-	NodeWide string // concerns all ports; empty if nothing does
+	NodeWide string // an obstacle that affects all ports; empty if there is none
 	byPort   map[portKey]string
 }
 
-// portKey stands for all addresses of an IP family, because firewalls tell ports apart more often than addresses.
+// portKey identifies a port across all addresses of an IP family. Firewalls distinguish ports more often than
+// addresses.
 type portKey struct {
 	ipv6   bool
 	number uint16
 }
 
-func portKeyOf(addr netip.AddrPort) portKey { return portKey{addr.Addr().Is6(), addr.Port()} }
+func portKeyOf(addr netip.AddrPort) portKey {
+	return portKey{ipv6: addr.Addr().Is6(), number: addr.Port()}
+}
 
-// ForPort returns the obstacle for the packets to one TCP port; empty if there is none.
+// ForPort returns the obstacle for packets to one TCP port, or "" if there is none.
 func (o *Obstacles) ForPort(addr netip.AddrPort) string {
 	return cmp.Or(o.NodeWide, o.byPort[portKeyOf(addr)])
 }
 
-// Path is the way on which a node's copies leave it. Its methods may be called from any goroutine.
+// Path monitors the egress path of the packets that a node passes to other nodes. Its methods are safe for concurrent
+// use.
 type Path struct {
 	cfg            Config
 	netns          netns.NS
 	conn           *nfnl.Conn
 	checkRequested wake.Signal
 
-	checkMu     sync.Mutex
+	checkMu     sync.Mutex // serializes checks and guards portSources
 	portSources []func() []netip.AddrPort
 
-	mu           sync.Mutex
-	advertiseDSR bool
+	mu           sync.Mutex // guards the fields below
+	advertiseDSR bool       // AdvertiseDSRSupport has been called
 	obstacles    *Obstacles
 }
 
-// New returns a Path that has no obstacle until it is checked.
+// New returns a Path. It reports no obstacles until its first check.
 func New(cfg Config) (*Path, error) {
 	ns := netns.FromPath(cfg.Node.Netns)
 	conn, err := nfnl.Open(ns)
@@ -92,22 +98,23 @@ func New(cfg Config) (*Path, error) {
 	return &Path{cfg: cfg, netns: ns, conn: conn, checkRequested: wake.New(), obstacles: &Obstacles{}}, nil
 }
 
-// Close leaves the rules in the kernel, so that connections go on.
+// Close closes the netlink connection. The rules stay in the kernel, so that open connections keep working.
 func (p *Path) Close() error { return p.conn.Close() }
 
-// RemoveRules deletes the rules that any Path has left.
+// RemoveRules deletes the nftables rules that any Path has installed in the namespace.
 func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
 	return nfnl.RemoveTables(ns, tableName, commit)
 }
 
-// AddPortSource adds a function that lists the TCP ports whose packets are passed on, or would be without an obstacle.
+// AddPortSource registers a function that lists the TCP ports to check. It must return the ports whose packets are
+// passed on, or would be if there were no obstacle.
 func (p *Path) AddPortSource(ports func() []netip.AddrPort) {
 	p.checkMu.Lock()
 	defer p.checkMu.Unlock()
 	p.portSources = append(p.portSources, ports)
 }
 
-// RequestCheck makes an idle Path ask its users for their ports. It does not block.
+// RequestCheck wakes up an idle Path, so that it queries its port sources and runs a check. It does not block.
 func (p *Path) RequestCheck() { p.checkRequested.Notify() }
 
 // AdvertiseDSRSupport tells the other nodes that they may pass packets to this one, as long as it has no obstacle.
@@ -118,23 +125,25 @@ func (p *Path) AdvertiseDSRSupport() {
 	p.publishDSRSupportLocked()
 }
 
-// publishDSRSupportLocked needs the mutex.
+// publishDSRSupportLocked tells the other nodes whether this node supports DSR now. The caller must hold p.mu.
 func (p *Path) publishDSRSupportLocked() {
 	if p.cfg.SetSupportsDSR != nil {
 		p.cfg.SetSupportsDSR(p.advertiseDSR && p.obstacles.NodeWide == "")
 	}
 }
 
-// Obstacles returns the result of the last check. It is the same pointer until that changes.
+// Obstacles returns the result of the last check. It returns the same pointer until the result changes.
 func (p *Path) Obstacles() *Obstacles {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.obstacles
 }
 
+// setObstacles stores the result of a check and notifies the callbacks, unless the result is unchanged.
 func (p *Path) setObstacles(obstacles *Obstacles) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	old := p.obstacles
 	if obstacles.NodeWide == old.NodeWide && maps.Equal(obstacles.byPort, old.byPort) {
 		return
@@ -147,7 +156,8 @@ func (p *Path) setObstacles(obstacles *Obstacles) {
 	}
 }
 
-// Run checks the Path while it is needed, until ctx ends. Then it returns nil.
+// Run checks the Path periodically while it is in use, and on request while it is idle. It returns nil when ctx is
+// canceled.
 func (p *Path) Run(ctx context.Context) error {
 	var tick <-chan time.Time
 	requests := p.checkRequested
@@ -159,16 +169,19 @@ func (p *Path) Run(ctx context.Context) error {
 		case <-requests:
 		}
 
-		tick = nil
-		requests = p.checkRequested
-		if p.Check() {
+		inUse := p.Check()
+		if inUse {
 			tick = time.After(checkInterval)
 			requests = nil
+		} else {
+			tick = nil
+			requests = p.checkRequested
 		}
 	}
 }
 
-// Check looks for obstacles, and reports whether the Path is in use.
+// Check looks for obstacles and reports whether the Path is in use. If no port source lists a port, it removes the
+// Path's rules.
 func (p *Path) Check() (inUse bool) {
 	p.checkMu.Lock()
 	defer p.checkMu.Unlock()
@@ -196,74 +209,85 @@ func (p *Path) Check() (inUse bool) {
 	return true
 }
 
-func (p *Path) findObstacles(all []netip.AddrPort) (*Obstacles, error) {
+// findObstacles probes the firewall for the given ports, and installs the fq workaround on the interfaces in use.
+func (p *Path) findObstacles(allPorts []netip.AddrPort) (*Obstacles, error) {
 	links, err := lan.ListLinks(p.netns, p.cfg.Node.Addrs)
 	if err != nil {
 		return nil, err
 	}
 
-	found := &Obstacles{byPort: map[portKey]string{}}
-	var used []lan.Link
-	for _, own := range []netip.Addr{p.cfg.Node.Addr(false), p.cfg.Node.Addr(true)} {
-		ports := samplePorts(all, own.Is6())
-		i := slices.IndexFunc(links, func(l lan.Link) bool { return l.HasAddr(own) })
+	obstacles := &Obstacles{byPort: map[portKey]string{}}
+	var usedLinks []lan.Link
+	for _, ipv6 := range []bool{false, true} {
+		nodeAddr := p.cfg.Node.Addr(ipv6)
+		ports := samplePorts(allPorts, nodeAddr.Is6())
+		i := slices.IndexFunc(links, func(l lan.Link) bool { return l.HasAddr(nodeAddr) })
 		if i < 0 || len(ports) == 0 {
-			continue // the users pass nothing on
+			continue // no packets of this IP family are passed on
 		}
 
 		link := links[i]
-		if len(used) == 0 || used[0].Index != link.Index {
-			used = append(used, link)
+		if len(usedLinks) == 0 || usedLinks[0].Index != link.Index {
+			usedLinks = append(usedLinks, link)
 		}
 
 		dropped, err := p.probeFirewall(link, ports)
 		if err != nil {
 			return nil, err
 		}
-
-		for _, at := range dropped {
-			found.byPort[portKeyOf(at)] = firewallObstacle(link, at)
+		for _, port := range dropped {
+			obstacles.byPort[portKeyOf(port)] = firewallObstacle(link, port)
 		}
 
-		if len(dropped) == len(ports) { // otherwise one Service could take the node away from all others
-			found.NodeWide = cmp.Or(found.NodeWide, firewallObstacle(link, dropped[0]))
+		// The obstacle is node-wide only if all ports are blocked. Otherwise one Service could disable the node for all
+		// other Services.
+		if len(dropped) == len(ports) {
+			obstacles.NodeWide = cmp.Or(obstacles.NodeWide, firewallObstacle(link, dropped[0]))
 		}
 	}
 
-	queue, err := p.ensureFQWorkaround(used)
-	found.NodeWide = cmp.Or(found.NodeWide, queue)
-	return found, err
+	qdiscObstacle, err := p.ensureFQWorkaround(usedLinks)
+	obstacles.NodeWide = cmp.Or(obstacles.NodeWide, qdiscObstacle)
+	return obstacles, err
 }
 
-// samplePorts returns one address for each port of an IP family, from the lowest port on.
-func samplePorts(all []netip.AddrPort, ipv6 bool) []netip.AddrPort {
-	some := slices.DeleteFunc(slices.Clone(all), func(at netip.AddrPort) bool { return at.Addr().Is6() != ipv6 })
-	slices.SortFunc(some, func(a, b netip.AddrPort) int { return cmp.Or(cmp.Compare(a.Port(), b.Port()), a.Compare(b)) })
-	some = slices.CompactFunc(some, func(a, b netip.AddrPort) bool { return a.Port() == b.Port() })
-	return some[:min(len(some), maxProbes)]
+// samplePorts returns one address of the IP family for each distinct port number. It returns at most maxProbes
+// addresses, starting with the lowest port.
+func samplePorts(ports []netip.AddrPort, ipv6 bool) []netip.AddrPort {
+	samples := slices.DeleteFunc(slices.Clone(ports), func(p netip.AddrPort) bool { return p.Addr().Is6() != ipv6 })
+	slices.SortFunc(samples, func(a, b netip.AddrPort) int {
+		return cmp.Or(cmp.Compare(a.Port(), b.Port()), a.Compare(b))
+	})
+	samples = slices.CompactFunc(samples, func(a, b netip.AddrPort) bool { return a.Port() == b.Port() })
+	return samples[:min(len(samples), maxProbes)]
 }
 
-// ensureTable writes a table unless the kernel has it with all its rules. stamp is the table's comment.
+// ensureTable replaces the nftables table, unless it already exists with the given comment and number of rules. declare
+// must add the sets and chains that the rules need.
 func (p *Path) ensureTable(family nfnl.Family, comment string, rules []nfnl.Rule, declare func(*nfnl.Batch)) error {
 	tables, err := p.conn.Tables(family)
 	if err != nil {
 		return err
 	}
 
-	if slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == tableName && t.Comment == comment }) {
-		have, err := p.conn.Rules(family, tableName, "")
-		if err != nil || len(have) == len(rules) {
+	isCurrent := func(t nfnl.Table) bool { return t.Name == tableName && t.Comment == comment }
+	if slices.ContainsFunc(tables, isCurrent) {
+		installed, err := p.conn.Rules(family, tableName, "")
+		if err != nil {
 			return err
+		}
+		if len(installed) == len(rules) {
+			return nil
 		}
 	}
 
 	b := nfnl.NewBatch()
-	b.AddTable(nfnl.Table{Family: family, Name: tableName}) // so that it can be deleted
+	b.AddTable(nfnl.Table{Family: family, Name: tableName}) // so that the deletion succeeds if the table is missing
 	b.DeleteTable(family, tableName)
 	b.AddTable(nfnl.Table{Family: family, Name: tableName, Comment: comment})
 	declare(b)
-	for _, r := range rules {
-		b.AddRule(r)
+	for _, rule := range rules {
+		b.AddRule(rule)
 	}
 	return p.cfg.Commit(b)
 }

@@ -14,11 +14,13 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// While any socket asks for timestamps, as that of chrony does, the kernel stamps every packet that it receives. To the
-// queue fq, that stamp is a departure time decades away, so it drops the copy. The statement fwd clears the stamp. So a
-// rule at the link's hook egress sends each copy to the same link once more.
+// While any socket requests timestamps, as chrony's does, the kernel timestamps every packet that it receives. The fq
+// qdisc interprets that timestamp as a departure time decades in the future, and drops the copy. The nftables fwd
+// statement clears the timestamp. The workaround is therefore a rule in the interface's egress hook that forwards each
+// copy to the same interface once more.
 
-// ensureFQWorkaround writes the rules for those links that have fq. It returns an obstacle if the kernel lacks the means.
+// ensureFQWorkaround installs the egress rules on the interfaces that use the fq qdisc. It returns an obstacle if the
+// kernel does not support these rules.
 func (p *Path) ensureFQWorkaround(links []lan.Link) (obstacle string, err error) {
 	var fqLinks []lan.Link
 	err = p.netns.Do(func() error {
@@ -26,7 +28,7 @@ func (p *Path) ensureFQWorkaround(links []lan.Link) (obstacle string, err error)
 		return err
 	})
 	if err != nil || len(fqLinks) == 0 {
-		return "", err // old rules do no harm, and go when the Path is no longer in use
+		return "", err // leftover rules are harmless, and are removed when the Path is no longer in use
 	}
 
 	comment := "clears the timestamps of passed packets, for the queue fq of"
@@ -57,16 +59,20 @@ func (p *Path) ensureFQWorkaround(links []lan.Link) (obstacle string, err error)
 
 func egressChainName(link lan.Link) string { return fmt.Sprint("egress", link.Index) }
 
-// egressRules change the priority of a packet, so that they do not match it again.
+// egressRules returns the rules that resend DSR and relay packets on an interface to clear their timestamps. The rules
+// also change the packet's priority, so that they do not match it a second time.
 func egressRules(link lan.Link) (rules []nfnl.Rule) {
-	const resentPriority = 0x6d69_0000 // queues take the band from the lower bits
+	const resentPriority = 0x6d69_0000 // the lower bits stay 0, because qdiscs use them to select a band
 
-	r := nfnl.R(0)
+	reg := nfnl.R(0)
 	resend := []nfnl.Expr{
-		nfnl.Meta(nfnl.MetaPriority, r), nfnl.Cmp(nfnl.NotEqual, r, nfnl.NativeU32(resentPriority)),
-		nfnl.Immediate(r, nfnl.NativeU32(resentPriority)), nfnl.SetMeta(nfnl.MetaPriority, r),
+		nfnl.Meta(nfnl.MetaPriority, reg),
+		nfnl.Cmp(nfnl.NotEqual, reg, nfnl.NativeU32(resentPriority)),
+		nfnl.Immediate(reg, nfnl.NativeU32(resentPriority)),
+		nfnl.SetMeta(nfnl.MetaPriority, reg),
 		nfnl.Counter(),
-		nfnl.Immediate(r, nfnl.NativeU32(uint32(link.Index))), nfnl.ForwardTo(r),
+		nfnl.Immediate(reg, nfnl.NativeU32(uint32(link.Index))),
+		nfnl.ForwardTo(reg),
 	}
 
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
@@ -74,24 +80,26 @@ func egressRules(link lan.Link) (rules []nfnl.Rule) {
 		if family == nfnl.IPv6 {
 			etherType = unix.ETH_P_IPV6
 		}
-
 		matchFamily := []nfnl.Expr{
-			nfnl.Meta(nfnl.MetaEtherType, r), nfnl.Cmp(nfnl.Equal, r, binary.BigEndian.AppendUint16(nil, etherType)),
+			nfnl.Meta(nfnl.MetaEtherType, reg),
+			nfnl.Cmp(nfnl.Equal, reg, binary.BigEndian.AppendUint16(nil, etherType)),
 		}
 
+		ttl := TTL{Header: family.Header()}
 		for _, mark := range []TTLMark{DSRMark(), RelayMark()} {
 			rules = append(rules, nfnl.Rule{
 				Family: nfnl.Netdev,
 				Table:  tableName,
 				Chain:  egressChainName(link),
-				Exprs:  slices.Concat(matchFamily, TTL{family.Header()}.MatchMark(mark), resend),
+				Exprs:  slices.Concat(matchFamily, ttl.MatchMark(mark), resend),
 			})
 		}
 	}
 	return rules
 }
 
-// linksWithFQ returns the links whose packets may pass the queue fq: their own, one below mq, or that of a lower link.
+// linksWithFQ returns the interfaces whose packets may go through an fq qdisc. The qdisc may be the interface's own, a
+// child of mq, or belong to a lower interface.
 func linksWithFQ(links []lan.Link) (fqLinks []lan.Link, err error) {
 	qdiscs, err := netlink.QdiscList(nil)
 	if err != nil {
@@ -104,7 +112,6 @@ func linksWithFQ(links []lan.Link) (fqLinks []lan.Link, err error) {
 			hasFQ[q.Attrs().LinkIndex] = true
 		}
 	}
-
 	if len(hasFQ) == 0 {
 		return nil, nil
 	}
@@ -122,8 +129,8 @@ func linksWithFQ(links []lan.Link) (fqLinks []lan.Link, err error) {
 	return fqLinks, nil
 }
 
-// linkStack returns the index of a link and those of all links below it: the ports of bridges and bonds, and the parents
-// of VLANs.
+// linkStack returns the index of an interface, followed by the indexes of all its lower interfaces: the ports of
+// bridges and bonds, and the parents of VLANs.
 func linkStack(index int, links []netlink.Link) []int {
 	stack := []int{index}
 	add := func(lower int) {
