@@ -56,32 +56,32 @@ type Config struct {
 
 // Applier is the apply.Programmer for one node. Its methods may be called from any goroutine.
 type Applier struct {
-	cfg      Config
-	conn     *nfnl.Conn
-	families map[nfnl.Family]*family
-	unable   error // why the node takes no part
+	cfg            Config
+	conn           *nfnl.Conn
+	families       map[nfnl.Family]*familyState
+	unsupportedErr error // why the node takes no part
 
-	mu        sync.Mutex
-	seen      *model.Snapshot
-	asking    map[model.ServiceName]bool // for direct server return
-	plan      *announce.Plan             // nil while no Service asks
-	addresses map[netip.Addr]address
-	inherited bool            // the rules are still those of the last process
-	hearing   time.Time       // since when this process has the heartbeats for itself
-	listed    time.Time       // when the links were read
-	relinked  bool            // they have changed since the last plan
-	blocked   *pass.Obstacles // of the Path, as of the last plan
-	retired   bool
-	failure   error
+	mu                sync.Mutex
+	snapshot          *model.Snapshot
+	dsrServices       map[model.ServiceName]bool // for direct server return
+	plan              *announce.Plan             // nil while no Service asks
+	addresses         map[netip.Addr]addressState
+	hasInheritedRules bool            // the rules are still those of the last process
+	heartbeatsSince   time.Time       // since when this process has the heartbeats for itself
+	linksListedAt     time.Time       // when the links were read
+	linksChanged      bool            // they have changed since the last plan
+	obstacles         *pass.Obstacles // of the Path, as of the last plan
+	stopped           bool
+	programErr        error
 }
 
-// address is what the node does for one address.
-type address struct {
-	spreads  []announce.DSRPort
-	hops     []*hops          // of each spread
-	wanted   []netip.AddrPort // the ports that it would spread without an obstacle of the Path
-	obstacle string           // why some or all ports are served as with plain Local
-	warning  string           // the last Event
+// addressState is what the node does for one address.
+type addressState struct {
+	ports       []announce.DSRPort
+	hops        []*hopTable      // of each spread
+	wantedPorts []netip.AddrPort // the ports that it would spread without an obstacle of the Path
+	obstacle    string           // why some or all ports are served as with plain Local
+	lastWarning string           // the last Event
 }
 
 // New makes an Applier. It commits a trial, so call it before the dataplane reads the kernel.
@@ -91,28 +91,28 @@ func New(cfg Config) (*Applier, error) {
 		return nil, err
 	}
 
-	a := &Applier{cfg: cfg, conn: conn, families: map[nfnl.Family]*family{}}
+	a := &Applier{cfg: cfg, conn: conn, families: map[nfnl.Family]*familyState{}}
 	if !cfg.SendsHeartbeats {
-		a.unable = errors.New("it sends no heartbeats")
+		a.unsupportedErr = errors.New("it sends no heartbeats")
 	}
 	if cfg.Commit == nil {
-		a.unable = errors.New("its agent does not run the component proxy")
+		a.unsupportedErr = errors.New("its agent does not run the component proxy")
 		cfg.Commit = conn.Commit
 	}
 
 	for _, id := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		if own := cfg.Node.Addr(id == nfnl.IPv6); own.IsValid() {
-			a.families[id] = &family{table: table{rules: rules{family: id}, conn: conn, commit: cfg.Commit}, own: own}
-			exists, _, _ := a.families[id].present() // the first Program reports an error
-			a.inherited = a.inherited || exists
-			if a.unable == nil {
-				a.unable = CheckKernelSupport(conn, id)
+			a.families[id] = &familyState{table: table{ruleset: ruleset{family: id}, conn: conn, commit: cfg.Commit}, nodeAddr: own}
+			exists, _, _ := a.families[id].checkTable() // the first Program reports an error
+			a.hasInheritedRules = a.hasInheritedRules || exists
+			if a.unsupportedErr == nil {
+				a.unsupportedErr = CheckKernelSupport(conn, id)
 			}
 		}
 	}
 
-	a.inherited = a.inherited && a.unable == nil
-	if a.inherited {
+	a.hasInheritedRules = a.hasInheritedRules && a.unsupportedErr == nil
+	if a.hasInheritedRules {
 		cfg.Path.AdvertiseDSRSupport()
 	}
 
@@ -131,13 +131,13 @@ func (a *Applier) Close() error { return a.conn.Close() }
 func (a *Applier) Reset() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.seen = nil
+	a.snapshot = nil
 	a.plan = nil
-	a.asking = map[model.ServiceName]bool{}
-	a.addresses = map[netip.Addr]address{}
+	a.dsrServices = map[model.ServiceName]bool{}
+	a.addresses = map[netip.Addr]addressState{}
 	for _, f := range a.families {
-		f.have = nil
-		f.changes = ports{}
+		f.installed = nil
+		f.pending = hopsByPort{}
 	}
 }
 
@@ -146,7 +146,7 @@ func (a *Applier) Run(ctx context.Context) error {
 	<-ctx.Done()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.retired = true
+	a.stopped = true
 	return nil
 }
 
@@ -155,25 +155,25 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if a.retired || next.LoadBalancing == nil || a.keepsInherited(next) {
+	if a.stopped || next.LoadBalancing == nil || a.shouldKeepInheritedRules(next) {
 		return nil, nil
 	}
 
-	first := a.seen == nil
-	a.follow(next)
+	first := a.snapshot == nil
+	a.planChanges(next)
 	if first {
 		a.cfg.Path.RequestCheck() // only now is it known whether the last process's rules of the Path can go
 	}
 
-	a.failure = nil
+	a.programErr = nil
 	for id, f := range a.families {
-		if f.have == nil || f.change(f.changes) != nil {
-			a.failure = errors.Join(a.failure, f.restore(a.ports(id)))
+		if f.installed == nil || f.applyChanges(f.pending) != nil {
+			a.programErr = errors.Join(a.programErr, f.syncPorts(a.plannedHops(id)))
 		}
-		f.changes = ports{}
+		f.pending = hopsByPort{}
 	}
 
-	if a.unable == nil && a.failure == nil {
+	if a.unsupportedErr == nil && a.programErr == nil {
 		a.cfg.Path.AdvertiseDSRSupport()
 	}
 	return nil, nil
@@ -182,46 +182,46 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 // Reap does nothing: the rules of a port that is gone lead to no endpoint anyway.
 func (a *Applier) Reap(context.Context, *model.Snapshot) error { return nil }
 
-// keepsInherited reports whether the rules of the last process are better than a plan, because this process has not
+// shouldKeepInheritedRules reports whether the rules of the last process are better than a plan, because this process has not
 // had the time to hear the other nodes.
-func (a *Applier) keepsInherited(next *model.Snapshot) bool {
+func (a *Applier) shouldKeepInheritedRules(next *model.Snapshot) bool {
 	select {
 	case <-a.cfg.PredecessorDone:
 		a.cfg.PredecessorDone = nil
 	default:
 	}
-	if a.cfg.PredecessorDone == nil && a.hearing.IsZero() && len(next.Peers) > 0 {
-		a.hearing = time.Now()
+	if a.cfg.PredecessorDone == nil && a.heartbeatsSince.IsZero() && len(next.Peers) > 0 {
+		a.heartbeatsSince = time.Now()
 	}
 	const enough = 500 * time.Millisecond
-	a.inherited = a.inherited && (a.hearing.IsZero() || time.Since(a.hearing) < enough)
-	return a.inherited
+	a.hasInheritedRules = a.hasInheritedRules && (a.heartbeatsSince.IsZero() || time.Since(a.heartbeatsSince) < enough)
+	return a.hasInheritedRules
 }
 
-// follow plans the addresses that a snapshot changes.
-func (a *Applier) follow(next *model.Snapshot) {
-	for _, c := range model.Diff(a.seen, next).Services {
-		delete(a.asking, c.Name)
+// planChanges plans the addresses that a snapshot changes.
+func (a *Applier) planChanges(next *model.Snapshot) {
+	for _, c := range model.Diff(a.snapshot, next).Services {
+		delete(a.dsrServices, c.Name)
 		if c.New != nil && c.New.DSR {
-			a.asking[c.Name] = true
+			a.dsrServices[c.Name] = true
 		}
 	}
 
-	a.seen = next
-	if len(a.asking)+len(a.addresses) == 0 {
+	a.snapshot = next
+	if len(a.dsrServices)+len(a.addresses) == 0 {
 		a.plan = nil
 		return
 	}
 
-	a.readLinks()
+	a.refreshLinks()
 	old := cmp.Or(a.plan, &announce.Plan{})
-	known := map[string]*hops{}
+	known := map[string]*hopTable{}
 	a.plan = old.Next(next)
 	changed := map[netip.Addr]bool{}
 	a.plan.Diff(old, func(addr netip.Addr, _, _ *announce.Announcement) { changed[addr] = true })
 	blocked := a.cfg.Path.Obstacles()
-	if a.plan.NodesChanged() || a.relinked || blocked != a.blocked {
-		a.blocked = blocked
+	if a.plan.NodesChanged() || a.linksChanged || blocked != a.obstacles {
+		a.obstacles = blocked
 		for addr := range a.addresses {
 			changed[addr] = true
 		}
@@ -229,17 +229,17 @@ func (a *Applier) follow(next *model.Snapshot) {
 
 	for addr := range changed {
 		if f := a.families[nfnl.FamilyOf(addr)]; f != nil {
-			a.update(f, addr, known)
+			a.planAddress(f, addr, known)
 		}
 	}
-	a.relinked = false
+	a.linksChanged = false
 }
 
-// update plans one address, and records the ports that change. known has the hops of this round, by their members.
-func (a *Applier) update(f *family, addr netip.Addr, known map[string]*hops) {
+// planAddress plans one address, and records the ports that change. known has the hops of this round, by their members.
+func (a *Applier) planAddress(f *familyState, addr netip.Addr, known map[string]*hopTable) {
 	old, planned := a.addresses[addr], a.plan.Lookup(addr)
-	for _, s := range old.spreads {
-		f.changes[s.AddrPort] = nil
+	for _, s := range old.ports {
+		f.pending[s.AddrPort] = nil
 	}
 
 	if planned == nil || len(planned.DSRServices()) == 0 {
@@ -247,42 +247,42 @@ func (a *Applier) update(f *family, addr netip.Addr, known map[string]*hops) {
 		return
 	}
 
-	now := address{obstacle: a.obstacle(f, planned)}
+	now := addressState{obstacle: a.findObstacle(f, planned)}
 	if now.obstacle == "" {
 		for s, frontend := range planned.Frontends() {
 			if s.DSR && s.PortSupportsDSR(frontend) {
-				now.wanted = append(now.wanted, frontend.Addr)
+				now.wantedPorts = append(now.wantedPorts, frontend.Addr)
 			}
 		}
 		a.cfg.Path.RequestCheck()
-		now.obstacle = a.blocked.NodeWide
+		now.obstacle = a.obstacles.NodeWide
 	}
 
 	if now.obstacle == "" {
 		for _, s := range planned.DSRPorts(f.subnets) {
-			if blocked := a.blocked.ForPort(s.AddrPort); blocked != "" {
+			if blocked := a.obstacles.ForPort(s.AddrPort); blocked != "" {
 				now.obstacle = cmp.Or(now.obstacle, blocked)
 			} else {
-				now.spreads = append(now.spreads, s)
+				now.ports = append(now.ports, s)
 			}
 		}
 	}
 
-	for _, s := range now.spreads {
+	for _, s := range now.ports {
 		same := func(o announce.DSRPort) bool { return o.AddrPort == s.AddrPort && slices.Equal(o.Members, s.Members) }
-		if i := slices.IndexFunc(old.spreads, same); i >= 0 {
+		if i := slices.IndexFunc(old.ports, same); i >= 0 {
 			now.hops = append(now.hops, old.hops[i])
-			delete(f.changes, s.AddrPort)
+			delete(f.pending, s.AddrPort)
 			continue
 		}
 		members := fmt.Sprint(s.Members)
 		if known[members] == nil {
-			known[members] = hopsOf(s.Members, a.cfg.Node.Name)
+			known[members] = newHopTable(s.Members, a.cfg.Node.Name)
 		}
-		now.hops, f.changes[s.AddrPort] = append(now.hops, known[members]), known[members]
+		now.hops, f.pending[s.AddrPort] = append(now.hops, known[members]), known[members]
 	}
 
-	now.warning = a.warn(planned, now, old.warning)
+	now.lastWarning = a.warnIfDegraded(planned, now, old.lastWarning)
 	a.addresses[addr] = now
 }
 
@@ -290,16 +290,16 @@ func (a *Applier) wantedPorts() (all []netip.AddrPort) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, planned := range a.addresses {
-		all = append(all, planned.wanted...)
+		all = append(all, planned.wantedPorts...)
 	}
 	return all
 }
 
-// ports returns all ports of a family.
-func (a *Applier) ports(id nfnl.Family) ports {
-	all := ports{}
+// plannedHops returns all ports of a family.
+func (a *Applier) plannedHops(id nfnl.Family) hopsByPort {
+	all := hopsByPort{}
 	for addr, planned := range a.addresses {
-		for i, s := range planned.spreads {
+		for i, s := range planned.ports {
 			if nfnl.FamilyOf(addr) == id {
 				all[s.AddrPort] = planned.hops[i]
 			}
@@ -308,10 +308,10 @@ func (a *Applier) ports(id nfnl.Family) ports {
 	return all
 }
 
-// readLinks reads the links if the last time is long ago.
-func (a *Applier) readLinks() {
+// refreshLinks reads the links if the last time is long ago.
+func (a *Applier) refreshLinks() {
 	const every = 10 * time.Second
-	if time.Since(a.listed) < every {
+	if time.Since(a.linksListedAt) < every {
 		return
 	}
 	links, err := lan.ListLinks(netns.FromPath(a.cfg.Node.Netns), a.cfg.Node.Addrs)
@@ -319,9 +319,9 @@ func (a *Applier) readLinks() {
 		a.cfg.Log.Warn("cannot list the interfaces for direct server return", "error", err)
 		return
 	}
-	a.listed = time.Now()
+	a.linksListedAt = time.Now()
 	for _, f := range a.families {
-		a.relinked = f.setLinks(links) || a.relinked
+		a.linksChanged = f.setLinks(links) || a.linksChanged
 	}
 }
 
@@ -330,18 +330,18 @@ func (a *Applier) DetectDrift(context.Context) (differs bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if a.retired || a.plan == nil {
-		return !a.retired && (a.inherited || a.failure != nil), nil
+	if a.stopped || a.plan == nil {
+		return !a.stopped && (a.hasInheritedRules || a.programErr != nil), nil
 	}
 
-	a.readLinks()
+	a.refreshLinks()
 	for _, f := range a.families {
-		if len(f.have) > 0 {
-			if _, intact, _ := f.present(); !intact { // Program reports an error
-				f.have = nil
+		if len(f.installed) > 0 {
+			if _, intact, _ := f.checkTable(); !intact { // Program reports an error
+				f.installed = nil
 			}
 		}
-		differs = differs || f.have == nil
+		differs = differs || f.installed == nil
 	}
-	return differs || a.relinked || a.blocked != a.cfg.Path.Obstacles(), nil
+	return differs || a.linksChanged || a.obstacles != a.cfg.Path.Obstacles(), nil
 }

@@ -27,31 +27,31 @@ const (
 // A packet that was passed on has a TTL of the form 101D HHHH; see pass.TTLMark. Agents of all releases must agree on
 // this form.
 const (
-	doubted   = 0b0001_0000 // some node may have the connection although none was found, so it is not reset
-	hopsMask  = 0b0000_1111
-	entering  = hopsMask                   // H at the node that got the packet from the client
-	walking   = announce.MaxNodesPerBucket // the bit of H that is set while further nodes may be asked
-	returning = 0b0000_0100                // H for the hop back to the first node; it arrives without this bit
+	doubtBit    = 0b0001_0000 // some node may have the connection although none was found, so it is not reset
+	hopsMask    = 0b0000_1111
+	initialHops = hopsMask                   // H at the node that got the packet from the client
+	walkBit     = announce.MaxNodesPerBucket // the bit of H that is set while further nodes may be asked
+	returnHops  = 0b0000_0100                // H for the hop back to the first node; it arrives without this bit
 )
 
-// rules describes the table of one IP family.
-type rules struct {
-	family nfnl.Family
-	link   string // only its packets are passed on, and not those of pods
+// ruleset describes the table of one IP family.
+type ruleset struct {
+	family   nfnl.Family
+	linkName string // only its packets are passed on, and not those of pods
 }
 
-// kind says how the packets of a protocol name their connection.
-type kind struct {
-	chain        string
-	match        []nfnl.Expr
-	port         uint32 // the offsets in the transport header of the Service's port,
-	clientPort   uint32 // and of the client's
-	client       func(nfnl.Reg) nfnl.Expr
-	opensWithSYN bool
+// packetKind says how the packets of a protocol name their connection.
+type packetKind struct {
+	chain            string
+	match            []nfnl.Expr
+	portOffset       uint32 // the offsets in the transport header of the Service's port,
+	clientPortOffset uint32 // and of the client's
+	loadClientAddr   func(nfnl.Reg) nfnl.Expr
+	opensWithSYN     bool
 }
 
-// kinds are TCP, and ICMP's errors about a reply of TCP, such as "packet too big".
-func (r rules) kinds() []kind {
+// packetKinds are TCP, and ICMP's errors about a reply of TCP, such as "packet too big".
+func (r ruleset) packetKinds() []packetKind {
 	const quoted = 8 // where an error has the headers of the reply
 	h := r.family.Header()
 	reg := nfnl.R(0)
@@ -66,16 +66,16 @@ func (r rules) kinds() []kind {
 		ports = quoted + 40
 	}
 
-	return []kind{
-		{chain: "segments", match: nfnl.MatchProtocol(unix.IPPROTO_TCP), port: 2, client: h.LoadSource, opensWithSYN: true},
+	return []packetKind{
+		{chain: "segments", match: nfnl.MatchProtocol(unix.IPPROTO_TCP), portOffset: 2, loadClientAddr: h.LoadSource, opensWithSYN: true},
 		{
-			chain:      "errors",
-			port:       ports,
-			clientPort: ports + 2,
+			chain:            "errors",
+			portOffset:       ports,
+			clientPortOffset: ports + 2,
 			match: append(nfnl.MatchProtocol(icmp),
 				nfnl.Payload(nfnl.TransportHeader, 0, 1, reg), nfnl.Cmp(nfnl.Equal, reg, []byte{tooBig}),
 				nfnl.Payload(nfnl.TransportHeader, protocol, 1, reg), nfnl.Cmp(nfnl.Equal, reg, []byte{unix.IPPROTO_TCP})),
-			client: func(dst nfnl.Reg) nfnl.Expr {
+			loadClientAddr: func(dst nfnl.Reg) nfnl.Expr {
 				return nfnl.Payload(nfnl.TransportHeader, quoted+h.Destination, h.AddrLen, dst)
 			},
 		},
@@ -85,27 +85,27 @@ func (r rules) kinds() []kind {
 // nodeRegister comes after the registers of a key.
 var nodeRegister = nfnl.R(10)
 
-func (r rules) frontend(k kind) []nfnl.Expr {
+func (r ruleset) loadFrontend(k packetKind) []nfnl.Expr {
 	h := r.family.Header()
-	return []nfnl.Expr{h.LoadDestination(nfnl.R(0)), nfnl.Payload(nfnl.TransportHeader, k.port, 2, nfnl.R(h.Words))}
+	return []nfnl.Expr{h.LoadDestination(nfnl.R(0)), nfnl.Payload(nfnl.TransportHeader, k.portOffset, 2, nfnl.R(h.Words))}
 }
 
-// pass sends the packet to the node that a map has for its bucket, after an edit. The rule ends if there is no node.
-func (r rules) pass(k kind, set string, edit ...nfnl.Expr) []nfnl.Expr {
+// passToNode sends the packet to the node that a map has for its bucket, after an edit. The rule ends if there is no node.
+func (r ruleset) passToNode(k packetKind, set string, edit ...nfnl.Expr) []nfnl.Expr {
 	h := r.family.Header()
 	bucket := nfnl.R(h.Words + 1)
-	return slices.Concat(r.frontend(k), []nfnl.Expr{
-		k.client(bucket), nfnl.Payload(nfnl.TransportHeader, k.clientPort, 2, bucket+nfnl.Reg(h.Words)),
+	return slices.Concat(r.loadFrontend(k), []nfnl.Expr{
+		k.loadClientAddr(bucket), nfnl.Payload(nfnl.TransportHeader, k.clientPortOffset, 2, bucket+nfnl.Reg(h.Words)),
 		nfnl.Hash(bucket, h.AddrLen+4, announce.NumBuckets), nfnl.LookupMap(set, nfnl.R(0), nodeRegister),
-	}, edit, []nfnl.Expr{nfnl.Duplicate(nodeRegister)}, decide(nfnl.Drop))
+	}, edit, []nfnl.Expr{nfnl.Duplicate(nodeRegister)}, countedVerdict(nfnl.Drop))
 }
 
-func decide(code nfnl.VerdictCode) []nfnl.Expr {
+func countedVerdict(code nfnl.VerdictCode) []nfnl.Expr {
 	return []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: code})}
 }
 
-// all returns the rules. A packet that they accept is translated as for policy Local.
-func (r rules) all() (all []nfnl.Rule) {
+// buildRules returns the rules. A packet that they accept is translated as for policy Local.
+func (r ruleset) buildRules() (all []nfnl.Rule) {
 	h := r.family.Header()
 	reg := nfnl.R(0)
 	state := func(bits uint32) []nfnl.Expr { return nfnl.MatchBits(nfnl.Ct(nfnl.CtState, reg), bits, nfnl.NotEqual) }
@@ -113,8 +113,8 @@ func (r rules) all() (all []nfnl.Rule) {
 	mark := pass.DSRMark()
 	fromClient := ttl.MatchWithoutMark(mark)
 	syn := nfnl.MatchTCPFlags(nfnl.SYN, nfnl.NotEqual)
-	doubt := ttl.SetBits(doubted, doubted)
-	for _, k := range r.kinds() {
+	doubt := ttl.SetBits(doubtBit, doubtBit)
+	for _, k := range r.packetKinds() {
 		chain := "prerouting"
 		add := func(comment string, parts ...[]nfnl.Expr) {
 			all = append(all, nfnl.Rule{
@@ -126,34 +126,34 @@ func (r rules) all() (all []nfnl.Rule) {
 			})
 		}
 
-		in := func(set string) []nfnl.Expr { return append(r.frontend(k), nfnl.Lookup(set, reg)) }
+		in := func(set string) []nfnl.Expr { return append(r.loadFrontend(k), nfnl.Lookup(set, reg)) }
 		add("unknown to conntrack", state(nfnl.CtStateNew|nfnl.CtStateInvalid), k.match, in(setPorts), []nfnl.Expr{
-			nfnl.Meta(nfnl.MetaIIFName, reg), nfnl.Cmp(nfnl.Equal, reg, nfnl.InterfaceName(r.link)),
+			nfnl.Meta(nfnl.MetaIIFName, reg), nfnl.Cmp(nfnl.Equal, reg, nfnl.InterfaceName(r.linkName)),
 			nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: k.chain})})
 		chain = k.chain
 		if k.opensWithSYN {
-			add("new, to the first node", syn, fromClient, r.pass(k, setFirst, ttl.Set(mark.Bits|entering)...))
-			add("new, for this node", syn, decide(nfnl.Accept))
+			add("new, to the first node", syn, fromClient, r.passToNode(k, setFirst, ttl.Set(mark.Bits|initialHops)...))
+			add("new, for this node", syn, countedVerdict(nfnl.Accept))
 		}
 
-		add("returned to be reset", ttl.Compare(mark.Mask|walking|returning, nfnl.Equal, mark.Bits), decide(nfnl.Accept))
-		add("from the client", fromClient, ttl.Set(mark.Bits|entering))
+		add("returned to be reset", ttl.Compare(mark.Mask|walkBit|returnHops, nfnl.Equal, mark.Bits), countedVerdict(nfnl.Accept))
+		add("from the client", fromClient, ttl.Set(mark.Bits|initialHops))
 		add("maybe only outside the window", state(nfnl.CtStateInvalid), doubt)
 		add("nodes may disagree", in(setUnsettled), doubt)
-		add("to the first node", ttl.Compare(hopsMask, nfnl.Equal, entering), r.pass(k, setFirst))
-		add("to the next node", ttl.Compare(walking, nfnl.NotEqual, 0), r.pass(k, setNext))
-		add("not found, in doubt", ttl.Compare(doubted, nfnl.NotEqual, 0), decide(nfnl.Drop))
+		add("to the first node", ttl.Compare(hopsMask, nfnl.Equal, initialHops), r.passToNode(k, setFirst))
+		add("to the next node", ttl.Compare(walkBit, nfnl.NotEqual, 0), r.passToNode(k, setNext))
+		add("not found, in doubt", ttl.Compare(doubtBit, nfnl.NotEqual, 0), countedVerdict(nfnl.Drop))
 
 		// The first node has an endpoint that resets the connection, and it applies the source ranges.
-		add("not found", r.pass(k, setFirst, ttl.Set(mark.Bits|returning)...))
+		add("not found", r.passToNode(k, setFirst, ttl.Set(mark.Bits|returnHops)...))
 	}
 	return all
 }
 
-// stamp is the comment of the table. It changes with the rules.
-func (r rules) stamp() string {
+// tableComment is the comment of the table. It changes with the rules.
+func (r ruleset) tableComment() string {
 	sum := fnv.New64a()
-	for _, rule := range r.all() {
+	for _, rule := range r.buildRules() {
 		for _, e := range rule.Exprs {
 			sum.Write(e.Data)
 		}
@@ -161,16 +161,16 @@ func (r rules) stamp() string {
 	return fmt.Sprintf("direct server return, rules %016x", sum.Sum64())
 }
 
-// remove deletes the table, whether it exists or not.
-func (r rules) remove(b *nfnl.Batch) {
+// deleteTable deletes the table, whether it exists or not.
+func (r ruleset) deleteTable(b *nfnl.Batch) {
 	b.AddTable(nfnl.Table{Family: r.family, Name: tableName})
 	b.DeleteTable(r.family, tableName)
 }
 
-// install writes a table without elements.
-func (r rules) install(b *nfnl.Batch) {
+// createTable writes a table without elements.
+func (r ruleset) createTable(b *nfnl.Batch) {
 	f, h := r.family, r.family.Header()
-	b.AddTable(nfnl.Table{Family: f, Name: tableName, Comment: r.stamp()})
+	b.AddTable(nfnl.Table{Family: f, Name: tableName, Comment: r.tableComment()})
 	set := nfnl.Set{
 		Family:  f,
 		Table:   tableName,
@@ -207,11 +207,11 @@ func (r rules) install(b *nfnl.Batch) {
 		Priority: beforeRelay,
 	})
 
-	for _, k := range r.kinds() {
+	for _, k := range r.packetKinds() {
 		b.AddChain(nfnl.Chain{Family: f, Table: tableName, Name: k.chain})
 	}
 
-	for _, rule := range r.all() {
+	for _, rule := range r.buildRules() {
 		b.AddRule(rule)
 	}
 }

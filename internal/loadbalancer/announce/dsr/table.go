@@ -17,12 +17,12 @@ import (
 
 var hopSets = [...]string{setFirst, setNext}
 
-// hops has the elements of one port in each of the hopSets; an invalid address stands for none. It is immutable.
-type hops [len(hopSets)][announce.NumBuckets]netip.Addr
+// hopTable has the elements of one port in each of the hopSets; an invalid address stands for none. It is immutable.
+type hopTable [len(hopSets)][announce.NumBuckets]netip.Addr
 
-// hopsOf returns a node's part of the orders.
-func hopsOf(members []announce.DSRMember, node string) *hops {
-	var h hops
+// newHopTable returns a node's part of the orders.
+func newHopTable(members []announce.DSRMember, node string) *hopTable {
+	var h hopTable
 	for bucket, order := range announce.BucketOrders(members) {
 		own := slices.IndexFunc(order, func(i int) bool { return members[i].Node == node })
 		if own != 0 && len(order) > 0 {
@@ -35,8 +35,8 @@ func hopsOf(members []announce.DSRMember, node string) *hops {
 	return &h
 }
 
-// ports is the content of a table. In a change, nil removes a port.
-type ports map[netip.AddrPort]*hops
+// hopsByPort is the content of a table. In a change, nil removes a port.
+type hopsByPort map[netip.AddrPort]*hopTable
 
 func portKey(at netip.AddrPort) []byte {
 	return append(binary.BigEndian.AppendUint16(at.Addr().AsSlice(), at.Port()), 0, 0)
@@ -44,28 +44,28 @@ func portKey(at netip.AddrPort) []byte {
 
 // table is the kernel's table of one IP family. It exists only while it has ports.
 type table struct {
-	rules
-	conn   *nfnl.Conn
-	commit func(*nfnl.Batch) error
-	have   ports // nil: the kernel has to be read
+	ruleset
+	conn      *nfnl.Conn
+	commit    func(*nfnl.Batch) error
+	installed hopsByPort // nil: the kernel has to be read
 }
 
-// present reports whether the kernel has a table, and whether that has all of today's rules.
-func (t *table) present() (exists, intact bool, err error) {
+// checkTable reports whether the kernel has a table, and whether that has all of today's rules.
+func (t *table) checkTable() (exists, intact bool, err error) {
 	tables, err := t.conn.Tables(t.family)
 	i := slices.IndexFunc(tables, func(t nfnl.Table) bool { return t.Name == tableName })
 	if i < 0 {
 		return false, false, err
 	}
 	have, err := t.conn.Rules(t.family, tableName, "")
-	return true, tables[i].Comment == t.stamp() && len(have) == len(t.all()), err
+	return true, tables[i].Comment == t.tableComment() && len(have) == len(t.buildRules()), err
 }
 
-// read returns the ports that the kernel serves. A table with other rules has none, and neither has one with hops of a
+// readPorts returns the ports that the kernel serves. A table with other rules has none, and neither has one with hops of a
 // port that it does not list.
-func (t *table) read() (have ports, exists bool, err error) {
-	have = ports{}
-	exists, intact, err := t.present()
+func (t *table) readPorts() (have hopsByPort, exists bool, err error) {
+	have = hopsByPort{}
+	exists, intact, err := t.checkTable()
 	if err != nil || !intact {
 		return have, exists, err
 	}
@@ -80,7 +80,7 @@ func (t *table) read() (have ports, exists bool, err error) {
 		}))
 	}
 
-	each(setPorts, func(at netip.AddrPort, _ nfnl.Element) { have[at] = new(hops) })
+	each(setPorts, func(at netip.AddrPort, _ nfnl.Element) { have[at] = new(hopTable) })
 	for i, set := range hopSets {
 		each(set, func(at netip.AddrPort, e nfnl.Element) {
 			if bucket := binary.NativeEndian.Uint32(e.Key[size+4:]); have[at] != nil && bucket < announce.NumBuckets {
@@ -93,33 +93,33 @@ func (t *table) read() (have ports, exists bool, err error) {
 	return have, true, err
 }
 
-// restore brings the kernel to exactly these ports. It keeps the table of the last process, because a packet that meets
+// syncPorts brings the kernel to exactly these ports. It keeps the table of the last process, because a packet that meets
 // the replacement of a table may pass neither version, and would get a reset.
-func (t *table) restore(want ports) error {
-	have, exists, err := t.read()
+func (t *table) syncPorts(want hopsByPort) error {
+	have, exists, err := t.readPorts()
 	if err != nil {
 		return err
 	}
-	t.have = have
+	t.installed = have
 	changes := maps.Clone(want)
 	for at := range have {
 		changes[at] = want[at]
 	}
 	if exists && len(changes) == 0 {
-		return t.removeEmpty()
+		return t.deleteIfEmpty()
 	}
-	return t.change(changes)
+	return t.applyChanges(changes)
 }
 
-// change applies the ports whose members have changed, even if this node's hops are the same: its doubt keeps a node
+// applyChanges applies the ports whose members have changed, even if this node's hops are the same: its doubt keeps a node
 // that lags from resetting connections.
-func (t *table) change(changes ports) (err error) {
+func (t *table) applyChanges(changes hopsByPort) (err error) {
 	if len(changes) == 0 {
 		return nil
 	}
 	defer func() {
 		if err != nil {
-			t.have = nil
+			t.installed = nil
 		}
 	}()
 
@@ -129,7 +129,7 @@ func (t *table) change(changes ports) (err error) {
 		// The doubts come first, because a look-up may miss an element that is being replaced. They must not expire
 		// during a long change.
 		if time.Since(doubted) > time.Second {
-			if err := t.commit(t.doubts(left)); err != nil {
+			if err := t.commit(t.unsettledBatch(left)); err != nil {
 				return err
 			}
 			doubted = time.Now()
@@ -139,22 +139,22 @@ func (t *table) change(changes ports) (err error) {
 		left = left[len(some):]
 		b := nfnl.NewBatch()
 		for _, at := range some {
-			t.write(b, at, changes[at])
+			t.writePort(b, at, changes[at])
 		}
 
 		if err := t.commit(b); err != nil {
 			return err
 		}
 	}
-	return t.removeEmpty()
+	return t.deleteIfEmpty()
 }
 
-// doubts returns a transaction that lists the changed ports as unsettled, and restarts the timeouts of those that are.
-func (t *table) doubts(changed []netip.AddrPort) *nfnl.Batch {
+// unsettledBatch returns a transaction that lists the changed ports as unsettled, and restarts the timeouts of those that are.
+func (t *table) unsettledBatch(changed []netip.AddrPort) *nfnl.Batch {
 	b := nfnl.NewBatch()
-	if len(t.have) == 0 {
-		t.remove(b)
-		t.install(b)
+	if len(t.installed) == 0 {
+		t.deleteTable(b)
+		t.createTable(b)
 	}
 
 	var keys []nfnl.Element
@@ -169,10 +169,10 @@ func (t *table) doubts(changed []netip.AddrPort) *nfnl.Batch {
 	return b
 }
 
-// write adds the elements that differ for one port to a batch.
-func (t *table) write(b *nfnl.Batch, at netip.AddrPort, want *hops) {
-	var none hops
-	old, next := cmp.Or(t.have[at], &none), cmp.Or(want, &none)
+// writePort adds the elements that differ for one port to a batch.
+func (t *table) writePort(b *nfnl.Batch, at netip.AddrPort, want *hopTable) {
+	var none hopTable
+	old, next := cmp.Or(t.installed[at], &none), cmp.Or(want, &none)
 	for i, set := range hopSets {
 		var gone, added []nfnl.Element
 		for bucket, node := range &next[i] {
@@ -192,17 +192,17 @@ func (t *table) write(b *nfnl.Batch, at netip.AddrPort, want *hops) {
 		b.AddElements(t.family, tableName, set, added...)
 	}
 
-	t.have[at] = want
+	t.installed[at] = want
 	if want == nil {
-		delete(t.have, at)
+		delete(t.installed, at)
 		b.DeleteElements(t.family, tableName, setPorts, nfnl.Element{Key: portKey(at)})
 	}
 }
 
-func (t *table) removeEmpty() error {
+func (t *table) deleteIfEmpty() error {
 	b := nfnl.NewBatch()
-	if len(t.have) == 0 {
-		t.remove(b)
+	if len(t.installed) == 0 {
+		t.deleteTable(b)
 	}
 	return t.commit(b)
 }
