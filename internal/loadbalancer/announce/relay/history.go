@@ -16,24 +16,24 @@ import (
 // for more hops.
 const maxHistory = 4
 
-// address is a load balancer address that has moved.
-type address struct {
-	history history
-	guessed string           // a node in history that this one has not seen as the announcer
-	order   []string         // see history.order
-	settled time.Time        // when all nodes should have that order
-	ports   []netip.AddrPort // of TCP; nil unless there are two nodes in history
+// movedAddress is a load balancer address that has moved.
+type movedAddress struct {
+	history     history
+	guessedNode string           // a node in history that this one has not seen as the announcer
+	order       []string         // see history.relayOrder
+	settlesAt   time.Time        // when all nodes should have that order
+	tcpPorts    []netip.AddrPort // of TCP; nil unless there are two nodes in history
 }
 
-// record brings the history up to date. gone has the nodes that have been silent for too long to have connections.
-func (a *address) record(s *model.Snapshot, planned *announce.Announcement, gone []string) {
-	if planned.Node == a.guessed {
-		a.guessed = ""
+// updateHistory brings the history up to date. gone has the nodes that have been silent for too long to have connections.
+func (a *movedAddress) updateHistory(s *model.Snapshot, planned *announce.Announcement, gone []string) {
+	if planned.Node == a.guessedNode {
+		a.guessedNode = ""
 	}
 
 	a.history = slices.DeleteFunc(a.history, func(node string) bool {
 		// After a wrong guess, the node may have no rules to return a packet, so only its endpoint can reset the client.
-		if node == a.guessed && !planned.HasEndpointForNode(node) {
+		if node == a.guessedNode && !planned.HasEndpointForNode(node) {
 			return true
 		}
 		n := s.NodeByName(node)
@@ -41,7 +41,7 @@ func (a *address) record(s *model.Snapshot, planned *announce.Announcement, gone
 	})
 
 	if planned.Node != "" {
-		a.history = a.history.with(planned.Node)
+		a.history = a.history.withAnnouncer(planned.Node)
 	}
 }
 
@@ -49,21 +49,21 @@ func (a *address) record(s *model.Snapshot, planned *announce.Announcement, gone
 // it sees, so a node that has rebooted lacks the older ones.
 type history []string
 
-// with returns the history after the address has come to a node.
-func (h history) with(announcer string) history {
+// withAnnouncer returns the history after the address has come to a node.
+func (h history) withAnnouncer(announcer string) history {
 	earlier := slices.DeleteFunc(h, func(node string) bool { return node == announcer })
 	earlier = earlier[:min(len(earlier), maxHistory-1)]
 	return append(history{announcer}, earlier...)
 }
 
-// order returns the nodes in the order in which they are asked for a connection. Those that may have missed a move come
+// relayOrder returns the nodes in the order in which they are asked for a connection. Those that may have missed a move come
 // last, and a silent one at the very end, because it would hide the nodes after it if it is dead.
-func (h history) order(peers []model.Peer, silent silence) []string {
+func (h history) relayOrder(peers []model.Peer, silent suspectNodes) []string {
 	doubt := func(node string) int {
 		if _, isSilent := silent[node]; isSilent {
 			return 3
 		}
-		switch stateOf(peers, node) {
+		switch peerState(peers, node) {
 		case model.PeerStopped:
 			return 2
 		case model.PeerNew, model.PeerPartitioned:
@@ -77,8 +77,8 @@ func (h history) order(peers []model.Peer, silent silence) []string {
 	return order
 }
 
-// stateOf returns PeerFit for a node that was never heard.
-func stateOf(peers []model.Peer, node string) model.PeerState {
+// peerState returns PeerFit for a node that was never heard.
+func peerState(peers []model.Peer, node string) model.PeerState {
 	for _, p := range peers {
 		if p.NodeName == node {
 			return p.State
@@ -87,8 +87,8 @@ func stateOf(peers []model.Peer, node string) model.PeerState {
 	return model.PeerHealthy
 }
 
-// historyOf reads the elements of an address that the last process has left. names has the nodes by their addresses.
-func historyOf(elements []element, self string, names map[netip.Addr]string) history {
+// historyFromElements reads the elements of an address that the last process has left. names has the nodes by their addresses.
+func historyFromElements(elements []element, self string, names map[netip.Addr]string) history {
 	stored := make(history, maxHistory)
 	var oneMove history // all that an earlier release has stored
 	for _, e := range elements {
@@ -109,19 +109,19 @@ func historyOf(elements []element, self string, names map[netip.Addr]string) his
 	return stored
 }
 
-// silence says since when other nodes may be dead.
-type silence map[string]time.Time
+// suspectNodes says since when other nodes may be dead.
+type suspectNodes map[string]time.Time
 
-// next returns the silence as of a snapshot, and the nodes that have been silent for longer than
+// withSnapshot returns the silence as of a snapshot, and the nodes that have been silent for longer than
 // model.StallGracePeriod. These may have rebooted, even if they are heard again.
-func (old silence) next(s *model.Snapshot, self string, now time.Time) (silent silence, gone []string) {
+func (old suspectNodes) withSnapshot(s *model.Snapshot, self string, now time.Time) (silent suspectNodes, gone []string) {
 	for node, since := range old {
 		if now.Sub(since) >= model.StallGracePeriod {
 			gone = append(gone, node)
 		}
 	}
 
-	silent = silence{}
+	silent = suspectNodes{}
 	add := func(node string) {
 		if node != self {
 			silent[node] = cmp.Or(old[node], now)
@@ -146,9 +146,9 @@ func (old silence) next(s *model.Snapshot, self string, now time.Time) (silent s
 	return silent, gone
 }
 
-// settleTime returns how long nodes may disagree about a new order. They all notice a silent node at about the same
+// convergencePeriod returns how long nodes may disagree about a new order. They all notice a silent node at about the same
 // time, and its clients should not wait longer than their drain timeout.
-func (s silence) settleTime(order []string) time.Duration {
+func (s suspectNodes) convergencePeriod(order []string) time.Duration {
 	if _, silent := s[order[len(order)-1]]; silent {
 		return time.Second
 	}

@@ -68,13 +68,13 @@ type Relay struct {
 	cfg Config
 	now func() time.Time
 
-	mu        sync.Mutex
-	tables    *tables
-	plan      *announce.Plan
-	moved     map[netip.Addr]*address
-	silence   silence
-	obstacles *pass.Obstacles // of the Path, as of the last snapshot
-	inherited bool            // the tables are still those of the last process
+	mu                 sync.Mutex
+	tables             *tables
+	plan               *announce.Plan
+	moved              map[netip.Addr]*movedAddress
+	suspects           suspectNodes
+	obstacles          *pass.Obstacles // of the Path, as of the last snapshot
+	hasInheritedTables bool            // the tables are still those of the last process
 }
 
 // New makes a Relay. It goes on with what an earlier process has left in the kernel.
@@ -85,15 +85,15 @@ func New(cfg Config) (*Relay, error) {
 	}
 
 	r := &Relay{
-		cfg:       cfg,
-		now:       time.Now,
-		tables:    newTables(conn),
-		plan:      &announce.Plan{},
-		moved:     map[netip.Addr]*address{},
-		inherited: true,
+		cfg:                cfg,
+		now:                time.Now,
+		tables:             newTables(conn),
+		plan:               &announce.Plan{},
+		moved:              map[netip.Addr]*movedAddress{},
+		hasInheritedTables: true,
 	}
 
-	cfg.Path.AddPortSource(r.ports)
+	cfg.Path.AddPortSource(r.relayedPorts)
 	return r, nil
 }
 
@@ -108,11 +108,11 @@ func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
 // Name is the component's name on the status board.
 func (r *Relay) Name() string { return "relay" }
 
-func (r *Relay) ports() (all []netip.AddrPort) {
+func (r *Relay) relayedPorts() (all []netip.AddrPort) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, a := range r.moved {
-		all = append(all, a.ports...)
+		all = append(all, a.tcpPorts...)
 	}
 	return all
 }
@@ -126,8 +126,8 @@ func (r *Relay) Withdraw(_ context.Context, next *model.Snapshot) error {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.follow(next)
-	r.commit()
+	r.planChanges(next)
+	r.commitChanges()
 	return nil
 }
 
@@ -136,10 +136,10 @@ func (r *Relay) Publish(context.Context, *model.Snapshot, func(model.ServiceName
 	return nil
 }
 
-// follow plans the addresses that a snapshot concerns.
-func (r *Relay) follow(next *model.Snapshot) {
-	if r.inherited {
-		r.inherit(next)
+// planChanges plans the addresses that a snapshot concerns.
+func (r *Relay) planChanges(next *model.Snapshot) {
+	if r.hasInheritedTables {
+		r.restoreHistories(next)
 	}
 
 	plan := r.plan.Next(next)
@@ -147,9 +147,9 @@ func (r *Relay) follow(next *model.Snapshot) {
 	changed := map[netip.Addr]bool{}
 	plan.Diff(r.plan, func(addr netip.Addr, old, now *announce.Announcement) {
 		if r.moved[addr] == nil && old != nil && now != nil && old.Node != "" && old.Node != now.Node {
-			r.moved[addr] = &address{history: history{old.Node}}
+			r.moved[addr] = &movedAddress{history: history{old.Node}}
 		}
-		if r.inherited && !r.cfg.HasPredecessor && now != nil && now.Node == r.cfg.Node {
+		if r.hasInheritedTables && !r.cfg.HasPredecessor && now != nil && now.Node == r.cfg.Node {
 			r.guessLastAnnouncer(now)
 		}
 		if r.moved[addr] != nil {
@@ -159,7 +159,7 @@ func (r *Relay) follow(next *model.Snapshot) {
 
 	var gone []string
 	if plan.NodesChanged() || obstacles != r.obstacles {
-		r.silence, gone = r.silence.next(next, r.cfg.Node, r.now())
+		r.suspects, gone = r.suspects.withSnapshot(next, r.cfg.Node, r.now())
 		for addr := range r.moved {
 			changed[addr] = true
 		}
@@ -167,12 +167,12 @@ func (r *Relay) follow(next *model.Snapshot) {
 
 	r.obstacles = obstacles
 	for addr := range changed {
-		r.update(next, addr, plan.Lookup(addr), gone)
+		r.planAddress(next, addr, plan.Lookup(addr), gone)
 	}
 
 	// last, so that the next call repeats the work after a panic
 	r.plan = plan
-	r.inherited = false
+	r.hasInheritedTables = false
 }
 
 // guessLastAnnouncer is for an address that this node announces from its start. While it was down, or not yet in the
@@ -183,18 +183,18 @@ func (r *Relay) guessLastAnnouncer(planned *announce.Announcement) {
 		return
 	}
 
-	a := cmp.Or(r.moved[planned.Addr], &address{})
+	a := cmp.Or(r.moved[planned.Addr], &movedAddress{})
 	if !slices.Contains(a.history, last) {
-		a.guessed = last
+		a.guessedNode = last
 	}
-	a.history = a.history.with(last)
+	a.history = a.history.withAnnouncer(last)
 	r.moved[planned.Addr] = a
 }
 
-// inherit takes the histories from the elements of the last process.
-func (r *Relay) inherit(s *model.Snapshot) {
+// restoreHistories takes the histories from the elements of the last process.
+func (r *Relay) restoreHistories(s *model.Snapshot) {
 	names := map[netip.Addr]string{}
-	if len(r.tables.have) > 0 {
+	if len(r.tables.installed) > 0 {
 		for n := range s.Nodes() {
 			for _, addr := range n.Addrs {
 				names[addr] = n.Name
@@ -202,25 +202,25 @@ func (r *Relay) inherit(s *model.Snapshot) {
 		}
 	}
 
-	for addr, elements := range r.tables.have {
-		r.moved[addr] = &address{history: historyOf(elements, r.cfg.Node, names)}
+	for addr, elements := range r.tables.installed {
+		r.moved[addr] = &movedAddress{history: historyFromElements(elements, r.cfg.Node, names)}
 	}
 }
 
-// update plans one address that has moved. planned is nil if no Service has it any more.
-func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Announcement, gone []string) {
+// planAddress plans one address that has moved. planned is nil if no Service has it any more.
+func (r *Relay) planAddress(s *model.Snapshot, addr netip.Addr, planned *announce.Announcement, gone []string) {
 	if planned == nil {
 		delete(r.moved, addr)
-		r.tables.set(addr, nil)
+		r.tables.setDesired(addr, nil)
 		return
 	}
 
 	a := r.moved[addr]
-	a.record(s, planned, gone)
+	a.updateHistory(s, planned, gone)
 
-	a.ports = nil
+	a.tcpPorts = nil
 	if len(a.history) < 2 {
-		r.tables.set(addr, nil)
+		r.tables.setDesired(addr, nil)
 		return
 	}
 
@@ -231,22 +231,22 @@ func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Ann
 
 	for _, f := range planned.Frontends() {
 		if f.Protocol == model.TCP {
-			a.ports = append(a.ports, f.Addr)
+			a.tcpPorts = append(a.tcpPorts, f.Addr)
 		}
 	}
 
 	r.cfg.Path.RequestCheck()
 
-	if order := a.history.order(s.Peers, r.silence); !slices.Equal(order, a.order) {
-		a.order, a.settled = order, r.now().Add(r.silence.settleTime(order))
+	if order := a.history.relayOrder(s.Peers, r.suspects); !slices.Equal(order, a.order) {
+		a.order, a.settlesAt = order, r.now().Add(r.suspects.convergencePeriod(order))
 	}
 
-	obstacle, relayed := r.obstacleAt(a.ports)
+	obstacle, relayed := r.findObstacle(a.tcpPorts)
 	if relayed {
-		stored = append(stored, r.elements(s, planned, a)...)
+		stored = append(stored, r.forwardingElements(s, planned, a)...)
 	}
 
-	r.tables.set(addr, stored)
+	r.tables.setDesired(addr, stored)
 
 	if obstacle != "" && planned.Node == r.cfg.Node {
 		text := fmt.Sprintf("connections end when %s moves to node %s: %s", addr, r.cfg.Node, obstacle)
@@ -254,8 +254,8 @@ func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Ann
 	}
 }
 
-// obstacleAt returns the first obstacle at the ports of an address, and whether the other ports can still be relayed.
-func (r *Relay) obstacleAt(ports []netip.AddrPort) (obstacle string, relayed bool) {
+// findObstacle returns the first obstacle at the ports of an address, and whether the other ports can still be relayed.
+func (r *Relay) findObstacle(ports []netip.AddrPort) (obstacle string, relayed bool) {
 	if r.obstacles.NodeWide != "" {
 		return r.obstacles.NodeWide, false
 	}
@@ -268,63 +268,63 @@ func (r *Relay) obstacleAt(ports []netip.AddrPort) (obstacle string, relayed boo
 	return obstacle, relayed
 }
 
-// elements returns this node's part of the way along the announcers of an address.
-func (r *Relay) elements(s *model.Snapshot, planned *announce.Announcement, a *address) []element {
+// forwardingElements returns this node's part of the way along the announcers of an address.
+func (r *Relay) forwardingElements(s *model.Snapshot, planned *announce.Announcement, a *movedAddress) []element {
 	addrOf := func(node string) netip.Addr { return s.NodeByName(node).Addr(planned.Addr.Is6()) }
 
-	all := []element{{set: setMoved}, {set: setUnsettled, until: a.settled}}
+	all := []element{{set: setMoved}, {set: setUnsettled, expiresAt: a.settlesAt}}
 
 	announcer := a.order[0]
 	if announcer != r.cfg.Node {
 		all = append(all, element{set: setLast, node: addrOf(announcer)})
 	}
 
-	_, announcerIsSilent := r.silence[announcer]
+	_, announcerIsSilent := r.suspects[announcer]
 	hasAnnounced := slices.Contains(a.order[1:], r.cfg.Node)
 	if hasAnnounced && planned.Node == announcer && !announcerIsSilent && !planned.CanForward(r.cfg.Node) {
 		all = append(all, element{set: setNow, node: addrOf(announcer)})
 	}
 
-	next := nextAfter(r.cfg.Node, a.order[1:])
+	next := nextInRing(r.cfg.Node, a.order[1:])
 	if next == r.cfg.Node {
 		return all
 	}
-	if since, silent := r.silence[next]; silent {
-		return append(all, stalled(planned, addrOf(next), since)...)
+	if since, silent := r.suspects[next]; silent {
+		return append(all, stalledElements(planned, addrOf(next), since)...)
 	}
 	return append(all, element{set: setBefore, node: addrOf(next)})
 }
 
-// nextAfter returns the earlier announcer to which a node sends a packet that it does not know. They form a ring, which
+// nextInRing returns the earlier announcer to which a node sends a packet that it does not know. They form a ring, which
 // the packet follows until its hops are used up. So none is skipped if two nodes have seen the moves in another order.
-func nextAfter(node string, earlier []string) string {
+func nextInRing(node string, earlier []string) string {
 	return earlier[(slices.Index(earlier, node)+1)%len(earlier)]
 }
 
-// stalled returns an element for each TCP port, because the Services of an address may have different drain timeouts.
-func stalled(planned *announce.Announcement, node netip.Addr, since time.Time) (all []element) {
+// stalledElements returns an element for each TCP port, because the Services of an address may have different drain timeouts.
+func stalledElements(planned *announce.Announcement, node netip.Addr, since time.Time) (all []element) {
 	for s, f := range planned.Frontends() {
 		if f.Protocol == model.TCP {
 			all = append(all, element{
-				set:    setStalled,
-				number: f.Addr.Port(),
-				node:   node,
-				until:  since.Add(s.StallGracePeriod()),
+				set:       setStalled,
+				number:    f.Addr.Port(),
+				node:      node,
+				expiresAt: since.Add(s.StallGracePeriod()),
 			})
 		}
 	}
 	return all
 }
 
-func (r *Relay) commit() {
-	if len(r.tables.changes) == 0 {
+func (r *Relay) commitChanges() {
+	if len(r.tables.pending) == 0 {
 		return
 	}
 
 	err := r.cfg.Netns.Do(func() error {
 		link, err := lan.InterfaceByAddr(r.cfg.Addr)
 		if errors.Is(err, lan.ErrNoLink) { // as behind NAT; no packet can be relayed, and another attempt would not help
-			r.tables.discard()
+			r.tables.discardPending()
 			return nil
 		}
 		if err != nil {
@@ -337,7 +337,7 @@ func (r *Relay) commit() {
 	switch {
 	case errors.Is(err, unix.ENOENT): // another attempt would run modprobe again, and delay every change of a Service
 		r.cfg.Log.Warn(consequence+" and the kernel lacks the module nft_dup_ipv4 or nft_dup_ipv6", "error", err)
-		r.tables.discard()
+		r.tables.discardPending()
 	case err != nil:
 		r.cfg.Log.Warn(consequence, "error", err)
 	}

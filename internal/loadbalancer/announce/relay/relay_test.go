@@ -219,9 +219,9 @@ func TestADatagramArrivesAlthoughTwoNodesRelayItToEachOther(t *testing.T) {
 
 // relays returns the sets through which the kernel sends packets to another node.
 func relays(r *Relay) (sets []string) {
-	for _, elements := range newTables(r.tables.conn).have {
+	for _, elements := range newTables(r.tables.conn).installed {
 		for _, e := range elements {
-			if hasNode(e.set) && e.set != setAnnouncers {
+			if mapsToNode(e.set) && e.set != setAnnouncers {
 				sets = append(sets, e.set)
 			}
 		}

@@ -28,39 +28,39 @@ func allSets() []string {
 	return []string{setMoved, setUnsettled, setBefore, setStalled, setLast, setNow, setAnnouncers}
 }
 
-func hasNumber(set string) bool { return set == setStalled || set == setAnnouncers }
-func hasNode(set string) bool   { return set != setMoved && set != setUnsettled }
-func expires(set string) bool   { return set == setStalled || set == setUnsettled }
+func keyHasNumber(set string) bool { return set == setStalled || set == setAnnouncers }
+func mapsToNode(set string) bool   { return set != setMoved && set != setUnsettled }
+func hasTimeout(set string) bool   { return set == setStalled || set == setUnsettled }
 
 // A relayed packet has a TTL of the form 1001 DHHH; see pass.TTLMark. Agents of all releases must agree on this form.
 const (
-	doubted  = 0b1000 // some node may have the connection although none was found, so it is not reset
-	hopsMask = 0b0111
-	entering = hopsMask // H at the node that got the packet from the client
-	walking  = 0b0100   // the bit of H that is set while further nodes may be asked
-	lastHop  = 0b0010   // H for the hop back to the announcer; it arrives without this bit
+	doubtBit    = 0b1000 // some node may have the connection although none was found, so it is not reset
+	hopsMask    = 0b0111
+	initialHops = hopsMask // H at the node that got the packet from the client
+	walkBit     = 0b0100   // the bit of H that is set while further nodes may be asked
+	returnHops  = 0b0010   // H for the hop back to the announcer; it arrives without this bit
 	// Older agents go on lowering the TTL. Such a packet must not start anew, or it could circle forever.
-	usedUp = 0b1000_1000
+	exhaustedMark = 0b1000_1000
 )
 
-// install writes the table of a family and its rules. If the table exists, it keeps its elements.
-func install(b *nfnl.Batch, f nfnl.Family, link string) {
+// installTable writes the table of a family and its rules. If the table exists, it keeps its elements.
+func installTable(b *nfnl.Batch, f nfnl.Family, link string) {
 	h := f.Header()
 	b.AddTable(nfnl.Table{Family: f, Name: tableName, Comment: "packets for load balancer addresses that have moved"})
 	for _, name := range allSets() {
 		set := nfnl.Set{Family: f, Table: tableName, Name: name, KeyType: h.AddrType, KeyLen: h.AddrLen}
-		if hasNumber(name) {
+		if keyHasNumber(name) {
 			set.KeyType = nfnl.Concat(h.AddrType, nfnl.TypePort)
 			set.KeyLen = h.AddrLen + 4
 		}
 
-		if hasNode(name) {
+		if mapsToNode(name) {
 			set.Flags = nfnl.Map
 			set.DataType = h.AddrType
 			set.DataLen = h.AddrLen
 		}
 
-		if expires(name) {
+		if hasTimeout(name) {
 			set.Flags |= nfnl.Timeout
 		}
 		b.AddSet(set)
@@ -77,13 +77,13 @@ func install(b *nfnl.Batch, f nfnl.Family, link string) {
 		b.FlushChain(f, tableName, c.Name)
 	}
 
-	for _, r := range rules(f, link) {
+	for _, r := range buildRules(f, link) {
 		b.AddRule(r)
 	}
 }
 
-// rules returns the rules of a family. A packet that they accept is translated like a new connection.
-func rules(f nfnl.Family, link string) (all []nfnl.Rule) {
+// buildRules returns the rules of a family. A packet that they accept is translated like a new connection.
+func buildRules(f nfnl.Family, link string) (all []nfnl.Rule) {
 	h := f.Header()
 	ttl := pass.TTL{Header: f.Header()}
 	key, node := nfnl.R(0), nfnl.R(10)
@@ -101,10 +101,10 @@ func rules(f nfnl.Family, link string) (all []nfnl.Rule) {
 	send := append([]nfnl.Expr{nfnl.Duplicate(node)}, drop...)
 	lookUp := func(set string) []nfnl.Expr {
 		exprs := []nfnl.Expr{h.LoadDestination(key)}
-		if hasNumber(set) {
+		if keyHasNumber(set) {
 			exprs = append(exprs, nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(h.Words)))
 		}
-		if !hasNode(set) {
+		if !mapsToNode(set) {
 			return append(exprs, nfnl.Lookup(set, key))
 		}
 		return append(exprs, nfnl.LookupMap(set, key, node))
@@ -123,21 +123,21 @@ func rules(f nfnl.Family, link string) (all []nfnl.Rule) {
 	add("prerouting", "unknown to conntrack", unknown, nfnl.MatchProtocol(unix.IPPROTO_UDP),
 		enter(lookUp(setNow), "datagrams"))
 
-	fromClient := slices.Concat(ttl.MatchWithoutMark(pass.RelayMark()), ttl.Set(pass.RelayMark().Bits|entering))
-	mayWalk := ttl.Compare(walking, nfnl.NotEqual, 0)
-	doubt := ttl.SetBits(doubted, doubted)
-	inDoubt := ttl.Compare(doubted, nfnl.NotEqual, 0)
+	fromClient := slices.Concat(ttl.MatchWithoutMark(pass.RelayMark()), ttl.Set(pass.RelayMark().Bits|initialHops))
+	mayWalk := ttl.Compare(walkBit, nfnl.NotEqual, 0)
+	doubt := ttl.SetBits(doubtBit, doubtBit)
+	inDoubt := ttl.Compare(doubtBit, nfnl.NotEqual, 0)
 
-	add("segments", "used up by older agents", ttl.Compare(^byte(hopsMask), nfnl.Equal, usedUp), drop)
+	add("segments", "used up by older agents", ttl.Compare(^byte(hopsMask), nfnl.Equal, exhaustedMark), drop)
 	add("segments", "from the client", fromClient)
 	add("segments", "maybe only outside the window", nfnl.MatchBits(state, nfnl.CtStateInvalid, nfnl.NotEqual), doubt)
 	add("segments", "nodes may disagree", lookUp(setUnsettled), doubt)
 	add("segments", "to the next node", mayWalk, lookUp(setBefore), send)
 	add("segments", "to a node that may be stalled", mayWalk, lookUp(setStalled), send)
 	add("segments", "not found, in doubt", inDoubt, lookUp(setLast), drop)
-	add("segments", "back to the announcer", ttl.Compare(walking|lastHop, nfnl.NotEqual, 0), lookUp(setLast),
-		ttl.SetBits(hopsMask, lastHop), send)
-	add("segments", "back here, in doubt", inDoubt, ttl.Compare(hopsMask, nfnl.NotEqual, entering), drop)
+	add("segments", "back to the announcer", ttl.Compare(walkBit|returnHops, nfnl.NotEqual, 0), lookUp(setLast),
+		ttl.SetBits(hopsMask, returnHops), send)
+	add("segments", "back here, in doubt", inDoubt, ttl.Compare(hopsMask, nfnl.NotEqual, initialHops), drop)
 
 	add("datagrams", "from the client", fromClient)
 	add("datagrams", "to the announcer", mayWalk, lookUp(setNow), send)

@@ -13,15 +13,15 @@ import (
 
 // element is an element of one of the sets, without its load balancer address.
 type element struct {
-	set    string
-	number uint16     // a port or an index, if the keys of the set have one
-	node   netip.Addr // if the set leads to one
-	until  time.Time  // if the elements of the set expire
+	set       string
+	number    uint16     // a port or an index, if the keys of the set have one
+	node      netip.Addr // if the set leads to one
+	expiresAt time.Time  // if the elements of the set expire
 }
 
-func (e element) encode(addr netip.Addr) nfnl.Element {
+func (e element) toNetlink(addr netip.Addr) nfnl.Element {
 	key := addr.AsSlice()
-	if hasNumber(e.set) {
+	if keyHasNumber(e.set) {
 		key = append(binary.BigEndian.AppendUint16(key, e.number), 0, 0)
 	}
 	return nfnl.Element{Key: key, Data: e.node.AsSlice()}
@@ -32,24 +32,24 @@ func (e element) encode(addr netip.Addr) nfnl.Element {
 // A table is changed in place, because a packet that meets its replacement may pass neither version, and would get a
 // reset.
 type tables struct {
-	conn    *nfnl.Conn
-	have    map[netip.Addr][]element
-	changes map[netip.Addr][]element // that the kernel does not have yet
-	count   map[nfnl.Family]int      // of the addresses in have
-	links   map[nfnl.Family]string   // for which this process has written the rules
+	conn       *nfnl.Conn
+	installed  map[netip.Addr][]element
+	pending    map[netip.Addr][]element // that the kernel does not have yet
+	addrCounts map[nfnl.Family]int      // of the addresses in have
+	ruleLinks  map[nfnl.Family]string   // for which this process has written the rules
 }
 
 func newTables(conn *nfnl.Conn) *tables {
-	t := &tables{conn: conn, changes: map[netip.Addr][]element{}}
-	t.read()
+	t := &tables{conn: conn, pending: map[netip.Addr][]element{}}
+	t.readKernel()
 	return t
 }
 
-// read replaces have by the kernel's elements.
-func (t *tables) read() {
-	t.have = map[netip.Addr][]element{}
-	t.count = map[nfnl.Family]int{}
-	t.links = map[nfnl.Family]string{}
+// readKernel replaces have by the kernel's elements.
+func (t *tables) readKernel() {
+	t.installed = map[netip.Addr][]element{}
+	t.addrCounts = map[nfnl.Family]int{}
+	t.ruleLinks = map[nfnl.Family]string{}
 	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		size := f.Header().AddrLen
 		for _, set := range allSets() {
@@ -58,113 +58,113 @@ func (t *tables) read() {
 				addr, _ := netip.AddrFromSlice(found.Key[:size])
 				e := element{set: set}
 				e.node, _ = netip.AddrFromSlice(found.Data)
-				if hasNumber(set) {
+				if keyHasNumber(set) {
 					e.number = binary.BigEndian.Uint16(found.Key[size:])
 				}
-				if !slices.Contains(t.have[addr], e) {
-					t.record(addr, append(t.have[addr], e))
+				if !slices.Contains(t.installed[addr], e) {
+					t.setInstalled(addr, append(t.installed[addr], e))
 				}
 			})
 		}
 	}
 }
 
-func (t *tables) record(addr netip.Addr, elements []element) {
+func (t *tables) setInstalled(addr netip.Addr, elements []element) {
 	f := nfnl.FamilyOf(addr)
-	if len(t.have[addr]) > 0 {
-		t.count[f]--
+	if len(t.installed[addr]) > 0 {
+		t.addrCounts[f]--
 	}
-	delete(t.have, addr)
+	delete(t.installed, addr)
 
 	if len(elements) > 0 {
-		t.count[f]++
-		t.have[addr] = elements
+		t.addrCounts[f]++
+		t.installed[addr] = elements
 	}
 }
 
-// set records the elements that an address should have.
-func (t *tables) set(addr netip.Addr, want []element) {
-	delete(t.changes, addr)
-	inheritedRules := len(want) > 0 && t.links[nfnl.FamilyOf(addr)] == ""
-	if inheritedRules || !slices.Equal(t.have[addr], want) {
-		t.changes[addr] = want
+// setDesired records the elements that an address should have.
+func (t *tables) setDesired(addr netip.Addr, want []element) {
+	delete(t.pending, addr)
+	inheritedRules := len(want) > 0 && t.ruleLinks[nfnl.FamilyOf(addr)] == ""
+	if inheritedRules || !slices.Equal(t.installed[addr], want) {
+		t.pending[addr] = want
 	}
 }
 
-func (t *tables) discard() { t.changes = map[netip.Addr][]element{} }
+func (t *tables) discardPending() { t.pending = map[netip.Addr][]element{} }
 
 // commit applies the changes in one transaction. If the kernel refuses it, as after `nft flush ruleset`, commit reads
 // the kernel and tries once more.
 func (t *tables) commit(link string, now time.Time) error {
-	err := t.conn.Commit(t.batch(link, now))
+	err := t.conn.Commit(t.buildBatch(link, now))
 	if err != nil {
-		t.reread()
-		err = t.conn.Commit(t.batch(link, now))
+		t.resyncAfterFailure()
+		err = t.conn.Commit(t.buildBatch(link, now))
 	}
 	if err != nil {
-		t.reread()
+		t.resyncAfterFailure()
 		return err
 	}
 
-	t.discard()
+	t.discardPending()
 	return nil
 }
 
-// reread follows a failed transaction, and makes all wanted elements a change.
-func (t *tables) reread() {
-	t.changes = t.have
-	t.read()
-	for addr := range t.have {
-		if _, wanted := t.changes[addr]; !wanted {
-			t.changes[addr] = nil
+// resyncAfterFailure follows a failed transaction, and makes all wanted elements a change.
+func (t *tables) resyncAfterFailure() {
+	t.pending = t.installed
+	t.readKernel()
+	for addr := range t.installed {
+		if _, wanted := t.pending[addr]; !wanted {
+			t.pending[addr] = nil
 		}
 	}
 }
 
-// batch returns the transaction for the changes, and records them as applied.
-func (t *tables) batch(link string, now time.Time) *nfnl.Batch {
+// buildBatch returns the transaction for the changes, and records them as applied.
+func (t *tables) buildBatch(link string, now time.Time) *nfnl.Batch {
 	b := nfnl.NewBatch()
 	touched := map[nfnl.Family]bool{}
-	for addr, want := range t.changes {
+	for addr, want := range t.pending {
 		f := nfnl.FamilyOf(addr)
 		touched[f] = true
-		if t.links[f] != link {
-			install(b, f, link)
-			t.links[f] = link
+		if t.ruleLinks[f] != link {
+			installTable(b, f, link)
+			t.ruleLinks[f] = link
 		}
 
-		writeDifference(b, addr, t.have[addr], want, now)
-		t.record(addr, want)
+		writeElementDiff(b, addr, t.installed[addr], want, now)
+		t.setInstalled(addr, want)
 	}
 
 	for f := range touched {
-		if t.count[f] == 0 {
+		if t.addrCounts[f] == 0 {
 			b.DeleteTable(f, tableName)
-			delete(t.links, f)
+			delete(t.ruleLinks, f)
 		}
 	}
 	return b
 }
 
-func writeDifference(b *nfnl.Batch, addr netip.Addr, have, want []element, now time.Time) {
+func writeElementDiff(b *nfnl.Batch, addr netip.Addr, have, want []element, now time.Time) {
 	f := nfnl.FamilyOf(addr)
 	for _, e := range have {
 		if slices.Contains(want, e) {
 			continue
 		}
-		if expires(e.set) {
-			b.AddElements(f, tableName, e.set, e.encode(addr)) // it may have expired
+		if hasTimeout(e.set) {
+			b.AddElements(f, tableName, e.set, e.toNetlink(addr)) // it may have expired
 		}
-		b.DeleteElements(f, tableName, e.set, e.encode(addr))
+		b.DeleteElements(f, tableName, e.set, e.toNetlink(addr))
 	}
 
 	for _, e := range want {
 		if slices.Contains(have, e) {
 			continue
 		}
-		added := e.encode(addr)
-		if expires(e.set) {
-			left := e.until.Sub(now).Milliseconds()
+		added := e.toNetlink(addr)
+		if hasTimeout(e.set) {
+			left := e.expiresAt.Sub(now).Milliseconds()
 			if left <= 0 {
 				continue
 			}
