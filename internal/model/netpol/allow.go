@@ -23,16 +23,16 @@ type PolicyBuilder struct {
 
 // grant allows one port between two sets of pods, or between pods and a range of addresses. Its strings are YAML.
 type grant struct {
-	scope
-	own, peers selector
-	rule       model.PolicyRule
+	grantScope
+	subjects, peers yamlSelector
+	rule            model.PolicyRule
 }
 
-// scope is what two grants must share for one to cover the other.
-type scope struct {
+// grantScope is what two grants must share for one to cover the other.
+type grantScope struct {
 	direction       Direction
 	namespace, port string
-	where           string // the ipBlock or the namespaceSelector of the peer; empty for pods of the same namespace
+	peerLocation    string // the ipBlock or the namespaceSelector of the peer; empty for pods of the same namespace
 	peersArePods    bool
 }
 
@@ -51,10 +51,10 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 	isolating := denied.Policies[i]
 	apart := map[Direction]model.Selector{}
 	for i, other := range others {
-		if other.match(selectorOf(c.From.Pod.Labels, apart[d]).Selector) == No {
+		if other.matchSelector(newYAMLSelector(c.From.Pod.Labels, apart[d]).Selector) == No {
 			continue
 		}
-		keys := slices.DeleteFunc(slices.Sorted(maps.Keys(other.lasting())), func(key string) bool {
+		keys := slices.DeleteFunc(slices.Sorted(maps.Keys(other.stableLabels())), func(key string) bool {
 			_, shared := c.From.Pod.Labels.Known[key]
 			return shared
 		})
@@ -65,8 +65,8 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 	}
 
 	g := grant{
-		own: selectorOf(own.Pod.Labels, slices.Concat(isolating.Pods, apart[Egress])),
-		scope: scope{
+		subjects: newYAMLSelector(own.Pod.Labels, slices.Concat(isolating.Pods, apart[Egress])),
+		grantScope: grantScope{
 			direction: d,
 			namespace: cmp.Or(isolating.Namespace, own.Pod.Namespace),
 			port:      fmt.Sprintf("{port: %d, protocol: %s}", c.Port, strings.ToUpper(c.Protocol.String())),
@@ -76,17 +76,17 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 	var p model.PolicyPeer
 	switch {
 	case peer.Pod == nil:
-		p.CIDR, g.where = peer.Addrs, fmt.Sprintf("ipBlock: {cidr: %q}", peer.Addrs)
+		p.CIDR, g.peerLocation = peer.Addrs, fmt.Sprintf("ipBlock: {cidr: %q}", peer.Addrs)
 		if !peer.Addrs.IsSingleIP() {
-			g.where += " # the address is not known: narrow this range"
+			g.peerLocation += " # the address is not known: narrow this range"
 		}
 	case peer.Pod.Namespace != g.namespace:
 		p.Namespaces = &model.Selector{{Key: NamespaceNameLabel, Values: []string{peer.Pod.Namespace}}}
-		g.where = fmt.Sprintf("namespaceSelector: {matchLabels: {%s: %s}}", NamespaceNameLabel, quote(peer.Pod.Namespace))
+		g.peerLocation = fmt.Sprintf("namespaceSelector: {matchLabels: {%s: %s}}", NamespaceNameLabel, quoteYAML(peer.Pod.Namespace))
 	}
 
 	if peer.Pod != nil {
-		g.peersArePods, g.peers = true, selectorOf(peer.Pod.Labels, apart[Ingress])
+		g.peersArePods, g.peers = true, newYAMLSelector(peer.Pod.Labels, apart[Ingress])
 		p.Pods = g.peers.Selector
 	}
 
@@ -98,32 +98,32 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 		a.grants = map[string]grant{}
 	}
 
-	a.grants[fmt.Sprint(g.scope, g.own, g.peers)] = g
+	a.grants[fmt.Sprint(g.grantScope, g.subjects, g.peers)] = g
 	return -1
 }
 
 // Policies returns policies with the same effect as those of YAML.
-func (a *PolicyBuilder) Policies() (all []model.NetworkPolicy) {
-	for _, g := range a.grants {
+func (b *PolicyBuilder) Policies() (policies []model.NetworkPolicy) {
+	for _, g := range b.grants {
 		rules := []model.PolicyRule{g.rule}
-		all = append(all, model.NetworkPolicy{
+		policies = append(policies, model.NetworkPolicy{
 			Namespace:    g.namespace,
 			Name:         "allow-" + string(g.direction),
-			Pods:         g.own.Selector,
+			Pods:         g.subjects.Selector,
 			Ingress:      g.direction == Ingress,
 			Egress:       g.direction == Egress,
 			IngressRules: rules,
 			EgressRules:  rules,
 		})
 	}
-	return all
+	return policies
 }
 
-// covered reports whether another grant allows all that the one with this key does.
-func (a *PolicyBuilder) covered(key string) bool {
+// isRedundant reports whether another grant allows all that the one with this key does.
+func (a *PolicyBuilder) isRedundant(key string) bool {
 	g := a.grants[key]
 	for other, wider := range a.grants {
-		if other != key && wider.scope == g.scope && wider.own.covers(g.own) && wider.peers.covers(g.peers) {
+		if other != key && wider.grantScope == g.grantScope && wider.subjects.covers(g.subjects) && wider.peers.covers(g.peers) {
 			return true
 		}
 	}
@@ -140,12 +140,12 @@ func (a *PolicyBuilder) YAML() string {
 
 	ports := map[policy]map[string][]string{} // by peer
 	for _, key := range slices.Sorted(maps.Keys(a.grants)) {
-		if a.covered(key) {
+		if a.isRedundant(key) {
 			continue
 		}
 		g := a.grants[key]
-		p := policy{g.direction, g.namespace, g.own.String()}
-		peer := g.where
+		p := policy{g.direction, g.namespace, g.subjects.String()}
+		peer := g.peerLocation
 		if g.peersArePods {
 			peer = strings.TrimSpace(peer + "\n      podSelector: " + g.peers.String())
 		}
@@ -165,42 +165,44 @@ func (a *PolicyBuilder) YAML() string {
 		}
 		documents = append(documents, fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n"+
 			"metadata: {name: allow-%s-%08x, namespace: %s}\n%s", p.direction, crc32.ChecksumIEEE([]byte(spec)),
-			quote(p.namespace), spec))
+			quoteYAML(p.namespace), spec))
 	}
 
 	slices.Sort(documents)
 	return strings.Join(documents, "---\n")
 }
 
-// selector has the items of matchLabels and matchExpressions, as YAML.
-type selector struct {
+// yamlSelector has the items of matchLabels and matchExpressions, as YAML.
+type yamlSelector struct {
 	model.Selector
 	labels, expressions []string
 }
 
-func (l Labels) lasting() map[string]string {
+func (l Labels) stableLabels() map[string]string {
 	all := maps.Clone(l.Known)
-	maps.DeleteFunc(all, changes)
+	maps.DeleteFunc(all, isVolatileLabel)
 	return all
 }
 
 // HasStableLabel reports whether one of the labels is the same for all pods and releases of a workload.
-func (l Labels) HasStableLabel() bool { return len(l.lasting()) > 0 }
+func (l Labels) HasStableLabel() bool { return len(l.stableLabels()) > 0 }
 
 // MaySelect reports whether a policy that is written for these labels may also select a pod with others.
-func (l Labels) MaySelect(others map[string]string) bool { return selectorOf(l, nil).Matches(others) }
+func (l Labels) MaySelect(others map[string]string) bool {
+	return newYAMLSelector(l, nil).Matches(others)
+}
 
-// selectorOf selects the pods that have the lasting labels of a pod, and that also match another selector.
-func selectorOf(l Labels, also model.Selector) (s selector) {
-	lasting := l.lasting()
+// newYAMLSelector selects the pods that have the lasting labels of a pod, and that also match another selector.
+func newYAMLSelector(l Labels, also model.Selector) (s yamlSelector) {
+	lasting := l.stableLabels()
 	s.Selector = slices.Clone(also)
 	for _, key := range slices.Sorted(maps.Keys(lasting)) {
-		s.labels = append(s.labels, quote(key)+": "+quote(lasting[key]))
+		s.labels = append(s.labels, quoteYAML(key)+": "+quoteYAML(lasting[key]))
 		s.Selector = append(s.Selector, model.Requirement{Key: key, Values: []string{lasting[key]}})
 	}
 
 	for _, r := range also {
-		if (Labels{Known: lasting}).match(model.Selector{r}) != Yes {
+		if (Labels{Known: lasting}).matchSelector(model.Selector{r}) != Yes {
 			s.expressions = append(s.expressions, requirementYAML(r))
 		}
 	}
@@ -211,12 +213,12 @@ func selectorOf(l Labels, also model.Selector) (s selector) {
 }
 
 // covers reports whether another selector has all requirements of s.
-func (s selector) covers(other selector) bool {
+func (s yamlSelector) covers(other yamlSelector) bool {
 	return !slices.ContainsFunc(s.labels, func(l string) bool { return !slices.Contains(other.labels, l) }) &&
 		!slices.ContainsFunc(s.expressions, func(e string) bool { return !slices.Contains(other.expressions, e) })
 }
 
-func (s selector) String() string {
+func (s yamlSelector) String() string {
 	var fields []string
 	if len(s.labels) > 0 {
 		fields = append(fields, "matchLabels: {"+strings.Join(s.labels, ", ")+"}")
@@ -233,22 +235,22 @@ func requirementYAML(r model.Requirement) string {
 		exists, in = "DoesNotExist", "NotIn"
 	}
 	if len(r.Values) == 0 {
-		return fmt.Sprintf("{key: %s, operator: %s}", quote(r.Key), exists)
+		return fmt.Sprintf("{key: %s, operator: %s}", quoteYAML(r.Key), exists)
 	}
 	values := make([]string, len(r.Values))
 	for i, v := range r.Values {
-		values[i] = quote(v)
+		values[i] = quoteYAML(v)
 	}
-	return fmt.Sprintf("{key: %s, operator: %s, values: [%s]}", quote(r.Key), in, strings.Join(values, ", "))
+	return fmt.Sprintf("{key: %s, operator: %s, values: [%s]}", quoteYAML(r.Key), in, strings.Join(values, ", "))
 }
 
-// scheduledJob matches the name that a CronJob gives to a Job. It ends with the minute of the run.
-var scheduledJob = regexp.MustCompile(`-\d{8}$`)
+// cronJobNameSuffix matches the name that a CronJob gives to a Job. It ends with the minute of the run.
+var cronJobNameSuffix = regexp.MustCompile(`-\d{8}$`)
 
-// changes reports whether a label differs between the pods of a workload, or between its releases or runs.
-func changes(label, value string) bool {
+// isVolatileLabel reports whether a label differs between the pods of a workload, or between its releases or runs.
+func isVolatileLabel(label, value string) bool {
 	if label == "job-name" || label == "batch.kubernetes.io/job-name" {
-		return scheduledJob.MatchString(value)
+		return cronJobNameSuffix.MatchString(value)
 	}
 	return slices.Contains([]string{
 		"pod-template-hash", "pod-template-generation", "controller-revision-hash", "rollouts-pod-template-hash",
@@ -258,8 +260,8 @@ func changes(label, value string) bool {
 	}, label)
 }
 
-// quote writes a string so that YAML does not take it for a number or a truth value.
-func quote(s string) string {
+// quoteYAML writes a string so that YAML does not take it for a number or a truth value.
+func quoteYAML(s string) string {
 	const letters = "abcdefghijklmnopqrstuvwxyz"
 	lower := strings.ToLower(s)
 	if strings.IndexAny(lower, letters) != 0 || strings.Trim(lower, letters+"0123456789-_./") != "" ||

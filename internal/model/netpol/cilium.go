@@ -11,7 +11,7 @@ import (
 // Entities says which of Cilium's entities an End is.
 type Entities struct{ World, Cluster, Host, RemoteNode, Node, APIServer, Ingress Tristate }
 
-func (e Entities) is(entity model.Entity) Tristate {
+func (e Entities) matchEntity(entity model.Entity) Tristate {
 	switch entity {
 	case "", model.EntityAll:
 		return Yes
@@ -37,16 +37,16 @@ func (e Entities) is(entity model.Entity) Tristate {
 	return Unknown
 }
 
-// unseenName is the Name of an End whose lookup Cilium has not seen.
-const unseenName = "."
+// unobservedName is the Name of an End whose lookup Cilium has not seen.
+const unobservedName = "."
 
-func (e Endpoint) isNamed(pattern string) Tristate {
+func (e Endpoint) matchesName(pattern string) Tristate {
 	switch {
 	case pattern == "":
 		return Yes
 	case e.Name == "":
 		return Unknown
-	case e.Name == unseenName:
+	case e.Name == unobservedName:
 		return No
 	}
 	return MatchFQDN(pattern, e.Name)
@@ -88,13 +88,13 @@ func OverridingPolicy(
 		}
 
 		for _, r := range p.UnsupportedRules {
-			if r.Denies == (allowed != No) && c.matches(r.PolicyRule, p.Namespace, d) != No {
+			if r.Denies == (allowed != No) && c.matchesRule(r.PolicyRule, p.Namespace, d) != No {
 				return p, true
 			}
 		}
 
 		for _, r := range rules {
-			if a := c.matches(r, p.Namespace, d); r.Partial && a != No {
+			if a := c.matchesRule(r, p.Namespace, d); r.Partial && a != No {
 				partly = i
 			} else if a == Yes {
 				whole = true

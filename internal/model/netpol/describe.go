@@ -94,11 +94,11 @@ func describePort(p model.PolicyPort) string {
 }
 
 func (l Labels) String() string {
-	var all []string
+	var pairs []string
 	for _, key := range slices.Sorted(maps.Keys(l.Known)) {
-		all = append(all, key+"="+l.Known[key])
+		pairs = append(pairs, key+"="+l.Known[key])
 	}
-	return strings.Join(all, ",")
+	return strings.Join(pairs, ",")
 }
 
 // MissingLabels returns the labels that the namespace of a pod lacks, so that the first rule whose pod selector matches
@@ -108,11 +108,11 @@ func MissingLabels(policies []model.NetworkPolicy, d Direction, pod *Pod) string
 		rules, _ := d.Rules(p)
 		for _, r := range rules {
 			for _, peer := range r.Peers {
-				if peer.Namespaces == nil || pod.Labels.match(peer.Pods) != Yes {
+				if peer.Namespaces == nil || pod.Labels.matchSelector(peer.Pods) != Yes {
 					continue
 				}
 				missing := slices.DeleteFunc(slices.Clone(*peer.Namespaces),
-					func(r model.Requirement) bool { return pod.NamespaceLabels.match(model.Selector{r}) == Yes })
+					func(r model.Requirement) bool { return pod.NamespaceLabels.matchSelector(model.Selector{r}) == Yes })
 				if len(missing) > 0 && !slices.ContainsFunc(missing, func(r model.Requirement) bool {
 					return r.Key == NamespaceNameLabel
 				}) {

@@ -77,8 +77,8 @@ type VirtualPod struct {
 }
 
 // Pod returns the stand-in, in a namespace with these labels. The namespace need not exist.
-func (s VirtualPod) Pod(namespaceLabels map[string]string) *Pod {
-	return NewPod(s.Namespace, namespaceLabels, s.Labels, s.Ports)
+func (v VirtualPod) Pod(namespaceLabels map[string]string) *Pod {
+	return NewPod(v.Namespace, namespaceLabels, v.Labels, v.Ports)
 }
 
 // NewPod returns a pod about which everything is known. Without namespaceLabels, the namespace has only its name.
@@ -111,13 +111,13 @@ func DNSPod() VirtualPod {
 // ingress-nginx's chart for each class that was taken over.
 func ProxyPods(takenOver []*model.ProxyConfig) []VirtualPod {
 	const name, nginx = "app.kubernetes.io/name", "ingress-nginx"
-	all := []VirtualPod{{Namespace: model.IngressService.Namespace, Labels: map[string]string{name: "minato-ingress"}}}
+	pods := []VirtualPod{{Namespace: model.IngressService.Namespace, Labels: map[string]string{name: "minato-ingress"}}}
 	for _, c := range takenOver {
 		release, named := strings.CutSuffix(c.ConfigMap.Name, "-"+nginx+"-controller")
 		if !named {
 			release = nginx
 		}
-		all = append(all, VirtualPod{
+		pods = append(pods, VirtualPod{
 			Namespace: cmp.Or(c.ConfigMap.Namespace, nginx),
 			Labels: map[string]string{
 				name:                          nginx,
@@ -126,7 +126,7 @@ func ProxyPods(takenOver []*model.ProxyConfig) []VirtualPod {
 			},
 		})
 	}
-	return all
+	return pods
 }
 
 // ProxySourceAddr is the source of the connections from a node's proxy to pods, while policies exist. No pod gets it.

@@ -13,7 +13,7 @@ func KubeRouterDeviation(
 ) (why string) {
 	other := map[Direction]Direction{Egress: Ingress, Ingress: Egress}[d]
 	_, peer := d.Endpoints(c)
-	theirs := decide(policies, d, c, func(p model.NetworkPolicy) Tristate {
+	theirs := decideWith(policies, d, c, func(p model.NetworkPolicy) Tristate {
 		a, reason := c.kubeRouterAllows(p, d, pods)
 		if a != Yes && p.Ingress && p.Egress && peer.SelectedBy(p) == Yes {
 			if opposite, _ := c.kubeRouterAllows(p, other, pods); opposite == Yes {
@@ -26,7 +26,7 @@ func KubeRouterDeviation(
 		}
 		return a
 	})
-	if ours := Decide(policies, d, c).Allowed; ours == Unknown || theirs.Allowed != ours.not() {
+	if ours := Decide(policies, d, c).Allowed; ours == Unknown || theirs.Allowed != ours.negate() {
 		return ""
 	}
 	return why
@@ -44,13 +44,13 @@ func (c Connection) kubeRouterAllows(p model.NetworkPolicy, d Direction,
 			return min(FromBool(!q.CIDR.IsValid()), peer.MatchesPeer(q, p.Namespace))
 		})
 
-		peers := peer.isAny(r.Peers, p.Namespace)
-		ports := c.usesAny(r.Ports)
-		if peers == Yes && selected == No && peer.hidden(r.Peers) {
+		peers := peer.matchesAnyPeer(r.Peers, p.Namespace)
+		ports := c.matchesAnyPort(r.Ports)
+		if peers == Yes && selected == No && peer.isShadowedByExcept(r.Peers) {
 			peers = No
 			why = "the `except` of one ipBlock also applies to the wider ipBlocks of the same rule"
 		}
-		if selected == Yes && ports == No && c.unresolved(p, d, r, pods) {
+		if selected == Yes && ports == No && c.hasOnlyUnresolvedPorts(p, d, r, pods) {
 			ports = Yes
 			why = "a rule allows all ports if none of its pods has one of its named ports"
 		}
@@ -67,7 +67,7 @@ func (c Connection) kubeRouterAllows(p model.NetworkPolicy, d Direction,
 				}
 			}
 
-			if theirs := numbered.usesAny(r.Ports); theirs != ports && peers != No {
+			if theirs := numbered.matchesAnyPort(r.Ports); theirs != ports && peers != No {
 				ports = theirs
 				why = "it resolves a named port of an egress rule without selectors in another way"
 			}
@@ -77,9 +77,9 @@ func (c Connection) kubeRouterAllows(p model.NetworkPolicy, d Direction,
 	return a, why
 }
 
-// unresolved reports whether a rule has only named ports that none of its servers has. It looks only at the namespace
+// hasOnlyUnresolvedPorts reports whether a rule has only named ports that none of its servers has. It looks only at the namespace
 // of this connection's server.
-func (c Connection) unresolved(p model.NetworkPolicy, d Direction, r model.PolicyRule,
+func (c Connection) hasOnlyUnresolvedPorts(p model.NetworkPolicy, d Direction, r model.PolicyRule,
 	pods func(string) []model.Pod) bool {
 	if c.To.Pod == nil || slices.ContainsFunc(r.Ports, func(port model.PolicyPort) bool { return port.Name == "" }) {
 		return false
@@ -93,7 +93,7 @@ func (c Connection) unresolved(p model.NetworkPolicy, d Direction, r model.Polic
 		}}
 		meant := server.SelectedBy(p)
 		if d == Egress {
-			meant = server.isAny(r.Peers, p.Namespace)
+			meant = server.matchesAnyPeer(r.Peers, p.Namespace)
 		}
 		return meant != No && !pod.HostNetwork && slices.ContainsFunc(pod.Ports, func(own model.Port) bool {
 			return slices.Contains(r.Ports, model.PolicyPort{Name: own.Name, Protocol: own.Protocol})
@@ -101,16 +101,16 @@ func (c Connection) unresolved(p model.NetworkPolicy, d Direction, r model.Polic
 	})
 }
 
-// hidden reports whether the narrowest range of the peers that holds the end's address is an exception.
-func (e Endpoint) hidden(peers []model.PolicyPeer) (hidden bool) {
+// isShadowedByExcept reports whether the narrowest range of the peers that holds the end's address is an exception.
+func (e Endpoint) isShadowedByExcept(peers []model.PolicyPeer) (hidden bool) {
 	bits := -1
 	for _, p := range peers {
-		if e.within(p.CIDR) == Yes && p.CIDR.Bits() >= bits {
+		if e.inPrefix(p.CIDR) == Yes && p.CIDR.Bits() >= bits {
 			bits = p.CIDR.Bits()
 			hidden = false
 		}
 		for _, except := range p.Except {
-			if e.within(except) == Yes && except.Bits() >= bits {
+			if e.inPrefix(except) == Yes && except.Bits() >= bits {
 				bits = except.Bits()
 				hidden = true
 			}

@@ -18,19 +18,19 @@ type Listener struct {
 // ProxyPodsWithListeners is ProxyPods with their Listeners.
 func ProxyPodsWithListeners(s *model.Snapshot) []VirtualPod {
 	all := ProxyPods(s.TakenOverConfigs)
-	all[0].Listeners = listeners(s, model.IngressService, nil)
+	all[0].Listeners = serviceListeners(s, model.IngressService, nil)
 	for i, c := range s.TakenOverConfigs {
 		front := model.IngressService
 		if c.Placement == model.AtDedicatedAddress {
 			front = model.ClassService(c.Class)
 		}
-		all[i+1].Listeners = listeners(s, front, c.Streams)
+		all[i+1].Listeners = serviceListeners(s, front, c.Streams)
 	}
 	return all
 }
 
-// listeners reads the Service in front of a class, whose endpoints are the nodes on which the proxy has the ports.
-func listeners(s *model.Snapshot, name model.ServiceName, streams []model.Stream) (all []Listener) {
+// serviceListeners reads the Service in front of a class, whose endpoints are the nodes on which the proxy has the ports.
+func serviceListeners(s *model.Snapshot, name model.ServiceName, streams []model.Stream) (all []Listener) {
 	front := s.Service(name)
 	if front == nil || front.Selector != "" {
 		return nil
@@ -54,9 +54,9 @@ func listeners(s *model.Snapshot, name model.ServiceName, streams []model.Stream
 
 // ProxyListeners lets egress rules that were written for the pods of an Ingress controller reach the proxy of `minato
 // up`, which listens at the addresses of the nodes.
-type ProxyListeners []entrance
+type ProxyListeners []proxyListener
 
-type entrance struct {
+type proxyListener struct {
 	Listener
 	pod *Pod
 }
@@ -66,7 +66,7 @@ func NewProxyListeners(proxy []VirtualPod, labelsOf func(namespace string) map[s
 	for _, s := range proxy {
 		for _, l := range s.Listeners {
 			s.Ports = []model.Port{{Name: l.Name, Protocol: l.Protocol, Port: l.Port}}
-			all = append(all, entrance{l, s.Pod(labelsOf(s.Namespace))})
+			all = append(all, proxyListener{l, s.Pod(labelsOf(s.Namespace))})
 		}
 	}
 	return all
@@ -87,7 +87,7 @@ func (all ProxyListeners) Expand(p model.NetworkPolicy) model.NetworkPolicy {
 	written := slices.Clip(p.EgressRules)
 	p.EgressRules = written
 	for _, e := range all {
-		if !slices.ContainsFunc(written, func(r model.PolicyRule) bool { return e.namedBy(r, p.Namespace) }) {
+		if !slices.ContainsFunc(written, func(r model.PolicyRule) bool { return e.isTargetedBy(r, p.Namespace) }) {
 			continue
 		}
 		for _, at := range e.Addrs {
@@ -101,14 +101,14 @@ func (all ProxyListeners) Expand(p model.NetworkPolicy) model.NetworkPolicy {
 	return p
 }
 
-// namedBy needs more than a match. A rule for all namespaces, or for all of kube-system, is usually written for DNS.
-func (e entrance) namedBy(r model.PolicyRule, namespace string) bool {
+// isTargetedBy needs more than a match. A rule for all namespaces, or for all of kube-system, is usually written for DNS.
+func (e proxyListener) isTargetedBy(r model.PolicyRule, namespace string) bool {
 	names := func(s model.Selector) bool {
 		return slices.ContainsFunc(s, func(r model.Requirement) bool { return !r.Not && len(r.Values) > 0 })
 	}
 	c := Connection{To: Endpoint{Pod: e.pod}, Port: e.Port, Protocol: e.Protocol}
-	return c.usesAny(r.Ports) == Yes && slices.ContainsFunc(r.Peers, func(p model.PolicyPeer) bool {
-		return !p.CIDR.IsValid() && e.pod.is(p, namespace) == Yes && (names(p.Pods) ||
+	return c.matchesAnyPort(r.Ports) == Yes && slices.ContainsFunc(r.Peers, func(p model.PolicyPeer) bool {
+		return !p.CIDR.IsValid() && e.pod.matchesPeer(p, namespace) == Yes && (names(p.Pods) ||
 			(e.pod.Namespace != model.DNSService.Namespace && p.Namespaces != nil && names(*p.Namespaces)))
 	})
 }

@@ -12,8 +12,8 @@ type MisnamedLabel struct {
 	Rule, Peer       int
 }
 
-// nameLike leaves out the labels that controllers such as Flux add by themselves.
-var nameLike = regexp.MustCompile(`(?i)^((app\.)?(kubernetes|k8s)\.io/|networking/)?(metadata[./])?` +
+// nameLabelPattern leaves out the labels that controllers such as Flux add by themselves.
+var nameLabelPattern = regexp.MustCompile(`(?i)^((app\.)?(kubernetes|k8s)\.io/|networking/)?(metadata[./])?` +
 	`(name|ns|namespace[-._]?(name)?)$`)
 
 // MisnamedLabels returns those of a policy in one direction.
@@ -26,7 +26,7 @@ func MisnamedLabels(p model.NetworkPolicy, d Direction) (all []MisnamedLabel) {
 			}
 			for _, r := range *peer.Namespaces {
 				for _, value := range r.Values {
-					if value != "" && !r.Not && r.Key != NamespaceNameLabel && nameLike.MatchString(r.Key) {
+					if value != "" && !r.Not && r.Key != NamespaceNameLabel && nameLabelPattern.MatchString(r.Key) {
 						all = append(all, MisnamedLabel{r.Key, value, i, j})
 					}
 				}
@@ -37,14 +37,14 @@ func MisnamedLabels(p model.NetworkPolicy, d Direction) (all []MisnamedLabel) {
 }
 
 // PodRequirements returns what the rules of policies ask of the labels of their peers.
-func PodRequirements(policies []model.NetworkPolicy, d Direction) (all []model.Requirement) {
+func PodRequirements(policies []model.NetworkPolicy, d Direction) (requirements []model.Requirement) {
 	for _, p := range policies {
 		rules, _ := d.Rules(p)
 		for _, rule := range rules {
 			for _, peer := range rule.Peers {
-				all = append(all, peer.Pods...)
+				requirements = append(requirements, peer.Pods...)
 			}
 		}
 	}
-	return all
+	return requirements
 }

@@ -32,7 +32,7 @@ func FromBool(yes bool) Tristate {
 	return No
 }
 
-func (a Tristate) not() Tristate { return Yes - a }
+func (a Tristate) negate() Tristate { return Yes - a }
 
 // anyOf reports whether one of the items matches.
 func anyOf[T model.PolicyRule | model.PolicyPeer | model.PolicyPort | netip.Prefix](items []T,
@@ -79,21 +79,21 @@ type Labels struct {
 	Product        string // a word that its unknown labels would have, apart from Kubernetes' usual ones; may be empty
 }
 
-// namesOther reports whether a requirement is about another application than the Product.
-func (l Labels) namesOther(r model.Requirement) bool {
+// selectsOtherProduct reports whether a requirement is about another application than the Product.
+func (l Labels) selectsOtherProduct(r model.Requirement) bool {
 	usual := (strings.Contains(r.Key, "kubernetes.io/") && r.Key != "app.kubernetes.io/name" &&
 		r.Key != "app.kubernetes.io/instance") || r.Key == model.ServiceAccountLabel || r.Key == model.UnknownLabel
 	return l.Product != "" && len(r.Values) > 0 && !usual &&
 		!slices.ContainsFunc(r.Values, func(value string) bool { return strings.Contains(value, l.Product) })
 }
 
-func (l Labels) match(s model.Selector) Tristate {
+func (l Labels) matchSelector(s model.Selector) Tristate {
 	a := Yes
 	for _, r := range s {
 		switch _, has := l.Known[r.Key]; {
 		case r.Key == model.ServiceAccountLabel && l.ServiceAccount != "":
 			a = min(a, FromBool(model.Selector{r}.Matches(map[string]string{r.Key: l.ServiceAccount})))
-		case has || l.namesOther(r) || (l.Complete && r.Key != model.ServiceAccountLabel && r.Key != model.UnknownLabel):
+		case has || l.selectsOtherProduct(r) || (l.Complete && r.Key != model.ServiceAccountLabel && r.Key != model.UnknownLabel):
 			a = min(a, FromBool(model.Selector{r}.Matches(l.Known)))
 		default:
 			a = min(a, Unknown)
@@ -109,7 +109,7 @@ type Pod struct {
 	Ports                   []model.Port // there may be others unless Labels is complete
 }
 
-func (p *Pod) in(namespace string) Tristate {
+func (p *Pod) inNamespace(namespace string) Tristate {
 	if p.Namespace == "" {
 		return Unknown
 	}
@@ -128,7 +128,7 @@ type Endpoint struct {
 	Entities     Entities
 }
 
-func (e Endpoint) within(block netip.Prefix) Tristate {
+func (e Endpoint) inPrefix(block netip.Prefix) Tristate {
 	if block.Overlaps(e.Addrs) && block.Bits() > e.Addrs.Bits() {
 		return min(Unknown, FromBool(!e.OutsideNarrowerBlocks))
 	}
@@ -140,39 +140,39 @@ func (e Endpoint) SelectedBy(p model.NetworkPolicy) Tristate {
 	if e.Pod == nil {
 		return No
 	}
-	a := min(e.Pod.NamespaceLabels.match(p.Namespaces), e.Pod.Labels.match(p.Pods))
+	a := min(e.Pod.NamespaceLabels.matchSelector(p.Namespaces), e.Pod.Labels.matchSelector(p.Pods))
 	if p.Namespace == "" {
 		return a
 	}
-	return min(a, e.Pod.in(p.Namespace))
+	return min(a, e.Pod.inNamespace(p.Namespace))
 }
 
 // MatchesPeer reports whether the end is a peer of a policy in a namespace.
 func (e Endpoint) MatchesPeer(p model.PolicyPeer, namespace string) Tristate {
 	switch {
 	case p.CIDR.IsValid():
-		return min(e.inBlock(p), e.Entities.is(p.Entity))
+		return min(e.inIPBlock(p), e.Entities.matchEntity(p.Entity))
 	case p.Entity != "":
-		return min(e.isNamed(p.FQDN), e.Entities.is(p.Entity))
+		return min(e.matchesName(p.FQDN), e.Entities.matchEntity(p.Entity))
 	}
-	a := e.Pod.is(p, namespace)
+	a := e.Pod.matchesPeer(p, namespace)
 	for _, other := range e.Aliases {
-		a = max(a, other.is(p, namespace))
+		a = max(a, other.matchesPeer(p, namespace))
 	}
 	return a
 }
 
-func (p *Pod) is(peer model.PolicyPeer, namespace string) Tristate {
+func (p *Pod) matchesPeer(peer model.PolicyPeer, namespace string) Tristate {
 	switch {
 	case p == nil:
 		return No
 	case peer.Namespaces == nil:
-		return min(p.in(namespace), p.Labels.match(peer.Pods))
+		return min(p.inNamespace(namespace), p.Labels.matchSelector(peer.Pods))
 	}
-	return min(p.NamespaceLabels.match(*peer.Namespaces), p.Labels.match(peer.Pods))
+	return min(p.NamespaceLabels.matchSelector(*peer.Namespaces), p.Labels.matchSelector(peer.Pods))
 }
 
-func (e Endpoint) isAny(peers []model.PolicyPeer, namespace string) Tristate {
+func (e Endpoint) matchesAnyPeer(peers []model.PolicyPeer, namespace string) Tristate {
 	return max(FromBool(len(peers) == 0),
 		anyOf(peers, func(p model.PolicyPeer) Tristate { return e.MatchesPeer(p, namespace) }))
 }
@@ -200,8 +200,8 @@ func ResolvePort(p model.PolicyPort, server *Pod) (ranges []model.PolicyPort) {
 	return ranges
 }
 
-// usesAny reports whether the connection goes to one of the ports.
-func (c Connection) usesAny(ports []model.PolicyPort) Tristate {
+// matchesAnyPort reports whether the connection goes to one of the ports.
+func (c Connection) matchesAnyPort(ports []model.PolicyPort) Tristate {
 	within := func(p model.PolicyPort) Tristate { return FromBool(p.First <= c.Port && c.Port <= p.Last) }
 	return max(FromBool(len(ports) == 0), anyOf(ports, func(p model.PolicyPort) Tristate {
 		unseen := p.Name != "" && c.To.Pod != nil && !c.To.Pod.Labels.Complete
@@ -213,13 +213,13 @@ func (c Connection) usesAny(ports []model.PolicyPort) Tristate {
 // allowedBy reports whether a rule of a policy allows the connection.
 func (c Connection) allowedBy(p model.NetworkPolicy, d Direction) Tristate {
 	rules, _ := d.Rules(p)
-	return anyOf(rules, func(r model.PolicyRule) Tristate { return c.matches(r, p.Namespace, d) })
+	return anyOf(rules, func(r model.PolicyRule) Tristate { return c.matchesRule(r, p.Namespace, d) })
 }
 
-// matches reports whether a rule of a policy in a namespace holds for the connection.
-func (c Connection) matches(r model.PolicyRule, namespace string, d Direction) Tristate {
+// matchesRule reports whether a rule of a policy in a namespace holds for the connection.
+func (c Connection) matchesRule(r model.PolicyRule, namespace string, d Direction) Tristate {
 	_, peer := d.Endpoints(c)
-	return min(c.usesAny(r.Ports), peer.isAny(r.Peers, namespace))
+	return min(c.matchesAnyPort(r.Ports), peer.matchesAnyPeer(r.Peers, namespace))
 }
 
 // Decision is the outcome of one direction of a connection.
@@ -233,16 +233,16 @@ type Decision struct {
 // Decide applies policies to one direction of a connection. The connection needs both directions.
 func Decide(policies []model.NetworkPolicy, d Direction, c Connection) Decision {
 	if d == Egress && c.To.Entities.World != No && !ProxiesDNS(policies, c.From) {
-		c.To.Name = unseenName
+		c.To.Name = unobservedName
 	}
-	return decide(policies, d, c, func(p model.NetworkPolicy) Tristate { return c.allowedBy(p, d) })
+	return decideWith(policies, d, c, func(p model.NetworkPolicy) Tristate { return c.allowedBy(p, d) })
 }
 
 // AdmitsAnyClient decides whether any client at all may connect to a port of a pod.
 func AdmitsAnyClient(policies []model.NetworkPolicy, pod *Pod, port uint16, protocol model.Protocol) Decision {
 	c := Connection{To: Endpoint{Pod: pod}, Port: port, Protocol: protocol}
-	return decide(policies, Ingress, c, func(p model.NetworkPolicy) Tristate {
-		return anyOf(p.IngressRules, func(r model.PolicyRule) Tristate { return c.usesAny(r.Ports) })
+	return decideWith(policies, Ingress, c, func(p model.NetworkPolicy) Tristate {
+		return anyOf(p.IngressRules, func(r model.PolicyRule) Tristate { return c.matchesAnyPort(r.Ports) })
 	})
 }
 
@@ -253,7 +253,7 @@ func IngressPeers(
 	c := Connection{To: Endpoint{Pod: pod}, Port: port, Protocol: protocol}
 	for _, p := range policies {
 		for _, r := range p.IngressRules {
-			if p.Ingress && c.To.SelectedBy(p) != No && c.usesAny(r.Ports) != No {
+			if p.Ingress && c.To.SelectedBy(p) != No && c.matchesAnyPort(r.Ports) != No {
 				all = append(all, r.Peers...)
 			}
 		}
@@ -261,7 +261,7 @@ func IngressPeers(
 	return all
 }
 
-func decide(policies []model.NetworkPolicy, d Direction, c Connection,
+func decideWith(policies []model.NetworkPolicy, d Direction, c Connection,
 	allows func(model.NetworkPolicy) Tristate) Decision {
 	subject, _ := d.Endpoints(c)
 	var selecting []model.NetworkPolicy

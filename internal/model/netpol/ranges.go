@@ -20,19 +20,19 @@ const (
 var privateRanges = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"),
 	netip.MustParsePrefix("192.168.0.0/16"), netip.MustParsePrefix("fd00::/8")}
 
-// sharedRange is that of carrier-grade NAT.
-var sharedRange = netip.MustParsePrefix("100.64.0.0/10")
+// cgnatRange is that of carrier-grade NAT.
+var cgnatRange = netip.MustParsePrefix("100.64.0.0/10")
 
-// inBlock reports whether the end lies in an ipBlock, and in none of its exceptions.
-func (e Endpoint) inBlock(p model.PolicyPeer) Tristate {
+// inIPBlock reports whether the end lies in an ipBlock, and in none of its exceptions.
+func (e Endpoint) inIPBlock(p model.PolicyPeer) Tristate {
 	if e.AssumedRange != Private {
-		return min(e.within(p.CIDR), anyOf(p.Except, e.excepted).not())
+		return min(e.inPrefix(p.CIDR), anyOf(p.Except, e.inException).negate())
 	}
 
 	lowest, highest := Yes, No
 	for _, r := range privateRanges {
 		if r.Overlaps(e.Addrs) {
-			a := Endpoint{Addrs: r}.inBlock(p)
+			a := Endpoint{Addrs: r}.inIPBlock(p)
 			lowest, highest = min(lowest, a), max(highest, a)
 		}
 	}
@@ -43,11 +43,11 @@ func (e Endpoint) inBlock(p model.PolicyPeer) Tristate {
 	return lowest
 }
 
-func (e Endpoint) excepted(block netip.Prefix) Tristate {
+func (e Endpoint) inException(block netip.Prefix) Tristate {
 	a := block.Addr()
 	if e.AssumedRange == Public && block.Bits() >= 4 && (a.IsPrivate() || !a.IsGlobalUnicast() ||
-		sharedRange.Contains(a)) {
+		cgnatRange.Contains(a)) {
 		return No
 	}
-	return e.within(block)
+	return e.inPrefix(block)
 }
