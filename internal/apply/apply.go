@@ -91,7 +91,7 @@ type Config struct {
 	DriftCheckInterval              time.Duration // how often Observers are asked; by default every second
 }
 
-func (c *Config) defaults() {
+func (c *Config) setDefaults() {
 	c.DebounceDelay = cmp.Or(c.DebounceDelay, time.Millisecond)
 	c.MaxDebounceDelay = cmp.Or(c.MaxDebounceDelay, 10*time.Millisecond)
 	c.MinRetryDelay = cmp.Or(c.MinRetryDelay, 100*time.Millisecond)
@@ -107,10 +107,10 @@ func (n heldError) Error() string {
 	return fmt.Sprintf("%d Services keep their previous records until they are programmed", int(n))
 }
 
-// failedError holds the Services that a Programmer could not program, with their errors.
-type failedError map[model.ServiceName]error
+// serviceErrors holds the Services that a Programmer could not program, with their errors.
+type serviceErrors map[model.ServiceName]error
 
-func (f failedError) Error() string {
+func (f serviceErrors) Error() string {
 	const shown = 3
 	names := slices.SortedFunc(maps.Keys(f), model.ServiceName.Compare)
 	var parts []string

@@ -10,17 +10,17 @@ import (
 // Loop keeps one node up to date with the newest snapshot.
 type Loop struct {
 	cfg  Config
-	view view
+	view nodeView
 
-	good        *model.Snapshot // of the last round without a panic
-	panicked    bool            // a phase of the present round has panicked
-	interrupted map[string]bool // components whose last phase has panicked
+	lastGood           *model.Snapshot // of the last round without a panic
+	roundPanicked      bool            // a phase of the present round has panicked
+	panickedComponents map[string]bool // components whose last phase has panicked
 }
 
 // New makes a Loop. It does nothing until Run.
 func New(cfg Config) *Loop {
-	cfg.defaults()
-	return &Loop{cfg: cfg, view: newView(cfg.Node), interrupted: map[string]bool{}}
+	cfg.setDefaults()
+	return &Loop{cfg: cfg, view: newNodeView(cfg.Node), panickedComponents: map[string]bool{}}
 }
 
 // Run works until ctx ends, and then returns nil. It starts no goroutines, and changes nothing before the first
@@ -43,13 +43,13 @@ func (l *Loop) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-			l.cfg.Progress.begin()
+			l.cfg.Progress.markWaiting()
 			if time.Since(last) < l.cfg.MaxDebounceDelay {
-				l.settle(ctx, changed)
+				l.debounceChanges(ctx, changed)
 			}
 		case <-retry.C:
 		case <-observe.C:
-			if (l.cfg.Paused != nil && l.cfg.Paused()) || !l.observe(ctx) {
+			if (l.cfg.Paused != nil && l.cfg.Paused()) || !l.detectDrift(ctx) {
 				continue
 			}
 		}
@@ -59,9 +59,9 @@ func (l *Loop) Run(ctx context.Context) error {
 			continue
 		}
 
-		l.panicked = false
-		done := l.round(ctx, l.view.of(next))
-		l.isolate(next)
+		l.roundPanicked = false
+		done := l.runRound(ctx, l.view.snapshotForNode(next))
+		l.quarantineIfPanicked(next)
 		last = time.Now()
 		if done {
 			backoff = l.cfg.MinRetryDelay
@@ -74,9 +74,9 @@ func (l *Loop) Run(ctx context.Context) error {
 	}
 }
 
-// settle waits for the end of a burst of changes, so that a rollout takes a few rounds instead of one for each pod. The
+// debounceChanges waits for the end of a burst of changes, so that a rollout takes a few rounds instead of one for each pod. The
 // first change after a pause is applied at once, without settle.
-func (l *Loop) settle(ctx context.Context, changed <-chan struct{}) {
+func (l *Loop) debounceChanges(ctx context.Context, changed <-chan struct{}) {
 	limit := time.NewTimer(l.cfg.MaxDebounceDelay)
 	defer limit.Stop()
 
@@ -97,49 +97,49 @@ func (l *Loop) settle(ctx context.Context, changed <-chan struct{}) {
 	}
 }
 
-// observe reports whether another program has changed the kernel's state, so that it needs repair.
-func (l *Loop) observe(ctx context.Context) (differs bool) {
-	first := l.cfg.Progress.begin() // until the kernel has answered
+// detectDrift reports whether another program has changed the kernel's state, so that it needs repair.
+func (l *Loop) detectDrift(ctx context.Context) (differs bool) {
+	first := l.cfg.Progress.markWaiting() // until the kernel has answered
 	for _, p := range l.cfg.Programmers {
 		if o, ok := p.(DriftDetector); ok {
 			var d bool
-			err := l.call(p, func() (err error) { d, err = o.DetectDrift(ctx); return err })
+			err := l.callPhase(p, func() (err error) { d, err = o.DetectDrift(ctx); return err })
 			if err != nil {
 				l.cfg.Log.Warn("reading the kernel's state failed", "node", l.cfg.Node.Name, "component", p.Name(), "error", err)
 			}
-			differs = differs || d || l.interrupted[p.Name()]
+			differs = differs || d || l.panickedComponents[p.Name()]
 		}
 	}
 
 	if first && !differs {
-		l.cfg.Progress.cancel()
+		l.cfg.Progress.clearWaiting()
 	}
 	return differs
 }
 
-// view shows a snapshot as this node sees it. It returns the same *model.Node until the API object changes, because
+// nodeView shows a snapshot as this node sees it. It returns the same *model.Node until the API object changes, because
 // model.Diff compares pointers. If the node is deleted from the API, its last known state stays in use.
-type view struct {
-	base model.Node
-	api  *model.Node
-	node *model.Node
+type nodeView struct {
+	configured model.Node
+	apiNode    *model.Node
+	merged     *model.Node
 }
 
-func newView(base model.Node) view { return view{base: base, node: &base} }
+func newNodeView(base model.Node) nodeView { return nodeView{configured: base, merged: &base} }
 
-func (v *view) of(s *model.Snapshot) *model.Snapshot {
-	if api := s.NodeByName(v.base.Name); api != nil && api != v.api {
+func (v *nodeView) snapshotForNode(s *model.Snapshot) *model.Snapshot {
+	if api := s.NodeByName(v.configured.Name); api != nil && api != v.apiNode {
 		n := *api
-		n.Netns = v.base.Netns
-		n.Proxy = v.base.Proxy
+		n.Netns = v.configured.Netns
+		n.Proxy = v.configured.Proxy
 		if len(n.Addrs) == 0 {
-			n.Addrs = v.base.Addrs
+			n.Addrs = v.configured.Addrs
 		}
 		if len(n.PodCIDRs) == 0 {
-			n.PodCIDRs = v.base.PodCIDRs
+			n.PodCIDRs = v.configured.PodCIDRs
 		}
-		v.api = api
-		v.node = &n
+		v.apiNode = api
+		v.merged = &n
 	}
-	return s.ForNode(v.node)
+	return s.ForNode(v.merged)
 }

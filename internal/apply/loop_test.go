@@ -256,21 +256,21 @@ func TestProgressTellsSinceWhenTheLoopIsStuck(t *testing.T) {
 }
 
 func TestTheNodeIsTheAPIsOnceItKnowsIt(t *testing.T) {
-	v := view{base: model.Node{Name: "node1", Netns: "/run/netns/node1"},
-		node: &model.Node{Name: "node1", Netns: "/run/netns/node1"}}
+	v := nodeView{configured: model.Node{Name: "node1", Netns: "/run/netns/node1"},
+		merged: &model.Node{Name: "node1", Netns: "/run/netns/node1"}}
 	s := complete()
-	if n := v.of(s).Node; n.Netns == "" || n.Ready {
+	if n := v.snapshotForNode(s).Node; n.Netns == "" || n.Ready {
 		t.Errorf("before: %+v", n)
 	}
 	s = s.Edit(func(e *model.Editor) { e.SetNode(&model.Node{Name: "node1", Zone: "a", Ready: true}) })
-	n := v.of(s).Node
+	n := v.snapshotForNode(s).Node
 	if n.Netns != "/run/netns/node1" || n.Zone != "a" || !n.Ready {
 		t.Errorf("then: %+v", n)
 	}
-	if s = s.Edit(func(e *model.Editor) { e.SetService(svc("a", 1)) }); v.of(s).Node != n {
+	if s = s.Edit(func(e *model.Editor) { e.SetService(svc("a", 1)) }); v.snapshotForNode(s).Node != n {
 		t.Error("an unchanged node has another pointer, which makes every plan new")
 	}
-	if s = s.Edit(func(e *model.Editor) { e.DeleteNode("node1") }); v.of(s).Node != n {
+	if s = s.Edit(func(e *model.Editor) { e.DeleteNode("node1") }); v.snapshotForNode(s).Node != n {
 		t.Error("a node that the API has lost is not what it was")
 	}
 }

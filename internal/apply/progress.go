@@ -8,10 +8,10 @@ import (
 // Progress shows whether a Loop keeps up. If the Loop is stuck, in the kernel or after errors, Progress shows since
 // when. The zero value is ready; it is safe for concurrent use.
 type Progress struct {
-	mu      sync.Mutex
-	waiting time.Time
-	reached time.Time
-	queued  time.Time
+	mu           sync.Mutex
+	waitingSince time.Time
+	appliedAt    time.Time
+	lastQueuedAt time.Time
 }
 
 // Times returns the time since when a change has been waiting (zero if none is), and the time when everything was last
@@ -19,42 +19,42 @@ type Progress struct {
 func (p *Progress) Times() (waiting, reached time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.waiting, p.reached
+	return p.waitingSince, p.appliedAt
 }
 
 // QueuedAt returns the time when the newest round of changes began to wait; zero if there was none.
 func (p *Progress) QueuedAt() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.waiting.IsZero() {
-		return p.waiting
+	if !p.waitingSince.IsZero() {
+		return p.waitingSince
 	}
-	return p.queued
+	return p.lastQueuedAt
 }
 
-// begin records that a change is waiting, and reports whether it is the only one.
-func (p *Progress) begin() bool {
+// markWaiting records that a change is waiting, and reports whether it is the only one.
+func (p *Progress) markWaiting() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	first := p.waiting.IsZero()
+	first := p.waitingSince.IsZero()
 	if first {
-		p.waiting = time.Now()
+		p.waitingSince = time.Now()
 	}
 	return first
 }
 
-// cancel records that there was nothing to apply.
-func (p *Progress) cancel() {
+// clearWaiting records that there was nothing to apply.
+func (p *Progress) clearWaiting() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.waiting = time.Time{}
+	p.waitingSince = time.Time{}
 }
 
-// end records that everything was applied.
-func (p *Progress) end() {
+// markApplied records that everything was applied.
+func (p *Progress) markApplied() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.queued = p.waiting
-	p.waiting = time.Time{}
-	p.reached = time.Now()
+	p.lastQueuedAt = p.waitingSince
+	p.waitingSince = time.Time{}
+	p.appliedAt = time.Now()
 }

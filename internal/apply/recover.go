@@ -22,42 +22,42 @@ type Isolator interface {
 // component is a Programmer or a Publisher.
 type component interface{ Name() string }
 
-// call runs a phase of a component. A panic becomes its error.
-func (l *Loop) call(c component, phase func() error) (err error) {
+// callPhase runs a phase of a component. A panic becomes its error.
+func (l *Loop) callPhase(c component, phase func() error) (err error) {
 	failure := guard.Run(func() {
-		if r, ok := c.(Resetter); ok && l.interrupted[c.Name()] {
+		if r, ok := c.(Resetter); ok && l.panickedComponents[c.Name()] {
 			r.Reset()
 		}
-		delete(l.interrupted, c.Name())
+		delete(l.panickedComponents, c.Name())
 		err = phase()
 	})
 	if failure == nil {
 		return err
 	}
-	l.interrupted[c.Name()], l.panicked = true, true
+	l.panickedComponents[c.Name()], l.roundPanicked = true, true
 	return fmt.Errorf("a bug in minato: %w", failure)
 }
 
-// isolate follows a round for next. If a phase has panicked, it has the Source set aside the objects that are the
+// quarantineIfPanicked follows a round for next. If a phase has panicked, it has the Source set aside the objects that are the
 // cause. The Source then has a new snapshot.
-func (l *Loop) isolate(next *model.Snapshot) {
-	if !l.panicked {
-		l.good = next
+func (l *Loop) quarantineIfPanicked(next *model.Snapshot) {
+	if !l.roundPanicked {
+		l.lastGood = next
 		return
 	}
 	if source, ok := l.cfg.Source.(Isolator); ok && l.cfg.Plan != nil {
-		source.Isolate(l.good, onNode(l.cfg.Plan, l.view))
+		source.Isolate(l.lastGood, plannerForNode(l.cfg.Plan, l.view))
 	}
 }
 
-// onNode returns a Planner that plans snapshots as the node sees them.
-func onNode(plan model.Planner, v view) model.Planner {
+// plannerForNode returns a Planner that plans snapshots as the node sees them.
+func plannerForNode(plan model.Planner, v nodeView) model.Planner {
 	return func(s *model.Snapshot) model.Planner {
 		v := v
-		if s.NodeByName(v.base.Name) == nil && v.api != nil { // the Node itself may be the cause
-			v = newView(v.base)
+		if s.NodeByName(v.configured.Name) == nil && v.apiNode != nil { // the Node itself may be the cause
+			v = newNodeView(v.configured)
 		}
-		s = v.of(s)
-		return onNode(plan(s), v)
+		s = v.snapshotForNode(s)
+		return plannerForNode(plan(s), v)
 	}
 }

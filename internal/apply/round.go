@@ -12,112 +12,112 @@ import (
 // round is one attempt to bring the node to the snapshot next.
 type round struct {
 	*Loop
-	next   *model.Snapshot
-	errs   map[string]error // by component
-	failed failedError      // of all Programmers together
-	broken bool             // a Programmer failed as a whole
-	stale  bool             // a Publisher failed, and may still announce deleted addresses
+	next               *model.Snapshot
+	errs               map[string]error // by component
+	failedServices     serviceErrors    // of all Programmers together
+	programFailed      bool             // a Programmer failed as a whole
+	mayAnnounceDeleted bool             // a Publisher failed, and may still announce deleted addresses
 }
 
-// round runs all phases and reports the result. It returns true if everything was applied.
-func (l *Loop) round(ctx context.Context, next *model.Snapshot) bool {
-	r := round{Loop: l, next: next, errs: map[string]error{}, failed: failedError{}}
-	r.withdraw(ctx)
-	r.program(ctx)
-	r.publish(ctx)
-	r.reap(ctx)
+// runRound runs all phases and reports the result. It returns true if everything was applied.
+func (l *Loop) runRound(ctx context.Context, next *model.Snapshot) bool {
+	r := round{Loop: l, next: next, errs: map[string]error{}, failedServices: serviceErrors{}}
+	r.withdrawAddresses(ctx)
+	r.programServices(ctx)
+	r.publishAddresses(ctx)
+	r.reapDeleted(ctx)
 	if ctx.Err() != nil {
 		return false
 	}
-	if !r.broken {
-		l.cfg.Progress.end()
+	if !r.programFailed {
+		l.cfg.Progress.markApplied()
 	}
-	return r.report()
+	return r.reportResults()
 }
 
-func (r *round) fail(component string, err error) {
+func (r *round) recordError(component string, err error) {
 	if before := r.errs[component]; before != nil {
 		err = fmt.Errorf("%w; %w", before, err)
 	}
 	r.errs[component] = err
 }
 
-func (r *round) withdraw(ctx context.Context) {
+func (r *round) withdrawAddresses(ctx context.Context) {
 	for _, p := range r.cfg.Publishers {
-		if err := r.call(p, func() error { return p.Withdraw(ctx, r.next) }); err != nil {
-			r.stale = true
-			r.fail(p.Name(), fmt.Errorf("withdraw addresses: %w", err))
+		if err := r.callPhase(p, func() error { return p.Withdraw(ctx, r.next) }); err != nil {
+			r.mayAnnounceDeleted = true
+			r.recordError(p.Name(), fmt.Errorf("withdraw addresses: %w", err))
 		}
 	}
 }
 
-func (r *round) program(ctx context.Context) {
+func (r *round) programServices(ctx context.Context) {
 	for _, p := range r.cfg.Programmers {
 		var failed map[model.ServiceName]error
-		err := r.call(p, func() (err error) { failed, err = p.Program(ctx, r.next); return err })
+		err := r.callPhase(p, func() (err error) { failed, err = p.Program(ctx, r.next); return err })
 		if err != nil {
-			r.broken = true
-			r.fail(p.Name(), fmt.Errorf("program Services: %w", err))
+			r.programFailed = true
+			r.recordError(p.Name(), fmt.Errorf("program Services: %w", err))
 		}
 		if len(failed) > 0 {
-			r.fail(p.Name(), failedError(failed))
+			r.recordError(p.Name(), serviceErrors(failed))
 		}
-		maps.Copy(r.failed, failed)
+		maps.Copy(r.failedServices, failed)
 	}
 }
 
-// held reports whether a Service must keep its previous records. Services that need no programming (headless,
+// isHeld reports whether a Service must keep its previous records. Services that need no programming (headless,
 // ExternalName) never wait.
-func (r *round) held(n model.ServiceName) bool {
-	if _, failed := r.failed[n]; failed {
+func (r *round) isHeld(n model.ServiceName) bool {
+	if _, failed := r.failedServices[n]; failed {
 		return true
 	}
-	if !r.broken {
+	if !r.programFailed {
 		return false
 	}
 	svc := r.next.Service(n)
 	return svc != nil && svc.Proxied
 }
 
-func (r *round) publish(ctx context.Context) {
+func (r *round) publishAddresses(ctx context.Context) {
 	for _, p := range r.cfg.Publishers {
-		if err := r.call(p, func() error { return p.Publish(ctx, r.next, r.held) }); err != nil {
-			r.stale = r.stale || !errors.Is(err, ErrWithdrawn)
-			r.fail(p.Name(), fmt.Errorf("publish addresses: %w", err))
+		if err := r.callPhase(p, func() error { return p.Publish(ctx, r.next, r.isHeld) }); err != nil {
+			r.mayAnnounceDeleted = r.mayAnnounceDeleted || !errors.Is(err, ErrWithdrawn)
+			r.recordError(p.Name(), fmt.Errorf("publish addresses: %w", err))
 		}
-		if n := r.waiting(); n > 0 {
-			r.fail(p.Name(), heldError(n))
+		if n := r.countHeld(); n > 0 {
+			r.recordError(p.Name(), heldError(n))
 		}
 	}
 }
 
-func (r *round) waiting() int {
-	if !r.broken {
-		return len(r.failed)
+func (r *round) countHeld() int {
+	if !r.programFailed {
+		return len(r.failedServices)
 	}
 	n := 0
 	for svc := range r.next.Services() {
-		if r.held(svc.Name) {
+		if r.isHeld(svc.Name) {
 			n++
 		}
 	}
 	return n
 }
 
-func (r *round) reap(ctx context.Context) {
-	if r.broken {
+func (r *round) reapDeleted(ctx context.Context) {
+	if r.programFailed {
 		return
 	}
 	for _, p := range r.cfg.Programmers {
-		if r.stale {
-			r.fail(p.Name(), errors.New("what is gone stays programmed until it is withdrawn everywhere"))
-		} else if err := r.call(p, func() error { return p.Reap(ctx, r.next) }); err != nil {
-			r.fail(p.Name(), fmt.Errorf("delete what is gone: %w", err))
+		if r.mayAnnounceDeleted {
+			r.recordError(p.Name(), errors.New("what is gone stays programmed until it is withdrawn everywhere"))
+		} else if err := r.callPhase(p, func() error { return p.Reap(ctx, r.next) }); err != nil {
+			r.recordError(p.Name(), fmt.Errorf("delete what is gone: %w", err))
 		}
 	}
 }
 
-func (r *round) report() bool {
+func (r *round) reportResults() bool {
 	node := r.cfg.Node.Name
 	each := func(component string) {
 		err := r.errs[component]

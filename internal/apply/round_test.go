@@ -67,10 +67,10 @@ func TestANameNeverResolvesToAnAddressThatIsNotProgrammed(t *testing.T) {
 					}
 				}
 			})
-			l.round(t.Context(), s.ForNode(&model.Node{Name: "node1"}))
+			l.runRound(t.Context(), s.ForNode(&model.Node{Name: "node1"}))
 		}
 		faults = false
-		if !l.round(t.Context(), s.ForNode(&model.Node{Name: "node1"})) {
+		if !l.runRound(t.Context(), s.ForNode(&model.Node{Name: "node1"})) {
 			t.Fatalf("not reached without faults:\n%s", board(l))
 		}
 		want := map[model.ServiceName]addrs{}
@@ -89,7 +89,7 @@ func TestAServiceThatFailsIsHeldAndTheOthersGoOn(t *testing.T) {
 	l, _, _ := newLoop(nil, u, func(step string) bool { return bad && step == "program bad" }, never)
 	node := &model.Node{Name: "node1"}
 	next := complete(svc("good", 1), svc("bad", 2)).ForNode(node)
-	if l.round(t.Context(), next) {
+	if l.runRound(t.Context(), next) {
 		t.Error("the round says that everything was reached")
 	}
 	if got := describe(u.named); got != "[good=10.96.0.1]" {
@@ -101,7 +101,7 @@ func TestAServiceThatFailsIsHeldAndTheOthersGoOn(t *testing.T) {
 		t.Errorf("board:\n%s\nwant:\n%s", got, want)
 	}
 	bad = false
-	if !l.round(t.Context(), next) || describe(u.named) != "[bad=10.96.0.2 good=10.96.0.1]" ||
+	if !l.runRound(t.Context(), next) || describe(u.named) != "[bad=10.96.0.2 good=10.96.0.1]" ||
 		board(l) != "dataplane ok\ndns ok" {
 		t.Errorf("after the repair: named %s, board:\n%s", describe(u.named), board(l))
 	}
@@ -113,11 +113,11 @@ func TestAHeldServiceKeepsItsRecords(t *testing.T) {
 	l, _, _ := newLoop(nil, u, func(step string) bool { return bad && step == "program a" }, never)
 	node := &model.Node{Name: "node1"}
 	s := complete(svc("a", 1))
-	l.round(t.Context(), s.ForNode(node))
+	l.runRound(t.Context(), s.ForNode(node))
 	bad = true
 	for _, at := range [][]int{{1, 2}, {2}} {
 		s = s.Edit(func(e *model.Editor) { e.SetService(svc("a", at...)) })
-		l.round(t.Context(), s.ForNode(node))
+		l.runRound(t.Context(), s.ForNode(node))
 		if got := describe(u.named); got != "[a=10.96.0.1]" {
 			t.Errorf("at %v: named %s, want the previous record", at, got)
 		}
@@ -129,7 +129,7 @@ func TestADataplaneThatFailsAsAWholeHoldsOnlyWhatItServes(t *testing.T) {
 	l, _, _ := newLoop(nil, u, func(step string) bool { return step == "program all" }, never)
 	headless := svc("headless", 9)
 	headless.Proxied = false
-	l.round(t.Context(), complete(svc("a", 1), headless).ForNode(&model.Node{Name: "node1"}))
+	l.runRound(t.Context(), complete(svc("a", 1), headless).ForNode(&model.Node{Name: "node1"}))
 	if got := describe(u.named); got != "[headless=10.96.0.9]" {
 		t.Errorf("named %s", got)
 	}
@@ -145,10 +145,10 @@ func TestNothingIsReapedBeforeItIsWithdrawn(t *testing.T) {
 	stuck := false
 	l, _, _ := newLoop(nil, u, never, func(step string) bool { return stuck && (step == "withdraw" || step == "publish") })
 	node := &model.Node{Name: "node1"}
-	l.round(t.Context(), complete(svc("a", 1), svc("b", 2)).ForNode(node))
+	l.runRound(t.Context(), complete(svc("a", 1), svc("b", 2)).ForNode(node))
 	stuck = true
 	gone := complete(svc("b", 2)).ForNode(node)
-	l.round(t.Context(), gone)
+	l.runRound(t.Context(), gone)
 	if got := describe(u.programmed); got != "[a=10.96.0.1 b=10.96.0.2]" {
 		t.Errorf("programmed %s: a name still leads there", got)
 	}
@@ -158,13 +158,13 @@ func TestNothingIsReapedBeforeItIsWithdrawn(t *testing.T) {
 		t.Errorf("board:\n%s\nwant:\n%s", got, want)
 	}
 	stuck = false
-	if !l.round(t.Context(), gone) || describe(u.programmed) != "[b=10.96.0.2]" {
+	if !l.runRound(t.Context(), gone) || describe(u.programmed) != "[b=10.96.0.2]" {
 		t.Errorf("after the repair: programmed %s", describe(u.programmed))
 	}
 }
 
 func TestManyFailuresAreToldInShort(t *testing.T) {
-	f := failedError{}
+	f := serviceErrors{}
 	for _, n := range []string{"e", "d", "c", "b", "a"} {
 		f[svcName(n)] = errInjected
 	}
@@ -183,8 +183,8 @@ func TestAPublisherThatHasWithdrawnHoldsNothingUp(t *testing.T) {
 		l, p, d := newLoop(nil, u, never, never)
 		l.cfg.Publishers = append(l.cfg.Publishers, incomplete{d, c.err})
 		node := &model.Node{Name: "node1"}
-		l.round(t.Context(), complete(svc("a", 1), svc("b", 2)).ForNode(node))
-		if l.round(t.Context(), complete(svc("a", 1)).ForNode(node)) {
+		l.runRound(t.Context(), complete(svc("a", 1), svc("b", 2)).ForNode(node))
+		if l.runRound(t.Context(), complete(svc("a", 1)).ForNode(node)) {
 			t.Errorf("%v: the round counts as a success", c.err)
 		}
 		if there := len(p.programmed[svcName("b")]) > 0; there == c.reaped {

@@ -8,55 +8,55 @@ import (
 )
 
 const (
-	// deadAfter is how long a node must miss its heartbeats. TCP survives a shorter outage of a link.
-	deadAfter = 30 * time.Second
-	// rememberDeleted is how long a deleted Node counts as dead at least, because its endpoints may change after it.
-	rememberDeleted = time.Minute
+	// confirmDeadDelay is how long a node must miss its heartbeats. TCP survives a shorter outage of a link.
+	confirmDeadDelay = 30 * time.Second
+	// deletedNodeTTL is how long a deleted Node counts as dead at least, because its endpoints may change after it.
+	deletedNodeTTL = time.Minute
 )
 
-// witnesses records since when there are signs that a node is dead. A zero time means that there is no such sign.
-type witnesses struct {
-	silent  time.Time // its heartbeats are missing
-	unknown time.Time // its Node has Ready=Unknown
-	deleted time.Time // its Node was deleted while it was Unknown and not heard
+// failureSigns records since when there are signs that a node is dead. A zero time means that there is no such sign.
+type failureSigns struct {
+	deadSince    time.Time // its heartbeats are missing
+	unknownSince time.Time // its Node has Ready=Unknown
+	deletedAt    time.Time // its Node was deleted while it was Unknown and not heard
 }
 
-// deadSince returns when the node counts as dead, if nothing changes.
-func (w witnesses) deadSince() (at time.Time, dead bool) {
-	if !w.deleted.IsZero() {
-		return w.deleted, true
+// confirmedDeadAt returns when the node counts as dead, if nothing changes.
+func (w failureSigns) confirmedDeadAt() (at time.Time, dead bool) {
+	if !w.deletedAt.IsZero() {
+		return w.deletedAt, true
 	}
-	return later(w.silent.Add(deadAfter), w.unknown), !w.silent.IsZero() && !w.unknown.IsZero()
+	return laterOf(w.deadSince.Add(confirmDeadDelay), w.unknownSince), !w.deadSince.IsZero() && !w.unknownSince.IsZero()
 }
 
-func later(a, b time.Time) time.Time {
+func laterOf(a, b time.Time) time.Time {
 	if a.After(b) {
 		return a
 	}
 	return b
 }
 
-// suspects has the nodes with at least one witness.
-type suspects map[string]witnesses
+// suspectNodes has the nodes with at least one witness.
+type suspectNodes map[string]failureSigns
 
 // update follows the nodes from one snapshot to the next, and reports whether a witness has changed.
-func (all suspects) update(old, next *model.Snapshot, nodes []model.NodeChange, now time.Time) (changed bool) {
+func (all suspectNodes) update(old, next *model.Snapshot, nodes []model.NodeChange, now time.Time) (changed bool) {
 	review := func(name string) {
 		w, before, node := all[name], old.NodeByName(name), next.NodeByName(name)
-		w.silent = since(w.silent, now, slices.Contains(next.DeadNodes(), name))
-		w.unknown = since(w.unknown, now, node != nil && node.Unknown)
+		w.deadSince = conditionSince(w.deadSince, now, slices.Contains(next.DeadNodes(), name))
+		w.unknownSince = conditionSince(w.unknownSince, now, node != nil && node.Unknown)
 		switch {
 		case next.Node != nil && next.Node.Name == name:
-			w = witnesses{}
-		case node == nil && before != nil && before.Unknown && !hears(old, name) && !hears(next, name):
-			w.deleted = now
-		case node != nil || now.Sub(w.deleted) > rememberDeleted:
-			w.deleted = time.Time{}
+			w = failureSigns{}
+		case node == nil && before != nil && before.Unknown && !isPeerAlive(old, name) && !isPeerAlive(next, name):
+			w.deletedAt = now
+		case node != nil || now.Sub(w.deletedAt) > deletedNodeTTL:
+			w.deletedAt = time.Time{}
 		}
 
 		changed = changed || w != all[name]
 		all[name] = w
-		if w == (witnesses{}) {
+		if w == (failureSigns{}) {
 			delete(all, name)
 		}
 	}
@@ -78,8 +78,8 @@ func (all suspects) update(old, next *model.Snapshot, nodes []model.NodeChange, 
 	return changed
 }
 
-// since returns since when a condition holds; zero if it does not.
-func since(start, now time.Time, holds bool) time.Time {
+// conditionSince returns since when a condition holds; zero if it does not.
+func conditionSince(start, now time.Time, holds bool) time.Time {
 	switch {
 	case !holds:
 		return time.Time{}
@@ -89,7 +89,7 @@ func since(start, now time.Time, holds bool) time.Time {
 	return start
 }
 
-// hears reports whether heartbeats come from a node, or its kernel answers that only the agent is gone.
-func hears(s *model.Snapshot, node string) bool {
+// isPeerAlive reports whether heartbeats come from a node, or its kernel answers that only the agent is gone.
+func isPeerAlive(s *model.Snapshot, node string) bool {
 	return slices.ContainsFunc(s.Peers, func(p model.Peer) bool { return p.NodeName == node && p.State != model.PeerDead })
 }

@@ -8,20 +8,20 @@ import (
 // Listing conntrack is expensive, so it may use only a part of one CPU. After a quiet time, lists may use a burst of
 // CPU time without a pause. docs/guides/draining.md states these numbers.
 const (
-	namespacePeriod = 25 // seconds in which one namespace earns a second of CPU time: 4%
-	namespaceBurst  = time.Second
-	totalPeriod     = 10 // the same for all namespaces together: 10%
-	totalBurst      = 4 * time.Second
+	namespaceCostFactor = 25 // seconds in which one namespace earns a second of CPU time: 4%
+	namespaceBurst      = time.Second
+	totalCostFactor     = 10 // the same for all namespaces together: 10%
+	totalBurst          = 4 * time.Second
 )
 
-// budget decides which namespaces may cause a list. Each account is the time at which its debt is paid.
-type budget struct {
-	total      time.Time
-	namespaces map[string]time.Time // only those with a debt
+// cpuBudget decides which namespaces may cause a list. Each account is the time at which its debt is paid.
+type cpuBudget struct {
+	totalPaidAt       time.Time
+	paidAtByNamespace map[string]time.Time // only those with a debt
 }
 
-// debt returns the CPU time that an account has yet to earn.
-func debt(paidAt, now time.Time, period time.Duration) time.Duration {
+// remainingDebt returns the CPU time that an account has yet to earn.
+func remainingDebt(paidAt, now time.Time, period time.Duration) time.Duration {
 	return max(0, paidAt.Sub(now)) / period
 }
 
@@ -30,36 +30,36 @@ func debt(paidAt, now time.Time, period time.Duration) time.Duration {
 type lane int
 
 const (
-	light lane = iota
-	heavy
-	lanes // their number
+	laneLight lane = iota
+	laneHeavy
+	laneCount // their number
 )
 
-func (b *budget) laneOf(namespace string, now time.Time) lane {
-	if debt(b.namespaces[namespace], now, namespacePeriod) < namespaceBurst/2 {
-		return light
+func (b *cpuBudget) laneOf(namespace string, now time.Time) lane {
+	if remainingDebt(b.paidAtByNamespace[namespace], now, namespaceCostFactor) < namespaceBurst/2 {
+		return laneLight
 	}
-	return heavy
+	return laneHeavy
 }
 
-// allows reports whether a namespace may cause a list now. Half of the total burst is reserved for the light lane, so
+// allowsListing reports whether a namespace may cause a list now. Half of the total burst is reserved for the light lane, so
 // that a failover does not wait even if labels flap in many other namespaces.
-func (b *budget) allows(namespace string, now time.Time) bool {
-	total := debt(b.total, now, totalPeriod)
-	if b.laneOf(namespace, now) == light {
+func (b *cpuBudget) allowsListing(namespace string, now time.Time) bool {
+	total := remainingDebt(b.totalPaidAt, now, totalCostFactor)
+	if b.laneOf(namespace, now) == laneLight {
 		return total <= totalBurst
 	}
-	own := debt(b.namespaces[namespace], now, namespacePeriod)
+	own := remainingDebt(b.paidAtByNamespace[namespace], now, namespaceCostFactor)
 	return own <= namespaceBurst && total <= totalBurst/2
 }
 
-// charge records the CPU time of a list. Each namespace that caused it pays in full, because the kernel walks through
+// chargeListing records the CPU time of a list. Each namespace that caused it pays in full, because the kernel walks through
 // all flows for one namespace as for many.
-func (b *budget) charge(namespaces map[string]bool, cost time.Duration, now time.Time) {
-	maps.DeleteFunc(b.namespaces, func(_ string, paidAt time.Time) bool { return paidAt.Before(now) })
+func (b *cpuBudget) chargeListing(namespaces map[string]bool, cost time.Duration, now time.Time) {
+	maps.DeleteFunc(b.paidAtByNamespace, func(_ string, paidAt time.Time) bool { return paidAt.Before(now) })
 
-	b.total = now.Add((debt(b.total, now, totalPeriod) + cost) * totalPeriod)
+	b.totalPaidAt = now.Add((remainingDebt(b.totalPaidAt, now, totalCostFactor) + cost) * totalCostFactor)
 	for name := range namespaces {
-		b.namespaces[name] = now.Add((debt(b.namespaces[name], now, namespacePeriod) + cost) * namespacePeriod)
+		b.paidAtByNamespace[name] = now.Add((remainingDebt(b.paidAtByNamespace[name], now, namespaceCostFactor) + cost) * namespaceCostFactor)
 	}
 }

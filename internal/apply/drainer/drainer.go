@@ -48,31 +48,31 @@ type Config struct {
 
 // Drainer ends the connections of one node or pod. Its methods may be called from any goroutine.
 type Drainer struct {
-	cfg     Config
-	changed wake.Signal // the next timer is another one
-	ended   *prometheus.CounterVec
-	cpuTime func(func()) time.Duration // cputime.Measure; tests have their own clock
+	cfg             Config
+	deadlineChanged wake.Signal // the next timer is another one
+	closedTotal     *prometheus.CounterVec
+	measureCPU      func(func()) time.Duration // cputime.Measure; tests have their own clock
 
-	mu       sync.Mutex
-	drains   *drain.Timers
-	held     func(model.ServiceName) bool
-	round    chan struct{} // closed when the Loop's round has reached Publish; nil between rounds
-	budget   budget
-	listing  [lanes]bool
-	sweeping map[string]bool    // the namespaces whose sweep has not finished
-	history  []ClosedConnection // the oldest first
+	mu                 sync.Mutex
+	timers             *drain.Timers
+	isHeld             func(model.ServiceName) bool
+	roundPublished     chan struct{} // closed when the Loop's round has reached Publish; nil between rounds
+	budget             cpuBudget
+	laneBusy           [laneCount]bool
+	sweepingNamespaces map[string]bool    // the namespaces whose sweep has not finished
+	history            []ClosedConnection // the oldest first
 }
 
 // New returns a Drainer, which ends nothing before Run.
 func New(cfg Config) *Drainer {
 	return &Drainer{
-		cfg:      cfg,
-		changed:  wake.New(),
-		ended:    newCounter(),
-		cpuTime:  cputime.Measure,
-		drains:   drain.NewTimers(cfg.KeepDeadNodeConns),
-		sweeping: map[string]bool{},
-		budget:   budget{namespaces: map[string]time.Time{}},
+		cfg:                cfg,
+		deadlineChanged:    wake.New(),
+		closedTotal:        newClosedCounter(),
+		measureCPU:         cputime.Measure,
+		timers:             drain.NewTimers(cfg.KeepDeadNodeConns),
+		sweepingNamespaces: map[string]bool{},
+		budget:             cpuBudget{paidAtByNamespace: map[string]time.Time{}},
 	}
 }
 
@@ -83,7 +83,7 @@ func (d *Drainer) Name() string { return "drain" }
 func (d *Drainer) Withdraw(context.Context, *model.Snapshot) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.round = make(chan struct{})
+	d.roundPublished = make(chan struct{})
 	return nil
 }
 
@@ -91,13 +91,13 @@ func (d *Drainer) Withdraw(context.Context, *model.Snapshot) error {
 func (d *Drainer) Publish(_ context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	close(d.round)
-	d.round = nil
-	d.held = held
-	before := d.drains.NextDeadline()
-	d.drains.Update(next, time.Now())
-	if !d.drains.NextDeadline().Equal(before) {
-		d.changed.Notify()
+	close(d.roundPublished)
+	d.roundPublished = nil
+	d.isHeld = held
+	before := d.timers.NextDeadline()
+	d.timers.Update(next, time.Now())
+	if !d.timers.NextDeadline().Equal(before) {
+		d.deadlineChanged.Notify()
 	}
 	return nil
 }
@@ -108,5 +108,5 @@ func (d *Drainer) ScheduledClose(c model.Connection) model.ScheduledClose {
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.drains.ScheduledClose(c)
+	return d.timers.ScheduledClose(c)
 }

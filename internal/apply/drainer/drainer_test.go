@@ -44,7 +44,7 @@ func run(t *testing.T, test func(*world)) {
 		w := &world{t: t, snapshot: model.EmptySnapshot()}
 		w.Drainer = New(Config{Tables: []ConnTable{w}, Paused: w.paused.Load,
 			Log: slog.New(slog.NewTextHandler(&w.log, nil))})
-		w.cpuTime = w.measure
+		w.measureCPU = w.measure
 		go w.Run(t.Context())
 		test(w)
 		time.Sleep(time.Minute) // for the last List
@@ -149,8 +149,8 @@ func TestAFlappingLabelTakesAtMostATwentiethOfTheTime(t *testing.T) {
 		if busy := time.Duration(w.lists.Load()) * listTime; busy > flaps*pause/20 {
 			t.Errorf("lists took %s of %s", busy, flaps*pause)
 		}
-		w.expectOpen(2*namespacePeriod*listTime, flaps-1)
-		if n := len(w.History()); n != historySize {
+		w.expectOpen(2*namespaceCostFactor*listTime, flaps-1)
+		if n := len(w.History()); n != maxHistorySize {
 			t.Errorf("the history has %d connections", n)
 		}
 	})
@@ -274,11 +274,11 @@ func TestAnotherNamespacesSweepSparesABriefAbsence(t *testing.T) {
 		w.program("blog", 2)()
 		time.Sleep(time.Second)
 
-		for absentAfter := time.Duration(0); absentAfter < 3*gather; absentAfter += gather / 10 {
+		for absentAfter := time.Duration(0); absentAfter < 3*batchDelay; absentAfter += batchDelay / 10 {
 			w.program("blog", 10+uint16(absentAfter.Milliseconds()))()
 			time.Sleep(absentAfter)
 			w.program("shop", 3)()
-			time.Sleep(gather / 2)
+			time.Sleep(batchDelay / 2)
 			w.program("shop", 1)()
 			time.Sleep(time.Second)
 		}
@@ -298,7 +298,7 @@ func TestAnEndThatFailedIsNotReportedAsEnded(t *testing.T) {
 		w.expectOpen(time.Second, 2)
 		synctest.Wait()
 
-		counted := testutil.ToFloat64(w.ended.WithLabelValues(string(model.CloseDrainTimeout)))
+		counted := testutil.ToFloat64(w.closedTotal.WithLabelValues(string(model.CloseDrainTimeout)))
 		if counted > 0 || len(w.History()) > 0 {
 			t.Errorf("the metric is %v, and the history %v", counted, w.History())
 		}

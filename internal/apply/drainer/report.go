@@ -13,10 +13,10 @@ import (
 	"minato/internal/model"
 )
 
-// History has the last historySize connections, each for HistoryTTL.
+// History has the last maxHistorySize connections, each for HistoryTTL.
 const (
-	historySize = 1000
-	HistoryTTL  = 5 * time.Minute
+	maxHistorySize = 1000
+	HistoryTTL     = 5 * time.Minute
 )
 
 // ClosedConnection is a connection that the Drainer has ended.
@@ -25,8 +25,8 @@ type ClosedConnection struct {
 	model.ScheduledClose
 }
 
-// record reports connections whose clients have noticed their end, in the metric, the log and the history.
-func (d *Drainer) record(connections []model.Connection, endings map[model.Connection]model.ScheduledClose) {
+// recordClosed reports connections whose clients have noticed their end, in the metric, the log and the history.
+func (d *Drainer) recordClosed(connections []model.Connection, endings map[model.Connection]model.ScheduledClose) {
 	type cause struct {
 		service model.ServiceName
 		reason  model.CloseReason
@@ -42,7 +42,7 @@ func (d *Drainer) record(connections []model.Connection, endings map[model.Conne
 	}
 
 	for c, n := range counts {
-		d.ended.WithLabelValues(string(c.reason)).Add(float64(n))
+		d.closedTotal.WithLabelValues(string(c.reason)).Add(float64(n))
 		d.cfg.Log.Info("ended connections to backends that are gone", "service", c.service.String(), "reason", c.reason,
 			"connections", n)
 	}
@@ -51,7 +51,7 @@ func (d *Drainer) record(connections []model.Connection, endings map[model.Conne
 	defer d.mu.Unlock()
 
 	all := append(d.history, ended...)
-	d.history = slices.Clone(all[max(0, len(all)-historySize):])
+	d.history = slices.Clone(all[max(0, len(all)-maxHistorySize):])
 }
 
 func (d *Drainer) logFailure(connections []model.Connection, failure error) {
@@ -77,8 +77,8 @@ func (d *Drainer) History() []ClosedConnection {
 // OldBackends counts the connections of a Service that stay with backends which get no new ones, or were ended lately.
 func (d *Drainer) OldBackends(service model.ServiceName) (all []model.DrainingBackend, err error) {
 	d.mu.Lock()
-	s := d.drains.Snapshot().Service(service)
-	node := d.drains.Snapshot().Node
+	s := d.timers.Snapshot().Service(service)
+	node := d.timers.Snapshot().Node
 	d.mu.Unlock()
 	if s == nil {
 		return nil, nil
@@ -123,7 +123,7 @@ func (d *Drainer) OldBackends(service model.ServiceName) (all []model.DrainingBa
 var drainingDesc = prometheus.NewDesc("minato_draining_backends",
 	"Backends that get no new connections, and whose drain timeout is running.", nil, nil)
 
-func newCounter() *prometheus.CounterVec {
+func newClosedCounter() *prometheus.CounterVec {
 	c := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "minato_connections_ended_total",
 		Help: "Connections that minato has ended because their backend is gone.",
@@ -135,15 +135,15 @@ func newCounter() *prometheus.CounterVec {
 
 // Describe implements prometheus.Collector.
 func (d *Drainer) Describe(out chan<- *prometheus.Desc) {
-	d.ended.Describe(out)
+	d.closedTotal.Describe(out)
 	out <- drainingDesc
 }
 
 // Collect implements prometheus.Collector.
 func (d *Drainer) Collect(out chan<- prometheus.Metric) {
-	d.ended.Collect(out)
+	d.closedTotal.Collect(out)
 	d.mu.Lock()
-	n := d.drains.DrainingCount()
+	n := d.timers.DrainingCount()
 	d.mu.Unlock()
 	out <- prometheus.MustNewConstMetric(drainingDesc, prometheus.GaugeValue, float64(n))
 }

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// gather joins the changes of one event, such as an endpoint that moves to another EndpointSlice.
-	gather = 100 * time.Millisecond
-	retry  = time.Second
+	// batchDelay joins the changes of one event, such as an endpoint that moves to another EndpointSlice.
+	batchDelay = 100 * time.Millisecond
+	retryDelay = time.Second
 )
 
 // sweep is one search for the connections of all Services that are due, and whose namespaces need not wait.
@@ -26,9 +26,9 @@ type sweep struct {
 	namespaces map[string]bool // those that have caused the sweep
 	node       *model.Node
 
-	found     [][]model.Connection // for each Table
-	inherited []model.Connection
-	err       error
+	dueByTable [][]model.Connection // for each Table
+	inherited  []model.Connection
+	err        error
 }
 
 // Run ends connections until ctx ends, and then returns nil. Sweeps run in the background, so that a namespace with
@@ -37,12 +37,12 @@ func (d *Drainer) Run(ctx context.Context) error {
 	var sweeps sync.WaitGroup
 	defer sweeps.Wait()
 
-	for d.awaitTimer(ctx) && wake.Sleep(ctx, gather) == nil {
+	for d.awaitDeadline(ctx) && wake.Sleep(ctx, batchDelay) == nil {
 		if d.cfg.Paused() {
-			_ = wake.Sleep(ctx, retry) // the loop sees whether ctx has ended
+			_ = wake.Sleep(ctx, retryDelay) // the loop sees whether ctx has ended
 			continue
 		}
-		for l := range lanes {
+		for l := range laneCount {
 			if s := d.beginSweep(l); s != nil {
 				sweeps.Go(func() { d.runSweep(ctx, s) })
 			}
@@ -52,21 +52,21 @@ func (d *Drainer) Run(ctx context.Context) error {
 }
 
 func (d *Drainer) runSweep(ctx context.Context, s *sweep) {
-	cost := d.cpuTime(func() { d.list(s) })
+	cost := d.measureCPU(func() { d.listConnections(s) })
 
 	d.mu.Lock()
-	d.budget.charge(s.namespaces, cost, time.Now())
-	d.listing[s.lane] = false
+	d.budget.chargeListing(s.namespaces, cost, time.Now())
+	d.laneBusy[s.lane] = false
 	d.mu.Unlock()
 
-	d.finish(ctx, s)
+	d.finishSweep(ctx, s)
 }
 
-// awaitTimer returns false if ctx ends first.
-func (d *Drainer) awaitTimer(ctx context.Context) bool {
+// awaitDeadline returns false if ctx ends first.
+func (d *Drainer) awaitDeadline(ctx context.Context) bool {
 	for {
 		d.mu.Lock()
-		next := d.drains.NextDeadline()
+		next := d.timers.NextDeadline()
 		d.mu.Unlock()
 		var expired <-chan time.Time
 		if !next.IsZero() {
@@ -78,7 +78,7 @@ func (d *Drainer) awaitTimer(ctx context.Context) bool {
 			return false
 		case <-expired:
 			return true
-		case <-d.changed:
+		case <-d.deadlineChanged:
 		}
 	}
 }
@@ -88,15 +88,15 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	if d.listing[l] {
+	if d.laneBusy[l] {
 		return nil
 	}
 
 	now := time.Now()
-	s := &sweep{lane: l, cutoff: now.Add(-gather), namespaces: map[string]bool{}, node: d.drains.Snapshot().Node}
+	s := &sweep{lane: l, cutoff: now.Add(-batchDelay), namespaces: map[string]bool{}, node: d.timers.Snapshot().Node}
 	postponed := false
-	s.services = d.drains.DueServices(s.cutoff, d.held, func(namespace string) bool {
-		if d.sweeping[namespace] || d.budget.laneOf(namespace, now) != l || !d.budget.allows(namespace, now) {
+	s.services = d.timers.DueServices(s.cutoff, d.isHeld, func(namespace string) bool {
+		if d.sweepingNamespaces[namespace] || d.budget.laneOf(namespace, now) != l || !d.budget.allowsListing(namespace, now) {
 			postponed = true
 			return false
 		}
@@ -105,19 +105,19 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 	})
 
 	if len(s.services) > 0 {
-		d.listing[l] = true
-		maps.Copy(d.sweeping, s.namespaces)
+		d.laneBusy[l] = true
+		maps.Copy(d.sweepingNamespaces, s.namespaces)
 		return s
 	}
 
 	if !postponed {
-		d.drains.MarkSwept(nil, s.cutoff) // the timer was stopped; this finds the next one
+		d.timers.MarkSwept(nil, s.cutoff) // the timer was stopped; this finds the next one
 	}
 	return nil
 }
 
-// list lists each Table once.
-func (d *Drainer) list(s *sweep) {
+// listConnections lists each Table once.
+func (d *Drainer) listConnections(s *sweep) {
 	for _, t := range d.cfg.Tables {
 		var found []model.Connection
 		err := t.List(s.services, s.node, func(c model.Connection) {
@@ -127,7 +127,7 @@ func (d *Drainer) list(s *sweep) {
 				s.inherited = append(s.inherited, c)
 			}
 		})
-		s.found = append(s.found, found)
+		s.dueByTable = append(s.dueByTable, found)
 		s.err = errors.Join(s.err, err)
 	}
 }
@@ -135,40 +135,40 @@ func (d *Drainer) list(s *sweep) {
 func (d *Drainer) predatesService(c model.Connection) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.cfg.Inherited != nil && d.drains.PredatesService(c)
+	return d.cfg.Inherited != nil && d.timers.PredatesService(c)
 }
 
-// finish acts on the lists of a sweep. Afterwards, its namespaces may cause the next one.
-func (d *Drainer) finish(ctx context.Context, s *sweep) {
+// finishSweep acts on the lists of a sweep. Afterwards, its namespaces may cause the next one.
+func (d *Drainer) finishSweep(ctx context.Context, s *sweep) {
 	if !d.awaitRound(ctx) {
 		return
 	}
 
 	d.mu.Lock()
-	held := d.held
+	held := d.isHeld
 	d.mu.Unlock()
 	maps.DeleteFunc(s.services, func(name model.ServiceName, _ *model.Service) bool { return held(name) })
 
 	err := s.err
 	for i, t := range d.cfg.Tables {
-		err = errors.Join(err, d.end(t, s.found[i], s))
+		err = errors.Join(err, d.closeDue(t, s.dueByTable[i], s))
 	}
 
 	d.recordInherited(s)
 	if err != nil {
 		d.cfg.Log.Warn("cannot end the connections to backends that are gone; trying again", "error", err)
-		_ = wake.Sleep(ctx, retry)
+		_ = wake.Sleep(ctx, retryDelay)
 	}
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
 	if err == nil {
-		d.drains.MarkSwept(s.services, s.cutoff)
+		d.timers.MarkSwept(s.services, s.cutoff)
 	}
 
 	for namespace := range s.namespaces {
-		delete(d.sweeping, namespace)
+		delete(d.sweepingNamespaces, namespace)
 	}
 }
 
@@ -176,7 +176,7 @@ func (d *Drainer) finish(ctx context.Context, s *sweep) {
 // like one that is long gone. It returns false if ctx ends first.
 func (d *Drainer) awaitRound(ctx context.Context) bool {
 	d.mu.Lock()
-	round := d.round
+	round := d.roundPublished
 	d.mu.Unlock()
 	if round != nil {
 		select {
@@ -187,8 +187,8 @@ func (d *Drainer) awaitRound(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// end ends the connections that are still due.
-func (d *Drainer) end(t ConnTable, found []model.Connection, s *sweep) error {
+// closeDue ends the connections that are still due.
+func (d *Drainer) closeDue(t ConnTable, found []model.Connection, s *sweep) error {
 	var due []model.Connection
 	endings := map[model.Connection]model.ScheduledClose{}
 	for _, c := range found {
@@ -207,7 +207,7 @@ func (d *Drainer) end(t ConnTable, found []model.Connection, s *sweep) error {
 			d.logFailure(some, failure)
 			return
 		}
-		d.record(some, endings)
+		d.recordClosed(some, endings)
 	})
 }
 

@@ -33,17 +33,17 @@ func (s BGPSession) PeerLacksFamily() bool {
 func (b *Board) SetBGPSessionSource(node string, sessions func() []BGPSession) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.sessions == nil {
-		b.sessions = map[string]func() []BGPSession{}
+	if b.sessionSources == nil {
+		b.sessionSources = map[string]func() []BGPSession{}
 	}
-	b.sessions[node] = sessions
+	b.sessionSources[node] = sessions
 }
 
 // BGPSessions returns the BGP sessions of all nodes, sorted by node and peer.
 func (b *Board) BGPSessions() (all []BGPSession) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, sessions := range b.sessions {
+	for _, sessions := range b.sessionSources {
 		all = append(all, sessions()...)
 	}
 	slices.SortFunc(all, func(x, y BGPSession) int {

@@ -17,18 +17,18 @@ type Observation struct {
 func (b *Board) SetFindings(observer string, findings ...Observation) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.findings == nil {
-		b.findings = map[string][]Observation{}
+	if b.findingsByObserver == nil {
+		b.findingsByObserver = map[string][]Observation{}
 	}
-	b.findings[observer] = slices.Clone(findings)
+	b.findingsByObserver[observer] = slices.Clone(findings)
 }
 
 // Findings returns the current findings, sorted by observer.
-func (b *Board) Findings() (all []Observation) {
+func (b *Board) Findings() (findings []Observation) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, observer := range slices.Sorted(maps.Keys(b.findings)) {
-		all = append(all, b.findings[observer]...)
+	for _, observer := range slices.Sorted(maps.Keys(b.findingsByObserver)) {
+		findings = append(findings, b.findingsByObserver[observer]...)
 	}
-	return all
+	return findings
 }

@@ -14,20 +14,20 @@ var (
 )
 
 // Collector exports the entries of one node as metrics.
-func (b *Board) Collector(node string) prometheus.Collector { return collector{b, node} }
+func (b *Board) Collector(node string) prometheus.Collector { return nodeCollector{b, node} }
 
-type collector struct {
+type nodeCollector struct {
 	board *Board
 	node  string
 }
 
-func (collector) Describe(out chan<- *prometheus.Desc) {
+func (nodeCollector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{appliedDesc, seenDesc, failingDesc, sinceDesc} {
 		out <- d
 	}
 }
 
-func (c collector) Collect(out chan<- prometheus.Metric) {
+func (c nodeCollector) Collect(out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, component string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, component)
 	}

@@ -30,20 +30,20 @@ type Entry struct {
 
 // Board holds the Entries. The zero value is ready. It is safe for concurrent use.
 type Board struct {
-	mu      sync.Mutex
-	entries map[key]*Entry
-	newest  uint64        // newest published revision
-	changed chan struct{} // closed and replaced by every report; nil while no Wait is running
+	mu             sync.Mutex
+	entries        map[entryKey]*Entry
+	latestRevision uint64        // newest published revision
+	changed        chan struct{} // closed and replaced by every report; nil while no Wait is running
 
-	findings map[string][]Observation       // by observer
-	sessions map[string]func() []BGPSession // by node
+	findingsByObserver map[string][]Observation       // by observer
+	sessionSources     map[string]func() []BGPSession // by node
 }
 
-type key struct{ node, component string }
+type entryKey struct{ node, component string }
 
 // Report records an attempt to apply a revision. A nil err means that it succeeded.
 func (b *Board) Report(node, component string, revision uint64, err error) {
-	b.edit(node, component, func(e *Entry) {
+	b.updateEntry(node, component, func(e *Entry) {
 		e.Seen = revision
 		switch {
 		case err == nil && (e.Applied != revision || e.Error != "" || e.Since.IsZero()):
@@ -58,7 +58,7 @@ func (b *Board) Report(node, component string, revision uint64, err error) {
 			e.Error = err.Error()
 			e.Failures++
 		}
-		e.judge(b.newest)
+		e.updateBehindSince(b.latestRevision)
 	})
 }
 
@@ -66,13 +66,13 @@ func (b *Board) Report(node, component string, revision uint64, err error) {
 func (b *Board) Publish(revision uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.newest = revision
+	b.latestRevision = revision
 	for _, e := range b.entries {
-		e.judge(revision)
+		e.updateBehindSince(revision)
 	}
 }
 
-func (e *Entry) judge(newest uint64) {
+func (e *Entry) updateBehindSince(newest uint64) {
 	switch {
 	case e.Applied >= newest:
 		e.BehindSince = time.Time{}
@@ -83,18 +83,18 @@ func (e *Entry) judge(newest uint64) {
 
 // SetNote sets the Note of a component's Entry; an empty text removes it.
 func (b *Board) SetNote(node, component, text string) {
-	b.edit(node, component, func(e *Entry) { e.Note = text })
+	b.updateEntry(node, component, func(e *Entry) { e.Note = text })
 }
 
-func (b *Board) edit(node, component string, f func(*Entry)) {
+func (b *Board) updateEntry(node, component string, f func(*Entry)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	if b.entries == nil {
-		b.entries = map[key]*Entry{}
+		b.entries = map[entryKey]*Entry{}
 	}
 
-	k := key{node, component}
+	k := entryKey{node, component}
 	e := b.entries[k]
 	if e == nil {
 		e = &Entry{Node: node, Component: component}
@@ -112,10 +112,10 @@ func (b *Board) edit(node, component string, f func(*Entry)) {
 func (b *Board) Entries() []Entry {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.list()
+	return b.sortedEntriesLocked()
 }
 
-func (b *Board) list() []Entry {
+func (b *Board) sortedEntriesLocked() []Entry {
 	out := make([]Entry, 0, len(b.entries))
 	for _, e := range b.entries {
 		out = append(out, *e)
@@ -130,7 +130,7 @@ func (b *Board) list() []Entry {
 func (b *Board) Wait(ctx context.Context, done func([]Entry) bool) error {
 	for {
 		b.mu.Lock()
-		entries := b.list()
+		entries := b.sortedEntriesLocked()
 		if b.changed == nil {
 			b.changed = make(chan struct{})
 		}
