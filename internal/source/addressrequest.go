@@ -13,44 +13,44 @@ import (
 	"minato/internal/source/annotation"
 )
 
-// annotationPrefixes are those of MetalLB's annotations: the present one, and the one before it.
-var annotationPrefixes = []string{"metallb.io/", "metallb.universe.tf/"}
+// metalLBPrefixes are those of MetalLB's annotations: the present one, and the one before it.
+var metalLBPrefixes = []string{"metallb.io/", "metallb.universe.tf/"}
 
-func metalLBAnnotation(o *corev1.Service, name string) string {
-	for _, prefix := range annotationPrefixes {
-		if v, ok := o.Annotations[prefix+name]; ok {
+func metalLBAnnotation(svc *corev1.Service, name string) string {
+	for _, prefix := range metalLBPrefixes {
+		if v, ok := svc.Annotations[prefix+name]; ok {
 			return strings.TrimSpace(v)
 		}
 	}
 	return ""
 }
 
-// addressRequest reads which load balancer address a Service asks for.
-func addressRequest(o *corev1.Service, own annotation.Values, w *model.Warnings) model.AddressRequest {
-	if o.Spec.Type != corev1.ServiceTypeLoadBalancer {
+// parseAddressRequest reads which load balancer address a Service asks for.
+func parseAddressRequest(svc *corev1.Service, annotations annotation.Values, warnings *model.Warnings) model.AddressRequest {
+	if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return model.AddressRequest{}
 	}
 
-	r := model.AddressRequest{
-		Pool:               metalLBAnnotation(o, "address-pool"),
-		SharingKey:         metalLBAnnotation(o, "allow-shared-ip"),
-		PreferLast:         own.Enabled(model.LastAddressAnnotation),
-		Class:              ptr.Deref(o.Spec.LoadBalancerClass, ""),
-		Labels:             o.Labels,
-		IgnoredAnnotations: unreadAnnotations(o),
-		StatusAuthor:       statusAuthor(o),
-		LastResort:         own.Enabled(model.LastResortAnnotation),
+	request := model.AddressRequest{
+		Pool:               metalLBAnnotation(svc, "address-pool"),
+		SharingKey:         metalLBAnnotation(svc, "allow-shared-ip"),
+		PreferLast:         annotations.Enabled(model.LastAddressAnnotation),
+		Class:              ptr.Deref(svc.Spec.LoadBalancerClass, ""),
+		Labels:             svc.Labels,
+		IgnoredAnnotations: findIgnoredAnnotations(svc),
+		StatusAuthor:       detectStatusAuthor(svc),
+		LastResort:         annotations.Enabled(model.LastResortAnnotation),
 	}
 
-	r.Addrs, r.Problem = askedAddrs(o.Spec.LoadBalancerIP, metalLBAnnotation(o, "loadBalancerIPs"))
-	if r.Problem != "" {
-		w.Addf("%s", r.Problem)
+	request.Addrs, request.Problem = parseRequestedAddrs(svc.Spec.LoadBalancerIP, metalLBAnnotation(svc, "loadBalancerIPs"))
+	if request.Problem != "" {
+		warnings.Addf("%s", request.Problem)
 	}
-	return r
+	return request
 }
 
-// knownAnnotations are MetalLB's annotations of a Service. MetalLB writes the last one itself.
-var knownAnnotations = []string{"address-pool", "allow-shared-ip", "loadBalancerIPs", "ip-allocated-from-pool"}
+// metalLBAnnotationNames are MetalLB's annotations of a Service. MetalLB writes the last one itself.
+var metalLBAnnotationNames = []string{"address-pool", "allow-shared-ip", "loadBalancerIPs", "ip-allocated-from-pool"}
 
 // foreignAnnotations ask kube-vip and Cilium for addresses. Each comes with MetalLB's name for it.
 var foreignAnnotations = [][2]string{
@@ -61,40 +61,40 @@ var foreignAnnotations = [][2]string{
 	{"io.cilium/lb-ipam-sharing-key", "allow-shared-ip"},
 }
 
-// unreadAnnotations warns of the annotations that look like settings, but that MetalLB and kube-proxy ignore too.
-func unreadAnnotations(o *corev1.Service) model.Findings {
-	var w model.Warnings
+// findIgnoredAnnotations warns of the annotations that look like settings, but that MetalLB and kube-proxy ignore too.
+func findIgnoredAnnotations(svc *corev1.Service) model.Findings {
+	var warnings model.Warnings
 	for _, a := range foreignAnnotations {
-		if value := strings.TrimSpace(o.Annotations[a[0]]); value != "" && value != metalLBAnnotation(o, a[1]) {
-			w.Add(model.ForeignAnnotation.Findingf("minato does not read annotation %s; use %s%s", a[0],
-				annotationPrefixes[0], a[1]))
+		if value := strings.TrimSpace(svc.Annotations[a[0]]); value != "" && value != metalLBAnnotation(svc, a[1]) {
+			warnings.Add(model.ForeignAnnotation.Findingf("minato does not read annotation %s; use %s%s", a[0],
+				metalLBPrefixes[0], a[1]))
 		}
 	}
 
 	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
-	if o.Annotations[ranges] != "" && len(o.Spec.LoadBalancerSourceRanges) == 0 {
-		w.Add(model.SettingIgnored.Sharedf("minato keeps no client out because of annotation %s; use "+
+	if svc.Annotations[ranges] != "" && len(svc.Spec.LoadBalancerSourceRanges) == 0 {
+		warnings.Add(model.SettingIgnored.Sharedf("minato keeps no client out because of annotation %s; use "+
 			"spec.loadBalancerSourceRanges", ranges))
 	}
 
 	var unknown []string
-	for key := range o.Annotations {
-		for _, prefix := range annotationPrefixes {
-			if name, ok := strings.CutPrefix(key, prefix); ok && !slices.Contains(knownAnnotations, name) {
+	for key := range svc.Annotations {
+		for _, prefix := range metalLBPrefixes {
+			if name, ok := strings.CutPrefix(key, prefix); ok && !slices.Contains(metalLBAnnotationNames, name) {
 				unknown = append(unknown, key)
 			}
 		}
 	}
 
 	if len(unknown) > 0 {
-		w.Add(model.SettingIgnored.Sharedf("annotation %s has no effect; MetalLB's annotations are %s", slices.Min(unknown),
-			strings.Join(knownAnnotations[:3], ", ")))
+		warnings.Add(model.SettingIgnored.Sharedf("annotation %s has no effect; MetalLB's annotations are %s", slices.Min(unknown),
+			strings.Join(metalLBAnnotationNames[:3], ", ")))
 	}
-	return w.All()
+	return warnings.All()
 }
 
-// askedAddrs reads the addresses in the field loadBalancerIP and in the annotation loadBalancerIPs.
-func askedAddrs(field, list string) (addrs []netip.Addr, problem string) {
+// parseRequestedAddrs reads the addresses in the field loadBalancerIP and in the annotation loadBalancerIPs.
+func parseRequestedAddrs(field, list string) (addrs []netip.Addr, problem string) {
 	if list == "" && field == "" {
 		return nil, ""
 	}

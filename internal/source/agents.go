@@ -6,38 +6,38 @@ import (
 	"minato/internal/model"
 )
 
-// agents follows the endpoints of the agents' Service. During a rolling update, a node has two of them.
-type agents struct {
-	slices []*SliceObject // that are counted
-	nodes  int            // how many of Policy.AgentNodes are counted
-	live   map[string]int // backends by node
+// agentTracker follows the endpoints of the agents' Service. During a rolling update, a node has two of them.
+type agentTracker struct {
+	slices         []*SliceObject // that are counted
+	numStaticNodes int            // how many of Policy.AgentNodes are counted
+	liveByNode     map[string]int // backends by node
 }
 
 // commitAgents writes the nodes whose agent has come or gone. It reads only the slices that have changed.
-func (w *world) commitAgents(e *model.Editor) {
+func (j *joiner) commitAgents(e *model.Editor) {
 	var now []*SliceObject
-	if r := w.services[w.Restrictions.AgentService]; r != nil && r.object != nil { // slices without it go one by one
+	if r := j.services[j.Restrictions.AgentService]; r != nil && r.object != nil { // slices without it go one by one
 		now = r.slices
 	}
-	if slices.Equal(now, w.agents.slices) && w.agents.nodes == len(w.Restrictions.AgentNodes) {
+	if slices.Equal(now, j.agents.slices) && j.agents.numStaticNodes == len(j.Restrictions.AgentNodes) {
 		return
 	}
 
 	change := map[string]int{}
-	for _, node := range w.Restrictions.AgentNodes[w.agents.nodes:] {
+	for _, node := range j.Restrictions.AgentNodes[j.agents.numStaticNodes:] {
 		change[node]++
 	}
 
-	countAgents(change, w.agents.slices, now, -1)
-	countAgents(change, now, w.agents.slices, +1)
+	countAgents(change, j.agents.slices, now, -1)
+	countAgents(change, now, j.agents.slices, +1)
 	for node, by := range change {
 		if by == 0 {
 			continue
 		}
-		count(w.agents.live, node, by)
-		e.SetAgent(node, w.agents.live[node] > 0)
+		addCount(j.agents.liveByNode, node, by)
+		e.SetAgent(node, j.agents.liveByNode[node] > 0)
 	}
-	w.agents.slices, w.agents.nodes = slices.Clone(now), len(w.Restrictions.AgentNodes)
+	j.agents.slices, j.agents.numStaticNodes = slices.Clone(now), len(j.Restrictions.AgentNodes)
 }
 
 // countAgents adds step for each live agent in the slices that are not among others. An agent that terminates counts

@@ -56,15 +56,15 @@ type Builder struct {
 
 	subscribers subscribers
 
-	mu     sync.Mutex // guards all below
-	world  world
-	joined *model.Snapshot // what world has written: the newest snapshot, but with the parts that are held
-	held   held
+	mu         sync.Mutex // guards all below
+	joiner     joiner
+	joined     *model.Snapshot // what world has written: the newest snapshot, but with the parts that are held
+	quarantine quarantine
 }
 
 // NewBuilder makes a Builder without objects.
 func NewBuilder() *Builder {
-	b := &Builder{world: newWorld(), joined: model.EmptySnapshot(), held: held{}}
+	b := &Builder{joiner: newJoiner(), joined: model.EmptySnapshot(), quarantine: quarantine{}}
 	b.current.Store(b.joined)
 	return b
 }
@@ -74,27 +74,27 @@ func (b *Builder) Update(edit func(*Batch)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	edit(&b.world.Batch)
-	if !b.world.complete() {
+	edit(&b.joiner.Batch)
+	if !b.joiner.hasInitialLists() {
 		return
 	}
 
 	last := b.joined
-	b.joined = b.world.next(last)
+	b.joined = b.joiner.nextSnapshot(last)
 	switch {
 	case b.joined.SameContent(last):
 		b.publish(b.Current())
-	case len(b.held) == 0:
+	case len(b.quarantine) == 0:
 		b.publish(b.joined)
 	default:
-		b.publish(b.held.follow(b.Current(), last, b.joined))
+		b.publish(b.quarantine.applyFallbacks(b.Current(), last, b.joined))
 	}
 }
 
 // publish makes the content of s the next revision, if it differs from the present one. The mutex is held.
 func (b *Builder) publish(s *model.Snapshot) {
-	aside := b.world.setAside()
-	for _, h := range b.held {
+	aside := b.joiner.quarantinedObjects()
+	for _, h := range b.quarantine {
 		aside = append(aside, h.objects...)
 	}
 	last := b.Current()
@@ -104,7 +104,7 @@ func (b *Builder) publish(s *model.Snapshot) {
 	}
 	next.Revision = last.Revision + 1
 	b.current.Store(next)
-	b.subscribers.notify()
+	b.subscribers.notifyAll()
 }
 
 // Current is the newest snapshot. It is empty and not Complete until every kind of object was read once.
@@ -112,4 +112,6 @@ func (b *Builder) Current() *model.Snapshot { return b.current.Load() }
 
 // Subscribe returns a channel that has a value whenever Current has changed since the last receive. A slow reader may
 // miss revisions, but never the newest, and delays nobody. The channel is never closed; cancel ends the subscription.
-func (b *Builder) Subscribe() (changed <-chan struct{}, cancel func()) { return b.subscribers.add(b) }
+func (b *Builder) Subscribe() (changed <-chan struct{}, cancel func()) {
+	return b.subscribers.subscribe(b)
+}

@@ -19,41 +19,41 @@ type SecretObject struct {
 	Certificate *model.Certificate
 	Problem     string
 
-	cas, revoked []byte // its keys ca.crt and ca.crl
-	// authorities parses them when an Ingress first asks, because few are ever used. It is nil without a Secret.
-	authorities func() (*model.CABundle, error)
+	caPEM, crlPEM []byte // its keys ca.crt and ca.crl
+	// loadCABundle parses them when an Ingress first asks, because few are ever used. It is nil without a Secret.
+	loadCABundle func() (*model.CABundle, error)
 }
 
 // ConvertTLSSecret converts an API object; ok is false if its type is not kubernetes.io/tls.
-func ConvertTLSSecret(o *corev1.Secret) (out *SecretObject, ok bool) {
-	if o.Type != corev1.SecretTypeTLS {
+func ConvertTLSSecret(secret *corev1.Secret) (out *SecretObject, ok bool) {
+	if secret.Type != corev1.SecretTypeTLS {
 		return nil, false
 	}
-	return ConvertNamedSecret(o), true
+	return ConvertNamedSecret(secret), true
 }
 
-const missingSecret, missingConfigMap = "there is no such Secret", "there is no such ConfigMap"
+const reasonNoSecret, reasonNoConfigMap = "there is no such Secret", "there is no such ConfigMap"
 
-// whyMissing returns the API's refusal, if there is one.
-func whyMissing(refused error, otherwise string) string {
-	if refused != nil {
-		return refused.Error()
+// missingReason returns the API's refusal, if there is one.
+func missingReason(readErr error, otherwise string) string {
+	if readErr != nil {
+		return readErr.Error()
 	}
 	return otherwise
 }
 
 // MissingSecret stands for a Secret that does not exist, or that minato may not read. Then refused is the API's answer.
-func MissingSecret(name model.ObjectName, refused error) *SecretObject {
-	return &SecretObject{Name: name, Problem: whyMissing(refused, missingSecret)}
+func MissingSecret(name model.ObjectName, readErr error) *SecretObject {
+	return &SecretObject{Name: name, Problem: missingReason(readErr, reasonNoSecret)}
 }
 
 // ConvertNamedSecret converts a Secret of any type, as ingress-nginx does. It is pure. Only the certificate holds the
 // key, and no error text contains any part of it.
-func ConvertNamedSecret(o *corev1.Secret) *SecretObject {
-	out := &SecretObject{Name: model.NameOf(o), cas: withoutBOMs(o.Data["ca.crt"]), revoked: withoutBOMs(o.Data["ca.crl"])}
-	out.authorities = sync.OnceValues(out.readAuthorities)
-	cert := withoutBOMs(o.Data[corev1.TLSCertKey])
-	key := withoutBOMs(o.Data[corev1.TLSPrivateKeyKey])
+func ConvertNamedSecret(secret *corev1.Secret) *SecretObject {
+	out := &SecretObject{Name: model.NameOf(secret), caPEM: stripBOMs(secret.Data["ca.crt"]), crlPEM: stripBOMs(secret.Data["ca.crl"])}
+	out.loadCABundle = sync.OnceValues(out.parseCABundle)
+	cert := stripBOMs(secret.Data[corev1.TLSCertKey])
+	key := stripBOMs(secret.Data[corev1.TLSPrivateKeyKey])
 	switch {
 	case len(bytes.TrimSpace(cert)) == 0:
 		out.Problem = "its tls.crt is empty"
@@ -78,17 +78,17 @@ func ConvertNamedSecret(o *corev1.Secret) *SecretObject {
 	return out
 }
 
-// withoutBOMs removes the byte order marks of the files that a PEM text was joined from. Package pem skips a block
+// stripBOMs removes the byte order marks of the files that a PEM text was joined from. Package pem skips a block
 // after one without an error, so a chain would lose a certificate.
-func withoutBOMs(text []byte) []byte { return bytes.ReplaceAll(text, []byte("\ufeff"), nil) }
+func stripBOMs(text []byte) []byte { return bytes.ReplaceAll(text, []byte("\ufeff"), nil) }
 
 // equal compares two Secrets. Equal chains have the same key, because the leaf certificate contains its public half.
-func (s *SecretObject) equal(o *SecretObject) bool {
-	if s.Problem != o.Problem || (s.Certificate == nil) != (o.Certificate == nil) ||
-		!bytes.Equal(s.cas, o.cas) || !bytes.Equal(s.revoked, o.revoked) {
+func (s *SecretObject) equal(other *SecretObject) bool {
+	if s.Problem != other.Problem || (s.Certificate == nil) != (other.Certificate == nil) ||
+		!bytes.Equal(s.caPEM, other.caPEM) || !bytes.Equal(s.crlPEM, other.crlPEM) {
 		return false
 	}
-	return s.Certificate == nil || slices.EqualFunc(s.Certificate.Chain, o.Certificate.Chain, bytes.Equal)
+	return s.Certificate == nil || slices.EqualFunc(s.Certificate.Chain, other.Certificate.Chain, bytes.Equal)
 }
 
 // IngressClassObject is an IngressClass.
@@ -99,17 +99,17 @@ type IngressClassObject struct {
 	controller string
 	parameters model.ObjectRef // zero: it has none
 	// The Helm release of its controller; empty if it is not known.
-	namespace, instance string
+	releaseNamespace, releaseName string
 }
 
 // ConvertIngressClass converts an API object. It is pure.
-func ConvertIngressClass(o *networkingv1.IngressClass) *IngressClassObject {
+func ConvertIngressClass(class *networkingv1.IngressClass) *IngressClassObject {
 	return &IngressClassObject{
-		Name:       o.Name,
-		Served:     o.Spec.Controller == ingress.ControllerName,
-		parameters: ClassParametersRef(o),
-		controller: o.Spec.Controller,
-		namespace:  o.Annotations[annotationNamespace],
-		instance:   o.Labels[labelInstance],
+		Name:             class.Name,
+		Served:           class.Spec.Controller == ingress.ControllerName,
+		parameters:       ClassParametersRef(class),
+		controller:       class.Spec.Controller,
+		releaseNamespace: class.Annotations[helmNamespaceAnnotation],
+		releaseName:      class.Labels[helmInstanceLabel],
 	}
 }

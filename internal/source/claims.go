@@ -14,43 +14,43 @@ type claim struct {
 	protocol model.Protocol
 }
 
-// claims records which Service holds each frontend address. When several Services claim one, it goes to the Service
-// whose ClusterIP it is, then to one whose load balancer address it is, because anybody can write externalIPs.
+// claimTable records which Service holds each frontend address. When several Services claim one, it goes to the Service
+// whose ClusterIP it is, then to one whose load balancer address it is, because anybody can write parseExternalIPs.
 // Otherwise it goes to the oldest, by creation time and then by name. The order in which they become known does not
 // matter. When the holder goes, the next Service gets the address. No Service gets an address of the cluster itself.
 // A NodePort is one claim for all nodes; overlap.go settles it against claims on the address of a single node.
-type claims struct {
-	holder map[claim]*record
-	rivals map[claim][]*record // other Services that claim the address, in order; absent where there are none
-	system map[claim]string    // the part of the cluster that uses the address
+type claimTable struct {
+	holders      map[claim]*serviceRecord
+	contenders   map[claim][]*serviceRecord // other Services that claim the address, in order; absent where there are none
+	systemOwners map[claim]string           // the part of the cluster that uses the address
 	// overlaps has the claims on a node's address for which another claim, a NodePort, has the same port.
 	overlaps map[claim]struct{}
 
-	touched   map[*record]struct{} // their held frontends may have changed since settled
-	contested bool                 // rivals changed since settled
+	dirtyServices    map[*serviceRecord]struct{} // their held frontends may have changed since settled
+	conflictsChanged bool                        // rivals changed since settled
 }
 
-func newClaims() claims {
-	return claims{
-		holder:   map[claim]*record{},
-		rivals:   map[claim][]*record{},
-		overlaps: map[claim]struct{}{},
-		touched:  map[*record]struct{}{},
+func newClaimTable() claimTable {
+	return claimTable{
+		holders:       map[claim]*serviceRecord{},
+		contenders:    map[claim][]*serviceRecord{},
+		overlaps:      map[claim]struct{}{},
+		dirtyServices: map[*serviceRecord]struct{}{},
 	}
 }
 
-// order compares two Services that want an address.
-func (k claim) order(a, b *record) int {
-	return cmp.Or(-model.CompareBool(k.isClusterIP(a), k.isClusterIP(b)),
-		-cmp.Compare(k.allocation(a), k.allocation(b)),
+// comparePriority compares two Services that want an address.
+func (c claim) comparePriority(a, b *serviceRecord) int {
+	return cmp.Or(-model.CompareBool(c.isClusterIP(a), c.isClusterIP(b)),
+		-cmp.Compare(c.allocationRank(a), c.allocationRank(b)),
 		a.object.CompareAge(&b.object.Service))
 }
 
-// allocation ranks a Service by whether the address is in its load balancer status. A status that minato leaves to a
+// allocationRank ranks a Service by whether the address is in its load balancer status. A status that minato leaves to a
 // cloud controller ranks lower: its Service can change its ports without being moved to another address.
-func (k claim) allocation(r *record) int {
+func (c claim) allocationRank(r *serviceRecord) int {
 	switch {
-	case !slices.Contains(r.object.LoadBalancerAddrs, k.addr.Addr()):
+	case !slices.Contains(r.object.LoadBalancerAddrs, c.addr.Addr()):
 		return 0
 	case r.object.LoadBalancer.StatusAuthor == model.AuthorCloud:
 		return 1
@@ -58,87 +58,87 @@ func (k claim) allocation(r *record) int {
 	return 2
 }
 
-func (k claim) isClusterIP(r *record) bool {
-	return slices.Contains(r.object.ClusterIPs, k.addr.Addr())
+func (c claim) isClusterIP(r *serviceRecord) bool {
+	return slices.Contains(r.object.ClusterIPs, c.addr.Addr())
 }
 
-// reserve replaces the addresses that belong to the cluster itself.
-func (c *claims) reserve(next map[claim]string) {
-	for _, all := range []map[claim]string{c.system, next} {
+// setSystemOwners replaces the addresses that belong to the cluster itself.
+func (t *claimTable) setSystemOwners(next map[claim]string) {
+	for _, all := range []map[claim]string{t.systemOwners, next} {
 		for k := range all {
-			if h := c.holder[k]; h != nil && c.system[k] != next[k] {
-				c.touched[h] = struct{}{}
-				c.contested = true
+			if h := t.holders[k]; h != nil && t.systemOwners[k] != next[k] {
+				t.dirtyServices[h] = struct{}{}
+				t.conflictsChanged = true
 			}
 		}
 	}
-	c.system = next
+	t.systemOwners = next
 }
 
-func (c *claims) add(r *record) {
-	c.touched[r] = struct{}{}
+func (t *claimTable) addService(r *serviceRecord) {
+	t.dirtyServices[r] = struct{}{}
 	for _, f := range r.object.Frontends {
 		k := claim{f.Addr, f.Protocol}
-		c.contested = c.contested || c.system[k] != ""
-		h := c.holder[k]
+		t.conflictsChanged = t.conflictsChanged || t.systemOwners[k] != ""
+		h := t.holders[k]
 		if h == nil {
-			c.holder[k] = r
+			t.holders[k] = r
 			continue
 		}
 
 		loser := r
-		if k.order(r, h) < 0 {
-			c.holder[k], loser = r, h
+		if k.comparePriority(r, h) < 0 {
+			t.holders[k], loser = r, h
 		}
 
-		i, _ := slices.BinarySearchFunc(c.rivals[k], loser, k.order)
-		c.rivals[k] = slices.Insert(c.rivals[k], i, loser)
-		c.touched[loser] = struct{}{}
-		c.contested = true
+		i, _ := slices.BinarySearchFunc(t.contenders[k], loser, k.comparePriority)
+		t.contenders[k] = slices.Insert(t.contenders[k], i, loser)
+		t.dirtyServices[loser] = struct{}{}
+		t.conflictsChanged = true
 	}
 }
 
-// remove removes every claim of r. It must be called before r.object changes, because that decides the order.
-func (c *claims) remove(r *record) {
+// removeService removes every claim of r. It must be called before r.object changes, because that decides the order.
+func (t *claimTable) removeService(r *serviceRecord) {
 	for _, f := range r.object.Frontends {
 		k := claim{f.Addr, f.Protocol}
-		c.contested = c.contested || c.system[k] != ""
-		waiting := c.rivals[k]
+		t.conflictsChanged = t.conflictsChanged || t.systemOwners[k] != ""
+		waiting := t.contenders[k]
 		switch {
-		case c.holder[k] != r:
+		case t.holders[k] != r:
 			i := slices.Index(waiting, r)
 			waiting = slices.Delete(waiting, i, i+1)
 		case len(waiting) == 0:
-			delete(c.holder, k)
+			delete(t.holders, k)
 			continue
 		default:
-			c.holder[k] = waiting[0]
-			c.touched[waiting[0]] = struct{}{}
+			t.holders[k] = waiting[0]
+			t.dirtyServices[waiting[0]] = struct{}{}
 			waiting = slices.Delete(waiting, 0, 1)
 		}
 
-		c.contested = true
-		c.rivals[k] = waiting
+		t.conflictsChanged = true
+		t.contenders[k] = waiting
 		if len(waiting) == 0 {
-			delete(c.rivals, k)
+			delete(t.contenders, k)
 		}
 	}
 }
 
-// owner is the part of the cluster that uses the address, empty where a Service may have it. A ClusterIP always belongs
+// systemOwner is the part of the cluster that uses the address, empty where a Service may have it. A ClusterIP always belongs
 // to its Service, because agents that reach the API at the ClusterIP of Service kubernetes need the translation.
-func (c *claims) owner(k claim) string {
-	if h := c.holder[k]; h != nil && k.isClusterIP(h) {
+func (t *claimTable) systemOwner(k claim) string {
+	if h := t.holders[k]; h != nil && k.isClusterIP(h) {
 		return ""
 	}
-	return c.system[k]
+	return t.systemOwners[k]
 }
 
-// held is the frontends of r that neither another Service nor the cluster itself holds.
-func (c *claims) held(r *record) []model.Frontend {
+// heldFrontends is the frontends of r that neither another Service nor the cluster itself holds.
+func (t *claimTable) heldFrontends(r *serviceRecord) []model.Frontend {
 	lost := func(f model.Frontend) bool {
 		k := claim{f.Addr, f.Protocol}
-		return c.holder[k] != r || c.owner(k) != "" || c.losesToNodePort(k)
+		return t.holders[k] != r || t.systemOwner(k) != "" || t.losesToNodePort(k)
 	}
 	if !slices.ContainsFunc(r.object.Frontends, lost) {
 		return r.object.Frontends
@@ -146,36 +146,36 @@ func (c *claims) held(r *record) []model.Frontend {
 	return slices.DeleteFunc(slices.Clone(r.object.Frontends), lost)
 }
 
-func (c *claims) conflicts() []model.Conflict {
-	all := c.overlapConflicts()
-	for k, waiting := range c.rivals {
-		if c.owner(k) != "" || c.losesToNodePort(k) {
+func (t *claimTable) listConflicts() []model.Conflict {
+	conflicts := t.overlapConflicts()
+	for k, waiting := range t.contenders {
+		if t.systemOwner(k) != "" || t.losesToNodePort(k) {
 			continue
 		}
 		for _, r := range waiting {
-			all = append(all, model.Conflict{
+			conflicts = append(conflicts, model.Conflict{
 				Addr:      k.addr,
 				Protocol:  k.protocol,
-				Winner:    c.holder[k].name,
+				Winner:    t.holders[k].name,
 				Loser:     r.name,
-				ClusterIP: k.isClusterIP(c.holder[k]),
-				Allocated: k.allocation(c.holder[k]) > k.allocation(r),
+				ClusterIP: k.isClusterIP(t.holders[k]),
+				Allocated: k.allocationRank(t.holders[k]) > k.allocationRank(r),
 			})
 		}
 	}
 
-	for k, owner := range c.system {
-		if c.holder[k] == nil || c.owner(k) == "" {
+	for k, owner := range t.systemOwners {
+		if t.holders[k] == nil || t.systemOwner(k) == "" {
 			continue
 		}
-		for _, r := range append([]*record{c.holder[k]}, c.rivals[k]...) {
-			all = append(all, model.Conflict{Addr: k.addr, Protocol: k.protocol, System: owner, Loser: r.name})
+		for _, r := range append([]*serviceRecord{t.holders[k]}, t.contenders[k]...) {
+			conflicts = append(conflicts, model.Conflict{Addr: k.addr, Protocol: k.protocol, System: owner, Loser: r.name})
 		}
 	}
-	return all
+	return conflicts
 }
 
-func (c *claims) settled() {
-	c.touched = map[*record]struct{}{} // a new map, because Go maps never shrink
-	c.contested = false
+func (t *claimTable) clearChanges() {
+	t.dirtyServices = map[*serviceRecord]struct{}{} // a new map, because Go maps never shrink
+	t.conflictsChanged = false
 }

@@ -32,50 +32,50 @@ type DNSConfigMap struct {
 func (c *DNSConfigMap) objectName() model.ObjectName { return c.name }
 
 // ConvertDNSConfigMap converts a ConfigMap of CoreDNS; ok is false for any other. It is pure.
-func ConvertDNSConfigMap(o *corev1.ConfigMap) (c *DNSConfigMap, ok bool) {
-	if o.Namespace != DNSConfigNamespace || (o.Name != DNSConfigName && o.Name != DNSConfigCustomName) {
+func ConvertDNSConfigMap(configMap *corev1.ConfigMap) (c *DNSConfigMap, ok bool) {
+	if configMap.Namespace != DNSConfigNamespace || (configMap.Name != DNSConfigName && configMap.Name != DNSConfigCustomName) {
 		return nil, false
 	}
-	return &DNSConfigMap{model.NameOf(o), ConfigMapFiles(o)}, true
+	return &DNSConfigMap{model.NameOf(configMap), ConfigMapFiles(configMap)}, true
 }
 
 // ConfigMapFiles returns the files that a volume with a ConfigMap has. kubectl puts a file that is not UTF-8 into
 // binaryData, even if only a comment is in another encoding. The caller must not change the result.
-func ConfigMapFiles(o *corev1.ConfigMap) map[string]string {
-	if len(o.BinaryData) == 0 {
-		return o.Data
+func ConfigMapFiles(configMap *corev1.ConfigMap) map[string]string {
+	if len(configMap.BinaryData) == 0 {
+		return configMap.Data
 	}
-	all := map[string]string{}
-	maps.Copy(all, o.Data)
-	for name, content := range o.BinaryData {
-		all[name] = string(content)
+	files := map[string]string{}
+	maps.Copy(files, configMap.Data)
+	for name, content := range configMap.BinaryData {
+		files[name] = string(content)
 	}
-	return all
+	return files
 }
 
-// dnsConfig joins the ConfigMaps, which are nil if there are none. Without any file there is no configuration.
-func dnsConfig(main, custom *DNSConfigMap) *model.DNSConfig {
-	c := &model.DNSConfig{Custom: map[string]string{}, ConfigMaps: map[string]string{}}
+// mergeDNSConfig joins the ConfigMaps, which are nil if there are none. Without any file there is no configuration.
+func mergeDNSConfig(main, custom *DNSConfigMap) *model.DNSConfig {
+	config := &model.DNSConfig{Custom: map[string]string{}, ConfigMaps: map[string]string{}}
 	if main != nil {
-		c.Corefile = main.data["Corefile"]
+		config.Corefile = main.data["Corefile"]
 	}
 
-	for _, m := range []*DNSConfigMap{main, custom} {
-		if m == nil {
+	for _, configMap := range []*DNSConfigMap{main, custom} {
+		if configMap == nil {
 			continue
 		}
-		for file, text := range m.data { // such as NodeHosts of k3s
-			c.Custom[file], c.ConfigMaps[file] = text, m.name.Name
+		for file, text := range configMap.data { // such as NodeHosts of k3s
+			config.Custom[file], config.ConfigMaps[file] = text, configMap.name.Name
 		}
 	}
 
-	delete(c.Custom, "Corefile")
-	delete(c.ConfigMaps, "Corefile")
-	if c.Corefile == "" && len(c.Custom) == 0 {
+	delete(config.Custom, "Corefile")
+	delete(config.ConfigMaps, "Corefile")
+	if config.Corefile == "" && len(config.Custom) == 0 {
 		return nil
 	}
 	if main == nil { // Events about the configuration as a whole need a ConfigMap that exists
-		c.ConfigMaps["Corefile"] = custom.name.Name
+		config.ConfigMaps["Corefile"] = custom.name.Name
 	}
-	return c
+	return config
 }

@@ -82,7 +82,8 @@ func TestAFileThatIsNotUTF8CountsLikeAnyOther(t *testing.T) {
 	o := configMap(DNSConfigNamespace, DNSConfigName, "NodeHosts", "192.0.2.1 n1")
 	o.BinaryData = map[string][]byte{"Corefile": []byte(latin1), "more.override": []byte(shiftJIS)}
 	main, _ := ConvertDNSConfigMap(o)
-	if c := dnsConfig(main, nil); c.Corefile != latin1 || c.Custom["more.override"] != shiftJIS || len(c.Custom) != 2 {
+	if c := mergeDNSConfig(main, nil); c.Corefile != latin1 || c.Custom["more.override"] != shiftJIS ||
+		len(c.Custom) != 2 {
 		t.Errorf("got %+v", c)
 	}
 }

@@ -16,20 +16,20 @@ import (
 type SliceObject struct {
 	Service  model.ServiceName
 	Slice    *model.BackendSlice
-	Headless bool // kept from proxies by its author; see keptFromProxies
+	Headless bool // kept from proxies by its author; see isHiddenFromProxies
 	Unusable bool // no Service gets it, for the reason in Findings
 	Findings model.Findings
 }
 
-func (o *SliceObject) name() model.ObjectName {
-	return model.ObjectName{Namespace: o.Service.Namespace, Name: o.Slice.Name}
+func (s *SliceObject) objectName() model.ObjectName {
+	return model.ObjectName{Namespace: s.Service.Namespace, Name: s.Slice.Name}
 }
 
-func (o *SliceObject) equal(p *SliceObject) bool {
-	return o.Service == p.Service && o.Headless == p.Headless && o.Unusable == p.Unusable &&
-		slices.Equal(o.Findings, p.Findings) &&
-		o.Slice.IPv6 == p.Slice.IPv6 && o.Slice.ManagedBy == p.Slice.ManagedBy && o.Slice.Shares == p.Slice.Shares &&
-		slices.EqualFunc(o.Slice.Backends, p.Slice.Backends, sameBackend)
+func (s *SliceObject) equal(other *SliceObject) bool {
+	return s.Service == other.Service && s.Headless == other.Headless && s.Unusable == other.Unusable &&
+		slices.Equal(s.Findings, other.Findings) &&
+		s.Slice.IPv6 == other.Slice.IPv6 && s.Slice.ManagedBy == other.Slice.ManagedBy && s.Slice.Shares == other.Slice.Shares &&
+		slices.EqualFunc(s.Slice.Backends, other.Slice.Backends, sameBackend)
 }
 
 func sameBackend(a, b model.Backend) bool {
@@ -41,35 +41,35 @@ func sameBackend(a, b model.Backend) bool {
 
 // ConvertEndpointSlice converts an API object. It is pure; ok is false for a slice that belongs to no Service. The
 // rules are kube-proxy's (k8s.io/kubernetes/pkg/proxy/endpointslicecache.go).
-func ConvertEndpointSlice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bool) {
-	svc := o.Labels[discoveryv1.LabelServiceName]
-	if svc == "" {
+func ConvertEndpointSlice(slice *discoveryv1.EndpointSlice) (out *SliceObject, ok bool) {
+	serviceName := slice.Labels[discoveryv1.LabelServiceName]
+	if serviceName == "" {
 		return nil, false
 	}
 
-	sl := &model.BackendSlice{Name: o.Name, IPv6: o.AddressType == discoveryv1.AddressTypeIPv6, ManagedBy: managedBy(o)}
+	converted := &model.BackendSlice{Name: slice.Name, IPv6: slice.AddressType == discoveryv1.AddressTypeIPv6, ManagedBy: sliceManager(slice)}
 	out = &SliceObject{
-		Service:  model.ServiceName{Namespace: o.Namespace, Name: svc},
-		Slice:    sl,
-		Headless: keptFromProxies(o),
+		Service:  model.ServiceName{Namespace: slice.Namespace, Name: serviceName},
+		Slice:    converted,
+		Headless: isHiddenFromProxies(slice),
 	}
-	if o.AddressType == discoveryv1.AddressTypeFQDN {
+	if slice.AddressType == discoveryv1.AddressTypeFQDN {
 		out.Unusable = true
 		out.Findings = model.Findings{model.SliceUnused.Findingf("EndpointSlice %s is not used: it holds names "+
-			"(addressType FQDN), and connections need addresses", o.Name)}
+			"(addressType FQDN), and connections need addresses", slice.Name)}
 		return out, true
 	}
 
-	var w model.Warnings
-	if t, err := time.Parse(time.RFC3339Nano, o.Annotations[corev1.EndpointsLastChangeTriggerTime]); err == nil {
-		sl.TriggeredAt = t
+	var warnings model.Warnings
+	if t, err := time.Parse(time.RFC3339Nano, slice.Annotations[corev1.EndpointsLastChangeTriggerTime]); err == nil {
+		converted.TriggeredAt = t
 	}
 
-	sl.Shares = o.Annotations[SharesAnnotation]
-	ports := slicePorts(o.Ports)
-	sl.Backends = make([]model.Backend, 0, len(o.Endpoints)*len(ports))
-	for i := range o.Endpoints {
-		b, addr, ok := endpoint(o, &o.Endpoints[i], sl.IPv6, &w)
+	converted.Shares = slice.Annotations[SharesAnnotation]
+	ports := convertSlicePorts(slice.Ports)
+	converted.Backends = make([]model.Backend, 0, len(slice.Endpoints)*len(ports))
+	for i := range slice.Endpoints {
+		b, addr, ok := convertEndpoint(slice, &slice.Endpoints[i], converted.IPv6, &warnings)
 		if !ok {
 			continue
 		}
@@ -77,31 +77,31 @@ func ConvertEndpointSlice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bo
 			b.Addr = netip.AddrPortFrom(addr, p.number)
 			b.Protocol = p.protocol
 			b.PortName = p.name
-			sl.Backends = append(sl.Backends, b)
+			converted.Backends = append(converted.Backends, b)
 		}
 	}
 
-	out.Findings = w.All()
+	out.Findings = warnings.All()
 	return out, true
 }
 
-// managedBy names who keeps a slice up to date. The copy of an Endpoints object that was made for a selector counts as
+// sliceManager names who keeps a slice up to date. The copy of an Endpoints object that was made for a selector counts as
 // the selector's: when the Service loses its selector, both stay behind.
-func managedBy(o *discoveryv1.EndpointSlice) string {
-	by := o.Labels[discoveryv1.LabelManagedBy]
-	if by == model.MirroringController && o.Labels["endpoints.kubernetes.io/managed-by"] == "endpoint-controller" {
+func sliceManager(slice *discoveryv1.EndpointSlice) string {
+	manager := slice.Labels[discoveryv1.LabelManagedBy]
+	if manager == model.MirroringController && slice.Labels["endpoints.kubernetes.io/managed-by"] == "endpoint-controller" {
 		return model.SelectorController
 	}
-	return by
+	return manager
 }
 
-// keptFromProxies reports whether the author of a slice has kept it from proxies by the label
+// isHiddenFromProxies reports whether the author of a slice has kept it from proxies by the label
 // service.kubernetes.io/headless. Upstream's controllers set that label too, but do not remove it when a headless
 // Service gets a ClusterIP: on their slices it says nothing, because the Service itself says whether it is headless.
-func keptFromProxies(o *discoveryv1.EndpointSlice) bool {
-	_, headless := o.Labels[corev1.IsHeadlessService]
-	by := o.Labels[discoveryv1.LabelManagedBy]
-	return headless && by != model.SelectorController && by != model.MirroringController
+func isHiddenFromProxies(slice *discoveryv1.EndpointSlice) bool {
+	_, headless := slice.Labels[corev1.IsHeadlessService]
+	manager := slice.Labels[discoveryv1.LabelManagedBy]
+	return headless && manager != model.SelectorController && manager != model.MirroringController
 }
 
 type slicePort struct {
@@ -110,61 +110,61 @@ type slicePort struct {
 	protocol model.Protocol
 }
 
-// slicePorts are the ports with a name and a number. Without any, endpoints are kept with port 0 and no protocol,
+// convertSlicePorts are the ports with a name and a number. Without any, endpoints are kept with port 0 and no protocol,
 // which joins no frontend: a headless Service without ports has its addresses in DNS only.
-func slicePorts(all []discoveryv1.EndpointPort) []slicePort {
-	out := make([]slicePort, 0, len(all))
-	for _, p := range all {
+func convertSlicePorts(apiPorts []discoveryv1.EndpointPort) []slicePort {
+	ports := make([]slicePort, 0, len(apiPorts))
+	for _, p := range apiPorts {
 		if p.Name == nil || p.Port == nil {
 			continue
 		}
 		protocol, known := ParseProtocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP))
 		if number, ok := model.PortNumber(*p.Port); ok && known {
-			out = append(out, slicePort{*p.Name, number, protocol})
+			ports = append(ports, slicePort{*p.Name, number, protocol})
 		}
 	}
 
-	if len(out) == 0 {
+	if len(ports) == 0 {
 		return []slicePort{{}}
 	}
-	return out
+	return ports
 }
 
-// endpoint converts what the backends of all ports of an endpoint share. Only its first address counts: the API
+// convertEndpoint converts what the backends of all ports of an endpoint share. Only its first address counts: the API
 // gives no meaning to others.
-func endpoint(o *discoveryv1.EndpointSlice, e *discoveryv1.Endpoint, ipv6 bool, w *model.Warnings) (model.Backend,
+func convertEndpoint(slice *discoveryv1.EndpointSlice, endpoint *discoveryv1.Endpoint, ipv6 bool, warnings *model.Warnings) (model.Backend,
 	netip.Addr, bool) {
-	if len(e.Addresses) == 0 {
-		w.Addf("EndpointSlice %s has an endpoint without an address", o.Name)
+	if len(endpoint.Addresses) == 0 {
+		warnings.Addf("EndpointSlice %s has an endpoint without an address", slice.Name)
 		return model.Backend{}, netip.Addr{}, false
 	}
 
-	addr, ok := parseAddr(e.Addresses[0])
+	addr, ok := parseAddr(endpoint.Addresses[0])
 	if !ok || addr.Is6() != ipv6 {
-		w.Addf("EndpointSlice %s has an endpoint %q, which is not an %s address", o.Name, e.Addresses[0], o.AddressType)
+		warnings.Addf("EndpointSlice %s has an endpoint %q, which is not an %s address", slice.Name, endpoint.Addresses[0], slice.AddressType)
 		return model.Backend{}, netip.Addr{}, false
 	}
 
-	b := model.Backend{
-		Ready:       ptr.Deref(e.Conditions.Ready, true),
-		Serving:     ptr.Deref(e.Conditions.Serving, true),
-		Terminating: ptr.Deref(e.Conditions.Terminating, false),
-		Hostname:    ptr.Deref(e.Hostname, ""),
-		NodeName:    ptr.Deref(e.NodeName, ""),
-		Zone:        ptr.Deref(e.Zone, ""),
+	backend := model.Backend{
+		Ready:       ptr.Deref(endpoint.Conditions.Ready, true),
+		Serving:     ptr.Deref(endpoint.Conditions.Serving, true),
+		Terminating: ptr.Deref(endpoint.Conditions.Terminating, false),
+		Hostname:    ptr.Deref(endpoint.Hostname, ""),
+		NodeName:    ptr.Deref(endpoint.NodeName, ""),
+		Zone:        ptr.Deref(endpoint.Zone, ""),
 	}
-	if t := e.TargetRef; t != nil && t.Kind == "Pod" {
-		b.Pod = t.Namespace + "/" + t.Name
+	if t := endpoint.TargetRef; t != nil && t.Kind == "Pod" {
+		backend.Pod = t.Namespace + "/" + t.Name
 	}
 
-	if h := e.Hints; h != nil {
-		b.Hints = new(model.Hints)
+	if h := endpoint.Hints; h != nil {
+		backend.Hints = new(model.Hints)
 		for _, z := range h.ForZones {
-			b.Hints.Zones = append(b.Hints.Zones, z.Name)
+			backend.Hints.Zones = append(backend.Hints.Zones, z.Name)
 		}
 		for _, n := range h.ForNodes {
-			b.Hints.Nodes = append(b.Hints.Nodes, n.Name)
+			backend.Hints.Nodes = append(backend.Hints.Nodes, n.Name)
 		}
 	}
-	return b, addr, true
+	return backend, addr, true
 }

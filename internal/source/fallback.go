@@ -22,84 +22,84 @@ import (
 
 // The values of model.QuarantinedObject.Instead.
 const (
-	lastGoodStays   = "its last good version stays in force"
-	withoutEffect   = "it has no effect"
-	balancersClosed = "its last good version stays in force, except at its load balancer addresses, which are closed"
-	pathsClosed     = "its paths answer 503"
-	hostsClosed     = "its hosts answer 503"
-	usersClosed     = "the Ingresses that use its passwords answer 503"
-	classClosed     = "the Ingresses that it may protect answer 503"
+	fallbackLastGood           = "its last good version stays in force"
+	fallbackNoEffect           = "it has no effect"
+	fallbackCloseLoadBalancers = "its last good version stays in force, except at its load balancer addresses, which are closed"
+	fallbackClosePaths         = "its paths answer 503"
+	fallbackCloseHosts         = "its hosts answer 503"
+	fallbackCloseBasicAuth     = "the Ingresses that use its passwords answer 503"
+	fallbackCloseClass         = "the Ingresses that it may protect answer 503"
 )
 
-var errSetAside = errors.New("it is set aside, because minato cannot read it")
+var errQuarantined = errors.New("it is set aside, because minato cannot read it")
 
-// fallbackForUnread returns the fallback for an object that could not be read; ok is false if there is none. last is
+// conversionFallback returns the fallback for an object that could not be read; ok is false if there is none. last is
 // the version in force, if one is known.
-func fallbackForUnread[T any](o metav1.Object, last T, known bool) (v T, ok bool, instead string) {
+func conversionFallback[T any](o metav1.Object, last T, known bool) (v T, ok bool, instead string) {
 	var special any
 	// A panic in here leaves the last good version.
-	guard.Run(func() { special, instead = specialFallback(o, last, known) })
+	guard.Run(func() { special, instead = kindSpecificFallback(o, last, known) })
 	if v, ok = special.(T); ok {
 		return v, true, instead
 	}
-	return last, known, lastOrNothing(known)
+	return last, known, describeDefaultFallback(known)
 }
 
-func lastOrNothing(known bool) string {
+func describeDefaultFallback(known bool) string {
 	if known {
-		return lastGoodStays
+		return fallbackLastGood
 	}
-	return withoutEffect
+	return fallbackNoEffect
 }
 
-// specialFallback returns a value of the same type as last, or nil if the last good version, or else nothing, is right.
-func specialFallback(o metav1.Object, last any, known bool) (fallback any, instead string) {
+// kindSpecificFallback returns a value of the same type as last, or nil if the last good version, or else nothing, is right.
+func kindSpecificFallback(o metav1.Object, last any, known bool) (fallback any, instead string) {
 	name := model.NameOf(o)
-	instead = lastOrNothing(known)
+	instead = describeDefaultFallback(known)
 	switch last := last.(type) {
 	case *ServiceObject:
 		api := o.(*corev1.Service)
 		newest := &model.Service{Name: name}
 		w := new(model.Warnings)
-		loadBalancers(newest, api.Status.LoadBalancer.Ingress, w)
+		parseLoadBalancerStatus(newest, api.Status.LoadBalancer.Ingress, w)
 		if !known {
-			return &ServiceObject{*bareService(newest)}, instead
+			return &ServiceObject{*placeholderService(newest)}, instead
 		}
-		read := func() { newest.SourceRanges = sourceRanges(api.Spec.LoadBalancerSourceRanges, w) }
-		if guard.Run(read) != nil || mayExclude(newest, &last.Service) {
-			return &ServiceObject{*withoutBalancers(&last.Service)}, balancersClosed
+		read := func() { newest.SourceRanges = parseSourceRanges(api.Spec.LoadBalancerSourceRanges, w) }
+		if guard.Run(read) != nil || mayRestrictClients(newest, &last.Service) {
+			return &ServiceObject{*withoutLoadBalancerFrontends(&last.Service)}, fallbackCloseLoadBalancers
 		}
 	case *model.Ingress:
 		if api := o.(*networkingv1.Ingress); ingress.MayRestrictAccess(api) {
-			return closedUnread(api)
+			return failClosedIngress(api)
 		}
 	case *PasswordObject: // a user may have been removed
-		return MissingPasswordSecret(name, errSetAside), usersClosed
+		return MissingPasswordSecret(name, errQuarantined), fallbackCloseBasicAuth
 	case *NginxConfigMap: // it may ask for protection
 		g := nginx.ParseConfigMap(name, nil)
 		g.AccessControlKeys = []string{"all of them (the ConfigMap is set aside)"}
 		g.FailClosed.All = g.AccessControlKeys
-		return &NginxConfigMap{Name: name, labels: o.GetLabels(), global: g}, classClosed
+		return &NginxConfigMap{Name: name, labels: o.GetLabels(), global: g}, fallbackCloseClass
 	case *metallb.PoolConfig: // for an error, the last valid version stays
-		return &metallb.PoolConfig{Name: name, UID: string(o.GetUID()), Err: errSetAside}, instead
+		return &metallb.PoolConfig{Name: name, UID: string(o.GetUID()), Err: errQuarantined}, instead
 	case *metallb.PoolObject:
-		return metallb.InvalidPool(objectOf(o), errSetAside), instead
+		return metallb.InvalidPool(eventObject(o), errQuarantined), instead
 	case *metallb.AdvertisementObject:
-		return metallb.InvalidAdvertisement(objectOf(o), errSetAside), instead
+		return metallb.InvalidAdvertisement(eventObject(o), errQuarantined), instead
 	case *metallb.BGPObject:
-		return metallb.InvalidBGPObject(objectOf(o), errSetAside), instead
+		return metallb.InvalidBGPObject(eventObject(o), errQuarantined), instead
 	case *SecretObject:
 		if !known {
-			return MissingSecret(name, errSetAside), instead
+			return MissingSecret(name, errQuarantined), instead
 		}
 	case *HeadersObject:
 		if !known {
-			return MissingHeadersConfigMap(name, errSetAside), instead
+			return MissingHeadersConfigMap(name, errQuarantined), instead
 		}
 	case *model.Node:
 		if !known {
 			conditions := corev1.NodeStatus{Conditions: o.(*corev1.Node).Status.Conditions}
-			return bareNode(ConvertNode(&corev1.Node{
+			return placeholderNode(ConvertNode(&corev1.Node{
 				ObjectMeta: metav1.ObjectMeta{Name: name.Name},
 				Status:     conditions,
 			})), instead
@@ -108,32 +108,32 @@ func specialFallback(o metav1.Object, last any, known bool) (fallback any, inste
 	return nil, ""
 }
 
-// bareService only keeps other Services from the load balancer addresses of s.
-func bareService(s *model.Service) *model.Service {
-	return &model.Service{Name: s.Name, LoadBalancerAddrs: s.LoadBalancerAddrs}
+// placeholderService only keeps other Services from the load balancer addresses of s.
+func placeholderService(svc *model.Service) *model.Service {
+	return &model.Service{Name: svc.Name, LoadBalancerAddrs: svc.LoadBalancerAddrs}
 }
 
-// bareNode only says whether n is ready, because the start of a cluster waits for that.
-func bareNode(n *model.Node) *model.Node {
+// placeholderNode only says whether n is ready, because the start of a cluster waits for that.
+func placeholderNode(n *model.Node) *model.Node {
 	return &model.Node{Name: n.Name, Ready: n.Ready, NoLoadBalancers: true}
 }
 
-// mayExclude reports whether the newest version of a Service may keep out clients that the last good one lets in.
-func mayExclude(newest, good *model.Service) bool {
-	return len(newest.SourceRanges) > 0 && !slices.Equal(newest.SourceRanges, good.SourceRanges)
+// mayRestrictClients reports whether the newest version of a Service may keep out clients that the last good one lets in.
+func mayRestrictClients(newest, lastGood *model.Service) bool {
+	return len(newest.SourceRanges) > 0 && !slices.Equal(newest.SourceRanges, lastGood.SourceRanges)
 }
 
-// withoutBalancers returns s without the frontends to which source ranges apply.
-func withoutBalancers(s *model.Service) *model.Service {
-	out := *s
-	out.Frontends = slices.DeleteFunc(slices.Clone(s.Frontends), func(f model.Frontend) bool {
+// withoutLoadBalancerFrontends returns s without the frontends to which source ranges apply.
+func withoutLoadBalancerFrontends(svc *model.Service) *model.Service {
+	out := *svc
+	out.Frontends = slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
 		return f.Kind == model.LoadBalancer
 	})
 	return &out
 }
 
-// closedUnread closes the paths of an Ingress that could not be read, or else its hosts.
-func closedUnread(o *networkingv1.Ingress) (closed *model.Ingress, instead string) {
+// failClosedIngress closes the paths of an Ingress that could not be read, or else its hosts.
+func failClosedIngress(o *networkingv1.Ingress) (closed *model.Ingress, instead string) {
 	plain := ingress.KeepRoutingAnnotations(o)
 	var i *model.Ingress
 	guard.Run(func() { // after a panic, i is nil
@@ -143,7 +143,7 @@ func closedUnread(o *networkingv1.Ingress) (closed *model.Ingress, instead strin
 	})
 
 	if i != nil && !ingress.MayRestrictHosts(o) {
-		return ingress.FailClosedPaths(i), pathsClosed
+		return ingress.FailClosedPaths(i), fallbackClosePaths
 	}
 
 	if i == nil {
@@ -160,17 +160,17 @@ func closedUnread(o *networkingv1.Ingress) (closed *model.Ingress, instead strin
 			i.DefaultBackend = &model.IngressBackend{}
 		}
 	}
-	return ingress.FailClosedHosts(i), hostsClosed
+	return ingress.FailClosedHosts(i), fallbackCloseHosts
 }
 
 // fallback is a version of a part that may take the place of one whose plan panics.
 type fallback struct {
-	set     func(*model.Editor)
-	instead string
+	apply       func(*model.Editor)
+	description string
 }
 
-// fallbacksForUnplanned returns the fallbacks for a part, the best one first. good has its last good version, if any.
-func fallbacksForUnplanned(p model.SnapshotPart, newest, good *model.Snapshot) []fallback {
+// planFallbacks returns the fallbacks for a part, the best one first. good has its last good version, if any.
+func planFallbacks(p model.SnapshotPart, newest, good *model.Snapshot) []fallback {
 	service := func(s *model.Service, instead string) []fallback {
 		return []fallback{{func(e *model.Editor) { e.SetService(s) }, instead}}
 	}
@@ -184,25 +184,25 @@ func fallbacksForUnplanned(p model.SnapshotPart, newest, good *model.Snapshot) [
 		s, last := newest.Service(p.Name), good.Service(p.Name)
 		switch {
 		case s != nil && last == nil:
-			return service(bareService(s), withoutEffect)
-		case s != nil && mayExclude(s, last):
-			return service(withoutBalancers(last), balancersClosed)
+			return service(placeholderService(s), fallbackNoEffect)
+		case s != nil && mayRestrictClients(s, last):
+			return service(withoutLoadBalancerFrontends(last), fallbackCloseLoadBalancers)
 		}
 	case model.IngressPart:
 		i, last := newest.Ingress(p.Name), good.Ingress(p.Name)
 		if i == nil || (!i.RestrictsAccess() && i.Policy().StaticResponse == nil) {
 			break
 		}
-		all := []fallback{closed(ingress.FailClosedPaths(i), pathsClosed), closed(ingress.FailClosedHosts(i), hostsClosed)}
+		all := []fallback{closed(ingress.FailClosedPaths(i), fallbackClosePaths), closed(ingress.FailClosedHosts(i), fallbackCloseHosts)}
 		if last != nil {
-			all = append(all, closed(ingress.FailClosedPaths(last), pathsClosed))
+			all = append(all, closed(ingress.FailClosedPaths(last), fallbackClosePaths))
 		}
 		return all
 	case model.GatewayPart: // its last good version may rest on a grant that is gone
-		return []fallback{{func(e *model.Editor) { e.CopyParts(model.EmptySnapshot(), p) }, withoutEffect}}
+		return []fallback{{func(e *model.Editor) { e.CopyParts(model.EmptySnapshot(), p) }, fallbackNoEffect}}
 	case model.NodePart:
 		if n := newest.NodeByName(p.Name.Name); n != nil && good.NodeByName(n.Name) == nil {
-			return []fallback{{func(e *model.Editor) { e.SetNode(bareNode(n)) }, withoutEffect}}
+			return []fallback{{func(e *model.Editor) { e.SetNode(placeholderNode(n)) }, fallbackNoEffect}}
 		}
 	}
 	return nil

@@ -9,72 +9,72 @@ import (
 	"minato/internal/model"
 )
 
-// loadBalancers reads status.loadBalancer.ingress, and returns the addresses that nodes answer for. An address with
+// parseLoadBalancerStatus reads status.loadBalancer.ingress, and returns the addresses that nodes answer for. An address with
 // ipMode Proxy has a machine of its own in front (KEP-1860), and nodes cannot answer for a host name.
-func loadBalancers(s *model.Service, given []corev1.LoadBalancerIngress, w *model.Warnings) []netip.Addr {
+func parseLoadBalancerStatus(svc *model.Service, entries []corev1.LoadBalancerIngress, warnings *model.Warnings) []netip.Addr {
 	var vips []netip.Addr
-	for _, in := range given {
-		if in.Hostname != "" {
-			s.LoadBalancerHosts = append(s.LoadBalancerHosts, in.Hostname)
+	for _, entry := range entries {
+		if entry.Hostname != "" {
+			svc.LoadBalancerHosts = append(svc.LoadBalancerHosts, entry.Hostname)
 		}
-		if in.IP == "" {
+		if entry.IP == "" {
 			continue
 		}
 
-		a, ok := parseAddr(in.IP)
+		addr, ok := parseAddr(entry.IP)
 		if !ok {
-			w.Addf("load balancer address %q is not an address", in.IP)
+			warnings.Addf("load balancer address %q is not an address", entry.IP)
 			continue
 		}
 
-		s.LoadBalancerAddrs = append(s.LoadBalancerAddrs, a)
-		vip := in.IPMode == nil || *in.IPMode == corev1.LoadBalancerIPModeVIP
-		if vip && usable(s, "load balancer address", a, w) {
-			vips = append(vips, a)
+		svc.LoadBalancerAddrs = append(svc.LoadBalancerAddrs, addr)
+		vip := entry.IPMode == nil || *entry.IPMode == corev1.LoadBalancerIPModeVIP
+		if vip && checkExternalAddr(svc, "load balancer address", addr, warnings) {
+			vips = append(vips, addr)
 		}
 	}
 	return vips
 }
 
-func externalIPs(s *model.Service, given []string, w *model.Warnings) []netip.Addr {
-	var out []netip.Addr
-	for _, ip := range given {
-		a, ok := parseAddr(ip)
+func parseExternalIPs(svc *model.Service, ips []string, warnings *model.Warnings) []netip.Addr {
+	var addrs []netip.Addr
+	for _, ip := range ips {
+		addr, ok := parseAddr(ip)
 		if !ok {
-			w.Addf("externalIP %q is not an address", ip)
+			warnings.Addf("externalIP %q is not an address", ip)
 			continue
 		}
-		if usable(s, "externalIP", a, w) {
-			out = append(out, a)
+		if checkExternalAddr(svc, "externalIP", addr, warnings) {
+			addrs = append(addrs, addr)
 		}
 	}
-	return out
+	return addrs
 }
 
-// usable reports whether a Service can have an external address. It refuses addresses with a meaning on one machine
+// checkExternalAddr reports whether a Service can have an external address. It refuses addresses with a meaning on one machine
 // only, and those of an IP family that the Service does not have: IPv4 backends never serve an IPv6 frontend.
-func usable(s *model.Service, what string, a netip.Addr, w *model.Warnings) bool {
-	if why := unusable(a); why != "" {
-		w.Addf("%s %s cannot be used, because it is %s", what, a, why)
+func checkExternalAddr(svc *model.Service, field string, addr netip.Addr, warnings *model.Warnings) bool {
+	if reason := unusableAddrReason(addr); reason != "" {
+		warnings.Addf("%s %s cannot be used, because it is %s", field, addr, reason)
 		return false
 	}
-	if len(s.ClusterIPs) > 0 && !hasFamily(s, a.Is6()) {
-		w.Addf("%s %s cannot be used, because the Service has no clusterIP of that family", what, a)
+	if len(svc.ClusterIPs) > 0 && !hasClusterIPFamily(svc, addr.Is6()) {
+		warnings.Addf("%s %s cannot be used, because the Service has no clusterIP of that family", field, addr)
 		return false
 	}
 	return true
 }
 
-func hasFamily(s *model.Service, ipv6 bool) bool {
-	return slices.ContainsFunc(s.ClusterIPs, func(a netip.Addr) bool { return a.Is6() == ipv6 })
+func hasClusterIPFamily(svc *model.Service, ipv6 bool) bool {
+	return slices.ContainsFunc(svc.ClusterIPs, func(a netip.Addr) bool { return a.Is6() == ipv6 })
 }
 
-// frontends lists the addresses of a proxied Service, each once. An address of both a load balancer and an externalIP
+// buildFrontends lists the addresses of a proxied Service, each once. An address of both a load balancer and an externalIP
 // counts as the load balancer's, so that loadBalancerSourceRanges apply to it.
-func frontends(s *model.Service, balancers, externals []netip.Addr) []model.Frontend {
+func buildFrontends(svc *model.Service, balancers, externals []netip.Addr) []model.Frontend {
 	var out []model.Frontend
 	seen := map[claim]bool{}
-	for _, p := range s.Ports {
+	for _, p := range svc.Ports {
 		add := func(kind model.FrontendKind, a netip.Addr, port uint16) {
 			f := model.Frontend{Addr: netip.AddrPortFrom(a, port), Protocol: p.Protocol, Kind: kind, PortName: p.Name}
 			if k := (claim{f.Addr, f.Protocol}); !seen[k] {
@@ -83,14 +83,14 @@ func frontends(s *model.Service, balancers, externals []netip.Addr) []model.Fron
 			}
 		}
 
-		for _, a := range s.ClusterIPs {
+		for _, a := range svc.ClusterIPs {
 			add(model.ClusterIP, a, p.Port)
 		}
 
-		if p.NodePort != 0 && hasFamily(s, false) {
+		if p.NodePort != 0 && hasClusterIPFamily(svc, false) {
 			add(model.NodePort, netip.IPv4Unspecified(), p.NodePort)
 		}
-		if p.NodePort != 0 && hasFamily(s, true) {
+		if p.NodePort != 0 && hasClusterIPFamily(svc, true) {
 			add(model.NodePort, netip.IPv6Unspecified(), p.NodePort)
 		}
 

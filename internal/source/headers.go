@@ -19,29 +19,29 @@ type HeadersObject struct {
 	headers []model.Header
 	problem string // why some of them are missing
 
-	data    map[string]string // for the settings of a class, which read it in their own ways
-	binary  string            // see binaryKeys
-	missing bool
-	refused bool // it is missing, because it may not be read
+	data              map[string]string // for the settings of a class, which read it in their own ways
+	binaryDataProblem string            // see binaryDataProblem
+	missing           bool
+	forbidden         bool // it is missing, because it may not be read
 }
 
 // MissingHeadersConfigMap stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the
 // API's answer.
-func MissingHeadersConfigMap(name model.ObjectName, refused error) *HeadersObject {
+func MissingHeadersConfigMap(name model.ObjectName, readErr error) *HeadersObject {
 	return &HeadersObject{
-		Name:    name,
-		problem: whyMissing(refused, missingConfigMap),
-		missing: true,
-		refused: refused != nil,
+		Name:      name,
+		problem:   missingReason(readErr, reasonNoConfigMap),
+		missing:   true,
+		forbidden: readErr != nil,
 	}
 }
 
 // ConvertHeadersConfigMap converts a ConfigMap whose keys are names of headers.
-func ConvertHeadersConfigMap(o *corev1.ConfigMap) *HeadersObject {
-	out := &HeadersObject{Name: model.NameOf(o), data: o.Data, binary: binaryKeys(o)}
+func ConvertHeadersConfigMap(configMap *corev1.ConfigMap) *HeadersObject {
+	out := &HeadersObject{Name: model.NameOf(configMap), data: configMap.Data, binaryDataProblem: binaryDataProblem(configMap)}
 	var unusable []string
-	for _, name := range slices.Sorted(maps.Keys(o.Data)) {
-		if h, ok := nginx.ParseResponseHeader(name, o.Data[name]); ok {
+	for _, name := range slices.Sorted(maps.Keys(configMap.Data)) {
+		if h, ok := nginx.ParseResponseHeader(name, configMap.Data[name]); ok {
 			out.headers = append(out.headers, h)
 		} else {
 			unusable = append(unusable, name)
@@ -55,11 +55,11 @@ func ConvertHeadersConfigMap(o *corev1.ConfigMap) *HeadersObject {
 
 // HeaderConfigMapRefs returns the ConfigMap with headers for the responses of an Ingress, if it needs one. The Ingress
 // may be nil.
-func HeaderConfigMapRefs(i *model.Ingress) []model.ObjectName {
-	if i == nil {
+func HeaderConfigMapRefs(ing *model.Ingress) []model.ObjectName {
+	if ing == nil {
 		return nil
 	}
-	return references(i, i.Policy().HeadersConfigMap, authHeaderMap(i))
+	return validRefs(ing, ing.Policy().HeadersConfigMap, authHeadersConfigMap(ing))
 }
 
 // standardHeaders are patterns of headers that are meant for responses, and so are no secrets. A ConfigMap may also
@@ -71,16 +71,16 @@ const standardHeaders = "access-control-* cache-control clear-site-data content-
 
 // joinHeaders adds the headers of the ConfigMap that an Ingress names. If it is in another namespace, the Ingress must
 // not show what else it contains.
-func (w *world) joinHeaders(i *model.Ingress) {
-	if i.Policy().HeadersConfigMap == (model.ObjectName{}) {
+func (j *joiner) joinHeaders(ing *model.Ingress) {
+	if ing.Policy().HeadersConfigMap == (model.ObjectName{}) {
 		return
 	}
 
-	found := cmp.Or(w.Headers.known[i.Policy().HeadersConfigMap],
-		MissingHeadersConfigMap(i.Policy().HeadersConfigMap, nil))
+	found := cmp.Or(j.Headers.byName[ing.Policy().HeadersConfigMap],
+		MissingHeadersConfigMap(ing.Policy().HeadersConfigMap, nil))
 	headers := found.headers
 	problem := found.problem
-	if i.Policy().HeadersConfigMap.Namespace != i.Name.Namespace {
+	if ing.Policy().HeadersConfigMap.Namespace != ing.Name.Namespace {
 		headers = slices.DeleteFunc(slices.Clone(headers), func(h model.Header) bool {
 			return !ingress.MatchesAny(standardHeaders, strings.ToLower(h.Name))
 		})
@@ -89,15 +89,15 @@ func (w *world) joinHeaders(i *model.Ingress) {
 		}
 	}
 
-	i.EditPolicy().ResponseHeaders = slices.Concat(i.Policy().ResponseHeaders, headers)
+	ing.EditPolicy().ResponseHeaders = slices.Concat(ing.Policy().ResponseHeaders, headers)
 	if problem != "" {
-		i.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s",
-			i.Policy().HeadersConfigMap, problem))
+		ing.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s",
+			ing.Policy().HeadersConfigMap, problem))
 	}
 
-	unlisted := func(name string) bool { return !slices.Contains(i.TakenOverConfig.Headers.Allowed, name) }
-	if i.TakenOverConfig != nil && slices.ContainsFunc(slices.Collect(maps.Keys(found.data)), unlisted) {
-		i.Findings.Add(model.SettingIgnored.Findingf("unlike minato, ingress-nginx answers with error 503, because its key "+
-			"global-allowed-response-headers lacks a header of ConfigMap %s", i.Policy().HeadersConfigMap))
+	unlisted := func(name string) bool { return !slices.Contains(ing.TakenOverConfig.Headers.Allowed, name) }
+	if ing.TakenOverConfig != nil && slices.ContainsFunc(slices.Collect(maps.Keys(found.data)), unlisted) {
+		ing.Findings.Add(model.SettingIgnored.Findingf("unlike minato, ingress-nginx answers with error 503, because its key "+
+			"global-allowed-response-headers lacks a header of ConfigMap %s", ing.Policy().HeadersConfigMap))
 	}
 }

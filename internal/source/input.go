@@ -65,66 +65,68 @@ type Converted interface {
 }
 
 type converter[T any] struct {
-	read    func(Object) Conversion[T]
-	place   func(*Batch) *Objects[T]
-	missing func(model.ObjectName, error) T
+	convert     func(Object) Conversion[T]
+	objectsIn   func(*Batch) *Objects[T]
+	placeholder func(model.ObjectName, error) T
 }
 
-func (c converter[T]) Convert(o Object) Converted             { return c.read(o) }
-func (c converter[T]) Store(b *Batch, one Converted)          { Store(b, c.place(b), one.(Conversion[T])) }
-func (c converter[T]) Delete(b *Batch, name model.ObjectName) { Store(b, c.place(b), Deleted[T](name)) }
-func (c converter[T]) SetForbidden(b *Batch, refused bool)    { c.place(b).setRefused(refused) }
+func (c converter[T]) Convert(o Object) Converted    { return c.convert(o) }
+func (c converter[T]) Store(b *Batch, obj Converted) { Store(b, c.objectsIn(b), obj.(Conversion[T])) }
+func (c converter[T]) Delete(b *Batch, name model.ObjectName) {
+	Store(b, c.objectsIn(b), Deleted[T](name))
+}
+func (c converter[T]) SetForbidden(b *Batch, forbidden bool) { c.objectsIn(b).setForbidden(forbidden) }
 
-func (c converter[T]) StoreAll(b *Batch, all []Converted) {
-	readings := make([]Conversion[T], len(all))
-	for i, one := range all {
-		readings[i] = one.(Conversion[T])
+func (c converter[T]) StoreAll(b *Batch, objects []Converted) {
+	conversions := make([]Conversion[T], len(objects))
+	for i, obj := range objects {
+		conversions[i] = obj.(Conversion[T])
 	}
-	StoreAll(b, c.place(b), readings)
+	StoreAll(b, c.objectsIn(b), conversions)
 }
 
-func (c converter[T]) StoreResponse(b *Batch, name model.ObjectName, found []Converted, refused error) {
+func (c converter[T]) StoreResponse(b *Batch, name model.ObjectName, objects []Converted, readErr error) {
 	switch named := name != (model.ObjectName{}); {
-	case named && len(found) > 0:
-		c.Store(b, found[0])
+	case named && len(objects) > 0:
+		c.Store(b, objects[0])
 	case named:
-		c.Store(b, Conversion[T]{name: name, value: c.missing(name, refused), ok: true})
-	case refused != nil && c.missing != nil:
-		c.place(b).Replace([]T{c.missing(name, refused)})
+		c.Store(b, Conversion[T]{name: name, value: c.placeholder(name, readErr), usable: true})
+	case readErr != nil && c.placeholder != nil:
+		c.objectsIn(b).Replace([]T{c.placeholder(name, readErr)})
 	default:
-		c.StoreAll(b, found)
+		c.StoreAll(b, objects)
 	}
 }
 
-// some makes a Converter of a function that returns false for the objects that do not count.
-func some[O Object, T any](convert func(O) (T, bool), place func(*Batch) *Objects[T]) converter[T] {
-	return converter[T]{read: func(o Object) Conversion[T] { return Convert(o.(O), convert) }, place: place}
+// newFilteringConverter makes a Converter of a function that returns false for the objects that do not count.
+func newFilteringConverter[O Object, T any](convert func(O) (T, bool), objectsIn func(*Batch) *Objects[T]) converter[T] {
+	return converter[T]{convert: func(o Object) Conversion[T] { return Convert(o.(O), convert) }, objectsIn: objectsIn}
 }
 
-// every makes a Converter of a function for which all objects count.
-func every[O Object, T any](convert func(O) T, place func(*Batch) *Objects[T]) converter[T] {
-	return some(func(o O) (T, bool) { return convert(o), true }, place)
+// newConverter makes a Converter of a function for which all objects count.
+func newConverter[O Object, T any](convert func(O) T, objectsIn func(*Batch) *Objects[T]) converter[T] {
+	return newFilteringConverter(func(o O) (T, bool) { return convert(o), true }, objectsIn)
 }
 
-// untyped makes a Converter for a custom resource. The error of convert names the fields that do not fit; the object
+// newUnstructuredConverter makes a Converter for a custom resource. The error of convert names the fields that do not fit; the object
 // counts all the same, unless the result is nil.
-func untyped[T any](convert func(*unstructured.Unstructured) (*T, error), place func(*Batch) *Objects[*T]) Converter {
+func newUnstructuredConverter[T any](convert func(*unstructured.Unstructured) (*T, error), objectsIn func(*Batch) *Objects[*T]) Converter {
 	return converter[*T]{
-		place: place,
-		read: func(o Object) Conversion[*T] {
-			var misfit error
-			r := Convert(o, func(o Object) (v *T, ok bool) {
-				v, misfit = convert(o.(*unstructured.Unstructured))
+		objectsIn: objectsIn,
+		convert: func(o Object) Conversion[*T] {
+			var decodeErr error
+			result := Convert(o, func(o Object) (v *T, ok bool) {
+				v, decodeErr = convert(o.(*unstructured.Unstructured))
 				return v, v != nil
 			})
-			r.err = cmp.Or(r.err, misfit)
-			return r
+			result.err = cmp.Or(result.err, decodeErr)
+			return result
 		},
 	}
 }
 
-// or adds the stand-in that Substitute and Names need.
-func (c converter[T]) or(missing func(model.ObjectName, error) T) Converter {
-	c.missing = missing
+// withPlaceholder adds the stand-in that Substitute and Names need.
+func (c converter[T]) withPlaceholder(placeholder func(model.ObjectName, error) T) Converter {
+	c.placeholder = placeholder
 	return c
 }

@@ -28,42 +28,42 @@ var AllComponents = Components{true, true, true, true, true}
 
 // Inputs is the table of all that snapshots are made of. The watch, Load and the readers of files follow it, so a new
 // kind needs only a row here. Use each result for one Builder only.
-func Inputs(j Components, p AdminRestrictions, balancing LoadBalancerDefaults) []Input {
+func Inputs(components Components, restrictions AdminRestrictions, balancing LoadBalancerDefaults) []Input {
 	nodes := NodeInput("")
-	nodes.Omitted = !j.Nodes
+	nodes.Omitted = !components.Nodes
 
 	// DNS needs the names of namespaces. Pools and listeners select them by their labels.
 	namespaces := Input{
 		Kind:      NamespaceKind,
-		Converter: every(ConvertNamespace, func(b *Batch) *Objects[Namespace] { return &b.Namespaces }),
+		Converter: newConverter(ConvertNamespace, func(b *Batch) *Objects[Namespace] { return &b.Namespaces }),
 	}
-	if !j.DNS && !j.LoadBalancing {
-		namespaces.Omitted = !j.Gateways
+	if !components.DNS && !components.LoadBalancing {
+		namespaces.Omitted = !components.Gateways
 		namespaces.OnForbidden = ForbiddenIgnore
 	}
 
-	all := []Input{
-		{Kind: ServiceKind, Converter: every(ConvertService, func(b *Batch) *Objects[*ServiceObject] { return &b.Services })},
+	inputs := []Input{
+		{Kind: ServiceKind, Converter: newConverter(ConvertService, func(b *Batch) *Objects[*ServiceObject] { return &b.Services })},
 		{
 			Kind:      EndpointSliceKind,
-			Converter: some(ConvertEndpointSlice, func(b *Batch) *Objects[*SliceObject] { return &b.Slices }),
+			Converter: newFilteringConverter(ConvertEndpointSlice, func(b *Batch) *Objects[*SliceObject] { return &b.Slices }),
 		},
 		nodes, namespaces,
 	}
-	if j.DNS {
-		all = append(all, dnsInputs()...)
+	if components.DNS {
+		inputs = append(inputs, dnsInputs()...)
 	}
-	if j.LoadBalancing {
-		all = append(all, balancingInputs(balancing.Namespace())...)
+	if components.LoadBalancing {
+		inputs = append(inputs, loadBalancingInputs(balancing.Namespace())...)
 	}
 
-	if j.Ingresses {
-		all = append(all, ingressInputs(p)...)
+	if components.Ingresses {
+		inputs = append(inputs, ingressInputs(restrictions)...)
 	}
-	if j.Gateways {
-		all = append(all, gatewayInputs()...)
+	if components.Gateways {
+		inputs = append(inputs, gatewayInputs()...)
 	}
-	return all
+	return inputs
 }
 
 // DefaultInputs returns the Inputs of all jobs with the default settings.
@@ -86,7 +86,7 @@ func NodeInput(name string) Input {
 	return Input{
 		Kind:  NodeKind,
 		Query: Query{Name: name},
-		Converter: every(ConvertNode, func(b *Batch) *Objects[*model.Node] {
+		Converter: newConverter(ConvertNode, func(b *Batch) *Objects[*model.Node] {
 			b.LocalNodeOnly = name != "" // in the same batch as the list
 			return &b.Nodes
 		}),
@@ -99,76 +99,76 @@ func dnsInputs() []Input {
 		{
 			Kind:      ConfigMapKind,
 			Query:     QueryByName(mainDNSConfig),
-			Converter: some(ConvertDNSConfigMap, func(b *Batch) *Objects[*DNSConfigMap] { return &b.DNSConfigs }),
+			Converter: newFilteringConverter(ConvertDNSConfigMap, func(b *Batch) *Objects[*DNSConfigMap] { return &b.DNSConfigs }),
 		},
 		{
 			Kind:      ConfigMapKind,
 			Query:     QueryByName(customDNSConfig),
-			Converter: some(ConvertDNSConfigMap, func(b *Batch) *Objects[*DNSConfigMap] { return &b.CustomDNSConfigs }),
+			Converter: newFilteringConverter(ConvertDNSConfigMap, func(b *Batch) *Objects[*DNSConfigMap] { return &b.CustomDNSConfigs }),
 		},
 	}
 }
 
-// balancingInputs has MetalLB's custom resources of all namespaces, so that misplaced ones get an Event. Only pods in
+// loadBalancingInputs has MetalLB's custom resources of all namespaces, so that misplaced ones get an Event. Only pods in
 // the namespace of the pools count as MetalLB: whoever may write there controls all addresses anyway.
-func balancingInputs(namespace string) []Input {
-	rivals := MetalLBLabels
+func loadBalancingInputs(namespace string) []Input {
+	podSelectors := MetalLBLabels
 	if namespace == metallb.PoolConfigNamespace { // it has hardly any other pods, so one list does for both labels
-		rivals = [2]string{}
+		podSelectors = [2]string{}
 	}
 
-	passwords := make(chan struct{})
-	needPasswords := sync.OnceFunc(func() { close(passwords) })
-	readBGP := func(u *unstructured.Unstructured) (*metallb.BGPObject, error) {
+	secretsNeeded := make(chan struct{})
+	requestSecrets := sync.OnceFunc(func() { close(secretsNeeded) })
+	decodeBGP := func(u *unstructured.Unstructured) (*metallb.BGPObject, error) {
 		o := metallb.DecodeBGPObject(u)
 		if o.HasPasswordSecret() && u.GetNamespace() == namespace {
-			needPasswords()
+			requestSecrets()
 		}
 		return o, o.DecodeErr
 	}
 
-	all := []Input{
+	inputs := []Input{
 		{
 			Kind:  ConfigMapKind,
 			Query: Query{Namespace: namespace, Name: metallb.PoolConfigName},
-			Converter: some(metallb.ConfigMapConverter(namespace), func(b *Batch) *Objects[*metallb.PoolConfig] {
+			Converter: newFilteringConverter(metallb.ConfigMapConverter(namespace), func(b *Batch) *Objects[*metallb.PoolConfig] {
 				return &b.PoolConfigs
 			}),
 		},
 		{
 			Kind:      PodKind,
-			Query:     Query{Namespace: namespace, Labels: rivals[0]},
-			Converter: some(ConvertMetalLBPod, func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBPods }),
+			Query:     Query{Namespace: namespace, Labels: podSelectors[0]},
+			Converter: newFilteringConverter(ConvertMetalLBPod, func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBPods }),
 		},
 		{
 			Kind:      PodKind,
-			Query:     Query{Namespace: namespace, Labels: rivals[1]},
-			Omitted:   rivals[1] == "",
-			Converter: some(ConvertMetalLBPod, func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBChartPods }),
+			Query:     Query{Namespace: namespace, Labels: podSelectors[1]},
+			Omitted:   podSelectors[1] == "",
+			Converter: newFilteringConverter(ConvertMetalLBPod, func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBChartPods }),
 		},
 		{
-			Kind: metalLB("IPAddressPool", "ipaddresspools"),
-			Converter: untyped(metallb.DecodeAddressPool,
+			Kind: metalLBKind("IPAddressPool", "ipaddresspools"),
+			Converter: newUnstructuredConverter(metallb.DecodeAddressPool,
 				func(b *Batch) *Objects[*metallb.PoolObject] { return &b.AddressPools }),
 		},
 		{
-			Kind: metalLB("L2Advertisement", "l2advertisements"),
-			Converter: untyped(metallb.DecodeL2Advertisement,
+			Kind: metalLBKind("L2Advertisement", "l2advertisements"),
+			Converter: newUnstructuredConverter(metallb.DecodeL2Advertisement,
 				func(b *Batch) *Objects[*metallb.AdvertisementObject] { return &b.L2Advertisements }),
 		},
 		{
 			Kind:        SecretKind,
 			Query:       secretsOfType(namespace, corev1.SecretTypeBasicAuth),
 			OnForbidden: ForbiddenReport,
-			StartSignal: passwords,
-			Converter:   some(metallb.ConvertBGPSecret, func(b *Batch) *Objects[metallb.BGPSecret] { return &b.BGPSecrets }),
+			StartSignal: secretsNeeded,
+			Converter:   newFilteringConverter(metallb.ConvertBGPSecret, func(b *Batch) *Objects[metallb.BGPSecret] { return &b.BGPSecrets }),
 		},
 	}
 
 	for _, k := range BGPKinds() {
-		all = append(all, Input{Kind: k.Kind, OnForbidden: ForbiddenReport, Converter: untyped(readBGP, k.Objects)})
+		inputs = append(inputs, Input{Kind: k.Kind, OnForbidden: ForbiddenReport, Converter: newUnstructuredConverter(decodeBGP, k.Objects)})
 	}
-	return all
+	return inputs
 }
 
 // BGPKind is one of MetalLB's custom resources for BGP.
@@ -181,14 +181,14 @@ type BGPKind struct {
 func BGPKinds() []BGPKind {
 	type list = *Objects[*metallb.BGPObject]
 	return []BGPKind{
-		{metalLB("BGPAdvertisement", "bgpadvertisements"), func(b *Batch) list { return &b.BGPAdvertisements }},
-		{metalLB("BGPPeer", "bgppeers"), func(b *Batch) list { return &b.BGPPeers }},
-		{metalLB("BFDProfile", "bfdprofiles"), func(b *Batch) list { return &b.BFDProfiles }},
-		{metalLB("Community", "communities"), func(b *Batch) list { return &b.Communities }},
+		{metalLBKind("BGPAdvertisement", "bgpadvertisements"), func(b *Batch) list { return &b.BGPAdvertisements }},
+		{metalLBKind("BGPPeer", "bgppeers"), func(b *Batch) list { return &b.BGPPeers }},
+		{metalLBKind("BFDProfile", "bfdprofiles"), func(b *Batch) list { return &b.BFDProfiles }},
+		{metalLBKind("Community", "communities"), func(b *Batch) list { return &b.Communities }},
 	}
 }
 
-func metalLB(name, resource string) Kind {
+func metalLBKind(name, resource string) Kind {
 	return Kind{Group: metallb.Group, Name: name, Resource: resource, Versions: metallb.Versions(name)}
 }
 
@@ -197,84 +197,84 @@ func secretsOfType(namespace string, t corev1.SecretType) Query {
 }
 
 // ingressInputs has no Secrets but those of type kubernetes.io/tls, and those that an Ingress or the settings name.
-func ingressInputs(p AdminRestrictions) []Input {
-	all := []Input{
+func ingressInputs(restrictions AdminRestrictions) []Input {
+	inputs := []Input{
 		{
 			Kind:      IngressKind,
-			Converter: every(ingress.Convert, func(b *Batch) *Objects[*model.Ingress] { return &b.Ingresses }),
+			Converter: newConverter(ingress.Convert, func(b *Batch) *Objects[*model.Ingress] { return &b.Ingresses }),
 		},
 		{
 			Kind:      IngressClassKind,
-			Converter: every(ConvertIngressClass, func(b *Batch) *Objects[*IngressClassObject] { return &b.IngressClasses }),
+			Converter: newConverter(ConvertIngressClass, func(b *Batch) *Objects[*IngressClassObject] { return &b.IngressClasses }),
 		},
 		{
 			Kind:      SecretKind,
 			Query:     secretsOfType("", corev1.SecretTypeTLS),
-			Converter: some(ConvertTLSSecret, func(b *Batch) *Objects[*SecretObject] { return &b.Secrets }),
+			Converter: newFilteringConverter(ConvertTLSSecret, func(b *Batch) *Objects[*SecretObject] { return &b.Secrets }),
 		},
 		{
 			Kind:        SecretKind,
-			DiffRefs:    namedBy(CertificateSecretRefs, ClassSecretRefs),
-			StaticRefs:  p.DefaultSecretRefs(),
+			DiffRefs:    diffIngressRefs(CertificateSecretRefs, ClassSecretRefs),
+			StaticRefs:  restrictions.DefaultSecretRefs(),
 			OnForbidden: ForbiddenFailClosed,
-			Converter: every(ConvertNamedSecret, func(b *Batch) *Objects[*SecretObject] {
+			Converter: newConverter(ConvertNamedSecret, func(b *Batch) *Objects[*SecretObject] {
 				return &b.NamedSecrets
-			}).or(MissingSecret),
+			}).withPlaceholder(MissingSecret),
 		},
 		{
 			Kind:        SecretKind,
-			DiffRefs:    namedBy(PasswordSecretRefs, nil),
+			DiffRefs:    diffIngressRefs(PasswordSecretRefs, nil),
 			OnForbidden: ForbiddenFailClosed,
-			Converter: every(ConvertPasswordSecret, func(b *Batch) *Objects[*PasswordObject] {
+			Converter: newConverter(ConvertPasswordSecret, func(b *Batch) *Objects[*PasswordObject] {
 				return &b.Passwords
-			}).or(MissingPasswordSecret),
+			}).withPlaceholder(MissingPasswordSecret),
 		},
 		{
 			Kind:        ConfigMapKind,
-			DiffRefs:    namedBy(HeaderConfigMapRefs, ClassConfigMapRefs),
+			DiffRefs:    diffIngressRefs(HeaderConfigMapRefs, ClassConfigMapRefs),
 			OnForbidden: ForbiddenFailClosed,
-			Converter: every(ConvertHeadersConfigMap,
-				func(b *Batch) *Objects[*HeadersObject] { return &b.Headers }).or(MissingHeadersConfigMap),
+			Converter: newConverter(ConvertHeadersConfigMap,
+				func(b *Batch) *Objects[*HeadersObject] { return &b.Headers }).withPlaceholder(MissingHeadersConfigMap),
 		},
 	}
 
-	for _, q := range p.NginxConfigMapQueries() {
+	for _, q := range restrictions.NginxConfigMapQueries() {
 		matches, _ := q.Matcher() // the selectors are constants
 		convert := func(o *corev1.ConfigMap) (*NginxConfigMap, bool) { return ConvertNginxConfigMap(o), matches(o) }
-		all = append(all, Input{
+		inputs = append(inputs, Input{
 			Kind:        ConfigMapKind,
 			Query:       q,
 			OnForbidden: ForbiddenFailClosed,
-			Converter:   some(convert, func(b *Batch) *Objects[*NginxConfigMap] { return b.NginxConfigMaps(q) }).or(refusedMaps),
+			Converter:   newFilteringConverter(convert, func(b *Batch) *Objects[*NginxConfigMap] { return b.NginxConfigMaps(q) }).withPlaceholder(forbiddenNginxConfigMap),
 		})
 	}
-	return all
+	return inputs
 }
 
 func gatewayInputs() []Input {
-	all := []Input{{
+	inputs := []Input{{
 		Kind:        ConfigMapKind,
-		DiffRefs:    namedByGateways,
+		DiffRefs:    diffGatewayRefs,
 		OnForbidden: ForbiddenFailClosed,
-		Converter:   every(ConvertCAConfigMap, func(b *Batch) *Objects[*CAObject] { return &b.CAs }).or(MissingCAConfigMap),
+		Converter:   newConverter(ConvertCAConfigMap, func(b *Batch) *Objects[*CAObject] { return &b.CAs }).withPlaceholder(MissingCAConfigMap),
 	}}
 
 	for _, k := range gateway.AllKinds() {
 		in := Input{
 			Kind:        Kind{Group: k.Group, Name: k.Name, Resource: k.Resource, Versions: k.Versions},
 			OnForbidden: ForbiddenReportIfInstalled,
-			Converter:   untyped(readGatewayInput, func(b *Batch) *Objects[*gateway.Object] { return b.GatewayAPI[k.Name] }),
+			Converter:   newUnstructuredConverter(convertGatewayInput, func(b *Batch) *Objects[*gateway.Object] { return b.GatewayAPI[k.Name] }),
 		}
 		if k.Group == model.GatewayGroup { // only the policies of other vendors close routes
 			in.OnForbidden = ForbiddenIgnore
 		}
-		all = append(all, in)
+		inputs = append(inputs, in)
 	}
-	return all
+	return inputs
 }
 
-// namedBy makes Input.DiffRefs of a function for an Ingress, and of an optional one for the settings of a class.
-func namedBy(ofIngress func(*model.Ingress) []model.ObjectName,
+// diffIngressRefs makes Input.DiffRefs of a function for an Ingress, and of an optional one for the settings of a class.
+func diffIngressRefs(ofIngress func(*model.Ingress) []model.ObjectName,
 	class func(*model.ProxyConfig) []model.ObjectName) func(_, _ *model.Snapshot) (_, _ []model.ObjectName) {
 	return func(last, next *model.Snapshot) (added, removed []model.ObjectName) {
 		for _, c := range model.Diff(last, next).Ingresses {
@@ -299,9 +299,9 @@ func namedBy(ofIngress func(*model.Ingress) []model.ObjectName,
 	}
 }
 
-func namedByGateways(last, next *model.Snapshot) (added, removed []model.ObjectName) {
-	next.GatewayAPI.ConfigMaps.Diff(last.GatewayAPI.ConfigMaps, func(name model.ObjectName, _, named bool) {
-		if named {
+func diffGatewayRefs(last, next *model.Snapshot) (added, removed []model.ObjectName) {
+	next.GatewayAPI.ConfigMaps.Diff(last.GatewayAPI.ConfigMaps, func(name model.ObjectName, _, referenced bool) {
+		if referenced {
 			added = append(added, name)
 		} else {
 			removed = append(removed, name)

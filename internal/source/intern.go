@@ -5,37 +5,37 @@ import "minato/internal/model"
 // interner keeps one copy of each string that many backends have: names of nodes, zones and ports.
 type interner map[string]string
 
-// internLimit limits the memory for names that are long gone. Starting anew only makes some strings exist twice.
-const internLimit = 1 << 16
+// maxInternedStrings limits the memory for names that are long gone. Starting anew only makes some strings exist twice.
+const maxInternedStrings = 1 << 16
 
-func (in interner) of(s string) string {
+func (in interner) intern(s string) string {
 	if s == "" {
 		return ""
 	}
-	if one, ok := in[s]; ok {
-		return one
+	if interned, ok := in[s]; ok {
+		return interned
 	}
-	if len(in) >= internLimit {
+	if len(in) >= maxInternedStrings {
 		clear(in)
 	}
 	in[s] = s
 	return s
 }
 
-// share replaces the repeated strings of a slice that is not published yet.
-func (in interner) share(sl *model.BackendSlice) {
-	for i := range sl.Backends {
-		b := &sl.Backends[i]
-		b.PortName = in.of(b.PortName)
-		b.NodeName = in.of(b.NodeName)
-		b.Zone = in.of(b.Zone)
-		in.shareAll(b.ForZones())
-		in.shareAll(b.ForNodes())
+// internBackends replaces the repeated strings of a slice that is not published yet.
+func (in interner) internBackends(slice *model.BackendSlice) {
+	for i := range slice.Backends {
+		b := &slice.Backends[i]
+		b.PortName = in.intern(b.PortName)
+		b.NodeName = in.intern(b.NodeName)
+		b.Zone = in.intern(b.Zone)
+		in.internAll(b.ForZones())
+		in.internAll(b.ForNodes())
 	}
 }
 
-func (in interner) shareAll(names []string) {
+func (in interner) internAll(names []string) {
 	for i, n := range names {
-		names[i] = in.of(n)
+		names[i] = in.intern(n)
 	}
 }

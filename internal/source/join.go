@@ -10,114 +10,114 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// world joins the objects, and writes into each snapshot what has changed since the last one.
-type world struct {
+// joiner joins the objects, and writes into each snapshot what has changed since the last one.
+type joiner struct {
 	Batch
-	services    map[model.ServiceName]*record
-	peak        model.PeakSize // of services
-	claims      claims
-	sharers     sharers
-	machines    machines
-	agents      agents
-	names       interner
-	metalLB     *metallb.Configuration
-	nodeLabels  map[string]bool // keys that matter, see node
-	ownSpeakers []string        // see model.LoadBalancing.TakenOver
+	services           map[model.ServiceName]*serviceRecord
+	servicesPeak       model.PeakSize // of services
+	claims             claimTable
+	shareIndex         shareIndex
+	machines           machineIndex
+	agents             agentTracker
+	interner           interner
+	metalLB            *metallb.Configuration
+	selectedNodeLabels map[string]bool // keys that matter, see node
+	takenOverNodes     []string        // see model.LoadBalancing.TakenOver
 
-	gateways       *gateway.Graph
-	referrers      referrers
-	adopted        adopted
-	parameters     map[string]*model.ProxyConfig // of each served IngressClass; nil if it has none
-	ingressesKnown bool                          // with everything that they refer to
+	gateways          *gateway.Graph
+	ingressRefs       referenceIndex
+	takenOverRefs     takenOverIndex
+	parametersByClass map[string]*model.ProxyConfig // of each served IngressClass; nil if it has none
+	ingressesSynced   bool                          // with everything that they refer to
 
-	unjoined map[model.IngressName]model.QuarantinedObject // Ingresses for which joinIngress panicked
-	failure  *guard.PanicError                             // of the last commit
-	stuck    bool                                          // joining all objects anew has failed too
+	failedIngresses map[model.IngressName]model.QuarantinedObject // Ingresses for which joinIngress panicked
+	commitPanic     *guard.PanicError                             // of the last commit
+	rebuildFailed   bool                                          // joining all objects anew has failed too
 }
 
-// record has the Service of one name and its slices, which may come before it and outlive it.
-type record struct {
+// serviceRecord has the Service of one name and its slices, which may come before it and outlive it.
+type serviceRecord struct {
 	name   model.ServiceName
 	object *ServiceObject // nil while there is none
 	slices []*SliceObject // sorted by name
 }
 
-func newWorld() world {
-	return world{
-		Batch:     newBatch(),
-		services:  map[model.ServiceName]*record{},
-		claims:    newClaims(),
-		names:     interner{},
-		unjoined:  map[model.IngressName]model.QuarantinedObject{},
-		agents:    agents{live: map[string]int{}},
-		machines:  newMachines(),
-		metalLB:   metallb.NewConfiguration(),
-		referrers: referrers{},
-		adopted:   newAdopted(),
-		gateways:  gateway.NewGraph(),
-		sharers:   newSharers(),
+func newJoiner() joiner {
+	return joiner{
+		Batch:           newBatch(),
+		services:        map[model.ServiceName]*serviceRecord{},
+		claims:          newClaimTable(),
+		interner:        interner{},
+		failedIngresses: map[model.IngressName]model.QuarantinedObject{},
+		agents:          agentTracker{liveByNode: map[string]int{}},
+		machines:        newMachineIndex(),
+		metalLB:         metallb.NewConfiguration(),
+		ingressRefs:     referenceIndex{},
+		takenOverRefs:   newTakenOverIndex(),
+		gateways:        gateway.NewGraph(),
+		shareIndex:      newShareIndex(),
 	}
 }
 
-// complete reports whether every kind of object was read that the first snapshot needs.
-func (w *world) complete() bool {
-	return w.Services.listed && w.Slices.listed && w.Nodes.listed && w.Namespaces.listed
+// hasInitialLists reports whether every kind of object was read that the first snapshot needs.
+func (j *joiner) hasInitialLists() bool {
+	return j.Services.listed && j.Slices.listed && j.Nodes.listed && j.Namespaces.listed
 }
 
 // commit writes into e what has changed since the last call.
-func (w *world) commit(e *model.Editor) {
+func (j *joiner) commit(e *model.Editor) {
 	e.SetComplete()
-	w.touchGateways()
-	nodes := w.Nodes.dirty()
-	moved := w.commitNodes(e)
-	changed := map[*record]struct{}{}
-	w.joinServices(changed)
-	if w.joinSlices(changed) || moved || !w.reserved || w.machinesChanged() {
-		w.reserveSystem()
+	j.invalidateGatewayRefs()
+	nodes := j.Nodes.hasChanges()
+	moved := j.commitNodes(e)
+	changed := map[*serviceRecord]struct{}{}
+	j.joinServices(changed)
+	if j.joinSlices(changed) || moved || !j.reservationsCurrent || j.machineSettingsChanged() {
+		j.updateReservations()
 	}
 
-	w.commitServices(e, changed)
-	w.commitAgents(e)
-	namespaces := w.Namespaces.changes()
+	j.commitServices(e, changed)
+	j.commitAgents(e)
+	namespaces := j.Namespaces.takeChanges()
 	for name := range namespaces {
-		_, exists := w.Namespaces.known[name]
+		_, exists := j.Namespaces.byName[name]
 		e.SetNamespace(name.Name, exists)
 	}
 
-	w.commitIngresses(e)
-	w.commitGateways(e.GatewayAPI())
-	w.commitLoadBalancing(e, len(namespaces) > 0, nodes)
-	if w.DNSConfigs.listed && w.CustomDNSConfigs.listed {
-		e.SetDNS(dnsConfig(w.DNSConfigs.all()[mainDNSConfig], w.CustomDNSConfigs.all()[customDNSConfig]))
+	j.commitIngresses(e)
+	j.commitGateways(e.GatewayAPI())
+	j.commitLoadBalancing(e, len(namespaces) > 0, nodes)
+	if j.DNSConfigs.listed && j.CustomDNSConfigs.listed {
+		e.SetDNS(mergeDNSConfig(j.DNSConfigs.consumeAll()[mainDNSConfig], j.CustomDNSConfigs.consumeAll()[customDNSConfig]))
 	}
 }
 
 // commitNodes reports whether the addresses of any node have changed.
-func (w *world) commitNodes(e *model.Editor) (moved bool) {
-	for name, old := range w.Nodes.changes() {
-		n := w.Nodes.known[name]
+func (j *joiner) commitNodes(e *model.Editor) (addrsChanged bool) {
+	for name, old := range j.Nodes.takeChanges() {
+		n := j.Nodes.byName[name]
 		if n == nil || old == nil || !slices.Equal(n.Addrs, old.Addrs) || !slices.Equal(n.External, old.External) {
-			moved = true
-			w.countNode(old, -1)
-			w.countNode(n, +1)
+			addrsChanged = true
+			j.countNode(old, -1)
+			j.countNode(n, +1)
 		}
 		if n == nil {
 			e.DeleteNode(name.Name)
 			continue
 		}
-		e.SetNode(w.node(n))
+		e.SetNode(j.snapshotNode(n))
 	}
-	return moved
+	return addrsChanged
 }
 
-// node returns the copy of a node for snapshots. It keeps only the labels that advertisements and peers select by, so
+// snapshotNode returns the copy of a node for snapshots. It keeps only the labels that advertisements and peers select by, so
 // that a change of another label makes no new revision.
-func (w *world) node(n *model.Node) *model.Node {
+func (j *joiner) snapshotNode(n *model.Node) *model.Node {
 	node := *n
-	node.NodePorts = w.Restrictions.NodePortRanges
+	node.NodePorts = j.Restrictions.NodePortRanges
 	node.Labels = map[string]string{}
 	for key, value := range n.Labels {
-		if w.nodeLabels[key] {
+		if j.selectedNodeLabels[key] {
 			node.Labels[key] = value
 		}
 	}
@@ -125,18 +125,18 @@ func (w *world) node(n *model.Node) *model.Node {
 }
 
 // joinServices brings the changed Services into their records, and adds these to changed.
-func (w *world) joinServices(changed map[*record]struct{}) {
-	for name := range w.Services.changes() {
-		r := w.record(name)
+func (j *joiner) joinServices(changed map[*serviceRecord]struct{}) {
+	for name := range j.Services.takeChanges() {
+		r := j.ensureRecord(name)
 		if r.object != nil {
-			w.claims.remove(r)
-			w.countFrontends(r, -1)
+			j.claims.removeService(r)
+			j.countFrontends(r, -1)
 		}
 		r.object = nil
-		if o := w.Services.known[name]; o != nil {
-			r.object = w.LoadBalancing.warnOfUnread(w.Restrictions.restrict(o))
-			w.claims.add(r)
-			w.countFrontends(r, +1)
+		if o := j.Services.byName[name]; o != nil {
+			r.object = j.LoadBalancing.addAnnotationWarnings(j.Restrictions.restrictService(o))
+			j.claims.addService(r)
+			j.countFrontends(r, +1)
 		}
 		changed[r] = struct{}{}
 	}
@@ -144,84 +144,84 @@ func (w *world) joinServices(changed map[*record]struct{}) {
 
 // joinSlices brings the changed EndpointSlices into the records of their Services, and adds these to changed. It
 // reports whether the endpoints of the API have changed.
-func (w *world) joinSlices(changed map[*record]struct{}) (api bool) {
-	for name, old := range w.Slices.changes() {
+func (j *joiner) joinSlices(changed map[*serviceRecord]struct{}) (apiChanged bool) {
+	for name, old := range j.Slices.takeChanges() {
 		if old != nil {
-			r := w.record(old.Service)
+			r := j.ensureRecord(old.Service)
 			if i, found := r.findSlice(name.Name); found {
 				r.slices = slices.Delete(r.slices, i, i+1)
 			}
 			changed[r] = struct{}{}
 		}
 
-		now := w.Slices.known[name]
-		if now != nil {
-			w.names.share(now.Slice)
-			r := w.record(now.Service)
+		current := j.Slices.byName[name]
+		if current != nil {
+			j.interner.internBackends(current.Slice)
+			r := j.ensureRecord(current.Service)
 			i, _ := r.findSlice(name.Name)
-			r.slices = slices.Insert(r.slices, i, now)
+			r.slices = slices.Insert(r.slices, i, current)
 			changed[r] = struct{}{}
 		}
-		api = api || name == model.APIService
+		apiChanged = apiChanged || name == model.APIService
 	}
-	return api
+	return apiChanged
 }
 
-func (w *world) record(n model.ServiceName) *record {
-	r := w.services[n]
+func (j *joiner) ensureRecord(name model.ServiceName) *serviceRecord {
+	r := j.services[name]
 	if r == nil {
-		r = &record{name: n}
-		w.services[n] = r
+		r = &serviceRecord{name: name}
+		j.services[name] = r
 	}
 	return r
 }
 
 // commitServices writes the changed Services, those with shares of them, and those that have won or lost an address.
-func (w *world) commitServices(e *model.Editor, changed map[*record]struct{}) {
-	w.sharers.renew(changed)
-	for r := range w.claims.touched {
+func (j *joiner) commitServices(e *model.Editor, changed map[*serviceRecord]struct{}) {
+	j.shareIndex.addDependents(changed)
+	for r := range j.claims.dirtyServices {
 		changed[r] = struct{}{}
 	}
 
-	if w.claims.contested {
-		e.SetConflicts(w.claims.conflicts())
+	if j.claims.conflictsChanged {
+		e.SetConflicts(j.claims.listConflicts())
 	}
 
-	w.claims.settled()
+	j.claims.clearChanges()
 	for r := range changed {
-		w.sharers.remove(r)
+		j.shareIndex.removeService(r)
 		if r.object != nil {
-			e.SetService(w.joinService(r))
+			e.SetService(j.joinService(r))
 			continue
 		}
 		e.DeleteService(r.name)
 		if len(r.slices) == 0 {
-			delete(w.services, r.name)
+			delete(j.services, r.name)
 		}
 	}
 
-	if w.peak.ShouldShrink(len(w.services)) {
-		model.ShrinkMap(&w.services)
-		model.ShrinkMap(&w.claims.holder)
+	if j.servicesPeak.ShouldShrink(len(j.services)) {
+		model.ShrinkMap(&j.services)
+		model.ShrinkMap(&j.claims.holders)
 	}
 }
 
 // joinService makes the Service of the next snapshot. Usually it differs from its object only in the slices. It then
 // replaces the object, so that it is in memory once.
-func (w *world) joinService(r *record) *model.Service {
-	joined := r.withSlices(w.machines.mark(&r.object.Service, w.claims.held(r)))
-	joined.ShadowingFrontends = w.shadowed(joined.Frontends)
-	w.addShares(r, &joined.Service)
-	asWritten := r.object == w.Services.known[r.name] && slices.Equal(joined.Frontends, r.object.Frontends) &&
+func (j *joiner) joinService(r *serviceRecord) *model.Service {
+	joined := r.withSlices(j.machines.markFrontends(&r.object.Service, j.claims.heldFrontends(r)))
+	joined.ShadowingFrontends = j.shadowingFrontends(joined.Frontends)
+	j.addShares(r, &joined.Service)
+	asWritten := r.object == j.Services.byName[r.name] && slices.Equal(joined.Frontends, r.object.Frontends) &&
 		len(joined.Findings) == len(r.object.Findings) && joined.Shares == nil && joined.ShadowingFrontends == nil
 	if asWritten {
-		r.object, w.Services.known[r.name] = joined, joined
+		r.object, j.Services.byName[r.name] = joined, joined
 	}
 	return &joined.Service
 }
 
 // withSlices returns a copy of the object with its usable slices. frontends are those that it asks for and gets.
-func (r *record) withSlices(frontends []model.Frontend) *ServiceObject {
+func (r *serviceRecord) withSlices(frontends []model.Frontend) *ServiceObject {
 	svc := *r.object
 	svc.Frontends = frontends
 	svc.Slices = make([]*model.BackendSlice, 0, len(r.slices))
@@ -242,7 +242,7 @@ func (r *record) withSlices(frontends []model.Frontend) *ServiceObject {
 	return &svc
 }
 
-func (r *record) findSlice(name string) (int, bool) {
+func (r *serviceRecord) findSlice(name string) (int, bool) {
 	return slices.BinarySearchFunc(r.slices, name, func(s *SliceObject, name string) int {
 		return strings.Compare(s.Slice.Name, name)
 	})

@@ -11,88 +11,88 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// next returns the snapshot that follows last. If a join panics, the records of w may be half changed. So it joins all
+// nextSnapshot returns the snapshot that follows last. If a join panics, the records of w may be half changed. So it joins all
 // objects anew, and if that panics too, last stays in force until a later batch succeeds.
-func (w *world) next(last *model.Snapshot) (next *model.Snapshot) {
-	failure := w.failure
-	if !w.stuck {
-		w.failure = guard.Run(func() { next = last.Edit(w.commit) })
-		if w.failure == nil {
+func (j *joiner) nextSnapshot(last *model.Snapshot) (next *model.Snapshot) {
+	failure := j.commitPanic
+	if !j.rebuildFailed {
+		j.commitPanic = guard.Run(func() { next = last.Edit(j.commit) })
+		if j.commitPanic == nil {
 			return next
 		}
-		failure = w.failure
+		failure = j.commitPanic
 	}
 
-	w.reset()
-	again := guard.Run(func() { next = model.EmptySnapshot().Edit(w.commit) })
-	w.failure = cmp.Or(again, failure)
-	w.stuck = again != nil
-	if w.stuck {
+	j.reset()
+	again := guard.Run(func() { next = model.EmptySnapshot().Edit(j.commit) })
+	j.commitPanic = cmp.Or(again, failure)
+	j.rebuildFailed = again != nil
+	if j.rebuildFailed {
 		return last
 	}
 	return next
 }
 
 // reset forgets everything that was joined. It keeps the objects, and the last valid versions of the pools.
-func (w *world) reset() {
-	fresh := newWorld()
-	fresh.Batch, fresh.metalLB = w.Batch, w.metalLB
-	*w = fresh
-	w.reserved = false
-	for _, field := range reflect.ValueOf(&w.Batch).Elem().Fields() { // so that no new kind can be forgotten
+func (j *joiner) reset() {
+	fresh := newJoiner()
+	fresh.Batch, fresh.metalLB = j.Batch, j.metalLB
+	*j = fresh
+	j.reservationsCurrent = false
+	for _, field := range reflect.ValueOf(&j.Batch).Elem().Fields() { // so that no new kind can be forgotten
 		if field.CanInterface() {
-			if objects, ok := field.Addr().Interface().(collection); ok {
+			if objects, ok := field.Addr().Interface().(objectCollection); ok {
 				objects.markAllChanged()
 			}
 		}
 	}
 }
 
-// joinOrClose is joinIngress, but closes an Ingress for which that panics.
-func (w *world) joinOrClose(i *model.Ingress) (joined *model.Ingress) {
-	failure := guard.Run(func() { joined = w.joinIngress(i) })
+// joinOrFailClosed is joinIngress, but closes an Ingress for which that panics.
+func (j *joiner) joinOrFailClosed(ing *model.Ingress) (joined *model.Ingress) {
+	failure := guard.Run(func() { joined = j.joinIngress(ing) })
 	if failure == nil {
-		delete(w.unjoined, i.Name)
+		delete(j.failedIngresses, ing.Name)
 		return joined
 	}
-	w.unjoined[i.Name] = model.QuarantinedObject{
-		Failure:  bug("look up what it refers to", failure).Error(),
-		Object:   model.ConfigObject{APIVersion: apiVersion("Ingress"), Kind: "Ingress", Name: i.Name, UID: i.UID},
-		Fallback: pathsClosed,
+	j.failedIngresses[ing.Name] = model.QuarantinedObject{
+		Failure:  panicError("look up what it refers to", failure).Error(),
+		Object:   model.ConfigObject{APIVersion: apiVersionForKind("Ingress"), Kind: "Ingress", Name: ing.Name, UID: ing.UID},
+		Fallback: fallbackClosePaths,
 	}
-	closed := ingress.FailClosedPaths(i)
+	closed := ingress.FailClosedPaths(ing)
 	closed.TLS = nil
-	return w.joinIngress(closed)
+	return j.joinIngress(closed)
 }
 
-// setAside lists the objects that could not be read or joined.
-func (w *world) setAside() (all []model.QuarantinedObject) {
-	for _, unread := range w.unread {
-		all = slices.AppendSeq(all, maps.Values(unread))
+// quarantinedObjects lists the objects that could not be read or joined.
+func (j *joiner) quarantinedObjects() (objects []model.QuarantinedObject) {
+	for _, byName := range j.quarantined {
+		objects = slices.AppendSeq(objects, maps.Values(byName))
 	}
 
-	for name, a := range w.unjoined {
-		if w.Ingresses.known[name] == nil {
-			delete(w.unjoined, name)
+	for name, object := range j.failedIngresses {
+		if j.Ingresses.byName[name] == nil {
+			delete(j.failedIngresses, name)
 		} else {
-			all = append(all, a)
+			objects = append(objects, object)
 		}
 	}
 
-	for o, failure := range w.gateways.Failures {
-		all = append(all, model.QuarantinedObject{
-			Object:   gatewayObject(o),
-			Fallback: withoutEffect,
-			Failure:  bug("look up what it refers to", failure).Error(),
+	for o, failure := range j.gateways.Failures {
+		objects = append(objects, model.QuarantinedObject{
+			Object:   gatewayEventObject(o),
+			Fallback: fallbackNoEffect,
+			Failure:  panicError("look up what it refers to", failure).Error(),
 		})
 	}
 
-	if w.failure != nil {
-		instead := "all objects were joined anew"
-		if w.stuck {
-			instead = "no change of any object is applied"
+	if j.commitPanic != nil {
+		description := "all objects were joined anew"
+		if j.rebuildFailed {
+			description = "no change of any object is applied"
 		}
-		all = append(all, model.QuarantinedObject{Failure: bug("join the objects", w.failure).Error(), Fallback: instead})
+		objects = append(objects, model.QuarantinedObject{Failure: panicError("join the objects", j.commitPanic).Error(), Fallback: description})
 	}
-	return all
+	return objects
 }

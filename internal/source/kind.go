@@ -32,37 +32,37 @@ type Kind struct {
 	Group, Name, Resource string
 	Versions              []string // the best one first
 
-	empty Object // nil for a custom resource
+	prototype Object // nil for a custom resource
 }
 
 // The built-in kinds. Package kube has a typed client for each, so that they arrive as protobuf.
 var (
-	ServiceKind       = builtIn(corev1.GroupName, "services", &corev1.Service{})
-	EndpointsKind     = builtIn(corev1.GroupName, "endpoints", &corev1.Endpoints{})
-	NodeKind          = builtIn(corev1.GroupName, "nodes", &corev1.Node{})
-	NamespaceKind     = builtIn(corev1.GroupName, "namespaces", &corev1.Namespace{})
-	PodKind           = builtIn(corev1.GroupName, "pods", &corev1.Pod{})
-	ConfigMapKind     = builtIn(corev1.GroupName, "configmaps", &corev1.ConfigMap{})
-	SecretKind        = builtIn(corev1.GroupName, "secrets", &corev1.Secret{})
-	EndpointSliceKind = builtIn(discoveryv1.GroupName, "endpointslices", &discoveryv1.EndpointSlice{})
-	IngressKind       = builtIn(networkingv1.GroupName, "ingresses", &networkingv1.Ingress{})
-	IngressClassKind  = builtIn(networkingv1.GroupName, "ingressclasses", &networkingv1.IngressClass{})
-	NetworkPolicyKind = builtIn(networkingv1.GroupName, "networkpolicies", &networkingv1.NetworkPolicy{})
-	ServiceCIDRKind   = builtIn(networkingv1.GroupName, "servicecidrs", &networkingv1.ServiceCIDR{})
-	DeploymentKind    = builtIn(appsv1.GroupName, "deployments", &appsv1.Deployment{})
-	DaemonSetKind     = builtIn(appsv1.GroupName, "daemonsets", &appsv1.DaemonSet{})
-	StatefulSetKind   = builtIn(appsv1.GroupName, "statefulsets", &appsv1.StatefulSet{})
-	JobKind           = builtIn(batchv1.GroupName, "jobs", &batchv1.Job{})
-	CronJobKind       = builtIn(batchv1.GroupName, "cronjobs", &batchv1.CronJob{})
+	ServiceKind       = builtInKind(corev1.GroupName, "services", &corev1.Service{})
+	EndpointsKind     = builtInKind(corev1.GroupName, "endpoints", &corev1.Endpoints{})
+	NodeKind          = builtInKind(corev1.GroupName, "nodes", &corev1.Node{})
+	NamespaceKind     = builtInKind(corev1.GroupName, "namespaces", &corev1.Namespace{})
+	PodKind           = builtInKind(corev1.GroupName, "pods", &corev1.Pod{})
+	ConfigMapKind     = builtInKind(corev1.GroupName, "configmaps", &corev1.ConfigMap{})
+	SecretKind        = builtInKind(corev1.GroupName, "secrets", &corev1.Secret{})
+	EndpointSliceKind = builtInKind(discoveryv1.GroupName, "endpointslices", &discoveryv1.EndpointSlice{})
+	IngressKind       = builtInKind(networkingv1.GroupName, "ingresses", &networkingv1.Ingress{})
+	IngressClassKind  = builtInKind(networkingv1.GroupName, "ingressclasses", &networkingv1.IngressClass{})
+	NetworkPolicyKind = builtInKind(networkingv1.GroupName, "networkpolicies", &networkingv1.NetworkPolicy{})
+	ServiceCIDRKind   = builtInKind(networkingv1.GroupName, "servicecidrs", &networkingv1.ServiceCIDR{})
+	DeploymentKind    = builtInKind(appsv1.GroupName, "deployments", &appsv1.Deployment{})
+	DaemonSetKind     = builtInKind(appsv1.GroupName, "daemonsets", &appsv1.DaemonSet{})
+	StatefulSetKind   = builtInKind(appsv1.GroupName, "statefulsets", &appsv1.StatefulSet{})
+	JobKind           = builtInKind(batchv1.GroupName, "jobs", &batchv1.Job{})
+	CronJobKind       = builtInKind(batchv1.GroupName, "cronjobs", &batchv1.CronJob{})
 
-	ValidatingWebhookKind = builtIn(admissionv1.GroupName, "validatingwebhookconfigurations",
+	ValidatingWebhookKind = builtInKind(admissionv1.GroupName, "validatingwebhookconfigurations",
 		&admissionv1.ValidatingWebhookConfiguration{})
-	MutatingWebhookKind = builtIn(admissionv1.GroupName, "mutatingwebhookconfigurations",
+	MutatingWebhookKind = builtInKind(admissionv1.GroupName, "mutatingwebhookconfigurations",
 		&admissionv1.MutatingWebhookConfiguration{})
 )
 
-func builtIn(group, resource string, empty Object) Kind {
-	return Kind{group, kindName(empty), resource, []string{"v1"}, empty}
+func builtInKind(group, resource string, prototype Object) Kind {
+	return Kind{group, kindName(prototype), resource, []string{"v1"}, prototype}
 }
 
 // kindName returns the kind of an object. Typed clients leave that field empty, but the Go type has the same name.
@@ -74,12 +74,12 @@ func kindName(o metav1.Object) string {
 }
 
 // IsOneOf reports whether k is one of some kinds.
-func (k Kind) IsOneOf(some ...Kind) bool {
-	return slices.ContainsFunc(some, func(other Kind) bool { return other.Name == k.Name })
+func (k Kind) IsOneOf(kinds ...Kind) bool {
+	return slices.ContainsFunc(kinds, func(other Kind) bool { return other.Name == k.Name })
 }
 
 // IsCustomResource reports whether the kind needs a CustomResourceDefinition, so that a cluster may lack it.
-func (k Kind) IsCustomResource() bool { return k.empty == nil }
+func (k Kind) IsCustomResource() bool { return k.prototype == nil }
 
 // IsNamespaced reports whether the objects are in namespaces.
 func (k Kind) IsNamespaced() bool {
@@ -101,5 +101,5 @@ func (k Kind) NewObject() Object {
 	if k.IsCustomResource() {
 		return &unstructured.Unstructured{}
 	}
-	return k.empty.DeepCopyObject().(Object)
+	return k.prototype.DeepCopyObject().(Object)
 }

@@ -36,11 +36,11 @@ func CheckSize(o metav1.Object) error {
 		ports := len(o.Spec.Ports)
 		balancers := len(o.Status.LoadBalancer.Ingress)
 		addrs := 2*max(1, len(o.Spec.ClusterIPs)) + len(o.Spec.ExternalIPs) + balancers // with those of NodePorts
-		return cmp.Or(atMost(maxFrontends, "pairs of a port and an address", ports, addrs),
-			atMost(maxSourceRanges, "source ranges for all ports and load balancer addresses", ports, balancers,
+		return cmp.Or(checkLimit(maxFrontends, "pairs of a port and an address", ports, addrs),
+			checkLimit(maxSourceRanges, "source ranges for all ports and load balancer addresses", ports, balancers,
 				len(o.Spec.LoadBalancerSourceRanges)))
 	case *discoveryv1.EndpointSlice:
-		return atMost(maxBackends, "pairs of a port and an endpoint", len(o.Ports), len(o.Endpoints))
+		return checkLimit(maxBackends, "pairs of a port and an endpoint", len(o.Ports), len(o.Endpoints))
 	case *networkingv1.Ingress:
 		return checkIngressSize(o)
 	case *corev1.ConfigMap: // these are keys of ingress-nginx
@@ -50,53 +50,53 @@ func CheckSize(o metav1.Object) error {
 				size += regexsize.Estimate(strings.Trim(strings.ReplaceAll(blocked, `\\`, `\`), "\"'~* \t\r\n"))
 			}
 		}
-		return atMost(maxRegexSize, "or more steps in regular expressions", size)
+		return checkLimit(maxRegexSize, "or more steps in regular expressions", size)
 	case *corev1.Secret:
 		for block, rest := pem.Decode(o.Data[corev1.TLSPrivateKeyKey]); block != nil; block, rest = pem.Decode(rest) {
 			if strings.HasSuffix(block.Type, "PRIVATE KEY") {
-				return atMost(maxKeySize, "bytes in its private key", len(block.Bytes))
+				return checkLimit(maxKeySize, "bytes in its private key", len(block.Bytes))
 			}
 		}
 	}
 	return nil
 }
 
-// atMost returns an error if the product of the factors is above a limit.
-func atMost(limit int, what string, factors ...int) error {
-	n := int64(1)
+// checkLimit returns an error if the product of the factors is above a limit.
+func checkLimit(limit int, unit string, factors ...int) error {
+	product := int64(1)
 	for _, f := range factors {
-		n *= int64(f)
+		product *= int64(f)
 	}
-	if n > int64(limit) {
-		return fmt.Errorf("it has %d %s, and the limit is %d", n, what, limit)
+	if product > int64(limit) {
+		return fmt.Errorf("it has %d %s, and the limit is %d", product, unit, limit)
 	}
 	return nil
 }
 
-func checkIngressSize(o *networkingv1.Ingress) error {
-	aliases := ingress.CountAliases(o.Annotations)
-	hosts := len(o.Spec.Rules)
+func checkIngressSize(ing *networkingv1.Ingress) error {
+	aliases := ingress.CountAliases(ing.Annotations)
+	hosts := len(ing.Spec.Rules)
 	paths := 0
-	size := regexsize.Estimate(o.Annotations[nginx.AnnotationPrefix+"canary-by-header-pattern"])
-	for _, t := range o.Spec.TLS {
+	regexSize := regexsize.Estimate(ing.Annotations[nginx.AnnotationPrefix+"canary-by-header-pattern"])
+	for _, t := range ing.Spec.TLS {
 		hosts += max(1, len(t.Hosts))
 	}
 
-	for _, r := range o.Spec.Rules {
+	for _, r := range ing.Spec.Rules {
 		if r.HTTP == nil {
 			continue
 		}
 		paths += len(r.HTTP.Paths)
 		for _, p := range r.HTTP.Paths {
-			if size <= maxRegexSize {
-				size += regexsize.Estimate(p.Path) // another Ingress of the host may make it a regular expression
+			if regexSize <= maxRegexSize {
+				regexSize += regexsize.Estimate(p.Path) // another Ingress of the host may make it a regular expression
 			}
 		}
 	}
 
-	return cmp.Or(atMost(maxAliases, "aliases", aliases),
-		atMost(maxHosts, "rules and hosts of certificates", hosts),
-		atMost(maxRoutes, "paths, counted again for each alias", paths, 1+aliases),
-		atMost(maxRoutes, "entries in spec.tls, counted again for each alias", len(o.Spec.TLS), 1+aliases),
-		atMost(maxRegexSize, "or more steps in regular expressions, counted again for each alias", size, 1+aliases))
+	return cmp.Or(checkLimit(maxAliases, "aliases", aliases),
+		checkLimit(maxHosts, "rules and hosts of certificates", hosts),
+		checkLimit(maxRoutes, "paths, counted again for each alias", paths, 1+aliases),
+		checkLimit(maxRoutes, "entries in spec.tls, counted again for each alias", len(ing.Spec.TLS), 1+aliases),
+		checkLimit(maxRegexSize, "or more steps in regular expressions, counted again for each alias", regexSize, 1+aliases))
 }

@@ -23,8 +23,8 @@ type LoadOptions struct {
 	EditBatch func(*Batch)
 }
 
-// maxRequests limits those at the same time, because the Secrets of all Ingresses are asked for at once.
-const maxRequests = 16
+// maxConcurrentRequests limits those at the same time, because the Secrets of all Ingresses are asked for at once.
+const maxConcurrentRequests = 16
 
 // Load reads the Inputs of some jobs, then the objects that these name, until none is missing. Objects that cannot be
 // seen count as absent, or get the stand-in of their Input; the caller decides whether that is an error.
@@ -41,15 +41,15 @@ func Load(ctx context.Context, r Reader, o LoadOptions) (s *model.Snapshot, unre
 		inputs[i].Omitted = in.Omitted || (o.SkipSecrets && in.IsOneOf(SecretKind)) || (o.Omit != nil && o.Omit(in))
 	}
 
-	asked := map[lookup]bool{}
+	asked := map[readRequest]bool{}
 	for last, amend := b.Current(), o.EditBatch; ; amend = nil {
-		due := dueLookups(inputs, asked, last, b.Current())
+		due := pendingRequests(inputs, asked, last, b.Current())
 		last = b.Current()
 		if len(due) == 0 {
 			break
 		}
 
-		results := lookUp(ctx, r, due)
+		results := readAll(ctx, r, due)
 		for _, result := range results {
 			if u, ok := errors.AsType[*UnreadableError](result.err); ok {
 				unread = append(unread, u)
@@ -60,7 +60,7 @@ func Load(ctx context.Context, r Reader, o LoadOptions) (s *model.Snapshot, unre
 
 		b.Update(func(b *Batch) {
 			for _, result := range results {
-				result.input.StoreResponse(b, result.name, result.found, result.err)
+				result.input.StoreResponse(b, result.name, result.objects, result.err)
 			}
 			if amend != nil {
 				amend(b)
@@ -75,16 +75,16 @@ func Load(ctx context.Context, r Reader, o LoadOptions) (s *model.Snapshot, unre
 	return b.Current(), unread, nil
 }
 
-// lookup is one request to a Reader.
-type lookup struct {
+// readRequest is one request to a Reader.
+type readRequest struct {
 	input *Input
 	name  model.ObjectName // zero: the whole list
 }
 
-func (l lookup) query() Query { return cmp.Or(QueryByName(l.name), l.input.Query) }
+func (r readRequest) query() Query { return cmp.Or(QueryByName(r.name), r.input.Query) }
 
-// dueLookups returns those that are needed by now and were not asked before, and adds them to asked.
-func dueLookups(inputs []Input, asked map[lookup]bool, last, next *model.Snapshot) (due []lookup) {
+// pendingRequests returns those that are needed by now and were not asked before, and adds them to asked.
+func pendingRequests(inputs []Input, asked map[readRequest]bool, last, next *model.Snapshot) (due []readRequest) {
 	for i, in := range inputs {
 		names := []model.ObjectName{{}}
 		switch {
@@ -101,7 +101,7 @@ func dueLookups(inputs []Input, asked map[lookup]bool, last, next *model.Snapsho
 		}
 
 		for _, name := range names {
-			if l := (lookup{&inputs[i], name}); !asked[l] {
+			if l := (readRequest{&inputs[i], name}); !asked[l] {
 				asked[l], due = true, append(due, l)
 			}
 		}
@@ -109,27 +109,27 @@ func dueLookups(inputs []Input, asked map[lookup]bool, last, next *model.Snapsho
 	return due
 }
 
-// result is the answer to a lookup. Objects are converted on arrival, so a large list is never in memory as a whole.
-type result struct {
-	lookup
-	found []Converted
-	err   error
+// readResult is the answer to a lookup. Objects are converted on arrival, so a large list is never in memory as a whole.
+type readResult struct {
+	readRequest
+	objects []Converted
+	err     error
 }
 
-func lookUp(ctx context.Context, r Reader, all []lookup) []result {
-	results := make([]result, len(all))
-	turns := make(chan struct{}, maxRequests)
+func readAll(ctx context.Context, r Reader, all []readRequest) []readResult {
+	results := make([]readResult, len(all))
+	turns := make(chan struct{}, maxConcurrentRequests)
 	var running sync.WaitGroup
 	var failed atomic.Bool // then no other result is used
 	for i, l := range all {
 		to := &results[i]
-		to.lookup = l
+		to.readRequest = l
 		if l.input.Omitted || failed.Load() {
 			continue
 		}
 		turns <- struct{}{}
 		running.Go(func() {
-			to.err = r.Each(ctx, l.input.Kind, l.query(), func(o Object) { to.found = append(to.found, l.input.Convert(o)) })
+			to.err = r.Each(ctx, l.input.Kind, l.query(), func(o Object) { to.objects = append(to.objects, l.input.Convert(o)) })
 			if to.err != nil && !IsUnreadable(to.err) {
 				failed.Store(true)
 			}

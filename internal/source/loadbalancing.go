@@ -51,14 +51,14 @@ func (d *LoadBalancerDefaults) SetClass(class string) error {
 	return nil
 }
 
-// warnOfUnread adds the warnings about annotations to a Service of minato's class. For other Services, another load
+// addAnnotationWarnings adds the warnings about annotations to a Service of minato's class. For other Services, another load
 // balancer may read these annotations.
-func (d LoadBalancerDefaults) warnOfUnread(o *ServiceObject) *ServiceObject {
-	if len(o.LoadBalancer.IgnoredAnnotations) == 0 || !(&model.LoadBalancing{Class: d.Class}).Serves(&o.Service) {
-		return o
+func (d LoadBalancerDefaults) addAnnotationWarnings(svc *ServiceObject) *ServiceObject {
+	if len(svc.LoadBalancer.IgnoredAnnotations) == 0 || !(&model.LoadBalancing{Class: d.Class}).Serves(&svc.Service) {
+		return svc
 	}
-	warned := *o
-	warned.Findings = slices.Concat(o.Findings, o.LoadBalancer.IgnoredAnnotations)
+	warned := *svc
+	warned.Findings = slices.Concat(svc.Findings, svc.LoadBalancer.IgnoredAnnotations)
 	return &warned
 }
 
@@ -82,92 +82,92 @@ func HasMetalLBLabel(labels map[string]string) bool {
 
 // ConvertMetalLBPod converts a pod; ok is false if it has none of the MetalLBLabels, and for an idle pod unless it is
 // the speaker of a node. It need not be ready: MetalLB's controller changes Services before that.
-func ConvertMetalLBPod(o *corev1.Pod) (r MetalLBPod, ok bool) {
+func ConvertMetalLBPod(pod *corev1.Pod) (out MetalLBPod, ok bool) {
 	running := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
-	r = MetalLBPod{
-		Pod:  model.NameOf(o),
-		Idle: o.DeletionTimestamp != nil || !slices.ContainsFunc(o.Status.ContainerStatuses, running),
+	out = MetalLBPod{
+		Pod:  model.NameOf(pod),
+		Idle: pod.DeletionTimestamp != nil || !slices.ContainsFunc(pod.Status.ContainerStatuses, running),
 	}
-	if o.Labels["component"] == "speaker" || o.Labels["app.kubernetes.io/component"] == "speaker" {
-		r.SpeakerNode = o.Spec.NodeName
+	if pod.Labels["component"] == "speaker" || pod.Labels["app.kubernetes.io/component"] == "speaker" {
+		out.SpeakerNode = pod.Spec.NodeName
 	}
-	return r, HasMetalLBLabel(o.Labels) && (!r.Idle || r.SpeakerNode != "")
+	return out, HasMetalLBLabel(pod.Labels) && (!out.Idle || out.SpeakerNode != "")
 }
 
 // commitLoadBalancing writes nothing before the whole configuration and the rivals were read. A node tells its peers
 // when it has sent all routes, and they drop the others then. namespaces and nodes say whether any of these changed.
-func (w *world) commitLoadBalancing(e *model.Editor, namespaces, nodes bool) {
-	bgpListed, bgpChanged := w.bgpState()
-	rejoin := namespaces || bgpChanged || w.PoolConfigs.dirty() || w.AddressPools.dirty() || w.L2Advertisements.dirty() ||
-		(nodes && w.metalLB.BGPSelectsNodes()) // the nodes decide whether the selectors of two objects overlap
+func (j *joiner) commitLoadBalancing(e *model.Editor, namespaces, nodes bool) {
+	bgpListed, bgpChanged := j.bgpState()
+	rejoin := namespaces || bgpChanged || j.PoolConfigs.hasChanges() || j.AddressPools.hasChanges() || j.L2Advertisements.hasChanges() ||
+		(nodes && j.metalLB.BGPSelectsNodes()) // the nodes decide whether the selectors of two objects overlap
 	if rejoin {
-		w.metalLB.Update(w.metalLBObjects())
-		if keys := w.metalLB.NodeLabelKeys(); !maps.Equal(keys, w.nodeLabels) {
-			w.nodeLabels = keys
-			for _, n := range w.Nodes.known {
-				e.SetNode(w.node(n))
+		j.metalLB.Update(j.takeMetalLBObjects())
+		if keys := j.metalLB.NodeLabelKeys(); !maps.Equal(keys, j.selectedNodeLabels) {
+			j.selectedNodeLabels = keys
+			for _, n := range j.Nodes.byName {
+				e.SetNode(j.snapshotNode(n))
 			}
 		}
 	}
 
-	if nodes || w.MetalLBPods.dirty() || w.MetalLBChartPods.dirty() {
-		w.ownSpeakers = w.withoutSpeaker()
+	if nodes || j.MetalLBPods.hasChanges() || j.MetalLBChartPods.hasChanges() {
+		j.takenOverNodes = j.nodesWithoutSpeaker()
 	}
 
-	if !w.PoolConfigs.listed || !w.AddressPools.listed || !w.L2Advertisements.listed ||
-		!bgpListed || !w.MetalLBPods.listed ||
-		!w.MetalLBChartPods.listed || (w.metalLB.NeedsSecrets() && !w.BGPSecrets.listed) {
+	if !j.PoolConfigs.listed || !j.AddressPools.listed || !j.L2Advertisements.listed ||
+		!bgpListed || !j.MetalLBPods.listed ||
+		!j.MetalLBChartPods.listed || (j.metalLB.NeedsSecrets() && !j.BGPSecrets.listed) {
 		return
 	}
 
 	l := &model.LoadBalancing{
-		Networks:  w.LoadBalancing.NodeNetworks,
-		Taken:     w.LoadBalancing.ReservedAddrs,
-		Links:     w.LoadBalancing.Links,
-		Class:     w.LoadBalancing.Class,
-		Advice:    w.LoadBalancing.NoPoolHint,
-		Elsewhere: w.elsewhere(),
-		APIAddrs:  w.APIAddrs,
+		Networks:  j.LoadBalancing.NodeNetworks,
+		Taken:     j.LoadBalancing.ReservedAddrs,
+		Links:     j.LoadBalancing.Links,
+		Class:     j.LoadBalancing.Class,
+		Advice:    j.LoadBalancing.NoPoolHint,
+		Elsewhere: j.describeRunningMetalLB(),
+		APIAddrs:  j.APIAddrs,
 	}
 	if l.Elsewhere != "" {
-		l.TakenOver = w.ownSpeakers
+		l.TakenOver = j.takenOverNodes
 	}
 
-	w.metalLB.Populate(l, w.LoadBalancing.Namespace(), w.LoadBalancing.Pools)
+	j.metalLB.Populate(l, j.LoadBalancing.Namespace(), j.LoadBalancing.Pools)
 	e.SetLoadBalancing(l)
-	w.followPools(e, l)
+	j.updatePools(e, l)
 }
 
-// rivals yields the pods of MetalLB in the namespace of the pools. Anybody can label a pod in another one.
-func (w *world) rivals(yield func(MetalLBPod) bool) {
-	for _, pods := range []map[model.ObjectName]MetalLBPod{w.MetalLBPods.all(), w.MetalLBChartPods.all()} {
-		for _, r := range pods {
-			if r.Pod.Namespace == w.LoadBalancing.Namespace() && !yield(r) {
+// metalLBPods yields the pods of MetalLB in the namespace of the pools. Anybody can label a pod in another one.
+func (j *joiner) metalLBPods(yield func(MetalLBPod) bool) {
+	for _, pods := range []map[model.ObjectName]MetalLBPod{j.MetalLBPods.consumeAll(), j.MetalLBChartPods.consumeAll()} {
+		for _, pod := range pods {
+			if pod.Pod.Namespace == j.LoadBalancing.Namespace() && !yield(pod) {
 				return
 			}
 		}
 	}
 }
 
-// elsewhere names MetalLB if one of its pods runs.
-func (w *world) elsewhere() string {
-	for r := range w.rivals {
-		if !r.Idle {
-			return "MetalLB in namespace " + r.Pod.Namespace
+// describeRunningMetalLB names MetalLB if one of its pods runs.
+func (j *joiner) describeRunningMetalLB() string {
+	for pod := range j.metalLBPods {
+		if !pod.Idle {
+			return "MetalLB in namespace " + pod.Pod.Namespace
 		}
 	}
 	return ""
 }
 
-// withoutSpeaker returns the nodes with model.BGPNodeLabel that have no speaker of MetalLB, sorted. A terminating
+// nodesWithoutSpeaker returns the nodes with model.BGPNodeLabel that have no speaker of MetalLB, sorted. A terminating
 // speaker may still have its sessions.
-func (w *world) withoutSpeaker() (nodes []string) {
-	speakers := map[string]bool{}
-	for r := range w.rivals {
-		speakers[r.SpeakerNode] = true
+func (j *joiner) nodesWithoutSpeaker() (nodes []string) {
+	hasSpeaker := map[string]bool{}
+	for pod := range j.metalLBPods {
+		hasSpeaker[pod.SpeakerNode] = true
 	}
-	for _, n := range w.Nodes.known {
-		if n.Labels[model.BGPNodeLabel] == "true" && !speakers[n.Name] {
+	for _, n := range j.Nodes.byName {
+		if n.Labels[model.BGPNodeLabel] == "true" && !hasSpeaker[n.Name] {
 			nodes = append(nodes, n.Name)
 		}
 	}
@@ -178,35 +178,35 @@ func (w *world) withoutSpeaker() (nodes []string) {
 // bgpState reports whether all BGPKinds were read, and whether they or the Secrets have changed since the last join.
 func (b *Batch) bgpState() (listed, changed bool) {
 	listed = true
-	changed = b.BGPSecrets.dirty()
+	changed = b.BGPSecrets.hasChanges()
 	for _, s := range []*Objects[*metallb.BGPObject]{&b.BGPPeers, &b.BGPAdvertisements, &b.BFDProfiles, &b.Communities} {
-		listed, changed = listed && s.listed, changed || s.dirty()
+		listed, changed = listed && s.listed, changed || s.hasChanges()
 	}
 	return listed, changed
 }
 
-// metalLBObjects returns what the configuration is made of. Afterwards, none of MetalLB's objects counts as changed.
-func (b *Batch) metalLBObjects() *metallb.Objects {
+// takeMetalLBObjects returns what the configuration is made of. Afterwards, none of MetalLB's objects counts as changed.
+func (b *Batch) takeMetalLBObjects() *metallb.Objects {
 	namespace := b.LoadBalancing.Namespace()
-	o := &metallb.Objects{
+	objects := &metallb.Objects{
 		Namespace:         namespace,
-		Nodes:             b.Nodes.known,
+		Nodes:             b.Nodes.byName,
 		LocalNodeOnly:     b.LocalNodeOnly,
-		ConfigMap:         b.PoolConfigs.all()[model.ObjectName{Namespace: namespace, Name: metallb.PoolConfigName}],
-		AddressPools:      b.AddressPools.all(),
-		L2Advertisements:  b.L2Advertisements.all(),
-		BGPPeers:          b.BGPPeers.all(),
-		BGPAdvertisements: b.BGPAdvertisements.all(),
-		BFDProfiles:       b.BFDProfiles.all(),
-		Communities:       b.Communities.all(),
-		BGPSecrets:        b.BGPSecrets.all(),
-		SecretsForbidden:  b.BGPSecrets.refused,
+		ConfigMap:         b.PoolConfigs.consumeAll()[model.ObjectName{Namespace: namespace, Name: metallb.PoolConfigName}],
+		AddressPools:      b.AddressPools.consumeAll(),
+		L2Advertisements:  b.L2Advertisements.consumeAll(),
+		BGPPeers:          b.BGPPeers.consumeAll(),
+		BGPAdvertisements: b.BGPAdvertisements.consumeAll(),
+		BFDProfiles:       b.BFDProfiles.consumeAll(),
+		Communities:       b.Communities.consumeAll(),
+		BGPSecrets:        b.BGPSecrets.consumeAll(),
+		SecretsForbidden:  b.BGPSecrets.forbidden,
 		AssumeBGPSecrets:  b.AssumeBGPSecrets,
 	}
 
-	o.Namespaces = func(by model.Selectors) (selected []string) {
-		for _, n := range b.Namespaces.known {
-			if by.Match(n.Labels) {
+	objects.Namespaces = func(selectors model.Selectors) (selected []string) {
+		for _, n := range b.Namespaces.byName {
+			if selectors.Match(n.Labels) {
 				selected = append(selected, n.Name)
 			}
 		}
@@ -214,9 +214,9 @@ func (b *Batch) metalLBObjects() *metallb.Objects {
 	}
 
 	for _, k := range BGPKinds() {
-		if k.Objects(b).refused {
-			o.ForbiddenResources = append(o.ForbiddenResources, k.Resource)
+		if k.Objects(b).forbidden {
+			objects.ForbiddenResources = append(objects.ForbiddenResources, k.Resource)
 		}
 	}
-	return o
+	return objects
 }

@@ -8,50 +8,50 @@ import (
 	"minato/internal/model"
 )
 
-// beingScaledDown is the taint that the cluster autoscaler puts on a node before deleting it.
-const beingScaledDown = "ToBeDeletedByClusterAutoscaler"
+// scaleDownTaint is the taint that the cluster autoscaler puts on a node before deleting it.
+const scaleDownTaint = "ToBeDeletedByClusterAutoscaler"
 
 // ConvertNode converts an API object. It is pure. Addrs has the internal addresses or, if there are none, the external
 // ones. Netns stays empty, because the API does not know it.
-func ConvertNode(o *corev1.Node) *model.Node {
-	n := &model.Node{Name: o.Name, Zone: o.Labels[corev1.LabelTopologyZone], Labels: o.Labels}
-	_, n.NoLoadBalancers = o.Labels[corev1.LabelNodeExcludeBalancers]
-	n.Leaving = o.DeletionTimestamp != nil ||
-		slices.ContainsFunc(o.Spec.Taints, func(t corev1.Taint) bool { return t.Key == beingScaledDown })
+func ConvertNode(node *corev1.Node) *model.Node {
+	out := &model.Node{Name: node.Name, Zone: node.Labels[corev1.LabelTopologyZone], Labels: node.Labels}
+	_, out.NoLoadBalancers = node.Labels[corev1.LabelNodeExcludeBalancers]
+	out.Leaving = node.DeletionTimestamp != nil ||
+		slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == scaleDownTaint })
 	for _, t := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
-		into := &n.Addrs
-		if len(n.Addrs) > 0 {
-			into = &n.External
+		into := &out.Addrs
+		if len(out.Addrs) > 0 {
+			into = &out.External
 		}
-		for _, a := range o.Status.Addresses {
+		for _, a := range node.Status.Addresses {
 			addr, ok := parseAddr(a.Address)
-			if ok && a.Type == t && !slices.Contains(n.Addrs, addr) && !slices.Contains(n.External, addr) {
+			if ok && a.Type == t && !slices.Contains(out.Addrs, addr) && !slices.Contains(out.External, addr) {
 				*into = append(*into, addr)
 			}
 		}
 	}
 
-	cidrs := o.Spec.PodCIDRs
-	if len(cidrs) == 0 && o.Spec.PodCIDR != "" {
-		cidrs = []string{o.Spec.PodCIDR}
+	cidrs := node.Spec.PodCIDRs
+	if len(cidrs) == 0 && node.Spec.PodCIDR != "" {
+		cidrs = []string{node.Spec.PodCIDR}
 	}
 
 	for _, c := range cidrs {
 		if p, _, ok := parsePrefix(c); ok {
-			n.PodCIDRs = append(n.PodCIDRs, p)
+			out.PodCIDRs = append(out.PodCIDRs, p)
 		}
 	}
 
-	for _, c := range o.Status.Conditions {
+	for _, c := range node.Status.Conditions {
 		switch c.Type {
 		case corev1.NodeReady:
-			n.Ready = c.Status == corev1.ConditionTrue
-			n.Unknown = c.Status == corev1.ConditionUnknown
+			out.Ready = c.Status == corev1.ConditionTrue
+			out.Unknown = c.Status == corev1.ConditionUnknown
 		case corev1.NodeNetworkUnavailable:
-			n.NoNetwork = c.Status == corev1.ConditionTrue
+			out.NoNetwork = c.Status == corev1.ConditionTrue
 		}
 	}
-	return n
+	return out
 }
 
 // Namespace is a namespace, with the labels by which IPAddressPools select it.

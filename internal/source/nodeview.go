@@ -11,7 +11,7 @@ import (
 // Services with endpoints on silent nodes, and do not change while the node cannot reach the API. It is safe for
 // concurrent use.
 type NodeView struct {
-	from        *Builder
+	builder     *Builder
 	node        string
 	subscribers subscribers
 
@@ -24,13 +24,13 @@ type NodeView struct {
 }
 
 // NewNodeView makes a View of a Builder for a node. Subscribers are notified while Run runs.
-func NewNodeView(from *Builder, node string) *NodeView {
-	return &NodeView{from: from, node: node, base: model.EmptySnapshot(), current: model.EmptySnapshot()}
+func NewNodeView(builder *Builder, node string) *NodeView {
+	return &NodeView{builder: builder, node: node, base: model.EmptySnapshot(), current: model.EmptySnapshot()}
 }
 
 // Run notifies subscribers of newer snapshots until ctx ends.
 func (v *NodeView) Run(ctx context.Context) error {
-	changed, cancel := v.from.Subscribe()
+	changed, cancel := v.builder.Subscribe()
 	defer cancel()
 
 	for {
@@ -40,7 +40,7 @@ func (v *NodeView) Run(ctx context.Context) error {
 		case <-changed:
 			v.mu.Lock()
 			if !v.frozen {
-				v.subscribers.notify()
+				v.subscribers.notifyAll()
 			}
 			v.mu.Unlock()
 		}
@@ -51,12 +51,12 @@ func (v *NodeView) Run(ctx context.Context) error {
 func (v *NodeView) Current() *model.Snapshot {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.newest()
+	return v.currentLocked()
 }
 
-// newest is Current. The mutex is held.
-func (v *NodeView) newest() *model.Snapshot {
-	if base := v.from.Current(); !v.frozen && base != v.base {
+// currentLocked is Current. The mutex is held.
+func (v *NodeView) currentLocked() *model.Snapshot {
+	if base := v.builder.Current(); !v.frozen && base != v.base {
 		v.base = base
 		v.stale = true
 	}
@@ -68,13 +68,13 @@ func (v *NodeView) newest() *model.Snapshot {
 }
 
 // SetPeers replaces the peers that the agent hears, also while the View is frozen. The caller gives p away.
-func (v *NodeView) SetPeers(p []model.Peer) {
+func (v *NodeView) SetPeers(peers []model.Peer) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.newest()
-	v.peers = p
+	v.currentLocked()
+	v.peers = peers
 	v.stale = true
-	v.subscribers.notify()
+	v.subscribers.notifyAll()
 }
 
 // SetFrozen keeps the agent at the present snapshot, or lets it have newer ones again.
@@ -84,10 +84,10 @@ func (v *NodeView) SetFrozen(frozen bool) {
 	if v.frozen == frozen {
 		return
 	}
-	v.newest()
+	v.currentLocked()
 	v.frozen = frozen
 	if !frozen {
-		v.subscribers.notify()
+		v.subscribers.notifyAll()
 	}
 }
 
@@ -99,4 +99,6 @@ func (v *NodeView) IsFrozen() bool {
 }
 
 // Subscribe is as Builder.Subscribe.
-func (v *NodeView) Subscribe() (changed <-chan struct{}, cancel func()) { return v.subscribers.add(v) }
+func (v *NodeView) Subscribe() (changed <-chan struct{}, cancel func()) {
+	return v.subscribers.subscribe(v)
+}

@@ -42,7 +42,7 @@ type Batch struct {
 	GatewayAPI GatewayObjects
 	CAs        Objects[*CAObject] // ConfigMaps that objects of the Gateway API name
 
-	controllers controllers // see NginxConfigMaps
+	controllers controllerState // see NginxConfigMaps
 
 	Restrictions  AdminRestrictions // must be set before any object is known
 	LoadBalancing LoadBalancerDefaults
@@ -51,102 +51,102 @@ type Batch struct {
 	LocalNodeOnly bool
 	APIAddrs      []netip.Addr // see model.LoadBalancing
 
-	api      []netip.AddrPort // addresses at which agents reach the API
-	reserved bool             // the addresses in api are reserved
+	agentAPIAddrs       []netip.AddrPort // addresses at which agents reach the API
+	reservationsCurrent bool             // the addresses in api are reserved
 
-	unread map[collection]map[model.ObjectName]model.QuarantinedObject // objects that are set aside by Take
+	quarantined map[objectCollection]map[model.ObjectName]model.QuarantinedObject // objects that are set aside by Take
 }
 
 func newBatch() Batch {
 	return Batch{
-		unread:      map[collection]map[model.ObjectName]model.QuarantinedObject{},
-		controllers: controllers{lists: map[Query]*Objects[*NginxConfigMap]{}, last: map[string]*nginx.GlobalConfig{}},
+		quarantined: map[objectCollection]map[model.ObjectName]model.QuarantinedObject{},
+		controllers: controllerState{lists: map[Query]*Objects[*NginxConfigMap]{}, lastGlobalByClass: map[string]*nginx.GlobalConfig{}},
 
-		Services:       comparedObjects((*ServiceObject).name, (*ServiceObject).equal),
-		Slices:         comparedObjects((*SliceObject).name, (*SliceObject).equal),
-		Nodes:          objects(func(n *model.Node) model.ObjectName { return model.ObjectName{Name: n.Name} }),
-		Namespaces:     objects(func(n Namespace) model.ObjectName { return model.ObjectName{Name: n.Name} }),
-		Ingresses:      objects(func(i *model.Ingress) model.ObjectName { return i.Name }),
-		IngressClasses: objects(func(c *IngressClassObject) model.ObjectName { return model.ObjectName{Name: c.Name} }),
-		Secrets:        comparedObjects(func(s *SecretObject) model.ObjectName { return s.Name }, (*SecretObject).equal),
-		NamedSecrets:   comparedObjects(func(s *SecretObject) model.ObjectName { return s.Name }, (*SecretObject).equal),
-		Passwords: comparedObjects(func(p *PasswordObject) model.ObjectName { return p.Name },
+		Services:       newObjectsWithEqual((*ServiceObject).objectName, (*ServiceObject).equal),
+		Slices:         newObjectsWithEqual((*SliceObject).objectName, (*SliceObject).equal),
+		Nodes:          newObjects(func(n *model.Node) model.ObjectName { return model.ObjectName{Name: n.Name} }),
+		Namespaces:     newObjects(func(n Namespace) model.ObjectName { return model.ObjectName{Name: n.Name} }),
+		Ingresses:      newObjects(func(i *model.Ingress) model.ObjectName { return i.Name }),
+		IngressClasses: newObjects(func(c *IngressClassObject) model.ObjectName { return model.ObjectName{Name: c.Name} }),
+		Secrets:        newObjectsWithEqual(func(s *SecretObject) model.ObjectName { return s.Name }, (*SecretObject).equal),
+		NamedSecrets:   newObjectsWithEqual(func(s *SecretObject) model.ObjectName { return s.Name }, (*SecretObject).equal),
+		Passwords: newObjectsWithEqual(func(p *PasswordObject) model.ObjectName { return p.Name },
 			(*PasswordObject).equal),
-		Headers:          objects(func(h *HeadersObject) model.ObjectName { return h.Name }),
-		PoolConfigs:      objects(func(c *metallb.PoolConfig) model.ObjectName { return c.Name }),
-		AddressPools:     objects((*metallb.PoolObject).Name),
-		L2Advertisements: objects((*metallb.AdvertisementObject).Name),
-		MetalLBPods:      objects(func(r MetalLBPod) model.ObjectName { return r.Pod }),
-		MetalLBChartPods: objects(func(r MetalLBPod) model.ObjectName { return r.Pod }),
-		DNSConfigs:       objects((*DNSConfigMap).objectName),
-		CustomDNSConfigs: objects((*DNSConfigMap).objectName),
+		Headers:          newObjects(func(h *HeadersObject) model.ObjectName { return h.Name }),
+		PoolConfigs:      newObjects(func(c *metallb.PoolConfig) model.ObjectName { return c.Name }),
+		AddressPools:     newObjects((*metallb.PoolObject).Name),
+		L2Advertisements: newObjects((*metallb.AdvertisementObject).Name),
+		MetalLBPods:      newObjects(func(r MetalLBPod) model.ObjectName { return r.Pod }),
+		MetalLBChartPods: newObjects(func(r MetalLBPod) model.ObjectName { return r.Pod }),
+		DNSConfigs:       newObjects((*DNSConfigMap).objectName),
+		CustomDNSConfigs: newObjects((*DNSConfigMap).objectName),
 		GatewayAPI:       newGatewayObjects(),
-		CAs:              objects(func(o *CAObject) model.ObjectName { return o.Name }),
+		CAs:              newObjects(func(o *CAObject) model.ObjectName { return o.Name }),
 
-		BGPPeers:          objects((*metallb.BGPObject).Name),
-		BGPAdvertisements: objects((*metallb.BGPObject).Name),
-		BFDProfiles:       objects((*metallb.BGPObject).Name),
-		Communities:       objects((*metallb.BGPObject).Name),
-		BGPSecrets:        objects(func(s metallb.BGPSecret) model.ObjectName { return s.Name }),
+		BGPPeers:          newObjects((*metallb.BGPObject).Name),
+		BGPAdvertisements: newObjects((*metallb.BGPObject).Name),
+		BFDProfiles:       newObjects((*metallb.BGPObject).Name),
+		Communities:       newObjects((*metallb.BGPObject).Name),
+		BGPSecrets:        newObjects(func(s metallb.BGPSecret) model.ObjectName { return s.Name }),
 	}
 }
 
 // ReserveAPIAddr keeps Services from an address at which agents of this process reach the API. It may be called before
 // any object is known: an agent that a Service cuts off from the API would never learn that the Service is gone.
-func (b *Batch) ReserveAPIAddr(at netip.AddrPort) {
-	if !slices.Contains(b.api, at) {
-		b.api = append(b.api, at)
-		b.reserved = false
+func (b *Batch) ReserveAPIAddr(addr netip.AddrPort) {
+	if !slices.Contains(b.agentAPIAddrs, addr) {
+		b.agentAPIAddrs = append(b.agentAPIAddrs, addr)
+		b.reservationsCurrent = false
 	}
 }
 
 // Objects holds all objects of one kind. Those that it gets belong to it from then on. An object that is set to what it
 // was before is no change, so heartbeats and annotations cost nothing.
 type Objects[T any] struct {
-	name    func(T) model.ObjectName
+	nameOf  func(T) model.ObjectName
 	equal   func(a, b T) bool
-	known   map[model.ObjectName]T
+	byName  map[model.ObjectName]T
 	changed map[model.ObjectName]T // what the newest snapshot has in place of each changed object; the zero T: nothing
 	listed  bool                   // a complete list was read
 	peak    model.PeakSize         // of known
 
-	refused, rightsChanged bool // see setRefused
+	forbidden, forbiddenChanged bool // see setForbidden
 }
 
-func objects[T any](name func(T) model.ObjectName) Objects[T] {
-	return comparedObjects(name, func(a, b T) bool { return reflect.DeepEqual(a, b) })
+func newObjects[T any](name func(T) model.ObjectName) Objects[T] {
+	return newObjectsWithEqual(name, func(a, b T) bool { return reflect.DeepEqual(a, b) })
 }
 
-func comparedObjects[T any](name func(T) model.ObjectName, equal func(a, b T) bool) Objects[T] {
-	return Objects[T]{name: name, equal: equal, known: map[model.ObjectName]T{}, changed: map[model.ObjectName]T{}}
+func newObjectsWithEqual[T any](name func(T) model.ObjectName, equal func(a, b T) bool) Objects[T] {
+	return Objects[T]{nameOf: name, equal: equal, byName: map[model.ObjectName]T{}, changed: map[model.ObjectName]T{}}
 }
 
 // Set puts an object in place of the one with its name, if there is one.
 func (s *Objects[T]) Set(o T) {
-	n := s.name(o)
-	if old, ok := s.known[n]; !ok || !s.equal(old, o) {
-		s.remember(n)
-		s.known[n] = o
+	n := s.nameOf(o)
+	if old, ok := s.byName[n]; !ok || !s.equal(old, o) {
+		s.recordChange(n)
+		s.byName[n] = o
 	}
 }
 
 // Delete removes the object with a name, if there is one.
 func (s *Objects[T]) Delete(n model.ObjectName) {
-	if _, ok := s.known[n]; ok {
-		s.remember(n)
-		delete(s.known, n)
+	if _, ok := s.byName[n]; ok {
+		s.recordChange(n)
+		delete(s.byName, n)
 	}
 }
 
 // Replace makes all the complete list of objects.
-func (s *Objects[T]) Replace(all []T) {
+func (s *Objects[T]) Replace(objects []T) {
 	s.listed = true
-	keep := make(map[model.ObjectName]bool, len(all))
-	for _, o := range all {
-		keep[s.name(o)] = true
+	keep := make(map[model.ObjectName]bool, len(objects))
+	for _, o := range objects {
+		keep[s.nameOf(o)] = true
 		s.Set(o)
 	}
-	for n := range s.known {
+	for n := range s.byName {
 		if !keep[n] {
 			s.Delete(n)
 		}
@@ -155,48 +155,48 @@ func (s *Objects[T]) Replace(all []T) {
 
 // Sorted returns all objects in the order of their names.
 func (s *Objects[T]) Sorted() []T {
-	return slices.SortedFunc(maps.Values(s.known), func(a, b T) int { return s.name(a).Compare(s.name(b)) })
+	return slices.SortedFunc(maps.Values(s.byName), func(a, b T) int { return s.nameOf(a).Compare(s.nameOf(b)) })
 }
 
-// setRefused records whether the list is empty only because the account may not read it. After a change, the objects
+// setForbidden records whether the list is empty only because the account may not read it. After a change, the objects
 // are unknown until the next Replace.
-func (s *Objects[T]) setRefused(refused bool) {
-	if refused != s.refused {
-		s.refused = refused
-		s.rightsChanged = true
+func (s *Objects[T]) setForbidden(forbidden bool) {
+	if forbidden != s.forbidden {
+		s.forbidden = forbidden
+		s.forbiddenChanged = true
 		s.listed = false
 	}
 }
 
-// dirty reports whether anything has changed since the last call of all.
-func (s *Objects[T]) dirty() bool { return len(s.changed) > 0 || s.rightsChanged }
+// hasChanges reports whether anything has changed since the last call of all.
+func (s *Objects[T]) hasChanges() bool { return len(s.changed) > 0 || s.forbiddenChanged }
 
-// read reports whether it is known what the object with a name is, or that there is none.
-func (s *Objects[T]) read(n model.ObjectName) bool {
-	_, ok := s.known[n]
+// isLoaded reports whether it is known what the object with a name is, or that there is none.
+func (s *Objects[T]) isLoaded(n model.ObjectName) bool {
+	_, ok := s.byName[n]
 	return s.listed || ok
 }
 
-func (s *Objects[T]) remember(n model.ObjectName) {
+func (s *Objects[T]) recordChange(n model.ObjectName) {
 	if _, ok := s.changed[n]; !ok {
-		s.changed[n] = s.known[n]
+		s.changed[n] = s.byName[n]
 	}
 }
 
-// changes returns what has changed since the last call, with the earlier objects. It starts a new map, because Go maps
+// takeChanges returns what has changed since the last call, with the earlier objects. It starts a new map, because Go maps
 // never shrink: ranging over this one would forever cost as much as the initial list.
-func (s *Objects[T]) changes() map[model.ObjectName]T {
+func (s *Objects[T]) takeChanges() map[model.ObjectName]T {
 	changed := s.changed
 	s.changed = map[model.ObjectName]T{}
-	if s.peak.ShouldShrink(len(s.known)) {
-		model.ShrinkMap(&s.known)
+	if s.peak.ShouldShrink(len(s.byName)) {
+		model.ShrinkMap(&s.byName)
 	}
 	return changed
 }
 
-// all returns every object, for callers that need not know which ones have changed.
-func (s *Objects[T]) all() map[model.ObjectName]T {
+// consumeAll returns every object, for callers that need not know which ones have changed.
+func (s *Objects[T]) consumeAll() map[model.ObjectName]T {
 	clear(s.changed)
-	s.rightsChanged = false
-	return s.known
+	s.forbiddenChanged = false
+	return s.byName
 }

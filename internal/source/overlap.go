@@ -12,31 +12,31 @@ import (
 // This file settles a NodePort against an externalIP or a load balancer address that is a node's own, at the same port.
 // The older Service gets that address and port. A younger NodePort keeps all other addresses of all nodes.
 
-// atAllNodes returns the claim of the NodePort that has the same port.
-func (k claim) atAllNodes() claim {
+// nodePortClaim returns the claim of the NodePort that has the same port.
+func (c claim) nodePortClaim() claim {
 	all := netip.IPv4Unspecified()
-	if k.addr.Addr().Is6() {
+	if c.addr.Addr().Is6() {
 		all = netip.IPv6Unspecified()
 	}
-	return claim{netip.AddrPortFrom(all, k.addr.Port()), k.protocol}
+	return claim{netip.AddrPortFrom(all, c.addr.Port()), c.protocol}
 }
 
 // updateOverlaps follows a frontend that has come or gone, or whose address a node has gained or lost.
-func (w *world) updateOverlaps(f model.Frontend) {
+func (j *joiner) updateOverlaps(f model.Frontend) {
 	switch f.Kind {
 	case model.ExternalIP, model.LoadBalancer:
-		w.updateOverlap(claim{f.Addr, f.Protocol})
+		j.updateOverlap(claim{f.Addr, f.Protocol})
 	case model.NodePort:
-		for k := range w.machines.claimsBeside(f) {
-			w.updateOverlap(k)
+		for k := range j.machines.overlapCandidates(f) {
+			j.updateOverlap(k)
 		}
 	}
 }
 
-// claimsBeside returns the claims that may overlap a NodePort. Usually there are none.
-func (m *machines) claimsBeside(nodePort model.Frontend) iter.Seq[claim] {
+// overlapCandidates returns the claims that may overlap a NodePort. Usually there are none.
+func (m *machineIndex) overlapCandidates(nodePort model.Frontend) iter.Seq[claim] {
 	return func(yield func(claim) bool) {
-		for addr := range m.claimed {
+		for addr := range m.overlapAddrs {
 			k := claim{netip.AddrPortFrom(addr, nodePort.Addr.Port()), nodePort.Protocol}
 			if addr.Is6() == nodePort.Addr.Addr().Is6() && !yield(k) {
 				return
@@ -45,11 +45,11 @@ func (m *machines) claimsBeside(nodePort model.Frontend) iter.Seq[claim] {
 	}
 }
 
-func (w *world) updateOverlap(k claim) {
-	c := &w.claims
-	exact, nodePort := c.holder[k], c.holder[k.atAllNodes()]
+func (j *joiner) updateOverlap(k claim) {
+	c := &j.claims
+	exact, nodePort := c.holders[k], c.holders[k.nodePortClaim()]
 	_, overlapped := c.overlaps[k]
-	overlaps := exact != nil && nodePort != nil && w.machines.nodePorts[k.addr.Addr()] > 0
+	overlaps := exact != nil && nodePort != nil && j.machines.nodePortAddrs[k.addr.Addr()] > 0
 	if !overlaps && !overlapped {
 		return
 	}
@@ -59,63 +59,63 @@ func (w *world) updateOverlap(k claim) {
 		c.overlaps[k] = struct{}{}
 	}
 
-	c.contested = true
-	for _, r := range []*record{exact, nodePort} {
+	c.conflictsChanged = true
+	for _, r := range []*serviceRecord{exact, nodePort} {
 		if r != nil {
-			c.touched[r] = struct{}{}
+			c.dirtyServices[r] = struct{}{}
 		}
 	}
 }
 
 // isOverlap reports whether a claim and a NodePort want the same address, and the cluster itself uses neither.
-func (c *claims) isOverlap(k claim) bool {
-	_, overlaps := c.overlaps[k]
-	return overlaps && c.owner(k) == "" && c.owner(k.atAllNodes()) == ""
+func (t *claimTable) isOverlap(k claim) bool {
+	_, overlaps := t.overlaps[k]
+	return overlaps && t.systemOwner(k) == "" && t.systemOwner(k.nodePortClaim()) == ""
 }
 
 // losesToNodePort reports whether the NodePort of an older Service has the address of a claim.
-func (c *claims) losesToNodePort(k claim) bool {
-	if !c.isOverlap(k) {
+func (t *claimTable) losesToNodePort(k claim) bool {
+	if !t.isOverlap(k) {
 		return false
 	}
-	exact, nodePort := c.holder[k].object, c.holder[k.atAllNodes()].object
+	exact, nodePort := t.holders[k].object, t.holders[k.nodePortClaim()].object
 	return nodePort.CompareAge(&exact.Service) < 0
 }
 
-// shadowed returns the value of model.Service.Shadowed for the frontends that a Service holds.
-func (w *world) shadowed(held []model.Frontend) (all []model.Frontend) {
+// shadowingFrontends returns the value of model.Service.Shadowed for the frontends that a Service holds.
+func (j *joiner) shadowingFrontends(held []model.Frontend) (shadowing []model.Frontend) {
 	for _, f := range held {
 		if f.Kind != model.NodePort {
 			continue
 		}
-		for k := range w.machines.claimsBeside(f) {
-			if w.claims.isOverlap(k) && !w.claims.losesToNodePort(k) {
-				all = append(all, model.Frontend{Addr: k.addr, Protocol: k.protocol})
+		for k := range j.machines.overlapCandidates(f) {
+			if j.claims.isOverlap(k) && !j.claims.losesToNodePort(k) {
+				shadowing = append(shadowing, model.Frontend{Addr: k.addr, Protocol: k.protocol})
 			}
 		}
 	}
 
-	slices.SortFunc(all, func(a, b model.Frontend) int {
+	slices.SortFunc(shadowing, func(a, b model.Frontend) int {
 		return cmp.Or(a.Addr.Compare(b.Addr), cmp.Compare(a.Protocol, b.Protocol))
 	})
-	return all
+	return shadowing
 }
 
-func (c *claims) overlapConflicts() (all []model.Conflict) {
-	for k := range c.overlaps {
-		if !c.isOverlap(k) {
+func (t *claimTable) overlapConflicts() (conflicts []model.Conflict) {
+	for k := range t.overlaps {
+		if !t.isOverlap(k) {
 			continue
 		}
 
-		winner, losers := c.holder[k], []*record{c.holder[k.atAllNodes()]}
-		if c.losesToNodePort(k) {
-			winner, losers = losers[0], append([]*record{winner}, c.rivals[k]...)
+		winner, losers := t.holders[k], []*serviceRecord{t.holders[k.nodePortClaim()]}
+		if t.losesToNodePort(k) {
+			winner, losers = losers[0], append([]*serviceRecord{winner}, t.contenders[k]...)
 		}
 		for _, loser := range losers {
 			if loser != winner {
-				all = append(all, model.Conflict{Addr: k.addr, Protocol: k.protocol, Winner: winner.name, Loser: loser.name})
+				conflicts = append(conflicts, model.Conflict{Addr: k.addr, Protocol: k.protocol, Winner: winner.name, Loser: loser.name})
 			}
 		}
 	}
-	return all
+	return conflicts
 }

@@ -21,8 +21,8 @@ import (
 // This file reads spec.parameters of minato's own IngressClasses.
 
 // ClassParametersRef returns the object that an IngressClass names as its parameters; zero if it names none.
-func ClassParametersRef(o *networkingv1.IngressClass) model.ObjectRef {
-	p := o.Spec.Parameters
+func ClassParametersRef(class *networkingv1.IngressClass) model.ObjectRef {
+	p := class.Spec.Parameters
 	if p == nil {
 		return model.ObjectRef{}
 	}
@@ -32,47 +32,47 @@ func ClassParametersRef(o *networkingv1.IngressClass) model.ObjectRef {
 	}
 }
 
-// binaryKeys says why a ConfigMap with binaryData cannot be parameters; empty if it has none. kubectl puts a file there
+// binaryDataProblem says why a ConfigMap with binaryData cannot be parameters; empty if it has none. kubectl puts a file there
 // that is not UTF-8, and the key may be one that protects.
-func binaryKeys(o *corev1.ConfigMap) string {
-	if len(o.BinaryData) == 0 {
+func binaryDataProblem(configMap *corev1.ConfigMap) string {
+	if len(configMap.BinaryData) == 0 {
 		return ""
 	}
 	return fmt.Sprintf("key %s is in binaryData; write it as UTF-8, in data",
-		slices.Min(slices.Collect(maps.Keys(o.BinaryData))))
+		slices.Min(slices.Collect(maps.Keys(configMap.BinaryData))))
 }
 
 // parameterMap returns a ConfigMap with parameters, or with the problem that it has none.
-func (p AdminRestrictions) parameterMap(
+func (r AdminRestrictions) parameterMap(
 	name model.ObjectName, data map[string]string, problem string,
 ) nginx.ParameterMap {
 	m := nginx.ParameterMap{Name: name, Data: data, Problem: problem}
-	if p.TrustsProxies {
+	if r.TrustsProxies {
 		m.Ignored = []nginx.IgnoredKeys{nginx.IgnoreTrustedProxyKeys}
 	}
-	if p.ProxyProtocol {
+	if r.ProxyProtocol {
 		m.Ignored = append(m.Ignored, nginx.IgnoreHTTP3Key)
 	}
 	return m
 }
 
-// renewParameters reads the parameters of the served classes again, and returns the classes whose settings differ.
-func (w *world) renewParameters() (changed []model.ObjectName) {
-	before := w.parameters
-	w.parameters = map[string]*model.ProxyConfig{}
-	for name, c := range w.IngressClasses.known {
-		if !c.Served || !w.Restrictions.serves(c.Name) {
+// refreshParameters reads the parameters of the served classes again, and returns the classes whose settings differ.
+func (j *joiner) refreshParameters() (changed []model.ObjectName) {
+	before := j.parametersByClass
+	j.parametersByClass = map[string]*model.ProxyConfig{}
+	for name, c := range j.IngressClasses.byName {
+		if !c.Served || !j.Restrictions.servesClass(c.Name) {
 			continue
 		}
 
 		old, served := before[c.Name]
 		var now *model.ProxyConfig
-		if c.parameters.Kind == ConfigMapKind.Name && served && w.unreadMap(c.parameters) {
+		if c.parameters.Kind == ConfigMapKind.Name && served && j.isConfigMapPending(c.parameters) {
 			// The Ingresses must not close for the moment between new parameters and their ConfigMap.
-			now = new(*cmp.Or(old, w.readParameters(&IngressClassObject{Name: c.Name})))
+			now = new(*cmp.Or(old, j.buildParameters(&IngressClassObject{Name: c.Name})))
 			now.ReferencedConfigMaps = []model.ObjectName{c.parameters.ObjectName}
 		} else if c.parameters != (model.ObjectRef{}) {
-			now = w.readParameters(c)
+			now = j.buildParameters(c)
 		}
 
 		if reflect.DeepEqual(old, now) {
@@ -80,30 +80,30 @@ func (w *world) renewParameters() (changed []model.ObjectName) {
 		} else {
 			changed = append(changed, name)
 		}
-		w.parameters[c.Name] = now
+		j.parametersByClass[c.Name] = now
 	}
 	return changed
 }
 
-func (w *world) unreadMap(to model.ObjectRef) bool {
-	return !gateway.IsInvalidName(to.ObjectName) && !w.Headers.read(to.ObjectName)
+func (j *joiner) isConfigMapPending(ref model.ObjectRef) bool {
+	return !gateway.IsInvalidName(ref.ObjectName) && !j.Headers.isLoaded(ref.ObjectName)
 }
 
-// readParameters returns the settings of a class.
-func (w *world) readParameters(c *IngressClassObject) *model.ProxyConfig {
-	p := w.Restrictions
+// buildParameters returns the settings of a class.
+func (j *joiner) buildParameters(c *IngressClassObject) *model.ProxyConfig {
+	p := j.Restrictions
 	to := c.parameters
 	main := p.TakeOverAll || c.Name == cmp.Or(p.IngressClass, DefaultIngressClass)
 	var all []nginx.ParameterMap
 	if to.Kind == ConfigMapKind.Name && to.Namespace != "" {
-		found := cmp.Or(w.Headers.known[to.ObjectName], MissingHeadersConfigMap(to.ObjectName, nil))
-		m := p.parameterMap(to.ObjectName, found.data, found.binary)
+		found := cmp.Or(j.Headers.byName[to.ObjectName], MissingHeadersConfigMap(to.ObjectName, nil))
+		m := p.parameterMap(to.ObjectName, found.data, found.binaryDataProblem)
 		if found.missing {
 			m.Problem = found.problem
 		}
 
 		m.Ignored = append(m.Ignored, nginx.IgnoredKeys{Keys: model.InternalParameter, Reason: "it is only for Gateways"})
-		shares := func(class string) bool { return class != c.Name && p.placement(class) == model.AtSharedAddress }
+		shares := func(class string) bool { return class != c.Name && p.classPlacement(class) == model.AtSharedAddress }
 		if !main {
 			m.Ignored = append(m.Ignored, nginx.IgnoredKeys{
 				Keys:   nginx.ConnectionKeys,
@@ -131,30 +131,30 @@ func (w *world) readParameters(c *IngressClassObject) *model.ProxyConfig {
 }
 
 // classParameters returns the settings of the served classes that have parameters, sorted.
-func (w *world) classParameters() (all []*model.ProxyConfig) {
-	for _, class := range slices.Sorted(maps.Keys(w.parameters)) {
-		if c := w.parameters[class]; c != nil {
-			all = append(all, c)
+func (j *joiner) classParameters() (configs []*model.ProxyConfig) {
+	for _, class := range slices.Sorted(maps.Keys(j.parametersByClass)) {
+		if c := j.parametersByClass[class]; c != nil {
+			configs = append(configs, c)
 		}
 	}
-	return all
+	return configs
 }
 
 // joinParameters gives an Ingress the parameters of its class, which may have none.
-func (w *world) joinParameters(i *model.Ingress) {
-	c := w.parameters[i.Class]
-	i.Parameters = c
+func (j *joiner) joinParameters(ing *model.Ingress) {
+	c := j.parametersByClass[ing.Class]
+	ing.Parameters = c
 	if c == nil {
 		return
 	}
-	if u := i.Policy().Upstream.WithDefaultTimeouts(c.BackendTimeouts()); u != i.Policy().Upstream {
-		i.EditPolicy().Upstream = u
+	if u := ing.Policy().Upstream.WithDefaultTimeouts(c.BackendTimeouts()); u != ing.Policy().Upstream {
+		ing.EditPolicy().Upstream = u
 	}
 
-	i.Findings.Add(c.Findings...)
+	ing.Findings.Add(c.Findings...)
 	if len(c.FailClosedSettings) > 0 {
-		i.EditProtection().ConfigMapReasons = []string{fmt.Sprintf("the parameters of IngressClass %s cannot be used: %s",
-			i.Class,
+		ing.EditProtection().ConfigMapReasons = []string{fmt.Sprintf("the parameters of IngressClass %s cannot be used: %s",
+			ing.Class,
 			strings.Join(c.FailClosedSettings, ", "))}
 	}
 }

@@ -41,8 +41,8 @@ func ParseProtocol(p corev1.Protocol) (model.Protocol, bool) {
 	return 0, false
 }
 
-// unusable says why an address cannot be an external frontend, in the words of the API's validation; empty when it can.
-func unusable(a netip.Addr) string {
+// unusableAddrReason says why an address cannot be an external frontend, in the words of the API's validation; empty when it can.
+func unusableAddrReason(a netip.Addr) string {
 	switch {
 	case a.IsUnspecified():
 		return "unspecified"

@@ -35,8 +35,8 @@ func (u *UnreadableError) Unwrap() error { return u.Err }
 
 // IsUnreadable reports whether an error is an *Unread.
 func IsUnreadable(err error) bool {
-	_, is := errors.AsType[*UnreadableError](err)
-	return is
+	_, ok := errors.AsType[*UnreadableError](err)
+	return ok
 }
 
 // Query selects objects of a kind. Empty fields select all. Labels and Fields are selectors as the API takes them.
@@ -74,18 +74,18 @@ func (q Query) Matcher() (func(Object) bool, error) {
 	}
 
 	for _, r := range byField.Requirements() {
-		if !fieldsOf(&corev1.Pod{}).Has(r.Field) && !fieldsOf(&corev1.Secret{}).Has(r.Field) {
+		if !selectableFields(&corev1.Pod{}).Has(r.Field) && !selectableFields(&corev1.Secret{}).Has(r.Field) {
 			return nil, fmt.Errorf("cannot select objects by the field %s", r.Field)
 		}
 	}
 
 	return func(o Object) bool {
 		return (q.Namespace == "" || q.Namespace == o.GetNamespace()) && (q.Name == "" || q.Name == o.GetName()) &&
-			(q.Labels == "" || byLabel.Matches(labels.Set(o.GetLabels()))) && (q.Fields == "" || byField.Matches(fieldsOf(o)))
+			(q.Labels == "" || byLabel.Matches(labels.Set(o.GetLabels()))) && (q.Fields == "" || byField.Matches(selectableFields(o)))
 	}, nil
 }
 
-func fieldsOf(o Object) apifields.Set {
+func selectableFields(o Object) apifields.Set {
 	set := apifields.Set{metav1.ObjectNameField: o.GetName()}
 	switch o := o.(type) {
 	case *corev1.Pod:
@@ -100,9 +100,9 @@ func fieldsOf(o Object) apifields.Set {
 type MemoryReader map[string]map[string]map[string]Object
 
 // NewMemoryReader returns a Memory with some objects.
-func NewMemoryReader(all []runtime.Object) MemoryReader {
+func NewMemoryReader(objects []runtime.Object) MemoryReader {
 	m := MemoryReader{}
-	for _, o := range all {
+	for _, o := range objects {
 		m.Put(o.(Object))
 	}
 	return m
@@ -129,9 +129,9 @@ func (m MemoryReader) Each(_ context.Context, k Kind, q Query, yield func(Object
 	if err != nil {
 		return err
 	}
-	for _, namespace := range keysOr(q.Namespace, m[k.Name]) {
+	for _, namespace := range selectKeys(q.Namespace, m[k.Name]) {
 		byName := m[k.Name][namespace]
-		for _, name := range keysOr(q.Name, byName) {
+		for _, name := range selectKeys(q.Name, byName) {
 			if o := byName[name]; o != nil && matches(o) {
 				yield(o)
 			}
@@ -140,10 +140,10 @@ func (m MemoryReader) Each(_ context.Context, k Kind, q Query, yield func(Object
 	return nil
 }
 
-// keysOr returns the only key that is wanted or, if that is empty, all keys in order.
-func keysOr[V any](only string, m map[string]V) []string {
-	if only != "" {
-		return []string{only}
+// selectKeys returns the only key that is wanted or, if that is empty, all keys in order.
+func selectKeys[V any](wanted string, m map[string]V) []string {
+	if wanted != "" {
+		return []string{wanted}
 	}
 	return slices.Sorted(maps.Keys(m))
 }

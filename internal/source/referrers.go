@@ -11,86 +11,88 @@ type reference struct {
 type referenceKind uint8
 
 const (
-	toClass referenceKind = iota
-	toCertificate
-	toDefaultCertificate // without a name
-	toPasswords
-	toHeaders
+	refClass referenceKind = iota
+	refCertificate
+	refDefaultCertificate // without a name
+	refPasswords
+	refHeaders
 )
 
-// referencesOf returns the objects that joinIngress may read for an Ingress, except the ConfigMap of its controller.
+// ingressReferences returns the objects that joinIngress may read for an Ingress, except the ConfigMap of its controller.
 // The Ingress may be nil.
-func referencesOf(i *model.Ingress) []reference {
-	if i == nil {
+func ingressReferences(ing *model.Ingress) []reference {
+	if ing == nil {
 		return nil
 	}
 
-	beside := func(name string) model.ObjectName { return model.ObjectName{Namespace: i.Name.Namespace, Name: name} }
-	all := []reference{{toClass, model.ObjectName{Name: i.Class}}}
-	if i.SpecClassName != "" {
-		all = append(all, reference{toClass, model.ObjectName{Name: i.SpecClassName}})
+	inSameNamespace := func(name string) model.ObjectName { return model.ObjectName{Namespace: ing.Name.Namespace, Name: name} }
+	refs := []reference{{refClass, model.ObjectName{Name: ing.Class}}}
+	if ing.SpecClassName != "" {
+		refs = append(refs, reference{refClass, model.ObjectName{Name: ing.SpecClassName}})
 	}
 
-	for _, t := range i.TLS {
+	for _, t := range ing.TLS {
 		if t.Secret == "" {
-			all = append(all, reference{kind: toDefaultCertificate})
+			refs = append(refs, reference{kind: refDefaultCertificate})
 		} else {
-			all = append(all, reference{toCertificate, beside(t.Secret)})
+			refs = append(refs, reference{refCertificate, inSameNamespace(t.Secret)})
 		}
 	}
 
-	for _, name := range i.Policy().TLS.Secrets() {
-		all = append(all, reference{toCertificate, name})
+	for _, name := range ing.Policy().TLS.Secrets() {
+		refs = append(refs, reference{refCertificate, name})
 	}
 
-	if a := i.Policy().Access; a != nil && a.Basic != nil {
-		all = append(all, reference{toPasswords, beside(a.Basic.Secret)})
+	if a := ing.Policy().Access; a != nil && a.Basic != nil {
+		refs = append(refs, reference{refPasswords, inSameNamespace(a.Basic.Secret)})
 	}
-	if i.Policy().HeadersConfigMap != (model.ObjectName{}) {
-		all = append(all, reference{toHeaders, i.Policy().HeadersConfigMap})
+	if ing.Policy().HeadersConfigMap != (model.ObjectName{}) {
+		refs = append(refs, reference{refHeaders, ing.Policy().HeadersConfigMap})
 	}
-	if name := authHeaderMap(i); name != (model.ObjectName{}) {
-		all = append(all, reference{toHeaders, name})
+	if name := authHeadersConfigMap(ing); name != (model.ObjectName{}) {
+		refs = append(refs, reference{refHeaders, name})
 	}
-	return all
+	return refs
 }
 
-// referrers finds the Ingresses that refer to an object, so that a change of the object costs only those.
-type referrers map[reference]map[model.IngressName]struct{}
+// referenceIndex finds the Ingresses that refer to an object, so that a change of the object costs only those.
+type referenceIndex map[reference]map[model.IngressName]struct{}
 
-// replace records that an Ingress has changed. old and now are nil where it does not exist.
-func (r referrers) replace(old, now *model.Ingress) {
-	for _, to := range referencesOf(old) {
+// replaceIngress records that an Ingress has changed. old and now are nil where it does not exist.
+func (r referenceIndex) replaceIngress(old, current *model.Ingress) {
+	for _, to := range ingressReferences(old) {
 		delete(r[to], old.Name)
 		if len(r[to]) == 0 {
 			delete(r, to)
 		}
 	}
-	for _, to := range referencesOf(now) {
+	for _, to := range ingressReferences(current) {
 		if r[to] == nil {
 			r[to] = map[model.IngressName]struct{}{}
 		}
-		r[to][now.Name] = struct{}{}
+		r[to][current.Name] = struct{}{}
 	}
 }
 
-// adopted has the references of Ingresses as a class that was taken over reads them. Its settings, such as another
+// takenOverIndex has the references of Ingresses as a class that was taken over reads them. Its settings, such as another
 // prefix of annotations, can add some.
-type adopted struct {
-	referrers referrers
-	joined    map[model.IngressName]*model.Ingress
+type takenOverIndex struct {
+	refs   referenceIndex
+	joined map[model.IngressName]*model.Ingress
 }
 
-func newAdopted() adopted { return adopted{referrers{}, map[model.IngressName]*model.Ingress{}} }
+func newTakenOverIndex() takenOverIndex {
+	return takenOverIndex{referenceIndex{}, map[model.IngressName]*model.Ingress{}}
+}
 
-// set records an Ingress after it is joined; nil if it is gone.
-func (a adopted) set(name model.IngressName, i *model.Ingress) {
-	if i != nil && i.TakenOverConfig == nil {
-		i = nil
+// setIngress records an Ingress after it is joined; nil if it is gone.
+func (t takenOverIndex) setIngress(name model.IngressName, ing *model.Ingress) {
+	if ing != nil && ing.TakenOverConfig == nil {
+		ing = nil
 	}
-	a.referrers.replace(a.joined[name], i)
-	a.joined[name] = i
-	if i == nil {
-		delete(a.joined, name)
+	t.refs.replaceIngress(t.joined[name], ing)
+	t.joined[name] = ing
+	if ing == nil {
+		delete(t.joined, name)
 	}
 }

@@ -17,19 +17,19 @@ func TestAChangedObjectIsFollowedToItsReferrersOnly(t *testing.T) {
 	headers, password := &model.Ingress{Name: name("headers")}, &model.Ingress{Name: name("password")}
 	headers.EditPolicy().HeadersConfigMap = name("shared")
 	password.EditPolicy().Access = &model.AccessControl{Basic: &model.BasicAuth{Secret: "shared"}}
-	w := newWorld()
+	w := newJoiner()
 	w.Restrictions.DefaultCertificate = name("fallback")
 	w.Ingresses.Replace([]*model.Ingress{
 		withTLS("tls", "shared"), withTLS("moved", "shared"), withTLS("deleted", "shared"), withTLS("unnamed", ""),
 		{Name: name("class"), Class: "shared"}, {Name: name("field"), SpecClassName: "shared"},
 		headers, password,
 	})
-	w.staleIngresses()
+	w.takeStaleIngresses()
 	w.Ingresses.Set(withTLS("moved", "own"))
 	w.Ingresses.Delete(name("deleted"))
-	w.staleIngresses()
+	w.takeStaleIngresses()
 	// This one is in no index, so only a loop over all Ingresses would find it.
-	w.Ingresses.known[name("scanned")] = withTLS("scanned", "shared")
+	w.Ingresses.byName[name("scanned")] = withTLS("scanned", "shared")
 	for _, c := range []struct {
 		change func()
 		want   string
@@ -43,12 +43,12 @@ func TestAChangedObjectIsFollowedToItsReferrersOnly(t *testing.T) {
 		{func() { w.IngressClasses.Set(&IngressClassObject{Name: "shared"}) }, "[default/class default/field]"},
 	} {
 		c.change()
-		if got := fmt.Sprint(slices.SortedFunc(maps.Keys(w.staleIngresses()), model.ObjectName.Compare)); got != c.want {
+		if got := fmt.Sprint(slices.SortedFunc(maps.Keys(w.takeStaleIngresses()), model.ObjectName.Compare)); got != c.want {
 			t.Errorf("%s are joined anew, want %s", got, c.want)
 		}
 	}
 	w.Ingresses.Replace(nil)
-	if w.staleIngresses(); len(w.referrers) > 0 {
-		t.Errorf("without Ingresses, the index has %v", w.referrers)
+	if w.takeStaleIngresses(); len(w.ingressRefs) > 0 {
+		t.Errorf("without Ingresses, the index has %v", w.ingressRefs)
 	}
 }

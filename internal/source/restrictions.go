@@ -38,20 +38,20 @@ type AdminRestrictions struct {
 	AgentNodes []string
 }
 
-// restrict returns a Service without the frontends that the policy refuses.
-func (p AdminRestrictions) restrict(o *ServiceObject) *ServiceObject {
-	external := func(f model.Frontend) bool { return f.Kind == model.ExternalIP }
-	if !p.RefuseExternalIPs || !slices.ContainsFunc(o.Frontends, external) {
-		return o
+// restrictService returns a Service without the frontends that the policy refuses.
+func (r AdminRestrictions) restrictService(svc *ServiceObject) *ServiceObject {
+	isExternalIP := func(f model.Frontend) bool { return f.Kind == model.ExternalIP }
+	if !r.RefuseExternalIPs || !slices.ContainsFunc(svc.Frontends, isExternalIP) {
+		return svc
 	}
-	restricted := *o
-	restricted.Frontends = slices.DeleteFunc(slices.Clone(o.Frontends), external)
+	restricted := *svc
+	restricted.Frontends = slices.DeleteFunc(slices.Clone(svc.Frontends), isExternalIP)
 	restricted.Findings.Add(model.SettingIgnored.Findingf("the externalIPs of this Service have no effect, because " +
 		"this cluster refuses them"))
 	return &restricted
 }
 
 // DefaultSecretRefs returns the Secret with the default certificate, if there can be one.
-func (p AdminRestrictions) DefaultSecretRefs() []model.ObjectName {
-	return slices.DeleteFunc([]model.ObjectName{p.DefaultCertificate}, gateway.IsInvalidName)
+func (r AdminRestrictions) DefaultSecretRefs() []model.ObjectName {
+	return slices.DeleteFunc([]model.ObjectName{r.DefaultCertificate}, gateway.IsInvalidName)
 }

@@ -18,22 +18,22 @@ import (
 	"minato/internal/source/annotation"
 )
 
-// labelProxyName leaves a Service to another proxy (KEP-2447).
-const labelProxyName = "service.kubernetes.io/service-proxy-name"
+// proxyNameLabel leaves a Service to another proxy (KEP-2447).
+const proxyNameLabel = "service.kubernetes.io/service-proxy-name"
 
-// defaultAffinity is the API's default of sessionAffinityConfig.clientIP.timeoutSeconds.
-const defaultAffinity = 10800 * time.Second
+// defaultAffinityTimeout is the API's default of sessionAffinityConfig.clientIP.timeoutSeconds.
+const defaultAffinityTimeout = 10800 * time.Second
 
 // ServiceObject is a Service object on its own: with every frontend that it asks for, even one that another Service
 // holds. Its Slices do not count: if it has any, they are those of a snapshot that may be out of date.
 type ServiceObject struct{ model.Service }
 
-func (o *ServiceObject) name() model.ObjectName { return o.Name }
+func (s *ServiceObject) objectName() model.ObjectName { return s.Name }
 
-func (o *ServiceObject) equal(p *ServiceObject) bool {
-	own := *o
-	own.Slices = p.Slices
-	return reflect.DeepEqual(&own, p)
+func (s *ServiceObject) equal(other *ServiceObject) bool {
+	withSameSlices := *s
+	withSameSlices.Slices = other.Slices
+	return reflect.DeepEqual(&withSameSlices, other)
 }
 
 // ConvertService converts an API object. It is pure and never fails: it skips what cannot be used, and adds a Warning.
@@ -51,42 +51,42 @@ func ConvertService(o *corev1.Service) *ServiceObject {
 	}
 
 	s.HasKongPlugins = strings.TrimSpace(o.Annotations[model.KongPluginsAnnotation]) != ""
-	s.Type = serviceType(spec.Type)
+	s.Type = convertServiceType(spec.Type)
 	s.Headless = spec.ClusterIP == corev1.ClusterIPNone
 	s.Selector = labels.Set(spec.Selector).String()
 	s.PublishNotReady = spec.PublishNotReadyAddresses
-	s.Ports = ports(spec.Ports, &w)
+	s.Ports = convertPorts(spec.Ports, &w)
 	if s.Type == model.TypeExternalName {
 		s.Headless = false
 		s.ExternalName = spec.ExternalName
 	} else if !s.Headless {
-		s.ClusterIPs = clusterIPs(spec, &w)
+		s.ClusterIPs = parseClusterIPs(spec, &w)
 	}
 
-	policies(s, spec)
-	s.SessionAffinity = affinity(spec)
-	s.SourceRanges = sourceRanges(spec.LoadBalancerSourceRanges, &w)
+	setTrafficPolicies(s, spec)
+	s.SessionAffinity = affinityTimeout(spec)
+	s.SourceRanges = parseSourceRanges(spec.LoadBalancerSourceRanges, &w)
 	own, ignored := annotation.Parse("Service", o.Annotations)
-	s.LoadBalancer = addressRequest(o, own, &w)
+	s.LoadBalancer = parseAddressRequest(o, own, &w)
 	if o.Labels[model.ManagedByLabel] == model.GatewayManager { // the leader also compares those of a ClusterIP
 		s.LoadBalancer.Labels = o.Labels
 	}
 
-	balancers := loadBalancers(s, o.Status.LoadBalancer.Ingress, &w)
-	_, other := o.Labels[labelProxyName]
+	balancers := parseLoadBalancerStatus(s, o.Status.LoadBalancer.Ingress, &w)
+	_, other := o.Labels[proxyNameLabel]
 	s.Proxied = len(s.ClusterIPs) > 0 && !other
 	if s.Proxied {
-		s.Frontends = frontends(s, balancers, externalIPs(s, spec.ExternalIPs, &w))
+		s.Frontends = buildFrontends(s, balancers, parseExternalIPs(s, spec.ExternalIPs, &w))
 	}
 
 	w.Add(ignored...)
-	s.DrainTimeout = drainTimeout(s, own, &w)
-	s.DSR = directReturn(s, own, &w)
+	s.DrainTimeout = parseDrainTimeout(s, own, &w)
+	s.DSR = useDSR(s, own, &w)
 	s.Findings = w.All()
 	return out
 }
 
-func serviceType(t corev1.ServiceType) model.ServiceType {
+func convertServiceType(t corev1.ServiceType) model.ServiceType {
 	switch t {
 	case corev1.ServiceTypeNodePort:
 		return model.TypeNodePort
@@ -98,19 +98,19 @@ func serviceType(t corev1.ServiceType) model.ServiceType {
 	return model.TypeClusterIP
 }
 
-func ports(all []corev1.ServicePort, w *model.Warnings) []model.Port {
-	var out []model.Port
-	for i := range all {
-		p := &all[i]
+func convertPorts(apiPorts []corev1.ServicePort, warnings *model.Warnings) []model.Port {
+	var ports []model.Port
+	for i := range apiPorts {
+		p := &apiPorts[i]
 		protocol, ok := ParseProtocol(p.Protocol)
 		if !ok {
-			w.Addf("port %q has an unknown protocol %q", p.Name, p.Protocol)
+			warnings.Addf("port %q has an unknown protocol %q", p.Name, p.Protocol)
 			continue
 		}
 
 		number, ok := model.PortNumber(p.Port)
 		if !ok {
-			w.Addf("port %q has an invalid number: %d", p.Name, p.Port)
+			warnings.Addf("port %q has an invalid number: %d", p.Name, p.Port)
 			continue
 		}
 
@@ -128,90 +128,90 @@ func ports(all []corev1.ServicePort, w *model.Warnings) []model.Port {
 		if p.NodePort != 0 {
 			if port.NodePort, ok = model.PortNumber(p.NodePort); !ok {
 				port.NodePort = 0
-				w.Addf("port %q has an invalid nodePort: %d", p.Name, p.NodePort)
+				warnings.Addf("port %q has an invalid nodePort: %d", p.Name, p.NodePort)
 			}
 		}
-		out = append(out, port)
+		ports = append(ports, port)
 	}
-	return out
+	return ports
 }
 
-func clusterIPs(spec *corev1.ServiceSpec, w *model.Warnings) []netip.Addr {
-	given := spec.ClusterIPs
-	if len(given) == 0 && spec.ClusterIP != "" {
-		given = []string{spec.ClusterIP}
+func parseClusterIPs(spec *corev1.ServiceSpec, warnings *model.Warnings) []netip.Addr {
+	ips := spec.ClusterIPs
+	if len(ips) == 0 && spec.ClusterIP != "" {
+		ips = []string{spec.ClusterIP}
 	}
-	if len(given) == 0 {
-		w.Addf("the Service has no clusterIP; the API sets one when it creates a Service")
+	if len(ips) == 0 {
+		warnings.Addf("the Service has no clusterIP; the API sets one when it creates a Service")
 	}
 
-	var out []netip.Addr
-	for _, s := range given {
+	var addrs []netip.Addr
+	for _, s := range ips {
 		if a, ok := parseAddr(s); ok {
-			out = append(out, a)
+			addrs = append(addrs, a)
 		} else {
-			w.Addf("clusterIP %q is not an address", s)
+			warnings.Addf("clusterIP %q is not an address", s)
 		}
 	}
-	return out
+	return addrs
 }
 
-func policies(s *model.Service, spec *corev1.ServiceSpec) {
+func setTrafficPolicies(svc *model.Service, spec *corev1.ServiceSpec) {
 	if p := spec.InternalTrafficPolicy; p != nil && *p == corev1.ServiceInternalTrafficPolicyLocal {
-		s.InternalTrafficPolicy = model.Local
+		svc.InternalTrafficPolicy = model.Local
 	}
 
-	external := s.Type == model.TypeNodePort || s.Type == model.TypeLoadBalancer || len(spec.ExternalIPs) > 0
+	external := svc.Type == model.TypeNodePort || svc.Type == model.TypeLoadBalancer || len(spec.ExternalIPs) > 0
 	if external && spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
-		s.ExternalTrafficPolicy = model.Local
-		if n, ok := model.PortNumber(spec.HealthCheckNodePort); ok && s.Type == model.TypeLoadBalancer {
-			s.HealthCheckNodePort = n
+		svc.ExternalTrafficPolicy = model.Local
+		if n, ok := model.PortNumber(spec.HealthCheckNodePort); ok && svc.Type == model.TypeLoadBalancer {
+			svc.HealthCheckNodePort = n
 		}
 	}
 
 	switch ptr.Deref(spec.TrafficDistribution, "") {
 	case corev1.ServiceTrafficDistributionPreferClose, corev1.ServiceTrafficDistributionPreferSameZone:
-		s.PreferSameZone = true
+		svc.PreferSameZone = true
 	case corev1.ServiceTrafficDistributionPreferSameNode:
-		s.PreferSameNode = true
+		svc.PreferSameNode = true
 	}
 }
 
-func affinity(spec *corev1.ServiceSpec) time.Duration {
+func affinityTimeout(spec *corev1.ServiceSpec) time.Duration {
 	if spec.SessionAffinity != corev1.ServiceAffinityClientIP {
 		return 0
 	}
 	c := spec.SessionAffinityConfig
 	if c == nil || c.ClientIP == nil || c.ClientIP.TimeoutSeconds == nil || *c.ClientIP.TimeoutSeconds <= 0 {
-		return defaultAffinity
+		return defaultAffinityTimeout
 	}
 	return time.Duration(*c.ClientIP.TimeoutSeconds) * time.Second
 }
 
-// sourceRanges reads loadBalancerSourceRanges. A range with all addresses of a family is the same as no range of it.
-func sourceRanges(given []string, w *model.Warnings) []netip.Prefix {
-	var out []netip.Prefix
-	var all4, all6 bool
-	for _, s := range given {
+// parseSourceRanges reads loadBalancerSourceRanges. A range with all addresses of a family is the same as no range of it.
+func parseSourceRanges(cidrs []string, warnings *model.Warnings) []netip.Prefix {
+	var ranges []netip.Prefix
+	var allowsAllIPv4, allowsAllIPv6 bool
+	for _, s := range cidrs {
 		if strings.TrimSpace(s) == "" {
 			continue
 		}
 
 		p, masked, ok := parsePrefix(s)
 		if !ok {
-			w.Addf("loadBalancerSourceRanges: %q is not an address range", s)
+			warnings.Addf("loadBalancerSourceRanges: %q is not an address range", s)
 			continue
 		}
 		if masked {
-			w.Addf("loadBalancerSourceRanges: %q has address bits after its prefix length, so it is read as %s", s, p)
+			warnings.Addf("loadBalancerSourceRanges: %q has address bits after its prefix length, so it is read as %s", s, p)
 		}
 
-		all4 = all4 || (p.Bits() == 0 && p.Addr().Is4())
-		all6 = all6 || (p.Bits() == 0 && p.Addr().Is6())
-		out = append(out, p)
+		allowsAllIPv4 = allowsAllIPv4 || (p.Bits() == 0 && p.Addr().Is4())
+		allowsAllIPv6 = allowsAllIPv6 || (p.Bits() == 0 && p.Addr().Is6())
+		ranges = append(ranges, p)
 	}
 
-	return slices.DeleteFunc(out, func(p netip.Prefix) bool {
-		return (all4 && p.Addr().Is4()) || (all6 && p.Addr().Is6())
+	return slices.DeleteFunc(ranges, func(p netip.Prefix) bool {
+		return (allowsAllIPv4 && p.Addr().Is4()) || (allowsAllIPv6 && p.Addr().Is6())
 	})
 }

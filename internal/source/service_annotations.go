@@ -7,34 +7,34 @@ import (
 	"minato/internal/source/annotation"
 )
 
-// drainTimeout returns nil if the annotation is missing or unusable.
-func drainTimeout(s *model.Service, own annotation.Values, w *model.Warnings) *time.Duration {
-	timeout, given := own.Duration(model.DrainAnnotation)
-	if !given {
+// parseDrainTimeout returns nil if the annotation is missing or unusable.
+func parseDrainTimeout(svc *model.Service, annotations annotation.Values, warnings *model.Warnings) *time.Duration {
+	timeout, ok := annotations.Duration(model.DrainAnnotation)
+	if !ok {
 		return nil
 	}
 
-	var why model.Finding
+	var reason model.Finding
 	switch {
-	case s.Headless, s.Type == model.TypeExternalName:
-		why = model.SettingIgnored.Finding("the Service has no ClusterIP, so its clients connect to the backends directly",
+	case svc.Headless, svc.Type == model.TypeExternalName:
+		reason = model.SettingIgnored.Finding("the Service has no ClusterIP, so its clients connect to the backends directly",
 			"let them use a Service with a ClusterIP, and annotate that one")
-	case !s.Proxied:
-		why = model.SettingIgnored.Findingf("minato does not proxy this Service")
+	case !svc.Proxied:
+		reason = model.SettingIgnored.Findingf("minato does not proxy this Service")
 	default:
 		return new(timeout)
 	}
 
-	w.Add(annotation.IgnoredFinding(model.DrainAnnotation, why))
+	warnings.Add(annotation.IgnoredFinding(model.DrainAnnotation, reason))
 	return nil
 }
 
-func directReturn(s *model.Service, own annotation.Values, w *model.Warnings) bool {
-	if !own.Enabled(model.DSRAnnotation) {
+func useDSR(svc *model.Service, annotations annotation.Values, warnings *model.Warnings) bool {
+	if !annotations.Enabled(model.DSRAnnotation) {
 		return false
 	}
-	if why := s.DSRBlocker(); why.Text != "" {
-		w.Add(annotation.IgnoredFinding(model.DSRAnnotation, why))
+	if why := svc.DSRBlocker(); why.Text != "" {
+		warnings.Add(annotation.IgnoredFinding(model.DSRAnnotation, why))
 		return false
 	}
 	return true

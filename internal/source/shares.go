@@ -14,8 +14,8 @@ import (
 // an account that may write EndpointSlices may lead traffic into other namespaces (CVE-2021-25740).
 const SharesAnnotation = "minato.io/shares"
 
-// share is a model.Share in the annotation. An invalid backend has only a weight.
-type share struct {
+// shareJSON is a model.Share in the annotation. An invalid backend has only a weight.
+type shareJSON struct {
 	Namespace string `json:"namespace,omitempty"`
 	Service   string `json:"service,omitempty"`
 	Port      uint16 `json:"port,omitempty"`
@@ -24,30 +24,30 @@ type share struct {
 
 // EncodeShares returns the value of SharesAnnotation for the ports of a Gateway; empty if none has shares.
 func EncodeShares(ports []model.GatewayPort) string {
-	all := map[string][]share{}
+	sharesByPort := map[string][]shareJSON{}
 	for _, p := range ports {
 		for _, s := range p.Shares {
-			all[p.Name()] = append(all[p.Name()], share{s.Service.Namespace, s.Service.Name, s.Port, s.Weight})
+			sharesByPort[p.Name()] = append(sharesByPort[p.Name()], shareJSON{s.Service.Namespace, s.Service.Name, s.Port, s.Weight})
 		}
 	}
-	if len(all) == 0 {
+	if len(sharesByPort) == 0 {
 		return ""
 	}
-	text, _ := json.Marshal(all) // it has only strings and numbers
+	text, _ := json.Marshal(sharesByPort) // it has only strings and numbers
 	return string(text)
 }
 
 // The limits of SharesAnnotation. Those of a route are lower, but anyone who writes EndpointSlices can set it.
 const (
-	maxSharesText    = 256 << 10 // bytes
-	maxShares        = 256       // of a port
+	maxSharesBytes   = 256 << 10 // bytes
+	maxSharesPerPort = 256       // of a port
 	maxShareWeight   = 1_000_000
 	maxShareBackends = 100_000 // of all shares of a Service together
 )
 
 // decodeShares is the reverse of EncodeShares.
-func decodeShares(text string) (ports map[string][]share, err error) {
-	if err := atMost(maxSharesText, "bytes", len(text)); err != nil {
+func decodeShares(text string) (ports map[string][]shareJSON, err error) {
+	if err := checkLimit(maxSharesBytes, "bytes", len(text)); err != nil {
 		return nil, err
 	}
 	if err := json.Unmarshal([]byte(text), &ports); err != nil {
@@ -57,60 +57,60 @@ func decodeShares(text string) (ports map[string][]share, err error) {
 }
 
 // checkShares returns an error if the shares of a port are beyond the limits.
-func checkShares(shares []share) error {
+func checkShares(shares []shareJSON) error {
 	for _, s := range shares {
 		if s.Weight < 0 || s.Weight > maxShareWeight {
 			return fmt.Errorf("the weight %d is not between 0 and %d", s.Weight, maxShareWeight)
 		}
 	}
-	return atMost(maxShares, "shares", len(shares))
+	return checkLimit(maxSharesPerPort, "shares", len(shares))
 }
 
-// sharers finds the Services whose shares name a Service, so that a change of that one costs only those.
-type sharers struct {
-	of      map[model.ServiceName]map[*record]struct{} // by target, which need not exist
-	targets map[*record][]model.ServiceName
+// shareIndex finds the Services whose shares name a Service, so that a change of that one costs only those.
+type shareIndex struct {
+	dependentsByTarget map[model.ServiceName]map[*serviceRecord]struct{} // by target, which need not exist
+	targets            map[*serviceRecord][]model.ServiceName
 }
 
-func newSharers() sharers {
-	return sharers{map[model.ServiceName]map[*record]struct{}{}, map[*record][]model.ServiceName{}}
+func newShareIndex() shareIndex {
+	return shareIndex{map[model.ServiceName]map[*serviceRecord]struct{}{}, map[*serviceRecord][]model.ServiceName{}}
 }
 
-// renew adds the Services whose targets have changed to changed.
-func (x sharers) renew(changed map[*record]struct{}) {
-	if len(x.of) == 0 {
+// addDependents adds the Services whose targets have changed to changed.
+func (s shareIndex) addDependents(changed map[*serviceRecord]struct{}) {
+	if len(s.dependentsByTarget) == 0 {
 		return
 	}
-	var more []*record
+	var dependents []*serviceRecord
 	for r := range changed {
-		more = slices.AppendSeq(more, maps.Keys(x.of[r.name]))
+		dependents = slices.AppendSeq(dependents, maps.Keys(s.dependentsByTarget[r.name]))
 	}
-	for _, r := range more {
+	for _, r := range dependents {
 		changed[r] = struct{}{}
 	}
 }
 
-func (x sharers) add(r *record, target model.ServiceName) {
-	if x.of[target] == nil {
-		x.of[target] = map[*record]struct{}{}
+func (s shareIndex) addTarget(r *serviceRecord, target model.ServiceName) {
+	if s.dependentsByTarget[target] == nil {
+		s.dependentsByTarget[target] = map[*serviceRecord]struct{}{}
 	}
-	x.of[target][r] = struct{}{}
-	x.targets[r] = append(x.targets[r], target)
+	s.dependentsByTarget[target][r] = struct{}{}
+	s.targets[r] = append(s.targets[r], target)
 }
 
-func (x sharers) remove(r *record) {
-	for _, target := range x.targets[r] {
-		delete(x.of[target], r)
-		if len(x.of[target]) == 0 {
-			delete(x.of, target)
+func (s shareIndex) removeService(r *serviceRecord) {
+	for _, target := range s.targets[r] {
+		delete(s.dependentsByTarget[target], r)
+		if len(s.dependentsByTarget[target]) == 0 {
+			delete(s.dependentsByTarget, target)
 		}
 	}
-	delete(x.targets, r)
+	delete(s.targets, r)
 }
 
 // addShares gives the ports of the new Service of r their shares. A port whose shares cannot be read has no endpoints,
 // so it refuses connections.
-func (w *world) addShares(r *record, svc *model.Service) {
+func (w *joiner) addShares(r *serviceRecord, svc *model.Service) {
 	i := slices.IndexFunc(svc.Slices, func(s *model.BackendSlice) bool { return s.Shares != "" })
 	if i < 0 {
 		return
@@ -130,10 +130,10 @@ func (w *world) addShares(r *record, svc *model.Service) {
 		warn.Addf("annotation %s of EndpointSlice %s is not used: %.200s", SharesAnnotation, from.Name, err)
 	}
 
-	j := shareJoin{world: w, from: r, targets: map[model.ServiceName]*model.Service{}}
+	j := shareResolver{joiner: w, owner: r, targets: map[model.ServiceName]*model.Service{}}
 	svc.Shares = map[string][]model.ServiceShare{}
 	for _, p := range svc.Ports {
-		shares, err := j.port(ports[p.Name], p.Protocol)
+		shares, err := j.resolvePort(ports[p.Name], p.Protocol)
 		if err != nil {
 			warn.Addf("port %q gets no connections, because of annotation %s of EndpointSlice %s: %s", p.Name,
 				SharesAnnotation, from.Name, err)
@@ -146,22 +146,22 @@ func (w *world) addShares(r *record, svc *model.Service) {
 	svc.Findings.Add(warn.All()...)
 }
 
-// shareJoin joins the shares of one Service with their targets.
-type shareJoin struct {
-	world    *world
-	from     *record
-	targets  map[model.ServiceName]*model.Service // nil for one that does not exist
-	backends int                                  // of the ports so far
+// shareResolver joins the shares of one Service with their targets.
+type shareResolver struct {
+	joiner      *joiner
+	owner       *serviceRecord
+	targets     map[model.ServiceName]*model.Service // nil for one that does not exist
+	numBackends int                                  // of the ports so far
 }
 
-func (j *shareJoin) port(shares []share, p model.Protocol) (joined []model.ServiceShare, err error) {
+func (j *shareResolver) resolvePort(shares []shareJSON, p model.Protocol) (joined []model.ServiceShare, err error) {
 	if err := checkShares(shares); err != nil {
 		return nil, err
 	}
 
-	backends := j.backends
+	backends := j.numBackends
 	for _, s := range shares {
-		one := j.share(model.Share{
+		one := j.resolveShare(model.Share{
 			Service: model.ServiceName{Namespace: s.Namespace, Name: s.Service},
 			Port:    s.Port,
 			Weight:  s.Weight,
@@ -172,17 +172,17 @@ func (j *shareJoin) port(shares []share, p model.Protocol) (joined []model.Servi
 			}
 		}
 
-		if err := atMost(maxShareBackends, "or more endpoints in the shares of all ports", backends); err != nil {
+		if err := checkLimit(maxShareBackends, "or more endpoints in the shares of all ports", backends); err != nil {
 			return nil, err
 		}
 		joined = append(joined, one)
 	}
 
-	j.backends = backends
+	j.numBackends = backends
 	return joined, nil
 }
 
-func (j *shareJoin) share(s model.Share, p model.Protocol) model.ServiceShare {
+func (j *shareResolver) resolveShare(s model.Share, p model.Protocol) model.ServiceShare {
 	invalid := func(format string, v ...any) model.ServiceShare {
 		return model.ServiceShare{Share: s, Problem: fmt.Sprintf(format, v...)}
 	}
@@ -190,7 +190,7 @@ func (j *shareJoin) share(s model.Share, p model.Protocol) model.ServiceShare {
 		return invalid("the route has no valid backend for it")
 	}
 
-	target := j.target(s.Service)
+	target := j.lookupTarget(s.Service)
 	switch {
 	case target == nil:
 		return invalid("there is no Service %s", s.Service)
@@ -206,14 +206,14 @@ func (j *shareJoin) share(s model.Share, p model.Protocol) model.ServiceShare {
 	return invalid("Service %s has no port %d/%s", s.Service, s.Port, p)
 }
 
-func (j *shareJoin) target(name model.ServiceName) *model.Service {
+func (j *shareResolver) lookupTarget(name model.ServiceName) *model.Service {
 	target, known := j.targets[name]
 	if !known {
-		if r := j.world.services[name]; r != nil && r.object != nil {
+		if r := j.joiner.services[name]; r != nil && r.object != nil {
 			target = &r.withSlices(nil).Service
 		}
 		j.targets[name] = target
-		j.world.sharers.add(j.from, name)
+		j.joiner.shareIndex.addTarget(j.owner, name)
 	}
 	return target
 }

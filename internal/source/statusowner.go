@@ -18,20 +18,20 @@ const AddressFieldManager = "minato-addresses"
 // CloudFinalizer is put on a Service by the cloud controller that makes its load balancer.
 const CloudFinalizer = "service.kubernetes.io/load-balancer-cleanup"
 
-// statusAuthor finds out which program has written status.loadBalancer.ingress. The list is atomic, so its field
+// detectStatusAuthor finds out which program has written status.loadBalancer.ingress. The list is atomic, so its field
 // manager is the last program that has changed it.
-func statusAuthor(o *corev1.Service) model.StatusAuthor {
-	ingress := o.Status.LoadBalancer.Ingress
+func detectStatusAuthor(svc *corev1.Service) model.StatusAuthor {
+	ingress := svc.Status.LoadBalancer.Ingress
 	if len(ingress) == 0 {
 		return model.AuthorMinato
 	}
 
-	managed, byMetalLB := false, false
-	for _, f := range o.ManagedFields {
-		if !ownsIngress(f.FieldsV1) {
+	hasManager, byMetalLB := false, false
+	for _, f := range svc.ManagedFields {
+		if !ownsLoadBalancerIngress(f.FieldsV1) {
 			continue
 		}
-		managed = true
+		hasManager = true
 		if f.Manager == AddressFieldManager {
 			return model.AuthorMinato
 		}
@@ -39,26 +39,26 @@ func statusAuthor(o *corev1.Service) model.StatusAuthor {
 		byMetalLB = byMetalLB || f.Manager == "controller" || strings.Contains(strings.ToLower(f.Manager), "metallb")
 	}
 
-	proxies := func(in corev1.LoadBalancerIngress) bool {
+	isProxy := func(in corev1.LoadBalancerIngress) bool {
 		return in.Hostname != "" || ptr.Deref(in.IPMode, "") == corev1.LoadBalancerIPModeProxy
 	}
 
 	switch {
-	case slices.ContainsFunc(ingress, proxies):
+	case slices.ContainsFunc(ingress, isProxy):
 		return model.AuthorCloud
 	case byMetalLB: // the finalizer may be left from an earlier load balancer, such as that of k3s
 		return model.AuthorMetalLB
-	case slices.Contains(o.Finalizers, CloudFinalizer):
+	case slices.Contains(svc.Finalizers, CloudFinalizer):
 		return model.AuthorCloud
-	case !managed && metalLBAnnotation(o, "ip-allocated-from-pool") != "": // it stays when another program follows MetalLB
+	case !hasManager && metalLBAnnotation(svc, "ip-allocated-from-pool") != "": // it stays when another program follows MetalLB
 		return model.AuthorMetalLB
 	}
 	return model.AuthorUnknown
 }
 
-// ownsIngress reports whether the fields of a manager include status.loadBalancer.ingress. A label can have that name
+// ownsLoadBalancerIngress reports whether the fields of a manager include status.loadBalancer.ingress. A label can have that name
 // too.
-func ownsIngress(fields *metav1.FieldsV1) bool {
+func ownsLoadBalancerIngress(fields *metav1.FieldsV1) bool {
 	if fields == nil {
 		return false
 	}

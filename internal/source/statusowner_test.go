@@ -33,7 +33,7 @@ func TestWhoHasWrittenAStatus(t *testing.T) {
 			o.ManagedFields = append(o.ManagedFields,
 				metav1.ManagedFieldsEntry{Manager: manager, FieldsV1: metav1.NewFieldsV1(f)})
 		}
-		if got := statusAuthor(o); got != c.want {
+		if got := detectStatusAuthor(o); got != c.want {
 			t.Errorf("%s: author %d, want %d", name, got, c.want)
 		}
 	}

@@ -9,35 +9,35 @@ import (
 
 // subscribers are notified of newer snapshots. The zero value has none. It is safe for concurrent use.
 type subscribers struct {
-	mu  sync.Mutex
-	all map[wake.Signal]struct{}
+	mu      sync.Mutex
+	signals map[wake.Signal]struct{}
 }
 
-// add makes a subscription, and notifies it at once if there is a complete snapshot already.
-func (s *subscribers) add(of interface{ Current() *model.Snapshot }) (changed <-chan struct{}, cancel func()) {
-	c := wake.New()
+// subscribe makes a subscription, and notifies it at once if there is a complete snapshot already.
+func (s *subscribers) subscribe(source interface{ Current() *model.Snapshot }) (changed <-chan struct{}, cancel func()) {
+	signal := wake.New()
 	s.mu.Lock()
-	if s.all == nil {
-		s.all = map[wake.Signal]struct{}{}
+	if s.signals == nil {
+		s.signals = map[wake.Signal]struct{}{}
 	}
 
-	s.all[c] = struct{}{}
+	s.signals[signal] = struct{}{}
 	s.mu.Unlock() // Current may take a lock that the caller of notify holds
-	if of.Current().Complete {
-		c.Notify()
+	if source.Current().Complete {
+		signal.Notify()
 	}
 
-	return c, func() {
+	return signal, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(s.all, c)
+		delete(s.signals, signal)
 	}
 }
 
-func (s *subscribers) notify() {
+func (s *subscribers) notifyAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for c := range s.all {
+	for c := range s.signals {
 		c.Notify()
 	}
 }

@@ -7,112 +7,112 @@ import (
 	"minato/internal/model"
 )
 
-// machines are the addresses of the nodes, and those that the policy names, with the frontends that depend on them.
+// machineIndex are the addresses of the nodes, and those that the policy names, with the frontends that depend on them.
 // So a node that comes or goes costs no loop over all nodes or Services.
-type machines struct {
-	nodes    map[netip.Addr]int // how many nodes have the address
-	families map[bool]int       // the sum of these numbers, by Is6
-	policy   []netip.Addr
-	api      []netip.Addr         // see Batch.APIAddrs
-	unknown  bool                 // see Batch.LocalNodeOnly
-	pools    *model.LoadBalancing // nil while they are not known
+type machineIndex struct {
+	nodesByAddr   map[netip.Addr]int // how many nodes have the address
+	addrsByFamily map[bool]int       // the sum of these numbers, by Is6
+	extraAddrs    []netip.Addr
+	apiAddrs      []netip.Addr         // see Batch.APIAddrs
+	localNodeOnly bool                 // see Batch.LocalNodeOnly
+	pools         *model.LoadBalancing // nil while they are not known
 
-	external map[netip.Addr][]*record // the Services with a load balancer address or an externalIP
-	guarded  map[claim]int            // the number of frontends at an address with a system port
+	servicesByExternalAddr map[netip.Addr][]*serviceRecord // the Services with a load balancer address or an externalIP
+	systemPortClaims       map[claim]int                   // the number of frontends at an address with a system port
 
-	nodePorts map[netip.Addr]int      // how many nodes answer NodePorts at the address
-	claimed   map[netip.Addr]struct{} // the addresses that are in both nodePorts and external
+	nodePortAddrs map[netip.Addr]int      // how many nodes answer NodePorts at the address
+	overlapAddrs  map[netip.Addr]struct{} // the addresses that are in both nodePortAddrs and external
 }
 
-func newMachines() machines {
-	return machines{
-		nodes:     map[netip.Addr]int{},
-		families:  map[bool]int{},
-		external:  map[netip.Addr][]*record{},
-		guarded:   map[claim]int{},
-		nodePorts: map[netip.Addr]int{},
-		claimed:   map[netip.Addr]struct{}{},
+func newMachineIndex() machineIndex {
+	return machineIndex{
+		nodesByAddr:            map[netip.Addr]int{},
+		addrsByFamily:          map[bool]int{},
+		servicesByExternalAddr: map[netip.Addr][]*serviceRecord{},
+		systemPortClaims:       map[claim]int{},
+		nodePortAddrs:          map[netip.Addr]int{},
+		overlapAddrs:           map[netip.Addr]struct{}{},
 	}
 }
 
-// count adds step to the number of a key, and keeps no zeros.
-func count[K comparable](in map[K]int, key K, step int) {
-	in[key] += step
-	if in[key] == 0 {
-		delete(in, key)
+// addCount adds step to the number of a key, and keeps no zeros.
+func addCount[K comparable](counts map[K]int, key K, delta int) {
+	counts[key] += delta
+	if counts[key] == 0 {
+		delete(counts, key)
 	}
 }
 
 // countNode adds the addresses of a node with step 1, and removes them with -1. n may be nil.
-func (w *world) countNode(n *model.Node, step int) {
-	if n == nil {
+func (j *joiner) countNode(node *model.Node, delta int) {
+	if node == nil {
 		return
 	}
 
-	for _, a := range slices.Concat(n.Addrs, n.External) {
-		count(w.machines.nodes, a, step)
-		count(w.machines.families, a.Is6(), step)
-		w.touchBalancers(a)
+	for _, addr := range slices.Concat(node.Addrs, node.External) {
+		addCount(j.machines.nodesByAddr, addr, delta)
+		addCount(j.machines.addrsByFamily, addr.Is6(), delta)
+		j.markServicesDirty(addr)
 	}
 
-	proxied := model.Node{Addrs: n.Addrs, NodePorts: w.Restrictions.NodePortRanges, Proxy: w.Restrictions.ProxySettings}
-	for _, a := range n.Addrs {
-		if !proxied.ServesNodePortsAt(a) {
+	proxied := model.Node{Addrs: node.Addrs, NodePorts: j.Restrictions.NodePortRanges, Proxy: j.Restrictions.ProxySettings}
+	for _, addr := range node.Addrs {
+		if !proxied.ServesNodePortsAt(addr) {
 			continue
 		}
-		count(w.machines.nodePorts, a, step)
-		w.machines.updateClaimed(a)
-		for _, r := range w.machines.external[a] {
+		addCount(j.machines.nodePortAddrs, addr, delta)
+		j.machines.updateOverlapAddr(addr)
+		for _, r := range j.machines.servicesByExternalAddr[addr] {
 			for _, f := range r.object.Frontends {
-				if f.Addr.Addr() == a {
-					w.updateOverlaps(f)
+				if f.Addr.Addr() == addr {
+					j.updateOverlaps(f)
 				}
 			}
 		}
 	}
 }
 
-func (m *machines) updateClaimed(a netip.Addr) {
-	delete(m.claimed, a)
-	if m.nodePorts[a] > 0 && len(m.external[a]) > 0 {
-		m.claimed[a] = struct{}{}
+func (m *machineIndex) updateOverlapAddr(a netip.Addr) {
+	delete(m.overlapAddrs, a)
+	if m.nodePortAddrs[a] > 0 && len(m.servicesByExternalAddr[a]) > 0 {
+		m.overlapAddrs[a] = struct{}{}
 	}
 }
 
-func (w *world) touchBalancers(at netip.Addr) {
-	for _, r := range w.machines.external[at] {
-		w.claims.touched[r] = struct{}{}
+func (j *joiner) markServicesDirty(addr netip.Addr) {
+	for _, r := range j.machines.servicesByExternalAddr[addr] {
+		j.claims.dirtyServices[r] = struct{}{}
 	}
 }
 
 // countFrontends does the same for the frontends of a Service.
-func (w *world) countFrontends(r *record, step int) {
-	m := &w.machines
+func (j *joiner) countFrontends(r *serviceRecord, delta int) {
+	m := &j.machines
 	for _, f := range r.object.Frontends {
-		if k := (claim{f.Addr, f.Protocol}); w.systemPort(k) != "" {
-			count(m.guarded, k, step)
-			w.reserved = false
+		if k := (claim{f.Addr, f.Protocol}); j.systemPortOwner(k) != "" {
+			addCount(m.systemPortClaims, k, delta)
+			j.reservationsCurrent = false
 		}
 
-		w.updateOverlaps(f)
+		j.updateOverlaps(f)
 		if f.Kind != model.LoadBalancer && f.Kind != model.ExternalIP {
 			continue
 		}
 
-		at := f.Addr.Addr()
-		m.external[at] = slices.DeleteFunc(m.external[at], func(o *record) bool { return o == r })
-		if step > 0 {
-			m.external[at] = append(m.external[at], r)
-		} else if len(m.external[at]) == 0 {
-			delete(m.external, at)
+		addr := f.Addr.Addr()
+		m.servicesByExternalAddr[addr] = slices.DeleteFunc(m.servicesByExternalAddr[addr], func(o *serviceRecord) bool { return o == r })
+		if delta > 0 {
+			m.servicesByExternalAddr[addr] = append(m.servicesByExternalAddr[addr], r)
+		} else if len(m.servicesByExternalAddr[addr]) == 0 {
+			delete(m.servicesByExternalAddr, addr)
 		}
-		m.updateClaimed(at)
+		m.updateOverlapAddr(addr)
 	}
 }
 
-// systemPort returns the part of the cluster that uses the port of a claim on every machine; empty if none does.
-func (w *world) systemPort(k claim) string {
-	for _, ports := range [][]model.SystemPort{w.Restrictions.SystemPorts, model.SystemPorts()} {
+// systemPortOwner returns the part of the cluster that uses the port of a claim on every machine; empty if none does.
+func (j *joiner) systemPortOwner(k claim) string {
+	for _, ports := range [][]model.SystemPort{j.Restrictions.SystemPorts, model.SystemPorts()} {
 		for _, p := range ports {
 			if p.Port == k.addr.Port() && p.Protocol == k.protocol {
 				return p.Owner
@@ -125,18 +125,18 @@ func (w *world) systemPort(k claim) string {
 // systemClaims lists the addresses of the cluster itself, with the part that uses them: the system ports of machines
 // that a Service asks for, the endpoints of the API, and the addresses at which agents reach it. A NodePort is at the
 // addresses of all nodes, so the port numbers on machines are reserved for NodePorts too.
-func (w *world) systemClaims() map[claim]string {
+func (j *joiner) systemClaims() map[claim]string {
 	all := map[claim]string{}
-	for k := range w.machines.guarded {
-		if w.machines.have(k.addr.Addr()) {
-			all[k] = w.systemPort(k)
+	for k := range j.machines.systemPortClaims {
+		if j.machines.mayBeMachineAddr(k.addr.Addr()) {
+			all[k] = j.systemPortOwner(k)
 		}
 	}
 
 	reserveAPI := func(at netip.AddrPort, p model.Protocol) {
 		const owner = "the Kubernetes API"
 		all[claim{at, p}] = owner
-		if !w.machines.have(at.Addr()) {
+		if !j.machines.mayBeMachineAddr(at.Addr()) {
 			return
 		}
 		any := netip.IPv4Unspecified()
@@ -146,11 +146,11 @@ func (w *world) systemClaims() map[claim]string {
 		all[claim{netip.AddrPortFrom(any, at.Port()), p}] = owner
 	}
 
-	for _, at := range w.api {
+	for _, at := range j.agentAPIAddrs {
 		reserveAPI(at, model.TCP)
 	}
 
-	if s := w.Slices.known[model.APIService]; s != nil {
+	if s := j.Slices.byName[model.APIService]; s != nil {
 		for _, b := range s.Slice.Backends {
 			reserveAPI(b.Addr, b.Protocol)
 		}
@@ -158,45 +158,45 @@ func (w *world) systemClaims() map[claim]string {
 	return all
 }
 
-// reserveSystem updates the reserved addresses after a change of nodes, of the API's endpoints, or of the Services that
+// updateReservations updates the reserved addresses after a change of nodes, of the API's endpoints, or of the Services that
 // ask for system ports.
-func (w *world) reserveSystem() {
-	m := &w.machines
-	if w.machinesChanged() {
-		m.unknown = w.LocalNodeOnly
-		m.policy = w.Restrictions.MachineAddrs
-		m.api = w.APIAddrs
-		for at := range m.external {
-			w.touchBalancers(at)
+func (j *joiner) updateReservations() {
+	m := &j.machines
+	if j.machineSettingsChanged() {
+		m.localNodeOnly = j.LocalNodeOnly
+		m.extraAddrs = j.Restrictions.MachineAddrs
+		m.apiAddrs = j.APIAddrs
+		for addr := range m.servicesByExternalAddr {
+			j.markServicesDirty(addr)
 		}
 	}
-	w.claims.reserve(w.systemClaims())
-	w.reserved = true
+	j.claims.setSystemOwners(j.systemClaims())
+	j.reservationsCurrent = true
 }
 
-// machinesChanged reports whether the Batch has other settings about machines than those in force.
-func (w *world) machinesChanged() bool {
-	m := &w.machines
-	return m.unknown != w.LocalNodeOnly || !slices.Equal(m.policy, w.Restrictions.MachineAddrs) ||
-		!slices.Equal(m.api, w.APIAddrs)
+// machineSettingsChanged reports whether the Batch has other settings about machines than those in force.
+func (j *joiner) machineSettingsChanged() bool {
+	m := &j.machines
+	return m.localNodeOnly != j.LocalNodeOnly || !slices.Equal(m.extraAddrs, j.Restrictions.MachineAddrs) ||
+		!slices.Equal(m.apiAddrs, j.APIAddrs)
 }
 
-// have reports whether an address may be a machine's own. The unspecified address stands for all of its family.
-func (m *machines) have(a netip.Addr) bool {
+// mayBeMachineAddr reports whether an address may be a machine's own. The unspecified address stands for all of its family.
+func (m *machineIndex) mayBeMachineAddr(a netip.Addr) bool {
 	if a.IsUnspecified() {
-		return m.unknown || m.families[a.Is6()] > 0 ||
-			slices.ContainsFunc(m.policy, func(p netip.Addr) bool { return p.Is6() == a.Is6() })
+		return m.localNodeOnly || m.addrsByFamily[a.Is6()] > 0 ||
+			slices.ContainsFunc(m.extraAddrs, func(p netip.Addr) bool { return p.Is6() == a.Is6() })
 	}
-	return m.unknown || m.nodes[a] > 0 || slices.Contains(m.policy, a)
+	return m.localNodeOnly || m.nodesByAddr[a] > 0 || slices.Contains(m.extraAddrs, a)
 }
 
-// mark sets Machine and Foreign of the frontends at the load balancer addresses of a Service.
-func (m *machines) mark(s *model.Service, all []model.Frontend) []model.Frontend {
+// markFrontends sets Machine and Foreign of the frontends at the load balancer addresses of a Service.
+func (m *machineIndex) markFrontends(s *model.Service, all []model.Frontend) []model.Frontend {
 	marked := func(f model.Frontend) model.Frontend {
 		if f.Kind == model.LoadBalancer {
 			at := f.Addr.Addr()
-			f.SharedWithHost, f.Foreign = m.have(at) ||
-				slices.Contains(m.api, at), fromElsewhere(s) && m.pools.PoolByAddr(at) == nil
+			f.SharedWithHost, f.Foreign = m.mayBeMachineAddr(at) ||
+				slices.Contains(m.apiAddrs, at), hasForeignStatus(s) && m.pools.PoolByAddr(at) == nil
 		}
 		return f
 	}
@@ -211,25 +211,25 @@ func (m *machines) mark(s *model.Service, all []model.Frontend) []model.Frontend
 	return all
 }
 
-// fromElsewhere reports whether neither minato nor MetalLB has given a Service its addresses. Those of kube-vip, for
+// hasForeignStatus reports whether neither minato nor MetalLB has given a Service its addresses. Those of kube-vip, for
 // example, are also those of the API.
-func fromElsewhere(s *model.Service) bool {
-	return s.LoadBalancer.StatusAuthor != model.AuthorMinato && s.LoadBalancer.StatusAuthor != model.AuthorMetalLB
+func hasForeignStatus(svc *model.Service) bool {
+	return svc.LoadBalancer.StatusAuthor != model.AuthorMinato && svc.LoadBalancer.StatusAuthor != model.AuthorMetalLB
 }
 
-// followPools marks the frontends anew whose addresses have come into a pool, or have left it.
-func (w *world) followPools(e *model.Editor, next *model.LoadBalancing) {
-	m := &w.machines
+// updatePools marks the frontends anew whose addresses have come into a pool, or have left it.
+func (j *joiner) updatePools(e *model.Editor, next *model.LoadBalancing) {
+	m := &j.machines
 	sameRanges := func(a, b model.Pool) bool { return slices.Equal(a.Ranges, b.Ranges) }
 	last := m.pools
 	m.pools = next
 	if last != nil && slices.EqualFunc(last.Pools, next.Pools, sameRanges) {
 		return
 	}
-	for at := range m.external {
-		if (last.PoolByAddr(at) == nil) != (next.PoolByAddr(at) == nil) {
-			w.touchBalancers(at)
+	for addr := range m.servicesByExternalAddr {
+		if (last.PoolByAddr(addr) == nil) != (next.PoolByAddr(addr) == nil) {
+			j.markServicesDirty(addr)
 		}
 	}
-	w.commitServices(e, map[*record]struct{}{})
+	j.commitServices(e, map[*serviceRecord]struct{}{})
 }
