@@ -36,8 +36,8 @@ func TestNobodyUsesUpABudget(t *testing.T) {
 				claim.Release()
 				claim.Release()
 			}
-			if b.free != free || b.quick.Load() != 24 || len(b.held) > 0 {
-				t.Errorf("%s: %v and %d are free, and %v is held", name, b.free, b.quick.Load(), b.held)
+			if b.free != free || b.fastClaims.Load() != 24 || len(b.held) > 0 {
+				t.Errorf("%s: %v and %d are free, and %v is held", name, b.free, b.fastClaims.Load(), b.held)
 			}
 		}
 	}

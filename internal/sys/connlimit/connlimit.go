@@ -20,22 +20,22 @@ import (
 	"minato/internal/sys/heap"
 )
 
-// shares maps each group of listeners to its share of all files, such as 8 for an eighth, and the files that each
+// groupShares maps each group of listeners to its share of all files, such as 8 for an eighth, and the files that each
 // connection needs. A localhost listener needs a second file for the backend, and for an ingress listener the Budget
 // has these. A fifth of all files is left as the reserve.
-var shares = map[string]struct{ part, files int }{
-	proxies:     {2, 2},
+var groupShares = map[string]struct{ part, files int }{
+	proxyGroup:  {2, 2},
 	"api":       {8, 1},
 	"localhost": {16, 2},
 	"dns":       {32, 1},
 	"tcp":       {32, 1}, // kubelets
 }
 
-// proxies is the group of the HTTP proxies.
-const proxies = "ingress"
+// proxyGroup is the group of the HTTP proxies.
+const proxyGroup = "ingress"
 
-// other is the share of every other group: health checks and metrics, the control socket, CNI, images, the dashboard.
-const other = 128
+// defaultShare is the share of every other group: health checks and metrics, the control socket, CNI, images, the dashboard.
+const defaultShare = 128
 
 // Limits holds the limits of one process. It is safe for concurrent use, and is a prometheus.Collector.
 type Limits struct {
@@ -46,7 +46,7 @@ type Limits struct {
 	log    *slog.Logger
 
 	mu     sync.Mutex
-	groups map[string]*group
+	groups map[string]*listenerGroup
 }
 
 // New makes the limits of this process. base is the memory that it needs without any client.
@@ -55,17 +55,17 @@ func New(log *slog.Logger, base int64) *Limits {
 	return NewWithCapacity(fileLimit(), max(usable-base, usable/4), log)
 }
 
-// usualFiles is the usual minimum of RLIMIT_NOFILE, for systems on which it cannot be read.
-const usualFiles = 1024
+// defaultFileLimit is the usual minimum of RLIMIT_NOFILE, for systems on which it cannot be read.
+const defaultFileLimit = 1024
 
 // NewWithCapacity makes the limits for a number of files, and for the memory that clients may use.
 func NewWithCapacity(files int, memory int64, log *slog.Logger) *Limits {
-	s := shares[proxies]
+	s := groupShares[proxyGroup]
 	l := &Limits{
 		files:  files,
 		memory: memory,
 		log:    log,
-		groups: map[string]*group{},
+		groups: map[string]*listenerGroup{},
 		Budget: newBudget(files/s.part/s.files, memory/2, log),
 	} // the rest is for connections, and for garbage
 	l.Budget.limits = l
@@ -75,27 +75,27 @@ func NewWithCapacity(files int, memory int64, log *slog.Logger) *Limits {
 // memoryPerConnection is four times what a connection needs with TLS and an unfinished request.
 const memoryPerConnection = 256 << 10
 
-func (l *Limits) group(name string) *group {
+func (l *Limits) groupByName(name string) *listenerGroup {
 	name, _, _ = strings.Cut(name, "/")
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	g := l.groups[name]
 	if g == nil {
-		limit := l.files / other
-		if s, ok := shares[name]; ok {
+		limit := l.files / defaultShare
+		if s, ok := groupShares[name]; ok {
 			limit = l.files / s.part / s.files
 		}
-		if name == proxies {
+		if name == proxyGroup {
 			limit = int(min(int64(limit), l.memory/memoryPerConnection))
 		}
 
-		g = &group{
-			name:    name,
-			limit:   max(limit, 4),
-			log:     l.log,
-			clients: map[netip.Addr]int{},
-			quic:    map[netip.Addr]int{},
+		g = &listenerGroup{
+			name:         name,
+			limit:        max(limit, 4),
+			log:          l.log,
+			clients:      map[netip.Addr]int{},
+			quicByClient: map[netip.Addr]int{},
 		}
 		l.groups[name] = g
 	}
@@ -104,34 +104,34 @@ func (l *Limits) group(name string) *group {
 
 // Listener wraps a listener so that it accepts connections only within the limits of its group.
 func (l *Limits) Listener(name string, inner net.Listener) net.Listener {
-	return &listener{inner, l.group(name)}
+	return &listener{inner, l.groupByName(name)}
 }
 
-// group counts the connections of all listeners that share a limit.
-type group struct {
+// listenerGroup counts the connections of all listeners that share a limit.
+type listenerGroup struct {
 	name  string
 	limit int
 	log   *slog.Logger
 
-	mu      sync.Mutex
-	open    int
-	refused uint64
-	evicted uint64
-	idle    idleConns
-	full    bool // the limit was reached, and this has been logged
-	clients map[netip.Addr]int
+	mu          sync.Mutex
+	open        int
+	refused     uint64
+	evicted     uint64
+	idle        idleConns
+	limitLogged bool // the limit was reached, and this has been logged
+	clients     map[netip.Addr]int
 
-	handshakes int                // of QUIC
-	quic       map[netip.Addr]int // its connections, by client
+	handshakes   int                // of QUIC
+	quicByClient map[netip.Addr]int // its connections, by client
 }
 
-// enter reports whether the client may open one more connection. At a limit, it closes an idle one.
-func (g *group) enter(client netip.Addr) bool {
+// admit reports whether the client may open one more connection. At a limit, it closes an idle one.
+func (g *listenerGroup) admit(client netip.Addr) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
 	for g.open >= g.limit || (client.IsValid() && g.clients[client] >= g.limit/2) {
-		if c := g.evict(client); c != nil {
+		if c := g.pickIdleConn(client); c != nil {
 			g.evicted++
 			g.mu.Unlock()
 			c.evict()
@@ -140,8 +140,8 @@ func (g *group) enter(client netip.Addr) bool {
 		}
 
 		g.refused++
-		if !g.full {
-			g.full = true
+		if !g.limitLogged {
+			g.limitLogged = true
 			g.log.Warn(
 				"too many connections: new ones are closed; raise the limit of open files (ulimit -n) if these clients are welcome",
 				"listener", g.name, "limit", g.limit, "open", g.open, "client", client, "ofClient", g.clients[client])
@@ -156,12 +156,12 @@ func (g *group) enter(client netip.Addr) bool {
 	return true
 }
 
-func (g *group) leave(client netip.Addr) {
+func (g *listenerGroup) release(client netip.Addr) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.open--
 	if g.open < g.limit/4 {
-		g.full = false // log the next time again
+		g.limitLogged = false // log the next time again
 	}
 	if !client.IsValid() {
 		return
@@ -182,8 +182,8 @@ func ClientKey(addr netip.Addr) netip.Addr {
 	return addr
 }
 
-// clientOf is invalid for unix sockets.
-func clientOf(a net.Addr) netip.Addr {
+// clientKeyOfAddr is invalid for unix sockets.
+func clientKeyOfAddr(a net.Addr) netip.Addr {
 	if t, ok := a.(*net.TCPAddr); ok {
 		return ClientKey(t.AddrPort().Addr())
 	}
@@ -192,7 +192,7 @@ func clientOf(a net.Addr) netip.Addr {
 
 type listener struct {
 	net.Listener
-	group *group
+	group *listenerGroup
 }
 
 func (l *listener) Accept() (net.Conn, error) {
@@ -202,8 +202,8 @@ func (l *listener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 
-		client := clientOf(c.RemoteAddr())
-		if !l.group.enter(client) {
+		client := clientKeyOfAddr(c.RemoteAddr())
+		if !l.group.admit(client) {
 			if t, ok := c.(*net.TCPConn); ok {
 				_ = t.SetLinger(0) // reset the connection, so that the kernel keeps no state of it
 			}
@@ -211,9 +211,9 @@ func (l *listener) Accept() (net.Conn, error) {
 			continue
 		}
 
-		leave := sync.OnceFunc(func() { l.group.leave(client) })
+		leave := sync.OnceFunc(func() { l.group.release(client) })
 		if t, ok := c.(*net.TCPConn); ok {
-			counted := &TCPConn{t, Slot{leave: leave, group: l.group, client: client}}
+			counted := &TCPConn{t, Slot{release: leave, group: l.group, client: client}}
 			counted.evict = func() { counted.Close() }
 			return counted, nil
 		}

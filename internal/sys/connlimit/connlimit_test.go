@@ -21,11 +21,11 @@ const wait = time.Minute
 func TestOneClientMayUseHalfOfALimit(t *testing.T) {
 	var log bytes.Buffer
 	// a limit of 20 connections
-	g := NewWithCapacity(160, 1<<40, slog.New(slog.NewTextHandler(&log, nil))).group("api/127.0.0.1:6443")
+	g := NewWithCapacity(160, 1<<40, slog.New(slog.NewTextHandler(&log, nil))).groupByName("api/127.0.0.1:6443")
 	one, two, three := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("192.0.2.3")
 	enter := func(client netip.Addr) (n int) {
 		for range 100 {
-			if g.enter(client) {
+			if g.admit(client) {
 				n++
 			}
 		}
@@ -37,17 +37,17 @@ func TestOneClientMayUseHalfOfALimit(t *testing.T) {
 	if n := strings.Count(log.String(), "too many connections"); n != 1 {
 		t.Errorf("%d lines are in the log for 280 refused connections\n%s", n, log.String())
 	}
-	g.leave(one)
+	g.release(one)
 	if n := enter(three); n != 1 {
 		t.Errorf("when one connection has ended, another client gets %d", n)
 	}
 	for range 9 {
-		g.leave(one)
+		g.release(one)
 	}
 	for range 10 {
-		g.leave(two)
+		g.release(two)
 	}
-	g.leave(three)
+	g.release(three)
 	if g.open != 0 || len(g.clients) != 0 {
 		t.Errorf("%d connections of %d clients are left", g.open, len(g.clients))
 	}
@@ -58,7 +58,7 @@ func TestGroupsLeaveAReserve(t *testing.T) {
 		l, used := NewWithCapacity(files, 1<<40, slog.New(slog.DiscardHandler)), 0
 		for _, name := range []string{"ingress", "api", "localhost", "dns", "tcp", "health", "control", "cni",
 			"image mirror"} {
-			used += l.group(name+"/x").limit * max(shares[name].files, 1)
+			used += l.groupByName(name+"/x").limit * max(groupShares[name].files, 1)
 		}
 		if used > files*8/10 {
 			t.Errorf("listeners may use %d of %d files", used, files)
@@ -71,11 +71,11 @@ func TestAClientIsAnIPv4AddressOrAnIPv6Network(t *testing.T) {
 		"192.0.2.1:80": "192.0.2.1", "[::ffff:192.0.2.1]:80": "192.0.2.1", "[2001:db8:1:2:3::4]:80": "2001:db8:1:2::",
 		"[fe80::1%eth0]:80": "fe80::",
 	} {
-		if got := clientOf(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr))).String(); got != want {
+		if got := clientKeyOfAddr(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr))).String(); got != want {
 			t.Errorf("%s counts as %s, want %s", addr, got, want)
 		}
 	}
-	if clientOf(&net.UnixAddr{Name: "x", Net: "unix"}).IsValid() {
+	if clientKeyOfAddr(&net.UnixAddr{Name: "x", Net: "unix"}).IsValid() {
 		t.Error("a unix socket has an address")
 	}
 }

@@ -36,7 +36,7 @@ func (l *Limits) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(openConnections, prometheus.GaugeValue, float64(open), g.name)
 		out <- prometheus.MustNewConstMetric(maxConnections, prometheus.GaugeValue, float64(g.limit), g.name)
 		out <- prometheus.MustNewConstMetric(refusedTotal, prometheus.CounterValue, float64(refused), g.name)
-		if g.name != proxies {
+		if g.name != proxyGroup {
 			continue
 		}
 

@@ -16,8 +16,8 @@ var ErrBudgetExhausted = errors.New("the proxy has too many requests")
 // IdleCloser keeps connections between requests.
 type IdleCloser interface{ CloseIdle() }
 
-// sockets counts the connections to backends. Claims do not bound them, because idle ones belong to no request.
-type sockets struct {
+// backendSockets counts the connections to backends. Claims do not bound them, because idle ones belong to no request.
+type backendSockets struct {
 	opening sync.Mutex // others wait while one makes room
 
 	mu      sync.Mutex
@@ -31,12 +31,12 @@ func (b *Budget) Dial(owner IdleCloser, dial func() (net.Conn, error)) (net.Conn
 	if b == nil {
 		return dial()
 	}
-	if !b.sockets.open(owner) {
-		b.refuse(inFiles, Holder{})
+	if !b.sockets.reserve(owner) {
+		b.recordRefusal(resourceFiles, Holder{})
 		return nil, ErrBudgetExhausted
 	}
 
-	leave := func() { b.sockets.count(owner, -1) }
+	leave := func() { b.sockets.adjust(owner, -1) }
 	c, err := dial()
 	if err != nil {
 		leave()
@@ -45,11 +45,11 @@ func (b *Budget) Dial(owner IdleCloser, dial func() (net.Conn, error)) (net.Conn
 	return WithCloseHook(c.(Socket), leave), nil
 }
 
-func (s *sockets) open(owner IdleCloser) bool {
+func (s *backendSockets) reserve(owner IdleCloser) bool {
 	s.opening.Lock()
 	defer s.opening.Unlock()
 
-	if s.count(owner, 1) {
+	if s.adjust(owner, 1) {
 		return true
 	}
 
@@ -63,7 +63,7 @@ func (s *sockets) open(owner IdleCloser) bool {
 	}
 
 	for range 20 { // net/http ends the dials of cancelled requests in other goroutines
-		if s.count(owner, 1) {
+		if s.adjust(owner, 1) {
 			return true
 		}
 		time.Sleep(time.Millisecond)
@@ -71,14 +71,14 @@ func (s *sockets) open(owner IdleCloser) bool {
 	return false
 }
 
-func (s *sockets) count(owner IdleCloser, by int) (ok bool) {
+func (s *backendSockets) adjust(owner IdleCloser, delta int) (ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.free < by {
+	if s.free < delta {
 		return false
 	}
-	s.free -= by
-	s.byOwner[owner] += by
+	s.free -= delta
+	s.byOwner[owner] += delta
 	if s.byOwner[owner] == 0 {
 		delete(s.byOwner, owner)
 	}
@@ -93,14 +93,14 @@ type Socket interface {
 }
 
 // WithCloseHook returns a Socket that calls f after its first Close.
-func WithCloseHook(s Socket, f func()) Socket { return &watched{s, sync.OnceFunc(f)} }
+func WithCloseHook(s Socket, f func()) Socket { return &closeHookSocket{s, sync.OnceFunc(f)} }
 
-type watched struct {
+type closeHookSocket struct {
 	Socket
-	closed func()
+	onClose func()
 }
 
-func (w *watched) Close() error {
-	defer w.closed()
+func (w *closeHookSocket) Close() error {
+	defer w.onClose()
 	return w.Socket.Close()
 }

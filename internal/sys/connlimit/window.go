@@ -12,14 +12,14 @@ type FlowControlWindow struct {
 func (w FlowControlWindow) ConnectionBytes() int64 { return w.StreamBytes * w.MaxStreams }
 
 // HTTP2Window is for net/http.
-func (b *Budget) HTTP2Window() FlowControlWindow { return b.window(1<<20, 1) }
+func (b *Budget) HTTP2Window() FlowControlWindow { return b.flowControlWindow(1<<20, 1) }
 
 // HTTP3Window has the stream window of nginx. It is small, because quic-go needs about 60 bytes for a frame of one.
-func (b *Budget) HTTP3Window() FlowControlWindow { return b.window(64<<10, 64) }
+func (b *Budget) HTTP3Window() FlowControlWindow { return b.flowControlWindow(64<<10, 64) }
 
-// window lets one connection fill an eighth of the memory at most. Twelve streams allow eight waiting uploads, because
+// flowControlWindow lets one connection fill an eighth of the memory at most. Twelve streams allow eight waiting uploads, because
 // quic-go grants nothing more while three quarters of its window are unread.
-func (b *Budget) window(stream, overhead int64) FlowControlWindow {
+func (b *Budget) flowControlWindow(stream, overhead int64) FlowControlWindow {
 	memory := stream * overhead
 	return FlowControlWindow{stream, min(max(b.limits.memory/8/memory, 2), 12), memory}
 }

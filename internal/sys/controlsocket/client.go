@@ -100,45 +100,45 @@ func (c *Client) DashboardHandler() http.Handler {
 
 // Nodes lists the nodes of the instance.
 func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
-	return ask[[]Node](ctx, c, http.MethodGet, "/nodes", nil, nil)
+	return requestJSON[[]Node](ctx, c, http.MethodGet, "/nodes", nil, nil)
 }
 
 // ChangeNode stops, kills or starts a node, or pauses its agent. It returns a description of the result.
 func (c *Client) ChangeNode(ctx context.Context, verb, node string, grace time.Duration) (result string, err error) {
 	path := "/nodes/" + url.PathEscape(node) + "/" + url.PathEscape(verb)
-	return ask[string](ctx, c, http.MethodPost, path, url.Values{"grace": {grace.String()}}, nil)
+	return requestJSON[string](ctx, c, http.MethodPost, path, url.Values{"grace": {grace.String()}}, nil)
 }
 
 // ServiceURLs lists the URLs at which the host reaches a Service, one for each port. Without an error, there is at
 // least one.
 func (c *Client) ServiceURLs(ctx context.Context, namespace, name string) (urls []string, err error) {
 	path := "/services/" + url.PathEscape(namespace) + "/" + url.PathEscape(name)
-	return ask[[]string](ctx, c, http.MethodGet, path, nil, nil)
+	return requestJSON[[]string](ctx, c, http.MethodGet, path, nil, nil)
 }
 
 // ServiceNames lists the names of the Services of a namespace.
 func (c *Client) ServiceNames(ctx context.Context, namespace string) (names []string, err error) {
-	return ask[[]string](ctx, c, http.MethodGet, "/services/"+url.PathEscape(namespace), nil, nil)
+	return requestJSON[[]string](ctx, c, http.MethodGet, "/services/"+url.PathEscape(namespace), nil, nil)
 }
 
 // Images lists the loaded images.
 func (c *Client) Images(ctx context.Context) ([]string, error) {
-	return ask[[]string](ctx, c, http.MethodGet, "/images", nil, nil)
+	return requestJSON[[]string](ctx, c, http.MethodGet, "/images", nil, nil)
 }
 
 // LoadImages sends an image archive and returns the names of the images in it.
 func (c *Client) LoadImages(ctx context.Context, r io.Reader) (images []string, err error) {
-	return ask[[]string](ctx, c, http.MethodPost, "/images", nil, r)
+	return requestJSON[[]string](ctx, c, http.MethodPost, "/images", nil, r)
 }
 
 // RemoveImage removes an image, and returns the names that are gone. With force, it may be in use.
 func (c *Client) RemoveImage(ctx context.Context, name string, force bool) ([]string, error) {
-	return ask[[]string](ctx, c, http.MethodDelete, "/images", url.Values{"name": {name}, "force": {fmt.Sprint(force)}},
+	return requestJSON[[]string](ctx, c, http.MethodDelete, "/images", url.Values{"name": {name}, "force": {fmt.Sprint(force)}},
 		nil)
 }
 
-// ask sends a request and reads the answer as JSON.
-func ask[T any](ctx context.Context, c *Client, method, path string, q url.Values, body io.Reader) (answer T,
+// requestJSON sends a request and reads the answer as JSON.
+func requestJSON[T any](ctx context.Context, c *Client, method, path string, q url.Values, body io.Reader) (answer T,
 	err error) {
 	res, err := c.do(ctx, method, path, q, body)
 	if err != nil {
@@ -158,9 +158,9 @@ func (c *Client) do(ctx context.Context, method, path string, q url.Values, body
 	}
 
 	res, err := c.http.Do(req)
-	var asked *url.Error
-	if errors.As(err, &asked) {
-		err = asked.Err // the user did not type this URL, so leave it out
+	var urlErr *url.Error
+	if errors.As(err, &urlErr) {
+		err = urlErr.Err // the user did not type this URL, so leave it out
 	}
 
 	switch {

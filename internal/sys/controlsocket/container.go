@@ -28,13 +28,13 @@ func ServeInContainer(ctx context.Context, b Backend) error {
 		return fmt.Errorf("open the control socket: %w", err)
 	}
 	defer l.Close()
-	return serveRoutes(ctx, ownPeers{l}, withProfiles(b.podRoutes()))
+	return serveRoutes(ctx, sameUserListener{l}, withProfiles(b.podRoutes()))
 }
 
-// ownPeers closes the connections of strangers. An abstract socket has no file mode that would keep them out.
-type ownPeers struct{ *net.UnixListener }
+// sameUserListener closes the connections of strangers. An abstract socket has no file mode that would keep them out.
+type sameUserListener struct{ *net.UnixListener }
 
-func (l ownPeers) Accept() (net.Conn, error) {
+func (l sameUserListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.AcceptUnix()
 		if err != nil {
@@ -56,9 +56,9 @@ func checkPeer(conn *net.UnixConn) error {
 	}
 
 	var peer *unix.Ucred
-	var asked error
-	err = raw.Control(func(fd uintptr) { peer, asked = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
-	if err := errors.Join(err, asked); err != nil {
+	var sockoptErr error
+	err = raw.Control(func(fd uintptr) { peer, sockoptErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
+	if err := errors.Join(err, sockoptErr); err != nil {
 		return err
 	}
 	if peer.Pid == 0 || int(peer.Uid) != os.Geteuid() {

@@ -132,24 +132,24 @@ func serveRoutes(ctx context.Context, l net.Listener, routes http.Handler) error
 // podRoutes are the requests that the pods of a cluster answer too. None of them changes anything.
 func (b Backend) podRoutes() *http.ServeMux {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /status", prints(func(r *http.Request, q Query, w io.Writer) (int, error) {
+	mux.HandleFunc("GET /status", bufferedHandler(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return b.Status(r.Context(), q, w)
 	}))
 
-	mux.HandleFunc("GET /show/{what}", prints(func(r *http.Request, q Query, w io.Writer) (int, error) {
+	mux.HandleFunc("GET /show/{what}", bufferedHandler(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return 0, b.Show(r.Context(), r.PathValue("what"), q, w)
 	}))
 
-	mux.HandleFunc("GET /diff", prints(func(r *http.Request, q Query, w io.Writer) (int, error) {
+	mux.HandleFunc("GET /diff", bufferedHandler(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return b.Diff(r.Context(), q, w)
 	}))
 
-	mux.HandleFunc("GET /flows", streams(func(r *http.Request, q Query, w io.Writer) (int, error) { // may be a long list
+	mux.HandleFunc("GET /flows", streamingHandler(func(r *http.Request, q Query, w io.Writer) (int, error) { // may be a long list
 		return 0, b.Flows(r.Context(), q, w)
 	}))
 
 	if b.Inspect != nil {
-		mux.HandleFunc("GET /inspect/{what}", prints(func(r *http.Request, _ Query, w io.Writer) (int, error) {
+		mux.HandleFunc("GET /inspect/{what}", bufferedHandler(func(r *http.Request, _ Query, w io.Writer) (int, error) {
 			return 0, b.Inspect(r.Context(), r.PathValue("what"), r.URL.Query(), w)
 		}))
 	}
@@ -162,7 +162,7 @@ const APIPath = "/minato"
 // ReadOnlyMux returns the requests for the dashboard, status, show, diff and flows. The caller must authorize them.
 func (b Backend) ReadOnlyMux() *http.ServeMux {
 	mux := b.podRoutes()
-	mux.HandleFunc("GET /nodes", answers(func(r *http.Request) (any, error) { return b.Nodes(r.Context()) }))
+	mux.HandleFunc("GET /nodes", jsonHandler(func(r *http.Request) (any, error) { return b.Nodes(r.Context()) }))
 	if b.Dashboard != nil {
 		mux.Handle("GET /dashboard/", http.StripPrefix("/dashboard", b.Dashboard))
 	}
@@ -171,17 +171,17 @@ func (b Backend) ReadOnlyMux() *http.ServeMux {
 
 func (b Backend) routes() http.Handler {
 	mux := withProfiles(b.ReadOnlyMux())
-	mux.HandleFunc("GET /explain", prints(func(r *http.Request, q Query, w io.Writer) (int, error) {
+	mux.HandleFunc("GET /explain", bufferedHandler(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return b.Explain(r.Context(), r.URL.Query().Get("dest"), q, w)
 	}))
 
-	mux.HandleFunc("GET /check", prints(func(r *http.Request, q Query, w io.Writer) (int, error) {
+	mux.HandleFunc("GET /check", bufferedHandler(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return b.Check(r.Context(), q, w)
 	}))
 
 	mux.HandleFunc("POST /probe", b.serveProbe)
-	mux.HandleFunc("POST /hold", b.serveHold)
-	mux.HandleFunc("POST /nodes/{node}/{verb}", answers(func(r *http.Request) (any, error) {
+	mux.HandleFunc("POST /hold", b.servePause)
+	mux.HandleFunc("POST /nodes/{node}/{verb}", jsonHandler(func(r *http.Request) (any, error) {
 		grace, err := time.ParseDuration(r.URL.Query().Get("grace"))
 		if err != nil {
 			return nil, fmt.Errorf("read the parameter grace: %w", err)
@@ -189,18 +189,18 @@ func (b Backend) routes() http.Handler {
 		return b.ChangeNode(r.Context(), r.PathValue("verb"), r.PathValue("node"), grace)
 	}))
 
-	mux.HandleFunc("GET /services/{namespace}/{name}", answers(func(r *http.Request) (any, error) {
+	mux.HandleFunc("GET /services/{namespace}/{name}", jsonHandler(func(r *http.Request) (any, error) {
 		return b.ServiceURLs(r.Context(), r.PathValue("namespace"), r.PathValue("name"))
 	}))
 
-	mux.HandleFunc("GET /services/{namespace}", answers(func(r *http.Request) (any, error) {
+	mux.HandleFunc("GET /services/{namespace}", jsonHandler(func(r *http.Request) (any, error) {
 		return b.ServiceNames(r.Context(), r.PathValue("namespace")), nil
 	}))
 
-	mux.HandleFunc("GET /images", answers(func(r *http.Request) (any, error) { return b.Images(r.Context()) }))
+	mux.HandleFunc("GET /images", jsonHandler(func(r *http.Request) (any, error) { return b.Images(r.Context()) }))
 	mux.HandleFunc("POST /images",
-		answers(func(r *http.Request) (any, error) { return b.LoadImages(r.Context(), r.Body) }))
-	mux.HandleFunc("DELETE /images", answers(func(r *http.Request) (any, error) {
+		jsonHandler(func(r *http.Request) (any, error) { return b.LoadImages(r.Context(), r.Body) }))
+	mux.HandleFunc("DELETE /images", jsonHandler(func(r *http.Request) (any, error) {
 		return b.RemoveImage(r.Context(), r.URL.Query().Get("name"), r.URL.Query().Get("force") == "true")
 	}))
 
@@ -212,7 +212,7 @@ func (b Backend) routes() http.Handler {
 	return mux
 }
 
-func query(r *http.Request) Query {
+func parseQuery(r *http.Request) Query {
 	v := r.URL.Query()
 	width, _ := strconv.Atoi(v.Get("width")) // absent: 0
 	return Query{
@@ -229,36 +229,36 @@ func query(r *http.Request) Query {
 	}
 }
 
-// output writes the answer to a request, and returns the exit code of the command that asked.
-type output func(r *http.Request, q Query, w io.Writer) (exit int, err error)
+// outputFunc writes the answer to a request, and returns the exit code of the command that asked.
+type outputFunc func(r *http.Request, q Query, w io.Writer) (exit int, err error)
 
-// streams sends the output of f while f writes it, without the exit code. With Query.Watch, every write is sent at
+// streamingHandler sends the output of f while f writes it, without the exit code. With Query.Watch, every write is sent at
 // once.
-func streams(f output) http.HandlerFunc {
+func streamingHandler(f outputFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		q := query(r)
+		q := parseQuery(r)
 		out := io.Writer(w)
 		if q.Watch {
-			out = flushed{w, http.NewResponseController(w)}
+			out = flushWriter{w, http.NewResponseController(w)}
 		}
 		if _, err := f(r, q, out); err != nil {
-			fail(w, err)
+			writeError(w, err)
 		}
 	}
 }
 
-// prints buffers the output of f, because the exit code goes into a header. With Query.Watch, it is like streams.
-func prints(f output) http.HandlerFunc {
+// bufferedHandler buffers the output of f, because the exit code goes into a header. With Query.Watch, it is like streams.
+func bufferedHandler(f outputFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		q := query(r)
+		q := parseQuery(r)
 		if q.Watch {
-			streams(f)(w, r)
+			streamingHandler(f)(w, r)
 			return
 		}
 		var out bytes.Buffer
 		exit, err := f(r, q, &out)
 		if err != nil {
-			fail(w, err)
+			writeError(w, err)
 			return
 		}
 		w.Header().Set(ExitCodeHeader, strconv.Itoa(exit))
@@ -266,12 +266,12 @@ func prints(f output) http.HandlerFunc {
 	}
 }
 
-// answers serves the result of f as JSON.
-func answers(f func(*http.Request) (any, error)) http.HandlerFunc {
+// jsonHandler serves the result of f as JSON.
+func jsonHandler(f func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v, err := f(r)
 		if err != nil {
-			fail(w, err)
+			writeError(w, err)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
@@ -279,8 +279,8 @@ func answers(f func(*http.Request) (any, error)) http.HandlerFunc {
 	}
 }
 
-// fail answers with an error. After the first byte of an answer, it cannot change the status code.
-func fail(w http.ResponseWriter, err error) {
+// writeError answers with an error. After the first byte of an answer, it cannot change the status code.
+func writeError(w http.ResponseWriter, err error) {
 	code := http.StatusInternalServerError
 	if errors.Is(err, ErrNotFound) {
 		code = http.StatusNotFound
@@ -288,13 +288,13 @@ func fail(w http.ResponseWriter, err error) {
 	http.Error(w, strings.TrimSuffix(err.Error(), ": "+ErrNotFound.Error()), code) // the status code already says so
 }
 
-// flushed sends every write at once.
-type flushed struct {
+// flushWriter sends every write at once.
+type flushWriter struct {
 	io.Writer
 	response *http.ResponseController
 }
 
-func (f flushed) Write(p []byte) (int, error) {
+func (f flushWriter) Write(p []byte) (int, error) {
 	n, err := f.Writer.Write(p)
 	return n, errors.Join(err, f.response.Flush())
 }

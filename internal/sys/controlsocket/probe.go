@@ -21,9 +21,9 @@ type probeMessage struct {
 }
 
 func (b Backend) serveProbe(w http.ResponseWriter, r *http.Request) {
-	lines := json.NewEncoder(flushed{w, http.NewResponseController(w)}) // an error means that the client has gone
+	lines := json.NewEncoder(flushWriter{w, http.NewResponseController(w)}) // an error means that the client has gone
 	var out strings.Builder
-	exit, err := b.Probe(r.Context(), r.URL.Query().Get("dest"), query(r),
+	exit, err := b.Probe(r.Context(), r.URL.Query().Get("dest"), parseQuery(r),
 		func(text string) { _ = lines.Encode(probeMessage{Say: text}) }, &out)
 	last := probeMessage{End: true, Output: out.String(), Exit: exit}
 	if err != nil {
@@ -34,7 +34,7 @@ func (b Backend) serveProbe(w http.ResponseWriter, r *http.Request) {
 
 // Probe lets the instance explain a connection and make it. It passes the announcements to say as they come. It may
 // write the calculated answer to out and also return an error.
-func (c *Client) Probe(ctx context.Context, q url.Values, say func(string), out io.Writer) (exit int, err error) {
+func (c *Client) Probe(ctx context.Context, q url.Values, notify func(string), out io.Writer) (exit int, err error) {
 	res, err := c.do(ctx, http.MethodPost, "/probe", q, nil)
 	if err != nil && strings.HasPrefix(err.Error(), "404 ") {
 		return 0, errors.New("the running instance is too old for --probe; update it with `sudo minato up --replace`")
@@ -49,7 +49,7 @@ func (c *Client) Probe(ctx context.Context, q url.Values, say func(string), out 
 			return 0, fmt.Errorf("read the answer: %w", err)
 		}
 		if !m.End {
-			say(m.Say)
+			notify(m.Say)
 			continue
 		}
 		_, err = io.WriteString(out, m.Output)

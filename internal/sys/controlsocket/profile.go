@@ -14,7 +14,7 @@ func withProfiles(mux *http.ServeMux) *http.ServeMux {
 	mux.HandleFunc("GET /profile/{name}", func(w http.ResponseWriter, r *http.Request) {
 		profile := pprof.Lookup(r.PathValue("name"))
 		if profile == nil {
-			fail(w, fmt.Errorf("there is no profile %q; try heap or goroutine: %w", r.PathValue("name"), ErrNotFound))
+			writeError(w, fmt.Errorf("there is no profile %q; try heap or goroutine: %w", r.PathValue("name"), ErrNotFound))
 			return
 		}
 		runtime.GC()                                         // the heap profile is that of the last collection

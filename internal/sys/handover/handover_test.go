@@ -249,11 +249,11 @@ func TestAPredecessorThatDiesMeanwhileIsNone(t *testing.T) {
 						return
 					}
 					for _, text := range says {
-						expect(c, msgTake)
-						say(c, text)
+						expectMessage(c, msgTake)
+						writeMessage(c, text)
 					}
 					if !unread {
-						read(c)
+						readMessage(c)
 					}
 					c.Close()
 				}()

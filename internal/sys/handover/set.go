@@ -29,16 +29,16 @@ import (
 // Set holds the sockets of one process. A nil Set inherits nothing and hands nothing over. It is safe for concurrent
 // use.
 type Set struct {
-	conn *net.UnixConn // to the predecessor, if there is one
-	left chan struct{} // closed when the predecessor has finished
+	predecessor     *net.UnixConn // to the predecessor, if there is one
+	predecessorDone chan struct{} // closed when the predecessor has finished
 
-	guard func(name string, l net.Listener) net.Listener // set by Guard; may be nil
+	wrapListener func(name string, l net.Listener) net.Listener // set by Guard; may be nil
 
-	mu        sync.Mutex
-	inherited map[string]*os.File // not requested yet
-	offered   map[string]syscall.Conn
-	successor *net.UnixConn // receives all sockets that are opened from now on
-	handed    bool
+	mu         sync.Mutex
+	inherited  map[string]*os.File // not requested yet
+	offered    map[string]syscall.Conn
+	successor  *net.UnixConn // receives all sockets that are opened from now on
+	handedOver bool
 }
 
 // New makes the Set of a process that has no predecessor.
@@ -47,24 +47,26 @@ func New() *Set { return &Set{} }
 // Listener returns the inherited listener of that name, or else opens a new one. It belongs to the caller; closing it
 // removes it from the Set. A second call with the same name replaces the first listener in the Set.
 func (s *Set) Listener(name string, open func() (net.Listener, error)) (net.Listener, error) {
-	l, err := s.listener(name, open)
-	if err != nil || s == nil || s.guard == nil {
+	l, err := s.openListener(name, open)
+	if err != nil || s == nil || s.wrapListener == nil {
 		return l, err
 	}
-	return s.guard(name, l), nil
+	return s.wrapListener(name, l), nil
 }
 
 // WrapListeners wraps every listener that is opened from now on, for example to limit its connections. Call it before
 // the first Listener.
-func (s *Set) WrapListeners(guard func(name string, l net.Listener) net.Listener) { s.guard = guard }
+func (s *Set) WrapListeners(guard func(name string, l net.Listener) net.Listener) {
+	s.wrapListener = guard
+}
 
-func (s *Set) listener(name string, open func() (net.Listener, error)) (net.Listener, error) {
-	f := s.take(name)
+func (s *Set) openListener(name string, open func() (net.Listener, error)) (net.Listener, error) {
+	f := s.takeInherited(name)
 	if f == nil {
-		return offer(s, name, open)
+		return openAndOffer(s, name, open)
 	}
 	defer f.Close()
-	return offer(s, name, func() (net.Listener, error) {
+	return openAndOffer(s, name, func() (net.Listener, error) {
 		l, err := net.FileListener(f)
 		if u, ok := l.(*net.UnixListener); ok {
 			u.SetUnlinkOnClose(true)
@@ -75,16 +77,16 @@ func (s *Set) listener(name string, open func() (net.Listener, error)) (net.List
 
 // PacketConn is like Listener, but for packet sockets.
 func (s *Set) PacketConn(name string, open func() (net.PacketConn, error)) (net.PacketConn, error) {
-	f := s.take(name)
+	f := s.takeInherited(name)
 	if f == nil {
-		return offer(s, name, open)
+		return openAndOffer(s, name, open)
 	}
 	defer f.Close()
-	return offer(s, name, func() (net.PacketConn, error) { return net.FilePacketConn(f) })
+	return openAndOffer(s, name, func() (net.PacketConn, error) { return net.FilePacketConn(f) })
 }
 
-// receive stores a socket from the predecessor.
-func (s *Set) receive(name string, f *os.File) {
+// storeInherited stores a socket from the predecessor.
+func (s *Set) storeInherited(name string, f *os.File) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if before := s.inherited[name]; before != nil {
@@ -95,7 +97,7 @@ func (s *Set) receive(name string, f *os.File) {
 
 // HasPredecessor reports whether there is a predecessor, which serves until Ready.
 func (s *Set) HasPredecessor() bool {
-	return s != nil && s.conn != nil
+	return s != nil && s.predecessor != nil
 }
 
 // PredecessorDone returns a channel that is closed once the predecessor has finished; nil if there is none. Anything
@@ -104,7 +106,7 @@ func (s *Set) PredecessorDone() <-chan struct{} {
 	if !s.HasPredecessor() {
 		return nil
 	}
-	return s.left
+	return s.predecessorDone
 }
 
 // HasSuccessor reports whether a successor has the sockets. If so, a process that stops must leave in place everything
@@ -115,10 +117,10 @@ func (s *Set) HasSuccessor() bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.handed
+	return s.handedOver
 }
 
-func (s *Set) take(name string) *os.File {
+func (s *Set) takeInherited(name string) *os.File {
 	if s == nil {
 		return nil
 	}
@@ -129,8 +131,8 @@ func (s *Set) take(name string) *os.File {
 	return f
 }
 
-// offer opens a socket and adds it to those that a successor receives. It fails if the socket has no file descriptor.
-func offer[T any](s *Set, name string, open func() (T, error)) (T, error) {
+// openAndOffer opens a socket and adds it to those that a successor receives. It fails if the socket has no file descriptor.
+func openAndOffer[T any](s *Set, name string, open func() (T, error)) (T, error) {
 	sock, err := open()
 	if err != nil || s == nil {
 		return sock, err
@@ -146,26 +148,26 @@ func offer[T any](s *Set, name string, open func() (T, error)) (T, error) {
 		s.offered = map[string]syscall.Conn{}
 	}
 
-	s.forgetClosed()
+	s.pruneClosed()
 	s.offered[name] = c
 	successor := s.successor
 	s.mu.Unlock()
 	if successor != nil {
-		_ = send(successor, name, c) // an error means that the successor has gone
+		_ = sendSocket(successor, name, c) // an error means that the successor has gone
 	}
 	return sock, nil
 }
 
-// forgetClosed looks at a few sockets, which the map picks at random. That keeps the share of closed ones small, at a
+// pruneClosed looks at a few sockets, which the map picks at random. That keeps the share of closed ones small, at a
 // cost that does not grow with their number. The caller holds the lock.
-func (s *Set) forgetClosed() {
-	left := 32
+func (s *Set) pruneClosed() {
+	remaining := 32
 	for name, sock := range s.offered {
 		if raw, err := sock.SyscallConn(); err != nil || raw.Control(func(uintptr) {}) != nil {
 			delete(s.offered, name)
 		} else {
-			left--
-			if left == 0 {
+			remaining--
+			if remaining == 0 {
 				return
 			}
 		}

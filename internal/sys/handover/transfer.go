@@ -32,11 +32,11 @@ const (
 	msgYours  = "yours"   // predecessor: lock and state are released
 	msgReady  = "ready"   // successor: I am serving
 
-	maxMessage = 4096
-	// talk limits the wait for a message that the other process can send at once.
-	talk = 30 * time.Second
-	// farewell limits the wait of a ready successor for the predecessor to finish.
-	farewell = 5 * time.Second
+	maxMessageSize = 4096
+	// messageTimeout limits the wait for a message that the other process can send at once.
+	messageTimeout = 30 * time.Second
+	// predecessorExitTimeout limits the wait of a ready successor for the predecessor to finish.
+	predecessorExitTimeout = 5 * time.Second
 )
 
 // Inherit receives the sockets of the process that serves at path, and waits until that process has released its lock
@@ -62,34 +62,34 @@ func (s *Set) Inherit(ctx context.Context, path string) error {
 	}
 
 	s.inherited = map[string]*os.File{}
-	s.conn = c.(*net.UnixConn)
-	s.left = make(chan struct{})
-	giveUp := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
-	defer giveUp()
+	s.predecessor = c.(*net.UnixConn)
+	s.predecessorDone = make(chan struct{})
+	stopAbort := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
+	defer stopAbort()
 
-	if err := s.receiveAll(giveUp); err != nil {
-		s.drop()
+	if err := s.receiveSockets(stopAbort); err != nil {
+		s.closeInherited()
 		c.Close()
-		s.conn = nil
+		s.predecessor = nil
 		if isGone(err) {
 			return fmt.Errorf("%w: %w", ErrNoPredecessor, err)
 		}
 		return fmt.Errorf("take over from the running process: %w", err)
 	}
 
-	go s.receiveLater() // Ready and Close wait for its end
+	go s.receiveLateSockets() // Ready and Close wait for its end
 	return nil
 }
 
-// receiveAll receives the sockets. It calls commit before it accepts them, and accepts none if commit returns false.
-func (s *Set) receiveAll(commit func() bool) error {
-	if err := say(s.conn, msgTake); err != nil {
+// receiveSockets receives the sockets. It calls commit before it accepts them, and accepts none if commit returns false.
+func (s *Set) receiveSockets(commit func() bool) error {
+	if err := writeMessage(s.predecessor, msgTake); err != nil {
 		return err
 	}
 
-	_ = s.conn.SetReadDeadline(time.Now().Add(talk))
+	_ = s.predecessor.SetReadDeadline(time.Now().Add(messageTimeout))
 	for {
-		text, file, err := read(s.conn)
+		text, file, err := readMessage(s.predecessor)
 		if err != nil {
 			return err
 		}
@@ -97,15 +97,15 @@ func (s *Set) receiveAll(commit func() bool) error {
 		name, isSocket := strings.CutPrefix(text, msgSocket)
 		switch {
 		case isSocket && file != nil:
-			s.receive(name, file)
+			s.storeInherited(name, file)
 		case text == msgEnd:
 			if !commit() {
 				return context.Canceled
 			}
-			if err := say(s.conn, msgHave); err != nil {
+			if err := writeMessage(s.predecessor, msgHave); err != nil {
 				return err
 			}
-			_ = s.conn.SetReadDeadline(time.Time{}) // stopping may take any amount of time
+			_ = s.predecessor.SetReadDeadline(time.Time{}) // stopping may take any amount of time
 		case text == msgYours:
 			return nil
 		default:
@@ -114,16 +114,16 @@ func (s *Set) receiveAll(commit func() bool) error {
 	}
 }
 
-// receiveLater receives the sockets that the predecessor opens while this process starts. It ends with the connection.
-func (s *Set) receiveLater() {
-	defer close(s.left)
+// receiveLateSockets receives the sockets that the predecessor opens while this process starts. It ends with the connection.
+func (s *Set) receiveLateSockets() {
+	defer close(s.predecessorDone)
 	for {
-		text, file, err := read(s.conn)
+		text, file, err := readMessage(s.predecessor)
 		if err != nil {
 			return
 		}
 		if name, ok := strings.CutPrefix(text, msgSocket); ok && file != nil {
-			s.receive(name, file)
+			s.storeInherited(name, file)
 		}
 	}
 }
@@ -131,31 +131,31 @@ func (s *Set) receiveLater() {
 // NotifyReady tells the predecessor that this process is serving, and waits for the predecessor to finish. It then
 // closes the inherited sockets that were not requested.
 func (s *Set) NotifyReady() error {
-	if s == nil || s.conn == nil {
+	if s == nil || s.predecessor == nil {
 		return nil
 	}
-	err := say(s.conn, msgReady)
-	s.leave(time.Now().Add(farewell))
+	err := writeMessage(s.predecessor, msgReady)
+	s.disconnectPredecessor(time.Now().Add(predecessorExitTimeout))
 	return err
 }
 
 // Close closes the inherited sockets that were not requested. Without an earlier Ready, the predecessor takes this as a
 // failure.
 func (s *Set) Close() {
-	if s != nil && s.conn != nil {
-		s.leave(time.Unix(1, 0))
+	if s != nil && s.predecessor != nil {
+		s.disconnectPredecessor(time.Unix(1, 0))
 	}
 }
 
-// leave ends the conversation with the predecessor, which has until the given time to finish.
-func (s *Set) leave(until time.Time) {
-	_ = s.conn.SetReadDeadline(until)
-	<-s.left
-	s.drop()
-	s.conn.Close()
+// disconnectPredecessor ends the conversation with the predecessor, which has until the given time to finish.
+func (s *Set) disconnectPredecessor(until time.Time) {
+	_ = s.predecessor.SetReadDeadline(until)
+	<-s.predecessorDone
+	s.closeInherited()
+	s.predecessor.Close()
 }
 
-func (s *Set) drop() {
+func (s *Set) closeInherited() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, f := range s.inherited {
@@ -169,7 +169,7 @@ func (s *Set) drop() {
 // or has died, Serve calls end, which must stop everything that only one process may do at a time. Serve then returns
 // true. Only root can be a successor.
 func (s *Set) AwaitSuccessor(ctx context.Context, path string, release, end func()) (handed bool, err error) {
-	l, err := listen(path)
+	l, err := listenForSuccessors(path)
 	if err != nil {
 		return false, err
 	}
@@ -185,11 +185,11 @@ func (s *Set) AwaitSuccessor(ctx context.Context, path string, release, end func
 			return false, fmt.Errorf("wait for a successor: %w", err)
 		}
 
-		if err = s.pass(ctx, c); err == nil {
+		if err = s.sendAllSockets(ctx, c); err == nil {
 			l.Close() // from here on, the path belongs to the successor
 			release()
-			if err = say(c, msgYours); err == nil {
-				err = expect(c, msgReady)
+			if err = writeMessage(c, msgYours); err == nil {
+				err = expectMessage(c, msgReady)
 			}
 			end()
 			c.Close() // tells the successor that this process has finished
@@ -199,42 +199,42 @@ func (s *Set) AwaitSuccessor(ctx context.Context, path string, release, end func
 	}
 }
 
-// listen opens the socket for successors. It sets the file mode first and the final name last, so that only root can
+// listenForSuccessors opens the socket for successors. It sets the file mode first and the final name last, so that only root can
 // ever connect.
-func listen(path string) (*successors, error) {
-	early := path + ".new"
-	for _, p := range []string{early, path} {
+func listenForSuccessors(path string) (*successorListener, error) {
+	tmpPath := path + ".new"
+	for _, p := range []string{tmpPath, path} {
 		if err := os.Remove(p); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("clear the socket for successors: %w", err)
 		}
 	}
 
-	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: early, Net: "unixpacket"})
+	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: tmpPath, Net: "unixpacket"})
 	if err != nil {
 		return nil, fmt.Errorf("open the socket for successors: %w", err)
 	}
-	if err := os.Chmod(early, 0o600); err != nil {
+	if err := os.Chmod(tmpPath, 0o600); err != nil {
 		l.Close()
 		return nil, fmt.Errorf("close the socket for successors to others: %w", err)
 	}
-	if err := os.Rename(early, path); err != nil {
+	if err := os.Rename(tmpPath, path); err != nil {
 		l.Close()
 		return nil, fmt.Errorf("name the socket for successors: %w", err)
 	}
 
 	l.SetUnlinkOnClose(false)
-	return &successors{UnixListener: l, path: path}, nil
+	return &successorListener{UnixListener: l, path: path}, nil
 }
 
-// successors is the listener for successors. Only the first Close removes its path, because the path may later belong
+// successorListener is the listener for successors. Only the first Close removes its path, because the path may later belong
 // to a successor.
-type successors struct {
+type successorListener struct {
 	*net.UnixListener
 	path string
 	once sync.Once
 }
 
-func (s *successors) Close() (err error) {
+func (s *successorListener) Close() (err error) {
 	s.once.Do(func() {
 		_ = os.Remove(s.path)
 		err = s.UnixListener.Close()
@@ -242,12 +242,12 @@ func (s *successors) Close() (err error) {
 	return err
 }
 
-// pass sends every open socket. It returns nil once the successor has them all.
-func (s *Set) pass(ctx context.Context, c *net.UnixConn) (err error) {
+// sendAllSockets sends every open socket. It returns nil once the successor has them all.
+func (s *Set) sendAllSockets(ctx context.Context, c *net.UnixConn) (err error) {
 	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })()
 
-	_ = c.SetReadDeadline(time.Now().Add(talk))
-	if err := expect(c, msgTake); err != nil {
+	_ = c.SetReadDeadline(time.Now().Add(messageTimeout))
+	if err := expectMessage(c, msgTake); err != nil {
 		return err
 	}
 
@@ -264,21 +264,21 @@ func (s *Set) pass(ctx context.Context, c *net.UnixConn) (err error) {
 	}()
 
 	for _, name := range slices.Sorted(maps.Keys(offered)) {
-		if err := send(c, name, offered[name]); err != nil {
+		if err := sendSocket(c, name, offered[name]); err != nil {
 			return err
 		}
 	}
 
-	if err := say(c, msgEnd); err != nil {
+	if err := writeMessage(c, msgEnd); err != nil {
 		return err
 	}
-	if err := expect(c, msgHave); err != nil {
+	if err := expectMessage(c, msgHave); err != nil {
 		return err
 	}
 
 	_ = c.SetReadDeadline(time.Time{}) // starting may take any amount of time
 	s.mu.Lock()
-	s.handed = true
+	s.handedOver = true
 	s.mu.Unlock()
 	for _, sock := range offered {
 		if u, ok := sock.(*net.UnixListener); ok {
@@ -288,28 +288,28 @@ func (s *Set) pass(ctx context.Context, c *net.UnixConn) (err error) {
 	return nil
 }
 
-// send passes one socket. If it was closed in the meantime, nothing is sent.
-func send(c *net.UnixConn, name string, sock syscall.Conn) error {
+// sendSocket passes one socket. If it was closed in the meantime, nothing is sent.
+func sendSocket(c *net.UnixConn, name string, sock syscall.Conn) error {
 	raw, err := sock.SyscallConn()
 	if err != nil {
 		return nil
 	}
-	var sent error
-	_ = c.SetWriteDeadline(time.Now().Add(talk))
+	var sendErr error
+	_ = c.SetWriteDeadline(time.Now().Add(messageTimeout))
 	_ = raw.Control(func(fd uintptr) { // not File(), which would make the socket blocking in both processes
-		_, _, sent = c.WriteMsgUnix([]byte(msgSocket+name), unix.UnixRights(int(fd)), nil)
+		_, _, sendErr = c.WriteMsgUnix([]byte(msgSocket+name), unix.UnixRights(int(fd)), nil)
 	})
-	return sent
+	return sendErr
 }
 
-func say(c *net.UnixConn, text string) error {
-	_ = c.SetWriteDeadline(time.Now().Add(talk))
+func writeMessage(c *net.UnixConn, text string) error {
+	_ = c.SetWriteDeadline(time.Now().Add(messageTimeout))
 	_, err := c.Write([]byte(text))
 	return err
 }
 
-func expect(c *net.UnixConn, want string) error {
-	text, file, err := read(c)
+func expectMessage(c *net.UnixConn, want string) error {
+	text, file, err := readMessage(c)
 	if file != nil {
 		file.Close()
 	}
@@ -324,9 +324,9 @@ func isGone(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// read reads one message, and the socket that came with it, if any.
-func read(c *net.UnixConn) (text string, file *os.File, err error) {
-	buf := make([]byte, maxMessage)
+// readMessage reads one message, and the socket that came with it, if any.
+func readMessage(c *net.UnixConn) (text string, file *os.File, err error) {
+	buf := make([]byte, maxMessageSize)
 	oob := make([]byte, unix.CmsgSpace(4))
 	n, oobn, _, _, err := c.ReadMsgUnix(buf, oob)
 	if err != nil {

@@ -24,14 +24,14 @@ func u32[T ~uint8 | ~uint32 | ~int32 | ~int](typ uint16, v T) attrs {
 
 func u64(typ uint16, v uint64) attrs { return attr(typ, binary.BigEndian.AppendUint64(nil, v)) }
 
-func str(typ uint16, s string) attrs { return attr(typ, append([]byte(s), 0)) }
+func stringAttr(typ uint16, s string) attrs { return attr(typ, append([]byte(s), 0)) }
 
-// data encodes the value of a register or element.
-func data(typ uint16, v []byte) attrs { return nested(typ, attr(unix.NFTA_DATA_VALUE, v)) }
+// dataAttr encodes the value of a register or element.
+func dataAttr(typ uint16, v []byte) attrs { return nested(typ, attr(unix.NFTA_DATA_VALUE, v)) }
 
-// comment encodes a comment in the format of nft and iptables: a zero byte as its type, a length byte, and the text
+// commentAttr encodes a comment in the format of nft and iptables: a zero byte as its type, a length byte, and the text
 // with a final zero byte. An empty comment needs no attribute.
-func comment(typ uint16, s string) attrs {
+func commentAttr(typ uint16, s string) attrs {
 	if s == "" {
 		return nil
 	}
@@ -43,7 +43,7 @@ func nested(typ uint16, list ...attrs) attrs {
 }
 
 func attr(typ uint16, v []byte) (a attrs) {
-	a.raw(typ, v)
+	a.appendRaw(typ, v)
 	return a
 }
 
@@ -53,27 +53,27 @@ func (a *attrs) add(list ...attrs) {
 	}
 }
 
-func (a *attrs) raw(typ uint16, v []byte) {
+func (a *attrs) appendRaw(typ uint16, v []byte) {
 	b := binary.NativeEndian.AppendUint16(*a, uint16(4+len(v)))
 	b = binary.NativeEndian.AppendUint16(b, typ)
 	b = append(b, v...)
 	*a = append(b, make([]byte, -len(v)&3)...)
 }
 
-// open starts a nested attribute. close ends it, given the result of open.
-func (a *attrs) open(typ uint16) int {
-	a.raw(typ|unix.NLA_F_NESTED, nil)
+// beginNested starts a nested attribute. close ends it, given the result of open.
+func (a *attrs) beginNested(typ uint16) int {
+	a.appendRaw(typ|unix.NLA_F_NESTED, nil)
 	return len(*a) - 4
 }
 
-func (a attrs) close(start int) {
+func (a attrs) endNested(start int) {
 	binary.NativeEndian.PutUint16(a[start:], uint16(len(a)-start))
 }
 
-func (a *attrs) data(typ uint16, v []byte) {
-	d := a.open(typ)
-	a.raw(unix.NFTA_DATA_VALUE, v)
-	a.close(d)
+func (a *attrs) appendData(typ uint16, v []byte) {
+	d := a.beginNested(typ)
+	a.appendRaw(unix.NFTA_DATA_VALUE, v)
+	a.endNested(d)
 }
 
 // Attrs iterates over the attributes in b. It stops at a malformed one.
@@ -122,7 +122,7 @@ func DecodeString(b []byte) string {
 	return string(before)
 }
 
-func getComment(b []byte) string {
+func decodeComment(b []byte) string {
 	for len(b) >= 2 && 2+int(b[1]) <= len(b) {
 		if b[0] == 0 {
 			return DecodeString(b[2 : 2+b[1]])

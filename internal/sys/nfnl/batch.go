@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxElements limits a message's list of elements, because an attribute can hold at most 64 KB.
-const maxElements = 60000
+// maxElementListSize limits a message's list of elements, because an attribute can hold at most 64 KB.
+const maxElementListSize = 60000
 
 // MaxCommentLen is the maximum length of an element's comment in bytes. The kernel limits all user data to 256 bytes
 // (NFT_USERDATA_MAXLEN).
@@ -21,10 +21,10 @@ const MaxCommentLen = 250
 // Batch is a list of changes that is applied as one transaction. Conn.Commit returns the first error made while
 // building the batch, so the code that builds it needs no error handling. Only one goroutine may use a Batch.
 type Batch struct {
-	b    attrs
-	n    int // messages, without those that begin and end the batch
-	last int // offset of the last one
-	err  error
+	buf        attrs
+	count      int // messages, without those that begin and end the batch
+	lastOffset int // offset of the last one
+	err        error
 }
 
 // NewBatch starts an empty batch.
@@ -36,56 +36,58 @@ func NewBatch() *Batch {
 
 // The first message of a batch has one attribute: the expected generation.
 const (
-	generation   = headerLen + 4
-	firstMessage = generation + 4
+	generationOffset   = headerLen + 4
+	firstMessageOffset = generationOffset + 4
 )
 
 // Reset empties the batch but keeps its memory.
 func (b *Batch) Reset() {
-	*b = Batch{b: b.b[:0]}
-	b.b.add(message(unix.NFNL_MSG_BATCH_BEGIN, 0, 0, 0, u32(unix.NFNL_BATCH_GENID, 0)))
+	*b = Batch{buf: b.buf[:0]}
+	b.buf.add(message(unix.NFNL_MSG_BATCH_BEGIN, 0, 0, 0, u32(unix.NFNL_BATCH_GENID, 0)))
 }
 
 // ExpectGeneration makes the kernel refuse the batch, with ErrGenerationMismatch, if the ruleset is at another
 // generation. This detects changes by other programs. 0 accepts any generation.
-func (b *Batch) ExpectGeneration(id uint32) { binary.BigEndian.PutUint32(b.b[generation:], id) }
+func (b *Batch) ExpectGeneration(id uint32) { binary.BigEndian.PutUint32(b.buf[generationOffset:], id) }
 
 // ExpectedGeneration returns the value set by Expect, for fakes of the kernel.
-func (b *Batch) ExpectedGeneration() uint32 { return binary.BigEndian.Uint32(b.b[generation:]) }
+func (b *Batch) ExpectedGeneration() uint32 { return binary.BigEndian.Uint32(b.buf[generationOffset:]) }
 
 // Len returns the number of messages.
-func (b *Batch) Len() int { return b.n }
+func (b *Batch) Len() int { return b.count }
 
 // Err returns the first error made while building the batch.
 func (b *Batch) Err() error { return b.err }
 
 // Messages iterates over the messages of the batch, for fakes of the kernel.
-func (b *Batch) Messages() iter.Seq[Message] { return messages(b.b[firstMessage:]) }
+func (b *Batch) Messages() iter.Seq[Message] { return messages(b.buf[firstMessageOffset:]) }
 
-func (b *Batch) fail(format string, a ...any) {
+func (b *Batch) failf(format string, a ...any) {
 	if b.err == nil {
 		b.err = fmt.Errorf("build a batch for nf_tables: "+format, a...)
 	}
 }
 
-// add appends a message. names are those of the table and of an object in it. Sequence numbers start at 1; the batch
+// addMessage appends a message. names are those of the table and of an object in it. Sequence numbers start at 1; the batch
 // itself has 0.
-func (b *Batch) add(op, flags uint16, f Family, names []string, body ...attrs) {
-	b.n++
-	b.last = len(b.b)
-	b.b.add(message(nftables|op, flags, uint32(b.n), f, nil))
+func (b *Batch) addMessage(op, flags uint16, f Family, names []string, body ...attrs) {
+	b.count++
+	b.lastOffset = len(b.buf)
+	b.buf.add(message(nftables|op, flags, uint32(b.count), f, nil))
 	for i, name := range names {
 		if name == "" || len(name) > 127 { // NFT_NAME_MAXLEN is 256, nft takes 128
-			b.fail("bad name %q", name)
+			b.failf("bad name %q", name)
 		}
-		b.b.add(str(nameAttr(op, i), name))
+		b.buf.add(stringAttr(nameAttr(op, i), name))
 	}
-	b.b.add(body...)
-	b.end()
+	b.buf.add(body...)
+	b.finishMessage()
 }
 
-// end writes the length of the last message.
-func (b *Batch) end() { binary.NativeEndian.PutUint32(b.b[b.last:], uint32(len(b.b)-b.last)) }
+// finishMessage writes the length of the last message.
+func (b *Batch) finishMessage() {
+	binary.NativeEndian.PutUint32(b.buf[b.lastOffset:], uint32(len(b.buf)-b.lastOffset))
+}
 
 // nameAttr returns the type of the attribute with the name of the table (0) or of the object in it (1).
 func nameAttr(op uint16, i int) uint16 {
@@ -97,35 +99,35 @@ func nameAttr(op uint16, i int) uint16 {
 
 // AddTable creates a table. An existing table stays as it is.
 func (b *Batch) AddTable(t Table) {
-	b.add(unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE, t.Family, []string{t.Name}, comment(tableUserdata, t.Comment))
+	b.addMessage(unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE, t.Family, []string{t.Name}, commentAttr(tableUserdata, t.Comment))
 }
 
 // DeleteTable deletes a table with all its contents. The table must exist.
 func (b *Batch) DeleteTable(f Family, name string) {
-	b.add(unix.NFT_MSG_DELTABLE, 0, f, []string{name})
+	b.addMessage(unix.NFT_MSG_DELTABLE, 0, f, []string{name})
 }
 
 // AddChain creates a chain. An existing chain stays as it is.
 func (b *Batch) AddChain(c Chain) {
 	var base, device attrs
 	if c.Device != "" {
-		device = str(unix.NFTA_HOOK_DEV, c.Device)
+		device = stringAttr(unix.NFTA_HOOK_DEV, c.Device)
 	}
 	if c.Type != "" {
 		base = slices.Concat(nested(unix.NFTA_CHAIN_HOOK, u32(unix.NFTA_HOOK_HOOKNUM, c.Hook),
-			u32(unix.NFTA_HOOK_PRIORITY, c.Priority), device), str(unix.NFTA_CHAIN_TYPE, c.Type))
+			u32(unix.NFTA_HOOK_PRIORITY, c.Priority), device), stringAttr(unix.NFTA_CHAIN_TYPE, c.Type))
 	}
-	b.add(unix.NFT_MSG_NEWCHAIN, unix.NLM_F_CREATE, c.Family, []string{c.Table, c.Name}, base)
+	b.addMessage(unix.NFT_MSG_NEWCHAIN, unix.NLM_F_CREATE, c.Family, []string{c.Table, c.Name}, base)
 }
 
 // DeleteChain deletes an empty chain to which no rule or element leads.
 func (b *Batch) DeleteChain(f Family, table, chain string) {
-	b.add(unix.NFT_MSG_DELCHAIN, 0, f, []string{table, chain})
+	b.addMessage(unix.NFT_MSG_DELCHAIN, 0, f, []string{table, chain})
 }
 
 // FlushChain deletes all rules of a chain.
 func (b *Batch) FlushChain(f Family, table, chain string) {
-	b.add(unix.NFT_MSG_DELRULE, 0, f, []string{table, chain})
+	b.addMessage(unix.NFT_MSG_DELRULE, 0, f, []string{table, chain})
 }
 
 // AddRule appends a rule to its chain.
@@ -141,26 +143,26 @@ func (b *Batch) AddRuleAfter(r, previous Rule) {
 
 func (b *Batch) addRule(r Rule, position uint16, more ...attrs) {
 	if len(r.Comment) > 128 {
-		b.fail("rule comment of %d bytes, 128 are allowed", len(r.Comment))
+		b.failf("rule comment of %d bytes, 128 are allowed", len(r.Comment))
 	}
 	var exprs attrs
 	for _, e := range r.Exprs {
-		exprs.add(nested(unix.NFTA_LIST_ELEM, str(unix.NFTA_EXPR_NAME, e.Name), nested(unix.NFTA_EXPR_DATA, e.Data)))
+		exprs.add(nested(unix.NFTA_LIST_ELEM, stringAttr(unix.NFTA_EXPR_NAME, e.Name), nested(unix.NFTA_EXPR_DATA, e.Data)))
 	}
 	if r.Protocol != 0 {
 		more = append(more, nested(unix.NFTA_RULE_COMPAT, u32(unix.NFTA_RULE_COMPAT_PROTO, uint32(r.Protocol)),
 			u32(unix.NFTA_RULE_COMPAT_FLAGS, 0)))
 	}
-	b.add(unix.NFT_MSG_NEWRULE, unix.NLM_F_CREATE|position, r.Family, []string{r.Table, r.Chain},
-		nested(unix.NFTA_RULE_EXPRESSIONS, exprs), comment(unix.NFTA_RULE_USERDATA, r.Comment), slices.Concat(more...))
+	b.addMessage(unix.NFT_MSG_NEWRULE, unix.NLM_F_CREATE|position, r.Family, []string{r.Table, r.Chain},
+		nested(unix.NFTA_RULE_EXPRESSIONS, exprs), commentAttr(unix.NFTA_RULE_USERDATA, r.Comment), slices.Concat(more...))
 }
 
 // DeleteRule deletes the rule that has the handle r.Handle.
 func (b *Batch) DeleteRule(r Rule) {
 	if r.Handle == 0 {
-		b.fail("delete rule of chain %s without a handle", r.Chain)
+		b.failf("delete rule of chain %s without a handle", r.Chain)
 	}
-	b.add(unix.NFT_MSG_DELRULE, 0, r.Family, []string{r.Table, r.Chain}, u64(unix.NFTA_RULE_HANDLE, r.Handle))
+	b.addMessage(unix.NFT_MSG_DELRULE, 0, r.Family, []string{r.Table, r.Chain}, u64(unix.NFTA_RULE_HANDLE, r.Handle))
 }
 
 // AddSet creates a set. An existing set must have the same key, data and flags.
@@ -190,9 +192,9 @@ func (b *Batch) AddSet(s Set) {
 		timeout = u64(unix.NFTA_SET_TIMEOUT, s.DefaultTimeoutMS)
 	}
 
-	b.add(unix.NFT_MSG_NEWSET, unix.NLM_F_CREATE, s.Family, []string{s.Table, s.Name}, u32(unix.NFTA_SET_FLAGS, s.Flags),
+	b.addMessage(unix.NFT_MSG_NEWSET, unix.NLM_F_CREATE, s.Family, []string{s.Table, s.Name}, u32(unix.NFTA_SET_FLAGS, s.Flags),
 		u32(unix.NFTA_SET_KEY_TYPE, s.KeyType), u32(unix.NFTA_SET_KEY_LEN, s.KeyLen), data, desc,
-		u32(unix.NFTA_SET_ID, b.n+1), timeout, attr(unix.NFTA_SET_USERDATA, byteOrders(s)))
+		u32(unix.NFTA_SET_ID, b.count+1), timeout, attr(unix.NFTA_SET_USERDATA, byteOrders(s)))
 }
 
 // byteOrders tells nft the byte order of keys and data. Without it, nft prints numbers with swapped bytes.
@@ -210,7 +212,7 @@ func byteOrders(s Set) []byte {
 // FlushSet deletes all elements of a set. To add a catch-all element in the same batch, delete the old one first:
 // otherwise Linux before 6.5, 6.1.47 and 5.15.128 silently ends up with neither.
 func (b *Batch) FlushSet(f Family, table, set string) {
-	b.add(unix.NFT_MSG_DELSETELEM, 0, f, []string{table, set})
+	b.addMessage(unix.NFT_MSG_DELSETELEM, 0, f, []string{table, set})
 }
 
 // AddElements adds elements to a set. An identical element may already exist. An element with the same key but other
@@ -226,41 +228,41 @@ func (b *Batch) DeleteElements(f Family, table, set string, es ...Element) {
 
 // AddElementsSeq is like AddElements. It needs each element only until the next one.
 func (b *Batch) AddElementsSeq(f Family, table, set string, es iter.Seq[Element]) {
-	b.elements(unix.NFT_MSG_NEWSETELEM, unix.NLM_F_CREATE, f, table, set, es)
+	b.addElementMessages(unix.NFT_MSG_NEWSETELEM, unix.NLM_F_CREATE, f, table, set, es)
 }
 
 // DeleteElementsSeq is like DeleteElements. It needs each element only until the next one.
 func (b *Batch) DeleteElementsSeq(f Family, table, set string, es iter.Seq[Element]) {
-	b.elements(unix.NFT_MSG_DELSETELEM, 0, f, table, set, es)
+	b.addElementMessages(unix.NFT_MSG_DELSETELEM, 0, f, table, set, es)
 }
 
-func (b *Batch) elements(op, flags uint16, f Family, table, set string, es iter.Seq[Element]) {
+func (b *Batch) addElementMessages(op, flags uint16, f Family, table, set string, es iter.Seq[Element]) {
 	list := 0 // where the list in the current message starts; 0: a new message is needed
 	for e := range es {
 		switch {
 		case len(e.Key) == 0 && !e.CatchAll:
-			b.fail("element without a key")
+			b.failf("element without a key")
 		case len(e.Comment) > MaxCommentLen:
-			b.fail("element comment of %d bytes, %d are allowed", len(e.Comment), MaxCommentLen)
+			b.failf("element comment of %d bytes, %d are allowed", len(e.Comment), MaxCommentLen)
 		}
 
 		if list == 0 {
-			b.add(op, flags, f, []string{table, set})
-			list = b.b.open(unix.NFTA_SET_ELEM_LIST_ELEMENTS)
+			b.addMessage(op, flags, f, []string{table, set})
+			list = b.buf.beginNested(unix.NFTA_SET_ELEM_LIST_ELEMENTS)
 		}
 
-		b.b.element(&e, op == unix.NFT_MSG_NEWSETELEM)
-		b.b.close(list)
-		b.end()
-		if len(b.b)-list > maxElements {
+		b.buf.appendElement(&e, op == unix.NFT_MSG_NEWSETELEM)
+		b.buf.endNested(list)
+		b.finishMessage()
+		if len(b.buf)-list > maxElementListSize {
 			list = 0
 		}
 	}
 }
 
-// element appends an element. Only its key is needed to delete it.
-func (a *attrs) element(e *Element, whole bool) {
-	x := a.open(unix.NFTA_LIST_ELEM)
+// appendElement appends an element. Only its key is needed to delete it.
+func (a *attrs) appendElement(e *Element, withData bool) {
+	x := a.beginNested(unix.NFTA_LIST_ELEM)
 	switch {
 	case e.CatchAll:
 		a.add(u32(unix.NFTA_SET_ELEM_FLAGS, elemCatchAll))
@@ -269,22 +271,22 @@ func (a *attrs) element(e *Element, whole bool) {
 	}
 
 	if !e.CatchAll {
-		a.data(unix.NFTA_SET_ELEM_KEY, e.Key)
+		a.appendData(unix.NFTA_SET_ELEM_KEY, e.Key)
 	}
 	if e.KeyEnd != nil {
-		a.data(setElemKeyEnd, e.KeyEnd)
+		a.appendData(setElemKeyEnd, e.KeyEnd)
 	}
-	if whole {
-		a.elementData(e)
+	if withData {
+		a.appendElementData(e)
 	}
-	a.close(x)
+	a.endNested(x)
 }
 
-func (a *attrs) elementData(e *Element) {
+func (a *attrs) appendElementData(e *Element) {
 	if e.Verdict != nil {
-		a.add(verdict(unix.NFTA_SET_ELEM_DATA, *e.Verdict))
+		a.add(verdictAttr(unix.NFTA_SET_ELEM_DATA, *e.Verdict))
 	} else if len(e.Data) > 0 {
-		a.data(unix.NFTA_SET_ELEM_DATA, e.Data)
+		a.appendData(unix.NFTA_SET_ELEM_DATA, e.Data)
 	}
 
 	if e.TimeoutMS > 0 {
@@ -294,20 +296,20 @@ func (a *attrs) elementData(e *Element) {
 	if e.HasCounter {
 		// The counter belongs to the element, not to the set. Until Linux 6.10, the kernel allocates counters that it
 		// copies from a set without waiting for memory, and fails if many are needed at once.
-		a.add(nested(unix.NFTA_SET_ELEM_EXPR, str(unix.NFTA_EXPR_NAME, "counter")))
+		a.add(nested(unix.NFTA_SET_ELEM_EXPR, stringAttr(unix.NFTA_EXPR_NAME, "counter")))
 	}
-	a.add(comment(unix.NFTA_SET_ELEM_USERDATA, e.Comment))
+	a.add(commentAttr(unix.NFTA_SET_ELEM_USERDATA, e.Comment))
 }
 
-// complete returns the bytes to send. They include a request to acknowledge the last message, and the end of the batch.
+// wireBytes returns the bytes to send. They include a request to acknowledge the last message, and the end of the batch.
 // The batch itself stays open, so it can be sent again, or grow.
-func (b *Batch) complete() []byte {
-	flags := binary.NativeEndian.Uint16(b.b[b.last+6:])
-	binary.NativeEndian.PutUint16(b.b[b.last+6:], flags|unix.NLM_F_ACK)
-	size := len(b.b)
-	b.b.add(message(unix.NFNL_MSG_BATCH_END, 0, uint32(b.n), 0, nil))
-	out := b.b
-	b.b = b.b[:size]
+func (b *Batch) wireBytes() []byte {
+	flags := binary.NativeEndian.Uint16(b.buf[b.lastOffset+6:])
+	binary.NativeEndian.PutUint16(b.buf[b.lastOffset+6:], flags|unix.NLM_F_ACK)
+	size := len(b.buf)
+	b.buf.add(message(unix.NFNL_MSG_BATCH_END, 0, uint32(b.count), 0, nil))
+	out := b.buf
+	b.buf = b.buf[:size]
 	return out
 }
 

@@ -16,8 +16,8 @@ import (
 
 // The send buffer must hold a complete batch, even one that replaces a table with 250,000 endpoints.
 const (
-	sendBuffer    = 64 << 20
-	receiveBuffer = 4 << 20
+	sendBufferSize    = 64 << 20
+	receiveBufferSize = 4 << 20
 )
 
 // Conn is a netlink socket in one network namespace. It is safe for concurrent use; calls are executed one at a time.
@@ -30,7 +30,7 @@ type Conn struct {
 
 // Open opens a socket in the namespace. This needs CAP_NET_ADMIN there.
 func Open(ns netns.NS) (*Conn, error) {
-	c := &Conn{buf: make([]byte, partBuffer)}
+	c := &Conn{buf: make([]byte, dumpBufferSize)}
 	if err := ns.Do(c.open); err != nil {
 		return nil, fmt.Errorf("open netlink socket for nf_tables in namespace %s: %w", ns, err)
 	}
@@ -43,8 +43,8 @@ func (c *Conn) open() error {
 		return os.NewSyscallError("socket", err)
 	}
 
-	if err := cmp.Or(setBuffer(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, sendBuffer),
-		setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBuffer),
+	if err := cmp.Or(setBuffer(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, sendBufferSize),
+		setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBufferSize),
 		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_EXT_ACK, 1),
 		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_CAP_ACK, 1)); err != nil {
 		unix.Close(fd)
@@ -81,10 +81,10 @@ func (c *Conn) Close() error {
 	return os.NewSyscallError("close", unix.Close(fd))
 }
 
-// partBuffer holds one part of a dump. The kernel sends parts of up to 32 KiB if the reader's buffer is large enough
+// dumpBufferSize holds one part of a dump. The kernel sends parts of up to 32 KiB if the reader's buffer is large enough
 // (netlink_dump). For each part, it walks a hash set from the start, so half this size would double the time; a larger
 // buffer saves nothing.
-const partBuffer = 64 << 10
+const dumpBufferSize = 64 << 10
 
 // request sends a request and calls each for every part of the response. Unless the request is a dump, the response has
 // only one part. If a set or table does not exist, the error is ENOENT.
@@ -98,7 +98,7 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 		return err
 	}
 
-	var spoilt error
+	var interrupted error
 	for {
 		n, _, err := unix.Recvfrom(c.fd, c.buf, unix.MSG_TRUNC)
 		switch {
@@ -115,14 +115,14 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 				continue
 			}
 			if m.Flags&unix.NLM_F_DUMP_INTR != 0 {
-				spoilt = ErrDumpInterrupted
+				interrupted = ErrDumpInterrupted
 			}
 
 			switch {
 			case m.errno != 0:
 				return m.errno
 			case m.last:
-				return spoilt
+				return interrupted
 			}
 
 			each(m.Body)
@@ -133,8 +133,8 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 	}
 }
 
-// repeat calls f again if a signal or a change of the list that f reads has interrupted it.
-func repeat(f func() error) (err error) {
+// retryInterrupted calls f again if a signal or a change of the list that f reads has interrupted it.
+func retryInterrupted(f func() error) (err error) {
 	const attempts = 10
 	for range attempts {
 		if err = f(); !errors.Is(err, unix.EINTR) && !errors.Is(err, ErrDumpInterrupted) {
@@ -148,18 +148,18 @@ func repeat(f func() error) (err error) {
 // applied. If the error is ErrUnknownOutcome, the batch may have been applied. An empty batch does nothing. Commit does
 // not change the batch, so it may be sent again.
 func (c *Conn) Commit(b *Batch) error {
-	if b.err != nil || b.n == 0 {
+	if b.err != nil || b.count == 0 {
 		return b.err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return repeat(func() error { return c.commit(b) })
+	return retryInterrupted(func() error { return c.commit(b) })
 }
 
 // commit sends the batch and reads the responses. The kernel processes a batch during the send call, so all responses
 // are already there and no read has to wait.
 func (c *Conn) commit(b *Batch) error {
-	out := b.complete()
+	out := b.wireBytes()
 	switch err := unix.Sendto(c.fd, out, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); {
 	case errors.Is(err, unix.EMSGSIZE): // a refusal, so that the caller tries smaller batches
 		return &Error{
@@ -192,7 +192,7 @@ func (c *Conn) commit(b *Batch) error {
 				outcome = refusal
 			case m.errno != 0:
 				refusal.OtherFailures++
-			case refusal == nil && m.last && int(m.seq) == b.n:
+			case refusal == nil && m.last && int(m.seq) == b.count:
 				outcome = nil
 			}
 		}

@@ -25,10 +25,10 @@ type Flow struct {
 
 // Constants of linux/netfilter/nfnetlink_conntrack.h that are missing in golang.org/x/sys.
 const (
-	conntrack = unix.NFNL_SUBSYS_CTNETLINK << 8
-	ctNew     = 0
-	ctGet     = 1
-	ctDelete  = 2
+	conntrackSubsystem = unix.NFNL_SUBSYS_CTNETLINK << 8
+	ctNew              = 0
+	ctGet              = 1
+	ctDelete           = 2
 
 	ctaTupleOrig  = 1
 	ctaTupleReply = 2
@@ -72,18 +72,18 @@ const (
 // the matching ones. Before Linux 5.8 it returned all, so they are filtered here too. Flows that begin or end during
 // the call may be missed.
 func (c *Conn) Flows(f Family, protocol uint8, yield func(Flow)) error {
-	return c.flows(f, protocol, 0, nil, yield)
+	return c.dumpFlows(f, protocol, 0, nil, yield)
 }
 
 // FlowsToPort is Flows for the flows of TCP or UDP whose first packet went to a port.
 func (c *Conn) FlowsToPort(f Family, protocol uint8, port uint16, yield func(Flow)) error {
-	return c.flows(f, protocol, ctFilterDstPort, portOf(ctaProtoDstPort, netip.AddrPortFrom(netip.Addr{}, port)), yield)
+	return c.dumpFlows(f, protocol, ctFilterDstPort, portAttr(ctaProtoDstPort, netip.AddrPortFrom(netip.Addr{}, port)), yield)
 }
 
-func (c *Conn) flows(f Family, protocol uint8, filter uint32, ports attrs, yield func(Flow)) error {
+func (c *Conn) dumpFlows(f Family, protocol uint8, filter uint32, ports attrs, yield func(Flow)) error {
 	req := slices.Concat(nested(ctaTupleOrig, nested(ctaTupleProto, u8(ctaProtoNum, protocol), ports)),
 		nested(ctaFilter, attr(ctaFilterOrig, NativeU32(ctFilterProtoNum|filter)), attr(ctaFilterReply, NativeU32(0))))
-	err := c.request(conntrack|ctGet, unix.NLM_F_DUMP, f, req, func(b []byte) {
+	err := c.request(conntrackSubsystem|ctGet, unix.NLM_F_DUMP, f, req, func(b []byte) {
 		if flow := decodeFlow(f, b); flow.Protocol == protocol && Attr(b, ctaZone) == nil {
 			yield(flow)
 		}
@@ -94,21 +94,21 @@ func (c *Conn) flows(f Family, protocol uint8, filter uint32, ports attrs, yield
 // FlowOfReply returns the flow whose replies go from one address and port to another.
 func (c *Conn) FlowOfReply(protocol uint8, from, to netip.AddrPort) (flow Flow, err error) {
 	f := FamilyOf(from.Addr())
-	req := tuple(ctaTupleReply, f, protocol, from, to, portsOf(from, to))
-	err = c.request(conntrack|ctGet, 0, f, req, func(b []byte) { flow = decodeFlow(f, b) })
+	req := tupleAttr(ctaTupleReply, f, protocol, from, to, portAttrs(from, to))
+	err = c.request(conntrackSubsystem|ctGet, 0, f, req, func(b []byte) { flow = decodeFlow(f, b) })
 	return flow, wrap(err, "look up flow from %s to %s", to, from)
 }
 
-func portOf(typ uint16, a netip.AddrPort) attrs {
+func portAttr(typ uint16, a netip.AddrPort) attrs {
 	return attr(typ, binary.BigEndian.AppendUint16(nil, a.Port()))
 }
 
-func portsOf(from, to netip.AddrPort) attrs {
-	return slices.Concat(portOf(ctaProtoSrcPort, from), portOf(ctaProtoDstPort, to))
+func portAttrs(from, to netip.AddrPort) attrs {
+	return slices.Concat(portAttr(ctaProtoSrcPort, from), portAttr(ctaProtoDstPort, to))
 }
 
-// tuple encodes one direction of a flow.
-func tuple(typ uint16, f Family, protocol uint8, from, to netip.AddrPort, ports attrs) attrs {
+// tupleAttr encodes one direction of a flow.
+func tupleAttr(typ uint16, f Family, protocol uint8, from, to netip.AddrPort, ports attrs) attrs {
 	src, dst := uint16(ctaIPv4Src), uint16(ctaIPv4Dst)
 	if f == IPv6 {
 		src, dst = ctaIPv6Src, ctaIPv6Dst
@@ -120,9 +120,9 @@ func tuple(typ uint16, f Family, protocol uint8, from, to netip.AddrPort, ports 
 // DeleteFlow deletes a flow from connection tracking, so that its next packet counts as a new connection. It is not an
 // error if the flow has already ended.
 func (c *Conn) DeleteFlow(flow Flow) error {
-	ports := portsOf(flow.Src, flow.Dst)
+	ports := portAttrs(flow.Src, flow.Dst)
 	ping := func(id uint16, echoRequest uint8) attrs {
-		return slices.Concat(portOf(id, flow.Src), u8(id+1, echoRequest), u8(id+2, 0))
+		return slices.Concat(portAttr(id, flow.Src), u8(id+1, echoRequest), u8(id+2, 0))
 	}
 	switch flow.Protocol {
 	case unix.IPPROTO_ICMP:
@@ -130,8 +130,8 @@ func (c *Conn) DeleteFlow(flow Flow) error {
 	case unix.IPPROTO_ICMPV6:
 		ports = ping(ctaProtoICMP6ID, 128)
 	}
-	req := slices.Concat(tuple(ctaTupleOrig, flow.Family, flow.Protocol, flow.Src, flow.Dst, ports), u32(ctaID, flow.ID))
-	err := c.request(conntrack|ctDelete, unix.NLM_F_ACK, flow.Family, req, func([]byte) {})
+	req := slices.Concat(tupleAttr(ctaTupleOrig, flow.Family, flow.Protocol, flow.Src, flow.Dst, ports), u32(ctaID, flow.ID))
+	err := c.request(conntrackSubsystem|ctDelete, unix.NLM_F_ACK, flow.Family, req, func([]byte) {})
 	return wrap(ignoreMissing(err), "delete flow from %s to %s", flow.Src, flow.Dst)
 }
 

@@ -13,7 +13,7 @@ func DecodeTable(f Family, b []byte) Table {
 	return Table{
 		Family:  f,
 		Name:    DecodeString(Attr(b, unix.NFTA_TABLE_NAME)),
-		Comment: getComment(Attr(b, tableUserdata)),
+		Comment: decodeComment(Attr(b, tableUserdata)),
 		Dormant: DecodeU32(Attr(b, unix.NFTA_TABLE_FLAGS))&unix.NFT_TABLE_F_DORMANT != 0,
 	}
 }
@@ -51,7 +51,7 @@ func DecodeRule(f Family, b []byte) Rule {
 		case unix.NFTA_RULE_HANDLE:
 			r.Handle = DecodeU64(v)
 		case unix.NFTA_RULE_USERDATA:
-			r.Comment = getComment(v)
+			r.Comment = decodeComment(v)
 		case unix.NFTA_RULE_EXPRESSIONS:
 			for _, x := range Attrs(v) {
 				data := Attr(x, unix.NFTA_EXPR_DATA)
@@ -124,7 +124,7 @@ func decodeElement(b []byte) (e Element) {
 		case unix.NFTA_SET_ELEM_EXPIRATION:
 			e.ExpiresMS = DecodeU64(v)
 		case unix.NFTA_SET_ELEM_USERDATA:
-			e.Comment = getComment(v)
+			e.Comment = decodeComment(v)
 		case unix.NFTA_SET_ELEM_EXPR:
 			e.HasCounter = DecodeString(Attr(v, unix.NFTA_EXPR_NAME)) == "counter"
 			e.Packets = DecodeU64(Attr(Attr(v, unix.NFTA_EXPR_DATA), unix.NFTA_COUNTER_PACKETS))

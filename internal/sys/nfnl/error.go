@@ -56,7 +56,7 @@ func newError(m Message, b *Batch) *Error {
 	i := 0
 	for failed := range b.Messages() {
 		if i == e.Index {
-			e.Message = describe(failed)
+			e.Message = describeMessage(failed)
 		}
 		i++
 	}
@@ -66,7 +66,7 @@ func newError(m Message, b *Batch) *Error {
 	return e
 }
 
-var operations = map[uint16]string{
+var operationNames = map[uint16]string{
 	unix.NFT_MSG_NEWTABLE:   "add table",
 	unix.NFT_MSG_DELTABLE:   "delete table",
 	unix.NFT_MSG_NEWCHAIN:   "add chain",
@@ -78,8 +78,8 @@ var operations = map[uint16]string{
 	unix.NFT_MSG_DELSETELEM: "delete elements of",
 }
 
-func describe(m Message) string {
-	s := fmt.Sprintf("%s %s", operations[m.Op], m.Family)
+func describeMessage(m Message) string {
+	s := fmt.Sprintf("%s %s", operationNames[m.Op], m.Family)
 	for i := range 2 {
 		if name := Attr(m.Body, nameAttr(m.Op, i)); name != nil {
 			s += " " + DecodeString(name)

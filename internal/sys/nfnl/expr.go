@@ -25,7 +25,7 @@ func R(i int) Reg { return Reg(unix.NFT_REG32_00 + i) }
 
 const verdictReg Reg = unix.NFT_REG_VERDICT
 
-func expr(name string, attributes ...attrs) Expr { return Expr{name, slices.Concat(attributes...)} }
+func newExpr(name string, attributes ...attrs) Expr { return Expr{name, slices.Concat(attributes...)} }
 
 // PayloadBase is the header at which a payload offset starts.
 type PayloadBase uint32
@@ -38,7 +38,7 @@ const (
 
 // Payload loads bytes from the packet.
 func Payload(base PayloadBase, offset, length uint32, dst Reg) Expr {
-	return expr("payload", u32(unix.NFTA_PAYLOAD_DREG, dst), u32(unix.NFTA_PAYLOAD_BASE, base),
+	return newExpr("payload", u32(unix.NFTA_PAYLOAD_DREG, dst), u32(unix.NFTA_PAYLOAD_BASE, base),
 		u32(unix.NFTA_PAYLOAD_OFFSET, offset), u32(unix.NFTA_PAYLOAD_LEN, length))
 }
 
@@ -72,12 +72,12 @@ const (
 
 // Meta loads metadata of the packet.
 func Meta(key MetaKey, dst Reg) Expr {
-	return expr("meta", u32(unix.NFTA_META_DREG, dst), u32(unix.NFTA_META_KEY, key))
+	return newExpr("meta", u32(unix.NFTA_META_DREG, dst), u32(unix.NFTA_META_KEY, key))
 }
 
 // SetMeta changes metadata of the packet.
 func SetMeta(key MetaKey, src Reg) Expr {
-	return expr("meta", u32(unix.NFTA_META_SREG, src), u32(unix.NFTA_META_KEY, key))
+	return newExpr("meta", u32(unix.NFTA_META_SREG, src), u32(unix.NFTA_META_KEY, key))
 }
 
 // InterfaceName encodes a complete interface name for a comparison with Meta's value.
@@ -107,13 +107,13 @@ const (
 
 // Cmp ends the rule unless the comparison is true.
 func Cmp(op CmpOp, src Reg, value []byte) Expr {
-	return expr("cmp", u32(unix.NFTA_CMP_SREG, src), u32(unix.NFTA_CMP_OP, op), data(unix.NFTA_CMP_DATA, value))
+	return newExpr("cmp", u32(unix.NFTA_CMP_SREG, src), u32(unix.NFTA_CMP_OP, op), dataAttr(unix.NFTA_CMP_DATA, value))
 }
 
 // Bitwise computes dst = src & mask ^ xor. All operands have the same length.
 func Bitwise(src, dst Reg, mask, xor []byte) Expr {
-	return expr("bitwise", u32(unix.NFTA_BITWISE_SREG, src), u32(unix.NFTA_BITWISE_DREG, dst),
-		u32(unix.NFTA_BITWISE_LEN, len(mask)), data(unix.NFTA_BITWISE_MASK, mask), data(unix.NFTA_BITWISE_XOR, xor))
+	return newExpr("bitwise", u32(unix.NFTA_BITWISE_SREG, src), u32(unix.NFTA_BITWISE_DREG, dst),
+		u32(unix.NFTA_BITWISE_LEN, len(mask)), dataAttr(unix.NFTA_BITWISE_MASK, mask), dataAttr(unix.NFTA_BITWISE_XOR, xor))
 }
 
 // MatchBits ends the rule unless the word that load puts into R(0) has one of the bits, or with Equal none of them.
@@ -123,18 +123,18 @@ func MatchBits(load Expr, bits uint32, op CmpOp) []Expr {
 
 // Immediate loads a constant.
 func Immediate(dst Reg, value []byte) Expr {
-	return expr("immediate", u32(unix.NFTA_IMMEDIATE_DREG, dst), data(unix.NFTA_IMMEDIATE_DATA, value))
+	return newExpr("immediate", u32(unix.NFTA_IMMEDIATE_DREG, dst), dataAttr(unix.NFTA_IMMEDIATE_DATA, value))
 }
 
 // ImmediateVerdict ends the rule with a verdict.
 func ImmediateVerdict(v Verdict) Expr {
-	return expr("immediate", u32(unix.NFTA_IMMEDIATE_DREG, verdictReg), verdict(unix.NFTA_IMMEDIATE_DATA, v))
+	return newExpr("immediate", u32(unix.NFTA_IMMEDIATE_DREG, verdictReg), verdictAttr(unix.NFTA_IMMEDIATE_DATA, v))
 }
 
-func verdict(typ uint16, v Verdict) attrs {
+func verdictAttr(typ uint16, v Verdict) attrs {
 	var chain attrs
 	if v.Chain != "" {
-		chain = str(unix.NFTA_VERDICT_CHAIN, v.Chain)
+		chain = stringAttr(unix.NFTA_VERDICT_CHAIN, v.Chain)
 	}
 	return nested(typ, nested(unix.NFTA_DATA_VERDICT, u32(unix.NFTA_VERDICT_CODE, v.Code), chain))
 }
@@ -142,25 +142,25 @@ func verdict(typ uint16, v Verdict) attrs {
 // ReversePathCheck loads 1 if the route to the packet's source address uses the interface at which the packet arrived,
 // otherwise 0. Packets of duplicate address detection have no source address yet, and count as routed.
 func ReversePathCheck(dst Reg) Expr {
-	return expr("fib", u32(unix.NFTA_FIB_DREG, dst), u32(unix.NFTA_FIB_RESULT, unix.NFT_FIB_RESULT_OIF),
+	return newExpr("fib", u32(unix.NFTA_FIB_DREG, dst), u32(unix.NFTA_FIB_RESULT, unix.NFT_FIB_RESULT_OIF),
 		u32(unix.NFTA_FIB_FLAGS, unix.NFTA_FIB_F_SADDR|unix.NFTA_FIB_F_IIF|unix.NFTA_FIB_F_PRESENT))
 }
 
 // DestinationType loads the route type of the packet's destination address, such as unix.RTN_LOCAL for the namespace's
 // own addresses.
 func DestinationType(dst Reg) Expr {
-	return expr("fib", u32(unix.NFTA_FIB_DREG, dst), u32(unix.NFTA_FIB_RESULT, unix.NFT_FIB_RESULT_ADDRTYPE),
+	return newExpr("fib", u32(unix.NFTA_FIB_DREG, dst), u32(unix.NFTA_FIB_RESULT, unix.NFT_FIB_RESULT_ADDRTYPE),
 		u32(unix.NFTA_FIB_FLAGS, unix.NFTA_FIB_F_DADDR))
 }
 
 // Lookup ends the rule unless the set contains the key, which starts at register key. A map needs LookupMap.
 func Lookup(set string, key Reg) Expr {
-	return expr("lookup", str(unix.NFTA_LOOKUP_SET, set), u32(unix.NFTA_LOOKUP_SREG, key))
+	return newExpr("lookup", stringAttr(unix.NFTA_LOOKUP_SET, set), u32(unix.NFTA_LOOKUP_SREG, key))
 }
 
 // LookupMap is like Lookup, but also loads the data of the element.
 func LookupMap(set string, key, dst Reg) Expr {
-	return expr("lookup", str(unix.NFTA_LOOKUP_SET, set), u32(unix.NFTA_LOOKUP_SREG, key), u32(unix.NFTA_LOOKUP_DREG, dst))
+	return newExpr("lookup", stringAttr(unix.NFTA_LOOKUP_SET, set), u32(unix.NFTA_LOOKUP_SREG, key), u32(unix.NFTA_LOOKUP_DREG, dst))
 }
 
 // LookupVerdict applies the verdict that a verdict map contains for the key.
@@ -168,21 +168,21 @@ func LookupVerdict(set string, key Reg) Expr { return LookupMap(set, key, verdic
 
 // Random loads a random number from 0 to n-1, in the machine's byte order.
 func Random(n uint32, dst Reg) Expr {
-	return expr("numgen", u32(unix.NFTA_NG_DREG, dst), u32(unix.NFTA_NG_MODULUS, n),
+	return newExpr("numgen", u32(unix.NFTA_NG_DREG, dst), u32(unix.NFTA_NG_MODULUS, n),
 		u32(unix.NFTA_NG_TYPE, unix.NFT_NG_RANDOM), u32(unix.NFTA_NG_OFFSET, 0))
 }
 
 // Hash replaces some bytes, from a register on, by their hash below n. It is the same on machines of one byte order.
 func Hash(r Reg, length, n uint32) Expr {
 	const seed = 1 // without one, each rule would get its own
-	return expr("hash", u32(unix.NFTA_HASH_SREG, r), u32(unix.NFTA_HASH_DREG, r), u32(unix.NFTA_HASH_LEN, length),
+	return newExpr("hash", u32(unix.NFTA_HASH_SREG, r), u32(unix.NFTA_HASH_DREG, r), u32(unix.NFTA_HASH_LEN, length),
 		u32(unix.NFTA_HASH_MODULUS, n), u32(unix.NFTA_HASH_SEED, seed))
 }
 
 // HashedRandom is Random for kernels without numgen. The hash only scales a random word. With the source port in its
 // place, a client with a fixed port would always get the same number.
 func HashedRandom(n uint32, dst Reg) []Expr {
-	return []Expr{Meta(unix.NFT_META_PRANDOM, dst), expr("hash", u32(unix.NFTA_HASH_SREG, dst),
+	return []Expr{Meta(unix.NFT_META_PRANDOM, dst), newExpr("hash", u32(unix.NFTA_HASH_SREG, dst),
 		u32(unix.NFTA_HASH_DREG, dst), u32(unix.NFTA_HASH_LEN, 4), u32(unix.NFTA_HASH_MODULUS, n))}
 }
 
@@ -202,7 +202,7 @@ func Dynset(set string, op DynsetOp, key, value Reg, timeoutMS uint64) Expr {
 	if timeoutMS > 0 {
 		timeout = u64(unix.NFTA_DYNSET_TIMEOUT, timeoutMS)
 	}
-	return expr("dynset", str(unix.NFTA_DYNSET_SET_NAME, set), u32(unix.NFTA_DYNSET_OP, op),
+	return newExpr("dynset", stringAttr(unix.NFTA_DYNSET_SET_NAME, set), u32(unix.NFTA_DYNSET_OP, op),
 		u32(unix.NFTA_DYNSET_SREG_KEY, key), u32(unix.NFTA_DYNSET_SREG_DATA, value), timeout)
 }
 
@@ -210,8 +210,8 @@ func Dynset(set string, op DynsetOp, key, value Reg, timeoutMS uint64) Expr {
 // set is full.
 func CountInSet(set string, key Reg) Expr {
 	counter := Counter()
-	return expr("dynset", str(unix.NFTA_DYNSET_SET_NAME, set), u32(unix.NFTA_DYNSET_OP, DynsetUpdate),
-		u32(unix.NFTA_DYNSET_SREG_KEY, key), nested(unix.NFTA_DYNSET_EXPR, str(unix.NFTA_EXPR_NAME, counter.Name),
+	return newExpr("dynset", stringAttr(unix.NFTA_DYNSET_SET_NAME, set), u32(unix.NFTA_DYNSET_OP, DynsetUpdate),
+		u32(unix.NFTA_DYNSET_SREG_KEY, key), nested(unix.NFTA_DYNSET_EXPR, stringAttr(unix.NFTA_EXPR_NAME, counter.Name),
 			nested(unix.NFTA_EXPR_DATA, counter.Data)))
 }
 
@@ -235,7 +235,7 @@ const (
 
 // Ct loads a property of the connection.
 func Ct(key CtKey, dst Reg) Expr {
-	return expr("ct", u32(unix.NFTA_CT_DREG, dst), u32(unix.NFTA_CT_KEY, key))
+	return newExpr("ct", u32(unix.NFTA_CT_DREG, dst), u32(unix.NFTA_CT_KEY, key))
 }
 
 // OriginalDestination loads the address to which the first packet of the connection was sent.
@@ -244,7 +244,7 @@ func OriginalDestination(f Family, dst Reg) Expr {
 	if f == IPv6 {
 		key = unix.NFT_CT_DST_IP6
 	}
-	return expr("ct", u32(unix.NFTA_CT_DREG, dst), u32(unix.NFTA_CT_KEY, key), u8(unix.NFTA_CT_DIRECTION, 0))
+	return newExpr("ct", u32(unix.NFTA_CT_DREG, dst), u32(unix.NFTA_CT_KEY, key), u8(unix.NFTA_CT_DIRECTION, 0))
 }
 
 // DNAT changes the connection's destination to the address and port in two registers.
@@ -263,7 +263,7 @@ func SNAT(f Family, addr Reg) Expr {
 }
 
 func nat(typ int, f Family, addr Reg, port attrs) Expr {
-	return expr("nat", u32(unix.NFTA_NAT_TYPE, typ), u32(unix.NFTA_NAT_FAMILY, f),
+	return newExpr("nat", u32(unix.NFTA_NAT_TYPE, typ), u32(unix.NFTA_NAT_FAMILY, f),
 		u32(unix.NFTA_NAT_REG_ADDR_MIN, addr), port)
 }
 
@@ -271,23 +271,23 @@ func nat(typ int, f Family, addr Reg, port attrs) Expr {
 // addresses. The rule's family must be that of the address.
 func Duplicate(to Reg) Expr {
 	const sregAddr = 1 // NFTA_DUP_SREG_ADDR
-	return expr("dup", u32(sregAddr, to))
+	return newExpr("dup", u32(sregAddr, to))
 }
 
 // ForwardTo sends the frame out of the link whose index is in a register. The rule's family must be Netdev.
-func ForwardTo(link Reg) Expr { return expr("fwd", u32(unix.NFTA_FWD_SREG_DEV, link)) }
+func ForwardTo(link Reg) Expr { return newExpr("fwd", u32(unix.NFTA_FWD_SREG_DEV, link)) }
 
 // Masquerade changes the connection's source to the address of the outgoing interface, with a random port.
 func Masquerade() Expr {
-	return expr("masq", u32(unix.NFTA_MASQ_FLAGS, fullyRandom))
+	return newExpr("masq", u32(unix.NFTA_MASQ_FLAGS, fullyRandom))
 }
 
 // NoTrack hides the packet from conntrack, and so from NAT. Its chain needs PriorityRaw.
-func NoTrack() Expr { return expr("notrack") }
+func NoTrack() Expr { return newExpr("notrack") }
 
 // RejectReset answers a TCP packet with a reset.
 func RejectReset() Expr {
-	return expr("reject", u32(unix.NFTA_REJECT_TYPE, unix.NFT_REJECT_TCP_RST))
+	return newExpr("reject", u32(unix.NFTA_REJECT_TYPE, unix.NFT_REJECT_TCP_RST))
 }
 
 // RejectPortUnreachable answers with ICMP port unreachable. TCP over IPv6 ignores this response, so use RejectReset
@@ -297,12 +297,12 @@ func RejectPortUnreachable(f Family) Expr {
 	if f == IPv6 {
 		code = 4
 	}
-	return expr("reject", u32(unix.NFTA_REJECT_TYPE, unix.NFT_REJECT_ICMP_UNREACH), u8(unix.NFTA_REJECT_ICMP_CODE, code))
+	return newExpr("reject", u32(unix.NFTA_REJECT_TYPE, unix.NFT_REJECT_ICMP_UNREACH), u8(unix.NFTA_REJECT_ICMP_CODE, code))
 }
 
 // XTablesMatch ends the rule unless a match of iptables holds. info is the kernel's structure for that match.
 func XTablesMatch(name string, revision uint8, info []byte) Expr {
-	return expr("match", str(unix.NFTA_MATCH_NAME, name), u32(unix.NFTA_MATCH_REV, uint32(revision)),
+	return newExpr("match", stringAttr(unix.NFTA_MATCH_NAME, name), u32(unix.NFTA_MATCH_REV, uint32(revision)),
 		attr(unix.NFTA_MATCH_INFO, info))
 }
 
@@ -320,7 +320,7 @@ func (r Rule) JumpTarget() string {
 
 // Counter counts the packets and bytes that reach it.
 func Counter() Expr {
-	return expr("counter", u64(unix.NFTA_COUNTER_BYTES, 0), u64(unix.NFTA_COUNTER_PACKETS, 0))
+	return newExpr("counter", u64(unix.NFTA_COUNTER_BYTES, 0), u64(unix.NFTA_COUNTER_PACKETS, 0))
 }
 
 // Packets returns what the Counter of a rule had counted when the rule was read.

@@ -39,7 +39,7 @@ func (h Header) SetTTL(src Reg) Expr {
 		checksum = unix.NFT_PAYLOAD_CSUM_NONE
 		offset = 0
 	}
-	return expr("payload", u32(unix.NFTA_PAYLOAD_SREG, src), u32(unix.NFTA_PAYLOAD_BASE, NetworkHeader),
+	return newExpr("payload", u32(unix.NFTA_PAYLOAD_SREG, src), u32(unix.NFTA_PAYLOAD_BASE, NetworkHeader),
 		u32(unix.NFTA_PAYLOAD_OFFSET, h.TTL), u32(unix.NFTA_PAYLOAD_LEN, 1),
 		u32(unix.NFTA_PAYLOAD_CSUM_TYPE, checksum), u32(unix.NFTA_PAYLOAD_CSUM_OFFSET, offset))
 }

@@ -33,7 +33,7 @@ func (c *Conn) Chains(f Family, table string) ([]Chain, error) {
 
 // Chain finds a chain by its name, without listing the others. ok is false if there is none.
 func (c *Conn) Chain(f Family, table, name string) (chain Chain, ok bool, err error) {
-	req := append(names(table, ""), str(unix.NFTA_CHAIN_NAME, name)...)
+	req := append(names(table, ""), stringAttr(unix.NFTA_CHAIN_NAME, name)...)
 	err = c.request(nftables|unix.NFT_MSG_GETCHAIN, 0, f, req, func(b []byte) {
 		chain = DecodeChain(f, b)
 		ok = true
@@ -61,7 +61,7 @@ func (c *Conn) Sets(f Family, table string) ([]Set, error) {
 
 // list requests all objects of a kind.
 func list[T any](c *Conn, op uint16, f Family, req attrs, decode func(Family, []byte) T) (out []T, err error) {
-	err = repeat(func() error {
+	err = retryInterrupted(func() error {
 		out = nil
 		return c.request(nftables|op, unix.NLM_F_DUMP, f, req, func(b []byte) { out = append(out, decode(f, b)) })
 	})
@@ -71,9 +71,9 @@ func list[T any](c *Conn, op uint16, f Family, req attrs, decode func(Family, []
 // names returns the attributes that select a table, and a chain or set in it unless object is empty.
 func names(table, object string) attrs {
 	if object == "" {
-		return str(1, table)
+		return stringAttr(1, table)
 	}
-	return append(str(1, table), str(2, object)...)
+	return append(stringAttr(1, table), stringAttr(2, object)...)
 }
 
 // Generation returns the version of the namespace's ruleset. Every batch that changes something increases it by one,
@@ -100,7 +100,7 @@ func (c *Conn) Count(f Family, table, set string) (n int, ok bool, err error) {
 // the connection.
 func (c *Conn) Element(f Family, table, set string, key []byte) (e Element, ok bool, err error) {
 	req := slices.Concat(names(table, set), nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS,
-		nested(unix.NFTA_LIST_ELEM, data(unix.NFTA_SET_ELEM_KEY, key))))
+		nested(unix.NFTA_LIST_ELEM, dataAttr(unix.NFTA_SET_ELEM_KEY, key))))
 	err = c.request(nftables|unix.NFT_MSG_GETSETELEM, 0, f, req, func(b []byte) {
 		for found := range DecodeElements(bytes.Clone(b)) {
 			e = found
@@ -123,7 +123,7 @@ func ignoreMissing(err error) error {
 // may never succeed; the error is then [ErrDumpInterrupted].
 func (c *Conn) Elements(f Family, table, set string, restart func(), yield func(Element)) error {
 	var seen distinct
-	err := repeat(func() error {
+	err := retryInterrupted(func() error {
 		restart()
 		seen = seen[:0]
 		err := c.request(nftables|unix.NFT_MSG_GETSETELEM, unix.NLM_F_DUMP, f, names(table, set), func(b []byte) {

@@ -32,7 +32,7 @@ func WatchFlows(ctx context.Context, ns netns.NS, began, ended func(Flow), misse
 	stop := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
 
-	buf := make([]byte, partBuffer)
+	buf := make([]byte, dumpBufferSize)
 	for {
 		n, err := f.Read(buf)
 		switch {
@@ -63,7 +63,7 @@ func openWatch() (*os.File, error) {
 		return nil, os.NewSyscallError("socket", err)
 	}
 
-	err = setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBuffer)
+	err = setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBufferSize)
 	if err == nil {
 		err = unix.Bind(fd, &unix.SockaddrNetlink{
 			Family: unix.AF_NETLINK,

@@ -15,8 +15,8 @@ import (
 	godbus "github.com/godbus/dbus/v5"
 )
 
-// patience limits each conversation with systemd.
-const patience = time.Minute
+// callTimeout limits each conversation with systemd.
+const callTimeout = time.Minute
 
 // Available reports whether systemd runs the machine, and whether its units see the same network and files as this
 // process.
@@ -34,10 +34,10 @@ func Available() bool {
 // InLoginSession reports whether this process belongs to a user's login, and not to a service of the system.
 func InLoginSession() bool {
 	cgroups, _ := os.ReadFile("/proc/self/cgroup")
-	return inLogin(string(cgroups))
+	return isUserSlice(string(cgroups))
 }
 
-func inLogin(cgroups string) bool { return strings.Contains(cgroups, ":/user.slice/") }
+func isUserSlice(cgroups string) bool { return strings.Contains(cgroups, ":/user.slice/") }
 
 // StartScope moves processes into a new scope, which ends with the last of them and their children.
 func StartScope(ctx context.Context, name, description string, pids []int) error {
@@ -46,12 +46,12 @@ func StartScope(ctx context.Context, name, description string, pids []int) error
 		ids = append(ids, uint32(pid))
 	}
 	properties := []dbus.Property{dbus.PropDescription(description), dbus.PropPids(ids...),
-		property("TasksMax", uint64(math.MaxUint64))}
-	return connected(ctx, func(ctx context.Context, conn *dbus.Conn) error {
-		if start(ctx, conn, name, append(properties, property("OOMPolicy", "continue"))) == nil {
+		newProperty("TasksMax", uint64(math.MaxUint64))}
+	return withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+		if startTransientUnit(ctx, conn, name, append(properties, newProperty("OOMPolicy", "continue"))) == nil {
 			return nil
 		}
-		return start(ctx, conn, name, properties) // older versions refuse OOMPolicy for a scope, and always continue
+		return startTransientUnit(ctx, conn, name, properties) // older versions refuse OOMPolicy for a scope, and always continue
 	})
 }
 
@@ -67,7 +67,7 @@ type ShutdownUnit struct {
 
 // Start creates the service. No unit of its name may exist.
 func (u ShutdownUnit) Start(ctx context.Context) error {
-	return connected(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+	return withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
 		after := []string{"network.target", "network-online.target", "nss-lookup.target", "remote-fs.target", "dbus.service"}
 		for _, pid := range u.PIDs {
 			// An error means that the process has ended.
@@ -77,17 +77,17 @@ func (u ShutdownUnit) Start(ctx context.Context) error {
 		}
 		script := dbus.PropExecStart([]string{"/bin/sh", "-c", u.Script}, false)
 		script.Name = "ExecStop"
-		return start(ctx, conn, u.Name, []dbus.Property{dbus.PropDescription(u.Description), dbus.PropType("oneshot"),
+		return startTransientUnit(ctx, conn, u.Name, []dbus.Property{dbus.PropDescription(u.Description), dbus.PropType("oneshot"),
 			dbus.PropRemainAfterExit(true), script, dbus.PropAfter(after...), dbus.PropRequiresMountsFor(u.RequiredMounts...),
-			property("TimeoutStopUSec", uint64(u.Timeout.Microseconds())),
-			property("IgnoreOnIsolate", true)}) // a switch to another target, such as `init 3`, is no shutdown
+			newProperty("TimeoutStopUSec", uint64(u.Timeout.Microseconds())),
+			newProperty("IgnoreOnIsolate", true)}) // a switch to another target, such as `init 3`, is no shutdown
 	})
 }
 
 // Stop stops a unit if it is active. It does not wait for a unit that is stopping already, so the unit's own script may
 // call it.
 func Stop(ctx context.Context, name string) error {
-	return connected(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+	return withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
 		state, err := conn.GetUnitPropertyContext(ctx, name, "ActiveState")
 		if err != nil {
 			return fmt.Errorf("read the state of %s: %w", name, err)
@@ -95,7 +95,7 @@ func Stop(ctx context.Context, name string) error {
 		if state.Value.Value() != "active" {
 			return nil
 		}
-		return await(ctx, "stop "+name, func(result chan<- string) (int, error) {
+		return runJob(ctx, "stop "+name, func(result chan<- string) (int, error) {
 			return conn.StopUnitContext(ctx, name, jobMode, result)
 		})
 	})
@@ -104,12 +104,12 @@ func Stop(ctx context.Context, name string) error {
 // StopServiceByPID begins to stop the service whose main process is pid, and reports whether such a service exists.
 // systemd then signals the process, and does not start it again, however it ends.
 func StopServiceByPID(ctx context.Context, pid int) (stopping bool, err error) {
-	err = connected(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+	err = withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
 		name, err := conn.GetUnitNameByPID(ctx, uint32(pid))
 		if err != nil {
 			return nil // the process has ended
 		}
-		stopping, err = stopIf(ctx, conn, name, func(s service) bool { return s.mainPID == pid })
+		stopping, err = stopServiceIf(ctx, conn, name, func(s serviceState) bool { return s.mainPID == pid })
 		return err
 	})
 	return stopping, err
@@ -118,29 +118,29 @@ func StopServiceByPID(ctx context.Context, pid int) (stopping bool, err error) {
 // StopServiceWithArgs begins to stop a service if its program has exactly these arguments, unless this process is that
 // program. That also cancels a restart after a failure.
 func StopServiceWithArgs(ctx context.Context, name string, args ...string) error {
-	return connected(ctx, func(ctx context.Context, conn *dbus.Conn) error {
-		_, err := stopIf(ctx, conn, name, func(s service) bool {
+	return withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+		_, err := stopServiceIf(ctx, conn, name, func(s serviceState) bool {
 			return s.mainPID != os.Getpid() && len(s.argv) > 0 && slices.Equal(s.argv[1:], args)
 		})
 		return err
 	})
 }
 
-// service describes a unit. It is zero for other kinds of unit.
-type service struct {
+// serviceState describes a unit. It is zero for other kinds of unit.
+type serviceState struct {
 	mainPID int
 	argv    []string
 }
 
-// stopIf leaves a service alone that is stopping already, because it may be waiting for the caller, as its ExecStop.
-func stopIf(ctx context.Context, conn *dbus.Conn, name string, matches func(service) bool) (bool, error) {
+// stopServiceIf leaves a service alone that is stopping already, because it may be waiting for the caller, as its ExecStop.
+func stopServiceIf(ctx context.Context, conn *dbus.Conn, name string, matches func(serviceState) bool) (bool, error) {
 	unit, err := conn.GetAllPropertiesContext(ctx, name)
 	if err != nil {
 		return false, fmt.Errorf("read the state of %s: %w", name, err)
 	}
 
 	pid, _ := unit["MainPID"].(uint32)
-	s := service{mainPID: int(pid)}
+	s := serviceState{mainPID: int(pid)}
 	if commands, _ := unit["ExecStart"].([][]any); len(commands) > 0 { // D-Bus decodes a struct as a list of its fields
 		s.argv, _ = commands[0][1].([]string)
 	}
@@ -156,16 +156,16 @@ func stopIf(ctx context.Context, conn *dbus.Conn, name string, matches func(serv
 // jobMode lets a job run at once. Otherwise it could wait for the caller's own unit, which waits for the caller.
 const jobMode = "ignore-dependencies"
 
-// start creates a unit that systemd forgets as soon as it has ended, even after a failure.
-func start(ctx context.Context, conn *dbus.Conn, name string, properties []dbus.Property) error {
-	properties = append(properties, property("CollectMode", "inactive-or-failed"))
-	return await(ctx, "start "+name, func(result chan<- string) (int, error) {
+// startTransientUnit creates a unit that systemd forgets as soon as it has ended, even after a failure.
+func startTransientUnit(ctx context.Context, conn *dbus.Conn, name string, properties []dbus.Property) error {
+	properties = append(properties, newProperty("CollectMode", "inactive-or-failed"))
+	return runJob(ctx, "start "+name, func(result chan<- string) (int, error) {
 		return conn.StartTransientUnitContext(ctx, name, jobMode, properties, result)
 	})
 }
 
-// await queues a job and waits for its result.
-func await(ctx context.Context, action string, queue func(result chan<- string) (int, error)) error {
+// runJob queues a job and waits for its result.
+func runJob(ctx context.Context, action string, queue func(result chan<- string) (int, error)) error {
 	results := make(chan string, 1)
 	if _, err := queue(results); err != nil {
 		return fmt.Errorf("%s: %w", action, err)
@@ -181,8 +181,8 @@ func await(ctx context.Context, action string, queue func(result chan<- string) 
 	}
 }
 
-func connected(ctx context.Context, f func(context.Context, *dbus.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func withConn(ctx context.Context, f func(context.Context, *dbus.Conn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	conn, err := dbus.NewWithContext(ctx)
 	if err != nil {
@@ -192,6 +192,6 @@ func connected(ctx context.Context, f func(context.Context, *dbus.Conn) error) e
 	return f(ctx, conn)
 }
 
-func property[T string | uint64 | bool](name string, value T) dbus.Property {
+func newProperty[T string | uint64 | bool](name string, value T) dbus.Property {
 	return dbus.Property{Name: name, Value: godbus.MakeVariant(value)}
 }

@@ -9,7 +9,7 @@ func TestAServiceOfTheSystemIsNoLogin(t *testing.T) {
 		"2:cpu:/\n1:name=systemd:/user.slice/user-0.slice/session-1.scope\n":          true,
 		"0::/system.slice/minato.service\n":                                           false,
 	} {
-		if inLogin(cgroups) != want {
+		if isUserSlice(cgroups) != want {
 			t.Errorf("%q: want %v", cgroups, want)
 		}
 	}

@@ -22,12 +22,12 @@ type Client struct {
 	Transport http.RoundTripper // authenticates, and speaks HTTP/1.1
 }
 
-// answerTimeout is longer than the server tries to connect.
-const answerTimeout = 30 * time.Second
+// responseTimeout is longer than the server tries to connect.
+const responseTimeout = 30 * time.Second
 
 // Ports lists the ports of a Service.
 func (c Client) Ports(ctx context.Context, t Target) (ports []Port, err error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 
 	res, err := c.post(ctx, t, url.Values{}, http.Header{}, http.StatusOK)
@@ -48,32 +48,32 @@ func (c Client) Ports(ctx context.Context, t Target) (ports []Port, err error) {
 
 // Dial connects to a port of a Service. For TCP it returns a portforward.Stream.
 func (c Client) Dial(ctx context.Context, t Target) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	var conn net.Conn // the body of the response has no deadlines
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { conn = i.Conn }})
 	res, err := c.post(ctx, t, url.Values{"port": {fmt.Sprint(t.Port)}, "protocol": {t.Protocol}},
-		http.Header{"Connection": {"Upgrade"}, "Upgrade": {upgrade}}, http.StatusSwitchingProtocols)
+		http.Header{"Connection": {"Upgrade"}, "Upgrade": {upgradeProtocol}}, http.StatusSwitchingProtocols)
 	if err != nil {
 		return nil, err
 	}
 	if t.Protocol == "udp" {
-		return newDatagrams(stream{conn, res.Body}), nil
+		return newDatagramConn(stream{conn, res.Body}), nil
 	}
 	return stream{conn, res.Body}, nil
 }
 
 func (c Client) post(ctx context.Context, t Target, q url.Values, h http.Header, want int) (*http.Response, error) {
-	at := c.API.JoinPath("api/v1/namespaces", url.PathEscape(t.Namespace), "services", url.PathEscape(t.Service),
+	target := c.API.JoinPath("api/v1/namespaces", url.PathEscape(t.Namespace), "services", url.PathEscape(t.Service),
 		"connect")
 	if t.Node != "" {
 		q.Set("node", t.Node)
 	}
 
-	at.RawQuery = q.Encode()
-	res, err := c.send(ctx, http.MethodPost, at, h)
+	target.RawQuery = q.Encode()
+	res, err := c.send(ctx, http.MethodPost, target, h)
 	if errors.Is(err, io.EOF) || neterr.IsReset(err) { // from a process that is being replaced
-		res, err = c.send(ctx, http.MethodPost, at, h)
+		res, err = c.send(ctx, http.MethodPost, target, h)
 	}
 	if err != nil || res.StatusCode == want {
 		return res, err

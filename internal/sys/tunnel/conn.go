@@ -15,10 +15,10 @@ import (
 // stream is an upgraded connection. It is a portforward.Stream.
 type stream struct {
 	net.Conn
-	rest io.Reader // reads Conn, after the bytes that HTTP has buffered
+	reader io.Reader // reads Conn, after the bytes that HTTP has buffered
 }
 
-func (s stream) Read(p []byte) (int, error) { return s.rest.Read(p) }
+func (s stream) Read(p []byte) (int, error) { return s.reader.Read(p) }
 
 // socket returns the connection below TLS.
 func (s stream) socket() net.Conn {
@@ -48,29 +48,29 @@ func (s stream) SetLinger(seconds int) error {
 	return errors.ErrUnsupported
 }
 
-// lengthBytes is the size of the length before a datagram.
-const lengthBytes = 2
+// lengthPrefixSize is the size of the length before a datagram.
+const lengthPrefixSize = 2
 
-// datagrams carries one datagram for each Read and Write.
-type datagrams struct {
+// datagramConn carries one datagram for each Read and Write.
+type datagramConn struct {
 	stream
 	buffer *bufio.Reader
 }
 
-func newDatagrams(s stream) datagrams {
-	return datagrams{s, bufio.NewReaderSize(s, lengthBytes+portforward.MaxDatagramSize)}
+func newDatagramConn(s stream) datagramConn {
+	return datagramConn{s, bufio.NewReaderSize(s, lengthPrefixSize+portforward.MaxDatagramSize)}
 }
 
 // Read consumes only whole datagrams, so it can be repeated after a timeout.
-func (d datagrams) Read(p []byte) (int, error) {
-	frame, err := d.buffer.Peek(lengthBytes)
+func (d datagramConn) Read(p []byte) (int, error) {
+	frame, err := d.buffer.Peek(lengthPrefixSize)
 	if err == nil {
-		frame, err = d.buffer.Peek(lengthBytes + int(binary.BigEndian.Uint16(frame)))
+		frame, err = d.buffer.Peek(lengthPrefixSize + int(binary.BigEndian.Uint16(frame)))
 	}
 	if err != nil {
 		return 0, err
 	}
-	n := copy(p, frame[lengthBytes:])
+	n := copy(p, frame[lengthPrefixSize:])
 	_, err = d.buffer.Discard(len(frame))
 	return n, err
 }
@@ -78,7 +78,7 @@ func (d datagrams) Read(p []byte) (int, error) {
 // writeTimeout ends a connection whose peer does not read, because the other clients of a UDP port wait meanwhile.
 const writeTimeout = 5 * time.Second
 
-func (d datagrams) Write(p []byte) (int, error) {
+func (d datagramConn) Write(p []byte) (int, error) {
 	_ = d.SetWriteDeadline(time.Now().Add(writeTimeout))
 	if _, err := d.stream.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(p))), p...)); err != nil {
 		d.Close() // a part of the datagram may be sent

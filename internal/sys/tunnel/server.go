@@ -24,20 +24,20 @@ type ServiceDialer interface {
 
 // The limits of open connections. They leave the API room for its other clients, and no namespace can use them up.
 const (
-	mostConnections = 1024
-	mostOfNamespace = 256
+	maxConnections             = 1024
+	maxConnectionsPerNamespace = 256
 )
 
-// lastRequests lets short connections finish when the API ends.
-const lastRequests = 3 * time.Second
+// shutdownGracePeriod lets short connections finish when the API ends.
+const shutdownGracePeriod = 3 * time.Second
 
 // Errors of Serve.
 var (
 	ErrBadRequest = errors.New("a connection needs a port, the protocol tcp or udp, and HTTP/1.1 with Upgrade: " +
-		upgrade)
+		upgradeProtocol)
 	ErrTooManyConnections = fmt.Errorf(
 		"too many connections through the API: a namespace may have %d, and the cluster %d; "+
-			"close some", mostOfNamespace, mostConnections)
+			"close some", maxConnectionsPerNamespace, maxConnections)
 )
 
 // Server answers the requests that the API has authorized.
@@ -66,13 +66,13 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 	port, err := strconv.ParseUint(q.Get("port"), 10, 16)
 	t.Port = uint16(port)
 	if err != nil || (t.Protocol != "tcp" && t.Protocol != "udp") ||
-		r.Header.Get("Upgrade") != upgrade {
+		r.Header.Get("Upgrade") != upgradeProtocol {
 		return ErrBadRequest
 	}
-	if !s.count(namespace, 1) {
+	if !s.adjustCount(namespace, 1) {
 		return ErrTooManyConnections
 	}
-	defer s.count(namespace, -1)
+	defer s.adjustCount(namespace, -1)
 
 	backend, err := s.Services.Dial(r.Context(), t)
 	if err != nil {
@@ -86,26 +86,26 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 	}
 
 	// If the client has gone, the copying notices it.
-	fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", upgrade)
+	fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", upgradeProtocol)
 	open, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(lastRequests, end) })()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(shutdownGracePeriod, end) })()
 
 	client := (stream{conn, buffered})
 	if t.Protocol == "tcp" {
 		portforward.Pipe(open, client, backend.(portforward.Stream), portforward.UntrustedHalfCloseTimeout)
 	} else {
-		portforward.PipeDatagrams(open, newDatagrams(client), backend)
+		portforward.PipeDatagrams(open, newDatagramConn(client), backend)
 	}
 	return nil
 }
 
-// count changes the number of a namespace's connections, unless that would exceed a limit.
-func (s *Server) count(namespace string, change int) bool {
+// adjustCount changes the number of a namespace's connections, unless that would exceed a limit.
+func (s *Server) adjustCount(namespace string, change int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.open+change > mostConnections || s.byNamespace[namespace]+change > mostOfNamespace {
+	if s.open+change > maxConnections || s.byNamespace[namespace]+change > maxConnectionsPerNamespace {
 		return false
 	}
 	if s.byNamespace == nil {
@@ -121,4 +121,4 @@ func (s *Server) count(namespace string, change int) bool {
 }
 
 // MaxUDPClients is how many clients of one UDP port a command should serve, to leave room for others in the namespace.
-const MaxUDPClients = mostOfNamespace / 8
+const MaxUDPClients = maxConnectionsPerNamespace / 8

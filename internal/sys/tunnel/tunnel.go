@@ -14,8 +14,8 @@ import (
 // Subresource is the name in RBAC and in discovery.
 const Subresource = "services/connect"
 
-// upgrade is the name of the protocol in the header Upgrade.
-const upgrade = "minato.io/connect"
+// upgradeProtocol is the name of the protocol in the header Upgrade.
+const upgradeProtocol = "minato.io/connect"
 
 // Target is what a client asks for.
 type Target struct {

@@ -150,7 +150,7 @@ func TestDatagramsKeepTheirBoundsAlsoAfterATimeout(t *testing.T) {
 
 func TestANamespaceCannotUseUpTheConnections(t *testing.T) {
 	c := connectTo(t, tcpBackend(t, func(c *net.TCPConn) { _, _ = io.ReadAll(c) }))
-	for range mostOfNamespace {
+	for range maxConnectionsPerNamespace {
 		dial(t, c, web("a", "tcp"))
 	}
 	if _, err := c.Dial(t.Context(), web("a", "tcp")); err == nil || err.Error() != ErrTooManyConnections.Error() {
@@ -163,18 +163,18 @@ func TestTheClusterHasALimitAndAnEndMakesRoom(t *testing.T) {
 	s := &Server{Services: backend{&net.UnixAddr{Name: "no address"}}}
 	serve := func() error {
 		r := httptest.NewRequest(http.MethodPost, "/?port=80&protocol=tcp", nil)
-		r.Header.Set("Upgrade", upgrade)
+		r.Header.Set("Upgrade", upgradeProtocol)
 		return s.Serve(t.Context(), httptest.NewRecorder(), r, "a", "web")
 	}
-	for i := range mostConnections - 1 {
-		s.count(fmt.Sprint(i), 1)
+	for i := range maxConnections - 1 {
+		s.adjustCount(fmt.Sprint(i), 1)
 	}
 	for range 2 {
 		if err := serve(); err == nil || errors.Is(err, ErrTooManyConnections) {
 			t.Errorf("got %v, want the error of Dial", err)
 		}
 	}
-	if s.count("b", 1); !errors.Is(serve(), ErrTooManyConnections) {
+	if s.adjustCount("b", 1); !errors.Is(serve(), ErrTooManyConnections) {
 		t.Error("the limit does not hold")
 	}
 }

@@ -26,8 +26,8 @@ var ErrBusy = errors.New("another program is changing iptables")
 
 // The socket options, which have the same numbers for IPv4 and IPv6.
 const (
-	getInfo, getEntries     = 64, 65
-	setReplace, addCounters = 64, 65
+	optGetInfo, optGetEntries     = 64, 65
+	optSetReplace, optAddCounters = 64, 65
 )
 
 const counterSize = 16 // packets and bytes
@@ -40,7 +40,7 @@ const counterSize = 16 // packets and bytes
 // alter the number of rules.
 func Edit(ns netns.NS, ipv6 bool, name string, edit func(*Table) (changed bool)) error {
 	err := ns.Do(func() error {
-		if used, err := inUse(ipv6, name); err != nil || !used {
+		if used, err := tableExists(ipv6, name); err != nil || !used {
 			return err
 		}
 
@@ -51,7 +51,7 @@ func Edit(ns netns.NS, ipv6 bool, name string, edit func(*Table) (changed bool))
 		defer unix.Close(s.fd)
 
 		t := &Table{Name: name, IPv6: ipv6}
-		if s.read(t) == nil && !edit(t) { // without the lock, a change of another program can spoil the reading
+		if s.readTable(t) == nil && !edit(t) { // without the lock, a change of another program can spoil the reading
 			return nil
 		}
 
@@ -63,10 +63,10 @@ func Edit(ns netns.NS, ipv6 bool, name string, edit func(*Table) (changed bool))
 		}
 
 		t = &Table{Name: name, IPv6: ipv6}
-		if err := s.read(t); err != nil || !edit(t) {
+		if err := s.readTable(t); err != nil || !edit(t) {
 			return err
 		}
-		return s.replace(t)
+		return s.replaceTable(t)
 	})
 	if errors.Is(err, unix.EAGAIN) {
 		return ErrBusy
@@ -76,8 +76,8 @@ func Edit(ns netns.NS, ipv6 bool, name string, edit func(*Table) (changed bool))
 	return nil
 }
 
-// inUse reports whether a table exists in the thread's namespace. Any request for it would create it.
-func inUse(ipv6 bool, name string) (bool, error) {
+// tableExists reports whether a table exists in the thread's namespace. Any request for it would create it.
+func tableExists(ipv6 bool, name string) (bool, error) {
 	file := "/proc/thread-self/net/ip_tables_names"
 	if ipv6 {
 		file = "/proc/thread-self/net/ip6_tables_names"
@@ -100,7 +100,7 @@ func openSocket(ipv6 bool) (socket, error) {
 	return socket{fd, level}, err
 }
 
-func (s socket) get(option int, b []byte) error {
+func (s socket) getOption(option int, b []byte) error {
 	size := uint32(len(b))
 	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(s.fd), uintptr(s.level), uintptr(option),
 		uintptr(unsafe.Pointer(&b[0])), uintptr(unsafe.Pointer(&size)), 0)
@@ -110,74 +110,74 @@ func (s socket) get(option int, b []byte) error {
 	return nil
 }
 
-func (s socket) set(option int, b []byte) error {
+func (s socket) setOption(option int, b []byte) error {
 	return unix.SetsockoptString(s.fd, s.level, option, string(b))
 }
 
-// request starts a request, with the name of the table.
-func (t *Table) request() []byte {
+// newRequest starts a request, with the name of the table.
+func (t *Table) newRequest() []byte {
 	b := make([]byte, 32)
 	copy(b, t.Name)
 	return b
 }
 
-// list returns a request with a number and room for a list of size bytes, which is its second result.
-func (t *Table) list(number uint32, size int) (request, list []byte) {
-	request = append(order.AppendUint32(t.request(), number), make([]byte, 4+size)...)
+// newListRequest returns a request with a number and room for a list of size bytes, which is its second result.
+func (t *Table) newListRequest(number uint32, size int) (request, list []byte) {
+	request = append(byteOrder.AppendUint32(t.newRequest(), number), make([]byte, 4+size)...)
 	return request, request[len(request)-size:]
 }
 
-func (s socket) read(t *Table) error {
+func (s socket) readTable(t *Table) error {
 	var info struct { // ipt_getinfo
 		Name          [32]byte
 		Valid         uint32
-		First, Last   [len(builtIn)]uint32
+		First, Last   [len(builtinChains)]uint32
 		Entries, Size uint32
 	}
 
 	b := make([]byte, binary.Size(info))
-	copy(b, t.request())
-	if err := s.get(getInfo, b); err != nil {
+	copy(b, t.newRequest())
+	if err := s.getOption(optGetInfo, b); err != nil {
 		return err
 	}
-	if _, err := binary.Decode(b, order, &info); err != nil {
+	if _, err := binary.Decode(b, byteOrder, &info); err != nil {
 		return err
 	}
 
-	request, entries := t.list(info.Size, int(info.Size))
-	if err := s.get(getEntries, request); err != nil {
+	request, entries := t.newListRequest(info.Size, int(info.Size))
+	if err := s.getOption(optGetEntries, request); err != nil {
 		return err
 	}
-	return t.decode(hooks{Valid: info.Valid, First: info.First}, entries)
+	return t.decode(hookOffsets{Valid: info.Valid, First: info.First}, entries)
 }
 
-func (s socket) replace(t *Table) error {
-	h, entries, all, err := t.encode()
+func (s socket) replaceTable(t *Table) error {
+	h, entries, rules, err := t.encode()
 	if err != nil {
 		return err
 	}
 
-	request, err := binary.Append(t.request(), order, h) // ipt_replace
+	request, err := binary.Append(t.newRequest(), byteOrder, h) // ipt_replace
 	if err != nil {
 		return err
 	}
 
-	counted := make([]byte, counterSize*t.entries) // the kernel writes the old table's counters to this address
+	oldCounters := make([]byte, counterSize*t.entryCount) // the kernel writes the old table's counters to this address
 	var pinner runtime.Pinner
-	pinner.Pin(&counted[0])
+	pinner.Pin(&oldCounters[0])
 	defer pinner.Unpin()
 
-	request = order.AppendUint64(order.AppendUint32(request, uint32(t.entries)),
-		uint64(uintptr(unsafe.Pointer(&counted[0]))))
-	if err := s.set(setReplace, append(request, entries...)); err != nil {
+	request = byteOrder.AppendUint64(byteOrder.AppendUint32(request, uint32(t.entryCount)),
+		uint64(uintptr(unsafe.Pointer(&oldCounters[0]))))
+	if err := s.setOption(optSetReplace, append(request, entries...)); err != nil {
 		return err
 	}
 
-	request, counters := t.list(h.Entries, counterSize*len(all))
-	for i, r := range all {
+	request, counters := t.newListRequest(h.Entries, counterSize*len(rules))
+	for i, r := range rules {
 		if r.index > 0 {
-			copy(counters[counterSize*i:], counted[counterSize*(r.index-1):counterSize*r.index])
+			copy(counters[counterSize*i:], oldCounters[counterSize*(r.index-1):counterSize*r.index])
 		}
 	}
-	return s.set(addCounters, request)
+	return s.setOption(optAddCounters, request)
 }

@@ -16,7 +16,7 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-var order = binary.NativeEndian
+var byteOrder = binary.NativeEndian
 
 // Match is what `iptables -m NAME` adds to a rule.
 type Match struct {
@@ -39,16 +39,16 @@ const (
 func MatchState(bits uint16) Match {
 	const matchFlags, stateMask, size = 146, 150, 168
 	info := make([]byte, size)
-	order.PutUint16(info[matchFlags:], 1) // XT_CONNTRACK_STATE
-	order.PutUint16(info[stateMask:], bits)
+	byteOrder.PutUint16(info[matchFlags:], 1) // XT_CONNTRACK_STATE
+	byteOrder.PutUint16(info[stateMask:], bits)
 	return Match{"conntrack", 3, info}
 }
 
 // MatchMark is `-m mark --mark BITS/BITS` (struct xt_mark_mtinfo1).
 func MatchMark(bits uint32) Match {
 	info := make([]byte, 16)
-	order.PutUint32(info, bits)
-	order.PutUint32(info[4:], bits)
+	byteOrder.PutUint32(info, bits)
+	byteOrder.PutUint32(info[4:], bits)
 	return Match{"mark", 1, info}
 }
 
@@ -56,7 +56,7 @@ func MatchMark(bits uint32) Match {
 func MatchTCPPort(port uint16) Match {
 	info := make([]byte, 16)
 	for i, p := range []uint16{0, 0xffff, port, port} { // the ranges of source and destination
-		order.PutUint16(info[2*i:], p)
+		byteOrder.PutUint16(info[2*i:], p)
 	}
 	return Match{"tcp", 0, info}
 }

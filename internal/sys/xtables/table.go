@@ -15,7 +15,7 @@ type Table struct {
 	IPv6   bool
 	Chains []*Chain // the built-in ones first
 
-	entries int // in the kernel, when the table was read
+	entryCount int // in the kernel, when the table was read
 }
 
 // Chain is a chain of a Table.
@@ -23,12 +23,12 @@ type Chain struct {
 	Name  string
 	Rules []Rule
 
-	hook int  // index in builtIn, plus 1; 0: a chain of the user
-	end  Rule // the policy, or the return to the calling chain
+	hook     int  // index in builtinChains, plus 1; 0: a chain of the user
+	lastRule Rule // the policy, or the return to the calling chain
 }
 
-// builtIn has the names of the built-in chains, in the order of their hooks.
-var builtIn = [...]string{"PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"}
+// builtinChains has the names of the built-in chains, in the order of their hooks.
+var builtinChains = [...]string{"PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"}
 
 // Rule is a rule of a Chain.
 type Rule struct {
@@ -40,21 +40,21 @@ type Rule struct {
 
 // The parts of an entry.
 const (
-	extension   = 32 // size of the header of a match or a target: its size, name and revision
-	errorTarget = "ERROR"
-	drop        = -1
-	accept      = -2
-	back        = -5 // XT_RETURN
+	extensionHeaderSize = 32 // size of the header of a match or a target: its size, name and revision
+	errorTarget         = "ERROR"
+	verdictDrop         = -1
+	verdictAccept       = -2
+	verdictReturn       = -5 // XT_RETURN
 )
 
-// layout has the offsets in an entry. The offset of the next entry follows that of the target.
-type layout struct{ protocol, target, size int }
+// entryLayout has the offsets in an entry. The offset of the next entry follows that of the target.
+type entryLayout struct{ protocol, target, size int }
 
-func (t *Table) layout() layout {
+func (t *Table) entryLayout() entryLayout {
 	if t.IPv6 {
-		return layout{128, 140, 168}
+		return entryLayout{128, 140, 168}
 	}
-	return layout{80, 88, 112}
+	return entryLayout{80, 88, 112}
 }
 
 // Chain finds a chain by its name; nil if there is none.
@@ -70,124 +70,124 @@ func (t *Table) AddChain(name string) *Chain {
 	if c := t.Chain(name); c != nil {
 		return c
 	}
-	c := &Chain{Name: name, end: t.rule(0, nil, "", verdict(back))}
+	c := &Chain{Name: name, lastRule: t.newRule(0, nil, "", encodeVerdict(verdictReturn))}
 	t.Chains = append(t.Chains, c)
 	return c
 }
 
 // HasDropPolicy reports whether the policy of a chain is DROP.
 func (t *Table) HasDropPolicy(c *Chain) bool {
-	v, _ := t.verdict(c.end)
-	return v == drop
+	v, _ := t.ruleVerdict(c.lastRule)
+	return v == verdictDrop
 }
 
 // AcceptRule returns a rule that accepts packets of a protocol, or with 0 of all protocols, if the match holds.
 func (t *Table) AcceptRule(protocol uint8, m Match) Rule {
-	return t.rule(protocol, &m, "", verdict(accept))
+	return t.newRule(protocol, &m, "", encodeVerdict(verdictAccept))
 }
 
 // JumpRule returns a rule that sends all packets through a chain.
 func (t *Table) JumpRule(chain string) Rule {
-	r := t.rule(0, nil, "", verdict(0))
+	r := t.newRule(0, nil, "", encodeVerdict(0))
 	r.JumpTarget = chain
 	return r
 }
 
 // RuleHasMatch reports whether a rule has a match.
 func (t *Table) RuleHasMatch(r Rule, m Match) bool {
-	l := t.layout()
-	return bytes.Contains(r.entry[l.size:order.Uint16(r.entry[l.target:])], m.append(nil))
+	l := t.entryLayout()
+	return bytes.Contains(r.entry[l.size:byteOrder.Uint16(r.entry[l.target:])], m.appendTo(nil))
 }
 
-func verdict(v int32) []byte { return order.AppendUint32(nil, uint32(v)) }
+func encodeVerdict(v int32) []byte { return byteOrder.AppendUint32(nil, uint32(v)) }
 
-// append encodes a match, or a target, which has the same form.
-func (m Match) append(b []byte) []byte {
-	x := make([]byte, extension+(len(m.Info)+7)&^7)
-	order.PutUint16(x, uint16(len(x)))
+// appendTo encodes a match, or a target, which has the same form.
+func (m Match) appendTo(b []byte) []byte {
+	x := make([]byte, extensionHeaderSize+(len(m.Info)+7)&^7)
+	byteOrder.PutUint16(x, uint16(len(x)))
 	copy(x[2:], m.Name)
-	x[extension-1] = m.Revision
-	copy(x[extension:], m.Info)
+	x[extensionHeaderSize-1] = m.Revision
+	copy(x[extensionHeaderSize:], m.Info)
 	return append(b, x...)
 }
 
-func (t *Table) rule(protocol uint8, m *Match, target string, info []byte) Rule {
-	l := t.layout()
+func (t *Table) newRule(protocol uint8, m *Match, target string, info []byte) Rule {
+	l := t.entryLayout()
 	e := make([]byte, l.size)
-	order.PutUint16(e[l.protocol:], uint16(protocol))
+	byteOrder.PutUint16(e[l.protocol:], uint16(protocol))
 	if t.IPv6 && protocol != 0 {
 		e[l.protocol+3] = 1 // IP6T_F_PROTO
 	}
 	if m != nil {
-		e = m.append(e)
+		e = m.appendTo(e)
 	}
-	order.PutUint16(e[l.target:], uint16(len(e)))
-	e = Match{Name: target, Info: info}.append(e)
-	order.PutUint16(e[l.target+2:], uint16(len(e)))
+	byteOrder.PutUint16(e[l.target:], uint16(len(e)))
+	e = Match{Name: target, Info: info}.appendTo(e)
+	byteOrder.PutUint16(e[l.target+2:], uint16(len(e)))
 	return Rule{entry: e}
 }
 
-// head returns the entry that starts a chain of the user, or with the name errorTarget the one that ends the table.
-func (t *Table) head(name string) Rule {
+// chainHeader returns the entry that starts a chain of the user, or with the name errorTarget the one that ends the table.
+func (t *Table) chainHeader(name string) Rule {
 	info := make([]byte, 30)
 	copy(info, name)
-	return t.rule(0, nil, errorTarget, info)
+	return t.newRule(0, nil, errorTarget, info)
 }
 
-func text(b []byte) string {
+func cString(b []byte) string {
 	before, _, _ := bytes.Cut(b, []byte{0})
 	return string(before)
 }
 
-func (t *Table) target(r Rule) (name string, info []byte) {
-	x := r.entry[order.Uint16(r.entry[t.layout().target:]):]
-	return text(x[2 : extension-1]), x[extension:]
+func (t *Table) ruleTarget(r Rule) (name string, info []byte) {
+	x := r.entry[byteOrder.Uint16(r.entry[t.entryLayout().target:]):]
+	return cString(x[2 : extensionHeaderSize-1]), x[extensionHeaderSize:]
 }
 
-// verdict returns the verdict of a rule with the standard target. One that is not negative is the offset of an entry.
-func (t *Table) verdict(r Rule) (v int32, standard bool) {
-	if name, info := t.target(r); name == "" {
-		return int32(order.Uint32(info)), true
+// ruleVerdict returns the verdict of a rule with the standard target. One that is not negative is the offset of an entry.
+func (t *Table) ruleVerdict(r Rule) (v int32, standard bool) {
+	if name, info := t.ruleTarget(r); name == "" {
+		return int32(byteOrder.Uint32(info)), true
 	}
 	return 0, false
 }
 
-// hooks says where the built-in chains are among the entries.
-type hooks struct {
+// hookOffsets says where the built-in chains are among the entries.
+type hookOffsets struct {
 	Valid       uint32
 	Entries     uint32
 	Size        uint32
-	First, Last [len(builtIn)]uint32
+	First, Last [len(builtinChains)]uint32
 }
 
 // decode fills the table from its entries. The kernel has checked their sizes.
-func (t *Table) decode(h hooks, entries []byte) error {
+func (t *Table) decode(h hookOffsets, entries []byte) error {
 	starts := map[int]*Chain{}
 	leadsTo := map[int]int{} // offsets, by the indexes of the rules that jump
 	var c *Chain
-	for at := 0; at < len(entries); {
-		t.entries++
-		next := at + int(order.Uint16(entries[at+t.layout().target+2:]))
-		r := Rule{entry: entries[at:next], index: t.entries}
-		for i, name := range builtIn {
-			if h.Valid&(1<<i) != 0 && int(h.First[i]) == at {
+	for offset := 0; offset < len(entries); {
+		t.entryCount++
+		next := offset + int(byteOrder.Uint16(entries[offset+t.entryLayout().target+2:]))
+		r := Rule{entry: entries[offset:next], index: t.entryCount}
+		for i, name := range builtinChains {
+			if h.Valid&(1<<i) != 0 && int(h.First[i]) == offset {
 				c = &Chain{Name: name, hook: i + 1}
 				t.Chains = append(t.Chains, c)
 			}
 		}
 
-		if v, standard := t.verdict(r); standard && v >= 0 && int(v) != next { // else it has no target, and only counts
+		if v, standard := t.ruleVerdict(r); standard && v >= 0 && int(v) != next { // else it has no target, and only counts
 			leadsTo[r.index] = int(v)
 		}
 
-		switch name, info := t.target(r); {
+		switch name, info := t.ruleTarget(r); {
 		case name == errorTarget && next < len(entries):
-			c = &Chain{Name: text(info)}
+			c = &Chain{Name: cString(info)}
 			t.Chains, starts[next] = append(t.Chains, c), c
 		case name != errorTarget && c != nil:
 			c.Rules = append(c.Rules, r)
 		}
-		at = next
+		offset = next
 	}
 
 	for _, c := range t.Chains {
@@ -195,12 +195,12 @@ func (t *Table) decode(h hooks, entries []byte) error {
 		if last < 0 {
 			return fmt.Errorf("chain %s has no end", c.Name)
 		}
-		c.Rules, c.end = c.Rules[:last], c.Rules[last]
+		c.Rules, c.lastRule = c.Rules[:last], c.Rules[last]
 		for i, r := range c.Rules {
-			if at, jumps := leadsTo[r.index]; jumps && starts[at] == nil {
+			if offset, jumps := leadsTo[r.index]; jumps && starts[offset] == nil {
 				return errors.New("a rule leads into the middle of a chain")
 			} else if jumps {
-				c.Rules[i].JumpTarget = starts[at].Name
+				c.Rules[i].JumpTarget = starts[offset].Name
 			}
 		}
 	}
@@ -208,7 +208,7 @@ func (t *Table) decode(h hooks, entries []byte) error {
 }
 
 // encode is the reverse of decode. all has the rule of each entry.
-func (t *Table) encode() (h hooks, entries []byte, all []Rule, err error) {
+func (t *Table) encode() (h hookOffsets, entries []byte, all []Rule, err error) {
 	starts := map[string]uint32{}
 	add := func(rules ...Rule) {
 		for _, r := range rules {
@@ -219,20 +219,20 @@ func (t *Table) encode() (h hooks, entries []byte, all []Rule, err error) {
 
 	for _, c := range t.Chains {
 		if c.hook == 0 {
-			add(t.head(c.Name))
+			add(t.chainHeader(c.Name))
 		}
 		starts[c.Name] = h.Size
 		add(c.Rules...)
 		if i := c.hook - 1; i >= 0 {
 			h.Valid, h.First[i], h.Last[i] = h.Valid|1<<i, starts[c.Name], h.Size
 		}
-		add(c.end)
+		add(c.lastRule)
 	}
 
-	add(t.head(errorTarget))
+	add(t.chainHeader(errorTarget))
 	for _, r := range all {
 		entries = append(entries, r.entry...)
-		if v, standard := t.verdict(r); !standard || v < 0 {
+		if v, standard := t.ruleVerdict(r); !standard || v < 0 {
 			continue
 		}
 		to, exists := starts[r.JumpTarget]
@@ -241,8 +241,8 @@ func (t *Table) encode() (h hooks, entries []byte, all []Rule, err error) {
 		} else if !exists {
 			return h, nil, nil, fmt.Errorf("a rule leads to the missing chain %s", r.JumpTarget)
 		}
-		_, info := t.target(Rule{entry: entries[len(entries)-len(r.entry):]})
-		order.PutUint32(info, to)
+		_, info := t.ruleTarget(Rule{entry: entries[len(entries)-len(r.entry):]})
+		byteOrder.PutUint32(info, to)
 	}
 
 	h.Entries = uint32(len(all))
