@@ -7,65 +7,85 @@ import (
 	"minato/internal/model"
 )
 
-// aliasOwner returns the Ingress whose annotation server-alias makes a host another name of one of its own. It returns nil
-// if the host has rules of its own, or redirects. Of several, the one whose host nginx reads first counts.
-func aliasOwner(key string, claims []*model.Ingress) (winner *model.Ingress) {
-	for _, i := range claims {
-		for _, r := range i.Rules {
-			switch {
-			case hostKey(r.Host) != key:
-			case !r.Alias || r.RedirectTo != "":
+// aliasOwner returns the Ingress whose server-alias annotation makes this host an alias. It returns nil if the host has
+// rules of its own, or is a redirect. Among several candidates, it picks the one whose main host nginx reads first.
+func aliasOwner(key string, ingresses []*model.Ingress) *model.Ingress {
+	var owner *model.Ingress
+	for _, ing := range ingresses {
+		for _, rule := range ing.Rules {
+			if hostKey(rule.Host) != key {
+				continue
+			}
+			if !rule.Alias || rule.RedirectTo != "" {
 				return nil
-			case winner == nil || (i.AliasedHost() != winner.AliasedHost() &&
-				model.CompareServerNames(i.AliasedHost(), winner.AliasedHost()) < 0):
-				winner = i
+			}
+			if owner == nil || isServerNameBefore(ing.AliasedHost(), owner.AliasedHost()) {
+				owner = ing
 			}
 		}
 	}
-	return winner
+	return owner
 }
 
-// aliasKeys returns the keys of the aliases that an Ingress gives to a host.
-func aliasKeys(i *model.Ingress, key string) (keys []string) {
-	for _, r := range i.Rules {
-		if r.Alias && r.RedirectTo == "" {
-			keys = append(keys, hostKey(r.Host))
+// isServerNameBefore reports whether nginx reads the server block of host a before the block of host b.
+func isServerNameBefore(a, b string) bool { return a != b && model.CompareServerNames(a, b) < 0 }
+
+// aliasKeys returns the keys of the aliases that an Ingress defines for the host with this key.
+func aliasKeys(ing *model.Ingress, key string) []string {
+	var keys []string
+	for _, rule := range ing.Rules {
+		if rule.Alias && rule.RedirectTo == "" {
+			keys = append(keys, hostKey(rule.Host))
 		}
 	}
-	if len(keys) > 0 && hostKey(i.AliasedHost()) != key {
+	if len(keys) > 0 && hostKey(ing.AliasedHost()) != key {
 		return nil
 	}
 	return keys
 }
 
-// addAlias gives h the rules of the host for which the Ingress by has made it an alias: those of all its Ingresses,
-// with their protection. An Ingress that may not use that host gets only what its own namespace has there.
-func (h *hostBuilder) addAlias(by *model.Ingress, claims []*model.Ingress, named func(string) []*model.Ingress) {
-	mainKey := hostKey(by.AliasedHost())
-	all := named(mainKey)
-	if (mainKey == "" && !by.SharesHosts) || !slices.Contains(enforceOwnership(newHostBuilder(mainKey), all), by) {
-		all = slices.DeleteFunc(slices.Clone(all), func(i *model.Ingress) bool {
-			return i.Name.Namespace != by.Name.Namespace
+// addAlias makes h an alias of owner's main host. The alias gets the rules of all Ingresses of that host, including
+// their access control. If owner may not use the main host, it gets only the rules of its own namespace.
+func (h *hostBuilder) addAlias(
+	owner *model.Ingress, ingresses []*model.Ingress, ingressesForHost func(key string) []*model.Ingress,
+) {
+	mainKey := hostKey(owner.AliasedHost())
+	mainIngresses := ingressesForHost(mainKey)
+	if !mayAliasAllRules(owner, mainKey, mainIngresses) {
+		mainIngresses = slices.DeleteFunc(slices.Clone(mainIngresses), func(ing *model.Ingress) bool {
+			return ing.Name.Namespace != owner.Name.Namespace
 		})
 	}
 
 	main := newHostBuilder(mainKey)
 	main.variant = h.variant
-	main.addIngresses(all, named) // it has rules of its own, so it is no alias
-	h.hasRules, h.ruleSet, h.needsNativeVariant = true, main.ruleSet, main.needsNativeVariant
+	main.addIngresses(mainIngresses, ingressesForHost) // does not recurse further: the main host is never an alias
+
+	h.hasRules = true
+	h.ruleSet = main.ruleSet
+	h.needsNativeVariant = main.needsNativeVariant
 	for _, r := range h.allRules() {
 		r.MainHost = main.hostname
 	}
 
-	for _, i := range claims {
-		h.addTLS(i)
-		if hasRulesForHost(i, h.key) && i.AliasedHost() != by.AliasedHost() {
-			h.addFinding(i.Name, model.HostTaken.Findingf("the alias %s has no effect, because Ingress %s gives it to %s", h.hostname,
-				by.Name, main.describeHost()))
+	for _, ing := range ingresses {
+		h.addTLS(ing)
+		if hasRulesForHost(ing, h.key) && ing.AliasedHost() != owner.AliasedHost() {
+			h.addFinding(ing.Name, model.HostTaken.Findingf("the alias %s has no effect, because Ingress %s gives it to %s",
+				h.hostname, owner.Name, main.describeHost()))
 		}
 	}
 
-	if t := main.tls; t != nil && t.Certificate != nil && t.Certificate.Covers(h.hostname) {
-		h.tls = cmp.Or(h.tls, t)
+	if main.tls != nil && main.tls.Certificate != nil && main.tls.Certificate.Covers(h.hostname) {
+		h.tls = cmp.Or(h.tls, main.tls)
 	}
+}
+
+// mayAliasAllRules reports whether an alias of owner may expose the main host's rules from all namespaces.
+func mayAliasAllRules(owner *model.Ingress, mainKey string, mainIngresses []*model.Ingress) bool {
+	if mainKey == "" && !owner.SharesHosts {
+		return false
+	}
+	allowed := newHostBuilder(mainKey).enforceOwnership(mainIngresses)
+	return slices.Contains(allowed, owner)
 }

@@ -15,44 +15,44 @@ type CanaryPath struct {
 	Host string
 	model.IngressPath
 	MainIngress model.IngressName
-	// SameBackend says that the main Ingress has the same backend, so the path has no effect. Argo Rollouts and Flagger
+	// SameBackend is true if the main Ingress has the same backend, so the path has no effect. Argo Rollouts and Flagger
 	// copy whole rules into a canary, and rename only the Service that they release.
 	SameBackend bool
 }
 
-// CanaryPaths returns the paths of a canary that split a rule or are copies, host by host in the order of its rules.
-// It leaves out the paths that have a finding. The result is empty for an Ingress that is no canary.
-func (c *Compiled) CanaryPaths(i *model.Ingress) []CanaryPath {
-	if !isCanary(i) {
+// CanaryPaths returns the paths of a canary that split or copy a rule of a main Ingress, grouped by host in the order
+// of its rules. It omits paths that have a finding. The result is empty if ing is not a canary.
+func (c *Compiled) CanaryPaths(ing *model.Ingress) []CanaryPath {
+	if !isCanary(ing) {
 		return nil
 	}
 
 	var paths []CanaryPath
 	seen := map[string]bool{}
-	for _, r := range i.Rules {
-		key := hostKey(r.Host)
-		host, _ := c.reportsByHost.Get(key)
-		if host != nil && !seen[key] {
-			paths = append(paths, host.canaryPaths[i.Name]...)
+	for _, rule := range ing.Rules {
+		key := hostKey(rule.Host)
+		report, _ := c.reportsByHost.Get(key)
+		if report != nil && !seen[key] {
+			paths = append(paths, report.canaryPaths[ing.Name]...)
 		}
 		seen[key] = true
 	}
 	return paths
 }
 
-// IsCopiedPath reports whether a path of a canary only repeats that of a main Ingress.
+// IsCopiedPath reports whether a path of a canary merely repeats a path of its main Ingress, with the same backend.
 func IsCopiedPath(canaryPaths []CanaryPath, host string, path model.IngressPath) bool {
 	return slices.ContainsFunc(canaryPaths, func(p CanaryPath) bool {
 		return p.SameBackend && p.Host == host && p.IngressPath == path
 	})
 }
 
-// hasCanaryWithoutAffinity reports whether a canary of a main Ingress has affinity-canary-behavior: legacy.
+// hasCanaryWithoutAffinity reports whether any canary of the main Ingress has affinity-canary-behavior: legacy.
 func (c *Compiled) hasCanaryWithoutAffinity(main *model.Ingress) bool {
 	splitsMain := func(p CanaryPath) bool { return p.MainIngress == main.Name && !p.SameBackend }
 	for key := range hostKeys(main) {
-		for _, i := range c.ingressesForHost(key) {
-			if isCanary(i) && i.Canary.IgnoreAffinity && slices.ContainsFunc(c.CanaryPaths(i), splitsMain) {
+		for _, ing := range c.ingressesForHost(key) {
+			if isCanary(ing) && ing.Canary.IgnoreAffinity && slices.ContainsFunc(c.CanaryPaths(ing), splitsMain) {
 				return true
 			}
 		}
@@ -60,119 +60,122 @@ func (c *Compiled) hasCanaryWithoutAffinity(main *model.Ingress) bool {
 	return false
 }
 
-// hasOnlyCopies reports whether a canary has paths, and all of them name the backends of main Ingresses.
-func (c *Compiled) hasOnlyCopies(i *model.Ingress) bool {
-	copies := 0
-	for _, p := range c.CanaryPaths(i) {
-		if p.SameBackend {
+// hasOnlyCopies reports whether a canary has paths, and all of them have the same backend as in the main Ingress.
+func (c *Compiled) hasOnlyCopies(canary *model.Ingress) bool {
+	var copies int
+	for _, path := range c.CanaryPaths(canary) {
+		if path.SameBackend {
 			copies++
 		}
 	}
 
-	paths := 0
-	for _, r := range i.Rules {
-		paths += len(r.Paths)
+	var paths int
+	for _, rule := range canary.Rules {
+		paths += len(rule.Paths)
 	}
 	return paths > 0 && copies == paths
 }
 
-// namespacedPath is a path with its backend, as an Ingress of a namespace has written it.
+// namespacedPath is a path and its backend as written in an Ingress, together with the namespace of that Ingress.
 type namespacedPath struct {
 	namespace string
 	model.IngressPath
 }
 
-// addCanaries lets the canaries among all Ingresses of the host share the requests of the others.
-func (h *hostBuilder) addCanaries(all []*model.Ingress) {
-	if !slices.ContainsFunc(all, isCanary) {
+// addCanaries gives each canary among the host's Ingresses its share of the main Ingresses' requests.
+func (h *hostBuilder) addCanaries(ingresses []*model.Ingress) {
+	if !slices.ContainsFunc(ingresses, isCanary) {
 		return
 	}
 
-	// A copy is recognized by what was written, because the original path may have lost its rule to an older Ingress.
+	// Copies are detected from the specs rather than the compiled rules, because the original path may have lost its
+	// rule to an older Ingress.
 	originals := map[namespacedPath]model.IngressName{}
-	for _, i := range all {
-		if isCanary(i) {
+	for _, ing := range ingresses {
+		if isCanary(ing) {
 			continue
 		}
-		for _, p := range h.pathsForHost(i) {
-			originals[namespacedPath{i.Name.Namespace, p}] = i.Name
+		for _, path := range h.pathsForHost(ing) {
+			originals[namespacedPath{ing.Name.Namespace, path}] = ing.Name
 		}
 	}
 
-	for _, i := range all {
-		if isCanary(i) {
-			h.addCanary(i, originals)
+	for _, ing := range ingresses {
+		if isCanary(ing) {
+			h.addCanary(ing, originals)
 		}
 	}
 }
 
-// pathsForHost returns the paths that an Ingress has for the host.
-func (h *hostBuilder) pathsForHost(i *model.Ingress) []model.IngressPath {
+// pathsForHost returns the paths that an Ingress has for this host.
+func (h *hostBuilder) pathsForHost(ing *model.Ingress) []model.IngressPath {
 	var paths []model.IngressPath
-	for _, r := range i.Rules {
-		if hostKey(r.Host) == h.key {
-			paths = append(paths, r.Paths...)
+	for _, rule := range ing.Rules {
+		if hostKey(rule.Host) == h.key {
+			paths = append(paths, rule.Paths...)
 		}
 	}
 	return paths
 }
 
-// addCanary adds all paths that a canary has for the host.
-func (h *hostBuilder) addCanary(i *model.Ingress, originals map[namespacedPath]model.IngressName) {
-	if i.DefaultBackend != nil && len(i.Rules) == 0 && h.key == "" {
-		h.addFinding(i.Name, model.CanaryUnused.Findingf("this canary gets no requests, because it has only a default backend; "+
-			"give it and its main Ingress a rule for path /"))
+// addCanary adds all paths that a canary has for the host. originals maps the paths of main Ingresses to their names.
+func (h *hostBuilder) addCanary(canary *model.Ingress, originals map[namespacedPath]model.IngressName) {
+	if canary.DefaultBackend != nil && len(canary.Rules) == 0 && h.key == "" {
+		h.addFinding(canary.Name, model.CanaryUnused.Findingf("this canary gets no requests, because it has only a "+
+			"default backend; give it and its main Ingress a rule for path /"))
+	}
+	if canary.Canary.Forbidden {
+		return // Compiled.Report adds the finding
 	}
 
-	if i.Canary.Forbidden {
-		return // Compiled.Report names the annotation
-	}
-
-	for _, p := range h.pathsForHost(i) {
-		if main, copied := originals[namespacedPath{i.Name.Namespace, p}]; copied {
-			h.recordCanary(i, CanaryPath{IngressPath: p, MainIngress: main, SameBackend: true})
+	for _, path := range h.pathsForHost(canary) {
+		main, isCopy := originals[namespacedPath{canary.Name.Namespace, path}]
+		if isCopy {
+			h.recordCanary(canary, CanaryPath{IngressPath: path, MainIngress: main, SameBackend: true})
 		} else {
-			h.addCanaryPath(i, p)
+			h.addCanaryPath(canary, path)
 		}
 	}
 }
 
-// addCanaryPath lets a canary share the requests of the main Ingress for the same path. A canary of another namespace
-// would take what belongs to somebody else.
-func (h *hostBuilder) addCanaryPath(i *model.Ingress, p model.IngressPath) {
-	main, valid := h.findMainRule(i, p)
+// addCanaryPath gives a canary a share of the main Ingress's requests for one path. Both must be in the same namespace,
+// or the canary could steal another tenant's traffic.
+func (h *hostBuilder) addCanaryPath(canary *model.Ingress, path model.IngressPath) {
+	main, valid := h.findMainRule(canary, path)
 	if !valid {
 		return
 	}
-
-	if main == nil || main.Source.Namespace != i.Name.Namespace {
-		h.addFinding(i.Name, model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because no main "+
-			"Ingress in its namespace has the same path", p.Path, h.describeHost()))
+	if main == nil || main.Source.Namespace != canary.Name.Namespace {
+		h.addFinding(canary.Name, model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because "+
+			"no main Ingress in its namespace has the same path", path.Path, h.describeHost()))
 		return
 	}
 
-	pool := PoolName(i, p.Backend, main.Policy.Upstream)
-	pool.Upstream.TLS = main.FirstPool().Upstream.TLS // the rule of a server-alias has its host's settings already
+	mainName := main.Source.ObjectName
+	pool := PoolName(canary, path.Backend, main.Policy.Upstream)
+	pool.Upstream.TLS = main.FirstPool().Upstream.TLS // the rules of an alias already have their backend TLS settings
+
 	switch {
-	case pool == main.FirstPool(): // the main Ingress spells the path differently
-		h.recordCanary(i, CanaryPath{IngressPath: p, MainIngress: main.Source.ObjectName, SameBackend: true})
+	case pool == main.FirstPool(): // a copy whose path is spelled differently
+		h.recordCanary(canary, CanaryPath{IngressPath: path, MainIngress: mainName, SameBackend: true})
 	case len(main.Backends) > 1:
-		h.addFinding(i.Name, model.CanaryUnused.Findingf("path %q of %s already has the canary %s; delete one of the two",
-			p.Path, h.describeHost(), main.Backends[1].Source.ObjectName))
+		h.addFinding(canary.Name, model.CanaryUnused.Findingf(
+			"path %q of %s already has the canary %s; delete one of the two",
+			path.Path, h.describeHost(), main.Backends[1].Source.ObjectName))
 	case main.Policy.StaticResponse != nil:
-		answer := main.Policy.StaticResponse
-		unused := model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because Ingress %s "+
-			"answers them with status %d, without a backend", p.Path, h.describeHost(), main.Source.ObjectName, answer.Status)
-		h.addFinding(i.Name, unused.SharedIf(!answer.AfterAccessControl))
+		response := main.Policy.StaticResponse
+		finding := model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because Ingress %s "+
+			"answers them with status %d, without a backend", path.Path, h.describeHost(), mainName, response.Status)
+		h.addFinding(canary.Name, finding.SharedIf(!response.AfterAccessControl))
 	default:
-		h.splitWithCanary(main, i, pool)
-		h.recordCanary(i, CanaryPath{IngressPath: p, MainIngress: main.Source.ObjectName})
-		h.reportIgnoredAnnotations(i, main.ingress)
+		h.splitWithCanary(main, canary, pool)
+		h.recordCanary(canary, CanaryPath{IngressPath: path, MainIngress: mainName})
+		h.reportIgnoredAnnotations(canary, main.ingress)
 	}
 }
 
-// reportIgnoredAnnotations names the annotations of a canary that have no effect. It leaves out those with the value of the main
-// Ingress, because Flagger copies them all.
+// reportIgnoredAnnotations adds a finding for the annotations that have no effect on a canary. It omits annotations
+// that have the same value on the main Ingress, because Flagger copies all of them.
 func (h *hostBuilder) reportIgnoredAnnotations(canary, main *model.Ingress) {
 	if canary.Raw == nil || main.Raw == nil {
 		return
@@ -184,52 +187,54 @@ func (h *hostBuilder) reportIgnoredAnnotations(canary, main *model.Ingress) {
 			differing = append(differing, key)
 		}
 	}
-
 	if len(differing) == 0 {
 		return
 	}
 
-	ignored := model.SettingIgnored.Sharedf("annotations without effect, because a canary inherits the settings of "+
-		"its main Ingress %s: %s", main.Name, strings.Join(plural.Truncate(differing, model.MaxWarnings), ", "))
-	h.addFinding(canary.Name, ignored.CausedBy("Ingress", main.Name))
+	keys := strings.Join(plural.Truncate(differing, model.MaxWarnings), ", ")
+	finding := model.SettingIgnored.Sharedf("annotations without effect, because a canary inherits the settings of "+
+		"its main Ingress %s: %s", main.Name, keys)
+	h.addFinding(canary.Name, finding.CausedBy("Ingress", main.Name))
 }
 
-// findMainRule returns the rule for the same requests as a path of a canary, or nil. valid is false if the path matches no
-// request.
-func (h *hostBuilder) findMainRule(i *model.Ingress, p model.IngressPath) (main *ruleBuilder, valid bool) {
-	p.Type = h.effectivePathType(i, p, h.hasRegex)
-	wanted := newBareRule(i)
-	if problem := wanted.setPath(p, h.hasRegex); problem != "" {
+// findMainRule returns the rule that matches the same requests as a canary's path, or nil. valid is false if the path
+// cannot match any request.
+func (h *hostBuilder) findMainRule(canary *model.Ingress, path model.IngressPath) (main *ruleBuilder, valid bool) {
+	path.Type = h.effectivePathType(canary, path, h.hasRegex)
+	canaryRule := newBareRule(canary)
+	if problem := canaryRule.setPath(path, h.hasRegex); problem != "" {
 		return nil, false
 	}
 
-	directory := h.ruleWithMatch(table.Match{Type: model.PathRegex, Path: p.Path + "/"}) // see adjustRegexPath
-	if directory != nil && directory.OriginalPath == p.Path && p.Type != model.PathExact {
-		return directory, true
+	// adjustRegexPath may have appended a slash to the main rule's expression.
+	withSlash := h.ruleWithMatch(table.Match{Type: model.PathRegex, Path: path.Path + "/"})
+	if withSlash != nil && withSlash.OriginalPath == path.Path && path.Type != model.PathExact {
+		return withSlash, true
 	}
-	return h.ruleWithMatch(wanted.Match), true
+	return h.ruleWithMatch(canaryRule.Match), true
 }
 
-// recordCanary keeps a path for Compiled.CanaryPaths.
-func (r *hostReport) recordCanary(i *model.Ingress, p CanaryPath) {
+// recordCanary stores a canary's path for Compiled.CanaryPaths.
+func (r *hostReport) recordCanary(canary *model.Ingress, path CanaryPath) {
 	if r.canaryPaths == nil {
 		r.canaryPaths = map[model.IngressName][]CanaryPath{}
 	}
-	p.Host = r.hostname
-	r.canaryPaths[i.Name] = append(r.canaryPaths[i.Name], p)
+	path.Host = r.hostname
+	r.canaryPaths[canary.Name] = append(r.canaryPaths[canary.Name], path)
 }
 
-// splitWithCanary gives a canary its share of a rule, and adds rules for requests that say what they want. These have both
-// backends as well, because a client with a session stays at its endpoint.
+// splitWithCanary gives a canary its weighted share of the main rule, and adds rules for requests that select a version
+// by header or cookie. Those rules also list both backends, because a client with a session stays on its endpoint.
 func (s *ruleSet) splitWithCanary(main *ruleBuilder, canary *model.Ingress, pool table.PoolName) {
-	c, mainPool := canary.Canary, main.FirstPool()
-	if c.IgnoreAffinity && main.Policy.Affinity != nil {
+	config := canary.Canary
+	mainPool := main.FirstPool()
+	if config.IgnoreAffinity && main.Policy.Affinity != nil {
 		affinity := *main.Policy.Affinity
 		affinity.IgnoreInCanary = true
 		main.editPolicy(func(p *model.RoutePolicy) { p.Affinity = &affinity })
 	}
 
-	// The canary's own annotations choose among its endpoints.
+	// The canary's own annotations control load balancing among its endpoints.
 	var policy *model.RoutePolicy
 	if hashBy := canary.Policy().HashBy; len(hashBy) > 0 {
 		policy = &model.RoutePolicy{HashBy: hashBy}
@@ -238,33 +243,37 @@ func (s *ruleSet) splitWithCanary(main *ruleBuilder, canary *model.Ingress, pool
 		pool.Upstream.UseClusterIP = true
 	}
 
-	total := max(c.Total, 1)
-	backends := func(weight int) []table.Backend {
-		return []table.Backend{{Pool: mainPool, Weight: total - weight, Source: main.Source},
-			{Pool: pool, Weight: weight, Source: Ref(canary.Name), Fallback: mainPool.OrNil(), Policy: policy}}
+	total := max(config.Total, 1)
+	backends := func(canaryWeight int) []table.Backend {
+		return []table.Backend{
+			{Pool: mainPool, Weight: total - canaryWeight, Source: main.Source},
+			{Pool: pool, Weight: canaryWeight, Source: Ref(canary.Name), Fallback: mainPool.OrNil(), Policy: policy},
+		}
 	}
+	main.Backends = backends(min(config.Weight, total))
 
-	main.Backends = backends(min(c.Weight, total))
-	wish := func(when table.Condition, weight int) {
-		r := *main
-		r.Conditions, r.Backends = []table.Condition{when}, backends(weight)
-		s.add(&r)
+	addOverride := func(condition table.Condition, canaryWeight int) {
+		override := *main
+		override.Conditions = []table.Condition{condition}
+		override.Backends = backends(canaryWeight)
+		s.add(&override)
 	}
 
 	switch {
-	case c.Header == "":
-	case c.HeaderValue != "":
-		wish(table.HeaderCondition(c.Header, c.HeaderValue), total)
-	case c.HeaderPattern != "":
-		pattern := regexp.MustCompile(c.HeaderPattern) // package source has checked it
-		wish(table.HeaderCondition(c.Header, "").WithPattern(pattern), total)
+	case config.Header == "":
+		// No routing by header.
+	case config.HeaderValue != "":
+		addOverride(table.HeaderCondition(config.Header, config.HeaderValue), total)
+	case config.HeaderPattern != "":
+		pattern := regexp.MustCompile(config.HeaderPattern) // validated by package source
+		addOverride(table.HeaderCondition(config.Header, "").WithPattern(pattern), total)
 	default:
-		wish(table.HeaderCondition(c.Header, "always"), total)
-		wish(table.HeaderCondition(c.Header, "never"), 0)
+		addOverride(table.HeaderCondition(config.Header, "always"), total)
+		addOverride(table.HeaderCondition(config.Header, "never"), 0)
 	}
 
-	if c.Cookie != "" {
-		wish(table.CookieCondition(c.Cookie, "always"), total)
-		wish(table.CookieCondition(c.Cookie, "never"), 0)
+	if config.Cookie != "" {
+		addOverride(table.CookieCondition(config.Cookie, "always"), total)
+		addOverride(table.CookieCondition(config.Cookie, "never"), 0)
 	}
 }

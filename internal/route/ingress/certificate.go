@@ -9,62 +9,77 @@ import (
 	"minato/internal/route/table"
 )
 
-func (h *hostBuilder) addTLS(i *model.Ingress) {
-	t := findTLSEntry(i, h.key)
-	if t == nil {
+// addTLS adds the certificate that an Ingress configures for the host, unless an older one already applies to its
+// namespace. A certificate that does not cover the host is replaced by the default certificate.
+func (h *hostBuilder) addTLS(ing *model.Ingress) {
+	entry := findTLSEntry(ing, h.key)
+	if entry == nil {
 		return
 	}
 
-	shown := h.passthrough == nil // otherwise, clients see that of the backend
-	tls := &table.TLS{Certificate: t.Certificate, Source: Ref(i.Name), Shared: i.SharesHosts, AnyHost: hasRulesForHost(i, "")}
-	if t.Secret != "" {
-		tls.Secret = i.Name.Namespace + "/" + t.Secret
+	tls := &table.TLS{
+		Certificate: entry.Certificate,
+		Source:      Ref(ing.Name),
+		Shared:      ing.SharesHosts,
+		AnyHost:     hasRulesForHost(ing, ""),
+	}
+	if entry.Secret != "" {
+		tls.Secret = ing.Name.Namespace + "/" + entry.Secret
 	}
 
-	if c := t.Certificate; shown && c != nil && h.key != "" && !c.Covers(h.hostname) {
+	terminatesTLS := h.passthrough == nil // otherwise clients see the backend's certificate
+	cert := entry.Certificate
+	if terminatesTLS && cert != nil && h.key != "" && !cert.Covers(h.hostname) {
 		tls.Certificate = nil
-		h.addFinding(i.Name, model.CertificateUnused.Sharedf("the certificate in Secret %s is for %s, so the default "+
-			"certificate is used; create the Secret again with a certificate for %s", t.Secret, strings.Join(c.Names, ", "),
-			h.describeHost()))
+		h.addFinding(ing.Name, model.CertificateUnused.Sharedf("the certificate in Secret %s is for %s, so the default "+
+			"certificate is used; create the Secret again with a certificate for %s",
+			entry.Secret, strings.Join(cert.Names, ", "), h.describeHost()))
 	}
 
-	switch have := h.tls.ForNamespace(i.Name.Namespace); {
-	case have == nil:
+	existing := h.tls.ForNamespace(ing.Name.Namespace)
+	switch {
+	case existing == nil:
 		h.tls = h.tls.Append(tls)
-	case shown && have.Secret != tls.Secret:
-		h.addFinding(i.Name, model.CertificateUnused.Findingf("the certificate of %s is that of the older %s; name the same "+
-			"Secret in both", h.describeHost(),
-			have.Source))
+	case terminatesTLS && existing.Secret != tls.Secret:
+		h.addFinding(ing.Name, model.CertificateUnused.Findingf(
+			"the certificate of %s is that of the older %s; name the same Secret in both",
+			h.describeHost(), existing.Source))
 	}
 }
 
-// findTLSEntry returns the entry of spec.tls for a host, or nil. It names the host. If no entry does, but the Ingress has
-// rules for the host, then it is the first one that names its wildcard, that has a valid certificate for it (as in
-// ingress-nginx), or that names no hosts.
-func findTLSEntry(i *model.Ingress, key string) *model.IngressTLS {
-	first := func(fits func(model.IngressTLS) bool) *model.IngressTLS {
-		if n := slices.IndexFunc(i.TLS, fits); n >= 0 {
-			return &i.TLS[n]
-		}
-		return nil
+// findTLSEntry returns the entry of spec.tls that names a host, or nil. If no entry does but the Ingress has rules for
+// the host, it falls back to the first entry that, in order of preference:
+//
+//   - names the host's wildcard,
+//   - has a certificate that covers the host (as in ingress-nginx), or
+//   - names no hosts.
+func findTLSEntry(ing *model.Ingress, key string) *model.IngressTLS {
+	entry := tlsEntryForKey(ing, key)
+	if entry != nil || !hasRulesForHost(ing, key) {
+		return entry
 	}
 
-	naming := func(key string) *model.IngressTLS {
-		return first(func(t model.IngressTLS) bool {
-			return slices.ContainsFunc(t.Hosts, func(name string) bool { return hostKey(name) == key })
-		})
-	}
-
-	named := naming(key)
-	if named != nil || !hasRulesForHost(i, key) {
-		return named
-	}
+	var wildcard *model.IngressTLS
 	if dot := strings.IndexByte(key, '.'); dot > 0 {
-		named = naming(key[dot:])
+		wildcard = tlsEntryForKey(ing, key[dot:])
 	}
 
-	name := patternForKey(key).Name
-	return cmp.Or(named,
-		first(func(t model.IngressTLS) bool { return t.Certificate != nil && t.Certificate.Covers(name) }),
-		first(func(t model.IngressTLS) bool { return len(t.Hosts) == 0 }))
+	hostname := patternForKey(key).Name
+	coversHost := func(t model.IngressTLS) bool { return t.Certificate != nil && t.Certificate.Covers(hostname) }
+	hasNoHosts := func(t model.IngressTLS) bool { return len(t.Hosts) == 0 }
+	return cmp.Or(wildcard, firstTLSEntry(ing, coversHost), firstTLSEntry(ing, hasNoHosts))
+}
+
+// tlsEntryForKey returns the first entry of spec.tls that lists the host with this key, or nil.
+func tlsEntryForKey(ing *model.Ingress, key string) *model.IngressTLS {
+	return firstTLSEntry(ing, func(t model.IngressTLS) bool {
+		return slices.ContainsFunc(t.Hosts, func(host string) bool { return hostKey(host) == key })
+	})
+}
+
+func firstTLSEntry(ing *model.Ingress, matches func(model.IngressTLS) bool) *model.IngressTLS {
+	if i := slices.IndexFunc(ing.TLS, matches); i >= 0 {
+		return &ing.TLS[i]
+	}
+	return nil
 }

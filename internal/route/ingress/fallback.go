@@ -8,113 +8,125 @@ import (
 	"minato/internal/route/table"
 )
 
-// addDefaultBackend adds the default backend of an Ingress: for the hosts in its rules, or else for every host.
-func (h *hostBuilder) addDefaultBackend(i *model.Ingress, rules []ingressRule) {
-	switch {
-	case i.DefaultBackend == nil || !hasRulesForHost(i, h.key) || h.yieldsToCatchAll(i):
-		return
-	case len(i.Rules) == 0 && i.Policy().StaticResponse != nil:
-		h.reportNginxDifference(i, "ignores the redirect of an Ingress without rules")
-	case len(i.Rules) == 0:
-	case h.key == "":
-		h.reportNginxDifference(i, "ignores a default backend beside rules without a host")
-	case h.locationOwners != nil && i != rules[0].ingress && h.emulateNginx(i):
-		h.addFinding(i.Name, model.PathTaken.Sharedf("its default backend has no effect for %s, as in ingress-nginx, because "+
-			"Ingress %s is older; move it there, or add a rule for path /", h.describeHost(), rules[0].ingress.Name))
+// addDefaultBackend adds spec.defaultBackend of an Ingress. It applies to the hosts in the Ingress's rules, or to every
+// host if there are no rules.
+func (h *hostBuilder) addDefaultBackend(ing *model.Ingress, rules []ingressRule) {
+	if ing.DefaultBackend == nil || !hasRulesForHost(ing, h.key) || h.yieldsToCatchAll(ing) {
 		return
 	}
 
-	r := newRule(i, *i.DefaultBackend, h.hostname)
-	h.hasRules, r.Default = true, true
+	switch {
+	case len(ing.Rules) == 0:
+		if ing.Policy().StaticResponse != nil {
+			h.reportNginxDifference(ing, "ignores the redirect of an Ingress without rules")
+		}
+	case h.key == "":
+		h.reportNginxDifference(ing, "ignores a default backend beside rules without a host")
+	case h.locationOwners != nil && ing != rules[0].ingress && h.emulateNginx(ing):
+		h.addFinding(ing.Name, model.PathTaken.Sharedf("its default backend has no effect for %s, as in ingress-nginx, "+
+			"because Ingress %s is older; move it there, or add a rule for path /", h.describeHost(), rules[0].ingress.Name))
+		return
+	}
+
+	r := newRule(ing, *ing.DefaultBackend, h.hostname)
+	r.Default = true
+	h.hasRules = true
 	h.claimDefault(r)
 }
 
+// claimDefault makes r the host's default rule. If another Ingress already provides one, it adds a finding instead.
 func (h *hostBuilder) claimDefault(r *ruleBuilder) {
 	if h.defaultRule == nil {
 		h.defaultRule = r
 	} else if h.defaultRule.ingress != r.ingress {
-		h.addFinding(r.ingress.Name, model.PathTaken.Findingf("the default backend of %s is that of the older %s; delete one of the "+
-			"two", h.describeHost(), h.defaultRule.Source))
+		h.addFinding(r.ingress.Name, model.PathTaken.Findingf(
+			"the default backend of %s is that of the older %s; delete one of the two",
+			h.describeHost(), h.defaultRule.Source))
 	}
 }
 
-// addClassDefaultBackend gives the paths without a rule to the default backend of the class. As in ingress-nginx, they have
-// the annotations of the host's oldest Ingress.
+// addClassDefaultBackend sends paths without a rule to the default backend of the class, or answers them with a 404 if
+// the class has none. As in ingress-nginx, the annotations of the host's oldest Ingress apply to these requests.
 func (h *hostBuilder) addClassDefaultBackend(rules []ingressRule) {
 	if len(rules) == 0 || h.defaultRule != nil || rules[0].RedirectTo != "" {
 		return
 	}
 
-	i := rules[0].ingress
-	if i.TakenOverConfig == nil || i.Policy().StaticResponse != nil {
+	oldest := rules[0].ingress
+	if oldest.TakenOverConfig == nil || oldest.Policy().StaticResponse != nil {
 		return
 	}
 
-	if i.TakenOverConfig.Flags.DefaultBackend.Name == "" {
-		if h.hostname != "" { // rules without a host may be those of any class
-			h.unmatched = notFoundRule(i, h.hostname)
+	service := oldest.TakenOverConfig.Flags.DefaultBackend
+	if service.Name == "" {
+		if h.hostname != "" { // rules without a host may belong to any class
+			h.unmatched = notFoundRule(oldest, h.hostname)
 		}
 		return
 	}
 
-	h.defaultRule = newRule(i, model.IngressBackend{}, h.hostname)
+	h.defaultRule = newRule(oldest, model.IngressBackend{}, h.hostname)
 	h.defaultRule.Default = true
-	h.defaultRule.Backends[0].Pool = table.PoolName{Service: i.TakenOverConfig.Flags.DefaultBackend}
+	h.defaultRule.Backends[0].Pool = table.PoolName{Service: service}
 }
 
-// notFoundRule ends with error 404, after the redirect to HTTPS, the limits and the access control of an Ingress.
-func notFoundRule(i *model.Ingress, host string) *ruleBuilder {
-	r := newRule(i, model.IngressBackend{}, host)
-	p := i.Policy()
+// notFoundRule returns a rule that applies the HTTPS redirect, limits and access control of an Ingress before a request
+// gets a 404.
+func notFoundRule(ing *model.Ingress, host string) *ruleBuilder {
+	r := newRule(ing, model.IngressBackend{}, host)
 	r.Default = true
 	r.Backends = []table.Backend{{Weight: 1}}
 	r.ErrorPool = nil
+
+	policy := ing.Policy()
 	r.Policy = &model.RoutePolicy{
-		HTTPSRedirect:   p.HTTPSRedirect,
-		ProxyOptions:    p.ProxyOptions,
-		CORS:            p.CORS,
-		SkipAccessLog:   p.SkipAccessLog,
-		ResponseHeaders: p.ResponseHeaders,
-		Snippet:         p.Snippet,
-		Limits:          p.Limits,
+		HTTPSRedirect:   policy.HTTPSRedirect,
+		ProxyOptions:    policy.ProxyOptions,
+		CORS:            policy.CORS,
+		SkipAccessLog:   policy.SkipAccessLog,
+		ResponseHeaders: policy.ResponseHeaders,
+		Snippet:         policy.Snippet,
+		Limits:          policy.Limits,
 	}
 	if !r.FailsClosed() {
-		r.Policy.Access = p.Access
+		r.Policy.Access = policy.Access
 	}
 
-	r.FailClosedReason = ""
+	r.FailClosedReason = "" // there is no backend to protect
 	return r
 }
 
-// classFallback returns the rule that gives all other requests to the default backend of a class; nil if it has none.
-func classFallback(c *model.ProxyConfig) *table.Rule {
-	if c == nil || c.Flags.DefaultBackend.Name == "" {
+// classFallback returns the rule that sends all unmatched requests to the default backend of a class. It returns nil if
+// class is nil or has no default backend.
+func classFallback(class *model.ProxyConfig) *table.Rule {
+	if class == nil || class.Flags.DefaultBackend.Name == "" {
 		return nil
 	}
 
 	policy := &model.RoutePolicy{HTTPSRedirect: model.RedirectNever}
-	if len(c.BlockedCIDRs) > 0 {
-		policy.Access = &model.AccessControl{Deny: c.BlockedCIDRs}
+	if len(class.BlockedCIDRs) > 0 {
+		policy.Access = &model.AccessControl{Deny: class.BlockedCIDRs}
 	}
 
 	return withClassSnippets(table.Rule{
 		Default:          true,
-		Controller:       c,
-		HeaderBlocks:     c.BlockedHeaders,
-		HSTS:             c.Headers.HSTS,
+		Controller:       class,
+		HeaderBlocks:     class.BlockedHeaders,
+		HSTS:             class.Headers.HSTS,
 		Policy:           policy,
-		FailClosedReason: strings.Join(c.FailClosedSettings, ", "),
-		Backends:         []table.Backend{{Pool: table.PoolName{Service: c.Flags.DefaultBackend}, Weight: 1}},
+		FailClosedReason: strings.Join(class.FailClosedSettings, ", "),
+		Backends:         []table.Backend{{Pool: table.PoolName{Service: class.Flags.DefaultBackend}, Weight: 1}},
 	})
 }
 
-// healthRule returns the rule with which ingress-nginx answers probes for every unknown host. c may be nil.
-func healthRule(c *model.ProxyConfig) *table.Rule {
-	if c == nil {
+// healthRule returns the rule that answers health probes for any unknown host, as ingress-nginx does. It returns nil if
+// class is nil.
+func healthRule(class *model.ProxyConfig) *table.Rule {
+	if class == nil {
 		return nil
 	}
 	return &table.Rule{
-		Match: table.Match{Type: model.PathStringPrefix, Path: cmp.Or(c.Flags.HealthPath, "/healthz")},
+		Match: table.Match{Type: model.PathStringPrefix, Path: cmp.Or(class.Flags.HealthPath, "/healthz")},
 		Policy: &model.RoutePolicy{
 			HTTPSRedirect:  model.RedirectNever,
 			SkipAccessLog:  true,

@@ -10,226 +10,254 @@ import (
 	"minato/internal/text/pcre"
 )
 
-// hostBuilder is a host of the table while it is compiled.
+// hostBuilder holds the state of one host while it is compiled.
 type hostBuilder struct {
 	*hostReport
 	key                string
-	hasRules           bool // some rule is for it; otherwise it has only a certificate
+	hasRules           bool // false if the host has only a certificate
 	tls                *table.TLS
 	otherNamespacesTLS *table.TLS
 	ruleSet
 
-	ownerNamespace    string // of the oldest Ingress with rules for it
-	backtrackingCount int    // number of paths that RE2 lacks
+	ownerNamespace    string // namespace of the oldest Ingress with rules for the host
+	backtrackingCount int    // number of regular expressions that RE2 does not support
 
-	variant        bool                             // paths are read as in minato's own classes
-	locationOwners map[nginxLocation]*model.Ingress // nil unless all Ingresses were taken over
+	variant        pathVariant
+	locationOwners map[nginxLocation]*model.Ingress // nil unless all rules come from ingress-nginx
 	catchAll       *model.Ingress                   // see findCatchAll
-	displacedRoot  *ruleBuilder                     // the first one for "/" whose place catchAll has taken
-	// Of a part:
-	classUsesRegex bool           // its class reads all paths as regular expressions
-	sharedSecurity *model.HostTLS // that an older namespace has decided about; nil if there is none
+	displacedRoot  *ruleBuilder                     // the first rule for "/" that lost its path to catchAll
+
+	// These fields are set only for a partition.
+	classUsesRegex bool           // the class treats all paths as regular expressions
+	sharedSecurity *model.HostTLS // TLS handshake settings that an older namespace has chosen, or nil
 }
 
 func newHostBuilder(key string) *hostBuilder {
 	return &hostBuilder{key: key, hostReport: &hostReport{hostname: patternForKey(key).Name}}
 }
 
-// addIngresses compiles a host from the Ingresses that name it, the oldest first. If two claim the same path, the older
-// one gets it, and the other one has a problem. named returns the Ingresses of another host, for an alias.
-func (h *hostBuilder) addIngresses(all []*model.Ingress, named func(key string) []*model.Ingress) {
-	key := h.key
-	all = enforceOwnership(h, all)
-	claims := slices.DeleteFunc(slices.Clone(all), isCanary)
-	if by := aliasOwner(key, claims); by != nil {
-		h.addAlias(by, claims, named)
-	} else {
-		h.addRules(claims)
-	}
+// addIngresses adds all Ingresses that name the host, oldest first. If two claim the same path, the older one gets it
+// and the other gets a finding. ingressesForHost is used to look up the main host of an alias.
+func (h *hostBuilder) addIngresses(ingresses []*model.Ingress, ingressesForHost func(key string) []*model.Ingress) {
+	ingresses = h.enforceOwnership(ingresses)
 
-	h.addCanaries(all)
-	for _, i := range all {
-		if slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool { return !r.Alias && hostKey(r.Host) == key }) {
-			h.applyHostFailClosed(i)
+	mainIngresses := withoutCanaries(ingresses)
+	if owner := aliasOwner(h.key, mainIngresses); owner != nil {
+		h.addAlias(owner, mainIngresses, ingressesForHost)
+	} else {
+		h.addRules(mainIngresses)
+	}
+	h.addCanaries(ingresses)
+
+	for _, ing := range ingresses {
+		if namesHostDirectly(ing, h.key) {
+			h.applyHostFailClosed(ing)
 		}
 	}
-	h.addSecurity(all)
+	h.addSecurity(ingresses)
 }
 
-// build returns the host for the table, and completes its report.
+// build returns the host for the table, and records its rules in the report.
 func (h *hostBuilder) build() *table.Host {
-	// A host that has only a certificate leaves its requests to its wildcard, or to the rules without a host.
-	out := &table.Host{
+	host := &table.Host{
 		HostPattern:        patternForKey(h.key),
 		TLS:                h.tls,
 		Security:           h.security,
-		FallThrough:        !h.hasRules,
+		FallThrough:        !h.hasRules, // with only a certificate, a less specific host serves the requests
 		ServerBlock:        h.serverBlock,
 		OwnerNamespace:     h.ownerNamespace,
 		OtherNamespacesTLS: h.otherNamespacesTLS,
 	}
 	if h.unmatched != nil {
-		out.Unmatched = h.unmatched.build(h.hostname)
+		host.Unmatched = h.unmatched.build(h.hostname)
 	}
 
 	var ordered []*table.Rule
 	for _, r := range h.allRules() {
-		compiled := r.build(h.hostname)
-		h.recordRule(compiled)
+		rule := r.build(h.hostname)
+		h.recordRule(rule)
 		if r.Passthrough {
-			out.Passthrough = compiled
+			host.Passthrough = rule
 		} else {
-			ordered = append(ordered, compiled)
+			ordered = append(ordered, rule)
 		}
 	}
-
 	if h.serverBlock != nil {
 		h.recordRule(h.serverBlock)
 	}
 
-	out.Rules = table.NewRules(ordered...)
-	return out
+	host.Rules = table.NewRules(ordered...)
+	return host
 }
 
-// addRules adds the rules and the certificate of a host that is no alias.
-func (h *hostBuilder) addRules(claims []*model.Ingress) {
-	rules, regex := h.orderedRules(claims)
-	for _, r := range rules {
+// addRules adds the rules and the certificate of a host that is not an alias.
+func (h *hostBuilder) addRules(ingresses []*model.Ingress) {
+	rules, useRegex := h.orderedRules(ingresses)
+	for _, rule := range rules {
 		h.hasRules = true
-		h.addPaths(r, regex)
+		h.addPaths(rule, useRegex)
 	}
-
 	h.reportShadowedPaths()
 	h.reportAliasDifferences(rules)
-	for _, i := range claims {
-		h.addDefaultBackend(i, rules)
+
+	for _, ing := range ingresses {
+		h.addDefaultBackend(ing, rules)
 	}
 
-	h.addPassthrough(claims)
-	for _, i := range claims {
-		h.addTLS(i)
+	h.addPassthrough(ingresses)
+	for _, ing := range ingresses {
+		h.addTLS(ing)
 	}
 
 	h.addRootResponse(rules)
 	h.addClassDefaultBackend(rules)
 	h.addAppRoot(rules)
-	if !regex {
+	if !useRegex {
 		h.addSlashRedirects(rules)
 	}
 	h.addSnippets(rules)
 }
 
-// orderedRules returns the rules of the host in their order, and whether their paths are regular expressions.
-func (h *hostBuilder) orderedRules(claims []*model.Ingress) (rules []ingressRule, regex bool) {
-	rules = h.collectRules(claims)
+// orderedRules returns the host's rules in the order in which they claim paths, and whether those paths are regular
+// expressions.
+func (h *hostBuilder) orderedRules(ingresses []*model.Ingress) (rules []ingressRule, useRegex bool) {
+	rules = h.collectRules(ingresses)
 	if h.key == "" {
-		h.catchAll = findCatchAll(claims)
+		h.catchAll = findCatchAll(ingresses)
 	}
-	return rules, h.applyNginxOrder(rules, h.classUsesRegex || slices.ContainsFunc(rules, ingressRule.usesRegex))
+
+	useRegex = h.classUsesRegex || slices.ContainsFunc(rules, ingressRule.usesRegex)
+	useRegex = h.applyNginxOrder(rules, useRegex)
+	return rules, useRegex
 }
 
-func isCanary(i *model.Ingress) bool { return i.Canary != nil }
+func isCanary(ing *model.Ingress) bool { return ing.Canary != nil }
 
-// ingressRule is a rule for a host, with the Ingress that has it.
+func withoutCanaries(ingresses []*model.Ingress) []*model.Ingress {
+	return slices.DeleteFunc(slices.Clone(ingresses), isCanary)
+}
+
+// ingressRule is an entry of spec.rules, together with its Ingress.
 type ingressRule struct {
 	ingress *model.Ingress
 	model.IngressRule
 }
 
-// usesRegex reports whether ingress-nginx reads the paths of the host as regular expressions because of this rule.
+// usesRegex reports whether this rule makes ingress-nginx treat all paths of the host as regular expressions.
 func (r ingressRule) usesRegex() bool {
 	return r.ingress.UseRegex || slices.ContainsFunc(r.Paths, func(p model.IngressPath) bool {
 		return requiresRegex(r.ingress, p.Path)
 	})
 }
 
-// collectRules returns the rules for a host that is no alias. Redirects from "www." count only if no Ingress names the
-// host itself.
-func (h *hostBuilder) collectRules(claims []*model.Ingress) (all []ingressRule) {
-	named := false
-	for _, i := range claims {
-		for _, r := range i.Rules {
-			if hostKey(r.Host) == h.key {
-				all = append(all, ingressRule{i, r})
-				named = named || !r.Alias
+// collectRules returns the rules for a host that is not an alias. It drops server-alias rules with a finding, and drops
+// "www." redirects if any Ingress names the host directly.
+func (h *hostBuilder) collectRules(ingresses []*model.Ingress) []ingressRule {
+	var rules []ingressRule
+	namedDirectly := false
+	for _, ing := range ingresses {
+		for _, rule := range ing.Rules {
+			if hostKey(rule.Host) == h.key {
+				rules = append(rules, ingressRule{ingress: ing, IngressRule: rule})
+				namedDirectly = namedDirectly || !rule.Alias
 			}
 		}
 	}
 
-	return slices.DeleteFunc(all, func(r ingressRule) bool {
-		if r.Alias && r.RedirectTo == "" {
-			h.addFinding(r.ingress.Name, model.HostTaken.Findingf("the alias %s has no effect, because another Ingress has rules "+
-				"for this host", h.hostname))
+	return slices.DeleteFunc(rules, func(rule ingressRule) bool {
+		if rule.Alias && rule.RedirectTo == "" {
+			h.addFinding(rule.ingress.Name, model.HostTaken.Findingf(
+				"the alias %s has no effect, because another Ingress has rules for this host", h.hostname))
 			return true
 		}
-		return r.Alias && named
+		return rule.Alias && namedDirectly
 	})
 }
 
-func (h *hostBuilder) addPaths(claimed ingressRule, regex bool) {
-	i := claimed.ingress
-	if claimed.RedirectTo != "" {
-		r := newRule(i, model.IngressBackend{}, h.hostname)
+// addPaths adds all paths of an Ingress rule, or its redirect to another host.
+func (h *hostBuilder) addPaths(rule ingressRule, useRegex bool) {
+	if rule.RedirectTo != "" {
+		r := newRule(rule.ingress, model.IngressBackend{}, h.hostname)
 		r.OriginalPath = "/"
-		r.redirectToHost(claimed.RedirectTo)
+		r.redirectToHost(rule.RedirectTo)
 		h.add(r)
 		return
 	}
 
-	for _, p := range claimed.Paths {
-		r := newRule(i, p.Backend, h.hostname)
-		p.Type = h.effectivePathType(i, p, regex)
-		problem := r.setPath(p, regex)
-		if regex && !h.adjustRegexPath(r, p) {
-			continue
-		}
-		if isRootPrefix(p) && h.yieldsToCatchAll(i) {
-			h.displacedRoot = cmp.Or(h.displacedRoot, r)
-			continue
-		}
-		if regex && r.Regexp == nil {
-			h.backtrackingCount++
-			problem = r.setBacktracking(h.backtrackingCount <= pcre.MaxBacktracking)
-		}
-
-		if problem != "" {
-			h.addFinding(i.Name, model.ValueInvalid.Findingf("path %q of %s matches no request: %s", p.Path, h.describeHost(), problem))
-			if !regex && r.Path != "" && (r.RestrictsAccess() || r.Policy.Snippet.MayReject()) {
-				h.add(r) // or an open rule would get its requests
-			}
-			continue
-		}
-
-		r.applyExemptions()
-		h.reportPathDifferences(r)
-		h.claimPath(r)
+	for _, path := range rule.Paths {
+		h.addPath(rule.ingress, path, useRegex)
 	}
 }
 
-// claimPath adds the rule for a path, or reports who has that path.
+// addPath adds the rule for one path of an Ingress, or a finding that explains why the path gets no requests.
+func (h *hostBuilder) addPath(ing *model.Ingress, path model.IngressPath, useRegex bool) {
+	r := newRule(ing, path.Backend, h.hostname)
+	path.Type = h.effectivePathType(ing, path, useRegex)
+	problem := r.setPath(path, useRegex)
+
+	if useRegex && !h.adjustRegexPath(r, path) {
+		return
+	}
+	if isRootPrefix(path) && h.yieldsToCatchAll(ing) {
+		h.displacedRoot = cmp.Or(h.displacedRoot, r)
+		return
+	}
+
+	if useRegex && r.Regexp == nil {
+		h.backtrackingCount++
+		withinLimit := h.backtrackingCount <= pcre.MaxBacktracking
+		problem = r.setBacktracking(withinLimit)
+	}
+
+	if problem != "" {
+		h.addFinding(ing.Name, model.ValueInvalid.Findingf("path %q of %s matches no request: %s",
+			path.Path, h.describeHost(), problem))
+		if !useRegex && r.Path != "" && r.isProtected() {
+			h.add(r) // otherwise an unprotected rule would get its requests
+		}
+		return
+	}
+
+	r.applyExemptions()
+	h.reportPathDifferences(r)
+	h.claimPath(r)
+}
+
+// claimPath adds the rule for a path. If another rule already has that path, it adds a finding instead.
 func (h *hostBuilder) claimPath(r *ruleBuilder) {
-	switch have := h.add(r); {
-	case have == nil:
-	case have.Source == r.Source:
-		h.addFinding(r.ingress.Name, model.PathTaken.Findingf("%s path %q of %s appears twice, and the first one counts; delete the "+
-			"other", r.Type,
-			r.OriginalPath, h.describeHost()))
-	default:
-		h.addFinding(r.ingress.Name, model.PathTaken.Sharedf("%s path %q of %s already belongs to the older %s; choose another "+
-			"host or path", r.Type, r.OriginalPath, h.describeHost(), have.Source).
-			CausedBy(have.Source.Kind, have.Source.ObjectName))
+	existing := h.add(r)
+	if existing == nil {
+		return
 	}
+
+	if existing.Source == r.Source {
+		h.addFinding(r.ingress.Name, model.PathTaken.Findingf(
+			"%s path %q of %s appears twice, and the first one counts; delete the other",
+			r.Type, r.OriginalPath, h.describeHost()))
+		return
+	}
+
+	finding := model.PathTaken.Sharedf("%s path %q of %s already belongs to the older %s; choose another host or path",
+		r.Type, r.OriginalPath, h.describeHost(), existing.Source)
+	h.addFinding(r.ingress.Name, finding.CausedBy(existing.Source.Kind, existing.Source.ObjectName))
 }
 
-// hasRulesForHost reports whether the rules of an Ingress are for a host. An Ingress without rules counts for every host that
-// no rule names.
-func hasRulesForHost(i *model.Ingress, key string) bool {
-	return (len(i.Rules) == 0 && key == "") ||
-		slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool { return hostKey(r.Host) == key })
+// hasRulesForHost reports whether an Ingress has a rule for the host with this key. An Ingress without any rules counts
+// as a rule without a host.
+func hasRulesForHost(ing *model.Ingress, key string) bool {
+	if len(ing.Rules) == 0 {
+		return key == ""
+	}
+	return slices.ContainsFunc(ing.Rules, func(r model.IngressRule) bool { return hostKey(r.Host) == key })
 }
 
-// addRootResponse gives paths without a rule the answer of the host's oldest Ingress, as ingress-nginx does. Ingresses rely on
-// it that have no path at all and only redirect.
+// namesHostDirectly reports whether an Ingress has a rule for the host with this key, not counting aliases.
+func namesHostDirectly(ing *model.Ingress, key string) bool {
+	return slices.ContainsFunc(ing.Rules, func(r model.IngressRule) bool { return !r.Alias && hostKey(r.Host) == key })
+}
+
+// addRootResponse applies the static response or snippet of the host's oldest Ingress to paths without a rule, as
+// ingress-nginx does. Ingresses that have no paths and only redirect rely on this.
 func (h *hostBuilder) addRootResponse(rules []ingressRule) {
 	if len(rules) == 0 || h.hostname == "" || h.defaultRule != nil {
 		return
@@ -240,10 +268,13 @@ func (h *hostBuilder) addRootResponse(rules []ingressRule) {
 		if !r.Policy.Snippet.MayReject() {
 			return
 		}
-		r.Backends, r.ErrorPool = nil, nil
+
+		// Requests that the snippet does not answer get a 404.
+		r.Backends = nil
+		r.ErrorPool = nil
 		r.editPolicy(func(p *model.RoutePolicy) {
 			p.StaticResponse = &model.StaticResponse{Status: 404, AfterAccessControl: r.ingress.TakenOver}
-			if !p.StaticResponse.AfterAccessControl && len(p.Snippet.ProxyPasses) == 0 { // their servers need its protection
+			if !r.ingress.TakenOver && len(p.Snippet.ProxyPasses) == 0 { // proxy_pass targets need the access control
 				p.Access = nil
 			}
 		})
@@ -253,23 +284,37 @@ func (h *hostBuilder) addRootResponse(rules []ingressRule) {
 	h.add(r)
 }
 
-// addSlashRedirects redirects "/path" to "/path/" where only the latter has a rule, as nginx does. The API wants it otherwise
-// for the types Exact and Prefix, so there it is done only for Ingresses that were made for ingress-nginx.
+// addSlashRedirects redirects "/path" to "/path/" where only the latter has a rule, as nginx does. The Ingress API
+// specifies otherwise for the types Exact and Prefix, so these are redirected only in classes that were taken over.
 func (h *hostBuilder) addSlashRedirects(rules []ingressRule) {
-	for _, claimed := range rules {
-		for _, p := range claimed.Paths {
-			path, err := table.NormalizeRulePath(p.Path, true)
-			without, slash := strings.CutSuffix(path, "/")
-			if err != nil || !slash || without == "" || (p.Type != model.PathStringPrefix && !claimed.ingress.TakenOver) {
-				continue
+	for _, rule := range rules {
+		for _, path := range rule.Paths {
+			if path.Type == model.PathStringPrefix || rule.ingress.TakenOver {
+				h.addSlashRedirect(rule.ingress, path.Path)
 			}
-			if other := h.ruleWithMatch(table.Match{Path: without}); other != nil && !strings.HasSuffix(other.OriginalPath, "/") {
-				continue
-			}
-			r := newBareRule(claimed.ingress)
-			r.Type, r.Path, r.OriginalPath, r.isSlashRedirect = model.PathExact, without, p.Path, true
-			r.redirectToPath(path)
-			h.add(r)
 		}
 	}
+}
+
+// addSlashRedirect adds the redirect for one path, if that path ends in a slash.
+func (h *hostBuilder) addSlashRedirect(ing *model.Ingress, originalPath string) {
+	const keepTrailingSlash = true
+	withSlash, err := table.NormalizeRulePath(originalPath, keepTrailingSlash)
+	withoutSlash, hasSlash := strings.CutSuffix(withSlash, "/")
+	if err != nil || !hasSlash || withoutSlash == "" {
+		return
+	}
+
+	other := h.ruleWithMatch(table.Match{Path: withoutSlash})
+	if other != nil && !strings.HasSuffix(other.OriginalPath, "/") {
+		return
+	}
+
+	r := newBareRule(ing)
+	r.Type = model.PathExact
+	r.Path = withoutSlash
+	r.OriginalPath = originalPath
+	r.isSlashRedirect = true
+	r.redirectToPath(withSlash)
+	h.add(r)
 }

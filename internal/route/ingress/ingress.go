@@ -1,31 +1,31 @@
-// Package ingress compiles the Ingresses of minato's class into ports of a route table. It has every habit of
-// ingress-nginx that decides about routes, and writes the outcome into the rules as data. No configuration text is
-// generated, so no Ingress can inject one. Package source/nginx reads the annotations.
+// Package ingress compiles the Ingresses of minato's classes into ports of a route table. It implements the routing
+// behavior of ingress-nginx, and writes the outcome into the rules as data. It generates no configuration text, so an
+// Ingress cannot inject any. Package source/nginx parses the annotations.
 //
-// The rules are those of the Ingress API (k8s.io/api/networking/v1). Where the API leaves a choice, minato does what
-// ingress-nginx does. First, the host is matched: by its name, then by a wildcard, which stands for exactly one label,
-// then by rules without a host. Then the path is matched: exactly, then by the longest prefix of whole elements. If no
-// path matches, the default backend of that host's Ingresses answers. The rules of other hosts are never tried.
+// Matching follows the Ingress API (k8s.io/api/networking/v1). Where the API leaves a choice, minato does what
+// ingress-nginx does. The host is matched first: by name, then by a wildcard for exactly one label, then by rules
+// without a host. The path is matched next: exactly, then by the longest prefix of whole segments. If no path matches,
+// the default backend of that host's Ingresses answers. The rules of other hosts are never tried.
 //
 // The files, in reading order:
 //
-//	ingress.go      finds the hosts that a change concerns, and builds the ports
+//	ingress.go      finds the hosts that a change affects, and builds the ports
 //	host.go         compiles one host from its Ingresses
-//	rule.go         compiles one path
-//	nginxpath.go      the paths that ingress-nginx reads otherwise
-//	nginxdiff.go       names the differences that remain
+//	rule.go         compiles one path (redirect.go: rules that only redirect)
+//	nginxpath.go    paths that ingress-nginx interprets differently
+//	nginxdiff.go    reports the remaining differences from ingress-nginx
 //	order.go        the order in which rules are tried
-//	serverblock.go       the annotations that count for all Ingresses of a host
-//	fallback.go     the paths without a rule
-//	snippet.go      the snippets of a host and of a class
-//	alias.go        the other names of a host
-//	canary.go       lets an Ingress share the requests of another one
-//	owner.go        the namespace that has a host
-//	partition.go         keeps namespaces apart in the rules without a host
-//	certificate.go  the certificate of a host
-//	tls.go       client certificates, and TLS with backends
-//	passthrough.go  the hosts whose backends terminate TLS themselves
-//	protection.go   closes rules, and finds protected paths that others hide
+//	serverblock.go  annotations that apply to all Ingresses of a host
+//	fallback.go     default backends for paths without a rule
+//	snippet.go      server snippets of a host and of a class
+//	alias.go        server-alias
+//	canary.go       splits requests between a main Ingress and its canary
+//	owner.go        decides which namespace owns a host
+//	partition.go    isolates the namespaces that have rules without a host
+//	certificate.go  chooses the certificate of a host
+//	tls.go          client certificates, and TLS to backends
+//	passthrough.go  hosts whose backends terminate TLS themselves
+//	protection.go   rules that fail closed, and protected paths that others shadow
 //	report.go       the problems of an Ingress, for its owner
 package ingress
 
@@ -39,32 +39,34 @@ import (
 	"minato/internal/route/table"
 )
 
-// The numbers of the two ports that all Ingresses share, wherever the proxy listens for them.
+// The table's numbers for the two ports that all Ingresses share. The proxy may listen on different ports.
 const (
 	HTTPPort  uint16 = 80
 	HTTPSPort uint16 = 443
 )
 
-// Ref returns the reference by which the table names an Ingress.
-func Ref(n model.IngressName) table.ObjectRef { return table.ObjectRef{Kind: "Ingress", ObjectName: n} }
-
-// Compiled has the hosts of all Ingresses. It is immutable. New and Next make one.
-type Compiled struct {
-	hosts            table.HostMap[*table.Host]
-	claimsByHost     model.OrderedMap[string, *hostClaims] // by hostKey
-	reportsByHost    model.OrderedMap[string, *hostReport] // the same
-	servedCount      int                                   // number of Ingresses
-	takenOverCounts  map[string]int                        // the same, by the class that was taken over
-	passthroughCount int                                   // number of hosts with a Passthrough
+// Ref returns the reference that identifies an Ingress in the route table.
+func Ref(name model.IngressName) table.ObjectRef {
+	return table.ObjectRef{Kind: "Ingress", ObjectName: name}
 }
 
-// hostClaims are the Ingresses that name a host, the oldest first.
+// Compiled holds the compiled hosts of all Ingresses. It is immutable; create one with New and update it with Next.
+type Compiled struct {
+	hosts            table.HostMap[*table.Host]
+	claimsByHost     model.OrderedMap[string, *hostClaims] // keyed by hostKey
+	reportsByHost    model.OrderedMap[string, *hostReport] // keyed by hostKey
+	servedCount      int                                   // number of served Ingresses, not counting canaries
+	takenOverCounts  map[string]int                        // servedCount for each class that was taken over
+	passthroughCount int                                   // number of hosts with TLS passthrough
+}
+
+// hostClaims lists the Ingresses that name a host, oldest first.
 type hostClaims struct{ ingresses []*model.Ingress }
 
-// HostChange is a host before and after a change; nil where it did not exist.
+// HostChange is a host before and after a change. Old is nil for an added host, and New is nil for a removed one.
 type HostChange struct{ Old, New *table.Host }
 
-// New returns the result for no Ingresses.
+// New returns a Compiled without any Ingresses.
 func New() *Compiled {
 	return &Compiled{
 		takenOverCounts: map[string]int{},
@@ -73,70 +75,83 @@ func New() *Compiled {
 	}
 }
 
-// Next compiles the hosts of the changed Ingresses anew, and shares all others with c.
-func (c *Compiled) Next(changes []model.IngressChange) (next *Compiled, hosts []HostChange) {
+// Next recompiles the hosts of the changed Ingresses. The result shares all other hosts with c.
+func (c *Compiled) Next(changes []model.IngressChange) (*Compiled, []HostChange) {
 	if len(changes) == 0 {
 		return c, nil
 	}
 
-	n := *c
-	n.takenOverCounts = maps.Clone(c.takenOverCounts)
-	for key := range n.updateClaims(changes) {
-		pattern := patternForKey(key)
-		change := HostChange{Old: n.hosts.Get(pattern)}
-		if all := n.ingressesForHost(key); len(all) > 0 {
-			var r *hostReport
-			change.New, r = n.compileHost(key, all)
-			change.New.DefaultCertificate = classCertificate(key, all)
-			n.hosts, n.reportsByHost = n.hosts.With(pattern, change.New), n.reportsByHost.Set(key, r)
-		} else {
-			n.hosts, n.reportsByHost = n.hosts.Without(pattern), n.reportsByHost.Delete(key)
-		}
-		n.passthroughCount += countPassthrough(change.New) - countPassthrough(change.Old)
+	next := *c
+	next.takenOverCounts = maps.Clone(c.takenOverCounts)
+	dirty := next.updateClaims(changes)
+
+	var hosts []HostChange
+	for key := range dirty {
+		change := next.updateHost(key)
+		next.passthroughCount += countPassthrough(change.New) - countPassthrough(change.Old)
 		hosts = append(hosts, change)
 	}
-	return &n, hosts
+	return &next, hosts
 }
 
-func (c *Compiled) compileHost(key string, all []*model.Ingress) (*table.Host, *hostReport) {
-	h, r := c.compileVariant(key, all, false)
-	slices.SortFunc(r.poolUses, poolUse.compareByIngress)
-	if r.needsNativeVariant {
-		second, _ := c.compileVariant(key, all, true)
-		r.attachNativeVariant(h, second)
+// updateHost recompiles one host, or removes it if no Ingress names it any more.
+func (c *Compiled) updateHost(key string) HostChange {
+	pattern := patternForKey(key)
+	old := c.hosts.Get(pattern)
+
+	ingresses := c.ingressesForHost(key)
+	if len(ingresses) == 0 {
+		c.hosts = c.hosts.Without(pattern)
+		c.reportsByHost = c.reportsByHost.Delete(key)
+		return HostChange{Old: old}
 	}
-	return h, r
+
+	host, report := c.compileHost(key, ingresses)
+	host.DefaultCertificate = classCertificate(key, ingresses)
+	c.hosts = c.hosts.With(pattern, host)
+	c.reportsByHost = c.reportsByHost.Set(key, report)
+	return HostChange{Old: old, New: host}
 }
 
-func (c *Compiled) compileVariant(key string, all []*model.Ingress, ownReading bool) (*table.Host, *hostReport) {
+// compileHost compiles a host from the Ingresses that name it. If ingress-nginx interprets any of their paths
+// differently from minato, it also compiles the native variant.
+func (c *Compiled) compileHost(key string, ingresses []*model.Ingress) (*table.Host, *hostReport) {
+	host, report := c.compileVariant(key, ingresses, variantMain)
+	slices.SortFunc(report.poolUses, poolUse.compareByIngress)
+
+	if report.needsNativeVariant {
+		native, _ := c.compileVariant(key, ingresses, variantNative)
+		report.attachNativeVariant(host, native)
+	}
+	return host, report
+}
+
+// compileVariant compiles a host with one interpretation of its paths.
+func (c *Compiled) compileVariant(
+	key string, ingresses []*model.Ingress, variant pathVariant,
+) (*table.Host, *hostReport) {
 	if key == "" {
-		if groups := groupByNamespace(all); groups != nil {
-			return compilePartitions(all, groups, ownReading)
+		if groups := groupByNamespace(ingresses); groups != nil {
+			return compilePartitions(ingresses, groups, variant)
 		}
 	}
+
 	h := newHostBuilder(key)
-	h.variant = ownReading
-	h.addIngresses(all, c.ingressesForHost)
+	h.variant = variant
+	h.addIngresses(ingresses, c.ingressesForHost)
 	return h.build(), h.hostReport
 }
 
-// updateClaims records which hosts the changed Ingresses name. It returns the keys of the hosts that may differ now.
-func (c *Compiled) updateClaims(changes []model.IngressChange) (dirty map[string]bool) {
-	dirty = map[string]bool{}
+// updateClaims records which hosts the changed Ingresses name. It returns the keys of the hosts to recompile.
+func (c *Compiled) updateClaims(changes []model.IngressChange) map[string]bool {
+	dirty := map[string]bool{}
 	for _, change := range changes {
 		for key := range hostKeys(change.Old) {
-			old := func(i *model.Ingress) bool { return i == change.Old }
-			c.setClaims(key, slices.DeleteFunc(slices.Clone(c.ingressesForHost(key)), old))
+			c.removeClaim(key, change.Old)
 			dirty[key] = true
 		}
-
 		for key := range hostKeys(change.New) {
-			all := c.ingressesForHost(key)
-			at := slices.IndexFunc(all, change.New.TakesPrecedence)
-			if at < 0 {
-				at = len(all)
-			}
-			c.setClaims(key, slices.Insert(slices.Clone(all), at, change.New))
+			c.addClaim(key, change.New)
 			dirty[key] = true
 		}
 
@@ -144,9 +159,10 @@ func (c *Compiled) updateClaims(changes []model.IngressChange) (dirty map[string
 		c.adjustCounts(change.Old, -1)
 	}
 
+	// An alias has the rules of its main host, so it must be recompiled too.
 	for _, key := range slices.Collect(maps.Keys(dirty)) {
-		for _, i := range c.ingressesForHost(key) {
-			for _, alias := range aliasKeys(i, key) {
+		for _, ing := range c.ingressesForHost(key) {
+			for _, alias := range aliasKeys(ing, key) {
 				dirty[alias] = true
 			}
 		}
@@ -154,81 +170,101 @@ func (c *Compiled) updateClaims(changes []model.IngressChange) (dirty map[string
 	return dirty
 }
 
-// ingressesForHost returns the Ingresses that name a host, the oldest first.
+// ingressesForHost returns the Ingresses that name a host, oldest first.
 func (c *Compiled) ingressesForHost(key string) []*model.Ingress {
-	if found, _ := c.claimsByHost.Get(key); found != nil {
-		return found.ingresses
+	if claims, _ := c.claimsByHost.Get(key); claims != nil {
+		return claims.ingresses
 	}
 	return nil
 }
 
-func (c *Compiled) setClaims(key string, all []*model.Ingress) {
-	if len(all) == 0 {
+// addClaim inserts ing into the Ingresses of a host, in order of precedence.
+func (c *Compiled) addClaim(key string, ing *model.Ingress) {
+	ingresses := c.ingressesForHost(key)
+	pos := slices.IndexFunc(ingresses, ing.TakesPrecedence)
+	if pos < 0 {
+		pos = len(ingresses)
+	}
+	c.setClaims(key, slices.Insert(slices.Clone(ingresses), pos, ing))
+}
+
+func (c *Compiled) removeClaim(key string, ing *model.Ingress) {
+	ingresses := slices.Clone(c.ingressesForHost(key))
+	ingresses = slices.DeleteFunc(ingresses, func(other *model.Ingress) bool { return other == ing })
+	c.setClaims(key, ingresses)
+}
+
+func (c *Compiled) setClaims(key string, ingresses []*model.Ingress) {
+	if len(ingresses) == 0 {
 		c.claimsByHost = c.claimsByHost.Delete(key)
 	} else {
-		c.claimsByHost = c.claimsByHost.Set(key, &hostClaims{all})
+		c.claimsByHost = c.claimsByHost.Set(key, &hostClaims{ingresses})
 	}
 }
 
-// adjustCounts adds or subtracts an Ingress, which may be nil.
-func (c *Compiled) adjustCounts(i *model.Ingress, by int) {
-	if i == nil || !i.Served || i.Canary != nil {
+// adjustCounts adds delta to the counters that include ing, which may be nil.
+func (c *Compiled) adjustCounts(ing *model.Ingress, delta int) {
+	if ing == nil || !ing.Served || isCanary(ing) {
 		return
 	}
-	c.servedCount += by
-	if i.TakenOverConfig != nil {
-		c.takenOverCounts[i.TakenOverConfig.Class] += by
+	c.servedCount += delta
+	if ing.TakenOverConfig != nil {
+		c.takenOverCounts[ing.TakenOverConfig.Class] += delta
 	}
 }
 
-// HasOnlyClass reports whether all Ingresses belong to one class that was taken over.
+// HasOnlyClass reports whether all served Ingresses belong to class, which must have been taken over.
 func (c *Compiled) HasOnlyClass(class string) bool { return c.takenOverCounts[class] == c.servedCount }
 
-func countPassthrough(h *table.Host) int {
-	if h != nil && h.Passthrough != nil {
+// countPassthrough returns 1 if host exists and uses TLS passthrough, and 0 otherwise.
+func countPassthrough(host *table.Host) int {
+	if host != nil && host.Passthrough != nil {
 		return 1
 	}
 	return 0
 }
 
-// Empty reports whether there is nothing to serve: no Ingress of minato's class.
+// Empty reports whether there is no Ingress to serve.
 func (c *Compiled) Empty() bool { return c.servedCount == 0 }
 
-// Hosts returns the hosts, which are the same at both ports.
+// Hosts returns the compiled hosts, which are the same on both ports.
 func (c *Compiled) Hosts() table.HostMap[*table.Host] { return c.hosts }
 
-// AddPorts returns t with the two ports of the Ingresses. Both have one listener for every name, because only the Host
-// header decides about the route. The default certificate, the class of the ports and the class whose probes they
-// answer may be nil.
-func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate,
-	class, probed *model.ProxyConfig) table.Table {
+// AddPorts returns t with the HTTP and HTTPS ports for Ingresses. Both have a single listener for all names, because
+// only the Host header selects the route.
+//
+// class provides the settings of the ports, and healthClass is the class whose health probes they answer. Both may be
+// nil, and so may defaultCertificate.
+func (c *Compiled) AddPorts(
+	t table.Table, defaultCertificate *model.Certificate, class, healthClass *model.ProxyConfig,
+) table.Table {
 	if class != nil {
 		defaultCertificate = cmp.Or(class.DefaultCertificate, defaultCertificate)
 	}
 
 	var listeners table.HostMap[*table.Listener]
 	listeners = listeners.With(table.HostPattern{}, &table.Listener{Certificate: defaultCertificate, Hosts: c.hosts})
-	plain := table.Port{
+	httpPort := table.Port{
 		Number:     HTTPPort,
 		Listeners:  listeners,
 		Controller: class,
 		Fallback:   classFallback(class),
-		HealthRule: healthRule(probed),
+		HealthRule: healthRule(healthClass),
 	}
 
-	secure := plain
-	secure.Number = HTTPSPort
-	secure.TLS = true
-	secure.HasPassthrough = c.passthroughCount > 0
-	secure.HTTP3 = class.HTTP3Enabled()
-	return t.With(&plain).With(&secure)
+	httpsPort := httpPort
+	httpsPort.Number = HTTPSPort
+	httpsPort.TLS = true
+	httpsPort.HasPassthrough = c.passthroughCount > 0
+	httpsPort.HTTP3 = class.HTTP3Enabled()
+	return t.With(&httpPort).With(&httpsPort)
 }
 
-// hostKey returns the key of a host. The key of the wildcard "*.example.com" is ".example.com", which is never the name
-// of a host.
+// hostKey returns the map key for a host. The key of the wildcard "*.example.com" is ".example.com", which is never a
+// valid host name. Rules without a host have the key "".
 func hostKey(host string) string { return strings.TrimPrefix(host, "*") }
 
-// patternForKey is the reverse of hostKey.
+// patternForKey is the inverse of hostKey.
 func patternForKey(key string) table.HostPattern {
 	if strings.HasPrefix(key, ".") {
 		return table.HostPattern{Name: "*" + key}
@@ -236,24 +272,22 @@ func patternForKey(key string) table.HostPattern {
 	return table.HostPattern{Name: key}
 }
 
-// hostKeys returns the keys of all hosts that an Ingress names.
-func hostKeys(i *model.Ingress) map[string]bool {
+// hostKeys returns the keys of all hosts that a served Ingress names in its rules or in spec.tls. ing may be nil.
+func hostKeys(ing *model.Ingress) map[string]bool {
 	keys := map[string]bool{}
-	if i == nil || !i.Served {
+	if ing == nil || !ing.Served {
 		return keys
 	}
 
-	for _, r := range i.Rules {
-		keys[hostKey(r.Host)] = true
+	for _, rule := range ing.Rules {
+		keys[hostKey(rule.Host)] = true
 	}
-
-	for _, t := range i.TLS {
-		for _, h := range t.Hosts {
-			keys[hostKey(h)] = true
+	for _, entry := range ing.TLS {
+		for _, host := range entry.Hosts {
+			keys[hostKey(host)] = true
 		}
 	}
-
-	if len(i.Rules) == 0 && i.DefaultBackend != nil {
+	if len(ing.Rules) == 0 && ing.DefaultBackend != nil {
 		keys[""] = true
 	}
 	return keys

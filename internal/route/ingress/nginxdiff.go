@@ -8,58 +8,71 @@ import (
 	"minato/internal/model"
 )
 
-// This file names the habits of ingress-nginx that minato does not share, for the Ingresses that were taken over.
+// This file tells the owners of taken-over Ingresses where minato behaves differently from ingress-nginx.
 
-func (r *hostReport) reportNginxDifference(i *model.Ingress, format string, v ...any) {
-	if isFromNginx(i) {
-		r.addFinding(i.Name, model.SettingIgnored.Findingf("unlike minato, ingress-nginx "+format, v...))
+// reportNginxDifference adds a finding if ing comes from ingress-nginx. format describes what ingress-nginx would do.
+func (r *hostReport) reportNginxDifference(ing *model.Ingress, format string, args ...any) {
+	if isFromNginx(ing) {
+		r.addFinding(ing.Name, model.SettingIgnored.Findingf("unlike minato, ingress-nginx "+format, args...))
 	}
 }
 
-// nginxForbiddenPath matches what ingress-nginx takes for an attempt to read its files.
+// nginxForbiddenPath matches the paths that ingress-nginx rejects as attempts to read its files.
 var nginxForbiddenPath = regexp.MustCompile(
 	`/etc/(group|ingress-controller|nginx|passwd|shadow)|/var/run/secrets|_by_lua|(alias|root).*;`)
 
-// reportPathDifferences compares one rule.
+// reportPathDifferences adds a finding if ingress-nginx would treat the rule's path differently.
 func (h *hostBuilder) reportPathDifferences(r *ruleBuilder) {
-	exact := h.locationOwners[nginxLocation{r.OriginalPath, true}]
-	prefix := h.locationOwners[nginxLocation{r.OriginalPath, false}]
+	ing := r.ingress
+	if !ing.TakenOver {
+		return
+	}
+
+	exactOwner := h.locationOwners[nginxLocation{path: r.OriginalPath, exact: true}]
+	prefixOwner := h.locationOwners[nginxLocation{path: r.OriginalPath}]
+	changedByNormalization := strings.TrimSuffix(r.Path, "/") != strings.TrimSuffix(r.OriginalPath, "/")
 	switch {
-	case !r.ingress.TakenOver:
 	case nginxForbiddenPath.MatchString(r.OriginalPath):
-		h.reportNginxDifference(r.ingress, "does not serve an Ingress with the path %q", r.OriginalPath)
-	case r.Type != model.PathRegex && strings.TrimSuffix(r.Path, "/") != strings.TrimSuffix(r.OriginalPath, "/"):
-		h.reportNginxDifference(r.ingress, "does not read the path %q as %q", r.OriginalPath, r.Path)
-	case exact != nil && prefix != nil && r.ingress != exact && r.ingress != prefix:
-		h.reportNginxDifference(r.ingress, "may keep a third rule for path %q of %s; delete one", r.OriginalPath, h.describeHost())
+		h.reportNginxDifference(ing, "does not serve an Ingress with the path %q", r.OriginalPath)
+	case r.Type != model.PathRegex && changedByNormalization:
+		h.reportNginxDifference(ing, "does not read the path %q as %q", r.OriginalPath, r.Path)
+	case exactOwner != nil && prefixOwner != nil && ing != exactOwner && ing != prefixOwner:
+		h.reportNginxDifference(ing, "may keep a third rule for path %q of %s; delete one",
+			r.OriginalPath, h.describeHost())
 	}
 }
 
-// reportAliasDifferences compares the other names of the host.
+// reportAliasDifferences adds findings for the aliases of the host that ingress-nginx would treat differently.
 func (h *hostBuilder) reportAliasDifferences(rules []ingressRule) {
-	var first []string
-	for _, r := range rules {
-		aliases := aliasKeys(r.ingress, h.key)
-		if first == nil {
-			first = aliases
+	var oldestAliases []string
+	for _, rule := range rules {
+		aliases := aliasKeys(rule.ingress, h.key)
+		if oldestAliases == nil {
+			oldestAliases = aliases
 		}
+
 		for _, key := range aliases {
-			name := patternForKey(key).Name
-			if !slices.Contains(first, key) {
-				h.reportNginxDifference(r.ingress, "ignores the alias %s, because an older Ingress has aliases for %s", name, h.describeHost())
-			} else if strings.HasPrefix(name, "*") {
-				h.reportNginxDifference(r.ingress, "also takes names with more labels for the alias %s, before any wildcard host", name)
+			alias := patternForKey(key).Name
+			if !slices.Contains(oldestAliases, key) {
+				h.reportNginxDifference(rule.ingress,
+					"ignores the alias %s, because an older Ingress has aliases for %s", alias, h.describeHost())
+			} else if strings.HasPrefix(alias, "*") {
+				h.reportNginxDifference(rule.ingress,
+					"also takes names with more labels for the alias %s, before any wildcard host", alias)
 			}
 		}
 	}
 }
 
-// reportCatchAllDifferences compares the rules without a host of several namespaces.
-func (h *hostBuilder) reportCatchAllDifferences(all []*model.Ingress) {
-	by := findCatchAll(all)
-	for _, r := range h.collectRules(all) {
-		if by != nil && by.Name.Namespace != r.ingress.Name.Namespace && slices.ContainsFunc(r.Paths, isRootPrefix) {
-			h.reportNginxDifference(r.ingress, `gives its path "/" without a host to the default backend of Ingress %s`, by.Name)
+// reportCatchAllDifferences adds a finding for each path "/" without a host that ingress-nginx would send to the
+// default backend of another namespace.
+func (h *hostBuilder) reportCatchAllDifferences(ingresses []*model.Ingress) {
+	catchAll := findCatchAll(ingresses)
+	for _, rule := range h.collectRules(ingresses) {
+		inOtherNamespace := catchAll != nil && catchAll.Name.Namespace != rule.ingress.Name.Namespace
+		if inOtherNamespace && slices.ContainsFunc(rule.Paths, isRootPrefix) {
+			h.reportNginxDifference(rule.ingress,
+				`gives its path "/" without a host to the default backend of Ingress %s`, catchAll.Name)
 		}
 	}
 }

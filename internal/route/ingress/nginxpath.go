@@ -10,83 +10,123 @@ import (
 	"minato/internal/route/table"
 )
 
-// ingress-nginx reads some paths otherwise than minato's own classes, and than its users expect. Above all, it takes
-// the type ImplementationSpecific for Prefix, so "/admin" does not protect "/admin.php". A host with such a path is
-// compiled in both ways, and its requests get the stricter result.
+// pathVariant selects how the paths of a host are interpreted.
+//
+// ingress-nginx interprets some paths differently from minato's own classes, and from what its users expect. Most
+// importantly, it treats the type ImplementationSpecific as Prefix, so "/admin" does not protect "/admin.php". A host
+// with such a path is compiled in both variants, and its requests get the stricter result.
+type pathVariant int
 
-func isFromNginx(i *model.Ingress) bool { return i.TakenOver && !i.FromOtherController }
+const (
+	variantMain   pathVariant = iota // emulate ingress-nginx for the Ingresses that come from it
+	variantNative                    // interpret all paths as in minato's own classes
+)
 
-// emulateNginx reports whether a difference of ingress-nginx counts for an Ingress, and records that.
-func (h *hostBuilder) emulateNginx(i *model.Ingress) bool {
-	counts := isFromNginx(i) && !h.variant
-	h.needsNativeVariant = h.needsNativeVariant || counts
-	return counts
+// isFromNginx reports whether the class of an Ingress was taken over from ingress-nginx.
+func isFromNginx(ing *model.Ingress) bool { return ing.TakenOver && !ing.FromOtherController }
+
+// emulateNginx reports whether to apply a quirk of ingress-nginx to an Ingress. If so, it marks the host as needing a
+// native variant, so call it only once the quirk is known to make a difference.
+func (h *hostBuilder) emulateNginx(ing *model.Ingress) bool {
+	if !isFromNginx(ing) || h.variant == variantNative {
+		return false
+	}
+	h.needsNativeVariant = true
+	return true
 }
 
-// effectivePathType returns the type by which a path of an Ingress is matched.
-func (h *hostBuilder) effectivePathType(i *model.Ingress, p model.IngressPath, regex bool) model.PathType {
-	if p.Type == model.PathStringPrefix && p.Path != "/" && !regex && h.emulateNginx(i) {
+// effectivePathType returns the type with which a path of an Ingress is matched.
+func (h *hostBuilder) effectivePathType(ing *model.Ingress, path model.IngressPath, useRegex bool) model.PathType {
+	if path.Type == model.PathStringPrefix && path.Path != "/" && !useRegex && h.emulateNginx(ing) {
 		return model.PathPrefix
 	}
-	return p.Type
+	return path.Type
 }
 
-// nginxLocation is equal for the paths of which ingress-nginx keeps only the oldest.
+// nginxLocation identifies a location block of ingress-nginx. If several paths map to the same one, ingress-nginx keeps
+// only the oldest.
 type nginxLocation struct {
 	path  string
 	exact bool
 }
 
-func nginxLocationOf(p model.IngressPath) nginxLocation {
-	return nginxLocation{p.Path, p.Type == model.PathExact}
+// rootLocation is the prefix location "/".
+var rootLocation = nginxLocation{path: "/"}
+
+func nginxLocationOf(path model.IngressPath) nginxLocation {
+	return nginxLocation{path: path.Path, exact: path.Type == model.PathExact}
 }
 
-// mayUseLocation reports whether ingress-nginx gives a location to no other Ingress.
-func (h *hostBuilder) mayUseLocation(i *model.Ingress, l nginxLocation) bool {
-	return cmp.Or(h.locationOwners[l], i) == i
+// mayUseLocation reports whether a location belongs to ing, or to no Ingress.
+func (h *hostBuilder) mayUseLocation(ing *model.Ingress, loc nginxLocation) bool {
+	owner := h.locationOwners[loc]
+	return owner == nil || owner == ing
 }
 
-// applyNginxOrder sorts the rules that were taken over among themselves. If the host has no others, it finds their
-// locations. It returns whether the paths are regular expressions, for which only the Ingresses with a location count.
-func (h *hostBuilder) applyNginxOrder(rules []ingressRule, ownRegex bool) (regex bool) {
+// applyNginxOrder sorts the rules from ingress-nginx as that controller would. If the host has no other rules, it also
+// assigns their locations. It returns whether the host's paths are regular expressions. That is nativeRegex, except
+// that ingress-nginx considers only the Ingresses that own a location.
+func (h *hostBuilder) applyNginxOrder(rules []ingressRule, nativeRegex bool) (useRegex bool) {
+	h.sortNginxRules(rules)
+
+	isOther := func(r ingressRule) bool { return !isFromNginx(r.ingress) }
+	if len(rules) == 0 || slices.ContainsFunc(rules, isOther) {
+		return nativeRegex
+	}
+
+	h.assignLocations(rules)
+	nginxRegex := h.anyLocationRequiresRegex()
+	if nginxRegex != nativeRegex && !h.classUsesRegex && h.emulateNginx(rules[0].ingress) {
+		return nginxRegex
+	}
+	return nativeRegex
+}
+
+// sortNginxRules sorts the rules from ingress-nginx by compareNginxAge, in place. Other rules keep their positions.
+func (h *hostBuilder) sortNginxRules(rules []ingressRule) {
 	byAge := func(a, b ingressRule) int { return compareNginxAge(a.ingress, b.ingress) }
-	taken := slices.DeleteFunc(slices.Clone(rules), func(r ingressRule) bool { return !isFromNginx(r.ingress) })
-	onlyTaken := len(taken) > 0 && len(taken) == len(rules)
-	if !slices.IsSortedFunc(taken, byAge) && h.emulateNginx(taken[0].ingress) {
-		slices.SortStableFunc(taken, byAge)
-		for n, r := range rules {
-			if isFromNginx(r.ingress) {
-				rules[n], taken = taken[0], taken[1:]
-			}
+	nginxRules := slices.DeleteFunc(slices.Clone(rules), func(r ingressRule) bool { return !isFromNginx(r.ingress) })
+	if slices.IsSortedFunc(nginxRules, byAge) || !h.emulateNginx(nginxRules[0].ingress) {
+		return
+	}
+
+	slices.SortStableFunc(nginxRules, byAge)
+	for i, rule := range rules {
+		if isFromNginx(rule.ingress) {
+			rules[i] = nginxRules[0]
+			nginxRules = nginxRules[1:]
 		}
 	}
+}
 
-	if !onlyTaken {
-		return ownRegex
-	}
-
+// assignLocations gives each location to the Ingress of the first rule that has its path.
+func (h *hostBuilder) assignLocations(rules []ingressRule) {
 	h.locationOwners = map[nginxLocation]*model.Ingress{}
 	if h.key != "" {
-		h.locationOwners[nginxLocation{path: "/"}] = rules[0].ingress // unless a rule takes it
+		h.locationOwners[rootLocation] = rules[0].ingress // unless a rule has the path "/"
 	}
 
-	for _, r := range slices.Backward(rules) {
-		for _, p := range r.Paths {
-			h.locationOwners[nginxLocationOf(p)] = r.ingress
+	for _, rule := range slices.Backward(rules) {
+		for _, path := range rule.Paths {
+			h.locationOwners[nginxLocationOf(path)] = rule.ingress
 		}
 	}
-
-	for l, i := range h.locationOwners {
-		regex = regex || (requiresRegex(i, l.path) && (h.catchAll == nil || l != nginxLocation{path: "/"}))
-	}
-
-	if regex != ownRegex && !h.classUsesRegex && h.emulateNginx(rules[0].ingress) {
-		return regex
-	}
-	return ownRegex
 }
 
-// compareNginxAge puts the last name of the alphabet first among Ingresses of the same second.
+// anyLocationRequiresRegex reports whether the owner of any location asks for regular expressions. It ignores "/" if
+// the catch-all Ingress replaces that location.
+func (h *hostBuilder) anyLocationRequiresRegex() bool {
+	for loc, owner := range h.locationOwners {
+		replaced := h.catchAll != nil && loc == rootLocation
+		if !replaced && requiresRegex(owner, loc.path) {
+			return true
+		}
+	}
+	return false
+}
+
+// compareNginxAge orders Ingresses as ingress-nginx does: oldest first, and in reverse alphabetical order if they were
+// created in the same second.
 func compareNginxAge(a, b *model.Ingress) int {
 	if age := a.Created.Compare(b.Created); age != 0 {
 		return age
@@ -94,106 +134,139 @@ func compareNginxAge(a, b *model.Ingress) int {
 	return strings.Compare(b.Name.String(), a.Name.String())
 }
 
-func requiresRegex(i *model.Ingress, path string) bool {
-	return i.UseRegex || rewritesPath(i.Policy().Rewrite, path)
+// requiresRegex reports whether use-regex or rewrite-target turns a path of an Ingress into a regular expression.
+func requiresRegex(ing *model.Ingress, path string) bool {
+	return ing.UseRegex || rewritesPath(ing.Policy().Rewrite, path)
 }
 
-// findCatchAll returns the Ingress without rules whose default backend ingress-nginx uses; nil if there is none.
-func findCatchAll(all []*model.Ingress) (oldest *model.Ingress) {
-	for _, i := range all {
-		if isFromNginx(i) && len(i.Rules) == 0 && i.DefaultBackend != nil && i.Canary == nil &&
-			(oldest == nil || compareNginxAge(i, oldest) < 0) {
-			oldest = i
+// findCatchAll returns the Ingress whose default backend ingress-nginx uses for all hosts: the oldest one that has a
+// default backend and no rules. It returns nil if there is none.
+func findCatchAll(ingresses []*model.Ingress) *model.Ingress {
+	var oldest *model.Ingress
+	for _, ing := range ingresses {
+		isCatchAll := isFromNginx(ing) && len(ing.Rules) == 0 && ing.DefaultBackend != nil && !isCanary(ing)
+		if isCatchAll && (oldest == nil || compareNginxAge(ing, oldest) < 0) {
+			oldest = ing
 		}
 	}
 	return oldest
 }
 
-func isRootPrefix(p model.IngressPath) bool { return p.Path == "/" && p.Type != model.PathExact }
+func isRootPrefix(path model.IngressPath) bool {
+	return path.Path == "/" && path.Type != model.PathExact
+}
 
-// yieldsToCatchAll reports whether an Ingress loses the path "/" without a host, whatever its age is.
-func (h *hostBuilder) yieldsToCatchAll(i *model.Ingress) bool {
-	if h.catchAll == nil || h.catchAll == i || !h.emulateNginx(i) {
+// yieldsToCatchAll reports whether an Ingress loses the path "/" without a host to the catch-all Ingress, regardless of
+// their ages. If so, it adds a finding.
+func (h *hostBuilder) yieldsToCatchAll(ing *model.Ingress) bool {
+	if h.catchAll == nil || h.catchAll == ing || !h.emulateNginx(ing) {
 		return false
 	}
-	h.addFinding(i.Name, model.PathTaken.Sharedf("as in ingress-nginx, the default backend of Ingress %s gets the other paths "+
-		"of %s; delete one of the two", h.catchAll.Name, h.describeHost()))
+	h.addFinding(ing.Name, model.PathTaken.Sharedf("as in ingress-nginx, the default backend of Ingress %s gets the "+
+		"other paths of %s; delete one of the two", h.catchAll.Name, h.describeHost()))
 	return true
 }
 
-// adjustRegexPath changes the rule for a path that has become a regular expression, as ingress-nginx does with Exact and
-// Prefix for the same path. It returns false if the rule gets no requests.
-func (h *hostBuilder) adjustRegexPath(r *ruleBuilder, p model.IngressPath) bool {
-	exact := p.Type == model.PathExact
-	switch {
-	case h.locationOwners[nginxLocation{p.Path, true}] == nil:
-	case exact && p.Path == "/" && h.emulateNginx(r.ingress):
-		h.addFinding(r.ingress.Name, model.PathTaken.Sharedf(`as in ingress-nginx, the exact path "/" of %s gets no requests beside `+
-			"regular expressions; give it the type Prefix", h.describeHost()))
+// adjustRegexPath emulates how ingress-nginx treats a path that has an Exact location on a host with regular
+// expressions. A Prefix rule for the same path gets a trailing slash, and the exact path "/" never matches. It returns
+// false if the rule gets no requests.
+func (h *hostBuilder) adjustRegexPath(r *ruleBuilder, path model.IngressPath) bool {
+	if h.locationOwners[nginxLocation{path: path.Path, exact: true}] == nil {
+		return true
+	}
+
+	exact := path.Type == model.PathExact
+	if exact && path.Path == "/" && h.emulateNginx(r.ingress) {
+		h.addFinding(r.ingress.Name, model.PathTaken.Sharedf(`as in ingress-nginx, the exact path "/" of %s gets no `+
+			"requests beside regular expressions; give it the type Prefix", h.describeHost()))
 		return false
-	case !exact && !strings.HasSuffix(p.Path, "/") && !requiresRegex(r.ingress, p.Path) && h.emulateNginx(r.ingress):
-		r.setRegexPath(p.Path + "/")
+	}
+
+	needsSlash := !exact && !strings.HasSuffix(path.Path, "/") && !requiresRegex(r.ingress, path.Path)
+	if needsSlash && h.emulateNginx(r.ingress) {
+		r.setRegexPath(path.Path + "/")
 	}
 	return true
 }
 
-// attachNativeVariant gives a host its second reading if that keeps any requests out, and reports the paths that then differ
-// from ingress-nginx.
-func (r *hostReport) attachNativeVariant(h, own *table.Host) {
-	a, b := own.ServerBlock, h.ServerBlock
-	if a != nil && b != nil && a.Source != b.Source &&
-		!reflect.DeepEqual(a.Policy.Snippet, b.Policy.Snippet) {
-		r.addFinding(a.Source.ObjectName, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet keeps "+
-			"requests for %s out beside that of %s, which has the same age; merge the two", r.describeHost(), b.Source))
-	}
+// attachNativeVariant sets native as the NativeVariant of host, if any of its rules may reject requests. It adds
+// findings for the paths that then behave differently than in ingress-nginx.
+func (r *hostReport) attachNativeVariant(host, native *table.Host) {
+	r.reportServerBlockConflict(host.ServerBlock, native.ServerBlock)
+	r.mergePassthrough(host, native)
 
-	r.mergePassthrough(h, own)
-	for _, rule := range own.Rules.All() {
-		if !mayRejectRequests(rule) {
+	for _, rule := range native.Rules.All() {
+		if mayRejectRequests(rule) {
+			host.NativeVariant = native
+			r.reportWiderProtection(host, native, rule)
+		}
+	}
+}
+
+// reportServerBlockConflict adds a finding if the two variants of a host chose different server snippets, because both
+// then apply. Either block may be nil.
+func (r *hostReport) reportServerBlockConflict(main, native *table.Rule) {
+	if main == nil || native == nil || main.Source == native.Source {
+		return
+	}
+	if reflect.DeepEqual(native.Policy.Snippet, main.Policy.Snippet) {
+		return
+	}
+	r.addFinding(native.Source.ObjectName, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet "+
+		"keeps requests for %s out beside that of %s, which has the same age; merge the two",
+		r.describeHost(), main.Source))
+}
+
+// reportWiderProtection adds a finding if a rule of the native variant protects requests that ingress-nginx would send
+// to a less strict rule. It tests two example paths.
+func (r *hostReport) reportWiderProtection(host, native *table.Host, rule *table.Rule) {
+	prefix := cmp.Or(rule.Path, "/")
+	for _, example := range []string{prefix, prefix + "x"} {
+		nginxRule := host.Rules.FirstMatch(example, table.DefaultVariables)
+		nativeRule := native.Rules.FirstMatch(example, table.DefaultVariables)
+		if nativeRule != rule || nginxRule == nil || nginxRule.SameLocation(rule) {
 			continue
 		}
 
-		h.NativeVariant = own
-		takes := func(path string) bool {
-			other := h.Rules.FirstMatch(path, table.DefaultVariables)
-			return own.Rules.FirstMatch(path, table.DefaultVariables) == rule && other != nil && !other.SameLocation(rule) &&
-				(!other.AtLeastAsStrict(rule) || rule.Policy.Snippet.MayReject())
-		}
-
-		start := cmp.Or(rule.Path, "/")
-		if examples := []string{start, start + "x"}; slices.ContainsFunc(examples, takes) {
-			r.addFinding(rule.Source.ObjectName, model.PathTaken.Findingf("unlike in ingress-nginx, the protection of path %q of "+
-				"%s also counts for %s; to end that, write each path once, with the type Prefix", cmp.Or(rule.OriginalPath, "/"),
-				r.describeHost(), examples[slices.IndexFunc(examples, takes)]))
+		if !nginxRule.AtLeastAsStrict(rule) || rule.Policy.Snippet.MayReject() {
+			r.addFinding(rule.Source.ObjectName, model.PathTaken.Findingf("unlike in ingress-nginx, the protection of "+
+				"path %q of %s also counts for %s; to end that, write each path once, with the type Prefix",
+				cmp.Or(rule.OriginalPath, "/"), r.describeHost(), example))
+			return
 		}
 	}
 }
 
+// mayRejectRequests reports whether access control or a snippet may keep requests from the rule's backends.
 func mayRejectRequests(r *table.Rule) bool {
 	return r.RestrictsAccess() || r.Policy.Snippet.DependsOnRequest() || r.ServerBlock != nil
 }
 
-// mergePassthrough decides about ssl-passthrough once, because its connections have no requests to compare.
-func (r *hostReport) mergePassthrough(h, own *table.Host) {
-	a, b := h.Passthrough, own.Passthrough
-	if a == nil {
+// mergePassthrough gives host the stricter ssl-passthrough rule of the two variants, or fails it closed if they cannot
+// be compared. This happens at compile time, because passthrough connections have no requests to look up in both.
+func (r *hostReport) mergePassthrough(host, native *table.Host) {
+	mainRule, nativeRule := host.Passthrough, native.Passthrough
+	if mainRule == nil {
 		return
 	}
 
-	// Each rule has only the protection of its own Service. So with two Services, the readings cannot be compared.
-	alike := b == nil || a.FirstPool().Service == b.FirstPool().Service ||
-		!slices.ContainsFunc(slices.Concat(h.Rules.All(), own.Rules.All()), mayRejectRequests)
+	// Each rule carries only the access control of its own Service. So rules for different Services can be compared only
+	// if the host restricts nothing.
+	canCompare := nativeRule == nil ||
+		mainRule.FirstPool().Service == nativeRule.FirstPool().Service ||
+		!slices.ContainsFunc(slices.Concat(host.Rules.All(), native.Rules.All()), mayRejectRequests)
 	switch {
-	case alike && b != nil && a.AtLeastAsStrict(b):
+	case canCompare && nativeRule != nil && mainRule.AtLeastAsStrict(nativeRule):
 		return
-	case alike && (b == nil || b.AtLeastAsStrict(a)):
-		h.Passthrough = b
+	case canCompare && (nativeRule == nil || nativeRule.AtLeastAsStrict(mainRule)):
+		host.Passthrough = nativeRule
 	default:
-		closed := *a
-		closed.FailClosedReason = "TLS connections are closed, because " + b.Source.String() + " has another rule for /"
-		h.Passthrough = &closed
+		closed := *mainRule
+		closed.FailClosedReason = "TLS connections are closed, because " + nativeRule.Source.String() +
+			" has another rule for /"
+		host.Passthrough = &closed
 	}
 
-	r.addFinding(a.Source.ObjectName, model.PathTaken.Findingf("unlike in ingress-nginx, the protection of other Ingresses "+
-		"counts for ssl-passthrough of %s; keep one Ingress for this host", r.describeHost()))
+	r.addFinding(mainRule.Source.ObjectName, model.PathTaken.Findingf("unlike in ingress-nginx, the protection of "+
+		"other Ingresses counts for ssl-passthrough of %s; keep one Ingress for this host", r.describeHost()))
 }

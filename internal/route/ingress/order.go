@@ -9,21 +9,21 @@ import (
 	"minato/internal/route/table"
 )
 
-// ruleSet has the rules of one host.
+// ruleSet holds the rules of one host while it is compiled.
 type ruleSet struct {
 	passthrough *ruleBuilder
 	paths       []*ruleBuilder
-	defaultRule *ruleBuilder // for the requests that match none of paths
-	serverBlock *table.Rule  // see table.Host.Server
-	unmatched   *ruleBuilder
+	defaultRule *ruleBuilder // serves requests that match none of paths
+	serverBlock *table.Rule  // see table.Host.ServerBlock
+	unmatched   *ruleBuilder // see table.Host.Unmatched
 	security    *model.HostTLS
 
-	pathsByMatch map[matchKey]*ruleBuilder // paths
-	hasRegex     bool                      // some of paths are regular expressions
-	sorted       bool
+	pathsByMatch map[matchKey]*ruleBuilder
+	hasRegex     bool // at least one of paths is a regular expression
+	sorted       bool // paths is in order of precedence
 }
 
-// matchKey is equal for rules that are for the same requests.
+// matchKey is a comparable form of table.Match. Rules with equal keys match the same requests.
 type matchKey struct {
 	pathType         model.PathType
 	path, conditions string
@@ -37,11 +37,12 @@ func newMatchKey(m table.Match) matchKey {
 	return key
 }
 
-// add adds the rule for a path. If there is one for the same requests already, add returns it, and changes nothing.
-func (s *ruleSet) add(r *ruleBuilder) (have *ruleBuilder) {
-	if have := s.ruleWithMatch(r.Match); have != nil {
-		return have
+// add adds the rule for a path. If a rule with the same match already exists, add returns it and changes nothing.
+func (s *ruleSet) add(r *ruleBuilder) (existing *ruleBuilder) {
+	if existing := s.ruleWithMatch(r.Match); existing != nil {
+		return existing
 	}
+
 	if s.pathsByMatch == nil {
 		s.pathsByMatch = map[matchKey]*ruleBuilder{}
 	}
@@ -52,10 +53,10 @@ func (s *ruleSet) add(r *ruleBuilder) (have *ruleBuilder) {
 	return nil
 }
 
-// ruleWithMatch returns the rule for exactly these requests; nil if there is none.
+// ruleWithMatch returns the rule with exactly this match, or nil if there is none.
 func (s *ruleSet) ruleWithMatch(m table.Match) *ruleBuilder { return s.pathsByMatch[newMatchKey(m)] }
 
-// sortedPaths returns paths in the order in which they are tried.
+// sortedPaths returns the path rules in the order in which they are tried.
 func (s *ruleSet) sortedPaths() []*ruleBuilder {
 	if !s.sorted {
 		slices.SortStableFunc(s.paths, comparePrecedence)
@@ -64,14 +65,14 @@ func (s *ruleSet) sortedPaths() []*ruleBuilder {
 	return s.paths
 }
 
-// allRules returns all rules in the order in which they are tried.
+// allRules returns the passthrough, path and default rules in the order in which they are tried.
 func (s *ruleSet) allRules() []*ruleBuilder {
-	all := slices.Concat([]*ruleBuilder{s.passthrough}, s.sortedPaths(), []*ruleBuilder{s.defaultRule})
-	return slices.DeleteFunc(all, func(r *ruleBuilder) bool { return r == nil })
+	rules := slices.Concat([]*ruleBuilder{s.passthrough}, s.sortedPaths(), []*ruleBuilder{s.defaultRule})
+	return slices.DeleteFunc(rules, func(r *ruleBuilder) bool { return r == nil })
 }
 
-// lookupPath returns the rule for a plain request to a path, or nil. It skips expressions that backtrack, because they would
-// slow down planning.
+// lookupPath returns the rule that a plain GET request for path would match, or nil. It skips backtracking expressions,
+// because they would slow down planning.
 func (s *ruleSet) lookupPath(path string) *ruleBuilder {
 	for _, r := range s.sortedPaths() {
 		if r.Backtracking == nil && r.Matches(path, table.DefaultVariables) {
@@ -81,19 +82,26 @@ func (s *ruleSet) lookupPath(path string) *ruleBuilder {
 	return s.defaultRule
 }
 
-// comparePrecedence orders the rules of a host: regular expressions as ingress-nginx does, then exact paths, then the longest
-// beginning. Among rules for the same path, those with conditions come first.
+// comparePrecedence orders the rules of a host: regular expressions in the order of ingress-nginx, then exact paths,
+// then prefixes from longest to shortest. Among rules for the same path, rules with conditions come first.
 func comparePrecedence(a, b *ruleBuilder) int {
-	first := func(kind model.PathType) int { return model.CompareBool(b.Type == kind, a.Type == kind) }
-	conditions := model.CompareBool(len(b.Conditions) > 0, len(a.Conditions) > 0)
+	conditionsFirst := model.CompareBool(len(b.Conditions) > 0, len(a.Conditions) > 0)
 	if a.Type == model.PathRegex && b.Type == model.PathRegex {
-		return cmp.Or(compareNginxPaths(a.OriginalPath, b.OriginalPath), conditions)
+		return cmp.Or(compareNginxPaths(a.OriginalPath, b.OriginalPath), conditionsFirst)
 	}
-	return cmp.Or(first(model.PathRegex), first(model.PathExact), cmp.Compare(len(b.Path), len(a.Path)),
-		cmp.Compare(a.Path, b.Path), cmp.Compare(a.Type, b.Type), conditions)
+
+	typeFirst := func(pathType model.PathType) int { return model.CompareBool(b.Type == pathType, a.Type == pathType) }
+	return cmp.Or(
+		typeFirst(model.PathRegex),
+		typeFirst(model.PathExact),
+		cmp.Compare(len(b.Path), len(a.Path)),
+		cmp.Compare(a.Path, b.Path),
+		cmp.Compare(a.Type, b.Type),
+		conditionsFirst,
+	)
 }
 
-// compareNginxPaths orders paths as ingress-nginx writes them into a server block: the longest first.
+// compareNginxPaths orders paths as ingress-nginx writes them into a server block: longest first.
 func compareNginxPaths(a, b string) int {
 	return cmp.Or(cmp.Compare(len(b), len(a)), cmp.Compare(b, a))
 }

@@ -8,74 +8,86 @@ import (
 	"minato/internal/model"
 )
 
-// enforceOwnership returns the Ingresses that may use the host, of those that name it. A host belongs to the namespace of the
-// oldest Ingress that has rules for it. Rules without a host belong to nobody: each one only adds its paths.
-func enforceOwnership(h *hostBuilder, all []*model.Ingress) []*model.Ingress {
-	owner := findHostOwner(h.key, all)
+// enforceOwnership returns the Ingresses that may use the host, and reports the others. A host belongs to the namespace
+// of the oldest Ingress that has rules for it. Rules without a host have no owner: every namespace may add its paths.
+func (h *hostBuilder) enforceOwnership(ingresses []*model.Ingress) []*model.Ingress {
+	owner := findHostOwner(h.key, ingresses)
 	if owner == nil {
-		return all
+		return ingresses
 	}
 
 	h.ownerNamespace = owner.Name.Namespace
 	if h.key == "" {
-		return all
+		return ingresses
 	}
-
 	h.owner = owner.Name
-	return slices.DeleteFunc(slices.Clone(all), func(i *model.Ingress) bool {
-		if i.SharesHosts || i.Name.Namespace == owner.Name.Namespace {
-			return false
+
+	var allowed []*model.Ingress
+	for _, ing := range ingresses {
+		if ing.SharesHosts || ing.Name.Namespace == owner.Name.Namespace {
+			allowed = append(allowed, ing)
+			continue
 		}
-		if hasRulesForHost(i, h.key) { // an Ingress with TLS alone does not ask for requests
-			h.reportRejected(i)
+
+		if hasRulesForHost(ing, h.key) { // an Ingress that lists the host only in spec.tls claims no requests
+			h.reportRejected(ing)
 		}
-		if strings.HasPrefix(h.hostname, "*") && i.Canary == nil {
-			others := &hostBuilder{key: h.key, hostReport: h.hostReport, tls: h.otherNamespacesTLS}
-			others.addTLS(i)
-			h.otherNamespacesTLS = others.tls
+		if strings.HasPrefix(h.hostname, "*") && !isCanary(ing) {
+			h.addOtherNamespaceTLS(ing)
 		}
-		return true
-	})
+	}
+	return allowed
 }
 
-// findHostOwner returns the oldest Ingress with rules for a host; nil if there is none. An alias counts only if no Ingress
-// names the host itself.
-func findHostOwner(key string, all []*model.Ingress) *model.Ingress {
+// addOtherNamespaceTLS keeps the wildcard certificate of an Ingress that may not use the wildcard host, so that it
+// still applies to the hosts of that Ingress's namespace.
+func (h *hostBuilder) addOtherNamespaceTLS(ing *model.Ingress) {
+	scratch := &hostBuilder{key: h.key, hostReport: h.hostReport, tls: h.otherNamespacesTLS}
+	scratch.addTLS(ing)
+	h.otherNamespacesTLS = scratch.tls
+}
+
+// findHostOwner returns the oldest Ingress with rules for a host, or nil if there is none. It ignores canaries. An
+// alias counts only if no Ingress names the host directly.
+func findHostOwner(key string, ingresses []*model.Ingress) *model.Ingress {
 	for _, alias := range []bool{false, true} {
-		rule := func(r model.IngressRule) bool { return r.Alias == alias && hostKey(r.Host) == key }
-		for _, i := range all {
-			if i.Canary == nil && (slices.ContainsFunc(i.Rules, rule) || (key == "" && hasRulesForHost(i, key))) {
-				return i
+		namesHost := func(r model.IngressRule) bool { return r.Alias == alias && hostKey(r.Host) == key }
+		for _, ing := range ingresses {
+			if isCanary(ing) {
+				continue
+			}
+			if slices.ContainsFunc(ing.Rules, namesHost) || (key == "" && hasRulesForHost(ing, key)) {
+				return ing
 			}
 		}
 	}
 	return nil
 }
 
-// reportRejected tells both sides that an Ingress cannot use the host. The owner is told only of the first one, because anybody
-// can create many.
-func (r *hostReport) reportRejected(other *model.Ingress) {
-	i := other.Name
-	what := "they have"
-	if other.RestrictsAccess() {
-		what = "they and their protection have"
+// reportRejected adds findings for an Ingress that may not use the host, and for the host's owner. The owner is told
+// only about the first such Ingress, because anybody can create many of them.
+func (r *hostReport) reportRejected(ing *model.Ingress) {
+	subject := "they have"
+	if ing.RestrictsAccess() {
+		subject = "they and their protection have"
 	}
 	if len(r.rejected) == 0 {
-		r.addFinding(r.owner, model.HostTaken.Findingf("Ingress %s of another namespace has rules for %s too; %s no effect, "+
-			"because the host belongs to this namespace", i, r.describeHost(), what))
+		r.addFinding(r.owner, model.HostTaken.Findingf("Ingress %s of another namespace has rules for %s too; %s no "+
+			"effect, because the host belongs to this namespace", ing.Name, r.describeHost(), subject))
 	}
 
-	r.rejected = append(r.rejected, i)
-	r.addFinding(i, model.HostTaken.Findingf("this Ingress gets no requests for %s, which belongs to namespace %s: Ingress "+
-		"%s is the oldest one with rules for it; choose another host, or let namespaces share hosts with --share-hosts",
-		r.describeHost(),
-		r.owner.Namespace, r.owner))
+	r.rejected = append(r.rejected, ing.Name)
+	r.addFinding(ing.Name, model.HostTaken.Findingf("this Ingress gets no requests for %s, which belongs to "+
+		"namespace %s: Ingress %s is the oldest one with rules for it; choose another host, or let namespaces share "+
+		"hosts with --share-hosts", r.describeHost(), r.owner.Namespace, r.owner))
 }
 
-// classCertificate returns the default certificate of the class whose Ingress owns a host; nil if there is none.
-func classCertificate(key string, all []*model.Ingress) *model.Certificate {
-	if c := cmp.Or(findHostOwner(key, all), all[0]).TakenOverConfig; c != nil {
-		return c.DefaultCertificate
+// classCertificate returns the default certificate of the host owner's class, or nil if there is none. If the host has
+// no owner, it uses the class of the oldest Ingress.
+func classCertificate(key string, ingresses []*model.Ingress) *model.Certificate {
+	owner := cmp.Or(findHostOwner(key, ingresses), ingresses[0])
+	if owner.TakenOverConfig == nil {
+		return nil
 	}
-	return nil
+	return owner.TakenOverConfig.DefaultCertificate
 }

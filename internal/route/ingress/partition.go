@@ -9,20 +9,26 @@ import (
 	"minato/internal/route/table"
 )
 
-// Every namespace may have rules without a host. Those of each one are compiled alone, so that no annotation reaches
-// the rules of another. Only the paths compete.
+// Any namespace may have rules without a host. Each namespace's rules are compiled into a separate partition, so that
+// no annotation affects the rules of another namespace. Only the paths compete with each other.
 
-// groupByNamespace divides Ingresses, and keeps their order. It returns nil unless several namespaces must be kept apart.
-func groupByNamespace(all []*model.Ingress) (groups [][]*model.Ingress) {
-	at := map[string]int{}
-	for _, i := range all {
-		if i.SharesHosts {
+// groupByNamespace groups Ingresses by namespace, keeping their order. It returns nil if no isolation is needed,
+// because there is only one namespace or hosts are shared.
+func groupByNamespace(ingresses []*model.Ingress) [][]*model.Ingress {
+	var groups [][]*model.Ingress
+	indexByNamespace := map[string]int{}
+	for _, ing := range ingresses {
+		if ing.SharesHosts {
 			return nil
 		}
-		if _, known := at[i.Name.Namespace]; !known {
-			at[i.Name.Namespace], groups = len(groups), append(groups, nil)
+
+		i, ok := indexByNamespace[ing.Name.Namespace]
+		if !ok {
+			i = len(groups)
+			indexByNamespace[ing.Name.Namespace] = i
+			groups = append(groups, nil)
 		}
-		groups[at[i.Name.Namespace]] = append(groups[at[i.Name.Namespace]], i)
+		groups[i] = append(groups[i], ing)
 	}
 
 	if len(groups) < 2 {
@@ -31,130 +37,171 @@ func groupByNamespace(all []*model.Ingress) (groups [][]*model.Ingress) {
 	return groups
 }
 
-// compilePartitions compiles the rules without a host. The oldest namespace decides about their connections.
-func compilePartitions(all []*model.Ingress, groups [][]*model.Ingress, ownReading bool) (*table.Host, *hostReport) {
-	whole := newHostBuilder("")
-	// In a class that was taken over, one regular expression turns the paths of all namespaces into such.
-	regex := map[string]bool{}
-	for _, group := range groups {
-		alone := &hostBuilder{hostReport: whole.hostReport, variant: ownReading}
-		rules, asks := alone.orderedRules(slices.DeleteFunc(slices.Clone(group), isCanary))
-		for _, r := range rules {
-			regex[r.ingress.Class] = regex[r.ingress.Class] || (asks && r.ingress.TakenOver && r.usesRegex())
-		}
-	}
+// compilePartitions compiles the rules without a host into one partition per group. The oldest namespace decides the
+// connection settings for all of them.
+func compilePartitions(
+	ingresses []*model.Ingress, groups [][]*model.Ingress, variant pathVariant,
+) (*table.Host, *hostReport) {
+	combined := newHostBuilder("")
+	report := combined.hostReport
+	regexClasses := findRegexClasses(groups, variant, report)
 
-	var parts []*hostBuilder
+	var partitions []*hostBuilder
 	for _, group := range groups {
-		h := &hostBuilder{hostReport: whole.hostReport, variant: ownReading}
-		h.classUsesRegex = slices.ContainsFunc(group, func(i *model.Ingress) bool { return regex[i.Class] })
-		if len(parts) > 0 {
-			h.sharedSecurity = cmp.Or(parts[0].security, new(model.HostTLS))
+		h := &hostBuilder{hostReport: report, variant: variant}
+		h.classUsesRegex = slices.ContainsFunc(group, func(ing *model.Ingress) bool { return regexClasses[ing.Class] })
+		if len(partitions) > 0 {
+			h.sharedSecurity = cmp.Or(partitions[0].security, new(model.HostTLS))
 		}
+
 		h.addIngresses(group, nil)
 		if h.hasRules {
-			parts = append(parts, h)
+			partitions = append(partitions, h)
 		}
 	}
-
-	if len(parts) == 0 {
-		return whole.build(), whole.hostReport
+	if len(partitions) == 0 {
+		return combined.build(), report
 	}
 
-	whole.rankPartitions(parts, all)
-	whole.reportUnsharedSettings(all)
-	whole.reportCatchAllDifferences(all)
-	out := &table.Host{OwnerNamespace: parts[0].ownerNamespace, Security: parts[0].security}
+	combined.rankPartitions(partitions, ingresses)
+	combined.reportUnsharedSettings(ingresses)
+	combined.reportCatchAllDifferences(ingresses)
+	return buildPartitionedHost(partitions), report
+}
+
+// findRegexClasses returns the taken-over classes in which some rule uses a regular expression. In such a class, the
+// paths of all namespaces become regular expressions.
+func findRegexClasses(groups [][]*model.Ingress, variant pathVariant, report *hostReport) map[string]bool {
+	classes := map[string]bool{}
+	for _, group := range groups {
+		h := &hostBuilder{hostReport: report, variant: variant}
+		rules, useRegex := h.orderedRules(withoutCanaries(group))
+		for _, rule := range rules {
+			if useRegex && rule.ingress.TakenOver && rule.usesRegex() {
+				classes[rule.ingress.Class] = true
+			}
+		}
+	}
+	return classes
+}
+
+// buildPartitionedHost builds all partitions, and returns the host that contains them.
+func buildPartitionedHost(partitions []*hostBuilder) *table.Host {
+	host := &table.Host{OwnerNamespace: partitions[0].ownerNamespace, Security: partitions[0].security}
 	var rules []*table.Rule
-	for _, h := range parts {
-		part := h.build()
-		out.Partitions, out.TLS, rules = append(out.Partitions, part), out.TLS.Append(part.TLS),
-			append(rules, part.Rules.All()...)
+	for _, h := range partitions {
+		partition := h.build()
+		host.Partitions = append(host.Partitions, partition)
+		host.TLS = host.TLS.Append(partition.TLS)
+		rules = append(rules, partition.Rules.All()...)
 	}
 
 	slices.SortStableFunc(rules, func(a, b *table.Rule) int { return b.Rank.ComparePartitions(a.Rank) })
-	out.Rules = table.NewRules(rules...)
-	return out, whole.hostReport
+	host.Rules = table.NewRules(rules...)
+	return host
 }
 
-// rankPartitions ranks the rules of all parts, and reports those that another namespace hides. all has the oldest first.
-func (h *hostBuilder) rankPartitions(parts []*hostBuilder, all []*model.Ingress) {
-	ages := map[*model.Ingress]uint16{}
-	for n, i := range all {
-		ages[i] = uint16(len(all) - n)
+// rankPartitions ranks the rules of all partitions against each other, and reports the rules that another namespace
+// shadows. ingresses must be ordered oldest first.
+func (h *hostBuilder) rankPartitions(partitions []*hostBuilder, ingresses []*model.Ingress) {
+	seniority := map[*model.Ingress]uint16{}
+	for i, ing := range ingresses {
+		seniority[ing] = uint16(len(ingresses) - i)
 	}
+	oldestFirst := func(a, b *ruleBuilder) int { return cmp.Compare(seniority[b.ingress], seniority[a.ingress]) }
 
 	var rules []*ruleBuilder
-	for _, part := range parts {
-		for _, r := range part.allRules() {
-			place := r
-			if r == part.defaultRule {
-				place = cmp.Or(part.displacedRoot, r)
+	for _, partition := range partitions {
+		for _, r := range partition.allRules() {
+			ranked := r
+			if r == partition.defaultRule && partition.displacedRoot != nil {
+				ranked = partition.displacedRoot
 			}
-			place.Rank = place.partitionRank(ages[place.ingress])
-			if part.classUsesRegex && place.Type == model.PathRegex {
-				h.paths = append(h.paths, place)
+			ranked.Rank = ranked.partitionRank(seniority[ranked.ingress])
+
+			if partition.classUsesRegex && ranked.Type == model.PathRegex {
+				h.paths = append(h.paths, ranked)
 				h.hasRegex = true
 			}
 			rules = append(rules, r)
 		}
 	}
 
-	byAge := func(a, b *ruleBuilder) int { return cmp.Compare(ages[b.ingress], ages[a.ingress]) }
-	slices.SortStableFunc(h.paths, byAge)
-	for n, r := range h.sortedPaths() {
-		r.Rank[0] = uint16(len(h.paths) - n)
-		if n > 0 && h.paths[n-1].Path == r.Path {
-			r.Rank[0] = h.paths[n-1].Rank[0]
-		}
-	}
+	slices.SortStableFunc(h.paths, oldestFirst)
+	h.rankRegexPaths()
 
-	for _, part := range parts {
-		if part.displacedRoot != nil { // or the "/" of a younger namespace would come first
-			part.defaultRule.Rank = part.displacedRoot.Rank
+	// A default backend that displaced a path "/" takes over its rank, or the "/" of a newer namespace would win.
+	for _, partition := range partitions {
+		if partition.displacedRoot != nil {
+			partition.defaultRule.Rank = partition.displacedRoot.Rank
 		}
 	}
 
 	h.reportShadowedPaths()
-	slices.SortStableFunc(rules, byAge)
-	taken := &hostBuilder{hostReport: h.hostReport}
-	for _, r := range rules {
-		switch {
-		case r.Default && r.ingress.DefaultBackend != nil:
-			taken.claimDefault(r)
-		case !r.Default && !r.isSlashRedirect && len(r.Conditions) == 0:
-			taken.claimPath(r)
+	slices.SortStableFunc(rules, oldestFirst)
+	h.reportDuplicateRules(rules)
+}
+
+// rankRegexPaths sets the first rank element of each path, so that regular expressions are tried in the order of
+// ingress-nginx across all partitions. Equal expressions get the same value.
+func (h *hostBuilder) rankRegexPaths() {
+	paths := h.sortedPaths()
+	for i, r := range paths {
+		r.Rank[0] = uint16(len(paths) - i)
+		if i > 0 && paths[i-1].Path == r.Path {
+			r.Rank[0] = paths[i-1].Rank[0]
 		}
 	}
 }
 
-// partitionRank places a rule among those of other namespaces: exact paths, then the longest beginning, then default backends.
-// A regular expression counts as its plain beginning, or "/(.*)" would take the paths of all.
-func (r *ruleBuilder) partitionRank(age uint16) table.Rank {
-	const classDefault, ownDefault, beginning, exact = 0, 1, 2, 3
-	kind := uint16(beginning)
+// reportDuplicateRules adds a finding for each rule whose path or default backend an earlier rule already has.
+func (h *hostBuilder) reportDuplicateRules(rules []*ruleBuilder) {
+	scratch := &hostBuilder{hostReport: h.hostReport}
+	for _, r := range rules {
+		switch {
+		case r.Default && r.ingress.DefaultBackend != nil:
+			scratch.claimDefault(r)
+		case !r.Default && !r.isSlashRedirect && len(r.Conditions) == 0:
+			scratch.claimPath(r)
+		}
+	}
+}
+
+// partitionRank ranks a rule against the rules of other namespaces: exact paths first, then the longest prefix, then
+// default backends. A regular expression counts as its literal prefix, or "/(.*)" would take everybody's paths.
+func (r *ruleBuilder) partitionRank(seniority uint16) table.Rank {
+	const (
+		kindClassDefault uint16 = iota
+		kindIngressDefault
+		kindPrefix
+		kindExact
+	)
+
+	kind := kindPrefix
 	path := r.Path
 	switch {
 	case r.Default && r.ingress.DefaultBackend == nil:
-		kind = classDefault
+		kind = kindClassDefault
 	case r.Default:
-		kind = ownDefault
+		kind = kindIngressDefault
 	case r.isSlashRedirect:
-		age = 0
+		seniority = 0
 	case r.Type == model.PathExact:
-		kind = exact
+		kind = kindExact
 	case r.Type == model.PathRegex:
-		path = strings.TrimSuffix(literalPrefix(strings.TrimPrefix(r.OriginalPath, "^")), "/")
+		prefix := literalPrefix(strings.TrimPrefix(r.OriginalPath, "^"))
+		path = strings.TrimSuffix(prefix, "/")
 	}
-	return table.Rank{0, kind, uint16(len(path)), age}
+	return table.Rank{0, kind, uint16(len(path)), seniority}
 }
 
-// reportUnsharedSettings reports the annotations that ingress-nginx would also apply to the rules of other namespaces.
-func (h *hostBuilder) reportUnsharedSettings(all []*model.Ingress) {
-	for _, i := range all {
-		if i.TakenOver && (i.Protection().CoversHosts || i.Server != model.ServerSettings{}) {
-			h.addFinding(i.Name, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet and its settings for "+
-				"TLS do not count for the rules without a host of other namespaces; give the rules a host, or set --share-hosts"))
+// reportUnsharedSettings adds findings for annotations that ingress-nginx would also apply to other namespaces' rules.
+func (h *hostBuilder) reportUnsharedSettings(ingresses []*model.Ingress) {
+	for _, ing := range ingresses {
+		if ing.TakenOver && (ing.Protection().CoversHosts || ing.Server != model.ServerSettings{}) {
+			h.addFinding(ing.Name, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet and its "+
+				"settings for TLS do not count for the rules without a host of other namespaces; give the rules a host, or "+
+				"set --share-hosts"))
 		}
 	}
 }

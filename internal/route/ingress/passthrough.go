@@ -6,18 +6,21 @@ import (
 	"minato/internal/model"
 )
 
-// addPassthrough lets a backend terminate TLS if an Ingress with rules for the host asks for it. As in ingress-nginx,
-// this counts for the whole host, and the backend is that of path "/", not that of a regular expression.
-func (h *hostBuilder) addPassthrough(claims []*model.Ingress) {
-	for _, i := range claims {
-		if !i.Passthrough || !hasRulesForHost(i, h.key) {
+// addPassthrough enables TLS passthrough if an Ingress with rules for the host asks for it. As in ingress-nginx, this
+// applies to the whole host. Connections go to the backend of path "/", never to that of another regular expression.
+func (h *hostBuilder) addPassthrough(ingresses []*model.Ingress) {
+	for _, ing := range ingresses {
+		if !ing.Passthrough || !hasRulesForHost(ing, h.key) {
 			continue
 		}
-		switch root := h.lookupPath("/"); {
-		case root != nil && root.Policy.StaticResponse != nil: // no backend: the host only redirects
+
+		root := h.lookupPath("/")
+		switch {
+		case root != nil && root.Policy.StaticResponse != nil:
+			// The host only redirects, so there is no backend.
 		case root == nil || h.hostname == "" || (root.Type == model.PathRegex && root.OriginalPath != "/"):
-			h.addFinding(i.Name, model.SettingIgnored.Findingf("annotation ssl-passthrough has no effect for %s, because it needs "+
-				"a host and a backend for path /; TLS ends at the proxy", h.describeHost()))
+			h.addFinding(ing.Name, model.SettingIgnored.Findingf("annotation ssl-passthrough has no effect for %s, "+
+				"because it needs a host and a backend for path /; TLS ends at the proxy", h.describeHost()))
 		default:
 			h.passthrough = passthroughRule(root, h.allRules())
 		}
@@ -25,29 +28,35 @@ func (h *hostBuilder) addPassthrough(claims []*model.Ingress) {
 	}
 }
 
-// passthroughRule returns the rule that leads all TLS connections of a host to the backend of root.
-func passthroughRule(root *ruleBuilder, all []*ruleBuilder) *ruleBuilder {
-	out := newBareRule(root.ingress)
-	out.Passthrough = true
-	out.Backends = root.Backends
-	out.Policy = &model.RoutePolicy{HTTPSRedirect: model.RedirectNever}
+// passthroughRule returns the rule that forwards all TLS connections of a host to the backend of root. It fails closed
+// if any rule for the same Service has access control that cannot be enforced without reading requests.
+func passthroughRule(root *ruleBuilder, rules []*ruleBuilder) *ruleBuilder {
+	passthrough := newBareRule(root.ingress)
+	passthrough.Passthrough = true
+	passthrough.Backends = root.Backends
+	passthrough.Policy = &model.RoutePolicy{HTTPSRedirect: model.RedirectNever}
+
 	var protection model.UnsupportedProtection
-	for _, r := range all {
+	for _, r := range rules {
 		if r.FirstPool().Service != root.FirstPool().Service {
 			continue
 		}
-		switch a := r.Policy.Access; {
+
+		access := r.Policy.Access
+		switch {
 		case r.FailsClosed():
 			protection = r.protection
-		case a == nil:
-		case a == root.Policy.Access && a.Basic == nil && a.External == nil:
-			out.Policy.Access = a // an address can be checked without reading requests
+		case access == nil:
+			// Nothing to enforce.
+		case access == root.Policy.Access && access.Basic == nil && access.External == nil:
+			passthrough.Policy.Access = access // source addresses can be checked without reading requests
 		default:
 			protection.Annotations = []string{
-				fmt.Sprintf("the access control of %s (impossible with ssl-passthrough)", r.Source)}
+				fmt.Sprintf("the access control of %s (impossible with ssl-passthrough)", r.Source),
+			}
 		}
 	}
 
-	out.failClosed(protection)
-	return out
+	passthrough.failClosed(protection)
+	return passthrough
 }

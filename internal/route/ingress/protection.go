@@ -10,68 +10,72 @@ import (
 	"minato/internal/model"
 )
 
-// failClosed refuses all requests of the rule if p asks for any protection.
-func (r *ruleBuilder) failClosed(p model.UnsupportedProtection) {
-	r.protection = p
-	if p.IsRequested() {
-		r.FailClosedReason = FailClosedFinding(p, r.Passthrough).String()
+// failClosed records protection that minato cannot provide. If any is requested, the rule rejects all requests.
+func (r *ruleBuilder) failClosed(protection model.UnsupportedProtection) {
+	r.protection = protection
+	if protection.IsRequested() {
+		r.FailClosedReason = FailClosedFinding(protection, r.Passthrough).String()
 	}
 }
 
-// FailClosedFinding says why the rules of an Ingress that asks for protection are closed.
+// isProtected reports whether the rule's access control or its snippet may reject requests.
+func (r *ruleBuilder) isProtected() bool { return r.RestrictsAccess() || r.Policy.Snippet.MayReject() }
+
+// FailClosedFinding explains why the rules of an Ingress with unsupported protection reject all traffic. With
+// passthrough, it speaks of TLS connections instead of requests.
 func FailClosedFinding(p model.UnsupportedProtection, passthrough bool) model.Finding {
-	refused := "requests get error 503"
+	effect := "requests get error 503"
 	if passthrough {
-		refused = "TLS connections are closed"
+		effect = "TLS connections are closed"
 	}
 
 	reasons := slices.Clip(p.ConfigMapReasons)
-	fix := ""
+	var fix string
 	if len(p.Annotations) > 0 {
-		whose := ""
+		var origin string
 		if p.From != nil {
-			whose = " of Ingress " + p.From.String()
+			origin = " of Ingress " + p.From.String()
 		}
 		reasons = append(reasons, fmt.Sprintf("minato cannot give the protection that these annotations%s ask for: %s",
-			whose, strings.Join(p.Annotations, ", ")))
+			origin, strings.Join(p.Annotations, ", ")))
 		fix = "remove them if everybody may have access"
 	}
 
 	return model.Finding{
 		Code: model.Closed,
-		Text: refused + ", because " + strings.Join(reasons, "; and because "),
+		Text: effect + ", because " + strings.Join(reasons, "; and because "),
 		Fix:  fix,
 	}
 }
 
-// literalPrefixRegexp returns an expression that matches at least the paths of one that only nginx supports, such as one with a
-// look-ahead: all those that begin with its first plain characters.
-func literalPrefixRegexp(written string) *regexp.Regexp {
-	return regexp.MustCompile("(?i)^" + regexp.QuoteMeta(literalPrefix(written)))
+// literalPrefixRegexp returns a regular expression for all paths that start with the literal prefix of expr. It matches
+// a superset of expr, and is used when RE2 does not support expr, for example because of a look-ahead.
+func literalPrefixRegexp(expr string) *regexp.Regexp {
+	return regexp.MustCompile("(?i)^" + regexp.QuoteMeta(literalPrefix(expr)))
 }
 
-// literalPrefix returns the characters with which every match of an expression begins.
-func literalPrefix(written string) string {
-	end := strings.IndexAny(written, `\.+*?()|[]{}^$`)
+// literalPrefix returns a string with which every match of the regular expression starts. It may be empty.
+func literalPrefix(expr string) string {
+	end := strings.IndexAny(expr, `\.+*?()|[]{}^$`)
 	switch {
 	case end < 0:
-		end = len(written)
-	case end == 0 || mayHaveTopLevelAlternation(written):
+		end = len(expr)
+	case end == 0 || mayHaveTopLevelAlternation(expr):
 		end = 0
-	case strings.Contains("*?{", written[end:end+1]): // the character before it may be missing
-		end = strings.LastIndexByte(written[:end-1], '/') + 1
+	case strings.Contains("*?{", expr[end:end+1]): // the quantifier makes the preceding character optional
+		end = strings.LastIndexByte(expr[:end-1], '/') + 1
 	}
-	return strings.ToValidUTF8(written[:end], "")
+	return strings.ToValidUTF8(expr[:end], "")
 }
 
-// mayHaveTopLevelAlternation reports whether an expression may have a "|" outside of all groups.
-func mayHaveTopLevelAlternation(written string) bool {
-	if strings.ContainsAny(written, `[\#`) { // parentheses may then be plain characters
-		return strings.Contains(written, "|")
+// mayHaveTopLevelAlternation reports whether a regular expression may contain a "|" outside of all groups.
+func mayHaveTopLevelAlternation(expr string) bool {
+	if strings.ContainsAny(expr, `[\#`) { // parentheses may then be literal, so they cannot be counted
+		return strings.Contains(expr, "|")
 	}
 
-	depth := 0
-	for _, c := range written {
+	var depth int
+	for _, c := range expr {
 		switch {
 		case c == '(':
 			depth++
@@ -84,40 +88,46 @@ func mayHaveTopLevelAlternation(written string) bool {
 	return false
 }
 
-// reportShadowedPaths tells both sides if a regular expression takes the requests of a shorter one that has more protection.
-// The order stays, because it is that of ingress-nginx.
+// reportShadowedPaths warns the owners of both Ingresses if a regular expression takes requests from a shorter one with
+// stricter access control. It does not change the order of the rules, which must match ingress-nginx.
 func (h *hostBuilder) reportShadowedPaths() {
 	if !h.hasRegex {
 		return
 	}
 
 	paths := h.sortedPaths()
-	for n, r := range paths {
-		if !r.RestrictsAccess() || r.Backtracking != nil {
+	for i, protected := range paths {
+		if !protected.RestrictsAccess() || protected.Backtracking != nil {
 			continue
 		}
 
-		weaker := func(o *ruleBuilder) bool { return !o.AtLeastAsStrict(&r.Rule) }
-		if !slices.ContainsFunc(paths[:n], weaker) {
+		isWeaker := func(other *ruleBuilder) bool { return !other.AtLeastAsStrict(&protected.Rule) }
+		if !slices.ContainsFunc(paths[:i], isWeaker) {
 			continue
 		}
 
-		start := samplePath(r.Regexp)
-		for _, path := range []string{start, strings.TrimSuffix(start, "/") + "/~"} {
-			if o := h.lookupPath(path); o != nil && r.Regexp.MatchString(path) && weaker(o) {
-				text := fmt.Sprintf("path %q of %s hides the protected path %q of %s on %s, so requests "+
-					"for %s lack that protection. As in ingress-nginx, the longer of two regular expressions is tried "+
-					"first; make the protected path the longer one", o.OriginalPath, o.Source, r.OriginalPath, r.Source,
-					h.describeHost(), strings.TrimSuffix(path, "~"))
-				h.addFinding(r.ingress.Name, model.PathTaken.Sharedf("%s", text))
-				h.addFinding(o.ingress.Name, model.PathTaken.Sharedf("%s", text))
+		sample := samplePath(protected.Regexp)
+		for _, path := range []string{sample, strings.TrimSuffix(sample, "/") + "/~"} {
+			winner := h.lookupPath(path)
+			if winner != nil && protected.Regexp.MatchString(path) && isWeaker(winner) {
+				h.addShadowingFindings(protected, winner, strings.TrimSuffix(path, "~"))
 				break
 			}
 		}
 	}
 }
 
-// samplePath returns a short path that an expression is likely to match.
+// addShadowingFindings tells the owners of both rules that winner takes the requests for path from protected.
+func (h *hostBuilder) addShadowingFindings(protected, winner *ruleBuilder, path string) {
+	text := fmt.Sprintf("path %q of %s hides the protected path %q of %s on %s, so requests "+
+		"for %s lack that protection. As in ingress-nginx, the longer of two regular expressions is tried "+
+		"first; make the protected path the longer one",
+		winner.OriginalPath, winner.Source, protected.OriginalPath, protected.Source, h.describeHost(), path)
+	h.addFinding(protected.ingress.Name, model.PathTaken.Sharedf("%s", text))
+	h.addFinding(winner.ingress.Name, model.PathTaken.Sharedf("%s", text))
+}
+
+// samplePath returns a short path that a regular expression is likely to match.
 func samplePath(expr *regexp.Regexp) string {
 	tree, err := syntax.Parse(strings.TrimPrefix(expr.String(), "(?i)"), syntax.Perl)
 	if err != nil {
@@ -125,26 +135,28 @@ func samplePath(expr *regexp.Regexp) string {
 	}
 
 	var b strings.Builder
-	var write func(*syntax.Regexp)
-	write = func(e *syntax.Regexp) {
-		switch e.Op {
-		case syntax.OpLiteral:
-			b.WriteString(string(e.Rune))
-		case syntax.OpCharClass:
-			if len(e.Rune) > 0 {
-				b.WriteRune(min(e.Rune[len(e.Rune)-1], max(e.Rune[len(e.Rune)-2], 'z')))
-			}
-		case syntax.OpAnyChar, syntax.OpAnyCharNotNL:
-			b.WriteByte('x')
-		case syntax.OpAlternate:
-			write(e.Sub[0])
-		case syntax.OpConcat, syntax.OpCapture, syntax.OpPlus:
-			for _, sub := range e.Sub {
-				write(sub)
-			}
+	writeSample(&b, tree.Simplify())
+	return "/" + strings.TrimPrefix(b.String(), "/")
+}
+
+// writeSample writes a short string that matches a parsed regular expression. It omits all optional parts.
+func writeSample(b *strings.Builder, node *syntax.Regexp) {
+	switch node.Op {
+	case syntax.OpLiteral:
+		b.WriteString(string(node.Rune))
+	case syntax.OpCharClass:
+		if n := len(node.Rune); n > 0 {
+			// Use the character of the last range that is closest to 'z'.
+			low, high := node.Rune[n-2], node.Rune[n-1]
+			b.WriteRune(min(high, max(low, 'z')))
+		}
+	case syntax.OpAnyChar, syntax.OpAnyCharNotNL:
+		b.WriteByte('x')
+	case syntax.OpAlternate:
+		writeSample(b, node.Sub[0])
+	case syntax.OpConcat, syntax.OpCapture, syntax.OpPlus:
+		for _, sub := range node.Sub {
+			writeSample(b, sub)
 		}
 	}
-
-	write(tree.Simplify())
-	return "/" + strings.TrimPrefix(b.String(), "/")
 }

@@ -5,25 +5,32 @@ import (
 	"minato/internal/route/table"
 )
 
-// redirectToHost lets the rule answer for from-to-www-redirect. ingress-nginx always names the port, and drops a slash
-// at the end.
+// redirectToHost turns the rule into a from-to-www-redirect. For a class that was taken over, it follows ingress-nginx,
+// which always includes the port and drops a trailing slash.
 func (r *ruleBuilder) redirectToHost(host string) {
 	class := r.ingress.TakenOverConfig
 	if class == nil {
 		r.setRedirect(class.RedirectCode(), literalPart(host), variablePart("request_uri"))
 		return
 	}
-	r.setRedirect(class.RedirectCode(), literalPart(host+":"), variablePart("pass_server_port"), variablePart("request_uri"))
-	r.Policy.StaticResponse.Location[0], r.Policy.StaticResponse.TrimSlash = variablePart("pass_access_scheme"), true
+
+	r.setRedirect(class.RedirectCode(),
+		literalPart(host+":"), variablePart("pass_server_port"), variablePart("request_uri"))
+	response := r.Policy.StaticResponse
+	response.Location[0] = variablePart("pass_access_scheme") // replaces $scheme
+	response.TrimSlash = true
 }
 
-// redirectToPath lets the rule redirect to another path of its host. For a class that was taken over, the proxy adds
-// the host as nginx does.
+// redirectToPath turns the rule into a redirect to another path on the same host. For a class that was taken over, the
+// location is relative and the proxy adds the host, as nginx does.
 func (r *ruleBuilder) redirectToPath(path string) {
-	to := model.Template{literalPart(table.Escape(path)), variablePart("is_args"), variablePart("args")}
-	r.setRedirect(301, append(model.Template{variablePart("http_host")}, to...)...)
-	if relative := r.ingress.Policy().ProxyOptions.RelativeRedirects; relative || r.ingress.TakenOverConfig != nil {
-		r.Policy.StaticResponse.Location = to
-		r.Policy.ProxyOptions.RelativeRedirects = relative
+	relative := model.Template{literalPart(table.Escape(path)), variablePart("is_args"), variablePart("args")}
+	withHost := append(model.Template{variablePart("http_host")}, relative...)
+	r.setRedirect(301, withHost...)
+
+	keepRelative := r.ingress.Policy().ProxyOptions.RelativeRedirects
+	if keepRelative || r.ingress.TakenOverConfig != nil {
+		r.Policy.StaticResponse.Location = relative
+		r.Policy.ProxyOptions.RelativeRedirects = keepRelative
 	}
 }

@@ -9,94 +9,107 @@ import (
 	"minato/internal/route/table"
 )
 
-// Report is what the owner of an Ingress needs to know about its rules. Its lists may have duplicates.
+// Report tells the owner of an Ingress about problems with its rules. Its lists may contain duplicates.
 type Report struct {
 	Findings model.Findings
-	Pools    []table.PoolName // that it needs; they can have problems of their own
+	Pools    []table.PoolName // the pools that the Ingress uses, which can have problems of their own
 }
 
-// Report returns the report for an Ingress, which may be nil.
-func (c *Compiled) Report(i *model.Ingress) Report {
-	if i == nil {
+// Report returns the report for an Ingress. It is empty if ing is nil.
+func (c *Compiled) Report(ing *model.Ingress) Report {
+	if ing == nil {
 		return Report{}
 	}
 
-	out := Report{Findings: slices.Clone(i.Findings)}
-	out.Findings = slices.DeleteFunc(out.Findings, func(f model.Finding) bool {
-		// Flagger users must set the annotation on the main Ingress, from which Flagger copies it.
-		return f.Cause.Kind == model.KindCanaryBehavior && c.hasCanaryWithoutAffinity(i)
+	report := Report{Findings: slices.Clone(ing.Findings)}
+	report.Findings = slices.DeleteFunc(report.Findings, func(f model.Finding) bool {
+		// Flagger users must set affinity-canary-behavior on the main Ingress, from which Flagger copies it.
+		return f.Cause.Kind == model.KindCanaryBehavior && c.hasCanaryWithoutAffinity(ing)
 	})
+	report.addProtectionFinding(ing)
 
-	switch protection := i.Protection(); {
-	case !i.Served || !protection.IsRequested():
-	case !isCanary(i) || failsWholeHostClosed(i) || i.Server.VerifiesBackends:
-		out.Findings.Add(model.Closed.Findingf("%s", FailClosedFinding(protection, false).String()))
-	case i.Canary.Forbidden:
-		out.Findings.Add(model.CanaryUnused.Findingf("this canary gets no requests, because of %s",
-			strings.Join(protection.Annotations, ", ")))
-	case len(protection.Annotations) > 0:
-		out.Findings.Add(model.SettingIgnored.Findingf("annotations that cannot be applied, and do not close a canary: %s",
-			strings.Join(protection.Annotations, ", ")))
-	}
-
-	for key := range hostKeys(i) {
+	for key := range hostKeys(ing) {
 		if host, _ := c.reportsByHost.Get(key); host != nil {
-			out.Findings = append(out.Findings, host.findings[i.Name]...)
-			out.Pools = append(out.Pools, host.poolsUsedBy(i.Name)...)
+			report.Findings = append(report.Findings, host.findings[ing.Name]...)
+			report.Pools = append(report.Pools, host.poolsUsedBy(ing.Name)...)
 		}
 	}
 
-	if c.hasOnlyCopies(i) {
-		out.Findings.Add(model.CanaryUnused.Sharedf("this canary has no effect, because all its paths have the same " +
+	if c.hasOnlyCopies(ing) {
+		report.Findings.Add(model.CanaryUnused.Sharedf("this canary has no effect, because all its paths have the same " +
 			"backends as in the main Ingress; name the Service of the new version"))
 	}
-	return out
+	return report
 }
 
-// HostRejections lists the Ingresses that may not use a host, each with the reason.
-func (c *Compiled) HostRejections(h *table.Host) (reasons []string) {
-	r, _ := c.reportsByHost.Get(hostKey(h.Name))
-	for _, i := range r.rejected {
+// addProtectionFinding explains the consequences if a served Ingress asks for protection that minato cannot provide.
+func (r *Report) addProtectionFinding(ing *model.Ingress) {
+	protection := ing.Protection()
+	if !ing.Served || !protection.IsRequested() {
+		return
+	}
+
+	annotations := strings.Join(protection.Annotations, ", ")
+	switch {
+	case !isCanary(ing) || failsWholeHostClosed(ing) || ing.Server.VerifiesBackends:
+		const passthrough = false
+		r.Findings.Add(model.Closed.Findingf("%s", FailClosedFinding(protection, passthrough).String()))
+	case ing.Canary.Forbidden:
+		r.Findings.Add(model.CanaryUnused.Findingf("this canary gets no requests, because of %s", annotations))
+	case len(protection.Annotations) > 0:
+		r.Findings.Add(model.SettingIgnored.Findingf(
+			"annotations that cannot be applied, and do not close a canary: %s", annotations))
+	}
+}
+
+// HostRejections returns one explanation for each Ingress that may not use host, because another namespace owns it.
+func (c *Compiled) HostRejections(host *table.Host) []string {
+	var reasons []string
+	report, _ := c.reportsByHost.Get(hostKey(host.Name))
+	for _, name := range report.rejected {
 		reasons = append(reasons,
-			fmt.Sprintf("Ingress %s: %s belongs to namespace %s", i, r.describeHost(), r.owner.Namespace))
+			fmt.Sprintf("Ingress %s: %s belongs to namespace %s", name, report.describeHost(), report.owner.Namespace))
 	}
 	return reasons
 }
 
-// UnservedFindings finds the Ingresses that name a host but have no rules: canaries, and Ingresses of other classes.
-func UnservedFindings(s *model.Snapshot, host string) (all model.Findings) {
-	named := func(r model.IngressRule) bool { return r.Host == host }
-	for i := range s.Ingresses() {
-		if (i.Served && i.Canary == nil) || !slices.ContainsFunc(i.Rules, named) {
+// UnservedFindings returns a finding for each Ingress that names host but does not serve it, because it is a canary or
+// has a class that minato does not serve.
+func UnservedFindings(s *model.Snapshot, host string) model.Findings {
+	var findings model.Findings
+	namesHost := func(r model.IngressRule) bool { return r.Host == host }
+	for ing := range s.Ingresses() {
+		if (ing.Served && !isCanary(ing)) || !slices.ContainsFunc(ing.Rules, namesHost) {
 			continue
 		}
 
 		code := model.ClassUnserved
-		why := fmt.Sprintf("minato does not serve its class %q", i.Class)
-		cure := "set spec.ingressClassName to a class of minato, which `kubectl get ingressclasses` lists"
-		if i.Served {
+		reason := fmt.Sprintf("minato does not serve its class %q", ing.Class)
+		fix := "set spec.ingressClassName to a class of minato, which `kubectl get ingressclasses` lists"
+		if ing.Served {
 			code = model.CanaryUnused
-			why = "it is a canary"
-			cure = "create a main Ingress, without annotation canary"
-		} else if i.Class == "" {
-			why = "it has no class, and no IngressClass of minato is the default"
+			reason = "it is a canary"
+			fix = "create a main Ingress, without annotation canary"
+		} else if ing.Class == "" {
+			reason = "it has no class, and no IngressClass of minato is the default"
 		}
-		all = append(all, code.Findingf("Ingress %s has this host, but %s", i.Name, why).Fixf("%s", cure))
+		findings = append(findings, code.Findingf("Ingress %s has this host, but %s", ing.Name, reason).Fixf("%s", fix))
 	}
-	return all
+	return findings
 }
 
-// hostReport has what the compiler has found out about one host.
+// hostReport collects findings and other by-products of compiling one host.
 type hostReport struct {
-	hostname           string              // of the host, as the rules have it
-	owner              model.IngressName   // the host belongs to its namespace; empty if it belongs to nobody
-	rejected           []model.IngressName // Ingresses of other namespaces with rules for it
+	hostname           string              // as written in the rules
+	owner              model.IngressName   // the Ingress whose namespace owns the host; empty if there is no owner
+	rejected           []model.IngressName // Ingresses of other namespaces that have rules for the host
 	findings           map[model.IngressName]model.Findings
 	canaryPaths        map[model.IngressName][]CanaryPath
-	poolUses           []poolUse // sorted by Ingress when the host is compiled
-	needsNativeVariant bool      // see nginxpath.go
+	poolUses           []poolUse // sorted by Ingress once the host is compiled
+	needsNativeVariant bool      // a quirk of ingress-nginx was applied; see pathVariant
 }
 
+// describeHost names the host for use in a finding.
 func (r *hostReport) describeHost() string {
 	if r.hostname == "" {
 		return "rules without a host"
@@ -104,46 +117,56 @@ func (r *hostReport) describeHost() string {
 	return "host " + r.hostname
 }
 
-func (r *hostReport) addFinding(i model.IngressName, f model.Finding) {
+// addFinding records a finding for an Ingress, unless it repeats the previous one.
+func (r *hostReport) addFinding(name model.IngressName, finding model.Finding) {
 	if r.findings == nil {
 		r.findings = map[model.IngressName]model.Findings{}
 	}
-	// All rules of a closed Ingress have the same finding. Other duplicates are rare, and Plan.Findings removes them.
-	if all := r.findings[i]; len(all) == 0 || all[len(all)-1] != f {
-		r.findings[i] = append(all, f)
+
+	// All rules of an Ingress that fails closed yield the same finding. Other duplicates are rare, and Plan.Findings
+	// removes them.
+	findings := r.findings[name]
+	if len(findings) == 0 || findings[len(findings)-1] != finding {
+		r.findings[name] = append(findings, finding)
 	}
 }
 
-// poolUse is a rule in which an Ingress names a pool.
+// poolUse records that an Ingress refers to at least one pool of a rule.
 type poolUse struct {
 	ingress model.IngressName
 	rule    *table.Rule
 }
 
-func (u poolUse) compareByIngress(o poolUse) int { return u.ingress.Compare(o.ingress) }
+func (u poolUse) compareByIngress(other poolUse) int { return u.ingress.Compare(other.ingress) }
 
-// recordRule records who names the pools of a finished rule, and whether it is closed.
+// recordRule records which Ingresses refer to the pools of a compiled rule, and adds a finding if it fails closed.
 func (r *hostReport) recordRule(rule *table.Rule) {
-	if rule.FailsClosed() { // by its own or another Ingress's annotations
+	if rule.FailsClosed() { // because of its own annotations, or those of another Ingress
 		r.addFinding(rule.Source.ObjectName, model.Closed.Findingf("%s", rule.FailClosedReason))
 	}
-	first := len(r.poolUses)
+
+	start := len(r.poolUses)
 	for _, pool := range rule.Pools() {
-		if use := (poolUse{pool.Source.ObjectName, rule}); !slices.Contains(r.poolUses[first:], use) {
+		use := poolUse{ingress: pool.Source.ObjectName, rule: rule}
+		if !slices.Contains(r.poolUses[start:], use) {
 			r.poolUses = append(r.poolUses, use)
 		}
 	}
 }
 
-// poolsUsedBy returns the pools that an Ingress names for the host.
-func (r *hostReport) poolsUsedBy(i model.IngressName) (all []table.PoolName) {
-	at, _ := slices.BinarySearchFunc(r.poolUses, poolUse{ingress: i}, poolUse.compareByIngress)
-	for ; at < len(r.poolUses) && r.poolUses[at].ingress == i; at++ {
-		for _, use := range r.poolUses[at].rule.Pools() {
-			if use.Source.ObjectName == i {
-				all = append(all, use.Pool)
+// poolsUsedBy returns the pools that an Ingress refers to on this host.
+func (r *hostReport) poolsUsedBy(name model.IngressName) []table.PoolName {
+	var pools []table.PoolName
+	start, _ := slices.BinarySearchFunc(r.poolUses, poolUse{ingress: name}, poolUse.compareByIngress)
+	for _, use := range r.poolUses[start:] {
+		if use.ingress != name {
+			break
+		}
+		for _, pool := range use.rule.Pools() {
+			if pool.Source.ObjectName == name {
+				pools = append(pools, pool.Pool)
 			}
 		}
 	}
-	return all
+	return pools
 }

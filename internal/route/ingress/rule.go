@@ -11,118 +11,126 @@ import (
 	"minato/internal/text/pcre"
 )
 
-// ruleBuilder is a rule of the table while it is compiled.
+// ruleBuilder holds a table.Rule while it is compiled.
 type ruleBuilder struct {
 	table.Rule
 	ingress         *model.Ingress
-	protection      model.UnsupportedProtection // that minato cannot give; only close sets it
-	isSlashRedirect bool                        // nobody has written it: it only adds a slash
+	protection      model.UnsupportedProtection // set only by failClosed
+	isSlashRedirect bool                        // the rule was generated to redirect "/path" to "/path/"
 }
 
-// defaultHSTS is the value that ingress-nginx sends. Browsers ignore it if they do not trust the certificate.
+// defaultHSTS is the Strict-Transport-Security header that ingress-nginx sends by default. Browsers ignore it if they
+// do not trust the certificate.
 const defaultHSTS = "max-age=31536000; includeSubDomains"
 
 // newBareRule returns a rule that belongs to an Ingress, but has none of its settings.
-func newBareRule(i *model.Ingress) *ruleBuilder {
-	return &ruleBuilder{Rule: table.Rule{Source: Ref(i.Name)}, ingress: i}
+func newBareRule(ing *model.Ingress) *ruleBuilder {
+	return &ruleBuilder{Rule: table.Rule{Source: Ref(ing.Name)}, ingress: ing}
 }
 
-// newRule returns a rule with the settings of an Ingress, for every path of a host.
-func newRule(i *model.Ingress, b model.IngressBackend, host string) *ruleBuilder {
-	r := newBareRule(i)
-	r.Policy, r.ResponseBlocksAccess = i.Policy(), i.Policy().StaticResponse != nil
-	if c := i.TakenOverConfig; c != nil {
-		r.HSTS = c.Headers.HSTS
-	} else if i.TakenOver {
+// newRule returns a rule with the settings of an Ingress. It matches every path until setPath is called.
+func newRule(ing *model.Ingress, backend model.IngressBackend, host string) *ruleBuilder {
+	policy := ing.Policy()
+	class := ing.TakenOverConfig
+
+	r := newBareRule(ing)
+	r.Policy = policy
+	r.ResponseBlocksAccess = policy.StaticResponse != nil
+	if class != nil {
+		r.HSTS = class.Headers.HSTS
+	} else if ing.TakenOver {
 		r.HSTS = defaultHSTS
 	}
 
-	if i.Policy().StaticResponse == nil {
-		r.Backends = []table.Backend{{Pool: PoolName(i, b, i.Policy().Upstream), Weight: 1, Source: r.Source}}
-		if d := i.Policy().DefaultBackend; d.Service != "" {
-			r.ErrorPool = new(PoolName(i, d, model.Upstream{}))
-		} else if len(i.Policy().CustomErrors) > 0 && i.TakenOverConfig != nil {
-			r.ErrorPool = table.PoolName{Service: i.TakenOverConfig.Flags.DefaultBackend}.OrNil()
+	if policy.StaticResponse == nil {
+		r.Backends = []table.Backend{{Pool: PoolName(ing, backend, policy.Upstream), Weight: 1, Source: r.Source}}
+		if policy.DefaultBackend.Service != "" {
+			r.ErrorPool = new(PoolName(ing, policy.DefaultBackend, model.Upstream{}))
+		} else if len(policy.CustomErrors) > 0 && class != nil {
+			r.ErrorPool = table.PoolName{Service: class.Flags.DefaultBackend}.OrNil()
 		}
 	}
 
-	protection := i.Protection()
-	a := i.Policy().Access
-	if a != nil && a.External != nil && a.External.Host == "" && host == "" && !protection.IsRequested() {
-		// The client would choose the server that lets it in.
+	protection := ing.Protection()
+	authURLUsesHost := policy.Access != nil && policy.Access.External != nil && policy.Access.External.Host == ""
+	if authURLUsesHost && host == "" && !protection.IsRequested() {
+		// With its Host header, the client could choose the server that authenticates it.
 		protection.Annotations = []string{"auth-url ($host needs a rule with a host)"}
 	}
-
 	r.failClosed(protection)
 	return r
 }
 
 // PoolName returns the name of the pool for a backend of an Ingress.
-func PoolName(i *model.Ingress, b model.IngressBackend, u model.Upstream) table.PoolName {
+func PoolName(ing *model.Ingress, backend model.IngressBackend, upstream model.Upstream) table.PoolName {
 	return table.PoolName{
-		Service:         model.ServiceName{Namespace: i.Name.Namespace, Name: b.Service},
-		Port:            b.Port,
-		PortName:        b.PortName,
-		Upstream:        u,
-		NoExternalNames: i.NoExternalNames,
-		AllowTargetPort: i.AllowTargetPorts,
+		Service:         model.ServiceName{Namespace: ing.Name.Namespace, Name: backend.Service},
+		Port:            backend.Port,
+		PortName:        backend.PortName,
+		Upstream:        upstream,
+		NoExternalNames: ing.NoExternalNames,
+		AllowTargetPort: ing.AllowTargetPorts,
 	}
 }
 
-// setPath sets what the rule matches. It returns a problem if that can be nothing.
-func (r *ruleBuilder) setPath(p model.IngressPath, regex bool) (problem string) {
-	r.OriginalPath = p.Path
-	r.Type = p.Type
-	if regex {
+// setPath sets the path that the rule matches. If no request can have that path, it returns advice for the user.
+func (r *ruleBuilder) setPath(path model.IngressPath, useRegex bool) (problem string) {
+	r.OriginalPath = path.Path
+	r.Type = path.Type
+	if useRegex {
 		r.setRegexPath(r.OriginalPath)
 		return ""
 	}
 
-	path, err := table.NormalizeRulePath(r.OriginalPath, r.Type != model.PathPrefix)
-	r.Path = path
+	keepTrailingSlash := r.Type != model.PathPrefix
+	normalized, err := table.NormalizeRulePath(r.OriginalPath, keepTrailingSlash)
+	r.Path = normalized
 	if err != nil {
 		return "write it as /NAME/NAME"
 	}
-	if r.Type == model.PathStringPrefix && path == "/" {
+
+	if r.Type == model.PathStringPrefix && normalized == "/" {
 		r.Type = model.PathPrefix
 		r.Path = ""
 	}
 	return ""
 }
 
-// setRegexPath reads the path as ingress-nginx does where regular expressions are used: without regard to case, and
-// matching the beginning of a request's path. Regexp is nil if RE2 lacks the expression.
-func (r *ruleBuilder) setRegexPath(path string) {
+// setRegexPath makes the rule match a regular expression as ingress-nginx does: case-insensitively, and anchored at the
+// start of the path. Regexp is left nil if RE2 does not support the expression.
+func (r *ruleBuilder) setRegexPath(expr string) {
 	r.Type = model.PathRegex
-	r.Path = path
-	r.Regexp, _ = regexp.Compile("(?i)^" + path)
+	r.Path = expr
+	r.Regexp, _ = regexp.Compile("(?i)^" + expr)
 }
 
-// setBacktracking compiles an expression that RE2 lacks, if the host has room for it.
-func (r *ruleBuilder) setBacktracking(room bool) (problem string) {
+// setBacktracking compiles an expression that RE2 does not support, if the host is within its limit for these. If that
+// is not possible, a protected rule fails closed, and an unprotected rule returns a problem.
+func (r *ruleBuilder) setBacktracking(withinLimit bool) (problem string) {
 	r.Regexp = literalPrefixRegexp(r.OriginalPath)
-	if room {
-		if e, err := pcre.Compile("(?i)^" + r.Path); err == nil {
-			r.Backtracking = e
+	if withinLimit {
+		if expr, err := pcre.Compile("(?i)^" + r.Path); err == nil {
+			r.Backtracking = expr
 			return ""
 		}
 	}
 
-	if !r.RestrictsAccess() && !r.Policy.Snippet.MayReject() {
+	if !r.isProtected() {
 		return fmt.Sprintf("it is not a regular expression that minato supports, or the host has more than %d with "+
 			"look-ahead or back references", pcre.MaxBacktracking)
 	}
 
-	protection := r.protection // whatever it means, its requests must not reach a backend unprotected
+	// Whatever the expression matches, those requests must not reach a backend unprotected.
+	protection := r.protection
 	protection.Annotations = append(slices.Clip(protection.Annotations),
 		fmt.Sprintf("path %s (an expression that minato does not support)", r.OriginalPath))
 	r.failClosed(protection)
 	return ""
 }
 
-// setRedirect lets the rule answer every request with a redirect. address begins with the host; the scheme stays.
-func (r *ruleBuilder) setRedirect(status int, address ...model.TemplatePart) {
-	location := append(model.Template{variablePart("scheme"), literalPart("://")}, address...)
+// setRedirect makes the rule answer every request with a redirect. target starts with the host; the scheme is kept.
+func (r *ruleBuilder) setRedirect(status int, target ...model.TemplatePart) {
+	location := append(model.Template{variablePart("scheme"), literalPart("://")}, target...)
 	r.Policy = &model.RoutePolicy{
 		HTTPSRedirect:  model.RedirectNever,
 		StaticResponse: &model.StaticResponse{Status: status, Location: location},
@@ -132,43 +140,47 @@ func (r *ruleBuilder) setRedirect(status int, address ...model.TemplatePart) {
 	r.ErrorPool = nil
 }
 
-func literalPart(s string) model.TemplatePart     { return model.TemplatePart{Literal: s} }
+func literalPart(text string) model.TemplatePart  { return model.TemplatePart{Literal: text} }
 func variablePart(name string) model.TemplatePart { return model.TemplatePart{Variable: name} }
 
-// editPolicy gives the rule a changed copy of its policy, which it shares with its Ingress.
-func (r *ruleBuilder) editPolicy(change func(*model.RoutePolicy)) {
+// editPolicy replaces the rule's policy by an edited copy. The original is shared with the Ingress and must not change.
+func (r *ruleBuilder) editPolicy(edit func(*model.RoutePolicy)) {
 	policy := *r.Policy
-	change(&policy)
+	edit(&policy)
 	r.Policy = &policy
 }
 
-// build returns the rule for the table, with the parts that follow from its path and its policy.
+// build returns the rule for the table, and fills in the fields that are derived from its path and its policy.
 func (r *ruleBuilder) build(host string) *table.Rule {
-	out := r.Rule
-	out.Host = host
-	asRoot := r.Default && isFromNginx(r.ingress) && host != "" // ingress-nginx makes the path "/" of it
-	if (r.Type == model.PathRegex || asRoot) && rewritesPath(r.Policy.Rewrite, cmp.Or(r.OriginalPath, "/")) {
-		out.Rewrite = r.Policy.Rewrite
+	rule := r.Rule
+	rule.Host = host
+
+	actsAsRoot := r.Default && isFromNginx(r.ingress) && host != "" // ingress-nginx treats it as the path "/"
+	if (r.Type == model.PathRegex || actsAsRoot) && rewritesPath(r.Policy.Rewrite, cmp.Or(r.OriginalPath, "/")) {
+		rule.Rewrite = r.Policy.Rewrite
 	}
 
-	switch a := r.Policy.Affinity; {
-	case a == nil:
-	case a.Path != "":
-		out.CookiePath = a.Path
-	case r.Type == model.PathRegex || r.Default:
-		out.CookiePath = "/"
-	default:
-		out.CookiePath = r.OriginalPath
+	if affinity := r.Policy.Affinity; affinity != nil {
+		switch {
+		case affinity.Path != "":
+			rule.CookiePath = affinity.Path
+		case r.Type == model.PathRegex || r.Default:
+			rule.CookiePath = "/"
+		default:
+			rule.CookiePath = r.OriginalPath
+		}
 	}
 
-	if c := r.ingress.ProxyConfig(); c != nil {
-		out.HeaderBlocks = c.BlockedHeaders
-		out.Controller = c
+	if config := r.ingress.ProxyConfig(); config != nil {
+		rule.HeaderBlocks = config.BlockedHeaders
+		rule.Controller = config
 	}
-	return &out
+	return &rule
 }
 
-// rewritesPath reports whether a path is rewritten. As in ingress-nginx, it is not if the target is the path itself.
+// rewritesPath reports whether a rewrite-target applies to path. As in ingress-nginx, a target that is equal to the
+// path does not.
 func rewritesPath(target model.Template, path string) bool {
-	return len(target) > 0 && (len(target) > 1 || target[0].Variable != "" || target[0].Literal != path)
+	equalsPath := len(target) == 1 && target[0].Variable == "" && target[0].Literal == path
+	return len(target) > 0 && !equalsPath
 }

@@ -7,104 +7,126 @@ import (
 	"minato/internal/model"
 )
 
-// This file has the annotations that ingress-nginx writes into the server block of a host. They count for the paths of
-// all its Ingresses.
+// This file handles the annotations that ingress-nginx writes into the server block of a host. They apply to the paths
+// of all Ingresses for that host.
 
-// failsWholeHostClosed reports whether an Ingress closes all paths of its hosts. Of a canary, ingress-nginx ignores
-// snippets, but not certificates.
-func failsWholeHostClosed(i *model.Ingress) bool {
-	return i.Protection().CoversHosts && (i.Canary == nil || i.Server.ClientCertificates)
+// failsWholeHostClosed reports whether the unsupported protection of an Ingress makes all paths of its hosts fail
+// closed. On a canary, ingress-nginx ignores snippets but not client certificates.
+func failsWholeHostClosed(ing *model.Ingress) bool {
+	return ing.Protection().CoversHosts && (!isCanary(ing) || ing.Server.ClientCertificates)
 }
 
-// applyHostFailClosed extends protection of a whole host, such as client certificates, to its other rules.
-func (h *hostBuilder) applyHostFailClosed(i *model.Ingress) {
-	whole := failsWholeHostClosed(i)
-	if !whole && !i.Server.VerifiesBackends {
+// applyHostFailClosed makes other rules of the host fail closed if ing asks for unsupported host-wide protection, such
+// as client certificates. Unsupported verification of backends affects only the rules that use TLS to their backends.
+func (h *hostBuilder) applyHostFailClosed(ing *model.Ingress) {
+	wholeHost := failsWholeHostClosed(ing)
+	if !wholeHost && !ing.Server.VerifiesBackends {
 		return
 	}
-	if whole {
+
+	if wholeHost {
 		h.failUnmatchedClosed()
 	}
 	for _, r := range h.allRules() {
-		secure := r.FirstPool().Upstream.Protocol.UsesTLS() && !r.Passthrough
-		if !r.FailsClosed() && (whole || secure) {
-			r.failClosed(model.UnsupportedProtection{Annotations: i.Protection().Annotations, CoversHosts: whole, From: &i.Name})
+		usesBackendTLS := r.FirstPool().Upstream.Protocol.UsesTLS() && !r.Passthrough
+		if !r.FailsClosed() && (wholeHost || usesBackendTLS) {
+			r.failClosed(model.UnsupportedProtection{
+				Annotations: ing.Protection().Annotations,
+				CoversHosts: wholeHost,
+				From:        &ing.Name,
+			})
 		}
 	}
 }
 
-// failUnmatchedClosed leaves only error 404 to the paths without a rule.
+// failUnmatchedClosed makes sure that paths without a rule get nothing but a 404.
 func (h *hostBuilder) failUnmatchedClosed() {
-	h.serverBlock = nil     // its locations could reach a server
-	if h.unmatched != nil { // its 401 and 404 would reveal whether a password is right
+	h.serverBlock = nil // its locations could forward requests with proxy_pass
+
+	// The difference between 401 and 404 would reveal whether a password is correct.
+	if h.unmatched != nil {
 		h.unmatched.editPolicy(func(p *model.RoutePolicy) { p.Access = nil })
 	}
 }
 
-// addAppRoot redirects "/" if any Ingress of the host has app-root. As in nginx, that of the longest path counts.
+// addAppRoot redirects "/" if any Ingress of the host has the app-root annotation.
 func (h *hostBuilder) addAppRoot(rules []ingressRule) {
 	root := h.lookupPath("/")
-	var by *model.Ingress
-	var longest string
-	for n, claimed := range rules {
-		if claimed.ingress.Policy().AppRoot == "" || claimed.RedirectTo != "" {
-			continue
-		}
-		if n == 0 && h.mayUseLocation(claimed.ingress, nginxLocation{path: "/"}) { // the oldest Ingress needs no path
-			by = claimed.ingress
-		}
-		for _, p := range claimed.Paths {
-			if h.mayUseLocation(claimed.ingress, nginxLocationOf(p)) && compareNginxPaths(p.Path, longest) < 0 {
-				by = claimed.ingress
-				longest = p.Path
-			}
-		}
-	}
-
-	if by == nil {
+	ing := h.findAppRootIngress(rules)
+	if ing == nil {
 		return
 	}
 
+	appRoot := ing.Policy().AppRoot
+	setAppRoot := func(p *model.RoutePolicy) { p.AppRoot = appRoot }
 	for _, r := range h.paths {
-		if r.Backtracking != nil { // it may be the rule for "/"
-			r.editPolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy().AppRoot })
+		if r.Backtracking != nil { // lookupPath skips these, but they may match "/"
+			r.editPolicy(setAppRoot)
 		}
 	}
 
 	switch {
 	case root != nil:
-		root.editPolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy().AppRoot })
+		root.editPolicy(setAppRoot)
 	case h.hostname != "":
-		r := newRule(by, model.IngressBackend{}, h.hostname)
+		r := newRule(ing, model.IngressBackend{}, h.hostname)
 		r.Path = "/"
 		r.OriginalPath = "/"
 		r.Type = model.PathExact
-		r.setRedirect(302, variablePart("http_host"), literalPart(by.Policy().AppRoot))
+		r.setRedirect(302, variablePart("http_host"), literalPart(appRoot))
 		h.add(r)
 	}
 }
 
-// applyExemptions lets a certificate authority reach the rules for its challenges: over plain HTTP, and without authentication.
-// As in ingress-nginx, the path of the rule decides and not that of a request, and lists of addresses still count.
+// findAppRootIngress returns the Ingress whose app-root applies to the host, or nil. As in nginx, the Ingress with the
+// longest path wins.
+func (h *hostBuilder) findAppRootIngress(rules []ingressRule) *model.Ingress {
+	var winner *model.Ingress
+	var longest string
+	for i, rule := range rules {
+		if rule.ingress.Policy().AppRoot == "" || rule.RedirectTo != "" {
+			continue
+		}
+
+		if i == 0 && h.mayUseLocation(rule.ingress, rootLocation) { // the oldest Ingress needs no path
+			winner = rule.ingress
+		}
+		for _, path := range rule.Paths {
+			if h.mayUseLocation(rule.ingress, nginxLocationOf(path)) && compareNginxPaths(path.Path, longest) < 0 {
+				winner = rule.ingress
+				longest = path.Path
+			}
+		}
+	}
+	return winner
+}
+
+// applyExemptions turns off the HTTPS redirect and authentication for exempt paths, so that a certificate authority can
+// reach ACME challenges. As in ingress-nginx, the rule's path decides rather than the request's, and source IP lists
+// still apply.
 func (r *ruleBuilder) applyExemptions() {
-	noAuth := []string{model.ACMEChallengePath}
-	noRedirect := []string{model.ACMEChallengePath}
-	if c := r.ingress.TakenOverConfig; c != nil {
-		noAuth, noRedirect = c.NoAuthPrefixes, c.NoRedirectPrefixes
+	noAuthPrefixes := []string{model.ACMEChallengePath}
+	noRedirectPrefixes := []string{model.ACMEChallengePath}
+	if class := r.ingress.TakenOverConfig; class != nil {
+		noAuthPrefixes = class.NoAuthPrefixes
+		noRedirectPrefixes = class.NoRedirectPrefixes
 	}
 
-	begins := func(start string) bool { // Path has no ".." any more
-		return strings.HasPrefix(r.OriginalPath, start) && strings.HasPrefix(r.Path+"/", start)
+	// The normalized path must have the prefix too, or ".." could lead out of it.
+	hasPrefix := func(prefix string) bool {
+		return strings.HasPrefix(r.OriginalPath, prefix) && strings.HasPrefix(r.Path+"/", prefix)
 	}
-	if slices.ContainsFunc(noRedirect, begins) {
+	if slices.ContainsFunc(noRedirectPrefixes, hasPrefix) {
 		r.editPolicy(func(p *model.RoutePolicy) { p.HTTPSRedirect = model.RedirectNever })
 	}
 
-	if a := r.Policy.Access; a != nil && (a.Basic != nil || a.External != nil) && slices.ContainsFunc(noAuth, begins) {
+	access := r.Policy.Access
+	requiresAuth := access != nil && (access.Basic != nil || access.External != nil)
+	if requiresAuth && slices.ContainsFunc(noAuthPrefixes, hasPrefix) {
 		r.editPolicy(func(p *model.RoutePolicy) {
 			p.Access = nil
-			if len(a.Allow)+len(a.Deny) > 0 {
-				p.Access = &model.AccessControl{Allow: a.Allow, Deny: a.Deny}
+			if len(access.Allow)+len(access.Deny) > 0 {
+				p.Access = &model.AccessControl{Allow: access.Allow, Deny: access.Deny}
 			}
 		})
 	}

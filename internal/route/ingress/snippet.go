@@ -9,13 +9,15 @@ import (
 	"minato/internal/route/table"
 )
 
-// serverBlockKey has what the server block of a rule is made of. Each part may be nil.
+// serverBlockKey lists the sources of the snippets that make up a server block. Each field may be nil.
 type serverBlockKey struct {
-	oldest, additional *model.Ingress
-	class              *model.ProxyConfig
+	oldest     *model.Ingress // the host's oldest Ingress with a server-snippet
+	additional *model.Ingress // the rule's own Ingress, if its server-snippet applies as well
+	class      *model.ProxyConfig
 }
 
-// inheritanceKey is equal for the rules that inherit the same, so that the work does not grow with paths times directives.
+// inheritanceKey is equal for rules that end up with the same settings after inheriting from their server block. Such
+// rules share one result, so the work does not grow with the number of paths times the number of directives.
 type inheritanceKey struct {
 	ingress                     *model.Ingress
 	snippet                     *model.Snippet
@@ -23,172 +25,217 @@ type inheritanceKey struct {
 	noAccess, usesIngressAccess bool
 }
 
-// addSnippets gives each rule the server-snippet of the oldest Ingress that has one, and the snippets of its class.
-// Outside of classes that were taken over, the rules of a younger Ingress also get its own.
+func newInheritanceKey(r *ruleBuilder) inheritanceKey {
+	return inheritanceKey{
+		ingress:           r.ingress,
+		snippet:           r.Policy.Snippet,
+		headerCount:       len(r.Policy.ResponseHeaders),
+		noAccess:          r.Policy.Access == nil,
+		usesIngressAccess: r.Policy.Access == r.ingress.Policy().Access,
+	}
+}
+
+// addSnippets gives each rule the server-snippet of the oldest Ingress that has one, and the snippets of its class. In
+// classes that were not taken over, the rules of a newer Ingress also get that Ingress's own server-snippet.
 func (h *hostBuilder) addSnippets(rules []ingressRule) {
-	if len(rules) > 0 && rules[0].RedirectTo != "" { // a host that only redirects is another server
+	if len(rules) > 0 && rules[0].RedirectTo != "" { // nginx has a separate server block for a host that only redirects
 		return
 	}
 
-	var with []*model.Ingress
-	for _, r := range rules {
-		if r.ingress.Server.Snippet != nil && !slices.Contains(with, r.ingress) {
-			with = append(with, r.ingress)
+	var oldest *model.Ingress
+	for _, rule := range rules {
+		if rule.ingress.Server.Snippet != nil {
+			oldest = rule.ingress
+			break
 		}
 	}
 
-	servers := map[serverBlockKey]*table.Rule{}
-	serverOf := func(r *ruleBuilder) *table.Rule {
-		key := serverBlockKey{class: r.ingress.TakenOverConfig}
-		if len(with) > 0 {
-			key.oldest = with[0]
+	serverBlocks := map[serverBlockKey]*table.Rule{}
+	serverBlockFor := func(ing *model.Ingress) *table.Rule {
+		key := h.chooseServerSnippets(ing, oldest)
+		if _, ok := serverBlocks[key]; !ok {
+			serverBlocks[key] = h.newServerBlock(key, ing)
 		}
-		if own := r.ingress.Server.Snippet; own != nil && (key.oldest == nil || own.Raw != key.oldest.Server.Snippet.Raw) {
-			key.additional = r.ingress
-		}
-
-		if key.additional != nil && key.oldest != nil && r.ingress.TakenOver {
-			key.additional = nil
-			h.addFinding(r.ingress.Name, model.SettingIgnored.Sharedf("its server-snippet has no effect for %s, as in ingress-nginx, "+
-				"because the older Ingress %s has one; move the directives there", h.describeHost(), key.oldest.Name))
-		}
-
-		if _, has := servers[key]; !has {
-			servers[key] = h.newServerBlock(key, r.ingress)
-		}
-		return servers[key]
+		return serverBlocks[key]
 	}
 
-	heirs := map[inheritanceKey]*ruleBuilder{}
+	inherited := map[inheritanceKey]*ruleBuilder{}
 	for _, r := range append(h.allRules(), h.unmatched) {
 		if r == nil || r.Passthrough {
 			continue
 		}
-		p := r.Policy
-		key := inheritanceKey{r.ingress, p.Snippet, len(p.ResponseHeaders), p.Access == nil, p.Access == r.ingress.Policy().Access}
-		if first := heirs[key]; first == nil {
-			h.reportFailClosedSnippet(r.ingress, p.Snippet)
-			r.inheritServerBlock(serverOf(r))
-			heirs[key] = r
-		} else if first.Policy.Snippet != p.Snippet {
+
+		key := newInheritanceKey(r)
+		first := inherited[key]
+		if first == nil {
+			h.reportFailClosedSnippet(r.ingress, r.Policy.Snippet)
+			r.inheritServerBlock(serverBlockFor(r.ingress))
+			inherited[key] = r
+		} else if first.Policy.Snippet != r.Policy.Snippet {
 			r.copyInheritedSettings(first)
 		}
 	}
 
-	closed := func(r ingressRule) bool {
-		return r.ingress.Protection().CoversHosts || len(r.ingress.Protection().ConfigMapReasons) > 0
+	failsHostClosed := func(rule ingressRule) bool {
+		protection := rule.ingress.Protection()
+		return protection.CoversHosts || len(protection.ConfigMapReasons) > 0
 	}
-	if len(rules) > 0 && !slices.ContainsFunc(rules, closed) {
-		h.serverBlock = serverOf(newBareRule(append(with, rules[0].ingress)[0]))
+	if len(rules) > 0 && !slices.ContainsFunc(rules, failsHostClosed) {
+		h.serverBlock = serverBlockFor(cmp.Or(oldest, rules[0].ingress))
 	}
 	h.failPassthroughClosed()
 }
 
-// newServerBlock returns the rule that stands for a server block; nil if it has no directives.
-func (h *hostBuilder) newServerBlock(key serverBlockKey, of *model.Ingress) *table.Rule {
-	var s *model.Snippet
-	for _, i := range []*model.Ingress{key.oldest, key.additional} {
-		if i != nil {
-			h.reportFailClosedSnippet(i, i.Server.Snippet)
-			s = s.Merge(i.Server.Snippet)
+// chooseServerSnippets decides which snippets make up the server block for the rules of ing, and adds a finding if its
+// own server-snippet is ignored. oldest is the host's oldest Ingress with a server-snippet, or nil.
+func (h *hostBuilder) chooseServerSnippets(ing, oldest *model.Ingress) serverBlockKey {
+	key := serverBlockKey{oldest: oldest, class: ing.TakenOverConfig}
+	snippet := ing.Server.Snippet
+	if snippet == nil || (oldest != nil && snippet.Raw == oldest.Server.Snippet.Raw) {
+		return key
+	}
+
+	if oldest != nil && ing.TakenOver {
+		h.addFinding(ing.Name, model.SettingIgnored.Sharedf("its server-snippet has no effect for %s, as in "+
+			"ingress-nginx, because the older Ingress %s has one; move the directives there", h.describeHost(), oldest.Name))
+		return key
+	}
+
+	key.additional = ing
+	return key
+}
+
+// newServerBlock merges the snippets listed in key into a rule that represents the server block for the rules of ing.
+// It returns nil if there are no snippets.
+func (h *hostBuilder) newServerBlock(key serverBlockKey, ing *model.Ingress) *table.Rule {
+	var merged *model.Snippet
+	for _, source := range []*model.Ingress{key.oldest, key.additional} {
+		if source != nil {
+			h.reportFailClosedSnippet(source, source.Server.Snippet)
+			merged = merged.Merge(source.Server.Snippet)
 		}
 	}
 
 	if key.class != nil {
-		h.reportFailClosedSnippet(of, key.class.Snippets.Server)
-		s = s.Merge(key.class.Snippets.Server)
-		if top := key.class.Snippets.HTTP; top != nil {
-			inside := *cmp.Or(s, new(model.Snippet))
-			inside.SnippetSettings = inside.Inherit(top.SnippetSettings)
-			s = &inside
+		h.reportFailClosedSnippet(ing, key.class.Snippets.Server)
+		merged = merged.Merge(key.class.Snippets.Server)
+		if httpBlock := key.class.Snippets.HTTP; httpBlock != nil {
+			server := *cmp.Or(merged, new(model.Snippet))
+			server.SnippetSettings = server.Inherit(httpBlock.SnippetSettings)
+			merged = &server
 		}
 	}
-
-	if s == nil {
+	if merged == nil {
 		return nil
 	}
 
-	r := newBareRule(cmp.Or(key.oldest, of))
-	r.Policy = &model.RoutePolicy{HTTPSRedirect: model.RedirectNever, Snippet: s}
+	r := newBareRule(cmp.Or(key.oldest, ing))
+	r.Policy = &model.RoutePolicy{HTTPSRedirect: model.RedirectNever, Snippet: merged}
 	return r.build(h.hostname)
 }
 
-// withClassSnippets gives a rule that belongs to no host the snippets of its class.
-func withClassSnippets(bare table.Rule) *table.Rule {
-	r := &ruleBuilder{Rule: bare, ingress: &model.Ingress{TakenOver: true, TakenOverConfig: bare.Controller}}
-	r.inheritServerBlock(newHostBuilder("").newServerBlock(serverBlockKey{class: bare.Controller}, r.ingress))
+// withClassSnippets returns a copy of a rule that belongs to no host, with the snippets of its class applied.
+func withClassSnippets(rule table.Rule) *table.Rule {
+	placeholder := &model.Ingress{TakenOver: true, TakenOverConfig: rule.Controller}
+	serverBlock := newHostBuilder("").newServerBlock(serverBlockKey{class: rule.Controller}, placeholder)
+
+	r := &ruleBuilder{Rule: rule, ingress: placeholder}
+	r.inheritServerBlock(serverBlock)
 	return &r.Rule
 }
 
-func (h *hostBuilder) reportFailClosedSnippet(i *model.Ingress, s *model.Snippet) {
-	const most = 10
-	reasons := s.FailClosedReasons()
-	for _, reason := range reasons[:min(len(reasons), most)] {
-		h.addFinding(i.Name, model.Closed.Findingf("%s", reason))
+// reportFailClosedSnippet adds findings for the blocks of a snippet that fail closed.
+func (h *hostBuilder) reportFailClosedSnippet(ing *model.Ingress, snippet *model.Snippet) {
+	const maxFindings = 10
+	reasons := snippet.FailClosedReasons()
+	for _, reason := range reasons[:min(len(reasons), maxFindings)] {
+		h.addFinding(ing.Name, model.Closed.Findingf("%s", reason))
 	}
 }
 
-// inheritServerBlock gives a rule the settings of its server, which may be nil.
-func (r *ruleBuilder) inheritServerBlock(server *table.Rule) {
-	if server == nil {
+// inheritServerBlock applies the settings of a server block, which may be nil, to the rule.
+func (r *ruleBuilder) inheritServerBlock(serverBlock *table.Rule) {
+	if serverBlock == nil {
 		return
 	}
 
-	outer := server.Policy.Snippet
+	outer := serverBlock.Policy.Snippet
 	if outer.DependsOnRequest() {
-		r.ServerBlock = server
+		r.ServerBlock = serverBlock
 	}
 
 	r.editPolicy(func(p *model.RoutePolicy) {
-		s := *cmp.Or(p.Snippet, new(model.Snippet))
-		if len(s.AddressRules) == 0 && len(outer.AddressRules) > 0 {
-			if a := p.Access; a != nil && a.SatisfyAny && len(a.Deny) > 0 && len(a.Allow) == 0 {
-				all := *a // nginx may forget the server's rules here, so they must not replace a password
-				all.SatisfyAny, p.Access = false, &all
-			}
-			p.Access = p.Access.WithAddressRules(outer.AddressRules)
+		snippet := *cmp.Or(p.Snippet, new(model.Snippet))
+		if len(snippet.AddressRules) == 0 && len(outer.AddressRules) > 0 {
+			p.Access = inheritAddressRules(p.Access, outer.AddressRules)
 		}
 
-		s.SnippetSettings = s.Inherit(outer.SnippetSettings)
-		s.Headers, p.Snippet, p.SkipAccessLog = nil, &s, p.SkipAccessLog || s.SkipAccessLog
+		snippet.SnippetSettings = snippet.Inherit(outer.SnippetSettings)
+		snippet.Headers = nil
+		p.Snippet = &snippet
+		p.SkipAccessLog = p.SkipAccessLog || snippet.SkipAccessLog
+
 		switch {
 		case !r.ingress.TakenOver:
 			p.ResponseHeaders = slices.Concat(outer.Headers, p.ResponseHeaders)
-		case p.Access != nil && p.Access.External != nil: // ingress-nginx writes an add_header for its cookies
-			added := func(h model.Header) bool { return h.Add }
-			p.ResponseHeaders = slices.Concat(slices.DeleteFunc(slices.Clone(outer.Headers), added), p.ResponseHeaders)
+		case p.Access != nil && p.Access.External != nil:
+			// ingress-nginx writes an add_header for the auth cookies, so no add_header is inherited.
+			headers := slices.DeleteFunc(slices.Clone(outer.Headers), func(h model.Header) bool { return h.Add })
+			p.ResponseHeaders = slices.Concat(headers, p.ResponseHeaders)
 		default:
 			p.ResponseHeaders = model.InheritHeaders(outer.Headers, p.ResponseHeaders)
 		}
 	})
 }
 
+// inheritAddressRules returns access, which may be nil, with the allow and deny directives of the server block.
+func inheritAddressRules(access *model.AccessControl, rules []model.AddressRule) *model.AccessControl {
+	// If the location has only a denylist, nginx may drop the server's rules. They must then not replace a password.
+	if access != nil && access.SatisfyAny && len(access.Deny) > 0 && len(access.Allow) == 0 {
+		satisfyAll := *access
+		satisfyAll.SatisfyAny = false
+		access = &satisfyAll
+	}
+	return access.WithAddressRules(rules)
+}
+
+// copyInheritedSettings gives r the result of inheritServerBlock from another rule with the same inheritanceKey.
 func (r *ruleBuilder) copyInheritedSettings(other *ruleBuilder) {
 	r.ServerBlock = other.ServerBlock
 	r.editPolicy(func(p *model.RoutePolicy) {
-		o := other.Policy
-		p.Snippet = o.Snippet
-		p.ResponseHeaders = o.ResponseHeaders
-		p.Access = o.Access
-		p.SkipAccessLog = p.SkipAccessLog || o.Snippet.SkipAccessLog
+		p.Snippet = other.Policy.Snippet
+		p.ResponseHeaders = other.Policy.ResponseHeaders
+		p.Access = other.Policy.Access
+		p.SkipAccessLog = p.SkipAccessLog || other.Policy.Snippet.SkipAccessLog
 	})
 }
 
-// failPassthroughClosed closes TLS connections to a Service whose requests a snippet protects.
+// failPassthroughClosed makes TLS passthrough fail closed if a snippet protects requests for the same Service, because
+// passthrough connections would bypass that snippet.
 func (h *hostBuilder) failPassthroughClosed() {
-	p := h.passthrough
-	if p == nil || p.FailsClosed() {
+	passthrough := h.passthrough
+	if passthrough == nil || passthrough.FailsClosed() {
 		return
 	}
 
 	for _, r := range h.allRules() {
-		s := r.Policy.Snippet
-		if r.FirstPool().Service == p.FirstPool().Service && s != nil && (s.MayReject() ||
-			(r.ServerBlock != nil && r.ServerBlock.Policy.Snippet.MayReject()) ||
-			(len(s.AddressRules) > 0 && r.Policy.Access != p.Policy.Access)) {
-			p.failClosed(model.UnsupportedProtection{Annotations: []string{
-				fmt.Sprintf("the snippets for %s (impossible with ssl-passthrough)", r.Source)}})
+		sameService := r.FirstPool().Service == passthrough.FirstPool().Service
+		if sameService && r.hasSnippetProtectionBeyond(passthrough.Policy.Access) {
+			reason := fmt.Sprintf("the snippets for %s (impossible with ssl-passthrough)", r.Source)
+			passthrough.failClosed(model.UnsupportedProtection{Annotations: []string{reason}})
 			return
 		}
 	}
+}
+
+// hasSnippetProtectionBeyond reports whether the rule's snippets may reject requests that enforced would let through.
+func (r *ruleBuilder) hasSnippetProtectionBeyond(enforced *model.AccessControl) bool {
+	snippet := r.Policy.Snippet
+	if snippet == nil {
+		return false
+	}
+	if snippet.MayReject() || (r.ServerBlock != nil && r.ServerBlock.Policy.Snippet.MayReject()) {
+		return true
+	}
+	return len(snippet.AddressRules) > 0 && r.Policy.Access != enforced
 }

@@ -9,183 +9,231 @@ import (
 	"minato/internal/route/table"
 )
 
-// addSecurity merges what the Ingresses of a host ask of TLS. As in ingress-nginx, the oldest one with a setting
-// decides for all, even if it is a canary.
-func (h *hostBuilder) addSecurity(all []*model.Ingress) {
-	oldest := slices.IndexFunc(all, func(i *model.Ingress) bool { return i.Canary == nil && hasRulesForHost(i, h.key) })
+// addSecurity merges the TLS settings of the host's Ingresses. As in ingress-nginx, the oldest Ingress with a setting
+// decides for all of them, even if it is a canary. The cipher suites of a canary are ignored.
+func (h *hostBuilder) addSecurity(ingresses []*model.Ingress) {
+	oldest := slices.IndexFunc(ingresses, func(ing *model.Ingress) bool {
+		return !isCanary(ing) && hasRulesForHost(ing, h.key)
+	})
 	if oldest < 0 || !h.hasRules {
 		return
 	}
 
-	t := model.HostTLS{ProxyConfig: all[oldest].ProxyConfig()}
-	if h.security != nil { // an alias has that of its host
-		t = *h.security
+	security := model.HostTLS{ProxyConfig: ingresses[oldest].ProxyConfig()}
+	if h.security != nil { // an alias starts with the settings of its main host
+		security = *h.security
 	}
 
-	all = slices.DeleteFunc(slices.Clone(all), func(i *model.Ingress) bool {
-		named := func(r model.IngressRule) bool { return !r.Alias && hostKey(r.Host) == h.key }
-		return i.Policy().TLS == nil || (!slices.ContainsFunc(i.Rules, named) && (len(i.Rules) > 0 || h.key != ""))
-	})
-
-	for _, i := range all {
-		switch suites := i.Policy().TLS.Suites; {
-		case i.Canary != nil || suites == 0:
-		case h.sharedSecurity != nil && h.sharedSecurity.Suites != suites:
-			h.addFinding(i.Name, model.SettingIgnored.Findingf("annotation ssl-ciphers has no effect, because another namespace "+
-				"has older %s", h.describeHost()))
-		default:
-			t.Suites = cmp.Or(t.Suites, suites)
+	withTLS := h.ingressesWithTLSSettings(ingresses)
+	for _, ing := range withTLS {
+		suites := ing.Policy().TLS.Suites
+		if isCanary(ing) || suites == 0 {
+			continue
 		}
+		if h.sharedSecurity != nil && h.sharedSecurity.Suites != suites {
+			h.addFinding(ing.Name, model.SettingIgnored.Findingf(
+				"annotation ssl-ciphers has no effect, because another namespace has older %s", h.describeHost()))
+			continue
+		}
+		security.Suites = cmp.Or(security.Suites, suites)
 	}
 
-	t.ClientAuth = cmp.Or(t.ClientAuth, h.mergeClientAuth(all))
-	if t.ClientAuth != nil || t.Suites != 0 || (t.ProxyConfig != nil && !t.ProxyConfig.TLS.IsZero()) {
-		h.security = new(t)
+	clientAuth := h.mergeClientAuth(withTLS)
+	security.ClientAuth = cmp.Or(security.ClientAuth, clientAuth)
+
+	classHasSettings := security.ProxyConfig != nil && !security.ProxyConfig.TLS.IsZero()
+	if security.ClientAuth != nil || security.Suites != 0 || classHasSettings {
+		h.security = new(security)
 	}
-	if len(all) > 0 {
-		h.applyBackendTLS(all)
+	if len(withTLS) > 0 {
+		h.applyBackendTLS(withTLS)
 	}
 }
 
-// mergeClientAuth returns the settings for the client certificates of the host; nil if it has none.
-func (h *hostBuilder) mergeClientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
-	var by *model.Ingress
-	for _, i := range all {
-		switch a := i.Policy().TLS.ClientAuth; {
-		case a == nil:
+// ingressesWithTLSSettings returns the Ingresses whose TLS annotations apply to this host. An alias does not count.
+func (h *hostBuilder) ingressesWithTLSSettings(ingresses []*model.Ingress) []*model.Ingress {
+	var result []*model.Ingress
+	for _, ing := range ingresses {
+		isCatchAll := len(ing.Rules) == 0 && h.key == ""
+		if ing.Policy().TLS != nil && (isCatchAll || namesHostDirectly(ing, h.key)) {
+			result = append(result, ing)
+		}
+	}
+	return result
+}
+
+// mergeClientAuth returns the client certificate settings for the host, or nil if it has none. Where the Ingresses ask
+// for conflicting settings, it adds findings or makes rules fail closed.
+func (h *hostBuilder) mergeClientAuth(ingresses []*model.Ingress) *model.ClientAuth {
+	var chosen *model.ClientAuth
+	var chosenBy *model.Ingress
+	for _, ing := range ingresses {
+		auth := ing.Policy().TLS.ClientAuth
+		if auth == nil {
+			continue
+		}
+
+		switch {
 		case h.sharedSecurity != nil && !h.sharedSecurity.ClientAuth.RequestsCertificate():
-			h.failAllClosed(i, "other namespaces have rules without a host too")
+			h.failAllClosed(ing, "other namespaces have rules without a host too")
 		case chosen == nil:
-			chosen = a
-			by = i
-		case a.Equal(*chosen):
-		case i.TakenOver && by.TakenOver && (compareNginxAge(i, by) < 0 || !h.hasPaths(by)) && h.hasPaths(i):
-			// ingress-nginx chooses i, so the stricter of the two counts.
-			if a.IsAsStrictAs(*chosen) {
-				chosen = a
-				by = i
-			} else {
-				h.reportNginxDifference(by, "takes the annotations auth-tls-* of Ingress %s", i.Name)
-				if !chosen.IsAsStrictAs(*a) {
-					h.failAllClosed(i, fmt.Sprintf("Ingress %s has other annotations auth-tls-* for this host", by.Name))
-				}
+			chosen, chosenBy = auth, ing
+		case auth.Equal(*chosen):
+			// No conflict.
+		case h.nginxPrefers(ing, chosenBy):
+			// minato and ingress-nginx would choose differently, so the stricter settings apply.
+			if auth.IsAsStrictAs(*chosen) {
+				chosen, chosenBy = auth, ing
+				continue
 			}
-		case i.TakenOver:
-			h.addFinding(i.Name, model.SettingIgnored.Sharedf("the annotations auth-tls-* have no effect for %s, because those of "+
-				"the older Ingress %s count for all its paths; write the same in both", h.describeHost(), by.Name))
+			h.reportNginxDifference(chosenBy, "takes the annotations auth-tls-* of Ingress %s", ing.Name)
+			if !chosen.IsAsStrictAs(*auth) {
+				h.failAllClosed(ing, fmt.Sprintf("Ingress %s has other annotations auth-tls-* for this host", chosenBy.Name))
+			}
+		case ing.TakenOver:
+			h.addFinding(ing.Name, model.SettingIgnored.Sharedf("the annotations auth-tls-* have no effect for %s, because "+
+				"those of the older Ingress %s count for all its paths; write the same in both",
+				h.describeHost(), chosenBy.Name))
 		default:
-			h.failRulesClosed(i, fmt.Sprintf("the older Ingress %s has other annotations auth-tls-* for this host", by.Name),
-				func(r *ruleBuilder) bool {
-					return r.ingress == i || slices.ContainsFunc(r.Backends, func(b table.Backend) bool {
-						return b.Source == Ref(i.Name)
-					})
-				})
+			reason := fmt.Sprintf("the older Ingress %s has other annotations auth-tls-* for this host", chosenBy.Name)
+			h.failRulesClosed(ing, reason, func(r *ruleBuilder) bool { return r.involvesIngress(ing) })
 		}
 	}
 
-	if !chosen.RequestsCertificate() {
-		return chosen
-	}
-
-	h.failRulesClosed(by, "impossible with ssl-passthrough", func(r *ruleBuilder) bool { return r.Passthrough })
-	plain := func(r *ruleBuilder) bool {
-		when := r.ingress.Policy().HTTPSRedirect
-		return when == model.RedirectNever || (when == model.RedirectTLSHosts && h.tls == nil)
-	}
-	if chosen.Mode == model.ClientAuthRequired && chosen.Subject == nil && slices.ContainsFunc(h.allRules(), plain) {
-		h.addFinding(by.Name, model.ProtectionWeak.Sharedf("requests for %s over plain HTTP need no client certificate; add the "+
-			"host to spec.tls, and do not turn ssl-redirect off", h.describeHost()))
+	if chosen.RequestsCertificate() {
+		h.failRulesClosed(chosenBy, "impossible with ssl-passthrough", func(r *ruleBuilder) bool { return r.Passthrough })
+		h.reportPlainHTTPBypass(chosenBy, chosen)
 	}
 	return chosen
 }
 
-func (h *hostBuilder) hasPaths(i *model.Ingress) bool {
-	return slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool {
+// nginxPrefers reports whether ingress-nginx would use the client certificate settings of ing rather than those of
+// other. It uses the oldest Ingress that has paths for the host.
+func (h *hostBuilder) nginxPrefers(ing, other *model.Ingress) bool {
+	if !ing.TakenOver || !other.TakenOver || !h.hasPaths(ing) {
+		return false
+	}
+	return compareNginxAge(ing, other) < 0 || !h.hasPaths(other)
+}
+
+// hasPaths reports whether an Ingress has at least one path for the host.
+func (h *hostBuilder) hasPaths(ing *model.Ingress) bool {
+	return slices.ContainsFunc(ing.Rules, func(r model.IngressRule) bool {
 		return hostKey(r.Host) == h.key && len(r.Paths) > 0
 	})
 }
 
-func (h *hostBuilder) failAllClosed(by *model.Ingress, reason string) {
-	h.failUnmatchedClosed()
-	h.failRulesClosed(by, reason, func(*ruleBuilder) bool { return true })
+// involvesIngress reports whether the rule belongs to ing, or sends requests to a backend of ing as a canary.
+func (r *ruleBuilder) involvesIngress(ing *model.Ingress) bool {
+	return r.ingress == ing ||
+		slices.ContainsFunc(r.Backends, func(b table.Backend) bool { return b.Source == Ref(ing.Name) })
 }
 
-// failRulesClosed closes some rules, because the client certificates that an Ingress asks for cannot be checked.
-func (h *hostBuilder) failRulesClosed(by *model.Ingress, reason string, concerned func(*ruleBuilder) bool) {
-	for _, r := range h.allRules() {
-		if r.FailsClosed() || !concerned(r) {
-			continue
-		}
-		p := model.UnsupportedProtection{Annotations: []string{"auth-tls-secret (" + reason + ")"}}
-		if r.ingress != by {
-			p.From = &by.Name
-		}
-		r.failClosed(p)
+// reportPlainHTTPBypass adds a finding if clients can avoid a required client certificate by using plain HTTP.
+func (h *hostBuilder) reportPlainHTTPBypass(ing *model.Ingress, auth *model.ClientAuth) {
+	servesPlainHTTP := func(r *ruleBuilder) bool {
+		mode := r.ingress.Policy().HTTPSRedirect
+		return mode == model.RedirectNever || (mode == model.RedirectTLSHosts && h.tls == nil)
+	}
+	if auth.Mode == model.ClientAuthRequired && auth.Subject == nil && slices.ContainsFunc(h.allRules(), servesPlainHTTP) {
+		h.addFinding(ing.Name, model.ProtectionWeak.Sharedf("requests for %s over plain HTTP need no client "+
+			"certificate; add the host to spec.tls, and do not turn ssl-redirect off", h.describeHost()))
 	}
 }
 
-// applyBackendTLS says how each rule uses TLS with its backends.
-func (h *hostBuilder) applyBackendTLS(all []*model.Ingress) {
+// failAllClosed makes the whole host fail closed, because the client certificates that ing asks for cannot be checked.
+func (h *hostBuilder) failAllClosed(ing *model.Ingress, reason string) {
+	h.failUnmatchedClosed()
+	h.failRulesClosed(ing, reason, func(*ruleBuilder) bool { return true })
+}
+
+// failRulesClosed makes the affected rules fail closed, because the client certificates that ing asks for cannot be
+// checked.
+func (h *hostBuilder) failRulesClosed(ing *model.Ingress, reason string, affected func(*ruleBuilder) bool) {
 	for _, r := range h.allRules() {
-		protocol := r.FirstPool().Upstream.Protocol
-		// ingress-nginx has no such settings for gRPC.
-		if r.Passthrough || !protocol.UsesTLS() || (protocol == model.GRPCS && r.ingress.TakenOverConfig != nil) {
+		if r.FailsClosed() || !affected(r) {
 			continue
 		}
 
-		b, ok := h.backendTLSFor(r, all)
+		protection := model.UnsupportedProtection{Annotations: []string{"auth-tls-secret (" + reason + ")"}}
+		if r.ingress != ing {
+			protection.From = &ing.Name
+		}
+		r.failClosed(protection)
+	}
+}
+
+// applyBackendTLS applies the proxy-ssl-* annotations to all rules that connect to their backends with TLS.
+func (h *hostBuilder) applyBackendTLS(ingresses []*model.Ingress) {
+	for _, r := range h.allRules() {
+		protocol := r.FirstPool().Upstream.Protocol
+		if r.Passthrough || !protocol.UsesTLS() {
+			continue
+		}
+		if protocol == model.GRPCS && r.ingress.TakenOverConfig != nil {
+			continue // ingress-nginx has no such settings for gRPC
+		}
+
+		settings, ok := h.backendTLSFor(r, ingresses)
 		if !ok {
 			continue
 		}
 
-		if b.Verify && b.ServerName == defaultBackendServerName {
-			h.addFinding(r.ingress.Name, model.ValueInvalid.Sharedf("requests get error 502 unless the certificates of the backends are "+
-				"for the name "+
-				defaultBackendServerName+"; write their name into the annotation proxy-ssl-name"))
+		if settings.Verify && settings.ServerName == defaultBackendServerName {
+			h.addFinding(r.ingress.Name, model.ValueInvalid.Sharedf("requests get error 502 unless the certificates of "+
+				"the backends are for the name "+defaultBackendServerName+"; write their name into the annotation "+
+				"proxy-ssl-name"))
 		}
+		r.setBackendTLS(settings)
+	}
+}
 
-		r.Backends = slices.Clone(r.Backends)
-		for n := range r.Backends {
-			to := &r.Backends[n]
-			to.Fallback = to.Fallback.OrZero().OrNil() // a copy
-			for _, pool := range []*table.PoolName{&to.Pool, to.Fallback} {
-				if !pool.OrZero().IsZero() {
-					pool.Upstream.TLS = b.Ref()
-				}
+// setBackendTLS applies TLS settings to all of the rule's backends. It copies them first, because rules share them.
+func (r *ruleBuilder) setBackendTLS(settings model.BackendTLS) {
+	r.Backends = slices.Clone(r.Backends)
+	for i := range r.Backends {
+		backend := &r.Backends[i]
+		backend.Fallback = backend.Fallback.OrZero().OrNil() // copies the pool name
+		for _, pool := range []*table.PoolName{&backend.Pool, backend.Fallback} {
+			if !pool.OrZero().IsZero() {
+				pool.Upstream.TLS = settings.Ref()
 			}
 		}
 	}
 }
 
-// defaultBackendServerName is the name that ingress-nginx has for all backends.
+// defaultBackendServerName is the TLS server name that ingress-nginx uses for backends if proxy-ssl-name is not set.
 const defaultBackendServerName = "upstream_balancer"
 
-// backendTLSFor returns the settings for the backends of a rule; ok is false if there are none. As in nginx, each one that
-// its Ingress lacks comes from the oldest Ingress of the host that has CAs.
-func (h *hostBuilder) backendTLSFor(r *ruleBuilder, all []*model.Ingress) (b model.BackendTLS, ok bool) {
-	shared := slices.IndexFunc(all, func(i *model.Ingress) bool {
-		return i.Policy().TLS.BackendTLS != nil && i.Policy().TLS.BackendTLS.CAs != nil &&
-			(i.TakenOverConfig == nil || !i.TakenOverConfig.TLS.BackendTLSPerIngress)
-	})
-
-	ok = shared >= 0
-	if ok {
-		b = *all[shared].Policy().TLS.BackendTLS
-		b.SendSNI = b.SendSNI && b.ServerName != ""
-	}
-
-	if p := r.ingress.Policy().TLS; p != nil && p.BackendTLS != nil {
-		own := *p.BackendTLS
-		inherited := b
-		if own.CAs != nil || !ok {
-			b = own
-		}
-		b.ServerName = cmp.Or(own.ServerName, inherited.ServerName)
-		b.SendSNI = own.SendSNI
-		b.ClientCertificate = cmp.Or(own.ClientCertificate, inherited.ClientCertificate)
+// backendTLSFor returns the TLS settings for the backends of a rule; ok is false if there are none. As in nginx, a
+// setting that the rule's Ingress lacks is inherited from the host's oldest Ingress that has CA certificates.
+func (h *hostBuilder) backendTLSFor(r *ruleBuilder, ingresses []*model.Ingress) (settings model.BackendTLS, ok bool) {
+	if i := slices.IndexFunc(ingresses, sharesBackendTLS); i >= 0 {
+		settings = *ingresses[i].Policy().TLS.BackendTLS
+		settings.SendSNI = settings.SendSNI && settings.ServerName != ""
 		ok = true
 	}
 
-	b.ServerName = cmp.Or(b.ServerName, defaultBackendServerName)
-	return b, ok
+	if tls := r.ingress.Policy().TLS; tls != nil && tls.BackendTLS != nil {
+		declared := *tls.BackendTLS
+		inherited := settings
+		if declared.CAs != nil || !ok {
+			settings = declared
+		}
+		settings.ServerName = cmp.Or(declared.ServerName, inherited.ServerName)
+		settings.SendSNI = declared.SendSNI
+		settings.ClientCertificate = cmp.Or(declared.ClientCertificate, inherited.ClientCertificate)
+		ok = true
+	}
+
+	settings.ServerName = cmp.Or(settings.ServerName, defaultBackendServerName)
+	return settings, ok
+}
+
+// sharesBackendTLS reports whether the backend TLS settings of an Ingress also apply to the host's other Ingresses. ing
+// must have TLS settings.
+func sharesBackendTLS(ing *model.Ingress) bool {
+	settings := ing.Policy().TLS.BackendTLS
+	perIngress := ing.TakenOverConfig != nil && ing.TakenOverConfig.TLS.BackendTLSPerIngress
+	return settings != nil && settings.CAs != nil && !perIngress
 }
