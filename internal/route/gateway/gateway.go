@@ -19,29 +19,29 @@ import (
 
 // Compiled has the ports of all Gateways. It is immutable. New and Next make one.
 type Compiled struct {
-	of        model.GatewayAPI
-	hosts     table.Map[model.ListenerRef, table.HostMap[*table.Host]]
-	listeners table.Map[model.ListenerRef, placement] // those that are in a port
-	ports     model.OrderedMap[portName, *table.Port]
+	api             model.GatewayAPI
+	hostsByListener table.Map[model.ListenerRef, table.HostMap[*table.Host]]
+	placements      table.Map[model.ListenerRef, listenerPlacement] // those that are in a port
+	ports           model.OrderedMap[portKey, *table.Port]
 }
 
-// portName is a port at the address of a Gateway.
-type portName struct {
+// portKey is a port at the address of a Gateway.
+type portKey struct {
 	gateway model.ObjectName
 	number  uint16
 }
 
-// placement is a listener with its port.
-type placement struct {
-	port     portName
+// listenerPlacement is a listener with its port.
+type listenerPlacement struct {
+	port     portKey
 	listener *model.Listener
 }
 
 // New returns the result for a snapshot without objects.
 func New() *Compiled {
 	return &Compiled{
-		of: model.EmptySnapshot().GatewayAPI,
-		ports: model.NewOrderedMap[portName, *table.Port](func(a, b portName) int {
+		api: model.EmptySnapshot().GatewayAPI,
+		ports: model.NewOrderedMap[portKey, *table.Port](func(a, b portKey) int {
 			return cmp.Or(a.gateway.Compare(b.gateway), cmp.Compare(a.number, b.number))
 		}),
 	}
@@ -53,15 +53,15 @@ type Changes struct{ Added, Removed []*table.Rule }
 // Next compiles the next state. It returns c itself if no Gateway and no route has changed.
 func (c *Compiled) Next(api *model.GatewayAPI) (*Compiled, Changes) {
 	n := *c
-	edits := edits{}
-	n.of = *api
+	edits := hostEdits{}
+	n.api = *api
 	var gateways []model.ObjectName
 	routes := map[model.ObjectRef]struct{}{}
-	api.Routes.Diff(c.of.Routes, func(ref model.ObjectRef, _, _ *model.Route) { routes[ref] = struct{}{} })
-	api.Gateways.Diff(c.of.Gateways, func(name model.ObjectName, old, now *model.Gateway) {
+	api.Routes.Diff(c.api.Routes, func(ref model.ObjectRef, _, _ *model.Route) { routes[ref] = struct{}{} })
+	api.Gateways.Diff(c.api.Gateways, func(name model.ObjectName, old, now *model.Gateway) {
 		gateways = append(gateways, name)
-		if old != nil && now != nil && !sameForRules(old, now) {
-			c.addRoutesOf(old, routes)
+		if old != nil && now != nil && !sameBackendSettings(old, now) {
+			c.collectRoutes(old, routes)
 		}
 	})
 
@@ -70,23 +70,23 @@ func (c *Compiled) Next(api *model.GatewayAPI) (*Compiled, Changes) {
 	}
 
 	for ref := range routes {
-		edits.remove(c.of.Route(ref))
-		edits.add(api.Route(ref), api)
+		edits.removeRoute(c.api.Route(ref))
+		edits.addRoute(api.Route(ref), api)
 	}
 
 	var changes Changes
 	stale := map[model.ListenerRef]struct{}{}
 	for key, edit := range edits {
-		n.editHost(key, edit, &changes)
+		n.applyHostEdit(key, edit, &changes)
 		stale[key.listener] = struct{}{}
 	}
 
 	for _, name := range gateways {
-		n.replaceGateway(c.of.Gateway(name), api.Gateway(name))
+		n.replaceGateway(c.api.Gateway(name), api.Gateway(name))
 	}
 
 	for ref := range stale {
-		if at, ok := n.listeners.Get(ref); ok {
+		if at, ok := n.placements.Get(ref); ok {
 			port := *n.Port(at.port.gateway, at.port.number)
 			n.addListener(&port, at.listener)
 			n.ports = n.ports.Set(at.port, &port)
@@ -95,16 +95,16 @@ func (c *Compiled) Next(api *model.GatewayAPI) (*Compiled, Changes) {
 	return &n, changes
 }
 
-// sameForRules reports whether the rules of a Gateway's routes stay as they are.
-func sameForRules(old, now *model.Gateway) bool {
+// sameBackendSettings reports whether the rules of a Gateway's routes stay as they are.
+func sameBackendSettings(old, now *model.Gateway) bool {
 	return old.ClientCertificate == now.ClientCertificate &&
 		old.Parameters.BackendTimeouts() == now.Parameters.BackendTimeouts()
 }
 
-// addRoutesOf adds the routes that have rules in a Gateway.
-func (c *Compiled) addRoutesOf(g *model.Gateway, routes map[model.ObjectRef]struct{}) {
+// collectRoutes adds the routes that have rules in a Gateway.
+func (c *Compiled) collectRoutes(g *model.Gateway, routes map[model.ObjectRef]struct{}) {
 	for _, l := range g.AllListeners() {
-		hosts, _ := c.hosts.Get(l.Ref)
+		hosts, _ := c.hostsByListener.Get(l.Ref)
 		for h := range hosts.All() {
 			for _, r := range h.Rules.All() {
 				routes[r.Source] = struct{}{}
@@ -120,12 +120,12 @@ func (c *Compiled) addRoutesOf(g *model.Gateway, routes map[model.ObjectRef]stru
 func (c *Compiled) replaceGateway(old, now *model.Gateway) {
 	if old != nil {
 		for _, p := range old.Ports {
-			c.ports = c.ports.Delete(portName{old.Ref.ObjectName, p.Number})
+			c.ports = c.ports.Delete(portKey{old.Ref.ObjectName, p.Number})
 		}
 		for _, l := range old.AllListeners() {
 			// A ListenerSet may have moved to a Gateway that was built before this one.
-			if at, _ := c.listeners.Get(l.Ref); at.port.gateway == old.Ref.ObjectName {
-				c.listeners = c.listeners.Delete(l.Ref)
+			if at, _ := c.placements.Get(l.Ref); at.port.gateway == old.Ref.ObjectName {
+				c.placements = c.placements.Delete(l.Ref)
 			}
 		}
 	}
@@ -140,7 +140,7 @@ func (c *Compiled) replaceGateway(old, now *model.Gateway) {
 			continue
 		}
 
-		name := portName{now.Ref.ObjectName, p.Number}
+		name := portKey{now.Ref.ObjectName, p.Number}
 		port := &table.Port{
 			Number:     p.TargetPort,
 			Owner:      name.gateway,
@@ -153,49 +153,49 @@ func (c *Compiled) replaceGateway(old, now *model.Gateway) {
 		for _, l := range listeners {
 			if l.Port == p.Number && l.Protocol.IsProxied() && l.Valid {
 				c.addListener(port, l)
-				c.listeners = c.listeners.Set(l.Ref, placement{name, l})
+				c.placements = c.placements.Set(l.Ref, listenerPlacement{name, l})
 			}
 		}
 
 		for _, l := range listeners {
-			keepName(port, l)
+			reserveHostname(port, l)
 		}
 		c.ports = c.ports.Set(name, port)
 	}
 }
 
-// keepName gives an invalid listener a place without routes. Otherwise a wider listener, perhaps of another namespace,
+// reserveHostname gives an invalid listener a place without routes. Otherwise a wider listener, perhaps of another namespace,
 // would get its requests.
-func keepName(port *table.Port, l *model.Listener) {
+func reserveHostname(port *table.Port, l *model.Listener) {
 	fits := l.Port == port.Public && l.Protocol.IsProxied() && (l.Protocol != model.ListenHTTP) == port.TLS
-	if fits && port.Listeners.Get(pattern(l.Hostname)) == nil {
-		port.Listeners = port.Listeners.With(pattern(l.Hostname), &table.Listener{Spec: l})
+	if fits && port.Listeners.Get(hostPattern(l.Hostname)) == nil {
+		port.Listeners = port.Listeners.With(hostPattern(l.Hostname), &table.Listener{Spec: l})
 	}
 }
 
 // addListener puts a listener with its present hosts into a port that nobody else has yet.
 func (c *Compiled) addListener(port *table.Port, l *model.Listener) {
-	hosts, _ := c.hosts.Get(l.Ref)
-	port.Listeners = port.Listeners.With(pattern(l.Hostname), &table.Listener{Hosts: hosts, Spec: l})
+	hosts, _ := c.hostsByListener.Get(l.Ref)
+	port.Listeners = port.Listeners.With(hostPattern(l.Hostname), &table.Listener{Hosts: hosts, Spec: l})
 	port.TLS = l.Protocol != model.ListenHTTP
 	port.HasPassthrough = port.HasPassthrough || l.Protocol == model.ListenTLS
 }
 
-func pattern(hostname string) table.HostPattern {
+func hostPattern(hostname string) table.HostPattern {
 	return table.HostPattern{Name: hostname, MultiLabel: true}
 }
 
 // Port returns a port of a Gateway by the number that clients use; nil if no valid listener of the proxy has it. Its
 // Number is 0 while it has no target port.
 func (c *Compiled) Port(gateway model.ObjectName, number uint16) *table.Port {
-	p, _ := c.ports.Get(portName{gateway, number})
+	p, _ := c.ports.Get(portKey{gateway, number})
 	return p
 }
 
 // AddPorts returns a table with the ports that have a target, in place of those of an older state.
 func (c *Compiled) AddPorts(t table.Table, older *Compiled) table.Table {
 	var added []*table.Port
-	c.ports.Diff(older.ports, func(_ portName, old, now *table.Port) {
+	c.ports.Diff(older.ports, func(_ portKey, old, now *table.Port) {
 		if old != nil && old.Number != 0 {
 			t = t.Without(old.Number)
 		}

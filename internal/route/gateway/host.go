@@ -17,21 +17,21 @@ type hostKey struct {
 
 // hostEdit is the change of one host.
 type hostEdit struct {
-	removed map[model.ObjectRef]bool // routes
-	added   []*table.Rule
+	removedRoutes map[model.ObjectRef]bool // routes
+	addedRules    []*table.Rule
 }
 
-type edits map[hostKey]*hostEdit
+type hostEdits map[hostKey]*hostEdit
 
-func (all edits) of(key hostKey) *hostEdit {
+func (all hostEdits) forHost(key hostKey) *hostEdit {
 	if all[key] == nil {
 		all[key] = &hostEdit{}
 	}
 	return all[key]
 }
 
-// hostsOf returns the hosts of a route that may be nil, each with its Gateway.
-func hostsOf(r *model.Route) map[hostKey]model.ObjectName {
+// routeHosts returns the hosts of a route that may be nil, each with its Gateway.
+func routeHosts(r *model.Route) map[hostKey]model.ObjectName {
 	if r == nil || r.Ref.Kind == model.KindTCPRoute || r.Ref.Kind == model.KindUDPRoute {
 		return nil
 	}
@@ -50,35 +50,35 @@ func hostsOf(r *model.Route) map[hostKey]model.ObjectName {
 	return all
 }
 
-func (all edits) remove(r *model.Route) {
-	for key := range hostsOf(r) {
-		e := all.of(key)
-		if e.removed == nil {
-			e.removed = map[model.ObjectRef]bool{}
+func (all hostEdits) removeRoute(r *model.Route) {
+	for key := range routeHosts(r) {
+		e := all.forHost(key)
+		if e.removedRoutes == nil {
+			e.removedRoutes = map[model.ObjectRef]bool{}
 		}
-		e.removed[r.Ref] = true
+		e.removedRoutes[r.Ref] = true
 	}
 }
 
-// add compiles a route once for each Gateway, and lets all its hosts there share the rules.
-func (all edits) add(r *model.Route, api *model.GatewayAPI) {
+// addRoute compiles a route once for each Gateway, and lets all its hosts there share the rules.
+func (all hostEdits) addRoute(r *model.Route, api *model.GatewayAPI) {
 	compiled := map[model.ObjectName][]*table.Rule{}
-	for key, name := range hostsOf(r) {
+	for key, name := range routeHosts(r) {
 		if compiled[name] == nil {
-			compiled[name] = compile(r, api.Gateway(name))
+			compiled[name] = compileRoute(r, api.Gateway(name))
 		}
-		e := all.of(key)
-		e.added = append(e.added, compiled[name]...)
+		e := all.forHost(key)
+		e.addedRules = append(e.addedRules, compiled[name]...)
 	}
 }
 
-// editHost applies an edit, and records it in changes.
-func (c *Compiled) editHost(key hostKey, e *hostEdit, changes *Changes) {
-	hosts, _ := c.hosts.Get(key.listener)
+// applyHostEdit applies an edit, and records it in changes.
+func (c *Compiled) applyHostEdit(key hostKey, e *hostEdit, changes *Changes) {
+	hosts, _ := c.hostsByListener.Get(key.listener)
 	var kept []*table.Rule
-	if old := hosts.Get(pattern(key.name)); old != nil {
+	if old := hosts.Get(hostPattern(key.name)); old != nil {
 		for _, r := range slices.Concat(old.Rules.All(), old.Streams) {
-			if e.removed[r.Source] {
+			if e.removedRoutes[r.Source] {
 				changes.Removed = append(changes.Removed, r)
 			} else {
 				kept = append(kept, r)
@@ -86,11 +86,11 @@ func (c *Compiled) editHost(key hostKey, e *hostEdit, changes *Changes) {
 		}
 	}
 
-	changes.Added = append(changes.Added, e.added...)
-	if rules := c.merge(kept, e.added); len(rules) == 0 {
-		hosts = hosts.Without(pattern(key.name))
+	changes.Added = append(changes.Added, e.addedRules...)
+	if rules := c.mergeRules(kept, e.addedRules); len(rules) == 0 {
+		hosts = hosts.Without(hostPattern(key.name))
 	} else {
-		h := &table.Host{HostPattern: pattern(key.name), FallThrough: true}
+		h := &table.Host{HostPattern: hostPattern(key.name), FallThrough: true}
 		if rules[0].Passthrough { // a listener takes either TLSRoutes or others
 			h.Passthrough = rules[0]
 			h.Streams = rules
@@ -101,28 +101,28 @@ func (c *Compiled) editHost(key hostKey, e *hostEdit, changes *Changes) {
 	}
 
 	if hosts.Empty() {
-		c.hosts = c.hosts.Delete(key.listener)
+		c.hostsByListener = c.hostsByListener.Delete(key.listener)
 	} else {
-		c.hosts = c.hosts.Set(key.listener, hosts)
+		c.hostsByListener = c.hostsByListener.Set(key.listener, hosts)
 	}
 }
 
-// merge sorts new rules into those that are in order already. It compares only as often as a search does.
-func (c *Compiled) merge(ordered, added []*table.Rule) []*table.Rule {
-	slices.SortStableFunc(added, c.compare)
+// mergeRules sorts new rules into those that are in order already. It compares only as often as a search does.
+func (c *Compiled) mergeRules(ordered, added []*table.Rule) []*table.Rule {
+	slices.SortStableFunc(added, c.comparePrecedence)
 	all := make([]*table.Rule, 0, len(ordered)+len(added))
 	for _, r := range added {
-		at, _ := slices.BinarySearchFunc(ordered, r, c.compare)
+		at, _ := slices.BinarySearchFunc(ordered, r, c.comparePrecedence)
 		all = append(append(all, ordered[:at]...), r)
 		ordered = ordered[at:]
 	}
 	return append(all, ordered...)
 }
 
-// compare orders rules by their precedence: that of their matches, then the age of their routes, then as written.
-func (c *Compiled) compare(a, b *table.Rule) int {
+// comparePrecedence orders rules by their precedence: that of their matches, then the age of their routes, then as written.
+func (c *Compiled) comparePrecedence(a, b *table.Rule) int {
 	if order := slices.Compare(b.Rank[:], a.Rank[:]); order != 0 || a.Source == b.Source {
 		return cmp.Or(order, cmp.Compare(a.Index, b.Index))
 	}
-	return c.of.Route(a.Source).CompareAge(&c.of.Route(b.Source).ObjectMeta)
+	return c.api.Route(a.Source).CompareAge(&c.api.Route(b.Source).ObjectMeta)
 }

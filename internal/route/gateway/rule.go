@@ -8,11 +8,11 @@ import (
 	"minato/internal/route/table"
 )
 
-// invalid is the status for the requests of a rule or a backend that cannot be applied.
-const invalid = 500
+// statusInvalid is the status for the requests of a rule or a backend that cannot be applied.
+const statusInvalid = 500
 
-// compile returns a rule of the table for each match of a route. g may be nil.
-func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
+// compileRoute returns a rule of the table for each match of a route. g may be nil.
+func compileRoute(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 	for i := range r.Rules {
 		rule := &r.Rules[i]
 		base := table.Rule{Source: r.Ref, Index: i, Policy: rule.Policy, CookiePath: "/"}
@@ -21,13 +21,13 @@ func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 			base.Backends = []table.Backend{{
 				Weight:      1,
 				Source:      r.Ref,
-				ErrorStatus: invalid,
+				ErrorStatus: statusInvalid,
 			}}
 		} else {
-			to := upstreamOf(g, rule.Policy)
-			base.Backends, base.Mirrors = backends(r.Ref, rule.Backends, to), mirrors(rule.Mirrors, to)
+			to := gatewayUpstream(g, rule.Policy)
+			base.Backends, base.Mirrors = compileBackends(r.Ref, rule.Backends, to), compileMirrors(rule.Mirrors, to)
 			if rule.Auth != nil {
-				base.AuthPool = new(pool(*rule.Auth, to))
+				base.AuthPool = new(backendPool(*rule.Auth, to))
 			}
 		}
 
@@ -41,10 +41,10 @@ func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 		for _, m := range rule.Matches {
 			if match, ok := compileMatch(m); ok {
 				out := base
-				out.Match, out.OriginalPath, out.Rank = match, m.Path, rank(r.Ref.Kind, m, match)
+				out.Match, out.OriginalPath, out.Rank = match, m.Path, rankMatch(r.Ref.Kind, m, match)
 				all = append(all, &out)
 				if r.Ref.Kind == model.KindGRPCRoute && m.ServiceLength+m.MethodLength == 0 {
-					all = append(all, onlyGRPC(out))
+					all = append(all, restrictToGRPC(out))
 				}
 			}
 		}
@@ -52,40 +52,40 @@ func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 	return all
 }
 
-var grpcType = regexp.MustCompile(`^application/grpc`)
+var grpcContentType = regexp.MustCompile(`^application/grpc`)
 
-// onlyGRPC narrows a rule for all methods to requests of gRPC. The result comes before the path "/" of an HTTPRoute
+// restrictToGRPC narrows a rule for all methods to requests of gRPC. The result comes before the path "/" of an HTTPRoute
 // with the same hostname, and the rule itself after it, so each route gets its own clients.
-func onlyGRPC(r table.Rule) *table.Rule {
-	r.Conditions = append(slices.Clip(r.Conditions), table.HeaderCondition("content-type", "").WithPattern(grpcType))
-	r.Rank[0], r.Rank[2] = prefixRank, 2
+func restrictToGRPC(r table.Rule) *table.Rule {
+	r.Conditions = append(slices.Clip(r.Conditions), table.HeaderCondition("content-type", "").WithPattern(grpcContentType))
+	r.Rank[0], r.Rank[2] = rankPrefix, 2
 	return &r
 }
 
-func backends(source model.ObjectRef, given []model.RouteBackend, to model.Upstream) []table.Backend {
+func compileBackends(source model.ObjectRef, given []model.RouteBackend, to model.Upstream) []table.Backend {
 	all := make([]table.Backend, len(given))
 	for i, b := range given {
-		all[i] = (table.Backend{Weight: b.Weight, Source: source, ErrorStatus: invalid})
+		all[i] = (table.Backend{Weight: b.Weight, Source: source, ErrorStatus: statusInvalid})
 		if b.Problem == nil {
-			all[i].Pool, all[i].Policy, all[i].ErrorStatus = pool(b, to), b.Policy, 0
+			all[i].Pool, all[i].Policy, all[i].ErrorStatus = backendPool(b, to), b.Policy, 0
 		}
 	}
 	return all
 }
 
-// mirrors leaves out those whose backends are invalid, as the Gateway API demands.
-func mirrors(given []model.RouteMirror, to model.Upstream) (all []table.Mirror) {
+// compileMirrors leaves out those whose backends are invalid, as the Gateway API demands.
+func compileMirrors(given []model.RouteMirror, to model.Upstream) (all []table.Mirror) {
 	for _, m := range given {
 		if m.Backend.Problem == nil {
-			all = append(all, table.Mirror{Pool: pool(m.Backend, to), Weight: m.Weight, Total: m.Total})
+			all = append(all, table.Mirror{Pool: backendPool(m.Backend, to), Weight: m.Weight, Total: m.Total})
 		}
 	}
 	return all
 }
 
-// upstreamOf returns what a Gateway, which may be nil, adds to the backends of a rule. The timeouts of the rule come
+// gatewayUpstream returns what a Gateway, which may be nil, adds to the backends of a rule. The timeouts of the rule come
 // before those of the parameters.
-func upstreamOf(g *model.Gateway, rule *model.RoutePolicy) (u model.Upstream) {
+func gatewayUpstream(g *model.Gateway, rule *model.RoutePolicy) (u model.Upstream) {
 	if g == nil {
 		return u
 	}
@@ -97,7 +97,7 @@ func upstreamOf(g *model.Gateway, rule *model.RoutePolicy) (u model.Upstream) {
 	return u
 }
 
-func pool(b model.RouteBackend, to model.Upstream) table.PoolName {
+func backendPool(b model.RouteBackend, to model.Upstream) table.PoolName {
 	b.Upstream = b.Upstream.WithDefaultTimeouts(to)
 	if b.Upstream.Protocol.UsesTLS() {
 		b.Upstream.ClientCertificate = to.ClientCertificate
@@ -120,16 +120,16 @@ func compileMatch(m model.RouteMatch) (out table.Match, ok bool) {
 	}
 
 	for _, h := range m.Headers {
-		out.Conditions = append(out.Conditions, condition(table.HeaderCondition(h.Name, h.Value), h))
+		out.Conditions = append(out.Conditions, withOptionalPattern(table.HeaderCondition(h.Name, h.Value), h))
 	}
 
 	for _, q := range m.Query {
-		out.Conditions = append(out.Conditions, condition(table.QueryCondition(q.Name, q.Value), q))
+		out.Conditions = append(out.Conditions, withOptionalPattern(table.QueryCondition(q.Name, q.Value), q))
 	}
 	return out, true
 }
 
-func condition(exact table.Condition, v model.ValueMatch) table.Condition {
+func withOptionalPattern(exact table.Condition, v model.ValueMatch) table.Condition {
 	if v.Regexp != nil {
 		return exact.WithPattern(v.Regexp)
 	}
@@ -139,26 +139,26 @@ func condition(exact table.Condition, v model.ValueMatch) table.Condition {
 // The first numbers of a table.Rank. The API leaves the place of regular expressions open. They come before prefixes,
 // as in Envoy Gateway, because the prefix "/" would hide them.
 const (
-	anyMethodRank = iota // of a GRPCRoute, see onlyGRPC
-	prefixRank
-	regexRank
-	exactRank
-	methodRank // of a GRPCRoute
+	rankGRPCAnyMethod = iota // of a GRPCRoute, see restrictToGRPC
+	rankPrefix
+	rankRegex
+	rankExact
+	rankGRPCMethod // of a GRPCRoute
 )
 
-// rank says how specific a match is.
-func rank(kind string, m model.RouteMatch, compiled table.Match) table.Rank {
+// rankMatch says how specific a match is.
+func rankMatch(kind string, m model.RouteMatch, compiled table.Match) table.Rank {
 	headers := uint16(len(m.Headers))
-	r := table.Rank{prefixRank, uint16(len(compiled.Path)), 0, headers, uint16(len(m.Query))}
+	r := table.Rank{rankPrefix, uint16(len(compiled.Path)), 0, headers, uint16(len(m.Query))}
 	switch {
 	case m.ServiceLength+m.MethodLength > 0:
-		return table.Rank{methodRank, uint16(m.ServiceLength), uint16(m.MethodLength), headers}
+		return table.Rank{rankGRPCMethod, uint16(m.ServiceLength), uint16(m.MethodLength), headers}
 	case kind == model.KindGRPCRoute:
-		r[0] = anyMethodRank
+		r[0] = rankGRPCAnyMethod
 	case m.Type == model.PathExact:
-		r[0] = exactRank
+		r[0] = rankExact
 	case m.Type == model.PathRegex:
-		r[0] = regexRank
+		r[0] = rankRegex
 	}
 
 	if m.Method != "" {
