@@ -14,22 +14,22 @@ type ServiceSet = map[model.ServiceName]bool
 // that have changed, at those that share an address with them, and at those that still wait for something. The zero
 // value is ready.
 type IncrementalAllocator struct {
-	last      *model.Snapshot
-	allocator *allocator
-	open      ServiceSet // whose decisions may change although they do not
+	lastSnapshot *model.Snapshot
+	allocator    *allocator
+	pending      ServiceSet // whose decisions may change although they do not
 }
 
 // Next returns a Plan with the decisions that may be new, all that have a Problem or must be written, and those about
 // the Services in also. If Services can no longer share an address, the edited ones leave it, however old they are.
 func (f *IncrementalAllocator) Next(s *model.Snapshot, given RecentAssignments, edited, also ServiceSet) *Plan {
 	l := s.LoadBalancing
-	last := f.last
-	f.last = nil // so that the next call starts anew after a panic
+	last := f.lastSnapshot
+	f.lastSnapshot = nil // so that the next call starts anew after a panic
 	if l == nil || l.Elsewhere != "" {
 		return nil
 	}
 
-	names := f.open
+	names := f.pending
 	var changes model.Changes
 	if last != nil {
 		changes = model.Diff(last, s)
@@ -39,7 +39,7 @@ func (f *IncrementalAllocator) Next(s *model.Snapshot, given RecentAssignments, 
 		f.allocator = newAllocator(s)
 		names = ServiceSet{}
 		for svc := range s.Services() {
-			if !irrelevant(svc) {
+			if !isIrrelevant(svc) {
 				names[svc.Name] = true
 			}
 		}
@@ -51,41 +51,41 @@ func (f *IncrementalAllocator) Next(s *model.Snapshot, given RecentAssignments, 
 		}
 	}
 
-	f.open = ServiceSet{}
-	maps.Copy(f.open, edited)
+	f.pending = ServiceSet{}
+	maps.Copy(f.pending, edited)
 	for name := range given {
-		f.open[name] = true
+		f.pending[name] = true
 	}
 
-	maps.Copy(names, f.open)
+	maps.Copy(names, f.pending)
 	maps.Copy(names, also)
-	p := &Plan{Revision: s.Revision, Warnings: slices.Concat(l.Notes, outside(l), offLink(s))}
-	services := f.release(s, given, names)
+	p := &Plan{Revision: s.Revision, Warnings: slices.Concat(l.Notes, checkNodeNetworks(l), checkInterfaceNetworks(s))}
+	services := f.releaseServices(s, given, names)
 	if len(l.Pools) == 0 && l.Problem == "" {
-		p.Decisions = takeBack(l, services, given)
+		p.Decisions = decideWithoutPools(l, services, given)
 	} else {
-		p.Decisions = f.decide(services, given, edited)
+		p.Decisions = f.decideServices(services, given, edited)
 	}
 
 	for _, d := range p.Decisions {
 		if d.Changed() || d.Problem.Text != "" {
-			f.open[d.Service] = true
+			f.pending[d.Service] = true
 		}
 	}
 
 	slices.SortFunc(p.Decisions, func(a, b Decision) int { return a.Service.Compare(b.Service) })
-	p.AssignedCounts = maps.Clone(f.allocator.assigned)
-	f.last = s
+	p.AssignedCounts = maps.Clone(f.allocator.assignedCounts)
+	f.lastSnapshot = s
 	return p
 }
 
-// release makes the allocator forget the named Services, and returns those that exist. It does the same for all that
+// releaseServices makes the allocator forget the named Services, and returns those that exist. It does the same for all that
 // have one of their addresses, because the age of each decides who keeps it.
-func (f *IncrementalAllocator) release(
+func (f *IncrementalAllocator) releaseServices(
 	s *model.Snapshot, given RecentAssignments, names ServiceSet,
 ) (services []*model.Service) {
 	for queue := slices.Collect(maps.Keys(names)); len(queue) > 0; queue = queue[1:] {
-		f.allocator.forget(queue[0])
+		f.allocator.releaseService(queue[0])
 		svc := s.Service(queue[0])
 		if svc == nil {
 			continue
@@ -94,8 +94,8 @@ func (f *IncrementalAllocator) release(
 		lean := *svc // the allocator must not keep old endpoints alive
 		lean.Slices = nil
 		services = append(services, &lean)
-		for _, addr := range given.status(svc) {
-			for _, other := range f.allocator.users[addr] {
+		for _, addr := range given.statusAddrs(svc) {
+			for _, other := range f.allocator.holders[addr] {
 				if !names[other.svc.Name] {
 					names[other.svc.Name], queue = true, append(queue, other.svc.Name)
 				}
@@ -105,7 +105,7 @@ func (f *IncrementalAllocator) release(
 	return services
 }
 
-func (f *IncrementalAllocator) decide(
+func (f *IncrementalAllocator) decideServices(
 	services []*model.Service, given RecentAssignments, edited ServiceSet,
 ) (all []Decision) {
 	a := f.allocator
@@ -113,24 +113,24 @@ func (f *IncrementalAllocator) decide(
 	for _, svc := range services {
 		r := &request{svc: svc}
 		switch {
-		case !a.l.Serves(svc):
-			a.reserveOther(svc)
-		case a.l.HasForeignStatus(svc):
-			a.reserveOther(svc)
-			all = append(all, leave(svc))
+		case !a.config.Serves(svc):
+			a.reserveUnmanaged(svc)
+		case a.config.HasForeignStatus(svc):
+			a.reserveUnmanaged(svc)
+			all = append(all, foreignStatusDecision(svc))
 		default:
-			r = newRequest(svc, given.status(svc))
+			r = newRequest(svc, given.statusAddrs(svc))
 			r.edited = edited[svc.Name]
 			requests = append(requests, r)
 		}
-		a.known[svc.Name] = r
+		a.requests[svc.Name] = r
 	}
 
-	a.settle(requests)
+	a.allocateAll(requests)
 	for _, r := range requests {
-		all = append(all, r.decision())
-		if r.waits(a.l) {
-			f.open[r.svc.Name] = true
+		all = append(all, r.toDecision())
+		if r.isWaitingForAddr(a.config) {
+			f.pending[r.svc.Name] = true
 		}
 	}
 	return all

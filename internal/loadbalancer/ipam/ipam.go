@@ -56,8 +56,8 @@ func Allocate(s *model.Snapshot, given RecentAssignments) *Plan {
 	return new(IncrementalAllocator).Next(s, given, nil, nil)
 }
 
-// leave is the decision about a Service whose status belongs to another load balancer.
-func leave(s *model.Service) Decision {
+// foreignStatusDecision is the decision about a Service whose status belongs to another load balancer.
+func foreignStatusDecision(s *model.Service) Decision {
 	first := ""
 	if s.LoadBalancer.StatusAuthor == model.AuthorCloud {
 		first = "remove its finalizer, and "
@@ -67,26 +67,26 @@ func leave(s *model.Service) Decision {
 		PreviousAddrs:            s.LoadBalancerAddrs,
 		Addrs:                    s.LoadBalancerAddrs,
 		OwnedByOtherLoadBalancer: true,
-		Problem: problemf("another load balancer has written its status, so minato leaves the Service alone").
+		Problem: allocationProblemf("another load balancer has written its status, so minato leaves the Service alone").
 			Fixf("if that one is gone, %sadd the address to a pool or clear status.loadBalancer", first),
 	}
 }
 
-// status returns the addresses in the status of a Service, as last written or seen.
-func (g RecentAssignments) status(s *model.Service) []netip.Addr {
+// statusAddrs returns the addresses in the status of a Service, as last written or seen.
+func (g RecentAssignments) statusAddrs(s *model.Service) []netip.Addr {
 	if addrs, ok := g[s.Name]; ok {
 		return addrs
 	}
 	return s.LoadBalancerAddrs
 }
 
-// takeBack decides for a cluster without pools. It takes back only the addresses that minato has given.
+// decideWithoutPools decides for a cluster without pools. It takes back only the addresses that minato has given.
 // Services without an address wait for another load balancer or, if LoadBalancing has Advice, for a pool.
-func takeBack(l *model.LoadBalancing, services []*model.Service, given RecentAssignments) (all []Decision) {
+func decideWithoutPools(l *model.LoadBalancing, services []*model.Service, given RecentAssignments) (all []Decision) {
 	for _, svc := range services {
-		d := Decision{Service: svc.Name, PreviousAddrs: given.status(svc)}
+		d := Decision{Service: svc.Name, PreviousAddrs: given.statusAddrs(svc)}
 		if l.Advice != "" {
-			d.Problem = problemf("no addresses are set aside for load balancers").Fixf("%s", l.Advice)
+			d.Problem = allocationProblemf("no addresses are set aside for load balancers").Fixf("%s", l.Advice)
 		}
 		if len(d.PreviousAddrs) > 0 {
 			d.ReleaseReason = "there are no pools any more"
@@ -101,8 +101,8 @@ func takeBack(l *model.LoadBalancing, services []*model.Service, given RecentAss
 // SameAllocationInputs reports whether Allocate would decide the same for two versions of a Service. Their endpoints do
 // not matter.
 func SameAllocationInputs(a, b *model.Service) bool {
-	if a == nil || b == nil || (irrelevant(a) && irrelevant(b)) {
-		return irrelevant(a) && irrelevant(b)
+	if a == nil || b == nil || (isIrrelevant(a) && isIrrelevant(b)) {
+		return isIrrelevant(a) && isIrrelevant(b)
 	}
 	x, y := *a, *b
 	x.Slices = nil
@@ -118,17 +118,17 @@ func SameAllocationInputs(a, b *model.Service) bool {
 // It need not have one: a write of its status may be under way.
 func SharingChanged(old, new *model.Service) bool {
 	return old != nil && new != nil && old.Type == model.TypeLoadBalancer && (!slices.Equal(old.Ports, new.Ports) ||
-		old.LoadBalancer.SharingKey != new.LoadBalancer.SharingKey || backends(old) != backends(new) ||
+		old.LoadBalancer.SharingKey != new.LoadBalancer.SharingKey || backendKey(old) != backendKey(new) ||
 		old.DSR != new.DSR)
 }
 
-// irrelevant reports whether a Service neither wants an address nor uses one that a pool could have.
-func irrelevant(s *model.Service) bool {
+// isIrrelevant reports whether a Service neither wants an address nor uses one that a pool could have.
+func isIrrelevant(s *model.Service) bool {
 	return s == nil || (s.Type != model.TypeLoadBalancer && len(s.LoadBalancerAddrs) == 0 &&
 		!slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP }))
 }
 
-// older orders Services by who asked first. One that was just edited asks anew.
-func older(a, b *request) int {
+// compareRequests orders Services by who asked first. One that was just edited asks anew.
+func compareRequests(a, b *request) int {
 	return cmp.Or(model.CompareBool(a.edited, b.edited), a.svc.CompareAge(b.svc))
 }

@@ -13,7 +13,7 @@ func NodeChangesAffectPlan(l *model.LoadBalancing, changes []model.NodeChange) b
 	if l == nil {
 		return false
 	}
-	meetsPool := (&allocator{l: l}).meetsPool
+	meetsPool := (&allocator{config: l}).overlapsPool
 	inPool := func(n *model.Node) bool {
 		return n != nil && (slices.ContainsFunc(n.PodCIDRs, meetsPool) ||
 			slices.ContainsFunc(n.Addrs, func(a netip.Addr) bool { return meetsPool(netip.PrefixFrom(a, a.BitLen())) }))

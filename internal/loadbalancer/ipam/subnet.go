@@ -38,9 +38,9 @@ func ExplainOutsideSubnet(
 	return "", "", false
 }
 
-// offLink lists the ranges that are in the network of none of the links in LoadBalancing.Links. It passes over pools
+// checkInterfaceNetworks lists the ranges that are in the network of none of the links in LoadBalancing.Links. It passes over pools
 // that only other nodes announce, because these may have other links.
-func offLink(s *model.Snapshot) (all []model.ConfigNote) {
+func checkInterfaceNetworks(s *model.Snapshot) (all []model.ConfigNote) {
 	links := s.LoadBalancing.Links
 	if links == nil {
 		return nil
