@@ -36,7 +36,7 @@ func (p *Plan) PoolProblems() map[table.PoolName]model.Finding {
 	canaryUses := p.countCanaryUses()
 	problems := map[table.PoolName]model.Finding{}
 	for name, pool := range p.pools.All() {
-		uses, _ := p.uses.Get(name)
+		uses, _ := p.poolRefs.Get(name)
 		if problem := pool.problemFor(uses == canaryUses[name]); problem != nil {
 			problems[name] = *problem
 		}
@@ -49,7 +49,7 @@ func (p *Plan) countCanaryUses() map[table.PoolName]int {
 	uses := map[table.PoolName]int{}
 	for _, class := range append([]string{""}, p.Classes()...) {
 		for h := range p.ClassView(class).ingresses.Hosts().All() {
-			for _, r := range rulesOf(h) {
+			for _, r := range hostRules(h) {
 				for _, b := range r.Backends {
 					if b.Fallback != nil {
 						uses[b.Pool]++

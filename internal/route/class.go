@@ -12,21 +12,21 @@ import (
 	"minato/internal/route/table"
 )
 
-// front has the routes at one address.
-type front struct {
+// addressRoutes has the routes at one address.
+type addressRoutes struct {
 	ingresses *ingress.Compiled
 	table     table.Table
 }
 
-// emptyFront has the ports of Ingresses, and no hosts.
-func emptyFront() front {
+// emptyAddressRoutes has the ports of Ingresses, and no hosts.
+func emptyAddressRoutes() addressRoutes {
 	none := ingress.New()
-	return front{none, none.AddPorts(table.Table{}, nil, nil, nil)}
+	return addressRoutes{none, none.AddPorts(table.Table{}, nil, nil, nil)}
 }
 
-// next compiles the changes of the Ingresses at the address. own is the class that it belongs to; empty for the shared
+// withChanges compiles the changes of the Ingresses at the address. own is the class that it belongs to; empty for the shared
 // address.
-func (f front) next(own string, all []model.IngressChange, last, s *model.Snapshot) (front, []ingress.HostChange) {
+func (f addressRoutes) withChanges(own string, all []model.IngressChange, last, s *model.Snapshot) (addressRoutes, []ingress.HostChange) {
 	here := func(i *model.Ingress) *model.Ingress {
 		if i == nil || i.DedicatedClass != own {
 			return nil
@@ -46,20 +46,20 @@ func (f front) next(own string, all []model.IngressChange, last, s *model.Snapsh
 	f.ingresses, hosts = f.ingresses.Next(changes)
 	class := s.TakenOverConfig(own)
 	if own == "" {
-		class = cmp.Or(f.soleController(s), s.SharedAddressParameters())
+		class = cmp.Or(f.soleClass(s), s.SharedAddressParameters())
 	}
 
-	if len(hosts) > 0 || s.DefaultCertificate != last.DefaultCertificate || class != f.controller() ||
-		takenOverAt(own, s) != takenOverAt(own, last) {
-		old := f.fallback()
-		f.table = f.ingresses.AddPorts(f.table, s.DefaultCertificate, class, takenOverAt(own, s))
-		hosts = append(hosts, ingress.HostChange{Old: old, New: f.fallback()})
+	if len(hosts) > 0 || s.DefaultCertificate != last.DefaultCertificate || class != f.portConfig() ||
+		firstTakenOverClass(own, s) != firstTakenOverClass(own, last) {
+		old := f.fallbackHost()
+		f.table = f.ingresses.AddPorts(f.table, s.DefaultCertificate, class, firstTakenOverClass(own, s))
+		hosts = append(hosts, ingress.HostChange{Old: old, New: f.fallbackHost()})
 	}
 	return f, hosts
 }
 
-// takenOverAt returns the first class at an address that was taken over; nil if there is none.
-func takenOverAt(own string, s *model.Snapshot) *model.ProxyConfig {
+// firstTakenOverClass returns the first class at an address that was taken over; nil if there is none.
+func firstTakenOverClass(own string, s *model.Snapshot) *model.ProxyConfig {
 	for _, c := range s.TakenOverConfigs {
 		if c.IsServedAt(own) {
 			return c
@@ -68,9 +68,9 @@ func takenOverAt(own string, s *model.Snapshot) *model.ProxyConfig {
 	return nil
 }
 
-// soleController returns the class whose settings count for the shared ports: the one that has all Ingresses there.
+// soleClass returns the class whose settings count for the shared ports: the one that has all Ingresses there.
 // So its settings never change what another class gets.
-func (f front) soleController(s *model.Snapshot) *model.ProxyConfig {
+func (f addressRoutes) soleClass(s *model.Snapshot) *model.ProxyConfig {
 	for _, c := range s.TakenOverConfigs {
 		// also if an Ingress lacks its settings
 		alone := c.Placement == model.AtExclusiveAddress && len(s.TakenOverConfigs) == 1
@@ -81,23 +81,25 @@ func (f front) soleController(s *model.Snapshot) *model.ProxyConfig {
 	return nil
 }
 
-func (f front) controller() *model.ProxyConfig { return f.table.Port(ingress.HTTPPort).Controller }
+func (f addressRoutes) portConfig() *model.ProxyConfig {
+	return f.table.Port(ingress.HTTPPort).Controller
+}
 
-// fallback returns a host with the rule for all other requests, so that its pool is counted; nil if there is none.
-func (f front) fallback() *table.Host {
+// fallbackHost returns a host with the rule for all other requests, so that its pool is counted; nil if there is none.
+func (f addressRoutes) fallbackHost() *table.Host {
 	if r := f.table.Port(ingress.HTTPPort).Fallback; r != nil {
 		return &table.Host{Rules: table.NewRules(r)}
 	}
 	return nil
 }
 
-// followIngresses brings the changes of Ingresses and of their classes since last into p.
-func (p *Plan) followIngresses(last *Plan, changes []model.IngressChange) (hosts []ingress.HostChange) {
-	p.front, hosts = last.front.next("", changes, last.snapshot, p.snapshot)
-	p.classes = maps.Clone(last.classes)
+// applyIngressChanges brings the changes of Ingresses and of their classes since last into p.
+func (p *Plan) applyIngressChanges(last *Plan, changes []model.IngressChange) (hosts []ingress.HostChange) {
+	p.addressRoutes, hosts = last.addressRoutes.withChanges("", changes, last.snapshot, p.snapshot)
+	p.dedicatedClasses = maps.Clone(last.dedicatedClasses)
 	add := func(class string) {
-		if _, has := p.classes[class]; !has && class != "" {
-			p.classes[class] = emptyFront()
+		if _, has := p.dedicatedClasses[class]; !has && class != "" {
+			p.dedicatedClasses[class] = emptyAddressRoutes()
 		}
 	}
 
@@ -113,12 +115,12 @@ func (p *Plan) followIngresses(last *Plan, changes []model.IngressChange) (hosts
 		}
 	}
 
-	for class, f := range p.classes {
-		f, more := f.next(class, changes, last.snapshot, p.snapshot)
-		p.classes[class], hosts = f, append(hosts, more...)
-		if f.controller() == nil && f.ingresses.Hosts().Empty() &&
+	for class, f := range p.dedicatedClasses {
+		f, more := f.withChanges(class, changes, last.snapshot, p.snapshot)
+		p.dedicatedClasses[class], hosts = f, append(hosts, more...)
+		if f.portConfig() == nil && f.ingresses.Hosts().Empty() &&
 			f.ingresses.Empty() {
-			delete(p.classes, class)
+			delete(p.dedicatedClasses, class)
 		}
 	}
 	return hosts
@@ -132,20 +134,20 @@ func (p *Plan) ShareIngresses(other *Plan) *Plan {
 	}
 	out := *p
 	out.ingresses = other.ingresses
-	out.classes = other.classes
+	out.dedicatedClasses = other.dedicatedClasses
 	out.table = p.table.With(other.table.Port(ingress.HTTPPort)).With(other.table.Port(ingress.HTTPSPort))
 	return &out
 }
 
 // sameTables reports whether two plans have the same routes at all addresses.
 func (p *Plan) sameTables(o *Plan) bool {
-	return p.table.Equal(o.table) && maps.EqualFunc(p.classes, o.classes, func(a, b front) bool {
+	return p.table.Equal(o.table) && maps.EqualFunc(p.dedicatedClasses, o.dedicatedClasses, func(a, b addressRoutes) bool {
 		return a.table.Equal(b.table)
 	})
 }
 
 // Classes returns the classes that have their own addresses, sorted.
-func (p *Plan) Classes() []string { return slices.Sorted(maps.Keys(p.classes)) }
+func (p *Plan) Classes() []string { return slices.Sorted(maps.Keys(p.dedicatedClasses)) }
 
 // ClassView returns the plan as it looks at the own address of a class: its ports 80 and 443 have only the hosts of
 // that class, and it has no other ports. For the empty class, it returns p. The result is only for look-ups.
@@ -154,9 +156,9 @@ func (p *Plan) ClassView(class string) *Plan {
 		return p
 	}
 	view := *p
-	view.front, view.class = p.classes[class], class
+	view.addressRoutes, view.viewClass = p.dedicatedClasses[class], class
 	if view.ingresses == nil {
-		view.front = emptyFront()
+		view.addressRoutes = emptyAddressRoutes()
 	}
 	if p.next != nil {
 		view.next = p.next.ClassView(class)
@@ -192,7 +194,7 @@ func (p *Plan) ClassProblems(c *model.ProxyConfig) model.Findings {
 		all.Add(model.SettingIgnored.Findingf("these keys of its ConfigMap have no effect: %s",
 			strings.Join(c.IgnoredKeys, ", ")))
 	}
-	if c.Placement == model.AtSharedAddress && p.controller() != c {
+	if c.Placement == model.AtSharedAddress && p.portConfig() != c {
 		all.Add(model.AddressShared.Findingf("its settings for connections and for unknown hosts have no effect while " +
 			"Ingresses of other classes are served at the same address"))
 	}

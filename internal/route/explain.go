@@ -36,8 +36,8 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	parsed, err := table.ParsePath(path)
 	passed := p.PassthroughRule(port.Number, host) != nil
 	probe := table.Request{SNI: host, Host: host, Path: parsed}
-	q := &question{host: host, path: path, https: https}
-	e.AmbiguousPath = !passed && (err != nil || port.Lookup(probe, q.value).Rule.HasAmbiguousPath())
+	q := &exampleRequest{host: host, path: path, https: https}
+	e.AmbiguousPath = !passed && (err != nil || port.Lookup(probe, q.lookupVariable).Rule.HasAmbiguousPath())
 	if e.AmbiguousPath {
 		e.Outcome = fmt.Sprintf("error 400: proxy and backend could read path %s differently", path)
 		return e
@@ -50,12 +50,12 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	}
 
 	h := port.Host(host)
-	e.OtherRules = otherHosts(p.Hosts(), host, h)
+	e.OtherRules = explainOtherHosts(p.Hosts(), host, h)
 	if h == nil {
 		e.Outcome = fmt.Sprintf("error 404: no Ingress has a rule for host %s", host)
 		if r := port.Fallback; r != nil {
 			e.Outcome = fmt.Sprintf("answered by the default backend %s: no Ingress has a rule for host %s", r.FirstPool(), host)
-			if outcome, answered := answerOfSnippets(q, port, parsed); answered {
+			if outcome, answered := explainClassSnippets(q, port, parsed); answered {
 				e.Outcome = outcome
 			}
 		}
@@ -67,16 +67,16 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	e.Host = h.Name
 	e.OtherRules = append(e.OtherRules, p.ingresses.HostRejections(h)...)
 	found := table.Result{Rule: h.Passthrough}
-	defer e.addSnippets(q)
+	defer e.addSnippetDetails(q)
 
 	if !passed {
-		found = p.table.Lookup(table.Request{Port: port.Number, SNI: host, Host: host, Path: parsed}, q.value)
+		found = p.table.Lookup(table.Request{Port: port.Number, SNI: host, Host: host, Path: parsed}, q.lookupVariable)
 	}
 
 	e.Rule = found.Rule
 	for _, r := range h.AllRules() {
-		if r != usedRule(e.Rule) {
-			e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", p.EffectiveRule(r), whyNot(r, e.Rule, parsed.Normalized)))
+		if r != baseRule(e.Rule) {
+			e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", p.EffectiveRule(r), explainUnusedRule(r, e.Rule, parsed.Normalized)))
 		}
 	}
 
@@ -118,12 +118,12 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 
 	if policy.StaticResponse != nil {
 		e.DirectResponse, e.Outcome = true, fmt.Sprintf("answered by the proxy itself: %s", e.Rule)
-		e.Location = q.location(policy.StaticResponse)
+		e.Location = q.redirectLocation(policy.StaticResponse)
 		return e
 	}
 
 	e.Pool = p.Pool(e.EffectiveRule.MainBackend().Pool)
-	defer func() { e.addConditions(parsed) }()
+	defer func() { e.addForwardingDetails(parsed) }()
 
 	if instead := p.Pool(e.Rule.ErrorPool.OrZero()); !e.Pool.Ready() && instead != nil && instead.Ready() &&
 		e.Rule.Policy.DefaultBackend.Service != "" {
@@ -151,8 +151,8 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	return e
 }
 
-// addConditions adds to the outcome what depends on more than the host and the path, and the path for the backend.
-func (e *Explanation) addConditions(path table.Path) {
+// addForwardingDetails adds to the outcome what depends on more than the host and the path, and the path for the backend.
+func (e *Explanation) addForwardingDetails(path table.Path) {
 	if e.RedirectsToHTTPS {
 		return
 	}
@@ -164,7 +164,7 @@ func (e *Explanation) addConditions(path table.Path) {
 		e.Outcome += ", as " + to.Escaped
 	}
 
-	for _, b := range otherShares(e.EffectiveRule) {
+	for _, b := range secondaryBackends(e.EffectiveRule) {
 		e.Outcome += fmt.Sprintf("; %d of %d requests go to %s", b.Weight, e.Rule.TotalWeight(), b)
 	}
 
@@ -190,8 +190,8 @@ func (e *Explanation) addConditions(path table.Path) {
 	}
 }
 
-// otherHosts returns the hosts that the user may have meant, and why their rules do not apply.
-func otherHosts(all []*table.Host, name string, used *table.Host) (others []string) {
+// explainOtherHosts returns the hosts that the user may have meant, and why their rules do not apply.
+func explainOtherHosts(all []*table.Host, name string, used *table.Host) (others []string) {
 	label, parent, _ := strings.Cut(name, ".")
 	for _, h := range all {
 		if h == used || (h.FallThrough && len(h.Rules.All()) == 0) { // it has only a certificate
@@ -210,7 +210,7 @@ func otherHosts(all []*table.Host, name string, used *table.Host) (others []stri
 	return others
 }
 
-func whyNot(r, used *table.Rule, path string) string {
+func explainUnusedRule(r, used *table.Rule, path string) string {
 	matches := r.MatchesPath(path)
 	switch {
 	case used != nil && used.Passthrough:

@@ -48,14 +48,14 @@ func ParseServerURL(address string) (name ExternalAddr, upstream model.Upstream,
 	return ExternalAddr{Host: host, Port: uint16(port)}, upstream, err
 }
 
-// planExternal lets a pool lead to the name of an ExternalName Service. As in ingress-nginx, the Service need not list
+// planExternalName lets a pool lead to the name of an ExternalName Service. As in ingress-nginx, the Service need not list
 // a port that is given by its number. If it does, the target port counts.
-func (p *Pool) planExternal(svc *model.Service, protocol model.Protocol) {
+func (p *Pool) planExternalName(svc *model.Service, protocol model.Protocol) {
 	n := p.Name
 	host := strings.ToLower(svc.ExternalName)
 	number := n.Port
 	n.AllowTargetPort = false
-	if port := findPort(svc, n, protocol); port != nil {
+	if port := findServicePort(svc, n, protocol); port != nil {
 		target, _ := strconv.ParseUint(port.TargetPort, 10, 16) // 0 for a name
 		number = cmp.Or(uint16(target), port.Port)
 	}
@@ -63,23 +63,23 @@ func (p *Pool) planExternal(svc *model.Service, protocol model.Protocol) {
 	bare := strings.TrimSuffix(host, ".")
 	switch addr, err := netip.ParseAddr(bare); {
 	case n.NoExternalNames:
-		p.fail(model.BackendInvalid, "Service %s has type ExternalName, which the flag --disable-svc-external-name forbids; "+
+		p.setProblem(model.BackendInvalid, "Service %s has type ExternalName, which the flag --disable-svc-external-name forbids; "+
 			"name a Service with a selector", n.Service)
 	case bare == "" || bare == "localhost" || (err == nil && !model.IsAllowedUpstreamAddr(addr)):
-		p.fail(model.BackendInvalid, "Service %s is a name for %q, which only the node itself may reach; give it another "+
+		p.setProblem(model.BackendInvalid, "Service %s is a name for %q, which only the node itself may reach; give it another "+
 			"externalName", n.Service, svc.ExternalName)
 	case number == 0:
-		p.fail(model.BackendInvalid, "Service %s has no %s; name the port by its number", n.Service, portText(n))
+		p.setProblem(model.BackendInvalid, "Service %s has no %s; name the port by its number", n.Service, describePort(n))
 	default:
-		p.leadTo(ExternalAddr{host, number}, protocol)
+		p.setExternal(ExternalAddr{host, number}, protocol)
 	}
 }
 
-func (p *Pool) leadTo(e ExternalAddr, protocol model.Protocol) {
+func (p *Pool) setExternal(e ExternalAddr, protocol model.Protocol) {
 	p.External = e
 	p.Verdict = model.Forward
-	if protocol == model.TCP && statusPort(e.Port) {
-		p.refuseInner()
+	if protocol == model.TCP && isStatusPort(e.Port) {
+		p.rejectInternalPort()
 	}
 }
 
@@ -90,13 +90,13 @@ type Resolution struct {
 	External  ExternalAddr     // the name or address to look up instead; zero if the cluster has the answer
 }
 
-// maxAliases bounds a chain of ExternalName Services.
-const maxAliases = 8
+// maxExternalNameHops bounds a chain of ExternalName Services.
+const maxExternalNameHops = 8
 
 // Resolve answers for the names of Services as the cluster's DNS and the Service's address would together. With search,
 // it also knows the short names that a pod finds by its search domains, such as NAME.NAMESPACE.
 func (p *Plan) Resolve(e ExternalAddr, protocol model.Protocol, domain string, search bool) (l Resolution) {
-	for range maxAliases {
+	for range maxExternalNameHops {
 		name, pod, ok := ParseServiceHost(e.Host, domain)
 		if !ok && search && !strings.HasSuffix(e.Host, ".") {
 			name, pod, ok = ParseServiceHost(e.Host+".svc", domain)
@@ -113,7 +113,7 @@ func (p *Plan) Resolve(e ExternalAddr, protocol model.Protocol, domain string, s
 			return l
 		}
 		if svc.Type != model.TypeExternalName || pod != "" {
-			l.Addrs = p.endpoints(svc, pod, e.Port, protocol)
+			l.Addrs = p.resolveEndpoints(svc, pod, e.Port, protocol)
 			return l
 		}
 
@@ -124,17 +124,17 @@ func (p *Plan) Resolve(e ExternalAddr, protocol model.Protocol, domain string, s
 	return l
 }
 
-// endpoints returns the addresses behind a port of a Service, or only those of the pod with a host name. DNS gives the
+// resolveEndpoints returns the addresses behind a port of a Service, or only those of the pod with a host name. DNS gives the
 // addresses of the pods for these and for headless Services, so the Service need not list the port.
-func (p *Plan) endpoints(svc *model.Service, pod string, port uint16, protocol model.Protocol) (all []netip.AddrPort) {
+func (p *Plan) resolveEndpoints(svc *model.Service, pod string, port uint16, protocol model.Protocol) (all []netip.AddrPort) {
 	// The endpoints of a Gateway are inner ports, so only its ClusterIP can lead there.
 	n := table.PoolName{
 		Service:  svc.Name,
 		Port:     port,
 		Upstream: model.Upstream{UseClusterIP: svc.IsDedicatedProxyService()},
 	}
-	if pod == "" && findPort(svc, n, protocol) != nil {
-		for _, b := range planPoolFor(n, protocol, p.snapshot).Backends {
+	if pod == "" && findServicePort(svc, n, protocol) != nil {
+		for _, b := range planPoolForProtocol(n, protocol, p.snapshot).Backends {
 			all = append(all, b.Addr)
 		}
 		return all

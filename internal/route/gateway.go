@@ -6,15 +6,15 @@ import (
 	"minato/internal/route/table"
 )
 
-// followGateways brings the changes of Gateways and routes since last into p, and adds their pools to stale.
-func (p *Plan) followGateways(last *Plan, stale map[table.PoolName]bool) {
+// applyGatewayChanges brings the changes of Gateways and routes since last into p, and adds their pools to stale.
+func (p *Plan) applyGatewayChanges(last *Plan, stale map[table.PoolName]bool) {
 	var changes gateway.Changes
 	p.gateways, changes = last.gateways.Next(&p.snapshot.GatewayAPI)
 	if p.gateways == last.gateways {
 		return
 	}
-	p.uses.count(changes.Added, 1, stale)
-	p.uses.count(changes.Removed, -1, stale)
+	p.poolRefs.adjustForRules(changes.Added, 1, stale)
+	p.poolRefs.adjustForRules(changes.Removed, -1, stale)
 	p.table = p.gateways.AddPorts(p.table, last.gateways)
 }
 

@@ -36,7 +36,7 @@ type BackendShare struct {
 // gRPC.
 func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, grpc bool) (e GatewayExplanation) {
 	host := table.NormalizeHost(u.Host)
-	rules := slices.DeleteFunc(p.rulesOf(g, l), func(r GatewayRule) bool { return !model.HostnameCovers(r.Host, host) })
+	rules := slices.DeleteFunc(p.listenerRules(g, l), func(r GatewayRule) bool { return !model.HostnameCovers(r.Host, host) })
 	for _, r := range rules {
 		e.Rules = append(e.Rules, r.Rule)
 	}
@@ -44,7 +44,7 @@ func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, g
 	if l.Protocol == model.ListenHTTP || l.Protocol == model.ListenHTTPS {
 		p.explainRequest(&e, g, l, u, grpc, rules)
 	} else {
-		e.chooseOldest(rules)
+		e.explainConnection(rules)
 	}
 
 	if e.Rule == nil || e.Location != "" {
@@ -55,7 +55,7 @@ func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, g
 	for _, b := range spec.Backends {
 		share := BackendShare{RouteBackend: b, Fraction: BackendFraction(spec, b)}
 		if b.Problem == nil {
-			share.Pool = p.poolOf(b, l.Protocol.Transport())
+			share.Pool = p.planBackendPool(b, l.Protocol.Transport())
 		}
 		if b.Weight > 0 {
 			e.Shares = append(e.Shares, share)
@@ -75,14 +75,14 @@ func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, g
 
 // AuthFailure says so if the server of a rule's ExternalAuth has no ready endpoint; empty otherwise.
 func (p *Plan) AuthFailure(r *model.RouteRule) string {
-	if r.Auth == nil || p.poolOf(*r.Auth, model.TCP).Ready() {
+	if r.Auth == nil || p.planBackendPool(*r.Auth, model.TCP).Ready() {
 		return ""
 	}
 	return "the server of ExternalAuth, " + BackendName(*r.Auth) + ", has no ready endpoint"
 }
 
-// chooseOldest takes the rule for a connection.
-func (e *GatewayExplanation) chooseOldest(rules []GatewayRule) {
+// explainConnection takes the rule for a connection.
+func (e *GatewayExplanation) explainConnection(rules []GatewayRule) {
 	if len(rules) == 0 {
 		e.Failure = "no route takes the connection"
 		return
@@ -142,7 +142,7 @@ func (p *Plan) explainRequest(e *GatewayExplanation, g *model.Gateway, l *model.
 		twin := e.Rule != nil && r.Source.Kind == model.KindGRPCRoute && r.Spec == e.Rule.Spec && len(r.Spec.Matches) == 1
 		if !listed[r.Rule] && !twin {
 			listed[r.Rule] = true
-			e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", r, whyNotRouted(r, e.Rule, path.Normalized, value)))
+			e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", r, explainUnusedRoute(r, e.Rule, path.Normalized, value)))
 		}
 	}
 }
@@ -164,8 +164,8 @@ func (e *GatewayExplanation) applyFilters(l *model.Listener, u *url.URL, path ta
 	}
 }
 
-// whyNotRouted says why a rule of a route does not get a request. used may be nil.
-func whyNotRouted(r GatewayRule, used *GatewayRule, path string, value table.Variables) string {
+// explainUnusedRoute says why a rule of a route does not get a request. used may be nil.
+func explainUnusedRoute(r GatewayRule, used *GatewayRule, path string, value table.Variables) string {
 	switch matches := r.MatchesPath(path); {
 	case !matches && r.Type == model.PathExact:
 		return "not the whole path"
@@ -193,17 +193,17 @@ func whyNotRouted(r GatewayRule, used *GatewayRule, path string, value table.Var
 	return "an earlier match of the route comes first"
 }
 
-// poolOf returns the endpoints of a valid backend. The table has no pools for the kernel's ports, and none for UDP.
-func (p *Plan) poolOf(b model.RouteBackend, protocol model.Protocol) *Pool {
+// planBackendPool returns the endpoints of a valid backend. The table has no pools for the kernel's ports, and none for UDP.
+func (p *Plan) planBackendPool(b model.RouteBackend, protocol model.Protocol) *Pool {
 	name := table.PoolName{Service: b.Service, Port: b.Port, Upstream: b.Upstream}
 	s := p.snapshot.Service(b.Service)
 	if protocol == model.TCP || s == nil {
-		return planPool(name, p.snapshot).withoutProxies(p.nodes)
+		return planPool(name, p.snapshot).withoutProxies(p.nodeAddrs)
 	}
 
 	pool := &Pool{Name: name}
 	for _, port := range s.Ports {
-		for _, a := range families(s) {
+		for _, a := range addrPerFamily(s) {
 			if port.Port == b.Port && port.Protocol == protocol && len(pool.Backends) == 0 {
 				f := model.Frontend{
 					Addr:     netip.AddrPortFrom(a, b.Port),

@@ -31,7 +31,7 @@ func (p *Plan) Gateways() iter.Seq2[*model.Gateway, []ListenerRules] {
 		for g := range p.snapshot.GatewayAPI.Gateways.Values() {
 			var all []ListenerRules
 			for _, l := range g.AllListeners() {
-				all = append(all, ListenerRules{l, p.rulesOf(g, l)})
+				all = append(all, ListenerRules{l, p.listenerRules(g, l)})
 			}
 			if g.Served && !yield(g, all) {
 				return
@@ -40,12 +40,12 @@ func (p *Plan) Gateways() iter.Seq2[*model.Gateway, []ListenerRules] {
 	}
 }
 
-func (p *Plan) rulesOf(g *model.Gateway, l *model.Listener) (all []GatewayRule) {
+func (p *Plan) listenerRules(g *model.Gateway, l *model.Listener) (all []GatewayRule) {
 	if !l.Valid {
 		return nil
 	}
 	if !l.Protocol.IsProxied() {
-		return p.forwardedRules(l)
+		return p.l4Rules(l)
 	}
 
 	port := p.GatewayPort(g.Ref.ObjectName, l.Port)
@@ -67,9 +67,9 @@ func (p *Plan) rulesOf(g *model.Gateway, l *model.Listener) (all []GatewayRule) 
 	return all
 }
 
-// forwardedRules returns a rule for each route of a TCP or UDP listener, which the table does not have. Only the first
+// l4Rules returns a rule for each route of a TCP or UDP listener, which the table does not have. Only the first
 // one gets connections.
-func (p *Plan) forwardedRules(l *model.Listener) (all []GatewayRule) {
+func (p *Plan) l4Rules(l *model.Listener) (all []GatewayRule) {
 	var routes []*model.Route
 	for r := range p.snapshot.GatewayAPI.Routes.Values() {
 		if len(r.Rules) > 0 && IsAttached(r, l.Ref) {
@@ -190,7 +190,7 @@ func DescribeFilters(r *model.RouteRule) []string {
 		all = append(all, "let in only the requests that "+BackendName(*r.Auth)+" allows")
 	}
 
-	all = append(all, policyFilters(r.Policy)...)
+	all = append(all, describePolicyFilters(r.Policy)...)
 	for _, m := range r.Mirrors {
 		text := "mirror to " + BackendName(m.Backend)
 		if m.Weight < m.Total {
@@ -203,7 +203,7 @@ func DescribeFilters(r *model.RouteRule) []string {
 	}
 
 	for _, b := range r.Backends {
-		own := policyFilters(b.Policy)
+		own := describePolicyFilters(b.Policy)
 		if b.Upstream.Protocol.UsesTLS() {
 			own = append(own, "use TLS, with the server name "+b.Upstream.ServerName)
 		}
@@ -214,17 +214,17 @@ func DescribeFilters(r *model.RouteRule) []string {
 	return redact.Texts(all)
 }
 
-func policyFilters(p *model.RoutePolicy) (all []string) {
+func describePolicyFilters(p *model.RoutePolicy) (all []string) {
 	if p == nil {
 		return nil
 	}
 
 	add := func(format string, v ...any) { all = append(all, fmt.Sprintf(format, v...)) }
 	if r := p.Redirect; r != nil {
-		add("redirect (%d), changing %s", r.Status, redirectChanges(r))
+		add("redirect (%d), changing %s", r.Status, describeRedirect(r))
 	}
 	if p.PathModifier != nil {
-		add("rewrite %s", pathChange(p.PathModifier))
+		add("rewrite %s", describePathChange(p.PathModifier))
 	}
 	if len(p.Host) > 0 {
 		add("rewrite the host to %s", p.Host)
@@ -257,7 +257,7 @@ func policyFilters(p *model.RoutePolicy) (all []string) {
 	return all
 }
 
-func redirectChanges(r *model.Redirect) string {
+func describeRedirect(r *model.Redirect) string {
 	var all []string
 	if r.Scheme != "" {
 		all = append(all, "the scheme to "+r.Scheme)
@@ -269,12 +269,12 @@ func redirectChanges(r *model.Redirect) string {
 		all = append(all, fmt.Sprint("the port to ", r.Port))
 	}
 	if r.Path != nil {
-		all = append(all, pathChange(r.Path))
+		all = append(all, describePathChange(r.Path))
 	}
 	return cmp.Or(strings.Join(all, ", "), "nothing")
 }
 
-func pathChange(c *model.PathModifier) string {
+func describePathChange(c *model.PathModifier) string {
 	if c.Prefix {
 		return "the prefix to " + cmp.Or(c.Value, "/")
 	}

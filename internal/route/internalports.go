@@ -6,16 +6,16 @@ import (
 	"minato/internal/model"
 )
 
-// innerPorts finds the ports of minato that no name may lead to. The proxies connect from inside of the cluster, so
+// internalPortSet finds the ports of minato that no name may lead to. The proxies connect from inside of the cluster, so
 // outsiders would get past firewalls and source ranges.
-type innerPorts struct {
+type internalPortSet struct {
 	// counts has the number of Services for each key. A key without a port is the address of a proxy, and one without an
 	// address is a port of every node.
 	counts model.OrderedMap[netip.AddrPort, int]
 }
 
-// count adds or subtracts the ports of a Service, which may be nil.
-func (p *innerPorts) count(svc *model.Service, by int) {
+// adjustForService adds or subtracts the ports of a Service, which may be nil.
+func (p *internalPortSet) adjustForService(svc *model.Service, by int) {
 	count := func(a netip.Addr, port uint16) {
 		key := netip.AddrPortFrom(a, port)
 		if n, _ := p.counts.Get(key); n+by == 0 {
@@ -56,19 +56,19 @@ func (p *innerPorts) count(svc *model.Service, by int) {
 	}
 }
 
-func (p *innerPorts) has(a netip.Addr, port uint16) bool {
+func (p *internalPortSet) contains(a netip.Addr, port uint16) bool {
 	_, has := p.counts.Get(netip.AddrPortFrom(a, port))
 	return has
 }
 
-// statusPort reports whether minato has its metrics or its health at a port. It may listen there on any address of a
+// isStatusPort reports whether minato has its metrics or its health at a port. It may listen there on any address of a
 // node or a pod, and no proxy knows them all.
-func statusPort(port uint16) bool {
+func isStatusPort(port uint16) bool {
 	return port == model.MetricsPort || port == model.HealthPort || port == model.AlternateHealthPort
 }
 
-// targetPort reports whether a port of the proxies is reserved for Gateways or classes.
-func targetPort(port uint16) bool {
+// isReservedTargetPort reports whether a port of the proxies is reserved for Gateways or classes.
+func isReservedTargetPort(port uint16) bool {
 	return model.IsGatewayTargetPort(int(port)) || model.IsClassTargetPort(int(port))
 }
 
@@ -78,22 +78,22 @@ func (p *Plan) IsInternalPort(at netip.AddrPort, own bool) bool {
 	a := at.Addr()
 	port := at.Port()
 	switch {
-	case statusPort(port), p.inner.has(a, port),
-		p.inner.has(netip.Addr{}, port): // at any address, because a node has more than its Node object lists
+	case isStatusPort(port), p.internalPorts.contains(a, port),
+		p.internalPorts.contains(netip.Addr{}, port): // at any address, because a node has more than its Node object lists
 		return true
 	case port == 8080 || port == 8181: // the defaults of the plugins health and ready
-		return !p.nodes[a] && p.inner.has(a, model.DNSMetricsPort)
+		return !p.nodeAddrs[a] && p.internalPorts.contains(a, model.DNSMetricsPort)
 	}
-	proxy := own || p.nodes[a] || p.inner.has(a, 0)
-	return proxy && (targetPort(port) || model.IsStreamTargetPort(p.snapshot.TakenOverConfigs, port))
+	proxy := own || p.nodeAddrs[a] || p.internalPorts.contains(a, 0)
+	return proxy && (isReservedTargetPort(port) || model.IsStreamTargetPort(p.snapshot.TakenOverConfigs, port))
 }
 
 // IsNodeAddr reports whether a node has an address.
-func (p *Plan) IsNodeAddr(a netip.Addr) bool { return p.nodes[a] }
+func (p *Plan) IsNodeAddr(a netip.Addr) bool { return p.nodeAddrs[a] }
 
-// refuseInner takes the name from a pool that leads to a port of minato.
-func (p *Pool) refuseInner() {
-	p.fail(model.BackendInvalid, "requests for %s "+requestsFail+", because %s is a port of minato itself; name "+
+// rejectInternalPort takes the name from a pool that leads to a port of minato.
+func (p *Pool) rejectInternalPort() {
+	p.setProblem(model.BackendInvalid, "requests for %s "+requestsFail+", because %s is a port of minato itself; name "+
 		"another one", p.Name, p.External)
 	p.External = ExternalAddr{}
 	p.Verdict = model.Reject

@@ -21,7 +21,7 @@ func (p *Plan) Withdraw(next *Plan) *Plan {
 			return
 		}
 		// The last backends stay if Publish may soon give their requests to others.
-		left := old.withdraw(pool)
+		left := old.intersectBackends(pool)
 		if len(left.Backends) > 0 || (!pool.Ready() && out.next == nil) {
 			out.pools = out.pools.Set(name, left)
 		}
@@ -63,7 +63,7 @@ func withdrawPassthrough(r *table.Rule, next *table.Host) *table.Rule {
 	return r
 }
 
-func (p *Pool) withdraw(next *Pool) *Pool {
+func (p *Pool) intersectBackends(next *Pool) *Pool {
 	out := *p
 	out.Backends = slices.DeleteFunc(slices.Clone(p.Backends), func(b *model.Backend) bool {
 		return !slices.ContainsFunc(next.Backends, func(n *model.Backend) bool { return n.Addr == b.Addr })

@@ -35,29 +35,29 @@ import (
 
 // Plan has the route table and the pools for the proxy of one node. It is immutable. New and Next make one.
 type Plan struct {
-	snapshot *model.Snapshot
-	front                     // the shared address, and the ports of Gateways
-	classes  map[string]front // those with their own addresses
-	class    string           // see At
-	gateways *gateway.Compiled
-	pools    model.OrderedMap[table.PoolName, *Pool]
-	uses     poolUses
-	inner    innerPorts
-	nodes    map[netip.Addr]bool // addresses of nodes, where the proxies listen
-	version  int                 // see Version
-	next     *Plan               // only after Withdraw, and only if its table differs
+	snapshot         *model.Snapshot
+	addressRoutes                             // the shared address, and the ports of Gateways
+	dedicatedClasses map[string]addressRoutes // those with their own addresses
+	viewClass        string                   // see At
+	gateways         *gateway.Compiled
+	pools            model.OrderedMap[table.PoolName, *Pool]
+	poolRefs         poolRefCounts
+	internalPorts    internalPortSet
+	nodeAddrs        map[netip.Addr]bool // addresses of nodes, where the proxies listen
+	ingressVersion   int                 // see Version
+	next             *Plan               // only after Withdraw, and only if its table differs
 }
 
 // New plans a snapshot, as the snapshot's node sees it.
 func New(s *model.Snapshot) *Plan {
 	none := &Plan{
-		snapshot: model.EmptySnapshot(),
-		front:    emptyFront(),
-		classes:  map[string]front{},
-		gateways: gateway.New(),
-		pools:    model.NewOrderedMap[table.PoolName, *Pool](table.PoolName.Compare),
-		inner:    innerPorts{model.NewOrderedMap[netip.AddrPort, int](netip.AddrPort.Compare)},
-		uses:     poolUses{model.NewOrderedMap[table.PoolName, int](table.PoolName.Compare)},
+		snapshot:         model.EmptySnapshot(),
+		addressRoutes:    emptyAddressRoutes(),
+		dedicatedClasses: map[string]addressRoutes{},
+		gateways:         gateway.New(),
+		pools:            model.NewOrderedMap[table.PoolName, *Pool](table.PoolName.Compare),
+		internalPorts:    internalPortSet{model.NewOrderedMap[netip.AddrPort, int](netip.AddrPort.Compare)},
+		poolRefs:         poolRefCounts{model.NewOrderedMap[table.PoolName, int](table.PoolName.Compare)},
 	}
 	return none.Next(s)
 }
@@ -70,21 +70,21 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	n.next = nil
 	changes := model.Diff(p.snapshot, s)
 	if len(changes.Ingresses) > 0 || !slices.Equal(s.TakenOverConfigs, p.snapshot.TakenOverConfigs) {
-		n.version++
+		n.ingressVersion++
 	}
 
-	hosts := n.followIngresses(p, changes.Ingresses)
+	hosts := n.applyIngressChanges(p, changes.Ingresses)
 
 	stale := map[table.PoolName]bool{}
 	for _, h := range hosts {
-		n.uses.count(rulesOf(h.New), 1, stale)
-		n.uses.count(rulesOf(h.Old), -1, stale)
+		n.poolRefs.adjustForRules(hostRules(h.New), 1, stale)
+		n.poolRefs.adjustForRules(hostRules(h.Old), -1, stale)
 	}
 
-	n.followGateways(p, stale)
+	n.applyGatewayChanges(p, stale)
 	for _, c := range changes.Services {
-		n.inner.count(c.New, 1)
-		n.inner.count(c.Old, -1)
+		n.internalPorts.adjustForService(c.New, 1)
+		n.internalPorts.adjustForService(c.Old, -1)
 		for name := range n.pools.From(table.PoolName{Service: c.Name}) {
 			if name.Service != c.Name {
 				break
@@ -95,31 +95,31 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 
 	moved := changes.NodeAddrsChanged()
 	if moved {
-		n.nodes = nodeAddrs(s)
+		n.nodeAddrs = collectNodeAddrs(s)
 	}
 
-	if p.snapshot.Node != s.Node || (moved && !maps.Equal(p.nodes, n.nodes)) {
-		for name := range n.uses.All() {
+	if p.snapshot.Node != s.Node || (moved && !maps.Equal(p.nodeAddrs, n.nodeAddrs)) {
+		for name := range n.poolRefs.All() {
 			stale[name] = true
 		}
 	}
 
 	for name := range stale {
-		if _, used := n.uses.Get(name); !used {
+		if _, used := n.poolRefs.Get(name); !used {
 			n.pools = n.pools.Delete(name)
 			continue
 		}
-		pool := planPool(name, s).withoutProxies(n.nodes)
-		if old := n.Pool(name); (!n.Empty() || len(n.classes) > 0) &&
+		pool := planPool(name, s).withoutProxies(n.nodeAddrs)
+		if old := n.Pool(name); (!n.Empty() || len(n.dedicatedClasses) > 0) &&
 			(old == nil || old.Problem.OrZero() != pool.Problem.OrZero()) {
-			n.version++
+			n.ingressVersion++
 		}
 		n.pools = n.pools.Set(name, pool)
 	}
 	return &n
 }
 
-func nodeAddrs(s *model.Snapshot) map[netip.Addr]bool {
+func collectNodeAddrs(s *model.Snapshot) map[netip.Addr]bool {
 	all := map[netip.Addr]bool{}
 	for node := range s.Nodes() {
 		for _, a := range node.Addrs {
@@ -129,17 +129,17 @@ func nodeAddrs(s *model.Snapshot) map[netip.Addr]bool {
 	return all
 }
 
-// poolUses says how often the rules of the table name each pool.
-type poolUses struct {
+// poolRefCounts says how often the rules of the table name each pool.
+type poolRefCounts struct {
 	model.OrderedMap[table.PoolName, int]
 }
 
-// rulesOf returns the rules of a host, which may be nil.
-func rulesOf(h *table.Host) []*table.Rule {
+// hostRules returns the rules of a host, which may be nil.
+func hostRules(h *table.Host) []*table.Rule {
 	if h == nil {
 		return nil
 	}
-	all := append(h.AllRules(), rulesOf(h.NativeVariant)...)
+	all := append(h.AllRules(), hostRules(h.NativeVariant)...)
 	for _, part := range append(slices.Clip(h.Partitions), h) {
 		if part.ServerBlock != nil { // its snippet may name pools
 			all = append(all, part.ServerBlock)
@@ -148,8 +148,8 @@ func rulesOf(h *table.Host) []*table.Rule {
 	return all
 }
 
-// count adds or subtracts the uses of rules. It adds the pools that appear or disappear to stale.
-func (u *poolUses) count(rules []*table.Rule, by int, stale map[table.PoolName]bool) {
+// adjustForRules adds or subtracts the uses of rules. It adds the pools that appear or disappear to stale.
+func (u *poolRefCounts) adjustForRules(rules []*table.Rule, by int, stale map[table.PoolName]bool) {
 	for _, r := range rules {
 		for _, use := range r.Pools() {
 			before, _ := u.Get(use.Pool)
@@ -168,7 +168,7 @@ func (u *poolUses) count(rules []*table.Rule, by int, stale map[table.PoolName]b
 // Empty reports whether there is nothing to serve at the plan's address: no Ingress, and no stream.
 func (p *Plan) Empty() bool {
 	return p.ingresses.Empty() && !slices.ContainsFunc(p.snapshot.TakenOverConfigs, func(c *model.ProxyConfig) bool {
-		return len(c.Streams) > 0 && c.IsServedAt(p.class)
+		return len(c.Streams) > 0 && c.IsServedAt(p.viewClass)
 	})
 }
 
@@ -200,7 +200,7 @@ func (p *Plan) DeletedSources(older *Plan) (deleted []table.ObjectRef) {
 		}
 	})
 
-	if p.version == older.version { // most changes are of endpoints
+	if p.ingressVersion == older.ingressVersion { // most changes are of endpoints
 		return deleted
 	}
 

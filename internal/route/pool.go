@@ -32,7 +32,7 @@ func (p *Pool) Frontend(s *model.Service) *model.Frontend {
 	if p == nil {
 		return nil
 	}
-	if port := findPort(s, p.Name, model.TCP); port != nil {
+	if port := findServicePort(s, p.Name, model.TCP); port != nil {
 		return &model.Frontend{PortName: port.Name, Protocol: port.Protocol}
 	}
 	return nil
@@ -44,9 +44,9 @@ const (
 	requestsFallBack = "go to the backend of the main Ingress"
 )
 
-// fail sets the Problem. Without the Service or its port, ingress-nginx gives the same answer. A format that says what
+// setProblem sets the Problem. Without the Service or its port, ingress-nginx gives the same answer. A format that says what
 // happens to requests must use requestsFail.
-func (p *Pool) fail(code model.Code, format string, v ...any) {
+func (p *Pool) setProblem(code model.Code, format string, v ...any) {
 	problem := code.Findingf(format, v...).CausedBy("Service", p.Name.Service).SharedIf(code != model.BackendInvalid)
 	p.Problem = new(problem)
 
@@ -66,35 +66,35 @@ func (p *Pool) problemFor(canary bool) *model.Finding {
 // traffic policy. A headless Service works too. With two IP families, the first one with backends counts, because both
 // have the same pods. A node without a name stands for a pod: it serves all nodes, so like ingress-nginx it uses the
 // backends of all.
-func planPool(n table.PoolName, s *model.Snapshot) *Pool { return planPoolFor(n, model.TCP, s) }
+func planPool(n table.PoolName, s *model.Snapshot) *Pool { return planPoolForProtocol(n, model.TCP, s) }
 
-func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *Pool {
+func planPoolForProtocol(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *Pool {
 	p := &Pool{Name: n, Verdict: model.Reject}
 	svc := s.Service(n.Service)
 	switch {
 	case n.Host != "":
-		p.leadTo(ExternalAddr{n.Host, n.Port}, protocol)
+		p.setExternal(ExternalAddr{n.Host, n.Port}, protocol)
 		return p
 	case n.Service.Name == "":
-		p.fail(model.BackendInvalid, "requests "+requestsFail+", because only a Service can be a backend; name one")
+		p.setProblem(model.BackendInvalid, "requests "+requestsFail+", because only a Service can be a backend; name one")
 		return p
 	case svc == nil:
-		p.fail(model.BackendMissing, "there is no Service %s, so requests for it "+requestsFail+"; create it, or name "+
+		p.setProblem(model.BackendMissing, "there is no Service %s, so requests for it "+requestsFail+"; create it, or name "+
 			"another one", n.Service)
 		return p
 	case svc.Type == model.TypeExternalName:
-		p.planExternal(svc, protocol)
+		p.planExternalName(svc, protocol)
 		return p
 	}
 
-	port := findPort(svc, n, protocol)
+	port := findServicePort(svc, n, protocol)
 	if port == nil {
-		p.fail(model.BackendPortMissing, "Service %s has no %s %s; name one of its ports (%s)", n.Service,
-			strings.ToUpper(protocol.String()), portText(n), portList(svc, protocol))
+		p.setProblem(model.BackendPortMissing, "Service %s has no %s %s; name one of its ports (%s)", n.Service,
+			strings.ToUpper(protocol.String()), describePort(n), describeServicePorts(svc, protocol))
 		return p
 	}
 
-	for _, anyAddr := range families(svc) {
+	for _, anyAddr := range addrPerFamily(svc) {
 		f := model.Frontend{
 			Addr:     netip.AddrPortFrom(anyAddr, port.Port),
 			Protocol: protocol,
@@ -135,8 +135,8 @@ func IngressPort(tls bool) uint16 {
 // withoutProxies leaves out backends that are Ingress proxies, because their requests would return forever, and
 // a written address with one of their inner ports.
 func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
-	if a, _ := netip.ParseAddr(strings.TrimSuffix(p.External.Host, ".")); nodes[a] && targetPort(p.External.Port) {
-		p.refuseInner()
+	if a, _ := netip.ParseAddr(strings.TrimSuffix(p.External.Host, ".")); nodes[a] && isReservedTargetPort(p.External.Port) {
+		p.rejectInternalPort()
 	}
 
 	proxy := func(b *model.Backend) bool {
@@ -158,13 +158,13 @@ func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
 	p.Backends = others
 	if len(others) == 0 {
 		p.Verdict = model.Reject
-		p.fail(model.BackendInvalid, "requests for Service %s "+requestsFail+", because its endpoints are the Ingress "+
+		p.setProblem(model.BackendInvalid, "requests for Service %s "+requestsFail+", because its endpoints are the Ingress "+
 			"proxies themselves; name the Service that the requests are for", p.Name.Service)
 	}
 	return p
 }
 
-func findPort(svc *model.Service, n table.PoolName, protocol model.Protocol) *model.Port {
+func findServicePort(svc *model.Service, n table.PoolName, protocol model.Protocol) *model.Port {
 	i := slices.IndexFunc(svc.Ports, func(p model.Port) bool {
 		return p.Protocol == protocol && ((n.PortName != "" && p.Name == n.PortName) ||
 			(n.PortName == "" && (p.Port == n.Port || n.Port == 0)) || (n.AllowTargetPort && p.TargetPort == n.ServicePort()))
@@ -175,14 +175,14 @@ func findPort(svc *model.Service, n table.PoolName, protocol model.Protocol) *mo
 	return &svc.Ports[i]
 }
 
-func families(svc *model.Service) []netip.Addr {
+func addrPerFamily(svc *model.Service) []netip.Addr {
 	if len(svc.ClusterIPs) > 0 {
 		return svc.ClusterIPs
 	}
 	return []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()}
 }
 
-func portText(n table.PoolName) string {
+func describePort(n table.PoolName) string {
 	if n.PortName != "" {
 		return fmt.Sprintf("port %q", n.PortName)
 	}
@@ -192,7 +192,7 @@ func portText(n table.PoolName) string {
 	return fmt.Sprintf("port %d", n.Port)
 }
 
-func portList(svc *model.Service, protocol model.Protocol) string {
+func describeServicePorts(svc *model.Service, protocol model.Protocol) string {
 	var all []string
 	for _, p := range svc.Ports {
 		if p.Protocol == protocol {

@@ -39,21 +39,21 @@ func BackendProblem(s *model.Snapshot, i *model.Ingress, b model.IngressBackend)
 
 // BackendPort returns the port of the Service that a backend of an Ingress names; nil if there is none.
 func BackendPort(s *model.Snapshot, i *model.Ingress, b model.IngressBackend) *model.Port {
-	return portOf(s, ingress.PoolName(i, b, model.Upstream{}))
+	return poolServicePort(s, ingress.PoolName(i, b, model.Upstream{}))
 }
 
 // RouteBackendPort is BackendPort for a route that the proxy serves.
 func RouteBackendPort(s *model.Snapshot, b model.RouteBackend) *model.Port {
-	return portOf(s, table.PoolName{Service: b.Service, Port: b.Port})
+	return poolServicePort(s, table.PoolName{Service: b.Service, Port: b.Port})
 }
 
-func portOf(s *model.Snapshot, n table.PoolName) *model.Port {
+func poolServicePort(s *model.Snapshot, n table.PoolName) *model.Port {
 	if svc := s.Service(n.Service); svc != nil {
-		return findPort(svc, n, model.TCP)
+		return findServicePort(svc, n, model.TCP)
 	}
 	return nil
 }
 
 // IngressVersion increases from one plan to the next if an Ingress or its problems may have changed, but not with the
 // endpoints of a Service.
-func (p *Plan) IngressVersion() int { return p.version }
+func (p *Plan) IngressVersion() int { return p.ingressVersion }

@@ -9,15 +9,15 @@ import (
 	"minato/internal/route/table"
 )
 
-// question is the request that Explain follows: a GET without headers, from no particular address.
-type question struct {
-	host, path string
-	https      bool
-	last       string   // the variable that was read last
-	assumed    []string // the variables that were read, and that another request for the same address may change
+// exampleRequest is the request that Explain follows: a GET without headers, from no particular address.
+type exampleRequest struct {
+	host, path       string
+	https            bool
+	lastVariable     string   // the variable that was read last
+	assumedVariables []string // the variables that were read, and that another request for the same address may change
 }
 
-func (q *question) value(name string) string {
+func (q *exampleRequest) lookupVariable(name string) string {
 	scheme := "http"
 	port := "80"
 	on := ""
@@ -41,19 +41,19 @@ func (q *question) value(name string) string {
 		return on
 	}
 
-	passedOn := name == "is_args" || name == "and_args" || (name == "args" && q.last == "is_args") // by every rewrite
-	q.last = name
-	if !passedOn && !slices.Contains(q.assumed, "$"+name) {
-		q.assumed = append(q.assumed, "$"+name)
+	passedOn := name == "is_args" || name == "and_args" || (name == "args" && q.lastVariable == "is_args") // by every rewrite
+	q.lastVariable = name
+	if !passedOn && !slices.Contains(q.assumedVariables, "$"+name) {
+		q.assumedVariables = append(q.assumedVariables, "$"+name)
 	}
 	return table.DefaultVariables(name)
 }
 
-// location returns the address to which an answer redirects; empty if another request for the URL may get another one.
-func (q question) location(a *model.StaticResponse) string {
-	q.assumed = slices.Clone(q.assumed)
-	to := new(model.Expander).Expand(a.Location, q.value)
-	if len(q.assumed) > 0 {
+// redirectLocation returns the address to which an answer redirects; empty if another request for the URL may get another one.
+func (q exampleRequest) redirectLocation(a *model.StaticResponse) string {
+	q.assumedVariables = slices.Clone(q.assumedVariables)
+	to := new(model.Expander).Expand(a.Location, q.lookupVariable)
+	if len(q.assumedVariables) > 0 {
 		return ""
 	}
 	if a.TrimSlash {
@@ -62,8 +62,8 @@ func (q question) location(a *model.StaticResponse) string {
 	return to
 }
 
-// addSnippets adds to the outcome what snippets have done, and what they would do for other requests.
-func (e *Explanation) addSnippets(q *question) {
+// addSnippetDetails adds to the outcome what snippets have done, and what they would do for other requests.
+func (e *Explanation) addSnippetDetails(q *exampleRequest) {
 	if e.Rule == nil || e.Rule.SnippetResult == nil {
 		return
 	}
@@ -72,15 +72,15 @@ func (e *Explanation) addSnippets(q *question) {
 	} else if run.Query != "" && !e.DirectResponse && !e.RedirectsToHTTPS {
 		e.Outcome += "; the query is " + run.Query
 	}
-	if len(q.assumed) > 0 {
+	if len(q.assumedVariables) > 0 {
 		e.Outcome += fmt.Sprintf("; the result depends on %s, and is that for a GET request without headers, from an "+
-			"unknown address", strings.Join(q.assumed, ", "))
+			"unknown address", strings.Join(q.assumedVariables, ", "))
 	}
 }
 
-// answerOfSnippets returns the outcome if the snippets of a class answer in place of its default backend.
-func answerOfSnippets(q *question, port *table.Port, path table.Path) (outcome string, answered bool) {
-	r := port.Lookup(table.Request{SNI: q.host, Host: q.host, Path: path}, q.value).Rule
+// explainClassSnippets returns the outcome if the snippets of a class answer in place of its default backend.
+func explainClassSnippets(q *exampleRequest, port *table.Port, path table.Path) (outcome string, answered bool) {
+	r := port.Lookup(table.Request{SNI: q.host, Host: q.host, Path: path}, q.lookupVariable).Rule
 	if r == nil || r.SnippetResult == nil || r.Policy.StaticResponse == nil {
 		return "", false
 	}
@@ -88,8 +88,8 @@ func answerOfSnippets(q *question, port *table.Port, path table.Path) (outcome s
 		r.Policy.StaticResponse.Status, r.SnippetResult.AnsweredBy, q.host), true
 }
 
-// usedRule returns the rule of the table that a rule for one request was made of; nil if there is none.
-func usedRule(r *table.Rule) *table.Rule {
+// baseRule returns the rule of the table that a rule for one request was made of; nil if there is none.
+func baseRule(r *table.Rule) *table.Rule {
 	if r != nil && r.SnippetResult != nil {
 		return r.SnippetResult.BaseRule
 	}

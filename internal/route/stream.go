@@ -34,14 +34,14 @@ func (p *Plan) Streams(last []*Stream) (all []*Stream) {
 				}
 			}
 
-			next.Pool = planPoolFor(table.PoolName{
+			next.Pool = planPoolForProtocol(table.PoolName{
 				Service:         stream.Service,
 				Port:            stream.ServicePort,
 				PortName:        stream.PortName,
 				NoExternalNames: class.Flags.NoExternalNames,
 			}, stream.Protocol, s)
 			if next.service == nil {
-				next.Pool.fail(model.BackendMissing, "there is no Service %s; create it, or name another one", stream.Service)
+				next.Pool.setProblem(model.BackendMissing, "there is no Service %s; create it, or name another one", stream.Service)
 			}
 			all = append(all, &next)
 		}

@@ -50,7 +50,7 @@ func (p *Plan) WriteText(w io.Writer) error {
 
 func (p *Plan) writeHosts(b *strings.Builder, indent string) {
 	for _, h := range p.Hosts() {
-		fmt.Fprintf(b, "%shost %s%s\n", indent, cmp.Or(h.Name, "(any)"), tlsText(h))
+		fmt.Fprintf(b, "%shost %s%s\n", indent, cmp.Or(h.Name, "(any)"), describeTLS(h))
 		if s := h.ServerBlock; s != nil && len(h.AllRules()) == 0 {
 			fmt.Fprintf(b, "%s  serverSnippet={%s} (%s)\n", indent, redact.Text(s.Policy.Snippet.String()), s.Source)
 		}
@@ -61,7 +61,7 @@ func (p *Plan) writeHosts(b *strings.Builder, indent string) {
 	}
 }
 
-func tlsText(h *table.Host) string {
+func describeTLS(h *table.Host) string {
 	switch {
 	case h.Passthrough != nil:
 		return " tls=passthrough"
@@ -104,14 +104,14 @@ func RuleAttributes(host *table.Host, r *table.Rule) []string {
 	}
 
 	all = append(append(all, policy.Attributes()...), snippetAttributes(r)...)
-	for _, b := range otherShares(r) {
+	for _, b := range secondaryBackends(r) {
 		all = append(all, fmt.Sprintf("%d of %d to %s (%s)", b.Weight, r.TotalWeight(), b, b.Source))
 	}
 	return redact.Texts(all)
 }
 
-// otherShares returns the backends that get some requests of a rule, beside the one that Rule.String names.
-func otherShares(r *table.Rule) (all []table.Backend) {
+// secondaryBackends returns the backends that get some requests of a rule, beside the one that Rule.String names.
+func secondaryBackends(r *table.Rule) (all []table.Backend) {
 	total := r.TotalWeight()
 	for i, b := range r.Backends {
 		if i > 0 && b.Weight > 0 && b.Weight < total {
@@ -137,14 +137,14 @@ func (p *Pool) writeBackends(b *strings.Builder) {
 		fmt.Fprintf(b, "  backend %s (ExternalName)\n", p.External)
 	}
 	for _, be := range p.Backends {
-		fmt.Fprintf(b, "  backend %s%s\n", be.Addr, suffix(be))
+		fmt.Fprintf(b, "  backend %s%s\n", be.Addr, describePod(be))
 	}
 	for _, l := range p.Excluded {
-		fmt.Fprintf(b, "  left out %s%s: %s\n", l.Backend.Addr, suffix(l.Backend), l.Reason)
+		fmt.Fprintf(b, "  left out %s%s: %s\n", l.Backend.Addr, describePod(l.Backend), l.Reason)
 	}
 }
 
-func suffix(b *model.Backend) string {
+func describePod(b *model.Backend) string {
 	var s string
 	if b.Pod != "" {
 		s += " " + b.Pod

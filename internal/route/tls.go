@@ -14,9 +14,9 @@ func (p *Plan) TLSOptions(number uint16, sni string) (settings model.TLSOptions,
 	}
 
 	host := port.Host(sni)
-	t := securityOf(host)
+	t := hostSecurity(host)
 	if p.next != nil {
-		t = withdrawSecurity(t, securityOf(p.next.Port(number).Host(sni)))
+		t = withdrawSecurity(t, hostSecurity(p.next.Port(number).Host(sni)))
 	}
 	if t == nil {
 		t = &model.HostTLS{}
@@ -38,7 +38,7 @@ func (p *Plan) TLSOptions(number uint16, sni string) (settings model.TLSOptions,
 	return settings, t.ClientAuth
 }
 
-func securityOf(h *table.Host) *model.HostTLS {
+func hostSecurity(h *table.Host) *model.HostTLS {
 	if h == nil {
 		return nil
 	}
