@@ -42,7 +42,7 @@ func ListBlockingChains(ns netns.NS) (names []string, err error) {
 				if err != nil {
 					return nil, err
 				}
-				if (c.PolicyDrop || slices.ContainsFunc(rules, stopsAll)) && !slices.ContainsFunc(rules, readsStatus) {
+				if (c.PolicyDrop || slices.ContainsFunc(rules, dropsEverything)) && !slices.ContainsFunc(rules, matchesConntrackStatus) {
 					names = append(names, fmt.Sprint(f, " ", t.Name, " ", c.Name))
 				}
 			}
@@ -51,7 +51,7 @@ func ListBlockingChains(ns netns.NS) (names []string, err error) {
 	return names, nil
 }
 
-func stopsAll(r nfnl.Rule) bool {
+func dropsEverything(r nfnl.Rule) bool {
 	for _, e := range r.Exprs {
 		switch e.Name {
 		case "counter", "log":
@@ -65,7 +65,7 @@ func stopsAll(r nfnl.Rule) bool {
 	return false
 }
 
-func readsStatus(r nfnl.Rule) bool {
+func matchesConntrackStatus(r nfnl.Rule) bool {
 	return slices.ContainsFunc(r.Exprs, func(e nfnl.Expr) bool {
 		return e.Name == "ct" && nfnl.CtKey(nfnl.DecodeU32(nfnl.Attr(e.Data, unix.NFTA_CT_KEY))) == nfnl.CtStatus
 	})

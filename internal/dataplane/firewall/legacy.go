@@ -8,18 +8,18 @@ import (
 	"minato/internal/sys/xtables"
 )
 
-// openLegacy adds what the filter table of iptables-legacy lacks.
-func openLegacy(t *xtables.Table, all []opening) (changed bool) {
+// ensureLegacyChains adds what the filter table of iptables-legacy lacks.
+func ensureLegacyChains(t *xtables.Table, all []acceptChain) (changed bool) {
 	for _, o := range all {
-		from := t.Chain(o.from)
+		from := t.Chain(o.parent)
 		if from == nil || (!t.HasDropPolicy(from) && len(from.Rules) == 0) {
 			continue
 		}
 
-		if c := t.AddChain(o.chain); !slices.EqualFunc(c.Rules, o.accepts, t.RuleHasMatch) {
+		if c := t.AddChain(o.name); !slices.EqualFunc(c.Rules, o.matches, t.RuleHasMatch) {
 			c.Rules = nil
 			changed = true
-			for _, m := range o.accepts {
+			for _, m := range o.matches {
 				c.Rules = append(c.Rules, t.AcceptRule(o.protocol, m))
 			}
 		}
@@ -29,20 +29,20 @@ func openLegacy(t *xtables.Table, all []opening) (changed bool) {
 			jumps = append(jumps, r.JumpTarget)
 		}
 
-		if !slices.Contains(jumps, o.chain) {
-			from.Rules = slices.Insert(from.Rules, position(jumps), t.JumpRule(o.chain))
+		if !slices.Contains(jumps, o.name) {
+			from.Rules = slices.Insert(from.Rules, jumpPosition(jumps), t.JumpRule(o.name))
 			changed = true
 		}
 	}
 	return changed
 }
 
-func removeLegacy(t *xtables.Table) (changed bool) {
-	for _, o := range openings(nil) {
-		changed = changed || t.Chain(o.chain) != nil
-		t.Chains = slices.DeleteFunc(t.Chains, func(c *xtables.Chain) bool { return c.Name == o.chain })
+func removeLegacyChains(t *xtables.Table) (changed bool) {
+	for _, o := range acceptChains(nil) {
+		changed = changed || t.Chain(o.name) != nil
+		t.Chains = slices.DeleteFunc(t.Chains, func(c *xtables.Chain) bool { return c.Name == o.name })
 		for _, c := range t.Chains {
-			c.Rules = slices.DeleteFunc(c.Rules, func(r xtables.Rule) bool { return r.JumpTarget == o.chain })
+			c.Rules = slices.DeleteFunc(c.Rules, func(r xtables.Rule) bool { return r.JumpTarget == o.name })
 		}
 	}
 	return changed

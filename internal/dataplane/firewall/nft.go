@@ -13,24 +13,24 @@ import (
 	"minato/internal/sys/xtables"
 )
 
-// nft is the filter table of iptables-nft.
-type nft struct {
+// nftFilter is the filter table of iptables-nft.
+type nftFilter struct {
 	*nfnl.Conn
 	commit func(*nfnl.Batch) error
 }
 
-// open adds what the table of a family lacks.
-func (n nft) open(f nfnl.Family, all []opening) error {
+// ensureChains adds what the table of a family lacks.
+func (n nftFilter) ensureChains(f nfnl.Family, all []acceptChain) error {
 	b := nfnl.NewBatch()
 	for _, o := range all {
-		if err := n.openChain(b, f, o); err != nil {
+		if err := n.ensureChain(b, f, o); err != nil {
 			return err
 		}
 	}
-	return n.apply(f, b)
+	return n.commitBatch(f, b)
 }
 
-func (n nft) apply(f nfnl.Family, b *nfnl.Batch) error {
+func (n nftFilter) commitBatch(f nfnl.Family, b *nfnl.Batch) error {
 	if b.Len() == 0 {
 		return nil
 	}
@@ -40,18 +40,18 @@ func (n nft) apply(f nfnl.Family, b *nfnl.Batch) error {
 	return nil
 }
 
-func (n nft) openChain(b *nfnl.Batch, f nfnl.Family, o opening) error {
-	from, exists, err := n.Chain(f, filterTable, o.from)
+func (n nftFilter) ensureChain(b *nfnl.Batch, f nfnl.Family, o acceptChain) error {
+	from, exists, err := n.Chain(f, filterTable, o.parent)
 	if err != nil || !exists {
 		return err
 	}
 
-	before, err := n.Rules(f, filterTable, o.from)
+	before, err := n.Rules(f, filterTable, o.parent)
 	if err != nil || (!from.PolicyDrop && len(before) == 0) {
 		return err
 	}
 
-	have, err := n.Rules(f, filterTable, o.chain)
+	have, err := n.Rules(f, filterTable, o.name)
 	if err != nil {
 		return err
 	}
@@ -61,15 +61,15 @@ func (n nft) openChain(b *nfnl.Batch, f nfnl.Family, o opening) error {
 		jumps = append(jumps, r.JumpTarget())
 	}
 
-	jumped := slices.Contains(jumps, o.chain)
-	if jumped && slices.EqualFunc(have, o.accepts, matches) {
+	jumped := slices.Contains(jumps, o.name)
+	if jumped && slices.EqualFunc(have, o.matches, ruleHasMatch) {
 		return nil
 	}
 
-	b.AddChain(nfnl.Chain{Family: f, Table: filterTable, Name: o.chain})
-	b.FlushChain(f, filterTable, o.chain)
-	for _, m := range o.accepts {
-		r := nfnl.Rule{Family: f, Table: filterTable, Chain: o.chain, Protocol: o.protocol}
+	b.AddChain(nfnl.Chain{Family: f, Table: filterTable, Name: o.name})
+	b.FlushChain(f, filterTable, o.name)
+	for _, m := range o.matches {
+		r := nfnl.Rule{Family: f, Table: filterTable, Chain: o.name, Protocol: o.protocol}
 		if o.protocol != 0 {
 			r.Exprs = []nfnl.Expr{nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)),
 				nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{o.protocol})}
@@ -81,11 +81,11 @@ func (n nft) openChain(b *nfnl.Batch, f nfnl.Family, o opening) error {
 	jump := nfnl.Rule{
 		Family: f,
 		Table:  filterTable,
-		Chain:  o.from,
-		Exprs:  []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Jump, Chain: o.chain})},
+		Chain:  o.parent,
+		Exprs:  []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Jump, Chain: o.name})},
 	}
 
-	switch at := position(jumps); {
+	switch at := jumpPosition(jumps); {
 	case jumped:
 	case at == 0:
 		b.InsertRule(jump)
@@ -95,34 +95,34 @@ func (n nft) openChain(b *nfnl.Batch, f nfnl.Family, o opening) error {
 	return nil
 }
 
-// matches reports whether a rule has a match. After iptables-restore has written the rule again, it may have native
+// ruleHasMatch reports whether a rule has a match. After iptables-restore has written the rule again, it may have native
 // expressions instead; then it is replaced once more.
-func matches(r nfnl.Rule, m xtables.Match) bool {
+func ruleHasMatch(r nfnl.Rule, m xtables.Match) bool {
 	return slices.ContainsFunc(r.Exprs, func(e nfnl.Expr) bool {
 		return e.Name == "match" && nfnl.DecodeString(nfnl.Attr(e.Data, unix.NFTA_MATCH_NAME)) == m.Name &&
 			bytes.Equal(nfnl.Attr(e.Data, unix.NFTA_MATCH_INFO), m.Info)
 	})
 }
 
-func (n nft) remove(f nfnl.Family) error {
+func (n nftFilter) removeChains(f nfnl.Family) error {
 	rules, err := n.Rules(f, filterTable, "")
 	if err != nil {
 		return err
 	}
 
 	b := nfnl.NewBatch()
-	for _, o := range openings(nil) {
+	for _, o := range acceptChains(nil) {
 		for _, r := range rules {
-			if r.JumpTarget() == o.chain {
+			if r.JumpTarget() == o.name {
 				b.DeleteRule(r)
 			}
 		}
-		if _, exists, err := n.Chain(f, filterTable, o.chain); err != nil {
+		if _, exists, err := n.Chain(f, filterTable, o.name); err != nil {
 			return err
 		} else if exists {
-			b.FlushChain(f, filterTable, o.chain)
-			b.DeleteChain(f, filterTable, o.chain)
+			b.FlushChain(f, filterTable, o.name)
+			b.DeleteChain(f, filterTable, o.name)
 		}
 	}
-	return n.apply(f, b)
+	return n.commitBatch(f, b)
 }

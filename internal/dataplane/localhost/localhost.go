@@ -46,29 +46,29 @@ type Config struct {
 // Server has the listeners of one node. Create it with New and start it with Run. Withdraw and Publish may be called
 // before and during Run.
 type Server struct {
-	cfg       Config
-	own       atomic.Pointer[[]netip.Addr]   // see targets
-	seen      atomic.Pointer[model.Snapshot] // published last
-	forwarder *portforward.Forwarder
-	// over is closed when all ports are closed.
-	over chan struct{}
+	cfg          Config
+	targetAddrs  atomic.Pointer[[]netip.Addr]   // see targets
+	lastSnapshot atomic.Pointer[model.Snapshot] // published last
+	forwarder    *portforward.Forwarder
+	// portsClosed is closed when all ports are closed.
+	portsClosed chan struct{}
 
-	mu     sync.Mutex // guards all fields below
-	closed bool
-	again  map[model.ServiceName]bool // Services to check again even if unchanged: held ones, and those with errors
-	ports  map[address]port
-	of     map[model.ServiceName][]address
+	mu             sync.Mutex // guards all fields below
+	closed         bool
+	retryServices  map[model.ServiceName]bool // Services to check again even if unchanged: held ones, and those with errors
+	listeners      map[listenAddr]listener
+	addrsByService map[model.ServiceName][]listenAddr
 }
 
-// address is an address and port at which the node listens.
-type address struct {
+// listenAddr is an address and port at which the node listens.
+type listenAddr struct {
 	netip.AddrPort
 	protocol model.Protocol
 }
 
-func (a address) String() string { return a.AddrPort.String() + "/" + a.protocol.String() }
+func (a listenAddr) String() string { return a.AddrPort.String() + "/" + a.protocol.String() }
 
-type port struct {
+type listener struct {
 	io.Closer
 	service model.ServiceName
 }
@@ -76,11 +76,11 @@ type port struct {
 // New returns a server without open ports.
 func New(cfg Config) *Server {
 	s := &Server{
-		cfg:   cfg,
-		again: map[model.ServiceName]bool{},
-		ports: map[address]port{},
-		of:    map[model.ServiceName][]address{},
-		over:  make(chan struct{}),
+		cfg:            cfg,
+		retryServices:  map[model.ServiceName]bool{},
+		listeners:      map[listenAddr]listener{},
+		addrsByService: map[model.ServiceName][]listenAddr{},
+		portsClosed:    make(chan struct{}),
 	}
 
 	s.forwarder = portforward.New(portforward.Config{
@@ -102,51 +102,51 @@ func (s *Server) Run(ctx context.Context) error {
 	<-ctx.Done()
 	s.mu.Lock()
 	s.closed = true
-	for _, p := range s.ports {
+	for _, p := range s.listeners {
 		p.Close()
 	}
 	s.mu.Unlock()
-	close(s.over)
+	close(s.portsClosed)
 	s.forwarder.Shutdown(s.cfg.Sockets.HasSuccessor())
 	return nil
 }
 
 // Closed returns a channel that is closed when Run has closed all ports. Before that, datagrams may still come to this
 // process instead of the next one, and their answers would be lost.
-func (s *Server) Closed() <-chan struct{} { return s.over }
+func (s *Server) Closed() <-chan struct{} { return s.portsClosed }
 
-// wanted returns the addresses at which the node should listen for a Service. svc is nil if the Service was deleted.
-func wanted(svc *model.Service, n *model.Node) (at []address) {
+// wantedAddrs returns the addresses at which the node should listen for a Service. svc is nil if the Service was deleted.
+func wantedAddrs(svc *model.Service, n *model.Node) (at []listenAddr) {
 	if svc == nil || n == nil {
 		return nil
 	}
 	for _, f := range svc.Frontends {
-		if local, ok := loopbackOf(f); ok && n.ServesNodePortsAt(local.Addr()) {
+		if local, ok := loopbackAddr(f); ok && n.ServesNodePortsAt(local.Addr()) {
 			at = append(at, local)
 		}
 	}
 	return at
 }
 
-// loopbackOf returns the address at which a frontend is served here, if it is of a kind that can be.
-func loopbackOf(f model.Frontend) (at address, ok bool) {
+// loopbackAddr returns the address at which a frontend is served here, if it is of a kind that can be.
+func loopbackAddr(f model.Frontend) (at listenAddr, ok bool) {
 	local := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	if f.Addr.Addr().Is6() {
 		local = netip.IPv6Loopback()
 	}
-	return address{netip.AddrPortFrom(local, f.Addr.Port()), f.Protocol},
+	return listenAddr{netip.AddrPortFrom(local, f.Addr.Port()), f.Protocol},
 		f.Kind == model.NodePort && f.Protocol != model.SCTP
 }
 
-// changed returns the Services to check: those that changed, those in again, and all of them if the node's addresses
+// servicesToCheck returns the Services to check: those that changed, those in again, and all of them if the node's addresses
 // changed.
-func (s *Server) changed(next *model.Snapshot) map[model.ServiceName]bool {
-	names := maps.Clone(s.again)
-	seen := s.seen.Load()
+func (s *Server) servicesToCheck(next *model.Snapshot) map[model.ServiceName]bool {
+	names := maps.Clone(s.retryServices)
+	seen := s.lastSnapshot.Load()
 	for _, c := range model.Diff(seen, next).Services {
 		names[c.Name] = true
 	}
-	if seen == nil || !sameNode(seen.Node, next.Node) {
+	if seen == nil || !sameNodePortAddrs(seen.Node, next.Node) {
 		for svc := range next.Services() {
 			names[svc.Name] = true
 		}
@@ -154,7 +154,7 @@ func (s *Server) changed(next *model.Snapshot) map[model.ServiceName]bool {
 	return names
 }
 
-func sameNode(a, b *model.Node) bool {
+func sameNodePortAddrs(a, b *model.Node) bool {
 	return a == b || (a != nil && b != nil && slices.Equal(a.Addrs, b.Addrs) &&
 		slices.Equal(a.NodePortRanges(), b.NodePortRanges()))
 }
@@ -166,24 +166,24 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	if err := ctx.Err(); err != nil || s.closed {
 		return err
 	}
-	for name := range s.changed(next) {
-		s.closeBut(name, wanted(next.Service(name), next.Node))
+	for name := range s.servicesToCheck(next) {
+		s.closeListenersExcept(name, wantedAddrs(next.Service(name), next.Node))
 	}
 	return nil
 }
 
-func (s *Server) closeBut(name model.ServiceName, keep []address) {
-	left := slices.DeleteFunc(s.of[name], func(at address) bool {
+func (s *Server) closeListenersExcept(name model.ServiceName, keep []listenAddr) {
+	left := slices.DeleteFunc(s.addrsByService[name], func(at listenAddr) bool {
 		if slices.Contains(keep, at) {
 			return false
 		}
-		s.ports[at].Close()
-		delete(s.ports, at)
+		s.listeners[at].Close()
+		delete(s.listeners, at)
 		return true
 	})
-	s.of[name] = left
+	s.addrsByService[name] = left
 	if len(left) == 0 {
-		delete(s.of, name)
+		delete(s.addrsByService, name)
 	}
 }
 
@@ -196,23 +196,23 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	if err := ctx.Err(); err != nil || s.closed {
 		return err
 	}
-	if seen := s.seen.Load(); seen == nil || seen.Node != next.Node {
-		own := s.targets(next.Node)
-		s.own.Store(&own)
+	if seen := s.lastSnapshot.Load(); seen == nil || seen.Node != next.Node {
+		own := s.findTargetAddrs(next.Node)
+		s.targetAddrs.Store(&own)
 	}
 
-	names := s.changed(next)
-	s.seen.Store(next)
-	s.again = map[model.ServiceName]bool{}
+	names := s.servicesToCheck(next)
+	s.lastSnapshot.Store(next)
+	s.retryServices = map[model.ServiceName]bool{}
 	var errs []error
 	for _, name := range slices.SortedFunc(maps.Keys(names), model.ServiceName.Compare) {
 		if held(name) {
-			s.again[name] = true
+			s.retryServices[name] = true
 			continue
 		}
-		for _, at := range wanted(next.Service(name), next.Node) {
-			if err := s.open(ctx, name, at); err != nil {
-				s.again[name] = true
+		for _, at := range wantedAddrs(next.Service(name), next.Node) {
+			if err := s.ensureListener(ctx, name, at); err != nil {
+				s.retryServices[name] = true
 				errs = append(errs,
 					fmt.Errorf("the NodePort of Service %s is not answered at %s, but at the node's other addresses (%w): %w", name,
 						at, apply.ErrWithdrawn, err))
@@ -222,32 +222,32 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	return errors.Join(errs...)
 }
 
-// open listens at an address, unless it already does. It returns an error if another Service uses the address.
-func (s *Server) open(ctx context.Context, name model.ServiceName, at address) error {
-	if p, ok := s.ports[at]; ok {
+// ensureListener listens at an address, unless it already does. It returns an error if another Service uses the address.
+func (s *Server) ensureListener(ctx context.Context, name model.ServiceName, at listenAddr) error {
+	if p, ok := s.listeners[at]; ok {
 		if p.service != name {
 			return fmt.Errorf("the Service %s has it", p.service)
 		}
 		return nil
 	}
 
-	open := s.openTCP
+	open := s.listenTCP
 	if at.protocol == model.UDP {
-		open = s.openUDP
+		open = s.listenUDP
 	}
 
-	c, err := open(ctx, &route{s: s, service: name, at: at})
+	c, err := open(ctx, &portDialer{server: s, service: name, addr: at})
 	if err != nil {
 		return err
 	}
 
-	s.ports[at] = port{c, name}
-	s.of[name] = append(s.of[name], at)
+	s.listeners[at] = listener{c, name}
+	s.addrsByService[name] = append(s.addrsByService[name], at)
 	return nil
 }
 
-func (s *Server) openTCP(ctx context.Context, to *route) (io.Closer, error) {
-	at := to.at.AddrPort
+func (s *Server) listenTCP(ctx context.Context, to *portDialer) (io.Closer, error) {
+	at := to.addr.AddrPort
 	l, err := s.cfg.Sockets.Listener("localhost/"+s.cfg.Netns.String()+"/"+at.String(), func() (net.Listener, error) {
 		return s.cfg.Netns.Listen(ctx, "tcp", at.String())
 	})
@@ -257,8 +257,8 @@ func (s *Server) openTCP(ctx context.Context, to *route) (io.Closer, error) {
 	return l, err
 }
 
-func (s *Server) openUDP(ctx context.Context, to *route) (io.Closer, error) {
-	at := to.at.AddrPort
+func (s *Server) listenUDP(ctx context.Context, to *portDialer) (io.Closer, error) {
+	at := to.addr.AddrPort
 	name := "localhost/" + s.cfg.Netns.String() + "/" + at.String() + "/udp"
 	c, err := s.cfg.Sockets.PacketConn(name, func() (net.PacketConn, error) {
 		return s.cfg.Netns.ListenPacket(ctx, "udp", at.String())

@@ -19,8 +19,8 @@ func fromBackend(c model.Connection) direction { return direction{c.Backend, c.T
 
 func (d direction) family() nfnl.Family { return nfnl.FamilyOf(d.from.Addr()) }
 
-// key encodes a direction for a set: source . destination . source port . destination port.
-func (d direction) key() []byte {
+// encodeKey encodes a direction for a set: source . destination . source port . destination port.
+func (d direction) encodeKey() []byte {
 	return slices.Concat(d.from.Addr().AsSlice(), d.to.Addr().AsSlice(), bigEndian(d.from.Port(), 0, d.to.Port(), 0))
 }
 

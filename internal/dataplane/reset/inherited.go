@@ -35,7 +35,7 @@ type InheritedConns struct {
 	ns        netns.NS
 	dataplane Dataplane
 
-	writing sync.Mutex // held during transactions, for which Has must not wait
+	writeMu sync.Mutex // held during transactions, for which Has must not wait
 	mu      sync.Mutex
 	flows   map[direction]uint32
 }
@@ -70,7 +70,7 @@ func (in *InheritedConns) Has(c model.Connection) bool {
 
 // Add records connections.
 func (in *InheritedConns) Add(connections []model.Connection) error {
-	return in.update(func(flows map[direction]uint32) error {
+	return in.updateFlows(func(flows map[direction]uint32) error {
 		for _, c := range connections {
 			flows[fromBackend(c)] = c.ID
 		}
@@ -88,7 +88,7 @@ func (in *InheritedConns) Run(ctx context.Context) error {
 
 // Prune forgets the connections that have ended.
 func (in *InheritedConns) Prune() error {
-	return in.update(func(flows map[direction]uint32) error {
+	return in.updateFlows(func(flows map[direction]uint32) error {
 		if len(flows) == 0 {
 			return nil
 		}
@@ -112,16 +112,16 @@ func (in *InheritedConns) Prune() error {
 	})
 }
 
-// update lets edit change a copy of the flows, and then replaces the tables in one transaction.
-func (in *InheritedConns) update(edit func(map[direction]uint32) error) error {
-	in.writing.Lock()
-	defer in.writing.Unlock()
+// updateFlows lets edit change a copy of the flows, and then replaces the tables in one transaction.
+func (in *InheritedConns) updateFlows(edit func(map[direction]uint32) error) error {
+	in.writeMu.Lock()
+	defer in.writeMu.Unlock()
 
 	flows := maps.Clone(in.flows)
 	if err := edit(flows); err != nil || maps.Equal(flows, in.flows) {
 		return err
 	}
-	if err := in.dataplane.Commit(replaceInherited(in.flows, flows)); err != nil {
+	if err := in.dataplane.Commit(newReplaceBatch(in.flows, flows)); err != nil {
 		return fmt.Errorf("write the table %s: %w", InheritedTableName, err)
 	}
 
@@ -132,14 +132,14 @@ func (in *InheritedConns) update(edit func(map[direction]uint32) error) error {
 	return nil
 }
 
-func replaceInherited(before, after map[direction]uint32) *nfnl.Batch {
+func newReplaceBatch(before, after map[direction]uint32) *nfnl.Batch {
 	elements := map[nfnl.Family][]nfnl.Element{}
 	for d := range before {
 		elements[d.family()] = nil
 	}
 
 	for d, id := range after {
-		e := nfnl.Element{Key: d.key(), Data: binary.BigEndian.AppendUint32(nil, id)}
+		e := nfnl.Element{Key: d.encodeKey(), Data: binary.BigEndian.AppendUint32(nil, id)}
 		elements[d.family()] = append(elements[d.family()], e)
 	}
 
@@ -164,6 +164,6 @@ func replaceInherited(before, after map[direction]uint32) *nfnl.Batch {
 }
 
 // RemoveInherited deletes the tables of Inherited, if there are any.
-func RemoveInherited(ns netns.NS, through Dataplane) error {
-	return nfnl.RemoveTables(ns, InheritedTableName, through.Commit)
+func RemoveInherited(ns netns.NS, dataplane Dataplane) error {
+	return nfnl.RemoveTables(ns, InheritedTableName, dataplane.Commit)
 }

@@ -15,25 +15,25 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// probeNumbers are the sequence and the acknowledgment number of every probe. The rules recognize a probe by them,
+// probeSeqAck are the sequence and the acknowledgment number of every probe. The rules recognize a probe by them,
 // because CNI plugins use the bits of the packet mark.
-const probeNumbers = "minato-r"
+const probeSeqAck = "minato-r"
 
 // errFirewall is the failure of a probe that netfilter has dropped. Such a firewall also drops the reset.
 var errFirewall = errors.New("the node's firewall drops the probes; accept untracked TCP packets in its OUTPUT chain")
 
-// probe sends one probe to both ends of each connection, and records the clients whose probe has left.
+// sendProbes sends one probe to both ends of each connection, and records the clients whose probe has left.
 //
 // Linux's conntrack, on a router or on the backend's node, takes most ACKs with wrong numbers for invalid. But it lets
 // a repeated SYN or SYN-ACK pass. Other firewalls may do the opposite, so clients get both kinds in turn.
-func (b *batch) probe(ns netns.NS) error {
+func (b *resetBatch) sendProbes(ns netns.NS) error {
 	toClient := []uint8{nfnl.SYN | nfnl.ACK, nfnl.ACK}[b.round%2]
 	return ns.Do(func() error {
 		sockets := rawSockets{}
-		defer sockets.close()
+		defer sockets.closeAll()
 
 		for _, c := range b.connections {
-			err := sockets.send(c.Frontend, c.Client, toClient)
+			err := sockets.sendProbe(c.Frontend, c.Client, toClient)
 			if err != nil && !errors.Is(err, errFirewall) {
 				return err
 			}
@@ -41,7 +41,7 @@ func (b *batch) probe(ns netns.NS) error {
 				b.probed[c] = true
 			}
 
-			err = sockets.send(c.TranslatedClient, c.Backend, nfnl.SYN)
+			err = sockets.sendProbe(c.TranslatedClient, c.Backend, nfnl.SYN)
 			if err != nil && !errors.Is(err, errFirewall) { // the client does not depend on the backend's reset
 				return err
 			}
@@ -57,14 +57,14 @@ func (b *batch) probe(ns netns.NS) error {
 // CheckProbePermissions returns an error if this process may not send probes.
 func CheckProbePermissions(ns netns.NS) error {
 	sockets := rawSockets{}
-	defer sockets.close()
-	return ns.Do(func() error { return sockets.open(unix.AF_INET) })
+	defer sockets.closeAll()
+	return ns.Do(func() error { return sockets.ensureOpen(unix.AF_INET) })
 }
 
 // rawSockets has a socket for each address family that was needed.
 type rawSockets map[int]int
 
-func (s rawSockets) open(family int) error {
+func (s rawSockets) ensureOpen(family int) error {
 	if _, open := s[family]; open {
 		return nil
 	}
@@ -76,37 +76,37 @@ func (s rawSockets) open(family int) error {
 	return nil
 }
 
-func (s rawSockets) close() {
+func (s rawSockets) closeAll() {
 	for _, fd := range s {
 		unix.Close(fd)
 	}
 	clear(s)
 }
 
-// send fails without a socket, or with errFirewall. It is normal that a dead peer cannot be reached.
-func (s rawSockets) send(from, to netip.AddrPort, flags uint8) error {
+// sendProbe fails without a socket, or with errFirewall. It is normal that a dead peer cannot be reached.
+func (s rawSockets) sendProbe(from, to netip.AddrPort, flags uint8) error {
 	family, addr := netns.Sockaddr(netip.AddrPortFrom(to.Addr(), 0))
 	for range 2 {
-		if err := s.open(family); err != nil {
+		if err := s.ensureOpen(family); err != nil {
 			return err
 		}
-		err := unix.Sendto(s[family], packet(from, to, flags), 0, addr)
+		err := unix.Sendto(s[family], buildProbePacket(from, to, flags), 0, addr)
 		if errors.Is(err, unix.EPERM) {
 			return errFirewall
 		}
 		if !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.ENOBUFS) {
 			break
 		}
-		s.close() // packets that wait for the ARP reply of a dead node have filled its buffer
+		s.closeAll() // packets that wait for the ARP reply of a dead node have filled its buffer
 	}
 	return nil
 }
 
-// packet returns a probe with its IP header. The kernel adds the checksum of IPv4.
-func packet(from, to netip.AddrPort, flags uint8) []byte {
+// buildProbePacket returns a probe with its IP header. The kernel adds the checksum of IPv4.
+func buildProbePacket(from, to netip.AddrPort, flags uint8) []byte {
 	const length, window, hops = 20, 1024, 64
 	addrs := slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice())
-	tcp := slices.Concat(bigEndian(from.Port(), to.Port()), []byte(probeNumbers), []byte{length / 4 << 4, flags},
+	tcp := slices.Concat(bigEndian(from.Port(), to.Port()), []byte(probeSeqAck), []byte{length / 4 << 4, flags},
 		bigEndian(window))
 	sum := uint32(unix.IPPROTO_TCP + length)
 	for word := range slices.Chunk(slices.Concat(addrs, tcp), 2) {

@@ -52,31 +52,31 @@ type Config struct {
 
 // Resetter is the drainer.ConnTable of a node's conntrack. Its methods may be called from any goroutine.
 type Resetter struct {
-	cfg   Config
-	begun wake.Signal
+	cfg        Config
+	batchAdded wake.Signal
 
 	mu      sync.Mutex
-	batches []*batch // the oldest first; the table exists while there are any
+	batches []*resetBatch // the oldest first; the table exists while there are any
 }
 
-// batch is the connections of one transaction. End hands it over to Run.
-type batch struct {
+// resetBatch is the connections of one transaction. End hands it over to Run.
+type resetBatch struct {
 	connections []model.Connection
-	waiting     []model.Connection        // those whose clients have not answered yet
+	unconfirmed []model.Connection        // those whose clients have not answered yet
 	probed      map[model.Connection]bool // a probe for the client has passed the node's firewall
-	problem     error                     // of the last probes
+	probeErr    error                     // of the last probes
 	round       int
 	done        func([]model.Connection, error)
 }
 
 const (
-	interval = 600 * time.Millisecond // Linux corrects a peer at most twice a second
-	probes   = 5                      // rounds with probes
-	rounds   = 16                     // in which the rules stay, for late answers and retransmissions
+	roundInterval = 600 * time.Millisecond // Linux corrects a peer at most twice a second
+	probeRounds   = 5                      // rounds with probes
+	totalRounds   = 16                     // in which the rules stay, for late answers and retransmissions
 )
 
 // New returns a Resetter. Without Run, it sends each probe only once, and misses late answers.
-func New(cfg Config) *Resetter { return &Resetter{cfg: cfg, begun: wake.New()} }
+func New(cfg Config) *Resetter { return &Resetter{cfg: cfg, batchAdded: wake.New()} }
 
 // List calls yield for each open connection through one of the Services.
 func (r *Resetter) List(services map[model.ServiceName]*model.Service, node *model.Node,
@@ -99,17 +99,17 @@ func (r *Resetter) CloseConnections(all []model.Connection, done func([]model.Co
 
 	const most = 1000 // in one transaction, for which changes of Services and other calls have to wait
 	for some := range slices.Chunk(all, most) {
-		err = errors.Join(err, r.endBatch(conn, some, done))
+		err = errors.Join(err, r.closeBatch(conn, some, done))
 	}
 	return err
 }
 
-func (r *Resetter) endBatch(conn *nfnl.Conn, all []model.Connection, done func([]model.Connection, error)) (err error) {
+func (r *Resetter) closeBatch(conn *nfnl.Conn, all []model.Connection, done func([]model.Connection, error)) (err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	answered := slices.DeleteFunc(slices.Clone(all), func(c model.Connection) bool { return !c.Established })
-	refusal := r.cfg.Dataplane.Commit(rejections(answered))
+	refusal := r.cfg.Dataplane.Commit(newRejectBatch(answered))
 
 	var moved, toReset []model.Connection
 	for _, c := range all {
@@ -134,7 +134,7 @@ func (r *Resetter) endBatch(conn *nfnl.Conn, all []model.Connection, done func([
 	done(moved, nil)
 
 	if refusal != nil {
-		r.report(refusal)
+		r.reportProblem(refusal)
 		done(toReset, refusal)
 		return err
 	}
@@ -143,11 +143,11 @@ func (r *Resetter) endBatch(conn *nfnl.Conn, all []model.Connection, done func([
 		return err
 	}
 
-	b := &batch{connections: toReset, waiting: toReset, probed: map[model.Connection]bool{}, done: done}
+	b := &resetBatch{connections: toReset, unconfirmed: toReset, probed: map[model.Connection]bool{}, done: done}
 	r.runRound(b)
-	r.report(b.problem)
+	r.reportProblem(b.probeErr)
 	r.batches = append(r.batches, b)
-	r.begun.Notify()
+	r.batchAdded.Notify()
 	return err
 }
 
@@ -155,20 +155,20 @@ func (r *Resetter) endBatch(conn *nfnl.Conn, all []model.Connection, done func([
 var errNoAnswer = errors.New("the client did not answer the probes; it is gone, or a firewall drops them")
 
 // runRound probes and confirms. After the last round, the connections that are left have failed.
-func (r *Resetter) runRound(b *batch) {
-	if b.round < probes {
-		b.problem = b.probe(r.cfg.Netns)
+func (r *Resetter) runRound(b *resetBatch) {
+	if b.round < probeRounds {
+		b.probeErr = b.sendProbes(r.cfg.Netns)
 	}
 
-	err := b.confirm(r.cfg.Netns)
+	err := b.confirmResets(r.cfg.Netns)
 
 	b.round++
-	if b.round < rounds {
+	if b.round < totalRounds {
 		return
 	}
 
 	var probed, unprobed []model.Connection
-	for _, c := range b.waiting {
+	for _, c := range b.unconfirmed {
 		if b.probed[c] {
 			probed = append(probed, c)
 		} else {
@@ -177,12 +177,12 @@ func (r *Resetter) runRound(b *batch) {
 	}
 
 	b.done(probed, cmp.Or(err, errNoAnswer))
-	b.done(unprobed, cmp.Or(b.problem, errNoAnswer))
+	b.done(unprobed, cmp.Or(b.probeErr, errNoAnswer))
 }
 
-// confirm reports the connections whose clients have got a reset since the last call.
-func (b *batch) confirm(ns netns.NS) error {
-	if len(b.waiting) == 0 {
+// confirmResets reports the connections whose clients have got a reset since the last call.
+func (b *resetBatch) confirmResets(ns netns.NS) error {
+	if len(b.unconfirmed) == 0 {
 		return nil
 	}
 
@@ -193,12 +193,12 @@ func (b *batch) confirm(ns netns.NS) error {
 	defer conn.Close()
 
 	var ended, waiting []model.Connection
-	for _, c := range b.waiting {
+	for _, c := range b.unconfirmed {
 		d := fromClient(c)
-		_, answered, failure := conn.Element(d.family(), TableName, setAnswered, d.key())
+		_, answered, failure := conn.Element(d.family(), TableName, setAnswered, d.encodeKey())
 		err = cmp.Or(err, failure)
 
-		blocked := errors.Is(b.problem, errFirewall) && !b.probed[c]
+		blocked := errors.Is(b.probeErr, errFirewall) && !b.probed[c]
 		if answered && !blocked {
 			ended = append(ended, c)
 		} else {
@@ -206,12 +206,12 @@ func (b *batch) confirm(ns netns.NS) error {
 		}
 	}
 
-	b.waiting = waiting
+	b.unconfirmed = waiting
 	b.done(ended, nil)
 	return err
 }
 
-func (r *Resetter) report(err error) {
+func (r *Resetter) reportProblem(err error) {
 	problem := ""
 	if err != nil {
 		problem = fmt.Sprintf("%s: %v", UnavailableImpact, err)
@@ -225,14 +225,14 @@ const UnavailableImpact = "idle clients do not notice that their backend is gone
 // Run repeats the probes and removes the rules until ctx ends, and then returns nil.
 func (r *Resetter) Run(ctx context.Context) error {
 	if err := CheckProbePermissions(r.cfg.Netns); err != nil {
-		r.report(err)
+		r.reportProblem(err)
 	}
 
 	for {
 		var again <-chan time.Time
-		begun := r.begun
-		if r.nextRound() {
-			again = time.After(interval)
+		begun := r.batchAdded
+		if r.runNextRound() {
+			again = time.After(roundInterval)
 			begun = nil
 		}
 		select {
@@ -240,13 +240,13 @@ func (r *Resetter) Run(ctx context.Context) error {
 			return nil // the next process removes the table, whose elements expire
 		case <-again:
 		case <-begun:
-			_ = wake.Sleep(ctx, interval) // the loop sees whether ctx has ended
+			_ = wake.Sleep(ctx, roundInterval) // the loop sees whether ctx has ended
 		}
 	}
 }
 
-// nextRound reports whether another round is needed. It sends the probes without the mutex, for which End waits.
-func (r *Resetter) nextRound() bool {
+// runNextRound reports whether another round is needed. It sends the probes without the mutex, for which End waits.
+func (r *Resetter) runNextRound() bool {
 	r.mu.Lock()
 	batches := slices.Clone(r.batches)
 	r.mu.Unlock()
@@ -254,16 +254,16 @@ func (r *Resetter) nextRound() bool {
 	var problem error
 	for _, b := range batches {
 		r.runRound(b)
-		problem = cmp.Or(problem, b.problem)
+		problem = cmp.Or(problem, b.probeErr)
 	}
 
 	if len(batches) > 0 {
-		r.report(problem)
+		r.reportProblem(problem)
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.batches = slices.DeleteFunc(r.batches, func(b *batch) bool { return b.round == rounds })
+	r.batches = slices.DeleteFunc(r.batches, func(b *resetBatch) bool { return b.round == totalRounds })
 	return len(r.batches) > 0 || RemoveTables(r.cfg.Netns, r.cfg.Dataplane) != nil
 }

@@ -16,27 +16,27 @@ import (
 const TableName = "minato-reset"
 
 const (
-	setEnded    = "ended"    // has both directions of each connection
+	setClosed   = "ended"    // has both directions of each connection
 	setAnswered = "answered" // gets those of them in which a packet was rejected
 	maxAnswered = 1 << 22    // more than both directions of all flows that a node tracks by default
 )
 
-// policyPassed is the bit of the packet mark by which kube-router's NetworkPolicies allow a packet. Probes and resets
+// kubeRouterAllowMark is the bit of the packet mark by which kube-router's NetworkPolicies allow a packet. Probes and resets
 // belong to a connection that the policies have allowed, but conntrack no longer says so.
-const policyPassed = 0x10000
+const kubeRouterAllowMark = 0x10000
 
-// rejections returns a transaction after which the ends of the connections get a reset for every packet.
-func rejections(all []model.Connection) *nfnl.Batch {
+// newRejectBatch returns a transaction after which the ends of the connections get a reset for every packet.
+func newRejectBatch(all []model.Connection) *nfnl.Batch {
 	elements := map[nfnl.Family][]nfnl.Element{}
 	for _, c := range all {
 		for _, d := range []direction{fromClient(c), fromBackend(c)} {
-			elements[d.family()] = append(elements[d.family()], nfnl.Element{Key: d.key()})
+			elements[d.family()] = append(elements[d.family()], nfnl.Element{Key: d.encodeKey()})
 		}
 	}
 	b := nfnl.NewBatch()
 	for f, some := range elements {
 		InstallTable(b, f)
-		b.AddElements(f, TableName, setEnded, some...)
+		b.AddElements(f, TableName, setClosed, some...)
 	}
 	return b
 }
@@ -47,8 +47,8 @@ func InstallTable(b *nfnl.Batch, f nfnl.Family) {
 	r := nfnl.R(0)
 	b.AddTable(nfnl.Table{Family: f, Name: TableName, Comment: "resets for connections whose backend is gone"})
 
-	lifetime := uint64((rounds * interval).Milliseconds())
-	ended := directionSet(f, TableName, setEnded)
+	lifetime := uint64((totalRounds * roundInterval).Milliseconds())
+	ended := directionSet(f, TableName, setClosed)
 	ended.Flags = nfnl.Timeout
 	ended.DefaultTimeoutMS = lifetime
 	b.AddSet(ended)
@@ -67,16 +67,16 @@ func InstallTable(b *nfnl.Batch, f nfnl.Family) {
 		}
 	}
 
-	isEnded := []nfnl.Expr{nfnl.Lookup(setEnded, r)}
+	isEnded := []nfnl.Expr{nfnl.Lookup(setClosed, r)}
 
 	// With nf_conntrack_tcp_loose=0, conntrack would take the node's own resets for invalid, and firewalls drop those.
 	isProbe := []nfnl.Expr{
-		nfnl.Payload(nfnl.TransportHeader, 4, 4, r), nfnl.Cmp(nfnl.Equal, r, []byte(probeNumbers[:4])),
-		nfnl.Payload(nfnl.TransportHeader, 8, 4, r), nfnl.Cmp(nfnl.Equal, r, []byte(probeNumbers[4:]))}
+		nfnl.Payload(nfnl.TransportHeader, 4, 4, r), nfnl.Cmp(nfnl.Equal, r, []byte(probeSeqAck[:4])),
+		nfnl.Payload(nfnl.TransportHeader, 8, 4, r), nfnl.Cmp(nfnl.Equal, r, []byte(probeSeqAck[4:]))}
 	isOwnReset := slices.Concat(nfnl.MatchTCPFlags(nfnl.RST, nfnl.NotEqual), loadDirection(h, true), isEnded)
 	letPass := []nfnl.Expr{
 		nfnl.Meta(nfnl.MetaMark, r),
-		nfnl.Bitwise(r, r, nfnl.NativeU32(^uint32(policyPassed)), nfnl.NativeU32(policyPassed)),
+		nfnl.Bitwise(r, r, nfnl.NativeU32(^uint32(kubeRouterAllowMark)), nfnl.NativeU32(kubeRouterAllowMark)),
 		nfnl.SetMeta(nfnl.MetaMark, r),
 		nfnl.Counter(), nfnl.NoTrack()}
 	addChain("probes", nfnl.Output, nfnl.PriorityRaw,
@@ -95,6 +95,6 @@ func InstallTable(b *nfnl.Batch, f nfnl.Family) {
 }
 
 // RemoveTables deletes the tables, if there are any.
-func RemoveTables(ns netns.NS, through Dataplane) error {
-	return nfnl.RemoveTables(ns, TableName, through.Commit)
+func RemoveTables(ns netns.NS, dataplane Dataplane) error {
+	return nfnl.RemoveTables(ns, TableName, dataplane.Commit)
 }
