@@ -10,74 +10,74 @@ import (
 // denial is the answer to a request that is not let in.
 type denial struct {
 	status     int
-	text       string
+	reason     string
 	challenges []string // for the header WWW-Authenticate
 }
 
 // checkAccess answers requests that the rule's access control keeps out.
 func checkAccess(x *exchange) bool {
-	a := x.policy.Access
-	if a == nil {
+	access := x.policy.Access
+	if access == nil {
 		return false
 	}
 	if x.rule.AuthPool != nil {
-		return checkAuthFilter(x, a.External.Filter)
+		return checkAuthFilter(x, access.External.Filter)
 	}
 
-	d := judge(x, a)
-	if d == nil {
+	denied := evaluateAccess(x, access)
+	if denied == nil {
 		return false
 	}
-	if d.status == http.StatusUnauthorized && a.External != nil && len(a.External.SignInURL) > 0 {
-		return x.redirect(http.StatusFound, x.expand(a.External.SignInURL))
+	if denied.status == http.StatusUnauthorized && access.External != nil && len(access.External.SignInURL) > 0 {
+		return x.redirect(http.StatusFound, x.expandTemplate(access.External.SignInURL))
 	}
 
-	x.refuse(d.status, d.text)
-	for _, challenge := range d.challenges {
+	x.reject(denied.status, denied.reason)
+	for _, challenge := range denied.challenges {
 		x.response.Header.Add("WWW-Authenticate", challenge)
 	}
 	return true
 }
 
-// judge runs the checks in the order of nginx, and returns nil if the request is let in.
-func judge(x *exchange, a *model.AccessControl) *denial {
-	d := checkAddress(x, a)
+// evaluateAccess runs the checks in the order of nginx, and returns nil if the request is let in.
+func evaluateAccess(x *exchange, access *model.AccessControl) *denial {
+	denied := checkClientAddress(x, access)
 	switch {
-	case d != nil && !a.SatisfyAny:
-		return d
-	case d == nil && a.SatisfyAny && len(a.Allow) > 0: // an address that is only not denied satisfies nothing
+	case denied != nil && !access.SatisfyAny:
+		return denied
+	case denied == nil && access.SatisfyAny && len(access.Allow) > 0: // an address that is only not denied satisfies nothing
 		return nil
 	}
 
-	if a.Basic != nil {
-		d = checkPassword(x, a.Basic)
-		if (d == nil && a.SatisfyAny) || (d != nil && !a.SatisfyAny) {
-			return d
+	if access.Basic != nil {
+		denied = checkBasicAuth(x, access.Basic)
+		if (denied == nil && access.SatisfyAny) || (denied != nil && !access.SatisfyAny) {
+			return denied
 		}
 	}
 
-	if a.External == nil {
-		return d
+	if access.External == nil {
+		return denied
 	}
 
-	external := checkExternal(x, a.External)
-	if a.Basic == nil || d == nil || external == nil || external.status == http.StatusInternalServerError {
+	external := checkExternalAuth(x, access.External)
+	if access.Basic == nil || denied == nil || external == nil || external.status == http.StatusInternalServerError {
 		return external
 	}
 
 	// The password would still do, so the client is asked for it, whatever the server has said.
-	d.challenges = append(d.challenges, external.challenges...)
-	return d
+	denied.challenges = append(denied.challenges, external.challenges...)
+	return denied
 }
 
-func checkAddress(x *exchange, a *model.AccessControl) *denial {
-	if len(a.Allow)+len(a.Deny) == 0 || (x.addr.IsValid() && a.Admits(x.addr)) {
+func checkClientAddress(x *exchange, access *model.AccessControl) *denial {
+	if len(access.Allow)+len(access.Deny) == 0 || (x.clientAddr.IsValid() && access.Admits(x.clientAddr)) {
 		return nil
 	}
-	return &denial{status: http.StatusForbidden, text: "Requests from this address are not allowed."}
+	return &denial{status: http.StatusForbidden, reason: "Requests from this address are not allowed."}
 }
 
-func checkPassword(x *exchange, basic *model.BasicAuth) *denial {
+func checkBasicAuth(x *exchange, basic *model.BasicAuth) *denial {
 	user, password, ok := x.in.Header.BasicAuth()
 	if ok && basic.Passwords.Match(user, password) {
 		return nil

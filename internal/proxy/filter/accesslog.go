@@ -18,20 +18,20 @@ import (
 // statusClientGone is what nginx logs and counts if the client closes its connection before the response.
 const statusClientGone = 499
 
-// classLog returns the access log of the request's class; nil if it has none, or if --access-log decides.
-func (x *exchange) classLog() *model.AccessLog {
+// classAccessLog returns the access log of the request's class; nil if it has none, or if --access-log decides.
+func (x *exchange) classAccessLog() *model.AccessLog {
 	if x.chain.AccessLogger.Format != "" || x.policy.SkipAccessLog {
 		return nil
 	}
-	return x.class.AccessLog
+	return x.nginxClass.AccessLog
 }
 
 // startTrace records the attempts at backends, if the class logs or counts them.
 func startTrace(x *exchange) bool {
-	if x.class == nil {
+	if x.nginxClass == nil {
 		return false
 	}
-	if log := x.classLog(); log != nil || x.class.Flags.Metrics.Enabled {
+	if log := x.classAccessLog(); log != nil || x.nginxClass.Flags.Metrics.Enabled {
 		x.call.Trace = &upstream.Trace{
 			Context:    x.ctx,
 			Response:   &x.response,
@@ -42,110 +42,110 @@ func startTrace(x *exchange) bool {
 	return false
 }
 
-// report is a request of a class that was taken over, as ingress-nginx would log and count it.
-type report struct {
+// requestReport is a request of a class that was taken over, as ingress-nginx would log and count it.
+type requestReport struct {
 	*exchange
-	outcome   record.Request
-	bytesSent int64 // with the head
-	attempts  []upstream.Attempt
-	host      *table.Host // nil unless an Ingress has the host, and none has a rule for the path
+	outcome        record.Request
+	totalBytesSent int64 // with the head
+	attempts       []upstream.Attempt
+	ingressHost    *table.Host // nil unless an Ingress has the host, and none has a rule for the path
 }
 
 // closeResponse closes the body of the response, which ends the life of its header. So for a class that was taken over,
 // it first measures the head, and copies the header if the log needs it.
-func (x *exchange) closeResponse() (head int64) {
-	if x.class != nil && !x.silent {
-		head = headSize(&x.response)
-		if x.class.AccessLog != nil && x.class.AccessLog.UsesSentHeaders {
+func (x *exchange) closeResponse() (headSize int64) {
+	if x.nginxClass != nil && !x.dropped {
+		headSize = responseHeadSize(&x.response)
+		if x.nginxClass.AccessLog != nil && x.nginxClass.AccessLog.UsesSentHeaders {
 			x.response.Header = x.response.Header.Clone()
 		}
 	}
 	x.response.Body.Close()
-	return head
+	return headSize
 }
 
 // reportToClass logs and counts a request that has ended. head is the result of closeResponse.
 func (x *exchange) reportToClass(outcome record.Request, head int64) {
-	r := report{exchange: x, outcome: outcome, bytesSent: head + outcome.BytesSent}
+	r := requestReport{exchange: x, outcome: outcome, totalBytesSent: head + outcome.BytesSent}
 	if x.call.Trace != nil {
 		r.attempts = x.call.Trace.Attempts
 	}
 
-	if !r.matched() {
+	if !r.matchedRule() {
 		port := x.routes.Plan.Port(route.IngressPort(x.in.Conn.TLS))
 		name := table.NormalizeHost(x.in.Host)
 		if port.ServesHost(name) {
-			r.host = port.Host(name)
+			r.ingressHost = port.Host(name)
 		}
 	}
 
-	if log := x.classLog(); log != nil && (r.matched() || r.host != nil || log.LogUnknownHosts) &&
+	if log := x.classAccessLog(); log != nil && (r.matchedRule() || r.ingressHost != nil || log.LogUnknownHosts) &&
 		!slices.ContainsFunc(log.SkipURLs, func(p *regexp.Regexp) bool { return p.MatchString(x.in.Path + x.in.Query) }) {
-		x.chain.AccessLogger.WriteFormat(log, r.lookUp)
+		x.chain.AccessLogger.WriteFormat(log, r.lookupLogVariable)
 	}
-	if x.class.Flags.Metrics.Enabled {
-		r.count()
+	if x.nginxClass.Flags.Metrics.Enabled {
+		r.recordMetrics()
 	}
 }
 
-func (r *report) count() {
+func (r *requestReport) recordMetrics() {
 	host := table.NormalizeHost(r.in.Host)
-	s := record.Sample{
+	sample := record.Sample{
 		Source:           r.outcome.Source,
-		Status:           r.status(),
+		Status:           r.statusCode(),
 		Method:           r.in.Method,
 		Host:             host,
 		DefinedHost:      host == r.serverName(),
-		Canary:           r.canary(),
+		Canary:           r.canaryUpstreamName(),
 		Duration:         r.outcome.Duration,
 		BytesReceived:    r.requestLength(),
-		BytesSent:        r.bytesSent,
+		BytesSent:        r.totalBytesSent,
 		ConnectDuration:  upstream.NotReached,
 		HeaderDuration:   upstream.NotReached,
 		ResponseDuration: upstream.NotReached,
 	}
-	if r.matched() {
-		s.Path, s.Service = cmp.Or(r.rule.OriginalPath, "/"), r.rule.FirstPool().Service.Name
+	if r.matchedRule() {
+		sample.Path, sample.Service = cmp.Or(r.rule.OriginalPath, "/"), r.rule.FirstPool().Service.Name
 	}
 
 	if len(r.attempts) == 1 { // ingress-nginx cannot read the times of several
 		a := &r.attempts[0]
-		s.ConnectDuration, s.HeaderDuration, s.ResponseDuration = a.ConnectDuration, a.HeaderDuration, r.responseTime(a)
+		sample.ConnectDuration, sample.HeaderDuration, sample.ResponseDuration = a.ConnectDuration, a.HeaderDuration, r.responseTime(a)
 	}
-	r.chain.Metrics.Classes.Get(r.class).Observe(&s)
+	r.chain.Metrics.Classes.Get(r.nginxClass).Observe(&sample)
 }
 
-// matched reports whether an Ingress has a rule for the request.
-func (r *report) matched() bool { return r.outcome.Source.Name != "" }
+// matchedRule reports whether an Ingress has a rule for the request.
+func (r *requestReport) matchedRule() bool { return r.outcome.Source.Name != "" }
 
-func (r *report) status() int { return cmp.Or(r.outcome.Status, statusClientGone) }
+func (r *requestReport) statusCode() int { return cmp.Or(r.outcome.Status, statusClientGone) }
 
 // serverName returns the host as an Ingress has it.
-func (r *report) serverName() string {
+func (r *requestReport) serverName() string {
 	switch {
-	case r.matched():
+	case r.matchedRule():
 		return cmp.Or(r.rule.Host, "_")
-	case r.host != nil:
-		return r.host.Name
+	case r.ingressHost != nil:
+		return r.ingressHost.Name
 	}
 	return "_"
 }
 
 // upstreamName returns the name that ingress-nginx gives to the backends of the rule.
-func (r *report) upstreamName() string {
+func (r *requestReport) upstreamName() string {
 	switch {
-	case !r.matched(), r.rule.Default && r.rule.FirstPool().IsZero(), r.failure != 0 && (r.rule.ErrorPool == nil ||
-		r.rule.ErrorPool.Service == r.class.Flags.DefaultBackend):
+	case !r.matchedRule(), r.rule.Default && r.rule.FirstPool().IsZero(), r.errorPageStatus != 0 && (r.rule.ErrorPool == nil ||
+		r.rule.ErrorPool.Service == r.nginxClass.Flags.DefaultBackend):
 		return "upstream-default-backend"
-	case r.failure != 0:
+	case r.errorPageStatus != 0:
 		return "custom-default-backend-" + r.rule.ErrorPool.Service.Namespace + "-" + r.rule.ErrorPool.Service.Name
 	}
 	return r.rule.FirstPool().UpstreamName()
 }
 
-// canary returns the name of the canary's backends if they have got the request.
-func (r *report) canary() string {
-	if r.pool == nil || !r.matched() || len(r.rule.Backends) < 2 {
+// canaryUpstreamName returns the name of the canary's backends if they have got the request.
+func (r *requestReport) canaryUpstreamName() string {
+	if r.pool == nil || !r.matchedRule() || len(r.rule.Backends) < 2 {
 		return ""
 	}
 	if p := r.rule.Backends[1].Pool; p != r.rule.FirstPool() && r.routes.Pools.Get(p) == r.pool {
@@ -154,22 +154,22 @@ func (r *report) canary() string {
 	return ""
 }
 
-func (r *report) responseTime(a *upstream.Attempt) time.Duration {
-	if a.TotalDuration != upstream.NotReached {
-		return a.TotalDuration
+func (r *requestReport) responseTime(attempt *upstream.Attempt) time.Duration {
+	if attempt.TotalDuration != upstream.NotReached {
+		return attempt.TotalDuration
 	}
-	return r.start.Add(r.outcome.Duration).Sub(a.StartTime)
+	return r.startTime.Add(r.outcome.Duration).Sub(attempt.StartTime)
 }
 
 // requestLength returns the size that the request has in HTTP/1.1, without the framing of chunks.
-func (r *report) requestLength() int64 {
+func (r *requestReport) requestLength() int64 {
 	in := r.in
 	return int64(len(in.Method)+len(in.Target)+len(in.Host)+len("  HTTP/1.1\r\nHost: \r\n")) + int64(in.Header.Size()) +
 		r.outcome.BytesReceived
 }
 
-// headSize returns the size that the head of a response has in HTTP/1.1.
-func headSize(res *message.Response) int64 {
+// responseHeadSize returns the size that the head of a response has in HTTP/1.1.
+func responseHeadSize(res *message.Response) int64 {
 	size := len("HTTP/1.1 200 \r\n") + len(cmp.Or(res.Reason, http.StatusText(res.Status)))
 	if _, dated := res.Header.Lookup("Date"); !dated {
 		size += len("Date: \r\n") + len(http.TimeFormat)
@@ -179,7 +179,7 @@ func headSize(res *message.Response) int64 {
 	case res.Body.Length == message.UnknownLength:
 		size += len("Transfer-Encoding: chunked\r\n")
 	default:
-		size += len("Content-Length: \r\n") + len(decimal(res.Body.Length))
+		size += len("Content-Length: \r\n") + len(formatInt(res.Body.Length))
 	}
 	return int64(size) + int64(res.Header.Size())
 }

@@ -2,38 +2,38 @@ package filter
 
 import "net/http"
 
-// keepSession gives the client the cookie by which its next requests find the same backend.
-func keepSession(x *exchange) {
-	a := x.policy.Affinity
-	if a == nil || x.source != fromBackend || x.failure != 0 {
+// setAffinityCookie gives the client the cookie by which its next requests find the same backend.
+func setAffinityCookie(x *exchange) {
+	affinity := x.policy.Affinity
+	if affinity == nil || x.source != fromBackend || x.errorPageStatus != 0 {
 		return
 	}
-	if a.IgnoreInCanary && x.pool != x.routes.Pools.Get(x.rule.FirstPool()) {
+	if affinity.IgnoreInCanary && x.pool != x.routes.Pools.Get(x.rule.FirstPool()) {
 		return
 	}
 
 	have, id := x.call.EndpointID, x.call.Endpoint.ID
-	if have == id || (x.pool.HasEndpoint(have) && !a.ChangeOnFailure) {
+	if have == id || (x.pool.HasEndpoint(have) && !affinity.ChangeOnFailure) {
 		return
 	}
 
-	c := http.Cookie{
-		Name:     a.Cookie,
+	cookie := http.Cookie{
+		Name:     affinity.Cookie,
 		Value:    id,
 		Path:     x.rule.CookiePath,
-		Domain:   a.Domain,
-		MaxAge:   a.MaxAge,
+		Domain:   affinity.Domain,
+		MaxAge:   affinity.MaxAge,
 		HttpOnly: true,
-		Secure:   a.Secure || x.scheme == "https",
+		Secure:   affinity.Secure || x.scheme == "https",
 	}
 
-	switch a.SameSite {
+	switch affinity.SameSite {
 	case "None":
-		c.SameSite = http.SameSiteNoneMode
+		cookie.SameSite = http.SameSiteNoneMode
 	case "Lax":
-		c.SameSite = http.SameSiteLaxMode
+		cookie.SameSite = http.SameSiteLaxMode
 	case "Strict":
-		c.SameSite = http.SameSiteStrictMode
+		cookie.SameSite = http.SameSiteStrictMode
 	}
-	x.response.Header.Add("Set-Cookie", c.String())
+	x.response.Header.Add("Set-Cookie", cookie.String())
 }

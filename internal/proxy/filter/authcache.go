@@ -15,7 +15,7 @@ func authCacheKey(x *exchange, server string, c *model.AuthCache) upstream.Cache
 	r := x.rule
 	text := make([]byte, 0, 512)
 	add := func(part string) { text = append(append(strconv.AppendInt(text, int64(len(part)), 10), ':'), part...) }
-	for _, part := range [...]string{server, x.value("host"), r.Host, r.Source.Namespace, r.Source.Name, r.OriginalPath,
+	for _, part := range [...]string{server, x.variableValue("host"), r.Host, r.Source.Namespace, r.Source.Name, r.OriginalPath,
 		r.Type.String()} {
 		add(part)
 	}
@@ -23,20 +23,20 @@ func authCacheKey(x *exchange, server string, c *model.AuthCache) upstream.Cache
 	for i, part := range c.Key {
 		variable := c.Key[i : i+1]
 		if part.Variable != "" {
-			add(x.expand(variable))
-			add(x.texts.Expand(variable, func(name string) string { return writtenValue(x, name) }))
+			add(x.expandTemplate(variable))
+			add(x.expander.Expand(variable, func(name string) string { return rawVariableValue(x, name) }))
 		}
 	}
 	return upstream.CacheKey{Settings: c, RequestHash: sha256.Sum256(text)}
 }
 
-// writtenValue returns all that a client has sent for a variable. The value alone may lack a repeated header or a
+// rawVariableValue returns all that a client has sent for a variable. The value alone may lack a repeated header or a
 // malformed cookie, which the server still reads. Different users would then have the same key.
-func writtenValue(x *exchange, variable string) string {
+func rawVariableValue(x *exchange, variable string) string {
 	h := x.in.Header
 	switch kind, name, _ := strings.Cut(variable, "_"); {
 	case kind == "http":
-		return x.fields(name, "\n")
+		return x.joinHeaderValues(name, "\n")
 	case kind == "cookie":
 		var all []string
 		for cookie := range strings.SplitSeq(h.JoinWith("Cookie", ";"), ";") {
@@ -45,7 +45,7 @@ func writtenValue(x *exchange, variable string) string {
 			}
 		}
 		return strings.Join(all, ";")
-	case variable == "remote_user" && x.value(variable) == "":
+	case variable == "remote_user" && x.variableValue(variable) == "":
 		return h.Get("Authorization")
 	}
 	return ""

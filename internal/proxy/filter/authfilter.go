@@ -10,27 +10,27 @@ import (
 	"minato/internal/route/table"
 )
 
-// maxDenial bounds the body with which the server of ExternalAuth refuses a request, such as a page for the login.
-const maxDenial = 128 << 10
+// maxDenialBodySize bounds the body with which the server of ExternalAuth refuses a request, such as a page for the login.
+const maxDenialBodySize = 128 << 10
 
 // checkAuthFilter asks the server of the filter ExternalAuth, as Envoy does. Only status 200 lets the request in. The
 // client gets any other answer that is no failure of the server.
 func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
 	if f.MaxBody > 0 && x.in.Body.Stream != nil {
-		from := &upload{Stream: x.in.Body.Stream, client: x.responder, silence: x.chain.BodyReadTimeout, limit: f.MaxBody}
+		from := &upload{Stream: x.in.Body.Stream, client: x.responder, readTimeout: x.chain.BodyReadTimeout, maxSize: f.MaxBody}
 		content, err := io.ReadAll(from)
-		x.received, x.out.Body = from.stop(), message.BytesBody(content)
+		x.bytesReceived, x.out.Body = from.closeAndWait(), message.BytesBody(content)
 		if err != nil {
-			return x.failBody(err)
+			return x.rejectBody(err)
 		}
 	}
 
-	h := x.forwardedHeader(nil)
+	h := x.appendForwardedHeader(nil)
 	if f.AfterHeaderFilter {
-		x.modify(&h, x.policy.RequestHeaders)
+		x.modifyHeader(&h, x.policy.RequestHeaders)
 	}
 
-	x.keepProxyPassword(&h)
+	x.copyProxyAuthorization(&h)
 	h = slices.DeleteFunc(h, func(field message.Field) bool {
 		return !slices.ContainsFunc(f.Headers, field.Is) && !field.Is(passesHeader)
 	})
@@ -50,11 +50,11 @@ func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
 		Body:   x.out.Body,
 	}
 
-	answer, err := x.routes.Pools.Get(*x.rule.AuthPool).Fetch(x.ctx, r, maxDenial)
+	answer, err := x.routes.Pools.Get(*x.rule.AuthPool).Fetch(x.ctx, r, maxDenialBodySize)
 	switch {
 	case err != nil || answer.Status >= http.StatusInternalServerError:
-		d := x.authFailure(answer, err)
-		return x.refuse(d.status, d.text)
+		d := x.denyOnAuthError(answer, err)
+		return x.reject(d.status, d.reason)
 	case answer.Status == http.StatusOK:
 		x.authHeader = answer.Header
 		return false
@@ -62,7 +62,7 @@ func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
 		answer.Header.Del("Content-Encoding")
 	}
 
-	x.answer(answer.Status)
+	x.respondWith(answer.Status)
 	x.response.Header, x.response.Body = answer.Header, message.BytesBody(answer.Body)
 	return true
 }

@@ -8,33 +8,33 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// limitSpeed sends the body of a backend's response at a limited rate.
-func limitSpeed(x *exchange) {
+// limitResponseRate sends the body of a backend's response at a limited rate.
+func limitResponseRate(x *exchange) {
 	p := x.policy
 	body := &x.response.Body
 	if p.ResponseRate > 0 && body.Stream != nil {
-		body.Stream = &slowStream{body.Stream, x.ctx, tokens.NewLimiter(tokens.Limit(p.ResponseRate), p.ResponseRate),
+		body.Stream = &rateLimitedStream{body.Stream, x.ctx, tokens.NewLimiter(tokens.Limit(p.ResponseRate), p.ResponseRate),
 			p.ResponseRateAfter}
 	}
 }
 
-type slowStream struct {
+type rateLimitedStream struct {
 	message.Stream
-	request context.Context
-	bytes   *tokens.Limiter
-	free    int // bytes that are not limited
+	ctx            context.Context
+	limiter        *tokens.Limiter
+	unlimitedBytes int // bytes that are not limited
 }
 
-func (s *slowStream) Ready() bool { return s.free > 0 && s.Stream.Ready() }
+func (s *rateLimitedStream) Ready() bool { return s.unlimitedBytes > 0 && s.Stream.Ready() }
 
-func (s *slowStream) Read(p []byte) (int, error) {
-	if s.free > 0 {
-		n, err := s.Stream.Read(p[:min(len(p), s.free)])
-		s.free -= n
+func (s *rateLimitedStream) Read(p []byte) (int, error) {
+	if s.unlimitedBytes > 0 {
+		n, err := s.Stream.Read(p[:min(len(p), s.unlimitedBytes)])
+		s.unlimitedBytes -= n
 		return n, err
 	}
-	n, err := s.Stream.Read(p[:min(len(p), s.bytes.Burst())])
-	if gone := s.bytes.WaitN(s.request, n); gone != nil {
+	n, err := s.Stream.Read(p[:min(len(p), s.limiter.Burst())])
+	if gone := s.limiter.WaitN(s.ctx, n); gone != nil {
 		return 0, gone
 	}
 	return n, err

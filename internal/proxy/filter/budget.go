@@ -16,27 +16,27 @@ import (
 // for it here costs a frame. So only a random sample of the responses does, and each one pays for the others.
 // Package http2 always waits, and there the sample pays for the buffers of the connection.
 const (
-	sampled    = 32
-	tailMemory = 32 << 10
+	flushSampleRate    = 32
+	responseTailMemory = 32 << 10
 )
 
-// claimRoom refuses a request for which the Budget has no room. It does nothing the second time.
+// acquireBudget refuses a request for which the Budget has no room. It does nothing the second time.
 // A request over HTTP/3 counts as 80 KB until its headers are read, as if all were for one host; without room it is
 // rejected unread. Short uploads of a connection share one window's claim, and over HTTP/3 those up to 16 KB add up
 // too.
-func claimRoom(x *exchange) bool {
-	if x.claimed {
+func acquireBudget(x *exchange) bool {
+	if x.budgetChecked {
 		return false
 	}
 
-	x.claimed = true
+	x.budgetChecked = true
 	var more int64
-	x.flush = x.in.Conn.HTTP2 && rand.IntN(sampled) == 0
-	if x.flush {
-		more += sampled * tailMemory
+	x.flushResponse = x.in.Conn.HTTP2 && rand.IntN(flushSampleRate) == 0
+	if x.flushResponse {
+		more += flushSampleRate * responseTailMemory
 	}
 	if x.in.Conn.HTTP2 {
-		more += headMemory(x.in)
+		more += extraHeaderMemory(x.in)
 	}
 
 	for i := 0; x.rule != nil && i < len(x.rule.Backends); i++ {
@@ -47,33 +47,33 @@ func claimRoom(x *exchange) bool {
 	}
 
 	var ok bool
-	x.claim, ok = x.chain.Budget.Acquire(x.holder(), more)
+	x.budgetClaim, ok = x.chain.Budget.Acquire(x.budgetHolder(), more)
 	if n := x.in.Body.Length; ok && x.in.Conn.HTTP2 && n != 0 && (n == message.UnknownLength ||
-		n > smallBody || x.overQUIC()) {
-		x.inWindow = x.chain.windows.count(x, 1)
-		ok = x.inWindow
+		n > maxSmallBodySize || x.isHTTP3()) {
+		x.holdsUploadWindow = x.chain.uploadWindows.adjustUploads(x, 1)
+		ok = x.holdsUploadWindow
 	}
 
 	if pacer, paces := x.responder.(message.Pacer); paces && ok {
 		pacer.MarkCounted()
 	}
 
-	x.uncounted = !ok
-	return !ok && x.overloaded()
+	x.overBudget = !ok
+	return !ok && x.rejectOverloaded()
 }
 
-// headMemory returns what a large head needs beyond a usual claim, with its copies for the backend. Compression lets
+// extraHeaderMemory returns what a large head needs beyond a usual claim, with its copies for the backend. Compression lets
 // one packet carry many such heads.
-func headMemory(r *message.Request) int64 {
+func extraHeaderMemory(r *message.Request) int64 {
 	const usual, copies = 8 << 10, 8
 	return copies * int64(max(r.HeadSize()-usual, 0))
 }
 
-func (x *exchange) overQUIC() bool { return x.in.Protocol == "HTTP/3.0" }
+func (x *exchange) isHTTP3() bool { return x.in.Protocol == "HTTP/3.0" }
 
-// holder says whom the request is for.
-func (x *exchange) holder() connlimit.Holder {
-	h := connlimit.Holder{Client: x.addr}
+// budgetHolder says whom the request is for.
+func (x *exchange) budgetHolder() connlimit.Holder {
+	h := connlimit.Holder{Client: x.clientAddr}
 	if x.gateway != nil && !x.chain.TrustsProxies() {
 		h.Client = x.in.Conn.SocketAddr // the owner of a Gateway must not spend the share of another client
 	}
@@ -87,33 +87,33 @@ func (x *exchange) holder() connlimit.Holder {
 	return h
 }
 
-// overloaded answers without a body and without the rule's policy, so that the answer holds nothing.
-func (x *exchange) overloaded() bool {
-	x.answer(http.StatusServiceUnavailable)
-	x.source = fromRefusal
-	x.policy = noPolicy
-	x.share = nil
+// rejectOverloaded answers without a body and without the rule's policy, so that the answer holds nothing.
+func (x *exchange) rejectOverloaded() bool {
+	x.respondWith(http.StatusServiceUnavailable)
+	x.source = fromProxyError
+	x.policy = emptyPolicy
+	x.backendPolicy = nil
 	x.authHeader = nil
 	x.response.CloseConn = true
 	x.response.Header.Add("Retry-After", "1")
 	return true
 }
 
-// windows has the claims for what the uploads of each connection of HTTP/2 or HTTP/3 may send ahead.
-type windows struct {
+// uploadWindows has the claims for what the uploads of each connection of HTTP/2 or HTTP/3 may send ahead.
+type uploadWindows struct {
 	mu     sync.Mutex
-	byConn map[*message.Conn]window
+	byConn map[*message.Conn]connWindow
 }
 
-type window struct {
-	claims []connlimit.Claim // each for the window of one stream
-	ahead  int64             // bytes of all uploads
+type connWindow struct {
+	claims       []connlimit.Claim // each for the window of one stream
+	pendingBytes int64             // bytes of all uploads
 }
 
-// count adds or subtracts an upload. It returns false if there is no room for it.
-func (all *windows) count(x *exchange, sign int64) bool {
+// adjustUploads adds or subtracts an upload. It returns false if there is no room for it.
+func (all *uploadWindows) adjustUploads(x *exchange, sign int64) bool {
 	limit := x.chain.Budget.HTTP2Window()
-	if x.overQUIC() {
+	if x.isHTTP3() {
 		limit = x.chain.Budget.HTTP3Window()
 	}
 
@@ -126,10 +126,10 @@ func (all *windows) count(x *exchange, sign int64) bool {
 	defer all.mu.Unlock()
 
 	w := all.byConn[x.in.Conn]
-	w.ahead += sign * ahead
-	switch needed := int(min((w.ahead-smallBody+limit.StreamBytes-1)/limit.StreamBytes, limit.MaxStreams)); {
+	w.pendingBytes += sign * ahead
+	switch needed := int(min((w.pendingBytes-maxSmallBodySize+limit.StreamBytes-1)/limit.StreamBytes, limit.MaxStreams)); {
 	case needed > len(w.claims):
-		claim, ok := x.chain.Budget.AcquireMemory(x.holder(), limit.MemoryPerStream)
+		claim, ok := x.chain.Budget.AcquireMemory(x.budgetHolder(), limit.MemoryPerStream)
 		if !ok {
 			return false
 		}
@@ -140,7 +140,7 @@ func (all *windows) count(x *exchange, sign int64) bool {
 	}
 
 	all.byConn[x.in.Conn] = w
-	if w.ahead == 0 {
+	if w.pendingBytes == 0 {
 		delete(all.byConn, x.in.Conn)
 	}
 	return true

@@ -10,11 +10,11 @@ import (
 	"minato/internal/proxy/spool"
 )
 
-// buffers reports whether the backend is asked only when the whole body has arrived. With gRPC and after an upgrade,
+// shouldBufferBody reports whether the backend is asked only when the whole body has arrived. With gRPC and after an upgrade,
 // the client may wait for an answer before it sends more.
-func (x *exchange) buffers() bool {
+func (x *exchange) shouldBufferBody() bool {
 	return x.policy.ProxyOptions.BufferRequest && !x.pool.Upstream.Protocol.UsesHTTP2() && !isGRPC(x.in.Header) &&
-		(x.upgrade() == "" || tunnelsHTTP(x.in.Upgrade)) && x.chain.Spool.Fits(x.in.Body.Length)
+		(x.requestedUpgrade() == "" || isHTTPTunnel(x.in.Upgrade)) && x.chain.Spool.Fits(x.in.Body.Length)
 }
 
 func isGRPC(h message.Header) bool {
@@ -26,38 +26,38 @@ func isGRPC(h message.Header) bool {
 // a stream.
 func (x *exchange) bufferBody(silence time.Duration) (answered bool) {
 	in := x.in.Body
-	from := &upload{Stream: in.Stream, client: x.responder, silence: silence, limit: x.policy.MaxBody}
-	x.spooled = x.chain.Spool.NewBody(x.addr, x.policy.ProxyOptions.BufferMemory)
-	err := x.spooled.Fill(from)
-	x.received = from.stop()
+	from := &upload{Stream: in.Stream, client: x.responder, readTimeout: silence, maxSize: x.policy.MaxBody}
+	x.spooledBody = x.chain.Spool.NewBody(x.clientAddr, x.policy.ProxyOptions.BufferMemory)
+	err := x.spooledBody.Fill(from)
+	x.bytesReceived = from.closeAndWait()
 	switch {
 	case err == nil:
-		x.out.Body = x.spooled.Content()
+		x.out.Body = x.spooledBody.Content()
 	case errors.Is(err, spool.ErrFull):
-		x.streamBody(&resumed{Stream: in.Stream, begin: x.spooled.Content().Stream, spooled: x.spooled}, silence)
+		x.streamBody(&resumedBody{Stream: in.Stream, prefix: x.spooledBody.Content().Stream, spooled: x.spooledBody}, silence)
 	default:
-		return x.failBody(err)
+		return x.rejectBody(err)
 	}
 	return false
 }
 
-// resumed is a body whose beginning was buffered.
-type resumed struct {
+// resumedBody is a body whose beginning was buffered.
+type resumedBody struct {
 	message.Stream
-	begin   io.Reader // nil when it has been read
+	prefix  io.Reader // nil when it has been read
 	spooled *spool.Body
 }
 
-func (r *resumed) Ready() bool { return r.begin != nil || r.Stream.Ready() }
+func (r *resumedBody) Ready() bool { return r.prefix != nil || r.Stream.Ready() }
 
-func (r *resumed) Read(p []byte) (int, error) {
-	if r.begin == nil {
+func (r *resumedBody) Read(p []byte) (int, error) {
+	if r.prefix == nil {
 		return r.Stream.Read(p)
 	}
-	n, err := r.begin.Read(p)
+	n, err := r.prefix.Read(p)
 	if err == io.EOF {
 		r.spooled.Close() // the rest may take hours
-		r.begin, err = nil, nil
+		r.prefix, err = nil, nil
 	}
 	return n, err
 }

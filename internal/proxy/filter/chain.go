@@ -25,41 +25,41 @@ import (
 // requestFilters run in this order, until one of them has answered. As in nginx, the answers that need no backend come
 // before access control.
 var requestFilters = [...]func(*exchange) (answered bool){
-	identifyClient,  // clientip.go
-	checkSyntax,     // syntax.go
-	stopLoop,        // loop.go
-	findRule,        // rule.go
-	claimRoom,       // budget.go
-	redirectRoot,    // directresponse.go
-	answerPreflight, // cors.go
-	giveAnswer,      // directresponse.go
-	redirectToHTTPS, // directresponse.go
-	changeInput,     // snippet.go
-	limitRequests,   // ratelimit.go
-	checkAccess,     // access.go
-	limitBody,       // body.go
-	rewriteTarget,   // rewrite.go
-	choosePool,      // pool.go
-	takeBody,        // body.go
-	buildHeader,     // forward.go
-	mirror,          // mirror.go
-	applyShare,      // modify.go
-	startTrace,      // accesslog.go
-	forward,         // forward.go
+	identifyClient,      // clientip.go
+	checkSyntax,         // syntax.go
+	detectLoop,          // loop.go
+	findRule,            // rule.go
+	acquireBudget,       // budget.go
+	redirectToAppRoot,   // directresponse.go
+	handlePreflight,     // cors.go
+	serveDirectResponse, // directresponse.go
+	redirectToHTTPS,     // directresponse.go
+	applyInputHeaders,   // snippet.go
+	enforceRateLimits,   // ratelimit.go
+	checkAccess,         // access.go
+	checkBodySize,       // body.go
+	rewriteTarget,       // rewrite.go
+	choosePool,          // pool.go
+	prepareBody,         // body.go
+	buildBackendHeader,  // forward.go
+	mirrorToServers,     // mirror.go
+	applyBackendPolicy,  // modify.go
+	startTrace,          // accesslog.go
+	forwardToBackend,    // forward.go
 }
 
 // responseFilters change every response, whoever has given it.
 var responseFilters = [...]func(*exchange){
-	redirectError,   // failure.go
-	replaceError,    // failure.go
-	speakGRPC,       // grpc.go
-	adaptResponse,   // nginxresponse.go
-	setClassHeaders, // class.go
-	setHeaders,      // header.go
-	keepSession,     // affinity.go
-	substituteBody,  // substitute.go
-	compressBody,    // compress.go
-	limitSpeed,      // bandwidth.go
+	redirectOnError,         // failure.go
+	serveErrorPage,          // failure.go
+	convertErrorToGRPC,      // grpc.go
+	adaptResponseAsNginx,    // nginxresponse.go
+	setClassResponseHeaders, // class.go
+	setResponseHeaders,      // header.go
+	setAffinityCookie,       // affinity.go
+	substituteBody,          // substitute.go
+	compressBody,            // compress.go
+	limitResponseRate,       // bandwidth.go
 }
 
 // Config is what a Chain needs.
@@ -90,21 +90,21 @@ type Chain struct {
 	Config
 	httpPort, httpsPort string
 
-	limiters  limiters
-	answers   upstream.FetchCache
-	mirrors   mirrors
-	windows   windows
-	failures  *failures
-	encoders  compress.EncoderPool
-	exchanges sync.Pool
+	limiters        limiterSet
+	authCache       upstream.FetchCache
+	mirrors         mirrorTracker
+	uploadWindows   uploadWindows
+	failureThrottle *failureThrottle
+	encoders        compress.EncoderPool
+	exchangePool    sync.Pool
 }
 
 // New returns a Chain. Close it when no request is left.
 func New(cfg Config) *Chain {
 	c := &Chain{Config: cfg, httpPort: strconv.Itoa(int(cfg.Ports.HTTP)), httpsPort: strconv.Itoa(int(cfg.Ports.HTTPS))}
-	c.mirrors = mirrors{life: cfg.Resolver.Dialer.BaseContext, log: cfg.Log, copies: map[*upstream.Pool]int{}}
-	c.windows.byConn, c.failures = map[*message.Conn]window{}, newFailures()
-	c.exchanges.New = func() any { return newExchange(c) }
+	c.mirrors = mirrorTracker{baseCtx: cfg.Resolver.Dialer.BaseContext, log: cfg.Log, inFlightByPool: map[*upstream.Pool]int{}}
+	c.uploadWindows.byConn, c.failureThrottle = map[*message.Conn]connWindow{}, newFailureThrottle()
+	c.exchangePool.New = func() any { return newExchange(c) }
 	return c
 }
 
@@ -114,8 +114,8 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 		return
 	}
 
-	x := c.begin(ctx, in, client)
-	defer x.end()
+	x := c.beginExchange(ctx, in, client)
+	defer x.finish()
 
 	for _, filter := range &requestFilters {
 		if filter(x) {
@@ -123,22 +123,22 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 		}
 	}
 
-	claimRoom(x) // if a filter has answered before it
+	acquireBudget(x) // if a filter has answered before it
 	for _, filter := range &responseFilters {
 		filter(x)
 	}
 
-	if x.silent {
+	if x.dropped {
 		return
 	}
-	if !x.uncounted { // a body could wait for the client
-		checkTexts(x)
+	if !x.overBudget { // a body could wait for the client
+		checkExpansionLimit(x)
 	}
 
 	var err error
-	x.response.Flush = x.flush
-	if x.sent, err = client.Respond(&x.response); err != nil {
-		x.debug("ingress: response cut off", err)
+	x.response.Flush = x.flushResponse
+	if x.bytesSent, err = client.Respond(&x.response); err != nil {
+		x.logDebug("ingress: response cut off", err)
 	}
 }
 
@@ -151,4 +151,4 @@ func (c *Chain) Forget(source model.ObjectRef) {
 }
 
 // Close waits for the copies of requests.
-func (c *Chain) Close() { c.mirrors.sending.Wait() }
+func (c *Chain) Close() { c.mirrors.senders.Wait() }

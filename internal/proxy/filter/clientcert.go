@@ -11,38 +11,38 @@ import (
 	"minato/internal/route/table"
 )
 
-// checkConnection answers a request whose connection is not as its host wants it. As in nginx, this comes before every
+// checkHostTLS answers a request whose connection is not as its host wants it. As in nginx, this comes before every
 // other answer, and requests over plain HTTP need no certificate.
-func (x *exchange) checkConnection(q table.Request, host *model.HostTLS) (answered bool) {
-	x.clients = host.ClientAuth
+func (x *exchange) checkHostTLS(q table.Request, host *model.HostTLS) (answered bool) {
+	x.clientAuth = host.ClientAuth
 	defer func() {
 		if answered {
-			x.enterClass(host.ProxyConfig)
-			x.secure = false // ingress-nginx sends Strict-Transport-Security only with the answers of paths
+			x.applyProxyConfig(host.ProxyConfig)
+			x.allowHSTS = false // ingress-nginx sends Strict-Transport-Security only with the answers of paths
 		}
 	}()
 
 	if s := x.in.Conn.Session; s != nil {
 		known := x.routes.Plan.Port(q.Port).ServesHost(q.SNI)
 		own := known && q.SNI == q.Host
-		if (!own && !fits(s, known, host)) || (x.clients.RequestsCertificate() && known && !(own && s.CertRequested)) {
+		if (!own && !canShareSession(s, known, host)) || (x.clientAuth.RequestsCertificate() && known && !(own && s.CertRequested)) {
 			x.response.CloseConn = q.SNI == q.Host // the connection is older than the settings
-			return x.refuse(http.StatusMisdirectedRequest, "This host has its own settings for TLS. Open a connection for it.")
+			return x.reject(http.StatusMisdirectedRequest, "This host has its own settings for TLS. Open a connection for it.")
 		}
-		if x.clients.RequestsCertificate() && x.checkCertificate(s) {
+		if x.clientAuth.RequestsCertificate() && x.checkClientCert(s) {
 			return true
 		}
 	}
 
-	if x.clients == nil || x.clients.Subject == nil || x.clients.Subject.MatchString(x.tlsValue("client_s_dn")) {
+	if x.clientAuth == nil || x.clientAuth.Subject == nil || x.clientAuth.Subject.MatchString(x.tlsVariable("client_s_dn")) {
 		return false
 	}
-	return x.refuse(http.StatusForbidden, "This host needs a client certificate with another subject.")
+	return x.reject(http.StatusForbidden, "This host needs a client certificate with another subject.")
 }
 
-// fits reports whether a host takes a connection that was made for another name. As in ingress-nginx, the settings of
+// canShareSession reports whether a host takes a connection that was made for another name. As in ingress-nginx, the settings of
 // its class are enough. known says that there are rules for that name.
-func fits(s *message.TLSSession, known bool, host *model.HostTLS) bool {
+func canShareSession(s *message.TLSSession, known bool, host *model.HostTLS) bool {
 	if host.ProxyConfig == nil {
 		return true
 	}
@@ -53,28 +53,28 @@ func fits(s *message.TLSSession, known bool, host *model.HostTLS) bool {
 	return (known || !h.RejectUnknownSNI) && h.Accepts(s.Version, s.CipherSuite, s.Curve)
 }
 
-// verdictLife is how long a verdict counts. Certificates and lists of revocations expire while a connection is open.
-const verdictLife = time.Minute
+// certVerdictTTL is how long a verdict counts. Certificates and lists of revocations expire while a connection is open.
+const certVerdictTTL = time.Minute
 
-// checkCertificate verifies with the CAs that the host has now, whichever it had during the handshake.
-func (x *exchange) checkCertificate(s *message.TLSSession) (answered bool) {
-	a := x.clients
+// checkClientCert verifies with the CAs that the host has now, whichever it had during the handshake.
+func (x *exchange) checkClientCert(s *message.TLSSession) (answered bool) {
+	a := x.clientAuth
 	text := "This host needs a client certificate."
 	if len(s.PeerCertificates) > 0 {
 		v := s.Verdict.Load()
-		if v == nil || v.ClientAuth != a || x.start.Sub(v.VerifiedAt) > verdictLife {
+		if v == nil || v.ClientAuth != a || x.startTime.Sub(v.VerifiedAt) > certVerdictTTL {
 			own := s.PeerCertificates[0]
 			v = &message.CertVerdict{
 				ClientAuth: a,
-				VerifiedAt: x.start,
-				Failure:    string(trust.VerifyClient(s.PeerCertificates, a, x.start)),
+				VerifiedAt: x.startTime,
+				Failure:    string(trust.VerifyClient(s.PeerCertificates, a, x.startTime)),
 				Subject:    trust.FormatDN(own.RawSubject),
 				Issuer:     trust.FormatDN(own.RawIssuer),
 			}
 			s.Verdict.Store(v)
 		}
 
-		x.verdict = v
+		x.certVerdict = v
 		if v.Failure == "" ||
 			(a.Mode == model.ClientAuthOptionalNoCA && trust.VerifyError(v.Failure).IsUnknownCA()) {
 			return false
@@ -88,30 +88,30 @@ func (x *exchange) checkCertificate(s *message.TLSSession) (answered bool) {
 	if a.ErrorPage != "" {
 		return x.redirect(http.StatusFound, a.ErrorPage)
 	}
-	return x.refuse(http.StatusBadRequest, text)
+	return x.reject(http.StatusBadRequest, text)
 }
 
-// certificateHeaders describe the certificate of a client, each with a variable of tlsValue.
-var certificateHeaders = [...]struct{ name, variable string }{
+// clientCertHeaders describe the certificate of a client, each with a variable of tlsVariable.
+var clientCertHeaders = [...]struct{ name, variable string }{
 	{"ssl-client-verify", "client_verify"}, {"ssl-client-subject-dn", "client_s_dn"},
 	{"ssl-client-issuer-dn", "client_i_dn"}, {"ssl-client-cert", "client_escaped_cert"},
 }
 
-// describeCertificate puts the proxy's headers about the client's certificate in place of those that the client has
+// setClientCertHeaders puts the proxy's headers about the client's certificate in place of those that the client has
 // written, in any spelling that a server could take for them.
-func (x *exchange) describeCertificate(h *message.Header) {
-	if x.clients == nil {
+func (x *exchange) setClientCertHeaders(h *message.Header) {
+	if x.clientAuth == nil {
 		return
 	}
 
-	for _, header := range certificateHeaders {
+	for _, header := range clientCertHeaders {
 		*h = slices.DeleteFunc(*h, func(f message.Field) bool {
-			return sameToBackends(f.Name, header.name)
+			return isHeaderAlias(f.Name, header.name)
 		})
-		if header.name == "ssl-client-cert" && !x.clients.PassCertificate {
+		if header.name == "ssl-client-cert" && !x.clientAuth.PassCertificate {
 			continue
 		}
-		if value := x.tlsValue(header.variable); value != "" {
+		if value := x.tlsVariable(header.variable); value != "" {
 			h.Add(header.name, value)
 		}
 	}

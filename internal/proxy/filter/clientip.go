@@ -13,19 +13,19 @@ import (
 // origin says how a client has sent its request, as ingress-nginx tells it to backends. If a trusted proxy is in
 // between, it is what that one says.
 type origin struct {
-	addr   netip.Addr // of the client, without a zone
-	client string     // the same as a text
-	scheme string     // http or https
-	host   string     // with the port, as the client has written it
-	port   string     // the port that the client has connected to
-	secure bool       // browsers may be told to insist on HTTPS
+	clientAddr netip.Addr // of the client, without a zone
+	clientIP   string     // the same as a text
+	scheme     string     // http or https
+	host       string     // with the port, as the client has written it
+	port       string     // the port that the client has connected to
+	allowHSTS  bool       // browsers may be told to insist on HTTPS
 }
 
 // identifyClient finds the origin of a request.
 func identifyClient(x *exchange) bool {
 	c := x.chain
 	conn := x.in.Conn
-	x.origin = origin{addr: conn.Peer, client: conn.PeerString, scheme: "http", host: x.in.Host, port: c.httpPort}
+	x.origin = origin{clientAddr: conn.Peer, clientIP: conn.PeerString, scheme: "http", host: x.in.Host, port: c.httpPort}
 	if conn.TLS {
 		x.scheme = "https"
 		x.port = c.httpsPort
@@ -37,32 +37,32 @@ func identifyClient(x *exchange) bool {
 		x.scheme, x.port = "https", "443" // the load balancer has terminated TLS
 	}
 
-	if model.PrefixesContain(c.TrustedProxies, x.addr) {
-		x.believeForwarded("X-Forwarded-For", c.TrustedProxies)
+	if model.PrefixesContain(c.TrustedProxies, x.clientAddr) {
+		x.trustForwarded("X-Forwarded-For", c.TrustedProxies)
 	}
 
-	x.addr = x.addr.WithZone("") // no range contains an address with a zone
-	x.secure = x.scheme == "https"
+	x.clientAddr = x.clientAddr.WithZone("") // no range contains an address with a zone
+	x.allowHSTS = x.scheme == "https"
 	return false
 }
 
-// believeForwarded reads a header with addresses, and X-Forwarded-Proto, -Host and -Port. Anybody but a trusted proxy
+// trustForwarded reads a header with addresses, and X-Forwarded-Proto, -Host and -Port. Anybody but a trusted proxy
 // can write anything there.
-func (x *exchange) believeForwarded(header string, trusted []netip.Prefix) {
-	x.believeAddresses(header, trusted)
+func (x *exchange) trustForwarded(header string, trusted []netip.Prefix) {
+	x.trustForwardedFor(header, trusted)
 	switch strings.ToLower(x.in.Header.Get("X-Forwarded-Proto")) {
 	case "http":
 		x.scheme, x.port = "http", "80"
 	case "https":
 		x.scheme, x.port = "https", "443"
 	}
-	x.believeHostAndPort()
+	x.trustForwardedHostAndPort()
 }
 
-// believeAddresses finds the client in a header. Each proxy adds the address of its client at the end, and whoever is
+// trustForwardedFor finds the client in a header. Each proxy adds the address of its client at the end, and whoever is
 // not trusted can invent those before its own.
-func (x *exchange) believeAddresses(header string, trusted []netip.Prefix) {
-	for hops := x.in.Header.Join(header); model.PrefixesContain(trusted, x.addr); {
+func (x *exchange) trustForwardedFor(header string, trusted []netip.Prefix) {
+	for hops := x.in.Header.Join(header); model.PrefixesContain(trusted, x.clientAddr); {
 		hops = strings.TrimRight(hops, ", \t")
 		gap := strings.LastIndexAny(hops, ", \t")
 		hop := hops[gap+1:]
@@ -75,13 +75,13 @@ func (x *exchange) believeAddresses(header string, trusted []netip.Prefix) {
 			addr = withPort.Addr()
 		}
 
-		x.addr = addr.Unmap().WithZone("")
+		x.clientAddr = addr.Unmap().WithZone("")
 		hops = hops[:max(gap, 0)]
-		x.client = x.addr.String()
+		x.clientIP = x.clientAddr.String()
 	}
 }
 
-func (x *exchange) believeHostAndPort() {
+func (x *exchange) trustForwardedHostAndPort() {
 	if port, err := strconv.ParseUint(x.in.Header.Get("X-Forwarded-Port"), 10, 16); err == nil {
 		x.port = strconv.Itoa(int(port))
 	}

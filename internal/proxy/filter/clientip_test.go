@@ -37,7 +37,7 @@ func TestOnlyTrustedProxiesSayWhoTheClientIs(t *testing.T) {
 		}
 		o := &exchange{chain: s, in: r}
 		identifyClient(o)
-		if got := fmt.Sprint(o.client, " ", o.scheme, " ", o.host, " ", o.port); got != c.want {
+		if got := fmt.Sprint(o.clientIP, " ", o.scheme, " ", o.host, " ", o.port); got != c.want {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
 		}
 	}

@@ -14,27 +14,27 @@ import (
 // compressBody compresses the response of a backend by the rules of nginx. As there, the answer to HEAD has the header
 // that GET would get.
 func compressBody(x *exchange) {
-	if x.settings == nil || x.settings.Compression == nil || !x.compressible() {
+	if x.proxyConfig == nil || x.proxyConfig.Compression == nil || !x.isCompressible() {
 		return
 	}
 
-	c := x.settings.Compression
+	c := x.proxyConfig.Compression
 	res := &x.response
 	asked := x.in.Header
-	brotli, gzip := covers(c.Brotli, res), covers(c.Gzip, res)
+	brotli, gzip := matchesTypeAndLength(c.Brotli, res), matchesTypeAndLength(c.Gzip, res)
 	if (brotli || gzip) && !res.Header.HasToken("Vary", "Accept-Encoding") {
 		res.Header = slices.Insert(res.Header, 0, message.Field{Name: "Vary", Value: "Accept-Encoding"})
 	}
-	if (brotli && x.encode(compress.Brotli, c.Brotli.Level)) || !gzip || x.in.Protocol == "HTTP/1.0" {
+	if (brotli && x.tryCompress(compress.Brotli, c.Brotli.Level)) || !gzip || x.in.Protocol == "HTTP/1.0" {
 		return
 	}
 	if agent, named := asked.Lookup("User-Agent"); !named || c.NoGzipUserAgents == nil ||
 		!c.NoGzipUserAgents.MatchString(agent) {
-		x.encode(compress.Gzip, c.Gzip.Level)
+		x.tryCompress(compress.Gzip, c.Gzip.Level)
 	}
 }
 
-func (x *exchange) compressible() bool {
+func (x *exchange) isCompressible() bool {
 	res := &x.response
 	switch res.Status {
 	case http.StatusOK, http.StatusForbidden, http.StatusNotFound:
@@ -43,8 +43,8 @@ func (x *exchange) compressible() bool {
 	return false
 }
 
-// covers reports whether an encoding, which may be nil, is for a response of this type and length.
-func covers(e *model.CompressionOptions, res *message.Response) bool {
+// matchesTypeAndLength reports whether an encoding, which may be nil, is for a response of this type and length.
+func matchesTypeAndLength(e *model.CompressionOptions, res *message.Response) bool {
 	if e == nil || (res.Body.Length != message.UnknownLength && res.Body.Length < e.MinLength) {
 		return false
 	}
@@ -54,16 +54,16 @@ func covers(e *model.CompressionOptions, res *message.Response) bool {
 	return slices.ContainsFunc(e.Types, func(t string) bool { return t == "*" || (known && strings.EqualFold(t, kind)) })
 }
 
-// encode compresses the response if the client accepts the coding, and an encoder is free.
-func (x *exchange) encode(coding compress.Encoding, level int) (done bool) {
+// tryCompress compresses the response if the client accepts the coding, and an encoder is free.
+func (x *exchange) tryCompress(encoding compress.Encoding, level int) (compressed bool) {
 	body := &x.response.Body
 	h := &x.response.Header
-	if !acceptsCoding(x.in.Header.Get("Accept-Encoding"), coding.String()) {
+	if !acceptsEncoding(x.in.Header.Get("Accept-Encoding"), encoding.String()) {
 		return false
 	}
 
 	if x.in.Method != http.MethodHead {
-		encoded := x.chain.encoders.Encode(coding, level, body.Stream)
+		encoded := x.chain.encoders.Encode(encoding, level, body.Stream)
 		if encoded == nil {
 			return false
 		}
@@ -71,14 +71,14 @@ func (x *exchange) encode(coding compress.Encoding, level int) (done bool) {
 	}
 
 	body.Length = message.UnknownLength
-	h.Set("Content-Encoding", coding.String())
+	h.Set("Content-Encoding", encoding.String())
 	h.Del("Accept-Ranges")
 	weakenETag(h)
 	return true
 }
 
-// acceptsCoding reports whether Accept-Encoding names a coding with a weight above 0. As in nginx, "*" names none.
-func acceptsCoding(list, coding string) bool {
+// acceptsEncoding reports whether Accept-Encoding names a coding with a weight above 0. As in nginx, "*" names none.
+func acceptsEncoding(list, coding string) bool {
 	for part := range strings.SplitSeq(list, ",") {
 		name, weight, weighted := strings.Cut(part, ";")
 		if strings.EqualFold(strings.TrimSpace(name), coding) {

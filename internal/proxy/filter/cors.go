@@ -11,44 +11,44 @@ import (
 	"minato/internal/route/table"
 )
 
-// answerPreflight answers a browser that asks whether it may send a request. As with ingress-nginx, it comes before
+// handlePreflight answers a browser that asks whether it may send a request. As with ingress-nginx, it comes before
 // access control, because browsers send no credentials with it.
-func answerPreflight(x *exchange) bool { return x.preflight(x.policy.CORS) }
+func handlePreflight(x *exchange) bool { return x.respondToPreflight(x.policy.CORS) }
 
-func (x *exchange) preflight(c *model.CORS) (answered bool) {
+func (x *exchange) respondToPreflight(c *model.CORS) (answered bool) {
 	if c == nil || x.in.Method != http.MethodOptions {
 		return false
 	}
 	h := x.in.Header
 	if c.GatewaySemantics { // also for an origin that is not allowed, which then gets no permission
-		return h.Get("Origin") != "" && h.Get("Access-Control-Request-Method") != "" && x.answer(http.StatusNoContent)
+		return h.Get("Origin") != "" && h.Get("Access-Control-Request-Method") != "" && x.respondWith(http.StatusNoContent)
 	}
-	return allowedOrigin(x, c) != "" && x.answer(http.StatusNoContent)
+	return allowedOrigin(x, c) != "" && x.respondWith(http.StatusNoContent)
 }
 
 // allowedOrigin returns the origin of the request or "*" if its pages may read the response; otherwise it is empty.
-func allowedOrigin(x *exchange, c *model.CORS) (allowed string) {
+func allowedOrigin(x *exchange, cors *model.CORS) (allowed string) {
 	origin := x.in.Header.Get("Origin")
-	for _, o := range c.Origins {
-		if o == "*" {
-			return o
+	for _, pattern := range cors.Origins {
+		if pattern == "*" {
+			return pattern
 		}
-		if matchesOrigin(o, strings.ToLower(origin)) {
+		if matchesNginxOrigin(pattern, strings.ToLower(origin)) {
 			allowed = origin
 		}
 	}
 	return allowed
 }
 
-// addCORS tells a browser whether a page of another origin may read the response.
-func addCORS(x *exchange, c *model.CORS) {
-	if c.GatewaySemantics {
-		addStandardCORS(x, c)
+// addCORSHeaders tells a browser whether a page of another origin may read the response.
+func addCORSHeaders(x *exchange, cors *model.CORS) {
+	if cors.GatewaySemantics {
+		addGatewayCORSHeaders(x, cors)
 		return
 	}
 
-	h, allowed := &x.response.Header, allowedOrigin(x, c)
-	if allowed != "*" && x.class == nil { // ingress-nginx leaves it to the backend
+	h, allowed := &x.response.Header, allowedOrigin(x, cors)
+	if allowed != "*" && x.nginxClass == nil { // ingress-nginx leaves it to the backend
 		h.Add("Vary", "Origin")
 	}
 	if allowed == "" {
@@ -56,20 +56,20 @@ func addCORS(x *exchange, c *model.CORS) {
 	}
 
 	h.Set("Access-Control-Allow-Origin", allowed)
-	if c.Credentials && (allowed != "*" || x.class != nil) { // browsers refuse both together; ingress-nginx sends both
+	if cors.Credentials && (allowed != "*" || x.nginxClass != nil) { // browsers refuse both together; ingress-nginx sends both
 		h.Set("Access-Control-Allow-Credentials", "true")
 	}
 
-	h.Set("Access-Control-Allow-Methods", c.Methods)
-	h.Set("Access-Control-Allow-Headers", c.Headers)
-	h.Set("Access-Control-Max-Age", strconv.Itoa(c.MaxAge))
-	if c.ExposeHeaders != "" {
-		h.Set("Access-Control-Expose-Headers", c.ExposeHeaders)
+	h.Set("Access-Control-Allow-Methods", cors.Methods)
+	h.Set("Access-Control-Allow-Headers", cors.Headers)
+	h.Set("Access-Control-Max-Age", strconv.Itoa(cors.MaxAge))
+	if cors.ExposeHeaders != "" {
+		h.Set("Access-Control-Expose-Headers", cors.ExposeHeaders)
 	}
 }
 
-// matchesOrigin compares an origin with a pattern, in which "*." stands for exactly one label.
-func matchesOrigin(pattern, origin string) bool {
+// matchesNginxOrigin compares an origin with a pattern, in which "*." stands for exactly one label.
+func matchesNginxOrigin(pattern, origin string) bool {
 	scheme, host, wildcard := strings.Cut(pattern, "*.")
 	if !wildcard {
 		return pattern == origin
@@ -81,9 +81,9 @@ func matchesOrigin(pattern, origin string) bool {
 	}) < 0
 }
 
-// addStandardCORS is addCORS by the Gateway API. It never writes "*" where a browser would not take it for a wildcard,
+// addGatewayCORSHeaders is addCORSHeaders by the Gateway API. It never writes "*" where a browser would not take it for a wildcard,
 // and it replaces the permissions that a backend has given.
-func addStandardCORS(x *exchange, c *model.CORS) {
+func addGatewayCORSHeaders(x *exchange, c *model.CORS) {
 	const prefix = "Access-Control-"
 	h, origin := &x.response.Header, x.in.Header.Get("Origin")
 	*h = slices.DeleteFunc(*h, func(f message.Field) bool {
@@ -91,7 +91,7 @@ func addStandardCORS(x *exchange, c *model.CORS) {
 	})
 
 	h.Add("Vary", "Origin")
-	if origin == "" || !slices.ContainsFunc(c.Origins, func(o string) bool { return coversOrigin(o, origin) }) {
+	if origin == "" || !slices.ContainsFunc(c.Origins, func(o string) bool { return matchesGatewayOrigin(o, origin) }) {
 		return
 	}
 
@@ -126,8 +126,8 @@ func addStandardCORS(x *exchange, c *model.CORS) {
 	}
 }
 
-// coversOrigin compares an origin with a pattern, in whose host "*" stands for one or more labels.
-func coversOrigin(pattern, origin string) bool {
+// matchesGatewayOrigin compares an origin with a pattern, in whose host "*" stands for one or more labels.
+func matchesGatewayOrigin(pattern, origin string) bool {
 	if pattern == "*" {
 		return true
 	}

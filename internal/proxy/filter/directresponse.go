@@ -9,58 +9,58 @@ import (
 	"minato/internal/route"
 )
 
-// redirectRoot sends requests for "/" to the application's root.
-func redirectRoot(x *exchange) bool {
+// redirectToAppRoot sends requests for "/" to the application's root.
+func redirectToAppRoot(x *exchange) bool {
 	if x.policy.AppRoot == "" || x.path.Normalized != "/" {
 		return false
 	}
 	scheme, host := x.scheme, x.host
-	if x.class != nil { // ingress-nginx does not ask a proxy in front here
-		scheme = x.value("scheme")
+	if x.nginxClass != nil { // ingress-nginx does not ask a proxy in front here
+		scheme = x.variableValue("scheme")
 		host = x.in.Host
 	}
 	return x.redirect(http.StatusFound, scheme+"://"+host+x.policy.AppRoot)
 }
 
-// closeSilently is nginx's status for closing the connection without an answer.
-const closeSilently = 444
+// statusNoResponse is nginx's status for closing the connection without an answer.
+const statusNoResponse = 444
 
-// giveAnswer gives the answer that a rule has in the place of backends.
-func giveAnswer(x *exchange) bool {
-	a := x.policy.StaticResponse
+// serveDirectResponse gives the answer that a rule has in the place of backends.
+func serveDirectResponse(x *exchange) bool {
+	static := x.policy.StaticResponse
 	switch {
 	case x.policy.Redirect != nil:
-		return checkAccess(x) || x.redirectAs(x.policy.Redirect)
-	case a == nil || a.AfterAccessControl:
+		return checkAccess(x) || x.applyRedirect(x.policy.Redirect)
+	case static == nil || static.AfterAccessControl:
 		return false
-	case a.Status == closeSilently:
-		return x.drop(a.Status)
-	case a.TrimSlash:
-		return x.redirect(a.Status, strings.TrimSuffix(x.address(a.Location), "/"))
-	case len(a.Location) > 0:
-		return x.redirect(a.Status, x.address(a.Location))
+	case static.Status == statusNoResponse:
+		return x.dropConnection(static.Status)
+	case static.TrimSlash:
+		return x.redirect(static.Status, strings.TrimSuffix(x.expandRedirectURL(static.Location), "/"))
+	case len(static.Location) > 0:
+		return x.redirect(static.Status, x.expandRedirectURL(static.Location))
 	}
 
-	x.answer(a.Status)
+	x.respondWith(static.Status)
 	x.response.Header.Add("Content-Type", "text/html")
-	x.response.Body = message.BytesBody([]byte(x.expand(a.Body)))
+	x.response.Body = message.BytesBody([]byte(x.expandTemplate(static.Body)))
 	return true
 }
 
-// redirectAs answers with the address of the request, changed as a route wants it.
-func (x *exchange) redirectAs(r *model.Redirect) bool {
+// applyRedirect answers with the address of the request, changed as a route wants it.
+func (x *exchange) applyRedirect(r *model.Redirect) bool {
 	host, _ := model.SplitHost(x.host)
 	return x.redirect(r.Status, x.rule.RedirectURL(r, x.scheme, host, x.port, x.path)+x.in.Query)
 }
 
 // redirectToHTTPS answers requests without TLS for rules that want it.
 func redirectToHTTPS(x *exchange) bool {
-	if x.scheme != "http" || !x.onlyHTTPS {
+	if x.scheme != "http" || !x.requireHTTPS {
 		return false
 	}
 	host, _ := model.SplitHost(x.host)
 	if x.chain.Ports.HTTPS != route.DefaultPorts.HTTPS || x.policy.ProxyOptions.PortInRedirects {
 		host += ":" + x.chain.httpsPort
 	}
-	return x.redirect(x.class.RedirectCode(), "https://"+host+x.policy.ProxyOptions.URIAfterRedirect(x.uri()))
+	return x.redirect(x.nginxClass.RedirectCode(), "https://"+host+x.policy.ProxyOptions.URIAfterRedirect(x.requestURI()))
 }

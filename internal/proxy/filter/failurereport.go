@@ -17,7 +17,7 @@ import (
 func (x *exchange) reportFailure(server string, err error) {
 	cause, detail := upstream.DescribeFailure(err)
 	f := model.BackendFailure{Route: x.rule.Source, At: time.Now()}
-	if x.ctx.Err() != nil || !x.chain.failures.due(failure{f.Route, x.pool, server, cause}, f.At) {
+	if x.ctx.Err() != nil || !x.chain.failureThrottle.shouldReport(failureKey{f.Route, x.pool, server, cause}, f.At) {
 		return
 	}
 	f.Text = fmt.Sprintf("a request to %s failed, because %s%s", server, cause, detail)
@@ -32,7 +32,7 @@ func (x *exchange) reportFailure(server string, err error) {
 // ReportEjection is for upstream.Dialer.Ejected.
 func (c *Chain) ReportEjection(route *model.ObjectRef, p *upstream.Pool, backend netip.AddrPort, err error) {
 	f := model.BackendFailure{Backend: backend, At: time.Now()}
-	if !c.failures.due(failure{pool: p, server: backend.String()}, f.At) {
+	if !c.failureThrottle.shouldReport(failureKey{pool: p, server: backend.String()}, f.At) {
 		return
 	}
 	c.Log.Warn("ingress: a backend is unreachable, and is avoided until it accepts connections", "backend", backend,
@@ -44,8 +44,8 @@ func (c *Chain) ReportEjection(route *model.ObjectRef, p *upstream.Pool, backend
 	}
 }
 
-// failure is equal for the failures that are reported only once in a reportInterval.
-type failure struct {
+// failureKey is equal for the failures that are reported only once in a reportInterval.
+type failureKey struct {
 	source        model.ObjectRef
 	pool          *upstream.Pool // a new one has other settings, which may fail in another way
 	server, cause string
@@ -53,25 +53,25 @@ type failure struct {
 
 const reportInterval = time.Minute
 
-// failures limits the reports, because any client can cause them.
-type failures struct {
-	mu       sync.Mutex
-	reported map[failure]time.Time
-	limiter  *tokens.Limiter // of all reports, and so of the size of reported
+// failureThrottle limits the reports, because any client can cause them.
+type failureThrottle struct {
+	mu         sync.Mutex
+	reportedAt map[failureKey]time.Time
+	limiter    *tokens.Limiter // of all reports, and so of the size of reported
 }
 
-func newFailures() *failures {
-	return &failures{reported: map[failure]time.Time{}, limiter: tokens.NewLimiter(1, 20)}
+func newFailureThrottle() *failureThrottle {
+	return &failureThrottle{reportedAt: map[failureKey]time.Time{}, limiter: tokens.NewLimiter(1, 20)}
 }
 
-func (all *failures) due(f failure, now time.Time) bool {
-	old := func(_ failure, at time.Time) bool { return now.Sub(at) >= reportInterval }
+func (all *failureThrottle) shouldReport(f failureKey, now time.Time) bool {
+	old := func(_ failureKey, at time.Time) bool { return now.Sub(at) >= reportInterval }
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if !old(f, all.reported[f]) || !all.limiter.AllowN(now, 1) {
+	if !old(f, all.reportedAt[f]) || !all.limiter.AllowN(now, 1) {
 		return false
 	}
-	maps.DeleteFunc(all.reported, old)
-	all.reported[f] = now
+	maps.DeleteFunc(all.reportedAt, old)
+	all.reportedAt[f] = now
 	return true
 }

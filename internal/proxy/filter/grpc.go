@@ -5,21 +5,21 @@ import (
 	"strings"
 )
 
-// speakGRPC turns the proxy's own errors into statuses of gRPC, for the gRPC clients of a Gateway.
-func speakGRPC(x *exchange) {
-	if x.source != fromRefusal || x.gateway == nil {
+// convertErrorToGRPC turns the proxy's own errors into statuses of gRPC, for the gRPC clients of a Gateway.
+func convertErrorToGRPC(x *exchange) {
+	if x.source != fromProxyError || x.gateway == nil {
 		return
 	}
-	kind := x.in.Header.Get("Content-Type")
-	if kind != "application/grpc" && !strings.HasPrefix(kind, "application/grpc+") {
+	contentType := x.in.Header.Get("Content-Type")
+	if contentType != "application/grpc" && !strings.HasPrefix(contentType, "application/grpc+") {
 		return
 	}
-	x.counted = x.response.Status
-	text := strings.ReplaceAll(strings.TrimSpace(string(x.response.Body.Bytes)), "\n", ": ")
-	x.answer(http.StatusOK)
+	x.loggedStatus = x.response.Status
+	grpcMessage := strings.ReplaceAll(strings.TrimSpace(string(x.response.Body.Bytes)), "\n", ": ")
+	x.respondWith(http.StatusOK)
 	x.response.Header.Add("Content-Type", "application/grpc")
-	x.response.Header.Add("Grpc-Status", grpcStatus(x.counted))
-	x.response.Header.Add("Grpc-Message", text)
+	x.response.Header.Add("Grpc-Status", grpcStatus(x.loggedStatus))
+	x.response.Header.Add("Grpc-Message", grpcMessage)
 }
 
 func grpcStatus(status int) string {

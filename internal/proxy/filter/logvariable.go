@@ -13,15 +13,15 @@ import (
 	"minato/internal/route/table"
 )
 
-// lookUp returns a variable of the access log. As in nginx, only some variables are set although they are empty.
-func (r *report) lookUp(name string) (value string, set bool) {
+// lookupLogVariable returns a variable of the access log. As in nginx, only some variables are set although they are empty.
+func (r *requestReport) lookupLogVariable(name string) (value string, set bool) {
 	switch name {
 	case "proxy_alternative_upstream_name":
-		return r.canary(), true
+		return r.canaryUpstreamName(), true
 	case "is_args":
-		return r.value(name), true
+		return r.variableValue(name), true
 	case "remote_port":
-		if r.client == r.in.Conn.PeerString { // else a header has named the client
+		if r.clientIP == r.in.Conn.PeerString { // else a header has named the client
 			value = strconv.Itoa(int(r.in.Conn.PeerPort))
 		}
 		return value, true
@@ -31,26 +31,26 @@ func (r *report) lookUp(name string) (value string, set bool) {
 		}
 		return value, true
 	case "namespace", "ingress_name", "service_name", "service_port", "location_path":
-		if r.matched() && (len(r.rule.Backends) > 0 || !strings.HasPrefix(name, "service")) {
-			value = r.value(name)
+		if r.matchedRule() && (len(r.rule.Backends) > 0 || !strings.HasPrefix(name, "service")) {
+			value = r.variableValue(name)
 		}
 		return value, true
 	}
 
 	if header, is := strings.CutPrefix(name, "sent_http_"); is {
-		return r.sentHeader(header)
+		return r.sentHeaderVariable(header)
 	}
 	if rest, is := strings.CutPrefix(name, "upstream_"); is {
-		return r.upstreamValue(rest)
+		return r.upstreamVariable(rest)
 	}
 
-	value = r.logValue(name)
+	value = r.generalVariable(name)
 	return value, value != ""
 }
 
-func (r *report) logValue(name string) string {
+func (r *requestReport) generalVariable(name string) string {
 	in := r.in
-	end := r.start.Add(r.outcome.Duration)
+	end := r.startTime.Add(r.outcome.Duration)
 	switch name {
 	case model.UnknownVariable:
 		return ""
@@ -66,26 +66,26 @@ func (r *report) logValue(name string) string {
 		}
 		return "http"
 	case "proxy_protocol_addr":
-		if r.class.TrustedProxies.ProxyProtocol {
+		if r.nginxClass.TrustedProxies.ProxyProtocol {
 			return in.Conn.PeerString
 		}
 		return ""
 	case "status":
-		return strconv.Itoa(r.status())
+		return strconv.Itoa(r.statusCode())
 	case "body_bytes_sent":
-		return decimal(r.outcome.BytesSent)
+		return formatInt(r.outcome.BytesSent)
 	case "bytes_sent":
-		return decimal(r.bytesSent)
+		return formatInt(r.totalBytesSent)
 	case "request_length":
-		return decimal(r.requestLength())
+		return formatInt(r.requestLength())
 	case "request_time":
-		return seconds(r.outcome.Duration)
+		return formatSeconds(r.outcome.Duration)
 	case "time_local":
 		return end.Format("02/Jan/2006:15:04:05 -0700")
 	case "time_iso8601":
 		return end.Format("2006-01-02T15:04:05-07:00")
 	case "msec":
-		return seconds(time.Duration(end.UnixNano()))
+		return formatSeconds(time.Duration(end.UnixNano()))
 	case "hostname":
 		name, _ := os.Hostname() // without one, the variable is not set
 		return name
@@ -96,25 +96,25 @@ func (r *report) logValue(name string) string {
 	}
 
 	if r.rule == nil { // some variables read it
-		r.rule = &table.Rule{Policy: noPolicy}
+		r.rule = &table.Rule{Policy: emptyPolicy}
 	}
-	return r.value(name)
+	return r.variableValue(name)
 }
 
-func (r *report) sentHeader(name string) (value string, set bool) {
-	if r.silent {
+func (r *requestReport) sentHeaderVariable(name string) (value string, set bool) {
+	if r.dropped {
 		return "", false
 	}
 	length := r.response.Body.Length
 	if name == "content_length" {
-		return decimal(length), length != message.UnknownLength && message.HasBody(http.MethodGet, r.response.Status)
+		return formatInt(length), length != message.UnknownLength && message.HasBody(http.MethodGet, r.response.Status)
 	}
 	value = r.response.Header.Join(strings.ReplaceAll(name, "_", "-"))
 	return value, value != ""
 }
 
-// upstreamValue returns a variable $upstream_NAME. It has a value for each attempt.
-func (r *report) upstreamValue(name string) (value string, set bool) {
+// upstreamVariable returns a variable $upstream_NAME. It has a value for each attempt.
+func (r *requestReport) upstreamVariable(name string) (value string, set bool) {
 	if len(r.attempts) == 0 || name == "cache_status" {
 		return "", false
 	}
@@ -131,35 +131,35 @@ func (r *report) upstreamValue(name string) (value string, set bool) {
 		default:
 			value += ", "
 		}
-		value += r.attemptValue(&r.attempts[n], name)
+		value += r.attemptVariable(&r.attempts[n], name)
 	}
 	return value, true
 }
 
-func (r *report) attemptValue(a *upstream.Attempt, name string) string {
+func (r *requestReport) attemptVariable(attempt *upstream.Attempt, name string) string {
 	switch {
 	case name == "addr":
-		return a.Addr.String()
-	case name == "status" && a.Status != 0:
-		return strconv.Itoa(a.Status)
+		return attempt.Addr.String()
+	case name == "status" && attempt.Status != 0:
+		return strconv.Itoa(attempt.Status)
 	case name == "connect_time":
-		return seconds(a.ConnectDuration)
+		return formatSeconds(attempt.ConnectDuration)
 	case name == "header_time":
-		return seconds(a.HeaderDuration)
+		return formatSeconds(attempt.HeaderDuration)
 	case name == "response_time":
-		return seconds(r.responseTime(a))
-	case name == "response_length" && a.TotalDuration == upstream.NotReached &&
-		(a.Length == message.UnknownLength || !message.HasBody(r.in.Method, a.Status)):
-		return decimal(r.outcome.BytesSent)
+		return formatSeconds(r.responseTime(attempt))
+	case name == "response_length" && attempt.TotalDuration == upstream.NotReached &&
+		(attempt.Length == message.UnknownLength || !message.HasBody(r.in.Method, attempt.Status)):
+		return formatInt(r.outcome.BytesSent)
 	case name == "response_length":
-		return decimal(a.Length)
+		return formatInt(attempt.Length)
 	}
 	return "-"
 }
 
-func decimal(n int64) string { return strconv.FormatInt(n, 10) }
+func formatInt(n int64) string { return strconv.FormatInt(n, 10) }
 
-func seconds(d time.Duration) string {
+func formatSeconds(d time.Duration) string {
 	if d == upstream.NotReached {
 		return "-"
 	}

@@ -32,18 +32,18 @@ func LoopToken(c *tls.Certificate) (string, error) {
 	return hex.EncodeToString(sum[:8]), nil
 }
 
-// stopLoop refuses a request that has gone through this instance too often.
-func stopLoop(x *exchange) bool {
+// detectLoop refuses a request that has gone through this instance too often.
+func detectLoop(x *exchange) bool {
 	passes := 0
 	for marks := range x.in.Header.Values(passesHeader) {
 		passes += strings.Count(marks, x.chain.LoopToken)
 	}
-	return passes >= maxPasses && x.refuse(http.StatusLoopDetected, "The request came back to this proxy too often.")
+	return passes >= maxPasses && x.reject(http.StatusLoopDetected, "The request came back to this proxy too often.")
 }
 
-// addPass marks a request that goes on. Marks that it came with stay, whatever its Connection header says: a loop may
+// addLoopToken marks a request that goes on. Marks that it came with stay, whatever its Connection header says: a loop may
 // lead through several instances.
-func (x *exchange) addPass(h *message.Header) {
+func (x *exchange) addLoopToken(h *message.Header) {
 	for marks := range x.in.Header.Values(passesHeader) {
 		h.Add(passesHeader, marks)
 	}

@@ -20,45 +20,45 @@ import (
 
 // Limits for copies of requests. A mirror that is slow misses requests, so that nobody waits for it.
 const (
-	maxCopies     = 64      // on their way to the mirror of an Ingress
-	maxPoolCopies = 256     // to that of a route
-	maxCopiedBody = 1 << 20 // ingress-nginx accepts no larger bodies by default
+	maxIngressMirrorRequests = 64      // on their way to the mirror of an Ingress
+	maxRouteMirrorRequests   = 256     // to that of a route
+	maxMirrorBodySize        = 1 << 20 // ingress-nginx accepts no larger bodies by default
 )
 
-var errNotCopied = errors.New("the mirror is too slow, or the body is too large")
+var errMirrorSkipped = errors.New("the mirror is too slow, or the body is too large")
 
-// mirrors counts the copies of requests that are on their way.
-type mirrors struct {
-	life    context.Context
+// mirrorTracker counts the copies of requests that are on their way.
+type mirrorTracker struct {
+	baseCtx context.Context
 	log     *slog.Logger
-	sending sync.WaitGroup
+	senders sync.WaitGroup
 
-	mu     sync.Mutex
-	copies map[*upstream.Pool]int
+	mu             sync.Mutex
+	inFlightByPool map[*upstream.Pool]int
 }
 
-// begin counts a copy. It is for no client, because it goes on when its request has ended.
-func (m *mirrors) begin(x *exchange, c *requestCopy, limit int) error {
+// acquire counts a copy. It is for no client, because it goes on when its request has ended.
+func (m *mirrorTracker) acquire(x *exchange, req *mirrorRequest, limit int) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if c.size > maxCopiedBody || m.copies[c.pool] >= limit || x.chain.Budget.IsOverFairShare(x.rule.Source.Namespace) {
-		return errNotCopied
+	if req.maxBodySize > maxMirrorBodySize || m.inFlightByPool[req.pool] >= limit || x.chain.Budget.IsOverFairShare(x.rule.Source.Namespace) {
+		return errMirrorSkipped
 	}
 	var ok bool
-	if c.claim, ok = x.chain.Budget.Acquire(connlimit.Holder{Namespace: x.rule.Source.Namespace}, 2*c.size); !ok {
+	if req.claim, ok = x.chain.Budget.Acquire(connlimit.Holder{Namespace: x.rule.Source.Namespace}, 2*req.maxBodySize); !ok {
 		return connlimit.ErrBudgetExhausted
 	}
-	m.copies[c.pool]++
+	m.inFlightByPool[req.pool]++
 	return nil
 }
 
-func (m *mirrors) end(c *requestCopy) {
-	c.claim.Release()
+func (m *mirrorTracker) release(req *mirrorRequest) {
+	req.claim.Release()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.copies[c.pool]--
-	if m.copies[c.pool] == 0 {
-		delete(m.copies, c.pool)
+	m.inFlightByPool[req.pool]--
+	if m.inFlightByPool[req.pool] == 0 {
+		delete(m.inFlightByPool, req.pool)
 	}
 }
 
@@ -66,16 +66,16 @@ func (m *mirrors) end(c *requestCopy) {
 func (c *Chain) MirrorsInFlight() (n int) {
 	c.mirrors.mu.Lock()
 	defer c.mirrors.mu.Unlock()
-	for _, copies := range c.mirrors.copies {
+	for _, copies := range c.mirrors.inFlightByPool {
 		n += copies
 	}
 	return n
 }
 
-// mirror sends copies of the request to other servers. A copy is not copied again, because a mirror may be a host of
+// mirrorToServers sends copies of the request to other servers. A copy is not copied again, because a mirror may be a host of
 // this proxy.
-func mirror(x *exchange) bool {
-	if len(x.policy.Mirrors)+len(x.rule.Mirrors) == 0 || x.failure != 0 {
+func mirrorToServers(x *exchange) bool {
+	if len(x.policy.Mirrors)+len(x.rule.Mirrors) == 0 || x.errorPageStatus != 0 {
 		return false
 	}
 
@@ -86,39 +86,39 @@ func mirror(x *exchange) bool {
 
 	for i := range x.policy.Mirrors {
 		if m := &x.policy.Mirrors[i]; m.Total == 0 || rand.IntN(m.Total) < m.Weight {
-			if pool, err := x.poolOf(upstream.Server{URL: m.Server}); err != nil {
-				x.debug("ingress: request not copied", err)
+			if pool, err := x.serverPool(upstream.Server{URL: m.Server}); err != nil {
+				x.logDebug("ingress: request not copied", err)
 			} else {
-				x.copyTo(m, pool, maxCopies, mark)
+				x.startMirrorRequest(m, pool, maxIngressMirrorRequests, mark)
 			}
 		}
 	}
 
 	for _, m := range x.rule.Mirrors {
 		if pool := x.routes.Pools.Get(m.Pool); pool.Ready() && (m.Total == 0 || rand.IntN(m.Total) < m.Weight) {
-			x.copyTo(&model.Mirror{Server: m.Pool.String()}, pool, maxPoolCopies, mark)
+			x.startMirrorRequest(&model.Mirror{Server: m.Pool.String()}, pool, maxRouteMirrorRequests, mark)
 		}
 	}
 	return false
 }
 
-// copyTo sends a copy to a pool, unless limit copies are on their way there.
-func (x *exchange) copyTo(m *model.Mirror, pool *upstream.Pool, limit int, mark string) {
+// startMirrorRequest sends a copy to a pool, unless limit copies are on their way there.
+func (x *exchange) startMirrorRequest(m *model.Mirror, pool *upstream.Pool, limit int, mark string) {
 	out := &x.out
-	c := &requestCopy{mirrors: &x.chain.mirrors, server: m.Server, pool: pool}
+	c := &mirrorRequest{tracker: &x.chain.mirrors, server: m.Server, pool: pool}
 	if !m.WithoutBody {
-		c.size = out.Body.Length
-		if c.size == message.UnknownLength {
-			c.size = maxCopiedBody
+		c.maxBodySize = out.Body.Length
+		if c.maxBodySize == message.UnknownLength {
+			c.maxBodySize = maxMirrorBodySize
 		}
 	}
 
-	if err := c.mirrors.begin(x, c, limit); err != nil {
-		c.mirrors.log.Debug("ingress: request not copied", "mirror", c.server, "error", err)
+	if err := c.tracker.acquire(x, c, limit); err != nil {
+		c.tracker.log.Debug("ingress: request not copied", "mirror", c.server, "error", err)
 		return
 	}
 
-	target := cmp.Or(table.EscapeArgument(x.expand(m.Path), "#"), out.Path+out.Query)
+	target := cmp.Or(table.EscapeArgument(x.expandTemplate(m.Path), "#"), out.Path+out.Query)
 	if !strings.HasPrefix(target, "/") {
 		target = "/" + target // a variable must not change the host
 	}
@@ -136,38 +136,38 @@ func (x *exchange) copyTo(m *model.Mirror, pool *upstream.Pool, limit int, mark 
 
 	c.request.Header.Add(passesHeader, mark)
 	switch {
-	case x.texts.LimitExceeded():
-		c.drop()
+	case x.expander.LimitExceeded():
+		c.discard()
 	case m.WithoutBody:
 		c.send()
 	case out.Body.Stream == nil:
-		c.add(out.Body.Bytes, io.EOF)
+		c.appendBody(out.Body.Bytes, io.EOF)
 	case out.Body.IsBuffered():
 		content, err := io.ReadAll(out.Body.Open())
-		c.add(content, cmp.Or(err, io.EOF))
+		c.appendBody(content, cmp.Or(err, io.EOF))
 	default:
-		x.upload.copies = append(x.upload.copies, c)
+		x.upload.mirrors = append(x.upload.mirrors, c)
 	}
 }
 
-// requestCopy is a copy of a request. It is sent as soon as the whole body has been read for the backend.
-type requestCopy struct {
-	mirrors *mirrors
-	server  string
-	pool    *upstream.Pool
-	size    int64 // for which it is counted
-	claim   connlimit.Claim
-	request message.Request
-	body    []byte
-	ended   bool // it was sent, or it never will be
+// mirrorRequest is a copy of a request. It is sent as soon as the whole body has been read for the backend.
+type mirrorRequest struct {
+	tracker     *mirrorTracker
+	server      string
+	pool        *upstream.Pool
+	maxBodySize int64 // for which it is counted
+	claim       connlimit.Claim
+	request     message.Request
+	body        []byte
+	done        bool // it was sent, or it never will be
 }
 
-// add takes what was read of the client's body, and the error with it.
-func (c *requestCopy) add(p []byte, err error) {
+// appendBody takes what was read of the client's body, and the error with it.
+func (c *mirrorRequest) appendBody(p []byte, err error) {
 	switch {
-	case c.ended:
-	case (err != nil && err != io.EOF) || int64(len(c.body)+len(p)) > c.size:
-		c.drop()
+	case c.done:
+	case (err != nil && err != io.EOF) || int64(len(c.body)+len(p)) > c.maxBodySize:
+		c.discard()
 	default:
 		c.body = append(c.body, p...)
 		if err != nil {
@@ -176,21 +176,21 @@ func (c *requestCopy) add(p []byte, err error) {
 	}
 }
 
-// drop gives up a copy that was not sent.
-func (c *requestCopy) drop() {
-	if !c.ended {
-		c.ended = true
-		c.body = nil
-		c.mirrors.end(c)
+// discard gives up a copy that was not sent.
+func (r *mirrorRequest) discard() {
+	if !r.done {
+		r.done = true
+		r.body = nil
+		r.tracker.release(r)
 	}
 }
 
-func (c *requestCopy) send() {
-	c.ended, c.request.Body = true, message.BytesBody(c.body)
-	m := c.mirrors
-	m.sending.Go(func() {
-		defer m.end(c)
-		if _, err := c.pool.Fetch(m.life, &c.request, 0); err != nil {
+func (c *mirrorRequest) send() {
+	c.done, c.request.Body = true, message.BytesBody(c.body)
+	m := c.tracker
+	m.senders.Go(func() {
+		defer m.release(c)
+		if _, err := c.pool.Fetch(m.baseCtx, &c.request, 0); err != nil {
 			m.log.Debug("ingress: request not copied", "mirror", c.server, "error", err)
 		}
 	})

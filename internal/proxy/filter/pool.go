@@ -11,20 +11,20 @@ import (
 // choosePool chooses among the pools of the rule, and says which of its backends the request prefers.
 func choosePool(x *exchange) bool {
 	if a := x.policy.StaticResponse; a != nil { // see model.StaticResponse.Late
-		return x.refuse(a.Status, noRule)
+		return x.reject(a.Status, noRuleMessage)
 	}
 
 	x.call.MaxTries = x.policy.MaxAttempts
 	x.call.Retry = x.policy.Retry
 	x.call.AttemptTimeout = x.policy.AttemptTimeout
 	if x.policy.Timeout > 0 {
-		x.call.Deadline = x.start.Add(x.policy.Timeout)
+		x.call.Deadline = x.startTime.Add(x.policy.Timeout)
 	}
 	if a := x.policy.Affinity; a != nil {
 		x.call.EndpointID = x.in.Header.Cookie(a.Cookie)
 	}
 	if by := x.policy.HashBy; len(by) > 0 {
-		x.call.Hashed, x.call.HashKey = true, x.expand(by)
+		x.call.Hashed, x.call.HashKey = true, x.expandTemplate(by)
 	}
 
 	b := x.sessionBackend()
@@ -37,12 +37,12 @@ func choosePool(x *exchange) bool {
 		if b != nil {
 			status = b.ErrorStatus
 		}
-		return x.refuse(status, "The rule for this address has no valid backend, or it is closed.")
+		return x.reject(status, "The rule for this address has no valid backend, or it is closed.")
 	}
 
-	x.share = b.Policy
-	if x.share != nil {
-		if x.preflight(x.share.CORS) || (x.share.Redirect != nil && x.redirectAs(x.share.Redirect)) {
+	x.backendPolicy = b.Policy
+	if x.backendPolicy != nil {
+		if x.respondToPreflight(x.backendPolicy.CORS) || (x.backendPolicy.Redirect != nil && x.applyRedirect(x.backendPolicy.Redirect)) {
 			return true
 		}
 	}
@@ -50,20 +50,20 @@ func choosePool(x *exchange) bool {
 	pools := x.routes.Pools
 	x.pool = pools.Get(b.ReadyPool(func(n table.PoolName) bool { return pools.Get(n).Ready() }))
 	if x.pool.Ready() {
-		if x.share != nil && len(x.share.HashBy) > 0 && x.pool == pools.Get(b.Pool) { // a canary with its own hash
-			x.call.Hashed, x.call.HashKey = true, x.expand(x.share.HashBy)
+		if x.backendPolicy != nil && len(x.backendPolicy.HashBy) > 0 && x.pool == pools.Get(b.Pool) { // a canary with its own hash
+			x.call.Hashed, x.call.HashKey = true, x.expandTemplate(x.backendPolicy.HashBy)
 		}
 		return false
 	}
 
 	if instead := pools.Get(x.rule.ErrorPool.OrZero()); x.policy.DefaultBackend.Service != "" && instead.Ready() {
 		x.pool = instead
-		x.failure = http.StatusServiceUnavailable
+		x.errorPageStatus = http.StatusServiceUnavailable
 		return false
 	}
 
 	// The answer need not wait for the body, unless a mirror gets the request all the same.
-	return (x.pool == nil || len(x.policy.Mirrors)+len(x.rule.Mirrors) == 0) && x.fail(upstream.ErrNoBackend)
+	return (x.pool == nil || len(x.policy.Mirrors)+len(x.rule.Mirrors) == 0) && x.handleBackendError(upstream.ErrNoBackend)
 }
 
 // sessionBackend returns the backend with the endpoint of the client's session, which comes before the weights; nil if
@@ -86,8 +86,8 @@ func (x *exchange) sessionBackend() *table.Backend {
 	return nil
 }
 
-// poolOf returns the pool of a server that the rule names by a URL.
-func (x *exchange) poolOf(s upstream.Server) (*upstream.Pool, error) {
+// serverPool returns the pool of a server that the rule names by a URL.
+func (x *exchange) serverPool(s upstream.Server) (*upstream.Pool, error) {
 	s.Namespace = x.rule.Source.Namespace
 	s.Class = x.chain.Class
 	return x.chain.Resolver.ServerPool(s)

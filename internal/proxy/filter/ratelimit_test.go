@@ -12,11 +12,11 @@ import (
 func TestLimits(t *testing.T) {
 	a, b := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
 	name, now := model.IngressName{Name: "i"}, time.Unix(1000, 0)
-	var l limiters
+	var l limiterSet
 	limits := &model.RateLimits{PerSecond: 2, Burst: 2, Except: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}
 	passed := func(limits *model.RateLimits, client netip.Addr, n int) (all int) {
 		for range n {
-			if _, ok := l.take(name, limits, client, now); ok {
+			if _, ok := l.acquire(name, limits, client, now); ok {
 				all++
 			}
 		}
@@ -36,7 +36,7 @@ func TestLimits(t *testing.T) {
 		t.Error("a client has more requests by more addresses of its network")
 	}
 	connections := &model.RateLimits{Connections: 1}
-	done, ok := l.take(name, connections, a, now)
+	done, ok := l.acquire(name, connections, a, now)
 	if !ok || passed(connections, a, 1) != 0 {
 		t.Error("a second request at the same time")
 	}
@@ -49,10 +49,10 @@ func TestADeletedIngressLosesItsLimiter(t *testing.T) {
 	c := &Chain{Config: Config{Metrics: record.NewMetrics(nil)}}
 	gone, stays := model.IngressName{Name: "gone"}, model.IngressName{Name: "stays"}
 	for _, name := range []model.IngressName{gone, stays} {
-		c.limiters.take(name, &model.RateLimits{Connections: 5}, netip.IPv6Loopback(), time.Unix(1000, 0))
+		c.limiters.acquire(name, &model.RateLimits{Connections: 5}, netip.IPv6Loopback(), time.Unix(1000, 0))
 	}
 	c.Forget(model.ObjectRef{Kind: record.KindIngress, ObjectName: gone})
-	if c.limiters.all[gone] != nil || c.limiters.all[stays] == nil {
-		t.Errorf("the limiters are %v", c.limiters.all)
+	if c.limiters.byIngress[gone] != nil || c.limiters.byIngress[stays] == nil {
+		t.Errorf("the limiters are %v", c.limiters.byIngress)
 	}
 }

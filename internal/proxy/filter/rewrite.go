@@ -6,7 +6,7 @@ import "net/http"
 func rewriteTarget(x *exchange) bool {
 	path, err := x.rule.RewritePath(x.path)
 	if err != nil {
-		return x.refuse(http.StatusBadRequest, "The path is ambiguous.")
+		return x.reject(http.StatusBadRequest, "The path is ambiguous.")
 	}
 
 	x.out.Method = x.in.Method
@@ -20,7 +20,7 @@ func rewriteTarget(x *exchange) bool {
 	}
 
 	if query := x.policy.RewriteQuery; len(query) > 0 {
-		x.out.Query = x.texts.Expand(query, x.escapedQuery)
+		x.out.Query = x.expander.Expand(query, x.queryEscapedVariable)
 		if x.out.Query == "?" {
 			x.out.Query = ""
 		}

@@ -14,59 +14,59 @@ import (
 	"minato/internal/route/table"
 )
 
-// runSnippetsAgain repeats the look-up if snippets have run before the client was known. Only the host's class gives
+// rerunSnippets repeats the look-up if snippets have run before the client was known. Only the host's class gives
 // the client's address and the headers that count, and only the host verifies its certificate. As in ingress-nginx,
 // snippets never see a forwarded scheme or host.
-func (x *exchange) runSnippetsAgain(q table.Request, found table.Result) table.Result {
+func (x *exchange) rerunSnippets(q table.Request, found table.Result) table.Result {
 	before := x.origin
-	x.enterClass(found.SnippetRule.Controller)
-	addr := x.addr
-	client := x.client
+	x.applyProxyConfig(found.SnippetRule.Controller)
+	addr := x.clientAddr
+	client := x.clientIP
 	x.origin = before
-	if addr != before.addr || x.verdict != nil || (x.class != nil && x.class.TrustedProxies.AllowUnderscores) {
-		x.addr = addr
-		x.client = client
-		found = x.routes.Plan.Lookup(q, x.variable)
+	if addr != before.clientAddr || x.certVerdict != nil || (x.nginxClass != nil && x.nginxClass.TrustedProxies.AllowUnderscores) {
+		x.clientAddr = addr
+		x.clientIP = client
+		found = x.routes.Plan.Lookup(q, x.variableFunc)
 		x.origin = before
 	}
 	return found
 }
 
-// changeInput changes the header of the request itself, so that access control and variables see the new values.
-func changeInput(x *exchange) bool {
+// applyInputHeaders changes the header of the request itself, so that access control and variables see the new values.
+func applyInputHeaders(x *exchange) bool {
 	if s := x.policy.Snippet; s != nil {
 		for _, change := range s.InputHeaders {
 			if x.in.Header.HasToken("Connection", change.Name) { // the client would have the new value removed
 				x.in.Header.Del("Connection")
 			}
-			replaceField(&x.in.Header, change.Name, x.expand(change.Value))
+			setOrDeleteMatching(&x.in.Header, change.Name, x.expandTemplate(change.Value))
 		}
 	}
 	return false
 }
 
-// dropForwarding leaves the header for the server of a proxy_pass as nginx has it by default, but without what the
+// removeForwardedHeaders leaves the header for the server of a proxy_pass as nginx has it by default, but without what the
 // client says of itself.
-func (x *exchange) dropForwarding() {
+func (x *exchange) removeForwardedHeaders() {
 	h := &x.out.Header
-	*h = slices.DeleteFunc(*h, func(f message.Field) bool { return replaced.Has(f.Name) && !f.Is(passesHeader) })
-	replaceField(h, "X-Forwarded-*", "")
-	replace(h, "X-Request-ID", x.in.Header.Get("X-Request-ID"))
+	*h = slices.DeleteFunc(*h, func(f message.Field) bool { return proxyManagedHeaders.Has(f.Name) && !f.Is(passesHeader) })
+	setOrDeleteMatching(h, "X-Forwarded-*", "")
+	setOrDeleteHeader(h, "X-Request-ID", x.in.Header.Get("X-Request-ID"))
 }
 
-// replaceField sets a field, or removes it if the value is empty. A name that ends with "*" is a beginning of names.
-func replaceField(h *message.Header, name, value string) {
+// setOrDeleteMatching sets a field, or removes it if the value is empty. A name that ends with "*" is a beginning of names.
+func setOrDeleteMatching(h *message.Header, name, value string) {
 	if start, wildcard := strings.CutSuffix(name, "*"); wildcard {
 		*h = slices.DeleteFunc(*h, func(f message.Field) bool {
 			return len(f.Name) >= len(start) && strings.EqualFold(f.Name[:len(start)], start) && !message.IsFramingHeader(f.Name)
 		})
 	} else {
-		replace(h, name, value)
+		setOrDeleteHeader(h, name, value)
 	}
 }
 
-// answerTypes are the types that nginx gives its own answers by the path, as far as people use them.
-var answerTypes = map[string]string{
+// contentTypeByExtension are the types that nginx gives its own answers by the path, as far as people use them.
+var contentTypeByExtension = map[string]string{
 	".txt":  "text/plain",
 	".json": "application/json",
 	".xml":  "text/xml",
@@ -75,8 +75,8 @@ var answerTypes = map[string]string{
 	".css":  "text/css",
 }
 
-// prepareResponse removes the headers of a backend that a snippet hides, and gives the text of a "return" its type.
-func (x *exchange) prepareResponse(s *model.Snippet) {
+// prepareSnippetResponse removes the headers of a backend that a snippet hides, and gives the text of a "return" its type.
+func (x *exchange) prepareSnippetResponse(s *model.Snippet) {
 	h := &x.response.Header
 	if x.source == fromBackend {
 		for _, name := range s.HiddenHeaders {
@@ -89,7 +89,7 @@ func (x *exchange) prepareResponse(s *model.Snippet) {
 		return
 	}
 
-	kind := cmp.Or(answerTypes[strings.ToLower(path.Ext(x.value("uri")))], s.DefaultType)
+	kind := cmp.Or(contentTypeByExtension[strings.ToLower(path.Ext(x.variableValue("uri")))], s.DefaultType)
 	switch {
 	case a.Status == http.StatusNoContent:
 		h.Del("Content-Type")
@@ -98,19 +98,19 @@ func (x *exchange) prepareResponse(s *model.Snippet) {
 	}
 }
 
-// changeResponse applies the headers of a policy with their values. As in nginx, add_header comes last, wherever it is
+// applyResponseHeaders applies the headers of a policy with their values. As in nginx, add_header comes last, wherever it is
 // written.
-func (x *exchange) changeResponse(values []string) {
+func (x *exchange) applyResponseHeaders(values []string) {
 	h := &x.response.Header
 	status := x.response.Status
 	all := x.policy.ResponseHeaders
 	for i, header := range all {
 		if !header.Add && (header.Match == nil || x.responseMatches(header.Match)) {
-			replaceField(h, header.Name, values[i])
+			setOrDeleteMatching(h, header.Name, values[i])
 		}
 	}
 
-	if s := x.policy.Snippet; s != nil && s.Expires != nil && !s.Expires.Off && successful(status) {
+	if s := x.policy.Snippet; s != nil && s.Expires != nil && !s.Expires.Off && isSuccessOrRedirect(status) {
 		control := "no-cache"
 		if s.Expires.Seconds >= 0 {
 			control = "max-age=" + strconv.Itoa(s.Expires.Seconds)
@@ -121,7 +121,7 @@ func (x *exchange) changeResponse(values []string) {
 	}
 
 	for i, header := range all {
-		if header.Add && values[i] != "" && (header.Always || successful(status)) {
+		if header.Add && values[i] != "" && (header.Always || isSuccessOrRedirect(status)) {
 			h.Add(header.Name, values[i])
 		}
 	}

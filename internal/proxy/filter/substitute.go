@@ -9,7 +9,7 @@ import (
 	"minato/internal/proxy/message"
 )
 
-var onlyHTML = []string{"text/html"}
+var defaultSubFilterTypes = []string{"text/html"}
 
 // substituteBody replaces texts in the response of a backend, as nginx's sub_filter does. A compressed one has none.
 func substituteBody(x *exchange) {
@@ -21,21 +21,21 @@ func substituteBody(x *exchange) {
 	res := &x.response
 	wanted := model.CompressionOptions{Types: sub.Types, MinLength: 1}
 	if len(sub.Types) == 0 {
-		wanted.Types = onlyHTML
+		wanted.Types = defaultSubFilterTypes
 	}
 	if res.Body.Stream == nil || res.Tunnel != nil || res.Header.Get("Content-Encoding") != "" || isGRPC(res.Header) ||
-		!covers(&wanted, res) {
+		!matchesTypeAndLength(&wanted, res) {
 		return
 	}
 
-	pairs := x.expandPairs(sub.Pairs)
+	pairs := x.expandSubstitutions(sub.Pairs)
 	if len(pairs) == 0 {
 		return
 	}
 
 	res.Body.Length = message.UnknownLength
 	if x.in.Method != http.MethodHead {
-		res.Body.Stream = newSubstituted(res.Body.Stream, pairs, sub.Once == nil || *sub.Once)
+		res.Body.Stream = newSubFilterStream(res.Body.Stream, pairs, sub.Once == nil || *sub.Once)
 	}
 
 	if sub.LastModified != nil && *sub.LastModified {
@@ -46,77 +46,77 @@ func substituteBody(x *exchange) {
 	}
 }
 
-// textPair is a model.SubFilterPair for one response.
-type textPair struct{ from, to string }
+// substitution is a model.SubFilterPair for one response.
+type substitution struct{ from, to string }
 
-func (x *exchange) expandPairs(all []model.SubFilterPair) (pairs []textPair) {
+func (x *exchange) expandSubstitutions(all []model.SubFilterPair) (pairs []substitution) {
 	var texts model.Expander // of its own, because the response is of use without these pairs
 	for _, p := range all {
-		from := texts.Expand(p.From, x.variable)
-		to := texts.Expand(p.To, x.variable)
+		from := texts.Expand(p.From, x.variableFunc)
+		to := texts.Expand(p.To, x.variableFunc)
 		if from != "" && len(from) <= model.MaxSubFilterLength && !texts.LimitExceeded() {
-			pairs = append(pairs, textPair{from, to})
+			pairs = append(pairs, substitution{from, to})
 		}
 	}
 	return pairs
 }
 
-// substituted is a stream with other texts. It holds back only what may be the beginning of one.
-type substituted struct {
+// subFilterStream is a stream with other texts. It holds back only what may be the beginning of one.
+type subFilterStream struct {
 	message.Stream
-	pairs  []textPair // that are still searched; of two at the same place, the first one counts
-	once   bool
-	begins [256]bool // the first bytes of the pairs, in lower case
+	pairs       []substitution // that are still searched; of two at the same place, the first one counts
+	once        bool
+	isFirstByte [256]bool // the first bytes of the pairs, in lower case
 
-	buffer [16 * model.MaxSubFilterLength]byte
-	in     []byte // of the buffer, and not searched yet
-	out    string // for the reader; it may point into the buffer
-	end    error  // follows the bytes in the buffer
+	buffer  [16 * model.MaxSubFilterLength]byte
+	pending []byte // of the buffer, and not searched yet
+	output  string // for the reader; it may point into the buffer
+	readErr error  // follows the bytes in the buffer
 }
 
-func newSubstituted(plain message.Stream, pairs []textPair, once bool) *substituted {
-	s := &substituted{Stream: plain, pairs: pairs, once: once}
+func newSubFilterStream(stream message.Stream, pairs []substitution, once bool) *subFilterStream {
+	s := &subFilterStream{Stream: stream, pairs: pairs, once: once}
 	for _, p := range pairs {
-		s.begins[lowerByte(p.from[0])] = true
+		s.isFirstByte[lowerByte(p.from[0])] = true
 	}
 	return s
 }
 
-func (s *substituted) Ready() bool { return s.advance() || s.end != nil || s.Stream.Ready() }
+func (s *subFilterStream) Ready() bool { return s.fillOutput() || s.readErr != nil || s.Stream.Ready() }
 
 // Read asks the backend at most once, so that a writer can send what it has before the next wait.
-func (s *substituted) Read(p []byte) (n int, err error) {
-	if !s.advance() && s.end == nil {
-		held := copy(s.buffer[:], s.in)
+func (s *subFilterStream) Read(p []byte) (n int, err error) {
+	if !s.fillOutput() && s.readErr == nil {
+		held := copy(s.buffer[:], s.pending)
 		got, end := s.Stream.Read(s.buffer[held:])
-		s.in = s.buffer[:held+got]
-		s.end = end
+		s.pending = s.buffer[:held+got]
+		s.readErr = end
 	}
 
-	for s.advance() {
+	for s.fillOutput() {
 		if n == len(p) {
 			return n, nil
 		}
-		copied := copy(p[n:], s.out)
+		copied := copy(p[n:], s.output)
 		n = n + copied
-		s.out = s.out[copied:]
+		s.output = s.output[copied:]
 	}
-	return n, s.end
+	return n, s.readErr
 }
 
-// advance reports whether there is something for the reader, without more bytes from the backend.
-func (s *substituted) advance() bool {
-	for s.out == "" {
-		at, pair := s.search()
+// fillOutput reports whether there is something for the reader, without more bytes from the backend.
+func (s *subFilterStream) fillOutput() bool {
+	for s.output == "" {
+		at, pair := s.findMatch()
 		switch {
 		case at > 0:
-			s.out = message.UnsafeString(s.in[:at])
-			s.in = s.in[at:]
+			s.output = message.UnsafeString(s.pending[:at])
+			s.pending = s.pending[at:]
 		case pair < 0:
 			return false
 		default:
-			s.out = s.pairs[pair].to
-			s.in = s.in[len(s.pairs[pair].from):]
+			s.output = s.pairs[pair].to
+			s.pending = s.pending[len(s.pairs[pair].from):]
 			if s.once {
 				s.pairs = slices.Delete(s.pairs, pair, pair+1)
 			}
@@ -125,28 +125,28 @@ func (s *substituted) advance() bool {
 	return true
 }
 
-// search returns how many bytes stay as they are, and the pair that follows them; -1 if only more bytes can tell.
-func (s *substituted) search() (at, pair int) {
-	for at, c := range s.in {
-		if !s.begins[lowerByte(c)] {
+// findMatch returns how many bytes stay as they are, and the pair that follows them; -1 if only more bytes can tell.
+func (s *subFilterStream) findMatch() (at, pair int) {
+	for at, c := range s.pending {
+		if !s.isFirstByte[lowerByte(c)] {
 			continue
 		}
 
 		for pair, p := range s.pairs {
 			same := 0
-			rest := s.in[at:]
+			rest := s.pending[at:]
 			for same < min(len(rest), len(p.from)) && lowerByte(rest[same]) == lowerByte(p.from[same]) {
 				same++
 			}
 			if same == len(p.from) {
 				return at, pair
 			}
-			if same == len(rest) && s.end == nil {
+			if same == len(rest) && s.readErr == nil {
 				return at, -1
 			}
 		}
 	}
-	return len(s.in), -1
+	return len(s.pending), -1
 }
 
 // lowerByte knows only the letters of ASCII, as nginx does.

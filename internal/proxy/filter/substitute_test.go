@@ -21,20 +21,20 @@ func (pieces) Close() error            { return nil }
 func TestTextsAreReplacedWhereverReadsEnd(t *testing.T) {
 	long := strings.Repeat("aab", 20_000)
 	for _, c := range []struct {
-		pairs    []textPair
+		pairs    []substitution
 		once     bool
 		in, want string
 	}{
-		{[]textPair{{"</body>", "X"}}, true, "<</BODY></body></bo", "<X</body></bo"},
-		{[]textPair{{"ab", "abab"}, {"c", ""}}, false, "aabcAbc", "aabababab"},
-		{[]textPair{{"abc", "1"}, {"ab", "2"}}, false, "abcabdab", "12d2"},
-		{[]textPair{{"a", "1"}, {"a", "2"}}, true, "aaa", "12a"},
-		{[]textPair{{"ab", "-"}}, false, long, strings.Repeat("a-", 20_000)},
+		{[]substitution{{"</body>", "X"}}, true, "<</BODY></body></bo", "<X</body></bo"},
+		{[]substitution{{"ab", "abab"}, {"c", ""}}, false, "aabcAbc", "aabababab"},
+		{[]substitution{{"abc", "1"}, {"ab", "2"}}, false, "abcabdab", "12d2"},
+		{[]substitution{{"a", "1"}, {"a", "2"}}, true, "aaa", "12a"},
+		{[]substitution{{"ab", "-"}}, false, long, strings.Repeat("a-", 20_000)},
 	} {
 		for cut := range min(len(c.in), 20) {
 			for _, in := range []io.Reader{iotest.OneByteReader(strings.NewReader(c.in)),
 				iotest.DataErrReader(io.MultiReader(strings.NewReader(c.in[:cut]), strings.NewReader(c.in[cut:])))} {
-				got, err := io.ReadAll(iotest.HalfReader(newSubstituted(pieces{in}, slices.Clone(c.pairs), c.once)))
+				got, err := io.ReadAll(iotest.HalfReader(newSubFilterStream(pieces{in}, slices.Clone(c.pairs), c.once)))
 				if string(got) != c.want || err != nil {
 					t.Fatalf("%.20s, cut at %d: %.20s, %v; want %.20s", c.in, cut, got, err, c.want)
 				}
@@ -45,7 +45,7 @@ func TestTextsAreReplacedWhereverReadsEnd(t *testing.T) {
 
 func TestOnlyTheBeginningOfATextIsHeldBack(t *testing.T) {
 	in := io.MultiReader(strings.NewReader("event </bo"), iotest.ErrReader(io.ErrUnexpectedEOF))
-	s, p := newSubstituted(pieces{in}, []textPair{{"</body>", "X"}}, true), make([]byte, 100)
+	s, p := newSubFilterStream(pieces{in}, []substitution{{"</body>", "X"}}, true), make([]byte, 100)
 	if n, err := s.Read(p); string(p[:n]) != "event " || err != nil || s.Ready() {
 		t.Errorf("read %q, %v; ready: %t", p[:n], err, s.Ready())
 	}

@@ -15,69 +15,69 @@ import (
 type upload struct {
 	message.Stream                   // of no use after stop
 	client         message.Responder // the same
-	silence        time.Duration
-	limit          int64          // 0: none
-	copies         []*requestCopy // get what is read
+	readTimeout    time.Duration
+	maxSize        int64            // 0: none
+	mirrors        []*mirrorRequest // get what is read
 
-	mu      sync.Mutex // of all below; nobody waits for the client with it
-	size    int64      // of what was read
-	end     error      // io.EOF, or what was wrong with the body
-	reading bool
-	closed  bool
-	reads   sync.WaitGroup
+	mu          sync.Mutex // of all below; nobody waits for the client with it
+	bytesRead   int64      // of what was read
+	readErr     error      // io.EOF, or what was wrong with the body
+	reading     bool
+	closed      bool
+	activeReads sync.WaitGroup
 }
 
 // Ready is for message.Stream.
 func (u *upload) Ready() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.closed || u.end != nil || u.Stream.Ready()
+	return u.closed || u.readErr != nil || u.Stream.Ready()
 }
 
 // Trailer is for message.Stream.
 func (u *upload) Trailer() message.Header { return nil }
 
 func (u *upload) Read(p []byte) (int, error) {
-	if err := u.begin(); err != nil {
+	if err := u.beginRead(); err != nil {
 		return 0, err
 	}
-	defer u.reads.Done()
+	defer u.activeReads.Done()
 
 	n, err := u.Stream.Read(p)
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
 	u.reading = false
-	u.size += int64(n)
-	if u.limit > 0 && u.size > u.limit {
+	u.bytesRead += int64(n)
+	if u.maxSize > 0 && u.bytesRead > u.maxSize {
 		n = 0
-		err = errTooLarge
+		err = errBodyTooLarge
 	}
 	if err == io.EOF {
 		_ = u.client.SetReadDeadline(time.Time{}) // the engine goes on reading the connection by its own times
 	}
 	if err == io.EOF || !u.closed { // otherwise Close has caused it
-		u.end = err
+		u.readErr = err
 	}
 
-	for _, c := range u.copies {
-		c.add(p[:n], err)
+	for _, c := range u.mirrors {
+		c.appendBody(p[:n], err)
 	}
 	return n, err
 }
 
-func (u *upload) begin() error {
+func (u *upload) beginRead() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	switch {
-	case u.end != nil:
-		return u.end
+	case u.readErr != nil:
+		return u.readErr
 	case u.closed:
 		return net.ErrClosed
 	}
-	_ = u.client.SetReadDeadline(time.Now().Add(u.silence)) // an error shows in Read
+	_ = u.client.SetReadDeadline(time.Now().Add(u.readTimeout)) // an error shows in Read
 	u.reading = true
-	u.reads.Add(1)
+	u.activeReads.Add(1)
 	return nil
 }
 
@@ -92,44 +92,44 @@ func (u *upload) Close() error {
 	return nil
 }
 
-// stop closes the body, and returns its size when nothing reads it.
-func (u *upload) stop() int64 {
+// closeAndWait closes the body, and returns its size when nothing reads it.
+func (u *upload) closeAndWait() int64 {
 	_ = u.Close() // an error says that the connection is gone, which ends a Read too
-	u.reads.Wait()
-	for _, c := range u.copies {
-		c.drop()
+	u.activeReads.Wait()
+	for _, c := range u.mirrors {
+		c.discard()
 	}
-	return u.size
+	return u.bytesRead
 }
 
-// failure returns what was wrong with the body; nil if nothing is. It may be called on nil.
-func (u *upload) failure() error {
+// bodyError returns what was wrong with the body; nil if nothing is. It may be called on nil.
+func (u *upload) bodyError() error {
 	if u == nil {
 		return nil
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.end == io.EOF {
+	if u.readErr == io.EOF {
 		return nil
 	}
-	return u.end
+	return u.readErr
 }
 
-// answering is the body of a response that has begun during an upload. A client that is being answered need not send
+// duplexResponse is the body of a response that has begun during an upload. A client that is being answered need not send
 // anything, as in a stream of gRPC.
-type answering struct {
+type duplexResponse struct {
 	message.Stream
-	upload   *upload
-	extended time.Time
+	upload     *upload
+	extendedAt time.Time
 }
 
-func (a *answering) Read(p []byte) (int, error) {
+func (a *duplexResponse) Read(p []byte) (int, error) {
 	// With HTTP/2, each deadline costs a message to the connection's goroutine.
-	if u := a.upload; time.Since(a.extended) > u.silence/64 {
+	if u := a.upload; time.Since(a.extendedAt) > u.readTimeout/64 {
 		u.mu.Lock()
-		a.extended = time.Now()
+		a.extendedAt = time.Now()
 		if u.reading && !u.closed {
-			_ = u.client.SetReadDeadline(a.extended.Add(u.silence + u.silence/64)) // an error shows in upload.Read
+			_ = u.client.SetReadDeadline(a.extendedAt.Add(u.readTimeout + u.readTimeout/64)) // an error shows in upload.Read
 		}
 		u.mu.Unlock()
 	}

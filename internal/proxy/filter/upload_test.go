@@ -17,7 +17,7 @@ import (
 // engine then uses the body for the next request, so the test gives none.
 func TestAClosedBodyIsReadByNobody(t *testing.T) {
 	for name, end := range map[string]func(*upload){
-		"Close": func(u *upload) { u.Close() }, "stop": func(u *upload) { u.stop() },
+		"Close": func(u *upload) { u.Close() }, "stop": func(u *upload) { u.closeAndWait() },
 	} {
 		u := new(upload)
 		end(u)
@@ -46,9 +46,9 @@ func (s streamOf) Read(p []byte) (int, error) { return s.from.Read(p) }
 func TestAClientMayBeSilentWhileItIsAnswered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, _ := net.Pipe()
-		u := &upload{Stream: streamOf{from: conn}, client: quietClient{conn: conn}, silence: time.Minute}
+		u := &upload{Stream: streamOf{from: conn}, client: quietClient{conn: conn}, readTimeout: time.Minute}
 		go func() {
-			response := &answering{Stream: streamOf{from: strings.NewReader(strings.Repeat("a", 60))}, upload: u}
+			response := &duplexResponse{Stream: streamOf{from: strings.NewReader(strings.Repeat("a", 60))}, upload: u}
 			for range 60 {
 				time.Sleep(5 * time.Second)
 				response.Read(make([]byte, 1))

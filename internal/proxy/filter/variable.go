@@ -14,19 +14,21 @@ import (
 	"minato/internal/route/table"
 )
 
-var errTooLong = errors.New("the values of variables are too long")
+var errExpansionTooLong = errors.New("the values of variables are too long")
 
-// expand returns a text with the values for the request.
-func (x *exchange) expand(t model.Template) string { return x.texts.Expand(t, x.variable) }
-
-// checkTexts refuses a request for which some text could not be expanded.
-func checkTexts(x *exchange) bool {
-	return x.texts.LimitExceeded() &&
-		x.refuse(http.StatusInternalServerError, "The variables in the rules for this address are too long.")
+// expandTemplate returns a text with the values for the request.
+func (x *exchange) expandTemplate(t model.Template) string {
+	return x.expander.Expand(t, x.variableFunc)
 }
 
-// value returns the value of a variable for the request, as nginx defines it.
-func (x *exchange) value(name string) string {
+// checkExpansionLimit refuses a request for which some text could not be expanded.
+func checkExpansionLimit(x *exchange) bool {
+	return x.expander.LimitExceeded() &&
+		x.reject(http.StatusInternalServerError, "The variables in the rules for this address are too long.")
+}
+
+// variableValue returns the value of a variable for the request, as nginx defines it.
+func (x *exchange) variableValue(name string) string {
 	if x.rule != nil {
 		if value, ok := x.rule.SnippetResult.Variable(name); ok {
 			return value
@@ -44,21 +46,21 @@ func (x *exchange) value(name string) string {
 	case "best_http_host":
 		return x.host
 	case "request_uri":
-		return x.uri()
+		return x.requestURI()
 	case "escaped_request_uri":
-		return url.QueryEscape(x.uri())
+		return url.QueryEscape(x.requestURI())
 	case table.RawRequestURIVariable:
 		return r.Path + r.Query
 	case "uri", "document_uri":
 		return x.path.Normalized
 	case "remote_addr", "binary_remote_addr":
-		return x.client
+		return x.clientIP
 	case "request_method":
 		return r.Method
 	case "server_port", "pass_server_port", "pass_port":
 		return x.port
 	case "proxy_add_x_forwarded_for":
-		return strings.Join(append(slices.Collect(r.Header.Values("X-Forwarded-For")), x.client), ", ")
+		return strings.Join(append(slices.Collect(r.Header.Values("X-Forwarded-For")), x.clientIP), ", ")
 	case "req_id", "request_id":
 		return x.requestID()
 	case "remote_user":
@@ -80,22 +82,22 @@ func (x *exchange) value(name string) string {
 	switch kind {
 	case "http":
 		if x.gateway != nil {
-			return x.field(rest)
+			return x.routeHeaderValue(rest)
 		}
-		if x.class != nil {
-			return x.rareValue(table.AllValuesPrefix + name)
+		if x.nginxClass != nil {
+			return x.snippetVariable(table.AllValuesPrefix + name)
 		}
 		return r.Header.Get(strings.ReplaceAll(rest, "_", "-"))
 	case "arg":
-		return argument(strings.TrimPrefix(r.Query, "?"), rest)
+		return queryArgument(strings.TrimPrefix(r.Query, "?"), rest)
 	case "ssl":
-		return x.tlsValue(rest)
+		return x.tlsVariable(rest)
 	case "cookie":
 		return rawCookie(r.Header, rest)
 	}
 
 	if len(name) > 1 || x.rule == nil {
-		return x.rareValue(name)
+		return x.snippetVariable(name)
 	}
 	if groups := x.rule.CaptureGroups(x.path); int(name[0]-'0') < len(groups) {
 		return groups[name[0]-'0']
@@ -103,9 +105,9 @@ func (x *exchange) value(name string) string {
 	return ""
 }
 
-// rareValue has the variables that mostly snippets use. Other parts of the proxy add a case for a prefix of their own,
+// snippetVariable has the variables that mostly snippets use. Other parts of the proxy add a case for a prefix of their own,
 // and an entry to knownVariables in package source/nginx.
-func (x *exchange) rareValue(name string) string {
+func (x *exchange) snippetVariable(name string) string {
 	r := x.in
 	switch name {
 	case "https":
@@ -117,13 +119,13 @@ func (x *exchange) rareValue(name string) string {
 	case "server_protocol":
 		return r.Protocol
 	case "request":
-		return r.Method + " " + x.uri() + " " + r.Protocol
+		return r.Method + " " + x.requestURI() + " " + r.Protocol
 	case "realip_remote_addr":
 		return r.Conn.PeerString
 	case "content_type", "content_length":
-		return r.Header.Get(dashes.Replace(name))
+		return r.Header.Get(dashReplacer.Replace(name))
 	case "connection_upgrade":
-		if x.upgrade() != "" {
+		if x.requestedUpgrade() != "" {
 			return "upgrade"
 		}
 	case "msec":
@@ -146,13 +148,13 @@ func (x *exchange) rareValue(name string) string {
 	case name == table.AllValuesPrefix+"http_cookie":
 		return r.Header.JoinWith("Cookie", "; ")
 	case begins(table.AllValuesPrefix + "http_"):
-		return x.fields(rest, ", ")
+		return x.joinHeaderValues(rest, ", ")
 	case begins("sent_http_"):
-		return x.response.Header.Join(dashes.Replace(rest))
+		return x.response.Header.Join(dashReplacer.Replace(rest))
 	case name == "upstream_http_set_cookie": // a browser would read a list as one cookie with broken attributes
 		return x.authHeader.Get("Set-Cookie")
 	case begins("upstream_http_"): // of the server of auth-url
-		return x.authHeader.Join(dashes.Replace(rest))
+		return x.authHeader.Join(dashReplacer.Replace(rest))
 	case begins("upstream_cookie_"):
 		for line := range x.authHeader.Values("Set-Cookie") {
 			if value, ok := strings.CutPrefix(line, rest+"="); ok {
@@ -160,48 +162,48 @@ func (x *exchange) rareValue(name string) string {
 				return value
 			}
 		}
-	case begins(model.MapVariablePrefix) && x.class != nil:
-		return x.class.Snippets.Maps[name].Value(&x.texts, x.variable)
+	case begins(model.MapVariablePrefix) && x.nginxClass != nil:
+		return x.nginxClass.Snippets.Maps[name].Value(&x.expander, x.variableFunc)
 	}
 	return ""
 }
 
-// escaped returns the value of a variable for the address of a redirect.
-func (x *exchange) escaped(name string) string {
+// pathEscapedVariable returns the value of a variable for the address of a redirect.
+func (x *exchange) pathEscapedVariable(name string) string {
 	if name == "uri" || len(name) == 1 { // a group of the path
-		return table.Escape(x.value(name))
+		return table.Escape(x.variableValue(name))
 	}
-	return x.value(name)
+	return x.variableValue(name)
 }
 
-// escapedQuery returns the value of a variable for the query of an address.
-func (x *exchange) escapedQuery(name string) string {
-	value := x.value(name)
+// queryEscapedVariable returns the value of a variable for the query of an address.
+func (x *exchange) queryEscapedVariable(name string) string {
+	value := x.variableValue(name)
 	if name == "uri" || len(name) == 1 { // a part of the path
 		return table.EscapePathForQuery(value, x.in.Path)
 	}
 	return strings.ReplaceAll(value, " ", "%20") // a space would end the address
 }
 
-// address returns the address of a redirect.
-func (x *exchange) address(t model.Template) string {
+// expandRedirectURL returns the address of a redirect.
+func (x *exchange) expandRedirectURL(t model.Template) string {
 	for i, part := range t {
 		if strings.Contains(part.Literal, "?") {
-			return x.texts.Expand(t[:i+1], x.escaped) + x.texts.Expand(t[i+1:], x.escapedQuery)
+			return x.expander.Expand(t[:i+1], x.pathEscapedVariable) + x.expander.Expand(t[i+1:], x.queryEscapedVariable)
 		}
 	}
-	return x.texts.Expand(t, x.escaped)
+	return x.expander.Expand(t, x.pathEscapedVariable)
 }
 
-// uri returns the path and the query as the backend gets them without a rewrite. nginx has them as the client wrote
+// requestURI returns the path and the query as the backend gets them without a rewrite. nginx has them as the client wrote
 // them, but a server for authentication that is asked for "/public/../admin" must not answer for another path than
 // "/admin".
-func (x *exchange) uri() string { return x.path.Escaped + x.in.Query }
+func (x *exchange) requestURI() string { return x.path.Escaped + x.in.Query }
 
-// fields joins the values of the header that a variable names. If names may have "_", it stands for "-" too.
-func (x *exchange) fields(name, separator string) string {
-	name = dashes.Replace(name)
-	if x.class == nil || !x.class.TrustedProxies.AllowUnderscores {
+// joinHeaderValues joins the values of the header that a variable names. If names may have "_", it stands for "-" too.
+func (x *exchange) joinHeaderValues(name, separator string) string {
+	name = dashReplacer.Replace(name)
+	if x.nginxClass == nil || !x.nginxClass.TrustedProxies.AllowUnderscores {
 		return x.in.Header.JoinWith(name, separator)
 	}
 	var all []string
@@ -223,16 +225,16 @@ func rawCookie(h message.Header, name string) string {
 	return ""
 }
 
-// field returns a header of the request as routes match it.
-func (x *exchange) field(name string) string {
+// routeHeaderValue returns a header of the request as routes match it.
+func (x *exchange) routeHeaderValue(name string) string {
 	if strings.EqualFold(name, "Host") {
 		return x.in.Host
 	}
 	return x.in.Header.JoinWith(name, ",")
 }
 
-// argument returns the first argument of a query with a name, without escapes. A malformed escape stands for itself.
-func argument(query, name string) string {
+// queryArgument returns the first argument of a query with a name, without escapes. A malformed escape stands for itself.
+func queryArgument(query, name string) string {
 	unescape := func(text string) string {
 		if plain, err := url.QueryUnescape(text); err == nil {
 			return plain
