@@ -24,67 +24,67 @@ import (
 // acceptor takes the connections of clients, and gives each to an engine. There is one for the shared address, and one
 // for each target port of a Gateway or a class.
 type acceptor struct {
-	server    *Server
-	front     *front
-	ports     route.Ports          // of the shared address
-	gateway   *message.GatewayPort // nil: it is for Ingresses
-	listeners []net.Listener
-	errs      chan error
-	twins     map[netip.AddrPort]*udpTwin // of the listeners for TLS
-	endHTTP3  context.CancelFunc          // nil while they are not wanted
+	server      *Server
+	entry       *entryPoint
+	ports       route.Ports          // of the shared address
+	gateway     *message.GatewayPort // nil: it is for Ingresses
+	listeners   []net.Listener
+	errs        chan error
+	udpPorts    map[netip.AddrPort]*http3Port // of the listeners for TLS
+	cancelHTTP3 context.CancelFunc            // nil while they are not wanted
 
-	mu       sync.Mutex
-	engines  map[model.ClientTimeouts]*engines
-	running  sync.WaitGroup // the engines
-	stopping chan struct{}  // closed by stop, after it has set linger
-	linger   time.Duration
+	mu                sync.Mutex
+	enginesByTimeouts map[model.ClientTimeouts]*engineSet
+	engineWG          sync.WaitGroup // the engines
+	stopping          chan struct{}  // closed by stop, after it has set linger
+	lingerTimeout     time.Duration
 
-	life       context.Context // of connections and their requests
-	endLife    context.CancelFunc
-	opening    context.Context // of connections that have no engine yet
-	endOpening context.CancelFunc
-	unopened   sync.WaitGroup // these connections, and the listeners
-	served     sync.WaitGroup // the connections that do not belong to net/http
+	connCtx     context.Context // of connections and their requests
+	cancelConns context.CancelFunc
+	setupCtx    context.Context // of connections that have no engine yet
+	cancelSetup context.CancelFunc
+	setupWG     sync.WaitGroup // these connections, and the listeners
+	connWG      sync.WaitGroup // the connections that do not belong to net/http
 }
 
 func newAcceptor(ctx context.Context, s *Server, class string, gateway *message.GatewayPort,
 	plain, secure []net.Listener) *acceptor {
 	a := &acceptor{
-		server:    s,
-		listeners: append(plain, secure...),
-		errs:      make(chan error, len(plain)+len(secure)),
-		front:     s.frontOf(class),
-		gateway:   gateway,
-		engines:   map[model.ClientTimeouts]*engines{},
-		stopping:  make(chan struct{}),
+		server:            s,
+		listeners:         append(plain, secure...),
+		errs:              make(chan error, len(plain)+len(secure)),
+		entry:             s.entryPointFor(class),
+		gateway:           gateway,
+		enginesByTimeouts: map[model.ClientTimeouts]*engineSet{},
+		stopping:          make(chan struct{}),
 	}
 
-	a.life, a.endLife = context.WithCancel(context.WithoutCancel(ctx))
-	a.opening, a.endOpening = context.WithCancel(a.life)
-	a.twins = map[netip.AddrPort]*udpTwin{}
+	a.connCtx, a.cancelConns = context.WithCancel(context.WithoutCancel(ctx))
+	a.setupCtx, a.cancelSetup = context.WithCancel(a.connCtx)
+	a.udpPorts = map[netip.AddrPort]*http3Port{}
 	for _, l := range secure {
 		at := wire.ToAddrPort(l.Addr())
-		a.twins[at] = &udpTwin{at: at}
+		a.udpPorts[at] = &http3Port{addr: at}
 	}
 
 	for i, l := range a.listeners {
-		a.unopened.Go(func() { a.accept(l, i >= len(plain)) })
+		a.setupWG.Go(func() { a.acceptLoop(l, i >= len(plain)) })
 	}
 	return a
 }
 
-func (a *acceptor) accept(l net.Listener, secure bool) {
+func (a *acceptor) acceptLoop(l net.Listener, secure bool) {
 	for {
 		c, err := l.Accept()
 		switch errno, _ := errors.AsType[syscall.Errno](err); {
 		case err == nil:
-			a.unopened.Add(1)
+			a.setupWG.Add(1)
 			var limited *connlimit.Slot
 			if tcp, ok := c.(*connlimit.TCPConn); ok {
 				limited = &tcp.Slot
 			}
 			limited.EndRequest(time.Now()) // as in nginx, it is idle until its first request
-			a.served.Go(func() { a.serve(a.server.counted(c, a.controller(secure)), limited, secure) })
+			a.connWG.Go(func() { a.serveConn(a.server.countConn(c, a.proxyConfig(secure)), limited, secure) })
 		case errno.Temporary(): // such as too many open files
 			time.Sleep(10 * time.Millisecond)
 		default:
@@ -94,15 +94,15 @@ func (a *acceptor) accept(l net.Listener, secure bool) {
 	}
 }
 
-// serve takes a connection through its layers, and gives it to an engine.
-func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) {
+// serveConn takes a connection through its layers, and gives it to an engine.
+func (a *acceptor) serveConn(socket net.Conn, limited *connlimit.Slot, secure bool) {
 	closeSocket := func() { socket.Close() }
-	keep := context.AfterFunc(a.opening, closeSocket)
-	c, err := a.open(socket, secure)
+	keep := context.AfterFunc(a.setupCtx, closeSocket)
+	c, err := a.setUpConn(socket, secure)
 	opened := func() {
-		a.unopened.Done()
+		a.setupWG.Done()
 		if c.engines != nil {
-			c.engines.opening.Done()
+			c.engines.pendingConns.Done()
 		}
 	}
 	if !keep() || err != nil {
@@ -112,77 +112,77 @@ func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) 
 		return
 	}
 
-	c.about.LimitSlot = limited
-	c.about.HTTP2 = c.http2
-	if c.passthrough == nil && c.engines.standard != nil {
-		c.engines.standard.AddConn(c.Conn, c.about, c.http2)
+	c.meta.LimitSlot = limited
+	c.meta.HTTP2 = c.isHTTP2
+	if c.passthrough == nil && c.engines.netHTTP != nil {
+		c.engines.netHTTP.AddConn(c.Conn, c.meta, c.isHTTP2)
 		opened()
 		return
 	}
 
 	opened()
-	a.served.Add(1)
-	forget := context.AfterFunc(a.life, closeSocket)
-	about := c.about
-	ended := func() { forget(); socket.Close(); about.MarkClosed(); a.served.Done() }
+	a.connWG.Add(1)
+	forget := context.AfterFunc(a.connCtx, closeSocket)
+	about := c.meta
+	ended := func() { forget(); socket.Close(); about.MarkClosed(); a.connWG.Done() }
 	switch {
 	case c.passthrough != nil:
 		defer ended()
-		a.front.chain.PassThrough(a.life, c.Conn, c.about, c.passthrough, c.terminated)
-	case c.http2:
-		c.engines.http2.Serve(c.Conn, c.about, ended)
+		a.entry.chain.PassThrough(a.connCtx, c.Conn, c.meta, c.passthrough, c.tlsTerminated)
+	case c.isHTTP2:
+		c.engines.http2.Serve(c.Conn, c.meta, ended)
 	default:
-		c.engines.http1.Serve(a.life, c.Conn, c.about, ended)
+		c.engines.http1.Serve(a.connCtx, c.Conn, c.meta, ended)
 	}
 }
 
-// opened is a connection whose protocol is known.
-type opened struct {
+// clientConn is a connection whose protocol is known.
+type clientConn struct {
 	net.Conn
-	about       *message.Conn
-	engines     *engines
-	http2       bool
-	passthrough *table.Rule // nil unless a backend gets the whole connection
-	terminated  bool        // the proxy has terminated TLS
+	meta          *message.Conn
+	engines       *engineSet
+	isHTTP2       bool
+	passthrough   *table.Rule // nil unless a backend gets the whole connection
+	tlsTerminated bool        // the proxy has terminated TLS
 }
 
-// open reads what comes before the first request: the PROXY protocol, and the handshake of TLS.
-func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
+// setUpConn reads what comes before the first request: the PROXY protocol, and the handshake of TLS.
+func (a *acceptor) setUpConn(socket net.Conn, secure bool) (c clientConn, err error) {
 	cfg := &a.server.cfg
 	peer := wire.ToAddrPort(socket.RemoteAddr())
 	local := wire.ToAddrPort(socket.LocalAddr())
-	c.about = &message.Conn{
+	c.meta = &message.Conn{
 		Peer:       peer.Addr(),
 		PeerPort:   peer.Port(),
 		LocalPort:  local.Port(),
 		Gateway:    a.gateway,
 		SocketAddr: peer.Addr().WithZone(""),
 	}
-	if err := a.admit(c.about.SocketAddr, func() bool { return translated(socket) }); err != nil {
+	if err := a.checkPeer(c.meta.SocketAddr, func() bool { return isDNATed(socket) }); err != nil {
 		return c, err
 	}
 
-	if twin := a.twins[local]; twin != nil {
-		c.about.HasHTTP3 = &twin.open
+	if twin := a.udpPorts[local]; twin != nil {
+		c.meta.HasHTTP3 = &twin.listening
 	}
 	if c.Conn, err = wire.New(socket, cfg.Timeouts.ClientIO); err != nil {
 		return c, err
 	}
 
 	var settings model.ClientTimeouts
-	class := a.controller(secure)
+	class := a.proxyConfig(secure)
 	if class != nil {
 		settings = class.ClientTimeouts
 	}
 
 	c.engines = a.enginesFor(settings)
-	if b, expected := a.server.balancerAt(c.about.Peer, class); expected {
-		peer := c.about.SocketAddr
-		b.believedBy = func(now *model.ProxyConfig) bool {
-			b, expected := a.server.balancerAt(peer, now)
-			return expected && b.believed
+	if b, expected := a.server.proxyHeaderPolicyFor(c.meta.Peer, class); expected {
+		peer := c.meta.SocketAddr
+		b.trustedBy = func(now *model.ProxyConfig) bool {
+			b, expected := a.server.proxyHeaderPolicyFor(peer, now)
+			return expected && b.trusted
 		}
-		if c.Conn, err = b.read(c.Conn, c.about); err != nil {
+		if c.Conn, err = b.readHeader(c.Conn, c.meta); err != nil {
 			if !secure && errors.Is(err, errProxyHeader) {
 				_, _ = io.WriteString(socket, "HTTP/1.0 400 Bad Request\r\n\r\nThis port expects the PROXY protocol.\n")
 			}
@@ -190,7 +190,7 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 		}
 	}
 
-	c.about.PeerString = c.about.Peer.String()
+	c.meta.PeerString = c.meta.Peer.String()
 	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(settings.Header, cfg.Timeouts.ClientIO))); err != nil {
 		return c, err
 	}
@@ -198,7 +198,7 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 	if secure {
 		err = c.engines.tls.handshake(&c)
 	} else if !settings.DisableHTTP2 {
-		c.Conn, c.http2, err = sniff(c.Conn)
+		c.Conn, c.isHTTP2, err = sniffHTTP2(c.Conn)
 	}
 
 	if err != nil {
@@ -207,34 +207,34 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 	return c, c.SetReadDeadline(time.Time{})
 }
 
-// preface begins connections that speak HTTP/2 without TLS (RFC 9113, section 3.4).
-const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+// http2Preface begins connections that speak HTTP/2 without TLS (RFC 9113, section 3.4).
+const http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
-// sniff reads until it knows whether a connection begins with the preface. The result has these bytes again.
-func sniff(c net.Conn) (_ net.Conn, http2 bool, err error) {
+// sniffHTTP2 reads until it knows whether a connection begins with the preface. The result has these bytes again.
+func sniffHTTP2(c net.Conn) (_ net.Conn, http2 bool, err error) {
 	// many requests need no second read
 	seen := make([]byte, 256)
 	n := 0
-	for n < len(preface) && strings.HasPrefix(preface, string(seen[:n])) {
+	for n < len(http2Preface) && strings.HasPrefix(http2Preface, string(seen[:n])) {
 		more, err := c.Read(seen[n:])
 		n += more
 		if err != nil {
 			return c, false, err
 		}
 	}
-	return wire.WithPrefix(c, seen[:n]), strings.HasPrefix(string(seen[:n]), preface), nil
+	return wire.WithPrefix(c, seen[:n]), strings.HasPrefix(string(seen[:n]), http2Preface), nil
 }
 
-// failed gives the reason why it no longer listens. A nil acceptor never fails.
-func (a *acceptor) failed() <-chan error {
+// listenErrors gives the reason why it no longer listens. A nil acceptor never fails.
+func (a *acceptor) listenErrors() <-chan error {
 	if a == nil {
 		return nil
 	}
 	return a.errs
 }
 
-// lastOpening is how long a client that has just connected may take for its first bytes when the proxy stops.
-const lastOpening = 5 * time.Second
+// shutdownSetupTimeout is how long a client that has just connected may take for its first bytes when the proxy stops.
+const shutdownSetupTimeout = 5 * time.Second
 
 // stop closes the listeners, gives requests and WebSockets the time grace, then ends them, and returns when nothing of
 // them is left. During linger, each response tells its client to open a new connection.
@@ -243,13 +243,13 @@ func (a *acceptor) stop(grace, linger time.Duration) {
 		return
 	}
 	closeAll(a.listeners)
-	defer a.endLife()
-	defer time.AfterFunc(grace, a.endLife).Stop()
-	defer time.AfterFunc(lastOpening, a.endOpening).Stop()
-	a.linger = linger
+	defer a.cancelConns()
+	defer time.AfterFunc(grace, a.cancelConns).Stop()
+	defer time.AfterFunc(shutdownSetupTimeout, a.cancelSetup).Stop()
+	a.lingerTimeout = linger
 	close(a.stopping)
 	a.stopHTTP3()
-	a.unopened.Wait() // these connections may still start engines
-	a.running.Wait()
-	a.served.Wait()
+	a.setupWG.Wait() // these connections may still start engines
+	a.engineWG.Wait()
+	a.connWG.Wait()
 }

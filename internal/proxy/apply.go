@@ -25,9 +25,9 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.newest.Store(next)
-	s.planned = s.planned.Next(next)
-	s.show(s.Plan().Withdraw(s.planned))
+	s.latestSnapshot.Store(next)
+	s.latestPlan = s.latestPlan.Next(next)
+	s.activatePlan(s.Plan().Withdraw(s.latestPlan))
 	return nil
 }
 
@@ -40,31 +40,31 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.newest.Store(next)
-	s.planned = s.planned.Next(next)
-	s.show(s.planned.Hold(held, s.Plan()))
-	s.streams.Apply(s.planned)
-	s.fed.Store(true)
-	s.classes.changed.Notify()
+	s.latestSnapshot.Store(next)
+	s.latestPlan = s.latestPlan.Next(next)
+	s.activatePlan(s.latestPlan.Hold(held, s.Plan()))
+	s.streams.Apply(s.latestPlan)
+	s.published.Store(true)
+	s.classPorts.changed.Notify()
 	if next.GatewayAPI.Synced { // a part of the routes would give wrong errors 404
-		s.gateways.changed.Notify()
+		s.gatewayPorts.changed.Notify()
 	}
 
 	select {
-	case s.wake <- struct{}{}:
+	case s.routesChanged <- struct{}{}:
 	default:
 	}
 	return nil
 }
 
-// show makes a plan what requests see.
-func (s *Server) show(p *route.Plan) {
+// activatePlan makes a plan what requests see.
+func (s *Server) activatePlan(plan *route.Plan) {
 	old := s.routes.Load()
-	pools, closeGone := old.Pools.Next(old.Plan, p)
-	s.routes.Store(&filter.Routes{Plan: p, Pools: pools})
+	pools, closeGone := old.Pools.Next(old.Plan, plan)
+	s.routes.Store(&filter.Routes{Plan: plan, Pools: pools})
 	closeGone()
-	for _, source := range p.DeletedSources(old.Plan) {
-		for _, chain := range s.chains() {
+	for _, source := range plan.DeletedSources(old.Plan) {
+		for _, chain := range s.allChains() {
 			chain.Forget(source)
 		}
 	}

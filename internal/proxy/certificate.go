@@ -22,7 +22,7 @@ func LoadOrCreateCertificate(file string) (*tls.Certificate, error) {
 		return &c, nil
 	}
 
-	data, err := selfSigned(time.Now())
+	data, err := generateSelfSignedCert(time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("make the default certificate: %w", err)
 	}
@@ -37,8 +37,8 @@ func LoadOrCreateCertificate(file string) (*tls.Certificate, error) {
 	return &c, err
 }
 
-// selfSigned makes a certificate and its key as PEM.
-func selfSigned(now time.Time) ([]byte, error) {
+// generateSelfSignedCert makes a certificate and its key as PEM.
+func generateSelfSignedCert(now time.Time) ([]byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err

@@ -9,7 +9,7 @@ import (
 
 func TestADefaultCertificateThatAWrongClockHasMadeIsReplaced(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "default.pem")
-	expired, err := selfSigned(time.Unix(0, 0))
+	expired, err := generateSelfSignedCert(time.Unix(0, 0))
 	if err == nil {
 		err = os.WriteFile(file, expired, 0o600)
 	}

@@ -12,58 +12,58 @@ import (
 	"minato/internal/route/table"
 )
 
-// front serves the requests at one address: the shared one, or that of a class. The filters and TLS of a class see only
+// entryPoint serves the requests at one address: the shared one, or that of a class. The filters and TLS of a class see only
 // its own hosts, so no header or server name can lead to those of another.
-type front struct {
+type entryPoint struct {
 	class  string // empty: the shared address, and the ports of Gateways
 	chain  *filter.Chain
 	routes func() *filter.Routes
 }
 
-func (f *front) plan() *route.Plan { return f.routes().Plan }
+func (e *entryPoint) plan() *route.Plan { return e.routes().Plan }
 
-// classFronts has the fronts of the classes with their own addresses. Only a restart can bring other classes, so none
+// classEntryPoints has the fronts of the classes with their own addresses. Only a restart can bring other classes, so none
 // is ever removed.
-type classFronts struct {
-	mu  sync.Mutex
-	all []*front
+type classEntryPoints struct {
+	mu      sync.Mutex
+	entries []*entryPoint
 }
 
-// frontOf returns the front of a class, and makes it when it is first needed.
-func (s *Server) frontOf(class string) *front {
+// entryPointFor returns the front of a class, and makes it when it is first needed.
+func (s *Server) entryPointFor(class string) *entryPoint {
 	if class == "" {
-		return &front{chain: s.chain, routes: s.routes.Load}
+		return &entryPoint{chain: s.chain, routes: s.routes.Load}
 	}
 
-	s.fronts.mu.Lock()
-	defer s.fronts.mu.Unlock()
+	s.classEntries.mu.Lock()
+	defer s.classEntries.mu.Unlock()
 
-	if at := slices.IndexFunc(s.fronts.all, func(f *front) bool { return f.class == class }); at >= 0 {
-		return s.fronts.all[at]
+	if at := slices.IndexFunc(s.classEntries.entries, func(f *entryPoint) bool { return f.class == class }); at >= 0 {
+		return s.classEntries.entries[at]
 	}
 
-	f := &front{class: class, routes: s.routesAt(class)}
+	f := &entryPoint{class: class, routes: s.classRoutesFunc(class)}
 	cfg := s.chain.Config
 	cfg.Routes = f.routes
 	cfg.Class = class
 	f.chain = filter.New(cfg)
-	s.fronts.all = append(s.fronts.all, f)
+	s.classEntries.entries = append(s.classEntries.entries, f)
 	return f
 }
 
-// chains returns the filters of all fronts.
-func (s *Server) chains() []*filter.Chain {
-	s.fronts.mu.Lock()
-	defer s.fronts.mu.Unlock()
-	all := []*filter.Chain{s.chain}
-	for _, f := range s.fronts.all {
-		all = append(all, f.chain)
+// allChains returns the filters of all fronts.
+func (s *Server) allChains() []*filter.Chain {
+	s.classEntries.mu.Lock()
+	defer s.classEntries.mu.Unlock()
+	chains := []*filter.Chain{s.chain}
+	for _, f := range s.classEntries.entries {
+		chains = append(chains, f.chain)
 	}
-	return all
+	return chains
 }
 
-// routesAt returns a function for the current routes of a class. It allocates only after they have changed.
-func (s *Server) routesAt(class string) func() *filter.Routes {
+// classRoutesFunc returns a function for the current routes of a class. It allocates only after they have changed.
+func (s *Server) classRoutesFunc(class string) func() *filter.Routes {
 	type view struct {
 		filter.Routes
 		of *filter.Routes
@@ -82,13 +82,13 @@ func (s *Server) routesAt(class string) func() *filter.Routes {
 	}
 }
 
-// own is for upstream.Resolver.
-func (s *Server) own(class string, port uint16) netip.AddrPort {
+// localListenAddr is for upstream.Resolver.
+func (s *Server) localListenAddr(class string, port uint16) netip.AddrPort {
 	ports := s.state.Load().ports
 	at := map[uint16]uint16{route.DefaultPorts.HTTP: ports.HTTP, route.DefaultPorts.HTTPS: ports.HTTPS}[port]
 	listening := at != 0
 	if class != "" {
-		at = s.newest.Load().ClassTargetPort(class, port)
+		at = s.latestSnapshot.Load().ClassTargetPort(class, port)
 		listening, _ = s.ListensOnTargetPort(at)
 	}
 	if !listening {
@@ -97,16 +97,16 @@ func (s *Server) own(class string, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(s.cfg.Addrs[0], at)
 }
 
-// leadsHere is for upstream.Resolver.
-func (s *Server) leadsHere(class string, at netip.AddrPort) bool {
-	now := s.newest.Load()
+// isProxyAddr is for upstream.Resolver.
+func (s *Server) isProxyAddr(class string, at netip.AddrPort) bool {
+	now := s.latestSnapshot.Load()
 	front := model.ClassService(class)
 	if pod := s.cfg.Pod; pod != nil {
 		front = pod.ProxyService
-		if pod.SourceRangesService == front && runsAt(now, front, at.Addr()) { // by its host ports
+		if pod.SourceRangesService == front && hasEndpointOnNode(now, front, at.Addr()) { // by its host ports
 			return true
 		}
-	} else if s.own(class, at.Port()).Port() == at.Port() && s.Plan().IsNodeAddr(at.Addr()) {
+	} else if s.localListenAddr(class, at.Port()).Port() == at.Port() && s.Plan().IsNodeAddr(at.Addr()) {
 		return true
 	}
 
@@ -120,8 +120,8 @@ func (s *Server) leadsHere(class string, at netip.AddrPort) bool {
 	})
 }
 
-// runsAt reports whether a Service has an endpoint on the node with an address.
-func runsAt(s *model.Snapshot, name model.ServiceName, node netip.Addr) bool {
+// hasEndpointOnNode reports whether a Service has an endpoint on the node with an address.
+func hasEndpointOnNode(s *model.Snapshot, name model.ServiceName, node netip.Addr) bool {
 	if svc := s.Service(name); svc != nil {
 		for b := range svc.AllBackends() {
 			if n := s.NodeByName(b.NodeName); n != nil && slices.Contains(n.Addrs, node) {
@@ -132,9 +132,9 @@ func runsAt(s *model.Snapshot, name model.ServiceName, node netip.Addr) bool {
 	return false
 }
 
-// classSockets calls follow for the target ports that classes have in one of two plans.
-func classSockets(last, plan *route.Plan, follow func(uint16, *targetUse)) {
-	uses := map[uint16]*targetUse{}
+// diffClassPorts calls follow for the target ports that classes have in one of two plans.
+func diffClassPorts(last, plan *route.Plan, follow func(uint16, *portOwner)) {
+	uses := map[uint16]*portOwner{}
 	for _, p := range []*route.Plan{last, plan} {
 		for _, class := range p.Classes() {
 			at := p.TargetPorts(class)
@@ -143,7 +143,7 @@ func classSockets(last, plan *route.Plan, follow func(uint16, *targetUse)) {
 			}
 			uses[at.HTTP], uses[at.HTTPS] = nil, nil
 			if p == plan {
-				uses[at.HTTP], uses[at.HTTPS] = &targetUse{class: class}, &targetUse{class: class, secure: true}
+				uses[at.HTTP], uses[at.HTTPS] = &portOwner{class: class}, &portOwner{class: class, useTLS: true}
 			}
 		}
 	}
@@ -153,13 +153,13 @@ func classSockets(last, plan *route.Plan, follow func(uint16, *targetUse)) {
 	}
 }
 
-// gatewaySockets calls follow for the target ports of Gateways that differ between two plans.
-func gatewaySockets(last, plan *route.Plan, follow func(uint16, *targetUse)) {
+// diffGatewayPorts calls follow for the target ports of Gateways that differ between two plans.
+func diffGatewayPorts(last, plan *route.Plan, follow func(uint16, *portOwner)) {
 	plan.PortChanges(last, func(number uint16, p *table.Port) {
 		if p == nil || !model.IsGatewayTargetPort(int(number)) {
 			follow(number, nil)
 		} else {
-			follow(number, gatewayUse(p))
+			follow(number, gatewayPortOwner(p))
 		}
 	})
 }

@@ -27,24 +27,24 @@ type collector struct {
 	*record.Metrics
 	server *Server
 
-	mu      sync.Mutex
-	configs map[string]config // by class
+	mu            sync.Mutex
+	configByClass map[string]configVersion // by class
 }
 
-// config stands for the reloads of nginx. Only scrapes look for a change, so that changes themselves cost nothing.
-type config struct {
+// configVersion stands for the reloads of nginx. Only scrapes look for a change, so that changes themselves cost nothing.
+type configVersion struct {
 	hash, changes uint32
-	since         time.Time
+	changedAt     time.Time
 }
 
 func newCollector(s *Server) *collector {
-	return &collector{Metrics: s.chain.Metrics, server: s, configs: map[string]config{}}
+	return &collector{Metrics: s.chain.Metrics, server: s, configByClass: map[string]configVersion{}}
 }
 
 // Collect is for prometheus.Collector.
 func (c *collector) Collect(out chan<- prometheus.Metric) {
 	c.Metrics.Collect(out)
-	snapshot := c.server.newest.Load()
+	snapshot := c.server.latestSnapshot.Load()
 	taken := map[string]bool{}
 	for _, class := range snapshot.TakenOverConfigs {
 		if !class.Flags.Metrics.Enabled {
@@ -63,16 +63,16 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		}
 
 		hostname, _ := os.Hostname() // without one, the label is empty
-		collectWith(out, s.collectController, prometheus.Labels{
+		collectWithLabels(out, s.collectController, prometheus.Labels{
 			"controller_class":     controller,
 			"controller_namespace": cmp.Or(os.Getenv("POD_NAMESPACE"), "default"),
 			"controller_pod":       cmp.Or(os.Getenv("POD_NAME"), hostname),
 		})
-		collectWith(out, s.collectCertificates, prometheus.Labels{"class": controller})
+		collectWithLabels(out, s.collectCertificates, prometheus.Labels{"class": controller})
 	}
 }
 
-func collectWith(out chan<- prometheus.Metric, collect prometheus.CollectorFunc, labels prometheus.Labels) {
+func collectWithLabels(out chan<- prometheus.Metric, collect prometheus.CollectorFunc, labels prometheus.Labels) {
 	prometheus.WrapCollectorWith(labels, collect).Collect(out)
 }
 
@@ -84,8 +84,8 @@ type classScrape struct {
 	plan     *route.Plan
 }
 
-// send sends a metric. labels has names and values in turns.
-func send(out chan<- prometheus.Metric, kind prometheus.ValueType, name, help string, value float64, labels ...string) {
+// sendMetric sends a metric. labels has names and values in turns.
+func sendMetric(out chan<- prometheus.Metric, kind prometheus.ValueType, name, help string, value float64, labels ...string) {
 	pairs := prometheus.Labels{}
 	for n := 0; n < len(labels); n += 2 {
 		pairs[labels[n]] = labels[n+1]
@@ -101,65 +101,67 @@ func (s classScrape) collectController(out chan<- prometheus.Metric) {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
 	counted := s.Classes.Get(s.class)
 	counted.Collect(out)
-	send(out, counter, "nginx_process_requests_total", "Requests that have ended.", float64(counted.Requests.Load()))
+	sendMetric(out, counter, "nginx_process_requests_total", "Requests that have ended.", float64(counted.Requests.Load()))
 	if s.plan.Port(route.IngressPort(false)).Controller.IsTakenOver() { // else connections belong to no class
 		closed := counted.Closed.Load() // first, so that the difference is never negative
 		accepted := counted.Accepted.Load()
-		send(out, gauge, "nginx_process_connections", "Open connections of clients.", float64(accepted-closed),
+		sendMetric(out, gauge, "nginx_process_connections", "Open connections of clients.", float64(accepted-closed),
 			"state", "active")
 		for _, state := range []string{"accepted", "handled"} {
-			send(out, counter, "nginx_process_connections_total", "Connections of clients.", float64(accepted),
+			sendMetric(out, counter, "nginx_process_connections_total", "Connections of clients.", float64(accepted),
 				"state", state)
 		}
 	}
 
 	collectors.NewProcessCollector(collectors.ProcessCollectorOpts{Namespace: record.NginxMetricPrefix + "nginx"}).Collect(
 		out)
-	send(out, gauge, "build_info", "The release of minato.", 1, "release", version.Release, "repository", "minato")
+	sendMetric(out, gauge, "build_info", "The release of minato.", 1, "release", version.Release, "repository", "minato")
 
-	now := s.config()
-	send(out, gauge, "config_hash", "Checksum of the rules and annotations of the class.", float64(now.hash))
-	send(out, counter, "success", "Scrapes that have found a new config_hash.", float64(now.changes))
-	send(out, gauge, "config_last_reload_successful_timestamp_seconds", "When a scrape first found this config_hash.",
-		float64(now.since.Unix()))
-	send(out, gauge, "config_last_reload_successful", "0 while the proxy cannot listen; minato reloads nothing.",
-		number(s.server.state.Load().problem == ""))
-	for name, lacks := range s.orphans() {
-		for kind, orphan := range map[string]bool{"no-service": lacks.service, "no-endpoint": lacks.endpoint} {
-			send(out, gauge, "orphan_ingress", "1 if a backend of the Ingress has no Service, or no ready endpoint.",
-				number(orphan), "namespace", name.Namespace, "ingress", name.Name, "type", kind)
+	now := s.currentConfigVersion()
+	sendMetric(out, gauge, "config_hash", "Checksum of the rules and annotations of the class.", float64(now.hash))
+	sendMetric(out, counter, "success", "Scrapes that have found a new config_hash.", float64(now.changes))
+	sendMetric(out, gauge, "config_last_reload_successful_timestamp_seconds", "When a scrape first found this config_hash.",
+		float64(now.changedAt.Unix()))
+	sendMetric(out, gauge, "config_last_reload_successful", "0 while the proxy cannot listen; minato reloads nothing.",
+		boolToFloat(s.server.state.Load().problem == ""))
+	for name, lacks := range s.orphanStatuses() {
+		for kind, orphan := range map[string]bool{"no-service": lacks.noService, "no-endpoint": lacks.noEndpoint} {
+			sendMetric(out, gauge, "orphan_ingress", "1 if a backend of the Ingress has no Service, or no ready endpoint.",
+				boolToFloat(orphan), "namespace", name.Namespace, "ingress", name.Name, "type", kind)
 		}
 	}
 }
 
-func number(yes bool) float64 {
+func boolToFloat(yes bool) float64 {
 	if yes {
 		return 1
 	}
 	return 0
 }
 
-// rules iterates over the rules of the class.
-func (s classScrape) rules(yield func(*table.Rule) bool) {
+// classRules iterates over the rules of the class.
+func (s classScrape) classRules(yield func(*table.Rule) bool) {
 	for _, h := range s.plan.Hosts() {
 		for _, r := range h.AllRules() {
-			if s.has(r.Controller) && !yield(r) {
+			if s.isSameClass(r.Controller) && !yield(r) {
 				return
 			}
 		}
 	}
 }
 
-func (s classScrape) has(c *model.ProxyConfig) bool { return c != nil && c.Class == s.class.Class }
+func (s classScrape) isSameClass(c *model.ProxyConfig) bool {
+	return c != nil && c.Class == s.class.Class
+}
 
-func (s classScrape) config() config {
+func (s classScrape) currentConfigVersion() configVersion {
 	hash := crc32.NewIEEE()
-	for r := range s.rules {
+	for r := range s.classRules {
 		fmt.Fprintln(hash, r.Host, r)
 	}
 
 	for i := range s.snapshot.Ingresses() {
-		if s.has(i.TakenOverConfig) && i.Raw != nil {
+		if s.isSameClass(i.TakenOverConfig) && i.Raw != nil {
 			fmt.Fprintln(hash, i.Name, i.Raw.Annotations)
 		}
 	}
@@ -167,24 +169,24 @@ func (s classScrape) config() config {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if last, known := s.configs[s.class.Class]; !known || last.hash != hash.Sum32() {
-		s.configs[s.class.Class] = config{hash: hash.Sum32(), changes: last.changes + 1, since: time.Now()}
+	if last, known := s.configByClass[s.class.Class]; !known || last.hash != hash.Sum32() {
+		s.configByClass[s.class.Class] = configVersion{hash: hash.Sum32(), changes: last.changes + 1, changedAt: time.Now()}
 	}
-	return s.configs[s.class.Class]
+	return s.configByClass[s.class.Class]
 }
 
-type missing struct{ service, endpoint bool }
+type orphanStatus struct{ noService, noEndpoint bool }
 
-func (s classScrape) orphans() map[model.IngressName]missing {
-	all := map[model.IngressName]missing{}
-	for r := range s.rules {
+func (s classScrape) orphanStatuses() map[model.IngressName]orphanStatus {
+	all := map[model.IngressName]orphanStatus{}
+	for r := range s.classRules {
 		for _, b := range r.Backends {
 			if b.Source.Name == "" {
 				continue
 			}
 			lacks, service, pool := all[b.Source.ObjectName], s.snapshot.Service(b.Pool.Service), s.plan.Pool(b.Pool)
-			lacks.service = lacks.service || service == nil
-			lacks.endpoint = lacks.endpoint || (service != nil && service.ExternalName == "" &&
+			lacks.noService = lacks.noService || service == nil
+			lacks.noEndpoint = lacks.noEndpoint || (service != nil && service.ExternalName == "" &&
 				(pool == nil || len(pool.Backends) == 0))
 			all[b.Source.ObjectName] = lacks
 		}
@@ -195,22 +197,22 @@ func (s classScrape) orphans() map[model.IngressName]missing {
 // collectCertificates reports the certificate that each host with TLS shows, and the default one as the host "_".
 func (s classScrape) collectCertificates(out chan<- prometheus.Metric) {
 	byDefault := s.class.Flags.DefaultCertificate
-	sendCertificate(out, "_", byDefault, s.class.DefaultCertificate)
+	sendCertificateMetrics(out, "_", byDefault, s.class.DefaultCertificate)
 	for _, h := range s.plan.Hosts() {
 		if h.TLS == nil || h.Name == "" || h.Passthrough != nil {
 			continue
 		}
-		if i := s.snapshot.Ingress(h.TLS.Source.ObjectName); i != nil && s.has(i.TakenOverConfig) {
+		if i := s.snapshot.Ingress(h.TLS.Source.ObjectName); i != nil && s.isSameClass(i.TakenOverConfig) {
 			secret, _ := model.ParseObjectName(h.TLS.Secret) // zero if none is named
 			if h.TLS.Certificate == nil || h.TLS.Certificate == s.class.DefaultCertificate {
 				secret = byDefault
 			}
-			sendCertificate(out, h.Name, secret, cmp.Or(h.TLS.Certificate, s.class.DefaultCertificate))
+			sendCertificateMetrics(out, h.Name, secret, cmp.Or(h.TLS.Certificate, s.class.DefaultCertificate))
 		}
 	}
 }
 
-func sendCertificate(out chan<- prometheus.Metric, host string, secret model.ObjectName, c *model.Certificate) {
+func sendCertificateMetrics(out chan<- prometheus.Metric, host string, secret model.ObjectName, c *model.Certificate) {
 	if c == nil {
 		return
 	}
@@ -222,15 +224,15 @@ func sendCertificate(out chan<- prometheus.Metric, host string, secret model.Obj
 
 	labels := []string{"host", host, "namespace", secret.Namespace, "secret_name", secret.Name,
 		"identifier", leaf.Issuer.SerialNumber + "-" + leaf.SerialNumber.String()}
-	send(out, prometheus.GaugeValue, "ssl_expire_time_seconds", "When the certificate of a host expires, as Unix time.",
+	sendMetric(out, prometheus.GaugeValue, "ssl_expire_time_seconds", "When the certificate of a host expires, as Unix time.",
 		float64(leaf.NotAfter.Unix()), labels...)
-	send(out, prometheus.GaugeValue, "ssl_certificate_info", "The certificate of a host.", 1, append(labels,
+	sendMetric(out, prometheus.GaugeValue, "ssl_certificate_info", "The certificate of a host.", 1, append(labels,
 		"issuer_common_name", leaf.Issuer.CommonName, "issuer_organization", append(leaf.Issuer.Organization, "")[0],
 		"serial_number", leaf.SerialNumber.String(), "public_key_algorithm", leaf.PublicKeyAlgorithm.String())...)
 }
 
-// counted returns a socket that counts as a connection of a class until it is closed. The class may be nil.
-func (s *Server) counted(socket net.Conn, class *model.ProxyConfig) net.Conn {
+// countConn returns a socket that counts as a connection of a class until it is closed. The class may be nil.
+func (s *Server) countConn(socket net.Conn, class *model.ProxyConfig) net.Conn {
 	tcp, is := socket.(connlimit.Socket)
 	if class == nil || !class.Flags.Metrics.Enabled || !is {
 		return socket

@@ -20,14 +20,14 @@ import (
 // ListensOnTargetPort reports whether the Server listens at a target port of a Gateway or a class. known is false until
 // it has tried all ports of that kind once, and again when it stops.
 func (s *Server) ListensOnTargetPort(port uint16) (listening, known bool) {
-	g := s.gateways
+	g := s.gatewayPorts
 	if model.IsClassTargetPort(int(port)) {
-		g = s.classes
+		g = s.classPorts
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	problem, tried := g.problems[port]
-	return tried && problem == "", g.settled
+	return tried && problem == "", g.synced
 }
 
 // GatewaysSynced reports whether the Server has tried the target ports of all Gateways and classes once.
@@ -40,31 +40,31 @@ func (s *Server) GatewaysSynced() bool {
 // targetPorts listens at the target ports of Gateways, or of classes. Each port has a goroutine, so none waits for
 // another.
 type targetPorts struct {
-	server  *Server
-	changed wake.Signal // a plan was published that knows all owners
-	changes socketChanges
+	server    *Server
+	changed   wake.Signal // a plan was published that knows all owners
+	diffPorts portDiffFunc
 
-	sockets map[uint16]*targetSocket // only for run
-	serving sync.WaitGroup
+	sockets  map[uint16]*targetSocket // only for run
+	socketWG sync.WaitGroup
 
 	mu       sync.Mutex
 	problems map[uint16]string // of the ports that were tried; empty: it listens
-	settled  bool
+	synced   bool
 }
 
-// socketChanges calls follow for the target ports that may differ between two plans. use is nil for a free port.
-type socketChanges func(last, plan *route.Plan, follow func(number uint16, use *targetUse))
+// portDiffFunc calls follow for the target ports that may differ between two plans. use is nil for a free port.
+type portDiffFunc func(last, plan *route.Plan, follow func(number uint16, use *portOwner))
 
-// targetUse says whose a target port is.
-type targetUse struct {
+// portOwner says whose a target port is.
+type portOwner struct {
 	gateway message.GatewayPort // zero: it belongs to class
 	class   string
-	secure  bool
+	useTLS  bool
 }
 
-func gatewayUse(p *table.Port) *targetUse {
-	return &targetUse{
-		secure: p.TLS,
+func gatewayPortOwner(p *table.Port) *portOwner {
+	return &portOwner{
+		useTLS: p.TLS,
 		gateway: message.GatewayPort{
 			Name:         p.Owner,
 			Target:       p.Number,
@@ -74,60 +74,60 @@ func gatewayUse(p *table.Port) *targetUse {
 	}
 }
 
-func (u targetUse) String() string {
-	if u.class != "" {
-		return fmt.Sprintf("port %d of class %s", route.IngressPort(u.secure), u.class)
+func (o portOwner) String() string {
+	if o.class != "" {
+		return fmt.Sprintf("port %d of class %s", route.IngressPort(o.useTLS), o.class)
 	}
-	return fmt.Sprintf("port %d of Gateway %s", u.gateway.Public, u.gateway.Name)
+	return fmt.Sprintf("port %d of Gateway %s", o.gateway.Public, o.gateway.Name)
 }
 
 // targetSocket is a target port while it has one owner.
 type targetSocket struct {
-	targetUse
+	portOwner
 	number   uint16
 	changed  wake.Signal   // the plan has other settings for it
-	remove   chan struct{} // closed when the plan no longer has the port
+	removed  chan struct{} // closed when the plan no longer has the port
 	released chan struct{} // closed when the number is free again
 }
 
-func newTargetPorts(s *Server, changes socketChanges) *targetPorts {
+func newTargetPorts(s *Server, changes portDiffFunc) *targetPorts {
 	return &targetPorts{
-		server:   s,
-		changed:  wake.New(),
-		changes:  changes,
-		sockets:  map[uint16]*targetSocket{},
-		problems: map[uint16]string{},
+		server:    s,
+		changed:   wake.New(),
+		diffPorts: changes,
+		sockets:   map[uint16]*targetSocket{},
+		problems:  map[uint16]string{},
 	}
 }
 
 // run follows the plans until ctx ends, and returns when no connection is left.
-func (g *targetPorts) run(ctx context.Context) {
-	defer g.serving.Wait()
-	defer g.setSettled(false)
+func (t *targetPorts) run(ctx context.Context) {
+	defer t.socketWG.Wait()
+	defer t.setSynced(false)
 
 	for followed := route.New(model.EmptySnapshot()); ; {
 		select {
 		case <-ctx.Done():
 			return
-		case <-g.changed:
+		case <-t.changed:
 		}
-		plan := g.server.Plan()
+		plan := t.server.Plan()
 		var tried sync.WaitGroup
-		g.changes(followed, plan, func(number uint16, use *targetUse) { g.follow(ctx, number, use, &tried) })
+		t.diffPorts(followed, plan, func(number uint16, use *portOwner) { t.updateSocket(ctx, number, use, &tried) })
 		tried.Wait()
 		followed = plan
-		g.setSettled(true)
+		t.setSynced(true)
 	}
 }
 
-// follow opens or closes the socket of a port. A new owner gets a new socket, so that it inherits no connection.
-func (g *targetPorts) follow(ctx context.Context, number uint16, use *targetUse, tried *sync.WaitGroup) {
+// updateSocket opens or closes the socket of a port. A new owner gets a new socket, so that it inherits no connection.
+func (g *targetPorts) updateSocket(ctx context.Context, number uint16, use *portOwner, tried *sync.WaitGroup) {
 	if old := g.sockets[number]; old != nil {
-		if use != nil && *use == old.targetUse {
+		if use != nil && *use == old.portOwner {
 			old.changed.Notify()
 			return
 		}
-		close(old.remove)
+		close(old.removed)
 		<-old.released
 		delete(g.sockets, number)
 		g.mu.Lock()
@@ -140,40 +140,40 @@ func (g *targetPorts) follow(ctx context.Context, number uint16, use *targetUse,
 		next := &targetSocket{*use, number, wake.New(), make(chan struct{}), make(chan struct{})}
 		g.sockets[number] = next
 		tried.Add(1)
-		g.serving.Go(func() { g.serve(ctx, next, sync.OnceFunc(tried.Done)) })
+		g.socketWG.Go(func() { g.serveSocket(ctx, next, sync.OnceFunc(tried.Done)) })
 	}
 }
 
-// serve keeps a socket open until it is removed or ctx ends. It calls tried after each attempt to open it.
-func (g *targetPorts) serve(ctx context.Context, socket *targetSocket, tried func()) {
+// serveSocket keeps a socket open until it is removed or ctx ends. It calls tried after each attempt to open it.
+func (g *targetPorts) serveSocket(ctx context.Context, socket *targetSocket, tried func()) {
 	var open *acceptor
 	var again <-chan time.Time
 	for {
 		if open == nil {
 			var err error
-			if open, err = g.listen(ctx, socket); err != nil {
-				again = time.After(relisten)
+			if open, err = g.startAcceptor(ctx, socket); err != nil {
+				again = time.After(listenRetryInterval)
 			}
-			g.report(socket, err)
+			g.reportProblem(socket, err)
 			tried()
 		}
 
-		open.followHTTP3()
-		grace := min(g.server.cfg.GracePeriod, leastGrace)
+		open.syncHTTP3()
+		grace := min(g.server.cfg.GracePeriod, shortGracePeriod)
 		linger := time.Duration(0)
 		select {
 		case <-again:
 			continue
 		case <-socket.changed:
 			continue
-		case err := <-open.failed():
-			g.report(socket, err)
+		case err := <-open.listenErrors():
+			g.reportProblem(socket, err)
 			open.stop(0, 0)
 			open = nil
 			continue
 		case <-ctx.Done():
-			grace, linger = g.server.lastTimes()
-		case <-socket.remove:
+			grace, linger = g.server.shutdownTimeouts()
+		case <-socket.removed:
 		}
 
 		if open != nil {
@@ -186,13 +186,13 @@ func (g *targetPorts) serve(ctx context.Context, socket *targetSocket, tried fun
 	}
 }
 
-func (g *targetPorts) listen(ctx context.Context, socket *targetSocket) (*acceptor, error) {
+func (g *targetPorts) startAcceptor(ctx context.Context, socket *targetSocket) (*acceptor, error) {
 	var secure []net.Listener
-	plain, _, err := g.server.listenAt(ctx, socket.number, socket.number)
+	plain, _, err := g.server.listenOnAllAddrs(ctx, socket.number, socket.number)
 	if err != nil {
 		return nil, err
 	}
-	if socket.secure {
+	if socket.useTLS {
 		plain, secure = nil, plain
 	}
 	gateway := &socket.gateway
@@ -202,11 +202,11 @@ func (g *targetPorts) listen(ctx context.Context, socket *targetSocket) (*accept
 	return newAcceptor(ctx, g.server, socket.class, gateway, plain, secure), nil
 }
 
-// report records why a port is not served; err is nil if it is.
-func (g *targetPorts) report(port *targetSocket, err error) {
+// reportProblem records why a port is not served; err is nil if it is.
+func (g *targetPorts) reportProblem(port *targetSocket, err error) {
 	problem := ""
 	if err != nil {
-		problem = fmt.Sprintf("%s is not served: %v", port.targetUse, err)
+		problem = fmt.Sprintf("%s is not served: %v", port.portOwner, err)
 	}
 
 	g.mu.Lock()
@@ -227,12 +227,12 @@ func (g *targetPorts) report(port *targetSocket, err error) {
 	g.server.cfg.OnChange()
 }
 
-func (g *targetPorts) setSettled(settled bool) {
+func (g *targetPorts) setSynced(settled bool) {
 	g.mu.Lock()
 	// nobody waits for a class then
-	before := g.settled
-	unused := g == g.server.classes && len(g.problems) == 0
-	g.settled = settled
+	before := g.synced
+	unused := g == g.server.classPorts && len(g.problems) == 0
+	g.synced = settled
 	g.mu.Unlock()
 	if before != settled && !unused {
 		g.server.cfg.OnChange()
@@ -240,13 +240,13 @@ func (g *targetPorts) setSettled(settled bool) {
 }
 
 // allProblems says why ports are not served, in the order of their numbers.
-func (g *targetPorts) allProblems() (all []string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, number := range slices.Sorted(maps.Keys(g.problems)) {
-		if problem := g.problems[number]; problem != "" {
-			all = append(all, problem)
+func (t *targetPorts) allProblems() (problems []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, number := range slices.Sorted(maps.Keys(t.problems)) {
+		if problem := t.problems[number]; problem != "" {
+			problems = append(problems, problem)
 		}
 	}
-	return all
+	return problems
 }

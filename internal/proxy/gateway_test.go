@@ -72,11 +72,11 @@ func TestAConnectionStaysWithItsPort(t *testing.T) {
 			s.open(target, rest, gatewayAt("g", 80, target, plainListener), routeTo("g", "HTTPRoute", "r", to("old")))
 			kept := connect(t, at(target))
 			begins(t, "before", askOver(kept, "x"), "200 old")
-			s.show(s.Plan().Next(s.load(rest, next(target))))
+			s.activatePlan(s.Plan().Next(s.load(rest, next(target))))
 			begins(t, "after", askOver(kept, "x"), "421")
 			begins(t, "then", askOver(kept, "x"), "closed")
 
-			s.planned = s.Plan()
+			s.latestPlan = s.Plan()
 			s.apply(rest, next(target))
 			url := map[bool]string{false: "http://x/", true: "https://x/"}[name == "TLS"]
 			eventually(t, "the new owner", func() bool {

@@ -17,30 +17,30 @@ import (
 	"minato/internal/route/table"
 )
 
-var errUnknownName = errors.New("the Gateway does not serve the server name")
+var errUnknownServerName = errors.New("the Gateway does not serve the server name")
 
-// decideByListener says how a handshake at the port of a Gateway goes on. The rule is nil if the listener reads
+// gatewayConfigForClient says how a handshake at the port of a Gateway goes on. The rule is nil if the listener reads
 // requests.
-func (t *terminator) decideByListener(c *helloConn, protocols []string) (*tls.Config, *table.Rule, error) {
+func (t *tlsTerminator) gatewayConfigForClient(c *helloConn, protocols []string) (*tls.Config, *table.Rule, error) {
 	plan := t.plan()
 	at := c.gateway
-	name := c.name
+	name := c.serverName
 	l := filter.LookupPort(plan, at, true).Listener(name)
 	if l == nil || !l.Spec.Valid {
-		return nil, nil, errUnknownName
+		return nil, nil, errUnknownServerName
 	}
 
 	rule := plan.PassthroughRule(at.Target, name)
 	switch {
 	case (l.ForwardsStreams() || c.postgres) && rule == nil:
-		return nil, nil, errUnknownName
+		return nil, nil, errUnknownServerName
 	case l.Spec.Passthrough:
 		return nil, rule, errPassedThrough
 	case len(l.Spec.Certificates) == 0:
-		return nil, nil, errUnknownName
+		return nil, nil, errUnknownServerName
 	}
 
-	config := t.listeners.of(l.Spec)
+	config := t.listeners.configFor(l.Spec)
 	if rule != nil && slices.Contains(protocols, postgres.ALPN) { // crypto/tls would refuse clients with other protocols
 		config = config.Clone()
 		config.NextProtos = []string{postgres.ALPN}
@@ -49,10 +49,10 @@ func (t *terminator) decideByListener(c *helloConn, protocols []string) (*tls.Co
 }
 
 // acceptPostgres lets a client of PostgreSQL ask for TLS, at a port with TLSRoutes.
-func (t *terminator) acceptPostgres(c *opened) (err error) {
-	if at := c.about.Gateway; at != nil {
+func (t *tlsTerminator) acceptPostgres(c *clientConn) (err error) {
+	if at := c.meta.Gateway; at != nil {
 		if port := filter.LookupPort(t.plan(), at, true); port != nil && port.HasPassthrough {
-			c.Conn, c.about.Postgres, err = postgres.AcceptSSLRequest(c.Conn)
+			c.Conn, c.meta.Postgres, err = postgres.AcceptSSLRequest(c.Conn)
 		}
 	}
 	return err
@@ -61,33 +61,33 @@ func (t *terminator) acceptPostgres(c *opened) (err error) {
 // listenerConfigs keeps the TLS configuration of each listener for as long as the listener exists, so that a handshake
 // parses no certificates.
 type listenerConfigs struct {
-	mu  sync.Mutex
-	all map[weak.Pointer[model.Listener]]*tls.Config
+	mu         sync.Mutex
+	byListener map[weak.Pointer[model.Listener]]*tls.Config
 }
 
-func (c *listenerConfigs) of(l *model.Listener) *tls.Config {
+func (c *listenerConfigs) configFor(l *model.Listener) *tls.Config {
 	key := weak.Make(l)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.all == nil {
-		c.all = map[weak.Pointer[model.Listener]]*tls.Config{}
+	if c.byListener == nil {
+		c.byListener = map[weak.Pointer[model.Listener]]*tls.Config{}
 	}
-	if c.all[key] == nil {
-		c.all[key] = listenerConfig(l)
+	if c.byListener[key] == nil {
+		c.byListener[key] = newListenerConfig(l)
 		runtime.AddCleanup(l, c.forget, key)
 	}
-	return c.all[key]
+	return c.byListener[key]
 }
 
 func (c *listenerConfigs) forget(key weak.Pointer[model.Listener]) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.all, key)
+	delete(c.byListener, key)
 }
 
-// listenerConfig prefers a certificate with the server name itself to one with a wildcard. Otherwise crypto/tls chooses
+// newListenerConfig prefers a certificate with the server name itself to one with a wildcard. Otherwise crypto/tls chooses
 // the first one that fits the name and the client, or else the first one.
-func listenerConfig(l *model.Listener) *tls.Config {
+func newListenerConfig(l *model.Listener) *tls.Config {
 	config := &tls.Config{CipherSuites: cmp.Or(l.TLSOptions.Suites, model.ClientCipherSuites).IDs()}
 	config.MinVersion, config.MaxVersion = l.TLSOptions.Versions.Range()
 	if l.Protocol == model.ListenHTTPS {

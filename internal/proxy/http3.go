@@ -30,84 +30,84 @@ import (
 // These sockets are not handed over, because two processes would take each other's packets. The old process keeps its
 // socket until its requests have ended, and refuses new clients. They use TCP until the new process has the port.
 
-// udpTwin is the UDP port with the address of a socket for TLS.
-type udpTwin struct {
-	at   netip.AddrPort
-	open atomic.Bool
+// http3Port is the UDP port with the address of a socket for TLS.
+type http3Port struct {
+	addr      netip.AddrPort
+	listening atomic.Bool
 }
 
-// followHTTP3 opens or closes the UDP ports, as the plan wants. Only the goroutine that stops the acceptor may call it.
+// syncHTTP3 opens or closes the UDP ports, as the plan wants. Only the goroutine that stops the acceptor may call it.
 // a may be nil.
-func (a *acceptor) followHTTP3() {
+func (a *acceptor) syncHTTP3() {
 	if a == nil {
 		return
 	}
-	switch port := a.port(true); {
+	switch port := a.plannedPort(true); {
 	case port == nil || !port.HTTP3:
 		a.stopHTTP3()
-	case a.endHTTP3 == nil:
+	case a.cancelHTTP3 == nil:
 		var wanted context.Context
-		wanted, a.endHTTP3 = context.WithCancel(a.life)
-		for _, twin := range a.twins {
-			a.running.Go(func() { a.keepUDP(wanted, twin) })
+		wanted, a.cancelHTTP3 = context.WithCancel(a.connCtx)
+		for _, twin := range a.udpPorts {
+			a.engineWG.Go(func() { a.serveHTTP3WithRetry(wanted, twin) })
 		}
 	}
 }
 
 func (a *acceptor) stopHTTP3() {
-	if a.endHTTP3 != nil {
-		a.endHTTP3()
-		a.endHTTP3 = nil
+	if a.cancelHTTP3 != nil {
+		a.cancelHTTP3()
+		a.cancelHTTP3 = nil
 	}
 }
 
-// predecessorTime is how long a process that was replaced may still have a port.
-const predecessorTime = 75 * time.Second
+// predecessorTimeout is how long a process that was replaced may still have a port.
+const predecessorTimeout = 75 * time.Second
 
-// keepUDP serves a port while it is wanted, and tries again if it is taken.
-func (a *acceptor) keepUDP(wanted context.Context, twin *udpTwin) {
+// serveHTTP3WithRetry serves a port while it is wanted, and tries again if it is taken.
+func (a *acceptor) serveHTTP3WithRetry(wanted context.Context, twin *http3Port) {
 	s := a.server
-	defer s.udp.report(s, twin, nil)
-	for began := time.Now(); wanted.Err() == nil; _ = wake.Sleep(wanted, relisten) {
-		err := a.serveUDP(wanted, twin)
-		if !errors.Is(err, unix.EADDRINUSE) || !s.cfg.Sockets.HasPredecessor() || time.Since(began) > predecessorTime {
-			s.udp.report(s, twin, err)
+	defer s.http3.reportProblem(s, twin, nil)
+	for began := time.Now(); wanted.Err() == nil; _ = wake.Sleep(wanted, listenRetryInterval) {
+		err := a.serveHTTP3(wanted, twin)
+		if !errors.Is(err, unix.EADDRINUSE) || !s.cfg.Sockets.HasPredecessor() || time.Since(began) > predecessorTimeout {
+			s.http3.reportProblem(s, twin, err)
 		}
 	}
 }
 
-func (a *acceptor) serveUDP(wanted context.Context, twin *udpTwin) error {
+func (a *acceptor) serveHTTP3(wanted context.Context, twin *http3Port) error {
 	cfg := &a.server.cfg
-	socket, err := cfg.Netns.ListenPacket(a.life, "udp", twin.at.String())
+	socket, err := cfg.Netns.ListenPacket(a.connCtx, "udp", twin.addr.String())
 	if err != nil {
 		return err
 	}
 	defer socket.Close()
 
-	a.server.udp.report(a.server, twin, nil)
-	twin.open.Store(true)
-	defer twin.open.Store(false)
+	a.server.http3.reportProblem(a.server, twin, nil)
+	twin.listening.Store(true)
+	defer twin.listening.Store(false)
 
-	life, end := context.WithCancel(a.life)
+	life, end := context.WithCancel(a.connCtx)
 	defer end()
 	defer context.AfterFunc(wanted, func() {
-		twin.open.Store(false)
+		twin.listening.Store(false)
 		select {
 		case <-a.stopping: // it has its own grace
 		default:
-			time.AfterFunc(min(cfg.GracePeriod, leastGrace), end) // the Service is about to lose its port
+			time.AfterFunc(min(cfg.GracePeriod, shortGracePeriod), end) // the Service is about to lose its port
 		}
 	})()
 
 	key, _ := x509.MarshalPKCS8PrivateKey(cfg.DefaultCertificate.PrivateKey) // New has checked it
 	engine := nethttp.HTTP3Server{
-		Handler:           a.front.chain,
+		Handler:           a.entry.chain,
 		IOTimeout:         cfg.Timeouts.ClientIO,
 		Log:               cfg.Log,
 		Budget:            cfg.Budget,
-		TLS:               newTerminator(a.front.plan, cfg.DefaultCertificate, a.server.staples).forQUIC(),
-		Rejections:        a.refusals(),
-		StatelessResetKey: sha256.Sum256(fmt.Appendf(key, "minato resets at %s", twin.at)),
+		TLS:               newTLSTerminator(a.entry.plan, cfg.DefaultCertificate, a.server.stapler).quicConfig(),
+		Rejections:        a.rejectionCounter(),
+		StatelessResetKey: sha256.Sum256(fmt.Appendf(key, "minato resets at %s", twin.addr)),
 		Admit: func(ctx context.Context, peer netip.AddrPort, closeConn func()) (*nethttp.QUICClient, error) {
 			return a.admitQUIC(ctx, twin, peer, closeConn)
 		},
@@ -118,11 +118,11 @@ func (a *acceptor) serveUDP(wanted context.Context, twin *udpTwin) error {
 var errTooManyConnections = errors.New("there are too many connections")
 
 // admitQUIC applies the same ranges and limits as for TCP. ctx ends with the connection.
-func (a *acceptor) admitQUIC(ctx context.Context, twin *udpTwin, peer netip.AddrPort,
+func (a *acceptor) admitQUIC(ctx context.Context, twin *http3Port, peer netip.AddrPort,
 	closeConn func()) (*nethttp.QUICClient, error) {
 	s := a.server
 	from := peer.Addr().WithZone("")
-	if err := a.admit(from, func() bool { return s.udp.translated(s, twin.at, peer) }); err != nil {
+	if err := a.checkPeer(from, func() bool { return s.http3.isDNATed(s, twin.addr, peer) }); err != nil {
 		return nil, err
 	}
 
@@ -133,7 +133,7 @@ func (a *acceptor) admitQUIC(ctx context.Context, twin *udpTwin, peer netip.Addr
 
 	context.AfterFunc(ctx, slot.Release)
 	var settings model.ClientTimeouts
-	if c := a.controller(true); c != nil {
+	if c := a.proxyConfig(true); c != nil {
 		settings = c.ClientTimeouts
 	}
 
@@ -149,26 +149,26 @@ func (a *acceptor) admitQUIC(ctx context.Context, twin *udpTwin, peer netip.Addr
 				Peer:       peer.Addr(),
 				PeerString: peer.Addr().String(),
 				PeerPort:   peer.Port(),
-				LocalPort:  twin.at.Port(),
+				LocalPort:  twin.addr.Port(),
 				Gateway:    a.gateway,
 				TLS:        true,
 				HTTP2:      true,
-				HasHTTP3:   &twin.open,
+				HasHTTP3:   &twin.listening,
 				LimitSlot:  &slot.Slot,
 			}
 
-			hello.describe(about, &state)
+			hello.recordSession(about, &state)
 			return about
 		},
 	}, nil
 }
 
-// forQUIC returns a configuration that decides as for TCP. It refuses the names whose connections go to a backend as a
+// quicConfig returns a configuration that decides as for TCP. It refuses the names whose connections go to a backend as a
 // whole.
-func (t *terminator) forQUIC() *tls.Config {
+func (t *tlsTerminator) quicConfig() *tls.Config {
 	config := t.config.Clone()
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		own, err := t.decide(hello)
+		own, err := t.configForClient(hello)
 		if hello.Context().Value(helloKey{}).(*helloConn).rule != nil {
 			return nil, errPassedThrough
 		}
@@ -177,12 +177,12 @@ func (t *terminator) forQUIC() *tls.Config {
 	return config
 }
 
-// missingUDPPort says why no client of a pod can use the HTTP/3 that its class asks for; empty if they can.
-func (s *Server) missingUDPPort() string {
+// missingUDPPortProblem says why no client of a pod can use the HTTP/3 that its class asks for; empty if they can.
+func (s *Server) missingUDPPortProblem() string {
 	if s.cfg.Pod == nil || !s.Plan().Port(route.IngressPort(true)).HTTP3 {
 		return ""
 	}
-	front := s.newest.Load().Service(s.cfg.Pod.ProxyService)
+	front := s.latestSnapshot.Load().Service(s.cfg.Pod.ProxyService)
 	if front == nil || slices.ContainsFunc(front.Ports, func(p model.Port) bool {
 		return p.Protocol == model.UDP && p.Port == route.DefaultPorts.HTTPS
 	}) {
@@ -192,21 +192,21 @@ func (s *Server) missingUDPPort() string {
 		"ingress.http3=true", front.Name)
 }
 
-// udpPorts has what the UDP ports of a Server share.
-type udpPorts struct {
-	mu       sync.Mutex
-	problems map[*udpTwin]string
-	flows    *nfnl.Conn // nil until it is needed
+// http3State has what the UDP ports of a Server share.
+type http3State struct {
+	mu        sync.Mutex
+	problems  map[*http3Port]string
+	conntrack *nfnl.Conn // nil until it is needed
 }
 
-// report records why a port is not served; err is nil if it is, or need not be.
-func (u *udpPorts) report(s *Server, twin *udpTwin, err error) {
+// reportProblem records why a port is not served; err is nil if it is, or need not be.
+func (u *http3State) reportProblem(s *Server, twin *http3Port, err error) {
 	u.mu.Lock()
 	before := u.problems[twin]
 	problem := ""
 	delete(u.problems, twin)
 	if err != nil {
-		problem = fmt.Sprintf("HTTP/3 is not served at %s, so clients use TCP: %v", twin.at, err)
+		problem = fmt.Sprintf("HTTP/3 is not served at %s, so clients use TCP: %v", twin.addr, err)
 		u.problems[twin] = problem
 	}
 
@@ -220,24 +220,24 @@ func (u *udpPorts) report(s *Server, twin *udpTwin, err error) {
 	s.cfg.OnChange()
 }
 
-func (u *udpPorts) allProblems() []string {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return slices.Sorted(maps.Values(u.problems))
+func (h *http3State) allProblems() []string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Sorted(maps.Values(h.problems))
 }
 
-// translated is the function of that name for UDP, whose sockets do not know the original destination.
-func (u *udpPorts) translated(s *Server, local, peer netip.AddrPort) bool {
+// isDNATed is the function of that name for UDP, whose sockets do not know the original destination.
+func (u *http3State) isDNATed(s *Server, local, peer netip.AddrPort) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
 	var flow nfnl.Flow
 	var err error
-	if u.flows == nil {
-		u.flows, err = nfnl.Open(s.cfg.Netns)
+	if u.conntrack == nil {
+		u.conntrack, err = nfnl.Open(s.cfg.Netns)
 	}
 	if err == nil {
-		flow, err = u.flows.FlowOfReply(unix.IPPROTO_UDP, local, peer)
+		flow, err = u.conntrack.FlowOfReply(unix.IPPROTO_UDP, local, peer)
 	}
 	if err != nil {
 		s.cfg.Log.Debug("ingress: conntrack does not know a client of HTTP/3", "client", peer, "error", err)
@@ -245,8 +245,8 @@ func (u *udpPorts) translated(s *Server, local, peer netip.AddrPort) bool {
 	return err == nil && flow.ReplySrc != flow.Dst
 }
 
-func (u *udpPorts) close() {
-	if u.flows != nil {
-		u.flows.Close()
+func (h *http3State) close() {
+	if h.conntrack != nil {
+		h.conntrack.Close()
 	}
 }

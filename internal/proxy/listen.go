@@ -12,13 +12,13 @@ import (
 	"minato/internal/route"
 )
 
-// open listens on every address and begins to serve.
-func (s *Server) open(ctx context.Context) (*acceptor, error) {
-	plain, http, err := s.listen(ctx, s.cfg.Ports.HTTP, s.cfg.ProxyServicePorts.HTTP)
+// startSharedAcceptor listens on every address and begins to serve.
+func (s *Server) startSharedAcceptor(ctx context.Context) (*acceptor, error) {
+	plain, http, err := s.listenWithFallback(ctx, s.cfg.Ports.HTTP, s.cfg.ProxyServicePorts.HTTP)
 	if err != nil {
 		return nil, err
 	}
-	secure, https, err := s.listen(ctx, s.cfg.Ports.HTTPS, s.cfg.ProxyServicePorts.HTTPS)
+	secure, https, err := s.listenWithFallback(ctx, s.cfg.Ports.HTTPS, s.cfg.ProxyServicePorts.HTTPS)
 	if err != nil {
 		closeAll(plain)
 		return nil, err
@@ -28,24 +28,24 @@ func (s *Server) open(ctx context.Context) (*acceptor, error) {
 	return a, nil
 }
 
-// listen opens a port on all addresses, and says which one it is. It also opens the port front, unless that is 0.
-func (s *Server) listen(ctx context.Context, port, front uint16) (all []net.Listener, at uint16, err error) {
+// listenWithFallback opens a port on all addresses, and says which one it is. It also opens the port front, unless that is 0.
+func (s *Server) listenWithFallback(ctx context.Context, port, front uint16) (all []net.Listener, at uint16, err error) {
 	if s.cfg.Pod != nil {
-		return s.listenAt(ctx, front, front)
+		return s.listenOnAllAddrs(ctx, front, front)
 	}
 
-	all, at, err = s.listenAt(ctx, port, port)
+	all, at, err = s.listenOnAllAddrs(ctx, port, port)
 	taken := s.cfg.SharedNetns && errors.Is(err, ErrPortInUse)
 	switch {
 	case taken && front == 0:
-		return s.listenAt(ctx, port, 0)
+		return s.listenOnAllAddrs(ctx, port, 0)
 	case taken:
-		return s.listenAt(ctx, front, front)
+		return s.listenOnAllAddrs(ctx, front, front)
 	case err != nil || front == 0:
 		return all, at, err
 	}
 
-	more, _, err := s.listenAt(ctx, front, front)
+	more, _, err := s.listenOnAllAddrs(ctx, front, front)
 	if s.cfg.SharedNetns && errors.Is(err, ErrPortInUse) {
 		s.cfg.Log.Warn("ingress: the Service in front does not lead to this node; free the port and restart minato",
 			"error", err)
@@ -59,8 +59,8 @@ func (s *Server) listen(ctx context.Context, port, front uint16) (all []net.List
 	return append(all, more...), at, nil
 }
 
-// listenAt listens in the place of a port at another one, the same on all addresses; 0 is one that is free.
-func (s *Server) listenAt(ctx context.Context, port, at uint16) (all []net.Listener, _ uint16, err error) {
+// listenOnAllAddrs listens in the place of a port at another one, the same on all addresses; 0 is one that is free.
+func (s *Server) listenOnAllAddrs(ctx context.Context, port, at uint16) (all []net.Listener, _ uint16, err error) {
 	for _, a := range s.cfg.Addrs {
 		name := "ingress/" + s.cfg.Netns.String() + "/" + netip.AddrPortFrom(a, port).String()
 		l, err := s.cfg.Sockets.Listener(name, func() (net.Listener, error) {

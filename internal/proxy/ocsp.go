@@ -16,41 +16,41 @@ import (
 )
 
 const (
-	maxStaples     = 4096     // certificates; further ones get no staple
-	maxStapleSize  = 16 << 10 // of an answer, and of each of the two certificates that it is about
-	stapleTimeout  = 5 * time.Second
-	stapleRetry    = 5 * time.Minute
-	stapleLife     = 3 * 24 * time.Hour // the longest use of an answer, as in ingress-nginx
-	stapleIdleTime = 24 * time.Hour     // without a handshake, after which a certificate is forgotten
-	clockSkew      = 5 * time.Minute
+	maxStaples          = 4096     // certificates; further ones get no staple
+	maxStapleSize       = 16 << 10 // of an answer, and of each of the two certificates that it is about
+	stapleTimeout       = 5 * time.Second
+	stapleRetryInterval = 5 * time.Minute
+	maxStapleAge        = 3 * 24 * time.Hour // the longest use of an answer, as in ingress-nginx
+	stapleIdleTTL       = 24 * time.Hour     // without a handshake, after which a certificate is forgotten
+	maxClockSkew        = 5 * time.Minute
 )
 
-// ocspMethod is id-ad-ocsp in DER. Certificates without it name no responder, and take no room.
-var ocspMethod = []byte{6, 8, 0x2b, 6, 1, 5, 5, 7, 0x30, 1}
+// ocspAccessMethodDER is id-ad-ocsp in DER. Certificates without it name no responder, and take no room.
+var ocspAccessMethodDER = []byte{6, 8, 0x2b, 6, 1, 5, 5, 7, 0x30, 1}
 
 // stapler keeps the answers of OCSP responders for the certificates that handshakes use, each with a goroutine that
 // renews it.
 type stapler struct {
-	life context.Context
+	ctx  context.Context
 	post func(ctx context.Context, url, contentType string, content []byte, limit int) ([]byte, error)
 	log  *slog.Logger
 
-	running sync.WaitGroup // ends with life
+	renewWG sync.WaitGroup // ends with life
 	mu      sync.Mutex     // guards all, and the fields of its staples
-	all     map[stapleKey]*staple
+	staples map[stapleKey]*staple
 }
 
 // stapleKey has the digests of a certificate and its issuer.
 type stapleKey [2][sha256.Size]byte
 
 type staple struct {
-	answer        []byte
-	expires, used time.Time
+	response              []byte
+	expiresAt, lastUsedAt time.Time
 }
 
-// answerFor returns the OCSP response for a chain, or nil if there is none yet. It never waits for the responder.
-func (s *stapler) answerFor(chain [][]byte) []byte {
-	if len(chain) < 2 || max(len(chain[0]), len(chain[1])) > maxStapleSize || !bytes.Contains(chain[0], ocspMethod) {
+// stapleFor returns the OCSP response for a chain, or nil if there is none yet. It never waits for the responder.
+func (s *stapler) stapleFor(chain [][]byte) []byte {
+	if len(chain) < 2 || max(len(chain[0]), len(chain[1])) > maxStapleSize || !bytes.Contains(chain[0], ocspAccessMethodDER) {
 		return nil
 	}
 
@@ -58,69 +58,69 @@ func (s *stapler) answerFor(chain [][]byte) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	st := s.all[key]
+	st := s.staples[key]
 	if st == nil {
-		if len(s.all) >= maxStaples || s.life.Err() != nil {
+		if len(s.staples) >= maxStaples || s.ctx.Err() != nil {
 			return nil
 		}
 		st = new(staple)
-		s.all[key] = st
+		s.staples[key] = st
 		leaf, issuer := chain[0], chain[1]
-		s.running.Go(func() { s.keep(key, st, leaf, issuer) })
+		s.renewWG.Go(func() { s.renewLoop(key, st, leaf, issuer) })
 	}
 
-	st.used = time.Now()
-	if st.used.Before(st.expires) {
-		return st.answer
+	st.lastUsedAt = time.Now()
+	if st.lastUsedAt.Before(st.expiresAt) {
+		return st.response
 	}
 	return nil
 }
 
-// keep renews a staple after half of its time, until it is no longer used. A failure leaves the last answer in place.
-func (s *stapler) keep(key stapleKey, st *staple, leafDER, issuerDER []byte) {
+// renewLoop renews a staple after half of its time, until it is no longer used. A failure leaves the last answer in place.
+func (s *stapler) renewLoop(key stapleKey, st *staple, leafDER, issuerDER []byte) {
 	leaf, leafErr := x509.ParseCertificate(leafDER)
 	issuer, issuerErr := x509.ParseCertificate(issuerDER)
 	for idle := false; !idle; {
 		var answer *ocsp.Response
-		wait := stapleRetry
+		wait := stapleRetryInterval
 		err := errors.Join(leafErr, issuerErr)
 		if err == nil {
-			answer, err = s.ask(leaf, issuer)
+			answer, err = s.queryResponder(leaf, issuer)
 		}
 
 		if err == nil {
 			s.mu.Lock()
-			st.answer, st.expires = nil, answer.NextUpdate
+			st.response, st.expiresAt = nil, answer.NextUpdate
 			if answer.Status == ocsp.Good {
-				st.answer = answer.Raw
-				wait = max(time.Until(st.expires)/2, time.Minute)
+				st.response = answer.Raw
+				wait = max(time.Until(st.expiresAt)/2, time.Minute)
 			} else {
 				err = errors.New("the responder says that the certificate is revoked or unknown")
 			}
 			s.mu.Unlock()
 		}
 
-		if err != nil && leaf != nil && s.life.Err() == nil {
+		if err != nil && leaf != nil && s.ctx.Err() == nil {
 			s.log.Warn("ingress: no new OCSP answer to staple", "names", leaf.DNSNames, "error", err)
 		}
 
 		select {
-		case <-s.life.Done():
+		case <-s.ctx.Done():
 			return
 		case <-time.After(wait):
 		}
 
 		s.mu.Lock()
-		idle = time.Since(st.used) > stapleIdleTime
+		idle = time.Since(st.lastUsedAt) > stapleIdleTTL
 		if idle {
-			delete(s.all, key)
+			delete(s.staples, key)
 		}
 		s.mu.Unlock()
 	}
 }
 
-// ask returns a verified and current answer with any status. Its NextUpdate is the end of its use.
-func (s *stapler) ask(leaf, issuer *x509.Certificate) (*ocsp.Response, error) {
+// queryResponder returns a verified and current answer with any status. Its NextUpdate is the end of its use.
+func (s *stapler) queryResponder(leaf, issuer *x509.Certificate) (*ocsp.Response, error) {
 	if len(leaf.OCSPServer) == 0 || leaf.CheckSignatureFrom(issuer) != nil {
 		return nil, errors.New("the certificate names no responder, or its issuer does not follow it in tls.crt")
 	}
@@ -130,7 +130,7 @@ func (s *stapler) ask(leaf, issuer *x509.Certificate) (*ocsp.Response, error) {
 		return nil, err
 	}
 
-	ctx, cancel := context.WithTimeout(s.life, stapleTimeout)
+	ctx, cancel := context.WithTimeout(s.ctx, stapleTimeout)
 	defer cancel()
 
 	body, err := s.post(ctx, leaf.OCSPServer[0], "application/ocsp-request", request, maxStapleSize)
@@ -140,7 +140,7 @@ func (s *stapler) ask(leaf, issuer *x509.Certificate) (*ocsp.Response, error) {
 
 	answer, err := ocsp.ParseResponseForCert(body, leaf, nil)
 	if err == nil {
-		err = checkSigner(answer, issuer)
+		err = checkOCSPSigner(answer, issuer)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("verify the answer: %w", err)
@@ -148,20 +148,20 @@ func (s *stapler) ask(leaf, issuer *x509.Certificate) (*ocsp.Response, error) {
 
 	now := time.Now()
 	if answer.NextUpdate.IsZero() {
-		answer.NextUpdate = answer.ThisUpdate.Add(stapleLife)
+		answer.NextUpdate = answer.ThisUpdate.Add(maxStapleAge)
 	}
-	if answer.ThisUpdate.After(now.Add(clockSkew)) || !now.Before(answer.NextUpdate) {
+	if answer.ThisUpdate.After(now.Add(maxClockSkew)) || !now.Before(answer.NextUpdate) {
 		return nil, errors.New("the answer has expired, or is not valid yet")
 	}
-	if last := now.Add(stapleLife); answer.NextUpdate.After(last) {
+	if last := now.Add(maxStapleAge); answer.NextUpdate.After(last) {
 		answer.NextUpdate = last
 	}
 	return answer, nil
 }
 
-// checkSigner accepts the issuer, and a responder that it has appointed (RFC 6960, section 4.2.2.2). Package ocsp alone
+// checkOCSPSigner accepts the issuer, and a responder that it has appointed (RFC 6960, section 4.2.2.2). Package ocsp alone
 // would accept any certificate of the issuer, but not the issuer's own.
-func checkSigner(answer *ocsp.Response, issuer *x509.Certificate) error {
+func checkOCSPSigner(answer *ocsp.Response, issuer *x509.Certificate) error {
 	// the parser has checked it against signer
 	err := answer.CheckSignatureFrom(issuer)
 	signer := answer.Certificate

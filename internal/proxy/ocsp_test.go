@@ -64,7 +64,7 @@ type reply struct {
 func startStapling(t *testing.T) *stapling {
 	s := &stapling{ca: signedBy(t, nil, time.Hour), change: func(*reply) {}}
 	s.chain = [][]byte{signedBy(t, s.ca, time.Hour).Raw, s.ca.Raw}
-	s.stapler = &stapler{life: t.Context(), log: slog.New(slog.DiscardHandler), all: map[stapleKey]*staple{},
+	s.stapler = &stapler{ctx: t.Context(), log: slog.New(slog.DiscardHandler), staples: map[stapleKey]*staple{},
 		post: func(ctx context.Context, _, _ string, _ []byte, _ int) ([]byte, error) {
 			r := reply{by: s.ca, Response: ocsp.Response{SerialNumber: big.NewInt(7), ThisUpdate: time.Now(),
 				NextUpdate: time.Now().Add(2 * time.Hour)}}
@@ -78,7 +78,7 @@ func startStapling(t *testing.T) *stapling {
 			}
 			return ocsp.CreateResponse(s.ca.Certificate, r.by.Certificate, r.Response, r.by.key)
 		}}
-	t.Cleanup(s.running.Wait)
+	t.Cleanup(s.renewWG.Wait)
 	return s
 }
 
@@ -97,7 +97,7 @@ func (s *stapling) after(t *testing.T, d time.Duration, stapled bool, asked int)
 	requests := s.asked
 	s.guard.Unlock()
 	began := time.Now()
-	if got := s.answerFor(s.chain) != nil; got != stapled || requests != asked || time.Since(began) > 0 {
+	if got := s.stapleFor(s.chain) != nil; got != stapled || requests != asked || time.Since(began) > 0 {
 		t.Errorf("stapled: %t, after %d requests and a wait of %s; want %t after %d", got, requests, time.Since(began),
 			stapled, asked)
 	}
@@ -144,11 +144,11 @@ func TestAStapleIsRenewedAndNeverOutlivesItsAnswer(t *testing.T) {
 		s.after(t, time.Minute, true, 2) // valid until 3:00
 		s.answer(func(r *reply) { r.hangs = true })
 		s.after(t, time.Hour, true, 3)
-		s.after(t, stapleTimeout+stapleRetry-time.Second, true, 3)
+		s.after(t, stapleTimeout+stapleRetryInterval-time.Second, true, 3)
 		s.after(t, time.Second, true, 4)
 		s.after(t, 55*time.Minute, false, 14)
 		s.answer(func(*reply) {})
-		s.after(t, stapleRetry, true, 15)
+		s.after(t, stapleRetryInterval, true, 15)
 		s.answer(func(r *reply) { r.Status = ocsp.Revoked })
 		s.after(t, 57*time.Minute, false, 16)
 	})
@@ -160,20 +160,20 @@ func TestStaplesTakeBoundedRoom(t *testing.T) {
 		expect := func(when string, want int) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if len(s.all) != want {
-				t.Errorf("%s: %d certificates are kept, want %d", when, len(s.all), want)
+			if len(s.staples) != want {
+				t.Errorf("%s: %d certificates are kept, want %d", when, len(s.staples), want)
 			}
 		}
-		s.answerFor(s.chain[:1])
-		s.answerFor([][]byte{{1}, {2}})
-		s.answerFor([][]byte{s.chain[0], make([]byte, maxStapleSize+1)})
+		s.stapleFor(s.chain[:1])
+		s.stapleFor([][]byte{{1}, {2}})
+		s.stapleFor([][]byte{s.chain[0], make([]byte, maxStapleSize+1)})
 		expect("no issuer, no responder, too large", 0)
-		s.answerFor(s.chain)
+		s.stapleFor(s.chain)
 		expect("a usual chain", 1)
-		time.Sleep(stapleIdleTime + 2*time.Hour)
+		time.Sleep(stapleIdleTTL + 2*time.Hour)
 		expect("without handshakes", 0)
 		for n := range uint32(maxStaples + 1) {
-			s.answerFor([][]byte{binary.BigEndian.AppendUint32(slices.Clone(ocspMethod), n), nil})
+			s.stapleFor([][]byte{binary.BigEndian.AppendUint32(slices.Clone(ocspAccessMethodDER), n), nil})
 		}
 		expect("too many", maxStaples)
 	})

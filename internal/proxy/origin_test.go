@@ -12,7 +12,7 @@ import (
 
 // version2 is a header of the PROXY protocol's version 2.
 func version2(command, family, rest string) string {
-	return string(proxySignature) + command + family + string([]byte{byte(len(rest) >> 8), byte(len(rest))}) + rest
+	return string(proxyV2Signature) + command + family + string([]byte{byte(len(rest) >> 8), byte(len(rest))}) + rest
 }
 
 var proxyHeaders = []struct{ name, header, want string }{

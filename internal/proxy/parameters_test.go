@@ -212,13 +212,13 @@ func TestTheTimeoutsOfARuleComeBeforeThoseOfParameters(t *testing.T) {
 func TestChangesOfParametersDoNotPileUpEngines(t *testing.T) {
 	s, target := startSite(t, nil), freeTarget(t)
 	site := secureSite(t, target, describing(t))
-	for seconds := range 3 * maxEngines {
+	for seconds := range 3 * maxEngineSets {
 		s.open(target, withParameters(site, fmt.Sprintf("keep-alive: '%d'", 40+seconds)))
 		c := dialTLS12(t, s.secure, "")
 		begins(t, "a new connection", observe(c), unchanged)
 		c.Close()
 	}
 	eventually(t, "the old engines end", func() bool {
-		return strings.Count(stacks(), "nethttp.(*listener).Accept") <= maxEngines
+		return strings.Count(stacks(), "nethttp.(*listener).Accept") <= maxEngineSets
 	})
 }

@@ -17,53 +17,53 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// proxyHeaderTime is how long a header may take, as in ingress-nginx.
-const proxyHeaderTime = 5 * time.Second
+// proxyHeaderTimeout is how long a header may take, as in ingress-nginx.
+const proxyHeaderTimeout = 5 * time.Second
 
-// balancer is a peer whose connections begin with a header of the PROXY protocol (haproxy.org, doc/proxy-protocol.txt),
+// proxyHeaderPolicy is a peer whose connections begin with a header of the PROXY protocol (haproxy.org, doc/proxy-protocol.txt),
 // version 1 or 2, in which it names its client.
-type balancer struct {
-	limit      time.Duration // for the header
-	believed   bool
-	optional   bool                          // the header may be missing
-	believedBy func(*model.ProxyConfig) bool // see message.Conn.Believes
+type proxyHeaderPolicy struct {
+	timeout   time.Duration // for the header
+	trusted   bool
+	optional  bool                          // the header may be missing
+	trustedBy func(*model.ProxyConfig) bool // see message.Conn.Believes
 }
 
-// balancerAt says whether a peer must send a header at the port of a class, which may be nil. The peer's address or the
+// proxyHeaderPolicyFor says whether a peer must send a header at the port of a class, which may be nil. The peer's address or the
 // port decides that, because guessing would let clients choose their address.
-func (s *Server) balancerAt(peer netip.Addr, class *model.ProxyConfig) (b balancer, expected bool) {
-	b.limit = proxyHeaderTime
+func (s *Server) proxyHeaderPolicyFor(peer netip.Addr, class *model.ProxyConfig) (b proxyHeaderPolicy, expected bool) {
+	b.timeout = proxyHeaderTimeout
 	if class != nil {
-		b.limit = cmp.Or(class.ClientTimeouts.ProxyHeader, b.limit)
+		b.timeout = cmp.Or(class.ClientTimeouts.ProxyHeader, b.timeout)
 	}
 	if ranges := s.cfg.ProxyProtocol; len(ranges) > 0 || class == nil || class.Placement == model.AtSharedAddress {
-		b.believed = true
+		b.trusted = true
 		return b, model.PrefixesContain(ranges, peer)
 	}
 
 	// The proxy itself sends none when it asks one of its own hosts for auth-url.
-	b.believed, b.optional = model.PrefixesContain(class.TrustedProxies.Ranges, peer.WithZone("")),
+	b.trusted, b.optional = model.PrefixesContain(class.TrustedProxies.Ranges, peer.WithZone("")),
 		slices.Contains(s.cfg.Addrs, peer)
 	if !class.IsTakenOver() { // as with the flag, other clients connect directly
-		return b, class.TrustedProxies.ProxyProtocol && b.believed
+		return b, class.TrustedProxies.ProxyProtocol && b.trusted
 	}
 	return b, class.TrustedProxies.ProxyProtocol
 }
 
-// read reads the header, and returns the connection without it.
-func (b balancer) read(c net.Conn, about *message.Conn) (rest net.Conn, err error) {
-	if err := c.SetReadDeadline(time.Now().Add(b.limit)); err != nil {
+// readHeader reads the header, and returns the connection without it.
+func (b proxyHeaderPolicy) readHeader(c net.Conn, about *message.Conn) (rest net.Conn, err error) {
+	if err := c.SetReadDeadline(time.Now().Add(b.timeout)); err != nil {
 		return nil, err
 	}
 
 	r := bufio.NewReaderSize(c, 128)
-	if !b.optional || !beginsOtherwise(r) {
+	if !b.optional || !lacksProxyHeader(r) {
 		var from, to netip.AddrPort
-		if from, to, err = readProxyHeader(r); from.IsValid() && b.believed {
+		if from, to, err = readProxyHeader(r); from.IsValid() && b.trusted {
 			about.Peer = from.Addr().Unmap()
 			about.PeerPort = from.Port()
 			about.LocalPort = to.Port()
-			about.TrustsProxyHeader = b.believedBy
+			about.TrustsProxyHeader = b.trustedBy
 		}
 	}
 
@@ -71,33 +71,33 @@ func (b balancer) read(c net.Conn, about *message.Conn) (rest net.Conn, err erro
 	return wire.WithPrefix(c, buffered), err
 }
 
-// beginsOtherwise reports whether the first bytes are not those of a header. No request or handshake is shorter.
-func beginsOtherwise(r *bufio.Reader) bool {
-	start, err := r.Peek(len(proxySignature))
-	return err == nil && !bytes.Equal(start, proxySignature) && !bytes.HasPrefix(start, []byte("PROXY "))
+// lacksProxyHeader reports whether the first bytes are not those of a header. No request or handshake is shorter.
+func lacksProxyHeader(r *bufio.Reader) bool {
+	start, err := r.Peek(len(proxyV2Signature))
+	return err == nil && !bytes.Equal(start, proxyV2Signature) && !bytes.HasPrefix(start, []byte("PROXY "))
 }
 
 var (
-	proxySignature = []byte("\r\n\r\n\x00\r\nQUIT\n")
-	errProxyHeader = errors.New("the load balancer did not begin with a header of the PROXY protocol")
+	proxyV2Signature = []byte("\r\n\r\n\x00\r\nQUIT\n")
+	errProxyHeader   = errors.New("the load balancer did not begin with a header of the PROXY protocol")
 )
 
-// maxProxyLine is the longest header of version 1, with its end.
-const maxProxyLine = 107
+// maxProxyV1Length is the longest header of version 1, with its end.
+const maxProxyV1Length = 107
 
 // readProxyHeader reads a header, and nothing after it. The addresses are zero if the load balancer speaks for itself,
 // as in health checks. The reader's buffer bounds what is read of a header of version 1.
 func readProxyHeader(r *bufio.Reader) (from, to netip.AddrPort, err error) {
-	start, err := r.Peek(len(proxySignature))
+	start, err := r.Peek(len(proxyV2Signature))
 	if err != nil {
 		return from, to, err
 	}
-	if bytes.Equal(start, proxySignature) {
-		return readProxyHeader2(r)
+	if bytes.Equal(start, proxyV2Signature) {
+		return readProxyHeaderV2(r)
 	}
 
 	line, err := r.ReadSlice('\n')
-	if err != nil || len(line) > maxProxyLine {
+	if err != nil || len(line) > maxProxyV1Length {
 		return from, to, errors.Join(errProxyHeader, err)
 	}
 
@@ -120,7 +120,7 @@ func readProxyHeader(r *bufio.Reader) (from, to netip.AddrPort, err error) {
 	return from, to, nil
 }
 
-func readProxyHeader2(r *bufio.Reader) (from, to netip.AddrPort, err error) {
+func readProxyHeaderV2(r *bufio.Reader) (from, to netip.AddrPort, err error) {
 	const fixed = 16
 	head, err := r.Peek(fixed)
 	if err != nil {

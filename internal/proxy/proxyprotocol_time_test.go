@@ -20,14 +20,14 @@ func TestTheTimeForTheHeaderOfTheProxyProtocol(t *testing.T) {
 		"1m": time.Minute, "soon": 5 * time.Second, "-1s": 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			g := keys.ParseConfigMap(model.ObjectName{Name: "m"}, map[string]string{"proxy-protocol-header-timeout": value})
-			b, _ := new(Server).balancerAt(netip.MustParseAddr("192.0.2.1"),
+			b, _ := new(Server).proxyHeaderPolicyFor(netip.MustParseAddr("192.0.2.1"),
 				&model.ProxyConfig{ClientTimeouts: g.ClientTimeouts})
 			client, server := net.Pipe()
 			defer client.Close()
 			// Further bytes do not extend the time.
 			time.AfterFunc(want/2, func() { io.WriteString(client, "PROXY TCP4 192.0.2.7 ") })
 			began := time.Now()
-			_, err := b.read(server, new(message.Conn))
+			_, err := b.readHeader(server, new(message.Conn))
 			if !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) != want {
 				t.Errorf("%q: %v after %s, want a timeout after %s", value, err, time.Since(began), want)
 			}

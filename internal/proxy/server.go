@@ -96,7 +96,7 @@ type Timeouts struct {
 	Idle      time.Duration // of a client's connection between requests: 75 s
 }
 
-func (c *Config) defaults() error {
+func (c *Config) setDefaults() error {
 	if len(c.Addrs) == 0 || c.DefaultCertificate == nil {
 		return errors.New("ingress proxy: an address and a default certificate are needed")
 	}
@@ -132,7 +132,7 @@ func (c *Config) defaults() error {
 		&c.Timeouts.BackendIO: time.Minute,
 		&c.Timeouts.ClientIO:  model.DefaultReadTimeout,
 		&c.Timeouts.Idle:      model.DefaultIdleTimeout,
-		&c.GracePeriod:        leastGrace,
+		&c.GracePeriod:        shortGracePeriod,
 	} {
 		if *d == 0 {
 			*d = value
@@ -141,53 +141,53 @@ func (c *Config) defaults() error {
 	return nil
 }
 
-// leastGrace is how long requests and WebSockets go on when nothing is served any more.
-const leastGrace = 2 * time.Second
+// shortGracePeriod is how long requests and WebSockets go on when nothing is served any more.
+const shortGracePeriod = 2 * time.Second
 
-// linger is how long responses tell clients to open a new connection, if another proxy will take it.
-const linger = time.Second
+// defaultLingerTimeout is how long responses tell clients to open a new connection, if another proxy will take it.
+const defaultLingerTimeout = time.Second
 
 // ErrPortInUse says that another program has a port of the proxy on one of the addresses.
 var ErrPortInUse = errors.New("port in use")
 
-// relisten is how often a port that was taken is tried again.
-const relisten = 2 * time.Second
+// listenRetryInterval is how often a port that was taken is tried again.
+const listenRetryInterval = 2 * time.Second
 
 // Server is the proxy of one node. Make it with New and call Run once. It is an apply.Publisher and a
 // prometheus.Collector.
 type Server struct {
 	prometheus.Collector
-	cfg    Config
-	chain  *filter.Chain
-	routes atomic.Pointer[filter.Routes]
-	wake   chan struct{}         // the routes have changed
-	fed    atomic.Bool           // Publish has been called
-	state  atomic.Pointer[state] // of listening
-	end    context.CancelFunc    // of dials to backends
+	cfg           Config
+	chain         *filter.Chain
+	routes        atomic.Pointer[filter.Routes]
+	routesChanged chan struct{}               // the routes have changed
+	published     atomic.Bool                 // Publish has been called
+	state         atomic.Pointer[listenState] // of listening
+	cancelDials   context.CancelFunc          // of dials to backends
 
-	gateways, classes *targetPorts
-	fronts            classFronts
+	gatewayPorts, classPorts *targetPorts
+	classEntries             classEntryPoints
 
 	streams *stream.Server
-	staples *stapler
-	udp     udpPorts
+	stapler *stapler
+	http3   http3State
 
-	newest atomic.Pointer[model.Snapshot] // for the source ranges, which hold from Withdraw on
+	latestSnapshot atomic.Pointer[model.Snapshot] // for the source ranges, which hold from Withdraw on
 
-	mu      sync.Mutex  // guards all below: Withdraw and Publish
-	planned *route.Plan // of the newest snapshot; that of routes differs where Services are held
+	mu         sync.Mutex  // guards all below: Withdraw and Publish
+	latestPlan *route.Plan // of the newest snapshot; that of routes differs where Services are held
 }
 
-type state struct {
+type listenState struct {
 	ports   route.Ports // zero: not listening
 	problem string
 }
 
-func (s *state) listening() bool { return s.ports != route.Ports{} }
+func (s *listenState) isListening() bool { return s.ports != route.Ports{} }
 
 // New makes a server that does not listen yet.
 func New(cfg Config) (*Server, error) {
-	if err := cfg.defaults(); err != nil {
+	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
 
@@ -197,8 +197,8 @@ func New(cfg Config) (*Server, error) {
 	}
 
 	life, end := context.WithCancel(context.Background())
-	s := &Server{cfg: cfg, wake: make(chan struct{}, 1), end: end, planned: route.New(model.EmptySnapshot())}
-	s.gateways, s.classes = newTargetPorts(s, gatewaySockets), newTargetPorts(s, classSockets)
+	s := &Server{cfg: cfg, routesChanged: make(chan struct{}, 1), cancelDials: end, latestPlan: route.New(model.EmptySnapshot())}
+	s.gatewayPorts, s.classPorts = newTargetPorts(s, diffGatewayPorts), newTargetPorts(s, diffClassPorts)
 	dialer := &upstream.Dialer{
 		Dial:           cfg.Dial,
 		BaseContext:    life,
@@ -215,8 +215,8 @@ func New(cfg Config) (*Server, error) {
 		ClusterDomain:   cfg.ClusterDomain,
 		ProxyAddrs:      cfg.Addrs,
 		Plan:            s.Plan,
-		LocalListenAddr: s.own,
-		IsProxyAddr:     s.leadsHere,
+		LocalListenAddr: s.localListenAddr,
+		IsProxyAddr:     s.isProxyAddr,
 	}
 
 	s.chain = filter.New(filter.Config{
@@ -235,51 +235,51 @@ func New(cfg Config) (*Server, error) {
 	})
 
 	dialer.OnEject = s.chain.ReportEjection
-	s.streams, s.udp.problems = newStreams(s), map[*udpTwin]string{}
-	s.staples = &stapler{life: life, post: s.chain.Resolver.Post, log: cfg.Log, all: map[stapleKey]*staple{}}
+	s.streams, s.http3.problems = newStreamServer(s), map[*http3Port]string{}
+	s.stapler = &stapler{ctx: life, post: s.chain.Resolver.Post, log: cfg.Log, staples: map[stapleKey]*staple{}}
 	s.Collector = newCollector(s)
-	s.routes.Store(&filter.Routes{Plan: s.planned, Pools: upstream.NewPools(dialer)})
-	s.state.Store(&state{})
-	s.newest.Store(model.EmptySnapshot())
+	s.routes.Store(&filter.Routes{Plan: s.latestPlan, Pools: upstream.NewPools(dialer)})
+	s.state.Store(&listenState{})
+	s.latestSnapshot.Store(model.EmptySnapshot())
 	return s, nil
 }
 
 // Listening reports whether requests for Ingresses are accepted. They are while there is one to serve, so that the
 // ports are free for others until then.
-func (s *Server) Listening() bool { return s.state.Load().listening() }
+func (s *Server) Listening() bool { return s.state.Load().isListening() }
 
 // ListenPorts returns the ports at which requests are accepted, zero while none are. known is false while the Server
 // has not decided that yet, as after a start.
 func (s *Server) ListenPorts() (ports route.Ports, known bool) {
 	now := s.state.Load()
 	// It listens exactly if there is something to serve, unless it cannot.
-	settled := now.problem != "" || now.listening() != s.idle()
-	return now.ports, settled && s.fed.Load()
+	settled := now.problem != "" || now.isListening() != s.isIdle()
+	return now.ports, settled && s.published.Load()
 }
 
-// idle reports whether there is no reason to listen. A pod waits for its routes, so that it sends no wrong error 404.
-func (s *Server) idle() bool {
+// isIdle reports whether there is no reason to listen. A pod waits for its routes, so that it sends no wrong error 404.
+func (s *Server) isIdle() bool {
 	if s.cfg.Pod != nil {
-		return !s.fed.Load()
+		return !s.published.Load()
 	}
 	return s.Plan().Empty()
 }
 
 // Problem says why it does not listen although it should, empty when all is well.
 func (s *Server) Problem() string {
-	all := append(s.classes.allProblems(), s.gateways.allProblems()...)
-	all = append(append(all, s.streams.Problems()...), s.udp.allProblems()...)
+	all := append(s.classPorts.allProblems(), s.gatewayPorts.allProblems()...)
+	all = append(append(all, s.streams.Problems()...), s.http3.allProblems()...)
 	plan := s.Plan()
 	for _, class := range plan.Classes() {
 		if problem := plan.UnreachableReason(class); problem != "" && !plan.ClassView(class).Empty() {
 			all = append(all, problem)
 		}
 	}
-	all = append(append([]string{s.state.Load().problem}, all...), s.missingUDPPort())
+	all = append(append([]string{s.state.Load().problem}, all...), s.missingUDPPortProblem())
 	return strings.Join(slices.DeleteFunc(all, func(problem string) bool { return problem == "" }), "; ")
 }
 
-func (s *Server) setState(n state) {
+func (s *Server) setState(n listenState) {
 	if old := s.state.Swap(&n); *old != n {
 		if n.problem != "" {
 			s.cfg.Log.Warn("ingress: not listening", "problem", n.problem)
@@ -296,64 +296,64 @@ func (s *Server) Run(ctx context.Context) error {
 	var targets sync.WaitGroup
 	defer targets.Wait()
 
-	targets.Go(func() { s.gateways.run(ctx) })
-	targets.Go(func() { s.classes.run(ctx) })
-	targets.Go(func() { s.streams.Run(ctx, s.streamGrace) })
+	targets.Go(func() { s.gatewayPorts.run(ctx) })
+	targets.Go(func() { s.classPorts.run(ctx) })
+	targets.Go(func() { s.streams.Run(ctx, s.streamGracePeriod) })
 	var open *acceptor
 	for {
 		var again <-chan time.Time
-		switch empty := s.idle(); {
+		switch empty := s.isIdle(); {
 		case !empty && open == nil:
 			var err error
-			if open, err = s.open(ctx); err != nil {
-				s.setState(state{problem: noIngress + err.Error()})
-				again = time.After(relisten)
+			if open, err = s.startSharedAcceptor(ctx); err != nil {
+				s.setState(listenState{problem: noIngressPrefix + err.Error()})
+				again = time.After(listenRetryInterval)
 				break
 			}
-			s.setState(state{ports: open.ports})
+			s.setState(listenState{ports: open.ports})
 		case empty && open != nil:
-			s.setState(state{})
-			open.stop(min(s.cfg.GracePeriod, leastGrace), 0)
+			s.setState(listenState{})
+			open.stop(min(s.cfg.GracePeriod, shortGracePeriod), 0)
 			open = nil
 		case empty:
-			s.setState(state{})
+			s.setState(listenState{})
 		}
 
-		open.followHTTP3()
+		open.syncHTTP3()
 		select {
 		case <-ctx.Done():
-			s.setState(state{})
-			open.stop(s.lastTimes())
+			s.setState(listenState{})
+			open.stop(s.shutdownTimeouts())
 			return nil
-		case <-s.wake:
+		case <-s.routesChanged:
 		case <-again:
-		case err := <-open.failed():
-			s.setState(state{problem: noIngress + err.Error()})
+		case err := <-open.listenErrors():
+			s.setState(listenState{problem: noIngressPrefix + err.Error()})
 			open.stop(0, 0)
 			open = nil
 		}
 	}
 }
 
-const noIngress = "no Ingress is served: "
+const noIngressPrefix = "no Ingress is served: "
 
-// lastTimes returns the arguments of acceptor.stop for the end of Run.
-func (s *Server) lastTimes() (grace, lingering time.Duration) {
+// shutdownTimeouts returns the arguments of acceptor.stop for the end of Run.
+func (s *Server) shutdownTimeouts() (grace, lingering time.Duration) {
 	switch {
 	case s.cfg.Sockets.HasSuccessor():
-		return max(s.cfg.GracePeriod, time.Minute), linger
+		return max(s.cfg.GracePeriod, time.Minute), defaultLingerTimeout
 	case s.cfg.Pod != nil:
-		return s.cfg.GracePeriod, linger
+		return s.cfg.GracePeriod, defaultLingerTimeout
 	}
 	return s.cfg.GracePeriod, 0
 }
 
 // close ends every connection to backends.
 func (s *Server) close() {
-	s.end()
-	s.udp.close()
-	s.staples.running.Wait()
-	for _, chain := range s.chains() {
+	s.cancelDials()
+	s.http3.close()
+	s.stapler.renewWG.Wait()
+	for _, chain := range s.allChains() {
 		chain.Close()
 	}
 	s.chain.Resolver.Close()

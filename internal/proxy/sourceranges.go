@@ -15,41 +15,41 @@ import (
 )
 
 var (
-	errOutsideRanges = errors.New("the client is outside loadBalancerSourceRanges")
-	errPastService   = errors.New("the client has not come through the Service of the Gateway or the class")
+	errOutsideSourceRanges = errors.New("the client is outside loadBalancerSourceRanges")
+	errBypassedService     = errors.New("the client has not come through the Service of the Gateway or the class")
 )
 
-// admit says why a new connection is refused; nil if it is not. A Gateway or a class has its own address, and its
+// checkPeer says why a new connection is refused; nil if it is not. A Gateway or a class has its own address, and its
 // Service has the ranges. So clients from outside must not get past that Service by the address of a node.
-func (a *acceptor) admit(peer netip.Addr, translated func() bool) error {
+func (a *acceptor) checkPeer(peer netip.Addr, translated func() bool) error {
 	s := a.server
-	ownAddress := a.gateway != nil || a.front.class != ""
+	ownAddress := a.gateway != nil || a.entry.class != ""
 	switch {
-	case a.gateway == nil && !s.admitsPeer(a.front.class, peer):
-		return errOutsideRanges
-	case ownAddress && s.cfg.Pod == nil && !translated() && !s.inCluster(peer):
-		return errPastService
+	case a.gateway == nil && !s.sourceRangesAdmit(a.entry.class, peer):
+		return errOutsideSourceRanges
+	case ownAddress && s.cfg.Pod == nil && !translated() && !s.isClusterAddr(peer):
+		return errBypassedService
 	}
 	return nil
 }
 
-// admitsPeer reports whether the source ranges of the Service in front let a peer in. It judges the peer of the
+// sourceRangesAdmit reports whether the source ranges of the Service in front let a peer in. It judges the peer of the
 // connection, as the dataplane does at the load balancer address, so no header can get a client in.
-func (s *Server) admitsPeer(class string, peer netip.Addr) bool {
-	front := model.ClassService(class)
+func (s *Server) sourceRangesAdmit(class string, peer netip.Addr) bool {
+	service := model.ClassService(class)
 	if s.cfg.Pod != nil {
-		front = s.cfg.Pod.SourceRangesService
+		service = s.cfg.Pod.SourceRangesService
 	}
-	return s.newest.Load().ProxyServiceAdmits(front, peer) || slices.Contains(s.cfg.Addrs, peer)
+	return s.latestSnapshot.Load().ProxyServiceAdmits(service, peer) || slices.Contains(s.cfg.Addrs, peer)
 }
 
-// inCluster reports whether a peer is a node or a pod. Another node may have translated their connections.
-func (s *Server) inCluster(peer netip.Addr) bool {
-	return s.newest.Load().IsNodeOrPod(peer) || slices.Contains(s.cfg.Addrs, peer)
+// isClusterAddr reports whether a peer is a node or a pod. Another node may have translated their connections.
+func (s *Server) isClusterAddr(peer netip.Addr) bool {
+	return s.latestSnapshot.Load().IsNodeOrPod(peer) || slices.Contains(s.cfg.Addrs, peer)
 }
 
-// translated reports whether this node has changed the destination of a connection, as it does for a Service.
-func translated(socket net.Conn) bool {
+// isDNATed reports whether this node has changed the destination of a connection, as it does for a Service.
+func isDNATed(socket net.Conn) bool {
 	c, ok := socket.(syscall.Conn)
 	if !ok {
 		return false

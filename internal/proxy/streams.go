@@ -14,8 +14,8 @@ import (
 	"minato/internal/route"
 )
 
-// newStreams returns the server for the ports of tcp-services and udp-services.
-func newStreams(s *Server) *stream.Server {
+// newStreamServer returns the server for the ports of tcp-services and udp-services.
+func newStreamServer(s *Server) *stream.Server {
 	return stream.New(stream.Config{
 		Netns:               s.cfg.Netns,
 		Sockets:             s.cfg.Sockets,
@@ -23,42 +23,42 @@ func newStreams(s *Server) *stream.Server {
 		Dial:                s.chain.Resolver.Dialer.DialBackend,
 		ConnectTimeout:      s.cfg.Timeouts.Connect,
 		Admit:               s.admitsStream,
-		ReadProxyHeader:     readStreamHeader,
+		ReadProxyHeader:     readStreamProxyHeader,
 		ResolveExternalName: s.chain.Resolver.ResolveExternalName,
 		Budget:              s.cfg.Budget,
 		OnChange:            s.cfg.OnChange,
 		Log:                 s.cfg.Log,
 		TargetPort: func(to *route.Stream) uint16 {
-			return model.StreamTargetPort(s.newest.Load().TakenOverConfigs, to.Class.Class, to.Stream, s.cfg.Pod != nil)
+			return model.StreamTargetPort(s.latestSnapshot.Load().TakenOverConfigs, to.Class.Class, to.Stream, s.cfg.Pod != nil)
 		},
 	})
 }
 
-// streamGrace is how long open streams go on when Run ends.
-func (s *Server) streamGrace() time.Duration {
-	grace, _ := s.lastTimes()
+// streamGracePeriod is how long open streams go on when Run ends.
+func (s *Server) streamGracePeriod() time.Duration {
+	grace, _ := s.shutdownTimeouts()
 	return grace
 }
 
 // admitsStream applies the source ranges of the Service in front of a class. On a node, connections from outside must
 // also have come through a Service. The kernel does not say that of a datagram, whose socket is nil.
 func (s *Server) admitsStream(class *model.ProxyConfig, peer netip.Addr, socket net.Conn) bool {
-	front := model.IngressService
+	service := model.IngressService
 	switch {
 	case slices.Contains(s.cfg.Addrs, peer):
 		return true
 	case s.cfg.Pod != nil:
-		front = s.cfg.Pod.SourceRangesService
-	case socket != nil && !translated(socket) && !s.inCluster(peer):
+		service = s.cfg.Pod.SourceRangesService
+	case socket != nil && !isDNATed(socket) && !s.isClusterAddr(peer):
 		return false
 	case class.Placement == model.AtDedicatedAddress:
-		front = model.ClassService(class.Class)
+		service = model.ClassService(class.Class)
 	}
-	return s.newest.Load().ProxyServiceAdmits(front, peer)
+	return s.latestSnapshot.Load().ProxyServiceAdmits(service, peer)
 }
 
-func readStreamHeader(c net.Conn, class *model.ProxyConfig) (rest net.Conn, client netip.AddrPort, err error) {
-	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(class.ClientTimeouts.ProxyHeader, proxyHeaderTime))); err != nil {
+func readStreamProxyHeader(c net.Conn, class *model.ProxyConfig) (rest net.Conn, client netip.AddrPort, err error) {
+	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(class.ClientTimeouts.ProxyHeader, proxyHeaderTimeout))); err != nil {
 		return nil, client, err
 	}
 	r := bufio.NewReaderSize(c, 128)

@@ -160,7 +160,7 @@ func TestHostPortsLeadHereOnlyAtTheNodesOfTheIngressPods(t *testing.T) {
 	s := startSite(t, func(c *Config) { c.Pod = &PodConfig{ProxyService: front, SourceRangesService: front} })
 	s.apply(all)
 	for addr, want := range map[string]bool{labNode: true, labOutside: false} {
-		if got := s.leadsHere("", netip.MustParseAddrPort(addr+":80")); got != want {
+		if got := s.isProxyAddr("", netip.MustParseAddrPort(addr+":80")); got != want {
 			t.Errorf("%s: got %t", addr, got)
 		}
 	}
