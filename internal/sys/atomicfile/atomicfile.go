@@ -17,7 +17,9 @@ func Write(file string, data []byte) error {
 		return fmt.Errorf("write %s: %w", file, err)
 	}
 	defer f.Close()
-	if _, err = f.Write(data); err == nil {
+
+	_, err = f.Write(data)
+	if err == nil {
 		err = Commit(f, file)
 	}
 	if err != nil {
@@ -26,7 +28,7 @@ func Write(file string, data []byte) error {
 	return nil
 }
 
-// Commit closes a new file, and gives it its final name once the disk has all of it.
+// Commit syncs and closes a new file, and then renames it to name.
 func Commit(f *os.File, name string) error {
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
@@ -37,14 +39,15 @@ func Commit(f *os.File, name string) error {
 	return SyncDir(filepath.Dir(name))
 }
 
-// SyncDir writes the entries of a folder to the disk. Until then, a power failure can undo the creation, renaming or
-// removal of a file in it.
+// SyncDir flushes the entries of a directory to the disk. Until then, a power failure can undo the creation, renaming
+// or removal of a file in it.
 func SyncDir(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+
 	err = f.Sync()
 	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) { // as on the shared folders of a VM
 		return nil

@@ -11,30 +11,31 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Budget has the files and the memory for what the proxies of a process do beyond the connections of clients. Each
-// request has a Claim, which is for one connection to a backend at a time.
+// Budget limits the file descriptors and the memory that the HTTP proxies of a process use for requests. Each request
+// holds a Claim, which covers one backend connection at a time.
 //
-// A client gets another Claim only while it holds less than is free, so there is always room for the next client. A
-// host may hold three times what is free, and a namespace seven times.
+// A client gets another Claim only while it holds less than is still free, so there is always room for the next
+// client. A host may hold three times the free amount, and a namespace seven times.
 type Budget struct {
-	// SpareFiles is the number of files for buffered bodies, and again for sessions of UDP.
+	// SpareFiles is how many files may hold buffered bodies. The same number is available for UDP sessions.
 	SpareFiles int
 
-	// fastClaims counts the usual claims that are left for anybody. They need no lock, and a proxy rarely has more requests.
+	// fastClaims counts the claims that can be acquired without the lock and without a fairness check. A proxy rarely has
+	// more requests than that.
 	fastClaims  atomic.Int64
-	halfUsed    atomic.Bool // half is held, so somebody may have too much for a quick claim
+	halfUsed    atomic.Bool // half of the budget is in use, so even fast claims must be checked for fairness
 	sockets     backendSockets
-	limits      *Limits // that it belongs to
+	limits      *Limits // the Limits that own this Budget
 	refused     [numResources]atomic.Uint64
 	log         *slog.Logger
 	warnLimiter rate.Sometimes
 
 	mu          sync.Mutex
 	total, free resourceAmounts
-	held        map[Holder]resourceAmounts // each key has the fields of one level
+	held        map[Holder]resourceAmounts // by client, by host and by namespace; see shareLevels
 }
 
-// The resources, which are the indexes of an amount.
+// The indexes of resourceAmounts.
 const (
 	resourceFiles = iota
 	resourceMemory
@@ -45,7 +46,7 @@ var resourceNames = [numResources]string{"files", "memory"}
 
 type resourceAmounts [numResources]int64
 
-// memoryPerRequest is what a request needs for its buffers and goroutines.
+// memoryPerRequest is what an ordinary request needs for its buffers and goroutines.
 const memoryPerRequest = 128 << 10
 
 func newBudget(files int, memory int64, log *slog.Logger) *Budget {
@@ -58,7 +59,7 @@ func newBudget(files int, memory int64, log *slog.Logger) *Budget {
 		log:         log,
 		warnLimiter: rate.Sometimes{Interval: time.Hour},
 		held:        map[Holder]resourceAmounts{},
-		free:        resourceAmounts{claims - quick, memory - quick*memoryPerRequest},
+		free:        resourceAmounts{resourceFiles: claims - quick, resourceMemory: memory - quick*memoryPerRequest},
 	}
 
 	b.total = b.free
@@ -66,14 +67,15 @@ func newBudget(files int, memory int64, log *slog.Logger) *Budget {
 	return b
 }
 
-// Holder says whom a Claim is for.
+// Holder identifies the client and the site that a Claim is charged to.
 type Holder struct {
 	Client    netip.Addr // invalid: the proxy itself
 	Namespace string
 	Host      string // any name for a site of that namespace
 }
 
-// shareLevel is a key of Budget.held, and how many times the free amount it may hold.
+// shareLevel is one account that a Claim is charged to: a client, a host or a namespace. The account may hold maxFactor
+// times the free amount.
 type shareLevel struct {
 	key       Holder
 	maxFactor int64
@@ -87,14 +89,14 @@ func (h Holder) shareLevels() [3]shareLevel {
 	}
 }
 
-// Claim is a part of a Budget. The zero value has nothing.
+// Claim is the part of a Budget that one request holds. The zero value holds nothing.
 type Claim struct {
 	budget *Budget
 	holder Holder
-	amount resourceAmounts // zero: it is a quick one
+	amount resourceAmounts // zero for a fast claim
 }
 
-// Acquire claims the room for a request, with some bytes more than usual.
+// Acquire claims the resources for one request, plus extraMemory bytes.
 func (b *Budget) Acquire(h Holder, extraMemory int64) (c Claim, ok bool) {
 	if extraMemory == 0 && !b.halfUsed.Load() {
 		if b.fastClaims.Add(-1) >= 0 {
@@ -102,10 +104,11 @@ func (b *Budget) Acquire(h Holder, extraMemory int64) (c Claim, ok bool) {
 		}
 		b.fastClaims.Add(1)
 	}
-	return b.acquireLocked(h, resourceAmounts{1, memoryPerRequest + extraMemory})
+	return b.acquireChecked(h, resourceAmounts{1, memoryPerRequest + extraMemory})
 }
 
-// IsOverFairShare reports whether a namespace holds as much as is free, so that its optional work should be left out.
+// IsOverFairShare reports whether a namespace holds as much as is still free. Optional work for it should then be
+// skipped.
 func (b *Budget) IsOverFairShare(namespace string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -115,21 +118,24 @@ func (b *Budget) IsOverFairShare(namespace string) bool {
 
 // AcquireMemory claims only memory.
 func (b *Budget) AcquireMemory(h Holder, size int64) (c Claim, ok bool) {
-	return b.acquireLocked(h, resourceAmounts{0, size})
+	return b.acquireChecked(h, resourceAmounts{0, size})
 }
 
-func (b *Budget) acquireLocked(h Holder, wanted resourceAmounts) (c Claim, ok bool) {
+// acquireChecked grants a claim unless its client, host or namespace already holds more than its share.
+func (b *Budget) acquireChecked(h Holder, wanted resourceAmounts) (c Claim, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, l := range h.shareLevels() {
-		for r, held := range b.held[l.key] {
-			if l.key != (Holder{}) && wanted[r] > 0 && held/l.maxFactor >= b.free[r] {
+
+	for _, level := range h.shareLevels() {
+		for r, held := range b.held[level.key] {
+			if level.key != (Holder{}) && wanted[r] > 0 && held/level.maxFactor >= b.free[r] {
 				b.recordRefusal(r, h)
 				return c, false
 			}
 		}
 	}
-	c = Claim{b, h, wanted}
+
+	c = Claim{budget: b, holder: h, amount: wanted}
 	b.account(c, 1)
 	return c, true
 }
@@ -142,13 +148,17 @@ func (b *Budget) recordRefusal(resource int, h Holder) {
 	})
 }
 
-// account adds or subtracts a claim. The mutex is held.
+// account adds a claim to the totals if sign is 1, and subtracts it if sign is -1. The caller must hold b.mu.
 func (b *Budget) account(c Claim, sign int64) {
 	add := func(to resourceAmounts, sign int64) resourceAmounts {
-		return resourceAmounts{to[resourceFiles] + sign*c.amount[resourceFiles], to[resourceMemory] + sign*c.amount[resourceMemory]}
+		return resourceAmounts{to[resourceFiles] + sign*c.amount[resourceFiles],
+			to[resourceMemory] + sign*c.amount[resourceMemory]}
 	}
+
 	b.free = add(b.free, -sign)
-	b.halfUsed.Store(2*b.free[resourceMemory] <= b.total[resourceMemory] || 2*b.free[resourceFiles] <= b.total[resourceFiles])
+	b.halfUsed.Store(2*b.free[resourceMemory] <= b.total[resourceMemory] ||
+		2*b.free[resourceFiles] <= b.total[resourceFiles])
+
 	for _, l := range c.holder.shareLevels() {
 		if held := add(b.held[l.key], sign); held == (resourceAmounts{}) {
 			delete(b.held, l.key)
@@ -158,7 +168,7 @@ func (b *Budget) account(c Claim, sign int64) {
 	}
 }
 
-// Release gives the claim back. It may be called again.
+// Release returns the claim to its Budget. It is safe to call twice.
 func (c *Claim) Release() {
 	switch b := c.budget; {
 	case b == nil:

@@ -20,9 +20,9 @@ import (
 	"minato/internal/sys/heap"
 )
 
-// groupShares maps each group of listeners to its share of all files, such as 8 for an eighth, and the files that each
-// connection needs. A localhost listener needs a second file for the backend, and for an ingress listener the Budget
-// has these. A fifth of all files is left as the reserve.
+// groupShares gives each group of listeners its share of all file descriptors: part 8 means an eighth. files is how
+// many descriptors one connection needs; the proxies need a second one for the backend. A fifth of all descriptors is
+// left as a reserve.
 var groupShares = map[string]struct{ part, files int }{
 	proxyGroup:  {2, 2},
 	"api":       {8, 1},
@@ -34,12 +34,12 @@ var groupShares = map[string]struct{ part, files int }{
 // proxyGroup is the group of the HTTP proxies.
 const proxyGroup = "ingress"
 
-// defaultShare is the share of every other group: health checks and metrics, the control socket, CNI, images, the dashboard.
+// defaultShare is the part for every other group, such as health checks, metrics, the control socket and the dashboard.
 const defaultShare = 128
 
 // Limits holds the limits of one process. It is safe for concurrent use, and is a prometheus.Collector.
 type Limits struct {
-	Budget *Budget // of the HTTP proxies
+	Budget *Budget // for the requests of the HTTP proxies
 
 	files  int
 	memory int64
@@ -49,16 +49,16 @@ type Limits struct {
 	groups map[string]*listenerGroup
 }
 
-// New makes the limits of this process. base is the memory that it needs without any client.
+// New returns the limits for this process. base is the memory that the process needs without any client.
 func New(log *slog.Logger, base int64) *Limits {
 	usable := heap.MemoryLimit()
 	return NewWithCapacity(fileLimit(), max(usable-base, usable/4), log)
 }
 
-// defaultFileLimit is the usual minimum of RLIMIT_NOFILE, for systems on which it cannot be read.
+// defaultFileLimit is assumed if RLIMIT_NOFILE cannot be read.
 const defaultFileLimit = 1024
 
-// NewWithCapacity makes the limits for a number of files, and for the memory that clients may use.
+// NewWithCapacity returns the limits for a given number of file descriptors, and the memory that clients may use.
 func NewWithCapacity(files int, memory int64, log *slog.Logger) *Limits {
 	s := groupShares[proxyGroup]
 	l := &Limits{
@@ -66,8 +66,9 @@ func NewWithCapacity(files int, memory int64, log *slog.Logger) *Limits {
 		memory: memory,
 		log:    log,
 		groups: map[string]*listenerGroup{},
+		// The other half of the memory is for connections, and for garbage.
 		Budget: newBudget(files/s.part/s.files, memory/2, log),
-	} // the rest is for connections, and for garbage
+	}
 	l.Budget.limits = l
 	return l
 }
@@ -121,11 +122,12 @@ type listenerGroup struct {
 	limitLogged bool // the limit was reached, and this has been logged
 	clients     map[netip.Addr]int
 
-	handshakes   int                // of QUIC
-	quicByClient map[netip.Addr]int // its connections, by client
+	handshakes   int // QUIC handshakes in progress
+	quicByClient map[netip.Addr]int
 }
 
-// admit reports whether the client may open one more connection. At a limit, it closes an idle one.
+// admit counts a new connection of a client, and reports whether it is within the limits. At a limit, it first tries to
+// close an idle connection.
 func (g *listenerGroup) admit(client netip.Addr) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -182,7 +184,7 @@ func ClientKey(addr netip.Addr) netip.Addr {
 	return addr
 }
 
-// clientKeyOfAddr is invalid for unix sockets.
+// clientKeyOfAddr returns the ClientKey of a TCP address, or the zero Addr for a unix socket.
 func clientKeyOfAddr(a net.Addr) netip.Addr {
 	if t, ok := a.(*net.TCPAddr); ok {
 		return ClientKey(t.AddrPort().Addr())
@@ -213,7 +215,7 @@ func (l *listener) Accept() (net.Conn, error) {
 
 		leave := sync.OnceFunc(func() { l.group.release(client) })
 		if t, ok := c.(*net.TCPConn); ok {
-			counted := &TCPConn{t, Slot{release: leave, group: l.group, client: client}}
+			counted := &TCPConn{TCPConn: t, Slot: Slot{release: leave, group: l.group, client: client}}
 			counted.evict = func() { counted.Close() }
 			return counted, nil
 		}

@@ -15,16 +15,17 @@ type TCPConn struct {
 	Slot
 }
 
-// Slot is the place of a connection within the limits. It is in use until the first call of Rest, so only a server that
-// reports its requests loses idle connections. Use and Rest may be called on nil.
+// Slot is a connection's entry in the limits of its group. A new Slot counts as busy until the first EndRequest, so
+// only servers that report their requests have idle connections evicted. BeginRequest and EndRequest accept a nil Slot.
 type Slot struct {
 	evict   func() // closes the connection
 	release func()
 	group   *listenerGroup
 	client  netip.Addr
 
-	activeRequests         atomic.Int32 // their number less one, or near closed
-	idleSince              atomic.Int64 // when it was put at the end of the idle ones, in Unix nanoseconds; 0: it is not among them
+	// the number of requests minus 1, so slotIdle if there are none; near slotClosed once closed
+	activeRequests         atomic.Int32
+	idleSince              atomic.Int64 // in Unix nanoseconds; 0 if it is not in the idle lists
 	globalElem, clientElem *list.Element
 }
 
@@ -34,17 +35,23 @@ const (
 	slotClosed = math.MinInt32 / 2
 )
 
-// idleOrderPrecision is how exact the order of idle connections is. In between, a request needs no lock.
+// idleOrderPrecision is how often a connection moves to the end of the idle list at most. In between, a request needs
+// no lock.
 const idleOrderPrecision = 100 * time.Millisecond
 
-// BeginRequest begins a request. It returns false if the connection is closed, so that no response could be sent.
+// BeginRequest marks the connection as busy. It returns false if the connection was closed, so that no response could
+// be sent.
 func (c *Slot) BeginRequest() bool { return c == nil || c.activeRequests.Add(1) > slotIdle }
 
-// EndRequest ends a request, or the first use.
+// EndRequest marks the end of a request, or of the busy state that a new Slot starts in.
 func (c *Slot) EndRequest(now time.Time) {
-	if c == nil || c.activeRequests.Add(-1) != slotIdle || time.Duration(now.UnixNano()-c.idleSince.Load()).Abs() < idleOrderPrecision {
+	if c == nil || c.activeRequests.Add(-1) != slotIdle {
 		return
 	}
+	if time.Duration(now.UnixNano()-c.idleSince.Load()).Abs() < idleOrderPrecision {
+		return
+	}
+
 	c.group.mu.Lock()
 	defer c.group.mu.Unlock()
 	if c.activeRequests.Load() >= slotIdle {
@@ -59,7 +66,7 @@ func (c *TCPConn) Close() error {
 	return c.TCPConn.Close()
 }
 
-// Release makes room for another connection. It may be called again.
+// Release frees the Slot for another connection. It is safe to call twice.
 func (c *Slot) Release() {
 	c.activeRequests.Store(slotClosed)
 	c.group.mu.Lock()
@@ -68,8 +75,9 @@ func (c *Slot) Release() {
 	c.release()
 }
 
-// pickIdleConn returns the idle connection that makes room for a client; nil if there is none. A client with many connections
-// loses its own, or it could push out those of others before their first requests. The mutex is held.
+// pickIdleConn returns the idle connection to close so that a client can connect, or nil. A client with many
+// connections loses one of its own. Otherwise it could push out other clients before their first request. The caller
+// must hold g.mu.
 func (g *listenerGroup) pickIdleConn(client netip.Addr) (c *Slot) {
 	if g.clients[client] > g.limit/8 {
 		c = g.idle.takeOldest(g.idle.byClient[client])
@@ -93,24 +101,28 @@ func (i *idleConns) push(c *Slot, now time.Time) {
 		i.byClient[c.client].MoveToBack(c.clientElem)
 		return
 	}
+
 	if i.byClient == nil {
 		i.byClient = map[netip.Addr]*list.List{}
 	}
 	if i.byClient[c.client] == nil {
 		i.byClient[c.client] = list.New()
 	}
-	c.globalElem, c.clientElem = i.all.PushBack(c), i.byClient[c.client].PushBack(c)
+	c.globalElem = i.all.PushBack(c)
+	c.clientElem = i.byClient[c.client].PushBack(c)
 }
 
 func (i *idleConns) remove(c *Slot) {
 	if c.globalElem == nil {
 		return
 	}
+
 	own := i.byClient[c.client]
 	own.Remove(c.clientElem)
 	if own.Len() == 0 {
 		delete(i.byClient, c.client)
 	}
+
 	i.all.Remove(c.globalElem)
 	c.globalElem, c.clientElem = nil, nil
 	c.idleSince.Store(0)

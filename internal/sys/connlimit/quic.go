@@ -6,15 +6,17 @@ import (
 	"time"
 )
 
-// QUICSlot is the Slot of a connection that has no socket of its own. It cannot be closed before it is Opened.
+// QUICSlot is the Slot of a QUIC connection, which has no socket of its own. It is not evicted before FinishHandshake.
 type QUICSlot struct {
 	Slot
 	handshakeDone func()
 }
 
-// AdmitQUIC counts a connection of QUIC among those of the HTTP proxies. It returns nil at a limit. closeConn is called
-// if the connection has to make room. The limits are low, since a client that is refused uses TCP: handshakes get an
-// eighth of all connections, and one client half of that at most.
+// AdmitQUIC counts a QUIC connection among the connections of the HTTP proxies, and returns nil at a limit. closeConn
+// is called if the connection is evicted.
+//
+// The limits are low, because a refused client falls back to TCP: handshakes get an eighth of all connections, and one
+// client at most a sixteenth.
 func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 	g := b.limits.groupByName(proxyGroup)
 	client := ClientKey(from)
@@ -29,22 +31,34 @@ func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 			delete(g.quicByClient, client)
 		}
 
-		// it may fill each one
-		maxPerClient := max(min(g.limit/16, int(b.limits.memory/2/(window.MaxStreams*window.MemoryPerStream))), 2)
+		// A client may fill the flow control window of each of its connections.
+		fitInMemory := int(b.limits.memory / 2 / (window.MaxStreams * window.MemoryPerStream))
+		maxPerClient := max(min(g.limit/16, fitInMemory), 2)
 		fits = g.handshakes <= max(g.limit/8, 4) && g.quicByClient[client] <= maxPerClient
 		if !fits && conns > 0 {
 			g.refused++
 		}
 		return fits
 	}
+
 	if !count(1, 1) || !g.admit(client) {
 		count(-1, -1)
 		return nil
 	}
 
-	h := &QUICSlot{Slot{group: g, client: client}, sync.OnceFunc(func() { count(-1, 0) })}
-	h.release = sync.OnceFunc(func() { h.handshakeDone(); count(0, -1); g.release(client) })
-	h.evict = func() { closeConn(); h.Release() }
+	h := &QUICSlot{
+		Slot:          Slot{group: g, client: client},
+		handshakeDone: sync.OnceFunc(func() { count(-1, 0) }),
+	}
+	h.release = sync.OnceFunc(func() {
+		h.handshakeDone()
+		count(0, -1)
+		g.release(client)
+	})
+	h.evict = func() {
+		closeConn()
+		h.Release()
+	}
 	return h
 }
 

@@ -13,20 +13,21 @@ import (
 // ErrBudgetExhausted says that a Budget is used up.
 var ErrBudgetExhausted = errors.New("the proxy has too many requests")
 
-// IdleCloser keeps connections between requests.
+// IdleCloser is a connection pool that can close its idle connections.
 type IdleCloser interface{ CloseIdle() }
 
-// backendSockets counts the connections to backends. Claims do not bound them, because idle ones belong to no request.
+// backendSockets counts the connections to backends. Claims cannot limit them, because idle connections belong to no
+// request.
 type backendSockets struct {
-	opening sync.Mutex // others wait while one makes room
+	opening sync.Mutex // held while idle connections are closed to make room
 
 	mu      sync.Mutex
 	free    int
 	byOwner map[IdleCloser]int
 }
 
-// Dial makes a TCP connection that counts until it is closed. At the limit, all owners first close their idle ones.
-// owner may be nil, and so may the Budget.
+// Dial calls dial, and counts the connection until it is closed. At the limit, it first asks all owners to close their
+// idle connections. Both owner and b may be nil.
 func (b *Budget) Dial(owner IdleCloser, dial func() (net.Conn, error)) (net.Conn, error) {
 	if b == nil {
 		return dial()
@@ -45,6 +46,7 @@ func (b *Budget) Dial(owner IdleCloser, dial func() (net.Conn, error)) (net.Conn
 	return WithCloseHook(c.(Socket), leave), nil
 }
 
+// reserve counts one more socket, and reports whether there was room for it.
 func (s *backendSockets) reserve(owner IdleCloser) bool {
 	s.opening.Lock()
 	defer s.opening.Unlock()
@@ -71,6 +73,7 @@ func (s *backendSockets) reserve(owner IdleCloser) bool {
 	return false
 }
 
+// adjust changes the number of an owner's sockets, unless that would exceed the limit.
 func (s *backendSockets) adjust(owner IdleCloser, delta int) (ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,7 +88,7 @@ func (s *backendSockets) adjust(owner IdleCloser, delta int) (ok bool) {
 	return true
 }
 
-// Socket is a connection of TCP or of a unix socket, which may be wrapped.
+// Socket is a TCP or unix connection, or a wrapper around one.
 type Socket interface {
 	net.Conn
 	syscall.Conn

@@ -4,22 +4,27 @@ package connlimit
 // its backend fills the window of its stream, so the connection needs room for several.
 type FlowControlWindow struct {
 	StreamBytes     int64 // bytes for each stream
-	MaxStreams      int64 // how many of these the connection has room for
+	MaxStreams      int64 // how many full stream windows the connection's window holds
 	MemoryPerStream int64 // what one full stream may need
 }
 
 // ConnectionBytes returns the bytes for all streams together.
 func (w FlowControlWindow) ConnectionBytes() int64 { return w.StreamBytes * w.MaxStreams }
 
-// HTTP2Window is for net/http.
+// HTTP2Window returns the window for HTTP/2 connections.
 func (b *Budget) HTTP2Window() FlowControlWindow { return b.flowControlWindow(1<<20, 1) }
 
-// HTTP3Window has the stream window of nginx. It is small, because quic-go needs about 60 bytes for a frame of one.
+// HTTP3Window returns the window for HTTP/3 connections, with nginx's size per stream. It is small, because quic-go
+// needs about 60 bytes of memory for a frame with one byte of data.
 func (b *Budget) HTTP3Window() FlowControlWindow { return b.flowControlWindow(64<<10, 64) }
 
-// flowControlWindow lets one connection fill an eighth of the memory at most. Twelve streams allow eight waiting uploads, because
-// quic-go grants nothing more while three quarters of its window are unread.
+// flowControlWindow lets one connection fill an eighth of the memory at most. Twelve streams allow eight waiting
+// uploads, because quic-go grants nothing more while three quarters of its window are unread.
 func (b *Budget) flowControlWindow(stream, overhead int64) FlowControlWindow {
 	memory := stream * overhead
-	return FlowControlWindow{stream, min(max(b.limits.memory/8/memory, 2), 12), memory}
+	return FlowControlWindow{
+		StreamBytes:     stream,
+		MaxStreams:      min(max(b.limits.memory/8/memory, 2), 12),
+		MemoryPerStream: memory,
+	}
 }

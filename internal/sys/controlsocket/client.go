@@ -26,7 +26,7 @@ type Client struct {
 	base *url.URL
 }
 
-// NewClient makes a Client for the socket. It connects at the first request.
+// NewClient returns a Client for the unix socket. It connects at the first request.
 func NewClient(socket string) *Client {
 	return &Client{
 		base: &url.URL{Scheme: "http", Host: "minato"},
@@ -38,13 +38,13 @@ func NewClient(socket string) *Client {
 	}
 }
 
-// NewAPIClient makes a Client that asks the Kubernetes API of an instance. It gets only the answers of
+// NewAPIClient returns a Client that reaches an instance through its Kubernetes API. It can only send the requests of
 // Backend.ReadOnlyMux.
 func NewAPIClient(api *url.URL, transport http.RoundTripper) *Client {
 	base := *api
 	base.Path = path.Join("/", api.Path, APIPath)
 	base.RawPath = ""
-	return &Client{http.Client{Transport: transport}, &base}
+	return &Client{http: http.Client{Transport: transport}, base: &base}
 }
 
 // ErrNotRunning means that no instance listens on the control socket.
@@ -57,6 +57,7 @@ func (c *Client) Get(ctx context.Context, path string, q url.Values, out io.Writ
 		return 0, err
 	}
 	defer res.Body.Close()
+
 	if _, err := io.Copy(out, res.Body); err != nil {
 		return 0, fmt.Errorf("read the answer: %w", err)
 	}
@@ -78,7 +79,7 @@ func (c *Client) DashboardHandler() http.Handler {
 				Path:     c.base.Path + "/dashboard" + path.Clean("/"+r.In.URL.Path),
 				RawQuery: r.In.URL.RawQuery,
 			}
-			// an API would obey a visitor's headers, such as Impersonate-User
+			// Drop the visitor's headers. The API would obey some, such as Impersonate-User.
 			r.Out.Host = ""
 			r.Out.Header = http.Header{}
 		},
@@ -131,20 +132,22 @@ func (c *Client) LoadImages(ctx context.Context, r io.Reader) (images []string, 
 	return requestJSON[[]string](ctx, c, http.MethodPost, "/images", nil, r)
 }
 
-// RemoveImage removes an image, and returns the names that are gone. With force, it may be in use.
+// RemoveImage removes an image, and returns the names that were removed. With force, it also removes an image in use.
 func (c *Client) RemoveImage(ctx context.Context, name string, force bool) ([]string, error) {
-	return requestJSON[[]string](ctx, c, http.MethodDelete, "/images", url.Values{"name": {name}, "force": {fmt.Sprint(force)}},
-		nil)
+	params := url.Values{"name": {name}, "force": {fmt.Sprint(force)}}
+	return requestJSON[[]string](ctx, c, http.MethodDelete, "/images", params, nil)
 }
 
-// requestJSON sends a request and reads the answer as JSON.
-func requestJSON[T any](ctx context.Context, c *Client, method, path string, q url.Values, body io.Reader) (answer T,
-	err error) {
+// requestJSON sends a request, and decodes the JSON response.
+func requestJSON[T any](
+	ctx context.Context, c *Client, method, path string, q url.Values, body io.Reader,
+) (answer T, err error) {
 	res, err := c.do(ctx, method, path, q, body)
 	if err != nil {
 		return answer, err
 	}
 	defer res.Body.Close()
+
 	if err := json.NewDecoder(res.Body).Decode(&answer); err != nil {
 		return answer, fmt.Errorf("read the answer: %w", err)
 	}

@@ -13,15 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// containerSocket is the control socket of this container. The name is abstract, because pods have no writable folder.
-// It differs for each container, because two agents share the node's network during an update.
+// containerSocket returns the address of this container's control socket. It is an abstract socket, because the pod has
+// no writable directory. The name differs per container, because two agents share the node's network during an update.
 func containerSocket() *net.UnixAddr {
 	container, _ := os.Readlink("/proc/self/ns/pid")
 	return &net.UnixAddr{Net: "unix", Name: "@minato-control/" + container}
 }
 
-// ServeInContainer answers the processes of this container and this user until ctx ends. It needs only Status, Show,
-// Diff, Flows and Inspect of the Backend.
+// ServeInContainer serves the control socket to processes of the same user in this container, until ctx is canceled. It
+// uses only the Backend's Status, Show, Diff, Flows and Inspect.
 func ServeInContainer(ctx context.Context, b Backend) error {
 	l, err := net.ListenUnix("unix", containerSocket())
 	if err != nil {
@@ -31,7 +31,7 @@ func ServeInContainer(ctx context.Context, b Backend) error {
 	return serveRoutes(ctx, sameUserListener{l}, withProfiles(b.podRoutes()))
 }
 
-// sameUserListener closes the connections of strangers. An abstract socket has no file mode that would keep them out.
+// sameUserListener closes connections from other users and containers. An abstract socket has no file mode to do that.
 type sameUserListener struct{ *net.UnixListener }
 
 func (l sameUserListener) Accept() (net.Conn, error) {
@@ -47,8 +47,8 @@ func (l sameUserListener) Accept() (net.Conn, error) {
 	}
 }
 
-// checkPeer returns an error unless the other end belongs to this user, in this container. The kernel gives processes
-// of other containers, and those of the host, the id 0 here.
+// checkPeer returns an error unless the peer is a process of this user in this container. The kernel reports PID 0 for
+// processes of other containers and of the host.
 func checkPeer(conn *net.UnixConn) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -57,7 +57,9 @@ func checkPeer(conn *net.UnixConn) error {
 
 	var peer *unix.Ucred
 	var sockoptErr error
-	err = raw.Control(func(fd uintptr) { peer, sockoptErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
+	err = raw.Control(func(fd uintptr) {
+		peer, sockoptErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
+	})
 	if err := errors.Join(err, sockoptErr); err != nil {
 		return err
 	}
@@ -83,7 +85,7 @@ func Pipe(ctx context.Context, in io.Reader, out io.Writer) error {
 		return err
 	}
 
-	go func() { // ends with the process; the server then cancels a request that is in progress
+	go func() { // this goroutine runs until the process exits; the server then cancels any request in progress
 		_, _ = io.Copy(conn, in)
 		_ = conn.CloseWrite()
 	}()

@@ -43,7 +43,7 @@ type Query struct {
 	From      string // explain: where the connection starts
 	Protocol  string
 	Namespace string // explain: used for svc/NAME, and for the pod if From is empty
-	Output    string // Text, JSON or YAML
+	Output    string // OutputText, OutputJSON or OutputYAML
 	Selector  string // show and flows: only this Service
 	Watch     bool   // status and flows: keep printing changes
 	Width     int    // explain and status: the columns of the client's terminal; 0 if it has none
@@ -68,21 +68,22 @@ type Backend struct {
 	Diff       func(ctx context.Context, q Query, w io.Writer) (exit int, err error)
 	Flows      func(ctx context.Context, q Query, w io.Writer) error
 	Explain    func(ctx context.Context, dest string, q Query, w io.Writer) (exit int, err error)
-	// Check lists the broken Services and Ingresses of Query.Namespace; "" stands for all.
+	// Check lists the broken Services and Ingresses in Query.Namespace, or in all namespaces if that is empty.
 	Check       func(ctx context.Context, q Query, w io.Writer) (exit int, err error)
 	ServiceURLs func(ctx context.Context, namespace, name string) (urls []string, err error)
-	// Probe is Explain with the real connection, which it announces through say. It may write an answer and still fail.
-	Probe func(ctx context.Context, dest string, q Query, say func(string), w io.Writer) (exit int, err error)
+	// Probe is like Explain, but also opens a real connection, and reports its progress to notify. It may write a
+	// result and still return an error.
+	Probe func(ctx context.Context, dest string, q Query, notify func(string), w io.Writer) (exit int, err error)
 	// ServiceNames lists the names of a namespace's Services.
 	ServiceNames func(ctx context.Context, namespace string) []string
 	Images       func(ctx context.Context) ([]string, error)
 	LoadImages   func(ctx context.Context, r io.Reader) ([]string, error)
-	// RemoveImage removes an image, and returns the names that are gone. With force, it may be in use.
+	// RemoveImage removes an image, and returns the names that were removed. With force, it also removes an image in use.
 	RemoveImage func(ctx context.Context, name string, force bool) ([]string, error)
 	Backup      func(ctx context.Context, w io.Writer) error
 	Dashboard   http.Handler // serves the paths below /dashboard
-	// PausePodSync keeps the kubelets from syncing pods, calls held, and returns when ctx or the instance ends.
-	PausePodSync func(ctx context.Context, held func())
+	// PausePodSync stops the kubelets from syncing pods, calls onPaused, and blocks until ctx is canceled.
+	PausePodSync func(ctx context.Context, onPaused func())
 	// Inspect reads one fact from the node of an agent, for a client that computes explain and doctor itself. It may be
 	// nil.
 	Inspect func(ctx context.Context, what string, v url.Values, w io.Writer) error
@@ -104,10 +105,12 @@ func Listen(path string, uid int) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("clear the control socket: %w", err)
 	}
+
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		return nil, fmt.Errorf("open the control socket: %w", err)
 	}
+
 	if err := errors.Join(os.Chmod(path, 0o600), os.Chown(path, uid, -1)); err != nil {
 		l.Close()
 		return nil, fmt.Errorf("give the control socket to its user: %w", err)
@@ -129,7 +132,7 @@ func serveRoutes(ctx context.Context, l net.Listener, routes http.Handler) error
 	return nil
 }
 
-// podRoutes are the requests that the pods of a cluster answer too. None of them changes anything.
+// podRoutes returns the read-only routes that the pods of a cluster serve too.
 func (b Backend) podRoutes() *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", bufferedHandler(func(r *http.Request, q Query, w io.Writer) (int, error) {
@@ -144,7 +147,8 @@ func (b Backend) podRoutes() *http.ServeMux {
 		return b.Diff(r.Context(), q, w)
 	}))
 
-	mux.HandleFunc("GET /flows", streamingHandler(func(r *http.Request, q Query, w io.Writer) (int, error) { // may be a long list
+	// may be a long list
+	mux.HandleFunc("GET /flows", streamingHandler(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return 0, b.Flows(r.Context(), q, w)
 	}))
 
@@ -159,7 +163,8 @@ func (b Backend) podRoutes() *http.ServeMux {
 // APIPath is the path below which the Kubernetes API of an instance serves Backend.ReadOnlyMux.
 const APIPath = "/minato"
 
-// ReadOnlyMux returns the requests for the dashboard, status, show, diff and flows. The caller must authorize them.
+// ReadOnlyMux returns the routes for the dashboard, status, show, diff and flows. The caller must authorize the
+// requests.
 func (b Backend) ReadOnlyMux() *http.ServeMux {
 	mux := b.podRoutes()
 	mux.HandleFunc("GET /nodes", jsonHandler(func(r *http.Request) (any, error) { return b.Nodes(r.Context()) }))
@@ -229,11 +234,11 @@ func parseQuery(r *http.Request) Query {
 	}
 }
 
-// outputFunc writes the answer to a request, and returns the exit code of the command that asked.
+// outputFunc writes the output of a command, and returns its exit code.
 type outputFunc func(r *http.Request, q Query, w io.Writer) (exit int, err error)
 
-// streamingHandler sends the output of f while f writes it, without the exit code. With Query.Watch, every write is sent at
-// once.
+// streamingHandler sends the output of f while f writes it, without the exit code. With Query.Watch, it flushes each
+// write.
 func streamingHandler(f outputFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		q := parseQuery(r)
@@ -247,7 +252,8 @@ func streamingHandler(f outputFunc) http.HandlerFunc {
 	}
 }
 
-// bufferedHandler buffers the output of f, because the exit code goes into a header. With Query.Watch, it is like streams.
+// bufferedHandler sends the output of f after f has returned, because the exit code goes into a header. With
+// Query.Watch, it streams instead.
 func bufferedHandler(f outputFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		q := parseQuery(r)
@@ -255,12 +261,14 @@ func bufferedHandler(f outputFunc) http.HandlerFunc {
 			streamingHandler(f)(w, r)
 			return
 		}
+
 		var out bytes.Buffer
 		exit, err := f(r, q, &out)
 		if err != nil {
 			writeError(w, err)
 			return
 		}
+
 		w.Header().Set(ExitCodeHeader, strconv.Itoa(exit))
 		_, _ = out.WriteTo(w) // an error means that the client has gone
 	}
@@ -279,7 +287,7 @@ func jsonHandler(f func(*http.Request) (any, error)) http.HandlerFunc {
 	}
 }
 
-// writeError answers with an error. After the first byte of an answer, it cannot change the status code.
+// writeError responds with an error. It cannot change the status code once the response has begun.
 func writeError(w http.ResponseWriter, err error) {
 	code := http.StatusInternalServerError
 	if errors.Is(err, ErrNotFound) {
@@ -288,7 +296,7 @@ func writeError(w http.ResponseWriter, err error) {
 	http.Error(w, strings.TrimSuffix(err.Error(), ": "+ErrNotFound.Error()), code) // the status code already says so
 }
 
-// flushWriter sends every write at once.
+// flushWriter flushes the HTTP response after every write.
 type flushWriter struct {
 	io.Writer
 	response *http.ResponseController

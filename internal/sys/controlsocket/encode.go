@@ -8,7 +8,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Encode writes v for programs: as YAML if output is YAML, otherwise as JSON. The field names are those of the JSON.
+// Encode writes v as YAML if output is OutputYAML, and as JSON otherwise. Both use the JSON field names.
 func Encode(w io.Writer, output string, v any) error {
 	if output != OutputYAML {
 		return json.NewEncoder(w).Encode(v)

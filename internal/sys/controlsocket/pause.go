@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// servePause holds the kubelets as long as the request lasts, so that a client which dies cannot leave them held.
+// servePause pauses the kubelets for as long as the request lasts, so that a client that dies cannot leave them paused.
 func (b Backend) servePause(w http.ResponseWriter, r *http.Request) {
 	// an error means that the client has gone
 	b.PausePodSync(r.Context(), func() { _ = http.NewResponseController(w).Flush() })
 }
 
-// PausePodSync makes the kubelets leave their pods alone, until release is called or ctx ends. It fails if they have
-// not confirmed that within patience.
+// PausePodSync stops the kubelets from syncing pods, until release is called or ctx is canceled. It fails if they do
+// not confirm the pause within timeout.
 func (c *Client) PausePodSync(ctx context.Context, timeout time.Duration) (release func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer time.AfterFunc(timeout, cancel).Stop()
@@ -22,5 +22,10 @@ func (c *Client) PausePodSync(ctx context.Context, timeout time.Duration) (relea
 		cancel()
 		return nil, err
 	}
-	return func() { cancel(); res.Body.Close() }, nil
+
+	release = func() {
+		cancel()
+		res.Body.Close()
+	}
+	return release, nil
 }

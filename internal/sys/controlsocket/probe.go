@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// probeMessage is one line of the answer to POST /probe. The announcements come first, and one line with End last.
+// probeMessage is one line of the response to POST /probe. Progress messages come first, and the last line has End set.
 type probeMessage struct {
 	Say    string `json:"say,omitempty"`
 	End    bool   `json:"end,omitempty"`
@@ -22,9 +22,11 @@ type probeMessage struct {
 
 func (b Backend) serveProbe(w http.ResponseWriter, r *http.Request) {
 	lines := json.NewEncoder(flushWriter{w, http.NewResponseController(w)}) // an error means that the client has gone
+	notify := func(text string) { _ = lines.Encode(probeMessage{Say: text}) }
+
 	var out strings.Builder
-	exit, err := b.Probe(r.Context(), r.URL.Query().Get("dest"), parseQuery(r),
-		func(text string) { _ = lines.Encode(probeMessage{Say: text}) }, &out)
+	exit, err := b.Probe(r.Context(), r.URL.Query().Get("dest"), parseQuery(r), notify, &out)
+
 	last := probeMessage{End: true, Output: out.String(), Exit: exit}
 	if err != nil {
 		last.Error = err.Error()
@@ -32,18 +34,20 @@ func (b Backend) serveProbe(w http.ResponseWriter, r *http.Request) {
 	_ = lines.Encode(last)
 }
 
-// Probe lets the instance explain a connection and make it. It passes the announcements to say as they come. It may
-// write the calculated answer to out and also return an error.
+// Probe asks the instance to explain a connection and to try it. It passes progress messages to notify as they arrive.
+// It may write the calculated result to out and still return an error.
 func (c *Client) Probe(ctx context.Context, q url.Values, notify func(string), out io.Writer) (exit int, err error) {
 	res, err := c.do(ctx, http.MethodPost, "/probe", q, nil)
 	if err != nil && strings.HasPrefix(err.Error(), "404 ") {
 		return 0, errors.New("the running instance is too old for --probe; update it with `sudo minato up --replace`")
-	} else if err != nil {
+	}
+	if err != nil {
 		return 0, err
 	}
 	defer res.Body.Close()
 
-	for lines := json.NewDecoder(res.Body); ; {
+	lines := json.NewDecoder(res.Body)
+	for {
 		var m probeMessage
 		if err := lines.Decode(&m); err != nil {
 			return 0, fmt.Errorf("read the answer: %w", err)
@@ -52,6 +56,7 @@ func (c *Client) Probe(ctx context.Context, q url.Values, notify func(string), o
 			notify(m.Say)
 			continue
 		}
+
 		_, err = io.WriteString(out, m.Output)
 		if m.Error != "" {
 			err = errors.New(m.Error)

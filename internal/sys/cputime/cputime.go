@@ -7,7 +7,7 @@ import (
 )
 
 // Measure calls f, and returns the CPU time of its thread, in user space and in the kernel. Goroutines that f starts do
-// not count. On other systems than Linux, Of returns the wall time.
+// not count. On systems other than Linux, it returns the wall time.
 func Measure(f func()) time.Duration {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -8,9 +8,9 @@
 //	l, err := set.Listener("api/127.0.0.1:6443", func() (net.Listener, error) { return net.Listen(...) })
 //
 // If a predecessor had a socket of that name, the Set takes it over, together with the connections that wait in it.
-// Otherwise it opens a new one. The successor calls Take, the predecessor calls Serve. They communicate over a unix
-// socket, which also carries the sockets themselves (SCM_RIGHTS, unix(7)). A name must identify a socket completely,
-// for example by node, protocol, address and port.
+// Otherwise it opens a new one. The successor calls Inherit, and the predecessor calls AwaitSuccessor. They communicate
+// over a unix socket, which also carries the sockets themselves (SCM_RIGHTS, unix(7)). A name must identify a socket
+// completely, for example by node, protocol, address and port.
 //
 // Sockets that the predecessor opens while the successor starts are passed on too.
 //
@@ -29,19 +29,20 @@ import (
 // Set holds the sockets of one process. A nil Set inherits nothing and hands nothing over. It is safe for concurrent
 // use.
 type Set struct {
-	predecessor     *net.UnixConn // to the predecessor, if there is one
+	predecessor     *net.UnixConn // nil if there is none
 	predecessorDone chan struct{} // closed when the predecessor has finished
 
-	wrapListener func(name string, l net.Listener) net.Listener // set by Guard; may be nil
+	wrapListener func(name string, l net.Listener) net.Listener // set by WrapListeners; may be nil
 
-	mu         sync.Mutex
-	inherited  map[string]*os.File // not requested yet
+	mu        sync.Mutex
+	inherited map[string]*os.File // received from the predecessor, and not requested yet
+	// the sockets that a successor would receive
 	offered    map[string]syscall.Conn
 	successor  *net.UnixConn // receives all sockets that are opened from now on
 	handedOver bool
 }
 
-// New makes the Set of a process that has no predecessor.
+// New returns the Set of a process that has no predecessor.
 func New() *Set { return &Set{} }
 
 // Listener returns the inherited listener of that name, or else opens a new one. It belongs to the caller; closing it
@@ -95,7 +96,7 @@ func (s *Set) storeInherited(name string, f *os.File) {
 	s.inherited[name] = f
 }
 
-// HasPredecessor reports whether there is a predecessor, which serves until Ready.
+// HasPredecessor reports whether there is a predecessor. It keeps serving until NotifyReady is called.
 func (s *Set) HasPredecessor() bool {
 	return s != nil && s.predecessor != nil
 }
@@ -131,7 +132,8 @@ func (s *Set) takeInherited(name string) *os.File {
 	return f
 }
 
-// openAndOffer opens a socket and adds it to those that a successor receives. It fails if the socket has no file descriptor.
+// openAndOffer opens a socket, and adds it to the sockets that a successor receives. It fails if the socket has no file
+// descriptor.
 func openAndOffer[T any](s *Set, name string, open func() (T, error)) (T, error) {
 	sock, err := open()
 	if err != nil || s == nil {
@@ -147,29 +149,31 @@ func openAndOffer[T any](s *Set, name string, open func() (T, error)) (T, error)
 	if s.offered == nil {
 		s.offered = map[string]syscall.Conn{}
 	}
-
 	s.pruneClosed()
 	s.offered[name] = c
 	successor := s.successor
 	s.mu.Unlock()
+
 	if successor != nil {
 		_ = sendSocket(successor, name, c) // an error means that the successor has gone
 	}
 	return sock, nil
 }
 
-// pruneClosed looks at a few sockets, which the map picks at random. That keeps the share of closed ones small, at a
-// cost that does not grow with their number. The caller holds the lock.
+// pruneClosed removes closed sockets from a random sample of the offered ones. That keeps the share of closed sockets
+// small, at a cost that does not grow with their number. The caller must hold s.mu.
 func (s *Set) pruneClosed() {
 	remaining := 32
 	for name, sock := range s.offered {
-		if raw, err := sock.SyscallConn(); err != nil || raw.Control(func(uintptr) {}) != nil {
+		raw, err := sock.SyscallConn()
+		if err != nil || raw.Control(func(uintptr) {}) != nil {
 			delete(s.offered, name)
-		} else {
-			remaining--
-			if remaining == 0 {
-				return
-			}
+			continue
+		}
+
+		remaining--
+		if remaining == 0 {
+			return
 		}
 	}
 }

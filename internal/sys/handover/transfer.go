@@ -40,9 +40,10 @@ const (
 )
 
 // Inherit receives the sockets of the process that serves at path, and waits until that process has released its lock
-// and state. The predecessor continues to serve its clients until Ready. An error leaves the predecessor unchanged. If
-// ctx ends after the sockets were received, Take still waits: the predecessor is about to end, and the caller must know
-// when.
+// and state. The predecessor keeps serving its clients until NotifyReady. An error leaves the predecessor unchanged.
+//
+// If ctx is canceled after the sockets were received, Inherit still waits: the predecessor is about to exit, and the
+// caller must know when.
 func Inherit(ctx context.Context, path string) (*Set, error) {
 	s := New()
 	if err := s.Inherit(ctx, path); err != nil {
@@ -51,7 +52,7 @@ func Inherit(ctx context.Context, path string) (*Set, error) {
 	return s, nil
 }
 
-// Inherit is like the function Take, for a Set that has no sockets yet. After an error, it may be called again.
+// Inherit is like the function Inherit, for a Set that has no sockets yet. After an error, it may be called again.
 func (s *Set) Inherit(ctx context.Context, path string) error {
 	c, err := new(net.Dialer).DialContext(ctx, "unixpacket", path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
@@ -77,11 +78,12 @@ func (s *Set) Inherit(ctx context.Context, path string) error {
 		return fmt.Errorf("take over from the running process: %w", err)
 	}
 
-	go s.receiveLateSockets() // Ready and Close wait for its end
+	go s.receiveLateSockets() // NotifyReady and Close wait for it
 	return nil
 }
 
-// receiveSockets receives the sockets. It calls commit before it accepts them, and accepts none if commit returns false.
+// receiveSockets receives the sockets. It calls commit before it accepts them, and accepts none if commit returns
+// false.
 func (s *Set) receiveSockets(commit func() bool) error {
 	if err := writeMessage(s.predecessor, msgTake); err != nil {
 		return err
@@ -114,7 +116,8 @@ func (s *Set) receiveSockets(commit func() bool) error {
 	}
 }
 
-// receiveLateSockets receives the sockets that the predecessor opens while this process starts. It ends with the connection.
+// receiveLateSockets receives the sockets that the predecessor opens while this process starts. It returns when the
+// connection closes.
 func (s *Set) receiveLateSockets() {
 	defer close(s.predecessorDone)
 	for {
@@ -139,15 +142,16 @@ func (s *Set) NotifyReady() error {
 	return err
 }
 
-// Close closes the inherited sockets that were not requested. Without an earlier Ready, the predecessor takes this as a
-// failure.
+// Close closes the inherited sockets that were not requested. If NotifyReady was not called before, the predecessor
+// treats the handover as failed.
 func (s *Set) Close() {
 	if s != nil && s.predecessor != nil {
 		s.disconnectPredecessor(time.Unix(1, 0))
 	}
 }
 
-// disconnectPredecessor ends the conversation with the predecessor, which has until the given time to finish.
+// disconnectPredecessor waits for the predecessor to finish, at most until the given time, and closes the connection to
+// it.
 func (s *Set) disconnectPredecessor(until time.Time) {
 	_ = s.predecessor.SetReadDeadline(until)
 	<-s.predecessorDone
@@ -164,10 +168,11 @@ func (s *Set) closeInherited() {
 	s.inherited = nil
 }
 
-// AwaitSuccessor waits at path for a successor until ctx ends. When one connects, Serve sends it all open sockets. Once
-// the successor has them, Serve calls release, which must release the lock and the state. Once the successor is ready
-// or has died, Serve calls end, which must stop everything that only one process may do at a time. Serve then returns
-// true. Only root can be a successor.
+// AwaitSuccessor listens at path for a successor until ctx is canceled. Only root can connect.
+//
+// It sends a successor all open sockets, and then calls release, which must release the lock and the state. Once the
+// successor is ready or has died, it calls end, which must stop everything that only one process may do at a time. It
+// then returns true.
 func (s *Set) AwaitSuccessor(ctx context.Context, path string, release, end func()) (handed bool, err error) {
 	l, err := listenForSuccessors(path)
 	if err != nil {
@@ -185,22 +190,26 @@ func (s *Set) AwaitSuccessor(ctx context.Context, path string, release, end func
 			return false, fmt.Errorf("wait for a successor: %w", err)
 		}
 
-		if err = s.sendAllSockets(ctx, c); err == nil {
-			l.Close() // from here on, the path belongs to the successor
-			release()
-			if err = writeMessage(c, msgYours); err == nil {
-				err = expectMessage(c, msgReady)
-			}
-			end()
-			c.Close() // tells the successor that this process has finished
-			return true, err
+		if err := s.sendAllSockets(ctx, c); err != nil {
+			c.Close() // the successor died before it had everything, so nothing has changed
+			continue
 		}
-		c.Close() // the successor died before it had everything, so nothing has changed
+
+		l.Close() // from here on, the path belongs to the successor
+		release()
+		err = writeMessage(c, msgYours)
+		if err == nil {
+			err = expectMessage(c, msgReady)
+		}
+
+		end()
+		c.Close() // tells the successor that this process has finished
+		return true, err
 	}
 }
 
-// listenForSuccessors opens the socket for successors. It sets the file mode first and the final name last, so that only root can
-// ever connect.
+// listenForSuccessors opens the handover socket. It sets the file mode before it gives the socket its final name, so
+// that only root can ever connect.
 func listenForSuccessors(path string) (*successorListener, error) {
 	tmpPath := path + ".new"
 	for _, p := range []string{tmpPath, path} {
@@ -226,7 +235,7 @@ func listenForSuccessors(path string) (*successorListener, error) {
 	return &successorListener{UnixListener: l, path: path}, nil
 }
 
-// successorListener is the listener for successors. Only the first Close removes its path, because the path may later belong
+// successorListener listens on the handover socket. Only the first Close removes the path, because it may later belong
 // to a successor.
 type successorListener struct {
 	*net.UnixListener
@@ -253,7 +262,7 @@ func (s *Set) sendAllSockets(ctx context.Context, c *net.UnixConn) (err error) {
 
 	s.mu.Lock()
 	offered := maps.Clone(s.offered)
-	s.successor = c // sockets that are opened from here on are sent by offer
+	s.successor = c // openAndOffer sends the sockets that are opened from now on
 	s.mu.Unlock()
 	defer func() {
 		if err != nil {

@@ -20,7 +20,8 @@ func Lock(path string) (*os.File, error) {
 
 	// Any process that can open the file can hold the lock, and earlier versions created some files readable for all
 	// users.
-	if err = f.Chmod(0o600); err == nil {
+	err = f.Chmod(0o600)
+	if err == nil {
 		err = flock(f)
 	}
 	if err != nil {
@@ -30,11 +31,11 @@ func Lock(path string) (*os.File, error) {
 	return f, nil
 }
 
-// LockExisting is Lock for a file that it must not create.
+// LockExisting is like Lock, but fails if the file does not exist.
 func LockExisting(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0) // NFS locks only files that are open for writing
 	if err != nil {
-		f, err = os.Open(path) // such as on a disk that has become read-only
+		f, err = os.Open(path) // the disk may have become read-only
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open the lock: %w", err)

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// attrs is a list of encoded netlink attributes. The functions below return one attribute each. The methods append to
-// an existing list, which allocates less memory. They are for the elements of sets, because there may be many.
+// attrs is a list of encoded netlink attributes. Functions such as u32 return one attribute. The methods append to an
+// existing list, which allocates less; they are used for set elements, of which there may be many.
 type attrs []byte
 
 func u8(typ uint16, v uint8) attrs { return attr(typ, []byte{v}) }
@@ -60,7 +60,7 @@ func (a *attrs) appendRaw(typ uint16, v []byte) {
 	*a = append(b, make([]byte, -len(v)&3)...)
 }
 
-// beginNested starts a nested attribute. close ends it, given the result of open.
+// beginNested starts a nested attribute, and returns the offset to pass to endNested.
 func (a *attrs) beginNested(typ uint16) int {
 	a.appendRaw(typ|unix.NLA_F_NESTED, nil)
 	return len(*a) - 4
@@ -100,7 +100,7 @@ func Attr(b []byte, typ uint16) []byte {
 	return nil
 }
 
-// DecodeU32 decodes a number. It returns 0 if there are too few bytes. U64 and Text do the same for other types.
+// DecodeU32 decodes a big-endian number. It returns 0 if there are too few bytes.
 func DecodeU32(b []byte) uint32 {
 	if len(b) < 4 {
 		return 0
@@ -108,7 +108,7 @@ func DecodeU32(b []byte) uint32 {
 	return binary.BigEndian.Uint32(b)
 }
 
-// DecodeU64 decodes a number.
+// DecodeU64 is like DecodeU32, for 64 bits.
 func DecodeU64(b []byte) uint64 {
 	if len(b) < 8 {
 		return 0

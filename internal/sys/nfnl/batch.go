@@ -23,7 +23,7 @@ const MaxCommentLen = 250
 type Batch struct {
 	buf        attrs
 	count      int // messages, without those that begin and end the batch
-	lastOffset int // offset of the last one
+	lastOffset int // where the last message starts in buf
 	err        error
 }
 
@@ -50,7 +50,7 @@ func (b *Batch) Reset() {
 // generation. This detects changes by other programs. 0 accepts any generation.
 func (b *Batch) ExpectGeneration(id uint32) { binary.BigEndian.PutUint32(b.buf[generationOffset:], id) }
 
-// ExpectedGeneration returns the value set by Expect, for fakes of the kernel.
+// ExpectedGeneration returns the value set by ExpectGeneration, for fakes of the kernel.
 func (b *Batch) ExpectedGeneration() uint32 { return binary.BigEndian.Uint32(b.buf[generationOffset:]) }
 
 // Len returns the number of messages.
@@ -68,8 +68,8 @@ func (b *Batch) failf(format string, a ...any) {
 	}
 }
 
-// addMessage appends a message. names are those of the table and of an object in it. Sequence numbers start at 1; the batch
-// itself has 0.
+// addMessage appends a message. names has the name of the table, and optionally that of an object in the table.
+// Sequence numbers start at 1, because the batch itself has 0.
 func (b *Batch) addMessage(op, flags uint16, f Family, names []string, body ...attrs) {
 	b.count++
 	b.lastOffset = len(b.buf)
@@ -99,7 +99,8 @@ func nameAttr(op uint16, i int) uint16 {
 
 // AddTable creates a table. An existing table stays as it is.
 func (b *Batch) AddTable(t Table) {
-	b.addMessage(unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE, t.Family, []string{t.Name}, commentAttr(tableUserdata, t.Comment))
+	b.addMessage(unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE, t.Family, []string{t.Name},
+		commentAttr(tableUserdata, t.Comment))
 }
 
 // DeleteTable deletes a table with all its contents. The table must exist.
@@ -145,14 +146,17 @@ func (b *Batch) addRule(r Rule, position uint16, more ...attrs) {
 	if len(r.Comment) > 128 {
 		b.failf("rule comment of %d bytes, 128 are allowed", len(r.Comment))
 	}
+
 	var exprs attrs
 	for _, e := range r.Exprs {
 		exprs.add(nested(unix.NFTA_LIST_ELEM, stringAttr(unix.NFTA_EXPR_NAME, e.Name), nested(unix.NFTA_EXPR_DATA, e.Data)))
 	}
+
 	if r.Protocol != 0 {
 		more = append(more, nested(unix.NFTA_RULE_COMPAT, u32(unix.NFTA_RULE_COMPAT_PROTO, uint32(r.Protocol)),
 			u32(unix.NFTA_RULE_COMPAT_FLAGS, 0)))
 	}
+
 	b.addMessage(unix.NFT_MSG_NEWRULE, unix.NLM_F_CREATE|position, r.Family, []string{r.Table, r.Chain},
 		nested(unix.NFTA_RULE_EXPRESSIONS, exprs), commentAttr(unix.NFTA_RULE_USERDATA, r.Comment), slices.Concat(more...))
 }
@@ -192,7 +196,8 @@ func (b *Batch) AddSet(s Set) {
 		timeout = u64(unix.NFTA_SET_TIMEOUT, s.DefaultTimeoutMS)
 	}
 
-	b.addMessage(unix.NFT_MSG_NEWSET, unix.NLM_F_CREATE, s.Family, []string{s.Table, s.Name}, u32(unix.NFTA_SET_FLAGS, s.Flags),
+	b.addMessage(unix.NFT_MSG_NEWSET, unix.NLM_F_CREATE, s.Family, []string{s.Table, s.Name},
+		u32(unix.NFTA_SET_FLAGS, s.Flags),
 		u32(unix.NFTA_SET_KEY_TYPE, s.KeyType), u32(unix.NFTA_SET_KEY_LEN, s.KeyLen), data, desc,
 		u32(unix.NFTA_SET_ID, b.count+1), timeout, attr(unix.NFTA_SET_USERDATA, byteOrders(s)))
 }
@@ -226,12 +231,12 @@ func (b *Batch) DeleteElements(f Family, table, set string, es ...Element) {
 	b.DeleteElementsSeq(f, table, set, slices.Values(es))
 }
 
-// AddElementsSeq is like AddElements. It needs each element only until the next one.
+// AddElementsSeq is like AddElements. It does not retain an element, so the iterator may reuse its memory.
 func (b *Batch) AddElementsSeq(f Family, table, set string, es iter.Seq[Element]) {
 	b.addElementMessages(unix.NFT_MSG_NEWSETELEM, unix.NLM_F_CREATE, f, table, set, es)
 }
 
-// DeleteElementsSeq is like DeleteElements. It needs each element only until the next one.
+// DeleteElementsSeq is like DeleteElements. It does not retain an element, so the iterator may reuse its memory.
 func (b *Batch) DeleteElementsSeq(f Family, table, set string, es iter.Seq[Element]) {
 	b.addElementMessages(unix.NFT_MSG_DELSETELEM, 0, f, table, set, es)
 }
@@ -260,7 +265,7 @@ func (b *Batch) addElementMessages(op, flags uint16, f Family, table, set string
 	}
 }
 
-// appendElement appends an element. Only its key is needed to delete it.
+// appendElement appends a set element. A deletion needs only the key, so withData is false for it.
 func (a *attrs) appendElement(e *Element, withData bool) {
 	x := a.beginNested(unix.NFTA_LIST_ELEM)
 	switch {
@@ -301,8 +306,8 @@ func (a *attrs) appendElementData(e *Element) {
 	a.add(commentAttr(unix.NFTA_SET_ELEM_USERDATA, e.Comment))
 }
 
-// wireBytes returns the bytes to send. They include a request to acknowledge the last message, and the end of the batch.
-// The batch itself stays open, so it can be sent again, or grow.
+// wireBytes returns the bytes to send. They include a request to acknowledge the last message, and the end of the
+// batch. The batch itself stays open, so it can be sent again, or grow.
 func (b *Batch) wireBytes() []byte {
 	flags := binary.NativeEndian.Uint16(b.buf[b.lastOffset+6:])
 	binary.NativeEndian.PutUint16(b.buf[b.lastOffset+6:], flags|unix.NLM_F_ACK)

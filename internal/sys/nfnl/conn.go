@@ -43,10 +43,13 @@ func (c *Conn) open() error {
 		return os.NewSyscallError("socket", err)
 	}
 
-	if err := cmp.Or(setBuffer(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, sendBufferSize),
+	err = cmp.Or(
+		setBuffer(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, sendBufferSize),
 		setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBufferSize),
 		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_EXT_ACK, 1),
-		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_CAP_ACK, 1)); err != nil {
+		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_CAP_ACK, 1),
+	)
+	if err != nil {
 		unix.Close(fd)
 		return os.NewSyscallError("setsockopt", err)
 	}
@@ -81,9 +84,9 @@ func (c *Conn) Close() error {
 	return os.NewSyscallError("close", unix.Close(fd))
 }
 
-// dumpBufferSize holds one part of a dump. The kernel sends parts of up to 32 KiB if the reader's buffer is large enough
-// (netlink_dump). For each part, it walks a hash set from the start, so half this size would double the time; a larger
-// buffer saves nothing.
+// dumpBufferSize holds one part of a dump. The kernel sends parts of up to 32 KiB if the reader's buffer is large
+// enough (netlink_dump). For each part, it walks a hash set from the start, so half this size would double the time; a
+// larger buffer saves nothing.
 const dumpBufferSize = 64 << 10
 
 // request sends a request and calls each for every part of the response. Unless the request is a dump, the response has
@@ -133,11 +136,12 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 	}
 }
 
-// retryInterrupted calls f again if a signal or a change of the list that f reads has interrupted it.
+// retryInterrupted calls f again if a signal or a concurrent change has interrupted it.
 func retryInterrupted(f func() error) (err error) {
 	const attempts = 10
 	for range attempts {
-		if err = f(); !errors.Is(err, unix.EINTR) && !errors.Is(err, ErrDumpInterrupted) {
+		err = f()
+		if !errors.Is(err, unix.EINTR) && !errors.Is(err, ErrDumpInterrupted) {
 			break
 		}
 	}

@@ -15,8 +15,8 @@ import (
 type Flow struct {
 	Family             Family
 	Protocol           uint8
-	Src, Dst           netip.AddrPort // of the first packet
-	ReplySrc, ReplyDst netip.AddrPort // of the replies: the translated destination, and the client as seen there
+	Src, Dst           netip.AddrPort // the original direction
+	ReplySrc, ReplyDst netip.AddrPort // the reply direction: the backend, and the client after SNAT
 	ID                 uint32         // distinguishes it from a later flow between the same addresses
 	State              string         // state of TCP and SCTP, in lower case; otherwise Replied or Unreplied
 	TTL                time.Duration  // until the kernel forgets the flow, if no more packets come
@@ -75,14 +75,17 @@ func (c *Conn) Flows(f Family, protocol uint8, yield func(Flow)) error {
 	return c.dumpFlows(f, protocol, 0, nil, yield)
 }
 
-// FlowsToPort is Flows for the flows of TCP or UDP whose first packet went to a port.
+// FlowsToPort is like Flows, for the TCP or UDP flows whose original destination is a given port.
 func (c *Conn) FlowsToPort(f Family, protocol uint8, port uint16, yield func(Flow)) error {
-	return c.dumpFlows(f, protocol, ctFilterDstPort, portAttr(ctaProtoDstPort, netip.AddrPortFrom(netip.Addr{}, port)), yield)
+	return c.dumpFlows(f, protocol, ctFilterDstPort, portAttr(ctaProtoDstPort, netip.AddrPortFrom(netip.Addr{}, port)),
+		yield)
 }
 
 func (c *Conn) dumpFlows(f Family, protocol uint8, filter uint32, ports attrs, yield func(Flow)) error {
-	req := slices.Concat(nested(ctaTupleOrig, nested(ctaTupleProto, u8(ctaProtoNum, protocol), ports)),
-		nested(ctaFilter, attr(ctaFilterOrig, NativeU32(ctFilterProtoNum|filter)), attr(ctaFilterReply, NativeU32(0))))
+	req := slices.Concat(
+		nested(ctaTupleOrig, nested(ctaTupleProto, u8(ctaProtoNum, protocol), ports)),
+		nested(ctaFilter, attr(ctaFilterOrig, NativeU32(ctFilterProtoNum|filter)), attr(ctaFilterReply, NativeU32(0))),
+	)
 	err := c.request(conntrackSubsystem|ctGet, unix.NLM_F_DUMP, f, req, func(b []byte) {
 		if flow := decodeFlow(f, b); flow.Protocol == protocol && Attr(b, ctaZone) == nil {
 			yield(flow)
@@ -130,7 +133,9 @@ func (c *Conn) DeleteFlow(flow Flow) error {
 	case unix.IPPROTO_ICMPV6:
 		ports = ping(ctaProtoICMP6ID, 128)
 	}
-	req := slices.Concat(tupleAttr(ctaTupleOrig, flow.Family, flow.Protocol, flow.Src, flow.Dst, ports), u32(ctaID, flow.ID))
+
+	req := slices.Concat(tupleAttr(ctaTupleOrig, flow.Family, flow.Protocol, flow.Src, flow.Dst, ports),
+		u32(ctaID, flow.ID))
 	err := c.request(conntrackSubsystem|ctDelete, unix.NLM_F_ACK, flow.Family, req, func([]byte) {})
 	return wrap(ignoreMissing(err), "delete flow from %s to %s", flow.Src, flow.Dst)
 }
@@ -179,7 +184,7 @@ func IsClosedState(state string) bool {
 	return state == "last ack" || state == "time wait" || state == "close"
 }
 
-// The states of flows of protocols without states.
+// The states of stateless protocols such as UDP.
 const (
 	Unreplied = "unreplied"
 	Replied   = "replied"

@@ -41,13 +41,13 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Errno }
 
-// IsUnsupported reports whether an error says that the kernel lacks a feature, as it does without the feature's module.
-// With other errors, the kernel knows the feature but refuses its use.
+// IsUnsupported reports whether an error means that the kernel lacks a feature, for example because its module is
+// missing.
 func IsUnsupported(err error) bool {
 	errno, _ := errors.AsType[unix.Errno](err)
-	_, aboutFile := errors.AsType[*fs.PathError](err)
-	return !aboutFile && slices.Contains([]unix.Errno{unix.ENOENT, unix.ENODEV, unix.EOPNOTSUPP, unix.EPROTONOSUPPORT,
-		unix.EAFNOSUPPORT}, errno)
+	_, isFileError := errors.AsType[*fs.PathError](err)
+	unsupported := []unix.Errno{unix.ENOENT, unix.ENODEV, unix.EOPNOTSUPP, unix.EPROTONOSUPPORT, unix.EAFNOSUPPORT}
+	return !isFileError && slices.Contains(unsupported, errno)
 }
 
 // newError decodes an error response (NETLINK_EXT_ACK). It contains the header of the failed message, and attributes.

@@ -15,14 +15,14 @@ import (
 	godbus "github.com/godbus/dbus/v5"
 )
 
-// callTimeout limits each conversation with systemd.
+// callTimeout limits each operation on systemd's D-Bus API.
 const callTimeout = time.Minute
 
 // Available reports whether systemd runs the machine, and whether its units see the same network and files as this
 // process.
 func Available() bool {
 	for _, kind := range []string{"net", "mnt"} {
-		own, _ := os.Readlink("/proc/thread-self/ns/" + kind) // the main thread may be visiting a node
+		own, _ := os.Readlink("/proc/thread-self/ns/" + kind) // not /proc/self: the main thread may be in a node's namespace
 		if first, err := os.Readlink("/proc/1/ns/" + kind); err != nil || first != own {
 			return false
 		}
@@ -39,19 +39,24 @@ func InLoginSession() bool {
 
 func isUserSlice(cgroups string) bool { return strings.Contains(cgroups, ":/user.slice/") }
 
-// StartScope moves processes into a new scope, which ends with the last of them and their children.
+// StartScope moves processes into a new scope unit. The scope lasts until they and all their children have exited.
 func StartScope(ctx context.Context, name, description string, pids []int) error {
 	var ids []uint32
 	for _, pid := range pids {
 		ids = append(ids, uint32(pid))
 	}
-	properties := []dbus.Property{dbus.PropDescription(description), dbus.PropPids(ids...),
-		newProperty("TasksMax", uint64(math.MaxUint64))}
+
+	properties := []dbus.Property{
+		dbus.PropDescription(description),
+		dbus.PropPids(ids...),
+		newProperty("TasksMax", uint64(math.MaxUint64)),
+	}
 	return withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
 		if startTransientUnit(ctx, conn, name, append(properties, newProperty("OOMPolicy", "continue"))) == nil {
 			return nil
 		}
-		return startTransientUnit(ctx, conn, name, properties) // older versions refuse OOMPolicy for a scope, and always continue
+		// older versions refuse OOMPolicy for a scope, and always continue
+		return startTransientUnit(ctx, conn, name, properties)
 	})
 }
 
@@ -75,12 +80,19 @@ func (u ShutdownUnit) Start(ctx context.Context) error {
 				after = append(after, unit)
 			}
 		}
+
 		script := dbus.PropExecStart([]string{"/bin/sh", "-c", u.Script}, false)
 		script.Name = "ExecStop"
-		return startTransientUnit(ctx, conn, u.Name, []dbus.Property{dbus.PropDescription(u.Description), dbus.PropType("oneshot"),
-			dbus.PropRemainAfterExit(true), script, dbus.PropAfter(after...), dbus.PropRequiresMountsFor(u.RequiredMounts...),
+		return startTransientUnit(ctx, conn, u.Name, []dbus.Property{
+			dbus.PropDescription(u.Description),
+			dbus.PropType("oneshot"),
+			dbus.PropRemainAfterExit(true),
+			script,
+			dbus.PropAfter(after...),
+			dbus.PropRequiresMountsFor(u.RequiredMounts...),
 			newProperty("TimeoutStopUSec", uint64(u.Timeout.Microseconds())),
-			newProperty("IgnoreOnIsolate", true)}) // a switch to another target, such as `init 3`, is no shutdown
+			newProperty("IgnoreOnIsolate", true), // a switch to another target, such as `init 3`, is no shutdown
+		})
 	})
 }
 
@@ -115,8 +127,8 @@ func StopServiceByPID(ctx context.Context, pid int) (stopping bool, err error) {
 	return stopping, err
 }
 
-// StopServiceWithArgs begins to stop a service if its program has exactly these arguments, unless this process is that
-// program. That also cancels a restart after a failure.
+// StopServiceWithArgs begins to stop a service if its command has exactly these arguments, unless this process is the
+// service itself. Stopping also cancels a pending restart.
 func StopServiceWithArgs(ctx context.Context, name string, args ...string) error {
 	return withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
 		_, err := stopServiceIf(ctx, conn, name, func(s serviceState) bool {
@@ -126,13 +138,14 @@ func StopServiceWithArgs(ctx context.Context, name string, args ...string) error
 	})
 }
 
-// serviceState describes a unit. It is zero for other kinds of unit.
+// serviceState is the main process of a service unit. It is zero for other kinds of unit.
 type serviceState struct {
 	mainPID int
 	argv    []string
 }
 
-// stopServiceIf leaves a service alone that is stopping already, because it may be waiting for the caller, as its ExecStop.
+// stopServiceIf begins to stop a running service if it matches. It skips a service that is already stopping, because
+// the caller may be its ExecStop command.
 func stopServiceIf(ctx context.Context, conn *dbus.Conn, name string, matches func(serviceState) bool) (bool, error) {
 	unit, err := conn.GetAllPropertiesContext(ctx, name)
 	if err != nil {
@@ -144,6 +157,7 @@ func stopServiceIf(ctx context.Context, conn *dbus.Conn, name string, matches fu
 	if commands, _ := unit["ExecStart"].([][]any); len(commands) > 0 { // D-Bus decodes a struct as a list of its fields
 		s.argv, _ = commands[0][1].([]string)
 	}
+
 	if state := unit["ActiveState"]; (state != "active" && state != "activating") || !matches(s) {
 		return false, nil
 	}

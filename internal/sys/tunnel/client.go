@@ -16,13 +16,13 @@ import (
 	"minato/internal/sys/neterr"
 )
 
-// Client connects to Services through an API.
+// Client connects to Services through the Kubernetes API.
 type Client struct {
 	API       *url.URL
 	Transport http.RoundTripper // authenticates, and speaks HTTP/1.1
 }
 
-// responseTimeout is longer than the server tries to connect.
+// responseTimeout is longer than the server's timeout for connecting to a backend.
 const responseTimeout = 30 * time.Second
 
 // Ports lists the ports of a Service.
@@ -50,13 +50,18 @@ func (c Client) Ports(ctx context.Context, t Target) (ports []Port, err error) {
 func (c Client) Dial(ctx context.Context, t Target) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	var conn net.Conn // the body of the response has no deadlines
+
+	// Keep the underlying connection, because the body of the response has no deadlines.
+	var conn net.Conn
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { conn = i.Conn }})
-	res, err := c.post(ctx, t, url.Values{"port": {fmt.Sprint(t.Port)}, "protocol": {t.Protocol}},
-		http.Header{"Connection": {"Upgrade"}, "Upgrade": {upgradeProtocol}}, http.StatusSwitchingProtocols)
+
+	params := url.Values{"port": {fmt.Sprint(t.Port)}, "protocol": {t.Protocol}}
+	header := http.Header{"Connection": {"Upgrade"}, "Upgrade": {upgradeProtocol}}
+	res, err := c.post(ctx, t, params, header, http.StatusSwitchingProtocols)
 	if err != nil {
 		return nil, err
 	}
+
 	if t.Protocol == "udp" {
 		return newDatagramConn(stream{conn, res.Body}), nil
 	}
@@ -72,7 +77,7 @@ func (c Client) post(ctx context.Context, t Target, q url.Values, h http.Header,
 
 	target.RawQuery = q.Encode()
 	res, err := c.send(ctx, http.MethodPost, target, h)
-	if errors.Is(err, io.EOF) || neterr.IsReset(err) { // from a process that is being replaced
+	if errors.Is(err, io.EOF) || neterr.IsReset(err) { // the API's process is being replaced
 		res, err = c.send(ctx, http.MethodPost, target, h)
 	}
 	if err != nil || res.StatusCode == want {
@@ -104,13 +109,15 @@ func (c Client) send(ctx context.Context, method string, at *url.URL, h http.Hea
 	return res, nil
 }
 
-// lacksSubresource asks discovery. The status code does not tell, because RBAC refuses unknown resources too.
+// lacksSubresource reports whether discovery shows that the API has no Subresource. The status code cannot tell,
+// because RBAC refuses unknown resources too.
 func (c Client) lacksSubresource(ctx context.Context) bool {
 	res, err := c.send(ctx, http.MethodGet, c.API.JoinPath("api/v1"), http.Header{})
 	if err != nil {
 		return false
 	}
 	defer res.Body.Close()
+
 	type resource struct {
 		Name string `json:"name"`
 	}

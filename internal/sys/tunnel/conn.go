@@ -28,10 +28,12 @@ func (s stream) socket() net.Conn {
 	return s.Conn
 }
 
-// Close sends no alert of TLS, because the peer would take a broken connection for a finished one.
+// Close closes the socket without TLS's close_notify alert, because the peer would take an aborted connection for a
+// finished one.
 func (s stream) Close() error { return s.socket().Close() }
 
-// CloseWrite prefers the alert of TLS, which passes every proxy. But TLS gives up on it if the peer reads slowly.
+// CloseWrite half-closes the connection. It prefers TLS's close_notify alert, which passes every proxy. It falls back
+// to TCP, because TLS gives up on the alert if the peer reads slowly.
 func (s stream) CloseWrite() error {
 	for _, c := range []net.Conn{s.Conn, s.socket()} {
 		if c, ok := c.(interface{ CloseWrite() error }); ok && c.CloseWrite() == nil {
@@ -51,7 +53,7 @@ func (s stream) SetLinger(seconds int) error {
 // lengthPrefixSize is the size of the length before a datagram.
 const lengthPrefixSize = 2
 
-// datagramConn carries one datagram for each Read and Write.
+// datagramConn carries UDP datagrams over a stream, one for each Read and Write.
 type datagramConn struct {
 	stream
 	buffer *bufio.Reader
@@ -75,12 +77,14 @@ func (d datagramConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// writeTimeout ends a connection whose peer does not read, because the other clients of a UDP port wait meanwhile.
+// writeTimeout closes a connection whose peer does not read, because it blocks the other clients of the UDP port.
 const writeTimeout = 5 * time.Second
 
 func (d datagramConn) Write(p []byte) (int, error) {
 	_ = d.SetWriteDeadline(time.Now().Add(writeTimeout))
-	if _, err := d.stream.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(p))), p...)); err != nil {
+	frame := binary.BigEndian.AppendUint16(nil, uint16(len(p)))
+	frame = append(frame, p...)
+	if _, err := d.stream.Write(frame); err != nil {
 		d.Close() // a part of the datagram may be sent
 		return 0, err
 	}

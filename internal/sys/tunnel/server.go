@@ -14,7 +14,7 @@ import (
 	"minato/internal/sys/portforward"
 )
 
-// ServiceDialer is where the server's connections go. Its methods are called concurrently.
+// ServiceDialer connects the Server to Services. Its methods are called concurrently.
 type ServiceDialer interface {
 	// Ports ignores the port and the protocol of the Target.
 	Ports(Target) ([]Port, error)
@@ -28,7 +28,7 @@ const (
 	maxConnectionsPerNamespace = 256
 )
 
-// shutdownGracePeriod lets short connections finish when the API ends.
+// shutdownGracePeriod lets short connections finish when the API shuts down.
 const shutdownGracePeriod = 3 * time.Second
 
 // Errors of Serve.
@@ -49,8 +49,8 @@ type Server struct {
 	byNamespace map[string]int
 }
 
-// Serve answers a request for a Service, and returns when its connection has ended. That is soon after ctx at the
-// latest. After an error, it has written nothing.
+// Serve handles a request for a Service, and returns when the connection closes, or soon after ctx is canceled. If it
+// returns an error, it has written no response.
 func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Request, namespace, service string) error {
 	q := r.URL.Query()
 	t := Target{Namespace: namespace, Service: service, Protocol: q.Get("protocol"), Node: q.Get("node")}
@@ -65,8 +65,8 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 
 	port, err := strconv.ParseUint(q.Get("port"), 10, 16)
 	t.Port = uint16(port)
-	if err != nil || (t.Protocol != "tcp" && t.Protocol != "udp") ||
-		r.Header.Get("Upgrade") != upgradeProtocol {
+	knownProtocol := t.Protocol == "tcp" || t.Protocol == "udp"
+	if err != nil || !knownProtocol || r.Header.Get("Upgrade") != upgradeProtocol {
 		return ErrBadRequest
 	}
 	if !s.adjustCount(namespace, 1) {
@@ -91,7 +91,7 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 	defer end()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(shutdownGracePeriod, end) })()
 
-	client := (stream{conn, buffered})
+	client := stream{Conn: conn, reader: buffered}
 	if t.Protocol == "tcp" {
 		portforward.Pipe(open, client, backend.(portforward.Stream), portforward.UntrustedHalfCloseTimeout)
 	} else {

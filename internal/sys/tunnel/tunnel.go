@@ -17,7 +17,7 @@ const Subresource = "services/connect"
 // upgradeProtocol is the name of the protocol in the header Upgrade.
 const upgradeProtocol = "minato.io/connect"
 
-// Target is what a client asks for.
+// Target is the Service port that a client wants to reach.
 type Target struct {
 	Namespace, Service string
 	Port               uint16 // of the Service

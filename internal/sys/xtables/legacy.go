@@ -18,10 +18,10 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// LockFile is where the programs of iptables-legacy keep each other from changing a table at the same time.
+// LockFile is the lock with which iptables-legacy prevents concurrent changes to a table.
 const LockFile = "/run/xtables.lock"
 
-// ErrBusy means that another program changes the tables right now. Try again later.
+// ErrBusy means that another process is changing the tables. Try again later.
 var ErrBusy = errors.New("another program is changing iptables")
 
 // The socket options, which have the same numbers for IPv4 and IPv6.
@@ -35,9 +35,9 @@ const counterSize = 16 // packets and bytes
 // Edit reads a table of iptables-legacy and calls edit. A table that is not in use is neither created nor edited.
 //
 // If edit reports a change, Edit takes LockFile, reads the table again and calls edit a second time. Then it replaces
-// the table in one step, and the rules keep their counters. A mere look takes no lock, because iptables without --wait
-// fails while another program has it. If LockFile does not exist, the kernel notices only those changes of others that
-// alter the number of rules.
+// the table in one step, and the rules keep their counters. The first read takes no lock, because iptables without
+// --wait fails while another process holds it. If LockFile does not exist, the kernel detects a concurrent change only
+// if it alters the number of rules.
 func Edit(ns netns.NS, ipv6 bool, name string, edit func(*Table) (changed bool)) error {
 	err := ns.Do(func() error {
 		if used, err := tableExists(ipv6, name); err != nil || !used {
@@ -50,8 +50,9 @@ func Edit(ns netns.NS, ipv6 bool, name string, edit func(*Table) (changed bool))
 		}
 		defer unix.Close(s.fd)
 
+		// Without the lock, a concurrent change can make this read fail. It is then repeated below.
 		t := &Table{Name: name, IPv6: ipv6}
-		if s.readTable(t) == nil && !edit(t) { // without the lock, a change of another program can spoil the reading
+		if s.readTable(t) == nil && !edit(t) {
 			return nil
 		}
 
@@ -70,13 +71,15 @@ func Edit(ns netns.NS, ipv6 bool, name string, edit func(*Table) (changed bool))
 	})
 	if errors.Is(err, unix.EAGAIN) {
 		return ErrBusy
-	} else if err != nil {
+	}
+	if err != nil {
 		return fmt.Errorf("edit table %s of iptables-legacy: %w", name, err)
 	}
 	return nil
 }
 
-// tableExists reports whether a table exists in the thread's namespace. Any request for it would create it.
+// tableExists reports whether a table exists in the thread's namespace. It reads /proc, because any request for the
+// table would create it.
 func tableExists(ipv6 bool, name string) (bool, error) {
 	file := "/proc/thread-self/net/ip_tables_names"
 	if ipv6 {
@@ -114,14 +117,14 @@ func (s socket) setOption(option int, b []byte) error {
 	return unix.SetsockoptString(s.fd, s.level, option, string(b))
 }
 
-// newRequest starts a request, with the name of the table.
+// newRequest returns the start of a request, which is the name of the table.
 func (t *Table) newRequest() []byte {
 	b := make([]byte, 32)
 	copy(b, t.Name)
 	return b
 }
 
-// newListRequest returns a request with a number and room for a list of size bytes, which is its second result.
+// newListRequest returns a request that has a count and then size bytes for a list. list is that part of the request.
 func (t *Table) newListRequest(number uint32, size int) (request, list []byte) {
 	request = append(byteOrder.AppendUint32(t.newRequest(), number), make([]byte, 4+size)...)
 	return request, request[len(request)-size:]
@@ -167,12 +170,13 @@ func (s socket) replaceTable(t *Table) error {
 	pinner.Pin(&oldCounters[0])
 	defer pinner.Unpin()
 
-	request = byteOrder.AppendUint64(byteOrder.AppendUint32(request, uint32(t.entryCount)),
-		uint64(uintptr(unsafe.Pointer(&oldCounters[0]))))
+	request = byteOrder.AppendUint32(request, uint32(t.entryCount))
+	request = byteOrder.AppendUint64(request, uint64(uintptr(unsafe.Pointer(&oldCounters[0]))))
 	if err := s.setOption(optSetReplace, append(request, entries...)); err != nil {
 		return err
 	}
 
+	// The new table starts with zero counters. Add the old values to the rules that were kept.
 	request, counters := t.newListRequest(h.Entries, counterSize*len(rules))
 	for i, r := range rules {
 		if r.index > 0 {

@@ -1,7 +1,7 @@
 //go:build linux
 
-// Package xtables works with the rules of iptables, without its programs. It encodes matches, which iptables-nft and
-// iptables-legacy have in common, and it reads and replaces the tables of iptables-legacy, which netlink does not show.
+// Package xtables reads and changes iptables rules without the iptables binaries. It encodes the matches that
+// iptables-nft and iptables-legacy share, and it edits the tables of iptables-legacy, which netlink does not show.
 //
 //	match.go   matches, also as expressions of nf_tables
 //	table.go   the format of a legacy table
@@ -29,7 +29,7 @@ type Match struct {
 // expression that iptables does not know cannot be used with it at all.
 func (m Match) Expr() nfnl.Expr { return nfnl.XTablesMatch(m.Name, m.Revision, m.Info) }
 
-// The bits of State.
+// The conntrack state bits for MatchState.
 const (
 	StateEstablishedRelated = 1<<1 | 1<<2 // ESTABLISHED,RELATED
 	StateDNAT               = 1 << 7      // DNAT

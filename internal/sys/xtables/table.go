@@ -15,7 +15,7 @@ type Table struct {
 	IPv6   bool
 	Chains []*Chain // the built-in ones first
 
-	entryCount int // in the kernel, when the table was read
+	entryCount int // the number of entries when the table was read
 }
 
 // Chain is a chain of a Table.
@@ -23,7 +23,7 @@ type Chain struct {
 	Name  string
 	Rules []Rule
 
-	hook     int  // index in builtinChains, plus 1; 0: a chain of the user
+	hook     int  // the index in builtinChains plus 1; 0 for a user-defined chain
 	lastRule Rule // the policy, or the return to the calling chain
 }
 
@@ -35,7 +35,7 @@ type Rule struct {
 	JumpTarget string // the chain to which the rule leads; empty if it has another target
 
 	entry []byte // struct ipt_entry, with matches and target
-	index int    // among the entries that were read, plus 1; 0: new
+	index int    // the position among the entries that were read, from 1; 0 for a new rule
 }
 
 // The parts of an entry.
@@ -47,7 +47,7 @@ const (
 	verdictReturn       = -5 // XT_RETURN
 )
 
-// entryLayout has the offsets in an entry. The offset of the next entry follows that of the target.
+// entryLayout has the offsets of the fields of an ipt_entry. The field next_offset directly follows target_offset.
 type entryLayout struct{ protocol, target, size int }
 
 func (t *Table) entryLayout() entryLayout {
@@ -127,7 +127,7 @@ func (t *Table) newRule(protocol uint8, m *Match, target string, info []byte) Ru
 	return Rule{entry: e}
 }
 
-// chainHeader returns the entry that starts a chain of the user, or with the name errorTarget the one that ends the table.
+// chainHeader returns the entry that starts a user-defined chain. With the name errorTarget, the entry ends the table.
 func (t *Table) chainHeader(name string) Rule {
 	info := make([]byte, 30)
 	copy(info, name)
@@ -144,7 +144,7 @@ func (t *Table) ruleTarget(r Rule) (name string, info []byte) {
 	return cString(x[2 : extensionHeaderSize-1]), x[extensionHeaderSize:]
 }
 
-// ruleVerdict returns the verdict of a rule with the standard target. One that is not negative is the offset of an entry.
+// ruleVerdict returns the verdict of a rule with the standard target. A value of 0 or more is the offset to jump to.
 func (t *Table) ruleVerdict(r Rule) (v int32, standard bool) {
 	if name, info := t.ruleTarget(r); name == "" {
 		return int32(byteOrder.Uint32(info)), true
@@ -152,7 +152,7 @@ func (t *Table) ruleVerdict(r Rule) (v int32, standard bool) {
 	return 0, false
 }
 
-// hookOffsets says where the built-in chains are among the entries.
+// hookOffsets says where the built-in chains start and end among the entries.
 type hookOffsets struct {
 	Valid       uint32
 	Entries     uint32
@@ -162,8 +162,8 @@ type hookOffsets struct {
 
 // decode fills the table from its entries. The kernel has checked their sizes.
 func (t *Table) decode(h hookOffsets, entries []byte) error {
-	starts := map[int]*Chain{}
-	leadsTo := map[int]int{} // offsets, by the indexes of the rules that jump
+	starts := map[int]*Chain{} // user-defined chains, by the offset of their first rule
+	leadsTo := map[int]int{}   // jump offsets, by the index of the rule
 	var c *Chain
 	for offset := 0; offset < len(entries); {
 		t.entryCount++
@@ -176,14 +176,16 @@ func (t *Table) decode(h hookOffsets, entries []byte) error {
 			}
 		}
 
-		if v, standard := t.ruleVerdict(r); standard && v >= 0 && int(v) != next { // else it has no target, and only counts
+		// A jump to the next entry is a rule without a target, which only counts packets.
+		if v, standard := t.ruleVerdict(r); standard && v >= 0 && int(v) != next {
 			leadsTo[r.index] = int(v)
 		}
 
 		switch name, info := t.ruleTarget(r); {
 		case name == errorTarget && next < len(entries):
 			c = &Chain{Name: cString(info)}
-			t.Chains, starts[next] = append(t.Chains, c), c
+			t.Chains = append(t.Chains, c)
+			starts[next] = c
 		case name != errorTarget && c != nil:
 			c.Rules = append(c.Rules, r)
 		}
@@ -195,25 +197,30 @@ func (t *Table) decode(h hookOffsets, entries []byte) error {
 		if last < 0 {
 			return fmt.Errorf("chain %s has no end", c.Name)
 		}
-		c.Rules, c.lastRule = c.Rules[:last], c.Rules[last]
+		c.lastRule = c.Rules[last]
+		c.Rules = c.Rules[:last]
+
 		for i, r := range c.Rules {
-			if offset, jumps := leadsTo[r.index]; jumps && starts[offset] == nil {
-				return errors.New("a rule leads into the middle of a chain")
-			} else if jumps {
-				c.Rules[i].JumpTarget = starts[offset].Name
+			offset, jumps := leadsTo[r.index]
+			if !jumps {
+				continue
 			}
+			if starts[offset] == nil {
+				return errors.New("a rule leads into the middle of a chain")
+			}
+			c.Rules[i].JumpTarget = starts[offset].Name
 		}
 	}
 	return nil
 }
 
-// encode is the reverse of decode. all has the rule of each entry.
-func (t *Table) encode() (h hookOffsets, entries []byte, all []Rule, err error) {
+// encode is the reverse of decode. rules has the rule of each entry.
+func (t *Table) encode() (h hookOffsets, entries []byte, rules []Rule, err error) {
 	starts := map[string]uint32{}
-	add := func(rules ...Rule) {
-		for _, r := range rules {
-			all = append(all, r)
-			h.Size = h.Size + uint32(len(r.entry))
+	add := func(added ...Rule) {
+		for _, r := range added {
+			rules = append(rules, r)
+			h.Size += uint32(len(r.entry))
 		}
 	}
 
@@ -224,13 +231,17 @@ func (t *Table) encode() (h hookOffsets, entries []byte, all []Rule, err error) 
 		starts[c.Name] = h.Size
 		add(c.Rules...)
 		if i := c.hook - 1; i >= 0 {
-			h.Valid, h.First[i], h.Last[i] = h.Valid|1<<i, starts[c.Name], h.Size
+			h.Valid |= 1 << i
+			h.First[i] = starts[c.Name]
+			h.Last[i] = h.Size
 		}
 		add(c.lastRule)
 	}
 
 	add(t.chainHeader(errorTarget))
-	for _, r := range all {
+
+	// Now that the offsets of all chains are known, write the entries and resolve their jumps.
+	for _, r := range rules {
 		entries = append(entries, r.entry...)
 		if v, standard := t.ruleVerdict(r); !standard || v < 0 {
 			continue
@@ -245,6 +256,6 @@ func (t *Table) encode() (h hookOffsets, entries []byte, all []Rule, err error) 
 		byteOrder.PutUint32(info, to)
 	}
 
-	h.Entries = uint32(len(all))
-	return h, entries, all, nil
+	h.Entries = uint32(len(rules))
+	return h, entries, rules, nil
 }
