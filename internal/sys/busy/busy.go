@@ -13,16 +13,16 @@ import (
 
 const (
 	// A timeout is counted in steps, so a machine that stands still loses only one of them.
-	steps = 10
+	timeoutSteps = 10
 	// A process may spin forever. So work extends a timeout at most to this multiple, and by no more than maxExtension.
-	maxFactor    = 50
-	maxExtension = 10 * time.Minute
+	maxTimeoutFactor = 50
+	maxExtension     = 10 * time.Minute
 )
 
 // WithTimeout is context.WithTimeout without the time in which process pid computes, waits for a CPU or waits for the
 // disk. After the timeout, context.Cause returns context.DeadlineExceeded.
 func WithTimeout(ctx context.Context, timeout time.Duration, pid int) (context.Context, context.CancelFunc) {
-	return withTimeout(ctx, timeout, func() activity { return activityOf(pid) })
+	return withTimeout(ctx, timeout, func() activity { return readActivity(pid) })
 }
 
 func withTimeout(ctx context.Context, timeout time.Duration,
@@ -30,12 +30,12 @@ func withTimeout(ctx context.Context, timeout time.Duration,
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() { // ends with ctx
 		defer cancel(context.DeadlineExceeded)
-		step := timeout / steps
-		extension := min((maxFactor-1)*timeout, maxExtension)
+		step := timeout / timeoutSteps
+		extension := min((maxTimeoutFactor-1)*timeout, maxExtension)
 		before := read()
-		for idle := 0; idle < steps && wake.Sleep(ctx, step) == nil; {
+		for idle := 0; idle < timeoutSteps && wake.Sleep(ctx, step) == nil; {
 			now := read()
-			if extension > 0 && (now.onDisk || now.runnable-before.runnable > step/2) {
+			if extension > 0 && (now.waitsForDisk || now.runnable-before.runnable > step/2) {
 				extension -= step
 			} else {
 				idle++
@@ -48,18 +48,18 @@ func withTimeout(ctx context.Context, timeout time.Duration,
 
 // activity is what the threads of a process do.
 type activity struct {
-	runnable time.Duration // spent on a CPU or in the queue for one, so far
-	onDisk   bool          // a thread waits for the disk now
+	runnable     time.Duration // spent on a CPU or in the queue for one, so far
+	waitsForDisk bool          // a thread waits for the disk now
 }
 
-// activityOf takes a process that cannot be read for an idle one.
-func activityOf(pid int) (a activity) {
+// readActivity takes a process that cannot be read for an idle one.
+func readActivity(pid int) (a activity) {
 	threads, _ := procfs.AllThreads(pid)
 	for _, thread := range threads {
 		stat, _ := thread.Stat()
 		queue, _ := thread.Schedstat() // not every kernel has it
 		a.runnable += time.Duration(stat.CPUTime()*float64(time.Second)) + time.Duration(queue.WaitingNanoseconds)
-		a.onDisk = a.onDisk || stat.State == "D"
+		a.waitsForDisk = a.waitsForDisk || stat.State == "D"
 	}
 	return a
 }

@@ -33,8 +33,8 @@ func TestOnlyIdleTimeCounts(t *testing.T) {
 }
 
 func TestTheWorkOfAProcessIsSeen(t *testing.T) {
-	before := activityOf(os.Getpid()).runnable
-	for start := time.Now(); activityOf(os.Getpid()).runnable < before+20*time.Millisecond; {
+	before := readActivity(os.Getpid()).runnable
+	for start := time.Now(); readActivity(os.Getpid()).runnable < before+20*time.Millisecond; {
 		if time.Since(start) > time.Minute {
 			t.Fatal("a process that spins counts as idle")
 		}

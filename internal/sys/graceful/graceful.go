@@ -19,19 +19,19 @@ import (
 	"time"
 )
 
-// newConn is the time that a new connection has for its first request, as in http.Server.Shutdown.
-const newConn = 5 * time.Second
+// firstRequestTimeout is the time that a new connection has for its first request, as in http.Server.Shutdown.
+const firstRequestTimeout = 5 * time.Second
 
 // Silent clients must not keep their connections forever. http.Server has no such limits by default.
 const (
-	idle   = 2 * time.Minute
-	header = 10 * time.Second
+	defaultIdleTimeout   = 2 * time.Minute
+	defaultHeaderTimeout = 10 * time.Second
 )
 
 // Server wraps an http.Server to serve and shut it down. It is safe for concurrent use.
 type Server struct {
 	http     *http.Server
-	silent   sync.Map // keys are net.Conn; connections without a request so far
+	newConns sync.Map // keys are net.Conn; connections without a request so far
 	draining atomic.Bool
 	serving  sync.WaitGroup
 
@@ -43,10 +43,10 @@ type Server struct {
 // there are none.
 func New(s *http.Server) *Server {
 	if s.IdleTimeout == 0 {
-		s.IdleTimeout = idle
+		s.IdleTimeout = defaultIdleTimeout
 	}
 	if s.ReadHeaderTimeout == 0 {
-		s.ReadHeaderTimeout = header
+		s.ReadHeaderTimeout = defaultHeaderTimeout
 	}
 
 	d := &Server{http: s}
@@ -65,9 +65,9 @@ func New(s *http.Server) *Server {
 		}
 		switch state {
 		case http.StateNew:
-			d.silent.Store(c, nil)
+			d.newConns.Store(c, nil)
 		case http.StateActive, http.StateClosed, http.StateHijacked:
-			d.silent.Delete(c)
+			d.newConns.Delete(c)
 		}
 	}
 	return d
@@ -112,19 +112,19 @@ func (d *Server) Shutdown(ctx context.Context, linger time.Duration) error {
 	}
 	d.mu.Unlock()
 	d.serving.Wait() // from here on, all accepted connections are known
-	d.wait(ctx, linger)
+	d.waitForFirstRequests(ctx, linger)
 	return d.http.Shutdown(ctx)
 }
 
-// wait returns after linger, once every new connection has sent a request or had enough time for one.
-func (d *Server) wait(ctx context.Context, linger time.Duration) {
+// waitForFirstRequests returns after linger, once every new connection has sent a request or had enough time for one.
+func (d *Server) waitForFirstRequests(ctx context.Context, linger time.Duration) {
 	const step = time.Millisecond
 	begin := time.Now()
 	tick := time.NewTicker(step)
 	defer tick.Stop()
 
 	for {
-		if t := time.Since(begin); t >= linger && (d.asked() || t >= newConn) {
+		if t := time.Since(begin); t >= linger && (d.allConnsHaveRequests() || t >= firstRequestTimeout) {
 			return
 		}
 		select {
@@ -135,10 +135,10 @@ func (d *Server) wait(ctx context.Context, linger time.Duration) {
 	}
 }
 
-// asked reports whether every connection has sent a request.
-func (d *Server) asked() bool {
+// allConnsHaveRequests reports whether every connection has sent a request.
+func (d *Server) allConnsHaveRequests() bool {
 	none := true
-	d.silent.Range(func(any, any) bool { none = false; return false })
+	d.newConns.Range(func(any, any) bool { none = false; return false })
 	return none
 }
 

@@ -55,7 +55,7 @@ func accepted(t *testing.T, d *Server, n int) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
 		have := 0
-		d.silent.Range(func(any, any) bool { have++; return true })
+		d.newConns.Range(func(any, any) bool { have++; return true })
 		if have == n {
 			return
 		}

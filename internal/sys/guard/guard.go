@@ -18,22 +18,22 @@ type PanicError struct {
 
 func (p *PanicError) Error() string { return fmt.Sprintf("panic at %s: %s", p.Stack, p.Value) }
 
-// longestValue keeps the text short enough for an Event, because a value may quote a whole object.
-const longestValue = 200
+// maxValueLen keeps the text short enough for an Event, because a value may quote a whole object.
+const maxValueLen = 200
 
 // Run calls f, and returns its panic; nil if there was none.
 func Run(f func()) (failure *PanicError) {
 	defer func() {
 		if v := recover(); v != nil {
-			failure = &PanicError{Value: fmt.Sprintf("%.*s", longestValue, fmt.Sprint(v)), Stack: place()}
+			failure = &PanicError{Value: fmt.Sprintf("%.*s", maxValueLen, fmt.Sprint(v)), Stack: panicLocation()}
 		}
 	}()
 	f()
 	return nil
 }
 
-// place describes the innermost calls of the goroutine that is panicking.
-func place() string {
+// panicLocation describes the innermost calls of the goroutine that is panicking.
+func panicLocation() string {
 	const shown = 3
 	var callers [32]uintptr
 	frames := runtime.CallersFrames(callers[:runtime.Callers(3, callers[:])]) // without place and the deferred function

@@ -9,13 +9,13 @@ import (
 )
 
 const (
-	// A program is idle if it allocates at most idleBytes in one tick.
-	tick      = 5 * time.Second
-	idleBytes = 10 << 20
-	// An idle program collects when it has allocated 1/garbageShare of its live heap, and at least every longestWait.
+	// A program is idle if it allocates at most maxIdleAllocBytes in one tick.
+	checkInterval     = 5 * time.Second
+	maxIdleAllocBytes = 10 << 20
+	// An idle program collects when it has allocated 1/garbageDivisor of its live heap, and at least every maxCollectionInterval.
 	// That is a little less than the two minutes after which Go would collect, without returning pages.
-	garbageShare = 5
-	longestWait  = 100 * time.Second
+	garbageDivisor        = 5
+	maxCollectionInterval = 100 * time.Second
 )
 
 // ReleaseWhenIdle makes an idle program collect early and give all free pages back to the system, until ctx ends.
@@ -23,24 +23,26 @@ const (
 // A burst leaves many pages nearly empty. Go fills their gaps with new objects, a few of which live for minutes, so the
 // pages never become free. But after a collection, it first reuses the pages that it has just filled. With little
 // garbage between collections, it needs only those, and the others drain.
-func ReleaseWhenIdle(ctx context.Context) error { return idleCollector{early: idleBytes}.run(ctx) }
+func ReleaseWhenIdle(ctx context.Context) error {
+	return idleCollector{maxEarlyAllocBytes: maxIdleAllocBytes}.run(ctx)
+}
 
 // ReleaseAfterBursts is ReleaseWhenIdle, but collects early only after a burst, or while next to nothing happens.
 // Otherwise its CPU time would add to that of a steady flow of changes.
 func ReleaseAfterBursts(ctx context.Context) error {
-	return idleCollector{early: idleBytes / 4}.run(ctx)
+	return idleCollector{maxEarlyAllocBytes: maxIdleAllocBytes / 4}.run(ctx)
 }
 
 // idleCollector decides at which ticks to collect.
 type idleCollector struct {
-	early                uint64 // the most bytes in a tick at which it collects early
-	atTick, atCollection uint64 // bytes allocated until the last one
-	burst                bool   // there has been one since the last collection
-	waited               time.Duration
+	maxEarlyAllocBytes                     uint64 // the most bytes in a tick at which it collects early
+	allocatedAtTick, allocatedAtCollection uint64 // bytes allocated until the last one
+	sawBurst                               bool   // there has been one since the last collection
+	sinceCollection                        time.Duration
 }
 
 func (c idleCollector) run(ctx context.Context) error {
-	ticker := time.NewTicker(tick)
+	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
 
 	for {
@@ -49,8 +51,8 @@ func (c idleCollector) run(ctx context.Context) error {
 			return nil
 		case <-ticker.C:
 		}
-		burst := c.burst
-		if c.due(readHeap()) {
+		burst := c.sawBurst
+		if c.shouldCollect(readHeap()) {
 			if burst {
 				runtime.GC() // a sync.Pool gives up its buffers only at the second collection
 			}
@@ -59,20 +61,20 @@ func (c idleCollector) run(ctx context.Context) error {
 	}
 }
 
-// due takes the bytes that the program has ever allocated, and those that were live at the last collection.
-func (c *idleCollector) due(allocated, live uint64) bool {
-	idle := allocated-c.atTick <= idleBytes
-	early := allocated-c.atTick <= c.early
-	c.atTick = allocated
-	c.waited = c.waited + tick
-	c.burst = c.burst || !idle
-	garbage := allocated-c.atCollection >= live/garbageShare && (early || c.burst)
-	if !idle || (!garbage && c.waited < longestWait) {
+// shouldCollect takes the bytes that the program has ever allocated, and those that were live at the last collection.
+func (c *idleCollector) shouldCollect(allocated, live uint64) bool {
+	idle := allocated-c.allocatedAtTick <= maxIdleAllocBytes
+	early := allocated-c.allocatedAtTick <= c.maxEarlyAllocBytes
+	c.allocatedAtTick = allocated
+	c.sinceCollection = c.sinceCollection + checkInterval
+	c.sawBurst = c.sawBurst || !idle
+	garbage := allocated-c.allocatedAtCollection >= live/garbageDivisor && (early || c.sawBurst)
+	if !idle || (!garbage && c.sinceCollection < maxCollectionInterval) {
 		return false
 	}
-	c.atCollection = allocated
-	c.waited = 0
-	c.burst = false
+	c.allocatedAtCollection = allocated
+	c.sinceCollection = 0
+	c.sawBurst = false
 	return true
 }
 

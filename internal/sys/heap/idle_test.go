@@ -18,10 +18,10 @@ func TestOnlyAnIdleProgramCollectsEarly(t *testing.T) {
 		{"a large heap, hardly more often than Go itself", 1000 * MB, 2 * MB, 6},
 		{"a busy program, never", 50 * MB, 11 * MB, 0},
 	} {
-		collector := idleCollector{early: idleBytes}
+		collector := idleCollector{maxEarlyAllocBytes: maxIdleAllocBytes}
 		got := 0
-		for i := range uint64(10 * time.Minute / tick) {
-			if collector.due((i+1)*c.perTick, c.live) {
+		for i := range uint64(10 * time.Minute / checkInterval) {
+			if collector.shouldCollect((i+1)*c.perTick, c.live) {
 				got++
 			}
 		}
@@ -32,11 +32,11 @@ func TestOnlyAnIdleProgramCollectsEarly(t *testing.T) {
 }
 
 func TestAnAgentCollectsAfterABurstButNotForSteadyChanges(t *testing.T) {
-	collector := idleCollector{early: idleBytes / 4}
+	collector := idleCollector{maxEarlyAllocBytes: maxIdleAllocBytes / 4}
 	var allocated uint64
 	var got []int
 	for i, megabytes := range []uint64{9, 9, 9, 50, 50, 9, 9, 9, 2} {
-		if allocated += megabytes << 20; collector.due(allocated, 50<<20) {
+		if allocated += megabytes << 20; collector.shouldCollect(allocated, 50<<20) {
 			got = append(got, i)
 		}
 	}

@@ -16,10 +16,10 @@ func MemoryLimit() int64 {
 		return string(text)
 	}
 
-	least := int64(math.MaxInt64)
+	lowest := int64(math.MaxInt64)
 	limit := func(number string, unit int64) {
 		if n, err := strconv.ParseInt(strings.TrimSpace(number), 10, 64); err == nil {
-			least = min(least, n*unit)
+			lowest = min(lowest, n*unit)
 		}
 	}
 
@@ -44,5 +44,5 @@ func MemoryLimit() int64 {
 			}
 		}
 	}
-	return least
+	return lowest
 }

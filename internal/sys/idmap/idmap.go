@@ -16,9 +16,9 @@ const (
 )
 
 // Map is the ids of a user namespace. An empty one has all ids, as on a kernel without such namespaces.
-type Map []span
+type Map []idRange
 
-type span struct{ first, count int64 }
+type idRange struct{ first, count int64 }
 
 // Read reads Users or Groups.
 func Read(file string) Map {
@@ -29,7 +29,7 @@ func Read(file string) Map {
 // Parse reads the content of Users or Groups.
 func Parse(text []byte) (m Map) {
 	for line := range strings.Lines(string(text)) {
-		var s span
+		var s idRange
 		if _, err := fmt.Sscan(line, &s.first, new(int64), &s.count); err == nil && s.count != math.MaxUint32 {
 			m = append(m, s)
 		}
@@ -42,7 +42,7 @@ func (m Map) IsPartial() bool { return len(m) > 0 }
 
 // Has reports whether a process or a file can have the id.
 func (m Map) Has(id int64) bool {
-	return !m.IsPartial() || slices.ContainsFunc(m, func(s span) bool { return id >= s.first && id < s.first+s.count })
+	return !m.IsPartial() || slices.ContainsFunc(m, func(s idRange) bool { return id >= s.first && id < s.first+s.count })
 }
 
 // FirstMissing returns the lowest id that a partial map lacks.

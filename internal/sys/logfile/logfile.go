@@ -18,8 +18,8 @@ import (
 
 // A log is rotated when it has reached Limit bytes, and older parts of it are kept.
 const (
-	MaxSize = 10 << 20
-	older   = 3
+	MaxSize    = 10 << 20
+	maxBackups = 3
 )
 
 // Rotate rotates a log that has reached Limit. Those of the descriptors that write to the log are switched to a new
@@ -30,13 +30,13 @@ func Rotate(path string, descriptors ...int) error {
 		return err
 	}
 
-	own := writingTo(path, descriptors)
-	if len(own) == 0 || (err == nil && fi.Size() > 2*MaxSize) {
+	logFDs := descriptorsForLog(path, descriptors)
+	if len(logFDs) == 0 || (err == nil && fi.Size() > 2*MaxSize) {
 		return Trim(path)
 	}
 
 	if err == nil { // otherwise somebody has deleted the log
-		if err := errors.Join(shift(path), os.Rename(path, path+".1")); err != nil {
+		if err := errors.Join(shiftBackups(path), os.Rename(path, path+".1")); err != nil {
 			return err
 		}
 	}
@@ -46,14 +46,14 @@ func Rotate(path string, descriptors ...int) error {
 		return err
 	}
 
-	for _, fd := range own {
+	for _, fd := range logFDs {
 		err = errors.Join(err, os.NewSyscallError("dup3", unix.Dup3(int(f.Fd()), fd, 0)))
 	}
 	return errors.Join(err, f.Close())
 }
 
-// writingTo returns the descriptors that are open on the log, also if it was rotated or deleted since.
-func writingTo(path string, descriptors []int) (own []int) {
+// descriptorsForLog returns the descriptors that are open on the log, also if it was rotated or deleted since.
+func descriptorsForLog(path string, descriptors []int) (logFDs []int) {
 	dir, err := filepath.EvalSymlinks(filepath.Dir(path))
 	if err != nil {
 		return nil
@@ -61,10 +61,10 @@ func writingTo(path string, descriptors []int) (own []int) {
 	for _, fd := range descriptors {
 		target, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", fd))
 		if err == nil && strings.HasPrefix(target, filepath.Join(dir, filepath.Base(path))) {
-			own = append(own, fd)
+			logFDs = append(logFDs, fd)
 		}
 	}
-	return own
+	return logFDs
 }
 
 // Trim empties a log that has reached Limit, and keeps at most twice that much of its end as NAME.1. It works while
@@ -84,19 +84,19 @@ func Trim(path string) error {
 	}
 	defer f.Close()
 
-	end, err := io.ReadAll(io.NewSectionReader(f, max(0, fi.Size()-2*MaxSize), 2*MaxSize))
+	tail, err := io.ReadAll(io.NewSectionReader(f, max(0, fi.Size()-2*MaxSize), 2*MaxSize))
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(f.Truncate(0), shift(path)); err != nil {
+	if err := errors.Join(f.Truncate(0), shiftBackups(path)); err != nil {
 		return err
 	}
-	return os.WriteFile(path+".1", end, fi.Mode().Perm())
+	return os.WriteFile(path+".1", tail, fi.Mode().Perm())
 }
 
-// shift frees the name NAME.1, and drops the oldest part.
-func shift(path string) error {
-	for i := older; i > 1; i-- {
+// shiftBackups frees the name NAME.1, and drops the oldest part.
+func shiftBackups(path string) error {
+	for i := maxBackups; i > 1; i-- {
 		err := os.Rename(fmt.Sprintf("%s.%d", path, i-1), fmt.Sprintf("%s.%d", path, i))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

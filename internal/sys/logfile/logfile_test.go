@@ -37,7 +37,7 @@ func TestALogStaysWithinItsLimits(t *testing.T) {
 					t.Fatalf("%d bytes became %d, and %d older ones", size, len(now), len(old))
 				}
 			}
-			if files, _ := filepath.Glob(path + "*"); len(files) != 1+older {
+			if files, _ := filepath.Glob(path + "*"); len(files) != 1+maxBackups {
 				t.Errorf("files: %q", files)
 			}
 		})

@@ -9,11 +9,11 @@ import (
 )
 
 // RetryDump repeats a netlink dump that was interrupted by a concurrent change, because its result may be incomplete.
-func RetryDump[T any](dump func() ([]T, error)) (all []T, err error) {
+func RetryDump[T any](dump func() ([]T, error)) (items []T, err error) {
 	for range 10 {
-		if all, err = dump(); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			return all, err
+		if items, err = dump(); !errors.Is(err, netlink.ErrDumpInterrupted) {
+			return items, err
 		}
 	}
-	return all, err
+	return items, err
 }

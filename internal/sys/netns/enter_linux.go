@@ -26,19 +26,19 @@ func (n NS) Do(fn func() error) error {
 	defer unix.Close(target)
 
 	runtime.LockOSThread()
-	own, err := unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	origin, err := unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		runtime.UnlockOSThread()
 		return fmt.Errorf("open own network namespace: %w", err)
 	}
-	defer unix.Close(own)
+	defer unix.Close(origin)
 
 	if err := unix.Setns(target, unix.CLONE_NEWNET); err != nil {
 		runtime.UnlockOSThread()
 		return fmt.Errorf("enter network namespace %s: %w", n.path, err)
 	}
 	defer func() {
-		if unix.Setns(own, unix.CLONE_NEWNET) == nil {
+		if unix.Setns(origin, unix.CLONE_NEWNET) == nil {
 			runtime.UnlockOSThread()
 		}
 	}()
@@ -63,7 +63,7 @@ func (n NS) ListenPacketShared(ctx context.Context, network, address string) (ne
 		cerr := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) })
 		return errors.Join(err, cerr)
 	}}
-	return open(n, func() (net.PacketConn, error) { return shared.ListenPacket(ctx, network, address) })
+	return openInNamespace(n, func() (net.PacketConn, error) { return shared.ListenPacket(ctx, network, address) })
 }
 
 // HasIPv6 reports whether the kernel has IPv6. It may be built without, or booted with ipv6.disable=1.

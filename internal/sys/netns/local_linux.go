@@ -10,14 +10,14 @@ import (
 
 // LocalRanges returns the destinations that the namespace takes for its own: its addresses, and the local routes that
 // the guest agents of clouds add. It leaves out the link-local addresses of IPv6, of which each pod's link has one.
-func (n NS) LocalRanges(ipv6 bool) (all []netip.Prefix, err error) {
+func (n NS) LocalRanges(ipv6 bool) (prefixes []netip.Prefix, err error) {
 	family := netlink.FAMILY_V4
 	if ipv6 {
 		family = netlink.FAMILY_V6
 	}
 
 	routes, err := RetryDump(func() ([]netlink.Route, error) {
-		return open(n, func() ([]netlink.Route, error) {
+		return openInNamespace(n, func() ([]netlink.Route, error) {
 			return netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL},
 				netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)
 		})
@@ -28,10 +28,10 @@ func (n NS) LocalRanges(ipv6 bool) (all []netip.Prefix, err error) {
 
 	for _, r := range routes {
 		if p, err := netip.ParsePrefix(r.Dst.String()); err == nil && !(ipv6 && p.Addr().IsLinkLocalUnicast()) {
-			all = append(all, p)
+			prefixes = append(prefixes, p)
 		}
 	}
-	return all, nil
+	return prefixes, nil
 }
 
 // Uplink returns the link and the gateway of the route to the internet. The link is 0 if there is no such route.
@@ -40,7 +40,7 @@ func (n NS) Uplink(ipv6 bool) (link int, gateway netip.Addr) {
 	if ipv6 {
 		far = netip.MustParseAddr("3fff::1")
 	}
-	routes, err := open(n, func() ([]netlink.Route, error) { return netlink.RouteGet(far.AsSlice()) })
+	routes, err := openInNamespace(n, func() ([]netlink.Route, error) { return netlink.RouteGet(far.AsSlice()) })
 	if err != nil || len(routes) == 0 {
 		return 0, gateway
 	}

@@ -21,14 +21,14 @@ func Create(path string) error {
 			return fmt.Errorf("make folder of network namespaces: %w", err)
 		}
 		var err error
-		if unlock, err = lock(dir); err != nil && !errors.Is(err, fs.ErrNotExist) { // removed with its last namespace
+		if unlock, err = lockDir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) { // removed with its last namespace
 			return err
 		}
 	}
 	defer unlock()
 
 	if dir == Dir {
-		if err := mountFolder(); err != nil {
+		if err := mountSharedDir(); err != nil {
 			return err
 		}
 	}
@@ -65,7 +65,7 @@ func Delete(path string) error {
 	}
 
 	dir := filepath.Dir(path)
-	unlock, err := lock(dir)
+	unlock, err := lockDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
@@ -91,8 +91,8 @@ func Delete(path string) error {
 	return nil
 }
 
-// lock locks the folder against other processes. iproute2 takes the same lock.
-func lock(dir string) (unlock func(), err error) {
+// lockDir locks the folder against other processes. iproute2 takes the same lock.
+func lockDir(dir string) (unlock func(), err error) {
 	f, err := os.Open(dir)
 	if err != nil {
 		return nil, fmt.Errorf("open folder of network namespaces: %w", err)
@@ -111,7 +111,7 @@ func lock(dir string) (unlock func(), err error) {
 	}
 	if err == nil && !os.SameFile(locked, now) { // the folder was removed and made again meanwhile
 		f.Close()
-		return lock(dir)
+		return lockDir(dir)
 	}
 	if err != nil {
 		f.Close()
@@ -120,10 +120,10 @@ func lock(dir string) (unlock func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// mountFolder makes Dir a mount point with shared propagation while it is still empty, as the first `ip netns add`
+// mountSharedDir makes Dir a mount point with shared propagation while it is still empty, as the first `ip netns add`
 // does. If iproute2 did this later, its mount would cover our namespaces, and they could no longer be removed.
-func mountFolder() error {
-	if there, err := os.ReadDir(Dir); err != nil || len(there) > 0 {
+func mountSharedDir() error {
+	if entries, err := os.ReadDir(Dir); err != nil || len(entries) > 0 {
 		return err
 	}
 	err := unix.Mount("", Dir, "", unix.MS_SHARED|unix.MS_REC, "")

@@ -49,8 +49,8 @@ func HostAddrs() (addrs []netip.Addr, err error) {
 	return addrs, err
 }
 
-// open opens a socket in the namespace.
-func open[T any](n NS, socket func() (T, error)) (s T, err error) {
+// openInNamespace opens a socket in the namespace.
+func openInNamespace[T any](n NS, socket func() (T, error)) (s T, err error) {
 	err = n.Do(func() (err error) {
 		s, err = socket()
 		return err
@@ -60,16 +60,16 @@ func open[T any](n NS, socket func() (T, error)) (s T, err error) {
 
 // Listen is like net.Listen, but in the namespace.
 func (n NS) Listen(ctx context.Context, network, address string) (net.Listener, error) {
-	return open(n, func() (net.Listener, error) { return new(net.ListenConfig).Listen(ctx, network, address) })
+	return openInNamespace(n, func() (net.Listener, error) { return new(net.ListenConfig).Listen(ctx, network, address) })
 }
 
 // ListenPacket is like net.ListenPacket, but in the namespace.
 func (n NS) ListenPacket(ctx context.Context, network, address string) (net.PacketConn, error) {
-	return open(n, func() (net.PacketConn, error) { return new(net.ListenConfig).ListenPacket(ctx, network, address) })
+	return openInNamespace(n, func() (net.PacketConn, error) { return new(net.ListenConfig).ListenPacket(ctx, network, address) })
 }
 
 // DialContext connects from the namespace. The address must contain an IP address, because a name would be resolved in
 // another goroutine and therefore in another namespace.
 func (n NS) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
-	return open(n, func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, address) })
+	return openInNamespace(n, func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, address) })
 }

@@ -19,7 +19,7 @@ const (
 )
 
 // IsListening reports whether a program in the namespace listens at an address, over TCP or UDP.
-func (n NS) IsListening(at netip.AddrPort, protocol uint8) (yes bool, err error) {
+func (n NS) IsListening(at netip.AddrPort, protocol uint8) (listening bool, err error) {
 	dump := netlink.SocketDiagTCP
 	state := uint8(tcpListen)
 	switch protocol {
@@ -38,12 +38,12 @@ func (n NS) IsListening(at netip.AddrPort, protocol uint8) (yes bool, err error)
 				return err
 			}
 			for _, s := range sockets {
-				yes = yes || (s.State == state && s.ID.SourcePort == at.Port() && covers(s.ID.Source, family, at.Addr()))
+				listening = listening || (s.State == state && s.ID.SourcePort == at.Port() && bindingAccepts(s.ID.Source, family, at.Addr()))
 			}
 		}
 		return nil
 	})
-	return yes, err
+	return listening, err
 }
 
 // ForEachConnection calls yield for each established TCP connection from the namespace to a port of any address.
@@ -65,9 +65,9 @@ func (n NS) ForEachConnection(port uint16, yield func(localPort uint16, remote n
 	})
 }
 
-// covers reports whether a socket bound to one address accepts connections to another. A socket bound to :: also
+// bindingAccepts reports whether a socket bound to one address accepts connections to another. A socket bound to :: also
 // accepts IPv4.
-func covers(bound net.IP, family uint8, to netip.Addr) bool {
+func bindingAccepts(bound net.IP, family uint8, to netip.Addr) bool {
 	if bound.IsUnspecified() {
 		return family == unix.AF_INET6 || to.Is4()
 	}

@@ -18,7 +18,7 @@ func (n NS) SubscribeRouteEvents(groups ...int) (*os.File, error) {
 		address.Groups |= 1 << (g - 1)
 	}
 
-	fd, err := open(n, func() (int, error) {
+	fd, err := openInNamespace(n, func() (int, error) {
 		return unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE)
 	})
 	if err != nil {
@@ -31,8 +31,8 @@ func (n NS) SubscribeRouteEvents(groups ...int) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "netlink"), nil
 }
 
-// settleTime lets the kernel's events about a new link come together. They are many, and every pod brings a link.
-const settleTime = 200 * time.Millisecond
+// eventDebounceDelay lets the kernel's events about a new link come together. They are many, and every pod brings a link.
+const eventDebounceDelay = 200 * time.Millisecond
 
 // WatchLinks calls read at once, and after every change of a link or an address, and every message of the further
 // groups. It returns when read fails, or nil when ctx ends.
@@ -52,13 +52,13 @@ func (n NS) WatchLinks(ctx context.Context, read func() error, groups ...int) er
 	return nil
 }
 
-// awaitEvents returns settleTime after the next event, or when the socket is closed. The content of events does not
+// awaitEvents returns eventDebounceDelay after the next event, or when the socket is closed. The content of events does not
 // matter, and neither does the error that says that some were lost.
 func awaitEvents(events *os.File) {
 	var buf [1]byte
 	_ = events.SetReadDeadline(time.Time{})
 	_, err := events.Read(buf[:])
-	_ = events.SetReadDeadline(time.Now().Add(settleTime))
+	_ = events.SetReadDeadline(time.Now().Add(eventDebounceDelay))
 	for err == nil || errors.Is(err, unix.ENOBUFS) {
 		_, err = events.Read(buf[:])
 	}

@@ -85,7 +85,7 @@ func Attrs(b []byte) iter.Seq2[uint16, []byte] {
 			if n < 4 || n > len(b) || !yield(typ, b[4:n]) {
 				return
 			}
-			b = b[min(align(n), len(b)):]
+			b = b[min(align4(n), len(b)):]
 		}
 	}
 }

@@ -43,7 +43,7 @@ const (
 // Reset empties the batch but keeps its memory.
 func (b *Batch) Reset() {
 	*b = Batch{buf: b.buf[:0]}
-	b.buf.add(message(unix.NFNL_MSG_BATCH_BEGIN, 0, 0, 0, u32(unix.NFNL_BATCH_GENID, 0)))
+	b.buf.add(encodeMessage(unix.NFNL_MSG_BATCH_BEGIN, 0, 0, 0, u32(unix.NFNL_BATCH_GENID, 0)))
 }
 
 // ExpectGeneration makes the kernel refuse the batch, with ErrGenerationMismatch, if the ruleset is at another
@@ -60,7 +60,7 @@ func (b *Batch) Len() int { return b.count }
 func (b *Batch) Err() error { return b.err }
 
 // Messages iterates over the messages of the batch, for fakes of the kernel.
-func (b *Batch) Messages() iter.Seq[Message] { return messages(b.buf[firstMessageOffset:]) }
+func (b *Batch) Messages() iter.Seq[Message] { return decodeMessages(b.buf[firstMessageOffset:]) }
 
 func (b *Batch) failf(format string, a ...any) {
 	if b.err == nil {
@@ -73,7 +73,7 @@ func (b *Batch) failf(format string, a ...any) {
 func (b *Batch) addMessage(op, flags uint16, f Family, names []string, body ...attrs) {
 	b.count++
 	b.lastOffset = len(b.buf)
-	b.buf.add(message(nftables|op, flags, uint32(b.count), f, nil))
+	b.buf.add(encodeMessage(nftablesSubsystem|op, flags, uint32(b.count), f, nil))
 	for i, name := range names {
 		if name == "" || len(name) > 127 { // NFT_NAME_MAXLEN is 256, nft takes 128
 			b.failf("bad name %q", name)
@@ -312,7 +312,7 @@ func (b *Batch) wireBytes() []byte {
 	flags := binary.NativeEndian.Uint16(b.buf[b.lastOffset+6:])
 	binary.NativeEndian.PutUint16(b.buf[b.lastOffset+6:], flags|unix.NLM_F_ACK)
 	size := len(b.buf)
-	b.buf.add(message(unix.NFNL_MSG_BATCH_END, 0, uint32(b.count), 0, nil))
+	b.buf.add(encodeMessage(unix.NFNL_MSG_BATCH_END, 0, uint32(b.count), 0, nil))
 	out := b.buf
 	b.buf = b.buf[:size]
 	return out

@@ -96,7 +96,7 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 	defer c.mu.Unlock()
 
 	c.seq++
-	out := message(typ, flags, c.seq, f, req)
+	out := encodeMessage(typ, flags, c.seq, f, req)
 	if err := unix.Sendto(c.fd, out, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 			return fmt.Errorf("response of %d bytes, %d are allowed", n, len(c.buf))
 		}
 
-		for m := range messages(c.buf[:n]) {
+		for m := range decodeMessages(c.buf[:n]) {
 			if m.seq != c.seq {
 				continue
 			}
@@ -189,7 +189,7 @@ func (c *Conn) commit(b *Batch) error {
 			return fmt.Errorf("nf_tables: %w: %w", ErrUnknownOutcome, err)
 		}
 
-		for m := range messages(c.buf[:n]) {
+		for m := range decodeMessages(c.buf[:n]) {
 			switch {
 			case m.errno != 0 && refusal == nil:
 				refusal = newError(m, b)

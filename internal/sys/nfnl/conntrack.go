@@ -91,7 +91,7 @@ func (c *Conn) dumpFlows(f Family, protocol uint8, filter uint32, ports attrs, y
 			yield(flow)
 		}
 	})
-	return wrap(err, "list flows")
+	return wrapError(err, "list flows")
 }
 
 // FlowOfReply returns the flow whose replies go from one address and port to another.
@@ -99,7 +99,7 @@ func (c *Conn) FlowOfReply(protocol uint8, from, to netip.AddrPort) (flow Flow, 
 	f := FamilyOf(from.Addr())
 	req := tupleAttr(ctaTupleReply, f, protocol, from, to, portAttrs(from, to))
 	err = c.request(conntrackSubsystem|ctGet, 0, f, req, func(b []byte) { flow = decodeFlow(f, b) })
-	return flow, wrap(err, "look up flow from %s to %s", to, from)
+	return flow, wrapError(err, "look up flow from %s to %s", to, from)
 }
 
 func portAttr(typ uint16, a netip.AddrPort) attrs {
@@ -137,7 +137,7 @@ func (c *Conn) DeleteFlow(flow Flow) error {
 	req := slices.Concat(tupleAttr(ctaTupleOrig, flow.Family, flow.Protocol, flow.Src, flow.Dst, ports),
 		u32(ctaID, flow.ID))
 	err := c.request(conntrackSubsystem|ctDelete, unix.NLM_F_ACK, flow.Family, req, func([]byte) {})
-	return wrap(ignoreMissing(err), "delete flow from %s to %s", flow.Src, flow.Dst)
+	return wrapError(ignoreMissing(err), "delete flow from %s to %s", flow.Src, flow.Dst)
 }
 
 func decodeFlow(f Family, b []byte) Flow {

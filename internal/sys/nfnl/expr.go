@@ -249,20 +249,20 @@ func OriginalDestination(f Family, dst Reg) Expr {
 
 // DNAT changes the connection's destination to the address and port in two registers.
 func DNAT(f Family, addr, port Reg) Expr {
-	return nat(unix.NFT_NAT_DNAT, f, addr, u32(unix.NFTA_NAT_REG_PROTO_MIN, port))
+	return natExpr(unix.NFT_NAT_DNAT, f, addr, u32(unix.NFTA_NAT_REG_PROTO_MIN, port))
 }
 
 // DNATAddr changes the connection's destination to the address in a register, and keeps the port.
-func DNATAddr(f Family, addr Reg) Expr { return nat(unix.NFT_NAT_DNAT, f, addr, nil) }
+func DNATAddr(f Family, addr Reg) Expr { return natExpr(unix.NFT_NAT_DNAT, f, addr, nil) }
 
-const fullyRandom = 1 << 4 // NF_NAT_RANGE_PROTO_RANDOM_FULLY
+const natFullyRandom = 1 << 4 // NF_NAT_RANGE_PROTO_RANDOM_FULLY
 
 // SNAT changes the connection's source to the address in a register, with a random port.
 func SNAT(f Family, addr Reg) Expr {
-	return nat(unix.NFT_NAT_SNAT, f, addr, u32(unix.NFTA_NAT_FLAGS, fullyRandom))
+	return natExpr(unix.NFT_NAT_SNAT, f, addr, u32(unix.NFTA_NAT_FLAGS, natFullyRandom))
 }
 
-func nat(typ int, f Family, addr Reg, port attrs) Expr {
+func natExpr(typ int, f Family, addr Reg, port attrs) Expr {
 	return newExpr("nat", u32(unix.NFTA_NAT_TYPE, typ), u32(unix.NFTA_NAT_FAMILY, f),
 		u32(unix.NFTA_NAT_REG_ADDR_MIN, addr), port)
 }
@@ -279,7 +279,7 @@ func ForwardTo(link Reg) Expr { return newExpr("fwd", u32(unix.NFTA_FWD_SREG_DEV
 
 // Masquerade changes the connection's source to the address of the outgoing interface, with a random port.
 func Masquerade() Expr {
-	return newExpr("masq", u32(unix.NFTA_MASQ_FLAGS, fullyRandom))
+	return newExpr("masq", u32(unix.NFTA_MASQ_FLAGS, natFullyRandom))
 }
 
 // NoTrack hides the packet from conntrack, and so from NAT. Its chain needs PriorityRaw.

@@ -24,8 +24,8 @@ type Message struct {
 // headerLen is the length of struct nlmsghdr and struct nfgenmsg, with which every message starts.
 const headerLen = 20
 
-// messages iterates over the messages in b. It stops at a malformed one.
-func messages(b []byte) iter.Seq[Message] {
+// decodeMessages iterates over the messages in b. It stops at a malformed one.
+func decodeMessages(b []byte) iter.Seq[Message] {
 	return func(yield func(Message) bool) {
 		for len(b) >= headerLen {
 			n := int(binary.NativeEndian.Uint32(b))
@@ -47,16 +47,16 @@ func messages(b []byte) iter.Seq[Message] {
 			if !yield(m) {
 				return
 			}
-			b = b[min(align(n), len(b)):]
+			b = b[min(align4(n), len(b)):]
 		}
 	}
 }
 
-// align rounds a length up to a multiple of 4.
-func align(n int) int { return (n + 3) &^ 3 }
+// align4 rounds a length up to a multiple of 4.
+func align4(n int) int { return (n + 3) &^ 3 }
 
-// message encodes a message.
-func message(typ, flags uint16, seq uint32, f Family, body attrs) attrs {
+// encodeMessage encodes a message.
+func encodeMessage(typ, flags uint16, seq uint32, f Family, body attrs) attrs {
 	b := make(attrs, headerLen, headerLen+len(body))
 	binary.NativeEndian.PutUint32(b, uint32(headerLen+len(body)))
 	binary.NativeEndian.PutUint16(b[4:], typ)

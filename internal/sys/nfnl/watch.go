@@ -24,7 +24,7 @@ const (
 // while someone was watching. If events are lost, WatchFlows calls missed.
 func WatchFlows(ctx context.Context, ns netns.NS, began, ended func(Flow), missed func()) error {
 	var f *os.File
-	if err := ns.Do(func() (err error) { f, err = openWatch(); return err }); err != nil {
+	if err := ns.Do(func() (err error) { f, err = openEventSocket(); return err }); err != nil {
 		return err
 	}
 	defer f.Close()
@@ -42,10 +42,10 @@ func WatchFlows(ctx context.Context, ns netns.NS, began, ended func(Flow), misse
 			missed()
 			continue
 		case err != nil:
-			return wrap(err, "watch flows")
+			return wrapError(err, "watch flows")
 		}
 
-		for m := range messages(buf[:n]) {
+		for m := range decodeMessages(buf[:n]) {
 			switch {
 			case Attr(m.Body, ctaZone) != nil:
 			case m.Op == ctNew:
@@ -57,7 +57,7 @@ func WatchFlows(ctx context.Context, ns netns.NS, began, ended func(Flow), misse
 	}
 }
 
-func openWatch() (*os.File, error) {
+func openEventSocket() (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
 	if err != nil {
 		return nil, os.NewSyscallError("socket", err)
@@ -73,7 +73,7 @@ func openWatch() (*os.File, error) {
 
 	if err != nil {
 		unix.Close(fd)
-		return nil, wrap(err, "watch flows")
+		return nil, wrapError(err, "watch flows")
 	}
 	return os.NewFile(uintptr(fd), "netlink"), nil
 }

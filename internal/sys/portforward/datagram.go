@@ -25,49 +25,49 @@ const (
 // ErrNoTarget is an error of a Dial for UDP that only drops the datagram. Other errors are reported too.
 var ErrNoTarget = errors.New("there is no address to forward to")
 
-// relay forwards the datagrams of one port. It dials for each client. So it can tell the replies apart, and conntrack
+// udpRelay forwards the datagrams of one port. It dials for each client. So it can tell the replies apart, and conntrack
 // sees each client as a separate one, which keeps its endpoint.
-type relay struct {
-	f    *Forwarder
-	conn net.PacketConn
-	dial DialFunc
+type udpRelay struct {
+	forwarder *Forwarder
+	conn      net.PacketConn
+	dial      DialFunc
 
 	done chan struct{} // closed when everything that was read has been forwarded
 
 	mu       sync.Mutex
 	closed   bool
 	sessions map[netip.AddrPort]*session // by client
-	work     sync.WaitGroup              // the goroutines of the sessions
+	wg       sync.WaitGroup              // the goroutines of the sessions
 }
 
 type session struct {
 	net.Conn
-	used atomic.Int64 // time of the last datagram, in nanoseconds since 1970
+	lastUsed atomic.Int64 // time of the last datagram, in nanoseconds since 1970
 }
 
-func (c *session) touch() { c.used.Store(time.Now().UnixNano()) }
+func (c *session) touch() { c.lastUsed.Store(time.Now().UnixNano()) }
 
 // ServeUDP serves the datagrams of a port in the background, until the result is closed. That closes the port too.
 func (f *Forwarder) ServeUDP(conn net.PacketConn, dial DialFunc) io.Closer {
-	r := &relay{f: f, conn: conn, dial: dial, done: make(chan struct{}), sessions: map[netip.AddrPort]*session{}}
-	f.work.Go(r.run)
+	r := &udpRelay{forwarder: f, conn: conn, dial: dial, done: make(chan struct{}), sessions: map[netip.AddrPort]*session{}}
+	f.wg.Go(r.run)
 	return r
 }
 
-// past is a deadline that interrupts a waiting Read. Data that was already read can still be forwarded.
-var past = time.Unix(1, 0)
+// expiredDeadline is a deadline that interrupts a waiting Read. Data that was already read can still be forwarded.
+var expiredDeadline = time.Unix(1, 0)
 
 // Close ends the port and all sessions, after forwarding everything that was read.
-func (r *relay) Close() error {
-	_ = r.conn.SetReadDeadline(past)
+func (r *udpRelay) Close() error {
+	_ = r.conn.SetReadDeadline(expiredDeadline)
 	<-r.done
 	return r.conn.Close()
 }
 
 // run forwards the clients' datagrams until Close, and then ends all sessions.
-func (r *relay) run() {
+func (r *udpRelay) run() {
 	defer close(r.done)
-	defer r.endAll()
+	defer r.closeAllSessions()
 
 	buf := make([]byte, MaxDatagramSize)
 	for {
@@ -76,19 +76,19 @@ func (r *relay) run() {
 			return
 		}
 		if err == nil {
-			err = r.send(from.(*net.UDPAddr).AddrPort(), buf[:n])
+			err = r.forwardToBackend(from.(*net.UDPAddr).AddrPort(), buf[:n])
 		}
-		if err != nil && !r.f.pause(r.conn.LocalAddr(), err) {
+		if err != nil && !r.forwarder.backOff(r.conn.LocalAddr(), err) {
 			return
 		}
 	}
 }
 
-// send forwards one datagram. If nftables refuses it, it is lost, as any datagram may be. If the client's session has
+// forwardToBackend forwards one datagram. If nftables refuses it, it is lost, as any datagram may be. If the client's session has
 // just ended, send opens a new one.
-func (r *relay) send(client netip.AddrPort, datagram []byte) error {
+func (r *udpRelay) forwardToBackend(client netip.AddrPort, datagram []byte) error {
 	for {
-		c, err := r.session(client)
+		c, err := r.sessionFor(client)
 		if err != nil || c == nil {
 			return err
 		}
@@ -96,23 +96,23 @@ func (r *relay) send(client netip.AddrPort, datagram []byte) error {
 		if _, err := c.Write(datagram); !errors.Is(err, net.ErrClosed) {
 			return nil
 		}
-		r.end(client, c)
+		r.closeSession(client, c)
 	}
 }
 
-// session returns the session of a client, and creates it if necessary. It returns nil after ErrNoTarget.
-func (r *relay) session(client netip.AddrPort) (*session, error) {
+// sessionFor returns the session of a client, and creates it if necessary. It returns nil after ErrNoTarget.
+func (r *udpRelay) sessionFor(client netip.AddrPort) (*session, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	if c := r.sessions[client]; c != nil {
 		return c, nil
 	}
-	if len(r.sessions) >= r.f.cfg.MaxSessions {
-		r.endQuietest()
+	if len(r.sessions) >= r.forwarder.cfg.MaxSessions {
+		r.evictIdlestSession()
 	}
 
-	conn, err := r.dial(r.f.ctx)
+	conn, err := r.dial(r.forwarder.ctx)
 	if errors.Is(err, ErrNoTarget) {
 		return nil, nil
 	} else if err != nil {
@@ -122,20 +122,20 @@ func (r *relay) session(client netip.AddrPort) (*session, error) {
 	c := &session{Conn: conn}
 	c.touch()
 	r.sessions[client] = c
-	r.work.Go(func() { r.answers(client, c) })
+	r.wg.Go(func() { r.forwardReplies(client, c) })
 	return c, nil
 }
 
-// answers forwards the replies to a client, until neither side has sent anything for some time.
-func (r *relay) answers(client netip.AddrPort, c *session) {
-	defer r.end(client, c)
+// forwardReplies forwards the replies to a client, until neither side has sent anything for some time.
+func (r *udpRelay) forwardReplies(client netip.AddrPort, c *session) {
+	defer r.closeSession(client, c)
 
 	to := net.UDPAddrFromAddrPort(client)
 	buf := make([]byte, MaxDatagramSize)
 	for {
-		until := time.Unix(0, c.used.Load()).Add(r.f.cfg.IdleTimeout)
+		until := time.Unix(0, c.lastUsed.Load()).Add(r.forwarder.cfg.IdleTimeout)
 		_ = c.SetReadDeadline(until)
-		if r.ending() { // checked only now, because SetReadDeadline may have overwritten the deadline of endAll
+		if r.isClosed() { // checked only now, because SetReadDeadline may have overwritten the deadline of closeAllSessions
 			return
 		}
 
@@ -144,20 +144,20 @@ func (r *relay) answers(client netip.AddrPort, c *session) {
 		case err == nil:
 			c.touch()
 			_, _ = r.conn.WriteTo(buf[:n], to)
-		case errors.Is(err, os.ErrDeadlineExceeded) && c.used.Load() > until.Add(-r.f.cfg.IdleTimeout).UnixNano():
+		case errors.Is(err, os.ErrDeadlineExceeded) && c.lastUsed.Load() > until.Add(-r.forwarder.cfg.IdleTimeout).UnixNano():
 		default: // idle, closed, or refused by the endpoint: the next datagram starts a new session
 			return
 		}
 	}
 }
 
-func (r *relay) ending() bool {
+func (r *udpRelay) isClosed() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.closed
 }
 
-func (r *relay) end(client netip.AddrPort, c *session) {
+func (r *udpRelay) closeSession(client netip.AddrPort, c *session) {
 	c.Close()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -166,29 +166,29 @@ func (r *relay) end(client netip.AddrPort, c *session) {
 	}
 }
 
-// endQuietest ends the session that was idle for the longest time. The caller holds the mutex.
-func (r *relay) endQuietest() {
+// evictIdlestSession ends the session that was idle for the longest time. The caller holds the mutex.
+func (r *udpRelay) evictIdlestSession() {
 	var client netip.AddrPort
-	var quietest *session
+	var idlest *session
 	for a, c := range r.sessions {
-		if quietest == nil || c.used.Load() < quietest.used.Load() {
+		if idlest == nil || c.lastUsed.Load() < idlest.lastUsed.Load() {
 			client = a
-			quietest = c
+			idlest = c
 		}
 	}
-	quietest.Close()
+	idlest.Close()
 	delete(r.sessions, client)
 }
 
-// endAll ends all sessions, after they have forwarded everything that they have read.
-func (r *relay) endAll() {
+// closeAllSessions ends all sessions, after they have forwarded everything that they have read.
+func (r *udpRelay) closeAllSessions() {
 	r.mu.Lock()
 	r.closed = true
 	for _, c := range r.sessions {
-		_ = c.SetReadDeadline(past)
+		_ = c.SetReadDeadline(expiredDeadline)
 	}
 	r.mu.Unlock()
-	r.work.Wait()
+	r.wg.Wait()
 }
 
 // PipeDatagrams is like Join for connections on which each Read returns one datagram. The first error ends both.

@@ -41,10 +41,10 @@ const UntrustedHalfCloseTimeout = time.Minute
 
 // Forwarder serves any number of ports.
 type Forwarder struct {
-	cfg  Config
-	ctx  context.Context // cancelled to end all connections
-	end  context.CancelFunc
-	work sync.WaitGroup
+	cfg    Config
+	ctx    context.Context // cancelled to end all connections
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
 }
 
 // New returns a Forwarder without ports.
@@ -52,44 +52,44 @@ func New(cfg Config) *Forwarder {
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, DefaultIdleTimeout)
 	cfg.MaxSessions = cmp.Or(cfg.MaxSessions, DefaultMaxSessions)
 	f := &Forwarder{cfg: cfg}
-	f.ctx, f.end = context.WithCancel(context.Background())
+	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
 }
 
-// lastConnections is how long existing connections may continue after the next process has taken over the ports.
-const lastConnections = time.Minute
+// handoverGracePeriod is how long existing connections may continue after the next process has taken over the ports.
+const handoverGracePeriod = time.Minute
 
 // Shutdown ends all connections, and waits for that. Close the ports first. If they were handed to the next process,
 // existing connections get a minute to end by themselves.
-func (f *Forwarder) Shutdown(handed bool) {
-	if handed {
-		defer time.AfterFunc(lastConnections, f.end).Stop()
+func (f *Forwarder) Shutdown(handedOver bool) {
+	if handedOver {
+		defer time.AfterFunc(handoverGracePeriod, f.cancel).Stop()
 	} else {
-		f.end()
+		f.cancel()
 	}
-	f.work.Wait()
-	f.end()
+	f.wg.Wait()
+	f.cancel()
 }
 
 // ServeTCP serves the connections of a listener in the background, until it is closed. If dial fails, the client gets a
 // reset.
 func (f *Forwarder) ServeTCP(l net.Listener, dial DialFunc) {
-	f.work.Go(func() {
+	f.wg.Go(func() {
 		for {
 			c, err := l.Accept()
 			switch {
 			case errors.Is(err, net.ErrClosed):
 				return
 			case err == nil:
-				f.work.Go(func() { f.pass(c.(Stream), dial) })
-			case !f.pause(l.Addr(), err):
+				f.wg.Go(func() { f.forwardConn(c.(Stream), dial) })
+			case !f.backOff(l.Addr(), err):
 				return
 			}
 		}
 	})
 }
 
-func (f *Forwarder) pass(client Stream, dial DialFunc) {
+func (f *Forwarder) forwardConn(client Stream, dial DialFunc) {
 	server, err := dial(f.ctx)
 	if err != nil {
 		_ = client.SetLinger(0)
@@ -101,7 +101,7 @@ func (f *Forwarder) pass(client Stream, dial DialFunc) {
 
 // Pipe copies in both directions until both have ended, or ctx has. Then it closes the connections. See Config
 // for halfClosed.
-func Pipe(ctx context.Context, a, b Stream, halfClosed time.Duration) {
+func Pipe(ctx context.Context, a, b Stream, halfCloseTimeout time.Duration) {
 	closeBoth := func() {
 		a.Close()
 		b.Close()
@@ -109,16 +109,16 @@ func Pipe(ctx context.Context, a, b Stream, halfClosed time.Duration) {
 	defer closeBoth()
 	defer context.AfterFunc(ctx, closeBoth)()
 	var both sync.WaitGroup
-	both.Go(func() { copyTo(a, b, halfClosed) })
-	both.Go(func() { copyTo(b, a, halfClosed) })
+	both.Go(func() { copyTo(a, b, halfCloseTimeout) })
+	both.Go(func() { copyTo(b, a, halfCloseTimeout) })
 	both.Wait()
 }
 
 // copyTo copies one direction. An error closes both connections, so that neither side waits for the other.
-func copyTo(to, from Stream, halfClosed time.Duration) {
+func copyTo(to, from Stream, halfCloseTimeout time.Duration) {
 	n, err := io.Copy(to, from)
 	for n > 0 && errors.Is(err, os.ErrDeadlineExceeded) { // the other direction has ended, but this one is in use
-		_ = from.SetReadDeadline(time.Now().Add(halfClosed))
+		_ = from.SetReadDeadline(time.Now().Add(halfCloseTimeout))
 		n, err = io.Copy(to, from)
 	}
 
@@ -130,13 +130,13 @@ func copyTo(to, from Stream, halfClosed time.Duration) {
 	}
 
 	_ = to.CloseWrite()
-	if halfClosed > 0 {
-		_ = to.SetReadDeadline(time.Now().Add(halfClosed))
+	if halfCloseTimeout > 0 {
+		_ = to.SetReadDeadline(time.Now().Add(halfCloseTimeout))
 	}
 }
 
-// pause waits a moment after a temporary error. It reports false if the Forwarder ends.
-func (f *Forwarder) pause(port net.Addr, err error) bool {
+// backOff waits a moment after a temporary error. It reports false if the Forwarder ends.
+func (f *Forwarder) backOff(port net.Addr, err error) bool {
 	if f.ctx.Err() != nil {
 		return false
 	}

@@ -89,16 +89,16 @@ type EchoReply struct {
 // Echo connects from a namespace to a server at address and returns its answer. network is "tcp" or "udp". If the
 // connection is refused, or if no answer comes within Wait, it returns the error of the connection.
 func Echo(ns netns.NS, network, address string) (EchoReply, error) {
-	return ask(ns, network, address, LongTimeout)
+	return echoWithTimeout(ns, network, address, LongTimeout)
 }
 
 // EchoWithShortTimeout is like Ask, but waits only for Brief. It is for tests that expect silence, or that ask again.
 func EchoWithShortTimeout(ns netns.NS, network, address string) (EchoReply, error) {
-	return ask(ns, network, address, ShortTimeout)
+	return echoWithTimeout(ns, network, address, ShortTimeout)
 }
 
-func ask(ns netns.NS, network, address string, within time.Duration) (EchoReply, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), within)
+func echoWithTimeout(ns netns.NS, network, address string, timeout time.Duration) (EchoReply, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 
 	var dialer net.Dialer
@@ -112,25 +112,25 @@ func ask(ns netns.NS, network, address string, within time.Duration) (EchoReply,
 	}
 	defer c.Close()
 
-	c.SetDeadline(time.Now().Add(within))
+	c.SetDeadline(time.Now().Add(timeout))
 	if network == "udp" {
 		if _, err := c.Write([]byte("who?")); err != nil {
 			return EchoReply{}, err
 		}
 	}
-	return read(c)
+	return readEchoReply(c)
 }
 
-var datagrams atomic.Uint32
+var udpPortCounter atomic.Uint32
 
 // nextPort returns the ports above the kernel's ephemeral ones in turn. The kernel chooses at random, and a datagram
 // with the port of an earlier one belongs to its flow, and goes where that one went.
 func nextPort() int {
 	const first = 61000
-	return first + int(datagrams.Add(1)%(1<<16-first))
+	return first + int(udpPortCounter.Add(1)%(1<<16-first))
 }
 
-func read(c net.Conn) (EchoReply, error) {
+func readEchoReply(c net.Conn) (EchoReply, error) {
 	buf := make([]byte, 2048)
 	n, err := c.Read(buf)
 	if err != nil && (err != io.EOF || n == 0) {

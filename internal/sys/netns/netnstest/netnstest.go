@@ -46,8 +46,8 @@ type Topology struct {
 	Host, Internet netns.NS
 }
 
-// prefix is the start of the names of all test namespaces. The process ID follows it.
-const prefix = "minato-test-"
+// namePrefix is the start of the names of all test namespaces. The process ID follows it.
+const namePrefix = "minato-test-"
 
 var serial atomic.Uint32
 
@@ -64,7 +64,7 @@ func New(t testing.TB) *Topology {
 // UniqueName returns a name for an instance or a namespace that is unique on this machine. If the test process is
 // killed, a later test removes its namespaces by their names.
 func UniqueName(role string) string {
-	return fmt.Sprintf("%s%d-%d-%s", prefix, os.Getpid(), serial.Add(1), role)
+	return fmt.Sprintf("%s%d-%d-%s", namePrefix, os.Getpid(), serial.Add(1), role)
 }
 
 // NewNamespace makes a namespace whose interface lo is up. The namespace is deleted when the test ends, but continues
@@ -72,7 +72,7 @@ func UniqueName(role string) string {
 func NewNamespace(t testing.TB, role string) netns.NS {
 	t.Helper()
 	testenv.RequirePrivileges(t)
-	sweep()
+	removeOrphanedNamespaces()
 	path := filepath.Join(netns.Dir, UniqueName(role))
 	if err := netns.Create(path); err != nil {
 		t.Fatal(err)
@@ -166,8 +166,8 @@ func Start(ns netns.NS, cmd *exec.Cmd) error {
 	return ns.Do(cmd.Start)
 }
 
-// restless matches output that changes by itself: a bridge's timers, and link-local addresses with their routes.
-var restless = regexp.MustCompile(` \w+_timer +[0-9.]+|(?m:^.*fe80::.*\n)`)
+// volatileOutputRE matches output that changes by itself: a bridge's timers, and link-local addresses with their routes.
+var volatileOutputRE = regexp.MustCompile(` \w+_timer +[0-9.]+|(?m:^.*fe80::.*\n)`)
 
 // Dump describes the complete configuration of a namespace: links, addresses, routes of all tables, rules, nftables,
 // and the IPv4 and IPv6 parameters. It omits counters, timers and link-local addresses, so two dumps are equal if
@@ -184,7 +184,7 @@ func Dump(t testing.TB, ns netns.NS) string {
 		{"nft", "--stateless", "list", "ruleset"},
 		{"sysctl", "--all", "--pattern", `^net\.(ipv4|ipv6)\.(conf|ip_forward|neigh)`},
 	} {
-		fmt.Fprintf(&dump, "# %s\n%s", strings.Join(argv, " "), restless.ReplaceAllString(Run(t, ns, argv...), ""))
+		fmt.Fprintf(&dump, "# %s\n%s", strings.Join(argv, " "), volatileOutputRE.ReplaceAllString(Run(t, ns, argv...), ""))
 	}
 	return dump.String()
 }
@@ -214,11 +214,11 @@ func Diff(before, after string) string {
 	return diff.String()
 }
 
-// sweep removes the namespaces of test processes that were killed.
-func sweep() {
-	paths, _ := filepath.Glob(filepath.Join(netns.Dir, prefix+"*"))
+// removeOrphanedNamespaces removes the namespaces of test processes that were killed.
+func removeOrphanedNamespaces() {
+	paths, _ := filepath.Glob(filepath.Join(netns.Dir, namePrefix+"*"))
 	for _, path := range paths {
-		owner, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(path), prefix), "-")
+		owner, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(path), namePrefix), "-")
 		pid, err := strconv.Atoi(owner)
 		if err == nil && unix.Kill(pid, 0) == syscall.ESRCH {
 			netns.Delete(path) // another test may have deleted it already

@@ -38,17 +38,17 @@ type Result struct {
 	Lookups int            // number of lookups
 }
 
-// machine evaluates rules as nf_tables does: with registers, and with rules that end at the first step that does not
+// evaluator evaluates rules as nf_tables does: with registers, and with rules that end at the first step that does not
 // match.
-type machine struct {
-	k    *Kernel
-	f    nfnl.Family
-	t    *table
-	p    Packet
-	reg  [64]byte
-	set  [16]bool // registers that the current rule has loaded
-	out  Result
-	goTo string
+type evaluator struct {
+	kernel    *Kernel
+	family    nfnl.Family
+	table     *table
+	packet    Packet
+	registers [64]byte
+	loaded    [16]bool // registers that the current rule has loaded
+	result    Result
+	nextChain string
 }
 
 // Run sends a packet through a base chain.
@@ -56,142 +56,142 @@ func (k *Kernel) Run(f nfnl.Family, name, chainName string, p Packet) Result {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	m := &machine{k: k, f: f, t: k.tables[f][name], p: p}
-	if m.t == nil || m.t.chains[chainName] == nil {
+	m := &evaluator{kernel: k, family: f, table: k.tables[f][name], packet: p}
+	if m.table == nil || m.table.chains[chainName] == nil {
 		return Result{Action: "accept"}
 	}
-	if p.In == "" && m.t.chains[chainName].Hook == nfnl.Prerouting {
-		m.p.In = "eth0"
+	if p.In == "" && m.table.chains[chainName].Hook == nfnl.Prerouting {
+		m.packet.In = "eth0"
 	}
 
 	for next := chainName; next != ""; {
-		m.out.Chain = next
-		next = m.chain(m.t.chains[next])
+		m.result.Chain = next
+		next = m.evalChain(m.table.chains[next])
 	}
 
-	if m.out.Action == "" {
-		m.out.Action = "accept"
+	if m.result.Action == "" {
+		m.result.Action = "accept"
 	}
 
-	m.out.Mark = m.p.Mark
-	return m.out
+	m.result.Mark = m.packet.Mark
+	return m.result
 }
 
-// chain evaluates the rules of a chain and returns the chain in which to continue.
-func (m *machine) chain(c *chain) (next string) {
+// evalChain evaluates the rules of a chain and returns the chain in which to continue.
+func (m *evaluator) evalChain(c *chain) (next string) {
 	for _, r := range c.rules {
-		m.set = [16]bool{}
-		m.goTo = ""
+		m.loaded = [16]bool{}
+		m.nextChain = ""
 		for _, e := range r.Exprs {
-			if !m.step(e) {
+			if !m.evalExpr(e) {
 				break
 			}
 		}
-		if m.out.Action != "" {
+		if m.result.Action != "" {
 			return ""
 		}
-		if m.goTo != "" {
-			return m.goTo
+		if m.nextChain != "" {
+			return m.nextChain
 		}
 	}
 	return ""
 }
 
-// load writes a register. The rest of its last word becomes zero, as in the real kernel.
-func (m *machine) load(reg []byte, v []byte) {
+// storeRegister writes a register. The rest of its last word becomes zero, as in the real kernel.
+func (m *evaluator) storeRegister(reg []byte, v []byte) {
 	i := int(nfnl.DecodeU32(reg)) - unix.NFT_REG32_00
 	padded := append(bytes.Clone(v), make([]byte, -len(v)&3)...)
-	if i < 0 || 4*i+len(padded) > len(m.reg) {
+	if i < 0 || 4*i+len(padded) > len(m.registers) {
 		panic(fmt.Sprintf("nfnltest: %d bytes do not fit from register %d on", len(v), i))
 	}
-	copy(m.reg[4*i:], padded)
+	copy(m.registers[4*i:], padded)
 	for w := i; w < i+len(padded)/4; w++ {
-		m.set[w] = true
+		m.loaded[w] = true
 	}
 }
 
-// value reads n bytes from a register. The current rule must have loaded it.
-func (m *machine) value(reg []byte, n int) []byte {
+// readRegister reads n bytes from a register. The current rule must have loaded it.
+func (m *evaluator) readRegister(reg []byte, n int) []byte {
 	i := int(nfnl.DecodeU32(reg)) - unix.NFT_REG32_00
 	for w := i; w < i+(n+3)/4; w++ {
-		if w < 0 || w >= len(m.set) || !m.set[w] {
+		if w < 0 || w >= len(m.loaded) || !m.loaded[w] {
 			panic(fmt.Sprintf("nfnltest: register %d is read before it is loaded", w))
 		}
 	}
-	return m.reg[4*i : 4*i+n]
+	return m.registers[4*i : 4*i+n]
 }
 
-func (m *machine) step(e nfnl.Expr) bool {
-	a := func(typ uint16) []byte { return nfnl.Attr(e.Data, typ) }
+func (m *evaluator) evalExpr(e nfnl.Expr) bool {
+	attr := func(typ uint16) []byte { return nfnl.Attr(e.Data, typ) }
 	switch e.Name {
 	case "payload":
-		m.load(a(unix.NFTA_PAYLOAD_DREG), m.payload(nfnl.DecodeU32(a(2)), nfnl.DecodeU32(a(3)), nfnl.DecodeU32(a(4))))
+		m.storeRegister(attr(unix.NFTA_PAYLOAD_DREG), m.loadPayload(nfnl.DecodeU32(attr(2)), nfnl.DecodeU32(attr(3)), nfnl.DecodeU32(attr(4))))
 	case "meta":
-		m.meta(a)
+		m.evalMeta(attr)
 	case "fib":
-		m.load(a(unix.NFTA_FIB_DREG),
-			nfnl.NativeU32(map[bool]uint32{true: unix.RTN_LOCAL, false: unix.RTN_UNICAST}[m.p.DstIsLocal]))
+		m.storeRegister(attr(unix.NFTA_FIB_DREG),
+			nfnl.NativeU32(map[bool]uint32{true: unix.RTN_LOCAL, false: unix.RTN_UNICAST}[m.packet.DstIsLocal]))
 	case "masq":
-		m.out.Action = "snat"
+		m.result.Action = "snat"
 	case "ct":
-		m.load(a(unix.NFTA_CT_DREG), m.ct(nfnl.CtKey(nfnl.DecodeU32(a(unix.NFTA_CT_KEY)))))
+		m.storeRegister(attr(unix.NFTA_CT_DREG), m.loadConntrack(nfnl.CtKey(nfnl.DecodeU32(attr(unix.NFTA_CT_KEY)))))
 	case "cmp":
-		want := nfnl.Attr(a(unix.NFTA_CMP_DATA), unix.NFTA_DATA_VALUE)
-		order := bytes.Compare(m.value(a(unix.NFTA_CMP_SREG), len(want)), want)
-		op := nfnl.CmpOp(nfnl.DecodeU32(a(unix.NFTA_CMP_OP)))
+		want := nfnl.Attr(attr(unix.NFTA_CMP_DATA), unix.NFTA_DATA_VALUE)
+		order := bytes.Compare(m.readRegister(attr(unix.NFTA_CMP_SREG), len(want)), want)
+		op := nfnl.CmpOp(nfnl.DecodeU32(attr(unix.NFTA_CMP_OP)))
 		return (op == nfnl.Equal && order == 0) || (op == nfnl.NotEqual && order != 0) || (op == nfnl.Less && order < 0)
 	case "bitwise":
-		m.bitwise(a)
+		m.evalBitwise(attr)
 	case "immediate":
-		return m.immediate(a)
+		return m.evalImmediate(attr)
 	case "lookup":
-		return m.lookup(a)
+		return m.evalLookup(attr)
 	case "numgen":
-		m.load(a(unix.NFTA_NG_DREG), nfnl.NativeU32(m.random(nfnl.DecodeU32(a(unix.NFTA_NG_MODULUS)))))
+		m.storeRegister(attr(unix.NFTA_NG_DREG), nfnl.NativeU32(m.random(nfnl.DecodeU32(attr(unix.NFTA_NG_MODULUS)))))
 	case "dynset":
-		return m.dynset(a)
+		return m.evalDynset(attr)
 	case "nat":
-		m.nat(a)
+		m.evalNAT(attr)
 	case "reject":
-		m.out.Action = map[uint32]string{0: "unreachable", 1: "reset"}[nfnl.DecodeU32(a(unix.NFTA_REJECT_TYPE))]
+		m.result.Action = map[uint32]string{0: "unreachable", 1: "reset"}[nfnl.DecodeU32(attr(unix.NFTA_REJECT_TYPE))]
 	case "counter":
 	default:
 		panic("nfnltest: no such instruction here: " + e.Name)
 	}
-	return m.out.Action == ""
+	return m.result.Action == ""
 }
 
-func (m *machine) meta(a func(uint16) []byte) {
-	key := nfnl.MetaKey(nfnl.DecodeU32(a(unix.NFTA_META_KEY)))
-	if src := a(unix.NFTA_META_SREG); src != nil && key == nfnl.MetaMark {
-		m.p.Mark = binary.NativeEndian.Uint32(m.value(src, 4))
+func (m *evaluator) evalMeta(attr func(uint16) []byte) {
+	key := nfnl.MetaKey(nfnl.DecodeU32(attr(unix.NFTA_META_KEY)))
+	if src := attr(unix.NFTA_META_SREG); src != nil && key == nfnl.MetaMark {
+		m.packet.Mark = binary.NativeEndian.Uint32(m.readRegister(src, 4))
 		return
 	}
 
 	v, ok := map[nfnl.MetaKey][]byte{
-		nfnl.MetaL4Proto: {m.p.Protocol},
-		nfnl.MetaMark:    nfnl.NativeU32(m.p.Mark),
-		nfnl.MetaIIFName: nfnl.InterfaceName(m.p.In),
-		nfnl.MetaOIFName: nfnl.InterfaceName(m.p.Out),
+		nfnl.MetaL4Proto: {m.packet.Protocol},
+		nfnl.MetaMark:    nfnl.NativeU32(m.packet.Mark),
+		nfnl.MetaIIFName: nfnl.InterfaceName(m.packet.In),
+		nfnl.MetaOIFName: nfnl.InterfaceName(m.packet.Out),
 	}[key]
 	if !ok {
 		panic(fmt.Sprintf("nfnltest: meta key %d", key))
 	}
-	m.load(a(unix.NFTA_META_DREG), v)
+	m.storeRegister(attr(unix.NFTA_META_DREG), v)
 }
 
-func (m *machine) random(n uint32) uint32 {
-	if m.p.Random == nil {
+func (m *evaluator) random(n uint32) uint32 {
+	if m.packet.Random == nil {
 		return 0
 	}
-	return m.p.Random(n) % n
+	return m.packet.Random(n) % n
 }
 
-func (m *machine) payload(base, offset, length uint32) []byte {
-	src := m.p.Src.Addr().AsSlice()
-	dst := m.p.Dst.Addr().AsSlice()
+func (m *evaluator) loadPayload(base, offset, length uint32) []byte {
+	src := m.packet.Src.Addr().AsSlice()
+	dst := m.packet.Dst.Addr().AsSlice()
 	at := uint32(12)
-	if m.f == nfnl.IPv6 {
+	if m.family == nfnl.IPv6 {
 		at = 8
 	}
 
@@ -201,17 +201,17 @@ func (m *machine) payload(base, offset, length uint32) []byte {
 	case base == unix.NFT_PAYLOAD_NETWORK_HEADER && offset == at+uint32(len(src)) && length == uint32(len(dst)):
 		return dst
 	case base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && offset == 0 && length == 1:
-		return []byte{m.p.ICMPType}
+		return []byte{m.packet.ICMPType}
 	case base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && offset == 2 && length == 2:
-		return binary.BigEndian.AppendUint16(nil, m.p.Dst.Port())
+		return binary.BigEndian.AppendUint16(nil, m.packet.Dst.Port())
 	}
 	panic(fmt.Sprintf("nfnltest: payload %d+%d of %d bytes", base, offset, length))
 }
 
-func (m *machine) ct(key nfnl.CtKey) []byte {
+func (m *evaluator) loadConntrack(key nfnl.CtKey) []byte {
 	switch key {
 	case nfnl.CtStatus:
-		if m.p.OriginalDst.IsValid() {
+		if m.packet.OriginalDst.IsValid() {
 			return nfnl.NativeU32(nfnl.CtStatusDNAT)
 		}
 		return nfnl.NativeU32(0)
@@ -221,59 +221,59 @@ func (m *machine) ct(key nfnl.CtKey) []byte {
 	panic(fmt.Sprintf("nfnltest: ct key %d", key))
 }
 
-func (m *machine) bitwise(a func(uint16) []byte) {
-	mask := nfnl.Attr(a(unix.NFTA_BITWISE_MASK), unix.NFTA_DATA_VALUE)
-	xor := nfnl.Attr(a(unix.NFTA_BITWISE_XOR), unix.NFTA_DATA_VALUE)
-	v := bytes.Clone(m.value(a(unix.NFTA_BITWISE_SREG), len(mask)))
+func (m *evaluator) evalBitwise(attr func(uint16) []byte) {
+	mask := nfnl.Attr(attr(unix.NFTA_BITWISE_MASK), unix.NFTA_DATA_VALUE)
+	xor := nfnl.Attr(attr(unix.NFTA_BITWISE_XOR), unix.NFTA_DATA_VALUE)
+	v := bytes.Clone(m.readRegister(attr(unix.NFTA_BITWISE_SREG), len(mask)))
 	for i := range v {
 		v[i] = v[i]&mask[i] ^ xor[i]
 	}
-	m.load(a(unix.NFTA_BITWISE_DREG), v)
+	m.storeRegister(attr(unix.NFTA_BITWISE_DREG), v)
 }
 
-func (m *machine) immediate(a func(uint16) []byte) bool {
-	data, v := nfnl.DecodeData(a(unix.NFTA_IMMEDIATE_DATA))
+func (m *evaluator) evalImmediate(attr func(uint16) []byte) bool {
+	data, v := nfnl.DecodeData(attr(unix.NFTA_IMMEDIATE_DATA))
 	if v != nil {
-		m.verdict(*v)
+		m.applyVerdict(*v)
 		return false
 	}
-	m.load(a(unix.NFTA_IMMEDIATE_DREG), data)
+	m.storeRegister(attr(unix.NFTA_IMMEDIATE_DREG), data)
 	return true
 }
 
-func (m *machine) verdict(v nfnl.Verdict) {
+func (m *evaluator) applyVerdict(v nfnl.Verdict) {
 	switch v.Code {
 	case nfnl.Drop:
-		m.out.Action = "drop"
+		m.result.Action = "drop"
 	case nfnl.Accept, nfnl.Return: // chains are never called with a jump, so return ends the evaluation
-		m.out.Action = "accept"
+		m.result.Action = "accept"
 	case nfnl.Goto:
-		m.goTo = v.Chain
+		m.nextChain = v.Chain
 	default:
 		panic(fmt.Sprintf("nfnltest: verdict %d", v.Code))
 	}
 }
 
-func (m *machine) lookup(a func(uint16) []byte) bool {
-	m.out.Lookups++
-	s := m.t.sets[nfnl.DecodeString(a(unix.NFTA_LOOKUP_SET))]
-	e, ok := s.find(m.value(a(unix.NFTA_LOOKUP_SREG), int(s.KeyLen)))
+func (m *evaluator) evalLookup(attr func(uint16) []byte) bool {
+	m.result.Lookups++
+	s := m.table.sets[nfnl.DecodeString(attr(unix.NFTA_LOOKUP_SET))]
+	e, ok := s.find(m.readRegister(attr(unix.NFTA_LOOKUP_SREG), int(s.KeyLen)))
 	if !ok {
 		return false
 	}
-	if e.HasCounter && m.p.UpdateSets {
+	if e.HasCounter && m.packet.UpdateSets {
 		e.Packets++
 		s.elements[elementKey(e)] = e
 	}
 
-	dst := a(unix.NFTA_LOOKUP_DREG)
+	dst := attr(unix.NFTA_LOOKUP_DREG)
 	switch {
 	case dst == nil:
 	case e.Verdict != nil:
-		m.verdict(*e.Verdict)
+		m.applyVerdict(*e.Verdict)
 		return false
 	default:
-		m.load(dst, e.Data)
+		m.storeRegister(dst, e.Data)
 	}
 	return true
 }
@@ -331,21 +331,21 @@ func (s *set) findRanges(key []byte) (nfnl.Element, bool) {
 	return nfnl.Element{}, false
 }
 
-// dynset changes a set. It returns false if the set is full, which ends the rule.
-func (m *machine) dynset(a func(uint16) []byte) bool {
-	s := m.t.sets[nfnl.DecodeString(a(unix.NFTA_DYNSET_SET_NAME))]
-	e := clone(nfnl.Element{
-		Key:  m.value(a(unix.NFTA_DYNSET_SREG_KEY), int(s.KeyLen)),
-		Data: m.value(a(unix.NFTA_DYNSET_SREG_DATA), int(s.DataLen)),
+// evalDynset changes a set. It returns false if the set is full, which ends the rule.
+func (m *evaluator) evalDynset(attr func(uint16) []byte) bool {
+	s := m.table.sets[nfnl.DecodeString(attr(unix.NFTA_DYNSET_SET_NAME))]
+	e := cloneElement(nfnl.Element{
+		Key:  m.readRegister(attr(unix.NFTA_DYNSET_SREG_KEY), int(s.KeyLen)),
+		Data: m.readRegister(attr(unix.NFTA_DYNSET_SREG_DATA), int(s.DataLen)),
 	})
 
 	key := elementKey(e)
-	_, there := s.elements[key]
+	_, exists := s.elements[key]
 	switch {
-	case !m.p.UpdateSets:
-	case nfnl.DynsetOp(nfnl.DecodeU32(a(unix.NFTA_DYNSET_OP))) == nfnl.DynsetDelete:
+	case !m.packet.UpdateSets:
+	case nfnl.DynsetOp(nfnl.DecodeU32(attr(unix.NFTA_DYNSET_OP))) == nfnl.DynsetDelete:
 		delete(s.elements, key)
-	case there:
+	case exists:
 	case s.Size > 0 && len(s.elements) >= int(s.Size):
 		return false
 	default:
@@ -354,21 +354,21 @@ func (m *machine) dynset(a func(uint16) []byte) bool {
 	return true
 }
 
-func (m *machine) nat(a func(uint16) []byte) {
+func (m *evaluator) evalNAT(attr func(uint16) []byte) {
 	length := 4
-	if m.f == nfnl.IPv6 {
+	if m.family == nfnl.IPv6 {
 		length = 16
 	}
 
-	addr, _ := netip.AddrFromSlice(m.value(a(unix.NFTA_NAT_REG_ADDR_MIN), length))
-	m.out.Action = "snat"
-	m.out.To = netip.AddrPortFrom(addr, 0)
-	if nfnl.DecodeU32(a(unix.NFTA_NAT_TYPE)) == unix.NFT_NAT_DNAT {
-		m.out.Action = "dnat"
-		port := m.p.Dst.Port()
-		if reg := a(unix.NFTA_NAT_REG_PROTO_MIN); reg != nil {
-			port = binary.BigEndian.Uint16(m.value(reg, 2))
+	addr, _ := netip.AddrFromSlice(m.readRegister(attr(unix.NFTA_NAT_REG_ADDR_MIN), length))
+	m.result.Action = "snat"
+	m.result.To = netip.AddrPortFrom(addr, 0)
+	if nfnl.DecodeU32(attr(unix.NFTA_NAT_TYPE)) == unix.NFT_NAT_DNAT {
+		m.result.Action = "dnat"
+		port := m.packet.Dst.Port()
+		if reg := attr(unix.NFTA_NAT_REG_PROTO_MIN); reg != nil {
+			port = binary.BigEndian.Uint16(m.readRegister(reg, 2))
 		}
-		m.out.To = netip.AddrPortFrom(addr, port)
+		m.result.To = netip.AddrPortFrom(addr, port)
 	}
 }

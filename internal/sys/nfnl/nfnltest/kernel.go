@@ -30,12 +30,12 @@ type Kernel struct {
 	// OnCommit is called after every applied batch, while the kernel is unlocked.
 	OnCommit func()
 
-	mu      sync.Mutex
-	tables  map[nfnl.Family]map[string]*table
-	handle  uint64
-	gen     uint32
-	changed bool          // by the present commit
-	flushed map[*set]bool // sets whose catch-all element the present commit has flushed
+	mu         sync.Mutex
+	tables     map[nfnl.Family]map[string]*table
+	lastHandle uint64
+	generation uint32
+	changed    bool          // by the present commit
+	flushed    map[*set]bool // sets whose catch-all element the present commit has flushed
 }
 
 // Fault is an injected error of a commit.
@@ -67,7 +67,7 @@ type set struct {
 
 // New makes an empty Kernel.
 func New() *Kernel {
-	return &Kernel{tables: map[nfnl.Family]map[string]*table{}, gen: 1}
+	return &Kernel{tables: map[nfnl.Family]map[string]*table{}, generation: 1}
 }
 
 // Close does nothing: as in the real kernel, the tables outlive the socket.
@@ -84,7 +84,7 @@ func (k *Kernel) Commit(b *nfnl.Batch) error {
 		fault = k.NextFault()
 	}
 
-	err := k.apply(b, fault)
+	err := k.applyBatch(b, fault)
 	if err == nil && k.OnCommit != nil {
 		k.OnCommit()
 	}
@@ -94,7 +94,7 @@ func (k *Kernel) Commit(b *nfnl.Batch) error {
 	return err
 }
 
-func (k *Kernel) apply(b *nfnl.Batch, fault Fault) error {
+func (k *Kernel) applyBatch(b *nfnl.Batch, fault Fault) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
@@ -105,7 +105,7 @@ func (k *Kernel) apply(b *nfnl.Batch, fault Fault) error {
 		return nfnl.ErrUnknownOutcome
 	}
 
-	if e := b.ExpectedGeneration(); e != 0 && e != k.gen {
+	if e := b.ExpectedGeneration(); e != 0 && e != k.generation {
 		return &nfnl.Error{Errno: nfnl.ErrGenerationMismatch, Index: -1, Message: "commit"}
 	}
 
@@ -114,7 +114,7 @@ func (k *Kernel) apply(b *nfnl.Batch, fault Fault) error {
 	k.flushed = map[*set]bool{}
 	i := 0
 	for m := range b.Messages() {
-		if errno := k.message(m); errno != 0 {
+		if errno := k.applyMessage(m); errno != 0 {
 			k.tables = before
 			return &nfnl.Error{Errno: errno, Index: i, Message: fmt.Sprintf("operation %d", m.Op)}
 		}
@@ -122,7 +122,7 @@ func (k *Kernel) apply(b *nfnl.Batch, fault Fault) error {
 	}
 
 	if k.changed {
-		k.gen++
+		k.generation++
 	}
 	return nil
 }
@@ -146,14 +146,14 @@ func (k *Kernel) copyTables() map[nfnl.Family]map[string]*table {
 	return all
 }
 
-// put sets m[key] in the present commit.
-func put[K comparable, V any](k *Kernel, m map[K]V, key K, v V) {
+// putTracked sets m[key] in the present commit.
+func putTracked[K comparable, V any](k *Kernel, m map[K]V, key K, v V) {
 	m[key] = v
 	k.changed = true
 }
 
-// remove deletes m[key] in the present commit. It reports ENOENT if there is no such key.
-func remove[K comparable, V any](k *Kernel, m map[K]V, key K) unix.Errno {
+// removeTracked deletes m[key] in the present commit. It reports ENOENT if there is no such key.
+func removeTracked[K comparable, V any](k *Kernel, m map[K]V, key K) unix.Errno {
 	if _, ok := m[key]; !ok {
 		return unix.ENOENT
 	}
@@ -166,14 +166,14 @@ func remove[K comparable, V any](k *Kernel, m map[K]V, key K) unix.Errno {
 func (k *Kernel) Generation() (uint32, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.gen, nil
+	return k.generation, nil
 }
 
 // Tables lists tables as nfnl.Conn does. The following methods also correspond to those of nfnl.Conn.
 func (k *Kernel) Tables(f nfnl.Family) (out []nfnl.Table, _ error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for n, t := range sorted(k.tables[f]) {
+	for n, t := range sortedByKey(k.tables[f]) {
 		out = append(out, nfnl.Table{Family: f, Name: n, Comment: t.comment})
 	}
 	return out, nil
@@ -183,7 +183,7 @@ func (k *Kernel) Tables(f nfnl.Family) (out []nfnl.Table, _ error) {
 func (k *Kernel) Chains(f nfnl.Family, name string) (out []nfnl.Chain, _ error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, c := range sorted(k.table(f, name).chains) {
+	for _, c := range sortedByKey(k.tableOrEmpty(f, name).chains) {
 		out = append(out, c.Chain)
 	}
 	return out, nil
@@ -193,7 +193,7 @@ func (k *Kernel) Chains(f nfnl.Family, name string) (out []nfnl.Chain, _ error) 
 func (k *Kernel) Rules(f nfnl.Family, name, only string) (out []nfnl.Rule, _ error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for n, c := range sorted(k.table(f, name).chains) {
+	for n, c := range sortedByKey(k.tableOrEmpty(f, name).chains) {
 		for _, r := range c.rules {
 			if only == "" || only == n {
 				out = append(out, r)
@@ -207,7 +207,7 @@ func (k *Kernel) Rules(f nfnl.Family, name, only string) (out []nfnl.Rule, _ err
 func (k *Kernel) Sets(f nfnl.Family, name string) (out []nfnl.Set, _ error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, s := range sorted(k.table(f, name).sets) {
+	for _, s := range sortedByKey(k.tableOrEmpty(f, name).sets) {
 		out = append(out, s.Set)
 	}
 	return out, nil
@@ -216,10 +216,10 @@ func (k *Kernel) Sets(f nfnl.Family, name string) (out []nfnl.Set, _ error) {
 // Elements lists the elements of a set, sorted by key.
 func (k *Kernel) Elements(f nfnl.Family, name, setName string, restart func(), yield func(nfnl.Element)) error {
 	k.mu.Lock()
-	s := k.table(f, name).sets[setName]
+	s := k.tableOrEmpty(f, name).sets[setName]
 	var es []nfnl.Element
 	if s != nil {
-		for _, e := range sorted(s.elements) {
+		for _, e := range sortedByKey(s.elements) {
 			es = append(es, e)
 		}
 	}
@@ -240,7 +240,7 @@ func (k *Kernel) Elements(f nfnl.Family, name, setName string, restart func(), y
 func (k *Kernel) Element(f nfnl.Family, name, setName string, key []byte) (e nfnl.Element, ok bool, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if s := k.table(f, name).sets[setName]; s != nil {
+	if s := k.tableOrEmpty(f, name).sets[setName]; s != nil {
 		e, ok = s.elements[elementKey(nfnl.Element{Key: key})]
 	}
 	return e, ok, nil
@@ -250,22 +250,22 @@ func (k *Kernel) Element(f nfnl.Family, name, setName string, key []byte) (e nfn
 func (k *Kernel) Count(f nfnl.Family, name, setName string) (n int, ok bool, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if s := k.table(f, name).sets[setName]; s != nil {
+	if s := k.tableOrEmpty(f, name).sets[setName]; s != nil {
 		return len(s.elements), true, nil
 	}
 	return 0, false, nil
 }
 
-// table returns a table, or an empty one if it does not exist.
-func (k *Kernel) table(f nfnl.Family, name string) *table {
+// tableOrEmpty returns a table, or an empty one if it does not exist.
+func (k *Kernel) tableOrEmpty(f nfnl.Family, name string) *table {
 	if t := k.tables[f][name]; t != nil {
 		return t
 	}
 	return &table{}
 }
 
-// sorted iterates over a map in the order of its keys.
-func sorted[K cmp.Ordered, V any](m map[K]V) iter.Seq2[K, V] {
+// sortedByKey iterates over a map in the order of its keys.
+func sortedByKey[K cmp.Ordered, V any](m map[K]V) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
 		for _, k := range slices.Sorted(maps.Keys(m)) {
 			if !yield(k, m[k]) {
@@ -281,8 +281,8 @@ func (k *Kernel) Dump() string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var b strings.Builder
-	for f, tables := range sorted(k.tables) {
-		for n, t := range sorted(tables) {
+	for f, tables := range sortedByKey(k.tables) {
+		for n, t := range sortedByKey(tables) {
 			fmt.Fprintf(&b, "table %s %s %q\n", f, n, t.comment)
 			t.dump(&b)
 		}
@@ -291,9 +291,9 @@ func (k *Kernel) Dump() string {
 }
 
 func (t *table) dump(b *strings.Builder) {
-	for n, s := range sorted(t.sets) {
+	for n, s := range sortedByKey(t.sets) {
 		fmt.Fprintf(b, " set %s\n", n)
-		for _, e := range sorted(s.elements) {
+		for _, e := range sortedByKey(s.elements) {
 			fmt.Fprintf(b, "  %x%x: %x", e.Key, e.KeyEnd, e.Data)
 			if e.Verdict != nil {
 				b.WriteString(e.Verdict.Chain)
@@ -302,7 +302,7 @@ func (t *table) dump(b *strings.Builder) {
 		}
 	}
 
-	for n, c := range sorted(t.chains) {
+	for n, c := range sortedByKey(t.chains) {
 		fmt.Fprintf(b, " chain %s %s\n", n, c.Type)
 		for _, r := range c.rules {
 			fmt.Fprintf(b, "  %s\n", r.Comment)
@@ -310,7 +310,7 @@ func (t *table) dump(b *strings.Builder) {
 	}
 }
 
-func clone(e nfnl.Element) nfnl.Element {
+func cloneElement(e nfnl.Element) nfnl.Element {
 	e.Key = bytes.Clone(e.Key)
 	e.KeyEnd = bytes.Clone(e.KeyEnd)
 	e.Data = bytes.Clone(e.Data)

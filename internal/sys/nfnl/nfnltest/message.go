@@ -12,15 +12,15 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// message applies one message. If the current state does not allow it, message returns the kernel's error number.
-func (k *Kernel) message(m nfnl.Message) unix.Errno {
+// applyMessage applies one message. If the current state does not allow it, message returns the kernel's error number.
+func (k *Kernel) applyMessage(m nfnl.Message) unix.Errno {
 	name := nfnl.DecodeString(nfnl.Attr(m.Body, 1)) // attribute 1 is the table's name in every kind of message
 	switch m.Op {
 	case unix.NFT_MSG_NEWTABLE:
 		k.addTable(m, name)
 		return 0
 	case unix.NFT_MSG_DELTABLE:
-		return remove(k, k.tables[m.Family], name)
+		return removeTracked(k, k.tables[m.Family], name)
 	}
 
 	t := k.tables[m.Family][name]
@@ -45,7 +45,7 @@ func (k *Kernel) message(m nfnl.Message) unix.Errno {
 		if s == nil {
 			return unix.ENOENT
 		}
-		return k.elements(t, s, m)
+		return k.applyElements(t, s, m)
 	}
 	panic(fmt.Sprintf("nfnltest: message %d is not known here", m.Op))
 }
@@ -56,25 +56,25 @@ func (k *Kernel) addTable(m nfnl.Message, name string) {
 	}
 	if k.tables[m.Family][name] == nil {
 		t := &table{comment: nfnl.DecodeTable(m.Family, m.Body).Comment, chains: map[string]*chain{}, sets: map[string]*set{}}
-		put(k, k.tables[m.Family], name, t)
+		putTracked(k, k.tables[m.Family], name, t)
 	}
 }
 
 func (k *Kernel) addChain(t *table, c nfnl.Chain) {
 	if t.chains[c.Name] == nil {
-		put(k, t.chains, c.Name, &chain{Chain: c})
+		putTracked(k, t.chains, c.Name, &chain{Chain: c})
 	}
 }
 
 func (k *Kernel) deleteChain(t *table, name string) unix.Errno {
-	if c := t.chains[name]; c != nil && (len(c.rules) > 0 || t.leadsTo(name)) {
+	if c := t.chains[name]; c != nil && (len(c.rules) > 0 || t.isJumpTarget(name)) {
 		return unix.EBUSY
 	}
-	return remove(k, t.chains, name)
+	return removeTracked(k, t.chains, name)
 }
 
-// leadsTo reports whether a rule or an element leads to a chain.
-func (t *table) leadsTo(name string) bool {
+// isJumpTarget reports whether a rule or an element leads to a chain.
+func (t *table) isJumpTarget(name string) bool {
 	for _, c := range t.chains {
 		for _, r := range c.rules {
 			if slices.ContainsFunc(r.Exprs, func(e nfnl.Expr) bool { return verdictChain(verdictOf(e)) == name }) {
@@ -108,7 +108,7 @@ func verdictChain(v *nfnl.Verdict) string {
 	return v.Chain
 }
 
-func (k *Kernel) addRule(t *table, r nfnl.Rule, last bool) unix.Errno {
+func (k *Kernel) addRule(t *table, r nfnl.Rule, atEnd bool) unix.Errno {
 	c := t.chains[r.Chain]
 	if c == nil {
 		return unix.ENOENT
@@ -117,10 +117,10 @@ func (k *Kernel) addRule(t *table, r nfnl.Rule, last bool) unix.Errno {
 		return errno
 	}
 
-	k.handle++
+	k.lastHandle++
 	k.changed = true
-	r.Handle = k.handle
-	if last {
+	r.Handle = k.lastHandle
+	if atEnd {
 		c.rules = append(c.rules, r)
 	} else {
 		c.rules = slices.Insert(c.rules, 0, r)
@@ -171,11 +171,11 @@ func (k *Kernel) addSet(t *table, s nfnl.Set) unix.Errno {
 		}
 		return 0
 	}
-	put(k, t.sets, s.Name, &set{Set: s, elements: map[string]nfnl.Element{}})
+	putTracked(k, t.sets, s.Name, &set{Set: s, elements: map[string]nfnl.Element{}})
 	return 0
 }
 
-func (k *Kernel) elements(t *table, s *set, m nfnl.Message) unix.Errno {
+func (k *Kernel) applyElements(t *table, s *set, m nfnl.Message) unix.Errno {
 	if nfnl.Attr(m.Body, unix.NFTA_SET_ELEM_LIST_ELEMENTS) == nil { // flush
 		k.changed = k.changed || len(s.elements) > 0
 		if _, has := s.catchAll(); has {
@@ -187,27 +187,27 @@ func (k *Kernel) elements(t *table, s *set, m nfnl.Message) unix.Errno {
 
 	added := map[string]bool{}
 	for e := range nfnl.DecodeElements(m.Body) {
-		e = clone(e)
-		s.check(e, m.Op == unix.NFT_MSG_NEWSETELEM)
+		e = cloneElement(e)
+		s.mustFit(e, m.Op == unix.NFT_MSG_NEWSETELEM)
 		key := elementKey(e)
 		added[key] = m.Op == unix.NFT_MSG_NEWSETELEM
-		old, there := s.elements[key]
+		old, exists := s.elements[key]
 		switch {
 		case m.Op == unix.NFT_MSG_DELSETELEM:
-			if errno := remove(k, s.elements, key); errno != 0 {
+			if errno := removeTracked(k, s.elements, key); errno != 0 {
 				return errno
 			}
 		case e.CatchAll && k.flushed[s]: // Linux before 6.5 takes the flushed element for this one, and then deletes it
-		case there && !sameData(old, e), !there && s.overlaps(e):
+		case exists && !sameData(old, e), !exists && s.overlaps(e):
 			return unix.EEXIST
 		case verdictChain(e.Verdict) != "" && t.chains[e.Verdict.Chain] == nil:
 			return unix.ENOENT
-		case !there:
-			put(k, s.elements, key, e)
+		case !exists:
+			putTracked(k, s.elements, key, e)
 		}
 	}
 
-	if !s.apart(added) {
+	if !s.intervalsDisjoint(added) {
 		return unix.EEXIST
 	}
 	return 0
@@ -235,9 +235,9 @@ func (s *set) overlaps(e nfnl.Element) bool {
 	return false
 }
 
-// apart reports whether the intervals of a set do not overlap: in the order of their keys, each start must be followed
+// intervalsDisjoint reports whether the intervals of a set do not overlap: in the order of their keys, each start must be followed
 // by its own end. The real kernel refuses most overlapping intervals, but others corrupt the set.
-func (s *set) apart(added map[string]bool) bool {
+func (s *set) intervalsDisjoint(added map[string]bool) bool {
 	if s.Flags&nfnl.Interval == 0 || s.Flags&nfnl.Concatenated != 0 {
 		return true
 	}
@@ -278,8 +278,8 @@ func sameData(a, b nfnl.Element) bool {
 	return bytes.Equal(a.Data, b.Data)
 }
 
-// check panics if an element does not fit its set.
-func (s *set) check(e nfnl.Element, add bool) {
+// mustFit panics if an element does not fit its set.
+func (s *set) mustFit(e nfnl.Element, add bool) {
 	bad := func(why string) { panic(fmt.Sprintf("nfnltest: element %x of set %s: %s", e.Key, s.Name, why)) }
 	if !e.CatchAll && len(e.Key) != int(s.KeyLen) {
 		bad(fmt.Sprintf("key of %d bytes, not %d", len(e.Key), s.KeyLen))
