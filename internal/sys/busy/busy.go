@@ -1,5 +1,5 @@
-// Package busy has timeouts that suit fast and slow machines alike. They wait while a process makes progress, and end
-// soon when it only sits there.
+// Package busy has timeouts that suit both fast and slow machines. They keep waiting while a process is working, and
+// expire soon if it is idle.
 package busy
 
 import (
@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// A timeout is counted in steps, so a machine that stands still loses only one of them.
+	// A timeout is counted in steps, so that a stall of the whole machine uses up only one of them.
 	timeoutSteps = 10
-	// A process may spin forever. So work extends a timeout at most to this multiple, and by no more than maxExtension.
+	// A process may spin forever, so work extends a timeout at most to this multiple, and by at most maxExtension.
 	maxTimeoutFactor = 50
 	maxExtension     = 10 * time.Minute
 )
 
-// WithTimeout is context.WithTimeout without the time in which process pid computes, waits for a CPU or waits for the
-// disk. After the timeout, context.Cause returns context.DeadlineExceeded.
+// WithTimeout is like context.WithTimeout, but does not count the time in which process pid runs, waits for a CPU or
+// waits for the disk. After the timeout, context.Cause returns context.DeadlineExceeded.
 func WithTimeout(ctx context.Context, timeout time.Duration, pid int) (context.Context, context.CancelFunc) {
 	return withTimeout(ctx, timeout, func() activity { return readActivity(pid) })
 }
@@ -46,13 +46,13 @@ func withTimeout(ctx context.Context, timeout time.Duration,
 	return ctx, func() { cancel(nil) }
 }
 
-// activity is what the threads of a process do.
+// activity summarizes the threads of a process.
 type activity struct {
-	runnable     time.Duration // spent on a CPU or in the queue for one, so far
+	runnable     time.Duration // the total time on a CPU or waiting for one
 	waitsForDisk bool          // a thread waits for the disk now
 }
 
-// readActivity takes a process that cannot be read for an idle one.
+// readActivity reads /proc. A process that cannot be read counts as idle.
 func readActivity(pid int) (a activity) {
 	threads, _ := procfs.AllThreads(pid)
 	for _, thread := range threads {

@@ -22,7 +22,7 @@ import (
 // firstRequestTimeout is the time that a new connection has for its first request, as in http.Server.Shutdown.
 const firstRequestTimeout = 5 * time.Second
 
-// Silent clients must not keep their connections forever. http.Server has no such limits by default.
+// These timeouts keep idle clients from holding connections forever. http.Server has none by default.
 const (
 	defaultIdleTimeout   = 2 * time.Minute
 	defaultHeaderTimeout = 10 * time.Second
@@ -31,7 +31,7 @@ const (
 // Server wraps an http.Server to serve and shut it down. It is safe for concurrent use.
 type Server struct {
 	http     *http.Server
-	newConns sync.Map // keys are net.Conn; connections without a request so far
+	newConns sync.Map // the set of connections that have not sent a request yet
 	draining atomic.Bool
 	serving  sync.WaitGroup
 
@@ -111,6 +111,7 @@ func (d *Server) Shutdown(ctx context.Context, linger time.Duration) error {
 		l.Close()
 	}
 	d.mu.Unlock()
+
 	d.serving.Wait() // from here on, all accepted connections are known
 	d.waitForFirstRequests(ctx, linger)
 	return d.http.Shutdown(ctx)
@@ -138,15 +139,18 @@ func (d *Server) waitForFirstRequests(ctx context.Context, linger time.Duration)
 // allConnsHaveRequests reports whether every connection has sent a request.
 func (d *Server) allConnsHaveRequests() bool {
 	none := true
-	d.newConns.Range(func(any, any) bool { none = false; return false })
+	d.newConns.Range(func(any, any) bool {
+		none = false
+		return false
+	})
 	return none
 }
 
 // Close closes all connections at once.
 func (d *Server) Close() error { return d.http.Close() }
 
-// ServeUntilDone serves until ctx ends, with TLS if the server has a TLSConfig. It then gives requests in progress the
-// time grace to finish. It returns nil after that, or the error that stopped it earlier.
+// ServeUntilDone serves until ctx is canceled, with TLS if the server has a TLSConfig. Requests in progress then get
+// grace to finish. It returns nil after that, or the error that stopped it earlier.
 func ServeUntilDone(ctx context.Context, s *http.Server, l net.Listener, grace time.Duration) error {
 	d := New(s)
 	ended := make(chan error, 1)

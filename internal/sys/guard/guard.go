@@ -35,8 +35,10 @@ func Run(f func()) (failure *PanicError) {
 // panicLocation describes the innermost calls of the goroutine that is panicking.
 func panicLocation() string {
 	const shown = 3
+
 	var callers [32]uintptr
-	frames := runtime.CallersFrames(callers[:runtime.Callers(3, callers[:])]) // without place and the deferred function
+	frames := runtime.CallersFrames(callers[:runtime.Callers(3, callers[:])]) // skip this function and the deferred one
+
 	var calls []string
 	for more := true; more && len(calls) < shown; {
 		var f runtime.Frame

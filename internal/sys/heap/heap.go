@@ -1,6 +1,6 @@
-// Package heap decides how far a program's heap may grow. docs/design/decisions/0003-memory.md has the reasons.
+// Package heap tunes the garbage collector. docs/design/decisions/0003-memory.md has the reasons.
 //
-// It leaves alone what GOGC and GOMEMLIMIT say.
+// It never overrides GOGC or GOMEMLIMIT.
 package heap
 
 import "runtime/debug"
@@ -8,13 +8,13 @@ import "runtime/debug"
 // defaultGCPercent is the default of GOGC.
 const defaultGCPercent = 100
 
-// RelaxGCForStartup lets the heap grow to five times what is in use, while a program starts: what is in use grows until
-// the end of that, and looking through it again and again takes a good part of the time. The function it returns sets
-// what is usual, and gives back to the system what only the start has needed. Where GOGC is set, both change nothing.
+// RelaxGCForStartup lets the heap grow to five times its live size. The live heap grows throughout a start, and
+// scanning it again and again would take much of the time. restore resets the default, and returns the surplus memory
+// to the system. If GOGC is set, neither has an effect.
 func RelaxGCForStartup() (restore func()) { return setStartupGCPercent(400) }
 
-// TightenGCForStartup is the opposite, for a program whose start is its peak, which a limit of memory must leave room
-// for.
+// TightenGCForStartup collects more often than the default. It is for a process whose memory peaks at its start,
+// because its memory limit must cover that peak.
 func TightenGCForStartup() (restore func()) { return setStartupGCPercent(60) }
 
 func setStartupGCPercent(percent int) (restore func()) {
@@ -24,6 +24,6 @@ func setStartupGCPercent(percent int) (restore func()) {
 	}
 	return func() {
 		debug.SetGCPercent(defaultGCPercent)
-		go debug.FreeOSMemory() // Go itself would take minutes
+		go debug.FreeOSMemory() // the runtime would take minutes to do so
 	}
 }

@@ -9,12 +9,13 @@ import (
 )
 
 const (
-	// A program is idle if it allocates at most maxIdleAllocBytes in one tick.
-	checkInterval     = 5 * time.Second
+	checkInterval = 5 * time.Second
+	// A process is idle if it allocates at most maxIdleAllocBytes in one checkInterval.
 	maxIdleAllocBytes = 10 << 20
-	// An idle program collects when it has allocated 1/garbageDivisor of its live heap, and at least every maxCollectionInterval.
-	// That is a little less than the two minutes after which Go would collect, without returning pages.
-	garbageDivisor        = 5
+	// An idle process collects when it has allocated its live heap divided by garbageDivisor.
+	garbageDivisor = 5
+	// maxCollectionInterval is a little less than the two minutes after which Go would collect by itself, without
+	// returning pages to the system.
 	maxCollectionInterval = 100 * time.Second
 )
 
@@ -27,18 +28,19 @@ func ReleaseWhenIdle(ctx context.Context) error {
 	return idleCollector{maxEarlyAllocBytes: maxIdleAllocBytes}.run(ctx)
 }
 
-// ReleaseAfterBursts is ReleaseWhenIdle, but collects early only after a burst, or while next to nothing happens.
-// Otherwise its CPU time would add to that of a steady flow of changes.
+// ReleaseAfterBursts is like ReleaseWhenIdle, but collects early only after a burst, or while the process is almost
+// completely idle. Otherwise the collections would add to the CPU cost of a steady flow of changes.
 func ReleaseAfterBursts(ctx context.Context) error {
 	return idleCollector{maxEarlyAllocBytes: maxIdleAllocBytes / 4}.run(ctx)
 }
 
 // idleCollector decides at which ticks to collect.
 type idleCollector struct {
-	maxEarlyAllocBytes                     uint64 // the most bytes in a tick at which it collects early
-	allocatedAtTick, allocatedAtCollection uint64 // bytes allocated until the last one
-	sawBurst                               bool   // there has been one since the last collection
-	sinceCollection                        time.Duration
+	maxEarlyAllocBytes    uint64 // it collects early only if a tick allocates at most this much
+	allocatedAtTick       uint64 // total allocations at the last tick
+	allocatedAtCollection uint64 // total allocations at the last collection
+	sawBurst              bool   // since the last collection
+	sinceCollection       time.Duration
 }
 
 func (c idleCollector) run(ctx context.Context) error {
@@ -61,17 +63,24 @@ func (c idleCollector) run(ctx context.Context) error {
 	}
 }
 
-// shouldCollect takes the bytes that the program has ever allocated, and those that were live at the last collection.
+// shouldCollect reports whether to collect at this tick. allocated is the total of all allocations, and live is the
+// heap size after the last collection.
 func (c *idleCollector) shouldCollect(allocated, live uint64) bool {
-	idle := allocated-c.allocatedAtTick <= maxIdleAllocBytes
-	early := allocated-c.allocatedAtTick <= c.maxEarlyAllocBytes
+	inTick := allocated - c.allocatedAtTick
+	idle := inTick <= maxIdleAllocBytes
 	c.allocatedAtTick = allocated
-	c.sinceCollection = c.sinceCollection + checkInterval
-	c.sawBurst = c.sawBurst || !idle
-	garbage := allocated-c.allocatedAtCollection >= live/garbageDivisor && (early || c.sawBurst)
-	if !idle || (!garbage && c.sinceCollection < maxCollectionInterval) {
+	c.sinceCollection += checkInterval
+	if !idle {
+		c.sawBurst = true
 		return false
 	}
+
+	enoughGarbage := allocated-c.allocatedAtCollection >= live/garbageDivisor
+	collectEarly := enoughGarbage && (inTick <= c.maxEarlyAllocBytes || c.sawBurst)
+	if !collectEarly && c.sinceCollection < maxCollectionInterval {
+		return false
+	}
+
 	c.allocatedAtCollection = allocated
 	c.sinceCollection = 0
 	c.sawBurst = false

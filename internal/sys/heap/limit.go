@@ -26,6 +26,7 @@ func MemoryLimit() int64 {
 	_, total, _ := strings.Cut(read("proc/meminfo"), "MemTotal:")
 	total, _, _ = strings.Cut(total, "kB")
 	limit(total, 1024)
+
 	for line := range strings.Lines(read("proc/self/cgroup")) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		if len(fields) < 3 || (fields[1] != "" && fields[1] != "memory") {

@@ -15,18 +15,18 @@ const (
 	GIDMapFile = "/proc/self/gid_map"
 )
 
-// Map is the ids of a user namespace. An empty one has all ids, as on a kernel without such namespaces.
+// Map is the set of IDs that exist in a user namespace. An empty Map means all IDs, as outside of such a namespace.
 type Map []idRange
 
 type idRange struct{ first, count int64 }
 
-// Read reads Users or Groups.
+// Read reads UIDMapFile or GIDMapFile.
 func Read(file string) Map {
 	text, _ := os.ReadFile(file)
 	return Parse(text)
 }
 
-// Parse reads the content of Users or Groups.
+// Parse parses the content of UIDMapFile or GIDMapFile.
 func Parse(text []byte) (m Map) {
 	for line := range strings.Lines(string(text)) {
 		var s idRange

@@ -16,18 +16,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A log is rotated when it has reached Limit bytes, and older parts of it are kept.
+// A log is rotated at MaxSize bytes, and maxBackups older files are kept.
 const (
 	MaxSize    = 10 << 20
 	maxBackups = 3
 )
 
-// Rotate rotates a log that has reached Limit. Those of the descriptors that write to the log are switched to a new
-// file, which loses no line. If none does, the log is trimmed.
+// Rotate rotates a log that has reached MaxSize. It switches the given descriptors to a new file if they write to the
+// log, which loses no line. If none of them does, it trims the log instead.
 func Rotate(path string, descriptors ...int) error {
 	fi, err := os.Stat(path)
-	if (err != nil && !errors.Is(err, fs.ErrNotExist)) || (err == nil && fi.Size() < MaxSize) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
+	}
+	if err == nil && fi.Size() < MaxSize {
+		return nil
 	}
 
 	logFDs := descriptorsForLog(path, descriptors)
@@ -67,8 +70,8 @@ func descriptorsForLog(path string, descriptors []int) (logFDs []int) {
 	return logFDs
 }
 
-// Trim empties a log that has reached Limit, and keeps at most twice that much of its end as NAME.1. It works while
-// another process appends to the log, and on a full disk. A line that is written at that very moment can be lost.
+// Trim empties a log that has reached MaxSize, and keeps up to twice that size of its tail as NAME.1. It works while
+// another process appends to the log, and on a full disk. A line written at that very moment can be lost.
 func Trim(path string) error {
 	fi, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) || (err == nil && fi.Size() < MaxSize) {

@@ -11,7 +11,8 @@ import (
 // RetryDump repeats a netlink dump that was interrupted by a concurrent change, because its result may be incomplete.
 func RetryDump[T any](dump func() ([]T, error)) (items []T, err error) {
 	for range 10 {
-		if items, err = dump(); !errors.Is(err, netlink.ErrDumpInterrupted) {
+		items, err = dump()
+		if !errors.Is(err, netlink.ErrDumpInterrupted) {
 			return items, err
 		}
 	}

@@ -46,8 +46,8 @@ func (n NS) Do(fn func() error) error {
 	return fn()
 }
 
-// DoInNewNamespace is like Do, in a new namespace without a name. The thread returns, because it may be the main one,
-// whose namespace /proc/self shows as that of the process.
+// DoInNewNamespace is like Do, in a new anonymous namespace. The thread returns to its own namespace afterwards,
+// because it may be the main thread, whose namespace /proc/self reports for the whole process.
 func DoInNewNamespace(fn func() error) error {
 	return FromPath("/proc/thread-self/ns/net").Do(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
@@ -57,7 +57,7 @@ func DoInNewNamespace(fn func() error) error {
 	})
 }
 
-// ListenPacketShared is like ListenPacket, but other sockets that are opened by it can have the same port.
+// ListenPacketShared is like ListenPacket, but sets SO_REUSEPORT, so that several sockets can share the port.
 func (n NS) ListenPacketShared(ctx context.Context, network, address string) (net.PacketConn, error) {
 	shared := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		cerr := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) })

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// LocalRanges returns the destinations that the namespace takes for its own: its addresses, and the local routes that
-// the guest agents of clouds add. It leaves out the link-local addresses of IPv6, of which each pod's link has one.
+// LocalRanges returns the destinations that are local to the namespace: its addresses, and the local routes that cloud
+// guest agents add. It omits IPv6 link-local addresses, because there is one for each pod.
 func (n NS) LocalRanges(ipv6 bool) (prefixes []netip.Prefix, err error) {
 	family := netlink.FAMILY_V4
 	if ipv6 {
@@ -34,12 +34,14 @@ func (n NS) LocalRanges(ipv6 bool) (prefixes []netip.Prefix, err error) {
 	return prefixes, nil
 }
 
-// Uplink returns the link and the gateway of the route to the internet. The link is 0 if there is no such route.
+// Uplink returns the interface index and the gateway of the route to the internet. The index is 0 if there is no such
+// route.
 func (n NS) Uplink(ipv6 bool) (link int, gateway netip.Addr) {
 	far := netip.MustParseAddr("203.0.113.1") // no network has these addresses, and nothing is sent
 	if ipv6 {
 		far = netip.MustParseAddr("3fff::1")
 	}
+
 	routes, err := openInNamespace(n, func() ([]netlink.Route, error) { return netlink.RouteGet(far.AsSlice()) })
 	if err != nil || len(routes) == 0 {
 		return 0, gateway

@@ -21,7 +21,8 @@ func Create(path string) error {
 			return fmt.Errorf("make folder of network namespaces: %w", err)
 		}
 		var err error
-		if unlock, err = lockDir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) { // removed with its last namespace
+		unlock, err = lockDir(dir)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Delete may just have removed the empty directory
 			return err
 		}
 	}
@@ -59,8 +60,8 @@ func mountNew(path string) error {
 // Delete unmounts the namespace at path. The kernel removes the namespace after its last process and socket. It is not
 // an error if path does not exist.
 func Delete(path string) error {
-	if err := unix.Unmount(path, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) &&
-		!errors.Is(err, unix.ENOENT) {
+	err := unix.Unmount(path, unix.MNT_DETACH)
+	if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
 		return fmt.Errorf("unmount network namespace %s: %w", path, err)
 	}
 
@@ -68,7 +69,8 @@ func Delete(path string) error {
 	unlock, err := lockDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	defer unlock()
@@ -82,7 +84,7 @@ func Delete(path string) error {
 		return fmt.Errorf("remove network namespace %s: %w", path, err)
 	}
 
-	if left, err := os.ReadDir(dir); err == nil && len(left) == 0 { // both Create and iproute2 make the folder again
+	if left, err := os.ReadDir(dir); err == nil && len(left) == 0 { // both Create and iproute2 recreate the directory
 		if dir == Dir {
 			_ = unix.Unmount(dir, unix.MNT_DETACH)
 		}
@@ -91,7 +93,7 @@ func Delete(path string) error {
 	return nil
 }
 
-// lockDir locks the folder against other processes. iproute2 takes the same lock.
+// lockDir locks a directory of namespaces against other processes. iproute2 takes the same lock.
 func lockDir(dir string) (unlock func(), err error) {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -109,7 +111,7 @@ func lockDir(dir string) (unlock func(), err error) {
 	if err == nil {
 		now, err = os.Stat(dir)
 	}
-	if err == nil && !os.SameFile(locked, now) { // the folder was removed and made again meanwhile
+	if err == nil && !os.SameFile(locked, now) { // the directory was removed and recreated meanwhile
 		f.Close()
 		return lockDir(dir)
 	}
@@ -126,9 +128,11 @@ func mountSharedDir() error {
 	if entries, err := os.ReadDir(Dir); err != nil || len(entries) > 0 {
 		return err
 	}
+
 	err := unix.Mount("", Dir, "", unix.MS_SHARED|unix.MS_REC, "")
 	if errors.Is(err, unix.EINVAL) { // Dir is not a mount point yet
-		if err = unix.Mount(Dir, Dir, "", unix.MS_BIND|unix.MS_REC, ""); err == nil {
+		err = unix.Mount(Dir, Dir, "", unix.MS_BIND|unix.MS_REC, "")
+		if err == nil {
 			err = unix.Mount("", Dir, "", unix.MS_SHARED|unix.MS_REC, "")
 		}
 	}

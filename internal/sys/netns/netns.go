@@ -14,8 +14,7 @@ import (
 	"path/filepath"
 )
 
-// Dir is the folder where named namespaces are mounted. It is the same as iproute2's, so `ip netns list` shows ours
-// too.
+// Dir is the directory where named namespaces are mounted. iproute2 uses it too, so `ip netns list` shows ours.
 const Dir = "/run/netns"
 
 // NS refers to a network namespace. The zero value is the namespace of the process itself. An NS holds no resources and
@@ -65,7 +64,9 @@ func (n NS) Listen(ctx context.Context, network, address string) (net.Listener, 
 
 // ListenPacket is like net.ListenPacket, but in the namespace.
 func (n NS) ListenPacket(ctx context.Context, network, address string) (net.PacketConn, error) {
-	return openInNamespace(n, func() (net.PacketConn, error) { return new(net.ListenConfig).ListenPacket(ctx, network, address) })
+	return openInNamespace(n, func() (net.PacketConn, error) {
+		return new(net.ListenConfig).ListenPacket(ctx, network, address)
+	})
 }
 
 // DialContext connects from the namespace. The address must contain an IP address, because a name would be resolved in

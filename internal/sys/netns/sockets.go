@@ -18,7 +18,7 @@ const (
 	udpOpen        = 7
 )
 
-// IsListening reports whether a program in the namespace listens at an address, over TCP or UDP.
+// IsListening reports whether a process in the namespace listens on a TCP or UDP address.
 func (n NS) IsListening(at netip.AddrPort, protocol uint8) (listening bool, err error) {
 	dump := netlink.SocketDiagTCP
 	state := uint8(tcpListen)
@@ -38,7 +38,9 @@ func (n NS) IsListening(at netip.AddrPort, protocol uint8) (listening bool, err 
 				return err
 			}
 			for _, s := range sockets {
-				listening = listening || (s.State == state && s.ID.SourcePort == at.Port() && bindingAccepts(s.ID.Source, family, at.Addr()))
+				if s.State == state && s.ID.SourcePort == at.Port() && bindingAccepts(s.ID.Source, family, at.Addr()) {
+					listening = true
+				}
 			}
 		}
 		return nil
@@ -65,8 +67,8 @@ func (n NS) ForEachConnection(port uint16, yield func(localPort uint16, remote n
 	})
 }
 
-// bindingAccepts reports whether a socket bound to one address accepts connections to another. A socket bound to :: also
-// accepts IPv4.
+// bindingAccepts reports whether a socket bound to one address accepts connections to another. A socket bound to ::
+// also accepts IPv4.
 func bindingAccepts(bound net.IP, family uint8, to netip.Addr) bool {
 	if bound.IsUnspecified() {
 		return family == unix.AF_INET6 || to.Is4()

@@ -31,29 +31,32 @@ func (n NS) SubscribeRouteEvents(groups ...int) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "netlink"), nil
 }
 
-// eventDebounceDelay lets the kernel's events about a new link come together. They are many, and every pod brings a link.
+// eventDebounceDelay merges the kernel's events about a new interface. There are many of them, and every pod adds an
+// interface.
 const eventDebounceDelay = 200 * time.Millisecond
 
-// WatchLinks calls read at once, and after every change of a link or an address, and every message of the further
-// groups. It returns when read fails, or nil when ctx ends.
+// WatchLinks calls read at once, and again after every change of an interface or an address, or any message of the
+// additional groups. It returns the first error of read, or nil when ctx is canceled.
 func (n NS) WatchLinks(ctx context.Context, read func() error, groups ...int) error {
-	events, err := n.SubscribeRouteEvents(append(groups, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
-		unix.RTNLGRP_IPV6_IFADDR)...)
+	groups = append(groups, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR)
+	events, err := n.SubscribeRouteEvents(groups...)
 	if err != nil {
 		return fmt.Errorf("watch the links in %s: %w", n, err)
 	}
 	defer events.Close()
 	defer context.AfterFunc(ctx, func() { events.Close() })()
-	for ; ctx.Err() == nil; awaitEvents(events) {
+
+	for ctx.Err() == nil {
 		if err := read(); err != nil {
 			return err
 		}
+		awaitEvents(events)
 	}
 	return nil
 }
 
-// awaitEvents returns eventDebounceDelay after the next event, or when the socket is closed. The content of events does not
-// matter, and neither does the error that says that some were lost.
+// awaitEvents returns eventDebounceDelay after the next event, or when the socket is closed. It ignores the content of
+// the events, so it does not matter if some were lost (ENOBUFS).
 func awaitEvents(events *os.File) {
 	var buf [1]byte
 	_ = events.SetReadDeadline(time.Time{})

@@ -43,15 +43,10 @@ func Payload(base PayloadBase, offset, length uint32, dst Reg) Expr {
 }
 
 // SourceOffset returns the offset of the source address in the IP header of addr's family.
-func SourceOffset(addr netip.Addr) uint32 {
-	if addr.Is4() {
-		return 12
-	}
-	return 8
-}
+func SourceOffset(addr netip.Addr) uint32 { return FamilyOf(addr).Header().Source }
 
 // DestinationOffset returns the offset of the destination address in the IP header of addr's family.
-func DestinationOffset(addr netip.Addr) uint32 { return SourceOffset(addr) + uint32(addr.BitLen()/8) }
+func DestinationOffset(addr netip.Addr) uint32 { return FamilyOf(addr).Header().Destination }
 
 // MetaKey is metadata of a packet, such as its interface.
 type MetaKey uint32
@@ -160,7 +155,8 @@ func Lookup(set string, key Reg) Expr {
 
 // LookupMap is like Lookup, but also loads the data of the element.
 func LookupMap(set string, key, dst Reg) Expr {
-	return newExpr("lookup", stringAttr(unix.NFTA_LOOKUP_SET, set), u32(unix.NFTA_LOOKUP_SREG, key), u32(unix.NFTA_LOOKUP_DREG, dst))
+	return newExpr("lookup", stringAttr(unix.NFTA_LOOKUP_SET, set), u32(unix.NFTA_LOOKUP_SREG, key),
+		u32(unix.NFTA_LOOKUP_DREG, dst))
 }
 
 // LookupVerdict applies the verdict that a verdict map contains for the key.
@@ -172,15 +168,16 @@ func Random(n uint32, dst Reg) Expr {
 		u32(unix.NFTA_NG_TYPE, unix.NFT_NG_RANDOM), u32(unix.NFTA_NG_OFFSET, 0))
 }
 
-// Hash replaces some bytes, from a register on, by their hash below n. It is the same on machines of one byte order.
+// Hash replaces length bytes, starting at register r, with their hash modulo n. Machines of the same byte order get the
+// same result.
 func Hash(r Reg, length, n uint32) Expr {
-	const seed = 1 // without one, each rule would get its own
+	const seed = 1 // without a fixed seed, the kernel would pick one per rule
 	return newExpr("hash", u32(unix.NFTA_HASH_SREG, r), u32(unix.NFTA_HASH_DREG, r), u32(unix.NFTA_HASH_LEN, length),
 		u32(unix.NFTA_HASH_MODULUS, n), u32(unix.NFTA_HASH_SEED, seed))
 }
 
-// HashedRandom is Random for kernels without numgen. The hash only scales a random word. With the source port in its
-// place, a client with a fixed port would always get the same number.
+// HashedRandom replaces Random on kernels without numgen. It hashes a random word, only to scale it below n. Hashing
+// the source port would give a client with a fixed port always the same number.
 func HashedRandom(n uint32, dst Reg) []Expr {
 	return []Expr{Meta(unix.NFT_META_PRANDOM, dst), newExpr("hash", u32(unix.NFTA_HASH_SREG, dst),
 		u32(unix.NFTA_HASH_DREG, dst), u32(unix.NFTA_HASH_LEN, 4), u32(unix.NFTA_HASH_MODULUS, n))}
@@ -206,8 +203,8 @@ func Dynset(set string, op DynsetOp, key, value Reg, timeoutMS uint64) Expr {
 		u32(unix.NFTA_DYNSET_SREG_KEY, key), u32(unix.NFTA_DYNSET_SREG_DATA, value), timeout)
 }
 
-// CountInSet counts the packet in an element of a set, which it adds or keeps from expiring. It ends the rule if the
-// set is full.
+// CountInSet counts the packet in a set element. It adds the element if necessary, and refreshes its timeout. If the
+// set is full, the rule ends.
 func CountInSet(set string, key Reg) Expr {
 	counter := Counter()
 	return newExpr("dynset", stringAttr(unix.NFTA_DYNSET_SET_NAME, set), u32(unix.NFTA_DYNSET_OP, DynsetUpdate),
@@ -297,7 +294,8 @@ func RejectPortUnreachable(f Family) Expr {
 	if f == IPv6 {
 		code = 4
 	}
-	return newExpr("reject", u32(unix.NFTA_REJECT_TYPE, unix.NFT_REJECT_ICMP_UNREACH), u8(unix.NFTA_REJECT_ICMP_CODE, code))
+	return newExpr("reject", u32(unix.NFTA_REJECT_TYPE, unix.NFT_REJECT_ICMP_UNREACH),
+		u8(unix.NFTA_REJECT_ICMP_CODE, code))
 }
 
 // XTablesMatch ends the rule unless a match of iptables holds. info is the kernel's structure for that match.

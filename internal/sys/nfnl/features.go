@@ -9,18 +9,21 @@ import (
 	"syscall"
 )
 
-// UnsupportedExprsEnv lets tests imitate another kernel. It names the expressions to do without, as in "numgen,fib".
+// UnsupportedExprsEnv lets tests imitate another kernel. It lists the expressions to treat as missing, as in
+// "numgen,fib".
 const UnsupportedExprsEnv = "MINATO_KERNEL_LACKS"
 
-// LacksExpr reports whether the kernel has no module for the last expression of a rule. Any other error is left to the
-// commit of the real rules.
+// LacksExpr reports whether the kernel has no module for the last expression of a rule. It ignores other errors, which
+// the commit of the real rules will report.
 func (c *Conn) LacksExpr(f Family, rule ...Expr) bool { return IsUnsupported(c.ProbeRule(f, rule...)) }
 
-// ProbeRule commits a rule, in a table that the same transaction deletes.
+// ProbeRule tests whether the kernel accepts a rule. It adds the rule to a table that the same transaction deletes
+// again.
 func (c *Conn) ProbeRule(f Family, rule ...Expr) error {
 	if slices.Contains(strings.Split(os.Getenv(UnsupportedExprsEnv), ","), rule[len(rule)-1].Name) {
 		return syscall.ENOENT
 	}
+
 	const name = "trial-of-minato"
 	b := NewBatch()
 	b.AddTable(Table{Family: f, Name: name})

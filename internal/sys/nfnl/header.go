@@ -8,16 +8,16 @@ import "golang.org/x/sys/unix"
 type Header struct {
 	AddrType                 Type
 	AddrLen                  uint32
-	Words                    int    // registers of an address
+	Words                    int    // the number of registers that an address occupies
 	Source, Destination, TTL uint32 // offsets
 }
 
-// Header returns that of IPv4 or IPv6.
+// Header returns the layout of the family's IP header.
 func (f Family) Header() Header {
 	if f == IPv6 {
-		return Header{TypeAddr6, 16, 4, 8, 24, 7}
+		return Header{AddrType: TypeAddr6, AddrLen: 16, Words: 4, Source: 8, Destination: 24, TTL: 7}
 	}
-	return Header{TypeAddr4, 4, 1, 12, 16, 8}
+	return Header{AddrType: TypeAddr4, AddrLen: 4, Words: 1, Source: 12, Destination: 16, TTL: 8}
 }
 
 // LoadSource loads the packet's source address.
@@ -31,7 +31,7 @@ func (h Header) LoadDestination(dst Reg) Expr {
 // LoadTTL loads the packet's TTL or hop limit.
 func (h Header) LoadTTL(dst Reg) Expr { return Payload(NetworkHeader, h.TTL, 1, dst) }
 
-// SetTTL stores it, and corrects the checksum of IPv4.
+// SetTTL writes the packet's TTL or hop limit from a register, and updates the IPv4 checksum.
 func (h Header) SetTTL(src Reg) Expr {
 	checksum := unix.NFT_PAYLOAD_CSUM_INET
 	offset := 10
@@ -56,7 +56,7 @@ const (
 	ACK = 0x10
 )
 
-// MatchTCPFlags is MatchBits for the flags of a TCP packet.
+// MatchTCPFlags is like MatchBits, for the flags of a TCP packet.
 func MatchTCPFlags(flags uint8, op CmpOp) []Expr {
 	const offset = 13
 	return []Expr{Payload(TransportHeader, offset, 1, R(0)), Bitwise(R(0), R(0), []byte{flags}, []byte{0}),

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nftablesSubsystem is the subsystem in the type of a message.
+// nftablesSubsystem is the high byte of the type of every nf_tables message.
 const nftablesSubsystem = unix.NFNL_SUBSYS_NFTABLES << 8
 
 // ErrDumpInterrupted means that a list changed while it was being read.
@@ -80,7 +80,9 @@ func nameAttrs(table, object string) attrs {
 // including those of other programs; it is never 0. The call takes a few microseconds, whatever the size of the
 // ruleset.
 func (c *Conn) Generation() (id uint32, err error) {
-	err = c.request(nftablesSubsystem|unix.NFT_MSG_GETGEN, 0, 0, nil, func(b []byte) { id = DecodeU32(Attr(b, unix.NFTA_GEN_ID)) })
+	err = c.request(nftablesSubsystem|unix.NFT_MSG_GETGEN, 0, 0, nil, func(b []byte) {
+		id = DecodeU32(Attr(b, unix.NFTA_GEN_ID))
+	})
 	return id, wrapError(err, "read the generation")
 }
 
@@ -126,12 +128,13 @@ func (c *Conn) Elements(f Family, table, set string, restart func(), yield func(
 	err := retryInterrupted(func() error {
 		restart()
 		seen = seen[:0]
-		err := c.request(nftablesSubsystem|unix.NFT_MSG_GETSETELEM, unix.NLM_F_DUMP, f, nameAttrs(table, set), func(b []byte) {
-			for e := range DecodeElements(b) {
-				seen.add(e)
-				yield(e)
-			}
-		})
+		err := c.request(nftablesSubsystem|unix.NFT_MSG_GETSETELEM, unix.NLM_F_DUMP, f,
+			nameAttrs(table, set), func(b []byte) {
+				for e := range DecodeElements(b) {
+					seen.add(e)
+					yield(e)
+				}
+			})
 		if err != nil {
 			return err
 		}
@@ -140,9 +143,9 @@ func (c *Conn) Elements(f Family, table, set string, restart func(), yield func(
 	return wrapError(err, "list elements of %s %s", table, set)
 }
 
-// duplicateDetector detects incomplete dumps. If a set's hash table grows between two messages, the order of its elements
-// changes. The kernel then skips as many elements as it has already sent, so some are missing and as many others appear
-// twice, without any error. distinct holds the hashes of all received elements to find duplicates.
+// duplicateDetector detects incomplete dumps. If a set's hash table grows between two messages, the order of its
+// elements changes. The kernel then skips as many elements as it has already sent, so some are missing and as many
+// others appear twice, without any error. distinct holds the hashes of all received elements to find duplicates.
 type duplicateDetector []uint64
 
 var hashSeed = maphash.MakeSeed()

@@ -41,8 +41,11 @@ func decodeMessages(b []byte) iter.Seq[Message] {
 				Family: Family(b[16]),
 				Body:   b[headerLen:n],
 			}
-			if typ == unix.NLMSG_DONE || typ == unix.NLMSG_ERROR { // these have an error number instead of nfgenmsg
-				m.last, m.errno = true, unix.Errno(max(0, -int32(binary.NativeEndian.Uint32(b[16:]))))
+			if typ == unix.NLMSG_DONE || typ == unix.NLMSG_ERROR {
+				// These messages have a negative error number in place of nfgenmsg.
+				code := int32(binary.NativeEndian.Uint32(b[16:]))
+				m.last = true
+				m.errno = unix.Errno(max(0, -code))
 			}
 			if !yield(m) {
 				return
@@ -55,7 +58,6 @@ func decodeMessages(b []byte) iter.Seq[Message] {
 // align4 rounds a length up to a multiple of 4.
 func align4(n int) int { return (n + 3) &^ 3 }
 
-// encodeMessage encodes a message.
 func encodeMessage(typ, flags uint16, seq uint32, f Family, body attrs) attrs {
 	b := make(attrs, headerLen, headerLen+len(body))
 	binary.NativeEndian.PutUint32(b, uint32(headerLen+len(body)))

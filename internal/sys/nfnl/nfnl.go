@@ -98,8 +98,8 @@ const (
 	PriorityFilter int32 = 0
 	PrioritySNAT   int32 = 100
 
-	// PriorityServices is where minato translates the destinations of Services. In a tie with iptables, the program
-	// that started last would win.
+	// PriorityServices is the priority at which minato applies DNAT for Services. It is just before iptables, because in a
+	// tie the chain that was registered last would win.
 	PriorityServices = PriorityDNAT - 1
 )
 
@@ -123,7 +123,8 @@ type Rule struct {
 	Handle  uint64
 	Comment string // at most 128 bytes; shown by iptables and nft
 	Exprs   []Expr
-	// Protocol is the one that the rule checks. Matches of iptables for TCP and UDP need it; it is not read back.
+	// Protocol is the transport protocol that the rule matches. The iptables matches for TCP and UDP need it. It is not
+	// read back from the kernel.
 	Protocol uint8
 }
 

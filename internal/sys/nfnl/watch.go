@@ -24,7 +24,11 @@ const (
 // while someone was watching. If events are lost, WatchFlows calls missed.
 func WatchFlows(ctx context.Context, ns netns.NS, began, ended func(Flow), missed func()) error {
 	var f *os.File
-	if err := ns.Do(func() (err error) { f, err = openEventSocket(); return err }); err != nil {
+	err := ns.Do(func() (err error) {
+		f, err = openEventSocket()
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	defer f.Close()
@@ -70,7 +74,6 @@ func openEventSocket() (*os.File, error) {
 			Groups: 1<<(groupConntrackNew-1) | 1<<(groupConntrackDestroy-1),
 		})
 	}
-
 	if err != nil {
 		unix.Close(fd)
 		return nil, wrapError(err, "watch flows")

@@ -22,11 +22,11 @@ const (
 	MaxDatagramSize = 65535
 )
 
-// ErrNoTarget is an error of a Dial for UDP that only drops the datagram. Other errors are reported too.
+// ErrNoTarget, if a DialFunc for UDP returns it, drops the datagram without a call to Config.OnError.
 var ErrNoTarget = errors.New("there is no address to forward to")
 
-// udpRelay forwards the datagrams of one port. It dials for each client. So it can tell the replies apart, and conntrack
-// sees each client as a separate one, which keeps its endpoint.
+// udpRelay forwards the datagrams of one port. It opens a socket for each client. That lets it tell the replies apart,
+// and gives each client its own conntrack flow, which keeps its endpoint.
 type udpRelay struct {
 	forwarder *Forwarder
 	conn      net.PacketConn
@@ -47,9 +47,15 @@ type session struct {
 
 func (c *session) touch() { c.lastUsed.Store(time.Now().UnixNano()) }
 
-// ServeUDP serves the datagrams of a port in the background, until the result is closed. That closes the port too.
+// ServeUDP forwards the datagrams of conn in the background. Closing the result stops that, and closes conn.
 func (f *Forwarder) ServeUDP(conn net.PacketConn, dial DialFunc) io.Closer {
-	r := &udpRelay{forwarder: f, conn: conn, dial: dial, done: make(chan struct{}), sessions: map[netip.AddrPort]*session{}}
+	r := &udpRelay{
+		forwarder: f,
+		conn:      conn,
+		dial:      dial,
+		done:      make(chan struct{}),
+		sessions:  map[netip.AddrPort]*session{},
+	}
 	f.wg.Go(r.run)
 	return r
 }
@@ -84,8 +90,8 @@ func (r *udpRelay) run() {
 	}
 }
 
-// forwardToBackend forwards one datagram. If nftables refuses it, it is lost, as any datagram may be. If the client's session has
-// just ended, send opens a new one.
+// forwardToBackend forwards one datagram. If nftables refuses it, it is lost, as any datagram may be. If the client's
+// session has just ended, send opens a new one.
 func (r *udpRelay) forwardToBackend(client netip.AddrPort, datagram []byte) error {
 	for {
 		c, err := r.sessionFor(client)
@@ -115,7 +121,8 @@ func (r *udpRelay) sessionFor(client netip.AddrPort) (*session, error) {
 	conn, err := r.dial(r.forwarder.ctx)
 	if errors.Is(err, ErrNoTarget) {
 		return nil, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
 
@@ -145,6 +152,7 @@ func (r *udpRelay) forwardReplies(client netip.AddrPort, c *session) {
 			c.touch()
 			_, _ = r.conn.WriteTo(buf[:n], to)
 		case errors.Is(err, os.ErrDeadlineExceeded) && c.lastUsed.Load() > until.Add(-r.forwarder.cfg.IdleTimeout).UnixNano():
+			// The client has sent something meanwhile, so the session is not idle.
 		default: // idle, closed, or refused by the endpoint: the next datagram starts a new session
 			return
 		}
@@ -191,7 +199,7 @@ func (r *udpRelay) closeAllSessions() {
 	r.wg.Wait()
 }
 
-// PipeDatagrams is like Join for connections on which each Read returns one datagram. The first error ends both.
+// PipeDatagrams is like Pipe, for connections on which each Read returns one datagram. The first error closes both.
 func PipeDatagrams(ctx context.Context, a, b net.Conn) {
 	closeBoth := func() {
 		a.Close()
@@ -201,7 +209,8 @@ func PipeDatagrams(ctx context.Context, a, b net.Conn) {
 
 	pass := func(to, from net.Conn) {
 		defer closeBoth()
-		for buf := make([]byte, MaxDatagramSize); ; {
+		buf := make([]byte, MaxDatagramSize)
+		for {
 			n, err := from.Read(buf)
 			if err != nil {
 				return

@@ -13,10 +13,10 @@ import (
 	"time"
 )
 
-// DialFunc connects one client. For TCP it must return a Stream. It is called concurrently.
+// DialFunc opens the backend connection for one client. For TCP it must return a Stream. It is called concurrently.
 type DialFunc func(ctx context.Context) (net.Conn, error)
 
-// Stream is a net.TCPConn, or a wrapper that can end in the same ways.
+// Stream is a net.TCPConn, or a wrapper that can also be half-closed and reset.
 type Stream interface {
 	net.Conn
 	CloseWrite() error
@@ -27,16 +27,17 @@ type Stream interface {
 type Config struct {
 	// OnError reports that a port has lost a client, for example because too many files are open.
 	OnError func(port net.Addr, err error)
-	// IdleTimeout is the time without a datagram after which a UDP client is forgotten; the default is DefaultIdleTimeout.
-	// Sessions is the limit of clients for each port; the default is DefaultMaxSessions. Beyond it, a new client replaces
-	// the one that was idle for the longest time.
+	// IdleTimeout is the time without a datagram after which a UDP session closes. The default is DefaultIdleTimeout.
 	IdleTimeout time.Duration
+	// MaxSessions limits the UDP clients of each port. A new client then replaces the one that has been idle the
+	// longest. The default is DefaultMaxSessions.
 	MaxSessions int
-	// HalfCloseTimeout is how long a TCP connection may be silent after one side has ended; 0 is forever.
+	// HalfCloseTimeout is how long a TCP connection may be idle after one side has closed; 0 is forever.
 	HalfCloseTimeout time.Duration
 }
 
-// UntrustedHalfCloseTimeout is Config.HalfCloseTimeout for clients that could keep a limited place by never closing.
+// UntrustedHalfCloseTimeout is the HalfCloseTimeout for untrusted clients, which could otherwise hold a limited slot
+// forever.
 const UntrustedHalfCloseTimeout = time.Minute
 
 // Forwarder serves any number of ports.
@@ -59,8 +60,8 @@ func New(cfg Config) *Forwarder {
 // handoverGracePeriod is how long existing connections may continue after the next process has taken over the ports.
 const handoverGracePeriod = time.Minute
 
-// Shutdown ends all connections, and waits for that. Close the ports first. If they were handed to the next process,
-// existing connections get a minute to end by themselves.
+// Shutdown closes all connections, and waits for that. The caller must close the ports first. If they were handed over
+// to the next process, existing connections get handoverGracePeriod to finish.
 func (f *Forwarder) Shutdown(handedOver bool) {
 	if handedOver {
 		defer time.AfterFunc(handoverGracePeriod, f.cancel).Stop()
@@ -99,8 +100,8 @@ func (f *Forwarder) forwardConn(client Stream, dial DialFunc) {
 	Pipe(f.ctx, client, server.(Stream), f.cfg.HalfCloseTimeout)
 }
 
-// Pipe copies in both directions until both have ended, or ctx has. Then it closes the connections. See Config
-// for halfClosed.
+// Pipe copies in both directions until both sides have closed or ctx is canceled, and then closes the connections. See
+// Config.HalfCloseTimeout.
 func Pipe(ctx context.Context, a, b Stream, halfCloseTimeout time.Duration) {
 	closeBoth := func() {
 		a.Close()
@@ -108,6 +109,7 @@ func Pipe(ctx context.Context, a, b Stream, halfCloseTimeout time.Duration) {
 	}
 	defer closeBoth()
 	defer context.AfterFunc(ctx, closeBoth)()
+
 	var both sync.WaitGroup
 	both.Go(func() { copyTo(a, b, halfCloseTimeout) })
 	both.Go(func() { copyTo(b, a, halfCloseTimeout) })
@@ -135,7 +137,7 @@ func copyTo(to, from Stream, halfCloseTimeout time.Duration) {
 	}
 }
 
-// backOff waits a moment after a temporary error. It reports false if the Forwarder ends.
+// backOff reports a temporary error, and waits a moment. It returns false if the Forwarder is shutting down.
 func (f *Forwarder) backOff(port net.Addr, err error) bool {
 	if f.ctx.Err() != nil {
 		return false

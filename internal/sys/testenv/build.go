@@ -10,7 +10,7 @@ import (
 	"sync"
 )
 
-// Build compiles a package into a static program, and calls [Sources] for it.
+// Build compiles a package into a static binary, and calls [TrackSources] for it.
 func Build(file, pkg string, flags ...string) error {
 	if _, err := runGo(slices.Concat([]string{"build", "-o", file}, flags, []string{pkg})...); err != nil {
 		return err
@@ -18,20 +18,23 @@ func Build(file, pkg string, flags ...string) error {
 	return TrackSources(pkg)
 }
 
-// BuildOnce is [Build] for a program that several tests share. The first call of path builds it. TestMain calls remove.
+// BuildOnce is like [Build], for a binary that several tests share. The first call of path builds it. TestMain must
+// call remove.
 func BuildOnce(pkg string, flags ...string) (path func() (string, error), remove func()) {
 	var dir string
-	return sync.OnceValues(func() (file string, err error) {
-		if dir, err = os.MkdirTemp("", "minato-test-"); err != nil {
+	path = sync.OnceValues(func() (file string, err error) {
+		dir, err = os.MkdirTemp("", "minato-test-")
+		if err != nil {
 			return "", err
 		}
 		file = filepath.Join(dir, filepath.Base(pkg))
 		return file, Build(file, pkg, flags...)
-	}), func() { os.RemoveAll(dir) }
+	})
+	return path, func() { os.RemoveAll(dir) }
 }
 
-// TrackSources ties the test's result to the sources of a program that it starts. Go's cache of results knows only the
-// files that the test process itself has opened, and would hide a change in the program.
+// TrackSources makes the test's cached result depend on the sources of a binary that it starts. Go's test cache only
+// tracks the files that the test process opens, so it would miss a change in the binary.
 func TrackSources(pkg string) error {
 	sources, err := runGo("list", "-deps", "-f", `{{if and .Module .Module.Main}}{{.Module.GoMod}}
 {{.Dir}}{{range .EmbedFiles}}
@@ -41,7 +44,7 @@ func TrackSources(pkg string) error {
 	}
 
 	for line := range strings.Lines(sources) {
-		source, err := os.Open(strings.TrimSuffix(line, "\n")) // a folder stands for all its files
+		source, err := os.Open(strings.TrimSuffix(line, "\n")) // opening a directory tracks all its files
 		if err != nil {
 			return err
 		}

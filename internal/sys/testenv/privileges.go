@@ -29,10 +29,10 @@ func RequireContainers(t testing.TB) {
 	RequireBinary(t, "runc")
 }
 
-// IsPrivileged reports whether [Privileges] lets a test run.
+// IsPrivileged reports whether [RequirePrivileges] would let a test run.
 func IsPrivileged() bool { return os.Geteuid() == 0 && tryCapabilities() == nil }
 
-// tryCapabilities uses the capabilities, because seccomp or AppArmor may refuse what they allow.
+// tryCapabilities really uses the capabilities, because seccomp or AppArmor may deny what they would allow.
 var tryCapabilities = sync.OnceValue(func() error {
 	cmd := exec.Command("/bin/sh", "-c", ":")
 	cmd.SysProcAttr = &syscall.SysProcAttr{

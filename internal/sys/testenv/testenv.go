@@ -1,6 +1,5 @@
-// Package testenv lets a test state what it needs: privileges, a program, or time. A test that cannot have it is
-// skipped, with the reason and the command that runs it. Where $CI is set, the machine must lack nothing, so the test
-// fails.
+// Package testenv lets a test declare what it needs: privileges, a binary, or time. If that is missing, the test is
+// skipped with the reason and the command that would run it. If $CI is set, the test fails instead.
 package testenv
 
 import (
@@ -13,7 +12,7 @@ import (
 // SkipPrefix begins the message of every skip of this package. test/tally lists what follows it.
 const SkipPrefix = "left out: "
 
-// SkipUnsupported ends a test that this machine cannot run. The reason ends with the cure.
+// SkipUnsupported skips a test that this machine cannot run, or fails it in CI. The reason should end with the fix.
 func SkipUnsupported(t testing.TB, reason string) {
 	t.Helper()
 	if os.Getenv("CI") != "" {
@@ -22,7 +21,7 @@ func SkipUnsupported(t testing.TB, reason string) {
 	t.Skip(SkipPrefix + reason)
 }
 
-// RequireRoot is for tests that own files as root. Namespaces and mounts need [Privileges].
+// RequireRoot is for tests that create files as root. Namespaces and mounts need [RequirePrivileges].
 func RequireRoot(t testing.TB) {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -75,7 +74,7 @@ func Stride() int {
 	return 1
 }
 
-// Rounds returns how many of its rounds a property runs: all, or a tenth under -short.
+// Rounds returns how many rounds a property test runs: all of them, or a tenth under -short.
 func Rounds[N int | uint64](all N) N {
 	if testing.Short() {
 		return (all + 9) / 10

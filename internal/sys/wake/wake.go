@@ -11,7 +11,7 @@ import (
 // use.
 type Signal chan struct{}
 
-// New returns a signal that nobody has notified yet.
+// New returns a Signal without a pending notification.
 func New() Signal { return make(Signal, 1) }
 
 // Notify wakes the receiver. It never blocks.

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// LongTimeout limits how long anything may take that must happen. It only ends what would never end, because a busy
-	// machine may stand still for seconds.
+	// LongTimeout is how long a test waits for something that must happen. It is generous, because a busy machine may
+	// stall for seconds.
 	LongTimeout = time.Minute
-	// ShortTimeout is how long a test waits for what must not happen.
+	// ShortTimeout is how long a test waits to confirm that something does not happen.
 	ShortTimeout = 2 * time.Second
 )
 
@@ -80,19 +80,20 @@ func ServeUDP(t testing.TB, ns netns.NS, name, address string) EchoServer {
 	return EchoServer{name, netip.MustParseAddrPort(c.LocalAddr().String())}
 }
 
-// EchoReply is the answer of a Server.
+// EchoReply is the response of an EchoServer.
 type EchoReply struct {
-	Name string     // of the server that answered
-	Peer netip.Addr // of the client, as the server saw it
+	Name string     // the server that responded
+	Peer netip.Addr // the client's address, as the server saw it
 }
 
-// Echo connects from a namespace to a server at address and returns its answer. network is "tcp" or "udp". If the
-// connection is refused, or if no answer comes within Wait, it returns the error of the connection.
+// Echo connects from a namespace to an EchoServer, and returns its reply. network is "tcp" or "udp". It fails if the
+// connection is refused, or if no reply comes within LongTimeout.
 func Echo(ns netns.NS, network, address string) (EchoReply, error) {
 	return echoWithTimeout(ns, network, address, LongTimeout)
 }
 
-// EchoWithShortTimeout is like Ask, but waits only for Brief. It is for tests that expect silence, or that ask again.
+// EchoWithShortTimeout is like Echo, but waits only for ShortTimeout. It is for tests that expect no reply, or that
+// retry.
 func EchoWithShortTimeout(ns netns.NS, network, address string) (EchoReply, error) {
 	return echoWithTimeout(ns, network, address, ShortTimeout)
 }
@@ -107,7 +108,11 @@ func echoWithTimeout(ns netns.NS, network, address string, timeout time.Duration
 	}
 
 	var c net.Conn
-	if err := ns.Do(func() (err error) { c, err = dialer.DialContext(ctx, network, address); return err }); err != nil {
+	err := ns.Do(func() (err error) {
+		c, err = dialer.DialContext(ctx, network, address)
+		return err
+	})
+	if err != nil {
 		return EchoReply{}, err
 	}
 	defer c.Close()
@@ -123,8 +128,8 @@ func echoWithTimeout(ns netns.NS, network, address string, timeout time.Duration
 
 var udpPortCounter atomic.Uint32
 
-// nextPort returns the ports above the kernel's ephemeral ones in turn. The kernel chooses at random, and a datagram
-// with the port of an earlier one belongs to its flow, and goes where that one went.
+// nextPort cycles through the ports above the kernel's ephemeral range. The kernel would choose at random, and a
+// datagram that reuses an earlier port would follow that earlier conntrack flow.
 func nextPort() int {
 	const first = 61000
 	return first + int(udpPortCounter.Add(1)%(1<<16-first))
@@ -136,17 +141,19 @@ func readEchoReply(c net.Conn) (EchoReply, error) {
 	if err != nil && (err != io.EOF || n == 0) {
 		return EchoReply{}, err
 	}
+
 	var a EchoReply
 	var peer string
 	if _, err := fmt.Sscan(string(buf[:n]), &a.Name, &peer); err != nil {
 		return EchoReply{}, fmt.Errorf("answer %q: %w", buf[:n], err)
 	}
+
 	at, err := netip.ParseAddrPort(peer)
 	a.Peer = at.Addr()
 	return a, err
 }
 
-// MustEcho is like Ask, but ends the test if there is no answer.
+// MustEcho is like Echo, but fails the test if there is no reply.
 func MustEcho(t testing.TB, ns netns.NS, network, address string) EchoReply {
 	t.Helper()
 	a, err := Echo(ns, network, address)

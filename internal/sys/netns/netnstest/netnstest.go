@@ -28,7 +28,7 @@ import (
 	"minato/internal/sys/testenv"
 )
 
-// The addresses in the World that New makes.
+// The addresses in a Topology.
 const (
 	HostAddr     = "198.51.100.1" // of the host's link to the internet
 	InternetAddr = "198.51.100.2" // the other end of that link: the host's default gateway
@@ -51,7 +51,7 @@ const namePrefix = "minato-test-"
 
 var serial atomic.Uint32
 
-// New makes a World. It is removed when the test ends.
+// New creates a Topology, which is removed when the test ends.
 func New(t testing.TB) *Topology {
 	t.Helper()
 	w := &Topology{Host: NewNamespace(t, "host"), Internet: NewNamespace(t, "internet")}
@@ -166,7 +166,8 @@ func Start(ns netns.NS, cmd *exec.Cmd) error {
 	return ns.Do(cmd.Start)
 }
 
-// volatileOutputRE matches output that changes by itself: a bridge's timers, and link-local addresses with their routes.
+// volatileOutputRE matches output that changes by itself: a bridge's timers, and link-local addresses with their
+// routes.
 var volatileOutputRE = regexp.MustCompile(` \w+_timer +[0-9.]+|(?m:^.*fe80::.*\n)`)
 
 // Dump describes the complete configuration of a namespace: links, addresses, routes of all tables, rules, nftables,

@@ -38,8 +38,8 @@ type Result struct {
 	Lookups int            // number of lookups
 }
 
-// evaluator evaluates rules as nf_tables does: with registers, and with rules that end at the first step that does not
-// match.
+// evaluator runs one packet through the rules as nf_tables does. It has registers, and ends a rule at the first
+// expression that does not match.
 type evaluator struct {
 	kernel    *Kernel
 	family    nfnl.Family
@@ -121,16 +121,21 @@ func (m *evaluator) readRegister(reg []byte, n int) []byte {
 	return m.registers[4*i : 4*i+n]
 }
 
+// evalExpr evaluates one expression, and reports whether the rule continues.
 func (m *evaluator) evalExpr(e nfnl.Expr) bool {
 	attr := func(typ uint16) []byte { return nfnl.Attr(e.Data, typ) }
 	switch e.Name {
 	case "payload":
-		m.storeRegister(attr(unix.NFTA_PAYLOAD_DREG), m.loadPayload(nfnl.DecodeU32(attr(2)), nfnl.DecodeU32(attr(3)), nfnl.DecodeU32(attr(4))))
+		m.storeRegister(attr(unix.NFTA_PAYLOAD_DREG),
+			m.loadPayload(nfnl.DecodeU32(attr(2)), nfnl.DecodeU32(attr(3)), nfnl.DecodeU32(attr(4))))
 	case "meta":
 		m.evalMeta(attr)
 	case "fib":
-		m.storeRegister(attr(unix.NFTA_FIB_DREG),
-			nfnl.NativeU32(map[bool]uint32{true: unix.RTN_LOCAL, false: unix.RTN_UNICAST}[m.packet.DstIsLocal]))
+		routeType := uint32(unix.RTN_UNICAST)
+		if m.packet.DstIsLocal {
+			routeType = unix.RTN_LOCAL
+		}
+		m.storeRegister(attr(unix.NFTA_FIB_DREG), nfnl.NativeU32(routeType))
 	case "masq":
 		m.result.Action = "snat"
 	case "ct":
@@ -278,8 +283,8 @@ func (m *evaluator) evalLookup(attr func(uint16) []byte) bool {
 	return true
 }
 
-// find looks up a key. Among intervals, the one with the highest start that is not above the key decides, unless it
-// ends before the key.
+// find looks up a key. In a set of intervals, it takes the interval with the highest start at or below the key, unless
+// that interval ends before the key.
 func (s *set) find(key []byte) (best nfnl.Element, ok bool) {
 	if s.Flags&nfnl.Concatenated != 0 {
 		return s.findRanges(key)

@@ -10,7 +10,7 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// FlowOfReply is that of nfnl.Conn, for a table in memory.
+// FlowOfReply is like nfnl.Conn.FlowOfReply, but searches a list of flows.
 func FlowOfReply(all []nfnl.Flow, protocol uint8, from, to netip.AddrPort) (nfnl.Flow, error) {
 	for _, f := range all {
 		if f.Protocol == protocol && f.ReplySrc == from && f.ReplyDst == to {

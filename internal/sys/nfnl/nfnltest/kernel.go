@@ -4,7 +4,7 @@
 // its objects like the real kernel, and runs packets through its rules.
 //
 // If a batch is malformed (wrong lengths or types, missing chains), the package panics, because no such batch may ever
-// be built. If a batch does not fit the current state, it returns the kernel's error numbers. Faults injects errors.
+// be built. If a batch does not fit the current state, it returns the kernel's error numbers. NextFault injects errors.
 // The package implements only the parts of nf_tables that minato uses, and elements never expire.
 package nfnltest
 
@@ -25,7 +25,7 @@ import (
 
 // Kernel is the nf_tables ruleset of one namespace. It is safe for concurrent use.
 type Kernel struct {
-	// NextFault returns the fault of the next commit; nil: there are none.
+	// NextFault returns the fault to inject into the next commit. It may be nil.
 	NextFault func() Fault
 	// OnCommit is called after every applied batch, while the kernel is unlocked.
 	OnCommit func()
@@ -34,7 +34,7 @@ type Kernel struct {
 	tables     map[nfnl.Family]map[string]*table
 	lastHandle uint64
 	generation uint32
-	changed    bool          // by the present commit
+	changed    bool          // the current commit has changed something
 	flushed    map[*set]bool // sets whose catch-all element the present commit has flushed
 }
 
@@ -146,13 +146,13 @@ func (k *Kernel) copyTables() map[nfnl.Family]map[string]*table {
 	return all
 }
 
-// putTracked sets m[key] in the present commit.
+// putTracked sets m[key], and records that the current commit has changed the ruleset.
 func putTracked[K comparable, V any](k *Kernel, m map[K]V, key K, v V) {
 	m[key] = v
 	k.changed = true
 }
 
-// removeTracked deletes m[key] in the present commit. It reports ENOENT if there is no such key.
+// removeTracked deletes m[key], and records the change. It returns ENOENT if there is no such key.
 func removeTracked[K comparable, V any](k *Kernel, m map[K]V, key K) unix.Errno {
 	if _, ok := m[key]; !ok {
 		return unix.ENOENT

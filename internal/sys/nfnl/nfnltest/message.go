@@ -73,7 +73,7 @@ func (k *Kernel) deleteChain(t *table, name string) unix.Errno {
 	return removeTracked(k, t.chains, name)
 }
 
-// isJumpTarget reports whether a rule or an element leads to a chain.
+// isJumpTarget reports whether a rule or a map element jumps to a chain.
 func (t *table) isJumpTarget(name string) bool {
 	for _, c := range t.chains {
 		for _, r := range c.rules {
@@ -128,7 +128,7 @@ func (k *Kernel) addRule(t *table, r nfnl.Rule, atEnd bool) unix.Errno {
 	return 0
 }
 
-// checkRule checks that the sets and chains of a rule exist. Like Linux before 6.5, it also demands that a look-up in a
+// checkRule checks that the sets and chains of a rule exist. Like Linux before 6.5, it also requires that a lookup in a
 // map loads the data.
 func (t *table) checkRule(r nfnl.Rule) unix.Errno {
 	for _, e := range r.Exprs {
@@ -142,7 +142,9 @@ func (t *table) checkRule(r nfnl.Rule) unix.Errno {
 		if s == nil {
 			return unix.ENOENT
 		}
-		if loads := nfnl.Attr(e.Data, unix.NFTA_LOOKUP_DREG) != nil; e.Name == "lookup" && loads != (s.Flags&nfnl.Map != 0) {
+		loadsData := nfnl.Attr(e.Data, unix.NFTA_LOOKUP_DREG) != nil
+		isMap := s.Flags&nfnl.Map != 0
+		if e.Name == "lookup" && loadsData != isMap {
 			return unix.EINVAL
 		}
 	}
@@ -235,8 +237,8 @@ func (s *set) overlaps(e nfnl.Element) bool {
 	return false
 }
 
-// intervalsDisjoint reports whether the intervals of a set do not overlap: in the order of their keys, each start must be followed
-// by its own end. The real kernel refuses most overlapping intervals, but others corrupt the set.
+// intervalsDisjoint reports whether the intervals of a set do not overlap: in the order of their keys, each start must
+// be followed by its own end. The real kernel refuses most overlapping intervals, but others corrupt the set.
 func (s *set) intervalsDisjoint(added map[string]bool) bool {
 	if s.Flags&nfnl.Interval == 0 || s.Flags&nfnl.Concatenated != 0 {
 		return true
@@ -260,7 +262,10 @@ func (s *set) intervalsDisjoint(added map[string]bool) bool {
 	})
 
 	for i, b := range bounds {
-		if b.IntervalEnd != (i%2 == 1) || (b.IntervalEnd && added[elementKey(b)] && !added[elementKey(bounds[i-1])]) {
+		if b.IntervalEnd != (i%2 == 1) {
+			return false
+		}
+		if b.IntervalEnd && added[elementKey(b)] && !added[elementKey(bounds[i-1])] {
 			return false
 		}
 	}
