@@ -1,26 +1,26 @@
 //go:build linux
 
-// Package dsr applies direct server return: the node that announces an address spreads its TCP connections over all
-// nodes with endpoints. It passes a packet on by MAC address. The other node translates it as for policy Local, and
-// replies directly.
+// Package dsr programs direct server return (DSR). The node that announces an address distributes its TCP connections
+// over all nodes with endpoints, by passing each packet to another node's MAC address. That node translates the packet
+// as for traffic policy Local, and replies to the client directly.
 //
 //	client ──► announcing node ──► first node ──► next node ──► endpoint
 //	   ▲                                              │
 //	   └──────────────────────────────────────────────┘  replies
 //
-// Nodes share no state. Each one hashes a packet to a bucket, and announce.BucketOrders has the nodes for that bucket.
-// A SYN goes to the first one. Any other packet walks down the order until a node's conntrack knows it. So connections
-// survive changes of the order, and the death of the announcing node.
+// Nodes share no state. Each node hashes a packet to a bucket, and announce.BucketOrders lists the nodes for that
+// bucket. A SYN goes to the first node. Any other packet is passed down the list until a node finds it in conntrack.
+// Connections therefore survive changes of the order, and the failure of the announcing node.
 //
-// The TTL counts the hops, so a SYN is never passed on twice, and no packet loops. A packet that no node knows gets a
-// reset, unless one of the nodes has changed its orders in the last seconds. The nodes may then disagree, so the packet
-// is dropped, and TCP sends it again.
+// The TTL counts the hops, so a SYN is never passed on twice and no packet loops. A packet that no node knows gets a
+// reset, unless one of the nodes has changed its bucket orders in the last few seconds. The nodes may then disagree, so
+// the packet is dropped instead, and TCP retransmits it.
 //
-//	dsr.go  follows the snapshots
-//	family.go  knows the node's links
-//	status.go  tells users what the node does
-//	table.go   changes the elements
-//	rules.go   has the static rules
+//	dsr.go     plans the changes for each snapshot
+//	family.go  tracks the node's interfaces
+//	status.go  reports the state to users
+//	table.go   updates the nftables set elements
+//	rules.go   defines the static nftables rules
 package dsr
 
 import (
@@ -42,49 +42,57 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Config is what an Applier works with.
+const (
+	// heartbeatWarmupPeriod is how long a new process collects heartbeats before it replaces inherited rules.
+	heartbeatWarmupPeriod = 500 * time.Millisecond
+	// linkRefreshInterval is the minimum time between two listings of the node's interfaces.
+	linkRefreshInterval = 10 * time.Second
+)
+
+// Config configures an Applier.
 type Config struct {
-	Node            model.Node              // its Name, its namespace and its Addrs
+	Node            model.Node              // only Name, Netns and Addrs are used
 	Commit          func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
 	Path            *pass.Path
-	SendsHeartbeats bool // the node sends them
-	// PredecessorDone is closed when no earlier process serves the node; nil if there was none.
+	SendsHeartbeats bool // whether the node sends heartbeats, which DSR requires
+	// PredecessorDone is closed once the previous process has stopped serving the node. It is nil if there was none.
 	PredecessorDone <-chan struct{}
-	Warn            func(services []model.ServiceName, text string) // records an Event; it must not block
+	Warn            func(services []model.ServiceName, text string) // records an Event; must not block
 	Log             *slog.Logger
 }
 
-// Applier is the apply.Programmer for one node. Its methods may be called from any goroutine.
+// Applier programs the DSR rules of one node. It implements apply.Programmer. Its methods are safe for concurrent use.
 type Applier struct {
 	cfg            Config
 	conn           *nfnl.Conn
 	families       map[nfnl.Family]*familyState
-	unsupportedErr error // why the node takes no part
+	unsupportedErr error // why the node cannot use DSR; nil if it can
 
 	mu                sync.Mutex
-	snapshot          *model.Snapshot
-	dsrServices       map[model.ServiceName]bool // for direct server return
-	plan              *announce.Plan             // nil while no Service asks
+	snapshot          *model.Snapshot            // the last snapshot that was planned
+	dsrServices       map[model.ServiceName]bool // the Services that request DSR
+	plan              *announce.Plan             // nil while no Service requests DSR
 	addresses         map[netip.Addr]addressState
-	hasInheritedRules bool            // the rules are still those of the last process
-	heartbeatsSince   time.Time       // since when this process has the heartbeats for itself
-	linksListedAt     time.Time       // when the links were read
-	linksChanged      bool            // they have changed since the last plan
-	obstacles         *pass.Obstacles // of the Path, as of the last plan
-	stopped           bool
-	programErr        error
+	hasInheritedRules bool            // the kernel still has the previous process's rules
+	heartbeatsSince   time.Time       // when this process became the only receiver of the heartbeats
+	linksListedAt     time.Time       // when the interfaces were last listed
+	linksChanged      bool            // the interfaces have changed since the last plan
+	obstacles         *pass.Obstacles // the Path's obstacles at the time of the last plan
+	stopped           bool            // Run has returned
+	programErr        error           // the error of the last Program
 }
 
-// addressState is what the node does for one address.
+// addressState is the node's DSR plan for one load balancer address.
 type addressState struct {
 	ports       []announce.DSRPort
-	hops        []*hopTable      // of each spread
-	wantedPorts []netip.AddrPort // the ports that it would spread without an obstacle of the Path
-	obstacle    string           // why some or all ports are served as with plain Local
-	lastWarning string           // the last Event
+	hops        []*hopTable      // one for each element of ports
+	wantedPorts []netip.AddrPort // the ports that would use DSR if the Path had no obstacle
+	obstacle    string           // why some or all ports fall back to plain traffic policy Local
+	lastWarning string           // the text of the last Event
 }
 
-// New makes an Applier. It commits a trial, so call it before the dataplane reads the kernel.
+// New creates an Applier. It commits a trial transaction to probe the kernel, so it must be called before the dataplane
+// reads the kernel's state.
 func New(cfg Config) (*Applier, error) {
 	conn, err := nfnl.Open(netns.FromPath(cfg.Node.Netns))
 	if err != nil {
@@ -100,18 +108,27 @@ func New(cfg Config) (*Applier, error) {
 		cfg.Commit = conn.Commit
 	}
 
-	for _, id := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
-		if own := cfg.Node.Addr(id == nfnl.IPv6); own.IsValid() {
-			a.families[id] = &familyState{table: table{ruleset: ruleset{family: id}, conn: conn, commit: cfg.Commit}, nodeAddr: own}
-			exists, _, _ := a.families[id].checkTable() // the first Program reports an error
-			a.hasInheritedRules = a.hasInheritedRules || exists
-			if a.unsupportedErr == nil {
-				a.unsupportedErr = CheckKernelSupport(conn, id)
-			}
+	anyTableExists := false
+	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
+		nodeAddr := cfg.Node.Addr(family == nfnl.IPv6)
+		if !nodeAddr.IsValid() {
+			continue
+		}
+
+		state := &familyState{
+			table:    table{ruleset: ruleset{family: family}, conn: conn, commit: cfg.Commit},
+			nodeAddr: nodeAddr,
+		}
+		a.families[family] = state
+
+		exists, _, _ := state.checkTable() // the first Program reports any error
+		anyTableExists = anyTableExists || exists
+		if a.unsupportedErr == nil {
+			a.unsupportedErr = CheckKernelSupport(conn, family)
 		}
 	}
 
-	a.hasInheritedRules = a.hasInheritedRules && a.unsupportedErr == nil
+	a.hasInheritedRules = anyTableExists && a.unsupportedErr == nil
 	if a.hasInheritedRules {
 		cfg.Path.AdvertiseDSRSupport()
 	}
@@ -121,36 +138,40 @@ func New(cfg Config) (*Applier, error) {
 	return a, nil
 }
 
-// Name names the component in the status.
+// Name returns the component's name in the status.
 func (a *Applier) Name() string { return "direct return" }
 
-// Close leaves the rules in the kernel, so that connections go on.
+// Close closes the netlink connection. The rules stay in the kernel, so that open connections keep working.
 func (a *Applier) Close() error { return a.conn.Close() }
 
-// Reset makes the next Program plan everything, and compare it with the kernel.
+// Reset discards all cached state, so that the next Program plans from scratch and compares the result with the kernel.
 func (a *Applier) Reset() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	a.snapshot = nil
 	a.plan = nil
 	a.dsrServices = map[model.ServiceName]bool{}
 	a.addresses = map[netip.Addr]addressState{}
-	for _, f := range a.families {
-		f.installed = nil
-		f.pending = hopsByPort{}
+	for _, state := range a.families {
+		state.installed = nil
+		state.pending = hopsByPort{}
 	}
 }
 
-// Run waits until ctx ends, and then leaves the rules to the next process. This one hears no more heartbeats then.
+// Run blocks until ctx is canceled, and then stops the Applier from changing the rules. They are left to the next
+// process, because this one no longer receives heartbeats.
 func (a *Applier) Run(ctx context.Context) error {
 	<-ctx.Done()
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.stopped = true
 	return nil
 }
 
-// Program never fails, because Services work without it. Problem reports an error, and Observe asks for another try.
+// Program updates the DSR rules for a snapshot. It never returns an error, because Services also work without DSR.
+// Instead, Problem reports the error, and DetectDrift requests a retry.
 func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.ServiceName]error, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -159,18 +180,15 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 		return nil, nil
 	}
 
-	first := a.snapshot == nil
+	isFirstPlan := a.snapshot == nil
 	a.planChanges(next)
-	if first {
-		a.cfg.Path.RequestCheck() // only now is it known whether the last process's rules of the Path can go
+	if isFirstPlan {
+		a.cfg.Path.RequestCheck() // only now can the Path tell whether its inherited rules are still needed
 	}
 
 	a.programErr = nil
-	for id, f := range a.families {
-		if f.installed == nil || f.applyChanges(f.pending) != nil {
-			a.programErr = errors.Join(a.programErr, f.syncPorts(a.plannedHops(id)))
-		}
-		f.pending = hopsByPort{}
+	for family := range a.families {
+		a.programErr = errors.Join(a.programErr, a.programFamily(family))
 	}
 
 	if a.unsupportedErr == nil && a.programErr == nil {
@@ -179,169 +197,219 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 	return nil, nil
 }
 
-// Reap does nothing: the rules of a port that is gone lead to no endpoint anyway.
+// programFamily writes the pending changes of one IP family to the kernel. It falls back to a full sync if the kernel's
+// state is unknown or the incremental update fails.
+func (a *Applier) programFamily(family nfnl.Family) error {
+	state := a.families[family]
+
+	var err error
+	if state.installed != nil {
+		err = state.applyChanges(state.pending)
+	}
+	if state.installed == nil || err != nil {
+		err = state.syncPorts(a.plannedHops(family))
+	}
+
+	state.pending = hopsByPort{}
+	return err
+}
+
+// Reap does nothing, because the rules of a removed port no longer lead to any endpoint.
 func (a *Applier) Reap(context.Context, *model.Snapshot) error { return nil }
 
-// shouldKeepInheritedRules reports whether the rules of the last process are better than a plan, because this process has not
-// had the time to hear the other nodes.
+// shouldKeepInheritedRules reports whether the previous process's rules must stay in place. They are better than a new
+// plan until this process has had time to receive the other nodes' heartbeats.
 func (a *Applier) shouldKeepInheritedRules(next *model.Snapshot) bool {
 	select {
 	case <-a.cfg.PredecessorDone:
 		a.cfg.PredecessorDone = nil
 	default:
 	}
+
 	if a.cfg.PredecessorDone == nil && a.heartbeatsSince.IsZero() && len(next.Peers) > 0 {
 		a.heartbeatsSince = time.Now()
 	}
-	const enough = 500 * time.Millisecond
-	a.hasInheritedRules = a.hasInheritedRules && (a.heartbeatsSince.IsZero() || time.Since(a.heartbeatsSince) < enough)
+
+	warmedUp := !a.heartbeatsSince.IsZero() && time.Since(a.heartbeatsSince) >= heartbeatWarmupPeriod
+	if warmedUp {
+		a.hasInheritedRules = false
+	}
 	return a.hasInheritedRules
 }
 
-// planChanges plans the addresses that a snapshot changes.
+// planChanges replans the addresses that the snapshot affects, and records the pending kernel changes.
 func (a *Applier) planChanges(next *model.Snapshot) {
-	for _, c := range model.Diff(a.snapshot, next).Services {
-		delete(a.dsrServices, c.Name)
-		if c.New != nil && c.New.DSR {
-			a.dsrServices[c.Name] = true
+	for _, change := range model.Diff(a.snapshot, next).Services {
+		delete(a.dsrServices, change.Name)
+		if change.New != nil && change.New.DSR {
+			a.dsrServices[change.Name] = true
 		}
 	}
-
 	a.snapshot = next
-	if len(a.dsrServices)+len(a.addresses) == 0 {
+
+	if len(a.dsrServices) == 0 && len(a.addresses) == 0 {
 		a.plan = nil
 		return
 	}
 
 	a.refreshLinks()
-	old := cmp.Or(a.plan, &announce.Plan{})
-	known := map[string]*hopTable{}
-	a.plan = old.Next(next)
+	oldPlan := cmp.Or(a.plan, &announce.Plan{})
+	a.plan = oldPlan.Next(next)
 	changed := map[netip.Addr]bool{}
-	a.plan.Diff(old, func(addr netip.Addr, _, _ *announce.Announcement) { changed[addr] = true })
-	blocked := a.cfg.Path.Obstacles()
-	if a.plan.NodesChanged() || a.linksChanged || blocked != a.obstacles {
-		a.obstacles = blocked
+	a.plan.Diff(oldPlan, func(addr netip.Addr, _, _ *announce.Announcement) { changed[addr] = true })
+
+	// A change of nodes, interfaces or obstacles can affect every address.
+	obstacles := a.cfg.Path.Obstacles()
+	if a.plan.NodesChanged() || a.linksChanged || obstacles != a.obstacles {
+		a.obstacles = obstacles
 		for addr := range a.addresses {
 			changed[addr] = true
 		}
 	}
 
+	hopsByMembers := map[string]*hopTable{}
 	for addr := range changed {
-		if f := a.families[nfnl.FamilyOf(addr)]; f != nil {
-			a.planAddress(f, addr, known)
+		if family := a.families[nfnl.FamilyOf(addr)]; family != nil {
+			a.planAddress(family, addr, hopsByMembers)
 		}
 	}
 	a.linksChanged = false
 }
 
-// planAddress plans one address, and records the ports that change. known has the hops of this round, by their members.
-func (a *Applier) planAddress(f *familyState, addr netip.Addr, known map[string]*hopTable) {
-	old, planned := a.addresses[addr], a.plan.Lookup(addr)
-	for _, s := range old.ports {
-		f.pending[s.AddrPort] = nil
+// planAddress replans one address, and adds the ports that have changed to family.pending. hopsByMembers lets ports
+// with the same members share a hopTable within one call of planChanges.
+func (a *Applier) planAddress(family *familyState, addr netip.Addr, hopsByMembers map[string]*hopTable) {
+	// Mark all old ports for removal. The ports that remain are unmarked or overwritten below.
+	old := a.addresses[addr]
+	for _, port := range old.ports {
+		family.pending[port.AddrPort] = nil
 	}
 
-	if planned == nil || len(planned.DSRServices()) == 0 {
+	announcement := a.plan.Lookup(addr)
+	if announcement == nil || len(announcement.DSRServices()) == 0 {
 		delete(a.addresses, addr)
 		return
 	}
 
-	now := addressState{obstacle: a.findObstacle(f, planned)}
-	if now.obstacle == "" {
-		for s, frontend := range planned.Frontends() {
-			if s.DSR && s.PortSupportsDSR(frontend) {
-				now.wantedPorts = append(now.wantedPorts, frontend.Addr)
-			}
-		}
-		a.cfg.Path.RequestCheck()
-		now.obstacle = a.obstacles.NodeWide
-	}
-
-	if now.obstacle == "" {
-		for _, s := range planned.DSRPorts(f.subnets) {
-			if blocked := a.obstacles.ForPort(s.AddrPort); blocked != "" {
-				now.obstacle = cmp.Or(now.obstacle, blocked)
-			} else {
-				now.ports = append(now.ports, s)
-			}
-		}
-	}
-
-	for _, s := range now.ports {
-		same := func(o announce.DSRPort) bool { return o.AddrPort == s.AddrPort && slices.Equal(o.Members, s.Members) }
-		if i := slices.IndexFunc(old.ports, same); i >= 0 {
-			now.hops = append(now.hops, old.hops[i])
-			delete(f.pending, s.AddrPort)
+	state := a.selectPorts(family, announcement)
+	for _, port := range state.ports {
+		unchanged := slices.IndexFunc(old.ports, func(oldPort announce.DSRPort) bool {
+			return oldPort.AddrPort == port.AddrPort && slices.Equal(oldPort.Members, port.Members)
+		})
+		if unchanged >= 0 {
+			state.hops = append(state.hops, old.hops[unchanged])
+			delete(family.pending, port.AddrPort)
 			continue
 		}
-		members := fmt.Sprint(s.Members)
-		if known[members] == nil {
-			known[members] = newHopTable(s.Members, a.cfg.Node.Name)
+
+		key := fmt.Sprint(port.Members)
+		if hopsByMembers[key] == nil {
+			hopsByMembers[key] = newHopTable(port.Members, a.cfg.Node.Name)
 		}
-		now.hops, f.pending[s.AddrPort] = append(now.hops, known[members]), known[members]
+		state.hops = append(state.hops, hopsByMembers[key])
+		family.pending[port.AddrPort] = hopsByMembers[key]
 	}
 
-	now.lastWarning = a.warnIfDegraded(planned, now, old.lastWarning)
-	a.addresses[addr] = now
+	state.lastWarning = a.warnIfDegraded(announcement, state, old.lastWarning)
+	a.addresses[addr] = state
 }
 
-func (a *Applier) wantedPorts() (all []netip.AddrPort) {
+// selectPorts determines which ports of an address can use DSR on this node, and the first obstacle for those that
+// cannot. It leaves the hops of the result unset.
+func (a *Applier) selectPorts(family *familyState, announcement *announce.Announcement) addressState {
+	state := addressState{obstacle: a.findObstacle(family, announcement)}
+	if state.obstacle != "" {
+		return state
+	}
+
+	for svc, frontend := range announcement.Frontends() {
+		if svc.DSR && svc.PortSupportsDSR(frontend) {
+			state.wantedPorts = append(state.wantedPorts, frontend.Addr)
+		}
+	}
+	a.cfg.Path.RequestCheck()
+
+	state.obstacle = a.obstacles.NodeWide
+	if state.obstacle != "" {
+		return state
+	}
+
+	for _, port := range announcement.DSRPorts(family.subnets) {
+		if obstacle := a.obstacles.ForPort(port.AddrPort); obstacle != "" {
+			state.obstacle = cmp.Or(state.obstacle, obstacle)
+		} else {
+			state.ports = append(state.ports, port)
+		}
+	}
+	return state
+}
+
+// wantedPorts returns the ports that the Path must check for obstacles.
+func (a *Applier) wantedPorts() []netip.AddrPort {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, planned := range a.addresses {
-		all = append(all, planned.wantedPorts...)
+
+	var ports []netip.AddrPort
+	for _, state := range a.addresses {
+		ports = append(ports, state.wantedPorts...)
 	}
-	return all
+	return ports
 }
 
-// plannedHops returns all ports of a family.
-func (a *Applier) plannedHops(id nfnl.Family) hopsByPort {
-	all := hopsByPort{}
-	for addr, planned := range a.addresses {
-		for i, s := range planned.ports {
-			if nfnl.FamilyOf(addr) == id {
-				all[s.AddrPort] = planned.hops[i]
+// plannedHops returns the desired hop tables of all DSR ports in an IP family.
+func (a *Applier) plannedHops(family nfnl.Family) hopsByPort {
+	planned := hopsByPort{}
+	for addr, state := range a.addresses {
+		for i, port := range state.ports {
+			if nfnl.FamilyOf(addr) == family {
+				planned[port.AddrPort] = state.hops[i]
 			}
 		}
 	}
-	return all
+	return planned
 }
 
-// refreshLinks reads the links if the last time is long ago.
+// refreshLinks lists the node's interfaces, unless they were listed within linkRefreshInterval.
 func (a *Applier) refreshLinks() {
-	const every = 10 * time.Second
-	if time.Since(a.linksListedAt) < every {
+	if time.Since(a.linksListedAt) < linkRefreshInterval {
 		return
 	}
+
 	links, err := lan.ListLinks(netns.FromPath(a.cfg.Node.Netns), a.cfg.Node.Addrs)
 	if err != nil {
 		a.cfg.Log.Warn("cannot list the interfaces for direct server return", "error", err)
 		return
 	}
 	a.linksListedAt = time.Now()
-	for _, f := range a.families {
-		a.linksChanged = f.setLinks(links) || a.linksChanged
+
+	for _, state := range a.families {
+		changed := state.setLinks(links)
+		a.linksChanged = a.linksChanged || changed
 	}
 }
 
-// DetectDrift reports whether Program has work without a new snapshot, as after `nft flush ruleset`.
+// DetectDrift reports whether Program must run although there is no new snapshot, for example after
+// `nft flush ruleset`.
 func (a *Applier) DetectDrift(context.Context) (differs bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if a.stopped || a.plan == nil {
-		return !a.stopped && (a.hasInheritedRules || a.programErr != nil), nil
+	if a.stopped {
+		return false, nil
+	}
+	if a.plan == nil {
+		return a.hasInheritedRules || a.programErr != nil, nil
 	}
 
 	a.refreshLinks()
-	for _, f := range a.families {
-		if len(f.installed) > 0 {
-			if _, intact, _ := f.checkTable(); !intact { // Program reports an error
-				f.installed = nil
+	for _, state := range a.families {
+		if len(state.installed) > 0 {
+			_, intact, _ := state.checkTable() // the next Program reports any error
+			if !intact {
+				state.installed = nil
 			}
 		}
-		differs = differs || f.installed == nil
+		differs = differs || state.installed == nil
 	}
 	return differs || a.linksChanged || a.obstacles != a.cfg.Path.Obstacles(), nil
 }

@@ -13,36 +13,46 @@ import (
 	"minato/internal/model"
 )
 
-// familyState is the state of one IP family.
+// familyState is the Applier's state for one IP family.
 type familyState struct {
 	table
-	nodeAddr netip.Addr // the node's address
+	nodeAddr netip.Addr
 	links    []lan.Link
-	subnets  []netip.Prefix // of the link that has own
-	pending  hopsByPort     // that the kernel does not have yet
+	subnets  []netip.Prefix // the subnets of the interface that has nodeAddr
+	pending  hopsByPort     // changes that have not been written to the kernel yet
 }
 
-// setLinks reports whether the links have changed. The rules stay while the node's link has lost its address.
+// setLinks stores the node's interfaces and reports whether they have changed. If no interface has the node's address,
+// it ignores the update, so that the rules stay in place.
 func (f *familyState) setLinks(links []lan.Link) (changed bool) {
 	i := slices.IndexFunc(links, func(l lan.Link) bool { return l.HasAddr(f.nodeAddr) })
 	if i < 0 || reflect.DeepEqual(links, f.links) {
 		return false
 	}
+
 	if f.linkName != links[i].Name {
-		f.installed = nil
+		f.installed = nil // the rules contain the interface name, so force a full sync
 	}
-	f.links, f.linkName, f.subnets = links, links[i].Name, lan.Networks(links[i:i+1])
+	f.links = links
+	f.linkName = links[i].Name
+	f.subnets = lan.Networks(links[i : i+1])
 	return true
 }
 
-// linkObstacle says why the node's links do not allow direct server return for an address; empty if they do. Packets are
-// passed to the addresses of the Nodes. On another link than the client's, a reverse path filter would drop them.
+// linkObstacle explains why the node's interfaces rule out DSR for an address, or returns "" if they do not. Packets
+// are passed to the addresses of the Nodes. If these are on a different interface than the client, reverse path
+// filtering would drop the packets.
 func (f *familyState) linkObstacle(a *announce.Announcement) string {
-	switch {
-	case f.linkName == "":
+	if f.linkName == "" {
 		return fmt.Sprintf("its address %s is on no Ethernet interface", f.nodeAddr)
-	case !model.PrefixesContain(f.subnets, a.Addr) && (model.PrefixesContain(lan.Networks(f.links), a.Addr) ||
-		(a.Interfaces != nil && !slices.Contains(a.Interfaces, f.linkName))):
+	}
+	if model.PrefixesContain(f.subnets, a.Addr) {
+		return ""
+	}
+
+	inOtherSubnet := model.PrefixesContain(lan.Networks(f.links), a.Addr)
+	linkNotAllowed := a.Interfaces != nil && !slices.Contains(a.Interfaces, f.linkName)
+	if inOtherSubnet || linkNotAllowed {
 		return fmt.Sprintf("the IP is announced on another interface than %s, which has the Node's address", f.linkName)
 	}
 	return ""

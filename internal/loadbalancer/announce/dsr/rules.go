@@ -15,200 +15,242 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-const (
-	tableName = "minato-direct"
+const tableName = "minato-direct"
 
-	setPorts     = "ports"     // address . port
-	setUnsettled = "unsettled" // address . port whose orders have changed within announce.ConvergencePeriod
-	setFirst     = "first"     // address . port . bucket -> the first node of the order, unless that is this one
-	setNext      = "next"      // address . port . bucket -> the node after this one
+// Names of the nftables sets and maps. The comments give their keys and values.
+const (
+	setPorts     = "ports"     // address . port, for every DSR port
+	setUnsettled = "unsettled" // address . port, if the bucket orders have changed within announce.ConvergencePeriod
+	setFirst     = "first"     // address . port . bucket -> the bucket's first node, unless it is this node
+	setNext      = "next"      // address . port . bucket -> the node after this one in the bucket's order
 )
 
-// A packet that was passed on has a TTL of the form 101D HHHH; see pass.TTLMark. Agents of all releases must agree on
-// this form.
+// A packet that has been passed on has a TTL of the binary form 101D HHHH, where D is the doubt bit and H counts down
+// the hops; see pass.TTLMark. Agents of all releases must agree on this format.
 const (
-	doubtBit    = 0b0001_0000 // some node may have the connection although none was found, so it is not reset
-	hopsMask    = 0b0000_1111
-	initialHops = hopsMask                   // H at the node that got the packet from the client
-	walkBit     = announce.MaxNodesPerBucket // the bit of H that is set while further nodes may be asked
-	returnHops  = 0b0000_0100                // H for the hop back to the first node; it arrives without this bit
+	// doubtBit is set if some node may hold the connection even though none is found. The packet is then dropped instead
+	// of being answered with a reset.
+	doubtBit = 0b0001_0000
+	hopsMask = 0b0000_1111
+	// initialHops is the value of H on the node that received the packet from the client.
+	initialHops = hopsMask
+	// walkBit is the bit of H that stays set as long as the packet may be passed to another node.
+	walkBit = announce.MaxNodesPerBucket
+	// returnHops is the value of H for the hop back to the first node. That hop decrements H, which clears this bit.
+	returnHops = 0b0000_0100
 )
 
-// ruleset describes the table of one IP family.
+// ruleset generates the static contents of the nftables table for one IP family.
 type ruleset struct {
 	family   nfnl.Family
-	linkName string // only its packets are passed on, and not those of pods
+	linkName string // only packets that arrive on this interface are passed on, which excludes those from pods
 }
 
-// packetKind says how the packets of a protocol name their connection.
+// packetKind describes how to match one kind of packet, and where to find the fields that identify its connection.
 type packetKind struct {
 	chain            string
 	match            []nfnl.Expr
-	portOffset       uint32 // the offsets in the transport header of the Service's port,
-	clientPortOffset uint32 // and of the client's
+	portOffset       uint32 // the offset of the Service's port from the start of the transport header
+	clientPortOffset uint32 // the offset of the client's port from the start of the transport header
 	loadClientAddr   func(nfnl.Reg) nfnl.Expr
 	opensWithSYN     bool
 }
 
-// packetKinds are TCP, and ICMP's errors about a reply of TCP, such as "packet too big".
+// packetKinds returns the two kinds of packets that DSR handles: TCP segments, and ICMP errors about a TCP reply, such
+// as "packet too big".
 func (r ruleset) packetKinds() []packetKind {
-	const quoted = 8 // where an error has the headers of the reply
-	h := r.family.Header()
-	reg := nfnl.R(0)
-	icmp := uint8(unix.IPPROTO_ICMP)
-	tooBig := byte(3)
-	protocol := uint32(quoted + 9)
-	ports := uint32(quoted + 20)
+	const quoteOffset = 8 // where an ICMP error quotes the headers of the reply
+
+	icmpProtocol := uint8(unix.IPPROTO_ICMP)
+	icmpType := byte(3) // destination unreachable, which includes "fragmentation needed"
+	protocolOffset := uint32(quoteOffset + 9)
+	portsOffset := uint32(quoteOffset + 20)
 	if r.family == nfnl.IPv6 {
-		icmp = unix.IPPROTO_ICMPV6
-		tooBig = 2
-		protocol = quoted + 6
-		ports = quoted + 40
+		icmpProtocol = unix.IPPROTO_ICMPV6
+		icmpType = 2 // packet too big
+		protocolOffset = quoteOffset + 6
+		portsOffset = quoteOffset + 40
 	}
 
-	return []packetKind{
-		{chain: "segments", match: nfnl.MatchProtocol(unix.IPPROTO_TCP), portOffset: 2, loadClientAddr: h.LoadSource, opensWithSYN: true},
-		{
-			chain:            "errors",
-			portOffset:       ports,
-			clientPortOffset: ports + 2,
-			match: append(nfnl.MatchProtocol(icmp),
-				nfnl.Payload(nfnl.TransportHeader, 0, 1, reg), nfnl.Cmp(nfnl.Equal, reg, []byte{tooBig}),
-				nfnl.Payload(nfnl.TransportHeader, protocol, 1, reg), nfnl.Cmp(nfnl.Equal, reg, []byte{unix.IPPROTO_TCP})),
-			loadClientAddr: func(dst nfnl.Reg) nfnl.Expr {
-				return nfnl.Payload(nfnl.TransportHeader, quoted+h.Destination, h.AddrLen, dst)
-			},
+	header := r.family.Header()
+	reg := nfnl.R(0)
+	segments := packetKind{
+		chain:          "segments",
+		match:          nfnl.MatchProtocol(unix.IPPROTO_TCP),
+		portOffset:     2,
+		loadClientAddr: header.LoadSource,
+		opensWithSYN:   true,
+	}
+	icmpErrors := packetKind{
+		chain: "errors",
+		match: append(nfnl.MatchProtocol(icmpProtocol),
+			nfnl.Payload(nfnl.TransportHeader, 0, 1, reg),
+			nfnl.Cmp(nfnl.Equal, reg, []byte{icmpType}),
+			nfnl.Payload(nfnl.TransportHeader, protocolOffset, 1, reg),
+			nfnl.Cmp(nfnl.Equal, reg, []byte{unix.IPPROTO_TCP}),
+		),
+		portOffset:       portsOffset,
+		clientPortOffset: portsOffset + 2,
+		loadClientAddr: func(dst nfnl.Reg) nfnl.Expr {
+			return nfnl.Payload(nfnl.TransportHeader, quoteOffset+header.Destination, header.AddrLen, dst)
 		},
 	}
+	return []packetKind{segments, icmpErrors}
 }
 
-// nodeRegister comes after the registers of a key.
+// nodeRegister receives the node address from a map lookup. It lies beyond the registers that hold the lookup key.
 var nodeRegister = nfnl.R(10)
 
-func (r ruleset) loadFrontend(k packetKind) []nfnl.Expr {
-	h := r.family.Header()
-	return []nfnl.Expr{h.LoadDestination(nfnl.R(0)), nfnl.Payload(nfnl.TransportHeader, k.portOffset, 2, nfnl.R(h.Words))}
+// loadFrontend returns expressions that load the Service's address and port into the first registers.
+func (r ruleset) loadFrontend(kind packetKind) []nfnl.Expr {
+	header := r.family.Header()
+	return []nfnl.Expr{
+		header.LoadDestination(nfnl.R(0)),
+		nfnl.Payload(nfnl.TransportHeader, kind.portOffset, 2, nfnl.R(header.Words)),
+	}
 }
 
-// passToNode sends the packet to the node that a map has for its bucket, after an edit. The rule ends if there is no node.
-func (r ruleset) passToNode(k packetKind, set string, edit ...nfnl.Expr) []nfnl.Expr {
-	h := r.family.Header()
-	bucket := nfnl.R(h.Words + 1)
-	return slices.Concat(r.loadFrontend(k), []nfnl.Expr{
-		k.loadClientAddr(bucket), nfnl.Payload(nfnl.TransportHeader, k.clientPortOffset, 2, bucket+nfnl.Reg(h.Words)),
-		nfnl.Hash(bucket, h.AddrLen+4, announce.NumBuckets), nfnl.LookupMap(set, nfnl.R(0), nodeRegister),
-	}, edit, []nfnl.Expr{nfnl.Duplicate(nodeRegister)}, countedVerdict(nfnl.Drop))
+// passToNode returns expressions that look up the packet's bucket in the named map, apply edit to the packet, and send
+// it to the node that was found. If the map has no node for the bucket, evaluation continues with the next rule.
+func (r ruleset) passToNode(kind packetKind, mapName string, edit ...nfnl.Expr) []nfnl.Expr {
+	header := r.family.Header()
+	bucketReg := nfnl.R(header.Words + 1)
+	lookUpNode := []nfnl.Expr{
+		kind.loadClientAddr(bucketReg),
+		nfnl.Payload(nfnl.TransportHeader, kind.clientPortOffset, 2, bucketReg+nfnl.Reg(header.Words)),
+		nfnl.Hash(bucketReg, header.AddrLen+4, announce.NumBuckets),
+		nfnl.LookupMap(mapName, nfnl.R(0), nodeRegister),
+	}
+	sendCopy := []nfnl.Expr{nfnl.Duplicate(nodeRegister)}
+	return slices.Concat(r.loadFrontend(kind), lookUpNode, edit, sendCopy, countedVerdict(nfnl.Drop))
 }
 
+// countedVerdict returns expressions that count the packet and then apply the verdict.
 func countedVerdict(code nfnl.VerdictCode) []nfnl.Expr {
 	return []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: code})}
 }
 
-// buildRules returns the rules. A packet that they accept is translated as for policy Local.
-func (r ruleset) buildRules() (all []nfnl.Rule) {
-	h := r.family.Header()
+// buildRules returns all rules of the table. A packet that they accept is translated as for traffic policy Local.
+func (r ruleset) buildRules() []nfnl.Rule {
+	var rules []nfnl.Rule
+	for _, kind := range r.packetKinds() {
+		rules = append(rules, r.rulesForKind(kind)...)
+	}
+	return rules
+}
+
+// rulesForKind returns the prerouting rule that selects one kind of packet, and the rules of the chain that handles it.
+func (r ruleset) rulesForKind(kind packetKind) []nfnl.Rule {
+	var rules []nfnl.Rule
+	chain := "prerouting"
+	add := func(comment string, exprs ...[]nfnl.Expr) {
+		rules = append(rules, nfnl.Rule{
+			Family:  r.family,
+			Table:   tableName,
+			Chain:   chain,
+			Comment: comment,
+			Exprs:   slices.Concat(exprs...),
+		})
+	}
+
 	reg := nfnl.R(0)
-	state := func(bits uint32) []nfnl.Expr { return nfnl.MatchBits(nfnl.Ct(nfnl.CtState, reg), bits, nfnl.NotEqual) }
-	ttl := pass.TTL{Header: h}
+	inCtState := func(bits uint32) []nfnl.Expr { return nfnl.MatchBits(nfnl.Ct(nfnl.CtState, reg), bits, nfnl.NotEqual) }
+	inSet := func(set string) []nfnl.Expr { return append(r.loadFrontend(kind), nfnl.Lookup(set, reg)) }
+	gotoIfFromLink := []nfnl.Expr{
+		nfnl.Meta(nfnl.MetaIIFName, reg),
+		nfnl.Cmp(nfnl.Equal, reg, nfnl.InterfaceName(r.linkName)),
+		nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: kind.chain}),
+	}
+	add("unknown to conntrack", inCtState(nfnl.CtStateNew|nfnl.CtStateInvalid), kind.match, inSet(setPorts),
+		gotoIfFromLink)
+
+	chain = kind.chain
+	ttl := pass.TTL{Header: r.family.Header()}
 	mark := pass.DSRMark()
 	fromClient := ttl.MatchWithoutMark(mark)
-	syn := nfnl.MatchTCPFlags(nfnl.SYN, nfnl.NotEqual)
-	doubt := ttl.SetBits(doubtBit, doubtBit)
-	for _, k := range r.packetKinds() {
-		chain := "prerouting"
-		add := func(comment string, parts ...[]nfnl.Expr) {
-			all = append(all, nfnl.Rule{
-				Family:  r.family,
-				Table:   tableName,
-				Chain:   chain,
-				Comment: comment,
-				Exprs:   slices.Concat(parts...),
-			})
-		}
-
-		in := func(set string) []nfnl.Expr { return append(r.loadFrontend(k), nfnl.Lookup(set, reg)) }
-		add("unknown to conntrack", state(nfnl.CtStateNew|nfnl.CtStateInvalid), k.match, in(setPorts), []nfnl.Expr{
-			nfnl.Meta(nfnl.MetaIIFName, reg), nfnl.Cmp(nfnl.Equal, reg, nfnl.InterfaceName(r.linkName)),
-			nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: k.chain})})
-		chain = k.chain
-		if k.opensWithSYN {
-			add("new, to the first node", syn, fromClient, r.passToNode(k, setFirst, ttl.Set(mark.Bits|initialHops)...))
-			add("new, for this node", syn, countedVerdict(nfnl.Accept))
-		}
-
-		add("returned to be reset", ttl.Compare(mark.Mask|walkBit|returnHops, nfnl.Equal, mark.Bits), countedVerdict(nfnl.Accept))
-		add("from the client", fromClient, ttl.Set(mark.Bits|initialHops))
-		add("maybe only outside the window", state(nfnl.CtStateInvalid), doubt)
-		add("nodes may disagree", in(setUnsettled), doubt)
-		add("to the first node", ttl.Compare(hopsMask, nfnl.Equal, initialHops), r.passToNode(k, setFirst))
-		add("to the next node", ttl.Compare(walkBit, nfnl.NotEqual, 0), r.passToNode(k, setNext))
-		add("not found, in doubt", ttl.Compare(doubtBit, nfnl.NotEqual, 0), countedVerdict(nfnl.Drop))
-
-		// The first node has an endpoint that resets the connection, and it applies the source ranges.
-		add("not found", r.passToNode(k, setFirst, ttl.Set(mark.Bits|returnHops)...))
+	startHops := ttl.Set(mark.Bits | initialHops)
+	if kind.opensWithSYN {
+		isSYN := nfnl.MatchTCPFlags(nfnl.SYN, nfnl.NotEqual)
+		add("new, to the first node", isSYN, fromClient, r.passToNode(kind, setFirst, startHops...))
+		add("new, for this node", isSYN, countedVerdict(nfnl.Accept))
 	}
-	return all
+
+	hasReturned := ttl.Compare(mark.Mask|walkBit|returnHops, nfnl.Equal, mark.Bits)
+	setDoubt := ttl.SetBits(doubtBit, doubtBit)
+	add("returned to be reset", hasReturned, countedVerdict(nfnl.Accept))
+	add("from the client", fromClient, startHops)
+	add("maybe only outside the window", inCtState(nfnl.CtStateInvalid), setDoubt)
+	add("nodes may disagree", inSet(setUnsettled), setDoubt)
+	add("to the first node", ttl.Compare(hopsMask, nfnl.Equal, initialHops), r.passToNode(kind, setFirst))
+	add("to the next node", ttl.Compare(walkBit, nfnl.NotEqual, 0), r.passToNode(kind, setNext))
+	add("not found, in doubt", ttl.Compare(doubtBit, nfnl.NotEqual, 0), countedVerdict(nfnl.Drop))
+
+	// Return the packet to the first node, which enforces the source ranges and has an endpoint to send the reset.
+	add("not found", r.passToNode(kind, setFirst, ttl.Set(mark.Bits|returnHops)...))
+	return rules
 }
 
-// tableComment is the comment of the table. It changes with the rules.
+// tableComment returns the comment of the table. It contains a hash of the rules, so that an outdated table can be
+// recognized.
 func (r ruleset) tableComment() string {
-	sum := fnv.New64a()
+	hash := fnv.New64a()
 	for _, rule := range r.buildRules() {
-		for _, e := range rule.Exprs {
-			sum.Write(e.Data)
+		for _, expr := range rule.Exprs {
+			hash.Write(expr.Data)
 		}
 	}
-	return fmt.Sprintf("direct server return, rules %016x", sum.Sum64())
+	return fmt.Sprintf("direct server return, rules %016x", hash.Sum64())
 }
 
-// deleteTable deletes the table, whether it exists or not.
+// deleteTable adds the deletion of the table to a batch. It adds the table first, so that the deletion cannot fail.
 func (r ruleset) deleteTable(b *nfnl.Batch) {
 	b.AddTable(nfnl.Table{Family: r.family, Name: tableName})
 	b.DeleteTable(r.family, tableName)
 }
 
-// createTable writes a table without elements.
+// createTable adds the table to a batch, with its chains, its rules and its empty sets.
 func (r ruleset) createTable(b *nfnl.Batch) {
-	f, h := r.family, r.family.Header()
-	b.AddTable(nfnl.Table{Family: f, Name: tableName, Comment: r.tableComment()})
+	b.AddTable(nfnl.Table{Family: r.family, Name: tableName, Comment: r.tableComment()})
+
+	header := r.family.Header()
 	set := nfnl.Set{
-		Family:  f,
+		Family:  r.family,
 		Table:   tableName,
 		Name:    setPorts,
-		KeyType: nfnl.Concat(h.AddrType, nfnl.TypePort),
-		KeyLen:  h.AddrLen + 4,
+		KeyType: nfnl.Concat(header.AddrType, nfnl.TypePort),
+		KeyLen:  header.AddrLen + 4,
 	}
-
 	b.AddSet(set)
+
 	set.Name = setUnsettled
 	set.Flags = nfnl.Timeout
 	set.DefaultTimeoutMS = uint64(announce.ConvergencePeriod.Milliseconds())
 	b.AddSet(set)
+
 	for _, name := range hopSets {
 		b.AddSet(nfnl.Set{
-			Family:   f,
+			Family:   r.family,
 			Table:    tableName,
 			Name:     name,
 			Flags:    nfnl.Map,
-			KeyLen:   h.AddrLen + 8,
-			KeyType:  nfnl.Concat(h.AddrType, nfnl.TypePort, nfnl.TypeMark),
-			DataType: h.AddrType,
-			DataLen:  h.AddrLen,
+			KeyLen:   header.AddrLen + 8,
+			KeyType:  nfnl.Concat(header.AddrType, nfnl.TypePort, nfnl.TypeMark),
+			DataType: header.AddrType,
+			DataLen:  header.AddrLen,
 		})
 	}
 
-	const beforeRelay = nfnl.PriorityMangle - 10
+	const priorityBeforeRelay = nfnl.PriorityMangle - 10
 	b.AddChain(nfnl.Chain{
-		Family:   f,
+		Family:   r.family,
 		Table:    tableName,
 		Name:     "prerouting",
 		Type:     "filter",
 		Hook:     nfnl.Prerouting,
-		Priority: beforeRelay,
+		Priority: priorityBeforeRelay,
 	})
-
-	for _, k := range r.packetKinds() {
-		b.AddChain(nfnl.Chain{Family: f, Table: tableName, Name: k.chain})
+	for _, kind := range r.packetKinds() {
+		b.AddChain(nfnl.Chain{Family: r.family, Table: tableName, Name: kind.chain})
 	}
 
 	for _, rule := range r.buildRules() {
@@ -216,24 +258,32 @@ func (r ruleset) createTable(b *nfnl.Batch) {
 	}
 }
 
-// CheckKernelSupport returns an error if a kernel cannot run the rules of an IP family.
-func CheckKernelSupport(kernel *nfnl.Conn, f nfnl.Family) error {
-	h := f.Header()
+// CheckKernelSupport returns an error if the kernel lacks an nftables feature that DSR needs for the IP family.
+func CheckKernelSupport(kernel *nfnl.Conn, family nfnl.Family) error {
+	header := family.Header()
 	reg := nfnl.R(0)
-	for _, needed := range []struct {
+	features := []struct {
 		name string
 		expr nfnl.Expr
-	}{{"nft_dup", nfnl.Duplicate(reg)}, {"nft_hash", nfnl.Hash(reg, h.AddrLen, 2)}, {"a new TTL", h.SetTTL(reg)}} {
-		if err := kernel.ProbeRule(f, h.LoadSource(reg), needed.expr); nfnl.IsUnsupported(err) {
-			return fmt.Errorf("its kernel lacks %s for %s", needed.name, f.MetricLabel())
-		} else if err != nil {
-			return fmt.Errorf("its kernel refuses a rule with %s: %w", needed.name, err)
+	}{
+		{name: "nft_dup", expr: nfnl.Duplicate(reg)},
+		{name: "nft_hash", expr: nfnl.Hash(reg, header.AddrLen, 2)},
+		{name: "a new TTL", expr: header.SetTTL(reg)},
+	}
+
+	for _, feature := range features {
+		err := kernel.ProbeRule(family, header.LoadSource(reg), feature.expr)
+		if nfnl.IsUnsupported(err) {
+			return fmt.Errorf("its kernel lacks %s for %s", feature.name, family.MetricLabel())
+		}
+		if err != nil {
+			return fmt.Errorf("its kernel refuses a rule with %s: %w", feature.name, err)
 		}
 	}
 	return nil
 }
 
-// RemoveRules deletes the rules that any Applier has left.
+// RemoveRules deletes the nftables rules that any Applier has installed in the namespace.
 func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
 	return nfnl.RemoveTables(ns, tableName, commit)
 }

@@ -12,64 +12,89 @@ import (
 	"minato/internal/model"
 )
 
-// findObstacle says why the node serves an address as with plain Local; empty if it spreads its connections.
-func (a *Applier) findObstacle(f *familyState, planned *announce.Announcement) string {
+// findObstacle explains why the node serves an address with plain traffic policy Local instead of DSR. It returns "" if
+// DSR is possible. The obstacles of the Path are checked separately.
+func (a *Applier) findObstacle(family *familyState, announcement *announce.Announcement) string {
 	switch {
-	case planned.UsesBGP() && !planned.UsesLayer2():
+	case announcement.UsesBGP() && !announcement.UsesLayer2():
 		return "the IP is advertised only by BGP, where the router spreads the connections"
-	case planned.Reason != 0 && planned.Reason != announce.NoEndpoint:
-		return planned.Reason.String()
+	case announcement.Reason != 0 && announcement.Reason != announce.NoEndpoint:
+		return announcement.Reason.String()
 	case a.unsupportedErr != nil:
 		return a.unsupportedErr.Error()
 	case a.snapshot.NodeCount() > model.MaxHeartbeatNodes:
 		return fmt.Sprintf("it sends no heartbeats in a cluster of more than %d nodes", model.MaxHeartbeatNodes)
 	}
-	return f.linkObstacle(planned)
+	return family.linkObstacle(announcement)
 }
 
-// warnIfDegraded records an Event if the node that announces an address cannot use all pods for a lasting reason, and the text
-// is not the last one. For an address without such a node, the candidates for the leader do so.
-func (a *Applier) warnIfDegraded(planned *announce.Announcement, now addressState, last string) (text string) {
-	node := a.cfg.Node.Name
-	var idle []string
-	for _, s := range now.ports {
-		for _, l := range s.SkippedNodes {
-			if l.Node != node && (l.Reason == announce.NoDSRSupport || l.Reason == announce.OtherSubnet) {
-				idle = append(idle, l.String())
+// warnIfDegraded records an Event if DSR cannot use all pods of an address for a permanent reason. The Event is skipped
+// if its text equals lastWarning. It returns the current text, or "" if this node has nothing to report.
+func (a *Applier) warnIfDegraded(announcement *announce.Announcement, state addressState, lastWarning string) string {
+	if !a.shouldRecordEvents(announcement) {
+		return ""
+	}
+
+	warning := a.formatWarning(announcement.Addr, state)
+	if warning != "" && warning != lastWarning {
+		var names []model.ServiceName
+		for _, svc := range announcement.DSRServices() {
+			names = append(names, svc.Name)
+		}
+		a.cfg.Warn(names, warning)
+	}
+	return warning
+}
+
+// shouldRecordEvents reports whether this node is responsible for the Events about an address. That is normally the
+// announcing node. If the address is not announced on the LAN for a reason other than missing endpoints, the leader
+// candidates are responsible.
+func (a *Applier) shouldRecordEvents(announcement *announce.Announcement) bool {
+	if announcement.Node == a.cfg.Node.Name {
+		return true
+	}
+	if announcement.UsesLayer2() || announcement.Reason == announce.NoEndpoint {
+		return false
+	}
+	return a.snapshot.IsLeaderCandidate(a.cfg.Node.Name)
+}
+
+// formatWarning describes the obstacle of an address, or else the nodes whose pods DSR cannot reach. It returns "" if
+// there is neither.
+func (a *Applier) formatWarning(addr netip.Addr, state addressState) string {
+	self := a.cfg.Node.Name
+	if state.obstacle != "" {
+		return fmt.Sprintf("node %s cannot use direct server return for %s: %s", self, addr, state.obstacle)
+	}
+
+	var unreachable []string
+	for _, port := range state.ports {
+		for _, skipped := range port.SkippedNodes {
+			isPermanent := skipped.Reason == announce.NoDSRSupport || skipped.Reason == announce.OtherSubnet
+			if skipped.Node != self && isPermanent {
+				unreachable = append(unreachable, skipped.String())
 			}
 		}
 	}
-
-	switch {
-	case planned.Node != node && (planned.UsesLayer2() || planned.Reason == announce.NoEndpoint ||
-		!a.snapshot.IsLeaderCandidate(node)):
-	case now.obstacle != "":
-		text = fmt.Sprintf("node %s cannot use direct server return for %s: %s", node, planned.Addr, now.obstacle)
-	case len(idle) > 0:
-		slices.Sort(idle)
-		text = fmt.Sprintf("direct server return for %s leaves out the pods on %s", planned.Addr,
-			strings.Join(slices.Compact(idle), "; "))
+	if len(unreachable) == 0 {
+		return ""
 	}
 
-	if text != "" && text != last {
-		var names []model.ServiceName
-		for _, s := range planned.DSRServices() {
-			names = append(names, s.Name)
-		}
-		a.cfg.Warn(names, text)
-	}
-	return text
+	slices.Sort(unreachable)
+	nodes := strings.Join(slices.Compact(unreachable), "; ")
+	return fmt.Sprintf("direct server return for %s leaves out the pods on %s", addr, nodes)
 }
 
-// DSRPorts returns the ports of an address whose connections the node spreads, or why it does not although a Service
-// asks for that. The caller must not change them.
-func (a *Applier) DSRPorts(addr netip.Addr) (all []announce.DSRPort, obstacle string) {
+// DSRPorts returns the ports of an address for which this node uses DSR. If a Service requests DSR but the node cannot
+// provide it for some or all ports, obstacle says why. The caller must not modify the ports.
+func (a *Applier) DSRPorts(addr netip.Addr) (ports []announce.DSRPort, obstacle string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.addresses[addr].ports, a.addresses[addr].obstacle
+	state := a.addresses[addr]
+	return state.ports, state.obstacle
 }
 
-// Problem says why the kernel does not have the plan; empty if it has.
+// Problem returns the error of the last attempt to program the kernel, or "" if it succeeded.
 func (a *Applier) Problem() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -79,7 +104,8 @@ func (a *Applier) Problem() string {
 	return a.programErr.Error()
 }
 
-// Diff compares the kernel with the plan, and returns a line for each port that differs. These are then repaired.
+// Diff compares the kernel with the plan, and returns one line for each port that differs. The next Program repairs
+// these ports.
 func (a *Applier) Diff() (lines []string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -88,28 +114,26 @@ func (a *Applier) Diff() (lines []string, err error) {
 		return nil, nil
 	}
 
-	for id, f := range a.families {
-		have, _, err := f.readPorts()
+	for family, state := range a.families {
+		actual, _, err := state.readPorts()
 		if err != nil {
 			return nil, err
 		}
 
-		differs := func(at netip.AddrPort, how string) {
-			lines = append(lines, fmt.Sprintf("direct server return for %s: %s", at, how))
-			f.installed = nil
+		reportDrift := func(port netip.AddrPort, problem string) {
+			lines = append(lines, fmt.Sprintf("direct server return for %s: %s", port, problem))
+			state.installed = nil
 		}
-
-		for at, want := range a.plannedHops(id) {
-			if have[at] == nil {
-				differs(at, "the kernel lacks its rules")
-			} else if *have[at] != *want {
-				differs(at, "the kernel passes packets to other nodes than planned")
+		for port, want := range a.plannedHops(family) {
+			if actual[port] == nil {
+				reportDrift(port, "the kernel lacks its rules")
+			} else if *actual[port] != *want {
+				reportDrift(port, "the kernel passes packets to other nodes than planned")
 			}
-			delete(have, at)
+			delete(actual, port)
 		}
-
-		for at := range have {
-			differs(at, "the kernel has it, but no Service asks for it")
+		for port := range actual {
+			reportDrift(port, "the kernel has it, but no Service asks for it")
 		}
 	}
 

@@ -15,104 +15,123 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
+// hopSets names the two nftables maps that lead from a bucket to a node.
 var hopSets = [...]string{setFirst, setNext}
 
-// hopTable has the elements of one port in each of the hopSets; an invalid address stands for none. It is immutable.
+// hopTable holds one port's entries in the hopSets, indexed by map and bucket. The zero address means that a bucket has
+// no entry. A hopTable is immutable.
 type hopTable [len(hopSets)][announce.NumBuckets]netip.Addr
 
-// newHopTable returns a node's part of the orders.
+// newHopTable computes the part of the bucket orders that one node needs: the first node of each bucket, and the node
+// that follows this one.
 func newHopTable(members []announce.DSRMember, node string) *hopTable {
-	var h hopTable
+	var hops hopTable
+	first, next := &hops[0], &hops[1]
 	for bucket, order := range announce.BucketOrders(members) {
-		own := slices.IndexFunc(order, func(i int) bool { return members[i].Node == node })
-		if own != 0 && len(order) > 0 {
-			h[0][bucket] = members[order[0]].Addr
+		position := slices.IndexFunc(order, func(i int) bool { return members[i].Node == node })
+		if position != 0 && len(order) > 0 {
+			first[bucket] = members[order[0]].Addr
 		}
-		if own >= 0 && own+1 < len(order) {
-			h[1][bucket] = members[order[own+1]].Addr
+		if position >= 0 && position+1 < len(order) {
+			next[bucket] = members[order[position+1]].Addr
 		}
 	}
-	return &h
+	return &hops
 }
 
-// hopsByPort is the content of a table. In a change, nil removes a port.
+// hopsByPort holds the hopTable of each DSR port. When it describes changes, a nil value removes the port.
 type hopsByPort map[netip.AddrPort]*hopTable
 
-func portKey(at netip.AddrPort) []byte {
-	return append(binary.BigEndian.AppendUint16(at.Addr().AsSlice(), at.Port()), 0, 0)
+// portKey encodes an address and port as an nftables set key. The port is padded to four bytes.
+func portKey(port netip.AddrPort) []byte {
+	key := binary.BigEndian.AppendUint16(port.Addr().AsSlice(), port.Port())
+	return append(key, 0, 0)
 }
 
-// table is the kernel's table of one IP family. It exists only while it has ports.
+// table manages the nftables table of one IP family. The table exists in the kernel only while it has ports.
 type table struct {
 	ruleset
 	conn      *nfnl.Conn
 	commit    func(*nfnl.Batch) error
-	installed hopsByPort // nil: the kernel has to be read
+	installed hopsByPort // the ports in the kernel; nil if they are unknown and must be read
 }
 
-// checkTable reports whether the kernel has a table, and whether that has all of today's rules.
+// checkTable reports whether the table exists in the kernel, and whether its rules are complete and up to date.
 func (t *table) checkTable() (exists, intact bool, err error) {
 	tables, err := t.conn.Tables(t.family)
 	i := slices.IndexFunc(tables, func(t nfnl.Table) bool { return t.Name == tableName })
 	if i < 0 {
 		return false, false, err
 	}
-	have, err := t.conn.Rules(t.family, tableName, "")
-	return true, tables[i].Comment == t.tableComment() && len(have) == len(t.buildRules()), err
+
+	rules, err := t.conn.Rules(t.family, tableName, "")
+	intact = tables[i].Comment == t.tableComment() && len(rules) == len(t.buildRules())
+	return true, intact, err
 }
 
-// readPorts returns the ports that the kernel serves. A table with other rules has none, and neither has one with hops of a
-// port that it does not list.
-func (t *table) readPorts() (have hopsByPort, exists bool, err error) {
-	have = hopsByPort{}
+// readPorts reads the DSR ports and their hops from the kernel. It returns no ports if the table's rules are outdated,
+// or if the table has hops for a port that it does not list.
+func (t *table) readPorts() (ports hopsByPort, exists bool, err error) {
+	ports = hopsByPort{}
 	exists, intact, err := t.checkTable()
 	if err != nil || !intact {
-		return have, exists, err
+		return ports, exists, err
 	}
 
-	size := t.family.Header().AddrLen
-	each := func(set string, yield func(netip.AddrPort, nfnl.Element)) {
-		err = errors.Join(err, t.conn.Elements(t.family, tableName, set, func() {}, func(e nfnl.Element) {
-			if !e.CatchAll {
-				addr, _ := netip.AddrFromSlice(e.Key[:size])
-				yield(netip.AddrPortFrom(addr, binary.BigEndian.Uint16(e.Key[size:])), e)
-			}
-		}))
-	}
+	err = t.forEachElement(setPorts, func(port netip.AddrPort, _ nfnl.Element) { ports[port] = new(hopTable) })
 
-	each(setPorts, func(at netip.AddrPort, _ nfnl.Element) { have[at] = new(hopTable) })
+	bucketOffset := t.family.Header().AddrLen + 4
 	for i, set := range hopSets {
-		each(set, func(at netip.AddrPort, e nfnl.Element) {
-			if bucket := binary.NativeEndian.Uint32(e.Key[size+4:]); have[at] != nil && bucket < announce.NumBuckets {
-				have[at][i][bucket], _ = netip.AddrFromSlice(e.Data)
-			} else {
-				clear(have)
+		readErr := t.forEachElement(set, func(port netip.AddrPort, element nfnl.Element) {
+			bucket := binary.NativeEndian.Uint32(element.Key[bucketOffset:])
+			if ports[port] == nil || bucket >= announce.NumBuckets {
+				clear(ports)
+				return
 			}
+			ports[port][i][bucket], _ = netip.AddrFromSlice(element.Data)
 		})
+		err = errors.Join(err, readErr)
 	}
-	return have, true, err
+	return ports, true, err
 }
 
-// syncPorts brings the kernel to exactly these ports. It keeps the table of the last process, because a packet that meets
-// the replacement of a table may pass neither version, and would get a reset.
+// forEachElement calls visit for each element of a set in the kernel, with the address and port from its key.
+func (t *table) forEachElement(set string, visit func(netip.AddrPort, nfnl.Element)) error {
+	addrLen := t.family.Header().AddrLen
+	return t.conn.Elements(t.family, tableName, set, func() {}, func(element nfnl.Element) {
+		if element.CatchAll {
+			return
+		}
+		addr, _ := netip.AddrFromSlice(element.Key[:addrLen])
+		port := binary.BigEndian.Uint16(element.Key[addrLen:])
+		visit(netip.AddrPortFrom(addr, port), element)
+	})
+}
+
+// syncPorts reads the kernel's table and updates it to contain exactly the wanted ports. It reuses the previous
+// process's table if possible: a packet that arrives while a table is being replaced may miss both versions, and would
+// get a reset.
 func (t *table) syncPorts(want hopsByPort) error {
-	have, exists, err := t.readPorts()
+	installed, exists, err := t.readPorts()
 	if err != nil {
 		return err
 	}
-	t.installed = have
+	t.installed = installed
+
 	changes := maps.Clone(want)
-	for at := range have {
-		changes[at] = want[at]
+	for port := range installed {
+		changes[port] = want[port] // nil if the port is no longer wanted
 	}
+
 	if exists && len(changes) == 0 {
 		return t.deleteIfEmpty()
 	}
 	return t.applyChanges(changes)
 }
 
-// applyChanges applies the ports whose members have changed, even if this node's hops are the same: its doubt keeps a node
-// that lags from resetting connections.
+// applyChanges writes the changed ports to the kernel and marks them as unsettled. Callers must include every port
+// whose members have changed, even if this node's hops are the same: the mark keeps a lagging node from resetting
+// connections.
 func (t *table) applyChanges(changes hopsByPort) (err error) {
 	if len(changes) == 0 {
 		return nil
@@ -123,34 +142,37 @@ func (t *table) applyChanges(changes hopsByPort) (err error) {
 		}
 	}()
 
-	const portsAtOnce = 16 // for short transactions; all nodes write them in the same order
-	var doubted time.Time
-	for left := slices.SortedFunc(maps.Keys(changes), netip.AddrPort.Compare); len(left) > 0; {
-		// The doubts come first, because a look-up may miss an element that is being replaced. They must not expire
-		// during a long change.
-		if time.Since(doubted) > time.Second {
-			if err := t.commit(t.unsettledBatch(left)); err != nil {
+	// Small batches keep the transactions short. Sorting makes all nodes write the ports in the same order.
+	const maxPortsPerBatch = 16
+	remaining := slices.SortedFunc(maps.Keys(changes), netip.AddrPort.Compare)
+
+	var markedAt time.Time
+	for len(remaining) > 0 {
+		// Mark the ports as unsettled first, because a lookup may miss an element that is being replaced. Renew the marks
+		// regularly, so that they do not expire during a long update.
+		if time.Since(markedAt) > time.Second {
+			if err := t.commit(t.unsettledBatch(remaining)); err != nil {
 				return err
 			}
-			doubted = time.Now()
+			markedAt = time.Now()
 		}
 
-		some := left[:min(len(left), portsAtOnce)]
-		left = left[len(some):]
+		n := min(len(remaining), maxPortsPerBatch)
 		b := nfnl.NewBatch()
-		for _, at := range some {
-			t.writePort(b, at, changes[at])
+		for _, port := range remaining[:n] {
+			t.writePort(b, port, changes[port])
 		}
-
 		if err := t.commit(b); err != nil {
 			return err
 		}
+		remaining = remaining[n:]
 	}
 	return t.deleteIfEmpty()
 }
 
-// unsettledBatch returns a transaction that lists the changed ports as unsettled, and restarts the timeouts of those that are.
-func (t *table) unsettledBatch(changed []netip.AddrPort) *nfnl.Batch {
+// unsettledBatch returns a transaction that adds the ports to the table and marks them as unsettled. If the table has
+// no ports yet, the transaction recreates it first.
+func (t *table) unsettledBatch(ports []netip.AddrPort) *nfnl.Batch {
 	b := nfnl.NewBatch()
 	if len(t.installed) == 0 {
 		t.deleteTable(b)
@@ -158,47 +180,55 @@ func (t *table) unsettledBatch(changed []netip.AddrPort) *nfnl.Batch {
 	}
 
 	var keys []nfnl.Element
-	for _, at := range changed {
-		keys = append(keys, nfnl.Element{Key: portKey(at)})
+	for _, port := range ports {
+		keys = append(keys, nfnl.Element{Key: portKey(port)})
 	}
 
+	// Add, delete and add again, to restart the timeout whether or not an element already exists.
 	b.AddElements(t.family, tableName, setUnsettled, keys...)
 	b.DeleteElements(t.family, tableName, setUnsettled, keys...)
 	b.AddElements(t.family, tableName, setUnsettled, keys...)
+
 	b.AddElements(t.family, tableName, setPorts, keys...)
 	return b
 }
 
-// writePort adds the elements that differ for one port to a batch.
-func (t *table) writePort(b *nfnl.Batch, at netip.AddrPort, want *hopTable) {
-	var none hopTable
-	old, next := cmp.Or(t.installed[at], &none), cmp.Or(want, &none)
+// writePort adds the element changes for one port to a batch, and records them as installed. A nil want removes the
+// port.
+func (t *table) writePort(b *nfnl.Batch, port netip.AddrPort, want *hopTable) {
+	var empty hopTable
+	oldHops := cmp.Or(t.installed[port], &empty)
+	newHops := cmp.Or(want, &empty)
+
 	for i, set := range hopSets {
-		var gone, added []nfnl.Element
-		for bucket, node := range &next[i] {
-			if old[i][bucket] == node {
+		var removed, added []nfnl.Element
+		for bucket, newNode := range &newHops[i] {
+			oldNode := oldHops[i][bucket]
+			if oldNode == newNode {
 				continue
 			}
-			e := nfnl.Element{Key: append(portKey(at), nfnl.NativeU32(uint32(bucket))...), Data: node.AsSlice()}
-			if old[i][bucket].IsValid() {
-				gone = append(gone, e)
+
+			key := append(portKey(port), nfnl.NativeU32(uint32(bucket))...)
+			element := nfnl.Element{Key: key, Data: newNode.AsSlice()}
+			if oldNode.IsValid() {
+				removed = append(removed, element)
 			}
-			if node.IsValid() {
-				added = append(added, e)
+			if newNode.IsValid() {
+				added = append(added, element)
 			}
 		}
-
-		b.DeleteElements(t.family, tableName, set, gone...)
+		b.DeleteElements(t.family, tableName, set, removed...)
 		b.AddElements(t.family, tableName, set, added...)
 	}
 
-	t.installed[at] = want
+	t.installed[port] = want
 	if want == nil {
-		delete(t.installed, at)
-		b.DeleteElements(t.family, tableName, setPorts, nfnl.Element{Key: portKey(at)})
+		delete(t.installed, port)
+		b.DeleteElements(t.family, tableName, setPorts, nfnl.Element{Key: portKey(port)})
 	}
 }
 
+// deleteIfEmpty deletes the table from the kernel if it has no ports.
 func (t *table) deleteIfEmpty() error {
 	b := nfnl.NewBatch()
 	if len(t.installed) == 0 {
