@@ -12,55 +12,61 @@ import (
 	"minato/internal/model"
 )
 
-// maxHistory is the number of nodes that are asked for a connection at most, with the announcer. The TTL has no room
-// for more hops.
+// maxHistory is the maximum number of nodes that are tried for a connection, including the current announcer. The TTL
+// has no room for more hops.
 const maxHistory = 4
 
-// movedAddress is a load balancer address that has moved.
+// movedAddress is the state of a load balancer address that has moved between nodes.
 type movedAddress struct {
 	history     history
-	guessedNode string           // a node in history that this one has not seen as the announcer
-	order       []string         // see history.relayOrder
-	settlesAt   time.Time        // when all nodes should have that order
-	tcpPorts    []netip.AddrPort // of TCP; nil unless there are two nodes in history
+	guessedNode string           // a node in history that was guessed, and never observed as the announcer
+	order       []string         // the result of history.relayOrder
+	settlesAt   time.Time        // when all nodes are expected to agree on order
+	tcpPorts    []netip.AddrPort // nil unless history has at least two nodes
 }
 
-// updateHistory brings the history up to date. gone has the nodes that have been silent for too long to have connections.
-func (a *movedAddress) updateHistory(s *model.Snapshot, planned *announce.Announcement, gone []string) {
-	if planned.Node == a.guessedNode {
-		a.guessedNode = ""
+// updateHistory records the current announcer, and removes the nodes that can no longer hold connections. expiredNodes
+// lists the nodes that have missed heartbeats for too long.
+func (m *movedAddress) updateHistory(snapshot *model.Snapshot, announcement *announce.Announcement,
+	expiredNodes []string) {
+	if announcement.Node == m.guessedNode {
+		m.guessedNode = ""
 	}
 
-	a.history = slices.DeleteFunc(a.history, func(node string) bool {
-		// After a wrong guess, the node may have no rules to return a packet, so only its endpoint can reset the client.
-		if node == a.guessedNode && !planned.HasEndpointForNode(node) {
+	m.history = slices.DeleteFunc(m.history, func(name string) bool {
+		// If the guess was wrong, the node may have no rules to return a packet. It then needs an endpoint of its own to
+		// reset the connection.
+		if name == m.guessedNode && !announcement.HasEndpointForNode(name) {
 			return true
 		}
-		n := s.NodeByName(node)
-		return n == nil || !n.Addr(planned.Addr.Is6()).IsValid() || slices.Contains(gone, node)
+
+		node := snapshot.NodeByName(name)
+		hasAddr := node != nil && node.Addr(announcement.Addr.Is6()).IsValid()
+		return !hasAddr || slices.Contains(expiredNodes, name)
 	})
 
-	if planned.Node != "" {
-		a.history = a.history.withAnnouncer(planned.Node)
+	if announcement.Node != "" {
+		m.history = m.history.withAnnouncer(announcement.Node)
 	}
 }
 
-// history has the nodes that have announced an address, the latest first. Every node keeps its own from the moves that
-// it sees, so a node that has rebooted lacks the older ones.
+// history lists the nodes that have announced an address, most recent first. Each node builds its own history from the
+// moves that it observes, so a node that has rebooted does not know the older announcers.
 type history []string
 
-// withAnnouncer returns the history after the address has come to a node.
+// withAnnouncer returns the history with announcer moved to the front, truncated to maxHistory. It may modify h.
 func (h history) withAnnouncer(announcer string) history {
 	earlier := slices.DeleteFunc(h, func(node string) bool { return node == announcer })
 	earlier = earlier[:min(len(earlier), maxHistory-1)]
 	return append(history{announcer}, earlier...)
 }
 
-// relayOrder returns the nodes in the order in which they are asked for a connection. Those that may have missed a move come
-// last, and a silent one at the very end, because it would hide the nodes after it if it is dead.
-func (h history) relayOrder(peers []model.Peer, silent suspectNodes) []string {
-	doubt := func(node string) int {
-		if _, isSilent := silent[node]; isSilent {
+// relayOrder returns the nodes in the order in which they are tried for a connection. The current announcer stays
+// first. Nodes that may have missed a move come later. Suspect nodes come last, because packets would not reach the
+// nodes behind a dead one.
+func (h history) relayOrder(peers []model.Peer, suspects suspectNodes) []string {
+	penalty := func(node string) int {
+		if _, isSuspect := suspects[node]; isSuspect {
 			return 3
 		}
 		switch peerState(peers, node) {
@@ -73,83 +79,88 @@ func (h history) relayOrder(peers []model.Peer, silent suspectNodes) []string {
 	}
 
 	order := slices.Clone(h)
-	slices.SortStableFunc(order[1:], func(a, b string) int { return cmp.Compare(doubt(a), doubt(b)) })
+	slices.SortStableFunc(order[1:], func(a, b string) int { return cmp.Compare(penalty(a), penalty(b)) })
 	return order
 }
 
-// peerState returns PeerFit for a node that was never heard.
+// peerState returns the heartbeat state of a node. A node that has never sent a heartbeat counts as healthy.
 func peerState(peers []model.Peer, node string) model.PeerState {
-	for _, p := range peers {
-		if p.NodeName == node {
-			return p.State
+	for _, peer := range peers {
+		if peer.NodeName == node {
+			return peer.State
 		}
 	}
 	return model.PeerHealthy
 }
 
-// historyFromElements reads the elements of an address that the last process has left. names has the nodes by their addresses.
-func historyFromElements(elements []element, self string, names map[netip.Addr]string) history {
+// historyFromElements restores the history of an address from the set elements that the previous process has left. self
+// is the name of this node.
+func historyFromElements(elements []element, self string, nodesByAddr map[netip.Addr]string) history {
 	stored := make(history, maxHistory)
-	var oneMove history // all that an earlier release has stored
+	var legacy history // earlier releases stored only the last move
 	for _, e := range elements {
 		switch {
 		case e.set == setAnnouncers && e.number < maxHistory:
-			stored[e.number] = names[e.node]
+			stored[e.number] = nodesByAddr[e.node]
 		case e.set == setBefore:
-			oneMove = history{self, names[e.node]}
+			legacy = history{self, nodesByAddr[e.node]}
 		case e.set == setNow:
-			oneMove = history{names[e.node], self}
+			legacy = history{nodesByAddr[e.node], self}
 		}
 	}
 
 	stored = slices.DeleteFunc(stored, func(name string) bool { return name == "" })
 	if len(stored) == 0 {
-		return oneMove
+		return legacy
 	}
 	return stored
 }
 
-// suspectNodes says since when other nodes may be dead.
+// suspectNodes maps each other node that may be dead to the time when it became suspect.
 type suspectNodes map[string]time.Time
 
-// withSnapshot returns the silence as of a snapshot, and the nodes that have been silent for longer than
-// model.StallGracePeriod. These may have rebooted, even if they are heard again.
-func (old suspectNodes) withSnapshot(s *model.Snapshot, self string, now time.Time) (silent suspectNodes, gone []string) {
-	for node, since := range old {
+// withSnapshot returns the nodes that are suspect in the given snapshot. It also returns the nodes in s that have been
+// suspect for model.StallGracePeriod or longer. These may have rebooted, even if their heartbeats have resumed.
+func (s suspectNodes) withSnapshot(snapshot *model.Snapshot, self string,
+	now time.Time) (suspects suspectNodes, expired []string) {
+	for node, since := range s {
 		if now.Sub(since) >= model.StallGracePeriod {
-			gone = append(gone, node)
+			expired = append(expired, node)
 		}
 	}
 
-	silent = suspectNodes{}
-	add := func(node string) {
+	suspects = suspectNodes{}
+	addSuspect := func(node string) {
 		if node != self {
-			silent[node] = cmp.Or(old[node], now)
+			suspects[node] = cmp.Or(s[node], now)
 		}
 	}
 
-	heard := map[string]bool{}
-	for _, p := range s.Peers {
-		heard[p.NodeName] = true
-		if p.State == model.PeerDead || p.State == model.PeerPartitioned {
-			add(p.NodeName)
+	isPeer := map[string]bool{}
+	for _, peer := range snapshot.Peers {
+		isPeer[peer.NodeName] = true
+		if peer.State == model.PeerDead || peer.State == model.PeerPartitioned {
+			addSuspect(peer.NodeName)
 		}
 	}
 
-	if len(s.Peers) > 1 { // heartbeats work, so a node that is neither heard nor Ready has died before this process began
-		for n := range s.Nodes() {
-			if !n.Ready && !heard[n.Name] {
-				add(n.Name)
+	// If heartbeats work, a node that is not Ready and has never sent one must have died before this process started.
+	if len(snapshot.Peers) > 1 {
+		for node := range snapshot.Nodes() {
+			if !node.Ready && !isPeer[node.Name] {
+				addSuspect(node.Name)
 			}
 		}
 	}
-	return silent, gone
+	return suspects, expired
 }
 
-// convergencePeriod returns how long nodes may disagree about a new order. They all notice a silent node at about the same
-// time, and its clients should not wait longer than their drain timeout.
+// convergencePeriod returns how long nodes may disagree about a new relay order. The period is short if the order ends
+// with a suspect node: all nodes notice that at about the same time, and the node's clients should not wait longer than
+// their drain timeout.
 func (s suspectNodes) convergencePeriod(order []string) time.Duration {
-	if _, silent := s[order[len(order)-1]]; silent {
+	lastNode := order[len(order)-1]
+	if _, isSuspect := s[lastNode]; isSuspect {
 		return time.Second
 	}
 	return announce.ConvergencePeriod

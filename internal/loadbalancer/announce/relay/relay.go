@@ -1,33 +1,33 @@
 //go:build linux
 
-// Package relay keeps clients connected when a load balancer address moves away from a node that still forwards.
+// Package relay keeps connections alive when a load balancer address moves away from a node that can still forward.
 //
-// Once the address has moved, the new node gets all packets, also those of TCP connections that an earlier node has
-// translated. The new node does not know these connections, and its endpoints would reset them. So it relays their
-// packets along the earlier announcers, until one of them knows the connection:
+// After the move, the new node receives all packets, including those of TCP connections that an earlier node has
+// translated. The new node does not know these connections, and its endpoints would reset them. It therefore relays
+// their packets through the earlier announcers, until one of them knows the connection:
 //
 //	client ──► announcer ──► last announcer ──► the one before ──► endpoint
 //	   ▲                                              │
 //	   └──────────────────────────────────────────────┘  replies
 //
-// A packet is relayed if it does not open a connection (no SYN) and conntrack does not know it. If no node knows it, it
-// returns to the announcer, whose endpoint resets the connection. For some seconds after a change, it is dropped
-// instead, because nodes that disagree about the order may have skipped one. TCP then sends it again.
+// A packet is relayed if it is not a SYN and conntrack does not know it. If no node knows the packet, it returns to the
+// announcer, whose endpoint resets the connection. For a few seconds after a change it is dropped instead, because
+// nodes that disagree about the order may have skipped a node. TCP then retransmits it.
 //
-// A node without heartbeats may only have a stalled agent, so it gets packets for model.StallGracePeriod. The kernel
-// ends that time, because the agent of this node may stall too.
+// A node that misses heartbeats may merely have a stalled agent, so it keeps receiving packets for
+// model.StallGracePeriod. The kernel enforces this deadline, because this node's agent may stall too.
 //
-// Until a client has learned that the address has moved, the old node gets its packets. If the old node has no endpoint
-// for them, it relays UDP datagrams that belong to no flow to the new node. TCP clients need no help, because they send
-// again.
+// Until a client learns that the address has moved, it keeps sending to the old node. If the old node has no endpoint
+// left, it relays UDP datagrams that belong to no existing flow to the new node. TCP clients need no such help, because
+// they retransmit.
 //
-// A Relay is an apply.Publisher. It has a table of its own, because its rules change with the addresses, and the rules
-// of the dataplane never change. It does not cover SCTP.
+// A Relay is an apply.Publisher. It uses a separate nftables table, because its rules change with the addresses, while
+// the dataplane's rules never change. SCTP is not relayed.
 //
-//	relay.go    follows the snapshots
-//	history.go  remembers the announcers, and orders them
-//	table.go    changes the elements
-//	rules.go    has the static rules
+//	relay.go    plans the changes for each snapshot
+//	history.go  remembers and orders the earlier announcers
+//	table.go    updates the nftables set elements
+//	rules.go    defines the static nftables rules
 package relay
 
 import (
@@ -51,19 +51,21 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Config is what a Relay works with.
+// Config configures a Relay.
 type Config struct {
 	Node  string
 	Netns netns.NS
-	Addr  netip.Addr // the node's own address. Only packets from the link that has it are relayed, and not those of pods
-	Path  *pass.Path
-	// HasPredecessor says that this process takes over from a running one, so the node has not missed any move.
+	// Addr is the node's own address. Only packets that arrive on its interface are relayed, which excludes those from
+	// pods.
+	Addr netip.Addr
+	Path *pass.Path
+	// HasPredecessor is true if this process takes over from a running one, so the node has not missed any address move.
 	HasPredecessor bool
-	Warn           func(services []model.ServiceName, text string) // records an Event; it must not block
+	Warn           func(services []model.ServiceName, text string) // records an Event; must not block
 	Log            *slog.Logger
 }
 
-// Relay relays packets on one node. Its methods may be called from any goroutine.
+// Relay programs the relay rules of one node. Its methods are safe for concurrent use.
 type Relay struct {
 	cfg Config
 	now func() time.Time
@@ -73,11 +75,11 @@ type Relay struct {
 	plan               *announce.Plan
 	moved              map[netip.Addr]*movedAddress
 	suspects           suspectNodes
-	obstacles          *pass.Obstacles // of the Path, as of the last snapshot
-	hasInheritedTables bool            // the tables are still those of the last process
+	obstacles          *pass.Obstacles // the Path's obstacles at the time of the last snapshot
+	hasInheritedTables bool            // no snapshot has been planned yet, so the tables are the previous process's
 }
 
-// New makes a Relay. It goes on with what an earlier process has left in the kernel.
+// New creates a Relay. It continues from the state that a previous process has left in the kernel.
 func New(cfg Config) (*Relay, error) {
 	conn, err := nfnl.Open(cfg.Netns)
 	if err != nil {
@@ -92,36 +94,39 @@ func New(cfg Config) (*Relay, error) {
 		moved:              map[netip.Addr]*movedAddress{},
 		hasInheritedTables: true,
 	}
-
 	cfg.Path.AddPortSource(r.relayedPorts)
 	return r, nil
 }
 
-// Close leaves the rules in the kernel, so that connections go on.
+// Close closes the netlink connection. The rules stay in the kernel, so that open connections keep working.
 func (r *Relay) Close() error { return r.tables.conn.Close() }
 
-// RemoveRules removes the rules that any Relay has left.
+// RemoveRules deletes the nftables rules that any Relay has installed in the namespace.
 func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
 	return nfnl.RemoveTables(ns, tableName, commit)
 }
 
-// Name is the component's name on the status board.
+// Name returns the component's name in the status.
 func (r *Relay) Name() string { return "relay" }
 
-func (r *Relay) relayedPorts() (all []netip.AddrPort) {
+// relayedPorts returns the TCP ports of all moved addresses, which the Path must check for obstacles.
+func (r *Relay) relayedPorts() []netip.AddrPort {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, a := range r.moved {
-		all = append(all, a.tcpPorts...)
+
+	var ports []netip.AddrPort
+	for _, moved := range r.moved {
+		ports = append(ports, moved.tcpPorts...)
 	}
-	return all
+	return ports
 }
 
-// Withdraw changes what is relayed before the dataplane loses an endpoint, and before anybody announces an address. It
-// never fails: without it, connections end when their address moves, and that is no reason to hold back anything else.
+// Withdraw updates the relay rules for a snapshot. It runs before the dataplane removes an endpoint, and before any
+// address is announced. It never returns an error: a failure only breaks connections whose address moves, which is no
+// reason to delay other changes.
 func (r *Relay) Withdraw(_ context.Context, next *model.Snapshot) error {
 	if next.LoadBalancing == nil {
-		return nil // nobody may announce anything yet
+		return nil // no address can be announced yet
 	}
 
 	r.mu.Lock()
@@ -131,12 +136,12 @@ func (r *Relay) Withdraw(_ context.Context, next *model.Snapshot) error {
 	return nil
 }
 
-// Publish does nothing, because Withdraw has done everything.
+// Publish does nothing, because Withdraw has already applied all changes.
 func (r *Relay) Publish(context.Context, *model.Snapshot, func(model.ServiceName) bool) error {
 	return nil
 }
 
-// planChanges plans the addresses that a snapshot concerns.
+// planChanges detects the addresses that have moved, and replans those that the snapshot affects.
 func (r *Relay) planChanges(next *model.Snapshot) {
 	if r.hasInheritedTables {
 		r.restoreHistories(next)
@@ -144,178 +149,197 @@ func (r *Relay) planChanges(next *model.Snapshot) {
 
 	plan := r.plan.Next(next)
 	obstacles := r.cfg.Path.Obstacles()
+	coldStart := r.hasInheritedTables && !r.cfg.HasPredecessor
+
 	changed := map[netip.Addr]bool{}
-	plan.Diff(r.plan, func(addr netip.Addr, old, now *announce.Announcement) {
-		if r.moved[addr] == nil && old != nil && now != nil && old.Node != "" && old.Node != now.Node {
+	plan.Diff(r.plan, func(addr netip.Addr, old, current *announce.Announcement) {
+		hasMoved := old != nil && current != nil && old.Node != "" && old.Node != current.Node
+		if hasMoved && r.moved[addr] == nil {
 			r.moved[addr] = &movedAddress{history: history{old.Node}}
 		}
-		if r.hasInheritedTables && !r.cfg.HasPredecessor && now != nil && now.Node == r.cfg.Node {
-			r.guessLastAnnouncer(now)
+		if coldStart && current != nil && current.Node == r.cfg.Node {
+			r.guessLastAnnouncer(current)
 		}
 		if r.moved[addr] != nil {
 			changed[addr] = true
 		}
 	})
 
-	var gone []string
+	// A change of nodes or obstacles can affect every moved address.
+	var expiredNodes []string
 	if plan.NodesChanged() || obstacles != r.obstacles {
-		r.suspects, gone = r.suspects.withSnapshot(next, r.cfg.Node, r.now())
+		r.suspects, expiredNodes = r.suspects.withSnapshot(next, r.cfg.Node, r.now())
 		for addr := range r.moved {
 			changed[addr] = true
 		}
 	}
-
 	r.obstacles = obstacles
+
 	for addr := range changed {
-		r.planAddress(next, addr, plan.Lookup(addr), gone)
+		r.planAddress(next, addr, plan.Lookup(addr), expiredNodes)
 	}
 
-	// last, so that the next call repeats the work after a panic
+	// Store the plan last, so that the next call repeats the work after a panic.
 	r.plan = plan
 	r.hasInheritedTables = false
 }
 
-// guessLastAnnouncer is for an address that this node announces from its start. While it was down, or not yet in the
-// cluster, the address was probably at the next best node.
-func (r *Relay) guessLastAnnouncer(planned *announce.Announcement) {
-	last := planned.RunnerUp()
-	if last == "" {
+// guessLastAnnouncer adds the runner-up of the election to the history of an address that this node announces right
+// after starting. While this node was down or not yet in the cluster, the runner-up probably announced the address.
+func (r *Relay) guessLastAnnouncer(announcement *announce.Announcement) {
+	runnerUp := announcement.RunnerUp()
+	if runnerUp == "" {
 		return
 	}
 
-	a := cmp.Or(r.moved[planned.Addr], &movedAddress{})
-	if !slices.Contains(a.history, last) {
-		a.guessedNode = last
+	moved := cmp.Or(r.moved[announcement.Addr], &movedAddress{})
+	if !slices.Contains(moved.history, runnerUp) {
+		moved.guessedNode = runnerUp
 	}
-	a.history = a.history.withAnnouncer(last)
-	r.moved[planned.Addr] = a
+	moved.history = moved.history.withAnnouncer(runnerUp)
+	r.moved[announcement.Addr] = moved
 }
 
-// restoreHistories takes the histories from the elements of the last process.
-func (r *Relay) restoreHistories(s *model.Snapshot) {
-	names := map[netip.Addr]string{}
-	if len(r.tables.installed) > 0 {
-		for n := range s.Nodes() {
-			for _, addr := range n.Addrs {
-				names[addr] = n.Name
-			}
+// restoreHistories rebuilds the history of each address from the set elements that the previous process has left.
+func (r *Relay) restoreHistories(snapshot *model.Snapshot) {
+	if len(r.tables.installed) == 0 {
+		return
+	}
+
+	nodesByAddr := map[netip.Addr]string{}
+	for node := range snapshot.Nodes() {
+		for _, addr := range node.Addrs {
+			nodesByAddr[addr] = node.Name
 		}
 	}
 
 	for addr, elements := range r.tables.installed {
-		r.moved[addr] = &movedAddress{history: historyFromElements(elements, r.cfg.Node, names)}
+		r.moved[addr] = &movedAddress{history: historyFromElements(elements, r.cfg.Node, nodesByAddr)}
 	}
 }
 
-// planAddress plans one address that has moved. planned is nil if no Service has it any more.
-func (r *Relay) planAddress(s *model.Snapshot, addr netip.Addr, planned *announce.Announcement, gone []string) {
-	if planned == nil {
+// planAddress computes the set elements for one address that has moved. announcement is nil if no Service uses the
+// address any more. expiredNodes are removed from the address's history.
+func (r *Relay) planAddress(snapshot *model.Snapshot, addr netip.Addr, announcement *announce.Announcement,
+	expiredNodes []string) {
+	if announcement == nil {
 		delete(r.moved, addr)
 		r.tables.setDesired(addr, nil)
 		return
 	}
 
-	a := r.moved[addr]
-	a.updateHistory(s, planned, gone)
-
-	a.tcpPorts = nil
-	if len(a.history) < 2 {
-		r.tables.setDesired(addr, nil)
+	moved := r.moved[addr]
+	moved.updateHistory(snapshot, announcement, expiredNodes)
+	moved.tcpPorts = nil
+	if len(moved.history) < 2 {
+		r.tables.setDesired(addr, nil) // there is no earlier announcer to relay to
 		return
 	}
 
-	var stored []element // for the next process
-	for i, node := range a.history {
-		stored = append(stored, element{set: setAnnouncers, number: uint16(i), node: s.NodeByName(node).Addr(addr.Is6())})
+	// Store the history in the kernel, so that the next process can restore it.
+	var elements []element
+	for i, node := range moved.history {
+		nodeAddr := snapshot.NodeByName(node).Addr(addr.Is6())
+		elements = append(elements, element{set: setAnnouncers, number: uint16(i), node: nodeAddr})
 	}
 
-	for _, f := range planned.Frontends() {
-		if f.Protocol == model.TCP {
-			a.tcpPorts = append(a.tcpPorts, f.Addr)
+	for _, frontend := range announcement.Frontends() {
+		if frontend.Protocol == model.TCP {
+			moved.tcpPorts = append(moved.tcpPorts, frontend.Addr)
 		}
 	}
-
 	r.cfg.Path.RequestCheck()
 
-	if order := a.history.relayOrder(s.Peers, r.suspects); !slices.Equal(order, a.order) {
-		a.order, a.settlesAt = order, r.now().Add(r.suspects.convergencePeriod(order))
+	order := moved.history.relayOrder(snapshot.Peers, r.suspects)
+	if !slices.Equal(order, moved.order) {
+		moved.order = order
+		moved.settlesAt = r.now().Add(r.suspects.convergencePeriod(order))
 	}
 
-	obstacle, relayed := r.findObstacle(a.tcpPorts)
-	if relayed {
-		stored = append(stored, r.forwardingElements(s, planned, a)...)
+	obstacle, canRelay := r.findObstacle(moved.tcpPorts)
+	if canRelay {
+		elements = append(elements, r.forwardingElements(snapshot, announcement, moved)...)
 	}
+	r.tables.setDesired(addr, elements)
 
-	r.tables.setDesired(addr, stored)
-
-	if obstacle != "" && planned.Node == r.cfg.Node {
+	if obstacle != "" && announcement.Node == r.cfg.Node {
 		text := fmt.Sprintf("connections end when %s moves to node %s: %s", addr, r.cfg.Node, obstacle)
-		r.cfg.Warn(planned.Services, text)
+		r.cfg.Warn(announcement.Services, text)
 	}
 }
 
-// findObstacle returns the first obstacle at the ports of an address, and whether the other ports can still be relayed.
-func (r *Relay) findObstacle(ports []netip.AddrPort) (obstacle string, relayed bool) {
+// findObstacle returns the first obstacle for the TCP ports of an address, and whether any traffic can still be
+// relayed.
+func (r *Relay) findObstacle(ports []netip.AddrPort) (obstacle string, canRelay bool) {
 	if r.obstacles.NodeWide != "" {
 		return r.obstacles.NodeWide, false
 	}
 
-	relayed = len(ports) == 0 // then only datagrams are relayed
-	for _, at := range ports {
-		obstacle = cmp.Or(obstacle, r.obstacles.ForPort(at))
-		relayed = relayed || r.obstacles.ForPort(at) == ""
+	canRelay = len(ports) == 0 // an address without TCP ports only relays UDP
+	for _, port := range ports {
+		portObstacle := r.obstacles.ForPort(port)
+		obstacle = cmp.Or(obstacle, portObstacle)
+		canRelay = canRelay || portObstacle == ""
 	}
-	return obstacle, relayed
+	return obstacle, canRelay
 }
 
-// forwardingElements returns this node's part of the way along the announcers of an address.
-func (r *Relay) forwardingElements(s *model.Snapshot, planned *announce.Announcement, a *movedAddress) []element {
-	addrOf := func(node string) netip.Addr { return s.NodeByName(node).Addr(planned.Addr.Is6()) }
+// forwardingElements returns the set elements that tell this node where to relay the packets for an address.
+func (r *Relay) forwardingElements(snapshot *model.Snapshot, announcement *announce.Announcement,
+	moved *movedAddress) []element {
+	nodeAddr := func(node string) netip.Addr { return snapshot.NodeByName(node).Addr(announcement.Addr.Is6()) }
+	self := r.cfg.Node
+	announcer, earlier := moved.order[0], moved.order[1:]
 
-	all := []element{{set: setMoved}, {set: setUnsettled, expiresAt: a.settlesAt}}
-
-	announcer := a.order[0]
-	if announcer != r.cfg.Node {
-		all = append(all, element{set: setLast, node: addrOf(announcer)})
+	elements := []element{{set: setMoved}, {set: setUnsettled, expiresAt: moved.settlesAt}}
+	if announcer != self {
+		elements = append(elements, element{set: setLast, node: nodeAddr(announcer)})
 	}
 
-	_, announcerIsSilent := r.suspects[announcer]
-	hasAnnounced := slices.Contains(a.order[1:], r.cfg.Node)
-	if hasAnnounced && planned.Node == announcer && !announcerIsSilent && !planned.CanForward(r.cfg.Node) {
-		all = append(all, element{set: setNow, node: addrOf(announcer)})
+	// An earlier announcer that can no longer forward relays new UDP flows to the current announcer.
+	_, announcerIsSuspect := r.suspects[announcer]
+	announcerIsActive := announcement.Node == announcer && !announcerIsSuspect
+	if slices.Contains(earlier, self) && announcerIsActive && !announcement.CanForward(self) {
+		elements = append(elements, element{set: setNow, node: nodeAddr(announcer)})
 	}
 
-	next := nextInRing(r.cfg.Node, a.order[1:])
-	if next == r.cfg.Node {
-		return all
+	next := nextInRing(self, earlier)
+	if next == self {
+		return elements
 	}
-	if since, silent := r.suspects[next]; silent {
-		return append(all, stalledElements(planned, addrOf(next), since)...)
+	if since, isSuspect := r.suspects[next]; isSuspect {
+		return append(elements, stalledElements(announcement, nodeAddr(next), since)...)
 	}
-	return append(all, element{set: setBefore, node: addrOf(next)})
+	return append(elements, element{set: setBefore, node: nodeAddr(next)})
 }
 
-// nextInRing returns the earlier announcer to which a node sends a packet that it does not know. They form a ring, which
-// the packet follows until its hops are used up. So none is skipped if two nodes have seen the moves in another order.
+// nextInRing returns the earlier announcer to which a node relays a packet that it does not know. The earlier
+// announcers form a ring, which the packet follows until it runs out of hops. This way no node is skipped, even if two
+// nodes have seen the moves in a different order.
 func nextInRing(node string, earlier []string) string {
-	return earlier[(slices.Index(earlier, node)+1)%len(earlier)]
+	i := slices.Index(earlier, node) // -1 if node is not in the ring, which selects the first one
+	return earlier[(i+1)%len(earlier)]
 }
 
-// stalledElements returns an element for each TCP port, because the Services of an address may have different drain timeouts.
-func stalledElements(planned *announce.Announcement, node netip.Addr, since time.Time) (all []element) {
-	for s, f := range planned.Frontends() {
-		if f.Protocol == model.TCP {
-			all = append(all, element{
+// stalledElements returns the elements that relay to a suspect node until its grace period ends. Each TCP port gets its
+// own element, because the Services of an address may have different drain timeouts.
+func stalledElements(announcement *announce.Announcement, node netip.Addr, suspectSince time.Time) []element {
+	var elements []element
+	for svc, frontend := range announcement.Frontends() {
+		if frontend.Protocol == model.TCP {
+			elements = append(elements, element{
 				set:       setStalled,
-				number:    f.Addr.Port(),
+				number:    frontend.Addr.Port(),
 				node:      node,
-				expiresAt: since.Add(s.StallGracePeriod()),
+				expiresAt: suspectSince.Add(svc.StallGracePeriod()),
 			})
 		}
 	}
-	return all
+	return elements
 }
 
+// commitChanges writes the pending changes to the kernel, and logs any failure. The changes stay pending if a retry may
+// succeed.
 func (r *Relay) commitChanges() {
 	if len(r.tables.pending) == 0 {
 		return
@@ -323,7 +347,8 @@ func (r *Relay) commitChanges() {
 
 	err := r.cfg.Netns.Do(func() error {
 		link, err := lan.InterfaceByAddr(r.cfg.Addr)
-		if errors.Is(err, lan.ErrNoLink) { // as behind NAT; no packet can be relayed, and another attempt would not help
+		if errors.Is(err, lan.ErrNoLink) {
+			// This happens behind NAT, for example. No packet can be relayed, and a retry would not help.
 			r.tables.discardPending()
 			return nil
 		}
@@ -335,9 +360,9 @@ func (r *Relay) commitChanges() {
 
 	const consequence = "clients may lose connections, because a load balancer address has moved"
 	switch {
-	case errors.Is(err, unix.ENOENT): // another attempt would run modprobe again, and delay every change of a Service
+	case errors.Is(err, unix.ENOENT):
 		r.cfg.Log.Warn(consequence+" and the kernel lacks the module nft_dup_ipv4 or nft_dup_ipv6", "error", err)
-		r.tables.discardPending()
+		r.tables.discardPending() // each retry would run modprobe again, and delay every change of a Service
 	case err != nil:
 		r.cfg.Log.Warn(consequence, "error", err)
 	}

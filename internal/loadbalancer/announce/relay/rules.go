@@ -13,133 +13,161 @@ import (
 
 const tableName = "minato-relay"
 
-// All keys begin with a load balancer address, and all sets but the first two lead to a node.
+// Names of the nftables sets and maps. Every key begins with a load balancer address. All but the first two are maps to
+// a node's address.
 const (
-	setMoved      = "moved"
-	setUnsettled  = "unsettled"  // the order has just changed, so nodes may disagree; the elements expire
-	setBefore     = "before"     // the next node to ask for a connection
-	setStalled    = "stalled"    // address . port: the same, for a silent node; the elements expire
-	setLast       = "last"       // the announcer, whose endpoint resets a connection that no node knows
-	setNow        = "now"        // the announcer, for UDP datagrams that this node cannot serve
-	setAnnouncers = "announcers" // address . index: the history, for the next process; no rule reads it
+	setMoved      = "moved"      // the addresses whose packets are relayed
+	setUnsettled  = "unsettled"  // the addresses whose order has just changed, so nodes may disagree; elements expire
+	setBefore     = "before"     // address -> the next node to try for a connection
+	setStalled    = "stalled"    // address . port -> the next node to try, if that node is suspect; elements expire
+	setLast       = "last"       // address -> the announcer, whose endpoint resets connections that no node knows
+	setNow        = "now"        // address -> the announcer, for UDP datagrams that this node cannot serve
+	setAnnouncers = "announcers" // address . index -> a node in the history; read only by the next process
 )
 
 func allSets() []string {
 	return []string{setMoved, setUnsettled, setBefore, setStalled, setLast, setNow, setAnnouncers}
 }
 
+// keyHasNumber reports whether the keys of a set have a port or an index after the address.
 func keyHasNumber(set string) bool { return set == setStalled || set == setAnnouncers }
-func mapsToNode(set string) bool   { return set != setMoved && set != setUnsettled }
-func hasTimeout(set string) bool   { return set == setStalled || set == setUnsettled }
 
-// A relayed packet has a TTL of the form 1001 DHHH; see pass.TTLMark. Agents of all releases must agree on this form.
+// mapsToNode reports whether a set is a map whose values are node addresses.
+func mapsToNode(set string) bool { return set != setMoved && set != setUnsettled }
+
+// hasTimeout reports whether the elements of a set expire.
+func hasTimeout(set string) bool { return set == setStalled || set == setUnsettled }
+
+// A relayed packet has a TTL of the binary form 1001 DHHH, where D is the doubt bit and H counts down the hops; see
+// pass.TTLMark. Agents of all releases must agree on this format.
 const (
-	doubtBit    = 0b1000 // some node may have the connection although none was found, so it is not reset
-	hopsMask    = 0b0111
-	initialHops = hopsMask // H at the node that got the packet from the client
-	walkBit     = 0b0100   // the bit of H that is set while further nodes may be asked
-	returnHops  = 0b0010   // H for the hop back to the announcer; it arrives without this bit
-	// Older agents go on lowering the TTL. Such a packet must not start anew, or it could circle forever.
+	// doubtBit is set if some node may hold the connection even though none is found. The packet is then dropped instead
+	// of being answered with a reset.
+	doubtBit = 0b1000
+	hopsMask = 0b0111
+	// initialHops is the value of H on the node that received the packet from the client.
+	initialHops = hopsMask
+	// walkBit is the bit of H that stays set as long as the packet may be relayed to another node.
+	walkBit = 0b0100
+	// returnHops is the value of H for the hop back to the announcer. That hop decrements H, which clears this bit.
+	returnHops = 0b0010
+	// exhaustedMark is the upper bits of a TTL that older agents have decremented past the relay's mark. Such a packet
+	// must not be mistaken for one from a client, or it could loop forever.
 	exhaustedMark = 0b1000_1000
 )
 
-// installTable writes the table of a family and its rules. If the table exists, it keeps its elements.
-func installTable(b *nfnl.Batch, f nfnl.Family, link string) {
-	h := f.Header()
-	b.AddTable(nfnl.Table{Family: f, Name: tableName, Comment: "packets for load balancer addresses that have moved"})
-	for _, name := range allSets() {
-		set := nfnl.Set{Family: f, Table: tableName, Name: name, KeyType: h.AddrType, KeyLen: h.AddrLen}
-		if keyHasNumber(name) {
-			set.KeyType = nfnl.Concat(h.AddrType, nfnl.TypePort)
-			set.KeyLen = h.AddrLen + 4
-		}
+// installTable adds the table of an IP family to a batch, with its sets, chains and rules. If the table already exists,
+// its rules are replaced and its set elements are kept.
+func installTable(b *nfnl.Batch, family nfnl.Family, linkName string) {
+	b.AddTable(nfnl.Table{Family: family, Name: tableName, Comment: "packets for load balancer addresses that have moved"})
 
+	header := family.Header()
+	for _, name := range allSets() {
+		set := nfnl.Set{Family: family, Table: tableName, Name: name, KeyType: header.AddrType, KeyLen: header.AddrLen}
+		if keyHasNumber(name) {
+			set.KeyType = nfnl.Concat(header.AddrType, nfnl.TypePort)
+			set.KeyLen = header.AddrLen + 4
+		}
 		if mapsToNode(name) {
 			set.Flags = nfnl.Map
-			set.DataType = h.AddrType
-			set.DataLen = h.AddrLen
+			set.DataType = header.AddrType
+			set.DataLen = header.AddrLen
 		}
-
 		if hasTimeout(name) {
 			set.Flags |= nfnl.Timeout
 		}
 		b.AddSet(set)
 	}
 
-	for _, c := range []nfnl.Chain{
+	chains := []nfnl.Chain{
 		{Name: "prerouting", Type: "filter", Hook: nfnl.Prerouting, Priority: nfnl.PriorityMangle},
 		{Name: "segments"},
 		{Name: "datagrams"},
-	} {
-		c.Family = f
-		c.Table = tableName
-		b.AddChain(c)
-		b.FlushChain(f, tableName, c.Name)
+	}
+	for _, chain := range chains {
+		chain.Family = family
+		chain.Table = tableName
+		b.AddChain(chain)
+		b.FlushChain(family, tableName, chain.Name)
 	}
 
-	for _, r := range buildRules(f, link) {
-		b.AddRule(r)
+	for _, rule := range buildRules(family, linkName) {
+		b.AddRule(rule)
 	}
 }
 
-// buildRules returns the rules of a family. A packet that they accept is translated like a new connection.
-func buildRules(f nfnl.Family, link string) (all []nfnl.Rule) {
-	h := f.Header()
-	ttl := pass.TTL{Header: f.Header()}
-	key, node := nfnl.R(0), nfnl.R(10)
-	add := func(chain, comment string, parts ...[]nfnl.Expr) {
-		all = append(all, nfnl.Rule{
-			Family:  f,
+// Registers for the key of a set lookup, and for the node address that a map returns.
+var (
+	keyRegister  = nfnl.R(0)
+	nodeRegister = nfnl.R(10)
+)
+
+// lookupExprs returns expressions that match if the set contains the packet's destination. For a map, they also load
+// the node's address into nodeRegister.
+func lookupExprs(header nfnl.Header, set string) []nfnl.Expr {
+	exprs := []nfnl.Expr{header.LoadDestination(keyRegister)}
+	if keyHasNumber(set) {
+		exprs = append(exprs, nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(header.Words))) // the destination port
+	}
+	if !mapsToNode(set) {
+		return append(exprs, nfnl.Lookup(set, keyRegister))
+	}
+	return append(exprs, nfnl.LookupMap(set, keyRegister, nodeRegister))
+}
+
+// buildRules returns all rules of an IP family's table. A packet that they accept is translated like a new connection.
+func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
+	var rules []nfnl.Rule
+	add := func(chain, comment string, exprs ...[]nfnl.Expr) {
+		rules = append(rules, nfnl.Rule{
+			Family:  family,
 			Table:   tableName,
 			Chain:   chain,
 			Comment: comment,
-			Exprs:   slices.Concat(parts...),
+			Exprs:   slices.Concat(exprs...),
 		})
 	}
+	lookup := func(set string) []nfnl.Expr { return lookupExprs(family.Header(), set) }
+	gotoChain := func(chain string) []nfnl.Expr {
+		return []nfnl.Expr{nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: chain})}
+	}
+	ttl := pass.TTL{Header: family.Header()}
+
+	// Select the packets that may need to be relayed.
+	ctState := nfnl.Ct(nfnl.CtState, keyRegister)
+	isUnknown := nfnl.MatchBits(ctState, nfnl.CtStateEstablished|nfnl.CtStateRelated, nfnl.Equal)
+	notSYN := nfnl.MatchTCPFlags(nfnl.SYN, nfnl.Equal)
+	notDSR := ttl.MatchWithoutMark(pass.DSRMark())
+	fromLink := []nfnl.Expr{
+		nfnl.Meta(nfnl.MetaIIFName, keyRegister),
+		nfnl.Cmp(nfnl.Equal, keyRegister, nfnl.InterfaceName(linkName)),
+	}
+	add("prerouting", "unknown to conntrack, and not handled by direct server return",
+		isUnknown, nfnl.MatchProtocol(unix.IPPROTO_TCP), notSYN, notDSR, fromLink, lookup(setMoved), gotoChain("segments"))
+	add("prerouting", "unknown to conntrack",
+		isUnknown, nfnl.MatchProtocol(unix.IPPROTO_UDP), fromLink, lookup(setNow), gotoChain("datagrams"))
 
 	drop := []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})}
-	send := append([]nfnl.Expr{nfnl.Duplicate(node)}, drop...)
-	lookUp := func(set string) []nfnl.Expr {
-		exprs := []nfnl.Expr{h.LoadDestination(key)}
-		if keyHasNumber(set) {
-			exprs = append(exprs, nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(h.Words)))
-		}
-		if !mapsToNode(set) {
-			return append(exprs, nfnl.Lookup(set, key))
-		}
-		return append(exprs, nfnl.LookupMap(set, key, node))
-	}
-
-	state := nfnl.Ct(nfnl.CtState, key)
-	unknown := nfnl.MatchBits(state, nfnl.CtStateEstablished|nfnl.CtStateRelated, nfnl.Equal)
-	enter := func(inSet []nfnl.Expr, chain string) []nfnl.Expr {
-		fromLink := []nfnl.Expr{nfnl.Meta(nfnl.MetaIIFName, key), nfnl.Cmp(nfnl.Equal, key, nfnl.InterfaceName(link))}
-		return slices.Concat(fromLink, inSet, []nfnl.Expr{nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: chain})})
-	}
-
-	add("prerouting", "unknown to conntrack, and not handled by direct server return", unknown,
-		nfnl.MatchProtocol(unix.IPPROTO_TCP), nfnl.MatchTCPFlags(nfnl.SYN, nfnl.Equal), ttl.MatchWithoutMark(pass.DSRMark()),
-		enter(lookUp(setMoved), "segments"))
-	add("prerouting", "unknown to conntrack", unknown, nfnl.MatchProtocol(unix.IPPROTO_UDP),
-		enter(lookUp(setNow), "datagrams"))
-
-	fromClient := slices.Concat(ttl.MatchWithoutMark(pass.RelayMark()), ttl.Set(pass.RelayMark().Bits|initialHops))
-	mayWalk := ttl.Compare(walkBit, nfnl.NotEqual, 0)
-	doubt := ttl.SetBits(doubtBit, doubtBit)
+	sendToNode := append([]nfnl.Expr{nfnl.Duplicate(nodeRegister)}, drop...)
+	markIfFromClient := slices.Concat(ttl.MatchWithoutMark(pass.RelayMark()), ttl.Set(pass.RelayMark().Bits|initialHops))
+	hasHopsLeft := ttl.Compare(walkBit, nfnl.NotEqual, 0)
+	mayReturn := ttl.Compare(walkBit|returnHops, nfnl.NotEqual, 0)
+	setDoubt := ttl.SetBits(doubtBit, doubtBit)
 	inDoubt := ttl.Compare(doubtBit, nfnl.NotEqual, 0)
 
+	// Relay TCP segments through the earlier announcers.
 	add("segments", "used up by older agents", ttl.Compare(^byte(hopsMask), nfnl.Equal, exhaustedMark), drop)
-	add("segments", "from the client", fromClient)
-	add("segments", "maybe only outside the window", nfnl.MatchBits(state, nfnl.CtStateInvalid, nfnl.NotEqual), doubt)
-	add("segments", "nodes may disagree", lookUp(setUnsettled), doubt)
-	add("segments", "to the next node", mayWalk, lookUp(setBefore), send)
-	add("segments", "to a node that may be stalled", mayWalk, lookUp(setStalled), send)
-	add("segments", "not found, in doubt", inDoubt, lookUp(setLast), drop)
-	add("segments", "back to the announcer", ttl.Compare(walkBit|returnHops, nfnl.NotEqual, 0), lookUp(setLast),
-		ttl.SetBits(hopsMask, returnHops), send)
+	add("segments", "from the client", markIfFromClient)
+	add("segments", "maybe only outside the window", nfnl.MatchBits(ctState, nfnl.CtStateInvalid, nfnl.NotEqual), setDoubt)
+	add("segments", "nodes may disagree", lookup(setUnsettled), setDoubt)
+	add("segments", "to the next node", hasHopsLeft, lookup(setBefore), sendToNode)
+	add("segments", "to a node that may be stalled", hasHopsLeft, lookup(setStalled), sendToNode)
+	add("segments", "not found, in doubt", inDoubt, lookup(setLast), drop)
+	add("segments", "back to the announcer", mayReturn, lookup(setLast), ttl.SetBits(hopsMask, returnHops), sendToNode)
 	add("segments", "back here, in doubt", inDoubt, ttl.Compare(hopsMask, nfnl.NotEqual, initialHops), drop)
 
-	add("datagrams", "from the client", fromClient)
-	add("datagrams", "to the announcer", mayWalk, lookUp(setNow), send)
-	return all
+	// Relay UDP datagrams to the current announcer.
+	add("datagrams", "from the client", markIfFromClient)
+	add("datagrams", "to the announcer", hasHopsLeft, lookup(setNow), sendToNode)
+	return rules
 }

@@ -11,32 +11,35 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// element is an element of one of the sets, without its load balancer address.
+// element is an entry in one of the nftables sets. The load balancer address that begins its key is stored separately.
 type element struct {
 	set       string
-	number    uint16     // a port or an index, if the keys of the set have one
-	node      netip.Addr // if the set leads to one
-	expiresAt time.Time  // if the elements of the set expire
+	number    uint16     // the port or index in the key; see keyHasNumber
+	node      netip.Addr // the map value; see mapsToNode
+	expiresAt time.Time  // see hasTimeout
 }
 
+// toNetlink encodes the element for the given load balancer address. It does not set the timeout.
 func (e element) toNetlink(addr netip.Addr) nfnl.Element {
 	key := addr.AsSlice()
 	if keyHasNumber(e.set) {
-		key = append(binary.BigEndian.AppendUint16(key, e.number), 0, 0)
+		key = binary.BigEndian.AppendUint16(key, e.number)
+		key = append(key, 0, 0) // padding to four bytes
 	}
 	return nfnl.Element{Key: key, Data: e.node.AsSlice()}
 }
 
-// tables is the kernel's table of each IP family. A family without addresses has no table, and costs nothing.
+// tables manages the relay's nftables table in each IP family. A family without moved addresses has no table, and so
+// adds no cost per packet.
 //
-// A table is changed in place, because a packet that meets its replacement may pass neither version, and would get a
-// reset.
+// Tables are updated in place: a packet that arrives while a table is being replaced may miss both versions, and would
+// get a reset.
 type tables struct {
 	conn       *nfnl.Conn
-	installed  map[netip.Addr][]element
-	pending    map[netip.Addr][]element // that the kernel does not have yet
-	addrCounts map[nfnl.Family]int      // of the addresses in have
-	ruleLinks  map[nfnl.Family]string   // for which this process has written the rules
+	installed  map[netip.Addr][]element // the elements in the kernel
+	pending    map[netip.Addr][]element // the desired elements of addresses that have not been written yet
+	addrCounts map[nfnl.Family]int      // the number of addresses in installed
+	ruleLinks  map[nfnl.Family]string   // the interface for which this process has written the rules
 }
 
 func newTables(conn *nfnl.Conn) *tables {
@@ -45,61 +48,71 @@ func newTables(conn *nfnl.Conn) *tables {
 	return t
 }
 
-// readKernel replaces have by the kernel's elements.
+// readKernel reloads t.installed from the kernel, and forgets which rules this process has written.
 func (t *tables) readKernel() {
 	t.installed = map[netip.Addr][]element{}
 	t.addrCounts = map[nfnl.Family]int{}
 	t.ruleLinks = map[nfnl.Family]string{}
-	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
-		size := f.Header().AddrLen
+
+	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		for _, set := range allSets() {
-			// An error means that there is no table, or one of an earlier release with fewer sets.
-			_ = t.conn.Elements(f, tableName, set, func() {}, func(found nfnl.Element) {
-				addr, _ := netip.AddrFromSlice(found.Key[:size])
-				e := element{set: set}
-				e.node, _ = netip.AddrFromSlice(found.Data)
-				if keyHasNumber(set) {
-					e.number = binary.BigEndian.Uint16(found.Key[size:])
-				}
-				if !slices.Contains(t.installed[addr], e) {
-					t.setInstalled(addr, append(t.installed[addr], e))
-				}
-			})
+			t.readSet(family, set)
 		}
 	}
 }
 
+// readSet adds the kernel's elements of one set to t.installed.
+func (t *tables) readSet(family nfnl.Family, set string) {
+	addrLen := family.Header().AddrLen
+
+	// An error means that the table does not exist, or comes from an earlier release with fewer sets.
+	_ = t.conn.Elements(family, tableName, set, func() {}, func(raw nfnl.Element) {
+		addr, _ := netip.AddrFromSlice(raw.Key[:addrLen])
+		e := element{set: set}
+		e.node, _ = netip.AddrFromSlice(raw.Data)
+		if keyHasNumber(set) {
+			e.number = binary.BigEndian.Uint16(raw.Key[addrLen:])
+		}
+
+		if !slices.Contains(t.installed[addr], e) {
+			t.setInstalled(addr, append(t.installed[addr], e))
+		}
+	})
+}
+
+// setInstalled records the elements that the kernel has for an address, and keeps addrCounts up to date.
 func (t *tables) setInstalled(addr netip.Addr, elements []element) {
-	f := nfnl.FamilyOf(addr)
+	family := nfnl.FamilyOf(addr)
 	if len(t.installed[addr]) > 0 {
-		t.addrCounts[f]--
+		t.addrCounts[family]--
 	}
 	delete(t.installed, addr)
 
 	if len(elements) > 0 {
-		t.addrCounts[f]++
+		t.addrCounts[family]++
 		t.installed[addr] = elements
 	}
 }
 
-// setDesired records the elements that an address should have.
+// setDesired records the elements that an address should have. It queues a change if they differ from the installed
+// ones, or if this process has yet to write the rules that use them.
 func (t *tables) setDesired(addr netip.Addr, want []element) {
 	delete(t.pending, addr)
-	inheritedRules := len(want) > 0 && t.ruleLinks[nfnl.FamilyOf(addr)] == ""
-	if inheritedRules || !slices.Equal(t.installed[addr], want) {
+	needsRules := len(want) > 0 && t.ruleLinks[nfnl.FamilyOf(addr)] == ""
+	if needsRules || !slices.Equal(t.installed[addr], want) {
 		t.pending[addr] = want
 	}
 }
 
 func (t *tables) discardPending() { t.pending = map[netip.Addr][]element{} }
 
-// commit applies the changes in one transaction. If the kernel refuses it, as after `nft flush ruleset`, commit reads
-// the kernel and tries once more.
-func (t *tables) commit(link string, now time.Time) error {
-	err := t.conn.Commit(t.buildBatch(link, now))
+// commit applies the pending changes in one transaction. If the kernel rejects it, for example after
+// `nft flush ruleset`, commit rereads the kernel's state and retries once.
+func (t *tables) commit(linkName string, now time.Time) error {
+	err := t.conn.Commit(t.buildBatch(linkName, now))
 	if err != nil {
 		t.resyncAfterFailure()
-		err = t.conn.Commit(t.buildBatch(link, now))
+		err = t.conn.Commit(t.buildBatch(linkName, now))
 	}
 	if err != nil {
 		t.resyncAfterFailure()
@@ -110,9 +123,9 @@ func (t *tables) commit(link string, now time.Time) error {
 	return nil
 }
 
-// resyncAfterFailure follows a failed transaction, and makes all wanted elements a change.
+// resyncAfterFailure rereads the kernel after a failed transaction, and queues every address as a pending change.
 func (t *tables) resyncAfterFailure() {
-	t.pending = t.installed
+	t.pending = t.installed // buildBatch has already stored the desired state there
 	t.readKernel()
 	for addr := range t.installed {
 		if _, wanted := t.pending[addr]; !wanted {
@@ -121,55 +134,59 @@ func (t *tables) resyncAfterFailure() {
 	}
 }
 
-// buildBatch returns the transaction for the changes, and records them as applied.
-func (t *tables) buildBatch(link string, now time.Time) *nfnl.Batch {
+// buildBatch returns a transaction with the pending changes, and records them as installed. The transaction also
+// creates or deletes the tables as needed.
+func (t *tables) buildBatch(linkName string, now time.Time) *nfnl.Batch {
 	b := nfnl.NewBatch()
-	touched := map[nfnl.Family]bool{}
+	changedFamilies := map[nfnl.Family]bool{}
 	for addr, want := range t.pending {
-		f := nfnl.FamilyOf(addr)
-		touched[f] = true
-		if t.ruleLinks[f] != link {
-			installTable(b, f, link)
-			t.ruleLinks[f] = link
+		family := nfnl.FamilyOf(addr)
+		changedFamilies[family] = true
+		if t.ruleLinks[family] != linkName {
+			installTable(b, family, linkName)
+			t.ruleLinks[family] = linkName
 		}
 
 		writeElementDiff(b, addr, t.installed[addr], want, now)
 		t.setInstalled(addr, want)
 	}
 
-	for f := range touched {
-		if t.addrCounts[f] == 0 {
-			b.DeleteTable(f, tableName)
-			delete(t.ruleLinks, f)
+	for family := range changedFamilies {
+		if t.addrCounts[family] == 0 {
+			b.DeleteTable(family, tableName)
+			delete(t.ruleLinks, family)
 		}
 	}
 	return b
 }
 
-func writeElementDiff(b *nfnl.Batch, addr netip.Addr, have, want []element, now time.Time) {
-	f := nfnl.FamilyOf(addr)
-	for _, e := range have {
+// writeElementDiff adds the operations that turn an address's installed elements into the wanted ones to a batch.
+// Wanted elements that have already expired are skipped.
+func writeElementDiff(b *nfnl.Batch, addr netip.Addr, installed, want []element, now time.Time) {
+	family := nfnl.FamilyOf(addr)
+	for _, e := range installed {
 		if slices.Contains(want, e) {
 			continue
 		}
 		if hasTimeout(e.set) {
-			b.AddElements(f, tableName, e.set, e.toNetlink(addr)) // it may have expired
+			// The element may have expired. Add it first, so that the deletion cannot fail.
+			b.AddElements(family, tableName, e.set, e.toNetlink(addr))
 		}
-		b.DeleteElements(f, tableName, e.set, e.toNetlink(addr))
+		b.DeleteElements(family, tableName, e.set, e.toNetlink(addr))
 	}
 
 	for _, e := range want {
-		if slices.Contains(have, e) {
+		if slices.Contains(installed, e) {
 			continue
 		}
 		added := e.toNetlink(addr)
 		if hasTimeout(e.set) {
-			left := e.expiresAt.Sub(now).Milliseconds()
-			if left <= 0 {
+			remainingMS := e.expiresAt.Sub(now).Milliseconds()
+			if remainingMS <= 0 {
 				continue
 			}
-			added.TimeoutMS = uint64(left)
+			added.TimeoutMS = uint64(remainingMS)
 		}
-		b.AddElements(f, tableName, e.set, added)
+		b.AddElements(family, tableName, e.set, added)
 	}
 }
