@@ -21,26 +21,26 @@ func (s *Speaker) Addresses() (all []AddressStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	unlinked := s.unlinked()
+	unlinked := s.checkLinks()
 	for a, t := range s.addrs {
 		planned := s.plan.Lookup(a)
-		if planned == nil || !t.until.IsZero() {
+		if planned == nil || !t.handoverEndsAt.IsZero() {
 			continue
 		}
 
 		row := AddressStatus{Addr: a, Services: planned.Services}
-		homes := s.homes(a)
+		homes := s.linksForAddr(a)
 		switch {
 		case unlinked != nil:
 			row.Problem = "node " + s.cfg.Node + " has no link that works: " + unlinked.Error()
-		case len(s.ports) == 0:
+		case len(s.activeLinks) == 0:
 			continue // the links have not been listed yet
-		case len(homes) == 0 || s.unplugged(a) != "":
-			row.Problem = s.misplacement(a)
-		case t.rival.reported && time.Since(t.rival.last) <= forgetAfter:
-			row.Warning = t.rival.text(a)
+		case len(homes) == 0 || s.downInterface(a) != "":
+			row.Problem = s.noLinkMessage(a)
+		case t.claimant.reported && time.Since(t.claimant.lastClaimAt) <= claimTTL:
+			row.Warning = t.claimant.conflictMessage(a)
 		case planned.Interfaces == nil && !model.PrefixesContain(homes[0].Addrs, a):
-			row.Warning = s.outsideText(a)
+			row.Warning = s.outsideSubnetMessage(a)
 		}
 		all = append(all, row)
 	}

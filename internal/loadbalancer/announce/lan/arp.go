@@ -29,13 +29,13 @@ var arpFilter = []bpf.Instruction{
 
 // Receive returns the next request or announcement. A reply counts as an announcement.
 func (l arpLink) Receive() (Message, error) {
-	return l.receive(func(b []byte) (m Message, ok bool) {
+	return l.receiveMessage(func(b []byte) (m Message, ok bool) {
 		p, ok := parseARP(b)
 		switch {
 		case p.op == arpRequest:
-			return Message{Addr: p.targetIP, From: p.senderIP, MAC: p.sender}, ok
+			return Message{Addr: p.targetIP, From: p.senderIP, MAC: p.senderMAC}, ok
 		case p.op == arpReply:
-			return Message{Addr: p.senderIP, From: p.senderIP, MAC: p.sender}, ok
+			return Message{Addr: p.senderIP, From: p.senderIP, MAC: p.senderMAC}, ok
 		}
 		return m, false
 	})
@@ -43,15 +43,15 @@ func (l arpLink) Receive() (Message, error) {
 
 // Answer replies to a request.
 func (l arpLink) Answer(m Message) error {
-	return l.Send(m.MAC, answer(m, l.MAC).bytes())
+	return l.Send(m.MAC, newARPReply(m, l.MAC).marshal())
 }
 
 // Announce sends a gratuitous request and a gratuitous reply, because some systems update their caches by one of them
 // only (RFC 5944, 4.6). The probe finds another machine that has the address.
 func (l arpLink) Announce(a netip.Addr) error {
 	return errors.Join(
-		l.Send(Broadcast, gratuitous(arpRequest, a, l.MAC).bytes()),
-		l.Send(Broadcast, gratuitous(arpReply, a, l.MAC).bytes()),
+		l.Send(Broadcast, newGratuitousARP(arpRequest, a, l.MAC).marshal()),
+		l.Send(Broadcast, newGratuitousARP(arpReply, a, l.MAC).marshal()),
 		l.Probe(a))
 }
 
@@ -59,20 +59,20 @@ func (l arpLink) Announce(a netip.Addr) error {
 // address answers.
 func (l arpLink) Probe(a netip.Addr) error {
 	return l.Send(Broadcast, arpPacket{
-		op:       arpRequest,
-		sender:   l.MAC,
-		senderIP: netip.IPv4Unspecified(),
-		targetIP: a,
-	}.bytes())
+		op:        arpRequest,
+		senderMAC: l.MAC,
+		senderIP:  netip.IPv4Unspecified(),
+		targetIP:  a,
+	}.marshal())
 }
 
 // arpPacket is an ARP packet for IPv4 over Ethernet.
 type arpPacket struct {
-	op       uint16
-	sender   MAC
-	senderIP netip.Addr
-	target   MAC
-	targetIP netip.Addr
+	op        uint16
+	senderMAC MAC
+	senderIP  netip.Addr
+	targetMAC MAC
+	targetIP  netip.Addr
 }
 
 const (
@@ -80,36 +80,36 @@ const (
 	arpLen               = 28 // frames are padded beyond it
 )
 
-// arpKinds has the hardware type Ethernet, the protocol type IPv4, and the lengths of their addresses.
-var arpKinds = [6]byte{0, 1, 8, 0, 6, 4}
+// arpHeaderPrefix has the hardware type Ethernet, the protocol type IPv4, and the lengths of their addresses.
+var arpHeaderPrefix = [6]byte{0, 1, 8, 0, 6, 4}
 
 // parseARP reads a packet; ok is false for anything but ARP for IPv4 over Ethernet.
 func parseARP(b []byte) (p arpPacket, ok bool) {
-	if len(b) < arpLen || [6]byte(b[:6]) != arpKinds {
+	if len(b) < arpLen || [6]byte(b[:6]) != arpHeaderPrefix {
 		return arpPacket{}, false
 	}
 	return arpPacket{
-		op:       binary.BigEndian.Uint16(b[6:]),
-		sender:   MAC(b[8:14]),
-		senderIP: netip.AddrFrom4([4]byte(b[14:18])),
-		target:   MAC(b[18:24]),
-		targetIP: netip.AddrFrom4([4]byte(b[24:28])),
+		op:        binary.BigEndian.Uint16(b[6:]),
+		senderMAC: MAC(b[8:14]),
+		senderIP:  netip.AddrFrom4([4]byte(b[14:18])),
+		targetMAC: MAC(b[18:24]),
+		targetIP:  netip.AddrFrom4([4]byte(b[24:28])),
 	}, true
 }
 
-// bytes writes the packet. Its addresses must be IPv4.
-func (p arpPacket) bytes() []byte {
-	b := binary.BigEndian.AppendUint16(append(make([]byte, 0, arpLen), arpKinds[:]...), p.op)
-	b = append(append(b, p.sender[:]...), p.senderIP.AsSlice()...)
-	return append(append(b, p.target[:]...), p.targetIP.AsSlice()...)
+// marshal writes the packet. Its addresses must be IPv4.
+func (p arpPacket) marshal() []byte {
+	b := binary.BigEndian.AppendUint16(append(make([]byte, 0, arpLen), arpHeaderPrefix[:]...), p.op)
+	b = append(append(b, p.senderMAC[:]...), p.senderIP.AsSlice()...)
+	return append(append(b, p.targetMAC[:]...), p.targetIP.AsSlice()...)
 }
 
-// answer is the reply to a request for an address that own has.
-func answer(m Message, own MAC) arpPacket {
-	return arpPacket{op: arpReply, sender: own, senderIP: m.Addr, target: m.MAC, targetIP: m.From}
+// newARPReply is the reply to a request for an address that own has.
+func newARPReply(m Message, own MAC) arpPacket {
+	return arpPacket{op: arpReply, senderMAC: own, senderIP: m.Addr, targetMAC: m.MAC, targetIP: m.From}
 }
 
-// gratuitous announces that own has addr.
-func gratuitous(op uint16, addr netip.Addr, own MAC) arpPacket {
-	return arpPacket{op: op, sender: own, senderIP: addr, target: Broadcast, targetIP: addr}
+// newGratuitousARP announces that own has addr.
+func newGratuitousARP(op uint16, addr netip.Addr, own MAC) arpPacket {
+	return arpPacket{op: op, senderMAC: own, senderIP: addr, targetMAC: Broadcast, targetIP: addr}
 }

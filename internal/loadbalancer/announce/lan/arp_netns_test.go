@@ -47,7 +47,7 @@ func newLAN(t *testing.T) link {
 
 func mustLink(t *testing.T, ns netns.NS, addr netip.Addr) Link {
 	t.Helper()
-	l, err := linkWith(ns, addr)
+	l, err := findLinkByAddr(ns, addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func (l link) ask(t *testing.T, a netip.Addr, within time.Duration) (from MAC, o
 	defer asker.Close()
 	for deadline := time.Now().Add(within); time.Now().Before(deadline); {
 		if err := asker.Send(Broadcast,
-			arpPacket{op: arpRequest, sender: asker.MAC, senderIP: client, targetIP: a}.bytes()); err != nil {
+			arpPacket{op: arpRequest, senderMAC: asker.MAC, senderIP: client, targetIP: a}.marshal()); err != nil {
 			t.Fatal(err)
 		}
 		for {
@@ -113,8 +113,8 @@ func (l link) ask(t *testing.T, a netip.Addr, within time.Duration) (from MAC, o
 			if !ok {
 				break
 			}
-			if p.op == arpReply && p.target == asker.MAC && p.senderIP == a {
-				return p.sender, true
+			if p.op == arpReply && p.targetMAC == asker.MAC && p.senderIP == a {
+				return p.senderMAC, true
 			}
 		}
 	}
@@ -200,7 +200,7 @@ func TestAnAnswerComesOnceAndNotAlsoFromTheKernel(t *testing.T) {
 	defer asker.Close()
 	from := client.Next() // ask may have repeated its request, and answers to those may still come
 	if err := asker.Send(Broadcast,
-		arpPacket{op: arpRequest, sender: asker.MAC, senderIP: from, targetIP: vip}.bytes()); err != nil {
+		arpPacket{op: arpRequest, senderMAC: asker.MAC, senderIP: from, targetIP: vip}.marshal()); err != nil {
 		t.Fatal(err)
 	}
 	answers := 0
@@ -209,7 +209,7 @@ func TestAnAnswerComesOnceAndNotAlsoFromTheKernel(t *testing.T) {
 		if !ok {
 			break
 		}
-		if p.op == arpReply && p.target == asker.MAC && p.targetIP == from {
+		if p.op == arpReply && p.targetMAC == asker.MAC && p.targetIP == from {
 			answers++
 			within = 200 * time.Millisecond // for a second one
 		}
@@ -230,7 +230,7 @@ func TestGratuitousAnnouncementsAreSeenInBothForms(t *testing.T) {
 		if !ok {
 			t.Fatalf("seen requests %t, replies %t", seen[arpRequest], seen[arpReply])
 		}
-		if p.senderIP == vip && p.targetIP == vip && p.sender == l.nodeMAC && p.op <= arpReply {
+		if p.senderIP == vip && p.targetIP == vip && p.senderMAC == l.nodeMAC && p.op <= arpReply {
 			seen[p.op] = true
 		}
 	}
@@ -296,20 +296,20 @@ func TestOnlyARPToThisLinkWakesTheSpeaker(t *testing.T) {
 	}
 	defer asker.Close()
 	notForUs := MAC{2, 0, 0, 0, 0, 0x77}
-	last := arpPacket{op: arpRequest, sender: asker.MAC, senderIP: client, targetIP: vip}
+	last := arpPacket{op: arpRequest, senderMAC: asker.MAC, senderIP: client, targetIP: vip}
 	for _, x := range []struct {
 		to MAC
 		p  arpPacket
 	}{
-		{notForUs, arpPacket{op: arpReply, sender: asker.MAC, senderIP: client, target: Broadcast, targetIP: client}},
-		{notForUs, arpPacket{op: arpRequest, sender: asker.MAC, senderIP: client, targetIP: vip.Next()}},
+		{notForUs, arpPacket{op: arpReply, senderMAC: asker.MAC, senderIP: client, targetMAC: Broadcast, targetIP: client}},
+		{notForUs, arpPacket{op: arpRequest, senderMAC: asker.MAC, senderIP: client, targetIP: vip.Next()}},
 		{Broadcast, last},
 	} {
-		if err := asker.Send(x.to, x.p.bytes()); err != nil {
+		if err := asker.Send(x.to, x.p.marshal()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := hears.Send(Broadcast, whoHas(vip).bytes()); err != nil { // its own is not heard either
+	if err := hears.Send(Broadcast, whoHas(vip).marshal()); err != nil { // its own is not heard either
 		t.Fatal(err)
 	}
 	if err := hears.SetReadDeadline(time.Now().Add(patience)); err != nil {
@@ -317,8 +317,8 @@ func TestOnlyARPToThisLinkWakesTheSpeaker(t *testing.T) {
 	}
 	var buf [64]byte
 	n, err := hears.Receive(buf[:])
-	if err != nil || !bytes.Equal(buf[:n], last.bytes()) {
-		t.Errorf("heard %v (%v), want only %v", buf[:n], err, last.bytes())
+	if err != nil || !bytes.Equal(buf[:n], last.marshal()) {
+		t.Errorf("heard %v (%v), want only %v", buf[:n], err, last.marshal())
 	}
 	if err := hears.SetReadDeadline(time.Now().Add(100 * time.Millisecond)); err != nil {
 		t.Fatal(err)

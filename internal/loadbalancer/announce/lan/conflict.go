@@ -12,51 +12,51 @@ import (
 const (
 	// A claim that is repeated after this time is a conflict. While an address moves between nodes, both claim it for a
 	// moment.
-	confirmAfter = time.Second
+	conflictConfirmDelay = time.Second
 	// After a claim the address is announced again, but not more often than this (RFC 5227, DEFEND_INTERVAL).
 	defendInterval = 10 * time.Second
 	// A rival that has answered no probe for this long is gone.
-	forgetAfter = 3 * slowPause
+	claimTTL = 3 * slowAnnounceInterval
 )
 
-// rival is another machine that uses one of our addresses.
-type rival struct {
-	mac         MAC
-	first, last time.Time // of its claims
-	reported    bool      // as a conflict
-	defended    time.Time // when the address was last announced because of a claim
+// claimant is another machine that uses one of our addresses.
+type claimant struct {
+	mac                       MAC
+	firstClaimAt, lastClaimAt time.Time // of its claims
+	reported                  bool      // as a conflict
+	defendedAt                time.Time // when the address was last announced because of a claim
 }
 
-// claimed records that another machine says it has an address. That counts only on the links where this node
+// handleClaim records that another machine says it has an address. That counts only on the links where this node
 // announces the address, and only if it is not another link of this node at the same switch.
-func (s *Speaker) claimed(at *port, a netip.Addr, by MAC, now time.Time) {
+func (s *Speaker) handleClaim(at *activeLink, a netip.Addr, by MAC, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	t := s.addrs[a]
-	if t == nil || !slices.Contains(s.homes(a), at) ||
-		slices.ContainsFunc(s.ports, func(p *port) bool { return p.MAC == by }) {
+	if t == nil || !slices.Contains(s.linksForAddr(a), at) ||
+		slices.ContainsFunc(s.activeLinks, func(p *activeLink) bool { return p.MAC == by }) {
 		return
 	}
-	if !t.until.IsZero() || s.cfg.HasSuccessor() { // by is the node to which the address moves
+	if !t.handoverEndsAt.IsZero() || s.cfg.HasSuccessor() { // by is the node to which the address moves
 		delete(s.addrs, a)
 		return
 	}
 
-	r := &t.rival
-	if r.mac != by || now.Sub(r.last) > forgetAfter {
-		*r = rival{mac: by, first: now, defended: r.defended}
+	r := &t.claimant
+	if r.mac != by || now.Sub(r.lastClaimAt) > claimTTL {
+		*r = claimant{mac: by, firstClaimAt: now, defendedAt: r.defendedAt}
 	}
 
-	r.last = now
-	if now.Sub(r.defended) >= defendInterval {
+	r.lastClaimAt = now
+	if now.Sub(r.defendedAt) >= defendInterval {
 		// announces the address, and probes for the other machine
-		r.defended = now
-		t.next = now.Add(quickPause)
-		if t.next.Before(s.nextDue) {
-			s.nextDue = t.next
+		r.defendedAt = now
+		t.announceAt = now.Add(quickAnnounceInterval)
+		if t.announceAt.Before(s.nextDueAt) {
+			s.nextDueAt = t.announceAt
 		}
-		s.wake.Notify()
+		s.scheduleChanged.Notify()
 	}
 
 	if r.reported || r.isNew(now) || (s.cfg.IsNodeMAC != nil && s.cfg.IsNodeMAC(by[:])) {
@@ -67,14 +67,14 @@ func (s *Speaker) claimed(at *port, a netip.Addr, by MAC, now time.Time) {
 	s.cfg.Log.Warn("another machine uses a load balancer address", "address", a, "machine",
 		net.HardwareAddr(by[:]).String())
 	if planned := s.plan.Lookup(a); planned != nil {
-		s.cfg.OnConflict(planned.Services, r.text(a))
+		s.cfg.OnConflict(planned.Services, r.conflictMessage(a))
 	}
 }
 
 // isNew reports whether the rival may still be the node to which the address moves.
-func (r *rival) isNew(now time.Time) bool { return now.Sub(r.first) < confirmAfter }
+func (r *claimant) isNew(now time.Time) bool { return now.Sub(r.firstClaimAt) < conflictConfirmDelay }
 
-func (r *rival) text(a netip.Addr) string {
+func (r *claimant) conflictMessage(a netip.Addr) string {
 	return fmt.Sprintf(
 		"another machine on the LAN, %s, uses %s too; change its address there, or remove the address from the pool",
 		net.HardwareAddr(r.mac[:]), a)
@@ -87,11 +87,11 @@ func (s *Speaker) Problem() string {
 	defer s.mu.Unlock()
 	var all []string
 	for a, t := range s.addrs {
-		if t.rival.reported && time.Since(t.rival.last) <= forgetAfter {
-			all = append(all, t.rival.text(a))
+		if t.claimant.reported && time.Since(t.claimant.lastClaimAt) <= claimTTL {
+			all = append(all, t.claimant.conflictMessage(a))
 		}
-		if t.misplaced && len(s.ports) > 0 && s.plan.Lookup(a) != nil {
-			all = append(all, s.misplacement(a))
+		if t.hasNoLink && len(s.activeLinks) > 0 && s.plan.Lookup(a) != nil {
+			all = append(all, s.noLinkMessage(a))
 		}
 	}
 	slices.Sort(all)

@@ -17,7 +17,7 @@ func TestASlowNodeIsNotAnotherMachine(t *testing.T) {
 		Apply(t, s, World(vip, "web"), Nobody)
 		for range 3 {
 			w.in <- Message{Addr: vip, From: vip, MAC: asker}
-			time.Sleep(2 * confirmAfter)
+			time.Sleep(2 * conflictConfirmDelay)
 		}
 		if problem := s.Problem(); problem != "" {
 			t.Error(problem)

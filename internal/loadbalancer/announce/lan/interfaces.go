@@ -9,9 +9,9 @@ import (
 	"minato/internal/model"
 )
 
-// source returns the address from which the link sends in the IP family of own, the node's address. It is invalid if
+// sourceAddr returns the address from which the link sends in the IP family of own, the node's address. It is invalid if
 // the link does not speak that family. ARP needs no address, so it also works on a VLAN without one.
-func (l Link) source(own netip.Addr) (from netip.Addr) {
+func (l Link) sourceAddr(own netip.Addr) (from netip.Addr) {
 	if !own.Is6() || l.HasAddr(own) {
 		return own
 	}
@@ -23,72 +23,74 @@ func (l Link) source(own netip.Addr) (from netip.Addr) {
 	return from
 }
 
-func (s *Speaker) own() []netip.Addr { return append([]netip.Addr{s.cfg.Addr}, s.cfg.ExtraAddrs...) }
+func (s *Speaker) nodeAddrs() []netip.Addr {
+	return append([]netip.Addr{s.cfg.Addr}, s.cfg.ExtraAddrs...)
+}
 
-// interfaces returns the links to which L2Advertisements limit an address; nil: all. The caller holds the mutex.
-func (s *Speaker) interfaces(a netip.Addr) []string {
+// allowedInterfaces returns the links to which L2Advertisements limit an address; nil: all. The caller holds the mutex.
+func (s *Speaker) allowedInterfaces(a netip.Addr) []string {
 	if planned := s.plan.Lookup(a); planned != nil {
 		return planned.Interfaces
 	}
 	return nil
 }
 
-// homes returns the links on which an address is announced: those that its L2Advertisements name, or else those in
+// linksForAddr returns the links on which an address is announced: those that its L2Advertisements name, or else those in
 // whose network it is, or else all. The caller holds the mutex.
-func (s *Speaker) homes(a netip.Addr) []*port {
-	where := func(is func(*port) bool) []*port {
-		return slices.DeleteFunc(slices.Clone(s.ports), func(p *port) bool { return !is(p) })
+func (s *Speaker) linksForAddr(a netip.Addr) []*activeLink {
+	where := func(is func(*activeLink) bool) []*activeLink {
+		return slices.DeleteFunc(slices.Clone(s.activeLinks), func(p *activeLink) bool { return !is(p) })
 	}
-	if names := s.interfaces(a); names != nil {
-		return where(func(p *port) bool { return slices.Contains(names, p.Name) })
+	if names := s.allowedInterfaces(a); names != nil {
+		return where(func(p *activeLink) bool { return slices.Contains(names, p.Name) })
 	}
 
 	// Of two links in one network, such as a cable and Wi-Fi, the cluster uses the one with the node's address.
-	if own := where(func(p *port) bool {
+	if own := where(func(p *activeLink) bool {
 		return model.PrefixesContain(p.Addrs, a) && p.HasAddr(s.cfg.Addr)
 	}); len(own) > 0 {
 		return own
 	}
 
-	if inside := where(func(p *port) bool { return model.PrefixesContain(p.Addrs, a) }); len(inside) > 0 {
+	if inside := where(func(p *activeLink) bool { return model.PrefixesContain(p.Addrs, a) }); len(inside) > 0 {
 		return inside
 	}
-	return s.ports
+	return s.activeLinks
 }
 
-// answersAt reports whether a request that has arrived on a link is answered there. Like MetalLB, a Speaker answers on
+// shouldAnswerOn reports whether a request that has arrived on a link is answered there. Like MetalLB, a Speaker answers on
 // all links that L2Advertisements allow. But two links may share a switch, and a machine in the network of an address
 // should get one answer, from the link that is in this network.
-func (s *Speaker) answersAt(p *port, m Message) bool {
+func (s *Speaker) shouldAnswerOn(p *activeLink, m Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	homes := s.homes(m.Addr)
-	return slices.Contains(homes, p) || (s.interfaces(m.Addr) == nil && m.From.IsGlobalUnicast() &&
-		!slices.ContainsFunc(homes, func(home *port) bool { return model.PrefixesContain(home.Addrs, m.From) }))
+	homes := s.linksForAddr(m.Addr)
+	return slices.Contains(homes, p) || (s.allowedInterfaces(m.Addr) == nil && m.From.IsGlobalUnicast() &&
+		!slices.ContainsFunc(homes, func(home *activeLink) bool { return model.PrefixesContain(home.Addrs, m.From) }))
 }
 
-// place returns the links on which an address is announced, and reports once if it has none, or is in the network of
+// selectLinksAndWarn returns the links on which an address is announced, and reports once if it has none, or is in the network of
 // none. The caller holds the mutex.
-func (s *Speaker) place(a netip.Addr, t *announced) []*port {
-	homes := s.homes(a)
+func (s *Speaker) selectLinksAndWarn(a netip.Addr, t *addrState) []*activeLink {
+	homes := s.linksForAddr(a)
 	planned := s.plan.Lookup(a)
-	if planned == nil || len(s.ports) == 0 {
+	if planned == nil || len(s.activeLinks) == 0 {
 		return homes
 	}
 
 	misplaced := len(homes) == 0
-	outside := planned.Interfaces == nil && !model.PrefixesContain(homes[0].Addrs, a) && s.unplugged(a) == ""
-	if misplaced && !t.misplaced {
-		text := s.misplacement(a)
+	outside := planned.Interfaces == nil && !model.PrefixesContain(homes[0].Addrs, a) && s.downInterface(a) == ""
+	if misplaced && !t.hasNoLink {
+		text := s.noLinkMessage(a)
 		s.cfg.Log.Warn("a load balancer address is not announced", "address", a, "reason", text)
 		s.cfg.OnMissingInterface(planned.Services, text)
 	}
 
-	if outside && !t.outside {
-		s.cfg.OnOutsideSubnet(planned.Services, s.outsideText(a))
+	if outside && !t.outsideSubnets {
+		s.cfg.OnOutsideSubnet(planned.Services, s.outsideSubnetMessage(a))
 	}
 
-	t.misplaced, t.outside = misplaced, outside
+	t.hasNoLink, t.outsideSubnets = misplaced, outside
 	return homes
 }
 
@@ -96,30 +98,32 @@ func (s *Speaker) place(a netip.Addr, t *announced) []*port {
 func (s *Speaker) NoInterfaceReason(a netip.Addr) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if t := s.addrs[a]; t == nil || (!t.misplaced && s.unplugged(a) == "") {
+	if t := s.addrs[a]; t == nil || (!t.hasNoLink && s.downInterface(a) == "") {
 		return ""
 	}
-	return s.misplacement(a)
+	return s.noLinkMessage(a)
 }
 
-// unplugged returns the link that an address needs, if it is down. The caller holds the mutex.
-func (s *Speaker) unplugged(a netip.Addr) string { return s.links.DownInterface(a, s.interfaces(a)) }
+// downInterface returns the link that an address needs, if it is down. The caller holds the mutex.
+func (s *Speaker) downInterface(a netip.Addr) string {
+	return s.linkStates.DownInterface(a, s.allowedInterfaces(a))
+}
 
-func (s *Speaker) misplacement(a netip.Addr) string {
-	if link := s.unplugged(a); link != "" {
+func (s *Speaker) noLinkMessage(a netip.Addr) string {
+	if link := s.downInterface(a); link != "" {
 		return fmt.Sprintf("node %s is chosen to announce %s, but its link %s has no carrier; check the cable. The address "+
 			"moves only if another node can serve it, and all agents are up to date and send heartbeats", s.cfg.Node, a, link)
 	}
 	var names []string
-	for _, p := range s.ports {
+	for _, p := range s.activeLinks {
 		names = append(names, p.Name)
 	}
 	return fmt.Sprintf("node %s is chosen to announce %s, but its L2Advertisement allows only the interfaces %s, and "+
 		"the node can announce only on %s; add one of these, or select other nodes", s.cfg.Node, a,
-		strings.Join(s.interfaces(a), ", "), strings.Join(names, ", "))
+		strings.Join(s.allowedInterfaces(a), ", "), strings.Join(names, ", "))
 }
 
-func (s *Speaker) outsideText(a netip.Addr) string {
+func (s *Speaker) outsideSubnetMessage(a netip.Addr) string {
 	return fmt.Sprintf("%s is in the network of no link of node %s, which announces it, so machines on the LAN may not "+
 		"reach it; change its pool, select other nodes in the L2Advertisement, or route it to a node", a, s.cfg.Node)
 }

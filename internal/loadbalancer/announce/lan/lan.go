@@ -29,14 +29,14 @@ import (
 const (
 	// A new address is announced this often at first. The pause is longer than the second in which Linux ignores a
 	// second change of an address (metallb#172).
-	quickAnnouncements = 5
-	quickPause         = 1100 * time.Millisecond
+	numQuickAnnouncements = 5
+	quickAnnounceInterval = 1100 * time.Millisecond
 	// Later announcements never end, because switches forget where an address is (metallb#2910).
-	slowPause = 30 * time.Second
+	slowAnnounceInterval = 30 * time.Second
 	// An address that moves to another node is answered for here until that node announces it, but no longer than this.
-	handoverLimit = time.Second
+	handoverTimeout = time.Second
 	// Pauses between attempts to open a link that has failed.
-	retryMin, retryMax = 100 * time.Millisecond, 10 * time.Second
+	minRetryDelay, maxRetryDelay = 100 * time.Millisecond, 10 * time.Second
 )
 
 // Config is what a Speaker works with.
@@ -88,39 +88,39 @@ type Message struct {
 
 // Speaker announces addresses of one IP family. Its methods are safe for concurrent use.
 type Speaker struct {
-	cfg  Config
-	wake wake.Signal // nextDue has changed
+	cfg             Config
+	scheduleChanged wake.Signal // nextDueAt has changed
 
-	mu      sync.Mutex
-	plan    *announce.Plan
-	waiting map[netip.Addr]bool // planned for this node, and not announced before Publish
-	peers   []model.Peer        // as of the last Publish
-	addrs   map[netip.Addr]*announced
-	nextDue time.Time // no address has to be announced before
-	ports   []*port
-	links   model.LANInterfaces // also those without a port, because they are down
-	listed  bool                // the links were listed
-	muted   bool
+	mu           sync.Mutex
+	plan         *announce.Plan
+	pendingAddrs map[netip.Addr]bool // planned for this node, and not announced before Publish
+	peers        []model.Peer        // as of the last Publish
+	addrs        map[netip.Addr]*addrState
+	nextDueAt    time.Time // no address has to be announced before
+	activeLinks  []*activeLink
+	linkStates   model.LANInterfaces // also those without a port, because they are down
+	linksListed  bool                // the links were listed
+	muted        bool
 
-	// announcing is held while due addresses are announced. Publish holds it from the start, so that it announces its
+	// announceMu is held while due addresses are announced. Publish holds it from the start, so that it announces its
 	// new addresses itself, and learns when that fails.
-	announcing sync.Mutex
+	announceMu sync.Mutex
 }
 
-// announced is an address that this node announces, or answers for until another node does.
-type announced struct {
-	times int       // announcements so far
-	next  time.Time // of the next announcement
-	until time.Time // end of the handover to another node; zero while the address is this node's
-	rival rival
-	// misplaced says that no link may announce the address, and outside that it is in the network of none.
-	misplaced, outside bool
+// addrState is an address that this node announces, or answers for until another node does.
+type addrState struct {
+	announceCount  int       // announcements so far
+	announceAt     time.Time // of the next announcement
+	handoverEndsAt time.Time // end of the handover to another node; zero while the address is this node's
+	claimant       claimant
+	// hasNoLink says that no link may announce the address, and outside that it is in the network of none.
+	hasNoLink, outsideSubnets bool
 }
 
 // New makes a Speaker. It announces nothing before Run.
 func New(cfg Config) *Speaker {
 	if cfg.OpenTransport == nil {
-		cfg.OpenTransport = open
+		cfg.OpenTransport = openTransport
 	}
 	if cfg.WatchLinks == nil {
 		cfg.WatchLinks = WatchLinks
@@ -138,11 +138,11 @@ func New(cfg Config) *Speaker {
 	}
 
 	return &Speaker{
-		cfg:     cfg,
-		wake:    wake.New(),
-		plan:    &announce.Plan{},
-		waiting: map[netip.Addr]bool{},
-		addrs:   map[netip.Addr]*announced{},
+		cfg:             cfg,
+		scheduleChanged: wake.New(),
+		plan:            &announce.Plan{},
+		pendingAddrs:    map[netip.Addr]bool{},
+		addrs:           map[netip.Addr]*addrState{},
 	}
 }
 
@@ -158,42 +158,42 @@ func (s *Speaker) Name() string {
 func (s *Speaker) Withdraw(_ context.Context, next *model.Snapshot) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.follow(next)
+	s.updatePlan(next)
 	return nil
 }
 
-// follow plans next. New addresses wait for Publish. The caller holds the mutex.
-func (s *Speaker) follow(next *model.Snapshot) {
+// updatePlan plans next. New addresses wait for Publish. The caller holds the mutex.
+func (s *Speaker) updatePlan(next *model.Snapshot) {
 	plan := s.plan.Next(next)
 	plan.Diff(s.plan, func(a netip.Addr, last, planned *announce.Announcement) {
 		t := s.addrs[a]
 		switch {
 		case a.Is6() != s.cfg.Addr.Is6():
 		case planned == nil || planned.Node != s.cfg.Node:
-			delete(s.waiting, a)
-			s.release(a, planned)
-		case t == nil || !t.until.IsZero():
-			s.waiting[a] = true
+			delete(s.pendingAddrs, a)
+			s.releaseAddr(a, planned)
+		case t == nil || !t.handoverEndsAt.IsZero():
+			s.pendingAddrs[a] = true
 		case last != nil && !slices.Equal(last.Interfaces, planned.Interfaces):
-			t.times = 0
-			t.next = time.Time{}
-			s.nextDue = time.Time{}
+			t.announceCount = 0
+			t.announceAt = time.Time{}
+			s.nextDueAt = time.Time{}
 		}
 	})
 	s.plan = plan // last, so that the next call repeats the work after a panic
 }
 
-// release stops announcing an address. While this node can still forward its connections, the address is answered for
+// releaseAddr stops announcing an address. While this node can still forward its connections, the address is answered for
 // until another node announces it: a client that asks in between would wait for a second before it asks again.
-func (s *Speaker) release(a netip.Addr, planned *announce.Announcement) {
+func (s *Speaker) releaseAddr(a netip.Addr, planned *announce.Announcement) {
 	switch t := s.addrs[a]; {
 	case t == nil:
 		return
 	// the last: the other node was quicker
-	case planned == nil || !planned.CanForward(s.cfg.Node) || t.rival.isNew(time.Now()):
+	case planned == nil || !planned.CanForward(s.cfg.Node) || t.claimant.isNew(time.Now()):
 		delete(s.addrs, a)
-	case t.until.IsZero():
-		t.until = time.Now().Add(handoverLimit)
+	case t.handoverEndsAt.IsZero():
+		t.handoverEndsAt = time.Now().Add(handoverTimeout)
 	default:
 		return
 	}
@@ -203,44 +203,44 @@ func (s *Speaker) release(a netip.Addr, planned *announce.Announcement) {
 // Publish announces new addresses. An address whose Services are all held waits until one of them is programmed. When
 // Publish returns, the new addresses have been announced: a pod on another node may wait for that before it stops.
 func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
-	s.announcing.Lock()
-	defer s.announcing.Unlock()
-	if some, err := s.take(next, held); !some || err != nil {
+	s.announceMu.Lock()
+	defer s.announceMu.Unlock()
+	if some, err := s.activatePendingAddrs(next, held); !some || err != nil {
 		return err
 	}
-	defer s.wake.Notify()
+	defer s.scheduleChanged.Notify()
 	_, err := s.announceDue()
 	return err
 }
 
-// take adds the new addresses of next. It reports whether this node has any, and fails if no link can announce them.
-func (s *Speaker) take(next *model.Snapshot, held func(model.ServiceName) bool) (some bool, err error) {
+// activatePendingAddrs adds the new addresses of next. It reports whether this node has any, and fails if no link can announce them.
+func (s *Speaker) activatePendingAddrs(next *model.Snapshot, held func(model.ServiceName) bool) (some bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.follow(next)
+	s.updatePlan(next)
 	if s.muted {
 		return false, nil
 	}
 	if !slices.Equal(s.peers, next.Peers) { // after a network partition, some machines have missed announcements
 		s.peers = next.Peers
-		s.reannounce()
+		s.reannounceAll()
 	}
 
-	for a := range s.waiting {
+	for a := range s.pendingAddrs {
 		services := s.plan.Lookup(a).Services
 		if !slices.ContainsFunc(services, func(n model.ServiceName) bool { return !held(n) }) {
 			continue
 		}
-		delete(s.waiting, a)
-		s.addrs[a], s.nextDue = &announced{}, time.Time{}
+		delete(s.pendingAddrs, a)
+		s.addrs[a], s.nextDueAt = &addrState{}, time.Time{}
 		s.cfg.Log.Info("announcing a load balancer address", "address", a, "services", services)
 	}
 
 	if len(s.addrs) == 0 {
 		return false, nil // without addresses, no link is needed
 	}
-	return true, s.unlinked()
+	return true, s.checkLinks()
 }
 
 // IsAnnounced reports whether requests for the address are answered now. They are not while another machine has just
@@ -251,13 +251,13 @@ func (s *Speaker) IsAnnounced(a netip.Addr) bool {
 	defer s.mu.Unlock()
 	t := s.addrs[a]
 	now := time.Now()
-	return t != nil && !t.misplaced && (t.until.IsZero() || now.Before(t.until)) && !t.rival.isNew(now) &&
-		!s.outdated()
+	return t != nil && !t.hasNoLink && (t.handoverEndsAt.IsZero() || now.Before(t.handoverEndsAt)) && !t.claimant.isNew(now) &&
+		!s.isPlanStale()
 }
 
-// outdated reports whether the plan is from before a stall of this process. To announce by it would take the clients
+// isPlanStale reports whether the plan is from before a stall of this process. To announce by it would take the clients
 // from the node that has stepped in, before this node relays their connections. The caller holds the mutex.
-func (s *Speaker) outdated() bool {
+func (s *Speaker) isPlanStale() bool {
 	if s.cfg.MayHaveFailedOver == nil || s.plan.Snapshot() == nil {
 		return false
 	}
@@ -276,21 +276,21 @@ func (s *Speaker) SetMuted(muted bool) {
 	if muted {
 		s.plan = &announce.Plan{} // so that every address is new to the next Publish
 		clear(s.addrs)
-		clear(s.waiting)
+		clear(s.pendingAddrs)
 	}
 }
 
-// reannounce makes every address due, as if it were new. The caller holds the mutex.
-func (s *Speaker) reannounce() {
+// reannounceAll makes every address due, as if it were new. The caller holds the mutex.
+func (s *Speaker) reannounceAll() {
 	for _, t := range s.addrs {
-		t.times = 0
-		t.next = time.Time{}
+		t.announceCount = 0
+		t.announceAt = time.Time{}
 	}
-	s.nextDue = time.Time{}
+	s.nextDueAt = time.Time{}
 }
 
-// announce announces each address when it is due, until ctx ends.
-func (s *Speaker) announce(ctx context.Context) {
+// announceLoop announces each address when it is due, until ctx ends.
+func (s *Speaker) announceLoop(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 
@@ -298,12 +298,12 @@ func (s *Speaker) announce(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.wake:
+		case <-s.scheduleChanged:
 		case <-timer.C:
 		}
-		s.announcing.Lock()
+		s.announceMu.Lock()
 		next, _ := s.announceDue() // the port of a link that fails logs the error
-		s.announcing.Unlock()
+		s.announceMu.Unlock()
 		timer.Reset(next)
 	}
 }
@@ -312,7 +312,7 @@ func (s *Speaker) announce(ctx context.Context) {
 // opened anew, and then all addresses are due again. That is an error only if no other link works. The caller holds
 // announcing.
 func (s *Speaker) announceDue() (next time.Duration, err error) {
-	due, next := s.due(time.Now())
+	due, next := s.takeDueAddrs(time.Now())
 	sent := false
 	for link, addrs := range due {
 		var failure error
@@ -332,45 +332,45 @@ func (s *Speaker) announceDue() (next time.Duration, err error) {
 	return next, err
 }
 
-// due takes the addresses that are due on each link, and returns how long to wait for the next.
-func (s *Speaker) due(now time.Time) (due map[*openLink][]netip.Addr, next time.Duration) {
+// takeDueAddrs takes the addresses that are due on each link, and returns how long to wait for the next.
+func (s *Speaker) takeDueAddrs(now time.Time) (due map[*linkTransport][]netip.Addr, next time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if now.Before(s.nextDue) {
-		return nil, s.nextDue.Sub(now)
+	if now.Before(s.nextDueAt) {
+		return nil, s.nextDueAt.Sub(now)
 	}
-	if s.outdated() {
-		return nil, retryMin
+	if s.isPlanStale() {
+		return nil, minRetryDelay
 	}
 
-	due = map[*openLink][]netip.Addr{}
-	s.nextDue = now.Add(slowPause)
+	due = map[*linkTransport][]netip.Addr{}
+	s.nextDueAt = now.Add(slowAnnounceInterval)
 	for a, t := range s.addrs {
-		if !t.until.IsZero() {
-			if !now.Before(t.until) {
+		if !t.handoverEndsAt.IsZero() {
+			if !now.Before(t.handoverEndsAt) {
 				delete(s.addrs, a)
 			}
 			continue
 		}
 
-		if !t.next.After(now) {
-			for _, p := range s.place(a, t) {
-				if p.open != nil {
-					due[p.open] = append(due[p.open], a)
+		if !t.announceAt.After(now) {
+			for _, p := range s.selectLinksAndWarn(a, t) {
+				if p.transport != nil {
+					due[p.transport] = append(due[p.transport], a)
 				}
 			}
-			t.times++
-			pause := slowPause
-			if t.times < quickAnnouncements {
-				pause = quickPause
+			t.announceCount++
+			pause := slowAnnounceInterval
+			if t.announceCount < numQuickAnnouncements {
+				pause = quickAnnounceInterval
 			}
-			t.next = now.Add(pause)
+			t.announceAt = now.Add(pause)
 		}
 
-		if t.next.Before(s.nextDue) {
-			s.nextDue = t.next
+		if t.announceAt.Before(s.nextDueAt) {
+			s.nextDueAt = t.announceAt
 		}
 	}
-	return due, s.nextDue.Sub(now)
+	return due, s.nextDueAt.Sub(now)
 }

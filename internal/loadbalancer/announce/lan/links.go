@@ -53,9 +53,9 @@ func LinkStates(links []Link) (all model.LANInterfaces) {
 	return all
 }
 
-// guestLinks matches the links that lead to pods, containers and virtual machines, and the tunnels between them. A
+// guestLinkPattern matches the links that lead to pods, containers and virtual machines, and the tunnels between them. A
 // guest could claim any address there. The first line has the names that MetalLB leaves out.
-var guestLinks = regexp.MustCompile(`^(docker|cbr|dummy|virbr|lxc|veth|cali|tunl|flannel|kube-ipvs|cni|nodelocaldns|` +
+var guestLinkPattern = regexp.MustCompile(`^(docker|cbr|dummy|virbr|lxc|veth|cali|tunl|flannel|kube-ipvs|cni|nodelocaldns|` +
 	`cilium_|kube-bridge|kube-dummy|vxlan\.calico|vxlan-v6\.calico|weave|antrea-|podman|` +
 	`(pod|eni|azv|gke|br-)[0-9a-f]{11,}$)`)
 
@@ -112,7 +112,7 @@ func listLinks(ns netns.NS, own []netip.Addr, last []Link) (usable []Link, err e
 
 		l := Link{Name: a.Name, Index: a.Index, MAC: MAC(a.HardwareAddr), Addrs: byLink[a.Index]}
 		if !up || !slices.ContainsFunc(own, l.HasAddr) {
-			if a.MasterIndex != 0 || a.RawFlags&unix.IFF_NOARP != 0 || guestLinks.MatchString(a.Name) {
+			if a.MasterIndex != 0 || a.RawFlags&unix.IFF_NOARP != 0 || guestLinkPattern.MatchString(a.Name) {
 				continue
 			}
 			l.Down = a.Flags&net.FlagRunning == 0

@@ -99,7 +99,7 @@ func TestTwoLinksAtOneSwitchGiveOneAnswerAndNoConflict(t *testing.T) {
 		if !ok {
 			t.Fatal("the announcements have ended")
 		}
-		if p.op == arpReply && p.target == Broadcast {
+		if p.op == arpReply && p.targetMAC == Broadcast {
 			announcements++
 		}
 	}
@@ -140,7 +140,7 @@ func TestWhichLinksAnswer(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	if err := other.Send(Broadcast, gratuitous(arpReply, vip, other.MAC).bytes()); err != nil {
+	if err := other.Send(Broadcast, newGratuitousARP(arpReply, vip, other.MAC).marshal()); err != nil {
 		t.Fatal(err)
 	}
 	for end := time.Now().Add(200 * time.Millisecond); time.Now().Before(end); time.Sleep(time.Millisecond) {

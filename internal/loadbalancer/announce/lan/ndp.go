@@ -23,31 +23,31 @@ var ndpFilter = []bpf.Instruction{
 	bpf.JumpIf{Cond: bpf.JumpGreaterThan, Val: unix.PACKET_MULTICAST, SkipTrue: 6},
 	bpf.LoadAbsolute{Off: 6, Size: 1},
 	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_ICMPV6, SkipTrue: 4},
-	bpf.LoadAbsolute{Off: headerLen, Size: 1},
-	bpf.JumpIf{Cond: bpf.JumpEqual, Val: advertisement, SkipTrue: 1},
-	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: solicitation, SkipTrue: 1},
-	bpf.RetConstant{Val: maxPacket},
+	bpf.LoadAbsolute{Off: ipv6HeaderLen, Size: 1},
+	bpf.JumpIf{Cond: bpf.JumpEqual, Val: typeAdvertisement, SkipTrue: 1},
+	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: typeSolicitation, SkipTrue: 1},
+	bpf.RetConstant{Val: maxPacketLen},
 	bpf.RetConstant{Val: 0},
 }
 
-// maxPacket is more than any solicitation needs, with all options that exist.
-const maxPacket = 512
+// maxPacketLen is more than any solicitation needs, with all options that exist.
+const maxPacketLen = 512
 
 // ndpLink is a link on which Neighbor Discovery is spoken (RFC 4861).
 type ndpLink struct {
 	*socket
-	netns netns.NS
-	own   netip.Addr // of the node
+	netns      netns.NS
+	sourceAddr netip.Addr // of the node
 
-	mu      sync.Mutex
-	joined  map[netip.Addr]bool // multicast groups of the addresses
-	members []int               // sockets that have joined them; the kernel lets each join some thousand groups
-	closed  bool
+	mu           sync.Mutex
+	joinedGroups map[netip.Addr]bool // multicast groups of the addresses
+	groupSockets []int               // sockets that have joined them; the kernel lets each join some thousand groups
+	closed       bool
 }
 
 // Receive returns the next solicitation or advertisement.
 func (l *ndpLink) Receive() (Message, error) {
-	return l.receive(func(b []byte) (m Message, ok bool) {
+	return l.receiveMessage(func(b []byte) (m Message, ok bool) {
 		m, ok = parseNDP(b)
 		return m, ok && (m.MAC != MAC{} || m.From.IsUnspecified())
 	})
@@ -57,42 +57,44 @@ func (l *ndpLink) Receive() (Message, error) {
 // (RFC 4861, 7.2.4).
 func (l *ndpLink) Answer(m Message) error {
 	if m.From.IsUnspecified() {
-		return l.Send(multicast(allNodes), advertise(m.Addr, l.own, allNodes, l.MAC))
+		return l.Send(multicastMAC(allNodesGroup), newNDPAdvertisement(m.Addr, l.sourceAddr, allNodesGroup, l.MAC))
 	}
-	return l.Send(m.MAC, advertise(m.Addr, l.own, m.From, l.MAC))
+	return l.Send(m.MAC, newNDPAdvertisement(m.Addr, l.sourceAddr, m.From, l.MAC))
 }
 
 // Announce advertises the address to all machines, and probes for another one that has it (RFC 4862, 5.4). It joins the
 // multicast group of the address first: otherwise neither the link nor a switch with MLD snooping would deliver
 // requests.
 func (l *ndpLink) Announce(a netip.Addr) error {
-	if err := l.join(group(a)); err != nil {
+	if err := l.joinGroup(solicitedNodeGroup(a)); err != nil {
 		return err
 	}
 	return errors.Join(
-		l.Send(multicast(allNodes), advertise(a, l.own, allNodes, l.MAC)),
+		l.Send(multicastMAC(allNodesGroup), newNDPAdvertisement(a, l.sourceAddr, allNodesGroup, l.MAC)),
 		l.Probe(a))
 }
 
 // Probe sends a solicitation without a source address.
-func (l *ndpLink) Probe(a netip.Addr) error { return l.Send(multicast(group(a)), probeNDP(a)) }
+func (l *ndpLink) Probe(a netip.Addr) error {
+	return l.Send(multicastMAC(solicitedNodeGroup(a)), newNDPProbe(a))
+}
 
-// join joins a multicast group once. The link leaves it when the sockets are closed: requests for an address that is no
+// joinGroup joins a multicast group once. The link leaves it when the sockets are closed: requests for an address that is no
 // longer here do no harm.
-func (l *ndpLink) join(group netip.Addr) error {
+func (l *ndpLink) joinGroup(group netip.Addr) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	if l.closed {
 		return os.ErrClosed
 	}
-	if l.joined[group] {
+	if l.joinedGroups[group] {
 		return nil
 	}
 
 	err := error(unix.ENOMEM)
-	if n := len(l.members); n > 0 {
-		err = l.joinBy(l.members[n-1], group)
+	if n := len(l.groupSockets); n > 0 {
+		err = l.joinGroupOnSocket(l.groupSockets[n-1], group)
 	}
 
 	if errors.Is(err, unix.ENOMEM) { // the last socket is full
@@ -101,8 +103,8 @@ func (l *ndpLink) join(group netip.Addr) error {
 			if err != nil {
 				return err
 			}
-			l.members = append(l.members, fd)
-			return l.joinBy(fd, group)
+			l.groupSockets = append(l.groupSockets, fd)
+			return l.joinGroupOnSocket(fd, group)
 		})
 	}
 
@@ -110,11 +112,11 @@ func (l *ndpLink) join(group netip.Addr) error {
 		return fmt.Errorf("join multicast group %s: %w", group, err)
 	}
 
-	l.joined[group] = true
+	l.joinedGroups[group] = true
 	return nil
 }
 
-func (l *ndpLink) joinBy(fd int, group netip.Addr) error {
+func (l *ndpLink) joinGroupOnSocket(fd int, group netip.Addr) error {
 	return unix.SetsockoptIPv6Mreq(fd, unix.IPPROTO_IPV6, unix.IPV6_JOIN_GROUP,
 		&unix.IPv6Mreq{Multiaddr: group.As16(), Interface: uint32(l.Index)})
 }
@@ -125,7 +127,7 @@ func (l *ndpLink) Close() error {
 	defer l.mu.Unlock()
 	l.closed = true
 	err := l.socket.Close()
-	for _, fd := range l.members {
+	for _, fd := range l.groupSockets {
 		err = errors.Join(err, unix.Close(fd))
 	}
 	return err
@@ -133,46 +135,46 @@ func (l *ndpLink) Close() error {
 
 // The layout of Neighbor Discovery packets (RFC 8200, 3; RFC 4861, 4.3 and 4.4).
 const (
-	headerLen    = 40
-	solicitLen   = headerLen + 24 // without options
-	advertiseLen = solicitLen + 8 // with the option that has the link-layer address
+	ipv6HeaderLen    = 40
+	solicitationLen  = ipv6HeaderLen + 24  // without options
+	advertisementLen = solicitationLen + 8 // with the option that has the link-layer address
 
-	solicitation  = 135
-	advertisement = 136
+	typeSolicitation  = 135
+	typeAdvertisement = 136
 
-	sourceLinkAddress, targetLinkAddress = 1, 2 // options
+	optSourceLinkAddr, optTargetLinkAddr = 1, 2 // options
 
-	solicited, override = 1 << 6, 1 << 5 // flags of an advertisement
+	flagSolicited, flagOverride = 1 << 6, 1 << 5 // flags of an advertisement
 )
 
-// allNodes is the multicast group of all machines on a link (RFC 4291, 2.7.1).
-var allNodes = netip.MustParseAddr("ff02::1")
+// allNodesGroup is the multicast group of all machines on a link (RFC 4291, 2.7.1).
+var allNodesGroup = netip.MustParseAddr("ff02::1")
 
 // parseNDP reads a solicitation or an advertisement; ok is false for packets that RFC 4861, 7.1.1 and 7.1.2, wants
 // discarded.
 func parseNDP(b []byte) (m Message, ok bool) {
-	if len(b) < solicitLen || b[0]>>4 != 6 || b[6] != unix.IPPROTO_ICMPV6 || b[7] != 255 {
+	if len(b) < solicitationLen || b[0]>>4 != 6 || b[6] != unix.IPPROTO_ICMPV6 || b[7] != 255 {
 		return m, false
 	}
 
 	length := int(binary.BigEndian.Uint16(b[4:]))
-	if length < solicitLen-headerLen || headerLen+length > len(b) {
+	if length < solicitationLen-ipv6HeaderLen || ipv6HeaderLen+length > len(b) {
 		return m, false
 	}
 
-	b = b[:headerLen+length]
-	advertised := b[40] == advertisement
-	if (!advertised && b[40] != solicitation) || b[41] != 0 || checksum(b) != 0 {
+	b = b[:ipv6HeaderLen+length]
+	advertised := b[40] == typeAdvertisement
+	if (!advertised && b[40] != typeSolicitation) || b[41] != 0 || icmpv6Checksum(b) != 0 {
 		return m, false
 	}
 
 	m.From = netip.AddrFrom16([16]byte(b[8:24]))
 	m.Addr = netip.AddrFrom16([16]byte(b[48:64]))
-	for options := b[solicitLen:]; len(options) > 0; {
+	for options := b[solicitationLen:]; len(options) > 0; {
 		if len(options) < 2 || options[1] == 0 || len(options) < 8*int(options[1]) {
 			return m, false
 		}
-		if options[1] == 1 && ((options[0] == sourceLinkAddress && !advertised) || (options[0] == targetLinkAddress &&
+		if options[1] == 1 && ((options[0] == optSourceLinkAddr && !advertised) || (options[0] == optTargetLinkAddr &&
 			advertised)) {
 			m.MAC = MAC(options[2:8])
 		}
@@ -188,38 +190,38 @@ func parseNDP(b []byte) (m Message, ok bool) {
 	return m, !m.Addr.IsMulticast() && (m.From.IsUnspecified() || m.From.IsGlobalUnicast() || m.From.IsLinkLocalUnicast())
 }
 
-// advertise is an advertisement that own has addr. It goes from the node's own address to a machine that has asked, or
+// newNDPAdvertisement is an advertisement that own has addr. It goes from the node's own address to a machine that has asked, or
 // to a group. It overrides earlier advertisements, because an address moves between nodes.
-func advertise(addr, from, to netip.Addr, own MAC) []byte {
-	b := make([]byte, advertiseLen)
-	b[0], b[5], b[6], b[7] = 6<<4, advertiseLen-headerLen, unix.IPPROTO_ICMPV6, 255
+func newNDPAdvertisement(addr, from, to netip.Addr, own MAC) []byte {
+	b := make([]byte, advertisementLen)
+	b[0], b[5], b[6], b[7] = 6<<4, advertisementLen-ipv6HeaderLen, unix.IPPROTO_ICMPV6, 255
 	copy(b[8:], from.AsSlice())
 	copy(b[24:], to.AsSlice())
-	b[40], b[44] = advertisement, override
+	b[40], b[44] = typeAdvertisement, flagOverride
 	if !to.IsMulticast() {
-		b[44] |= solicited
+		b[44] |= flagSolicited
 	}
 	copy(b[48:], addr.AsSlice())
-	b[64], b[65] = targetLinkAddress, 1
+	b[64], b[65] = optTargetLinkAddr, 1
 	copy(b[66:], own[:])
-	binary.BigEndian.PutUint16(b[42:], checksum(b))
+	binary.BigEndian.PutUint16(b[42:], icmpv6Checksum(b))
 	return b
 }
 
-// probeNDP asks who has addr, without claiming it.
-func probeNDP(addr netip.Addr) []byte {
-	b := make([]byte, solicitLen)
-	b[0], b[5], b[6], b[7] = 6<<4, solicitLen-headerLen, unix.IPPROTO_ICMPV6, 255
-	copy(b[24:], group(addr).AsSlice())
-	b[40] = solicitation
+// newNDPProbe asks who has addr, without claiming it.
+func newNDPProbe(addr netip.Addr) []byte {
+	b := make([]byte, solicitationLen)
+	b[0], b[5], b[6], b[7] = 6<<4, solicitationLen-ipv6HeaderLen, unix.IPPROTO_ICMPV6, 255
+	copy(b[24:], solicitedNodeGroup(addr).AsSlice())
+	b[40] = typeSolicitation
 	copy(b[48:], addr.AsSlice())
-	binary.BigEndian.PutUint16(b[42:], checksum(b))
+	binary.BigEndian.PutUint16(b[42:], icmpv6Checksum(b))
 	return b
 }
 
-// checksum is the ICMPv6 checksum with its pseudo header (RFC 4443, 2.3). It is 0 for a packet that has the right one.
-func checksum(b []byte) uint16 {
-	sum := uint32(len(b)-headerLen) + unix.IPPROTO_ICMPV6
+// icmpv6Checksum is the ICMPv6 checksum with its pseudo header (RFC 4443, 2.3). It is 0 for a packet that has the right one.
+func icmpv6Checksum(b []byte) uint16 {
+	sum := uint32(len(b)-ipv6HeaderLen) + unix.IPPROTO_ICMPV6
 	for b = b[8:]; len(b) > 1; b = b[2:] {
 		sum += uint32(binary.BigEndian.Uint16(b))
 	}
@@ -232,14 +234,14 @@ func checksum(b []byte) uint16 {
 	return ^uint16(sum)
 }
 
-// group is the solicited-node multicast group of an address, to which requests for it are sent (RFC 4291, 2.7.1).
-func group(a netip.Addr) netip.Addr {
+// solicitedNodeGroup is the solicited-node multicast group of an address, to which requests for it are sent (RFC 4291, 2.7.1).
+func solicitedNodeGroup(a netip.Addr) netip.Addr {
 	b := a.As16()
 	return netip.AddrFrom16([16]byte{0: 0xff, 1: 0x02, 11: 1, 12: 0xff, 13: b[13], 14: b[14], 15: b[15]})
 }
 
-// multicast is the Ethernet address of a multicast group (RFC 2464, 7).
-func multicast(group netip.Addr) MAC {
+// multicastMAC is the Ethernet address of a multicast group (RFC 2464, 7).
+func multicastMAC(group netip.Addr) MAC {
 	b := group.As16()
 	return MAC{0x33, 0x33, b[12], b[13], b[14], b[15]}
 }

@@ -15,13 +15,13 @@ var (
 
 // solicit is a solicitation as a client sends it.
 func solicit(a netip.Addr) []byte {
-	b := make([]byte, advertiseLen)
-	b[0], b[5], b[6], b[7] = 6<<4, advertiseLen-headerLen, 58, 255
+	b := make([]byte, advertisementLen)
+	b[0], b[5], b[6], b[7] = 6<<4, advertisementLen-ipv6HeaderLen, 58, 255
 	copy(b[8:], client6.AsSlice())
-	copy(b[24:], group(a).AsSlice())
-	b[40] = solicitation
+	copy(b[24:], solicitedNodeGroup(a).AsSlice())
+	b[40] = typeSolicitation
 	copy(b[48:], a.AsSlice())
-	b[64], b[65] = sourceLinkAddress, 1
+	b[64], b[65] = optSourceLinkAddr, 1
 	copy(b[66:], asker[:])
 	return sealed(b)
 }
@@ -29,7 +29,7 @@ func solicit(a netip.Addr) []byte {
 // sealed gives a packet the right checksum.
 func sealed(b []byte) []byte {
 	b[42], b[43] = 0, 0
-	binary.BigEndian.PutUint16(b[42:], checksum(b))
+	binary.BigEndian.PutUint16(b[42:], icmpv6Checksum(b))
 	return b
 }
 
@@ -45,12 +45,12 @@ func TestWhatRFC4861SaysToDiscardIs(t *testing.T) {
 		"a hop limit below 255: it crossed a router": func(b []byte) []byte { b[7] = 254; return b },
 		"a wrong checksum":                           func(b []byte) []byte { b[43] ^= 1; return b },
 		"a code":                                     func(b []byte) []byte { b[41] = 1; return sealed(b) },
-		"an advertisement that says not where":       func(b []byte) []byte { b[40] = advertisement; return sealed(b) },
+		"an advertisement that says not where":       func(b []byte) []byte { b[40] = typeAdvertisement; return sealed(b) },
 		"an option without length":                   func(b []byte) []byte { b[65] = 0; return sealed(b) },
 		"an option that ends too late":               func(b []byte) []byte { b[65] = 2; return sealed(b) },
 		"a multicast target":                         func(b []byte) []byte { b[48] = 0xff; return sealed(b) },
 		"a multicast source":                         func(b []byte) []byte { b[8] = 0xff; return sealed(b) },
-		"a cut packet":                               func(b []byte) []byte { return b[:solicitLen+4] },
+		"a cut packet":                               func(b []byte) []byte { return b[:solicitationLen+4] },
 	} {
 		if q, ok := parseNDP(spoil(solicit(vip6))); ok {
 			t.Errorf("%s: read %+v", name, q)
@@ -59,8 +59,8 @@ func TestWhatRFC4861SaysToDiscardIs(t *testing.T) {
 }
 
 func TestAnAnswerIsSolicitedAndOverrides(t *testing.T) {
-	b := advertise(vip6, node6, client6, own)
-	if checksum(b) != 0 || b[40] != advertisement || b[44] != solicited|override || b[7] != 255 {
+	b := newNDPAdvertisement(vip6, node6, client6, own)
+	if icmpv6Checksum(b) != 0 || b[40] != typeAdvertisement || b[44] != flagSolicited|flagOverride || b[7] != 255 {
 		t.Errorf("sent %x", b)
 	}
 	if !bytes.Equal(b[48:64], vip6.AsSlice()) || !bytes.Equal(b[64:], append([]byte{2, 1}, own[:]...)) {
@@ -69,29 +69,30 @@ func TestAnAnswerIsSolicitedAndOverrides(t *testing.T) {
 }
 
 func TestWhatIsToldToEverybodyIsNotSolicited(t *testing.T) {
-	if b := advertise(vip6, node6, allNodes, own); b[44] != override {
+	if b := newNDPAdvertisement(vip6, node6, allNodesGroup, own); b[44] != flagOverride {
 		t.Errorf("flags %x", b[44])
 	}
 }
 
 func TestGroupsAreThoseOfRFC4291(t *testing.T) {
-	if g := group(netip.MustParseAddr("4037::1:800:200e:8c6c")); g != netip.MustParseAddr("ff02::1:ff0e:8c6c") {
+	if g := solicitedNodeGroup(netip.MustParseAddr("4037::1:800:200e:8c6c")); g !=
+		netip.MustParseAddr("ff02::1:ff0e:8c6c") {
 		t.Errorf("group %s", g)
 	}
-	if m := multicast(allNodes); m != (MAC{0x33, 0x33, 0, 0, 0, 1}) {
+	if m := multicastMAC(allNodesGroup); m != (MAC{0x33, 0x33, 0, 0, 0, 1}) {
 		t.Errorf("%x", m)
 	}
 }
 
 func TestAnAdvertisementIsAClaim(t *testing.T) {
-	q, ok := parseNDP(advertise(vip6, node6, allNodes, MAC{2, 0, 0, 0, 0, 7}))
+	q, ok := parseNDP(newNDPAdvertisement(vip6, node6, allNodesGroup, MAC{2, 0, 0, 0, 0, 7}))
 	if want := (Message{Addr: vip6, From: vip6, MAC: MAC{2, 0, 0, 0, 0, 7}}); !ok || q != want {
 		t.Errorf("read as %+v (%t), want %+v", q, ok, want)
 	}
 }
 
 func TestAProbeAsksAsNobody(t *testing.T) {
-	q, ok := parseNDP(probeNDP(vip6))
+	q, ok := parseNDP(newNDPProbe(vip6))
 	if want := (Message{Addr: vip6, From: netip.IPv6Unspecified()}); !ok || q != want {
 		t.Errorf("read as %+v (%t), want %+v", q, ok, want)
 	}
@@ -99,9 +100,9 @@ func TestAProbeAsksAsNobody(t *testing.T) {
 
 func FuzzParseNDP(f *testing.F) {
 	f.Add([]byte{})
-	f.Add(advertise(vip6, vip6, allNodes, MAC{1}))
+	f.Add(newNDPAdvertisement(vip6, vip6, allNodesGroup, MAC{1}))
 	f.Add(solicit(vip6))
-	f.Add(solicit(vip6)[:solicitLen])
+	f.Add(solicit(vip6)[:solicitationLen])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if q, ok := parseNDP(b); ok && (q.Addr.IsMulticast() || b[7] != 255) {
 			t.Errorf("%x was read as %+v", b, q)

@@ -10,17 +10,17 @@ import (
 	"time"
 )
 
-// port is a link of a Speaker. The Speaker's mutex guards its fields.
-type port struct {
+// activeLink is a link of a Speaker. The Speaker's mutex guards its fields.
+type activeLink struct {
 	Link
 	stop context.CancelFunc
 
-	open   *openLink // nil while the link cannot be used
-	broken error     // why it cannot; nil before the first attempt
+	transport *linkTransport // nil while the link cannot be used
+	err       error          // why it cannot; nil before the first attempt
 }
 
-// openLink is the Transport of a port, until it fails.
-type openLink struct {
+// linkTransport is the Transport of a port, until it fails.
+type linkTransport struct {
 	Transport
 	fail context.CancelCauseFunc // makes the port open it anew
 }
@@ -29,25 +29,25 @@ type openLink struct {
 func (s *Speaker) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { s.announce(ctx) })
-	retry(ctx, func() error {
-		return s.cfg.WatchLinks(ctx, s.cfg.Netns, s.own(), func(links []Link) { s.setLinks(ctx, &running, links) })
+	running.Go(func() { s.announceLoop(ctx) })
+	retryWithBackoff(ctx, func() error {
+		return s.cfg.WatchLinks(ctx, s.cfg.Netns, s.nodeAddrs(), func(links []Link) { s.setLinks(ctx, &running, links) })
 	}, func(err error, delay time.Duration) {
 		s.cfg.Log.Warn("cannot follow the node's links; trying again", "in", delay, "error", err)
 	})
 	return nil
 }
 
-// retry calls work again and again until ctx ends, with growing pauses.
-func retry(ctx context.Context, work func() error, failed func(err error, delay time.Duration)) {
-	for delay := retryMin; ; delay = min(2*delay, retryMax) {
+// retryWithBackoff calls work again and again until ctx ends, with growing pauses.
+func retryWithBackoff(ctx context.Context, work func() error, failed func(err error, delay time.Duration)) {
+	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		start := time.Now()
 		err := work()
 		if ctx.Err() != nil {
 			return
 		}
-		if time.Since(start) > retryMax { // it worked for a while
-			delay = retryMin
+		if time.Since(start) > maxRetryDelay { // it worked for a while
+			delay = minRetryDelay
 		}
 
 		failed(err, delay)
@@ -64,26 +64,28 @@ func (s *Speaker) setLinks(ctx context.Context, running *sync.WaitGroup, links [
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	old := s.ports
-	s.ports, s.links, s.listed = nil, LinkStates(links), true
+	old := s.activeLinks
+	s.activeLinks, s.linkStates, s.linksListed = nil, LinkStates(links), true
 	for _, l := range links {
-		from := l.source(s.cfg.Addr)
+		from := l.sourceAddr(s.cfg.Addr)
 		if l.Down || !from.IsValid() {
 			continue
 		}
 
-		same := func(p *port) bool { return p.Index == l.Index && p.MAC == l.MAC && p.source(s.cfg.Addr) == from }
+		same := func(p *activeLink) bool {
+			return p.Index == l.Index && p.MAC == l.MAC && p.sourceAddr(s.cfg.Addr) == from
+		}
 		if i := slices.IndexFunc(old, same); i >= 0 {
 			old[i].Link = l
-			s.ports, old = append(s.ports, old[i]), slices.Delete(old, i, i+1)
+			s.activeLinks, old = append(s.activeLinks, old[i]), slices.Delete(old, i, i+1)
 			continue
 		}
 
 		ctx, stop := context.WithCancel(ctx)
-		p := &port{Link: l, stop: stop}
-		s.ports = append(s.ports, p)
+		p := &activeLink{Link: l, stop: stop}
+		s.activeLinks = append(s.activeLinks, p)
 		running.Go(func() {
-			retry(ctx, func() error { return s.serve(ctx, p, l) }, func(err error, delay time.Duration) {
+			retryWithBackoff(ctx, func() error { return s.serveLink(ctx, p, l) }, func(err error, delay time.Duration) {
 				s.cfg.Log.Warn("load balancer addresses are not announced on a link; trying again", "link", l.Name, "in", delay,
 					"error", err)
 			})
@@ -94,41 +96,41 @@ func (s *Speaker) setLinks(ctx context.Context, running *sync.WaitGroup, links [
 		p.stop()
 	}
 
-	s.reannounce()
-	s.wake.Notify()
+	s.reannounceAll()
+	s.scheduleChanged.Notify()
 }
 
-// serve opens a link, and answers on it until ctx ends or the link fails.
-func (s *Speaker) serve(ctx context.Context, p *port, l Link) error {
-	transport, err := s.cfg.OpenTransport(s.cfg.Netns, l, l.source(s.cfg.Addr))
+// serveLink opens a link, and answers on it until ctx ends or the link fails.
+func (s *Speaker) serveLink(ctx context.Context, p *activeLink, l Link) error {
+	transport, err := s.cfg.OpenTransport(s.cfg.Netns, l, l.sourceAddr(s.cfg.Addr))
 	if err == nil {
 		ctx, fail := context.WithCancelCause(ctx)
-		s.setOpen(p, &openLink{transport, fail}, nil)
+		s.setTransport(p, &linkTransport{transport, fail}, nil)
 		var answering sync.WaitGroup
-		answering.Go(func() { fail(s.answer(p, transport)) })
+		answering.Go(func() { fail(s.answerRequests(p, transport)) })
 		<-ctx.Done()
-		s.setOpen(p, nil, context.Cause(ctx))
+		s.setTransport(p, nil, context.Cause(ctx))
 		err = errors.Join(context.Cause(ctx), transport.Close())
 		answering.Wait()
 	}
-	s.setOpen(p, nil, err)
+	s.setTransport(p, nil, err)
 	return err
 }
 
-// setOpen records that a link is open, or why it is not. Machines that have lost it may have missed announcements.
-func (s *Speaker) setOpen(p *port, open *openLink, err error) {
+// setTransport records that a link is open, or why it is not. Machines that have lost it may have missed announcements.
+func (s *Speaker) setTransport(p *activeLink, open *linkTransport, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p.open = open
-	p.broken = err
+	p.transport = open
+	p.err = err
 	if open != nil {
-		s.reannounce()
-		s.wake.Notify()
+		s.reannounceAll()
+		s.scheduleChanged.Notify()
 	}
 }
 
-// answer answers requests until the link is closed or fails.
-func (s *Speaker) answer(p *port, link Transport) error {
+// answerRequests answers requests until the link is closed or fails.
+func (s *Speaker) answerRequests(p *activeLink, link Transport) error {
 	for {
 		m, err := link.Receive()
 		if errors.Is(err, os.ErrClosed) {
@@ -138,9 +140,9 @@ func (s *Speaker) answer(p *port, link Transport) error {
 			return err
 		}
 
-		s.claimed(p, m.From, m.MAC, time.Now())
+		s.handleClaim(p, m.From, m.MAC, time.Now())
 		// An announcement gets no answer, or two machines with the address would answer each other for ever.
-		if m.From == m.Addr || !s.IsAnnounced(m.Addr) || !s.answersAt(p, m) {
+		if m.From == m.Addr || !s.IsAnnounced(m.Addr) || !s.shouldAnswerOn(p, m) {
 			continue
 		}
 		if err := link.Answer(m); err != nil {
@@ -149,16 +151,16 @@ func (s *Speaker) answer(p *port, link Transport) error {
 	}
 }
 
-// unlinked says why no link can be used; nil if one can, or may soon. The caller holds the mutex.
-func (s *Speaker) unlinked() (err error) {
-	if !s.listed {
+// checkLinks says why no link can be used; nil if one can, or may soon. The caller holds the mutex.
+func (s *Speaker) checkLinks() (err error) {
+	if !s.linksListed {
 		return nil
 	}
-	for _, p := range s.ports {
-		if p.broken == nil {
+	for _, p := range s.activeLinks {
+		if p.err == nil {
 			return nil
 		}
-		err = errors.Join(err, p.broken)
+		err = errors.Join(err, p.err)
 	}
 	return cmp.Or(err, ErrNoLink)
 }

@@ -10,10 +10,10 @@ import (
 
 const (
 	// Each address is probed this often, with a pause, because a machine that saves power hears a broadcast late.
-	probes     = 3
-	probePause = 250 * time.Millisecond
+	numProbeRounds     = 3
+	probeRoundInterval = 250 * time.Millisecond
 	// Broadcasts are slow on a wireless link, so the probes for a range are spread out.
-	probeGap = 500 * time.Microsecond
+	probeInterval = 500 * time.Microsecond
 )
 
 // ProbeOwners probes for addresses on a link, as a machine does before it takes one itself (RFC 5227, 2.1.1 and RFC
@@ -42,14 +42,14 @@ func ProbeOwners(ctx context.Context, link Transport, addrs []netip.Addr) (map[n
 		}
 	}()
 
-	err := probe(ctx, link, addrs)
+	err := sendProbes(ctx, link, addrs)
 	if err = errors.Join(err, link.Close(), <-heard); err != nil {
 		return nil, err
 	}
 	return owners, nil
 }
 
-func probe(ctx context.Context, link Transport, addrs []netip.Addr) error {
+func sendProbes(ctx context.Context, link Transport, addrs []netip.Addr) error {
 	pause := func(d time.Duration) error {
 		select {
 		case <-ctx.Done():
@@ -59,18 +59,18 @@ func probe(ctx context.Context, link Transport, addrs []netip.Addr) error {
 		}
 	}
 
-	for range probes {
+	for range numProbeRounds {
 		for i, a := range addrs {
 			if err := link.Probe(a); err != nil {
 				return err
 			}
 			if i+1 < len(addrs) {
-				if err := pause(probeGap); err != nil {
+				if err := pause(probeInterval); err != nil {
 					return err
 				}
 			}
 		}
-		if err := pause(probePause); err != nil {
+		if err := pause(probeRoundInterval); err != nil {
 			return err
 		}
 	}

@@ -40,15 +40,15 @@ type socket struct {
 // Open opens the link of a namespace that has the address own. It speaks ARP there, or NDP if own is an IPv6 address. A
 // filter in the kernel lets nothing else through to the process. The error wraps ErrNoLink if there is no such link.
 func Open(ns netns.NS, own netip.Addr) (Transport, error) {
-	link, err := linkWith(ns, own)
+	link, err := findLinkByAddr(ns, own)
 	if err != nil {
 		return nil, err
 	}
-	return open(ns, link, own)
+	return openTransport(ns, link, own)
 }
 
-// linkWith finds the link that has an address.
-func linkWith(ns netns.NS, addr netip.Addr) (Link, error) {
+// findLinkByAddr finds the link that has an address.
+func findLinkByAddr(ns netns.NS, addr netip.Addr) (Link, error) {
 	links, err := listLinks(ns, []netip.Addr{addr}, nil)
 	if i := slices.IndexFunc(links, func(l Link) bool { return l.HasAddr(addr) && !l.Down }); i >= 0 {
 		return links[i], nil
@@ -56,14 +56,14 @@ func linkWith(ns netns.NS, addr netip.Addr) (Link, error) {
 	return Link{}, fmt.Errorf("open the LAN of %s in %s: %w", addr, ns, cmp.Or(err, ErrNoLink))
 }
 
-// open opens a link for the IP family of from, which is the source address of its advertisements.
-func open(ns netns.NS, link Link, from netip.Addr) (Transport, error) {
+// openTransport opens a link for the IP family of from, which is the source address of its advertisements.
+func openTransport(ns netns.NS, link Link, from netip.Addr) (Transport, error) {
 	if from.Is6() {
 		s, err := openSocket(ns, link, unix.ETH_P_IPV6, ndpFilter)
 		if err != nil {
 			return nil, err
 		}
-		return &ndpLink{socket: s, netns: ns, own: from, joined: map[netip.Addr]bool{}}, nil
+		return &ndpLink{socket: s, netns: ns, sourceAddr: from, joinedGroups: map[netip.Addr]bool{}}, nil
 	}
 	s, err := openSocket(ns, link, unix.ETH_P_ARP, arpFilter)
 	if err != nil {
@@ -74,9 +74,9 @@ func open(ns netns.NS, link Link, from netip.Addr) (Transport, error) {
 
 // openSocket opens a socket on a link. protocol is an EtherType, and filter decides which packets the process receives.
 func openSocket(ns netns.NS, link Link, protocol uint16, filter []bpf.Instruction) (*socket, error) {
-	s := &socket{Index: link.Index, MAC: link.MAC, protocol: networkOrder(protocol)}
+	s := &socket{Index: link.Index, MAC: link.MAC, protocol: toNetworkOrder(protocol)}
 	err := ns.Do(func() error {
-		fd, err := openFiltered(link, s.protocol, filter)
+		fd, err := openPacketSocket(link, s.protocol, filter)
 		if err == nil {
 			s.file = os.NewFile(uintptr(fd), "lan:"+link.Name)
 		}
@@ -109,8 +109,8 @@ func InterfaceByAddr(addr netip.Addr) (*net.Interface, error) {
 	return nil, fmt.Errorf("%w with the address %s", ErrNoLink, addr)
 }
 
-// openFiltered opens a socket that has its filter before it receives anything.
-func openFiltered(link Link, protocol uint16, filter []bpf.Instruction) (_ int, err error) {
+// openPacketSocket opens a socket that has its filter before it receives anything.
+func openPacketSocket(link Link, protocol uint16, filter []bpf.Instruction) (_ int, err error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return 0, fmt.Errorf("open a packet socket: %w", err)
@@ -121,11 +121,11 @@ func openFiltered(link Link, protocol uint16, filter []bpf.Instruction) (_ int, 
 		}
 	}()
 
-	if err := attach(fd, filter); err != nil {
+	if err := attachFilter(fd, filter); err != nil {
 		return 0, err
 	}
 
-	if wireless(link) {
+	if isWireless(link) {
 		promiscuous := unix.PacketMreq{Ifindex: int32(link.Index), Type: unix.PACKET_MR_PROMISC}
 		if err := unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, &promiscuous); err != nil {
 			return 0, fmt.Errorf("make a wireless link promiscuous: %w", err)
@@ -138,7 +138,7 @@ func openFiltered(link Link, protocol uint16, filter []bpf.Instruction) (_ int, 
 	return fd, nil
 }
 
-func attach(fd int, filter []bpf.Instruction) error {
+func attachFilter(fd int, filter []bpf.Instruction) error {
 	raw, err := bpf.Assemble(filter)
 	if err != nil {
 		return fmt.Errorf("assemble the filter: %w", err)
@@ -154,9 +154,9 @@ func attach(fd int, filter []bpf.Instruction) error {
 	return nil
 }
 
-// wireless reports whether a link is wireless. On some machines, such as Raspberry Pis, such links lose broadcasts
+// isWireless reports whether a link is wireless. On some machines, such as Raspberry Pis, such links lose broadcasts
 // unless they are promiscuous (metallb#284, raspberrypi/linux#2677).
-func wireless(link Link) bool {
+func isWireless(link Link) bool {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return false
@@ -167,7 +167,7 @@ func wireless(link Link) bool {
 	return err == nil && unix.IoctlIfreq(fd, siocGIWName, ifr) == nil
 }
 
-func networkOrder(v uint16) uint16 { return v<<8 | v>>8 }
+func toNetworkOrder(v uint16) uint16 { return v<<8 | v>>8 }
 
 // Receive reads the next packet, cut to the length of buf. After Close its error wraps os.ErrClosed.
 func (s *socket) Receive(buf []byte) (n int, err error) {
@@ -177,9 +177,9 @@ func (s *socket) Receive(buf []byte) (n int, err error) {
 	return n, nil
 }
 
-// receive reads packets until parse accepts one that another machine has sent: access points send broadcasts back.
-func (s *socket) receive(parse func(packet []byte) (Message, bool)) (Message, error) {
-	var buf [maxPacket]byte
+// receiveMessage reads packets until parse accepts one that another machine has sent: access points send broadcasts back.
+func (s *socket) receiveMessage(parse func(packet []byte) (Message, bool)) (Message, error) {
+	var buf [maxPacketLen]byte
 	for {
 		n, err := s.Receive(buf[:])
 		if err != nil {
