@@ -5,18 +5,28 @@ import (
 	"time"
 )
 
-// Limits are kube-proxy's settings for conntrack. A field that is nil has kube-proxy's default, and a zero value leaves
-// the kernel's setting as it is. The type exists on all systems, because `migrate` reads kube-proxy's configuration.
+// Limits holds kube-proxy's conntrack settings. A nil field means kube-proxy's default, and a zero value leaves the
+// kernel's setting unchanged. The type is available on all platforms, because `migrate` reads kube-proxy's
+// configuration.
 type Limits struct {
-	MaxPerCore, Min                                                    *int
-	EstablishedTimeout, CloseWaitTimeout, UDPTimeout, UDPStreamTimeout *time.Duration
-	BeLiberal                                                          *bool
+	MaxPerCore         *int // tracked connections per CPU
+	Min                *int // lower bound for the number of tracked connections
+	EstablishedTimeout *time.Duration
+	CloseWaitTimeout   *time.Duration
+	UDPTimeout         *time.Duration
+	UDPStreamTimeout   *time.Duration
+	BeLiberal          *bool // accept TCP packets outside the window
 }
 
-// WithDefaults returns the limits with the fields of defaults in the place of those that are nil.
+// WithDefaults returns a copy of l in which each nil field is taken from defaults.
 func (l Limits) WithDefaults(defaults Limits) Limits {
-	return Limits{cmp.Or(l.MaxPerCore, defaults.MaxPerCore), cmp.Or(l.Min, defaults.Min),
-		cmp.Or(l.EstablishedTimeout, defaults.EstablishedTimeout), cmp.Or(l.CloseWaitTimeout, defaults.CloseWaitTimeout),
-		cmp.Or(l.UDPTimeout, defaults.UDPTimeout), cmp.Or(l.UDPStreamTimeout, defaults.UDPStreamTimeout),
-		cmp.Or(l.BeLiberal, defaults.BeLiberal)}
+	return Limits{
+		MaxPerCore:         cmp.Or(l.MaxPerCore, defaults.MaxPerCore),
+		Min:                cmp.Or(l.Min, defaults.Min),
+		EstablishedTimeout: cmp.Or(l.EstablishedTimeout, defaults.EstablishedTimeout),
+		CloseWaitTimeout:   cmp.Or(l.CloseWaitTimeout, defaults.CloseWaitTimeout),
+		UDPTimeout:         cmp.Or(l.UDPTimeout, defaults.UDPTimeout),
+		UDPStreamTimeout:   cmp.Or(l.UDPStreamTimeout, defaults.UDPStreamTimeout),
+		BeLiberal:          cmp.Or(l.BeLiberal, defaults.BeLiberal),
+	}
 }

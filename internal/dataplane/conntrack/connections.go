@@ -11,63 +11,67 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// ListConnections calls yield for each open connection that a node has translated for one of the Services. has reports
-// whether the kernel has a frontend.
+// ListConnections calls yield for each open connection that the node has translated for one of the Services.
+// hasFrontend reports whether the kernel has a frontend.
 func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service, node *model.Node,
-	has func(nftables.Key) bool, yield func(model.Connection)) error {
+	hasFrontend func(nftables.Key) bool, yield func(model.Connection)) error {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 
-	type port struct {
-		service model.ServiceName
-		via     model.Frontend
+	type serviceFrontend struct {
+		service  model.ServiceName
+		frontend model.Frontend
 	}
 
-	t := portFilter{conn, map[uint16]bool{}}
-	to := map[destination]port{}
-	for _, s := range services {
-		for _, f := range s.Frontends {
-			t.ports[f.Addr.Port()] = true
-			for _, d := range frontendDestinations(s, f, node) {
-				to[d] = port{s.Name, f}
+	table := portFilter{Conn: conn, ports: map[uint16]bool{}}
+	frontends := map[destination]serviceFrontend{}
+	for _, svc := range services {
+		for _, frontend := range svc.Frontends {
+			table.ports[frontend.Addr.Port()] = true
+			for _, dst := range frontendDestinations(svc, frontend, node) {
+				frontends[dst] = serviceFrontend{service: svc.Name, frontend: frontend}
 			}
 		}
 	}
 
-	return findFlows(ns, t, to, has, func(p port, f nfnl.Flow) {
-		protocol := model.Protocol(f.Protocol)
-		if f.ReplySrc != f.Dst && !nfnl.IsClosedState(f.State) {
-			yield(model.Connection{
-				Service:          p.service,
-				Via:              p.via,
-				ID:               f.ID,
-				Client:           f.Src,
-				Frontend:         f.Dst,
-				BackendKey:       model.BackendKey{Backend: f.ReplySrc, Protocol: protocol},
-				TranslatedClient: f.ReplyDst,
-				Established:      protocol == model.TCP && f.State != nfnl.SYNSent,
-			})
+	return findFlows(ns, table, frontends, hasFrontend, func(match serviceFrontend, flow nfnl.Flow) {
+		if !hasDNAT(&flow) || nfnl.IsClosedState(flow.State) {
+			return
 		}
+
+		protocol := model.Protocol(flow.Protocol)
+		yield(model.Connection{
+			Service:          match.service,
+			Via:              match.frontend,
+			ID:               flow.ID,
+			Client:           flow.Src,
+			Frontend:         flow.Dst,
+			BackendKey:       model.BackendKey{Backend: flow.ReplySrc, Protocol: protocol},
+			TranslatedClient: flow.ReplyDst,
+			Established:      protocol == model.TCP && flow.State != nfnl.SYNSent,
+		})
 	})
 }
 
-// portFilter lets the kernel leave out the flows to other ports. That takes a walk through all flows for each port, but
-// a walk costs much less than sending them.
+// portFilter is a Table that asks the kernel only for TCP flows to certain ports. The kernel then scans all flows once
+// for each port, but a scan costs much less than sending every flow to user space.
 type portFilter struct {
 	*nfnl.Conn
 	ports map[uint16]bool
 }
 
-func (t portFilter) Flows(f nfnl.Family, protocol uint8, yield func(nfnl.Flow)) (err error) {
-	const maxWalks = 4
-	if len(t.ports) > maxWalks || protocol != uint8(model.TCP) {
-		return t.Conn.Flows(f, protocol, yield)
+// Flows lists the flows to p.ports. It lists all flows if there are too many ports, or if the protocol is not TCP.
+func (p portFilter) Flows(family nfnl.Family, protocol uint8, yield func(nfnl.Flow)) (err error) {
+	const maxScans = 4
+	if len(p.ports) > maxScans || protocol != uint8(model.TCP) {
+		return p.Conn.Flows(family, protocol, yield)
 	}
-	for port := range t.ports {
-		err = errors.Join(err, t.FlowsToPort(f, protocol, port, yield))
+
+	for port := range p.ports {
+		err = errors.Join(err, p.FlowsToPort(family, protocol, port, yield))
 	}
 	return err
 }

@@ -13,21 +13,33 @@ import (
 
 func isDNSFlow(f nfnl.Flow) bool { return f.Protocol == uint8(model.UDP) && f.Dst.Port() == 53 }
 
-// deleteDNSFlows deletes answered flows of DNS, but postpones those that were just used: a busy resolver uses its ports
-// again, and a lost answer costs it five seconds. Each flow is read again, because the list ages while thousands are
-// deleted. The mutex is held.
+// deleteDNSFlows deletes stale DNS flows that have seen a reply, but postpones those that were just used. A busy
+// resolver reuses its ports, and a lost reply costs it five seconds. Each flow is read again first, because the listing
+// gets out of date while thousands of flows are deleted. c.mu must be held.
 func (c *Cleaner) deleteDNSFlows(flows []nfnl.Flow) (err error) {
 	if len(flows) == 0 {
 		return nil
 	}
-	timeouts := []time.Duration{c.readTimeout("udp_timeout", 30*time.Second), c.readTimeout("udp_timeout_stream", 2*time.Minute)}
-	for _, f := range flows {
-		now, _ := c.table.FlowOfReply(f.Protocol, f.ReplySrc, f.ReplyDst) // after an error, it has no time left
-		if slices.ContainsFunc(timeouts, func(t time.Duration) bool { return t-replyGracePeriod <= now.TTL && now.TTL <= t }) {
-			c.postponeDeletion(f)
-		} else {
-			err = errors.Join(err, c.deleteFlows(c.table, []nfnl.Flow{f}))
+
+	timeouts := []time.Duration{
+		c.readTimeout("udp_timeout", 30*time.Second),
+		c.readTimeout("udp_timeout_stream", 2*time.Minute),
+	}
+	for _, flow := range flows {
+		current, _ := c.table.FlowOfReply(flow.Protocol, flow.ReplySrc, flow.ReplyDst) // the TTL is 0 after an error
+		if wasJustUsed(current.TTL, timeouts) {
+			c.postponeDeletion(flow)
+			continue
 		}
+		err = errors.Join(err, c.deleteFlows(c.table, []nfnl.Flow{flow}))
 	}
 	return err
+}
+
+// wasJustUsed reports whether a flow with this TTL saw a packet within replyGracePeriod. Each packet resets the TTL to
+// one of the timeouts.
+func wasJustUsed(ttl time.Duration, timeouts []time.Duration) bool {
+	return slices.ContainsFunc(timeouts, func(timeout time.Duration) bool {
+		return timeout-replyGracePeriod <= ttl && ttl <= timeout
+	})
 }

@@ -15,9 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// defaultLimits are those of k8s.io/kubernetes/pkg/proxy/apis/config/v1alpha1. The kernel's default for close_wait is
-// one minute; a client that has closed its direction and waits longer for the answer would lose it. The kernel's
-// default for established connections is five days; connections that were never closed would fill the table.
+// defaultLimits returns kube-proxy's defaults, from k8s.io/kubernetes/pkg/proxy/apis/config/v1alpha1.
+//
+// They override two timeouts of the kernel. With its close_wait timeout of one minute, a client that has half-closed
+// its connection would lose a later response. With its established timeout of five days, connections that were never
+// closed would fill the table.
 func defaultLimits() Limits {
 	return Limits{
 		MaxPerCore:         new(32 << 10),
@@ -30,7 +32,8 @@ func defaultLimits() Limits {
 	}
 }
 
-// SetLimits sets the limits in the node's namespace. A setting that may not be changed stays, and the log says so.
+// SetLimits applies the limits in the node's network namespace. A sysctl that cannot be written keeps its value, and a
+// warning is logged.
 func (c *Cleaner) SetLimits(l Limits) {
 	_ = c.netns.Do(func() error {
 		l.writeSysctls(sysctlDir, countOnlineCPUs(), c.log)
@@ -38,54 +41,68 @@ func (c *Cleaner) SetLimits(l Limits) {
 	})
 }
 
-// IsLiberal reports whether conntrack accepts TCP packets outside of the window, now or after SetLimits.
+// IsLiberal reports whether conntrack accepts TCP packets outside the window, either already or after SetLimits(l).
 func (c *Cleaner) IsLiberal(l Limits) bool {
-	return *l.WithDefaults(defaultLimits()).BeLiberal || c.readSysctl("nf_conntrack_tcp_be_liberal") == "1"
+	l = l.WithDefaults(defaultLimits())
+	return *l.BeLiberal || c.readSysctl("nf_conntrack_tcp_be_liberal") == "1"
 }
 
-// countOnlineCPUs counts the CPUs that are online, also those that this process may not use.
+// countOnlineCPUs returns the number of online CPUs, including those that this process may not run on.
 func countOnlineCPUs() int {
 	online, _ := filepath.Glob("/sys/devices/system/cpu/cpu[0-9]*/topology")
 	return max(len(online), runtime.NumCPU())
 }
 
-// maxEntries returns the value for nf_conntrack_max; 0: leave it. No field may be nil.
+// maxEntries returns the value for nf_conntrack_max, or 0 to leave it unchanged. The defaults must have been applied.
 func (l Limits) maxEntries(cpus int) int {
-	const mostScaled = 1 << 20
-	switch scaled := *l.MaxPerCore * cpus; {
+	const maxScaledEntries = 1 << 20
+
+	scaled := *l.MaxPerCore * cpus
+	switch {
 	case scaled == 0:
 		return 0
-	case scaled > mostScaled:
-		return mostScaled
+	case scaled > maxScaledEntries:
+		return maxScaledEntries
 	default:
 		return max(scaled, *l.Min)
 	}
 }
 
-// writeSysctls writes the limits to the files of a folder.
-func (l Limits) writeSysctls(folder string, cpus int, log *slog.Logger) {
-	read := func(name string) int {
-		text, _ := os.ReadFile(folder + "nf_conntrack_" + name)
+// writeSysctls writes the limits to the nf_conntrack_* files in dir, which must end in a slash.
+func (l Limits) writeSysctls(dir string, cpus int, log *slog.Logger) {
+	get := func(name string) int {
+		text, _ := os.ReadFile(dir + "nf_conntrack_" + name)
 		n, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 		return n
 	}
 
-	set := func(name string, value int) (ok bool) {
-		if value == 0 || read(name) == value {
-			return value != 0
+	// set reports whether the sysctl has the value afterwards. It does nothing for the value 0.
+	set := func(name string, value int) bool {
+		if value == 0 {
+			return false
 		}
-		err := writeSysctl(folder+"nf_conntrack_"+name, strconv.Itoa(value))
+		if get(name) == value {
+			return true
+		}
+
+		err := writeSysctl(dir+"nf_conntrack_"+name, strconv.Itoa(value))
 		if err != nil {
 			log.Warn("conntrack keeps its own setting", "setting", "nf_conntrack_"+name, "wanted", value, "error", err)
 		}
 		return err == nil
 	}
 
-	chosen := l.MaxPerCore != nil || l.Min != nil // a mere default does not lower what the administrator has raised
+	isSizeExplicit := l.MaxPerCore != nil || l.Min != nil
 	l = l.WithDefaults(defaultLimits())
+
+	// A mere default must not lower a maximum that the administrator has raised.
 	const entriesPerBucket = 4
-	if n := l.maxEntries(cpus); (chosen || read("max") < n) && set("max", n) && read("buckets") < n/entriesPerBucket {
-		set("buckets", n/entriesPerBucket)
+	entries := l.maxEntries(cpus)
+	if isSizeExplicit || get("max") < entries {
+		applied := set("max", entries)
+		if applied && get("buckets") < entries/entriesPerBucket {
+			set("buckets", entries/entriesPerBucket)
+		}
 	}
 
 	set("tcp_timeout_established", int(*l.EstablishedTimeout/time.Second))
@@ -97,8 +114,8 @@ func (l Limits) writeSysctls(folder string, cpus int, log *slog.Logger) {
 	}
 }
 
-// writeSysctl writes a setting of the thread's namespace. A container that is not privileged can only read /proc/sys; deploy/
-// gives that of minato-agent the same folder below /host, too.
+// writeSysctl writes a sysctl in the calling thread's network namespace. /proc/sys is read-only in an unprivileged
+// container, so the manifests in deploy/ also mount the directory below /host for minato-agent.
 func writeSysctl(file, value string) error {
 	err := os.WriteFile(file, []byte(value), 0)
 	if errors.Is(err, unix.EROFS) {

@@ -11,23 +11,25 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// localAddrCache finds out which addresses belong to the machine, and asks the kernel once for each.
+// localAddrCache finds out which addresses belong to the machine. It asks the kernel only once for each address.
 type localAddrCache struct {
 	ns            netns.NS
 	isLocalByAddr map[netip.Addr]bool
 }
 
-// isLocal reports whether the route to an address is local, as the rules for NodePorts do. An address without a route is
-// not.
-func (m localAddrCache) isLocal(a netip.Addr) bool {
-	local, known := m.isLocalByAddr[a]
-	if !known && !a.IsLoopback() {
-		_ = m.ns.Do(func() error {
-			routes, err := netlink.RouteGet(a.AsSlice())
-			local = len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL
-			return err
-		})
-		m.isLocalByAddr[a] = local
+// isLocal reports whether the route to addr is local, which is the test that the NodePort rules use. It reports false
+// for loopback addresses, and for addresses without a route.
+func (c localAddrCache) isLocal(addr netip.Addr) bool {
+	local, known := c.isLocalByAddr[addr]
+	if known || addr.IsLoopback() {
+		return local
 	}
+
+	_ = c.ns.Do(func() error {
+		routes, err := netlink.RouteGet(addr.AsSlice())
+		local = len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL
+		return err
+	})
+	c.isLocalByAddr[addr] = local
 	return local
 }

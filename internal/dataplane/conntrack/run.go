@@ -10,43 +10,53 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Run deletes flows until ctx ends: the unanswered ones of UDP that Clean has left, and those of TCP. Clean does not
-// search for the latter, because listing flows takes the kernel milliseconds even if there are none. Run uses t instead
-// of the Cleaner's own table, because Clean would have to wait if they shared one.
-func (c *Cleaner) Run(ctx context.Context, t Table) {
-	var all sync.WaitGroup
-	all.Go(func() { c.runPostponedCleanup(ctx, t) })
-	all.Go(func() { c.runUntranslatedCleanup(ctx, t) })
-	all.Go(func() { c.runLostCleanup(ctx, t) })
-	all.Go(func() { c.runTerminatedCleanup(ctx, t) })
-	all.Wait()
+// Run deletes flows in the background until ctx is canceled: those that Clean has postponed, and stale TCP flows. Clean
+// does not search for TCP flows itself, because a listing takes the kernel milliseconds even if it finds nothing. Run
+// uses the given table instead of the Cleaner's own, so that Clean does not have to wait for it.
+func (c *Cleaner) Run(ctx context.Context, table Table) {
+	var wg sync.WaitGroup
+	wg.Go(func() { c.runPostponedCleanup(ctx, table) })
+	wg.Go(func() { c.runUntranslatedCleanup(ctx, table) })
+	wg.Go(func() { c.runLostCleanup(ctx, table) })
+	wg.Go(func() { c.runTerminatedCleanup(ctx, table) })
+	wg.Wait()
 }
 
-// How long Run collects endpoints that disappeared, and the shortest time between two searches for their flows.
 const (
-	searchDelay       = 100 * time.Millisecond
+	// searchDelay is how long Run waits before a search for flows, so that one search covers several removed endpoints.
+	searchDelay = 100 * time.Millisecond
+	// minSearchInterval is the shortest pause between two searches.
 	minSearchInterval = time.Second
-	searchPauseFactor = 300 // the pause is also at least this many times as long as the last search
+	// searchPauseFactor makes the pause after a search at least this many times as long as the search.
+	searchPauseFactor = 300
 )
 
-// runThrottledSearch searches for the flows of the endpoints that take returns. It pauses after each search, because a
-// rollout removes endpoints all the time.
-func runThrottledSearch[M ~map[K]V, K comparable, V any](ctx context.Context, work wake.Signal, take func() M,
-	search func(M)) {
-	var next time.Time
+// runThrottledSearch waits for signal, and then calls search with the endpoints that take returns, until ctx is
+// canceled. It pauses after each search, because a rollout removes endpoints all the time.
+func runThrottledSearch[M ~map[K]V, K comparable, V any](
+	ctx context.Context, signal wake.Signal, take func() M, search func(M),
+) {
+	var nextSearchAt time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-work:
+		case <-signal:
 		}
-		if wake.Sleep(ctx, max(searchDelay, time.Until(next))) != nil {
+
+		delay := max(searchDelay, time.Until(nextSearchAt))
+		if err := wake.Sleep(ctx, delay); err != nil {
 			return
 		}
-		if endpoints := take(); len(endpoints) > 0 {
-			start := time.Now()
-			search(endpoints)
-			next = time.Now().Add(max(minSearchInterval, searchPauseFactor*time.Since(start)))
+
+		endpoints := take()
+		if len(endpoints) == 0 {
+			continue
 		}
+
+		start := time.Now()
+		search(endpoints)
+		pause := max(minSearchInterval, searchPauseFactor*time.Since(start))
+		nextSearchAt = time.Now().Add(pause)
 	}
 }

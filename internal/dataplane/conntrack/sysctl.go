@@ -29,16 +29,18 @@ func (c *Cleaner) Describe(out chan<- *prometheus.Desc) {
 func (c *Cleaner) Collect(out chan<- prometheus.Metric) {
 	c.syncDuration.Collect(out)
 	c.deletedFlows.Collect(out)
-	for d, name := range map[*prometheus.Desc]string{entriesDesc: "nf_conntrack_count", limitDesc: "nf_conntrack_max"} {
-		if n, err := strconv.ParseFloat(c.readSysctl(name), 64); err == nil {
-			out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, n)
+
+	sysctls := map[*prometheus.Desc]string{entriesDesc: "nf_conntrack_count", limitDesc: "nf_conntrack_max"}
+	for desc, name := range sysctls {
+		if value, err := strconv.ParseFloat(c.readSysctl(name), 64); err == nil {
+			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value)
 		}
 	}
 }
 
 const sysctlDir = "/proc/sys/net/netfilter/"
 
-// readSysctl reads a setting of the namespace. It returns an empty string if the setting cannot be read.
+// readSysctl reads a netfilter sysctl in the node's network namespace. It returns an empty string if that fails.
 func (c *Cleaner) readSysctl(name string) string {
 	var text []byte
 	_ = c.netns.Do(func() (err error) {
@@ -48,10 +50,11 @@ func (c *Cleaner) readSysctl(name string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// readTimeout reads a timeout of the namespace, such as "udp_timeout". It returns fallback if that cannot be read.
+// readTimeout reads a conntrack timeout, such as "udp_timeout". It returns fallback if that fails.
 func (c *Cleaner) readTimeout(name string, fallback time.Duration) time.Duration {
-	if seconds, err := strconv.Atoi(c.readSysctl("nf_conntrack_" + name)); err == nil {
-		return time.Duration(seconds) * time.Second
+	seconds, err := strconv.Atoi(c.readSysctl("nf_conntrack_" + name))
+	if err != nil {
+		return fallback
 	}
-	return fallback
+	return time.Duration(seconds) * time.Second
 }

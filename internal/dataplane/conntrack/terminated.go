@@ -13,102 +13,112 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
+// minQuietTime is how long a flow to a terminated endpoint must go without packets before it counts as dead.
 const minQuietTime = time.Second
 
-// missedReset reports whether a flow has unacknowledged data, and has seen no retransmission for a second. This is how a flow
-// looks when conntrack has ignored its reset.
-func missedReset(f nfnl.Flow, timeout time.Duration) bool {
-	return f.State == nfnl.Established && f.Unacknowledged && f.TTL < timeout-minQuietTime
+// missedReset reports whether a flow has unacknowledged data, but has seen no retransmission for minQuietTime. That is
+// how a flow looks after conntrack has ignored its reset. timeout is the result of unacknowledgedTimeout.
+func missedReset(flow nfnl.Flow, timeout time.Duration) bool {
+	return flow.State == nfnl.Established && flow.Unacknowledged && flow.TTL < timeout-minQuietTime
 }
 
-// unacknowledgedTimeout returns the least time that a packet gives to a flow with unacknowledged data.
+// unacknowledgedTimeout returns the lowest TTL that a flow with unacknowledged data can have right after a packet.
 func (c *Cleaner) unacknowledgedTimeout() time.Duration {
-	least := 5 * time.Minute // the kernel's default
+	timeout := 5 * time.Minute // the kernel's default
 	for _, state := range []string{"unacknowledged", "max_retrans", "established"} {
-		least = min(least, c.readTimeout("tcp_timeout_"+state, least))
+		timeout = min(timeout, c.readTimeout("tcp_timeout_"+state, timeout))
 	}
-	return least
+	return timeout
 }
 
-// recordTerminatedEndpoints records the terminating TCP endpoints that a change has removed, and forgets those whose address is in
-// use again. It reads only the slices: pods still run if their share has lost its weight, or their node is silent.
+// recordTerminatedEndpoints records the terminating TCP endpoints that a change has removed, and forgets those whose
+// address is in use again. It considers only the EndpointSlices, because a pod is still running if its share has merely
+// lost its weight, or if its node misses heartbeats. c.mu must be held.
 func (c *Cleaner) recordTerminatedEndpoints(change model.ServiceChange) {
 	if change.New == nil {
 		return
 	}
 
-	var before []*model.BackendSlice
+	var oldSlices []*model.BackendSlice
 	if change.Old != nil {
-		before = change.Old.Slices
+		oldSlices = change.Old.Slices
 	}
 
-	for _, s := range before {
-		if slices.Contains(change.New.Slices, s) {
+	// Record the terminating endpoints of all changed slices.
+	for _, slice := range oldSlices {
+		if slices.Contains(change.New.Slices, slice) {
 			continue
 		}
-		for _, b := range s.Backends {
-			if b.Terminating && b.Protocol == model.TCP {
-				c.terminatedAt[b.Addr] = time.Now()
+		for _, backend := range slice.Backends {
+			if backend.Terminating && backend.Protocol == model.TCP {
+				c.terminatedAt[backend.Addr] = time.Now()
 			}
 		}
 	}
-
 	if len(c.terminatedAt) == 0 {
 		return
 	}
 
-	for _, s := range change.New.Slices {
-		for _, b := range s.Backends {
-			delete(c.terminatedAt, b.Addr)
+	// Forget the addresses that are still, or again, in a slice.
+	for _, slice := range change.New.Slices {
+		for _, backend := range slice.Backends {
+			delete(c.terminatedAt, backend.Addr)
 		}
 	}
-
 	if len(c.terminatedAt) > 0 {
 		c.terminatedSignal.Notify()
 	}
 }
 
-// takeTerminatedEndpoints removes and returns the endpoints that are gone for so long that their flows are quiet.
+// takeTerminatedEndpoints dequeues the endpoints that were removed more than minQuietTime ago. If newer ones remain, it
+// schedules another search.
 func (c *Cleaner) takeTerminatedEndpoints() map[netip.AddrPort]bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	taken := map[netip.AddrPort]bool{}
-	left := map[netip.AddrPort]time.Time{}
-	for e, gone := range c.terminatedAt {
-		if time.Since(gone) > minQuietTime {
-			taken[e] = true
+	due := map[netip.AddrPort]bool{}
+	remaining := map[netip.AddrPort]time.Time{}
+	for endpoint, removedAt := range c.terminatedAt {
+		if time.Since(removedAt) > minQuietTime {
+			due[endpoint] = true
 		} else {
-			left[e] = gone
+			remaining[endpoint] = removedAt
 			c.terminatedSignal.Notify()
 		}
 	}
 
-	c.terminatedAt = left
-	return taken
+	c.terminatedAt = remaining
+	return due
 }
 
-// runTerminatedCleanup has its own pause, so that rollouts do not delay the search after a node has died.
-func (c *Cleaner) runTerminatedCleanup(ctx context.Context, t Table) {
-	runThrottledSearch(ctx, c.terminatedSignal, c.takeTerminatedEndpoints, func(gone map[netip.AddrPort]bool) {
-		timeout := c.unacknowledgedTimeout()
-		families := map[nfnl.Family]bool{}
-		for e := range gone {
-			families[nfnl.FamilyOf(e.Addr())] = true
-		}
-
-		var found []nfnl.Flow
-		var err error
-		for family := range families {
-			err = errors.Join(err, t.Flows(family, uint8(model.TCP), func(f nfnl.Flow) {
-				if gone[f.ReplySrc] && f.ReplySrc != f.Dst && missedReset(f, timeout) {
-					found = append(found, f)
-				}
-			}))
-		}
-
-		if err := errors.Join(err, c.deleteFlows(t, found)); err != nil {
+// runTerminatedCleanup deletes the dead flows of terminated endpoints until ctx is canceled. It is throttled separately
+// from runLostCleanup, so that rollouts do not delay the cleanup after a node has died.
+func (c *Cleaner) runTerminatedCleanup(ctx context.Context, table Table) {
+	runThrottledSearch(ctx, c.terminatedSignal, c.takeTerminatedEndpoints, func(endpoints map[netip.AddrPort]bool) {
+		if err := c.deleteMissedResets(table, endpoints); err != nil {
 			c.log.Warn("a client that uses a port again may get no answer", "error", err)
 		}
 	})
+}
+
+// deleteMissedResets deletes the TCP flows to endpoints whose reset conntrack has missed.
+func (c *Cleaner) deleteMissedResets(table Table, endpoints map[netip.AddrPort]bool) error {
+	timeout := c.unacknowledgedTimeout()
+	families := map[nfnl.Family]bool{}
+	for endpoint := range endpoints {
+		families[nfnl.FamilyOf(endpoint.Addr())] = true
+	}
+
+	var stale []nfnl.Flow
+	collect := func(flow nfnl.Flow) {
+		if endpoints[flow.ReplySrc] && hasDNAT(&flow) && missedReset(flow, timeout) {
+			stale = append(stale, flow)
+		}
+	}
+	var err error
+	for family := range families {
+		err = errors.Join(err, table.Flows(family, uint8(model.TCP), collect))
+	}
+
+	return errors.Join(err, c.deleteFlows(table, stale))
 }

@@ -15,15 +15,17 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// lostEndpoints has the TCP endpoints that disappeared without terminating, because their node died for example. The key
-// is the address and port to which clients connected.
+// lostEndpoints holds the TCP endpoints that disappeared without terminating, for example because their node died. It
+// is keyed by the destination to which clients connected.
 type lostEndpoints map[destination]map[netip.AddrPort]bool
 
-// recordLostEndpoints records the endpoints that a change has removed, and forgets those that have come back. It does not
-// know about endpoints that disappeared while no process was running.
+// recordLostEndpoints records the TCP endpoints that a change has removed without termination, and forgets those that
+// have come back. It cannot see endpoints that disappeared while no process was running. c.mu must be held.
 func (c *Cleaner) recordLostEndpoints(change model.ServiceChange, node *model.Node) {
-	if change.New == nil || change.Old == nil || !change.New.Proxied || !change.Old.Proxied ||
-		(sameBackends(change.Old, change.New) && slices.Equal(change.Old.DeadNodes, change.New.DeadNodes)) {
+	if change.New == nil || change.Old == nil || !change.New.Proxied || !change.Old.Proxied {
+		return
+	}
+	if sameBackends(change.Old, change.New) && slices.Equal(change.Old.DeadNodes, change.New.DeadNodes) {
 		return
 	}
 
@@ -33,17 +35,17 @@ func (c *Cleaner) recordLostEndpoints(change model.ServiceChange, node *model.No
 			continue
 		}
 
-		gone, there := diffEndpoints(change.Old, change.New, f)
-		if len(gone) == 0 && len(lost) == 0 {
+		vanished, present := diffEndpoints(change.Old, change.New, f)
+		if len(vanished) == 0 && len(lost) == 0 {
 			continue
 		}
+
 		if lost == nil {
 			lost = lostEndpoints{}
 			c.lostEndpoints[change.Name] = lost
 		}
-
-		for _, d := range frontendDestinations(change.New, f, node) {
-			lost.updateDestination(d, gone, there)
+		for _, dst := range frontendDestinations(change.New, f, node) {
+			lost.updateDestination(dst, vanished, present)
 		}
 	}
 
@@ -52,68 +54,76 @@ func (c *Cleaner) recordLostEndpoints(change model.ServiceChange, node *model.No
 	}
 }
 
-func (u lostEndpoints) updateDestination(d destination, gone []netip.AddrPort, there map[netip.AddrPort]bool) {
-	if u[d] == nil {
-		u[d] = map[netip.AddrPort]bool{}
+// updateDestination adds the vanished endpoints of a destination, and removes those that are present again.
+func (l lostEndpoints) updateDestination(dst destination, vanished []netip.AddrPort, present map[netip.AddrPort]bool) {
+	if l[dst] == nil {
+		l[dst] = map[netip.AddrPort]bool{}
 	}
+	endpoints := l[dst]
 
-	for _, e := range gone {
-		u[d][e] = true
+	for _, endpoint := range vanished {
+		endpoints[endpoint] = true
 	}
-
-	for e := range u[d] {
-		if there[e] {
-			delete(u[d], e)
+	for endpoint := range endpoints {
+		if present[endpoint] {
+			delete(endpoints, endpoint)
 		}
 	}
 
-	if len(u[d]) == 0 {
-		delete(u, d)
+	if len(endpoints) == 0 {
+		delete(l, dst)
 	}
 }
 
-// diffEndpoints returns the endpoints of a frontend that disappeared without terminating, and those that exist now. Those on
-// a silent node count as gone.
-func diffEndpoints(before, after *model.Service, f model.Frontend) (gone []netip.AddrPort, there map[netip.AddrPort]bool) {
-	there = map[netip.AddrPort]bool{}
-	for b := range after.ReachableBackends(f.PortName, f.Protocol) {
-		if (b.Ready || b.Serving || b.Terminating) && !slices.Contains(after.DeadNodes, b.NodeName) {
-			there[b.Addr] = true
+// diffEndpoints returns the endpoints of a frontend that vanished without terminating, and those that are present now.
+// An endpoint on a node that misses heartbeats counts as vanished.
+func diffEndpoints(
+	before, after *model.Service, f model.Frontend,
+) (vanished []netip.AddrPort, present map[netip.AddrPort]bool) {
+	present = map[netip.AddrPort]bool{}
+	for backend := range after.ReachableBackends(f.PortName, f.Protocol) {
+		isRunning := backend.Ready || backend.Serving || backend.Terminating
+		if isRunning && !slices.Contains(after.DeadNodes, backend.NodeName) {
+			present[backend.Addr] = true
 		}
 	}
-	for b := range before.ReachableBackends(f.PortName, f.Protocol) {
-		if (b.Ready || b.Serving) && !b.Terminating && !there[b.Addr] {
-			gone = append(gone, b.Addr)
+
+	for backend := range before.ReachableBackends(f.PortName, f.Protocol) {
+		wasActive := (backend.Ready || backend.Serving) && !backend.Terminating
+		if wasActive && !present[backend.Addr] {
+			vanished = append(vanished, backend.Addr)
 		}
 	}
-	return gone, there
+	return vanished, present
 }
 
-// takeLostEndpoints removes and returns the recorded endpoints of all programmed Services. Those of the others stay,
-// because clients would create the same flows again.
+// takeLostEndpoints dequeues the lost endpoints of all programmed Services. Pending Services stay queued, because their
+// clients would create the same flows again.
 func (c *Cleaner) takeLostEndpoints() lostEndpoints {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	all := lostEndpoints{}
-	for n, lost := range c.lostEndpoints {
-		if !c.pendingServices[n] {
-			maps.Copy(all, lost)
-			delete(c.lostEndpoints, n)
+
+	taken := lostEndpoints{}
+	for name, lost := range c.lostEndpoints {
+		if !c.pendingServices[name] {
+			maps.Copy(taken, lost)
+			delete(c.lostEndpoints, name)
 		}
 	}
-	return all
+	return taken
 }
 
-// replyGracePeriod is how long endpoints that are gone have to answer datagrams that they have received.
+// replyGracePeriod is how long a removed endpoint has to reply to datagrams that it has already received.
 const replyGracePeriod = time.Second
 
-// postponeDeletion deletes a flow after replyGracePeriod. The mutex is held.
-func (c *Cleaner) postponeDeletion(f nfnl.Flow) {
-	c.postponedFlows = append(c.postponedFlows, f)
+// postponeDeletion queues a flow for Run to delete after replyGracePeriod. c.mu must be held.
+func (c *Cleaner) postponeDeletion(flow nfnl.Flow) {
+	c.postponedFlows = append(c.postponedFlows, flow)
 	c.postponedSignal.Notify()
 }
 
-func (c *Cleaner) runPostponedCleanup(ctx context.Context, t Table) {
+// runPostponedCleanup deletes the flows that postponeDeletion has queued, until ctx is canceled.
+func (c *Cleaner) runPostponedCleanup(ctx context.Context, table Table) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -122,25 +132,29 @@ func (c *Cleaner) runPostponedCleanup(ctx context.Context, t Table) {
 		}
 
 		c.mu.Lock()
-		waiting := c.postponedFlows
+		flows := c.postponedFlows
 		c.postponedFlows = nil
 		c.mu.Unlock()
-		if wake.Sleep(ctx, replyGracePeriod) != nil {
+
+		if err := wake.Sleep(ctx, replyGracePeriod); err != nil {
 			return
 		}
-		if err := c.deleteFlows(t, waiting); err != nil {
+		if err := c.deleteFlows(table, flows); err != nil {
 			c.log.Warn("a client may get no answer", "error", err)
 		}
 	}
 }
 
-// runLostCleanup deletes the TCP flows that endpoints did not answer before they disappeared.
-func (c *Cleaner) runLostCleanup(ctx context.Context, t Table) {
+// runLostCleanup deletes the TCP flows whose SYN went to a lost endpoint and was never answered, until ctx is canceled.
+func (c *Cleaner) runLostCleanup(ctx context.Context, table Table) {
+	// Frontends that shadow a NodePort do not matter here, because the endpoint shows which Service a flow belongs to.
+	noFrontend := func(nftables.Key) bool { return false }
+	isStale := func(endpoints map[netip.AddrPort]bool, flow nfnl.Flow) bool {
+		return flow.State == nfnl.SYNSent && endpoints[flow.ReplySrc]
+	}
+
 	runThrottledSearch(ctx, c.lostSignal, c.takeLostEndpoints, func(lost lostEndpoints) {
-		none := func(nftables.Key) bool { return false } // the endpoints tell whose flow it is
-		if _, err := deleteMatchingFlows(c, t, lost, none, func(gone map[netip.AddrPort]bool, f nfnl.Flow) bool {
-			return f.State == nfnl.SYNSent && gone[f.ReplySrc]
-		}); err != nil {
+		if _, err := deleteMatchingFlows(c, table, lost, noFrontend, isStale); err != nil {
 			c.log.Warn("connections to endpoints that are gone may wait for an answer", "error", err)
 		}
 	})

@@ -14,75 +14,88 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// FrontendLookup reports whether a table has a frontend, and returns its endpoints if it masquerades.
+// FrontendLookup reports whether an nftables table has a frontend, and returns its endpoints if it masquerades.
 type FrontendLookup func(nftables.Key) (masqueraded []netip.AddrPort, ok bool)
 
-// MarkTableInstalled records that a new table has got all Services: after a boot, a flush of the rules, or in place of
-// another version's table. A TCP flow lacks a translation if it is older, or if its first packet met parts of both
-// tables. For two minutes, it would fail every connection from the same port.
-func (c *Cleaner) MarkTableInstalled(f nfnl.Family, frontends FrontendLookup) {
+// MarkTableInstalled schedules the deletion of untranslated TCP flows, once a new nftables table has all Services. A
+// table is new after a boot, after a flush of the ruleset, or when it replaces that of another version.
+//
+// A flow lacks NAT if it is older than the table, or if its first packet met parts of both the old and the new table.
+// For two minutes, such a flow would break every connection from the same port.
+func (c *Cleaner) MarkTableInstalled(family nfnl.Family, lookup FrontendLookup) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.table != nil {
-		c.newTables[f] = frontends
+		c.newTables[family] = lookup
 		c.newTableSignal.Notify()
 	}
 }
 
-// FlushUntranslated does what Run has left of the work for Opened, because the next process cannot know that the table
-// is new.
+// FlushUntranslated immediately does the cleanup that MarkTableInstalled has scheduled and Run has not started yet. It
+// must be called before exiting, because the next process cannot tell that the table is new.
 func (c *Cleaner) FlushUntranslated() { c.cleanNewTables(c.table) }
 
-func (c *Cleaner) runUntranslatedCleanup(ctx context.Context, t Table) {
+// runUntranslatedCleanup does the cleanup that MarkTableInstalled schedules, until ctx is canceled.
+func (c *Cleaner) runUntranslatedCleanup(ctx context.Context, table Table) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-c.newTableSignal:
 		}
-		if wake.Sleep(ctx, searchDelay) != nil { // for packets that have passed the hook already
+
+		// Wait for packets that have already passed the netfilter hook.
+		if err := wake.Sleep(ctx, searchDelay); err != nil {
 			return
 		}
-		c.cleanNewTables(t)
+		c.cleanNewTables(table)
 	}
 }
 
-func (c *Cleaner) cleanNewTables(t Table) {
+// cleanNewTables dequeues the IP families that have a new nftables table, and deletes their untranslated flows.
+func (c *Cleaner) cleanNewTables(table Table) {
 	c.mu.Lock()
-	opened := c.newTables
+	newTables := c.newTables
 	c.newTables = map[nfnl.Family]FrontendLookup{}
 	c.mu.Unlock()
-	for family, frontends := range opened {
-		if err := c.deleteUntranslatedFlows(t, family, frontends); err != nil {
+
+	for family, lookup := range newTables {
+		if err := c.deleteUntranslatedFlows(table, family, lookup); err != nil {
 			c.log.Warn("connections from before the rules may wait for an answer", "error", err)
 		}
 	}
 }
 
-// deleteUntranslatedFlows deletes the unanswered TCP flows to frontends that lack a translation. A flow of UDP may be unanswered
-// and healthy, so Clean alone judges those.
-func (c *Cleaner) deleteUntranslatedFlows(t Table, family nfnl.Family, frontends FrontendLookup) error {
-	waiting := map[netip.AddrPort][]nfnl.Flow{}
-	err := t.Flows(family, uint8(model.TCP), func(f nfnl.Flow) {
-		if f.State == nfnl.SYNSent {
-			waiting[f.Dst] = append(waiting[f.Dst], f)
+// deleteUntranslatedFlows deletes the unanswered TCP flows to frontends that are missing their DNAT or SNAT. UDP flows
+// are left to Clean, because they can be unanswered and still healthy.
+func (c *Cleaner) deleteUntranslatedFlows(table Table, family nfnl.Family, lookup FrontendLookup) error {
+	unansweredByDst := map[netip.AddrPort][]nfnl.Flow{}
+	err := table.Flows(family, uint8(model.TCP), func(flow nfnl.Flow) {
+		if flow.State == nfnl.SYNSent {
+			unansweredByDst[flow.Dst] = append(unansweredByDst[flow.Dst], flow)
 		}
 	})
 
-	var astray []nfnl.Flow
-	for to, flows := range waiting {
-		// A flow does not tell its scope. A frontend that masquerades pods does so with all clients.
-		k := nftables.Key{Scope: model.Inside, Addr: to.Addr(), Protocol: model.TCP, Port: to.Port()}
-		masqueraded, isFrontend := frontends(k)
-		if !isFrontend { // maybe a NodePort; there, the node itself has refused what was not translated
-			masqueraded, _ = frontends(k.WithUnspecifiedAddr())
+	var stale []nfnl.Flow
+	for dst, flows := range unansweredByDst {
+		// A flow does not show its scope. But a frontend that masquerades pods also masquerades all other clients.
+		key := nftables.Key{Scope: model.Inside, Addr: dst.Addr(), Protocol: model.TCP, Port: dst.Port()}
+		masqueraded, isFrontend := lookup(key)
+		if !isFrontend {
+			// It may be a NodePort. There only SNAT can be missing: the node itself has refused connections without DNAT.
+			masqueraded, _ = lookup(key.WithUnspecifiedAddr())
 		}
-		for _, f := range flows {
-			needsSource := slices.Contains(masqueraded, f.ReplySrc) || (isFrontend && f.ReplySrc.Addr() == f.Src.Addr())
-			if (isFrontend && f.ReplySrc == f.Dst) || (needsSource && f.ReplyDst == f.Src) {
-				astray = append(astray, f)
+
+		for _, flow := range flows {
+			isHairpin := isFrontend && flow.ReplySrc.Addr() == flow.Src.Addr()
+			needsSNAT := isHairpin || slices.Contains(masqueraded, flow.ReplySrc)
+			missesSNAT := needsSNAT && flow.ReplyDst == flow.Src
+			missesDNAT := isFrontend && !hasDNAT(&flow)
+			if missesDNAT || missesSNAT {
+				stale = append(stale, flow)
 			}
 		}
 	}
-	return errors.Join(err, c.deleteFlows(t, astray))
+	return errors.Join(err, c.deleteFlows(table, stale))
 }

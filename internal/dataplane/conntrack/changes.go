@@ -1,0 +1,84 @@
+//go:build linux
+
+package conntrack
+
+import (
+	"net/netip"
+	"slices"
+
+	"minato/internal/model"
+)
+
+// needsFlowCleanup reports whether stale flows of a protocol must be deleted, because its clients do not notice that
+// their endpoint is gone.
+func needsFlowCleanup(p model.Protocol) bool { return p == model.UDP || p == model.SCTP }
+
+// canLeaveStaleFlows reports whether a change of a Service can leave stale flows at its remaining frontends. That
+// happens if an endpoint is removed, if the first endpoint is added, if clients are excluded, or if an address becomes
+// a frontend (earlier flows to it were not translated).
+func canLeaveStaleFlows(change model.ServiceChange) bool {
+	svc := change.New
+	if svc == nil || !svc.Proxied {
+		return false
+	}
+
+	var old model.Service
+	if change.Old != nil && change.Old.Proxied {
+		old = *change.Old
+	}
+
+	backendsUnchanged := sameBackends(&old, svc)
+	for _, f := range svc.Frontends {
+		if !needsFlowCleanup(f.Protocol) {
+			continue
+		}
+		if !slices.Equal(old.ShadowingFrontends, svc.ShadowingFrontends) || !slices.Contains(old.Frontends, f) {
+			return true
+		}
+		if excludesClients(old.AllowedSourceRanges(f, nil), svc.AllowedSourceRanges(f, nil)) {
+			return true
+		}
+		if !backendsUnchanged && needsEndpointCleanup(servingEndpoints(&old, f), servingEndpoints(svc, f)) {
+			return true
+		}
+	}
+	return false
+}
+
+// sameBackends reports whether two versions of a Service certainly have the same backends. It only compares the
+// pointers to their slices, and reports false for a Service with shares.
+func sameBackends(a, b *model.Service) bool {
+	return slices.Equal(a.Slices, b.Slices) && len(a.Shares)+len(b.Shares) == 0
+}
+
+// excludesClients reports whether some clients lose access when the source ranges change from before to after. An empty
+// list admits all clients.
+func excludesClients(before, after []netip.Prefix) bool {
+	return len(after) > 0 && (len(before) == 0 || !model.PrefixesCover(after, before))
+}
+
+// needsEndpointCleanup reports whether an endpoint was removed, or the first one was added.
+func needsEndpointCleanup(before, after map[netip.AddrPort]bool) bool {
+	if len(before) == 0 && len(after) > 0 {
+		return true
+	}
+
+	for endpoint := range before {
+		if !after[endpoint] {
+			return true
+		}
+	}
+	return false
+}
+
+// servingEndpoints returns the endpoints of a frontend that accept packets, on all nodes, including terminating ones.
+func servingEndpoints(svc *model.Service, f model.Frontend) map[netip.AddrPort]bool {
+	endpoints := map[netip.AddrPort]bool{}
+	for backend := range svc.ReachableBackends(f.PortName, f.Protocol) {
+		sameFamily := backend.Addr.Addr().Is6() == f.Addr.Addr().Is6()
+		if sameFamily && (backend.Ready || backend.Serving) {
+			endpoints[backend.Addr] = true
+		}
+	}
+	return endpoints
+}
