@@ -31,8 +31,8 @@ type Config struct {
 	Ignored []string
 }
 
-// modes are those of kube-proxy on Linux. Each has a section of the same name.
-var modes = []string{"iptables", "ipvs", "nftables"}
+// proxyModes are those of kube-proxy on Linux. Each has a section of the same name.
+var proxyModes = []string{"iptables", "ipvs", "nftables"}
 
 // ParseConfig reads a KubeProxyConfiguration. A wrong value spoils only its own setting, and is listed as ignored.
 // Upstream's types are not used, because they bring its logging and metrics along, and would hide unknown keys.
@@ -42,37 +42,37 @@ func ParseConfig(text string) (Config, error) {
 		return Config{}, err
 	}
 
-	f := &file{values: map[string]json.RawMessage{}}
+	f := &configReader{values: map[string]json.RawMessage{}}
 	f.flatten("", raw)
-	if take[string](f, "kind") != "KubeProxyConfiguration" {
+	if readSetting[string](f, "kind") != "KubeProxyConfiguration" {
 		return Config{}, errors.New("its kind is not KubeProxyConfiguration")
 	}
 
-	mode := cmp.Or(take[string](f, "mode"), "iptables")
-	if !slices.Contains(modes, mode) {
+	mode := cmp.Or(readSetting[string](f, "mode"), "iptables")
+	if !slices.Contains(proxyModes, mode) {
 		f.ignored = append(f.ignored, fmt.Sprintf("mode: %q (unknown mode)", mode))
 	}
 
 	c := Config{
 		Mode:        mode,
-		Proxy:       f.proxy(mode),
-		MetricsAddr: parse(f, "metricsBindAddress", metricsAddr),
+		Proxy:       f.readProxySettings(mode),
+		MetricsAddr: parseSetting(f, "metricsBindAddress", parseMetricsAddr),
 		Conntrack: conntrack.Limits{
-			MaxPerCore:         f.count("conntrack.maxPerCore"),
-			Min:                f.count("conntrack.min"),
-			EstablishedTimeout: f.duration("conntrack.tcpEstablishedTimeout"),
-			CloseWaitTimeout:   f.duration("conntrack.tcpCloseWaitTimeout"),
-			UDPTimeout:         f.duration("conntrack.udpTimeout"),
-			UDPStreamTimeout:   f.duration("conntrack.udpStreamTimeout"),
-			BeLiberal:          take[*bool](f, "conntrack.tcpBeLiberal"),
+			MaxPerCore:         f.readCount("conntrack.maxPerCore"),
+			Min:                f.readCount("conntrack.min"),
+			EstablishedTimeout: f.readTimeout("conntrack.tcpEstablishedTimeout"),
+			CloseWaitTimeout:   f.readTimeout("conntrack.tcpCloseWaitTimeout"),
+			UDPTimeout:         f.readTimeout("conntrack.udpTimeout"),
+			UDPStreamTimeout:   f.readTimeout("conntrack.udpStreamTimeout"),
+			BeLiberal:          readSetting[*bool](f, "conntrack.tcpBeLiberal"),
 		},
 	}
 	if !c.MetricsAddr.IsValid() && bytes.ContainsRune(f.values["bindAddress"], ':') {
 		c.MetricsAddr = netip.IPv6Loopback() // kube-proxy's default follows the family of bindAddress
 	}
 
-	on := func(key string) bool { value := take[*bool](f, key); return value == nil || *value }
-	gate := take[*bool](f, "featureGates."+localhostGate)
+	on := func(key string) bool { value := readSetting[*bool](f, key); return value == nil || *value }
+	gate := readSetting[*bool](f, "featureGates."+localhostGate)
 	inIPTables := on("iptables.localhostNodePorts")
 	inNFTables := gate != nil && *gate
 	c.LocalhostNodePorts = (mode == "iptables" && inIPTables) ||
@@ -104,25 +104,25 @@ func AddVersionDefaults(text, kubernetes string) string {
 		yaml.Unmarshal(config["featureGates"], &given) != nil {
 		return text // ParseConfig reports it
 	}
-	gates := map[string]json.RawMessage{localhostGate: encode(true)}
+	gates := map[string]json.RawMessage{localhostGate: encodeJSON(true)}
 	maps.Copy(gates, given)
-	config["featureGates"] = encode(gates)
-	return string(encode(config))
+	config["featureGates"] = encodeJSON(gates)
+	return string(encodeJSON(config))
 }
 
-// proxy reads the settings of the data path.
-func (f *file) proxy(mode string) model.KubeProxySettings {
+// readProxySettings reads the settings of the data path.
+func (f *configReader) readProxySettings(mode string) model.KubeProxySettings {
 	section := "iptables" // also for IPVS
 	if mode == "nftables" {
 		section = mode
 	}
 
 	s := model.KubeProxySettings{
-		ClusterCIDRs:    parse(f, "clusterCIDR", prefixes),
-		DetectLocal:     cmp.Or(parse(f, "detectLocalMode", model.ParseDetectLocalMode), model.LocalByClusterCIDR),
-		BridgeInterface: take[string](f, "detectLocal.bridgeInterface"),
-		InterfacePrefix: take[string](f, "detectLocal.interfaceNamePrefix"),
-		MasqueradeAll:   take[*bool](f, section+".masqueradeAll"),
+		ClusterCIDRs:    parseSetting(f, "clusterCIDR", parsePrefixList),
+		DetectLocal:     cmp.Or(parseSetting(f, "detectLocalMode", model.ParseDetectLocalMode), model.LocalByClusterCIDR),
+		BridgeInterface: readSetting[string](f, "detectLocal.bridgeInterface"),
+		InterfacePrefix: readSetting[string](f, "detectLocal.interfaceNamePrefix"),
+		MasqueradeAll:   readSetting[*bool](f, section+".masqueradeAll"),
 	}
 	if err := s.Validate(); err != nil {
 		f.ignored = append(f.ignored, fmt.Sprintf("detectLocalMode (%v)", err))
@@ -130,20 +130,20 @@ func (f *file) proxy(mode string) model.KubeProxySettings {
 	}
 
 	before := len(f.ignored)
-	s.NodePorts = parse(f, "nodePortAddresses", model.ParseNodePortAddresses)
+	s.NodePorts = parseSetting(f, "nodePortAddresses", model.ParseNodePortAddresses)
 	if len(f.ignored) > before || (mode == "nftables" && len(s.NodePorts.Ranges) == 0) {
 		s.NodePorts.Primary = true // a restriction with a mistake must not open all addresses
 	}
 	return s
 }
 
-// file holds the settings that have not been read yet, by keys such as "conntrack.min".
-type file struct {
+// configReader holds the settings that have not been read yet, by keys such as "conntrack.min".
+type configReader struct {
 	values  map[string]json.RawMessage
 	ignored []string
 }
 
-func (f *file) flatten(key string, value json.RawMessage) {
+func (f *configReader) flatten(key string, value json.RawMessage) {
 	var section map[string]json.RawMessage
 	if json.Unmarshal(value, &section) != nil {
 		f.values[strings.TrimPrefix(key, ".")] = value
@@ -153,8 +153,8 @@ func (f *file) flatten(key string, value json.RawMessage) {
 	}
 }
 
-// parse reads a setting of type T, and converts it. The result is zero if the setting is missing or wrong.
-func parse[T, R any](f *file, key string, convert func(T) (R, error)) (result R) {
+// parseSetting reads a setting of type T, and converts it. The result is zero if the setting is missing or wrong.
+func parseSetting[T, R any](f *configReader, key string, convert func(T) (R, error)) (result R) {
 	raw, ok := f.values[key]
 	if !ok {
 		return result
@@ -175,13 +175,17 @@ func parse[T, R any](f *file, key string, convert func(T) (R, error)) (result R)
 	return converted
 }
 
-func take[T any](f *file, key string) T { return parse(f, key, func(v T) (T, error) { return v, nil }) }
-
-func (f *file) count(key string) *int {
-	return parse(f, key, func(n json.Number) (*int, error) { return ParseCount(n.String()) })
+func readSetting[T any](f *configReader, key string) T {
+	return parseSetting(f, key, func(v T) (T, error) { return v, nil })
 }
 
-func (f *file) duration(key string) *time.Duration { return parse(f, key, ParseTimeout) }
+func (f *configReader) readCount(key string) *int {
+	return parseSetting(f, key, func(n json.Number) (*int, error) { return ParseCount(n.String()) })
+}
+
+func (f *configReader) readTimeout(key string) *time.Duration {
+	return parseSetting(f, key, ParseTimeout)
+}
 
 // ParseCount reads a number of conntrack entries.
 func ParseCount(s string) (*int, error) {
@@ -201,7 +205,7 @@ func ParseTimeout(s string) (*time.Duration, error) {
 	return &d, nil
 }
 
-func prefixes(list string) (all []netip.Prefix, err error) {
+func parsePrefixList(list string) (all []netip.Prefix, err error) {
 	for _, s := range strings.Fields(strings.ReplaceAll(list, ",", " ")) {
 		p, err := netip.ParsePrefix(s)
 		if err != nil {
@@ -212,7 +216,7 @@ func prefixes(list string) (all []netip.Prefix, err error) {
 	return all, nil
 }
 
-func metricsAddr(s string) (netip.Addr, error) {
+func parseMetricsAddr(s string) (netip.Addr, error) {
 	if a, err := netip.ParseAddr(s); err == nil || s == "" {
 		return a, nil
 	}
@@ -223,8 +227,8 @@ func metricsAddr(s string) (netip.Addr, error) {
 	return at.Addr(), nil
 }
 
-// defaults are the values with which the other settings change nothing, besides the zero values.
-var defaults = map[string]string{
+// defaultValues are the values with which the other settings change nothing, besides the zero values.
+var defaultValues = map[string]string{
 	"bindAddress": "0.0.0.0 ::", "healthzBindAddress": "0.0.0.0 0.0.0.0:10256 :: [::]:10256", "oomScoreAdj": "-999",
 	"configSyncPeriod": "15m 15m0s", "clientConnection.qps": "5", "clientConnection.burst": "10",
 	"clientConnection.contentType": "application/vnd.kubernetes.protobuf",
@@ -234,20 +238,20 @@ var defaults = map[string]string{
 	"ipvs.syncPeriod": "30s",
 }
 
-// withoutEffect are the keys and sections that say nothing about a Linux node, or that kube-proxy no longer reads.
-var withoutEffect = []string{"apiVersion", "metadata", "clientConnection.kubeconfig", "winkernel", "portRange",
+// irrelevantKeys are the keys and sections that say nothing about a Linux node, or that kube-proxy no longer reads.
+var irrelevantKeys = []string{"apiVersion", "metadata", "clientConnection.kubeconfig", "winkernel", "portRange",
 	"udpIdleTimeout", "resourceContainer", "conntrack.max"}
 
 // hasEffect reports whether a setting that minato does not follow makes a difference to kube-proxy.
 func hasEffect(mode, key, value string) bool {
 	switch section, _, _ := strings.Cut(key, "."); {
-	case slices.Contains(withoutEffect, key), slices.Contains(withoutEffect, section):
+	case slices.Contains(irrelevantKeys, key), slices.Contains(irrelevantKeys, section):
 		return false
 	case section == "featureGates":
 		return true
 	case mode == "ipvs" && key == "iptables.masqueradeBit": // that mode has no such key of its own
-	case section != mode && slices.Contains(modes, section):
+	case section != mode && slices.Contains(proxyModes, section):
 		return false
 	}
-	return value != "" && !slices.Contains(strings.Fields("0 0s false [] "+defaults[key]), value)
+	return value != "" && !slices.Contains(strings.Fields("0 0s false [] "+defaultValues[key]), value)
 }

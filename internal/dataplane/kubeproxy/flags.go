@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// keysOfFlags has the key in a configuration file for each flag. Other flags keep their names, so that ParseConfig
+// configKeysByFlag has the key in a configuration file for each flag. Other flags keep their names, so that ParseConfig
 // lists them as ignored.
-var keysOfFlags = map[string]string{
+var configKeysByFlag = map[string]string{
 	"proxy-mode": "mode", "cluster-cidr": "clusterCIDR", "nodeport-addresses": "nodePortAddresses",
 	"bind-address": "bindAddress", "healthz-bind-address": "healthzBindAddress",
 	"metrics-bind-address": "metricsBindAddress", "oom-score-adj": "oomScoreAdj",
@@ -24,8 +24,8 @@ var keysOfFlags = map[string]string{
 	"conntrack-udp-timeout-stream": "conntrack.udpStreamTimeout",
 }
 
-// ownFlags only say how kube-proxy reaches the API and writes its log.
-var ownFlags = []string{"kubeconfig", "master", "hostname-override", "logtostderr", "alsologtostderr", "log-file"}
+// irrelevantFlags only say how kube-proxy reaches the API and writes its log.
+var irrelevantFlags = []string{"kubeconfig", "master", "hostname-override", "logtostderr", "alsologtostderr", "log-file"}
 
 // ParseFlags returns the last value of each flag in a command line. That of a flag without a value is "true".
 func ParseFlags(words []string) map[string]string {
@@ -72,39 +72,39 @@ func ConfigFromFlags(flags map[string]string) string {
 	for name, value := range flags {
 		list := strings.Fields(strings.ReplaceAll(value, ",", " "))
 		switch {
-		case len(name) <= 3 || slices.Contains(ownFlags, name): // the short ones are -v, and those of a shell
+		case len(name) <= 3 || slices.Contains(irrelevantFlags, name): // the short ones are -v, and those of a shell
 		case name == "nodeport-addresses":
-			set(keysOfFlags[name], encode(list))
+			set(configKeysByFlag[name], encodeJSON(list))
 		case name == "masquerade-all":
-			set("iptables.masqueradeAll", scalar(value))
-			set("nftables.masqueradeAll", scalar(value))
+			set("iptables.masqueradeAll", encodeScalar(value))
+			set("nftables.masqueradeAll", encodeScalar(value))
 		case name == "feature-gates":
 			for _, gate := range list {
 				gate, on, _ := strings.Cut(gate, "=")
-				set("featureGates."+gate, scalar(on))
+				set("featureGates."+gate, encodeScalar(on))
 			}
 		default:
-			set(cmp.Or(keysOfFlags[name], name), scalar(value))
+			set(cmp.Or(configKeysByFlag[name], name), encodeScalar(value))
 		}
 	}
 
 	for name, section := range sections {
 		if name != "" {
-			sections[""][name] = encode(section)
+			sections[""][name] = encodeJSON(section)
 		}
 	}
-	return string(encode(sections[""]))
+	return string(encodeJSON(sections[""]))
 }
 
-// scalar is a text, unless it is a boolean. ParseConfig reads numbers from texts too.
-func scalar(value string) json.RawMessage {
+// encodeScalar is a text, unless it is a boolean. ParseConfig reads numbers from texts too.
+func encodeScalar(value string) json.RawMessage {
 	if on, err := strconv.ParseBool(value); err == nil && len(value) > 1 {
-		return encode(on)
+		return encodeJSON(on)
 	}
-	return encode(value)
+	return encodeJSON(value)
 }
 
-func encode[T bool | string | []string | map[string]json.RawMessage](value T) json.RawMessage {
+func encodeJSON[T bool | string | []string | map[string]json.RawMessage](value T) json.RawMessage {
 	text, _ := json.Marshal(value) // these types can always be encoded
 	return text
 }

@@ -22,8 +22,8 @@ import (
 // ipvsLinkName is the link on which the IPVS mode has the addresses of all Services.
 const ipvsLinkName = "kube-ipvs0"
 
-// ipvsLink returns nil if there is no such link.
-func ipvsLink() (netlink.Link, error) {
+// findIPVSLink returns nil if there is no such link.
+func findIPVSLink() (netlink.Link, error) {
 	link, err := netlink.LinkByName(ipvsLinkName)
 	if errors.As(err, new(netlink.LinkNotFoundError)) {
 		return nil, nil
@@ -31,9 +31,9 @@ func ipvsLink() (netlink.Link, error) {
 	return link, err
 }
 
-// ipvs removes kube-proxy's virtual servers, and then its link.
-func (c *cleanup) ipvs() error {
-	link, err := ipvsLink()
+// removeIPVS removes kube-proxy's virtual servers, and then its link.
+func (c *cleanup) removeIPVS() error {
+	link, err := findIPVSLink()
 	if link == nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (c *cleanup) ipvs() error {
 	if _, err := os.Stat("/proc/thread-self/net/ip_vs"); err == nil { // asking for IPVS would load its module
 		family, err := netlink.GenlFamilyGet("IPVS")
 		if err == nil {
-			err = c.virtualServers(link, ipvsFamily(family.ID).request)
+			err = c.removeVirtualServers(link, ipvsFamily(family.ID).sendRequest)
 		}
 		if err != nil {
 			return fmt.Errorf("remove the virtual servers of IPVS: %w", err)
@@ -58,23 +58,23 @@ func (c *cleanup) ipvs() error {
 
 // The commands and attributes of linux/ip_vs.h.
 const (
-	ipvsDelete, ipvsList = 3, 4
+	ipvsCmdDelService, ipvsCmdGetService = 3, 4
 
-	ipvsServer                                          = 1
-	ipvsAddressFamily, ipvsProtocol, ipvsAddr, ipvsPort = 1, 2, 3, 4
+	ipvsAttrService                                              = 1
+	ipvsAttrFamily, ipvsAttrProtocol, ipvsAttrAddr, ipvsAttrPort = 1, 2, 3, 4
 )
 
 // ipvsFamily is the number of IPVS in generic netlink.
 type ipvsFamily uint16
 
-// request sends a command about a virtual server, or without one about all. It returns the attributes of each response.
-func (f ipvsFamily) request(command uint8, server []byte) ([][]byte, error) {
+// sendRequest sends a command about a virtual server, or without one about all. It returns the attributes of each response.
+func (f ipvsFamily) sendRequest(command uint8, server []byte) ([][]byte, error) {
 	r := nl.NewNetlinkRequest(int(f), unix.NLM_F_ACK)
 	r.AddRawData([]byte{command, 1, 0, 0}) // struct genlmsghdr, version 1
 	if server == nil {
 		r.Flags = unix.NLM_F_REQUEST | unix.NLM_F_DUMP
 	} else {
-		r.AddRawData(nl.NewRtAttr(ipvsServer|unix.NLA_F_NESTED, server).Serialize())
+		r.AddRawData(nl.NewRtAttr(ipvsAttrService|unix.NLA_F_NESTED, server).Serialize())
 	}
 	all, err := r.Execute(unix.NETLINK_GENERIC, 0)
 	for i := range all {
@@ -86,9 +86,9 @@ func (f ipvsFamily) request(command uint8, server []byte) ([][]byte, error) {
 // nodePort is a port that kube-proxy serves at the node's own addresses.
 type nodePort struct{ protocol, port uint16 }
 
-// virtualServers removes those at the addresses of the link, and those of NodePorts. kube-proxy's own cleanup removes
+// removeVirtualServers removes those at the addresses of the link, and those of NodePorts. kube-proxy's own cleanup removes
 // all, also those of keepalived or kube-vip.
-func (c *cleanup) virtualServers(link netlink.Link, request func(uint8, []byte) ([][]byte, error)) error {
+func (c *cleanup) removeVirtualServers(link netlink.Link, request func(uint8, []byte) ([][]byte, error)) error {
 	addrs, err := netlink.AddrList(link, netlink.FAMILY_ALL)
 	if err != nil {
 		return err
@@ -100,19 +100,19 @@ func (c *cleanup) virtualServers(link netlink.Link, request func(uint8, []byte) 
 		onLink[addr.Unmap()] = true
 	}
 
-	ports := nodePorts()
-	all, err := request(ipvsList, nil)
+	ports := readNodePorts()
+	all, err := request(ipvsCmdGetService, nil)
 	if err != nil {
 		return err
 	}
 
 	removed := 0
 	for _, response := range all {
-		server := nfnl.Attr(response, ipvsServer)
-		family := nfnl.Attr(server, ipvsAddressFamily)
-		protocol := nfnl.Attr(server, ipvsProtocol)
-		raw := nfnl.Attr(server, ipvsAddr)
-		port := nfnl.Attr(server, ipvsPort)
+		server := nfnl.Attr(response, ipvsAttrService)
+		family := nfnl.Attr(server, ipvsAttrFamily)
+		protocol := nfnl.Attr(server, ipvsAttrProtocol)
+		raw := nfnl.Attr(server, ipvsAttrAddr)
+		port := nfnl.Attr(server, ipvsAttrPort)
 		if len(family) != 2 || len(protocol) != 2 || len(raw) != 16 || len(port) != 2 {
 			continue // it is selected by a firewall mark
 		}
@@ -127,11 +127,11 @@ func (c *cleanup) virtualServers(link netlink.Link, request func(uint8, []byte) 
 		}
 
 		var key []byte // the response also has statistics, which the kernel does not accept
-		for attr := ipvsAddressFamily; attr <= ipvsPort; attr++ {
+		for attr := ipvsAttrFamily; attr <= ipvsAttrPort; attr++ {
 			key = append(key, nl.NewRtAttr(attr, nfnl.Attr(server, uint16(attr))).Serialize()...)
 		}
 
-		if _, err := request(ipvsDelete, key); err != nil {
+		if _, err := request(ipvsCmdDelService, key); err != nil {
 			return fmt.Errorf("%s: %w", netip.AddrPortFrom(addr, at.port), err)
 		}
 		removed++
@@ -143,8 +143,8 @@ func (c *cleanup) virtualServers(link netlink.Link, request func(uint8, []byte) 
 	return nil
 }
 
-// nodePorts reads the NodePorts from kube-proxy's ipsets.
-func nodePorts() map[nodePort]bool {
+// readNodePorts reads the NodePorts from kube-proxy's ipsets.
+func readNodePorts() map[nodePort]bool {
 	ports := map[nodePort]bool{}
 	for suffix, protocol := range map[string]uint16{
 		"TCP":       unix.IPPROTO_TCP,
@@ -166,8 +166,8 @@ func nodePorts() map[nodePort]bool {
 	return ports
 }
 
-// ownIPSets are the ipsets of the IPVS mode, without their prefix. kube-router has others with the same prefix.
-const ownIPSets = `LOOP-BACK CLUSTER-IP EXTERNAL-IP EXTERNAL-IP-LOCAL LOAD-BALANCER LOAD-BALANCER-LOCAL LOAD-BALANCER-FW
+// kubeProxyIPSets are the ipsets of the IPVS mode, without their prefix. kube-router has others with the same prefix.
+const kubeProxyIPSets = `LOOP-BACK CLUSTER-IP EXTERNAL-IP EXTERNAL-IP-LOCAL LOAD-BALANCER LOAD-BALANCER-LOCAL LOAD-BALANCER-FW
 	LOAD-BALANCER-SOURCE-IP LOAD-BALANCER-SOURCE-CIDR NODE-PORT-TCP NODE-PORT-LOCAL-TCP NODE-PORT-UDP
 	NODE-PORT-LOCAL-UDP NODE-PORT-SCTP-HASH NODE-PORT-LOCAL-SCTP-HASH HEALTH-CHECK-NODE-PORT IPVS-IPS`
 
@@ -178,8 +178,8 @@ func ipsetNames(set string) []string {
 	return []string{"KUBE-" + set, v6[:min(len(v6), longest)]}
 }
 
-// ipsets removes the ipsets, after the rules that use them.
-func (c *cleanup) ipsets() error {
+// removeIPSets removes the ipsets, after the rules that use them.
+func (c *cleanup) removeIPSets() error {
 	if _, _, err := netlink.IpsetProtocol(); err != nil {
 		return nil // the kernel has no ipsets
 	}
@@ -187,7 +187,7 @@ func (c *cleanup) ipsets() error {
 	const inUse = nl.IPSetError(nl.IPSET_ERR_BUSY)
 	removed := 0
 	freed := time.Now().Add(2 * time.Second) // the kernel frees deleted rules a little later
-	for set := range strings.FieldsSeq(ownIPSets) {
+	for set := range strings.FieldsSeq(kubeProxyIPSets) {
 		for _, name := range ipsetNames(set) {
 			if _, err := netlink.IpsetList(name); errors.Is(err, unix.ENOENT) {
 				continue

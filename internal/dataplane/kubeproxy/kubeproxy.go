@@ -30,8 +30,8 @@ var families = []nfnl.Family{nfnl.IPv4, nfnl.IPv6}
 
 // FindLeftovers names the places where kube-proxy has rules in a namespace, whether or not it still runs.
 func FindLeftovers(ns netns.NS) (places []string, err error) {
-	err = within(ns, func(conn *nfnl.Conn) error {
-		tables, err := iptables(conn)
+	err = doInNamespace(ns, func(conn *nfnl.Conn) error {
+		tables, err := listIPTables(conn)
 		if err != nil {
 			return err
 		}
@@ -44,12 +44,12 @@ func FindLeftovers(ns netns.NS) (places []string, err error) {
 			}
 		}
 
-		own, err := ownTables(conn)
+		own, err := findNFTablesModeTables(conn)
 		for _, f := range own {
-			places = append(places, ownTableName(f))
+			places = append(places, describeNFTablesModeTable(f))
 		}
 
-		if link, _ := ipvsLink(); link != nil {
+		if link, _ := findIPVSLink(); link != nil {
 			places = append(places, "link "+ipvsLinkName)
 		}
 		return err
@@ -57,8 +57,8 @@ func FindLeftovers(ns netns.NS) (places []string, err error) {
 	return places, err
 }
 
-// transit is longer than a packet needs from one hook of netfilter to the next.
-const transit = 50 * time.Millisecond
+// packetDrainDelay is longer than a packet needs from one hook of netfilter to the next.
+const packetDrainDelay = 50 * time.Millisecond
 
 // Cleanup removes the leftovers of all modes from a namespace, and writes a line for each to out. It refuses while
 // kube-proxy runs there. After an error or an interruption, it can be run again.
@@ -68,18 +68,18 @@ func Cleanup(ctx context.Context, ns netns.NS, out io.Writer) error {
 	}
 
 	c := cleanup{out: out}
-	err := within(ns, func(conn *nfnl.Conn) error {
+	err := doInNamespace(ns, func(conn *nfnl.Conn) error {
 		// New connections are no longer translated before the rest goes: a packet that is translated but not
 		// masqueraded would lead its connection astray for good.
-		if err := errors.Join(c.iptables(conn, (*table).unhook), unhookOwnTables(conn)); err != nil {
+		if err := errors.Join(c.editIPTables(conn, (*iptablesTable).planUnhook), unhookNFTablesMode(conn)); err != nil {
 			return err
 		}
-		time.Sleep(transit)
-		err := errors.Join(c.iptables(conn, (*table).removal), c.ownTables(conn), c.ipvs())
+		time.Sleep(packetDrainDelay)
+		err := errors.Join(c.editIPTables(conn, (*iptablesTable).planRemoval), c.removeNFTablesMode(conn), c.removeIPVS())
 		if err != nil {
 			return err // the next attempt needs the ipsets to find the virtual servers
 		}
-		return c.ipsets()
+		return c.removeIPSets()
 	})
 	if err != nil {
 		return fmt.Errorf("remove the rules of kube-proxy: %w", err)
@@ -91,8 +91,8 @@ func Cleanup(ctx context.Context, ns netns.NS, out io.Writer) error {
 	return nil
 }
 
-// within calls f on a thread in the namespace.
-func within(ns netns.NS, f func(*nfnl.Conn) error) error {
+// doInNamespace calls f on a thread in the namespace.
+func doInNamespace(ns netns.NS, f func(*nfnl.Conn) error) error {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return err
@@ -112,36 +112,36 @@ func (c *cleanup) report(format string, a ...any) {
 	fmt.Fprintf(c.out, format+"\n", a...)
 }
 
-// iptables reads the tables of both kinds of iptables in which kube-proxy has chains.
-func iptables(conn *nfnl.Conn) (all []*table, err error) {
+// listIPTables reads the tables of both kinds of iptables in which kube-proxy has chains.
+func listIPTables(conn *nfnl.Conn) (all []*iptablesTable, err error) {
 	for _, f := range families {
-		nft, err := nftTables(conn, f)
+		nft, err := listNFTTables(conn, f)
 		if err != nil {
 			return nil, err
 		}
-		legacy, err := legacyTables(f)
+		legacy, err := listLegacyTables(f)
 		if err != nil {
 			return nil, err
 		}
 		all = slices.Concat(all, nft, legacy)
 	}
-	return slices.DeleteFunc(all, func(t *table) bool { return !slices.ContainsFunc(t.chains, t.owns) }), nil
+	return slices.DeleteFunc(all, func(t *iptablesTable) bool { return !slices.ContainsFunc(t.chains, t.isKubeProxyChain) }), nil
 }
 
-// iptables carries out a plan for every table.
-func (c *cleanup) iptables(conn *nfnl.Conn, plan func(*table, []rule) change) error {
-	tables, err := iptables(conn)
+// editIPTables carries out a plan for every table.
+func (c *cleanup) editIPTables(conn *nfnl.Conn, plan func(*iptablesTable, []iptablesRule) tableChange) error {
+	tables, err := listIPTables(conn)
 	errs := []error{err}
 	for _, t := range tables {
-		change, err := t.store.edit(func(rules []rule) change { return plan(t, rules) })
+		change, err := t.store.editRules(func(rules []iptablesRule) tableChange { return plan(t, rules) })
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", t, err))
 			continue
 		}
-		if len(change.deleted) > 0 {
-			c.report("removed %s from %s", plural.Count(len(change.deleted), "chain"), t)
+		if len(change.deletedChains) > 0 {
+			c.report("removed %s from %s", plural.Count(len(change.deletedChains), "chain"), t)
 		}
-		for _, chain := range change.kept {
+		for _, chain := range change.keptChains {
 			c.report("kept chain %s of %s, because rules of another program need it", chain, t)
 		}
 	}

@@ -232,7 +232,7 @@ func TestOnlyKubeProxysVirtualServersAreRemoved(t *testing.T) {
 		nl.NewRtAttr(5, make([]byte, 4)).Serialize()}
 	var removed [][]byte
 	request := func(command uint8, server []byte) (all [][]byte, _ error) {
-		if command == ipvsDelete {
+		if command == ipvsCmdDelService {
 			removed = append(removed, server)
 			return nil, nil
 		}
@@ -241,12 +241,12 @@ func TestOnlyKubeProxysVirtualServersAreRemoved(t *testing.T) {
 		}
 		return all, nil
 	}
-	err := within(ns, func(*nfnl.Conn) error {
-		link, err := ipvsLink()
+	err := doInNamespace(ns, func(*nfnl.Conn) error {
+		link, err := findIPVSLink()
 		if err != nil {
 			return err
 		}
-		return (&cleanup{out: io.Discard}).virtualServers(link, request)
+		return (&cleanup{out: io.Discard}).removeVirtualServers(link, request)
 	})
 	if err != nil || !slices.EqualFunc(removed, own, slices.Equal) {
 		t.Errorf("%v\nremoved %x\nwant    %x", err, removed, own)

@@ -19,18 +19,18 @@ import (
 // DetectRunning says how it is known that kube-proxy runs in a namespace; it is empty if there is no sign. A container
 // that does not see the node's processes misses a kube-proxy whose ports an agent has taken.
 func DetectRunning(ctx context.Context, ns netns.NS) (sign string) {
-	if port := answersAt(ctx, ns); port != 0 {
+	if port := findKubeProxyPort(ctx, ns); port != 0 {
 		return fmt.Sprintf("it answers at port %d", port)
 	}
-	if pid := process(ns); pid != "" {
+	if pid := findKubeProxyPID(ns); pid != "" {
 		return "process " + pid
 	}
 	return ""
 }
 
-// answersAt returns a port at which kube-proxy answers, also as a part of k3s; 0 if there is none. Agents use the same
+// findKubeProxyPort returns a port at which kube-proxy answers, also as a part of k3s; 0 if there is none. Agents use the same
 // ports, but have no /configz, and newer ones have /readyz.
-func answersAt(ctx context.Context, ns netns.NS) uint16 {
+func findKubeProxyPort(ctx context.Context, ns netns.NS) uint16 {
 	client := http.Client{
 		Timeout:       2 * time.Second,
 		Transport:     &http.Transport{DisableKeepAlives: true, DialContext: ns.DialContext},
@@ -71,9 +71,9 @@ func answersAt(ctx context.Context, ns netns.NS) uint16 {
 	return 0
 }
 
-// process returns the id of a process kube-proxy in the namespace. Each namespace has files of its own in /proc/net,
+// findKubeProxyPID returns the id of a process kube-proxy in the namespace. Each namespace has files of its own in /proc/net,
 // and unlike /proc/PID/ns, these can be looked at without the right to trace the process.
-func process(ns netns.NS) string {
+func findKubeProxyPID(ns netns.NS) string {
 	var own os.FileInfo
 	if ns.Do(func() (err error) { own, err = os.Stat("/proc/thread-self/net/dev"); return err }) != nil {
 		return ""

@@ -20,7 +20,7 @@ import (
 func WaitForRules(ctx context.Context, ns netns.NS) error {
 	for first := true; ; first = false {
 		var ready bool
-		err := within(ns, func(conn *nfnl.Conn) (err error) { ready, err = translates(conn); return err })
+		err := doInNamespace(ns, func(conn *nfnl.Conn) (err error) { ready, err = hasServiceRules(conn); return err })
 		if err != nil || (ready && first) {
 			return err
 		}
@@ -35,22 +35,22 @@ func WaitForRules(ctx context.Context, ns netns.NS) error {
 	}
 }
 
-// translates reports whether kube-proxy has rules for a Service; every cluster has at least that of the API. Its other
+// hasServiceRules reports whether kube-proxy has rules for a Service; every cluster has at least that of the API. Its other
 // chains prove nothing: it makes them first, and may need minutes to add the Services of a large cluster.
-func translates(conn *nfnl.Conn) (bool, error) {
-	tables, err := iptables(conn)
-	if err != nil || slices.ContainsFunc(tables, (*table).hasServices) {
+func hasServiceRules(conn *nfnl.Conn) (bool, error) {
+	tables, err := listIPTables(conn)
+	if err != nil || slices.ContainsFunc(tables, (*iptablesTable).hasServices) {
 		return err == nil, err
 	}
 
 	for _, f := range families {
-		chains, err := conn.Chains(f, ownTable)
+		chains, err := conn.Chains(f, nftablesModeTable)
 		if err != nil || slices.ContainsFunc(chains, func(c nfnl.Chain) bool { return strings.Contains(c.Name, "/") }) {
 			return err == nil, err // the chains of Services have NAMESPACE/NAME in their names
 		}
 	}
 
-	link, err := ipvsLink()
+	link, err := findIPVSLink()
 	return link != nil && slices.ContainsFunc(ipsetNames("CLUSTER-IP"), func(name string) bool {
 		set, err := netlink.IpsetList(name) // the IPVS mode fills it after its virtual servers
 		return err == nil && len(set.Entries) > 0
