@@ -17,20 +17,20 @@ import (
 // ErrPodCIDRExhausted marks an Attach error: the node's pod range has no free address left.
 var ErrPodCIDRExhausted = errors.New("no pod address left")
 
-// claim returns the address of the i-th family behind a link. If there is none yet, it allocates the next free one. The
+// allocatePodAddr returns the address of the i-th family behind a link. If there is none yet, it allocates the next free one. The
 // caller holds the node's mutex.
-func (n *node) claim(i int, l netlink.Link) (netip.Addr, error) {
-	pods := n.PodCIDRs[i]
-	taken, highest, err := n.taken(pods, l)
+func (n *node) allocatePodAddr(family int, l netlink.Link) (netip.Addr, error) {
+	pods := n.PodCIDRs[family]
+	taken, highest, err := n.scanPodRoutes(pods, l)
 	if err != nil || taken.IsValid() {
 		return taken, err
 	}
-	if !n.cursor[i].IsValid() {
-		n.cursor[i] = highest
+	if !n.lastAllocated[family].IsValid() {
+		n.lastAllocated[family] = highest
 	}
 
-	for addr := range candidates(pods, n.cursor[i]) {
-		r := route(single(addr), netlink.Route{LinkIndex: l.Attrs().Index, Src: n.Addrs[i].AsSlice()})
+	for addr := range candidateAddrs(pods, n.lastAllocated[family]) {
+		r := ownRoute(singleIPPrefix(addr), netlink.Route{LinkIndex: l.Attrs().Index, Src: n.Addrs[family].AsSlice()})
 		err := n.RouteAdd(&r)
 		if errors.Is(err, unix.EEXIST) {
 			continue
@@ -38,22 +38,22 @@ func (n *node) claim(i int, l netlink.Link) (netip.Addr, error) {
 		if err != nil {
 			return netip.Addr{}, fmt.Errorf("add route to pod %s: %w", addr, err)
 		}
-		n.cursor[i] = addr
+		n.lastAllocated[family] = addr
 		return addr, nil
 	}
 	return netip.Addr{}, fmt.Errorf("%w in %s", ErrPodCIDRExhausted, pods)
 }
 
-// taken returns the address behind a link, according to the kernel's routes, and the highest address behind any link.
-func (n *node) taken(pods netip.Prefix, l netlink.Link) (taken, highest netip.Addr, err error) {
-	routes, err := n.routes()
+// scanPodRoutes returns the address behind a link, according to the kernel's routes, and the highest address behind any link.
+func (n *node) scanPodRoutes(pods netip.Prefix, l netlink.Link) (taken, highest netip.Addr, err error) {
+	routes, err := n.listOwnRoutes()
 	if err != nil {
 		return taken, highest, err
 	}
 
 	highest = pods.Masked().Addr()
 	for _, r := range routes {
-		addr := prefixOf(r.Dst).Addr()
+		addr := toPrefix(r.Dst).Addr()
 		if !isPodRoute(r) || !pods.Contains(addr) {
 			continue
 		}
@@ -67,24 +67,24 @@ func (n *node) taken(pods netip.Prefix, l netlink.Link) (taken, highest netip.Ad
 	return taken, highest, nil
 }
 
-// candidates yields each usable address of a range once. It starts after the given address and wraps around, so that a
+// candidateAddrs yields each usable address of a range once. It starts after the given address and wraps around, so that a
 // released address is reused as late as possible. It leaves out the first and the last address of the range, and every
 // IPv4 address that ends in .0 or .255, because some software takes those for network or broadcast addresses.
-func candidates(pods netip.Prefix, after netip.Addr) func(yield func(netip.Addr) bool) {
+func candidateAddrs(pods netip.Prefix, after netip.Addr) func(yield func(netip.Addr) bool) {
 	return func(yield func(netip.Addr) bool) {
 		first := pods.Masked().Addr()
 		for addr := after.Next(); ; addr = addr.Next() {
 			if !addr.IsValid() || !pods.Contains(addr) {
 				addr = first
 			}
-			if (usable(pods, addr) && !yield(addr)) || addr == after {
+			if (isUsablePodAddr(pods, addr) && !yield(addr)) || addr == after {
 				return
 			}
 		}
 	}
 }
 
-func usable(pods netip.Prefix, addr netip.Addr) bool {
+func isUsablePodAddr(pods netip.Prefix, addr netip.Addr) bool {
 	if b := addr.AsSlice(); addr.Is4() && (b[3] == 0 || b[3] == 255) {
 		return false
 	}

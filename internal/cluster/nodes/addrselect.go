@@ -21,83 +21,83 @@ type AddrPreference struct {
 
 // machineView is what the machine has in one IP family.
 type machineView struct {
-	networks []MachineNetwork
-	ways     []defaultRoute
-	cards    []string // links that lead to other machines, with or without an address
+	networks      []MachineNetwork
+	defaultRoutes []defaultRoute
+	physicalLinks []string // links that lead to other machines, with or without an address
 }
 
-// choose returns the network of the node. The node stays on its link, and waits while that has no address: any other
+// chooseNetwork returns the network of the node. The node stays on its link, and waits while that has no address: any other
 // link leads to other machines than those that use the Services.
-func (m machineView) choose(p AddrPreference, family string) (MachineNetwork, error) {
-	kept, has := first(m.networks, func(n MachineNetwork) bool { return n.Addr.Addr() == p.Addr })
+func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetwork, error) {
+	current, hasCurrent := findNetwork(m.networks, func(n MachineNetwork) bool { return n.Addr.Addr() == p.Addr })
 	if p.Pinned {
-		if !has {
-			return kept, fmt.Errorf("%w: this machine does not have the address %s on an Ethernet or wireless link; "+
+		if !hasCurrent {
+			return current, fmt.Errorf("%w: this machine does not have the address %s on an Ethernet or wireless link; "+
 				"restore it, or choose another one with `minato up --node NAME[=ADDRESS]`", ErrNoNetwork, p.Addr)
 		}
-		return kept, nil
+		return current, nil
 	}
 
 	serves := func(n MachineNetwork) bool { return slices.ContainsFunc(p.LoadBalancerAddrs, n.Addr.Contains) }
-	lan := where(m.networks, func(n MachineNetwork) bool {
-		return !n.spare && (!n.IsVirtual || n.Interface == p.Interface || (n.Addr.Addr() == p.Addr && serves(n)))
+	lan := filterNetworks(m.networks, func(n MachineNetwork) bool {
+		return !n.lowPriority && (!n.IsVirtual || n.Interface == p.Interface || (n.Addr.Addr() == p.Addr && serves(n)))
 	})
 
-	served := where(lan, serves)
+	served := filterNetworks(lan, serves)
 	if len(served) > 0 && p.Addr.IsValid() {
 		lan = served
 	}
 
-	for _, a := range append(addrsOf(p.PreviousAddrs), p.Addr) {
-		if n, ok := first(lan, func(n MachineNetwork) bool { return n.Addr.Addr() == a }); ok {
+	for _, a := range append(prefixAddrs(p.PreviousAddrs), p.Addr) {
+		if n, ok := findNetwork(lan, func(n MachineNetwork) bool { return n.Addr.Addr() == a }); ok {
 			return n, nil
 		}
 	}
 
-	near := where(lan, func(n MachineNetwork) bool { return n.Interface == p.Interface })
+	near := filterNetworks(lan, func(n MachineNetwork) bool { return n.Interface == p.Interface })
 	if len(near) == 0 { // for example the wireless link, after the cable was pulled
-		near = where(lan, func(n MachineNetwork) bool { return n.Addr.Contains(p.Addr) || (p.Addr.IsValid() && serves(n)) })
+		near = filterNetworks(lan, func(n MachineNetwork) bool { return n.Addr.Contains(p.Addr) || (p.Addr.IsValid() && serves(n)) })
 	}
-	if n, ok := m.routed(near); ok {
+	if n, ok := m.defaultRouteNetwork(near); ok {
 		return n, nil
 	}
 	if len(near) > 0 {
 		return near[0], nil
 	}
 
-	waits := slices.Contains(m.cards, p.Interface)
-	if n, ok := m.routed(lan); ok && !waits {
+	linkExists := slices.Contains(m.physicalLinks, p.Interface)
+	if n, ok := m.defaultRouteNetwork(lan); ok && !linkExists {
 		return n, nil
 	}
 
-	switch idle := len(m.cards) > len(linksOf(lan)); {
-	case has && (waits || len(lan) == 0 || idle):
-		return kept, nil // until there is a better one
-	case waits || (p.Addr.IsValid() && idle):
-		return kept, fmt.Errorf("%w: %s has no %s address; connect it to your network, or choose another link with "+
+	switch hasUnaddressedLink := len(m.physicalLinks) > len(interfaceSet(lan)); {
+	case hasCurrent && (linkExists || len(lan) == 0 || hasUnaddressedLink):
+		return current, nil // until there is a better one
+	case linkExists || (p.Addr.IsValid() && hasUnaddressedLink):
+		return current, fmt.Errorf("%w: %s has no %s address; connect it to your network, or choose another link with "+
 			"`minato up --node NAME[=ADDRESS]`", ErrNoNetwork, cmp.Or(p.Interface, "the link to the LAN"), family)
-	case len(m.cards) == 0 && !p.Addr.IsValid():
-		lan = where(m.networks, func(n MachineNetwork) bool { return !n.spare })
-		if n, ok := m.routed(lan); ok {
+	case len(m.physicalLinks) == 0 && !p.Addr.IsValid():
+		lan = filterNetworks(m.networks, func(n MachineNetwork) bool { return !n.lowPriority })
+		if n, ok := m.defaultRouteNetwork(lan); ok {
 			return n, nil
 		}
 	}
-	return only(lan, family)
+	return networkOnSingleLink(lan, family)
 }
 
-// only returns the first network if all are on one link.
-func only(all []MachineNetwork, family string) (MachineNetwork, error) {
-	switch len(linksOf(all)) {
+// networkOnSingleLink returns the first network if all are on one link.
+func networkOnSingleLink(networks []MachineNetwork, family string) (MachineNetwork, error) {
+	switch len(interfaceSet(networks)) {
 	case 0:
 		return MachineNetwork{}, fmt.Errorf(
 			"%w: this machine has no %s address on an Ethernet or wireless link; connect it to your network first",
 			ErrNoNetwork, family)
 	case 1:
-		return all[0], nil
+		return networks[0], nil
 	}
 
 	var choices []string
-	for _, n := range all {
+	for _, n := range networks {
 		choices = append(choices, n.Addr.Addr().String()+" on "+n.Interface)
 	}
 
@@ -106,13 +106,13 @@ func only(all []MachineNetwork, family string) (MachineNetwork, error) {
 		ErrNoNetwork, family, strings.Join(choices, ", "))
 }
 
-// routed returns the network that the best default route uses.
-func (m machineView) routed(all []MachineNetwork) (MachineNetwork, bool) {
-	for _, way := range m.ways {
-		usable := where(all, func(n MachineNetwork) bool {
-			return n.Interface == way.link && (!way.source.IsValid() || way.source == n.Addr.Addr())
+// defaultRouteNetwork returns the network that the best default route uses.
+func (m machineView) defaultRouteNetwork(networks []MachineNetwork) (MachineNetwork, bool) {
+	for _, route := range m.defaultRoutes {
+		usable := filterNetworks(networks, func(n MachineNetwork) bool {
+			return n.Interface == route.link && (!route.source.IsValid() || route.source == n.Addr.Addr())
 		})
-		if n, ok := first(usable, func(n MachineNetwork) bool { return n.Addr.Contains(way.gateway) }); ok {
+		if n, ok := findNetwork(usable, func(n MachineNetwork) bool { return n.Addr.Contains(route.gateway) }); ok {
 			return n, true
 		}
 		if len(usable) > 0 {
@@ -122,28 +122,28 @@ func (m machineView) routed(all []MachineNetwork) (MachineNetwork, bool) {
 	return MachineNetwork{}, false
 }
 
-func where(all []MachineNetwork, is func(MachineNetwork) bool) []MachineNetwork {
-	return slices.DeleteFunc(slices.Clone(all), func(n MachineNetwork) bool { return !is(n) })
+func filterNetworks(networks []MachineNetwork, is func(MachineNetwork) bool) []MachineNetwork {
+	return slices.DeleteFunc(slices.Clone(networks), func(n MachineNetwork) bool { return !is(n) })
 }
 
-func first(all []MachineNetwork, is func(MachineNetwork) bool) (MachineNetwork, bool) {
-	if i := slices.IndexFunc(all, is); i >= 0 {
-		return all[i], true
+func findNetwork(networks []MachineNetwork, is func(MachineNetwork) bool) (MachineNetwork, bool) {
+	if i := slices.IndexFunc(networks, is); i >= 0 {
+		return networks[i], true
 	}
 	return MachineNetwork{}, false
 }
 
-func linksOf(all []MachineNetwork) map[string]bool {
+func interfaceSet(networks []MachineNetwork) map[string]bool {
 	links := map[string]bool{}
-	for _, n := range all {
+	for _, n := range networks {
 		links[n.Interface] = true
 	}
 	return links
 }
 
-func addrsOf(prefixes []netip.Prefix) (all []netip.Addr) {
+func prefixAddrs(prefixes []netip.Prefix) (addrs []netip.Addr) {
 	for _, p := range prefixes {
-		all = append(all, p.Addr())
+		addrs = append(addrs, p.Addr())
 	}
-	return all
+	return addrs
 }

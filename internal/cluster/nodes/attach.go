@@ -24,7 +24,7 @@ var (
 )
 
 func (f Family) gateway() netip.Addr {
-	if f.ipv6() {
+	if f.isIPv6() {
 		return gateway6
 	}
 	return gateway4
@@ -60,7 +60,7 @@ func (n *Network) Attach(ctx context.Context, req AttachRequest) (AttachResult, 
 		return AttachResult{}, err
 	}
 	if req.HostNetwork {
-		return node.bind(req)
+		return node.attachHostNetwork(req)
 	}
 	if req.IfName == "" {
 		req.IfName = "eth0"
@@ -69,16 +69,16 @@ func (n *Network) Attach(ctx context.Context, req AttachRequest) (AttachResult, 
 	node.mu.Lock()
 	defer node.mu.Unlock()
 
-	result, err := node.attach(ctx, req)
+	result, err := node.attachPod(ctx, req)
 	if err != nil {
 		err = fmt.Errorf("attach container %s to node %s: %w", req.ContainerID, req.Node, err)
-		return AttachResult{}, errors.Join(err, node.deleteLink(podLink(req.ContainerID)))
+		return AttachResult{}, errors.Join(err, node.deleteLink(podLinkName(req.ContainerID)))
 	}
 	return result, nil
 }
 
-// bind replaces the sandbox's namespace with the node's.
-func (n *node) bind(req AttachRequest) (AttachResult, error) {
+// attachHostNetwork replaces the sandbox's namespace with the node's.
+func (n *node) attachHostNetwork(req AttachRequest) (AttachResult, error) {
 	path := n.ns.Path()
 	if path == "" {
 		path = "/proc/thread-self/ns/net"
@@ -95,8 +95,8 @@ func (n *Network) Detach(ctx context.Context, req AttachRequest) error {
 			continue
 		}
 		node.mu.Lock()
-		link := podLink(req.ContainerID)
-		err := errors.Join(node.deleteLink(link), node.ports.set(link, nil, nil))
+		link := podLinkName(req.ContainerID)
+		err := errors.Join(node.deleteLink(link), node.ports.setMappings(link, nil, nil))
 		node.mu.Unlock()
 		if err != nil {
 			return fmt.Errorf("detach container %s: %w", req.ContainerID, err)
@@ -105,71 +105,71 @@ func (n *Network) Detach(ctx context.Context, req AttachRequest) error {
 	return nil
 }
 
-// attach finds or creates the link and its addresses. The caller holds the node's mutex.
-func (n *node) attach(ctx context.Context, req AttachRequest) (AttachResult, error) {
-	pod, err := openSpace(netns.FromPath(req.Netns))
+// attachPod finds or creates the link and its addresses. The caller holds the node's mutex.
+func (n *node) attachPod(ctx context.Context, req AttachRequest) (AttachResult, error) {
+	pod, err := openHandle(netns.FromPath(req.Netns))
 	if err != nil {
 		return AttachResult{}, err
 	}
 	defer pod.Close()
 
 	// Both ends get their hardware addresses at once, so that each can have a neighbour entry for the other.
-	near, far, err := connect(end{n.space, podLink(req.ContainerID), hardwareAddr(gateway4)},
-		end{pod, req.IfName, podHardwareAddr(req.ContainerID)})
+	nodeEnd, podEnd, err := ensureVethPair(vethEnd{n.nsHandle, podLinkName(req.ContainerID), hardwareAddr(gateway4)},
+		vethEnd{pod, req.IfName, podHardwareAddr(req.ContainerID)})
 	if err != nil {
 		return AttachResult{}, err
 	}
 
 	if n.IsHost { // there, Delete finds the link by this mark
-		if err := n.LinkSetAlias(near, owner(n.instance)); err != nil {
+		if err := n.LinkSetAlias(nodeEnd, ownerMark(n.instance)); err != nil {
 			return AttachResult{}, err
 		}
 	}
 
-	sysctls := podLinkSysctls(near.Attrs().Name)
+	sysctls := podLinkSysctls(nodeEnd.Attrs().Name)
 	if usesLoopback(req.Ports) {
-		sysctls = append(sysctls, sysctl{"net/ipv4/conf/" + near.Attrs().Name + "/route_localnet", "1", false})
+		sysctls = append(sysctls, sysctl{"net/ipv4/conf/" + nodeEnd.Attrs().Name + "/route_localnet", "1", false})
 	}
-	if err := n.set(n.ns, sysctls); err != nil {
+	if err := n.setSysctls(n.ns, sysctls); err != nil {
 		return AttachResult{}, err
 	}
-	if err := n.setLink(near, nil); err != nil {
+	if err := n.setLink(nodeEnd, nil); err != nil {
 		return AttachResult{}, err
 	}
 
-	result := AttachResult{IfName: req.IfName, MAC: far.Attrs().HardwareAddr.String()}
+	result := AttachResult{IfName: req.IfName, MAC: podEnd.Attrs().HardwareAddr.String()}
 	for i, f := range n.families {
-		addr, err := n.claim(i, near)
+		addr, err := n.allocatePodAddr(i, nodeEnd)
 		if err != nil {
 			return AttachResult{}, err
 		}
-		result.Addrs = append(result.Addrs, single(addr))
+		result.Addrs = append(result.Addrs, singleIPPrefix(addr))
 		result.Gateways = append(result.Gateways, f.gateway())
-		if err := setNeighbour(n.space, near, addr, far); err != nil {
+		if err := setNeighbour(n.nsHandle, nodeEnd, addr, podEnd); err != nil {
 			return AttachResult{}, err
 		}
 	}
 
-	if slices.ContainsFunc(n.families, Family.ipv6) {
-		if err := n.set(pod.ns, sysctls6("all", "default", "lo", req.IfName)); err != nil {
+	if slices.ContainsFunc(n.families, Family.isIPv6) {
+		if err := n.setSysctls(pod.ns, ipv6LinkSysctls("all", "default", "lo", req.IfName)); err != nil {
 			return AttachResult{}, err
 		}
 	}
 
-	if err := pod.configure(far, near, result); err != nil {
+	if err := pod.configurePodLink(podEnd, nodeEnd, result); err != nil {
 		return AttachResult{}, err
 	}
-	if err := n.ports.set(near.Attrs().Name, result.Addrs, req.Ports); err != nil {
+	if err := n.ports.setMappings(nodeEnd.Attrs().Name, result.Addrs, req.Ports); err != nil {
 		return AttachResult{}, err
 	}
 
-	n.settle(ctx, near)
-	pod.settle(ctx, far)
+	n.waitLinkReady(ctx, nodeEnd)
+	pod.waitLinkReady(ctx, podEnd)
 	return result, nil
 }
 
-// configure sets the addresses and routes at the pod's end of a link. near is the other end.
-func (pod *space) configure(link, near netlink.Link, r AttachResult) error {
+// configurePodLink sets the addresses and routes at the pod's end of a link. near is the other end.
+func (pod *nsHandle) configurePodLink(link, near netlink.Link, r AttachResult) error {
 	if err := pod.setAddresses(link, r.Addrs); err != nil {
 		return err
 	}
@@ -182,7 +182,7 @@ func (pod *space) configure(link, near netlink.Link, r AttachResult) error {
 			return err
 		}
 		out := netlink.Route{
-			Dst:       ipNet(netip.PrefixFrom(unspecified(gw.AsSlice()), 0)),
+			Dst:       toIPNet(netip.PrefixFrom(unspecifiedAddr(gw.AsSlice()), 0)),
 			LinkIndex: link.Attrs().Index,
 			Gw:        gw.AsSlice(),
 			Flags:     unix.RTNH_F_ONLINK,
@@ -196,7 +196,7 @@ func (pod *space) configure(link, near netlink.Link, r AttachResult) error {
 
 // setNeighbour adds a permanent neighbour entry for an address at the other end of a link, so that no packet waits for
 // ARP.
-func setNeighbour(s *space, l netlink.Link, addr netip.Addr, other netlink.Link) error {
+func setNeighbour(s *nsHandle, l netlink.Link, addr netip.Addr, other netlink.Link) error {
 	err := s.NeighSet(&netlink.Neigh{
 		LinkIndex:    l.Attrs().Index,
 		State:        netlink.NUD_PERMANENT,

@@ -20,70 +20,70 @@ import (
 
 const kubeletPort = 10250
 
-// crossing is a kind of connection that has to cross the host's firewalls.
-type crossing struct {
-	way     TrafficPath
-	problem string // if it cannot
-	first   ruleeval.Packet
+// requiredFlow is a kind of connection that has to cross the host's firewalls.
+type requiredFlow struct {
+	path        TrafficPath
+	problem     string // if it cannot
+	firstPacket ruleeval.Packet
 }
 
-// crossings returns the connections of a border. Those to the outside are left out while the machine is offline.
-func (h *host) crossings(b border) (all []crossing, err error) {
-	inside := ruleeval.Link{Name: podLink(""), Index: math.MaxInt32}
+// requiredFlows returns the connections of a border. Those to the outside are left out while the machine is offline.
+func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
+	inside := ruleeval.Link{Name: podLinkName(""), Index: math.MaxInt32}
 	from := b.NodeCIDR
 	api := b.HostAddr
-	if b.onHost != nil {
-		from = b.onHost.pods
-		api = b.onHost.addr
-	} else if link, err := h.link(b.link); err != nil {
+	if b.hostNode != nil {
+		from = b.hostNode.podCIDR
+		api = b.hostNode.addr
+	} else if link, err := h.findLink(b.hostLink); err != nil {
 		return nil, err
 	} else if link == nil { // before the start
-		inside.Name = b.link
+		inside.Name = b.hostLink
 	} else {
-		inside = idOf(link)
+		inside = toEvalLink(link)
 	}
 
-	add := func(way TrafficPath, problem string, p ruleeval.Packet) {
+	add := func(path TrafficPath, problem string, p ruleeval.Packet) {
 		if p.Protocol == 0 {
 			p.Protocol = unix.IPPROTO_TCP
 		}
-		all = append(all, crossing{way, problem, p})
+		flows = append(flows, requiredFlow{path, problem, p})
 	}
-	if len(b.hostPorts) > 0 && b.Family == h.borders[0].Family { // the API has only the first family
+	if len(b.hostPorts) > 0 && b.Family == h.boundaries[0].Family { // the API has only the first family
 		add(PodsToHost, "pods do not reach the API", ruleeval.Packet{
 			Hook:       nfnl.Input,
 			In:         inside,
 			Src:        from,
-			Dst:        single(api),
+			Dst:        singleIPPrefix(api),
 			Port:       b.hostPorts[0],
-			Translated: b.onHost != nil,
+			Translated: b.hostNode != nil,
 		})
 	}
 
-	if out := h.uplink(b.ipv6()); out != nil {
+	if out := h.uplink(b.isIPv6()); out != nil {
 		add(PodsToOutside, "pods do not reach the outside", ruleeval.Packet{
 			Hook: nfnl.Forward,
 			In:   inside,
-			Out:  idOf(out),
+			Out:  toEvalLink(out),
 			Src:  from,
 		})
-		if b.lanAccess && b.onHost == nil {
+		if b.lanAccess && b.hostNode == nil {
 			add(LANToServices, "other machines do not reach Services",
-				ruleeval.Packet{Hook: nfnl.Forward, In: idOf(out), Out: inside, Dst: from})
+				ruleeval.Packet{Hook: nfnl.Forward, In: toEvalLink(out), Out: inside, Dst: from})
 		}
 	}
 
-	if b.onHost == nil {
+	if b.hostNode == nil {
 		add(HostToNodes, "this machine does not reach the nodes", ruleeval.Packet{Hook: nfnl.Output, Out: inside, Dst: from})
-		return all, nil
+		return flows, nil
 	}
 
 	add(HostToNodes, "probes and Ingresses do not reach pods", ruleeval.Packet{Hook: nfnl.Output, Out: inside, Dst: from})
 	add(HostToKubelet, "`kubectl logs` and `exec` do not reach the kubelet", ruleeval.Packet{
 		Hook: nfnl.Input,
 		In:   ruleeval.Link{Name: "lo", Index: loopbackIndex},
-		Src:  single(api),
-		Dst:  single(api),
+		Src:  singleIPPrefix(api),
+		Dst:  singleIPPrefix(api),
 		Port: kubeletPort,
 	})
 
@@ -91,31 +91,31 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 		ruleeval.Packet{
 			Hook: nfnl.Forward,
 			In:   inside,
-			Out:  ruleeval.Link{Name: podLink("other"), Index: inside.Index - 1},
+			Out:  ruleeval.Link{Name: podLinkName("other"), Index: inside.Index - 1},
 			Src:  from,
 			Dst:  from,
 		})
 
-	for _, dns := range b.onHost.own {
+	for _, dns := range b.hostNode.dnsAddrs {
 		add(PodsToDNS, "pods do not reach the cluster's DNS", ruleeval.Packet{
 			Hook:       nfnl.Input,
 			In:         inside,
 			Src:        from,
-			Dst:        single(dns),
+			Dst:        singleIPPrefix(dns),
 			Protocol:   unix.IPPROTO_UDP,
 			Translated: true,
 		})
 	}
 
-	lan, err := h.linkWith(api)
+	lan, err := h.linkByAddr(api)
 	if lan != nil {
 		add(LANToServices, "other machines do not reach Services",
-			ruleeval.Packet{Hook: nfnl.Forward, In: idOf(lan), Out: inside, Dst: from, Translated: true})
+			ruleeval.Packet{Hook: nfnl.Forward, In: toEvalLink(lan), Out: inside, Dst: from, Translated: true})
 	}
-	return all, err
+	return flows, err
 }
 
-func idOf(l netlink.Link) ruleeval.Link {
+func toEvalLink(l netlink.Link) ruleeval.Link {
 	return ruleeval.Link{Name: l.Attrs().Name, Index: l.Attrs().Index}
 }
 
@@ -129,8 +129,8 @@ func (h *host) uplink(ipv6 bool) netlink.Link {
 	return link
 }
 
-// linkWith returns the link that has an address, or nil.
-func (h *host) linkWith(addr netip.Addr) (netlink.Link, error) {
+// linkByAddr returns the link that has an address, or nil.
+func (h *host) linkByAddr(addr netip.Addr) (netlink.Link, error) {
 	all, err := netns.RetryDump(func() ([]netlink.Addr, error) { return h.AddrList(nil, netlinkFamily(addr.Is6())) })
 	if i := slices.IndexFunc(all, func(a netlink.Addr) bool { return a.IP.Equal(addr.AsSlice()) }); i >= 0 {
 		return h.LinkByIndex(all[i].LinkIndex)
@@ -138,10 +138,10 @@ func (h *host) linkWith(addr netip.Addr) (netlink.Link, error) {
 	return nil, err
 }
 
-// findBlocking names the chains of other programs that certainly drop connections of the cluster. Only their owner may
+// findBlockingChains names the chains of other programs that certainly drop connections of the cluster. Only their owner may
 // change them.
-func (h *host) findBlocking(context.Context) (found []HostProblem, err error) {
-	err = h.eachBlocking(func(_ border, _ nfnl.Chain, f HostProblem) {
+func (h *host) findBlockingChains(context.Context) (found []HostProblem, err error) {
+	err = h.forEachBlockingChain(func(_ boundary, _ nfnl.Chain, f HostProblem) {
 		if !slices.Contains(found, f) {
 			found = append(found, f)
 		}
@@ -152,10 +152,10 @@ func (h *host) findBlocking(context.Context) (found []HostProblem, err error) {
 	return found, nil
 }
 
-// eachBlocking calls visit for each chain of another program that drops connections of a border.
-func (h *host) eachBlocking(visit func(border, nfnl.Chain, HostProblem)) error {
-	for _, b := range h.borders {
-		crossings, err := h.crossings(b)
+// forEachBlockingChain calls visit for each chain of another program that drops connections of a border.
+func (h *host) forEachBlockingChain(visit func(boundary, nfnl.Chain, HostProblem)) error {
+	for _, b := range h.boundaries {
+		crossings, err := h.requiredFlows(b)
 		if err != nil {
 			return err
 		}
@@ -166,7 +166,7 @@ func (h *host) eachBlocking(visit func(border, nfnl.Chain, HostProblem)) error {
 		}
 
 		for _, ch := range chains {
-			f, err := h.blocks(b, ch, crossings)
+			f, err := h.checkChain(b, ch, crossings)
 			if err != nil {
 				return err
 			}
@@ -179,8 +179,8 @@ func (h *host) eachBlocking(visit func(border, nfnl.Chain, HostProblem)) error {
 }
 
 // foreignChains lists the base chains of other programs that filter the packets of a border.
-func (h *host) foreignChains(b border) (all []nfnl.Chain, err error) {
-	for _, family := range []nfnl.Family{b.nft(), nfnl.Inet} {
+func (h *host) foreignChains(b boundary) (foreign []nfnl.Chain, err error) {
+	for _, family := range []nfnl.Family{b.nftFamily(), nfnl.Inet} {
 		tables, err := h.nft.Tables(family)
 		if err != nil {
 			return nil, err
@@ -199,106 +199,106 @@ func (h *host) foreignChains(b border) (all []nfnl.Chain, err error) {
 
 		for _, ch := range chains {
 			if ch.Type == "filter" && slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == ch.Table }) {
-				all = append(all, ch)
+				foreign = append(foreign, ch)
 			}
 		}
 	}
-	return all, nil
+	return foreign, nil
 }
 
-// blocks returns one finding about all crossings that a chain drops, or the zero value.
-func (h *host) blocks(b border, ch nfnl.Chain, crossings []crossing) (f HostProblem, err error) {
+// checkChain returns one finding about all crossings that a chain drops, or the zero value.
+func (h *host) checkChain(b boundary, ch nfnl.Chain, flows []requiredFlow) (problem HostProblem, err error) {
 	var place string
 	var problems []string
-	for _, c := range crossings {
-		packets := []ruleeval.Packet{c.first, c.first.Reply()}
-		if c.first.Hook == nfnl.Output {
+	for _, c := range flows {
+		packets := []ruleeval.Packet{c.firstPacket, c.firstPacket.Reply()}
+		if c.firstPacket.Hook == nfnl.Output {
 			packets[1].Hook = nfnl.Input
 		}
 
 		for _, p := range packets {
-			if p.Hook != ch.Hook || f.BlockedPaths&c.way != 0 {
+			if p.Hook != ch.Hook || problem.BlockedPaths&c.path != 0 {
 				continue
 			}
-			if at, err := ruleeval.NewEvaluator(h.nft, b.nft(), ch, p).DropsAt(ch); err != nil {
+			if at, err := ruleeval.NewEvaluator(h.nft, b.nftFamily(), ch, p).DropsAt(ch); err != nil {
 				return HostProblem{}, err
 			} else if at != "" {
 				place = at
 				problems = append(problems, c.problem)
-				f.BlockedPaths = f.BlockedPaths | c.way
+				problem.BlockedPaths = problem.BlockedPaths | c.path
 			}
 		}
 	}
 
-	f.Broken = f.BlockedPaths != 0
-	if f.Broken {
-		f.Text = blockingText(place, ch, strings.Join(problems, ", and "), keepAdvice(ch), b.cure(ch, f.BlockedPaths))
+	problem.Broken = problem.BlockedPaths != 0
+	if problem.Broken {
+		problem.Text = blockingText(place, ch, strings.Join(problems, ", and "), persistenceAdvice(ch), b.fixCommands(ch, problem.BlockedPaths))
 	}
-	return f, nil
+	return problem, nil
 }
 
-// passagesAt returns all traffic of the cluster at a hook, in few rules, for the user to accept.
-func (b border) passagesAt(hook nfnl.Hook) []passage {
+// trafficAtHook returns all traffic of the cluster at a hook, in few rules, for the user to accept.
+func (b boundary) trafficAtHook(hook nfnl.Hook) []trafficMatch {
 	switch {
 	case hook == nfnl.Forward:
-		return b.forwarded()
-	case hook == nfnl.Input && b.onHost != nil:
-		return []passage{{src: b.PodCIDR}, {dst: single(b.onHost.addr), translated: true}}
+		return b.forwardedTraffic()
+	case hook == nfnl.Input && b.hostNode != nil:
+		return []trafficMatch{{src: b.PodCIDR}, {dst: singleIPPrefix(b.hostNode.addr), translated: true}}
 	case hook == nfnl.Input:
-		return []passage{{in: b.link}}
-	case b.onHost != nil:
-		return []passage{{dst: b.PodCIDR}}
+		return []trafficMatch{{in: b.hostLink}}
+	case b.hostNode != nil:
+		return []trafficMatch{{dst: b.PodCIDR}}
 	}
-	return []passage{{out: b.link}}
+	return []trafficMatch{{out: b.hostLink}}
 }
 
-// cure returns the commands that let the cluster's traffic pass a base chain, which cuts some ways.
-func (b border) cure(ch nfnl.Chain, cuts TrafficPath) string {
+// fixCommands returns the commands that let the cluster's traffic pass a base chain, which cuts some ways.
+func (b boundary) fixCommands(ch nfnl.Chain, blocked TrafficPath) string {
 	if isFirewalld(ch.Table) {
-		return b.firewalld
+		return b.firewalldFix
 	}
-	passages := b.passagesAt(ch.Hook)
-	if cuts&HostToKubelet != 0 && ch.Hook == nfnl.Input {
-		passages = append(passages, passage{in: "lo"})
-	} else if cuts&HostToKubelet != 0 {
-		passages = append(passages, passage{out: "lo"})
+	passages := b.trafficAtHook(ch.Hook)
+	if blocked&HostToKubelet != 0 && ch.Hook == nfnl.Input {
+		passages = append(passages, trafficMatch{in: "lo"})
+	} else if blocked&HostToKubelet != 0 {
+		passages = append(passages, trafficMatch{out: "lo"})
 	}
 	return acceptCommands(b, ch, passages)
 }
 
-func blockingText(place string, ch nfnl.Chain, problem, advice, cure string) string {
+func blockingText(place string, ch nfnl.Chain, problem, advice, fix string) string {
 	return fmt.Sprintf("%s of the nftables table %s %s drops packets, so %s; %schange that, or run: %s", place,
-		ch.Family, ch.Table, problem, advice, cure)
+		ch.Family, ch.Table, problem, advice, fix)
 }
 
-// keepAdvice says how a cure outlasts a reload. Only the user knows which file has the rules.
-func keepAdvice(ch nfnl.Chain) string {
+// persistenceAdvice says how a cure outlasts a reload. Only the user knows which file has the rules.
+func persistenceAdvice(ch nfnl.Chain) string {
 	switch {
 	case isFirewalld(ch.Table):
 		return ""
-	case ofIptables(ch):
+	case isIptablesChain(ch):
 		return "new rules last only if you save them, as with `netfilter-persistent save`; "
 	}
 	return "new rules last only if you also append them, without the word nft, to the table's file, such as " +
 		"/etc/nftables.conf; "
 }
 
-func ofIptables(ch nfnl.Chain) bool {
+func isIptablesChain(ch nfnl.Chain) bool {
 	return ch.Family != nfnl.Inet && slices.Contains([]string{inputChain, forwardChain, outputChain}, ch.Name) &&
 		slices.Contains([]string{filterTable, "mangle", "raw", "security"}, ch.Table)
 }
 
 // acceptCommands returns the commands that insert rules for passages into a base chain.
-func acceptCommands(b border, ch nfnl.Chain, passages []passage) string {
-	if ofIptables(ch) {
-		return commands(passages, fmt.Sprintf("%s -t %s -I %s ", b.iptables(), ch.Table, ch.Name), passage.iptables)
+func acceptCommands(b boundary, ch nfnl.Chain, passages []trafficMatch) string {
+	if isIptablesChain(ch) {
+		return joinCommands(passages, fmt.Sprintf("%s -t %s -I %s ", b.iptablesCommand(), ch.Table, ch.Name), trafficMatch.iptablesSyntax)
 	}
-	return commands(passages, fmt.Sprintf("nft insert rule %s %s %s ", ch.Family, ch.Table, ch.Name), passage.nft)
+	return joinCommands(passages, fmt.Sprintf("nft insert rule %s %s %s ", ch.Family, ch.Table, ch.Name), trafficMatch.nftSyntax)
 }
 
-// iptables returns the name of iptables for the border's family.
-func (b border) iptables() string {
-	if b.ipv6() {
+// iptablesCommand returns the name of iptables for the border's family.
+func (b boundary) iptablesCommand() string {
+	if b.isIPv6() {
 		return "ip6tables"
 	}
 	return "iptables"

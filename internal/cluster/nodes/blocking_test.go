@@ -63,7 +63,7 @@ func TestFirewallsAreNamedIfTheyDrop(t *testing.T) {
 				p, s := attach(t, n, "node1"), netnstest.ServeTCP(t, w.Internet, "s", netnstest.RemoteAddr+":0")
 				look := func(change string) []HostProblem {
 					netnstest.Run(t, w.Host, "sh", "-ec", change)
-					n.keeper.legacy = legacyResult{}
+					n.reconciler.legacy = legacyResult{}
 					n.reconcile(t.Context(), allChanged)
 					return n.Findings()
 				}
@@ -171,14 +171,14 @@ func TestTheWayFromAPodOfTheHostToTheAPIIsTried(t *testing.T) {
 	walled := attach(t, n, "node1")
 	netnstest.Run(t, walled.NS, "iptables", "-P", "OUTPUT", "DROP")
 	try := func() (found []HostProblem) {
-		for range probeFailures {
-			n.keeper.prober.last = n.keeper.prober.last.Add(-podInterval)
-			found, _ = n.probe(t.Context())
+		for range probeFailureThreshold {
+			n.reconciler.prober.lastProbeAt = n.reconciler.prober.lastProbeAt.Add(-podProbeInterval)
+			found, _ = n.probePaths(t.Context())
 		}
 		return found
 	}
-	if f := try(); len(f) > 0 || n.keeper.prober.pod.IsHost() {
-		t.Fatalf("got %+v from %s", f, n.keeper.prober.pod)
+	if f := try(); len(f) > 0 || n.reconciler.prober.lastGoodPod.IsHost() {
+		t.Fatalf("got %+v from %s", f, n.reconciler.prober.lastGoodPod)
 	}
 	netnstest.Run(t, w.Host, "iptables", "-t", "raw", "-A", "PREROUTING", "-p", "tcp", "--dport", "6443", "-j", "DROP")
 	if f := try(); len(f) != 1 || !f[0].Broken || f[0].BlockedPaths != PodsToHost {

@@ -16,7 +16,7 @@
 //	lan.go                           the bridge, and the links of the host and the nodes to it
 //	node.go                          a node: its addresses, routes and source translation
 //	attach.go, addresses.go          the links and addresses of pods
-//	hostports.go                         the ports of a node that lead to pods (hostPort)
+//	hostports.go                         the ports of a node that lead to pods (hostBridgePort)
 //	border.go                        which packets pass between the cluster and the rest of the machine
 //	host.go, filter.go, firewall.go  the machine itself: routes, its packet filter, and the firewalls of others
 //	blocking.go, probe.go            find what keeps packets from passing the host
@@ -80,10 +80,10 @@ type Family struct {
 	HostAddr    netip.Addr   // the host's address on the LAN and the nodes' gateway; not used with a Host node
 }
 
-func (f Family) ipv6() bool { return f.PodCIDR.Addr().Is6() }
+func (f Family) isIPv6() bool { return f.PodCIDR.Addr().Is6() }
 
-// nft returns the family of the nftables tables that see the packets.
-func (f Family) nft() nfnl.Family { return nfnl.FamilyOf(f.PodCIDR.Addr()) }
+// nftFamily returns the family of the nftables tables that see the packets.
+func (f Family) nftFamily() nfnl.Family { return nfnl.FamilyOf(f.PodCIDR.Addr()) }
 
 // Node is one node. Its addresses and pod ranges are in the order of Config.Families.
 type Node struct {
@@ -97,5 +97,5 @@ type Node struct {
 // ErrRangeInUse marks errors of Up about a range that the host already uses for something else.
 var ErrRangeInUse = errors.New("range in use")
 
-// onHost reports whether the instance's node is the host itself.
-func (c Config) onHost() bool { return len(c.Nodes) == 1 && c.Nodes[0].IsHost }
+// usesHostNode reports whether the instance's node is the host itself.
+func (c Config) usesHostNode() bool { return len(c.Nodes) == 1 && c.Nodes[0].IsHost }

@@ -35,7 +35,7 @@ func TestARangeInUseIsRefusedWithItsUser(t *testing.T) {
 			}
 			c := config(t, w, 1)
 			before := netnstest.Dump(t, w.Host)
-			host, err := openSpace(w.Host)
+			host, err := openHandle(w.Host)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -96,7 +96,7 @@ func TestCandidatesGoRoundOnceAndSkipWhatLooksLikeANetwork(t *testing.T) {
 		{"10.244.1.16/30", "10.244.1.16", "10.244.1.17", "10.244.1.18", 2},
 	} {
 		var got []netip.Addr
-		for a := range candidates(netip.MustParsePrefix(tt.pods), netip.MustParseAddr(tt.after)) {
+		for a := range candidateAddrs(netip.MustParsePrefix(tt.pods), netip.MustParseAddr(tt.after)) {
 			got = append(got, a)
 		}
 		if len(got) != tt.n || got[0].String() != tt.first || got[len(got)-1].String() != tt.last {

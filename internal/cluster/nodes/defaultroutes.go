@@ -17,17 +17,17 @@ import (
 // share a link and a table, and together cover at least half of the internet. A route inside of one of them is not a
 // part: it names a network of its own.
 func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
-	type way struct{ family, table, link int }
+	type routeGroup struct{ family, table, link int }
 	routes = slices.DeleteFunc(slices.Clone(routes), func(r netlink.Route) bool { return r.Type != unix.RTN_UNICAST })
 	slices.SortStableFunc(routes, func(a, b netlink.Route) int {
-		return comparePrefixes(prefixOf(a.Dst), prefixOf(b.Dst))
+		return comparePrefixes(toPrefix(a.Dst), toPrefix(b.Dst))
 	})
 
-	last := map[way]netip.Prefix{}
-	covered := map[way]float64{}
+	last := map[routeGroup]netip.Prefix{}
+	covered := map[routeGroup]float64{}
 	nested := make([]bool, len(routes))
 	for i, r := range routes {
-		w, dst := way{r.Family, r.Table, r.LinkIndex}, prefixOf(r.Dst)
+		w, dst := routeGroup{r.Family, r.Table, r.LinkIndex}, toPrefix(r.Dst)
 		nested[i] = last[w].Overlaps(dst)
 		if !nested[i] && dst.Bits() > 0 {
 			last[w] = dst
@@ -37,8 +37,8 @@ func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 
 	for i, r := range routes {
 		const widestPrivate = 7 // fc00::/7
-		bits := prefixOf(r.Dst).Bits()
-		if bits <= 1 || (covered[way{r.Family, r.Table, r.LinkIndex}] >= 0.5 && (!nested[i] || bits < widestPrivate)) {
+		bits := toPrefix(r.Dst).Bits()
+		if bits <= 1 || (covered[routeGroup{r.Family, r.Table, r.LinkIndex}] >= 0.5 && (!nested[i] || bits < widestPrivate)) {
 			defaults = append(defaults, r)
 		} else {
 			others = append(others, r)
@@ -64,8 +64,8 @@ func comparePrefixes(p, q netip.Prefix) int {
 	return cmp.Or(p.Addr().Compare(q.Addr()), p.Bits()-q.Bits())
 }
 
-// without returns prefixes that cover the same addresses as ranges, except those of holes.
-func without(ranges, holes []netip.Prefix) (rest []netip.Prefix) {
+// subtractPrefixes returns prefixes that cover the same addresses as ranges, except those of holes.
+func subtractPrefixes(ranges, holes []netip.Prefix) (rest []netip.Prefix) {
 	for _, p := range ranges {
 		covers := func(hole netip.Prefix) bool { return hole.Overlaps(p) && hole.Bits() <= p.Bits() }
 		switch {
@@ -76,7 +76,7 @@ func without(ranges, holes []netip.Prefix) (rest []netip.Prefix) {
 			upper[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
 			middle, _ := netip.AddrFromSlice(upper)
 			halves := []netip.Prefix{netip.PrefixFrom(p.Addr(), p.Bits()+1), netip.PrefixFrom(middle, p.Bits()+1)}
-			rest = append(rest, without(halves, holes)...)
+			rest = append(rest, subtractPrefixes(halves, holes)...)
 		}
 	}
 	return rest

@@ -23,138 +23,138 @@ import (
 // or a tunnel. Hardware has no kind, and VLANs, bonds and the like count as hardware.
 var guestKinds = []string{"bridge", "tun", "wireguard", "ovpn"}
 
-const guestSet = "guest-kinds"
+const guestKindsSet = "guest-kinds"
 
 // setTables makes the host's table of each family. They filter what the host forwards, and translate connections of the
 // nodes, or of the pods of a Host node, to the host's own addresses when they leave the machine. Their comments record
 // how the host was set up before, see originalSysctls. outside holds the names from outsideLinks.
 func (h *host) setTables(before []sysctlChange, outside []string) error {
 	batch := nfnl.NewBatch()
-	for _, b := range h.borders {
-		changed := sysctlsOf(before, b.ipv6())
-		t := replaced(batch, nfnl.Table{Family: b.nft(), Name: TableName(h.instance), Comment: encodeBefore(changed)})
-		t.saved = true
-		b.filter(t, len(changed) == 0, outside)
+	for _, b := range h.boundaries {
+		changed := sysctlsInFamily(before, b.isIPv6())
+		t := replaceTable(batch, nfnl.Table{Family: b.nftFamily(), Name: TableName(h.instance), Comment: encodeSysctls(changed)})
+		t.mayBeSaved = true
+		b.addFilterChains(t, len(changed) == 0, outside)
 		b.guardRanges(t)
-		if b.onHost != nil {
+		if b.hostNode != nil {
 			h.checkSources(t)
 		}
 		b.clampMSS(t)
-		t.chain("postrouting", "nat", nfnl.Postrouting, nfnl.PrioritySNAT, b.masquerade()...)
+		t.setChain("postrouting", "nat", nfnl.Postrouting, nfnl.PrioritySNAT, b.masqueradeRules()...)
 	}
 
 	err := h.commit(batch)
-	h.moved = h.moved && err != nil
+	h.localAddrsChanged = h.localAddrsChanged && err != nil
 	return err
 }
 
 // hasTables reports whether the host has the table of each family.
 func (h *host) hasTables() (bool, error) {
-	all, err := tables(h.nft)
-	for _, b := range h.borders {
+	all, err := listIPTables(h.nft)
+	for _, b := range h.boundaries {
 		if !slices.ContainsFunc(all,
-			func(t nfnl.Table) bool { return t.Family == b.nft() && t.Name == TableName(h.instance) }) {
+			func(t nfnl.Table) bool { return t.Family == b.nftFamily() && t.Name == TableName(h.instance) }) {
 			return false, err
 		}
 	}
 	return true, err
 }
 
-// filter adds the packet filter. forwarded says whether the host forwarded packets before.
-func (b border) filter(t table, forwarded bool, outside []string) {
-	rules := []exprs{all(underWay(), accept())}
-	for _, p := range b.forwarded() {
+// addFilterChains adds the packet filter. forwarded says whether the host forwarded packets before.
+func (b boundary) addFilterChains(t tableBuilder, wasForwarding bool, outside []string) {
+	rules := []exprs{allOf(matchEstablished(), accept())}
+	for _, p := range b.forwardedTraffic() {
 		switch {
 		case p.translated:
-			rules = append(rules, all(translated(), accept()))
-		case !p.answers && b.onHost != nil: // the rest of the pod range may be a network of the host
-			rules = append(rules, passage{src: b.onHost.pods}.exprs())
-		case !p.answers:
-			rules = append(rules, p.exprs())
+			rules = append(rules, allOf(matchDNAT(), accept()))
+		case !p.established && b.hostNode != nil: // the rest of the pod range may be a network of the host
+			rules = append(rules, trafficMatch{src: b.hostNode.podCIDR}.acceptRule())
+		case !p.established:
+			rules = append(rules, p.acceptRule())
 		}
 	}
 
-	if b.onHost == nil && !b.lanAccess { // a Host node serves its whole network
-		rules = append(rules, all(throughLink(nfnl.MetaOIFName, nfnl.Equal, b.link), drop()))
-		t.chain("input", "filter", nfnl.Input, 0,
-			all(underWay(), accept()),
-			all(throughLink(nfnl.MetaIIFName, nfnl.Equal, b.link), accept()),
-			all(throughLink(nfnl.MetaIIFName, nfnl.Equal, "lo"), accept()),
-			all(within(nfnl.DestinationOffset(b.HostAddr), nfnl.Equal, single(b.HostAddr)), drop()))
+	if b.hostNode == nil && !b.lanAccess { // a Host node serves its whole network
+		rules = append(rules, allOf(matchLink(nfnl.MetaOIFName, nfnl.Equal, b.hostLink), drop()))
+		t.setChain("input", "filter", nfnl.Input, 0,
+			allOf(matchEstablished(), accept()),
+			allOf(matchLink(nfnl.MetaIIFName, nfnl.Equal, b.hostLink), accept()),
+			allOf(matchLink(nfnl.MetaIIFName, nfnl.Equal, "lo"), accept()),
+			allOf(matchPrefix(nfnl.DestinationOffset(b.HostAddr), nfnl.Equal, singleIPPrefix(b.HostAddr)), drop()))
 	}
 
-	if !forwarded {
-		t.setOfNames(guestSet, guestKinds)
-		rules = append(rules, betweenNetworks(outside)...)
+	if !wasForwarding {
+		t.addNameSet(guestKindsSet, guestKinds)
+		rules = append(rules, transitRules(outside)...)
 	}
-	t.chain("forward", "filter", nfnl.Forward, 0, rules...)
+	t.setChain("forward", "filter", nfnl.Forward, 0, rules...)
 }
 
-// masquerade returns the rules that translate connections to the outside to the host's addresses.
-func (b border) masquerade() []exprs {
+// masqueradeRules returns the rules that translate connections to the outside to the host's addresses.
+func (b boundary) masqueradeRules() []exprs {
 	masquerade := exprs{nfnl.Masquerade()}
-	if b.onHost != nil {
-		pods := b.onHost.pods
-		return []exprs{all(within(nfnl.SourceOffset(pods.Addr()), nfnl.Equal, pods),
-			within(nfnl.DestinationOffset(pods.Addr()), nfnl.NotEqual, pods), masquerade)}
+	if b.hostNode != nil {
+		pods := b.hostNode.podCIDR
+		return []exprs{allOf(matchPrefix(nfnl.SourceOffset(pods.Addr()), nfnl.Equal, pods),
+			matchPrefix(nfnl.DestinationOffset(pods.Addr()), nfnl.NotEqual, pods), masquerade)}
 	}
 	return []exprs{
-		all(within(nfnl.SourceOffset(b.HostAddr), nfnl.Equal, b.NodeCIDR),
-			throughLink(nfnl.MetaOIFName, nfnl.NotEqual, b.link),
+		allOf(matchPrefix(nfnl.SourceOffset(b.HostAddr), nfnl.Equal, b.NodeCIDR),
+			matchLink(nfnl.MetaOIFName, nfnl.NotEqual, b.hostLink),
 			masquerade),
 		// A rule of the host's owner may send connections back into the cluster. Their answers have to come through the
 		// host.
-		all(throughLink(nfnl.MetaIIFName, nfnl.Equal, b.link), throughLink(nfnl.MetaOIFName, nfnl.Equal, b.link), masquerade),
+		allOf(matchLink(nfnl.MetaIIFName, nfnl.Equal, b.hostLink), matchLink(nfnl.MetaOIFName, nfnl.Equal, b.hostLink), masquerade),
 	}
 }
 
-// betweenNetworks accepts packets from or to a network that the host itself makes, and drops the rest.
-func betweenNetworks(outside []string) (rules []exprs) {
+// transitRules accepts packets from or to a network that the host itself makes, and drops the rest.
+func transitRules(outside []string) (rules []exprs) {
 	for _, name := range outside { // with br_netfilter, frames within a bridge come here too
-		rules = append(rules, passage{in: name, out: name}.exprs())
+		rules = append(rules, trafficMatch{in: name, out: name}.acceptRule())
 	}
 
 	// Other instances filter the packets of their own links.
 	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} {
-		rules = append(rules, all(throughLinks(nfnl.MetaIIFName, prefix), accept()))
-		rules = append(rules, all(throughLinks(nfnl.MetaOIFName, prefix), accept()))
+		rules = append(rules, allOf(matchLinkPrefix(nfnl.MetaIIFName, prefix), accept()))
+		rules = append(rules, allOf(matchLinkPrefix(nfnl.MetaOIFName, prefix), accept()))
 	}
 
 	// Docker drops what is not for a published port, but only if Docker itself has turned forwarding on.
-	fromGuest := throughGuest(nfnl.MetaIIFName, nfnl.MetaIIFKind, outside)
+	fromGuest := matchGuestLink(nfnl.MetaIIFName, nfnl.MetaIIFKind, outside)
 	for _, prefix := range dockerBridgePrefixes {
-		rules = append(rules, all(throughLinks(nfnl.MetaIIFName, prefix), fromGuest, accept()))
+		rules = append(rules, allOf(matchLinkPrefix(nfnl.MetaIIFName, prefix), fromGuest, accept()))
 	}
 
 	untranslated := nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal)
 	for _, prefix := range dockerBridgePrefixes {
-		rules = append(rules, all(throughLinks(nfnl.MetaOIFName, prefix), untranslated, drop()))
+		rules = append(rules, allOf(matchLinkPrefix(nfnl.MetaOIFName, prefix), untranslated, drop()))
 	}
 
-	toGuest := throughGuest(nfnl.MetaOIFName, nfnl.MetaOIFKind, outside)
-	return append(rules, all(fromGuest, accept()), all(toGuest, accept()), drop())
+	toGuest := matchGuestLink(nfnl.MetaOIFName, nfnl.MetaOIFKind, outside)
+	return append(rules, allOf(fromGuest, accept()), allOf(toGuest, accept()), drop())
 }
 
 // dockerBridgePrefixes begin the names of Docker's default bridge, and of the bridges of its further networks.
 var dockerBridgePrefixes = []string{"docker", "br-"}
 
-// throughGuest matches packets that have a guest network at one end. name and kind select that end.
-func throughGuest(name, kind nfnl.MetaKey, outside []string) (match exprs) {
+// matchGuestLink matches packets that have a guest network at one end. name and kind select that end.
+func matchGuestLink(name, kind nfnl.MetaKey, outside []string) (match exprs) {
 	for _, link := range outside {
-		match = append(match, throughLink(name, nfnl.NotEqual, link)...)
+		match = append(match, matchLink(name, nfnl.NotEqual, link)...)
 	}
-	return append(match, nfnl.Meta(kind, nfnl.R(0)), nfnl.Lookup(guestSet, nfnl.R(0)))
+	return append(match, nfnl.Meta(kind, nfnl.R(0)), nfnl.Lookup(guestKindsSet, nfnl.R(0)))
 }
 
 // outsideLinks returns the links that lead outside although their kind is one of guestKinds: a bridge with a network
 // card in it, and a bridge or tunnel with the default route.
-func outsideLinks(host *space) (names []string, err error) {
-	links, err := host.links()
+func outsideLinks(host *nsHandle) (names []string, err error) {
+	links, err := host.listLinks()
 	if err != nil {
 		return nil, err
 	}
 
-	routes, err := host.routesBy(&netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	routes, err := host.listRoutes(&netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, err
 	}
@@ -166,21 +166,21 @@ func outsideLinks(host *space) (names []string, err error) {
 	}
 
 	for _, l := range links {
-		if !slices.Contains([]string{"veth", "tun", "dummy"}, kindOf(l)) { // these kinds connect guests to a bridge
+		if !slices.Contains([]string{"veth", "tun", "dummy"}, linkKind(l)) { // these kinds connect guests to a bridge
 			outside[l.Attrs().MasterIndex] = true
 		}
 	}
 
 	for _, l := range links {
-		if outside[l.Attrs().Index] && slices.Contains(guestKinds, kindOf(l)) {
+		if outside[l.Attrs().Index] && slices.Contains(guestKinds, linkKind(l)) {
 			names = append(names, l.Attrs().Name)
 		}
 	}
 	return names, nil
 }
 
-// kindOf returns a link's kind as the kernel names it.
-func kindOf(l netlink.Link) string {
+// linkKind returns a link's kind as the kernel names it.
+func linkKind(l netlink.Link) string {
 	if l.Type() == "tuntap" {
 		return "tun"
 	}

@@ -19,9 +19,9 @@ import (
 // packet. So rules that accept go to the head of iptables' own chains, with a comment by which they are found again.
 // Other firewalls are only their owner's to change.
 type firewall struct {
-	*space
+	*nsHandle
 	instance string
-	borders  []border
+	borders  []boundary
 }
 
 // The filter table of iptables and its chains, as iptables-nft creates them. Docker keeps DOCKER-USER free for the
@@ -38,24 +38,24 @@ func hasChain(chains []nfnl.Chain, name string) bool {
 	return slices.ContainsFunc(chains, func(ch nfnl.Chain) bool { return ch.Name == name })
 }
 
-// opening is the traffic that a chain of iptables has to accept.
-type opening struct {
-	family   nfnl.Family
-	chain    string
-	passages []passage
+// chainOpening is the traffic that a chain of iptables has to accept.
+type chainOpening struct {
+	family  nfnl.Family
+	chain   string
+	traffic []trafficMatch
 }
 
-// openings returns an opening for each of iptables' chains that the cluster's packets pass.
-func (w firewall) openings() (all []opening, err error) {
+// chainOpenings returns an opening for each of iptables' chains that the cluster's packets pass.
+func (w firewall) chainOpenings() (openings []chainOpening, err error) {
 	for _, b := range w.borders {
-		chains, err := w.nft.Chains(b.nft(), filterTable)
+		chains, err := w.nft.Chains(b.nftFamily(), filterTable)
 		if err != nil {
 			return nil, err
 		}
 
 		forward := forwardChain
 		if hasChain(chains, dockerChain) && hasChain(chains, forwardChain) {
-			rules, err := w.nft.Rules(b.nft(), filterTable, forwardChain)
+			rules, err := w.nft.Rules(b.nftFamily(), filterTable, forwardChain)
 			if err != nil {
 				return nil, err
 			}
@@ -64,16 +64,16 @@ func (w firewall) openings() (all []opening, err error) {
 			}
 		}
 
-		for _, o := range []opening{{b.nft(), forward, b.forwarded()}, {b.nft(), inputChain, b.received()},
-			{b.nft(), outputChain, b.passagesAt(nfnl.Output)}} {
+		for _, o := range []chainOpening{{b.nftFamily(), forward, b.forwardedTraffic()}, {b.nftFamily(), inputChain, b.inputTraffic()},
+			{b.nftFamily(), outputChain, b.trafficAtHook(nfnl.Output)}} {
 			// Most firewalls let the host send everything, and need no rule for that.
 			needed := func(ch nfnl.Chain) bool { return ch.Name == o.chain && (ch.Name != outputChain || ch.PolicyDrop) }
 			if slices.ContainsFunc(chains, needed) {
-				all = append(all, o)
+				openings = append(openings, o)
 			}
 		}
 	}
-	return all, nil
+	return openings, nil
 }
 
 func jumpsToDocker(r nfnl.Rule) bool { return r.JumpTarget() == dockerChain }
@@ -86,12 +86,12 @@ func (w firewall) open() ([]Notice, error) {
 	}
 	// An error does not keep the cluster from starting. Keep tries again, and reports it.
 	_, _ = w.openLegacy(context.Background(), true)
-	return w.notices()
+	return w.foreignFirewallNotices()
 }
 
 // insertRules replaces our rules in iptables' chains.
 func (w firewall) insertRules() error {
-	openings, err := w.openings()
+	openings, err := w.chainOpenings()
 	if err != nil {
 		return err
 	}
@@ -102,13 +102,13 @@ func (w firewall) insertRules() error {
 	}
 
 	for _, o := range openings {
-		for _, p := range slices.Backward(o.passages) {
+		for _, p := range slices.Backward(o.traffic) {
 			b.InsertRule(nfnl.Rule{
 				Family:  o.family,
 				Table:   filterTable,
 				Chain:   o.chain,
-				Comment: owner(w.instance),
-				Exprs:   p.exprs(),
+				Comment: ownerMark(w.instance),
+				Exprs:   p.acceptRule(),
 			})
 		}
 	}
@@ -119,10 +119,10 @@ func (w firewall) insertRules() error {
 	return nil
 }
 
-// repair inserts our rules again if a chain has too few or too many. It does not move them past a rule that the user
+// repairRules inserts our rules again if a chain has too few or too many. It does not move them past a rule that the user
 // has inserted before them, which would take that rule's effect away.
-func (w firewall) repair() error {
-	openings, err := w.openings()
+func (w firewall) repairRules() error {
+	openings, err := w.chainOpenings()
 	if err != nil {
 		return err
 	}
@@ -132,16 +132,16 @@ func (w firewall) repair() error {
 		if err != nil {
 			return err
 		}
-		ours := slices.DeleteFunc(rules, func(r nfnl.Rule) bool { return commentOf(r) != owner(w.instance) })
-		if len(ours) != len(o.passages) {
+		ours := slices.DeleteFunc(rules, func(r nfnl.Rule) bool { return ruleComment(r) != ownerMark(w.instance) })
+		if len(ours) != len(o.traffic) {
 			return w.insertRules()
 		}
 	}
 	return nil
 }
 
-// restore deletes our rules from all chains of iptables' filter table.
-func (w firewall) restore() error {
+// removeRules deletes our rules from all chains of iptables' filter table.
+func (w firewall) removeRules() error {
 	b := nfnl.NewBatch()
 	if err := w.deleteRules(b); err != nil {
 		return err
@@ -156,7 +156,7 @@ func (w firewall) deleteRules(b *nfnl.Batch) error {
 			return err
 		}
 		for _, r := range rules {
-			if commentOf(r) == owner(w.instance) {
+			if ruleComment(r) == ownerMark(w.instance) {
 				b.DeleteRule(r)
 			}
 		}
@@ -164,9 +164,9 @@ func (w firewall) deleteRules(b *nfnl.Batch) error {
 	return nil
 }
 
-// commentOf returns the comment of a rule. After iptables-restore has rewritten one of our rules, its comment is a
+// ruleComment returns the comment of a rule. After iptables-restore has rewritten one of our rules, its comment is a
 // match expression with the text in its data (struct xt_comment_info).
-func commentOf(r nfnl.Rule) string {
+func ruleComment(r nfnl.Rule) string {
 	for _, e := range r.Exprs {
 		if e.Name == "match" && nfnl.DecodeString(nfnl.Attr(e.Data, unix.NFTA_MATCH_NAME)) == "comment" {
 			return nfnl.DecodeString(nfnl.Attr(e.Data, unix.NFTA_MATCH_INFO))
@@ -175,16 +175,16 @@ func commentOf(r nfnl.Rule) string {
 	return r.Comment
 }
 
-// notices returns a notice for each firewall whose rules only its owner may change, with the commands that open it for
+// foreignFirewallNotices returns a notice for each firewall whose rules only its owner may change, with the commands that open it for
 // the nodes.
-func (w firewall) notices() (notices []Notice, err error) {
+func (w firewall) foreignFirewallNotices() (notices []Notice, err error) {
 	rejects := false // firewalld does, so its cure has not been run yet
-	h := &host{space: w.space, instance: w.instance, borders: w.borders}
-	err = h.eachBlocking(func(_ border, ch nfnl.Chain, _ HostProblem) { rejects = rejects || isFirewalld(ch.Table) })
+	h := &host{nsHandle: w.nsHandle, instance: w.instance, boundaries: w.borders}
+	err = h.forEachBlockingChain(func(_ boundary, ch nfnl.Chain, _ HostProblem) { rejects = rejects || isFirewalld(ch.Table) })
 	rejects = rejects || err != nil // its rules may be changing just now
 	var families []nfnl.Family
 	for _, b := range w.borders {
-		families = append(families, b.nft())
+		families = append(families, b.nftFamily())
 	}
 
 	for _, family := range append(families, nfnl.Inet) {
@@ -194,7 +194,7 @@ func (w firewall) notices() (notices []Notice, err error) {
 		}
 
 		for _, t := range tables {
-			if isKnown(t) || (isFirewalld(t.Name) && !rejects) {
+			if needsNoNotice(t) || (isFirewalld(t.Name) && !rejects) {
 				continue
 			}
 			chains, err := w.nft.Chains(t.Family, t.Name)
@@ -203,38 +203,38 @@ func (w firewall) notices() (notices []Notice, err error) {
 			}
 			drops := func(ch nfnl.Chain) bool { return ch.Type == "filter" && ch.Hook == nfnl.Forward }
 			if i := slices.IndexFunc(chains, drops); i >= 0 {
-				notices = append(notices, w.borders[0].notice(t, chains[i].Name))
+				notices = append(notices, w.borders[0].firewallNotice(t, chains[i].Name))
 			}
 		}
 	}
 	return append(notices, w.legacyNotices()...), nil
 }
 
-// isKnown reports whether a table needs no notice: either this program already takes care of it, or it filters only the
+// needsNoNotice reports whether a table needs no notice: either this program already takes care of it, or it filters only the
 // traffic of its owner.
-func isKnown(t nfnl.Table) bool {
+func needsNoNotice(t nfnl.Table) bool {
 	return (t.Family != nfnl.Inet && t.Name == filterTable) || strings.HasPrefix(t.Name, "minato") ||
 		strings.HasPrefix(t.Name, "docker-") || strings.HasPrefix(t.Name, "kube-")
 }
 
-// notice returns the notice about a table that may drop packets of the nodes. Only the owner of the table knows whether
+// firewallNotice returns the notice about a table that may drop packets of the nodes. Only the owner of the table knows whether
 // it does.
-func (b border) notice(t nfnl.Table, chain string) Notice {
+func (b boundary) firewallNotice(t nfnl.Table, chain string) Notice {
 	if isFirewalld(t.Name) {
-		return Notice{"firewalld rejects what the nodes forward.", b.firewalld}
+		return Notice{"firewalld rejects what the nodes forward.", b.firewalldFix}
 	}
 	return Notice{
 		fmt.Sprintf("If the chain %s of the nftables table %s %s drops, the nodes do not reach the outside.", chain,
 			t.Family, t.Name),
-		commands(b.forwarded(), fmt.Sprintf("nft insert rule %s %s %s ", t.Family, t.Name, chain), passage.nft),
+		joinCommands(b.forwardedTraffic(), fmt.Sprintf("nft insert rule %s %s %s ", t.Family, t.Name, chain), trafficMatch.nftSyntax),
 	}
 }
 
-// commands returns the commands that accept passages: each begins the same, and ends with a passage.
-func commands(passages []passage, begin string, end func(passage) string) string {
-	var all []string
+// joinCommands returns the commands that accept passages: each begins the same, and ends with a passage.
+func joinCommands(passages []trafficMatch, prefix string, format func(trafficMatch) string) string {
+	var cmds []string
 	for _, p := range passages {
-		all = append(all, begin+end(p))
+		cmds = append(cmds, prefix+format(p))
 	}
-	return strings.Join(all, "; ")
+	return strings.Join(cmds, "; ")
 }

@@ -40,7 +40,7 @@ func TestNodesGetThroughAFirewallThatDrops(t *testing.T) {
 			}
 			n.Close()
 			up(t, c) // a second time
-			if got := strings.Count(netnstest.Run(t, w.Host, "iptables", "-S"), owner(c.Name)); got != 3 {
+			if got := strings.Count(netnstest.Run(t, w.Host, "iptables", "-S"), ownerMark(c.Name)); got != 3 {
 				t.Errorf("%d rules of ours, want 3", got)
 			}
 			if len(n.Notices) > 0 {
@@ -56,7 +56,7 @@ func TestIptablesListsOurRules(t *testing.T) {
 	netnstest.Run(t, w.Host, "iptables", "-P", "INPUT", "DROP")
 	c := config(t, w, 1)
 	up(t, c)
-	link, comment := HostLinkName(c.Name), `-m comment --comment "`+owner(c.Name)+`" -j ACCEPT`
+	link, comment := HostLinkName(c.Name), `-m comment --comment "`+ownerMark(c.Name)+`" -j ACCEPT`
 	want := []string{
 		"-P INPUT DROP", "-P FORWARD DROP", "-P OUTPUT ACCEPT",
 		"-A INPUT -d 172.30.0.1/32 -i " + link + " -p tcp -m tcp --dport 6443 " + comment,
@@ -80,7 +80,7 @@ func TestOurRulesAreFoundAfterIptablesRestore(t *testing.T) {
 	up(t, c).Close()
 	restore(netnstest.Run(t, w.Host, "iptables-save"))
 	n := up(t, c)
-	if got := strings.Count(netnstest.Run(t, w.Host, "iptables", "-S"), owner(c.Name)); got != 3 {
+	if got := strings.Count(netnstest.Run(t, w.Host, "iptables", "-S"), ownerMark(c.Name)); got != 3 {
 		t.Errorf("%d rules of ours, want 3", got)
 	}
 	n.Close()

@@ -14,19 +14,19 @@ func isFirewalld(table string) bool { return table == "firewalld" || table == "f
 
 // firewallCmd returns commands that change firewalld's saved configuration and load it. A reload undoes any other
 // change, and newer versions let no other program write their table.
-func firewallCmd(changes ...string) (all string) {
+func firewallCmd(changes ...string) (cmds string) {
 	for _, change := range changes {
-		all += "firewall-cmd --permanent " + change + "; "
+		cmds += "firewall-cmd --permanent " + change + "; "
 	}
-	return all + "firewall-cmd --reload"
+	return cmds + "firewall-cmd --reload"
 }
 
-// openFirewalld returns the commands that open firewalld for the cluster, in all IP families. firewalld accepts
+// firewalldOpenCommands returns the commands that open firewalld for the cluster, in all IP families. firewalld accepts
 // translated connections by itself, so the Services of a Host node need nothing more.
-func openFirewalld(c Config) string {
+func firewalldOpenCommands(c Config) string {
 	link := HostLinkName(c.Name)
 	trust := "--zone=trusted"
-	if c.onHost() {
+	if c.usesHostNode() {
 		for _, f := range c.Families {
 			trust += " --add-source=" + f.PodCIDR.String()
 		}
@@ -39,7 +39,7 @@ func openFirewalld(c Config) string {
 		rules := ""
 		for _, f := range c.Families {
 			family := "ipv4"
-			if f.ipv6() {
+			if f.isIPv6() {
 				family = "ipv6"
 			}
 			rules += fmt.Sprintf(" --add-rich-rule='rule family=%s destination address=%s accept'", family, f.NodeCIDR)

@@ -47,8 +47,8 @@ type guestNetwork struct {
 func (g guestNetwork) links() []string { return append([]string{g.name}, g.ports...) }
 
 // guestNetworks lists the guest networks that are up and have an address. outside holds the names from outsideLinks.
-func guestNetworks(host *space, outside []string) ([]guestNetwork, error) {
-	links, err := host.links()
+func guestNetworks(host *nsHandle, outside []string) ([]guestNetwork, error) {
+	links, err := host.listLinks()
 	if err != nil {
 		return nil, err
 	}
@@ -56,23 +56,23 @@ func guestNetworks(host *space, outside []string) ([]guestNetwork, error) {
 	var guests []guestNetwork
 	for _, link := range links {
 		attrs := link.Attrs()
-		isGuest := slices.Contains(guestKinds, kindOf(link)) && !slices.Contains(outside, attrs.Name)
+		isGuest := slices.Contains(guestKinds, linkKind(link)) && !slices.Contains(outside, attrs.Name)
 		if !isGuest || attrs.Flags&net.FlagUp == 0 {
 			continue
 		}
 
-		addrs, err := host.addresses(link)
+		addrs, err := host.listAddrs(link)
 		if err != nil {
 			return nil, err
 		}
 		if len(addrs) > 0 {
-			guests = append(guests, guestNetwork{name: attrs.Name, ports: portsOf(link, links), addrs: addrs})
+			guests = append(guests, guestNetwork{name: attrs.Name, ports: bridgePorts(link, links), addrs: addrs})
 		}
 	}
 	return guests, nil
 }
 
-func portsOf(bridge netlink.Link, links []netlink.Link) (names []string) {
+func bridgePorts(bridge netlink.Link, links []netlink.Link) (names []string) {
 	for _, link := range links {
 		if link.Attrs().MasterIndex == bridge.Attrs().Index {
 			names = append(names, link.Attrs().Name)
@@ -82,7 +82,7 @@ func portsOf(bridge netlink.Link, links []netlink.Link) (names []string) {
 }
 
 // guestLinks returns the value for journal.GuestLinks.
-func guestLinks(host *space, outside []string) (names []string, err error) {
+func guestLinks(host *nsHandle, outside []string) (names []string, err error) {
 	guests, err := guestNetworks(host, outside)
 	for _, guest := range guests {
 		names = append(names, guest.links()...)
@@ -90,21 +90,21 @@ func guestLinks(host *space, outside []string) (names []string, err error) {
 	return names, err
 }
 
-// guests returns the guest networks that have an address of a family, and the names from outsideLinks.
-func (f forwarding) guests(ipv6 bool) (guests []guestNetwork, outside []string, err error) {
-	if outside, err = outsideLinks(f.space); err != nil {
+// guestsInFamily returns the guest networks that have an address of a family, and the names from outsideLinks.
+func (f forwarding) guestsInFamily(ipv6 bool) (guests []guestNetwork, outside []string, err error) {
+	if outside, err = outsideLinks(f.nsHandle); err != nil {
 		return nil, nil, err
 	}
-	guests, err = guestNetworks(f.space, outside)
+	guests, err = guestNetworks(f.nsHandle, outside)
 
 	isOfFamily := func(p netip.Prefix) bool { return p.Addr().Is6() == ipv6 }
 	guests = slices.DeleteFunc(guests, func(g guestNetwork) bool { return !slices.ContainsFunc(g.addrs, isOfFamily) })
 	return guests, outside, err
 }
 
-// laterGuests returns the guest networks that may rely on minato's forwarding: those that are new, or that have a new
+// newerGuests returns the guest networks that may rely on minato's forwarding: those that are new, or that have a new
 // port. The others have worked without forwarding.
-func laterGuests(guests []guestNetwork, original originalState) (later []guestNetwork) {
+func newerGuests(guests []guestNetwork, original originalState) (later []guestNetwork) {
 	isNew := func(link string) bool { return !slices.Contains(original.links, link) }
 	for _, guest := range guests {
 		if slices.ContainsFunc(guest.links(), isNew) {
@@ -116,17 +116,17 @@ func laterGuests(guests []guestNetwork, original originalState) (later []guestNe
 
 func (f forwarding) writeGuard(ipv6 bool, original originalState, outside []string) error {
 	batch := nfnl.NewBatch()
-	t := replaced(batch, nfnl.Table{Family: tableFamily(ipv6), Name: guardTable, Comment: encodeBefore(original.sysctls)})
-	t.saved = true
-	original.record(t)
-	t.setOfNames(guestSet, guestKinds)
-	rules := append([]exprs{all(underWay(), accept())}, betweenNetworks(outside)...)
-	t.chain("forward", "filter", nfnl.Forward, 0, rules...)
+	t := replaceTable(batch, nfnl.Table{Family: tableFamily(ipv6), Name: guardTable, Comment: encodeSysctls(original.sysctls)})
+	t.mayBeSaved = true
+	original.addToTable(t)
+	t.addNameSet(guestKindsSet, guestKinds)
+	rules := append([]exprs{allOf(matchEstablished(), accept())}, transitRules(outside)...)
+	t.setChain("forward", "filter", nfnl.Forward, 0, rules...)
 	return f.commit(batch)
 }
 
-func (o originalState) record(t table) {
-	t.setOfNames(earlierLinksSet, o.links)
+func (o originalState) addToTable(t tableBuilder) {
+	t.addNameSet(earlierLinksSet, o.links)
 
 	t.AddChain(nfnl.Chain{Family: t.Family, Table: t.Name, Name: sysctlsChain})
 	for _, s := range o.sysctls {
@@ -135,7 +135,7 @@ func (o originalState) record(t table) {
 			Table:   t.Name,
 			Chain:   sysctlsChain,
 			Exprs:   exprs{nfnl.Counter()},
-			Comment: encodeBefore([]sysctlChange{s}),
+			Comment: encodeSysctls([]sysctlChange{s}),
 		})
 	}
 }
@@ -156,7 +156,7 @@ func (f forwarding) readGuard(ipv6 bool) (original originalState, found bool, er
 	}
 
 	for _, rule := range rules {
-		original.sysctls = append(original.sysctls, decodeBefore(rule.Comment)...)
+		original.sysctls = append(original.sysctls, decodeSysctls(rule.Comment)...)
 	}
 
 	restart := func() { original.links = nil }
@@ -176,7 +176,7 @@ func (f forwarding) deleteGuard(ipv6 bool) error {
 // filter is in place, and before the instance turns forwarding on.
 func (f forwarding) adoptGuard(j *journal, ipv6 bool) error {
 	original, found, err := f.readGuard(ipv6)
-	if err != nil || !found || len(sysctlsOf(j.Sysctls, ipv6)) == 0 {
+	if err != nil || !found || len(sysctlsInFamily(j.Sysctls, ipv6)) == 0 {
 		return err
 	}
 

@@ -128,7 +128,7 @@ func TestOnlyANewGuestNetworkKeepsForwardingOn(t *testing.T) {
 			run(t, w, "sh", "-ec", c.during)
 			notices := down(t, n)
 
-			values := netnstest.Run(t, w.Host, "sysctl", "-n", forwarding4, forwarding6)
+			values := netnstest.Run(t, w.Host, "sysctl", "-n", ipv4ForwardingSysctl, ipv6ForwardingSysctl)
 			if got := strings.Join(strings.Fields(values), " "); got != c.want {
 				t.Errorf("the forwarding of IPv4 and IPv6 is %s, want %s", got, c.want)
 			}

@@ -16,30 +16,30 @@ import (
 
 // forwarding are the kernel parameters by which the host forwards packets for its nodes.
 type forwarding struct {
-	*space
+	*nsHandle
 	instance string
 }
 
 // The parameters that turn on forwarding, for IPv4 and IPv6.
-const forwarding4, forwarding6 = "net/ipv4/ip_forward", "net/ipv6/conf/all/forwarding"
+const ipv4ForwardingSysctl, ipv6ForwardingSysctl = "net/ipv4/ip_forward", "net/ipv6/conf/all/forwarding"
 
-func forwardingOf(ipv6 bool) string {
+func forwardingSysctlName(ipv6 bool) string {
 	if ipv6 {
-		return forwarding6
+		return ipv6ForwardingSysctl
 	}
-	return forwarding4
+	return ipv4ForwardingSysctl
 }
 
-// sysctlsOf returns the changes of one family.
-func sysctlsOf(changes []sysctlChange, ipv6 bool) []sysctlChange {
+// sysctlsInFamily returns the changes of one family.
+func sysctlsInFamily(changes []sysctlChange, ipv6 bool) []sysctlChange {
 	return slices.DeleteFunc(slices.Clone(changes), func(s sysctlChange) bool {
-		return familyPath(s.Name) != familyPath(forwardingOf(ipv6))
+		return familyPath(s.Name) != familyPath(forwardingSysctlName(ipv6))
 	})
 }
 
 func (f forwarding) isOn(ipv6 bool) (on bool, err error) {
 	err = f.ns.Do(func() error {
-		value, err := readSysctl(forwardingOf(ipv6))
+		value, err := readSysctl(forwardingSysctlName(ipv6))
 		on = value == "1"
 		return err
 	})
@@ -48,21 +48,21 @@ func (f forwarding) isOn(ipv6 bool) (on bool, err error) {
 
 // recordOriginal writes the host's original state into the journal, unless an earlier Up has. The journal gets no
 // parameters if the host forwards anyway. outside holds the names from outsideLinks.
-func (f forwarding) recordOriginal(j *journal, borders []border, outside []string) error {
+func (f forwarding) recordOriginal(j *journal, borders []boundary, outside []string) error {
 	if len(j.Sysctls) > 0 {
 		return nil
 	}
 
 	var sysctls []sysctlChange
 	for _, b := range borders {
-		before, err := f.originalSysctls(b.ipv6())
+		before, err := f.originalSysctls(b.isIPv6())
 		if err != nil {
 			return err
 		}
 		sysctls = append(sysctls, before...)
 	}
 
-	links, err := guestLinks(f.space, outside)
+	links, err := guestLinks(f.nsHandle, outside)
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error
 	}
 
 	for _, t := range others {
-		if recorded := decodeBefore(t.Comment); len(recorded) > 0 {
+		if recorded := decodeSysctls(t.Comment); len(recorded) > 0 {
 			return recorded, nil
 		}
 	}
@@ -101,16 +101,16 @@ func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error
 
 // forwardingSysctls make the host forward. Links that learn their routes from router advertisements get another
 // accept_ra, because a host that forwards would otherwise ignore those (accept_ra in the kernel's ip-sysctl).
-func forwardingSysctls(borders []border, before []sysctlChange) (all []sysctl) {
+func forwardingSysctls(borders []boundary, before []sysctlChange) (sysctls []sysctl) {
 	for _, s := range before {
 		if path.Base(s.Name) == "accept_ra" {
-			all = append(all, sysctl{s.Name, s.Ours, false})
+			sysctls = append(sysctls, sysctl{s.Name, s.Ours, false})
 		}
 	}
 	for _, b := range borders {
-		all = append(all, sysctl{forwardingOf(b.ipv6()), "1", true})
+		sysctls = append(sysctls, sysctl{forwardingSysctlName(b.isIPv6()), "1", true})
 	}
-	return all
+	return sysctls
 }
 
 // otherInstances lists the tables of other instances on this host, in one family.
@@ -128,10 +128,10 @@ func (f forwarding) otherInstances(ipv6 bool) ([]nfnl.Table, error) {
 // net/ipv6/addrconf.c). So parameters with other values are recorded too, except those of the instance's own link,
 // which will be deleted.
 func observeForwarding(ipv6 bool, own string) ([]sysctlChange, error) {
-	forwarding := forwarding4
+	forwarding := ipv4ForwardingSysctl
 	conf := "net/ipv4/conf/"
 	if ipv6 {
-		forwarding = forwarding6
+		forwarding = ipv6ForwardingSysctl
 		conf = "net/ipv6/conf/"
 	}
 
@@ -193,7 +193,7 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 		return nil, err
 	}
 	if len(original.sysctls) == 0 {
-		original = originalState{sysctls: sysctlsOf(j.Sysctls, ipv6), links: j.GuestLinks}
+		original = originalState{sysctls: sysctlsInFamily(j.Sysctls, ipv6), links: j.GuestLinks}
 	}
 	if len(original.sysctls) == 0 {
 		return nil, nil
@@ -204,7 +204,7 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 		return nil, err
 	}
 
-	guests, outside, err := f.guests(ipv6)
+	guests, outside, err := f.guestsInFamily(ipv6)
 	if err != nil {
 		return nil, err
 	}
@@ -213,7 +213,7 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 	}
 
 	// The guard is written even if another instance stays: a younger one cannot tell that a guest network is new.
-	users := laterGuests(guests, original)
+	users := newerGuests(guests, original)
 	if len(users) > 0 {
 		if err := f.writeGuard(ipv6, original, outside); err != nil {
 			return nil, err
@@ -228,7 +228,7 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 		return guardNotice(ipv6, users, original), nil
 	}
 
-	if err := f.ns.Do(func() error { return putBack(original.sysctls) }); err != nil {
+	if err := f.ns.Do(func() error { return restoreSysctls(original.sysctls) }); err != nil {
 		return nil, err
 	}
 	if guarded {
@@ -237,9 +237,9 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 	return offNotice(ipv6, guests), err
 }
 
-// putBack restores parameters in the namespace of the calling thread, except those that were changed since. If that is
+// restoreSysctls restores parameters in the namespace of the calling thread, except those that were changed since. If that is
 // forwarding itself, the parameters after it stay too, because they are its consequences.
-func putBack(changes []sysctlChange) error {
+func restoreSysctls(changes []sysctlChange) error {
 	for _, s := range changes {
 		now, err := readSysctl(s.Name)
 		changedSince := s.Ours != "" && now != s.Ours
@@ -248,7 +248,7 @@ func putBack(changes []sysctlChange) error {
 			continue
 		case err != nil:
 			return fmt.Errorf("read sysctl %s: %w", s.Name, err)
-		case changedSince && (s.Name == forwarding4 || s.Name == forwarding6):
+		case changedSince && (s.Name == ipv4ForwardingSysctl || s.Name == ipv6ForwardingSysctl):
 			return nil
 		case changedSince:
 			continue

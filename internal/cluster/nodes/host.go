@@ -16,93 +16,93 @@ import (
 
 // host is the machine's own namespace, as far as the instance changes it.
 type host struct {
-	*space
-	*parameters
-	instance string
-	borders  []border
+	*nsHandle
+	*sysctlWriter
+	instance   string
+	boundaries []boundary
 	// After Up, only the steps of Keep use these:
-	before  []sysctlChange // parameters that forwarding has changed
-	journal *journal
-	written string   // the tables, as fingerprint has read them after repairTables wrote them
-	moved   bool     // the tables list outdated ownAddrs
-	outside []string // the outsideLinks in the tables
+	originalSysctls   []sysctlChange // parameters that forwarding has changed
+	journal           *journal
+	tablesFingerprint string   // the tables, as fingerprint has read them after repairTables wrote them
+	localAddrsChanged bool     // the tables list outdated ownAddrs
+	uplinks           []string // the outsideLinks in the tables
 }
 
 func openHost(c Config) (*host, error) {
-	s, err := openWithTables(c.HostNetns)
+	s, err := openHandleWithNFT(c.HostNetns)
 	if err != nil {
 		return nil, err
 	}
-	return &host{space: s, parameters: newParameters(c.Log), instance: c.Name, borders: newBorders(c)}, nil
+	return &host{nsHandle: s, sysctlWriter: newSysctlWriter(c.Log), instance: c.Name, boundaries: newBoundaries(c)}, nil
 }
 
-func (h *host) forwarding() forwarding { return forwarding{h.space, h.instance} }
-func (h *host) firewall() firewall     { return firewall{h.space, h.instance, h.borders} }
+func (h *host) forwarding() forwarding { return forwarding{h.nsHandle, h.instance} }
+func (h *host) firewall() firewall     { return firewall{h.nsHandle, h.instance, h.boundaries} }
 
-// guard creates the host's tables, whose filter has to exist before the host forwards.
-func (h *host) guard(j *journal) (err error) {
+// installFilter creates the host's tables, whose filter has to exist before the host forwards.
+func (h *host) installFilter(j *journal) (err error) {
 	h.journal = j
-	if h.outside, err = outsideLinks(h.space); err != nil {
+	if h.uplinks, err = outsideLinks(h.nsHandle); err != nil {
 		return err
 	}
 	if err := h.readAddrs(); err != nil {
 		return err
 	}
-	if err := h.forwarding().recordOriginal(j, h.borders, h.outside); err != nil {
+	if err := h.forwarding().recordOriginal(j, h.boundaries, h.uplinks); err != nil {
 		return err
 	}
 
-	h.before = j.Sysctls
-	if err := h.setTables(h.before, h.outside); err != nil {
+	h.originalSysctls = j.Sysctls
+	if err := h.setTables(h.originalSysctls, h.uplinks); err != nil {
 		return fmt.Errorf("this machine does not forward for the cluster, because strangers cannot be kept out: %w", err)
 	}
 
-	for _, b := range h.borders {
-		if err := h.forwarding().adoptGuard(j, b.ipv6()); err != nil {
+	for _, b := range h.boundaries {
+		if err := h.forwarding().adoptGuard(j, b.isIPv6()); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// join creates the host's link into the LAN.
-func (h *host) join(ctx context.Context, l *lan) error {
+// joinLAN creates the host's link into the LAN.
+func (h *host) joinLAN(ctx context.Context, l *lan) error {
 	name := HostLinkName(h.instance)
-	have, err := h.link(name)
+	have, err := h.findLink(name)
 	if err != nil {
 		return err
 	}
 
-	port, err := l.link(hostPort)
+	port, err := l.findLink(hostBridgePort)
 	if err != nil {
 		return err
 	}
-	if have != nil && have.Attrs().Alias != owner(h.instance) && port == nil { // with a port, a crash has left it unmarked
+	if have != nil && have.Attrs().Alias != ownerMark(h.instance) && port == nil { // with a port, a crash has left it unmarked
 		return fmt.Errorf("link %s does not belong to instance %s; remove it, or choose another --name", name, h.instance)
 	}
 
-	link, err := l.plug(ctx, hostPort, h.space, name, h.borders[0].HostAddr, true)
+	link, err := l.connectPort(ctx, hostBridgePort, h.nsHandle, name, h.boundaries[0].HostAddr, true)
 	if err != nil {
 		return err
 	}
 
-	if link.Attrs().Alias != owner(h.instance) {
-		if err := h.LinkSetAlias(link, owner(h.instance)); err != nil {
+	if link.Attrs().Alias != ownerMark(h.instance) {
+		if err := h.LinkSetAlias(link, ownerMark(h.instance)); err != nil {
 			return fmt.Errorf("mark %s: %w", name, err)
 		}
 	}
 
-	addrs, err := h.addresses(link) // those that the user has added stay
+	addrs, err := h.listAddrs(link) // those that the user has added stay
 	if err != nil {
 		return err
 	}
 
-	for _, b := range h.borders {
+	for _, b := range h.boundaries {
 		if own := b.hostPrefix(); !slices.Contains(addrs, own) {
 			addrs = append(addrs, own)
 		}
-		if b.ipv6() {
-			if err := h.set(h.ns, sysctls6(name)); err != nil {
+		if b.isIPv6() {
+			if err := h.setSysctls(h.ns, ipv6LinkSysctls(name)); err != nil {
 				return err
 			}
 		}
@@ -112,7 +112,7 @@ func (h *host) join(ctx context.Context, l *lan) error {
 		return err
 	}
 
-	for _, b := range h.borders {
+	for _, b := range h.boundaries {
 		err = errors.Join(err, h.restoreConnected(link, b.hostPrefix()))
 	}
 	return err
@@ -121,41 +121,41 @@ func (h *host) join(ctx context.Context, l *lan) error {
 // setOwnRoutes sets the routes of the borders.
 func (h *host) setOwnRoutes() error {
 	var routes []netlink.Route
-	for _, b := range h.borders {
-		routes = append(routes, b.routes(h.instance)...)
+	for _, b := range h.boundaries {
+		routes = append(routes, b.hostNodeRoutes(h.instance)...)
 	}
 	return h.setRoutes(routes, h.isOwnRoute)
 }
 
-// forward sets the routes of the host, turns forwarding on and opens its firewall for the nodes.
-func (h *host) forward() ([]Notice, error) {
-	if err := errors.Join(h.setOwnRoutes(), h.repairPolicy()); err != nil {
+// enableForwarding sets the routes of the host, turns forwarding on and opens its firewall for the nodes.
+func (h *host) enableForwarding() ([]Notice, error) {
+	if err := errors.Join(h.setOwnRoutes(), h.repairIPRules()); err != nil {
 		return nil, err
 	}
-	if err := h.set(h.ns, forwardingSysctls(h.borders, h.before)); err != nil {
+	if err := h.setSysctls(h.ns, forwardingSysctls(h.boundaries, h.originalSysctls)); err != nil {
 		return nil, err
 	}
 	return h.firewall().open()
 }
 
-// metric distinguishes the routes of instances with equal ranges.
-func metric(instance string) int {
+// routeMetric distinguishes the routes of instances with equal ranges.
+func routeMetric(instance string) int {
 	return 1_000_000 + int(crc32.ChecksumIEEE([]byte(instance))%1_000_000)
 }
 
-// nodeMetric is the metric of the routes of a Host node. It is lower than that of other instances, whose unreachable
+// hostNodeRouteMetric is the metric of the routes of a Host node. It is lower than that of other instances, whose unreachable
 // routes would otherwise hide its Services.
-func nodeMetric(instance string) int { return metric(instance) - 999_999 }
+func hostNodeRouteMetric(instance string) int { return routeMetric(instance) - 999_999 }
 
 func (h *host) isOwnRoute(r netlink.Route) bool {
-	return r.Priority == metric(h.instance) || r.Priority == nodeMetric(h.instance)
+	return r.Priority == routeMetric(h.instance) || r.Priority == hostNodeRouteMetric(h.instance)
 }
 
 // restore undoes everything, even if Up has stopped halfway. The filter is deleted last, and stays if the forwarding
 // parameters cannot be restored.
 func (h *host) restore(j *journal) ([]Notice, error) {
-	err := errors.Join(h.deleteLinks(), h.removeDataPath(j), h.firewall().restore(), h.setRoutes(nil, h.isOwnRoute),
-		h.removePolicy())
+	err := errors.Join(h.deleteLinks(), h.removeDataPath(j), h.firewall().removeRules(), h.setRoutes(nil, h.isOwnRoute),
+		h.removeIPRules())
 	notices, failed := h.forwarding().restore(j)
 	if failed != nil {
 		return nil, errors.Join(err, failed)
@@ -166,9 +166,9 @@ func (h *host) restore(j *journal) ([]Notice, error) {
 // deleteLinks deletes the links that carry the instance's mark: the one into the LAN, and with a Host node those of its
 // pods.
 func (h *host) deleteLinks() error {
-	links, err := h.links()
+	links, err := h.listLinks()
 	for _, l := range links {
-		if l.Attrs().Alias == owner(h.instance) {
+		if l.Attrs().Alias == ownerMark(h.instance) {
 			err = errors.Join(err, h.deleteLink(l.Attrs().Name))
 		}
 	}
@@ -180,7 +180,7 @@ func (n *Network) repairLink(ctx context.Context) ([]HostProblem, error) {
 	if n.lan == nil {
 		return nil, nil
 	}
-	return nil, n.host.join(ctx, n.lan)
+	return nil, n.host.joinLAN(ctx, n.lan)
 }
 
 // repairRoutes restores the routes of the host, and those to the pods of a Host node.
@@ -211,7 +211,7 @@ func (n *Network) repairPorts() (err error) {
 // repairFilter recreates the host's table when it was deleted: a firewall may delete all tables when it is reloaded,
 // and the host would still forward. It also updates the table when the outsideLinks or its ownAddrs have changed.
 func (h *host) repairFilter() error {
-	outside, err := outsideLinks(h.space)
+	outside, err := outsideLinks(h.nsHandle)
 	if err != nil {
 		return err
 	}
@@ -220,46 +220,46 @@ func (h *host) repairFilter() error {
 	}
 
 	filtered, err := h.hasTables()
-	if err != nil || (filtered && !h.moved && slices.Equal(outside, h.outside)) {
+	if err != nil || (filtered && !h.localAddrsChanged && slices.Equal(outside, h.uplinks)) {
 		return err
 	}
 
 	h.log.Info("recreating the packet filter of the host", "existed", filtered, "uplinks", outside)
-	if err := h.setTables(h.before, outside); err != nil {
+	if err := h.setTables(h.originalSysctls, outside); err != nil {
 		return err
 	}
 
-	h.outside = outside
+	h.uplinks = outside
 	return nil
 }
 
 // repairTables rewrites the host's tables when their rules have changed, as after `nft flush table`.
 func (h *host) repairTables() error {
-	now, err := h.fingerprint()
-	if err != nil || (now != "" && now == h.written) {
+	now, err := h.readFingerprint()
+	if err != nil || (now != "" && now == h.tablesFingerprint) {
 		return err
 	}
-	if err := h.setTables(h.before, h.outside); err != nil {
+	if err := h.setTables(h.originalSysctls, h.uplinks); err != nil {
 		return err
 	}
-	h.written, err = h.fingerprint()
+	h.tablesFingerprint, err = h.readFingerprint()
 	return err
 }
 
-// fingerprint describes the rules in the host's tables. It is empty for a saved copy.
-func (h *host) fingerprint() (all string, err error) {
-	for _, b := range h.borders {
-		rules, err := h.nft.Rules(b.nft(), TableName(h.instance), "")
+// readFingerprint describes the rules in the host's tables. It is empty for a saved copy.
+func (h *host) readFingerprint() (all string, err error) {
+	for _, b := range h.boundaries {
+		rules, err := h.nft.Rules(b.nftFamily(), TableName(h.instance), "")
 		if err != nil || fromSavedCopy(rules) {
 			return "", err
 		}
-		all += fingerprint(rules)
+		all += rulesFingerprint(rules)
 	}
 	return all, nil
 }
 
-// fingerprint describes rules without their counters.
-func fingerprint(rules []nfnl.Rule) string {
+// rulesFingerprint describes rules without their counters.
+func rulesFingerprint(rules []nfnl.Rule) string {
 	var all []byte
 	for _, r := range rules {
 		all = append(all, r.Chain...)

@@ -31,7 +31,7 @@ const (
 // checkOtherCluster returns an error if another data path serves this machine.
 func (h *host) checkOtherCluster(own DataPath, j *journal) error {
 	const stop = "stop that cluster first (k3s: `k3s-killall.sh`, kubeadm: `kubeadm reset`), or leave out --host"
-	link, err := h.link(kubeProxyLink)
+	link, err := h.findLink(kubeProxyLink)
 	if err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func (h *host) checkOtherCluster(own DataPath, j *journal) error {
 		return fmt.Errorf("%w: kube-proxy has made the link %s; %s", ErrOtherCluster, kubeProxyLink, stop)
 	}
 
-	all, err := tables(h.nft)
+	all, err := listIPTables(h.nft)
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (h *host) setConntrack(j *journal) error {
 	if err != nil {
 		return err
 	}
-	return h.set(h.ns, conntrackSysctls)
+	return h.setSysctls(h.ns, conntrackSysctls)
 }
 
 // removeDataPath removes what the data path of a Host node has added to the host, the port mappings of its pods, and
@@ -102,10 +102,10 @@ func (h *host) setConntrack(j *journal) error {
 func (h *host) removeDataPath(j *journal) error {
 	err := h.deleteTables(append([]string{portsTable(h.instance)}, j.DataPath.Tables...)...)
 	for _, a := range j.DataPath.Addrs {
-		failed := h.AddrDel(nil, &netlink.Addr{IPNet: ipNet(single(a)), LinkIndex: loopbackIndex})
+		failed := h.AddrDel(nil, &netlink.Addr{IPNet: toIPNet(singleIPPrefix(a)), LinkIndex: loopbackIndex})
 		if failed != nil && !errors.Is(failed, unix.EADDRNOTAVAIL) {
 			err = errors.Join(err, fmt.Errorf("delete address %s of lo in %s: %w", a, h.ns, failed))
 		}
 	}
-	return errors.Join(err, h.ns.Do(func() error { return putBack(j.Conntrack) }))
+	return errors.Join(err, h.ns.Do(func() error { return restoreSysctls(j.Conntrack) }))
 }

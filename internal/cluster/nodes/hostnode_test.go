@@ -73,7 +73,7 @@ func TestAHostNodeConnectsToServicesWithoutAnyOtherRoute(t *testing.T) {
 func TestAHostNodeReachesServicesThatAnotherInstanceCallsUnreachable(t *testing.T) {
 	w := netnstest.New(t)
 	c, other := hostConfig(t, w), config(t, w, 1)
-	for metric(other.Name) > metric(c.Name) {
+	for routeMetric(other.Name) > routeMetric(c.Name) {
 		other.Name = netnstest.UniqueName("i")
 	}
 	up(t, other)

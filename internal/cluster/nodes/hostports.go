@@ -14,7 +14,7 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// PortMapping forwards a port of a node to a port of a pod on it (hostPort).
+// PortMapping forwards a port of a node to a port of a pod on it (hostBridgePort).
 type PortMapping struct {
 	Protocol uint8      // as in the IP header
 	HostAddr netip.Addr // the zero value means every address of the node, and 127.0.0.1
@@ -27,35 +27,35 @@ type PortMapping struct {
 //
 //	ports: address . protocol . port -> address . port of the pod
 //	own  : address . address           a pod's address twice: the pod connects to itself through a port of the node
-//	sources: link . address            of each pod, see listsSources
+//	sources: link . address            of each pod, see checksPodSources
 const (
 	sourcesSet = "sources"
 	portsSet   = "ports"
-	ownSet     = "own"
+	hairpinSet = "own"
 )
 
 func portsTable(instance string) string { return TableName(instance) + "-ports" }
 
 // portMap is the table of a node's port mappings, once for each IP family.
 type portMap struct {
-	*space
-	name  string       // of the tables
-	addrs []netip.Addr // of the node, one per family
-	used  bool         // the tables exist
-	// known holds the elements of each family's table by set, to restore them after a firewall has deleted the table.
-	known   [2]map[string][]nfnl.Element
-	own     [2]ownAddrs // in the rules of each family
-	written [2]string   // the fingerprints of the rules after the last repair
+	*nsHandle
+	name        string       // of the tables
+	addrs       []netip.Addr // of the node, one per family
+	tablesExist bool         // the tables exist
+	// knownElements holds the elements of each family's table by set, to restore them after a firewall has deleted the table.
+	knownElements [2]map[string][]nfnl.Element
+	localAddrs    [2]localAddrMatcher // in the rules of each family
+	fingerprints  [2]string           // the fingerprints of the rules after the last repair
 }
 
 func (m *portMap) table(i int) portTable {
-	return portTable{nfnl.Table{Family: nfnl.FamilyOf(m.addrs[i]), Name: m.name}, m.addrs[i], m.own[i]}
+	return portTable{nfnl.Table{Family: nfnl.FamilyOf(m.addrs[i]), Name: m.name}, m.addrs[i], m.localAddrs[i]}
 }
 
-// set replaces the mappings of the pod behind a link. The pod has one address in each family, or none if it
+// setMappings replaces the mappings of the pod behind a link. The pod has one address in each family, or none if it
 // is gone. The caller holds the node's mutex.
-func (m *portMap) set(link string, pod []netip.Prefix, ports []PortMapping) error {
-	if len(ports) == 0 && !m.used {
+func (m *portMap) setMappings(link string, pod []netip.Prefix, ports []PortMapping) error {
+	if len(ports) == 0 && !m.tablesExist {
 		return nil
 	}
 	if err := m.repair(); err != nil {
@@ -64,39 +64,39 @@ func (m *portMap) set(link string, pod []netip.Prefix, ports []PortMapping) erro
 
 	b := nfnl.NewBatch()
 	changed := slices.Clone(ports)
-	next := m.known
+	next := m.knownElements
 	for i := range m.addrs {
 		t := m.table(i)
 		t.addRules(b)
-		old := m.known[i]
-		changed = append(changed, t.mapped(old, link)...)
+		old := m.knownElements[i]
+		changed = append(changed, t.mappingsOfLink(old, link)...)
 		var to netip.Addr
 		if len(pod) > 0 {
 			to = pod[i].Addr()
 		}
-		next[i] = t.replace(b, old, link, to, ports)
+		next[i] = t.replaceMappings(b, old, link, to, ports)
 	}
 
 	if err := m.commit(b); err != nil {
 		return fmt.Errorf("map ports: %w", err)
 	}
 
-	m.used = true
-	m.known = next
-	return m.forgetFlows(changed)
+	m.tablesExist = true
+	m.knownElements = next
+	return m.deleteStaleFlows(changed)
 }
 
 // repair restores the rules, and the lost mappings of pods that still exist. It keeps mappings that it does not know,
 // because a predecessor may have added them during a replacement. The caller holds the node's mutex.
 func (m *portMap) repair() error {
 	b := nfnl.NewBatch()
-	next := m.known
-	own := m.own
+	next := m.knownElements
+	own := m.localAddrs
 	var restored []PortMapping
 	var rewritten []int
 	for i := range m.addrs {
 		t := m.table(i)
-		have, err := t.existing(m.nft)
+		have, err := t.readElements(m.nft)
 		if err != nil {
 			return err
 		}
@@ -105,28 +105,28 @@ func (m *portMap) repair() error {
 		if err != nil {
 			return err
 		}
-		if t.own, err = m.ownAddrs(t.Family); err != nil {
+		if t.localAddrs, err = m.readLocalAddrs(t.Family); err != nil {
 			return err
 		}
 
-		own[i] = t.own
-		m.used = m.used || len(rules) > 0
-		if m.used && (len(rules) == 0 || fingerprint(rules) != m.written[i] || !slices.Equal(t.own.list, m.own[i].list)) {
+		own[i] = t.localAddrs
+		m.tablesExist = m.tablesExist || len(rules) > 0
+		if m.tablesExist && (len(rules) == 0 || rulesFingerprint(rules) != m.fingerprints[i] || !slices.Equal(t.localAddrs.prefixes, m.localAddrs[i].prefixes)) {
 			t.addRules(b)
 			rewritten = append(rewritten, i)
 		}
 
-		for set, elements := range m.known[i] {
+		for set, elements := range m.knownElements[i] {
 			for _, e := range elements {
 				if slices.ContainsFunc(have[set], func(h nfnl.Element) bool { return slices.Equal(h.Key, e.Key) }) {
 					continue
 				}
-				if link, err := m.link(e.Comment); err != nil {
+				if link, err := m.findLink(e.Comment); err != nil {
 					return err
 				} else if link != nil {
 					b.AddElements(t.Family, t.Name, set, e)
 					have[set] = append(have[set], e)
-					restored = append(restored, t.mapped(map[string][]nfnl.Element{set: {e}}, e.Comment)...)
+					restored = append(restored, t.mappingsOfLink(map[string][]nfnl.Element{set: {e}}, e.Comment)...)
 				}
 			}
 		}
@@ -137,29 +137,29 @@ func (m *portMap) repair() error {
 		return fmt.Errorf("restore mapped ports: %w", err)
 	}
 
-	m.known = next
-	m.own = own
+	m.knownElements = next
+	m.localAddrs = own
 	for _, i := range rewritten {
 		rules, _ := m.nft.Rules(m.table(i).Family, m.name, "") // after an error, the next repair writes them again
-		m.written[i] = fingerprint(rules)
+		m.fingerprints[i] = rulesFingerprint(rules)
 	}
-	return m.forgetFlows(restored)
+	return m.deleteStaleFlows(restored)
 }
 
-// load finds mappings from an earlier run of this program, and removes those whose pods were deleted since.
-func (m *portMap) load() error {
+// loadExisting finds mappings from an earlier run of this program, and removes those whose pods were deleted since.
+func (m *portMap) loadExisting() error {
 	b := nfnl.NewBatch()
 	for i := range m.addrs {
 		t := m.table(i)
-		old, err := t.existing(m.nft)
+		old, err := t.readElements(m.nft)
 		if err != nil {
 			return err
 		}
 
 		for set, elements := range old {
 			for _, e := range elements {
-				m.used = true
-				link, err := m.link(e.Comment)
+				m.tablesExist = true
+				link, err := m.findLink(e.Comment)
 				if err != nil {
 					return err
 				}
@@ -179,16 +179,16 @@ func (m *portMap) load() error {
 // portTable is the table of one family.
 type portTable struct {
 	nfnl.Table
-	node netip.Addr
-	own  ownAddrs
+	nodeAddr   netip.Addr
+	localAddrs localAddrMatcher
 }
 
-// existing returns the elements in the kernel by set; none if the table does not exist.
-func (t portTable) existing(conn *nfnl.Conn) (map[string][]nfnl.Element, error) {
-	all := make(map[string][]nfnl.Element)
-	for _, set := range []string{portsSet, ownSet, sourcesSet} {
-		err := conn.Elements(t.Family, t.Name, set, func() { delete(all, set) }, func(e nfnl.Element) {
-			all[set] = append(all[set], nfnl.Element{
+// readElements returns the elements in the kernel by set; none if the table does not exist.
+func (t portTable) readElements(conn *nfnl.Conn) (map[string][]nfnl.Element, error) {
+	elements := make(map[string][]nfnl.Element)
+	for _, set := range []string{portsSet, hairpinSet, sourcesSet} {
+		err := conn.Elements(t.Family, t.Name, set, func() { delete(elements, set) }, func(e nfnl.Element) {
+			elements[set] = append(elements[set], nfnl.Element{
 				Key:     slices.Clone(e.Key),
 				Data:    slices.Clone(e.Data),
 				Comment: e.Comment,
@@ -198,23 +198,23 @@ func (t portTable) existing(conn *nfnl.Conn) (map[string][]nfnl.Element, error) 
 			return nil, err
 		}
 	}
-	return all, nil
+	return elements, nil
 }
 
-// mapped returns the node's ports that lead to the pod behind a link.
-func (t portTable) mapped(old map[string][]nfnl.Element, link string) (all []PortMapping) {
+// mappingsOfLink returns the node's ports that lead to the pod behind a link.
+func (t portTable) mappingsOfLink(old map[string][]nfnl.Element, link string) (mappings []PortMapping) {
 	for _, e := range old[portsSet] {
-		after := e.Key[t.node.BitLen()/8:]
+		after := e.Key[t.nodeAddr.BitLen()/8:]
 		if e.Comment == link {
-			all = append(all, PortMapping{Protocol: after[0], HostPort: binary.BigEndian.Uint16(after[4:])})
+			mappings = append(mappings, PortMapping{Protocol: after[0], HostPort: binary.BigEndian.Uint16(after[4:])})
 		}
 	}
-	return all
+	return mappings
 }
 
-// replace deletes the old mappings of a link, and those of other links with the same ports and addresses. Then it adds
+// replaceMappings deletes the old mappings of a link, and those of other links with the same ports and addresses. Then it adds
 // the new mappings. It returns the elements that the table has afterwards.
-func (t portTable) replace(b *nfnl.Batch, old map[string][]nfnl.Element, link string, pod netip.Addr,
+func (t portTable) replaceMappings(b *nfnl.Batch, old map[string][]nfnl.Element, link string, pod netip.Addr,
 	ports []PortMapping) map[string][]nfnl.Element {
 	next := map[string][]nfnl.Element{}
 	wanted := map[string][]nfnl.Element{}
@@ -227,9 +227,9 @@ func (t portTable) replace(b *nfnl.Batch, old map[string][]nfnl.Element, link st
 	}
 
 	if len(ports) > 0 {
-		wanted[ownSet] = []nfnl.Element{{Key: append(pod.AsSlice(), pod.AsSlice()...), Comment: link}}
+		wanted[hairpinSet] = []nfnl.Element{{Key: append(pod.AsSlice(), pod.AsSlice()...), Comment: link}}
 	}
-	if t.listsSources() && pod.IsValid() {
+	if t.checksPodSources() && pod.IsValid() {
 		wanted[sourcesSet] = []nfnl.Element{sourceElement(link, pod)}
 	}
 
@@ -254,14 +254,14 @@ func (t portTable) replace(b *nfnl.Batch, old map[string][]nfnl.Element, link st
 // hostAddrs returns the host addresses of a mapping that belong to the table's family.
 func (t portTable) hostAddrs(p PortMapping) []netip.Addr {
 	switch {
-	case p.HostAddr.IsValid() && !p.HostAddr.IsUnspecified() && p.HostAddr.Is4() != t.node.Is4():
+	case p.HostAddr.IsValid() && !p.HostAddr.IsUnspecified() && p.HostAddr.Is4() != t.nodeAddr.Is4():
 		return nil
 	case p.HostAddr.IsValid() && !p.HostAddr.IsUnspecified():
 		return []netip.Addr{p.HostAddr}
-	case t.node.Is4():
-		return []netip.Addr{t.node, loopback4}
+	case t.nodeAddr.Is4():
+		return []netip.Addr{t.nodeAddr, loopback4}
 	}
-	return []netip.Addr{t.node} // Linux cannot forward packets to ::1
+	return []netip.Addr{t.nodeAddr} // Linux cannot forward packets to ::1
 }
 
 var loopback4 = netip.AddrFrom4([4]byte{127, 0, 0, 1})
@@ -280,12 +280,12 @@ func usesLoopback(ports []PortMapping) bool {
 
 // addRules creates the table or replaces its rules. It does not touch the elements.
 func (t portTable) addRules(b *nfnl.Batch) {
-	addr, kind := t.node, addrType(t.node)
+	addr, kind := t.nodeAddr, addrType(t.nodeAddr)
 	length := uint32(addr.BitLen() / 8)
 	words := int(length / 4)
 	b.AddTable(t.Table)
-	made := table{Batch: b, Table: t.Table}
-	made.set(nfnl.Set{
+	tbl := tableBuilder{Batch: b, Table: t.Table}
+	tbl.addSet(nfnl.Set{
 		Name:     portsSet,
 		Flags:    nfnl.Map,
 		KeyType:  nfnl.Concat(kind, nfnl.TypeProto, nfnl.TypePort),
@@ -294,43 +294,43 @@ func (t portTable) addRules(b *nfnl.Batch) {
 		DataLen:  length + 4,
 	})
 
-	made.set(nfnl.Set{Name: ownSet, KeyType: nfnl.Concat(kind, kind), KeyLen: 2 * length})
+	tbl.addSet(nfnl.Set{Name: hairpinSet, KeyType: nfnl.Concat(kind, kind), KeyLen: 2 * length})
 	target := nfnl.R(words + 2)
 
 	// A hostIP may belong to another machine. Packets to that machine must not be translated.
-	toPod := t.own.rules(exprs{
+	toPod := t.localAddrs.rules(exprs{
 		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(words)), nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(words+1)),
 		nfnl.LookupMap(portsSet, nfnl.R(0), target), nfnl.Counter(), nfnl.DNAT(t.Family, target, nfnl.R(2*words+2)),
 	})
 
-	made.chain("prerouting", "nat", nfnl.Prerouting, portsPriority, toPod...)
-	made.chain("output", "nat", nfnl.Output, portsPriority, toPod...)
+	tbl.setChain("prerouting", "nat", nfnl.Prerouting, portsPriority, toPod...)
+	tbl.setChain("output", "nat", nfnl.Output, portsPriority, toPod...)
 	asNode := exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))}
 	toItself := exprs{
 		nfnl.Payload(nfnl.NetworkHeader, nfnl.SourceOffset(addr), length, nfnl.R(0)),
-		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(words)), nfnl.Lookup(ownSet, nfnl.R(0)),
+		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(words)), nfnl.Lookup(hairpinSet, nfnl.R(0)),
 	}
 
-	rules := []exprs{all(toItself, asNode)}
-	guard := t.sourceRules(made)
+	rules := []exprs{allOf(toItself, asNode)}
+	guard := t.sourceRules(tbl)
 	if addr.Is4() {
 		loopback := netip.PrefixFrom(loopback4, 8)
-		fromLoopback := all(within(nfnl.SourceOffset(addr), nfnl.Equal, loopback),
-			throughLink(nfnl.MetaOIFName, nfnl.NotEqual, "lo"))
-		rules = append(rules, all(fromLoopback, asNode))
+		fromLoopback := allOf(matchPrefix(nfnl.SourceOffset(addr), nfnl.Equal, loopback),
+			matchLink(nfnl.MetaOIFName, nfnl.NotEqual, "lo"))
+		rules = append(rules, allOf(fromLoopback, asNode))
 		// A link with route_localnet would also accept packets to loopback addresses (CVE-2020-8558).
-		guard = append(guard, all(within(nfnl.DestinationOffset(addr), nfnl.Equal, loopback),
-			throughLink(nfnl.MetaIIFName, nfnl.NotEqual, "lo"), drop()))
+		guard = append(guard, allOf(matchPrefix(nfnl.DestinationOffset(addr), nfnl.Equal, loopback),
+			matchLink(nfnl.MetaIIFName, nfnl.NotEqual, "lo"), drop()))
 	}
 
-	made.chain("guard", "filter", nfnl.Prerouting, rawPriority, guard...)
-	made.chain("postrouting", "nat", nfnl.Postrouting, egressPriority, rules...)
+	tbl.setChain("guard", "filter", nfnl.Prerouting, rawPriority, guard...)
+	tbl.setChain("postrouting", "nat", nfnl.Postrouting, egressPriority, rules...)
 }
 
-// forgetFlows deletes the tracked flows of UDP and SCTP to ports whose mapping was added or removed. Otherwise, their
+// deleteStaleFlows deletes the tracked flows of UDP and SCTP to ports whose mapping was added or removed. Otherwise, their
 // packets would still follow the old mapping.
-func (m *portMap) forgetFlows(ports []PortMapping) (err error) {
+func (m *portMap) deleteStaleFlows(ports []PortMapping) (err error) {
 	for _, protocol := range []uint8{unix.IPPROTO_UDP, unix.IPPROTO_SCTP} {
 		isChanged := func(port uint16) bool {
 			return slices.ContainsFunc(ports,

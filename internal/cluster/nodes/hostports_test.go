@@ -142,7 +142,7 @@ func TestAPortOfAPodThatWentUnseenIsGivenBack(t *testing.T) {
 	p := withPorts(t, n, "pod")
 	n.Close()
 	node := nodeNetns(t, n, "node1")
-	netnstest.Run(t, node, "ip", "link", "delete", podLink(p.id))
+	netnstest.Run(t, node, "ip", "link", "delete", podLinkName(p.id))
 	up(t, c)
 	wantNoMapping(t, node)
 }
@@ -205,7 +205,7 @@ func TestAMappingIsAtTheAddressThatItNames(t *testing.T) {
 	node := netip.MustParseAddr("172.30.0.11")
 	for host, want := range map[string]int{"": 2, "0.0.0.0": 2, "127.0.0.1": 1, "172.30.0.11": 1, "fd00::1": 0} {
 		addr, _ := netip.ParseAddr(host)
-		if got := (portTable{node: node}).hostAddrs(PortMapping{HostAddr: addr}); len(got) != want {
+		if got := (portTable{nodeAddr: node}).hostAddrs(PortMapping{HostAddr: addr}); len(got) != want {
 			t.Errorf("%q: %v, want %d", host, got, want)
 		}
 	}

@@ -23,17 +23,17 @@ type IngressExposure struct {
 
 // WatchIngress makes Keep report the firewalls that block the ports of Ingresses. Keep calls current every second.
 func (n *Network) WatchIngress(current func() IngressExposure) {
-	n.keeper.ingress.current.Store(&current)
+	n.reconciler.ingress.current.Store(&current)
 }
 
-// ingressPorts finds the blocked ports. They are ports of the machine itself, so only the user may open them.
-type ingressPorts struct {
+// ingressPortChecker finds the blocked ports. They are ports of the machine itself, so only the user may open them.
+type ingressPortChecker struct {
 	current atomic.Pointer[func() IngressExposure]
 	IngressExposure
 }
 
 // refresh reports whether the Ingress has changed.
-func (in *ingressPorts) refresh() bool {
+func (in *ingressPortChecker) refresh() bool {
 	before := in.IngressExposure
 	if current := in.current.Load(); current != nil {
 		in.IngressExposure = (*current)()
@@ -42,14 +42,14 @@ func (in *ingressPorts) refresh() bool {
 }
 
 // findBlocked returns a step of Keep.
-func (in *ingressPorts) findBlocked(h *host) func(context.Context) ([]HostProblem, error) {
+func (in *ingressPortChecker) findBlocked(h *host) func(context.Context) ([]HostProblem, error) {
 	return func(context.Context) (found []HostProblem, err error) {
-		for _, b := range h.borders {
-			if b.onHost == nil || in.IngressExposure == (IngressExposure{}) {
+		for _, b := range h.boundaries {
+			if b.hostNode == nil || in.IngressExposure == (IngressExposure{}) {
 				continue
 			}
 
-			lan, err := h.linkWith(b.onHost.addr)
+			lan, err := h.linkByAddr(b.hostNode.addr)
 			if err != nil || lan == nil {
 				return found, err
 			}
@@ -60,7 +60,7 @@ func (in *ingressPorts) findBlocked(h *host) func(context.Context) ([]HostProble
 			}
 
 			for _, ch := range slices.DeleteFunc(chains, func(ch nfnl.Chain) bool { return ch.Hook != nfnl.Input }) {
-				if f, err := in.blockedBy(h.nft, b, ch, idOf(lan)); err != nil {
+				if f, err := in.checkChain(h.nft, b, ch, toEvalLink(lan)); err != nil {
 					return nil, err
 				} else if f.Text != "" && !slices.Contains(found, f) {
 					found = append(found, f)
@@ -71,12 +71,12 @@ func (in *ingressPorts) findBlocked(h *host) func(context.Context) ([]HostProble
 	}
 }
 
-// blockedBy returns a finding about the ports that a chain drops, or the zero value. It is only a warning while another
+// checkChain returns a finding about the ports that a chain drops, or the zero value. It is only a warning while another
 // way is open, because the user may want that.
-func (in IngressExposure) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, lan ruleeval.Link) (HostProblem, error) {
+func (in IngressExposure) checkChain(conn *nfnl.Conn, b boundary, ch nfnl.Chain, lan ruleeval.Link) (HostProblem, error) {
 	var place string
 	var names []string
-	var passages []passage
+	var passages []trafficMatch
 	var passed map[string]ruleeval.Outcome
 	broken := true
 	for _, port := range in.Ports {
@@ -84,21 +84,21 @@ func (in IngressExposure) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, la
 			Hook:     nfnl.Input,
 			In:       lan,
 			Src:      b.NodeCIDR,
-			Dst:      single(b.onHost.addr),
+			Dst:      singleIPPrefix(b.hostNode.addr),
 			Protocol: unix.IPPROTO_TCP,
 			Port:     port,
 		}
 
-		e := ruleeval.NewEvaluator(conn, b.nft(), ch, p)
+		e := ruleeval.NewEvaluator(conn, b.nftFamily(), ch, p)
 		at, err := e.DropsAt(ch)
 		if at != "" {
 			place = at
 			passed = e.Visited()
 			names = append(names, fmt.Sprintf("%d/tcp", port))
-			passages = append(passages, passage{tcpPort: port})
+			passages = append(passages, trafficMatch{tcpPort: port})
 			p.Translated = in.HasLoadBalancer
 			if p.Translated {
-				at, err = ruleeval.NewEvaluator(conn, b.nft(), ch, p).DropsAt(ch)
+				at, err = ruleeval.NewEvaluator(conn, b.nftFamily(), ch, p).DropsAt(ch)
 			}
 		}
 
@@ -112,16 +112,16 @@ func (in IngressExposure) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, la
 		return HostProblem{}, nil
 	}
 
-	advice, cure := openPorts(b, ch, passed, names, passages)
+	advice, cure := openPortsFix(b, ch, passed, names, passages)
 	problem := "other machines do not reach Ingresses at port " + strings.Join(names, " and ") + " of this machine"
 	return HostProblem{Broken: broken, Text: blockingText(place, ch, problem, advice, cure)}, nil
 }
 
-// openPorts returns the commands that open ports of the machine, which names lists as in "80/tcp". passed has the
+// openPortsFix returns the commands that open ports of the machine, which names lists as in "80/tcp". passed has the
 // chains that a dropped packet has passed.
-func openPorts(b border, ch nfnl.Chain, passed map[string]ruleeval.Outcome, names []string,
-	passages []passage) (advice, cure string) {
-	advice = keepAdvice(ch)
+func openPortsFix(b boundary, ch nfnl.Chain, passed map[string]ruleeval.Outcome, names []string,
+	passages []trafficMatch) (advice, cure string) {
+	advice = persistenceAdvice(ch)
 	cure = acceptCommands(b, ch, passages)
 	if isFirewalld(ch.Table) {
 		cure = firewallCmd(zoneFlag(passed) + "--add-port=" + strings.Join(names, " --add-port="))

@@ -68,8 +68,8 @@ func TestTheCureForFirewalldHasBothFamilies(t *testing.T) {
 		true:  "--permanent --zone=trusted --add-source=10.2.0.0/16 --add-source=fd02::/56; firewall-cmd --reload",
 		false: "address=10.1.0.0/24 accept' --add-rich-rule='rule family=ipv6 destination address=fd01::/64 accept'",
 	} {
-		if c.Nodes = []Node{{IsHost: host}}; !strings.Contains(openFirewalld(c), want) {
-			t.Errorf("got %s, want %s", openFirewalld(c), want)
+		if c.Nodes = []Node{{IsHost: host}}; !strings.Contains(firewalldOpenCommands(c), want) {
+			t.Errorf("got %s, want %s", firewalldOpenCommands(c), want)
 		}
 	}
 }

@@ -23,14 +23,14 @@ const (
 	legacyTimeout  = 5 * time.Second
 )
 
-// legacy is iptables-legacy or ip6tables-legacy in a namespace.
-type legacy struct {
-	*space
+// iptablesLegacy is iptables-legacy or ip6tables-legacy in a namespace.
+type iptablesLegacy struct {
+	*nsHandle
 	instance string
 	ipv6     bool
 }
 
-func (l legacy) command() string {
+func (l iptablesLegacy) command() string {
 	if l.ipv6 {
 		return "ip6tables-legacy"
 	}
@@ -38,7 +38,7 @@ func (l legacy) command() string {
 }
 
 // inUse reports whether the filter table exists. Any command would create it.
-func (l legacy) inUse() bool {
+func (l iptablesLegacy) inUse() bool {
 	file := "/proc/thread-self/net/ip_tables_names" // only if the kernel has the interface
 	if l.ipv6 {
 		file = "/proc/thread-self/net/ip6_tables_names"
@@ -51,27 +51,27 @@ func (l legacy) inUse() bool {
 	return err == nil && slices.Contains(strings.Fields(string(tables)), filterTable)
 }
 
-func (l legacy) installed() bool {
+func (l iptablesLegacy) installed() bool {
 	_, err := exec.LookPath(l.command())
 	return err == nil
 }
 
-func (l legacy) run(ctx context.Context, input, name string, args ...string) (string, error) {
+func (l iptablesLegacy) run(ctx context.Context, input, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, legacyTimeout)
 	defer cancel()
-	var out, complaint strings.Builder
+	var out, stderr strings.Builder
 	cmd := exec.CommandContext(ctx, name, append(args, "--wait")...)
 	cmd.Stdin = strings.NewReader(input)
 	cmd.Stdout = &out
-	cmd.Stderr = &complaint
+	cmd.Stderr = &stderr
 	if err := l.ns.Do(cmd.Run); err != nil {
-		return "", fmt.Errorf("run %s: %w: %s", name, err, strings.TrimSpace(complaint.String()))
+		return "", fmt.Errorf("run %s: %w: %s", name, err, strings.TrimSpace(stderr.String()))
 	}
 	return out.String(), nil
 }
 
-// rules returns the lines of `iptables-legacy -S`, or none if the table is not in use or cannot be read here.
-func (l legacy) rules(ctx context.Context) ([]string, error) {
+// listRules returns the lines of `iptables-legacy -S`, or none if the table is not in use or cannot be read here.
+func (l iptablesLegacy) listRules(ctx context.Context) ([]string, error) {
 	if !l.inUse() || !l.installed() {
 		return nil, nil
 	}
@@ -80,7 +80,7 @@ func (l legacy) rules(ctx context.Context) ([]string, error) {
 }
 
 // apply runs lines with options of iptables in one step.
-func (l legacy) apply(ctx context.Context, lines []string) error {
+func (l iptablesLegacy) apply(ctx context.Context, lines []string) error {
 	if len(lines) == 0 {
 		return nil
 	}
@@ -88,12 +88,14 @@ func (l legacy) apply(ctx context.Context, lines []string) error {
 	return err
 }
 
-func (l legacy) mark() string { return `-m comment --comment "` + owner(l.instance) + `"` }
+func (l iptablesLegacy) commentMatch() string {
+	return `-m comment --comment "` + ownerMark(l.instance) + `"`
+}
 
-// deletions returns the lines that delete our rules from the chains whose names start with chain.
-func (l legacy) deletions(rules []string, chain string) (lines []string) {
+// deleteCommands returns the lines that delete our rules from the chains whose names start with chain.
+func (l iptablesLegacy) deleteCommands(rules []string, chain string) (lines []string) {
 	for _, r := range rules {
-		if strings.HasPrefix(r, "-A "+chain) && strings.Contains(r, l.mark()) {
+		if strings.HasPrefix(r, "-A "+chain) && strings.Contains(r, l.commentMatch()) {
 			lines = append(lines, "-D"+r[len("-A"):])
 		}
 	}
@@ -102,37 +104,37 @@ func (l legacy) deletions(rules []string, chain string) (lines []string) {
 
 // open inserts our rules into each chain that has too few or too many, or with anew into all. It returns findings about
 // rules that the user has inserted before them.
-func (l legacy) open(ctx context.Context, b border, anew bool) (found []HostProblem, err error) {
-	rules, err := l.rules(ctx)
+func (l iptablesLegacy) open(ctx context.Context, b boundary, force bool) (found []HostProblem, err error) {
+	rules, err := l.listRules(ctx)
 	if err != nil || rules == nil {
 		return nil, err
 	}
 
 	var lines []string
-	for _, o := range []opening{{chain: forwardChain, passages: b.forwarded()},
-		{chain: inputChain, passages: b.received()}, {chain: outputChain, passages: b.passagesAt(nfnl.Output)}} {
-		ours := l.deletions(rules, o.chain+" ")
+	for _, o := range []chainOpening{{chain: forwardChain, traffic: b.forwardedTraffic()},
+		{chain: inputChain, traffic: b.inputTraffic()}, {chain: outputChain, traffic: b.trafficAtHook(nfnl.Output)}} {
+		ours := l.deleteCommands(rules, o.chain+" ")
 		if o.chain == outputChain && !slices.Contains(rules, "-P OUTPUT DROP") {
 			continue
 		}
-		if len(ours) == len(o.passages) && !anew {
+		if len(ours) == len(o.traffic) && !force {
 			found = append(found, l.findBlocking(b, o.chain, rules)...)
 			continue
 		}
 		lines = append(lines, ours...)
-		for _, p := range slices.Backward(o.passages) {
-			lines = append(lines, "-I "+o.chain+" "+l.mark()+" "+p.iptables())
+		for _, p := range slices.Backward(o.traffic) {
+			lines = append(lines, "-I "+o.chain+" "+l.commentMatch()+" "+p.iptablesSyntax())
 		}
 	}
 	return found, l.apply(ctx, lines)
 }
 
 // findBlocking names a rule before ours that drops everything, or everything from the cluster.
-func (l legacy) findBlocking(b border, chain string, rules []string) []HostProblem {
+func (l iptablesLegacy) findBlocking(b boundary, chain string, rules []string) []HostProblem {
 	hook := nfnl.Forward
 	way := PodsToOutside | LANToServices
 	problem := "pods do not reach the outside"
-	if b.onHost != nil {
+	if b.hostNode != nil {
 		way |= PodsToPods
 	}
 
@@ -142,7 +144,7 @@ func (l legacy) findBlocking(b border, chain string, rules []string) []HostProbl
 		problem = "pods do not reach the API"
 	}
 
-	cluster := b.passagesAt(hook)
+	cluster := b.trafficAtHook(hook)
 	for _, r := range rules {
 		rule, ok := strings.CutPrefix(r, "-A "+chain+" ")
 		match, target, _ := strings.Cut(rule, "-j ")
@@ -153,8 +155,8 @@ func (l legacy) findBlocking(b border, chain string, rules []string) []HostProbl
 			break // it may accept
 		}
 
-		if match == "" || match+"-j ACCEPT" == cluster[0].iptables() {
-			cure := commands(cluster, l.command()+" -I "+chain+" ", passage.iptables)
+		if match == "" || match+"-j ACCEPT" == cluster[0].iptablesSyntax() {
+			cure := joinCommands(cluster, l.command()+" -I "+chain+" ", trafficMatch.iptablesSyntax)
 			return []HostProblem{{
 				Broken:       true,
 				BlockedPaths: way,
@@ -167,9 +169,9 @@ func (l legacy) findBlocking(b border, chain string, rules []string) []HostProbl
 }
 
 // openLegacy opens iptables-legacy in all families.
-func (w firewall) openLegacy(ctx context.Context, anew bool) (found []HostProblem, err error) {
+func (w firewall) openLegacy(ctx context.Context, force bool) (found []HostProblem, err error) {
 	for _, b := range w.borders {
-		some, failed := legacy{w.space, w.instance, b.ipv6()}.open(ctx, b, anew)
+		some, failed := iptablesLegacy{w.nsHandle, w.instance, b.isIPv6()}.open(ctx, b, force)
 		found = append(found, some...)
 		err = errors.Join(err, failed)
 	}
@@ -179,9 +181,9 @@ func (w firewall) openLegacy(ctx context.Context, anew bool) (found []HostProble
 // restoreLegacy deletes our rules.
 func (w firewall) restoreLegacy(ctx context.Context) (err error) {
 	for _, ipv6 := range []bool{false, true} {
-		l := legacy{w.space, w.instance, ipv6}
-		rules, failed := l.rules(ctx)
-		err = errors.Join(err, failed, l.apply(ctx, l.deletions(rules, "")))
+		l := iptablesLegacy{w.nsHandle, w.instance, ipv6}
+		rules, failed := l.listRules(ctx)
+		err = errors.Join(err, failed, l.apply(ctx, l.deleteCommands(rules, "")))
 	}
 	return err
 }
@@ -189,9 +191,9 @@ func (w firewall) restoreLegacy(ctx context.Context) (err error) {
 // legacyNotices returns a notice if the filter table is in use, but its command is missing.
 func (w firewall) legacyNotices() (all []Notice) {
 	for _, b := range w.borders {
-		if l := (legacy{w.space, w.instance, b.ipv6()}); l.inUse() && !l.installed() {
+		if l := (iptablesLegacy{w.nsHandle, w.instance, b.isIPv6()}); l.inUse() && !l.installed() {
 			all = append(all, Notice{"If the FORWARD chain of " + l.command() + " drops, the nodes do not reach the outside.",
-				commands(b.forwarded(), l.command()+" -I FORWARD ", passage.iptables)})
+				joinCommands(b.forwardedTraffic(), l.command()+" -I FORWARD ", trafficMatch.iptablesSyntax)})
 		}
 	}
 	return all
@@ -199,17 +201,17 @@ func (w firewall) legacyNotices() (all []Notice) {
 
 // repairLegacy is the step for iptables-legacy. It runs less often than others, because it starts a process.
 func (n *Network) repairLegacy(ctx context.Context) (found []HostProblem, err error) {
-	last := &n.keeper.legacy
-	if time.Since(last.at) >= legacyInterval {
-		last.found, last.err = n.host.firewall().openLegacy(ctx, false)
-		last.at = time.Now()
+	last := &n.reconciler.legacy
+	if time.Since(last.checkedAt) >= legacyInterval {
+		last.problems, last.err = n.host.firewall().openLegacy(ctx, false)
+		last.checkedAt = time.Now()
 	}
-	return last.found, last.err
+	return last.problems, last.err
 }
 
 // legacyResult is the outcome of the last look at iptables-legacy.
 type legacyResult struct {
-	at    time.Time
-	found []HostProblem
-	err   error
+	checkedAt time.Time
+	problems  []HostProblem
+	err       error
 }

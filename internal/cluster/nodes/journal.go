@@ -78,7 +78,7 @@ func (j *journal) record(change func()) error {
 
 // write replaces the file atomically: a crash leaves either the old one or the new one.
 func (j *journal) write(b []byte) error {
-	f, err := os.Create(j.next())
+	f, err := os.Create(j.tempPath())
 	if err != nil {
 		return err
 	}
@@ -86,15 +86,15 @@ func (j *journal) write(b []byte) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	return os.Rename(j.next(), j.path)
+	return os.Rename(j.tempPath(), j.path)
 }
 
-// next returns the path of the temporary file that write renames to the journal.
-func (j *journal) next() string { return j.path + ".next" }
+// tempPath returns the path of the temporary file that write renames to the journal.
+func (j *journal) tempPath() string { return j.path + ".next" }
 
 // remove deletes the journal once nothing is left to undo, and any temporary file that a crash has left.
 func (j *journal) remove() error {
-	for _, path := range []string{j.next(), j.path} {
+	for _, path := range []string{j.tempPath(), j.path} {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove network journal: %w", err)
 		}

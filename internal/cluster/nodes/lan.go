@@ -12,21 +12,21 @@ import (
 
 // lan is the namespace with the bridge that connects the nodes and the host.
 type lan struct {
-	*space
+	*nsHandle
 	bridge     netlink.Link
-	parameters *parameters
+	parameters *sysctlWriter
 }
 
-// makeLAN creates or repairs the bridge. Its hardware address is derived from an address that no node has: without one
+// createLAN creates or repairs the bridge. Its hardware address is derived from an address that no node has: without one
 // of its own, a bridge takes the lowest one of its ports, which changes when ports come and go.
-func makeLAN(n namespaces, p *parameters, addr netip.Addr) (*lan, error) {
-	s, err := n.make(lanName)
+func createLAN(n namespaces, p *sysctlWriter, addr netip.Addr) (*lan, error) {
+	s, err := n.openOrCreate(lanName)
 	if err != nil {
 		return nil, err
 	}
-	l := &lan{space: s, parameters: p}
+	l := &lan{nsHandle: s, parameters: p}
 	if err = l.repairParameters(); err == nil {
-		err = l.makeBridge(addr)
+		err = l.ensureBridge(addr)
 	}
 	if err != nil {
 		l.Close()
@@ -40,11 +40,11 @@ func (l *lan) repairParameters() error {
 	if l == nil {
 		return nil
 	}
-	return l.parameters.turnOff(l.ns, lanSysctls)
+	return l.parameters.disableFeatures(l.ns, lanSysctls)
 }
 
-func (l *lan) makeBridge(addr netip.Addr) (err error) {
-	if l.bridge, err = l.link(bridgeLink); err != nil {
+func (l *lan) ensureBridge(addr netip.Addr) (err error) {
+	if l.bridge, err = l.findLink(bridgeLink); err != nil {
 		return err
 	}
 
@@ -62,12 +62,12 @@ func (l *lan) makeBridge(addr netip.Addr) (err error) {
 	return l.setLink(l.bridge, hardwareAddr(addr))
 }
 
-// plug connects another namespace to a port of the bridge with a veth pair, and returns the end in that namespace. If
+// connectPort connects another namespace to a port of the bridge with a veth pair, and returns the end in that namespace. If
 // linked is false, it takes the port down instead, as if the cable was pulled: the other end keeps its addresses and
 // routes, but has no carrier.
-func (l *lan) plug(ctx context.Context, port string, to *space, name string, addr netip.Addr,
-	linked bool) (netlink.Link, error) {
-	far, near, err := connect(end{to, name, hardwareAddr(addr)}, end{l.space, port, nil})
+func (l *lan) connectPort(ctx context.Context, port string, to *nsHandle, name string, addr netip.Addr,
+	connected bool) (netlink.Link, error) {
+	far, near, err := ensureVethPair(vethEnd{to, name, hardwareAddr(addr)}, vethEnd{l.nsHandle, port, nil})
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (l *lan) plug(ctx context.Context, port string, to *space, name string, add
 		return nil, err
 	}
 
-	if !linked {
+	if !connected {
 		if err := l.LinkSetDown(near); err != nil {
 			return nil, fmt.Errorf("take %s down in %s: %w", port, l.ns, err)
 		}
@@ -93,7 +93,7 @@ func (l *lan) plug(ctx context.Context, port string, to *space, name string, add
 		return nil, err
 	}
 
-	l.settle(ctx, near)
-	to.settle(ctx, far)
+	l.waitLinkReady(ctx, near)
+	to.waitLinkReady(ctx, far)
 	return far, nil
 }

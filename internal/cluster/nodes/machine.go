@@ -25,8 +25,8 @@ type MachineNetwork struct {
 	Addr      netip.Prefix // of the machine, with the length of the network
 	Routers   []netip.Addr // known routers in this network
 	// IsVirtual says that the machine itself makes the network, for containers, virtual machines or a VPN.
-	IsVirtual bool
-	spare     bool // deprecated or link-local, so the node may keep the address but does not move to it
+	IsVirtual   bool
+	lowPriority bool // deprecated or link-local, so the node may keep the address but does not move to it
 }
 
 // ErrNoNetwork says that the machine has no address on an Ethernet or wireless link, or several and none to prefer.
@@ -35,16 +35,16 @@ var ErrNoNetwork = errors.New("no network for the node")
 // FindMachineNetwork chooses the address of a Host node. At the first start, this is an address of the link with the
 // default route or, without a default route, of the only link with an address.
 func FindMachineNetwork(ns netns.NS, ipv6 bool, p AddrPreference) (MachineNetwork, error) {
-	s, err := openSpace(ns)
+	s, err := openHandle(ns)
 	if err != nil {
 		return MachineNetwork{}, err
 	}
 	defer s.Close()
-	m, err := s.viewMachine(ipv6)
+	m, err := s.readMachineView(ipv6)
 	if err != nil {
 		return MachineNetwork{}, err
 	}
-	return m.choose(p, map[bool]string{false: "IPv4", true: "IPv6"}[ipv6])
+	return m.chooseNetwork(p, map[bool]string{false: "IPv4", true: "IPv6"}[ipv6])
 }
 
 // defaultRoute is one next hop of a default route.
@@ -56,7 +56,7 @@ type defaultRoute struct {
 
 // defaultRoutes returns the default routes of the main table, the preferred one first. Those of a VPN are usually in a
 // table of its own, or use a link that is not Ethernet.
-func (s *space) defaultRoutes(ipv6 bool) (all []defaultRoute, err error) {
+func (s *nsHandle) defaultRoutes(ipv6 bool) (hopsOfAll []defaultRoute, err error) {
 	routes, err := netns.RetryDump(func() ([]netlink.Route, error) {
 		return s.RouteListFiltered(netlinkFamily(ipv6), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 	})
@@ -65,7 +65,7 @@ func (s *space) defaultRoutes(ipv6 bool) (all []defaultRoute, err error) {
 	}
 
 	routes = slices.DeleteFunc(routes, func(r netlink.Route) bool {
-		return r.Type != unix.RTN_UNICAST || (r.Dst != nil && prefixOf(r.Dst).Bits() > 0)
+		return r.Type != unix.RTN_UNICAST || (r.Dst != nil && toPrefix(r.Dst).Bits() > 0)
 	})
 
 	slices.SortStableFunc(routes, func(a, b netlink.Route) int { return a.Priority - b.Priority })
@@ -85,33 +85,33 @@ func (s *space) defaultRoutes(ipv6 bool) (all []defaultRoute, err error) {
 				continue // the link was deleted meanwhile
 			}
 			gateway, _ := netip.AddrFromSlice(h.Gw)
-			all = append(all, defaultRoute{link.Attrs().Name, gateway.Unmap(), source.Unmap()})
+			hopsOfAll = append(hopsOfAll, defaultRoute{link.Attrs().Name, gateway.Unmap(), source.Unmap()})
 		}
 	}
-	return all, nil
+	return hopsOfAll, nil
 }
 
-// viewMachine reads the addresses of the machine on Ethernet and wireless links, where load balancer addresses can be
+// readMachineView reads the addresses of the machine on Ethernet and wireless links, where load balancer addresses can be
 // announced by ARP or NDP. It skips the links of instances, and temporary or invalid addresses.
-func (s *space) viewMachine(ipv6 bool) (m machineView, err error) {
-	if m.ways, err = s.defaultRoutes(ipv6); err != nil {
+func (s *nsHandle) readMachineView(ipv6 bool) (m machineView, err error) {
+	if m.defaultRoutes, err = s.defaultRoutes(ipv6); err != nil {
 		return m, err
 	}
 
-	links, err := s.links()
+	links, err := s.listLinks()
 	if err != nil {
 		return m, err
 	}
 
 	for _, l := range links {
 		a := l.Attrs()
-		if a.Flags&net.FlagLoopback != 0 || len(a.HardwareAddr) != 6 || strings.HasPrefix(a.Alias, owner("")) {
+		if a.Flags&net.FlagLoopback != 0 || len(a.HardwareAddr) != 6 || strings.HasPrefix(a.Alias, ownerMark("")) {
 			continue
 		}
 
-		guest := isGuest(l, links, m.ways)
+		guest := isGuestLink(l, links, m.defaultRoutes)
 		if !guest && a.MasterIndex == 0 {
-			m.cards = append(m.cards, a.Name)
+			m.physicalLinks = append(m.physicalLinks, a.Name)
 		}
 		if a.Flags&net.FlagUp == 0 {
 			continue
@@ -129,13 +129,13 @@ func (s *space) viewMachine(ipv6 bool) (m machineView, err error) {
 			}
 
 			n := MachineNetwork{
-				Interface: a.Name,
-				Addr:      prefixOf(have.IPNet),
-				IsVirtual: guest,
-				spare:     have.IP.IsLinkLocalUnicast() || (ipv6 && have.Flags&unix.IFA_F_DEPRECATED != 0),
+				Interface:   a.Name,
+				Addr:        toPrefix(have.IPNet),
+				IsVirtual:   guest,
+				lowPriority: have.IP.IsLinkLocalUnicast() || (ipv6 && have.Flags&unix.IFA_F_DEPRECATED != 0),
 			}
 
-			for _, way := range m.ways {
+			for _, way := range m.defaultRoutes {
 				if way.link == a.Name && way.gateway.IsValid() && n.Addr.Masked().Contains(way.gateway) {
 					n.Routers = append(n.Routers, way.gateway)
 				}
@@ -146,19 +146,19 @@ func (s *space) viewMachine(ipv6 bool) (m machineView, err error) {
 	return m, nil
 }
 
-// isGuest reports whether a link leads to a network that the machine itself makes: a tap device, or a bridge without a
+// isGuestLink reports whether a link leads to a network that the machine itself makes: a tap device, or a bridge without a
 // network card and without a default route.
-func isGuest(l netlink.Link, all []netlink.Link, ways []defaultRoute) bool {
+func isGuestLink(l netlink.Link, links []netlink.Link, defaultRoutes []defaultRoute) bool {
 	a := l.Attrs()
-	switch kind := kindOf(l); {
+	switch kind := linkKind(l); {
 	case kind == "tun" || strings.HasPrefix(a.Name, "vboxnet") || strings.HasPrefix(a.Name, "vmnet"):
 		return true
 	case kind != "bridge" && kind != "dummy":
 		return false
 	}
-	return !slices.ContainsFunc(ways, func(w defaultRoute) bool { return w.link == a.Name }) &&
-		!slices.ContainsFunc(all, func(port netlink.Link) bool {
-			return port.Attrs().MasterIndex == a.Index && !slices.Contains([]string{"veth", "tun", "dummy"}, kindOf(port))
+	return !slices.ContainsFunc(defaultRoutes, func(w defaultRoute) bool { return w.link == a.Name }) &&
+		!slices.ContainsFunc(links, func(port netlink.Link) bool {
+			return port.Attrs().MasterIndex == a.Index && !slices.Contains([]string{"veth", "tun", "dummy"}, linkKind(port))
 		})
 }
 

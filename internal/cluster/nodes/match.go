@@ -16,29 +16,29 @@ import (
 
 type exprs []nfnl.Expr
 
-// within matches if the address at an offset of the network header is in p or, with NotEqual, if it is not.
-func within(offset uint32, op nfnl.CmpOp, p netip.Prefix) exprs {
+// matchPrefix matches if the address at an offset of the network header is in p or, with NotEqual, if it is not.
+func matchPrefix(offset uint32, op nfnl.CmpOp, p netip.Prefix) exprs {
 	length := p.Addr().BitLen() / 8
 	load := nfnl.Payload(nfnl.NetworkHeader, offset, uint32(length), nfnl.R(0))
 	compare := nfnl.Cmp(op, nfnl.R(0), p.Masked().Addr().AsSlice())
 	if p.IsSingleIP() {
 		return exprs{load, compare}
 	}
-	return exprs{load, nfnl.Bitwise(nfnl.R(0), nfnl.R(0), ipNet(p).Mask, make([]byte, length)), compare}
+	return exprs{load, nfnl.Bitwise(nfnl.R(0), nfnl.R(0), toIPNet(p).Mask, make([]byte, length)), compare}
 }
 
-// throughLink compares the name of the link that a packet comes in or goes out by. It includes the terminating zero, as
+// matchLink compares the name of the link that a packet comes in or goes out by. It includes the terminating zero, as
 // iptables does.
-func throughLink(key nfnl.MetaKey, op nfnl.CmpOp, name string) exprs {
+func matchLink(key nfnl.MetaKey, op nfnl.CmpOp, name string) exprs {
 	return exprs{nfnl.Meta(key, nfnl.R(0)), nfnl.Cmp(op, nfnl.R(0), append([]byte(name), 0))}
 }
 
-// throughLinks matches links whose names start with prefix.
-func throughLinks(key nfnl.MetaKey, prefix string) exprs {
+// matchLinkPrefix matches links whose names start with prefix.
+func matchLinkPrefix(key nfnl.MetaKey, prefix string) exprs {
 	return exprs{nfnl.Meta(key, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte(prefix))}
 }
 
-func toTCPPort(port uint16) exprs {
+func matchTCPPort(port uint16) exprs {
 	return exprs{
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{unix.IPPROTO_TCP}),
 		nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(0)),
@@ -46,18 +46,18 @@ func toTCPPort(port uint16) exprs {
 	}
 }
 
-// underWay matches packets of connections that exist already, and ICMP errors about them.
-func underWay() exprs {
+// matchEstablished matches packets of connections that exist already, and ICMP errors about them.
+func matchEstablished() exprs {
 	return nfnl.MatchBits(nfnl.Ct(nfnl.CtState, nfnl.R(0)), nfnl.CtStateEstablished|nfnl.CtStateRelated, nfnl.NotEqual)
 }
 
-// translated matches packets of connections whose destination was translated.
-func translated() exprs {
+// matchDNAT matches packets of connections whose destination was translated.
+func matchDNAT() exprs {
 	return nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.NotEqual)
 }
 
-// attribute encodes a netlink attribute, padded to 4 bytes.
-func attribute(kind uint16, value []byte) []byte {
+// encodeAttr encodes a netlink attribute, padded to 4 bytes.
+func encodeAttr(kind uint16, value []byte) []byte {
 	b := binary.NativeEndian.AppendUint16(nil, uint16(4+len(value)))
 	b = append(binary.NativeEndian.AppendUint16(b, kind), value...)
 	return append(b, make([]byte, -len(value)&3)...)
@@ -68,8 +68,8 @@ func accept() exprs {
 }
 func drop() exprs { return exprs{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})} }
 
-// all joins parts into one test that holds if every part does.
-func all(parts ...exprs) (x exprs) {
+// allOf joins parts into one test that holds if every part does.
+func allOf(parts ...exprs) (x exprs) {
 	for _, p := range parts {
 		x = append(x, p...)
 	}

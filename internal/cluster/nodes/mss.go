@@ -13,12 +13,12 @@ import (
 // clampMSS lowers the segment size that the cluster's TCP connections announce to what their routes carry, in both
 // directions. Pods have an MTU of 1500, and an uplink with a smaller one may drop longer packets without an ICMP error.
 // The kernel reads the MTU for each connection, so the rules need no update when the uplink changes.
-func (b border) clampMSS(t table) {
+func (b boundary) clampMSS(t tableBuilder) {
 	const flagsOffset, syn, mssOption = 13, 0x02, 2
-	number := func(kind uint16, v uint32) []byte { return attribute(kind, binary.BigEndian.AppendUint32(nil, v)) }
+	number := func(kind uint16, v uint32) []byte { return encodeAttr(kind, binary.BigEndian.AppendUint32(nil, v)) }
 	const sourceRegister = 7 // NFTA_EXTHDR_SREG
 	load := append(number(unix.NFTA_RT_DREG, uint32(nfnl.R(0))), number(unix.NFTA_RT_KEY, unix.NFT_RT_TCPMSS)...)
-	store := attribute(unix.NFTA_EXTHDR_TYPE, []byte{mssOption})
+	store := encodeAttr(unix.NFTA_EXTHDR_TYPE, []byte{mssOption})
 	store = append(store, number(unix.NFTA_EXTHDR_OFFSET, 2)...)
 	store = append(store, number(unix.NFTA_EXTHDR_LEN, 2)...)
 	store = append(store, number(unix.NFTA_EXTHDR_OP, unix.NFT_EXTHDR_OP_TCPOPT)...)
@@ -39,11 +39,11 @@ func (b border) clampMSS(t table) {
 
 	var rules []exprs
 	for _, end := range []nfnl.MetaKey{nfnl.MetaIIFName, nfnl.MetaOIFName} {
-		ours := throughLink(end, nfnl.Equal, b.link)
-		if b.onHost != nil {
-			ours = throughLinks(end, podLinkPrefix)
+		ours := matchLink(end, nfnl.Equal, b.hostLink)
+		if b.hostNode != nil {
+			ours = matchLinkPrefix(end, podLinkPrefix)
 		}
-		rules = append(rules, all(ours, clamp))
+		rules = append(rules, allOf(ours, clamp))
 	}
-	t.chain("mss", "filter", nfnl.Forward, nfnl.PriorityMangle, rules...)
+	t.setChain("mss", "filter", nfnl.Forward, nfnl.PriorityMangle, rules...)
 }

@@ -20,9 +20,9 @@ const lanName = "lan"
 
 // Names of links inside namespaces of our own.
 const (
-	bridgeLink = "br0"
-	hostPort   = "host" // the bridge's port towards the host
-	uplink     = "eth0" // a node's link to the LAN
+	bridgeLink     = "br0"
+	hostBridgePort = "host" // the bridge's port towards the host
+	nodeUplink     = "eth0" // a node's link to the LAN
 )
 
 // Prefixes of the names of an instance's links on the host: its link into the LAN and, with a Host node, the links of
@@ -52,10 +52,10 @@ func TableName(instance string) string { return "minato-" + instance }
 // that they come from the node's address.
 const EgressTable = "minato-egress"
 
-func podLink(containerID string) string { return podLinkPrefix + digest(containerID, 12) }
-func bridgePort(node string) string     { return linkName("p-", node) }
-func owner(instance string) string      { return "minato " + instance }
-func digest(s string, length int) string {
+func podLinkName(containerID string) string { return podLinkPrefix + hexDigest(containerID, 12) }
+func bridgePortName(node string) string     { return linkName("p-", node) }
+func ownerMark(instance string) string      { return "minato " + instance }
+func hexDigest(s string, length int) string {
 	h := sha256.Sum256([]byte(s))
 	return hex.EncodeToString(h[:])[:length]
 }
@@ -65,7 +65,7 @@ func linkName(prefix, name string) string {
 	if len(prefix)+len(name) < unix.IFNAMSIZ {
 		return prefix + name
 	}
-	return prefix + digest(name, 8)
+	return prefix + hexDigest(name, 8)
 }
 
 // hardwareAddr derives a locally administered MAC from an IP address. It is the same after a restart, so neighbour

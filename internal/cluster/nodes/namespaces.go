@@ -23,8 +23,8 @@ type namespaces struct {
 	*journal
 }
 
-// make creates and opens a namespace, or opens it if it exists already.
-func (n namespaces) make(name string) (*space, error) {
+// openOrCreate creates and opens a namespace, or opens it if it exists already.
+func (n namespaces) openOrCreate(name string) (*nsHandle, error) {
 	path := NetnsPath(n.instance, name)
 	if isNetns(path) {
 		own, err := n.owns(path)
@@ -55,22 +55,22 @@ func (n namespaces) make(name string) (*space, error) {
 		}
 	}
 
-	s, err := openWithTables(netns.FromPath(path))
+	s, err := openHandleWithNFT(netns.FromPath(path))
 	if err != nil {
 		return nil, err
 	}
-	if err := s.mark(n.instance); err != nil {
+	if err := s.markLoopback(n.instance); err != nil {
 		s.Close()
 		return nil, err
 	}
 	return s, nil
 }
 
-// mark brings up lo and sets its alias.
-func (s *space) mark(instance string) error {
+// markLoopback brings up lo and sets its alias.
+func (s *nsHandle) markLoopback(instance string) error {
 	lo, err := s.LinkByIndex(loopbackIndex)
-	if err == nil && lo.Attrs().Alias != owner(instance) {
-		err = s.LinkSetAlias(lo, owner(instance))
+	if err == nil && lo.Attrs().Alias != ownerMark(instance) {
+		err = s.LinkSetAlias(lo, ownerMark(instance))
 	}
 	if err == nil && lo.Attrs().Flags&net.FlagUp == 0 {
 		err = s.LinkSetUp(lo)
@@ -86,7 +86,7 @@ func (n namespaces) owns(path string) (bool, error) {
 	if slices.Contains(n.Netns, path) {
 		return true, nil
 	}
-	s, err := openSpace(netns.FromPath(path))
+	s, err := openHandle(netns.FromPath(path))
 	if err != nil {
 		return false, err
 	}
@@ -95,7 +95,7 @@ func (n namespaces) owns(path string) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("find lo in %s: %w", s.ns, err)
 	}
-	return lo.Attrs().Alias == owner(n.instance), nil
+	return lo.Attrs().Alias == ownerMark(n.instance), nil
 }
 
 // isNetns reports whether a namespace is mounted at path.
@@ -104,8 +104,8 @@ func isNetns(path string) bool {
 	return unix.Statfs(path, &s) == nil && s.Type == unix.NSFS_MAGIC
 }
 
-// all lists the paths of the namespaces.
-func (n namespaces) all() ([]string, error) {
+// listPaths lists the paths of the namespaces.
+func (n namespaces) listPaths() ([]string, error) {
 	paths := slices.Clone(n.Netns)
 	found, err := filepath.Glob(NetnsPath(n.instance, "*"))
 	if err != nil {
@@ -130,10 +130,10 @@ func (n namespaces) all() ([]string, error) {
 	return paths, nil
 }
 
-// deleteBut deletes all namespaces except those at the given paths. It continues after an error. It does not write the
+// deleteAllExcept deletes all namespaces except those at the given paths. It continues after an error. It does not write the
 // journal, because Delete has to work on a full disk too.
-func (n namespaces) deleteBut(ctx context.Context, kept ...string) error {
-	paths, err := n.all()
+func (n namespaces) deleteAllExcept(ctx context.Context, kept ...string) error {
+	paths, err := n.listPaths()
 	for _, path := range paths {
 		if slices.Contains(kept, path) {
 			continue
@@ -153,13 +153,13 @@ func deleteNetns(path string) error {
 		return netns.Delete(path)
 	}
 
-	s, err := openSpace(netns.FromPath(path))
+	s, err := openHandle(netns.FromPath(path))
 	if err != nil {
 		return err
 	}
 	defer s.Close()
 
-	links, err := s.links()
+	links, err := s.listLinks()
 	for _, l := range links {
 		if l.Attrs().Index != loopbackIndex {
 			err = errors.Join(err, s.deleteLink(l.Attrs().Name))

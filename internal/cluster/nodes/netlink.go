@@ -28,16 +28,16 @@ const mtu = 1500
 
 const loopbackIndex = 1 // lo is the first link of every namespace
 
-// space is a namespace with a netlink socket in it.
-type space struct {
+// nsHandle is a namespace with a netlink socket in it.
+type nsHandle struct {
 	ns netns.NS
 	*netlink.Handle
-	nft   *nfnl.Conn                  // nil unless openWithTables has opened the space
-	noFib map[nfnl.Family]func() bool // the same
+	nft              *nfnl.Conn                  // nil unless openHandleWithNFT has opened the space
+	lacksFIBByFamily map[nfnl.Family]func() bool // the same
 }
 
-func openSpace(ns netns.NS) (*space, error) {
-	s := &space{ns: ns}
+func openHandle(ns netns.NS) (*nsHandle, error) {
+	s := &nsHandle{ns: ns}
 	err := ns.Do(func() (err error) {
 		s.Handle, err = netlink.NewHandle(unix.NETLINK_ROUTE)
 		return err
@@ -48,9 +48,9 @@ func openSpace(ns netns.NS) (*space, error) {
 	return s, nil
 }
 
-// openWithTables opens a space whose nftables will be read or changed too.
-func openWithTables(ns netns.NS) (*space, error) {
-	s, err := openSpace(ns)
+// openHandleWithNFT opens a space whose nftables will be read or changed too.
+func openHandleWithNFT(ns netns.NS) (*nsHandle, error) {
+	s, err := openHandle(ns)
 	if err != nil {
 		return nil, err
 	}
@@ -58,22 +58,22 @@ func openWithTables(ns netns.NS) (*space, error) {
 		s.Close()
 		return nil, err
 	}
-	s.noFib = map[nfnl.Family]func() bool{}
+	s.lacksFIBByFamily = map[nfnl.Family]func() bool{}
 	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
-		s.noFib[f] = sync.OnceValue(func() bool { return s.nft.LacksFIB(f) })
+		s.lacksFIBByFamily[f] = sync.OnceValue(func() bool { return s.nft.LacksFIB(f) })
 	}
 	return s, nil
 }
 
 // Close closes the sockets.
-func (s *space) Close() {
+func (s *nsHandle) Close() {
 	s.Handle.Close()
 	if s.nft != nil {
 		s.nft.Close()
 	}
 }
 
-func (s *space) links() ([]netlink.Link, error) {
+func (s *nsHandle) listLinks() ([]netlink.Link, error) {
 	all, err := netns.RetryDump(s.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links in %s: %w", s.ns, err)
@@ -81,8 +81,8 @@ func (s *space) links() ([]netlink.Link, error) {
 	return all, nil
 }
 
-// link returns the link with a name, or nil if there is none.
-func (s *space) link(name string) (netlink.Link, error) {
+// findLink returns the link with a name, or nil if there is none.
+func (s *nsHandle) findLink(name string) (netlink.Link, error) {
 	l, err := s.LinkByName(name)
 	var none netlink.LinkNotFoundError
 	if errors.As(err, &none) {
@@ -95,8 +95,8 @@ func (s *space) link(name string) (netlink.Link, error) {
 }
 
 // deleteLink deletes a link if it is there.
-func (s *space) deleteLink(name string) error {
-	l, err := s.link(name)
+func (s *nsHandle) deleteLink(name string) error {
+	l, err := s.findLink(name)
 	if l == nil || err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (s *space) deleteLink(name string) error {
 }
 
 // setLink sets the MTU of a link and, unless mac is nil, its hardware address, and brings the link up.
-func (s *space) setLink(l netlink.Link, mac net.HardwareAddr) error {
+func (s *nsHandle) setLink(l netlink.Link, mac net.HardwareAddr) error {
 	have := l.Attrs()
 	if mac != nil && !slices.Equal(have.HardwareAddr, mac) {
 		if err := s.LinkSetHardwareAddr(l, mac); err != nil {
@@ -129,28 +129,28 @@ func (s *space) setLink(l netlink.Link, mac net.HardwareAddr) error {
 	return nil
 }
 
-// settle waits until a link that is up can send, and can receive packets to its addresses. The kernel prepares both in
+// waitLinkReady waits until a link that is up can send, and can receive packets to its addresses. The kernel prepares both in
 // the background, and drops packets until then:
 //   - It activates one end of a pair up to a second late if both ends have the same index (net/core/link_watch.c).
 //     Since Linux 6.8, querying the link activates it at once.
 //   - It adds the route to an IPv6 address some time after the address (addrconf_dad_work of net/ipv6/addrconf.c).
 //
 // After 1.5 s, settle gives up without an error, because the link may still become ready.
-func (s *space) settle(ctx context.Context, l netlink.Link) {
+func (s *nsHandle) waitLinkReady(ctx context.Context, l netlink.Link) {
 	ctx, cancel := context.WithTimeout(ctx, 1500*time.Millisecond)
 	defer cancel()
 	for ctx.Err() == nil {
 		now, err := s.LinkByIndex(l.Attrs().Index)
-		if err != nil || (now.Attrs().OperState == netlink.OperUp && s.takesAddresses(l)) {
+		if err != nil || (now.Attrs().OperState == netlink.OperUp && s.hasLocalRoutes(l)) {
 			return
 		}
 		time.Sleep(time.Millisecond)
 	}
 }
 
-// takesAddresses reports whether the kernel has the local route to every IPv6 address of a link.
-func (s *space) takesAddresses(l netlink.Link) bool {
-	addrs, err := s.addresses(l)
+// hasLocalRoutes reports whether the kernel has the local route to every IPv6 address of a link.
+func (s *nsHandle) hasLocalRoutes(l netlink.Link) bool {
+	addrs, err := s.listAddrs(l)
 	return err != nil || !slices.ContainsFunc(addrs, func(p netip.Prefix) bool {
 		if !p.Addr().Is6() {
 			return false
@@ -161,9 +161,9 @@ func (s *space) takesAddresses(l netlink.Link) bool {
 }
 
 // setAddresses makes the wanted addresses the only ones on a link, apart from IPv6 link-local addresses.
-func (s *space) setAddresses(l netlink.Link, wanted []netip.Prefix) error {
+func (s *nsHandle) setAddresses(l netlink.Link, wanted []netip.Prefix) error {
 	name := l.Attrs().Name
-	have, err := s.addresses(l)
+	have, err := s.listAddrs(l)
 	if err != nil {
 		return err
 	}
@@ -172,7 +172,7 @@ func (s *space) setAddresses(l netlink.Link, wanted []netip.Prefix) error {
 		if slices.Contains(wanted, p) {
 			continue
 		}
-		if err := s.AddrDel(l, &netlink.Addr{IPNet: ipNet(p)}); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
+		if err := s.AddrDel(l, &netlink.Addr{IPNet: toIPNet(p)}); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
 			return fmt.Errorf("delete address %s of %s in %s: %w", p, name, s.ns, err)
 		}
 	}
@@ -181,7 +181,7 @@ func (s *space) setAddresses(l netlink.Link, wanted []netip.Prefix) error {
 		if slices.Contains(have, p) {
 			continue
 		}
-		a := &netlink.Addr{IPNet: ipNet(p)}
+		a := &netlink.Addr{IPNet: toIPNet(p)}
 		if p.Addr().Is6() {
 			a.Flags = unix.IFA_F_NODAD // we assign all addresses here, so there are no duplicates to detect
 		}
@@ -192,25 +192,25 @@ func (s *space) setAddresses(l netlink.Link, wanted []netip.Prefix) error {
 	return nil
 }
 
-func (s *space) addresses(l netlink.Link) (all []netip.Prefix, err error) {
+func (s *nsHandle) listAddrs(l netlink.Link) (addrs []netip.Prefix, err error) {
 	have, err := netns.RetryDump(func() ([]netlink.Addr, error) { return s.AddrList(l, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list addresses of %s in %s: %w", l.Attrs().Name, s.ns, err)
 	}
 	for _, a := range have {
 		// The kernel manages the IPv6 link-local addresses.
-		if p := prefixOf(a.IPNet); p.Addr().Is4() || !p.Addr().IsLinkLocalUnicast() {
-			all = append(all, p)
+		if p := toPrefix(a.IPNet); p.Addr().Is4() || !p.Addr().IsLinkLocalUnicast() {
+			addrs = append(addrs, p)
 		}
 	}
-	return all, nil
+	return addrs, nil
 }
 
 // restoreConnected adds the route that the kernel adds only once, together with an address. It is equal to the
 // kernel's, so that it is refused as a duplicate if that is still there.
-func (s *space) restoreConnected(l netlink.Link, addr netip.Prefix) error {
+func (s *nsHandle) restoreConnected(l netlink.Link, addr netip.Prefix) error {
 	r := netlink.Route{
-		Dst:       ipNet(addr.Masked()),
+		Dst:       toIPNet(addr.Masked()),
 		LinkIndex: l.Attrs().Index,
 		Protocol:  unix.RTPROT_KERNEL,
 		Priority:  connectedMetric6,
@@ -228,8 +228,8 @@ func (s *space) restoreConnected(l netlink.Link, addr netip.Prefix) error {
 }
 
 // setRoutes adds the wanted routes. It deletes those of our other routes for which belongs returns true.
-func (s *space) setRoutes(wanted []netlink.Route, belongs func(netlink.Route) bool) error {
-	have, err := s.routes()
+func (s *nsHandle) setRoutes(wanted []netlink.Route, belongs func(netlink.Route) bool) error {
+	have, err := s.listOwnRoutes()
 	if err != nil {
 		return err
 	}
@@ -254,21 +254,21 @@ func (s *space) setRoutes(wanted []netlink.Route, belongs func(netlink.Route) bo
 	return nil
 }
 
-// routes lists our routes in the main table.
-func (s *space) routes() ([]netlink.Route, error) {
-	return s.routesBy(&netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL)
+// listOwnRoutes lists our routes in the main table.
+func (s *nsHandle) listOwnRoutes() ([]netlink.Route, error) {
+	return s.listRoutes(&netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL)
 }
 
-// routesBy lists the routes of both families that match a filter.
-func (s *space) routesBy(filter *netlink.Route, mask uint64) (all []netlink.Route, err error) {
+// listRoutes lists the routes of both families that match a filter.
+func (s *nsHandle) listRoutes(filter *netlink.Route, mask uint64) (routes []netlink.Route, err error) {
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		some, err := netns.RetryDump(func() ([]netlink.Route, error) { return s.RouteListFiltered(family, filter, mask) })
 		if err != nil {
 			return nil, fmt.Errorf("list routes in %s: %w", s.ns, err)
 		}
-		all = append(all, some...)
+		routes = append(routes, some...)
 	}
-	return all, nil
+	return routes, nil
 }
 
 // The metrics that the kernel gives to IPv6 routes.
@@ -277,10 +277,10 @@ const (
 	connectedMetric6 = 256  // to those of addresses (IP6_RT_PRIO_ADDRCONF)
 )
 
-// route turns r into one of our routes to dst. It fills in the kernel's defaults, so that sameRoute can compare it with
+// ownRoute turns r into one of our routes to dst. It fills in the kernel's defaults, so that sameRoute can compare it with
 // existing routes.
-func route(dst netip.Prefix, r netlink.Route) netlink.Route {
-	r.Dst = ipNet(dst)
+func ownRoute(dst netip.Prefix, r netlink.Route) netlink.Route {
+	r.Dst = toIPNet(dst)
 	r.Protocol = routeProtocol
 	r.Table = unix.RT_TABLE_MAIN
 	if r.Type == 0 {
@@ -296,7 +296,7 @@ func route(dst netip.Prefix, r netlink.Route) netlink.Route {
 }
 
 func sameRoute(a, b netlink.Route) bool {
-	return prefixOf(a.Dst) == prefixOf(b.Dst) && a.Type == b.Type && a.Priority == b.Priority && a.Gw.Equal(b.Gw) &&
+	return toPrefix(a.Dst) == toPrefix(b.Dst) && a.Type == b.Type && a.Priority == b.Priority && a.Gw.Equal(b.Gw) &&
 		a.Src.Equal(b.Src) && a.MTU == b.MTU && (a.LinkIndex == b.LinkIndex || a.Type != unix.RTN_UNICAST)
 }
 
@@ -307,12 +307,12 @@ func netlinkFamily(ipv6 bool) int {
 	return netlink.FAMILY_V4
 }
 
-func ipNet(p netip.Prefix) *net.IPNet {
+func toIPNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// prefixOf converts an IPNet. A default route has none (nil), which becomes 0.0.0.0/0.
-func prefixOf(n *net.IPNet) netip.Prefix {
+// toPrefix converts an IPNet. A default route has none (nil), which becomes 0.0.0.0/0.
+func toPrefix(n *net.IPNet) netip.Prefix {
 	if n == nil {
 		return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 	}
@@ -321,5 +321,5 @@ func prefixOf(n *net.IPNet) netip.Prefix {
 	return netip.PrefixFrom(a.Unmap(), bits)
 }
 
-// single returns the prefix that contains only a.
-func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+// singleIPPrefix returns the prefix that contains only a.
+func singleIPPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }

@@ -22,7 +22,7 @@ type Network struct {
 	lan    *lan // nil with a Host node
 	nodes  map[string]*node
 
-	keeper keeper
+	reconciler reconciler
 }
 
 // Notice describes something that the user has to do. Until then, parts of the network may not work.
@@ -53,7 +53,7 @@ func Up(ctx context.Context, cfg Config) (*Network, error) {
 }
 
 func (n *Network) up(ctx context.Context, c Config) error {
-	if err := checkRanges(n.host.space, c); err != nil {
+	if err := checkRanges(n.host.nsHandle, c); err != nil {
 		return err
 	}
 
@@ -63,7 +63,7 @@ func (n *Network) up(ctx context.Context, c Config) error {
 	}
 
 	var kept []string // paths of namespaces
-	if c.onHost() {
+	if c.usesHostNode() {
 		if err := n.host.checkOtherCluster(c.DataPath, j); err != nil {
 			return err
 		}
@@ -78,7 +78,7 @@ func (n *Network) up(ctx context.Context, c Config) error {
 	}
 
 	own := namespaces{c.Name, j}
-	if err := own.deleteBut(ctx, kept...); err != nil {
+	if err := own.deleteAllExcept(ctx, kept...); err != nil {
 		return err
 	}
 
@@ -88,23 +88,23 @@ func (n *Network) up(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	if err := n.observeExtent(); err != nil {
+	if err := n.updateRangeLayout(); err != nil {
 		return err
 	}
-	if err := n.host.guard(j); err != nil {
+	if err := n.host.installFilter(j); err != nil {
 		return err
 	}
 
-	if !c.onHost() {
-		if n.lan, err = makeLAN(own, n.host.parameters, c.Families[0].NodeCIDR.Addr()); err != nil {
+	if !c.usesHostNode() {
+		if n.lan, err = createLAN(own, n.host.sysctlWriter, c.Families[0].NodeCIDR.Addr()); err != nil {
 			return err
 		}
-		if err := n.host.join(ctx, n.lan); err != nil {
+		if err := n.host.joinLAN(ctx, n.lan); err != nil {
 			return err
 		}
 	}
 
-	if n.Notices, err = n.host.forward(); err != nil {
+	if n.Notices, err = n.host.enableForwarding(); err != nil {
 		return err
 	}
 
@@ -122,32 +122,32 @@ func (n *Network) up(ctx context.Context, c Config) error {
 // addNode creates or repairs the namespace of a node and everything in it except pods. A Host node lives in the host's
 // own namespace, so only its pods' routes and ports and the connection tracking are set up there.
 func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namespaces) (err error) {
-	var s *space
+	var s *nsHandle
 	if wanted.IsHost {
-		s, err = openWithTables(c.HostNetns)
+		s, err = openHandleWithNFT(c.HostNetns)
 	} else {
-		s, err = own.make(wanted.Name)
+		s, err = own.openOrCreate(wanted.Name)
 	}
 
 	if err != nil {
 		return err
 	}
 
-	made := newNode(wanted, s, n.host.parameters, c)
-	n.nodes[wanted.Name] = made
+	created := newNode(wanted, s, n.host.sysctlWriter, c)
+	n.nodes[wanted.Name] = created
 	if wanted.IsHost { // the parameters exist, because the host's table tracks connections
 		err = n.host.setConntrack(own.journal)
 	} else {
-		err = made.repair(ctx, n.lan, c.Nodes)
+		err = created.repair(ctx, n.lan, c.Nodes)
 	}
 
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(made.repairPodRoutes(), made.recallSources()); err != nil {
+	if err := errors.Join(created.repairPodRoutes(), created.restorePodSources()); err != nil {
 		return err
 	}
-	return made.ports.load()
+	return created.ports.loadExisting()
 }
 
 // Delete removes the network and restores the host, for `minato down` and `minato delete`. It also removes a network
@@ -168,7 +168,7 @@ func Delete(ctx context.Context, cfg Config) ([]Notice, error) {
 	}
 
 	notices, err := host.restore(j)
-	if err := errors.Join(err, namespaces{cfg.Name, j}.deleteBut(ctx)); err != nil {
+	if err := errors.Join(err, namespaces{cfg.Name, j}.deleteAllExcept(ctx)); err != nil {
 		return notices, fmt.Errorf("remove the network of %s: %w", cfg.Name, err)
 	}
 	return notices, j.remove()
@@ -188,7 +188,7 @@ func (n *Network) SetConnected(ctx context.Context, name string, linked bool) er
 	if node.IsHost {
 		return ErrHostNode
 	}
-	_, err = n.lan.plug(ctx, bridgePort(name), node.space, uplink, node.Addrs[0], linked)
+	_, err = n.lan.connectPort(ctx, bridgePortName(name), node.nsHandle, nodeUplink, node.Addrs[0], linked)
 	return err
 }
 

@@ -19,34 +19,34 @@ import (
 // node is a running node with its sockets.
 type node struct {
 	Node
-	*space
-	*parameters
-	instance string
-	families []Family
-	mu       sync.Mutex   // held by Attach and Detach
-	cursor   []netip.Addr // per family: the address that was allocated last
-	ports    *portMap
+	*nsHandle
+	*sysctlWriter
+	instance      string
+	families      []Family
+	mu            sync.Mutex   // held by Attach and Detach
+	lastAllocated []netip.Addr // per family: the address that was allocated last
+	ports         *portMap
 }
 
-func newNode(n Node, s *space, p *parameters, c Config) *node {
+func newNode(n Node, s *nsHandle, p *sysctlWriter, c Config) *node {
 	return &node{
-		Node:       n,
-		space:      s,
-		parameters: p,
-		instance:   c.Name,
-		families:   c.Families,
-		cursor:     make([]netip.Addr, len(c.Families)),
-		ports:      &portMap{space: s, name: portsTable(c.Name), addrs: n.Addrs},
+		Node:          n,
+		nsHandle:      s,
+		sysctlWriter:  p,
+		instance:      c.Name,
+		families:      c.Families,
+		lastAllocated: make([]netip.Addr, len(c.Families)),
+		ports:         &portMap{nsHandle: s, name: portsTable(c.Name), addrs: n.Addrs},
 	}
 }
 
 // repair creates or repairs everything in a node's namespace except pods.
 func (n *node) repair(ctx context.Context, l *lan, all []Node) error {
-	link, err := l.plug(ctx, bridgePort(n.Name), n.space, uplink, n.Addrs[0], !n.Disconnected)
+	link, err := l.connectPort(ctx, bridgePortName(n.Name), n.nsHandle, nodeUplink, n.Addrs[0], !n.Disconnected)
 	if err != nil {
 		return err
 	}
-	if err := n.set(n.ns, nodeSysctls(slices.ContainsFunc(n.families, Family.ipv6))); err != nil {
+	if err := n.setSysctls(n.ns, nodeSysctls(slices.ContainsFunc(n.families, Family.isIPv6))); err != nil {
 		return err
 	}
 	if err := n.setAddresses(link, n.prefixes()); err != nil {
@@ -60,32 +60,32 @@ func (n *node) repair(ctx context.Context, l *lan, all []Node) error {
 	if err := n.setEgress(all); err != nil {
 		return err
 	}
-	return n.set(n.ns, conntrackSysctls) // they exist only once rules track connections
+	return n.setSysctls(n.ns, conntrackSysctls) // they exist only once rules track connections
 }
 
 // prefixes returns the addresses of the node with the lengths of their networks.
-func (n *node) prefixes() (all []netip.Prefix) {
+func (n *node) prefixes() (prefixes []netip.Prefix) {
 	for i, f := range n.families {
-		all = append(all, netip.PrefixFrom(n.Addrs[i], f.NodeCIDR.Bits()))
+		prefixes = append(prefixes, netip.PrefixFrom(n.Addrs[i], f.NodeCIDR.Bits()))
 	}
-	return all
+	return prefixes
 }
 
 // staticRoutes returns the routes to the pods of other nodes and the default route through the host. Each of them sets
 // the node's address as the source, because the kernel may choose another one if the node has several.
-func (n *node) staticRoutes(nodes []Node, link int) (all []netlink.Route) {
+func (n *node) staticRoutes(nodes []Node, link int) (routes []netlink.Route) {
 	for i, f := range n.families {
 		src := n.Addrs[i].AsSlice()
-		all = append(all,
-			route(f.PodCIDR, netlink.Route{Type: unix.RTN_UNREACHABLE}), // addresses that no pod has yet
-			route(netip.PrefixFrom(unspecified(src), 0), netlink.Route{LinkIndex: link, Gw: f.HostAddr.AsSlice(), Src: src}))
+		routes = append(routes,
+			ownRoute(f.PodCIDR, netlink.Route{Type: unix.RTN_UNREACHABLE}), // addresses that no pod has yet
+			ownRoute(netip.PrefixFrom(unspecifiedAddr(src), 0), netlink.Route{LinkIndex: link, Gw: f.HostAddr.AsSlice(), Src: src}))
 		for _, other := range nodes {
 			if other.Name != n.Name {
-				all = append(all, route(other.PodCIDRs[i], netlink.Route{LinkIndex: link, Gw: other.Addrs[i].AsSlice(), Src: src}))
+				routes = append(routes, ownRoute(other.PodCIDRs[i], netlink.Route{LinkIndex: link, Gw: other.Addrs[i].AsSlice(), Src: src}))
 			}
 		}
 	}
-	return all
+	return routes
 }
 
 // setEgress translates connections of pods to the outside to the node's address. Other pods and nodes see the pod's own
@@ -101,38 +101,38 @@ func (n *node) setEgress(nodes []Node) error {
 			addrs = append(addrs, nfnl.Element{Key: other.Addrs[i].AsSlice()})
 		}
 
-		t := replaced(b, nfnl.Table{Family: f.nft(), Name: EgressTable})
-		t.set(nfnl.Set{Name: "nodes", KeyType: addrType(addr), KeyLen: length}, addrs...)
+		t := replaceTable(b, nfnl.Table{Family: f.nftFamily(), Name: EgressTable})
+		t.addSet(nfnl.Set{Name: "nodes", KeyType: addrType(addr), KeyLen: length}, addrs...)
 		toNode := exprs{
 			nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
 			nfnl.Lookup("nodes", nfnl.R(0)), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept}),
 		}
 
-		outside := all(within(nfnl.SourceOffset(addr), nfnl.Equal, pods),
-			within(nfnl.DestinationOffset(addr), nfnl.NotEqual, f.PodCIDR),
+		outside := allOf(matchPrefix(nfnl.SourceOffset(addr), nfnl.Equal, pods),
+			matchPrefix(nfnl.DestinationOffset(addr), nfnl.NotEqual, f.PodCIDR),
 			exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))})
-		t.chain("postrouting", "nat", nfnl.Postrouting, egressPriority, toNode, outside)
+		t.setChain("postrouting", "nat", nfnl.Postrouting, egressPriority, toNode, outside)
 		n.checkSources(t)
 	}
 	return n.commit(b)
 }
 
-// unspecified returns 0.0.0.0 or ::, whichever has the family of addr.
-func unspecified(addr []byte) netip.Addr {
+// unspecifiedAddr returns 0.0.0.0 or ::, whichever has the family of addr.
+func unspecifiedAddr(addr []byte) netip.Addr {
 	zero, _ := netip.AddrFromSlice(make([]byte, len(addr)))
 	return zero
 }
 
 // isPodRoute reports whether one of our routes leads to a single pod.
 func isPodRoute(r netlink.Route) bool {
-	return r.Type == unix.RTN_UNICAST && r.Gw == nil && prefixOf(r.Dst).IsSingleIP()
+	return r.Type == unix.RTN_UNICAST && r.Gw == nil && toPrefix(r.Dst).IsSingleIP()
 }
 
 // podLinks returns the index of the link that leads to each address of a pod in one family. It reads the neighbour
 // entries, which outlive routes and tables.
 func (n *node) podLinks(family int) (map[netip.Addr]int, error) {
 	known, err := netns.RetryDump(func() ([]netlink.Neigh, error) {
-		return n.NeighList(0, netlinkFamily(n.families[family].ipv6()))
+		return n.NeighList(0, netlinkFamily(n.families[family].isIPv6()))
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list neighbours in %s: %w", n.ns, err)
@@ -156,7 +156,7 @@ func (n *node) repairPodRoutes() error {
 			return err
 		}
 		for addr, index := range links {
-			wanted = append(wanted, route(single(addr), netlink.Route{LinkIndex: index, Src: n.Addrs[i].AsSlice()}))
+			wanted = append(wanted, ownRoute(singleIPPrefix(addr), netlink.Route{LinkIndex: index, Src: n.Addrs[i].AsSlice()}))
 		}
 	}
 	return n.setRoutes(wanted, func(netlink.Route) bool { return false })

@@ -47,13 +47,13 @@ func TestHostPortsFollowALocalRouteWithoutFib(t *testing.T) {
 	w := netnstest.New(t)
 	n := up(t, hostConfig(t, w))
 	withPorts(t, n, "pod")
-	events, err := watchChanges(w.Host, n.host.concerns)
+	events, err := watchChanges(w.Host, n.host.isRelevantRoute)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer events.close()
 	netnstest.Run(t, w.Host, "ip", "route", "add", "local", "192.0.2.77", "dev", "lo")
-	for events.take()&addressesChanged == 0 {
+	for events.takePending()&addressesChanged == 0 {
 		select {
 		case <-events.arrived:
 		case <-time.After(netnstest.LongTimeout):

@@ -11,12 +11,12 @@ import (
 
 // FindOverlaps returns findings about the networks of the host that overlap a range of the instance.
 func (n *Network) FindOverlaps(context.Context) ([]HostProblem, error) {
-	found, err := overlaps(n.host.space, n.config, n.host.claims().extent.Load().added...)
-	if err != nil || n.config.onHost() {
+	found, err := findOverlaps(n.host.nsHandle, n.config, n.host.clusterAddrs().layout.Load().added...)
+	if err != nil || n.config.usesHostNode() {
 		return found, err
 	}
 
-	link, err := n.host.link(HostLinkName(n.config.Name))
+	link, err := n.host.findLink(HostLinkName(n.config.Name))
 	if link == nil {
 		return found, err
 	}
@@ -37,43 +37,43 @@ func (n *Network) FindOverlaps(context.Context) ([]HostProblem, error) {
 	return found, nil
 }
 
-// overlaps returns a warning for each range that hides a network of the host, or a part of one.
-func overlaps(host *space, c Config, added ...netip.Prefix) (found []HostProblem, err error) {
-	uses, err := host.uses(c)
+// findOverlaps returns a warning for each range that hides a network of the host, or a part of one.
+func findOverlaps(host *nsHandle, c Config, added ...netip.Prefix) (found []HostProblem, err error) {
+	uses, err := host.listRangeUses(c)
 	for _, u := range uses {
 		if slices.ContainsFunc(added, u.prefix.Overlaps) {
 			found = append(found, HostProblem{Text: fmt.Sprintf("an added ServiceCIDR overlaps %s, and may hide the machines "+
-				"there; see `kubectl get servicecidrs`, and replace it", u.user)})
+				"there; see `kubectl get servicecidrs`, and replace it", u.description)})
 			break
 		}
 	}
 
 	for _, u := range uses {
-		if c.onHost() && u.address && contains(c.Nodes[0].PodCIDRs, u.prefix.Addr()) {
+		if c.usesHostNode() && u.isAddress && prefixesContain(c.Nodes[0].PodCIDRs, u.prefix.Addr()) {
 			found = append(found, HostProblem{
 				Broken: true,
 				Text: fmt.Sprintf("pods get their addresses from the network of "+
 					"%s, and hide the machines that have them; change that network, or choose another --pod-cidr after "+
-					"`minato delete`, which deletes the cluster's data", u.user),
+					"`minato delete`, which deletes the cluster's data", u.description),
 			})
 		}
 	}
 
 	for _, f := range c.Families {
-		for _, r := range f.ranges(c) {
-			if i := slices.IndexFunc(uses, func(u use) bool { return u.prefix.Overlaps(r.Range) }); i >= 0 {
+		for _, r := range f.rangesWithFlags(c) {
+			if i := slices.IndexFunc(uses, func(u rangeUse) bool { return u.prefix.Overlaps(r.Range) }); i >= 0 {
 				found = append(found, HostProblem{Text: fmt.Sprintf("the cluster's range %s overlaps %s, and may hide the "+
 					"machines there whose addresses are in this range; another %s needs `minato delete`, which deletes "+
-					"the cluster's data", r.Range, uses[i].user, r.Flag)})
+					"the cluster's data", r.Range, uses[i].description, r.Flag)})
 			}
 		}
 	}
 	return found, err
 }
 
-// ranges returns the ranges that belong to the cluster, with their flags. The network of a Host node is the machine's.
-func (f Family) ranges(c Config) []RangeError {
-	if c.onHost() {
+// rangesWithFlags returns the ranges that belong to the cluster, with their flags. The network of a Host node is the machine's.
+func (f Family) rangesWithFlags(c Config) []RangeError {
+	if c.usesHostNode() {
 		f.NodeCIDR = netip.Prefix{}
 	}
 	return []RangeError{{Range: f.NodeCIDR, Flag: "--node-cidr"}, {Range: f.PodCIDR, Flag: "--pod-cidr"},

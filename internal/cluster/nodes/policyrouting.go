@@ -22,31 +22,31 @@ import (
 // They use only routes within the range, so no other traffic bypasses the VPN. No link is in the group METRIC; it marks
 // the rule as this instance's, so that Delete needs no record.
 
-// mainPriority is the priority of the kernel's rule for the main table.
-const mainPriority = 32766
+// mainTablePriority is the priority of the kernel's rule for the main table.
+const mainTablePriority = 32766
 
-// routed returns the ranges whose routes in the main table the instance needs.
-func (b border) routed() []netip.Prefix {
-	if b.onHost != nil {
+// routedRanges returns the ranges whose routes in the main table the instance needs.
+func (b boundary) routedRanges() []netip.Prefix {
+	if b.hostNode != nil {
 		return append(b.serviceRanges(), b.PodCIDR)
 	}
 	return []netip.Prefix{b.NodeCIDR}
 }
 
-// repairPolicy keeps the instance's rules before those of other programs, and removes them if there are none.
-func (h *host) repairPolicy() (err error) {
-	for _, b := range h.borders {
-		err = errors.Join(err, h.setPolicy(b.ipv6(), b.routed()))
+// repairIPRules keeps the instance's rules before those of other programs, and removes them if there are none.
+func (h *host) repairIPRules() (err error) {
+	for _, b := range h.boundaries {
+		err = errors.Join(err, h.setIPRules(b.isIPv6(), b.routedRanges()))
 	}
 	return err
 }
 
-// removePolicy removes the instance's rules.
-func (h *host) removePolicy() error {
-	return errors.Join(h.setPolicy(false, nil), h.setPolicy(true, nil))
+// removeIPRules removes the instance's rules.
+func (h *host) removeIPRules() error {
+	return errors.Join(h.setIPRules(false, nil), h.setIPRules(true, nil))
 }
 
-func (h *host) setPolicy(ipv6 bool, ranges []netip.Prefix) error {
+func (h *host) setIPRules(ipv6 bool, ranges []netip.Prefix) error {
 	rules, err := netns.RetryDump(func() ([]netlink.Rule, error) { return h.RuleList(netlinkFamily(ipv6)) })
 	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) { // a kernel without policy routing
 		return nil
@@ -55,7 +55,7 @@ func (h *host) setPolicy(ipv6 bool, ranges []netip.Prefix) error {
 		return fmt.Errorf("list policy rules in %s: %w", h.ns, err)
 	}
 
-	first := mainPriority
+	first := mainTablePriority
 	for _, r := range rules {
 		// No rule can come before one with priority 0.
 		if r.Protocol != uint8(routeProtocol) && r.Priority > 0 && r.Table != unix.RT_TABLE_LOCAL {
@@ -63,16 +63,16 @@ func (h *host) setPolicy(ipv6 bool, ranges []netip.Prefix) error {
 		}
 	}
 
-	if first == mainPriority {
+	if first == mainTablePriority {
 		ranges = nil
 	}
 
 	var kept []netip.Prefix
 	for _, r := range rules {
-		if r.Protocol != uint8(routeProtocol) || r.SuppressIfgroup != metric(h.instance) {
+		if r.Protocol != uint8(routeProtocol) || r.SuppressIfgroup != routeMetric(h.instance) {
 			continue
 		}
-		if dst := prefixOf(r.Dst); r.Priority < first && slices.Contains(ranges, dst) {
+		if dst := toPrefix(r.Dst); r.Priority < first && slices.Contains(ranges, dst) {
 			kept = append(kept, dst)
 		} else if err := h.RuleDel(&r); err != nil && !errors.Is(err, unix.ENOENT) {
 			return fmt.Errorf("delete %s in %s: %w", r, h.ns, err)
@@ -84,8 +84,8 @@ func (h *host) setPolicy(ipv6 bool, ranges []netip.Prefix) error {
 			continue
 		}
 		r := netlink.NewRule()
-		r.Priority, r.Dst, r.Table, r.Protocol = first-1, ipNet(p), unix.RT_TABLE_MAIN, uint8(routeProtocol)
-		r.SuppressPrefixlen, r.SuppressIfgroup = p.Bits()-1, metric(h.instance)
+		r.Priority, r.Dst, r.Table, r.Protocol = first-1, toIPNet(p), unix.RT_TABLE_MAIN, uint8(routeProtocol)
+		r.SuppressPrefixlen, r.SuppressIfgroup = p.Bits()-1, routeMetric(h.instance)
 		if err := h.RuleAdd(r); err != nil && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("add %s in %s: %w", r, h.ns, err)
 		}

@@ -17,7 +17,7 @@ type PreflightResult struct {
 
 // Preflight checks that the ranges of cfg are free on the host, and finds the host's firewalls. It changes nothing.
 func Preflight(cfg Config) (PreflightResult, error) {
-	host, err := openWithTables(cfg.HostNetns)
+	host, err := openHandleWithNFT(cfg.HostNetns)
 	if err != nil {
 		return PreflightResult{}, err
 	}
@@ -28,7 +28,7 @@ func Preflight(cfg Config) (PreflightResult, error) {
 	}
 
 	var f PreflightResult
-	if f.Overlaps, err = overlaps(host, cfg); err != nil {
+	if f.Overlaps, err = findOverlaps(host, cfg); err != nil {
 		return PreflightResult{}, err
 	}
 
@@ -44,24 +44,24 @@ func Preflight(cfg Config) (PreflightResult, error) {
 		}
 	}
 
-	if f.Notices, err = closedToHost(host, cfg); err != nil {
+	if f.Notices, err = hostTrafficNotices(host, cfg); err != nil {
 		return PreflightResult{}, err
 	}
 
-	forwarding, err := firewall{host, cfg.Name, newBorders(cfg)}.notices()
+	forwarding, err := firewall{host, cfg.Name, newBoundaries(cfg)}.foreignFirewallNotices()
 	f.Notices = append(f.Notices, forwarding...)
 	return f, err
 }
 
-// closedToHost returns a notice for each chain that would drop packets between the host and the cluster, and that Up
+// hostTrafficNotices returns a notice for each chain that would drop packets between the host and the cluster, and that Up
 // does not open.
-func closedToHost(s *space, cfg Config) (all []Notice, err error) {
-	h := &host{space: s, instance: cfg.Name, borders: newBorders(cfg)}
-	err = h.eachBlocking(func(b border, ch nfnl.Chain, f HostProblem) {
-		if ch.Hook != nfnl.Forward && !isKnown(nfnl.Table{Family: ch.Family, Name: ch.Table}) {
+func hostTrafficNotices(s *nsHandle, cfg Config) (notices []Notice, err error) {
+	h := &host{nsHandle: s, instance: cfg.Name, boundaries: newBoundaries(cfg)}
+	err = h.forEachBlockingChain(func(b boundary, ch nfnl.Chain, f HostProblem) {
+		if ch.Hook != nfnl.Forward && !needsNoNotice(nfnl.Table{Family: ch.Family, Name: ch.Table}) {
 			problem, _, _ := strings.Cut(f.Text, "; ")
-			all = append(all, Notice{problem, b.cure(ch, f.BlockedPaths)})
+			notices = append(notices, Notice{problem, b.fixCommands(ch, f.BlockedPaths)})
 		}
 	})
-	return all, err
+	return notices, err
 }

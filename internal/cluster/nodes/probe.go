@@ -21,114 +21,114 @@ import (
 
 const (
 	probeInterval = 2 * time.Second
-	// podInterval is the interval for the pods of a Host node while the way works. The user can see these connections.
-	podInterval = 6 * time.Second
+	// podProbeInterval is the interval for the pods of a Host node while the way works. The user can see these connections.
+	podProbeInterval = 6 * time.Second
 	// An attempt waits in steps, so a machine that stands still loses only one of them.
-	probeStep, probeSteps = 100 * time.Millisecond, 10
-	// probeFailures is how often in a row a way has to fail. One failure may come from load, or be under repair.
-	probeFailures = 3
+	probeStepTimeout, probeSteps = 100 * time.Millisecond, 10
+	// probeFailureThreshold is how often in a row a way has to fail. One failure may come from load, or be under repair.
+	probeFailureThreshold = 3
 )
 
 // prober tries the ways between the host and virtual nodes. A connection from a node takes the same path through the
 // host as one from its pods, because the node translates those to its own address.
 type prober struct {
-	last     time.Time
-	found    []HostProblem
-	failures map[TrafficPath]int
-	next     int      // counts the rounds, so that the nodes take turns
-	served   bool     // the API has answered; until then, a refusal only means that it does not listen yet
-	pod      netns.NS // of a Host node: the pod that has last reached the API
+	lastProbeAt time.Time
+	problems    []HostProblem
+	failures    map[TrafficPath]int
+	round       int      // counts the rounds, so that the nodes take turns
+	apiSeenUp   bool     // the API has answered; until then, a refusal only means that it does not listen yet
+	lastGoodPod netns.NS // of a Host node: the pod that has last reached the API
 }
 
-// probe tries each way, and returns findings about those that keep failing.
-func (n *Network) probe(ctx context.Context) ([]HostProblem, error) {
-	p := &n.keeper.prober
+// probePaths tries each way, and returns findings about those that keep failing.
+func (n *Network) probePaths(ctx context.Context) ([]HostProblem, error) {
+	p := &n.reconciler.prober
 	interval := probeInterval
 	if n.lan == nil && p.failures[PodsToHost] == 0 {
-		interval = podInterval
+		interval = podProbeInterval
 	}
-	if time.Since(p.last) < interval-keepInterval/2 {
-		return p.found, nil
+	if time.Since(p.lastProbeAt) < interval-reconcileInterval/2 {
+		return p.problems, nil
 	}
 	if p.failures == nil {
 		p.failures = map[TrafficPath]int{}
 	}
 
-	p.last = time.Now()
-	p.found = nil
-	p.next++
+	p.lastProbeAt = time.Now()
+	p.problems = nil
+	p.round++
 	if n.lan == nil {
-		p.judge(PodsToHost, n.probeFromPod(ctx), "pods do not reach the API", n.host.suspects)
-		return p.found, nil
+		p.recordResult(PodsToHost, n.probeFromPod(ctx), "pods do not reach the API", n.host.describeSuspectChains)
+		return p.problems, nil
 	}
 
-	linked := n.linkedNodes()
+	linked := n.connectedNodes()
 	if len(linked) == 0 {
 		clear(p.failures)
 		return nil, nil
 	}
 
-	node := linked[p.next%len(linked)]
-	b := n.host.borders[0]
-	p.judge(HostToNodes, n.reachNode(ctx, node), "this machine does not reach the nodes", n.host.suspects)
+	node := linked[p.round%len(linked)]
+	b := n.host.boundaries[0]
+	p.recordResult(HostToNodes, n.probeNode(ctx, node), "this machine does not reach the nodes", n.host.describeSuspectChains)
 	if len(b.hostPorts) > 0 {
-		p.judge(PodsToHost, p.tryAPI(ctx, node.ns, b), "pods and nodes do not reach the API at "+b.api().String(),
-			n.host.suspects)
+		p.recordResult(PodsToHost, p.tryAPI(ctx, node.ns, b), "pods and nodes do not reach the API at "+b.apiAddr().String(),
+			n.host.describeSuspectChains)
 	}
-	return p.found, nil
+	return p.problems, nil
 }
 
 // CanReachAPI tries whether a node can connect to the API. A Host node always can, over loopback.
 func (n *Network) CanReachAPI(ctx context.Context, name string) bool {
 	node, err := n.node(name)
-	return err == nil && (node.IsHost || tryTCP(ctx, node.ns, n.host.borders[0].api()) == nil)
+	return err == nil && (node.IsHost || tryTCP(ctx, node.ns, n.host.boundaries[0].apiAddr()) == nil)
 }
 
-// api returns where pods and nodes reach the API. The border must have hostPorts.
-func (b border) api() netip.AddrPort {
-	if b.onHost != nil {
-		return netip.AddrPortFrom(b.onHost.addr, b.hostPorts[0])
+// apiAddr returns where pods and nodes reach the API. The border must have hostPorts.
+func (b boundary) apiAddr() netip.AddrPort {
+	if b.hostNode != nil {
+		return netip.AddrPortFrom(b.hostNode.addr, b.hostPorts[0])
 	}
 	return netip.AddrPortFrom(b.HostAddr, b.hostPorts[0])
 }
 
-func (p *prober) tryAPI(ctx context.Context, from netns.NS, b border) error {
-	err := tryTCP(ctx, from, b.api())
+func (p *prober) tryAPI(ctx context.Context, from netns.NS, b boundary) error {
+	err := tryTCP(ctx, from, b.apiAddr())
 	// A firewall may accept only translated connections, and those of pods to the Service kubernetes are translated.
 	service := netip.AddrPortFrom(b.ServiceCIDR.Addr().Next(), 443)
-	if err != nil && b.onHost != nil && tryTCP(ctx, from, service) == nil {
+	if err != nil && b.hostNode != nil && tryTCP(ctx, from, service) == nil {
 		err = nil
 	}
-	p.served = p.served || err == nil
-	if !p.served && errors.Is(err, unix.ECONNREFUSED) {
+	p.apiSeenUp = p.apiSeenUp || err == nil
+	if !p.apiSeenUp && errors.Is(err, unix.ECONNREFUSED) {
 		return nil
 	}
 	return err
 }
 
-func (p *prober) judge(way TrafficPath, err error, problem string, cause func() string) {
+func (p *prober) recordResult(path TrafficPath, err error, problem string, cause func() string) {
 	if err == nil {
-		p.failures[way] = 0
+		p.failures[path] = 0
 	} else {
-		p.failures[way]++
-		if p.failures[way] >= probeFailures {
-			p.found = append(p.found, HostProblem{Broken: true, BlockedPaths: way, guess: true, Text: problem + "; " + cause()})
+		p.failures[path]++
+		if p.failures[path] >= probeFailureThreshold {
+			p.problems = append(p.problems, HostProblem{Broken: true, BlockedPaths: path, causeUnknown: true, Text: problem + "; " + cause()})
 		}
 	}
 }
 
-// linkedNodes leaves out the nodes that the user has stopped or killed, and keeps a fixed order.
-func (n *Network) linkedNodes() (all []*node) {
+// connectedNodes leaves out the nodes that the user has stopped or killed, and keeps a fixed order.
+func (n *Network) connectedNodes() (connected []*node) {
 	for _, name := range slices.Sorted(maps.Keys(n.nodes)) {
-		if port, err := n.lan.link(bridgePort(name)); err == nil && port != nil && port.Attrs().Flags&net.FlagUp != 0 {
-			all = append(all, n.nodes[name])
+		if port, err := n.lan.findLink(bridgePortName(name)); err == nil && port != nil && port.Attrs().Flags&net.FlagUp != 0 {
+			connected = append(connected, n.nodes[name])
 		}
 	}
-	return all
+	return connected
 }
 
-// reachNode connects from the host to each address of a node, at a port that it opens for the purpose.
-func (n *Network) reachNode(ctx context.Context, to *node) error {
+// probeNode connects from the host to each address of a node, at a port that it opens for the purpose.
+func (n *Network) probeNode(ctx context.Context, to *node) error {
 	for _, addr := range to.Addrs {
 		l, err := to.ns.Listen(ctx, "tcp", netip.AddrPortFrom(addr, 0).String())
 		if err != nil {
@@ -164,7 +164,7 @@ func tryTCP(ctx context.Context, from netns.NS, to netip.AddrPort) error {
 		if step == probeSteps {
 			return unix.ETIMEDOUT
 		}
-		_, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, int(probeStep.Milliseconds()))
+		_, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, int(probeStepTimeout.Milliseconds()))
 		if !errors.Is(err, unix.EINTR) {
 			step++
 		}
@@ -172,16 +172,16 @@ func tryTCP(ctx context.Context, from netns.NS, to netip.AddrPort) error {
 	return ctx.Err()
 }
 
-// suspects names the chains that may drop packets between the host and the cluster, with the commands that open them.
-func (h *host) suspects() string {
+// describeSuspectChains names the chains that may drop packets between the host and the cluster, with the commands that open them.
+func (h *host) describeSuspectChains() string {
 	var named []string
-	b := h.borders[0]
+	b := h.boundaries[0]
 	chains, _ := h.foreignChains(b) // after an error, the general advice is left
 	for _, ch := range chains {
 		opened := ch.Family != nfnl.Inet && ch.Table == filterTable && (ch.Name == inputChain || ch.Name == outputChain)
 		if ch.PolicyDrop && !opened && (ch.Hook == nfnl.Input || ch.Hook == nfnl.Output) {
 			named = append(named, fmt.Sprintf("the chain %s of the nftables table %s %s has the policy drop; run: %s",
-				ch.Name, ch.Family, ch.Table, b.cure(ch, 0)))
+				ch.Name, ch.Family, ch.Table, b.fixCommands(ch, 0)))
 		}
 	}
 
@@ -189,8 +189,8 @@ func (h *host) suspects() string {
 		return strings.Join(named, "; ")
 	}
 
-	from := "link " + b.link
-	if b.onHost != nil {
+	from := "link " + b.hostLink
+	if b.hostNode != nil {
 		from = b.PodCIDR.String()
 	}
 

@@ -21,12 +21,12 @@ import (
 // findDeadLinks reports the links of a Host node's addresses that are down or have no carrier. They announce the
 // addresses of load balancers. A missing address is not reported here, but where the node waits for it.
 func (h *host) findDeadLinks(context.Context) (found []HostProblem, err error) {
-	for _, b := range h.borders {
-		if b.onHost == nil {
+	for _, b := range h.boundaries {
+		if b.hostNode == nil {
 			continue
 		}
 
-		link, err := h.linkWith(b.onHost.addr)
+		link, err := h.linkByAddr(b.hostNode.addr)
 		if err != nil {
 			return nil, err
 		}
@@ -55,8 +55,8 @@ func (h *host) findDeadLinks(context.Context) (found []HostProblem, err error) {
 }
 
 // podNamespaces returns the namespaces of a Host node's pods. They are among the mounted ones, also after a restart.
-func (h *host) podNamespaces() (all []netns.NS, err error) {
-	links, err := h.links()
+func (h *host) podNamespaces() (namespaces []netns.NS, err error) {
+	links, err := h.listLinks()
 	if err != nil {
 		return nil, err
 	}
@@ -76,64 +76,64 @@ func (h *host) podNamespaces() (all []netns.NS, err error) {
 		id, err := h.GetNetNsIdByFd(int(file.Fd()))
 		file.Close()
 		if err == nil && id >= 0 && slices.ContainsFunc(links, func(l netlink.Link) bool {
-			return l.Attrs().NetNsID == id && l.Attrs().Alias == owner(h.instance)
+			return l.Attrs().NetNsID == id && l.Attrs().Alias == ownerMark(h.instance)
 		}) {
-			all = append(all, netns.FromPath(fields[1]))
+			namespaces = append(namespaces, netns.FromPath(fields[1]))
 		}
 	}
-	return all, err
+	return namespaces, err
 }
 
 // isPlainPod reports whether a pod's network is as Attach has made it. A pod says nothing about the host if it has a
 // firewall or a VPN of its own, if it is starting or ending, or if a NetworkPolicy keeps it from the API.
-func (n *Network) isPlainPod(ns netns.NS, b border) bool {
-	pod, err := openWithTables(ns)
+func (n *Network) isPlainPod(ns netns.NS, b boundary) bool {
+	pod, err := openHandleWithNFT(ns)
 	if err != nil {
 		return false
 	}
 	defer pod.Close()
 
-	for _, family := range []nfnl.Family{b.nft(), nfnl.Inet} {
+	for _, family := range []nfnl.Family{b.nftFamily(), nfnl.Inet} {
 		if tables, err := pod.nft.Tables(family); err != nil || len(tables) > 0 {
 			return false
 		}
 	}
 
-	routes, err := pod.RouteGet(b.onHost.addr.AsSlice())
+	routes, err := pod.RouteGet(b.hostNode.addr.AsSlice())
 	if err != nil || len(routes) == 0 || !routes[0].Gw.Equal(b.gateway().AsSlice()) {
 		return false
 	}
 
 	addr, _ := netip.AddrFromSlice(routes[0].Src)
-	if denies := n.config.PolicyDenies; denies != nil && denies(addr.Unmap(), b.api()) {
+	if denies := n.config.PolicyDenies; denies != nil && denies(addr.Unmap(), b.apiAddr()) {
 		return false
 	}
-	return !legacy{space: pod, ipv6: b.ipv6()}.inUse()
+	return !iptablesLegacy{nsHandle: pod, ipv6: b.isIPv6()}.inUse()
 }
 
 // probeFromPod tries the way from a pod of a Host node to the API. It keeps to one pod while that works, so that the
 // cost does not grow with the pods.
 func (n *Network) probeFromPod(ctx context.Context) error {
-	p := &n.keeper.prober
-	b := n.host.borders[0]
+	p := &n.reconciler.prober
+	b := n.host.boundaries[0]
 	if len(b.hostPorts) == 0 {
 		return nil
 	}
-	if !p.pod.IsHost() && n.isPlainPod(p.pod, b) && p.tryAPI(ctx, p.pod, b) == nil {
+	if !p.lastGoodPod.IsHost() && n.isPlainPod(p.lastGoodPod, b) && p.tryAPI(ctx, p.lastGoodPod, b) == nil {
 		return nil
 	}
 
-	p.pod = netns.NS{}
-	if link, err := n.host.linkWith(b.onHost.addr); err != nil || link == nil {
+	p.lastGoodPod = netns.NS{}
+	if link, err := n.host.linkByAddr(b.hostNode.addr); err != nil || link == nil {
 		return nil // the node waits for its address, and says so
 	}
 
 	pods, _ := n.host.podNamespaces() // without a pod, there is no way to try
 	for i := range pods {
-		if pod := pods[(p.next+i)%len(pods)]; n.isPlainPod(pod, b) {
+		if pod := pods[(p.round+i)%len(pods)]; n.isPlainPod(pod, b) {
 			err := p.tryAPI(ctx, pod, b)
 			if err == nil {
-				p.pod = pod
+				p.lastGoodPod = pod
 			}
 			return err
 		}

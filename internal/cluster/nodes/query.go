@@ -59,13 +59,13 @@ func (n *Network) NodeWithAddr(a netip.Addr) string {
 }
 
 // HasListener reports whether a program listens at an address of a node, over TCP or UDP.
-func (n *Network) HasListener(node string, at netip.AddrPort, protocol uint8) (yes bool, err error) {
+func (n *Network) HasListener(node string, at netip.AddrPort, protocol uint8) (listening bool, err error) {
 	ns, err := n.Netns(node)
 	if err != nil {
 		return false, err
 	}
-	if yes, err = ns.IsListening(at, protocol); err != nil {
+	if listening, err = ns.IsListening(at, protocol); err != nil {
 		return false, fmt.Errorf("list the sockets of node %s: %w", node, err)
 	}
-	return yes, nil
+	return listening, nil
 }

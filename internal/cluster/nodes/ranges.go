@@ -31,52 +31,52 @@ func (e *RangeError) Error() string {
 // Is classifies the error as ErrRangeInUse.
 func (e *RangeError) Is(target error) bool { return target == ErrRangeInUse }
 
-// use is a range of addresses that the host uses for something other than the instance.
-type use struct {
-	prefix  netip.Prefix
-	user    string
-	address bool       // of a link; false for a route
-	gateway netip.Addr // of any route, even a default route; the other fields are empty then
+// rangeUse is a range of addresses that the host uses for something other than the instance.
+type rangeUse struct {
+	prefix      netip.Prefix
+	description string
+	isAddress   bool       // of a link; false for a route
+	gateway     netip.Addr // of any route, even a default route; the other fields are empty then
 }
 
-// inside returns the parts of a range that the host needs for this use: a network that lies inside the range, and its
+// hostPartsIn returns the parts of a range that the host needs for this use: a network that lies inside the range, and its
 // own address or gateway in a wider one.
-func (u use) inside(r netip.Prefix) []netip.Prefix {
+func (u rangeUse) hostPartsIn(r netip.Prefix) []netip.Prefix {
 	switch addr := u.prefix.Addr(); {
-	case r.Contains(addr) && (u.prefix.Bits() > r.Bits() || (u.address && u.prefix.Bits() == r.Bits())):
+	case r.Contains(addr) && (u.prefix.Bits() > r.Bits() || (u.isAddress && u.prefix.Bits() == r.Bits())):
 		return []netip.Prefix{u.prefix.Masked()}
-	case r.Contains(addr) && u.address:
-		return []netip.Prefix{single(addr)}
+	case r.Contains(addr) && u.isAddress:
+		return []netip.Prefix{singleIPPrefix(addr)}
 	case r.Contains(u.gateway):
-		return []netip.Prefix{single(u.gateway)}
+		return []netip.Prefix{singleIPPrefix(u.gateway)}
 	}
 	return nil
 }
 
 // checkRanges refuses ranges that the host already uses. Unreachable routes do not count, so that two instances can
 // have the same ranges for pods and Services.
-func checkRanges(host *space, c Config) error {
-	uses, err := host.uses(c)
+func checkRanges(host *nsHandle, c Config) error {
+	uses, err := host.listRangeUses(c)
 	if err != nil {
 		return err
 	}
 
 	for i, f := range c.Families {
-		if c.onHost() {
-			if addr := c.Nodes[0].Addrs[i]; !slices.ContainsFunc(uses, func(u use) bool { return u.prefix.Addr() == addr }) {
+		if c.usesHostNode() {
+			if addr := c.Nodes[0].Addrs[i]; !slices.ContainsFunc(uses, func(u rangeUse) bool { return u.prefix.Addr() == addr }) {
 				return fmt.Errorf("this machine does not have the address %s; choose one of its addresses for node %s", addr,
 					c.Nodes[0].Name)
 			}
 		}
 
-		for _, wanted := range f.ranges(c) {
+		for _, wanted := range f.rangesWithFlags(c) {
 			// An established cluster cannot start only if the host has an address in the network of the nodes.
-			refused := func(u use) bool {
+			refused := func(u rangeUse) bool {
 				return u.prefix.Overlaps(wanted.Range) &&
-					(!c.RangesFixed || (u.address && wanted.Range == f.NodeCIDR && f.NodeCIDR.Contains(u.prefix.Addr())))
+					(!c.RangesFixed || (u.isAddress && wanted.Range == f.NodeCIDR && f.NodeCIDR.Contains(u.prefix.Addr())))
 			}
 			if i := slices.IndexFunc(uses, refused); i >= 0 {
-				wanted.UsedBy = uses[i].user
+				wanted.UsedBy = uses[i].description
 				wanted.RangesFixed = c.RangesFixed
 				return &wanted
 			}
@@ -85,22 +85,22 @@ func checkRanges(host *space, c Config) error {
 	return nil
 }
 
-// uses lists the addresses of the host and the routes in all of its tables, except default routes and those of the
+// listRangeUses lists the addresses of the host and the routes in all of its tables, except default routes and those of the
 // instance.
-func (s *space) uses(c Config) (all []use, err error) {
-	links, err := s.links()
+func (s *nsHandle) listRangeUses(c Config) (uses []rangeUse, err error) {
+	links, err := s.listLinks()
 	if err != nil {
 		return nil, err
 	}
 
 	names := map[int]string{}
 	for _, l := range links {
-		if l.Attrs().Alias == owner(c.Name) {
+		if l.Attrs().Alias == ownerMark(c.Name) {
 			continue
 		}
 
 		names[l.Attrs().Index] = l.Attrs().Name
-		addrs, err := s.addresses(l)
+		addrs, err := s.listAddrs(l)
 		if err != nil {
 			return nil, err
 		}
@@ -109,18 +109,18 @@ func (s *space) uses(c Config) (all []use, err error) {
 		}
 
 		for _, p := range addrs {
-			all = append(all, use{prefix: p, user: fmt.Sprintf("link %s (%s)", l.Attrs().Name, p), address: true})
+			uses = append(uses, rangeUse{prefix: p, description: fmt.Sprintf("link %s (%s)", l.Attrs().Name, p), isAddress: true})
 		}
 	}
 
-	routes, err := s.routesBy(&netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	routes, err := s.listRoutes(&netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, err
 	}
 
 	for _, r := range routes {
 		if gateway, ok := netip.AddrFromSlice(r.Gw); ok && names[r.LinkIndex] != "" {
-			all = append(all, use{gateway: gateway.Unmap()})
+			uses = append(uses, rangeUse{gateway: gateway.Unmap()})
 		}
 	}
 
@@ -128,14 +128,14 @@ func (s *space) uses(c Config) (all []use, err error) {
 	for _, r := range routes {
 		name, theirs := names[r.LinkIndex]
 		ours := (r.LinkIndex != 0 && !theirs) || r.Protocol == routeProtocol
-		dst := prefixOf(r.Dst)
+		dst := toPrefix(r.Dst)
 		// The kernel adds a route for an IPv6 address on lo.
 		ours = ours || (r.LinkIndex == loopbackIndex && dst.IsSingleIP() && slices.Contains(c.DataPath.Addrs, dst.Addr()))
 		if !ours {
-			all = append(all, use{prefix: dst, user: describeRoute(dst, r, name)})
+			uses = append(uses, rangeUse{prefix: dst, description: describeRoute(dst, r, name)})
 		}
 	}
-	return all, nil
+	return uses, nil
 }
 
 func describeRoute(dst netip.Prefix, r netlink.Route, link string) string {

@@ -15,40 +15,40 @@ import (
 // Other programs change the host while the instance runs: a VPN, a firewall, NetworkManager. Keep reconciles the host
 // in steps. Each step observes one part, repairs what belongs to the instance, and returns findings about the rest.
 
-// step reconciles one part of the host. It must change nothing if the part is right, because each change wakes Keep.
-type step struct {
-	what  string // completes "cannot repair ..."
-	after change // the step runs after these changes, at the start, and at every tick while it fails
-	run   func(ctx context.Context) ([]HostProblem, error)
+// reconcileStep reconciles one part of the host. It must change nothing if the part is right, because each change wakes Keep.
+type reconcileStep struct {
+	subject  string    // completes "cannot repair ..."
+	triggers changeSet // the step runs after these changes, at the start, and at every tick while it fails
+	run      func(ctx context.Context) ([]HostProblem, error)
 }
 
 // steps lists all steps in their order. The filter comes first, because it has to exist while the host forwards.
-func (n *Network) steps() []step {
+func (n *Network) steps() []reconcileStep {
 	const routing = linksChanged | addressesChanged | routesChanged
-	return []step{
-		{"the packet filter of the host", routing, repairs(n.host.repairFilter)},
-		{"the networks inside the ranges", routing, repairs(n.observeExtent)},
-		{"the guard of the ranges", routing | ticked, n.repairClaims},
-		{"the tables of the host", rulesetChanged, repairs(n.host.repairTables)},
-		{"the hostPorts of pods", rulesetChanged | addressesChanged, repairs(n.repairPorts)},
-		{"the rules in iptables", rulesetChanged, repairs(n.host.firewall().repair)},
+	return []reconcileStep{
+		{"the packet filter of the host", routing, withoutProblems(n.host.repairFilter)},
+		{"the networks inside the ranges", routing, withoutProblems(n.updateRangeLayout)},
+		{"the guard of the ranges", routing | ticked, n.repairRangeGuard},
+		{"the tables of the host", rulesetChanged, withoutProblems(n.host.repairTables)},
+		{"the hostPorts of pods", rulesetChanged | addressesChanged, withoutProblems(n.repairPorts)},
+		{"the rules in iptables", rulesetChanged, withoutProblems(n.host.firewall().repairRules)},
 		{"the link to the nodes", routing, n.repairLink},
-		{"the routes of the host", routing, repairs(n.repairRoutes)},
-		{"the policy rules of the host", policyChanged, repairs(n.host.repairPolicy)},
-		{"the ranges of the cluster", routing | policyChanged, n.FindOverlaps},
+		{"the routes of the host", routing, withoutProblems(n.repairRoutes)},
+		{"the policy rules of the host", ipRulesChanged, withoutProblems(n.host.repairIPRules)},
+		{"the ranges of the cluster", routing | ipRulesChanged, n.FindOverlaps},
 		{"forwarding", ticked | linksChanged, n.host.repairForwarding},
-		{"the parameters of the bridge", ticked, repairs(n.lan.repairParameters)},
+		{"the parameters of the bridge", ticked, withoutProblems(n.lan.repairParameters)},
 		{"the rules in iptables-legacy", ticked, n.repairLegacy},
-		{"the firewall", rulesetChanged | routing | policyChanged, n.host.findBlocking},
-		{"the ports of Ingresses", rulesetChanged | routing, n.keeper.ingress.findBlocked(n.host)},
-		{"the port of the LAN zone", rulesetChanged | routing | policyChanged, n.host.findBlockedZone},
+		{"the firewall", rulesetChanged | routing | ipRulesChanged, n.host.findBlockingChains},
+		{"the ports of Ingresses", rulesetChanged | routing, n.reconciler.ingress.findBlocked(n.host)},
+		{"the port of the LAN zone", rulesetChanged | routing | ipRulesChanged, n.host.findBlockedZone},
 		{"the link to the LAN", linksChanged | addressesChanged, n.host.findDeadLinks},
-		{"the ways to the nodes", ticked, n.probe},
+		{"the ways to the nodes", ticked, n.probePaths},
 	}
 }
 
-// repairs makes a step of a function that has no findings.
-func repairs(repair func() error) func(context.Context) ([]HostProblem, error) {
+// withoutProblems makes a step of a function that has no findings.
+func withoutProblems(repair func() error) func(context.Context) ([]HostProblem, error) {
 	return func(context.Context) ([]HostProblem, error) { return nil, repair() }
 }
 
@@ -57,7 +57,7 @@ type HostProblem struct {
 	Text         string      // the cause, and then the cure
 	Broken       bool        // false for a warning
 	BlockedPaths TrafficPath // the ways that do not work because of it, as far as they are known
-	guess        bool        // the cause is unknown, so any other finding about the way replaces this one
+	causeUnknown bool        // the cause is unknown, so any other finding about the way replaces this one
 }
 
 // TrafficPath is a set of the ways that packets take through the host.
@@ -75,22 +75,22 @@ const (
 )
 
 const (
-	// keepInterval is how often Keep looks at what sends no events.
-	keepInterval = time.Second
-	// debounce lets a program finish a series of changes before the steps run.
-	debounce = 100 * time.Millisecond
-	// maxRest limits the pause after a slow pass.
-	maxRest = time.Second
+	// reconcileInterval is how often Keep looks at what sends no events.
+	reconcileInterval = time.Second
+	// debounceDelay lets a program finish a series of changes before the steps run.
+	debounceDelay = 100 * time.Millisecond
+	// maxPassPause limits the pause after a slow pass.
+	maxPassPause = time.Second
 )
 
-// keeper is the state of Keep.
-type keeper struct {
+// reconciler is the state of Keep.
+type reconciler struct {
 	mu         sync.Mutex // held during a pass
 	results    []stepResult
 	generation uint32 // of the host's ruleset before the last pass
 	prober     prober
 	legacy     legacyResult
-	ingress    ingressPorts
+	ingress    ingressPortChecker
 
 	findingsMu sync.Mutex
 	findings   []HostProblem
@@ -104,13 +104,13 @@ type stepResult struct {
 
 // Run reconciles the host until ctx ends. It calls report with all findings whenever they have changed.
 func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
-	events, err := watchChanges(n.host.ns, n.host.concerns)
+	events, err := watchChanges(n.host.ns, n.host.isRelevantRoute)
 	if err != nil {
 		return err
 	}
 	defer events.close()
 
-	tick := time.NewTicker(keepInterval)
+	tick := time.NewTicker(reconcileInterval)
 	defer tick.Stop()
 
 	var reported []HostProblem
@@ -123,7 +123,7 @@ func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
 		}
 
 		// A pass over a huge routing table or firewall is slow. The rest keeps events from repeating it at once.
-		_ = wake.Sleep(ctx, min(9*time.Since(began), maxRest))
+		_ = wake.Sleep(ctx, min(9*time.Since(began), maxPassPause))
 		select {
 		case <-ctx.Done():
 			return nil
@@ -131,9 +131,9 @@ func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
 			changed = ticked
 		case <-events.arrived:
 			changed = 0
-			_ = wake.Sleep(ctx, debounce)
+			_ = wake.Sleep(ctx, debounceDelay)
 		}
-		changed |= events.take()
+		changed |= events.takePending()
 	}
 }
 
@@ -145,14 +145,14 @@ func (n *Network) Reconcile(ctx context.Context) error {
 
 // Findings returns what the steps have found in their last runs.
 func (n *Network) Findings() []HostProblem {
-	n.keeper.findingsMu.Lock()
-	defer n.keeper.findingsMu.Unlock()
-	return slices.Clone(n.keeper.findings)
+	n.reconciler.findingsMu.Lock()
+	defer n.reconciler.findingsMu.Unlock()
+	return slices.Clone(n.reconciler.findings)
 }
 
 // reconcile runs the steps that the changes concern.
-func (n *Network) reconcile(ctx context.Context, changed change) {
-	k := &n.keeper
+func (n *Network) reconcile(ctx context.Context, changed changeSet) {
+	k := &n.reconciler
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
@@ -169,24 +169,24 @@ func (n *Network) reconcile(ctx context.Context, changed change) {
 		k.results = make([]stepResult, len(steps))
 	}
 
-	var all []HostProblem
+	var problems []HostProblem
 	for i, s := range steps {
 		if ctx.Err() != nil {
 			return
 		}
-		if r := &k.results[i]; changed&s.after != 0 || (r.failures > 0 && changed&ticked != 0) {
+		if r := &k.results[i]; changed&s.triggers != 0 || (r.failures > 0 && changed&ticked != 0) {
 			r.update(ctx, s)
 		}
 		for _, f := range k.results[i].findings {
-			if !f.guess || !slices.ContainsFunc(all, func(other HostProblem) bool {
+			if !f.causeUnknown || !slices.ContainsFunc(problems, func(other HostProblem) bool {
 				return other.BlockedPaths&f.BlockedPaths != 0
 			}) {
-				all = append(all, f)
+				problems = append(problems, f)
 			}
 		}
 	}
 
-	for _, f := range all {
+	for _, f := range problems {
 		if !slices.Contains(k.findings, f) {
 			n.host.log.Warn("found a problem on the host", "problem", f.Text)
 		}
@@ -195,12 +195,12 @@ func (n *Network) reconcile(ctx context.Context, changed change) {
 	k.findingsMu.Lock()
 	defer k.findingsMu.Unlock()
 
-	k.findings = all
+	k.findings = problems
 }
 
 // update runs a step. Only repeated errors are reported: a step may fail because another program is changing the same
 // part at that moment.
-func (r *stepResult) update(ctx context.Context, s step) {
+func (r *stepResult) update(ctx context.Context, s reconcileStep) {
 	const tolerated = 2
 	findings, err := s.run(ctx)
 	if err == nil {
@@ -208,7 +208,7 @@ func (r *stepResult) update(ctx context.Context, s step) {
 	} else {
 		r.failures++
 		if r.failures > tolerated {
-			r.findings = append(findings, HostProblem{Text: fmt.Sprintf("cannot repair %s: %v", s.what, err), Broken: true})
+			r.findings = append(findings, HostProblem{Text: fmt.Sprintf("cannot repair %s: %v", s.subject, err), Broken: true})
 		}
 	}
 }

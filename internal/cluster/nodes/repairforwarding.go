@@ -13,16 +13,16 @@ import (
 
 // repairForwarding turns forwarding on again after another program has turned it off, as `sysctl --system` may.
 func (h *host) repairForwarding(context.Context) (found []HostProblem, err error) {
-	for _, b := range h.borders {
+	for _, b := range h.boundaries {
 		var now []sysctlChange
 		err := h.ns.Do(func() (err error) {
-			now, err = observeForwarding(b.ipv6(), b.link)
+			now, err = observeForwarding(b.isIPv6(), b.hostLink)
 			return err
 		})
 		if err == nil && len(now) > 0 {
-			err = h.forwardAgain(now)
+			err = h.reenableForwarding(now)
 		}
-		if err == nil && !b.ipv6() { // IPv6 has no such switch for each link
+		if err == nil && !b.isIPv6() { // IPv6 has no such switch for each link
 			found, err = h.repairLinkForwarding(b)
 		}
 		if err != nil {
@@ -32,11 +32,11 @@ func (h *host) repairForwarding(context.Context) (found []HostProblem, err error
 	return found, nil
 }
 
-// forwardAgain takes a family's parameters as the ones to restore, because they are the user's latest choice. The
+// reenableForwarding takes a family's parameters as the ones to restore, because they are the user's latest choice. The
 // filter then keeps the host's other networks apart, even if the host was a router before.
-func (h *host) forwardAgain(now []sysctlChange) error {
+func (h *host) reenableForwarding(now []sysctlChange) error {
 	family := familyPath(now[0].Name)
-	for _, old := range h.before {
+	for _, old := range h.originalSysctls {
 		renewed := slices.ContainsFunc(now, func(s sysctlChange) bool { return s.Name == old.Name })
 		if familyPath(old.Name) != family || (path.Base(old.Name) == "accept_ra" && !renewed) {
 			now = append(now, old)
@@ -47,27 +47,27 @@ func (h *host) forwardAgain(now []sysctlChange) error {
 		return err
 	}
 
-	h.before = now
-	if err := h.setTables(h.before, h.outside); err != nil {
+	h.originalSysctls = now
+	if err := h.setTables(h.originalSysctls, h.uplinks); err != nil {
 		return err
 	}
 
 	h.log.Info("turning forwarding on again", "parameter", now[0].Name)
-	return h.set(h.ns, forwardingSysctls(h.borders, h.before))
+	return h.setSysctls(h.ns, forwardingSysctls(h.boundaries, h.originalSysctls))
 }
 
 // repairLinkForwarding turns on the IPv4 forwarding of the instance's link. It does so for the uplink only if the
 // instance has turned on forwarding; otherwise that parameter is the user's.
-func (h *host) repairLinkForwarding(b border) ([]HostProblem, error) {
-	if b.onHost == nil {
-		if err := h.set(h.ns, []sysctl{linkForwarding(b.link)}); err != nil {
+func (h *host) repairLinkForwarding(b boundary) ([]HostProblem, error) {
+	if b.hostNode == nil {
+		if err := h.setSysctls(h.ns, []sysctl{linkForwarding(b.hostLink)}); err != nil {
 			return nil, err
 		}
 	}
 
 	links := []netlink.Link{h.uplink(false)}
-	if b.onHost != nil { // with a VPN, the LAN is at another link than the default route
-		lan, err := h.linkWith(b.onHost.addr)
+	if b.hostNode != nil { // with a VPN, the LAN is at another link than the default route
+		lan, err := h.linkByAddr(b.hostNode.addr)
 		if err != nil {
 			return nil, err
 		}
@@ -90,8 +90,8 @@ func linkForwarding(link string) sysctl {
 }
 
 func (h *host) repairUplinkForwarding(name string) (found []HostProblem, err error) {
-	if slices.ContainsFunc(h.before, func(s sysctlChange) bool { return s.Name == forwarding4 }) {
-		return nil, h.set(h.ns, []sysctl{linkForwarding(name)})
+	if slices.ContainsFunc(h.originalSysctls, func(s sysctlChange) bool { return s.Name == ipv4ForwardingSysctl }) {
+		return nil, h.setSysctls(h.ns, []sysctl{linkForwarding(name)})
 	}
 
 	var value string

@@ -31,7 +31,7 @@ func savedCopyRule(t nfnl.Table, chain string) nfnl.Rule {
 const savedCopyComment = "matches only in a saved copy of this table"
 
 // isSavedCopy reports whether nft has loaded a table from a file.
-func (s *space) isSavedCopy(t nfnl.Table) bool {
+func (s *nsHandle) isSavedCopy(t nfnl.Table) bool {
 	rules, _ := s.nft.Rules(t.Family, t.Name, "forward") // in doubt, the table is in use
 	return fromSavedCopy(rules)
 }
@@ -41,23 +41,23 @@ func fromSavedCopy(rules []nfnl.Rule) bool {
 		len(rules[0].Exprs) < len(savedCopyRule(nfnl.Table{}, "").Exprs)
 }
 
-// maxComment is the longest comment that nft reads.
-const maxComment = 128
+// maxCommentLen is the longest comment that nft reads.
+const maxCommentLen = 128
 
-// encodeBefore encodes changes for the comment of a table, as words NAME:BEFORE:OURS. It leaves out those that do not
+// encodeSysctls encodes changes for the comment of a table, as words NAME:BEFORE:OURS. It leaves out those that do not
 // fit; the first one is forwarding itself.
-func encodeBefore(before []sysctlChange) (comment string) {
+func encodeSysctls(before []sysctlChange) (comment string) {
 	for _, s := range before {
 		next := strings.TrimSpace(comment + " " + s.Name + ":" + s.Before + ":" + s.Ours)
-		if len(next) <= maxComment && !strings.Contains(next, `"`) {
+		if len(next) <= maxCommentLen && !strings.Contains(next, `"`) {
 			comment = next
 		}
 	}
 	return comment
 }
 
-// decodeBefore reverses encodeBefore, and reads the JSON of older releases. It returns nil for any other comment.
-func decodeBefore(comment string) (before []sysctlChange) {
+// decodeSysctls reverses encodeSysctls, and reads the JSON of older releases. It returns nil for any other comment.
+func decodeSysctls(comment string) (before []sysctlChange) {
 	if json.Unmarshal([]byte(comment), &before) == nil {
 		return before
 	}

@@ -44,10 +44,10 @@ func TestASavedFirewallLoadsAndItsCopyOfTheTableDoesNothing(t *testing.T) {
 }
 
 func TestTheCommentsOfAllReleasesAreRead(t *testing.T) {
-	want := []sysctlChange{{forwarding4, "0", "1"}, {"net/ipv4/conf/eth0.7/forwarding", "1", ""}}
-	for _, comment := range []string{encodeBefore(want),
+	want := []sysctlChange{{ipv4ForwardingSysctl, "0", "1"}, {"net/ipv4/conf/eth0.7/forwarding", "1", ""}}
+	for _, comment := range []string{encodeSysctls(want),
 		`[{"name":"net/ipv4/ip_forward","before":"0","ours":"1"},{"name":"net/ipv4/conf/eth0.7/forwarding","before":"1"}]`} {
-		if got := decodeBefore(comment); !slices.Equal(got, want) {
+		if got := decodeSysctls(comment); !slices.Equal(got, want) {
 			t.Errorf("%s: got %v", comment, got)
 		}
 	}

@@ -13,125 +13,125 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// claims are the addresses that the cluster has at the moment. The borders of a host share them.
-type claims struct {
-	extent atomic.Pointer[extent]
+// clusterAddrs are the addresses that the cluster has at the moment. The borders of a host share them.
+type clusterAddrs struct {
+	layout atomic.Pointer[rangeLayout]
 
 	// The rest is guarded by keeper.mu.
-	added      []netip.Prefix // for the next extent
-	resolvers  []netip.Addr   // likewise
-	stale      bool           // the host's tables do not match
-	clusterIPs map[netip.Addr]string
-	contested  map[netip.Addr]bool // the ClusterIPs that the extent spares
+	addedRanges    []netip.Prefix // for the next extent
+	resolvers      []netip.Addr   // likewise
+	tablesStale    bool           // the host's tables do not match
+	clusterIPs     map[netip.Addr]string
+	overlappingIPs map[netip.Addr]bool // the ClusterIPs that the extent spares
 }
 
-// extent says how the ranges of the cluster differ from those in its Config. It is immutable.
-type extent struct {
+// rangeLayout says how the ranges of the cluster differ from those in its Config. It is immutable.
+type rangeLayout struct {
 	added     []netip.Prefix // Service ranges, without the parts that the Config's ranges have
 	resolvers []netip.Prefix // the host's DNS servers inside the ranges
 	networks  []netip.Prefix // the host's own networks, addresses and routes inside the ranges
 }
 
-// spared returns the parts of the ranges that stay with the host.
-func (e *extent) spared() []netip.Prefix { return slices.Concat(e.resolvers, e.networks) }
+// hostOwnedRanges returns the parts of the ranges that stay with the host.
+func (e *rangeLayout) hostOwnedRanges() []netip.Prefix { return slices.Concat(e.resolvers, e.networks) }
 
-func newClaims(c Config) *claims {
-	all := &claims{resolvers: c.Resolvers, clusterIPs: map[netip.Addr]string{}, contested: map[netip.Addr]bool{}}
-	all.extent.Store(&extent{})
-	return all
+func newClusterAddrs(c Config) *clusterAddrs {
+	addrs := &clusterAddrs{resolvers: c.Resolvers, clusterIPs: map[netip.Addr]string{}, overlappingIPs: map[netip.Addr]bool{}}
+	addrs.layout.Store(&rangeLayout{})
+	return addrs
 }
 
-func (h *host) claims() *claims { return h.borders[0].claims }
+func (h *host) clusterAddrs() *clusterAddrs { return h.boundaries[0].addrs }
 
 // SetServiceRanges sets the ranges of all ServiceCIDR objects, and replaces Config.Resolvers. Failures become findings.
 func (n *Network) SetServiceRanges(ctx context.Context, services []netip.Prefix, resolvers []netip.Addr) {
-	c := n.host.claims()
-	n.keeper.mu.Lock()
-	c.added = services
+	c := n.host.clusterAddrs()
+	n.reconciler.mu.Lock()
+	c.addedRanges = services
 	c.resolvers = resolvers
-	n.keeper.mu.Unlock()
-	n.reconcile(ctx, routesChanged|policyChanged)
+	n.reconciler.mu.Unlock()
+	n.reconcile(ctx, routesChanged|ipRulesChanged)
 }
 
 // ServiceRanges returns the addresses at which a data path has to drop packets that are for no Service.
-func (n *Network) ServiceRanges() (all []netip.Prefix) {
-	e := n.host.claims().extent.Load()
+func (n *Network) ServiceRanges() (ranges []netip.Prefix) {
+	e := n.host.clusterAddrs().layout.Load()
 	spared := e.resolvers
-	if n.config.onHost() { // the data path sees the machine's own traffic
-		spared = e.spared()
+	if n.config.usesHostNode() { // the data path sees the machine's own traffic
+		spared = e.hostOwnedRanges()
 	}
-	for _, b := range n.host.borders {
-		all = append(all, without(b.serviceRanges(), spared)...)
+	for _, b := range n.host.boundaries {
+		ranges = append(ranges, subtractPrefixes(b.serviceRanges(), spared)...)
 	}
-	return all
+	return ranges
 }
 
 // UpdateClusterIPs removes ClusterIPs, and then adds others with the names of their Services. Failures become findings.
 func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]string) {
-	n.keeper.mu.Lock()
-	defer n.keeper.mu.Unlock()
+	n.reconciler.mu.Lock()
+	defer n.reconciler.mu.Unlock()
 
-	c := n.host.claims()
+	c := n.host.clusterAddrs()
 	batch := nfnl.NewBatch()
-	spared := c.extent.Load().spared()
-	for _, b := range n.host.borders {
+	spared := c.layout.Load().hostOwnedRanges()
+	for _, b := range n.host.boundaries {
 		var gone, fresh []nfnl.Element
 		for _, a := range removed {
-			if b.has(a) {
-				if b.lists(a) {
+			if b.inFamily(a) {
+				if b.belongsInClusterIPSet(a) {
 					gone = append(gone, nfnl.Element{Key: a.AsSlice()})
 				}
 				delete(c.clusterIPs, a)
-				delete(c.contested, a)
+				delete(c.overlappingIPs, a)
 			}
 		}
 
 		for a, service := range added {
-			if b.has(a) {
+			if b.inFamily(a) {
 				c.clusterIPs[a] = service
-				if contains(spared, a) {
-					c.contested[a] = true
+				if prefixesContain(spared, a) {
+					c.overlappingIPs[a] = true
 				}
-				if b.lists(a) {
+				if b.belongsInClusterIPSet(a) {
 					fresh = append(fresh, nfnl.Element{Key: a.AsSlice()})
 				}
 			}
 		}
 
 		if len(gone) > 0 {
-			batch.DeleteElements(b.nft(), TableName(n.host.instance), clusterIPSet, gone...)
+			batch.DeleteElements(b.nftFamily(), TableName(n.host.instance), clusterIPSet, gone...)
 		}
 		if len(fresh) > 0 {
-			batch.AddElements(b.nft(), TableName(n.host.instance), clusterIPSet, fresh...)
+			batch.AddElements(b.nftFamily(), TableName(n.host.instance), clusterIPSet, fresh...)
 		}
 	}
 
 	if err := n.host.commit(batch); err != nil { // for example, a firewall has just deleted the table
-		c.stale = true
+		c.tablesStale = true
 	}
 }
 
-// observeExtent compares the ranges with the networks of the host, and updates the extent.
-func (n *Network) observeExtent() error {
-	uses, err := n.host.uses(n.config)
+// updateRangeLayout compares the ranges with the networks of the host, and updates the extent.
+func (n *Network) updateRangeLayout() error {
+	uses, err := n.host.listRangeUses(n.config)
 	if err != nil {
 		return err
 	}
 
-	c := n.host.claims()
-	next := &extent{}
-	for _, b := range n.host.borders {
-		added := slices.DeleteFunc(slices.Clone(c.added), func(p netip.Prefix) bool { return !b.has(p.Addr()) })
-		added = without(added, []netip.Prefix{b.ServiceCIDR, b.PodCIDR, b.NodeCIDR})
+	c := n.host.clusterAddrs()
+	next := &rangeLayout{}
+	for _, b := range n.host.boundaries {
+		added := slices.DeleteFunc(slices.Clone(c.addedRanges), func(p netip.Prefix) bool { return !b.inFamily(p.Addr()) })
+		added = subtractPrefixes(added, []netip.Prefix{b.ServiceCIDR, b.PodCIDR, b.NodeCIDR})
 		next.added = append(next.added, added...)
 		for _, r := range append(added, b.ServiceCIDR, b.PodCIDR) {
 			for _, a := range c.resolvers {
 				if r.Contains(a) && !slices.Contains(n.config.DataPath.Addrs, a) {
-					next.resolvers = append(next.resolvers, single(a))
+					next.resolvers = append(next.resolvers, singleIPPrefix(a))
 				}
 			}
 			for _, u := range uses {
-				next.networks = append(next.networks, u.inside(r)...)
+				next.networks = append(next.networks, u.hostPartsIn(r)...)
 			}
 		}
 	}
@@ -141,37 +141,37 @@ func (n *Network) observeExtent() error {
 		*all = slices.Compact(*all)
 	}
 
-	if e := c.extent.Load(); slices.Equal(e.added, next.added) && slices.Equal(e.resolvers, next.resolvers) &&
+	if e := c.layout.Load(); slices.Equal(e.added, next.added) && slices.Equal(e.resolvers, next.resolvers) &&
 		slices.Equal(e.networks, next.networks) {
 		return nil
 	}
 
-	c.extent.Store(next)
-	c.stale = true
-	clear(c.contested)
-	spared := next.spared()
+	c.layout.Store(next)
+	c.tablesStale = true
+	clear(c.overlappingIPs)
+	spared := next.hostOwnedRanges()
 	for a := range c.clusterIPs {
-		if contains(spared, a) {
-			c.contested[a] = true
+		if prefixesContain(spared, a) {
+			c.overlappingIPs[a] = true
 		}
 	}
 	return nil
 }
 
-// repairClaims rewrites the host's tables if they do not match the claims, and reports ClusterIPs that other machines
+// repairRangeGuard rewrites the host's tables if they do not match the claims, and reports ClusterIPs that other machines
 // may have too.
-func (n *Network) repairClaims(context.Context) (found []HostProblem, err error) {
-	h, c := n.host, n.host.claims()
-	if c.stale {
-		h.written = ""
+func (n *Network) repairRangeGuard(context.Context) (found []HostProblem, err error) {
+	h, c := n.host, n.host.clusterAddrs()
+	if c.tablesStale {
+		h.tablesFingerprint = ""
 		if err := h.repairTables(); err != nil {
 			return nil, err
 		}
-		c.stale = false
+		c.tablesStale = false
 	}
 
 	from := "pods"
-	if n.config.onHost() {
+	if n.config.usesHostNode() {
 		from = "pods and this machine"
 	}
 
@@ -188,7 +188,7 @@ func (n *Network) repairClaims(context.Context) (found []HostProblem, err error)
 	}
 
 	const enough = 5
-	for _, a := range slices.SortedFunc(maps.Keys(c.contested), netip.Addr.Compare) {
+	for _, a := range slices.SortedFunc(maps.Keys(c.overlappingIPs), netip.Addr.Compare) {
 		if len(found) < enough && !slices.Contains(c.resolvers, a) {
 			report(a, "in a network of this machine")
 		}
@@ -198,13 +198,13 @@ func (n *Network) repairClaims(context.Context) (found []HostProblem, err error)
 
 // HostRejects reports whether the host refuses its own connections to an address, unless a route leads them to a node.
 func (n *Network) HostRejects(a netip.Addr) bool {
-	n.keeper.mu.Lock()
-	defer n.keeper.mu.Unlock()
-	c := n.host.claims()
-	return !contains(c.extent.Load().spared(), a) && (c.clusterIPs[a] != "" ||
-		slices.ContainsFunc(n.host.borders, func(b border) bool { return contains(b.nodePods, a) }))
+	n.reconciler.mu.Lock()
+	defer n.reconciler.mu.Unlock()
+	c := n.host.clusterAddrs()
+	return !prefixesContain(c.layout.Load().hostOwnedRanges(), a) && (c.clusterIPs[a] != "" ||
+		slices.ContainsFunc(n.host.boundaries, func(b boundary) bool { return prefixesContain(b.nodePodCIDRs, a) }))
 }
 
-func contains(all []netip.Prefix, a netip.Addr) bool {
+func prefixesContain(all []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(all, func(p netip.Prefix) bool { return p.Contains(a) })
 }

@@ -108,7 +108,7 @@ func TestAHostNodeKeepsALANInsideItsRanges(t *testing.T) {
 		n.Reconcile(t.Context())
 		seenBy(t, w.Internet, netip.MustParseAddr(other), w.Host)
 		seenBy(t, w.Host, netip.MustParseAddr(own), w.Internet)
-		if contains(n.ServiceRanges(), netip.MustParseAddr(other)) {
+		if prefixesContain(n.ServiceRanges(), netip.MustParseAddr(other)) {
 			t.Errorf("%v: the data path drops packets to the LAN", lan)
 		}
 		netnstest.Run(t, w.Internet, "ip", "route", "add", p.addr.String(), "via", own)

@@ -65,7 +65,7 @@ func expectForgeriesDropped(t *testing.T, forger, server netns.NS, own, to netip
 	}
 	defer c.Close()
 	for _, source := range forged {
-		netnstest.Run(t, forger, "ip", "address", "add", single(source).String(), "dev", "lo")
+		netnstest.Run(t, forger, "ip", "address", "add", singleIPPrefix(source).String(), "dev", "lo")
 		netnstest.WaitForIPv6Addrs(t, forger)
 		send(t, forger, source, c.LocalAddr(), "forged")
 		// The honest datagram arrives after the forged one, so its arrival proves that the forged one was dropped.
@@ -75,7 +75,7 @@ func expectForgeriesDropped(t *testing.T, forger, server netns.NS, own, to netip
 		if l, _, err := c.ReadFrom(b); err != nil || string(b[:l]) != "honest" {
 			t.Errorf("from %s: got %q, %v", source, b[:l], err)
 		}
-		netnstest.Run(t, forger, "ip", "address", "delete", single(source).String(), "dev", "lo")
+		netnstest.Run(t, forger, "ip", "address", "delete", singleIPPrefix(source).String(), "dev", "lo")
 	}
 }
 
@@ -97,7 +97,7 @@ func TestNeighbourDiscoveryWorksBetweenAPodAndItsNode(t *testing.T) {
 	w := netnstest.New(t)
 	n := up(t, dual(t, w, config(t, w, 1)))
 	p, _ := attach6(t, n, "node1")
-	node, link := nodeNetns(t, n, "node1"), podLink(p.id)
+	node, link := nodeNetns(t, n, "node1"), podLinkName(p.id)
 	s := netnstest.ServeTCP(t, p.NS, "s", net.JoinHostPort(linkLocal(t, p.NS, "eth0")+"%eth0", "0"))
 	netnstest.MustEcho(t, node, "tcp", netip.AddrPortFrom(s.Addr.Addr().WithZone(link), s.Addr.Port()).String())
 
@@ -123,7 +123,7 @@ func TestAPodCannotTakeTheAddressOfANeighbour(t *testing.T) {
 	netnstest.Run(t, forger.NS, "sysctl", "net.ipv4.conf.eth0.arp_notify=1", "net.ipv6.conf.eth0.ndisc_notify=1",
 		"net.ipv6.conf.eth0.keep_addr_on_down=1")
 	for _, a := range []netip.Addr{victim.addr, victim6} {
-		netnstest.Run(t, forger.NS, "ip", "address", "add", single(a).String(), "dev", "eth0")
+		netnstest.Run(t, forger.NS, "ip", "address", "add", singleIPPrefix(a).String(), "dev", "eth0")
 	}
 	// When the link comes up again, it announces its addresses.
 	netnstest.Run(t, forger.NS, "ip", "link", "set", "eth0", "down")

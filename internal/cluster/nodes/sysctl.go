@@ -22,9 +22,9 @@ import (
 // sysctl is a kernel parameter below /proc/sys with its wanted value. The files there belong to the network namespace
 // of the thread that opens them, so another namespace needs no mount of its own.
 type sysctl struct {
-	name  string // as in net/ipv4/ip_forward; slashes, because names of links may have dots
-	value string
-	need  bool // the network does not work without it
+	name     string // as in net/ipv4/ip_forward; slashes, because names of links may have dots
+	value    string
+	required bool // the network does not work without it
 }
 
 func (s sysctl) path() string { return filepath.Join("/proc/sys", s.name) }
@@ -47,32 +47,32 @@ func (s sysctl) set() error {
 	return nil
 }
 
-// parameters sets kernel parameters. It is safe for concurrent use.
-type parameters struct {
-	log     *slog.Logger
-	refused sync.Map // last parts of the names of those that were logged
+// sysctlWriter sets kernel parameters. It is safe for concurrent use.
+type sysctlWriter struct {
+	log            *slog.Logger
+	loggedFailures sync.Map // last parts of the names of those that were logged
 }
 
-func newParameters(log *slog.Logger) *parameters {
+func newSysctlWriter(log *slog.Logger) *sysctlWriter {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &parameters{log: log}
+	return &sysctlWriter{log: log}
 }
 
-// set sets parameters in a namespace. Some parameters are missing, or read-only outside the initial namespace. If the
+// setSysctls sets parameters in a namespace. Some parameters are missing, or read-only outside the initial namespace. If the
 // network works without such a parameter, set logs it once, not again for every node and pod, and continues.
-func (p *parameters) set(ns netns.NS, all []sysctl) error {
+func (p *sysctlWriter) setSysctls(ns netns.NS, sysctls []sysctl) error {
 	return ns.Do(func() error {
-		for _, s := range all {
+		for _, s := range sysctls {
 			err := s.set()
 			if err == nil {
 				continue
 			}
-			if s.need || !tolerable(err) {
+			if s.required || !isSysctlUnavailable(err) {
 				return fmt.Errorf("in %s: %w", ns, err)
 			}
-			if _, logged := p.refused.LoadOrStore(path.Base(s.name), true); !logged {
+			if _, logged := p.loggedFailures.LoadOrStore(path.Base(s.name), true); !logged {
 				p.log.Warn("cannot set a kernel parameter", "error", err)
 			}
 		}
@@ -80,56 +80,56 @@ func (p *parameters) set(ns netns.NS, all []sysctl) error {
 	})
 }
 
-// turnOff sets parameters that turn features off. A kernel without such a parameter does not have the feature.
-func (p *parameters) turnOff(ns netns.NS, all []sysctl) error {
-	return p.set(ns, slices.DeleteFunc(slices.Clone(all), func(s sysctl) bool {
+// disableFeatures sets parameters that turn features off. A kernel without such a parameter does not have the feature.
+func (p *sysctlWriter) disableFeatures(ns netns.NS, all []sysctl) error {
+	return p.setSysctls(ns, slices.DeleteFunc(slices.Clone(all), func(s sysctl) bool {
 		_, err := os.Stat(s.path()) // a module adds its parameters to all namespaces
 		return errors.Is(err, fs.ErrNotExist)
 	}))
 }
 
-func tolerable(err error) bool {
+func isSysctlUnavailable(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.EROFS)
 }
 
 // nodeSysctls returns the parameters of a node's namespace. A new namespace inherits some of them from the host, so all
 // that matter are set.
 func nodeSysctls(ipv6 bool) []sysctl {
-	all := []sysctl{
+	sysctls := []sysctl{
 		{"net/ipv4/ip_forward", "1", true},
 		{"net/ipv4/conf/all/rp_filter", "0", true}, // the kernel uses the higher value of "all" and the link
 		{"net/ipv4/conf/default/rp_filter", "0", true},
-		{"net/ipv4/conf/" + uplink + "/rp_filter", "2", true},   // loose: replies may take another route
-		{"net/ipv4/conf/" + uplink + "/arp_ignore", "1", false}, // no ARP replies for addresses on lo
-		{"net/ipv4/conf/" + uplink + "/arp_announce", "2", false},
+		{"net/ipv4/conf/" + nodeUplink + "/rp_filter", "2", true},   // loose: replies may take another route
+		{"net/ipv4/conf/" + nodeUplink + "/arp_ignore", "1", false}, // no ARP replies for addresses on lo
+		{"net/ipv4/conf/" + nodeUplink + "/arp_announce", "2", false},
 		{"net/ipv4/conf/all/accept_local", "0", false},
 		{"net/ipv4/conf/all/route_localnet", "0", false},
 		{"net/ipv4/conf/all/accept_source_route", "0", false},
 	}
 
-	for _, scope := range []string{"all", "default", uplink} {
-		all = append(all,
+	for _, scope := range []string{"all", "default", nodeUplink} {
+		sysctls = append(sysctls,
 			sysctl{"net/ipv4/conf/" + scope + "/send_redirects", "0", false},
 			sysctl{"net/ipv4/conf/" + scope + "/accept_redirects", "0", false})
 	}
 
 	if ipv6 {
-		all = append(all, sysctls6("all", "default", "lo", uplink)...)
-		all = append(all, sysctl{"net/ipv6/conf/all/forwarding", "1", true})
+		sysctls = append(sysctls, ipv6LinkSysctls("all", "default", "lo", nodeUplink)...)
+		sysctls = append(sysctls, sysctl{"net/ipv6/conf/all/forwarding", "1", true})
 	}
-	return all
+	return sysctls
 }
 
-// sysctls6 returns the IPv6 parameters of links; "all" and "default" stand for all and for new ones. They turn off
+// ipv6LinkSysctls returns the IPv6 parameters of links; "all" and "default" stand for all and for new ones. They turn off
 // autoconfiguration, because all addresses and routes are assigned.
-func sysctls6(links ...string) (all []sysctl) {
+func ipv6LinkSysctls(links ...string) (sysctls []sysctl) {
 	for _, link := range links {
-		all = append(all, sysctl{"net/ipv6/conf/" + link + "/disable_ipv6", "0", true})
+		sysctls = append(sysctls, sysctl{"net/ipv6/conf/" + link + "/disable_ipv6", "0", true})
 		for _, name := range []string{"accept_ra", "accept_redirects", "autoconf", "accept_dad"} {
-			all = append(all, sysctl{"net/ipv6/conf/" + link + "/" + name, "0", false})
+			sysctls = append(sysctls, sysctl{"net/ipv6/conf/" + link + "/" + name, "0", false})
 		}
 	}
-	return all
+	return sysctls
 }
 
 // conntrackSysctls are kube-proxy's defaults (KubeProxyConntrackConfiguration). nf_conntrack_max is left alone: it

@@ -12,8 +12,8 @@ import (
 
 func TestAMissingFeatureIsTurnedOffSilently(t *testing.T) {
 	var log strings.Builder
-	p := newParameters(slog.New(slog.NewTextHandler(&log, nil)))
-	err := p.turnOff(netnstest.NewNamespace(t, "lan"), []sysctl{{"net/not-loaded/call-iptables", "0", false}})
+	p := newSysctlWriter(slog.New(slog.NewTextHandler(&log, nil)))
+	err := p.disableFeatures(netnstest.NewNamespace(t, "lan"), []sysctl{{"net/not-loaded/call-iptables", "0", false}})
 	if err != nil || log.Len() > 0 {
 		t.Errorf("got %v, and the log %q", err, log.String())
 	}

@@ -10,26 +10,26 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// table adds an nftables table to a batch.
-type table struct {
+// tableBuilder adds an nftables table to a batch.
+type tableBuilder struct {
 	*nfnl.Batch
 	nfnl.Table
-	saved bool // people may save a copy; see savedCopyRule
+	mayBeSaved bool // people may save a copy; see savedCopyRule
 }
 
-// replaced returns a new table. In the same transaction, it deletes an existing table with that name.
-func replaced(b *nfnl.Batch, t nfnl.Table) table {
+// replaceTable returns a new table. In the same transaction, it deletes an existing table with that name.
+func replaceTable(b *nfnl.Batch, t nfnl.Table) tableBuilder {
 	b.AddTable(nfnl.Table{Family: t.Family, Name: t.Name})
 	b.DeleteTable(t.Family, t.Name)
 	b.AddTable(t)
-	return table{Batch: b, Table: t}
+	return tableBuilder{Batch: b, Table: t}
 }
 
-// chain adds a chain, or replaces its rules.
-func (t table) chain(name, kind string, hook nfnl.Hook, priority int32, rules ...exprs) {
+// setChain adds a chain, or replaces its rules.
+func (t tableBuilder) setChain(name, kind string, hook nfnl.Hook, priority int32, rules ...exprs) {
 	t.AddChain(nfnl.Chain{Family: t.Family, Table: t.Name, Name: name, Type: kind, Hook: hook, Priority: priority})
 	t.FlushChain(t.Family, t.Name, name)
-	if t.saved {
+	if t.mayBeSaved {
 		t.AddRule(savedCopyRule(t.Table, name))
 	}
 	for _, r := range rules {
@@ -37,21 +37,21 @@ func (t table) chain(name, kind string, hook nfnl.Hook, priority int32, rules ..
 	}
 }
 
-// set adds a set with its elements.
-func (t table) set(s nfnl.Set, elements ...nfnl.Element) {
+// addSet adds a set with its elements.
+func (t tableBuilder) addSet(s nfnl.Set, elements ...nfnl.Element) {
 	s.Family = t.Family
 	s.Table = t.Name
 	t.AddSet(s)
 	t.AddElements(t.Family, t.Name, s.Name, elements...)
 }
 
-// setOfNames adds a set with names or kinds of links.
-func (t table) setOfNames(set string, names []string) {
+// addNameSet adds a set with names or kinds of links.
+func (t tableBuilder) addNameSet(set string, names []string) {
 	var elements []nfnl.Element
 	for _, name := range names {
 		elements = append(elements, nfnl.Element{Key: nfnl.InterfaceName(name)})
 	}
-	t.set(nfnl.Set{Name: set, KeyType: nfnl.TypeIfName, KeyLen: nfnl.InterfaceNameSize}, elements...)
+	t.addSet(nfnl.Set{Name: set, KeyType: nfnl.TypeIfName, KeyLen: nfnl.InterfaceNameSize}, elements...)
 }
 
 func tableFamily(ipv6 bool) nfnl.Family {
@@ -73,15 +73,15 @@ const (
 
 // checkSources drops packets that pods send with a source address that is not their own. For IPv4 the kernel does this
 // itself, see podLinkSysctls. Without fib, the table of the ports does it.
-func (s *space) checkSources(t table) {
+func (s *nsHandle) checkSources(t tableBuilder) {
 	if t.Family == nfnl.IPv6 && !s.lacksFib(t.Family) {
-		t.chain("sources", "filter", nfnl.Prerouting, rawPriority, all(throughLinks(nfnl.MetaIIFName, podLinkPrefix),
+		t.setChain("sources", "filter", nfnl.Prerouting, rawPriority, allOf(matchLinkPrefix(nfnl.MetaIIFName, podLinkPrefix),
 			exprs{nfnl.ReversePathCheck(nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{0})}, drop()))
 	}
 }
 
-// tables lists the tables of both IP families.
-func tables(c *nfnl.Conn) (all []nfnl.Table, err error) {
+// listIPTables lists the tables of both IP families.
+func listIPTables(c *nfnl.Conn) (all []nfnl.Table, err error) {
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		some, err := c.Tables(family)
 		if err != nil {
@@ -93,8 +93,8 @@ func tables(c *nfnl.Conn) (all []nfnl.Table, err error) {
 }
 
 // deleteTables deletes the tables with one of the names, in both IP families.
-func (s *space) deleteTables(names ...string) error {
-	all, err := tables(s.nft)
+func (s *nsHandle) deleteTables(names ...string) error {
+	all, err := listIPTables(s.nft)
 	if err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (s *space) deleteTables(names ...string) error {
 }
 
 // commit applies a batch.
-func (s *space) commit(b *nfnl.Batch) error {
+func (s *nsHandle) commit(b *nfnl.Batch) error {
 	if err := s.nft.Commit(b); err != nil {
 		return fmt.Errorf("in namespace %s: %w", s.ns, err)
 	}

@@ -11,19 +11,19 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// end is one end of a veth pair.
-type end struct {
-	*space
+// vethEnd is one end of a veth pair.
+type vethEnd struct {
+	*nsHandle
 	name string
 	mac  net.HardwareAddr // nil: the kernel chooses it
 }
 
-// connect finds the veth pair that connects two namespaces, or creates it. Ends that do not belong together are
+// ensureVethPair finds the veth pair that connects two namespaces, or creates it. Ends that do not belong together are
 // deleted.
 //
 // The end of a is created first, and so has index 2 in the namespace of a node. A pod's end has index 2 in the pod's
 // namespace. So the two ends of a pod's link never have the same index, which would delay the link (see settle).
-func connect(a, b end) (atA, atB netlink.Link, err error) {
+func ensureVethPair(a, b vethEnd) (atA, atB netlink.Link, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("connect %s in %s to %s in %s: %w", a.name, a.ns, b.name, b.ns, err)
@@ -36,10 +36,10 @@ func connect(a, b end) (atA, atB netlink.Link, err error) {
 	}
 	defer file.Close()
 
-	if atA, err = a.link(a.name); err != nil {
+	if atA, err = a.findLink(a.name); err != nil {
 		return nil, nil, err
 	}
-	if atB, err = b.link(b.name); err != nil {
+	if atB, err = b.findLink(b.name); err != nil {
 		return nil, nil, err
 	}
 

@@ -16,15 +16,15 @@ import (
 // findBlockedZone names the firewalls that keep other machines from Config.DNSZonePort. As with Ingresses, it is a port
 // of the machine itself, so only the user may open it.
 func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error) {
-	for _, b := range h.borders {
-		if b.zonePort == 0 || (b.onHost == nil && !b.lanAccess) {
+	for _, b := range h.boundaries {
+		if b.zonePort == 0 || (b.hostNode == nil && !b.lanAccess) {
 			continue
 		}
 
-		query, lan := ruleeval.Packet{Hook: nfnl.Input, Port: b.zonePort}, h.uplink(b.ipv6())
-		if b.onHost != nil {
-			query.Src, query.Dst = b.NodeCIDR, single(b.onHost.addr)
-			if lan, err = h.linkWith(b.onHost.addr); err != nil {
+		query, lan := ruleeval.Packet{Hook: nfnl.Input, Port: b.zonePort}, h.uplink(b.isIPv6())
+		if b.hostNode != nil {
+			query.Src, query.Dst = b.NodeCIDR, singleIPPrefix(b.hostNode.addr)
+			if lan, err = h.linkByAddr(b.hostNode.addr); err != nil {
 				return nil, err
 			}
 		}
@@ -33,7 +33,7 @@ func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error)
 			continue
 		}
 
-		query.In = idOf(lan)
+		query.In = toEvalLink(lan)
 		chains, err := h.foreignChains(b)
 		if err != nil {
 			return nil, err
@@ -52,15 +52,15 @@ func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error)
 
 // zoneBlockedBy returns a finding if a chain drops queries over UDP, or the zero value. The cure opens TCP too, which
 // clients need only for long answers.
-func zoneBlockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, query ruleeval.Packet) (HostProblem, error) {
+func zoneBlockedBy(conn *nfnl.Conn, b boundary, ch nfnl.Chain, query ruleeval.Packet) (HostProblem, error) {
 	query.Protocol = unix.IPPROTO_UDP
-	e := ruleeval.NewEvaluator(conn, b.nft(), ch, query)
+	e := ruleeval.NewEvaluator(conn, b.nftFamily(), ch, query)
 	place, err := e.DropsAt(ch)
 	if place == "" || err != nil {
 		return HostProblem{}, err
 	}
 	names := []string{fmt.Sprintf("%d/udp", query.Port), fmt.Sprintf("%d/tcp", query.Port)}
-	advice, cure := openPorts(b, ch, e.Visited(), names, []passage{{udpPort: query.Port}, {tcpPort: query.Port}})
+	advice, cure := openPortsFix(b, ch, e.Visited(), names, []trafficMatch{{udpPort: query.Port}, {tcpPort: query.Port}})
 	problem := fmt.Sprintf("other machines do not reach the zone of --lan-zone at port %d of this machine", query.Port)
 	return HostProblem{Broken: true, Text: blockingText(place, ch, problem, advice, cure)}, nil
 }

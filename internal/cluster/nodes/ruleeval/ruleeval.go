@@ -62,7 +62,7 @@ const (
 	stateNew         = 1 << 3
 )
 
-func (p Packet) state() uint32 {
+func (p Packet) conntrackState() uint32 {
 	if p.established {
 		return stateEstablished
 	}
@@ -72,58 +72,58 @@ func (p Packet) state() uint32 {
 // Outcome is what may happen to a packet in a chain. If neither accepts nor returns is set, the packet is dropped.
 type Outcome struct {
 	accepts, returns bool
-	dropper          string // the last place that may drop it
+	droppedBy        string // the last place that may drop it
 }
 
 // Evaluator follows one packet through one table.
 type Evaluator struct {
 	Packet
-	ip    nfnl.Family // of the packet
-	conn  *nfnl.Conn
-	table nfnl.Table
-	done  map[string]Outcome // by chain; the kernel refuses loops
-	sets  []nfnl.Set
-	err   error // the first one
+	family  nfnl.Family // of the packet
+	conn    *nfnl.Conn
+	table   nfnl.Table
+	visited map[string]Outcome // by chain; the kernel refuses loops
+	sets    []nfnl.Set
+	err     error // the first one
 }
 
 // NewEvaluator returns an evaluator for the table of a chain.
 func NewEvaluator(conn *nfnl.Conn, family nfnl.Family, ch nfnl.Chain, p Packet) *Evaluator {
 	return &Evaluator{
-		Packet: p,
-		ip:     family,
-		conn:   conn,
-		table:  nfnl.Table{Family: ch.Family, Name: ch.Table},
-		done:   map[string]Outcome{},
+		Packet:  p,
+		family:  family,
+		conn:    conn,
+		table:   nfnl.Table{Family: ch.Family, Name: ch.Table},
+		visited: map[string]Outcome{},
 	}
 }
 
 // Visited returns the outcome of each chain that the packet has passed.
-func (e *Evaluator) Visited() map[string]Outcome { return e.done }
+func (e *Evaluator) Visited() map[string]Outcome { return e.visited }
 
 // DropsAt returns where a base chain certainly drops the packet, or "".
 func (e *Evaluator) DropsAt(ch nfnl.Chain) (string, error) {
-	o := e.chain(ch.Name)
+	o := e.evalChain(ch.Name)
 	switch {
 	case e.err != nil, o.accepts, o.returns && !ch.PolicyDrop:
 		return "", e.err
 	case o.returns:
 		return "the policy of the chain " + ch.Name, nil
 	}
-	return o.dropper, nil
+	return o.droppedBy, nil
 }
 
-func (e *Evaluator) chain(name string) (o Outcome) {
-	if known, ok := e.done[name]; ok {
+func (e *Evaluator) evalChain(name string) (o Outcome) {
+	if known, ok := e.visited[name]; ok {
 		return known
 	}
 
-	e.done[name] = Outcome{accepts: true} // rules that change while they are read can form a loop
-	defer func() { e.done[name] = o }()
+	e.visited[name] = Outcome{accepts: true} // rules that change while they are read can form a loop
+	defer func() { e.visited[name] = o }()
 
 	rules, err := e.conn.Rules(e.table.Family, e.table.Name, name)
-	e.fail(err)
+	e.recordError(err)
 	for i, r := range rules {
-		v, certain := e.rule(r)
+		v, certain := e.evalRule(r)
 		if v == nil {
 			continue
 		}
@@ -131,15 +131,15 @@ func (e *Evaluator) chain(name string) (o Outcome) {
 		ends := true
 		switch v.Code {
 		case nfnl.Drop:
-			o.dropper = fmt.Sprintf("rule %d of the chain %s", i+1, name)
+			o.droppedBy = fmt.Sprintf("rule %d of the chain %s", i+1, name)
 		case nfnl.Return:
 			o.returns = true
 		case unix.NFT_CONTINUE:
 			ends = false
 		case nfnl.Jump, nfnl.Goto:
-			inner := e.chain(v.Chain)
-			if inner.dropper != "" {
-				o.dropper = inner.dropper
+			inner := e.evalChain(v.Chain)
+			if inner.droppedBy != "" {
+				o.droppedBy = inner.droppedBy
 			}
 			o.accepts = o.accepts || inner.accepts
 			o.returns = o.returns || (v.Code == nfnl.Goto && inner.returns)
@@ -157,14 +157,14 @@ func (e *Evaluator) chain(name string) (o Outcome) {
 	return o
 }
 
-func (e *Evaluator) fail(err error) {
+func (e *Evaluator) recordError(err error) {
 	if e.err == nil {
 		e.err = err
 	}
 }
 
-// rule returns the verdict of a rule, or nil if it has none or does not match.
-func (e *Evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
+// evalRule returns the verdict of a rule, or nil if it has none or does not match.
+func (e *Evaluator) evalRule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 	var regs registers
 	mayAccept := &nfnl.Verdict{Code: nfnl.Accept}
 	certain = true
@@ -175,12 +175,12 @@ func (e *Evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 		switch x.Name {
 		case "counter", "log":
 		case "meta":
-			regs.store(number(unix.NFTA_META_DREG), e.meta(number(unix.NFTA_META_KEY)))
+			regs.store(number(unix.NFTA_META_DREG), e.loadMeta(number(unix.NFTA_META_KEY)))
 		case "ct":
-			regs.store(number(unix.NFTA_CT_DREG), e.conntrack(number(unix.NFTA_CT_KEY)))
+			regs.store(number(unix.NFTA_CT_DREG), e.loadConntrack(number(unix.NFTA_CT_KEY)))
 		case "payload":
-			regs.store(number(unix.NFTA_PAYLOAD_DREG), e.header(number(unix.NFTA_PAYLOAD_BASE)).
-				cut(number(unix.NFTA_PAYLOAD_OFFSET), number(unix.NFTA_PAYLOAD_LEN)))
+			regs.store(number(unix.NFTA_PAYLOAD_DREG), e.loadHeader(number(unix.NFTA_PAYLOAD_BASE)).
+				slice(number(unix.NFTA_PAYLOAD_OFFSET), number(unix.NFTA_PAYLOAD_LEN)))
 		case "bitwise":
 			regs.store(number(unix.NFTA_BITWISE_DREG), regs.load(number(unix.NFTA_BITWISE_SREG),
 				number(unix.NFTA_BITWISE_LEN)).bitwise(data(unix.NFTA_BITWISE_MASK), data(unix.NFTA_BITWISE_XOR)))
@@ -189,7 +189,7 @@ func (e *Evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 			matches, known = regs.load(number(unix.NFTA_CMP_SREG), uint32(len(with))).compare(number(unix.NFTA_CMP_OP), with)
 		case "lookup":
 			var element nfnl.Element
-			element, matches, known = e.lookup(nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_LOOKUP_SET)), &regs,
+			element, matches, known = e.lookupElement(nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_LOOKUP_SET)), &regs,
 				number(unix.NFTA_LOOKUP_SREG))
 			if nfnl.Attr(x.Data, unix.NFTA_LOOKUP_DREG) == nil {
 				matches = matches != (number(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0)
@@ -202,9 +202,9 @@ func (e *Evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 			if _, v := nfnl.DecodeData(nfnl.Attr(x.Data, unix.NFTA_IMMEDIATE_DATA)); v != nil {
 				return v, certain
 			}
-			regs.store(number(unix.NFTA_IMMEDIATE_DREG), exactly(data(unix.NFTA_IMMEDIATE_DATA)))
+			regs.store(number(unix.NFTA_IMMEDIATE_DREG), knownBits(data(unix.NFTA_IMMEDIATE_DATA)))
 		case "match":
-			matches, known = e.match(x)
+			matches, known = e.evalXTablesMatch(x)
 		case "reject":
 			return &nfnl.Verdict{Code: nfnl.Drop}, certain
 		case "queue", "synproxy":
@@ -229,67 +229,67 @@ func (e *Evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 	return nil, true
 }
 
-func (e *Evaluator) meta(key uint32) bits {
+func (e *Evaluator) loadMeta(key uint32) partialBits {
 	switch key {
 	case unix.NFT_META_IIFNAME:
-		return exactly(nfnl.InterfaceName(e.In.Name))
+		return knownBits(nfnl.InterfaceName(e.In.Name))
 	case unix.NFT_META_OIFNAME:
-		return exactly(nfnl.InterfaceName(e.Out.Name))
+		return knownBits(nfnl.InterfaceName(e.Out.Name))
 	case unix.NFT_META_IIF:
-		return exactly(nfnl.NativeU32(uint32(e.In.Index)))
+		return knownBits(nfnl.NativeU32(uint32(e.In.Index)))
 	case unix.NFT_META_OIF:
-		return exactly(nfnl.NativeU32(uint32(e.Out.Index)))
+		return knownBits(nfnl.NativeU32(uint32(e.Out.Index)))
 	case unix.NFT_META_NFPROTO:
-		return exactly([]byte{byte(e.ip)})
+		return knownBits([]byte{byte(e.family)})
 	case unix.NFT_META_L4PROTO:
-		return exactly([]byte{e.Protocol})
+		return knownBits([]byte{e.Protocol})
 	}
-	return unknown(registerSize)
+	return unknownBits(registerSize)
 }
 
-func (e *Evaluator) conntrack(key uint32) bits {
+func (e *Evaluator) loadConntrack(key uint32) partialBits {
 	switch key {
 	case unix.NFT_CT_STATE:
-		return exactly(nfnl.NativeU32(e.state()))
+		return knownBits(nfnl.NativeU32(e.conntrackState()))
 	case unix.NFT_CT_STATUS:
-		status := bits{make([]byte, 4), nfnl.NativeU32(nfnl.CtStatusDNAT)}
+		status := partialBits{make([]byte, 4), nfnl.NativeU32(nfnl.CtStatusDNAT)}
 		if e.Translated {
 			status.value = status.known
 		}
 		return status
 	}
-	return unknown(registerSize)
+	return unknownBits(registerSize)
 }
 
-// header returns the beginning of a header of the packet.
-func (e *Evaluator) header(base uint32) bits {
-	h := unknown(40)
+// loadHeader returns the beginning of a header of the packet.
+func (e *Evaluator) loadHeader(base uint32) partialBits {
+	h := unknownBits(40)
 	switch {
 	case base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && e.Port != 0:
-		h.put(2, exactly(binary.BigEndian.AppendUint16(nil, e.Port)))
+		h.writeAt(2, knownBits(binary.BigEndian.AppendUint16(nil, e.Port)))
 	case base == unix.NFT_PAYLOAD_NETWORK_HEADER:
 		protocolAt := uint32(9)
 		addr := netip.IPv4Unspecified()
-		if e.ip == nfnl.IPv6 {
+		if e.family == nfnl.IPv6 {
 			protocolAt = 6
 			addr = netip.IPv6Unspecified()
 		}
-		h.put(protocolAt, exactly([]byte{e.Protocol}))
+		h.writeAt(protocolAt, knownBits([]byte{e.Protocol}))
 		for at, p := range map[uint32]netip.Prefix{nfnl.SourceOffset(addr): e.Src, nfnl.DestinationOffset(addr): e.Dst} {
 			if p.IsValid() {
-				h.put(at, bits{p.Masked().Addr().AsSlice(), net.CIDRMask(p.Bits(), p.Addr().BitLen())})
+				h.writeAt(at, partialBits{p.Masked().Addr().AsSlice(), net.CIDRMask(p.Bits(), p.Addr().BitLen())})
 			}
 		}
 	}
 	return h
 }
 
-// lookup asks the kernel for the element of a set, so that a long list of blocked addresses costs nothing.
-func (e *Evaluator) lookup(name string, regs *registers, from uint32) (element nfnl.Element, found, known bool) {
+// lookupElement asks the kernel for the element of a set, so that a long list of blocked addresses costs nothing.
+func (e *Evaluator) lookupElement(name string, regs *registers, from uint32) (element nfnl.Element, found, known bool) {
 	var err error
 	if e.sets == nil {
 		e.sets, err = e.conn.Sets(e.table.Family, e.table.Name)
-		e.fail(err)
+		e.recordError(err)
 	}
 
 	i := slices.IndexFunc(e.sets, func(s nfnl.Set) bool { return s.Name == name })
@@ -298,7 +298,7 @@ func (e *Evaluator) lookup(name string, regs *registers, from uint32) (element n
 	}
 
 	key := regs.load(from, e.sets[i].KeyLen)
-	if !key.complete() {
+	if !key.allKnown() {
 		return element, false, false
 	}
 
@@ -306,8 +306,8 @@ func (e *Evaluator) lookup(name string, regs *registers, from uint32) (element n
 	return element, found && !element.IntervalEnd, err == nil
 }
 
-// match evaluates a match of iptables.
-func (e *Evaluator) match(x nfnl.Expr) (matches, known bool) {
+// evalXTablesMatch evaluates a match of iptables.
+func (e *Evaluator) evalXTablesMatch(x nfnl.Expr) (matches, known bool) {
 	switch nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_MATCH_NAME)) {
 	case "comment":
 		return true, true
@@ -322,7 +322,7 @@ func (e *Evaluator) match(x nfnl.Expr) (matches, known bool) {
 			break
 		}
 		wanted := uint32(binary.NativeEndian.Uint16(info[stateMask:]))
-		matches = wanted&e.state() != 0 || (e.Translated && wanted&xtables.StateDNAT != 0)
+		matches = wanted&e.conntrackState() != 0 || (e.Translated && wanted&xtables.StateDNAT != 0)
 		return matches, matches || wanted&stateSNAT == 0
 	}
 	return false, false
