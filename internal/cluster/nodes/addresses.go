@@ -17,8 +17,8 @@ import (
 // ErrPodCIDRExhausted marks an Attach error: the node's pod range has no free address left.
 var ErrPodCIDRExhausted = errors.New("no pod address left")
 
-// allocatePodAddr returns the address of the i-th family behind a link. If there is none yet, it allocates the next free one. The
-// caller holds the node's mutex.
+// allocatePodAddr returns the pod address of one IP family behind a link. If there is none yet, it allocates the next
+// free one. The caller must hold n.mu.
 func (n *node) allocatePodAddr(family int, l netlink.Link) (netip.Addr, error) {
 	pods := n.PodCIDRs[family]
 	taken, highest, err := n.scanPodRoutes(pods, l)
@@ -44,7 +44,8 @@ func (n *node) allocatePodAddr(family int, l netlink.Link) (netip.Addr, error) {
 	return netip.Addr{}, fmt.Errorf("%w in %s", ErrPodCIDRExhausted, pods)
 }
 
-// scanPodRoutes returns the address behind a link, according to the kernel's routes, and the highest address behind any link.
+// scanPodRoutes reads the routes to pods. It returns the address behind a link, and the highest address behind any
+// link.
 func (n *node) scanPodRoutes(pods netip.Prefix, l netlink.Link) (taken, highest netip.Addr, err error) {
 	routes, err := n.listOwnRoutes()
 	if err != nil {
@@ -67,9 +68,9 @@ func (n *node) scanPodRoutes(pods netip.Prefix, l netlink.Link) (taken, highest 
 	return taken, highest, nil
 }
 
-// candidateAddrs yields each usable address of a range once. It starts after the given address and wraps around, so that a
-// released address is reused as late as possible. It leaves out the first and the last address of the range, and every
-// IPv4 address that ends in .0 or .255, because some software takes those for network or broadcast addresses.
+// candidateAddrs yields each usable address of a range once. It starts after the given address and wraps around, so
+// that a released address is reused as late as possible. It leaves out the first and the last address of the range, and
+// every IPv4 address that ends in .0 or .255, because some software takes those for network or broadcast addresses.
 func candidateAddrs(pods netip.Prefix, after netip.Addr) func(yield func(netip.Addr) bool) {
 	return func(yield func(netip.Addr) bool) {
 		first := pods.Masked().Addr()

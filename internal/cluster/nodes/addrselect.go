@@ -10,24 +10,25 @@ import (
 	"strings"
 )
 
-// AddrPreference says where a Host node was so far, in one IP family. The zero value is that of a first start.
+// AddrPreference describes the address that a Host node has used so far, in one IP family. It is zero at the first
+// start.
 type AddrPreference struct {
 	Addr              netip.Addr
-	Interface         string         // on which Addr was; empty if unknown
+	Interface         string         // the interface that had Addr; empty if unknown
 	Pinned            bool           // the user has chosen Addr, so no other address will do
-	PreviousAddrs     []netip.Prefix // addresses that the node has left, the newest first
-	LoadBalancerAddrs []netip.Addr   // some addresses for load balancers, whose network is the one to serve
+	PreviousAddrs     []netip.Prefix // the node's earlier addresses, newest first
+	LoadBalancerAddrs []netip.Addr   // sample LoadBalancer IPs; the node prefers their network
 }
 
-// machineView is what the machine has in one IP family.
+// machineView is the machine's addresses, default routes and interfaces in one IP family.
 type machineView struct {
 	networks      []MachineNetwork
 	defaultRoutes []defaultRoute
 	physicalLinks []string // links that lead to other machines, with or without an address
 }
 
-// chooseNetwork returns the network of the node. The node stays on its link, and waits while that has no address: any other
-// link leads to other machines than those that use the Services.
+// chooseNetwork returns the network for the node. The node stays on its interface, and waits while that has no address,
+// because another interface would not reach the machines that use the Services.
 func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetwork, error) {
 	current, hasCurrent := findNetwork(m.networks, func(n MachineNetwork) bool { return n.Addr.Addr() == p.Addr })
 	if p.Pinned {
@@ -38,6 +39,7 @@ func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetw
 		return current, nil
 	}
 
+	// Consider only real networks, and among them those with the LoadBalancer IPs.
 	serves := func(n MachineNetwork) bool { return slices.ContainsFunc(p.LoadBalancerAddrs, n.Addr.Contains) }
 	lan := filterNetworks(m.networks, func(n MachineNetwork) bool {
 		return !n.lowPriority && (!n.IsVirtual || n.Interface == p.Interface || (n.Addr.Addr() == p.Addr && serves(n)))
@@ -48,15 +50,19 @@ func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetw
 		lan = served
 	}
 
+	// Prefer an address that the node has had before.
 	for _, a := range append(prefixAddrs(p.PreviousAddrs), p.Addr) {
 		if n, ok := findNetwork(lan, func(n MachineNetwork) bool { return n.Addr.Addr() == a }); ok {
 			return n, nil
 		}
 	}
 
+	// Then a new address on the same interface, or in the same network.
 	near := filterNetworks(lan, func(n MachineNetwork) bool { return n.Interface == p.Interface })
-	if len(near) == 0 { // for example the wireless link, after the cable was pulled
-		near = filterNetworks(lan, func(n MachineNetwork) bool { return n.Addr.Contains(p.Addr) || (p.Addr.IsValid() && serves(n)) })
+	if len(near) == 0 { // for example Wi-Fi, after the cable was pulled
+		near = filterNetworks(lan, func(n MachineNetwork) bool {
+			return n.Addr.Contains(p.Addr) || (p.Addr.IsValid() && serves(n))
+		})
 	}
 	if n, ok := m.defaultRouteNetwork(near); ok {
 		return n, nil
@@ -65,6 +71,7 @@ func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetw
 		return near[0], nil
 	}
 
+	// Move to another interface only if the node's own is gone.
 	linkExists := slices.Contains(m.physicalLinks, p.Interface)
 	if n, ok := m.defaultRouteNetwork(lan); ok && !linkExists {
 		return n, nil
@@ -72,7 +79,7 @@ func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetw
 
 	switch hasUnaddressedLink := len(m.physicalLinks) > len(interfaceSet(lan)); {
 	case hasCurrent && (linkExists || len(lan) == 0 || hasUnaddressedLink):
-		return current, nil // until there is a better one
+		return current, nil // until a better address appears
 	case linkExists || (p.Addr.IsValid() && hasUnaddressedLink):
 		return current, fmt.Errorf("%w: %s has no %s address; connect it to your network, or choose another link with "+
 			"`minato up --node NAME[=ADDRESS]`", ErrNoNetwork, cmp.Or(p.Interface, "the link to the LAN"), family)
@@ -85,7 +92,8 @@ func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetw
 	return networkOnSingleLink(lan, family)
 }
 
-// networkOnSingleLink returns the first network if all are on one link.
+// networkOnSingleLink returns the first network if all are on one interface, and an error that lists the choices
+// otherwise.
 func networkOnSingleLink(networks []MachineNetwork, family string) (MachineNetwork, error) {
 	switch len(interfaceSet(networks)) {
 	case 0:
@@ -106,7 +114,7 @@ func networkOnSingleLink(networks []MachineNetwork, family string) (MachineNetwo
 		ErrNoNetwork, family, strings.Join(choices, ", "))
 }
 
-// defaultRouteNetwork returns the network that the best default route uses.
+// defaultRouteNetwork returns the network that the preferred default route uses.
 func (m machineView) defaultRouteNetwork(networks []MachineNetwork) (MachineNetwork, bool) {
 	for _, route := range m.defaultRoutes {
 		usable := filterNetworks(networks, func(n MachineNetwork) bool {

@@ -16,8 +16,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// The gateways of every pod. No link has these addresses: the pod has a permanent neighbour entry for them, with the
-// hardware address of the node's end of its link.
+// gateway4 and gateway6 are the default gateways of every pod. No interface has these addresses. Instead, the pod has a
+// permanent neighbor entry that maps them to the node's end of its veth pair.
 var (
 	gateway4 = netip.AddrFrom4([4]byte{169, 254, 1, 1})
 	gateway6 = netip.MustParseAddr("fe80::1")
@@ -34,7 +34,7 @@ func (f Family) gateway() netip.Addr {
 type AttachRequest struct {
 	Node        string
 	Netns       string // path where the sandbox's network namespace is mounted
-	ContainerID string // of the sandbox; identifies the link from now on
+	ContainerID string // the sandbox's ID, which identifies the link in later calls
 	IfName      string // name of the pod's end; empty means eth0
 	HostNetwork bool
 	Ports       []PortMapping // ports of the node that lead to the pod; not with HostNetwork
@@ -77,7 +77,7 @@ func (n *Network) Attach(ctx context.Context, req AttachRequest) (AttachResult, 
 	return result, nil
 }
 
-// attachHostNetwork replaces the sandbox's namespace with the node's.
+// attachHostNetwork replaces the sandbox's network namespace with the node's.
 func (n *node) attachHostNetwork(req AttachRequest) (AttachResult, error) {
 	path := n.ns.Path()
 	if path == "" {
@@ -105,7 +105,7 @@ func (n *Network) Detach(ctx context.Context, req AttachRequest) error {
 	return nil
 }
 
-// attachPod finds or creates the link and its addresses. The caller holds the node's mutex.
+// attachPod finds or creates the pod's veth pair and its addresses. The caller must hold n.mu.
 func (n *node) attachPod(ctx context.Context, req AttachRequest) (AttachResult, error) {
 	pod, err := openHandle(netns.FromPath(req.Netns))
 	if err != nil {
@@ -120,7 +120,7 @@ func (n *node) attachPod(ctx context.Context, req AttachRequest) (AttachResult, 
 		return AttachResult{}, err
 	}
 
-	if n.IsHost { // there, Delete finds the link by this mark
+	if n.IsHost { // on the host, Delete finds the link by this alias
 		if err := n.LinkSetAlias(nodeEnd, ownerMark(n.instance)); err != nil {
 			return AttachResult{}, err
 		}
@@ -168,7 +168,7 @@ func (n *node) attachPod(ctx context.Context, req AttachRequest) (AttachResult, 
 	return result, nil
 }
 
-// configurePodLink sets the addresses and routes at the pod's end of a link. near is the other end.
+// configurePodLink sets the addresses and routes at the pod's end of a veth pair. near is the node's end.
 func (pod *nsHandle) configurePodLink(link, near netlink.Link, r AttachResult) error {
 	if err := pod.setAddresses(link, r.Addrs); err != nil {
 		return err

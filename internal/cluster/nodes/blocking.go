@@ -20,14 +20,15 @@ import (
 
 const kubeletPort = 10250
 
-// requiredFlow is a kind of connection that has to cross the host's firewalls.
+// requiredFlow is a kind of connection that the host's firewalls must let through.
 type requiredFlow struct {
 	path        TrafficPath
-	problem     string // if it cannot
+	problem     string // the message if it is blocked
 	firstPacket ruleeval.Packet
 }
 
-// requiredFlows returns the connections of a border. Those to the outside are left out while the machine is offline.
+// requiredFlows returns the connections that the cluster needs across a boundary. It omits those to the outside while
+// the machine is offline.
 func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
 	inside := ruleeval.Link{Name: podLinkName(""), Index: math.MaxInt32}
 	from := b.NodeCIDR
@@ -37,7 +38,7 @@ func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
 		api = b.hostNode.addr
 	} else if link, err := h.findLink(b.hostLink); err != nil {
 		return nil, err
-	} else if link == nil { // before the start
+	} else if link == nil { // the cluster has not started yet
 		inside.Name = b.hostLink
 	} else {
 		inside = toEvalLink(link)
@@ -138,8 +139,8 @@ func (h *host) linkByAddr(addr netip.Addr) (netlink.Link, error) {
 	return nil, err
 }
 
-// findBlockingChains names the chains of other programs that certainly drop connections of the cluster. Only their owner may
-// change them.
+// findBlockingChains reports the chains of other programs that certainly drop cluster traffic. minato does not change
+// them.
 func (h *host) findBlockingChains(context.Context) (found []HostProblem, err error) {
 	err = h.forEachBlockingChain(func(_ boundary, _ nfnl.Chain, f HostProblem) {
 		if !slices.Contains(found, f) {
@@ -152,7 +153,7 @@ func (h *host) findBlockingChains(context.Context) (found []HostProblem, err err
 	return found, nil
 }
 
-// forEachBlockingChain calls visit for each chain of another program that drops connections of a border.
+// forEachBlockingChain calls visit for each chain of another program that drops required traffic.
 func (h *host) forEachBlockingChain(visit func(boundary, nfnl.Chain, HostProblem)) error {
 	for _, b := range h.boundaries {
 		crossings, err := h.requiredFlows(b)
@@ -178,7 +179,7 @@ func (h *host) forEachBlockingChain(visit func(boundary, nfnl.Chain, HostProblem
 	return nil
 }
 
-// foreignChains lists the base chains of other programs that filter the packets of a border.
+// foreignChains lists the base filter chains of other programs, in the boundary's IP family.
 func (h *host) foreignChains(b boundary) (foreign []nfnl.Chain, err error) {
 	for _, family := range []nfnl.Family{b.nftFamily(), nfnl.Inet} {
 		tables, err := h.nft.Tables(family)
@@ -206,7 +207,7 @@ func (h *host) foreignChains(b boundary) (foreign []nfnl.Chain, err error) {
 	return foreign, nil
 }
 
-// checkChain returns one finding about all crossings that a chain drops, or the zero value.
+// checkChain returns one problem that covers all flows that a chain drops, or the zero value.
 func (h *host) checkChain(b boundary, ch nfnl.Chain, flows []requiredFlow) (problem HostProblem, err error) {
 	var place string
 	var problems []string
@@ -220,24 +221,29 @@ func (h *host) checkChain(b boundary, ch nfnl.Chain, flows []requiredFlow) (prob
 			if p.Hook != ch.Hook || problem.BlockedPaths&c.path != 0 {
 				continue
 			}
-			if at, err := ruleeval.NewEvaluator(h.nft, b.nftFamily(), ch, p).DropsAt(ch); err != nil {
+
+			at, err := ruleeval.NewEvaluator(h.nft, b.nftFamily(), ch, p).DropsAt(ch)
+			if err != nil {
 				return HostProblem{}, err
-			} else if at != "" {
+			}
+			if at != "" {
 				place = at
 				problems = append(problems, c.problem)
-				problem.BlockedPaths = problem.BlockedPaths | c.path
+				problem.BlockedPaths |= c.path
 			}
 		}
 	}
 
 	problem.Broken = problem.BlockedPaths != 0
 	if problem.Broken {
-		problem.Text = blockingText(place, ch, strings.Join(problems, ", and "), persistenceAdvice(ch), b.fixCommands(ch, problem.BlockedPaths))
+		problem.Text = blockingText(place, ch, strings.Join(problems, ", and "), persistenceAdvice(ch),
+			b.fixCommands(ch, problem.BlockedPaths))
 	}
 	return problem, nil
 }
 
-// trafficAtHook returns all traffic of the cluster at a hook, in few rules, for the user to accept.
+// trafficAtHook describes all cluster traffic at a hook with few matches, so that the user needs few rules to accept
+// it.
 func (b boundary) trafficAtHook(hook nfnl.Hook) []trafficMatch {
 	switch {
 	case hook == nfnl.Forward:
@@ -252,7 +258,7 @@ func (b boundary) trafficAtHook(hook nfnl.Hook) []trafficMatch {
 	return []trafficMatch{{out: b.hostLink}}
 }
 
-// fixCommands returns the commands that let the cluster's traffic pass a base chain, which cuts some ways.
+// fixCommands returns the commands that let cluster traffic pass a base chain that blocks the given paths.
 func (b boundary) fixCommands(ch nfnl.Chain, blocked TrafficPath) string {
 	if isFirewalld(ch.Table) {
 		return b.firewalldFix
@@ -271,7 +277,7 @@ func blockingText(place string, ch nfnl.Chain, problem, advice, fix string) stri
 		ch.Family, ch.Table, problem, advice, fix)
 }
 
-// persistenceAdvice says how a cure outlasts a reload. Only the user knows which file has the rules.
+// persistenceAdvice says how to keep new rules across a reload. Only the user knows which file has the rules.
 func persistenceAdvice(ch nfnl.Chain) string {
 	switch {
 	case isFirewalld(ch.Table):
@@ -288,15 +294,17 @@ func isIptablesChain(ch nfnl.Chain) bool {
 		slices.Contains([]string{filterTable, "mangle", "raw", "security"}, ch.Table)
 }
 
-// acceptCommands returns the commands that insert rules for passages into a base chain.
+// acceptCommands returns the commands that insert accepting rules into a base chain.
 func acceptCommands(b boundary, ch nfnl.Chain, passages []trafficMatch) string {
 	if isIptablesChain(ch) {
-		return joinCommands(passages, fmt.Sprintf("%s -t %s -I %s ", b.iptablesCommand(), ch.Table, ch.Name), trafficMatch.iptablesSyntax)
+		return joinCommands(passages, fmt.Sprintf("%s -t %s -I %s ", b.iptablesCommand(), ch.Table, ch.Name),
+			trafficMatch.iptablesSyntax)
 	}
-	return joinCommands(passages, fmt.Sprintf("nft insert rule %s %s %s ", ch.Family, ch.Table, ch.Name), trafficMatch.nftSyntax)
+	return joinCommands(passages, fmt.Sprintf("nft insert rule %s %s %s ", ch.Family, ch.Table, ch.Name),
+		trafficMatch.nftSyntax)
 }
 
-// iptablesCommand returns the name of iptables for the border's family.
+// iptablesCommand returns iptables or ip6tables, for the boundary's IP family.
 func (b boundary) iptablesCommand() string {
 	if b.isIPv6() {
 		return "ip6tables"

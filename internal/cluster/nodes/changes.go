@@ -19,22 +19,22 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// changeSet is a set of the parts of the host that may have changed.
+// changeSet is a bit mask of the parts of the host's network that may have changed.
 type changeSet uint32
 
-// The parts. When a link goes down or loses an address, the kernel deletes IPv4 routes without an event. So a step that
-// reads routes has to run after changes of links and addresses too.
+// When an interface goes down or loses an address, the kernel deletes IPv4 routes without an event. So a step that
+// reads routes must also run after linksChanged and addressesChanged.
 const (
 	linksChanged     changeSet = 1 << iota
-	addressesChanged           // but for link-local ones
-	routesChanged              // only those for which host.isRelevantRoute is true
-	ipRulesChanged             // the rules of `ip rule`
+	addressesChanged           // except link-local ones
+	routesChanged              // only those that host.isRelevantRoute accepts
+	ipRulesChanged             // policy routing
 	rulesetChanged             // of nftables, and so of iptables-nft
-	ticked                     // reconcileInterval has passed; only for steps that cost next to nothing
+	ticked                     // reconcileInterval has passed; only for cheap steps
 	allChanged       = ticked<<1 - 1
 )
 
-// changeWatcher collects the events of the kernel about links, addresses, routes and policy rules.
+// changeWatcher collects the kernel's events about interfaces, addresses, routes and policy routing.
 type changeWatcher struct {
 	arrived wake.Signal
 	pending atomic.Uint32
@@ -42,8 +42,8 @@ type changeWatcher struct {
 	reading sync.WaitGroup
 }
 
-// watchChanges starts to collect events. Those of other programs' routes count only if concerns returns true, so that
-// a routing daemon with a full table does not keep the steps busy.
+// watchChanges starts to collect events. Other programs' routes count only if isRelevant accepts them, so that a
+// routing daemon with a full table does not keep the reconciler busy.
 func watchChanges(ns netns.NS, isRelevant func(dst netip.Prefix) bool) (*changeWatcher, error) {
 	socket, err := ns.SubscribeRouteEvents(unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
 		unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_RULE,
@@ -61,7 +61,7 @@ func watchChanges(ns netns.NS, isRelevant func(dst netip.Prefix) bool) (*changeW
 				return
 			}
 
-			changed := allChanged // unless the events can be read; the kernel reports lost ones by an error
+			changed := allChanged // if events were lost or cannot be parsed
 			if messages, failed := syscall.ParseNetlinkMessage(buf[:n]); err == nil && failed == nil {
 				changed = 0
 				for _, m := range messages {
@@ -86,7 +86,7 @@ func (c *changeWatcher) close() {
 	c.reading.Wait()
 }
 
-// classifyEvent returns the change that an event stands for, or 0 if it does not matter.
+// classifyEvent returns the part that an event has changed, or 0 if the event does not matter.
 func classifyEvent(m syscall.NetlinkMessage, isRelevant func(netip.Prefix) bool) changeSet {
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
@@ -102,7 +102,7 @@ func classifyEvent(m syscall.NetlinkMessage, isRelevant func(netip.Prefix) bool)
 			break
 		}
 		dst, _ := netip.AddrFromSlice(nfnl.Attr(m.Data[unix.SizeofRtMsg:], unix.RTA_DST))
-		if m.Data[7] == unix.RTN_LOCAL && !(dst.Is6() && dst.IsLinkLocalUnicast()) { // see ownAddrs
+		if m.Data[7] == unix.RTN_LOCAL && !(dst.Is6() && dst.IsLinkLocalUnicast()) { // see localAddrMatcher
 			return addressesChanged
 		}
 		if !dst.IsValid() || m.Data[5] == byte(routeProtocol) || isRelevant(netip.PrefixFrom(dst, int(m.Data[1]))) {
@@ -112,8 +112,8 @@ func classifyEvent(m syscall.NetlinkMessage, isRelevant func(netip.Prefix) bool)
 	return 0
 }
 
-// isRelevantRoute reports whether a route of another program matters to the steps: it is a part of a default route, or it
-// overlaps a range of the instance.
+// isRelevantRoute reports whether another program's route can affect the cluster: it is part of a default route, or it
+// overlaps one of the cluster's ranges.
 func (h *host) isRelevantRoute(dst netip.Prefix) bool {
 	return dst.Bits() <= 1 || slices.ContainsFunc(h.boundaries, func(b boundary) bool {
 		return dst.Overlaps(b.NodeCIDR) || dst.Overlaps(b.PodCIDR) || slices.ContainsFunc(b.serviceRanges(), dst.Overlaps)

@@ -9,28 +9,28 @@
 //
 // The package runs no pods, knows no Kubernetes objects and programs no Services. Its files, in reading order:
 //
-//	config.go                        what the network should be
-//	network.go, preflight.go              Up, Delete and Look
-//	reconcile.go, changes.go              reconcile the host while the instance runs
-//	journal.go, namespaces.go        what belongs to the instance, even after a crash
-//	lan.go                           the bridge, and the links of the host and the nodes to it
-//	node.go                          a node: its addresses, routes and source translation
-//	attach.go, addresses.go          the links and addresses of pods
-//	hostports.go                         the ports of a node that lead to pods (hostBridgePort)
-//	border.go                        which packets pass between the cluster and the rest of the machine
-//	host.go, filter.go, firewall.go  the machine itself: routes, its packet filter, and the firewalls of others
-//	blocking.go, probe.go            find what keeps packets from passing the host
-//	ingress.go, firewalld.go         blocked ports of Ingresses; the commands that open firewalld
-//	mss.go                           TCP segments that fit the uplink
-//	forwarding.go, repairforwarding.go the parameters by which the machine forwards packets
-//	hostnode.go, machine.go          a Host node: the machine itself is the node
-//	ranges.go                        whether the machine uses the addresses for something else
-//	defaultroutes.go, overlaps.go         which routes are default routes, and which networks the ranges hide
-//	serviceranges.go, rangeguard.go              the addresses in use, and the rules that drop all others
-//	policyrouting.go                        rules that keep the cluster reachable beside the policy rules of a VPN
-//	query.go                         questions of `minato explain`
-//	netlink.go, veth.go, sysctl.go     links, addresses, routes and kernel parameters of any namespace
-//	tables.go, match.go, names.go    nftables tables, the parts of their rules, and all names
+//	config.go                           the desired network
+//	network.go, preflight.go            Up, Delete and Preflight
+//	reconcile.go, changes.go            reconcile the host while the instance runs
+//	journal.go, namespaces.go           what belongs to the instance, even after a crash
+//	lan.go                              the bridge, and the links of the host and the nodes to it
+//	node.go                             a node's addresses, routes and SNAT
+//	attach.go, addresses.go             the interfaces and addresses of pods
+//	hostports.go                        hostPorts
+//	boundary.go                         which packets pass between the cluster and the rest of the machine
+//	host.go, filter.go, firewall.go     the machine's routes, its packet filter, and other programs' firewalls
+//	blocking.go, probe.go               find the firewalls that block cluster traffic
+//	ingress.go, firewalld.go            blocked Ingress ports; the commands that open firewalld
+//	mss.go                              MSS clamping
+//	forwarding.go, repairforwarding.go  the sysctls for IP forwarding
+//	hostnode.go, machine.go             a Host node: the machine itself is the node
+//	ranges.go                           whether the machine already uses the cluster's ranges
+//	defaultroutes.go, overlaps.go       which routes are default routes, and which networks the ranges hide
+//	serviceranges.go, rangeguard.go     the ClusterIPs in use, and the rules that guard the ranges
+//	policyrouting.go                    keeps the cluster reachable beside the policy routing of a VPN
+//	query.go                            lookups for `minato explain`
+//	netlink.go, veth.go, sysctl.go      interfaces, addresses, routes and sysctls of any namespace
+//	tables.go, match.go, names.go       nftables tables, the parts of their rules, and all names
 package nodes
 
 import (
@@ -45,19 +45,19 @@ import (
 // Config describes the network of an instance. It must be free of contradictions, as instance.Config.Complete ensures.
 // This package does not modify it.
 type Config struct {
-	Name        string   // of the instance; the names of its namespaces start with it
-	StateDir    string   // folder of the journal; must exist for Up
+	Name        string   // the instance's name, which prefixes its namespaces
+	StateDir    string   // the directory for the journal; must exist for Up
 	HostNetns   netns.NS // the host's namespace; the zero value is the process's own
 	Nodes       []Node   // with unique names and addresses
 	Families    []Family // one per IP family, IPv4 first
 	HostPorts   []uint16 // TCP ports served on the host's address, to be opened in the host's firewall
-	DNSZonePort uint16   // at which the host answers DNS queries of other machines; 0: none
+	DNSZonePort uint16   // the port on which the host answers other machines' DNS queries; 0: none
 	LANAccess   bool     // other machines may connect to the cluster too, not only the host
 	Log         *slog.Logger
 	// DataPath lists what the data path of a Host node adds to the host's namespace. Delete removes it.
 	DataPath DataPath
-	// RangesFixed says that the cluster has data, so that its ranges cannot change. Up then accepts ranges that overlap
-	// networks of the host, and Overlaps reports them.
+	// RangesFixed is true if the cluster has data, so that its ranges cannot change. Up then accepts ranges that overlap
+	// networks of the host, and FindOverlaps reports them.
 	RangesFixed bool
 	// Resolvers are DNS servers that the host still has to reach if their addresses are in the pod or Service range.
 	Resolvers []netip.Addr
@@ -82,7 +82,7 @@ type Family struct {
 
 func (f Family) isIPv6() bool { return f.PodCIDR.Addr().Is6() }
 
-// nftFamily returns the family of the nftables tables that see the packets.
+// nftFamily returns the matching nftables family.
 func (f Family) nftFamily() nfnl.Family { return nfnl.FamilyOf(f.PodCIDR.Addr()) }
 
 // Node is one node. Its addresses and pod ranges are in the order of Config.Families.

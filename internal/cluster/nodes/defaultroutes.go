@@ -12,10 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// splitDefaults separates the unicast routes that make up a default route from the others. VPN clients split theirs, so
-// that it wins over the machine's own: into halves, quarters, or a list that leaves out some networks. Such routes
-// share a link and a table, and together cover at least half of the internet. A route inside of one of them is not a
-// part: it names a network of its own.
+// splitDefaults separates the unicast routes that make up a default route from all others.
+//
+// VPN clients split their default route so that it wins over the machine's own: into halves, quarters, or a list that
+// omits some networks. Such routes share an interface and a table, and together cover at least half of the internet. A
+// route nested inside one of them does not count, because it leads to a specific network.
 func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 	type routeGroup struct{ family, table, link int }
 	routes = slices.DeleteFunc(slices.Clone(routes), func(r netlink.Route) bool { return r.Type != unix.RTN_UNICAST })
@@ -27,7 +28,8 @@ func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 	covered := map[routeGroup]float64{}
 	nested := make([]bool, len(routes))
 	for i, r := range routes {
-		w, dst := routeGroup{r.Family, r.Table, r.LinkIndex}, toPrefix(r.Dst)
+		w := routeGroup{r.Family, r.Table, r.LinkIndex}
+		dst := toPrefix(r.Dst)
 		nested[i] = last[w].Overlaps(dst)
 		if !nested[i] && dst.Bits() > 0 {
 			last[w] = dst
@@ -38,7 +40,8 @@ func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 	for i, r := range routes {
 		const widestPrivate = 7 // fc00::/7
 		bits := toPrefix(r.Dst).Bits()
-		if bits <= 1 || (covered[routeGroup{r.Family, r.Table, r.LinkIndex}] >= 0.5 && (!nested[i] || bits < widestPrivate)) {
+		groupIsDefault := covered[routeGroup{r.Family, r.Table, r.LinkIndex}] >= 0.5
+		if bits <= 1 || (groupIsDefault && (!nested[i] || bits < widestPrivate)) {
 			defaults = append(defaults, r)
 		} else {
 			others = append(others, r)
@@ -47,7 +50,7 @@ func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 	return defaults, others
 }
 
-// shareOfInternet returns the part of the internet's addresses that p has. For IPv6, these are 2000::/3.
+// shareOfInternet returns the fraction of the internet's addresses that p covers. For IPv6, the internet is 2000::/3.
 func shareOfInternet(p netip.Prefix) float64 {
 	all := netip.PrefixFrom(netip.AddrFrom16([16]byte{0x20}), 3)
 	switch {
@@ -64,7 +67,7 @@ func comparePrefixes(p, q netip.Prefix) int {
 	return cmp.Or(p.Addr().Compare(q.Addr()), p.Bits()-q.Bits())
 }
 
-// subtractPrefixes returns prefixes that cover the same addresses as ranges, except those of holes.
+// subtractPrefixes returns prefixes that cover the addresses of ranges, except those in holes.
 func subtractPrefixes(ranges, holes []netip.Prefix) (rest []netip.Prefix) {
 	for _, p := range ranges {
 		covers := func(hole netip.Prefix) bool { return hole.Overlaps(p) && hole.Bits() <= p.Bits() }

@@ -25,14 +25,18 @@ var guestKinds = []string{"bridge", "tun", "wireguard", "ovpn"}
 
 const guestKindsSet = "guest-kinds"
 
-// setTables makes the host's table of each family. They filter what the host forwards, and translate connections of the
-// nodes, or of the pods of a Host node, to the host's own addresses when they leave the machine. Their comments record
-// how the host was set up before, see originalSysctls. outside holds the names from outsideLinks.
+// setTables writes the host's nftables table for each IP family. The tables filter forwarded packets, and masquerade
+// cluster traffic that leaves the machine. Their comments record the host's original sysctls; see originalSysctls.
+// outside is the result of outsideLinks.
 func (h *host) setTables(before []sysctlChange, outside []string) error {
 	batch := nfnl.NewBatch()
 	for _, b := range h.boundaries {
 		changed := sysctlsInFamily(before, b.isIPv6())
-		t := replaceTable(batch, nfnl.Table{Family: b.nftFamily(), Name: TableName(h.instance), Comment: encodeSysctls(changed)})
+		t := replaceTable(batch, nfnl.Table{
+			Family:  b.nftFamily(),
+			Name:    TableName(h.instance),
+			Comment: encodeSysctls(changed),
+		})
 		t.mayBeSaved = true
 		b.addFilterChains(t, len(changed) == 0, outside)
 		b.guardRanges(t)
@@ -60,7 +64,7 @@ func (h *host) hasTables() (bool, error) {
 	return true, err
 }
 
-// addFilterChains adds the packet filter. forwarded says whether the host forwarded packets before.
+// addFilterChains adds the packet filter. wasForwarding is true if the host forwarded packets before minato started.
 func (b boundary) addFilterChains(t tableBuilder, wasForwarding bool, outside []string) {
 	rules := []exprs{allOf(matchEstablished(), accept())}
 	for _, p := range b.forwardedTraffic() {
@@ -90,7 +94,7 @@ func (b boundary) addFilterChains(t tableBuilder, wasForwarding bool, outside []
 	t.setChain("forward", "filter", nfnl.Forward, 0, rules...)
 }
 
-// masqueradeRules returns the rules that translate connections to the outside to the host's addresses.
+// masqueradeRules returns the rules that SNAT connections to the outside.
 func (b boundary) masqueradeRules() []exprs {
 	masquerade := exprs{nfnl.Masquerade()}
 	if b.hostNode != nil {
@@ -102,13 +106,13 @@ func (b boundary) masqueradeRules() []exprs {
 		allOf(matchPrefix(nfnl.SourceOffset(b.HostAddr), nfnl.Equal, b.NodeCIDR),
 			matchLink(nfnl.MetaOIFName, nfnl.NotEqual, b.hostLink),
 			masquerade),
-		// A rule of the host's owner may send connections back into the cluster. Their answers have to come through the
-		// host.
-		allOf(matchLink(nfnl.MetaIIFName, nfnl.Equal, b.hostLink), matchLink(nfnl.MetaOIFName, nfnl.Equal, b.hostLink), masquerade),
+		// The user's own rules may send connections back into the cluster. Their replies must return through the host.
+		allOf(matchLink(nfnl.MetaIIFName, nfnl.Equal, b.hostLink), matchLink(nfnl.MetaOIFName, nfnl.Equal, b.hostLink),
+			masquerade),
 	}
 }
 
-// transitRules accepts packets from or to a network that the host itself makes, and drops the rest.
+// transitRules accepts packets from or to a guest network, and drops all other packets between the host's networks.
 func transitRules(outside []string) (rules []exprs) {
 	for _, name := range outside { // with br_netfilter, frames within a bridge come here too
 		rules = append(rules, trafficMatch{in: name, out: name}.acceptRule())
@@ -120,7 +124,7 @@ func transitRules(outside []string) (rules []exprs) {
 		rules = append(rules, allOf(matchLinkPrefix(nfnl.MetaOIFName, prefix), accept()))
 	}
 
-	// Docker drops what is not for a published port, but only if Docker itself has turned forwarding on.
+	// Docker drops traffic to unpublished ports only if Docker itself has enabled forwarding, so do that in its place.
 	fromGuest := matchGuestLink(nfnl.MetaIIFName, nfnl.MetaIIFKind, outside)
 	for _, prefix := range dockerBridgePrefixes {
 		rules = append(rules, allOf(matchLinkPrefix(nfnl.MetaIIFName, prefix), fromGuest, accept()))
@@ -135,10 +139,10 @@ func transitRules(outside []string) (rules []exprs) {
 	return append(rules, allOf(fromGuest, accept()), allOf(toGuest, accept()), drop())
 }
 
-// dockerBridgePrefixes begin the names of Docker's default bridge, and of the bridges of its further networks.
+// dockerBridgePrefixes match the names of Docker's default bridge and of its user-defined networks.
 var dockerBridgePrefixes = []string{"docker", "br-"}
 
-// matchGuestLink matches packets that have a guest network at one end. name and kind select that end.
+// matchGuestLink matches packets that enter or leave through a guest network. name and kind select the direction.
 func matchGuestLink(name, kind nfnl.MetaKey, outside []string) (match exprs) {
 	for _, link := range outside {
 		match = append(match, matchLink(name, nfnl.NotEqual, link)...)

@@ -14,10 +14,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// firewall is what other programs filter on the host. It may drop forwarded packets: Docker sets iptables' policy of
-// FORWARD to DROP, and so does ufw. A table of our own cannot overrule that, because every base chain has to accept a
-// packet. So rules that accept go to the head of iptables' own chains, with a comment by which they are found again.
-// Other firewalls are only their owner's to change.
+// firewall opens the host's iptables for cluster traffic. Docker and ufw set the policy of FORWARD to DROP. A table of
+// our own cannot overrule that, because every base chain has to accept a packet. So accepting rules are inserted at the
+// top of iptables' own chains, with a comment that identifies them. Other firewalls are left to the user.
 type firewall struct {
 	*nsHandle
 	instance string
@@ -38,7 +37,7 @@ func hasChain(chains []nfnl.Chain, name string) bool {
 	return slices.ContainsFunc(chains, func(ch nfnl.Chain) bool { return ch.Name == name })
 }
 
-// chainOpening is the traffic that a chain of iptables has to accept.
+// chainOpening is the traffic that one chain of iptables must accept.
 type chainOpening struct {
 	family  nfnl.Family
 	chain   string
@@ -59,12 +58,13 @@ func (w firewall) chainOpenings() (openings []chainOpening, err error) {
 			if err != nil {
 				return nil, err
 			}
-			if slices.ContainsFunc(rules, jumpsToDocker) { // not after `iptables -F`
+			if slices.ContainsFunc(rules, jumpsToDocker) { // `iptables -F` removes the jump
 				forward = dockerChain
 			}
 		}
 
-		for _, o := range []chainOpening{{b.nftFamily(), forward, b.forwardedTraffic()}, {b.nftFamily(), inputChain, b.inputTraffic()},
+		for _, o := range []chainOpening{{b.nftFamily(), forward, b.forwardedTraffic()},
+			{b.nftFamily(), inputChain, b.inputTraffic()},
 			{b.nftFamily(), outputChain, b.trafficAtHook(nfnl.Output)}} {
 			// Most firewalls let the host send everything, and need no rule for that.
 			needed := func(ch nfnl.Chain) bool { return ch.Name == o.chain && (ch.Name != outputChain || ch.PolicyDrop) }
@@ -84,7 +84,7 @@ func (w firewall) open() ([]Notice, error) {
 	if err := w.insertRules(); err != nil {
 		return nil, err
 	}
-	// An error does not keep the cluster from starting. Keep tries again, and reports it.
+	// An error does not keep the cluster from starting. Run tries again, and reports it.
 	_, _ = w.openLegacy(context.Background(), true)
 	return w.foreignFirewallNotices()
 }
@@ -119,8 +119,8 @@ func (w firewall) insertRules() error {
 	return nil
 }
 
-// repairRules inserts our rules again if a chain has too few or too many. It does not move them past a rule that the user
-// has inserted before them, which would take that rule's effect away.
+// repairRules inserts our rules again if a chain has too few or too many. It does not move them above a rule that the
+// user has inserted, because that would disable the user's rule.
 func (w firewall) repairRules() error {
 	openings, err := w.chainOpenings()
 	if err != nil {
@@ -175,13 +175,16 @@ func ruleComment(r nfnl.Rule) string {
 	return r.Comment
 }
 
-// foreignFirewallNotices returns a notice for each firewall whose rules only its owner may change, with the commands that open it for
-// the nodes.
+// foreignFirewallNotices returns a notice for each firewall that only the user may change, with the commands that open
+// it for the nodes.
 func (w firewall) foreignFirewallNotices() (notices []Notice, err error) {
-	rejects := false // firewalld does, so its cure has not been run yet
+	rejects := false // firewalld rejects cluster traffic, so the user has not opened it yet
 	h := &host{nsHandle: w.nsHandle, instance: w.instance, boundaries: w.borders}
-	err = h.forEachBlockingChain(func(_ boundary, ch nfnl.Chain, _ HostProblem) { rejects = rejects || isFirewalld(ch.Table) })
+	err = h.forEachBlockingChain(func(_ boundary, ch nfnl.Chain, _ HostProblem) {
+		rejects = rejects || isFirewalld(ch.Table)
+	})
 	rejects = rejects || err != nil // its rules may be changing just now
+
 	var families []nfnl.Family
 	for _, b := range w.borders {
 		families = append(families, b.nftFamily())
@@ -210,15 +213,15 @@ func (w firewall) foreignFirewallNotices() (notices []Notice, err error) {
 	return append(notices, w.legacyNotices()...), nil
 }
 
-// needsNoNotice reports whether a table needs no notice: either this program already takes care of it, or it filters only the
-// traffic of its owner.
+// needsNoNotice reports whether a table is harmless: either minato already opens it, or it filters only its owner's
+// traffic.
 func needsNoNotice(t nfnl.Table) bool {
 	return (t.Family != nfnl.Inet && t.Name == filterTable) || strings.HasPrefix(t.Name, "minato") ||
 		strings.HasPrefix(t.Name, "docker-") || strings.HasPrefix(t.Name, "kube-")
 }
 
-// firewallNotice returns the notice about a table that may drop packets of the nodes. Only the owner of the table knows whether
-// it does.
+// firewallNotice returns the notice about a table that may drop the nodes' packets. Only the table's owner knows
+// whether it does.
 func (b boundary) firewallNotice(t nfnl.Table, chain string) Notice {
 	if isFirewalld(t.Name) {
 		return Notice{"firewalld rejects what the nodes forward.", b.firewalldFix}
@@ -226,11 +229,12 @@ func (b boundary) firewallNotice(t nfnl.Table, chain string) Notice {
 	return Notice{
 		fmt.Sprintf("If the chain %s of the nftables table %s %s drops, the nodes do not reach the outside.", chain,
 			t.Family, t.Name),
-		joinCommands(b.forwardedTraffic(), fmt.Sprintf("nft insert rule %s %s %s ", t.Family, t.Name, chain), trafficMatch.nftSyntax),
+		joinCommands(b.forwardedTraffic(), fmt.Sprintf("nft insert rule %s %s %s ", t.Family, t.Name, chain),
+			trafficMatch.nftSyntax),
 	}
 }
 
-// joinCommands returns the commands that accept passages: each begins the same, and ends with a passage.
+// joinCommands returns one command for each kind of traffic, made of prefix and the formatted match.
 func joinCommands(passages []trafficMatch, prefix string, format func(trafficMatch) string) string {
 	var cmds []string
 	for _, p := range passages {

@@ -9,7 +9,7 @@ import (
 	"minato/internal/cluster/nodes/ruleeval"
 )
 
-// isFirewalld also matches the table that firewalld has during a reload.
+// isFirewalld reports whether a table is firewalld's, including the temporary one during a reload.
 func isFirewalld(table string) bool { return table == "firewalld" || table == "firewalld_policy_drop" }
 
 // firewallCmd returns commands that change firewalld's saved configuration and load it. A reload undoes any other
@@ -44,7 +44,7 @@ func firewalldOpenCommands(c Config) string {
 			}
 			rules += fmt.Sprintf(" --add-rich-rule='rule family=%s destination address=%s accept'", family, f.NodeCIDR)
 		}
-		// The commands may run twice, and each takes only one kind of change.
+		// The commands must be safe to run twice, and each accepts only one kind of change.
 		create := "--path-policy=" + link + " >/dev/null 2>&1 || firewall-cmd --permanent --new-policy=" + link
 		changes = append(changes, create, policy+" --add-ingress-zone=ANY", policy+" --add-egress-zone=trusted",
 			policy+rules)
@@ -52,8 +52,8 @@ func firewalldOpenCommands(c Config) string {
 	return firewallCmd(changes...)
 }
 
-// zoneFlag names the zone whose chains an incoming packet has passed. If that is not certain, the flag is empty, which
-// means the default zone.
+// zoneFlag returns the --zone flag for the zone whose chains an incoming packet has passed. If that is ambiguous, it
+// returns "", which selects the default zone.
 func zoneFlag(passed map[string]ruleeval.Outcome) (flag string) {
 	for chain := range passed {
 		rest, incoming := strings.CutPrefix(chain, "filter_IN_")

@@ -21,8 +21,8 @@ import (
 // also records the host's original state, for the next Up or Delete.
 
 const (
-	// guardTable begins like the table of an instance, so earlier releases keep the networks apart too. The name of an
-	// instance has no underscore.
+	// guardTable has the prefix of an instance's table, so that earlier releases respect it too. It cannot collide with
+	// one, because instance names have no underscore.
 	guardTable = "minato-ip_forward"
 
 	// These record the originalState. The table's comment, which earlier releases read, is too short for it.
@@ -81,7 +81,7 @@ func bridgePorts(bridge netlink.Link, links []netlink.Link) (names []string) {
 	return names
 }
 
-// guestLinks returns the value for journal.GuestLinks.
+// guestLinks returns the interfaces and ports of all guest networks, for journal.GuestLinks.
 func guestLinks(host *nsHandle, outside []string) (names []string, err error) {
 	guests, err := guestNetworks(host, outside)
 	for _, guest := range guests {
@@ -116,7 +116,11 @@ func newerGuests(guests []guestNetwork, original originalState) (later []guestNe
 
 func (f forwarding) writeGuard(ipv6 bool, original originalState, outside []string) error {
 	batch := nfnl.NewBatch()
-	t := replaceTable(batch, nfnl.Table{Family: tableFamily(ipv6), Name: guardTable, Comment: encodeSysctls(original.sysctls)})
+	t := replaceTable(batch, nfnl.Table{
+		Family:  tableFamily(ipv6),
+		Name:    guardTable,
+		Comment: encodeSysctls(original.sysctls),
+	})
 	t.mayBeSaved = true
 	original.addToTable(t)
 	t.addNameSet(guestKindsSet, guestKinds)
@@ -172,8 +176,8 @@ func (f forwarding) deleteGuard(ipv6 bool) error {
 	return f.commit(batch)
 }
 
-// adoptGuard lets the journal and the instance's own filter take the place of a family's guard. It must run after the
-// filter is in place, and before the instance turns forwarding on.
+// adoptGuard replaces the guard table of a family with the instance's journal and filter. It must run after the filter
+// is in place, and before the instance enables forwarding.
 func (f forwarding) adoptGuard(j *journal, ipv6 bool) error {
 	original, found, err := f.readGuard(ipv6)
 	if err != nil || !found || len(sysctlsInFamily(j.Sysctls, ipv6)) == 0 {
@@ -209,7 +213,8 @@ func guardNotice(ipv6 bool, users []guestNetwork, original originalState) *Notic
 	}
 }
 
-// offNotice names the older guest networks. Their program may have been restarted while minato's forwarding was on.
+// offNotice tells the user that forwarding is off again. It names the older guest networks, whose programs may have
+// restarted while forwarding was on.
 func offNotice(ipv6 bool, guests []guestNetwork) *Notice {
 	if len(guests) == 0 {
 		return nil

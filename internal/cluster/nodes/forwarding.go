@@ -14,14 +14,17 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// forwarding are the kernel parameters by which the host forwards packets for its nodes.
+// forwarding enables and restores the host's sysctls for IP forwarding.
 type forwarding struct {
 	*nsHandle
 	instance string
 }
 
-// The parameters that turn on forwarding, for IPv4 and IPv6.
-const ipv4ForwardingSysctl, ipv6ForwardingSysctl = "net/ipv4/ip_forward", "net/ipv6/conf/all/forwarding"
+// The sysctls that enable IP forwarding.
+const (
+	ipv4ForwardingSysctl = "net/ipv4/ip_forward"
+	ipv6ForwardingSysctl = "net/ipv6/conf/all/forwarding"
+)
 
 func forwardingSysctlName(ipv6 bool) string {
 	if ipv6 {
@@ -99,8 +102,8 @@ func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error
 	return guarded.sysctls, err
 }
 
-// forwardingSysctls make the host forward. Links that learn their routes from router advertisements get another
-// accept_ra, because a host that forwards would otherwise ignore those (accept_ra in the kernel's ip-sysctl).
+// forwardingSysctls returns the sysctls that make the host forward. Interfaces that learn routes from router
+// advertisements also get accept_ra=2, because a forwarding host would otherwise ignore them.
 func forwardingSysctls(borders []boundary, before []sysctlChange) (sysctls []sysctl) {
 	for _, s := range before {
 		if path.Base(s.Name) == "accept_ra" {
@@ -163,8 +166,9 @@ func observeForwarding(ipv6 bool, own string) ([]sysctlChange, error) {
 		if link != "all" || !ipv6 {
 			record(link, "forwarding", "0", "")
 		}
-		if v, err := readSysctl(conf + link + "/accept_ra"); ipv6 && err == nil && v == "1" && link != "all" &&
-			link != "default" && link != "lo" {
+
+		isRealLink := link != "all" && link != "default" && link != "lo"
+		if v, err := readSysctl(conf + link + "/accept_ra"); ipv6 && err == nil && v == "1" && isRealLink {
 			record(link, "accept_ra", "", "2")
 		}
 	}
@@ -187,7 +191,7 @@ func (f forwarding) restore(j *journal) (notices []Notice, err error) {
 }
 
 func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
-	// A guard is older than the journal, or it was written for an instance that is older.
+	// Prefer the guard's record: it is older than the journal, or was written for an older instance.
 	original, guarded, err := f.readGuard(ipv6)
 	if err != nil {
 		return nil, err
@@ -212,7 +216,7 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 		guests = nil // the user has turned it off
 	}
 
-	// The guard is written even if another instance stays: a younger one cannot tell that a guest network is new.
+	// Write the guard even if another instance remains. A younger instance cannot tell that a guest network is new.
 	users := newerGuests(guests, original)
 	if len(users) > 0 {
 		if err := f.writeGuard(ipv6, original, outside); err != nil {
@@ -237,8 +241,8 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 	return offNotice(ipv6, guests), err
 }
 
-// restoreSysctls restores parameters in the namespace of the calling thread, except those that were changed since. If that is
-// forwarding itself, the parameters after it stay too, because they are its consequences.
+// restoreSysctls restores sysctls in the namespace of the calling thread, except those that someone has changed since.
+// If forwarding itself was changed, it stops there, because the remaining sysctls depend on it.
 func restoreSysctls(changes []sysctlChange) error {
 	for _, s := range changes {
 		now, err := readSysctl(s.Name)

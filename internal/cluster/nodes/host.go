@@ -14,18 +14,18 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// host is the machine's own namespace, as far as the instance changes it.
+// host manages the instance's changes to the machine's own network namespace.
 type host struct {
 	*nsHandle
 	*sysctlWriter
 	instance   string
 	boundaries []boundary
-	// After Up, only the steps of Keep use these:
-	originalSysctls   []sysctlChange // parameters that forwarding has changed
+	// After Up, only the reconciler uses the following fields.
+	originalSysctls   []sysctlChange // the values before minato enabled forwarding
 	journal           *journal
-	tablesFingerprint string   // the tables, as fingerprint has read them after repairTables wrote them
-	localAddrsChanged bool     // the tables list outdated ownAddrs
-	uplinks           []string // the outsideLinks in the tables
+	tablesFingerprint string   // read after repairTables last wrote the tables
+	localAddrsChanged bool     // the tables list outdated addresses
+	uplinks           []string // the outsideLinks that the tables were written for
 }
 
 func openHost(c Config) (*host, error) {
@@ -39,7 +39,7 @@ func openHost(c Config) (*host, error) {
 func (h *host) forwarding() forwarding { return forwarding{h.nsHandle, h.instance} }
 func (h *host) firewall() firewall     { return firewall{h.nsHandle, h.instance, h.boundaries} }
 
-// installFilter creates the host's tables, whose filter has to exist before the host forwards.
+// installFilter creates the host's tables. Their filter must exist before the host forwards.
 func (h *host) installFilter(j *journal) (err error) {
 	h.journal = j
 	if h.uplinks, err = outsideLinks(h.nsHandle); err != nil {
@@ -77,7 +77,8 @@ func (h *host) joinLAN(ctx context.Context, l *lan) error {
 	if err != nil {
 		return err
 	}
-	if have != nil && have.Attrs().Alias != ownerMark(h.instance) && port == nil { // with a port, a crash has left it unmarked
+	// with a port, it is ours, and a crash left it unmarked
+	if have != nil && have.Attrs().Alias != ownerMark(h.instance) && port == nil {
 		return fmt.Errorf("link %s does not belong to instance %s; remove it, or choose another --name", name, h.instance)
 	}
 
@@ -118,7 +119,7 @@ func (h *host) joinLAN(ctx context.Context, l *lan) error {
 	return err
 }
 
-// setOwnRoutes sets the routes of the borders.
+// setOwnRoutes sets the routes of a Host node.
 func (h *host) setOwnRoutes() error {
 	var routes []netlink.Route
 	for _, b := range h.boundaries {
@@ -138,13 +139,13 @@ func (h *host) enableForwarding() ([]Notice, error) {
 	return h.firewall().open()
 }
 
-// routeMetric distinguishes the routes of instances with equal ranges.
+// routeMetric is unique per instance, so that instances with the same ranges keep separate routes.
 func routeMetric(instance string) int {
 	return 1_000_000 + int(crc32.ChecksumIEEE([]byte(instance))%1_000_000)
 }
 
-// hostNodeRouteMetric is the metric of the routes of a Host node. It is lower than that of other instances, whose unreachable
-// routes would otherwise hide its Services.
+// hostNodeRouteMetric is the metric of the routes of a Host node. It is lower than that of other instances, whose
+// unreachable routes would otherwise hide its Services.
 func hostNodeRouteMetric(instance string) int { return routeMetric(instance) - 999_999 }
 
 func (h *host) isOwnRoute(r netlink.Route) bool {
@@ -208,8 +209,8 @@ func (n *Network) repairPorts() (err error) {
 	return err
 }
 
-// repairFilter recreates the host's table when it was deleted: a firewall may delete all tables when it is reloaded,
-// and the host would still forward. It also updates the table when the outsideLinks or its ownAddrs have changed.
+// repairFilter recreates the host's table if it was deleted. A firewall may delete all tables when it reloads, and the
+// host would still forward. It also rewrites the table when the uplinks or the local addresses have changed.
 func (h *host) repairFilter() error {
 	outside, err := outsideLinks(h.nsHandle)
 	if err != nil {
@@ -246,7 +247,7 @@ func (h *host) repairTables() error {
 	return err
 }
 
-// readFingerprint describes the rules in the host's tables. It is empty for a saved copy.
+// readFingerprint summarizes the rules in the host's tables, to detect changes. It is empty for a saved copy.
 func (h *host) readFingerprint() (all string, err error) {
 	for _, b := range h.boundaries {
 		rules, err := h.nft.Rules(b.nftFamily(), TableName(h.instance), "")
@@ -258,7 +259,7 @@ func (h *host) readFingerprint() (all string, err error) {
 	return all, nil
 }
 
-// rulesFingerprint describes rules without their counters.
+// rulesFingerprint serializes rules without their counters.
 func rulesFingerprint(rules []nfnl.Rule) string {
 	var all []byte
 	for _, r := range rules {

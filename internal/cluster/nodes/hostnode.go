@@ -21,11 +21,11 @@ import (
 // ErrOtherCluster says that the machine is a node of another cluster.
 var ErrOtherCluster = errors.New("this machine is already a Kubernetes node")
 
-// Traces of kube-proxy in the namespace. Two data paths would translate the same packets.
+// These names show that kube-proxy runs on the machine. Two dataplanes would translate the same packets.
 const (
-	kubeProxyTable = "kube-proxy"    // of its mode nftables
-	kubeProxyChain = "KUBE-SERVICES" // of its mode iptables, in table nat
-	kubeProxyLink  = "kube-ipvs0"    // of its mode ipvs
+	kubeProxyTable = "kube-proxy"    // in nftables mode
+	kubeProxyChain = "KUBE-SERVICES" // in iptables mode, in the table nat
+	kubeProxyLink  = "kube-ipvs0"    // in ipvs mode
 )
 
 // checkOtherCluster returns an error if another data path serves this machine.

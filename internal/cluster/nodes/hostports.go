@@ -27,7 +27,7 @@ type PortMapping struct {
 //
 //	ports: address . protocol . port -> address . port of the pod
 //	own  : address . address           a pod's address twice: the pod connects to itself through a port of the node
-//	sources: link . address            of each pod, see checksPodSources
+//	sources: link . address             of each pod; see checksPodSources
 const (
 	sourcesSet = "sources"
 	portsSet   = "ports"
@@ -36,16 +36,17 @@ const (
 
 func portsTable(instance string) string { return TableName(instance) + "-ports" }
 
-// portMap is the table of a node's port mappings, once for each IP family.
+// portMap manages a node's hostPort tables, one for each IP family.
 type portMap struct {
 	*nsHandle
-	name        string       // of the tables
-	addrs       []netip.Addr // of the node, one per family
+	name        string       // the name of the tables
+	addrs       []netip.Addr // the node's address in each family
 	tablesExist bool         // the tables exist
-	// knownElements holds the elements of each family's table by set, to restore them after a firewall has deleted the table.
+	// knownElements has the elements of each family's table by set, to restore them after a firewall has deleted the
+	// table.
 	knownElements [2]map[string][]nfnl.Element
-	localAddrs    [2]localAddrMatcher // in the rules of each family
-	fingerprints  [2]string           // the fingerprints of the rules after the last repair
+	localAddrs    [2]localAddrMatcher // as used in each family's rules
+	fingerprints  [2]string           // of each family's rules, after the last repair
 }
 
 func (m *portMap) table(i int) portTable {
@@ -111,7 +112,7 @@ func (m *portMap) repair() error {
 
 		own[i] = t.localAddrs
 		m.tablesExist = m.tablesExist || len(rules) > 0
-		if m.tablesExist && (len(rules) == 0 || rulesFingerprint(rules) != m.fingerprints[i] || !slices.Equal(t.localAddrs.prefixes, m.localAddrs[i].prefixes)) {
+		if m.tablesExist && m.rulesOutdated(i, rules, t.localAddrs) {
 			t.addRules(b)
 			rewritten = append(rewritten, i)
 		}
@@ -121,9 +122,12 @@ func (m *portMap) repair() error {
 				if slices.ContainsFunc(have[set], func(h nfnl.Element) bool { return slices.Equal(h.Key, e.Key) }) {
 					continue
 				}
-				if link, err := m.findLink(e.Comment); err != nil {
+
+				link, err := m.findLink(e.Comment)
+				if err != nil {
 					return err
-				} else if link != nil {
+				}
+				if link != nil {
 					b.AddElements(t.Family, t.Name, set, e)
 					have[set] = append(have[set], e)
 					restored = append(restored, t.mappingsOfLink(map[string][]nfnl.Element{set: {e}}, e.Comment)...)
@@ -144,6 +148,13 @@ func (m *portMap) repair() error {
 		m.fingerprints[i] = rulesFingerprint(rules)
 	}
 	return m.deleteStaleFlows(restored)
+}
+
+// rulesOutdated reports whether the rules of a family's table are missing, were changed, or list old addresses.
+func (m *portMap) rulesOutdated(family int, rules []nfnl.Rule, localAddrs localAddrMatcher) bool {
+	return len(rules) == 0 ||
+		rulesFingerprint(rules) != m.fingerprints[family] ||
+		!slices.Equal(localAddrs.prefixes, m.localAddrs[family].prefixes)
 }
 
 // loadExisting finds mappings from an earlier run of this program, and removes those whose pods were deleted since.
@@ -212,8 +223,8 @@ func (t portTable) mappingsOfLink(old map[string][]nfnl.Element, link string) (m
 	return mappings
 }
 
-// replaceMappings deletes the old mappings of a link, and those of other links with the same ports and addresses. Then it adds
-// the new mappings. It returns the elements that the table has afterwards.
+// replaceMappings deletes the old mappings of a link, and those of other links with the same ports and addresses. Then
+// it adds the new mappings. It returns the elements that the table has afterwards.
 func (t portTable) replaceMappings(b *nfnl.Batch, old map[string][]nfnl.Element, link string, pod netip.Addr,
 	ports []PortMapping) map[string][]nfnl.Element {
 	next := map[string][]nfnl.Element{}
@@ -306,10 +317,12 @@ func (t portTable) addRules(b *nfnl.Batch) {
 
 	tbl.setChain("prerouting", "nat", nfnl.Prerouting, portsPriority, toPod...)
 	tbl.setChain("output", "nat", nfnl.Output, portsPriority, toPod...)
+	// SNAT connections from a pod to itself, and from the node's loopback.
 	asNode := exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))}
 	toItself := exprs{
 		nfnl.Payload(nfnl.NetworkHeader, nfnl.SourceOffset(addr), length, nfnl.R(0)),
-		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(words)), nfnl.Lookup(hairpinSet, nfnl.R(0)),
+		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(words)),
+		nfnl.Lookup(hairpinSet, nfnl.R(0)),
 	}
 
 	rules := []exprs{allOf(toItself, asNode)}
@@ -328,8 +341,8 @@ func (t portTable) addRules(b *nfnl.Batch) {
 	tbl.setChain("postrouting", "nat", nfnl.Postrouting, egressPriority, rules...)
 }
 
-// deleteStaleFlows deletes the tracked flows of UDP and SCTP to ports whose mapping was added or removed. Otherwise, their
-// packets would still follow the old mapping.
+// deleteStaleFlows deletes the UDP and SCTP conntrack entries for ports whose mapping has changed. Otherwise their
+// packets would keep following the old mapping.
 func (m *portMap) deleteStaleFlows(ports []PortMapping) (err error) {
 	for _, protocol := range []uint8{unix.IPPROTO_UDP, unix.IPPROTO_SCTP} {
 		isChanged := func(port uint16) bool {

@@ -17,16 +17,17 @@ import (
 
 // IngressExposure says how other machines reach the Ingresses of a Host node. It is zero while there are none.
 type IngressExposure struct {
-	Ports           [2]uint16 // of the machine, for HTTP and HTTPS
+	Ports           [2]uint16 // the machine's ports for HTTP and HTTPS
 	HasLoadBalancer bool      // a load balancer address leads to these ports too
 }
 
-// WatchIngress makes Keep report the firewalls that block the ports of Ingresses. Keep calls current every second.
+// WatchIngress makes Run report the firewalls that block the ports of Ingresses. Run calls current every second.
 func (n *Network) WatchIngress(current func() IngressExposure) {
 	n.reconciler.ingress.current.Store(&current)
 }
 
-// ingressPortChecker finds the blocked ports. They are ports of the machine itself, so only the user may open them.
+// ingressPortChecker finds the Ingress ports that a firewall blocks. They are ports of the machine itself, so only the
+// user may open them.
 type ingressPortChecker struct {
 	current atomic.Pointer[func() IngressExposure]
 	IngressExposure
@@ -41,7 +42,7 @@ func (in *ingressPortChecker) refresh() bool {
 	return in.IngressExposure != before
 }
 
-// findBlocked returns a step of Keep.
+// findBlocked returns the reconcile step that checks the ports.
 func (in *ingressPortChecker) findBlocked(h *host) func(context.Context) ([]HostProblem, error) {
 	return func(context.Context) (found []HostProblem, err error) {
 		for _, b := range h.boundaries {
@@ -60,9 +61,11 @@ func (in *ingressPortChecker) findBlocked(h *host) func(context.Context) ([]Host
 			}
 
 			for _, ch := range slices.DeleteFunc(chains, func(ch nfnl.Chain) bool { return ch.Hook != nfnl.Input }) {
-				if f, err := in.checkChain(h.nft, b, ch, toEvalLink(lan)); err != nil {
+				f, err := in.checkChain(h.nft, b, ch, toEvalLink(lan))
+				if err != nil {
 					return nil, err
-				} else if f.Text != "" && !slices.Contains(found, f) {
+				}
+				if f.Text != "" && !slices.Contains(found, f) {
 					found = append(found, f)
 				}
 			}
@@ -71,9 +74,11 @@ func (in *ingressPortChecker) findBlocked(h *host) func(context.Context) ([]Host
 	}
 }
 
-// checkChain returns a finding about the ports that a chain drops, or the zero value. It is only a warning while another
-// way is open, because the user may want that.
-func (in IngressExposure) checkChain(conn *nfnl.Conn, b boundary, ch nfnl.Chain, lan ruleeval.Link) (HostProblem, error) {
+// checkChain returns a problem about the ports that a chain drops, or the zero value. It is only a warning if the
+// LoadBalancer IP is still reachable, because the user may want that.
+func (in IngressExposure) checkChain(
+	conn *nfnl.Conn, b boundary, ch nfnl.Chain, lan ruleeval.Link,
+) (HostProblem, error) {
 	var place string
 	var names []string
 	var passages []trafficMatch
@@ -117,8 +122,8 @@ func (in IngressExposure) checkChain(conn *nfnl.Conn, b boundary, ch nfnl.Chain,
 	return HostProblem{Broken: broken, Text: blockingText(place, ch, problem, advice, cure)}, nil
 }
 
-// openPortsFix returns the commands that open ports of the machine, which names lists as in "80/tcp". passed has the
-// chains that a dropped packet has passed.
+// openPortsFix returns the commands that open ports of the machine. names lists them as in "80/tcp". passed has the
+// chains that a dropped packet has traversed.
 func openPortsFix(b boundary, ch nfnl.Chain, passed map[string]ruleeval.Outcome, names []string,
 	passages []trafficMatch) (advice, cure string) {
 	advice = persistenceAdvice(ch)

@@ -79,7 +79,7 @@ func (l iptablesLegacy) listRules(ctx context.Context) ([]string, error) {
 	return strings.Split(out, "\n"), err
 }
 
-// apply runs lines with options of iptables in one step.
+// apply runs several iptables commands atomically, through iptables-restore.
 func (l iptablesLegacy) apply(ctx context.Context, lines []string) error {
 	if len(lines) == 0 {
 		return nil
@@ -102,8 +102,8 @@ func (l iptablesLegacy) deleteCommands(rules []string, chain string) (lines []st
 	return lines
 }
 
-// open inserts our rules into each chain that has too few or too many, or with anew into all. It returns findings about
-// rules that the user has inserted before them.
+// open inserts our rules into each chain that has too few or too many, or into all chains with force. It reports the
+// user's rules that drop traffic before ours.
 func (l iptablesLegacy) open(ctx context.Context, b boundary, force bool) (found []HostProblem, err error) {
 	rules, err := l.listRules(ctx)
 	if err != nil || rules == nil {
@@ -129,7 +129,7 @@ func (l iptablesLegacy) open(ctx context.Context, b boundary, force bool) (found
 	return found, l.apply(ctx, lines)
 }
 
-// findBlocking names a rule before ours that drops everything, or everything from the cluster.
+// findBlocking reports a rule before ours that drops all traffic, or all traffic from the cluster.
 func (l iptablesLegacy) findBlocking(b boundary, chain string, rules []string) []HostProblem {
 	hook := nfnl.Forward
 	way := PodsToOutside | LANToServices
@@ -199,7 +199,8 @@ func (w firewall) legacyNotices() (all []Notice) {
 	return all
 }
 
-// repairLegacy is the step for iptables-legacy. It runs less often than others, because it starts a process.
+// repairLegacy is the reconcile step for iptables-legacy. It runs less often than the others, because it starts a
+// process.
 func (n *Network) repairLegacy(ctx context.Context) (found []HostProblem, err error) {
 	last := &n.reconciler.legacy
 	if time.Since(last.checkedAt) >= legacyInterval {
@@ -209,7 +210,7 @@ func (n *Network) repairLegacy(ctx context.Context) (found []HostProblem, err er
 	return last.problems, last.err
 }
 
-// legacyResult is the outcome of the last look at iptables-legacy.
+// legacyResult is the result of the last check of iptables-legacy.
 type legacyResult struct {
 	checkedAt time.Time
 	problems  []HostProblem

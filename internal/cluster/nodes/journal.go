@@ -21,7 +21,7 @@ import (
 type journal struct {
 	Boot    string         `json:"boot"`
 	Netns   []string       `json:"netns"`   // paths of namespaces
-	Sysctls []sysctlChange `json:"sysctls"` // in the order to put them back
+	Sysctls []sysctlChange `json:"sysctls"` // in the order in which to restore them
 	// GuestLinks are the links of the guest networks, and their ports, that existed before forwarding was turned on.
 	GuestLinks []string `json:"guestLinks,omitempty"`
 	// For a Host node, whose namespace outlives the instance:
@@ -65,6 +65,7 @@ func (j *journal) record(change func()) error {
 	if err != nil {
 		return fmt.Errorf("write network journal: %w", err)
 	}
+
 	change()
 	after, err := json.MarshalIndent(j, "", "\t")
 	if err == nil && !bytes.Equal(before, after) {

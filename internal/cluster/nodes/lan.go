@@ -17,15 +17,16 @@ type lan struct {
 	parameters *sysctlWriter
 }
 
-// createLAN creates or repairs the bridge. Its hardware address is derived from an address that no node has: without one
-// of its own, a bridge takes the lowest one of its ports, which changes when ports come and go.
+// createLAN creates or repairs the bridge. It derives the bridge's MAC from addr, which no node has. Without a fixed
+// MAC, a bridge takes the lowest one of its ports, which changes as ports come and go.
 func createLAN(n namespaces, p *sysctlWriter, addr netip.Addr) (*lan, error) {
 	s, err := n.openOrCreate(lanName)
 	if err != nil {
 		return nil, err
 	}
 	l := &lan{nsHandle: s, parameters: p}
-	if err = l.repairParameters(); err == nil {
+	err = l.repairParameters()
+	if err == nil {
 		err = l.ensureBridge(addr)
 	}
 	if err != nil {
@@ -35,7 +36,7 @@ func createLAN(n namespaces, p *sysctlWriter, addr netip.Addr) (*lan, error) {
 	return l, nil
 }
 
-// repairParameters does nothing for the nil LAN of a Host node.
+// repairParameters sets the bridge's sysctls. A Host node has no LAN, so l may be nil.
 func (l *lan) repairParameters() error {
 	if l == nil {
 		return nil
@@ -62,9 +63,9 @@ func (l *lan) ensureBridge(addr netip.Addr) (err error) {
 	return l.setLink(l.bridge, hardwareAddr(addr))
 }
 
-// connectPort connects another namespace to a port of the bridge with a veth pair, and returns the end in that namespace. If
-// linked is false, it takes the port down instead, as if the cable was pulled: the other end keeps its addresses and
-// routes, but has no carrier.
+// connectPort connects another namespace to the bridge with a veth pair, and returns the end in that namespace. If
+// connected is false, it takes the port down like a pulled cable: the other end keeps its addresses and routes, but has
+// no carrier.
 func (l *lan) connectPort(ctx context.Context, port string, to *nsHandle, name string, addr netip.Addr,
 	connected bool) (netlink.Link, error) {
 	far, near, err := ensureVethPair(vethEnd{to, name, hardwareAddr(addr)}, vethEnd{l.nsHandle, port, nil})

@@ -22,11 +22,11 @@ import (
 // MachineNetwork is an address of this machine and the network around it, in one IP family.
 type MachineNetwork struct {
 	Interface string
-	Addr      netip.Prefix // of the machine, with the length of the network
+	Addr      netip.Prefix // the machine's address, with the network's prefix length
 	Routers   []netip.Addr // known routers in this network
 	// IsVirtual says that the machine itself makes the network, for containers, virtual machines or a VPN.
 	IsVirtual   bool
-	lowPriority bool // deprecated or link-local, so the node may keep the address but does not move to it
+	lowPriority bool // deprecated or link-local: the node may keep the address, but does not move to it
 }
 
 // ErrNoNetwork says that the machine has no address on an Ethernet or wireless link, or several and none to prefer.
@@ -44,7 +44,12 @@ func FindMachineNetwork(ns netns.NS, ipv6 bool, p AddrPreference) (MachineNetwor
 	if err != nil {
 		return MachineNetwork{}, err
 	}
-	return m.chooseNetwork(p, map[bool]string{false: "IPv4", true: "IPv6"}[ipv6])
+
+	family := "IPv4"
+	if ipv6 {
+		family = "IPv6"
+	}
+	return m.chooseNetwork(p, family)
 }
 
 // defaultRoute is one next hop of a default route.
@@ -91,8 +96,8 @@ func (s *nsHandle) defaultRoutes(ipv6 bool) (hopsOfAll []defaultRoute, err error
 	return hopsOfAll, nil
 }
 
-// readMachineView reads the addresses of the machine on Ethernet and wireless links, where load balancer addresses can be
-// announced by ARP or NDP. It skips the links of instances, and temporary or invalid addresses.
+// readMachineView reads the addresses of the machine on Ethernet and wireless links, where load balancer addresses can
+// be announced by ARP or NDP. It skips the links of instances, and temporary or invalid addresses.
 func (s *nsHandle) readMachineView(ipv6 bool) (m machineView, err error) {
 	if m.defaultRoutes, err = s.defaultRoutes(ipv6); err != nil {
 		return m, err
@@ -146,8 +151,8 @@ func (s *nsHandle) readMachineView(ipv6 bool) (m machineView, err error) {
 	return m, nil
 }
 
-// isGuestLink reports whether a link leads to a network that the machine itself makes: a tap device, or a bridge without a
-// network card and without a default route.
+// isGuestLink reports whether a link leads to a network that the machine itself makes: a tap device, or a bridge
+// without a network card and without a default route.
 func isGuestLink(l netlink.Link, links []netlink.Link, defaultRoutes []defaultRoute) bool {
 	a := l.Attrs()
 	switch kind := linkKind(l); {
@@ -156,14 +161,16 @@ func isGuestLink(l netlink.Link, links []netlink.Link, defaultRoutes []defaultRo
 	case kind != "bridge" && kind != "dummy":
 		return false
 	}
-	return !slices.ContainsFunc(defaultRoutes, func(w defaultRoute) bool { return w.link == a.Name }) &&
-		!slices.ContainsFunc(links, func(port netlink.Link) bool {
-			return port.Attrs().MasterIndex == a.Index && !slices.Contains([]string{"veth", "tun", "dummy"}, linkKind(port))
-		})
+
+	hasDefaultRoute := slices.ContainsFunc(defaultRoutes, func(r defaultRoute) bool { return r.link == a.Name })
+	isPhysicalPort := func(port netlink.Link) bool {
+		return port.Attrs().MasterIndex == a.Index && !slices.Contains([]string{"veth", "tun", "dummy"}, linkKind(port))
+	}
+	return !hasDefaultRoute && !slices.ContainsFunc(links, isPhysicalPort)
 }
 
-// WatchMachine calls changed at first, and a moment after links, addresses or default routes of the machine have
-// changed, until ctx ends.
+// WatchMachine calls changed once at the start, and shortly after every change of the machine's interfaces, addresses
+// or default routes, until ctx is canceled.
 func WatchMachine(ctx context.Context, changed func()) error {
 	events, err := watchChanges(netns.NS{}, func(netip.Prefix) bool { return false })
 	if err != nil {

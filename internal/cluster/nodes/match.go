@@ -16,7 +16,7 @@ import (
 
 type exprs []nfnl.Expr
 
-// matchPrefix matches if the address at an offset of the network header is in p or, with NotEqual, if it is not.
+// matchPrefix matches if the address at an offset of the IP header is in p, or with NotEqual if it is not.
 func matchPrefix(offset uint32, op nfnl.CmpOp, p netip.Prefix) exprs {
 	length := p.Addr().BitLen() / 8
 	load := nfnl.Payload(nfnl.NetworkHeader, offset, uint32(length), nfnl.R(0))
@@ -27,8 +27,8 @@ func matchPrefix(offset uint32, op nfnl.CmpOp, p netip.Prefix) exprs {
 	return exprs{load, nfnl.Bitwise(nfnl.R(0), nfnl.R(0), toIPNet(p).Mask, make([]byte, length)), compare}
 }
 
-// matchLink compares the name of the link that a packet comes in or goes out by. It includes the terminating zero, as
-// iptables does.
+// matchLink compares the name of a packet's input or output interface. It includes the terminating zero, as iptables
+// does.
 func matchLink(key nfnl.MetaKey, op nfnl.CmpOp, name string) exprs {
 	return exprs{nfnl.Meta(key, nfnl.R(0)), nfnl.Cmp(op, nfnl.R(0), append([]byte(name), 0))}
 }
@@ -66,9 +66,10 @@ func encodeAttr(kind uint16, value []byte) []byte {
 func accept() exprs {
 	return exprs{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept})}
 }
+
 func drop() exprs { return exprs{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})} }
 
-// allOf joins parts into one test that holds if every part does.
+// allOf concatenates matches and actions into one rule.
 func allOf(parts ...exprs) (x exprs) {
 	for _, p := range parts {
 		x = append(x, p...)

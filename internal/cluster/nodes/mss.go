@@ -10,14 +10,16 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// clampMSS lowers the segment size that the cluster's TCP connections announce to what their routes carry, in both
-// directions. Pods have an MTU of 1500, and an uplink with a smaller one may drop longer packets without an ICMP error.
-// The kernel reads the MTU for each connection, so the rules need no update when the uplink changes.
+// clampMSS lowers the MSS of the cluster's TCP connections to the MTU of their routes, in both directions. Pods have an
+// MTU of 1500, and an uplink with a smaller one may drop larger packets without an ICMP error. The kernel reads the MTU
+// for each connection, so the rules need no update when the uplink changes.
 func (b boundary) clampMSS(t tableBuilder) {
 	const flagsOffset, syn, mssOption = 13, 0x02, 2
 	number := func(kind uint16, v uint32) []byte { return encodeAttr(kind, binary.BigEndian.AppendUint32(nil, v)) }
 	const sourceRegister = 7 // NFTA_EXTHDR_SREG
+
 	load := append(number(unix.NFTA_RT_DREG, uint32(nfnl.R(0))), number(unix.NFTA_RT_KEY, unix.NFT_RT_TCPMSS)...)
+
 	store := encodeAttr(unix.NFTA_EXTHDR_TYPE, []byte{mssOption})
 	store = append(store, number(unix.NFTA_EXTHDR_OFFSET, 2)...)
 	store = append(store, number(unix.NFTA_EXTHDR_LEN, 2)...)
@@ -30,6 +32,7 @@ func (b boundary) clampMSS(t tableBuilder) {
 	swap = append(swap, number(unix.NFTA_BYTEORDER_OP, unix.NFT_BYTEORDER_HTON)...)
 	swap = append(swap, number(unix.NFTA_BYTEORDER_LEN, 2)...)
 	swap = append(swap, number(unix.NFTA_BYTEORDER_SIZE, 2)...)
+
 	clamp := exprs{
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{unix.IPPROTO_TCP}),
 		nfnl.Payload(nfnl.TransportHeader, flagsOffset, 1, nfnl.R(0)),

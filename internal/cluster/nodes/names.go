@@ -15,7 +15,7 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// lanName takes the place of a node's name in the name of the bridge's namespace. So no node may have this name.
+// lanName is used like a node's name for the bridge's namespace, so no node may have this name.
 const lanName = "lan"
 
 // Names of links inside namespaces of our own.
@@ -53,8 +53,12 @@ func TableName(instance string) string { return "minato-" + instance }
 const EgressTable = "minato-egress"
 
 func podLinkName(containerID string) string { return podLinkPrefix + hexDigest(containerID, 12) }
-func bridgePortName(node string) string     { return linkName("p-", node) }
-func ownerMark(instance string) string      { return "minato " + instance }
+
+func bridgePortName(node string) string { return linkName("p-", node) }
+
+// ownerMark is the alias or comment that marks interfaces and rules as an instance's.
+func ownerMark(instance string) string { return "minato " + instance }
+
 func hexDigest(s string, length int) string {
 	h := sha256.Sum256([]byte(s))
 	return hex.EncodeToString(h[:])[:length]

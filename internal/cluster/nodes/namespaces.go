@@ -66,7 +66,7 @@ func (n namespaces) openOrCreate(name string) (*nsHandle, error) {
 	return s, nil
 }
 
-// markLoopback brings up lo and sets its alias.
+// markLoopback brings up lo, and sets its alias to mark the namespace as the instance's.
 func (s *nsHandle) markLoopback(instance string) error {
 	lo, err := s.LinkByIndex(loopbackIndex)
 	if err == nil && lo.Attrs().Alias != ownerMark(instance) {
@@ -86,11 +86,13 @@ func (n namespaces) owns(path string) (bool, error) {
 	if slices.Contains(n.Netns, path) {
 		return true, nil
 	}
+
 	s, err := openHandle(netns.FromPath(path))
 	if err != nil {
 		return false, err
 	}
 	defer s.Close()
+
 	lo, err := s.LinkByIndex(loopbackIndex)
 	if err != nil {
 		return false, fmt.Errorf("find lo in %s: %w", s.ns, err)
@@ -130,8 +132,8 @@ func (n namespaces) listPaths() ([]string, error) {
 	return paths, nil
 }
 
-// deleteAllExcept deletes all namespaces except those at the given paths. It continues after an error. It does not write the
-// journal, because Delete has to work on a full disk too.
+// deleteAllExcept deletes all namespaces except those at the given paths. It continues after an error. It does not
+// write the journal, because Delete has to work on a full disk too.
 func (n namespaces) deleteAllExcept(ctx context.Context, kept ...string) error {
 	paths, err := n.listPaths()
 	for _, path := range paths {

@@ -28,12 +28,12 @@ const mtu = 1500
 
 const loopbackIndex = 1 // lo is the first link of every namespace
 
-// nsHandle is a namespace with a netlink socket in it.
+// nsHandle is a network namespace with netlink sockets in it.
 type nsHandle struct {
 	ns netns.NS
 	*netlink.Handle
-	nft              *nfnl.Conn                  // nil unless openHandleWithNFT has opened the space
-	lacksFIBByFamily map[nfnl.Family]func() bool // the same
+	nft              *nfnl.Conn                  // nil unless opened by openHandleWithNFT
+	lacksFIBByFamily map[nfnl.Family]func() bool // nil unless opened by openHandleWithNFT
 }
 
 func openHandle(ns netns.NS) (*nsHandle, error) {
@@ -48,7 +48,7 @@ func openHandle(ns netns.NS) (*nsHandle, error) {
 	return s, nil
 }
 
-// openHandleWithNFT opens a space whose nftables will be read or changed too.
+// openHandleWithNFT is like openHandle, and also opens a socket for nftables.
 func openHandleWithNFT(ns netns.NS) (*nsHandle, error) {
 	s, err := openHandle(ns)
 	if err != nil {
@@ -129,13 +129,13 @@ func (s *nsHandle) setLink(l netlink.Link, mac net.HardwareAddr) error {
 	return nil
 }
 
-// waitLinkReady waits until a link that is up can send, and can receive packets to its addresses. The kernel prepares both in
-// the background, and drops packets until then:
+// waitLinkReady waits until a link that is up can send, and can receive packets to its addresses. The kernel prepares
+// both in the background, and drops packets until then:
 //   - It activates one end of a pair up to a second late if both ends have the same index (net/core/link_watch.c).
 //     Since Linux 6.8, querying the link activates it at once.
 //   - It adds the route to an IPv6 address some time after the address (addrconf_dad_work of net/ipv6/addrconf.c).
 //
-// After 1.5 s, settle gives up without an error, because the link may still become ready.
+// After 1.5 s, it gives up without an error, because the link may still become ready.
 func (s *nsHandle) waitLinkReady(ctx context.Context, l netlink.Link) {
 	ctx, cancel := context.WithTimeout(ctx, 1500*time.Millisecond)
 	defer cancel()
@@ -206,8 +206,8 @@ func (s *nsHandle) listAddrs(l netlink.Link) (addrs []netip.Prefix, err error) {
 	return addrs, nil
 }
 
-// restoreConnected adds the route that the kernel adds only once, together with an address. It is equal to the
-// kernel's, so that it is refused as a duplicate if that is still there.
+// restoreConnected restores the subnet route of an address, which the kernel adds only once, together with the address.
+// The route is identical to the kernel's, so it is refused as a duplicate if that still exists.
 func (s *nsHandle) restoreConnected(l netlink.Link, addr netip.Prefix) error {
 	r := netlink.Route{
 		Dst:       toIPNet(addr.Masked()),
@@ -227,7 +227,7 @@ func (s *nsHandle) restoreConnected(l netlink.Link, addr netip.Prefix) error {
 	return nil
 }
 
-// setRoutes adds the wanted routes. It deletes those of our other routes for which belongs returns true.
+// setRoutes adds the wanted routes, and deletes our other routes for which belongs returns true.
 func (s *nsHandle) setRoutes(wanted []netlink.Route, belongs func(netlink.Route) bool) error {
 	have, err := s.listOwnRoutes()
 	if err != nil {
@@ -273,12 +273,12 @@ func (s *nsHandle) listRoutes(filter *netlink.Route, mask uint64) (routes []netl
 
 // The metrics that the kernel gives to IPv6 routes.
 const (
-	defaultMetric6   = 1024 // to those without one (IP6_RT_PRIO_USER)
-	connectedMetric6 = 256  // to those of addresses (IP6_RT_PRIO_ADDRCONF)
+	defaultMetric6   = 1024 // for routes without a metric (IP6_RT_PRIO_USER)
+	connectedMetric6 = 256  // for the subnet routes of addresses (IP6_RT_PRIO_ADDRCONF)
 )
 
-// ownRoute turns r into one of our routes to dst. It fills in the kernel's defaults, so that sameRoute can compare it with
-// existing routes.
+// ownRoute turns r into one of our routes to dst. It fills in the kernel's defaults, so that sameRoute can compare it
+// with existing routes.
 func ownRoute(dst netip.Prefix, r netlink.Route) netlink.Route {
 	r.Dst = toIPNet(dst)
 	r.Protocol = routeProtocol

@@ -39,11 +39,14 @@ var ErrNodeNotFound = errors.New("no such node")
 // are ErrRangeInUse, ErrOtherCluster, texts for the user or come from the kernel. After an error, the finished parts
 // stay for another Up or for Delete.
 func Up(ctx context.Context, cfg Config) (*Network, error) {
-	cfg.Nodes, cfg.Families = slices.Clone(cfg.Nodes), slices.Clone(cfg.Families)
+	cfg.Nodes = slices.Clone(cfg.Nodes)
+	cfg.Families = slices.Clone(cfg.Families)
+
 	host, err := openHost(cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	n := &Network{config: cfg, host: host, nodes: map[string]*node{}}
 	if err := n.up(ctx, cfg); err != nil {
 		n.Close()
@@ -128,7 +131,6 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 	} else {
 		s, err = own.openOrCreate(wanted.Name)
 	}
-
 	if err != nil {
 		return err
 	}
@@ -140,7 +142,6 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 	} else {
 		err = created.repair(ctx, n.lan, c.Nodes)
 	}
-
 	if err != nil {
 		return err
 	}

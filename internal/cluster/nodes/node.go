@@ -24,7 +24,7 @@ type node struct {
 	instance      string
 	families      []Family
 	mu            sync.Mutex   // held by Attach and Detach
-	lastAllocated []netip.Addr // per family: the address that was allocated last
+	lastAllocated []netip.Addr // the last pod address of each family
 	ports         *portMap
 }
 
@@ -78,18 +78,23 @@ func (n *node) staticRoutes(nodes []Node, link int) (routes []netlink.Route) {
 		src := n.Addrs[i].AsSlice()
 		routes = append(routes,
 			ownRoute(f.PodCIDR, netlink.Route{Type: unix.RTN_UNREACHABLE}), // addresses that no pod has yet
-			ownRoute(netip.PrefixFrom(unspecifiedAddr(src), 0), netlink.Route{LinkIndex: link, Gw: f.HostAddr.AsSlice(), Src: src}))
+			ownRoute(netip.PrefixFrom(unspecifiedAddr(src), 0), netlink.Route{
+				LinkIndex: link,
+				Gw:        f.HostAddr.AsSlice(),
+				Src:       src,
+			}))
 		for _, other := range nodes {
 			if other.Name != n.Name {
-				routes = append(routes, ownRoute(other.PodCIDRs[i], netlink.Route{LinkIndex: link, Gw: other.Addrs[i].AsSlice(), Src: src}))
+				routes = append(routes,
+					ownRoute(other.PodCIDRs[i], netlink.Route{LinkIndex: link, Gw: other.Addrs[i].AsSlice(), Src: src}))
 			}
 		}
 	}
 	return routes
 }
 
-// setEgress translates connections of pods to the outside to the node's address. Other pods and nodes see the pod's own
-// address. The host sees the node's, because it has no route to pods.
+// setEgress masquerades connections from pods to the outside with the node's address. Other pods and nodes see the
+// pod's own address. The host sees the node's, because it has no route to pods.
 func (n *node) setEgress(nodes []Node) error {
 	b := nfnl.NewBatch()
 	for i, f := range n.families {
@@ -128,8 +133,8 @@ func isPodRoute(r netlink.Route) bool {
 	return r.Type == unix.RTN_UNICAST && r.Gw == nil && toPrefix(r.Dst).IsSingleIP()
 }
 
-// podLinks returns the index of the link that leads to each address of a pod in one family. It reads the neighbour
-// entries, which outlive routes and tables.
+// podLinks maps each pod address of one family to its interface index. It reads the neighbor entries, which outlive
+// routes and tables.
 func (n *node) podLinks(family int) (map[netip.Addr]int, error) {
 	known, err := netns.RetryDump(func() ([]netlink.Neigh, error) {
 		return n.NeighList(0, netlinkFamily(n.families[family].isIPv6()))

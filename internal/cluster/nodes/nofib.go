@@ -11,20 +11,20 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// The kernels of Docker Desktop and WSL2 may lack fib, with which a rule asks the routing table. Rules then list the
-// namespace's own addresses. A new address counts as foreign until they are written again, so it opens nothing.
-// Until then, a removed address keeps its host ports.
+// The kernels of Docker Desktop and WSL2 may lack the fib expression, with which a rule queries the routing table.
+// Rules then list the namespace's addresses instead. Until the rules are rewritten, a new address counts as foreign,
+// which opens nothing, and a removed address keeps its hostPorts.
 
-// localAddrMatcher matches packets to the addresses that a namespace has in one family.
+// localAddrMatcher matches packets to a namespace's own addresses in one family.
 type localAddrMatcher struct {
 	useList  bool // the kernel lacks fib
 	prefixes []netip.Prefix
 }
 
-// lacksFib asks the kernel once for each family. It is safe for concurrent use.
+// lacksFib reports whether the kernel has no fib expression. The result is cached, and it is safe for concurrent use.
 func (s *nsHandle) lacksFib(f nfnl.Family) bool { return s.lacksFIBByFamily[f]() }
 
-// readLocalAddrs reads the addresses, if rules need them.
+// readLocalAddrs returns a matcher for the namespace's addresses. It lists them only if the kernel lacks fib.
 func (s *nsHandle) readLocalAddrs(f nfnl.Family) (localAddrMatcher, error) {
 	if !s.lacksFib(f) {
 		return localAddrMatcher{}, nil
@@ -33,7 +33,7 @@ func (s *nsHandle) readLocalAddrs(f nfnl.Family) (localAddrMatcher, error) {
 	return localAddrMatcher{true, list}, err
 }
 
-// rules returns rules that go on with then for packets to these addresses.
+// rules returns the rules that apply then to packets for the local addresses.
 func (o localAddrMatcher) rules(then ...exprs) (rules []exprs) {
 	if !o.useList {
 		return []exprs{allOf(exprs{nfnl.DestinationType(nfnl.R(0)),
@@ -55,20 +55,23 @@ func (h *host) readAddrs() error {
 		if err != nil {
 			return err
 		}
-		h.localAddrsChanged, b.hostNode.localAddrs = h.localAddrsChanged || !slices.Equal(now.prefixes, b.hostNode.localAddrs.prefixes), now
+		if !slices.Equal(now.prefixes, b.hostNode.localAddrs.prefixes) {
+			h.localAddrsChanged = true
+		}
+		b.hostNode.localAddrs = now
 	}
 	return nil
 }
 
-// checksPodSources reports whether the table does the job of checkSources, with the link and the address of each pod.
+// checksPodSources reports whether this table verifies pods' source addresses, because checkSources cannot without fib.
 func (t portTable) checksPodSources() bool { return t.localAddrs.useList && t.nodeAddr.Is6() }
 
 func sourceElement(link string, pod netip.Addr) nfnl.Element {
 	return nfnl.Element{Key: append(nfnl.InterfaceName(link), pod.AsSlice()...), Comment: link}
 }
 
-// restorePodSources tells the table of the ports about the pods of an earlier run. That may have had fib, or a firewall may
-// have deleted its table.
+// restorePodSources adds the pods of an earlier run to the set of valid sources. That run may have had fib, or a
+// firewall may have deleted its table.
 func (n *node) restorePodSources() error {
 	i := slices.IndexFunc(n.families, Family.isIPv6)
 	if i < 0 || !n.lacksFib(nfnl.IPv6) {
@@ -103,7 +106,8 @@ func (t portTable) sourceRules(tbl tableBuilder) []exprs {
 	return []exprs{
 		allOf(exprs{nfnl.Meta(nfnl.MetaIIFName, nfnl.R(0)), nfnl.Payload(nfnl.NetworkHeader, from, 16, nfnl.R(4)),
 			nfnl.Lookup(sourcesSet, nfnl.R(0))}, accept()),
-		allOf(matchLinkPrefix(nfnl.MetaIIFName, podLinkPrefix), matchPrefix(from, nfnl.NotEqual, netip.MustParsePrefix("fe80::/64")),
+		allOf(matchLinkPrefix(nfnl.MetaIIFName, podLinkPrefix),
+			matchPrefix(from, nfnl.NotEqual, netip.MustParsePrefix("fe80::/64")),
 			drop()),
 	}
 }

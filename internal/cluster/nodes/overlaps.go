@@ -71,7 +71,8 @@ func findOverlaps(host *nsHandle, c Config, added ...netip.Prefix) (found []Host
 	return found, err
 }
 
-// rangesWithFlags returns the ranges that belong to the cluster, with their flags. The network of a Host node is the machine's.
+// rangesWithFlags returns the cluster's ranges, each with the flag that sets it. A Host node's network belongs to the
+// machine, so it is left empty.
 func (f Family) rangesWithFlags(c Config) []RangeError {
 	if c.usesHostNode() {
 		f.NodeCIDR = netip.Prefix{}

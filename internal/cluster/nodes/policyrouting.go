@@ -83,9 +83,14 @@ func (h *host) setIPRules(ipv6 bool, ranges []netip.Prefix) error {
 		if slices.Contains(kept, p) {
 			continue
 		}
+
 		r := netlink.NewRule()
-		r.Priority, r.Dst, r.Table, r.Protocol = first-1, toIPNet(p), unix.RT_TABLE_MAIN, uint8(routeProtocol)
-		r.SuppressPrefixlen, r.SuppressIfgroup = p.Bits()-1, routeMetric(h.instance)
+		r.Priority = first - 1
+		r.Dst = toIPNet(p)
+		r.Table = unix.RT_TABLE_MAIN
+		r.Protocol = uint8(routeProtocol)
+		r.SuppressPrefixlen = p.Bits() - 1
+		r.SuppressIfgroup = routeMetric(h.instance)
 		if err := h.RuleAdd(r); err != nil && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("add %s in %s: %w", r, h.ns, err)
 		}

@@ -10,9 +10,9 @@ import (
 
 // PreflightResult lists the firewalls that were found on the host.
 type PreflightResult struct {
-	OpenedFirewalls []string      // names of those that Up opens for the nodes by itself
-	Notices         []Notice      // about those that only the user can open
-	Overlaps        []HostProblem // about networks that the ranges of an established cluster hide
+	OpenedFirewalls []string      // the firewalls that Up opens by itself
+	Notices         []Notice      // the firewalls that only the user can open
+	Overlaps        []HostProblem // host networks that an existing cluster's ranges hide
 }
 
 // Preflight checks that the ranges of cfg are free on the host, and finds the host's firewalls. It changes nothing.
@@ -53,8 +53,8 @@ func Preflight(cfg Config) (PreflightResult, error) {
 	return f, err
 }
 
-// hostTrafficNotices returns a notice for each chain that would drop packets between the host and the cluster, and that Up
-// does not open.
+// hostTrafficNotices returns a notice for each chain that would drop packets between the host and the cluster, and that
+// Up does not open.
 func hostTrafficNotices(s *nsHandle, cfg Config) (notices []Notice, err error) {
 	h := &host{nsHandle: s, instance: cfg.Name, boundaries: newBoundaries(cfg)}
 	err = h.forEachBlockingChain(func(b boundary, ch nfnl.Chain, f HostProblem) {

@@ -21,26 +21,28 @@ import (
 
 const (
 	probeInterval = 2 * time.Second
-	// podProbeInterval is the interval for the pods of a Host node while the way works. The user can see these connections.
+	// podProbeInterval applies to a Host node while its probes succeed. It is longer, because the user can see these
+	// connections.
 	podProbeInterval = 6 * time.Second
-	// An attempt waits in steps, so a machine that stands still loses only one of them.
-	probeStepTimeout, probeSteps = 100 * time.Millisecond, 10
-	// probeFailureThreshold is how often in a row a way has to fail. One failure may come from load, or be under repair.
+	// A probe waits in steps, so that a stall of the machine uses up only one of them.
+	probeStepTimeout = 100 * time.Millisecond
+	probeSteps       = 10
+	// probeFailureThreshold is how often in a row a path must fail. One failure may come from load, or be under repair.
 	probeFailureThreshold = 3
 )
 
-// prober tries the ways between the host and virtual nodes. A connection from a node takes the same path through the
-// host as one from its pods, because the node translates those to its own address.
+// prober tests the paths between the host and the nodes with real connections. A connection from a node takes the same
+// path as one from its pods, because the node masquerades those.
 type prober struct {
 	lastProbeAt time.Time
 	problems    []HostProblem
 	failures    map[TrafficPath]int
-	round       int      // counts the rounds, so that the nodes take turns
-	apiSeenUp   bool     // the API has answered; until then, a refusal only means that it does not listen yet
-	lastGoodPod netns.NS // of a Host node: the pod that has last reached the API
+	round       int      // selects the node or pod to probe next
+	apiSeenUp   bool     // until then, a refused connection only means that the API is starting
+	lastGoodPod netns.NS // on a Host node, the pod that last reached the API
 }
 
-// probePaths tries each way, and returns findings about those that keep failing.
+// probePaths tests each path, and reports those that keep failing.
 func (n *Network) probePaths(ctx context.Context) ([]HostProblem, error) {
 	p := &n.reconciler.prober
 	interval := probeInterval
@@ -70,7 +72,8 @@ func (n *Network) probePaths(ctx context.Context) ([]HostProblem, error) {
 
 	node := linked[p.round%len(linked)]
 	b := n.host.boundaries[0]
-	p.recordResult(HostToNodes, n.probeNode(ctx, node), "this machine does not reach the nodes", n.host.describeSuspectChains)
+	p.recordResult(HostToNodes, n.probeNode(ctx, node), "this machine does not reach the nodes",
+		n.host.describeSuspectChains)
 	if len(b.hostPorts) > 0 {
 		p.recordResult(PodsToHost, p.tryAPI(ctx, node.ns, b), "pods and nodes do not reach the API at "+b.apiAddr().String(),
 			n.host.describeSuspectChains)
@@ -84,7 +87,7 @@ func (n *Network) CanReachAPI(ctx context.Context, name string) bool {
 	return err == nil && (node.IsHost || tryTCP(ctx, node.ns, n.host.boundaries[0].apiAddr()) == nil)
 }
 
-// apiAddr returns where pods and nodes reach the API. The border must have hostPorts.
+// apiAddr returns where pods and nodes reach the API. The boundary must have hostPorts.
 func (b boundary) apiAddr() netip.AddrPort {
 	if b.hostNode != nil {
 		return netip.AddrPortFrom(b.hostNode.addr, b.hostPorts[0])
@@ -106,21 +109,29 @@ func (p *prober) tryAPI(ctx context.Context, from netns.NS, b boundary) error {
 	return err
 }
 
+// recordResult counts the consecutive failures of a path, and reports a problem once they reach the threshold.
 func (p *prober) recordResult(path TrafficPath, err error, problem string, cause func() string) {
 	if err == nil {
 		p.failures[path] = 0
-	} else {
-		p.failures[path]++
-		if p.failures[path] >= probeFailureThreshold {
-			p.problems = append(p.problems, HostProblem{Broken: true, BlockedPaths: path, causeUnknown: true, Text: problem + "; " + cause()})
-		}
+		return
+	}
+
+	p.failures[path]++
+	if p.failures[path] >= probeFailureThreshold {
+		p.problems = append(p.problems, HostProblem{
+			Broken:       true,
+			BlockedPaths: path,
+			causeUnknown: true,
+			Text:         problem + "; " + cause(),
+		})
 	}
 }
 
-// connectedNodes leaves out the nodes that the user has stopped or killed, and keeps a fixed order.
+// connectedNodes returns the nodes that the user has not stopped or killed, sorted by name.
 func (n *Network) connectedNodes() (connected []*node) {
 	for _, name := range slices.Sorted(maps.Keys(n.nodes)) {
-		if port, err := n.lan.findLink(bridgePortName(name)); err == nil && port != nil && port.Attrs().Flags&net.FlagUp != 0 {
+		if port, err := n.lan.findLink(bridgePortName(name)); err == nil && port != nil &&
+			port.Attrs().Flags&net.FlagUp != 0 {
 			connected = append(connected, n.nodes[name])
 		}
 	}
@@ -143,8 +154,8 @@ func (n *Network) probeNode(ctx context.Context, to *node) error {
 	return nil
 }
 
-// tryTCP lets the kernel connect, and asks it for the result. The kernel answers for the listener too. So a slow or
-// stalled process cannot make the attempt fail, as it would with the deadline of a net.Dialer.
+// tryTCP starts a non-blocking connect, and polls the kernel for its result. The kernel completes the handshake on both
+// sides. So a stalled process cannot make the attempt fail, as it would with the deadline of a net.Dialer.
 func tryTCP(ctx context.Context, from netns.NS, to netip.AddrPort) error {
 	family, addr := netns.Sockaddr(to)
 	var fd int
@@ -172,11 +183,12 @@ func tryTCP(ctx context.Context, from netns.NS, to netip.AddrPort) error {
 	return ctx.Err()
 }
 
-// describeSuspectChains names the chains that may drop packets between the host and the cluster, with the commands that open them.
+// describeSuspectChains names the chains that may drop packets between the host and the cluster, with the commands that
+// open them.
 func (h *host) describeSuspectChains() string {
 	var named []string
 	b := h.boundaries[0]
-	chains, _ := h.foreignChains(b) // after an error, the general advice is left
+	chains, _ := h.foreignChains(b) // after an error, only the general advice below is given
 	for _, ch := range chains {
 		opened := ch.Family != nfnl.Inet && ch.Table == filterTable && (ch.Name == inputChain || ch.Name == outputChain)
 		if ch.PolicyDrop && !opened && (ch.Hook == nfnl.Input || ch.Hook == nfnl.Output) {

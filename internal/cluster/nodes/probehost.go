@@ -18,8 +18,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// findDeadLinks reports the links of a Host node's addresses that are down or have no carrier. They announce the
-// addresses of load balancers. A missing address is not reported here, but where the node waits for it.
+// findDeadLinks reports a Host node's interfaces that are down or have no carrier, because LoadBalancer IPs are
+// announced on them. A missing address is reported elsewhere, while the node waits for it.
 func (h *host) findDeadLinks(context.Context) (found []HostProblem, err error) {
 	for _, b := range h.boundaries {
 		if b.hostNode == nil {
@@ -54,7 +54,8 @@ func (h *host) findDeadLinks(context.Context) (found []HostProblem, err error) {
 	return found, nil
 }
 
-// podNamespaces returns the namespaces of a Host node's pods. They are among the mounted ones, also after a restart.
+// podNamespaces returns the network namespaces of a Host node's pods. It searches the mounts, so it works after a
+// restart too.
 func (h *host) podNamespaces() (namespaces []netns.NS, err error) {
 	links, err := h.listLinks()
 	if err != nil {
@@ -75,17 +76,16 @@ func (h *host) podNamespaces() (namespaces []netns.NS, err error) {
 
 		id, err := h.GetNetNsIdByFd(int(file.Fd()))
 		file.Close()
-		if err == nil && id >= 0 && slices.ContainsFunc(links, func(l netlink.Link) bool {
-			return l.Attrs().NetNsID == id && l.Attrs().Alias == ownerMark(h.instance)
-		}) {
+		isPeer := func(l netlink.Link) bool { return l.Attrs().NetNsID == id && l.Attrs().Alias == ownerMark(h.instance) }
+		if err == nil && id >= 0 && slices.ContainsFunc(links, isPeer) {
 			namespaces = append(namespaces, netns.FromPath(fields[1]))
 		}
 	}
 	return namespaces, err
 }
 
-// isPlainPod reports whether a pod's network is as Attach has made it. A pod says nothing about the host if it has a
-// firewall or a VPN of its own, if it is starting or ending, or if a NetworkPolicy keeps it from the API.
+// isPlainPod reports whether a pod's network is still as Attach created it. A probe from any other pod says nothing
+// about the host: it may have its own firewall or VPN, be starting or stopping, or be isolated by a NetworkPolicy.
 func (n *Network) isPlainPod(ns netns.NS, b boundary) bool {
 	pod, err := openHandleWithNFT(ns)
 	if err != nil {
@@ -111,8 +111,8 @@ func (n *Network) isPlainPod(ns netns.NS, b boundary) bool {
 	return !iptablesLegacy{nsHandle: pod, ipv6: b.isIPv6()}.inUse()
 }
 
-// probeFromPod tries the way from a pod of a Host node to the API. It keeps to one pod while that works, so that the
-// cost does not grow with the pods.
+// probeFromPod tests the path from a pod of a Host node to the API. It reuses one pod while that works, so that the
+// cost does not grow with the number of pods.
 func (n *Network) probeFromPod(ctx context.Context) error {
 	p := &n.reconciler.prober
 	b := n.host.boundaries[0]
@@ -125,10 +125,10 @@ func (n *Network) probeFromPod(ctx context.Context) error {
 
 	p.lastGoodPod = netns.NS{}
 	if link, err := n.host.linkByAddr(b.hostNode.addr); err != nil || link == nil {
-		return nil // the node waits for its address, and says so
+		return nil // the node reports that it is waiting for its address
 	}
 
-	pods, _ := n.host.podNamespaces() // without a pod, there is no way to try
+	pods, _ := n.host.podNamespaces() // without a pod, there is nothing to probe
 	for i := range pods {
 		if pod := pods[(p.round+i)%len(pods)]; n.isPlainPod(pod, b) {
 			err := p.tryAPI(ctx, pod, b)

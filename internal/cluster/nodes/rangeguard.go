@@ -12,13 +12,12 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// clusterIPSet holds the ClusterIPs for which border.belongsInClusterIPSet is true.
+// clusterIPSet is the nftables set of the ClusterIPs to guard; see belongsInClusterIPSet.
 const clusterIPSet = "cluster-ips"
 
-// inFamily reports whether an address is of the border's family.
 func (b boundary) inFamily(a netip.Addr) bool { return a.Is6() == b.isIPv6() }
 
-// filterFamily returns the prefixes of the border's family.
+// filterFamily returns the prefixes that have the boundary's IP family.
 func (b boundary) filterFamily(all []netip.Prefix) []netip.Prefix {
 	return slices.DeleteFunc(slices.Clone(all), func(p netip.Prefix) bool { return !b.inFamily(p.Addr()) })
 }
@@ -28,13 +27,13 @@ func (b boundary) serviceRanges() []netip.Prefix {
 	return append(b.filterFamily(b.addrs.layout.Load().added), b.ServiceCIDR)
 }
 
-// hostOwnedRanges returns the parts of the pod and Service ranges that stay with the host.
+// hostOwnedRanges returns the parts of the pod and Service ranges that the host already uses, and keeps.
 func (b boundary) hostOwnedRanges() []netip.Prefix {
 	return b.filterFamily(b.addrs.layout.Load().hostOwnedRanges())
 }
 
-// belongsInClusterIPSet reports whether an address belongs into clusterIPSet. A Host node guards whole ranges, and needs the set only
-// for their spared parts.
+// belongsInClusterIPSet reports whether a ClusterIP needs an element of clusterIPSet. A Host node guards whole ranges,
+// so it needs elements only within hostOwnedRanges.
 func (b boundary) belongsInClusterIPSet(a netip.Addr) bool {
 	return b.inFamily(a) && b.addrs.clusterIPs[a] != "" && (b.hostNode == nil || b.addrs.overlappingIPs[a])
 }
@@ -64,9 +63,11 @@ func (b boundary) guardRanges(t tableBuilder) {
 	}
 }
 
-// guardUplink keeps packets for the cluster from leaving the machine: those of nodes to any address in the ranges, and
-// all others to the addresses that are taken by Services and by the pod ranges of nodes. The host still reaches other
-// machines in the ranges. Routes could not do this: they would win over a user's route of a whole range to a node.
+// guardUplink keeps cluster traffic from leaving the machine. It rejects the nodes' packets to any address in the
+// ranges, and all other packets to ClusterIPs in use and to the nodes' pod CIDRs. The host can still reach other
+// machines in the ranges.
+//
+// Routes could not do this: they would override a user's route of a whole range to a node.
 func (b boundary) guardUplink(t tableBuilder, taken []exprs) {
 	rules := []exprs{allOf(matchEstablished(), accept()), allOf(matchLink(nfnl.MetaOIFName, nfnl.Equal, "lo"), accept())}
 	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} { // of any instance
@@ -91,10 +92,9 @@ func (b boundary) guardUplink(t tableBuilder, taken []exprs) {
 	t.setChain("ranges-forward", "filter", nfnl.Forward, -1, rules...)
 }
 
-// guardHostNode drops packets from other machines to the pods and ClusterIPs of a Host node: any machine on the network
-// could add a route to them. Other machines connect through exposed Services. Only the cluster's DNS addresses are open
-// to all machines, on port 53. In the spared parts of the ranges, only the taken addresses are guarded, and never those
-// of the machine itself.
+// guardHostNode drops packets from other machines to the pods and ClusterIPs of a Host node, because any machine on the
+// network could add a route to them. Only port 53 of the cluster's DNS addresses is open. Within hostOwnedRanges, it
+// guards only the addresses that the cluster uses, and never the machine's own.
 func (b boundary) guardHostNode(t tableBuilder, taken []exprs) {
 	rules := []exprs{
 		allOf(matchLink(nfnl.MetaIIFName, nfnl.Equal, "lo"), accept()),

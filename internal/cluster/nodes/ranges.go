@@ -31,16 +31,16 @@ func (e *RangeError) Error() string {
 // Is classifies the error as ErrRangeInUse.
 func (e *RangeError) Is(target error) bool { return target == ErrRangeInUse }
 
-// rangeUse is a range of addresses that the host uses for something other than the instance.
+// rangeUse is an address, a route or a gateway that the host uses for something other than the instance.
 type rangeUse struct {
 	prefix      netip.Prefix
 	description string
-	isAddress   bool       // of a link; false for a route
-	gateway     netip.Addr // of any route, even a default route; the other fields are empty then
+	isAddress   bool       // false for a route
+	gateway     netip.Addr // if set, the other fields are empty
 }
 
-// hostPartsIn returns the parts of a range that the host needs for this use: a network that lies inside the range, and its
-// own address or gateway in a wider one.
+// hostPartsIn returns the parts of a cluster range that the host needs for this use. That is the whole network if it
+// lies inside the range, and otherwise only the host's own address or gateway.
 func (u rangeUse) hostPartsIn(r netip.Prefix) []netip.Prefix {
 	switch addr := u.prefix.Addr(); {
 	case r.Contains(addr) && (u.prefix.Bits() > r.Bits() || (u.isAddress && u.prefix.Bits() == r.Bits())):
@@ -63,14 +63,16 @@ func checkRanges(host *nsHandle, c Config) error {
 
 	for i, f := range c.Families {
 		if c.usesHostNode() {
-			if addr := c.Nodes[0].Addrs[i]; !slices.ContainsFunc(uses, func(u rangeUse) bool { return u.prefix.Addr() == addr }) {
+			if addr := c.Nodes[0].Addrs[i]; !slices.ContainsFunc(uses, func(u rangeUse) bool {
+				return u.prefix.Addr() == addr
+			}) {
 				return fmt.Errorf("this machine does not have the address %s; choose one of its addresses for node %s", addr,
 					c.Nodes[0].Name)
 			}
 		}
 
 		for _, wanted := range f.rangesWithFlags(c) {
-			// An established cluster cannot start only if the host has an address in the network of the nodes.
+			// A cluster with data is refused only if the host has an address in the nodes' network.
 			refused := func(u rangeUse) bool {
 				return u.prefix.Overlaps(wanted.Range) &&
 					(!c.RangesFixed || (u.isAddress && wanted.Range == f.NodeCIDR && f.NodeCIDR.Contains(u.prefix.Addr())))
@@ -85,8 +87,8 @@ func checkRanges(host *nsHandle, c Config) error {
 	return nil
 }
 
-// listRangeUses lists the addresses of the host and the routes in all of its tables, except default routes and those of the
-// instance.
+// listRangeUses lists the addresses of the host and the routes in all of its tables, except default routes and those of
+// the instance.
 func (s *nsHandle) listRangeUses(c Config) (uses []rangeUse, err error) {
 	links, err := s.listLinks()
 	if err != nil {
@@ -109,7 +111,11 @@ func (s *nsHandle) listRangeUses(c Config) (uses []rangeUse, err error) {
 		}
 
 		for _, p := range addrs {
-			uses = append(uses, rangeUse{prefix: p, description: fmt.Sprintf("link %s (%s)", l.Attrs().Name, p), isAddress: true})
+			uses = append(uses, rangeUse{
+				prefix:      p,
+				description: fmt.Sprintf("link %s (%s)", l.Attrs().Name, p),
+				isAddress:   true,
+			})
 		}
 	}
 

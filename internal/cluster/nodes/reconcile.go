@@ -12,13 +12,15 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Other programs change the host while the instance runs: a VPN, a firewall, NetworkManager. Keep reconciles the host
-// in steps. Each step observes one part, repairs what belongs to the instance, and returns findings about the rest.
+// Other programs change the host while the instance runs, such as a VPN, a firewall or NetworkManager. Run reconciles
+// the host in steps. Each step checks one part, repairs what belongs to the instance, and reports the remaining
+// problems.
 
-// reconcileStep reconciles one part of the host. It must change nothing if the part is right, because each change wakes Keep.
+// reconcileStep reconciles one part of the host. It must change nothing if the part is correct, because each change
+// wakes Run again.
 type reconcileStep struct {
 	subject  string    // completes "cannot repair ..."
-	triggers changeSet // the step runs after these changes, at the start, and at every tick while it fails
+	triggers changeSet // the step also runs at the start, and at every tick while it fails
 	run      func(ctx context.Context) ([]HostProblem, error)
 }
 
@@ -47,23 +49,23 @@ func (n *Network) steps() []reconcileStep {
 	}
 }
 
-// withoutProblems makes a step of a function that has no findings.
+// withoutProblems adapts a repair function that reports no problems to a reconcileStep.
 func withoutProblems(repair func() error) func(context.Context) ([]HostProblem, error) {
 	return func(context.Context) ([]HostProblem, error) { return nil, repair() }
 }
 
-// HostProblem is something about the host that only the user can change.
+// HostProblem is a problem with the host's network that only the user can fix.
 type HostProblem struct {
-	Text         string      // the cause, and then the cure
+	Text         string      // the cause, and then the fix
 	Broken       bool        // false for a warning
-	BlockedPaths TrafficPath // the ways that do not work because of it, as far as they are known
-	causeUnknown bool        // the cause is unknown, so any other finding about the way replaces this one
+	BlockedPaths TrafficPath // as far as they are known
+	causeUnknown bool        // any other problem with the same path replaces this one
 }
 
-// TrafficPath is a set of the ways that packets take through the host.
+// TrafficPath is a bit mask of the paths that packets take through the host.
 type TrafficPath uint8
 
-// The ways.
+// The paths.
 const (
 	HostToNodes   TrafficPath = 1 << iota // from the host to the nodes and load balancers, or to the pods of a Host node
 	PodsToHost                            // from pods and nodes to the API
@@ -75,7 +77,7 @@ const (
 )
 
 const (
-	// reconcileInterval is how often Keep looks at what sends no events.
+	// reconcileInterval is how often Run checks the parts that send no events.
 	reconcileInterval = time.Second
 	// debounceDelay lets a program finish a series of changes before the steps run.
 	debounceDelay = 100 * time.Millisecond
@@ -83,11 +85,11 @@ const (
 	maxPassPause = time.Second
 )
 
-// reconciler is the state of Keep.
+// reconciler is the state of Run.
 type reconciler struct {
 	mu         sync.Mutex // held during a pass
 	results    []stepResult
-	generation uint32 // of the host's ruleset before the last pass
+	generation uint32 // the host's nftables generation before the last pass
 	prober     prober
 	legacy     legacyResult
 	ingress    ingressPortChecker
@@ -99,7 +101,7 @@ type reconciler struct {
 // stepResult is the outcome of a step's last run.
 type stepResult struct {
 	findings []HostProblem
-	failures int // in a row
+	failures int // consecutive
 }
 
 // Run reconciles the host until ctx ends. It calls report with all findings whenever they have changed.
@@ -122,7 +124,7 @@ func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
 			reported = now
 		}
 
-		// A pass over a huge routing table or firewall is slow. The rest keeps events from repeating it at once.
+		// A pass over a huge routing table or firewall is slow. Pause, so that events cannot repeat it at once.
 		_ = wake.Sleep(ctx, min(9*time.Since(began), maxPassPause))
 		select {
 		case <-ctx.Done():
@@ -137,7 +139,7 @@ func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
 	}
 }
 
-// Reconcile runs all steps of Keep once, without waiting for an event. Failures become findings.
+// Reconcile runs all steps once, without waiting for an event. Failures are reported by Findings.
 func (n *Network) Reconcile(ctx context.Context) error {
 	n.reconcile(ctx, allChanged)
 	return ctx.Err()
@@ -160,7 +162,7 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 		k.generation = generation
 		changed = changed | rulesetChanged
 	}
-	if k.ingress.refresh() { // the same rules now meet other packets
+	if k.ingress.refresh() { // the same rules must be checked against other ports
 		changed |= rulesetChanged
 	}
 
@@ -174,13 +176,15 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 		if ctx.Err() != nil {
 			return
 		}
-		if r := &k.results[i]; changed&s.triggers != 0 || (r.failures > 0 && changed&ticked != 0) {
+		r := &k.results[i]
+		retry := r.failures > 0 && changed&ticked != 0
+		if changed&s.triggers != 0 || retry {
 			r.update(ctx, s)
 		}
-		for _, f := range k.results[i].findings {
-			if !f.causeUnknown || !slices.ContainsFunc(problems, func(other HostProblem) bool {
-				return other.BlockedPaths&f.BlockedPaths != 0
-			}) {
+
+		for _, f := range r.findings {
+			samePath := func(other HostProblem) bool { return other.BlockedPaths&f.BlockedPaths != 0 }
+			if !f.causeUnknown || !slices.ContainsFunc(problems, samePath) {
 				problems = append(problems, f)
 			}
 		}

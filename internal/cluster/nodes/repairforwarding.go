@@ -32,8 +32,9 @@ func (h *host) repairForwarding(context.Context) (found []HostProblem, err error
 	return found, nil
 }
 
-// reenableForwarding takes a family's parameters as the ones to restore, because they are the user's latest choice. The
-// filter then keeps the host's other networks apart, even if the host was a router before.
+// reenableForwarding turns forwarding on again. It records the current sysctls as those to restore, because they are
+// the user's latest choice. The filter then keeps the host's other networks apart, even if the host was a router
+// before.
 func (h *host) reenableForwarding(now []sysctlChange) error {
 	family := familyPath(now[0].Name)
 	for _, old := range h.originalSysctls {

@@ -14,8 +14,9 @@ import (
 // People save their firewall with `nft list ruleset`, and so load a copy of the host's table at every boot, even after
 // the cluster is gone. The copy must load, and must do nothing.
 
-// savedCopyRule begins each chain of the host's table. Here it never matches, because a wide constant overwrites the
-// packet's length with 0. The language of nft has no words for that, so a copy accepts every packet.
+// savedCopyRule is the first rule in each chain of the host's table. In the live table it never matches, because a wide
+// constant overwrites the packet's length with 0. nft's syntax cannot express that overwrite, so in a saved copy the
+// rule accepts every packet.
 func savedCopyRule(t nfnl.Table, chain string) nfnl.Rule {
 	return nfnl.Rule{
 		Family:  t.Family,
@@ -32,7 +33,7 @@ const savedCopyComment = "matches only in a saved copy of this table"
 
 // isSavedCopy reports whether nft has loaded a table from a file.
 func (s *nsHandle) isSavedCopy(t nfnl.Table) bool {
-	rules, _ := s.nft.Rules(t.Family, t.Name, "forward") // in doubt, the table is in use
+	rules, _ := s.nft.Rules(t.Family, t.Name, "forward") // if in doubt, treat the table as live
 	return fromSavedCopy(rules)
 }
 
@@ -44,8 +45,8 @@ func fromSavedCopy(rules []nfnl.Rule) bool {
 // maxCommentLen is the longest comment that nft reads.
 const maxCommentLen = 128
 
-// encodeSysctls encodes changes for the comment of a table, as words NAME:BEFORE:OURS. It leaves out those that do not
-// fit; the first one is forwarding itself.
+// encodeSysctls encodes changes for a table's comment, as words of the form NAME:BEFORE:OURS. It omits those that do
+// not fit. The first one, forwarding itself, always fits.
 func encodeSysctls(before []sysctlChange) (comment string) {
 	for _, s := range before {
 		next := strings.TrimSpace(comment + " " + s.Name + ":" + s.Before + ":" + s.Ours)

@@ -13,30 +13,35 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// clusterAddrs are the addresses that the cluster has at the moment. The borders of a host share them.
+// clusterAddrs tracks the ranges and ClusterIPs that the cluster currently uses. All boundaries of a host share it.
 type clusterAddrs struct {
 	layout atomic.Pointer[rangeLayout]
 
-	// The rest is guarded by keeper.mu.
-	addedRanges    []netip.Prefix // for the next extent
-	resolvers      []netip.Addr   // likewise
-	tablesStale    bool           // the host's tables do not match
+	// The remaining fields are guarded by reconciler.mu.
+	addedRanges []netip.Prefix // the ServiceCIDRs for the next layout
+	resolvers   []netip.Addr   // the host's DNS servers, for the next layout
+	tablesStale bool           // the host's tables must be rewritten
+	// the name of each one's Service
 	clusterIPs     map[netip.Addr]string
-	overlappingIPs map[netip.Addr]bool // the ClusterIPs that the extent spares
+	overlappingIPs map[netip.Addr]bool // ClusterIPs within hostOwnedRanges
 }
 
-// rangeLayout says how the ranges of the cluster differ from those in its Config. It is immutable.
+// rangeLayout says how the cluster's effective ranges differ from those in its Config. It is immutable.
 type rangeLayout struct {
 	added     []netip.Prefix // Service ranges, without the parts that the Config's ranges have
 	resolvers []netip.Prefix // the host's DNS servers inside the ranges
 	networks  []netip.Prefix // the host's own networks, addresses and routes inside the ranges
 }
 
-// hostOwnedRanges returns the parts of the ranges that stay with the host.
+// hostOwnedRanges returns the parts of the ranges that the host already uses, and keeps.
 func (e *rangeLayout) hostOwnedRanges() []netip.Prefix { return slices.Concat(e.resolvers, e.networks) }
 
 func newClusterAddrs(c Config) *clusterAddrs {
-	addrs := &clusterAddrs{resolvers: c.Resolvers, clusterIPs: map[netip.Addr]string{}, overlappingIPs: map[netip.Addr]bool{}}
+	addrs := &clusterAddrs{
+		resolvers:      c.Resolvers,
+		clusterIPs:     map[netip.Addr]string{},
+		overlappingIPs: map[netip.Addr]bool{},
+	}
 	addrs.layout.Store(&rangeLayout{})
 	return addrs
 }
@@ -53,7 +58,7 @@ func (n *Network) SetServiceRanges(ctx context.Context, services []netip.Prefix,
 	n.reconcile(ctx, routesChanged|ipRulesChanged)
 }
 
-// ServiceRanges returns the addresses at which a data path has to drop packets that are for no Service.
+// ServiceRanges returns the ranges in which a dataplane must drop packets to unallocated ClusterIPs.
 func (n *Network) ServiceRanges() (ranges []netip.Prefix) {
 	e := n.host.clusterAddrs().layout.Load()
 	spared := e.resolvers
@@ -111,7 +116,8 @@ func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]st
 	}
 }
 
-// updateRangeLayout compares the ranges with the networks of the host, and updates the extent.
+// updateRangeLayout compares the cluster's ranges with the host's networks, and stores a new layout if that has
+// changed.
 func (n *Network) updateRangeLayout() error {
 	uses, err := n.host.listRangeUses(n.config)
 	if err != nil {
@@ -141,8 +147,10 @@ func (n *Network) updateRangeLayout() error {
 		*all = slices.Compact(*all)
 	}
 
-	if e := c.layout.Load(); slices.Equal(e.added, next.added) && slices.Equal(e.resolvers, next.resolvers) &&
-		slices.Equal(e.networks, next.networks) {
+	old := c.layout.Load()
+	if slices.Equal(old.added, next.added) &&
+		slices.Equal(old.resolvers, next.resolvers) &&
+		slices.Equal(old.networks, next.networks) {
 		return nil
 	}
 
@@ -158,8 +166,8 @@ func (n *Network) updateRangeLayout() error {
 	return nil
 }
 
-// repairRangeGuard rewrites the host's tables if they do not match the claims, and reports ClusterIPs that other machines
-// may have too.
+// repairRangeGuard rewrites the host's tables if they are stale, and reports ClusterIPs that other machines may use
+// too.
 func (n *Network) repairRangeGuard(context.Context) (found []HostProblem, err error) {
 	h, c := n.host, n.host.clusterAddrs()
 	if c.tablesStale {
@@ -200,9 +208,13 @@ func (n *Network) repairRangeGuard(context.Context) (found []HostProblem, err er
 func (n *Network) HostRejects(a netip.Addr) bool {
 	n.reconciler.mu.Lock()
 	defer n.reconciler.mu.Unlock()
+
 	c := n.host.clusterAddrs()
-	return !prefixesContain(c.layout.Load().hostOwnedRanges(), a) && (c.clusterIPs[a] != "" ||
-		slices.ContainsFunc(n.host.boundaries, func(b boundary) bool { return prefixesContain(b.nodePodCIDRs, a) }))
+	if prefixesContain(c.layout.Load().hostOwnedRanges(), a) {
+		return false
+	}
+	hasPodCIDR := func(b boundary) bool { return prefixesContain(b.nodePodCIDRs, a) }
+	return c.clusterIPs[a] != "" || slices.ContainsFunc(n.host.boundaries, hasPodCIDR)
 }
 
 func prefixesContain(all []netip.Prefix, a netip.Addr) bool {

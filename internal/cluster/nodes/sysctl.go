@@ -50,7 +50,7 @@ func (s sysctl) set() error {
 // sysctlWriter sets kernel parameters. It is safe for concurrent use.
 type sysctlWriter struct {
 	log            *slog.Logger
-	loggedFailures sync.Map // last parts of the names of those that were logged
+	loggedFailures sync.Map // by the last element of the sysctl's name
 }
 
 func newSysctlWriter(log *slog.Logger) *sysctlWriter {
@@ -60,8 +60,8 @@ func newSysctlWriter(log *slog.Logger) *sysctlWriter {
 	return &sysctlWriter{log: log}
 }
 
-// setSysctls sets parameters in a namespace. Some parameters are missing, or read-only outside the initial namespace. If the
-// network works without such a parameter, set logs it once, not again for every node and pod, and continues.
+// setSysctls sets parameters in a namespace. Some parameters are missing, or read-only outside the initial namespace.
+// If the network works without such a parameter, set logs it once, not again for every node and pod, and continues.
 func (p *sysctlWriter) setSysctls(ns netns.NS, sysctls []sysctl) error {
 	return ns.Do(func() error {
 		for _, s := range sysctls {
@@ -80,7 +80,8 @@ func (p *sysctlWriter) setSysctls(ns netns.NS, sysctls []sysctl) error {
 	})
 }
 
-// disableFeatures sets parameters that turn features off. A kernel without such a parameter does not have the feature.
+// disableFeatures sets sysctls that turn features off. It skips missing ones, because the kernel then lacks the
+// feature.
 func (p *sysctlWriter) disableFeatures(ns netns.NS, all []sysctl) error {
 	return p.setSysctls(ns, slices.DeleteFunc(slices.Clone(all), func(s sysctl) bool {
 		_, err := os.Stat(s.path()) // a module adds its parameters to all namespaces
@@ -120,8 +121,8 @@ func nodeSysctls(ipv6 bool) []sysctl {
 	return sysctls
 }
 
-// ipv6LinkSysctls returns the IPv6 parameters of links; "all" and "default" stand for all and for new ones. They turn off
-// autoconfiguration, because all addresses and routes are assigned.
+// ipv6LinkSysctls returns the IPv6 parameters of links; "all" and "default" stand for all and for new ones. They turn
+// off autoconfiguration, because all addresses and routes are assigned.
 func ipv6LinkSysctls(links ...string) (sysctls []sysctl) {
 	for _, link := range links {
 		sysctls = append(sysctls, sysctl{"net/ipv6/conf/" + link + "/disable_ipv6", "0", true})
@@ -139,8 +140,8 @@ var conntrackSysctls = []sysctl{
 	{"net/netfilter/nf_conntrack_tcp_timeout_close_wait", "3600", false},
 }
 
-// lanSysctls keep frames of the bridge away from iptables, and keep the bridge from sending IPv6 packets of its own.
-// Keep sets them again, because br_netfilter may be loaded later, as Docker does.
+// lanSysctls keep bridged frames away from iptables, and keep the bridge from sending IPv6 packets of its own. Run sets
+// them again, because Docker may load br_netfilter later.
 var lanSysctls = []sysctl{
 	{"net/ipv6/conf/all/disable_ipv6", "1", false},
 	{"net/ipv6/conf/default/disable_ipv6", "1", false},

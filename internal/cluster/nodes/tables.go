@@ -10,14 +10,14 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// tableBuilder adds an nftables table to a batch.
+// tableBuilder adds the chains and sets of one nftables table to a batch.
 type tableBuilder struct {
 	*nfnl.Batch
 	nfnl.Table
-	mayBeSaved bool // people may save a copy; see savedCopyRule
+	mayBeSaved bool // users may save a copy of it; see savedCopyRule
 }
 
-// replaceTable returns a new table. In the same transaction, it deletes an existing table with that name.
+// replaceTable starts a new table. The same transaction deletes any existing table with that name.
 func replaceTable(b *nfnl.Batch, t nfnl.Table) tableBuilder {
 	b.AddTable(nfnl.Table{Family: t.Family, Name: t.Name})
 	b.DeleteTable(t.Family, t.Name)
@@ -71,8 +71,8 @@ const (
 	egressPriority = nfnl.PrioritySNAT + 1
 )
 
-// checkSources drops packets that pods send with a source address that is not their own. For IPv4 the kernel does this
-// itself, see podLinkSysctls. Without fib, the table of the ports does it.
+// checkSources drops IPv6 packets that pods send with a spoofed source address. For IPv4 the kernel does this itself;
+// see podLinkSysctls. Without fib, the hostPort table does it.
 func (s *nsHandle) checkSources(t tableBuilder) {
 	if t.Family == nfnl.IPv6 && !s.lacksFib(t.Family) {
 		t.setChain("sources", "filter", nfnl.Prerouting, rawPriority, allOf(matchLinkPrefix(nfnl.MetaIIFName, podLinkPrefix),

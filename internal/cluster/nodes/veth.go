@@ -22,7 +22,7 @@ type vethEnd struct {
 // deleted.
 //
 // The end of a is created first, and so has index 2 in the namespace of a node. A pod's end has index 2 in the pod's
-// namespace. So the two ends of a pod's link never have the same index, which would delay the link (see settle).
+// namespace. So the two ends of a pod's link never have the same index, which would delay it; see waitLinkReady.
 func ensureVethPair(a, b vethEnd) (atA, atB netlink.Link, err error) {
 	defer func() {
 		if err != nil {

@@ -21,9 +21,11 @@ func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error)
 			continue
 		}
 
-		query, lan := ruleeval.Packet{Hook: nfnl.Input, Port: b.zonePort}, h.uplink(b.isIPv6())
+		query := ruleeval.Packet{Hook: nfnl.Input, Port: b.zonePort}
+		lan := h.uplink(b.isIPv6())
 		if b.hostNode != nil {
-			query.Src, query.Dst = b.NodeCIDR, singleIPPrefix(b.hostNode.addr)
+			query.Src = b.NodeCIDR
+			query.Dst = singleIPPrefix(b.hostNode.addr)
 			if lan, err = h.linkByAddr(b.hostNode.addr); err != nil {
 				return nil, err
 			}
@@ -40,9 +42,11 @@ func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error)
 		}
 
 		for _, ch := range slices.DeleteFunc(chains, func(ch nfnl.Chain) bool { return ch.Hook != nfnl.Input }) {
-			if f, err := zoneBlockedBy(h.nft, b, ch, query); err != nil {
+			f, err := zoneBlockedBy(h.nft, b, ch, query)
+			if err != nil {
 				return nil, err
-			} else if f.Text != "" && !slices.Contains(found, f) {
+			}
+			if f.Text != "" && !slices.Contains(found, f) {
 				found = append(found, f)
 			}
 		}
@@ -50,8 +54,8 @@ func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error)
 	return found, nil
 }
 
-// zoneBlockedBy returns a finding if a chain drops queries over UDP, or the zero value. The cure opens TCP too, which
-// clients need only for long answers.
+// zoneBlockedBy returns a problem if a chain drops DNS queries over UDP, or the zero value. The fix opens TCP too,
+// which clients need for long responses.
 func zoneBlockedBy(conn *nfnl.Conn, b boundary, ch nfnl.Chain, query ruleeval.Packet) (HostProblem, error) {
 	query.Protocol = unix.IPPROTO_UDP
 	e := ruleeval.NewEvaluator(conn, b.nftFamily(), ch, query)
@@ -59,6 +63,7 @@ func zoneBlockedBy(conn *nfnl.Conn, b boundary, ch nfnl.Chain, query ruleeval.Pa
 	if place == "" || err != nil {
 		return HostProblem{}, err
 	}
+
 	names := []string{fmt.Sprintf("%d/udp", query.Port), fmt.Sprintf("%d/tcp", query.Port)}
 	advice, cure := openPortsFix(b, ch, e.Visited(), names, []trafficMatch{{udpPort: query.Port}, {tcpPort: query.Port}})
 	problem := fmt.Sprintf("other machines do not reach the zone of --lan-zone at port %d of this machine", query.Port)

@@ -44,12 +44,13 @@ func (b partialBits) writeAt(at uint32, part partialBits) {
 func (b partialBits) bitwise(mask, xor []byte) partialBits {
 	result := unknownBits(uint32(len(b.value)))
 	for i := range min(len(b.value), len(mask), len(xor)) {
-		result.value[i], result.known[i] = b.value[i]&mask[i]^xor[i], b.known[i]|^mask[i]
+		result.value[i] = (b.value[i] & mask[i]) ^ xor[i]
+		result.known[i] = b.known[i] | ^mask[i]
 	}
 	return result
 }
 
-// compare evaluates the expression cmp of nftables. It knows only equality.
+// compare evaluates nftables' cmp expression. The result is known only for equality and inequality.
 func (b partialBits) compare(op uint32, with []byte) (matches, known bool) {
 	if op != unix.NFT_CMP_EQ && op != unix.NFT_CMP_NEQ {
 		return false, false
@@ -67,7 +68,8 @@ const registerSize = 16
 // registers are the data registers of nftables. All bits of the zero value are unknown.
 type registers struct{ value, known [4 * registerSize]byte }
 
-// bytesFrom returns the bytes from a register on. There are 4 registers of 16 bytes, which are also 16 registers of 4 bytes.
+// bytesFrom returns the bytes from a register on. There are 4 registers of 16 bytes, which are also 16 registers of 4
+// bytes.
 func (r *registers) bytesFrom(register uint32) partialBits {
 	offset := uint32(len(r.value))
 	if register >= unix.NFT_REG32_00 {

@@ -21,15 +21,15 @@ import (
 	"minato/internal/sys/xtables"
 )
 
-// Packet stands for all packets of one kind. Zero fields are unknown, but for a link, which is then absent.
+// Packet describes a class of packets. A zero field is unknown, except that a zero In or Out means no interface.
 type Packet struct {
 	Hook        nfnl.Hook
 	In, Out     Link
 	Src, Dst    netip.Prefix
 	Protocol    byte
-	Port        uint16 // of the destination
+	Port        uint16 // the destination port
 	established bool   // it belongs to a connection that exists
-	Translated  bool   // its connection's destination was translated
+	Translated  bool   // its connection has DNAT
 }
 
 // Link identifies a network interface.
@@ -72,13 +72,13 @@ func (p Packet) conntrackState() uint32 {
 // Outcome is what may happen to a packet in a chain. If neither accepts nor returns is set, the packet is dropped.
 type Outcome struct {
 	accepts, returns bool
-	droppedBy        string // the last place that may drop it
+	droppedBy        string // the last rule that may drop it
 }
 
 // Evaluator follows one packet through one table.
 type Evaluator struct {
 	Packet
-	family  nfnl.Family // of the packet
+	family  nfnl.Family // the packet's IP family
 	conn    *nfnl.Conn
 	table   nfnl.Table
 	visited map[string]Outcome // by chain; the kernel refuses loops
@@ -170,7 +170,11 @@ func (e *Evaluator) evalRule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 	certain = true
 	for _, x := range r.Exprs {
 		number := func(kind uint16) uint32 { return nfnl.DecodeU32(nfnl.Attr(x.Data, kind)) }
-		data := func(kind uint16) []byte { b, _ := nfnl.DecodeData(nfnl.Attr(x.Data, kind)); return b }
+		data := func(kind uint16) []byte {
+			b, _ := nfnl.DecodeData(nfnl.Attr(x.Data, kind))
+			return b
+		}
+
 		matches, known := true, true
 		switch x.Name {
 		case "counter", "log":
@@ -179,11 +183,13 @@ func (e *Evaluator) evalRule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 		case "ct":
 			regs.store(number(unix.NFTA_CT_DREG), e.loadConntrack(number(unix.NFTA_CT_KEY)))
 		case "payload":
-			regs.store(number(unix.NFTA_PAYLOAD_DREG), e.loadHeader(number(unix.NFTA_PAYLOAD_BASE)).
-				slice(number(unix.NFTA_PAYLOAD_OFFSET), number(unix.NFTA_PAYLOAD_LEN)))
+			header := e.loadHeader(number(unix.NFTA_PAYLOAD_BASE))
+			value := header.slice(number(unix.NFTA_PAYLOAD_OFFSET), number(unix.NFTA_PAYLOAD_LEN))
+			regs.store(number(unix.NFTA_PAYLOAD_DREG), value)
 		case "bitwise":
-			regs.store(number(unix.NFTA_BITWISE_DREG), regs.load(number(unix.NFTA_BITWISE_SREG),
-				number(unix.NFTA_BITWISE_LEN)).bitwise(data(unix.NFTA_BITWISE_MASK), data(unix.NFTA_BITWISE_XOR)))
+			source := regs.load(number(unix.NFTA_BITWISE_SREG), number(unix.NFTA_BITWISE_LEN))
+			result := source.bitwise(data(unix.NFTA_BITWISE_MASK), data(unix.NFTA_BITWISE_XOR))
+			regs.store(number(unix.NFTA_BITWISE_DREG), result)
 		case "cmp":
 			with := data(unix.NFTA_CMP_DATA)
 			matches, known = regs.load(number(unix.NFTA_CMP_SREG), uint32(len(with))).compare(number(unix.NFTA_CMP_OP), with)
@@ -284,7 +290,7 @@ func (e *Evaluator) loadHeader(base uint32) partialBits {
 	return h
 }
 
-// lookupElement asks the kernel for the element of a set, so that a long list of blocked addresses costs nothing.
+// lookupElement asks the kernel for one element of a set, so that a long blocklist need not be read.
 func (e *Evaluator) lookupElement(name string, regs *registers, from uint32) (element nfnl.Element, found, known bool) {
 	var err error
 	if e.sets == nil {
@@ -313,7 +319,7 @@ func (e *Evaluator) evalXTablesMatch(x nfnl.Expr) (matches, known bool) {
 		return true, true
 	case "tcp", "multiport":
 		return false, e.Port != 0 && excludesPort(x, e.Port)
-	case "conntrack": // see inState
+	case "conntrack": // see xtables.MatchState
 		const matchFlags, stateMask, stateSNAT = 146, 150, 1 << 6
 		info := nfnl.Attr(x.Data, unix.NFTA_MATCH_INFO)
 		onlyState := append(binary.NativeEndian.AppendUint16(nil, 1), 0, 0) // and nothing is inverted
@@ -328,8 +334,8 @@ func (e *Evaluator) evalXTablesMatch(x nfnl.Expr) (matches, known bool) {
 	return false, false
 }
 
-// excludesPort reports whether a match tcp or multiport certainly fails for a destination port. Their data are struct
-// xt_tcp and struct xt_multiport_v1.
+// excludesPort reports whether iptables' tcp or multiport match certainly fails for a destination port. Their data are
+// struct xt_tcp and struct xt_multiport_v1.
 func excludesPort(x nfnl.Expr, port uint16) bool {
 	info := nfnl.Attr(x.Data, unix.NFTA_MATCH_INFO)
 	between := func(first, last int) bool {

@@ -14,23 +14,24 @@ import (
 	"minato/internal/sys/xtables"
 )
 
-// boundary is where the cluster meets the rest of the machine, in one IP family. It says which packets may pass. The
-// host's own table, its firewall and its routes follow it.
+// boundary describes where the cluster meets the rest of the machine, in one IP family, and which packets may pass. The
+// host's nftables table, its firewall rules and its routes are derived from it.
 type boundary struct {
 	Family
-	hostLink     string         // the host's link into the LAN
-	hostPorts    []uint16       // Config.HostPorts
-	zonePort     uint16         // Config.DNSZonePort
-	lanAccess    bool           // Config.LANAccess
-	nodePodCIDRs []netip.Prefix // the pod ranges of the nodes
-	firewalldFix string         // the commands that open firewalld
+	hostLink     string   // the host's link into the LAN
+	hostPorts    []uint16 // Config.HostPorts
+	zonePort     uint16   // Config.DNSZonePort
+	lanAccess    bool     // Config.LANAccess
+	nodePodCIDRs []netip.Prefix
+	firewalldFix string // the commands that open firewalld
 	addrs        *clusterAddrs
-	hostNode     *hostNodeInfo
+	// nil with virtual nodes
+	hostNode *hostNodeInfo
 }
 
-// hostNodeInfo is what a border needs to know of a Host node. There is no LAN then: the border is at the links of its pods.
+// hostNodeInfo describes a Host node. There is no virtual LAN then, so the boundary is at the pods' interfaces.
 type hostNodeInfo struct {
-	localAddrs localAddrMatcher // of the machine, as of host.readAddrs
+	localAddrs localAddrMatcher // the machine's addresses, updated by host.readAddrs
 	addr       netip.Addr
 	podCIDR    netip.Prefix
 	dnsAddrs   []netip.Addr // DataPath.Addrs
@@ -75,14 +76,13 @@ type trafficMatch struct {
 	src, dst    netip.Prefix
 	tcpPort     uint16
 	udpPort     uint16 // only in commands for the user
-	established bool   // only packets of connections that exist already
-	// Only packets of connections whose destination was translated, as by a Service or a hostBridgePort.
+	established bool   // only packets of established connections
+	// translated matches only connections with DNAT, such as those to a Service or a hostPort.
 	translated bool
 }
 
-// forwardedTraffic returns the traffic that the host has to forward for the cluster: connections from the cluster and their
-// answers, and with LANAccess also connections from other machines. With a Host node, it includes connections that a
-// Service has translated, usually to pods.
+// forwardedTraffic returns the traffic that the host must forward: connections from the cluster and their replies, and
+// with LANAccess also connections from other machines. With a Host node, it includes connections to Services.
 func (b boundary) forwardedTraffic() []trafficMatch {
 	if b.hostNode != nil {
 		return []trafficMatch{{src: b.PodCIDR}, {dst: b.PodCIDR, established: true}, {translated: true}}
@@ -90,16 +90,15 @@ func (b boundary) forwardedTraffic() []trafficMatch {
 	return []trafficMatch{{in: b.hostLink}, {out: b.hostLink, established: !b.lanAccess}}
 }
 
-// inputTraffic returns the traffic that the host itself has to accept: connections to HostPorts and, with a Host node, to
-// the cluster's DNS and to Service backends on the node itself, which are the proxy of Ingresses and pods in the node's
-// network.
+// inputTraffic returns the traffic that the host itself must accept, which is connections to HostPorts. A Host node
+// also receives DNS queries, and connections to backends on the node: the Ingress proxy and hostNetwork pods.
 func (b boundary) inputTraffic() (traffic []trafficMatch) {
 	if b.hostNode != nil {
 		for _, a := range b.hostNode.dnsAddrs {
 			traffic = append(traffic, trafficMatch{src: b.PodCIDR, dst: singleIPPrefix(a)})
 		}
 		traffic = append(traffic, trafficMatch{dst: singleIPPrefix(b.hostNode.addr), translated: true},
-			trafficMatch{src: b.hostNode.podCIDR, established: true}) // to probes and to the proxy
+			trafficMatch{src: b.hostNode.podCIDR, established: true}) // replies to probes and to the proxy
 	}
 
 	for _, port := range b.hostPorts {
@@ -114,8 +113,8 @@ func (b boundary) inputTraffic() (traffic []trafficMatch) {
 	return traffic
 }
 
-// hostNodeRoutes returns the routes that keep the packets of a Host node to pods and Services from leaving by the default
-// route. With virtual nodes, guardUplink does this.
+// hostNodeRoutes returns the routes that keep a Host node's packets for pods and Services off the default route. With
+// virtual nodes, guardUplink does this.
 func (b boundary) hostNodeRoutes(instance string) (routes []netlink.Route) {
 	if b.hostNode == nil {
 		return nil
@@ -135,7 +134,7 @@ func (b boundary) hostNodeRoutes(instance string) (routes []netlink.Route) {
 	return routes
 }
 
-// acceptRule returns the passage as an accepting rule in one of iptables' own chains.
+// acceptRule returns a rule that accepts the traffic, in a form that iptables can list.
 func (p trafficMatch) acceptRule() exprs {
 	var x exprs
 	if p.in != "" {
@@ -163,7 +162,7 @@ func (p trafficMatch) acceptRule() exprs {
 	return append(x, accept()...)
 }
 
-// nftSyntax returns the passage as a rule in the syntax of nft, for the user's own tables.
+// nftSyntax returns a rule that accepts the traffic, in the syntax of nft.
 func (p trafficMatch) nftSyntax() string {
 	ip := "ip "
 	if p.src.Addr().Is6() || p.dst.Addr().Is6() {
@@ -171,27 +170,35 @@ func (p trafficMatch) nftSyntax() string {
 	}
 
 	var rule strings.Builder
-	for _, part := range []struct {
-		on   bool
-		text string
-	}{
-		{p.in != "", "iifname " + p.in}, {p.out != "", "oifname " + p.out},
-		{p.src.IsValid(), ip + "saddr " + p.src.String()}, {p.dst.IsValid(), ip + "daddr " + p.dst.String()},
-		{p.tcpPort != 0, "tcp dport " + strconv.Itoa(int(p.tcpPort))},
-		{p.udpPort != 0, "udp dport " + strconv.Itoa(int(p.udpPort))},
-		{p.established, "ct state established,related"}, {p.translated, "ct status dnat"},
-	} {
-		if part.on {
-			rule.WriteString(part.text + " ")
+	add := func(applies bool, text string) {
+		if applies {
+			rule.WriteString(text + " ")
 		}
 	}
+	add(p.in != "", "iifname "+p.in)
+	add(p.out != "", "oifname "+p.out)
+	add(p.src.IsValid(), ip+"saddr "+p.src.String())
+	add(p.dst.IsValid(), ip+"daddr "+p.dst.String())
+	add(p.tcpPort != 0, "tcp dport "+strconv.Itoa(int(p.tcpPort)))
+	add(p.udpPort != 0, "udp dport "+strconv.Itoa(int(p.udpPort)))
+	add(p.established, "ct state established,related")
+	add(p.translated, "ct status dnat")
 	return rule.String() + "accept"
 }
 
-// iptablesSyntax returns the passage as arguments of iptables.
+// iptablesSyntax returns a rule that accepts the traffic, as arguments of iptables.
 func (p trafficMatch) iptablesSyntax() string {
-	return strings.NewReplacer("iifname", "-i", "oifname", "-o", "ip saddr", "-s", "ip daddr", "-d",
-		"ip6 saddr", "-s", "ip6 daddr", "-d", "ct state established,related", "-m conntrack --ctstate RELATED,ESTABLISHED",
-		"ct status dnat", "-m conntrack --ctstate DNAT", "tcp dport", "-p tcp --dport",
-		"udp dport", "-p udp --dport", "accept", "-j ACCEPT").Replace(p.nftSyntax())
+	return strings.NewReplacer(
+		"iifname", "-i",
+		"oifname", "-o",
+		"ip saddr", "-s",
+		"ip daddr", "-d",
+		"ip6 saddr", "-s",
+		"ip6 daddr", "-d",
+		"ct state established,related", "-m conntrack --ctstate RELATED,ESTABLISHED",
+		"ct status dnat", "-m conntrack --ctstate DNAT",
+		"tcp dport", "-p tcp --dport",
+		"udp dport", "-p udp --dport",
+		"accept", "-j ACCEPT",
+	).Replace(p.nftSyntax())
 }
