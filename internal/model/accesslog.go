@@ -2,27 +2,27 @@ package model
 
 import "regexp"
 
-// AccessLog is the access log of a class that was taken over.
+// AccessLog is the access log configuration of an ingress-nginx class that minato has taken over.
 type AccessLog struct {
-	// Format is a line without its end. Its variables have the names that they have in nginx.
+	// Format is the template for one log line, without the newline. It uses nginx's variable names.
 	Format          Template
 	Escape          LogEscape
-	SkipURLs        []*regexp.Regexp // requests whose path with its query matches are not logged
-	LogUnknownHosts bool             // requests for hosts that no Ingress has are logged too
-	// UsesBackendHeaders and UsesSentHeaders say that Format has headers of the backend's response, and of that to the
-	// client.
+	SkipURLs        []*regexp.Regexp // requests are not logged if their path and query match
+	LogUnknownHosts bool             // also log requests for hosts that no Ingress serves
+	// UsesBackendHeaders is true if Format refers to headers of the backend's response. UsesSentHeaders is true if it
+	// refers to headers of the response that is sent to the client.
 	UsesBackendHeaders, UsesSentHeaders bool
 }
 
-// LogEscape says how the values of variables are written.
+// LogEscape says how the values of variables are escaped in the access log.
 type LogEscape uint8
 
-// The ways to escape, as in nginx.
+// The escape modes of nginx's log_format directive.
 const (
 	EscapeHex LogEscape = iota
 	EscapeJSON
 	EscapeNone
 )
 
-// UnknownVariable stands for the variables of a log format that minato does not know. It never has a value.
+// UnknownVariable replaces the variables in a log format that minato does not support. It never has a value.
 const UnknownVariable = "unknown"

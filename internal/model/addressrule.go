@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// AddressRule is nginx's "allow" or "deny". The first rule with the client's address counts.
+// AddressRule is an nginx "allow" or "deny" directive. The first rule that matches the client's address decides.
 type AddressRule struct {
 	Allow bool
-	Range netip.Prefix // the zero value: all addresses
+	Range netip.Prefix // the zero value matches all addresses
 }
 
 func (r AddressRule) String() string {
@@ -22,77 +22,90 @@ func (r AddressRule) String() string {
 	return action + clients
 }
 
-// DeniesAddress reports whether rules keep a client out. An address that is not valid passes no "deny".
+// DeniesAddress reports whether the rules reject a client. An invalid client address matches every "deny" rule.
 func DeniesAddress(rules []AddressRule, client netip.Addr) bool {
-	for _, r := range rules {
-		if !r.Range.IsValid() || r.Range.Contains(client) || (!client.IsValid() && !r.Allow) {
-			return !r.Allow
+	for _, rule := range rules {
+		matches := !rule.Range.IsValid() || rule.Range.Contains(client)
+		failsClosed := !client.IsValid() && !rule.Allow
+		if matches || failsClosed {
+			return !rule.Allow
 		}
 	}
 	return false
 }
 
-// WithAddressRules returns a copy of a, which may be nil, with rules behind its own lists. As in nginx, they have no
-// effect behind a list of allowed addresses.
+// WithAddressRules returns a copy of a that also applies rules, after its own allowlist and denylist. As in nginx, the
+// rules have no effect if a already has an allowlist. a may be nil.
 func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
 	if len(rules) == 0 || (a != nil && len(a.Allow) > 0) {
 		return a
 	}
 
-	var out AccessControl
+	var merged AccessControl
 	if a != nil {
-		out = *a
+		merged = *a
 	}
+	merged.Deny = slices.Clone(merged.Deny)
 
-	out.Deny = slices.Clone(out.Deny)
-	everybody := []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 	var allowed []netip.Prefix
-	for _, r := range rules {
-		switch {
-		case r.Range.IsValid() && r.Allow:
-			allowed = append(allowed, r.Range)
-			continue
-		case r.Range.IsValid():
-			out.Deny = appendPrefixExcept(out.Deny, r.Range, allowed)
-			continue
-		case r.Allow && out.SatisfyAny:
-			out.Allow = everybody
-		case r.Allow:
-		case len(allowed) == 0:
-			out.Deny = everybody
-		default:
-			out.Allow = allowed
+	for _, rule := range rules {
+		if !rule.Range.IsValid() {
+			merged.applyCatchAllRule(rule, allowed)
+			break // later rules can never match
 		}
-		break
+		if rule.Allow {
+			allowed = append(allowed, rule.Range)
+		} else {
+			merged.Deny = appendPrefixExcept(merged.Deny, rule.Range, allowed)
+		}
 	}
 
-	if len(out.Allow)+len(out.Deny) == 0 {
+	if len(merged.Allow)+len(merged.Deny) == 0 {
 		return a
 	}
-	return &out
+	return &merged
 }
 
-// appendPrefixExcept appends the parts of a range that lie in none of the holes. In a very long list, it appends more.
-func appendPrefixExcept(all []netip.Prefix, whole netip.Prefix, holes []netip.Prefix) []netip.Prefix {
-	const longest = 10_000
-	var inside []netip.Prefix
+// applyCatchAllRule applies an "allow all" or "deny all" rule. allowed holds the ranges of the "allow" rules before it.
+func (a *AccessControl) applyCatchAllRule(rule AddressRule, allowed []netip.Prefix) {
+	allAddrs := []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+	switch {
+	case rule.Allow && a.SatisfyAny:
+		a.Allow = allAddrs
+	case rule.Allow:
+		// An empty allowlist already admits every address.
+	case len(allowed) == 0:
+		a.Deny = allAddrs
+	default:
+		a.Allow = allowed
+	}
+}
+
+// appendPrefixExcept appends prefixes to dst that cover all of prefix except the holes. Once dst is very long, it stops
+// splitting and appends prefixes that include their holes.
+func appendPrefixExcept(dst []netip.Prefix, prefix netip.Prefix, holes []netip.Prefix) []netip.Prefix {
+	const maxPrefixes = 10_000
+
+	var innerHoles []netip.Prefix
 	for _, hole := range holes {
-		if hole.Overlaps(whole) {
-			if hole.Bits() <= whole.Bits() {
-				return all
-			}
-			inside = append(inside, hole)
+		if !hole.Overlaps(prefix) {
+			continue
 		}
+		if hole.Bits() <= prefix.Bits() {
+			return dst // the hole covers the whole prefix
+		}
+		innerHoles = append(innerHoles, hole)
+	}
+	if len(innerHoles) == 0 || len(dst) > maxPrefixes {
+		return append(dst, prefix)
 	}
 
-	if len(inside) == 0 || len(all) > longest {
-		return append(all, whole)
-	}
+	// Split the prefix in half, and handle each half separately.
+	bits := prefix.Bits()
+	upperBytes := prefix.Addr().AsSlice()
+	upperBytes[bits/8] |= 0x80 >> (bits % 8)
+	upperAddr, _ := netip.AddrFromSlice(upperBytes) // cannot fail: the bytes come from an address
 
-	bits := whole.Bits()
-	upper := whole.Addr().AsSlice()
-	upper[bits/8] |= 0x80 >> (bits % 8)
-	second, _ := netip.AddrFromSlice(upper) // it has the length of an address
-	all = appendPrefixExcept(all, netip.PrefixFrom(whole.Addr(), bits+1), inside)
-	return appendPrefixExcept(all, netip.PrefixFrom(second, bits+1), inside)
+	dst = appendPrefixExcept(dst, netip.PrefixFrom(prefix.Addr(), bits+1), innerHoles)
+	return appendPrefixExcept(dst, netip.PrefixFrom(upperAddr, bits+1), innerHoles)
 }

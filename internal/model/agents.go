@@ -6,24 +6,27 @@ import (
 	"strings"
 )
 
-// AgentServiceName is the name of the headless Service, in the installation's namespace, that selects the agents' pods.
-// Its endpoints say which nodes have a live agent.
+// AgentServiceName is the name of the headless Service in minato's namespace that selects the agent pods. Its endpoints
+// show which nodes have a live agent.
 const AgentServiceName = "minato-agent"
 
-// MaxHeartbeatNodes is how many nodes a cluster can have with heartbeats, because each agent sends them to all others.
-// Above that, only the conditions of the Nodes say which of them work.
+// MaxHeartbeatNodes is the largest cluster size at which agents exchange heartbeats, because each agent sends them to
+// all others. In larger clusters, only the Node conditions show which nodes are healthy.
 const MaxHeartbeatNodes = 100
 
-// maxLeaderCandidates is how many agents stand for election.
+// maxLeaderCandidates is the number of agents that take part in leader election.
 const maxLeaderCandidates = 5
 
-// agentKey orders the nodes by a hash. Names that follow each other are often in one rack or zone, and fail together.
+// agentKey orders nodes by a hash of their name. Nodes with consecutive names are often in the same rack or zone and
+// fail together, so ordering by name would pick poor leader candidates.
 type agentKey struct {
 	hash uint32
 	node string
 }
 
-func newAgentKey(node string) agentKey { return agentKey{crc32.ChecksumIEEE([]byte(node)), node} }
+func newAgentKey(node string) agentKey {
+	return agentKey{hash: crc32.ChecksumIEEE([]byte(node)), node: node}
+}
 
 func (k agentKey) compare(other agentKey) int {
 	return cmp.Or(cmp.Compare(k.hash, other.hash), strings.Compare(k.node, other.node))
@@ -38,23 +41,27 @@ func (e *Editor) SetAgent(node string, live bool) {
 	}
 }
 
-// AgentsKnown reports whether the API says which nodes have a live agent. It does not if the agents have no Service, or
-// if none of them is ready.
+// AgentsKnown reports whether the API shows which nodes have a live agent. It returns false if the agents have no
+// Service, or if none of them is ready.
 func (s *Snapshot) AgentsKnown() bool { return s.agents.Len() > 0 }
 
-// LacksAgent reports whether the API says that a node has no live agent.
+// LacksAgent reports whether the node is known to have no live agent.
 func (s *Snapshot) LacksAgent(node string) bool {
 	live, _ := s.agents.Get(newAgentKey(node))
 	return s.AgentsKnown() && !live
 }
 
-// IsLeaderCandidate reports whether the agent of a node is one of the few that may become the leader. All agents come
-// to the same result. If the live agents are not known, every agent stands. The cost does not grow with the cluster.
+// IsLeaderCandidate reports whether the agent on a node is one of the few that may become the leader. All agents
+// compute the same result, at a cost that does not grow with the cluster. If the live agents are unknown, every agent
+// is a candidate.
 func (s *Snapshot) IsLeaderCandidate(node string) bool {
-	rank := 0
-	for k := range s.agents.All() {
-		if k.node == node || rank == maxLeaderCandidates {
-			return rank < maxLeaderCandidates
+	var rank int
+	for agent := range s.agents.All() {
+		if rank == maxLeaderCandidates {
+			return false
+		}
+		if agent.node == node {
+			return true
 		}
 		rank++
 	}

@@ -1,26 +1,27 @@
 package model
 
-// The annotations that users set. Package source/annotation has their types, and reads them.
+// The annotations that users can set. Package source/annotation defines their types and parses them.
 const (
-	// DrainAnnotation of a Service limits how long connections stay with a backend that gets no new ones.
+	// DrainAnnotation on a Service limits how long existing connections stay open to a backend that no longer gets new
+	// ones.
 	DrainAnnotation = "minato.io/drain-timeout"
 
-	// DSRAnnotation of a LoadBalancer Service asks for direct server return: the node that announces its address
-	// spreads the TCP connections over the nodes with endpoints, which reply directly.
+	// DSRAnnotation on a LoadBalancer Service enables direct server return. The node that announces the address
+	// distributes TCP connections over the nodes with endpoints, and those nodes reply directly to the client.
 	DSRAnnotation = "minato.io/direct-server-return"
 
-	// LastAddressAnnotation is "true" on a Service that wants the last free address of a pool. People request the first
-	// ones by loadBalancerIP, so a Service that minato creates itself must not use them up.
+	// LastAddressAnnotation is "true" on a Service that should get the last free address of a pool. Users tend to request
+	// the first addresses with loadBalancerIP, so Services that minato creates must not take those.
 	LastAddressAnnotation = "minato.io/prefer-last-address"
 
-	// LastResortAnnotation is "true" on the Services in front of minato's proxies; see AddressRequest. A drain can leave
-	// all proxies on excluded nodes, and Kubernetes moves no pod back.
+	// LastResortAnnotation is "true" on the Services that expose minato's proxies; see AddressRequest.LastResort. Draining
+	// a node can leave all proxies on excluded nodes, and Kubernetes never moves pods back.
 	LastResortAnnotation = "minato.io/excluded-nodes-as-last-resort"
 
-	// ServeUnprotectedAnnotation is "true" on a route, Gateway or ListenerSet that is served without the protection that
-	// minato cannot enforce.
+	// ServeUnprotectedAnnotation is "true" on a route, Gateway or ListenerSet that should be served even though minato
+	// cannot enforce its security policy.
 	ServeUnprotectedAnnotation = "minato.io/serve-unprotected"
 
-	// IgnoreAnnotation lists the codes of the findings that the owners of an object accept.
+	// IgnoreAnnotation lists the codes of the findings to suppress for an object.
 	IgnoreAnnotation = "minato.io/ignore"
 )

@@ -8,48 +8,50 @@ import (
 	"time"
 )
 
-// BGPPeer is a router to which nodes advertise addresses. The source has filled in all defaults.
+// BGPPeer is a router to which nodes advertise addresses. Package source has already filled in all defaults.
 type BGPPeer struct {
 	Name    string       `json:"Name"`
 	Object  ConfigObject `json:"Object"`
-	Nodes   Selectors    `json:"Nodes"` // that have a session with it
+	Nodes   Selectors    `json:"Nodes"` // selects the nodes that peer with this router
 	Session BGPSession   `json:"Session"`
-	BFD     *BFDProfile  `json:"BFD"` // nil: no BFD
-	// DisableMP is spec.disableMP. It only says what an old MetalLB sends to this peer.
+	BFD     *BFDProfile  `json:"BFD"` // nil if BFD is disabled
+	// DisableMP is spec.disableMP. It is only used to work out which routes an old MetalLB sends to this peer.
 	DisableMP bool `json:"-"`
 }
 
-// BGPSession has the settings of a session with a peer.
+// BGPSession holds the settings of a session with a BGP peer.
 type BGPSession struct {
 	Addr      netip.Addr `json:"Addr"` // invalid if Interface is set
 	Port      uint16     `json:"Port"`
-	Interface string     `json:"Interface"` // unnumbered: the peer is the router at the other end of this link
-	Source    netip.Addr `json:"Source"`    // invalid: the kernel chooses
+	Interface string     `json:"Interface"` // for unnumbered BGP: the interface that leads to the peer
+	Source    netip.Addr `json:"Source"`    // if invalid, the kernel chooses the source address
 	VRF       string     `json:"VRF"`
 
-	LocalASN uint32     `json:"LocalASN"` // as the peer sees it
-	PeerASN  uint32     `json:"PeerASN"`  // 0: any other than LocalASN
-	RouterID netip.Addr `json:"RouterID"` // invalid: derived from the node's addresses
+	LocalASN uint32     `json:"LocalASN"` // the node's AS number as the peer sees it
+	PeerASN  uint32     `json:"PeerASN"`  // 0 accepts any AS number except LocalASN
+	RouterID netip.Addr `json:"RouterID"` // if invalid, it is derived from the node's addresses
 
-	Hold         time.Duration `json:"Hold"` // with a Hold of 0, no keepalives are sent or expected
+	Hold         time.Duration `json:"Hold"` // if 0, no keepalives are sent or expected
 	Keepalive    time.Duration `json:"Keepalive"`
-	ConnectRetry time.Duration `json:"ConnectRetry"` // the longest pause between attempts to connect; 0: the default
+	ConnectRetry time.Duration `json:"ConnectRetry"` // maximum delay between connection attempts; 0 uses the default
 	Password     Password      `json:"-"`
 
 	MultiHop        bool `json:"MultiHop"`
 	GracefulRestart bool `json:"GracefulRestart"`
-	DualStack       bool `json:"DualStack"` // it also carries routes of the other IP family
+	DualStack       bool `json:"DualStack"` // also carry routes of the other IP family
 }
 
-// Password is a secret that does not show in formatted text.
+// Password is a secret string that package fmt never prints.
 type Password string
 
-// Format hides the password.
+// Format implements fmt.Formatter. It prints a placeholder instead of the password.
 func (Password) Format(f fmt.State, _ rune) { fmt.Fprint(f, "(hidden)") }
 
-// Negotiated returns the settings that cannot change while a session lasts. The peer does not know the others.
+// Negotiated returns only the settings that cannot change during a session. It clears the local timers, which the peer
+// never learns.
 func (s BGPSession) Negotiated() BGPSession {
-	s.Keepalive, s.ConnectRetry = 0, 0
+	s.Keepalive = 0
+	s.ConnectRetry = 0
 	return s
 }
 
@@ -61,7 +63,7 @@ func (s *BGPSession) CarriesFamily(ipv6 bool) bool {
 	return s.DualStack || s.Interface != "" || s.Addr.Is6() == ipv6
 }
 
-// Remote is the address of the peer, or else its interface.
+// Remote returns the peer's address, or the interface name for an unnumbered session.
 func (s *BGPSession) Remote() string {
 	if s.Interface != "" {
 		return s.Interface
@@ -69,26 +71,26 @@ func (s *BGPSession) Remote() string {
 	return s.Addr.String()
 }
 
-// BFDProfile has the timers with which a node and its peer detect that the other has failed.
+// BFDProfile holds the BFD timers with which a node and its peer detect each other's failure.
 type BFDProfile struct {
 	Name       string        `json:"Name"`
 	Receive    time.Duration `json:"Receive"`
 	Transmit   time.Duration `json:"Transmit"`
 	Multiplier uint8         `json:"Multiplier"`
 	Passive    bool          `json:"Passive"`    // the node waits for the peer's first packet
-	MinimumTTL uint8         `json:"MinimumTTL"` // of the packets of a peer that is several hops away
+	MinimumTTL uint8         `json:"MinimumTTL"` // minimum TTL of packets from a multi-hop peer
 }
 
-// BGPAdvertisement has nodes advertise the addresses of a pool to peers.
+// BGPAdvertisement says which nodes advertise the addresses of a pool to which peers, and with which attributes.
 type BGPAdvertisement struct {
 	Name             string      `json:"Name"`
-	Services         Selectors   `json:"Services"` // whose addresses are advertised
+	Services         Selectors   `json:"Services"` // selects the Services whose addresses are advertised
 	Nodes            Selectors   `json:"Nodes"`
-	Peers            []string    `json:"Peers"`   // by name; empty: all
-	Length4          int         `json:"Length4"` // of the prefixes
-	Length6          int         `json:"Length6"`
-	LocalPref        uint32      `json:"LocalPref"` // for iBGP; 0: not set
-	Prepend          int         `json:"Prepend"`   // how often the node's AS number is repeated, for eBGP
+	Peers            []string    `json:"Peers"`     // peer names; empty means all peers
+	Length4          int         `json:"Length4"`   // aggregation length for IPv4
+	Length6          int         `json:"Length6"`   // aggregation length for IPv6
+	LocalPref        uint32      `json:"LocalPref"` // iBGP only; 0 means not set
+	Prepend          int         `json:"Prepend"`   // eBGP only: how often the node's AS number is repeated
 	Communities      []uint32    `json:"Communities"`
 	LargeCommunities [][3]uint32 `json:"LargeCommunities"`
 }
@@ -98,30 +100,37 @@ func (a *BGPAdvertisement) AppliesToPeer(peer string) bool {
 	return len(a.Peers) == 0 || slices.Contains(a.Peers, peer)
 }
 
-// BGPNotes returns the notes that may explain a missing session or route, those about peers first.
-func (l *LoadBalancing) BGPNotes() (notes []string) {
+// BGPNotes returns the configuration notes that may explain a missing session or route. Notes about peers come first.
+func (l *LoadBalancing) BGPNotes() []string {
+	var notes []string
 	for _, kind := range []string{"BGPPeer", "BGPAdvertisement", "BFDProfile", "Community", "ConfigMap"} {
-		for _, n := range l.Notes {
-			// An error in the ConfigMap that is no Problem of the pools is in its settings for BGP.
-			if n.Object.Kind == kind && (kind != "ConfigMap" || (n.Reason == InvalidConfig && l.Problem == "")) {
-				notes = append(notes, n.String())
+		for _, note := range l.Notes {
+			if note.Object.Kind != kind {
+				continue
+			}
+
+			// If the ConfigMap is invalid although its pools are fine, the error must be in its BGP settings.
+			concernsBGP := kind != "ConfigMap" || (note.Reason == InvalidConfig && l.Problem == "")
+			if concernsBGP {
+				notes = append(notes, note.String())
 			}
 		}
 	}
 	return notes
 }
 
-// AggregatePrefix returns the route for an address of the pool: an aggregate of that length, or the largest one that
-// lies in the address's range. A wider route would attract the traffic of other machines.
-func (p *Pool) AggregatePrefix(a netip.Addr, length int) netip.Prefix {
-	for ; length < a.BitLen(); length++ {
-		prefix := netip.PrefixFrom(a, length).Masked()
-		all := RangeFromPrefix(prefix)
-		if slices.ContainsFunc(p.Ranges, func(r AddrRange) bool { return r.Contains(all.First) && r.Contains(all.Last) }) {
+// AggregatePrefix returns the route to advertise for an address of the pool. The route has the given prefix length, or
+// a longer one if it would otherwise extend beyond the address's range and attract the traffic of other machines.
+func (p *Pool) AggregatePrefix(addr netip.Addr, length int) netip.Prefix {
+	for ; length < addr.BitLen(); length++ {
+		prefix := netip.PrefixFrom(addr, length).Masked()
+		span := RangeFromPrefix(prefix)
+		containsSpan := func(r AddrRange) bool { return r.Contains(span.First) && r.Contains(span.Last) }
+		if slices.ContainsFunc(p.Ranges, containsSpan) {
 			return prefix
 		}
 	}
-	return netip.PrefixFrom(a, a.BitLen())
+	return netip.PrefixFrom(addr, addr.BitLen())
 }
 
 func (a *BGPAdvertisement) writeText(w io.Writer) {
@@ -129,6 +138,7 @@ func (a *BGPAdvertisement) writeText(w io.Writer) {
 		a.Length4, a.Length6)
 	writeIf(w, a.LocalPref != 0, " local-pref=%d", a.LocalPref)
 	writeIf(w, a.Prepend != 0, " prepend=%d", a.Prepend)
+
 	for _, c := range a.Communities {
 		fmt.Fprintf(w, " %d:%d", c>>16, c&0xffff)
 	}
@@ -142,6 +152,7 @@ func (p *BGPPeer) writeText(w io.Writer) {
 	s := &p.Session
 	fmt.Fprintf(w, "  peer %s %s port=%d as=%d local-as=%d hold=%s keepalive=%s", p.Name, s.Remote(), s.Port, s.PeerASN,
 		s.LocalASN, s.Hold, s.Keepalive)
+
 	writeIf(w, p.Nodes != nil, " nodes=(%s)", p.Nodes)
 	writeIf(w, s.Source.IsValid(), " source=%s", s.Source)
 	writeIf(w, s.VRF != "", " vrf=%s", s.VRF)
@@ -151,6 +162,7 @@ func (p *BGPPeer) writeText(w io.Writer) {
 	writeIf(w, s.MultiHop, " %s", "multi-hop")
 	writeIf(w, s.GracefulRestart, " %s", "graceful-restart")
 	writeIf(w, s.DualStack, " %s", "dual-stack")
+
 	if b := p.BFD; b != nil {
 		fmt.Fprintf(w, " bfd=%s receive=%s transmit=%s multiplier=%d minimum-ttl=%d", b.Name, b.Receive, b.Transmit,
 			b.Multiplier, b.MinimumTTL)
@@ -159,6 +171,7 @@ func (p *BGPPeer) writeText(w io.Writer) {
 	fmt.Fprintln(w)
 }
 
+// writeIf formats value to w if condition is true.
 func writeIf[T any](w io.Writer, condition bool, format string, value T) {
 	if condition {
 		fmt.Fprintf(w, format, value)

@@ -10,45 +10,45 @@ import (
 	"time"
 )
 
-// ClassPlacement says at which address a class is served that was taken over.
+// ClassPlacement says at which address minato serves an IngressClass that it has taken over.
 type ClassPlacement uint8
 
-// The placements.
+// The addresses at which a class can be served.
 const (
-	AtSharedAddress    ClassPlacement = iota // that of the process, where it also serves other classes
-	AtExclusiveAddress                       // that of the process, which serves no other class
-	AtDedicatedAddress                       // that of the Service which ClassService names
+	AtSharedAddress    ClassPlacement = iota // the proxy's main address, shared with other classes
+	AtExclusiveAddress                       // the proxy's main address, where no other class is served
+	AtDedicatedAddress                       // the address of the class's own Service, see ClassService
 )
 
-// IsServedAt reports whether the class is served at the own address of a class, or at the shared one if that is empty.
+// IsServedAt reports whether c is served at the address of the named class. The empty name means the shared address.
 func (c *ProxyConfig) IsServedAt(class string) bool {
 	return c.Class == class || (class == "" && c.Placement != AtDedicatedAddress)
 }
 
-// ClientTimeouts has the settings of a class for the connections of clients. A zero time stands for the proxy's
+// ClientTimeouts holds the settings of an IngressClass for client connections. A zero duration selects the proxy's
 // default.
 type ClientTimeouts struct {
-	Idle         time.Duration // between requests
-	Header       time.Duration // for the whole head of a request
-	Body         time.Duration // in which a client sends nothing of a body
-	ProxyHeader  time.Duration // for the header of the PROXY protocol
+	Idle         time.Duration // maximum wait between two requests
+	Header       time.Duration // time limit for reading all request headers
+	Body         time.Duration // maximum pause while the client sends a request body
+	ProxyHeader  time.Duration // time limit for reading the PROXY protocol header
 	DisableHTTP2 bool
 }
 
-// The defaults of Connections, which are those of ingress-nginx.
+// The defaults for ClientTimeouts. They match ingress-nginx.
 const (
 	DefaultIdleTimeout = 75 * time.Second
-	DefaultReadTimeout = time.Minute // for Head and Body
+	DefaultReadTimeout = time.Minute // for Header and Body
 )
 
-// The ports at which the proxies of nodes listen for classes with their own addresses. As with Gateways, the socket of
-// a connection says whose it is, and the Service in front is the only record of its ports.
+// The range of ports on which node proxies listen for classes with a dedicated address. As with Gateways, the listening
+// port identifies the class of a connection. The assigned ports are stored only in the class's Service.
 const (
 	FirstClassTargetPort = 23800
 	LastClassTargetPort  = 23999
 )
 
-// IsClassTargetPort reports whether a port is one of those that are reserved for classes.
+// IsClassTargetPort reports whether port is in the range reserved for classes with a dedicated address.
 func IsClassTargetPort(port int) bool {
 	return FirstClassTargetPort <= port && port <= LastClassTargetPort
 }
@@ -58,27 +58,30 @@ var (
 	invalidLabelChars = regexp.MustCompile(`[^a-z0-9-]`)
 )
 
-// ClassService returns the Service in front of a class with its own address, and IngressService for the empty class.
-// A class that does not fit into the name of a Service gets a checksum.
+// ClassService returns the name of the Service that exposes a class with a dedicated address. For the empty class, it
+// returns IngressService. A class name that is not valid in a Service name is sanitized and gets a checksum.
 func ClassService(class string) ServiceName {
 	if class == "" {
 		return IngressService
 	}
+
+	suffix := class
 	if !validClassSuffix.MatchString(class) {
-		class = fmt.Sprintf("%.39s-%08x", invalidLabelChars.ReplaceAllString(class, "-"), crc32.ChecksumIEEE([]byte(class)))
+		sanitized := invalidLabelChars.ReplaceAllString(class, "-")
+		suffix = fmt.Sprintf("%.39s-%08x", sanitized, crc32.ChecksumIEEE([]byte(class)))
 	}
-	return ServiceName{Namespace: IngressService.Namespace, Name: IngressService.Name + "-" + class}
+	return ServiceName{Namespace: IngressService.Namespace, Name: IngressService.Name + "-" + suffix}
 }
 
 func isClassService(n ServiceName) bool {
 	return n.Namespace == IngressService.Namespace && strings.HasPrefix(n.Name, IngressService.Name+"-")
 }
 
-// IsDedicatedProxyService reports whether the Service is the address of a Gateway or of a further class.
+// IsDedicatedProxyService reports whether the Service exposes a Gateway, or an IngressClass with a dedicated address.
 func (s *Service) IsDedicatedProxyService() bool { return s.GatewayUID != "" || isClassService(s.Name) }
 
-// ClassServices iterates over the Services with a name like those of ClassService, also of classes that are no longer
-// taken over.
+// ClassServices iterates over the Services whose names have the form that ClassService returns. This includes the
+// Services of classes that are no longer taken over.
 func (s *Snapshot) ClassServices() iter.Seq[*Service] {
 	first := ServiceName{Namespace: IngressService.Namespace, Name: IngressService.Name + "-"}
 	return func(yield func(*Service) bool) {
@@ -90,29 +93,34 @@ func (s *Snapshot) ClassServices() iter.Seq[*Service] {
 	}
 }
 
-// ClassTargetPort returns the target port that the Service of a class has for port 80 or 443. It is 0 if there is none
-// in the reserved range, or if another port has it too: that would lead the clients of one class to another.
-func (s *Snapshot) ClassTargetPort(class string, port uint16) (target uint16) {
-	own := ClassService(class)
-	uses := map[uint16]int{}
+// ClassTargetPort returns the targetPort for port 80 or 443 of a class's Service. It returns 0 if the targetPort is
+// outside the reserved range. It also returns 0 if another port has the same targetPort, because the clients of one
+// class would then reach another class.
+func (s *Snapshot) ClassTargetPort(class string, port uint16) uint16 {
+	serviceName := ClassService(class)
+
+	var target uint16
+	useCounts := map[uint16]int{}
 	for svc := range s.ClassServices() {
-		for _, p := range svc.Ports {
-			if number, _ := strconv.Atoi(p.TargetPort); p.Protocol == TCP && IsClassTargetPort(number) {
-				uses[uint16(number)]++
-				if svc.Name == own && p.Port == port {
-					target = uint16(number)
-				}
+		for _, svcPort := range svc.Ports {
+			number, _ := strconv.Atoi(svcPort.TargetPort)
+			if svcPort.Protocol != TCP || !IsClassTargetPort(number) {
+				continue
+			}
+			useCounts[uint16(number)]++
+			if svc.Name == serviceName && svcPort.Port == port {
+				target = uint16(number)
 			}
 		}
 	}
 
-	if uses[target] != 1 {
+	if useCounts[target] != 1 {
 		return 0
 	}
 	return target
 }
 
-// ClassOfService returns the class whose own address a Service is; empty if there is none.
+// ClassOfService returns the class that the named Service exposes at a dedicated address, or "" if there is none.
 func (s *Snapshot) ClassOfService(n ServiceName) string {
 	for _, c := range s.TakenOverConfigs {
 		if c.Placement == AtDedicatedAddress && ClassService(c.Class) == n {

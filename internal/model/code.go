@@ -1,10 +1,10 @@
 package model
 
-// Code is the kind of a Finding. There is one for each case that a caller tells apart, not for each sentence. Scripts
-// read them, so none is ever renamed. CodeTable says what each one means.
+// Code identifies the kind of a Finding. There is one code for each case that callers need to distinguish, not one for
+// each message. Scripts depend on the codes, so they are never renamed. CodeTable describes each code.
 type Code string
 
-// Settings.
+// Codes for problems with settings, such as annotations, ConfigMaps and flags.
 const (
 	ValueInvalid      Code = "ValueInvalid"
 	SettingIgnored    Code = "SettingIgnored"
@@ -14,7 +14,7 @@ const (
 	SecretUnusable    Code = "SecretUnusable"
 )
 
-// Services.
+// Codes for problems with Services and their endpoints.
 const (
 	SliceUnused         Code = "SliceUnused"
 	NoEndpoints         Code = "NoEndpoints"
@@ -34,7 +34,7 @@ const (
 	SourceDenied        Code = "SourceDenied"
 )
 
-// DNS names.
+// Codes for problems with DNS names.
 const (
 	NameMissing    Code = "NameMissing"
 	NameMistaken   Code = "NameMistaken"
@@ -44,7 +44,7 @@ const (
 	DNSUnavailable Code = "DNSUnavailable"
 )
 
-// Nodes and the network.
+// Codes for problems with nodes and the network.
 const (
 	NodeUnavailable Code = "NodeUnavailable"
 	KernelDiffers   Code = "KernelDiffers"
@@ -53,7 +53,7 @@ const (
 	ProbeFailed     Code = "ProbeFailed"
 )
 
-// Ingresses, Gateways and routes.
+// Codes for problems with Ingresses, Gateways and routes.
 const (
 	ClassUnserved       Code = "ClassUnserved"
 	AddressShared       Code = "AddressShared"
@@ -85,7 +85,7 @@ const (
 	MiddlewareMissing   Code = "MiddlewareMissing"
 )
 
-// NetworkPolicies.
+// Codes for problems with NetworkPolicies.
 const (
 	PolicyBlocks          Code = "PolicyBlocks"
 	PolicyBlocksDNS       Code = "PolicyBlocksDNS"
@@ -97,7 +97,7 @@ const (
 	PolicySelectsNothing  Code = "PolicySelectsNothing"
 )
 
-// Manifests.
+// Codes for problems with manifests.
 const (
 	ManifestInvalid   Code = "ManifestInvalid"
 	ChartFails        Code = "ChartFails"
@@ -105,7 +105,7 @@ const (
 	NotDeployed       Code = "NotDeployed"
 )
 
-// Parts of a connection that `explain` has not checked.
+// Codes for the parts of a connection that `explain` has not checked.
 const (
 	Unchecked       Code = "Unchecked"
 	UncheckedPath   Code = "UncheckedPath"

@@ -1,33 +1,35 @@
 package model
 
-// UnreadKinds is a set of kinds of objects. Further objects of these kinds, which were not read, could remove a
-// Finding.
+// UnreadKinds is a bit set of object kinds. A Finding may be a false alarm if objects of these kinds exist but were not
+// read.
 type UnreadKinds uint8
 
-// The kinds. Finding.Cause says where to look for them.
+// The kinds of unread objects. Finding.Cause narrows down which objects matter.
 const (
-	UnreadServices    UnreadKinds = 1 << iota // the Service that is the Cause
-	UnreadBackends                            // pods or EndpointSlices behind that Service
-	UnreadPolicies                            // in the namespace of the Cause
-	UnreadClients                             // pods in that namespace
-	UnreadRoutes                              // Ingresses and routes for the host that is the name of the Cause
-	UnreadMiddlewares                         // the Middleware that is the Cause
+	UnreadServices    UnreadKinds = 1 << iota // the Service that Cause names
+	UnreadBackends                            // pods or EndpointSlices of that Service
+	UnreadPolicies                            // policies in the namespace of Cause
+	UnreadClients                             // pods in the namespace of Cause
+	UnreadRoutes                              // Ingresses and routes for the host that Cause names
+	UnreadMiddlewares                         // the Middleware that Cause names
 )
 
 // CodeDoc describes one Code.
 type CodeDoc struct {
-	Code      Code
+	Code Code
+	// ChangedBy names the kinds of unread objects that could resolve the finding.
 	ChangedBy UnreadKinds
 	Meaning   string
 }
 
-// CodeGroup is a section of the reference of findings.
+// CodeGroup is one section of the reference documentation for findings.
 type CodeGroup struct {
 	Title string
 	Codes []CodeDoc
 }
 
-// Doc returns the description of a code. One of a later release means just its name.
+// Doc returns the description of the code. For an unknown code, such as one from a later release, the description is
+// just its name.
 func (c Code) Doc() CodeDoc {
 	for _, group := range CodeTable() {
 		for _, doc := range group.Codes {
@@ -39,7 +41,7 @@ func (c Code) Doc() CodeDoc {
 	return CodeDoc{Code: c, Meaning: string(c)}
 }
 
-// CodeTable describes all codes.
+// CodeTable returns the descriptions of all codes, grouped by topic.
 func CodeTable() []CodeGroup {
 	return []CodeGroup{
 		{"Settings", []CodeDoc{

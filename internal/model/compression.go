@@ -2,15 +2,15 @@ package model
 
 import "regexp"
 
-// Compression says which responses are compressed. A client that accepts both codings gets brotli.
+// Compression says which responses are compressed. A client that accepts both encodings gets brotli.
 type Compression struct {
-	Gzip, Brotli     *CompressionOptions // nil: it is not used
-	NoGzipUserAgents *regexp.Regexp      // matches the User-Agent of clients that get no gzip; may be nil
+	Gzip, Brotli     *CompressionOptions // nil disables the encoding
+	NoGzipUserAgents *regexp.Regexp      // clients with a matching User-Agent get no gzip; may be nil
 }
 
-// CompressionOptions has the settings of gzip or brotli.
+// CompressionOptions holds the settings for gzip or brotli.
 type CompressionOptions struct {
 	Level     int
-	MinLength int64    // of a response whose length is known
-	Types     []string // media types in lower case; "*": all responses
+	MinLength int64    // responses that are known to be shorter are not compressed
+	Types     []string // lower-case media types; "*" matches all responses
 }

@@ -5,22 +5,22 @@ import (
 	"slices"
 )
 
-// The types of conditions that several packages read.
+// The Gateway API condition types that several packages use.
 const (
 	Accepted     = "Accepted"
 	ResolvedRefs = "ResolvedRefs"
 	Programmed   = "Programmed"
 )
 
-// Condition is a condition of the Gateway API, without its time.
+// Condition is a Gateway API status condition without its lastTransitionTime.
 type Condition struct {
 	Type            string
-	True            bool // false also for Unknown
+	True            bool // false for both False and Unknown
 	Reason, Message string
 	Generation      int64 // observedGeneration
 }
 
-// String returns a text such as "Accepted=False (NoMatchingParent): there is no listener web".
+// String formats the condition, for example "Accepted=False (NoMatchingParent): there is no listener web".
 func (c Condition) String() string {
 	return fmt.Sprintf("%s=%s (%s): %s", c.Type, c.statusText(), c.Reason, c.Message)
 }
@@ -32,45 +32,46 @@ func (c Condition) statusText() string {
 	return "False"
 }
 
-// Conditions have at most one condition of each type.
+// Conditions is a list with at most one condition of each type.
 type Conditions []Condition
 
-// Get returns the condition of a type.
-func (all Conditions) Get(kind string) (c Condition, ok bool) {
-	if i := slices.IndexFunc(all, func(c Condition) bool { return c.Type == kind }); i >= 0 {
-		return all[i], true
+// Get returns the condition of the given type, and reports whether it exists.
+func (cs Conditions) Get(conditionType string) (Condition, bool) {
+	i := slices.IndexFunc(cs, func(c Condition) bool { return c.Type == conditionType })
+	if i < 0 {
+		return Condition{}, false
 	}
-	return c, false
+	return cs[i], true
 }
 
-// IsTrue reports whether the condition of a type exists and is true.
-func (cs Conditions) IsTrue(kind string) bool {
-	c, _ := cs.Get(kind)
+// IsTrue reports whether the condition of the given type exists and is true.
+func (cs Conditions) IsTrue(conditionType string) bool {
+	c, _ := cs.Get(conditionType)
 	return c.True
 }
 
-// ReportedStatus is the status that an object of the Gateway API has, whoever has written it. No plan reads it: the
-// status writer compares it with what it should be, and explain quotes it for other controllers.
+// ReportedStatus is the current status of a Gateway API object, as written by any controller. No plan depends on it.
+// The status writer compares it with the desired status, and explain shows it for the objects of other controllers.
 type ReportedStatus struct {
-	APIVersion string // in which the object was read
+	APIVersion string // the version in which the object was read
 	Conditions Conditions
-	Parents    []ReportedParent // of a route, or the ancestors of a policy
+	Parents    []ReportedParent // a route's parents, or a policy's ancestors
 	Listeners  []ReportedListener
 
-	Addresses            []string // of a Gateway
-	AttachedListenerSets int      // the same
-	Features             []string // of a class
-	HasFinalizer         bool     // a class has the finalizer for its Gateways
+	Addresses            []string // Gateways only
+	AttachedListenerSets int      // Gateways only
+	Features             []string // GatewayClasses only
+	HasFinalizer         bool     // the GatewayClass has the finalizer that protects it while Gateways use it
 }
 
-// ReportedParent is the entry of one controller for one parent.
+// ReportedParent is the status that one controller has written for one parent of a route.
 type ReportedParent struct {
 	Ref        ParentRef
 	Controller string
 	Conditions Conditions
 }
 
-// ReportedListener is the status of a listener.
+// ReportedListener is the current status of a listener in the API.
 type ReportedListener struct {
 	Name           string
 	Kinds          []string

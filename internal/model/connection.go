@@ -11,32 +11,32 @@ type BackendKey struct {
 	Protocol Protocol
 }
 
-// Key returns the backend's identity.
-func (b *Backend) Key() BackendKey { return BackendKey{b.Addr, b.Protocol} }
+// Key returns the key that identifies the backend within its Service.
+func (b *Backend) Key() BackendKey { return BackendKey{Backend: b.Addr, Protocol: b.Protocol} }
 
 // Connection is an open connection to a backend of a Service.
 type Connection struct {
 	Service ServiceName
 	BackendKey
-	ID uint32 // in conntrack, or in the HTTP proxy
+	ID uint32 // assigned by conntrack or by the HTTP proxy
 
-	// The connections of the HTTP proxy lack these.
+	// The remaining fields are not set for connections of the HTTP proxy.
 	Via                                Frontend
 	Client, Frontend, TranslatedClient netip.AddrPort
-	Established                        bool // it is one of TCP, and its backend has answered the SYN
-	Inherited                          bool // Drains.PredatesService has said so, maybe in an earlier process
+	Established                        bool // TCP only: the backend has answered the SYN
+	Inherited                          bool // older than its Service; see drain.Timers.PredatesService
 }
 
-// CloseReason says why minato ends a connection. The values are those of a label of metrics.
+// CloseReason says why minato closes a connection. The values are used as metric labels.
 type CloseReason string
 
-// The reasons.
+// The reasons for closing a connection.
 const (
 	CloseDrainTimeout CloseReason = "drain_timeout"
 	CloseDeadNode     CloseReason = "dead_node"
 )
 
-// Description completes a sentence about the end of a connection.
+// Description returns the reason as a clause that starts with "because", for use in messages.
 func (r CloseReason) Description() string {
 	if r == CloseDeadNode {
 		return "because the backend's node is dead"
@@ -44,17 +44,17 @@ func (r CloseReason) Description() string {
 	return "because of " + DrainAnnotation
 }
 
-// ScheduledClose says when and why the connections to a backend end. The zero value leaves them open.
+// ScheduledClose says when and why the connections to a backend will be closed. The zero value leaves them open.
 type ScheduledClose struct {
 	Reason CloseReason
 	At     time.Time
 	Pod    string // "namespace/name" of the backend; empty if it is unknown
 }
 
-// IsDue reports whether the time of the Ending has passed.
+// IsDue reports whether a close is scheduled and its time has passed.
 func (c ScheduledClose) IsDue(now time.Time) bool { return c.Reason != "" && c.At.Before(now) }
 
-// Earlier returns whichever of e and o comes first.
+// Earlier returns whichever of c and other is scheduled first. The zero value counts as never.
 func (c ScheduledClose) Earlier(other ScheduledClose) ScheduledClose {
 	if c.Reason == "" || (other.Reason != "" && other.At.Before(c.At)) {
 		return other
@@ -62,40 +62,45 @@ func (c ScheduledClose) Earlier(other ScheduledClose) ScheduledClose {
 	return c
 }
 
-// DrainingBackend counts a node's connections to a backend that gets no new ones.
+// DrainingBackend counts a node's connections to a backend that no longer gets new connections.
 type DrainingBackend struct {
 	Addr   netip.AddrPort `json:"Addr"`
 	Pod    string         `json:"Pod"`
 	Open   int            `json:"Open"`
 	Ended  int            `json:"Ended"`
-	Reason CloseReason    `json:"Reason"` // empty: the open ones stay
-	Left   time.Duration  `json:"Left"`   // until the open ones end
+	Reason CloseReason    `json:"Reason"` // empty if the open connections will not be closed
+	Left   time.Duration  `json:"Left"`   // time until the open connections are closed
 }
 
-// ActiveBackends returns the backends that get new connections from node n, or would without topology and traffic
-// policies.
-func (s *Service) ActiveBackends(n *Node) map[BackendKey]*Backend {
-	type pool struct {
-		port   string
-		ipv6   bool
-		policy TrafficPolicy
+// ActiveBackends returns the backends that get new connections from the node. It includes the backends that only
+// topology hints or traffic policies exclude.
+func (s *Service) ActiveBackends(node *Node) map[BackendKey]*Backend {
+	// Frontends with the same selectionKey select the same backends.
+	type selectionKey struct {
+		portName string
+		ipv6     bool
+		policy   TrafficPolicy
 	}
 
-	used := map[BackendKey]*Backend{}
-	asked := map[pool]bool{}
-	add := func(f Frontend, n *Node, scope Scope) {
-		if p := (pool{f.PortName, f.Addr.Addr().Is6(), s.EffectiveTrafficPolicy(f, scope)}); !asked[p] {
-			asked[p] = true
-			for _, b := range Select(s, f, n, scope).Backends {
-				used[b.Key()] = b
-			}
+	active := map[BackendKey]*Backend{}
+	visited := map[selectionKey]bool{}
+	addBackends := func(f Frontend, node *Node) {
+		key := selectionKey{portName: f.PortName, ipv6: f.Addr.Addr().Is6(), policy: s.EffectiveTrafficPolicy(f, Inside)}
+		if visited[key] {
+			return
+		}
+		visited[key] = true
+		for _, backend := range Select(s, f, node, Inside).Backends {
+			active[backend.Key()] = backend
 		}
 	}
 
 	for _, f := range s.Frontends {
-		add(Frontend{Addr: f.Addr, Protocol: f.Protocol, PortName: f.PortName, Kind: LoadBalancer}, nil, Inside)
+		clusterWide := Frontend{Addr: f.Addr, Protocol: f.Protocol, PortName: f.PortName, Kind: LoadBalancer}
+		addBackends(clusterWide, nil)
+
 		// internalTrafficPolicy Local may fall back to a terminating backend. Load balancers go to another node instead.
-		add(f, n, Inside)
+		addBackends(f, node)
 	}
-	return used
+	return active
 }

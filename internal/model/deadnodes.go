@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// DeadNodes returns the nodes that the agent of node self has heard before and no longer hears, sorted. If self is
-// cut off from most other agents, the fault is its own, and the result is empty.
+// DeadNodes returns the sorted names of the nodes whose heartbeats no longer reach the agent on node self. It returns
+// nil if self is partitioned from most other agents, because the fault is then its own.
 func DeadNodes(self string, peers []Peer) (nodes []string) {
 	for _, p := range peers {
 		switch {
@@ -19,99 +19,119 @@ func DeadNodes(self string, peers []Peer) (nodes []string) {
 	return nodes
 }
 
-// WithDeadNodes returns the snapshot with Service.DeadNodes set in the Services that have endpoints on the given nodes.
-// Only these Services become new pointers, so every applier plans only them anew.
+// WithDeadNodes returns a copy of the snapshot in which Service.DeadNodes is set for every Service with endpoints on
+// the given nodes. Only those Services get new pointers, so only they are planned again.
 //
-// s comes from a Builder, and last is the previous result. If the nodes are the same as in last, the work is
-// proportional to the difference between the two snapshots. Otherwise, WithDeadNodes goes over all endpoints once.
+// s must come from a source.Builder, and last must be the previous result of WithDeadNodes. If the dead nodes have not
+// changed, the cost is proportional to the difference between the snapshots. Otherwise, all endpoints are visited once.
 func (s *Snapshot) WithDeadNodes(nodes []string, last *Snapshot) *Snapshot {
-	cp := *s
-	cp.deadNodes = nodes
-	cp.unmarkedServices = s.services
-	switch {
-	case len(nodes) == 0:
-	case slices.Equal(nodes, last.deadNodes):
-		cp.services = last.services
-		s.services.Diff(last.unmarkedServices, func(n ServiceName, _, now *Service) {
-			if now == nil {
-				cp.services = cp.services.Delete(n)
-			} else {
-				cp.services = cp.services.Set(n, now.withDeadNodes(nodes))
-			}
-		})
-	default:
-		for name, svc := range s.services.All() {
-			marked := svc.withDeadNodes(nodes)
-			if marked == svc {
-				continue
-			}
-			before, _ := last.unmarkedServices.Get(name)
-			if old := last.Service(name); before == svc && slices.Equal(old.DeadNodes, marked.DeadNodes) {
-				marked = old
-			}
-			cp.services = cp.services.Set(name, marked)
-		}
+	next := *s
+	next.deadNodes = nodes
+	next.unmarkedServices = s.services
+	if len(nodes) == 0 {
+		return &next
 	}
-	return &cp
+
+	if slices.Equal(nodes, last.deadNodes) {
+		next.markChangedServices(last)
+	} else {
+		next.markAllServices(last)
+	}
+	return &next
 }
 
-// withDeadNodes returns a copy with those of the nodes that have endpoints of the Service, or s itself if none has.
+// markChangedServices sets Service.DeadNodes in the Services that have changed since the snapshot last, and takes all
+// other Services from last. Both snapshots must have the same dead nodes.
+func (s *Snapshot) markChangedServices(last *Snapshot) {
+	s.services = last.services
+	s.unmarkedServices.Diff(last.unmarkedServices, func(name ServiceName, _, svc *Service) {
+		if svc == nil {
+			s.services = s.services.Delete(name)
+		} else {
+			s.services = s.services.Set(name, svc.withDeadNodes(s.deadNodes))
+		}
+	})
+}
+
+// markAllServices sets Service.DeadNodes in every Service with endpoints on a dead node. If the result is the same as
+// in the snapshot last, it reuses that pointer, so that the Service is not planned again.
+func (s *Snapshot) markAllServices(last *Snapshot) {
+	for name, svc := range s.unmarkedServices.All() {
+		marked := svc.withDeadNodes(s.deadNodes)
+		if marked == svc {
+			continue
+		}
+
+		lastUnmarked, _ := last.unmarkedServices.Get(name)
+		lastMarked := last.Service(name)
+		if lastUnmarked == svc && slices.Equal(lastMarked.DeadNodes, marked.DeadNodes) {
+			marked = lastMarked
+		}
+		s.services = s.services.Set(name, marked)
+	}
+}
+
+// withDeadNodes returns a copy of the Service whose DeadNodes lists the given nodes that have ready endpoints of the
+// Service or of its shares. If there are no such nodes, it returns s itself.
 func (s *Service) withDeadNodes(nodes []string) *Service {
-	var silent []string
-	note := func(of *Service) {
-		for b := range of.AllBackends() {
-			if b.Ready && slices.Contains(nodes, b.NodeName) && !slices.Contains(silent, b.NodeName) {
-				silent = append(silent, b.NodeName)
+	var affected []string
+	collectNodes := func(svc *Service) {
+		for b := range svc.AllBackends() {
+			if b.Ready && slices.Contains(nodes, b.NodeName) && !slices.Contains(affected, b.NodeName) {
+				affected = append(affected, b.NodeName)
 			}
 		}
 	}
 
-	note(s)
+	collectNodes(s)
 	for _, shares := range s.Shares {
 		for _, share := range shares {
 			if share.Target != nil {
-				note(share.Target)
+				collectNodes(share.Target)
 			}
 		}
 	}
-
-	if silent == nil {
+	if affected == nil {
 		return s
 	}
 
-	slices.Sort(silent)
-	cp := *s
-	cp.DeadNodes = silent
-	return &cp
+	slices.Sort(affected)
+	marked := *s
+	marked.DeadNodes = affected
+	return &marked
 }
 
-// DeadNodeFilter returns a function that reports whether new connections from node n avoid a ready backend, because the
-// heartbeats of its node have stopped. This needs another ready one of the same port and IP family among the backends,
-// on a node that is heard. With publishNotReadyAddresses, all backends are wanted.
-func (s *Service) DeadNodeFilter(n *Node, among iter.Seq[*Backend]) func(*Backend) bool {
+// DeadNodeFilter returns a function that reports whether new connections from node should avoid a ready backend because
+// the backend's node is dead. A backend is avoided only if candidates has a ready replacement on a live node, for the
+// same port and IP family. With publishNotReadyAddresses, no backend is avoided.
+func (s *Service) DeadNodeFilter(node *Node, candidates iter.Seq[*Backend]) func(*Backend) bool {
 	if len(s.DeadNodes) == 0 || s.PublishNotReady {
 		return func(*Backend) bool { return false }
 	}
 
-	type port struct {
+	type portKey struct {
 		name     string
 		protocol Protocol
 		ipv6     bool
 	}
-
-	of := func(b *Backend) port { return port{b.PortName, b.Protocol, b.Addr.Addr().Is6()} }
-	silent := func(b *Backend) bool {
-		return slices.Contains(s.DeadNodes, b.NodeName) && (n == nil || b.NodeName != n.Name)
+	portOf := func(b *Backend) portKey {
+		return portKey{name: b.PortName, protocol: b.Protocol, ipv6: b.Addr.Addr().Is6()}
+	}
+	isOnDeadNode := func(b *Backend) bool {
+		return slices.Contains(s.DeadNodes, b.NodeName) && (node == nil || b.NodeName != node.Name)
 	}
 
-	heard := map[port]bool{}
-	for b := range among {
-		if b.Ready && !silent(b) {
-			heard[of(b)] = true
+	hasLiveBackend := map[portKey]bool{}
+	for b := range candidates {
+		if b.Ready && !isOnDeadNode(b) {
+			hasLiveBackend[portOf(b)] = true
 		}
 	}
-	return func(b *Backend) bool { return b.Ready && silent(b) && heard[of(b)] }
+
+	return func(b *Backend) bool {
+		return b.Ready && isOnDeadNode(b) && hasLiveBackend[portOf(b)]
+	}
 }
 
-// DeadNodes returns the nodes that WithDeadNodes has marked. The caller must not change the slice.
+// DeadNodes returns the nodes that were passed to WithDeadNodes. The caller must not modify the slice.
 func (s *Snapshot) DeadNodes() []string { return s.deadNodes }

@@ -8,14 +8,14 @@ import (
 	"strings"
 )
 
-// DNSConfig is the user's DNS configuration, as written. Package corefile parses it.
+// DNSConfig is the user's DNS configuration in its raw form. Package corefile parses it.
 type DNSConfig struct {
 	Corefile   string            `json:"Corefile"`
-	Custom     map[string]string `json:"Custom"` // further files by name
-	ConfigMaps map[string]string `json:"Maps"`   // the ConfigMap that contains each of these files
+	Custom     map[string]string `json:"Custom"` // additional files, by file name
+	ConfigMaps map[string]string `json:"Maps"`   // the ConfigMap that contains each file, by file name
 }
 
-// DNSProblem is a part of a DNSConfig that is not in force.
+// DNSProblem describes a part of a DNSConfig that was rejected or has no effect.
 type DNSProblem struct {
 	File    string  // "Corefile", or a name from Custom
 	Text    string  // includes the line number
@@ -29,18 +29,25 @@ type DNSCode string
 
 func (p DNSProblem) String() string { return strings.TrimSuffix(p.Text+"; "+p.Advice, "; ") }
 
-// Equal reports whether both have the same content; either may be nil.
-func (c *DNSConfig) Equal(o *DNSConfig) bool {
-	return c == o || (c != nil && o != nil && c.Corefile == o.Corefile && maps.Equal(c.Custom, o.Custom) &&
-		maps.Equal(c.ConfigMaps, o.ConfigMaps))
+// Equal reports whether c and other have the same content. Either may be nil.
+func (c *DNSConfig) Equal(other *DNSConfig) bool {
+	if c == other {
+		return true
+	}
+	if c == nil || other == nil {
+		return false
+	}
+	return c.Corefile == other.Corefile &&
+		maps.Equal(c.Custom, other.Custom) &&
+		maps.Equal(c.ConfigMaps, other.ConfigMaps)
 }
 
 func (c *DNSConfig) writeText(w io.Writer) {
 	fmt.Fprintf(w, "dns corefile=%d bytes custom=%v\n", len(c.Corefile), slices.Sorted(maps.Keys(c.Custom)))
 }
 
-// SetDNS records the DNS configuration, unless it is unchanged; nil means that there is none. The caller must not use c
-// afterwards.
+// SetDNS records the DNS configuration, which is nil if there is none. It keeps the old pointer if the content is
+// unchanged. The caller must not use c afterwards.
 func (e *Editor) SetDNS(c *DNSConfig) {
 	e.snapshot.DNSSynced = true
 	if !c.Equal(e.snapshot.DNS) {

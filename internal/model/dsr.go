@@ -2,10 +2,12 @@ package model
 
 import "slices"
 
-// maxDSRPorts bounds the time for which one Service delays others, because each port has its own buckets.
+// maxDSRPorts is the most ports that a Service with direct server return may have. Each port has its own hash buckets,
+// so programming a larger Service would delay the others for too long.
 const maxDSRPorts = 64
 
-// DSRBlocker says why the Service's own settings rule out direct server return. It is zero if they allow it.
+// DSRBlocker returns a Finding that says which of the Service's settings rules out direct server return. It returns the
+// zero Finding if the settings allow it.
 func (s *Service) DSRBlocker() Finding {
 	switch {
 	case s.Type != TypeLoadBalancer || !s.Proxied:
@@ -31,7 +33,8 @@ func (s *Service) PortSupportsDSR(f Frontend) bool {
 	return f.Protocol == TCP && !s.HasShares(f.PortName)
 }
 
-// AllPortsUseDSR reports whether the Service uses direct server return, and needs no pod on the announcing node.
+// AllPortsUseDSR reports whether all ports of the Service use direct server return. The announcing node then needs no
+// local pod.
 func (s *Service) AllPortsUseDSR() bool {
 	return s.DSR && !slices.ContainsFunc(s.Ports, func(p Port) bool { return p.Protocol != TCP })
 }

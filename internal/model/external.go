@@ -5,29 +5,32 @@ import (
 	"time"
 )
 
-// IsAllowedUpstreamAddr reports whether the proxies connect to an address that an Ingress or a Service has chosen by a
-// name. They do not if only the machine itself may reach it: its loopback, its link, and the metadata service of its
-// cloud.
-func IsAllowedUpstreamAddr(a netip.Addr) bool {
-	if !a.IsValid() || a.Zone() != "" {
+// IsAllowedUpstreamAddr reports whether the proxies may connect to an address that an Ingress or a Service refers to by
+// hostname. It rejects addresses that only the machine itself should reach: loopback, link-local and cloud metadata
+// addresses.
+func IsAllowedUpstreamAddr(addr netip.Addr) bool {
+	if !addr.IsValid() || addr.Zone() != "" {
 		return false
 	}
 
-	b := a.As16()
-	a = a.Unmap()
+	octets := addr.As16()
+	addr = addr.Unmap()
 	switch {
-	case !a.IsGlobalUnicast(), PrefixesContain(hostOnlyPrefixes, a):
+	case !addr.IsGlobalUnicast(), PrefixesContain(hostOnlyPrefixes, addr):
 		return false
-	case PrefixesContain(nat64Prefixes, a):
-		return IsAllowedUpstreamAddr(netip.AddrFrom4([4]byte(b[12:])))
-	case PrefixesContain(sixToFourPrefixes, a):
-		return IsAllowedUpstreamAddr(netip.AddrFrom4([4]byte(b[2:6])))
+	case PrefixesContain(nat64Prefixes, addr):
+		return IsAllowedUpstreamAddr(netip.AddrFrom4([4]byte(octets[12:])))
+	case PrefixesContain(sixToFourPrefixes, addr):
+		return IsAllowedUpstreamAddr(netip.AddrFrom4([4]byte(octets[2:6])))
 	}
 	return true
 }
 
 var (
-	hostOnlyPrefixes  = mustParsePrefixes("0.0.0.0/8", "::/96", "100.100.100.200/32", "fd00:ec2::/32", "fd20:ce::254/128")
+	// hostOnlyPrefixes count as global unicast, but lead to the machine itself or to a cloud metadata service.
+	hostOnlyPrefixes = mustParsePrefixes("0.0.0.0/8", "::/96", "100.100.100.200/32", "fd00:ec2::/32", "fd20:ce::254/128")
+
+	// Addresses in nat64Prefixes and sixToFourPrefixes embed an IPv4 address, which must be checked too.
 	nat64Prefixes     = mustParsePrefixes("64:ff9b::/96", "64:ff9b:1::/48", "::ffff:0:0:0/96")
 	sixToFourPrefixes = mustParsePrefixes("2002::/16")
 )
@@ -39,19 +42,20 @@ func mustParsePrefixes(texts ...string) (prefixes []netip.Prefix) {
 	return prefixes
 }
 
-// AuthCache says for how long the answers of the server of auth-url are used again, and for which requests.
+// AuthCache configures the caching of responses from an external authentication server (auth-url).
 type AuthCache struct {
-	Key  Template // requests for the same host and rule get the same answer if this is the same
+	Key  Template // requests for the same host and rule share a response if their keys are equal
 	TTLs []StatusTTL
 }
 
-// StatusTTL is how long an answer with a status stays valid.
+// StatusTTL says how long responses with a given HTTP status are cached.
 type StatusTTL struct {
-	Status int // 0: any
+	Status int // 0 matches any status
 	TTL    time.Duration
 }
 
-// TTL returns how long an answer stays valid unless it says so itself; 0 if it is not kept.
+// TTL returns how long to cache a response with the given status, unless the response sets its own lifetime. It returns
+// 0 if the response must not be cached.
 func (c *AuthCache) TTL(status int) time.Duration {
 	for _, t := range c.TTLs {
 		if t.Status == status || t.Status == 0 {

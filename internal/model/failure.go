@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// BackendFailure says why a proxy got no response for a request. It travels from the proxy to explain as an Event of
-// its route, and is never a part of a snapshot.
+// BackendFailure says why a proxy got no response from a backend. The proxy reports it as an Event on the route, where
+// explain reads it. It is never part of a snapshot.
 type BackendFailure struct {
 	Route   ObjectRef      // an Ingress, or a route of a Gateway
-	Backend netip.AddrPort // invalid if none was chosen
+	Backend netip.AddrPort // invalid if no backend was chosen
 	Text    string
 	At      time.Time
 }
 
-// The reason of the Event for a Failure, and its annotation for the Backend.
+// The reason of the Event that reports a BackendFailure, and the annotation of that Event with the backend's address.
 const (
 	BackendFailureReason     = "BackendFailed"
 	BackendFailureAnnotation = "minato.io/backend"

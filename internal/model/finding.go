@@ -5,22 +5,23 @@ import (
 	"slices"
 )
 
-// Finding is something that a user should know about the object or the answer that has it. The code that makes a
-// decision makes its Finding. Other code decides by Code, Cause and Shared, and never by Text. It is comparable.
+// Finding is a problem or warning that the user should know about, attached to an object or a result. The code that
+// makes a decision also creates its Finding. Other code may inspect Code, Cause and Shared, but never Text. Findings
+// are comparable.
 type Finding struct {
 	Code  Code
-	Cause ObjectRef // such as the missing Service or the older Ingress; may be zero
-	// Shared says that the program which minato replaces has the same result. It is false unless the maker knows better,
-	// so a new problem counts as a difference.
+	Cause ObjectRef // for example the missing Service or the older Ingress; may be zero
+	// Shared is true if the component that minato replaces behaves the same. It defaults to false, so a new kind of
+	// problem counts as a difference.
 	Shared bool
 	Text   string
-	Fix    string // the change that most likely removes it; may be empty
+	Fix    string // the change that most likely resolves the problem; may be empty
 }
 
-// FormatText makes the text of every Finding. A test replaces it, to prove that no decision depends on a wording.
+// FormatText formats the text of every Finding. A test replaces it to prove that no decision depends on the wording.
 var FormatText = fmt.Sprintf
 
-// Findingf returns a Finding with this code.
+// Findingf returns a Finding with code c and a formatted text.
 func (c Code) Findingf(format string, args ...any) Finding {
 	if false {
 		_ = fmt.Sprintf(format, args...) // lets go vet check the callers
@@ -28,7 +29,7 @@ func (c Code) Findingf(format string, args ...any) Finding {
 	return Finding{Code: c, Text: FormatText(format, args...)}
 }
 
-// Finding returns a Finding with this code, a text and a fix. It is the zero value if the text is empty.
+// Finding returns a Finding with code c and the given text and fix. If text is empty, it returns the zero Finding.
 func (c Code) Finding(text, fix string) Finding {
 	if text == "" {
 		return Finding{}
@@ -36,12 +37,12 @@ func (c Code) Finding(text, fix string) Finding {
 	return c.Findingf("%s", text).Fixf("%s", fix)
 }
 
-// Sharedf returns a Finding that is Shared.
+// Sharedf is like Findingf, but also sets Shared.
 func (c Code) Sharedf(format string, args ...any) Finding {
 	return c.Findingf(format, args...).SharedIf(true)
 }
 
-// Findings returns a Finding with this code for each text.
+// Findings returns one Finding with code c for each text.
 func (c Code) Findings(texts ...string) (findings Findings) {
 	for _, text := range texts {
 		findings = append(findings, c.Findingf("%s", text))
@@ -49,28 +50,28 @@ func (c Code) Findings(texts ...string) (findings Findings) {
 	return findings
 }
 
-// SharedIf sets Shared.
+// SharedIf returns a copy of f with Shared set to the given value.
 func (f Finding) SharedIf(shared bool) Finding {
 	f.Shared = shared
 	return f
 }
 
-// Fixf sets Fix.
+// Fixf returns a copy of f with a formatted Fix.
 func (f Finding) Fixf(format string, args ...any) Finding {
 	f.Fix = fmt.Sprintf(format, args...)
 	return f
 }
 
-// CausedBy sets Cause.
+// CausedBy returns a copy of f whose Cause is the named object.
 func (f Finding) CausedBy(kind string, name ObjectName) Finding {
 	f.Cause = ObjectRef{Kind: kind, ObjectName: name}
 	return f
 }
 
-// Is reports whether f has a code. f may be nil.
+// Is reports whether f has code c. f may be nil.
 func (f *Finding) Is(c Code) bool { return f != nil && f.Code == c }
 
-// OrZero returns the zero value for nil.
+// OrZero returns *f, or the zero Finding if f is nil.
 func (f *Finding) OrZero() Finding {
 	if f == nil {
 		return Finding{}
@@ -78,10 +79,10 @@ func (f *Finding) OrZero() Finding {
 	return *f
 }
 
-// String says what happened, and then what to do.
+// String returns the text, followed by the fix if there is one.
 func (f Finding) String() string { return f.Text + PrefixIfNotEmpty("; ", f.Fix) }
 
-// MarshalText leaves only the sentence, because the released JSON has lists of sentences.
+// MarshalText encodes the Finding as its message alone, because the released JSON output has lists of strings.
 func (f Finding) MarshalText() ([]byte, error) { return []byte(f.String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -90,10 +91,10 @@ func (f *Finding) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Findings is a list that snapshots may share.
+// Findings is a list of findings. Several snapshots may share one list.
 type Findings []Finding
 
-// Add appends the findings that the list lacks. It leaves a shared list unchanged.
+// Add appends the findings that are not yet in the list. It never writes to the old backing array, which may be shared.
 func (fs *Findings) Add(findings ...Finding) {
 	*fs = slices.Clip(*fs)
 	for _, f := range findings {
@@ -103,12 +104,12 @@ func (fs *Findings) Add(findings ...Finding) {
 	}
 }
 
-// Has reports whether one of the findings has a code.
+// Has reports whether any of the findings has code c.
 func (fs Findings) Has(c Code) bool {
 	return slices.ContainsFunc(fs, func(f Finding) bool { return f.Code == c })
 }
 
-// Texts returns the sentences.
+// Texts returns the message of each finding, including its fix.
 func (fs Findings) Texts() (texts []string) {
 	for _, f := range fs {
 		texts = append(texts, f.String())
@@ -116,8 +117,10 @@ func (fs Findings) Texts() (texts []string) {
 	return texts
 }
 
-// KindAnnotation is the kind of a Cause that is one of minato's own annotations. Its name is the key.
+// KindAnnotation is the Kind of a Finding.Cause that refers to one of minato's annotations. The Name is the annotation
+// key.
 const KindAnnotation = "annotation"
 
-// KindCanaryBehavior is the kind of a Cause that is the annotation affinity-canary-behavior on a main Ingress.
+// KindCanaryBehavior is the Kind of a Finding.Cause that refers to the annotation affinity-canary-behavior on a main
+// Ingress.
 const KindCanaryBehavior = "affinity-canary-behavior"

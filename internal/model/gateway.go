@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// The names by which minato appears in the Gateway API.
+// The names that identify minato in the Gateway API.
 const (
-	GatewayController   = "minato.io/gateway" // spec.controllerName of its classes
+	GatewayController   = "minato.io/gateway" // spec.controllerName of minato's GatewayClasses
 	DefaultGatewayClass = "minato"
-	GatewayManager      = "minato-gateway" // the label managed-by of the objects that it makes for Gateways
+	GatewayManager      = "minato-gateway" // value of ManagedByLabel on the objects created for Gateways
 	ManagedByLabel      = "app.kubernetes.io/managed-by"
 )
 
@@ -34,13 +34,13 @@ const (
 	KindBackendTLSPolicy = "BackendTLSPolicy"
 )
 
-// ObjectRef names an API object with its kind.
+// ObjectRef identifies an API object by kind, namespace and name.
 type ObjectRef struct {
 	Kind string
 	ObjectName
 }
 
-// String returns a text such as "HTTPRoute default/shop".
+// String formats the reference, for example "HTTPRoute default/shop".
 func (r ObjectRef) String() string {
 	if r.Namespace == "" {
 		return r.Kind + " " + r.Name
@@ -53,46 +53,51 @@ func (r ObjectRef) Compare(other ObjectRef) int {
 	return cmp.Or(r.ObjectName.Compare(other.ObjectName), strings.Compare(r.Kind, other.Kind))
 }
 
-// ObjectMeta has what all objects of the Gateway API share.
+// ObjectMeta holds the metadata that all Gateway API objects have.
 type ObjectMeta struct {
 	Ref                ObjectRef
 	UID                string
 	Created            time.Time
 	Generation         int64
-	IgnoredAnnotations *IgnoredAnnotations // nil: none
+	IgnoredAnnotations *IgnoredAnnotations // nil if there are none
 }
 
-// IgnoredAnnotations has the mistakes in minato's own annotations of an Object.
+// IgnoredAnnotations holds the findings about an object's minato.io annotations that are invalid and thus ignored.
 type IgnoredAnnotations struct {
 	Metadata       Findings
-	Infrastructure Findings // in a Gateway's spec.infrastructure.annotations, which are for its Service
+	Infrastructure Findings // about a Gateway's spec.infrastructure.annotations, which go to its Service
 }
 
-// CompareAge orders objects as the Gateway API settles conflicts: the oldest first, then by "namespace/name".
+// CompareAge orders objects by the Gateway API's rule for conflicts: oldest first, then by "namespace/name".
 func (o *ObjectMeta) CompareAge(other *ObjectMeta) int {
-	if c := o.Created.Compare(other.Created); c != 0 || o.Ref == other.Ref {
-		return c
+	byAge := o.Created.Compare(other.Created)
+	if byAge != 0 || o.Ref == other.Ref {
+		return byAge
 	}
-	a, b := o.Ref, other.Ref
-	if a.Namespace != b.Namespace {
-		return strings.Compare(a.Namespace+"/", b.Namespace+"/")
+
+	if o.Ref.Namespace != other.Ref.Namespace {
+		return strings.Compare(o.Ref.Namespace+"/", other.Ref.Namespace+"/")
 	}
-	return a.Compare(b)
+	return o.Ref.Compare(other.Ref)
 }
 
-// GatewayAPI has the objects of the Gateway API, of all controllers. Its values are immutable, and an unchanged one is
-// the same pointer in the next snapshot. Use Ordered.Diff to follow changes.
+// GatewayAPI holds the Gateway API objects of all controllers. The objects are immutable, and an unchanged object is
+// the same pointer in the next snapshot. Use OrderedMap.Diff to find changes.
 type GatewayAPI struct {
-	// Synced says that all kinds and what they refer to have been read at least once, or that the API lacks them.
+	// Synced is true once all kinds and the objects that they refer to have been read, or are known to be missing from the
+	// API.
 	Synced             bool
 	Classes            OrderedMap[string, *GatewayClass]
 	Gateways           OrderedMap[ObjectName, *Gateway]
 	Routes             OrderedMap[ObjectRef, *Route]
 	BackendTLSPolicies OrderedMap[ObjectName, *BackendTLSPolicy]
-	// AttachedRoutes counts the accepted routes of each listener. It is apart, so that a new route changes no Gateway.
+	// AttachedRoutes counts the accepted routes of each listener. It is stored separately, so that adding a route does
+	// not change the Gateway.
 	AttachedRoutes OrderedMap[ListenerRef, int]
-	ConfigMaps     OrderedMap[ObjectName, bool] // with CAs or parameters that served objects name; watched one by one
-	// Reported has the status that each object has in the API. It is apart, so that writing it changes no plan.
+	// ConfigMaps is the set of ConfigMaps with CAs or parameters that served objects refer to. Each has its own watch.
+	ConfigMaps OrderedMap[ObjectName, bool]
+	// Reported holds the current status of each object in the API. It is stored separately, so that a status update does
+	// not change any plan.
 	Reported OrderedMap[ObjectRef, *ReportedStatus]
 }
 
@@ -108,60 +113,64 @@ func newGatewayAPI() GatewayAPI {
 	}
 }
 
-func (g *GatewayAPI) sameContent(o *GatewayAPI) bool {
-	return g.Synced == o.Synced && g.Classes.root == o.Classes.root && g.Gateways.root == o.Gateways.root &&
-		g.Routes.root == o.Routes.root && g.BackendTLSPolicies.root == o.BackendTLSPolicies.root &&
-		g.AttachedRoutes.root == o.AttachedRoutes.root &&
-		g.ConfigMaps.root == o.ConfigMaps.root && g.Reported.root == o.Reported.root
+// sameContent reports whether g and other hold the same objects. It compares pointers only.
+func (g *GatewayAPI) sameContent(other *GatewayAPI) bool {
+	return g.Synced == other.Synced &&
+		g.Classes.root == other.Classes.root &&
+		g.Gateways.root == other.Gateways.root &&
+		g.Routes.root == other.Routes.root &&
+		g.BackendTLSPolicies.root == other.BackendTLSPolicies.root &&
+		g.AttachedRoutes.root == other.AttachedRoutes.root &&
+		g.ConfigMaps.root == other.ConfigMaps.root &&
+		g.Reported.root == other.Reported.root
 }
 
-// Gateway finds a Gateway by name; nil if there is none.
+// Gateway returns the named Gateway, or nil if it does not exist.
 func (g *GatewayAPI) Gateway(n ObjectName) *Gateway {
 	gateway, _ := g.Gateways.Get(n)
 	return gateway
 }
 
-// Route finds a route; nil if there is none.
+// Route returns the referenced route, or nil if it does not exist.
 func (g *GatewayAPI) Route(r ObjectRef) *Route {
 	route, _ := g.Routes.Get(r)
 	return route
 }
 
-// GatewayAPI returns the objects of the Gateway API, to change them.
+// GatewayAPI returns the snapshot's Gateway API objects for modification.
 func (e *Editor) GatewayAPI() *GatewayAPI { return &e.snapshot.GatewayAPI }
 
-// GatewayClass is a class of any controller.
+// GatewayClass is a GatewayClass of any controller.
 type GatewayClass struct {
 	ObjectMeta
 	Controller string
-	Served     bool       // by this process
-	InUse      bool       // some Gateway names it, so it needs its finalizer
-	Conditions Conditions // only if Served
+	Served     bool       // this process serves the class
+	InUse      bool       // a Gateway refers to the class, so it needs its finalizer
+	Conditions Conditions // set only if Served
 }
 
-// Gateway is a Gateway of any class. Unless it is Served, it has only the fields up to that one.
+// Gateway is a Gateway of any class. The fields after Served are set only if Served is true.
 type Gateway struct {
 	ObjectMeta
 	Class      string
-	Controller string // of the class; empty if there is no such class
-	Served     bool   // by this process
+	Controller string // controller of the class; empty if the class does not exist
+	Served     bool   // this process serves the Gateway
 
-	// Conditions have Programmed only if it is false whatever the addresses and the proxies do. The same holds for the
+	// Conditions includes Programmed only if it is false regardless of addresses and proxies. The same applies to the
 	// conditions of listeners and ListenerSets.
 	Conditions   Conditions
-	Listeners    []*Listener    // its own, in their order
-	ListenerSets []*ListenerSet // all that name it, also those that are not accepted; the oldest first
-	Ports        []GatewayPort  // of the listeners that are Valid or Uncertified, sorted
-	Addresses    []netip.Addr   // that it asks for
-	SourceRanges []netip.Prefix // of its clients, for the Service in front; none: that Service decides
-	// Labels and Annotations are spec.infrastructure, for the objects that are made for it.
+	Listeners    []*Listener    // the Gateway's own listeners, in spec order
+	ListenerSets []*ListenerSet // all sets that refer to the Gateway, accepted or not; oldest first
+	Ports        []GatewayPort  // sorted ports of the listeners that are Valid or have MissingCertificate
+	Addresses    []netip.Addr   // the requested addresses
+	SourceRanges []netip.Prefix // client ranges for the Gateway's Service; if empty, that Service decides
+	// Labels and Annotations come from spec.infrastructure. They are set on the objects created for the Gateway.
 	Labels, Annotations map[string]string
-	ClientCertificate   *Certificate // that backends with TLS get to see; nil: none
-	Parameters          *ProxyConfig // its own over those of its class; nil if neither has any
+	ClientCertificate   *Certificate // presented to TLS backends; may be nil
+	Parameters          *ProxyConfig // the Gateway's parameters merged over its class's; nil if neither has any
 }
 
-// IsDelegated reports whether other pods of minato serve the Gateway, and write the status that concerns it. g may be
-// nil.
+// IsDelegated reports whether other minato pods serve the Gateway and write its status. g may be nil.
 func (g *Gateway) IsDelegated() bool {
 	return g != nil && !g.Served && g.Controller == GatewayController
 }
@@ -175,7 +184,8 @@ func (g *Gateway) AllListeners() []*Listener {
 	return listeners
 }
 
-// ForwardingRoute returns the route that gets the connections of a TCP or UDP listener; zero if there is none.
+// ForwardingRoute returns the route that receives the connections of a TCP or UDP listener, or the zero ObjectRef if
+// there is none.
 func (g *Gateway) ForwardingRoute(l *Listener) ObjectRef {
 	for _, p := range g.Ports {
 		if l.Valid && p.Number == l.Port && p.Protocol == l.Protocol.Transport() {
@@ -185,48 +195,49 @@ func (g *Gateway) ForwardingRoute(l *Listener) ObjectRef {
 	return ObjectRef{}
 }
 
-// GatewayService returns the name of the Service in front of a Gateway. The hash keeps long names and names with dots
-// apart.
+// GatewayService returns the name of the Service that exposes a Gateway. A hash keeps the name unique, although long
+// names are truncated and dots are replaced.
 func GatewayService(gateway ObjectName) ServiceName {
 	name := strings.ReplaceAll(gateway.Name[:min(len(gateway.Name), 40)], ".", "-")
 	sum := crc32.ChecksumIEEE([]byte(gateway.Name))
-	return ServiceName{gateway.Namespace, fmt.Sprintf("gateway-%s-%08x", name, sum)}
+	return ServiceName{Namespace: gateway.Namespace, Name: fmt.Sprintf("gateway-%s-%08x", name, sum)}
 }
 
-// The ports at which proxies listen for Gateways. Each port of a Gateway has one of its own, so the socket of a
-// connection says whose it is, whichever program has translated the address.
+// The range of ports on which proxies listen for Gateways. Each Gateway port gets its own target port, so the listening
+// socket identifies the Gateway of a connection, whichever Service proxy has translated the address.
 const (
 	FirstGatewayTargetPort = 28000
 	LastGatewayTargetPort  = 29999
 )
 
-// IsGatewayTargetPort reports whether a port is one of those that are reserved for Gateways.
+// IsGatewayTargetPort reports whether port is in the range reserved for Gateways.
 func IsGatewayTargetPort(port int) bool {
 	return FirstGatewayTargetPort <= port && port <= LastGatewayTargetPort
 }
 
-// GatewayPort is a port at the address of a Gateway, and of the Service in front of it.
+// GatewayPort is a port of a Gateway, and of the Service that exposes the Gateway.
 type GatewayPort struct {
 	Number   uint16
 	Protocol Protocol
-	Proxied  bool // it has HTTP, HTTPS or TLS listeners; otherwise the kernel forwards it
-	// TargetPort is where the proxies listen for a Proxied port. Its only record is the targetPort of the Service in
-	// front. It is 0 while that Service has none in the reserved range, or has lost it to another port.
+	Proxied  bool // the port has HTTP, HTTPS or TLS listeners; otherwise the kernel forwards it
+	// TargetPort is where the proxies listen for a Proxied port. It is stored only as the targetPort of the Gateway's
+	// Service. It is 0 while that targetPort is outside the reserved range, or is taken by another port.
 	TargetPort uint16
-	HTTP3      bool      // the same Number and Target are also served over UDP
-	Route      ObjectRef // that gets the connections, unless the port is Proxied: the oldest one
-	Shares     []Share   // of Route
+	HTTP3      bool      // Number and TargetPort are also served over UDP
+	Route      ObjectRef // the oldest route, which receives the connections unless the port is Proxied
+	Shares     []Share   // the weighted backends of Route
 }
 
 // Name returns the name that the port has in the Service, such as "tcp-80".
 func (p GatewayPort) Name() string { return fmt.Sprintf("%s-%d", p.Protocol, p.Number) }
 
-// WithHTTP3Port returns the port, and then its twin for UDP if it has HTTP/3.
+// WithHTTP3Port returns the port itself, followed by the matching UDP port if HTTP/3 is enabled.
 func (p GatewayPort) WithHTTP3Port() []GatewayPort {
 	if !p.HTTP3 {
 		return []GatewayPort{p}
 	}
-	return []GatewayPort{p, {Number: p.Number, Protocol: UDP, Proxied: true, TargetPort: p.TargetPort}}
+	udpPort := GatewayPort{Number: p.Number, Protocol: UDP, Proxied: true, TargetPort: p.TargetPort}
+	return []GatewayPort{p, udpPort}
 }
 
 // ListenerSet adds listeners to a Gateway.
@@ -249,7 +260,7 @@ func (r ListenerRef) Compare(other ListenerRef) int {
 
 func (r ListenerRef) String() string { return fmt.Sprintf("listener %s of %s", r.Name, r.Owner) }
 
-// ListenerProtocol is spec.protocol of a listener. It may have other values than the constants.
+// ListenerProtocol is the spec.protocol of a listener. It can also hold protocols that minato does not serve.
 type ListenerProtocol string
 
 // The protocols that minato serves.
@@ -261,7 +272,7 @@ const (
 	ListenUDP   ListenerProtocol = "UDP"
 )
 
-// Transport returns the protocol below p.
+// Transport returns the transport protocol that p runs on.
 func (p ListenerProtocol) Transport() Protocol {
 	if p == ListenUDP {
 		return UDP
@@ -269,12 +280,12 @@ func (p ListenerProtocol) Transport() Protocol {
 	return TCP
 }
 
-// IsProxied reports whether the HTTP proxy takes the connections, and not the kernel.
+// IsProxied reports whether the HTTP proxy handles the listener's connections. Otherwise the kernel forwards them.
 func (p ListenerProtocol) IsProxied() bool {
 	return p == ListenHTTP || p == ListenHTTPS || p == ListenTLS
 }
 
-// RouteKinds returns the kinds of routes that the protocol can take.
+// RouteKinds returns the kinds of routes that can attach to a listener with this protocol.
 func (p ListenerProtocol) RouteKinds() []string {
 	switch p {
 	case ListenHTTP, ListenHTTPS:
@@ -290,38 +301,42 @@ type Listener struct {
 	Ref              ListenerRef
 	Port             uint16
 	Protocol         ListenerProtocol
-	Hostname         string // a name, a wildcard for one or more labels, or empty for every name
-	Passthrough      bool   // only with ListenTLS: backends terminate TLS
+	Hostname         string // a hostname, a wildcard for one or more labels, or empty to match every host
+	Passthrough      bool   // ListenTLS only: the backends terminate TLS
 	Certificates     []*Certificate
-	ClientValidation *ClientValidation // only with ListenHTTPS; nil: clients need no certificate
-	TLSOptions       TLSOptions        // from the parameters of its Gateway
-	RouteKinds       []string          // of the routes that it takes
-	Valid            bool              // it serves its routes
-	// MissingCertificate says that it only lacks a certificate. It keeps a port that it had, so that open connections go
-	// on.
+	ClientValidation *ClientValidation // ListenHTTPS only; nil if clients need no certificate
+	TLSOptions       TLSOptions        // from the Gateway's parameters
+	RouteKinds       []string          // the kinds of routes that may attach
+	Valid            bool              // the listener serves its routes
+	// MissingCertificate is true if the listener is invalid only because it lacks a certificate. It keeps its existing
+	// port, so that open connections survive.
 	MissingCertificate bool
 	Conditions         Conditions
 }
 
-// ClientValidation says which certificates clients must show.
+// ClientValidation configures the verification of client certificates on a listener.
 type ClientValidation struct {
 	CAs      [][]byte // DER
-	Optional bool     // clients without a valid certificate are let in too (AllowInsecureFallback)
+	Optional bool     // also admit clients without a valid certificate (AllowInsecureFallback)
 }
 
-// HostnamesIntersect reports whether some name matches two hostnames of the Gateway API.
+// HostnamesIntersect reports whether at least one host matches both Gateway API hostnames.
 func HostnamesIntersect(a, b string) bool { return HostnameCovers(a, b) || HostnameCovers(b, a) }
 
-// HostnameCovers reports whether a hostname of the Gateway API matches all names that another one does.
+// HostnameCovers reports whether the Gateway API hostname outer matches every host that inner matches.
 func HostnameCovers(outer, inner string) bool {
-	suffix, wildcard := strings.CutPrefix(outer, "*")
-	return outer == "" || outer == inner || (wildcard && len(inner) > len(suffix) && strings.HasSuffix(inner, suffix))
+	if outer == "" || outer == inner {
+		return true
+	}
+	suffix, isWildcard := strings.CutPrefix(outer, "*")
+	return isWildcard && len(inner) > len(suffix) && strings.HasSuffix(inner, suffix)
 }
 
-// SplitHost divides the value of a Host header. An IPv6 address keeps its brackets.
+// SplitHost splits the value of a Host header into name and port. An IPv6 address keeps its brackets.
 func SplitHost(host string) (name, port string) {
-	if colon := strings.LastIndexByte(host, ':'); colon >= 0 && !strings.HasSuffix(host, "]") {
-		return host[:colon], host[colon+1:]
+	colon := strings.LastIndexByte(host, ':')
+	if colon < 0 || strings.HasSuffix(host, "]") {
+		return host, ""
 	}
-	return host, ""
+	return host[:colon], host[colon+1:]
 }

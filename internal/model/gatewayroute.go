@@ -12,7 +12,7 @@ import (
 type Route struct {
 	ObjectMeta
 	Hostnames []string
-	Parents   []RouteParent // one for each parentRef; routes with equal ones may share them
+	Parents   []RouteParent // one for each parentRef; routes with equal parentRefs may share the slice
 	Rules     []RouteRule
 }
 
@@ -21,28 +21,31 @@ func (r *Route) IsServed() bool {
 	return slices.ContainsFunc(r.Parents, func(p RouteParent) bool { return p.Served })
 }
 
-// Listeners returns the listeners that have accepted the route, each once. r may be nil.
-func (r *Route) Listeners() (all []ListenerRef) {
+// Listeners returns the listeners that have accepted the route, sorted and without duplicates. r may be nil.
+func (r *Route) Listeners() []ListenerRef {
 	if r == nil {
 		return nil
 	}
-	for _, p := range r.Parents {
-		for _, a := range p.Attachments {
-			if p.Conditions.IsTrue(Accepted) {
-				all = append(all, a.Listener)
+
+	var listeners []ListenerRef
+	for _, parent := range r.Parents {
+		for _, attachment := range parent.Attachments {
+			if parent.Conditions.IsTrue(Accepted) {
+				listeners = append(listeners, attachment.Listener)
 			}
 		}
 	}
-	slices.SortFunc(all, ListenerRef.Compare)
-	return slices.Compact(all)
+
+	slices.SortFunc(listeners, ListenerRef.Compare)
+	return slices.Compact(listeners)
 }
 
-// ParentRef is an entry of spec.parentRefs, with the defaults of the API.
+// ParentRef is an entry in a route's spec.parentRefs, with the API defaults applied.
 type ParentRef struct {
 	Group string
 	ObjectRef
-	Section string // empty: all listeners
-	Port    uint16 // 0: all listeners
+	Section string // listener name; empty selects all listeners
+	Port    uint16 // 0 selects the listeners on all ports
 }
 
 func (p ParentRef) String() string {
@@ -59,25 +62,26 @@ func (p ParentRef) String() string {
 // RouteParent says how a route is attached to one of its parents.
 type RouteParent struct {
 	Ref     ParentRef
-	Gateway ObjectName // the parent, or that of the ListenerSet; zero if there is none
-	Served  bool       // by this process, which then writes Conditions into the status
-	// UnservedReason says why the parent is not Served, worded for the user.
+	Gateway ObjectName // the parent Gateway, or the Gateway of the parent ListenerSet; zero if there is none
+	Served  bool       // this process serves the parent, and writes Conditions to the route's status
+	// UnservedReason tells the user why the parent is not served.
 	UnservedReason string
 	Conditions     Conditions
-	// NamespaceRefused says that a listener would take the route, if it allowed the route's namespace.
+	// NamespaceRefused is true if a listener rejects the route only because of the route's namespace.
 	NamespaceRefused bool
-	// Attachments may exist although the route is not accepted: if none of its rules can be applied, their requests get
-	// errors, and do not go to other routes.
+	// Attachments can be set even if the route is not accepted. If none of the route's rules can be applied, matching
+	// requests then get errors instead of falling through to other routes.
 	Attachments []Attachment
 }
 
-// Attachment is a listener that has taken a route.
+// Attachment is a listener to which a route is attached.
 type Attachment struct {
 	Listener ListenerRef
-	Hostname string // of the listener
+	Hostname string // the listener's hostname
 }
 
-// Hostnames returns those of a route's hostnames that intersect with the listener's. The caller must not change them.
+// Hostnames returns the route hostnames that intersect with the listener's hostname. The caller must not modify the
+// result.
 func (a Attachment) Hostnames(routeHostnames []string) []string {
 	isDisjoint := func(name string) bool { return !HostnamesIntersect(name, a.Hostname) }
 	if !slices.ContainsFunc(routeHostnames, isDisjoint) {
@@ -86,111 +90,114 @@ func (a Attachment) Hostnames(routeHostnames []string) []string {
 	return slices.DeleteFunc(slices.Clone(routeHostnames), isDisjoint)
 }
 
-// RouteRule is an entry of spec.rules.
+// RouteRule is an entry in a route's spec.rules.
 type RouteRule struct {
 	Name    string
-	Matches []RouteMatch // any of them; rules of TLSRoutes, TCPRoutes and UDPRoutes have none
-	Policy  *RoutePolicy // never nil; its mirrors are in Mirrors
-	// Problem says why the rule cannot be applied. Its requests then get error 500.
+	Matches []RouteMatch // a request must match one of these; empty for TLSRoutes, TCPRoutes and UDPRoutes
+	Policy  *RoutePolicy // never nil; the rule's mirrors are in Mirrors instead
+	// Problem says why the rule cannot be applied. Matching requests then get status 500.
 	Problem  string
 	Backends []RouteBackend
 	Mirrors  []RouteMirror
-	Auth     *RouteBackend // the server of the filter ExternalAuth; nil: there is none
+	Auth     *RouteBackend // the server of the ExternalAuth filter; nil without that filter
 }
 
-// AuthFilter is the filter ExternalAuth.
+// AuthFilter holds the settings of the Gateway API's ExternalAuth filter.
 type AuthFilter struct {
-	Prefix            string   // of the path for the server
-	Headers           []string // that the server gets
-	MaxBody           int64    // the server gets the body, and a larger one is refused; 0: it gets none
-	AfterHeaderFilter bool     // it comes after the filter that changes the headers of the request
+	Prefix            string   // prepended to the path that is sent to the auth server
+	Headers           []string // request headers that are sent to the auth server
+	MaxBody           int64    // largest body sent to the auth server; larger ones are rejected; 0 sends no body
+	AfterHeaderFilter bool     // the filter runs after RequestHeaderModifier
 }
 
-// RouteMatch selects requests. A GRPCRoute's method is a path here.
+// RouteMatch selects the requests of a rule. The service and method of a GRPCRoute are expressed as a path.
 type RouteMatch struct {
 	Type           PathType // PathPrefix, PathExact or PathRegex
 	Path           string   // as written
 	Regexp         *regexp.Regexp
 	Method         string
 	Headers, Query []ValueMatch
-	// ServiceLength and MethodLength are the characters of a GRPCRoute's service and method, which decide its precedence.
+	// ServiceLength and MethodLength are the lengths of a GRPCRoute's service and method names. They decide the precedence
+	// of the match.
 	ServiceLength, MethodLength int
 }
 
-// ValueMatch demands a header or an argument of the query.
+// ValueMatch matches a request header or a query parameter.
 type ValueMatch struct {
 	Name, Value string
-	Regexp      *regexp.Regexp // matches the whole value; nil: it has to be Value
+	Regexp      *regexp.Regexp // must match the whole value; if nil, the value must equal Value
 }
 
-// RouteBackend is an entry of backendRefs.
+// RouteBackend is an entry in a rule's backendRefs.
 type RouteBackend struct {
-	Kind    string // "Service", or else the kind with its group, which minato cannot use
+	Kind    string // "Service", or the kind and group of an unsupported backend
 	Service ServiceName
 	Port    uint16
 	Weight  int
-	// Problem says why it cannot be used. Its share of requests then gets error 500, and that of connections is refused.
+	// Problem says why the backend cannot be used. Its share of the requests then gets status 500, and its share of the
+	// connections is refused.
 	Problem  *Finding
 	Upstream Upstream     // from the port's appProtocol and BackendTLSPolicy, and the rule's timeouts
-	Policy   *RoutePolicy // its own filters, after those of the rule; nil: it has none
+	Policy   *RoutePolicy // the backend's own filters, applied after the rule's; may be nil
 }
 
-// RouteMirror is a backend that gets copies of Weight of Total requests.
+// RouteMirror is a backend that receives a copy of Weight out of every Total requests.
 type RouteMirror struct {
 	Backend       RouteBackend
 	Weight, Total int
 }
 
-// Redirect answers with another address. Parts that it does not have stay those of the request.
+// Redirect describes an HTTP redirect. URL parts that are not set are taken from the request.
 type Redirect struct {
 	Status       int
 	Scheme, Host string
-	Port         uint16 // 0: the usual one of Scheme, or without Scheme that of the listener
+	Port         uint16 // 0 means the default port of Scheme, or the listener's port if Scheme is empty
 	Path         *PathModifier
 }
 
-// PathModifier replaces a path, or only the prefix that its rule has matched.
+// PathModifier replaces the whole request path, or only the prefix that the rule matched.
 type PathModifier struct {
 	Prefix bool
 	Value  string // as written
 }
 
-// RetryPolicy says when a request is sent again, beside when no connection came about.
+// RetryPolicy says when a request is retried, in addition to the retries after a failure to connect.
 type RetryPolicy struct {
-	Attempts int   // after the first one
-	Codes    []int // of responses
+	Attempts int   // number of retries after the first attempt
+	Codes    []int // response statuses that cause a retry
 	Backoff  time.Duration
 
-	// NginxSemantics follows proxy-next-upstream, which the remaining fields describe, in place of the Gateway API.
+	// NginxSemantics selects the behavior of nginx's proxy-next-upstream instead of the Gateway API's. The remaining
+	// fields configure that behavior.
 	NginxSemantics       bool
-	AnyMethod            bool          // POST, PATCH and LOCK are also sent a second time
-	NoErrors, NoTimeouts bool          // these failures end the request
-	Timeout              time.Duration // after which no attempt begins; 0: no limit
+	AnyMethod            bool          // also retry POST, PATCH and LOCK
+	NoErrors, NoTimeouts bool          // do not retry after errors, or after timeouts
+	Timeout              time.Duration // no attempt starts after this time; 0 means no limit
 }
 
-// BackendTLSPolicy is a BackendTLSPolicy.
+// BackendTLSPolicy is a Gateway API BackendTLSPolicy, which configures TLS between the proxy and a Service.
 type BackendTLSPolicy struct {
 	ObjectMeta
 	Targets    []PolicyTarget
-	Ancestors  []ObjectName // the Gateways served here whose routes use a Service that it names, sorted
-	Conditions Conditions   // the same for all of them
+	Ancestors  []ObjectName // the served Gateways whose routes use one of the targets, sorted
+	Conditions Conditions   // the same for all ancestors
 }
 
-// PolicyTarget is a Service, or one of its ports.
+// PolicyTarget is the Service, or the port of a Service, to which a policy applies.
 type PolicyTarget struct {
 	Service ServiceName
 	Section string // the name of the port; empty for all ports
 }
 
-// BackendTrust says which certificates of backends are valid.
+// BackendTrust says how the certificates of backends are verified.
 type BackendTrust struct {
-	Policy ObjectName // the BackendTLSPolicy
-	CAs    [][]byte   // DER; none: those of the system
-	// Hostnames and URIs take the place of Upstream.ServerName in the check. One of them must be in the certificate.
+	Policy ObjectName // the BackendTLSPolicy that configures the verification
+	CAs    [][]byte   // in DER; if empty, the system's CAs are used
+	// Hostnames and URIs are verified instead of Upstream.ServerName. The certificate must contain one of them.
 	Hostnames, URIs []string
-	Pinned          bool // a backend must show one of CAs itself; its names and dates do not count
+	Pinned          bool // the backend must present one of CAs itself; names and validity dates are ignored
 }
 
-// PinCertificateOption is the option of a BackendTLSPolicy for BackendTrust.Pinned. It is for devices with a
+// PinCertificateOption is the BackendTLSPolicy option that sets BackendTrust.Pinned. It is meant for devices with a
 // self-signed certificate, which often has no valid name.
 const PinCertificateOption = "minato.io/pin-certificate"

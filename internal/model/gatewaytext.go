@@ -5,38 +5,41 @@ import (
 	"strings"
 )
 
-// writeText prints what the objects come to. It leaves out the messages of conditions, and the reported status.
+// writeText prints the Gateway API objects for Snapshot.WriteText. It omits condition messages and the reported status.
 func (g *GatewayAPI) writeText(b *strings.Builder) {
-	for c := range g.Classes.Values() {
-		fmt.Fprintf(b, "%s controller=%s used=%t%s\n", c.Ref, c.Controller, c.InUse, c.Conditions.formatSummary())
+	for class := range g.Classes.Values() {
+		fmt.Fprintf(b, "%s controller=%s used=%t%s\n", class.Ref, class.Controller, class.InUse,
+			class.Conditions.formatSummary())
 	}
-
 	for gateway := range g.Gateways.Values() {
-		fmt.Fprintf(b, "%s class=%s served=%t%s%s\n", gateway.Ref, gateway.Class, gateway.Served,
-			gateway.Conditions.formatSummary(), gateway.Parameters.ParameterSummary())
-		for _, p := range gateway.Ports {
-			if p.Proxied {
-				for _, p := range p.WithHTTP3Port() {
-					fmt.Fprintf(b, "  port %s target=%d\n", p.Name(), p.TargetPort)
-				}
-			} else {
-				fmt.Fprintf(b, "  port %s shares=%v\n", p.Name(), p.Shares)
-			}
-		}
+		g.writeGateway(b, gateway)
+	}
+	for route := range g.Routes.Values() {
+		route.writeText(b)
+	}
+	for policy := range g.BackendTLSPolicies.Values() {
+		fmt.Fprintf(b, "%s ancestors=%v%s\n", policy.Ref, policy.Ancestors, policy.Conditions.formatSummary())
+	}
+}
 
-		g.writeListeners(b, gateway.Listeners)
-		for _, s := range gateway.ListenerSets {
-			fmt.Fprintf(b, "%s%s\n", s.Ref, s.Conditions.formatSummary())
-			g.writeListeners(b, s.Listeners)
+func (g *GatewayAPI) writeGateway(b *strings.Builder, gateway *Gateway) {
+	fmt.Fprintf(b, "%s class=%s served=%t%s%s\n", gateway.Ref, gateway.Class, gateway.Served,
+		gateway.Conditions.formatSummary(), gateway.Parameters.ParameterSummary())
+
+	for _, port := range gateway.Ports {
+		if !port.Proxied {
+			fmt.Fprintf(b, "  port %s shares=%v\n", port.Name(), port.Shares)
+			continue
+		}
+		for _, p := range port.WithHTTP3Port() {
+			fmt.Fprintf(b, "  port %s target=%d\n", p.Name(), p.TargetPort)
 		}
 	}
 
-	for r := range g.Routes.Values() {
-		r.writeText(b)
-	}
-
-	for p := range g.BackendTLSPolicies.Values() {
-		fmt.Fprintf(b, "%s ancestors=%v%s\n", p.Ref, p.Ancestors, p.Conditions.formatSummary())
+	g.writeListeners(b, gateway.Listeners)
+	for _, set := range gateway.ListenerSets {
+		fmt.Fprintf(b, "%s%s\n", set.Ref, set.Conditions.formatSummary())
+		g.writeListeners(b, set.Listeners)
 	}
 }
 
@@ -49,6 +52,7 @@ func (g *GatewayAPI) writeListeners(b *strings.Builder, listeners []*Listener) {
 
 func (r *Route) writeText(b *strings.Builder) {
 	fmt.Fprintf(b, "%s\n", r.Ref)
+
 	for _, p := range r.Parents {
 		if !p.Served {
 			fmt.Fprintf(b, "  unserved: %s\n", p.UnservedReason)
@@ -66,19 +70,22 @@ func (r *Route) writeText(b *strings.Builder) {
 			fmt.Fprintf(b, "  rule %d fails: %s\n", i, rule.Problem)
 			continue
 		}
-		for _, to := range rule.Backends {
-			fmt.Fprintln(b, strings.TrimRight(fmt.Sprintf("  rule %d -> %s:%d %s%s", i, to.Service, to.Port, to.Upstream,
-				PrefixIfNotEmpty("invalid: ", to.Problem.OrZero().Text)), " "))
+		for _, backend := range rule.Backends {
+			problem := PrefixIfNotEmpty("invalid: ", backend.Problem.OrZero().Text)
+			line := fmt.Sprintf("  rule %d -> %s:%d %s%s", i, backend.Service, backend.Port, backend.Upstream, problem)
+			fmt.Fprintln(b, strings.TrimRight(line, " "))
 		}
 	}
 }
 
-// formatSummary lists the conditions, as in " Accepted=True(ListenersNotValid)". It leaves out reasons that say nothing.
+// formatSummary formats the conditions on one line, as in " Accepted=True(ListenersNotValid)". It omits reasons that
+// add no information.
 func (cs Conditions) formatSummary() string {
 	var b strings.Builder
 	for _, c := range cs {
 		switch {
 		case c.Reason == "NoConflicts":
+			// This is the normal state, so the whole condition is omitted.
 		case c.True && c.Reason == c.Type:
 			b.WriteString(" " + c.Type)
 		default:

@@ -15,61 +15,67 @@ import (
 // Ingress is one Ingress with the certificates that it refers to. It is immutable once it is in a Snapshot.
 type Ingress struct {
 	Name    IngressName
-	UID     string    // of the API object, for Events about it
-	Created time.Time // if two Ingresses claim the same host and path, the older one gets it
-	Class   string    // from the annotation or the field; empty if neither is set
-	// SpecClassName is spec.ingressClassName, if the annotation names another class. For ingress-nginx, the field counts.
+	UID     string    // needed to record Events on the API object
+	Created time.Time // if two Ingresses claim the same host and path, the older one wins
+	Class   string    // from the class annotation or spec.ingressClassName; empty if neither is set
+	// SpecClassName is spec.ingressClassName if the annotation names a different class. ingress-nginx uses the field in
+	// that case.
 	SpecClassName string
-	// DedicatedClass is its class if that has an address of its own; empty at the address that classes share.
+	// DedicatedClass is the class if it has a dedicated address, and empty if the Ingress uses the shared address.
 	DedicatedClass  string
-	TakenOverConfig *ProxyConfig // nil unless it is Adopted
-	Parameters      *ProxyConfig // of one of minato's own classes; nil if that has none
+	TakenOverConfig *ProxyConfig // nil unless TakenOver is set
+	Parameters      *ProxyConfig // the parameters of one of minato's own classes; nil if the class has none
 
-	DefaultBackend *IngressBackend // for requests to its hosts that match no path; without Rules, for all other hosts
+	// DefaultBackend gets the requests for the Ingress's hosts that match no path. In an Ingress without rules, it gets
+	// the requests for all unknown hosts.
+	DefaultBackend *IngressBackend
 	Rules          []IngressRule
 	TLS            []IngressTLS
-	Addrs          []netip.Addr // status.loadBalancer.ingress
-	Hostnames      []string     // the host names in it
-	Findings       Findings     // parts that package source could not use, worded for the user
-	// Raw is kept because annotations mean something else in a class that is taken over. It is nil in a fallback.
+	Addrs          []netip.Addr // the IPs in status.loadBalancer.ingress
+	Hostnames      []string     // the hostnames in status.loadBalancer.ingress
+	Findings       Findings     // user-facing warnings about fields that package source could not use
+	// Raw is kept because annotations have a different meaning once the class is taken over. It is nil in a fallback
+	// Ingress.
 	Raw *RawIngress
-	// IgnoredAnnotations has the annotations of ingress-nginx if the class has another controller. Only package inventory
-	// sets it.
+	// IgnoredAnnotations lists the ingress-nginx annotations on an Ingress whose class has a different controller. Only
+	// package inventory sets it.
 	IgnoredAnnotations []string
 
-	policy     *RoutePolicy           // nil: the default
-	protection *UnsupportedProtection // nil: none
-	Canary     *Canary                // it asks for a share of another Ingress's requests, and has no routes of its own
+	policy     *RoutePolicy           // nil means DefaultRoutePolicy
+	protection *UnsupportedProtection // nil if there is none
+	Canary     *Canary                // a canary takes a share of another Ingress's requests, and has no routes itself
 	Server     ServerSettings
 	Overrides  IngressOverrides
-	// UseRegex says that its paths are regular expressions. ingress-nginx then reads all paths of its hosts as such.
+	// UseRegex is true if the paths are regular expressions. ingress-nginx then treats all paths of the same hosts as
+	// regular expressions.
 	UseRegex bool
-	// Passthrough says that TLS connections for its hosts go to the backend as they are.
+	// Passthrough is true if TLS connections for the hosts are passed to the backend without terminating them.
 	Passthrough bool
-	// HasNginxOrgAnnotations says that it has annotations of nginx.org, whose class is often named nginx too. Only package
-	// inventory sets it.
+	// HasNginxOrgAnnotations is true if the Ingress has annotations of the nginx.org controller, whose class is often also
+	// named nginx. Only package inventory sets it.
 	HasNginxOrgAnnotations bool
-	// Final says that Written must not be read again. Only package inventory sets it.
+	// Final prevents package source from parsing Raw again. Only package inventory sets it.
 	Final bool
 
-	Served           bool // the class is minato's; other classes belong to other controllers
+	Served           bool // minato serves the class; other classes belong to other controllers
 	AllowTargetPorts bool // a backend may name the targetPort of its Service, as in ingress-nginx
-	// TakenOver says that its class was ingress-nginx's. Its users rely on the redirect from "/path" to "/path/", and on
-	// the header Strict-Transport-Security.
+	// TakenOver is true if minato has taken the class over from ingress-nginx. Its users rely on the redirect from "/path"
+	// to "/path/", and on the Strict-Transport-Security header.
 	TakenOver bool
-	// FromOtherController says that the class belonged to another program, so its paths are not read as in ingress-nginx.
+	// FromOtherController is true if the class was taken over from a controller other than ingress-nginx. Paths then do
+	// not follow the rules of ingress-nginx.
 	FromOtherController bool
-	// SharesHosts says that it may also use hosts that belong to other namespaces.
+	// SharesHosts is true if the Ingress may also use hosts that belong to other namespaces.
 	SharesHosts bool
-	// NoExternalNames says that its backends may not have the type ExternalName.
+	// NoExternalNames is true if the backends must not be ExternalName Services.
 	NoExternalNames bool
 }
 
-// Policy returns the policy for all paths. It is read-only, because copies of the Ingress share it, and all Ingresses
-// share the default.
+// Policy returns the route policy for all paths of the Ingress. The caller must not modify it, because copies of the
+// Ingress share it, and all Ingresses share the default policy.
 func (i *Ingress) Policy() *RoutePolicy { return cmp.Or(i.policy, DefaultRoutePolicy) }
 
-// SetPolicy replaces the policy.
+// SetPolicy replaces the route policy. A zero policy is not stored, so that the shared default is used.
 func (i *Ingress) SetPolicy(p RoutePolicy) {
 	i.policy = &p
 	if reflect.ValueOf(p).IsZero() {
@@ -77,18 +83,19 @@ func (i *Ingress) SetPolicy(p RoutePolicy) {
 	}
 }
 
-// EditPolicy gives the Ingress its own shallow copy of its policy, and returns that for changes.
+// EditPolicy replaces the route policy with a shallow copy, and returns the copy for modification.
 func (i *Ingress) EditPolicy() *RoutePolicy {
 	i.policy = new(*i.Policy())
 	return i.policy
 }
 
-// Protection returns the requested protection that minato cannot provide. Copies of the Ingress share its slices.
+// Protection returns the access restrictions that the Ingress requests but minato cannot enforce. Copies of the Ingress
+// share the slices in the result.
 func (i *Ingress) Protection() UnsupportedProtection {
 	return *cmp.Or(i.protection, &UnsupportedProtection{})
 }
 
-// SetProtection replaces the protection.
+// SetProtection replaces the access restrictions that minato cannot enforce.
 func (i *Ingress) SetProtection(p UnsupportedProtection) {
 	i.protection = nil
 	if !reflect.ValueOf(p).IsZero() {
@@ -96,95 +103,109 @@ func (i *Ingress) SetProtection(p UnsupportedProtection) {
 	}
 }
 
-// EditProtection gives the Ingress its own copy of its protection, and returns that for changes.
+// EditProtection replaces the unsupported protection with a copy, and returns the copy for modification.
 func (i *Ingress) EditProtection() *UnsupportedProtection {
 	p := i.Protection()
-	p.Annotations, p.ConfigMapReasons = slices.Clone(p.Annotations), slices.Clone(p.ConfigMapReasons)
+	p.Annotations = slices.Clone(p.Annotations)
+	p.ConfigMapReasons = slices.Clone(p.ConfigMapReasons)
 	i.protection = &p
 	return i.protection
 }
 
-// FailClosed adds an annotation, with the reason, to the protection that minato cannot provide.
+// FailClosed records an annotation that restricts access and that minato cannot enforce, so that the Ingress receives
+// no requests. The text may include the reason.
 func (i *Ingress) FailClosed(annotation string) {
 	p := i.EditProtection()
 	p.Annotations = append(p.Annotations, annotation)
 }
 
-// RawIngress has the parts of an Ingress that package source reads again when it knows the class.
+// RawIngress holds the parts of an Ingress that package source parses again once it knows the class.
 type RawIngress struct {
 	Annotations map[string]string
-	Rules       []IngressRule // without aliases
-	TLS         []IngressTLS  // the same
-	Findings    Findings      // about the spec
+	Rules       []IngressRule // without server aliases
+	TLS         []IngressTLS  // without server aliases
+	Findings    Findings      // only the findings about the spec
 }
 
-// IngressClass is a class of any controller.
+// IngressClass is an IngressClass of any controller.
 type IngressClass struct {
 	Controller string // spec.controller
-	Default    bool   // it is for Ingresses without a class
+	Default    bool   // Ingresses without a class belong to this one
 }
 
-// ServerSettings are annotations that also count for the other Ingresses of the same hosts.
+// ServerSettings holds the annotations of an Ingress that also affect other Ingresses with the same hosts.
 type ServerSettings struct {
-	ClientCertificates bool     // clients must show one
-	VerifiesBackends   bool     // the certificates of backends must be valid
-	Snippet            *Snippet // nil: none
+	ClientCertificates bool     // clients must present a certificate
+	VerifiesBackends   bool     // the certificates of backends are verified
+	Snippet            *Snippet // may be nil
 }
 
-// AliasedHost returns the host for which the aliases of the Ingress are other names. ingress-nginx gives them to all
-// its hosts, and nginx then keeps them for the first server.
+// AliasedHost returns the host to which the server aliases of the Ingress apply. ingress-nginx adds the aliases to all
+// hosts of the Ingress, but nginx keeps them only for the first server in its configuration.
 func (i *Ingress) AliasedHost() (host string) {
 	found := false
-	for _, r := range i.Rules {
-		if !r.Alias && (!found || CompareServerNames(r.Host, host) < 0) {
-			host = r.Host
+	for _, rule := range i.Rules {
+		if rule.Alias {
+			continue
+		}
+		if !found || CompareServerNames(rule.Host, host) < 0 {
+			host = rule.Host
 			found = true
 		}
 	}
 	return host
 }
 
-// CompareServerNames orders hosts as the configuration of ingress-nginx does.
+// CompareServerNames orders hosts as ingress-nginx orders the server blocks in its configuration.
 func CompareServerNames(a, b string) int { return strings.Compare(cmp.Or(a, "_"), cmp.Or(b, "_")) }
 
-// UnsupportedProtection lists the annotations by which an Ingress asks to keep some requests out, and which minato
-// cannot follow. Such an Ingress must receive no requests at all, since they would arrive unprotected.
+// UnsupportedProtection lists the access restrictions that an Ingress requests but minato cannot enforce. Such an
+// Ingress fails closed: it must receive no requests at all, because they would reach the backend unprotected.
 type UnsupportedProtection struct {
-	Annotations []string // the annotations that ask for it, with the reason if it is a value; empty if there are none
-	CoversHosts bool     // it covers all paths of the Ingress's hosts, not only the Ingress's own paths
-	// ConfigMapReasons has reasons that concern the ConfigMap of a controller whose class was taken over, each with
-	// advice.
+	Annotations []string // the unsupported annotations, each with a reason if its value is the problem
+	CoversHosts bool     // the restriction applies to all paths of the hosts, not only to this Ingress's paths
+	// ConfigMapReasons lists the unsupported settings in the ConfigMap of a class that was taken over, each with advice.
 	ConfigMapReasons []string
-	From             *IngressName // whose annotations these are, if they close the paths of another Ingress
+	From             *IngressName // the Ingress with the annotations, if they block the paths of another Ingress
 }
 
-// IsRequested reports whether any protection is asked for.
+// IsRequested reports whether there is any restriction that minato cannot enforce.
 func (p UnsupportedProtection) IsRequested() bool {
 	return len(p.Annotations)+len(p.ConfigMapReasons) > 0
 }
 
-// TakesPrecedence reports whether i takes precedence over o when both claim the same host and path. Creation times have
-// a resolution of one second, so Ingresses from one file often have the same time. Among these, an Ingress that asks
-// for protection comes first, then the name decides.
-func (i *Ingress) TakesPrecedence(o *Ingress) bool {
-	return cmp.Or(i.Created.Compare(o.Created), CompareBool(o.RestrictsAccess(), i.RestrictsAccess()),
-		i.Name.Compare(o.Name)) < 0
+// TakesPrecedence reports whether i wins over other when both claim the same host and path. The older Ingress wins.
+// Creation times have a resolution of one second, so Ingresses from one file often tie. In a tie, an Ingress that
+// restricts access wins, and then the name decides.
+func (i *Ingress) TakesPrecedence(other *Ingress) bool {
+	order := cmp.Or(
+		i.Created.Compare(other.Created),
+		CompareBool(other.RestrictsAccess(), i.RestrictsAccess()),
+		i.Name.Compare(other.Name),
+	)
+	return order < 0
 }
 
-// RestrictsAccess reports whether the Ingress asks to keep some requests out, with or without success.
+// RestrictsAccess reports whether the Ingress is configured to reject some requests, whether or not minato can enforce
+// that.
 func (i *Ingress) RestrictsAccess() bool {
-	return i.Protection().IsRequested() || i.Policy().RestrictsAccess() || i.Policy().TLS.HasClientAuth() ||
-		i.Policy().Snippet.MayReject() || (i.Policy().StaticResponse != nil && i.Policy().StaticResponse.Status >= 400)
+	policy := i.Policy()
+	returnsError := policy.StaticResponse != nil && policy.StaticResponse.Status >= 400
+	return i.Protection().IsRequested() ||
+		policy.RestrictsAccess() ||
+		policy.TLS.HasClientAuth() ||
+		policy.Snippet.MayReject() ||
+		returnsError
 }
 
 // HTTPSRedirect says when a request over plain HTTP is redirected to HTTPS.
 type HTTPSRedirect uint8
 
-// The redirects, with their settings in ingress-nginx: the default, ssl-redirect "false", force-ssl-redirect "true".
+// The redirect modes, and the ingress-nginx annotations that select them.
 const (
-	RedirectTLSHosts HTTPSRedirect = iota // hosts for which some Ingress configures TLS
-	RedirectNever
-	RedirectAlways
+	RedirectTLSHosts HTTPSRedirect = iota // the default: redirect hosts for which some Ingress configures TLS
+	RedirectNever                         // ssl-redirect: "false"
+	RedirectAlways                        // force-ssl-redirect: "true"
 )
 
 func (r HTTPSRedirect) String() string { return [...]string{"tls-hosts", "never", "always"}[r] }
@@ -194,19 +215,20 @@ func (r HTTPSRedirect) String() string { return [...]string{"tls-hosts", "never"
 type IngressRule struct {
 	Host       string // lower case
 	Paths      []IngressPath
-	Alias      bool   // another name for the AliasedHost, unless an Ingress names the host itself
-	RedirectTo string // requests are redirected to this host; only with Alias
+	Alias      bool   // Host is an alias of Ingress.AliasedHost, unless an Ingress has a real rule for it
+	RedirectTo string // if set, requests are redirected to this host; only with Alias
 }
 
 // PathType says how a path is matched.
 type PathType uint8
 
-// The path types. ImplementationSpecific is PathStringPrefix; package route/ingress decides how a class reads it.
+// The path types. ImplementationSpecific becomes PathStringPrefix, and package route/ingress decides how each class
+// interprets it.
 const (
-	PathPrefix       PathType = iota // element by element
-	PathStringPrefix                 // any beginning: "/foo" also matches "/foobar"
+	PathPrefix       PathType = iota // matches whole path segments
+	PathStringPrefix                 // matches any string prefix: "/foo" also matches "/foobar"
 	PathExact
-	PathRegex // never that of an Ingress: all paths of a host are regular expressions, or none is
+	PathRegex // never set on an IngressPath: either all paths of a host are regular expressions, or none
 )
 
 func (t PathType) String() string { return [...]string{"prefix", "start", "exact", "regex"}[t] }
@@ -222,7 +244,7 @@ type IngressPath struct {
 // Service.
 type IngressBackend struct {
 	Service  string
-	Port     uint16 // 0: the port is given by name, or else it is the first one
+	Port     uint16 // if 0, PortName selects the port; if both are unset, the first port is used
 	PortName string
 }
 
@@ -240,31 +262,34 @@ func (b IngressBackend) String() string {
 
 // IngressTLS assigns a certificate to hosts.
 type IngressTLS struct {
-	Hosts       []string // lower case; empty: the hosts of the rules
-	Secret      string   // in the Ingress's namespace; empty: the default certificate
+	Hosts       []string // lower case; empty means the hosts of the rules
+	Secret      string   // in the Ingress's namespace; empty selects the default certificate
 	Certificate *Certificate
-	// LookupByName says that no Secret of type kubernetes.io/tls has this name, so that one of another type is looked for.
+	// LookupByName is true if no Secret of type kubernetes.io/tls has this name. A Secret of another type is then looked
+	// up by name.
 	LookupByName bool
 }
 
-// IngressPolicy has the rules of the administrator for all Ingresses. Each field has a flag of the same name.
+// IngressPolicy holds the administrator's settings for all Ingresses. Each field has a flag of the same name.
 type IngressPolicy struct {
-	// TakeOverClass lists classes, with commas between them, whose Ingresses minato serves although they belong to
-	// another controller, or no longer exist. It is for clusters that had ingress-nginx.
+	// TakeOverClass is a comma-separated list of classes that minato serves although they belong to another controller or
+	// no longer exist. It is meant for clusters that migrate from ingress-nginx.
 	TakeOverClass string `json:"takeOverClass,omitempty"`
-	// TakeOverConfigMap lists the ConfigMaps of these controllers, see ClassConfigMap. Without it, minato looks for them.
+	// TakeOverConfigMap lists the ConfigMaps of the replaced controllers; see ClassConfigMap. If it is empty, minato
+	// searches for them.
 	TakeOverConfigMap string `json:"takeOverConfigMap,omitempty"`
-	// TakeOverFlags has the flags of these controllers, and TakeOverDefaults values for keys that their ConfigMaps lack.
-	// Both have a line for each setting: see ClassFlags and ClassDefaults.
+	// TakeOverFlags holds the flags of the replaced controllers. TakeOverDefaults holds values for keys that their
+	// ConfigMaps do not set. Both have one setting per line; see ClassFlags and ClassDefaults.
 	TakeOverFlags    string `json:"takeOverFlags,omitempty"`
 	TakeOverDefaults string `json:"takeOverDefaults,omitempty"`
 	// ShareHosts lets Ingresses of several namespaces use the same host. Without it, a host belongs to one namespace.
 	ShareHosts bool `json:"shareHosts,omitempty"`
-	// NoExternalNames is --disable-svc-external-name: in no class can a backend have the type ExternalName.
+	// NoExternalNames forbids ExternalName Services as backends in all classes (--disable-svc-external-name).
 	NoExternalNames bool `json:"noExternalNames,omitempty"`
-	// SSLPassthrough lets Ingresses leave TLS to their backends. Without it, their annotation has no effect.
+	// SSLPassthrough allows Ingresses to pass TLS through to their backends. Without it, the ssl-passthrough annotation
+	// has no effect.
 	SSLPassthrough bool `json:"sslPassthrough,omitempty"`
-	// DefaultCertificate is a Secret with the certificate for hosts that have no other; zero: there is none.
+	// DefaultCertificate names the Secret to use for hosts without a certificate of their own. It may be zero.
 	DefaultCertificate ObjectName `json:"defaultCertificate,omitzero"`
 }
 
@@ -277,27 +302,32 @@ type Certificate struct {
 	NotAfter time.Time
 }
 
-// Covers reports whether the certificate is valid for a host, which may be a wildcard.
+// Covers reports whether the certificate is valid for host, which may be a wildcard.
 func (c *Certificate) Covers(host string) bool {
-	return slices.ContainsFunc(c.Names, func(n string) bool {
-		n = strings.ToLower(n)
-		if suffix, ok := strings.CutPrefix(n, "*"); ok {
-			_, rest, _ := strings.Cut(host, ".")
-			return n == host || (!strings.HasPrefix(host, "*") && suffix == "."+rest)
+	return slices.ContainsFunc(c.Names, func(name string) bool {
+		name = strings.ToLower(name)
+		if name == host {
+			return true
 		}
-		return n == host
+
+		suffix, isWildcard := strings.CutPrefix(name, "*")
+		if !isWildcard || strings.HasPrefix(host, "*") {
+			return false
+		}
+		_, parentDomain, _ := strings.Cut(host, ".")
+		return suffix == "."+parentDomain
 	})
 }
 
-// PrivateKey wraps a key so that printing and comparison by reflection cannot reach it. The zero value holds no key.
+// PrivateKey hides a key from printing and from reflection-based comparison. The zero value holds no key.
 type PrivateKey struct{ reveal func() crypto.PrivateKey }
 
-// HidePrivateKey wraps a key.
-func HidePrivateKey(k crypto.PrivateKey) PrivateKey {
-	return PrivateKey{func() crypto.PrivateKey { return k }}
+// HidePrivateKey wraps key in a PrivateKey.
+func HidePrivateKey(key crypto.PrivateKey) PrivateKey {
+	return PrivateKey{reveal: func() crypto.PrivateKey { return key }}
 }
 
-// Reveal returns the key for signing, nil if there is none.
+// Reveal returns the wrapped key for signing, or nil if there is none.
 func (k PrivateKey) Reveal() crypto.PrivateKey {
 	if k.reveal == nil {
 		return nil
@@ -305,7 +335,7 @@ func (k PrivateKey) Reveal() crypto.PrivateKey {
 	return k.reveal()
 }
 
-// Ingress finds an Ingress by name; nil if there is none.
+// Ingress returns the named Ingress, or nil if it does not exist.
 func (s *Snapshot) Ingress(n IngressName) *Ingress {
 	i, _ := s.ingresses.Get(n)
 	return i
@@ -314,11 +344,13 @@ func (s *Snapshot) Ingress(n IngressName) *Ingress {
 // Ingresses iterates over the Ingresses of all classes, in the order of their names.
 func (s *Snapshot) Ingresses() iter.Seq[*Ingress] { return s.ingresses.Values() }
 
-// SameIngresses reports whether two snapshots share their Ingresses, the settings of their classes and the default
-// certificate. It compares pointers.
+// SameIngresses reports whether two snapshots have the same Ingresses, class settings and default certificate. It
+// compares pointers only.
 func (s *Snapshot) SameIngresses(other *Snapshot) bool {
-	return s.ingresses.root == other.ingresses.root && s.DefaultCertificate == other.DefaultCertificate &&
-		slices.Equal(s.TakenOverConfigs, other.TakenOverConfigs) && slices.Equal(s.ClassParameters, other.ClassParameters)
+	return s.ingresses.root == other.ingresses.root &&
+		s.DefaultCertificate == other.DefaultCertificate &&
+		slices.Equal(s.TakenOverConfigs, other.TakenOverConfigs) &&
+		slices.Equal(s.ClassParameters, other.ClassParameters)
 }
 
 // SetIngress adds i, or replaces the Ingress of the same name. The caller must not change i afterwards.
@@ -330,32 +362,62 @@ func (e *Editor) DeleteIngress(n IngressName) { e.snapshot.ingresses = e.snapsho
 // SetIngressesSynced records that Ingresses, classes and certificates have been read at least once.
 func (e *Editor) SetIngressesSynced() { e.snapshot.IngressesSynced = true }
 
-// SetDefaultCertificate sets the certificate for hosts that have no other. It is nil if there is none. problem is the
-// reason, or empty if the administrator wants none.
+// SetDefaultCertificate sets the certificate for hosts without one of their own. If c is nil, problem says why, or is
+// empty if no default certificate is configured.
 func (e *Editor) SetDefaultCertificate(c *Certificate, problem string) {
 	e.snapshot.DefaultCertificate = c
 	e.snapshot.DefaultCertificateProblem = problem
 }
 
-// IngressChange is an Ingress before and after a change; nil where it did not exist.
+// IngressChange holds an Ingress before and after a change. Old is nil if it was created, and New if it was deleted.
 type IngressChange struct {
 	Name     IngressName
 	Old, New *Ingress
 }
 
 func (i *Ingress) writeText(b *strings.Builder) {
+	i.writeHeadline(b)
+
+	if protection := i.Protection(); protection.IsRequested() {
+		reasons := slices.Concat(protection.Annotations, protection.ConfigMapReasons)
+		fmt.Fprintf(b, "  protection %s hosts=%t\n", strings.Join(reasons, " "), protection.CoversHosts)
+	}
+	if i.DefaultBackend != nil {
+		fmt.Fprintf(b, "  default %s\n", i.DefaultBackend)
+	}
+
+	for _, rule := range i.Rules {
+		rule.writeText(b)
+	}
+
+	for _, entry := range i.TLS {
+		fmt.Fprintf(b, "  tls %v secret=%s", entry.Hosts, entry.Secret)
+		if cert := entry.Certificate; cert != nil {
+			fmt.Fprintf(b, " names=%v until=%s", cert.Names, cert.NotAfter.Format(time.DateOnly))
+		}
+		b.WriteByte('\n')
+	}
+
+	for _, finding := range i.Findings {
+		fmt.Fprintf(b, "  warning %s\n", finding)
+	}
+}
+
+// writeHeadline prints one line with the name of the Ingress and its non-default settings.
+func (i *Ingress) writeHeadline(b *strings.Builder) {
 	fmt.Fprintf(b, "ingress %s class=%q served=%t", i.Name, i.Class, i.Served)
-	if i.Policy().HTTPSRedirect != RedirectTLSHosts {
-		fmt.Fprintf(b, " redirect=%s", i.Policy().HTTPSRedirect)
+
+	policy := i.Policy()
+	if policy.HTTPSRedirect != RedirectTLSHosts {
+		fmt.Fprintf(b, " redirect=%s", policy.HTTPSRedirect)
+	}
+	for _, attr := range policy.Attributes() {
+		b.WriteString(" " + attr)
+	}
+	if policy.Upstream != (Upstream{}) {
+		b.WriteString(" " + policy.Upstream.String())
 	}
 
-	for _, a := range i.Policy().Attributes() {
-		b.WriteString(" " + a)
-	}
-
-	if u := i.Policy().Upstream; u != (Upstream{}) {
-		b.WriteString(" " + u.String())
-	}
 	if len(i.Addrs) > 0 {
 		fmt.Fprintf(b, " addrs=%v", i.Addrs)
 	}
@@ -365,7 +427,6 @@ func (i *Ingress) writeText(b *strings.Builder) {
 	if i.UseRegex {
 		b.WriteString(" regex")
 	}
-
 	if i.SharesHosts {
 		b.WriteString(" shares-hosts")
 	}
@@ -374,37 +435,19 @@ func (i *Ingress) writeText(b *strings.Builder) {
 	}
 
 	b.WriteString(i.Parameters.ParameterSummary() + "\n")
-	if i.Protection().IsRequested() {
-		reasons := slices.Concat(i.Protection().Annotations, i.Protection().ConfigMapReasons)
-		fmt.Fprintf(b, "  protection %s hosts=%t\n", strings.Join(reasons, " "), i.Protection().CoversHosts)
-	}
-	if i.DefaultBackend != nil {
-		fmt.Fprintf(b, "  default %s\n", i.DefaultBackend)
-	}
+}
 
-	for _, r := range i.Rules {
-		fmt.Fprintf(b, "  host %q", r.Host)
-		if r.Alias {
-			b.WriteString(" alias")
-		}
-		if r.RedirectTo != "" {
-			b.WriteString(" to " + r.RedirectTo)
-		}
-		b.WriteByte('\n')
-		for _, p := range r.Paths {
-			fmt.Fprintf(b, "    %s %s -> %s\n", p.Type, p.Path, p.Backend)
-		}
+func (r IngressRule) writeText(b *strings.Builder) {
+	fmt.Fprintf(b, "  host %q", r.Host)
+	if r.Alias {
+		b.WriteString(" alias")
 	}
-
-	for _, t := range i.TLS {
-		fmt.Fprintf(b, "  tls %v secret=%s", t.Hosts, t.Secret)
-		if c := t.Certificate; c != nil {
-			fmt.Fprintf(b, " names=%v until=%s", c.Names, c.NotAfter.Format(time.DateOnly))
-		}
-		b.WriteByte('\n')
+	if r.RedirectTo != "" {
+		b.WriteString(" to " + r.RedirectTo)
 	}
+	b.WriteByte('\n')
 
-	for _, w := range i.Findings {
-		fmt.Fprintf(b, "  warning %s\n", w)
+	for _, p := range r.Paths {
+		fmt.Fprintf(b, "    %s %s -> %s\n", p.Type, p.Path, p.Backend)
 	}
 }

@@ -8,33 +8,37 @@ import (
 // LANInterface is a network interface on which a node can announce load balancer addresses.
 type LANInterface struct {
 	Name     string         `json:"name"`
-	Down     bool           `json:"down,omitempty"` // it has no carrier
+	Down     bool           `json:"down,omitempty"` // the interface has no carrier
 	Networks []netip.Prefix `json:"networks,omitempty"`
 }
 
-// LANInterfaces are the links of one node. They are immutable, so a pointer to them stands for their content.
+// LANInterfaces lists the interfaces of one node. The list is immutable, so equal pointers imply equal content.
 type LANInterfaces []LANInterface
 
-// DownInterface returns the name of a link if the node could announce an address only on links that are down. allowed
-// are the interfaces that its L2Advertisements name; nil: all. The links may be nil.
-func (all *LANInterfaces) DownInterface(a netip.Addr, allowed []string) (name string) {
-	if all == nil {
+// DownInterface checks whether all interfaces on which the node could announce addr are down. If so, it returns the
+// name of one of them, and otherwise "". allowed lists the interfaces that the L2Advertisements name, and nil allows
+// all. l may be nil.
+func (l *LANInterfaces) DownInterface(addr netip.Addr, allowed []string) (name string) {
+	if l == nil {
 		return ""
 	}
 
-	named := func(l LANInterface) bool { return slices.Contains(allowed, l.Name) }
-	leadsThere := func(l LANInterface) bool { return (allowed == nil || named(l)) && PrefixesContain(l.Networks, a) }
-	if !slices.ContainsFunc(*all, leadsThere) {
-		leadsThere = named // such as a VLAN without an address
+	isListed := func(iface LANInterface) bool { return slices.Contains(allowed, iface.Name) }
+	canAnnounce := func(iface LANInterface) bool {
+		return (allowed == nil || isListed(iface)) && PrefixesContain(iface.Networks, addr)
+	}
+	if !slices.ContainsFunc(*l, canAnnounce) {
+		canAnnounce = isListed // for example a VLAN without an address
 	}
 
-	for _, l := range *all {
-		if leadsThere(l) {
-			if !l.Down {
-				return ""
-			}
-			name = l.Name
+	for _, iface := range *l {
+		if !canAnnounce(iface) {
+			continue
 		}
+		if !iface.Down {
+			return ""
+		}
+		name = iface.Name
 	}
 	return name
 }

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// KubeProxySettings are kube-proxy's settings for the data path, with the meaning that they have in its iptables mode.
-// A field with its zero value is not set.
+// KubeProxySettings holds the kube-proxy settings that affect the data path. They have the same meaning as in
+// kube-proxy's iptables mode. A zero field is unset.
 type KubeProxySettings struct {
 	ClusterCIDRs []netip.Prefix `json:"clusterCIDRs,omitempty"`
 	// DetectLocal must be set when the settings come from kube-proxy, whose default is LocalByClusterCIDR. If neither
@@ -34,7 +34,7 @@ const (
 	LocalByInterfacePrefix DetectLocalMode = "InterfaceNamePrefix"
 )
 
-// ParseDetectLocalMode reads a value of --detect-local-mode. An empty text is the mode that is not set.
+// ParseDetectLocalMode parses a value of --detect-local-mode. The empty string is valid, and leaves the mode unset.
 func ParseDetectLocalMode(s string) (DetectLocalMode, error) {
 	switch m := DetectLocalMode(s); m {
 	case "", LocalByClusterCIDR, LocalByNodeCIDR, LocalByBridge, LocalByInterfacePrefix:
@@ -44,38 +44,43 @@ func ParseDetectLocalMode(s string) (DetectLocalMode, error) {
 		LocalByBridge, LocalByInterfacePrefix)
 }
 
-// NodePortAddresses says which of a machine's addresses answer NodePorts. In a family without a range, all do.
+// NodePortAddresses says which of a machine's addresses serve NodePorts. If an IP family has no range, all its
+// addresses serve them.
 type NodePortAddresses struct {
-	Primary bool           `json:"primary,omitempty"` // the Node's first address of each family is a range too
+	Primary bool           `json:"primary,omitempty"` // include the Node's first address of each family
 	Ranges  []netip.Prefix `json:"ranges,omitempty"`
 }
 
-// ParseNodePortAddresses reads the values of --nodeport-addresses: ranges, and the words primary, localhost and all.
-func ParseNodePortAddresses(values []string) (a NodePortAddresses, err error) {
-	for _, v := range values {
-		switch p, err := netip.ParsePrefix(v); {
-		case v == "primary":
-			a.Primary = true
-		case v == "localhost":
-			a.Ranges = append(a.Ranges, mustParsePrefixes("127.0.0.0/8", "::1/128")...)
-		case v == "all":
-			a.Ranges = append(a.Ranges, mustParsePrefixes("0.0.0.0/0", "::/0")...)
-		case err != nil:
-			return NodePortAddresses{},
-				fmt.Errorf(`%q is neither "primary", "localhost", "all" nor a range such as 10.0.0.0/16`, v)
+// ParseNodePortAddresses parses the values of --nodeport-addresses. Each value is a CIDR, or one of the keywords
+// primary, localhost and all.
+func ParseNodePortAddresses(values []string) (NodePortAddresses, error) {
+	var addrs NodePortAddresses
+	for _, value := range values {
+		switch value {
+		case "primary":
+			addrs.Primary = true
+		case "localhost":
+			addrs.Ranges = append(addrs.Ranges, mustParsePrefixes("127.0.0.0/8", "::1/128")...)
+		case "all":
+			addrs.Ranges = append(addrs.Ranges, mustParsePrefixes("0.0.0.0/0", "::/0")...)
 		default:
-			a.Ranges = append(a.Ranges, p.Masked())
+			prefix, err := netip.ParsePrefix(value)
+			if err != nil {
+				return NodePortAddresses{},
+					fmt.Errorf(`%q is neither "primary", "localhost", "all" nor a range such as 10.0.0.0/16`, value)
+			}
+			addrs.Ranges = append(addrs.Ranges, prefix.Masked())
 		}
 	}
-	return a, nil
+	return addrs, nil
 }
 
-// IncludesLoopback reports whether one of the ranges is that of the loopback. A range of all addresses does not count.
+// IncludesLoopback reports whether one of the ranges is a loopback range. A range of all addresses does not count.
 func (a NodePortAddresses) IncludesLoopback() bool {
 	return slices.ContainsFunc(a.Ranges, func(p netip.Prefix) bool { return p.Addr().IsLoopback() })
 }
 
-// WithDefaults returns the settings with the fields of defaults in the place of those that are not set.
+// WithDefaults returns a copy of s in which unset fields are taken from defaults.
 func (s KubeProxySettings) WithDefaults(defaults KubeProxySettings) KubeProxySettings {
 	if len(s.ClusterCIDRs) == 0 {
 		s.ClusterCIDRs = defaults.ClusterCIDRs
@@ -83,6 +88,7 @@ func (s KubeProxySettings) WithDefaults(defaults KubeProxySettings) KubeProxySet
 	if !s.NodePorts.Primary && len(s.NodePorts.Ranges) == 0 {
 		s.NodePorts = defaults.NodePorts
 	}
+
 	s.DetectLocal = cmp.Or(s.DetectLocal, defaults.DetectLocal)
 	s.BridgeInterface = cmp.Or(s.BridgeInterface, defaults.BridgeInterface)
 	s.InterfacePrefix = cmp.Or(s.InterfacePrefix, defaults.InterfacePrefix)
@@ -91,21 +97,24 @@ func (s KubeProxySettings) WithDefaults(defaults KubeProxySettings) KubeProxySet
 	return s
 }
 
-// maxInterfaceNameLength is the kernel's limit.
+// maxInterfaceNameLength is the kernel's limit for the name of a network interface, in bytes.
 const maxInterfaceNameLength = 15
 
-// Validate returns an error if the mode is unknown, or lacks the name that it needs.
+// Validate returns an error if DetectLocal is unknown, or if it needs an interface name that is missing or invalid.
 func (s KubeProxySettings) Validate() error {
 	if _, err := ParseDetectLocalMode(string(s.DetectLocal)); err != nil {
 		return fmt.Errorf("read detect-local-mode: %w", err)
 	}
 
-	setting := "pod-bridge-interface"
-	name := s.BridgeInterface
-	if s.DetectLocal == LocalByInterfacePrefix {
+	var setting, name string
+	switch s.DetectLocal {
+	case LocalByBridge:
+		setting = "pod-bridge-interface"
+		name = s.BridgeInterface
+	case LocalByInterfacePrefix:
 		setting = "pod-interface-name-prefix"
 		name = s.InterfacePrefix
-	} else if s.DetectLocal != LocalByBridge {
+	default:
 		return nil
 	}
 
@@ -119,47 +128,55 @@ func (s KubeProxySettings) Validate() error {
 	return nil
 }
 
-// PodInterfacePrefix starts the name of each link to a pod of `minato up`. A digest fills the name up to the kernel's
-// limit.
+// PodInterfacePrefix is the name prefix of the interfaces that `minato up` creates for pods. A hash fills the rest of
+// the name, up to the kernel's limit.
 const PodInterfacePrefix = "pod"
 
 // InterfaceMatcher selects network interfaces by name. The zero value selects none.
 type InterfaceMatcher struct {
 	Name   string
-	Prefix bool // also those whose names start with Name
+	Prefix bool // match every interface whose name starts with Name
 }
 
-// PodTrafficSources says how the node recognizes connections from pods: by their source, or by the link at which they
-// arrive. If nothing is known about the cluster, it takes the ranges of the Node for pods, but see
-// MasqueradesClusterIPs.
+// PodTrafficSources returns the source ranges or the incoming interfaces by which the node recognizes connections from
+// pods. If nothing is known about the cluster, it falls back to the Node's pod CIDRs. MasqueradesClusterIPs does not
+// rely on that fallback.
 func (n *Node) PodTrafficSources() ([]netip.Prefix, InterfaceMatcher) {
-	s := n.Proxy
+	settings := n.Proxy
 	switch {
-	case s == nil, s.DetectLocal == LocalByNodeCIDR, s.DetectLocal == "" && len(s.ClusterCIDRs) == 0:
+	case settings == nil, settings.DetectLocal == LocalByNodeCIDR, !settings.hasLocalDetection():
 		return n.PodCIDRs, InterfaceMatcher{}
-	case s.DetectLocal == LocalByBridge:
-		name, wildcard := strings.CutSuffix(s.BridgeInterface, "+") // as iptables reads it
-		return nil, InterfaceMatcher{name, wildcard}
-	case s.DetectLocal == LocalByInterfacePrefix:
-		return nil, InterfaceMatcher{s.InterfacePrefix, true}
+	case settings.DetectLocal == LocalByBridge:
+		name, isWildcard := strings.CutSuffix(settings.BridgeInterface, "+") // the wildcard of iptables
+		return nil, InterfaceMatcher{Name: name, Prefix: isWildcard}
+	case settings.DetectLocal == LocalByInterfacePrefix:
+		return nil, InterfaceMatcher{Name: settings.InterfacePrefix, Prefix: true}
 	}
-	return s.ClusterCIDRs, InterfaceMatcher{}
+	return settings.ClusterCIDRs, InterfaceMatcher{}
 }
 
-// MasqueradesClusterIPs reports whether the node masquerades connections of a scope to the ClusterIPs of a family.
-// Replies to other clients than pods might not come back through the node. But a node that cannot be sure what a pod is
-// masquerades nothing, because NetworkPolicies need the addresses of pods.
+// hasLocalDetection reports whether the settings say how to recognize connections from pods.
+func (s *KubeProxySettings) hasLocalDetection() bool {
+	return s.DetectLocal != "" || len(s.ClusterCIDRs) > 0
+}
+
+// MasqueradesClusterIPs reports whether the node masquerades connections from the given scope to the ClusterIPs of an
+// IP family. Clients other than pods need this, because replies might otherwise bypass the node. A node that cannot
+// reliably recognize pods masquerades nothing, because NetworkPolicies need the pods' source addresses.
 func (n *Node) MasqueradesClusterIPs(ipv6 bool, scope Scope) bool {
-	s := n.Proxy
+	settings := n.Proxy
 	switch {
-	case s != nil && s.MasqueradeAll != nil && *s.MasqueradeAll:
+	case settings != nil && settings.MasqueradeAll != nil && *settings.MasqueradeAll:
 		return true
-	case s == nil || scope == Inside:
+	case settings == nil || scope == Inside:
 		return scope == Outside
-	case s.DetectLocal == "" && len(s.ClusterCIDRs) == 0:
+	case !settings.hasLocalDetection():
 		return false
 	}
-	ranges, links := n.PodTrafficSources()
-	return links != InterfaceMatcher{} ||
-		slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Addr().Is6() == ipv6 })
+
+	ranges, interfaces := n.PodTrafficSources()
+	if interfaces != (InterfaceMatcher{}) {
+		return true
+	}
+	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Addr().Is6() == ipv6 })
 }

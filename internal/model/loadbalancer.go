@@ -5,25 +5,26 @@ import (
 	"slices"
 )
 
-// LoadBalancerClass is the spec.loadBalancerClass that minato serves by default, beside Services without a class.
+// LoadBalancerClass is the spec.loadBalancerClass that minato serves by default, in addition to Services without a
+// class.
 const LoadBalancerClass = "minato.io/lb"
 
-// BGPNodeLabel with the value "true" hands the BGP sessions of a node to minato while MetalLB still runs on other
+// BGPNodeLabel, set to "true" on a node, moves the node's BGP sessions to minato while MetalLB still runs on other
 // nodes. See LoadBalancing.TakenOver.
 const BGPNodeLabel = "minato.io/bgp"
 
-// StatusAuthor is the program that has written the load balancer status of a Service.
+// StatusAuthor identifies the controller that wrote the load balancer status of a Service.
 type StatusAuthor uint8
 
-// The authors of a status.
+// The controllers that can write a load balancer status.
 const (
-	AuthorMinato  StatusAuthor = iota // also of an empty status
-	AuthorMetalLB                     // minato takes its place
-	AuthorCloud                       // a cloud controller, or any program with machines of its own in front of the nodes
+	AuthorMinato  StatusAuthor = iota // also used for an empty status
+	AuthorMetalLB                     // minato replaces this controller
+	AuthorCloud                       // a cloud controller, or any other that runs its own machines in front of the nodes
 	AuthorUnknown
 )
 
-// Serves reports whether a Service asks for a load balancer of minato's class. l may be nil.
+// Serves reports whether s is a LoadBalancer Service of a class that minato serves. l may be nil.
 func (l *LoadBalancing) Serves(s *Service) bool {
 	if s == nil || s.Type != TypeLoadBalancer {
 		return false
@@ -35,25 +36,29 @@ func (l *LoadBalancing) Serves(s *Service) bool {
 }
 
 // HasForeignStatus reports whether the status of a Service belongs to another load balancer. minato neither changes
-// such a status nor announces its addresses, or the two programs would undo each other's work for ever.
-func (l *LoadBalancing) HasForeignStatus(s *Service) bool {
-	pooled := func(a netip.Addr) bool { return l.PoolByAddr(a) != nil }
-	switch author := s.LoadBalancer.StatusAuthor; {
+// such a status nor announces its addresses, because the two controllers would otherwise keep undoing each other's
+// work.
+func (l *LoadBalancing) HasForeignStatus(svc *Service) bool {
+	author := svc.LoadBalancer.StatusAuthor
+	switch {
 	case l == nil || author == AuthorMinato:
 		return false
 	case len(l.Pools) == 0:
-		return l.Problem == "" || author != AuthorMetalLB // its pool may be the one with the error
-	case s.LoadBalancer.Class != "": // it names minato
+		// With an invalid configuration, MetalLB's address may come from the pool that has the error.
+		return l.Problem == "" || author != AuthorMetalLB
+	case svc.LoadBalancer.Class != "": // the Service explicitly asks for minato
 		return false
 	case author == AuthorCloud:
 		return true
 	case author == AuthorMetalLB && !l.PoolsElsewhere:
 		return false
 	}
-	return !slices.ContainsFunc(s.LoadBalancerAddrs, pooled)
+
+	isInPool := func(addr netip.Addr) bool { return l.PoolByAddr(addr) != nil }
+	return !slices.ContainsFunc(svc.LoadBalancerAddrs, isInPool)
 }
 
-// NodeNetworks are the networks of one node's links.
+// NodeNetworks lists the networks to which the interfaces of one node are attached.
 type NodeNetworks struct {
 	Node     string         `json:"Node"`
 	Networks []netip.Prefix `json:"Networks"`

@@ -5,58 +5,66 @@ import (
 	"net/netip"
 )
 
-// NetworkPolicy is a NetworkPolicy with the API's defaults. Snapshots have none, since no Service depends on them.
+// NetworkPolicy is a NetworkPolicy with the API defaults applied. Policies are not part of a Snapshot, because no
+// Service depends on them.
 type NetworkPolicy struct {
 	Namespace, Name           string
 	Pods                      Selector
-	Ingress, Egress           bool // the directions in which it isolates its pods
+	Ingress, Egress           bool // the directions in which the policy isolates its pods
 	IngressRules, EgressRules []PolicyRule
 
-	// The rest is for the policies of other APIs, which only explain reads. Each of these has one direction.
-	Kind             string            // empty for Kubernetes' own
-	Field            string            // in which its object has the selector, such as "specs[1].endpointSelector"
-	Namespaces       Selector          // of its pods; an empty Namespace stands for all
-	NonIsolating     bool              // its rules count, but it isolates no pod
-	UnsupportedRules []UnsupportedRule // that may overrule the others
+	// The remaining fields are for third-party policies, which only explain reads. Such a policy has one direction.
+	Kind             string            // empty for a Kubernetes NetworkPolicy
+	Field            string            // path of the selector in the object, such as "specs[1].endpointSelector"
+	Namespaces       Selector          // selects the pods' namespaces; an empty Namespace means all namespaces
+	NonIsolating     bool              // the rules apply, but the policy isolates no pods
+	UnsupportedRules []UnsupportedRule // these may override the other rules
 }
 
-// Ref returns the object that has the policy.
+// Ref returns a reference to the API object that defines the policy.
 func (p NetworkPolicy) Ref() ObjectRef {
-	return ObjectRef{Kind: cmp.Or(p.Kind, "NetworkPolicy"), ObjectName: ObjectName{Namespace: p.Namespace, Name: p.Name}}
+	return ObjectRef{
+		Kind:       cmp.Or(p.Kind, "NetworkPolicy"),
+		ObjectName: ObjectName{Namespace: p.Namespace, Name: p.Name},
+	}
 }
 
-// UnsupportedRule is a rule that minato cannot evaluate. Its PolicyRule covers every connection that it may match.
+// UnsupportedRule is a rule that minato cannot evaluate. The embedded PolicyRule matches every connection that the
+// original rule might match.
 type UnsupportedRule struct {
 	PolicyRule
-	Denies bool // otherwise it may allow
+	Denies bool // true for a deny rule, false for an allow rule
 }
 
 // PolicyRule allows the connections that match one of its peers and one of its ports. An empty list matches all.
 type PolicyRule struct {
 	Peers []PolicyPeer
 	Ports []PolicyPort
-	// Implied says that minato has derived the rule from a written one; see netpol.ProxyListeners.
+	// Implied is true if minato derived the rule from one that the user wrote; see netpol.ProxyListeners.
 	Implied bool
-	// Partial says that only some of the requests in these connections pass, as with Cilium's rules for HTTP.
+	// Partial is true if the rule allows only some requests on a matching connection, like Cilium's HTTP rules.
 	Partial bool
-	// ProxiesDNS says that Cilium sees the answers to these queries, which it needs for the peers with a Name.
+	// ProxiesDNS is true if Cilium inspects the DNS queries that match the rule. It needs their answers for peers with an
+	// FQDN.
 	ProxiesDNS bool
 }
 
-// PolicyPeer is an ipBlock if Block is valid. Without a Block and an Entity, it selects pods.
+// PolicyPeer is the source or destination in a PolicyRule. It is an ipBlock if CIDR is valid. Without a CIDR and an
+// Entity, it selects pods.
 type PolicyPeer struct {
 	Pods       Selector
-	Namespaces *Selector // nil: the namespace of the policy
+	Namespaces *Selector // nil means the policy's own namespace
 	CIDR       netip.Prefix
 	Except     []netip.Prefix
-	Entity     Entity // which the peer must be too, with Cilium
+	Entity     Entity // Cilium only: the peer must also belong to this entity
 	FQDN       string // a DNS name, with Cilium's wildcards
 }
 
-// Entity is a class of peers, as Cilium names them.
+// Entity is a class of peers in a Cilium policy, such as "world" or "host".
 type Entity string
 
-// The entities. The last three are not Cilium's.
+// The entities that Cilium defines, followed by three that minato adds. The values of those three are shown to the
+// user.
 const (
 	EntityAll         Entity = "all"
 	EntityWorld       Entity = "world"
@@ -71,13 +79,14 @@ const (
 	EntityUnknown     Entity = "peers that are not known here"
 )
 
-// The labels that selectors of Cilium can ask for, although pods do not have them.
+// Pseudo-labels that Cilium selectors can match although pods do not carry them.
 const (
 	ServiceAccountLabel = "io.cilium.k8s.policy.serviceaccount"
-	UnknownLabel        = "(unknown)" // stands for one that cannot be evaluated
+	UnknownLabel        = "(unknown)" // replaces a label that cannot be evaluated
 )
 
-// PolicyPort is the name of a container port or, without a name, a range of ports.
+// PolicyPort is a port in a PolicyRule: either a named container port or, if Name is empty, the range from First to
+// Last.
 type PolicyPort struct {
 	Protocol    Protocol
 	Name        string

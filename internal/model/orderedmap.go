@@ -5,23 +5,25 @@ import (
 	"iter"
 )
 
-// OrderedMap is a persistent ordered map: a treap whose priorities are hashes of the keys, so that maps with the same
-// keys have the same shape, whatever the order of insertion. Set and Delete copy the path to the root and share the
-// rest.
-// Diff skips shared subtrees, so it takes time proportional to the difference of two versions.
+// OrderedMap is an immutable sorted map. Set and Delete return a new version, which copies only the path to the changed
+// key and shares all other nodes. Diff skips shared subtrees, so its cost is proportional to the difference between two
+// versions.
+//
+// The map is a treap whose priorities are hashes of the keys. Maps with the same keys therefore have the same shape,
+// regardless of the insertion order.
 type OrderedMap[K, V comparable] struct {
 	root    *treapNode[K, V]
 	size    int
 	compare func(a, b K) int
 }
 
-// NewOrderedMap makes an empty map whose keys are ordered by compare.
+// NewOrderedMap returns an empty map whose keys are ordered by compare.
 func NewOrderedMap[K, V comparable](compare func(a, b K) int) OrderedMap[K, V] {
 	return OrderedMap[K, V]{compare: compare}
 }
 
-// prioritySeed is random in every process, so that no attacker can choose names that make the treaps deep. All maps of a
-// process share it.
+// prioritySeed seeds the hashes that become node priorities. It is random for each process, so that an attacker cannot
+// choose names that unbalance the treaps. All maps in a process share it.
 var prioritySeed = maphash.MakeSeed()
 
 type treapNode[K, V comparable] struct {
@@ -34,138 +36,150 @@ type treapNode[K, V comparable] struct {
 // Len returns the number of keys.
 func (m OrderedMap[K, V]) Len() int { return m.size }
 
-// Get returns the value of a key.
-func (m OrderedMap[K, V]) Get(k K) (v V, ok bool) {
+// Get returns the value for key, and reports whether the key is present.
+func (m OrderedMap[K, V]) Get(key K) (value V, ok bool) {
 	for n := m.root; n != nil; {
-		switch c := m.compare(k, n.key); {
-		case c == 0:
+		order := m.compare(key, n.key)
+		switch {
+		case order == 0:
 			return n.value, true
-		case c < 0:
+		case order < 0:
 			n = n.left
 		default:
 			n = n.right
 		}
 	}
-	return v, false
+	return value, false
 }
 
-// Set returns a map in which k has the value v.
-func (m OrderedMap[K, V]) Set(k K, v V) OrderedMap[K, V] {
-	if old, ok := m.Get(k); ok {
-		if old == v {
-			return m
-		}
-	} else {
+// Set returns a version of the map in which key has the given value.
+func (m OrderedMap[K, V]) Set(key K, value V) OrderedMap[K, V] {
+	old, exists := m.Get(key)
+	if exists && old == value {
+		return m
+	}
+
+	if !exists {
 		m.size++
 	}
-	m.root = m.insertNode(m.root, k, v, maphash.Comparable(prioritySeed, k))
+	priority := maphash.Comparable(prioritySeed, key)
+	m.root = m.insertNode(m.root, key, value, priority)
 	return m
 }
 
-func (m OrderedMap[K, V]) insertNode(n *treapNode[K, V], k K, v V, priority uint64) *treapNode[K, V] {
+// insertNode returns a copy of the subtree n in which key has the given value.
+func (m OrderedMap[K, V]) insertNode(n *treapNode[K, V], key K, value V, priority uint64) *treapNode[K, V] {
 	if n == nil {
-		return &treapNode[K, V]{key: k, value: v, priority: priority}
+		return &treapNode[K, V]{key: key, value: value, priority: priority}
 	}
 
-	c := m.compare(k, n.key)
-	if c == 0 {
-		cp := *n
-		cp.value = v
-		return &cp
+	order := m.compare(key, n.key)
+	if order == 0 {
+		clone := *n
+		clone.value = value
+		return &clone
 	}
 
-	if hasPriorityOver(priority, k, n, m.compare) {
-		l, r := m.splitTree(n, k)
-		return &treapNode[K, V]{key: k, value: v, priority: priority, left: l, right: r}
+	if hasPriorityOver(priority, key, n, m.compare) {
+		left, right := m.splitTree(n, key)
+		return &treapNode[K, V]{key: key, value: value, priority: priority, left: left, right: right}
 	}
 
-	cp := *n
-	if c < 0 {
-		cp.left = m.insertNode(n.left, k, v, priority)
+	clone := *n
+	if order < 0 {
+		clone.left = m.insertNode(n.left, key, value, priority)
 	} else {
-		cp.right = m.insertNode(n.right, k, v, priority)
+		clone.right = m.insertNode(n.right, key, value, priority)
 	}
-	return &cp
+	return &clone
 }
 
-// hasPriorityOver reports whether a new entry belongs above n: the higher priority wins, and the key decides between equal
-// hashes.
-func hasPriorityOver[K, V comparable](priority uint64, k K, n *treapNode[K, V], compare func(a, b K) int) bool {
+// hasPriorityOver reports whether an entry with the given priority and key belongs above node n in the treap. The
+// higher priority wins, and the smaller key breaks a tie.
+func hasPriorityOver[K, V comparable](priority uint64, key K, n *treapNode[K, V], compare func(a, b K) int) bool {
 	if priority != n.priority {
 		return priority > n.priority
 	}
-	return compare(k, n.key) < 0
+	return compare(key, n.key) < 0
 }
 
-func (m OrderedMap[K, V]) splitTree(n *treapNode[K, V], k K) (l, r *treapNode[K, V]) {
+// splitTree divides the subtree n into the keys up to key and the keys after it. It does not modify n.
+func (m OrderedMap[K, V]) splitTree(n *treapNode[K, V], key K) (left, right *treapNode[K, V]) {
 	if n == nil {
 		return nil, nil
 	}
-	cp := *n
-	if m.compare(k, n.key) < 0 {
-		l, cp.left = m.splitTree(n.left, k)
-		return l, &cp
+
+	clone := *n
+	if m.compare(key, n.key) < 0 {
+		left, clone.left = m.splitTree(n.left, key)
+		return left, &clone
 	}
-	cp.right, r = m.splitTree(n.right, k)
-	return &cp, r
+	clone.right, right = m.splitTree(n.right, key)
+	return &clone, right
 }
 
-// Delete returns the map without the key k.
-func (m OrderedMap[K, V]) Delete(k K) OrderedMap[K, V] {
-	if _, ok := m.Get(k); !ok {
+// Delete returns a version of the map without key.
+func (m OrderedMap[K, V]) Delete(key K) OrderedMap[K, V] {
+	if _, ok := m.Get(key); !ok {
 		return m
 	}
-	m.root = m.removeNode(m.root, k)
+	m.root = m.removeNode(m.root, key)
 	m.size--
 	return m
 }
 
-func (m OrderedMap[K, V]) removeNode(n *treapNode[K, V], k K) *treapNode[K, V] {
-	c := m.compare(k, n.key)
-	if c == 0 {
+// removeNode returns a copy of the subtree n without key, which must be present.
+func (m OrderedMap[K, V]) removeNode(n *treapNode[K, V], key K) *treapNode[K, V] {
+	order := m.compare(key, n.key)
+	if order == 0 {
 		return m.joinTrees(n.left, n.right)
 	}
-	cp := *n
-	if c < 0 {
-		cp.left = m.removeNode(n.left, k)
+
+	clone := *n
+	if order < 0 {
+		clone.left = m.removeNode(n.left, key)
 	} else {
-		cp.right = m.removeNode(n.right, k)
+		clone.right = m.removeNode(n.right, key)
 	}
-	return &cp
+	return &clone
 }
 
-func (m OrderedMap[K, V]) joinTrees(l, r *treapNode[K, V]) *treapNode[K, V] {
+// joinTrees merges two subtrees without modifying them. All keys in left must sort before all keys in right.
+func (m OrderedMap[K, V]) joinTrees(left, right *treapNode[K, V]) *treapNode[K, V] {
 	switch {
-	case l == nil:
-		return r
-	case r == nil:
-		return l
-	case hasPriorityOver(l.priority, l.key, r, m.compare):
-		cp := *l
-		cp.right = m.joinTrees(l.right, r)
-		return &cp
+	case left == nil:
+		return right
+	case right == nil:
+		return left
+	case hasPriorityOver(left.priority, left.key, right, m.compare):
+		clone := *left
+		clone.right = m.joinTrees(left.right, right)
+		return &clone
 	default:
-		cp := *r
-		cp.left = m.joinTrees(l, r.left)
-		return &cp
+		clone := *right
+		clone.left = m.joinTrees(left, right.left)
+		return &clone
 	}
 }
 
-// All iterates over the map in the order of the keys.
+// All iterates over all entries in key order.
 func (m OrderedMap[K, V]) All() iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) { m.root.walk(yield) }
 }
 
-// From iterates over the keys that are not before first, in their order, without visiting the others.
+// From iterates in key order over the entries from the key first onwards. It does not visit the earlier entries.
 func (m OrderedMap[K, V]) From(first K) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) { m.root.walkFrom(first, m.compare, yield) }
 }
 
-// Values iterates over the values in the order of their keys.
+// Values iterates over the values in key order.
 func (m OrderedMap[K, V]) Values() iter.Seq[V] {
-	return func(yield func(V) bool) { m.root.walk(func(_ K, v V) bool { return yield(v) }) }
+	return func(yield func(V) bool) {
+		m.root.walk(func(_ K, value V) bool { return yield(value) })
+	}
 }
 
+// walk calls yield for each entry of the subtree in key order. It stops and returns false as soon as yield does.
 func (n *treapNode[K, V]) walk(yield func(K, V) bool) bool {
 	return n == nil || (n.left.walk(yield) && yield(n.key, n.value) && n.right.walk(yield))
 }
@@ -181,43 +195,52 @@ func (n *treapNode[K, V]) walkFrom(first K, compare func(a, b K) int, yield func
 	return n.left.walkFrom(first, compare, yield) && yield(n.key, n.value) && n.right.walk(yield)
 }
 
-// Diff calls changed for every key whose value differs from the older version, in the order of the keys. The zero V
-// means that the key is absent.
+// Diff calls changed, in key order, for every key whose value differs between older and m. It passes the zero V for a
+// key that is absent from one of the two.
 func (m OrderedMap[K, V]) Diff(older OrderedMap[K, V], changed func(k K, old, new V)) {
 	m.diffTrees(older.root, m.root, changed)
 }
 
+// diffTrees implements Diff for two subtrees that cover the same key range.
+//
+// The shape of a treap depends only on its keys. So if the roots differ, the root with the higher priority cannot be in
+// the other tree, where it would be the root too. That key was added or deleted, and the other tree is split around it.
 func (m OrderedMap[K, V]) diffTrees(from, to *treapNode[K, V], changed func(k K, old, new V)) {
+	if from == to {
+		return
+	}
+
 	var zero V
 	switch {
-	case from == to:
 	case from == nil:
-		to.walk(func(k K, v V) bool { changed(k, zero, v); return true })
+		to.walk(func(key K, added V) bool {
+			changed(key, zero, added)
+			return true
+		})
+
 	case to == nil:
-		from.walk(func(k K, v V) bool { changed(k, v, zero); return true })
+		from.walk(func(key K, deleted V) bool {
+			changed(key, deleted, zero)
+			return true
+		})
+
 	case m.compare(from.key, to.key) == 0:
 		m.diffTrees(from.left, to.left, changed)
 		if from.value != to.value {
 			changed(to.key, from.value, to.value)
 		}
 		m.diffTrees(from.right, to.right, changed)
-	case hasPriorityOver(from.priority, from.key, to, m.compare):
-		m.diffAt(from, to, func(l, r *treapNode[K, V]) {
-			m.diffTrees(from.left, l, changed)
-			changed(from.key, from.value, zero)
-			m.diffTrees(from.right, r, changed)
-		})
-	default:
-		m.diffAt(to, from, func(l, r *treapNode[K, V]) {
-			m.diffTrees(l, to.left, changed)
-			changed(to.key, zero, to.value)
-			m.diffTrees(r, to.right, changed)
-		})
-	}
-}
 
-// diffAt splits the tree other at the key of the higher root. That key cannot be in other: it would be the root there
-// too, since the shape depends on the keys alone.
-func (m OrderedMap[K, V]) diffAt(higher, other *treapNode[K, V], f func(l, r *treapNode[K, V])) {
-	f(m.splitTree(other, higher.key))
+	case hasPriorityOver(from.priority, from.key, to, m.compare): // from.key was deleted
+		left, right := m.splitTree(to, from.key)
+		m.diffTrees(from.left, left, changed)
+		changed(from.key, from.value, zero)
+		m.diffTrees(from.right, right, changed)
+
+	default: // to.key was added
+		left, right := m.splitTree(from, to.key)
+		m.diffTrees(left, to.left, changed)
+		changed(to.key, zero, to.value)
+		m.diffTrees(right, to.right, changed)
+	}
 }

@@ -5,39 +5,41 @@ import (
 	"strings"
 )
 
-// Parameters marks a Controller that was read from the parameters of a Gateway or of one of minato's IngressClasses.
-// Such a Controller has only the settings that its keys ask for, and none of the habits of ingress-nginx.
+// Parameters marks a ProxyConfig that was read from the parameters of a Gateway or of one of minato's own
+// IngressClasses. Such a ProxyConfig has only the settings that its keys set, and none of the implicit behavior of
+// ingress-nginx.
 type Parameters struct {
-	Keys            []string // those in force, as "key=value", sorted
-	BackendTimeouts Upstream // only its timeouts; they count where a route or an Ingress has none
+	Keys            []string // the accepted parameters as "key=value", sorted
+	BackendTimeouts Upstream // default timeouts for routes and Ingresses; the other fields are unused
 	HTTP3           bool
 	Internal        bool // see InternalParameter
 }
 
-// InternalParameter is the parameter that gives a Gateway only a ClusterIP. Releases that do not know it reject every
-// key that starts with "block-". So an older leader stops such a Gateway, and does not give it a load balancer.
+// InternalParameter is the parameter that gives a Gateway only a ClusterIP. Releases that predate it reject every key
+// that starts with "block-". An older leader therefore stops serving such a Gateway instead of exposing it through a
+// load balancer.
 const InternalParameter = "block-external-access"
 
-// IsInternal reports whether the parameters ask for only a ClusterIP. g may be nil.
+// IsInternal reports whether the Gateway's parameters request only a ClusterIP. g may be nil.
 func (g *Gateway) IsInternal() bool {
 	return g != nil && g.Parameters != nil && g.Parameters.Parameters != nil && g.Parameters.Parameters.Internal
 }
 
-// IsInternalGatewayService reports whether the Service belongs to a Gateway, and has the type ClusterIP. Unlike
-// Gateway.IsInternal, it also holds while the parameters cannot be read. s may be nil.
+// IsInternalGatewayService reports whether s is a ClusterIP Service that belongs to a Gateway. Unlike
+// Gateway.IsInternal, it also works while the parameters cannot be read. s may be nil.
 func (s *Service) IsInternalGatewayService() bool {
 	return s != nil && s.GatewayUID != "" && s.Type == TypeClusterIP
 }
 
-// IsTakenOver reports whether c, which may be nil, belongs to a class of ingress-nginx.
+// IsTakenOver reports whether c belongs to a class that was taken over from ingress-nginx. c may be nil.
 func (c *ProxyConfig) IsTakenOver() bool { return c != nil && c.Parameters == nil }
 
-// HTTP3Enabled reports whether the parameters ask for HTTP/3. c may be nil.
+// HTTP3Enabled reports whether the parameters enable HTTP/3. c may be nil.
 func (c *ProxyConfig) HTTP3Enabled() bool {
 	return c != nil && c.Parameters != nil && c.Parameters.HTTP3
 }
 
-// ParameterKeys returns the parameters in force. c may be nil.
+// ParameterKeys returns the accepted parameters as "key=value". c may be nil.
 func (c *ProxyConfig) ParameterKeys() []string {
 	if c == nil || c.Parameters == nil {
 		return nil
@@ -45,8 +47,8 @@ func (c *ProxyConfig) ParameterKeys() []string {
 	return c.Parameters.Keys
 }
 
-// ParameterSummary returns the parameters in force for a line of text, with a space before them; empty if there are
-// none.
+// ParameterSummary formats the accepted parameters, with a leading space, for appending to a line. It returns "" if
+// there are none.
 func (c *ProxyConfig) ParameterSummary() string {
 	if len(c.ParameterKeys()) == 0 {
 		return ""
@@ -54,7 +56,7 @@ func (c *ProxyConfig) ParameterSummary() string {
 	return " parameters={" + strings.Join(c.ParameterKeys(), "; ") + "}"
 }
 
-// BackendTimeouts returns the timeouts that the parameters have for backends. c may be nil.
+// BackendTimeouts returns the default backend timeouts that the parameters set. c may be nil.
 func (c *ProxyConfig) BackendTimeouts() Upstream {
 	if c == nil || c.Parameters == nil {
 		return Upstream{}
@@ -62,7 +64,7 @@ func (c *ProxyConfig) BackendTimeouts() Upstream {
 	return c.Parameters.BackendTimeouts
 }
 
-// WithDefaultTimeouts returns u with the timeouts of defaults in place of those that it lacks.
+// WithDefaultTimeouts returns a copy of u in which unset timeouts are taken from defaults.
 func (u Upstream) WithDefaultTimeouts(defaults Upstream) Upstream {
 	u.ConnectTimeout = cmp.Or(u.ConnectTimeout, defaults.ConnectTimeout)
 	u.ReadTimeout = cmp.Or(u.ReadTimeout, defaults.ReadTimeout)
@@ -70,11 +72,12 @@ func (u Upstream) WithDefaultTimeouts(defaults Upstream) Upstream {
 	return u
 }
 
-// ProxyConfig returns those of the Ingress's class, whether that was taken over or has parameters; nil if it has none.
+// ProxyConfig returns the settings of the Ingress's class. It returns nil unless the class was taken over or has
+// parameters.
 func (i *Ingress) ProxyConfig() *ProxyConfig { return cmp.Or(i.TakenOverConfig, i.Parameters) }
 
-// SharedAddressParameters returns those of the IngressClass that decides about connections at the shared address; nil
-// if it has none.
+// SharedAddressParameters returns the parameters of the IngressClass that controls the connection settings at the
+// shared address, or nil if there are none.
 func (s *Snapshot) SharedAddressParameters() *ProxyConfig {
 	for _, c := range s.ClassParameters {
 		if c.Placement == AtExclusiveAddress {
@@ -84,5 +87,5 @@ func (s *Snapshot) SharedAddressParameters() *ProxyConfig {
 	return nil
 }
 
-// SetClassParameters sets Snapshot.ClassParameters. The caller must not change them afterwards.
+// SetClassParameters sets Snapshot.ClassParameters. The caller must not modify configs afterwards.
 func (e *Editor) SetClassParameters(configs []*ProxyConfig) { e.snapshot.ClassParameters = configs }

@@ -11,50 +11,52 @@ import (
 // Pod is read from the API on demand.
 type Pod struct {
 	Namespace, Name string
-	Addr            netip.Addr // invalid until the pod has one
-	SecondaryAddr   netip.Addr // of the other family; invalid if it has none
+	Addr            netip.Addr // invalid until the pod gets an IP
+	SecondaryAddr   netip.Addr // the IP of the other family; invalid for a single-stack pod
 	Node            string
 	NodeAddr        netip.Addr
 	HostNetwork     bool
 	Phase           string // status.phase
 	Labels          map[string]string
-	Ports           []Port // declared by its containers; only Name, Protocol and Port are set
+	Ports           []Port // the container ports; only Name, Protocol and Port are set
 	HostPorts       []HostPort
-	Containers      []string // names of its containers, including init containers
-	Owner           string   // the workload that made it, as "Deployment web"; empty if there is none
-	ServiceAccount  string   // its ServiceAccount
-	NotReadyReason  string   // why it is not ready, as its status says; empty if it is ready
-	// CrashedContainer names a container whose last run has ended with an error; empty if there is none.
+	Containers      []string // container names, including init containers
+	Owner           string   // the owning workload, such as "Deployment web"; may be empty
+	ServiceAccount  string
+	NotReadyReason  string // taken from the pod's status; empty if the pod is ready
+	// CrashedContainer names a container whose last run exited with an error. It is empty if there is none.
 	CrashedContainer string
-	// FailingProbe is the probe that keeps a running container from being ready; zero unless it connects to the pod.
+	// FailingProbe is the probe that keeps a running container from becoming ready. It is set only for probes that
+	// connect to the pod.
 	FailingProbe PodProbe
-	// HTTPProxy, HTTPSProxy and NoProxy are the variables http_proxy, https_proxy and no_proxy of its containers, in
-	// either case. NoProxy is "*" if its value is not known.
+	// HTTPProxy, HTTPSProxy and NoProxy are the containers' environment variables http_proxy, https_proxy and no_proxy, in
+	// upper or lower case. NoProxy is "*" if its value is unknown.
 	HTTPProxy, HTTPSProxy, NoProxy string
-	// StockImage is the official image that it runs, such as "nginx", if nothing in the pod can change its port.
+	// StockImage is the official image that the pod runs, such as "nginx". It is set only if nothing in the pod can change
+	// the image's default port.
 	StockImage string
-	// Probes are those that connect to a port of the pod. In a ready pod, a program listens there.
+	// Probes lists the probes that connect to a port of the pod. If the pod is ready, a process listens on these ports.
 	Probes []PodProbe
 
-	// The settings for its name and its hosts file.
+	// Settings for the pod's hostname and /etc/hosts.
 	Hostname, Subdomain string
-	HostAliases         map[string][]netip.Addr // by name, in lower case
+	HostAliases         map[string][]netip.Addr // by lower-case hostname
 
-	// The settings for its resolv.conf.
+	// Settings for the pod's /etc/resolv.conf.
 	DNSPolicy   string
-	Nameservers []string // of dnsConfig
-	Searches    []string // of dnsConfig
-	Ndots       *int     // of dnsConfig; nil if not set
+	Nameservers []string // from dnsConfig
+	Searches    []string // from dnsConfig
+	Ndots       *int     // from dnsConfig; nil if not set
 }
 
-// PodProbe is a probe of the kubelet.
+// PodProbe is a kubelet probe that connects to a port of a pod.
 type PodProbe struct {
 	Port uint16
 	Kind ProbeKind
-	Path string // only with HTTP and HTTPS
+	Path string // HTTP and HTTPS probes only
 }
 
-// ProbeKind is what a probe speaks.
+// ProbeKind is the protocol of a probe.
 type ProbeKind uint8
 
 // The kinds of probes.
@@ -65,15 +67,15 @@ const (
 	ProbeGRPC
 )
 
-// HasProbeOnPort reports whether a probe connects to a port.
+// HasProbeOnPort reports whether one of the pod's probes connects to the given port.
 func (p *Pod) HasProbeOnPort(port uint16) bool {
 	return slices.ContainsFunc(p.Probes, func(probe PodProbe) bool { return probe.Port == port })
 }
 
-// IsTerminated reports whether the containers of the pod have ended for good. Another pod may have its address.
+// IsTerminated reports whether the pod has succeeded or failed. Its IP may then already belong to another pod.
 func (p *Pod) IsTerminated() bool { return p.Phase == "Succeeded" || p.Phase == "Failed" }
 
-// Matches reports whether the pod has all labels of Service.Selector.
+// Matches reports whether the pod has all labels in selector, which has the format of Service.Selector.
 func (p *Pod) Matches(selector string) bool {
 	for label := range strings.SplitSeq(selector, ",") {
 		key, want, _ := strings.Cut(label, "=")
@@ -84,7 +86,7 @@ func (p *Pod) Matches(selector string) bool {
 	return true
 }
 
-// AddrOfFamily returns the pod's address of a family, invalid if it has none.
+// AddrOfFamily returns the pod's IP of the given family, or the zero Addr if it has none.
 func (p *Pod) AddrOfFamily(ipv6 bool) netip.Addr {
 	for _, a := range []netip.Addr{p.Addr, p.SecondaryAddr} {
 		if a.IsValid() && a.Is6() == ipv6 {
@@ -96,7 +98,7 @@ func (p *Pod) AddrOfFamily(ipv6 bool) netip.Addr {
 
 // HostPort is a port of the node that is forwarded to a port of a pod on that node.
 type HostPort struct {
-	Addr     netip.Addr // of the node; invalid: all of its addresses
+	Addr     netip.Addr // the node address; invalid means all of the node's addresses
 	Port     uint16
 	Protocol Protocol
 	PodPort  uint16
@@ -108,28 +110,33 @@ type Socket struct {
 	Protocol Protocol
 }
 
-// Accepts reports whether the socket receives connections to an address.
-func (s Socket) Accepts(to netip.AddrPort, p Protocol) bool {
+// Accepts reports whether the socket receives connections to dst over protocol p.
+func (s Socket) Accepts(dst netip.AddrPort, p Protocol) bool {
+	if s.Protocol != p || s.Addr.Port() != dst.Port() {
+		return false
+	}
+
 	bound := s.Addr.Addr()
-	return s.Protocol == p && s.Addr.Port() == to.Port() &&
-		(bound == to.Addr() || (bound.IsUnspecified() && (bound.Is6() || to.Addr().Is4())))
+	matchesWildcard := bound.IsUnspecified() && (bound.Is6() || dst.Addr().Is4())
+	return bound == dst.Addr() || matchesWildcard
 }
 
-// Sandbox is the network of a pod on a node of `minato up`.
+// Sandbox describes the network of a pod on a `minato up` node.
 type Sandbox struct {
 	ID    string
 	Pod   ObjectName
-	UID   string // of the pod; empty: the one that has the name now
+	UID   string // the pod's UID; empty means whichever pod has the name now
 	Addrs []netip.Addr
 }
 
-// cronJobOwnerPattern matches the owner of a pod that a CronJob has started.
+// cronJobOwnerPattern matches the Owner of a pod whose Job was created by a CronJob. The group is the CronJob's name.
 var cronJobOwnerPattern = regexp.MustCompile(`^Job (.+)-\d{8,}$`)
 
-// Workload returns the owner of a pod, or the pod itself if it stands alone.
+// Workload returns the workload that owns the pod, or the pod itself if it is a bare or static pod.
 func (p *Pod) Workload() ObjectRef {
-	kind, name, owned := strings.Cut(cronJobOwnerPattern.ReplaceAllString(p.Owner, "CronJob $1"), " ")
-	if !owned || kind == "Node" {
+	owner := cronJobOwnerPattern.ReplaceAllString(p.Owner, "CronJob $1")
+	kind, name, hasOwner := strings.Cut(owner, " ")
+	if !hasOwner || kind == "Node" {
 		kind = "Pod"
 		name = p.Name
 	}

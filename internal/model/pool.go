@@ -43,7 +43,7 @@ func ParseRange(s string) (AddrRange, error) {
 		return AddrRange{First: addr, Last: addr}, nil
 	}
 
-	first, last, isRange := strings.Cut(s, "-")
+	firstText, lastText, isRange := strings.Cut(s, "-")
 	if !isRange {
 		prefix, err := netip.ParsePrefix(strings.TrimSpace(s))
 		if err != nil {
@@ -52,60 +52,66 @@ func ParseRange(s string) (AddrRange, error) {
 		return RangeFromPrefix(prefix), nil
 	}
 
-	a, errA := netip.ParseAddr(strings.TrimSpace(first))
-	b, errB := netip.ParseAddr(strings.TrimSpace(last))
+	first, firstErr := netip.ParseAddr(strings.TrimSpace(firstText))
+	last, lastErr := netip.ParseAddr(strings.TrimSpace(lastText))
 	switch {
-	case errA != nil || errB != nil:
+	case firstErr != nil || lastErr != nil:
 		return AddrRange{}, fmt.Errorf("%q is not a range FIRST-LAST of addresses", s)
-	case a.Is4() != b.Is4():
+	case first.Is4() != last.Is4():
 		return AddrRange{}, fmt.Errorf("%q begins and ends in different IP families", s)
-	case b.Less(a):
+	case last.Less(first):
 		return AddrRange{}, fmt.Errorf("%q ends before it begins", s)
 	}
-	return AddrRange{First: a, Last: b}, nil
+	return AddrRange{First: first, Last: last}, nil
 }
 
-// RangeFromPrefix returns all addresses of a prefix.
+// RangeFromPrefix returns the range that contains all addresses of a prefix.
 func RangeFromPrefix(p netip.Prefix) AddrRange {
-	b := p.Masked().Addr().AsSlice()
-	for i := p.Bits(); i < len(b)*8; i++ {
-		b[i/8] |= 0x80 >> (i % 8)
+	first := p.Masked().Addr()
+
+	// The last address has all host bits set.
+	octets := first.AsSlice()
+	for bit := p.Bits(); bit < len(octets)*8; bit++ {
+		octets[bit/8] |= 0x80 >> (bit % 8)
 	}
-	last, _ := netip.AddrFromSlice(b)
-	return AddrRange{First: p.Masked().Addr(), Last: last}
+	last, _ := netip.AddrFromSlice(octets)
+
+	return AddrRange{First: first, Last: last}
 }
 
-// Pool is a set of addresses for Services of TypeLoadBalancer.
+// Pool is a set of addresses from which LoadBalancer Services get their IPs.
 type Pool struct {
 	Name string `json:"Name"`
-	// as configured; no range overlaps with any other, except those of Replaced pools
+	// Ranges are in their configured form. No two ranges overlap, unless one belongs to a Replaced pool.
 	Ranges        []AddrRange `json:"Ranges"`
-	AutoAssign    bool        `json:"AutoAssign"`    // Services that do not ask for this pool may get its addresses too
+	AutoAssign    bool        `json:"AutoAssign"`    // also allocate to Services that do not request this pool
 	AvoidBuggyIPs bool        `json:"AvoidBuggyIPs"` // never allocate addresses that end in .0 or .255
-	// by other pools: Services only keep the addresses that they have from it
+	// Replaced is true if other pools have superseded this one. Services keep their addresses, but get no new ones from
+	// it.
 	Replaced bool `json:"Replaced"`
-	// Only Services in these namespaces and with these labels get addresses. Namespaces is nil if all may, and empty if
-	// no namespace is selected.
+	// Namespaces and Services restrict which Services get addresses. A nil Namespaces allows all namespaces, and an empty
+	// one allows none.
 	Namespaces []string  `json:"Namespaces"`
 	Services   Selectors `json:"Services"`
-	// Advertised says that addresses are announced on the LAN only as Advertisements allow. Otherwise, every node may do
-	// it.
+	// Advertised is true if addresses are announced on the LAN only as Advertisements allow. Otherwise, every node may
+	// announce them.
 	Advertised     bool               `json:"Advertised"`
 	Advertisements []L2Advertisement  `json:"Advertisements"`
 	BGP            []BGPAdvertisement `json:"BGP"`
-	Object         ConfigObject       `json:"Object"` // that configures the pool; empty if none does
+	Object         ConfigObject       `json:"Object"` // the API object that defines the pool; may be zero
 }
 
-// L2Advertisement allows nodes to announce addresses of a pool. It is MetalLB's L2Advertisement.
+// L2Advertisement allows nodes to announce the addresses of a pool on the LAN. It corresponds to MetalLB's resource of
+// the same name.
 type L2Advertisement struct {
 	Name       string           `json:"Name"`
-	Services   Selectors        `json:"Services"` // whose addresses are announced
+	Services   Selectors        `json:"Services"` // selects the Services whose addresses are announced
 	Nodes      Selectors        `json:"Nodes"`
-	Interfaces []string         `json:"Interfaces"` // of the nodes; nil: all
-	Preferred  []NodePreference `json:"Preferred"`  // nodes that announce rather than others
+	Interfaces []string         `json:"Interfaces"` // the node interfaces to announce on; nil means all
+	Preferred  []NodePreference `json:"Preferred"`  // ranks the nodes that could announce an address
 }
 
-// NodePreference is the weight of the nodes that it selects. Nodes with the greatest sum of weights come first.
+// NodePreference adds a weight to the nodes that it selects. Nodes with the highest total weight are preferred.
 type NodePreference struct {
 	Weight int      `json:"Weight"`
 	Nodes  Selector `json:"Nodes"`
@@ -121,14 +127,14 @@ type ConfigObject struct {
 
 func (o ConfigObject) String() string { return o.Kind + " " + o.Name.String() }
 
-// ConfigNote is something that the author of a ConfigObject should know.
+// ConfigNote is a warning about a ConfigObject, meant for the user who wrote the object.
 type ConfigNote struct {
 	Object ConfigObject `json:"Object"`
 	Reason string       `json:"Reason"` // one of the constants below
 	Text   string       `json:"Text"`
 }
 
-// String is the text for readers who do not see the object.
+// String returns the text of the note, prefixed with its object if it has one.
 func (n ConfigNote) String() string {
 	if n.Object.Kind == "" {
 		return n.Text
@@ -136,12 +142,12 @@ func (n ConfigNote) String() string {
 	return n.Object.String() + ": " + n.Text
 }
 
-// The reasons of ConfigNotes, as Events have them.
+// The values of ConfigNote.Reason. They are also the reasons of the corresponding Events.
 const (
-	InvalidConfig      = "InvalidConfig"      // the object has an error, so its earlier version stays in force
-	NotServed          = "NotServed"          // a part has no effect here
+	InvalidConfig      = "InvalidConfig"      // the object has an error, so its previous version stays in effect
+	NotServed          = "NotServed"          // part of the object has no effect in minato
 	NotAdvertised      = "NotAdvertised"      // addresses are allocated, but not announced
-	PoolOutsideNetwork = "PoolOutsideNetwork" // nobody asks for some addresses
+	PoolOutsideNetwork = "PoolOutsideNetwork" // some addresses lie outside the nodes' networks
 )
 
 // Contains reports whether the address belongs to the pool.
@@ -154,10 +160,11 @@ func (p *Pool) HasFamily(ipv6 bool) bool {
 	return slices.ContainsFunc(p.Ranges, func(r AddrRange) bool { return r.First.Is6() == ipv6 })
 }
 
-// IsBGPOnly reports whether the pool is announced by BGP alone, so that it need not be in a network of the nodes.
+// IsBGPOnly reports whether the pool is announced only over BGP. Its addresses then need not be in a network of the
+// nodes.
 func (p *Pool) IsBGPOnly() bool { return len(p.BGP) > 0 && p.Advertised && len(p.Advertisements) == 0 }
 
-// RefusalReason says why a Service may not have addresses of the pool; empty if it may.
+// RefusalReason says why the Service may not get addresses from the pool. It returns "" if it may.
 func (p *Pool) RefusalReason(s *Service) string {
 	switch {
 	case p.Namespaces != nil && !slices.Contains(p.Namespaces, s.Name.Namespace):
@@ -171,46 +178,49 @@ func (p *Pool) RefusalReason(s *Service) string {
 // LoadBalancing holds everything that the allocation of load balancer addresses depends on, except the Services. It is
 // immutable once it is in a Snapshot.
 type LoadBalancing struct {
-	Pools  []Pool    `json:"Pools"`  // in force, in the order of the configuration
+	Pools  []Pool    `json:"Pools"`  // the active pools, in configuration order
 	Peers  []BGPPeer `json:"Peers"`  // sorted by name
-	Origin string    `json:"Origin"` // where the pools are configured, worded for the user
-	// Problem says why the newest configuration is not in force. Pools then come from the last valid one.
+	Origin string    `json:"Origin"` // tells the user where the pools are configured
+	// Problem says why the latest configuration was rejected. Pools then come from the last valid configuration.
 	Problem string         `json:"Problem"`
-	Objects []ConfigObject `json:"Objects"` // of which the configuration consists
-	Notes   []ConfigNote   `json:"Notes"`   // about them, also about what Problem names
+	Objects []ConfigObject `json:"Objects"` // the API objects that make up the configuration
+	Notes   []ConfigNote   `json:"Notes"`   // warnings about Objects, including the cause of Problem
 	// Elsewhere names another load balancer in the cluster that serves the same Services.
 	Elsewhere string `json:"Elsewhere"`
-	// TakenOver lists the nodes whose BGP sessions have moved from Elsewhere to minato.
+	// TakenOver lists the nodes whose BGP sessions have moved from that other load balancer to minato.
 	TakenOver []string `json:"TakenOver"`
-	// PoolsElsewhere says that other namespaces have pools, from which a MetalLB that runs there may give addresses.
+	// PoolsElsewhere is true if other namespaces have pools, from which a MetalLB running there may allocate addresses.
 	PoolsElsewhere bool   `json:"PoolsElsewhere"`
-	Class          string `json:"Class"` // the only spec.loadBalancerClass that is served; empty: see Serves
-	// Advice says how to create a pool if there is none. It is empty if something else may allocate addresses.
+	Class          string `json:"Class"` // if set, the only spec.loadBalancerClass that is served; see Serves
+	// Advice tells the user how to create a pool if there is none. It is empty if another controller may allocate
+	// addresses.
 	Advice   string         `json:"Advice"`
-	Networks []netip.Prefix `json:"Networks"` // of the nodes' network interfaces, if known
-	// addresses in Networks that other machines use, with a description of each machine
+	Networks []netip.Prefix `json:"Networks"` // the networks of the nodes' interfaces, if known
+	// Taken maps each address in Networks that another machine uses to a description of that machine.
 	Taken map[netip.Addr]string `json:"Taken"`
-	// of the node that allocates addresses, where Networks are not known; may be nil
+	// Links holds the networks of the node that allocates addresses, for use when Networks is unknown. It may be nil.
 	Links *NodeNetworks `json:"Links"`
-	// APIAddrs lead to the Kubernetes API, such as controlPlaneEndpoint. Only a Service that asks for one gets it.
+	// APIAddrs are addresses of the Kubernetes API, such as controlPlaneEndpoint. They are allocated only to a Service
+	// that requests them explicitly.
 	APIAddrs []netip.Addr `json:"APIAddrs"`
 }
 
-// OwnsBGPSessions reports whether the BGP sessions of a node are minato's.
+// OwnsBGPSessions reports whether minato, rather than another load balancer, runs the BGP sessions of a node.
 func (l *LoadBalancing) OwnsBGPSessions(node string) bool {
 	return l.Elsewhere == "" || slices.Contains(l.TakenOver, node)
 }
 
-// PoolByAddr finds the pool that contains the address; nil if there is none.
+// PoolByAddr returns the pool that contains the address, or nil if there is none.
 func (l *LoadBalancing) PoolByAddr(a netip.Addr) *Pool {
 	return l.findPool(func(p *Pool) bool { return p.Contains(a) })
 }
 
-// PoolByName finds a pool that gives addresses by its name; nil if there is none.
+// PoolByName returns the named pool, or nil if it does not exist or has been replaced.
 func (l *LoadBalancing) PoolByName(name string) *Pool {
 	return l.findPool(func(p *Pool) bool { return p.Name == name && !p.Replaced })
 }
 
+// findPool returns the first pool for which matches returns true, or nil. l may be nil.
 func (l *LoadBalancing) findPool(matches func(*Pool) bool) *Pool {
 	if l == nil {
 		return nil
@@ -223,71 +233,70 @@ func (l *LoadBalancing) findPool(matches func(*Pool) bool) *Pool {
 	return nil
 }
 
-// AddressRequest holds a Service's wishes for its load balancer address.
+// AddressRequest holds a Service's requirements for its load balancer address.
 type AddressRequest struct {
 	Class      string            // spec.loadBalancerClass
-	Labels     map[string]string // of the Service, by which pools select it
-	Addrs      []netip.Addr      // at most one of each family
-	Pool       string            // only an address of this pool
+	Labels     map[string]string // the Service's labels, which pools select on
+	Addrs      []netip.Addr      // the requested addresses, at most one per IP family
+	Pool       string            // if set, the address must come from this pool
 	SharingKey string            // Services with the same key may share an address
 	PreferLast bool              // take the last free address of a pool instead of the first
-	// LastResort lets nodes with the label that excludes them announce the address while only they have ready endpoints.
+	// LastResort lets nodes that are excluded from load balancers announce the address while no other node has ready
+	// endpoints.
 	LastResort         bool
 	StatusAuthor       StatusAuthor
 	Problem            string   // why the request is invalid; the Service then gets no address
-	IgnoredAnnotations Findings // about annotations without effect; they count only if minato serves the Service
+	IgnoredAnnotations Findings // annotations without effect; relevant only if minato serves the Service
 }
 
 func (l *LoadBalancing) writeText(w io.Writer) {
-	if len(l.Pools) == 0 && len(l.Peers) == 0 && len(l.Notes) == 0 && l.Problem == "" && l.Elsewhere == "" {
+	isEmpty := len(l.Pools) == 0 && len(l.Peers) == 0 && len(l.Notes) == 0 && l.Problem == "" && l.Elsewhere == ""
+	if isEmpty {
 		return
 	}
 
 	fmt.Fprintf(w, "load balancing by %s\n", l.Origin)
 	for i := range l.Pools {
-		p := &l.Pools[i]
-		var flags string
-		if !p.AutoAssign {
-			flags += " auto-assign=false"
-		}
-		if p.AvoidBuggyIPs {
-			flags += " avoid-buggy-ips"
-		}
-		if p.Replaced {
-			flags += " replaced"
-		}
-		if p.Namespaces != nil {
-			flags += fmt.Sprintf(" namespaces=%v", p.Namespaces)
-		}
-
-		if p.Services != nil {
-			flags += fmt.Sprintf(" services=(%s)", p.Services)
-		}
-
-		protocol := "layer2"
-		if p.IsBGPOnly() {
-			protocol = "bgp"
-		}
-
-		fmt.Fprintf(w, "  pool %s %s %s%s\n", p.Name, protocol, strings.Join(Strings(p.Ranges), ","), flags)
-		p.writeAdvertisements(w)
+		l.Pools[i].writeText(w)
 	}
-
 	for i := range l.Peers {
 		l.Peers[i].writeText(w)
 	}
 
 	writeIf(w, len(l.TakenOver) > 0, "  taken over %v\n", l.TakenOver)
-	if l.Elsewhere != "" {
-		fmt.Fprintf(w, "  elsewhere %s\n", l.Elsewhere)
+	writeIf(w, l.Elsewhere != "", "  elsewhere %s\n", l.Elsewhere)
+	writeIf(w, l.Problem != "", "  problem %s\n", l.Problem)
+	for _, note := range l.Notes {
+		fmt.Fprintf(w, "  note %s %s: %s\n", note.Object, note.Reason, note.Text)
 	}
-	if l.Problem != "" {
-		fmt.Fprintf(w, "  problem %s\n", l.Problem)
+}
+
+func (p *Pool) writeText(w io.Writer) {
+	var flags string
+	if !p.AutoAssign {
+		flags += " auto-assign=false"
+	}
+	if p.AvoidBuggyIPs {
+		flags += " avoid-buggy-ips"
+	}
+	if p.Replaced {
+		flags += " replaced"
+	}
+	if p.Namespaces != nil {
+		flags += fmt.Sprintf(" namespaces=%v", p.Namespaces)
+	}
+	if p.Services != nil {
+		flags += fmt.Sprintf(" services=(%s)", p.Services)
 	}
 
-	for _, n := range l.Notes {
-		fmt.Fprintf(w, "  note %s %s: %s\n", n.Object, n.Reason, n.Text)
+	protocol := "layer2"
+	if p.IsBGPOnly() {
+		protocol = "bgp"
 	}
+
+	ranges := strings.Join(Strings(p.Ranges), ",")
+	fmt.Fprintf(w, "  pool %s %s %s%s\n", p.Name, protocol, ranges, flags)
+	p.writeAdvertisements(w)
 }
 
 func (p *Pool) writeAdvertisements(w io.Writer) {

@@ -6,41 +6,48 @@ import (
 	"net/netip"
 )
 
-// Size is how many addresses of an IP family the pool can give; MaxInt64 stands for all greater numbers.
-func (p *Pool) Size(ipv6 bool) (n int64) {
+// Size returns how many addresses of the given IP family the pool can allocate. The result is capped at math.MaxInt64.
+func (p *Pool) Size(ipv6 bool) int64 {
+	var total int64
 	for _, r := range p.Ranges {
 		if r.First.Is6() != ipv6 {
 			continue
 		}
-		n = min(n, math.MaxInt64-r.addrCount()) + r.addrCount()
+
+		count := r.addrCount()
+		total = min(total, math.MaxInt64-count) + count // add without overflowing
 		if !ipv6 && p.AvoidBuggyIPs {
-			n -= countBuggyIPs(ipv4ToInt(r.Last)) - countBuggyIPs(ipv4ToInt(r.First)-1)
+			first, last := ipv4ToInt(r.First), ipv4ToInt(r.Last)
+			total -= countBuggyIPs(last) - countBuggyIPs(first-1)
 		}
 	}
-	return n
+	return total
 }
 
-// addrCount is the number of addresses in a range; MaxInt64 stands for all greater numbers.
+// addrCount returns the number of addresses in the range, capped at math.MaxInt64.
 func (r AddrRange) addrCount() int64 {
 	first, last := r.First.As16(), r.Last.As16()
 	if [8]byte(first[:8]) != [8]byte(last[:8]) {
 		return math.MaxInt64
 	}
-	if n := low64Bits(last) - low64Bits(first); n < math.MaxInt64 {
-		return int64(n) + 1
+
+	distance := low64Bits(last) - low64Bits(first)
+	if distance < math.MaxInt64 {
+		return int64(distance) + 1
 	}
 	return math.MaxInt64
 }
 
-func low64Bits(a [16]byte) uint64 { return binary.BigEndian.Uint64(a[8:]) }
+func low64Bits(addr [16]byte) uint64 { return binary.BigEndian.Uint64(addr[8:]) }
 
-func ipv4ToInt(a netip.Addr) int64 { return int64(low64Bits(a.As16()) & math.MaxUint32) }
+func ipv4ToInt(addr netip.Addr) int64 { return int64(low64Bits(addr.As16()) & math.MaxUint32) }
 
-// countBuggyIPs counts the IPv4 addresses up to a number that end in .0 or .255.
+// countBuggyIPs counts the IPv4 addresses from 0.0.0.0 up to and including last that end in .0 or .255.
 func countBuggyIPs(last int64) int64 {
-	n := 2*(last>>8) + 1
+	// Each complete /24 has two such addresses, and the /24 that contains last has at least its .0.
+	count := 2*(last>>8) + 1
 	if last&255 == 255 {
-		n++
+		count++
 	}
-	return n
+	return count
 }

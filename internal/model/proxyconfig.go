@@ -5,84 +5,85 @@ import (
 	"regexp"
 )
 
-// ProxyConfig has the settings of the ingress-nginx whose class was taken over, as far as they are not part of an
-// Ingress's Policy. All Ingresses of the class share it. It also carries the Parameters of minato's own classes and
-// Gateways. It is immutable.
+// ProxyConfig holds the class-wide settings of an ingress-nginx controller that minato has taken over, except those
+// that go into the RoutePolicy of each Ingress. It also carries the Parameters of minato's own classes and Gateways. It
+// is immutable, and all Ingresses of the class share it.
 type ProxyConfig struct {
 	Class     string
-	ConfigMap ObjectName // zero: it has none
+	ConfigMap ObjectName // zero if the controller has no ConfigMap
 	Flags     ControllerFlags
 
-	Parameters *Parameters // nil: the class was taken over
+	Parameters *Parameters // nil if the class was taken over
 
 	Placement      ClassPlacement
 	ClientTimeouts ClientTimeouts
 
-	// ReferencedConfigMaps are the ConfigMaps that its keys and flags name.
+	// ReferencedConfigMaps lists the ConfigMaps that the keys and flags refer to.
 	ReferencedConfigMaps []ObjectName
-	// DefaultCertificate is that of Flags.DefaultCertificate; nil if there is none, or if it cannot be used.
+	// DefaultCertificate is read from the Secret in Flags.DefaultCertificate. It is nil if that is unset or unusable.
 	DefaultCertificate *Certificate
 
 	TrustedProxies TrustedProxies
 	Headers        ClassHeaders
-	// RateLimitStatus and ConnLimitStatus answer the requests beyond the Limits of an Ingress.
+	// RateLimitStatus and ConnLimitStatus are the HTTP statuses for requests that exceed the RateLimits of an Ingress.
 	RateLimitStatus, ConnLimitStatus int
 
-	AccessLog *AccessLog // nil: it has none
+	AccessLog *AccessLog // nil disables the access log
 
 	TLS ControllerTLS
 
 	Snippets ControllerSnippets
 
-	BlockedCIDRs   []netip.Prefix // these clients get error 403
+	BlockedCIDRs   []netip.Prefix // clients in these ranges get status 403
 	BlockedHeaders []HeaderDenyRule
-	// FailClosedSettings has the settings for whose protection all requests get error 503.
+	// FailClosedSettings lists the security settings that minato cannot enforce. If there are any, all requests get status
+	// 503.
 	FailClosedSettings []string
-	// NoAuthPrefixes and NoRedirect are beginnings of paths whose rules get no authentication, and no redirect to HTTPS.
+	// NoAuthPrefixes and NoRedirectPrefixes are path prefixes whose rules skip authentication and the HTTPS redirect,
+	// respectively.
 	NoAuthPrefixes, NoRedirectPrefixes []string
 	RedirectStatus                     int          // see RedirectCode
-	Compression                        *Compression // nil: none
+	Compression                        *Compression // nil disables compression
 
-	Streams        []Stream // of tcp-services and udp-services, in the order of Stream.Compare
+	Streams        []Stream // from tcp-services and udp-services, sorted by Stream.Compare
 	StreamSettings StreamSettings
 
-	AccessControlKeys []string // keys of the ConfigMap that keep requests out
-	ClientIPKeys      []string // keys by which a proxy in front says who the client is
-	// keys that change nothing for requests: they tune nginx, or ingress-nginx does not know them
-	IgnoredKeys []string
-	Findings    Findings // keys and flags that do not work as they are written, worded for the administrator
+	AccessControlKeys []string // ConfigMap keys that restrict access
+	ClientIPKeys      []string // ConfigMap keys that let a proxy in front of minato report the client's IP
+	IgnoredKeys       []string // ConfigMap keys that only tune nginx, or that ingress-nginx does not know
+	Findings          Findings // warnings for the administrator about keys and flags that do not work as written
 }
 
-// ControllerFlags are the flags of ingress-nginx that have an effect.
+// ControllerFlags holds the ingress-nginx command-line flags that minato honors.
 type ControllerFlags struct {
-	DefaultCertificate       ObjectName  // a Secret
-	DefaultBackend           ServiceName // answers requests without a rule, and errors
-	TCPServices, UDPServices ObjectName  // ConfigMaps
+	DefaultCertificate       ObjectName  // names a Secret
+	DefaultBackend           ServiceName // serves error pages, and requests that match no rule
+	TCPServices, UDPServices ObjectName  // name ConfigMaps
 	SSLPassthrough           bool
-	NoExternalNames          bool        // Services of type ExternalName are no backends
-	NoAnnotationValidation   bool        // it accepts any characters in annotations
-	PublishService           ServiceName // see Controller.PublishService
+	NoExternalNames          bool        // ExternalName Services cannot be backends
+	NoAnnotationValidation   bool        // annotations may contain any characters
+	PublishService           ServiceName // see ProxyConfig.PublishService
 	PublishAddresses         []string
-	HealthPath               string // empty: /healthz
+	HealthPath               string // empty means /healthz
 
-	WatchWithoutClass bool   // it also serves the Ingresses that have no class
-	WatchNamespace    string // the only one that it serves; empty: all
-	NoCatchAll        bool   // it serves no Ingress that is for every host
-	AnnotationsPrefix string // with the slash; empty: the flag is not given
+	WatchWithoutClass bool   // also serve Ingresses that have no class
+	WatchNamespace    string // serve only this namespace; empty means all
+	NoCatchAll        bool   // do not serve Ingresses that match every host
+	AnnotationsPrefix string // includes the slash; empty if the flag is not set
 
-	ControllerClass string // spec.controller of its IngressClasses; empty: the usual one
+	ControllerClass string // spec.controller of the controller's IngressClasses; empty means the default
 	Metrics         ControllerMetrics
 }
 
-// ControllerMetrics says which metrics have the names of ingress-nginx.
+// ControllerMetrics configures the metrics that minato exports under the names of ingress-nginx.
 type ControllerMetrics struct {
 	Enabled                                 bool
 	NoHosts, UndefinedHosts, StatusClasses  bool
-	TimeBuckets, LengthBuckets, SizeBuckets []float64 // nil: those of ingress-nginx
+	TimeBuckets, LengthBuckets, SizeBuckets []float64 // nil selects the default buckets of ingress-nginx
 	Excluded                                []string
 }
 
-// TakenOverConfig returns the settings of a class that is taken over; nil for other classes.
+// TakenOverConfig returns the settings of the named class, or nil if the class is not taken over.
 func (s *Snapshot) TakenOverConfig(class string) *ProxyConfig {
 	for _, c := range s.TakenOverConfigs {
 		if c.Class == class {
@@ -92,20 +93,20 @@ func (s *Snapshot) TakenOverConfig(class string) *ProxyConfig {
 	return nil
 }
 
-// SetTakenOverConfigs sets Snapshot.TakenOverConfigs. The caller must not change them afterwards.
+// SetTakenOverConfigs sets Snapshot.TakenOverConfigs. The caller must not modify configs afterwards.
 func (e *Editor) SetTakenOverConfigs(configs []*ProxyConfig) { e.snapshot.TakenOverConfigs = configs }
 
-// ACMEChallengePath begins the paths at which a certificate authority checks a host. It uses plain HTTP, and no
-// password.
+// ACMEChallengePath is the path prefix at which an ACME certificate authority validates a host. It sends its requests
+// over plain HTTP and without credentials.
 const ACMEChallengePath = "/.well-known/acme-challenge"
 
-// HeaderDenyRule refuses the requests in which a header matches a pattern.
+// HeaderDenyRule rejects requests in which a header matches a pattern.
 type HeaderDenyRule struct {
-	Variable string // with the name that it has in a Text, such as "http_user_agent"
+	Variable string // the header as a Template variable, such as "http_user_agent"
 	Pattern  *regexp.Regexp
 }
 
-// IngressOverrides are the annotations of an Ingress that matter only beside the settings of a Controller.
+// IngressOverrides holds the annotations of an Ingress that matter only in combination with its class's ProxyConfig.
 type IngressOverrides struct {
 	NoGlobalAuth  bool
 	NoModSecurity bool

@@ -7,26 +7,27 @@ import (
 	"strings"
 )
 
-// ProxyOptions has the settings of an Ingress for messages that pass the proxy, and for the form of redirects.
+// ProxyOptions holds an Ingress's settings for proxying requests and responses, and for the format of redirects.
 type ProxyOptions struct {
-	// BufferRequest says that a backend is asked only when the whole body of a request has arrived. BufferMemory is how
-	// many of its bytes stay in memory.
+	// BufferRequest makes the proxy read the whole request body before it contacts a backend. BufferMemory is how many
+	// bytes of the body are kept in memory.
 	BufferRequest    bool
 	BufferMemory     int64
-	DisableKeepAlive bool // each request has a connection of its own
+	DisableKeepAlive bool // use a new backend connection for each request
 
-	// These change the headers Location and Refresh, and the cookies of a backend. Each may be nil.
+	// Location rewrites the Location and Refresh headers of a backend's response. CookieDomain and CookiePath rewrite its
+	// cookies. Each may be nil.
 	Location, CookieDomain, CookiePath *Replacement
 
-	RelativeRedirects bool // a redirect to a path gets no scheme and host
-	PortInRedirects   bool // the redirect to HTTPS names even the usual port
-	TrimSlash         bool // the redirect to HTTPS drops a slash at the end of the address
+	RelativeRedirects bool // redirects to a path omit the scheme and host
+	PortInRedirects   bool // the HTTPS redirect includes the port even if it is the default
+	TrimSlash         bool // the HTTPS redirect drops a trailing slash
 }
 
-// Replacement changes a value that begins with From, or a whole value that Pattern matches.
+// Replacement rewrites a value that starts with From, or a whole value that matches Pattern.
 type Replacement struct {
 	From    Template
-	Pattern *regexp.Regexp // takes the place of From; its groups are variables of To
+	Pattern *regexp.Regexp // used instead of From; To can refer to its capture groups
 	To      Template
 }
 
@@ -37,7 +38,7 @@ func (r *Replacement) String() string {
 	return fmt.Sprintf("%s->%s", r.From, r.To)
 }
 
-// URIAfterRedirect returns the path and the query for which a client asks after the redirect to HTTPS.
+// URIAfterRedirect returns the path and query that the client requests after following the HTTPS redirect.
 func (p *ProxyOptions) URIAfterRedirect(uri string) string {
 	if p.TrimSlash {
 		return strings.TrimSuffix(uri, "/")
@@ -45,17 +46,22 @@ func (p *ProxyOptions) URIAfterRedirect(uri string) string {
 	return uri
 }
 
-// describeReplacements lists the replacements, for people.
-func (p *ProxyOptions) describeReplacements() (all []string) {
-	for i, r := range [...]*Replacement{p.Location, p.CookieDomain, p.CookiePath} {
-		if r != nil {
-			all = append(all, [...]string{"proxyRedirect=", "cookieDomain=", "cookiePath="}[i]+r.String())
-		}
+// describeReplacements returns a human-readable "name=value" string for each replacement that is set.
+func (p *ProxyOptions) describeReplacements() []string {
+	var attrs []string
+	if p.Location != nil {
+		attrs = append(attrs, "proxyRedirect="+p.Location.String())
 	}
-	return all
+	if p.CookieDomain != nil {
+		attrs = append(attrs, "cookieDomain="+p.CookieDomain.String())
+	}
+	if p.CookiePath != nil {
+		attrs = append(attrs, "cookiePath="+p.CookiePath.String())
+	}
+	return attrs
 }
 
-// RedirectCode returns the status of the redirects to HTTPS and for "www.". It may be called on nil.
+// RedirectCode returns the HTTP status for HTTPS redirects and "www." redirects. c may be nil.
 func (c *ProxyConfig) RedirectCode() int {
 	const permanent = 308
 	if c == nil {

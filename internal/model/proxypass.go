@@ -6,18 +6,19 @@ import (
 	"slices"
 )
 
-// ProxyPass is nginx's proxy_pass: another server than the backends of the Ingress gets the requests of a block.
+// ProxyPass is an nginx proxy_pass directive. It sends the requests of a block to a server other than the backends of
+// the Ingress.
 type ProxyPass struct {
 	Service   ServiceName // zero unless Host is the name of a Service
-	Host      string      // a name in lower case, or an address
+	Host      string      // a lower-case hostname, or an IP address
 	Port      uint16
-	Authority string // the usual header Host
-	Path      string // takes the place of the location's path; empty: the path stays
+	Authority string // the default Host header
+	Path      string // replaces the location's path; empty keeps the path
 	Upstream  Upstream
-	MaxBody   *int64 // nil: that of the block around it
-	// NoRedirect keeps the addresses in the server's redirects.
+	MaxBody   *int64 // nil inherits the limit of the enclosing block
+	// NoRedirect leaves the URLs in the server's redirects unchanged (proxy_redirect off).
 	NoRedirect   bool
-	BlockedCIDRs []netip.Prefix // for the whole class
+	BlockedCIDRs []netip.Prefix // configured for the whole class
 	Raw          string
 }
 
@@ -29,40 +30,47 @@ func (p *ProxyPass) Origin() string {
 	return "http://" + p.Authority
 }
 
-// SubFilter is nginx's sub_filter with its options. A block inherits each field that it leaves empty.
+// SubFilter holds nginx's sub_filter directives and their options. A block inherits each field that it leaves empty.
 type SubFilter struct {
 	Pairs              []SubFilterPair
-	Types              []string // in lower case, or "*"; empty: text/html
+	Types              []string // lower-case media types, or "*"; empty means text/html
 	Once, LastModified *bool
 }
 
-// SubFilterPair is a text in the bodies of responses, and what takes its place.
+// SubFilterPair is a string to search for in response bodies, and its replacement.
 type SubFilterPair struct{ From, To Template }
 
-// MaxSubFilterLength is the length of the longest text that is searched in bodies. So much of a response may be held
-// back.
+// MaxSubFilterLength is the maximum length of a sub_filter search string. The proxy may hold back this many bytes of a
+// response.
 const MaxSubFilterLength = 1024
 
-// inheritFrom returns the settings of a block with those that it inherits. Either may be nil.
+// inheritFrom returns s with its empty fields taken from the enclosing block's filter. Either filter may be nil.
 func (s *SubFilter) inheritFrom(outer *SubFilter) *SubFilter {
 	if s == nil || outer == nil {
 		return cmp.Or(s, outer)
 	}
-	out := &SubFilter{s.Pairs, s.Types, cmp.Or(s.Once, outer.Once), cmp.Or(s.LastModified, outer.LastModified)}
-	if len(out.Pairs) == 0 {
-		out.Pairs = outer.Pairs
+
+	merged := &SubFilter{
+		Pairs:        s.Pairs,
+		Types:        s.Types,
+		Once:         cmp.Or(s.Once, outer.Once),
+		LastModified: cmp.Or(s.LastModified, outer.LastModified),
 	}
-	if len(out.Types) == 0 {
-		out.Types = outer.Types
+	if len(merged.Pairs) == 0 {
+		merged.Pairs = outer.Pairs
 	}
-	return out
+	if len(merged.Types) == 0 {
+		merged.Types = outer.Types
+	}
+	return merged
 }
 
-// mergeWith returns the settings of one block that has the directives of both. Either may be nil.
+// mergeWith combines two filters as if their directives were written in the same block. Either filter may be nil.
 func (s *SubFilter) mergeWith(next *SubFilter) *SubFilter {
-	out := next.inheritFrom(s)
+	merged := next.inheritFrom(s)
 	if s != nil && next != nil {
-		out.Pairs, out.Types = slices.Concat(s.Pairs, next.Pairs), slices.Concat(s.Types, next.Types)
+		merged.Pairs = slices.Concat(s.Pairs, next.Pairs)
+		merged.Types = slices.Concat(s.Types, next.Types)
 	}
-	return out
+	return merged
 }

@@ -2,8 +2,9 @@ package model
 
 import "cmp"
 
-// PublishService returns the Service of ingress-nginx whose address its Ingresses show; zero if it is not known. The
-// manifests and charts give it the name of the ConfigMap.
+// PublishService returns the ingress-nginx Service whose address appears in the status of the class's Ingresses, or the
+// zero name if it is unknown. Without the flag, it assumes the ConfigMap's name, as the official manifests and charts
+// use the same name for both.
 func (c *ProxyConfig) PublishService() ServiceName {
 	return cmp.Or(c.Flags.PublishService, c.ConfigMap)
 }

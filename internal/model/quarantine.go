@@ -6,18 +6,19 @@ import (
 	"slices"
 )
 
-// QuarantinedObject is an API object whose newest version is not in force: it is too large, or reading or planning it
-// panicked.
+// QuarantinedObject is an API object whose latest version is not applied, because it is too large or because reading or
+// planning it panicked.
 type QuarantinedObject struct {
-	Object   ConfigObject // its UID may be unknown; zero if no single object is the cause
-	Failure  string       // the cause, worded for the user
-	Fallback string       // what is in force instead
+	Object   ConfigObject // zero if no single object is the cause; the UID may be empty
+	Failure  string       // tells the user what went wrong
+	Fallback string       // tells the user what is used instead
 }
 
 func (q QuarantinedObject) String() string {
 	if q.Object.Kind == "" {
 		return fmt.Sprintf("%s, because %s", q.Fallback, q.Failure)
 	}
+
 	name := q.Object.Name.String()
 	if q.Object.Name.Namespace == "" {
 		name = q.Object.Name.Name
@@ -26,14 +27,15 @@ func (q QuarantinedObject) String() string {
 		q.Fallback)
 }
 
-// Planner plans a snapshot without applying it, and returns the Planner that starts from this snapshot. It is pure, and
-// its work is proportional to the difference. It serves to find the objects whose plans panic.
+// Planner plans a snapshot without applying it, and returns a Planner that continues from that snapshot. It has no side
+// effects, and its cost is proportional to the difference between the snapshots. It is used to find the objects that
+// make planning panic.
 type Planner func(*Snapshot) Planner
 
-// PartKind is a kind of Part. The kinds are in the order in which they depend on each other.
+// PartKind is the kind of a SnapshotPart. The kinds are in dependency order.
 type PartKind uint8
 
-// The kinds of Part.
+// The kinds of SnapshotPart.
 const (
 	NodePart PartKind = iota
 	LoadBalancingPart
@@ -46,76 +48,78 @@ const (
 // SnapshotPart is the smallest piece of a snapshot that can stay at an earlier version while the others change.
 type SnapshotPart struct {
 	Kind       PartKind
-	Name       ObjectName // zero for the kinds of which there is only one
-	ObjectKind string     // the kind of the object, only with GatewayPart
+	Name       ObjectName // zero for LoadBalancingPart and DNSPart, which exist only once
+	ObjectKind string     // GatewayPart only: the kind of the API object
 }
 
-// ChangedParts lists the parts in which two snapshots differ, in the order of their kinds and names.
-func ChangedParts(old, new *Snapshot) (all []SnapshotPart) {
-	new.nodes.Diff(old.nodes, func(n string, _, _ *Node) {
-		all = append(all, SnapshotPart{NodePart, ObjectName{Name: n}, ""})
-	})
+// ChangedParts returns the parts that differ between two snapshots, ordered by kind and name.
+func ChangedParts(old, new *Snapshot) []SnapshotPart {
+	var parts []SnapshotPart
 
+	new.nodes.Diff(old.nodes, func(name string, _, _ *Node) {
+		parts = append(parts, SnapshotPart{Kind: NodePart, Name: ObjectName{Name: name}})
+	})
 	if old.LoadBalancing != new.LoadBalancing {
-		all = append(all, SnapshotPart{Kind: LoadBalancingPart})
+		parts = append(parts, SnapshotPart{Kind: LoadBalancingPart})
 	}
 
-	new.services.Diff(old.services, func(n ServiceName, _, _ *Service) {
-		all = append(all, SnapshotPart{ServicePart, n, ""})
+	new.services.Diff(old.services, func(name ServiceName, _, _ *Service) {
+		parts = append(parts, SnapshotPart{Kind: ServicePart, Name: name})
 	})
-
-	new.ingresses.Diff(old.ingresses, func(n IngressName, _, _ *Ingress) {
-		all = append(all, SnapshotPart{IngressPart, n, ""})
+	new.ingresses.Diff(old.ingresses, func(name IngressName, _, _ *Ingress) {
+		parts = append(parts, SnapshotPart{Kind: IngressPart, Name: name})
 	})
-
 	if old.DNS != new.DNS {
-		all = append(all, SnapshotPart{Kind: DNSPart})
+		parts = append(parts, SnapshotPart{Kind: DNSPart})
 	}
 
-	new.GatewayAPI.Gateways.Diff(old.GatewayAPI.Gateways, func(n ObjectName, _, _ *Gateway) {
-		all = append(all, SnapshotPart{GatewayPart, n, KindGateway})
+	new.GatewayAPI.Gateways.Diff(old.GatewayAPI.Gateways, func(name ObjectName, _, _ *Gateway) {
+		parts = append(parts, SnapshotPart{Kind: GatewayPart, Name: name, ObjectKind: KindGateway})
 	})
-
-	new.GatewayAPI.Routes.Diff(old.GatewayAPI.Routes, func(r ObjectRef, _, _ *Route) {
-		all = append(all, SnapshotPart{GatewayPart, r.ObjectName, r.Kind})
+	new.GatewayAPI.Routes.Diff(old.GatewayAPI.Routes, func(ref ObjectRef, _, _ *Route) {
+		parts = append(parts, SnapshotPart{Kind: GatewayPart, Name: ref.ObjectName, ObjectKind: ref.Kind})
 	})
-	return all
+	return parts
 }
 
-// CopyParts gives the parts the versions that they have in another snapshot, and deletes those that it does not have.
+// CopyParts replaces the given parts with their versions in the snapshot from. It deletes the parts that do not exist
+// there.
 func (e *Editor) CopyParts(from *Snapshot, parts ...SnapshotPart) {
-	for _, p := range parts {
-		switch p.Kind {
+	to := e.snapshot
+	for _, part := range parts {
+		switch part.Kind {
 		case NodePart:
-			e.snapshot.nodes = copyEntry(e.snapshot.nodes, from.nodes, p.Name.Name)
+			to.nodes = copyEntry(to.nodes, from.nodes, part.Name.Name)
 		case LoadBalancingPart:
-			e.snapshot.LoadBalancing = from.LoadBalancing
+			to.LoadBalancing = from.LoadBalancing
 		case ServicePart:
-			e.snapshot.services = copyEntry(e.snapshot.services, from.services, p.Name)
+			to.services = copyEntry(to.services, from.services, part.Name)
 		case IngressPart:
-			e.snapshot.ingresses = copyEntry(e.snapshot.ingresses, from.ingresses, p.Name)
+			to.ingresses = copyEntry(to.ingresses, from.ingresses, part.Name)
 		case DNSPart:
-			e.snapshot.DNS = from.DNS
-			e.snapshot.DNSSynced = from.DNSSynced
+			to.DNS = from.DNS
+			to.DNSSynced = from.DNSSynced
 		case GatewayPart:
-			api := &e.snapshot.GatewayAPI
-			if p.ObjectKind == KindGateway {
-				api.Gateways = copyEntry(api.Gateways, from.GatewayAPI.Gateways, p.Name)
+			api := &to.GatewayAPI
+			if part.ObjectKind == KindGateway {
+				api.Gateways = copyEntry(api.Gateways, from.GatewayAPI.Gateways, part.Name)
 			} else {
-				api.Routes = copyEntry(api.Routes, from.GatewayAPI.Routes, ObjectRef{p.ObjectKind, p.Name})
+				ref := ObjectRef{Kind: part.ObjectKind, ObjectName: part.Name}
+				api.Routes = copyEntry(api.Routes, from.GatewayAPI.Routes, ref)
 			}
 		}
 	}
 }
 
-func copyEntry[K, V comparable](to, from OrderedMap[K, V], key K) OrderedMap[K, V] {
-	if v, ok := from.Get(key); ok {
-		return to.Set(key, v)
+// copyEntry returns a version of dst in which key has the same value as in src, or is absent if src lacks it.
+func copyEntry[K, V comparable](dst, src OrderedMap[K, V], key K) OrderedMap[K, V] {
+	if value, ok := src.Get(key); ok {
+		return dst.Set(key, value)
 	}
-	return to.Delete(key)
+	return dst.Delete(key)
 }
 
-// WithoutDeadNodes undoes WithDeadNodes.
+// WithoutDeadNodes returns the snapshot as it was before WithDeadNodes.
 func (s *Snapshot) WithoutDeadNodes() *Snapshot {
 	if len(s.deadNodes) == 0 {
 		return s
@@ -126,11 +130,15 @@ func (s *Snapshot) WithoutDeadNodes() *Snapshot {
 	return &cp
 }
 
-// SetQuarantined replaces the list of the objects that are set aside.
+// SetQuarantined replaces the list of quarantined objects. It sorts the list in place and removes duplicates.
 func (e *Editor) SetQuarantined(objects []QuarantinedObject) {
 	slices.SortFunc(objects, func(a, b QuarantinedObject) int {
-		return cmp.Or(a.Object.Name.Compare(b.Object.Name), cmp.Compare(a.Object.Kind, b.Object.Kind),
-			cmp.Compare(a.Failure, b.Failure), cmp.Compare(a.Fallback, b.Fallback))
+		return cmp.Or(
+			a.Object.Name.Compare(b.Object.Name),
+			cmp.Compare(a.Object.Kind, b.Object.Kind),
+			cmp.Compare(a.Failure, b.Failure),
+			cmp.Compare(a.Fallback, b.Fallback),
+		)
 	})
 	e.snapshot.Quarantined = slices.Compact(objects)
 }

@@ -9,184 +9,186 @@ import (
 	"time"
 )
 
-// RoutePolicy is what the HTTP proxy does with the requests of a route, beside the choice of a backend. The zero
-// value forwards them as they are. Parts that a route does not use are nil or empty, and cost its requests nothing.
+// RoutePolicy says how the HTTP proxy handles the requests of a route, apart from choosing a backend. The zero value
+// forwards them unchanged. Unused features are nil or empty, and add no cost to a request.
 type RoutePolicy struct {
 	HTTPSRedirect  HTTPSRedirect
 	AppRoot        string          // requests for "/" are redirected to this path
-	StaticResponse *StaticResponse // nil: a backend answers
-	Redirect       *Redirect       // the same
+	StaticResponse *StaticResponse // if set, the proxy responds instead of a backend
+	Redirect       *Redirect       // if set, the proxy redirects instead of forwarding
 	CORS           *CORS
 	Limits         *RateLimits
-	Access         *AccessControl // nil: everybody may send requests
+	Access         *AccessControl // nil admits all requests
 	MaxBody        int64          // largest request body in bytes; 0 means no limit
-	// ResponseRate is how many bytes of a response are sent in a second, after the first ResponseRateAfter ones; 0 means
-	// no limit.
+	// ResponseRate limits a response to this many bytes per second, after its first ResponseRateAfter bytes. 0 means no
+	// limit.
 	ResponseRate, ResponseRateAfter int
 	// SkipAccessLog keeps the requests out of the access log.
 	SkipAccessLog bool
 	ProxyOptions  ProxyOptions
 
-	Rewrite          Template      // the path for the backend, with groups of the route's expression; empty: as requested
-	RewriteQuery     Template      // its query, with "?" before it; empty: as requested
-	PathModifier     *PathModifier // takes the place of Rewrite; nil: none
-	Host             Template      // the Host header for the backend; empty: as requested
+	Rewrite          Template      // path sent to the backend; may use the route's capture groups; empty keeps the path
+	RewriteQuery     Template      // query sent to the backend, with a leading "?"; empty keeps the query
+	PathModifier     *PathModifier // if set, it is used instead of Rewrite
+	Host             Template      // Host header sent to the backend; empty keeps the client's
 	RequestHeaders   []Header
 	ResponseHeaders  []Header
-	HeadersConfigMap ObjectName // a ConfigMap whose headers package source adds to ResponseHeaders; zero: none
+	HeadersConfigMap ObjectName // package source adds this ConfigMap's headers to ResponseHeaders; may be zero
 	Mirrors          []Mirror
-	Snippet          *Snippet // the directives of snippets that have no field here; nil: none
+	Snippet          *Snippet // snippet directives that have no field of their own; may be nil
 
-	// DefaultBackend answers errors with one of the statuses in Errors, and all requests while no backend is ready.
+	// DefaultBackend serves the error pages for the statuses in CustomErrors, and all requests while no backend is ready.
 	DefaultBackend IngressBackend
 	CustomErrors   []int
-	// ErrorRedirects take the place of the proxy's own errors, by their statuses.
+	// ErrorRedirects maps an HTTP status to the response that replaces the proxy's own error page.
 	ErrorRedirects    map[int]*StaticResponse
-	PassBackendErrors bool // errors of backends reach the client as they are
+	PassBackendErrors bool // error responses of backends reach the client unchanged
 
 	Affinity    *CookieAffinity
-	HashBy      Template     // requests with the same text go to the same backend
-	MaxAttempts int          // how many backends are tried at most; 0: the default
-	Retry       *RetryPolicy // takes the place of Tries; nil: none
-	// Timeout bounds a request with all its attempts, and AttemptTimeout each of them; 0 means no limit.
+	HashBy      Template     // requests for which this expands to the same value go to the same backend
+	MaxAttempts int          // maximum number of backends to try; 0 uses the default
+	Retry       *RetryPolicy // if set, it is used instead of MaxAttempts
+	// Timeout limits a request including all retries, and AttemptTimeout limits each attempt. 0 means no limit.
 	Timeout, AttemptTimeout time.Duration
 	Upstream                Upstream
 
-	TLS *TLSPolicy // nil: the usual settings
+	TLS *TLSPolicy // nil uses the default settings
 }
 
-// DefaultRoutePolicy is shared by all routes without settings. Nobody may change it.
+// DefaultRoutePolicy is shared by all routes without settings. It must not be modified.
 var DefaultRoutePolicy = new(RoutePolicy)
 
-// StaticResponse is given by the proxy itself, so that the request reaches no backend.
+// StaticResponse is a response that the proxy sends itself, without contacting a backend.
 type StaticResponse struct {
 	Status   int
-	Location Template // of a redirect
+	Location Template // the target of a redirect
 	Body     Template
-	// TrimSlash drops a slash at the end of the address that Location gives.
+	// TrimSlash drops a trailing slash from the expanded Location.
 	TrimSlash          bool
-	AfterAccessControl bool // it is error 404, and comes after the redirect to HTTPS and access control
+	AfterAccessControl bool // the response is a 404 that is sent only after the HTTPS redirect and access control
 }
 
-// CORS says which pages of other origins may read the answers.
+// CORS configures cross-origin resource sharing: which other origins may read the responses in a browser.
 type CORS struct {
-	Origins       []string // such as "https://*.example.com", where "*" is one label; "*": every origin
+	Origins       []string // in "https://*.example.com", "*" matches one label; "*" alone matches every origin
 	Methods       string
 	Headers       string
 	ExposeHeaders string
 	MaxAge        int // seconds
 	Credentials   bool
-	// GatewaySemantics follows the Gateway API in place of ingress-nginx: "*" in an origin is any number of labels, and
-	// "*" as Methods or Headers allows those that a browser asks for.
+	// GatewaySemantics selects the rules of the Gateway API instead of those of ingress-nginx. "*" in an origin then
+	// matches any number of labels, and "*" as Methods or Headers allows whatever the browser requests.
 	GatewaySemantics bool
 }
 
-// RateLimits bounds what one client address may do. Zero means no limit.
+// RateLimits limits the requests and connections of each client IP. Zero means no limit.
 type RateLimits struct {
 	PerSecond, PerMinute int
-	Burst                int // how many times the rate may come at once
+	Burst                int // burst size, as a multiple of the rate
 	Connections          int
 	Except               []netip.Prefix
 }
 
-// AccessControl says which requests are let in.
+// AccessControl says which requests the proxy admits.
 type AccessControl struct {
-	Allow      []netip.Prefix // empty: every address
-	Deny       []netip.Prefix // comes before Allow
+	Allow      []netip.Prefix // empty allows every address
+	Deny       []netip.Prefix // takes precedence over Allow
 	Basic      *BasicAuth
 	External   *ExternalAuth
-	SatisfyAny bool // one of these checks is enough
+	SatisfyAny bool // passing any one of these checks is enough
 }
 
-// Admits reports whether the lists let in a client's address.
+// Admits reports whether the client's address passes the allowlist and the denylist.
 func (a *AccessControl) Admits(client netip.Addr) bool {
 	return !PrefixesContain(a.Deny, client) && (len(a.Allow) == 0 || PrefixesContain(a.Allow, client))
 }
 
-// Exempts reports whether there are no limits for a client's address.
+// Exempts reports whether the client's address is exempt from the limits.
 func (l *RateLimits) Exempts(client netip.Addr) bool { return PrefixesContain(l.Except, client) }
 
-// BasicAuth asks for a user name and a password.
+// BasicAuth configures HTTP basic authentication.
 type BasicAuth struct {
 	Realm      string
 	Secret     string    // in the Ingress's namespace
-	KeyPerUser bool      // the Secret has a key for each user, not a file of all users
-	Passwords  Passwords // of the Secret
+	KeyPerUser bool      // the Secret has one key per user instead of one htpasswd file
+	Passwords  Passwords // read from the Secret
 }
 
-// Passwords checks user names and passwords. Printing and comparison by reflection cannot reach them. The zero value
-// accepts nobody.
+// Passwords verifies user names and passwords, and hides them from printing and from reflection-based comparison. The
+// zero value rejects every user.
 type Passwords struct {
 	match func(user, password string) bool
 }
 
 // HidePasswords wraps a function that checks a user name and a password.
-func HidePasswords(match func(user, password string) bool) Passwords { return Passwords{match} }
+func HidePasswords(match func(user, password string) bool) Passwords { return Passwords{match: match} }
 
-// Match reports whether a user has this password.
+// Match reports whether password is correct for user.
 func (p Passwords) Match(user, password string) bool {
 	return p.match != nil && p.match(user, password)
 }
 
-// ExternalAuth asks another server whether a request is let in.
+// ExternalAuth configures an authentication server that decides whether a request is admitted.
 type ExternalAuth struct {
 	HTTPS           bool
-	Host            string   // with the port; empty: the host of the route
-	Path            Template // with the query
+	Host            string   // includes the port; empty means the host of the route
+	Path            Template // includes the query
 	Method          string
-	SignInURL       Template // clients that must sign in are redirected there; empty: they get error 401
-	ResponseHeaders []string // of the server's answer, for the backend
-	RequestRedirect Template // the header X-Auth-Request-Redirect; empty: the address that was requested
-	RequestHeaders  []Header // of the question to the server
-	AlwaysSetCookie bool     // the cookies that the server sets also go to the client with errors
+	SignInURL       Template // unauthenticated clients are redirected here; if empty, they get status 401
+	ResponseHeaders []string // headers copied from the auth server's response to the backend request
+	RequestRedirect Template // value of X-Auth-Request-Redirect; empty means the requested URL
+	RequestHeaders  []Header // headers set on the request to the auth server
+	AlwaysSetCookie bool     // pass the auth server's cookies to the client even in error responses
 
-	Cache            *AuthCache // nil: the server is asked about every request
-	HeadersConfigMap ObjectName // a ConfigMap whose headers package source adds to Set; zero: none
+	Cache            *AuthCache // if nil, the auth server is called for every request
+	HeadersConfigMap ObjectName // package source adds this ConfigMap's headers to RequestHeaders; may be zero
 
-	Filter *AuthFilter // nil: it is auth-url. Otherwise only Headers counts of the fields above, and none means all
+	// Filter is set for the Gateway API's ExternalAuth filter, and nil for the auth-url annotation. With a Filter, all
+	// other fields except ResponseHeaders are ignored, and an empty ResponseHeaders means all headers.
+	Filter *AuthFilter
 }
 
-// Header is a header that is set in place of one of the same name.
+// Header sets an HTTP header. By default, it replaces existing headers of the same name.
 type Header struct {
 	Name   string
-	Value  Template       // empty: the header is removed
-	Add    bool           // it leaves others of its name, and is added only to successful answers
-	Always bool           // it is added to all answers
-	Match  *ResponseMatch // nil: for all responses
+	Value  Template       // an empty value removes the header
+	Add    bool           // keep existing headers of this name, and add this one only to successful responses
+	Always bool           // with Add: also add the header to error responses
+	Match  *ResponseMatch // nil matches all responses
 }
 
-// Mirror is a server that gets copies of requests. Its answers are thrown away.
+// Mirror is a server that receives copies of requests. Its responses are discarded.
 type Mirror struct {
 	Server        string   // such as "https://test.example.com"; the host NAME.NAMESPACE.svc is a Service
-	Path          Template // with the query; empty: that for the backend
-	Host          string   // header; empty: that for the backend
+	Path          Template // includes the query; empty means the path that the backend gets
+	Host          string   // the Host header; empty means the one that the backend gets
 	WithoutBody   bool
-	Weight, Total int // so many of Total requests are copied; all if Total is 0
+	Weight, Total int // Weight out of every Total requests are copied; all of them if Total is 0
 }
 
-// CookieAffinity sends all requests of a client to the same backend, by a cookie.
+// CookieAffinity uses a cookie to send all requests of a client to the same backend.
 type CookieAffinity struct {
 	Cookie, Path, Domain, SameSite string
-	MaxAge                         int  // seconds; 0: until the browser ends
-	Secure                         bool // also over plain HTTP
-	ChangeOnFailure                bool // the cookie changes if the backend cannot be reached
+	MaxAge                         int  // seconds; 0 sets a session cookie
+	Secure                         bool // set the Secure attribute even over plain HTTP
+	ChangeOnFailure                bool // set a new cookie if the backend is unreachable
 	IgnoreInCanary                 bool // only the main backend has sessions; the plan sets it for Canary.IgnoreAffinity
 }
 
-// Upstream says how the proxy talks to the backends. It is comparable: connections are shared where it is the same.
+// Upstream says how the proxy connects to backends. It is comparable, and routes with equal values share connections.
 type Upstream struct {
 	Protocol                 UpstreamProtocol
-	UseClusterIP             bool          // it connects to the address of the Service, and not to its endpoints
-	ServerName               string        // for TLS; empty: none is sent
-	ConnectTimeout           time.Duration // zero, as the following ones: the proxy's default
-	ReadTimeout, SendTimeout time.Duration // how long a backend may send or take nothing
+	UseClusterIP             bool          // connect to the Service's ClusterIP instead of its endpoints
+	ServerName               string        // the TLS server name (SNI); if empty, none is sent
+	ConnectTimeout           time.Duration // for all three timeouts, zero selects the proxy's default
+	ReadTimeout, SendTimeout time.Duration // how long a read from or a write to the backend may stall
 
-	Trust             *BackendTrust // only with TLS; nil: certificates of backends are not verified
-	ClientCertificate *Certificate  // only with TLS: the proxy shows it to backends; nil: none
-	TLS               BackendTLSRef // only with TLS: what the Ingresses of the host ask for
+	Trust             *BackendTrust // TLS only; if nil, backend certificates are not verified
+	ClientCertificate *Certificate  // TLS only: presented to the backends; may be nil
+	TLS               BackendTLSRef // TLS only: the settings that the host's Ingresses request
 }
 
-// UpstreamProtocol is the protocol of the backends.
+// UpstreamProtocol is the protocol that the proxy uses to talk to backends.
 type UpstreamProtocol uint8
 
 // The protocols. GRPC is HTTP/2 without TLS, and GRPCS is HTTP/2 with TLS.
@@ -213,53 +215,58 @@ func (u Upstream) String() string {
 	if u.ServerName != "" {
 		parts = append(parts, "serverName="+u.ServerName)
 	}
-
 	parts = append(parts, u.TLS.attributes()...)
-	for i, d := range []time.Duration{u.ConnectTimeout, u.ReadTimeout, u.SendTimeout} {
-		if d != 0 {
-			parts = append(parts, fmt.Sprintf("%s=%s", [...]string{"connectTimeout", "readTimeout", "sendTimeout"}[i], d))
-		}
+
+	if u.ConnectTimeout != 0 {
+		parts = append(parts, "connectTimeout="+u.ConnectTimeout.String())
+	}
+	if u.ReadTimeout != 0 {
+		parts = append(parts, "readTimeout="+u.ReadTimeout.String())
+	}
+	if u.SendTimeout != 0 {
+		parts = append(parts, "sendTimeout="+u.SendTimeout.String())
 	}
 	return strings.Join(parts, " ")
 }
 
-// Canary says which requests for the paths of another Ingress go to the backends of this one. The header is asked
-// first, then the cookie, then the weight.
+// Canary says which requests for the paths of a main Ingress go to the backends of a canary Ingress instead. The header
+// is checked first, then the cookie, then the weight.
 type Canary struct {
-	Header        string // with the value "always" or "never", unless one of the following fields is set
+	Header        string // header name; its value must be "always" or "never", unless one of the next two fields is set
 	HeaderValue   string
 	HeaderPattern string // a regular expression
-	Cookie        string // with the value "always" or "never"
+	Cookie        string // cookie name; its value must be "always" or "never"
 	Weight, Total int
 
-	// IgnoreAffinity says that its responses start no session, although the main Ingress has an Affinity.
+	// IgnoreAffinity is true if the canary's responses start no session, even if the main Ingress uses cookie affinity.
 	IgnoreAffinity bool
-	// Forbidden says that the administrator's blocklist rejects one of its annotations, so it gets no requests.
+	// Forbidden is true if the administrator's blocklist rejects one of the canary's annotations. It then gets no
+	// requests.
 	Forbidden bool
-	// IgnoredAnnotations has the keys of its annotations that have no effect, because it inherits the settings of the main
+	// IgnoredAnnotations lists the canary's annotations that have no effect, because it inherits the settings of the main
 	// Ingress.
 	IgnoredAnnotations []string
 }
 
-// IsInactive reports whether the canary asks for no requests at all.
+// IsInactive reports whether the canary has no weight, header or cookie, and thus gets no requests.
 func (c Canary) IsInactive() bool { return c.Weight == 0 && c.Header == "" && c.Cookie == "" }
 
 func (c Canary) String() string {
-	var all []string
+	var parts []string
 	if c.Header != "" {
-		all = append(all, "header "+c.Header+cmp.Or(PrefixIfNotEmpty("=", c.HeaderValue),
-			PrefixIfNotEmpty("~", c.HeaderPattern)))
+		match := cmp.Or(PrefixIfNotEmpty("=", c.HeaderValue), PrefixIfNotEmpty("~", c.HeaderPattern))
+		parts = append(parts, "header "+c.Header+match)
 	}
 	if c.Cookie != "" {
-		all = append(all, "cookie "+c.Cookie)
+		parts = append(parts, "cookie "+c.Cookie)
 	}
 	if c.Weight > 0 {
-		all = append(all, fmt.Sprintf("%d of %d", c.Weight, c.Total))
+		parts = append(parts, fmt.Sprintf("%d of %d", c.Weight, c.Total))
 	}
-	return cmp.Or(strings.Join(all, ", "), "none")
+	return cmp.Or(strings.Join(parts, ", "), "none")
 }
 
-// PrefixIfNotEmpty returns a text with a prefix, or nothing if the text is empty.
+// PrefixIfNotEmpty returns prefix + s, or "" if s is empty.
 func PrefixIfNotEmpty(prefix, s string) string {
 	if s == "" {
 		return ""
@@ -267,77 +274,80 @@ func PrefixIfNotEmpty(prefix, s string) string {
 	return prefix + s
 }
 
-// RestrictsAccess reports whether requests may be kept out.
+// RestrictsAccess reports whether the policy has access control, and thus may reject requests.
 func (p *RoutePolicy) RestrictsAccess() bool { return p.Access != nil }
 
-// Attributes lists the parts that are set, for people. The passwords are not among them.
+// Attributes returns a human-readable string for each setting that is in use. It never includes passwords.
 func (p *RoutePolicy) Attributes() []string {
 	var attrs []string
-	add := func(set bool, format string, v ...any) {
-		if set {
-			attrs = append(attrs, fmt.Sprintf(format, v...))
+	add := func(format string, args ...any) {
+		attrs = append(attrs, fmt.Sprintf(format, args...))
+	}
+	addIf := func(condition bool, format string, args ...any) {
+		if condition {
+			add(format, args...)
 		}
 	}
 
-	add(p.AppRoot != "", "appRoot=%s", p.AppRoot)
-	if a := p.StaticResponse; a != nil {
-		add(true, "answer=%d", a.Status)
-		add(len(a.Location) > 0, "location=%s", a.Location)
+	addIf(p.AppRoot != "", "appRoot=%s", p.AppRoot)
+	if response := p.StaticResponse; response != nil {
+		add("answer=%d", response.Status)
+		addIf(len(response.Location) > 0, "location=%s", response.Location)
 	}
 
-	if a := p.Access; a != nil {
-		add(len(a.Allow) > 0, "allow=%s", formatPrefixes(a.Allow))
-		add(len(a.Deny) > 0, "deny=%s", formatPrefixes(a.Deny))
-		add(a.Basic != nil, "auth=basic")
-		add(a.External != nil, "auth=external")
-		add(a.SatisfyAny, "satisfy=any")
+	if access := p.Access; access != nil {
+		addIf(len(access.Allow) > 0, "allow=%s", formatPrefixes(access.Allow))
+		addIf(len(access.Deny) > 0, "deny=%s", formatPrefixes(access.Deny))
+		addIf(access.Basic != nil, "auth=basic")
+		addIf(access.External != nil, "auth=external")
+		addIf(access.SatisfyAny, "satisfy=any")
 	}
-
-	if l := p.Limits; l != nil {
-		add(l.PerSecond > 0, "limit=%d/s", l.PerSecond)
-		add(l.PerMinute > 0, "limit=%d/min", l.PerMinute)
-		add(l.Connections > 0, "connections=%d", l.Connections)
+	if limits := p.Limits; limits != nil {
+		addIf(limits.PerSecond > 0, "limit=%d/s", limits.PerSecond)
+		addIf(limits.PerMinute > 0, "limit=%d/min", limits.PerMinute)
+		addIf(limits.Connections > 0, "connections=%d", limits.Connections)
 	}
-
 	if p.CORS != nil {
-		add(true, "cors=%s", strings.Join(p.CORS.Origins, ","))
+		add("cors=%s", strings.Join(p.CORS.Origins, ","))
 	}
 
-	add(p.MaxBody > 0, "maxBody=%d", p.MaxBody)
-	add(p.ResponseRate > 0, "rate=%d/s", p.ResponseRate)
-	add(p.SkipAccessLog, "unlogged")
+	addIf(p.MaxBody > 0, "maxBody=%d", p.MaxBody)
+	addIf(p.ResponseRate > 0, "rate=%d/s", p.ResponseRate)
+	addIf(p.SkipAccessLog, "unlogged")
 	attrs = append(attrs, p.ProxyOptions.describeReplacements()...)
-	add(len(p.Rewrite) > 0, "rewrite=%s%s", p.Rewrite, p.RewriteQuery)
-	add(len(p.Host) > 0, "host=%s", p.Host)
-	if p.Affinity != nil {
-		add(true, "affinity=%s", p.Affinity.Cookie)
-	}
+	addIf(len(p.Rewrite) > 0, "rewrite=%s%s", p.Rewrite, p.RewriteQuery)
+	addIf(len(p.Host) > 0, "host=%s", p.Host)
 
-	add(len(p.HashBy) > 0, "hashBy=%s", p.HashBy)
-	add(p.MaxAttempts > 0, "tries=%d", p.MaxAttempts)
-	add(p.DefaultBackend.Service != "", "defaultBackend=%s", p.DefaultBackend)
-	add(len(p.CustomErrors) > 0, "errors=%s", p.CustomErrorList())
-	for _, m := range p.Mirrors {
-		add(true, "mirror=%s%s", m.Server, m.Path)
+	if p.Affinity != nil {
+		add("affinity=%s", p.Affinity.Cookie)
+	}
+	addIf(len(p.HashBy) > 0, "hashBy=%s", p.HashBy)
+	addIf(p.MaxAttempts > 0, "tries=%d", p.MaxAttempts)
+	addIf(p.DefaultBackend.Service != "", "defaultBackend=%s", p.DefaultBackend)
+	addIf(len(p.CustomErrors) > 0, "errors=%s", p.CustomErrorList())
+	for _, mirror := range p.Mirrors {
+		add("mirror=%s%s", mirror.Server, mirror.Path)
 	}
 
 	headers := slices.Concat(p.RequestHeaders, p.ResponseHeaders)
-	add(len(headers) > 0, "headers=%s", joinHeaderNames(headers))
+	addIf(len(headers) > 0, "headers=%s", joinHeaderNames(headers))
 	return attrs
 }
 
-// CustomErrorList returns the statuses that the default backend answers, such as "404,503".
+// CustomErrorList formats CustomErrors as a comma-separated list, such as "404,503".
 func (p *RoutePolicy) CustomErrorList() string {
-	return strings.ReplaceAll(strings.Trim(fmt.Sprint(p.CustomErrors), "[]"), " ", ",")
+	spaceSeparated := strings.Trim(fmt.Sprint(p.CustomErrors), "[]")
+	return strings.ReplaceAll(spaceSeparated, " ", ",")
 }
 
-func formatPrefixes(all []netip.Prefix) string {
-	const shown = 3
-	text := Strings(all[:min(len(all), shown)])
-	if more := len(all) - shown; more > 0 {
-		text = append(text, fmt.Sprintf("and %d more", more))
+// formatPrefixes joins the first few prefixes with commas, and says how many more there are.
+func formatPrefixes(prefixes []netip.Prefix) string {
+	const maxShown = 3
+	texts := Strings(prefixes[:min(len(prefixes), maxShown)])
+	if omitted := len(prefixes) - maxShown; omitted > 0 {
+		texts = append(texts, fmt.Sprintf("and %d more", omitted))
 	}
-	return strings.Join(text, ",")
+	return strings.Join(texts, ",")
 }
 
 func joinHeaderNames(headers []Header) string {

@@ -27,8 +27,8 @@ type Verdict uint8
 
 const (
 	Forward Verdict = iota // to one of the chosen backends
-	Reject                 // no backend anywhere in the cluster: refuse at once (TCP reset, ICMP port unreachable)
-	Drop                   // policy Local, and all backends are on other nodes: stay silent, so clients try another node
+	Reject                 // no backend in the cluster: refuse at once (TCP reset, ICMP port unreachable)
+	Drop                   // policy Local and no local backend: drop, so that clients try another node
 )
 
 func (v Verdict) String() string { return [...]string{"forward", "reject", "drop"}[v] }
@@ -39,21 +39,20 @@ type ExclusionReason uint8
 // The reasons for which Select does not choose a backend.
 const (
 	NotReady              ExclusionReason = iota + 1 // its readiness probe fails, or it has not started
-	Terminating                                      // it is being deleted, and other backends are ready
-	TerminatingNotServing                            // it is being deleted and no longer serves
-	OtherNode                                        // policy Local: it is on another node
-	// topology hints prefer this node, and the backend is hinted for another one
-	OtherNodeHint
-	// topology hints prefer this zone, and the backend is hinted for another one
-	OtherZoneHint
-	// an IPv4 frontend needs IPv4 backends, an IPv6 frontend IPv6 backends
-	OtherFamily
-	Duplicate // another backend of the port has the same address
-	// the heartbeats of its node have stopped, and other backends are ready
-	NodeDead
-	IngressProxy // for Ingresses: the backend is the proxy itself
-	ZeroWeight   // its share has the weight 0
+	Terminating                                      // it is terminating, and other backends are ready
+	TerminatingNotServing                            // it is terminating and no longer serving
+	OtherNode                                        // it is on another node, and the traffic policy is Local
+	OtherNodeHint                                    // its topology hints name other nodes
+	OtherZoneHint                                    // its topology hints name other zones
+	OtherFamily                                      // its IP family differs from the frontend's
+	Duplicate                                        // another backend of the port has the same address
+	NodeDead                                         // its node misses heartbeats, and other backends are ready
+	IngressProxy                                     // for Ingresses: the backend is the proxy itself
+	ZeroWeight                                       // its share has weight 0
 )
+
+// notExcluded is the ExclusionReason of a backend that may be chosen.
+const notExcluded ExclusionReason = 0
 
 func (r ExclusionReason) String() string {
 	switch r {
@@ -83,25 +82,25 @@ func (r ExclusionReason) String() string {
 	return "chosen"
 }
 
-// ExcludedBackend is a backend that was not chosen, and why.
+// ExcludedBackend is a backend that Select did not choose, with the reason.
 type ExcludedBackend struct {
 	Backend *Backend
 	Reason  ExclusionReason
 }
 
-// Selection is the result of Select.
+// Selection lists the backends that Select has chosen for a frontend, and those that it has excluded.
 type Selection struct {
 	Verdict  Verdict
 	Policy   TrafficPolicy     // the policy that applies to this scope
 	Backends []*Backend        // chosen, sorted by address, without duplicates
 	Excluded []ExcludedBackend // every other backend of the port
-	// Fallback says that no backend was ready, so terminating backends that still serve were chosen (KEP-1669).
+	// Fallback is true if no backend was ready, so terminating backends that are still serving were chosen (KEP-1669).
 	Fallback bool
 }
 
-// EffectiveTrafficPolicy returns the traffic policy that a frontend applies to packets of a scope.
-// ExternalTrafficPolicy does not apply to packets from inside: pods and nodes may reach every backend. A port with
-// shares always has policy Cluster.
+// EffectiveTrafficPolicy returns the traffic policy that frontend f applies to packets from the given scope.
+// ExternalTrafficPolicy does not apply to packets from Inside, because pods and nodes may reach every backend. A port
+// with shares always has the policy Cluster.
 func (s *Service) EffectiveTrafficPolicy(f Frontend, scope Scope) TrafficPolicy {
 	switch {
 	case s.HasShares(f.PortName):
@@ -115,47 +114,48 @@ func (s *Service) EffectiveTrafficPolicy(f Frontend, scope Scope) TrafficPolicy 
 	}
 }
 
-// Select chooses the backends that a packet of the scope may reach at frontend f of s on node n, and gives a reason for
-// each backend that it leaves out. It holds every rule of traffic policy, topology hints, readiness and termination.
-// The rules are those of kube-proxy (k8s.io/kubernetes/pkg/proxy/topology.go, KEP-2086, KEP-1669, KEP-2433, KEP-4444),
-// and one more: backends on a node that has just died are left out, see Service.DeadNodeFilter. Select is a pure
-// function.
+// Select chooses the backends that packets from the given scope may reach through frontend f of svc on node. It also
+// gives a reason for each backend that it excludes. Select is a pure function.
 //
-// For a port with shares, the result has the backends of all shares. SelectShares says how connections are divided.
-func Select(s *Service, f Frontend, n *Node, scope Scope) Selection {
-	if s.HasShares(f.PortName) {
-		return mergeShareSelections(SelectShares(s, f, n), f.Protocol)
+// It implements traffic policies, topology hints, readiness and termination as kube-proxy does
+// (k8s.io/kubernetes/pkg/proxy/topology.go, KEP-2086, KEP-1669, KEP-2433, KEP-4444). In addition, it excludes backends
+// on dead nodes; see Service.DeadNodeFilter.
+//
+// For a port with shares, the result contains the backends of all shares. SelectShares says how the connections are
+// divided among them.
+func Select(svc *Service, f Frontend, node *Node, scope Scope) Selection {
+	if svc.HasShares(f.PortName) {
+		return mergeShareSelections(SelectShares(svc, f, node), f.Protocol)
 	}
 
-	sel := Selection{Policy: s.EffectiveTrafficPolicy(f, scope)}
-	all, left := candidateBackends(s, f)
-	unheard := s.DeadNodeFilter(n, slices.Values(all))
-	all = slices.DeleteFunc(all, func(b *Backend) bool {
-		out := unheard(b)
-		if out {
-			left = append(left, ExcludedBackend{b, NodeDead})
+	candidates, excluded := candidateBackends(svc, f)
+	isOnDeadNode := svc.DeadNodeFilter(node, slices.Values(candidates))
+	candidates = slices.DeleteFunc(candidates, func(b *Backend) bool {
+		if !isOnDeadNode(b) {
+			return false
 		}
-		return out
+		excluded = append(excluded, ExcludedBackend{Backend: b, Reason: NodeDead})
+		return true
 	})
 
-	sel.Excluded = left
-	usable := func(*Backend) ExclusionReason { return 0 }
+	sel := Selection{Policy: svc.EffectiveTrafficPolicy(f, scope), Excluded: excluded}
+	filter := excludeNone
 	if sel.Policy == Local {
-		usable = func(b *Backend) ExclusionReason {
-			if n == nil || b.NodeName != n.Name {
+		filter = func(b *Backend) ExclusionReason {
+			if node == nil || b.NodeName != node.Name {
 				return OtherNode
 			}
-			return 0
+			return notExcluded
 		}
-	} else if n != nil {
-		usable = topologyFilter(all, n)
+	} else if node != nil {
+		filter = topologyFilter(candidates, node)
 	}
+	chooseBackends(&sel, candidates, filter)
 
-	chooseBackends(&sel, all, usable)
 	switch {
 	case len(sel.Backends) > 0:
 		sel.Verdict = Forward
-	case slices.ContainsFunc(all, func(b *Backend) bool { return b.Ready || (b.Serving && b.Terminating) }):
+	case slices.ContainsFunc(candidates, canServe):
 		sel.Verdict = Drop
 	default:
 		sel.Verdict = Reject
@@ -163,29 +163,36 @@ func Select(s *Service, f Frontend, n *Node, scope Scope) Selection {
 	return sel
 }
 
-// candidateBackends returns the backends of the frontend's port and family, sorted, each address once. Two backends can have
-// the same address for a moment: a new pod reuses the address of a deleted one, or a backend moves between slices. The
-// one that is not terminating counts.
-func candidateBackends(s *Service, f Frontend) (all []*Backend, left []ExcludedBackend) {
+// canServe reports whether a backend is ready, or is terminating but still serving.
+func canServe(b *Backend) bool { return b.Ready || (b.Serving && b.Terminating) }
+
+// excludeNone is the filter for chooseBackends if neither the policy Local nor topology hints apply.
+func excludeNone(*Backend) ExclusionReason { return notExcluded }
+
+// candidateBackends returns the backends for the frontend's port and IP family, sorted and with each address only once.
+// Two backends can briefly share an address, when a new pod reuses the IP of a deleted one or an endpoint moves between
+// slices. The backend that is not terminating then wins.
+func candidateBackends(svc *Service, f Frontend) (candidates []*Backend, excluded []ExcludedBackend) {
 	ipv6 := f.Addr.Addr().Is6()
-	for b := range s.Backends(f.PortName, f.Protocol) {
+	for b := range svc.Backends(f.PortName, f.Protocol) {
 		if b.Addr.Addr().Is6() == ipv6 {
-			all = append(all, b)
+			candidates = append(candidates, b)
 		} else {
-			left = append(left, ExcludedBackend{b, OtherFamily})
+			excluded = append(excluded, ExcludedBackend{Backend: b, Reason: OtherFamily})
 		}
 	}
 
-	slices.SortFunc(all, compareBackends)
-	unique := all[:0]
-	for _, b := range all {
-		if n := len(unique); n > 0 && unique[n-1].Addr == b.Addr {
-			left = append(left, ExcludedBackend{b, Duplicate})
+	slices.SortFunc(candidates, compareBackends)
+	unique := candidates[:0]
+	for _, b := range candidates {
+		isDuplicate := len(unique) > 0 && unique[len(unique)-1].Addr == b.Addr
+		if isDuplicate {
+			excluded = append(excluded, ExcludedBackend{Backend: b, Reason: Duplicate})
 		} else {
 			unique = append(unique, b)
 		}
 	}
-	return unique, left
+	return unique, excluded
 }
 
 // compareBackends orders backends by address. Among those with the same address, the preferred one comes first.
@@ -193,44 +200,56 @@ func compareBackends(a, b *Backend) int {
 	if c := a.Addr.Compare(b.Addr); c != 0 {
 		return c
 	}
-	return cmp.Or(CompareBool(a.Terminating, b.Terminating), CompareBool(b.Ready, a.Ready),
-		CompareBool(b.Serving, a.Serving), strings.Compare(a.NodeName, b.NodeName), strings.Compare(a.Pod, b.Pod))
+	return cmp.Or(
+		CompareBool(a.Terminating, b.Terminating),
+		CompareBool(b.Ready, a.Ready),
+		CompareBool(b.Serving, a.Serving),
+		strings.Compare(a.NodeName, b.NodeName),
+		strings.Compare(a.Pod, b.Pod),
+	)
 }
 
-// chooseBackends takes the usable backends that are ready. If there are none, it takes terminating backends that still serve;
-// topology hints do not apply to these, but policy Local does.
-func chooseBackends(sel *Selection, all []*Backend, usable func(*Backend) ExclusionReason) {
-	start := len(sel.Excluded)
-	for _, b := range all {
-		switch r := usable(b); {
+// chooseBackends adds the ready candidates that pass the filter to sel, and records the others as excluded. If none
+// qualifies, it falls back to terminating backends that are still serving. The fallback ignores topology hints, but
+// respects the policy Local.
+func chooseBackends(sel *Selection, candidates []*Backend, filter func(*Backend) ExclusionReason) {
+	alreadyExcluded := len(sel.Excluded)
+	for _, b := range candidates {
+		reason := filter(b)
+		switch {
 		case !b.Ready:
-			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, notReadyReason(b)})
-		case r != 0:
-			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, r})
+			sel.exclude(b, notReadyReason(b))
+		case reason != notExcluded:
+			sel.exclude(b, reason)
 		default:
 			sel.Backends = append(sel.Backends, b)
 		}
 	}
-
 	if len(sel.Backends) > 0 {
 		return
 	}
 
-	sel.Excluded = sel.Excluded[:start]
-	for _, b := range all {
-		r := usable(b)
+	// No ready backend qualifies, so start over with the terminating ones.
+	sel.Excluded = sel.Excluded[:alreadyExcluded]
+	for _, b := range candidates {
+		reason := filter(b)
 		switch {
-		case sel.Policy == Local && r != 0:
-			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, r})
+		case sel.Policy == Local && reason != notExcluded:
+			sel.exclude(b, reason)
 		case b.Serving && b.Terminating:
 			sel.Backends = append(sel.Backends, b)
 		default:
-			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, notReadyReason(b)})
+			sel.exclude(b, notReadyReason(b))
 		}
 	}
 	sel.Fallback = len(sel.Backends) > 0
 }
 
+func (s *Selection) exclude(b *Backend, reason ExclusionReason) {
+	s.Excluded = append(s.Excluded, ExcludedBackend{Backend: b, Reason: reason})
+}
+
+// notReadyReason returns the reason for excluding a backend that is not ready.
 func notReadyReason(b *Backend) ExclusionReason {
 	switch {
 	case b.Terminating && b.Serving:
@@ -241,40 +260,37 @@ func notReadyReason(b *Backend) ExclusionReason {
 	return NotReady
 }
 
-// topologyFilter returns the topology rule that applies. Hints count only if every ready backend has them and at least one
-// backend is hinted for this node, or else for this zone.
-func topologyFilter(all []*Backend, n *Node) func(*Backend) ExclusionReason {
-	ready := false
-	allNodes := true
-	allZones := true
-	forNode := false
-	forZone := false
-	for _, b := range all {
+// topologyFilter returns a filter that applies the backends' topology hints on node. Hints apply only if every ready
+// backend has them, and at least one ready backend is hinted for this node or its zone. Node hints take precedence over
+// zone hints.
+func topologyFilter(backends []*Backend, node *Node) func(*Backend) ExclusionReason {
+	allHaveNodeHints, allHaveZoneHints := true, true
+	var anyForNode, anyForZone bool
+	for _, b := range backends {
 		if !b.Ready {
 			continue
 		}
-		ready = true
-		allNodes = allNodes && len(b.ForNodes()) > 0
-		allZones = allZones && len(b.ForZones()) > 0
-		forNode = forNode || slices.Contains(b.ForNodes(), n.Name)
-		forZone = forZone || slices.Contains(b.ForZones(), n.Zone)
+		allHaveNodeHints = allHaveNodeHints && len(b.ForNodes()) > 0
+		allHaveZoneHints = allHaveZoneHints && len(b.ForZones()) > 0
+		anyForNode = anyForNode || slices.Contains(b.ForNodes(), node.Name)
+		anyForZone = anyForZone || slices.Contains(b.ForZones(), node.Zone)
 	}
 
 	switch {
-	case ready && allNodes && forNode:
+	case allHaveNodeHints && anyForNode:
 		return func(b *Backend) ExclusionReason {
-			if slices.Contains(b.ForNodes(), n.Name) {
-				return 0
+			if slices.Contains(b.ForNodes(), node.Name) {
+				return notExcluded
 			}
 			return OtherNodeHint
 		}
-	case ready && allZones && forZone:
+	case allHaveZoneHints && anyForZone:
 		return func(b *Backend) ExclusionReason {
-			if slices.Contains(b.ForZones(), n.Zone) {
-				return 0
+			if slices.Contains(b.ForZones(), node.Zone) {
+				return notExcluded
 			}
 			return OtherZoneHint
 		}
 	}
-	return func(*Backend) ExclusionReason { return 0 }
+	return excludeNone
 }

@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// Selector selects objects by their labels. All requirements must hold; without any, it selects every object.
+// Selector is a label selector. An object must meet all its requirements, so an empty Selector selects every object.
 type Selector []Requirement
 
-// Requirement demands a label with one of Values, or with any value if there are none. With Not, it demands the
-// opposite, which also holds for objects without the label.
+// Requirement matches objects whose label Key has one of Values, or any value if Values is empty. Not inverts the
+// result, so that objects without the label match too.
 type Requirement struct {
 	Key    string   `json:"Key"`
 	Values []string `json:"Values"`
@@ -19,15 +19,16 @@ type Requirement struct {
 // Matches reports whether an object with these labels is selected.
 func (s Selector) Matches(labels map[string]string) bool {
 	for _, r := range s {
-		v, found := labels[r.Key]
-		if (found && (len(r.Values) == 0 || slices.Contains(r.Values, v))) == r.Not {
+		value, hasLabel := labels[r.Key]
+		matches := hasLabel && (len(r.Values) == 0 || slices.Contains(r.Values, value))
+		if matches == r.Not {
 			return false
 		}
 	}
 	return true
 }
 
-// String writes the selector as kubectl's flag --selector reads it.
+// String formats the selector in the syntax of kubectl's --selector flag.
 func (s Selector) String() string {
 	if len(s) == 0 {
 		return "everything"
@@ -53,7 +54,8 @@ func (s Selector) String() string {
 	return strings.Join(terms, ",")
 }
 
-// Selectors are alternatives: an object is selected if one of them selects it, or if there are none.
+// Selectors is a list of alternative selectors. An object is selected if any of them selects it, or if the list is
+// empty.
 type Selectors []Selector
 
 // Match reports whether an object with these labels is selected.

@@ -5,26 +5,29 @@ import (
 	"slices"
 )
 
-// Share is a part of the connections to a port of a Gateway, which the kernel forwards to the endpoints of a Service.
+// Share is a weighted backend of a Gateway port. The kernel forwards that share of the port's connections to the
+// endpoints of a Service.
 type Share struct {
-	Service ServiceName // zero: the backend is invalid, so these connections are refused (TCP) or dropped (UDP)
-	Port    uint16      // of the Service
+	Service ServiceName // zero for an invalid backend, whose connections are refused (TCP) or dropped (UDP)
+	Port    uint16      // the port of Service
 	Weight  int
 }
 
-// ServiceShare is a Share of a port of a Service, joined with the Service that it names.
+// ServiceShare is a Share whose Service has been looked up.
 type ServiceShare struct {
 	Share
-	// Target is nil if the share is invalid. It has neither frontends nor shares, so shares cannot form a cycle.
+	// Target is the Service that the share names, or nil if the share is invalid. It has neither frontends nor shares, so
+	// shares cannot form a cycle.
 	Target   *Service
-	PortName string // of Share.Port in Target
-	Problem  string // why the share is invalid, worded for the user
+	PortName string // the name of Share.Port in Target
+	Problem  string // tells the user why the share is invalid
 }
 
 // HasShares reports whether a port forwards to the endpoints of other Services instead of its own.
 func (s *Service) HasShares(portName string) bool { return len(s.Shares[portName]) > 0 }
 
-// ReachableBackends is like Backends. But for a port with shares, it yields the backends of all shares with a weight.
+// ReachableBackends is like Backends, but for a port with shares it yields the backends of all shares with a non-zero
+// weight.
 func (s *Service) ReachableBackends(portName string, p Protocol) iter.Seq[*Backend] {
 	if !s.HasShares(portName) {
 		return s.Backends(portName, p)
@@ -56,65 +59,76 @@ func NoBackendVerdict(p Protocol) Verdict {
 type ShareSelection struct {
 	ServiceShare
 	Selection
-	Fraction float64 // of the connections to the port, from 0 to 1
+	Fraction float64 // the share's fraction of the port's connections, from 0 to 1
 }
 
-// SelectShares runs Select for each share of a frontend's port, in the order of the route. It returns nil for a port
-// without shares. The policy is Cluster in both scopes, whatever the Services say.
-func SelectShares(s *Service, f Frontend, n *Node) (all []ShareSelection) {
-	total := 0
-	for _, share := range s.Shares[f.PortName] {
-		total += share.Weight
+// SelectShares runs Select for each share of the frontend's port, in the order of the route. It returns nil for a port
+// without shares. The traffic policy is always Cluster, regardless of the scope and of the Services' settings.
+func SelectShares(svc *Service, f Frontend, node *Node) []ShareSelection {
+	shares := svc.Shares[f.PortName]
+	var totalWeight int
+	for _, share := range shares {
+		totalWeight += share.Weight
 	}
 
-	for _, share := range s.Shares[f.PortName] {
-		var sel Selection
-		if share.Target != nil {
-			target := *share.Target
-			target.DeadNodes = s.DeadNodes
-			sel = Select(&target, Frontend{
-				Addr:     f.Addr,
-				Protocol: f.Protocol,
-				Kind:     LoadBalancer,
-				PortName: share.PortName,
-			}, n, Inside)
-		}
-
-		if share.Weight == 0 {
-			for _, b := range sel.Backends {
-				sel.Excluded = append(sel.Excluded, ExcludedBackend{b, ZeroWeight})
-			}
-			sel.Backends = nil
-			sel.Fallback = false
-		}
-
-		if len(sel.Backends) == 0 {
-			sel.Verdict = NoBackendVerdict(f.Protocol)
-		}
-		all = append(all, ShareSelection{share, sel, float64(share.Weight) / float64(max(1, total))})
+	var selections []ShareSelection
+	for _, share := range shares {
+		selections = append(selections, ShareSelection{
+			ServiceShare: share,
+			Selection:    selectShareBackends(svc, share, f, node),
+			Fraction:     float64(share.Weight) / float64(max(1, totalWeight)),
+		})
 	}
-	return all
+	return selections
 }
 
-// mergeShareSelections makes one Selection of those of all shares. It forwards if any share does.
+// selectShareBackends chooses the backends for one share of frontend f of svc.
+func selectShareBackends(svc *Service, share ServiceShare, f Frontend, node *Node) Selection {
+	var sel Selection
+	if share.Target != nil {
+		target := *share.Target
+		target.DeadNodes = svc.DeadNodes
+
+		// A LoadBalancer frontend has the policy Cluster for packets from Inside.
+		frontend := Frontend{Addr: f.Addr, Protocol: f.Protocol, Kind: LoadBalancer, PortName: share.PortName}
+		sel = Select(&target, frontend, node, Inside)
+	}
+
+	if share.Weight == 0 {
+		for _, b := range sel.Backends {
+			sel.exclude(b, ZeroWeight)
+		}
+		sel.Backends = nil
+		sel.Fallback = false
+	}
+
+	if len(sel.Backends) == 0 {
+		sel.Verdict = NoBackendVerdict(f.Protocol)
+	}
+	return sel
+}
+
+// mergeShareSelections combines the selections of all shares of a port. The verdict is Forward if any share forwards.
 func mergeShareSelections(shares []ShareSelection, p Protocol) Selection {
 	sel := Selection{Verdict: NoBackendVerdict(p)}
-	ready := false
+	anyReady := false
 	for _, share := range shares {
 		sel.Backends = append(sel.Backends, share.Backends...)
-		ready = ready || (share.Verdict == Forward && !share.Fallback)
+		if share.Verdict == Forward && !share.Fallback {
+			anyReady = true
+		}
 	}
 
-	listed := map[*Backend]bool{} // several shares may name the same Service
+	// Several shares may name the same Service, so each backend must be listed only once.
+	listed := map[*Backend]bool{}
 	for _, b := range sel.Backends {
 		listed[b] = true
 	}
-
 	for _, share := range shares {
-		for _, l := range share.Excluded {
-			if !listed[l.Backend] {
-				listed[l.Backend] = true
-				sel.Excluded = append(sel.Excluded, l)
+		for _, excluded := range share.Excluded {
+			if !listed[excluded.Backend] {
+				listed[excluded.Backend] = true
+				sel.Excluded = append(sel.Excluded, excluded)
 			}
 		}
 	}
@@ -123,7 +137,7 @@ func mergeShareSelections(shares []ShareSelection, p Protocol) Selection {
 	sel.Backends = slices.CompactFunc(sel.Backends, func(a, b *Backend) bool { return a.Addr == b.Addr })
 	if len(sel.Backends) > 0 {
 		sel.Verdict = Forward
-		sel.Fallback = !ready
+		sel.Fallback = !anyReady
 	}
 	return sel
 }

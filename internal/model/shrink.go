@@ -2,19 +2,22 @@ package model
 
 import "maps"
 
-// PeakSize is the largest size that some maps have had. Go's maps keep the memory for that size, and grow further while
-// keys come and go.
+// PeakSize tracks the largest size that a group of maps has reached. Go maps never release that memory, and they keep
+// growing while keys are added and deleted.
 type PeakSize int
 
-// ShouldShrink takes the current size, and reports whether it is time to Shrink the maps. That needs seven deletions
-// for each key that is left, so it adds a constant to the cost of one.
+// ShouldShrink records the current size of the maps, and reports whether it is time to call ShrinkMap on them. That
+// takes seven deletions for each remaining key, so the amortized cost of a deletion stays constant.
 func (p *PeakSize) ShouldShrink(size int) bool {
-	shrink := *p >= 64 && size <= int(*p)/8
-	if shrink || size > int(*p) {
+	const minPeak = 64 // smaller maps are not worth copying
+
+	peak := int(*p)
+	shrink := peak >= minPeak && size <= peak/8
+	if shrink || size > peak {
 		*p = PeakSize(size)
 	}
 	return shrink
 }
 
-// ShrinkMap replaces a map by a copy without spare room, which maps.Clone would keep.
+// ShrinkMap replaces a map with a copy that has no excess capacity. maps.Clone would keep the capacity.
 func ShrinkMap[K comparable, V any](m *map[K]V) { *m = maps.Collect(maps.All(*m)) }

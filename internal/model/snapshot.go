@@ -10,40 +10,42 @@ import (
 )
 
 // Snapshot is the state of the cluster at one revision, as one node sees it. It is immutable, so goroutines may share
-// it. Empty makes the first one.
+// it. EmptySnapshot returns the first snapshot, and Edit derives the later ones.
 type Snapshot struct {
-	Revision uint64 // grows by one with every change; the same number on every node of this process
-	// Complete says that every source has been read at least once. Until then, nothing may be deleted from a kernel.
+	Revision uint64 // incremented by every change; the same for all nodes that this process runs
+	// Complete is true once every source has been read at least once. Until then, nothing may be deleted from the kernel.
 	Complete bool
-	Node     *Node // the node whose view this is; nil in a Builder's own snapshot
-	// Peers are all agents that this node's agent has ever heard, including itself, sorted by name.
+	Node     *Node // the node whose view this is; nil in the snapshot of a source.Builder
+	// Peers lists all agents from which this node's agent has ever received a heartbeat, and itself, sorted by name.
 	Peers []Peer
 	// LoadBalancing is nil until the configuration has been read. Until then, no address may be allocated or released.
 	LoadBalancing *LoadBalancing
-	// IngressesSynced says that Ingresses, their classes and certificates have been read at least once.
+	// IngressesSynced is true once Ingresses, their classes and their certificates have been read at least once.
 	IngressesSynced bool
-	// DefaultCertificate is for hosts that have no other. If it is nil, the proxies use their own.
+	// DefaultCertificate is used for hosts without a certificate of their own. If it is nil, the proxies use their own
+	// certificate.
 	DefaultCertificate        *Certificate
-	DefaultCertificateProblem string     // why there is none, although the administrator has named a Secret
+	DefaultCertificateProblem string     // why the configured default certificate cannot be used
 	DNSSynced                 bool       // the DNS configuration has been read at least once
 	DNS                       *DNSConfig // nil if nothing is configured
-	// TakenOverConfigs has the settings of each class that is taken over, in the order of --take-over-class. An unchanged
-	// one is the same pointer in the next snapshot.
+	// TakenOverConfigs holds the settings of each class that is taken over, in the order of --take-over-class. An
+	// unchanged entry is the same pointer in the next snapshot.
 	TakenOverConfigs []*ProxyConfig
-	// ClassParameters has the settings of minato's own IngressClasses that have parameters, in the same way.
+	// ClassParameters holds the settings of minato's own IngressClasses that have parameters. Unchanged entries keep their
+	// pointers too.
 	ClassParameters []*ProxyConfig
-	// Quarantined lists the objects whose newest versions are not in force, sorted by name.
+	// Quarantined lists the objects whose latest version is not applied, sorted by name.
 	Quarantined []QuarantinedObject
 
 	GatewayAPI GatewayAPI
 
-	deadNodes        []string                          // nodes, see WithDeadNodes
-	unmarkedServices OrderedMap[ServiceName, *Service] // services before WithDeadNodes
+	deadNodes        []string                          // set by WithDeadNodes
+	unmarkedServices OrderedMap[ServiceName, *Service] // the Services before WithDeadNodes marked them
 	services         OrderedMap[ServiceName, *Service]
 	ingresses        OrderedMap[IngressName, *Ingress]
 	nodes            OrderedMap[string, *Node]
-	agents           OrderedMap[agentKey, bool] // the nodes with a live agent
-	namespaces       OrderedMap[string, string] // each name has itself as its value
+	agents           OrderedMap[agentKey, bool] // the set of nodes with a live agent
+	namespaces       OrderedMap[string, string] // maps each name to itself
 	conflicts        []Conflict
 }
 
@@ -59,21 +61,21 @@ func EmptySnapshot() *Snapshot {
 	}
 }
 
-// ForNode returns the snapshot as node n sees it. The Services are shared.
+// ForNode returns a shallow copy of the snapshot that is the view of node n.
 func (s *Snapshot) ForNode(n *Node) *Snapshot {
 	cp := *s
 	cp.Node = n
 	return &cp
 }
 
-// WithPeers returns the snapshot with the given peers. The caller must not change p afterwards.
+// WithPeers returns a shallow copy of the snapshot with the given peers. The caller must not modify p afterwards.
 func (s *Snapshot) WithPeers(p []Peer) *Snapshot {
 	cp := *s
 	cp.Peers = p
 	return &cp
 }
 
-// Service finds a Service by name; nil if there is none.
+// Service returns the named Service, or nil if it does not exist.
 func (s *Snapshot) Service(n ServiceName) *Service {
 	svc, _ := s.services.Get(n)
 	return svc
@@ -85,8 +87,7 @@ func (s *Snapshot) ServiceCount() int { return s.services.Len() }
 // Services iterates over all Services in the order of their names.
 func (s *Snapshot) Services() iter.Seq[*Service] { return s.services.Values() }
 
-// ServicesInNamespace iterates over the Services of one namespace in the order of their names, without visiting the
-// others.
+// ServicesInNamespace iterates over the Services of one namespace, sorted by name. It does not visit other namespaces.
 func (s *Snapshot) ServicesInNamespace(namespace string) iter.Seq[*Service] {
 	return func(yield func(*Service) bool) {
 		for n, svc := range s.services.From(ServiceName{Namespace: namespace}) {
@@ -103,7 +104,7 @@ func (s *Snapshot) Nodes() iter.Seq[*Node] { return s.nodes.Values() }
 // NodeCount returns the number of nodes.
 func (s *Snapshot) NodeCount() int { return s.nodes.Len() }
 
-// NodeByName finds a node of the cluster by name; nil if there is none.
+// NodeByName returns the named node, or nil if it does not exist.
 func (s *Snapshot) NodeByName(name string) *Node {
 	n, _ := s.nodes.Get(name)
 	return n
@@ -121,30 +122,41 @@ func (s *Snapshot) Namespaces() iter.Seq[string] { return s.namespaces.Values() 
 // Conflicts lists the frontends that more than one Service claims, sorted by address.
 func (s *Snapshot) Conflicts() []Conflict { return s.conflicts }
 
-// Edit returns the next snapshot: a copy, changed by edit. Only package source calls it, as the single writer.
+// Edit returns the next revision: a copy of the snapshot with the changes that edit makes. Package source is the only
+// caller, so there is a single writer.
 func (s *Snapshot) Edit(edit func(*Editor)) *Snapshot {
-	cp := *s
-	cp.Revision++
-	e := Editor{snapshot: &cp}
-	edit(&e)
-	e.snapshot = nil
-	return &cp
+	next := *s
+	next.Revision++
+
+	editor := Editor{snapshot: &next}
+	edit(&editor)
+	editor.snapshot = nil // a retained Editor must not modify the published snapshot
+	return &next
 }
 
-// SameContent reports whether two snapshots of a Builder have the same content, whatever their revisions. It compares
-// pointers.
-func (s *Snapshot) SameContent(o *Snapshot) bool {
-	return s.Complete == o.Complete && s.LoadBalancing == o.LoadBalancing && s.IngressesSynced == o.IngressesSynced &&
-		s.DefaultCertificate == o.DefaultCertificate && s.DefaultCertificateProblem == o.DefaultCertificateProblem &&
-		s.DNSSynced == o.DNSSynced && s.DNS == o.DNS && s.services.root == o.services.root &&
-		s.ingresses.root == o.ingresses.root && s.nodes.root == o.nodes.root && s.namespaces.root == o.namespaces.root &&
-		s.agents.root == o.agents.root && slices.Equal(s.conflicts, o.conflicts) &&
-		slices.Equal(s.Quarantined, o.Quarantined) &&
-		s.GatewayAPI.sameContent(&o.GatewayAPI) && slices.Equal(s.TakenOverConfigs, o.TakenOverConfigs) &&
-		slices.Equal(s.ClassParameters, o.ClassParameters)
+// SameContent reports whether two snapshots of a source.Builder have the same content, ignoring their revisions. It
+// compares objects by pointer.
+func (s *Snapshot) SameContent(other *Snapshot) bool {
+	return s.Complete == other.Complete &&
+		s.LoadBalancing == other.LoadBalancing &&
+		s.IngressesSynced == other.IngressesSynced &&
+		s.DefaultCertificate == other.DefaultCertificate &&
+		s.DefaultCertificateProblem == other.DefaultCertificateProblem &&
+		s.DNSSynced == other.DNSSynced &&
+		s.DNS == other.DNS &&
+		s.services.root == other.services.root &&
+		s.ingresses.root == other.ingresses.root &&
+		s.nodes.root == other.nodes.root &&
+		s.namespaces.root == other.namespaces.root &&
+		s.agents.root == other.agents.root &&
+		slices.Equal(s.conflicts, other.conflicts) &&
+		slices.Equal(s.Quarantined, other.Quarantined) &&
+		s.GatewayAPI.sameContent(&other.GatewayAPI) &&
+		slices.Equal(s.TakenOverConfigs, other.TakenOverConfigs) &&
+		slices.Equal(s.ClassParameters, other.ClassParameters)
 }
 
-// Editor changes a snapshot before it is published. It must not be kept after With returns.
+// Editor modifies a snapshot before it is published. It must not be used after Snapshot.Edit returns.
 type Editor struct{ snapshot *Snapshot }
 
 // SetService adds svc, or replaces the Service of the same name. The caller must not change svc afterwards.
@@ -155,10 +167,11 @@ func (e *Editor) SetService(svc *Service) {
 // DeleteService removes a Service.
 func (e *Editor) DeleteService(n ServiceName) { e.snapshot.services = e.snapshot.services.Delete(n) }
 
-// SetNode adds n, or replaces the node of the same name, unless n is equal to it. The caller must not change n
-// afterwards.
+// SetNode adds n, or replaces the node of the same name. It keeps the old pointer if the node is unchanged. The caller
+// must not modify n afterwards.
 func (e *Editor) SetNode(n *Node) {
-	if old, _ := e.snapshot.nodes.Get(n.Name); !reflect.DeepEqual(old, n) {
+	old, _ := e.snapshot.nodes.Get(n.Name)
+	if !reflect.DeepEqual(old, n) {
 		e.snapshot.nodes = e.snapshot.nodes.Set(n.Name, n)
 	}
 }
@@ -175,17 +188,17 @@ func (e *Editor) SetNamespace(name string, exists bool) {
 	}
 }
 
-// SetConflicts replaces the list of conflicts.
-func (e *Editor) SetConflicts(c []Conflict) {
-	c = slices.Clone(c)
-	slices.SortFunc(c, func(a, b Conflict) int {
+// SetConflicts replaces the list of conflicts with a sorted copy of conflicts.
+func (e *Editor) SetConflicts(conflicts []Conflict) {
+	sorted := slices.Clone(conflicts)
+	slices.SortFunc(sorted, func(a, b Conflict) int {
 		return cmp.Or(a.Addr.Compare(b.Addr), cmp.Compare(a.Protocol, b.Protocol), a.Loser.Compare(b.Loser))
 	})
-	e.snapshot.conflicts = c
+	e.snapshot.conflicts = sorted
 }
 
-// SetLoadBalancing replaces the pools and their settings, unless l is equal to them. The caller must not change l
-// afterwards.
+// SetLoadBalancing replaces the load balancer configuration. It keeps the old pointer if the configuration is
+// unchanged. The caller must not modify l afterwards.
 func (e *Editor) SetLoadBalancing(l *LoadBalancing) {
 	if !reflect.DeepEqual(e.snapshot.LoadBalancing, l) {
 		e.snapshot.LoadBalancing = l
@@ -195,67 +208,77 @@ func (e *Editor) SetLoadBalancing(l *LoadBalancing) {
 // SetComplete records that every source has been read at least once.
 func (e *Editor) SetComplete() { e.snapshot.Complete = true }
 
-// ServiceChange is a Service before and after a change; nil where it did not exist.
+// ServiceChange holds a Service before and after a change. Old is nil if it was created, and New if it was deleted.
 type ServiceChange struct {
 	Name     ServiceName
 	Old, New *Service
 }
 
-// NodeChange is a node before and after a change; nil where it did not exist.
+// NodeChange holds a node before and after a change. Old is nil if it was created, and New if it was deleted.
 type NodeChange struct {
 	Name     string
 	Old, New *Node
 }
 
-// AddrsChanged reports whether the node has come or gone, or has other addresses or pod ranges.
+// AddrsChanged reports whether the node was created or deleted, or whether its addresses or pod CIDRs changed.
 func (c NodeChange) AddrsChanged() bool {
-	return c.Old == nil || c.New == nil || !slices.Equal(c.Old.Addrs, c.New.Addrs) ||
-		!slices.Equal(c.Old.PodCIDRs, c.New.PodCIDRs)
+	if c.Old == nil || c.New == nil {
+		return true
+	}
+	return !slices.Equal(c.Old.Addrs, c.New.Addrs) || !slices.Equal(c.Old.PodCIDRs, c.New.PodCIDRs)
 }
 
 // Changes lists the differences between two snapshots.
 type Changes struct {
-	Services   []ServiceChange // in the order of their names
-	Ingresses  []IngressChange // the same
-	Nodes      bool            // a node changed, or the snapshot's own node
-	Namespaces []string        // created or deleted
-	Peers      bool            // a peer or its state changed
-	// LoadBalancing says that the pools or their settings changed.
-	LoadBalancing bool
-	NodeChanges   []NodeChange // in the order of their names
-	Agents        []string     // nodes whose agent has come or gone
+	Services      []ServiceChange // sorted by name
+	Ingresses     []IngressChange // sorted by name
+	Nodes         bool            // any node changed, including Snapshot.Node
+	Namespaces    []string        // the namespaces that were created or deleted
+	Peers         bool            // a peer or its state changed
+	LoadBalancing bool            // the pools or their settings changed
+	NodeChanges   []NodeChange    // sorted by name
+	Agents        []string        // the nodes that gained or lost their agent
 }
 
-// NodeAddrsChanged reports whether any node has moved, see NodeChange.AddrsChanged.
+// NodeAddrsChanged reports whether NodeChange.AddrsChanged is true for any node.
 func (c Changes) NodeAddrsChanged() bool {
 	return slices.ContainsFunc(c.NodeChanges, NodeChange.AddrsChanged)
 }
 
-// Diff compares two snapshots by pointer, in time proportional to their difference. If old is nil, everything is new.
+// Diff returns the changes between two snapshots. It compares objects by pointer, so its cost is proportional to the
+// difference. If old is nil, every object counts as created.
 func Diff(old, new *Snapshot) Changes {
 	if old == nil {
 		old = EmptySnapshot()
 	}
 
-	c := Changes{Services: slices.Grow([]ServiceChange(nil), max(0, new.ServiceCount()-old.ServiceCount()))}
-	new.services.Diff(old.services, func(n ServiceName, o, v *Service) {
-		c.Services = append(c.Services, ServiceChange{n, o, v})
+	var changes Changes
+	minAdded := max(0, new.ServiceCount()-old.ServiceCount())
+	changes.Services = slices.Grow(changes.Services, minAdded)
+	new.services.Diff(old.services, func(name ServiceName, before, after *Service) {
+		changes.Services = append(changes.Services, ServiceChange{Name: name, Old: before, New: after})
 	})
 
-	new.ingresses.Diff(old.ingresses, func(n IngressName, o, v *Ingress) {
-		c.Ingresses = append(c.Ingresses, IngressChange{n, o, v})
+	new.ingresses.Diff(old.ingresses, func(name IngressName, before, after *Ingress) {
+		changes.Ingresses = append(changes.Ingresses, IngressChange{Name: name, Old: before, New: after})
+	})
+	new.nodes.Diff(old.nodes, func(name string, before, after *Node) {
+		changes.NodeChanges = append(changes.NodeChanges, NodeChange{Name: name, Old: before, New: after})
+	})
+	new.agents.Diff(old.agents, func(agent agentKey, _, _ bool) {
+		changes.Agents = append(changes.Agents, agent.node)
+	})
+	new.namespaces.Diff(old.namespaces, func(name, _, _ string) {
+		changes.Namespaces = append(changes.Namespaces, name)
 	})
 
-	new.nodes.Diff(old.nodes, func(n string, o, v *Node) { c.NodeChanges = append(c.NodeChanges, NodeChange{n, o, v}) })
-	new.agents.Diff(old.agents, func(k agentKey, _, _ bool) { c.Agents = append(c.Agents, k.node) })
-	c.Nodes = len(c.NodeChanges) > 0 || old.Node != new.Node
-	c.LoadBalancing = old.LoadBalancing != new.LoadBalancing
-	c.Peers = !slices.Equal(old.Peers, new.Peers)
-	new.namespaces.Diff(old.namespaces, func(n, _, _ string) { c.Namespaces = append(c.Namespaces, n) })
-	return c
+	changes.Nodes = len(changes.NodeChanges) > 0 || old.Node != new.Node
+	changes.LoadBalancing = old.LoadBalancing != new.LoadBalancing
+	changes.Peers = !slices.Equal(old.Peers, new.Peers)
+	return changes
 }
 
-// NodeByAddr finds the node that has addr among its own addresses; nil if there is none.
+// NodeByAddr returns the node that has the given node address, or nil if there is none.
 func (s *Snapshot) NodeByAddr(addr netip.Addr) *Node {
 	for n := range s.Nodes() {
 		if slices.Contains(n.Addrs, addr) {

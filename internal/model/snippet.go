@@ -9,20 +9,21 @@ import (
 	"strings"
 )
 
-// Snippet is a block of nginx's configuration as data: a server, a location, or the body of an "if". It is immutable.
+// Snippet is a parsed block of nginx configuration: a server, a location, or the body of an "if". It is immutable.
 type Snippet struct {
-	Steps       []SnippetStep // run in their order, before access control
+	Steps       []SnippetStep // run in order, before access control
 	Locations   []SnippetLocation
-	AuthSteps   []SnippetStep // run in place of the question to the server of auth-url, which is asked unless they answer
-	ProxyPass   *ProxyPass    // gets the requests that no step answers; nil: none
-	ProxyPasses []*ProxyPass  // of all blocks in a whole snippet
-	// FailClosedReason says why the requests that come here get error 503: a directive may protect them, and is not known.
+	AuthSteps   []SnippetStep // run before the auth-url request, which is skipped if they return a response
+	ProxyPass   *ProxyPass    // gets the requests that no step responds to; may be nil
+	ProxyPasses []*ProxyPass  // top-level snippet only: the proxy_pass directives of all its blocks
+	// FailClosedReason says why requests that reach this block get status 503: the block has an unsupported directive that
+	// might restrict access.
 	FailClosedReason string
-	Raw              string // the text of a whole snippet
+	Raw              string // top-level snippet only: the source text
 	SnippetSettings
 }
 
-// SnippetStep is a directive of nginx's rewrite module. At most one field is set, and with none it is "break".
+// SnippetStep is a directive of nginx's rewrite module. At most one field is set. The zero value is "break".
 type SnippetStep struct {
 	Set     *SnippetSet
 	Rewrite *SnippetRewrite
@@ -30,99 +31,106 @@ type SnippetStep struct {
 	If      *SnippetIf
 }
 
-// The names of the variables that snippets define begin with these, so that they never hide one of the proxy.
+// Variables that snippets define get one of these name prefixes, so that they never shadow a built-in variable.
 const (
-	SetVariablePrefix = "set_" // by "set", or as a group with a name
-	MapVariablePrefix = "map_" // by "map" or "geo"
+	SetVariablePrefix = "set_" // defined by "set", or by a named capture group
+	MapVariablePrefix = "map_" // defined by "map" or "geo"
 )
 
-// SnippetSet gives a variable a value.
+// SnippetSet is an nginx "set" directive, which assigns a value to a variable.
 type SnippetSet struct {
-	Variable string // "args", or one that begins with SetVariablePrefix
+	Variable string // "args", or a name that starts with SetVariablePrefix
 	Value    Template
 }
 
-// SnippetRewrite changes the path, if it matches.
+// SnippetRewrite is an nginx "rewrite" directive, which replaces the request path if it matches Pattern.
 type SnippetRewrite struct {
 	Pattern Regexp
 	Path    Template
-	Query   Template // with "?" before it, unless its value is empty
-	Status  int      // of a redirect to the new address; 0: the request goes on
-	Last    bool     // no more steps run, and the location is searched again
-	Break   bool     // no more steps run, and the request stays in its location
+	Query   Template // has a leading "?", unless its value is empty
+	Status  int      // if not 0, the client is redirected to the new URL with this status
+	Last    bool     // skip the remaining steps, and match the location again
+	Break   bool     // skip the remaining steps, and stay in the current location
 }
 
-// SnippetIf has steps and settings for some requests.
+// SnippetIf is an nginx "if" block. Its steps and settings apply only to requests that meet the condition.
 type SnippetIf struct {
 	Variable string
-	HasValue bool // with Value
+	HasValue bool // the condition compares Variable with Value
 	Value    Template
-	Pattern  Regexp // with neither, the variable must not be empty or "0"
+	Pattern  Regexp // without a Value or a Pattern, the variable must be neither empty nor "0"
 	Negated  bool
 	Raw      string
 	Then     *Snippet
 }
 
-// SnippetLocation takes requests away from the backends, unless it rewrites them to another path.
+// SnippetLocation is an nginx "location" block. Matching requests do not reach the backends, unless the block rewrites
+// them to another path.
 type SnippetLocation struct {
-	Type              PathType // not PathPrefix
+	Type              PathType // never PathPrefix
 	Path              string
-	Pattern           Regexp // with PathRegex
-	NoRegex           bool   // if it is the longest beginning, no regular expression is tried
-	AfterIngressPaths bool   // its expression comes after those of the Ingresses
-	Internal          bool   // it is only for rewritten requests
+	Pattern           Regexp // PathRegex only
+	NoRegex           bool   // "^~": if this is the longest matching prefix, regular expressions are skipped
+	AfterIngressPaths bool   // Pattern is tried after the regular expressions of the Ingresses
+	Internal          bool   // only rewritten requests can reach the location
 	Raw               string
 	*Snippet
 }
 
-// Regexp is a regular expression that may need more than package regexp has.
+// Regexp is a regular expression that may use features which package regexp does not support.
 type Regexp interface {
-	// Groups returns the match and its groups; nil if there is none. It has an error if the search takes too long.
+	// Groups returns the match and its capture groups, or nil if there is no match. It returns an error if matching takes
+	// too long.
 	Groups(text string) ([]string, error)
-	Names() []string // of the groups
+	// Names returns the names of the capture groups.
+	Names() []string
 }
 
-// SnippetSettings are the directives that inner blocks inherit.
+// SnippetSettings holds the directives that nested blocks inherit.
 type SnippetSettings struct {
-	// Headers are for responses. Those of a configuration-snippet itself are in RoutePolicy.ResponseHeaders instead.
+	// Headers are response headers. Those at the top level of a configuration-snippet go into RoutePolicy.ResponseHeaders
+	// instead.
 	Headers       []Header
-	InputHeaders  []Header // change the request before access control
-	HiddenHeaders []string // headers of the backend that the client does not get
+	InputHeaders  []Header // request headers that are set before access control
+	HiddenHeaders []string // backend response headers that are not passed to the client
 	Expires       *Expires
-	DefaultType   string // of the proxy's own answers
+	DefaultType   string // Content-Type of the responses that the proxy sends itself
 	AddressRules  []AddressRule
 	SkipAccessLog bool
 
-	ProxyPassHeaders []Header   // for the server of a Pass
-	SubFilter        *SubFilter // nil: none
+	ProxyPassHeaders []Header   // request headers for the server of a ProxyPass
+	SubFilter        *SubFilter // may be nil
 }
 
-// Expires says how long clients may keep a response.
+// Expires is an nginx "expires" directive, which says how long clients may cache a response.
 type Expires struct {
 	Off     bool
-	Seconds int    // negative: not at all
-	Date    string // empty: Seconds from now
+	Seconds int    // a negative value forbids caching
+	Date    string // a fixed date; if empty, the response expires after Seconds
 }
 
-// ResponseMatch says which responses get a header. An empty list stands for all.
+// ResponseMatch selects the responses that get a header. An empty list matches all responses.
 type ResponseMatch struct {
 	Statuses []int
-	Types    []string // in lower case, without parameters
+	Types    []string // lower-case media types, without parameters
 }
 
-// ControllerSnippets are the snippets in the ConfigMap of ingress-nginx. Each may be nil.
+// ControllerSnippets holds the snippets from the ConfigMap of ingress-nginx. Each field may be nil.
 type ControllerSnippets struct {
 	HTTP, Server *Snippet
-	Maps         map[string]*VariableMap // by the name of the variable
+	Maps         map[string]*VariableMap // by variable name
 }
 
-// Inherit returns the settings of a block with those that it inherits.
+// Inherit returns the block's settings, completed with those that it inherits from the enclosing block.
 func (s SnippetSettings) Inherit(outer SnippetSettings) SnippetSettings {
-	s.Headers, s.InputHeaders = InheritHeaders(outer.Headers, s.Headers), slices.Concat(outer.InputHeaders, s.InputHeaders)
+	s.Headers = InheritHeaders(outer.Headers, s.Headers)
+	s.InputHeaders = slices.Concat(outer.InputHeaders, s.InputHeaders)
 	s.Expires = cmp.Or(s.Expires, outer.Expires)
 	s.DefaultType = cmp.Or(s.DefaultType, outer.DefaultType)
 	s.SkipAccessLog = s.SkipAccessLog || outer.SkipAccessLog
 	s.SubFilter = s.SubFilter.inheritFrom(outer.SubFilter)
+
+	// These lists are inherited only if the block has no entries of its own.
 	if len(s.ProxyPassHeaders) == 0 {
 		s.ProxyPassHeaders = outer.ProxyPassHeaders
 	}
@@ -135,54 +143,64 @@ func (s SnippetSettings) Inherit(outer SnippetSettings) SnippetSettings {
 	return s
 }
 
-// InheritHeaders joins the headers of two blocks. As in nginx, one add_header in the inner block hides all outer ones.
+// InheritHeaders combines the headers of an outer and an inner block. As in nginx, a single add_header in the inner
+// block hides all add_header directives of the outer block.
 func InheritHeaders(outer, inner []Header) []Header {
-	if added := func(h Header) bool { return h.Add }; slices.ContainsFunc(inner, added) {
-		outer = slices.DeleteFunc(slices.Clone(outer), added)
+	isAddHeader := func(h Header) bool { return h.Add }
+	if slices.ContainsFunc(inner, isAddHeader) {
+		outer = slices.DeleteFunc(slices.Clone(outer), isAddHeader)
 	}
 	return slices.Concat(outer, inner)
 }
 
-// Merge returns one block with the directives of both. Either may be nil.
+// Merge returns a block with the directives of s followed by those of next. Either may be nil.
 func (s *Snippet) Merge(next *Snippet) *Snippet {
 	if s == nil || next == nil {
 		return cmp.Or(s, next)
 	}
 
-	out := &Snippet{
+	merged := &Snippet{
 		Steps:            slices.Concat(s.Steps, next.Steps),
 		Locations:        slices.Concat(s.Locations, next.Locations),
 		AuthSteps:        s.AuthSteps,
+		ProxyPasses:      slices.Concat(s.ProxyPasses, next.ProxyPasses),
 		FailClosedReason: cmp.Or(s.FailClosedReason, next.FailClosedReason),
 		SnippetSettings:  next.Inherit(s.SnippetSettings),
 	}
 
-	out.Headers, out.HiddenHeaders = slices.Concat(s.Headers, next.Headers), slices.Concat(s.HiddenHeaders,
-		next.HiddenHeaders)
-	out.AddressRules, out.ProxyPasses = slices.Concat(s.AddressRules, next.AddressRules),
-		slices.Concat(s.ProxyPasses, next.ProxyPasses)
-	out.ProxyPassHeaders = slices.Concat(s.ProxyPassHeaders, next.ProxyPassHeaders)
-	out.SubFilter = s.SubFilter.mergeWith(next.SubFilter)
-	return out
+	// Within one block, these directives add up instead of overriding each other.
+	merged.Headers = slices.Concat(s.Headers, next.Headers)
+	merged.HiddenHeaders = slices.Concat(s.HiddenHeaders, next.HiddenHeaders)
+	merged.AddressRules = slices.Concat(s.AddressRules, next.AddressRules)
+	merged.ProxyPassHeaders = slices.Concat(s.ProxyPassHeaders, next.ProxyPassHeaders)
+	merged.SubFilter = s.SubFilter.mergeWith(next.SubFilter)
+	return merged
 }
 
-// DependsOnRequest reports whether the outcome depends on the request. Like Refuses and FailClosedReasons, it may be
-// called on nil.
+// DependsOnRequest reports whether the snippet has steps or locations, which must be evaluated for each request. s may
+// be nil.
 func (s *Snippet) DependsOnRequest() bool {
 	return s != nil && len(s.Steps)+len(s.Locations)+len(s.AuthSteps) > 0
 }
 
-// MayReject reports whether steps or locations may keep requests from the backends.
+// MayReject reports whether the snippet may keep some requests from reaching the backends. s may be nil.
 func (s *Snippet) MayReject() bool {
-	refuses := func(p SnippetStep) bool {
-		return p.Return != nil || (p.Rewrite != nil && !p.Rewrite.Break) || (p.If != nil && p.If.Then.MayReject())
+	if s == nil {
+		return false
 	}
-	return s != nil && (s.FailClosedReason != "" || s.ProxyPass != nil || len(s.Locations) > 0 ||
-		slices.ContainsFunc(s.Steps, refuses))
+	if s.FailClosedReason != "" || s.ProxyPass != nil || len(s.Locations) > 0 {
+		return true
+	}
+
+	return slices.ContainsFunc(s.Steps, func(step SnippetStep) bool {
+		mayLeaveLocation := step.Rewrite != nil && !step.Rewrite.Break
+		return step.Return != nil || mayLeaveLocation || (step.If != nil && step.If.Then.MayReject())
+	})
 }
 
-// FailClosedReasons returns the reasons of all blocks that are closed.
-func (s *Snippet) FailClosedReasons() (reasons []string) {
+// FailClosedReasons returns the snippet's FailClosedReason or, if it has none, those of its nested blocks. s may be
+// nil.
+func (s *Snippet) FailClosedReasons() []string {
 	if s == nil {
 		return nil
 	}
@@ -190,19 +208,19 @@ func (s *Snippet) FailClosedReasons() (reasons []string) {
 		return []string{s.FailClosedReason}
 	}
 
+	var reasons []string
 	for _, step := range slices.Concat(s.Steps, s.AuthSteps) {
 		if step.If != nil {
 			reasons = append(reasons, step.If.Then.FailClosedReasons()...)
 		}
 	}
-
-	for _, l := range s.Locations {
-		reasons = append(reasons, l.FailClosedReasons()...)
+	for _, location := range s.Locations {
+		reasons = append(reasons, location.FailClosedReasons()...)
 	}
 	return reasons
 }
 
-// String returns the steps and locations in short, for people.
+// String returns a short, human-readable summary of the snippet.
 func (s *Snippet) String() string {
 	if s.FailClosedReason != "" {
 		return "closed"
@@ -212,7 +230,6 @@ func (s *Snippet) String() string {
 	for _, l := range s.Locations {
 		parts = append(parts, fmt.Sprintf("%s {%s}", l.Raw, l.Snippet))
 	}
-
 	if len(s.AuthSteps) > 0 {
 		parts = append(parts, fmt.Sprintf("auth {%s}", &Snippet{Steps: s.AuthSteps}))
 	}
@@ -220,7 +237,6 @@ func (s *Snippet) String() string {
 	for _, h := range slices.Concat(s.InputHeaders, s.Headers) {
 		parts = append(parts, "header "+h.Name)
 	}
-
 	for _, name := range s.HiddenHeaders {
 		parts = append(parts, "hide "+name)
 	}
@@ -253,55 +269,76 @@ func (s SnippetStep) String() string {
 	return "break"
 }
 
-// VariableMap computes a variable from others. It uses only maps that were defined before it.
+// VariableMap is an nginx "map" or "geo" block, which computes a variable from other variables. It can refer only to
+// maps that were defined before it.
 type VariableMap struct {
 	Source   Template
-	Exact    map[string]Template // by the value of Source in lower case
+	Exact    map[string]Template // by the lower-case value of Source
 	Patterns []MapPattern
-	Ranges   map[netip.Prefix]Template // Source is an address, and the longest one counts
+	Ranges   map[netip.Prefix]Template // used if Source is an IP address; the longest prefix wins
 	Default  Template
 }
 
-// MapPattern is the result of a VariableMap for the values that match.
+// MapPattern is an entry of a VariableMap that matches values by regular expression.
 type MapPattern struct {
 	Pattern *regexp.Regexp
-	Result  Template // may have the groups of Pattern
+	Result  Template // may refer to the capture groups of Pattern
 }
 
-// Value returns the value of the variable. m may be nil.
-func (m *VariableMap) Value(e *Expander, value func(variable string) string) string {
+// Value computes the map's variable for one request. lookup returns the values of other variables. m may be nil.
+func (m *VariableMap) Value(e *Expander, lookup func(variable string) string) string {
 	if m == nil {
 		return ""
 	}
 
-	source := e.Expand(m.Source, value)
+	source := e.Expand(m.Source, lookup)
 	if result, ok := m.Exact[strings.ToLower(source)]; ok {
-		return e.Expand(result, value)
+		return e.Expand(result, lookup)
 	}
-
-	if addr, err := netip.ParseAddr(source); err == nil && len(m.Ranges) > 0 {
-		addr = addr.Unmap()
-		for bits := addr.BitLen(); bits >= 0; bits-- {
-			prefix, _ := addr.Prefix(bits) // bits is within its length
-			if result, ok := m.Ranges[prefix]; ok {
-				return e.Expand(result, value)
-			}
-		}
+	if result, ok := m.matchRange(source); ok {
+		return e.Expand(result, lookup)
 	}
 
 	for _, p := range m.Patterns {
-		if groups := p.Pattern.FindStringSubmatch(source); groups != nil && source != "" {
-			return e.Expand(p.Result, func(name string) string {
-				n := p.Pattern.SubexpIndex(strings.TrimPrefix(name, SetVariablePrefix))
-				if len(name) == 1 {
-					n = int(name[0] - '0')
-				}
-				if n < 0 {
-					return value(name)
-				}
-				return append(groups, make([]string, 10)...)[n]
-			})
+		groups := p.Pattern.FindStringSubmatch(source)
+		if groups != nil && source != "" {
+			return p.expandResult(e, groups, lookup)
 		}
 	}
-	return e.Expand(m.Default, value)
+	return e.Expand(m.Default, lookup)
+}
+
+// matchRange returns the entry in Ranges with the longest prefix that contains source, if source is an IP address.
+func (m *VariableMap) matchRange(source string) (Template, bool) {
+	addr, err := netip.ParseAddr(source)
+	if err != nil || len(m.Ranges) == 0 {
+		return nil, false
+	}
+
+	addr = addr.Unmap()
+	for bits := addr.BitLen(); bits >= 0; bits-- {
+		prefix, _ := addr.Prefix(bits) // cannot fail: bits is within the address length
+		if result, ok := m.Ranges[prefix]; ok {
+			return result, true
+		}
+	}
+	return nil, false
+}
+
+// expandResult expands Result for a match of Pattern. Numbered and named capture groups come from groups, and all other
+// variables from lookup.
+func (p MapPattern) expandResult(e *Expander, groups []string, lookup func(variable string) string) string {
+	return e.Expand(p.Result, func(name string) string {
+		index := p.Pattern.SubexpIndex(strings.TrimPrefix(name, SetVariablePrefix))
+		if len(name) == 1 {
+			index = int(name[0] - '0')
+		}
+		if index < 0 {
+			return lookup(name)
+		}
+
+		// $0 to $9 are empty if the pattern has fewer groups.
+		padded := append(groups, make([]string, 10)...)
+		return padded[index]
+	})
 }

@@ -5,10 +5,12 @@ import (
 	"slices"
 )
 
-// AllowedSourceRanges returns the address ranges from which node n admits clients to a frontend, sorted and without
-// overlaps. An empty list admits every client. spec.loadBalancerSourceRanges applies to load balancer addresses only,
-// and a range that covers everything is the same as none. If a range contains the node itself, the frontend's own
-// address is admitted too: the node uses that address as its source if it has it.
+// AllowedSourceRanges returns the client ranges that node n admits to frontend f, sorted and without overlaps. An empty
+// result admits every client.
+//
+// spec.loadBalancerSourceRanges applies only to load balancer addresses, and a range that covers all addresses lifts
+// the restriction. If a range contains the node, the frontend's own address is admitted too, because the node uses it
+// as the source address if it is assigned locally.
 func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 	if f.Kind != LoadBalancer {
 		return nil
@@ -23,7 +25,9 @@ func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 		if p.Bits() == 0 {
 			return nil
 		}
-		includesNode = includesNode || (n != nil && slices.ContainsFunc(n.Addrs, p.Contains))
+		if n != nil && slices.ContainsFunc(n.Addrs, p.Contains) {
+			includesNode = true
+		}
 		allowed = append(allowed, p.Masked())
 	}
 
@@ -33,27 +37,34 @@ func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 	return DisjointPrefixes(allowed)
 }
 
-// IngressService is the Service in front of the Ingress proxies.
+// IngressService is the Service that exposes the Ingress proxies.
 var IngressService = ServiceName{Namespace: "kube-system", Name: "minato-ingress"}
 
-// ProxyServiceAdmits reports whether the Ingress proxies behind a Service take a connection from a client. They listen
-// on the nodes' addresses, so they apply its source ranges themselves. Nodes and pods are always admitted, because the
-// ranges are not for the ClusterIP, and masqueraded connections come from a node.
-func (s *Snapshot) ProxyServiceAdmits(front ServiceName, client netip.Addr) bool {
-	svc := s.Service(front)
-	if svc == nil || len(svc.SourceRanges) == 0 || PrefixesContain(svc.SourceRanges, client) ||
-		slices.Contains(svc.LoadBalancerAddrs, client) || slices.Contains(svc.ClusterIPs, client) { // see Clients
+// ProxyServiceAdmits reports whether the Ingress proxies behind the named Service accept a connection from client. The
+// proxies listen on node addresses, so they must enforce the Service's source ranges themselves. Nodes and pods are
+// always admitted, because the ranges do not apply to the ClusterIP, and masqueraded connections come from a node.
+func (s *Snapshot) ProxyServiceAdmits(name ServiceName, client netip.Addr) bool {
+	svc := s.Service(name)
+	if svc == nil || len(svc.SourceRanges) == 0 || PrefixesContain(svc.SourceRanges, client) {
 		return true
 	}
-	// A family without ranges is open, as at the load balancer address, but only if the Service has that family.
-	if slices.ContainsFunc(svc.ClusterIPs, func(a netip.Addr) bool { return a.Is6() == client.Is6() }) &&
-		!slices.ContainsFunc(svc.SourceRanges, func(p netip.Prefix) bool { return p.Addr().Is6() == client.Is6() }) {
+
+	// A node may use the Service's own address as its source; see AllowedSourceRanges.
+	if slices.Contains(svc.LoadBalancerAddrs, client) || slices.Contains(svc.ClusterIPs, client) {
 		return true
 	}
+
+	// As at the load balancer address, an IP family without ranges is open, but only if the Service has that family.
+	isClientFamily := func(addr netip.Addr) bool { return addr.Is6() == client.Is6() }
+	isClientFamilyRange := func(p netip.Prefix) bool { return p.Addr().Is6() == client.Is6() }
+	if slices.ContainsFunc(svc.ClusterIPs, isClientFamily) && !slices.ContainsFunc(svc.SourceRanges, isClientFamilyRange) {
+		return true
+	}
+
 	return s.IsNodeOrPod(client)
 }
 
-// IsNodeOrPod reports whether a client has the address of a node, or one in a node's range for pods.
+// IsNodeOrPod reports whether client is the address of a node, or lies in the pod CIDR of a node.
 func (s *Snapshot) IsNodeOrPod(client netip.Addr) bool {
 	for n := range s.Nodes() {
 		if slices.Contains(n.Addrs, client) || PrefixesContain(n.PodCIDRs, client) {
@@ -63,7 +74,7 @@ func (s *Snapshot) IsNodeOrPod(client netip.Addr) bool {
 	return false
 }
 
-// DisjointPrefixes sorts prefixes and drops those that lie within another one.
+// DisjointPrefixes sorts prefixes in place, and returns those that are not contained in another one.
 func DisjointPrefixes(prefixes []netip.Prefix) []netip.Prefix {
 	slices.SortFunc(prefixes, netip.Prefix.Compare)
 	var disjoint []netip.Prefix
@@ -82,7 +93,11 @@ func PrefixesContain(ranges []netip.Prefix, a netip.Addr) bool {
 
 // PrefixesCover reports whether each of the inner ranges lies in one of the outer ranges.
 func PrefixesCover(outer, inner []netip.Prefix) bool {
-	return !slices.ContainsFunc(inner, func(i netip.Prefix) bool {
-		return !slices.ContainsFunc(outer, func(o netip.Prefix) bool { return o.Bits() <= i.Bits() && o.Contains(i.Addr()) })
-	})
+	for _, prefix := range inner {
+		containsPrefix := func(o netip.Prefix) bool { return o.Bits() <= prefix.Bits() && o.Contains(prefix.Addr()) }
+		if !slices.ContainsFunc(outer, containsPrefix) {
+			return false
+		}
+	}
+	return true
 }

@@ -2,8 +2,8 @@ package model
 
 import "time"
 
-// StallGracePeriod is how long a node may miss its heartbeats before open connections through it are given up. An
-// overloaded node or a paused agent is silent too, and usually comes back sooner.
+// StallGracePeriod is how long a node may miss heartbeats before the open connections through it are abandoned. An
+// overloaded node or a paused agent also misses heartbeats, but usually recovers within this time.
 const StallGracePeriod = 10 * time.Second
 
 // StallGracePeriod returns the shorter of the constant StallGracePeriod and the Service's drain timeout.

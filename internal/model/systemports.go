@@ -11,20 +11,20 @@ const (
 	HeartbeatPort = 10262 // UDP
 )
 
-// ControllerPort has the probes and the metrics of the controller, in the network of its node.
+// ControllerPort is the port, in the node's network namespace, on which the controller serves its probes and metrics.
 const ControllerPort = 10263
 
-// AlternateHealthPort takes the place of HealthPort in agents that run beside a CNI plugin with its own Service proxy.
+// AlternateHealthPort replaces HealthPort for agents that run alongside a CNI plugin with its own Service proxy.
 const AlternateHealthPort = 10264
 
-// DNSMetricsPort is where DNS pods have their metrics, as those of CoreDNS do.
+// DNSMetricsPort is the port on which the DNS pods serve metrics. It is the same as in CoreDNS.
 const DNSMetricsPort = 9153
 
-// SystemPort is a port of every node that belongs to the cluster itself.
+// SystemPort is a port that the cluster itself uses on every node.
 type SystemPort struct {
 	Protocol Protocol
 	Port     uint16
-	Owner    string // the part of the cluster that uses it, worded for the user
+	Owner    string // tells the user which cluster component uses the port
 }
 
 // SystemPorts lists the ports that no Service and no hostPort can use at a node's address.
@@ -40,11 +40,11 @@ func SystemPorts() []SystemPort {
 // String says which Service, or which part of the cluster, uses the address.
 func (c Conflict) String() string {
 	addr := c.Addr.String()
-	holder := fmt.Sprintf("Service %s, which is older", c.Winner)
 	if c.Addr.Addr().IsUnspecified() {
 		addr = fmt.Sprintf("NodePort %d", c.Addr.Port())
 	}
 
+	var holder string
 	switch {
 	case c.System != "":
 		holder = "the cluster itself, for " + c.System
@@ -52,6 +52,8 @@ func (c Conflict) String() string {
 		holder = fmt.Sprintf("Service %s, whose ClusterIP it is", c.Winner)
 	case c.Allocated:
 		holder = fmt.Sprintf("Service %s, whose load balancer address it is", c.Winner)
+	default:
+		holder = fmt.Sprintf("Service %s, which is older", c.Winner)
 	}
 	return fmt.Sprintf("%s/%s belongs to %s", addr, c.Protocol, holder)
 }

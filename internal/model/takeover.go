@@ -10,7 +10,7 @@ import (
 	"unicode"
 )
 
-// splitList divides the value of a flag.
+// splitList splits a flag value at commas and whitespace.
 func splitList(list string) []string {
 	return strings.FieldsFunc(list, func(c rune) bool { return c == ',' || unicode.IsSpace(c) })
 }
@@ -23,13 +23,13 @@ func (p IngressPolicy) TakesOver(class string) bool {
 	return slices.Contains(p.TakenOverClasses(), class)
 }
 
-// AddTakeOverClasses adds a value of the flag --take-over-class.
+// AddTakeOverClasses appends the classes in one value of the --take-over-class flag.
 func (p *IngressPolicy) AddTakeOverClasses(list string) error {
 	p.TakeOverClass = strings.Join(append(p.TakenOverClasses(), splitList(list)...), ",")
 	return nil
 }
 
-// AddTakeOverConfigMaps adds a value of the flag --take-over-configmap.
+// AddTakeOverConfigMaps validates and appends the ConfigMaps in one value of the --take-over-configmap flag.
 func (p *IngressPolicy) AddTakeOverConfigMaps(list string) error {
 	combined := strings.Join(append(splitList(p.TakeOverConfigMap), splitList(list)...), ",")
 	if _, err := parseConfigMaps(combined); err != nil {
@@ -39,49 +39,63 @@ func (p *IngressPolicy) AddTakeOverConfigMaps(list string) error {
 	return nil
 }
 
-// ValidateTakeOver returns an error if a setting is for a class that is not taken over. It begins with the flag.
-func (p IngressPolicy) ValidateTakeOver() (err error) {
-	check := func(flag, value, class string) {
-		if err == nil && (len(p.TakenOverClasses()) == 0 || (class != "" && !p.TakesOver(class))) {
-			err = fmt.Errorf("--%s %s needs --take-over-class %s; add that flag, or give this one an empty value", flag,
-				value, cmp.Or(class, "CLASS"))
+// ValidateTakeOver returns an error if a --take-over flag refers to a class that is not taken over. The error message
+// starts with the name of that flag.
+func (p IngressPolicy) ValidateTakeOver() error {
+	for _, class := range slices.Sorted(maps.Keys(p.ConfigMaps())) {
+		if err := p.checkClassTakenOver("take-over-configmap", p.TakeOverConfigMap, class); err != nil {
+			return err
 		}
 	}
 
-	for _, class := range slices.Sorted(maps.Keys(p.ConfigMaps())) {
-		check("take-over-configmap", p.TakeOverConfigMap, class)
+	for _, match := range flagLinePattern.FindAllStringSubmatch(p.TakeOverFlags, -1) {
+		if err := p.checkClassTakenOver("take-over-flag", match[0], match[1]); err != nil {
+			return err
+		}
 	}
 
-	for _, m := range flagLinePattern.FindAllStringSubmatch(p.TakeOverFlags, -1) {
-		check("take-over-flag", m[0], m[1])
+	for _, match := range defaultLinePattern.FindAllStringSubmatch(p.TakeOverDefaults, -1) {
+		if err := p.checkClassTakenOver("take-over-default", match[0], match[1]); err != nil {
+			return err
+		}
 	}
-
-	for _, m := range defaultLinePattern.FindAllStringSubmatch(p.TakeOverDefaults, -1) {
-		check("take-over-default", m[0], m[1])
-	}
-	return err
+	return nil
 }
 
-// ClassConfigMap returns the ConfigMap that the administrator has named for a class. The name is zero for "none".
-func (p IngressPolicy) ClassConfigMap(class string) (name ObjectName, named bool) {
-	all := p.ConfigMaps()
-	if name, named = all[class]; !named {
-		name, named = all[""]
+// checkClassTakenOver returns an error about the given flag and value unless class is taken over. An empty class refers
+// to all classes, and requires that there is at least one.
+func (p IngressPolicy) checkClassTakenOver(flag, value, class string) error {
+	if len(p.TakenOverClasses()) > 0 && (class == "" || p.TakesOver(class)) {
+		return nil
 	}
-	return name, named
+	return fmt.Errorf("--%s %s needs --take-over-class %s; add that flag, or give this one an empty value",
+		flag, value, cmp.Or(class, "CLASS"))
 }
 
-// ConfigMaps returns the ConfigMaps that the administrator has named, by class. That for all other classes is at "".
+// ClassConfigMap returns the ConfigMap that the administrator has configured for a class, and reports whether there is
+// such a setting. The name is zero if the setting is "none".
+func (p IngressPolicy) ClassConfigMap(class string) (name ObjectName, ok bool) {
+	byClass := p.ConfigMaps()
+	name, ok = byClass[class]
+	if !ok {
+		name, ok = byClass[""]
+	}
+	return name, ok
+}
+
+// ConfigMaps returns the ConfigMaps that the administrator has configured, by class. The key "" applies to all other
+// classes.
 func (p IngressPolicy) ConfigMaps() map[string]ObjectName {
-	byClass, _ := parseConfigMaps(p.TakeOverConfigMap) // AddTakeOverConfigMaps has checked it
+	byClass, _ := parseConfigMaps(p.TakeOverConfigMap) // AddTakeOverConfigMaps has validated the list
 	return byClass
 }
 
+// parseConfigMaps parses a list of [CLASS=]NAMESPACE/NAME or [CLASS=]none, and returns the ConfigMap names by class.
 func parseConfigMaps(list string) (map[string]ObjectName, error) {
-	all := map[string]ObjectName{}
+	byClass := map[string]ObjectName{}
 	for _, element := range splitList(list) {
-		class, text, forOne := strings.Cut(element, "=")
-		if !forOne {
+		class, text, hasClass := strings.Cut(element, "=")
+		if !hasClass {
 			class = ""
 			text = element
 		}
@@ -94,63 +108,69 @@ func parseConfigMaps(list string) (map[string]ObjectName, error) {
 				element)
 		}
 
-		if other, twice := all[class]; twice && other != name {
+		if previous, exists := byClass[class]; exists && previous != name {
 			return nil, fmt.Errorf("%s has two ConfigMaps; write CLASS=NAMESPACE/NAME once for each class",
 				cmp.Or(class, "every class"))
 		}
-		all[class] = name
+		byClass[class] = name
 	}
-	return all, nil
+	return byClass, nil
 }
 
-// AddTakeOverFlag adds a value of the flag --take-over-flag, which has a line for each flag of ingress-nginx.
+// AddTakeOverFlag validates and appends one value of --take-over-flag, which has one ingress-nginx flag per line.
 func (p *IngressPolicy) AddTakeOverFlag(lines string) error {
 	return appendSettingLines(&p.TakeOverFlags, lines, flagLinePattern, "[CLASS:]--FLAG=VALUE")
 }
 
-// AddTakeOverDefault adds a value of the flag --take-over-default, which has a line for each key of the ConfigMap.
+// AddTakeOverDefault validates and appends one value of --take-over-default, which has one ConfigMap key per line.
 func (p *IngressPolicy) AddTakeOverDefault(lines string) error {
 	return appendSettingLines(&p.TakeOverDefaults, lines, defaultLinePattern, "[CLASS:]KEY=VALUE")
 }
 
-// These match a class, which may be missing, and a setting.
+// flagLinePattern and defaultLinePattern match one line of --take-over-flag and --take-over-default. The first group is
+// the optional class, and the second group is the setting.
 var (
 	flagLinePattern    = regexp.MustCompile(`(?m)^(?:([\w.-]+):)?(--?[a-z][\w-]*(?:=.*)?)$`)
 	defaultLinePattern = regexp.MustCompile(`(?m)^(?:([\w.-]+):)?([a-z][\w-]*=.*)$`)
 )
 
-func appendSettingLines(to *string, lines string, form *regexp.Regexp, usage string) error {
+// appendSettingLines appends the non-empty lines to *dst. It stops with an error at the first line that does not match
+// pattern. usage describes the expected format in that error.
+func appendSettingLines(dst *string, lines string, pattern *regexp.Regexp, usage string) error {
 	for line := range strings.Lines(lines) {
 		line = strings.TrimSpace(line)
-		switch {
-		case line == "":
-		case !form.MatchString(line):
-			return fmt.Errorf("%q is not of the form %s", line, usage)
-		default:
-			*to = strings.TrimPrefix(*to+"\n"+line, "\n")
+		if line == "" {
+			continue
 		}
+		if !pattern.MatchString(line) {
+			return fmt.Errorf("%q is not of the form %s", line, usage)
+		}
+		*dst = strings.TrimPrefix(*dst+"\n"+line, "\n")
 	}
 	return nil
 }
 
-// settingsForClass returns the settings for all classes, and then those for one class, so that the latter count.
-func settingsForClass(class, lines string, form *regexp.Regexp) []string {
+// settingsForClass returns the settings in lines that apply to class. The settings for all classes come first, so that
+// class-specific ones override them.
+func settingsForClass(class, lines string, pattern *regexp.Regexp) []string {
 	byClass := map[string][]string{}
-	for _, m := range form.FindAllStringSubmatch(lines, -1) {
-		byClass[m[1]] = append(byClass[m[1]], m[2])
+	for _, match := range pattern.FindAllStringSubmatch(lines, -1) {
+		lineClass, setting := match[1], match[2]
+		byClass[lineClass] = append(byClass[lineClass], setting)
 	}
+
 	if class == "" {
 		return byClass[""]
 	}
 	return append(byClass[""], byClass[class]...)
 }
 
-// ClassFlags returns the flags that the controller of a class had.
+// ClassFlags returns the command-line flags of the controller that minato replaces for a class.
 func (p IngressPolicy) ClassFlags(class string) []string {
 	return settingsForClass(class, p.TakeOverFlags, flagLinePattern)
 }
 
-// ClassDefaults returns the values for the keys that the ConfigMap of a class lacks.
+// ClassDefaults returns the default values for keys that the ConfigMap of a class does not set.
 func (p IngressPolicy) ClassDefaults(class string) map[string]string {
 	defaults := map[string]string{}
 	for _, line := range settingsForClass(class, p.TakeOverDefaults, defaultLinePattern) {

@@ -2,7 +2,7 @@ package model
 
 import "strings"
 
-// Template is text with variables, such as "https://$host$request_uri". Their names are those of nginx.
+// Template is a string with nginx variables, such as "https://$host$request_uri".
 type Template []TemplatePart
 
 // TemplatePart is a variable, or a literal if Variable is empty.
@@ -19,40 +19,45 @@ func (t Template) String() string {
 	return b.String()
 }
 
-// How many bytes the values of variables may have: in one text, and in all texts of an Expansion.
+// Limits on the total size of variable values, in bytes.
 const (
-	maxTemplateBytes = 64 << 10
-	maxRequestBytes  = 256 << 10
+	maxTemplateBytes = 64 << 10  // for one template
+	maxRequestBytes  = 256 << 10 // for all templates that one Expander expands
 )
 
-// Expander gives texts the values of their variables, for one request. It is the only way to do so, because a tenant
-// can repeat a variable whose value a client chooses. The zero value is ready.
+// Expander expands the templates of one request, and limits the total size of the variable values. All expansion must
+// go through it, because a tenant can repeat a variable whose value the client controls. The zero value is ready to
+// use.
 type Expander struct{ expandedBytes int }
 
-// LimitExceeded reports whether the values were too long. Some texts are empty then, so the request must not go on.
+// LimitExceeded reports whether the variable values were too large. Some expansions are then empty, so the request must
+// be rejected.
 func (e *Expander) LimitExceeded() bool { return e.expandedBytes > maxRequestBytes }
 
-// Expand returns a text with the values of its variables.
-func (e *Expander) Expand(t Template, value func(variable string) string) string {
+// Expand replaces the variables in t with the values that lookup returns. Once a size limit is exceeded, it returns ""
+// for every template except a plain literal.
+func (e *Expander) Expand(t Template, lookup func(variable string) string) string {
 	if len(t) == 1 && t[0].Variable == "" {
 		return t[0].Literal
 	}
 
 	var b strings.Builder
-	size := 0
-	for _, p := range t {
-		part := p.Literal
-		if p.Variable != "" && !e.LimitExceeded() {
-			part = value(p.Variable)
-			size, e.expandedBytes = size+len(part), e.expandedBytes+len(part)
-			if size > maxTemplateBytes {
-				e.expandedBytes += maxRequestBytes
+	var templateBytes int
+	for _, part := range t {
+		text := part.Literal
+		if part.Variable != "" && !e.LimitExceeded() {
+			text = lookup(part.Variable)
+			templateBytes += len(text)
+			e.expandedBytes += len(text)
+			if templateBytes > maxTemplateBytes {
+				e.expandedBytes += maxRequestBytes // makes LimitExceeded true
 			}
 		}
+
 		if e.LimitExceeded() {
 			return ""
 		}
-		b.WriteString(part)
+		b.WriteString(text)
 	}
 	return b.String()
 }

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// WriteText prints the snapshot for people and golden files: one line for each Service, frontend and backend, sorted.
+// WriteText prints the snapshot in a human-readable form that golden files also use. It writes one line for each
+// Service, frontend and backend, in sorted order.
 func (s *Snapshot) WriteText(w io.Writer) error {
 	var b strings.Builder
 	for n := range s.Nodes() {
@@ -27,16 +28,14 @@ func (s *Snapshot) WriteText(w io.Writer) error {
 	for n := range s.Namespaces() {
 		fmt.Fprintf(&b, "namespace %s\n", n)
 	}
-
 	for svc := range s.Services() {
 		svc.writeText(&b)
 	}
-
 	for i := range s.Ingresses() {
 		i.writeText(&b)
 	}
-
 	s.GatewayAPI.writeText(&b)
+
 	for _, c := range s.conflicts {
 		winner := c.Winner.String()
 		if c.System != "" {
@@ -51,6 +50,7 @@ func (s *Snapshot) WriteText(w io.Writer) error {
 
 func (s *Service) writeText(b *strings.Builder) {
 	fmt.Fprintf(b, "service %s type=%s%s\n", s.Name, s.Type, s.attributes())
+
 	for _, p := range s.Ports {
 		fmt.Fprintf(b, "  port %s/%d name=%q target=%s nodePort=%d\n", p.Protocol, p.Port, p.Name, p.TargetPort, p.NodePort)
 		for _, share := range s.Shares[p.Name] {
@@ -62,14 +62,14 @@ func (s *Service) writeText(b *strings.Builder) {
 		fmt.Fprintf(b, "  frontend %s\n", f)
 	}
 
-	for _, sl := range s.Slices {
-		for i := range sl.Backends {
-			fmt.Fprintf(b, "  backend %s slice=%s\n", &sl.Backends[i], sl.Name)
+	for _, slice := range s.Slices {
+		for i := range slice.Backends {
+			fmt.Fprintf(b, "  backend %s slice=%s\n", &slice.Backends[i], slice.Name)
 		}
 	}
 
-	for _, w := range s.Findings {
-		fmt.Fprintf(b, "  warning %s\n", w)
+	for _, finding := range s.Findings {
+		fmt.Fprintf(b, "  warning %s\n", finding)
 	}
 }
 
@@ -78,45 +78,51 @@ func (s *ServiceShare) writeText(b *strings.Builder, p Protocol) {
 		fmt.Fprintf(b, "    share weight=%d invalid: %s\n", s.Weight, s.Problem)
 		return
 	}
+
 	fmt.Fprintf(b, "    share weight=%d service=%s port=%d\n", s.Weight, s.Service, s.Port)
 	for backend := range s.Target.Backends(s.PortName, p) {
 		fmt.Fprintf(b, "      backend %s\n", backend)
 	}
 }
 
+// attributes formats the Service's non-default settings for WriteText. Each one has a leading space.
 func (s *Service) attributes() string {
 	var attrs []string
-	add := func(on bool, format string, v ...any) {
-		if on {
-			attrs = append(attrs, " "+fmt.Sprintf(format, v...))
+	addIf := func(condition bool, format string, args ...any) {
+		if condition {
+			attrs = append(attrs, " "+fmt.Sprintf(format, args...))
 		}
 	}
 
-	add(s.Headless, "headless")
-	add(!s.Proxied && !s.Headless && s.Type != TypeExternalName, "unproxied")
-	add(s.ExternalName != "", "externalName=%s", s.ExternalName)
-	add(len(s.ClusterIPs) > 0, "clusterIPs=%v", s.ClusterIPs)
-	add(s.Selector != "", "selector=%s", s.Selector)
-	add(s.InternalTrafficPolicy == Local, "internal=Local")
-	add(s.ExternalTrafficPolicy == Local, "external=Local")
-	add(s.SessionAffinity > 0, "affinity=%s", s.SessionAffinity)
-	add(s.DrainTimeout != nil, "drainTimeout=%s", s.DrainTimeout)
-	add(len(s.SourceRanges) > 0, "sources=%v", s.SourceRanges)
-	add(s.HealthCheckNodePort > 0, "healthCheckNodePort=%d", s.HealthCheckNodePort)
-	add(s.PublishNotReady, "publishNotReady")
-	add(s.PreferSameNode, "prefer=SameNode")
-	add(s.PreferSameZone, "prefer=SameZone")
-	add(s.LoadBalancer.Class != "", "loadBalancerClass=%s", s.LoadBalancer.Class)
-	add(len(s.LoadBalancer.Addrs) > 0, "asks=%v", s.LoadBalancer.Addrs)
-	add(s.LoadBalancer.Pool != "", "asksPool=%s", s.LoadBalancer.Pool)
-	add(s.LoadBalancer.SharingKey != "", "sharing=%s", s.LoadBalancer.SharingKey)
-	add(s.DSR, "directServerReturn")
-	add(s.LoadBalancer.PreferLast, "last-address")
-	add(len(s.LoadBalancerAddrs) > 0, "loadBalancerAddrs=%v", s.LoadBalancerAddrs)
-	add(len(s.DeadNodes) > 0, "silent=%v", s.DeadNodes)
+	addIf(s.Headless, "headless")
+	addIf(!s.Proxied && !s.Headless && s.Type != TypeExternalName, "unproxied")
+	addIf(s.ExternalName != "", "externalName=%s", s.ExternalName)
+	addIf(len(s.ClusterIPs) > 0, "clusterIPs=%v", s.ClusterIPs)
+	addIf(s.Selector != "", "selector=%s", s.Selector)
+
+	addIf(s.InternalTrafficPolicy == Local, "internal=Local")
+	addIf(s.ExternalTrafficPolicy == Local, "external=Local")
+	addIf(s.SessionAffinity > 0, "affinity=%s", s.SessionAffinity)
+	addIf(s.DrainTimeout != nil, "drainTimeout=%s", s.DrainTimeout)
+	addIf(len(s.SourceRanges) > 0, "sources=%v", s.SourceRanges)
+	addIf(s.HealthCheckNodePort > 0, "healthCheckNodePort=%d", s.HealthCheckNodePort)
+	addIf(s.PublishNotReady, "publishNotReady")
+	addIf(s.PreferSameNode, "prefer=SameNode")
+	addIf(s.PreferSameZone, "prefer=SameZone")
+
+	addIf(s.LoadBalancer.Class != "", "loadBalancerClass=%s", s.LoadBalancer.Class)
+	addIf(len(s.LoadBalancer.Addrs) > 0, "asks=%v", s.LoadBalancer.Addrs)
+	addIf(s.LoadBalancer.Pool != "", "asksPool=%s", s.LoadBalancer.Pool)
+	addIf(s.LoadBalancer.SharingKey != "", "sharing=%s", s.LoadBalancer.SharingKey)
+	addIf(s.DSR, "directServerReturn")
+	addIf(s.LoadBalancer.PreferLast, "last-address")
+	addIf(len(s.LoadBalancerAddrs) > 0, "loadBalancerAddrs=%v", s.LoadBalancerAddrs)
+
+	addIf(len(s.DeadNodes) > 0, "silent=%v", s.DeadNodes)
 	return strings.Join(attrs, "")
 }
 
+// attributes formats the node's unusual states for WriteText. Each one has a leading space.
 func (n *Node) attributes() (attrs string) {
 	if n.NoLoadBalancers {
 		attrs += " noLoadBalancers"
@@ -144,35 +150,37 @@ func (b *Backend) String() string {
 		parts[0] = b.Addr.Addr().String()
 	}
 
-	add := func(k, v string) {
-		if v != "" {
-			parts = append(parts, k+"="+v)
+	addField := func(key, value string) {
+		if value != "" {
+			parts = append(parts, key+"="+value)
 		}
 	}
+	addField("node", b.NodeName)
+	addField("zone", b.Zone)
+	addField("hostname", b.Hostname)
+	addField("target", b.Pod)
+	addField("forZones", strings.Join(b.ForZones(), ","))
+	addField("forNodes", strings.Join(b.ForNodes(), ","))
 
-	add("node", b.NodeName)
-	add("zone", b.Zone)
-	add("hostname", b.Hostname)
-	add("target", b.Pod)
-	add("forZones", strings.Join(b.ForZones(), ","))
-	add("forNodes", strings.Join(b.ForNodes(), ","))
 	parts = append(parts, b.Condition())
 	return strings.Join(parts, " ")
 }
 
-// Condition describes the backend's state in the terms of EndpointSlice conditions.
+// Condition formats the backend's EndpointSlice conditions, for example "ready+serving".
 func (b *Backend) Condition() string {
-	var c []string
-	for _, x := range []struct {
-		on   bool
-		name string
-	}{{b.Ready, "ready"}, {b.Serving, "serving"}, {b.Terminating, "terminating"}} {
-		if x.on {
-			c = append(c, x.name)
-		}
+	var conditions []string
+	if b.Ready {
+		conditions = append(conditions, "ready")
 	}
-	if len(c) == 0 {
+	if b.Serving {
+		conditions = append(conditions, "serving")
+	}
+	if b.Terminating {
+		conditions = append(conditions, "terminating")
+	}
+
+	if len(conditions) == 0 {
 		return "unready"
 	}
-	return strings.Join(c, "+")
+	return strings.Join(conditions, "+")
 }

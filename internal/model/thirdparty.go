@@ -2,20 +2,22 @@ package model
 
 import "slices"
 
-// ThirdPartyKind is a policy by which another implementation protects Gateways, routes or their Services.
+// ThirdPartyKind is a kind of policy with which another implementation restricts access to Gateways, routes or their
+// Services.
 type ThirdPartyKind struct {
 	Group, Name, Resource string
-	Versions              []string // the newest first
-	Fields                string   // of the spec that keep requests out, with spaces between; empty: every policy does
+	Versions              []string // newest first
+	Fields                string   // space-separated spec fields that restrict access; empty if every policy does
 }
 
-// IstioGroup is the group of Istio's policies.
+// IstioGroup is the API group of Istio's security policies.
 const IstioGroup = "security.istio.io"
 
-// KongPluginsAnnotation is the annotation by which Kong protects a Service.
+// KongPluginsAnnotation attaches Kong plugins to a Service. Such plugins may restrict access.
 const KongPluginsAnnotation = "konghq.com/plugins"
 
-// ThirdPartyKinds lists the policies that close what they protect. The proxies need the right to read them.
+// ThirdPartyKinds returns the kinds of policies whose targets fail closed in minato. The proxies need RBAC permission
+// to read them.
 func ThirdPartyKinds() []ThirdPartyKind { return slices.Clip(thirdPartyKinds) }
 
 var (

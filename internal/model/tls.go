@@ -10,20 +10,20 @@ import (
 	"unique"
 )
 
-// TLSPolicy is what an Ingress asks of TLS, besides its certificates. It also counts for the other Ingresses of its
-// hosts, so package route merges these policies for each host.
+// TLSPolicy holds the TLS settings of an Ingress, apart from its certificates. They also affect other Ingresses with
+// the same hosts, so package route merges the policies for each host.
 type TLSPolicy struct {
-	ClientAuth *ClientAuth  // nil: it asks for no client certificates
-	BackendTLS *BackendTLS  // nil: it names no Secret for backends
-	Suites     CipherSuites // for clients; none: those of the class
-	// SecretsByName has its Secrets that are not of type kubernetes.io/tls, and so can only be found by their names.
+	ClientAuth *ClientAuth  // nil if the Ingress does not request client certificates
+	BackendTLS *BackendTLS  // nil if the Ingress names no Secret for backends
+	Suites     CipherSuites // offered to clients; 0 uses the class's suites
+	// SecretsByName lists the referenced Secrets that are not of type kubernetes.io/tls, and must be looked up by name.
 	SecretsByName []ObjectName
 }
 
-// HasClientAuth reports whether the policy, which may be nil, has settings for client certificates.
+// HasClientAuth reports whether the policy has settings for client certificates. p may be nil.
 func (p *TLSPolicy) HasClientAuth() bool { return p != nil && p.ClientAuth != nil }
 
-// Secrets returns the Secrets that the policy, which may be nil, names.
+// Secrets returns the Secrets that the policy refers to. p may be nil.
 func (p *TLSPolicy) Secrets() (secrets []ObjectName) {
 	if p.HasClientAuth() {
 		secrets = append(secrets, p.ClientAuth.Secret)
@@ -34,46 +34,50 @@ func (p *TLSPolicy) Secrets() (secrets []ObjectName) {
 	return secrets
 }
 
-// CABundle are the CAs in a Secret. As long as the Secret is unchanged, the pointer stays the same.
+// CABundle holds the CA certificates and revocation lists from a Secret. The pointer stays the same as long as the
+// Secret is unchanged.
 type CABundle struct {
-	All           *x509.CertPool // clients are told their names
-	Roots         *x509.CertPool // the self-signed ones; nil if there is none. As in OpenSSL, a chain must end at one
+	All           *x509.CertPool // their names are sent to clients in the handshake
+	Roots         *x509.CertPool // the self-signed CAs, or nil; as in OpenSSL, a chain must end at one of them
 	Intermediates []*x509.Certificate
 	Revocations   []*x509.RevocationList
 }
 
-// ClientAuthMode says which clients are let in.
+// ClientAuthMode says how strictly client certificates are checked.
 type ClientAuthMode string
 
-// The modes, with the names that they have in nginx.
+// The modes of nginx's ssl_verify_client directive.
 const (
-	ClientAuthRequired     ClientAuthMode = "on"             // those with a valid certificate
-	ClientAuthOff          ClientAuthMode = "off"            // all clients; the proxy asks for no certificate
-	ClientAuthOptional     ClientAuthMode = "optional"       // also those without a certificate
-	ClientAuthOptionalNoCA ClientAuthMode = "optional_no_ca" // also those with a certificate of an unknown CA
+	ClientAuthRequired     ClientAuthMode = "on"             // admit only clients with a valid certificate
+	ClientAuthOff          ClientAuthMode = "off"            // admit all clients, and request no certificate
+	ClientAuthOptional     ClientAuthMode = "optional"       // also admit clients without a certificate
+	ClientAuthOptionalNoCA ClientAuthMode = "optional_no_ca" // also admit certificates from an unknown CA
 )
 
-// ClientAuth checks the certificates of clients.
+// ClientAuth configures the verification of client certificates (mTLS).
 type ClientAuth struct {
 	Secret          ObjectName
-	CAs             *CABundle // of the Secret; nil while it is not read, and then no certificate is valid
+	CAs             *CABundle // nil until the Secret is read; no certificate is valid until then
 	Mode            ClientAuthMode
-	VerifyDepth     int            // most CAs between a certificate and its root
-	Subject         *regexp.Regexp // must match the subject of the certificate; nil: any
-	ErrorPage       string         // clients without a valid certificate are redirected there; empty: they get error 400
-	PassCertificate bool           // backends get the whole certificate
+	VerifyDepth     int            // maximum number of CAs between a certificate and its root
+	Subject         *regexp.Regexp // must match the certificate's subject; nil accepts any subject
+	ErrorPage       string         // redirect target for clients without a valid certificate; if empty, they get a 400
+	PassCertificate bool           // send the whole certificate to the backends
 }
 
 // RequestsCertificate reports whether clients are asked for a certificate. a may be nil.
 func (a *ClientAuth) RequestsCertificate() bool { return a != nil && a.Mode != ClientAuthOff }
 
-// IsAsStrictAs reports whether a surely keeps out all the clients that o does.
-func (a ClientAuth) IsAsStrictAs(o ClientAuth) bool {
-	return a.Secret == o.Secret && (a.Mode == ClientAuthRequired || a.Mode == o.Mode) && a.VerifyDepth <= o.VerifyDepth &&
-		(o.Subject == nil || (a.Subject != nil && a.Subject.String() == o.Subject.String()))
+// IsAsStrictAs reports whether a is certain to reject every client that other rejects.
+func (a ClientAuth) IsAsStrictAs(other ClientAuth) bool {
+	modeIsAsStrict := a.Mode == ClientAuthRequired || a.Mode == other.Mode
+	if a.Secret != other.Secret || !modeIsAsStrict || a.VerifyDepth > other.VerifyDepth {
+		return false
+	}
+	return other.Subject == nil || (a.Subject != nil && a.Subject.String() == other.Subject.String())
 }
 
-// Equal reports whether two settings have the same effect.
+// Equal reports whether a and other have the same effect. It compares Subject by its pattern rather than by pointer.
 func (a ClientAuth) Equal(other ClientAuth) bool {
 	if a.Subject != nil && other.Subject != nil && a.Subject.String() == other.Subject.String() {
 		a.Subject = other.Subject
@@ -81,27 +85,28 @@ func (a ClientAuth) Equal(other ClientAuth) bool {
 	return a == other
 }
 
-// BackendTLS is how the proxy uses TLS with the backends of an Ingress.
+// BackendTLS configures TLS between the proxy and the backends of an Ingress.
 type BackendTLS struct {
 	Secret ObjectName
-	// CAs and Client are those of the Secret. Either is nil if it has none.
+	// CAs and ClientCertificate are read from Secret. Each is nil if the Secret does not contain it.
 	CAs               *CABundle
 	ClientCertificate *Certificate
 	Verify            bool
-	VerifyDepth       int    // most CAs between a certificate and its root
-	ServerName        string // must be in the certificate of a backend
-	SendSNI           bool   // as the server name (SNI)
+	VerifyDepth       int    // maximum number of CAs between a certificate and its root
+	ServerName        string // the backend's certificate must be valid for this name
+	SendSNI           bool   // send ServerName in the handshake
 	Versions          TLSVersions
-	Suites            CipherSuites // none: the usual ones
+	Suites            CipherSuites // 0 uses the default suites
 }
 
-// BackendTLSRef is a BackendTLS that is the same wherever its content is, so that rules share connections.
+// BackendTLSRef is an interned BackendTLS. Equal settings have equal references, so rules with the same settings share
+// connections.
 type BackendTLSRef struct{ handle unique.Handle[BackendTLS] }
 
-// Ref returns the reference to b.
-func (b BackendTLS) Ref() BackendTLSRef { return BackendTLSRef{unique.Make(b)} }
+// Ref interns b and returns its reference.
+func (b BackendTLS) Ref() BackendTLSRef { return BackendTLSRef{handle: unique.Make(b)} }
 
-// Get returns the settings; ok is false for the zero value.
+// Get returns the referenced settings. ok is false for the zero BackendTLSRef.
 func (r BackendTLSRef) Get() (b BackendTLS, ok bool) {
 	if r == (BackendTLSRef{}) {
 		return b, false
@@ -109,7 +114,8 @@ func (r BackendTLSRef) Get() (b BackendTLS, ok bool) {
 	return r.handle.Value(), true
 }
 
-// Compare gives an order that agrees with ==. A handle is printed as the address of its content.
+// Compare defines an arbitrary order that is consistent with ==. It relies on fmt printing a handle as the address of
+// its value.
 func (r BackendTLSRef) Compare(o BackendTLSRef) int {
 	if r == o {
 		return 0
@@ -117,7 +123,7 @@ func (r BackendTLSRef) Compare(o BackendTLSRef) int {
 	return strings.Compare(fmt.Sprint(r.handle), fmt.Sprint(o.handle))
 }
 
-// attributes lists the parts that are set, for people.
+// attributes returns a human-readable string for each setting that is in use.
 func (r BackendTLSRef) attributes() (attrs []string) {
 	settings, _ := r.Get()
 	if settings.Verify {
@@ -129,16 +135,16 @@ func (r BackendTLSRef) attributes() (attrs []string) {
 	return attrs
 }
 
-// TLSVersions is a set of the versions of TLS that minato speaks. The zero value has both.
+// TLSVersions is the set of TLS versions to allow. The zero value allows both supported versions, TLS 1.2 and TLS 1.3.
 type TLSVersions uint8
 
-// The other sets.
+// The sets that allow only one version.
 const (
 	OnlyTLS12 TLSVersions = iota + 1
 	OnlyTLS13
 )
 
-// Range returns the oldest and the newest version.
+// Range returns the oldest and the newest allowed version, as constants of package tls.
 func (v TLSVersions) Range() (oldest, newest uint16) {
 	switch v {
 	case OnlyTLS12:
@@ -152,7 +158,7 @@ func (v TLSVersions) Range() (oldest, newest uint16) {
 // CipherSuite is a cipher suite of TLS 1.2.
 type CipherSuite struct {
 	ID   uint16
-	Name string // in OpenSSL
+	Name string // the name that OpenSSL uses
 }
 
 // KnownCipherSuites are the cipher suites that settings can choose from. All have forward secrecy.
@@ -169,16 +175,17 @@ var KnownCipherSuites = [...]CipherSuite{
 	{tls.TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA, "ECDHE-RSA-AES256-SHA"},
 }
 
-// CipherSuites is a set with one bit for each of KnownCipherSuites.
+// CipherSuites is a bit set with one bit for each entry in KnownCipherSuites.
 type CipherSuites uint16
 
-// ClientCipherSuites are those that clients can use, as in ingress-nginx. BackendCipherSuites also has those with CBC.
+// ClientCipherSuites are the suites that clients may use, as in ingress-nginx. BackendCipherSuites also includes the
+// CBC suites.
 const (
 	ClientCipherSuites  CipherSuites = 1<<6 - 1
 	BackendCipherSuites CipherSuites = 1<<len(KnownCipherSuites) - 1
 )
 
-// IDs returns the numbers of the suites; nil if there is none.
+// IDs returns the IANA numbers of the suites in the set, or nil if the set is empty.
 func (s CipherSuites) IDs() (ids []uint16) {
 	for i, suite := range KnownCipherSuites {
 		if s&(1<<i) != 0 {
@@ -188,49 +195,58 @@ func (s CipherSuites) IDs() (ids []uint16) {
 	return ids
 }
 
-// TLSOptions narrows what the proxy agrees to with a client. The zero value narrows nothing, and none allows more.
+// TLSOptions restricts the TLS parameters that the proxy negotiates with clients. The zero value adds no restrictions,
+// and no option can loosen the defaults.
 type TLSOptions struct {
 	Versions         TLSVersions
-	Suites           CipherSuites  // none: ClientCipherSuites
-	Curves           []tls.CurveID // none: the usual ones
-	NoSessionTickets bool          // sessions are not resumed
-	// RejectUnknownSNI refuses the handshake if no Ingress has rules for the server name.
+	Suites           CipherSuites  // 0 means ClientCipherSuites
+	Curves           []tls.CurveID // empty uses the default curves
+	NoSessionTickets bool          // disables session resumption
+	// RejectUnknownSNI aborts the handshake if no Ingress has rules for the server name.
 	RejectUnknownSNI bool
-	OCSPStapling     bool // the certificate comes with the answer of its OCSP responder
+	OCSPStapling     bool // send the OCSP response along with the certificate
 }
 
-// IsZero reports whether h changes nothing.
+// IsZero reports whether no option is set.
 func (o TLSOptions) IsZero() bool {
 	return o.Versions == 0 && o.Suites == 0 && len(o.Curves) == 0 && !o.NoSessionTickets &&
 		!o.RejectUnknownSNI && !o.OCSPStapling
 }
 
-// Accepts reports whether a handshake with these settings can have a result.
-func (h TLSOptions) Accepts(version, suite uint16, curve tls.CurveID) bool {
-	oldest, newest := h.Versions.Range()
-	return oldest <= version && version <= newest && (len(h.Curves) == 0 || slices.Contains(h.Curves, curve)) &&
-		(h.Suites == 0 || version == tls.VersionTLS13 || slices.Contains(h.Suites.IDs(), suite))
+// Accepts reports whether the options allow a connection with the given TLS version, cipher suite and curve.
+func (o TLSOptions) Accepts(version, suite uint16, curve tls.CurveID) bool {
+	oldest, newest := o.Versions.Range()
+	if version < oldest || version > newest {
+		return false
+	}
+	if len(o.Curves) > 0 && !slices.Contains(o.Curves, curve) {
+		return false
+	}
+
+	// The cipher suites of TLS 1.3 are not configurable.
+	return o.Suites == 0 || version == tls.VersionTLS13 || slices.Contains(o.Suites.IDs(), suite)
 }
 
-// ControllerTLS has the keys about TLS in the ConfigMap of ingress-nginx.
+// ControllerTLS holds the TLS settings from the ConfigMap of ingress-nginx.
 type ControllerTLS struct {
 	TLSOptions
-	AllowCrossNamespace  bool // Ingresses may name the Secrets of other namespaces
-	BackendTLSPerIngress bool // the BackendTLS of an Ingress does not count for the other Ingresses of its hosts
+	AllowCrossNamespace  bool // Ingresses may refer to Secrets in other namespaces
+	BackendTLSPerIngress bool // an Ingress's BackendTLS does not affect other Ingresses with the same hosts
 }
 
-// HostTLS is what a host asks of the connections of its clients.
+// HostTLS holds the TLS requirements for client connections to one host.
 type HostTLS struct {
-	ProxyConfig *ProxyConfig // nil unless the class of the host was taken over, or has parameters
-	Suites      CipherSuites // in place of those of the class; none: the same
-	ClientAuth  *ClientAuth  // nil: clients are not asked for certificates
+	ProxyConfig *ProxyConfig // nil unless the host's class was taken over or has parameters
+	Suites      CipherSuites // if not 0, overrides the class's suites
+	ClientAuth  *ClientAuth  // nil if clients are not asked for certificates
 }
 
-// Attributes lists the parts that are set, for people. t may be nil.
+// Attributes returns a human-readable string for each client certificate setting. t may be nil.
 func (t *HostTLS) Attributes() (attrs []string) {
 	if t == nil || t.ClientAuth == nil {
 		return nil
 	}
+
 	attrs = []string{"clientCertificate=" + string(t.ClientAuth.Mode), "clientCA=" + t.ClientAuth.Secret.String()}
 	if s := t.ClientAuth.Subject; s != nil {
 		attrs = append(attrs, "clientSubject="+s.String())
@@ -238,34 +254,42 @@ func (t *HostTLS) Attributes() (attrs []string) {
 	return attrs
 }
 
-// ClientRequirement says what a client needs to be let in, as the end of a sentence; empty if it needs nothing. t may
-// be nil.
-func (t *HostTLS) ClientRequirement(https bool) (text string) {
+// ClientRequirement describes which certificate a client needs, as a clause to append to a sentence. It returns "" if
+// there is no requirement. t may be nil.
+func (t *HostTLS) ClientRequirement(https bool) string {
 	if t == nil || t.ClientAuth == nil {
 		return ""
 	}
-
-	a := t.ClientAuth
-	switch from := "a CA in Secret " + a.Secret.String(); {
-	case !https:
+	if !https {
 		return "; client certificates are not checked over plain HTTP"
-	case a.Mode == ClientAuthRequired, a.Mode == ClientAuthOptional && a.Subject != nil:
-		text = ", if the client certificate is from " + from
-	case a.Mode == ClientAuthOptional:
-		text = ", if there is no client certificate, or one from " + from
-	case a.Mode == ClientAuthOptionalNoCA:
-		text = "; the backend is told whether the client certificate is from " + from
 	}
 
-	if a.Subject != nil {
-		text += "; its subject must match " + a.Subject.String()
+	auth := t.ClientAuth
+	issuer := "a CA in Secret " + auth.Secret.String()
+	var text string
+	switch {
+	case auth.Mode == ClientAuthRequired, auth.Mode == ClientAuthOptional && auth.Subject != nil:
+		text = ", if the client certificate is from " + issuer
+	case auth.Mode == ClientAuthOptional:
+		text = ", if there is no client certificate, or one from " + issuer
+	case auth.Mode == ClientAuthOptionalNoCA:
+		text = "; the backend is told whether the client certificate is from " + issuer
+	}
+
+	if auth.Subject != nil {
+		text += "; its subject must match " + auth.Subject.String()
 	}
 	return text
 }
 
-// RefusesAll reports whether no request is let in, because a subject must match and clients show no certificate.
+// RefusesAll reports whether the host rejects every request, because it requires a certificate subject although clients
+// are never asked for a certificate. t may be nil.
 func (t *HostTLS) RefusesAll(https bool) bool {
-	return t != nil && t.ClientAuth != nil && t.ClientAuth.Subject != nil &&
-		!(https && t.ClientAuth.RequestsCertificate()) &&
-		!t.ClientAuth.Subject.MatchString("")
+	if t == nil || t.ClientAuth == nil || t.ClientAuth.Subject == nil {
+		return false
+	}
+	if https && t.ClientAuth.RequestsCertificate() {
+		return false
+	}
+	return !t.ClientAuth.Subject.MatchString("")
 }

@@ -2,29 +2,29 @@ package model
 
 import "net/netip"
 
-// TrustedProxies says what a class believes of the proxies in front of it, and which headers of clients it passes on.
+// TrustedProxies says how far a class trusts the proxies in front of minato, and which client headers it passes on.
 type TrustedProxies struct {
-	// Ranges are the proxies that may say who the client is, by the PROXY protocol or by ForwardedForHeader.
+	// Ranges lists the proxies that may report the client's IP, through the PROXY protocol or ForwardedForHeader.
 	Ranges        []netip.Prefix
 	ProxyProtocol bool
-	UseRealIP     bool // ForwardedForHeader names the client
-	// TrustForwarded says that X-Forwarded-Proto, -Host and -Port are believed. As in ingress-nginx, anybody may send
-	// them.
+	UseRealIP     bool // take the client's IP from ForwardedForHeader
+	// TrustForwarded accepts X-Forwarded-Proto, X-Forwarded-Host and X-Forwarded-Port. As in ingress-nginx, it accepts
+	// them from any client.
 	TrustForwarded                          bool
-	ForwardedForHeader, ForwardedHostHeader string // in place of X-Forwarded-For and X-Forwarded-Host
-	// backends get all addresses in X-Forwarded-For, and not only that of the client
+	ForwardedForHeader, ForwardedHostHeader string // used instead of X-Forwarded-For and X-Forwarded-Host
+	// FullForwardedFor sends the whole X-Forwarded-For chain to backends instead of only the client's IP.
 	FullForwardedFor bool
 
-	AllowUnderscores, AllowDots bool // names of headers may have them
-	SendOriginalURI             bool // backends get X-Original-URI
-	NoRequestID                 bool // backends get X-Request-ID only from the client
+	AllowUnderscores, AllowDots bool // allow these characters in header names
+	SendOriginalURI             bool // send X-Original-URI to backends
+	NoRequestID                 bool // do not generate X-Request-ID, but pass on the client's
 }
 
-// ClassHeaders are the changes of headers for all requests of a class.
+// ClassHeaders holds the header changes that apply to all requests of a class.
 type ClassHeaders struct {
-	HSTS              string   // the value of Strict-Transport-Security; empty: it is not sent
-	Request, Response []Header // for backends, and for clients
-	Hidden            []string // of the responses of backends
-	Allowed           []string // by ingress-nginx, for custom-headers
-	HideServer        bool     // the header Server of backends
+	HSTS              string   // the value of Strict-Transport-Security; if empty, the header is not sent
+	Request, Response []Header // set on requests to backends, and on responses to clients
+	Hidden            []string // backend response headers that are not passed to the client
+	Allowed           []string // the headers that ingress-nginx allows in the custom-headers annotation
+	HideServer        bool     // do not pass on the backend's Server header
 }
