@@ -3,48 +3,49 @@ package lan
 import (
 	"net/netip"
 	"slices"
-	"time"
 
 	"minato/internal/model"
 )
 
-// AddressStatus is an address for which this node is chosen.
+// AddressStatus describes an address that this node is elected to announce.
 type AddressStatus struct {
 	Addr     netip.Addr
 	Services []model.ServiceName
-	Problem  string // why the node does not announce it; empty if it does
-	Warning  string // why clients may not reach it all the same
+	Problem  string // why the node does not announce the address; empty if it does
+	Warning  string // why clients may not reach the address although it is announced
 }
 
-// Addresses lists the addresses for which this node is chosen, sorted. Those that it is handing over are left out.
-func (s *Speaker) Addresses() (all []AddressStatus) {
+// Addresses returns the status of every address that this node is elected to announce, sorted by address. Addresses
+// that are being handed over to another node are omitted.
+func (s *Speaker) Addresses() []AddressStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	unlinked := s.checkLinks()
-	for a, t := range s.addrs {
-		planned := s.plan.Lookup(a)
-		if planned == nil || !t.handoverEndsAt.IsZero() {
+	linksErr := s.checkLinks()
+	var statuses []AddressStatus
+	for addr, state := range s.addrs {
+		planned := s.plan.Lookup(addr)
+		if planned == nil || state.isHandingOver() {
 			continue
 		}
 
-		row := AddressStatus{Addr: a, Services: planned.Services}
-		homes := s.linksForAddr(a)
+		status := AddressStatus{Addr: addr, Services: planned.Services}
+		links := s.linksForAddr(addr)
 		switch {
-		case unlinked != nil:
-			row.Problem = "node " + s.cfg.Node + " has no link that works: " + unlinked.Error()
+		case linksErr != nil:
+			status.Problem = "node " + s.cfg.Node + " has no link that works: " + linksErr.Error()
 		case len(s.activeLinks) == 0:
-			continue // the links have not been listed yet
-		case len(homes) == 0 || s.downInterface(a) != "":
-			row.Problem = s.noLinkMessage(a)
-		case t.claimant.reported && time.Since(t.claimant.lastClaimAt) <= claimTTL:
-			row.Warning = t.claimant.conflictMessage(a)
-		case planned.Interfaces == nil && !model.PrefixesContain(homes[0].Addrs, a):
-			row.Warning = s.outsideSubnetMessage(a)
+			continue // the interfaces have not been listed yet
+		case len(links) == 0 || s.downInterface(addr) != "":
+			status.Problem = s.noLinkMessage(addr)
+		case state.claimant.isActiveConflict():
+			status.Warning = state.claimant.conflictMessage(addr)
+		case planned.Interfaces == nil && !model.PrefixesContain(links[0].Addrs, addr):
+			status.Warning = s.outsideSubnetMessage(addr)
 		}
-		all = append(all, row)
+		statuses = append(statuses, status)
 	}
 
-	slices.SortFunc(all, func(a, b AddressStatus) int { return a.Addr.Compare(b.Addr) })
-	return all
+	slices.SortFunc(statuses, func(a, b AddressStatus) int { return a.Addr.Compare(b.Addr) })
+	return statuses
 }

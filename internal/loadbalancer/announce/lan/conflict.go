@@ -10,90 +10,108 @@ import (
 )
 
 const (
-	// A claim that is repeated after this time is a conflict. While an address moves between nodes, both claim it for a
-	// moment.
+	// conflictConfirmDelay is how long another machine must keep claiming an address before that counts as a conflict.
+	// While an address moves between nodes, both claim it for a moment.
 	conflictConfirmDelay = time.Second
-	// After a claim the address is announced again, but not more often than this (RFC 5227, DEFEND_INTERVAL).
+	// defendInterval is the minimum time between two announcements that respond to a claim (RFC 5227, DEFEND_INTERVAL).
 	defendInterval = 10 * time.Second
-	// A rival that has answered no probe for this long is gone.
+	// claimTTL is how long a claim is remembered if the other machine answers no more probes.
 	claimTTL = 3 * slowAnnounceInterval
 )
 
-// claimant is another machine that uses one of our addresses.
+// claimant is another machine that claims one of the addresses that this node announces.
 type claimant struct {
-	mac                       MAC
-	firstClaimAt, lastClaimAt time.Time // of its claims
-	reported                  bool      // as a conflict
-	defendedAt                time.Time // when the address was last announced because of a claim
+	mac          MAC
+	firstClaimAt time.Time
+	lastClaimAt  time.Time
+	reported     bool      // the claim has been reported as a conflict
+	defendedAt   time.Time // when an announcement was last scheduled in response to a claim
 }
 
-// handleClaim records that another machine says it has an address. That counts only on the links where this node
-// announces the address, and only if it is not another link of this node at the same switch.
-func (s *Speaker) handleClaim(at *activeLink, a netip.Addr, by MAC, now time.Time) {
+// handleClaim processes a packet in which the machine at mac uses addr as its own address. It defends the address, and
+// reports a conflict if the claims persist. Claims are ignored on interfaces where this node does not announce the
+// address, and if they come from another interface of this node on the same switch.
+func (s *Speaker) handleClaim(link *activeLink, addr netip.Addr, mac MAC, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	t := s.addrs[a]
-	if t == nil || !slices.Contains(s.linksForAddr(a), at) ||
-		slices.ContainsFunc(s.activeLinks, func(p *activeLink) bool { return p.MAC == by }) {
+	state := s.addrs[addr]
+	if state == nil || !slices.Contains(s.linksForAddr(addr), link) || s.isOwnMAC(mac) {
 		return
 	}
-	if !t.handoverEndsAt.IsZero() || s.cfg.HasSuccessor() { // by is the node to which the address moves
-		delete(s.addrs, a)
+	if state.isHandingOver() || s.cfg.HasSuccessor() {
+		delete(s.addrs, addr) // the claim comes from the address's new node
 		return
 	}
 
-	r := &t.claimant
-	if r.mac != by || now.Sub(r.lastClaimAt) > claimTTL {
-		*r = claimant{mac: by, firstClaimAt: now, defendedAt: r.defendedAt}
+	c := &state.claimant
+	if c.mac != mac || now.Sub(c.lastClaimAt) > claimTTL {
+		*c = claimant{mac: mac, firstClaimAt: now, defendedAt: c.defendedAt}
 	}
+	c.lastClaimAt = now
 
-	r.lastClaimAt = now
-	if now.Sub(r.defendedAt) >= defendInterval {
-		// announces the address, and probes for the other machine
-		r.defendedAt = now
-		t.announceAt = now.Add(quickAnnounceInterval)
-		if t.announceAt.Before(s.nextDueAt) {
-			s.nextDueAt = t.announceAt
+	// Defend the address by announcing it soon. The announcement also probes whether the other machine still has it.
+	if now.Sub(c.defendedAt) >= defendInterval {
+		c.defendedAt = now
+		state.announceAt = now.Add(quickAnnounceInterval)
+		if state.announceAt.Before(s.nextDueAt) {
+			s.nextDueAt = state.announceAt
 		}
 		s.scheduleChanged.Notify()
 	}
 
-	if r.reported || r.isNew(now) || (s.cfg.IsNodeMAC != nil && s.cfg.IsNodeMAC(by[:])) {
+	if c.reported || c.isNew(now) {
+		return
+	}
+	if s.cfg.IsNodeMAC != nil && s.cfg.IsNodeMAC(mac[:]) {
 		return
 	}
 
-	r.reported = true
-	s.cfg.Log.Warn("another machine uses a load balancer address", "address", a, "machine",
-		net.HardwareAddr(by[:]).String())
-	if planned := s.plan.Lookup(a); planned != nil {
-		s.cfg.OnConflict(planned.Services, r.conflictMessage(a))
+	c.reported = true
+	s.cfg.Log.Warn("another machine uses a load balancer address",
+		"address", addr, "machine", net.HardwareAddr(mac[:]).String())
+	if planned := s.plan.Lookup(addr); planned != nil {
+		s.cfg.OnConflict(planned.Services, c.conflictMessage(addr))
 	}
 }
 
-// isNew reports whether the rival may still be the node to which the address moves.
-func (r *claimant) isNew(now time.Time) bool { return now.Sub(r.firstClaimAt) < conflictConfirmDelay }
-
-func (r *claimant) conflictMessage(a netip.Addr) string {
-	return fmt.Sprintf(
-		"another machine on the LAN, %s, uses %s too; change its address there, or remove the address from the pool",
-		net.HardwareAddr(r.mac[:]), a)
+// isOwnMAC reports whether mac belongs to one of the Speaker's interfaces. The caller must hold s.mu.
+func (s *Speaker) isOwnMAC(mac MAC) bool {
+	return slices.ContainsFunc(s.activeLinks, func(link *activeLink) bool { return link.MAC == mac })
 }
 
-// Problem lists the addresses that other machines use too, and those that may not be announced on any link; empty when
-// there are none.
+// isNew reports whether the first claim is so recent that it may come from a node to which the address is moving.
+func (c *claimant) isNew(now time.Time) bool {
+	return now.Sub(c.firstClaimAt) < conflictConfirmDelay
+}
+
+// isActiveConflict reports whether the claim has been reported as a conflict and has not expired since.
+func (c *claimant) isActiveConflict() bool {
+	return c.reported && time.Since(c.lastClaimAt) <= claimTTL
+}
+
+func (c *claimant) conflictMessage(addr netip.Addr) string {
+	return fmt.Sprintf(
+		"another machine on the LAN, %s, uses %s too; change its address there, or remove the address from the pool",
+		net.HardwareAddr(c.mac[:]), addr)
+}
+
+// Problem describes the addresses that conflict with other machines, and the addresses that no interface may announce.
+// It returns "" if there are none.
 func (s *Speaker) Problem() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var all []string
-	for a, t := range s.addrs {
-		if t.claimant.reported && time.Since(t.claimant.lastClaimAt) <= claimTTL {
-			all = append(all, t.claimant.conflictMessage(a))
+
+	var problems []string
+	for addr, state := range s.addrs {
+		if state.claimant.isActiveConflict() {
+			problems = append(problems, state.claimant.conflictMessage(addr))
 		}
-		if t.hasNoLink && len(s.activeLinks) > 0 && s.plan.Lookup(a) != nil {
-			all = append(all, s.noLinkMessage(a))
+		if state.hasNoLink && len(s.activeLinks) > 0 && s.plan.Lookup(addr) != nil {
+			problems = append(problems, s.noLinkMessage(addr))
 		}
 	}
-	slices.Sort(all)
-	return strings.Join(all, "; ")
+
+	slices.Sort(problems)
+	return strings.Join(problems, "; ")
 }

@@ -9,121 +9,149 @@ import (
 	"minato/internal/model"
 )
 
-// sourceAddr returns the address from which the link sends in the IP family of own, the node's address. It is invalid if
-// the link does not speak that family. ARP needs no address, so it also works on a VLAN without one.
-func (l Link) sourceAddr(own netip.Addr) (from netip.Addr) {
-	if !own.Is6() || l.HasAddr(own) {
-		return own
+// sourceAddr returns the address from which the interface sends in the IP family of nodeAddr. For IPv6 it prefers
+// nodeAddr, then a link-local address, and returns the zero address if the interface has no IPv6 address. For IPv4 it
+// always returns nodeAddr: ARP needs no source address, so it also works on a VLAN without one.
+func (l Link) sourceAddr(nodeAddr netip.Addr) netip.Addr {
+	if !nodeAddr.Is6() || l.HasAddr(nodeAddr) {
+		return nodeAddr
 	}
-	for _, p := range l.Addrs {
-		if a := p.Addr(); a.Is6() && (!from.IsValid() || a.IsLinkLocalUnicast()) {
-			from = a
+
+	var source netip.Addr
+	for _, prefix := range l.Addrs {
+		addr := prefix.Addr()
+		if addr.Is6() && (!source.IsValid() || addr.IsLinkLocalUnicast()) {
+			source = addr
 		}
 	}
-	return from
+	return source
 }
 
 func (s *Speaker) nodeAddrs() []netip.Addr {
 	return append([]netip.Addr{s.cfg.Addr}, s.cfg.ExtraAddrs...)
 }
 
-// allowedInterfaces returns the links to which L2Advertisements limit an address; nil: all. The caller holds the mutex.
-func (s *Speaker) allowedInterfaces(a netip.Addr) []string {
-	if planned := s.plan.Lookup(a); planned != nil {
+// allowedInterfaces returns the names of the interfaces to which the L2Advertisements restrict an address, or nil if
+// all are allowed. The caller must hold s.mu.
+func (s *Speaker) allowedInterfaces(addr netip.Addr) []string {
+	if planned := s.plan.Lookup(addr); planned != nil {
 		return planned.Interfaces
 	}
 	return nil
 }
 
-// linksForAddr returns the links on which an address is announced: those that its L2Advertisements name, or else those in
-// whose network it is, or else all. The caller holds the mutex.
-func (s *Speaker) linksForAddr(a netip.Addr) []*activeLink {
-	where := func(is func(*activeLink) bool) []*activeLink {
-		return slices.DeleteFunc(slices.Clone(s.activeLinks), func(p *activeLink) bool { return !is(p) })
-	}
-	if names := s.allowedInterfaces(a); names != nil {
-		return where(func(p *activeLink) bool { return slices.Contains(names, p.Name) })
+// linksForAddr returns the interfaces on which an address is announced. If the L2Advertisements name interfaces, those
+// are used. Otherwise it returns the interfaces whose subnet contains the address, or all if there are none. The caller
+// must hold s.mu.
+func (s *Speaker) linksForAddr(addr netip.Addr) []*activeLink {
+	if names := s.allowedInterfaces(addr); names != nil {
+		return s.filterLinks(func(link *activeLink) bool { return slices.Contains(names, link.Name) })
 	}
 
-	// Of two links in one network, such as a cable and Wi-Fi, the cluster uses the one with the node's address.
-	if own := where(func(p *activeLink) bool {
-		return model.PrefixesContain(p.Addrs, a) && p.HasAddr(s.cfg.Addr)
-	}); len(own) > 0 {
-		return own
+	// If two interfaces are in the same subnet, such as Ethernet and Wi-Fi, prefer the one with the node's address.
+	primary := s.filterLinks(func(link *activeLink) bool {
+		return model.PrefixesContain(link.Addrs, addr) && link.HasAddr(s.cfg.Addr)
+	})
+	if len(primary) > 0 {
+		return primary
 	}
 
-	if inside := where(func(p *activeLink) bool { return model.PrefixesContain(p.Addrs, a) }); len(inside) > 0 {
-		return inside
+	inSubnet := s.filterLinks(func(link *activeLink) bool { return model.PrefixesContain(link.Addrs, addr) })
+	if len(inSubnet) > 0 {
+		return inSubnet
 	}
 	return s.activeLinks
 }
 
-// shouldAnswerOn reports whether a request that has arrived on a link is answered there. Like MetalLB, a Speaker answers on
-// all links that L2Advertisements allow. But two links may share a switch, and a machine in the network of an address
-// should get one answer, from the link that is in this network.
-func (s *Speaker) shouldAnswerOn(p *activeLink, m Message) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	homes := s.linksForAddr(m.Addr)
-	return slices.Contains(homes, p) || (s.allowedInterfaces(m.Addr) == nil && m.From.IsGlobalUnicast() &&
-		!slices.ContainsFunc(homes, func(home *activeLink) bool { return model.PrefixesContain(home.Addrs, m.From) }))
+// filterLinks returns the active links for which keep returns true. The caller must hold s.mu.
+func (s *Speaker) filterLinks(keep func(*activeLink) bool) []*activeLink {
+	return slices.DeleteFunc(slices.Clone(s.activeLinks), func(link *activeLink) bool { return !keep(link) })
 }
 
-// selectLinksAndWarn returns the links on which an address is announced, and reports once if it has none, or is in the network of
-// none. The caller holds the mutex.
-func (s *Speaker) selectLinksAndWarn(a netip.Addr, t *addrState) []*activeLink {
-	homes := s.linksForAddr(a)
-	planned := s.plan.Lookup(a)
-	if planned == nil || len(s.activeLinks) == 0 {
-		return homes
+// shouldAnswerOn reports whether a request is answered on the interface where it arrived. Like MetalLB, the Speaker
+// answers on all interfaces that the L2Advertisements allow. The exception is a sender in the subnet of an announcing
+// interface: two interfaces may share a switch, and such a sender should get a single answer, from that interface.
+func (s *Speaker) shouldAnswerOn(link *activeLink, request Message) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	announcing := s.linksForAddr(request.Addr)
+	if slices.Contains(announcing, link) {
+		return true
+	}
+	if s.allowedInterfaces(request.Addr) != nil || !request.From.IsGlobalUnicast() {
+		return false
 	}
 
-	misplaced := len(homes) == 0
-	outside := planned.Interfaces == nil && !model.PrefixesContain(homes[0].Addrs, a) && s.downInterface(a) == ""
-	if misplaced && !t.hasNoLink {
-		text := s.noLinkMessage(a)
-		s.cfg.Log.Warn("a load balancer address is not announced", "address", a, "reason", text)
+	hasSenderInSubnet := func(other *activeLink) bool { return model.PrefixesContain(other.Addrs, request.From) }
+	return !slices.ContainsFunc(announcing, hasSenderInSubnet)
+}
+
+// selectLinksAndWarn returns the interfaces on which an address is announced. It warns once if there is none, or if the
+// address is outside all their subnets. The caller must hold s.mu.
+func (s *Speaker) selectLinksAndWarn(addr netip.Addr, state *addrState) []*activeLink {
+	links := s.linksForAddr(addr)
+	planned := s.plan.Lookup(addr)
+	if planned == nil || len(s.activeLinks) == 0 {
+		return links
+	}
+
+	hasNoLink := len(links) == 0
+	outsideSubnets := planned.Interfaces == nil &&
+		!model.PrefixesContain(links[0].Addrs, addr) &&
+		s.downInterface(addr) == ""
+
+	if hasNoLink && !state.hasNoLink {
+		text := s.noLinkMessage(addr)
+		s.cfg.Log.Warn("a load balancer address is not announced", "address", addr, "reason", text)
 		s.cfg.OnMissingInterface(planned.Services, text)
 	}
-
-	if outside && !t.outsideSubnets {
-		s.cfg.OnOutsideSubnet(planned.Services, s.outsideSubnetMessage(a))
+	if outsideSubnets && !state.outsideSubnets {
+		s.cfg.OnOutsideSubnet(planned.Services, s.outsideSubnetMessage(addr))
 	}
 
-	t.hasNoLink, t.outsideSubnets = misplaced, outside
-	return homes
+	state.hasNoLink = hasNoLink
+	state.outsideSubnets = outsideSubnets
+	return links
 }
 
-// NoInterfaceReason says why an address for which this node is chosen is announced on no link; empty if it is on one.
-func (s *Speaker) NoInterfaceReason(a netip.Addr) string {
+// NoInterfaceReason explains why this node has no interface to announce an address for which it is elected. It returns
+// "" if it has one, or if the node is not elected.
+func (s *Speaker) NoInterfaceReason(addr netip.Addr) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if t := s.addrs[a]; t == nil || (!t.hasNoLink && s.downInterface(a) == "") {
+
+	state := s.addrs[addr]
+	if state == nil || (!state.hasNoLink && s.downInterface(addr) == "") {
 		return ""
 	}
-	return s.noLinkMessage(a)
+	return s.noLinkMessage(addr)
 }
 
-// downInterface returns the link that an address needs, if it is down. The caller holds the mutex.
-func (s *Speaker) downInterface(a netip.Addr) string {
-	return s.linkStates.DownInterface(a, s.allowedInterfaces(a))
+// downInterface returns the name of the interface that an address needs if that interface is down, and "" otherwise.
+// The caller must hold s.mu.
+func (s *Speaker) downInterface(addr netip.Addr) string {
+	return s.linkStates.DownInterface(addr, s.allowedInterfaces(addr))
 }
 
-func (s *Speaker) noLinkMessage(a netip.Addr) string {
-	if link := s.downInterface(a); link != "" {
+// noLinkMessage tells the user why no interface can announce an address. The caller must hold s.mu.
+func (s *Speaker) noLinkMessage(addr netip.Addr) string {
+	if down := s.downInterface(addr); down != "" {
 		return fmt.Sprintf("node %s is chosen to announce %s, but its link %s has no carrier; check the cable. The address "+
-			"moves only if another node can serve it, and all agents are up to date and send heartbeats", s.cfg.Node, a, link)
+			"moves only if another node can serve it, and all agents are up to date and send heartbeats",
+			s.cfg.Node, addr, down)
 	}
-	var names []string
-	for _, p := range s.activeLinks {
-		names = append(names, p.Name)
+
+	var available []string
+	for _, link := range s.activeLinks {
+		available = append(available, link.Name)
 	}
 	return fmt.Sprintf("node %s is chosen to announce %s, but its L2Advertisement allows only the interfaces %s, and "+
-		"the node can announce only on %s; add one of these, or select other nodes", s.cfg.Node, a,
-		strings.Join(s.allowedInterfaces(a), ", "), strings.Join(names, ", "))
+		"the node can announce only on %s; add one of these, or select other nodes",
+		s.cfg.Node, addr, strings.Join(s.allowedInterfaces(addr), ", "), strings.Join(available, ", "))
 }
 
-func (s *Speaker) outsideSubnetMessage(a netip.Addr) string {
+func (s *Speaker) outsideSubnetMessage(addr netip.Addr) string {
 	return fmt.Sprintf("%s is in the network of no link of node %s, which announces it, so machines on the LAN may not "+
-		"reach it; change its pool, select other nodes in the L2Advertisement, or route it to a node", a, s.cfg.Node)
+		"reach it; change its pool, select other nodes in the L2Advertisement, or route it to a node", addr, s.cfg.Node)
 }

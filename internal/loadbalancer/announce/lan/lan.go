@@ -1,13 +1,15 @@
-// Package lan announces load balancer addresses on a node's links: it answers requests for them, by ARP (RFC 826) or
-// for IPv6 by Neighbor Discovery (RFC 4861), and tells every machine on the link when an address has come to this node.
+// Package lan announces load balancer addresses on a node's Ethernet interfaces. It answers ARP requests (RFC 826) and
+// IPv6 neighbor solicitations (RFC 4861) for them. When an address moves to this node, it sends gratuitous
+// announcements to every machine on the link.
 //
-// No interface has these addresses, so nothing of them is left when the process ends, and the kernel never answers for
-// them itself: the dataplane takes their packets before they are routed. A Speaker is an apply.Publisher: it stops
-// answering in the withdraw phase, and starts when the dataplane is ready. It announces what package announce has
-// planned, and decides nothing. When another machine uses one of the addresses, the Speaker reports the conflict and
-// announces the address again (RFC 5227, 2.4 c), but does not give it up.
+// The addresses are not assigned to any interface, so nothing is left behind when the process exits. The kernel never
+// answers for them itself, and the dataplane intercepts their packets before routing.
 //
-// A Speaker knows no protocol. It has a Transport for each link: arpLink or ndpLink.
+// A Speaker is an apply.Publisher: it stops answering in the withdraw phase, and starts once the dataplane is ready. It
+// only carries out the plan of package announce. When another machine uses one of the addresses, the Speaker reports
+// the conflict and announces the address again (RFC 5227, 2.4 c), but does not give it up.
+//
+// The Speaker is independent of the protocol. It uses one Transport per interface: an arpLink or an ndpLink.
 package lan
 
 import (
@@ -27,97 +29,133 @@ import (
 )
 
 const (
-	// A new address is announced this often at first. The pause is longer than the second in which Linux ignores a
-	// second change of an address (metallb#172).
+	// numQuickAnnouncements is how many announcements of a new address are sent at quickAnnounceInterval.
 	numQuickAnnouncements = 5
+	// quickAnnounceInterval is just over a second, because Linux ignores a second change of a neighbor entry within one
+	// second (metallb#172).
 	quickAnnounceInterval = 1100 * time.Millisecond
-	// Later announcements never end, because switches forget where an address is (metallb#2910).
+	// slowAnnounceInterval is the time between all later announcements. They never stop, because switches forget where an
+	// address is (metallb#2910).
 	slowAnnounceInterval = 30 * time.Second
-	// An address that moves to another node is answered for here until that node announces it, but no longer than this.
+
+	// handoverTimeout limits how long this node keeps answering for an address that has moved, while it waits for the new
+	// node to announce it.
 	handoverTimeout = time.Second
-	// Pauses between attempts to open a link that has failed.
-	minRetryDelay, maxRetryDelay = 100 * time.Millisecond, 10 * time.Second
+
+	// minRetryDelay and maxRetryDelay bound the backoff between attempts to reopen a link that has failed.
+	minRetryDelay = 100 * time.Millisecond
+	maxRetryDelay = 10 * time.Second
 )
 
-// Config is what a Speaker works with.
+// Config configures a Speaker.
 type Config struct {
 	Node  string
 	Netns netns.NS
 	// Addr is the node's own address. The Speaker announces addresses of the same IP family.
 	Addr       netip.Addr
-	ExtraAddrs []netip.Addr // further addresses of the node, see WatchLinks
-	// WatchLinks is nil for WatchLinks, and Open is nil for real links.
-	WatchLinks    func(context.Context, netns.NS, []netip.Addr, func([]Link)) error
+	ExtraAddrs []netip.Addr // the node's other addresses; see WatchLinks
+
+	// WatchLinks reports the node's interfaces. If it is nil, the package's WatchLinks function is used.
+	WatchLinks func(context.Context, netns.NS, []netip.Addr, func([]Link)) error
+	// OpenTransport opens an interface. If it is nil, a packet socket is used.
 	OpenTransport func(ns netns.NS, l Link, from netip.Addr) (Transport, error)
-	// OnConflict, optional, is called once when another machine keeps claiming an address of these Services. It must not
+
+	// OnConflict, if set, is called once when another machine keeps claiming an address of the given Services. It must not
 	// call the Speaker.
 	OnConflict func(services []model.ServiceName, text string)
-	// OnMissingInterface, optional, is called once when this node is chosen for an address of these Services, but may
-	// announce it only on interfaces that it does not have. It must not call the Speaker.
+	// OnMissingInterface, if set, is called once when this node is elected for an address of the given Services, but has
+	// none of the interfaces on which it may announce the address. It must not call the Speaker.
 	OnMissingInterface func(services []model.ServiceName, text string)
-	// OnOutsideSubnet, optional, is called once when an address of these Services is in the network of none of the links.
-	// It must not call the Speaker.
+	// OnOutsideSubnet, if set, is called once when an address of the given Services is not in the subnet of any
+	// interface. It must not call the Speaker.
 	OnOutsideSubnet func(services []model.ServiceName, text string)
-	// HasSuccessor, optional, reports whether another process has taken over the node. That process decides which node
-	// announces an address, so this one gives an address up as soon as another node announces it.
+
+	// HasSuccessor, if set, reports whether another process has taken over the node. That process then decides which node
+	// announces an address, so this one gives up an address as soon as another node announces it.
 	HasSuccessor func() bool
-	// IsNodeMAC, optional, recognizes the other nodes of the cluster. Their claims are no conflict: a slow node may claim
-	// an address for some time after it has moved.
+	// IsNodeMAC, if set, reports whether a MAC address belongs to another node of the cluster. Claims from nodes are not
+	// conflicts, because a slow node may keep claiming an address for a while after it has moved.
 	IsNodeMAC func(net.HardwareAddr) bool
-	// MayHaveFailedOver, optional, reports whether other nodes may have taken over; see heartbeat.Heartbeat.Unfit.
+	// MayHaveFailedOver, if set, reports whether other nodes may have taken over this node's addresses; see
+	// heartbeat.Heartbeat.MayHaveFailedOver.
 	MayHaveFailedOver func() bool
-	Log               *slog.Logger
+
+	Log *slog.Logger
 }
 
-// Transport sends and receives the packets of one protocol on one link. One goroutine calls Receive, and another one
-// calls the other methods. After Close, Receive returns an error that wraps os.ErrClosed.
+// Transport sends and receives the packets of one protocol, ARP or NDP, on one interface. One goroutine calls Receive,
+// and another one calls the other methods.
 type Transport interface {
+	// Receive returns the next request or announcement. After Close, it returns an error that wraps os.ErrClosed.
 	Receive() (Message, error)
-	Answer(Message) error      // answers a request: this node has the address
-	Announce(netip.Addr) error // tells every machine that this node has the address, and probes for another owner
-	Probe(netip.Addr) error    // asks who has an address, without claiming it
+	// Answer replies to a request, saying that this node has the address.
+	Answer(Message) error
+	// Announce tells every machine on the link that this node has the address, and probes for another owner.
+	Announce(netip.Addr) error
+	// Probe asks whether any machine has the address, without claiming it.
+	Probe(netip.Addr) error
 	Close() error
 }
 
-// Message is a request for the owner of Addr, or, where From is the same address, an announcement that MAC has it.
+// Message is a received ARP or NDP packet. If From equals Addr, it announces that MAC has the address. Otherwise it
+// asks for the owner of Addr.
 type Message struct {
 	Addr netip.Addr
-	From netip.Addr // the sender's; unspecified in a probe, which asks whether Addr is free
-	MAC  MAC        // of the sender
+	From netip.Addr // the sender's IP address; unspecified in a probe, which asks whether Addr is free
+	MAC  MAC        // the sender's MAC address
 }
 
-// Speaker announces addresses of one IP family. Its methods are safe for concurrent use.
+// Speaker announces the addresses of one IP family on the LAN. Its methods are safe for concurrent use.
 type Speaker struct {
 	cfg             Config
-	scheduleChanged wake.Signal // nextDueAt has changed
+	scheduleChanged wake.Signal // wakes announceLoop after nextDueAt has changed
 
 	mu           sync.Mutex
 	plan         *announce.Plan
-	pendingAddrs map[netip.Addr]bool // planned for this node, and not announced before Publish
-	peers        []model.Peer        // as of the last Publish
+	pendingAddrs map[netip.Addr]bool // addresses that are planned for this node, but wait for Publish
+	peers        []model.Peer        // the peers at the time of the last Publish
 	addrs        map[netip.Addr]*addrState
-	nextDueAt    time.Time // no address has to be announced before
+	nextDueAt    time.Time // no announcement is due before this time
 	activeLinks  []*activeLink
-	linkStates   model.LANInterfaces // also those without a port, because they are down
-	linksListed  bool                // the links were listed
+	linkStates   model.LANInterfaces // all interfaces, including those that are down
+	linksListed  bool                // the interfaces have been listed at least once
 	muted        bool
 
-	// announceMu is held while due addresses are announced. Publish holds it from the start, so that it announces its
-	// new addresses itself, and learns when that fails.
+	// announceMu is held while due addresses are announced. Publish holds it throughout, so that Publish itself announces
+	// its new addresses and sees any error.
 	announceMu sync.Mutex
 }
 
-// addrState is an address that this node announces, or answers for until another node does.
+// addrState is the state of an address that this node announces, or still answers for during a handover.
 type addrState struct {
-	announceCount  int       // announcements so far
-	announceAt     time.Time // of the next announcement
-	handoverEndsAt time.Time // end of the handover to another node; zero while the address is this node's
-	claimant       claimant
-	// hasNoLink says that no link may announce the address, and outside that it is in the network of none.
-	hasNoLink, outsideSubnets bool
+	announceCount  int       // the number of announcements sent so far
+	announceAt     time.Time // when the next announcement is due
+	handoverEndsAt time.Time // when the handover to another node ends; zero while this node owns the address
+	claimant       claimant  // the last other machine that claimed the address
+	hasNoLink      bool      // no interface is allowed to announce the address
+	outsideSubnets bool      // the address is not in the subnet of any interface
 }
 
-// New makes a Speaker. It announces nothing before Run.
+// isHandingOver reports whether the address has moved to another node.
+func (a *addrState) isHandingOver() bool { return !a.handoverEndsAt.IsZero() }
+
+// restartAnnouncements makes the address due immediately, with a new series of quick announcements.
+func (a *addrState) restartAnnouncements() {
+	a.announceCount = 0
+	a.announceAt = time.Time{}
+}
+
+// scheduleNext counts an announcement and sets the time of the next one.
+func (a *addrState) scheduleNext(now time.Time) {
+	a.announceCount++
+	interval := slowAnnounceInterval
+	if a.announceCount < numQuickAnnouncements {
+		interval = quickAnnounceInterval
+	}
+	a.announceAt = now.Add(interval)
+}
+
+// New creates a Speaker. It announces nothing until Run is called.
 func New(cfg Config) *Speaker {
 	if cfg.OpenTransport == nil {
 		cfg.OpenTransport = openTransport
@@ -125,16 +163,19 @@ func New(cfg Config) *Speaker {
 	if cfg.WatchLinks == nil {
 		cfg.WatchLinks = WatchLinks
 	}
-
-	for _, report := range []*func([]model.ServiceName, string){&cfg.OnConflict,
-		&cfg.OnMissingInterface, &cfg.OnOutsideSubnet} {
-		if *report == nil {
-			*report = func([]model.ServiceName, string) {}
-		}
-	}
-
 	if cfg.HasSuccessor == nil {
 		cfg.HasSuccessor = func() bool { return false }
+	}
+
+	ignore := func([]model.ServiceName, string) {}
+	if cfg.OnConflict == nil {
+		cfg.OnConflict = ignore
+	}
+	if cfg.OnMissingInterface == nil {
+		cfg.OnMissingInterface = ignore
+	}
+	if cfg.OnOutsideSubnet == nil {
+		cfg.OnOutsideSubnet = ignore
 	}
 
 	return &Speaker{
@@ -146,7 +187,7 @@ func New(cfg Config) *Speaker {
 	}
 }
 
-// Name is the component's name on the status board.
+// Name returns the component's name in the status.
 func (s *Speaker) Name() string {
 	if s.cfg.Addr.Is6() {
 		return "ndp"
@@ -154,7 +195,7 @@ func (s *Speaker) Name() string {
 	return "arp"
 }
 
-// Withdraw stops announcing every address that next does not give to this node.
+// Withdraw stops announcing every address for which this node is not elected in the snapshot.
 func (s *Speaker) Withdraw(_ context.Context, next *model.Snapshot) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,59 +203,75 @@ func (s *Speaker) Withdraw(_ context.Context, next *model.Snapshot) error {
 	return nil
 }
 
-// updatePlan plans next. New addresses wait for Publish. The caller holds the mutex.
+// updatePlan plans a snapshot and releases the addresses that this node has lost. New addresses stay pending until
+// Publish. The caller must hold s.mu.
 func (s *Speaker) updatePlan(next *model.Snapshot) {
 	plan := s.plan.Next(next)
-	plan.Diff(s.plan, func(a netip.Addr, last, planned *announce.Announcement) {
-		t := s.addrs[a]
+	plan.Diff(s.plan, func(addr netip.Addr, old, planned *announce.Announcement) {
+		if addr.Is6() != s.cfg.Addr.Is6() {
+			return
+		}
+
+		state := s.addrs[addr]
 		switch {
-		case a.Is6() != s.cfg.Addr.Is6():
 		case planned == nil || planned.Node != s.cfg.Node:
-			delete(s.pendingAddrs, a)
-			s.releaseAddr(a, planned)
-		case t == nil || !t.handoverEndsAt.IsZero():
-			s.pendingAddrs[a] = true
-		case last != nil && !slices.Equal(last.Interfaces, planned.Interfaces):
-			t.announceCount = 0
-			t.announceAt = time.Time{}
+			delete(s.pendingAddrs, addr)
+			s.releaseAddr(addr, planned)
+		case state == nil || state.isHandingOver():
+			s.pendingAddrs[addr] = true
+		case old != nil && !slices.Equal(old.Interfaces, planned.Interfaces):
+			state.restartAnnouncements()
 			s.nextDueAt = time.Time{}
 		}
 	})
-	s.plan = plan // last, so that the next call repeats the work after a panic
+
+	// Store the plan last, so that the next call repeats the work after a panic.
+	s.plan = plan
 }
 
-// releaseAddr stops announcing an address. While this node can still forward its connections, the address is answered for
-// until another node announces it: a client that asks in between would wait for a second before it asks again.
-func (s *Speaker) releaseAddr(a netip.Addr, planned *announce.Announcement) {
-	switch t := s.addrs[a]; {
-	case t == nil:
-		return
-	// the last: the other node was quicker
-	case planned == nil || !planned.CanForward(s.cfg.Node) || t.claimant.isNew(time.Now()):
-		delete(s.addrs, a)
-	case t.handoverEndsAt.IsZero():
-		t.handoverEndsAt = time.Now().Add(handoverTimeout)
-	default:
+// releaseAddr stops announcing an address. If this node can still forward the address's connections, it keeps answering
+// until another node announces it; otherwise a client that asks in between would wait a second before retrying. The
+// caller must hold s.mu.
+func (s *Speaker) releaseAddr(addr netip.Addr, planned *announce.Announcement) {
+	state := s.addrs[addr]
+	if state == nil {
 		return
 	}
-	s.cfg.Log.Info("stopped announcing a load balancer address", "address", a)
+
+	canForward := planned != nil && planned.CanForward(s.cfg.Node)
+	newNodeHasAnnounced := state.claimant.isNew(time.Now())
+	switch {
+	case !canForward || newNodeHasAnnounced:
+		delete(s.addrs, addr)
+	case state.isHandingOver():
+		return
+	default:
+		state.handoverEndsAt = time.Now().Add(handoverTimeout)
+	}
+	s.cfg.Log.Info("stopped announcing a load balancer address", "address", addr)
 }
 
-// Publish announces new addresses. An address whose Services are all held waits until one of them is programmed. When
-// Publish returns, the new addresses have been announced: a pod on another node may wait for that before it stops.
+// Publish announces the addresses that are new to this node. An address whose Services are all held stays pending until
+// one of them is programmed. Publish returns only after the announcements are sent, because a pod on another node may
+// wait for that before it stops.
 func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	s.announceMu.Lock()
 	defer s.announceMu.Unlock()
-	if some, err := s.activatePendingAddrs(next, held); !some || err != nil {
+
+	hasAddrs, err := s.activatePendingAddrs(next, held)
+	if err != nil || !hasAddrs {
 		return err
 	}
+
 	defer s.scheduleChanged.Notify()
-	_, err := s.announceDue()
+	_, err = s.announceDue()
 	return err
 }
 
-// activatePendingAddrs adds the new addresses of next. It reports whether this node has any, and fails if no link can announce them.
-func (s *Speaker) activatePendingAddrs(next *model.Snapshot, held func(model.ServiceName) bool) (some bool, err error) {
+// activatePendingAddrs plans a snapshot and makes the pending addresses due for announcement. It reports whether this
+// node has any addresses, and returns an error if it has but no interface works.
+func (s *Speaker) activatePendingAddrs(next *model.Snapshot,
+	held func(model.ServiceName) bool) (hasAddrs bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -222,74 +279,88 @@ func (s *Speaker) activatePendingAddrs(next *model.Snapshot, held func(model.Ser
 	if s.muted {
 		return false, nil
 	}
-	if !slices.Equal(s.peers, next.Peers) { // after a network partition, some machines have missed announcements
+
+	// A change of peers may be the end of a network partition, during which some machines have missed announcements.
+	if !slices.Equal(s.peers, next.Peers) {
 		s.peers = next.Peers
 		s.reannounceAll()
 	}
 
-	for a := range s.pendingAddrs {
-		services := s.plan.Lookup(a).Services
-		if !slices.ContainsFunc(services, func(n model.ServiceName) bool { return !held(n) }) {
+	isProgrammed := func(name model.ServiceName) bool { return !held(name) }
+	for addr := range s.pendingAddrs {
+		services := s.plan.Lookup(addr).Services
+		if !slices.ContainsFunc(services, isProgrammed) {
 			continue
 		}
-		delete(s.pendingAddrs, a)
-		s.addrs[a], s.nextDueAt = &addrState{}, time.Time{}
-		s.cfg.Log.Info("announcing a load balancer address", "address", a, "services", services)
+
+		delete(s.pendingAddrs, addr)
+		s.addrs[addr] = &addrState{}
+		s.nextDueAt = time.Time{}
+		s.cfg.Log.Info("announcing a load balancer address", "address", addr, "services", services)
 	}
 
 	if len(s.addrs) == 0 {
-		return false, nil // without addresses, no link is needed
+		return false, nil // without addresses, no interface is needed
 	}
 	return true, s.checkLinks()
 }
 
-// IsAnnounced reports whether requests for the address are answered now. They are not while another machine has just
-// claimed it: that may be the node to which the address moves, which has learned of the move before this one, and an
-// answer would take the clients back.
-func (s *Speaker) IsAnnounced(a netip.Addr) bool {
+// IsAnnounced reports whether the Speaker currently answers requests for the address. It does not answer right after
+// another machine has claimed the address. That machine may be the address's new node, which has learned of the move
+// first, and an answer would pull the clients back.
+func (s *Speaker) IsAnnounced(addr netip.Addr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t := s.addrs[a]
+
+	state := s.addrs[addr]
+	if state == nil || state.hasNoLink {
+		return false
+	}
+
 	now := time.Now()
-	return t != nil && !t.hasNoLink && (t.handoverEndsAt.IsZero() || now.Before(t.handoverEndsAt)) && !t.claimant.isNew(now) &&
-		!s.isPlanStale()
+	if state.isHandingOver() && !now.Before(state.handoverEndsAt) {
+		return false
+	}
+	return !state.claimant.isNew(now) && !s.isPlanStale()
 }
 
-// isPlanStale reports whether the plan is from before a stall of this process. To announce by it would take the clients
-// from the node that has stepped in, before this node relays their connections. The caller holds the mutex.
+// isPlanStale reports whether the plan was computed before this process stalled. Announcing by such a plan would take
+// the clients from the node that has taken over, before this node can relay their connections. The caller must hold
+// s.mu.
 func (s *Speaker) isPlanStale() bool {
 	if s.cfg.MayHaveFailedOver == nil || s.plan.Snapshot() == nil {
 		return false
 	}
-	plannedAsFit := slices.ContainsFunc(s.plan.Snapshot().Peers, func(p model.Peer) bool {
-		return p.NodeName == s.cfg.Node && p.State == model.PeerHealthy
+
+	plannedAsHealthy := slices.ContainsFunc(s.plan.Snapshot().Peers, func(peer model.Peer) bool {
+		return peer.NodeName == s.cfg.Node && peer.State == model.PeerHealthy
 	})
-	return plannedAsFit && s.cfg.MayHaveFailedOver()
+	return plannedAsHealthy && s.cfg.MayHaveFailedOver()
 }
 
-// SetMuted silences the Speaker without withdrawing anything, as if its program hung. Afterwards, it announces nothing
-// before the next Publish.
+// SetMuted mutes or unmutes the Speaker. A muted Speaker stops sending without withdrawing anything, as if the process
+// had hung. After it is unmuted, it announces nothing until the next Publish.
 func (s *Speaker) SetMuted(muted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.muted = muted
 	if muted {
-		s.plan = &announce.Plan{} // so that every address is new to the next Publish
+		s.plan = &announce.Plan{} // so that the next Publish treats every address as new
 		clear(s.addrs)
 		clear(s.pendingAddrs)
 	}
 }
 
-// reannounceAll makes every address due, as if it were new. The caller holds the mutex.
+// reannounceAll makes every address due immediately, as if it were new. The caller must hold s.mu.
 func (s *Speaker) reannounceAll() {
-	for _, t := range s.addrs {
-		t.announceCount = 0
-		t.announceAt = time.Time{}
+	for _, state := range s.addrs {
+		state.restartAnnouncements()
 	}
 	s.nextDueAt = time.Time{}
 }
 
-// announceLoop announces each address when it is due, until ctx ends.
+// announceLoop announces each address when it is due, until ctx is canceled.
 func (s *Speaker) announceLoop(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -301,39 +372,49 @@ func (s *Speaker) announceLoop(ctx context.Context) {
 		case <-s.scheduleChanged:
 		case <-timer.C:
 		}
+
 		s.announceMu.Lock()
-		next, _ := s.announceDue() // the port of a link that fails logs the error
+		wait, _ := s.announceDue() // the goroutine of the failed link logs the error
 		s.announceMu.Unlock()
-		timer.Reset(next)
+		timer.Reset(wait)
 	}
 }
 
-// announceDue announces the addresses that are due, and returns how long to wait for the next. A link that fails is
-// opened anew, and then all addresses are due again. That is an error only if no other link works. The caller holds
-// announcing.
-func (s *Speaker) announceDue() (next time.Duration, err error) {
-	due, next := s.takeDueAddrs(time.Now())
-	sent := false
-	for link, addrs := range due {
-		var failure error
-		for i := 0; i < len(addrs) && failure == nil; i++ {
-			failure = link.Announce(addrs[i])
+// announceDue announces the addresses that are due, and returns how long to wait until the next one is. A link that
+// fails is reopened, which makes all addresses due again. An error is returned only if every link that was used has
+// failed. The caller must hold s.announceMu.
+func (s *Speaker) announceDue() (wait time.Duration, err error) {
+	addrsByLink, wait := s.takeDueAddrs(time.Now())
+
+	anySucceeded := false
+	for transport, addrs := range addrsByLink {
+		if linkErr := announceAll(transport, addrs); linkErr != nil {
+			transport.fail(linkErr)
+			err = errors.Join(err, linkErr)
+		} else {
+			anySucceeded = true
 		}
-		if failure != nil {
-			link.fail(failure)
-		}
-		sent = sent || failure == nil
-		err = errors.Join(err, failure)
 	}
 
-	if sent {
-		return next, nil
+	if anySucceeded {
+		return wait, nil
 	}
-	return next, err
+	return wait, err
 }
 
-// takeDueAddrs takes the addresses that are due on each link, and returns how long to wait for the next.
-func (s *Speaker) takeDueAddrs(now time.Time) (due map[*linkTransport][]netip.Addr, next time.Duration) {
+// announceAll announces the addresses on one link, and stops at the first error.
+func announceAll(transport *linkTransport, addrs []netip.Addr) error {
+	for _, addr := range addrs {
+		if err := transport.Announce(addr); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// takeDueAddrs returns the addresses that are due on each link, and schedules their next announcements. It also removes
+// the addresses whose handover has ended. wait is the time until the next address is due.
+func (s *Speaker) takeDueAddrs(now time.Time) (addrsByLink map[*linkTransport][]netip.Addr, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -344,33 +425,29 @@ func (s *Speaker) takeDueAddrs(now time.Time) (due map[*linkTransport][]netip.Ad
 		return nil, minRetryDelay
 	}
 
-	due = map[*linkTransport][]netip.Addr{}
+	addrsByLink = map[*linkTransport][]netip.Addr{}
 	s.nextDueAt = now.Add(slowAnnounceInterval)
-	for a, t := range s.addrs {
-		if !t.handoverEndsAt.IsZero() {
-			if !now.Before(t.handoverEndsAt) {
-				delete(s.addrs, a)
+	for addr, state := range s.addrs {
+		if state.isHandingOver() {
+			if !now.Before(state.handoverEndsAt) {
+				delete(s.addrs, addr)
 			}
 			continue
 		}
 
-		if !t.announceAt.After(now) {
-			for _, p := range s.selectLinksAndWarn(a, t) {
-				if p.transport != nil {
-					due[p.transport] = append(due[p.transport], a)
+		if !state.announceAt.After(now) {
+			links := s.selectLinksAndWarn(addr, state)
+			for _, link := range links {
+				if link.transport != nil {
+					addrsByLink[link.transport] = append(addrsByLink[link.transport], addr)
 				}
 			}
-			t.announceCount++
-			pause := slowAnnounceInterval
-			if t.announceCount < numQuickAnnouncements {
-				pause = quickAnnounceInterval
-			}
-			t.announceAt = now.Add(pause)
+			state.scheduleNext(now)
 		}
 
-		if t.announceAt.Before(s.nextDueAt) {
-			s.nextDueAt = t.announceAt
+		if state.announceAt.Before(s.nextDueAt) {
+			s.nextDueAt = state.announceAt
 		}
 	}
-	return due, s.nextDueAt.Sub(now)
+	return addrsByLink, s.nextDueAt.Sub(now)
 }

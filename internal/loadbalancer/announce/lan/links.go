@@ -19,108 +19,134 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// Link is a network interface on which a node can meet the machines of a LAN.
+// Link is an Ethernet interface that connects the node to a LAN.
 type Link struct {
 	Name  string
 	Index int
 	MAC   MAC
-	Addrs []netip.Prefix // its addresses, each with the length of its network
-	Down  bool           // it has no carrier; Addrs are those that it had before
+	Addrs []netip.Prefix // the interface's addresses, each with the prefix length of its subnet
+	Down  bool           // the interface has no carrier; Addrs then holds its last known addresses
 }
 
-// HasAddr reports whether the link has the address itself.
-func (l Link) HasAddr(a netip.Addr) bool {
-	return slices.ContainsFunc(l.Addrs, func(p netip.Prefix) bool { return p.Addr() == a })
+// HasAddr reports whether addr is assigned to the interface.
+func (l Link) HasAddr(addr netip.Addr) bool {
+	return slices.ContainsFunc(l.Addrs, func(p netip.Prefix) bool { return p.Addr() == addr })
 }
 
-// Networks returns the networks of links, without link-local ones.
-func Networks(links []Link) (all []netip.Prefix) {
-	for _, l := range links {
-		for _, p := range l.Addrs {
-			if !p.Addr().IsLinkLocalUnicast() && !slices.Contains(all, p.Masked()) {
-				all = append(all, p.Masked())
+// Networks returns the distinct subnets of the interfaces, except for link-local ones.
+func Networks(links []Link) []netip.Prefix {
+	var networks []netip.Prefix
+	for _, link := range links {
+		for _, prefix := range link.Addrs {
+			if !prefix.Addr().IsLinkLocalUnicast() && !slices.Contains(networks, prefix.Masked()) {
+				networks = append(networks, prefix.Masked())
 			}
 		}
 	}
-	return all
+	return networks
 }
 
-// LinkStates returns what other nodes need to know about links.
-func LinkStates(links []Link) (all model.LANInterfaces) {
-	for _, l := range links {
-		all = append(all, model.LANInterface{Name: l.Name, Down: l.Down, Networks: Networks([]Link{l})})
+// LinkStates summarizes the interfaces for other nodes: their names, subnets and carrier states.
+func LinkStates(links []Link) model.LANInterfaces {
+	var states model.LANInterfaces
+	for _, link := range links {
+		states = append(states, model.LANInterface{Name: link.Name, Down: link.Down, Networks: Networks([]Link{link})})
 	}
-	return all
+	return states
 }
 
-// guestLinkPattern matches the links that lead to pods, containers and virtual machines, and the tunnels between them. A
-// guest could claim any address there. The first line has the names that MetalLB leaves out.
-var guestLinkPattern = regexp.MustCompile(`^(docker|cbr|dummy|virbr|lxc|veth|cali|tunl|flannel|kube-ipvs|cni|nodelocaldns|` +
-	`cilium_|kube-bridge|kube-dummy|vxlan\.calico|vxlan-v6\.calico|weave|antrea-|podman|` +
-	`(pod|eni|azv|gke|br-)[0-9a-f]{11,}$)`)
+// guestLinkPattern matches the names of interfaces that lead to pods, containers and virtual machines, and of the
+// tunnels between them. They are not used, because a guest could claim any address there. The first line has the names
+// that MetalLB excludes.
+var guestLinkPattern = regexp.MustCompile(
+	`^(docker|cbr|dummy|virbr|lxc|veth|cali|tunl|flannel|kube-ipvs|cni|nodelocaldns|` +
+		`cilium_|kube-bridge|kube-dummy|vxlan\.calico|vxlan-v6\.calico|weave|antrea-|podman|` +
+		`(pod|eni|azv|gke|br-)[0-9a-f]{11,}$)`)
 
-// ListLinks lists the links that WatchLinks would find.
-func ListLinks(ns netns.NS, own []netip.Addr) ([]Link, error) { return listLinks(ns, own, nil) }
+// ListLinks returns the LAN interfaces of a network namespace. It selects the same interfaces as WatchLinks.
+func ListLinks(ns netns.NS, nodeAddrs []netip.Addr) ([]Link, error) {
+	return listLinks(ns, nodeAddrs, nil)
+}
 
-// WatchLinks calls found with the links of a namespace, and again whenever they have changed, until ctx ends. Then it
-// returns nil. A link with one of the node's own addresses counts whatever its name is.
-func WatchLinks(ctx context.Context, ns netns.NS, own []netip.Addr, found func([]Link)) error {
-	var last []Link
+// WatchLinks calls onChange with the LAN interfaces of a network namespace, and again whenever they change. An
+// interface with one of the nodeAddrs is included regardless of its name. WatchLinks returns nil when ctx is canceled.
+func WatchLinks(ctx context.Context, ns netns.NS, nodeAddrs []netip.Addr, onChange func([]Link)) error {
+	var previous []Link
 	first := true
 	return ns.WatchLinks(ctx, func() error {
-		links, err := listLinks(ns, own, last)
+		links, err := listLinks(ns, nodeAddrs, previous)
 		if err != nil {
 			return fmt.Errorf("list the links in %s: %w", ns, err)
 		}
-		if first || !reflect.DeepEqual(links, last) {
-			found(links)
+
+		if first || !reflect.DeepEqual(links, previous) {
+			onChange(links)
 		}
 		first = false
-		last = links
+		previous = links
 		return nil
 	})
 }
 
-// listLinks returns the Ethernet links that speak for themselves, as ports of a bridge or a bond do not.
-func listLinks(ns netns.NS, own []netip.Addr, last []Link) (usable []Link, err error) {
-	var links []netlink.Link
-	var addrs []netlink.Addr
-	err = ns.Do(func() (err error) {
-		// A change interrupts a list. Its event brings the next one.
-		if links, err = netlink.LinkList(); err == nil || errors.Is(err, netlink.ErrDumpInterrupted) {
-			addrs, err = netlink.AddrList(nil, netlink.FAMILY_ALL)
-		}
-		return err
-	})
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+// listLinks returns the Ethernet interfaces on which addresses can be announced. It skips guest interfaces, interfaces
+// without ARP, and the ports of bridges and bonds, unless they are up and have one of the nodeAddrs. previous is the
+// last result, and supplies the addresses of interfaces that have lost their carrier.
+func listLinks(ns netns.NS, nodeAddrs []netip.Addr, previous []Link) ([]Link, error) {
+	allLinks, addrsByIndex, err := dumpLinks(ns)
+	if err != nil {
 		return nil, err
 	}
 
-	byLink := map[int][]netip.Prefix{}
-	for _, a := range addrs {
-		if p, err := netip.ParsePrefix(a.IPNet.String()); err == nil {
-			byLink[a.LinkIndex] = append(byLink[a.LinkIndex], p)
+	var usable []Link
+	for _, raw := range allLinks {
+		attrs := raw.Attrs()
+		if attrs.EncapType != "ether" || len(attrs.HardwareAddr) != len(MAC{}) {
+			continue
 		}
-	}
+		link := Link{Name: attrs.Name, Index: attrs.Index, MAC: MAC(attrs.HardwareAddr), Addrs: addrsByIndex[attrs.Index]}
 
-	for _, link := range links {
-		a := link.Attrs()
-		up, before := a.Flags&net.FlagUp != 0, slices.IndexFunc(last, func(l Link) bool { return l.Index == a.Index })
-		if a.EncapType != "ether" || len(a.HardwareAddr) != len(MAC{}) {
+		isUp := attrs.Flags&net.FlagUp != 0
+		if isUp && slices.ContainsFunc(nodeAddrs, link.HasAddr) {
+			usable = append(usable, link)
+			continue
+		}
+		if attrs.MasterIndex != 0 || attrs.RawFlags&unix.IFF_NOARP != 0 || guestLinkPattern.MatchString(attrs.Name) {
 			continue
 		}
 
-		l := Link{Name: a.Name, Index: a.Index, MAC: MAC(a.HardwareAddr), Addrs: byLink[a.Index]}
-		if !up || !slices.ContainsFunc(own, l.HasAddr) {
-			if a.MasterIndex != 0 || a.RawFlags&unix.IFF_NOARP != 0 || guestLinkPattern.MatchString(a.Name) {
-				continue
-			}
-			l.Down = a.Flags&net.FlagRunning == 0
-			if l.Down && before >= 0 && len(last[before].Addrs) > 0 {
-				l.Addrs = last[before].Addrs // NetworkManager and systemd-networkd remove them
-			}
+		// NetworkManager and systemd-networkd remove the addresses of an interface without carrier, so keep the old ones.
+		link.Down = attrs.Flags&net.FlagRunning == 0
+		i := slices.IndexFunc(previous, func(old Link) bool { return old.Index == attrs.Index })
+		if link.Down && i >= 0 && len(previous[i].Addrs) > 0 {
+			link.Addrs = previous[i].Addrs
 		}
-		usable = append(usable, l)
+		usable = append(usable, link)
 	}
 	return usable, nil
+}
+
+// dumpLinks reads all interfaces of a network namespace, and their addresses by interface index. A dump that was
+// interrupted by a concurrent change is accepted, because the event for that change triggers another dump.
+func dumpLinks(ns netns.NS) ([]netlink.Link, map[int][]netip.Prefix, error) {
+	var links []netlink.Link
+	var addrs []netlink.Addr
+	err := ns.Do(func() (err error) {
+		links, err = netlink.LinkList()
+		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+			return err
+		}
+		addrs, err = netlink.AddrList(nil, netlink.FAMILY_ALL)
+		return err
+	})
+	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+		return nil, nil, err
+	}
+
+	addrsByIndex := map[int][]netip.Prefix{}
+	for _, addr := range addrs {
+		if prefix, err := netip.ParsePrefix(addr.IPNet.String()); err == nil {
+			addrsByIndex[addr.LinkIndex] = append(addrsByIndex[addr.LinkIndex], prefix)
+		}
+	}
+	return links, addrsByIndex, nil
 }

@@ -16,71 +16,77 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// ndpFilter accepts neighbor solicitations and advertisements that were sent to this link or to a multicast group. It
-// drops what the link sends itself. A packet begins after the Ethernet header.
+// ndpFilter is a socket filter that accepts neighbor solicitations and advertisements, if they were sent to this
+// interface or to a multicast group. It drops outgoing packets. Offsets start after the Ethernet header.
 var ndpFilter = []bpf.Instruction{
 	bpf.LoadExtension{Num: bpf.ExtType},
 	bpf.JumpIf{Cond: bpf.JumpGreaterThan, Val: unix.PACKET_MULTICAST, SkipTrue: 6},
-	bpf.LoadAbsolute{Off: 6, Size: 1},
+	bpf.LoadAbsolute{Off: offsetNextHeader, Size: 1},
 	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_ICMPV6, SkipTrue: 4},
-	bpf.LoadAbsolute{Off: ipv6HeaderLen, Size: 1},
+	bpf.LoadAbsolute{Off: offsetType, Size: 1},
 	bpf.JumpIf{Cond: bpf.JumpEqual, Val: typeAdvertisement, SkipTrue: 1},
 	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: typeSolicitation, SkipTrue: 1},
 	bpf.RetConstant{Val: maxPacketLen},
 	bpf.RetConstant{Val: 0},
 }
 
-// maxPacketLen is more than any solicitation needs, with all options that exist.
+// maxPacketLen is the size of the receive buffer. It is large enough for a solicitation with all defined options.
 const maxPacketLen = 512
 
-// ndpLink is a link on which Neighbor Discovery is spoken (RFC 4861).
+// ndpLink is the Transport for IPv6 Neighbor Discovery (RFC 4861).
 type ndpLink struct {
 	*socket
 	netns      netns.NS
-	sourceAddr netip.Addr // of the node
+	sourceAddr netip.Addr // the source address of advertisements
 
 	mu           sync.Mutex
-	joinedGroups map[netip.Addr]bool // multicast groups of the addresses
-	groupSockets []int               // sockets that have joined them; the kernel lets each join some thousand groups
+	joinedGroups map[netip.Addr]bool // the solicited-node multicast groups of the announced addresses
+	groupSockets []int               // the sockets that hold the memberships; each can join only a few thousand groups
 	closed       bool
 }
 
-// Receive returns the next solicitation or advertisement.
+// Receive returns the next solicitation or advertisement. Packets without a link-layer address are skipped, unless they
+// are probes.
 func (l *ndpLink) Receive() (Message, error) {
-	return l.receiveMessage(func(b []byte) (m Message, ok bool) {
-		m, ok = parseNDP(b)
-		return m, ok && (m.MAC != MAC{} || m.From.IsUnspecified())
+	return l.receiveMessage(func(data []byte) (Message, bool) {
+		msg, ok := parseNDP(data)
+		return msg, ok && (msg.MAC != MAC{} || msg.From.IsUnspecified())
 	})
 }
 
-// Answer advertises the address to the sender of a request. A sender without an address gets the answer by multicast
-// (RFC 4861, 7.2.4).
-func (l *ndpLink) Answer(m Message) error {
-	if m.From.IsUnspecified() {
-		return l.Send(multicastMAC(allNodesGroup), newNDPAdvertisement(m.Addr, l.sourceAddr, allNodesGroup, l.MAC))
+// Answer sends a neighbor advertisement to the sender of a request. If the sender has no address yet, the advertisement
+// is multicast (RFC 4861, 7.2.4).
+func (l *ndpLink) Answer(request Message) error {
+	if request.From.IsUnspecified() {
+		return l.advertiseToAll(request.Addr)
 	}
-	return l.Send(m.MAC, newNDPAdvertisement(m.Addr, l.sourceAddr, m.From, l.MAC))
+	return l.Send(request.MAC, newNDPAdvertisement(request.Addr, l.sourceAddr, request.From, l.MAC))
 }
 
-// Announce advertises the address to all machines, and probes for another one that has it (RFC 4862, 5.4). It joins the
-// multicast group of the address first: otherwise neither the link nor a switch with MLD snooping would deliver
-// requests.
-func (l *ndpLink) Announce(a netip.Addr) error {
-	if err := l.joinGroup(solicitedNodeGroup(a)); err != nil {
+// Announce advertises the address to all machines, and probes for another machine that has it (RFC 4862, 5.4). It first
+// joins the address's multicast group; otherwise neither the interface nor a switch with MLD snooping would deliver
+// solicitations for it.
+func (l *ndpLink) Announce(addr netip.Addr) error {
+	if err := l.joinGroup(solicitedNodeGroup(addr)); err != nil {
 		return err
 	}
-	return errors.Join(
-		l.Send(multicastMAC(allNodesGroup), newNDPAdvertisement(a, l.sourceAddr, allNodesGroup, l.MAC)),
-		l.Probe(a))
+	return errors.Join(l.advertiseToAll(addr), l.Probe(addr))
 }
 
-// Probe sends a solicitation without a source address.
-func (l *ndpLink) Probe(a netip.Addr) error {
-	return l.Send(multicastMAC(solicitedNodeGroup(a)), newNDPProbe(a))
+// advertiseToAll multicasts a neighbor advertisement for addr to all machines on the link.
+func (l *ndpLink) advertiseToAll(addr netip.Addr) error {
+	packet := newNDPAdvertisement(addr, l.sourceAddr, allNodesGroup, l.MAC)
+	return l.Send(multicastMAC(allNodesGroup), packet)
 }
 
-// joinGroup joins a multicast group once. The link leaves it when the sockets are closed: requests for an address that is no
-// longer here do no harm.
+// Probe sends a neighbor solicitation with an unspecified source address.
+func (l *ndpLink) Probe(addr netip.Addr) error {
+	group := solicitedNodeGroup(addr)
+	return l.Send(multicastMAC(group), newNDPProbe(addr))
+}
+
+// joinGroup joins a multicast group, unless the interface is already a member. Groups are left only by Close, because
+// solicitations for an address that has moved away are harmless.
 func (l *ndpLink) joinGroup(group netip.Addr) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -92,22 +98,14 @@ func (l *ndpLink) joinGroup(group netip.Addr) error {
 		return nil
 	}
 
-	err := error(unix.ENOMEM)
-	if n := len(l.groupSockets); n > 0 {
+	var err error
+	n := len(l.groupSockets)
+	if n > 0 {
 		err = l.joinGroupOnSocket(l.groupSockets[n-1], group)
 	}
-
-	if errors.Is(err, unix.ENOMEM) { // the last socket is full
-		err = l.netns.Do(func() error {
-			fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-			if err != nil {
-				return err
-			}
-			l.groupSockets = append(l.groupSockets, fd)
-			return l.joinGroupOnSocket(fd, group)
-		})
+	if n == 0 || errors.Is(err, unix.ENOMEM) { // ENOMEM means that the last socket is full
+		err = l.joinGroupOnNewSocket(group)
 	}
-
 	if err != nil {
 		return fmt.Errorf("join multicast group %s: %w", group, err)
 	}
@@ -116,15 +114,28 @@ func (l *ndpLink) joinGroup(group netip.Addr) error {
 	return nil
 }
 
-func (l *ndpLink) joinGroupOnSocket(fd int, group netip.Addr) error {
-	return unix.SetsockoptIPv6Mreq(fd, unix.IPPROTO_IPV6, unix.IPV6_JOIN_GROUP,
-		&unix.IPv6Mreq{Multiaddr: group.As16(), Interface: uint32(l.Index)})
+// joinGroupOnNewSocket opens another socket for memberships, and joins the group on it. The caller must hold l.mu.
+func (l *ndpLink) joinGroupOnNewSocket(group netip.Addr) error {
+	return l.netns.Do(func() error {
+		fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			return err
+		}
+		l.groupSockets = append(l.groupSockets, fd)
+		return l.joinGroupOnSocket(fd, group)
+	})
 }
 
-// Close ends Receive.
+func (l *ndpLink) joinGroupOnSocket(fd int, group netip.Addr) error {
+	request := &unix.IPv6Mreq{Multiaddr: group.As16(), Interface: uint32(l.Index)}
+	return unix.SetsockoptIPv6Mreq(fd, unix.IPPROTO_IPV6, unix.IPV6_JOIN_GROUP, request)
+}
+
+// Close closes all sockets, which unblocks Receive and leaves the multicast groups.
 func (l *ndpLink) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.closed = true
 	err := l.socket.Close()
 	for _, fd := range l.groupSockets {
@@ -133,114 +144,178 @@ func (l *ndpLink) Close() error {
 	return err
 }
 
-// The layout of Neighbor Discovery packets (RFC 8200, 3; RFC 4861, 4.3 and 4.4).
+// Offsets in a Neighbor Discovery packet, from the start of the IPv6 header (RFC 8200, 3; RFC 4861, 4.3 and 4.4).
+const (
+	offsetPayloadLen  = 4
+	offsetNextHeader  = 6
+	offsetHopLimit    = 7
+	offsetSource      = 8
+	offsetDestination = 24
+	offsetType        = 40
+	offsetCode        = 41
+	offsetChecksum    = 42
+	offsetFlags       = 44
+	offsetTarget      = 48
+)
+
+// Lengths and field values of Neighbor Discovery packets.
 const (
 	ipv6HeaderLen    = 40
 	solicitationLen  = ipv6HeaderLen + 24  // without options
-	advertisementLen = solicitationLen + 8 // with the option that has the link-layer address
+	advertisementLen = solicitationLen + 8 // with the target link-layer address option
+
+	ndpHopLimit = 255
 
 	typeSolicitation  = 135
 	typeAdvertisement = 136
 
-	optSourceLinkAddr, optTargetLinkAddr = 1, 2 // options
+	optSourceLinkAddr = 1
+	optTargetLinkAddr = 2
 
-	flagSolicited, flagOverride = 1 << 6, 1 << 5 // flags of an advertisement
+	flagSolicited = 1 << 6
+	flagOverride  = 1 << 5
 )
 
 // allNodesGroup is the multicast group of all machines on a link (RFC 4291, 2.7.1).
 var allNodesGroup = netip.MustParseAddr("ff02::1")
 
-// parseNDP reads a solicitation or an advertisement; ok is false for packets that RFC 4861, 7.1.1 and 7.1.2, wants
-// discarded.
-func parseNDP(b []byte) (m Message, ok bool) {
-	if len(b) < solicitationLen || b[0]>>4 != 6 || b[6] != unix.IPPROTO_ICMPV6 || b[7] != 255 {
-		return m, false
+// parseNDP decodes a neighbor solicitation or advertisement. It returns false for packets that must be discarded
+// according to RFC 4861, 7.1.1 and 7.1.2.
+func parseNDP(b []byte) (msg Message, ok bool) {
+	if len(b) < solicitationLen {
+		return msg, false
+	}
+	if b[0]>>4 != 6 || b[offsetNextHeader] != unix.IPPROTO_ICMPV6 || b[offsetHopLimit] != ndpHopLimit {
+		return msg, false
 	}
 
-	length := int(binary.BigEndian.Uint16(b[4:]))
-	if length < solicitationLen-ipv6HeaderLen || ipv6HeaderLen+length > len(b) {
-		return m, false
+	packetLen := ipv6HeaderLen + int(binary.BigEndian.Uint16(b[offsetPayloadLen:]))
+	if packetLen < solicitationLen || packetLen > len(b) {
+		return msg, false
+	}
+	b = b[:packetLen]
+
+	isAdvertisement := b[offsetType] == typeAdvertisement
+	if !isAdvertisement && b[offsetType] != typeSolicitation {
+		return msg, false
+	}
+	if b[offsetCode] != 0 || icmpv6Checksum(b) != 0 {
+		return msg, false
 	}
 
-	b = b[:ipv6HeaderLen+length]
-	advertised := b[40] == typeAdvertisement
-	if (!advertised && b[40] != typeSolicitation) || b[41] != 0 || icmpv6Checksum(b) != 0 {
-		return m, false
+	msg.From = netip.AddrFrom16([16]byte(b[offsetSource:]))
+	msg.Addr = netip.AddrFrom16([16]byte(b[offsetTarget:]))
+
+	macOption := byte(optSourceLinkAddr)
+	if isAdvertisement {
+		macOption = optTargetLinkAddr
+	}
+	msg.MAC, ok = parseLinkAddrOption(b[solicitationLen:], macOption)
+	if !ok {
+		return msg, false
 	}
 
-	m.From = netip.AddrFrom16([16]byte(b[8:24]))
-	m.Addr = netip.AddrFrom16([16]byte(b[48:64]))
-	for options := b[solicitationLen:]; len(options) > 0; {
-		if len(options) < 2 || options[1] == 0 || len(options) < 8*int(options[1]) {
-			return m, false
+	if isAdvertisement {
+		msg.From = msg.Addr
+		if msg.MAC == (MAC{}) {
+			return msg, false
 		}
-		if options[1] == 1 && ((options[0] == optSourceLinkAddr && !advertised) || (options[0] == optTargetLinkAddr &&
-			advertised)) {
-			m.MAC = MAC(options[2:8])
-		}
-		options = options[8*int(options[1]):]
 	}
 
-	if advertised {
-		m.From = m.Addr
-		if m.MAC == (MAC{}) {
-			return m, false
-		}
-	}
-	return m, !m.Addr.IsMulticast() && (m.From.IsUnspecified() || m.From.IsGlobalUnicast() || m.From.IsLinkLocalUnicast())
+	validSender := msg.From.IsUnspecified() || msg.From.IsGlobalUnicast() || msg.From.IsLinkLocalUnicast()
+	return msg, validSender && !msg.Addr.IsMulticast()
 }
 
-// newNDPAdvertisement is an advertisement that own has addr. It goes from the node's own address to a machine that has asked, or
-// to a group. It overrides earlier advertisements, because an address moves between nodes.
-func newNDPAdvertisement(addr, from, to netip.Addr, own MAC) []byte {
-	b := make([]byte, advertisementLen)
-	b[0], b[5], b[6], b[7] = 6<<4, advertisementLen-ipv6HeaderLen, unix.IPPROTO_ICMPV6, 255
-	copy(b[8:], from.AsSlice())
-	copy(b[24:], to.AsSlice())
-	b[40], b[44] = typeAdvertisement, flagOverride
-	if !to.IsMulticast() {
-		b[44] |= flagSolicited
+// parseLinkAddrOption returns the MAC address in the last NDP option of the given type, or the zero MAC if there is
+// none. ok is false if any option is malformed.
+func parseLinkAddrOption(options []byte, optionType byte) (mac MAC, ok bool) {
+	for len(options) > 0 {
+		if len(options) < 2 {
+			return mac, false
+		}
+		optionLen := 8 * int(options[1])
+		if optionLen == 0 || optionLen > len(options) {
+			return mac, false
+		}
+
+		if options[0] == optionType && optionLen == 8 {
+			mac = MAC(options[2:8])
+		}
+		options = options[optionLen:]
 	}
-	copy(b[48:], addr.AsSlice())
-	b[64], b[65] = optTargetLinkAddr, 1
-	copy(b[66:], own[:])
-	binary.BigEndian.PutUint16(b[42:], icmpv6Checksum(b))
+	return mac, true
+}
+
+// newNDPAdvertisement builds a neighbor advertisement which says that addr is at mac. from is the node's own address,
+// and to is either a machine that has asked or a multicast group. The Override flag is always set, because addresses
+// move between nodes.
+func newNDPAdvertisement(addr, from, to netip.Addr, mac MAC) []byte {
+	b := make([]byte, advertisementLen)
+	putNDPHeader(b, typeAdvertisement, to, addr)
+	copy(b[offsetSource:offsetDestination], from.AsSlice())
+
+	b[offsetFlags] = flagOverride
+	if !to.IsMulticast() {
+		b[offsetFlags] |= flagSolicited
+	}
+
+	option := b[solicitationLen:]
+	option[0] = optTargetLinkAddr
+	option[1] = 1 // the length, in units of 8 bytes
+	copy(option[2:], mac[:])
+
+	binary.BigEndian.PutUint16(b[offsetChecksum:], icmpv6Checksum(b))
 	return b
 }
 
-// newNDPProbe asks who has addr, without claiming it.
+// newNDPProbe builds a neighbor solicitation with an unspecified source address. It asks whether any machine has addr,
+// without claiming it.
 func newNDPProbe(addr netip.Addr) []byte {
 	b := make([]byte, solicitationLen)
-	b[0], b[5], b[6], b[7] = 6<<4, solicitationLen-ipv6HeaderLen, unix.IPPROTO_ICMPV6, 255
-	copy(b[24:], solicitedNodeGroup(addr).AsSlice())
-	b[40] = typeSolicitation
-	copy(b[48:], addr.AsSlice())
-	binary.BigEndian.PutUint16(b[42:], icmpv6Checksum(b))
+	putNDPHeader(b, typeSolicitation, solicitedNodeGroup(addr), addr)
+	binary.BigEndian.PutUint16(b[offsetChecksum:], icmpv6Checksum(b))
 	return b
 }
 
-// icmpv6Checksum is the ICMPv6 checksum with its pseudo header (RFC 4443, 2.3). It is 0 for a packet that has the right one.
-func icmpv6Checksum(b []byte) uint16 {
-	sum := uint32(len(b)-ipv6HeaderLen) + unix.IPPROTO_ICMPV6
-	for b = b[8:]; len(b) > 1; b = b[2:] {
+// putNDPHeader writes the fields that solicitations and advertisements have in common. b must span the whole packet.
+func putNDPHeader(b []byte, icmpType byte, destination, target netip.Addr) {
+	b[0] = 6 << 4 // IP version
+	binary.BigEndian.PutUint16(b[offsetPayloadLen:], uint16(len(b)-ipv6HeaderLen))
+	b[offsetNextHeader] = unix.IPPROTO_ICMPV6
+	b[offsetHopLimit] = ndpHopLimit
+	copy(b[offsetDestination:], destination.AsSlice())
+
+	b[offsetType] = icmpType
+	copy(b[offsetTarget:], target.AsSlice())
+}
+
+// icmpv6Checksum computes the ICMPv6 checksum of an IPv6 packet, including the pseudo-header (RFC 4443, 2.3). The
+// result is 0 if the packet already contains the correct checksum.
+func icmpv6Checksum(packet []byte) uint16 {
+	// The pseudo-header consists of the payload length, the protocol, and the two addresses that precede the payload.
+	sum := uint32(len(packet)-ipv6HeaderLen) + unix.IPPROTO_ICMPV6
+	b := packet[offsetSource:]
+	for len(b) > 1 {
 		sum += uint32(binary.BigEndian.Uint16(b))
+		b = b[2:]
 	}
 	if len(b) > 0 {
 		sum += uint32(b[0]) << 8
 	}
+
 	for sum > 0xffff {
 		sum = sum>>16 + sum&0xffff
 	}
 	return ^uint16(sum)
 }
 
-// solicitedNodeGroup is the solicited-node multicast group of an address, to which requests for it are sent (RFC 4291, 2.7.1).
-func solicitedNodeGroup(a netip.Addr) netip.Addr {
-	b := a.As16()
+// solicitedNodeGroup returns the multicast group to which solicitations for addr are sent (RFC 4291, 2.7.1).
+func solicitedNodeGroup(addr netip.Addr) netip.Addr {
+	b := addr.As16()
 	return netip.AddrFrom16([16]byte{0: 0xff, 1: 0x02, 11: 1, 12: 0xff, 13: b[13], 14: b[14], 15: b[15]})
 }
 
-// multicastMAC is the Ethernet address of a multicast group (RFC 2464, 7).
+// multicastMAC returns the Ethernet address of an IPv6 multicast group (RFC 2464, 7).
 func multicastMAC(group netip.Addr) MAC {
 	b := group.As16()
 	return MAC{0x33, 0x33, b[12], b[13], b[14], b[15]}

@@ -10,129 +10,156 @@ import (
 	"time"
 )
 
-// activeLink is a link of a Speaker. The Speaker's mutex guards its fields.
+// activeLink is an interface on which the Speaker answers requests. Speaker.mu guards its fields.
 type activeLink struct {
 	Link
 	stop context.CancelFunc
 
-	transport *linkTransport // nil while the link cannot be used
-	err       error          // why it cannot; nil before the first attempt
+	transport *linkTransport // nil while the interface cannot be used
+	err       error          // why the interface cannot be used; nil before the first attempt to open it
 }
 
-// linkTransport is the Transport of a port, until it fails.
+// linkTransport is the open Transport of an activeLink.
 type linkTransport struct {
 	Transport
-	fail context.CancelCauseFunc // makes the port open it anew
+	fail context.CancelCauseFunc // closes the Transport, after which the interface is reopened
 }
 
-// Run announces on the node's links until ctx ends, and then returns nil. It follows them as they come and go.
+// Run announces addresses and answers requests on the node's interfaces, as these come and go. It returns nil when ctx
+// is canceled.
 func (s *Speaker) Run(ctx context.Context) error {
-	var running sync.WaitGroup
-	defer running.Wait()
-	running.Go(func() { s.announceLoop(ctx) })
-	retryWithBackoff(ctx, func() error {
-		return s.cfg.WatchLinks(ctx, s.cfg.Netns, s.nodeAddrs(), func(links []Link) { s.setLinks(ctx, &running, links) })
-	}, func(err error, delay time.Duration) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { s.announceLoop(ctx) })
+
+	watchLinks := func() error {
+		return s.cfg.WatchLinks(ctx, s.cfg.Netns, s.nodeAddrs(), func(links []Link) { s.setLinks(ctx, &wg, links) })
+	}
+	retryWithBackoff(ctx, watchLinks, func(err error, delay time.Duration) {
 		s.cfg.Log.Warn("cannot follow the node's links; trying again", "in", delay, "error", err)
 	})
 	return nil
 }
 
-// retryWithBackoff calls work again and again until ctx ends, with growing pauses.
-func retryWithBackoff(ctx context.Context, work func() error, failed func(err error, delay time.Duration)) {
-	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
+// retryWithBackoff calls run repeatedly, with exponential backoff, until ctx is canceled. It calls onError before each
+// delay.
+func retryWithBackoff(ctx context.Context, run func() error, onError func(err error, delay time.Duration)) {
+	delay := minRetryDelay
+	for {
 		start := time.Now()
-		err := work()
+		err := run()
 		if ctx.Err() != nil {
 			return
 		}
-		if time.Since(start) > maxRetryDelay { // it worked for a while
-			delay = minRetryDelay
-		}
 
-		failed(err, delay)
+		if time.Since(start) > maxRetryDelay {
+			delay = minRetryDelay // run worked for a while, so reset the backoff
+		}
+		onError(err, delay)
+
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(delay):
 		}
+		delay = min(2*delay, maxRetryDelay)
 	}
 }
 
-// setLinks starts a port for each new link, and stops those of the links that are gone. The others go on answering.
-func (s *Speaker) setLinks(ctx context.Context, running *sync.WaitGroup, links []Link) {
+// setLinks starts serving the interfaces that are new, and stops serving those that are gone or down. The others keep
+// answering without interruption.
+func (s *Speaker) setLinks(ctx context.Context, wg *sync.WaitGroup, links []Link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	old := s.activeLinks
-	s.activeLinks, s.linkStates, s.linksListed = nil, LinkStates(links), true
-	for _, l := range links {
-		from := l.sourceAddr(s.cfg.Addr)
-		if l.Down || !from.IsValid() {
+	stale := s.activeLinks
+	s.activeLinks = nil
+	s.linkStates = LinkStates(links)
+	s.linksListed = true
+
+	for _, link := range links {
+		source := link.sourceAddr(s.cfg.Addr)
+		if link.Down || !source.IsValid() {
 			continue
 		}
 
-		same := func(p *activeLink) bool {
-			return p.Index == l.Index && p.MAC == l.MAC && p.sourceAddr(s.cfg.Addr) == from
-		}
-		if i := slices.IndexFunc(old, same); i >= 0 {
-			old[i].Link = l
-			s.activeLinks, old = append(s.activeLinks, old[i]), slices.Delete(old, i, i+1)
-			continue
-		}
-
-		ctx, stop := context.WithCancel(ctx)
-		p := &activeLink{Link: l, stop: stop}
-		s.activeLinks = append(s.activeLinks, p)
-		running.Go(func() {
-			retryWithBackoff(ctx, func() error { return s.serveLink(ctx, p, l) }, func(err error, delay time.Duration) {
-				s.cfg.Log.Warn("load balancer addresses are not announced on a link; trying again", "link", l.Name, "in", delay,
-					"error", err)
-			})
+		i := slices.IndexFunc(stale, func(old *activeLink) bool {
+			return old.Index == link.Index && old.MAC == link.MAC && old.sourceAddr(s.cfg.Addr) == source
 		})
+		if i < 0 {
+			s.startLink(ctx, wg, link)
+			continue
+		}
+
+		stale[i].Link = link
+		s.activeLinks = append(s.activeLinks, stale[i])
+		stale = slices.Delete(stale, i, i+1)
 	}
 
-	for _, p := range old {
-		p.stop()
+	for _, old := range stale {
+		old.stop()
 	}
 
 	s.reannounceAll()
 	s.scheduleChanged.Notify()
 }
 
-// serveLink opens a link, and answers on it until ctx ends or the link fails.
-func (s *Speaker) serveLink(ctx context.Context, p *activeLink, l Link) error {
-	transport, err := s.cfg.OpenTransport(s.cfg.Netns, l, l.sourceAddr(s.cfg.Addr))
-	if err == nil {
-		ctx, fail := context.WithCancelCause(ctx)
-		s.setTransport(p, &linkTransport{transport, fail}, nil)
-		var answering sync.WaitGroup
-		answering.Go(func() { fail(s.answerRequests(p, transport)) })
-		<-ctx.Done()
-		s.setTransport(p, nil, context.Cause(ctx))
-		err = errors.Join(context.Cause(ctx), transport.Close())
-		answering.Wait()
+// startLink adds an interface to s.activeLinks, and starts the goroutine that serves it. The caller must hold s.mu.
+func (s *Speaker) startLink(ctx context.Context, wg *sync.WaitGroup, link Link) {
+	ctx, stop := context.WithCancel(ctx)
+	active := &activeLink{Link: link, stop: stop}
+	s.activeLinks = append(s.activeLinks, active)
+
+	serve := func() error { return s.serveLink(ctx, active, link) }
+	logError := func(err error, delay time.Duration) {
+		s.cfg.Log.Warn("load balancer addresses are not announced on a link; trying again",
+			"link", link.Name, "in", delay, "error", err)
 	}
-	s.setTransport(p, nil, err)
+	wg.Go(func() { retryWithBackoff(ctx, serve, logError) })
+}
+
+// serveLink opens an interface and answers requests on it, until ctx is canceled or the interface fails.
+func (s *Speaker) serveLink(ctx context.Context, active *activeLink, link Link) error {
+	transport, err := s.cfg.OpenTransport(s.cfg.Netns, link, link.sourceAddr(s.cfg.Addr))
+	if err != nil {
+		s.setTransport(active, nil, err)
+		return err
+	}
+
+	ctx, fail := context.WithCancelCause(ctx)
+	s.setTransport(active, &linkTransport{Transport: transport, fail: fail}, nil)
+
+	var wg sync.WaitGroup
+	wg.Go(func() { fail(s.answerRequests(active, transport)) })
+	<-ctx.Done()
+
+	// Stop new announcements on the transport before closing it.
+	s.setTransport(active, nil, context.Cause(ctx))
+	err = errors.Join(context.Cause(ctx), transport.Close())
+	wg.Wait()
+
+	s.setTransport(active, nil, err)
 	return err
 }
 
-// setTransport records that a link is open, or why it is not. Machines that have lost it may have missed announcements.
-func (s *Speaker) setTransport(p *activeLink, open *linkTransport, err error) {
+// setTransport records an interface's open transport, or the error that explains why it has none. Opening an interface
+// reannounces all addresses, because machines on it may have missed announcements.
+func (s *Speaker) setTransport(link *activeLink, transport *linkTransport, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p.transport = open
-	p.err = err
-	if open != nil {
+
+	link.transport = transport
+	link.err = err
+	if transport != nil {
 		s.reannounceAll()
 		s.scheduleChanged.Notify()
 	}
 }
 
-// answerRequests answers requests until the link is closed or fails.
-func (s *Speaker) answerRequests(p *activeLink, link Transport) error {
+// answerRequests receives packets and answers requests until the transport is closed or fails.
+func (s *Speaker) answerRequests(link *activeLink, transport Transport) error {
 	for {
-		m, err := link.Receive()
+		msg, err := transport.Receive()
 		if errors.Is(err, os.ErrClosed) {
 			return nil
 		}
@@ -140,27 +167,32 @@ func (s *Speaker) answerRequests(p *activeLink, link Transport) error {
 			return err
 		}
 
-		s.handleClaim(p, m.From, m.MAC, time.Now())
-		// An announcement gets no answer, or two machines with the address would answer each other for ever.
-		if m.From == m.Addr || !s.IsAnnounced(m.Addr) || !s.shouldAnswerOn(p, m) {
+		s.handleClaim(link, msg.From, msg.MAC, time.Now())
+
+		// Never answer an announcement, or two machines with the same address would answer each other forever.
+		isAnnouncement := msg.From == msg.Addr
+		if isAnnouncement || !s.IsAnnounced(msg.Addr) || !s.shouldAnswerOn(link, msg) {
 			continue
 		}
-		if err := link.Answer(m); err != nil {
+		if err := transport.Answer(msg); err != nil {
 			return err
 		}
 	}
 }
 
-// checkLinks says why no link can be used; nil if one can, or may soon. The caller holds the mutex.
-func (s *Speaker) checkLinks() (err error) {
+// checkLinks returns an error if no interface is usable. Interfaces that have not been listed or opened yet count as
+// usable. The caller must hold s.mu.
+func (s *Speaker) checkLinks() error {
 	if !s.linksListed {
 		return nil
 	}
-	for _, p := range s.activeLinks {
-		if p.err == nil {
+
+	var err error
+	for _, link := range s.activeLinks {
+		if link.err == nil {
 			return nil
 		}
-		err = errors.Join(err, p.err)
+		err = errors.Join(err, link.err)
 	}
 	return cmp.Or(err, ErrNoLink)
 }

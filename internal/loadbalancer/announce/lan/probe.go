@@ -9,48 +9,55 @@ import (
 )
 
 const (
-	// Each address is probed this often, with a pause, because a machine that saves power hears a broadcast late.
-	numProbeRounds     = 3
+	// numProbeRounds is how often each address is probed. One probe is not enough, because a machine in power-saving mode
+	// receives broadcasts late.
+	numProbeRounds = 3
+	// probeRoundInterval is the time to wait for answers after each round.
 	probeRoundInterval = 250 * time.Millisecond
-	// Broadcasts are slow on a wireless link, so the probes for a range are spread out.
+	// probeInterval spaces out the probes within a round, because broadcasts are slow on wireless links.
 	probeInterval = 500 * time.Microsecond
 )
 
-// ProbeOwners probes for addresses on a link, as a machine does before it takes one itself (RFC 5227, 2.1.1 and RFC
-// 4862, 5.4), and returns the owners that answer. It closes the link.
+// ProbeOwners returns the MAC address of each machine that has one of the addresses. It probes like a host that checks
+// an address before using it (RFC 5227, 2.1.1 and RFC 4862, 5.4). It closes link before returning.
 func ProbeOwners(ctx context.Context, link Transport, addrs []netip.Addr) (map[netip.Addr]MAC, error) {
-	owners := make(map[netip.Addr]MAC)
 	wanted := make(map[netip.Addr]bool, len(addrs))
-	for _, a := range addrs {
-		wanted[a] = true
+	for _, addr := range addrs {
+		wanted[addr] = true
 	}
 
-	heard := make(chan error, 1)
-	go func() {
-		for {
-			m, err := link.Receive()
-			if errors.Is(err, os.ErrClosed) {
-				err = nil
-			} else if err == nil {
-				if m.From == m.Addr && wanted[m.Addr] {
-					owners[m.Addr] = m.MAC
-				}
-				continue
-			}
-			heard <- err
-			return
-		}
-	}()
+	owners := make(map[netip.Addr]MAC)
+	receiveErr := make(chan error, 1)
+	go func() { receiveErr <- collectOwners(link, wanted, owners) }()
 
-	err := sendProbes(ctx, link, addrs)
-	if err = errors.Join(err, link.Close(), <-heard); err != nil {
+	sendErr := sendProbes(ctx, link, addrs)
+	closeErr := link.Close() // makes collectOwners return
+	if err := errors.Join(sendErr, closeErr, <-receiveErr); err != nil {
 		return nil, err
 	}
 	return owners, nil
 }
 
+// collectOwners adds each machine that announces one of the wanted addresses to owners, until link is closed.
+func collectOwners(link Transport, wanted map[netip.Addr]bool, owners map[netip.Addr]MAC) error {
+	for {
+		msg, err := link.Receive()
+		if errors.Is(err, os.ErrClosed) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		if msg.From == msg.Addr && wanted[msg.Addr] {
+			owners[msg.Addr] = msg.MAC
+		}
+	}
+}
+
+// sendProbes probes every address numProbeRounds times, and waits for answers after each round.
 func sendProbes(ctx context.Context, link Transport, addrs []netip.Addr) error {
-	pause := func(d time.Duration) error {
+	sleep := func(d time.Duration) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -60,17 +67,18 @@ func sendProbes(ctx context.Context, link Transport, addrs []netip.Addr) error {
 	}
 
 	for range numProbeRounds {
-		for i, a := range addrs {
-			if err := link.Probe(a); err != nil {
-				return err
-			}
-			if i+1 < len(addrs) {
-				if err := pause(probeInterval); err != nil {
+		for i, addr := range addrs {
+			if i > 0 {
+				if err := sleep(probeInterval); err != nil {
 					return err
 				}
 			}
+			if err := link.Probe(addr); err != nil {
+				return err
+			}
 		}
-		if err := pause(probeRoundInterval); err != nil {
+
+		if err := sleep(probeRoundInterval); err != nil {
 			return err
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"slices"
 	"time"
 
 	"golang.org/x/net/bpf"
@@ -18,69 +17,76 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// ErrNoLink means that the node has no link for a purpose, for example because the link is still being created.
+// ErrNoLink means that the node has no suitable interface, for example because it is still being created.
 var ErrNoLink = errors.New("the node has no usable link")
 
 // MAC is an Ethernet address.
 type MAC [6]byte
 
-// Broadcast is the address of all machines on an Ethernet link.
+// Broadcast is the Ethernet broadcast address.
 var Broadcast = MAC{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
-// socket sends and receives the packets of one protocol on one link of a network namespace, without their Ethernet
+// socket is a packet socket for one protocol on one interface. It sends and receives packets without their Ethernet
 // headers. It is safe for concurrent use.
 type socket struct {
-	MAC   MAC // of the link
-	Index int // of the link, in its namespace
+	MAC   MAC // the interface's MAC address
+	Index int // the interface's index in its network namespace
 
 	file     *os.File
-	protocol uint16
+	protocol uint16 // the EtherType, in network byte order
 }
 
-// Open opens the link of a namespace that has the address own. It speaks ARP there, or NDP if own is an IPv6 address. A
-// filter in the kernel lets nothing else through to the process. The error wraps ErrNoLink if there is no such link.
-func Open(ns netns.NS, own netip.Addr) (Transport, error) {
-	link, err := findLinkByAddr(ns, own)
+// Open returns a Transport on the interface that has nodeAddr. It uses ARP, or NDP if nodeAddr is an IPv6 address. A
+// kernel filter keeps all other packets from reaching the process. If no interface has the address, the error wraps
+// ErrNoLink.
+func Open(ns netns.NS, nodeAddr netip.Addr) (Transport, error) {
+	link, err := findLinkByAddr(ns, nodeAddr)
 	if err != nil {
 		return nil, err
 	}
-	return openTransport(ns, link, own)
+	return openTransport(ns, link, nodeAddr)
 }
 
-// findLinkByAddr finds the link that has an address.
+// findLinkByAddr returns the interface that has addr and is not down.
 func findLinkByAddr(ns netns.NS, addr netip.Addr) (Link, error) {
 	links, err := listLinks(ns, []netip.Addr{addr}, nil)
-	if i := slices.IndexFunc(links, func(l Link) bool { return l.HasAddr(addr) && !l.Down }); i >= 0 {
-		return links[i], nil
+	for _, link := range links {
+		if link.HasAddr(addr) && !link.Down {
+			return link, nil
+		}
 	}
 	return Link{}, fmt.Errorf("open the LAN of %s in %s: %w", addr, ns, cmp.Or(err, ErrNoLink))
 }
 
-// openTransport opens a link for the IP family of from, which is the source address of its advertisements.
-func openTransport(ns netns.NS, link Link, from netip.Addr) (Transport, error) {
-	if from.Is6() {
-		s, err := openSocket(ns, link, unix.ETH_P_IPV6, ndpFilter)
+// openTransport opens an ARP or NDP Transport on an interface, depending on the IP family of source. NDP uses source as
+// the source address of its advertisements.
+func openTransport(ns netns.NS, link Link, source netip.Addr) (Transport, error) {
+	if source.Is6() {
+		sock, err := openSocket(ns, link, unix.ETH_P_IPV6, ndpFilter)
 		if err != nil {
 			return nil, err
 		}
-		return &ndpLink{socket: s, netns: ns, sourceAddr: from, joinedGroups: map[netip.Addr]bool{}}, nil
+		return &ndpLink{socket: sock, netns: ns, sourceAddr: source, joinedGroups: map[netip.Addr]bool{}}, nil
 	}
-	s, err := openSocket(ns, link, unix.ETH_P_ARP, arpFilter)
+
+	sock, err := openSocket(ns, link, unix.ETH_P_ARP, arpFilter)
 	if err != nil {
 		return nil, err
 	}
-	return arpLink{s}, nil
+	return arpLink{socket: sock}, nil
 }
 
-// openSocket opens a socket on a link. protocol is an EtherType, and filter decides which packets the process receives.
-func openSocket(ns netns.NS, link Link, protocol uint16, filter []bpf.Instruction) (*socket, error) {
-	s := &socket{Index: link.Index, MAC: link.MAC, protocol: toNetworkOrder(protocol)}
+// openSocket opens a packet socket on an interface in the network namespace. filter selects the packets that it
+// receives.
+func openSocket(ns netns.NS, link Link, etherType uint16, filter []bpf.Instruction) (*socket, error) {
+	s := &socket{Index: link.Index, MAC: link.MAC, protocol: toNetworkOrder(etherType)}
 	err := ns.Do(func() error {
 		fd, err := openPacketSocket(link, s.protocol, filter)
-		if err == nil {
-			s.file = os.NewFile(uintptr(fd), "lan:"+link.Name)
+		if err != nil {
+			return err
 		}
-		return err
+		s.file = os.NewFile(uintptr(fd), "lan:"+link.Name)
+		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open the LAN in %s: %w", ns, err)
@@ -88,28 +94,32 @@ func openSocket(ns netns.NS, link Link, protocol uint16, filter []bpf.Instructio
 	return s, nil
 }
 
-// InterfaceByAddr finds the link that has an address, in the namespace of the calling thread.
+// InterfaceByAddr returns the non-loopback interface that has addr, in the network namespace of the calling thread.
 func InterfaceByAddr(addr netip.Addr) (*net.Interface, error) {
-	links, err := net.Interfaces()
+	ifaces, err := net.Interfaces()
 	if err != nil {
 		return nil, err
 	}
 
-	for _, l := range links {
-		addrs, err := l.Addrs()
+	for _, iface := range ifaces {
+		ifaceAddrs, err := iface.Addrs()
 		if err != nil {
 			return nil, err
 		}
-		for _, a := range addrs {
-			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr() == addr && l.Flags&net.FlagLoopback == 0 {
-				return &l, nil
+
+		isLoopback := iface.Flags&net.FlagLoopback != 0
+		for _, ifaceAddr := range ifaceAddrs {
+			prefix, err := netip.ParsePrefix(ifaceAddr.String())
+			if err == nil && prefix.Addr() == addr && !isLoopback {
+				return &iface, nil
 			}
 		}
 	}
 	return nil, fmt.Errorf("%w with the address %s", ErrNoLink, addr)
 }
 
-// openPacketSocket opens a socket that has its filter before it receives anything.
+// openPacketSocket opens an AF_PACKET socket and returns its file descriptor. It attaches the filter before binding the
+// socket, so that no unfiltered packet is received.
 func openPacketSocket(link Link, protocol uint16, filter []bpf.Instruction) (_ int, err error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -125,6 +135,8 @@ func openPacketSocket(link Link, protocol uint16, filter []bpf.Instruction) (_ i
 		return 0, err
 	}
 
+	// On some machines, such as Raspberry Pis, wireless interfaces lose broadcasts unless they are in promiscuous mode
+	// (metallb#284, raspberrypi/linux#2677).
 	if isWireless(link) {
 		promiscuous := unix.PacketMreq{Ifindex: int32(link.Index), Type: unix.PACKET_MR_PROMISC}
 		if err := unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, &promiscuous); err != nil {
@@ -138,15 +150,18 @@ func openPacketSocket(link Link, protocol uint16, filter []bpf.Instruction) (_ i
 	return fd, nil
 }
 
+// attachFilter assembles a BPF program and attaches it to the socket.
 func attachFilter(fd int, filter []bpf.Instruction) error {
-	raw, err := bpf.Assemble(filter)
+	instructions, err := bpf.Assemble(filter)
 	if err != nil {
 		return fmt.Errorf("assemble the filter: %w", err)
 	}
-	program := make([]unix.SockFilter, len(raw))
-	for i, r := range raw {
-		program[i] = unix.SockFilter{Code: r.Op, Jt: r.Jt, Jf: r.Jf, K: r.K}
+
+	program := make([]unix.SockFilter, len(instructions))
+	for i, ins := range instructions {
+		program[i] = unix.SockFilter{Code: ins.Op, Jt: ins.Jt, Jf: ins.Jf, K: ins.K}
 	}
+
 	fprog := &unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]}
 	if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, fprog); err != nil {
 		return fmt.Errorf("attach the filter: %w", err)
@@ -154,30 +169,36 @@ func attachFilter(fd int, filter []bpf.Instruction) error {
 	return nil
 }
 
-// isWireless reports whether a link is wireless. On some machines, such as Raspberry Pis, such links lose broadcasts
-// unless they are promiscuous (metallb#284, raspberrypi/linux#2677).
+// isWireless reports whether an interface is wireless, by trying an ioctl that only wireless interfaces support.
 func isWireless(link Link) bool {
+	const siocGIWName = 0x8B01 // SIOCGIWNAME in include/uapi/linux/wireless.h
+
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return false
 	}
 	defer unix.Close(fd)
-	ifr, err := unix.NewIfreq(link.Name)
-	const siocGIWName = 0x8B01 // include/uapi/linux/wireless.h: only wireless links answer it
-	return err == nil && unix.IoctlIfreq(fd, siocGIWName, ifr) == nil
+
+	request, err := unix.NewIfreq(link.Name)
+	if err != nil {
+		return false
+	}
+	return unix.IoctlIfreq(fd, siocGIWName, request) == nil
 }
 
 func toNetworkOrder(v uint16) uint16 { return v<<8 | v>>8 }
 
-// Receive reads the next packet, cut to the length of buf. After Close its error wraps os.ErrClosed.
-func (s *socket) Receive(buf []byte) (n int, err error) {
-	if n, err = s.file.Read(buf); err != nil {
+// Receive reads the next packet into buf, truncating it if necessary. After Close, the error wraps os.ErrClosed.
+func (s *socket) Receive(buf []byte) (int, error) {
+	n, err := s.file.Read(buf)
+	if err != nil {
 		return 0, fmt.Errorf("receive on the LAN: %w", err)
 	}
 	return n, nil
 }
 
-// receiveMessage reads packets until parse accepts one that another machine has sent: access points send broadcasts back.
+// receiveMessage reads packets until parse accepts one. It skips this interface's own packets, because wireless access
+// points send broadcasts back to their sender.
 func (s *socket) receiveMessage(parse func(packet []byte) (Message, bool)) (Message, error) {
 	var buf [maxPacketLen]byte
 	for {
@@ -185,34 +206,35 @@ func (s *socket) receiveMessage(parse func(packet []byte) (Message, bool)) (Mess
 		if err != nil {
 			return Message{}, err
 		}
-		if m, ok := parse(buf[:n]); ok && m.MAC != s.MAC {
-			return m, nil
+		if msg, ok := parse(buf[:n]); ok && msg.MAC != s.MAC {
+			return msg, nil
 		}
 	}
 }
 
-// SetReadDeadline limits the time of Receive, as that of os.File does for Read.
+// SetReadDeadline sets the deadline for Receive; see os.File.SetReadDeadline.
 func (s *socket) SetReadDeadline(t time.Time) error { return s.file.SetReadDeadline(t) }
 
-// Send sends a packet to a machine on the link, or to a group of them.
+// Send sends a packet to a unicast, multicast or broadcast MAC address.
 func (s *socket) Send(to MAC, packet []byte) error {
-	raw, err := s.file.SyscallConn()
+	rawConn, err := s.file.SyscallConn()
 	if err != nil {
 		return err
 	}
 
 	addr := &unix.SockaddrLinklayer{Protocol: s.protocol, Ifindex: s.Index, Halen: uint8(len(to))}
 	copy(addr.Addr[:], to[:])
-	var failed error
-	err = raw.Write(func(fd uintptr) bool {
-		failed = unix.Sendto(int(fd), packet, 0, addr)
-		return failed != unix.EAGAIN && failed != unix.EINTR
+
+	var sendErr error
+	writeErr := rawConn.Write(func(fd uintptr) bool {
+		sendErr = unix.Sendto(int(fd), packet, 0, addr)
+		return sendErr != unix.EAGAIN && sendErr != unix.EINTR
 	})
-	if err = errors.Join(err, failed); err != nil {
+	if err := errors.Join(writeErr, sendErr); err != nil {
 		return fmt.Errorf("send on the LAN: %w", err)
 	}
 	return nil
 }
 
-// Close ends Receive.
+// Close closes the socket, which unblocks Receive.
 func (s *socket) Close() error { return s.file.Close() }
