@@ -11,34 +11,34 @@ import (
 func (h *Heartbeat) SetSupportsDSR(spreads bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.setBit(spreadsBit, spreads)
+	h.setCapability(dsrBit, spreads)
 }
 
-// setBit changes a bit of the numbers of this agent's messages. The mutex is held.
-func (h *Heartbeat) setBit(bit uint64, set bool) {
+// setCapability changes a bit of the numbers of this agent's messages. The mutex is held.
+func (h *Heartbeat) setCapability(bit uint64, set bool) {
 	switch {
 	case set:
-		h.sent |= bit
-	case h.sent&bit != 0:
-		h.sent &^= bit
+		h.lastNumberSent |= bit
+	case h.lastNumberSent&bit != 0:
+		h.lastNumberSent &^= bit
 		h.session = newSession() // within a session, a lower number is a replay
 	}
 }
 
-// addAbilities also keeps the word of an agent that has stopped, because its rules stay. The mutex is held.
-func (h *Heartbeat) addAbilities(peers []model.Peer, members []Member) {
-	h.setBit(heardAllBit, h.heardAll(peers, members))
+// fillCapabilities also keeps the word of an agent that has stopped, because its rules stay. The mutex is held.
+func (h *Heartbeat) fillCapabilities(peers []model.Peer, members []Member) {
+	h.setCapability(seenAllPeersBit, h.hasSeenAllPeers(peers, members))
 
 	for i, p := range peers {
-		number := h.lastNumber(p.NodeName)
-		peers[i].SupportsDSR = number&spreadsBit != 0
-		peers[i].ElectionV2 = number&electionBit != 0
-		peers[i].SeenAllPeers = number&heardAllBit != 0
+		number := h.lastNumberFrom(p.NodeName)
+		peers[i].SupportsDSR = number&dsrBit != 0
+		peers[i].ElectionV2 = number&electionV2Bit != 0
+		peers[i].SeenAllPeers = number&seenAllPeersBit != 0
 	}
 }
 
-// heardAll computes this agent's model.Peer.HeardAll. peers is sorted by name.
-func (h *Heartbeat) heardAll(peers []model.Peer, members []Member) bool {
+// hasSeenAllPeers computes this agent's model.Peer.HeardAll. peers is sorted by name.
+func (h *Heartbeat) hasSeenAllPeers(peers []model.Peer, members []Member) bool {
 	for _, m := range members {
 		i, heard := slices.BinarySearchFunc(peers, m.Name, func(p model.Peer, name string) int {
 			return strings.Compare(p.NodeName, name)
@@ -46,16 +46,16 @@ func (h *Heartbeat) heardAll(peers []model.Peer, members []Member) bool {
 		switch {
 		case !heard && !m.KnownDown && !m.NoAgent:
 			return false
-		case heard && peers[i].State < model.PeerDead && h.lastNumber(m.Name)&electionBit == 0:
+		case heard && peers[i].State < model.PeerDead && h.lastNumberFrom(m.Name)&electionV2Bit == 0:
 			return false
 		}
 	}
 	return len(members) > 0 // a large cluster has none
 }
 
-func (h *Heartbeat) lastNumber(agent string) uint64 {
+func (h *Heartbeat) lastNumberFrom(agent string) uint64 {
 	if agent == h.cfg.Self.Name {
-		return h.sent
+		return h.lastNumberSent
 	}
-	return h.guard(agent).number
+	return h.replayGuardFor(agent).number
 }

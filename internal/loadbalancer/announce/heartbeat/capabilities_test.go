@@ -16,31 +16,31 @@ func TestAnAgentJoinsDirectServerReturnWithMessagesOfVersion2(t *testing.T) {
 	var agents []*Heartbeat
 	for _, m := range all {
 		h := New(Config{Self: m, Members: func() []Member { return all }})
-		h.now, h.hearing = func() time.Time { return now }, newHearing(m.Name, "", now)
+		h.now, h.detector = func() time.Time { return now }, newDetector(m.Name, "", now)
 		agents = append(agents, h)
 	}
 	for _, joined := range []bool{false, true, false, true} {
 		agents[0].SetSupportsDSR(joined)
 		for turn := range 8 {
 			from, to := turn%2, 1-turn%2
-			agents[from].beat(new(net.UDPConn), out)
-			agents[to].receive(out, out[all[to].Addr], netip.AddrPortFrom(all[from].Addr, Port))
-			agents[from].receive(out, out[all[from].Addr], netip.AddrPortFrom(all[to].Addr, Port))
+			agents[from].runRound(new(net.UDPConn), out)
+			agents[to].handlePacket(out, out[all[to].Addr], netip.AddrPortFrom(all[from].Addr, Port))
+			agents[from].handlePacket(out, out[all[from].Addr], netip.AddrPortFrom(all[to].Addr, Port))
 		}
 		for _, h := range agents {
-			if p := h.reported.Peers; len(p) != 2 || p[0].SupportsDSR != joined || p[1].SupportsDSR ||
+			if p := h.lastReported.Peers; len(p) != 2 || p[0].SupportsDSR != joined || p[1].SupportsDSR ||
 				!p[0].ElectionV2 || !p[1].ElectionV2 || !p[0].SeenAllPeers || !p[1].SeenAllPeers {
 				t.Errorf("joined %t: %s has %+v", joined, h.cfg.Self.Name, p)
 			}
 		}
-		if sent := out[all[1].Addr]; sent[len(magic)] != 2 || len(sent) != header+len("a")+32 {
+		if sent := out[all[1].Addr]; sent[len(magic)] != 2 || len(sent) != headerLen+len("a")+32 {
 			t.Errorf("joined %t: an older agent cannot read %x", joined, sent)
 		}
 	}
 }
 
 func TestWhenAnAgentHasHeardAllOthers(t *testing.T) {
-	const older, current = firstNumber, firstNumber | electionBit
+	const older, current = linksBit, linksBit | electionV2Bit
 	for _, c := range []struct {
 		name   string
 		other  Member
@@ -59,11 +59,11 @@ func TestWhenAnAgentHasHeardAllOthers(t *testing.T) {
 		h, peers := New(Config{Self: self}), []model.Peer{{NodeName: "a"}}
 		c.other.Name = "b"
 		if c.number != 0 {
-			h.guard("b").number = c.number
+			h.replayGuardFor("b").number = c.number
 			peers = append(peers, model.Peer{NodeName: "b", State: c.state})
 		}
 
-		h.addAbilities(peers, []Member{self, c.other})
+		h.fillCapabilities(peers, []Member{self, c.other})
 		if peers[0].SeenAllPeers != c.want {
 			t.Errorf("%s: %t", c.name, peers[0].SeenAllPeers)
 		}

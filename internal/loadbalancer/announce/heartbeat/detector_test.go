@@ -12,7 +12,7 @@ import (
 // story is one agent's hearing, told step by step.
 type story struct {
 	t       *testing.T
-	h       hearing
+	h       detector
 	now     time.Time
 	members []Member
 }
@@ -22,7 +22,7 @@ func begin(t *testing.T, witness string, others ...string) *story {
 	for _, name := range append(others, "me") {
 		s.members = append(s.members, Member{Name: name})
 	}
-	s.h = newHearing("me", witness, s.now)
+	s.h = newDetector("me", witness, s.now)
 	return s
 }
 
@@ -30,14 +30,14 @@ func begin(t *testing.T, witness string, others ...string) *story {
 func (s *story) pass(d time.Duration, loud ...string) Membership {
 	var v Membership
 	for end := s.now.Add(d); s.now.Before(end); {
-		s.now = s.now.Add(interval)
+		s.now = s.now.Add(heartbeatInterval)
 		for _, who := range loud {
 			name, state, _ := strings.Cut(who, ":")
-			s.h.hear(name, map[string]model.PeerState{"": model.PeerHealthy, "cut": model.PeerPartitioned,
+			s.h.recordHeartbeat(name, map[string]model.PeerState{"": model.PeerHealthy, "cut": model.PeerPartitioned,
 				"new": model.PeerNew}[state],
 				s.now)
 		}
-		v = s.h.judge(s.now, s.members)
+		v = s.h.evaluateMembership(s.now, s.members)
 	}
 	return v
 }
@@ -65,8 +65,8 @@ func TestWhoWasNeverMembershipIsNotListed(t *testing.T) {
 func TestWhoFallsSilentIsGoneWithin700Milliseconds(t *testing.T) {
 	s := begin(t, "lan", "a", "b")
 	s.pass(time.Second, "lan", "a", "b")
-	s.are(s.pass(patience, "lan", "a"), "a=fit b=fit me=fit")
-	s.are(s.pass(interval, "lan", "a"), "a=fit b=silent me=fit")
+	s.are(s.pass(peerTimeout, "lan", "a"), "a=fit b=fit me=fit")
+	s.are(s.pass(heartbeatInterval, "lan", "a"), "a=fit b=silent me=fit")
 }
 
 func TestAStallOfThisAgentDoesNotReviveADeadOne(t *testing.T) {
@@ -74,17 +74,17 @@ func TestAStallOfThisAgentDoesNotReviveADeadOne(t *testing.T) {
 	s.pass(time.Second, "a", "b")
 	s.pass(time.Second, "a")
 	s.now = s.now.Add(2 * time.Second)
-	s.are(s.pass(interval), "a=fit b=silent me=new")
+	s.are(s.pass(heartbeatInterval), "a=fit b=silent me=new")
 }
 
 func TestWhoHearsNobodyIsCutOffAndNewAfterwards(t *testing.T) {
 	s := begin(t, "lan", "a", "b")
 	s.pass(time.Second, "lan", "a", "b")
 	s.are(s.pass(time.Second), "a=silent b=silent me=cut")
-	s.are(s.pass(parting), "a=silent b=silent me=cut off")
-	s.are(s.pass(interval, "lan", "a", "b"), "a=fit b=fit me=new")
-	s.are(s.pass(hold-2*interval, "lan", "a", "b"), "a=fit b=fit me=new")
-	s.are(s.pass(2*interval, "lan", "a", "b"), "a=fit b=fit me=fit")
+	s.are(s.pass(witnessTimeout), "a=silent b=silent me=cut off")
+	s.are(s.pass(heartbeatInterval, "lan", "a", "b"), "a=fit b=fit me=new")
+	s.are(s.pass(recoveryDelay-2*heartbeatInterval, "lan", "a", "b"), "a=fit b=fit me=new")
+	s.are(s.pass(2*heartbeatInterval, "lan", "a", "b"), "a=fit b=fit me=fit")
 }
 
 func TestOfTwoHalvesTheOneWithTheWitnessGoesOn(t *testing.T) {
@@ -121,14 +121,14 @@ func TestANodeThatStaysReadyHasOnlyLostItsAgent(t *testing.T) {
 	s := begin(t, "lan", "a", "b")
 	s.pass(time.Second, "lan", "a", "b")
 	s.members[1].KnownDown = true
-	s.are(s.pass(grace, "lan"), "a=silent b=silent me=fit")
-	s.are(s.pass(interval, "lan"), "a=stopped b=silent me=fit")
-	s.are(s.pass(interval, "lan", "a"), "a=fit b=silent me=fit")
+	s.are(s.pass(nodeVerdictTimeout, "lan"), "a=silent b=silent me=fit")
+	s.are(s.pass(heartbeatInterval, "lan"), "a=stopped b=silent me=fit")
+	s.are(s.pass(heartbeatInterval, "lan", "a"), "a=fit b=silent me=fit")
 }
 
 func TestWhatOthersSayOfThemselvesIsBelieved(t *testing.T) {
 	s := begin(t, "", "a", "b")
-	s.are(s.pass(interval, "a:cut", "b:new"), "a=cut b=new me=fit")
+	s.are(s.pass(heartbeatInterval, "a:cut", "b:new"), "a=cut b=new me=fit")
 }
 
 func TestWhoIsNoMemberAnyMoreIsForgotten(t *testing.T) {
@@ -142,7 +142,7 @@ func TestAPauseOfThisProcessIsNotOthersSilence(t *testing.T) {
 	s := begin(t, "lan", "a", "b")
 	s.pass(time.Second, "lan", "a", "b")
 	s.now = s.now.Add(time.Minute)
-	s.are(s.pass(interval), "a=fit b=fit me=new")
+	s.are(s.pass(heartbeatInterval), "a=fit b=fit me=new")
 }
 
 // TestWhoBecameNewTogetherIsFitTogether: all agents of a machine that stood still see the same states at any time.
@@ -151,11 +151,11 @@ func TestWhoBecameNewTogetherIsFitTogether(t *testing.T) {
 		s := begin(t, "", "a", "b")
 		s.pass(time.Second, "a", "b")
 		s.now = s.now.Add(time.Minute)
-		s.are(s.pass(hold-2*interval, "a:new", "b"), "a=new b=fit me=new")
+		s.are(s.pass(recoveryDelay-2*heartbeatInterval, "a:new", "b"), "a=new b=fit me=new")
 		if first == "me" {
-			s.are(s.pass(2*interval, "a:new", "b"), "a=new b=fit me=new")
+			s.are(s.pass(2*heartbeatInterval, "a:new", "b"), "a=new b=fit me=new")
 		}
-		s.are(s.pass(interval, heard...), "a=fit b=fit me=fit")
+		s.are(s.pass(heartbeatInterval, heard...), "a=fit b=fit me=fit")
 	}
 }
 
@@ -164,21 +164,21 @@ func TestWhoBecameNewLaterIsFitLater(t *testing.T) {
 	s.pass(time.Second, "a")
 	s.now = s.now.Add(time.Minute)
 	s.pass(time.Second, "a")
-	s.are(s.pass(hold, "a:new"), "a=new me=fit")
+	s.are(s.pass(recoveryDelay, "a:new"), "a=new me=fit")
 }
 
 func TestAWitnessThatWasNeverMembershipIsMissed(t *testing.T) {
 	s := begin(t, "lan", "a")
-	s.are(s.pass(interval), "me=fit")
-	s.are(s.pass(parting+interval), "me=cut off")
+	s.are(s.pass(heartbeatInterval), "me=fit")
+	s.are(s.pass(witnessTimeout+heartbeatInterval), "me=cut off")
 }
 
 func FuzzParse(f *testing.F) {
 	s := newSigner([]byte("secret"))
-	f.Add(message{state: model.PeerNew, session: 1, echo: 2, number: 3, name: "node1"}.seal(s))
+	f.Add(message{state: model.PeerNew, session: 1, echo: 2, number: 3, name: "node1"}.marshalSigned(s))
 	f.Add([]byte("mnto\x02\x00"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if m, ok := parse(b); ok && s.signed(b) != (string(m.seal(s)) == string(b)) {
+		if m, ok := parseMessage(b); ok && s.verify(b) != (string(m.marshalSigned(s)) == string(b)) {
 			t.Errorf("%q is read as %+v", b, m)
 		}
 	})
@@ -209,10 +209,10 @@ func TestTimeInWhichThisAgentDidNotRunIsNoSilence(t *testing.T) {
 	s := begin(t, "", "a", "b")
 	s.pass(time.Second, "a", "b")
 	for range 3 { // each time, the agent runs 400 ms too late
-		s.are(s.pass(interval, "a"), "a=fit b=fit me=fit")
-		s.now = s.now.Add(patience - 2*interval)
+		s.are(s.pass(heartbeatInterval, "a"), "a=fit b=fit me=fit")
+		s.now = s.now.Add(peerTimeout - 2*heartbeatInterval)
 	}
-	s.are(s.pass(patience, "a"), "a=fit b=silent me=fit")
+	s.are(s.pass(peerTimeout, "a"), "a=fit b=silent me=fit")
 }
 
 // Heartbeats are not sent at the same moment, so an agent whose link fails loses the others one after the other.
@@ -220,8 +220,8 @@ func TestWhoIsAboutToBeCutOffDoubtsTheSilenceOfOthers(t *testing.T) {
 	for loud, doubtful := range map[string]bool{"b": false, "": true} {
 		s := begin(t, "", "a", "b")
 		s.pass(time.Second, "a", "b")
-		s.pass(interval, "b")
-		v := s.pass(patience, strings.Fields(loud)...)
+		s.pass(heartbeatInterval, "b")
+		v := s.pass(peerTimeout, strings.Fields(loud)...)
 		if s.are(v, "a=silent b=fit me=fit"); v.SuspectsLocalFault != doubtful {
 			t.Errorf("with %q still heard: doubtful is %t", loud, v.SuspectsLocalFault)
 		}

@@ -66,16 +66,16 @@ import (
 const Port = model.HeartbeatPort
 
 const (
-	interval = 100 * time.Millisecond
-	patience = 600 * time.Millisecond // silence after which a peer is gone
-	hold     = 3 * time.Second        // how long an agent that comes back counts as new
+	heartbeatInterval = 100 * time.Millisecond
+	peerTimeout       = 600 * time.Millisecond // silence after which a peer is gone
+	recoveryDelay     = 3 * time.Second        // how long an agent that comes back counts as new
 	// How long the answer counts that the port of an agent is closed. The kernel sends one a second.
-	answered = 3 * time.Second
+	portClosedTTL = 3 * time.Second
 	// After this silence, the API knows whether the node is dead: Kubernetes needs 50 s by default.
-	grace = 90 * time.Second
+	nodeVerdictTimeout = 90 * time.Second
 	// After this silence of the witness, its side of the network counts as out of reach. That costs more than an
 	// address that moves without need, so a busy machine gets more time.
-	parting = 3 * time.Second
+	witnessTimeout = 3 * time.Second
 )
 
 // Member is an agent that sends heartbeats.
@@ -109,35 +109,35 @@ type Config struct {
 
 // Heartbeat sends and receives the heartbeats of one agent. Its methods are safe for concurrent use.
 type Heartbeat struct {
-	cfg     Config
-	signer  *signer
-	refused *prometheus.CounterVec
+	cfg            Config
+	signer         *signer
+	refusedPackets *prometheus.CounterVec
 
-	mu       sync.Mutex
-	now      func() time.Time
-	hearing  hearing
-	reported Membership
-	paused   bool
-	session  uint64
-	sent     uint64 // number of the last message
-	guards   map[string]*replayGuard
+	mu             sync.Mutex
+	now            func() time.Time
+	detector       detector
+	lastReported   Membership
+	paused         bool
+	session        uint64
+	lastNumberSent uint64 // number of the last message
+	replayGuards   map[string]*replayGuard
 
-	links      ownLinks
+	localLinks linkDebouncer
 	sentLinks  linkReport // zero unless all agents read links
-	heardLinks map[string]linkReport
+	peerLinks  map[string]linkReport
 }
 
 // New makes a Heartbeat. It sends nothing before Run.
 func New(cfg Config) *Heartbeat {
 	return &Heartbeat{
-		cfg:        cfg,
-		session:    newSession(),
-		signer:     newSigner(cfg.Key),
-		guards:     map[string]*replayGuard{},
-		now:        time.Now,
-		heardLinks: map[string]linkReport{},
-		sent:       firstNumber | electionBit,
-		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
+		cfg:            cfg,
+		session:        newSession(),
+		signer:         newSigner(cfg.Key),
+		replayGuards:   map[string]*replayGuard{},
+		now:            time.Now,
+		peerLinks:      map[string]linkReport{},
+		lastNumberSent: linksBit | electionV2Bit,
+		refusedPackets: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "minato_heartbeats_refused_total",
 			Help: "Packets at the heartbeat port that were refused because of their format, source or signature, or as stale (a few after each start).",
 		},
@@ -152,10 +152,10 @@ func newSession() uint64 {
 }
 
 // Describe and Collect make a Heartbeat a prometheus.Collector.
-func (h *Heartbeat) Describe(out chan<- *prometheus.Desc) { h.refused.Describe(out) }
+func (h *Heartbeat) Describe(out chan<- *prometheus.Desc) { h.refusedPackets.Describe(out) }
 
 // Collect gives the number of refused messages.
-func (h *Heartbeat) Collect(out chan<- prometheus.Metric) { h.refused.Collect(out) }
+func (h *Heartbeat) Collect(out chan<- prometheus.Metric) { h.refusedPackets.Collect(out) }
 
 // SetPaused stops sending and listening, or starts both again. After a pause the agent counts as new, and the next beat
 // reports the membership again.
@@ -163,8 +163,8 @@ func (h *Heartbeat) SetPaused(paused bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.paused && !paused {
-		h.hearing.resume(h.now())
-		h.reported = Membership{}
+		h.detector.resumeAfterPause(h.now())
+		h.lastReported = Membership{}
 	}
 	h.paused = paused
 }
@@ -174,15 +174,15 @@ func (h *Heartbeat) SetPaused(paused bool) {
 func (h *Heartbeat) MayHaveFailedOver() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	running := !h.hearing.judged.IsZero()
-	return running && (h.hearing.own != model.PeerHealthy || h.hearing.stoodStill(h.now()))
+	running := !h.detector.evaluatedAt.IsZero()
+	return running && (h.detector.ownState != model.PeerHealthy || h.detector.hasStalled(h.now()))
 }
 
 // Run sends and receives heartbeats until ctx ends, and then returns nil. It fails only if it cannot open its port: a
 // network that loses heartbeats is not an error, but what it has to detect. Two processes of a node may run one at the
 // same time, so that the node is never silent while the second one replaces the first.
 func (h *Heartbeat) Run(ctx context.Context) error {
-	conn, err := h.open(ctx, time.Now)
+	conn, err := h.openSocket(ctx, time.Now)
 	if err != nil {
 		return err
 	}
@@ -190,14 +190,14 @@ func (h *Heartbeat) Run(ctx context.Context) error {
 	listening := make(chan struct{})
 	go func() { // ended by Close, waited for below
 		defer close(listening)
-		h.listen(conn)
+		h.receiveLoop(conn)
 	}()
 
-	tick := time.NewTicker(interval)
+	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 
 	for ctx.Err() == nil {
-		h.beat(conn, conn)
+		h.runRound(conn, conn)
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
@@ -209,30 +209,30 @@ func (h *Heartbeat) Run(ctx context.Context) error {
 	return err
 }
 
-// open opens the port, and starts to hear by a clock.
-func (h *Heartbeat) open(ctx context.Context, now func() time.Time) (*net.UDPConn, error) {
+// openSocket opens the port, and starts to hear by a clock.
+func (h *Heartbeat) openSocket(ctx context.Context, now func() time.Time) (*net.UDPConn, error) {
 	packets, err := h.cfg.Netns.ListenPacketShared(ctx, "udp", netip.AddrPortFrom(h.cfg.Self.Addr, Port).String())
 	if err != nil {
 		return nil, fmt.Errorf("open the heartbeat port: %w", err)
 	}
 	conn := packets.(*net.UDPConn)
-	if err := reportRefusals(conn); err != nil {
+	if err := enableICMPErrors(conn); err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("prepare the heartbeat port: %w", err)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.now, h.hearing = now, newHearing(h.cfg.Self.Name, h.cfg.Witness.Name, now())
+	h.now, h.detector = now, newDetector(h.cfg.Self.Name, h.cfg.Witness.Name, now())
 	return conn, nil
 }
 
-// sender sends from the heartbeat port.
-type sender interface {
+// packetSender sends from the heartbeat port.
+type packetSender interface {
 	WriteToUDPAddrPort([]byte, netip.AddrPort) (int, error)
 }
 
-// beat judges what was heard, reports a change, and sends a message to every member.
-func (h *Heartbeat) beat(conn *net.UDPConn, out sender) {
+// runRound judges what was heard, reports a change, and sends a message to every member.
+func (h *Heartbeat) runRound(conn *net.UDPConn, out packetSender) {
 	h.mu.Lock()
 	if h.paused {
 		h.mu.Unlock()
@@ -240,19 +240,19 @@ func (h *Heartbeat) beat(conn *net.UDPConn, out sender) {
 	}
 
 	to := h.cfg.Members()
-	refused := refusals(conn)
+	refused := readClosedPortErrors(conn)
 	for _, m := range to {
 		if slices.Contains(refused, m.Addr) {
-			h.hearing.refuse(m.Name, h.now())
+			h.detector.recordPortClosed(m.Name, h.now())
 		}
 	}
 
-	now := h.hearing.judge(h.now(), to)
-	h.addLinks(now.Peers)
-	h.addAbilities(now.Peers, to)
-	changed := !slices.Equal(now.Peers, h.reported.Peers) || now.WitnessReachable != h.reported.WitnessReachable ||
-		now.SuspectsLocalFault != h.reported.SuspectsLocalFault
-	h.reported = now
+	now := h.detector.evaluateMembership(h.now(), to)
+	h.fillInterfaces(now.Peers)
+	h.fillCapabilities(now.Peers, to)
+	changed := !slices.Equal(now.Peers, h.lastReported.Peers) || now.WitnessReachable != h.lastReported.WitnessReachable ||
+		now.SuspectsLocalFault != h.lastReported.SuspectsLocalFault
+	h.lastReported = now
 	h.mu.Unlock()
 	if changed && h.cfg.OnChange != nil {
 		h.cfg.OnChange(now)
@@ -264,40 +264,40 @@ func (h *Heartbeat) beat(conn *net.UDPConn, out sender) {
 	for _, m := range to {
 		if m.Name != h.cfg.Self.Name && m.Addr.IsValid() {
 			h.mu.Lock()
-			last := *h.guard(m.Name)
+			last := *h.replayGuardFor(m.Name)
 			h.mu.Unlock()
-			h.send(out, m.Addr, last.session, readsLinks(last.number))
+			h.sendHeartbeat(out, m.Addr, last.session, supportsLinks(last.number))
 		}
 	}
 }
 
-// send sends a message to the agent whose session is echo. An agent out of reach hears nothing, so errors do not
+// sendHeartbeat sends a message to the agent whose session is echo. An agent out of reach hears nothing, so errors do not
 // matter.
-func (h *Heartbeat) send(conn sender, to netip.Addr, echo uint64, links bool) {
+func (h *Heartbeat) sendHeartbeat(conn packetSender, to netip.Addr, echo uint64, links bool) {
 	h.mu.Lock()
-	h.sent++
-	m := message{state: h.hearing.own, session: h.session, echo: echo, number: h.sent, name: h.cfg.Self.Name}
+	h.lastNumberSent++
+	m := message{state: h.detector.ownState, session: h.session, echo: echo, number: h.lastNumberSent, name: h.cfg.Self.Name}
 	if links {
-		m.links = h.sentLinks.text
+		m.links = h.sentLinks.encoded
 	}
 	h.mu.Unlock()
-	packet := m.seal(h.signer)
+	packet := m.marshalSigned(h.signer)
 	at := netip.AddrPortFrom(to, Port)
 	if _, err := conn.WriteToUDPAddrPort(packet, at); err != nil { // maybe about an earlier packet to another agent
 		_, _ = conn.WriteToUDPAddrPort(packet, at)
 	}
 }
 
-// guard is the replayGuard of a member. The mutex is held.
-func (h *Heartbeat) guard(name string) *replayGuard {
-	if h.guards[name] == nil {
-		h.guards[name] = &replayGuard{}
+// replayGuardFor is the replayGuard of a member. The mutex is held.
+func (h *Heartbeat) replayGuardFor(name string) *replayGuard {
+	if h.replayGuards[name] == nil {
+		h.replayGuards[name] = &replayGuard{}
 	}
-	return h.guards[name]
+	return h.replayGuards[name]
 }
 
-func (h *Heartbeat) listen(conn *net.UDPConn) {
-	buf := make([]byte, maxMessage+1)
+func (h *Heartbeat) receiveLoop(conn *net.UDPConn) {
+	buf := make([]byte, maxMessageLen+1)
 	for {
 		n, from, err := conn.ReadFromUDPAddrPort(buf)
 		if errors.Is(err, net.ErrClosed) {
@@ -306,31 +306,31 @@ func (h *Heartbeat) listen(conn *net.UDPConn) {
 		if err != nil {
 			continue // an ICMP error about something that was sent
 		}
-		if reason := h.receive(conn, buf[:n], from); reason != "" {
-			h.refused.WithLabelValues(reason).Inc()
+		if reason := h.handlePacket(conn, buf[:n], from); reason != "" {
+			h.refusedPackets.WithLabelValues(reason).Inc()
 		}
 	}
 }
 
-// receive handles a packet. It returns the reason if it refuses the packet.
-func (h *Heartbeat) receive(conn sender, packet []byte, from netip.AddrPort) (refused string) {
-	m, ok := parse(packet)
+// handlePacket handles a packet. It returns the reason if it refuses the packet.
+func (h *Heartbeat) handlePacket(conn packetSender, packet []byte, from netip.AddrPort) (refused string) {
+	m, ok := parseMessage(packet)
 	switch {
 	case !ok:
 		return "format"
 	case from.Port() != Port || !h.isMember(m.name, from.Addr().Unmap()):
 		return "source"
-	case !h.signer.signed(packet):
+	case !h.signer.verify(packet):
 		return "signature"
 	}
 
 	h.mu.Lock()
 	paused := h.paused
 	known := m.echo == h.session
-	heard := !paused && known && h.guard(m.name).accept(m)
+	heard := !paused && known && h.replayGuardFor(m.name).accept(m)
 	if heard {
-		h.hearing.hear(m.name, m.state, h.now())
-		h.heardLinks[m.name] = h.heardLinks[m.name].update(m.links)
+		h.detector.recordHeartbeat(m.name, m.state, h.now())
+		h.peerLinks[m.name] = h.peerLinks[m.name].withEncoded(m.links)
 	}
 
 	h.mu.Unlock()
@@ -338,7 +338,7 @@ func (h *Heartbeat) receive(conn sender, packet []byte, from netip.AddrPort) (re
 		return ""
 	}
 	if !known {
-		h.send(conn, from.Addr().Unmap(), m.session, readsLinks(m.number))
+		h.sendHeartbeat(conn, from.Addr().Unmap(), m.session, supportsLinks(m.number))
 	}
 	return "stale"
 }

@@ -68,7 +68,7 @@ func listenTo(t *testing.T, ns netns.NS, self Member, all []Member, witness Memb
 
 func (e *ear) eventually(t *testing.T, name string, want model.PeerState) {
 	t.Helper()
-	for deadline := time.Now().Add(wait); ; time.Sleep(interval / 10) {
+	for deadline := time.Now().Add(wait); ; time.Sleep(heartbeatInterval / 10) {
 		if got, ok := e.state(name); ok && got == want {
 			return
 		} else if time.Now().After(deadline) {
@@ -138,9 +138,9 @@ func (d double) send(b []byte) {
 // refused sends a packet until the victim has refused it a few times for the reason, and checks that b is not heard.
 func (d double) refused(reason string, b []byte) {
 	d.t.Helper()
-	count := func() float64 { return testutil.ToFloat64(d.victim.refused.WithLabelValues(reason)) }
+	count := func() float64 { return testutil.ToFloat64(d.victim.refusedPackets.WithLabelValues(reason)) }
 	before := count()
-	for deadline := time.Now().Add(wait); count() < before+5; time.Sleep(interval / 10) {
+	for deadline := time.Now().Add(wait); count() < before+5; time.Sleep(heartbeatInterval / 10) {
 		if time.Now().After(deadline) {
 			d.t.Fatalf("not refused: %q", b)
 		}
@@ -157,19 +157,19 @@ func TestForgedHeartbeatsCountForNothing(t *testing.T) {
 	all = append(all, member("c", "192.0.2.3"))
 	ea := listenTo(t, a, all[0], all, Member{})
 	good := message{session: 1, echo: ea.session, number: 1, name: "b"}
-	changed := good.seal(newSigner(key))
+	changed := good.marshalSigned(newSigner(key))
 	changed[len(magic)+1] = byte(model.PeerPartitioned)
 	for _, tt := range []struct {
 		name, from, reason string
 		packet             []byte
 	}{
-		{"without the key", "192.0.2.2:10262", "signature", good.seal(newSigner([]byte("a guess")))},
+		{"without the key", "192.0.2.2:10262", "signature", good.marshalSigned(newSigner([]byte("a guess")))},
 		{"changed on the way", "192.0.2.2:10262", "signature", changed},
 		{"of an agent without keys", "192.0.2.2:10262", "format", []byte("mnto\x01\x00b")},
-		{"from another port, as through a NodePort", "192.0.2.2:20000", "source", good.seal(newSigner(key))},
-		{"from another member's address", "192.0.2.3:10262", "source", good.seal(newSigner(key))},
+		{"from another port, as through a NodePort", "192.0.2.2:20000", "source", good.marshalSigned(newSigner(key))},
+		{"from another member's address", "192.0.2.3:10262", "source", good.marshalSigned(newSigner(key))},
 		{"from before the receiver started", "192.0.2.2:10262", "stale",
-			message{session: 1, echo: 7, number: 1, name: "b"}.seal(newSigner(key))},
+			message{session: 1, echo: 7, number: 1, name: "b"}.marshalSigned(newSigner(key))},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			conn, err := b.ListenPacket(t.Context(), "udp", tt.from)
@@ -188,7 +188,9 @@ func TestARecordedHeartbeatDoesNotKeepAnAgentAlive(t *testing.T) {
 	ea.eventually(t, "b", model.PeerHealthy)
 	eb.eventually(t, "a", model.PeerHealthy) // from now on, b knows the session of a
 	eb.stop()
-	recorded := message{session: eb.session, echo: ea.session, number: eb.sent, name: "b"}.seal(newSigner(key)) // its last
+	// its last
+	recorded := message{session: eb.session, echo: ea.session, number: eb.lastNumberSent,
+		name: "b"}.marshalSigned(newSigner(key))
 	ea.eventually(t, "b", model.PeerStopped)
 	conn, err := b.ListenPacket(t.Context(), "udp", "192.0.2.2:10262")
 	if err != nil {
@@ -239,17 +241,17 @@ func TestAnAgentOutOfReachCostsOthersNoHeartbeat(t *testing.T) {
 		return conn.(*net.UDPConn)
 	}
 	from, to := open(a, all[0]), open(b, all[1])
-	if err := reportRefusals(from); err != nil {
+	if err := enableICMPErrors(from); err != nil {
 		t.Fatal(err)
 	}
 	h := New(Config{Self: all[0], Key: key})
 	for range 3 {
-		h.send(from, netip.MustParseAddr("198.51.100.1"), 0, false)
-		h.send(from, all[1].Addr, 0, false)
+		h.sendHeartbeat(from, netip.MustParseAddr("198.51.100.1"), 0, false)
+		h.sendHeartbeat(from, all[1].Addr, 0, false)
 		if err := to.SetReadDeadline(time.Now().Add(wait)); err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := to.ReadFrom(make([]byte, maxMessage)); err != nil {
+		if _, _, err := to.ReadFrom(make([]byte, maxMessageLen)); err != nil {
 			t.Fatal(err)
 		}
 	}

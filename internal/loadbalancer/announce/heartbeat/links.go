@@ -11,13 +11,13 @@ import (
 	"minato/internal/model"
 )
 
-// maxLinks keeps a message within the smallest MTU of IPv6.
-const maxLinks = 900
+// maxLinksLen keeps a message within the smallest MTU of IPv6.
+const maxLinksLen = 900
 
 // linkReport is the links of a node, also as a message has them. It is zero while none is down.
 type linkReport struct {
-	text  string
-	links *model.LANInterfaces
+	encoded string
+	links   *model.LANInterfaces
 }
 
 // encodeLinks leaves out the links that do not fit, in an order that makes no working network look unplugged.
@@ -42,16 +42,16 @@ func encodeLinks(links model.LANInterfaces) string {
 	})
 
 	for ; ; links = links[:len(links)-1] {
-		if text, _ := json.Marshal(links); len(text) <= maxLinks { // these types cannot fail
+		if text, _ := json.Marshal(links); len(text) <= maxLinksLen { // these types cannot fail
 			return string(text)
 		}
 	}
 }
 
-// update returns the report with the text of a message. The same text keeps its pointer, and so changes no snapshot.
-func (r linkReport) update(text string) linkReport {
-	if text != r.text {
-		r = (linkReport{text: text})
+// withEncoded returns the report with the text of a message. The same text keeps its pointer, and so changes no snapshot.
+func (r linkReport) withEncoded(text string) linkReport {
+	if text != r.encoded {
+		r = (linkReport{encoded: text})
 		if json.Unmarshal([]byte(text), &r.links) != nil {
 			r.links = nil
 		}
@@ -59,45 +59,45 @@ func (r linkReport) update(text string) linkReport {
 	return r
 }
 
-// ownLinks reports the loss of a carrier at once, and its return late. So a loose cable does not move addresses back
+// linkDebouncer reports the loss of a carrier at once, and its return late. So a loose cable does not move addresses back
 // and forth.
-type ownLinks struct {
-	links    model.LANInterfaces
-	returned map[string]returnedLink // by name
-	report   linkReport
-	outdated bool // links have changed since report
+type linkDebouncer struct {
+	links       model.LANInterfaces
+	heldDown    map[string]heldLink // by name
+	report      linkReport
+	reportStale bool // links have changed since report
 }
 
-type returnedLink struct {
-	down  model.LANInterface
-	until time.Time
+type heldLink struct {
+	state     model.LANInterface
+	expiresAt time.Time
 }
 
-func (o *ownLinks) set(links model.LANInterfaces, now time.Time) {
-	if o.returned == nil {
-		o.returned = map[string]returnedLink{}
+func (o *linkDebouncer) setLinks(links model.LANInterfaces, now time.Time) {
+	if o.heldDown == nil {
+		o.heldDown = map[string]heldLink{}
 	}
 	for _, l := range o.links {
 		if l.Down {
-			o.returned[l.Name] = returnedLink{l, now.Add(hold)}
+			o.heldDown[l.Name] = heldLink{l, now.Add(recoveryDelay)}
 		}
 	}
 	o.links = links
-	o.outdated = true
+	o.reportStale = true
 }
 
-func (o *ownLinks) at(now time.Time) linkReport {
-	held := len(o.returned)
-	maps.DeleteFunc(o.returned, func(_ string, r returnedLink) bool { return !now.Before(r.until) })
-	if o.outdated || len(o.returned) < held {
+func (o *linkDebouncer) currentReport(now time.Time) linkReport {
+	held := len(o.heldDown)
+	maps.DeleteFunc(o.heldDown, func(_ string, r heldLink) bool { return !now.Before(r.expiresAt) })
+	if o.reportStale || len(o.heldDown) < held {
 		links := slices.Clone(o.links)
 		for i, l := range links {
-			if r, ok := o.returned[l.Name]; ok {
-				links[i] = r.down
+			if r, ok := o.heldDown[l.Name]; ok {
+				links[i] = r.state
 			}
 		}
-		o.report = o.report.update(encodeLinks(links))
-		o.outdated = false
+		o.report = o.report.withEncoded(encodeLinks(links))
+		o.reportStale = false
 	}
 	return o.report
 }
@@ -106,12 +106,12 @@ func (o *ownLinks) at(now time.Time) linkReport {
 func (h *Heartbeat) SetLinks(links model.LANInterfaces) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.links.set(links, h.now())
+	h.localLinks.setLinks(links, h.now())
 }
 
-// addLinks adds the links to the peers. This agent reports its own only if it hears others, and all of them read
+// fillInterfaces adds the links to the peers. This agent reports its own only if it hears others, and all of them read
 // links: an older agent would not take over its share of the addresses. The mutex is held.
-func (h *Heartbeat) addLinks(peers []model.Peer) {
+func (h *Heartbeat) fillInterfaces(peers []model.Peer) {
 	heard := 0
 	readers := 0
 	self := 0
@@ -120,9 +120,9 @@ func (h *Heartbeat) addLinks(peers []model.Peer) {
 		case p.NodeName == h.cfg.Self.Name:
 			self = i
 		case p.State < model.PeerDead:
-			peers[i].Interfaces = h.heardLinks[p.NodeName].links
+			peers[i].Interfaces = h.peerLinks[p.NodeName].links
 			heard++
-			if readsLinks(h.guard(p.NodeName).number) {
+			if supportsLinks(h.replayGuardFor(p.NodeName).number) {
 				readers++
 			}
 		}
@@ -130,7 +130,7 @@ func (h *Heartbeat) addLinks(peers []model.Peer) {
 
 	h.sentLinks = (linkReport{})
 	if heard > 0 && readers == heard {
-		h.sentLinks = h.links.at(h.now())
+		h.sentLinks = h.localLinks.currentReport(h.now())
 	}
 	peers[self].Interfaces = h.sentLinks.links
 }

@@ -23,32 +23,32 @@ func TestLinksAreSentOnlyWhileNoOlderAgentIsHeard(t *testing.T) {
 	at := func(i byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, i}) }
 	all := []Member{{Name: "self", Addr: at(1)}, {Name: "new", Addr: at(2)}, {Name: "old", Addr: at(3)}}
 	h, now, out := New(Config{Self: all[0], Members: func() []Member { return all }}), time.Now(), postbox{}
-	h.now, h.hearing = func() time.Time { return now }, newHearing("self", "", now)
-	numbers := map[string]uint64{"new": firstNumber}
+	h.now, h.detector = func() time.Time { return now }, newDetector("self", "", now)
+	numbers := map[string]uint64{"new": linksBit}
 	expect := func(when string, during time.Duration, versions string, heard ...Member) {
 		t.Helper()
-		for range during / interval {
-			now = now.Add(interval)
+		for range during / heartbeatInterval {
+			now = now.Add(heartbeatInterval)
 			for _, m := range heard {
 				numbers[m.Name]++
-				packet := message{session: 1, echo: h.session, number: numbers[m.Name], name: m.Name}.seal(h.signer)
-				h.receive(out, packet, netip.AddrPortFrom(m.Addr, Port))
+				packet := message{session: 1, echo: h.session, number: numbers[m.Name], name: m.Name}.marshalSigned(h.signer)
+				h.handlePacket(out, packet, netip.AddrPortFrom(m.Addr, Port))
 			}
-			h.beat(new(net.UDPConn), out)
+			h.runRound(new(net.UDPConn), out)
 		}
-		got, own := fmt.Sprint(out[at(2)][4], out[at(3)][4]), h.reported.Peers[len(h.reported.Peers)-1]
+		got, own := fmt.Sprint(out[at(2)][4], out[at(3)][4]), h.lastReported.Peers[len(h.lastReported.Peers)-1]
 		if got != versions || (own.Interfaces != nil) != (got == "3 2") {
 			t.Errorf("%s, the versions are %s, want %s; the agent itself goes by %v", when, got, versions, own.Interfaces)
 		}
 	}
 	h.SetLinks(model.LANInterfaces{{Name: "eth1", Down: true}})
-	expect("alone", interval, "2 2")
-	expect("beside an older agent", interval, "2 2", all[1:]...)
+	expect("alone", heartbeatInterval, "2 2")
+	expect("beside an older agent", heartbeatInterval, "2 2", all[1:]...)
 	expect("without it", time.Second, "3 2", all[1])
 	h.SetLinks(model.LANInterfaces{{Name: "eth1"}})
-	expect("just after the link is back", hold/2, "3 2", all[1])
+	expect("just after the link is back", recoveryDelay/2, "3 2", all[1])
 	h.SetLinks(model.LANInterfaces{{Name: "eth1"}, {Name: "eth2"}})
-	expect("later, although another link has come", hold/2, "2 2", all[1])
+	expect("later, although another link has come", recoveryDelay/2, "2 2", all[1])
 }
 
 func TestAMessageWithManyLinksKeepsTheOneThatIsDown(t *testing.T) {
@@ -57,13 +57,14 @@ func TestAMessageWithManyLinksKeepsTheOneThatIsDown(t *testing.T) {
 		links = append(links, model.LANInterface{Name: fmt.Sprint("vlan", i), Down: i == 199,
 			Networks: []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("10.%d.0.0/16", i))}})
 	}
-	m, ok := parse(message{name: strings.Repeat("n", maxName), links: encodeLinks(links)}.seal(newSigner(nil)))
-	if got := (linkReport{}).update(m.links).links.DownInterface(netip.MustParseAddr("10.199.0.1"),
+	m, ok := parseMessage(message{name: strings.Repeat("n", maxNameLen),
+		links: encodeLinks(links)}.marshalSigned(newSigner(nil)))
+	if got := (linkReport{}).withEncoded(m.links).links.DownInterface(netip.MustParseAddr("10.199.0.1"),
 		nil); got != "vlan199" || !ok {
 		t.Errorf("got %q, %t", got, ok)
 	}
 	text := encodeLinks(append(links, model.LANInterface{Name: "spare", Networks: links[199].Networks}))
-	if got := (linkReport{}).update(text).links.DownInterface(netip.MustParseAddr("10.199.0.1"), nil); got != "" {
+	if got := (linkReport{}).withEncoded(text).links.DownInterface(netip.MustParseAddr("10.199.0.1"), nil); got != "" {
 		t.Errorf("with a spare link, got %q", got)
 	}
 }

@@ -21,10 +21,10 @@ import (
 func RunInLockstep(ctx context.Context, all ...*Heartbeat) error {
 	var rounds atomic.Int64
 	start := time.Now()
-	now := func() time.Time { return start.Add(time.Duration(rounds.Load()) * interval) }
+	now := func() time.Time { return start.Add(time.Duration(rounds.Load()) * heartbeatInterval) }
 	var agents []polledAgent
 	for _, h := range all {
-		conn, err := h.open(ctx, now)
+		conn, err := h.openSocket(ctx, now)
 		if err != nil {
 			return fmt.Errorf("%s: %w", h.cfg.Self.Name, err)
 		}
@@ -36,20 +36,20 @@ func RunInLockstep(ctx context.Context, all ...*Heartbeat) error {
 		agents = append(agents, polledAgent{h, conn, raw})
 	}
 
-	tick := time.NewTicker(interval)
+	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 
-	for buf := make([]byte, maxMessage+1); ; rounds.Add(1) {
+	for buf := make([]byte, maxMessageLen+1); ; rounds.Add(1) {
 		for _, a := range agents {
-			a.drain(buf) // stray packets must not take the room of this round's messages
+			a.receivePending(buf) // stray packets must not take the room of this round's messages
 		}
 
 		for _, a := range agents {
-			a.beat(a.conn, a)
+			a.runRound(a.conn, a)
 		}
 
 		for _, a := range agents {
-			a.drain(buf)
+			a.receivePending(buf)
 		}
 
 		select {
@@ -74,8 +74,8 @@ func (a polledAgent) WriteToUDPAddrPort(packet []byte, to netip.AddrPort) (n int
 	return n, errors.Join(closed, err)
 }
 
-// drain receives the packets that have arrived.
-func (a polledAgent) drain(buf []byte) {
+// receivePending receives the packets that have arrived.
+func (a polledAgent) receivePending(buf []byte) {
 	const most = 1024                    // ends the round during a flood
 	_ = a.raw.Control(func(fd uintptr) { // fails only after Close
 		for range most {
@@ -94,8 +94,8 @@ func (a polledAgent) drain(buf []byte) {
 				continue // an ICMP error about something that was sent
 			}
 
-			if reason := a.receive(a, buf[:n], from); reason != "" {
-				a.refused.WithLabelValues(reason).Inc()
+			if reason := a.handlePacket(a, buf[:n], from); reason != "" {
+				a.refusedPackets.WithLabelValues(reason).Inc()
 			}
 		}
 	})

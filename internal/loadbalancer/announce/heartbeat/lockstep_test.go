@@ -34,7 +34,7 @@ func TestAgentsOfOneProcessTellADelayFromAFailure(t *testing.T) {
 				}
 			}
 			if len(m.Peers) == len(members) && self.Name != "c" && !stalled {
-				time.Sleep(2 * patience)
+				time.Sleep(2 * peerTimeout)
 				all[2].SetPaused(true)
 				stalled, paused = true, all[0].now()
 			}
@@ -46,6 +46,6 @@ func TestAgentsOfOneProcessTellADelayFromAFailure(t *testing.T) {
 		t.Fatal(err)
 	}
 	if took := noticed.Sub(paused); took <= 0 || took >= time.Second {
-		t.Errorf("the paused agent is silent after %d rounds", took/interval)
+		t.Errorf("the paused agent is silent after %d rounds", took/heartbeatInterval)
 	}
 }

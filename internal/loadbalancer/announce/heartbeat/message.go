@@ -22,24 +22,24 @@ type message struct {
 }
 
 const (
-	magic       = "mnto"
-	version     = 2
-	withLinks   = 3 // the version of a message that has links
-	header      = len(magic) + 2 + 3*8
-	maxName     = 253 // of a Node
-	maxMessage  = header + maxName + 1 + maxLinks + sha256.Size
-	firstNumber = 1 << 63 // agents that know only version 2 count from 0
-	spreadsBit  = 1 << 62 // of the number; see model.Peer.Spreads
-	electionBit = 1 << 61 // of the number; see model.Peer.ElectionV2
-	heardAllBit = 1 << 60 // of the number; see model.Peer.HeardAll
+	magic            = "mnto"
+	version          = 2
+	versionWithLinks = 3 // the version of a message that has links
+	headerLen        = len(magic) + 2 + 3*8
+	maxNameLen       = 253 // of a Node
+	maxMessageLen    = headerLen + maxNameLen + 1 + maxLinksLen + sha256.Size
+	linksBit         = 1 << 63 // agents that know only version 2 count from 0
+	dsrBit           = 1 << 62 // of the number; see model.Peer.Spreads
+	electionV2Bit    = 1 << 61 // of the number; see model.Peer.ElectionV2
+	seenAllPeersBit  = 1 << 60 // of the number; see model.Peer.HeardAll
 )
 
-// readsLinks reports whether the sender of the message with a number understands version 3.
-func readsLinks(number uint64) bool { return number >= firstNumber }
+// supportsLinks reports whether the sender of the message with a number understands version 3.
+func supportsLinks(number uint64) bool { return number >= linksBit }
 
-// seal encodes a message and signs it.
-func (m message) seal(s *signer) []byte {
-	b := make([]byte, 0, header+len(m.name)+1+len(m.links)+sha256.Size)
+// marshalSigned encodes a message and signs it.
+func (m message) marshalSigned(s *signer) []byte {
+	b := make([]byte, 0, headerLen+len(m.name)+1+len(m.links)+sha256.Size)
 	b = append(b, magic...)
 	b = append(b, version, byte(m.state))
 	b = binary.BigEndian.AppendUint64(b, m.session)
@@ -47,15 +47,15 @@ func (m message) seal(s *signer) []byte {
 	b = binary.BigEndian.AppendUint64(b, m.number)
 	b = append(b, m.name...)
 	if m.links != "" {
-		b[len(magic)] = withLinks
+		b[len(magic)] = versionWithLinks
 		b = append(append(b, 0), m.links...)
 	}
-	return append(b, s.signature(b)...)
+	return append(b, s.sign(b)...)
 }
 
-// parse reads a message without checking its signature; ok is false for other packets.
-func parse(b []byte) (m message, ok bool) {
-	if len(b) <= header+sha256.Size || len(b) > maxMessage || string(b[:len(magic)]) != magic {
+// parseMessage reads a message without checking its signature; ok is false for other packets.
+func parseMessage(b []byte) (m message, ok bool) {
+	if len(b) <= headerLen+sha256.Size || len(b) > maxMessageLen || string(b[:len(magic)]) != magic {
 		return message{}, false
 	}
 
@@ -65,14 +65,14 @@ func parse(b []byte) (m message, ok bool) {
 		session: binary.BigEndian.Uint64(numbers),
 		echo:    binary.BigEndian.Uint64(numbers[8:]),
 		number:  binary.BigEndian.Uint64(numbers[16:]),
-		name:    string(b[header : len(b)-sha256.Size]),
+		name:    string(b[headerLen : len(b)-sha256.Size]),
 	}
 
 	ok = b[len(magic)] == version
-	if b[len(magic)] == withLinks {
+	if b[len(magic)] == versionWithLinks {
 		m.name, m.links, ok = strings.Cut(m.name, "\x00")
 	}
-	return m, ok && len(m.name) <= maxName && m.state <= model.PeerPartitioned
+	return m, ok && len(m.name) <= maxNameLen && m.state <= model.PeerPartitioned
 }
 
 // signer signs messages with the key that all agents share. It is safe for concurrent use. A new HMAC for each message
@@ -84,7 +84,7 @@ type signer struct {
 
 func newSigner(key []byte) *signer { return &signer{mac: hmac.New(sha256.New, key)} }
 
-func (s *signer) signature(b []byte) []byte {
+func (s *signer) sign(b []byte) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mac.Reset()
@@ -92,17 +92,17 @@ func (s *signer) signature(b []byte) []byte {
 	return s.mac.Sum(nil)
 }
 
-// signed reports whether a message has the right signature.
-func (s *signer) signed(b []byte) bool {
+// verify reports whether a message has the right signature.
+func (s *signer) verify(b []byte) bool {
 	end := len(b) - sha256.Size
-	return hmac.Equal(b[end:], s.signature(b[:end]))
+	return hmac.Equal(b[end:], s.sign(b[:end]))
 }
 
 // replayGuard tells new messages of a peer from recorded ones that somebody sends again.
 type replayGuard struct {
-	session uint64 // of the peer; 0 before its first message
-	number  uint64 // of its last message
-	ended   map[uint64]bool
+	session       uint64 // of the peer; 0 before its first message
+	number        uint64 // of its last message
+	endedSessions map[uint64]bool
 }
 
 // accept reports whether a message is new. It must echo the receiver's own session.
@@ -115,14 +115,14 @@ func (g *replayGuard) accept(m message) bool {
 		return true
 	}
 
-	if g.ended[m.session] {
+	if g.endedSessions[m.session] {
 		return false
 	}
-	if g.ended == nil {
-		g.ended = map[uint64]bool{}
+	if g.endedSessions == nil {
+		g.endedSessions = map[uint64]bool{}
 	}
 
-	g.ended[g.session] = true
+	g.endedSessions[g.session] = true
 	g.session, g.number = m.session, m.number
 	return true
 }

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reportRefusals makes the kernel keep the answers "port unreachable" for refusals.
-func reportRefusals(conn *net.UDPConn) error {
+// enableICMPErrors makes the kernel keep the answers "port unreachable" for refusals.
+func enableICMPErrors(conn *net.UDPConn) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return err
@@ -26,15 +26,15 @@ func reportRefusals(conn *net.UDPConn) error {
 	return errors.Join(err, set)
 }
 
-// refusals returns the nodes that have answered since the last call that no agent listens there.
-func refusals(conn *net.UDPConn) (nodes []netip.Addr) {
+// readClosedPortErrors returns the nodes that have answered since the last call that no agent listens there.
+func readClosedPortErrors(conn *net.UDPConn) (nodes []netip.Addr) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return nil
 	}
 
 	_ = raw.Control(func(fd uintptr) {
-		for message, control := make([]byte, maxMessage), make([]byte, 256); ; {
+		for message, control := make([]byte, maxMessageLen), make([]byte, 256); ; {
 			_, n, _, to, err := unix.Recvmsg(int(fd), message, control, unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
 			if err != nil {
 				return // there are no more
