@@ -1,6 +1,6 @@
-// Package batch receives and sends UDP messages many at a time, with one system call for a batch.
+// Package batch receives and sends UDP messages in batches, with one system call per batch.
 //
-// segments.go joins the replies to one client, so that they pass through the kernel as one message.
+// Where possible, replies to the same client pass through the kernel as a single message; see segments.go.
 package batch
 
 import (
@@ -14,35 +14,42 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MaxMessages is the largest number of messages in a batch. More are not faster.
+// MaxMessages is the maximum number of messages in a batch. Larger batches are no faster.
 const MaxMessages = 32
 
-// mmsghdr is the kernel's struct mmsghdr: a message, and how many bytes of it there are.
+// mmsghdr mirrors the kernel's struct mmsghdr: a message header and the number of bytes transferred.
 type mmsghdr struct {
 	hdr    unix.Msghdr
 	length uint32
 	_      [4]byte
 }
 
-// Conn reads questions from a UDP socket and writes the replies, with recvmmsg and sendmmsg. It allocates nothing after
-// New, while golang.org/x/net allocates an address for each message. It uses raw system calls, because the socket never
-// blocks, and because the runtime takes the processor away from other calls after 20 µs, which is less than a batch
-// takes. It belongs to one goroutine.
+// Conn reads queries from a UDP socket with recvmmsg, and writes the replies with sendmmsg. It is not safe for
+// concurrent use.
+//
+// Unlike golang.org/x/net, which allocates an address for each message, Conn does not allocate after New. It makes raw
+// system calls, which is safe because the socket never blocks. With ordinary calls, the Go scheduler would hand the CPU
+// to another thread after 20 µs, which is less than a batch takes.
 type Conn struct {
-	raw        syscall.RawConn
-	inMsgs     [MaxMessages]mmsghdr
-	inVecs     [MaxMessages]unix.Iovec
-	senders    [MaxMessages]unix.RawSockaddrInet6 // IPv4 addresses fit too
-	inBufs     [MaxMessages][]byte
+	raw syscall.RawConn
+
+	// The received messages.
+	inMsgs  [MaxMessages]mmsghdr
+	inVecs  [MaxMessages]unix.Iovec
+	senders [MaxMessages]unix.RawSockaddrInet6 // also large enough for IPv4 addresses
+	inBufs  [MaxMessages][]byte
+
+	// The queued replies.
 	replies    [MaxMessages][]byte
 	replyTo    [MaxMessages]int // index of the message that each reply answers
-	replyCount int              // of replies
+	replyCount int
 	out        outgoingMessages
 
-	recvmmsg, sendmmsg func(fd uintptr) bool // made once: closures allocate
-	sending            []mmsghdr             // for transmit
-	lastCount          int                   // of the last call
-	lastErrno          syscall.Errno
+	// Callbacks for raw. They are created once and exchange data through fields, because a new closure would allocate.
+	recvmmsg, sendmmsg func(fd uintptr) bool
+	sending            []mmsghdr     // input of sendmmsg
+	lastCount          int           // number of messages that the last system call transferred
+	lastErrno          syscall.Errno // error of the last system call
 }
 
 // New returns a Conn for messages of at most size bytes.
@@ -52,31 +59,33 @@ func New(conn *net.UDPConn, size int) (*Conn, error) {
 		return nil, err
 	}
 
-	m := &Conn{raw: raw}
+	c := &Conn{raw: raw}
 	for i := range MaxMessages {
-		m.inBufs[i], m.replies[i] = make([]byte, size), make([]byte, 0, size)
-		m.inVecs[i].Base = &m.inBufs[i][0]
-		m.inVecs[i].SetLen(size)
-		m.inMsgs[i].hdr.Iov = &m.inVecs[i]
-		m.inMsgs[i].hdr.SetIovlen(1)
-		m.inMsgs[i].hdr.Name = (*byte)(unsafe.Pointer(&m.senders[i]))
+		c.inBufs[i] = make([]byte, size)
+		c.replies[i] = make([]byte, 0, size)
+
+		c.inVecs[i].Base = &c.inBufs[i][0]
+		c.inVecs[i].SetLen(size)
+		c.inMsgs[i].hdr.Iov = &c.inVecs[i]
+		c.inMsgs[i].hdr.SetIovlen(1)
+		c.inMsgs[i].hdr.Name = (*byte)(unsafe.Pointer(&c.senders[i]))
 	}
 
-	m.recvmmsg = func(fd uintptr) bool {
-		n, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&m.inMsgs[0])), MaxMessages, 0, 0, 0)
-		m.lastCount = int(n)
-		m.lastErrno = errno
+	c.recvmmsg = func(fd uintptr) bool {
+		n, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, fd,
+			uintptr(unsafe.Pointer(&c.inMsgs[0])), MaxMessages, 0, 0, 0)
+		c.lastCount = int(n)
+		c.lastErrno = errno
 		return errno != unix.EAGAIN
 	}
-
-	m.sendmmsg = func(fd uintptr) bool {
-		n, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG, fd, uintptr(unsafe.Pointer(&m.sending[0])),
-			uintptr(len(m.sending)), 0, 0, 0)
-		m.lastCount = int(n)
-		m.lastErrno = errno
+	c.sendmmsg = func(fd uintptr) bool {
+		n, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG, fd,
+			uintptr(unsafe.Pointer(&c.sending[0])), uintptr(len(c.sending)), 0, 0, 0)
+		c.lastCount = int(n)
+		c.lastErrno = errno
 		return errno != unix.EAGAIN
 	}
-	return m, nil
+	return c, nil
 }
 
 // Read waits for messages and returns how many there are. It fails with net.ErrClosed when the socket is closed.
@@ -94,16 +103,17 @@ func (c *Conn) Read() (int, error) {
 		case 0:
 			return c.lastCount, nil
 		case unix.EINTR:
+			continue
 		default:
 			return 0, c.lastErrno
 		}
 	}
 }
 
-// Message is the i-th that was read. It is valid until the next Read.
+// Message returns the i-th message of the last Read. It is valid until the next Read.
 func (c *Conn) Message(i int) []byte { return c.inBufs[i][:c.inMsgs[i].length] }
 
-// Sender is the address of the i-th message that was read.
+// Sender returns the source address of the i-th message of the last Read.
 func (c *Conn) Sender(i int) netip.AddrPort {
 	addr := &c.senders[i]
 	port := binary.BigEndian.Uint16((*[2]byte)(unsafe.Pointer(&addr.Port))[:])
@@ -117,34 +127,37 @@ func (c *Conn) Sender(i int) netip.AddrPort {
 // ReplyBuffer returns an empty buffer for the next reply.
 func (c *Conn) ReplyBuffer() []byte { return c.replies[c.replyCount][:0] }
 
-// QueueReply adds a reply to the i-th message that was read. b must not be empty, and belongs to the Conn until the
-// next Read.
+// QueueReply queues a reply to the i-th message of the last Read. The reply must not be empty, and the Conn owns it
+// until the next Read.
 func (c *Conn) QueueReply(i int, reply []byte) {
 	c.replies[c.replyCount], c.replyTo[c.replyCount] = reply, i
 	c.replyCount++
 }
 
-// Flush sends all replies. It skips a reply that cannot be sent, for example because its client is unreachable. It
-// fails with net.ErrClosed when the socket is closed.
+// Flush sends all queued replies. It skips a reply that cannot be sent, for example because its client is unreachable.
+// It fails with net.ErrClosed when the socket is closed.
 func (c *Conn) Flush() error {
-	for rest := c.packReplies(); len(rest) > 0; {
-		sent, err := c.sendBatch(rest)
+	unsent := c.packReplies()
+	for len(unsent) > 0 {
+		sent, err := c.sendBatch(unsent)
 		switch {
 		case err == nil:
-			rest = rest[sent:]
+			unsent = unsent[sent:]
 		case errors.Is(err, net.ErrClosed):
 			return err
-		case !errors.Is(err, unix.EINTR):
-			if err := c.sendUnsegmented(&rest[0].hdr); err != nil {
+		case errors.Is(err, unix.EINTR):
+			continue
+		default: // the first message failed
+			if err := c.sendUnsegmented(&unsent[0].hdr); err != nil {
 				return err
 			}
-			rest = rest[1:]
+			unsent = unsent[1:]
 		}
 	}
 	return nil
 }
 
-// sendBatch is one call of sendmmsg, which waits for room in the socket. It returns how many messages were sent.
+// sendBatch calls sendmmsg once the socket has room, and returns how many messages were sent.
 func (c *Conn) sendBatch(msgs []mmsghdr) (sent int, err error) {
 	c.sending = msgs
 	if err := c.raw.Write(c.sendmmsg); err != nil {

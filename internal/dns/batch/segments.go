@@ -9,97 +9,117 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// outgoingMessages are the replies of one batch in the form that sendmmsg needs.
+// outgoingMessages holds the replies of one batch in the form that sendmmsg needs.
 type outgoingMessages struct {
 	msgs     [MaxMessages]mmsghdr
 	vecs     [MaxMessages]unix.Iovec
 	controls [MaxMessages]segmentControl
-	single   [1]mmsghdr // for one that is sent by itself
+	single   [1]mmsghdr // scratch space for Conn.sendUnsegmented
 }
 
-// segmentControl is the control message with the length at which the kernel divides a message into datagrams.
+// segmentControl is a UDP_SEGMENT control message. It tells the kernel to split a message into datagrams of one size.
 type segmentControl struct {
 	hdr  unix.Cmsghdr
-	size [8]byte // the first two are the length of a datagram
+	size [8]byte // the datagram size as a uint16, followed by padding
 }
 
-// packReplies puts all replies into messages. Replies to one client share a message, which passes through the kernel
-// once and is divided into datagrams at the end (UDP_SEGMENT). All datagrams but the last must have the same length,
-// and the last may be shorter. This is common, because clients ask for A and AAAA at the same time.
-func (m *Conn) packReplies() []mmsghdr {
-	o := &m.out
-	count := 0
-	vec := 0
-	packed := [MaxMessages]bool{}
-	for i := range m.replyCount {
+// packReplies groups the queued replies into messages for sendmmsg.
+//
+// Clients often ask for A and AAAA at the same time. Replies to the same client therefore share a message, which passes
+// through the network stack once and is split into datagrams at the end (UDP_SEGMENT). All datagrams of a message must
+// have the same size, except that the last one may be shorter.
+func (c *Conn) packReplies() []mmsghdr {
+	out := &c.out
+	var msgCount, vecCount int
+	var packed [MaxMessages]bool
+
+	for i := range c.replyCount {
 		if packed[i] {
 			continue
 		}
 
-		first := vec
-		size := len(m.replies[i])
-		o.setDatagram(&vec, m.replies[i])
-		for j, full := i+1, false; j < m.replyCount && !full; j++ {
-			l := len(m.replies[j])
-			alone := vec == first+1
-			if packed[j] || !m.sameClient(m.replyTo[i], m.replyTo[j]) || (l > size && !alone) {
+		// Start a message with this reply.
+		first := vecCount
+		segmentSize := len(c.replies[i])
+		out.setDatagram(vecCount, c.replies[i])
+		vecCount++
+
+		// Add later replies to the same client.
+		for j := i + 1; j < c.replyCount; j++ {
+			if packed[j] || !c.sameClient(c.replyTo[i], c.replyTo[j]) {
 				continue
 			}
-			packed[j] = true
-			full = l != size
-			o.setDatagram(&vec, m.replies[j])
-			if l > size { // the longer one goes first
-				o.vecs[first], o.vecs[first+1], size = o.vecs[first+1], o.vecs[first], l
+			size := len(c.replies[j])
+			if size > segmentSize && vecCount-first > 1 {
+				continue // that would make more than one datagram shorter than the segment size
 			}
+
+			packed[j] = true
+			out.setDatagram(vecCount, c.replies[j])
+			vecCount++
+			if size == segmentSize {
+				continue
+			}
+
+			// The sizes differ, so the shorter datagram must be the last one.
+			if size > segmentSize {
+				out.vecs[first], out.vecs[first+1] = out.vecs[first+1], out.vecs[first]
+				segmentSize = size
+			}
+			break
 		}
 
-		from := &m.inMsgs[m.replyTo[i]].hdr
-		o.setMessage(count, o.vecs[first:vec], from, size)
-		count++
+		query := &c.inMsgs[c.replyTo[i]].hdr
+		out.setMessage(msgCount, out.vecs[first:vecCount], query, segmentSize)
+		msgCount++
 	}
-	return o.msgs[:count]
+	return out.msgs[:msgCount]
 }
 
-func (o *outgoingMessages) setDatagram(vec *int, b []byte) {
-	o.vecs[*vec].Base = &b[0]
-	o.vecs[*vec].SetLen(len(b))
-	*vec++
+// setDatagram points the i-th I/O vector at a reply.
+func (o *outgoingMessages) setDatagram(i int, reply []byte) {
+	o.vecs[i].Base = &reply[0]
+	o.vecs[i].SetLen(len(reply))
 }
 
-// setMessage makes the k-th message out of datagrams of a size, for the sender of another message.
-func (o *outgoingMessages) setMessage(k int, datagrams []unix.Iovec, to *unix.Msghdr, size int) {
-	h := &o.msgs[k].hdr
-	*h = unix.Msghdr{Name: to.Name, Namelen: to.Namelen, Iov: &datagrams[0]}
-	h.SetIovlen(len(datagrams))
+// setMessage fills in the i-th message, which carries datagrams to the sender of query. If there are several datagrams,
+// the kernel splits the message every segmentSize bytes.
+func (o *outgoingMessages) setMessage(i int, datagrams []unix.Iovec, query *unix.Msghdr, segmentSize int) {
+	hdr := &o.msgs[i].hdr
+	*hdr = unix.Msghdr{Name: query.Name, Namelen: query.Namelen, Iov: &datagrams[0]}
+	hdr.SetIovlen(len(datagrams))
 	if len(datagrams) == 1 {
 		return
 	}
-	c := &o.controls[k]
-	c.hdr.Level = unix.IPPROTO_UDP
-	c.hdr.Type = unix.UDP_SEGMENT
-	c.hdr.SetLen(unix.CmsgLen(2))
-	binary.NativeEndian.PutUint16(c.size[:], uint16(size))
-	h.Control = (*byte)(unsafe.Pointer(c))
-	h.SetControllen(unix.CmsgSpace(2))
+
+	control := &o.controls[i]
+	control.hdr.Level = unix.IPPROTO_UDP
+	control.hdr.Type = unix.UDP_SEGMENT
+	control.hdr.SetLen(unix.CmsgLen(2))
+	binary.NativeEndian.PutUint16(control.size[:], uint16(segmentSize))
+
+	hdr.Control = (*byte)(unsafe.Pointer(control))
+	hdr.SetControllen(unix.CmsgSpace(2))
 }
 
-// sameClient reports whether two messages that were read have one sender.
+// sameClient reports whether the received messages i and j have the same source address and port.
 func (c *Conn) sameClient(i, j int) bool { return i == j || c.senders[i] == c.senders[j] }
 
-// sendUnsegmented sends the datagrams of a message one by one. They may arrive although the whole message could not be sent,
-// for example because of a small MTU. It skips datagrams that fail, and returns an error only if the socket is closed.
-func (m *Conn) sendUnsegmented(whole *unix.Msghdr) error {
-	vecs := unsafe.Slice(whole.Iov, whole.Iovlen)
-	if len(vecs) == 1 {
-		return nil
+// sendUnsegmented sends the datagrams of a failed message one by one. That can work where segmentation does not, for
+// example with a small MTU. It skips datagrams that fail, and returns an error only if the socket is closed.
+func (c *Conn) sendUnsegmented(failed *unix.Msghdr) error {
+	datagrams := unsafe.Slice(failed.Iov, failed.Iovlen)
+	if len(datagrams) == 1 {
+		return nil // it was not segmented, so it would fail again
 	}
 
-	for i := range vecs {
-		h := &m.out.single[0].hdr
-		*h = unix.Msghdr{Name: whole.Name, Namelen: whole.Namelen, Iov: &vecs[i]}
-		h.SetIovlen(1)
+	for i := range datagrams {
+		hdr := &c.out.single[0].hdr
+		*hdr = unix.Msghdr{Name: failed.Name, Namelen: failed.Namelen, Iov: &datagrams[i]}
+		hdr.SetIovlen(1)
+
 		for {
-			_, err := m.sendBatch(m.out.single[:])
+			_, err := c.sendBatch(c.out.single[:])
 			if errors.Is(err, net.ErrClosed) {
 				return err
 			}
