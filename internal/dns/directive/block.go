@@ -6,16 +6,17 @@ import (
 	"minato/internal/dns/forward"
 )
 
-// BlockSettings has the settings of a server block as a whole.
+// BlockSettings holds the settings that apply to a whole server block.
 type BlockSettings struct {
 	Zone          string
-	Cache         *forward.CacheConfig // nil: TTLs stay as they are
-	Shuffle       bool                 // the addresses of names outside the cluster come in random order
-	RewritesNames bool                 // a plugin rewrites the names of queries
-	Empty         bool                 // it has no directive
+	Cache         *forward.CacheConfig // if nil, TTLs are not changed
+	Shuffle       bool                 // randomize the order of addresses for names outside the cluster
+	RewritesNames bool                 // a plugin of the block rewrites query names
+	Empty         bool                 // the block has no directives
 }
 
-// A block without a Server answers all of the cluster's names, as there is no Corefile to say which.
+// A block that is not listed in Settings.Servers gets these defaults. It answers for all of the cluster's zones,
+// because no Corefile restricts them.
 var (
 	implicitSettings     = BlockSettings{Empty: true}
 	defaultClusterLookup ClusterLookup
@@ -25,7 +26,7 @@ var (
 type Block struct {
 	Chain []CompiledStep
 
-	zone     string // wire
+	zone     string // in wire format
 	settings *BlockSettings
 	routes   []*Route
 }
@@ -33,7 +34,7 @@ type Block struct {
 // Shuffles reports whether the block has a loadbalance directive.
 func (b *Block) Shuffles() bool { return b.settings.Shuffle }
 
-// FallbackRcode is the response code for a query that has passed the whole chain.
+// FallbackRcode returns the response code for a query that no plugin in the chain has answered.
 func (b *Block) FallbackRcode() int {
 	if b.settings.Empty {
 		return mdns.RcodeRefused
@@ -41,16 +42,18 @@ func (b *Block) FallbackRcode() int {
 	return mdns.RcodeServerFailure
 }
 
-// LimitTTLs gives the records of a reply the TTL that the block's cache would give them.
-func (b *Block) LimitTTLs(q *Query, r *Reply) {
-	if b.settings.Cache == nil || len(b.settings.Cache.Zones) == 0 {
+// LimitTTLs applies the TTL limits of the block's cache directive to the records of a reply.
+func (b *Block) LimitTTLs(q *Query, reply *Reply) {
+	cache := b.settings.Cache
+	if cache == nil || len(cache.Zones) == 0 {
 		return
 	}
-	b.settings.Cache.ApplyTTLs(&mdns.Msg{
-		MsgHdr:   mdns.MsgHdr{Rcode: r.Rcode},
-		Answer:   r.Answer,
-		Ns:       r.Ns,
-		Extra:    r.Extra,
+
+	cache.ApplyTTLs(&mdns.Msg{
+		MsgHdr:   mdns.MsgHdr{Rcode: reply.Rcode},
+		Answer:   reply.Answer,
+		Ns:       reply.Ns,
+		Extra:    reply.Extra,
 		Question: []mdns.Question{{Name: q.Name.String(), Qtype: q.Type}},
 	})
 }

@@ -9,36 +9,36 @@ import (
 	"minato/internal/dns"
 )
 
-// Plugin is what the directives of one name say in one server block.
+// Plugin is the parsed configuration of one plugin, such as hosts or rewrite, in one server block.
 type Plugin interface {
 	Compile() (Handler, error)
 }
 
-// Step puts a Plugin into the chain of a server block.
+// Step adds a Plugin to the chain of a server block.
 type Step struct {
-	ServerZone string
-	Name       string // of the directive
+	ServerZone string // zone of the server block
+	Name       string // name of the directive
 	Plugin     Plugin
 }
 
-// Handler decides about a query, or returns nil to leave it to the next one. It does no I/O, so that explain can call
-// it too. It is safe for concurrent use.
+// Handler returns the Action to take for a query, or nil to pass the query to the next plugin. It must be safe for
+// concurrent use. It must not do I/O, because the explain command calls it too.
 type Handler func(*Query) Action
 
-// CompiledStep is a compiled Step.
+// CompiledStep is one link in the plugin chain of a Block.
 type CompiledStep struct {
 	Name   string
 	Handle Handler
 }
 
-// Query is a client's question.
+// Query is a client's DNS query, as plugins see it.
 type Query struct {
 	Name   *dns.Name
 	Type   uint16
 	Client netip.Addr
 }
 
-// Action is a decision. Package server carries it out, and Blocks.Resolve predicts its result.
+// Action is a Handler's decision about a query. Package server executes it, and Blocks.Resolve predicts its result.
 type Action interface{ action() }
 
 func (Observer) action()       {}
@@ -48,32 +48,33 @@ func (*Reply) action()         {}
 func (*ClusterLookup) action() {}
 func (*Route) action()         {}
 
-// Observer sees the reply of the later plugins in wire format. It is empty if the query was dropped.
+// Observer is an Action that is called with the reply of the later plugins, in wire format. The reply is empty if the
+// query was dropped.
 type Observer func(log *slog.Logger, q *Query, reply []byte)
 
-// QueryRewrite gives the later plugins another question.
+// QueryRewrite is an Action that changes the name or type of the query for the later plugins.
 type QueryRewrite struct {
 	Name string
 	Type uint16
-	// RestoreReply turns their reply into one to the client's question.
+	// RestoreReply converts the reply to the rewritten query into a reply to the client's original question.
 	RestoreReply func(reply *mdns.Msg, client mdns.Question)
 }
 
-// Denial keeps a client from an answer.
+// Denial is an Action that rejects the query with a response code, or drops it.
 type Denial struct {
 	Rcode int
-	Drop  bool // there is no reply
+	Drop  bool // send no reply at all
 }
 
-// Reply is the answer to a question.
+// Reply is an Action that answers the query with the given records.
 type Reply struct {
 	Rcode             int
 	Answer, Ns, Extra []mdns.RR
-	Err               error // why the plugin has failed, for the log
-	Recursive         bool  // it stands in for an upstream's answer, so it has the flag RA
+	Err               error // set if the plugin failed; the server logs it
+	Recursive         bool  // the reply replaces an upstream's answer, so it gets the RA flag
 }
 
-// AddAddrs adds the addresses that have the type of the question.
+// AddAddrs adds an A or AAAA record for each address whose family matches the query type.
 func (r *Reply) AddAddrs(q *Query, ttl uint32, addrs []netip.Addr) {
 	header := mdns.RR_Header{Name: q.Name.String(), Rrtype: q.Type, Class: mdns.ClassINET, Ttl: ttl}
 	for _, a := range addrs {
@@ -86,8 +87,9 @@ func (r *Reply) AddAddrs(q *Query, ttl uint32, addrs []netip.Addr) {
 	}
 }
 
-// ClusterLookup answers from the cluster's names. A name outside their zones goes on to the next plugin.
+// ClusterLookup is an Action that answers from the cluster's records. A name outside the cluster's zones is passed to
+// the next plugin.
 type ClusterLookup struct {
-	PrimaryDomain string // wire name of the domain of the targets of PTR records; "": the cluster domain
-	Fallthrough   Zones  // in which a name that does not exist goes on too
+	PrimaryDomain string // wire name of the domain that PTR records point into; empty means the cluster domain
+	Fallthrough   Zones  // zones in which nonexistent names are passed to the next plugin too
 }

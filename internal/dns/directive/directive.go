@@ -1,10 +1,11 @@
-// Package directive has the chain of plugins that a query passes. The plugins are in package corefile.
+// Package directive defines the chain of plugins that a DNS query passes through. Package corefile implements the
+// plugins.
 //
-// A name belongs to the server block with the longest zone that contains it, and only the directives of this block
-// apply to it. Settings has the directives as package corefile reads them, and Compile makes Blocks of them, in which a
-// question quickly finds its own.
+// A name belongs to the server block with the longest zone that contains it, and only the directives of that block
+// apply. Settings holds the directives as package corefile parses them. Settings.Compile turns them into Blocks, which
+// quickly finds the block for a query.
 //
-// It neither sends nor receives messages: package server does, and package forward asks the upstreams.
+// This package does no I/O. Package server talks to clients, and package forward talks to upstreams.
 package directive
 
 import (
@@ -18,90 +19,103 @@ import (
 	"minato/internal/dns/forward"
 )
 
-// Settings are what a Corefile says about names outside the cluster's own zones. Names are fully qualified, in any
-// spelling. In all types below, Server is the zone of the server block; "" is the block of all names.
+// Settings describes how a Corefile handles queries. Names are fully qualified, in any letter case. Steps and forward
+// rules refer to their server block by ServerZone, where "" means the root zone.
 type Settings struct {
 	Servers []BlockSettings // at most one for each zone
-	Steps   []Step          // in the order in which a query passes them
-	Forward []forward.Rule  // after all Steps; the first one for a name counts; empty: other names are refused
+	Steps   []Step          // in the order in which they handle a query
 
-	// Ports has the server blocks on the Corefile's other ports. Only forwards to 127.0.0.1 and such a port reach them.
+	// Forward lists the forward rules, which run after all Steps. The first matching rule wins. If there are none, names
+	// outside the cluster are refused.
+	Forward []forward.Rule
+
+	// Ports holds the server blocks on the Corefile's other ports. They can be reached only through a forward rule that
+	// points to 127.0.0.1 and that port.
 	Ports map[uint16]Settings
 
-	HostAddrs []netip.Addr // of model.HostDNSName; none: that name is like any other
+	// HostAddrs lists the addresses of model.HostDNSName. If it is empty, that name gets no special treatment.
+	HostAddrs []netip.Addr
 
-	LogErrors          bool // forwarded questions without an answer
-	ClusterClientsOnly bool // a server that knows the cluster's nodes and pods refuses all other clients
+	LogErrors          bool // log forwarded queries that get no answer
+	ClusterClientsOnly bool // refuse clients other than the cluster's nodes and pods, if the server knows them
 }
 
-// Validate returns the error with which Compile would refuse the settings.
+// Validate returns the error that Compile would return for the settings.
 func (s Settings) Validate() error {
 	_, err := s.Compile()
 	return err
 }
 
-// Blocks are compiled Settings. They are immutable.
+// Blocks is the compiled form of Settings. It is immutable.
 type Blocks struct {
 	Settings
-	blocks              []*Block // the longest zone first; the last one has all names
-	onlyKubernetesSteps bool
+	blocks              []*Block // sorted by zone, longest first; the last block has the root zone
+	onlyKubernetesSteps bool     // no Step has a directive other than kubernetes
 }
 
-// Compile checks the settings and prepares them for questions.
+// Compile validates the settings and builds the plugin chain of each server block.
 func (s Settings) Compile() (*Blocks, error) {
-	c := &Blocks{Settings: s, onlyKubernetesSteps: true}
+	compiled := &Blocks{Settings: s, onlyKubernetesSteps: true}
 	var errs []error
-	byZone := map[string]*Block{}
-	in := func(server string) *Block {
-		zone, ok := dns.ParseName(cmp.Or(server, "."))
+
+	blocksByZone := map[string]*Block{}
+	blockFor := func(serverZone string) *Block {
+		zone, ok := dns.ParseName(cmp.Or(serverZone, "."))
 		if !ok {
-			errs = append(errs, fmt.Errorf("server block %q: not a domain name", server))
+			errs = append(errs, fmt.Errorf("server block %q: not a domain name", serverZone))
 		}
-		if byZone[zone] == nil {
-			byZone[zone] = &Block{zone: zone, settings: &implicitSettings}
-			c.blocks = append(c.blocks, byZone[zone])
+		if blocksByZone[zone] == nil {
+			blocksByZone[zone] = &Block{zone: zone, settings: &implicitSettings}
+			compiled.blocks = append(compiled.blocks, blocksByZone[zone])
 		}
-		return byZone[zone]
+		return blocksByZone[zone]
 	}
 
-	in(".")
+	blockFor(".") // Match relies on a block for the root zone
 	for _, server := range s.Servers {
-		in(server.Zone).settings = &server
+		blockFor(server.Zone).settings = &server
 	}
 
-	for _, inner := range s.Ports {
-		errs = append(errs, inner.Validate())
+	for _, portSettings := range s.Ports {
+		errs = append(errs, portSettings.Validate())
 	}
 
 	for _, step := range s.Steps {
-		handle, err := step.Plugin.Compile()
-		b := in(step.ServerZone)
-		b.Chain, errs = append(b.Chain, CompiledStep{step.Name, handle}), append(errs, err)
-		c.onlyKubernetesSteps = c.onlyKubernetesSteps && step.Name == "kubernetes"
+		handler, err := step.Plugin.Compile()
+		block := blockFor(step.ServerZone)
+		block.Chain = append(block.Chain, CompiledStep{Name: step.Name, Handle: handler})
+		errs = append(errs, err)
+		if step.Name != "kubernetes" {
+			compiled.onlyKubernetesSteps = false
+		}
 	}
 
-	for _, r := range s.Forward {
-		err := in(r.ServerZone).addRoute(r)
+	for _, rule := range s.Forward {
+		err := blockFor(rule.ServerZone).addRoute(rule)
 		errs = append(errs, err)
 	}
 
-	for _, b := range c.blocks {
-		if b.settings == &implicitSettings {
-			b.Chain = append(b.Chain, CompiledStep{Handle: func(*Query) Action { return &defaultClusterLookup }})
+	// Every chain ends with the built-in steps.
+	for _, block := range compiled.blocks {
+		if block.settings == &implicitSettings {
+			block.Chain = append(block.Chain, CompiledStep{Handle: func(*Query) Action { return &defaultClusterLookup }})
 		}
-		b.Chain = append(b.Chain, CompiledStep{Handle: c.answerHostDNSName}, CompiledStep{Handle: b.handleForward})
+		block.Chain = append(block.Chain,
+			CompiledStep{Handle: compiled.answerHostDNSName},
+			CompiledStep{Handle: block.handleForward},
+		)
 	}
 
-	slices.SortStableFunc(c.blocks, func(a, b *Block) int { return len(b.zone) - len(a.zone) })
-	return c, errors.Join(errs...)
+	slices.SortStableFunc(compiled.blocks, func(a, b *Block) int { return len(b.zone) - len(a.zone) })
+	return compiled, errors.Join(errs...)
 }
 
-// OnlyForwards reports whether no plugin but forward can apply to a wire name outside the cluster.
+// OnlyForwards reports whether forward is the only plugin that can handle name, a wire name outside the cluster.
 func (c *Blocks) OnlyForwards(name []byte) bool {
 	return c.onlyKubernetesSteps && !c.isHostDNSName(name)
 }
 
-// Match returns the server block of a name in wire format.
+// Match returns the server block with the longest zone that contains a wire name.
 func (c *Blocks) Match(name []byte) *Block {
 	last := len(c.blocks) - 1
 	for _, b := range c.blocks[:last] {

@@ -5,14 +5,16 @@ import (
 	"minato/internal/model"
 )
 
+// hostDNSName is model.HostDNSName, the name of the user's machine, in wire format.
 var hostDNSName, _ = dns.ParseName(model.HostDNSName)
 
-// isHostDNSName reports whether a wire name is that of the user's machine, and the server knows its addresses.
+// isHostDNSName reports whether a wire name is model.HostDNSName and addresses are configured for it.
 func (c *Blocks) isHostDNSName(name []byte) bool {
 	return len(c.HostAddrs) > 0 && string(name) == hostDNSName
 }
 
-// answerHostDNSName answers a question about the user's machine. It takes the place of forward, so all other plugins go first.
+// answerHostDNSName is the Handler that answers queries for model.HostDNSName. It runs just before forward, so all
+// other plugins take precedence.
 func (c *Blocks) answerHostDNSName(q *Query) Action {
 	if !c.isHostDNSName(q.Name.Wire()) {
 		return nil

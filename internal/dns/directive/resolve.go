@@ -11,17 +11,20 @@ import (
 	"minato/internal/dns"
 )
 
-// maxCNAMEChain ends CNAMEs that lead to each other.
+// maxCNAMEChain limits how many CNAMEs are followed, so that loops end.
 const maxCNAMEChain = 8
 
-// Resolve says what a client learns when it asks for the addresses of a name, and which directive decides. It walks the
-// same chain as package server, but sends nothing. cluster answers for the kubernetes directive.
+// Resolve predicts the result that a client gets when it looks up the addresses of a name, and which directive produces
+// it. It runs the same plugin chain as package server, but sends no queries. resolveInCluster supplies the answers of
+// the kubernetes directive.
 func (c *Blocks) Resolve(resolveInCluster func(string) dns.Resolution, name string, client netip.Addr) dns.Resolution {
 	return c.resolveWithCNAMEs(resolveInCluster, name, client, 0)
 }
 
-func (c *Blocks) resolveWithCNAMEs(resolveInCluster func(string) dns.Resolution, name string, client netip.Addr,
-	cnameDepth int) dns.Resolution {
+// resolveWithCNAMEs implements Resolve. cnameDepth is the number of CNAMEs that were followed to reach name.
+func (c *Blocks) resolveWithCNAMEs(
+	resolveInCluster func(string) dns.Resolution, name string, client netip.Addr, cnameDepth int,
+) dns.Resolution {
 	wire, ok := dns.ParseName(name)
 	if !ok || cnameDepth > maxCNAMEChain {
 		return dns.Resolution{}
@@ -30,16 +33,19 @@ func (c *Blocks) resolveWithCNAMEs(resolveInCluster func(string) dns.Resolution,
 	chain := c.Match([]byte(wire)).Chain
 	result, _ := simulateChain(chain, resolveInCluster, name, Query{Type: mdns.TypeA, Client: client})
 
-	// The cluster gives both families at once. Of plugins, only records count: many Corefiles just turn IPv6 off.
-	v6, replied := simulateChain(chain, resolveInCluster, name, Query{Type: mdns.TypeAAAA, Client: client})
+	// A cluster lookup has already returned both families. A plugin's AAAA reply counts only if it has records, because
+	// many Corefiles use an empty reply to turn IPv6 off.
+	v6, pluginReplied := simulateChain(chain, resolveInCluster, name, Query{Type: mdns.TypeAAAA, Client: client})
 	v6.Addrs = slices.DeleteFunc(v6.Addrs, netip.Addr.Is4)
-	if replied && (len(v6.Addrs) > 0 || v6.CNAME != "") {
-		v6.Addrs = append(slices.DeleteFunc(result.Addrs, netip.Addr.Is6), v6.Addrs...)
+	if pluginReplied && (len(v6.Addrs) > 0 || v6.CNAME != "") {
+		v4Addrs := slices.DeleteFunc(result.Addrs, netip.Addr.Is6)
+		v6.Addrs = append(v4Addrs, v6.Addrs...)
 		v6.CNAME = cmp.Or(v6.CNAME, result.CNAME)
 		result = v6
 	}
 
-	if result.CNAME != "" && len(result.Addrs) == 0 && (result.NeedsUpstream || result.AnsweredBy != "") {
+	endsInCNAME := result.CNAME != "" && len(result.Addrs) == 0
+	if endsInCNAME && (result.NeedsUpstream || result.AnsweredBy != "") {
 		target := c.resolveWithCNAMEs(resolveInCluster, result.CNAME, client, cnameDepth+1)
 		result.Addrs = target.Addrs
 		result.NeedsUpstream = target.NeedsUpstream
@@ -50,38 +56,44 @@ func (c *Blocks) resolveWithCNAMEs(resolveInCluster func(string) dns.Resolution,
 	return result
 }
 
-// simulateChain passes one query down a chain. replied says that a plugin has made the records.
+// simulateChain runs one query for name through a plugin chain. pluginReplied is true if the result comes from a
+// plugin's Reply.
 func simulateChain(
 	chain []CompiledStep, resolveInCluster func(string) dns.Resolution, name string, q Query,
-) (r dns.Resolution, replied bool) {
+) (result dns.Resolution, pluginReplied bool) {
 	wire, ok := dns.ParseName(name)
 	if !ok {
-		return r, false
+		return dns.Resolution{}, false
 	}
-
 	q.Name = new(dns.Name)
 	q.Name.Parse([]byte(wire))
+
 	for i, step := range chain {
 		switch action := step.Handle(&q).(type) {
 		case *QueryRewrite:
-			rewritten := strings.TrimSuffix(action.Name, ".")
-			r, replied = simulateChain(chain[i+1:], resolveInCluster, rewritten, Query{Type: action.Type, Client: q.Client})
+			newName := strings.TrimSuffix(action.Name, ".")
+			newQuery := Query{Type: action.Type, Client: q.Client}
+			result, pluginReplied = simulateChain(chain[i+1:], resolveInCluster, newName, newQuery)
 			if !strings.EqualFold(action.Name, q.Name.String()) {
-				r.RewrittenName = rewritten
+				result.RewrittenName = newName
 			}
-			return r, replied
+			return result, pluginReplied
 		case *Denial:
 			return dns.Resolution{AnsweredBy: step.Name}, false
 		case *Reply:
-			r.AnsweredBy = step.Name
-			r.Exists = action.Rcode == mdns.RcodeSuccess
+			result.AnsweredBy = step.Name
+			result.Exists = action.Rcode == mdns.RcodeSuccess
 			for _, rr := range action.Answer {
-				r.AddRecord(rr)
+				result.AddRecord(rr)
 			}
-			return r, true
+			return result, true
 		case *ClusterLookup:
-			if r := resolveInCluster(name); r.Exists || (!r.NeedsUpstream && !action.Fallthrough.Contains(q.Name.Wire())) {
-				return r, false
+			clusterResult := resolveInCluster(name)
+			if clusterResult.Exists {
+				return clusterResult, false
+			}
+			if !clusterResult.NeedsUpstream && !action.Fallthrough.Contains(q.Name.Wire()) {
+				return clusterResult, false
 			}
 		case *Route:
 			return dns.Resolution{NeedsUpstream: true, Upstreams: action.Upstreams}, false

@@ -8,8 +8,8 @@ import (
 	"minato/internal/dns/forward"
 )
 
-// Pool is a *forward.Pool. As an interface, it keeps the forwarder with its sockets and metrics out of programs that
-// only read a Corefile.
+// Pool is implemented by *forward.Pool. The interface keeps the forwarder, with its sockets and metrics, out of
+// binaries that only parse a Corefile.
 type Pool interface {
 	LookupCache(forward.Query) *forward.Answer
 	Resolve(forward.Query, forward.Client, func(*forward.Answer))
@@ -17,15 +17,16 @@ type Pool interface {
 	Close()
 }
 
-// Route is a compiled forward.Rule.
+// Route is a compiled forward.Rule. As an Action, it forwards the query to the rule's upstreams.
 type Route struct {
 	forward.Rule
-	Pool Pool // not set by Compile
+	Pool Pool // Compile leaves it nil; the server sets it
 
-	zone   string // wire
+	zone   string // in wire format
 	except Zones
 }
 
+// addRoute compiles a forward rule and adds it to the block.
 func (b *Block) addRoute(rule forward.Rule) error {
 	zone, ok := dns.ParseName(rule.Zone)
 	if !ok {
@@ -35,7 +36,9 @@ func (b *Block) addRoute(rule forward.Rule) error {
 	if err != nil {
 		return fmt.Errorf("forward %s: except: %w", rule.Zone, err)
 	}
-	// A rewritten name that comes back may belong to another block, unless this one has all names.
+
+	// A query that comes back under a rewritten name may match another block, so it is not treated as a loop. The
+	// exception is the block for the root zone, which covers all names.
 	rule.AllowLoop = b.zone != "\x00" && b.settings.RewritesNames
 	b.routes = append(b.routes, &Route{Rule: rule, zone: zone, except: except})
 	return nil
@@ -54,11 +57,11 @@ func (c *Blocks) Routes() iter.Seq[*Route] {
 	}
 }
 
-// MatchRoute finds the route of a name in wire format, nil when there is none.
+// MatchRoute returns the route for a wire name, or nil if there is none.
 func (c *Blocks) MatchRoute(name []byte) *Route { return c.Match(name).matchRoute(name) }
 
-// matchRoute finds the block's route for a wire name, nil when there is none. As with CoreDNS, an exception never holds
-// for the name of the route's own zone.
+// matchRoute returns the block's first route that covers a wire name, or nil if there is none. As in CoreDNS, the
+// except option never excludes the route's zone itself.
 func (b *Block) matchRoute(name []byte) *Route {
 	for _, r := range b.routes {
 		if string(name) == r.zone || (isInZone(name, r.zone) && !r.except.Contains(name)) {
@@ -68,6 +71,7 @@ func (b *Block) matchRoute(name []byte) *Route {
 	return nil
 }
 
+// handleForward is the Handler of the forward plugin.
 func (b *Block) handleForward(q *Query) Action {
 	if r := b.matchRoute(q.Name.Wire()); r != nil {
 		return r

@@ -6,7 +6,7 @@ import (
 	"minato/internal/dns"
 )
 
-// Zones are names in wire format, each with all names below it.
+// Zones is a list of DNS zones in wire format. A zone contains its own name and all names below it.
 type Zones []string
 
 // ParseZones converts names to wire format.
