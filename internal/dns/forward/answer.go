@@ -3,6 +3,7 @@ package forward
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"time"
 
 	mdns "github.com/miekg/dns"
@@ -10,44 +11,42 @@ import (
 	"minato/internal/dns"
 )
 
-// Answer is an upstream's answer, ready to be sent. It is immutable.
+// Answer is an upstream's answer in wire format, ready to be sent to clients. It is immutable.
 type Answer struct {
 	Rcode                     int
 	Authoritative             bool
-	AuthenticatedData         bool // the upstream has validated it
-	Truncated                 bool // it is truncated, and the rest could not be fetched; it is never cached
-	Answers, Authority, Extra uint16
-	ExceededLimit             string // names the limit that has rejected the query, if one has
+	AuthenticatedData         bool   // the upstream validated the answer with DNSSEC
+	Truncated                 bool   // the full answer could not be fetched; such an answer is never cached
+	Answers, Authority, Extra uint16 // number of records in each section
+	ExceededLimit             string // describes the limit that rejected the query, if any
 
 	wire          []byte // the whole message
-	recordsOffset int    // offset in wire of the records
-	ttlOffsets    []int  // offsets in wire of their TTLs
+	recordsOffset int    // offset of the first record in wire
+	ttlOffsets    []int  // offset of each record's TTL in wire
 	receivedAt    time.Time
-	cacheTTL      time.Duration // how long it may be cached
-	keepTTL       bool          // its TTLs do not count down
-	positive      bool          // it has records of the type that was asked for
-	stale         bool          // it has expired
-	staleTTL      uint32
+	cacheTTL      time.Duration // how long the answer may be cached
+	keepTTL       bool          // the TTLs do not count down
+	positive      bool          // the answer has records of the queried type
+	stale         bool          // the answer has expired
+	staleTTL      uint32        // TTL of all records in a stale answer
 }
 
-// newFailureAnswer is the answer when no upstream answers.
+// newFailureAnswer returns the SERVFAIL answer that is used when no upstream responds.
 func newFailureAnswer(q Query, cfg *CacheConfig) *Answer {
-	m := new(mdns.Msg).SetQuestion(q.fqdn(), q.Type)
-	m.Rcode = mdns.RcodeServerFailure
-	return &Answer{Rcode: m.Rcode, receivedAt: time.Now(), cacheTTL: cfg.ApplyTTLs(m)}
+	msg := new(mdns.Msg).SetQuestion(q.fqdn(), q.Type)
+	msg.Rcode = mdns.RcodeServerFailure
+	return &Answer{Rcode: msg.Rcode, receivedAt: time.Now(), cacheTTL: cfg.ApplyTTLs(msg)}
 }
 
-// newAnswer turns an upstream's message into an answer, without the OPT record, which is only for this server. It
-// encodes the records again, so that no malformed part reaches a client.
+// newAnswer converts an upstream's message to an Answer. It encodes the records again, so that nothing malformed
+// reaches a client.
 func newAnswer(msg *mdns.Msg, cfg *CacheConfig) (*Answer, error) {
-	kept := msg.Extra[:0]
-	for _, rr := range msg.Extra {
-		if t := rr.Header().Rrtype; t != mdns.TypeOPT && t != mdns.TypeTSIG {
-			kept = append(kept, rr)
-		}
-	}
+	// OPT and TSIG records are meant for this server, not for its clients.
+	msg.Extra = slices.DeleteFunc(msg.Extra, func(rr mdns.RR) bool {
+		rrtype := rr.Header().Rrtype
+		return rrtype == mdns.TypeOPT || rrtype == mdns.TypeTSIG
+	})
 
-	msg.Extra = kept
 	var cacheTTL time.Duration
 	if !msg.Truncated {
 		cacheTTL = cfg.ApplyTTLs(msg)
@@ -59,13 +58,13 @@ func newAnswer(msg *mdns.Msg, cfg *CacheConfig) (*Answer, error) {
 		return nil, fmt.Errorf("encode the upstream's answer: %w", err)
 	}
 
-	var n dns.Name
-	length, ok := n.Parse(wire[headerLen:])
-	if !ok || msg.Rcode > 15 {
+	var name dns.Name
+	nameLen, ok := name.Parse(wire[headerLen:])
+	if !ok || msg.Rcode > 15 { // extended response codes do not fit into the header
 		return nil, fmt.Errorf("the upstream's answer has response code %d", msg.Rcode)
 	}
 
-	a := &Answer{
+	answer := &Answer{
 		Rcode:             msg.Rcode,
 		Authoritative:     msg.Authoritative,
 		AuthenticatedData: msg.AuthenticatedData,
@@ -74,31 +73,32 @@ func newAnswer(msg *mdns.Msg, cfg *CacheConfig) (*Answer, error) {
 		Authority:         uint16(len(msg.Ns)),
 		Extra:             uint16(len(msg.Extra)),
 		wire:              wire,
-		recordsOffset:     headerLen + length + 4,
+		recordsOffset:     headerLen + nameLen + 4,
 		receivedAt:        time.Now(),
 		cacheTTL:          cacheTTL,
 		keepTTL:           cfg.KeepTTL,
 		positive:          msg.Rcode == mdns.RcodeSuccess && hasQueriedType(msg),
 	}
 
-	for at, next := a.recordsOffset, 0; at < len(wire); at = next {
-		next = dns.NextRecordOffset(wire, at)
+	for offset := answer.recordsOffset; offset < len(wire); {
+		next := dns.NextRecordOffset(wire, offset)
 		if next < 0 {
-			return nil, fmt.Errorf("the upstream's answer ends early, at byte %d", at)
+			return nil, fmt.Errorf("the upstream's answer ends early, at byte %d", offset)
 		}
-		a.ttlOffsets = append(a.ttlOffsets, dns.TTLOffset(wire, at))
+		answer.ttlOffsets = append(answer.ttlOffsets, dns.TTLOffset(wire, offset))
+		offset = next
 	}
-	return a, nil
+	return answer, nil
 }
 
-// isConclusive reports whether the answer says if the name exists.
+// isConclusive reports whether the answer is NOERROR or NXDOMAIN, and so tells whether the name exists.
 func (a *Answer) isConclusive() bool { return isConclusiveRcode(a.Rcode) }
 
 func isConclusiveRcode(rcode int) bool {
 	return rcode == mdns.RcodeSuccess || rcode == mdns.RcodeNameError
 }
 
-// withMoreRecords returns the answer with more records, or else the later one. The earlier one may be nil.
+// withMoreRecords returns whichever answer has more answer records, or later if they are equal. earlier may be nil.
 func withMoreRecords(earlier, later *Answer) *Answer {
 	if earlier != nil && earlier.Answers > later.Answers {
 		return earlier
@@ -106,35 +106,40 @@ func withMoreRecords(earlier, later *Answer) *Answer {
 	return later
 }
 
-// Append appends the records with their remaining TTLs to a message that ends with the question.
+// Append appends the records, with their remaining TTLs, to a message that ends with the question.
 func (a *Answer) Append(msg []byte) []byte {
-	moved := len(msg) - a.recordsOffset
+	shift := len(msg) - a.recordsOffset
 	msg = append(msg, a.wire[a.recordsOffset:]...)
+
 	age := uint32(max(0, time.Since(a.receivedAt)) / time.Second)
 	if a.keepTTL {
 		age = 0
 	}
 
-	for _, at := range a.ttlOffsets {
-		ttl := msg[moved+at:]
-		left := binary.BigEndian.Uint32(ttl)
-		left -= min(age, left)
+	for _, offset := range a.ttlOffsets {
+		field := msg[shift+offset:]
+		ttl := binary.BigEndian.Uint32(field)
+		ttl -= min(age, ttl)
 		if a.stale {
-			left = a.staleTTL
+			ttl = a.staleTTL
 		}
-		binary.BigEndian.PutUint32(ttl, left)
+		binary.BigEndian.PutUint32(field, ttl)
 	}
 	return msg
 }
 
-// Records returns the records that answer the question, with their remaining TTLs.
+// Records returns the records of the answer section, with their remaining TTLs.
 func (a *Answer) Records() ([]mdns.RR, error) {
 	if a.Answers == 0 {
 		return nil, nil
 	}
-	m := new(mdns.Msg)
-	if err := m.Unpack(a.Append(append([]byte(nil), a.wire[:a.recordsOffset]...))); err != nil {
+
+	headerAndQuestion := slices.Clone(a.wire[:a.recordsOffset])
+	wire := a.Append(headerAndQuestion)
+
+	msg := new(mdns.Msg)
+	if err := msg.Unpack(wire); err != nil {
 		return nil, fmt.Errorf("read a cached answer: %w", err)
 	}
-	return m.Answer, nil
+	return msg.Answer, nil
 }

@@ -7,167 +7,181 @@ import (
 )
 
 const (
-	maxCacheBytes     = 16 << 20 // of all cached answers
-	itemOverheadBytes = 448      // approximate size of an item without its name and records
+	maxCacheBytes     = 16 << 20 // total size of all cached answers
+	itemOverheadBytes = 448      // approximate size of a cacheItem without its name and records
 )
 
-// CacheCapacity is about how many small answers fit into the cache.
+// CacheCapacity is the approximate number of small answers that fit into the cache.
 const CacheCapacity = 30_000
 
-// cache has answers of upstreams. Expired ones stay for a while, in case no upstream answers. The zero value is empty.
-// It is safe for concurrent use.
+// cache is an LRU cache of upstream answers. It keeps expired answers, so that they can be served when no upstream
+// responds. The zero value is an empty cache. It is safe for concurrent use.
 type cache struct {
 	mu          sync.Mutex
-	items       map[cacheKey]*list.Element // of *item
-	lru         list.List                  // the same, beginning with the last one that was used
+	items       map[cacheKey]*list.Element // the elements of lru
+	lru         list.List                  // holds *cacheItem values, most recently used first
 	bytes       int
-	countByKind [len(answerKinds)]int // number of answers, by Answer.kindIndex
+	countByKind [len(answerKinds)]int // number of answers, indexed by Answer.kindIndex
 }
 
-// cacheKey is a question to one Rule. Server blocks have different upstreams and settings, so they share no answer.
+// cacheKey identifies a query to one Pool. Pools do not share answers, because their upstreams and settings differ.
 type cacheKey struct {
 	Query
 	pool *Pool
 }
 
+// cacheItem is a cached answer, with the state that is needed for prefetching and for serving it stale.
 type cacheItem struct {
 	key    cacheKey
 	answer *Answer
 
-	hits       int // without a longer pause than Prefetch.MaxHitInterval
+	hits       int // reset after a pause longer than Prefetch.MaxHitInterval
 	lastHitAt  time.Time
-	prefetched bool
+	prefetched bool // a prefetch was already triggered
 
-	staleCopy *Answer   // a as a stale answer; made when it is first needed
-	recheckAt time.Time // until then, upstreams are not asked for a new answer
+	staleCopy *Answer   // copy of answer that is marked as stale; created on first use
+	recheckAt time.Time // after a failed refresh, the earliest time to query the upstreams again
 }
 
 func (i *cacheItem) sizeInBytes() int {
 	return itemOverheadBytes + len(i.key.Name) + len(i.answer.wire) + 8*len(i.answer.ttlOffsets)
 }
 
-// remainingTTL is the rest of the answer's lifetime.
+// remainingTTL returns the time until the answer expires. It is negative after that.
 func (i *cacheItem) remainingTTL(now time.Time) time.Duration {
 	return i.answer.cacheTTL - now.Sub(i.answer.receivedAt)
 }
 
-// staleAnswer returns the answer for use after its lifetime, nil if it must not be used any more.
+// staleAnswer returns the answer marked as stale. It returns nil if the answer is an error, or too old to be served.
 func (i *cacheItem) staleAnswer(now time.Time) *Answer {
-	c := i.key.pool.cacheConfig
-	if !i.answer.isConclusive() || -i.remainingTTL(now) >= c.ServeStale.MaxAge {
+	cfg := i.key.pool.cacheConfig
+	expiredFor := -i.remainingTTL(now)
+	if !i.answer.isConclusive() || expiredFor >= cfg.ServeStale.MaxAge {
 		return nil
 	}
 
 	if i.staleCopy == nil {
-		a := *i.answer
-		a.stale = true
-		a.staleTTL = uint32(c.ServeStale.TTL / time.Second)
-		if c.KeepTTL && c.ServeStale.TTL == 0 {
-			a.staleTTL = uint32(a.cacheTTL / time.Second)
+		stale := *i.answer
+		stale.stale = true
+		stale.staleTTL = uint32(cfg.ServeStale.TTL / time.Second)
+		if cfg.KeepTTL && cfg.ServeStale.TTL == 0 {
+			stale.staleTTL = uint32(stale.cacheTTL / time.Second)
 		}
-		i.staleCopy = &a
+		i.staleCopy = &stale
 	}
 	return i.staleCopy
 }
 
-// get returns an answer that a client gets at once, nil when there is none, and whether to renew it now.
-func (c *cache) get(k cacheKey, now time.Time) (a *Answer, renew bool) {
+// get returns a cached answer that may be served immediately, or nil if there is none. refresh is true if the caller
+// should also fetch a new answer in the background.
+func (c *cache) get(key cacheKey, now time.Time) (answer *Answer, refresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	e := c.items[k]
-	if e == nil {
+	elem := c.items[key]
+	if elem == nil {
 		return nil, false
 	}
+	c.lru.MoveToFront(elem)
+	item := elem.Value.(*cacheItem)
+	cfg := key.pool.cacheConfig
 
-	c.lru.MoveToFront(e)
-	i := e.Value.(*cacheItem)
-	caching := k.pool.cacheConfig
-	left := i.remainingTTL(now)
-	if left <= 0 {
-		due := !now.Before(i.recheckAt)
-		if caching.ServeStale.Verify && due {
+	remaining := item.remainingTTL(now)
+	if remaining <= 0 {
+		recheckDue := !now.Before(item.recheckAt)
+		if cfg.ServeStale.Verify && recheckDue {
 			return nil, false
 		}
-		a = i.staleAnswer(now)
-		return a, a != nil && due
+		stale := item.staleAnswer(now)
+		return stale, stale != nil && recheckDue
 	}
 
-	if p := &caching.Prefetch; p.MinHits > 0 {
-		if now.Sub(i.lastHitAt) > p.MaxHitInterval {
-			i.hits = 0
+	if cfg.Prefetch.MinHits > 0 {
+		if now.Sub(item.lastHitAt) > cfg.Prefetch.MaxHitInterval {
+			item.hits = 0
 		}
-		i.hits = i.hits + 1
-		i.lastHitAt = now
-		renew = !i.prefetched && i.hits >= p.MinHits && left <= caching.prefetchWindow(i.answer.cacheTTL)
-		i.prefetched = i.prefetched || renew
+		item.hits++
+		item.lastHitAt = now
+
+		popular := item.hits >= cfg.Prefetch.MinHits
+		if !item.prefetched && popular && remaining <= cfg.prefetchWindow(item.answer.cacheTTL) {
+			item.prefetched = true
+			return item.answer, true
+		}
 	}
-	return i.answer, renew
+	return item.answer, false
 }
 
-// getStale returns an answer for clients that have waited for long, nil when there is none.
-func (c *cache) getStale(k cacheKey, now time.Time) *Answer {
+// getStale returns the cached answer marked as stale, for clients whose lookup takes too long. It returns nil if there
+// is no such answer.
+func (c *cache) getStale(key cacheKey, now time.Time) *Answer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e := c.items[k]; e != nil {
-		return e.Value.(*cacheItem).staleAnswer(now)
+	if elem := c.items[key]; elem != nil {
+		return elem.Value.(*cacheItem).staleAnswer(now)
 	}
 	return nil
 }
 
-// put takes the result of a lookup, and returns the answer for its clients: a, or an earlier one if a is a failure. If
-// there is no room, it removes the answers that were not used for the longest time.
-func (c *cache) put(k cacheKey, a *Answer, now time.Time) *Answer {
+// put stores the result of a lookup, and returns the answer that its clients should get. That is the previously cached
+// answer if the new one is worse, for example an error. When the cache is full, put evicts the least recently used
+// answers.
+func (c *cache) put(key cacheKey, answer *Answer, now time.Time) *Answer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	i := &cacheItem{key: k, answer: a}
-	if e := c.items[k]; e != nil {
-		old := e.Value.(*cacheItem)
-		settings := &k.pool.cacheConfig.ServeStale
-		stale := old.staleAnswer(now)
-		if stale != nil && (!a.isConclusive() || a.Truncated || (settings.PreferPositive && stale.positive && !a.positive)) {
-			if old.remainingTTL(now) > 0 {
+	item := &cacheItem{key: key, answer: answer}
+	if elem := c.items[key]; elem != nil {
+		old := elem.Value.(*cacheItem)
+		oldIsFresh := old.remainingTTL(now) > 0
+		serveStale := &key.pool.cacheConfig.ServeStale
+		failed := !answer.isConclusive() || answer.Truncated
+		losesRecords := serveStale.PreferPositive && old.answer.positive && !answer.positive
+
+		if stale := old.staleAnswer(now); stale != nil && (failed || losesRecords) {
+			if oldIsFresh {
 				return old.answer
 			}
-			old.recheckAt = now.Add(settings.RecheckInterval)
+			old.recheckAt = now.Add(serveStale.RecheckInterval)
 			return stale
 		}
 
-		if old.remainingTTL(now) > 0 {
-			i.hits = old.hits
-			i.lastHitAt = old.lastHitAt
+		if oldIsFresh {
+			item.hits = old.hits
+			item.lastHitAt = old.lastHitAt
 		}
-		if a.cacheTTL > 0 || (a.isConclusive() && !a.Truncated) { // an answer that is not cached still outdates the old one
-			c.removeLocked(e)
+		// A successful lookup invalidates the old answer, even if the new one cannot be cached.
+		if answer.cacheTTL > 0 || !failed {
+			c.removeLocked(elem)
 		}
 	}
 
-	if a.cacheTTL <= 0 {
-		return a
+	if answer.cacheTTL <= 0 {
+		return answer
 	}
+
 	if c.items == nil {
 		c.items = map[cacheKey]*list.Element{}
 	}
+	c.items[key] = c.lru.PushFront(item)
+	c.bytes += item.sizeInBytes()
+	c.countByKind[answer.kindIndex()]++
 
-	c.items[k] = c.lru.PushFront(i)
-	c.bytes += i.sizeInBytes()
-	c.countByKind[a.kindIndex()]++
 	for c.bytes > maxCacheBytes && c.lru.Len() > 1 {
 		c.removeLocked(c.lru.Back())
 	}
-	return a
+	return answer
 }
 
-// removeLocked removes an item. c.mu is held.
-func (c *cache) removeLocked(e *list.Element) {
-	i := c.lru.Remove(e).(*cacheItem)
-	delete(c.items, i.key)
-	c.bytes -= i.sizeInBytes()
-	c.countByKind[i.answer.kindIndex()]--
+// removeLocked removes an item from the cache. The caller must hold c.mu.
+func (c *cache) removeLocked(elem *list.Element) {
+	item := c.lru.Remove(elem).(*cacheItem)
+	delete(c.items, item.key)
+	c.bytes -= item.sizeInBytes()
+	c.countByKind[item.answer.kindIndex()]--
 }
 
-// countOfKind returns the number of answers of a kind.
+// countOfKind returns the number of cached answers of one kind. kind is an index into answerKinds.
 func (c *cache) countOfKind(kind int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,47 +9,47 @@ import (
 	"github.com/miekg/dns"
 )
 
-// CacheConfig says which answers are cached, and for how long. It is the `cache` of a server block. With the zero
-// value, nothing is cached, and TTLs stay as they are.
+// CacheConfig controls which answers are cached, and for how long. It corresponds to the cache directive of a server
+// block. The zero value caches nothing and leaves TTLs unchanged.
 type CacheConfig struct {
 	Zones           []string
 	Success, Denial TTLLimits
-	FailureTTL      time.Duration // lifetime of SERVFAIL and NOTIMP
-	KeepTTL         bool          // TTLs do not count down
+	FailureTTL      time.Duration // how long SERVFAIL and NOTIMP are cached
+	KeepTTL         bool          // serve the original TTLs instead of counting them down
 	Prefetch        Prefetch
 	ServeStale      ServeStale
 }
 
-// TTLLimits limits how long one kind of answers is cached. Clients get the result as the TTL of all records.
+// TTLLimits bounds how long one kind of answer is cached. Clients receive the bounded value as the TTL of all records.
 type TTLLimits struct {
 	Min, Max      time.Duration
 	DisabledZones []string // zones in which the TTL is limited, but nothing is cached
 }
 
-// Clamp returns the lifetime of an answer whose lowest TTL is ttl.
+// Clamp limits ttl to the range from l.Min to l.Max.
 func (l TTLLimits) Clamp(ttl time.Duration) time.Duration { return min(max(ttl, l.Min), l.Max) }
 
-// Prefetch says when an answer is renewed before it expires.
+// Prefetch controls when a popular answer is refreshed before it expires.
 type Prefetch struct {
-	MinHits        int           // it was used so often; 0: never
-	MaxHitInterval time.Duration // with no longer pause than this
-	Percent        int           // and at most so much of its lifetime is left
+	MinHits        int           // hits that make an answer popular; 0 disables prefetching
+	MaxHitInterval time.Duration // a longer pause between hits resets their count
+	Percent        int           // prefetch once at most this percentage of the TTL is left
 }
 
-// ServeStale says how expired answers are used (RFC 8767).
+// ServeStale controls how expired answers are served (RFC 8767).
 type ServeStale struct {
-	MaxAge          time.Duration // after they have expired; 0: not at all
-	Verify          bool          // clients get them only if no upstream answers; otherwise at once
-	VerifyTimeout   time.Duration // with Verify, clients also get them after this time; 0: no limit
-	TTL             time.Duration
-	RecheckInterval time.Duration // pause after a failed attempt to get a new answer
-	PreferPositive  bool          // an answer with records is not replaced by one without
+	MaxAge          time.Duration // how long after expiry an answer may be served; 0 disables stale answers
+	Verify          bool          // try the upstreams first, instead of serving a stale answer immediately
+	VerifyTimeout   time.Duration // with Verify, how long clients wait for the upstreams; 0 means no limit
+	TTL             time.Duration // TTL of the records in a stale answer
+	RecheckInterval time.Duration // delay after a failed refresh before the next attempt
+	PreferPositive  bool          // do not replace a positive answer with a negative one
 }
 
-// defaultCacheConfig is for a Rule without a Caching. It changes no TTL; see defaultLifetime.
+// defaultCacheConfig applies to a Rule whose Cache is nil. It does not change TTLs; see defaultLifetime.
 var defaultCacheConfig = CacheConfig{
 	Zones:      []string{"."},
-	FailureTTL: time.Second, // the least that RFC 9520, 3.2, allows
+	FailureTTL: time.Second, // the minimum that RFC 9520, 3.2, allows
 	Prefetch:   Prefetch{MinHits: 2, MaxHitInterval: time.Minute, Percent: 10},
 	// RFC 8767, 4 and 5
 	ServeStale: ServeStale{
@@ -62,72 +62,85 @@ var defaultCacheConfig = CacheConfig{
 }
 
 const (
-	maxDefaultLifetime = 30 * time.Second // CoreDNS's usual `cache 30`
-	unknownTTL         = 5 * time.Second  // CoreDNS's, for a message whose records do not say how long it is valid
+	maxDefaultLifetime = 30 * time.Second // matches the `cache 30` of a typical Corefile
+	unknownTTL         = 5 * time.Second  // used when the records of a message give no TTL, as in CoreDNS
+
+	maxCNAMEChain = 32 // limits how many CNAMEs in an answer are followed, because they may form a loop
 )
 
 // Covers reports whether the cache applies to a fully qualified name.
 func (c *CacheConfig) Covers(name string) bool { return inZones(name, c.Zones) }
 
-// ApplyTTLs sets the TTLs of a message without an OPT record as CoreDNS's cache does. It returns how long the message
-// may be cached.
-func (c *CacheConfig) ApplyTTLs(m *dns.Msg) time.Duration {
+// ApplyTTLs rewrites the TTLs of msg as CoreDNS's cache plugin does, and returns how long msg may be cached. msg must
+// not contain an OPT record.
+func (c *CacheConfig) ApplyTTLs(msg *dns.Msg) time.Duration {
 	if c == &defaultCacheConfig {
-		return defaultLifetime(m)
+		return defaultLifetime(msg)
 	}
 
-	name := m.Question[0].Name
+	name := msg.Question[0].Name
 	if !c.Covers(name) {
 		return 0
 	}
 
-	records := slices.Concat(m.Answer, m.Ns, m.Extra)
+	records := slices.Concat(msg.Answer, msg.Ns, msg.Extra)
+	ttl := lowestTTL(records)
+	success := msg.Rcode == dns.RcodeSuccess
+	empty := len(msg.Answer) == 0
+	hasSOA := hasType(msg.Ns, dns.TypeSOA)
+
+	limits := c.Success
+	cacheable := true
+	switch {
+	case msg.Rcode == dns.RcodeServerFailure || msg.Rcode == dns.RcodeNotImplemented:
+		limits = TTLLimits{Min: c.FailureTTL, Max: c.FailureTTL, DisabledZones: c.Denial.DisabledZones}
+	case success && hasQueriedType(msg):
+		// A positive answer uses the values above.
+	case success && hasSOA, msg.Rcode == dns.RcodeNameError && empty: // NODATA or NXDOMAIN
+		limits = c.Denial
+		cacheable = hasSOA
+	case success && empty && hasType(msg.Ns, dns.TypeNS): // a delegation
+		ttl = unknownTTL
+	case success:
+		cacheable = empty // dangling CNAMEs are not cached
+	default:
+		ttl = unknownTTL
+		cacheable = false
+	}
+
+	ttl = limits.Clamp(ttl)
+	for _, rr := range records {
+		rr.Header().Ttl = uint32(ttl / time.Second)
+	}
+
+	if !cacheable || inZones(name, limits.DisabledZones) {
+		return 0
+	}
+	return ttl
+}
+
+// lowestTTL returns the lowest TTL among the records, or unknownTTL if there are no records.
+func lowestTTL(records []dns.RR) time.Duration {
 	lowest := unknownTTL
 	for i, rr := range records {
-		if ttl := time.Duration(rr.Header().Ttl) * time.Second; i == 0 || ttl < lowest {
+		ttl := time.Duration(rr.Header().Ttl) * time.Second
+		if i == 0 || ttl < lowest {
 			lowest = ttl
 		}
 	}
-
-	success, empty, soa := m.Rcode == dns.RcodeSuccess, len(m.Answer) == 0, hasType(m.Ns, dns.TypeSOA)
-	kind := c.Success
-	cached := true
-	switch {
-	case m.Rcode == dns.RcodeServerFailure || m.Rcode == dns.RcodeNotImplemented:
-		kind = TTLLimits{Min: c.FailureTTL, Max: c.FailureTTL, DisabledZones: c.Denial.DisabledZones}
-	case success && hasQueriedType(m):
-	case success && soa, m.Rcode == dns.RcodeNameError && empty:
-		kind = c.Denial
-		cached = soa
-	case success && empty && hasType(m.Ns, dns.TypeNS): // a delegation
-		lowest = unknownTTL
-	case success:
-		cached = empty // not aliases that lead nowhere
-	default:
-		lowest = unknownTTL
-		cached = false
-	}
-
-	lifetime := kind.Clamp(lowest)
-	for _, rr := range records {
-		rr.Header().Ttl = uint32(lifetime / time.Second)
-	}
-
-	if !cached || inZones(name, kind.DisabledZones) {
-		return 0
-	}
-	return lifetime
+	return lowest
 }
 
 func hasType(records []dns.RR, rrtype uint16) bool {
 	return slices.ContainsFunc(records, func(rr dns.RR) bool { return rr.Header().Rrtype == rrtype })
 }
 
-// hasQueriedType reports whether a message has a record of the type that was asked for, for the name or one of its aliases.
+// hasQueriedType reports whether msg has a record of the queried type, either for the queried name or at the end of its
+// CNAME chain.
 func hasQueriedType(msg *dns.Msg) bool {
 	name := msg.Question[0].Name
 	qtype := msg.Question[0].Qtype
-	for range min(len(msg.Answer), 32) { // aliases may form a loop
+	for range min(len(msg.Answer), maxCNAMEChain) {
 		target := ""
 		for _, rr := range msg.Answer {
 			if !strings.EqualFold(rr.Header().Name, name) {
@@ -149,8 +162,9 @@ func hasQueriedType(msg *dns.Msg) bool {
 	return false
 }
 
-// defaultLifetime is how long a message may be cached without a Corefile: for the lowest TTL of its answers, or as the
-// SOA record of a negative answer says (RFC 2308, 5). A message without either is not cached.
+// defaultLifetime returns how long msg may be cached when there is no Corefile. That is the lowest TTL of its answer
+// records, up to maxDefaultLifetime. A negative answer is also limited by its SOA record (RFC 2308, 5), and is not
+// cached without one.
 func defaultLifetime(msg *dns.Msg) time.Duration {
 	if !isConclusiveRcode(msg.Rcode) {
 		return defaultCacheConfig.FailureTTL
@@ -162,18 +176,18 @@ func defaultLifetime(msg *dns.Msg) time.Duration {
 	}
 
 	if msg.Rcode == dns.RcodeNameError || len(msg.Answer) == 0 {
-		negative := uint32(0)
+		var negativeTTL uint32
 		for _, rr := range msg.Ns {
 			if soa, ok := rr.(*dns.SOA); ok {
-				negative = min(soa.Hdr.Ttl, soa.Minttl)
+				negativeTTL = min(soa.Hdr.Ttl, soa.Minttl)
 			}
 		}
-		seconds = min(seconds, negative)
+		seconds = min(seconds, negativeTTL)
 	}
 	return min(time.Duration(seconds)*time.Second, maxDefaultLifetime)
 }
 
-// prefetchWindow is the last part of an answer's lifetime, in which it may be renewed.
+// prefetchWindow returns how long before its expiry an answer with the given lifetime may be prefetched.
 func (c *CacheConfig) prefetchWindow(lifetime time.Duration) time.Duration {
 	window := lifetime / 100 * time.Duration(c.Prefetch.Percent)
 	if c == &defaultCacheConfig {

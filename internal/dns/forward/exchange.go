@@ -14,178 +14,210 @@ import (
 )
 
 const (
-	headerLen      = 12
-	ednsUDPSize    = 1232 // of answers; such a packet needs no fragments on any usual link (DNS Flag Day 2020)
-	maxUDPReadSize = 4096 // of a UDP packet, because some upstreams ignore ednsUDPSize; a longer one counts as truncated
+	headerLen = 12
 
-	// truncationRetryTimeout limits an attempt to get the rest of a truncated answer, because a firewall may drop it.
+	// ednsUDPSize is the UDP payload size that is advertised to upstreams. It avoids fragmentation on all common links
+	// (DNS Flag Day 2020).
+	ednsUDPSize = 1232
+
+	// maxUDPReadSize is the size of the UDP receive buffer. It is larger than ednsUDPSize because some upstreams ignore
+	// that limit. A longer reply is treated as truncated.
+	maxUDPReadSize = 4096
+
+	// truncationRetryTimeout limits an attempt to fetch the full version of a truncated answer, because a firewall may
+	// silently drop that attempt.
 	truncationRetryTimeout = time.Second
+
+	// noTimeout is the timeout for a query that only its context limits.
+	noTimeout = 0
 )
 
 var errMalformed = errors.New("malformed message")
 
-// request is a question on its way to upstreams.
+// request is a Query with the options for sending it to an upstream.
 type request struct {
 	Query
-	overTCP     bool // the client has asked over TCP
-	edns        bool // with an OPT record
-	ad          bool // the client has set the AD bit
-	isRetry     bool // it was asked before without an answer, so kept connections may be dead
+	overTCP     bool // the client used TCP
+	edns        bool // send an OPT record
+	ad          bool // the client set the AD bit
+	isRetry     bool // an earlier attempt got no answer, so idle connections may be dead
 	noRecursion bool
 }
 
-// acceptsAnswer reports whether an answer ends the search. A client over TCP has no other way to get the rest.
+// acceptsAnswer reports whether an answer can be given to the client. A truncated one is not good enough for a TCP
+// client, which cannot retry to get the rest.
 func (q request) acceptsAnswer(a *Answer) bool { return !a.Truncated || !q.overTCP }
 
-// buildMessage returns the query with a random id. It has the AD bit, because the answer is shared with clients that want
-// to know (RFC 6840, 5.7). Some upstreams drop such queries, so a retry has the client's own bit.
+// buildMessage returns the query message, with a random ID. The first attempt always sets the AD bit, because the
+// answer is shared with other clients that may ask for it (RFC 6840, 5.7). Some upstreams drop such queries, so a retry
+// copies the bit from the client.
 func (q request) buildMessage() *dns.Msg {
-	m := new(dns.Msg).SetQuestion(q.fqdn(), q.Type)
-	m.CheckingDisabled = q.CheckingDisabled
-	m.RecursionDesired = !q.noRecursion
-	m.AuthenticatedData = q.ad || !q.isRetry
+	msg := new(dns.Msg).SetQuestion(q.fqdn(), q.Type)
+	msg.CheckingDisabled = q.CheckingDisabled
+	msg.RecursionDesired = !q.noRecursion
+	msg.AuthenticatedData = q.ad || !q.isRetry
 	if q.DNSSEC || q.edns {
-		m.SetEdns0(ednsUDPSize, q.DNSSEC)
+		msg.SetEdns0(ednsUDPSize, q.DNSSEC)
 	}
-	return m
+	return msg
 }
 
-// query sends the query as the client has: over the same transport, and with or without EDNS. The upstream may drop TCP
-// or EDNS, so a retry starts without them. A timeout that is not 0 limits each wait for an answer.
+// query sends a request to the upstream and returns its reply. The first attempt follows the client in its use of TCP
+// and EDNS. A retry starts without them, in case the upstream drops such queries. A non-zero timeout limits each wait
+// for a reply.
 func (u *upstream) query(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
-	q.edns = q.edns && !q.isRetry
-	if u.tcpOnly || (q.overTCP && !u.preferUDP && !q.isRetry) {
-		m, err := q.sendWithEDNSFallback(ctx, u.queryTCP, timeout)
-		if err == nil || u.tcpOnly || isTimeout(err) { // otherwise, the upstream may serve UDP only
-			return m, err
+	if q.isRetry {
+		q.edns = false
+	}
+
+	preferTCP := q.overTCP && !u.preferUDP && !q.isRetry
+	if u.tcpOnly || preferTCP {
+		reply, err := q.sendWithEDNSFallback(ctx, u.queryTCP, timeout)
+		if err == nil || u.tcpOnly || isTimeout(err) {
+			return reply, err
 		}
+		// The upstream may serve only UDP.
 	}
 	return q.sendWithEDNSFallback(ctx, u.queryUDPThenTCP, timeout)
 }
 
-// transport sends a query to an upstream, and returns the answer.
+// transport sends a request to an upstream and returns the reply.
 type transport func(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error)
 
-// sendWithEDNSFallback repeats a query without EDNS if the upstream rejects that. The DO bit needs EDNS, and is never dropped.
+// sendWithEDNSFallback sends the request, and repeats it without EDNS if the upstream rejects EDNS. DNSSEC queries are
+// not repeated, because their DO bit needs EDNS.
 func (q request) sendWithEDNSFallback(ctx context.Context, send transport, timeout time.Duration) (*dns.Msg, error) {
-	m, err := send(ctx, q, timeout)
-	if err == nil && q.edns && !q.DNSSEC && rejectsEDNS(m) {
+	reply, err := send(ctx, q, timeout)
+	if err == nil && q.edns && !q.DNSSEC && rejectsEDNS(reply) {
 		q.edns = false
 		return send(ctx, q, timeout)
 	}
-	return m, err
+	return reply, err
 }
 
-// queryUDPThenTCP asks again over TCP if the answer is truncated or cut off. If that fails, a truncated answer stands.
+// queryUDPThenTCP queries over UDP, and repeats the query over TCP if the reply is truncated or malformed. If that
+// fails too, it returns the best result from UDP.
 func (u *upstream) queryUDPThenTCP(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
-	m, err := u.queryUDP(ctx, q, timeout)
-	if !errors.Is(err, errMalformed) && (err != nil || !m.Truncated) {
-		return m, err
+	reply, err := u.queryUDP(ctx, q, timeout)
+	incomplete := errors.Is(err, errMalformed) || (err == nil && reply.Truncated)
+	if !incomplete {
+		return reply, err
 	}
 
-	limit := truncationRetryTimeout
+	tcpTimeout := truncationRetryTimeout
 	if q.overTCP && !q.isRetry {
-		limit = raceTimeout - truncationRetryTimeout
+		tcpTimeout = raceTimeout - truncationRetryTimeout
 	}
-
-	streamCtx, cancel := context.WithTimeout(ctx, limit)
+	tcpCtx, cancel := context.WithTimeout(ctx, tcpTimeout)
 	defer cancel()
-
-	if whole, err := u.queryTCP(streamCtx, q, timeout); err == nil {
-		return whole, nil
+	if full, err := u.queryTCP(tcpCtx, q, timeout); err == nil {
+		return full, nil
 	}
 
-	if !q.edns { // it may fit into a larger packet
+	// The answer may fit into the larger UDP packet that EDNS allows.
+	if !q.edns {
 		q.edns = true
-		if more, err := u.queryUDP(ctx, q, truncationRetryTimeout); err == nil && isBetterThanTruncated(more, m) {
-			return more, nil
+		larger, err := u.queryUDP(ctx, q, truncationRetryTimeout)
+		if err == nil && isBetterThanTruncated(larger, reply) {
+			return larger, nil
 		}
 	}
-	return m, err
+	return reply, err
 }
 
-// isBetterThanTruncated reports whether an answer is better than a truncated one, which is nil if it was malformed.
-func isBetterThanTruncated(m, truncated *dns.Msg) bool {
-	whole := !m.Truncated && isConclusiveRcode(m.Rcode)
-	return whole || (truncated != nil && len(m.Answer) > len(truncated.Answer))
+// isBetterThanTruncated reports whether reply is complete, or at least has more records than an earlier truncated
+// reply. truncated is nil if the earlier reply was malformed.
+func isBetterThanTruncated(reply, truncated *dns.Msg) bool {
+	complete := !reply.Truncated && isConclusiveRcode(reply.Rcode)
+	return complete || (truncated != nil && len(reply.Answer) > len(truncated.Answer))
 }
 
 func isTimeout(err error) bool {
-	e, ok := errors.AsType[net.Error](err)
-	return ok && e.Timeout()
+	netErr, ok := errors.AsType[net.Error](err)
+	return ok && netErr.Timeout()
 }
 
-func rejectsEDNS(m *dns.Msg) bool {
-	return (m.Rcode == dns.RcodeFormatError || m.Rcode == dns.RcodeNotImplemented) && m.IsEdns0() == nil
+// rejectsEDNS reports whether reply is the error that a server without EDNS support sends for an OPT record.
+func rejectsEDNS(reply *dns.Msg) bool {
+	return (reply.Rcode == dns.RcodeFormatError || reply.Rcode == dns.RcodeNotImplemented) && reply.IsEdns0() == nil
 }
 
-// queryUDP asks once. Every question has a socket of its own with a random port, and a random id, so that answers are
-// hard to forge.
+// queryUDP sends one query over UDP. Each query gets a new socket with a random port, and a random ID, so that replies
+// are hard to spoof.
 func (u *upstream) queryUDP(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
 	conn, err := u.connect(ctx, "udp")
 	if err != nil {
 		return nil, fmt.Errorf("connect to upstream %s: %w", u.addr, err)
 	}
 	defer conn.Close()
-	m, err := q.exchange(ctx, conn, timeout)
+
+	reply, err := q.exchange(ctx, conn, timeout)
 	if err != nil {
 		return nil, fmt.Errorf("ask upstream %s over UDP: %w", u.addr, err)
 	}
-	return m, nil
+	return reply, nil
 }
 
+// queryTCP sends a query over TCP, or over TLS if that is configured for the upstream.
 func (u *upstream) queryTCP(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
-	m, err := u.conns.query(ctx, q, timeout)
+	reply, err := u.conns.query(ctx, q, timeout)
 	if err != nil {
 		return nil, fmt.Errorf("ask upstream %s over TCP: %w", u.addr, err)
 	}
-	return m, nil
+	return reply, nil
 }
 
-// dialUpstream opens a socket in the namespace from which the upstream can be reached. from may be zero.
-func (c Config) dialUpstream(ctx context.Context, network string, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
+// dialUpstream connects to an upstream from the network namespace that can reach it. If source is zero, the kernel
+// chooses the source address.
+func (c Config) dialUpstream(
+	ctx context.Context, network string, source netip.Addr, addr netip.AddrPort,
+) (net.Conn, error) {
 	ns := c.Netns
-	if slices.ContainsFunc(c.ClusterCIDRs, func(p netip.Prefix) bool { return p.Contains(to.Addr().Unmap()) }) {
+	containsUpstream := func(cidr netip.Prefix) bool { return cidr.Contains(addr.Addr().Unmap()) }
+	if slices.ContainsFunc(c.ClusterCIDRs, containsUpstream) {
 		ns = c.ClusterNetns
 	}
 
-	var d net.Dialer
-	switch local := netip.AddrPortFrom(from, 0); {
-	case !from.IsValid():
-	case network == "udp":
-		d.LocalAddr = net.UDPAddrFromAddrPort(local)
-	default:
-		d.LocalAddr = net.TCPAddrFromAddrPort(local)
+	var dialer net.Dialer
+	if source.IsValid() {
+		local := netip.AddrPortFrom(source, 0)
+		if network == "udp" {
+			dialer.LocalAddr = net.UDPAddrFromAddrPort(local)
+		} else {
+			dialer.LocalAddr = net.TCPAddrFromAddrPort(local)
+		}
 	}
 
 	var conn net.Conn
 	err := ns.Do(func() (err error) {
-		conn, err = d.DialContext(ctx, network, to.String())
+		conn, err = dialer.DialContext(ctx, network, addr.String())
 		return err
 	})
 	return conn, err
 }
 
-// exchange asks on a connection and waits for the answer until ctx ends. It ignores answers to other questions, which
-// may be late or forged.
+// exchange sends the request on conn and waits for the reply, until the timeout passes or ctx is done. It ignores
+// replies to other queries, which may be late or spoofed.
 func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Duration) (*dns.Msg, error) {
 	if timeout > 0 {
 		conn.SetDeadline(time.Now().Add(timeout))
 	}
-	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
+	stopInterrupt := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
+	defer stopInterrupt()
 
 	query := q.buildMessage()
-	c := dns.Conn{Conn: conn, UDPSize: maxUDPReadSize}
-	if err := c.WriteMsg(query); err != nil {
+	dnsConn := dns.Conn{Conn: conn, UDPSize: maxUDPReadSize}
+	if err := dnsConn.WriteMsg(query); err != nil {
 		return nil, err
 	}
 
 	for {
 		var header dns.Header
-		wire, err := c.ReadMsgHeader(&header)
+		wire, err := dnsConn.ReadMsgHeader(&header)
 		if errors.Is(err, dns.ErrShortRead) {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
 
@@ -195,7 +227,8 @@ func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Durat
 		case isHeaderOnlyError(reply, query):
 			return new(dns.Msg).SetRcode(query, reply.Rcode), nil
 		case !isReplyTo(reply, query):
-		case err != nil && reply.Truncated: // in the middle of a record
+			continue
+		case err != nil && reply.Truncated: // truncated in the middle of a record
 			return &dns.Msg{MsgHdr: reply.MsgHdr, Question: reply.Question}, nil
 		case err != nil:
 			return nil, fmt.Errorf("%w: %w", errMalformed, err)
@@ -207,18 +240,26 @@ func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Durat
 	}
 }
 
-// isHeaderOnlyError reports whether m is an error without a question, as servers send for a query that they cannot parse or do
-// not serve. Only its response code is used, and none of these says anything about a name.
-func isHeaderOnlyError(reply, sent *dns.Msg) bool {
-	return reply.Response && reply.Id == sent.Id && len(reply.Question) == 0 && slices.Contains(
-		[]int{dns.RcodeFormatError, dns.RcodeServerFailure, dns.RcodeNotImplemented, dns.RcodeRefused}, reply.Rcode)
-}
-
-// isReplyTo reports whether m has the id and the question that were sent.
-func isReplyTo(reply, sent *dns.Msg) bool {
-	if !reply.Response || reply.Id != sent.Id || len(reply.Question) != 1 {
+// isHeaderOnlyError reports whether reply is an error without a question section. Servers send these for queries that
+// they cannot parse or do not serve. Accepting them is safe, because only the response code is used, and none of these
+// codes says whether a name exists.
+func isHeaderOnlyError(reply, query *dns.Msg) bool {
+	if !reply.Response || reply.Id != query.Id || len(reply.Question) != 0 {
 		return false
 	}
-	got, want := reply.Question[0], sent.Question[0]
+
+	switch reply.Rcode {
+	case dns.RcodeFormatError, dns.RcodeServerFailure, dns.RcodeNotImplemented, dns.RcodeRefused:
+		return true
+	}
+	return false
+}
+
+// isReplyTo reports whether reply has the same ID and question as query.
+func isReplyTo(reply, query *dns.Msg) bool {
+	if !reply.Response || reply.Id != query.Id || len(reply.Question) != 1 {
+		return false
+	}
+	got, want := reply.Question[0], query.Question[0]
 	return strings.EqualFold(got.Name, want.Name) && got.Qtype == want.Qtype && got.Qclass == want.Qclass
 }

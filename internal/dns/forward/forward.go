@@ -1,21 +1,21 @@
-// Package forward looks up names at upstream DNS servers, and caches the answers.
+// Package forward resolves names through upstream DNS servers, and caches the answers.
 //
-//	forward.go   Forwarder: shares lookups between clients
-//	limits.go    how many queries a Rule and a client may have in progress
-//	rule.go      the settings of a `forward`
-//	cacheconfig.go   the settings of a `cache`, and how long they let an answer live
-//	cache.go     the cache, with stale answers and early renewal
-//	answer.go    an answer in wire format, ready to be sent many times
-//	lookup.go    asks upstreams that are equals, without waiting long for a slow one
-//	policy.go    asks upstreams one at a time, by a policy of CoreDNS, and checks their health
-//	pool.go      the upstreams of a zone, and the order in which they are asked
-//	upstream.go  one upstream, with its usual response time and its failures
-//	exchange.go  sends a question over UDP, TCP or TLS, and reads the answer
-//	stream.go    keeps connections over TCP and TLS for the next question
-//	loop.go      finds upstreams that send questions back to this server
-//	metrics.go   metrics with CoreDNS's names
+//	forward.go      Forwarder: merges identical queries from different clients into one lookup
+//	limits.go       limits the queries in flight, per Rule and per client
+//	rule.go         the settings of a forward directive
+//	cacheconfig.go  the settings of a cache directive, and the TTLs that follow from them
+//	cache.go        the cache, with stale answers and prefetching
+//	answer.go       an answer in wire format, ready to be sent many times
+//	lookup.go       races equivalent upstreams, so that a slow one does not delay the answer
+//	policy.go       queries upstreams one at a time by a CoreDNS policy, and checks their health
+//	pool.go         the upstreams of a Rule, and the order in which they are tried
+//	upstream.go     one upstream, with its round-trip time and failure counts
+//	exchange.go     sends a query over UDP, TCP or TLS, and reads the reply
+//	stream.go       reuses TCP and TLS connections
+//	loop.go         detects upstreams that forward queries back to this server
+//	metrics.go      metrics with the same names as in CoreDNS
 //
-// It does not listen for clients (package server does), and does not validate DNSSEC.
+// This package does not listen for clients (package server does), and does not validate DNSSEC.
 package forward
 
 import (
@@ -31,73 +31,74 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// Query is what clients want to know. Equal questions have the same answer.
+// Query holds the parts of a DNS query that determine its answer. Clients with equal queries share one answer.
 type Query struct {
-	Name             string // wire format, in lower case
+	Name             string // in lower-case wire format
 	Type             uint16
-	DNSSEC           bool // with signatures (DO)
-	CheckingDisabled bool // even if the upstream cannot validate it (CD)
+	DNSSEC           bool // the DO bit: include signatures
+	CheckingDisabled bool // the CD bit: answer even if DNSSEC validation fails
 }
 
-// fqdn returns the name as it is written.
+// fqdn returns the query name as text, with its final dot.
 func (q Query) fqdn() string {
-	name, _, _ := dns.UnpackDomainName([]byte(q.Name), 0) // the server has parsed it before
+	name, _, _ := dns.UnpackDomainName([]byte(q.Name), 0) // the server has already validated the name
 	return name
 }
 
-// Client is the sender of a question.
+// Client describes who sent a query, and how.
 type Client struct {
 	Addr netip.Addr
 	TCP  bool
-	EDNS bool // its query has an OPT record
-	AD   bool
+	EDNS bool // the query has an OPT record
+	AD   bool // the query has the AD bit set
 }
 
-// Config is what a Forwarder needs.
+// Config configures a Forwarder.
 type Config struct {
-	ListenAddrs []netip.AddrPort // where this server listens; these are never upstreams
-	Netns       netns.NS         // namespace from which upstreams are asked
-	ServerLabel string           // name of this server in metrics
+	ListenAddrs []netip.AddrPort // this server's own addresses, which are skipped as upstreams
+	Netns       netns.NS         // network namespace from which upstreams are queried
+	ServerLabel string           // value of the "server" label in metrics
 	Log         *slog.Logger
 
-	// ClusterCIDRs has the ranges of Services and pods, which may not be reachable from Netns. Upstreams in these ranges
-	// are asked from ClusterNetns.
+	// ClusterCIDRs lists the Service and pod ranges, which may be unreachable from Netns. Upstreams in these ranges are
+	// queried from ClusterNetns.
 	ClusterCIDRs []netip.Prefix
 	ClusterNetns netns.NS
 }
 
-// Forwarder asks upstreams. It asks equal questions at the same time only once, which limits the work and prevents
-// birthday attacks (CVE-2023-30464). Create it with New. It is safe for concurrent use.
+// Forwarder sends queries to upstreams. It merges identical concurrent queries into one lookup, which saves work and
+// prevents birthday attacks (CVE-2023-30464). Create it with New. It is safe for concurrent use.
 type Forwarder struct {
 	cfg     Config
 	dial    func(ctx context.Context, network string, from netip.Addr, to netip.AddrPort) (net.Conn, error)
 	cache   cache
-	probes  sync.Map // wire name of a probe in progress -> *atomic.Bool, true when it came back
+	probes  sync.Map // wire name of a running loop probe -> *atomic.Bool, set when the probe arrives here
 	metrics *metrics
 
-	ctx       context.Context // of all lookups
+	ctx       context.Context // parent context of all lookups and pools
 	cancel    context.CancelFunc
-	lookupsWG sync.WaitGroup // of all lookups
-	poolsWG   sync.WaitGroup // of the updates and health checks of all pools
+	lookupsWG sync.WaitGroup
+	poolsWG   sync.WaitGroup // tracks the watchers and health checks of all pools
 
 	mu      sync.Mutex
 	lookups map[lookupKey]*lookup
 	closed  bool
 }
 
-// lookupKey keeps clients over TCP apart, because a lookup for clients over UDP may end with a partial answer.
+// lookupKey identifies the lookup that a client can join. TCP clients get separate lookups, because a lookup for UDP
+// clients may end with a truncated answer.
 type lookupKey struct {
 	cacheKey
 	overTCP bool
 }
 
-// lookup is a question in progress.
+// lookup is an upstream query in flight. Forwarder.mu guards its fields.
 type lookup struct {
-	staleAnswer *Answer  // the stale answer, once clients have waited too long; guarded by Forwarder.mu
-	waiters     []waiter // guarded by Forwarder.mu
+	staleAnswer *Answer // set once ServeStale.VerifyTimeout has passed; new clients then get it immediately
+	waiters     []waiter
 }
 
-// waiter is a client that waits for an answer.
+// waiter is a client that is waiting for the result of a lookup.
 type waiter struct {
 	client  netip.Addr
 	deliver func(*Answer)
@@ -111,23 +112,26 @@ func New(cfg Config) *Forwarder {
 	return f
 }
 
-// Cancel ends all lookups. Their clients get SERVFAIL.
+// Cancel aborts all lookups. Their clients get SERVFAIL.
 func (f *Forwarder) Cancel() { f.cancel() }
 
-// Close waits for all lookups, and then ends the Forwarder. New questions get SERVFAIL.
+// Close waits for the running lookups and then shuts the Forwarder down. New queries get SERVFAIL.
 func (f *Forwarder) Close() {
 	f.mu.Lock()
 	f.closed = true
 	f.mu.Unlock()
+
 	f.lookupsWG.Wait()
 	f.cancel()
 	f.poolsWG.Wait()
 }
 
-// ClearCache removes all answers, because new upstreams may answer differently.
+// ClearCache removes all cached answers. It is needed when the upstreams change, because new ones may answer
+// differently.
 func (f *Forwarder) ClearCache() { f.cache.clear() }
 
-// LookupCache returns the answer in the cache, or nil. It renews answers that are often used before they expire.
+// LookupCache returns the cached answer to q, or nil. It refreshes stale answers, and popular ones that are about to
+// expire, in the background.
 func (p *Pool) LookupCache(q Query) *Answer {
 	f := p.forwarder
 	if len(p.cacheConfig.Zones) == 0 {
@@ -135,7 +139,7 @@ func (p *Pool) LookupCache(q Query) *Answer {
 	}
 
 	f.metrics.cacheRequests.Inc()
-	answer, prefetch := f.cache.get(cacheKey{q, p}, time.Now())
+	answer, prefetch := f.cache.get(p.keyFor(q), time.Now())
 	if answer == nil {
 		f.metrics.cacheMisses.Inc()
 		return nil
@@ -151,37 +155,48 @@ func (p *Pool) LookupCache(q Query) *Answer {
 	return answer
 }
 
-// Resolve looks up the answer for a client, and then calls deliver once, possibly before Ask returns.
+// Resolve looks up q for a client and calls deliver exactly once with the answer. That call may happen before Resolve
+// returns.
 func (p *Pool) Resolve(q Query, client Client, deliver func(*Answer)) {
-	f := p.forwarder
-	f.mu.Lock()
-	l := f.lookups[lookupKey{cacheKey{q, p}, client.TCP}]
-	var now *Answer
-	switch {
-	case l != nil && l.staleAnswer != nil:
-		now = l.staleAnswer
-		f.metrics.servedStale.Inc()
-	case f.closed:
-		now = &Answer{Rcode: dns.RcodeServerFailure}
-	default:
-		now = p.checkLimitsLocked(client.Addr, l == nil)
-	}
-
-	if now == nil {
-		p.usage.addWaiters(client.Addr, 1)
-		if l == nil {
-			l = f.startLookupLocked(p, request{Query: q, overTCP: client.TCP, edns: client.EDNS, ad: client.AD})
-		}
-		l.waiters = append(l.waiters, waiter{client.Addr, deliver})
-	}
-
-	f.mu.Unlock()
-	if now != nil {
-		deliver(now)
+	immediate := p.joinLookup(q, client, deliver)
+	if immediate != nil {
+		deliver(immediate)
 	}
 }
 
-// PendingQueries returns the number of clients' questions that wait for an answer.
+// joinLookup adds the client to the waiters of the lookup for q, starting the lookup if necessary, and returns nil. If
+// the client should not wait, it returns a stale answer or a rejection instead.
+func (p *Pool) joinLookup(q Query, client Client, deliver func(*Answer)) *Answer {
+	f := p.forwarder
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	l := f.lookups[lookupKey{cacheKey: p.keyFor(q), overTCP: client.TCP}]
+	if l != nil && l.staleAnswer != nil {
+		f.metrics.servedStale.Inc()
+		return l.staleAnswer
+	}
+	if f.closed {
+		return &Answer{Rcode: dns.RcodeServerFailure}
+	}
+
+	needsLookup := l == nil
+	if rejection := p.checkLimitsLocked(client.Addr, needsLookup); rejection != nil {
+		return rejection
+	}
+
+	p.usage.addWaiters(client.Addr, 1)
+	if needsLookup {
+		l = f.startLookupLocked(p, request{Query: q, overTCP: client.TCP, edns: client.EDNS, ad: client.AD})
+	}
+	l.waiters = append(l.waiters, waiter{client: client.Addr, deliver: deliver})
+	return nil
+}
+
+// keyFor returns the key of a query in the cache and among the running lookups.
+func (p *Pool) keyFor(q Query) cacheKey { return cacheKey{Query: q, pool: p} }
+
+// PendingQueries returns the number of client queries that are waiting for an upstream.
 func (f *Forwarder) PendingQueries() (n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -191,31 +206,38 @@ func (f *Forwarder) PendingQueries() (n int) {
 	return n
 }
 
-// startPrefetch refreshes a cached answer if the limits allow it.
+// startPrefetch refreshes a cached answer in the background. It does nothing if half of the pool's lookup limit is
+// already in use.
 func (f *Forwarder) startPrefetch(p *Pool, q Query) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.lookups[lookupKey{cacheKey: cacheKey{q, p}}] == nil && p.usage.lookups < (p.maxLookups()+1)/2 && !f.closed {
-		f.metrics.prefetches.Inc()
-		f.startLookupLocked(p, request{Query: q, edns: true, ad: true})
+
+	inFlight := f.lookups[lookupKey{cacheKey: p.keyFor(q)}] != nil
+	busy := p.usage.lookups >= (p.maxLookups()+1)/2
+	if inFlight || busy || f.closed {
+		return
 	}
+
+	f.metrics.prefetches.Inc()
+	f.startLookupLocked(p, request{Query: q, edns: true, ad: true})
 }
 
-// startLookupLocked begins a lookup. f.mu is held.
+// startLookupLocked registers a lookup and runs it in a new goroutine. The caller must hold f.mu.
 func (f *Forwarder) startLookupLocked(p *Pool, q request) *lookup {
 	l := new(lookup)
-	f.lookups[lookupKey{cacheKey{q.Query, p}, q.overTCP}] = l
+	f.lookups[lookupKey{cacheKey: p.keyFor(q.Query), overTCP: q.overTCP}] = l
 	p.usage.lookups++
 	f.lookupsWG.Go(func() { f.runLookup(l, p, q) })
 	return l
 }
 
-// runLookup asks the upstreams and answers every client that waits. If the settings allow it, clients get a stale answer when
-// no upstream answers, or when they have waited for long.
+// runLookup queries the upstreams, caches the result, and delivers it to all waiting clients. If ServeStale allows it,
+// clients get a stale answer when the upstreams fail or take too long.
 func (f *Forwarder) runLookup(l *lookup, p *Pool, q request) {
-	key := cacheKey{q.Query, p}
-	if stale := f.cache.getStale(key, time.Now()); stale != nil && p.cacheConfig.ServeStale.VerifyTimeout > 0 {
-		timer := time.AfterFunc(p.cacheConfig.ServeStale.VerifyTimeout, func() {
+	key := p.keyFor(q.Query)
+	verifyTimeout := p.cacheConfig.ServeStale.VerifyTimeout
+	if stale := f.cache.getStale(key, time.Now()); stale != nil && verifyTimeout > 0 {
+		timer := time.AfterFunc(verifyTimeout, func() {
 			f.mu.Lock()
 			l.staleAnswer = stale
 			f.mu.Unlock()
@@ -225,21 +247,23 @@ func (f *Forwarder) runLookup(l *lookup, p *Pool, q request) {
 	}
 
 	answer := p.resolveWithNext(f.ctx, q)
-	if answer == nil {
+	switch {
+	case answer == nil:
 		answer = newFailureAnswer(q.Query, p.cacheConfig)
-	} else if answer.Truncated && answer.Answers == 0 && q.overTCP { // over TCP, a client would take it for NODATA
+	case answer.Truncated && answer.Answers == 0 && q.overTCP: // a TCP client would mistake this for NODATA
 		answer = &Answer{Rcode: dns.RcodeServerFailure}
 	}
-
 	answer = f.cache.put(key, answer, time.Now())
+
 	f.mu.Lock()
-	delete(f.lookups, lookupKey{key, q.overTCP}) // the next client starts a new lookup
+	delete(f.lookups, lookupKey{cacheKey: key, overTCP: q.overTCP}) // the next client starts a new lookup
 	p.usage.lookups--
 	f.mu.Unlock()
+
 	f.deliverToWaiters(l, p, answer)
 }
 
-// deliverToWaiters gives an answer to all clients that wait for a lookup.
+// deliverToWaiters sends an answer to all clients that are waiting for the lookup, and removes them from it.
 func (f *Forwarder) deliverToWaiters(l *lookup, p *Pool, a *Answer) {
 	f.mu.Lock()
 	waiters := l.waiters
@@ -248,6 +272,7 @@ func (f *Forwarder) deliverToWaiters(l *lookup, p *Pool, a *Answer) {
 		p.usage.addWaiters(w.client, -1)
 	}
 	f.mu.Unlock()
+
 	if a.stale {
 		f.metrics.servedStale.Add(float64(len(waiters)))
 	}

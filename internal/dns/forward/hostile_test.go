@@ -27,8 +27,8 @@ func TestAMuchSlowerUpstreamGoesBehindAFastOneAndIsTriedAgainLater(t *testing.T)
 	slow, fast := &upstream{addr: netip.MustParseAddrPort("192.0.2.1:53")}, &upstream{addr: netip.MustParseAddrPort(
 		"192.0.2.2:53")}
 	p.upstreams.Store(&[]*upstream{slow, fast})
-	slow.recordRTT(200*time.Millisecond, now, false)
-	fast.recordRTT(2*time.Millisecond, now, false)
+	slow.recordRTT(200*time.Millisecond, now)
+	fast.recordRTT(2*time.Millisecond, now)
 	if got := p.orderByLatency(now); got[0] != fast {
 		t.Error("the slow one is asked first")
 	}
@@ -36,7 +36,7 @@ func TestAMuchSlowerUpstreamGoesBehindAFastOneAndIsTriedAgainLater(t *testing.T)
 		t.Error("the one that was slow a minute ago is not tried again")
 	}
 	near := &upstream{addr: netip.MustParseAddrPort("192.0.2.3:53")}
-	near.recordRTT(5*time.Millisecond, now, false)
+	near.recordRTT(5*time.Millisecond, now)
 	p.upstreams.Store(&[]*upstream{near, fast})
 	if got := p.orderByLatency(now); got[0] != near {
 		t.Error("a small difference changed the given order")
@@ -45,12 +45,12 @@ func TestAMuchSlowerUpstreamGoesBehindAFastOneAndIsTriedAgainLater(t *testing.T)
 
 func TestASlowerAnswerThatWasNotWaitedForMakesAnUpstreamSlower(t *testing.T) {
 	now, u := time.Now(), &upstream{}
-	u.recordRTT(10*time.Millisecond, now, false)
-	u.recordRTT(5*time.Millisecond, now, true) // given up earlier than it usually answers: says nothing
+	u.recordRTT(10*time.Millisecond, now)
+	u.recordUnanswered(5*time.Millisecond, now) // given up earlier than it usually answers: says nothing
 	if u.estimatedRTT(now) != 10*time.Millisecond {
 		t.Errorf("usual time is %v", u.estimatedRTT(now))
 	}
-	u.recordRTT(90*time.Millisecond, now, true)
+	u.recordUnanswered(90*time.Millisecond, now)
 	if u.estimatedRTT(now) != 20*time.Millisecond {
 		t.Errorf("usual time is %v, want 20ms", u.estimatedRTT(now))
 	}

@@ -8,20 +8,22 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Each Rule has limits of its own, so that a dead zone costs the others nothing.
+// These limits apply to each Rule separately, so that a zone with dead upstreams does not affect other zones.
 const (
-	defaultMaxLookups = 1000   // different queries in progress, unless the Rule has MaxConcurrent
-	maxWaiters        = 10_000 // clients' queries that wait for them
+	defaultMaxLookups = 1000   // distinct queries in flight, unless Rule.MaxConcurrent is set
+	maxWaiters        = 10_000 // client queries that are waiting for a lookup
 
-	// Any client may fill a limit up to burstPercent. The rest is for clients that have less than sharePercent of it.
-	burstPercent, sharePercent = 70, 5
+	// Any client may fill a limit up to burstPercent. The remainder is reserved for clients that use less than
+	// sharePercent of the limit.
+	burstPercent = 70
+	sharePercent = 5
 )
 
-// poolUsage is what a Pool has in progress. Forwarder.mu guards it.
+// poolUsage counts the work that a Pool has in flight. Forwarder.mu guards it.
 type poolUsage struct {
 	lookups         int
 	waiters         int
-	waitersByClient map[netip.Addr]int // waiters of each client
+	waitersByClient map[netip.Addr]int
 }
 
 func (u *poolUsage) addWaiters(client netip.Addr, n int) {
@@ -34,29 +36,39 @@ func (u *poolUsage) addWaiters(client netip.Addr, n int) {
 
 func (p *Pool) maxLookups() int { return cmp.Or(p.rule.MaxConcurrent, defaultMaxLookups) }
 
-// maxSockets limits the number of open sockets: one for each lookup, and as many for second attempts.
+// maxSockets returns the limit on open sockets: one for each lookup, and the same number again for second attempts.
 func (p *Pool) maxSockets() int64 { return 2 * int64(p.maxLookups()) }
 
-// checkLimitsLocked returns the rejection of a query, or nil if there is room for it. Forwarder.mu is held.
-func (p *Pool) checkLimitsLocked(client netip.Addr, newLookup bool) *Answer {
-	aboveShare := func(used, limit int) bool { // loopback asks for all clients
-		return 100*used >= burstPercent*limit && 100*p.usage.waitersByClient[client] >= sharePercent*limit && !client.IsLoopback()
-	}
-
+// checkLimitsLocked returns the answer with which a client's query is rejected, or nil if the query is within all
+// limits. needsLookup is true if the query cannot join a running lookup. The caller must hold Forwarder.mu.
+func (p *Pool) checkLimitsLocked(client netip.Addr, needsLookup bool) *Answer {
 	switch {
-	case newLookup && p.usage.lookups >= p.maxLookups():
+	case needsLookup && p.usage.lookups >= p.maxLookups():
 		return p.rejectLookup()
-	case newLookup && aboveShare(p.usage.lookups, p.maxLookups()):
-		return p.rejectQuery(dns.RcodeServerFailure, fmt.Sprintf("one client's share of max_concurrent %d", p.maxLookups()))
+	case needsLookup && p.exceedsFairShare(client, p.usage.lookups, p.maxLookups()):
+		limit := fmt.Sprintf("one client's share of max_concurrent %d", p.maxLookups())
+		return p.rejectQuery(dns.RcodeServerFailure, limit)
 	case p.usage.waiters >= maxWaiters:
-		return p.rejectQuery(dns.RcodeServerFailure, fmt.Sprintf("%d waiting queries", maxWaiters))
-	case aboveShare(p.usage.waiters, maxWaiters):
-		return p.rejectQuery(dns.RcodeServerFailure, fmt.Sprintf("one client's share of %d waiting queries", maxWaiters))
+		limit := fmt.Sprintf("%d waiting queries", maxWaiters)
+		return p.rejectQuery(dns.RcodeServerFailure, limit)
+	case p.exceedsFairShare(client, p.usage.waiters, maxWaiters):
+		limit := fmt.Sprintf("one client's share of %d waiting queries", maxWaiters)
+		return p.rejectQuery(dns.RcodeServerFailure, limit)
 	}
 	return nil
 }
 
-// rejectLookup answers REFUSED above the limit of a Corefile, as CoreDNS does.
+// exceedsFairShare reports whether a limit is nearly used up and the client already holds a large part of it. Loopback
+// is exempt, because queries from there are made on behalf of all clients.
+func (p *Pool) exceedsFairShare(client netip.Addr, used, limit int) bool {
+	if 100*used < burstPercent*limit || client.IsLoopback() {
+		return false
+	}
+	return 100*p.usage.waitersByClient[client] >= sharePercent*limit
+}
+
+// rejectLookup returns the answer for a query that exceeds the lookup limit. That is REFUSED if the Corefile sets the
+// limit, as in CoreDNS, and SERVFAIL for the default limit.
 func (p *Pool) rejectLookup() *Answer {
 	if p.rule.MaxConcurrent > 0 {
 		return p.rejectQuery(dns.RcodeRefused, fmt.Sprintf("max_concurrent %d", p.rule.MaxConcurrent))
@@ -64,12 +76,14 @@ func (p *Pool) rejectLookup() *Answer {
 	return p.rejectQuery(dns.RcodeServerFailure, fmt.Sprintf("max_concurrent %d (the default)", defaultMaxLookups))
 }
 
+// rejectQuery counts a rejected query and returns its answer. limit describes the exceeded limit for the log.
 func (p *Pool) rejectQuery(rcode int, limit string) *Answer {
 	p.forwarder.metrics.rejected.Inc()
 	return &Answer{Rcode: rcode, ExceededLimit: limit + " in the forward for " + p.rule.String()}
 }
 
-// tryAcquireLookup counts a lookup that an earlier Rule passes on to p, if the limit of p allows it.
+// tryAcquireLookup reserves room in p for a lookup that an earlier Rule passes on. It returns false if p is at its
+// limit.
 func (f *Forwarder) tryAcquireLookup(p *Pool) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -80,7 +94,7 @@ func (f *Forwarder) tryAcquireLookup(p *Pool) bool {
 	return true
 }
 
-// releaseLookup undoes enter.
+// releaseLookup frees the room that tryAcquireLookup reserved.
 func (f *Forwarder) releaseLookup(p *Pool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

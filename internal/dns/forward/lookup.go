@@ -10,26 +10,36 @@ import (
 )
 
 const (
-	firstRoundTimeout = time.Second     // for the last upstream in the first round, because lost packets are the usual reason
-	attemptTimeout    = 2 * time.Second // in later rounds, and before an upstream counts as silent
-	maxRounds         = 3
-	raceTimeout       = 4 * time.Second // of a race; clients give up after 5 seconds
+	// firstRoundTimeout is how long the first round of a race waits for its last upstream. It is short, because a missing
+	// reply usually means a lost packet.
+	firstRoundTimeout = time.Second
 
-	minHedgeDelay, maxHedgeDelay = 50 * time.Millisecond, 500 * time.Millisecond
+	// attemptTimeout is how long later rounds wait for each upstream. An upstream that takes longer counts as failed.
+	attemptTimeout = 2 * time.Second
+
+	// maxRounds is how often a race goes through the list of upstreams.
+	maxRounds = 3
+
+	// raceTimeout limits a whole race. Clients give up after 5 seconds.
+	raceTimeout = 4 * time.Second
+
+	// In the first round, the delay before the next upstream is also queried stays within these bounds.
+	minHedgeDelay = 50 * time.Millisecond
+	maxHedgeDelay = 500 * time.Millisecond
 )
 
-// race is a question that several upstreams may be asked at the same time.
+// race is the state of a lookup under the Fastest policy, which may query several upstreams at the same time.
 type race struct {
 	pool     *Pool
 	req      request
-	attempts []*attempt // in progress, the oldest first
+	attempts []*attempt // still running, oldest first
 	results  chan attemptResult
 	wg       sync.WaitGroup
-	refused  []*upstream
-	fallback *Answer // of an upstream in refused
+	refused  []*upstream // upstreams that gave an unusable answer; they are not queried again
+	fallback *Answer     // the best of the unusable answers
 }
 
-// attempt is one upstream that is asked once, on a socket of its own.
+// attempt is a single query to one upstream, on its own socket.
 type attempt struct {
 	upstream *upstream
 	cancel   context.CancelFunc
@@ -41,8 +51,8 @@ type attemptResult struct {
 	err     error
 }
 
-// resolveWithNext returns the answer of the Rule's upstreams, or of a later Rule to which this one passes the question on. It
-// returns nil if there is no answer.
+// resolveWithNext queries the pool's upstreams. If the Rule passes their answer on (see Rule.NextRcodes), it continues
+// with the next Rule that applies to the name. It returns nil if there is no answer.
 func (p *Pool) resolveWithNext(ctx context.Context, q request) *Answer {
 	var answer *Answer
 	if p.rule.Policy == Fastest {
@@ -50,7 +60,6 @@ func (p *Pool) resolveWithNext(ctx context.Context, q request) *Answer {
 	} else {
 		answer = p.queryInOrder(ctx, q)
 	}
-
 	if answer == nil || p.next == nil || !p.rule.shouldTryNext(answer) {
 		return answer
 	}
@@ -59,21 +68,20 @@ func (p *Pool) resolveWithNext(ctx context.Context, q request) *Answer {
 	for next != nil && !next.rule.appliesTo(q.fqdn()) {
 		next = next.next
 	}
-
 	if next == nil {
 		return nil
 	}
+
 	if !p.forwarder.tryAcquireLookup(next) {
 		return next.rejectLookup()
 	}
 	defer p.forwarder.releaseLookup(next)
-
 	return next.resolveWithNext(ctx, q)
 }
 
-// raceUpstreams asks one upstream after the other until one answers, even if the answer is that the name does not exist. It
-// asks the next upstream after the time that the one before usually needs, and goes on listening to all of them,
-// because a slow answer is better than none. It returns nil if none has answered in time.
+// raceUpstreams sends hedged queries, and returns the first conclusive answer, which may be NXDOMAIN. When an upstream
+// takes longer than usual, it queries the next one too. It keeps listening to all of them, because a slow answer is
+// better than none. It returns nil if no upstream answers in time.
 func (p *Pool) raceUpstreams(ctx context.Context, q request) *Answer {
 	r := &race{pool: p, req: q, results: make(chan attemptResult)}
 	defer r.wg.Wait()
@@ -83,86 +91,113 @@ func (p *Pool) raceUpstreams(ctx context.Context, q request) *Answer {
 
 	for round := range maxRounds {
 		r.req.isRetry = round > 0
-		order := p.orderByLatency(time.Now())
-		for i, u := range order {
+		upstreams := p.orderByLatency(time.Now())
+		for i, u := range upstreams {
 			if slices.Contains(r.refused, u) {
 				continue
 			}
+
 			r.startAttempt(ctx, u)
-			if a := r.awaitAnswer(ctx, hedgeDelay(u, round, i == len(order)-1)); a != nil {
-				return a
+			isLast := i == len(upstreams)-1
+			if answer := r.awaitAnswer(ctx, hedgeDelay(u, round, isLast)); answer != nil {
+				return answer
 			}
 		}
 
-		if len(r.attempts) == 0 && (len(order) == 0 || len(r.refused) >= len(order)) {
+		allRefused := len(r.refused) >= len(upstreams)
+		if allRefused && len(r.attempts) == 0 {
 			break
 		}
 	}
 
+	// Wait for the attempts that are still running.
 	for len(r.attempts) > 0 && ctx.Err() == nil {
-		if a := r.awaitAnswer(ctx, raceTimeout); a != nil {
-			return a
+		if answer := r.awaitAnswer(ctx, raceTimeout); answer != nil {
+			return answer
 		}
 	}
 	return r.fallback
 }
 
-// hedgeDelay is how long to wait for an upstream before the next one is asked too.
-func hedgeDelay(u *upstream, round int, last bool) time.Duration {
-	switch {
-	case !last && round == 0:
-		return min(max(3*u.estimatedRTT(time.Now()), minHedgeDelay), maxHedgeDelay)
-	case round == 0:
+// hedgeDelay returns how long a race waits for u before it starts the next attempt. isLast is true if u is the last
+// upstream of the round.
+func hedgeDelay(u *upstream, round int, isLast bool) time.Duration {
+	if round > 0 {
+		return attemptTimeout
+	}
+	if isLast {
 		return firstRoundTimeout
 	}
-	return attemptTimeout
+
+	delay := 3 * u.estimatedRTT(time.Now())
+	return min(max(delay, minHedgeDelay), maxHedgeDelay)
 }
 
-// awaitAnswer waits for a result, or until it is time to ask the next upstream. It returns nil without a usable answer.
-func (r *race) awaitAnswer(ctx context.Context, wait time.Duration) *Answer {
-	t := time.NewTimer(wait)
-	defer t.Stop()
+// awaitAnswer waits until an attempt finishes or the timeout passes. It returns nil unless that attempt has a usable
+// answer.
+func (r *race) awaitAnswer(ctx context.Context, timeout time.Duration) *Answer {
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
 
 	select {
-	case got := <-r.results:
-		if got.err == nil && got.answer.isConclusive() && r.req.acceptsAnswer(got.answer) {
-			for _, earlier := range r.attempts[:max(slices.Index(r.attempts, got.attempt), 0)] {
-				if earlier.upstream != got.attempt.upstream {
-					earlier.upstream.recordLostRace(time.Now())
-				}
-			}
-			return got.answer
-		}
-		if got.err == nil {
-			r.refused, r.fallback = append(r.refused, got.attempt.upstream), withMoreRecords(r.fallback, got.answer)
-		}
-		r.attempts = slices.DeleteFunc(r.attempts, func(a *attempt) bool { return a == got.attempt })
-	case <-t.C:
+	case result := <-r.results:
+		return r.handleResult(result)
+	case <-timer.C:
+		return nil
 	case <-ctx.Done():
+		return nil
 	}
+}
+
+// handleResult records a finished attempt. It returns the attempt's answer if that ends the race, and nil otherwise.
+func (r *race) handleResult(result attemptResult) *Answer {
+	if result.err == nil {
+		if result.answer.isConclusive() && r.req.acceptsAnswer(result.answer) {
+			r.penalizeOvertaken(result.attempt)
+			return result.answer
+		}
+		r.refused = append(r.refused, result.attempt.upstream)
+		r.fallback = withMoreRecords(r.fallback, result.answer)
+	}
+
+	r.attempts = slices.DeleteFunc(r.attempts, func(a *attempt) bool { return a == result.attempt })
 	return nil
 }
 
-// startAttempt asks one upstream. If too many sockets are open, it cancels the oldest attempt of this question.
+// penalizeOvertaken records a lost race for each upstream that was queried before the winner and has not answered.
+func (r *race) penalizeOvertaken(winner *attempt) {
+	winnerIndex := max(slices.Index(r.attempts, winner), 0)
+	for _, earlier := range r.attempts[:winnerIndex] {
+		if earlier.upstream != winner.upstream {
+			earlier.upstream.recordLostRace(time.Now())
+		}
+	}
+}
+
+// startAttempt queries an upstream in a new goroutine. If the pool has too many open sockets, it first cancels the
+// oldest attempt of this race.
 func (r *race) startAttempt(ctx context.Context, u *upstream) {
 	ctx, cancel := context.WithCancel(ctx)
-	next := &attempt{u, cancel}
-	q := r.req
-	if r.pool.openSockets.Add(1) > r.pool.maxSockets() && len(r.attempts) > 0 {
+	current := &attempt{upstream: u, cancel: cancel}
+	req := r.req
+
+	openSockets := r.pool.openSockets.Add(1)
+	if openSockets > r.pool.maxSockets() && len(r.attempts) > 0 {
 		r.attempts[0].cancel()
 		r.attempts = r.attempts[1:]
 	}
+	r.attempts = append(r.attempts, current)
 
-	r.attempts = append(r.attempts, next)
 	r.wg.Go(func() {
 		defer cancel()
-		a, err := r.pool.tryUpstream(ctx, u, q)
+		answer, err := r.pool.tryUpstream(ctx, u, req)
 		r.pool.openSockets.Add(-1)
 		if err != nil && ctx.Err() != nil {
-			return // as a result, the cancellation would end the wait for the attempt that has replaced this one
+			return // reporting a canceled attempt would cut short the wait for the attempt that replaced it
 		}
+
 		select {
-		case r.results <- attemptResult{next, a, err}:
+		case r.results <- attemptResult{attempt: current, answer: answer, err: err}:
 		case <-ctx.Done():
 		}
 	})
@@ -170,48 +205,55 @@ func (r *race) startAttempt(ctx context.Context, u *upstream) {
 
 var errNoAnswer = errors.New("no answer for " + attemptTimeout.String())
 
-// tryUpstream asks an upstream once, and records the outcome. An upstream that is silent for long counts as failed, but may
-// still answer.
+// tryUpstream queries an upstream once, and updates its round-trip time, health and metrics. After attemptTimeout
+// without a reply the upstream counts as failed, although its reply may still arrive.
 func (p *Pool) tryUpstream(ctx context.Context, u *upstream, q request) (*Answer, error) {
 	if u.everQueried.CompareAndSwap(false, true) {
 		p.scheduleLoopProbe(u)
 	}
 
-	began := time.Now()
-	silence := time.AfterFunc(attemptTimeout, func() { p.recordOutcome(u, errNoAnswer) })
-	var timeout time.Duration // a race listens to all upstreams until it ends
+	var timeout time.Duration // none in a race, which listens to all upstreams until it ends
 	if p.rule.Policy != Fastest {
 		timeout = cmp.Or(p.rule.Retries.Timeout, attemptTimeout)
 	}
 
-	m, err := u.query(ctx, q, timeout)
-	noted := !silence.Stop()
+	start := time.Now()
+	failureTimer := time.AfterFunc(attemptTimeout, func() { p.recordOutcome(u, errNoAnswer) })
+	reply, err := u.query(ctx, q, timeout)
+	failureRecorded := !failureTimer.Stop()
 	now := time.Now()
-	took := now.Sub(began)
-	if ctx.Err() != nil { // another upstream was faster, which is no failure, or the time is over
-		u.recordRTT(took, now, true)
-		if noted {
-			p.forwarder.metrics.recordAttempt(u, nil, took)
+	elapsed := now.Sub(start)
+
+	// Either another upstream was faster, which is not a failure, or the lookup has timed out.
+	if ctx.Err() != nil {
+		u.recordUnanswered(elapsed, now)
+		if failureRecorded {
+			p.forwarder.metrics.recordAttempt(u, nil, elapsed)
 		}
 		return nil, ctx.Err()
 	}
 
-	var a *Answer
+	var answer *Answer
 	if err == nil {
-		a, err = newAnswer(m, p.cacheConfig)
+		answer, err = newAnswer(reply, p.cacheConfig)
 	}
 
-	u.recordRTT(took, now, err != nil)
-	p.forwarder.metrics.recordAttempt(u, a, took)
-	if err == nil || !noted {
+	if err == nil {
+		u.recordRTT(elapsed, now)
+	} else {
+		u.recordUnanswered(elapsed, now)
+	}
+	p.forwarder.metrics.recordAttempt(u, answer, elapsed)
+	if err == nil || !failureRecorded {
 		p.recordOutcome(u, err)
 	}
-	return a, err
+	return answer, err
 }
 
-// recordOutcome records whether an upstream has answered.
+// recordOutcome records whether an upstream has answered. An upstream that goes down is logged and probed for a loop.
 func (p *Pool) recordOutcome(u *upstream, err error) {
-	if u.recordOutcome(err, time.Now()) {
+	wentDown := u.recordOutcome(err, time.Now())
+	if wentDown {
 		p.forwarder.cfg.Log.Warn("dns: upstream does not answer", "upstream", u.addr, "error", err)
 		p.scheduleLoopProbe(u)
 	}

@@ -12,42 +12,46 @@ import (
 	"minato/internal/dns"
 )
 
-// probeForLoop finds out whether an upstream sends our questions back to this server, where they would loop until the time is
-// over. It asks for a random name that nobody can guess (CVE-2026-26018), and looks whether that question arrives here.
-// The name is in the zone for which the upstream is asked, because a stub domain's server may send all others here.
+// probeForLoop checks whether an upstream forwards queries back to this server, where they would loop until they time
+// out. It queries a random name that nobody can guess (CVE-2026-26018), and checks whether that query arrives here.
+//
+// The name is in the zone that the upstream is used for, because the server of a stub domain may legitimately forward
+// all other names here.
 func (f *Forwarder) probeForLoop(ctx context.Context, u *upstream, zone string) {
-	var b [16]byte
-	rand.Read(b[:])
-	name, ok := dns.ParseName(fmt.Sprintf("%x.%x.%s", b[:8], b[8:], strings.TrimSuffix(zone, ".")))
+	var random [16]byte
+	rand.Read(random[:])
+	text := fmt.Sprintf("%x.%x.%s", random[:8], random[8:], strings.TrimSuffix(zone, "."))
+	name, ok := dns.ParseName(text)
 	if !ok { // too long
 		return
 	}
 
-	var loopedBack atomic.Bool
+	var loopedBack atomic.Bool // set by DetectLoop
 	f.probes.Store(name, &loopedBack)
 	defer f.probes.Delete(name)
 
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
+	_, err := u.query(ctx, request{Query: Query{Name: name, Type: mdns.TypeHINFO}}, noTimeout)
 
-	_, err := u.query(ctx, request{Query: Query{Name: name, Type: mdns.TypeHINFO}}, 0)
-	switch was := u.looping.Load(); {
-	case loopedBack.Load() && !was:
+	wasLooping := u.looping.Load()
+	switch {
+	case loopedBack.Load() && !wasLooping:
 		f.cfg.Log.Warn("dns: an upstream sends questions back to this server, so it is not used until that ends",
 			"upstream", u.addr)
 		u.looping.Store(true)
-	case !loopedBack.Load() && was && err == nil:
+	case !loopedBack.Load() && wasLooping && err == nil:
 		f.cfg.Log.Info("dns: an upstream no longer sends questions back, so it is used again", "upstream", u.addr)
 		u.looping.Store(false)
 	}
 }
 
-// DetectLoop must be called for every question of type HINFO. It reports whether the question is one of our own probes,
-// which an upstream has sent back.
+// DetectLoop reports whether a query for a wire name is one of this server's loop probes, sent back by an upstream. The
+// server must call it for every HINFO query.
 func (f *Forwarder) DetectLoop(name []byte) bool {
-	back, ok := f.probes.Load(string(name))
+	loopedBack, ok := f.probes.Load(string(name))
 	if ok {
-		back.(*atomic.Bool).Store(true)
+		loopedBack.(*atomic.Bool).Store(true)
 	}
 	return ok
 }

@@ -16,22 +16,27 @@ import (
 const (
 	defaultMaxFails            = 2
 	defaultHealthCheckInterval = 500 * time.Millisecond
-	retryTimeout               = 5 * time.Second // of an attempt, as in CoreDNS
+	retryTimeout               = 5 * time.Second // no new attempt starts after this time, as in CoreDNS
 	healthCheckTimeout         = time.Second
-	minRetryDelay              = 10 * time.Millisecond // keeps retries from spinning when an upstream refuses at once
+	minRetryDelay              = 10 * time.Millisecond // prevents a busy loop when an upstream fails immediately
 )
 
-// queryInOrder asks one upstream at a time, as CoreDNS does. The upstreams may know different names, so the next one sees the
-// question only if the one before has failed. It returns nil if none has answered.
+// queryInOrder queries one upstream at a time, as CoreDNS does. The upstreams may know different names, so it moves on
+// only after one has failed. It returns nil if none of them answers.
 func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 	upstreams := p.orderByPolicy()
+	if len(upstreams) == 0 {
+		return nil
+	}
+
 	retries := &p.rule.Retries
-	attemptsLeft := cmp.Or(retries.MaxAttempts, 2*len(upstreams)) // if negative, it never reaches 0
-	failovers, skipped := 0, 0
+	attemptsLeft := cmp.Or(retries.MaxAttempts, 2*len(upstreams)) // a negative value never reaches 0
 	deadline := time.Now().Add(retryTimeout)
-	var truncated *Answer
-	for i := 0; len(upstreams) > 0 && attemptsLeft != 0 && ctx.Err() == nil && time.Now().Before(deadline); i++ {
-		if i == len(upstreams) {
+	var failovers, skipped int
+	var truncated *Answer // the best answer that the client cannot accept
+
+	for i := 0; attemptsLeft != 0 && ctx.Err() == nil && time.Now().Before(deadline); i++ {
+		if i == len(upstreams) { // start another round
 			i = 0
 			skipped = 0
 			q.isRetry = true
@@ -47,7 +52,7 @@ func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 			if retries.FailFast {
 				break
 			}
-			u = upstreams[rand.IntN(len(upstreams))] // the health checks may be wrong
+			u = upstreams[rand.IntN(len(upstreams))] // all upstreams look unhealthy, but the checks may be wrong
 		}
 
 		answer, err := p.tryUpstream(ctx, u, q)
@@ -74,25 +79,32 @@ func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 	return truncated
 }
 
-// orderByPolicy returns the upstreams in the order of the policy, without those that lead back to this server.
+// orderByPolicy returns the upstreams in the order in which the Rule's policy tries them. It leaves out upstreams that
+// loop back to this server.
 func (p *Pool) orderByPolicy() []*upstream {
-	list := slices.DeleteFunc(slices.Clone(*p.upstreams.Load()), func(u *upstream) bool { return u.looping.Load() })
-	switch {
-	case len(list) == 0:
-	case p.rule.Policy == Random:
-		rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
-	case p.rule.Policy == RoundRobin:
-		first := int(p.roundRobinCounter.Add(1) % uint32(len(list)))
-		list = slices.Concat(list[first:first+1], list[:first], list[first+1:])
+	upstreams := slices.Clone(*p.upstreams.Load())
+	upstreams = slices.DeleteFunc(upstreams, func(u *upstream) bool { return u.looping.Load() })
+	if len(upstreams) == 0 {
+		return upstreams
 	}
-	return list
+
+	switch p.rule.Policy {
+	case Random:
+		rand.Shuffle(len(upstreams), func(i, j int) { upstreams[i], upstreams[j] = upstreams[j], upstreams[i] })
+	case RoundRobin:
+		first := int(p.roundRobinCounter.Add(1) % uint32(len(upstreams)))
+		upstreams = slices.Concat(upstreams[first:first+1], upstreams[:first], upstreams[first+1:])
+	}
+	return upstreams
 }
 
+// isUnhealthy reports whether an upstream has failed more consecutive health checks than the Rule allows.
 func (p *Pool) isUnhealthy(u *upstream) bool {
-	return p.rule.Retries.MaxFails >= 0 && u.failedHealthChecks.Load() > int64(cmp.Or(p.rule.Retries.MaxFails, defaultMaxFails))
+	maxFails := cmp.Or(p.rule.Retries.MaxFails, defaultMaxFails)
+	return maxFails >= 0 && u.failedHealthChecks.Load() > int64(maxFails)
 }
 
-// startHealthChecks starts to send health checks to an upstream that has failed, until it answers one.
+// startHealthChecks starts checking an upstream that has failed, unless health checks are disabled or already running.
 func (p *Pool) startHealthChecks(u *upstream) {
 	retries := &p.rule.Retries
 	if retries.MaxFails < 0 || !u.healthCheckRunning.CompareAndSwap(false, true) {
@@ -100,26 +112,36 @@ func (p *Pool) startHealthChecks(u *upstream) {
 	}
 
 	name := make([]byte, 256)
-	n, _ := dns.PackDomainName(dns.Fqdn(retries.HealthCheckDomain), name, 0, nil, false)
-	q := request{
-		Query:       Query{Name: string(name[:n]), Type: dns.TypeNS},
+	nameLen, _ := dns.PackDomainName(dns.Fqdn(retries.HealthCheckDomain), name, 0, nil, false)
+	check := request{
+		Query:       Query{Name: string(name[:nameLen]), Type: dns.TypeNS},
 		noRecursion: retries.HealthCheckNoRec,
 		isRetry:     true,
 	}
 
-	p.forwarder.poolsWG.Go(func() { // Close waits for the pools only after the caller's lookup has ended
+	// Adding to poolsWG is safe here, because Forwarder.Close waits for it only after the calling lookup has ended.
+	p.forwarder.poolsWG.Go(func() {
 		defer u.healthCheckRunning.Store(false)
-		for p.ctx.Err() == nil && slices.Contains(*p.upstreams.Load(), u) {
-			ctx, cancel := context.WithTimeout(p.ctx, healthCheckTimeout)
-			_, err := u.query(ctx, q, 0)
-			cancel()
-			if err == nil || errors.Is(err, errMalformed) { // any reply shows that it is alive
-				u.failedHealthChecks.Store(0)
-				return
-			}
-			u.failedHealthChecks.Add(1)
-			p.forwarder.metrics.recordFailedHealthCheck(u)
-			_ = wake.Sleep(p.ctx, max(cmp.Or(retries.HealthCheckInterval, defaultHealthCheckInterval), minRetryDelay))
-		}
+		p.checkUntilHealthy(u, check)
 	})
+}
+
+// checkUntilHealthy repeats a health check until the upstream replies, the upstream is removed, or the pool is closed.
+func (p *Pool) checkUntilHealthy(u *upstream, check request) {
+	interval := cmp.Or(p.rule.Retries.HealthCheckInterval, defaultHealthCheckInterval)
+	interval = max(interval, minRetryDelay)
+
+	for p.ctx.Err() == nil && slices.Contains(*p.upstreams.Load(), u) {
+		ctx, cancel := context.WithTimeout(p.ctx, healthCheckTimeout)
+		_, err := u.query(ctx, check, noTimeout)
+		cancel()
+		if err == nil || errors.Is(err, errMalformed) { // any reply shows that the upstream is alive
+			u.failedHealthChecks.Store(0)
+			return
+		}
+
+		u.failedHealthChecks.Add(1)
+		p.forwarder.metrics.recordFailedHealthCheck(u)
+		_ = wake.Sleep(p.ctx, interval)
+	}
 }

@@ -14,111 +14,129 @@ import (
 )
 
 const (
-	reloadInterval    = 5 * time.Second
-	loopProbeInterval = 30 * time.Second
+	reloadInterval    = 5 * time.Second  // how often resolv.conf is read and idle connections are expired
+	loopProbeInterval = 30 * time.Second // how often a looping upstream is probed again
 )
 
-// Pool has the upstreams of a Rule: its own, or those in the host's resolv.conf. Create it with Forwarder.NewPool. It
-// is safe for concurrent use.
+// Pool holds the upstreams of a Rule: those that the Rule lists, and those in its resolv.conf. Create it with
+// Forwarder.NewPool. It is safe for concurrent use.
 type Pool struct {
 	forwarder   *Forwarder
 	rule        Rule
 	cacheConfig *CacheConfig
-	next        *Pool           // of the next Rule in the server block; may be nil
-	ctx         context.Context // ends with Close
+	next        *Pool           // pool of the next Rule in the server block, or nil
+	ctx         context.Context // canceled by Close
 	cancel      context.CancelFunc
 
-	usage             poolUsage
-	openSockets       atomic.Int64 // open for the lookups
-	upstreams         atomic.Pointer[[]*upstream]
-	resolvConfData    []byte         // of the file when it was last read; only for load
-	resolvConfFailed  bool           // the file could not be read the last time; only for load
-	roundRobinCounter atomic.Uint32  // counter for RoundRobin
-	loopProbes        chan *upstream // to be probed for a loop
+	usage       poolUsage
+	openSockets atomic.Int64 // sockets that races have open
+	upstreams   atomic.Pointer[[]*upstream]
+
+	// Only reloadUpstreams uses these two fields.
+	resolvConfData   []byte // contents at the last read; nil before the first load
+	resolvConfFailed bool   // the last read failed
+
+	roundRobinCounter atomic.Uint32
+	loopProbes        chan *upstream // upstreams that are waiting to be probed for a loop
 }
 
-// NewPool returns the upstreams of a Rule, and keeps them up to date until Close is called.
-func (f *Forwarder) NewPool(r Rule) *Pool {
-	p := &Pool{forwarder: f, rule: r, cacheConfig: cmp.Or(r.Cache, &defaultCacheConfig), loopProbes: make(chan *upstream, 16)}
-	p.usage.waitersByClient = map[netip.Addr]int{}
+// NewPool returns the Pool for a Rule. The Pool keeps its upstreams up to date until it is closed.
+func (f *Forwarder) NewPool(rule Rule) *Pool {
+	p := &Pool{
+		forwarder:   f,
+		rule:        rule,
+		cacheConfig: cmp.Or(rule.Cache, &defaultCacheConfig),
+		usage:       poolUsage{waitersByClient: map[netip.Addr]int{}},
+		loopProbes:  make(chan *upstream, 16),
+	}
 	p.upstreams.Store(new([]*upstream))
 	p.reloadUpstreams()
 	p.ctx, p.cancel = context.WithCancel(f.ctx)
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.closed { // otherwise, Close may already wait for the others
+	if !f.closed { // otherwise Forwarder.Close may already be waiting for poolsWG
 		f.poolsWG.Go(func() { p.watchUpstreams(p.ctx) })
 	}
 	return p
 }
 
-// SetNext names the Pool of the next Rule in the same server block. It must be called before the first question.
+// SetNext links p to the Pool of the next Rule in the same server block. It must be called before the first query.
 func (p *Pool) SetNext(next *Pool) { p.next = next }
 
-// Close ends the updates and closes idle connections. Lookups in progress go on.
+// Close stops the pool's background work and closes its idle connections. Running lookups continue.
 func (p *Pool) Close() { p.cancel() }
 
-// reloadUpstreams sets the list from the rule, or from the file if that has changed. After an error the list stays as it is.
+// reloadUpstreams rebuilds the list of upstreams on the first call, and whenever resolv.conf has changed. If the file
+// cannot be read, it keeps the current list.
 func (p *Pool) reloadUpstreams() {
 	addrs, changed := p.readUpstreamAddrs()
 	if !changed {
 		return
 	}
 
-	list := []*upstream{}
-	for i, a := range addrs {
-		if slices.Contains(addrs[:i], a) {
+	cfg := &p.forwarder.cfg
+	upstreams := []*upstream{}
+	for i, addr := range addrs {
+		if slices.Contains(addrs[:i], addr) {
+			continue // duplicate
+		}
+		if slices.Contains(cfg.ListenAddrs, addr) && !p.rule.AllowLoop {
+			cfg.Log.Warn("dns: an upstream is this server itself, so it is not used", "upstream", addr)
 			continue
 		}
-		if slices.Contains(p.forwarder.cfg.ListenAddrs, a) && !p.rule.AllowLoop {
-			p.forwarder.cfg.Log.Warn("dns: an upstream is this server itself, so it is not used", "upstream", a)
-			continue
-		}
-		list = append(list, p.forwarder.newUpstream(a, &p.rule))
+		upstreams = append(upstreams, p.forwarder.newUpstream(addr, &p.rule))
 	}
 
-	for _, u := range *p.upstreams.Swap(&list) {
+	old := p.upstreams.Swap(&upstreams)
+	for _, u := range *old {
 		u.closeConns()
 	}
-	p.forwarder.cfg.Log.Info("dns: upstreams", "for", p.rule.String(), "addresses", addrs)
+	cfg.Log.Info("dns: upstreams", "for", p.rule.String(), "addresses", addrs)
 }
 
+// readUpstreamAddrs returns the addresses from the Rule and its resolv.conf. changed is false if the result of the
+// previous call still applies.
 func (p *Pool) readUpstreamAddrs() (addrs []netip.AddrPort, changed bool) {
+	firstLoad := p.resolvConfData == nil
 	if p.rule.ResolvConf == "" {
-		changed = p.resolvConfData == nil
 		p.resolvConfData = []byte{}
-		return p.rule.Upstreams, changed
+		return p.rule.Upstreams, firstLoad
 	}
 
-	b, err := os.ReadFile(p.rule.ResolvConf)
+	data, err := os.ReadFile(p.rule.ResolvConf)
 	if err != nil && !p.resolvConfFailed {
 		p.forwarder.cfg.Log.Warn("dns: reading the list of upstreams failed", "error", err)
 	}
-
 	p.resolvConfFailed = err != nil
-	if p.resolvConfData != nil && (p.resolvConfFailed || bytes.Equal(b, p.resolvConfData)) {
+	if !firstLoad && (p.resolvConfFailed || bytes.Equal(data, p.resolvConfData)) {
 		return nil, false
 	}
+	p.resolvConfData = append([]byte{}, data...) // never nil
 
-	p.resolvConfData = append([]byte{}, b...)
-	return slices.Insert(slices.Clone(p.rule.Upstreams), p.rule.ResolvConfIndex, ParseNameservers(b)...), true
+	addrs = slices.Clone(p.rule.Upstreams)
+	addrs = slices.Insert(addrs, p.rule.ResolvConfIndex, ParseNameservers(data)...)
+	return addrs, true
 }
 
-// ParseNameservers are the resolvers of a resolv.conf.
+// ParseNameservers returns the nameservers in a resolv.conf file, with port 53. It skips entries that are not IP
+// addresses.
 func ParseNameservers(resolvConf []byte) (addrs []netip.AddrPort) {
-	c, err := dns.ClientConfigFromReader(bytes.NewReader(bytes.TrimPrefix(resolvConf, []byte("\ufeff"))))
+	resolvConf = bytes.TrimPrefix(resolvConf, []byte("\ufeff")) // byte order mark
+	config, err := dns.ClientConfigFromReader(bytes.NewReader(resolvConf))
 	if err != nil {
 		return nil
 	}
-	for _, s := range c.Servers {
-		if a, err := netip.ParseAddr(s); err == nil {
-			addrs = append(addrs, netip.AddrPortFrom(a, 53))
+
+	for _, server := range config.Servers {
+		if addr, err := netip.ParseAddr(server); err == nil {
+			addrs = append(addrs, netip.AddrPortFrom(addr, 53))
 		}
 	}
 	return addrs
 }
 
-// watchUpstreams keeps the list up to date and looks for loops until ctx ends.
+// watchUpstreams reloads the upstreams, expires their idle connections and probes them for loops, until ctx is done.
 func (p *Pool) watchUpstreams(ctx context.Context) {
 	reloadTicker := time.NewTicker(reloadInterval)
 	defer reloadTicker.Stop()
@@ -152,41 +170,44 @@ func (p *Pool) watchUpstreams(ctx context.Context) {
 	}
 }
 
-// scheduleLoopProbe has an upstream probed for a loop soon.
+// scheduleLoopProbe queues an upstream to be probed for a loop. It never blocks.
 func (p *Pool) scheduleLoopProbe(u *upstream) {
 	select {
 	case p.loopProbes <- u:
-	default: // probes are in progress
+	default: // the queue is full
 	}
 }
 
-// HasUsableUpstream reports whether there is an upstream to ask, leaving out those that send questions back to this
-// server.
+// HasUsableUpstream reports whether the pool has an upstream that does not loop back to this server.
 func (p *Pool) HasUsableUpstream() bool {
 	return slices.ContainsFunc(*p.upstreams.Load(), func(u *upstream) bool { return !u.looping.Load() })
 }
 
-// orderByLatency returns the upstreams in the order of policy Fastest: first those that work, in the order of the list,
-// then those that are much slower, then those that are down. It skips upstreams that lead back to this server.
+// orderByLatency returns the upstreams in the order in which the Fastest policy tries them. Healthy upstreams come
+// first in their configured order, then those that are much slower than the best one, then those that are down.
+// Upstreams that loop back to this server are left out.
 func (p *Pool) orderByLatency(now time.Time) []*upstream {
-	var up, slow, down []*upstream
-	best := time.Hour // nothing takes so long
+	bestRTT := time.Hour // longer than any real round trip
 	for _, u := range *p.upstreams.Load() {
-		if rtt := u.estimatedRTT(now); rtt > 0 && !u.looping.Load() && !u.isDown(now) {
-			best = min(best, rtt)
+		rtt := u.estimatedRTT(now)
+		if rtt > 0 && !u.looping.Load() && !u.isDown(now) {
+			bestRTT = min(bestRTT, rtt)
 		}
 	}
+	slowThreshold := 4*bestRTT + 20*time.Millisecond
 
+	var healthy, slow, down []*upstream
 	for _, u := range *p.upstreams.Load() {
 		switch {
 		case u.looping.Load():
+			continue
 		case u.isDown(now):
 			down = append(down, u)
-		case u.estimatedRTT(now) > 4*best+20*time.Millisecond:
+		case u.estimatedRTT(now) > slowThreshold:
 			slow = append(slow, u)
 		default:
-			up = append(up, u)
+			healthy = append(healthy, u)
 		}
 	}
-	return slices.Concat(up, slow, down)
+	return slices.Concat(healthy, slow, down)
 }

@@ -12,36 +12,36 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Rule says which upstreams are asked about the names in a zone: "." for all names, or a stub domain such as
-// "corp.example". It is a `forward` line of a Corefile.
+// Rule selects the upstreams for the names in a zone, which is "." for all names, or a stub domain such as
+// "corp.example". It corresponds to a forward directive in a Corefile.
 type Rule struct {
-	ServerZone      string // zone of its server block; "": the one of all names
+	ServerZone      string // zone of the server block; empty means the root zone
 	Zone            string
-	Except          []string         // zones in Zone to which this does not apply
+	Except          []string         // subzones of Zone to which the rule does not apply
 	Upstreams       []netip.AddrPort // in order of preference
-	ResolvConf      string           // file with more upstreams; may be empty
-	ResolvConfIndex int              // index in Upstreams before which those of the file belong
-	AllowLoop       bool             // an upstream may be this server, or ask it: that is not taken for a loop
+	ResolvConf      string           // optional path of a file that lists more upstreams
+	ResolvConfIndex int              // position in Upstreams at which the file's upstreams are inserted
+	AllowLoop       bool             // allow upstreams that are this server, or that forward back to it
 
-	ForceTCP   bool                         // asked over TCP only
-	PreferUDP  bool                         // asked over UDP first, even if the client has asked over TCP
-	TLS        map[netip.AddrPort]TLSConfig // the upstreams that are asked over TLS only
-	SourceAddr netip.Addr                   // of questions; zero: the kernel chooses
+	ForceTCP   bool                         // use only TCP
+	PreferUDP  bool                         // try UDP first, even if the client used TCP
+	TLS        map[netip.AddrPort]TLSConfig // upstreams that are queried only over TLS
+	SourceAddr netip.Addr                   // source address of queries; if zero, the kernel chooses
 	ConnReuse  ConnReuse
 
 	Policy  Policy
-	Retries RetryConfig // for all policies but Fastest
-	// MaxConcurrent limits the different questions in progress; more get REFUSED. 0: the limit is 1000, and more get
-	// SERVFAIL.
+	Retries RetryConfig // applies to all policies except Fastest
+	// MaxConcurrent limits the number of distinct queries in flight, and further queries get REFUSED. If it is 0, the
+	// limit is 1000, and further queries get SERVFAIL.
 	MaxConcurrent int
 
-	NextRcodes   []int // response codes after which the next Rule of the server block is asked
-	NextOnNoData bool  // the same after an answer without records
+	NextRcodes   []int // response codes that pass the query on to the next Rule in the server block
+	NextOnNoData bool  // a NODATA answer passes the query on too
 
-	Cache *CacheConfig // of its server block; nil: the cache of a server without a Corefile
+	Cache *CacheConfig // cache of the server block; nil selects the defaults for a server without a Corefile
 }
 
-// String names the zone in messages.
+// String describes the rule's zone for log and error messages.
 func (r Rule) String() string {
 	zone := r.Zone
 	if zone == "." {
@@ -53,7 +53,7 @@ func (r Rule) String() string {
 	return strings.TrimSuffix(zone, ".")
 }
 
-// effectiveZone is the narrower one of the rule's zone and that of its server block, fully qualified.
+// effectiveZone returns the more specific of the rule's zone and its server block's zone, fully qualified.
 func (r *Rule) effectiveZone() string {
 	zone, server := dns.Fqdn(r.Zone), dns.Fqdn(r.ServerZone)
 	if dns.IsSubDomain(zone, server) {
@@ -62,58 +62,69 @@ func (r *Rule) effectiveZone() string {
 	return zone
 }
 
-// appliesTo reports whether the rule applies to a fully qualified name. As with CoreDNS, Except never holds for the
-// zone's own name.
+// appliesTo reports whether the rule covers a fully qualified name. As in CoreDNS, Except never excludes the rule's
+// zone itself.
 func (r *Rule) appliesTo(name string) bool {
 	zone := dns.Fqdn(r.Zone)
-	return strings.EqualFold(zone, name) || (dns.IsSubDomain(zone, name) && !inZones(name, r.Except))
+	if strings.EqualFold(zone, name) {
+		return true
+	}
+	return dns.IsSubDomain(zone, name) && !inZones(name, r.Except)
 }
 
-// shouldTryNext reports whether the next Rule is asked after an answer.
-func (r *Rule) shouldTryNext(a *Answer) bool {
-	return slices.Contains(r.NextRcodes, a.Rcode) || (r.NextOnNoData && a.Rcode == dns.RcodeSuccess && a.Answers == 0)
+// shouldTryNext reports whether this answer passes the query on to the next Rule.
+func (r *Rule) shouldTryNext(answer *Answer) bool {
+	noData := answer.Rcode == dns.RcodeSuccess && answer.Answers == 0
+	return slices.Contains(r.NextRcodes, answer.Rcode) || (r.NextOnNoData && noData)
 }
 
 func inZones(name string, zones []string) bool {
 	return slices.ContainsFunc(zones, func(zone string) bool { return dns.IsSubDomain(dns.Fqdn(zone), name) })
 }
 
-// Policy says in which order upstreams are asked.
+// Policy selects the order in which upstreams are queried.
 type Policy uint8
 
-// Fastest treats the upstreams as equals: it prefers those that answer quickly, and asks the next one too if one is
-// slow or reports an error. The others are the policies of CoreDNS, which ask one upstream at a time.
+// Fastest treats the upstreams as interchangeable. It prefers those that answer quickly, and also queries the next one
+// when an upstream is slow or returns an error. The other policies come from CoreDNS, and query one upstream at a time.
 const (
 	Fastest    Policy = iota
-	Sequential        // in the order given
+	Sequential        // in the configured order
 	RoundRobin
 	Random
 )
 
-// RetryConfig says when the next upstream is asked, and when an upstream is skipped. The zero value has CoreDNS's
-// defaults.
+// RetryConfig controls when a query moves on to the next upstream, and when an upstream is skipped as unhealthy. The
+// zero value selects CoreDNS's defaults.
 type RetryConfig struct {
-	Timeout        time.Duration // for one answer; 0: 2 seconds
-	MaxAttempts    int           // without an answer, for one question; 0: two for each upstream; negative: no limit
-	FailoverRcodes []int         // response codes after which the next upstream is asked
+	// Timeout limits the wait for one reply. The default is 2 seconds.
+	Timeout time.Duration
+	// MaxAttempts limits the failed attempts for one query. The default is two per upstream; negative means no limit.
+	MaxAttempts int
+	// FailoverRcodes lists the response codes after which the next upstream is tried.
+	FailoverRcodes []int
 
-	MaxFails            int           // an upstream is skipped after more failed health checks; 0: 2; negative: never
-	FailFast            bool          // if all are skipped, the question fails; otherwise a random one is asked
-	HealthCheckInterval time.Duration // pause between health checks; 0: half a second
-	HealthCheckDomain   string        // name that health checks ask for; "": the root
-	HealthCheckNoRec    bool          // health checks do not ask for recursion
+	// MaxFails is how many health checks an upstream may fail without being skipped. The default is 2; negative disables
+	// health checks.
+	MaxFails int
+	// FailFast makes a query fail when all upstreams are unhealthy. Otherwise a random one is tried.
+	FailFast bool
+
+	HealthCheckInterval time.Duration // the default is 500 ms
+	HealthCheckDomain   string        // name that health checks query; the default is the root
+	HealthCheckNoRec    bool          // send health checks without the RD (recursion desired) flag
 }
 
-// ConnReuse limits the connections over TCP and TLS that are kept for the next question.
+// ConnReuse limits the idle TCP and TLS connections that are kept for later queries.
 type ConnReuse struct {
-	IdleTimeout time.Duration // 0: 10 seconds; negative: none is kept
-	MaxAge      time.Duration // 0: no limit
-	MaxIdle     int           // for each upstream; 0: 8
+	IdleTimeout time.Duration // the default is 10 seconds; negative disables reuse
+	MaxAge      time.Duration // 0 means no limit
+	MaxIdle     int           // per upstream; the default is 8
 }
 
-// TLSConfig has the settings for an upstream that is asked over TLS (RFC 7858).
+// TLSConfig holds the settings for an upstream that uses DNS over TLS (RFC 7858).
 type TLSConfig struct {
-	ServerName   string            // in its certificate; "": its address
-	RootCAs      *x509.CertPool    // certificate authorities; nil: those that the machine trusts
-	Certificates []tls.Certificate // of this client
+	ServerName   string            // name expected in the upstream's certificate; the default is its IP address
+	RootCAs      *x509.CertPool    // if nil, the system's certificate authorities are used
+	Certificates []tls.Certificate // client certificates
 }

@@ -14,19 +14,19 @@ import (
 )
 
 const (
-	defaultMaxIdle     = 8 // connections of one upstream
+	defaultMaxIdle     = 8 // idle connections per upstream
 	defaultIdleTimeout = 10 * time.Second
 )
 
-// connPool has the connections over TCP or TLS to one upstream. They are expensive to open, so they are kept for the
-// next question. It is safe for concurrent use.
+// connPool holds the idle TCP or TLS connections to one upstream. They are expensive to open, so they are reused for
+// later queries. It is safe for concurrent use.
 type connPool struct {
 	connect   func(ctx context.Context, network string) (net.Conn, error)
-	tlsConfig *tls.Config // nil: plain TCP
+	tlsConfig *tls.Config // nil for plain TCP
 	reuse     ConnReuse
 
 	mu     sync.Mutex
-	idle   []*pooledConn // the last one was used last
+	idle   []*pooledConn // most recently used last
 	closed bool
 }
 
@@ -35,106 +35,127 @@ type pooledConn struct {
 	openedAt, lastUsedAt time.Time
 }
 
-// query asks on a connection that no other question uses at the same time. If the upstream has closed a kept connection,
-// it tries another one. A timeout that is not 0 limits the wait for the answer.
-func (c *connPool) query(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
+// query sends a request on a connection that no other query is using. If a reused connection turns out to be closed, it
+// tries another one. A non-zero timeout limits the wait for the reply.
+func (p *connPool) query(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
+	hasTimeout := timeout > 0
 	for {
 		var conn *pooledConn
 		if !q.isRetry {
-			conn = c.takeIdle()
+			conn = p.takeIdle()
 		}
 
-		kept := conn != nil
-		if !kept {
+		reused := conn != nil
+		if !reused {
 			var err error
-			if conn, err = c.openConn(ctx, timeout > 0); err != nil {
+			conn, err = p.openConn(ctx, hasTimeout)
+			if err != nil {
 				return nil, fmt.Errorf("connect: %w", err)
 			}
 		}
 
-		m, err := q.exchange(ctx, conn, timeout)
+		reply, err := q.exchange(ctx, conn, timeout)
 		if err == nil {
-			c.putIdle(conn)
-			return m, nil
+			p.putIdle(conn)
+			return reply, nil
 		}
 
 		conn.Close()
-		if !kept || ctx.Err() != nil || (timeout > 0 && isTimeout(err)) {
+		if !reused || ctx.Err() != nil || (hasTimeout && isTimeout(err)) {
 			return nil, err
 		}
 	}
 }
 
-// openConn opens a connection. With limited, it leaves time for another attempt.
-func (c *connPool) openConn(ctx context.Context, limited bool) (*pooledConn, error) {
-	if limited {
+// openConn opens a new connection and completes the TLS handshake, if any. With hasTimeout it gives up after
+// attemptTimeout, to leave time for another attempt.
+func (p *connPool) openConn(ctx context.Context, hasTimeout bool) (*pooledConn, error) {
+	if hasTimeout {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, attemptTimeout)
 		defer cancel()
 	}
 
-	conn, err := c.connect(ctx, "tcp")
+	conn, err := p.connect(ctx, "tcp")
 	if err != nil {
 		return nil, err
 	}
 
-	if c.tlsConfig != nil {
-		secure := tls.Client(conn, c.tlsConfig)
-		if err := secure.HandshakeContext(ctx); err != nil {
+	if p.tlsConfig != nil {
+		tlsConn := tls.Client(conn, p.tlsConfig)
+		if err := tlsConn.HandshakeContext(ctx); err != nil {
 			conn.Close()
 			return nil, err
 		}
-		conn = secure
+		conn = tlsConn
 	}
 	return &pooledConn{Conn: conn, openedAt: time.Now()}, nil
 }
 
-// takeIdle returns a kept connection, nil when there is none.
-func (c *connPool) takeIdle() *pooledConn {
-	c.closeExpired()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(c.idle) == 0 {
+// takeIdle removes the most recently used idle connection from the pool and returns it. It returns nil if there is
+// none.
+func (p *connPool) takeIdle() *pooledConn {
+	p.closeExpired()
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.idle) == 0 {
 		return nil
 	}
-	last := c.idle[len(c.idle)-1]
-	c.idle = c.idle[:len(c.idle)-1]
+	last := p.idle[len(p.idle)-1]
+	p.idle = p.idle[:len(p.idle)-1]
 	return last
 }
 
-func (c *connPool) putIdle(conn *pooledConn) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed || c.reuse.IdleTimeout < 0 || len(c.idle) >= cmp.Or(c.reuse.MaxIdle, defaultMaxIdle) ||
-		conn.SetDeadline(time.Time{}) != nil {
+// putIdle returns a connection to the pool, or closes it if it cannot be kept.
+func (p *connPool) putIdle(conn *pooledConn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	reuseDisabled := p.reuse.IdleTimeout < 0
+	full := len(p.idle) >= cmp.Or(p.reuse.MaxIdle, defaultMaxIdle)
+	if p.closed || reuseDisabled || full {
 		conn.Close()
 		return
 	}
+	if err := conn.SetDeadline(time.Time{}); err != nil {
+		conn.Close()
+		return
+	}
+
 	conn.lastUsedAt = time.Now()
-	c.idle = append(c.idle, conn)
+	p.idle = append(p.idle, conn)
 }
 
-// closeExpired closes the kept connections that are too old.
-func (c *connPool) closeExpired() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.idle = slices.DeleteFunc(c.idle, func(s *pooledConn) bool {
-		old := time.Since(s.lastUsedAt) >= cmp.Or(c.reuse.IdleTimeout, defaultIdleTimeout) ||
-			(c.reuse.MaxAge > 0 && time.Since(s.openedAt) >= c.reuse.MaxAge)
-		if old {
-			s.Close()
+// closeExpired closes the idle connections that have exceeded ConnReuse.IdleTimeout or ConnReuse.MaxAge.
+func (p *connPool) closeExpired() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.idle = slices.DeleteFunc(p.idle, func(conn *pooledConn) bool {
+		expired := p.isExpired(conn)
+		if expired {
+			conn.Close()
 		}
-		return old
+		return expired
 	})
 }
 
-// close closes the kept connections, and keeps no others.
-func (c *connPool) close() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, s := range c.idle {
-		s.Close()
+func (p *connPool) isExpired(conn *pooledConn) bool {
+	if time.Since(conn.lastUsedAt) >= cmp.Or(p.reuse.IdleTimeout, defaultIdleTimeout) {
+		return true
 	}
-	c.idle = nil
-	c.closed = true
+	return p.reuse.MaxAge > 0 && time.Since(conn.openedAt) >= p.reuse.MaxAge
+}
+
+// close closes all idle connections. Connections that are in use are closed when they are returned.
+func (p *connPool) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for _, conn := range p.idle {
+		conn.Close()
+	}
+	p.idle = nil
+	p.closed = true
 }

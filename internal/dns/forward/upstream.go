@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	maxConsecutiveFailures = 2
-	downTimeout            = 10 * time.Second
-	rttHalfLife            = 10 * time.Second // half-life of the round-trip time of an upstream that is not asked
+	maxConsecutiveFailures = 2                // failures or lost races after which an upstream counts as down
+	downTimeout            = 10 * time.Second // how long an upstream then counts as down
+	rttHalfLife            = 10 * time.Second // how fast the RTT estimate of an unused upstream decays
 )
 
-// upstream is one resolver. It is safe for concurrent use.
+// upstream is one DNS server that queries are forwarded to. It is safe for concurrent use.
 type upstream struct {
 	addr      netip.AddrPort
 	connect   func(ctx context.Context, network string) (net.Conn, error)
@@ -24,17 +24,17 @@ type upstream struct {
 	tcpOnly   bool
 	preferUDP bool
 
-	everQueried atomic.Bool  // it was asked at least once, so it was or will be probed for a loop
-	looping     atomic.Bool  // it sends our questions back to this server
-	failures    atomic.Int32 // failures in a row
-	lostRaces   atomic.Int32 // calls of overtaken in a row
-	downUntil   atomic.Int64 // unix nanoseconds until which other upstreams are preferred
+	everQueried atomic.Bool  // set by the first query, which also schedules a loop probe
+	looping     atomic.Bool  // the upstream forwards queries back to this server
+	failures    atomic.Int32 // consecutive failed queries
+	lostRaces   atomic.Int32 // consecutive races that an upstream queried later has won
+	downUntil   atomic.Int64 // other upstreams are preferred until this time, in Unix nanoseconds
 
-	healthCheckRunning atomic.Bool  // health checks are in progress
-	failedHealthChecks atomic.Int64 // in a row
+	healthCheckRunning atomic.Bool
+	failedHealthChecks atomic.Int64 // reset by a successful check
 
-	rtt           atomic.Int64 // smoothed, in nanoseconds; 0: not known
-	rttMeasuredAt atomic.Int64 // when it was measured, in unix nanoseconds
+	rtt           atomic.Int64 // smoothed round-trip time in nanoseconds; 0 if unknown
+	rttMeasuredAt atomic.Int64 // in Unix nanoseconds
 }
 
 func (f *Forwarder) newUpstream(addr netip.AddrPort, rule *Rule) *upstream {
@@ -57,50 +57,59 @@ func (f *Forwarder) newUpstream(addr netip.AddrPort, rule *Rule) *upstream {
 	return u
 }
 
-// recordRTT records how long an answer took, smoothed as in RFC 6298. With atLeast, d is the time without an answer.
-func (u *upstream) recordRTT(d time.Duration, now time.Time, atLeast bool) {
-	old := time.Duration(u.rtt.Load())
-	switch {
-	case atLeast && d <= old:
-		return
-	case old > 0:
-		d = old + (d-old)/8
+// recordRTT adds a sample to the smoothed round-trip time, as in RFC 6298.
+func (u *upstream) recordRTT(sample time.Duration, now time.Time) {
+	smoothed := sample
+	if old := time.Duration(u.rtt.Load()); old > 0 {
+		smoothed = old + (sample-old)/8
 	}
-	u.rtt.Store(int64(max(d, 1)))
+	u.rtt.Store(int64(max(smoothed, 1)))
 	u.rttMeasuredAt.Store(now.UnixNano())
 }
 
-// estimatedRTT is how long the upstream usually needs for an answer, 0 when that is not known. It shrinks with time, so that a
-// slow upstream gets another chance.
-func (u *upstream) estimatedRTT(now time.Time) time.Duration {
-	idle := now.UnixNano() - u.rttMeasuredAt.Load()
-	return time.Duration(u.rtt.Load() >> min(max(idle, 0)/int64(rttHalfLife), 62))
+// recordUnanswered records how long a query waited without an answer. That is only a lower bound for the round-trip
+// time, so it can raise the estimate but never lower it.
+func (u *upstream) recordUnanswered(waited time.Duration, now time.Time) {
+	if waited > time.Duration(u.rtt.Load()) {
+		u.recordRTT(waited, now)
+	}
 }
 
-// recordOutcome counts failures, which decide about the order of upstreams. It reports whether u has just gone down.
-func (u *upstream) recordOutcome(err error, now time.Time) bool {
+// estimatedRTT returns the upstream's expected round-trip time, or 0 if it is unknown. The estimate decays while the
+// upstream is unused, so that a slow one eventually gets another chance.
+func (u *upstream) estimatedRTT(now time.Time) time.Duration {
+	age := max(now.UnixNano()-u.rttMeasuredAt.Load(), 0)
+	halfLives := min(age/int64(rttHalfLife), 62)
+	return time.Duration(u.rtt.Load() >> halfLives)
+}
+
+// recordOutcome updates the failure counts, which affect the order in which upstreams are tried. It reports whether
+// this failure has just made the upstream count as down.
+func (u *upstream) recordOutcome(err error, now time.Time) (wentDown bool) {
 	if err == nil {
 		u.failures.Store(0)
 		u.lostRaces.Store(0)
 		u.downUntil.Store(0)
 		return false
 	}
-	n := u.failures.Add(1)
-	if n >= maxConsecutiveFailures {
+
+	failures := u.failures.Add(1)
+	if failures >= maxConsecutiveFailures {
 		u.downUntil.Store(now.Add(downTimeout).UnixNano())
 	}
-	return n == maxConsecutiveFailures
+	return failures == maxConsecutiveFailures
 }
 
-// recordLostRace records that an upstream which was asked later has answered first. After maxConsecutiveFailures times in a row, others
-// are preferred: u may be silent, and no question waits long enough to find out.
+// recordLostRace records that an upstream that was queried after u has answered first. Repeated losses mark u as down.
+// It may be unresponsive, and no query waits long enough to see it time out.
 func (u *upstream) recordLostRace(now time.Time) {
-	if u.lostRaces.Add(1) >= maxConsecutiveFailures {
+	lostRaces := u.lostRaces.Add(1)
+	if lostRaces >= maxConsecutiveFailures {
 		u.downUntil.Store(now.Add(downTimeout).UnixNano())
 	}
 }
 
 func (u *upstream) isDown(now time.Time) bool { return u.downUntil.Load() > now.UnixNano() }
 
-// closeConns closes idle connections when u is no longer in use.
+// closeConns closes the idle connections of an upstream that is no longer used.
 func (u *upstream) closeConns() { u.conns.close() }
