@@ -10,13 +10,14 @@ import (
 	"minato/internal/dns/directive"
 )
 
-// recordTTL is in seconds, also for names that do not exist. It is short, because people try a name right after they have
-// created it.
+// recordTTL is the TTL in seconds of all answers, including negative ones. It is short, because users often try a name
+// right after creating it.
 const recordTTL = 5
 
-// Answer answers a query. It refuses every name outside the zone.
+// Answer returns the reply to a query. Queries for names outside the zone get REFUSED.
 func (z *Zone) Answer(q directive.Query) *directive.Reply {
-	wire, name := string(q.Name.Wire()), q.Name.String()
+	wire := string(q.Name.Wire())
+	name := q.Name.String()
 	key := reverseLabels(wire)
 	if !strings.HasPrefix(key, z.apexKey) {
 		return &directive.Reply{Rcode: mdns.RcodeRefused}
@@ -26,13 +27,16 @@ func (z *Zone) Answer(q directive.Query) *directive.Reply {
 	}
 
 	addrs, exists := z.lookupAddrs(wire, strings.TrimSuffix(name, "."))
+	wantsA := q.Type == mdns.TypeA || q.Type == mdns.TypeANY
+	wantsAAAA := q.Type == mdns.TypeAAAA || q.Type == mdns.TypeANY
+
 	reply := new(directive.Reply)
-	for _, a := range addrs {
+	for _, addr := range addrs {
 		switch {
-		case a.Is4() && (q.Type == mdns.TypeA || q.Type == mdns.TypeANY):
-			reply.Answer = append(reply.Answer, &mdns.A{Hdr: newRRHeader(name, mdns.TypeA), A: a.AsSlice()})
-		case a.Is6() && (q.Type == mdns.TypeAAAA || q.Type == mdns.TypeANY):
-			reply.Answer = append(reply.Answer, &mdns.AAAA{Hdr: newRRHeader(name, mdns.TypeAAAA), AAAA: a.AsSlice()})
+		case addr.Is4() && wantsA:
+			reply.Answer = append(reply.Answer, &mdns.A{Hdr: newRRHeader(name, mdns.TypeA), A: addr.AsSlice()})
+		case addr.Is6() && wantsAAAA:
+			reply.Answer = append(reply.Answer, &mdns.AAAA{Hdr: newRRHeader(name, mdns.TypeAAAA), AAAA: addr.AsSlice()})
 		}
 	}
 
@@ -45,40 +49,54 @@ func (z *Zone) Answer(q directive.Query) *directive.Reply {
 	return reply
 }
 
-// lookupAddrs tries a name of the zone, and then its wildcards from the longest to the shortest, as the proxy does. Unlike
-// in a zone file, a longer name hides no wildcard: otherwise any namespace could remove the names of another one.
+// lookupAddrs returns the addresses of a name in the zone, which is given both in wire format and as text. Like the
+// proxy, it tries the exact name first, and then wildcards from the longest to the shortest.
+//
+// Unlike in a zone file, an existing longer name does not hide a wildcard. Otherwise any namespace could break the
+// names of another one.
 func (z *Zone) lookupAddrs(wire, name string) (addrs []netip.Addr, exists bool) {
+	const wildcardLabel = "\x01*"
+
 	key := reverseLabels(wire)
-	for labels, wildcard := 0, ""; ; labels, wildcard = labels+1, "\x01*" {
-		if e, ok := z.names.Get(key + wildcard); ok {
-			if addrs, exists = z.addrsOf(e, name, labels); exists {
+	candidate := key
+	for wildcardLabels := 0; ; wildcardLabels++ {
+		if entry, ok := z.names.Get(candidate); ok {
+			addrs, exists = z.addrsOf(entry, name, wildcardLabels)
+			if exists {
 				return addrs, true
 			}
 		}
 		if key == z.apexKey {
 			return nil, false
 		}
-		first := 1 + int(wire[0])
-		key, wire = key[:len(key)-first], wire[first:]
+
+		// Let the wildcard cover one more label.
+		labelLen := 1 + int(wire[0])
+		wire = wire[labelLen:]
+		key = key[:len(key)-labelLen]
+		candidate = key + wildcardLabel
 	}
 }
 
-// addrsOf returns the addresses of the owner's first object that has some. A route has those of all its Gateways.
-func (z *Zone) addrsOf(e *nameEntry, name string, wildcardLabels int) (addrs []netip.Addr, exists bool) {
-	for i, c := range e.claims {
-		if len(addrs) > 0 && c.object != e.claims[i-1].object {
+// addrsOf returns the addresses for name from the first object in the owning namespace that has any. For a route, these
+// are the addresses of all its Gateways. exists is true if a claim covers the name, even without addresses.
+func (z *Zone) addrsOf(entry *nameEntry, name string, wildcardLabels int) (addrs []netip.Addr, exists bool) {
+	for i, c := range entry.claims {
+		if len(addrs) > 0 && c.object != entry.claims[i-1].object {
 			break
 		}
-		if c.object.Namespace == e.owner && c.coversName(z.snapshot, name, wildcardLabels) {
+		if c.object.Namespace == entry.owner && c.coversName(z.snapshot, name, wildcardLabels) {
 			addrs = append(addrs, c.statusAddrs(z.snapshot)...)
 			exists = true
 		}
 	}
+
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	return slices.Compact(addrs), exists
 }
 
-// hasNamesBelow reports whether there are longer names. Resolvers take NXDOMAIN to mean that there are none (RFC 8020).
+// hasNamesBelow reports whether the zone has names below the given key. Such a name must not get NXDOMAIN, because
+// resolvers would conclude that nothing below it exists (RFC 8020).
 func (z *Zone) hasNamesBelow(key string) bool {
 	for next := range z.names.From(key + "\x00") {
 		return strings.HasPrefix(next, key)
@@ -86,6 +104,7 @@ func (z *Zone) hasNamesBelow(key string) bool {
 	return false
 }
 
+// soaRecords returns the zone's SOA record, as the contents of a message section.
 func (z *Zone) soaRecords() []mdns.RR {
 	apex := mdns.Fqdn(z.name)
 	return []mdns.RR{&mdns.SOA{

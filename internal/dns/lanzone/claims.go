@@ -13,21 +13,27 @@ const (
 	kindIngress = "Ingress"
 )
 
-// claim is the wish of an object for a name. It has no addresses, so a new address changes no claim.
+// claim records that an object requests a DNS name. It holds no addresses, so it stays the same when they change.
 type claim struct {
 	name      string // may be a wildcard
 	object    model.ObjectRef
-	createdAt int64
-	gateway   model.ObjectName // this and listener are zero for Services and Ingresses
-	listener  model.ListenerRef
+	createdAt int64 // creation time of the object, in Unix seconds
+
+	// These fields are zero for Services and Ingresses.
+	gateway  model.ObjectName
+	listener model.ListenerRef
 }
 
-// compare puts a Service first, and then the oldest object.
+// compare orders claims by priority: Services first, and then older objects before newer ones.
 func (c claim) compare(other claim) int {
-	return cmp.Or(model.CompareBool(other.object.Kind == kindService, c.object.Kind == kindService),
-		cmp.Compare(c.createdAt, other.createdAt), c.object.Compare(other.object))
+	return cmp.Or(
+		model.CompareBool(other.object.Kind == kindService, c.object.Kind == kindService),
+		cmp.Compare(c.createdAt, other.createdAt),
+		c.object.Compare(other.object),
+	)
 }
 
+// serviceClaims returns the claim of a LoadBalancer Service to SERVICE.NAMESPACE.ZONE. svc may be nil.
 func (z *Zone) serviceClaims(svc *model.Service) []claim {
 	if svc == nil || svc.Type != model.TypeLoadBalancer {
 		return nil
@@ -38,6 +44,7 @@ func (z *Zone) serviceClaims(svc *model.Service) []claim {
 	}}
 }
 
+// ingressClaims returns a claim for the host of each rule. An Ingress that is nil, not served or a canary has none.
 func ingressClaims(ingress *model.Ingress) (claims []claim) {
 	if ingress == nil || !ingress.Served || ingress.Canary != nil {
 		return nil
@@ -52,26 +59,37 @@ func ingressClaims(ingress *model.Ingress) (claims []claim) {
 	return claims
 }
 
+// gatewayClaims returns a claim for the hostname of each listener of a Gateway and its ListenerSets. gateway may be
+// nil.
 func gatewayClaims(gateway *model.Gateway) (claims []claim) {
 	if gateway == nil {
 		return nil
 	}
 
-	add := func(object model.ObjectMeta, listeners []*model.Listener) {
-		for _, l := range listeners {
-			if l.Valid || l.MissingCertificate { // a certificate by ACME needs the name first
-				claims = append(claims, claim{l.Hostname, object.Ref, object.Created.Unix(), gateway.Ref.ObjectName, l.Ref})
+	addListeners := func(object model.ObjectMeta, listeners []*model.Listener) {
+		for _, listener := range listeners {
+			// A listener without a certificate counts too, because ACME needs the name to resolve first.
+			if !listener.Valid && !listener.MissingCertificate {
+				continue
 			}
+			claims = append(claims, claim{
+				name:      listener.Hostname,
+				object:    object.Ref,
+				createdAt: object.Created.Unix(),
+				gateway:   gateway.Ref.ObjectName,
+				listener:  listener.Ref,
+			})
 		}
 	}
 
-	add(gateway.ObjectMeta, gateway.Listeners)
+	addListeners(gateway.ObjectMeta, gateway.Listeners)
 	for _, set := range gateway.ListenerSets {
-		add(set.ObjectMeta, set.Listeners)
+		addListeners(set.ObjectMeta, set.Listeners)
 	}
 	return claims
 }
 
+// routeClaims returns a claim for each hostname of a route on each listener that has accepted it. route may be nil.
 func routeClaims(route *model.Route) (claims []claim) {
 	if route == nil {
 		return nil
@@ -83,15 +101,22 @@ func routeClaims(route *model.Route) (claims []claim) {
 		}
 		for _, attachment := range parent.Attachments {
 			for _, name := range attachment.Hostnames(route.Hostnames) {
-				claims = append(claims, claim{name, route.Ref, route.Created.Unix(), parent.Gateway, attachment.Listener})
+				claims = append(claims, claim{
+					name:      name,
+					object:    route.Ref,
+					createdAt: route.Created.Unix(),
+					gateway:   parent.Gateway,
+					listener:  attachment.Listener,
+				})
 			}
 		}
 	}
 	return claims
 }
 
-// coversName reports whether the claim counts for a name, of which its wildcard stands for the first labels. The wildcard
-// of an Ingress stands for one label. That of a route may be wider than its listener allows.
+// coversName reports whether the claim applies to name, whose first wildcardLabels labels matched a wildcard. An
+// Ingress wildcard covers only one label. A route's wildcard may be wider than its listener allows, so the listener's
+// hostname is checked too.
 func (c claim) coversName(s *model.Snapshot, name string, wildcardLabels int) bool {
 	gateway := s.GatewayAPI.Gateway(c.gateway)
 	if gateway == nil {
@@ -111,15 +136,18 @@ func (c claim) statusAddrs(s *model.Snapshot) (addrs []netip.Addr) {
 		return s.Ingress(c.object.ObjectName).Addrs
 	}
 
-	if s.Service(model.GatewayService(c.gateway)).IsInternalGatewayService() { // the LAN cannot reach a ClusterIP
-		return nil
+	service := s.Service(model.GatewayService(c.gateway))
+	if service.IsInternalGatewayService() {
+		return nil // the LAN cannot reach a ClusterIP
 	}
 
-	if status, ok := s.GatewayAPI.Reported.Get(model.ObjectRef{Kind: model.KindGateway, ObjectName: c.gateway}); ok {
-		for _, text := range status.Addresses {
-			if a, err := netip.ParseAddr(text); err == nil { // others are host names
-				addrs = append(addrs, a)
-			}
+	status, ok := s.GatewayAPI.Reported.Get(model.ObjectRef{Kind: model.KindGateway, ObjectName: c.gateway})
+	if !ok {
+		return nil
+	}
+	for _, text := range status.Addresses {
+		if addr, err := netip.ParseAddr(text); err == nil { // skip hostnames
+			addrs = append(addrs, addr)
 		}
 	}
 	return addrs

@@ -1,11 +1,11 @@
-// Package lanzone has the names by which other machines find Ingresses, Gateways and load balancers.
+// Package lanzone implements the DNS zone in which machines on the LAN look up Ingresses, Gateways and load balancers.
 //
-//	lanzone.go  follows the snapshots, and decides which namespace has a name
-//	claims.go   the names that objects ask for, and their addresses
+//	lanzone.go  applies snapshots, and decides which namespace owns a name
+//	claims.go   the names that objects request, and their addresses
 //	answer.go   answers a query
 //
-// A name leads to the addresses in the status of its object, so DNS and `kubectl get` agree, and only the status
-// writers choose addresses. The package does no I/O: package server sends the answers.
+// A name resolves to the addresses in the status of its object. So DNS agrees with `kubectl get`, and only the status
+// writers choose addresses. This package does no I/O; package server sends the answers.
 package lanzone
 
 import (
@@ -18,25 +18,27 @@ import (
 	"minato/internal/model"
 )
 
-// Zone has the names at one revision. It is immutable. New and Next make one.
+// Zone holds the names of the zone at one revision. It is immutable. Create it with New, and update it with Next.
 type Zone struct {
 	name     string // without the final dot
-	apexKey  string // the key of name
+	apexKey  string // name, as reverseLabels returns it
 	snapshot *model.Snapshot
-	names    model.OrderedMap[string, *nameEntry] // by key
-	// contestedOwners has the owner of each name that several namespaces ask for. The next process needs it, because the API
-	// does not record when an object was given a name.
+	names    model.OrderedMap[string, *nameEntry] // keyed by reverseLabels
+
+	// contestedOwners holds the owning namespace of each name that several namespaces claim. It must be passed on to the
+	// next process, because the API does not record when a name was added to an object.
 	contestedOwners model.OrderedMap[string, string]
-	inheritedOwners map[string]string // contested of the last process; only for the first snapshot
+	// inheritedOwners holds the contestedOwners of the previous process. It is used only for the first snapshot.
+	inheritedOwners map[string]string
 }
 
-// nameEntry has the claims to one name, in the order of claim.compare, and the namespace whose claims count.
+// nameEntry holds all claims to one name.
 type nameEntry struct {
-	claims []claim
-	owner  string
+	claims []claim // sorted by claim.compare
+	owner  string  // only claims from this namespace are served
 }
 
-// New returns a zone without names. inherited is what Contested has returned in the last process; it may be nil.
+// New returns an empty zone. inherited is the result of ContestedOwners in the previous process, or nil.
 func New(name string, inherited map[string]string) (*Zone, error) {
 	wire, ok := dns.ParseName(name)
 	if !ok {
@@ -52,7 +54,8 @@ func New(name string, inherited map[string]string) (*Zone, error) {
 	}, nil
 }
 
-// reverseLabels reverses the labels of a wire name, so that the key of a name begins with the keys of its parents.
+// reverseLabels converts a wire name to its key in Zone.names. The labels are reversed, so that the key of a name
+// starts with the keys of its parent domains.
 func reverseLabels(wire string) (key string) {
 	for wire[0] != 0 {
 		end := 1 + int(wire[0])
@@ -62,67 +65,62 @@ func reverseLabels(wire string) (key string) {
 	return key
 }
 
-// ContestedOwners returns the owning namespace of each name that several namespaces ask for.
+// ContestedOwners returns the owning namespace of each name that several namespaces claim.
 func (z *Zone) ContestedOwners() map[string]string { return maps.Collect(z.contestedOwners.All()) }
 
-// ContestedOwnersChanged reports whether Contested differs from that of an older zone.
+// ContestedOwnersChanged reports whether ContestedOwners differs between z and an older zone.
 func (z *Zone) ContestedOwnersChanged(older *Zone) (differs bool) {
 	z.contestedOwners.Diff(older.contestedOwners, func(_, _, _ string) { differs = true })
 	return differs
 }
 
-// Next returns the zone of a later snapshot, which must have all objects. It only visits those that have changed.
-func (z *Zone) Next(s *model.Snapshot) *Zone {
-	edited := map[string][]claim{}
-	replace := func(old, now []claim) {
-		if slices.Equal(old, now) {
+// Next returns the zone for a later snapshot, which must be complete. It visits only the objects that have changed.
+func (z *Zone) Next(snapshot *model.Snapshot) *Zone {
+	claimsByName := map[string][]claim{} // the new claims of each affected name
+	replaceClaims := func(removed, added []claim) {
+		if slices.Equal(removed, added) {
 			return
 		}
 
-		for _, c := range slices.Concat(old, now) {
-			if _, has := edited[c.name]; !has {
-				edited[c.name] = slices.Clone(z.entryFor(c.name).claims)
+		for _, c := range slices.Concat(removed, added) {
+			if _, ok := claimsByName[c.name]; !ok {
+				claimsByName[c.name] = slices.Clone(z.entryFor(c.name).claims)
 			}
 		}
-
-		for _, c := range old {
-			edited[c.name] = slices.DeleteFunc(edited[c.name], func(o claim) bool { return o == c })
+		for _, c := range removed {
+			claimsByName[c.name] = slices.DeleteFunc(claimsByName[c.name], func(other claim) bool { return other == c })
 		}
-
-		for _, c := range now {
-			edited[c.name] = append(edited[c.name], c)
+		for _, c := range added {
+			claimsByName[c.name] = append(claimsByName[c.name], c)
 		}
 	}
 
-	changes := model.Diff(z.snapshot, s)
-	last := &z.snapshot.GatewayAPI
-	for _, c := range changes.Services {
-		replace(z.serviceClaims(c.Old), z.serviceClaims(c.New))
+	changes := model.Diff(z.snapshot, snapshot)
+	for _, change := range changes.Services {
+		replaceClaims(z.serviceClaims(change.Old), z.serviceClaims(change.New))
+	}
+	for _, change := range changes.Ingresses {
+		replaceClaims(ingressClaims(change.Old), ingressClaims(change.New))
 	}
 
-	for _, c := range changes.Ingresses {
-		replace(ingressClaims(c.Old), ingressClaims(c.New))
-	}
-
-	s.GatewayAPI.Gateways.Diff(last.Gateways, func(_ model.ObjectName, old, now *model.Gateway) {
-		replace(gatewayClaims(old), gatewayClaims(now))
+	previous := &z.snapshot.GatewayAPI
+	snapshot.GatewayAPI.Gateways.Diff(previous.Gateways, func(_ model.ObjectName, old, current *model.Gateway) {
+		replaceClaims(gatewayClaims(old), gatewayClaims(current))
 	})
-
-	s.GatewayAPI.Routes.Diff(last.Routes, func(_ model.ObjectRef, old, now *model.Route) {
-		replace(routeClaims(old), routeClaims(now))
+	snapshot.GatewayAPI.Routes.Diff(previous.Routes, func(_ model.ObjectRef, old, current *model.Route) {
+		replaceClaims(routeClaims(old), routeClaims(current))
 	})
 
 	next := *z
-	next.snapshot = s
-	for name, claims := range edited {
+	next.snapshot = snapshot
+	for name, claims := range claimsByName {
 		next.setClaims(name, claims)
 	}
-
 	next.inheritedOwners = nil
 	return &next
 }
 
-// keyInZone returns the key of a name in text form; ok is false unless the name is in the zone.
+// keyInZone converts a name from text to its key in z.names. ok is false if the name is invalid or outside the zone.
 func (z *Zone) keyInZone(name string) (key string, ok bool) {
 	wire, ok := dns.ParseName(name)
 	if !ok {
@@ -132,7 +130,8 @@ func (z *Zone) keyInZone(name string) (key string, ok bool) {
 	return key, strings.HasPrefix(key, z.apexKey)
 }
 
-// entryFor returns the entry of a name, or an empty one.
+// entryFor returns the entry of a name. For an unknown name, it returns an entry that has no claims and the inherited
+// owner, if any.
 func (z *Zone) entryFor(name string) nameEntry {
 	key, _ := z.keyInZone(name)
 	if e, ok := z.names.Get(key); ok {
@@ -141,8 +140,10 @@ func (z *Zone) entryFor(name string) nameEntry {
 	return nameEntry{owner: z.inheritedOwners[name]}
 }
 
-// setClaims replaces the claims to a name. A namespace keeps the name as long as it asks for it, because age alone would let
-// anybody take a name by adding it to an older object. Only a Service comes first: its name contains its namespace.
+// setClaims replaces the claims to a name, and decides which namespace owns it.
+//
+// A namespace keeps a name for as long as it claims it. If age alone decided, anybody could take over a name by adding
+// it to an older object. Only a Service always wins, because its DNS name contains its namespace.
 func (z *Zone) setClaims(name string, claims []claim) {
 	key, ok := z.keyInZone(name)
 	if !ok {
@@ -157,12 +158,14 @@ func (z *Zone) setClaims(name string, claims []claim) {
 	}
 
 	slices.SortFunc(claims, claim.compare)
-	owns := func(c claim) bool { return c.object.Namespace == owner }
-	if claims[0].object.Kind == kindService || !slices.ContainsFunc(claims, owns) {
+	ownerStillClaims := slices.ContainsFunc(claims, func(c claim) bool { return c.object.Namespace == owner })
+	if claims[0].object.Kind == kindService || !ownerStillClaims {
 		owner = claims[0].object.Namespace
 	}
-	if slices.ContainsFunc(claims, func(c claim) bool { return !owns(c) }) {
+
+	contested := slices.ContainsFunc(claims, func(c claim) bool { return c.object.Namespace != owner })
+	if contested {
 		z.contestedOwners = z.contestedOwners.Set(name, owner)
 	}
-	z.names = z.names.Set(key, &nameEntry{claims, owner})
+	z.names = z.names.Set(key, &nameEntry{claims: claims, owner: owner})
 }
