@@ -1,6 +1,7 @@
 package lastgood
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
@@ -9,9 +10,14 @@ import (
 	"os"
 )
 
-// The file begins with these eight bytes; frames follow. The first frame contains everything, and each later one
-// contains the changes. A frame consists of a CRC-32C of the rest of the frame, the length of the table, the length of
-// the configuration, the table and the configuration.
+// The file starts with magic, followed by frames. The first frame holds the full state, and each later one holds
+// changes. A frame has this layout:
+//
+//	4 bytes   CRC-32C of the rest of the frame
+//	4 bytes   length of the table
+//	4 bytes   length of the configuration
+//	variable  the table
+//	variable  the configuration
 const (
 	magic          = "minatoD2"
 	frameHeaderLen = 3 * 4
@@ -19,45 +25,51 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// writeFrameHeader completes the header of a frame. table is the length of the table in it.
+// writeFrameHeader fills in the lengths and the checksum of a frame whose contents are already in place.
 func writeFrameHeader(frame []byte, tableLen int) {
+	configLen := len(frame) - frameHeaderLen - tableLen
 	binary.BigEndian.PutUint32(frame[4:], uint32(tableLen))
-	binary.BigEndian.PutUint32(frame[8:], uint32(len(frame)-frameHeaderLen-tableLen))
+	binary.BigEndian.PutUint32(frame[8:], uint32(configLen))
 	binary.BigEndian.PutUint32(frame, crc32.Checksum(frame[4:], castagnoli))
 }
 
-// readFrames returns the frames of a file, up to the first one that is incomplete or damaged.
-func readFrames(b []byte) iter.Seq2[[]byte, []byte] {
+// readFrames iterates over the table and the configuration of each frame in a file. It stops at the first frame that is
+// incomplete or damaged.
+func readFrames(data []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(table, config []byte) bool) {
-		if len(b) < len(magic) || string(b[:len(magic)]) != magic {
+		rest, ok := bytes.CutPrefix(data, []byte(magic))
+		if !ok {
 			return
 		}
 
-		for b = b[len(magic):]; len(b) >= frameHeaderLen; {
-			table := frameHeaderLen + uint64(binary.BigEndian.Uint32(b[4:]))
-			end := table + uint64(binary.BigEndian.Uint32(b[8:]))
-			if end > uint64(len(b)) || binary.BigEndian.Uint32(b) != crc32.Checksum(b[4:end], castagnoli) {
+		for len(rest) >= frameHeaderLen {
+			checksum := binary.BigEndian.Uint32(rest)
+			tableEnd := frameHeaderLen + uint64(binary.BigEndian.Uint32(rest[4:]))
+			frameEnd := tableEnd + uint64(binary.BigEndian.Uint32(rest[8:]))
+			if frameEnd > uint64(len(rest)) || checksum != crc32.Checksum(rest[4:frameEnd], castagnoli) {
 				return
 			}
-			if !yield(b[frameHeaderLen:table], b[table:end]) {
+
+			if !yield(rest[frameHeaderLen:tableEnd], rest[tableEnd:frameEnd]) {
 				return
 			}
-			b = b[end:]
+			rest = rest[frameEnd:]
 		}
 	}
 }
 
-// journal is a file to which frames are appended. It is rewritten when the changes have become larger than the first
-// frame.
+// journal is an append-only file of frames. It is rewritten when the appended changes grow larger than the first frame.
 type journal struct {
-	path                           string
-	minRewriteBytes                int64    // below this number of bytes, changes do not cause a rewrite
-	file                           *os.File // nil: this process has not written a file yet
-	info                           fs.FileInfo
-	firstFrameBytes, appendedBytes int64 // bytes of the first frame, and of all later ones
+	path            string
+	minRewriteBytes int64       // changes up to this size never cause a rewrite
+	file            *os.File    // nil until this process has written the file
+	info            fs.FileInfo // identifies file, to detect that path was replaced
+	firstFrameBytes int64
+	appendedBytes   int64 // total size of all later frames
 }
 
-// canAppend reports whether the frame should be appended. If not, the file is too large, or was moved or replaced.
+// canAppend reports whether a frame may be appended. It returns false if the file must be rewritten, because it has
+// grown too large or was moved or replaced.
 func (j *journal) canAppend(frame []byte) bool {
 	if j.appendedBytes+int64(len(frame)) > max(j.firstFrameBytes, j.minRewriteBytes) {
 		return false
@@ -66,41 +78,52 @@ func (j *journal) canAppend(frame []byte) bool {
 	return err == nil && os.SameFile(info, j.info)
 }
 
-// appendFrame adds a frame. After an error, the end of the file may be incomplete.
+// appendFrame appends a frame to the file. After an error, the file may end in an incomplete frame.
 func (j *journal) appendFrame(frame []byte) error {
 	n, err := j.file.Write(frame)
 	j.appendedBytes += int64(n)
 	return err
 }
 
-// rewriteFile writes a new file with one frame, and puts it in the place of the old file.
-func (j *journal) rewriteFile(frame []byte) (err error) {
+// rewriteFile atomically replaces the file with a new one that contains only the given frame.
+func (j *journal) rewriteFile(frame []byte) error {
 	j.close()
-	next := j.path + ".new" // during a takeover, both processes may write one; the last rename wins
-	if err := ignoreNotExist(os.Remove(next)); err != nil {
-		return err
-	}
-	if j.file, err = os.OpenFile(next, os.O_CREATE|os.O_EXCL|os.O_WRONLY|os.O_APPEND, 0o600); err != nil {
-		return err
-	}
-	if _, err = j.file.WriteString(magic); err == nil {
-		_, err = j.file.Write(frame)
-	}
-	if err == nil {
-		j.info, err = j.file.Stat()
-	}
 
-	if err == nil {
-		err = os.Rename(next, j.path)
+	// During a handover, both processes may write this file. The last rename wins.
+	tempPath := j.path + ".new"
+	if err := ignoreNotExist(os.Remove(tempPath)); err != nil {
+		return err
 	}
+	file, err := os.OpenFile(tempPath, os.O_CREATE|os.O_EXCL|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
+		return err
+	}
+	j.file = file
+
+	if err := j.writeAndRename(tempPath, frame); err != nil {
 		j.close()
-		return errors.Join(err, ignoreNotExist(os.Remove(next)))
+		return errors.Join(err, ignoreNotExist(os.Remove(tempPath)))
 	}
 
 	j.firstFrameBytes = int64(len(frame))
 	j.appendedBytes = 0
 	return nil
+}
+
+// writeAndRename writes the first frame to j.file, which was just created at tempPath, and moves the file into place.
+func (j *journal) writeAndRename(tempPath string, frame []byte) (err error) {
+	if _, err := j.file.WriteString(magic); err != nil {
+		return err
+	}
+	if _, err := j.file.Write(frame); err != nil {
+		return err
+	}
+
+	j.info, err = j.file.Stat()
+	if err != nil {
+		return err
+	}
+	return os.Rename(tempPath, j.path)
 }
 
 func (j *journal) close() {
@@ -110,7 +133,7 @@ func (j *journal) close() {
 	}
 }
 
-// ignoreNotExist returns nil if the error only says that a file does not exist.
+// ignoreNotExist returns err, or nil if err means that a file does not exist.
 func ignoreNotExist(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -118,5 +141,5 @@ func ignoreNotExist(err error) error {
 	return err
 }
 
-// errDamaged says that a file is damaged, or was written by another version.
+// errDamaged is returned for a file that is corrupt or was written by another version.
 var errDamaged = errors.New("the file is damaged, or of another version")

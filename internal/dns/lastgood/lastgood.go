@@ -1,14 +1,14 @@
-// Package lastgood keeps the last good DNS table of one node on disk, together with the Corefile in force. So after a
-// crash, the next process can answer before the API is up. Pods keep running after a crash, and the kernel keeps
-// translating their connections; with this package their names keep working too.
+// Package lastgood saves a node's last good DNS table and its active Corefile to disk, so that after a crash the next
+// process can answer queries before the API server is up. Pods survive such a crash, and the kernel keeps translating
+// their connections. This package keeps their names working too.
 //
-// The file is a journal: changes are appended to a complete copy of the table. When the changes have become larger than
-// this copy, a new file replaces the old one by rename. Run first waits until some changes have come together, and
-// spends at most a hundredth of the time on writing. The file is not synced: it must survive the process, but not a
-// crash of the machine, which also ends all pods and rules. Checksums detect incomplete and damaged data; this data and
-// everything after it is ignored.
+// The file is a journal: a full copy of the table, followed by changes. When the changes grow larger than the copy, the
+// file is replaced by a rename. Writes are batched, and take at most 1% of the time.
 //
-// It does not decide how queries are answered (dns.Table does), or when a table may be restored (package run does).
+// The file is not synced. It only has to survive a crash of the process, because a crash of the machine also removes
+// all pods and rules. Checksums detect an incomplete or damaged frame, which is ignored along with everything after it.
+//
+// This package does not answer queries (dns.Table does), or decide when to restore a table (package node does).
 package lastgood
 
 import (
@@ -27,9 +27,9 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Config configures a Keeper. All fields except the times are required.
+// Config configures a Store. All fields except the durations are required.
 type Config struct {
-	File     string // the folder must exist; empty: nothing is kept
+	File     string // its directory must exist; if empty, nothing is saved
 	Table    *dns.Table
 	Corefile interface {
 		ActiveConfig() *model.DNSConfig
@@ -37,31 +37,44 @@ type Config struct {
 	}
 	Log *slog.Logger
 
-	WriteDelay       time.Duration // how long changes are collected before a write; default: 50 ms
-	MinWriteInterval time.Duration // shortest pause after a write, at least 100 times its duration; default: 1 s
+	// WriteDelay is how long changes are collected before a write. The default is 50 ms.
+	WriteDelay time.Duration
+	// MinWriteInterval is the minimum pause after a write. The default is 1 s. After a slow write the pause is longer; see
+	// writePauseFactor.
+	MinWriteInterval time.Duration
 }
 
-// Store is an apply.Publisher that must come after the table and the Corefile. Create it with New.
+// writePauseFactor limits the time spent on writing: the pause after a write is at least this many times as long as the
+// write took.
+const writePauseFactor = 100
+
+// Store saves the DNS table and the Corefile to a file. It is an apply.Publisher, and must be ordered after the table
+// and the Corefile. Create it with New.
 type Store struct {
 	cfg     Config
 	changed wake.Signal
 
-	journal         journal // only Run uses this field and those below
-	written         content // content of the file; empty: the file must be rewritten
-	lastLoggedError string  // the last error that was logged
+	// Only Run uses the remaining fields.
+	journal         journal
+	written         content // the state in the file; zero if the file must be rewritten
+	lastLoggedError string
 }
 
-// content is the state of a process that is written to the file.
+// content is the state that is saved in the file.
 type content struct {
 	table  *dns.State
 	config *model.DNSConfig
 }
 
-// New returns a Keeper.
+// New returns a Store. It does not access the file.
 func New(cfg Config) *Store {
 	cfg.WriteDelay = cmp.Or(cfg.WriteDelay, 50*time.Millisecond)
 	cfg.MinWriteInterval = cmp.Or(cfg.MinWriteInterval, time.Second)
-	return &Store{cfg: cfg, changed: wake.New(), journal: journal{path: cfg.File, minRewriteBytes: 256 << 10}}
+	return &Store{
+		cfg:     cfg,
+		changed: wake.New(),
+		journal: journal{path: cfg.File, minRewriteBytes: 256 << 10},
+	}
 }
 
 // Name returns the component's name in reports.
@@ -76,12 +89,11 @@ func (s *Store) Publish(context.Context, *model.Snapshot, func(model.ServiceName
 	return nil
 }
 
-// Run writes the file after changes until ctx ends, and then a last time if something has changed. It returns nil.
+// Run saves changes to the file until ctx is done, and then saves any remaining ones. It always returns nil.
 func (s *Store) Run(ctx context.Context) error {
 	defer s.journal.close()
 
-	const share = 100
-	var next time.Time // earliest time of the next write
+	var nextWriteAt time.Time
 	for {
 		select {
 		case <-ctx.Done():
@@ -89,27 +101,31 @@ func (s *Store) Run(ctx context.Context) error {
 			return nil
 		case <-s.changed:
 		}
-		if wake.Sleep(ctx, max(s.cfg.WriteDelay, time.Until(next))) != nil {
-			continue
+
+		delay := max(s.cfg.WriteDelay, time.Until(nextWriteAt))
+		if err := wake.Sleep(ctx, delay); err != nil {
+			continue // ctx is done, so the select above does the final write
 		}
-		began := time.Now()
-		if s.writeChanges() {
-			next = time.Now().Add(max(s.cfg.MinWriteInterval, share*time.Since(began)))
+
+		start := time.Now()
+		if wrote := s.writeChanges(); wrote {
+			pause := max(s.cfg.MinWriteInterval, writePauseFactor*time.Since(start))
+			nextWriteAt = time.Now().Add(pause)
 		}
 	}
 }
 
-// writeChanges updates the file and reports whether there was something to write. After an error, the next change rewrites the
-// whole file. An error that repeats is logged only once.
+// writeChanges brings the file up to date, and reports whether there was anything to write. After an error, the next
+// call rewrites the whole file. A repeated error is logged only once.
 func (s *Store) writeChanges() bool {
-	current := content{s.cfg.Table.State(), s.cfg.Corefile.ActiveConfig()}
+	current := content{table: s.cfg.Table.State(), config: s.cfg.Corefile.ActiveConfig()}
 	if current.table == nil || s.cfg.File == "" {
 		return false
 	}
 
 	frame := current.encodeChangesSince(s.written)
 	if len(frame) == 0 {
-		s.written = current // otherwise the same comparison would be repeated every time
+		s.written = current // avoids repeating the same comparison next time
 		return false
 	}
 	if s.written.table != nil && !s.journal.canAppend(frame) {
@@ -117,12 +133,11 @@ func (s *Store) writeChanges() bool {
 		frame = current.encodeChangesSince(s.written)
 	}
 
-	put := s.journal.appendFrame
+	write := s.journal.appendFrame
 	if s.written.table == nil {
-		put = s.journal.rewriteFile
+		write = s.journal.rewriteFile
 	}
-
-	if err := put(frame); err != nil {
+	if err := write(frame); err != nil {
 		if err.Error() != s.lastLoggedError {
 			s.cfg.Log.Warn("dns: the last good names are not kept on disk: after a crash names are unknown until the API is up",
 				"error", err)
@@ -137,10 +152,11 @@ func (s *Store) writeChanges() bool {
 	return true
 }
 
-// encodeChangesSince returns a frame with the changes since old, or nil if there are none.
+// encodeChangesSince returns a frame with the changes from old to c, or nil if there are none.
 func (c content) encodeChangesSince(old content) []byte {
 	frame := c.table.AppendChanges(make([]byte, frameHeaderLen), old.table)
 	tableLen := len(frame) - frameHeaderLen
+
 	if old.table == nil || !c.config.Equal(old.config) {
 		configJSON, err := json.Marshal(c.config)
 		if err != nil {
@@ -165,19 +181,18 @@ func (s *Store) Restore() bool {
 		return false
 	}
 
-	damagedBytes := 0
+	var damagedBytes int
 	if err == nil {
 		damagedBytes, err = s.restoreFromFile()
 	}
-
 	if err != nil {
-		s.cfg.Log.Warn("dns: the last good names are not served: names are unknown until the API is up", "file", s.cfg.File,
-			"error", err)
+		s.cfg.Log.Warn("dns: the last good names are not served: names are unknown until the API is up",
+			"file", s.cfg.File, "error", err)
 		return false
 	}
 
-	s.cfg.Log.Info("dns: serving the names of the last run until the API is up", "file", s.cfg.File, "written",
-		info.ModTime())
+	s.cfg.Log.Info("dns: serving the names of the last run until the API is up",
+		"file", s.cfg.File, "written", info.ModTime())
 	if damagedBytes > 0 {
 		s.cfg.Log.Warn("dns: the end of the last good names is damaged: what changed last is unknown until the API is up",
 			"file", s.cfg.File, "bytes", damagedBytes)
@@ -185,15 +200,17 @@ func (s *Store) Restore() bool {
 	return true
 }
 
-// RestoreCorefile loads only the Corefile, for a process that has no use for the last names. It stays in force if the
-// one in the API is invalid.
+// RestoreCorefile loads only the saved Corefile, for a process that does not need the saved table. That Corefile stays
+// active if the one in the API is invalid.
 func (s *Store) RestoreCorefile() {
-	if _, config, _, err := s.readFile(); err == nil && config != nil { // without a usable file, there is no earlier one
-		s.cfg.Corefile.Restore(config)
+	_, config, _, err := s.readFile()
+	if err != nil || config == nil {
+		return // there is no earlier Corefile to fall back to
 	}
+	s.cfg.Corefile.Restore(config)
 }
 
-// restoreFromFile returns the number of bytes at the end of the file that could not be used.
+// restoreFromFile loads the table and the Corefile. It returns the number of unusable bytes at the end of the file.
 func (s *Store) restoreFromFile() (damagedBytes int, err error) {
 	tables, config, damagedBytes, err := s.readFile()
 	if err != nil {
@@ -208,7 +225,8 @@ func (s *Store) restoreFromFile() (damagedBytes int, err error) {
 	return damagedBytes, nil
 }
 
-// readFile returns the content of the file, and the number of damaged bytes at its end.
+// readFile returns the table data of all intact frames, the latest configuration, and the number of unusable bytes at
+// the end of the file.
 func (s *Store) readFile() (tables [][]byte, config *model.DNSConfig, damagedBytes int, err error) {
 	data, err := os.ReadFile(s.cfg.File)
 	if err != nil {
@@ -226,7 +244,6 @@ func (s *Store) readFile() (tables [][]byte, config *model.DNSConfig, damagedByt
 			lastConfig = config
 		}
 	}
-
 	if len(tables) == 0 {
 		return nil, nil, 0, errDamaged
 	}
