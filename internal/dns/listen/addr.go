@@ -13,12 +13,12 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// addrLabel is the label of IPv4 addresses that a server has added, by which the next one knows them after a crash. IPv6 has
-// none.
+// addrLabel marks the IPv4 addresses that the DNS server has added, so that the next process can recognize them after a
+// crash. IPv6 addresses cannot have labels.
 const addrLabel = "lo:minato-dns"
 
-// addAddrs adds the addresses to lo of the namespace, so that packets to them never leave the node. It skips loopback
-// addresses and those that somebody else has added, and returns the others.
+// addAddrs adds addresses to the loopback interface of a network namespace, so that packets to them never leave the
+// node. It returns the addresses that the server owns, which excludes loopback addresses and those added by others.
 func addAddrs(ns netns.NS, addrs []netip.Addr) (added []netip.Addr, err error) {
 	err = ns.Do(func() error {
 		lo, err := netlink.LinkByName("lo")
@@ -26,16 +26,17 @@ func addAddrs(ns netns.NS, addrs []netip.Addr) (added []netip.Addr, err error) {
 			return fmt.Errorf("find lo: %w", err)
 		}
 
-		for _, a := range addrs {
-			if a.IsLoopback() {
+		for _, addr := range addrs {
+			if addr.IsLoopback() {
 				continue
 			}
-			err := netlink.AddrAdd(lo, loopbackAddr(a))
+
+			err := netlink.AddrAdd(lo, loopbackAddr(addr))
 			if err != nil && !errors.Is(err, unix.EEXIST) {
-				return fmt.Errorf("add the DNS address %s to lo: %w", a, err)
+				return fmt.Errorf("add the DNS address %s to lo: %w", addr, err)
 			}
-			if err == nil || hasLabeledAddr(lo, a) {
-				added = append(added, a)
+			if err == nil || hasLabeledAddr(lo, addr) {
+				added = append(added, addr)
 			}
 		}
 		return nil
@@ -43,7 +44,7 @@ func addAddrs(ns netns.NS, addrs []netip.Addr) (added []netip.Addr, err error) {
 	return added, err
 }
 
-// removeAddrs removes the addresses from lo. An address that is gone already is no error.
+// removeAddrs removes addresses from the loopback interface. It ignores those that are already gone.
 func removeAddrs(ns netns.NS, addrs []netip.Addr) error {
 	if len(addrs) == 0 {
 		return nil
@@ -54,16 +55,18 @@ func removeAddrs(ns netns.NS, addrs []netip.Addr) error {
 		if err != nil {
 			return fmt.Errorf("find lo: %w", err)
 		}
-		for _, a := range addrs {
-			if err := netlink.AddrDel(lo, loopbackAddr(a)); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-				return fmt.Errorf("remove the DNS address %s from lo: %w", a, err)
+
+		for _, addr := range addrs {
+			err := netlink.AddrDel(lo, loopbackAddr(addr))
+			if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
+				return fmt.Errorf("remove the DNS address %s from lo: %w", addr, err)
 			}
 		}
 		return nil
 	})
 }
 
-// hasLabeledAddr reports whether lo has the address with our label.
+// hasLabeledAddr reports whether lo has the address, marked with addrLabel.
 func hasLabeledAddr(lo netlink.Link, a netip.Addr) bool {
 	addrs, err := netlink.AddrList(lo, netlink.FAMILY_V4)
 	return err == nil && slices.ContainsFunc(addrs, func(existing netlink.Addr) bool {
@@ -71,6 +74,7 @@ func hasLabeledAddr(lo netlink.Link, a netip.Addr) bool {
 	})
 }
 
+// loopbackAddr returns a as a /32 or /128 address that can be assigned to the loopback interface.
 func loopbackAddr(a netip.Addr) *netlink.Addr {
 	addr := &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}}
 	if a.Is4() {

@@ -1,9 +1,9 @@
 // Package listen opens the sockets of a node's DNS server.
 //
-//	listen.go    opens the sockets, or takes them over from an old process
-//	addr.go      adds the server's addresses to lo
-//	redirect.go  redirects the usual port to another one where another program has it
-//	reconcile.go      restores the addresses and redirects when another program removes them
+//	listen.go     opens the sockets, or inherits them from the old process
+//	addr.go       adds the server's addresses to the loopback interface
+//	redirect.go   redirects a port that another process uses to a free port
+//	reconcile.go  restores the addresses and redirects when another process removes them
 package listen
 
 import (
@@ -22,41 +22,44 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// ErrPortInUse means that another program has the port on one of the addresses.
+// ErrPortInUse means that another process is listening on the port at one of the addresses.
 var ErrPortInUse = errors.New("port in use")
 
-// Config says where to listen. Everything but Addrs and Port can be empty.
+// udpReadBufferSize is the requested receive buffer of each UDP socket, to absorb bursts. The kernel may grant less.
+const udpReadBufferSize = 1 << 20
+
+// Config describes the sockets to open. Only Addrs and Port are required.
 type Config struct {
 	Netns             netns.NS
-	Addrs             []netip.Addr // Open adds them to lo, unless Own is set
-	Port              uint16       // over UDP and TCP
-	MetricsPort       uint16       // another port over TCP; 0: none
-	UDPSocketsPerAddr int          // over UDP, for each address; they share the port
+	Addrs             []netip.Addr // Open adds them to the loopback interface, unless AddrsExist is set
+	Port              uint16       // DNS port, for both UDP and TCP
+	MetricsPort       uint16       // TCP port for metrics; 0 disables it
+	UDPSocketsPerAddr int          // number of UDP sockets that share the port of each address
 
-	// AddrsExist says that the machine already has the addresses. Open does not touch them then, and fails if another
-	// program has the port.
+	// AddrsExist means that the host already has the addresses. Open then leaves them alone, and fails if another process
+	// uses the port.
 	AddrsExist bool
-	// SharedNetns says that other programs may want the ports in the namespace, now or later. Open then listens on free
-	// ports, to which the usual ones are redirected.
+	// SharedNetns means that other processes in the network namespace may need the ports, now or later. Open then listens
+	// on free ports, and redirects the configured ports to them.
 	SharedNetns bool
-	Handover    *handover.Set // passes sockets between an old and a new process
+	Handover    *handover.Set // passes sockets from the old process to the new one
 	Log         *slog.Logger
 }
 
-// Sockets are open sockets.
+// Sockets holds the open sockets of a DNS server, and tracks the addresses and redirects that were set up for them.
 type Sockets struct {
 	UDP       []*net.UDPConn
 	TCP       []net.Listener
 	Metrics   []net.Listener
-	Inherited bool // an old process reads from them too
+	Inherited bool // the sockets come from the old process, which still reads from them
 
 	cfg        Config
 	addedAddrs []netip.Addr
 	redirects  []redirect
 }
 
-// Open adds the addresses to lo and opens all sockets, or takes them over from an old process. If the port for metrics
-// cannot be opened, this is only logged, because DNS works without it.
+// Open adds the addresses to the loopback interface and opens all sockets, or inherits them from the old process. A
+// failure to open the metrics port is only logged, because DNS works without it.
 func Open(ctx context.Context, cfg Config) (*Sockets, error) {
 	s := &Sockets{cfg: cfg}
 	if err := s.openAll(ctx); err != nil {
@@ -67,7 +70,8 @@ func Open(ctx context.Context, cfg Config) (*Sockets, error) {
 
 func (s *Sockets) openAll(ctx context.Context) (err error) {
 	if !s.cfg.AddrsExist {
-		if s.addedAddrs, err = addAddrs(s.cfg.Netns, s.cfg.Addrs); err != nil {
+		s.addedAddrs, err = addAddrs(s.cfg.Netns, s.cfg.Addrs)
+		if err != nil {
 			return err
 		}
 	}
@@ -76,6 +80,7 @@ func (s *Sockets) openAll(ctx context.Context) (err error) {
 		if err := s.openDNS(ctx, netip.AddrPortFrom(addr, s.cfg.Port)); err != nil {
 			return fmt.Errorf("listen for DNS in the namespace of node %s: %w", s.cfg.Netns, err)
 		}
+
 		if s.cfg.MetricsPort == 0 {
 			continue
 		}
@@ -90,7 +95,7 @@ func (s *Sockets) openAll(ctx context.Context) (err error) {
 	return s.installRedirects()
 }
 
-// StopReading makes the server read no more questions. It can still answer those that it has read.
+// StopReading stops receiving queries and connections. Queries that were already read can still be answered.
 func (s *Sockets) StopReading() {
 	for _, c := range s.UDP {
 		c.SetReadDeadline(time.Unix(1, 0))
@@ -100,13 +105,12 @@ func (s *Sockets) StopReading() {
 	}
 }
 
-// Close closes all sockets. Unless a successor uses them, it also removes the addresses and redirects that Open has
-// added.
+// Close closes all sockets. It also removes the addresses and redirects that Open added, unless a successor process
+// still needs them.
 func (s *Sockets) Close() error {
 	for _, c := range s.UDP {
 		c.Close()
 	}
-
 	for _, l := range slices.Concat(s.Metrics, s.TCP) {
 		l.Close()
 	}
@@ -122,43 +126,50 @@ func (s *Sockets) Close() error {
 	return errors.Join(err, removeAddrs(s.cfg.Netns, s.addedAddrs))
 }
 
-// openDNS opens the sockets of one address.
+// openDNS opens the TCP listener and the UDP sockets for one address.
 func (s *Sockets) openDNS(ctx context.Context, addr netip.AddrPort) error {
-	l, err := s.listenTCP(ctx, addr)
+	listener, err := s.listenTCP(ctx, addr)
 	if err != nil {
 		return explainPortInUse(addr, "TCP", err)
 	}
+	s.TCP = append(s.TCP, listener)
 
-	s.TCP = append(s.TCP, l)
-	here := addr // where the first socket is, and so all that share its port
+	return s.openUDPSockets(ctx, addr)
+}
+
+// openUDPSockets opens the UDP sockets that share the port of one address, or inherits them from the old process.
+func (s *Sockets) openUDPSockets(ctx context.Context, addr netip.AddrPort) error {
+	bound := addr // the first socket may end up on another port, and the others follow it
 	for i := range s.cfg.UDPSocketsPerAddr {
 		name := fmt.Sprintf("dns/%s/udp/%s/%d", s.cfg.Netns, addr, i)
 		inherited := true
-		c, err := s.cfg.Handover.PacketConn(name, func() (net.PacketConn, error) {
+		packetConn, err := s.cfg.Handover.PacketConn(name, func() (net.PacketConn, error) {
 			inherited = false
 			if i > 0 {
-				return s.listenUDP(ctx, here, false)
+				return s.cfg.Netns.ListenPacketShared(ctx, "udp", bound.String())
 			}
-			return listenWithFallback(addr, s.cfg,
-				func(addr netip.AddrPort) (net.PacketConn, error) { return s.listenUDP(ctx, addr, true) })
+			return listenWithFallback(addr, s.cfg, func(addr netip.AddrPort) (net.PacketConn, error) {
+				return s.listenFirstUDP(ctx, addr)
+			})
 		})
 		if err != nil {
 			return explainPortInUse(addr, "UDP", err)
 		}
 
-		u := c.(*net.UDPConn)
-		s.UDP = append(s.UDP, u)
+		conn := packetConn.(*net.UDPConn)
+		s.UDP = append(s.UDP, conn)
 		s.Inherited = s.Inherited || inherited
 		if i == 0 {
-			here = netip.AddrPortFrom(addr.Addr(), u.LocalAddr().(*net.UDPAddr).AddrPort().Port())
-			s.recordRedirect(addr, unix.IPPROTO_UDP, here)
-		}
-		if err := u.SetReadBuffer(1 << 20); err != nil { // room for bursts; the kernel may give less
-			return fmt.Errorf("set the size of the receive buffer: %w", err)
+			port := conn.LocalAddr().(*net.UDPAddr).AddrPort().Port()
+			bound = netip.AddrPortFrom(addr.Addr(), port)
+			s.recordRedirect(addr, unix.IPPROTO_UDP, bound)
 		}
 
+		if err := conn.SetReadBuffer(udpReadBufferSize); err != nil {
+			return fmt.Errorf("set the size of the receive buffer: %w", err)
+		}
 		if addr.Addr().Is4() {
-			if err := disableFragmentation(u); err != nil {
+			if err := disableFragmentation(conn); err != nil {
 				return fmt.Errorf("turn off fragmentation: %w", err)
 			}
 		}
@@ -166,47 +177,56 @@ func (s *Sockets) openDNS(ctx context.Context, addr netip.AddrPort) error {
 	return nil
 }
 
-// listenTCP opens a TCP port, or takes it over from an old process.
+// listenTCP opens a TCP listener, or inherits it from the old process.
 func (s *Sockets) listenTCP(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
-	l, err := s.cfg.Handover.Listener("dns/"+s.cfg.Netns.String()+"/tcp/"+addr.String(), func() (net.Listener, error) {
-		return listenWithFallback(addr, s.cfg, func(addr netip.AddrPort) (net.Listener, error) {
-			return s.cfg.Netns.Listen(ctx, "tcp", addr.String())
-		})
-	})
-	if err == nil {
-		s.recordRedirect(addr, unix.IPPROTO_TCP, l.Addr().(*net.TCPAddr).AddrPort())
+	listen := func(addr netip.AddrPort) (net.Listener, error) {
+		return s.cfg.Netns.Listen(ctx, "tcp", addr.String())
 	}
-	return l, err
+
+	name := "dns/" + s.cfg.Netns.String() + "/tcp/" + addr.String()
+	listener, err := s.cfg.Handover.Listener(name, func() (net.Listener, error) {
+		return listenWithFallback(addr, s.cfg, listen)
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	s.recordRedirect(addr, unix.IPPROTO_TCP, listener.Addr().(*net.TCPAddr).AddrPort())
+	return listener, nil
 }
 
-// listenUDP opens one of the sockets that share the port by SO_REUSEPORT. Another program of root could share it too
-// without notice, so the first call opens the port without that option, which fails if the port is in use.
-func (s *Sockets) listenUDP(ctx context.Context, addr netip.AddrPort, first bool) (net.PacketConn, error) {
-	if first {
-		probe, err := s.cfg.Netns.ListenPacket(ctx, "udp", addr.String())
-		if err != nil {
-			return nil, err
-		}
-		probe.Close()
+// listenFirstUDP opens the first of the sockets that share a port with SO_REUSEPORT. That option would also silently
+// share the port with another root process. So it first binds the port without the option, which fails if the port is
+// in use.
+func (s *Sockets) listenFirstUDP(ctx context.Context, addr netip.AddrPort) (net.PacketConn, error) {
+	probe, err := s.cfg.Netns.ListenPacket(ctx, "udp", addr.String())
+	if err != nil {
+		return nil, err
 	}
+	probe.Close()
+
 	return s.cfg.Netns.ListenPacketShared(ctx, "udp", addr.String())
 }
 
-// disableFragmentation forbids the fragmentation of replies (RFC 9715), because fragments can be forged, and no reply is too
-// long for a usual link. The kernel ignores reports of a smaller MTU, and need not find an IP id. IPv6 needs none of
-// this: routers never fragment, and no reply is longer than the smallest MTU.
+// disableFragmentation prevents IPv4 replies from being fragmented (RFC 9715). Fragments can be spoofed, and every
+// reply fits the MTU of common links. The kernel then also ignores reports of a smaller path MTU, and need not generate
+// IP IDs.
+//
+// IPv6 needs none of this, because its routers never fragment and every reply fits its minimum MTU.
 func disableFragmentation(c *net.UDPConn) error {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return err
 	}
+
 	controlErr := raw.Control(func(fd uintptr) {
 		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE)
 	})
 	return errors.Join(controlErr, err)
 }
 
-// explainPortInUse explains the error of a port that is in use.
+// explainPortInUse converts EADDRINUSE to an ErrPortInUse that tells the user what to do. It returns other errors
+// unchanged.
 func explainPortInUse(addr netip.AddrPort, protocol string, err error) error {
 	if errors.Is(err, unix.EADDRINUSE) {
 		return fmt.Errorf(

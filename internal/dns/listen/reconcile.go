@@ -9,13 +9,15 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// reconcileInterval is how often Keep looks at the addresses and redirects.
+// reconcileInterval is how often Reconcile checks the addresses and redirects.
 const reconcileInterval = time.Second
 
-// Reconcile restores the addresses and redirects after another program has removed them, as a firewall does with `nft
-// flush ruleset`. It returns when ctx ends, which has to be before Close, or at once if the namespace is not shared.
+// Reconcile restores the addresses and redirects if another process removes them, as a firewall does with `nft flush
+// ruleset`. It runs until ctx is done, which must happen before Close. It returns immediately if there is nothing to
+// protect, because the host owns the addresses or the namespace is not shared.
 func (s *Sockets) Reconcile(ctx context.Context) {
-	if s.cfg.AddrsExist || (!s.cfg.SharedNetns && len(s.redirects) == 0) {
+	sharesNetns := s.cfg.SharedNetns || len(s.redirects) > 0
+	if s.cfg.AddrsExist || !sharesNetns {
 		return
 	}
 
@@ -25,7 +27,8 @@ func (s *Sockets) Reconcile(ctx context.Context) {
 	var repairer redirectRepairer
 	defer repairer.close()
 
-	for failed := false; ; {
+	failed := false // a persistent error is logged only once
+	for {
 		select {
 		case <-ctx.Done():
 			return
@@ -34,6 +37,7 @@ func (s *Sockets) Reconcile(ctx context.Context) {
 		if s.cfg.Handover.HasSuccessor() {
 			return
 		}
+
 		err := errors.Join(s.repairAddrs(), repairer.repairRedirects(s))
 		if err != nil && !failed {
 			s.cfg.Log.Error("dns: cannot restore the address or the redirect of port 53; trying again", "error", err)
@@ -42,6 +46,7 @@ func (s *Sockets) Reconcile(ctx context.Context) {
 	}
 }
 
+// repairAddrs adds any missing addresses to the loopback interface again.
 func (s *Sockets) repairAddrs() error {
 	added, err := addAddrs(s.cfg.Netns, s.cfg.Addrs)
 	for _, a := range added {
@@ -52,10 +57,10 @@ func (s *Sockets) repairAddrs() error {
 	return err
 }
 
-// redirectRepairer remembers the last look at the redirects.
+// redirectRepairer checks the redirects whenever the nftables ruleset has changed.
 type redirectRepairer struct {
-	conn       *nfnl.Conn
-	generation uint32
+	conn       *nfnl.Conn // opened on first use
+	generation uint32     // ruleset generation at the last successful check
 }
 
 func (r *redirectRepairer) close() {
@@ -64,26 +69,35 @@ func (r *redirectRepairer) close() {
 	}
 }
 
-// repairRedirects compares the ports too, because a saved ruleset may bring back those of an earlier process.
+// repairRedirects reinstalls the redirects of s if they are missing. It also checks their target ports, because
+// reloading a saved ruleset may bring back the redirects of an earlier process.
 func (r *redirectRepairer) repairRedirects(s *Sockets) (err error) {
 	if r.conn == nil {
-		if r.conn, err = nfnl.Open(s.cfg.Netns); err != nil {
+		r.conn, err = nfnl.Open(s.cfg.Netns)
+		if err != nil {
 			return err
 		}
 	}
 
 	generation, err := r.conn.Generation()
-	if err != nil || generation == r.generation {
+	if err != nil {
 		return err
+	}
+	if generation == r.generation {
+		return nil
 	}
 
 	intact, err := hasRedirects(r.conn, s.redirects)
-	if err == nil && !intact {
+	if err != nil {
+		return err
+	}
+	if !intact {
 		s.cfg.Log.Info("dns: restoring the redirect of port 53")
-		err = setRedirects(s.cfg.Netns, s.redirects)
+		if err := setRedirects(s.cfg.Netns, s.redirects); err != nil {
+			return err
+		}
 	}
-	if err == nil {
-		r.generation = generation
-	}
-	return err
+
+	r.generation = generation
+	return nil
 }

@@ -13,19 +13,19 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// RedirectTable is the nf_tables table of a server that listens on another port, because another program has the usual
-// one or may want it. Otherwise there is no such table.
+// RedirectTable is the name of the nftables table that holds the port redirects. It exists only while the server
+// listens on a different port, because another process uses the configured port or may need it.
 const RedirectTable = "minato-dns"
 
-// redirect sends packets for one port of an address to another port of it.
+// redirect is a DNAT rule that sends packets from one port of an address to another port of the same address.
 type redirect struct {
 	addr             netip.Addr
-	protocol         byte // of IP
+	protocol         byte // IP protocol number
 	fromPort, toPort uint16
 }
 
-// setRedirects replaces the redirects of the namespace, in one step for each IP family. Without any it removes those
-// that a killed process has left. Open connections keep their translation.
+// setRedirects replaces the redirects in a network namespace, atomically for each IP family. An empty list removes all
+// redirects, including those left by a killed process. Established connections keep their translation.
 func setRedirects(ns netns.NS, redirects []redirect) error {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
@@ -39,12 +39,14 @@ func setRedirects(ns netns.NS, redirects []redirect) error {
 			return fmt.Errorf("redirect port 53: %w", err)
 		}
 
-		familyRedirects := slices.DeleteFunc(slices.Clone(redirects), func(r redirect) bool { return r.addr.Is6() != (family == nfnl.IPv6) })
+		isOtherFamily := func(r redirect) bool { return r.addr.Is6() != (family == nfnl.IPv6) }
+		familyRedirects := slices.DeleteFunc(slices.Clone(redirects), isOtherFamily)
+		tableExists := slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == RedirectTable })
+
 		batch := nfnl.NewBatch()
-		if slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == RedirectTable }) {
+		if tableExists {
 			batch.DeleteTable(family, RedirectTable)
 		}
-
 		addRedirects(batch, family, familyRedirects)
 		if batch.Len() == 0 {
 			continue
@@ -56,7 +58,7 @@ func setRedirects(ns netns.NS, redirects []redirect) error {
 	return nil
 }
 
-// hasRedirects reports whether both chains have a rule with the port of each redirect.
+// hasRedirects reports whether the prerouting and output chains both have a rule for the target port of each redirect.
 func hasRedirects(conn *nfnl.Conn, redirects []redirect) (bool, error) {
 	for _, r := range redirects {
 		for _, chain := range []string{"prerouting", "output"} {
@@ -69,6 +71,7 @@ func hasRedirects(conn *nfnl.Conn, redirects []redirect) (bool, error) {
 	return true, nil
 }
 
+// matchesRule reports whether an nftables rule translates to the redirect's target port.
 func (r redirect) matchesRule(rule nfnl.Rule) bool {
 	return slices.ContainsFunc(rule.Exprs, func(e nfnl.Expr) bool {
 		value, _ := nfnl.DecodeData(nfnl.Attr(e.Data, unix.NFTA_IMMEDIATE_DATA))
@@ -76,8 +79,8 @@ func (r redirect) matchesRule(rule nfnl.Rule) bool {
 	})
 }
 
-// addRedirects adds the table. Its chains come before those of the Service layer, because the first chain that
-// translates a connection wins.
+// addRedirects adds the table with the redirect rules to a batch. Its chains run before the chains for Services,
+// because the first chain that translates a connection wins.
 func addRedirects(batch *nfnl.Batch, family nfnl.Family, redirects []redirect) {
 	if len(redirects) == 0 {
 		return
@@ -99,55 +102,81 @@ func addRedirects(batch *nfnl.Batch, family nfnl.Family, redirects []redirect) {
 	}
 }
 
-func (r redirect) ruleExprs(f nfnl.Family) []nfnl.Expr {
-	offset := uint32(16) // of the destination in the header (RFC 791, 3.1)
-	if f == nfnl.IPv6 {
-		offset = 24 // RFC 8200, 3
+// ruleExprs returns the nftables expressions that match the redirect's protocol, address and port, and apply the DNAT.
+func (r redirect) ruleExprs(family nfnl.Family) []nfnl.Expr {
+	destOffset := uint32(16) // of the destination address in the IPv4 header (RFC 791, 3.1)
+	if family == nfnl.IPv6 {
+		destOffset = 24 // RFC 8200, 3
 	}
 	addr := r.addr.AsSlice()
-	port := func(p uint16) []byte { return binary.BigEndian.AppendUint16(nil, p) }
+	fromPort := binary.BigEndian.AppendUint16(nil, r.fromPort)
+	toPort := binary.BigEndian.AppendUint16(nil, r.toPort)
+
 	return []nfnl.Expr{
-		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{r.protocol}),
-		nfnl.Payload(nfnl.NetworkHeader, offset, uint32(len(addr)), nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), addr),
-		nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), port(r.fromPort)),
-		nfnl.Immediate(nfnl.R(0), addr), nfnl.Immediate(nfnl.R(4), port(r.toPort)), nfnl.DNAT(f, nfnl.R(0), nfnl.R(4)),
+		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)),
+		nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{r.protocol}),
+
+		nfnl.Payload(nfnl.NetworkHeader, destOffset, uint32(len(addr)), nfnl.R(0)),
+		nfnl.Cmp(nfnl.Equal, nfnl.R(0), addr),
+
+		nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(0)), // destination port
+		nfnl.Cmp(nfnl.Equal, nfnl.R(0), fromPort),
+
+		nfnl.Immediate(nfnl.R(0), addr),
+		nfnl.Immediate(nfnl.R(4), toPort),
+		nfnl.DNAT(family, nfnl.R(0), nfnl.R(4)),
 	}
 }
 
-// listenWithFallback opens a socket at an address or, where the port is shared or another program has it, at a free port of the
-// address, to which the port can be redirected.
+// listenWithFallback opens a socket at addr. If the namespace is shared or the port is in use, it opens a free port of
+// the same IP address instead. The caller must then redirect the original port.
 func listenWithFallback[T any](addr netip.AddrPort, cfg Config, open func(netip.AddrPort) (T, error)) (T, error) {
-	anyPort := netip.AddrPortFrom(addr.Addr(), 0)
-	if cfg.AddrsExist || addr.Addr().IsLoopback() { // packets to loopback, or from a Service, are not translated again
+	// A redirect would not work here, because packets to loopback or through a Service are not translated again.
+	if cfg.AddrsExist || addr.Addr().IsLoopback() {
 		return open(addr)
 	}
+
+	anyPort := netip.AddrPortFrom(addr.Addr(), 0)
 	if cfg.SharedNetns {
 		return open(anyPort)
 	}
-	c, err := open(addr)
+
+	socket, err := open(addr)
 	if errors.Is(err, unix.EADDRINUSE) {
 		return open(anyPort)
 	}
-	return c, err
+	return socket, err
 }
 
-// recordRedirect adds a redirect if a socket has another port than the usual one.
+// recordRedirect remembers that a redirect is needed if a socket is bound to a different port than the wanted one.
 func (s *Sockets) recordRedirect(wanted netip.AddrPort, protocol byte, bound netip.AddrPort) {
-	if bound.Port() != wanted.Port() {
-		s.redirects = append(s.redirects, redirect{wanted.Addr(), protocol, wanted.Port(), bound.Port()})
+	if bound.Port() == wanted.Port() {
+		return
 	}
+	s.redirects = append(s.redirects, redirect{
+		addr:     wanted.Addr(),
+		protocol: protocol,
+		fromPort: wanted.Port(),
+		toPort:   bound.Port(),
+	})
 }
 
-// installRedirects sends packets for the usual ports to the sockets.
+// installRedirects programs the recorded redirects into nftables. In a namespace that is not shared, a redirect means a
+// port conflict, so it logs a warning for each.
 func (s *Sockets) installRedirects() error {
-	if s.cfg.AddrsExist || !slices.ContainsFunc(s.cfg.Addrs, func(a netip.Addr) bool { return !a.IsLoopback() }) {
+	hasNonLoopbackAddr := slices.ContainsFunc(s.cfg.Addrs, func(addr netip.Addr) bool { return !addr.IsLoopback() })
+	if s.cfg.AddrsExist || !hasNonLoopbackAddr {
 		return nil
 	}
-	for _, r := range s.redirects {
-		if !s.cfg.SharedNetns {
+
+	if !s.cfg.SharedNetns {
+		for _, r := range s.redirects {
 			s.cfg.Log.Warn("dns: another program has the port, so it is redirected; to end that, stop the program or let it "+
-				"listen on other addresses, and restart", "address", netip.AddrPortFrom(r.addr, r.fromPort),
-				"protocol", protocolName(r.protocol), "port", r.toPort, "see", fmt.Sprintf("ss -lnp 'sport = %d'", r.fromPort))
+				"listen on other addresses, and restart",
+				"address", netip.AddrPortFrom(r.addr, r.fromPort),
+				"protocol", protocolName(r.protocol),
+				"port", r.toPort,
+				"see", fmt.Sprintf("ss -lnp 'sport = %d'", r.fromPort))
 		}
 	}
 	return setRedirects(s.cfg.Netns, s.redirects)
