@@ -28,7 +28,7 @@ func BenchmarkRespond(b *testing.B) {
 		{"NXDOMAIN by search list", "www.example.com.default.svc.cluster.local."},
 	} {
 		b.Run(c.kind, func(b *testing.B) {
-			r := responder{server: s, counters: s.newCounters("udp", false)}
+			r := responder{server: s, counters: s.newCounters("udp", localhost.AsSlice())}
 			q := pack(b, dnstest.Question(c.name, mdns.TypeA).SetEdns0(1232, false))
 			out := make([]byte, 0, maxUDPSize)
 			b.ReportAllocs()
@@ -91,7 +91,7 @@ func BenchmarkCached(b *testing.B) {
 		Settings: asking(dnstest.Start(b, dnstest.Answering("192.0.2.1", 60)))})
 	question := dnstest.Question("www.example.com.", mdns.TypeA)
 	dnstest.Exchange(b, "udp", at, question)
-	r := responder{server: s, counters: s.newCounters("udp", false)}
+	r := responder{server: s, counters: s.newCounters("udp", localhost.AsSlice())}
 	q, out := pack(b, question), make([]byte, 0, maxUDPSize)
 	b.ReportAllocs()
 	for b.Loop() {
@@ -107,7 +107,7 @@ func BenchmarkChain(b *testing.B) {
 		b.Run(c.kind, func(b *testing.B) {
 			s, _ := startServer(b, Config{Table: testTable(b, world())})
 			applyCorefile(b, s, ". {; "+c.lines+"; kubernetes cluster.local in-addr.arpa ip6.arpa; cache 30; }")
-			r := responder{server: s, counters: s.newCounters("udp", false)}
+			r := responder{server: s, counters: s.newCounters("udp", localhost.AsSlice())}
 			q, out := pack(b, web()), make([]byte, 0, maxUDPSize)
 			b.ReportAllocs()
 			for b.Loop() {

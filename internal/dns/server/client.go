@@ -10,39 +10,43 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// LookupAddrs looks up the addresses of a fully qualified name at a DNS server, as a client in a network namespace
-// does. A name that does not exist has none; an error means that there was no answer.
+// LookupAddrs queries a DNS server for the IPv4 and IPv6 addresses of a fully qualified name, as a client in the
+// network namespace ns. A name that does not exist has no addresses, and is not an error.
 func LookupAddrs(ctx context.Context, ns netns.NS, server netip.AddrPort, name string) (addrs []netip.Addr, err error) {
-	conn, err := ns.DialContext(ctx, "tcp", server.String()) // over TCP no answer is too long
+	conn, err := ns.DialContext(ctx, "tcp", server.String()) // TCP avoids truncated answers
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
 
 	for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
-		question := new(dns.Msg).SetQuestion(dns.Fqdn(name), qtype)
-		answer, _, err := new(dns.Client).ExchangeWithConnContext(ctx, question, &dns.Conn{Conn: conn})
+		query := new(dns.Msg).SetQuestion(dns.Fqdn(name), qtype)
+		reply, _, err := new(dns.Client).ExchangeWithConnContext(ctx, query, &dns.Conn{Conn: conn})
 		switch {
 		case err != nil:
 			return nil, err
-		case answer.Rcode == dns.RcodeNameError:
+		case reply.Rcode == dns.RcodeNameError:
 			return nil, nil
-		case answer.Rcode != dns.RcodeSuccess:
-			return nil, errors.New(dns.RcodeToString[answer.Rcode])
+		case reply.Rcode != dns.RcodeSuccess:
+			return nil, errors.New(dns.RcodeToString[reply.Rcode])
 		}
 
-		for _, r := range answer.Answer {
-			var a netip.Addr
-			switch r := r.(type) {
-			case *dns.A:
-				a, _ = netip.AddrFromSlice(r.A)
-			case *dns.AAAA:
-				a, _ = netip.AddrFromSlice(r.AAAA)
-			}
-			if a.IsValid() {
-				addrs = append(addrs, a.Unmap())
+		for _, rr := range reply.Answer {
+			if addr, ok := recordAddr(rr); ok {
+				addrs = append(addrs, addr.Unmap())
 			}
 		}
 	}
 	return addrs, nil
+}
+
+// recordAddr returns the address in an A or AAAA record.
+func recordAddr(rr dns.RR) (addr netip.Addr, ok bool) {
+	switch rr := rr.(type) {
+	case *dns.A:
+		return netip.AddrFromSlice(rr.A)
+	case *dns.AAAA:
+		return netip.AddrFromSlice(rr.AAAA)
+	}
+	return netip.Addr{}, false
 }

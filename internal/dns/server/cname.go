@@ -10,41 +10,48 @@ import (
 	"minato/internal/dns/directive"
 )
 
-// maxCNAMEChain ends CNAMEs that lead to each other.
+// maxCNAMEChain limits how many CNAMEs are followed, so that loops end.
 const maxCNAMEChain = 8
 
-// followCNAME asks the whole server about the target of a CNAME, as CoreDNS does, so that all directives apply to it.
-// complete makes the reply from the answer, which is nil if there is none. It may run in another goroutine.
-func (r *responder) followCNAME(target string, out, b []byte,
-	complete func(q *query, out []byte, found *mdns.Msg) []byte) []byte {
+// followCNAME resolves the target of a CNAME by sending it through the whole server again, so that all directives apply
+// to it, as in CoreDNS. complete builds the client's reply from the result, which is nil if the target could not be
+// resolved. complete may run later, in another goroutine.
+func (r *responder) followCNAME(
+	target string, out, request []byte, complete func(q *query, out []byte, resolved *mdns.Msg) []byte,
+) []byte {
+	// Copy the state that buildReply needs, because r and request are reused for the next message.
 	q := r.query
-	head := bytes.Clone(b[:r.query.questionEnd])
-	count := r.counters
+	requestHead := bytes.Clone(request[:q.questionEnd])
+	counters := r.counters
 	zone := r.zone
-	finish := func(reply []byte) []byte {
-		found := new(mdns.Msg)
-		if found.Unpack(reply) != nil || (found.Rcode != dns.RcodeSuccess && found.Rcode != dns.RcodeNXDomain) {
-			found = nil
+
+	buildReply := func(targetReply []byte) []byte {
+		resolved := new(mdns.Msg)
+		if err := resolved.Unpack(targetReply); err != nil || !isConclusiveRcode(resolved.Rcode) {
+			resolved = nil
 		}
-		reply = complete(&q, q.startReply(nil, head), found)
-		if found != nil && found.Truncated {
-			reply[2] |= flagTC >> 8
+
+		reply := complete(&q, q.startReply(nil, requestHead), resolved)
+		if resolved != nil && resolved.Truncated {
+			reply[flagsOffset] |= flagTC >> 8
 		}
-		count.countRcode(zone, replyRcode(reply))
+		counters.countRcode(zone, replyRcode(reply))
 		return reply
 	}
 	if r.cnameDepth == maxCNAMEChain {
-		return append(out[:0], finish(nil)...)
+		return append(out[:0], buildReply(nil)...)
 	}
 
-	other := append(bytes.Clone(b[:headerLen]), target...)
-	other = binary.BigEndian.AppendUint16(other, q.qtype)
-	other = binary.BigEndian.AppendUint16(other, classIN)
-	other = append(other, b[q.questionEnd:]...)
-	waits := false
+	// Repeat the client's request with the target as its name.
+	targetRequest := append(bytes.Clone(request[:headerLen]), target...)
+	targetRequest = binary.BigEndian.AppendUint16(targetRequest, q.qtype)
+	targetRequest = binary.BigEndian.AppendUint16(targetRequest, classIN)
+	targetRequest = append(targetRequest, request[q.questionEnd:]...)
+
+	deferred := false
 	inner := responder{
 		server:     r.server,
-		counters:   new(socketCounters),
+		counters:   new(socketCounters), // internal queries do not appear in metrics
 		overTCP:    r.overTCP,
 		client:     r.client,
 		receivedAt: r.receivedAt,
@@ -52,55 +59,60 @@ func (r *responder) followCNAME(target string, out, b []byte,
 		cnameDepth: r.cnameDepth + 1,
 		deferReply: func() func([]byte) {
 			send := r.deferObservedReply()
-			waits = true
-			return func(reply []byte) { send(finish(reply)) }
+			deferred = true
+			return func(targetReply []byte) { send(buildReply(targetReply)) }
 		},
 	}
 
-	reply := inner.respond(nil, other, maxTCPSize)
-	if waits {
+	targetReply := inner.respond(nil, targetRequest, maxTCPSize)
+	if deferred {
 		return out[:0]
 	}
-	return append(out[:0], finish(reply)...)
+	return append(out[:0], buildReply(targetReply)...)
 }
 
-// followPluginCNAME adds the addresses of the target to a template's reply that ends with a CNAME. ok is false for other
-// replies.
+// followPluginCNAME handles an A or AAAA query that a plugin such as template answers with a CNAME. It adds the
+// addresses of the target to the reply. ok is false if the answer does not end in a CNAME.
 func (r *responder) followPluginCNAME(answer *directive.Reply, out, request []byte) (reply []byte, ok bool) {
-	if len(answer.Answer) == 0 || (r.query.qtype != dns.TypeA && r.query.qtype != dns.TypeAAAA) {
+	isAddrQuery := r.query.qtype == dns.TypeA || r.query.qtype == dns.TypeAAAA
+	if len(answer.Answer) == 0 || !isAddrQuery {
 		return nil, false
 	}
 
-	alias, ok := answer.Answer[len(answer.Answer)-1].(*mdns.CNAME)
+	cname, ok := answer.Answer[len(answer.Answer)-1].(*mdns.CNAME)
+	if !ok {
+		return nil, false
+	}
+	target, ok := dns.ParseName(cname.Target)
 	if !ok {
 		return nil, false
 	}
 
-	target, ok := dns.ParseName(alias.Target)
-	if !ok {
-		return nil, false
-	}
-
-	return r.followCNAME(target, out, request, func(q *query, out []byte, resolved *mdns.Msg) []byte {
+	complete := func(q *query, out []byte, resolved *mdns.Msg) []byte {
 		if resolved != nil {
 			answer.Answer = append(answer.Answer, resolved.Answer...)
 		}
 		return q.writeRecords(out, flagAA, answer)
-	}), true
+	}
+	return r.followCNAME(target, out, request, complete), true
 }
 
-// followExternalName is chase for a target to which other directives than forward may apply.
+// followExternalName adds the addresses of an ExternalName's target to the CNAMEs in out. Unlike forwardExternalName,
+// it also applies directives other than forward to the target.
 func (r *responder) followExternalName(out, request []byte, answer dns.Answer) []byte {
-	cnames := new(mdns.Msg)
 	flags := r.recursionFlag() | flagAA
-	binary.BigEndian.PutUint16(out[6:], answer.Answers)
+
+	cnames := new(mdns.Msg)
+	binary.BigEndian.PutUint16(out[answerCountOffset:], answer.Answers)
 	if err := cnames.Unpack(out); err != nil {
 		return r.finishAndCount(out, flags, dns.RcodeSuccess, answer.Answers, 0, 0)
 	}
-	return r.followCNAME(answer.CNAMETarget, out, request, func(q *query, out []byte, resolved *mdns.Msg) []byte {
+
+	complete := func(q *query, out []byte, resolved *mdns.Msg) []byte {
 		if resolved != nil {
 			cnames.Answer = append(cnames.Answer, resolved.Answer...)
 		}
 		return q.writeRecords(out, flags, &directive.Reply{Answer: cnames.Answer})
-	})
+	}
+	return r.followCNAME(answer.CNAMETarget, out, request, complete)
 }

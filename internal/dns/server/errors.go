@@ -12,36 +12,43 @@ import (
 
 const errorLogInterval = 5 * time.Second
 
-// logSampler picks one event in errorLogInterval for the log. It is safe for concurrent use.
+// logSampler limits a recurring log message to one line per errorLogInterval. It is safe for concurrent use.
 type logSampler struct {
-	nextLogAt atomic.Int64 // unix nanoseconds from which a line may be written
-	unlogged  atomic.Int64
+	nextLogAt atomic.Int64 // earliest time of the next line, in Unix nanoseconds
+	unlogged  atomic.Int64 // number of events since the last line
 }
 
-// recordEvent returns the number of events that a line stands for, or 0 if no line is due.
+// recordEvent counts an event. If a log line is due, it returns the number of events since the previous line. Otherwise
+// it returns 0.
 func (s *logSampler) recordEvent() int64 {
-	n := s.unlogged.Add(1)
+	events := s.unlogged.Add(1)
+
 	now := time.Now().UnixNano()
-	next := s.nextLogAt.Load()
-	if now < next || !s.nextLogAt.CompareAndSwap(next, now+int64(errorLogInterval)) {
+	nextLogAt := s.nextLogAt.Load()
+	if now < nextLogAt {
 		return 0
 	}
-	s.unlogged.Add(-n)
-	return n
+	if !s.nextLogAt.CompareAndSwap(nextLogAt, now+int64(errorLogInterval)) {
+		return 0 // another goroutine writes the line
+	}
+
+	s.unlogged.Add(-events)
+	return events
 }
 
-// logFailure logs a query that a limit has rejected, and one without an answer if the Corefile wants that.
+// logFailure logs a forwarded query that a limit has rejected. If the Corefile enables error logging, it also logs
+// queries that end in SERVFAIL. Both messages are rate-limited.
 func (s *Server) logFailure(q *query, client netip.Addr, answer *forward.Answer) {
 	switch {
 	case answer.ExceededLimit != "":
-		if n := s.rejectionSampler.recordEvent(); n > 0 {
-			s.log.Warn("dns: a limit has rejected queries", "limit", answer.ExceededLimit, "client", client, "name", q.name.String(),
-				"queries", n)
+		if count := s.rejectionSampler.recordEvent(); count > 0 {
+			s.log.Warn("dns: a limit has rejected queries",
+				"limit", answer.ExceededLimit, "client", client, "name", q.name.String(), "queries", count)
 		}
 	case answer.Rcode == mdns.RcodeServerFailure && s.settings.Load().LogErrors:
-		if n := s.failureSampler.recordEvent(); n > 0 {
-			s.log.Warn("dns: no upstream answered", "name", q.name.String(), "type", mdns.Type(q.qtype).String(),
-				"questions", n)
+		if count := s.failureSampler.recordEvent(); count > 0 {
+			s.log.Warn("dns: no upstream answered",
+				"name", q.name.String(), "type", mdns.Type(q.qtype).String(), "questions", count)
 		}
 	}
 }

@@ -19,7 +19,7 @@ func respondTo(t testing.TB, b []byte) *mdns.Msg {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := responder{server: s, counters: s.newCounters("udp", false)}
+	r := responder{server: s, counters: s.newCounters("udp", localhost.AsSlice())}
 	out := r.respond(nil, b, maxUDPSize)
 	if len(out) == 0 {
 		return nil
@@ -241,7 +241,7 @@ func TestNoAllocationForOwnNames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := responder{server: s, counters: s.newCounters("udp", false)}
+	r := responder{server: s, counters: s.newCounters("udp", localhost.AsSlice())}
 	out := make([]byte, 0, maxUDPSize)
 	for name, qtype := range map[string]uint16{
 		"web.default.svc.cluster.local.": mdns.TypeA, "_http._tcp.web.default.svc.cluster.local.": mdns.TypeSRV,
@@ -285,7 +285,7 @@ func FuzzParse(f *testing.F) {
 				t.Fatalf("name %q, the other reads %q (%v)", q.name.Wire(), wire[:n], err)
 			}
 		}
-		r := responder{server: s, counters: s.newCounters("udp", false)}
+		r := responder{server: s, counters: s.newCounters("udp", localhost.AsSlice())}
 		for _, limit := range []int{maxUDPSize, maxTCPSize} {
 			out := r.respond(nil, b, limit)
 			if len(out) == 0 {

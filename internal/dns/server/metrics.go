@@ -1,140 +1,152 @@
 package server
 
 import (
+	"net"
 	"sync/atomic"
 	"time"
 
 	mdns "github.com/miekg/dns"
 )
 
-// countedTypes are the types of questions with a counter of their own. The last one is for all others, as in CoreDNS
-// (plugin/metrics/vars).
+// countedTypes lists the query types that have their own counter, as in CoreDNS (plugin/metrics/vars). The final 0
+// collects all other types.
 var countedTypes = [...]uint16{
 	mdns.TypeA, mdns.TypeAAAA, mdns.TypeSRV, mdns.TypePTR, mdns.TypeTXT, mdns.TypeCNAME, mdns.TypeNS, mdns.TypeSOA,
-	mdns.TypeMX,
-	mdns.TypeHTTPS, mdns.TypeSVCB, mdns.TypeDNSKEY, mdns.TypeDS, mdns.TypeNSEC, mdns.TypeNSEC3, mdns.TypeRRSIG,
-	mdns.TypeANY, 0,
+	mdns.TypeMX, mdns.TypeHTTPS, mdns.TypeSVCB, mdns.TypeDNSKEY, mdns.TypeDS, mdns.TypeNSEC, mdns.TypeNSEC3,
+	mdns.TypeRRSIG, mdns.TypeANY, 0,
 }
 
-const clusterZone, externalZone = 0, 1
+// Metrics distinguish two kinds of zones. These constants index socketCounters.zones.
+const (
+	clusterZone  = 0 // names that the table answers
+	externalZone = 1 // all other names
+)
 
-// socketCounters are the counters of one socket, so that threads do not compete for them. They may be read at any time.
+// socketCounters holds the metrics of one socket. Each socket has its own, so that threads do not contend for them.
+// They may be read at any time.
 type socketCounters struct {
 	proto, family string
-	zones         [2]zoneCounters // our own, others
+	zones         [2]zoneCounters // indexed by clusterZone and externalZone
 }
 
+// zoneCounters holds the metrics of one socket for one kind of zone.
 type zoneCounters struct {
 	types         [len(countedTypes)]atomic.Uint64
-	rcodes        [17]atomic.Uint64 // by response code; the last is BADVERS
+	rcodes        [17]atomic.Uint64 // indexed by response code, up to BADVERS
 	dnssecQueries atomic.Uint64
-	querySizes    histogram // bytes of questions
-	replySizes    histogram // bytes of replies
-	duration      histogram // nanoseconds
+	querySizes    histogram // in bytes
+	replySizes    histogram // in bytes
+	duration      histogram // in nanoseconds
 }
 
+// countQuery records the type, size and DO bit of a query.
 func (c *socketCounters) countQuery(zone int, q *query) {
-	z := &c.zones[zone]
+	counters := &c.zones[zone]
 	if q.dnssecOK {
-		z.dnssecQueries.Add(1)
+		counters.dnssecQueries.Add(1)
 	}
-	z.querySizes.observe(int64(q.length), sizeBuckets)
-	last := len(countedTypes) - 1
-	for i, t := range countedTypes[:last] {
-		if t == q.qtype {
-			z.types[i].Add(1)
+	counters.querySizes.observe(int64(q.length), sizeBuckets)
+
+	otherTypes := len(countedTypes) - 1
+	for i, qtype := range countedTypes[:otherTypes] {
+		if qtype == q.qtype {
+			counters.types[i].Add(1)
 			return
 		}
 	}
-	z.types[last].Add(1)
+	counters.types[otherTypes].Add(1)
 }
 
 func (c *socketCounters) countRcode(zone, rcode int) {
 	c.zones[zone].rcodes[min(rcode, rcodeBadVersion)].Add(1)
 }
 
-// observeReply counts a reply, with its size and the time since the question came.
+// observeReply records the size of a reply, and the time since its query was received.
 func (c *socketCounters) observeReply(zone, size int, elapsed time.Duration) {
 	c.zones[zone].replySizes.observe(int64(size), sizeBuckets)
 	c.zones[zone].duration.observe(int64(elapsed), durationBuckets)
 }
 
-// Buckets are CoreDNS's: plugin/metrics/vars and plugin.TimeBuckets.
+// The histogram buckets are the same as in CoreDNS (plugin/metrics/vars and plugin.TimeBuckets).
 var (
 	sizeBuckets     = []int64{0, 100, 200, 300, 400, 511, 1023, 2047, 4095, 8291, 16e3, 32e3, 48e3, 64e3}
-	durationBuckets = func() (b []int64) {
-		for d := 250 * time.Microsecond; len(b) < 16; d *= 2 {
-			b = append(b, int64(d))
+	durationBuckets = func() (buckets []int64) {
+		for bound := 250 * time.Microsecond; len(buckets) < 16; bound *= 2 {
+			buckets = append(buckets, int64(bound))
 		}
-		return b
+		return buckets
 	}()
 )
 
-// histogram counts values in at most 17 buckets, of which the last has no upper end. It allocates nothing.
+// histogram counts values in up to 17 buckets without allocating. The last bucket has no upper bound.
 type histogram struct {
 	counts [17]atomic.Uint64
 	sum    atomic.Int64
 }
 
-func (h *histogram) observe(v int64, buckets []int64) {
+// observe adds a value. buckets lists the upper bounds, and must be the same in every call.
+func (h *histogram) observe(value int64, buckets []int64) {
 	i := 0
-	for i < len(buckets) && v > buckets[i] {
+	for i < len(buckets) && value > buckets[i] {
 		i++
 	}
 	h.counts[i].Add(1)
-	h.sum.Add(v)
+	h.sum.Add(value)
 }
 
-// histogramSum is a sum of histograms in the form that Prometheus needs.
+// histogramSum is the total of several histograms, in the form that Prometheus needs.
 type histogramSum struct {
 	count, sum float64
-	buckets    map[float64]uint64 // cumulative
+	buckets    map[float64]uint64 // cumulative count by upper bound
 }
 
-// addHistogram adds a histogram; unit turns its values into those of the metric.
+// addHistogram adds h to the total. Its values and bucket bounds are multiplied by unit.
 func (s *histogramSum) addHistogram(h *histogram, buckets []int64, unit float64) {
 	if s.buckets == nil {
 		s.buckets = make(map[float64]uint64, len(buckets))
 	}
-	total := uint64(0)
+
+	var cumulative uint64
 	for i := range h.counts {
-		total += h.counts[i].Load()
+		cumulative += h.counts[i].Load()
 		if i < len(buckets) {
-			s.buckets[float64(buckets[i])*unit] += total
+			s.buckets[float64(buckets[i])*unit] += cumulative
 		}
 	}
-	s.count += float64(total)
+
+	s.count += float64(cumulative)
 	s.sum += float64(h.sum.Load()) * unit
 }
 
-// newCounters adds the counters of one more socket.
-func (s *Server) newCounters(proto string, ipv6 bool) *socketCounters {
-	c := &socketCounters{proto: proto, family: "1"}
-	if ipv6 {
-		c.family = "2"
+// newCounters creates and registers the counters of a socket that is bound to ip.
+func (s *Server) newCounters(proto string, ip net.IP) *socketCounters {
+	counters := &socketCounters{proto: proto, family: "1"} // CoreDNS labels IPv4 as 1, and IPv6 as 2
+	if ip.To4() == nil {
+		counters.family = "2"
 	}
+
 	s.countersMu.Lock()
 	defer s.countersMu.Unlock()
-	s.counters = append(s.counters, c)
-	return c
+	s.counters = append(s.counters, counters)
+	return counters
 }
 
-// RequestCount counts the queries over UDP and the connections over TCP. It stops growing when the nodes' proxies no
-// longer send clients to this server.
+// RequestCount returns the number of UDP queries plus the number of TCP connections so far. It stops growing once the
+// proxies on the nodes no longer send clients to this server.
 func (s *Server) RequestCount() uint64 {
 	s.countersMu.Lock()
 	defer s.countersMu.Unlock()
 
-	n := s.acceptedConns.Load()
-	for _, c := range s.counters {
-		if c.proto != "udp" {
+	total := s.acceptedConns.Load()
+	for _, socket := range s.counters {
+		if socket.proto != "udp" {
 			continue
 		}
-		for z := range c.zones {
-			for t := range c.zones[z].types {
-				n += c.zones[z].types[t].Load()
+		for zone := range socket.zones {
+			for i := range socket.zones[zone].types {
+				total += socket.zones[zone].types[i].Load()
 			}
 		}
 	}
-	return n
+	return total
 }

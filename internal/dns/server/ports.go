@@ -13,104 +13,112 @@ import (
 	"minato/internal/dns/forward"
 )
 
-// innerServers serve the server blocks that a Corefile has on other ports, for its own forwards to 127.0.0.1. Each
-// listens on a free port of loopback, because this machine's ports are not the Corefile's to take.
+// innerServers runs the server blocks that a Corefile defines on other ports, as targets of its own forwards to
+// 127.0.0.1. Each one listens on a free loopback port instead, because the Corefile must not occupy ports of the host.
 type innerServers struct {
 	mu     sync.Mutex
-	byPort map[uint16]*innerServer // by the port in the Corefile
+	byPort map[uint16]*innerServer // keyed by the port in the Corefile
 	closed bool
 }
 
-// innerServer is a Server with its own upstreams and cache.
+// innerServer serves the server blocks of one Corefile port. It has its own upstreams and cache.
 type innerServer struct {
 	*Server
-	addr netip.AddrPort
+	addr netip.AddrPort // where it really listens
 	stop func()
 }
 
 var localhost = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// configurePorts starts, changes and stops inner servers. It returns c with forwards that lead to them.
-func (s *Server) configurePorts(c directive.Settings) (directive.Settings, error) {
-	in := &s.inner
-	in.mu.Lock()
-	defer in.mu.Unlock()
+// configurePorts starts, reconfigures and stops inner servers to match settings.Ports. It returns the settings with
+// their forwards redirected to those servers.
+func (s *Server) configurePorts(settings directive.Settings) (directive.Settings, error) {
+	servers := &s.inner
+	servers.mu.Lock()
+	defer servers.mu.Unlock()
 
-	if in.closed || len(c.Ports)+len(in.byPort) == 0 {
-		return c, nil
+	if servers.closed || len(settings.Ports)+len(servers.byPort) == 0 {
+		return settings, nil
 	}
-	if err := c.Validate(); err != nil {
-		return c, err
-	}
-	if in.byPort == nil {
-		in.byPort = map[uint16]*innerServer{}
+	if err := settings.Validate(); err != nil {
+		return settings, err
 	}
 
-	for port := range c.Ports {
-		if in.byPort[port] != nil {
+	// Start servers for new ports.
+	if servers.byPort == nil {
+		servers.byPort = map[uint16]*innerServer{}
+	}
+	for port := range settings.Ports {
+		if servers.byPort[port] != nil {
 			continue
 		}
-		started, err := s.startInnerServer()
+		inner, err := s.startInnerServer()
 		if err != nil {
-			return c, fmt.Errorf("serve the server blocks of port %d: %w", port, err)
+			return settings, fmt.Errorf("serve the server blocks of port %d: %w", port, err)
 		}
-		in.byPort[port] = started
+		servers.byPort[port] = inner
 	}
 
-	for port, inner := range in.byPort {
-		if _, ok := c.Ports[port]; !ok {
+	// Stop the servers of removed ports.
+	for port, inner := range servers.byPort {
+		if _, ok := settings.Ports[port]; !ok {
 			inner.stop()
-			delete(in.byPort, port)
+			delete(servers.byPort, port)
 		}
 	}
 
-	for port, settings := range c.Ports {
-		if err := in.byPort[port].Configure(in.redirectForwards(settings)); err != nil {
-			return c, err
+	for port, portSettings := range settings.Ports {
+		redirected := servers.redirectForwards(portSettings)
+		if err := servers.byPort[port].Configure(redirected); err != nil {
+			return settings, err
 		}
 	}
-	return in.redirectForwards(c), nil
+	return servers.redirectForwards(settings), nil
 }
 
-// redirectForwards replaces the Corefile's ports in forwards by those of the inner servers.
-func (in *innerServers) redirectForwards(settings directive.Settings) directive.Settings {
+// redirectForwards returns a copy of settings without Ports, in which forwards to those ports on 127.0.0.1 point to the
+// inner servers.
+func (s *innerServers) redirectForwards(settings directive.Settings) directive.Settings {
 	rules := make([]forward.Rule, len(settings.Forward))
 	for i, rule := range settings.Forward {
 		rule.Upstreams = slices.Clone(rule.Upstreams)
 		for j, upstream := range rule.Upstreams {
-			if inner := in.byPort[upstream.Port()]; inner != nil && upstream.Addr() == localhost {
+			if inner := s.byPort[upstream.Port()]; inner != nil && upstream.Addr() == localhost {
 				rule.Upstreams[j] = inner.addr
 			}
 		}
 		rules[i] = rule
 	}
+
 	settings.Forward = rules
 	settings.Ports = nil
 	return settings
 }
 
-// close stops all inner servers for good.
-func (in *innerServers) close() {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	for _, inner := range in.byPort {
+// close stops all inner servers, and prevents new ones from starting.
+func (s *innerServers) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for _, inner := range s.byPort {
 		inner.stop()
 	}
-	in.byPort = nil
-	in.closed = true
+	s.byPort = nil
+	s.closed = true
 }
 
-// startInnerServer starts a server without settings, in the namespace from which upstreams are asked.
+// startInnerServer starts a server with empty settings. It listens in the network namespace from which upstreams are
+// queried.
 func (s *Server) startInnerServer() (*innerServer, error) {
 	udp, tcp, err := s.listenOnLoopback()
 	if err != nil {
 		return nil, err
 	}
 
-	addr := netip.AddrPortFrom(localhost, udp.LocalAddr().(*net.UDPAddr).AddrPort().Port())
+	port := udp.LocalAddr().(*net.UDPAddr).AddrPort().Port()
 	cfg := s.cfg
 	cfg.Addrs = []netip.Addr{localhost}
-	cfg.Port = addr.Port()
+	cfg.Port = port
 	cfg.Settings = directive.Settings{}
 	inner, err := New(cfg)
 	if err != nil {
@@ -119,27 +127,28 @@ func (s *Server) startInnerServer() (*innerServer, error) {
 
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	for _, serve := range []func() error{
-		func() error { return inner.serveUDP(udp) }, func() error { return inner.serveTCP(ctx, tcp) },
-	} {
+	startServing := func(serve func() error) {
 		wg.Go(func() {
 			if err := serve(); err != nil && ctx.Err() == nil {
 				s.log.Warn("dns: server blocks on another port are no longer served", "error", err)
 			}
 		})
 	}
+	startServing(func() error { return inner.serveUDP(udp) })
+	startServing(func() error { return inner.serveTCP(ctx, tcp) })
 
-	return &innerServer{inner, addr, func() {
+	stop := func() {
 		cancel()
 		udp.Close()
 		tcp.Close()
 		inner.forwarder.Cancel()
 		wg.Wait()
 		inner.forwarder.Close()
-	}}, nil
+	}
+	return &innerServer{Server: inner, addr: netip.AddrPortFrom(localhost, port), stop: stop}, nil
 }
 
-// listenOnLoopback opens a port of loopback that is free for both UDP and TCP.
+// listenOnLoopback listens on a loopback port that is free for both UDP and TCP.
 func (s *Server) listenOnLoopback() (*net.UDPConn, *net.TCPListener, error) {
 	const maxAttempts = 20
 	for attempt := 1; ; attempt++ {
@@ -147,10 +156,12 @@ func (s *Server) listenOnLoopback() (*net.UDPConn, *net.TCPListener, error) {
 		if err != nil {
 			return nil, nil, err
 		}
+
 		tcp, err := s.cfg.UpstreamNetns.Listen(context.Background(), "tcp4", udp.LocalAddr().String())
 		if err == nil {
 			return udp.(*net.UDPConn), tcp.(*net.TCPListener), nil
 		}
+
 		udp.Close()
 		if attempt == maxAttempts {
 			return nil, nil, err

@@ -12,9 +12,9 @@ import (
 
 const (
 	headerLen  = 12
-	optLen     = 11   // an OPT record without options
-	minUDPSize = 512  // size that a client accepts if it does not say more (RFC 1035, 4.2.1)
-	maxUDPSize = 1232 // size that needs no fragments on any usual link (DNS Flag Day 2020)
+	optLen     = 11   // length of an OPT record without options
+	minUDPSize = 512  // reply size that every client accepts (RFC 1035, 4.2.1)
+	maxUDPSize = 1232 // reply size that avoids fragmentation on all common links (DNS Flag Day 2020)
 	maxTCPSize = 65535
 
 	typeOPT  = 41
@@ -22,84 +22,109 @@ const (
 	typeAXFR = 252
 	classIN  = 1
 
-	flagQR = 1 << 15
-	flagAA = 1 << 10
-	flagTC = 1 << 9
-	flagRD = 1 << 8
-	flagRA = 1 << 7
-	flagAD = 1 << 5
-	flagCD = 1 << 4
-
-	rcodeBadVersion = 16 // its upper bits are in the OPT record (RFC 6891, 6.1.3)
+	rcodeBadVersion = 16 // BADVERS; its upper bits go into the OPT record (RFC 6891, 6.1.3)
 )
 
-// query has the parts of a received message that the server needs. It is reused, so that parsing allocates nothing.
+// Offsets of the fields in the message header (RFC 1035, 4.1.1).
+const (
+	flagsOffset          = 2
+	questionCountOffset  = 4
+	answerCountOffset    = 6
+	authorityCountOffset = 8
+	extraCountOffset     = 10
+)
+
+// Bits in the flags field of the header.
+const (
+	noFlags = 0
+	flagQR  = 1 << 15 // the message is a response
+	flagAA  = 1 << 10 // authoritative answer
+	flagTC  = 1 << 9  // truncated
+	flagRD  = 1 << 8  // recursion desired
+	flagRA  = 1 << 7  // recursion available
+	flagAD  = 1 << 5  // authenticated data
+	flagCD  = 1 << 4  // checking disabled
+
+	opcodeMask = 15 << 11
+	rcodeMask  = 15
+)
+
+// query holds the parts of a received message that the server needs. It is reused, so that parsing does not allocate.
 type query struct {
 	name dns.Name
 	queryFields
 }
 
-// queryFields are reset for each message. The name is large, and parsing overwrites it.
+// queryFields holds the fields of a query that are reset for each message. The name is not among them, because it is
+// large and parsing overwrites it anyway.
 type queryFields struct {
 	qtype       uint16
 	class       uint16
 	flags       uint16
-	questionEnd int // offset after the question; 0 when that could not be read
-	length      int // of the message
-	rcode       int // the reason to refuse the message, 0 for none
+	questionEnd int // offset just past the question section; 0 if the question could not be parsed
+	length      int // size of the whole message
+	rcode       int // response code with which the query must be rejected; 0 if it is valid
 
-	edns        bool
-	dnssecOK    bool
-	maxReplyLen int // bytes of the reply
+	edns        bool // the query has an OPT record
+	dnssecOK    bool // the DO bit is set
+	maxReplyLen int
 
-	shuffle bool // the addresses in the reply get a random order
+	shuffle bool // randomize the order of the addresses in the reply
 }
 
-// parse reads a message from the network. The reply may have at most limit bytes: maxTCPSize, or maxUDPSize and then not more
-// than the client accepts. parse returns false if the message must not be answered: because it is malformed, or an
-// answer itself. Two servers that answer answers would never stop.
+// parse reads a message into q. limit is maxTCPSize or maxUDPSize; for UDP, the reply is further limited to the size
+// that the client accepts. If the query must be rejected, parse sets q.rcode.
+//
+// It returns false if the message must not be answered at all, because it has no header or is itself a response. Two
+// servers that replied to responses would never stop.
 func (q *query) parse(msg []byte, limit int) bool {
 	if len(msg) < headerLen {
 		return false
 	}
 
-	q.queryFields = queryFields{flags: binary.BigEndian.Uint16(msg[2:]), length: len(msg), maxReplyLen: limit}
+	q.queryFields = queryFields{
+		flags:       binary.BigEndian.Uint16(msg[flagsOffset:]),
+		length:      len(msg),
+		maxReplyLen: limit,
+	}
 	if limit == maxUDPSize {
-		q.maxReplyLen = minUDPSize
+		q.maxReplyLen = minUDPSize // an OPT record may raise it
 	}
 	if q.flags&flagQR != 0 {
 		return false
 	}
-	if q.flags>>11&15 != 0 {
+	if q.flags&opcodeMask != 0 {
 		q.rcode = dns.RcodeNotImp
 		return true
 	}
 
+	// The query counts as malformed until all of it is parsed.
 	q.rcode = dns.RcodeFormErr
-	if binary.BigEndian.Uint16(msg[4:]) != 1 {
+	if binary.BigEndian.Uint16(msg[questionCountOffset:]) != 1 {
 		return true
 	}
 
-	n, ok := q.name.Parse(msg[headerLen:])
-	offset := headerLen + n
-	if !ok || offset+4 > len(msg) {
+	nameLen, ok := q.name.Parse(msg[headerLen:])
+	nameEnd := headerLen + nameLen
+	if !ok || nameEnd+4 > len(msg) {
 		return true
 	}
+	q.qtype = binary.BigEndian.Uint16(msg[nameEnd:])
+	q.class = binary.BigEndian.Uint16(msg[nameEnd+2:])
+	q.questionEnd = nameEnd + 4
 
-	q.qtype, q.class = binary.BigEndian.Uint16(msg[offset:]), binary.BigEndian.Uint16(msg[offset+2:])
-	q.questionEnd = offset + 4
 	records := 0
-	for i := 6; i < headerLen; i += 2 {
-		records += int(binary.BigEndian.Uint16(msg[i:]))
+	for offset := answerCountOffset; offset <= extraCountOffset; offset += 2 {
+		records += int(binary.BigEndian.Uint16(msg[offset:]))
 	}
-
-	if q.parseEDNS(msg, q.questionEnd, records) {
+	if ok := q.parseEDNS(msg, q.questionEnd, records); ok {
 		q.rcode = q.unsupportedRcode()
 	}
 	return true
 }
 
-// parseEDNS finds the OPT record of a query. It returns false if there are two, or if a record is malformed.
+// parseEDNS scans the records that start at offset for an OPT record, and applies it to q. It returns false if a record
+// is malformed, or if there is more than one OPT record.
 func (q *query) parseEDNS(msg []byte, offset, records int) bool {
 	for range records {
 		next := dns.NextRecordOffset(msg, offset)
@@ -107,27 +132,32 @@ func (q *query) parseEDNS(msg []byte, offset, records int) bool {
 			return false
 		}
 
-		root := msg[offset] == 0
-		offset = dns.TTLOffset(msg, offset) - 4 // the end of the owner's name
-		if binary.BigEndian.Uint16(msg[offset:]) == typeOPT {
-			if q.edns || !root {
-				return false
-			}
-			q.edns = true
-			if q.maxReplyLen < maxTCPSize {
-				q.maxReplyLen = min(max(int(binary.BigEndian.Uint16(msg[offset+2:])), minUDPSize), maxUDPSize)
-			}
-			if msg[offset+5] != 0 {
-				q.rcode = rcodeBadVersion
-			}
-			q.dnssecOK = msg[offset+6]&0x80 != 0
-		}
+		ownerIsRoot := msg[offset] == 0
+		fields := msg[dns.TTLOffset(msg, offset)-4:] // type, class and TTL
 		offset = next
+		if binary.BigEndian.Uint16(fields) != typeOPT {
+			continue
+		}
+		if q.edns || !ownerIsRoot {
+			return false
+		}
+
+		// In an OPT record, the class is the UDP payload size, and the TTL holds the version and flags.
+		q.edns = true
+		if q.maxReplyLen < maxTCPSize {
+			payloadSize := int(binary.BigEndian.Uint16(fields[2:]))
+			q.maxReplyLen = min(max(payloadSize, minUDPSize), maxUDPSize)
+		}
+		if version := fields[5]; version != 0 {
+			q.rcode = rcodeBadVersion
+		}
+		q.dnssecOK = fields[6]&0x80 != 0
 	}
 	return true
 }
 
-// unsupportedRcode is the response code for a well-formed query that the server does not support, 0 for other queries.
+// unsupportedRcode returns the response code for a well-formed query that the server does not support, or 0 if the
+// query is supported.
 func (q *query) unsupportedRcode() int {
 	switch {
 	case q.rcode == rcodeBadVersion:
@@ -138,42 +168,55 @@ func (q *query) unsupportedRcode() int {
 	return 0
 }
 
-// startReply begins a reply in out, with the header without counts, and the question in the client's spelling.
+// startReply overwrites out with the beginning of a reply: the request's header without record counts, and its question
+// in the client's letter case.
 func (q *query) startReply(out, request []byte) []byte {
 	out = append(out[:0], request[:headerLen]...)
-	clear(out[4:headerLen])
+	clear(out[questionCountOffset:headerLen])
 	if q.questionEnd > 0 {
-		binary.BigEndian.PutUint16(out[4:], 1)
+		binary.BigEndian.PutUint16(out[questionCountOffset:], 1)
 		out = append(out, request[headerLen:q.questionEnd]...)
 	}
 	return out
 }
 
-// finishReply writes flags and counts. It appends an OPT record if the client has sent one.
+// finishReply writes the flags, the response code and the record counts into the header of out. It appends an OPT
+// record if the client sent one.
 func (q *query) finishReply(out []byte, flags uint16, rcode int, answers, authority, extra uint16) []byte {
 	if q.shuffle && answers > 1 {
 		shuffleAddrs(out, q.questionEnd, int(answers))
 	}
+
 	if q.edns {
-		out = append(out, 0, 0, typeOPT, maxUDPSize>>8, maxUDPSize&255, byte(rcode>>4), 0, doBit(q.dnssecOK), 0, 0, 0)
+		out = append(out,
+			0,          // root name
+			0, typeOPT, // type
+			maxUDPSize>>8, maxUDPSize&255, // UDP payload size
+			byte(rcode>>4), 0, // upper bits of the response code, and version
+			doBit(q.dnssecOK), 0, // flags
+			0, 0, // data length
+		)
 		extra++
 	}
-	flags |= flagQR | q.flags&(flagRD|flagCD) | q.flags&(15<<11) | uint16(rcode&15)
-	binary.BigEndian.PutUint16(out[2:], flags)
-	binary.BigEndian.PutUint16(out[6:], answers)
-	binary.BigEndian.PutUint16(out[8:], authority)
-	binary.BigEndian.PutUint16(out[10:], extra)
+
+	echoedFlags := q.flags & (opcodeMask | flagRD | flagCD)
+	flags |= flagQR | echoedFlags | uint16(rcode&rcodeMask)
+	binary.BigEndian.PutUint16(out[flagsOffset:], flags)
+	binary.BigEndian.PutUint16(out[answerCountOffset:], answers)
+	binary.BigEndian.PutUint16(out[authorityCountOffset:], authority)
+	binary.BigEndian.PutUint16(out[extraCountOffset:], extra)
 	return out
 }
 
-func doBit(on bool) byte {
-	if on {
+// doBit returns the first flags byte of an OPT record, which contains the DNSSEC OK bit.
+func doBit(dnssecOK bool) byte {
+	if dnssecOK {
 		return 0x80
 	}
 	return 0
 }
 
-// replyRoom is how many bytes a reply may have before the OPT record.
+// replyRoom returns the maximum size of the reply, not counting its OPT record.
 func (q *query) replyRoom() int {
 	if q.edns {
 		return q.maxReplyLen - optLen
@@ -181,20 +224,23 @@ func (q *query) replyRoom() int {
 	return q.maxReplyLen
 }
 
-// writeRecords completes a reply with records that package miekg/dns encodes. out has the question.
+// writeRecords encodes the records of reply, truncating them if necessary, and finishes the message. out must hold just
+// the header and the question.
 func (q *query) writeRecords(out []byte, flags uint16, reply *directive.Reply) []byte {
 	msg := new(mdns.Msg)
 	if err := msg.Unpack(out); err != nil {
-		return q.finishReply(out, 0, dns.RcodeServFail, 0, 0, 0)
+		return q.finishReply(out, noFlags, dns.RcodeServFail, 0, 0, 0)
 	}
-
 	msg.Answer = reply.Answer
 	msg.Ns = reply.Ns
 	msg.Extra = reply.Extra
-	msg.Truncated, msg.Compress = false, true // the header is still the client's
-	for _, rr := range msg.Answer {           // the client's spelling of the name
-		if h := rr.Header(); strings.EqualFold(h.Name, msg.Question[0].Name) {
-			h.Name = msg.Question[0].Name
+	msg.Truncated = false // the header was copied from the client
+	msg.Compress = true
+
+	// Preserve the client's letter case.
+	for _, rr := range msg.Answer {
+		if header := rr.Header(); strings.EqualFold(header.Name, msg.Question[0].Name) {
+			header.Name = msg.Question[0].Name
 		}
 	}
 
@@ -202,12 +248,11 @@ func (q *query) writeRecords(out []byte, flags uint16, reply *directive.Reply) [
 	if msg.Truncated {
 		flags |= flagTC
 	}
-
 	wire, err := msg.Pack()
 	if err != nil || len(wire) > q.replyRoom() {
 		return q.finishReply(out, flagTC, dns.RcodeSuccess, 0, 0, 0)
 	}
 
-	return q.finishReply(append(out, wire[q.questionEnd:]...), flags, reply.Rcode, uint16(len(msg.Answer)), uint16(len(msg.Ns)),
-		uint16(len(msg.Extra)))
+	out = append(out, wire[q.questionEnd:]...)
+	return q.finishReply(out, flags, reply.Rcode, uint16(len(msg.Answer)), uint16(len(msg.Ns)), uint16(len(msg.Extra)))
 }

@@ -8,41 +8,45 @@ import (
 	"minato/internal/dns/directive"
 )
 
-// responder answers messages one after the other. Each belongs to one goroutine.
+// responder answers the messages of one UDP socket or TCP connection, one at a time. It is not safe for concurrent use.
+//
+// In its methods, request is the client's message, and out is the reply so far. They return the finished reply, which
+// is empty if there is none or if it will be sent later.
 type responder struct {
 	server   *Server
 	counters *socketCounters
 	overTCP  bool
 
-	// These belong to the present message, and are set by the caller of respond.
+	// The caller of respond sets these fields for the current message.
 	client     netip.Addr
-	receivedAt time.Time // when the message was read
-	// deferReply returns a function that sends the reply after respond has returned. It must be called once.
+	receivedAt time.Time
+	// deferReply returns a function that sends the reply after respond has returned. That function must be called exactly
+	// once.
 	deferReply func() (send func(reply []byte))
 
 	query       query
-	pluginQuery directive.Query // q for the plugins; as a field, it needs no allocation
-	rotation    uint32
-	zone        int // of the question: clusterZone or externalZone
+	pluginQuery directive.Query // the query as plugins see it; a field, so that it needs no allocation
+	rotation    uint32          // incremented for each query, to rotate the order of addresses
+	zone        int             // clusterZone or externalZone, for metrics
 	blocks      *directive.Blocks
-	block       *directive.Block     // of the client's question; a rewritten one stays in it
-	observers   []directive.Observer // that have not seen the reply yet
-	cnameDepth  int                  // CNAMEs that have led to the question
+	block       *directive.Block     // block that matched the client's query; a rewritten query stays in it
+	observers   []directive.Observer // observers that are waiting for the reply
+	cnameDepth  int                  // number of CNAMEs that were followed to reach this query
 }
 
-// respond writes the reply to message b into out and returns it. The reply is empty if b gets no answer, or if it comes
-// later. limit is maxUDPSize or maxTCPSize.
+// respond writes the reply to request into out and returns it. The result is empty if the request gets no reply, or if
+// the reply will be sent later. limit is maxUDPSize or maxTCPSize.
 func (r *responder) respond(out, request []byte, limit int) []byte {
 	q := &r.query
 	r.zone = externalZone
-	if !q.parse(request, limit) {
+	if ok := q.parse(request, limit); !ok {
 		return out[:0]
 	}
 
 	out = q.startReply(out, request)
 	if q.rcode != 0 {
 		r.counters.countQuery(externalZone, q)
-		return r.finishAndCount(out, 0, q.rcode, 0, 0, 0)
+		return r.finishWithoutRecords(out, noFlags, q.rcode)
 	}
 	if r.server.authority != nil {
 		return r.answerFromAuthority(out)
@@ -54,10 +58,11 @@ func (r *responder) respond(out, request []byte, limit int) []byte {
 	return r.runChain(r.block.Chain, out, request)
 }
 
-// runChain passes the question down a chain of plugins. out has the beginning of the reply.
+// runChain passes the query through a chain of plugins, and then shows the reply to the chain's observers.
 func (r *responder) runChain(chain []directive.CompiledStep, out, request []byte) []byte {
 	r.pluginQuery = directive.Query{Name: &r.query.name, Type: r.query.qtype, Client: r.client}
 	r.observers = r.observers[:0]
+
 	reply := r.walkChain(chain, out, request)
 	for _, observe := range r.observers {
 		observe(r.server.log, &r.pluginQuery, reply)
@@ -65,10 +70,12 @@ func (r *responder) runChain(chain []directive.CompiledStep, out, request []byte
 	return reply
 }
 
+// walkChain calls each plugin in turn and executes its action, until one of them produces the reply.
 func (r *responder) walkChain(chain []directive.CompiledStep, out, request []byte) []byte {
 	for i := range chain {
 		switch action := chain[i].Handle(&r.pluginQuery).(type) {
 		case nil:
+			continue
 		case *directive.ClusterLookup:
 			if reply, done := r.answerFromCluster(action, out, request); done {
 				return reply
@@ -84,30 +91,33 @@ func (r *responder) walkChain(chain []directive.CompiledStep, out, request []byt
 	return r.answerExternal(nil, out, request)
 }
 
-// deferObservedReply is later for a reply that the observers have to see.
-func (r *responder) deferObservedReply() (send func(reply []byte)) {
-	send = r.deferReply()
+// deferObservedReply is like r.deferReply, but the returned function also shows the reply to the waiting observers.
+func (r *responder) deferObservedReply() func(reply []byte) {
+	send := r.deferReply()
 	if len(r.observers) == 0 {
 		return send
 	}
 
+	// Take over the observers and copy the query, because r is reused for the next message.
 	observers := r.observers
+	r.observers = nil
 	log := r.server.log
 	q := r.pluginQuery
-	sendNow := send
-	r.observers = nil
 	q.Name = new(r.query.name)
+
 	return func(reply []byte) {
 		for _, observe := range observers {
 			observe(log, &q, reply)
 		}
-		sendNow(reply)
+		send(reply)
 	}
 }
 
-// answerFromCluster answers from the table. done is false if the name is left to the next plugin.
+// answerFromCluster answers the query from the cluster's table. done is false if the next plugin must handle it.
 func (r *responder) answerFromCluster(lookup *directive.ClusterLookup, out, request []byte) (reply []byte, done bool) {
-	q, view := &r.query, r.server.cfg.Table.View()
+	q := &r.query
+	view := r.server.cfg.Table.View()
+
 	var answer dns.Answer
 	if q.qtype == dns.TypePTR {
 		out, answer = view.AppendPTR(out, &q.name, lookup.PrimaryDomain, q.replyRoom())
@@ -115,7 +125,8 @@ func (r *responder) answerFromCluster(lookup *directive.ClusterLookup, out, requ
 		out, answer = view.AppendAnswer(out, &q.name, q.qtype, q.replyRoom(), r.rotation)
 	}
 
-	if answer.NeedsUpstream || (answer.Rcode == dns.RcodeNXDomain && lookup.Fallthrough.Contains(q.name.Wire())) {
+	fallsThrough := answer.Rcode == dns.RcodeNXDomain && lookup.Fallthrough.Contains(q.name.Wire())
+	if answer.NeedsUpstream || fallsThrough {
 		return nil, false
 	}
 
@@ -131,10 +142,12 @@ func (r *responder) answerFromCluster(lookup *directive.ClusterLookup, out, requ
 	return r.followExternalName(out, request, answer), true
 }
 
-// answerExternal carries out the action that ends a chain. It is nil if no plugin has answered.
+// answerExternal executes the final action for a query that the cluster's table does not answer. action is nil if no
+// plugin has handled the query.
 func (r *responder) answerExternal(action directive.Action, out, request []byte) []byte {
 	r.counters.countQuery(externalZone, &r.query)
 	r.query.shuffle = r.block.Shuffles()
+
 	switch action := action.(type) {
 	case *directive.Route:
 		return r.answerFromUpstreams(action, out, request)
@@ -144,19 +157,23 @@ func (r *responder) answerExternal(action directive.Action, out, request []byte)
 		if action.Drop {
 			return out[:0]
 		}
-		return r.finishAndCount(out, 0, action.Rcode, 0, 0, 0)
+		return r.finishWithoutRecords(out, noFlags, action.Rcode)
 	}
-	return r.finishAndCount(out, r.recursionFlag(), r.block.FallbackRcode(), 0, 0, 0)
+	return r.finishWithoutRecords(out, r.recursionFlag(), r.block.FallbackRcode())
 }
 
+// answerFromPlugin completes the reply with the records that a plugin such as hosts or template has produced.
 func (r *responder) answerFromPlugin(answer *directive.Reply, out, request []byte) []byte {
 	if answer.Err != nil {
-		r.server.log.Warn("dns: a plugin of the Corefile makes no valid record", "name", r.query.name.String(), "error", answer.Err)
+		r.server.log.Warn("dns: a plugin of the Corefile makes no valid record",
+			"name", r.query.name.String(), "error", answer.Err)
 	}
+
 	r.block.LimitTTLs(&r.pluginQuery, answer)
 	if reply, ok := r.followPluginCNAME(answer, out, request); ok {
 		return reply
 	}
+
 	flags := uint16(flagAA)
 	if answer.Recursive {
 		flags |= r.recursionFlag()
@@ -165,26 +182,33 @@ func (r *responder) answerFromPlugin(answer *directive.Reply, out, request []byt
 	return r.query.writeRecords(out, flags, answer)
 }
 
-// finishAndCount completes a reply and counts it.
+// finishAndCount completes the reply with query.finishReply, and counts its response code in the metrics.
 func (r *responder) finishAndCount(out []byte, flags uint16, rcode int, answers, authority, extra uint16) []byte {
 	r.counters.countRcode(r.zone, rcode)
 	return r.query.finishReply(out, flags, rcode, answers, authority, extra)
 }
 
-// refuseClient is the reply to a client outside Config.AllowedClients.
-func (r *responder) refuseClient(out, request []byte) []byte {
-	r.zone = externalZone
-	if !r.query.parse(request, maxUDPSize) {
-		return out[:0]
-	}
-	r.server.refusedQueries.Add(1)
-	return r.finishAndCount(r.query.startReply(out, request), 0, dns.RcodeRefused, 0, 0, 0)
+// finishWithoutRecords is like finishAndCount, for a reply that consists of just the header and the question.
+func (r *responder) finishWithoutRecords(out []byte, flags uint16, rcode int) []byte {
+	return r.finishAndCount(out, flags, rcode, 0, 0, 0)
 }
 
-// recursionFlag is the flag that says whether the server answers for other zones too.
+// refuseClient returns the REFUSED reply to a UDP query from a client that is not allowed to use the server.
+func (r *responder) refuseClient(out, request []byte) []byte {
+	r.zone = externalZone
+	if ok := r.query.parse(request, maxUDPSize); !ok {
+		return out[:0]
+	}
+
+	r.server.refusedQueries.Add(1)
+	out = r.query.startReply(out, request)
+	return r.finishWithoutRecords(out, noFlags, dns.RcodeRefused)
+}
+
+// recursionFlag returns flagRA (recursion available) if the server has any forward rule.
 func (r *responder) recursionFlag() uint16 {
 	if len(r.blocks.Forward) == 0 {
-		return 0
+		return noFlags
 	}
 	return flagRA
 }

@@ -10,45 +10,28 @@ import (
 	"minato/internal/dns/directive"
 )
 
-// answerRewritten answers a rewritten question. The reply has the name and type of b's question.
+// answerRewritten passes a rewritten query through the rest of the plugin chain. It converts the reply back, so that it
+// matches the client's original question.
 func (r *responder) answerRewritten(
-	instead *directive.QueryRewrite, rest []directive.CompiledStep, out, b []byte,
+	rewrite *directive.QueryRewrite, chain []directive.CompiledStep, out, request []byte,
 ) []byte {
-	wire := make([]byte, 255)
-	asked := new(mdns.Msg)
-	n, err := mdns.PackDomainName(mdns.Fqdn(instead.Name), wire, 0, nil, false) // the client's name may have escapes
-	if err != nil || asked.Unpack(out) != nil {
-		return r.answerExternal(&directive.Denial{Rcode: dns.RcodeServFail}, out, b)
+	// dns.ParseName is not enough here, because the name comes from the client and may contain escapes.
+	name := make([]byte, 255)
+	original := new(mdns.Msg)
+	nameLen, err := mdns.PackDomainName(mdns.Fqdn(rewrite.Name), name, 0, nil, false)
+	if err == nil {
+		err = original.Unpack(out)
+	}
+	if err != nil {
+		return r.answerExternal(&directive.Denial{Rcode: dns.RcodeServFail}, out, request)
 	}
 
-	other := append(bytes.Clone(b[:headerLen]), wire[:n]...)
-	other = binary.BigEndian.AppendUint16(other, instead.Type)
-	other = binary.BigEndian.AppendUint16(other, classIN)
-	other = append(other, b[r.query.questionEnd:]...)
+	rewritten := append(bytes.Clone(request[:headerLen]), name[:nameLen]...)
+	rewritten = binary.BigEndian.AppendUint16(rewritten, rewrite.Type)
+	rewritten = binary.BigEndian.AppendUint16(rewritten, classIN)
+	rewritten = append(rewritten, request[r.query.questionEnd:]...)
 
 	limit := r.query.maxReplyLen
-	restore := func(reply []byte) []byte {
-		m := new(mdns.Msg)
-		if m.Unpack(reply) != nil || len(m.Question) != 1 {
-			return reply
-		}
-
-		instead.RestoreReply(m, asked.Question[0])
-		m.Compress = true
-		m.Truncate(limit)
-		if m.Len() > limit {
-			m.Answer = nil
-			m.Ns = nil
-			m.Truncated = true
-		}
-
-		restored, err := m.Pack()
-		if err != nil {
-			return reply
-		}
-		return restored
-	}
-
 	inner := responder{
 		server:     r.server,
 		counters:   r.counters,
@@ -57,24 +40,49 @@ func (r *responder) answerRewritten(
 		rotation:   r.rotation,
 		blocks:     r.blocks,
 		overTCP:    r.overTCP,
+		zone:       externalZone,
 		block:      r.block,
 		cnameDepth: r.cnameDepth,
 		deferReply: func() func([]byte) {
 			send := r.deferObservedReply()
-			return func(reply []byte) { send(restore(reply)) }
+			return func(reply []byte) { send(restoreReply(reply, rewrite, original, limit)) }
 		},
 	}
 
-	inner.query.parse(other, max(limit, maxUDPSize))
-	if inner.query.rcode != 0 { // a type such as AXFR
-		return r.answerExternal(&directive.Denial{Rcode: inner.query.rcode}, out, b)
+	inner.query.parse(rewritten, max(limit, maxUDPSize))
+	if inner.query.rcode != 0 { // rewritten to an unsupported type, such as AXFR
+		return r.answerExternal(&directive.Denial{Rcode: inner.query.rcode}, out, request)
 	}
 
-	inner.zone = externalZone
-	reply := inner.runChain(rest, inner.query.startReply(nil, other), other)
+	innerOut := inner.query.startReply(nil, rewritten)
+	reply := inner.runChain(chain, innerOut, rewritten)
 	r.zone = inner.zone
 	if len(reply) == 0 {
 		return out[:0]
 	}
-	return append(out[:0], restore(reply)...)
+	return append(out[:0], restoreReply(reply, rewrite, original, limit)...)
+}
+
+// restoreReply converts the reply to a rewritten query into a reply to the original query, of at most limit bytes. If
+// that fails, it returns the reply unchanged.
+func restoreReply(reply []byte, rewrite *directive.QueryRewrite, original *mdns.Msg, limit int) []byte {
+	msg := new(mdns.Msg)
+	if err := msg.Unpack(reply); err != nil || len(msg.Question) != 1 {
+		return reply
+	}
+	rewrite.RestoreReply(msg, original.Question[0])
+
+	msg.Compress = true
+	msg.Truncate(limit)
+	if msg.Len() > limit {
+		msg.Answer = nil
+		msg.Ns = nil
+		msg.Truncated = true
+	}
+
+	restored, err := msg.Pack()
+	if err != nil {
+		return reply
+	}
+	return restored
 }

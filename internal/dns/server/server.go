@@ -1,27 +1,28 @@
-// Package server answers DNS questions over UDP and TCP. It answers questions about the cluster's own zones from a
-// dns.Table, and all others with the directives of a Corefile.
+// Package server answers DNS queries over UDP and TCP. It answers for the cluster's zones from a dns.Table, and handles
+// all other names with the directives of a Corefile.
 //
-//	server.go   Server: starts and stops everything
-//	udp.go      serves a UDP socket, many questions at a time
-//	tcp.go      serves TCP connections
-//	query.go    reads a question from the network, and begins and completes the reply
-//	respond.go  finds the reply to a question; the way of most questions ends here
-//	upstream.go  replies to questions that upstreams answer
-//	rewrite.go  answers a question in place of the client's, and changes the reply back
-//	cname.go    looks up the target of a CNAME with all directives
-//	shuffle.go  gives the addresses in a reply a random order
-//	ports.go    serves the server blocks on other ports, to which forwards lead
-//	authority.go serves one zone to other machines, and nothing else
-//	errors.go   logs queries without an answer, and those above a limit
-//	metrics.go  counts questions and replies
-//	collect.go  gives the metrics CoreDNS's names
-//	client.go      is a client, for questions of our own
+//	server.go     Server: configuration, startup and shutdown
+//	udp.go        serves a UDP socket in batches
+//	tcp.go        serves TCP connections
+//	query.go      parses a query, and starts and finishes its reply
+//	respond.go    runs a query through the plugin chain; most queries are answered here
+//	upstream.go   builds replies from the answers of upstreams
+//	rewrite.go    answers a rewritten query, and converts the reply back
+//	cname.go      resolves the target of a CNAME through all directives
+//	shuffle.go    randomizes the order of the addresses in a reply
+//	ports.go      serves the server blocks on other ports, as targets of forwards
+//	authority.go  an authoritative-only server for one zone, for other machines
+//	errors.go     logs failed and rejected queries
+//	metrics.go    counts queries and replies
+//	collect.go    exports the metrics under CoreDNS's names
+//	client.go     a DNS client for minato's own lookups
 //
-// One goroutine per UDP socket reads, answers and writes in batches. For a question about an own zone, the server
-// starts no goroutine and allocates nothing, and questions for upstreams never delay these. Sockets are bound to
-// explicit addresses: replies leave from the address that was asked, and other programs can use port 53 on theirs.
+// Each UDP socket has one goroutine that reads, answers and writes in batches. A query for a cluster name starts no
+// goroutine and does not allocate, and forwarded queries never delay it. Sockets are bound to specific addresses, so
+// that replies come from the address that was queried, and other processes can use port 53 on other addresses.
 //
-// It knows no Services: package dns makes the table. It does not validate DNSSEC, and uses TLS with upstreams only.
+// This package knows nothing about Services; package dns builds the table. It does not validate DNSSEC, and uses TLS
+// only toward upstreams.
 package server
 
 import (
@@ -30,6 +31,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/netip"
 	"runtime"
@@ -52,56 +54,56 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Config is what a Server needs. Netns, Addrs and Table are required.
+// Config configures a Server. Netns, Addrs and Table are required.
 type Config struct {
-	Netns      netns.NS     // namespace in which it listens
-	Addrs      []netip.Addr // addresses to listen on; unless Own is set, the server adds them to lo and removes them later
+	Netns      netns.NS     // network namespace to listen in
+	Addrs      []netip.Addr // addresses to listen on; added to lo while the server runs, unless AddrsExist is set
 	AddrsExist bool         // see listen.Config
-	Port       uint16       // 0: 53
-	Table      *dns.Table   // answers of the own zones
-	Log        *slog.Logger // nil: slog.Default()
+	Port       uint16       // the default is 53
+	Table      *dns.Table   // records of the cluster's zones
+	Log        *slog.Logger // the default is slog.Default()
 
-	// AllowedClients are the address ranges whose questions are answered. The server's own addresses are always allowed.
-	// Empty: all are.
+	// AllowedClients lists the address ranges that may send queries. If it is empty, all clients may. The server's own
+	// addresses are always allowed.
 	AllowedClients []netip.Prefix
-	// IsClusterClient reports whether an address outside Clients belongs to the cluster, and so is answered too. It may be
-	// nil.
+	// IsClusterClient reports whether an address belongs to the cluster. Such clients are allowed even outside
+	// AllowedClients. It may be nil.
 	IsClusterClient func(netip.Addr) bool
 
-	// CheckConfigured returns an error until the server may answer with its settings. It may be nil.
+	// CheckConfigured returns an error for as long as the settings are not ready to be served. It may be nil.
 	CheckConfigured func() error
 
-	Settings      directive.Settings // in force until Configure is called
-	HostAddrs     []netip.Addr       // see directive.Settings; it holds with all settings
-	UpstreamNetns netns.NS           // namespace from which upstreams are asked: the host's, where 127.0.0.53 works
-	ClusterCIDRs  []netip.Prefix     // ranges of Services and pods; upstreams in these are asked from Netns
+	Settings      directive.Settings // initial settings, used until Configure is called
+	HostAddrs     []netip.Addr       // overrides directive.Settings.HostAddrs in all settings
+	UpstreamNetns netns.NS           // namespace from which upstreams are queried: the host's, where 127.0.0.53 works
+	ClusterCIDRs  []netip.Prefix     // Service and pod ranges; upstreams in them are queried from Netns
 
 	SharedNetns       bool          // see listen.Config
-	MetricsPort       uint16        // port for /metrics at the same addresses; 0: none
-	Handover          *handover.Set // passes sockets between an old and a new process; nil: none
-	UDPSocketsPerAddr int           // UDP sockets for each address; 0: one, or with more than two processors one for each
+	MetricsPort       uint16        // port for /metrics on the same addresses; 0 disables it
+	Handover          *handover.Set // passes sockets from the old process to the new one; may be nil
+	UDPSocketsPerAddr int           // the default is one per CPU, or just one with at most two CPUs
 }
 
-// Server is the DNS server of one node. Make it with New and call Run once. It is a prometheus.Collector.
+// Server is the DNS server of one node. Create it with New and call Run once. It implements prometheus.Collector.
 type Server struct {
 	cfg            Config
 	log            *slog.Logger
-	notReadyReason atomic.Pointer[string] // why it does not answer; nil: it does
+	notReadyReason atomic.Pointer[string] // nil while the server is answering queries
 
-	authority Authority // if set, it answers in place of the table and the settings
+	authority Authority // if set, it answers all queries instead of the table and the settings
 
 	settings                         atomic.Pointer[directive.Blocks]
 	forwarder                        *forward.Forwarder
-	failureSampler, rejectionSampler logSampler // for the log
+	failureSampler, rejectionSampler logSampler
 	inner                            innerServers
-	refusedQueries                   atomic.Uint64 // questions of clients outside Config.AllowedClients
-	acceptedConns                    atomic.Uint64 // TCP connections
+	refusedQueries                   atomic.Uint64 // queries from clients that are not allowed
+	acceptedConns                    atomic.Uint64 // TCP connections accepted so far
 
 	countersMu sync.Mutex
 	counters   []*socketCounters
 }
 
-// New makes a server that does not listen yet.
+// New returns a Server. It does not listen until Run is called.
 func New(cfg Config) (*Server, error) {
 	if len(cfg.Addrs) == 0 || cfg.Table == nil {
 		return nil, errors.New("the DNS server needs an address and a table")
@@ -121,7 +123,6 @@ func New(cfg Config) (*Server, error) {
 	for _, a := range cfg.Addrs {
 		listenAddrs = append(listenAddrs, netip.AddrPortFrom(a, cfg.Port))
 	}
-
 	s.forwarder = forward.New(forward.Config{
 		ListenAddrs:  listenAddrs,
 		Netns:        cfg.UpstreamNetns,
@@ -140,13 +141,13 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// serverLabel is the name of the server in metrics, as in CoreDNS.
+// serverLabel returns the value of the "server" label in metrics, in the same format as CoreDNS.
 func (s *Server) serverLabel() string { return fmt.Sprintf("dns://:%d", s.cfg.Port) }
 
 func (s *Server) setNotReady(reason string) { s.notReadyReason.Store(&reason) }
 
-// Configure changes the settings. If it fails, nothing changes. Questions that are with upstreams go on. It must not be
-// called by several goroutines at the same time.
+// Configure replaces the settings. If it fails, the old settings stay active. Queries that are waiting for an upstream
+// are not interrupted. Configure must not be called concurrently.
 func (s *Server) Configure(settings directive.Settings) error {
 	settings, err := s.configurePorts(settings)
 	if err != nil {
@@ -159,29 +160,31 @@ func (s *Server) Configure(settings directive.Settings) error {
 		return err
 	}
 
-	last := map[string]*forward.Pool{} // of each server block
-	for r := range next.Routes() {
-		pool := s.forwarder.NewPool(r.Rule)
-		if before := last[r.ServerZone]; before != nil {
-			before.SetNext(pool)
+	// Create a pool for each forward rule, and chain the pools of each server block.
+	lastPoolByZone := map[string]*forward.Pool{}
+	for route := range next.Routes() {
+		pool := s.forwarder.NewPool(route.Rule)
+		if previous := lastPoolByZone[route.ServerZone]; previous != nil {
+			previous.SetNext(pool)
 		}
-		r.Pool, last[r.ServerZone] = pool, pool
+		route.Pool = pool
+		lastPoolByZone[route.ServerZone] = pool
 	}
 
 	old := s.settings.Swap(next)
 	s.forwarder.ClearCache()
-	for r := range old.Routes() {
-		r.Pool.Close()
+	for route := range old.Routes() {
+		route.Pool.Close()
 	}
 	return nil
 }
 
-// Directives returns the settings in force.
+// Directives returns the active settings in compiled form.
 func (s *Server) Directives() *directive.Blocks { return s.settings.Load() }
 
-// isClientAllowed reports whether questions of a client are answered.
+// isClientAllowed reports whether the server answers queries from a client address.
 func (s *Server) isClientAllowed(client netip.Addr) bool {
-	client = client.WithZone("") // no range contains an address with a zone
+	client = client.WithZone("") // netip.Prefix never contains an address with an IPv6 zone
 	switch {
 	case client.IsLoopback() || slices.Contains(s.cfg.Addrs, client):
 		return true
@@ -193,7 +196,7 @@ func (s *Server) isClientAllowed(client netip.Addr) bool {
 	return s.cfg.IsClusterClient != nil && s.cfg.IsClusterClient(client)
 }
 
-// Ready reports whether questions about the own zones are answered, and the reason if not.
+// Ready reports whether the server is answering queries for the cluster's zones, and the reason if not.
 func (s *Server) Ready() (ok bool, reason string) {
 	if r := s.notReadyReason.Load(); r != nil {
 		return false, *r
@@ -201,21 +204,25 @@ func (s *Server) Ready() (ok bool, reason string) {
 	return s.cfg.Table.Ready()
 }
 
-// shutdownGracePeriod is how long upstreams have to answer the last questions when the server stops.
+// shutdownGracePeriod is how long the server waits at shutdown for upstreams to answer the remaining queries.
 const shutdownGracePeriod = 2 * time.Second
 
-// Run listens until ctx ends, and then returns nil. It fails if it cannot listen; see listen for the exception. When it
-// returns, everything that it has started and added is gone.
+// Run serves DNS until ctx is done, and then returns nil. It returns an error if a socket fails or cannot be opened,
+// except for the port conflicts that openSockets waits out. Before it returns, it stops all its goroutines and removes
+// the addresses and redirects that it added.
 func (s *Server) Run(ctx context.Context) (err error) {
 	defer s.setNotReady("stopped")
 	defer s.inner.close()
 	defer s.forwarder.Close()
 
-	// An endpoint waits without a socket, so that clients are refused at once and can try another one. But a successor
-	// has to claim the old process's sockets before that process ends.
+	// As an endpoint of the DNS Service, wait for the settings before opening sockets, so that clients are refused
+	// immediately and can try another endpoint. A successor process cannot wait, because it must claim the sockets before
+	// the old process exits.
 	refuseWhileWaiting := s.cfg.AddrsExist && !s.cfg.Handover.HasPredecessor()
-	if refuseWhileWaiting && s.awaitSettings(ctx) != nil {
-		return nil
+	if refuseWhileWaiting {
+		if err := s.awaitSettings(ctx); err != nil {
+			return nil
+		}
 	}
 
 	s.setNotReady("starting to listen")
@@ -228,7 +235,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, socks.Close()) }()
 
-	if s.awaitSettings(ctx) != nil {
+	if err := s.awaitSettings(ctx); err != nil {
 		return nil
 	}
 	if socks.Inherited {
@@ -241,69 +248,81 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	var wg sync.WaitGroup
 	wg.Go(func() { socks.Reconcile(serving) })
 	s.serveSockets(serving, stop, &wg, socks)
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(s)
-	metrics := http.NewServeMux()
-	metrics.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
-	for _, l := range socks.Metrics {
-		wg.Go(func() {
-			if err := graceful.ServeUntilDone(serving, &http.Server{Handler: metrics}, l, 0); err != nil {
-				s.log.Warn("dns: metrics are no longer served", "address", l.Addr(), "error", err)
-			}
-		})
-	}
-
+	s.serveMetrics(serving, &wg, socks.Metrics)
 	s.notReadyReason.Store(nil)
-	s.log.Info("dns: listening", "addresses", s.cfg.Addrs, "port", s.cfg.Port, "namespace", s.cfg.Netns.String(),
-		"sockets", len(socks.UDP))
+	s.log.Info("dns: listening",
+		"addresses", s.cfg.Addrs, "port", s.cfg.Port, "namespace", s.cfg.Netns.String(), "sockets", len(socks.UDP))
+
 	<-serving.Done()
+
 	s.setNotReady("stopping")
 	socks.StopReading()
-	defer time.AfterFunc(shutdownGracePeriod, s.forwarder.Cancel).Stop()
-
+	graceTimer := time.AfterFunc(shutdownGracePeriod, s.forwarder.Cancel)
+	defer graceTimer.Stop()
 	wg.Wait()
-	s.forwarder.Close() // while the sockets are there to send the last answers
+	s.forwarder.Close() // before the sockets close, so that the last replies can be sent
+
 	if ctx.Err() != nil {
 		return nil
 	}
 	return context.Cause(serving)
 }
 
-// serveSockets starts a goroutine for each socket. One that fails calls stop.
+// serveSockets starts a goroutine for each DNS socket. If a socket fails, its goroutine calls stop with the error.
 func (s *Server) serveSockets(serving context.Context, stop func(error), wg *sync.WaitGroup, socks *listen.Sockets) {
-	serve := func(f func() error) {
+	startServing := func(serve func() error) {
 		wg.Go(func() {
-			if err := f(); err != nil {
+			if err := serve(); err != nil {
 				stop(fmt.Errorf("serve DNS: %w", err))
 			}
 		})
 	}
-	for _, u := range socks.UDP {
-		serve(func() error { return s.serveUDP(u) })
+
+	for _, conn := range socks.UDP {
+		startServing(func() error { return s.serveUDP(conn) })
 	}
-	for _, l := range socks.TCP {
-		serve(func() error { return s.serveTCP(serving, l) })
+	for _, listener := range socks.TCP {
+		startServing(func() error { return s.serveTCP(serving, listener) })
 	}
 }
 
-// listenRetryInterval is how often the server tries to get its port from another program.
+// serveMetrics starts an HTTP server for /metrics on each listener. Their failures are only logged.
+func (s *Server) serveMetrics(serving context.Context, wg *sync.WaitGroup, listeners []net.Listener) {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(s)
+	mux := http.NewServeMux()
+	mux.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+
+	for _, listener := range listeners {
+		wg.Go(func() {
+			if err := graceful.ServeUntilDone(serving, &http.Server{Handler: mux}, listener, 0); err != nil {
+				s.log.Warn("dns: metrics are no longer served", "address", listener.Addr(), "error", err)
+			}
+		})
+	}
+}
+
+// listenRetryInterval is how often the server tries again to open a port that another process is using.
 const listenRetryInterval = 2 * time.Second
 
-// openSockets opens the sockets. At the machine's own addresses, another program may have the port; then listen waits until
-// the port is free.
+// openSockets opens the server's sockets. On the host's own addresses (Config.AddrsExist), another process may be using
+// the port. openSockets then retries until the port is free.
 func (s *Server) openSockets(ctx context.Context) (*listen.Sockets, error) {
-	for warned := false; ; warned = true {
-		socks, err := listen.Open(ctx, listen.Config{
-			Netns:             s.cfg.Netns,
-			Addrs:             s.cfg.Addrs,
-			Port:              s.cfg.Port,
-			AddrsExist:        s.cfg.AddrsExist,
-			MetricsPort:       s.cfg.MetricsPort,
-			UDPSocketsPerAddr: s.cfg.UDPSocketsPerAddr,
-			SharedNetns:       s.cfg.SharedNetns,
-			Handover:          s.cfg.Handover,
-			Log:               s.log,
-		})
+	cfg := listen.Config{
+		Netns:             s.cfg.Netns,
+		Addrs:             s.cfg.Addrs,
+		Port:              s.cfg.Port,
+		AddrsExist:        s.cfg.AddrsExist,
+		MetricsPort:       s.cfg.MetricsPort,
+		UDPSocketsPerAddr: s.cfg.UDPSocketsPerAddr,
+		SharedNetns:       s.cfg.SharedNetns,
+		Handover:          s.cfg.Handover,
+		Log:               s.log,
+	}
+
+	warned := false
+	for {
+		socks, err := listen.Open(ctx, cfg)
 		if !s.cfg.AddrsExist || !errors.Is(err, listen.ErrPortInUse) {
 			return socks, err
 		}
@@ -311,36 +330,47 @@ func (s *Server) openSockets(ctx context.Context) (*listen.Sockets, error) {
 		s.setNotReady(err.Error())
 		if !warned {
 			s.log.Warn("dns: this node answers no questions until the port is free", "error", err)
+			warned = true
 		}
-		if wake.Sleep(ctx, listenRetryInterval) != nil {
+		if err := wake.Sleep(ctx, listenRetryInterval); err != nil {
 			return nil, ctx.Err()
 		}
 	}
 }
 
-// awaitSettings waits until the server is configured. It returns an error only if ctx ends.
+// awaitSettings waits until Config.CheckConfigured succeeds. It returns an error only if ctx is done first.
 func (s *Server) awaitSettings(ctx context.Context) error {
-	for s.cfg.CheckConfigured != nil {
-		missing := s.cfg.CheckConfigured()
-		if missing == nil {
-			break
+	if s.cfg.CheckConfigured == nil {
+		return nil
+	}
+
+	for {
+		reason := s.cfg.CheckConfigured()
+		if reason == nil {
+			return nil
 		}
 
-		s.setNotReady(missing.Error())
+		s.setNotReady(reason.Error())
 		if err := wake.Sleep(ctx, 5*time.Millisecond); err != nil {
 			return err
 		}
 	}
-	return nil
 }
 
-// awaitTable leaves questions to the old process until the table is complete.
+// awaitTable waits up to a minute for the table's initial sync. Meanwhile, the old process keeps answering on the
+// inherited sockets.
 func (s *Server) awaitTable(ctx context.Context) {
-	const pause, limit = 2 * time.Millisecond, time.Minute
+	const (
+		pollInterval = 2 * time.Millisecond
+		timeout      = time.Minute
+	)
+
 	s.setNotReady("waiting until all Services are read, while the old process answers")
-	for deadline := time.Now().Add(limit); ctx.Err() == nil && time.Now().Before(deadline); time.Sleep(pause) {
-		if ok, _ := s.cfg.Table.Ready(); ok {
+	deadline := time.Now().Add(timeout)
+	for ctx.Err() == nil && time.Now().Before(deadline) {
+		if ready, _ := s.cfg.Table.Ready(); ready {
 			return
 		}
+		time.Sleep(pollInterval)
 	}
 }

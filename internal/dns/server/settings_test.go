@@ -250,7 +250,7 @@ func TestOnlyClientsOfTheClusterAreAnswered(t *testing.T) {
 			t.Errorf("%s is admitted: %t", client, got)
 		}
 	}
-	r := responder{server: s, counters: s.newCounters("udp", false)}
+	r := responder{server: s, counters: s.newCounters("udp", localhost.AsSlice())}
 	m := new(mdns.Msg)
 	if err := m.Unpack(r.refuseClient(nil, pack(t, web()))); err != nil || m.Rcode != mdns.RcodeRefused ||
 		len(m.Answer)+len(m.Ns)+len(m.Extra) != 0 {

@@ -8,32 +8,38 @@ import (
 	"minato/internal/dns"
 )
 
-// shuffleAddrs gives the addresses in a message's answer records, which start at offset at, a random order. Only the
-// addresses move, and only between records with the same name and type, so compressed names stay valid.
-func shuffleAddrs(msg []byte, at, answers int) {
-	var owner []byte // name and type of the records in addrs
-	addrs := make([][]byte, 0, 16)
-	for ; answers > 0; answers-- {
-		next := dns.NextRecordOffset(msg, at)
+// shuffleAddrs randomizes the order of the addresses in the answer section, which starts at offset. It swaps only the
+// addresses themselves, and only between records with the same name and type, so compression pointers stay valid.
+func shuffleAddrs(msg []byte, offset, answers int) {
+	var currentKey []byte          // name and type of the current record set
+	addrs := make([][]byte, 0, 16) // addresses of that set so far, as slices of msg
+
+	for range answers {
+		next := dns.NextRecordOffset(msg, offset)
 		if next < 0 {
 			return
 		}
 
-		ttl := dns.TTLOffset(msg, at)
-		head := msg[at : ttl-2]
-		rrtype := binary.BigEndian.Uint16(msg[ttl-4:])
-		addr := msg[ttl+6 : next]
-		at = next
-		if !((rrtype == dns.TypeA && len(addr) == 4) || (rrtype == dns.TypeAAAA && len(addr) == 16)) {
+		ttlOffset := dns.TTLOffset(msg, offset)
+		key := msg[offset : ttlOffset-2]
+		rrtype := binary.BigEndian.Uint16(msg[ttlOffset-4:])
+		addr := msg[ttlOffset+6 : next]
+		offset = next
+
+		isA := rrtype == dns.TypeA && len(addr) == 4
+		isAAAA := rrtype == dns.TypeAAAA && len(addr) == 16
+		if !isA && !isAAAA {
 			continue
 		}
-		if !bytes.Equal(head, owner) {
-			owner = head
+		if !bytes.Equal(key, currentKey) {
+			currentKey = key
 			addrs = addrs[:0]
 		}
 
+		// One step of a Fisher-Yates shuffle.
 		addrs = append(addrs, addr)
-		for i, other := 0, addrs[rand.IntN(len(addrs))]; i < len(addr); i++ {
+		other := addrs[rand.IntN(len(addrs))]
+		for i := range addr {
 			addr[i], other[i] = other[i], addr[i]
 		}
 	}

@@ -16,19 +16,21 @@ import (
 )
 
 const (
-	tcpIdleTimeout       = 10 * time.Second // without a question; RFC 7766, 6.2.3, recommends some seconds
-	tcpWriteTimeout      = 5 * time.Second
-	maxTCPConns          = 1024 // for each listener
-	maxTCPConnsPerClient = 64   // for each client address
+	tcpIdleTimeout   = 10 * time.Second // RFC 7766, 6.2.3, recommends a timeout on the order of seconds
+	tcpWriteTimeout  = 5 * time.Second
+	tcpLingerTimeout = time.Second // time for a client to notice that the server is closing the connection
+
+	maxTCPConns          = 1024 // per listener
+	maxTCPConnsPerClient = 64   // per client address
 	maxTCPQuerySize      = 4096
 
-	// endpointConnFactor multiplies the limits on connections of an endpoint of the DNS Service. One client may be a cache that
-	// asks for a whole node, with a connection for each query in progress, as NodeLocal DNSCache does.
+	// endpointConnFactor multiplies the connection limits when the server is an endpoint of the DNS Service. A single
+	// client may then be a cache for a whole node, such as NodeLocal DNSCache, which opens a connection for each query in
+	// flight.
 	endpointConnFactor = 16
-	tcpLingerTimeout   = time.Second // for a client to notice that the server closes the connection
 )
 
-// serveTCP accepts connections until the listener is closed, and returns when the last one has ended.
+// serveTCP accepts connections until the listener is closed, and returns after the last connection has ended.
 func (s *Server) serveTCP(ctx context.Context, l net.Listener) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -39,16 +41,15 @@ func (s *Server) serveTCP(ctx context.Context, l net.Listener) error {
 		limiter.maxPerClient = endpointConnFactor * maxTCPConnsPerClient
 	}
 
-	counters := s.newCounters("tcp", l.Addr().(*net.TCPAddr).IP.To4() == nil)
+	counters := s.newCounters("tcp", l.Addr().(*net.TCPAddr).IP)
 	for {
 		conn, err := l.Accept()
 		if errors.Is(err, net.ErrClosed) || (err != nil && ctx.Err() != nil) {
 			return nil
 		}
-
 		if err != nil {
 			s.log.Warn("dns: accepting a connection failed", "error", err)
-			_ = wake.Sleep(ctx, 100*time.Millisecond) // out of file descriptors, say
+			_ = wake.Sleep(ctx, 100*time.Millisecond) // the process may be out of file descriptors
 			continue
 		}
 
@@ -66,7 +67,7 @@ func (s *Server) serveTCP(ctx context.Context, l net.Listener) error {
 	}
 }
 
-// connLimiter counts connections by client.
+// connLimiter limits the number of open connections, in total and per client. It is safe for concurrent use.
 type connLimiter struct {
 	maxTotal, maxPerClient int
 
@@ -75,12 +76,15 @@ type connLimiter struct {
 	total         int
 }
 
+// tryAcquire counts a new connection of a client. It returns false if that would exceed a limit.
 func (l *connLimiter) tryAcquire(client netip.Addr) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.total >= l.maxTotal || l.connsByClient[client] >= l.maxPerClient {
 		return false
 	}
+
 	if l.connsByClient == nil {
 		l.connsByClient = map[netip.Addr]int{}
 	}
@@ -92,6 +96,7 @@ func (l *connLimiter) tryAcquire(client netip.Addr) bool {
 func (l *connLimiter) releaseConn(client netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.total--
 	l.connsByClient[client]--
 	if l.connsByClient[client] == 0 {
@@ -99,8 +104,8 @@ func (l *connLimiter) releaseConn(client netip.Addr) {
 	}
 }
 
-// serveConn answers the questions of one connection in the order of their arrival. Answers of upstreams are sent when
-// they come (RFC 7766, 6.2.1.1).
+// serveConn answers the queries on one connection in the order in which they arrive. Replies from upstreams are sent as
+// soon as they are available, which may be out of order (RFC 7766, 6.2.1.1).
 func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr, counters *socketCounters) {
 	writer := &replyWriter{conn: conn}
 	defer writer.waitAndClose()
@@ -113,11 +118,15 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr
 		}()
 	}
 
+	// Interrupt a blocked read when ctx is done.
 	interrupted := make(chan struct{})
-	stopInterrupt := context.AfterFunc(ctx, func() { conn.SetReadDeadline(time.Unix(1, 0)); close(interrupted) })
+	stopInterrupt := context.AfterFunc(ctx, func() {
+		conn.SetReadDeadline(time.Unix(1, 0))
+		close(interrupted)
+	})
 	defer func() {
 		if !stopInterrupt() {
-			<-interrupted // it must not change a later deadline
+			<-interrupted // wait, so that it cannot overwrite the deadline that closeGracefully sets
 		}
 	}()
 
@@ -126,7 +135,7 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr
 	var out []byte
 	for {
 		conn.SetReadDeadline(time.Now().Add(tcpIdleTimeout))
-		if ctx.Err() != nil { // it may have ended just before the deadline was set
+		if ctx.Err() != nil { // the deadline above may have overwritten the interrupt
 			return
 		}
 
@@ -140,14 +149,14 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr
 		if len(out) == 0 {
 			continue
 		}
-		if writer.writeReply(out) != nil {
+		if err := writer.writeReply(out); err != nil {
 			return
 		}
 		r.counters.observeReply(r.zone, len(out), time.Since(r.receivedAt))
 	}
 }
 
-// readFrame reads the length of a message and then the message. It is valid until the next read.
+// readFrame reads one length-prefixed DNS message. The result is valid until the next read.
 func readFrame(reader *bufio.Reader) ([]byte, error) {
 	head, err := reader.Peek(2)
 	if err != nil {
@@ -168,49 +177,62 @@ func readFrame(reader *bufio.Reader) ([]byte, error) {
 	return frame[2:], nil
 }
 
-// replyWriter writes the replies of one connection, some of them later and from other goroutines.
+// replyWriter writes the replies of one TCP connection. It is safe for concurrent use, because deferred replies are
+// sent from other goroutines.
 type replyWriter struct {
 	conn     net.Conn
 	mu       sync.Mutex
-	frame    []byte
-	deferred sync.WaitGroup // replies that are still to come
+	frame    []byte         // reused write buffer
+	deferred sync.WaitGroup // deferred replies that are not written yet
 }
 
+// writeReply writes one reply, prefixed with its length.
 func (w *replyWriter) writeReply(reply []byte) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.frame = append(binary.BigEndian.AppendUint16(w.frame[:0], uint16(len(reply))), reply...)
+
+	w.frame = binary.BigEndian.AppendUint16(w.frame[:0], uint16(len(reply)))
+	w.frame = append(w.frame, reply...)
+
 	w.conn.SetWriteDeadline(time.Now().Add(tcpWriteTimeout))
 	_, err := w.conn.Write(w.frame)
 	return err
 }
 
-// deferReply is for responder.deferReply. Sending does not wait until the client reads, because other clients wait for the same
-// answer.
+// deferReply implements responder.deferReply. The returned function writes in a new goroutine, so that a slow client
+// does not block others that are waiting for the same answer.
 func (w *replyWriter) deferReply() func(reply []byte) {
 	w.deferred.Add(1)
 	return func(reply []byte) {
 		go func() {
 			defer w.deferred.Done()
-			if w.writeReply(reply) != nil {
-				w.conn.Close() // ends the reader
+			if err := w.writeReply(reply); err != nil {
+				w.conn.Close() // also ends the read loop
 			}
 		}()
 	}
 }
 
-// closeGracefully sends the last replies and the end of the stream, and waits for the client to close its side. Closing with
-// an unread query would reset the connection. That can destroy replies, and clients take it for a failure, whereas they
-// simply repeat their query after a clean end (RFC 7766, 6.2.4).
+// closeGracefully waits for the deferred replies, closes the write side, and waits for the client to close its side.
+//
+// Closing a socket that has an unread query would reset the connection. A reset can destroy replies in transit, and
+// clients treat it as a failure. After a clean close, they simply repeat their query (RFC 7766, 6.2.4).
 func (w *replyWriter) closeGracefully() {
 	w.deferred.Wait()
-	if half, ok := w.conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
-		w.conn.SetReadDeadline(time.Now().Add(tcpLingerTimeout))
-		_, _ = io.Copy(io.Discard, w.conn)
+
+	halfCloser, ok := w.conn.(interface{ CloseWrite() error })
+	if !ok {
+		return
 	}
+	if err := halfCloser.CloseWrite(); err != nil {
+		return
+	}
+
+	w.conn.SetReadDeadline(time.Now().Add(tcpLingerTimeout))
+	_, _ = io.Copy(io.Discard, w.conn)
 }
 
-// waitAndClose waits for the replies that will come later, and closes the connection.
+// waitAndClose waits until all deferred replies are written, and closes the connection.
 func (w *replyWriter) waitAndClose() {
 	w.deferred.Wait()
 	w.conn.Close()

@@ -11,61 +11,68 @@ import (
 	"minato/internal/dns/batch"
 )
 
-// serveUDP reads, answers and writes on one socket until it is closed.
-func (s *Server) serveUDP(c *net.UDPConn) error {
-	m, err := batch.New(c, maxUDPSize+512)
+// maxUDPReadErrors is how many consecutive read errors a UDP socket may have before the server gives up on it.
+const maxUDPReadErrors = 100
+
+// serveUDP answers the queries on one socket in batches, until the socket is closed or its read deadline passes.
+func (s *Server) serveUDP(conn *net.UDPConn) error {
+	batchConn, err := batch.New(conn, maxUDPSize+512)
 	if err != nil {
-		return fmt.Errorf("serve UDP socket %s: %w", c.LocalAddr(), err)
+		return fmt.Errorf("serve UDP socket %s: %w", conn.LocalAddr(), err)
 	}
 
-	var from netip.AddrPort // of the present message
-	r := responder{server: s, counters: s.newCounters("udp", c.LocalAddr().(*net.UDPAddr).IP.To4() == nil)}
+	var sender netip.AddrPort // source of the message that is being answered
+	r := responder{server: s, counters: s.newCounters("udp", conn.LocalAddr().(*net.UDPAddr).IP)}
 	r.deferReply = func() func([]byte) {
-		to := from
-		return func(reply []byte) { c.WriteToUDPAddrPort(reply, to) } //nolint:errcheck // the client asks again
+		client := sender
+		return func(reply []byte) { conn.WriteToUDPAddrPort(reply, client) } //nolint:errcheck // the client retries
 	}
 
-	var sent [batch.MaxMessages]struct{ zone, size int }
-	for failed := 0; ; {
-		n, err := m.Read()
+	var sent [batch.MaxMessages]struct{ zone, size int } // replies of the current batch, for metrics
+	readErrors := 0
+	for {
+		count, err := batchConn.Read()
 		if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) {
 			return nil
 		}
-
-		if err != nil { // an ICMP error of an earlier reply, say
-			failed++
-			if failed > 100 {
-				return fmt.Errorf("read from UDP socket %s: %w", c.LocalAddr(), err)
+		if err != nil { // for example, an ICMP error caused by an earlier reply
+			readErrors++
+			if readErrors > maxUDPReadErrors {
+				return fmt.Errorf("read from UDP socket %s: %w", conn.LocalAddr(), err)
 			}
 			continue
 		}
+		readErrors = 0
 
-		failed = 0
 		replies := 0
 		r.receivedAt = time.Now()
-		for i := range n {
-			from = m.Sender(i)
-			r.client = from.Addr()
-			var b []byte
+		for i := range count {
+			sender = batchConn.Sender(i)
+			r.client = sender.Addr()
+
+			var reply []byte
 			if s.isClientAllowed(r.client) {
-				b = r.respond(m.ReplyBuffer(), m.Message(i), maxUDPSize)
+				reply = r.respond(batchConn.ReplyBuffer(), batchConn.Message(i), maxUDPSize)
 			} else {
-				b = r.refuseClient(m.ReplyBuffer(), m.Message(i))
+				reply = r.refuseClient(batchConn.ReplyBuffer(), batchConn.Message(i))
 			}
-			if len(b) > 0 {
-				m.QueueReply(i, b)
-				sent[replies].zone, sent[replies].size = r.zone, len(b)
-				replies++
+			if len(reply) == 0 {
+				continue
 			}
+
+			batchConn.QueueReply(i, reply)
+			sent[replies].zone = r.zone
+			sent[replies].size = len(reply)
+			replies++
 		}
 
-		if err := m.Flush(); errors.Is(err, net.ErrClosed) {
+		if err := batchConn.Flush(); errors.Is(err, net.ErrClosed) {
 			return nil
 		}
 
-		took := time.Since(r.receivedAt)
+		elapsed := time.Since(r.receivedAt)
 		for _, reply := range sent[:replies] {
-			r.counters.observeReply(reply.zone, reply.size, took)
+			r.counters.observeReply(reply.zone, reply.size, elapsed)
 		}
 	}
 }

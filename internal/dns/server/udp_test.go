@@ -30,7 +30,7 @@ func TestNoAllocationFromTheSocketAndBack(t *testing.T) {
 				t.Fatal(err)
 			}
 			var from netip.AddrPort
-			r := responder{server: s, counters: s.newCounters("udp", false)}
+			r := responder{server: s, counters: s.newCounters("udp", localhost.AsSlice())}
 			client, err := net.DialUDP("udp", nil, conn.LocalAddr().(*net.UDPAddr))
 			if err != nil {
 				t.Fatal(err)

@@ -13,31 +13,41 @@ import (
 	"minato/internal/dns/forward"
 )
 
-// answerFromUpstreams answers a question about another zone.
+// answerFromUpstreams answers a query through a forward rule. ANY queries and returning loop probes are answered
+// locally.
 func (r *responder) answerFromUpstreams(route *directive.Route, out, request []byte) []byte {
 	q := &r.query
 	switch {
 	case q.qtype == dns.TypeANY: // RFC 8482
 		return r.finishAndCount(dns.AppendANY(out), flagRA, dns.RcodeSuccess, 1, 0, 0)
 	case q.qtype == dns.TypeHINFO && r.server.forwarder.DetectLoop(q.name.Wire()):
-		return r.finishAndCount(out, flagRA, dns.RcodeNXDomain, 0, 0, 0)
+		return r.finishWithoutRecords(out, flagRA, dns.RcodeNXDomain)
 	}
 	return r.forwardQuery(route, string(q.name.Wire()), out, request, completeForwardedReply)
 }
 
-// forwardQuery answers from the cache, or later with the answer of an upstream. complete makes the reply from this answer. It
-// may run in another goroutine.
-func (r *responder) forwardQuery(route *directive.Route, name string, out, request []byte,
-	complete func(q *query, out []byte, a *forward.Answer) []byte) []byte {
-	question := forward.Query{Name: name, Type: r.query.qtype, DNSSEC: r.query.dnssecOK, CheckingDisabled: r.query.flags&flagCD != 0}
-	if a := route.Pool.LookupCache(question); a != nil {
-		out = complete(&r.query, out, a)
+// completeFunc builds the reply to q from an upstream's answer. out holds the header and the question.
+type completeFunc func(q *query, out []byte, answer *forward.Answer) []byte
+
+// forwardQuery resolves a wire name through a route. On a cache hit, it returns the reply. Otherwise the reply is sent
+// when an upstream answers, and complete may run in another goroutine.
+func (r *responder) forwardQuery(
+	route *directive.Route, name string, out, request []byte, complete completeFunc,
+) []byte {
+	upstreamQuery := forward.Query{
+		Name:             name,
+		Type:             r.query.qtype,
+		DNSSEC:           r.query.dnssecOK,
+		CheckingDisabled: r.query.flags&flagCD != 0,
+	}
+	if cached := route.Pool.LookupCache(upstreamQuery); cached != nil {
+		out = complete(&r.query, out, cached)
 		r.counters.countRcode(r.zone, replyRcode(out))
-		r.server.logFailure(&r.query, r.client, a)
+		r.server.logFailure(&r.query, r.client, cached)
 		return out
 	}
 
-	p := &pendingQuery{
+	pending := &pendingQuery{
 		server:     r.server,
 		query:      r.query,
 		head:       bytes.Clone(request[:r.query.questionEnd]),
@@ -48,89 +58,108 @@ func (r *responder) forwardQuery(route *directive.Route, name string, out, reque
 		complete:   complete,
 		send:       r.deferObservedReply(),
 	}
-
 	client := forward.Client{Addr: r.client, TCP: r.overTCP, EDNS: r.query.edns, AD: r.query.flags&flagAD != 0}
-	route.Pool.Resolve(question, client, p.deliverAnswer)
+	route.Pool.Resolve(upstreamQuery, client, pending.deliverAnswer)
 	return out[:0]
 }
 
-// pendingQuery is a client's question that waits for an upstream.
+// pendingQuery is a client's query that is waiting for an upstream. It holds a copy of all that is needed to reply,
+// because the responder moves on to the next message.
 type pendingQuery struct {
 	server     *Server
 	query      query
 	client     netip.Addr
-	head       []byte // its header and question
+	head       []byte // header and question of the request
 	counters   *socketCounters
 	zone       int
 	receivedAt time.Time
-	complete   func(q *query, out []byte, a *forward.Answer) []byte
+	complete   completeFunc
 	send       func(reply []byte)
 }
 
+// deliverAnswer builds the reply from an upstream's answer, updates the metrics, and sends the reply to the client.
 func (p *pendingQuery) deliverAnswer(answer *forward.Answer) {
-	reply := p.complete(&p.query, p.query.startReply(nil, p.head), answer)
+	out := p.query.startReply(nil, p.head)
+	reply := p.complete(&p.query, out, answer)
+
 	p.counters.countRcode(p.zone, replyRcode(reply))
 	p.counters.observeReply(p.zone, len(reply), time.Since(p.receivedAt))
 	p.server.logFailure(&p.query, p.client, answer)
+
 	p.send(reply)
 }
 
-// completeForwardedReply completes a reply with an upstream's answer.
+// completeForwardedReply is the completeFunc that relays an upstream's answer, truncated to the size that the client
+// accepts.
 func completeForwardedReply(q *query, out []byte, answer *forward.Answer) []byte {
 	flags := flagRA | truncationFlag(answer.Truncated)
 	if answer.Authoritative {
 		flags |= flagAA
 	}
-	if answer.AuthenticatedData && (q.dnssecOK || q.flags&flagAD != 0) { // RFC 6840, 5.8
+	clientWantsAD := q.dnssecOK || q.flags&flagAD != 0 // RFC 6840, 5.8
+	if answer.AuthenticatedData && clientWantsAD {
 		flags |= flagAD
 	}
 
 	start := len(out)
 	out = answer.Append(out)
-	counts := [3]uint16{answer.Answers, answer.Authority, answer.Extra}
-	if len(out) > q.replyRoom() {
-		total := int(answer.Answers) + int(answer.Authority) + int(answer.Extra)
-		body, kept := dns.TruncateRecords(out[start:], total, q.replyRoom()-start)
-		out = out[:start+len(body)]
-		for i := range counts {
-			counts[i] = min(counts[i], uint16(kept))
-			kept -= int(counts[i])
-		}
-		if counts[0] < answer.Answers || counts[1] < answer.Authority {
-			flags |= flagTC
-		}
+	if len(out) <= q.replyRoom() {
+		return q.finishReply(out, flags, answer.Rcode, answer.Answers, answer.Authority, answer.Extra)
 	}
-	return q.finishReply(out, flags, answer.Rcode, counts[0], counts[1], counts[2])
+
+	total := int(answer.Answers) + int(answer.Authority) + int(answer.Extra)
+	body, kept := dns.TruncateRecords(out[start:], total, q.replyRoom()-start)
+	out = out[:start+len(body)]
+
+	// The remaining records fill the sections in order. Losing only additional records does not set the TC flag.
+	answers := min(answer.Answers, uint16(kept))
+	authority := min(answer.Authority, uint16(kept)-answers)
+	extra := min(answer.Extra, uint16(kept)-answers-authority)
+	if answers < answer.Answers || authority < answer.Authority {
+		flags |= flagTC
+	}
+	return q.finishReply(out, flags, answer.Rcode, answers, authority, extra)
 }
 
-// forwardExternalName looks up the target of an ExternalName, and adds its addresses to the answer. out has the CNAMEs that lead to
-// the target.
-func (r *responder) forwardExternalName(out, b []byte, a dns.Answer) []byte {
-	route := r.blocks.MatchRoute([]byte(a.CNAMETarget))
+// forwardExternalName resolves the target of an ExternalName Service through the upstreams, and adds its addresses to
+// the reply. out already holds the CNAMEs that lead to the target.
+func (r *responder) forwardExternalName(out, request []byte, answer dns.Answer) []byte {
+	route := r.blocks.MatchRoute([]byte(answer.CNAMETarget))
 	r.query.shuffle = r.block.Shuffles()
-	aliases := new(mdns.Msg)
-	binary.BigEndian.PutUint16(out[6:], a.Answers)
-	err := aliases.Unpack(out)
-	binary.BigEndian.PutUint16(out[6:], 0)
-	if route == nil || err != nil { // the CNAME alone: the client may know where to ask
-		return r.finishAndCount(out, flagAA, dns.RcodeSuccess, a.Answers, 0, 0)
+
+	// Decode the CNAMEs. That needs the answer count in the header for a moment.
+	cnames := new(mdns.Msg)
+	binary.BigEndian.PutUint16(out[answerCountOffset:], answer.Answers)
+	err := cnames.Unpack(out)
+	binary.BigEndian.PutUint16(out[answerCountOffset:], 0)
+	if route == nil || err != nil {
+		// Return just the CNAMEs. The client may be able to resolve the target elsewhere.
+		return r.finishAndCount(out, flagAA, dns.RcodeSuccess, answer.Answers, 0, 0)
 	}
 
-	complete := func(q *query, out []byte, a *forward.Answer) []byte {
-		found, err := a.Records()
-		if err != nil || (a.Rcode != dns.RcodeSuccess && a.Rcode != dns.RcodeNXDomain) {
-			found = nil // the CNAME alone, as with CoreDNS
+	complete := func(q *query, out []byte, resolved *forward.Answer) []byte {
+		records, err := resolved.Records()
+		if err != nil || !isConclusiveRcode(resolved.Rcode) {
+			records = nil // return just the CNAMEs, as CoreDNS does
 		}
-		return q.writeRecords(out, flagAA|flagRA|truncationFlag(a.Truncated), &directive.Reply{Answer: append(aliases.Answer, found...)})
+
+		flags := flagAA | flagRA | truncationFlag(resolved.Truncated)
+		return q.writeRecords(out, flags, &directive.Reply{Answer: append(cnames.Answer, records...)})
 	}
-	return r.forwardQuery(route, a.CNAMETarget, out[:r.query.questionEnd], b, complete)
+	return r.forwardQuery(route, answer.CNAMETarget, out[:r.query.questionEnd], request, complete)
 }
 
 func truncationFlag(truncated bool) uint16 {
 	if truncated {
 		return flagTC
 	}
-	return 0
+	return noFlags
 }
 
-func replyRcode(reply []byte) int { return int(reply[3] & 15) }
+// isConclusiveRcode reports whether a response code tells whether the name exists, unlike errors such as SERVFAIL.
+func isConclusiveRcode(rcode int) bool {
+	return rcode == dns.RcodeSuccess || rcode == dns.RcodeNXDomain
+}
+
+// replyRcode returns the response code in the header of a reply.
+func replyRcode(reply []byte) int { return int(reply[flagsOffset+1] & rcodeMask) }
