@@ -5,104 +5,132 @@ import (
 	"fmt"
 	"hash/crc32"
 	"maps"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"minato/internal/model"
 )
 
-// NamespaceNameLabel is the label in which every namespace has its name.
+// NamespaceNameLabel is the label that Kubernetes sets on every namespace to the namespace's name.
 const NamespaceNameLabel = "kubernetes.io/metadata.name"
 
-// PolicyBuilder collects denied connections, and writes the smallest policies that allow them. The zero value is empty.
+// PolicyBuilder collects denied connections, and generates the narrowest policies that allow them. The zero value is
+// ready to use.
 type PolicyBuilder struct {
-	grants map[string]grant // each one once
+	grants map[string]grant // keyed by content, to remove duplicates
 }
 
-// grant allows one port between two sets of pods, or between pods and a range of addresses. Its strings are YAML.
+// grant allows one port between two sets of pods, or between pods and an address range. Its strings are YAML fragments.
 type grant struct {
 	grantScope
-	subjects, peers yamlSelector
+	subjects, peers yamlSelector // the pods to which the policy applies, and the pods in its rule
 	rule            model.PolicyRule
 }
 
-// grantScope is what two grants must share for one to cover the other.
+// grantScope holds the fields in which two grants must be equal before one can make the other redundant.
 type grantScope struct {
 	direction       Direction
 	namespace, port string
-	peerLocation    string // the ipBlock or the namespaceSelector of the peer; empty for pods of the same namespace
+	peerLocation    string // the peer's ipBlock or namespaceSelector; empty for pods in the same namespace
 	peersArePods    bool
 }
 
-// Add allows a connection that a decision has denied. The new policy selects only pods that are isolated already,
-// because it would cut all other connections of a pod that is not.
+// Add allows a connection that was denied in direction d. The new policy selects only pods that are already isolated,
+// because selecting any other pod would block all its other connections.
 //
-// The policy does not hold for others, which are pods in the client's namespace. If no selector tells one of them from
-// the client, Add returns its index, and adds nothing. Otherwise it returns -1.
-func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others ...Labels) (twin int) {
-	own, peer := d.Endpoints(c)
-	i := slices.IndexFunc(denied.Policies, func(p model.NetworkPolicy) bool { return own.SelectedBy(p) == Yes })
+// others holds the labels of pods in the client's namespace that must not gain access. If no selector can distinguish
+// one of them from the client, Add returns its index and adds nothing. Otherwise it returns -1.
+func (b *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others ...Labels) (twin int) {
+	subject, peer := d.Endpoints(c)
+	i := slices.IndexFunc(denied.Policies, func(p model.NetworkPolicy) bool { return subject.SelectedBy(p) == Yes })
 	if denied.Allowed != No || i < 0 {
 		return -1
 	}
-
 	isolating := denied.Policies[i]
-	apart := map[Direction]model.Selector{}
-	for i, other := range others {
-		if other.matchSelector(newYAMLSelector(c.From.Pod.Labels, apart[d]).Selector) == No {
-			continue
-		}
-		keys := slices.DeleteFunc(slices.Sorted(maps.Keys(other.stableLabels())), func(key string) bool {
-			_, shared := c.From.Pod.Labels.Known[key]
-			return shared
-		})
-		if len(keys) == 0 {
-			return i
-		}
-		apart[d] = append(apart[d], model.Requirement{Key: keys[0], Not: true})
+
+	exclusions, twin := excludeOtherPods(c.From.Pod, others)
+	if twin >= 0 {
+		return twin
+	}
+
+	// The exclusions narrow down the client, which is the subject of an egress policy and the peer of an ingress policy.
+	var subjectExclusions, peerExclusions model.Selector
+	if d == Egress {
+		subjectExclusions = exclusions
+	} else {
+		peerExclusions = exclusions
 	}
 
 	g := grant{
-		subjects: newYAMLSelector(own.Pod.Labels, slices.Concat(isolating.Pods, apart[Egress])),
 		grantScope: grantScope{
 			direction: d,
-			namespace: cmp.Or(isolating.Namespace, own.Pod.Namespace),
+			namespace: cmp.Or(isolating.Namespace, subject.Pod.Namespace),
 			port:      fmt.Sprintf("{port: %d, protocol: %s}", c.Port, strings.ToUpper(c.Protocol.String())),
 		},
+		subjects: newYAMLSelector(subject.Pod.Labels, slices.Concat(isolating.Pods, subjectExclusions)),
+		rule: model.PolicyRule{
+			Ports: []model.PolicyPort{{Protocol: c.Protocol, First: c.Port, Last: c.Port}},
+		},
 	}
+	g.setPeer(peer, peerExclusions)
 
-	var p model.PolicyPeer
-	switch {
-	case peer.Pod == nil:
-		p.CIDR, g.peerLocation = peer.Addrs, fmt.Sprintf("ipBlock: {cidr: %q}", peer.Addrs)
-		if !peer.Addrs.IsSingleIP() {
-			g.peerLocation += " # the address is not known: narrow this range"
-		}
-	case peer.Pod.Namespace != g.namespace:
-		p.Namespaces = &model.Selector{{Key: NamespaceNameLabel, Values: []string{peer.Pod.Namespace}}}
-		g.peerLocation = fmt.Sprintf("namespaceSelector: {matchLabels: {%s: %s}}", NamespaceNameLabel, quoteYAML(peer.Pod.Namespace))
+	if b.grants == nil {
+		b.grants = map[string]grant{}
 	}
-
-	if peer.Pod != nil {
-		g.peersArePods, g.peers = true, newYAMLSelector(peer.Pod.Labels, apart[Ingress])
-		p.Pods = g.peers.Selector
-	}
-
-	g.rule = model.PolicyRule{
-		Peers: []model.PolicyPeer{p},
-		Ports: []model.PolicyPort{{Protocol: c.Protocol, First: c.Port, Last: c.Port}},
-	}
-	if a.grants == nil {
-		a.grants = map[string]grant{}
-	}
-
-	a.grants[fmt.Sprint(g.grantScope, g.subjects, g.peers)] = g
+	key := fmt.Sprint(g.grantScope, g.subjects, g.peers)
+	b.grants[key] = g
 	return -1
 }
 
-// Policies returns policies with the same effect as those of YAML.
+// excludeOtherPods returns the requirements that keep a selector for client from matching the other pods too. If one of
+// them cannot be excluded, twin is its index. Otherwise twin is -1.
+func excludeOtherPods(client *Pod, others []Labels) (exclusions model.Selector, twin int) {
+	isClientLabel := func(key string) bool {
+		_, ok := client.Labels.Known[key]
+		return ok
+	}
+
+	for i, other := range others {
+		clientSelector := newYAMLSelector(client.Labels, exclusions).Selector
+		if other.matchSelector(clientSelector) == No {
+			continue
+		}
+
+		// Exclude the pod by a label that the client does not have.
+		keys := slices.Sorted(maps.Keys(other.stableLabels()))
+		keys = slices.DeleteFunc(keys, isClientLabel)
+		if len(keys) == 0 {
+			return nil, i
+		}
+		exclusions = append(exclusions, model.Requirement{Key: keys[0], Not: true})
+	}
+	return exclusions, -1
+}
+
+// setPeer makes the grant's rule match peer: by its labels plus exclusions if it is a pod, and otherwise by its
+// address.
+func (g *grant) setPeer(peer Endpoint, exclusions model.Selector) {
+	if peer.Pod == nil {
+		g.peerLocation = fmt.Sprintf("ipBlock: {cidr: %q}", peer.Addrs)
+		if !peer.Addrs.IsSingleIP() {
+			g.peerLocation += " # the address is not known: narrow this range"
+		}
+		g.rule.Peers = []model.PolicyPeer{{CIDR: peer.Addrs}}
+		return
+	}
+
+	g.peersArePods = true
+	g.peers = newYAMLSelector(peer.Pod.Labels, exclusions)
+	rulePeer := model.PolicyPeer{Pods: g.peers.Selector}
+
+	if namespace := peer.Pod.Namespace; namespace != g.namespace {
+		rulePeer.Namespaces = &model.Selector{{Key: NamespaceNameLabel, Values: []string{namespace}}}
+		g.peerLocation = fmt.Sprintf("namespaceSelector: {matchLabels: {%s: %s}}", NamespaceNameLabel, quoteYAML(namespace))
+	}
+	g.rule.Peers = []model.PolicyPeer{rulePeer}
+}
+
+// Policies returns policies that have the same effect as the output of YAML.
 func (b *PolicyBuilder) Policies() (policies []model.NetworkPolicy) {
 	for _, g := range b.grants {
 		rules := []model.PolicyRule{g.rule}
@@ -119,154 +147,71 @@ func (b *PolicyBuilder) Policies() (policies []model.NetworkPolicy) {
 	return policies
 }
 
-// isRedundant reports whether another grant allows all that the one with this key does.
-func (a *PolicyBuilder) isRedundant(key string) bool {
-	g := a.grants[key]
-	for other, wider := range a.grants {
-		if other != key && wider.grantScope == g.grantScope && wider.subjects.covers(g.subjects) && wider.peers.covers(g.peers) {
+// isRedundant reports whether another grant allows everything that the grant with this key allows.
+func (b *PolicyBuilder) isRedundant(key string) bool {
+	g := b.grants[key]
+	for otherKey, other := range b.grants {
+		if otherKey == key || other.grantScope != g.grantScope {
+			continue
+		}
+		if other.subjects.covers(g.subjects) && other.peers.covers(g.peers) {
 			return true
 		}
 	}
 	return false
 }
 
-// YAML returns the policies as documents for `kubectl apply`. A name comes from the content, so that a policy never
-// replaces a different one.
-func (a *PolicyBuilder) YAML() string {
-	type policy struct {
-		direction       Direction
-		namespace, pods string
-	}
+// policyKey identifies a generated NetworkPolicy. Grants with the same key become rules of the same policy.
+type policyKey struct {
+	direction              Direction
+	namespace, podSelector string
+}
 
-	ports := map[policy]map[string][]string{} // by peer
-	for _, key := range slices.Sorted(maps.Keys(a.grants)) {
-		if a.isRedundant(key) {
+// YAML returns the policies as documents for `kubectl apply`. Each name contains a hash of the policy's spec, so that a
+// policy never overwrites a different one.
+func (b *PolicyBuilder) YAML() string {
+	rulesByPolicy := map[policyKey]map[string][]string{} // the inner maps hold the ports of each peer
+	for _, key := range slices.Sorted(maps.Keys(b.grants)) {
+		if b.isRedundant(key) {
 			continue
 		}
-		g := a.grants[key]
-		p := policy{g.direction, g.namespace, g.subjects.String()}
+
+		g := b.grants[key]
 		peer := g.peerLocation
 		if g.peersArePods {
 			peer = strings.TrimSpace(peer + "\n      podSelector: " + g.peers.String())
 		}
-		if ports[p] == nil {
-			ports[p] = map[string][]string{}
+
+		policy := policyKey{direction: g.direction, namespace: g.namespace, podSelector: g.subjects.String()}
+		if rulesByPolicy[policy] == nil {
+			rulesByPolicy[policy] = map[string][]string{}
 		}
-		ports[p][peer] = append(ports[p][peer], g.port)
+		rulesByPolicy[policy][peer] = append(rulesByPolicy[policy][peer], g.port)
 	}
 
 	var documents []string
-	for p, peers := range ports {
-		spec := fmt.Sprintf("spec:\n  podSelector: %s\n  policyTypes: [%s]\n  %s:\n", p.pods,
-			map[Direction]string{Egress: "Egress", Ingress: "Ingress"}[p.direction], p.direction)
-		for _, peer := range slices.Sorted(maps.Keys(peers)) {
-			spec += fmt.Sprintf("  - %s:\n    - %s\n    ports: [%s]\n", p.direction.PeerField(), peer,
-				strings.Join(peers[peer], ", "))
-		}
-		documents = append(documents, fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n"+
-			"metadata: {name: allow-%s-%08x, namespace: %s}\n%s", p.direction, crc32.ChecksumIEEE([]byte(spec)),
-			quoteYAML(p.namespace), spec))
+	for policy, portsByPeer := range rulesByPolicy {
+		documents = append(documents, policyYAML(policy, portsByPeer))
 	}
-
 	slices.Sort(documents)
 	return strings.Join(documents, "---\n")
 }
 
-// yamlSelector has the items of matchLabels and matchExpressions, as YAML.
-type yamlSelector struct {
-	model.Selector
-	labels, expressions []string
-}
-
-func (l Labels) stableLabels() map[string]string {
-	all := maps.Clone(l.Known)
-	maps.DeleteFunc(all, isVolatileLabel)
-	return all
-}
-
-// HasStableLabel reports whether one of the labels is the same for all pods and releases of a workload.
-func (l Labels) HasStableLabel() bool { return len(l.stableLabels()) > 0 }
-
-// MaySelect reports whether a policy that is written for these labels may also select a pod with others.
-func (l Labels) MaySelect(others map[string]string) bool {
-	return newYAMLSelector(l, nil).Matches(others)
-}
-
-// newYAMLSelector selects the pods that have the lasting labels of a pod, and that also match another selector.
-func newYAMLSelector(l Labels, also model.Selector) (s yamlSelector) {
-	lasting := l.stableLabels()
-	s.Selector = slices.Clone(also)
-	for _, key := range slices.Sorted(maps.Keys(lasting)) {
-		s.labels = append(s.labels, quoteYAML(key)+": "+quoteYAML(lasting[key]))
-		s.Selector = append(s.Selector, model.Requirement{Key: key, Values: []string{lasting[key]}})
+// policyYAML formats one NetworkPolicy, with one rule for each peer.
+func policyYAML(policy policyKey, portsByPeer map[string][]string) string {
+	policyType := "Ingress"
+	if policy.direction == Egress {
+		policyType = "Egress"
 	}
 
-	for _, r := range also {
-		if (Labels{Known: lasting}).matchSelector(model.Selector{r}) != Yes {
-			s.expressions = append(s.expressions, requirementYAML(r))
-		}
+	spec := fmt.Sprintf("spec:\n  podSelector: %s\n  policyTypes: [%s]\n  %s:\n",
+		policy.podSelector, policyType, policy.direction)
+	for _, peer := range slices.Sorted(maps.Keys(portsByPeer)) {
+		ports := strings.Join(portsByPeer[peer], ", ")
+		spec += fmt.Sprintf("  - %s:\n    - %s\n    ports: [%s]\n", policy.direction.PeerField(), peer, ports)
 	}
 
-	slices.Sort(s.expressions) // two selectors that cover each other must be equal
-	s.expressions = slices.Compact(s.expressions)
-	return s
-}
-
-// covers reports whether another selector has all requirements of s.
-func (s yamlSelector) covers(other yamlSelector) bool {
-	return !slices.ContainsFunc(s.labels, func(l string) bool { return !slices.Contains(other.labels, l) }) &&
-		!slices.ContainsFunc(s.expressions, func(e string) bool { return !slices.Contains(other.expressions, e) })
-}
-
-func (s yamlSelector) String() string {
-	var fields []string
-	if len(s.labels) > 0 {
-		fields = append(fields, "matchLabels: {"+strings.Join(s.labels, ", ")+"}")
-	}
-	if len(s.expressions) > 0 {
-		fields = append(fields, "matchExpressions: ["+strings.Join(s.expressions, ", ")+"]")
-	}
-	return "{" + strings.Join(fields, ", ") + "}"
-}
-
-func requirementYAML(r model.Requirement) string {
-	exists, in := "Exists", "In"
-	if r.Not {
-		exists, in = "DoesNotExist", "NotIn"
-	}
-	if len(r.Values) == 0 {
-		return fmt.Sprintf("{key: %s, operator: %s}", quoteYAML(r.Key), exists)
-	}
-	values := make([]string, len(r.Values))
-	for i, v := range r.Values {
-		values[i] = quoteYAML(v)
-	}
-	return fmt.Sprintf("{key: %s, operator: %s, values: [%s]}", quoteYAML(r.Key), in, strings.Join(values, ", "))
-}
-
-// cronJobNameSuffix matches the name that a CronJob gives to a Job. It ends with the minute of the run.
-var cronJobNameSuffix = regexp.MustCompile(`-\d{8}$`)
-
-// isVolatileLabel reports whether a label differs between the pods of a workload, or between its releases or runs.
-func isVolatileLabel(label, value string) bool {
-	if label == "job-name" || label == "batch.kubernetes.io/job-name" {
-		return cronJobNameSuffix.MatchString(value)
-	}
-	return slices.Contains([]string{
-		"pod-template-hash", "pod-template-generation", "controller-revision-hash", "rollouts-pod-template-hash",
-		"statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index", "controller-uid",
-		"batch.kubernetes.io/controller-uid", "batch.kubernetes.io/job-completion-index",
-		"app.kubernetes.io/version", "helm.sh/chart", "chart",
-	}, label)
-}
-
-// quoteYAML writes a string so that YAML does not take it for a number or a truth value.
-func quoteYAML(s string) string {
-	const letters = "abcdefghijklmnopqrstuvwxyz"
-	lower := strings.ToLower(s)
-	if strings.IndexAny(lower, letters) != 0 || strings.Trim(lower, letters+"0123456789-_./") != "" ||
-		slices.Contains([]string{"y", "n", "yes", "no", "on", "off", "true", "false", "null"}, lower) {
-		return strconv.Quote(s)
-	}
-	return s
+	hash := crc32.ChecksumIEEE([]byte(spec))
+	return fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n"+
+		"metadata: {name: allow-%s-%08x, namespace: %s}\n%s", policy.direction, hash, quoteYAML(policy.namespace), spec)
 }

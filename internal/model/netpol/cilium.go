@@ -8,9 +8,10 @@ import (
 	"minato/internal/model"
 )
 
-// Entities says which of Cilium's entities an End is.
+// Entities says to which of Cilium's entities an Endpoint belongs.
 type Entities struct{ World, Cluster, Host, RemoteNode, Node, APIServer, Ingress Tristate }
 
+// matchEntity reports whether the endpoint belongs to entity. The empty entity matches every endpoint.
 func (e Entities) matchEntity(entity model.Entity) Tristate {
 	switch entity {
 	case "", model.EntityAll:
@@ -37,9 +38,10 @@ func (e Entities) matchEntity(entity model.Entity) Tristate {
 	return Unknown
 }
 
-// unobservedName is the Name of an End whose lookup Cilium has not seen.
+// unobservedName replaces Endpoint.Name if Cilium has not seen the DNS lookup. It matches no FQDN pattern.
 const unobservedName = "."
 
+// matchesName reports whether the endpoint's DNS name matches a toFQDNs pattern. The empty pattern always matches.
 func (e Endpoint) matchesName(pattern string) Tristate {
 	switch {
 	case pattern == "":
@@ -52,58 +54,76 @@ func (e Endpoint) matchesName(pattern string) Tristate {
 	return MatchFQDN(pattern, e.Name)
 }
 
-// MatchFQDN applies a pattern of toFQDNs. Only Cilium 1.19 and later let a leading ** stand for several labels.
+// MatchFQDN reports whether a DNS name matches a pattern in Cilium's toFQDNs. The result is Unknown if a leading "**"
+// would have to match several labels, because only Cilium 1.19 and later support that.
 func MatchFQDN(pattern, name string) Tristate {
-	matches := func(pattern string) bool { // no star matches a dot, as none of a path matches a slash
-		ok, _ := path.Match(strings.ReplaceAll(pattern, ".", "/"), strings.ReplaceAll(name, ".", "/"))
-		return ok // a malformed pattern matches nothing
-	}
-	if pattern == "*" || matches(pattern) {
+	if pattern == "*" || matchDNSGlob(pattern, name) {
 		return Yes
 	}
-	more := strings.Count(name, ".") - strings.Count(pattern, ".")
-	return min(Unknown, FromBool(strings.HasPrefix(pattern, "**.") && more > 0 &&
-		matches(strings.Repeat("*.", more)+pattern)))
+
+	extraLabels := strings.Count(name, ".") - strings.Count(pattern, ".")
+	if !strings.HasPrefix(pattern, "**.") || extraLabels <= 0 {
+		return No
+	}
+	widened := strings.Repeat("*.", extraLabels) + pattern
+	return unknownIf(matchDNSGlob(widened, name))
 }
 
-// ProxiesDNS reports whether Cilium may see the names that a client looks up.
+// matchDNSGlob reports whether name matches a pattern in which "*" never matches a dot. A malformed pattern matches
+// nothing.
+func matchDNSGlob(pattern, name string) bool {
+	// path.Match has the same rule for slashes.
+	matched, _ := path.Match(strings.ReplaceAll(pattern, ".", "/"), strings.ReplaceAll(name, ".", "/"))
+	return matched
+}
+
+// ProxiesDNS reports whether a policy may send the client's DNS queries through Cilium's DNS proxy, so that Cilium sees
+// which names the client looks up.
 func ProxiesDNS(policies []model.NetworkPolicy, client Endpoint) bool {
-	return slices.ContainsFunc(policies, func(p model.NetworkPolicy) bool {
-		return slices.ContainsFunc(p.EgressRules, func(r model.PolicyRule) bool { return r.ProxiesDNS }) &&
-			client.SelectedBy(p) != No
-	})
+	for _, policy := range policies {
+		hasDNSRule := slices.ContainsFunc(policy.EgressRules, func(r model.PolicyRule) bool { return r.ProxiesDNS })
+		if hasDNSRule && client.SelectedBy(policy) != No {
+			return true
+		}
+	}
+	return false
 }
 
-// OverridingPolicy returns a policy with a rule that is not evaluated, and that may reverse the answer of Decide.
+// OverridingPolicy returns a policy that may reverse allowed, the result of Decide, because minato cannot fully
+// evaluate one of its rules. It returns false if there is no such policy.
 func OverridingPolicy(
 	policies []model.NetworkPolicy, d Direction, c Connection, allowed Tristate,
 ) (model.NetworkPolicy, bool) {
 	subject, _ := d.Endpoints(c)
-	partly := -1
-	whole := false
-	for i, p := range policies {
-		rules, applies := d.Rules(p)
-		if !applies || subject.SelectedBy(p) == No {
+
+	partialIndex := -1 // the last policy with a matching rule that allows only some requests
+	fullyAllowed := false
+	for i, policy := range policies {
+		rules, hasDirection := d.Rules(policy)
+		if !hasDirection || subject.SelectedBy(policy) == No {
 			continue
 		}
 
-		for _, r := range p.UnsupportedRules {
-			if r.Denies == (allowed != No) && c.matchesRule(r.PolicyRule, p.Namespace, d) != No {
-				return p, true
+		for _, rule := range policy.UnsupportedRules {
+			contradicts := rule.Denies == (allowed != No)
+			if contradicts && c.matchesRule(rule.PolicyRule, policy.Namespace, d) != No {
+				return policy, true
 			}
 		}
 
-		for _, r := range rules {
-			if a := c.matchesRule(r, p.Namespace, d); r.Partial && a != No {
-				partly = i
-			} else if a == Yes {
-				whole = true
+		for _, rule := range rules {
+			match := c.matchesRule(rule, policy.Namespace, d)
+			switch {
+			case rule.Partial && match != No:
+				partialIndex = i
+			case match == Yes:
+				fullyAllowed = true
 			}
 		}
 	}
 
-	if partly < 0 || whole || allowed == No {
+	if partialIndex < 0 || fullyAllowed || allowed == No {
 		return model.NetworkPolicy{}, false
 	}
-	return policies[partly], true
+	return policies[partialIndex], true
 }

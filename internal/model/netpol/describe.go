@@ -10,39 +10,43 @@ import (
 	"minato/internal/model"
 )
 
-// DescribeRules describes the rules of a policy in one direction, one phrase for each.
+// DescribeRules returns one human-readable phrase for each of the policy's rules in direction d. It skips implied
+// rules.
 func DescribeRules(p model.NetworkPolicy, d Direction) (phrases []string) {
 	rules, _ := d.Rules(p)
-	for _, r := range rules {
-		if r.Implied {
-			continue
+	for _, rule := range rules {
+		if !rule.Implied {
+			phrases = append(phrases, describeRule(rule, d, p.Namespace))
 		}
-
-		var peers, ports []string
-		for _, peer := range r.Peers {
-			peers = append(peers, describePeer(peer, p.Namespace))
-		}
-
-		for _, port := range r.Ports {
-			ports = append(ports, describePort(port))
-		}
-
-		var parts []string
-		if len(peers) > 0 {
-			parts = append(parts, d.PeerField()+" "+strings.Join(peers, " or "))
-		}
-
-		if len(ports) > 0 && len(peers) == 0 {
-			parts = append(parts, "to port "+strings.Join(ports, " or "))
-		} else if len(ports) > 0 {
-			parts = append(parts, "at "+strings.Join(ports, ", "))
-		}
-		phrases = append(phrases, cmp.Or(strings.Join(parts, " "), d.PeerField()+" anywhere"))
 	}
 	return phrases
 }
 
-// PeerField is the field with the peers of a rule.
+// describeRule returns a phrase such as "from pods in namespace web at 80/tcp".
+func describeRule(rule model.PolicyRule, d Direction, namespace string) string {
+	var peers, ports []string
+	for _, peer := range rule.Peers {
+		peers = append(peers, describePeer(peer, namespace))
+	}
+	for _, port := range rule.Ports {
+		ports = append(ports, describePort(port))
+	}
+
+	if len(peers) == 0 {
+		if len(ports) == 0 {
+			return d.PeerField() + " anywhere"
+		}
+		return "to port " + strings.Join(ports, " or ")
+	}
+
+	parts := []string{d.PeerField(), strings.Join(peers, " or ")}
+	if len(ports) > 0 {
+		parts = append(parts, "at "+strings.Join(ports, ", "))
+	}
+	return strings.Join(parts, " ")
+}
+
+// PeerField returns the name of the field that lists a rule's peers: "to" for egress, and "from" for ingress.
 func (d Direction) PeerField() string {
 	if d == Egress {
 		return "to"
@@ -50,37 +54,36 @@ func (d Direction) PeerField() string {
 	return "from"
 }
 
-func describePeer(p model.PolicyPeer, namespace string) string {
-	if p.CIDR.IsValid() {
-		text := p.CIDR.String()
-		separator := " except "
-		for _, except := range p.Except {
-			text = text + separator + except.String()
-			separator = ", "
+// describePeer returns a phrase such as "pods with app=web in namespace shop". namespace is the policy's namespace.
+func describePeer(peer model.PolicyPeer, namespace string) string {
+	if peer.CIDR.IsValid() {
+		exceptions := strings.Join(model.Strings(peer.Except), ", ")
+		return peer.CIDR.String() + model.PrefixIfNotEmpty(" except ", exceptions)
+	}
+	if peer.Entity != "" {
+		return cmp.Or(peer.FQDN, string(peer.Entity))
+	}
+
+	pods := "pods"
+	if len(peer.Pods) > 0 {
+		pods += " with " + peer.Pods.String()
+	}
+
+	if peer.Namespaces != nil {
+		selector := *peer.Namespaces
+		if len(selector) == 0 {
+			return pods + " in any namespace"
 		}
-		return text
-	}
-
-	if p.Entity != "" {
-		return cmp.Or(p.FQDN, string(p.Entity))
-	}
-
-	text := "pods"
-	if len(p.Pods) > 0 {
-		text += " with " + p.Pods.String()
-	}
-
-	if p.Namespaces != nil {
-		switch s := *p.Namespaces; {
-		case len(s) == 0:
-			return text + " in any namespace"
-		case len(s) > 1 || s[0].Key != NamespaceNameLabel || s[0].Not || len(s[0].Values) != 1:
-			return text + " in namespaces with " + s.String()
-		default:
-			namespace = s[0].Values[0]
+		if !selectsOneNamespaceByName(selector) {
+			return pods + " in namespaces with " + selector.String()
 		}
+		namespace = selector[0].Values[0]
 	}
-	return text + " in namespace " + namespace
+	return pods + " in namespace " + namespace
+}
+
+func selectsOneNamespaceByName(s model.Selector) bool {
+	return len(s) == 1 && s[0].Key == NamespaceNameLabel && !s[0].Not && len(s[0].Values) == 1
 }
 
 func describePort(p model.PolicyPort) string {
@@ -101,25 +104,39 @@ func (l Labels) String() string {
 	return strings.Join(pairs, ",")
 }
 
-// MissingLabels returns the labels that the namespace of a pod lacks, so that the first rule whose pod selector matches
-// does not select it. It is empty if there is no such rule, or if the rule asks for another namespace by its name.
+// MissingLabels looks for the first rule that matches the pod's own labels, but not the labels of its namespace. It
+// returns the unmet namespace requirements as a selector string, or "" if there is no such rule. Rules that ask for a
+// different namespace by name are skipped.
 func MissingLabels(policies []model.NetworkPolicy, d Direction, pod *Pod) string {
-	for _, p := range policies {
-		rules, _ := d.Rules(p)
-		for _, r := range rules {
-			for _, peer := range r.Peers {
-				if peer.Namespaces == nil || pod.Labels.matchSelector(peer.Pods) != Yes {
-					continue
-				}
-				missing := slices.DeleteFunc(slices.Clone(*peer.Namespaces),
-					func(r model.Requirement) bool { return pod.NamespaceLabels.matchSelector(model.Selector{r}) == Yes })
-				if len(missing) > 0 && !slices.ContainsFunc(missing, func(r model.Requirement) bool {
-					return r.Key == NamespaceNameLabel
-				}) {
+	for _, policy := range policies {
+		rules, _ := d.Rules(policy)
+		for _, rule := range rules {
+			for _, peer := range rule.Peers {
+				if missing := missingNamespaceLabels(peer, pod); len(missing) > 0 {
 					return missing.String()
 				}
 			}
 		}
 	}
 	return ""
+}
+
+// missingNamespaceLabels returns the requirements in the peer's namespaceSelector that the pod's namespace does not
+// meet. It returns nil if adding labels to the namespace would not make the peer match.
+func missingNamespaceLabels(peer model.PolicyPeer, pod *Pod) model.Selector {
+	if peer.Namespaces == nil || pod.Labels.matchSelector(peer.Pods) != Yes {
+		return nil
+	}
+
+	var missing model.Selector
+	for _, r := range *peer.Namespaces {
+		if pod.NamespaceLabels.matchRequirement(r) == Yes {
+			continue
+		}
+		if r.Key == NamespaceNameLabel {
+			return nil
+		}
+		missing = append(missing, r)
+	}
+	return missing
 }

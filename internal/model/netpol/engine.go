@@ -4,32 +4,33 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"minato/internal/model"
 )
 
-// Mode says what `minato up` does about NetworkPolicies.
+// Mode says how `minato up` treats NetworkPolicies.
 type Mode string
 
-// The modes.
+// The values of the --network-policy flag.
 const (
 	Enforce Mode = "enforce"
-	Audit   Mode = "audit" // denied packets are counted, but pass
+	Audit   Mode = "audit" // packets that would be denied are counted, but not dropped
 	Off     Mode = "off"
 )
 
-// ParseMode accepts the empty text too, which leaves the choice to InitialMode.
+// ParseMode parses the name of a Mode. It also accepts the empty string, which leaves the choice to InitialMode.
 func ParseMode(text string) (Mode, error) {
-	if m := Mode(text); slices.Contains([]Mode{"", Enforce, Audit, Off}, m) {
-		return m, nil
+	mode := Mode(text)
+	switch mode {
+	case "", Enforce, Audit, Off:
+		return mode, nil
 	}
 	return "", fmt.Errorf("must be %s, %s or %s", Enforce, Audit, Off)
 }
 
-// InitialMode is the mode of a cluster that has none yet. Stored policies were accepted with the promise that all
-// traffic stays allowed.
+// InitialMode returns the mode for a cluster that does not have one yet. Existing policies are only audited, because
+// they were accepted with the promise that all traffic stays allowed.
 func InitialMode(hasPolicies bool) Mode {
 	if hasPolicies {
 		return Audit
@@ -37,10 +38,10 @@ func InitialMode(hasPolicies bool) Mode {
 	return Enforce
 }
 
-// EnforceHint is the advice for the other modes.
+// EnforceHint tells the user how to switch from Audit or Off to Enforce.
 const EnforceHint = "enforce them with `minato up --replace --network-policy enforce`"
 
-// Warning says what becomes of policies; empty if they are enforced.
+// Warning returns a message that NetworkPolicies are not enforced in this mode, or "" if they are.
 func (m Mode) Warning() string {
 	switch m {
 	case Audit:
@@ -52,23 +53,27 @@ func (m Mode) Warning() string {
 	return ""
 }
 
-// EngineAnnotation has the Engine as JSON, at the DNS Service of a cluster with policies.
+// EngineAnnotation holds the EngineState as JSON. It is set on the DNS Service of a cluster that has policies.
 const EngineAnnotation = "minato.io/network-policy"
 
-// EngineState has all that decides about a connection in `minato up`, besides pods, namespaces and policies.
+// EngineState holds everything besides pods, namespaces and policies that decides whether `minato up` allows a
+// connection.
 type EngineState struct {
 	Mode   Mode         `json:"mode"`
 	Proxy  []VirtualPod `json:"proxy"`            // see ProxyPods
-	Closed []string     `json:"closed,omitempty"` // policies as NAMESPACE/NAME; see Closed
+	Closed []string     `json:"closed,omitempty"` // policies as NAMESPACE/NAME; see FailClosed
 }
 
-// FailClosed returns a policy as it counts if it cannot be programmed: it isolates its pods, and grants nothing.
+// FailClosed returns the version of a policy that applies if the policy cannot be programmed. That version still
+// isolates its pods, but allows nothing.
 func FailClosed(p model.NetworkPolicy) model.NetworkPolicy {
-	p.IngressRules, p.EgressRules = nil, nil
+	p.IngressRules = nil
+	p.EgressRules = nil
 	return p
 }
 
-// VirtualPod describes minato's DNS or proxy as a pod. Rules can select it as a peer, but no policy isolates it.
+// VirtualPod represents minato's built-in DNS server or proxy as a pod. Rules can select it as a peer, but no policy
+// isolates it.
 type VirtualPod struct {
 	Namespace string            `json:"namespace"`
 	Labels    map[string]string `json:"labels"`
@@ -76,12 +81,13 @@ type VirtualPod struct {
 	Listeners []Listener        `json:"listeners,omitempty"`
 }
 
-// Pod returns the stand-in, in a namespace with these labels. The namespace need not exist.
+// Pod converts v to a Pod whose namespace has the given labels. The namespace need not exist.
 func (v VirtualPod) Pod(namespaceLabels map[string]string) *Pod {
 	return NewPod(v.Namespace, namespaceLabels, v.Labels, v.Ports)
 }
 
-// NewPod returns a pod about which everything is known. Without namespaceLabels, the namespace has only its name.
+// NewPod returns a Pod whose labels and ports are all known. If namespaceLabels is empty, the namespace gets only
+// NamespaceNameLabel.
 func NewPod(namespace string, namespaceLabels, labels map[string]string, ports []model.Port) *Pod {
 	if len(namespaceLabels) == 0 {
 		namespaceLabels = map[string]string{NamespaceNameLabel: namespace}
@@ -94,33 +100,42 @@ func NewPod(namespace string, namespaceLabels, labels map[string]string, ports [
 	}
 }
 
-// DNSPod stands for the cluster's DNS. It looks like the pods of kubeadm.
+// DNSPod returns the virtual pod for the cluster DNS. It looks like the DNS pods that kubeadm installs.
 func DNSPod() VirtualPod {
 	return VirtualPod{
 		Namespace: model.DNSService.Namespace,
 		Labels:    map[string]string{model.DNSLabel: model.DNSLabelValue},
-		Ports: []model.Port{{Name: "dns", Protocol: model.UDP, Port: 53}, {
-			Name:     "dns-tcp",
-			Protocol: model.TCP,
-			Port:     53,
-		}},
+		Ports: []model.Port{
+			{Name: "dns", Protocol: model.UDP, Port: 53},
+			{Name: "dns-tcp", Protocol: model.TCP, Port: 53},
+		},
 	}
 }
 
-// ProxyPods stand for the proxy of Ingresses and Gateways: a pod like those of minato's chart, and one like that of
-// ingress-nginx's chart for each class that was taken over.
+// ProxyPods returns the virtual pods for the proxy of Ingresses and Gateways. The first one looks like a pod from
+// minato's chart. It is followed by one for each class that was taken over, which looks like a pod from the
+// ingress-nginx chart.
 func ProxyPods(takenOver []*model.ProxyConfig) []VirtualPod {
-	const name, nginx = "app.kubernetes.io/name", "ingress-nginx"
-	pods := []VirtualPod{{Namespace: model.IngressService.Namespace, Labels: map[string]string{name: "minato-ingress"}}}
-	for _, c := range takenOver {
-		release, named := strings.CutSuffix(c.ConfigMap.Name, "-"+nginx+"-controller")
-		if !named {
-			release = nginx
+	const (
+		nameLabel    = "app.kubernetes.io/name"
+		ingressNginx = "ingress-nginx"
+	)
+
+	pods := []VirtualPod{{
+		Namespace: model.IngressService.Namespace,
+		Labels:    map[string]string{nameLabel: "minato-ingress"},
+	}}
+	for _, config := range takenOver {
+		// The chart derives the name of the ConfigMap from the name of the Helm release.
+		release, ok := strings.CutSuffix(config.ConfigMap.Name, "-"+ingressNginx+"-controller")
+		if !ok {
+			release = ingressNginx
 		}
+
 		pods = append(pods, VirtualPod{
-			Namespace: cmp.Or(c.ConfigMap.Namespace, nginx),
+			Namespace: cmp.Or(config.ConfigMap.Namespace, ingressNginx),
 			Labels: map[string]string{
-				name:                          nginx,
+				nameLabel:                     ingressNginx,
 				"app.kubernetes.io/instance":  release,
 				"app.kubernetes.io/component": "controller",
 			},
@@ -129,18 +144,19 @@ func ProxyPods(takenOver []*model.ProxyConfig) []VirtualPod {
 	return pods
 }
 
-// ProxySourceAddr is the source of the connections from a node's proxy to pods, while policies exist. No pod gets it.
+// ProxySourceAddr returns the source address that a node's proxy uses to connect to pods while policies exist. It is
+// the network address of the node's pod CIDR, which no pod gets.
 func ProxySourceAddr(podRange netip.Prefix) netip.Addr { return podRange.Masked().Addr() }
 
-// Denial counts the packets that a node has denied between two addresses, at one port.
+// Denial counts the packets that a node has denied from one address to another address and port.
 type Denial struct {
 	Node           string
 	Direction      Direction
 	From           netip.Addr
-	To             netip.AddrPort // after translation; port 0 for ICMP
+	To             netip.AddrPort // after DNAT; the port is 0 for ICMP
 	Protocol       model.Protocol
 	Packets        uint64
-	TTLSeconds     int      // until the node forgets it, if no more packets come
-	FromPod, ToPod string   // empty for other addresses
-	Policies       []string // that isolate the pod now, as NAMESPACE/NAME
+	TTLSeconds     int      // time until the node forgets this entry, unless more packets arrive
+	FromPod, ToPod string   // empty if the address does not belong to a pod
+	Policies       []string // the policies that currently isolate the pod, as NAMESPACE/NAME
 }

@@ -6,115 +6,151 @@ import (
 	"minato/internal/model"
 )
 
-// KubeRouterDeviation says why the engine of kube-router 2.1.0 departs from Decide for a connection. The result is
-// empty if both agree. pods returns the pods of a namespace.
+// KubeRouterDeviation says why the policy engine of kube-router 2.1.0 reaches the opposite verdict from Decide for a
+// connection. It returns "" if it does not. pods must return the pods of a namespace.
 func KubeRouterDeviation(
 	policies []model.NetworkPolicy, d Direction, c Connection, pods func(string) []model.Pod,
 ) (why string) {
-	other := map[Direction]Direction{Egress: Ingress, Ingress: Egress}[d]
+	opposite := Egress
+	if d == Egress {
+		opposite = Ingress
+	}
 	_, peer := d.Endpoints(c)
-	theirs := decideWith(policies, d, c, func(p model.NetworkPolicy) Tristate {
-		a, reason := c.kubeRouterAllows(p, d, pods)
-		if a != Yes && p.Ingress && p.Egress && peer.SelectedBy(p) == Yes {
-			if opposite, _ := c.kubeRouterAllows(p, other, pods); opposite == Yes {
-				a = Yes
+
+	actual := decideWith(policies, d, c, func(policy model.NetworkPolicy) Tristate {
+		allowed, reason := c.kubeRouterAllows(policy, d, pods)
+
+		mixesDirections := policy.Ingress && policy.Egress && peer.SelectedBy(policy) == Yes
+		if allowed != Yes && mixesDirections {
+			if allowedOpposite, _ := c.kubeRouterAllows(policy, opposite, pods); allowedOpposite == Yes {
+				allowed = Yes
 				reason = "if a policy selects both pods, it applies the rules of each direction to the other one too"
 			}
 		}
-		if a != c.allowedBy(p, d) {
+
+		if allowed != c.allowedBy(policy, d) {
 			why = reason
 		}
-		return a
+		return allowed
 	})
-	if ours := Decide(policies, d, c).Allowed; ours == Unknown || theirs.Allowed != ours.negate() {
+
+	expected := Decide(policies, d, c)
+	if expected.Allowed == Unknown || actual.Allowed != expected.Allowed.negate() {
 		return ""
 	}
 	return why
 }
 
-// kubeRouterAllows is allowedBy as kube-router has it, with the reason for a difference. With an ipBlock, a named port
-// of an egress rule allows nothing. Two differences in kube-router's source are not modelled: ::/0 covers only 2000::/3
-// and fd00::/8, and pods that share one named port may get each other's other named ports.
-func (c Connection) kubeRouterAllows(p model.NetworkPolicy, d Direction,
-	pods func(string) []model.Pod) (a Tristate, why string) {
-	rules, _ := d.Rules(p)
+// kubeRouterAllows is like allowedBy, but follows kube-router's behavior and also returns the reason for a difference.
+// For example, an egress rule with an ipBlock and a named port allows nothing.
+//
+// Two differences in kube-router's source are not modeled: ::/0 covers only 2000::/3 and fd00::/8, and pods that share
+// one named port may get each other's remaining named ports.
+func (c Connection) kubeRouterAllows(
+	policy model.NetworkPolicy, d Direction, pods func(string) []model.Pod,
+) (allowed Tristate, why string) {
+	rules, _ := d.Rules(policy)
 	_, peer := d.Endpoints(c)
-	for _, r := range rules {
-		selected := anyOf(r.Peers, func(q model.PolicyPeer) Tristate {
-			return min(FromBool(!q.CIDR.IsValid()), peer.MatchesPeer(q, p.Namespace))
+	for _, rule := range rules {
+		peerMatch := peer.matchesAnyPeer(rule.Peers, policy.Namespace)
+		portMatch := c.matchesAnyPort(rule.Ports)
+		selectorMatch := anyOf(rule.Peers, func(p model.PolicyPeer) Tristate {
+			if p.CIDR.IsValid() {
+				return No
+			}
+			return peer.MatchesPeer(p, policy.Namespace)
 		})
 
-		peers := peer.matchesAnyPeer(r.Peers, p.Namespace)
-		ports := c.matchesAnyPort(r.Ports)
-		if peers == Yes && selected == No && peer.isShadowedByExcept(r.Peers) {
-			peers = No
+		if peerMatch == Yes && selectorMatch == No && peer.isShadowedByExcept(rule.Peers) {
+			peerMatch = No
 			why = "the `except` of one ipBlock also applies to the wider ipBlocks of the same rule"
 		}
-		if selected == Yes && ports == No && c.hasOnlyUnresolvedPorts(p, d, r, pods) {
-			ports = Yes
+
+		if selectorMatch == Yes && portMatch == No && c.hasOnlyUnresolvedPorts(policy, d, rule, pods) {
+			portMatch = Yes
 			why = "a rule allows all ports if none of its pods has one of its named ports"
 		}
 
-		if d == Egress && selected == No {
-			// Names are resolved only for selected pods. A rule without peers takes the numbers from its own namespace.
-			numbered := c
-			numbered.To.Pod = &Pod{Labels: Labels{Complete: true}}
-			if len(r.Peers) == 0 && slices.ContainsFunc(r.Ports, func(p model.PolicyPort) bool { return p.Name != "" }) {
-				for _, pod := range pods(p.Namespace) {
-					if !pod.HostNetwork {
-						numbered.To.Pod.Ports = append(numbered.To.Pod.Ports, pod.Ports...)
-					}
-				}
-			}
-
-			if theirs := numbered.matchesAnyPort(r.Ports); theirs != ports && peers != No {
-				ports = theirs
+		if d == Egress && selectorMatch == No {
+			actualPortMatch := c.kubeRouterEgressPortMatch(rule, policy.Namespace, pods)
+			if actualPortMatch != portMatch && peerMatch != No {
+				portMatch = actualPortMatch
 				why = "it resolves a named port of an egress rule without selectors in another way"
 			}
 		}
-		a = max(a, min(peers, ports))
+
+		allowed = max(allowed, min(peerMatch, portMatch))
 	}
-	return a, why
+	return allowed, why
 }
 
-// hasOnlyUnresolvedPorts reports whether a rule has only named ports that none of its servers has. It looks only at the namespace
-// of this connection's server.
-func (c Connection) hasOnlyUnresolvedPorts(p model.NetworkPolicy, d Direction, r model.PolicyRule,
-	pods func(string) []model.Pod) bool {
-	if c.To.Pod == nil || slices.ContainsFunc(r.Ports, func(port model.PolicyPort) bool { return port.Name == "" }) {
+// kubeRouterEgressPortMatch matches the ports of an egress rule that does not select the server as a pod. kube-router
+// resolves named ports only for selected pods, except that a rule without peers takes the port numbers from the pods in
+// the policy's namespace.
+func (c Connection) kubeRouterEgressPortMatch(
+	rule model.PolicyRule, namespace string, pods func(string) []model.Pod,
+) Tristate {
+	server := &Pod{Labels: Labels{Complete: true}}
+	hasNamedPort := slices.ContainsFunc(rule.Ports, func(port model.PolicyPort) bool { return port.Name != "" })
+	if len(rule.Peers) == 0 && hasNamedPort {
+		for _, pod := range pods(namespace) {
+			if !pod.HostNetwork {
+				server.Ports = append(server.Ports, pod.Ports...)
+			}
+		}
+	}
+
+	c.To.Pod = server
+	return c.matchesAnyPort(rule.Ports)
+}
+
+// hasOnlyUnresolvedPorts reports whether all ports of a rule are named, and none of the rule's server pods declares any
+// of them. It considers only pods in the namespace of this connection's server.
+func (c Connection) hasOnlyUnresolvedPorts(
+	policy model.NetworkPolicy, d Direction, rule model.PolicyRule, pods func(string) []model.Pod,
+) bool {
+	hasNumericPort := slices.ContainsFunc(rule.Ports, func(port model.PolicyPort) bool { return port.Name == "" })
+	if c.To.Pod == nil || hasNumericPort {
 		return false
 	}
 
-	return !slices.ContainsFunc(pods(c.To.Pod.Namespace), func(pod model.Pod) bool {
+	isNamedInRule := func(port model.Port) bool {
+		return slices.Contains(rule.Ports, model.PolicyPort{Name: port.Name, Protocol: port.Protocol})
+	}
+	for _, pod := range pods(c.To.Pod.Namespace) {
 		server := Endpoint{Pod: &Pod{
 			Namespace:       c.To.Pod.Namespace,
 			NamespaceLabels: c.To.Pod.NamespaceLabels,
 			Labels:          Labels{Known: pod.Labels, Complete: true},
 		}}
-		meant := server.SelectedBy(p)
+		isServer := server.SelectedBy(policy)
 		if d == Egress {
-			meant = server.matchesAnyPeer(r.Peers, p.Namespace)
+			isServer = server.matchesAnyPeer(rule.Peers, policy.Namespace)
 		}
-		return meant != No && !pod.HostNetwork && slices.ContainsFunc(pod.Ports, func(own model.Port) bool {
-			return slices.Contains(r.Ports, model.PolicyPort{Name: own.Name, Protocol: own.Protocol})
-		})
-	})
+
+		if isServer != No && !pod.HostNetwork && slices.ContainsFunc(pod.Ports, isNamedInRule) {
+			return false
+		}
+	}
+	return true
 }
 
-// isShadowedByExcept reports whether the narrowest range of the peers that holds the end's address is an exception.
-func (e Endpoint) isShadowedByExcept(peers []model.PolicyPeer) (hidden bool) {
-	bits := -1
-	for _, p := range peers {
-		if e.inPrefix(p.CIDR) == Yes && p.CIDR.Bits() >= bits {
-			bits = p.CIDR.Bits()
-			hidden = false
+// isShadowedByExcept reports whether the longest prefix in peers that contains the endpoint's address is an "except"
+// range rather than the CIDR of an ipBlock.
+func (e Endpoint) isShadowedByExcept(peers []model.PolicyPeer) bool {
+	shadowed := false
+	longestBits := -1
+	for _, peer := range peers {
+		if e.inPrefix(peer.CIDR) == Yes && peer.CIDR.Bits() >= longestBits {
+			longestBits = peer.CIDR.Bits()
+			shadowed = false
 		}
-		for _, except := range p.Except {
-			if e.inPrefix(except) == Yes && except.Bits() >= bits {
-				bits = except.Bits()
-				hidden = true
+		for _, except := range peer.Except {
+			if e.inPrefix(except) == Yes && except.Bits() >= longestBits {
+				longestBits = except.Bits()
+				shadowed = true
 			}
 		}
 	}
-	return hidden
+	return shadowed
 }

@@ -7,108 +7,131 @@ import (
 	"minato/internal/model"
 )
 
-// Listener is a port of a class of Ingresses, with the addresses at which the proxies of the nodes serve it.
+// Listener is a port of an IngressClass, with the addresses at which the node proxies serve it.
 type Listener struct {
 	Name     string           `json:"name"`
 	Protocol model.Protocol   `json:"protocol"`
-	Port     uint16           `json:"port"` // as rules name it
+	Port     uint16           `json:"port"` // the port number that policy rules use
 	Addrs    []netip.AddrPort `json:"at"`
 }
 
-// ProxyPodsWithListeners is ProxyPods with their Listeners.
+// ProxyPodsWithListeners is like ProxyPods, but also fills in the Listeners of each pod.
 func ProxyPodsWithListeners(s *model.Snapshot) []VirtualPod {
-	all := ProxyPods(s.TakenOverConfigs)
-	all[0].Listeners = serviceListeners(s, model.IngressService, nil)
-	for i, c := range s.TakenOverConfigs {
-		front := model.IngressService
-		if c.Placement == model.AtDedicatedAddress {
-			front = model.ClassService(c.Class)
+	pods := ProxyPods(s.TakenOverConfigs)
+	pods[0].Listeners = serviceListeners(s, model.IngressService, nil)
+	for i, config := range s.TakenOverConfigs {
+		serviceName := model.IngressService
+		if config.Placement == model.AtDedicatedAddress {
+			serviceName = model.ClassService(config.Class)
 		}
-		all[i+1].Listeners = serviceListeners(s, front, c.Streams)
+		pods[i+1].Listeners = serviceListeners(s, serviceName, config.Streams)
 	}
-	return all
+	return pods
 }
 
-// serviceListeners reads the Service in front of a class, whose endpoints are the nodes on which the proxy has the ports.
-func serviceListeners(s *model.Snapshot, name model.ServiceName, streams []model.Stream) (all []Listener) {
-	front := s.Service(name)
-	if front == nil || front.Selector != "" {
+// serviceListeners returns the HTTP, HTTPS and stream ports of the Service that exposes a class. The endpoints of that
+// Service are the node addresses and ports on which the proxy listens.
+func serviceListeners(s *model.Snapshot, name model.ServiceName, streams []model.Stream) []Listener {
+	svc := s.Service(name)
+	if svc == nil || svc.Selector != "" {
 		return nil
 	}
 
-	for _, p := range front.Ports {
-		if p.Port != 80 && p.Port != 443 &&
-			!slices.ContainsFunc(streams, func(s model.Stream) bool { return s.Port == p.Port && s.Protocol == p.Protocol }) {
+	var listeners []Listener
+	for _, port := range svc.Ports {
+		isStream := slices.ContainsFunc(streams, func(stream model.Stream) bool {
+			return stream.Port == port.Port && stream.Protocol == port.Protocol
+		})
+		if port.Port != 80 && port.Port != 443 && !isStream {
 			continue
 		}
-		l := Listener{Name: p.Name, Protocol: p.Protocol, Port: p.Port}
-		for b := range front.Backends(p.Name, p.Protocol) {
-			if s.NodeByAddr(b.Addr.Addr()) != nil && b.Addr.Port() != 0 {
-				l.Addrs = append(l.Addrs, b.Addr)
+
+		listener := Listener{Name: port.Name, Protocol: port.Protocol, Port: port.Port}
+		for backend := range svc.Backends(port.Name, port.Protocol) {
+			if s.NodeByAddr(backend.Addr.Addr()) != nil && backend.Addr.Port() != 0 {
+				listener.Addrs = append(listener.Addrs, backend.Addr)
 			}
 		}
-		all = append(all, l)
+		listeners = append(listeners, listener)
 	}
-	return all
+	return listeners
 }
 
-// ProxyListeners lets egress rules that were written for the pods of an Ingress controller reach the proxy of `minato
-// up`, which listens at the addresses of the nodes.
+// ProxyListeners maps the proxy's listening addresses to virtual pods. The proxy of `minato up` listens on node
+// addresses, but egress rules that were written for the pods of an Ingress controller should still reach it.
 type ProxyListeners []proxyListener
 
+// proxyListener is a Listener with the virtual pod that it belongs to.
 type proxyListener struct {
 	Listener
 	pod *Pod
 }
 
-// NewProxyListeners takes the labels of the stand-ins' namespaces from labelsOf.
-func NewProxyListeners(proxy []VirtualPod, labelsOf func(namespace string) map[string]string) (all ProxyListeners) {
-	for _, s := range proxy {
-		for _, l := range s.Listeners {
-			s.Ports = []model.Port{{Name: l.Name, Protocol: l.Protocol, Port: l.Port}}
-			all = append(all, proxyListener{l, s.Pod(labelsOf(s.Namespace))})
+// NewProxyListeners collects the listeners of the proxy's virtual pods. labelsOf must return the labels of a namespace.
+func NewProxyListeners(proxy []VirtualPod, labelsOf func(namespace string) map[string]string) ProxyListeners {
+	var listeners ProxyListeners
+	for _, virtual := range proxy {
+		for _, l := range virtual.Listeners {
+			virtual.Ports = []model.Port{{Name: l.Name, Protocol: l.Protocol, Port: l.Port}}
+			pod := virtual.Pod(labelsOf(virtual.Namespace))
+			listeners = append(listeners, proxyListener{Listener: l, pod: pod})
 		}
 	}
-	return all
+	return listeners
 }
 
-// Lookup returns the pod and the port that a rule has to name for an address of the proxy; nil for any other address.
-func (all ProxyListeners) Lookup(a netip.AddrPort, p model.Protocol) (*Pod, uint16) {
-	for _, e := range all {
-		if e.Protocol == p && slices.Contains(e.Addrs, a) {
-			return e.pod, e.Port
+// Lookup returns the virtual pod and the port that a rule must match to allow a connection to addr. It returns nil if
+// the proxy does not listen on addr.
+func (ls ProxyListeners) Lookup(addr netip.AddrPort, protocol model.Protocol) (*Pod, uint16) {
+	for _, l := range ls {
+		if l.Protocol == protocol && slices.Contains(l.Addrs, addr) {
+			return l.pod, l.Port
 		}
 	}
 	return nil, 0
 }
 
-// Expand returns a policy with an Implied rule for each listener that its egress rules name.
-func (all ProxyListeners) Expand(p model.NetworkPolicy) model.NetworkPolicy {
-	written := slices.Clip(p.EgressRules)
-	p.EgressRules = written
-	for _, e := range all {
-		if !slices.ContainsFunc(written, func(r model.PolicyRule) bool { return e.isTargetedBy(r, p.Namespace) }) {
+// Expand returns a copy of the policy with Implied egress rules for the addresses of each listener that the policy's
+// own egress rules target.
+func (ls ProxyListeners) Expand(policy model.NetworkPolicy) model.NetworkPolicy {
+	userRules := slices.Clip(policy.EgressRules) // so that append copies the caller's slice
+	policy.EgressRules = userRules
+
+	for _, l := range ls {
+		targetsListener := func(rule model.PolicyRule) bool { return l.isTargetedBy(rule, policy.Namespace) }
+		if !slices.ContainsFunc(userRules, targetsListener) {
 			continue
 		}
-		for _, at := range e.Addrs {
-			p.EgressRules = append(p.EgressRules, model.PolicyRule{
+		for _, addr := range l.Addrs {
+			policy.EgressRules = append(policy.EgressRules, model.PolicyRule{
 				Implied: true,
-				Peers:   []model.PolicyPeer{{CIDR: netip.PrefixFrom(at.Addr(), at.Addr().BitLen())}},
-				Ports:   []model.PolicyPort{{Protocol: e.Protocol, First: at.Port(), Last: at.Port()}},
+				Peers:   []model.PolicyPeer{{CIDR: netip.PrefixFrom(addr.Addr(), addr.Addr().BitLen())}},
+				Ports:   []model.PolicyPort{{Protocol: l.Protocol, First: addr.Port(), Last: addr.Port()}},
 			})
 		}
 	}
-	return p
+	return policy
 }
 
-// isTargetedBy needs more than a match. A rule for all namespaces, or for all of kube-system, is usually written for DNS.
-func (e proxyListener) isTargetedBy(r model.PolicyRule, namespace string) bool {
-	names := func(s model.Selector) bool {
-		return slices.ContainsFunc(s, func(r model.Requirement) bool { return !r.Not && len(r.Values) > 0 })
+// isTargetedBy reports whether an egress rule deliberately selects the listener's pod and port. Matching is not enough,
+// because a rule for all namespaces, or for all of kube-system, is usually meant for DNS.
+func (l proxyListener) isTargetedBy(rule model.PolicyRule, namespace string) bool {
+	c := Connection{To: Endpoint{Pod: l.pod}, Port: l.Port, Protocol: l.Protocol}
+	if c.matchesAnyPort(rule.Ports) != Yes {
+		return false
 	}
-	c := Connection{To: Endpoint{Pod: e.pod}, Port: e.Port, Protocol: e.Protocol}
-	return c.matchesAnyPort(r.Ports) == Yes && slices.ContainsFunc(r.Peers, func(p model.PolicyPeer) bool {
-		return !p.CIDR.IsValid() && e.pod.matchesPeer(p, namespace) == Yes && (names(p.Pods) ||
-			(e.pod.Namespace != model.DNSService.Namespace && p.Namespaces != nil && names(*p.Namespaces)))
+
+	inDNSNamespace := l.pod.Namespace == model.DNSService.Namespace
+	return slices.ContainsFunc(rule.Peers, func(peer model.PolicyPeer) bool {
+		if peer.CIDR.IsValid() || l.pod.matchesPeer(peer, namespace) != Yes {
+			return false
+		}
+		targetsNamespace := !inDNSNamespace && peer.Namespaces != nil && requiresLabelValue(*peer.Namespaces)
+		return requiresLabelValue(peer.Pods) || targetsNamespace
 	})
+}
+
+// requiresLabelValue reports whether the selector requires some label to have specific values.
+func requiresLabelValue(selector model.Selector) bool {
+	return slices.ContainsFunc(selector, func(r model.Requirement) bool { return !r.Not && len(r.Values) > 0 })
 }

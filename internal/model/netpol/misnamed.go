@@ -6,37 +6,57 @@ import (
 	"minato/internal/model"
 )
 
-// MisnamedLabel is a label such as name=shop in a namespaceSelector. Kubernetes sets only NameLabel.
+// MisnamedLabel is a label such as name=shop in a namespaceSelector, which seems meant to select a namespace by name.
+// Kubernetes does not set such a label; it sets only NamespaceNameLabel.
 type MisnamedLabel struct {
 	Label, Namespace string
-	Rule, Peer       int
+	Rule, Peer       int // indexes of the rule in the policy, and of the peer in the rule
 }
 
-// nameLabelPattern leaves out the labels that controllers such as Flux add by themselves.
+// nameLabelPattern matches label keys that look like the name of a namespace. It does not match the labels that
+// controllers such as Flux add automatically.
 var nameLabelPattern = regexp.MustCompile(`(?i)^((app\.)?(kubernetes|k8s)\.io/|networking/)?(metadata[./])?` +
 	`(name|ns|namespace[-._]?(name)?)$`)
 
-// MisnamedLabels returns those of a policy in one direction.
-func MisnamedLabels(p model.NetworkPolicy, d Direction) (all []MisnamedLabel) {
+// MisnamedLabels returns the misnamed labels in the policy's rules for direction d.
+func MisnamedLabels(p model.NetworkPolicy, d Direction) []MisnamedLabel {
 	rules, isolates := d.Rules(p)
-	for i, rule := range rules {
-		for j, peer := range rule.Peers {
-			if peer.Namespaces == nil || !isolates {
+	if !isolates {
+		return nil
+	}
+
+	var labels []MisnamedLabel
+	for ruleIndex, rule := range rules {
+		for peerIndex, peer := range rule.Peers {
+			if peer.Namespaces == nil {
 				continue
 			}
 			for _, r := range *peer.Namespaces {
-				for _, value := range r.Values {
-					if value != "" && !r.Not && r.Key != NamespaceNameLabel && nameLabelPattern.MatchString(r.Key) {
-						all = append(all, MisnamedLabel{r.Key, value, i, j})
-					}
+				for _, namespace := range intendedNamespaces(r) {
+					labels = append(labels, MisnamedLabel{Label: r.Key, Namespace: namespace, Rule: ruleIndex, Peer: peerIndex})
 				}
 			}
 		}
 	}
-	return all
+	return labels
 }
 
-// PodRequirements returns what the rules of policies ask of the labels of their peers.
+// intendedNamespaces returns the namespaces that a requirement tries to select through a misnamed label, if any.
+func intendedNamespaces(r model.Requirement) []string {
+	if r.Not || r.Key == NamespaceNameLabel || !nameLabelPattern.MatchString(r.Key) {
+		return nil
+	}
+
+	var namespaces []string
+	for _, value := range r.Values {
+		if value != "" {
+			namespaces = append(namespaces, value)
+		}
+	}
+	return namespaces
+}
+
+// PodRequirements returns the requirements of all pod selectors in the policies' peers for direction d.
 func PodRequirements(policies []model.NetworkPolicy, d Direction) (requirements []model.Requirement) {
 	for _, p := range policies {
 		rules, _ := d.Rules(p)

@@ -1,9 +1,9 @@
-// Package netpol decides whether NetworkPolicies allow a connection, and writes a policy that would. Both explain and
-// the plan for the kernel read policies through it.
+// Package netpol decides whether NetworkPolicies allow a connection, and generates a policy that would allow it. Both
+// explain and the kernel plan evaluate policies through this package.
 //
-// It follows the specification of the API, for the packet as a policy engine sees it. The caller knows how Services
-// translate that packet, and which connections no engine sees. Facts may be missing, such as the labels of a client.
-// The answer is Unknown if it depends on them.
+// It follows the API specification, and judges the packet as a policy engine sees it. The caller must know how Services
+// translate that packet, and which connections bypass the engine. Some facts may be missing, such as the labels of a
+// client. If the result depends on them, it is Unknown.
 package netpol
 
 import (
@@ -14,17 +14,17 @@ import (
 	"minato/internal/model"
 )
 
-// Tristate is a truth value. Its order makes min the logical "and", and max the logical "or".
+// Tristate is a three-valued truth value. The values are ordered so that min is logical AND, and max is logical OR.
 type Tristate int
 
-// The answers.
+// The values of a Tristate.
 const (
 	No Tristate = iota
 	Unknown
 	Yes
 )
 
-// FromBool returns the Answer for a known fact.
+// FromBool converts a known fact to Yes or No.
 func FromBool(yes bool) Tristate {
 	if yes {
 		return Yes
@@ -32,30 +32,41 @@ func FromBool(yes bool) Tristate {
 	return No
 }
 
-func (a Tristate) negate() Tristate { return Yes - a }
+// negate swaps Yes and No. Unknown stays Unknown.
+func (t Tristate) negate() Tristate { return Yes - t }
 
-// anyOf reports whether one of the items matches.
-func anyOf[T model.PolicyRule | model.PolicyPeer | model.PolicyPort | netip.Prefix](items []T,
-	matches func(T) Tristate) (a Tristate) {
-	for _, item := range items {
-		a = max(a, matches(item))
+// unknownIf returns Unknown if something is possible, and No otherwise.
+func unknownIf(possible bool) Tristate {
+	if possible {
+		return Unknown
 	}
-	return a
+	return No
 }
 
-// Direction says whose policies decide: those of the client, or those of the server.
+// anyOf reports whether any of the items matches.
+func anyOf[T model.PolicyRule | model.PolicyPeer | model.PolicyPort | netip.Prefix](
+	items []T, matches func(T) Tristate,
+) Tristate {
+	result := No
+	for _, item := range items {
+		result = max(result, matches(item))
+	}
+	return result
+}
+
+// Direction says whose policies are evaluated: the client's (Egress) or the server's (Ingress).
 type Direction string
 
-// The directions.
+// The directions of a policy rule.
 const (
 	Egress  Direction = "egress"
 	Ingress Direction = "ingress"
 )
 
-// Directions returns both, in the order in which a packet meets them.
+// Directions returns both directions, in the order in which they apply to a packet.
 func Directions() []Direction { return []Direction{Egress, Ingress} }
 
-// Rules returns the rules of a policy, and whether the policy isolates its pods in this direction.
+// Rules returns the policy's rules for this direction, and whether the policy isolates its pods in this direction.
 func (d Direction) Rules(p model.NetworkPolicy) (rules []model.PolicyRule, isolates bool) {
 	if d == Egress {
 		return p.EgressRules, p.Egress
@@ -63,7 +74,7 @@ func (d Direction) Rules(p model.NetworkPolicy) (rules []model.PolicyRule, isola
 	return p.IngressRules, p.Ingress
 }
 
-// Endpoints returns the end whose policies decide, and the other end.
+// Endpoints returns the side of the connection whose policies apply in this direction, and the opposite side.
 func (d Direction) Endpoints(c Connection) (subject, peer Endpoint) {
 	if d == Egress {
 		return c.From, c.To
@@ -71,42 +82,65 @@ func (d Direction) Endpoints(c Connection) (subject, peer Endpoint) {
 	return c.To, c.From
 }
 
-// Labels are those of a pod or a namespace.
+// Labels holds the labels of a pod or a namespace, as far as they are known.
 type Labels struct {
 	Known          map[string]string
-	Complete       bool   // there are no others
-	ServiceAccount string // of a pod, for model.ServiceAccountLabel; empty if it is not known
-	Product        string // a word that its unknown labels would have, apart from Kubernetes' usual ones; may be empty
+	Complete       bool   // Known contains all labels
+	ServiceAccount string // pods only: the value of model.ServiceAccountLabel; empty if unknown
+	// Product is an optional hint about the unknown labels. Except for the standard Kubernetes labels, their values are
+	// assumed to contain this word, such as "dns".
+	Product string
 }
 
-// selectsOtherProduct reports whether a requirement is about another application than the Product.
+// selectsOtherProduct reports whether a requirement is about an application other than l.Product.
 func (l Labels) selectsOtherProduct(r model.Requirement) bool {
-	usual := (strings.Contains(r.Key, "kubernetes.io/") && r.Key != "app.kubernetes.io/name" &&
-		r.Key != "app.kubernetes.io/instance") || r.Key == model.ServiceAccountLabel || r.Key == model.UnknownLabel
-	return l.Product != "" && len(r.Values) > 0 && !usual &&
-		!slices.ContainsFunc(r.Values, func(value string) bool { return strings.Contains(value, l.Product) })
-}
-
-func (l Labels) matchSelector(s model.Selector) Tristate {
-	a := Yes
-	for _, r := range s {
-		switch _, has := l.Known[r.Key]; {
-		case r.Key == model.ServiceAccountLabel && l.ServiceAccount != "":
-			a = min(a, FromBool(model.Selector{r}.Matches(map[string]string{r.Key: l.ServiceAccount})))
-		case has || l.selectsOtherProduct(r) || (l.Complete && r.Key != model.ServiceAccountLabel && r.Key != model.UnknownLabel):
-			a = min(a, FromBool(model.Selector{r}.Matches(l.Known)))
-		default:
-			a = min(a, Unknown)
-		}
+	if l.Product == "" || len(r.Values) == 0 || isPseudoLabel(r.Key) {
+		return false
 	}
-	return a
+
+	namesApp := r.Key == "app.kubernetes.io/name" || r.Key == "app.kubernetes.io/instance"
+	if strings.Contains(r.Key, "kubernetes.io/") && !namesApp {
+		return false
+	}
+
+	return !slices.ContainsFunc(r.Values, func(value string) bool { return strings.Contains(value, l.Product) })
 }
 
-// Pod holds what policies can ask about a pod.
+// isPseudoLabel reports whether key is a label that Cilium selectors can match although pods do not carry it.
+func isPseudoLabel(key string) bool {
+	return key == model.ServiceAccountLabel || key == model.UnknownLabel
+}
+
+// matchSelector reports whether the labels meet all requirements of a selector.
+func (l Labels) matchSelector(selector model.Selector) Tristate {
+	result := Yes
+	for _, r := range selector {
+		result = min(result, l.matchRequirement(r))
+	}
+	return result
+}
+
+// matchRequirement reports whether the labels meet one requirement. The result is Unknown if the label may exist, but
+// is not in l.Known.
+func (l Labels) matchRequirement(r model.Requirement) Tristate {
+	selector := model.Selector{r}
+	if r.Key == model.ServiceAccountLabel && l.ServiceAccount != "" {
+		return FromBool(selector.Matches(map[string]string{r.Key: l.ServiceAccount}))
+	}
+
+	_, hasLabel := l.Known[r.Key]
+	knownAbsent := l.Complete && !isPseudoLabel(r.Key)
+	if hasLabel || knownAbsent || l.selectsOtherProduct(r) {
+		return FromBool(selector.Matches(l.Known))
+	}
+	return Unknown
+}
+
+// Pod holds the properties of a pod that policies can match.
 type Pod struct {
 	Namespace               string // empty if unknown
 	Labels, NamespaceLabels Labels
-	Ports                   []model.Port // there may be others unless Labels is complete
+	Ports                   []model.Port // may be incomplete unless Labels.Complete is set
 }
 
 func (p *Pod) inNamespace(namespace string) Tristate {
@@ -116,52 +150,59 @@ func (p *Pod) inNamespace(namespace string) Tristate {
 	return FromBool(p.Namespace == namespace)
 }
 
-// Endpoint is one end of a connection.
+// Endpoint is the client or the server of a connection.
 type Endpoint struct {
 	Pod                   *Pod         // nil for a node or a machine outside the cluster
-	Addrs                 netip.Prefix // its address, or the range in which the address lies
-	Aliases               []*Pod       // it is a peer wherever one of these is, too
-	OutsideNarrowerBlocks bool         // its address lies in no block that is narrower than Addrs
-	// AssumedRange narrows Addrs if that has all addresses of a family.
+	Addrs                 netip.Prefix // the address, or the range in which the unknown address lies
+	Aliases               []*Pod       // the endpoint also matches every peer that selects one of these pods
+	OutsideNarrowerBlocks bool         // assume that the address is in no ipBlock that is narrower than Addrs
+	// AssumedRange narrows down Addrs if that covers a whole IP family.
 	AssumedRange AddrClass
-	Name         string // by which the client has found a machine outside the cluster; empty if that is not known
+	Name         string // the DNS name by which the client found an external machine; empty if unknown
 	Entities     Entities
 }
 
-func (e Endpoint) inPrefix(block netip.Prefix) Tristate {
-	if block.Overlaps(e.Addrs) && block.Bits() > e.Addrs.Bits() {
-		return min(Unknown, FromBool(!e.OutsideNarrowerBlocks))
+// inPrefix reports whether the endpoint's address lies in prefix.
+func (e Endpoint) inPrefix(prefix netip.Prefix) Tristate {
+	if !prefix.Overlaps(e.Addrs) {
+		return No
 	}
-	return FromBool(block.Overlaps(e.Addrs))
+	if prefix.Bits() > e.Addrs.Bits() { // prefix covers only some of the possible addresses
+		return unknownIf(!e.OutsideNarrowerBlocks)
+	}
+	return Yes
 }
 
-// SelectedBy reports whether a policy applies to the end.
+// SelectedBy reports whether a policy applies to the endpoint.
 func (e Endpoint) SelectedBy(p model.NetworkPolicy) Tristate {
 	if e.Pod == nil {
 		return No
 	}
-	a := min(e.Pod.NamespaceLabels.matchSelector(p.Namespaces), e.Pod.Labels.matchSelector(p.Pods))
+
+	selected := min(e.Pod.NamespaceLabels.matchSelector(p.Namespaces), e.Pod.Labels.matchSelector(p.Pods))
 	if p.Namespace == "" {
-		return a
+		return selected
 	}
-	return min(a, e.Pod.inNamespace(p.Namespace))
+	return min(selected, e.Pod.inNamespace(p.Namespace))
 }
 
-// MatchesPeer reports whether the end is a peer of a policy in a namespace.
-func (e Endpoint) MatchesPeer(p model.PolicyPeer, namespace string) Tristate {
+// MatchesPeer reports whether the endpoint matches a peer of a rule. namespace is the namespace of the rule's policy.
+func (e Endpoint) MatchesPeer(peer model.PolicyPeer, namespace string) Tristate {
 	switch {
-	case p.CIDR.IsValid():
-		return min(e.inIPBlock(p), e.Entities.matchEntity(p.Entity))
-	case p.Entity != "":
-		return min(e.matchesName(p.FQDN), e.Entities.matchEntity(p.Entity))
+	case peer.CIDR.IsValid():
+		return min(e.inIPBlock(peer), e.Entities.matchEntity(peer.Entity))
+	case peer.Entity != "":
+		return min(e.matchesName(peer.FQDN), e.Entities.matchEntity(peer.Entity))
 	}
-	a := e.Pod.matchesPeer(p, namespace)
-	for _, other := range e.Aliases {
-		a = max(a, other.matchesPeer(p, namespace))
+
+	result := e.Pod.matchesPeer(peer, namespace)
+	for _, alias := range e.Aliases {
+		result = max(result, alias.matchesPeer(peer, namespace))
 	}
-	return a
+	return result
 }
 
+// matchesPeer reports whether the peer's namespace and pod selectors select the pod. p may be nil.
 func (p *Pod) matchesPeer(peer model.PolicyPeer, namespace string) Tristate {
 	switch {
 	case p == nil:
@@ -172,126 +213,157 @@ func (p *Pod) matchesPeer(peer model.PolicyPeer, namespace string) Tristate {
 	return min(p.NamespaceLabels.matchSelector(*peer.Namespaces), p.Labels.matchSelector(peer.Pods))
 }
 
+// matchesAnyPeer reports whether the endpoint matches one of the peers of a rule. An empty list matches every endpoint.
 func (e Endpoint) matchesAnyPeer(peers []model.PolicyPeer, namespace string) Tristate {
-	return max(FromBool(len(peers) == 0),
-		anyOf(peers, func(p model.PolicyPeer) Tristate { return e.MatchesPeer(p, namespace) }))
+	if len(peers) == 0 {
+		return Yes
+	}
+	return anyOf(peers, func(peer model.PolicyPeer) Tristate { return e.MatchesPeer(peer, namespace) })
 }
 
-// Connection is the first packet of a connection.
+// Connection describes the first packet of a connection.
 type Connection struct {
 	From, To Endpoint
 	Port     uint16
 	Protocol model.Protocol
 }
 
-// ResolvePort returns the ranges that a port of a policy stands for. A name is that of a port of the server, which is
-// nil unless it is a pod.
-func ResolvePort(p model.PolicyPort, server *Pod) (ranges []model.PolicyPort) {
-	if p.Name == "" {
-		return []model.PolicyPort{p}
+// ResolvePort converts a port of a rule to numeric port ranges. A named port is looked up in the container ports of
+// server, which is nil unless the server is a pod.
+func ResolvePort(port model.PolicyPort, server *Pod) []model.PolicyPort {
+	if port.Name == "" {
+		return []model.PolicyPort{port}
 	}
-	if server != nil {
-		for _, own := range server.Ports {
-			if own.Name == p.Name && own.Protocol == p.Protocol {
-				ranges = append(ranges, model.PolicyPort{Protocol: p.Protocol, First: own.Port, Last: own.Port})
-			}
+	if server == nil {
+		return nil
+	}
+
+	var ranges []model.PolicyPort
+	for _, declared := range server.Ports {
+		if declared.Name == port.Name && declared.Protocol == port.Protocol {
+			ranges = append(ranges, model.PolicyPort{Protocol: port.Protocol, First: declared.Port, Last: declared.Port})
 		}
 	}
 	return ranges
 }
 
-// matchesAnyPort reports whether the connection goes to one of the ports.
+// matchesAnyPort reports whether the connection goes to one of the ports of a rule. An empty list matches every port.
 func (c Connection) matchesAnyPort(ports []model.PolicyPort) Tristate {
-	within := func(p model.PolicyPort) Tristate { return FromBool(p.First <= c.Port && c.Port <= p.Last) }
-	return max(FromBool(len(ports) == 0), anyOf(ports, func(p model.PolicyPort) Tristate {
-		unseen := p.Name != "" && c.To.Pod != nil && !c.To.Pod.Labels.Complete
-		return min(FromBool(p.Protocol == c.Protocol),
-			max(anyOf(ResolvePort(p, c.To.Pod), within), min(Unknown, FromBool(unseen))))
-	}))
+	if len(ports) == 0 {
+		return Yes
+	}
+	return anyOf(ports, c.matchesPort)
 }
 
-// allowedBy reports whether a rule of a policy allows the connection.
+// matchesPort reports whether the connection goes to the given port or port range.
+func (c Connection) matchesPort(port model.PolicyPort) Tristate {
+	if port.Protocol != c.Protocol {
+		return No
+	}
+
+	server := c.To.Pod
+	for _, r := range ResolvePort(port, server) {
+		if r.First <= c.Port && c.Port <= r.Last {
+			return Yes
+		}
+	}
+
+	// A pod that is only partly known may declare further named ports.
+	return unknownIf(port.Name != "" && server != nil && !server.Labels.Complete)
+}
+
+// allowedBy reports whether any rule of the policy allows the connection in direction d.
 func (c Connection) allowedBy(p model.NetworkPolicy, d Direction) Tristate {
 	rules, _ := d.Rules(p)
-	return anyOf(rules, func(r model.PolicyRule) Tristate { return c.matchesRule(r, p.Namespace, d) })
+	return anyOf(rules, func(rule model.PolicyRule) Tristate { return c.matchesRule(rule, p.Namespace, d) })
 }
 
-// matchesRule reports whether a rule of a policy in a namespace holds for the connection.
-func (c Connection) matchesRule(r model.PolicyRule, namespace string, d Direction) Tristate {
+// matchesRule reports whether the connection matches a rule. namespace is the namespace of the rule's policy.
+func (c Connection) matchesRule(rule model.PolicyRule, namespace string, d Direction) Tristate {
 	_, peer := d.Endpoints(c)
-	return min(c.matchesAnyPort(r.Ports), peer.matchesAnyPeer(r.Peers, namespace))
+	return min(c.matchesAnyPort(rule.Ports), peer.matchesAnyPeer(rule.Peers, namespace))
 }
 
-// Decision is the outcome of one direction of a connection.
+// Decision is the verdict of the policies for one direction of a connection.
 type Decision struct {
 	Allowed Tristate
-	// Policies allow the connection if Allowed is Yes. Otherwise they isolate the pod, or may do so. There are none if no
-	// policy selects the pod.
+	// Policies lists the policies that allow the connection if Allowed is Yes. Otherwise, it lists those that isolate the
+	// pod or may do so. It is empty if no policy selects the pod.
 	Policies []model.NetworkPolicy
 }
 
-// Decide applies policies to one direction of a connection. The connection needs both directions.
+// Decide evaluates the policies for one direction of a connection. A connection succeeds only if both directions allow
+// it.
 func Decide(policies []model.NetworkPolicy, d Direction, c Connection) Decision {
+	// Cilium can match an external server by name only if it has seen the client's DNS lookup.
 	if d == Egress && c.To.Entities.World != No && !ProxiesDNS(policies, c.From) {
 		c.To.Name = unobservedName
 	}
 	return decideWith(policies, d, c, func(p model.NetworkPolicy) Tristate { return c.allowedBy(p, d) })
 }
 
-// AdmitsAnyClient decides whether any client at all may connect to a port of a pod.
+// AdmitsAnyClient decides whether the policies allow at least one client to connect to a port of a pod.
 func AdmitsAnyClient(policies []model.NetworkPolicy, pod *Pod, port uint16, protocol model.Protocol) Decision {
 	c := Connection{To: Endpoint{Pod: pod}, Port: port, Protocol: protocol}
 	return decideWith(policies, Ingress, c, func(p model.NetworkPolicy) Tristate {
-		return anyOf(p.IngressRules, func(r model.PolicyRule) Tristate { return c.matchesAnyPort(r.Ports) })
+		return anyOf(p.IngressRules, func(rule model.PolicyRule) Tristate { return c.matchesAnyPort(rule.Ports) })
 	})
 }
 
-// IngressPeers returns the peers of the ingress rules that may hold for a port of a pod.
-func IngressPeers(
-	policies []model.NetworkPolicy, pod *Pod, port uint16, protocol model.Protocol,
-) (all []model.PolicyPeer) {
+// IngressPeers returns the peers of all ingress rules that may apply to a port of a pod.
+func IngressPeers(policies []model.NetworkPolicy, pod *Pod, port uint16, protocol model.Protocol) []model.PolicyPeer {
 	c := Connection{To: Endpoint{Pod: pod}, Port: port, Protocol: protocol}
-	for _, p := range policies {
-		for _, r := range p.IngressRules {
-			if p.Ingress && c.To.SelectedBy(p) != No && c.matchesAnyPort(r.Ports) != No {
-				all = append(all, r.Peers...)
+
+	var peers []model.PolicyPeer
+	for _, policy := range policies {
+		if !policy.Ingress || c.To.SelectedBy(policy) == No {
+			continue
+		}
+		for _, rule := range policy.IngressRules {
+			if c.matchesAnyPort(rule.Ports) != No {
+				peers = append(peers, rule.Peers...)
 			}
 		}
 	}
-	return all
+	return peers
 }
 
-func decideWith(policies []model.NetworkPolicy, d Direction, c Connection,
-	allows func(model.NetworkPolicy) Tristate) Decision {
+// decideWith combines the policies that may select the connection's pod in direction d into one Decision. It calls
+// allows to evaluate the rules of each such policy.
+func decideWith(
+	policies []model.NetworkPolicy, d Direction, c Connection, allows func(model.NetworkPolicy) Tristate,
+) Decision {
 	subject, _ := d.Endpoints(c)
-	var selecting []model.NetworkPolicy
+
+	var isolating []model.NetworkPolicy
 	isolated := No
-	best := No
-	worst := Yes
-	for _, p := range policies {
-		selected := subject.SelectedBy(p)
-		if _, isolates := d.Rules(p); !isolates || selected == No {
+	anyAllows := No
+	allIsolatingAllow := Yes
+	for _, policy := range policies {
+		_, hasDirection := d.Rules(policy)
+		selected := subject.SelectedBy(policy)
+		if !hasDirection || selected == No {
 			continue
 		}
 
-		allowed := allows(p)
-		if min(selected, allowed) == Yes {
-			return Decision{Yes, []model.NetworkPolicy{p}}
+		allowed := allows(policy)
+		if selected == Yes && allowed == Yes {
+			return Decision{Allowed: Yes, Policies: []model.NetworkPolicy{policy}}
 		}
 
-		best = max(best, allowed)
-		if !p.NonIsolating {
-			selecting = append(selecting, p)
+		anyAllows = max(anyAllows, allowed)
+		if !policy.NonIsolating {
+			isolating = append(isolating, policy)
 			isolated = max(isolated, selected)
-			worst = min(worst, allowed)
+			allIsolatingAllow = min(allIsolatingAllow, allowed)
 		}
 	}
 
 	switch {
-	case worst == Yes: // whichever of them select the pod, they allow the connection
-		return Decision{Yes, selecting}
-	case isolated == Yes && best == No:
-		return Decision{No, selecting}
+	case allIsolatingAllow == Yes: // it does not matter which of them really select the pod
+		return Decision{Allowed: Yes, Policies: isolating}
+	case isolated == Yes && anyAllows == No:
+		return Decision{Allowed: No, Policies: isolating}
 	}
-	return Decision{Unknown, selecting}
+	return Decision{Allowed: Unknown, Policies: isolating}
 }

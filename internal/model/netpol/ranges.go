@@ -6,48 +6,61 @@ import (
 	"minato/internal/model"
 )
 
-// AddrClass is an assumption about an address that is not known.
+// AddrClass is an assumption about the kind of range in which an unknown address lies.
 type AddrClass uint8
 
-// The ranges.
+// The classes of addresses.
 const (
 	Anywhere AddrClass = iota
-	Private            // as pods are, in a cluster that is only planned
-	Public             // as most names are that nobody has looked up
+	Private            // assumed for pods in a cluster that does not exist yet
+	Public             // assumed for most hostnames that have not been resolved
 )
 
-// privateRanges are those of RFC 1918 and RFC 4193.
-var privateRanges = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"),
-	netip.MustParsePrefix("192.168.0.0/16"), netip.MustParsePrefix("fd00::/8")}
+// privateRanges are the private address ranges of RFC 1918 and RFC 4193.
+var privateRanges = []netip.Prefix{
+	netip.MustParsePrefix("10.0.0.0/8"),
+	netip.MustParsePrefix("172.16.0.0/12"),
+	netip.MustParsePrefix("192.168.0.0/16"),
+	netip.MustParsePrefix("fd00::/8"),
+}
 
-// cgnatRange is that of carrier-grade NAT.
+// cgnatRange is the shared address space for carrier-grade NAT (RFC 6598).
 var cgnatRange = netip.MustParsePrefix("100.64.0.0/10")
 
-// inIPBlock reports whether the end lies in an ipBlock, and in none of its exceptions.
-func (e Endpoint) inIPBlock(p model.PolicyPeer) Tristate {
+// inIPBlock reports whether the endpoint's address is in the peer's ipBlock, and in none of its exceptions.
+func (e Endpoint) inIPBlock(peer model.PolicyPeer) Tristate {
 	if e.AssumedRange != Private {
-		return min(e.inPrefix(p.CIDR), anyOf(p.Except, e.inException).negate())
+		excepted := anyOf(peer.Except, e.inException)
+		return min(e.inPrefix(peer.CIDR), excepted.negate())
 	}
 
+	// The address could be in any private range, so the result is certain only if all of them agree.
 	lowest, highest := Yes, No
-	for _, r := range privateRanges {
-		if r.Overlaps(e.Addrs) {
-			a := Endpoint{Addrs: r}.inIPBlock(p)
-			lowest, highest = min(lowest, a), max(highest, a)
+	for _, prefix := range privateRanges {
+		if prefix.Overlaps(e.Addrs) {
+			result := Endpoint{Addrs: prefix}.inIPBlock(peer)
+			lowest = min(lowest, result)
+			highest = max(highest, result)
 		}
 	}
-
 	if lowest != highest {
 		return Unknown
 	}
 	return lowest
 }
 
-func (e Endpoint) inException(block netip.Prefix) Tristate {
-	a := block.Addr()
-	if e.AssumedRange == Public && block.Bits() >= 4 && (a.IsPrivate() || !a.IsGlobalUnicast() ||
-		cgnatRange.Contains(a)) {
+// inException reports whether the endpoint's address is in one "except" range of an ipBlock. An address that is assumed
+// to be public is never in a range of non-public addresses.
+func (e Endpoint) inException(except netip.Prefix) Tristate {
+	if e.AssumedRange == Public && isNonPublicRange(except) {
 		return No
 	}
-	return e.inPrefix(block)
+	return e.inPrefix(except)
+}
+
+// isNonPublicRange reports whether prefix starts at a private or special-purpose address. Very wide ranges do not
+// count, because they also contain public addresses.
+func isNonPublicRange(prefix netip.Prefix) bool {
+	addr := prefix.Addr()
+	return prefix.Bits() >= 4 && (addr.IsPrivate() || !addr.IsGlobalUnicast() || cgnatRange.Contains(addr))
 }
