@@ -1,18 +1,18 @@
-// Package apply brings a node to the newest snapshot. It works in four phases, whose order guarantees that a name never
-// resolves to an address that is not programmed:
+// Package apply reconciles a node with the latest snapshot. Each round has four phases, whose order guarantees that a
+// name never resolves to an address that is not programmed:
 //
-//	withdraw   Publishers stop announcing addresses that are gone
-//	program    Programmers set up new and changed Services, and delete nothing that may still be announced
+//	withdraw   Publishers stop announcing deleted addresses
+//	program    Programmers set up new and changed Services, but delete nothing that may still be announced
 //	publish    Publishers announce new addresses, except those of Services whose programming failed
-//	reap       Programmers delete what is gone
+//	reap       Programmers remove the state of deleted addresses
 //
-// A Loop does this for one node. It applies a single change at once, waits briefly for the end of a burst, retries
-// after errors, and regularly checks whether the kernel still has the programmed state. If a Programmer reports failed
-// Services, these keep their previous records and all others continue. A panic in a phase is an error of its
-// component, and the objects that cause it are set aside.
+// A Loop runs these rounds for one node. It applies a single change at once, debounces bursts of changes, retries after
+// errors, and regularly checks the kernel's state for drift. If a Programmer fails for some Services, those keep their
+// previous records while all others are updated. A panic in a phase becomes an error of that component, and the objects
+// that caused it are quarantined.
 //
-// The package knows no kernel, no DNS and no Kubernetes. It reports its results to a status.Board, and never reads
-// them.
+// The package knows nothing about the kernel, DNS or Kubernetes. It reports its results to a status.Board, and never
+// reads them back.
 package apply
 
 import (
@@ -30,21 +30,21 @@ import (
 	"minato/internal/model"
 )
 
-// Programmer makes addresses work. The dataplane is one.
+// Programmer is a component that makes addresses reachable, such as the dataplane.
 type Programmer interface {
 	Name() string
-	// Program sets up everything in next. It may change and add, but must leave deletions to Reap. A Service in failed
-	// keeps its earlier programming. If err is set, none of the Services can be relied on.
+	// Program sets up everything in next. It may add and change state, but must leave deletions to Reap. A Service in
+	// failed keeps its previous programming. If err is not nil, no Service can be relied on.
 	Program(ctx context.Context, next *model.Snapshot) (failed map[model.ServiceName]error, err error)
 	// Reap deletes everything that is not in next, but nothing that belongs to a failed Service. It is called only
 	// after every Publisher has withdrawn the deleted addresses.
 	Reap(ctx context.Context, next *model.Snapshot) error
 }
 
-// Publisher makes addresses known to clients: DNS, announcements, Ingress.
+// Publisher is a component that makes addresses known to clients, such as DNS, announcements or Ingress.
 type Publisher interface {
 	Name() string
-	// Withdraw removes all addresses that next no longer has from the records. If a record's addresses have all been
+	// Withdraw removes the addresses that are no longer in next from all records. If all addresses of a record have been
 	// replaced, it may keep the old ones until Publish, so that the name always resolves.
 	Withdraw(ctx context.Context, next *model.Snapshot) error
 	// Publish announces everything in next. A Service for which held returns true keeps the records that it has after
@@ -56,39 +56,40 @@ type Publisher interface {
 // failed. The error is reported and Publish is retried.
 var ErrWithdrawn = errors.New("not everything new is published")
 
-// DriftDetector is a Programmer that can detect changes which another program made to the kernel's state. The next
-// Program then repairs them. Observe is called often, so it must be cheap while nothing has changed.
+// DriftDetector is a Programmer that can detect when another process has changed its state in the kernel. The next call
+// to Program then repairs that state. DetectDrift is called often, so it must be cheap while nothing has changed.
 type DriftDetector interface {
 	DetectDrift(ctx context.Context) (differs bool, err error)
 }
 
-// Source provides the newest snapshot. source.Builder is one.
+// Source provides the latest snapshot, and signals when it changes. source.Builder implements it.
 type Source interface {
 	Current() *model.Snapshot
 	Subscribe() (changed <-chan struct{}, cancel func())
 }
 
-// Config is the configuration of a Loop. Programmers and Publishers may be empty, Progress and the durations may be
-// left out, and everything else must be set.
+// Config configures a Loop. Source, Node, Board and Log are required, and the other fields are optional.
 type Config struct {
-	Source      Source
-	Node        model.Node // Name and Netns; the other fields are used until the API provides them
+	Source Source
+	// Node identifies the node by Name and Netns. Its other fields are used until the API provides them.
+	Node        model.Node
 	Programmers []Programmer
 	Publishers  []Publisher
 	Board       *status.Board
 	Log         *slog.Logger
-	Progress    *Progress // records whether the Loop keeps up; may be nil
-	// Plan runs the plans of the components. After a panic, a Source that is an Isolator finds the cause with it. It may
-	// be nil.
+	Progress    *Progress // records whether the Loop keeps up with changes
+	// Plan runs the components' planning without applying it. After a panic, a Source that implements Isolator uses it to
+	// find the objects that caused the panic.
 	Plan model.Planner
-	// Paused reports whether changes that other programs make to the kernel are left alone for now. It may be nil.
+	// Paused reports whether drift detection is suspended, so that changes to the kernel by other processes are left
+	// alone.
 	Paused func() bool
 
-	// A change within Max of the last round waits until no further change has come for Idle, but no longer than Max.
-	// The defaults are 1 ms and 10 ms.
+	// A change that arrives within MaxDebounceDelay of the last round is delayed until there has been no further change
+	// for DebounceDelay, but by no more than MaxDebounceDelay. The defaults are 1 ms and 10 ms.
 	DebounceDelay, MaxDebounceDelay time.Duration
-	MinRetryDelay, MaxRetryDelay    time.Duration // back-off after errors; by default it doubles from 100 ms to 30 s
-	DriftCheckInterval              time.Duration // how often Observers are asked; by default every second
+	MinRetryDelay, MaxRetryDelay    time.Duration // backoff after errors; by default it doubles from 100 ms to 30 s
+	DriftCheckInterval              time.Duration // how often DriftDetectors run; the default is one second
 }
 
 func (c *Config) setDefaults() {
@@ -100,25 +101,27 @@ func (c *Config) setDefaults() {
 	c.Progress = cmp.Or(c.Progress, new(Progress))
 }
 
-// heldError reports on the Board that a Publisher waits for a Programmer. It is the number of Services that wait.
+// heldError is the number of Services that a Publisher holds back until they are programmed. It is an error so that it
+// appears on the status.Board.
 type heldError int
 
 func (n heldError) Error() string {
 	return fmt.Sprintf("%d Services keep their previous records until they are programmed", int(n))
 }
 
-// serviceErrors holds the Services that a Programmer could not program, with their errors.
+// serviceErrors maps each Service that a Programmer could not program to its error.
 type serviceErrors map[model.ServiceName]error
 
-func (f serviceErrors) Error() string {
-	const shown = 3
-	names := slices.SortedFunc(maps.Keys(f), model.ServiceName.Compare)
+func (e serviceErrors) Error() string {
+	const maxShown = 3
+	names := slices.SortedFunc(maps.Keys(e), model.ServiceName.Compare)
+
 	var parts []string
-	for _, n := range names[:min(shown, len(names))] {
-		parts = append(parts, fmt.Sprintf("%s: %v", n, f[n]))
+	for _, name := range names[:min(maxShown, len(names))] {
+		parts = append(parts, fmt.Sprintf("%s: %v", name, e[name]))
 	}
-	if more := len(names) - shown; more > 0 {
-		parts = append(parts, fmt.Sprintf("and %d more Services", more))
+	if omitted := len(names) - maxShown; omitted > 0 {
+		parts = append(parts, fmt.Sprintf("and %d more Services", omitted))
 	}
 	return strings.Join(parts, "; ")
 }

@@ -7,49 +7,53 @@ import (
 	"minato/internal/model"
 )
 
-// Loop keeps one node up to date with the newest snapshot.
+// Loop keeps one node up to date with the latest snapshot.
 type Loop struct {
 	cfg  Config
 	view nodeView
 
-	lastGood           *model.Snapshot // of the last round without a panic
-	roundPanicked      bool            // a phase of the present round has panicked
-	panickedComponents map[string]bool // components whose last phase has panicked
+	lastGood           *model.Snapshot // the snapshot of the last round without a panic
+	roundPanicked      bool            // a phase of the current round has panicked
+	panickedComponents map[string]bool // the components whose last phase panicked, by name
 }
 
-// New makes a Loop. It does nothing until Run.
+// New returns a Loop, which does nothing until Run is called.
 func New(cfg Config) *Loop {
 	cfg.setDefaults()
 	return &Loop{cfg: cfg, view: newNodeView(cfg.Node), panickedComponents: map[string]bool{}}
 }
 
-// Run works until ctx ends, and then returns nil. It starts no goroutines, and changes nothing before the first
-// complete snapshot.
+// Run applies snapshots until ctx is canceled, and then returns nil. It starts no goroutines, and changes nothing
+// before the first complete snapshot.
 func (l *Loop) Run(ctx context.Context) error {
-	changed, cancel := l.cfg.Source.Subscribe()
-	defer cancel()
+	changed, unsubscribe := l.cfg.Source.Subscribe()
+	defer unsubscribe()
 
-	observe := time.NewTicker(l.cfg.DriftCheckInterval)
-	defer observe.Stop()
+	driftTicker := time.NewTicker(l.cfg.DriftCheckInterval)
+	defer driftTicker.Stop()
 
-	retry := time.NewTimer(0)
-	retry.Stop()
-	defer retry.Stop()
+	retryTimer := time.NewTimer(0)
+	retryTimer.Stop()
+	defer retryTimer.Stop()
 
 	backoff := l.cfg.MinRetryDelay
-	var last time.Time // end of the last round
+	var lastRoundAt time.Time
 	for {
+		// Wait for a reason to run a round.
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
 			l.cfg.Progress.markWaiting()
-			if time.Since(last) < l.cfg.MaxDebounceDelay {
+			if time.Since(lastRoundAt) < l.cfg.MaxDebounceDelay {
 				l.debounceChanges(ctx, changed)
 			}
-		case <-retry.C:
-		case <-observe.C:
-			if (l.cfg.Paused != nil && l.cfg.Paused()) || !l.detectDrift(ctx) {
+		case <-retryTimer.C:
+		case <-driftTicker.C:
+			if l.cfg.Paused != nil && l.cfg.Paused() {
+				continue
+			}
+			if drifted := l.detectDrift(ctx); !drifted {
 				continue
 			}
 		}
@@ -60,25 +64,25 @@ func (l *Loop) Run(ctx context.Context) error {
 		}
 
 		l.roundPanicked = false
-		done := l.runRound(ctx, l.view.snapshotForNode(next))
+		applied := l.runRound(ctx, l.view.snapshotForNode(next))
 		l.quarantineIfPanicked(next)
-		last = time.Now()
-		if done {
-			backoff = l.cfg.MinRetryDelay
-			retry.Stop()
-			continue
-		}
+		lastRoundAt = time.Now()
 
-		retry.Reset(backoff)
-		backoff = min(2*backoff, l.cfg.MaxRetryDelay)
+		if applied {
+			backoff = l.cfg.MinRetryDelay
+			retryTimer.Stop()
+		} else {
+			retryTimer.Reset(backoff)
+			backoff = min(2*backoff, l.cfg.MaxRetryDelay)
+		}
 	}
 }
 
-// debounceChanges waits for the end of a burst of changes, so that a rollout takes a few rounds instead of one for each pod. The
-// first change after a pause is applied at once, without settle.
+// debounceChanges waits for the end of a burst of changes, so that a rollout takes a few rounds instead of one for each
+// pod. Run skips it for the first change after a quiet period.
 func (l *Loop) debounceChanges(ctx context.Context, changed <-chan struct{}) {
-	limit := time.NewTimer(l.cfg.MaxDebounceDelay)
-	defer limit.Stop()
+	deadline := time.NewTimer(l.cfg.MaxDebounceDelay)
+	defer deadline.Stop()
 
 	idle := time.NewTimer(l.cfg.DebounceDelay)
 	defer idle.Stop()
@@ -87,7 +91,7 @@ func (l *Loop) debounceChanges(ctx context.Context, changed <-chan struct{}) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-limit.C:
+		case <-deadline.C:
 			return
 		case <-idle.C:
 			return
@@ -97,49 +101,68 @@ func (l *Loop) debounceChanges(ctx context.Context, changed <-chan struct{}) {
 	}
 }
 
-// detectDrift reports whether another program has changed the kernel's state, so that it needs repair.
-func (l *Loop) detectDrift(ctx context.Context) (differs bool) {
-	first := l.cfg.Progress.markWaiting() // until the kernel has answered
-	for _, p := range l.cfg.Programmers {
-		if o, ok := p.(DriftDetector); ok {
-			var d bool
-			err := l.callPhase(p, func() (err error) { d, err = o.DetectDrift(ctx); return err })
-			if err != nil {
-				l.cfg.Log.Warn("reading the kernel's state failed", "node", l.cfg.Node.Name, "component", p.Name(), "error", err)
-			}
-			differs = differs || d || l.panickedComponents[p.Name()]
+// detectDrift runs every DriftDetector, and reports whether the kernel's state needs repair. A detector that panics
+// counts as drift.
+func (l *Loop) detectDrift(ctx context.Context) bool {
+	// The check counts as pending work, so that Progress shows if the kernel does not respond.
+	wasIdle := l.cfg.Progress.markWaiting()
+
+	needsRepair := false
+	for _, programmer := range l.cfg.Programmers {
+		detector, ok := programmer.(DriftDetector)
+		if !ok {
+			continue
 		}
+
+		var drifted bool
+		err := l.callPhase(programmer, func() (err error) {
+			drifted, err = detector.DetectDrift(ctx)
+			return err
+		})
+		if err != nil {
+			l.cfg.Log.Warn("reading the kernel's state failed",
+				"node", l.cfg.Node.Name, "component", programmer.Name(), "error", err)
+		}
+		needsRepair = needsRepair || drifted || l.panickedComponents[programmer.Name()]
 	}
 
-	if first && !differs {
+	if wasIdle && !needsRepair {
 		l.cfg.Progress.clearWaiting()
 	}
-	return differs
+	return needsRepair
 }
 
-// nodeView shows a snapshot as this node sees it. It returns the same *model.Node until the API object changes, because
-// model.Diff compares pointers. If the node is deleted from the API, its last known state stays in use.
+// nodeView turns cluster snapshots into the view of one node. It reuses the same *model.Node until the API object
+// changes, because model.Diff compares pointers. If the Node is deleted from the API, its last known state stays in
+// use.
 type nodeView struct {
-	configured model.Node
-	apiNode    *model.Node
-	merged     *model.Node
+	configured model.Node  // from Config.Node
+	apiNode    *model.Node // the version last seen in the API
+	merged     *model.Node // apiNode, completed from configured
 }
 
-func newNodeView(base model.Node) nodeView { return nodeView{configured: base, merged: &base} }
+func newNodeView(configured model.Node) nodeView {
+	return nodeView{configured: configured, merged: &configured}
+}
 
+// snapshotForNode returns a copy of s whose Node field is set to this node.
 func (v *nodeView) snapshotForNode(s *model.Snapshot) *model.Snapshot {
-	if api := s.NodeByName(v.configured.Name); api != nil && api != v.apiNode {
-		n := *api
-		n.Netns = v.configured.Netns
-		n.Proxy = v.configured.Proxy
-		if len(n.Addrs) == 0 {
-			n.Addrs = v.configured.Addrs
-		}
-		if len(n.PodCIDRs) == 0 {
-			n.PodCIDRs = v.configured.PodCIDRs
-		}
-		v.apiNode = api
-		v.merged = &n
+	apiNode := s.NodeByName(v.configured.Name)
+	if apiNode == nil || apiNode == v.apiNode {
+		return s.ForNode(v.merged)
 	}
+
+	merged := *apiNode
+	merged.Netns = v.configured.Netns
+	merged.Proxy = v.configured.Proxy
+	if len(merged.Addrs) == 0 {
+		merged.Addrs = v.configured.Addrs
+	}
+	if len(merged.PodCIDRs) == 0 {
+		merged.PodCIDRs = v.configured.PodCIDRs
+	}
+
+	v.apiNode = apiNode
+	v.merged = &merged
 	return s.ForNode(v.merged)
 }

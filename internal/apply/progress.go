@@ -5,24 +5,24 @@ import (
 	"time"
 )
 
-// Progress shows whether a Loop keeps up. If the Loop is stuck, in the kernel or after errors, Progress shows since
-// when. The zero value is ready; it is safe for concurrent use.
+// Progress records whether a Loop keeps up with changes. If the Loop is stuck in a kernel call or in retries, Progress
+// shows since when. The zero value is ready to use, and it is safe for concurrent use.
 type Progress struct {
 	mu           sync.Mutex
-	waitingSince time.Time
-	appliedAt    time.Time
-	lastQueuedAt time.Time
+	waitingSince time.Time // when the oldest pending change arrived; zero if there is none
+	appliedAt    time.Time // when everything was last applied
+	lastQueuedAt time.Time // the value of waitingSince at that time
 }
 
-// Times returns the time since when a change has been waiting (zero if none is), and the time when everything was last
-// applied (zero if never). Individual Services that the kernel refuses count as applied, since all others work.
+// Times returns since when a change has been pending, and when everything was last applied. Each is zero if there is no
+// such time. A round counts as applied even if the kernel rejected individual Services, because all others work.
 func (p *Progress) Times() (waiting, reached time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.waitingSince, p.appliedAt
 }
 
-// QueuedAt returns the time when the newest round of changes began to wait; zero if there was none.
+// QueuedAt returns when the changes of the latest round started waiting, or the zero time if there were none.
 func (p *Progress) QueuedAt() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -32,25 +32,25 @@ func (p *Progress) QueuedAt() time.Time {
 	return p.lastQueuedAt
 }
 
-// markWaiting records that a change is waiting, and reports whether it is the only one.
-func (p *Progress) markWaiting() bool {
+// markWaiting records that work is pending. It reports whether the Loop was idle until now.
+func (p *Progress) markWaiting() (wasIdle bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	first := p.waitingSince.IsZero()
-	if first {
+	wasIdle = p.waitingSince.IsZero()
+	if wasIdle {
 		p.waitingSince = time.Now()
 	}
-	return first
+	return wasIdle
 }
 
-// clearWaiting records that there was nothing to apply.
+// clearWaiting undoes markWaiting when there turns out to be nothing to apply.
 func (p *Progress) clearWaiting() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.waitingSince = time.Time{}
 }
 
-// markApplied records that everything was applied.
+// markApplied records that all pending changes have been applied.
 func (p *Progress) markApplied() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -7,14 +7,15 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// Resetter is a component that changes its state step by step, so that a panic may leave it half changed. Any other
-// component must be able to repeat a phase that was interrupted. All must unlock by defer.
+// Resetter is a component that updates its state incrementally, so that a panic may leave the state inconsistent. A
+// component that does not implement it must be able to repeat an interrupted phase. All components must release their
+// locks with defer.
 type Resetter interface {
 	// Reset discards or rebuilds the state. It is called after a panic, before any further phase of the component.
 	Reset()
 }
 
-// Isolator is a Source that can set aside the objects whose plans panic. source.Builder is one.
+// Isolator is a Source that can quarantine the objects that make planning panic. source.Builder implements it.
 type Isolator interface {
 	Isolate(good *model.Snapshot, plan model.Planner)
 }
@@ -22,42 +23,48 @@ type Isolator interface {
 // component is a Programmer or a Publisher.
 type component interface{ Name() string }
 
-// callPhase runs a phase of a component. A panic becomes its error.
+// callPhase runs one phase of a component, and converts a panic into an error. If the component's previous phase
+// panicked, it resets the component first.
 func (l *Loop) callPhase(c component, phase func() error) (err error) {
-	failure := guard.Run(func() {
-		if r, ok := c.(Resetter); ok && l.panickedComponents[c.Name()] {
-			r.Reset()
+	panicErr := guard.Run(func() {
+		if resetter, ok := c.(Resetter); ok && l.panickedComponents[c.Name()] {
+			resetter.Reset()
 		}
 		delete(l.panickedComponents, c.Name())
 		err = phase()
 	})
-	if failure == nil {
+	if panicErr == nil {
 		return err
 	}
-	l.panickedComponents[c.Name()], l.roundPanicked = true, true
-	return fmt.Errorf("a bug in minato: %w", failure)
+
+	l.panickedComponents[c.Name()] = true
+	l.roundPanicked = true
+	return fmt.Errorf("a bug in minato: %w", panicErr)
 }
 
-// quarantineIfPanicked follows a round for next. If a phase has panicked, it has the Source set aside the objects that are the
-// cause. The Source then has a new snapshot.
-func (l *Loop) quarantineIfPanicked(next *model.Snapshot) {
+// quarantineIfPanicked runs after each round. If a phase panicked, it asks the Source to quarantine the objects that
+// caused the panic, which results in a new snapshot. Otherwise, it remembers the round's snapshot as the last good one.
+func (l *Loop) quarantineIfPanicked(snapshot *model.Snapshot) {
 	if !l.roundPanicked {
-		l.lastGood = next
+		l.lastGood = snapshot
 		return
 	}
-	if source, ok := l.cfg.Source.(Isolator); ok && l.cfg.Plan != nil {
-		source.Isolate(l.lastGood, plannerForNode(l.cfg.Plan, l.view))
+	if isolator, ok := l.cfg.Source.(Isolator); ok && l.cfg.Plan != nil {
+		isolator.Isolate(l.lastGood, plannerForNode(l.cfg.Plan, l.view))
 	}
 }
 
-// plannerForNode returns a Planner that plans snapshots as the node sees them.
-func plannerForNode(plan model.Planner, v nodeView) model.Planner {
+// plannerForNode wraps plan so that it gets each snapshot as the node sees it.
+func plannerForNode(plan model.Planner, view nodeView) model.Planner {
 	return func(s *model.Snapshot) model.Planner {
-		v := v
-		if s.NodeByName(v.configured.Name) == nil && v.apiNode != nil { // the Node itself may be the cause
-			v = newNodeView(v.configured)
+		// A Planner may be called several times, so each call works on its own copy of the view.
+		nextView := view
+		if s.NodeByName(view.configured.Name) == nil && view.apiNode != nil {
+			// The Node itself may cause the panic, so do not fall back to its last known state.
+			nextView = newNodeView(view.configured)
 		}
-		s = v.snapshotForNode(s)
-		return plannerForNode(plan(s), v)
+
+		nextPlan := plan(nextView.snapshotForNode(s))
+		return plannerForNode(nextPlan, nextView)
 	}
 }

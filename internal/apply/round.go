@@ -9,17 +9,17 @@ import (
 	"minato/internal/model"
 )
 
-// round is one attempt to bring the node to the snapshot next.
+// round is one attempt to apply the snapshot next to the node.
 type round struct {
 	*Loop
 	next               *model.Snapshot
-	errs               map[string]error // by component
-	failedServices     serviceErrors    // of all Programmers together
+	errs               map[string]error // by component name
+	failedServices     serviceErrors    // merged from all Programmers
 	programFailed      bool             // a Programmer failed as a whole
 	mayAnnounceDeleted bool             // a Publisher failed, and may still announce deleted addresses
 }
 
-// runRound runs all phases and reports the result. It returns true if everything was applied.
+// runRound runs the four phases for next and reports the results. It returns true if everything was applied.
 func (l *Loop) runRound(ctx context.Context, next *model.Snapshot) bool {
 	r := round{Loop: l, next: next, errs: map[string]error{}, failedServices: serviceErrors{}}
 	r.withdrawAddresses(ctx)
@@ -29,111 +29,131 @@ func (l *Loop) runRound(ctx context.Context, next *model.Snapshot) bool {
 	if ctx.Err() != nil {
 		return false
 	}
+
 	if !r.programFailed {
 		l.cfg.Progress.markApplied()
 	}
-	return r.reportResults()
+	r.reportResults()
+	return len(r.errs) == 0
 }
 
+// recordError adds err to the errors of a component in this round.
 func (r *round) recordError(component string, err error) {
-	if before := r.errs[component]; before != nil {
-		err = fmt.Errorf("%w; %w", before, err)
+	if previous := r.errs[component]; previous != nil {
+		err = fmt.Errorf("%w; %w", previous, err)
 	}
 	r.errs[component] = err
 }
 
 func (r *round) withdrawAddresses(ctx context.Context) {
-	for _, p := range r.cfg.Publishers {
-		if err := r.callPhase(p, func() error { return p.Withdraw(ctx, r.next) }); err != nil {
+	for _, publisher := range r.cfg.Publishers {
+		err := r.callPhase(publisher, func() error { return publisher.Withdraw(ctx, r.next) })
+		if err != nil {
 			r.mayAnnounceDeleted = true
-			r.recordError(p.Name(), fmt.Errorf("withdraw addresses: %w", err))
+			r.recordError(publisher.Name(), fmt.Errorf("withdraw addresses: %w", err))
 		}
 	}
 }
 
 func (r *round) programServices(ctx context.Context) {
-	for _, p := range r.cfg.Programmers {
+	for _, programmer := range r.cfg.Programmers {
 		var failed map[model.ServiceName]error
-		err := r.callPhase(p, func() (err error) { failed, err = p.Program(ctx, r.next); return err })
+		err := r.callPhase(programmer, func() (err error) {
+			failed, err = programmer.Program(ctx, r.next)
+			return err
+		})
 		if err != nil {
 			r.programFailed = true
-			r.recordError(p.Name(), fmt.Errorf("program Services: %w", err))
+			r.recordError(programmer.Name(), fmt.Errorf("program Services: %w", err))
 		}
+
 		if len(failed) > 0 {
-			r.recordError(p.Name(), serviceErrors(failed))
+			r.recordError(programmer.Name(), serviceErrors(failed))
 		}
 		maps.Copy(r.failedServices, failed)
 	}
 }
 
-// isHeld reports whether a Service must keep its previous records. Services that need no programming (headless,
-// ExternalName) never wait.
-func (r *round) isHeld(n model.ServiceName) bool {
-	if _, failed := r.failedServices[n]; failed {
+// isHeld reports whether a Service must keep its previous records because its programming failed. Headless and
+// ExternalName Services need no programming, so they are never held.
+func (r *round) isHeld(name model.ServiceName) bool {
+	if _, failed := r.failedServices[name]; failed {
 		return true
 	}
 	if !r.programFailed {
 		return false
 	}
-	svc := r.next.Service(n)
+	svc := r.next.Service(name)
 	return svc != nil && svc.Proxied
 }
 
 func (r *round) publishAddresses(ctx context.Context) {
-	for _, p := range r.cfg.Publishers {
-		if err := r.callPhase(p, func() error { return p.Publish(ctx, r.next, r.isHeld) }); err != nil {
-			r.mayAnnounceDeleted = r.mayAnnounceDeleted || !errors.Is(err, ErrWithdrawn)
-			r.recordError(p.Name(), fmt.Errorf("publish addresses: %w", err))
+	for _, publisher := range r.cfg.Publishers {
+		err := r.callPhase(publisher, func() error { return publisher.Publish(ctx, r.next, r.isHeld) })
+		if err != nil {
+			if !errors.Is(err, ErrWithdrawn) {
+				r.mayAnnounceDeleted = true
+			}
+			r.recordError(publisher.Name(), fmt.Errorf("publish addresses: %w", err))
 		}
-		if n := r.countHeld(); n > 0 {
-			r.recordError(p.Name(), heldError(n))
+
+		if held := r.countHeld(); held > 0 {
+			r.recordError(publisher.Name(), heldError(held))
 		}
 	}
 }
 
+// countHeld returns the number of Services that keep their previous records in this round.
 func (r *round) countHeld() int {
 	if !r.programFailed {
 		return len(r.failedServices)
 	}
-	n := 0
+
+	var count int
 	for svc := range r.next.Services() {
 		if r.isHeld(svc.Name) {
-			n++
+			count++
 		}
 	}
-	return n
+	return count
 }
 
+// reapDeleted lets the Programmers remove the state of deleted addresses. It removes nothing if programming failed, or
+// if a Publisher may still announce those addresses.
 func (r *round) reapDeleted(ctx context.Context) {
 	if r.programFailed {
 		return
 	}
-	for _, p := range r.cfg.Programmers {
+
+	for _, programmer := range r.cfg.Programmers {
 		if r.mayAnnounceDeleted {
-			r.recordError(p.Name(), errors.New("what is gone stays programmed until it is withdrawn everywhere"))
-		} else if err := r.callPhase(p, func() error { return p.Reap(ctx, r.next) }); err != nil {
-			r.recordError(p.Name(), fmt.Errorf("delete what is gone: %w", err))
+			r.recordError(programmer.Name(), errors.New("what is gone stays programmed until it is withdrawn everywhere"))
+			continue
+		}
+
+		err := r.callPhase(programmer, func() error { return programmer.Reap(ctx, r.next) })
+		if err != nil {
+			r.recordError(programmer.Name(), fmt.Errorf("delete what is gone: %w", err))
 		}
 	}
 }
 
-func (r *round) reportResults() bool {
+// reportResults reports the result of every component to the status.Board, and logs the errors.
+func (r *round) reportResults() {
+	for _, programmer := range r.cfg.Programmers {
+		r.reportComponent(programmer.Name())
+	}
+	for _, publisher := range r.cfg.Publishers {
+		r.reportComponent(publisher.Name())
+	}
+}
+
+func (r *round) reportComponent(component string) {
 	node := r.cfg.Node.Name
-	each := func(component string) {
-		err := r.errs[component]
-		r.cfg.Board.Report(node, component, r.next.Revision, err)
-		if err != nil {
-			r.cfg.Log.Warn("not all of a revision was applied", "node", node, "component", component,
-				"revision", r.next.Revision, "error", err)
-		}
+	err := r.errs[component]
+	r.cfg.Board.Report(node, component, r.next.Revision, err)
+	if err != nil {
+		r.cfg.Log.Warn("not all of a revision was applied",
+			"node", node, "component", component, "revision", r.next.Revision, "error", err)
 	}
-
-	for _, p := range r.cfg.Programmers {
-		each(p.Name())
-	}
-
-	for _, p := range r.cfg.Publishers {
-		each(p.Name())
-	}
-	return len(r.errs) == 0
 }

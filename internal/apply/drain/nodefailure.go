@@ -8,25 +8,32 @@ import (
 )
 
 const (
-	// confirmDeadDelay is how long a node must miss its heartbeats. TCP survives a shorter outage of a link.
+	// confirmDeadDelay is how long a node must miss heartbeats before it can be confirmed dead. TCP connections survive a
+	// shorter network outage.
 	confirmDeadDelay = 30 * time.Second
-	// deletedNodeTTL is how long a deleted Node counts as dead at least, because its endpoints may change after it.
+
+	// deletedNodeTTL is the minimum time for which a deleted Node stays confirmed dead, because its endpoints may be
+	// updated after the deletion.
 	deletedNodeTTL = time.Minute
 )
 
-// failureSigns records since when there are signs that a node is dead. A zero time means that there is no such sign.
+// failureSigns records when each sign of a node's failure first appeared. A zero time means that the sign is absent.
 type failureSigns struct {
-	deadSince    time.Time // its heartbeats are missing
-	unknownSince time.Time // its Node has Ready=Unknown
-	deletedAt    time.Time // its Node was deleted while it was Unknown and not heard
+	deadSince    time.Time // the node misses heartbeats
+	unknownSince time.Time // the Node has the condition Ready=Unknown
+	deletedAt    time.Time // the Node was deleted while it had Ready=Unknown and sent no heartbeats
 }
 
-// confirmedDeadAt returns when the node counts as dead, if nothing changes.
-func (w failureSigns) confirmedDeadAt() (at time.Time, dead bool) {
-	if !w.deletedAt.IsZero() {
-		return w.deletedAt, true
+// confirmedDeadAt returns when the node is confirmed dead if nothing changes. That takes two independent signs, so ok
+// is false unless the heartbeats and the Kubernetes API agree.
+func (f failureSigns) confirmedDeadAt() (at time.Time, ok bool) {
+	if !f.deletedAt.IsZero() {
+		return f.deletedAt, true
 	}
-	return laterOf(w.deadSince.Add(confirmDeadDelay), w.unknownSince), !w.deadSince.IsZero() && !w.unknownSince.IsZero()
+
+	at = laterOf(f.deadSince.Add(confirmDeadDelay), f.unknownSince)
+	ok = !f.deadSince.IsZero() && !f.unknownSince.IsZero()
+	return at, ok
 }
 
 func laterOf(a, b time.Time) time.Time {
@@ -36,60 +43,73 @@ func laterOf(a, b time.Time) time.Time {
 	return b
 }
 
-// suspectNodes has the nodes with at least one witness.
+// suspectNodes holds the nodes that show at least one sign of failure, by name.
 type suspectNodes map[string]failureSigns
 
-// update follows the nodes from one snapshot to the next, and reports whether a witness has changed.
-func (all suspectNodes) update(old, next *model.Snapshot, nodes []model.NodeChange, now time.Time) (changed bool) {
-	review := func(name string) {
-		w, before, node := all[name], old.NodeByName(name), next.NodeByName(name)
-		w.deadSince = conditionSince(w.deadSince, now, slices.Contains(next.DeadNodes(), name))
-		w.unknownSince = conditionSince(w.unknownSince, now, node != nil && node.Unknown)
-		switch {
-		case next.Node != nil && next.Node.Name == name:
-			w = failureSigns{}
-		case node == nil && before != nil && before.Unknown && !isPeerAlive(old, name) && !isPeerAlive(next, name):
-			w.deletedAt = now
-		case node != nil || now.Sub(w.deletedAt) > deletedNodeTTL:
-			w.deletedAt = time.Time{}
-		}
-
-		changed = changed || w != all[name]
-		all[name] = w
-		if w == (failureSigns{}) {
-			delete(all, name)
-		}
-	}
-	if len(nodes) == 0 && slices.Equal(old.DeadNodes(), next.DeadNodes()) {
+// update applies the changes between two snapshots, and reports whether the signs of any node have changed.
+func (s suspectNodes) update(old, next *model.Snapshot, nodeChanges []model.NodeChange, now time.Time) (changed bool) {
+	if len(nodeChanges) == 0 && slices.Equal(old.DeadNodes(), next.DeadNodes()) {
 		return false
 	}
 
-	for name := range all {
-		review(name)
+	updateNode := func(name string) {
+		signs := s[name].afterChange(name, old, next, now)
+		if signs != s[name] {
+			changed = true
+		}
+		if signs == (failureSigns{}) {
+			delete(s, name)
+		} else {
+			s[name] = signs
+		}
 	}
 
-	for _, c := range nodes {
-		review(c.Name)
+	for name := range s {
+		updateNode(name)
 	}
-
+	for _, change := range nodeChanges {
+		updateNode(change.Name)
+	}
 	for _, name := range next.DeadNodes() {
-		review(name)
+		updateNode(name)
 	}
 	return changed
 }
 
-// conditionSince returns since when a condition holds; zero if it does not.
-func conditionSince(start, now time.Time, holds bool) time.Time {
-	switch {
-	case !holds:
-		return time.Time{}
-	case start.IsZero():
-		return now
+// afterChange returns the failure signs of the named node after the change from snapshot old to next.
+func (f failureSigns) afterChange(name string, old, next *model.Snapshot, now time.Time) failureSigns {
+	if next.Node != nil && next.Node.Name == name {
+		return failureSigns{} // a node never suspects itself
 	}
-	return start
+
+	oldNode := old.NodeByName(name)
+	node := next.NodeByName(name)
+	f.deadSince = conditionSince(f.deadSince, now, slices.Contains(next.DeadNodes(), name))
+	f.unknownSince = conditionSince(f.unknownSince, now, node != nil && node.Unknown)
+
+	deletedWhileUnknown := node == nil && oldNode != nil && oldNode.Unknown
+	switch {
+	case deletedWhileUnknown && !isPeerAlive(old, name) && !isPeerAlive(next, name):
+		f.deletedAt = now
+	case node != nil || now.Sub(f.deletedAt) > deletedNodeTTL:
+		f.deletedAt = time.Time{}
+	}
+	return f
 }
 
-// isPeerAlive reports whether heartbeats come from a node, or its kernel answers that only the agent is gone.
+// conditionSince returns since when a condition has been true, given the previous result. It returns the zero time if
+// the condition is false now.
+func conditionSince(previous, now time.Time, isTrue bool) time.Time {
+	switch {
+	case !isTrue:
+		return time.Time{}
+	case previous.IsZero():
+		return now
+	}
+	return previous
+}
+
+// isPeerAlive reports whether a node sends heartbeats, or whether its kernel responds although its agent is down.
 func isPeerAlive(s *model.Snapshot, node string) bool {
 	return slices.ContainsFunc(s.Peers, func(p model.Peer) bool { return p.NodeName == node && p.State != model.PeerDead })
 }

@@ -5,36 +5,45 @@ import (
 	"time"
 )
 
-// Listing conntrack is expensive, so it may use only a part of one CPU. After a quiet time, lists may use a burst of
-// CPU time without a pause. docs/guides/draining.md states these numbers.
+// Listing conntrack is expensive, so it may use only a fraction of one CPU. Each second of CPU time must be paid off
+// with the cost factor's number of seconds. After a quiet period, listings may use a burst of CPU time without waiting.
+// docs/guides/draining.md states these numbers.
 const (
-	namespaceCostFactor = 25 // seconds in which one namespace earns a second of CPU time: 4%
+	namespaceCostFactor = 25 // one namespace may use 4% of a CPU
 	namespaceBurst      = time.Second
-	totalCostFactor     = 10 // the same for all namespaces together: 10%
+	totalCostFactor     = 10 // all namespaces together may use 10% of a CPU
 	totalBurst          = 4 * time.Second
 )
 
-// cpuBudget decides which namespaces may cause a list. Each account is the time at which its debt is paid.
+// cpuBudget limits the CPU time that conntrack listings use, per namespace and in total. It stores each debt as the
+// time at which the debt will be paid off.
 type cpuBudget struct {
 	totalPaidAt       time.Time
-	paidAtByNamespace map[string]time.Time // only those with a debt
+	paidAtByNamespace map[string]time.Time // only the namespaces that have a debt
 }
 
-// remainingDebt returns the CPU time that an account has yet to earn.
-func remainingDebt(paidAt, now time.Time, period time.Duration) time.Duration {
-	return max(0, paidAt.Sub(now)) / period
+// remainingDebt returns the CPU time that is still owed, for a debt that will be paid off at paidAt.
+func remainingDebt(paidAt, now time.Time, costFactor time.Duration) time.Duration {
+	return max(0, paidAt.Sub(now)) / costFactor
 }
 
-// lane separates the namespaces that have used little from the others. Each lane runs one list at a time, so a failover
-// never waits for the list of a flapping label, which can take seconds while the CPUs are busy.
+// addDebt returns when a debt will be paid off after cost is added to it.
+func addDebt(paidAt, now time.Time, cost, costFactor time.Duration) time.Time {
+	debt := remainingDebt(paidAt, now, costFactor) + cost
+	return now.Add(debt * costFactor)
+}
+
+// lane separates the namespaces that have used little CPU time from the others. Each lane runs one listing at a time. A
+// failover thus never waits behind the listing for a flapping label, which can take seconds while the CPUs are busy.
 type lane int
 
 const (
 	laneLight lane = iota
 	laneHeavy
-	laneCount // their number
+	laneCount
 )
 
+// laneOf returns laneLight for a namespace that has used less than half of its burst, and laneHeavy otherwise.
 func (b *cpuBudget) laneOf(namespace string, now time.Time) lane {
 	if remainingDebt(b.paidAtByNamespace[namespace], now, namespaceCostFactor) < namespaceBurst/2 {
 		return laneLight
@@ -42,24 +51,25 @@ func (b *cpuBudget) laneOf(namespace string, now time.Time) lane {
 	return laneHeavy
 }
 
-// allowsListing reports whether a namespace may cause a list now. Half of the total burst is reserved for the light lane, so
-// that a failover does not wait even if labels flap in many other namespaces.
+// allowsListing reports whether a namespace may trigger a listing now. Half of the total burst is reserved for the
+// light lane, so that a failover does not wait even if labels flap in many other namespaces.
 func (b *cpuBudget) allowsListing(namespace string, now time.Time) bool {
-	total := remainingDebt(b.totalPaidAt, now, totalCostFactor)
+	totalDebt := remainingDebt(b.totalPaidAt, now, totalCostFactor)
 	if b.laneOf(namespace, now) == laneLight {
-		return total <= totalBurst
+		return totalDebt <= totalBurst
 	}
-	own := remainingDebt(b.paidAtByNamespace[namespace], now, namespaceCostFactor)
-	return own <= namespaceBurst && total <= totalBurst/2
+
+	namespaceDebt := remainingDebt(b.paidAtByNamespace[namespace], now, namespaceCostFactor)
+	return namespaceDebt <= namespaceBurst && totalDebt <= totalBurst/2
 }
 
-// chargeListing records the CPU time of a list. Each namespace that caused it pays in full, because the kernel walks through
-// all flows for one namespace as for many.
+// chargeListing records the CPU time that a listing has used. Each namespace that triggered it pays the full cost,
+// because the kernel walks all flows regardless of how many namespaces are involved.
 func (b *cpuBudget) chargeListing(namespaces map[string]bool, cost time.Duration, now time.Time) {
 	maps.DeleteFunc(b.paidAtByNamespace, func(_ string, paidAt time.Time) bool { return paidAt.Before(now) })
 
-	b.totalPaidAt = now.Add((remainingDebt(b.totalPaidAt, now, totalCostFactor) + cost) * totalCostFactor)
+	b.totalPaidAt = addDebt(b.totalPaidAt, now, cost, totalCostFactor)
 	for name := range namespaces {
-		b.paidAtByNamespace[name] = now.Add((remainingDebt(b.paidAtByNamespace[name], now, namespaceCostFactor) + cost) * namespaceCostFactor)
+		b.paidAtByNamespace[name] = addDebt(b.paidAtByNamespace[name], now, cost, namespaceCostFactor)
 	}
 }

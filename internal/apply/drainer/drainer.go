@@ -1,10 +1,10 @@
-// Package drainer ends the connections to backends that are gone, when drain.Timers says so.
+// Package drainer closes the connections to removed or failed backends, at the times that drain.Timers schedules.
 //
 //	snapshots ─► Publish ─► drain.Timers ─► Run ─┬─► conntrack (dataplane/reset)
 //	                                             └─► the sockets of the HTTP proxy
 //
-// A Drainer is an apply.Publisher after the proxy, so the new backends are in use before a connection ends. Run
-// lists and ends connections beside the apply.Loop, which never waits for it.
+// A Drainer is an apply.Publisher that runs after the proxy, so the new backends are in use before any connection is
+// closed. Run lists and closes connections concurrently with the apply.Loop, which never waits for it.
 package drainer
 
 import (
@@ -21,49 +21,51 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// ConnTable has open connections.
+// ConnTable is a table of open connections, such as conntrack or the sockets of the HTTP proxy.
 type ConnTable interface {
 	// List calls yield for each connection through one of the Services.
 	List(services map[model.ServiceName]*model.Service, node *model.Node, yield func(model.Connection)) error
-	// CloseConnections ends connections, and passes them to done once their outcome is known: failure is nil if the
-	// clients have noticed. It may call done several times, from any goroutine, and after it has returned. An error means
-	// that some connections are unchanged, so that another attempt is needed.
-	CloseConnections(all []model.Connection, done func(some []model.Connection, failure error)) error
+
+	// CloseConnections closes conns, and passes them to done once the outcome is known. failure is nil if the clients have
+	// noticed the close. done may be called several times, from any goroutine, and after CloseConnections has returned. An
+	// error means that some connections are still open, so the caller must retry.
+	CloseConnections(conns []model.Connection, done func(batch []model.Connection, failure error)) error
 }
 
-// InheritedConns remembers the connections that predate their Service, also after a restart of the process.
+// InheritedConns stores the connections that are older than their Service. The record survives a restart of the
+// process.
 type InheritedConns interface {
 	Add([]model.Connection) error
 	Has(model.Connection) bool
 }
 
-// Config is what a Drainer works with.
+// Config holds the dependencies and settings of a Drainer.
 type Config struct {
 	Tables            []ConnTable
 	Inherited         InheritedConns // nil without conntrack
 	KeepDeadNodeConns bool           // see drain.NewTimers
-	Paused            func() bool    // reports whether the node's snapshots are held back, so that its timers may be wrong
+	Paused            func() bool    // reports whether snapshots are held back, so that the timers may be outdated
 	Log               *slog.Logger
 }
 
-// Drainer ends the connections of one node or pod. Its methods may be called from any goroutine.
+// Drainer closes the connections of one node or proxy pod when they are due. It is safe for concurrent use.
 type Drainer struct {
 	cfg             Config
-	deadlineChanged wake.Signal // the next timer is another one
+	deadlineChanged wake.Signal // wakes Run when the next deadline has moved
 	closedTotal     *prometheus.CounterVec
-	measureCPU      func(func()) time.Duration // cputime.Measure; tests have their own clock
+	measureCPU      func(func()) time.Duration // cputime.Measure, except in tests
 
 	mu                 sync.Mutex
 	timers             *drain.Timers
-	isHeld             func(model.ServiceName) bool
-	roundPublished     chan struct{} // closed when the Loop's round has reached Publish; nil between rounds
+	isHeld             func(model.ServiceName) bool // from the last call to Publish
+	roundPublished     chan struct{}                // closed when the current round reaches Publish; nil between rounds
 	budget             cpuBudget
-	laneBusy           [laneCount]bool
-	sweepingNamespaces map[string]bool    // the namespaces whose sweep has not finished
-	history            []ClosedConnection // the oldest first
+	laneBusy           [laneCount]bool    // the lane is listing connections
+	sweepingNamespaces map[string]bool    // the namespaces with an unfinished sweep
+	history            []ClosedConnection // oldest first
 }
 
-// New returns a Drainer, which ends nothing before Run.
+// New returns a Drainer, which closes no connections until Run is called.
 func New(cfg Config) *Drainer {
 	return &Drainer{
 		cfg:                cfg,
@@ -76,10 +78,10 @@ func New(cfg Config) *Drainer {
 	}
 }
 
-// Name names the component in the status.
+// Name returns the name of the component on the status board.
 func (d *Drainer) Name() string { return "drain" }
 
-// Withdraw records that a round has begun.
+// Withdraw implements apply.Publisher. It only records that a round has begun, so that sweeps wait for its Publish.
 func (d *Drainer) Withdraw(context.Context, *model.Snapshot) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -87,26 +89,28 @@ func (d *Drainer) Withdraw(context.Context, *model.Snapshot) error {
 	return nil
 }
 
-// Publish starts and stops the timers.
+// Publish implements apply.Publisher. It updates the timers from next, and wakes Run if the next deadline has changed.
 func (d *Drainer) Publish(_ context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	close(d.roundPublished)
 	d.roundPublished = nil
 	d.isHeld = held
-	before := d.timers.NextDeadline()
+
+	oldDeadline := d.timers.NextDeadline()
 	d.timers.Update(next, time.Now())
-	if !d.timers.NextDeadline().Equal(before) {
+	if !d.timers.NextDeadline().Equal(oldDeadline) {
 		d.deadlineChanged.Notify()
 	}
 	return nil
 }
 
-// ScheduledClose returns when a connection ends, if nothing changes.
-func (d *Drainer) ScheduledClose(c model.Connection) model.ScheduledClose {
-	c.Inherited = d.cfg.Inherited != nil && d.cfg.Inherited.Has(c)
+// ScheduledClose returns when and why a connection will be closed if nothing changes.
+func (d *Drainer) ScheduledClose(conn model.Connection) model.ScheduledClose {
+	conn.Inherited = d.cfg.Inherited != nil && d.cfg.Inherited.Has(conn)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.timers.ScheduledClose(c)
+	return d.timers.ScheduledClose(conn)
 }

@@ -13,124 +13,145 @@ import (
 	"minato/internal/model"
 )
 
-// History has the last maxHistorySize connections, each for HistoryTTL.
+// The history keeps the last maxHistorySize closed connections, each for HistoryTTL.
 const (
 	maxHistorySize = 1000
 	HistoryTTL     = 5 * time.Minute
 )
 
-// ClosedConnection is a connection that the Drainer has ended.
+// ClosedConnection is a connection that the Drainer has closed, with the time and the reason.
 type ClosedConnection struct {
 	model.Connection
 	model.ScheduledClose
 }
 
-// recordClosed reports connections whose clients have noticed their end, in the metric, the log and the history.
-func (d *Drainer) recordClosed(connections []model.Connection, endings map[model.Connection]model.ScheduledClose) {
-	type cause struct {
+// recordClosed adds successfully closed connections to the metric, the log and the history.
+func (d *Drainer) recordClosed(conns []model.Connection, schedule map[model.Connection]model.ScheduledClose) {
+	type groupKey struct {
 		service model.ServiceName
 		reason  model.CloseReason
 	}
 
-	var ended []ClosedConnection
-	counts := map[cause]int{}
-	for _, c := range connections {
-		e := endings[c]
-		e.At = time.Now()
-		ended = append(ended, ClosedConnection{c, e})
-		counts[cause{c.Service, e.Reason}]++
+	var closed []ClosedConnection
+	counts := map[groupKey]int{}
+	for _, conn := range conns {
+		entry := ClosedConnection{Connection: conn, ScheduledClose: schedule[conn]}
+		entry.At = time.Now()
+		closed = append(closed, entry)
+		counts[groupKey{service: conn.Service, reason: entry.Reason}]++
 	}
 
-	for c, n := range counts {
-		d.closedTotal.WithLabelValues(string(c.reason)).Add(float64(n))
-		d.cfg.Log.Info("ended connections to backends that are gone", "service", c.service.String(), "reason", c.reason,
-			"connections", n)
+	for group, count := range counts {
+		d.closedTotal.WithLabelValues(string(group.reason)).Add(float64(count))
+		d.cfg.Log.Info("ended connections to backends that are gone",
+			"service", group.service.String(), "reason", group.reason, "connections", count)
 	}
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-
-	all := append(d.history, ended...)
-	d.history = slices.Clone(all[max(0, len(all)-maxHistorySize):])
+	history := append(d.history, closed...)
+	excess := max(0, len(history)-maxHistorySize)
+	d.history = slices.Clone(history[excess:])
 }
 
-func (d *Drainer) logFailure(connections []model.Connection, failure error) {
+// logFailure logs one warning per Service for connections whose clients could not be reset.
+func (d *Drainer) logFailure(conns []model.Connection, failure error) {
 	counts := map[model.ServiceName]int{}
-	for _, c := range connections {
-		counts[c.Service]++
+	for _, conn := range conns {
+		counts[conn.Service]++
 	}
-	for service, n := range counts {
+
+	for service, count := range counts {
 		d.cfg.Log.Warn("cannot reset the clients of a backend that is gone; they notice only when they write",
-			"service", service.String(), "connections", n, "error", failure)
+			"service", service.String(), "connections", count, "error", failure)
 	}
 }
 
-// History returns the connections that were ended lately, the oldest first.
+// History returns the connections that were closed within HistoryTTL, oldest first.
 func (d *Drainer) History() []ClosedConnection {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(d.history), func(e ClosedConnection) bool {
-		return time.Since(e.At) > HistoryTTL
-	})
+	isExpired := func(c ClosedConnection) bool { return time.Since(c.At) > HistoryTTL }
+	return slices.DeleteFunc(slices.Clone(d.history), isExpired)
 }
 
-// OldBackends counts the connections of a Service that stay with backends which get no new ones, or were ended lately.
-func (d *Drainer) OldBackends(service model.ServiceName) (all []model.DrainingBackend, err error) {
+// OldBackends counts a Service's connections to backends that no longer get new ones. It includes both open and
+// recently closed connections, and puts the backends with the most open connections first.
+func (d *Drainer) OldBackends(service model.ServiceName) ([]model.DrainingBackend, error) {
 	d.mu.Lock()
-	s := d.timers.Snapshot().Service(service)
+	svc := d.timers.Snapshot().Service(service)
 	node := d.timers.Snapshot().Node
 	d.mu.Unlock()
-	if s == nil {
+	if svc == nil {
 		return nil, nil
 	}
 
-	used := s.ActiveBackends(node)
-	old := map[netip.AddrPort]model.DrainingBackend{}
-	for _, t := range d.cfg.Tables {
-		err = errors.Join(err, t.List(map[model.ServiceName]*model.Service{s.Name: s}, node, func(c model.Connection) {
-			if c.Protocol == model.TCP && used[c.BackendKey] == nil {
-				e := d.ScheduledClose(c)
-				old[c.Backend] = model.DrainingBackend{
-					Addr:   c.Backend,
-					Pod:    e.Pod,
-					Open:   old[c.Backend].Open + 1,
-					Reason: e.Reason,
-					Left:   max(0, time.Until(e.At)),
-				}
-			}
-		}))
-	}
+	backends, err := d.countOpenConns(svc, node)
+	backends = append(backends, d.countClosedConns(svc.Name)...)
 
-	all = slices.Collect(maps.Values(old))
-	ended := map[model.DrainingBackend]int{}
-	for _, e := range d.History() {
-		if e.Service == s.Name {
-			ended[model.DrainingBackend{Addr: e.Backend, Pod: e.Pod, Reason: e.Reason}]++
+	slices.SortFunc(backends, func(a, b model.DrainingBackend) int {
+		return cmp.Or(b.Open-a.Open, b.Ended-a.Ended, a.Addr.Compare(b.Addr))
+	})
+	return backends, err
+}
+
+// countOpenConns counts the open TCP connections to each inactive backend of a Service. If a table cannot be listed, it
+// returns the partial counts along with the error.
+func (d *Drainer) countOpenConns(svc *model.Service, node *model.Node) ([]model.DrainingBackend, error) {
+	active := svc.ActiveBackends(node)
+	byAddr := map[netip.AddrPort]model.DrainingBackend{}
+	countConn := func(conn model.Connection) {
+		if conn.Protocol != model.TCP || active[conn.BackendKey] != nil {
+			return
+		}
+		scheduled := d.ScheduledClose(conn)
+		byAddr[conn.Backend] = model.DrainingBackend{
+			Addr:   conn.Backend,
+			Pod:    scheduled.Pod,
+			Open:   byAddr[conn.Backend].Open + 1,
+			Reason: scheduled.Reason,
+			Left:   max(0, time.Until(scheduled.At)),
 		}
 	}
 
-	for b, n := range ended {
-		b.Ended = n
-		all = append(all, b)
+	var errs error
+	for _, table := range d.cfg.Tables {
+		err := table.List(map[model.ServiceName]*model.Service{svc.Name: svc}, node, countConn)
+		errs = errors.Join(errs, err)
+	}
+	return slices.Collect(maps.Values(byAddr)), errs
+}
+
+// countClosedConns counts a Service's connections in the history, by backend and reason.
+func (d *Drainer) countClosedConns(service model.ServiceName) []model.DrainingBackend {
+	counts := map[model.DrainingBackend]int{}
+	for _, closed := range d.History() {
+		if closed.Service == service {
+			counts[model.DrainingBackend{Addr: closed.Backend, Pod: closed.Pod, Reason: closed.Reason}]++
+		}
 	}
 
-	slices.SortFunc(all, func(a, b model.DrainingBackend) int {
-		return cmp.Or(b.Open-a.Open, b.Ended-a.Ended, a.Addr.Compare(b.Addr))
-	})
-	return all, err
+	var backends []model.DrainingBackend
+	for backend, count := range counts {
+		backend.Ended = count
+		backends = append(backends, backend)
+	}
+	return backends
 }
 
 var drainingDesc = prometheus.NewDesc("minato_draining_backends",
 	"Backends that get no new connections, and whose drain timeout is running.", nil, nil)
 
 func newClosedCounter() *prometheus.CounterVec {
-	c := prometheus.NewCounterVec(prometheus.CounterOpts{
+	counter := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "minato_connections_ended_total",
 		Help: "Connections that minato has ended because their backend is gone.",
 	}, []string{"reason"})
-	c.WithLabelValues(string(model.CloseDrainTimeout)) // increase() needs the zero
-	c.WithLabelValues(string(model.CloseDeadNode))
-	return c
+
+	// Export both series from the start, because increase() needs an initial zero.
+	counter.WithLabelValues(string(model.CloseDrainTimeout))
+	counter.WithLabelValues(string(model.CloseDeadNode))
+	return counter
 }
 
 // Describe implements prometheus.Collector.
@@ -142,8 +163,9 @@ func (d *Drainer) Describe(out chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (d *Drainer) Collect(out chan<- prometheus.Metric) {
 	d.closedTotal.Collect(out)
+
 	d.mu.Lock()
-	n := d.timers.DrainingCount()
+	draining := d.timers.DrainingCount()
 	d.mu.Unlock()
-	out <- prometheus.MustNewConstMetric(drainingDesc, prometheus.GaugeValue, float64(n))
+	out <- prometheus.MustNewConstMetric(drainingDesc, prometheus.GaugeValue, float64(draining))
 }

@@ -13,35 +13,43 @@ import (
 )
 
 const (
-	// batchDelay joins the changes of one event, such as an endpoint that moves to another EndpointSlice.
+	// batchDelay postpones a sweep so that it sees all changes from one event, such as an endpoint that moves to another
+	// EndpointSlice.
 	batchDelay = 100 * time.Millisecond
+
+	// retryDelay is the wait after a failed sweep, and between checks while the Drainer is paused.
 	retryDelay = time.Second
 )
 
-// sweep is one search for the connections of all Services that are due, and whose namespaces need not wait.
+// sweep is one pass over the connection tables, for all Services that are due and whose namespaces are within budget.
 type sweep struct {
 	lane       lane
-	cutoff     time.Time // connections end if they were due then
+	cutoff     time.Time // connections that were due before this time are closed
 	services   map[model.ServiceName]*model.Service
-	namespaces map[string]bool // those that have caused the sweep
+	namespaces map[string]bool // the namespaces that triggered the sweep
 	node       *model.Node
 
-	dueByTable [][]model.Connection // for each Table
-	inherited  []model.Connection
-	err        error
+	dueByTable [][]model.Connection // indexed like Config.Tables
+	inherited  []model.Connection   // connections that are older than their Service
+	err        error                // errors from listing the tables
 }
 
-// Run ends connections until ctx ends, and then returns nil. Sweeps run in the background, so that a namespace with
-// many connections delays no other.
+// Run closes connections as they become due. It returns nil once ctx is canceled. Sweeps run in the background, so that
+// a namespace with many connections does not delay the others.
 func (d *Drainer) Run(ctx context.Context) error {
 	var sweeps sync.WaitGroup
 	defer sweeps.Wait()
 
-	for d.awaitDeadline(ctx) && wake.Sleep(ctx, batchDelay) == nil {
+	for d.awaitDeadline(ctx) {
+		if err := wake.Sleep(ctx, batchDelay); err != nil {
+			break // ctx was canceled
+		}
+
 		if d.cfg.Paused() {
-			_ = wake.Sleep(ctx, retryDelay) // the loop sees whether ctx has ended
+			_ = wake.Sleep(ctx, retryDelay) // the next iteration handles cancellation
 			continue
 		}
+
 		for l := range laneCount {
 			if s := d.beginSweep(l); s != nil {
 				sweeps.Go(func() { d.runSweep(ctx, s) })
@@ -51,6 +59,8 @@ func (d *Drainer) Run(ctx context.Context) error {
 	return nil
 }
 
+// runSweep lists the connections, charges the CPU time to the budget, frees the lane, and then closes the due
+// connections.
 func (d *Drainer) runSweep(ctx context.Context, s *sweep) {
 	cost := d.measureCPU(func() { d.listConnections(s) })
 
@@ -62,15 +72,16 @@ func (d *Drainer) runSweep(ctx context.Context, s *sweep) {
 	d.finishSweep(ctx, s)
 }
 
-// awaitDeadline returns false if ctx ends first.
+// awaitDeadline blocks until the next timer expires. It returns false if ctx is canceled first.
 func (d *Drainer) awaitDeadline(ctx context.Context) bool {
 	for {
 		d.mu.Lock()
-		next := d.timers.NextDeadline()
+		deadline := d.timers.NextDeadline()
 		d.mu.Unlock()
+
 		var expired <-chan time.Time
-		if !next.IsZero() {
-			expired = time.After(time.Until(next))
+		if !deadline.IsZero() {
+			expired = time.After(time.Until(deadline))
 		}
 
 		select {
@@ -83,7 +94,7 @@ func (d *Drainer) awaitDeadline(ctx context.Context) bool {
 	}
 }
 
-// beginSweep chooses the Services of a lane's next sweep. It returns nil if there are none, or the lane is busy.
+// beginSweep chooses the Services for the next sweep of a lane. It returns nil if none are due, or if the lane is busy.
 func (d *Drainer) beginSweep(l lane) *sweep {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -93,68 +104,81 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 	}
 
 	now := time.Now()
-	s := &sweep{lane: l, cutoff: now.Add(-batchDelay), namespaces: map[string]bool{}, node: d.timers.Snapshot().Node}
+	s := &sweep{
+		lane:       l,
+		cutoff:     now.Add(-batchDelay),
+		namespaces: map[string]bool{},
+		node:       d.timers.Snapshot().Node,
+	}
+
 	postponed := false
-	s.services = d.timers.DueServices(s.cutoff, d.isHeld, func(namespace string) bool {
-		if d.sweepingNamespaces[namespace] || d.budget.laneOf(namespace, now) != l || !d.budget.allowsListing(namespace, now) {
+	admit := func(namespace string) bool {
+		if d.sweepingNamespaces[namespace] || d.budget.laneOf(namespace, now) != l ||
+			!d.budget.allowsListing(namespace, now) {
 			postponed = true
 			return false
 		}
 		s.namespaces[namespace] = true
 		return true
-	})
+	}
+	s.services = d.timers.DueServices(s.cutoff, d.isHeld, admit)
 
-	if len(s.services) > 0 {
-		d.laneBusy[l] = true
-		maps.Copy(d.sweepingNamespaces, s.namespaces)
-		return s
+	if len(s.services) == 0 {
+		if !postponed {
+			// The timer behind the deadline was stopped, so compute the next deadline.
+			d.timers.MarkSwept(nil, s.cutoff)
+		}
+		return nil
 	}
 
-	if !postponed {
-		d.timers.MarkSwept(nil, s.cutoff) // the timer was stopped; this finds the next one
-	}
-	return nil
+	d.laneBusy[l] = true
+	maps.Copy(d.sweepingNamespaces, s.namespaces)
+	return s
 }
 
-// listConnections lists each Table once.
+// listConnections lists each table once, and stores the due and the inherited connections in s.
 func (d *Drainer) listConnections(s *sweep) {
-	for _, t := range d.cfg.Tables {
-		var found []model.Connection
-		err := t.List(s.services, s.node, func(c model.Connection) {
-			if d.ScheduledClose(c).IsDue(s.cutoff) {
-				found = append(found, c)
-			} else if d.predatesService(c) {
-				s.inherited = append(s.inherited, c)
+	for _, table := range d.cfg.Tables {
+		var due []model.Connection
+		err := table.List(s.services, s.node, func(conn model.Connection) {
+			if d.ScheduledClose(conn).IsDue(s.cutoff) {
+				due = append(due, conn)
+			} else if d.predatesService(conn) {
+				s.inherited = append(s.inherited, conn)
 			}
 		})
-		s.dueByTable = append(s.dueByTable, found)
+		s.dueByTable = append(s.dueByTable, due)
 		s.err = errors.Join(s.err, err)
 	}
 }
 
-func (d *Drainer) predatesService(c model.Connection) bool {
+// predatesService reports whether conn is older than its Service. It returns false if there is nowhere to record that.
+func (d *Drainer) predatesService(conn model.Connection) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.cfg.Inherited != nil && d.timers.PredatesService(c)
+	return d.cfg.Inherited != nil && d.timers.PredatesService(conn)
 }
 
-// finishSweep acts on the lists of a sweep. Afterwards, its namespaces may cause the next one.
+// finishSweep closes the due connections that a sweep has listed, and records the inherited ones. Afterwards, the
+// sweep's namespaces may trigger another sweep.
 func (d *Drainer) finishSweep(ctx context.Context, s *sweep) {
 	if !d.awaitRound(ctx) {
 		return
 	}
 
+	// Skip the Services that have become held since the sweep began.
 	d.mu.Lock()
-	held := d.isHeld
+	isHeld := d.isHeld
 	d.mu.Unlock()
-	maps.DeleteFunc(s.services, func(name model.ServiceName, _ *model.Service) bool { return held(name) })
+	maps.DeleteFunc(s.services, func(name model.ServiceName, _ *model.Service) bool { return isHeld(name) })
 
 	err := s.err
-	for i, t := range d.cfg.Tables {
-		err = errors.Join(err, d.closeDue(t, s.dueByTable[i], s))
+	for i, table := range d.cfg.Tables {
+		closeErr := d.closeDue(table, s.dueByTable[i], s)
+		err = errors.Join(err, closeErr)
 	}
-
 	d.recordInherited(s)
+
 	if err != nil {
 		d.cfg.Log.Warn("cannot end the connections to backends that are gone; trying again", "error", err)
 		_ = wake.Sleep(ctx, retryDelay)
@@ -162,63 +186,65 @@ func (d *Drainer) finishSweep(ctx context.Context, s *sweep) {
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-
 	if err == nil {
 		d.timers.MarkSwept(s.services, s.cutoff)
 	}
-
 	for namespace := range s.namespaces {
 		delete(d.sweepingNamespaces, namespace)
 	}
 }
 
-// awaitRound waits for Publish if a round is under way. That round may have programmed a new backend, which would look
-// like one that is long gone. It returns false if ctx ends first.
+// awaitRound waits until the apply round in progress, if any, has reached Publish. That round may have programmed a new
+// backend, which until then looks like one that was removed long ago. It returns false if ctx is canceled.
 func (d *Drainer) awaitRound(ctx context.Context) bool {
 	d.mu.Lock()
-	round := d.roundPublished
+	published := d.roundPublished
 	d.mu.Unlock()
-	if round != nil {
+
+	if published != nil {
 		select {
-		case <-round:
+		case <-published:
 		case <-ctx.Done():
 		}
 	}
 	return ctx.Err() == nil
 }
 
-// closeDue ends the connections that are still due.
-func (d *Drainer) closeDue(t ConnTable, found []model.Connection, s *sweep) error {
+// closeDue closes the listed connections of one table that are still due. The timers may have changed since the
+// listing.
+func (d *Drainer) closeDue(table ConnTable, listed []model.Connection, s *sweep) error {
 	var due []model.Connection
-	endings := map[model.Connection]model.ScheduledClose{}
-	for _, c := range found {
-		if e := d.ScheduledClose(c); e.IsDue(s.cutoff) && s.services[c.Service] != nil {
-			due = append(due, c)
-			endings[c] = e
+	schedule := map[model.Connection]model.ScheduledClose{}
+	for _, conn := range listed {
+		scheduled := d.ScheduledClose(conn)
+		if scheduled.IsDue(s.cutoff) && s.services[conn.Service] != nil {
+			due = append(due, conn)
+			schedule[conn] = scheduled
 		}
 	}
-
 	if len(due) == 0 {
 		return nil
 	}
 
-	return t.CloseConnections(due, func(some []model.Connection, failure error) {
+	return table.CloseConnections(due, func(batch []model.Connection, failure error) {
 		if failure != nil {
-			d.logFailure(some, failure)
+			d.logFailure(batch, failure)
 			return
 		}
-		d.recordClosed(some, endings)
+		d.recordClosed(batch, schedule)
 	})
 }
 
-// recordInherited saves the connections that predate their Service, for the next process.
+// recordInherited saves the connections that are older than their Service, so that a restarted process leaves them
+// open.
 func (d *Drainer) recordInherited(s *sweep) {
-	inherited := slices.DeleteFunc(s.inherited, func(c model.Connection) bool {
-		return s.services[c.Service] == nil || !d.predatesService(c)
+	inherited := slices.DeleteFunc(s.inherited, func(conn model.Connection) bool {
+		return s.services[conn.Service] == nil || !d.predatesService(conn)
 	})
 	if len(inherited) == 0 {
 		return
 	}
+
 	if err := d.cfg.Inherited.Add(inherited); err != nil {
 		d.cfg.Log.Warn("cannot record the connections of a deleted Service; a restart will reset them", "error", err)
 	}

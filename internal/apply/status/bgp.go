@@ -11,28 +11,32 @@ import (
 type BGPSession struct {
 	Node    string    `json:"node"`
 	Peer    string    `json:"peer"`    // the name of the BGPPeer
-	Address string    `json:"address"` // of the peer; for an unnumbered one, the interface
+	Address string    `json:"address"` // the peer's address, or the interface for an unnumbered peer
 	Up      bool      `json:"up"`
 	Since   time.Time `json:"since"`
-	// Reason says why the session is down. While it is up, it names what does not work in it, if anything.
+	// Reason says why the session is down. While the session is up, it describes a partial failure, if there is one.
 	Reason string `json:"reason,omitempty"`
-	Routes int    `json:"routes"`        // that the peer has been sent
+	Routes int    `json:"routes"`        // number of routes advertised to the peer
 	BFD    string `json:"bfd,omitempty"` // "up" or "down"; empty without a BFD profile
-	// Notification is the last NOTIFICATION of the peer, in words. It stays when the session comes up again.
+	// Notification describes the last NOTIFICATION message from the peer. It is kept when the session comes up again.
 	Notification string `json:"lastNotification,omitempty"`
-	// LacksFamily says that the peer has not enabled the IP family of some routes, so no speaker could send them.
+	// LacksFamily is true if the peer has not enabled the IP family of some routes, so that no BGP speaker could advertise
+	// them.
 	LacksFamily bool `json:"lacksFamily,omitempty"`
 }
 
-// PeerLacksFamily is LacksFamily, also for agents up to cd7b7bf5, which have only a sentence for it.
+// PeerLacksFamily reports whether the peer has not enabled the IP family of some routes. Unlike LacksFamily, it also
+// works for agents up to commit cd7b7bf5, which report this only in Reason.
 func (s BGPSession) PeerLacksFamily() bool {
 	return s.LacksFamily || strings.Contains(s.Reason, "the peer has not enabled this family for the node")
 }
 
-// SetBGPSessionSource sets the function that returns the sessions of a node. It must not call the Board.
+// SetBGPSessionSource registers the function that returns the BGP sessions of a node. The function runs with the Board
+// locked, so it must not call the Board.
 func (b *Board) SetBGPSessionSource(node string, sessions func() []BGPSession) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.sessionSources == nil {
 		b.sessionSources = map[string]func() []BGPSession{}
 	}
@@ -40,14 +44,17 @@ func (b *Board) SetBGPSessionSource(node string, sessions func() []BGPSession) {
 }
 
 // BGPSessions returns the BGP sessions of all nodes, sorted by node and peer.
-func (b *Board) BGPSessions() (all []BGPSession) {
+func (b *Board) BGPSessions() []BGPSession {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, sessions := range b.sessionSources {
-		all = append(all, sessions()...)
+
+	var sessions []BGPSession
+	for _, source := range b.sessionSources {
+		sessions = append(sessions, source()...)
 	}
-	slices.SortFunc(all, func(x, y BGPSession) int {
+
+	slices.SortFunc(sessions, func(x, y BGPSession) int {
 		return cmp.Or(cmp.Compare(x.Node, y.Node), cmp.Compare(x.Peer, y.Peer))
 	})
-	return all
+	return sessions
 }

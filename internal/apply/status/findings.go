@@ -5,18 +5,20 @@ import (
 	"slices"
 )
 
-// Observation is something that a part has observed, for parts that apply no revisions: the host, certificates, the
+// Observation is a problem in a subsystem that does not apply revisions, such as the host, the certificates or the
 // store.
 type Observation struct {
 	Part   string
-	Text   string // the cause, and then the cure
-	Broken bool   // false for a warning, with which the cluster still counts as healthy
+	Text   string // the cause, followed by the fix
+	Broken bool   // false for a warning, which leaves the cluster healthy
 }
 
-// SetFindings replaces the findings of an observer; none means that all is well. The observer's name is only a key.
+// SetFindings replaces the findings of an observer. An empty list means that it has found no problems. The observer's
+// name is used only as a key.
 func (b *Board) SetFindings(observer string, findings ...Observation) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.findingsByObserver == nil {
 		b.findingsByObserver = map[string][]Observation{}
 	}
@@ -27,6 +29,7 @@ func (b *Board) SetFindings(observer string, findings ...Observation) {
 func (b *Board) Findings() (findings []Observation) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	for _, observer := range slices.Sorted(maps.Keys(b.findingsByObserver)) {
 		findings = append(findings, b.findingsByObserver[observer]...)
 	}

@@ -6,16 +6,18 @@ import (
 	"minato/internal/model"
 )
 
-// Source has the snapshots whose revisions the components apply; a source.Builder is one.
+// Source provides the snapshots that the components apply. source.Builder implements it.
 type Source interface {
 	Current() *model.Snapshot
 	Subscribe() (changed <-chan struct{}, cancel func())
 }
 
-// Follow publishes every revision of a source until ctx ends, so that the Board knows since when a component is behind.
+// Follow calls Publish for each new revision of s until ctx is canceled, so that the Board knows since when a component
+// has been behind.
 func (b *Board) Follow(ctx context.Context, s Source) error {
 	changed, cancel := s.Subscribe()
 	defer cancel()
+
 	for {
 		b.Publish(s.Current().Revision)
 		select {

@@ -13,9 +13,12 @@ var (
 		"Since when the component is at its revision, or fails.", []string{"component"}, nil)
 )
 
-// Collector exports the entries of one node as metrics.
-func (b *Board) Collector(node string) prometheus.Collector { return nodeCollector{b, node} }
+// Collector returns a Prometheus collector that exports the entries of one node.
+func (b *Board) Collector(node string) prometheus.Collector {
+	return nodeCollector{board: b, node: node}
+}
 
+// nodeCollector implements prometheus.Collector for the Board entries of one node.
 type nodeCollector struct {
 	board *Board
 	node  string
@@ -28,19 +31,19 @@ func (nodeCollector) Describe(out chan<- *prometheus.Desc) {
 }
 
 func (c nodeCollector) Collect(out chan<- prometheus.Metric) {
-	gauge := func(d *prometheus.Desc, v float64, component string) {
-		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, component)
+	sendGauge := func(desc *prometheus.Desc, value float64, component string) {
+		out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, component)
 	}
 
-	for _, e := range c.board.Entries() {
-		if e.Node != c.node {
+	for _, entry := range c.board.Entries() {
+		if entry.Node != c.node {
 			continue
 		}
-		gauge(appliedDesc, float64(e.Applied), e.Component)
-		gauge(seenDesc, float64(e.Seen), e.Component)
-		gauge(failingDesc, float64(e.Failures), e.Component)
-		if !e.Since.IsZero() {
-			gauge(sinceDesc, float64(e.Since.UnixNano())/1e9, e.Component)
+		sendGauge(appliedDesc, float64(entry.Applied), entry.Component)
+		sendGauge(seenDesc, float64(entry.Seen), entry.Component)
+		sendGauge(failingDesc, float64(entry.Failures), entry.Component)
+		if !entry.Since.IsZero() {
+			sendGauge(sinceDesc, float64(entry.Since.UnixNano())/1e9, entry.Component)
 		}
 	}
 }

@@ -6,11 +6,11 @@ import (
 	"minato/internal/model"
 )
 
-// QuarantineCollector exports the number of objects that are set aside in the newest snapshot.
+// QuarantineCollector exports the number of quarantined objects in the snapshot that current returns.
 func QuarantineCollector(current func() *model.Snapshot) prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	opts := prometheus.GaugeOpts{
 		Name: "minato_objects_set_aside",
 		Help: "API objects whose newest version is not in force, because it is too large or caused a panic.",
-	},
-		func() float64 { return float64(len(current().Quarantined)) })
+	}
+	return prometheus.NewGaugeFunc(opts, func() float64 { return float64(len(current().Quarantined)) })
 }

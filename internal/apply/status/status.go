@@ -1,7 +1,7 @@
-// Package status records what was applied: the revision that each component of each node has reached.
+// Package status records which revision each component of each node has applied.
 //
-// Components report to a Board; `minato status` and the dashboard read it. No plan may read it, since a plan is a
-// function of a snapshot alone. The package makes no decisions, and keeps only the last error.
+// Components report to a Board, which `minato status` and the dashboard read. No plan may read it, because a plan
+// depends only on a snapshot. The package makes no decisions, and keeps only the last error of each component.
 package status
 
 import (
@@ -16,27 +16,27 @@ import (
 type Entry struct {
 	Node      string    `json:"node"`
 	Component string    `json:"component"`
-	Applied   uint64    `json:"applied"`         // newest revision that was applied completely
-	Seen      uint64    `json:"seen"`            // newest revision that was attempted
-	Error     string    `json:"error,omitempty"` // of the last attempt; empty if it succeeded
-	Since     time.Time `json:"since"`           // start of the present state: of the first error in a row, or of Applied
+	Applied   uint64    `json:"applied"`         // latest revision that was applied completely
+	Seen      uint64    `json:"seen"`            // latest revision that was attempted
+	Error     string    `json:"error,omitempty"` // error of the last attempt; empty if it succeeded
+	Since     time.Time `json:"since"`           // when the current series of errors began, or else when Applied was set
 	Failures  int       `json:"failures,omitempty"`
-	// Note describes requests that the component cannot fulfil although it works. The component still counts as
+	// Note describes requested features that the component cannot provide although it works. The component still counts as
 	// healthy.
 	Note string `json:"note,omitempty"`
-	// BehindSince is the time since when Applied has been older than the published revision; zero if it is up to date.
+	// BehindSince is when Applied fell behind the published revision. It is zero if the component is up to date.
 	BehindSince time.Time `json:"behindSince,omitzero"`
 }
 
-// Board holds the Entries. The zero value is ready. It is safe for concurrent use.
+// Board collects the status of all components. The zero value is ready to use, and it is safe for concurrent use.
 type Board struct {
 	mu             sync.Mutex
 	entries        map[entryKey]*Entry
-	latestRevision uint64        // newest published revision
-	changed        chan struct{} // closed and replaced by every report; nil while no Wait is running
+	latestRevision uint64        // from the last call to Publish
+	changed        chan struct{} // created by Wait; closed and cleared when an entry is updated
 
-	findingsByObserver map[string][]Observation       // by observer
-	sessionSources     map[string]func() []BGPSession // by node
+	findingsByObserver map[string][]Observation
+	sessionSources     map[string]func() []BGPSession // by node name
 }
 
 type entryKey struct{ node, component string }
@@ -45,48 +45,65 @@ type entryKey struct{ node, component string }
 func (b *Board) Report(node, component string, revision uint64, err error) {
 	b.updateEntry(node, component, func(e *Entry) {
 		e.Seen = revision
-		switch {
-		case err == nil && (e.Applied != revision || e.Error != "" || e.Since.IsZero()):
-			e.Applied = revision
-			e.Error = ""
-			e.Failures = 0
-			e.Since = time.Now()
-		case err != nil:
-			if e.Error == "" {
-				e.Since = time.Now()
-			}
-			e.Error = err.Error()
-			e.Failures++
+		if err != nil {
+			e.recordFailure(err)
+		} else {
+			e.recordSuccess(revision)
 		}
 		e.updateBehindSince(b.latestRevision)
 	})
+}
+
+// recordSuccess marks revision as applied. Applying the same revision again does not reset Since.
+func (e *Entry) recordSuccess(revision uint64) {
+	if e.Applied == revision && e.Error == "" && !e.Since.IsZero() {
+		return
+	}
+
+	e.Applied = revision
+	e.Error = ""
+	e.Failures = 0
+	e.Since = time.Now()
+}
+
+// recordFailure stores err. Only the first of several consecutive failures resets Since.
+func (e *Entry) recordFailure(err error) {
+	if e.Error == "" {
+		e.Since = time.Now()
+	}
+	e.Error = err.Error()
+	e.Failures++
 }
 
 // Publish records that there is a new revision to apply. It does not wake Wait.
 func (b *Board) Publish(revision uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	b.latestRevision = revision
-	for _, e := range b.entries {
-		e.updateBehindSince(revision)
+	for _, entry := range b.entries {
+		entry.updateBehindSince(revision)
 	}
 }
 
-func (e *Entry) updateBehindSince(newest uint64) {
+// updateBehindSince sets BehindSince when the entry falls behind latestRevision, and clears it once the entry catches
+// up.
+func (e *Entry) updateBehindSince(latestRevision uint64) {
 	switch {
-	case e.Applied >= newest:
+	case e.Applied >= latestRevision:
 		e.BehindSince = time.Time{}
 	case e.BehindSince.IsZero():
 		e.BehindSince = time.Now()
 	}
 }
 
-// SetNote sets the Note of a component's Entry; an empty text removes it.
+// SetNote sets the Note of a component's Entry. An empty text removes it.
 func (b *Board) SetNote(node, component, text string) {
 	b.updateEntry(node, component, func(e *Entry) { e.Note = text })
 }
 
-func (b *Board) updateEntry(node, component string, f func(*Entry)) {
+// updateEntry calls update on a component's Entry, which it creates if necessary, and then wakes all callers of Wait.
+func (b *Board) updateEntry(node, component string, update func(*Entry)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -94,14 +111,14 @@ func (b *Board) updateEntry(node, component string, f func(*Entry)) {
 		b.entries = map[entryKey]*Entry{}
 	}
 
-	k := entryKey{node, component}
-	e := b.entries[k]
-	if e == nil {
-		e = &Entry{Node: node, Component: component}
-		b.entries[k] = e
+	key := entryKey{node: node, component: component}
+	entry := b.entries[key]
+	if entry == nil {
+		entry = &Entry{Node: node, Component: component}
+		b.entries[key] = entry
 	}
+	update(entry)
 
-	f(e)
 	if b.changed != nil {
 		close(b.changed)
 		b.changed = nil
@@ -115,18 +132,21 @@ func (b *Board) Entries() []Entry {
 	return b.sortedEntriesLocked()
 }
 
+// sortedEntriesLocked implements Entries. The caller must hold b.mu.
 func (b *Board) sortedEntriesLocked() []Entry {
-	out := make([]Entry, 0, len(b.entries))
-	for _, e := range b.entries {
-		out = append(out, *e)
+	entries := make([]Entry, 0, len(b.entries))
+	for _, entry := range b.entries {
+		entries = append(entries, *entry)
 	}
-	slices.SortFunc(out, func(a, b Entry) int {
-		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Component, b.Component))
+
+	slices.SortFunc(entries, func(x, y Entry) int {
+		return cmp.Or(cmp.Compare(x.Node, y.Node), cmp.Compare(x.Component, y.Component))
 	})
-	return out
+	return entries
 }
 
-// Wait blocks until done returns true for the entries, or ctx ends. It calls done again after every report.
+// Wait blocks until done returns true for the entries, or until ctx is canceled. It calls done again after every
+// report.
 func (b *Board) Wait(ctx context.Context, done func([]Entry) bool) error {
 	for {
 		b.mu.Lock()
@@ -134,9 +154,9 @@ func (b *Board) Wait(ctx context.Context, done func([]Entry) bool) error {
 		if b.changed == nil {
 			b.changed = make(chan struct{})
 		}
-
 		changed := b.changed
 		b.mu.Unlock()
+
 		if done(entries) {
 			return nil
 		}
@@ -149,7 +169,8 @@ func (b *Board) Wait(ctx context.Context, done func([]Entry) bool) error {
 	}
 }
 
-// ReachedRevision returns a condition for Wait: there are components, and each has applied the revision or a newer one.
+// ReachedRevision returns a condition for Wait that is true once there is at least one component, and every component
+// has applied the revision or a later one.
 func ReachedRevision(revision uint64) func([]Entry) bool {
 	return func(entries []Entry) bool {
 		behind := func(e Entry) bool { return e.Applied < revision }
@@ -157,8 +178,8 @@ func ReachedRevision(revision uint64) func([]Entry) bool {
 	}
 }
 
-// NodeAttempted returns a condition for Wait: the node has been through all phases with some revision, with or without
-// errors. A Note does not count, because a component may set it in the middle of the phases.
+// NodeAttempted returns a condition for Wait that is true once the node has finished a round for any revision, with or
+// without errors. A Note does not count, because a component may set it in the middle of a round.
 func NodeAttempted(node string) func([]Entry) bool {
 	return func(entries []Entry) bool {
 		return slices.ContainsFunc(entries, func(e Entry) bool { return e.Node == node && e.Seen > 0 })
