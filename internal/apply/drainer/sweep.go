@@ -113,8 +113,8 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 
 	postponed := false
 	admit := func(namespace string) bool {
-		if d.sweepingNamespaces[namespace] || d.budget.laneOf(namespace, now) != l ||
-			!d.budget.allowsListing(namespace, now) {
+		inThisLane := d.budget.laneOf(namespace, now) == l
+		if d.sweepingNamespaces[namespace] || !inThisLane || !d.budget.allowsListing(namespace, now) {
 			postponed = true
 			return false
 		}
