@@ -20,44 +20,44 @@ const domain = "minato.io"
 type valueType int
 
 const (
-	textType valueType = iota
-	boolType
-	durationType
+	typeString valueType = iota
+	typeBool
+	typeDuration
 )
 
 // definition is a row of the table.
 type definition struct {
 	key       string
 	valueType valueType
-	on        placement
+	placement placement
 }
 
 // placement says where an annotation has an effect.
 type placement struct {
-	kinds  []string // nil: all
-	advice string   // for an annotation on another kind
+	kinds []string // nil: all
+	hint  string   // for an annotation on another kind
 }
 
 var (
 	onAnyObject = placement{}
 	onService   = placement{
-		kinds:  []string{"Service"},
-		advice: "put it on a Service, or into a Gateway's spec.infrastructure.annotations",
+		kinds: []string{"Service"},
+		hint:  "put it on a Service, or into a Gateway's spec.infrastructure.annotations",
 	}
 	onGatewayAPI = placement{
 		kinds: []string{model.KindGateway, model.KindListenerSet, model.KindHTTPRoute, model.KindGRPCRoute,
 			model.KindTLSRoute, model.KindTCPRoute, model.KindUDPRoute},
-		advice: "put it on a route, a Gateway or a ListenerSet",
+		hint: "put it on a route, a Gateway or a ListenerSet",
 	}
 )
 
-var table = []definition{
-	{model.DrainAnnotation, durationType, onService},
-	{model.DSRAnnotation, boolType, onService},
-	{model.LastAddressAnnotation, boolType, onService},
-	{model.LastResortAnnotation, boolType, onService},
-	{model.ServeUnprotectedAnnotation, boolType, onGatewayAPI},
-	{model.IgnoreAnnotation, textType, onAnyObject},
+var definitions = []definition{
+	{model.DrainAnnotation, typeDuration, onService},
+	{model.DSRAnnotation, typeBool, onService},
+	{model.LastAddressAnnotation, typeBool, onService},
+	{model.LastResortAnnotation, typeBool, onService},
+	{model.ServeUnprotectedAnnotation, typeBool, onGatewayAPI},
+	{model.IgnoreAnnotation, typeString, onAnyObject},
 }
 
 // Values are the valid annotations of one object.
@@ -82,8 +82,8 @@ func Parse(kind string, annotations map[string]string) (values Values, ignored [
 		if !mayBeOurs(key) {
 			continue
 		}
-		if why := values.add(kind, key, strings.TrimSpace(text)); why.Text != "" {
-			ignored = append(ignored, IgnoredFinding(key, why))
+		if reason := values.addAnnotation(kind, key, strings.TrimSpace(text)); reason.Text != "" {
+			ignored = append(ignored, IgnoredFinding(key, reason))
 		}
 	}
 
@@ -92,9 +92,9 @@ func Parse(kind string, annotations map[string]string) (values Values, ignored [
 }
 
 // IgnoredFinding returns the finding that an annotation has no effect. why has the reason.
-func IgnoredFinding(key string, why model.Finding) model.Finding {
-	why.Text = "annotation " + key + " is ignored: " + why.Text
-	return why.CausedBy(model.KindAnnotation, model.ObjectName{Name: key})
+func IgnoredFinding(key string, reason model.Finding) model.Finding {
+	reason.Text = "annotation " + key + " is ignored: " + reason.Text
+	return reason.CausedBy(model.KindAnnotation, model.ObjectName{Name: key})
 }
 
 // mayBeOurs spares the annotations of other tools the search for typos.
@@ -103,58 +103,58 @@ func mayBeOurs(key string) bool {
 	return strings.HasPrefix(key, "minato") || typo.IsSimilar(prefix, domain)
 }
 
-// add stores one annotation, or returns why it cannot be used.
-func (v *Values) add(kind, key, text string) model.Finding {
+// addAnnotation stores one annotation, or returns why it cannot be used.
+func (v *Values) addAnnotation(kind, key, text string) model.Finding {
 	if key == model.PinCertificateOption || isMisspelled(key, model.PinCertificateOption) {
 		return model.SettingIgnored.Findingf("it is an option, not an annotation").
 			Fixf("put %s into the spec.options of a BackendTLSPolicy", model.PinCertificateOption)
 	}
 
-	for _, known := range table {
+	for _, def := range definitions {
 		switch {
-		case isMisspelled(key, known.key):
-			return model.SettingIgnored.Findingf("minato does not know it").Fixf("write %s", known.key)
-		case key != known.key:
+		case isMisspelled(key, def.key):
+			return model.SettingIgnored.Findingf("minato does not know it").Fixf("write %s", def.key)
+		case key != def.key:
 			continue
-		case known.on.kinds != nil && !slices.Contains(known.on.kinds, kind):
-			return model.SettingIgnored.Finding("it has no effect on this "+kind, known.on.advice)
+		case def.placement.kinds != nil && !slices.Contains(def.placement.kinds, kind):
+			return model.SettingIgnored.Finding("it has no effect on this "+kind, def.placement.hint)
 		}
-		return v.parse(known, text)
+		return v.parseValue(def, text)
 	}
 	return model.Finding{}
 }
 
-// otherDomain matches the domains that people write for ours, such as "minato" and "minato.dev".
-var otherDomain = regexp.MustCompile(`^minato(\.[a-z]+)?/`)
+// similarDomainPattern matches the domains that people write for ours, such as "minato" and "minato.dev".
+var similarDomainPattern = regexp.MustCompile(`^minato(\.[a-z]+)?/`)
 
 // isMisspelled reports whether a key is probably meant to be a known one.
 func isMisspelled(key, known string) bool {
-	corrected := otherDomain.ReplaceAllLiteralString(key, domain+"/")
+	corrected := similarDomainPattern.ReplaceAllLiteralString(key, domain+"/")
 	return key != known && (corrected == known || typo.IsSimilar(corrected, known))
 }
 
-func (v *Values) parse(known definition, text string) model.Finding {
-	switch known.valueType {
-	case boolType:
+func (v *Values) parseValue(def definition, text string) model.Finding {
+	switch def.valueType {
+	case typeBool:
 		enabled, err := strconv.ParseBool(text)
 		if err != nil {
 			return model.ValueInvalid.Findingf("%.40q is not a boolean", text).Fixf(`write "true" or "false"`)
 		}
-		store(&v.enabled, known.key, enabled)
+		setLazily(&v.enabled, def.key, enabled)
 
-	case durationType:
+	case typeDuration:
 		duration, err := time.ParseDuration(text)
 		if err != nil || duration < 0 {
 			return model.ValueInvalid.Findingf("%.40q is not a duration of zero or more", text).
 				Fixf("write a number with a unit (ms, s, m or h), such as 0s or 5m")
 		}
-		store(&v.durations, known.key, duration)
+		setLazily(&v.durations, def.key, duration)
 	}
 	return model.Finding{}
 }
 
-// store creates the map on demand, because most objects have none of these annotations.
-func store[T bool | time.Duration](values *map[string]T, key string, value T) {
+// setLazily creates the map on demand, because most objects have none of these annotations.
+func setLazily[T bool | time.Duration](values *map[string]T, key string, value T) {
 	if *values == nil {
 		*values = map[string]T{}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 func kindFor(known definition) string {
-	return append(slices.Clone(known.on.kinds), "Deployment")[0]
+	return append(slices.Clone(known.placement.kinds), "Deployment")[0]
 }
 
 func expectOneFinding(t *testing.T, kind, key, value, want string) {
@@ -26,8 +26,8 @@ func expectOneFinding(t *testing.T, kind, key, value, want string) {
 }
 
 func TestEveryAnnotationReportsTheSameMistakes(t *testing.T) {
-	valid := map[valueType]string{textType: "NoEndpoints", boolType: "true", durationType: "5s"}
-	for _, known := range table {
+	valid := map[valueType]string{typeString: "NoEndpoints", typeBool: "true", typeDuration: "5s"}
+	for _, known := range definitions {
 		kind, value := kindFor(known), valid[known.valueType]
 		if _, ignored := Parse(kind, map[string]string{known.key: value}); len(ignored) > 0 {
 			t.Errorf("%s=%s: %v", known.key, value, ignored)
@@ -43,10 +43,10 @@ func TestEveryAnnotationReportsTheSameMistakes(t *testing.T) {
 		} {
 			expectOneFinding(t, kind, misspelled, value, "write "+known.key)
 		}
-		if known.on.kinds != nil {
+		if known.placement.kinds != nil {
 			expectOneFinding(t, "Ingress", known.key, value, "has no effect on this Ingress")
 		}
-		if known.valueType != textType {
+		if known.valueType != typeString {
 			expectOneFinding(t, kind, known.key, "yes", `"yes" is not a`)
 			expectOneFinding(t, kind, known.key, "", `"" is not a`)
 		}
@@ -54,8 +54,8 @@ func TestEveryAnnotationReportsTheSameMistakes(t *testing.T) {
 }
 
 func TestEveryBooleanAcceptsTheSameSpellings(t *testing.T) {
-	for _, known := range table {
-		if known.valueType != boolType {
+	for _, known := range definitions {
+		if known.valueType != typeBool {
 			continue
 		}
 		for text, want := range map[string]bool{"true": true, "True": true, "TRUE\r\n": true, "1": true, "False": false} {
@@ -91,7 +91,7 @@ func TestTheReferenceListsTheAnnotationsOfTheTable(t *testing.T) {
 	for _, row := range regexp.MustCompile("(?m)^\\| `(.*?)` \\| [^|]*[Aa]nnotation").FindAllStringSubmatch(section, -1) {
 		documented = append(documented, row[1])
 	}
-	for _, known := range table {
+	for _, known := range definitions {
 		defined = append(defined, known.key)
 	}
 	if !slices.Equal(documented, defined) {
