@@ -23,27 +23,27 @@ type Config struct {
 // NewPlanner returns the Planner that starts from nothing. It makes the plans of a node only for snapshots that have
 // one.
 func NewPlanner(cfg Config) model.Planner {
-	return plans{cfg, model.EmptySnapshot(), route.New(model.EmptySnapshot()), &announce.Plan{}, nil}.next
+	return planner{cfg, model.EmptySnapshot(), route.New(model.EmptySnapshot()), &announce.Plan{}, nil}.planSnapshot
 }
 
-// plans are those of one snapshot.
-type plans struct {
+// planner are those of one snapshot.
+type planner struct {
 	Config
-	of       *model.Snapshot
+	snapshot *model.Snapshot
 	routes   *route.Plan
 	announce *announce.Plan
 	health   *health.Plan
 }
 
-func (p plans) next(s *model.Snapshot) model.Planner {
-	changes := model.Diff(p.of, s)
-	if s.Node != p.of.Node {
+func (p planner) planSnapshot(s *model.Snapshot) model.Planner {
+	changes := model.Diff(p.snapshot, s)
+	if s.Node != p.snapshot.Node {
 		changes.Services = model.Diff(nil, s).Services
 	}
 	if s.Node != nil {
 		p.planNode(s, changes)
 	}
-	if s.DNS != p.of.DNS && p.CheckCorefile != nil {
+	if s.DNS != p.snapshot.DNS && p.CheckCorefile != nil {
 		p.CheckCorefile(s.DNS)
 	}
 
@@ -68,10 +68,10 @@ func (p plans) next(s *model.Snapshot) model.Planner {
 			}
 		})
 	}
-	return plans{p.Config, s, routes, announcements, p.health.Next(s)}.next
+	return planner{p.Config, s, routes, announcements, p.health.Next(s)}.planSnapshot
 }
 
-func (p plans) planNode(s *model.Snapshot, changes model.Changes) {
+func (p planner) planNode(s *model.Snapshot, changes model.Changes) {
 	nftables.PlanNode(s.Node)
 	for _, c := range changes.Services {
 		nftables.PlanService(c.New, s.Node, false)
