@@ -54,39 +54,39 @@ type Objects struct {
 
 // entry is an object. It keeps its conversions, because property tests fill thousands of Builders with it.
 type entry struct {
-	kind      string
-	object    source.Object
-	converted sync.Map // by row
+	kind        string
+	object      source.Object
+	conversions sync.Map // by row
 }
 
-// row identifies a source.Input.
-type row struct {
+// inputKey identifies a source.Input.
+type inputKey struct {
 	index int
 	query source.Query
 }
 
 // All returns the objects. A later one replaces an earlier one with its name.
-func (o *Objects) All() (all []runtime.Object) {
+func (o *Objects) All() (objects []runtime.Object) {
 	for _, e := range o.entries {
-		all = append(all, e.object)
+		objects = append(objects, e.object)
 	}
-	return all
+	return objects
 }
 
 // Load reads files and replaces everything that b knows with their content.
 func Load(b *source.Builder, paths ...string) (*Objects, error) {
-	var o Objects
-	for _, p := range paths {
-		data, err := os.ReadFile(p)
+	var objects Objects
+	for _, path := range paths {
+		data, err := os.ReadFile(path)
 		if err != nil {
 			return nil, fmt.Errorf("read objects: %w", err)
 		}
-		if err := o.Parse(p, data); err != nil {
+		if err := objects.Parse(path, data); err != nil {
 			return nil, err
 		}
 	}
-	o.Populate(b)
-	return &o, nil
+	objects.Populate(b)
+	return &objects, nil
 }
 
 // Populate replaces everything that b knows with the objects, in one batch. It may be called again. It panics if a
@@ -94,35 +94,35 @@ func Load(b *source.Builder, paths ...string) (*Objects, error) {
 func (o *Objects) Populate(b *source.Builder) {
 	b.Update(func(b *source.Batch) {
 		for i, in := range source.Inputs(source.AllComponents, b.Restrictions, b.LoadBalancing) {
-			var all []source.Converted
+			var converted []source.Converted
 			for _, e := range o.entries {
 				if e.kind == in.Name { // the converters themselves ignore what their queries do not select
-					all = append(all, e.convert(row{i, in.Query}, in))
+					converted = append(converted, e.convertCached(inputKey{i, in.Query}, in))
 				}
 			}
-			in.StoreAll(b, all)
+			in.StoreAll(b, converted)
 		}
 	})
 }
 
-func (e *entry) convert(r row, in source.Input) source.Converted {
-	if known, ok := e.converted.Load(r); ok {
-		return known.(source.Converted)
+func (e *entry) convertCached(key inputKey, in source.Input) source.Converted {
+	if cached, ok := e.conversions.Load(key); ok {
+		return cached.(source.Converted)
 	}
-	c := in.Convert(e.object)
-	if c.Err() != nil {
-		panic(c.Err())
+	converted := in.Convert(e.object)
+	if converted.Err() != nil {
+		panic(converted.Err())
 	}
-	e.converted.Store(r, c)
-	return c
+	e.conversions.Store(key, converted)
+	return converted
 }
 
 // Parse adds the documents of one file. name is used in errors. Every error is an *Error.
 func (o *Objects) Parse(name string, data []byte) error {
 	o.entries = slices.Clip(o.entries) // o may be a copy
-	r := yamlutil.NewYAMLReader(bufio.NewReader(bytes.NewReader(data)))
+	reader := yamlutil.NewYAMLReader(bufio.NewReader(bytes.NewReader(data)))
 	for n := 1; ; n++ {
-		doc, err := r.Read()
+		doc, err := reader.Read()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -132,63 +132,63 @@ func (o *Objects) Parse(name string, data []byte) error {
 		if err != nil {
 			return &Error{File: name, Document: n, Err: err}
 		}
-		if object, err := o.document(doc); err != nil {
+		if object, err := o.addDocument(doc); err != nil {
 			return &Error{File: name, Document: n, Object: object, Err: err}
 		}
 	}
 }
 
-// document adds one object, or the items of a List. It ignores a document without content.
-func (o *Objects) document(doc []byte) (object string, err error) {
+// addDocument adds one object, or the items of a List. It ignores a document without content.
+func (o *Objects) addDocument(doc []byte) (description string, err error) {
 	if bytes.Equal(doc, []byte("null")) {
 		return "", nil
 	}
 
-	var m metav1.PartialObjectMetadata
-	if err := json.Unmarshal(doc, &m); err != nil {
+	var meta metav1.PartialObjectMetadata
+	if err := json.Unmarshal(doc, &meta); err != nil {
 		return "", err
 	}
 
-	object = m.Kind + " " + m.Name
-	if m.Namespace != "" {
-		object = m.Kind + " " + m.Namespace + "/" + m.Name
+	description = meta.Kind + " " + meta.Name
+	if meta.Namespace != "" {
+		description = meta.Kind + " " + meta.Namespace + "/" + meta.Name
 	}
 
-	switch m.APIVersion + " " + m.Kind {
-	case " " + m.Kind, m.APIVersion + " ":
-		return m.Name, errors.New("apiVersion and kind must be given")
+	switch meta.APIVersion + " " + meta.Kind {
+	case " " + meta.Kind, meta.APIVersion + " ":
+		return meta.Name, errors.New("apiVersion and kind must be given")
 	case "v1 List", "v1 ServiceList", "v1 NodeList", "v1 NamespaceList", "discovery.k8s.io/v1 EndpointSliceList":
-		return o.list(doc)
+		return o.addList(doc)
 	}
 
-	if in, ok := source.LookupInput(m.GroupVersionKind()); ok && !in.IsOneOf(source.PodKind) {
-		return object, o.add(doc, in)
+	if in, ok := source.LookupInput(meta.GroupVersionKind()); ok && !in.IsOneOf(source.PodKind) {
+		return description, o.addObject(doc, in)
 	}
 
-	o.Skipped = append(o.Skipped, object)
-	return object, nil
+	o.Skipped = append(o.Skipped, description)
+	return description, nil
 }
 
-func (o *Objects) list(doc []byte) (object string, err error) {
-	var l struct {
+func (o *Objects) addList(doc []byte) (object string, err error) {
+	var list struct {
 		Items []json.RawMessage `json:"items"`
 	}
-	if err := json.Unmarshal(doc, &l); err != nil {
+	if err := json.Unmarshal(doc, &list); err != nil {
 		return "List", err
 	}
-	for _, item := range l.Items {
-		if object, err := o.document(item); err != nil {
+	for _, item := range list.Items {
+		if object, err := o.addDocument(item); err != nil {
 			return object, err
 		}
 	}
 	return "", nil
 }
 
-// add decodes one object strictly.
-func (o *Objects) add(doc []byte, in source.Input) error {
+// addObject decodes one object strictly.
+func (o *Objects) addObject(doc []byte, in source.Input) error {
 	object := in.NewObject()
-	unknown, err := strictjson.UnmarshalStrict(doc, object)
-	if err := errors.Join(append(unknown, err)...); err != nil {
+	strictErrs, err := strictjson.UnmarshalStrict(doc, object)
+	if err := errors.Join(append(strictErrs, err)...); err != nil {
 		return err
 	}
 	if in.IsNamespaced() && object.GetNamespace() == "" {
@@ -206,15 +206,15 @@ func (o *Objects) add(doc []byte, in source.Input) error {
 	setDefaults(object)
 	if in.IsOneOf(source.ServiceKind, source.IngressKind) ||
 		(in.IsCustomResource() && in.IsNamespaced() && in.IsGatewayAPI()) {
-		o.implyNamespace(object.GetNamespace())
+		o.ensureNamespace(object.GetNamespace())
 	}
 
 	o.entries = append(o.entries, &entry{kind: in.Name, object: object})
 	return nil
 }
 
-func setDefaults(o source.Object) {
-	switch o := o.(type) {
+func setDefaults(obj source.Object) {
+	switch o := obj.(type) {
 	case *discoveryv1.EndpointSlice:
 		for i, p := range o.Ports {
 			o.Ports[i].Name = cmp.Or(p.Name, new(string)) // a port with a nil name would be ignored
@@ -229,8 +229,8 @@ func setDefaults(o source.Object) {
 	}
 }
 
-// implyNamespace adds the namespace of another object, which may have no document of its own.
-func (o *Objects) implyNamespace(name string) {
+// ensureNamespace adds the namespace of another object, which may have no document of its own.
+func (o *Objects) ensureNamespace(name string) {
 	kind := source.NamespaceKind.Name
 	if !slices.ContainsFunc(o.entries, func(e *entry) bool { return e.kind == kind && e.object.GetName() == name }) {
 		namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
