@@ -34,7 +34,7 @@ func APIServerHosts(ctx context.Context, client kubernetes.Interface) (_ []strin
 	}
 
 	for _, name := range []string{"kube-proxy", "kubeadm-config"} {
-		files, err := systemConfigMap(ctx, client, name)
+		files, err := readSystemConfigMap(ctx, client, name)
 		if err != nil && !apierrors.IsNotFound(err) {
 			failure = err
 		}
@@ -66,8 +66,8 @@ type APIAddrResolver struct {
 	// Service.
 	FirstLookupTimeout time.Duration
 
-	known  map[string][]netip.Addr // by host; they stay if a look-up fails
-	failed bool
+	addrsByHost       map[string][]netip.Addr // by host; they stay if a look-up fails
+	lastRefreshFailed bool
 }
 
 // LongLookupTimeout leaves a resolver the time to try its other servers.
@@ -76,7 +76,7 @@ const LongLookupTimeout = 30 * time.Second
 // Run is the function Run, with addresses that are known before the first Service can get one.
 func (a *APIAddrResolver) Run(ctx context.Context, kinds WatchOptions) error {
 	for failures := 0; failures < 5; { // of an API that answers; without one, Run could not begin either
-		err := a.read(ctx, a.FirstLookupTimeout)
+		err := a.refreshAddrs(ctx, a.FirstLookupTimeout)
 		if err == nil || apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
 			break
 		} else if _, unreachable := errors.AsType[*url.Error](err); !unreachable {
@@ -96,25 +96,25 @@ func (a *APIAddrResolver) Run(ctx context.Context, kinds WatchOptions) error {
 	following.Go(func() {
 		const rarely = 10 * time.Minute
 		for pause := 5 * time.Second; ; pause = min(2*pause, rarely) {
-			if !a.failed {
+			if !a.lastRefreshFailed {
 				pause = rarely
 			}
 			if wake.Sleep(ctx, pause) != nil {
 				return
 			}
-			_ = a.read(ctx, LongLookupTimeout) // it sets failed
+			_ = a.refreshAddrs(ctx, LongLookupTimeout) // it sets failed
 		}
 	})
 	return Run(ctx, a.Client, a.Builder, kinds)
 }
 
-// read returns only the errors of the API.
-func (a *APIAddrResolver) read(ctx context.Context, lookupTimeout time.Duration) error {
+// refreshAddrs returns only the errors of the API.
+func (a *APIAddrResolver) refreshAddrs(ctx context.Context, lookupTimeout time.Duration) error {
 	names, err := APIServerHosts(MarkOptional(ctx), a.Client)
 	known := map[string][]netip.Addr{}
-	a.failed = err != nil
-	if a.failed {
-		maps.Copy(known, a.known)
+	a.lastRefreshFailed = err != nil
+	if a.lastRefreshFailed {
+		maps.Copy(known, a.addrsByHost)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
@@ -125,7 +125,7 @@ func (a *APIAddrResolver) read(ctx context.Context, lookupTimeout time.Duration)
 		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		known[host] = addrs
 		if err != nil {
-			known[host], a.failed = a.known[host], true
+			known[host], a.lastRefreshFailed = a.addrsByHost[host], true
 			a.Log.Warn("cannot resolve a name of the API; make sure that no pool has its address", "error", err)
 		}
 	}
@@ -138,7 +138,7 @@ func (a *APIAddrResolver) read(ctx context.Context, lookupTimeout time.Duration)
 	}
 
 	slices.SortFunc(all, netip.Addr.Compare)
-	a.known = known
+	a.addrsByHost = known
 	a.Builder.Update(func(b *source.Batch) { b.APIAddrs = slices.Compact(all) })
 	return err
 }

@@ -19,7 +19,7 @@ func TestARefusalLastsUntilTheObjectsHaveBeenRead(t *testing.T) {
 		{"watch=true", http.StatusOK, "the account may not list services"},
 		{"watch=true&sendInitialEvents=true", http.StatusOK, "<nil>"},
 	} {
-		r.record(httptest.NewRequest(http.MethodGet, "/api/v1/services?"+step.query, nil),
+		r.recordResponse(httptest.NewRequest(http.MethodGet, "/api/v1/services?"+step.query, nil),
 			&http.Response{StatusCode: step.status}, nil)
 		if got := fmt.Sprint(r.Err()); got != step.want {
 			t.Errorf("after status %d for %s: got %q, want %q", step.status, step.query, got, step.want)

@@ -22,7 +22,7 @@ import (
 // which adds megabytes to kubectl-minato. A test in archtest fails if a command uses another group.
 type commandGroups struct {
 	kubernetes.Interface  // nil
-	servers               *discovery.DiscoveryClient
+	serverDiscovery       *discovery.DiscoveryClient
 	admissionregistration *admissionregistrationv1.AdmissionregistrationV1Client
 	apps                  *appsv1.AppsV1Client
 	authorization         *authorizationv1.AuthorizationV1Client
@@ -35,33 +35,33 @@ type commandGroups struct {
 	rbac                  *rbacv1.RbacV1Client
 }
 
-func newCommandGroups(cfg *rest.Config, connection *http.Client) (_ kubernetes.Interface, failure error) {
+func newCommandGroups(cfg *rest.Config, httpClient *http.Client) (_ kubernetes.Interface, firstErr error) {
 	g := &commandGroups{}
-	g.servers = connect(discovery.NewDiscoveryClientForConfigAndClient, cfg, connection, &failure)
-	g.admissionregistration = connect(admissionregistrationv1.NewForConfigAndClient, cfg, connection, &failure)
-	g.apps = connect(appsv1.NewForConfigAndClient, cfg, connection, &failure)
-	g.authorization = connect(authorizationv1.NewForConfigAndClient, cfg, connection, &failure)
-	g.batch = connect(batchv1.NewForConfigAndClient, cfg, connection, &failure)
-	g.coordination = connect(coordinationv1.NewForConfigAndClient, cfg, connection, &failure)
-	g.core = connect(corev1.NewForConfigAndClient, cfg, connection, &failure)
-	g.discovery = connect(discoveryv1.NewForConfigAndClient, cfg, connection, &failure)
-	g.networking = connect(networkingv1.NewForConfigAndClient, cfg, connection, &failure)
-	g.policy = connect(policyv1.NewForConfigAndClient, cfg, connection, &failure)
-	g.rbac = connect(rbacv1.NewForConfigAndClient, cfg, connection, &failure)
-	return g, failure
+	g.serverDiscovery = newGroupClient(discovery.NewDiscoveryClientForConfigAndClient, cfg, httpClient, &firstErr)
+	g.admissionregistration = newGroupClient(admissionregistrationv1.NewForConfigAndClient, cfg, httpClient, &firstErr)
+	g.apps = newGroupClient(appsv1.NewForConfigAndClient, cfg, httpClient, &firstErr)
+	g.authorization = newGroupClient(authorizationv1.NewForConfigAndClient, cfg, httpClient, &firstErr)
+	g.batch = newGroupClient(batchv1.NewForConfigAndClient, cfg, httpClient, &firstErr)
+	g.coordination = newGroupClient(coordinationv1.NewForConfigAndClient, cfg, httpClient, &firstErr)
+	g.core = newGroupClient(corev1.NewForConfigAndClient, cfg, httpClient, &firstErr)
+	g.discovery = newGroupClient(discoveryv1.NewForConfigAndClient, cfg, httpClient, &firstErr)
+	g.networking = newGroupClient(networkingv1.NewForConfigAndClient, cfg, httpClient, &firstErr)
+	g.policy = newGroupClient(policyv1.NewForConfigAndClient, cfg, httpClient, &firstErr)
+	g.rbac = newGroupClient(rbacv1.NewForConfigAndClient, cfg, httpClient, &firstErr)
+	return g, firstErr
 }
 
-// connect returns the client of one group, and keeps the first error in failure.
-func connect[T any](create func(*rest.Config, *http.Client) (*T, error), cfg *rest.Config, connection *http.Client,
-	failure *error) *T {
-	client, err := create(cfg, connection)
-	if *failure == nil {
-		*failure = err
+// newGroupClient returns the client of one group, and keeps the first error in failure.
+func newGroupClient[T any](create func(*rest.Config, *http.Client) (*T, error), cfg *rest.Config, httpClient *http.Client,
+	firstErr *error) *T {
+	client, err := create(cfg, httpClient)
+	if *firstErr == nil {
+		*firstErr = err
 	}
 	return client
 }
 
-func (g *commandGroups) Discovery() discovery.DiscoveryInterfaces { return g.servers }
+func (g *commandGroups) Discovery() discovery.DiscoveryInterfaces { return g.serverDiscovery }
 
 func (g *commandGroups) AdmissionregistrationV1() admissionregistrationv1.AdmissionregistrationV1Interface {
 	return g.admissionregistration

@@ -19,10 +19,10 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// deadAfter is the silence that ends a connection to the API. Go's defaults take minutes.
-const deadAfter = 15 * time.Second
+// deadConnTimeout is the silence that ends a connection to the API. Go's defaults take minutes.
+const deadConnTimeout = 15 * time.Second
 
-var keepAlive = net.KeepAliveConfig{Enable: true, Idle: deadAfter / 3, Interval: deadAfter / 3, Count: 2}
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: deadConnTimeout / 3, Interval: deadConnTimeout / 3, Count: 2}
 
 // APIServers connects an agent to the API servers of its cluster. Its methods may be called from any goroutine.
 //
@@ -39,27 +39,27 @@ type APIServers struct {
 	// Errors are those of all clients.
 	Errors APIErrors
 
-	mu    sync.Mutex
-	known []string
-	tried string // the address of the newest connection
+	mu           sync.Mutex
+	knownServers []string
+	lastDialed   string // the address of the newest connection
 }
 
 // SetKnown replaces the known servers. Each is a host and a port.
 func (s *APIServers) SetKnown(servers []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.known = slices.Clone(servers)
+	s.knownServers = slices.Clone(servers)
 }
 
-// candidates returns the known servers in random order, so that the agents of a cluster spread over them. The names
+// dialCandidates returns the known servers in random order, so that the agents of a cluster spread over them. The names
 // are the last resort, because a load balancer behind them may depend on the agents.
-func (s *APIServers) candidates() (servers, names []string) {
+func (s *APIServers) dialCandidates() (servers, names []string) {
 	if s.ExtraServers != nil {
 		servers, names = s.ExtraServers()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	servers = slices.Compact(slices.Sorted(slices.Values(slices.Concat(servers, s.known))))
+	servers = slices.Compact(slices.Sorted(slices.Values(slices.Concat(servers, s.knownServers))))
 	rand.Shuffle(len(servers), func(i, j int) { servers[i], servers[j] = servers[j], servers[i] })
 	return servers, names
 }
@@ -84,43 +84,45 @@ func (s *APIServers) NewClient(kubeconfig string) (kubernetes.Interface, error) 
 
 	cfg.QPS = -1 // no limit, because a watcher sends few requests
 	cfg.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
-		servers, names := s.candidates()
+		servers, names := s.dialCandidates()
 		if kubeconfig == "" {
-			return s.dial(ctx, network, slices.Concat(servers, []string{address}, names))
+			return s.dialFirst(ctx, network, slices.Concat(servers, []string{address}, names))
 		}
-		return s.dial(ctx, network, slices.Concat([]string{address}, servers, names))
+		return s.dialFirst(ctx, network, slices.Concat([]string{address}, servers, names))
 	}
 
-	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return recording{next, &s.Errors} })
+	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return recordingTransport{next, &s.Errors} })
 	if s.Log != nil {
-		cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return newMonitor(next, s.Log, s.lastTried) })
+		cfg.Wrap(func(next http.RoundTripper) http.RoundTripper {
+			return newLoggingTransport(next, s.Log, s.lastDialedAddr)
+		})
 	}
 	return NewClient(cfg)
 }
 
-func (s *APIServers) lastTried() string {
+func (s *APIServers) lastDialedAddr() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.tried
+	return s.lastDialed
 }
 
-// dial connects to the first address that answers.
-func (s *APIServers) dial(ctx context.Context, network string, addresses []string) (net.Conn, error) {
+// dialFirst connects to the first address that answers.
+func (s *APIServers) dialFirst(ctx context.Context, network string, addresses []string) (net.Conn, error) {
 	dialer := net.Dialer{
 		Timeout:         5 * time.Second,
 		KeepAliveConfig: keepAlive,
 		Control: func(_, address string, c syscall.RawConn) error {
-			if at, err := netip.ParseAddrPort(address); err == nil && s.OnConnect != nil {
-				s.OnConnect(at)
+			if addrPort, err := netip.ParseAddrPort(address); err == nil && s.OnConnect != nil {
+				s.OnConnect(addrPort)
 			}
-			return limitUnacknowledged(c)
+			return setTCPUserTimeout(c)
 		},
 	}
 
 	var errs []error
 	for _, address := range addresses {
 		s.mu.Lock()
-		s.tried = address
+		s.lastDialed = address
 		s.mu.Unlock()
 		conn, err := dialer.DialContext(ctx, network, address)
 		if err == nil {

@@ -4,4 +4,4 @@ package kube
 
 import "syscall"
 
-func limitUnacknowledged(syscall.RawConn) error { return nil }
+func setTCPUserTimeout(syscall.RawConn) error { return nil }

@@ -42,7 +42,7 @@ func metalLBClient() *dynamicfake.FakeDynamicClient {
 // watchQuickly is Run with short pauses, until the test ends.
 func watchQuickly(t *testing.T, core *fake.Clientset, custom *dynamicfake.FakeDynamicClient, recheck time.Duration,
 	kinds WatchOptions) *source.Builder {
-	b, w := source.NewBuilder(), watcher{WithDynamicClient(core, custom), newQueue(), recheck}
+	b, w := source.NewBuilder(), watcher{WithDynamicClient(core, custom), newEditQueue(), recheck}
 	var running sync.WaitGroup
 	running.Go(func() { w.run(t.Context(), b, kinds) })
 	t.Cleanup(running.Wait)
@@ -63,8 +63,8 @@ func TestCustomPoolsComeAndGoWithTheirDefinitions(t *testing.T) {
 		return !defined.Load() || objects[a.GetResource().Resource] == nil, nil, notFound
 	})
 	client.PrependWatchReactor("*", func(a clienttesting.Action) (bool, watch.Interface, error) {
-		if a.GetResource() == definitions { // the account of an older installation
-			return true, nil, apierrors.NewForbidden(definitions.GroupResource(), "", errors.New("no right"))
+		if a.GetResource() == crdResource { // the account of an older installation
+			return true, nil, apierrors.NewForbidden(crdResource.GroupResource(), "", errors.New("no right"))
 		}
 		if !defined.Load() || objects[a.GetResource().Resource] == nil {
 			return true, nil, notFound
@@ -95,7 +95,7 @@ func TestAMissingKindCostsNoRequestsUntilItIsDefined(t *testing.T) {
 		client, definition := dynamicfake.NewSimpleDynamicClient(runtime.NewScheme()), watch.NewFake()
 		var defined atomic.Bool
 		client.PrependWatchReactor("*", func(a clienttesting.Action) (bool, watch.Interface, error) {
-			if a.GetResource() == definitions {
+			if a.GetResource() == crdResource {
 				return true, definition, nil
 			}
 			if defined.Load() {
@@ -105,7 +105,8 @@ func TestAMissingKindCostsNoRequestsUntilItIsDefined(t *testing.T) {
 		})
 		found := make(chan error, 1)
 		go func() {
-			l := optional{client: client, kind: MetalLBResource("ipaddresspools"), recheck: recheck}
+			l := customResourceLister{client: client, kind: MetalLBResource("ipaddresspools"),
+				recheckInterval: defaultRecheckInterval}
 			_, err := l.Watch(t.Context(), metav1.ListOptions{})
 			found <- err
 		}()

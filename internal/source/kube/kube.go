@@ -81,56 +81,56 @@ var WatchAll = WatchOptions{DNS: true, LoadBalancing: true, Ingresses: true, Gat
 
 // Run lists and watches until ctx ends. It returns nil after everything that it started has ended. The client should
 // come from Client. client-go logs connection errors and retries forever.
-func Run(ctx context.Context, client kubernetes.Interface, b *source.Builder, kinds WatchOptions) error {
-	w := watcher{client, newQueue(), recheck}
-	w.run(ctx, b, kinds)
+func Run(ctx context.Context, client kubernetes.Interface, b *source.Builder, opts WatchOptions) error {
+	w := watcher{client, newEditQueue(), defaultRecheckInterval}
+	w.run(ctx, b, opts)
 	return nil
 }
 
 // watcher runs a reflector for each source.Input.
 type watcher struct {
-	client  kubernetes.Interface
-	queue   *queue
-	recheck time.Duration
+	client          kubernetes.Interface
+	queue           *editQueue
+	recheckInterval time.Duration
 }
 
-func (w *watcher) run(ctx context.Context, b *source.Builder, k WatchOptions) {
-	jobs := source.Components{
-		Nodes:         !k.SkipNodes,
-		DNS:           k.DNS,
-		LoadBalancing: k.LoadBalancing,
-		Ingresses:     k.Ingresses,
-		Gateways:      k.Gateways,
+func (w *watcher) run(ctx context.Context, b *source.Builder, opts WatchOptions) {
+	components := source.Components{
+		Nodes:         !opts.SkipNodes,
+		DNS:           opts.DNS,
+		LoadBalancing: opts.LoadBalancing,
+		Ingresses:     opts.Ingresses,
+		Gateways:      opts.Gateways,
 	}
 
 	var inputs []source.Input
 	b.Update(func(b *source.Batch) {
-		inputs = source.Inputs(jobs, b.Restrictions, b.LoadBalancing)
-		if k.Gateways {
+		inputs = source.Inputs(components, b.Restrictions, b.LoadBalancing)
+		if opts.Gateways {
 			b.GatewayAPI.RequireInitialList()
 		}
 	})
 
-	var running sync.WaitGroup
-	defer running.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 
 	for _, in := range inputs {
 		switch {
 		case in.Omitted || (in.IsCustomResource() && DynamicClient(w.client) == nil):
 			w.queue.push(false, func(b *source.Batch) { in.StoreAll(b, nil) })
 		case in.DiffRefs != nil:
-			running.Go(func() { w.followNames(ctx, b, in) })
-		case in.IsOneOf(source.NodeKind) && k.LocalNode != "":
-			running.Go(func() { w.followOwnNode(ctx, b, k.LocalNode, k.AllNodesNeeded) })
+			wg.Go(func() { w.watchReferenced(ctx, b, in) })
+		case in.IsOneOf(source.NodeKind) && opts.LocalNode != "":
+			wg.Go(func() { w.watchLocalNode(ctx, b, opts.LocalNode, opts.AllNodesNeeded) })
 		default:
-			running.Go(func() { w.follow(ctx, in) })
+			wg.Go(func() { w.watchList(ctx, in) })
 		}
 	}
-	w.queue.feed(ctx, b)
+	w.queue.applyEdits(ctx, b)
 }
 
-// follow watches the list of an Input from the time when it is needed until ctx ends.
-func (w *watcher) follow(ctx context.Context, in source.Input) {
+// watchList watches the list of an Input from the time when it is needed until ctx ends.
+func (w *watcher) watchList(ctx context.Context, in source.Input) {
 	if in.StartSignal != nil {
 		select {
 		case <-in.StartSignal:
@@ -138,17 +138,17 @@ func (w *watcher) follow(ctx context.Context, in source.Input) {
 			return
 		}
 	}
-	w.reflector(newStore(w.queue, in), reconnection()).RunWithContext(ctx)
+	w.newReflector(newReflectorStore(w.queue, in), newWatchBackoff()).RunWithContext(ctx)
 }
 
-func (w *watcher) reflector(s *store, backoff *wait.Backoff) *cache.Reflector {
+func (w *watcher) newReflector(s *reflectorStore, backoff *wait.Backoff) *cache.Reflector {
 	example := s.input.NewObject()
-	return cache.NewReflectorWithOptions(listWatch(w.client, w.listerFor(s)), example, s,
+	return cache.NewReflectorWithOptions(newListWatch(w.client, w.listerFor(s)), example, s,
 		cache.ReflectorOptions{Name: fmt.Sprintf("%T", example), Backoff: backoff})
 }
 
-// reconnection is the back-off of a watch. After an outage of the API, endpoints are old until the next attempt. It
+// newWatchBackoff is the back-off of a watch. After an outage of the API, endpoints are old until the next attempt. It
 // comes after 20 s at the latest; with client-go's own back-off, that would be a minute.
-func reconnection() *wait.Backoff {
+func newWatchBackoff() *wait.Backoff {
 	return &wait.Backoff{Duration: 800 * time.Millisecond, Factor: 2, Jitter: 1, Cap: 10 * time.Second, Steps: 5}
 }

@@ -196,8 +196,8 @@ func TestWhatIsKnownStaysWhileTheWatchIsBroken(t *testing.T) {
 // TestEndpointsAreInTimeAfterManyChanges lets endpoints and Services change a hundred times a second.
 func TestEndpointsAreInTimeAfterManyChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := newQueue()
-		go q.feed(t.Context(), source.NewBuilder())
+		q := newEditQueue()
+		go q.applyEdits(t.Context(), source.NewBuilder())
 		nothing := func(*source.Batch) {}
 		for range 3000 {
 			q.push(true, nothing)
@@ -208,16 +208,16 @@ func TestEndpointsAreInTimeAfterManyChanges(t *testing.T) {
 		last, applied := time.Now(), make(chan struct{})
 		q.push(true, func(*source.Batch) { close(applied) })
 		<-applied
-		if late := time.Since(last); late > time.Second/patientBatches {
+		if late := time.Since(last); late > time.Second/throttledBatchRate {
 			t.Errorf("the last change was applied after %s", late)
 		}
 	})
 }
 
 func TestStreamedListsAreConvertedOneByOne(t *testing.T) {
-	q := newQueue()
+	q := newEditQueue()
 	in, _ := source.LookupInput(discoveryv1.SchemeGroupVersion.WithKind("EndpointSlice"))
-	s := newStore(q, in)
+	s := newReflectorStore(q, in)
 	one, err := s.Transformer()(webSlice)
 	if err != nil {
 		t.Fatal(err)
@@ -261,7 +261,7 @@ func TestStreamedListsAreConvertedOneByOne(t *testing.T) {
 }
 
 func TestEditsThatComeTogetherAreOneRevision(t *testing.T) {
-	q := newQueue()
+	q := newEditQueue()
 	b := source.NewBuilder()
 	for i := range 100 {
 		q.push(false, func(batch *source.Batch) { batch.Namespaces.Set(source.Namespace{Name: strings.Repeat("x", i+1)}) })
@@ -274,7 +274,7 @@ func TestEditsThatComeTogetherAreOneRevision(t *testing.T) {
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
-	go func() { defer close(done); q.feed(ctx, b) }()
+	go func() { defer close(done); q.applyEdits(ctx, b) }()
 	eventually(t, b, "a complete snapshot", func(s *model.Snapshot) bool { return s.Complete })
 	before := b.Current().Revision
 	q.push(false, func(*source.Batch) { // these come while the Builder works
@@ -365,20 +365,20 @@ func TestPoolsFollowTheirConfigMap(t *testing.T) {
 
 func TestEndpointsThatChangeAllTheTimeAreCollected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := newQueue()
+		q := newEditQueue()
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})
-		go func() { q.feed(ctx, source.NewBuilder()); close(ended) }()
+		go func() { q.applyEdits(ctx, source.NewBuilder()); close(ended) }()
 		begun := time.Now()
 		times := map[time.Time]int{} // of the batches: how many edits each had
 		edit := func(*source.Batch) { times[time.Now()]++ }
-		sent := make(chan struct{}, 2*patientBurst) // by the API server, which does not wait for the reader
+		sent := make(chan struct{}, 2*throttledBatchBurst) // by the API server, which does not wait for the reader
 		go func() {
 			for range sent {
 				q.push(true, edit)
 			}
 		}()
-		for range 2 * patientBurst {
+		for range 2 * throttledBatchBurst {
 			sent <- struct{}{}
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -391,8 +391,8 @@ func TestEndpointsThatChangeAllTheTimeAreCollected(t *testing.T) {
 			sent <- struct{}{}
 			time.Sleep(10 * time.Millisecond)
 		}
-		if synctest.Wait(); len(times) < patientBatches-1 || len(times) > patientBatches+1 {
-			t.Errorf("%d batches in a second, want about %d", len(times), patientBatches)
+		if synctest.Wait(); len(times) < throttledBatchRate-1 || len(times) > throttledBatchRate+1 {
+			t.Errorf("%d batches in a second, want about %d", len(times), throttledBatchRate)
 		}
 		q.push(false, edit)
 		if synctest.Wait(); times[time.Now()] == 0 {
@@ -407,8 +407,8 @@ func TestEndpointsThatChangeAllTheTimeAreCollected(t *testing.T) {
 // TestTheReaderKeepsUpWithManyChanges sends 5,000 changes a second, of which each takes 0.1 ms to read.
 func TestTheReaderKeepsUpWithManyChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := newQueue()
-		go q.feed(t.Context(), source.NewBuilder())
+		q := newEditQueue()
+		go q.applyEdits(t.Context(), source.NewBuilder())
 		sent := make(chan struct{}, 100_000)
 		go func() {
 			for range sent {
@@ -420,7 +420,7 @@ func TestTheReaderKeepsUpWithManyChanges(t *testing.T) {
 			sent <- struct{}{}
 			time.Sleep(200 * time.Microsecond)
 		}
-		if unread := len(sent); unread > 5000/patientBatches {
+		if unread := len(sent); unread > 5000/throttledBatchRate {
 			t.Errorf("%d changes are unread", unread)
 		}
 		close(sent)

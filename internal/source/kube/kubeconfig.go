@@ -30,7 +30,7 @@ func NewUserClient(kubeconfig, context string) (kubernetes.Interface, error) {
 
 // UserConfig returns the settings of NewUserClient.
 func UserConfig(kubeconfig, context string) (*rest.Config, error) {
-	cfg, err := userContext(kubeconfig, context).ClientConfig()
+	cfg, err := loadKubeconfig(kubeconfig, context).ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {
 		return nil, errors.New("kubectl has no current context; choose a cluster with --context or --kubeconfig")
 	}
@@ -45,14 +45,14 @@ func UserConfig(kubeconfig, context string) (*rest.Config, error) {
 
 // UserNamespace returns the namespace that kubectl uses with a context if it gets no flag.
 func UserNamespace(kubeconfig, context string) string {
-	namespace, _, _ := userContext(kubeconfig, context).Namespace() // UserConfig reports the error
+	namespace, _, _ := loadKubeconfig(kubeconfig, context).Namespace() // UserConfig reports the error
 	return cmp.Or(namespace, metav1.NamespaceDefault)
 }
 
 // ContextNamespace returns the namespace of a context, or that of the current one if it has the same cluster. It is
 // empty if none is set.
 func ContextNamespace(kubeconfig, context string) string {
-	file, _ := userContext(kubeconfig, "").RawConfig() // a file that cannot be read sets none
+	file, _ := loadKubeconfig(kubeconfig, "").RawConfig() // a file that cannot be read sets none
 	named := file.Contexts[context]
 	current := file.Contexts[file.CurrentContext]
 	switch {
@@ -67,14 +67,14 @@ func ContextNamespace(kubeconfig, context string) string {
 
 // ContextName returns the name of the context that the flags select.
 func ContextName(kubeconfig, context string) string {
-	file, _ := userContext(kubeconfig, context).RawConfig() // UserConfig reports the error
+	file, _ := loadKubeconfig(kubeconfig, context).RawConfig() // UserConfig reports the error
 	return cmp.Or(context, file.CurrentContext)
 }
 
-func userContext(kubeconfig, context string) clientcmd.ClientConfig {
-	files := clientcmd.NewDefaultClientConfigLoadingRules()
-	files.ExplicitPath = kubeconfig
-	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(files,
+func loadKubeconfig(kubeconfig, context string) clientcmd.ClientConfig {
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	rules.ExplicitPath = kubeconfig
+	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules,
 		&clientcmd.ConfigOverrides{CurrentContext: context})
 }
 
@@ -99,12 +99,12 @@ const defaultDomain = "cluster.local"
 // clusterDomains returns the zones of all kubernetes directives, except those of reverse names.
 func clusterDomains(tree *caddytree.Tree) (domains []string) {
 	for _, server := range tree.Servers {
-		for _, l := range server.Block {
-			if l.Words[0] != "kubernetes" {
+		for _, directive := range server.Block {
+			if directive.Words[0] != "kubernetes" {
 				continue
 			}
 
-			zones := l.Words[1:]
+			zones := directive.Words[1:]
 			if len(zones) == 0 {
 				zones = server.Words
 			}
@@ -114,7 +114,7 @@ func clusterDomains(tree *caddytree.Tree) (domains []string) {
 				isRange := strings.Contains(z, "/")
 				z, _, _ = strings.Cut(z, ":")
 				z = strings.TrimSuffix(z, ".")
-				if z != "" && !isRange && !isReverse(z) && caddytree.FirstEnvVar(z) == "" {
+				if z != "" && !isRange && !isReverseZone(z) && caddytree.FirstEnvVar(z) == "" {
 					domains = append(domains, z)
 				}
 			}
@@ -123,6 +123,6 @@ func clusterDomains(tree *caddytree.Tree) (domains []string) {
 	return domains
 }
 
-func isReverse(zone string) bool {
+func isReverseZone(zone string) bool {
 	return strings.HasSuffix("."+zone, ".in-addr.arpa") || strings.HasSuffix("."+zone, ".ip6.arpa")
 }

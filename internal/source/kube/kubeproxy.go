@@ -25,7 +25,7 @@ func KubeProxyConfigMaps() []string { return []string{"kube-proxy", "kube-proxy-
 
 // GetNodeOrZero returns a Node. It is zero if it does not exist, or the account may not list it.
 func GetNodeOrZero(ctx context.Context, client kubernetes.Interface, name string) (corev1.Node, error) {
-	list, err := client.CoreV1().Nodes().List(MarkOptional(ctx), narrowed(metav1.ListOptions{}, source.Query{Name: name}))
+	list, err := client.CoreV1().Nodes().List(MarkOptional(ctx), withSelectors(metav1.ListOptions{}, source.Query{Name: name}))
 	switch {
 	case apierrors.IsForbidden(err), err == nil && len(list.Items) == 0:
 		return corev1.Node{}, nil
@@ -39,7 +39,7 @@ func GetNodeOrZero(ctx context.Context, client kubernetes.Interface, name string
 // Where that has only a kubeconfig, as on EKS, the file is in a second one.
 func KubeProxyConfig(ctx context.Context, client kubernetes.Interface) (string, error) {
 	for i, name := range KubeProxyConfigMaps() {
-		files, err := systemConfigMap(MarkOptional(ctx), client, name)
+		files, err := readSystemConfigMap(MarkOptional(ctx), client, name)
 		switch {
 		case apierrors.IsNotFound(err) && i == 0:
 			return "", nil
@@ -60,18 +60,18 @@ func KubeProxyConfig(ctx context.Context, client kubernetes.Interface) (string, 
 		ErrKubeProxyConfigUnreadable)
 }
 
-// systemConfigMap returns the files of a ConfigMap in kube-system. The accounts of older manifests may only list it.
-func systemConfigMap(ctx context.Context, client kubernetes.Interface, name string) (map[string]string, error) {
-	all := client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
-	m, err := all.Get(ctx, name, metav1.GetOptions{})
+// readSystemConfigMap returns the files of a ConfigMap in kube-system. The accounts of older manifests may only list it.
+func readSystemConfigMap(ctx context.Context, client kubernetes.Interface, name string) (map[string]string, error) {
+	configMaps := client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
+	configMap, err := configMaps.Get(ctx, name, metav1.GetOptions{})
 	if err == nil {
-		return source.ConfigMapFiles(m), nil
+		return source.ConfigMapFiles(configMap), nil
 	}
 	if !apierrors.IsForbidden(err) {
 		return nil, err
 	}
 
-	list, err := all.List(ctx, narrowed(metav1.ListOptions{}, source.Query{Name: name}))
+	list, err := configMaps.List(ctx, withSelectors(metav1.ListOptions{}, source.Query{Name: name}))
 	if err != nil {
 		return nil, err
 	}

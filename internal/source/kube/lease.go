@@ -18,18 +18,18 @@ import (
 // can do without it: if the account may not read it, WatchLease calls forbidden once, and asks again every minute.
 func WatchLease(ctx context.Context, client kubernetes.Interface, name model.ObjectName,
 	changed func(*coordinationv1.Lease), forbidden func(error)) {
-	leases := typed(client.CoordinationV1().Leases(name.Namespace), source.QueryByName(name))
-	watchOne(ctx, listWatch(client, leases), &coordinationv1.Lease{}, name, changed, forbidden)
+	leases := wrapTypedClient(client.CoordinationV1().Leases(name.Namespace), source.QueryByName(name))
+	watchSingleObject(ctx, newListWatch(client, leases), &coordinationv1.Lease{}, name, changed, forbidden)
 }
 
 // WatchSecret is WatchLease for a Secret.
 func WatchSecret(ctx context.Context, client kubernetes.Interface, name model.ObjectName,
 	changed func(*corev1.Secret), forbidden func(error)) {
-	secrets := typed(client.CoreV1().Secrets(name.Namespace), source.QueryByName(name))
-	watchOne(ctx, listWatch(client, secrets), &corev1.Secret{}, name, changed, forbidden)
+	secrets := wrapTypedClient(client.CoreV1().Secrets(name.Namespace), source.QueryByName(name))
+	watchSingleObject(ctx, newListWatch(client, secrets), &corev1.Secret{}, name, changed, forbidden)
 }
 
-func watchOne[T runtime.Object](ctx context.Context, list cache.ListerWatcher, example T, name model.ObjectName,
+func watchSingleObject[T runtime.Object](ctx context.Context, list cache.ListerWatcher, example T, name model.ObjectName,
 	changed func(T), forbidden func(error)) {
 	var store *cache.UndeltaStore
 	store = cache.NewUndeltaStore(func([]any) {
@@ -37,5 +37,5 @@ func watchOne[T runtime.Object](ctx context.Context, list cache.ListerWatcher, e
 		object, _ := found.(T)
 		changed(object)
 	}, cache.MetaNamespaceKeyFunc)
-	runOptional(ctx, cache.NewReflector(list, example, store, 0), time.Minute, forbidden)
+	runOptionalReflector(ctx, cache.NewReflector(list, example, store, 0), time.Minute, forbidden)
 }

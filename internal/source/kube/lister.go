@@ -23,32 +23,32 @@ type lister interface {
 	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
-// listWatch lets a reflector use a lister. The client says whether lists can be streamed.
-func listWatch(client kubernetes.Interface, l lister) cache.ListerWatcher {
-	if c, ok := client.(clients); ok {
+// newListWatch lets a reflector use a lister. The client says whether lists can be streamed.
+func newListWatch(client kubernetes.Interface, l lister) cache.ListerWatcher {
+	if c, ok := client.(extendedClient); ok {
 		client = c.Interface
 	}
-	l = &restorable{lister: l}
+	l = &restoreAwareLister{lister: l}
 	return cache.ToListWatcherWithWatchListSemantics(
 		&cache.ListWatch{ListWithContextFunc: l.List, WatchFuncWithContext: l.Watch}, client)
 }
 
 // listerFor returns a lister that treats a missing kind and a missing right as the Input of a store says.
-func (w *watcher) listerFor(s *store) lister {
+func (w *watcher) listerFor(s *reflectorStore) lister {
 	in := s.input
 	var l lister = NewResourceClient(w.client, in.Kind, in.Query)
 	if in.IsCustomResource() {
-		l = &optional{
-			client:   DynamicClient(w.client),
-			kind:     in.GroupVersionResource(in.Versions[0]),
-			versions: in.Versions,
-			query:    in.Query,
-			recheck:  w.recheck,
+		l = &customResourceLister{
+			client:          DynamicClient(w.client),
+			kind:            in.GroupVersionResource(in.Versions[0]),
+			versions:        in.Versions,
+			query:           in.Query,
+			recheckInterval: w.recheckInterval,
 		}
 	}
 
 	// An API server that has just started refuses everything for a moment. That must withdraw and open no route.
-	p := &permitted{lister: l, resource: in.Resource, recheck: w.recheck, doubts: 3}
+	p := &lenientLister{lister: l, resource: in.Resource, recheckInterval: w.recheckInterval, retriesLeft: 3}
 	if in.Query.Namespace != "" {
 		p.resource += " in " + in.Query.Namespace
 	}
@@ -57,97 +57,97 @@ func (w *watcher) listerFor(s *store) lister {
 	case source.ForbiddenWait:
 		return l
 	case source.ForbiddenFailClosed:
-		return refusable{l, s.substitute}
+		return failClosedLister{l, s.storePlaceholder}
 	case source.ForbiddenReport:
-		p.report = s.report
+		p.reportForbidden = s.reportForbidden
 	case source.ForbiddenReportIfInstalled:
-		p.report = s.report
-		p.absent = func() bool {
-			versions, err := NewReader(w.client).served(in.Kind)
+		p.reportForbidden = s.reportForbidden
+		p.isKindMissing = func() bool {
+			versions, err := NewReader(w.client).servedVersion(in.Kind)
 			return len(versions) == 0 && err == nil
 		}
 	}
 	return p
 }
 
-// refusable is a lister that reports when the account may not list the objects.
-type refusable struct {
+// failClosedLister is a lister that reports when the account may not list the objects.
+type failClosedLister struct {
 	lister
-	refused func(error)
+	onForbidden func(error)
 }
 
-func (r refusable) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+func (r failClosedLister) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 	all, err := r.lister.List(ctx, o)
 	if apierrors.IsForbidden(err) {
-		r.refused(err)
+		r.onForbidden(err)
 	}
 	return all, err
 }
 
-// permitted lists objects that the account may lack the right to read, because its manifests are older than the
+// lenientLister lists objects that the account may lack the right to read, because its manifests are older than the
 // program. Then there are none, and the rest is served all the same. What was read earlier stays in force.
-type permitted struct {
+type lenientLister struct {
 	lister
-	resource string
-	recheck  time.Duration
-	report   func(refused bool) // is called when that changes, before the list arrives; may be nil
-	absent   func() bool        // the API lacks the kind, so a refusal hides nothing; may be nil
-	doubts   int                // how often List asks again before it believes a refusal
+	resource        string
+	recheckInterval time.Duration
+	reportForbidden func(refused bool) // is called when that changes, before the list arrives; may be nil
+	isKindMissing   func() bool        // the API lacks the kind, so a refusal hides nothing; may be nil
+	retriesLeft     int                // how often List asks again before it believes a refusal
 
-	read, refused, reported bool
+	everAllowed, forbidden, reported bool
 }
 
-func (p *permitted) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	all, err := p.lister.List(MarkOptional(ctx), o)
+func (l *lenientLister) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+	all, err := l.lister.List(MarkOptional(ctx), o)
 	if err == nil {
-		p.granted()
+		l.markAllowed()
 	}
-	if !apierrors.IsForbidden(err) || p.read {
+	if !apierrors.IsForbidden(err) || l.everAllowed {
 		return all, err
 	}
 
-	hides := p.absent == nil || !p.absent()
-	if hides && p.doubts > 0 {
-		p.doubts--
-		if err := wake.Sleep(ctx, p.recheck/5); err != nil {
+	hides := l.isKindMissing == nil || !l.isKindMissing()
+	if hides && l.retriesLeft > 0 {
+		l.retriesLeft--
+		if err := wake.Sleep(ctx, l.recheckInterval/5); err != nil {
 			return all, err
 		}
-		return p.List(ctx, o)
+		return l.List(ctx, o)
 	}
 
-	p.refused = true
-	p.setReported(hides)
+	l.forbidden = true
+	l.setReported(hides)
 	return &unstructured.UnstructuredList{}, nil
 }
 
-func (p *permitted) granted() {
-	p.read, p.refused = true, false
-	p.setReported(false)
+func (l *lenientLister) markAllowed() {
+	l.everAllowed, l.forbidden = true, false
+	l.setReported(false)
 }
 
-func (p *permitted) setReported(refused bool) {
-	if refused == p.reported {
+func (l *lenientLister) setReported(forbidden bool) {
+	if forbidden == l.reported {
 		return
 	}
-	p.reported = refused
-	if refused {
+	l.reported = forbidden
+	if forbidden {
 		klog.InfoS("the account may not read a kind that Gateways or BGP need; install the manifests of this release",
-			"resource", p.resource)
+			"resource", l.resource)
 	}
-	if p.report != nil {
-		p.report(refused)
+	if l.reportForbidden != nil {
+		l.reportForbidden(forbidden)
 	}
 }
 
 // Watch waits for a while if List was refused, and then makes the reflector list again.
-func (p *permitted) Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-	if p.refused && o.SendInitialEvents == nil {
-		_ = wake.Sleep(ctx, 6*p.recheck) // if ctx has ended, so does the reflector
+func (l *lenientLister) Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+	if l.forbidden && o.SendInitialEvents == nil {
+		_ = wake.Sleep(ctx, 6*l.recheckInterval) // if ctx has ended, so does the reflector
 		return nil, apierrors.NewResourceExpired("the account may have the right by now")
 	}
-	w, err := p.lister.Watch(MarkOptional(ctx), o)
+	w, err := l.lister.Watch(MarkOptional(ctx), o)
 	if err == nil {
-		p.granted()
+		l.markAllowed()
 	}
 	return w, err
 }

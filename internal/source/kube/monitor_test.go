@@ -21,7 +21,8 @@ func (d slowAPI) RoundTrip(*http.Request) (*http.Response, error) {
 func TestASilentAPIIsLoggedOnceAMinuteUntilItAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
-		m := newMonitor(slowAPI(150*time.Second), slog.New(slog.NewTextHandler(&log, nil)), func() string { return "" })
+		m := newLoggingTransport(slowAPI(150*time.Second), slog.New(slog.NewTextHandler(&log, nil)),
+			func() string { return "" })
 		if _, err := m.RoundTrip(httptest.NewRequest(http.MethodGet, "/api", nil)); err != nil {
 			t.Fatal(err)
 		}

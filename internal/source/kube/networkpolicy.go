@@ -21,132 +21,132 @@ import (
 
 // ConvertNetworkPolicy converts a NetworkPolicy. It adds the API's defaults, so the object may come from a manifest.
 // After an error, the result is as much as could be read.
-func ConvertNetworkPolicy(o *networkingv1.NetworkPolicy) (model.NetworkPolicy, error) {
-	var r policyReader
-	types := o.Spec.PolicyTypes
-	p := model.NetworkPolicy{
-		Namespace: o.Namespace,
-		Name:      o.Name,
-		Pods:      r.selector(&o.Spec.PodSelector),
+func ConvertNetworkPolicy(policy *networkingv1.NetworkPolicy) (model.NetworkPolicy, error) {
+	var c policyConverter
+	types := policy.Spec.PolicyTypes
+	out := model.NetworkPolicy{
+		Namespace: policy.Namespace,
+		Name:      policy.Name,
+		Pods:      c.convertSelector(&policy.Spec.PodSelector),
 		Ingress:   slices.Contains(types, networkingv1.PolicyTypeIngress) || len(types) == 0,
-		Egress:    slices.Contains(types, networkingv1.PolicyTypeEgress) || (len(types) == 0 && len(o.Spec.Egress) > 0),
+		Egress:    slices.Contains(types, networkingv1.PolicyTypeEgress) || (len(types) == 0 && len(policy.Spec.Egress) > 0),
 	}
 
 	for _, t := range types {
 		if t != networkingv1.PolicyTypeIngress && t != networkingv1.PolicyTypeEgress {
-			r.fail(fmt.Errorf("policyTypes has %q, which is neither Ingress nor Egress", t))
+			c.recordError(fmt.Errorf("policyTypes has %q, which is neither Ingress nor Egress", t))
 		}
 	}
 
-	for _, rule := range o.Spec.Ingress {
-		p.IngressRules = append(p.IngressRules, r.rule(rule.From, rule.Ports))
+	for _, rule := range policy.Spec.Ingress {
+		out.IngressRules = append(out.IngressRules, c.convertRule(rule.From, rule.Ports))
 	}
 
-	for _, rule := range o.Spec.Egress {
-		p.EgressRules = append(p.EgressRules, r.rule(rule.To, rule.Ports))
+	for _, rule := range policy.Spec.Egress {
+		out.EgressRules = append(out.EgressRules, c.convertRule(rule.To, rule.Ports))
 	}
 
-	if r.err != nil {
-		return p, fmt.Errorf("read NetworkPolicy %s/%s: %w", o.Namespace, o.Name, r.err)
+	if c.err != nil {
+		return out, fmt.Errorf("read NetworkPolicy %s/%s: %w", policy.Namespace, policy.Name, c.err)
 	}
-	return p, nil
+	return out, nil
 }
 
 // ConvertSelector converts a label selector, which may be nil.
-func ConvertSelector(o *metav1.LabelSelector) (model.Selector, error) {
-	var r policyReader
-	s := r.selector(o)
-	return s, r.err
+func ConvertSelector(selector *metav1.LabelSelector) (model.Selector, error) {
+	var c policyConverter
+	out := c.convertSelector(selector)
+	return out, c.err
 }
 
-// policyReader converts the parts of a NetworkPolicy, and keeps the first error.
-type policyReader struct{ err error }
+// policyConverter converts the parts of a NetworkPolicy, and keeps the first error.
+type policyConverter struct{ err error }
 
-func (r *policyReader) fail(err error) { r.err = cmp.Or(r.err, err) }
+func (c *policyConverter) recordError(err error) { c.err = cmp.Or(c.err, err) }
 
-func (r *policyReader) rule(peers []networkingv1.NetworkPolicyPeer,
+func (c *policyConverter) convertRule(peers []networkingv1.NetworkPolicyPeer,
 	ports []networkingv1.NetworkPolicyPort) (rule model.PolicyRule) {
 	for _, p := range peers {
-		rule.Peers = append(rule.Peers, r.peer(p))
+		rule.Peers = append(rule.Peers, c.convertPeer(p))
 	}
 	for _, p := range ports {
-		rule.Ports = append(rule.Ports, r.port(p))
+		rule.Ports = append(rule.Ports, c.convertPort(p))
 	}
 	return rule
 }
 
-func (r *policyReader) peer(o networkingv1.NetworkPolicyPeer) model.PolicyPeer {
-	if (o.IPBlock == nil) == (o.PodSelector == nil && o.NamespaceSelector == nil) {
-		r.fail(errors.New("a peer needs either an ipBlock or selectors"))
+func (c *policyConverter) convertPeer(peer networkingv1.NetworkPolicyPeer) model.PolicyPeer {
+	if (peer.IPBlock == nil) == (peer.PodSelector == nil && peer.NamespaceSelector == nil) {
+		c.recordError(errors.New("a peer needs either an ipBlock or selectors"))
 	}
 
-	p := model.PolicyPeer{Pods: r.selector(o.PodSelector)}
-	if o.NamespaceSelector != nil {
-		p.Namespaces = new(r.selector(o.NamespaceSelector))
+	out := model.PolicyPeer{Pods: c.convertSelector(peer.PodSelector)}
+	if peer.NamespaceSelector != nil {
+		out.Namespaces = new(c.convertSelector(peer.NamespaceSelector))
 	}
 
-	if o.IPBlock != nil {
-		p.CIDR = r.prefix(o.IPBlock.CIDR)
-		for _, except := range o.IPBlock.Except {
-			p.Except = append(p.Except, r.prefix(except))
+	if peer.IPBlock != nil {
+		out.CIDR = c.parseCIDR(peer.IPBlock.CIDR)
+		for _, except := range peer.IPBlock.Except {
+			out.Except = append(out.Except, c.parseCIDR(except))
 		}
 	}
-	return p
+	return out
 }
 
-// prefix accepts leading zeros and host bits, because older versions of the API have stored them.
-func (r *policyReader) prefix(cidr string) netip.Prefix {
+// parseCIDR accepts leading zeros and host bits, because older versions of the API have stored them.
+func (c *policyConverter) parseCIDR(cidr string) netip.Prefix {
 	_, block, err := netutils.ParseCIDRSloppy(cidr)
 	if err != nil {
-		r.fail(err)
+		c.recordError(err)
 		return netip.Prefix{}
 	}
 	p, err := netip.ParsePrefix(block.String())
-	r.fail(err)
+	c.recordError(err)
 	return p
 }
 
-func (r *policyReader) port(o networkingv1.NetworkPolicyPort) model.PolicyPort {
-	name := *cmp.Or(o.Protocol, new(corev1.ProtocolTCP))
+func (c *policyConverter) convertPort(port networkingv1.NetworkPolicyPort) model.PolicyPort {
+	name := *cmp.Or(port.Protocol, new(corev1.ProtocolTCP))
 	protocol, ok := source.ParseProtocol(name)
 	if !ok {
-		r.fail(fmt.Errorf("protocol %q is not TCP, UDP or SCTP", name))
+		c.recordError(fmt.Errorf("protocol %q is not TCP, UDP or SCTP", name))
 	}
 
 	first, last := int32(1), int32(math.MaxUint16)
 	switch {
-	case o.Port != nil && o.Port.Type == intstr.Int:
-		first = o.Port.IntVal
-		last = *cmp.Or(o.EndPort, &o.Port.IntVal)
-	case o.EndPort != nil:
-		r.fail(errors.New("endPort needs a port that is a number"))
-	case o.Port != nil:
-		return model.PolicyPort{Protocol: protocol, Name: o.Port.StrVal}
+	case port.Port != nil && port.Port.Type == intstr.Int:
+		first = port.Port.IntVal
+		last = *cmp.Or(port.EndPort, &port.Port.IntVal)
+	case port.EndPort != nil:
+		c.recordError(errors.New("endPort needs a port that is a number"))
+	case port.Port != nil:
+		return model.PolicyPort{Protocol: protocol, Name: port.Port.StrVal}
 	}
 
 	if first < 1 || last < first || last > math.MaxUint16 {
-		r.fail(fmt.Errorf("%d-%d is not a range of ports", first, last))
+		c.recordError(fmt.Errorf("%d-%d is not a range of ports", first, last))
 	}
 	return model.PolicyPort{Protocol: protocol, First: uint16(first), Last: uint16(last)}
 }
 
-func (r *policyReader) selector(o *metav1.LabelSelector) (s model.Selector) {
-	if o == nil {
+func (c *policyConverter) convertSelector(selector *metav1.LabelSelector) (out model.Selector) {
+	if selector == nil {
 		return nil
 	}
 
-	_, err := metav1.LabelSelectorAsSelector(o)
-	r.fail(err)
-	for _, key := range slices.Sorted(maps.Keys(o.MatchLabels)) {
-		s = append(s, model.Requirement{Key: key, Values: []string{o.MatchLabels[key]}})
+	_, err := metav1.LabelSelectorAsSelector(selector)
+	c.recordError(err)
+	for _, key := range slices.Sorted(maps.Keys(selector.MatchLabels)) {
+		out = append(out, model.Requirement{Key: key, Values: []string{selector.MatchLabels[key]}})
 	}
 
-	for _, e := range o.MatchExpressions {
-		s = append(s, model.Requirement{
-			Key:    e.Key,
-			Values: e.Values,
-			Not:    e.Operator == metav1.LabelSelectorOpNotIn || e.Operator == metav1.LabelSelectorOpDoesNotExist,
+	for _, expr := range selector.MatchExpressions {
+		out = append(out, model.Requirement{
+			Key:    expr.Key,
+			Values: expr.Values,
+			Not:    expr.Operator == metav1.LabelSelectorOpNotIn || expr.Operator == metav1.LabelSelectorOpDoesNotExist,
 		})
 	}
-	return s
+	return out
 }

@@ -11,10 +11,10 @@ import (
 	"minato/internal/source"
 )
 
-// followOwnNode watches one Node until ctx ends, because the reports of all kubelets are most of what an idle proxy
+// watchLocalNode watches one Node until ctx ends, because the reports of all kubelets are most of what an idle proxy
 // would read. If a Service asks for a port that the cluster uses on every node, it changes to watching all Nodes: only
 // they tell whether the Service may have the port at its address. It does the same when allNodes is closed.
-func (w *watcher) followOwnNode(ctx context.Context, b *source.Builder, name string, allNodes <-chan struct{}) {
+func (w *watcher) watchLocalNode(ctx context.Context, b *source.Builder, name string, allNodes <-chan struct{}) {
 	narrow, widen := context.WithCancel(ctx)
 	go func() {
 		defer widen()
@@ -31,9 +31,9 @@ func (w *watcher) followOwnNode(ctx context.Context, b *source.Builder, name str
 		}
 	}()
 
-	w.follow(narrow, source.NodeInput(name))
+	w.watchList(narrow, source.NodeInput(name))
 	if ctx.Err() == nil {
-		w.follow(ctx, source.NodeInput(""))
+		w.watchList(ctx, source.NodeInput(""))
 	}
 }
 

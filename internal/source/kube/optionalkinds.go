@@ -20,57 +20,57 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// recheck is how often the API is asked for a missing kind if the account may not watch the kind's definition.
-const recheck = 10 * time.Second
+// defaultRecheckInterval is how often the API is asked for a missing kind if the account may not watch the kind's definition.
+const defaultRecheckInterval = 10 * time.Second
 
-// askRightsAgain is how long a refusal counts. An API server that has just started can refuse everything for a moment.
-const askRightsAgain = time.Hour
+// crdForbiddenTTL is how long a refusal counts. An API server that has just started can refuse everything for a moment.
+const crdForbiddenTTL = time.Hour
 
-var definitions = schema.GroupVersionResource{
+var crdResource = schema.GroupVersionResource{
 	Group:    "apiextensions.k8s.io",
 	Version:  "v1",
 	Resource: "customresourcedefinitions",
 }
 
-// optional lists and watches a kind that the API may not have. As long as it does not, there are no objects, and the
+// customResourceLister lists and watches a kind that the API may not have. As long as it does not, there are no objects, and the
 // watch of the kind's definition takes the place of that of its objects. One reflector uses it.
-type optional struct {
-	client   dynamic.Interface
-	kind     schema.GroupVersionResource
-	versions []string // that will do, the best one first; none: only that of kind
-	query    source.Query
-	recheck  time.Duration
-	found    bool      // the API had the kind when it was last asked
-	refused  time.Time // when the API last forbade to watch the definition
+type customResourceLister struct {
+	client          dynamic.Interface
+	kind            schema.GroupVersionResource
+	versions        []string // that will do, the best one first; none: only that of kind
+	query           source.Query
+	recheckInterval time.Duration
+	kindExists      bool      // the API had the kind when it was last asked
+	crdForbiddenAt  time.Time // when the API last forbade to watch the definition
 }
 
 // List returns an empty list without a resource version if the API does not have the kind.
-func (l *optional) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	all, err := inAnyVersion(l, func(r dynamic.ResourceInterface) (*unstructured.UnstructuredList, error) {
-		return r.List(ctx, narrowed(o, l.query))
+func (l *customResourceLister) List(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
+	list, err := inAnyVersion(l, func(r dynamic.ResourceInterface) (*unstructured.UnstructuredList, error) {
+		return r.List(ctx, withSelectors(opts, l.query))
 	})
-	l.found = !apierrors.IsNotFound(err)
-	if !l.found {
+	l.kindExists = !apierrors.IsNotFound(err)
+	if !l.kindExists {
 		return &unstructured.UnstructuredList{}, nil
 	}
-	return all, err
+	return list, err
 }
 
 // Watch waits until the API has the kind. A watch without a resource version begins with all objects.
-func (l *optional) Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-	o = narrowed(o, l.query)
+func (l *customResourceLister) Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+	o = withSelectors(o, l.query)
 	for {
 		w, err := inAnyVersion(l, func(r dynamic.ResourceInterface) (watch.Interface, error) { return r.Watch(ctx, o) })
 		if !apierrors.IsNotFound(err) || o.SendInitialEvents != nil { // the latter is a list, and List follows if it fails
-			l.found = true
+			l.kindExists = true
 			return w, err
 		}
-		if l.found {
+		if l.kindExists {
 			return nil, apierrors.NewResourceExpired("the API no longer has this kind") // List finds no objects now
 		}
 
-		pause := l.recheck
-		if l.awaitDefinition(ctx) {
+		pause := l.recheckInterval
+		if l.waitForCRD(ctx) {
 			pause /= 20 // an API server serves a kind a moment after its definition says so
 		}
 		if wake.Sleep(ctx, pause) != nil {
@@ -80,7 +80,7 @@ func (l *optional) Watch(ctx context.Context, o metav1.ListOptions) (watch.Inter
 }
 
 // inAnyVersion sends a request in the best version that the API has.
-func inAnyVersion[T any](l *optional, send func(dynamic.ResourceInterface) (T, error)) (T, error) {
+func inAnyVersion[T any](l *customResourceLister, send func(dynamic.ResourceInterface) (T, error)) (T, error) {
 	answer, err := send(l.client.Resource(l.kind).Namespace(l.query.Namespace))
 	for _, version := range l.versions {
 		if version != l.kind.Version && apierrors.IsNotFound(err) {
@@ -90,20 +90,20 @@ func inAnyVersion[T any](l *optional, send func(dynamic.ResourceInterface) (T, e
 	return answer, err
 }
 
-// awaitDefinition returns true when the kind is defined, and false when the watch for that fails or ends.
-func (l *optional) awaitDefinition(ctx context.Context) bool {
-	if time.Since(l.refused) < askRightsAgain {
+// waitForCRD returns true when the kind is defined, and false when the watch for that fails or ends.
+func (l *customResourceLister) waitForCRD(ctx context.Context) bool {
+	if time.Since(l.crdForbiddenAt) < crdForbiddenTTL {
 		return false
 	}
 
 	name := l.kind.GroupResource().String()
-	w, err := l.client.Resource(definitions).Watch(ctx, narrowed(metav1.ListOptions{}, source.Query{Name: name}))
+	w, err := l.client.Resource(crdResource).Watch(ctx, withSelectors(metav1.ListOptions{}, source.Query{Name: name}))
 	if apierrors.IsForbidden(err) {
-		if l.refused.IsZero() {
+		if l.crdForbiddenAt.IsZero() {
 			klog.InfoS("the account may not watch a missing CustomResourceDefinition, so the agent polls for it",
-				"name", name, "every", l.recheck)
+				"name", name, "every", l.recheckInterval)
 		}
-		l.refused = time.Now()
+		l.crdForbiddenAt = time.Now()
 	}
 
 	if err != nil {
@@ -120,15 +120,15 @@ func (l *optional) awaitDefinition(ctx context.Context) bool {
 				return false
 			}
 			u, ok := e.Object.(*unstructured.Unstructured)
-			if ok && e.Type != watch.Deleted && serves(u, l.kind.Version, l.versions) {
+			if ok && e.Type != watch.Deleted && crdServesVersion(u, l.kind.Version, l.versions) {
 				return true
 			}
 		}
 	}
 }
 
-// definition has the fields of a CustomResourceDefinition that say whether its kind can be used.
-type definition struct {
+// partialCRD has the fields of a CustomResourceDefinition that say whether its kind can be used.
+type partialCRD struct {
 	Spec struct {
 		Versions []struct {
 			Name   string `json:"name"`
@@ -140,29 +140,29 @@ type definition struct {
 	} `json:"status"`
 }
 
-// serves reports whether a definition is in force, and has a version or one of some others.
-func serves(u *unstructured.Unstructured, version string, others []string) bool {
-	var d definition
-	if runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &d) != nil {
+// crdServesVersion reports whether a definition is in force, and has a version or one of some others.
+func crdServesVersion(u *unstructured.Unstructured, version string, otherVersions []string) bool {
+	var crd partialCRD
+	if runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &crd) != nil {
 		return false
 	}
-	for _, v := range d.Spec.Versions {
-		if v.Served && (v.Name == version || slices.Contains(others, v.Name)) {
-			return meta.IsStatusConditionTrue(d.Status.Conditions, "Established")
+	for _, v := range crd.Spec.Versions {
+		if v.Served && (v.Name == version || slices.Contains(otherVersions, v.Name)) {
+			return meta.IsStatusConditionTrue(crd.Status.Conditions, "Established")
 		}
 	}
 	return false
 }
 
-// runOptional runs a reflector until ctx ends. If the API forbids its objects or does not have them, runOptional calls
+// runOptionalReflector runs a reflector until ctx ends. If the API forbids its objects or does not have them, runOptionalReflector calls
 // unavailable once, and asks again only after long pauses.
-func runOptional(ctx context.Context, r *cache.Reflector, long time.Duration, unavailable func(error)) {
+func runOptionalReflector(ctx context.Context, r *cache.Reflector, long time.Duration, unavailable func(error)) {
 	ctx = MarkOptional(ctx)
-	for said, backoff := false, reconnection(); ; {
+	for said, backoff := false, newWatchBackoff(); ; {
 		start := time.Now()
 		err := r.ListAndWatchWithContext(ctx)
 		if time.Since(start) > time.Minute {
-			backoff = reconnection()
+			backoff = newWatchBackoff()
 		}
 
 		pause := backoff.Step()

@@ -28,11 +28,11 @@ func ConvertPod(o *corev1.Pod) model.Pod {
 		Phase:          string(o.Status.Phase),
 		Labels:         o.Labels,
 		DNSPolicy:      string(cmp.Or(o.Spec.DNSPolicy, corev1.DNSClusterFirst)),
-		Owner:          owner(o),
+		Owner:          describeOwner(o),
 		NotReadyReason: DiagnosePod(o).Message,
 		Hostname:       o.Spec.Hostname,
 		Subdomain:      o.Spec.Subdomain,
-		StockImage:     stockImage(o),
+		StockImage:     stockImageName(o),
 		ServiceAccount: cmp.Or(o.Spec.ServiceAccountName, "default"),
 	}
 
@@ -61,44 +61,44 @@ func ConvertPod(o *corev1.Pod) model.Pod {
 		if !s.Ready && last != nil && last.ExitCode != 0 {
 			p.CrashedContainer = s.Name
 		}
-		if c, probe := unpassed(o, s); probe != nil && p.NotReadyReason != "" && p.FailingProbe.Port == 0 {
-			if port, _ := probed(c, probe); port != 0 {
-				p.FailingProbe = podProbe(probe, port)
+		if c, probe := pendingProbe(o, s); probe != nil && p.NotReadyReason != "" && p.FailingProbe.Port == 0 {
+			if port, _ := probeTarget(c, probe); port != 0 {
+				p.FailingProbe = convertProbe(probe, port)
 			}
 		}
 	}
 
-	addResolver(&p, &o.Spec)
+	addDNSSettings(&p, &o.Spec)
 	return p
 }
 
-func addContainer(p *model.Pod, c *corev1.Container) {
-	p.Containers = append(p.Containers, c.Name)
-	if len(c.EnvFrom) > 0 {
-		p.NoProxy = cmp.Or(p.NoProxy, "*") // it may come from there
+func addContainer(pod *model.Pod, container *corev1.Container) {
+	pod.Containers = append(pod.Containers, container.Name)
+	if len(container.EnvFrom) > 0 {
+		pod.NoProxy = cmp.Or(pod.NoProxy, "*") // it may come from there
 	}
 
-	for _, e := range c.Env {
-		switch strings.ToLower(e.Name) {
+	for _, env := range container.Env {
+		switch strings.ToLower(env.Name) {
 		case "http_proxy":
-			p.HTTPProxy = e.Value
+			pod.HTTPProxy = env.Value
 		case "https_proxy":
-			p.HTTPSProxy = e.Value
+			pod.HTTPSProxy = env.Value
 		case "no_proxy":
-			p.NoProxy = e.Value
-			if e.ValueFrom != nil || strings.Contains(e.Value, "$") {
-				p.NoProxy = "*"
+			pod.NoProxy = env.Value
+			if env.ValueFrom != nil || strings.Contains(env.Value, "$") {
+				pod.NoProxy = "*"
 			}
 		}
 	}
 
-	for _, port := range c.Ports {
+	for _, port := range container.Ports {
 		protocol, _ := source.ParseProtocol(port.Protocol) // the API allows only known ones
-		p.Ports = append(p.Ports, model.Port{Name: port.Name, Protocol: protocol, Port: uint16(port.ContainerPort)})
+		pod.Ports = append(pod.Ports, model.Port{Name: port.Name, Protocol: protocol, Port: uint16(port.ContainerPort)})
 		if port.HostPort != 0 {
-			at, _ := netip.ParseAddr(port.HostIP) // invalid if the port listens at every address
-			p.HostPorts = append(p.HostPorts, model.HostPort{
-				Addr:     at,
+			hostIP, _ := netip.ParseAddr(port.HostIP) // invalid if the port listens at every address
+			pod.HostPorts = append(pod.HostPorts, model.HostPort{
+				Addr:     hostIP,
 				Port:     uint16(port.HostPort),
 				Protocol: protocol,
 				PodPort:  uint16(port.ContainerPort),
@@ -106,14 +106,14 @@ func addContainer(p *model.Pod, c *corev1.Container) {
 		}
 	}
 
-	for _, probe := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe, c.StartupProbe} {
-		if port, _ := probed(c, probe); port != 0 {
-			p.Probes = append(p.Probes, podProbe(probe, port))
+	for _, probe := range []*corev1.Probe{container.ReadinessProbe, container.LivenessProbe, container.StartupProbe} {
+		if port, _ := probeTarget(container, probe); port != 0 {
+			pod.Probes = append(pod.Probes, convertProbe(probe, port))
 		}
 	}
 }
 
-func podProbe(probe *corev1.Probe, port uint16) model.PodProbe {
+func convertProbe(probe *corev1.Probe, port uint16) model.PodProbe {
 	switch get := probe.HTTPGet; {
 	case get != nil && get.Scheme == corev1.URISchemeHTTPS:
 		return model.PodProbe{Port: port, Kind: model.ProbeHTTPS, Path: cmp.Or(get.Path, "/")}
@@ -125,41 +125,41 @@ func podProbe(probe *corev1.Probe, port uint16) model.PodProbe {
 	return model.PodProbe{Port: port}
 }
 
-// probed returns the port at the pod's own address that a probe connects to, or 0, and the probe in words.
-func probed(c *corev1.Container, probe *corev1.Probe) (port uint16, text string) {
-	var at intstr.IntOrString
+// probeTarget returns the port at the pod's own address that a probe connects to, or 0, and the probe in words.
+func probeTarget(container *corev1.Container, probe *corev1.Probe) (port uint16, description string) {
+	var target intstr.IntOrString
 	var host string
 	switch {
 	case probe == nil:
 		return 0, ""
 	case probe.HTTPGet != nil:
-		at = probe.HTTPGet.Port
+		target = probe.HTTPGet.Port
 		host = probe.HTTPGet.Host
-		text = fmt.Sprintf("GET %s at port %s", cmp.Or(probe.HTTPGet.Path, "/"), &at)
+		description = fmt.Sprintf("GET %s at port %s", cmp.Or(probe.HTTPGet.Path, "/"), &target)
 	case probe.TCPSocket != nil:
-		at = probe.TCPSocket.Port
+		target = probe.TCPSocket.Port
 		host = probe.TCPSocket.Host
-		text = "a connection to port " + at.String()
+		description = "a connection to port " + target.String()
 	case probe.GRPC != nil:
-		at = intstr.FromInt32(probe.GRPC.Port)
-		text = "gRPC at port " + at.String()
+		target = intstr.FromInt32(probe.GRPC.Port)
+		description = "gRPC at port " + target.String()
 	default:
 		return 0, "a command"
 	}
 
 	if host != "" {
-		return 0, text
+		return 0, description
 	}
 
-	for _, p := range c.Ports {
-		if at.Type == intstr.String && p.Name == at.StrVal {
-			return uint16(p.ContainerPort), text
+	for _, p := range container.Ports {
+		if target.Type == intstr.String && p.Name == target.StrVal {
+			return uint16(p.ContainerPort), description
 		}
 	}
-	return uint16(at.IntValue()), text
+	return uint16(target.IntValue()), description
 }
 
-func addResolver(p *model.Pod, spec *corev1.PodSpec) {
+func addDNSSettings(p *model.Pod, spec *corev1.PodSpec) {
 	for _, alias := range spec.HostAliases {
 		a, err := netip.ParseAddr(alias.IP)
 		if err != nil {
@@ -184,21 +184,21 @@ func addResolver(p *model.Pod, spec *corev1.PodSpec) {
 	}
 }
 
-// owner names the workload of a pod. A Deployment names its ReplicaSets after itself and the hash in the pod's labels.
-func owner(o *corev1.Pod) string {
-	ref := metav1.GetControllerOfNoCopy(o)
+// describeOwner names the workload of a pod. A Deployment names its ReplicaSets after itself and the hash in the pod's labels.
+func describeOwner(pod *corev1.Pod) string {
+	ref := metav1.GetControllerOfNoCopy(pod)
 	if ref == nil {
 		return ""
 	}
-	name, hashed := strings.CutSuffix(ref.Name, "-"+o.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
-	if hashed && ref.Kind == "ReplicaSet" {
+	name, hasHash := strings.CutSuffix(ref.Name, "-"+pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
+	if hasHash && ref.Kind == "ReplicaSet" {
 		return "Deployment " + name
 	}
 	return ref.Kind + " " + ref.Name
 }
 
-// stockImage returns the name of the official image that a pod runs, if nothing in the pod can change its port.
-func stockImage(o *corev1.Pod) string {
+// stockImageName returns the name of the official image that a pod runs, if nothing in the pod can change its port.
+func stockImageName(o *corev1.Pod) string {
 	if len(o.Spec.Containers) != 1 {
 		return ""
 	}

@@ -27,9 +27,9 @@ type PodIPWatcher struct {
 
 // Run watches the API until ctx ends.
 func (p *PodIPWatcher) Run(ctx context.Context, client kubernetes.Interface) {
-	pods := podPages{NewResourceClient(client, source.PodKind, source.Query{})}
-	cache.NewReflectorWithOptions(listWatch(client, pods), &corev1.Pod{}, podAddrsStore{p},
-		cache.ReflectorOptions{Name: "pod addresses", Backoff: reconnection()}).RunWithContext(ctx)
+	pods := pagedPodLister{NewResourceClient(client, source.PodKind, source.Query{})}
+	cache.NewReflectorWithOptions(newListWatch(client, pods), &corev1.Pod{}, podAddrsStore{p},
+		cache.ReflectorOptions{Name: "pod addresses", Backoff: newWatchBackoff()}).RunWithContext(ctx)
 }
 
 // Synced reports whether all pods were listed.
@@ -44,7 +44,7 @@ func (p *PodIPWatcher) Has(namespace, addr string) bool {
 	a, _ := netip.ParseAddr(addr) // no pod has an invalid one
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	return p.index != nil && p.index.owners[namespacedAddr{namespace, a}] > 0
+	return p.index != nil && p.index.podCounts[namespacedAddr{namespace, a}] > 0
 }
 
 type namespacedAddr struct {
@@ -53,27 +53,27 @@ type namespacedAddr struct {
 }
 
 type podIndex struct {
-	addrs  map[model.ObjectName][]netip.Addr
-	owners map[namespacedAddr]int // pods with hostNetwork share an address
+	addrsByPod map[model.ObjectName][]netip.Addr
+	podCounts  map[namespacedAddr]int // pods with hostNetwork share an address
 }
 
-func (x *podIndex) set(name model.ObjectName, addrs []netip.Addr) {
-	for _, a := range x.addrs[name] {
+func (p *podIndex) setAddrs(name model.ObjectName, addrs []netip.Addr) {
+	for _, a := range p.addrsByPod[name] {
 		key := namespacedAddr{name.Namespace, a}
-		x.owners[key]--
-		if x.owners[key] == 0 {
-			delete(x.owners, key)
+		p.podCounts[key]--
+		if p.podCounts[key] == 0 {
+			delete(p.podCounts, key)
 		}
 	}
 
 	for _, a := range addrs {
-		x.owners[namespacedAddr{name.Namespace, a}]++
+		p.podCounts[namespacedAddr{name.Namespace, a}]++
 	}
 
 	if len(addrs) == 0 {
-		delete(x.addrs, name)
+		delete(p.addrsByPod, name)
 	} else {
-		x.addrs[name] = addrs
+		p.addrsByPod[name] = addrs
 	}
 }
 
@@ -86,11 +86,11 @@ type slimPod struct {
 func (*slimPod) GetObjectKind() schema.ObjectKind { return schema.EmptyObjectKind }
 func (p *slimPod) DeepCopyObject() runtime.Object { return p }
 
-// slim converts a pod, unless that was done before. One that has ended no longer has its addresses.
-func slim(o runtime.Object) *slimPod {
-	pod, ok := o.(*corev1.Pod)
+// toSlimPod converts a pod, unless that was done before. One that has ended no longer has its addresses.
+func toSlimPod(obj runtime.Object) *slimPod {
+	pod, ok := obj.(*corev1.Pod)
 	if !ok {
-		return o.(*slimPod)
+		return obj.(*slimPod)
 	}
 	out := &slimPod{name: model.NameOf(pod)}
 	for _, ip := range pod.Status.PodIPs {
@@ -101,10 +101,10 @@ func slim(o runtime.Object) *slimPod {
 	return out
 }
 
-// podPages keeps only one page of whole pods in memory, for API servers that cannot stream a list.
-type podPages struct{ ResourceClient }
+// pagedPodLister keeps only one page of whole pods in memory, for API servers that cannot stream a list.
+type pagedPodLister struct{ ResourceClient }
 
-func (p podPages) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+func (p pagedPodLister) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 	// with the version 0, the API ignores the limit
 	o.ResourceVersion = ""
 	o.Limit = cmp.Or(o.Limit, pageSize)
@@ -115,7 +115,7 @@ func (p podPages) List(ctx context.Context, o metav1.ListOptions) (runtime.Objec
 	pods := page.(*corev1.PodList)
 	out := &internalversion.List{ListMeta: pods.ListMeta}
 	for i := range pods.Items {
-		out.Items = append(out.Items, slim(&pods.Items[i]))
+		out.Items = append(out.Items, toSlimPod(&pods.Items[i]))
 	}
 	return out, nil
 }
@@ -131,10 +131,10 @@ func (s podAddrsStore) Delete(obj any) error {
 }
 
 func (s podAddrsStore) Update(obj any) error {
-	pod := slim(obj.(runtime.Object))
+	pod := toSlimPod(obj.(runtime.Object))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.index.set(pod.name, pod.addrs)
+	s.index.setAddrs(pod.name, pod.addrs)
 	return nil
 }
 
@@ -142,8 +142,8 @@ func (s podAddrsStore) Update(obj any) error {
 func (s podAddrsStore) Replace(list []any, _ string) error {
 	index := &podIndex{map[model.ObjectName][]netip.Addr{}, map[namespacedAddr]int{}}
 	for _, obj := range list {
-		pod := slim(obj.(runtime.Object))
-		index.set(pod.name, pod.addrs)
+		pod := toSlimPod(obj.(runtime.Object))
+		index.setAddrs(pod.name, pod.addrs)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -153,5 +153,5 @@ func (s podAddrsStore) Replace(list []any, _ string) error {
 
 // Transformer converts the pods of a streamed list one by one.
 func (podAddrsStore) Transformer() cache.TransformFunc {
-	return func(obj any) (any, error) { return slim(obj.(runtime.Object)), nil }
+	return func(obj any) (any, error) { return toSlimPod(obj.(runtime.Object)), nil }
 }

@@ -23,8 +23,8 @@ type NotReadyCause struct {
 }
 
 // IsImagePullError reports whether the node cannot get the image of a container.
-func (t NotReadyCause) IsImagePullError() bool {
-	return slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}, t.Reason)
+func (c NotReadyCause) IsImagePullError() bool {
+	return slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}, c.Reason)
 }
 
 // DiagnosePod reads the status of a pod. A container that is stuck comes before one that is slow.
@@ -34,7 +34,7 @@ func DiagnosePod(o *corev1.Pod) NotReadyCause {
 		if s.Ready {
 			continue
 		}
-		if t := containerTrouble(o, s); first.Message == "" || (t.Stuck && !first.Stuck) {
+		if t := diagnoseContainer(o, s); first.Message == "" || (t.Stuck && !first.Stuck) {
 			t.Message = "container " + s.Name + " " + t.Message
 			first = t
 		}
@@ -46,14 +46,14 @@ func DiagnosePod(o *corev1.Pod) NotReadyCause {
 	case s.Phase == corev1.PodSucceeded:
 		return NotReadyCause{Message: "its containers have ended", Reason: "Completed", Stuck: true}
 	case s.Phase == corev1.PodFailed:
-		return NotReadyCause{"it has failed" + detail(cmp.Or(s.Reason, first.Message)) + detail(s.Message), s.Reason, true,
+		return NotReadyCause{"it has failed" + detailSuffix(cmp.Or(s.Reason, first.Message)) + detailSuffix(s.Message), s.Reason, true,
 			first.ExitCode}
 	}
 
 	for _, c := range o.Status.Conditions {
 		switch {
 		case c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse:
-			return NotReadyCause{Message: "it is on no node" + detail(cmp.Or(c.Message, c.Reason)), Reason: c.Reason}
+			return NotReadyCause{Message: "it is on no node" + detailSuffix(cmp.Or(c.Message, c.Reason)), Reason: c.Reason}
 		case c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue:
 			return NotReadyCause{}
 		case c.Type == corev1.PodReady:
@@ -63,31 +63,31 @@ func DiagnosePod(o *corev1.Pod) NotReadyCause {
 	return cmp.Or(first, own)
 }
 
-func detail(message string) string {
+func detailSuffix(message string) string {
 	return model.PrefixIfNotEmpty(": ", FirstLine(strings.TrimSpace(message)))
 }
 
-func containerTrouble(o *corev1.Pod, s corev1.ContainerStatus) NotReadyCause {
+func diagnoseContainer(o *corev1.Pod, s corev1.ContainerStatus) NotReadyCause {
 	w := s.State.Waiting
 	ended := s.State.Terminated
 	last := s.LastTerminationState.Terminated
 	switch {
 	case w != nil && last != nil:
 		return NotReadyCause{fmt.Sprintf("waits (%s) after it ended with exit code %d%s", w.Reason, last.ExitCode,
-			detail(last.Message)), w.Reason, true, last.ExitCode}
+			detailSuffix(last.Message)), w.Reason, true, last.ExitCode}
 	case w != nil:
 		return NotReadyCause{
-			Message: fmt.Sprintf("waits (%s)%s", w.Reason, detail(w.Message)),
+			Message: fmt.Sprintf("waits (%s)%s", w.Reason, detailSuffix(w.Message)),
 			Reason:  w.Reason,
 			Stuck:   !slices.Contains([]string{"", "ContainerCreating", "PodInitializing"}, w.Reason),
 		}
 	case ended != nil:
 		return NotReadyCause{fmt.Sprintf("has ended with exit code %d%s", ended.ExitCode,
-			detail(cmp.Or(ended.Message, ended.Reason))),
+			detailSuffix(cmp.Or(ended.Message, ended.Reason))),
 			ended.Reason, ended.ExitCode != 0, ended.ExitCode}
 	}
 
-	c, probe := unpassed(o, s)
+	c, probe := pendingProbe(o, s)
 	if probe == nil {
 		return NotReadyCause{Message: "is not ready"}
 	}
@@ -97,12 +97,12 @@ func containerTrouble(o *corev1.Pod, s corev1.ContainerStatus) NotReadyCause {
 		what = "has not passed its startup"
 	}
 
-	_, text := probed(c, probe)
+	_, text := probeTarget(c, probe)
 	return NotReadyCause{Message: what + " probe (" + text + ")"}
 }
 
-// unpassed returns the probe that keeps a running container from being ready, or nil.
-func unpassed(o *corev1.Pod, s corev1.ContainerStatus) (*corev1.Container, *corev1.Probe) {
+// pendingProbe returns the probe that keeps a running container from being ready, or nil.
+func pendingProbe(o *corev1.Pod, s corev1.ContainerStatus) (*corev1.Container, *corev1.Probe) {
 	i := slices.IndexFunc(o.Spec.Containers, func(c corev1.Container) bool { return c.Name == s.Name })
 	if i < 0 || s.Ready || s.State.Waiting != nil || s.State.Terminated != nil {
 		return nil, nil
@@ -116,7 +116,7 @@ func unpassed(o *corev1.Pod, s corev1.ContainerStatus) (*corev1.Container, *core
 
 // FirstLine shortens a message of another program, which may be long, and may have control codes for a terminal.
 func FirstLine(text string) string {
-	const longest = 240
+	const maxRunes = 240
 	text, _, _ = strings.Cut(text, "\n")
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
@@ -124,8 +124,8 @@ func FirstLine(text string) string {
 		}
 		return r
 	}, text)
-	if r := []rune(text); len(r) > longest {
-		return string(r[:longest]) + "..."
+	if r := []rune(text); len(r) > maxRunes {
+		return string(r[:maxRunes]) + "..."
 	}
 	return text
 }

@@ -63,7 +63,7 @@ func TestTheChartLetsEachJobWatchItsInputsAndNothingElse(t *testing.T) {
 		for _, in := range source.Inputs(jobs, policy, source.LoadBalancerDefaults{}) {
 			need("list", in.GroupVersionResource(""), in.Query)
 			if need("watch", in.GroupVersionResource(""), in.Query); in.IsCustomResource() {
-				need("watch", definitions, source.Query{Name: in.GroupVersionResource("").GroupResource().String()})
+				need("watch", crdResource, source.Query{Name: in.GroupVersionResource("").GroupResource().String()})
 			}
 		}
 		for _, rule := range slices.Concat(slices.Collect(maps.Values(rights))...) {

@@ -18,8 +18,8 @@ import (
 type Reader struct {
 	client kubernetes.Interface
 
-	mu     sync.Mutex
-	groups map[string]func() (*metav1.APIResourceList, error) // by group and version
+	mu               sync.Mutex
+	discoveryByGroup map[string]func() (*metav1.APIResourceList, error) // by group and version
 }
 
 // NewReader returns a Reader. For custom resources, the client should come from Client.
@@ -54,7 +54,7 @@ func (r *Reader) TryVersions(k source.Kind, read func(source.Kind) error) error 
 // if it lacks the kind. Without the Gateway API, no policy of a vendor matters.
 func (r *Reader) versionsToTry(k source.Kind) ([]string, error) {
 	inUse := func(g gateway.Kind) bool {
-		versions, err := r.served(source.Kind{Group: g.Group, Resource: g.Resource, Versions: g.Versions})
+		versions, err := r.servedVersion(source.Kind{Group: g.Group, Resource: g.Resource, Versions: g.Versions})
 		return len(versions) > 0 && err == nil
 	}
 
@@ -64,17 +64,17 @@ func (r *Reader) versionsToTry(k source.Kind) ([]string, error) {
 		return nil, nil
 	case !k.IsGatewayAPI():
 	case k.Group == model.GatewayGroup || slices.ContainsFunc(gateway.Kinds(), inUse):
-		return r.served(k)
+		return r.servedVersion(k)
 	default:
 		return nil, nil
 	}
 	return k.Versions, nil
 }
 
-// served returns the best version in which the API has a kind, or none. Every account may ask.
-func (r *Reader) served(k source.Kind) ([]string, error) {
+// servedVersion returns the best version in which the API has a kind, or none. Every account may ask.
+func (r *Reader) servedVersion(k source.Kind) ([]string, error) {
 	for _, version := range k.Versions {
-		switch all, err := r.discover(k.GroupVersionResource(version).GroupVersion().String()); {
+		switch all, err := r.discoverResources(k.GroupVersionResource(version).GroupVersion().String()); {
 		case apierrors.IsNotFound(err):
 		case err != nil:
 			return nil, err
@@ -85,18 +85,18 @@ func (r *Reader) served(k source.Kind) ([]string, error) {
 	return nil, nil
 }
 
-func (r *Reader) discover(groupVersion string) (*metav1.APIResourceList, error) {
+func (r *Reader) discoverResources(groupVersion string) (*metav1.APIResourceList, error) {
 	r.mu.Lock()
-	ask := r.groups[groupVersion]
-	if ask == nil {
-		ask = sync.OnceValues(func() (*metav1.APIResourceList, error) {
+	fetch := r.discoveryByGroup[groupVersion]
+	if fetch == nil {
+		fetch = sync.OnceValues(func() (*metav1.APIResourceList, error) {
 			return r.client.Discovery().ServerResourcesForGroupVersion(groupVersion)
 		})
-		if r.groups == nil {
-			r.groups = map[string]func() (*metav1.APIResourceList, error){}
+		if r.discoveryByGroup == nil {
+			r.discoveryByGroup = map[string]func() (*metav1.APIResourceList, error){}
 		}
-		r.groups[groupVersion] = ask
+		r.discoveryByGroup[groupVersion] = fetch
 	}
 	r.mu.Unlock()
-	return ask()
+	return fetch()
 }

@@ -8,9 +8,9 @@ import (
 	"minato/internal/source"
 )
 
-// followNames watches each object of an Input by its name while the snapshots refer to it, so that no other one is ever
+// watchReferenced watches each object of an Input by its name while the snapshots refer to it, so that no other one is ever
 // requested. It ends with ctx.
-func (w *watcher) followNames(ctx context.Context, b *source.Builder, in source.Input) {
+func (w *watcher) watchReferenced(ctx context.Context, b *source.Builder, in source.Input) {
 	type watched struct {
 		users int // objects that name it
 		stop  context.CancelFunc
@@ -30,10 +30,10 @@ func (w *watcher) followNames(ctx context.Context, b *source.Builder, in source.
 			all[name] = &watched{stop: stop}
 			one := in
 			one.Query = source.QueryByName(name)
-			s := newStore(w.queue, one)
+			s := newReflectorStore(w.queue, one)
 			s.name = name
 			// There may be thousands of these, so they keep client-go's longer back-off.
-			running.Go(func() { w.reflector(s, nil).RunWithContext(life) })
+			running.Go(func() { w.newReflector(s, nil).RunWithContext(life) })
 		}
 		all[name].users++
 	}

@@ -38,45 +38,45 @@ type ResourceClient struct {
 func NewResourceClient(c kubernetes.Interface, k source.Kind, q source.Query) ResourceClient {
 	switch k.NewObject().(type) {
 	case *corev1.Service:
-		return typed(c.CoreV1().Services(q.Namespace), q)
+		return wrapTypedClient(c.CoreV1().Services(q.Namespace), q)
 	case *corev1.Endpoints:
-		return typed(c.CoreV1().Endpoints(q.Namespace), q)
+		return wrapTypedClient(c.CoreV1().Endpoints(q.Namespace), q)
 	case *corev1.Node:
-		return typed(c.CoreV1().Nodes(), q)
+		return wrapTypedClient(c.CoreV1().Nodes(), q)
 	case *corev1.Namespace:
-		return typed(c.CoreV1().Namespaces(), q)
+		return wrapTypedClient(c.CoreV1().Namespaces(), q)
 	case *corev1.Pod:
-		return typed(c.CoreV1().Pods(q.Namespace), q)
+		return wrapTypedClient(c.CoreV1().Pods(q.Namespace), q)
 	case *corev1.ConfigMap:
-		return typed(c.CoreV1().ConfigMaps(q.Namespace), q)
+		return wrapTypedClient(c.CoreV1().ConfigMaps(q.Namespace), q)
 	case *corev1.Secret:
-		return typed(c.CoreV1().Secrets(q.Namespace), q)
+		return wrapTypedClient(c.CoreV1().Secrets(q.Namespace), q)
 	case *discoveryv1.EndpointSlice:
-		return typed(c.DiscoveryV1().EndpointSlices(q.Namespace), q)
+		return wrapTypedClient(c.DiscoveryV1().EndpointSlices(q.Namespace), q)
 	case *networkingv1.Ingress:
-		return typed(c.NetworkingV1().Ingresses(q.Namespace), q)
+		return wrapTypedClient(c.NetworkingV1().Ingresses(q.Namespace), q)
 	case *networkingv1.IngressClass:
-		return typed(c.NetworkingV1().IngressClasses(), q)
+		return wrapTypedClient(c.NetworkingV1().IngressClasses(), q)
 	case *networkingv1.NetworkPolicy:
-		return typed(c.NetworkingV1().NetworkPolicies(q.Namespace), q)
+		return wrapTypedClient(c.NetworkingV1().NetworkPolicies(q.Namespace), q)
 	case *networkingv1.ServiceCIDR:
-		return typed(c.NetworkingV1().ServiceCIDRs(), q)
+		return wrapTypedClient(c.NetworkingV1().ServiceCIDRs(), q)
 	case *admissionv1.ValidatingWebhookConfiguration:
-		return typed(c.AdmissionregistrationV1().ValidatingWebhookConfigurations(), q)
+		return wrapTypedClient(c.AdmissionregistrationV1().ValidatingWebhookConfigurations(), q)
 	case *admissionv1.MutatingWebhookConfiguration:
-		return typed(c.AdmissionregistrationV1().MutatingWebhookConfigurations(), q)
+		return wrapTypedClient(c.AdmissionregistrationV1().MutatingWebhookConfigurations(), q)
 	case *appsv1.Deployment:
-		return typed(c.AppsV1().Deployments(q.Namespace), q)
+		return wrapTypedClient(c.AppsV1().Deployments(q.Namespace), q)
 	case *appsv1.DaemonSet:
-		return typed(c.AppsV1().DaemonSets(q.Namespace), q)
+		return wrapTypedClient(c.AppsV1().DaemonSets(q.Namespace), q)
 	case *appsv1.StatefulSet:
-		return typed(c.AppsV1().StatefulSets(q.Namespace), q)
+		return wrapTypedClient(c.AppsV1().StatefulSets(q.Namespace), q)
 	case *batchv1.Job:
-		return typed(c.BatchV1().Jobs(q.Namespace), q)
+		return wrapTypedClient(c.BatchV1().Jobs(q.Namespace), q)
 	case *batchv1.CronJob:
-		return typed(c.BatchV1().CronJobs(q.Namespace), q)
+		return wrapTypedClient(c.BatchV1().CronJobs(q.Namespace), q)
 	}
-	return typed(customClient{DynamicClient(c).Resource(k.GroupVersionResource(k.Versions[0])).Namespace(q.Namespace)}, q)
+	return wrapTypedClient(dynamicAdapter{DynamicClient(c).Resource(k.GroupVersionResource(k.Versions[0])).Namespace(q.Namespace)}, q)
 }
 
 // typedClient has the methods that all typed clients share.
@@ -86,14 +86,14 @@ type typedClient[O source.Object, L runtime.Object] interface {
 	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
-// customClient is a typedClient for custom resources.
-type customClient struct{ dynamic.ResourceInterface }
+// dynamicAdapter is a typedClient for custom resources.
+type dynamicAdapter struct{ dynamic.ResourceInterface }
 
-func (c customClient) Get(ctx context.Context, name string, o metav1.GetOptions) (source.Object, error) {
+func (c dynamicAdapter) Get(ctx context.Context, name string, o metav1.GetOptions) (source.Object, error) {
 	return c.ResourceInterface.Get(ctx, name, o)
 }
 
-func typed[O source.Object, L runtime.Object](c typedClient[O, L], q source.Query) ResourceClient {
+func wrapTypedClient[O source.Object, L runtime.Object](c typedClient[O, L], q source.Query) ResourceClient {
 	return ResourceClient{
 		query: q,
 		watch: c.Watch,
@@ -104,8 +104,8 @@ func typed[O source.Object, L runtime.Object](c typedClient[O, L], q source.Quer
 	}
 }
 
-// narrowed returns options with the selectors of a query.
-func narrowed(o metav1.ListOptions, q source.Query) metav1.ListOptions {
+// withSelectors returns options with the selectors of a query.
+func withSelectors(o metav1.ListOptions, q source.Query) metav1.ListOptions {
 	o.LabelSelector, o.FieldSelector = q.Labels, q.Fields
 	if q.Name != "" {
 		o.FieldSelector = strings.TrimPrefix(q.Fields+","+metav1.ObjectNameField+"="+fields.EscapeValue(q.Name), ",")
@@ -114,13 +114,13 @@ func narrowed(o metav1.ListOptions, q source.Query) metav1.ListOptions {
 }
 
 // List returns one page of the objects.
-func (r ResourceClient) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	return r.list(ctx, narrowed(o, r.query))
+func (r ResourceClient) List(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
+	return r.list(ctx, withSelectors(opts, r.query))
 }
 
 // Watch starts a watch of the objects.
-func (r ResourceClient) Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-	return r.watch(ctx, narrowed(o, r.query))
+func (r ResourceClient) Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
+	return r.watch(ctx, withSelectors(opts, r.query))
 }
 
 // Each yields all objects, page by page, and returns the resource version of their list.

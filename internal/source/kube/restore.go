@@ -15,63 +15,63 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// restorable is a lister that notices when etcd was restored from an older copy. An API server accepts a watch from a
+// restoreAwareLister is a lister that notices when etcd was restored from an older copy. An API server accepts a watch from a
 // version that it has not reached, and then sends nothing.
-type restorable struct {
+type restoreAwareLister struct {
 	lister
-	due    time.Time // when the API ends the last watch; zero after a list
-	outage bool      // a connection was refused since the last list
+	watchEndsAt time.Time // when the API ends the last watch; zero after a list
+	sawOutage   bool      // a connection was refused since the last list
 }
 
-// punctual is how close to its timeout a watch must end to count as unbroken.
-const punctual = 5 * time.Second
+// watchEndTolerance is how close to its timeout a watch must end to count as unbroken.
+const watchEndTolerance = 5 * time.Second
 
-func (r *restorable) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	return r.lister.List(ctx, r.startOver(ctx, o))
+func (r *restoreAwareLister) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+	return r.lister.List(ctx, r.prepareList(ctx, o))
 }
 
-func (r *restorable) Watch(ctx context.Context, o metav1.ListOptions) (w watch.Interface, err error) {
+func (r *restoreAwareLister) Watch(ctx context.Context, o metav1.ListOptions) (w watch.Interface, err error) {
 	if o.SendInitialEvents != nil {
-		o = r.startOver(ctx, o)
-	} else if isVersion(o.ResourceVersion) && (r.outage || (!r.due.IsZero() && time.Since(r.due).Abs() > punctual)) {
-		err = r.mayResume(ctx, o.ResourceVersion)
+		o = r.prepareList(ctx, o)
+	} else if isSpecificVersion(o.ResourceVersion) && (r.sawOutage || (!r.watchEndsAt.IsZero() && time.Since(r.watchEndsAt).Abs() > watchEndTolerance)) {
+		err = r.checkResumable(ctx, o.ResourceVersion)
 	}
 	if err == nil {
-		r.due = time.Now().Add(time.Duration(ptr.Deref(o.TimeoutSeconds, 0)) * time.Second)
+		r.watchEndsAt = time.Now().Add(time.Duration(ptr.Deref(o.TimeoutSeconds, 0)) * time.Second)
 		w, err = r.lister.Watch(ctx, o)
 	}
-	r.outage = r.outage || utilnet.IsConnectionRefused(err)
+	r.sawOutage = r.sawOutage || utilnet.IsConnectionRefused(err)
 	return w, err
 }
 
-// startOver returns the options for a list. After a restore, it is a consistent read.
-func (r *restorable) startOver(ctx context.Context, o metav1.ListOptions) metav1.ListOptions {
-	r.due = (time.Time{})
-	r.outage = false
-	if isVersion(o.ResourceVersion) {
-		if lost, _ := r.lost(ctx, o.ResourceVersion); lost { // the list itself reports errors
+// prepareList returns the options for a list. After a restore, it is a consistent read.
+func (r *restoreAwareLister) prepareList(ctx context.Context, o metav1.ListOptions) metav1.ListOptions {
+	r.watchEndsAt = (time.Time{})
+	r.sawOutage = false
+	if isSpecificVersion(o.ResourceVersion) {
+		if lost, _ := r.isVersionLost(ctx, o.ResourceVersion); lost { // the list itself reports errors
 			o.ResourceVersion = ""
 		}
 	}
 	return o
 }
 
-// mayResume decides about a watch that has broken. Its error makes the reflector list again, or wait.
-func (r *restorable) mayResume(ctx context.Context, version string) error {
-	switch lost, err := r.lost(ctx, version); {
+// checkResumable decides about a watch that has broken. Its error makes the reflector list again, or wait.
+func (r *restoreAwareLister) checkResumable(ctx context.Context, version string) error {
+	switch lost, err := r.isVersionLost(ctx, version); {
 	case apierrors.IsTimeout(err): // a server that lags; a list would only add to its load
 		return apierrors.NewTooManyRequestsError(err.Error())
 	case err != nil:
 		return err
-	case lost || r.outage: // during an outage, a restored etcd may have passed the version again
+	case lost || r.sawOutage: // during an outage, a restored etcd may have passed the version again
 		return apierrors.NewResourceExpired("the API may have other content now")
 	}
 	return nil
 }
 
-// lost reports whether the API is behind a version that it has had. The read is consistent, so the cache of a server
+// isVersionLost reports whether the API is behind a version that it has had. The read is consistent, so the cache of a server
 // that lags does not count.
-func (r *restorable) lost(ctx context.Context, version string) (bool, error) {
+func (r *restoreAwareLister) isVersionLost(ctx context.Context, version string) (bool, error) {
 	page, err := r.lister.List(ctx, metav1.ListOptions{Limit: 1})
 	if err != nil {
 		return false, err
@@ -84,5 +84,5 @@ func (r *restorable) lost(ctx context.Context, version string) (bool, error) {
 	return order < 0 || err != nil, nil
 }
 
-// isVersion is false for the values that mean the newest version, and any version.
-func isVersion(v string) bool { return v != "" && v != "0" }
+// isSpecificVersion is false for the values that mean the newest version, and any version.
+func isSpecificVersion(v string) bool { return v != "" && v != "0" }

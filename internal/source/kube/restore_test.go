@@ -106,9 +106,9 @@ func TestWatchesFollowARestoredEtcdWithinAMinute(t *testing.T) {
 			t.Run(fmt.Sprint(name, ", streamed ", streamed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					api, store := &versionedAPI{apiState: first}, cache.NewStore(cache.MetaNamespaceKeyFunc)
-					reflector := cache.NewReflectorWithOptions(listWatch(client, api), &corev1.Service{}, store,
-						cache.ReflectorOptions{Backoff: reconnection()})
-					go runOptional(t.Context(), reflector, 0, nil) // its own loop pauses by the real clock
+					reflector := cache.NewReflectorWithOptions(newListWatch(client, api), &corev1.Service{}, store,
+						cache.ReflectorOptions{Backoff: newWatchBackoff()})
+					go runOptionalReflector(t.Context(), reflector, 0, nil) // its own loop pauses by the real clock
 					time.Sleep(time.Minute)
 					for _, s := range c.states {
 						api.restart(s)

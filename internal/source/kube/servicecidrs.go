@@ -13,8 +13,8 @@ import (
 	"minato/internal/source"
 )
 
-// askAgain is how often an agent asks for ServiceCIDRs that the API does not have or forbids.
-const askAgain = 10 * time.Minute
+// serviceCIDRRetryInterval is how often an agent asks for ServiceCIDRs that the API does not have or forbids.
+const serviceCIDRRetryInterval = 10 * time.Minute
 
 // WatchServiceCIDRs calls changed with the ranges of all ServiceCIDRs, by name, whenever they may have changed. It ends
 // with ctx. If the API is older than Kubernetes 1.33, or the account lacks the right, it says so once, and asks rarely.
@@ -28,16 +28,16 @@ func WatchServiceCIDRs(ctx context.Context, client kubernetes.Interface, log *sl
 		}
 		changed(ranges)
 	}, cache.MetaNamespaceKeyFunc)
-	reflector := cache.NewReflector(listWatch(client, NewResourceClient(client, source.ServiceCIDRKind, source.Query{})),
+	reflector := cache.NewReflector(newListWatch(client, NewResourceClient(client, source.ServiceCIDRKind, source.Query{})),
 		new(networkingv1.ServiceCIDR), store, 0)
-	runOptional(ctx, reflector, askAgain, func(err error) {
+	runOptionalReflector(ctx, reflector, serviceCIDRRetryInterval, func(err error) {
 		log.Info("ServiceCIDRs cannot be read, so only the ranges of --service-cidr are guarded", "error", err)
 	})
 }
 
 // ParseServiceCIDR returns the valid ranges of a ServiceCIDR.
-func ParseServiceCIDR(o *networkingv1.ServiceCIDR) (ranges []netip.Prefix) {
-	for _, cidr := range o.Spec.CIDRs {
+func ParseServiceCIDR(serviceCIDR *networkingv1.ServiceCIDR) (ranges []netip.Prefix) {
+	for _, cidr := range serviceCIDR.Spec.CIDRs {
 		if p, err := netip.ParsePrefix(cidr); err == nil {
 			ranges = append(ranges, p)
 		}

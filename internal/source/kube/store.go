@@ -17,27 +17,27 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// store is a cache.ReflectorStore that stores nothing. It converts every object on arrival and queues it as an edit.
-type store struct {
-	queue   *queue
-	input   source.Input
-	name    model.ObjectName // of its only object, if the Input has Names
-	goType  reflect.Type
-	patient bool        // see queue.push
-	listed  atomic.Bool // at least once
+// reflectorStore is a cache.ReflectorStore that stores nothing. It converts every object on arrival and queues it as an edit.
+type reflectorStore struct {
+	queue     *editQueue
+	input     source.Input
+	name      model.ObjectName // of its only object, if the Input has Names
+	goType    reflect.Type
+	throttled bool        // see queue.push
+	listed    atomic.Bool // at least once
 }
 
-func newStore(q *queue, in source.Input) *store {
-	return &store{
-		queue:   q,
-		input:   in,
-		goType:  reflect.TypeOf(in.NewObject()),
-		patient: in.IsOneOf(source.EndpointSliceKind),
+func newReflectorStore(q *editQueue, in source.Input) *reflectorStore {
+	return &reflectorStore{
+		queue:     q,
+		input:     in,
+		goType:    reflect.TypeOf(in.NewObject()),
+		throttled: in.IsOneOf(source.EndpointSliceKind),
 	}
 }
 
-// convert takes an API object, or one that Transformer has converted.
-func (s *store) convert(obj any) (source.Converted, error) {
+// convertObject takes an API object, or one that Transformer has converted.
+func (s *reflectorStore) convertObject(obj any) (source.Converted, error) {
 	if c, ok := obj.(source.Converted); ok {
 		return c, nil
 	}
@@ -52,17 +52,17 @@ func (s *store) convert(obj any) (source.Converted, error) {
 	return c, nil
 }
 
-func (s *store) Add(obj any) error { return s.Update(obj) }
+func (s *reflectorStore) Add(obj any) error { return s.Update(obj) }
 
-func (s *store) Update(obj any) error {
-	c, err := s.convert(obj)
+func (s *reflectorStore) Update(obj any) error {
+	c, err := s.convertObject(obj)
 	if err == nil {
-		s.queue.push(s.patient, func(b *source.Batch) { s.input.Store(b, c) })
+		s.queue.push(s.throttled, func(b *source.Batch) { s.input.Store(b, c) })
 	}
 	return err
 }
 
-func (s *store) Delete(obj any) error {
+func (s *reflectorStore) Delete(obj any) error {
 	if reflect.TypeOf(obj) != s.goType {
 		return fmt.Errorf("the API gave a %T", obj)
 	}
@@ -70,15 +70,15 @@ func (s *store) Delete(obj any) error {
 		return s.Replace(nil, "")
 	}
 	name := model.NameOf(obj.(source.Object))
-	s.queue.push(s.patient, func(b *source.Batch) { s.input.Delete(b, name) })
+	s.queue.push(s.throttled, func(b *source.Batch) { s.input.Delete(b, name) })
 	return nil
 }
 
 // Replace processes a complete list.
-func (s *store) Replace(list []any, _ string) (err error) {
+func (s *reflectorStore) Replace(list []any, _ string) (err error) {
 	all := make([]source.Converted, len(list))
 	for i, obj := range list {
-		if all[i], err = s.convert(obj); err != nil {
+		if all[i], err = s.convertObject(obj); err != nil {
 			return err
 		}
 	}
@@ -87,30 +87,30 @@ func (s *store) Replace(list []any, _ string) (err error) {
 	return nil
 }
 
-func (s *store) Resync() error { return nil }
+func (s *reflectorStore) Resync() error { return nil }
 
 // Transformer makes a Reflector convert the objects of a streamed list one by one. So they are never all in memory at
 // the same time.
-func (s *store) Transformer() cache.TransformFunc {
-	return func(obj any) (any, error) { return s.convert(obj) }
+func (s *reflectorStore) Transformer() cache.TransformFunc {
+	return func(obj any) (any, error) { return s.convertObject(obj) }
 }
 
-// substitute carries out source.ForbiddenFailClosed.
-func (s *store) substitute(refused error) {
+// storePlaceholder carries out source.ForbiddenFailClosed.
+func (s *reflectorStore) storePlaceholder(readErr error) {
 	if !s.listed.Load() {
-		s.queue.push(false, func(b *source.Batch) { s.input.StoreResponse(b, s.name, nil, refused) })
+		s.queue.push(false, func(b *source.Batch) { s.input.StoreResponse(b, s.name, nil, readErr) })
 	}
 }
 
-// report carries out source.ForbiddenReport.
-func (s *store) report(refused bool) {
-	s.queue.push(false, func(b *source.Batch) { s.input.SetForbidden(b, refused) })
+// reportForbidden carries out source.ForbiddenReport.
+func (s *reflectorStore) reportForbidden(forbidden bool) {
+	s.queue.push(false, func(b *source.Batch) { s.input.SetForbidden(b, forbidden) })
 }
 
-// queue collects edits. Those that arrive while a batch is being processed form the next batch.
-type queue struct {
-	wake, wakePatient wake.Signal
-	reading           chan struct{} // full while patient edits must wait to be added
+// editQueue collects edits. Those that arrive while a batch is being processed form the next batch.
+type editQueue struct {
+	wake, wakeThrottled wake.Signal
+	throttleGate        chan struct{} // full while patient edits must wait to be added
 
 	mu    sync.Mutex
 	edits []func(*source.Batch)
@@ -120,23 +120,23 @@ type queue struct {
 // So after a thousand batches in a row, patient edits wait for the next half second. Waking up for each of them would
 // cost as much again, so their events stay unread until shortly before, unless there are very many.
 const (
-	patientBatches = 2 // a second
-	patientBurst   = 1000
-	readingTime    = 20 * time.Millisecond
-	manyEdits      = 200 // in a batch; fewer are read in a part of readingTime
+	throttledBatchRate  = 2 // a second
+	throttledBatchBurst = 1000
+	readWindow          = 20 * time.Millisecond
+	minLargeBatch       = 200 // in a batch; fewer are read in a part of readWindow
 )
 
-func newQueue() *queue {
-	return &queue{wake: wake.New(), wakePatient: wake.New(), reading: make(chan struct{}, 1)}
+func newEditQueue() *editQueue {
+	return &editQueue{wake: wake.New(), wakeThrottled: wake.New(), throttleGate: make(chan struct{}, 1)}
 }
 
 // push adds an edit. A patient one may wait until its turn.
-func (q *queue) push(patient bool, edit func(*source.Batch)) {
+func (q *editQueue) push(patient bool, edit func(*source.Batch)) {
 	signal := q.wake
 	if patient {
-		signal = q.wakePatient
-		q.reading <- struct{}{}
-		defer func() { <-q.reading }()
+		signal = q.wakeThrottled
+		q.throttleGate <- struct{}{}
+		defer func() { <-q.throttleGate }()
 	}
 	q.mu.Lock()
 	q.edits = append(q.edits, edit)
@@ -144,7 +144,7 @@ func (q *queue) push(patient bool, edit func(*source.Batch)) {
 	signal.Notify()
 }
 
-func (q *queue) drain() []func(*source.Batch) {
+func (q *editQueue) drain() []func(*source.Batch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	edits := q.edits
@@ -152,17 +152,17 @@ func (q *queue) drain() []func(*source.Batch) {
 	return edits
 }
 
-// feed passes the queued edits to b, in order, until ctx ends.
-func (q *queue) feed(ctx context.Context, b *source.Builder) {
-	limit := rate.NewLimiter(patientBatches, patientBurst)
+// applyEdits passes the queued edits to b, in order, until ctx ends.
+func (q *editQueue) applyEdits(ctx context.Context, b *source.Builder) {
+	limit := rate.NewLimiter(throttledBatchRate, throttledBatchBurst)
 	for last := 0; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-q.wake:
-		case <-q.wakePatient:
+		case <-q.wakeThrottled:
 			turn := limit.Reserve()
-			if !q.rest(ctx, turn.Delay(), last < manyEdits) {
+			if !q.waitForBatch(ctx, turn.Delay(), last < minLargeBatch) {
 				turn.Cancel() // or these turns would add up to minutes
 			}
 		}
@@ -177,23 +177,23 @@ func (q *queue) feed(ctx context.Context, b *source.Builder) {
 	}
 }
 
-// rest lets patient edits come together. It returns false if it ends early, because another edit has come or ctx has
+// waitForBatch lets patient edits come together. It returns false if it ends early, because another edit has come or ctx has
 // ended. If unread is set, further patient edits are added only at the end.
-func (q *queue) rest(ctx context.Context, d time.Duration, unread bool) (whole bool) {
-	if unread && d > readingTime {
-		q.reading <- struct{}{}
-		whole = q.pause(ctx, d-readingTime)
-		<-q.reading
+func (q *editQueue) waitForBatch(ctx context.Context, d time.Duration, unread bool) (whole bool) {
+	if unread && d > readWindow {
+		q.throttleGate <- struct{}{}
+		whole = q.sleepUnlessWoken(ctx, d-readWindow)
+		<-q.throttleGate
 		if !whole {
 			return false
 		}
-		d = readingTime
+		d = readWindow
 	}
-	return q.pause(ctx, d)
+	return q.sleepUnlessWoken(ctx, d)
 }
 
-// pause waits for a time. It returns false if it ends early, like rest.
-func (q *queue) pause(ctx context.Context, d time.Duration) (whole bool) {
+// sleepUnlessWoken waits for a time. It returns false if it ends early, like rest.
+func (q *editQueue) sleepUnlessWoken(ctx context.Context, d time.Duration) (whole bool) {
 	select {
 	case <-ctx.Done():
 		return false

@@ -40,21 +40,21 @@ type Tracker[V Policy | PolicySubject] struct {
 	convert func(source.Object) *V
 	notify  func()
 
-	mu       sync.Mutex
-	all      map[model.ObjectName]*V
-	changed  map[model.ObjectName]*V
-	version  uint64        // of the last event; 0 before the first list
-	advanced chan struct{} // closed and replaced when version changes
+	mu             sync.Mutex
+	objects        map[model.ObjectName]*V
+	changed        map[model.ObjectName]*V
+	version        uint64        // of the last event; 0 before the first list
+	versionChanged chan struct{} // closed and replaced when version changes
 }
 
 func newTracker[V Policy | PolicySubject](k source.Kind, notify func(), convert func(source.Object) *V) *Tracker[V] {
 	return &Tracker[V]{
-		kind:     k,
-		convert:  convert,
-		notify:   notify,
-		all:      map[model.ObjectName]*V{},
-		changed:  map[model.ObjectName]*V{},
-		advanced: make(chan struct{}),
+		kind:           k,
+		convert:        convert,
+		notify:         notify,
+		objects:        map[model.ObjectName]*V{},
+		changed:        map[model.ObjectName]*V{},
+		versionChanged: make(chan struct{}),
 	}
 }
 
@@ -96,8 +96,8 @@ func HasPolicies(ctx context.Context, client API) (bool, error) {
 
 // Run watches the API until ctx ends.
 func (t *Tracker[V]) Run(ctx context.Context, client API) {
-	cache.NewReflectorWithOptions(listWatch(client, NewResourceClient(client, t.kind, source.Query{})), t.kind.NewObject(),
-		trackerStore[V]{t}, cache.ReflectorOptions{Name: t.kind.Resource, Backoff: reconnection()}).RunWithContext(ctx)
+	cache.NewReflectorWithOptions(newListWatch(client, NewResourceClient(client, t.kind, source.Query{})), t.kind.NewObject(),
+		trackerStore[V]{t}, cache.ReflectorOptions{Name: t.kind.Resource, Backoff: newWatchBackoff()}).RunWithContext(ctx)
 }
 
 // WaitForSync returns when the Tracker has all objects, and has seen the write whose version lastWrite returns.
@@ -105,7 +105,7 @@ func (t *Tracker[V]) WaitForSync(ctx context.Context, lastWrite func(group, reso
 	for wanted := max(lastWrite(t.kind.Group, t.kind.Resource), 1); ; {
 		t.mu.Lock()
 		version := t.version
-		advanced := t.advanced
+		advanced := t.versionChanged
 		t.mu.Unlock()
 		if version >= wanted {
 			return nil
@@ -122,14 +122,14 @@ func (t *Tracker[V]) WaitForSync(ctx context.Context, lastWrite func(group, reso
 func (t *Tracker[V]) Get(name model.ObjectName) *V {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.all[name]
+	return t.objects[name]
 }
 
 // Len returns the number of objects.
 func (t *Tracker[V]) Len() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.all)
+	return len(t.objects)
 }
 
 // TakeChanges returns the objects that have changed since the last call. Deleted ones are nil.
@@ -143,14 +143,14 @@ func (t *Tracker[V]) TakeChanges() (changed map[model.ObjectName]*V) {
 	return changed
 }
 
-// set records a version of an object. The mutex is held.
-func (t *Tracker[V]) set(name model.ObjectName, v *V) {
-	if reflect.DeepEqual(t.all[name], v) {
+// setLocked records a version of an object. The mutex is held.
+func (t *Tracker[V]) setLocked(name model.ObjectName, v *V) {
+	if reflect.DeepEqual(t.objects[name], v) {
 		return
 	}
-	t.all[name], t.changed[name] = v, v
+	t.objects[name], t.changed[name] = v, v
 	if v == nil {
-		delete(t.all, name)
+		delete(t.objects, name)
 	}
 	t.notify()
 }
@@ -165,14 +165,14 @@ func (s trackerStore[V]) Update(obj any) error {
 	v := s.convert(obj.(source.Object))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.set(model.NameOf(obj.(source.Object)), v)
+	s.setLocked(model.NameOf(obj.(source.Object)), v)
 	return nil
 }
 
 func (s trackerStore[V]) Delete(obj any) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.set(model.NameOf(obj.(source.Object)), nil)
+	s.setLocked(model.NameOf(obj.(source.Object)), nil)
 	return nil
 }
 
@@ -186,12 +186,12 @@ func (s trackerStore[V]) Replace(list []any, version string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	for name := range s.all {
-		s.set(name, listed[name])
+	for name := range s.objects {
+		s.setLocked(name, listed[name])
 	}
 
 	for name, v := range listed {
-		s.set(name, v)
+		s.setLocked(name, v)
 	}
 	return nil
 }
@@ -202,11 +202,11 @@ func (s trackerStore[V]) UpdateResourceVersion(version string) {
 	defer s.mu.Unlock()
 	number, _ := strconv.ParseUint(version, 10, 64) // the API's versions are numbers
 	s.version = max(number, 1)
-	close(s.advanced)
-	s.advanced = make(chan struct{})
+	close(s.versionChanged)
+	s.versionChanged = make(chan struct{})
 }
 
 // NamespaceLabels includes the label that the API gives to every namespace.
-func NamespaceLabels(o *corev1.Namespace) map[string]string {
-	return labels.Merge(labels.Set{corev1.LabelMetadataName: o.Name}, o.Labels)
+func NamespaceLabels(ns *corev1.Namespace) map[string]string {
+	return labels.Merge(labels.Set{corev1.LabelMetadataName: ns.Name}, ns.Labels)
 }

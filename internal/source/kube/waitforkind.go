@@ -13,10 +13,10 @@ import (
 // WaitForKind returns when the API has a kind of custom resources, or a while after an error. The client should come
 // from Client.
 func WaitForKind(ctx context.Context, client kubernetes.Interface, kind schema.GroupVersionResource) {
-	l := &optional{client: DynamicClient(client), kind: kind, recheck: recheck}
+	l := &customResourceLister{client: DynamicClient(client), kind: kind, recheckInterval: defaultRecheckInterval}
 	if w, err := l.Watch(ctx, metav1.ListOptions{}); err == nil {
 		w.Stop()
 	} else {
-		_ = wake.Sleep(ctx, recheck) // the caller sees whether ctx has ended
+		_ = wake.Sleep(ctx, defaultRecheckInterval) // the caller sees whether ctx has ended
 	}
 }
