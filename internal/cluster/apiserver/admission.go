@@ -41,17 +41,17 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/admission/storage/storageobjectinuseprotection"
 )
 
-// admit builds the admission chain: upstream's default plugins in upstream's order, and notEnforced. It leaves out
+// buildAdmissionChain builds the admission chain: upstream's default plugins in upstream's order, and notEnforcedWarnings. It leaves out
 // NodeDeclaredFeatureValidator, because the kubelets declare no features. Plugins for webhooks and policies are built
 // when the first of these is configured.
-func (s *Server) admit(ctx context.Context, authz authorizer.Authorizer) (admission.Interface, error) {
+func (s *Server) buildAdmissionChain(ctx context.Context, authz authorizer.Authorizer) (admission.Interface, error) {
 	init, err := s.admissionInitializers(ctx, authz)
 	if err != nil {
 		return nil, err
 	}
 
 	plugins := admission.NewPlugins()
-	late := lateAdmission{s, ctx, init}
+	late := lazyAdmission{s, ctx, init}
 	var names []string
 	for _, p := range []struct {
 		name         string
@@ -108,10 +108,10 @@ func (s *Server) admissionInitializers(ctx context.Context, authz authorizer.Aut
 	config := controlplane.Config{
 		LoopbackClientConfig: s.loopback,
 		ExternalInformers:    s.informers,
-		APIResourceConfig:    served(),
+		APIResourceConfig:    servedResources(),
 	}
 
-	others, err := config.New(dialTransport(s.cfg.Dial), nil, s.resolver(), nil)
+	others, err := config.New(dialTransport(s.cfg.Dial), nil, s.serviceResolver(), nil)
 	if err != nil {
 		return nil, fmt.Errorf("configure admission: %w", err)
 	}

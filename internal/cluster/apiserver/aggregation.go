@@ -35,35 +35,35 @@ const proxyUser = "front-proxy-client"
 // has an APIService. Upstream's aggregator, which forwards the requests, is built when the first APIService names a
 // Service.
 type aggregation struct {
-	server *Server
-	crds   crdinformers.CustomResourceDefinitionInformer
-	config genericapiserver.Config
-	own    http.Handler // everything that this process serves itself
-	remote atomic.Pointer[apiserver.APIAggregator]
+	server     *Server
+	crds       crdinformers.CustomResourceDefinitionInformer
+	config     genericapiserver.Config
+	local      http.Handler // everything that this process serves itself
+	aggregator atomic.Pointer[apiserver.APIAggregator]
 }
 
 func (a *aggregation) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	remote := a.remote.Load()
+	remote := a.aggregator.Load()
 	if remote != nil && (r.URL.Path == "/apis" || strings.HasPrefix(r.URL.Path, "/apis/") ||
 		strings.HasPrefix(r.URL.Path, openAPIPath)) {
 		remote.GenericAPIServer.UnprotectedHandler().ServeHTTP(w, r)
 		return
 	}
-	a.own.ServeHTTP(w, r)
+	a.local.ServeHTTP(w, r)
 }
 
-// controllers makes the controllers of APIServices, and that of the ConfigMap from which the servers of aggregated APIs
+// newControllers makes the controllers of APIServices, and that of the ConfigMap from which the servers of aggregated APIs
 // learn how to authenticate this API and its users. run blocks until ctx ends.
-func (a *aggregation) controllers(ctx context.Context) (run func(), err error) {
+func (a *aggregation) newControllers(ctx context.Context) (run func(), err error) {
 	client, err := clientset.NewForConfig(a.server.loopback)
 	if err != nil {
 		return nil, fmt.Errorf("make the client for APIServices: %w", err)
 	}
 
-	factory := externalversions.NewSharedInformerFactory(client, resync)
+	factory := externalversions.NewSharedInformerFactory(client, resyncPeriod)
 	services := factory.Apiregistration().V1().APIServices()
 	register := autoregister.NewAutoRegisterController(services, client.ApiregistrationV1())
-	for _, service := range localServices() {
+	for _, service := range localAPIServices() {
 		register.AddAPIServiceToSyncOnStart(service)
 	}
 
@@ -73,11 +73,11 @@ func (a *aggregation) controllers(ctx context.Context) (run func(), err error) {
 		return nil, fmt.Errorf("watch APIServices: %w", err)
 	}
 
-	trust, err := a.trust()
+	trust, err := a.newAuthTrustController()
 	if err != nil {
 		return nil, err
 	}
-	if err := a.aggregateWhenNeeded(ctx, services.Informer()); err != nil {
+	if err := a.startAggregatorOnDemand(ctx, services.Informer()); err != nil {
 		return nil, err
 	}
 
@@ -101,16 +101,16 @@ func (a *aggregation) controllers(ctx context.Context) (run func(), err error) {
 
 		running.Wait()
 		factory.Shutdown()
-		if remote := a.remote.Load(); remote != nil {
+		if remote := a.aggregator.Load(); remote != nil {
 			remote.GenericAPIServer.Destroy()
 		}
 	}, nil
 }
 
-// aggregateWhenNeeded builds the aggregator when the first APIService names a Service.
-func (a *aggregation) aggregateWhenNeeded(ctx context.Context, services cache.SharedInformer) error {
+// startAggregatorOnDemand builds the aggregator when the first APIService names a Service.
+func (a *aggregation) startAggregatorOnDemand(ctx context.Context, services cache.SharedInformer) error {
 	aggregate := sync.OnceFunc(func() {
-		if err := a.aggregate(ctx); err != nil {
+		if err := a.startAggregator(ctx); err != nil {
 			a.server.cfg.Log.Error("cannot serve aggregated APIs", "error", err)
 		}
 	})
@@ -129,10 +129,10 @@ func (a *aggregation) aggregateWhenNeeded(ctx context.Context, services cache.Sh
 	return nil
 }
 
-// trust returns the controller that publishes the ConfigMap kube-system/extension-apiserver-authentication. Whoever has
+// newAuthTrustController returns the controller that publishes the ConfigMap kube-system/extension-apiserver-authentication. Whoever has
 // a certificate for proxyUser can claim to be any user there. So these certificates have an authority of their own,
 // which signs no certificate requests.
-func (a *aggregation) trust() (*clusterauthenticationtrust.Controller, error) {
+func (a *aggregation) newAuthTrustController() (*clusterauthenticationtrust.Controller, error) {
 	clients, err := dynamiccertificates.NewStaticCAContent("clients", a.server.CACertPEM())
 	if err != nil {
 		return nil, fmt.Errorf("use the certificate authority: %w", err)
@@ -155,8 +155,8 @@ func (a *aggregation) trust() (*clusterauthenticationtrust.Controller, error) {
 		}, a.server.client), nil
 }
 
-// aggregate builds upstream's aggregator in front of this process's own API.
-func (a *aggregation) aggregate(ctx context.Context) error {
+// startAggregator builds upstream's aggregator in front of this process's own API.
+func (a *aggregation) startAggregator(ctx context.Context) error {
 	pair, err := a.server.proxyPKI.ClientCert("client", proxyUser)
 	if err != nil {
 		return err
@@ -169,12 +169,12 @@ func (a *aggregation) aggregate(ctx context.Context) error {
 		ExtraConfig: apiserver.ExtraConfig{
 			ProxyClientCertFile: pair.File,
 			ProxyClientKeyFile:  pair.File,
-			ServiceResolver:     a.server.resolver(),
+			ServiceResolver:     a.server.serviceResolver(),
 			ProxyTransport:      dialTransport(a.server.cfg.Dial),
 		},
 	}
 
-	remote, err := config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(a.own))
+	remote, err := config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(a.local))
 	if err != nil {
 		return fmt.Errorf("make the aggregator: %w", err)
 	}
@@ -191,45 +191,45 @@ func (a *aggregation) aggregate(ctx context.Context) error {
 		}
 	}
 
-	a.remote.Store(remote)
+	a.aggregator.Store(remote)
 	return nil
 }
 
-// localServices returns the APIServices of the group versions that this process serves, except those of custom
+// localAPIServices returns the APIServices of the group versions that this process serves, except those of custom
 // resources.
 //
 // The label makes upstream's controller delete those that a later release no longer serves. Otherwise, discovery would
 // list them forever.
-func localServices() (services []*apiregistrationv1.APIService) {
-	for gv := range served().GroupVersionConfigs {
+func localAPIServices() (services []*apiregistrationv1.APIService) {
+	for gv := range servedResources().GroupVersionConfigs {
 		if gv.Group != apiregistrationv1.GroupName {
-			services = append(services, apiService(gv, 17000, 15))
+			services = append(services, newAPIService(gv, 17000, 15))
 		}
 	}
-	services = append(services, apiService(apiextensionsv1.SchemeGroupVersion, 17000, 15))
+	services = append(services, newAPIService(apiextensionsv1.SchemeGroupVersion, 17000, 15))
 	for _, s := range services {
 		s.Labels = map[string]string{autoregister.AutoRegisterManagedLabel: "onstart"}
 	}
 	return services
 }
 
-// metricsService returns the APIService of metrics.k8s.io. Unlike the others, it can be replaced by that of a
+// metricsAPIService returns the APIService of metrics.k8s.io. Unlike the others, it can be replaced by that of a
 // metrics-server for good. If a user deletes it, it stays away until the next start: while it exists, Helm refuses to
 // install a metrics-server.
-func metricsService() *apiregistrationv1.APIService {
-	return apiService(metricsv1beta1.SchemeGroupVersion, 100, 100)
+func metricsAPIService() *apiregistrationv1.APIService {
+	return newAPIService(metricsv1beta1.SchemeGroupVersion, 100, 100)
 }
 
-// apiService returns the APIService of a group version that this process serves. The aggregator sorts groups and their
+// newAPIService returns the APIService of a group version that this process serves. The aggregator sorts groups and their
 // versions by priority.
-func apiService(gv schema.GroupVersion, group, version int32) *apiregistrationv1.APIService {
+func newAPIService(gv schema.GroupVersion, groupPriority, versionPriority int32) *apiregistrationv1.APIService {
 	return &apiregistrationv1.APIService{
 		ObjectMeta: metav1.ObjectMeta{Name: gv.Version + "." + gv.Group},
 		Spec: apiregistrationv1.APIServiceSpec{
 			Group:                gv.Group,
 			Version:              gv.Version,
-			GroupPriorityMinimum: group,
-			VersionPriority:      version,
+			GroupPriorityMinimum: groupPriority,
+			VersionPriority:      versionPriority,
 		},
 	}
 }

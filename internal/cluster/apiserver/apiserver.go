@@ -80,19 +80,19 @@ var ErrServiceCIDRChanged = errors.New("the ranges of ClusterIPs cannot be chang
 type Server struct {
 	*Credentials
 	*PodIndex
-	cfg       Config
-	store     *store.Store
-	etcd      *clientv3.Client // of the store
-	own       *ownDialer       // of the loopback client
-	client    kubernetes.Interface
-	informers informers.SharedInformerFactory
-	crds      *apiextensions.CustomResourceDefinitions
-	dormant   *dormant
-	metrics   *runtime.Scheme // of metrics.k8s.io
-	newPolicy bool            // the stored policy is that of another release
-	services  *systemServices
-	nodePorts *nodePorts
-	aggregate func() // runs the controllers of aggregated APIs
+	cfg            Config
+	store          *store.Store
+	etcd           *clientv3.Client // of the store
+	loopbackDialer *loopbackDialer  // of the loopback client
+	client         kubernetes.Interface
+	informers      informers.SharedInformerFactory
+	crds           *apiextensions.CustomResourceDefinitions
+	lazyCRDs       *lazyCRDs
+	metricsScheme  *runtime.Scheme // of metrics.k8s.io
+	policyOutdated bool            // the stored policy is that of another release
+	systemServices *systemServices
+	nodePorts      *nodePortRegistry
+	runAggregation func() // runs the controllers of aggregated APIs
 
 	secretTokens serviceaccount.TokenGenerator
 
@@ -112,15 +112,15 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 
 	cfg.EventTTL = cmp.Or(cfg.EventTTL, time.Hour)
-	s := &Server{cfg: cfg, metrics: metrics.NewScheme(), own: newOwnDialer(), done: make(chan struct{})}
+	s := &Server{cfg: cfg, metricsScheme: metrics.NewScheme(), loopbackDialer: newLoopbackDialer(), done: make(chan struct{})}
 	ctx, s.cancel = context.WithCancelCause(ctx)
 	if err := s.start(ctx); err != nil {
 		s.cancel(nil)
-		s.own.end()
+		s.loopbackDialer.cancel()
 		for _, l := range cfg.Listeners {
 			l.Close()
 		}
-		s.close()
+		s.closeStore()
 		return nil, err
 	}
 	return s, nil
@@ -128,7 +128,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 
 func (s *Server) start(ctx context.Context) error {
 	bridgeLogs(s.cfg.Log)
-	endOnFatal(s.cancel)
+	interceptFatal(s.cancel)
 	if err := kubeversion.Set(); err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (s *Server) start(ctx context.Context) error {
 	}
 
 	s.etcd = s.store.NewClient()
-	generic, err := s.build(ctx)
+	generic, err := s.buildServer(ctx)
 	if err != nil {
 		return err
 	}
@@ -176,15 +176,15 @@ func (s *Server) run(ctx context.Context, serve func(context.Context) error) {
 	s.informers.Start(ctx.Done())
 	s.running.Go(func() {
 		defer s.cancel(nil)
-		defer s.own.end()
+		defer s.loopbackDialer.cancel()
 		if err := serve(ctx); err != nil {
 			s.err = fmt.Errorf("run the API: %w", err)
 		}
 	})
 
-	s.running.Go(s.aggregate)
-	s.running.Go(func() { s.renew(ctx) })
-	s.running.Go(func() { s.services.keep(ctx, s.informers.Core().V1().Services().Informer()) })
+	s.running.Go(s.runAggregation)
+	s.running.Go(func() { s.runCertRenewal(ctx) })
+	s.running.Go(func() { s.systemServices.run(ctx, s.informers.Core().V1().Services().Informer()) })
 	go func() {
 		select {
 		case <-s.store.Stopped():
@@ -202,13 +202,13 @@ func (s *Server) run(ctx context.Context, serve func(context.Context) error) {
 			}
 		}
 
-		s.close()
+		s.closeStore()
 		close(s.done)
 	}()
 }
 
-// close closes the store.
-func (s *Server) close() {
+// closeStore closes the store.
+func (s *Server) closeStore() {
 	if s.store == nil {
 		return
 	}

@@ -21,21 +21,21 @@ import (
 	"k8s.io/kubernetes/pkg/serviceaccount"
 )
 
-// tokens signs and verifies ServiceAccount tokens.
-type tokens struct {
-	issuer    string
-	generator serviceaccount.TokenGenerator
-	inSecrets serviceaccount.TokenGenerator // see secrettokens.go
-	keys      serviceaccount.PublicKeysGetter
+// tokenConfig signs and verifies ServiceAccount tokens.
+type tokenConfig struct {
+	issuer          string
+	generator       serviceaccount.TokenGenerator
+	legacyGenerator serviceaccount.TokenGenerator // see secrettokens.go
+	keys            serviceaccount.PublicKeysGetter
 }
 
-func newTokens(clusterDomain string, key *ecdsa.PrivateKey) (tokens, error) {
-	t := tokens{issuer: "https://kubernetes.default.svc." + clusterDomain}
+func newTokenConfig(clusterDomain string, key *ecdsa.PrivateKey) (tokenConfig, error) {
+	t := tokenConfig{issuer: "https://kubernetes.default.svc." + clusterDomain}
 	var err error
 	if t.generator, err = serviceaccount.JWTTokenGenerator(t.issuer, key); err != nil {
 		return t, fmt.Errorf("prepare ServiceAccount tokens: %w", err)
 	}
-	if t.inSecrets, err = serviceaccount.JWTTokenGenerator(serviceaccount.LegacyIssuer, key); err != nil {
+	if t.legacyGenerator, err = serviceaccount.JWTTokenGenerator(serviceaccount.LegacyIssuer, key); err != nil {
 		return t, fmt.Errorf("prepare ServiceAccount tokens: %w", err)
 	}
 	if t.keys, err = serviceaccount.StaticPublicKeysGetter([]any{key.Public()}); err != nil {
@@ -44,11 +44,11 @@ func newTokens(clusterDomain string, key *ecdsa.PrivateKey) (tokens, error) {
 	return t, nil
 }
 
-func (t tokens) audiences() authenticator.Audiences { return authenticator.Audiences{t.issuer} }
+func (t tokenConfig) audiences() authenticator.Audiences { return authenticator.Audiences{t.issuer} }
 
-// authenticate identifies users by client certificate or ServiceAccount token. A request with neither comes from
+// newAuthenticator identifies users by client certificate or ServiceAccount token. A request with neither comes from
 // system:anonymous. A request with an invalid token is refused.
-func authenticate(ca dynamiccertificates.CAContentProvider, t tokens, client kubernetes.Interface,
+func newAuthenticator(ca dynamiccertificates.CAContentProvider, t tokenConfig, client kubernetes.Interface,
 	inf informers.SharedInformerFactory, expiring *expiringClients) (authenticator.Request, error) {
 	core := inf.Core().V1()
 	webhooks := inf.Admissionregistration().V1()
@@ -59,7 +59,7 @@ func authenticate(ca dynamiccertificates.CAContentProvider, t tokens, client kub
 	getter := serviceaccountgetter.NewGetterFromClient(client, secrets, core.ServiceAccounts().Lister(),
 		core.Pods().Lister(), core.Nodes().Lister(), webhooks.ValidatingWebhookConfigurations().Lister(),
 		webhooks.MutatingWebhookConfigurations().Lister())
-	inSecrets, err := t.authenticateSecrets(getter, client)
+	inSecrets, err := t.newLegacyAuthenticator(getter, client)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func authenticate(ca dynamiccertificates.CAContentProvider, t tokens, client kub
 	token := tokenunion.New(serviceaccount.JWTTokenAuthenticator([]string{t.issuer}, t.keys, t.audiences(),
 		serviceaccount.NewValidator(getter)), inSecrets)
 	known := group.NewAuthenticatedGroupAdder(union.New(
-		expiring.observe(x509.NewDynamic(ca.VerifyOptions, x509.CommonNameUserConversion)),
+		expiring.wrapAuthenticator(x509.NewDynamic(ca.VerifyOptions, x509.CommonNameUserConversion)),
 		bearertoken.New(token),
 		websocket.NewProtocolAuthenticator(token),
 	))

@@ -14,9 +14,9 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/auth/authorizer/rbac"
 )
 
-// authorize returns an RBAC authorizer. system:masters is allowed everything, even before the roles are read.
+// newAuthorizer returns an RBAC authorizer. system:masters is allowed everything, even before the roles are read.
 // Upstream's Node authorizer is left out: it isolates nodes from each other, and here all nodes are one process.
-func authorize(inf informers.SharedInformerFactory) (authorizer.Authorizer, authorizer.RuleResolver, error) {
+func newAuthorizer(inf informers.SharedInformerFactory) (authorizer.Authorizer, authorizer.RuleResolver, error) {
 	v1 := inf.Rbac().V1()
 	roles := rbac.New(
 		&rbac.RoleGetter{Lister: v1.Roles().Lister()},
@@ -36,13 +36,13 @@ func authorize(inf informers.SharedInformerFactory) (authorizer.Authorizer, auth
 // awaitRoles holds requests back until the roles are read. Otherwise, the clients that have waited for a new process
 // would be told that they lack their rights.
 func awaitRoles(synced ...cache.InformerSynced) authorizer.AuthorizerFunc {
-	var read atomic.Bool
+	var rolesSynced atomic.Bool
 	return func(ctx context.Context, _ authorizer.Attributes) (authorizer.Decision, string, error) {
-		if !read.Load() {
+		if !rolesSynced.Load() {
 			if !cache.WaitForCacheSync(ctx.Done(), synced...) {
 				return authorizer.DecisionNoOpinion, "", errors.New("the roles are not read yet")
 			}
-			read.Store(true)
+			rolesSynced.Store(true)
 		}
 		return authorizer.DecisionNoOpinion, "", nil
 	}

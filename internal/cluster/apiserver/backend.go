@@ -23,15 +23,15 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// backend connects upstream's storage of one resource to the store in this process. Upstream's own factory would open
+// storageBackend connects upstream's storage of one resource to the store in this process. Upstream's own factory would open
 // one or two gRPC connections for each of some seventy resources, with buffers and goroutines at both ends.
-type backend struct{ store *store.Store }
+type storageBackend struct{ store *store.Store }
 
-// direct is a generic.StorageDecorator without a cache: every read goes to the store.
-func (b backend) direct(cfg *storagebackend.ConfigForResource, prefix string, _ func(runtime.Object) (string, error),
+// newUncachedStorage is a generic.StorageDecorator without a cache: every read goes to the store.
+func (b storageBackend) newUncachedStorage(cfg *storagebackend.ConfigForResource, prefix string, _ func(runtime.Object) (string, error),
 	newObject, newList func() runtime.Object, _ storage.AttrFunc, _ storage.IndexerFuncs, _ *cache.Indexers,
 ) (storage.Interface, factory.DestroyFunc, error) {
-	kube, compactor, disconnect, err := b.connect(cfg, prefix)
+	kube, compactor, disconnect, err := b.newClient(cfg, prefix)
 	if err != nil {
 		return nil, nil, fmt.Errorf("store %s: %w", cfg.GroupResource, err)
 	}
@@ -46,25 +46,25 @@ func (b backend) direct(cfg *storagebackend.ConfigForResource, prefix string, _ 
 	}
 
 	// Subresources share the storage, and each of them destroys it.
-	return bookmarking{etcd3.NewStoreWithUnsafeCorruptObjectDeletion(s, cfg.GroupResource)},
+	return bookmarkingStorage{etcd3.NewStoreWithUnsafeCorruptObjectDeletion(s, cfg.GroupResource)},
 		sync.OnceFunc(func() { s.Close(); disconnect() }), nil
 }
 
-// bookmarking sends the bookmarks that upstream leaves to a watch cache. Without them, the version of a quiet watch
+// bookmarkingStorage sends the bookmarks that upstream leaves to a watch cache. Without them, the version of a quiet watch
 // expires, and its client has to list again every few minutes.
-type bookmarking struct{ storage.Interface }
+type bookmarkingStorage struct{ storage.Interface }
 
-func (b bookmarking) Watch(ctx context.Context, key string, o storage.ListOptions) (watch.Interface, error) {
+func (b bookmarkingStorage) Watch(ctx context.Context, key string, o storage.ListOptions) (watch.Interface, error) {
 	o.ProgressNotify = o.ProgressNotify || o.Predicate.AllowWatchBookmarks
 	return b.Interface.Watch(ctx, key, o)
 }
 
-// cached is a generic.StorageDecorator with upstream's watch cache, which serves watches and most reads from memory.
-func (b backend) cached(cfg *storagebackend.ConfigForResource, prefix string, key func(runtime.Object) (string, error),
+// newCachedStorage is a generic.StorageDecorator with upstream's watch cache, which serves watches and most reads from memory.
+func (b storageBackend) newCachedStorage(cfg *storagebackend.ConfigForResource, prefix string, key func(runtime.Object) (string, error),
 	newObject, newList func() runtime.Object, attrs storage.AttrFunc, triggers storage.IndexerFuncs,
 	indexers *cache.Indexers,
 ) (storage.Interface, factory.DestroyFunc, error) {
-	s, destroy, err := b.direct(cfg, prefix, key, newObject, newList, attrs, triggers, indexers)
+	s, destroy, err := b.newUncachedStorage(cfg, prefix, key, newObject, newList, attrs, triggers, indexers)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -105,12 +105,12 @@ func (b backend) cached(cfg *storagebackend.ConfigForResource, prefix string, ke
 	return d, sync.OnceFunc(func() { stopTrimming(); d.Stop(); c.Stop(); destroy() }), nil
 }
 
-// named is a client with an endpoint. Upstream asks the endpoint for its version, to find out whether the store can
+// clientWithEndpoint is a client with an endpoint. Upstream asks the endpoint for its version, to find out whether the store can
 // report the progress of a watch. Only then does the cache serve consistent reads.
-type named struct{ *clientv3.Client }
+type clientWithEndpoint struct{ *clientv3.Client }
 
-func (named) Endpoints() []string { return []string{"minato"} }
+func (clientWithEndpoint) Endpoints() []string { return []string{"minato"} }
 
-func checkFeatures(ctx context.Context, client *clientv3.Client) {
-	feature.DefaultFeatureSupportChecker.CheckClient(ctx, named{client}, storage.RequestWatchProgress)
+func checkEtcdFeatures(ctx context.Context, client *clientv3.Client) {
+	feature.DefaultFeatureSupportChecker.CheckClient(ctx, clientWithEndpoint{client}, storage.RequestWatchProgress)
 }

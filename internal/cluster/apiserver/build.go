@@ -34,15 +34,15 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// resync is the default resync period of the informers. It must not be zero, because then handlers that ask for another
+// resyncPeriod is the default resync period of the informers. It must not be zero, because then handlers that ask for another
 // period would get no resync at all.
-const resync = 12 * time.Hour
+const resyncPeriod = 12 * time.Hour
 
-// build creates the server in the order of its dependencies: certificates, a client of its own API, authentication and
+// buildServer creates the server in the order of its dependencies: certificates, a client of its own API, authentication and
 // authorization, resources.
-func (s *Server) build(ctx context.Context) (*genericapiserver.GenericAPIServer, error) {
+func (s *Server) buildServer(ctx context.Context) (*genericapiserver.GenericAPIServer, error) {
 	cfg := genericapiserver.NewConfig(legacyscheme.Codecs)
-	if err := s.secure(cfg); err != nil {
+	if err := s.configureTLS(cfg); err != nil {
 		return nil, err
 	}
 
@@ -51,7 +51,7 @@ func (s *Server) build(ctx context.Context) (*genericapiserver.GenericAPIServer,
 		return nil, fmt.Errorf("make the API server's own client: %w", err)
 	}
 
-	s.informers = informers.NewSharedInformerFactoryWithOptions(s.client, resync,
+	s.informers = informers.NewSharedInformerFactoryWithOptions(s.client, resyncPeriod,
 		informers.WithTransform(withoutManagedFields))
 	if s.PodIndex, err = newPodIndex(s.informers); err != nil {
 		return nil, fmt.Errorf("make the index of pods: %w", err)
@@ -62,33 +62,33 @@ func (s *Server) build(ctx context.Context) (*genericapiserver.GenericAPIServer,
 		return nil, err
 	}
 
-	tokens, err := newTokens(s.cfg.ClusterDomain, key)
+	tokens, err := newTokenConfig(s.cfg.ClusterDomain, key)
 	if err != nil {
 		return nil, err
 	}
 
-	authz, rules, err := authorize(s.informers)
+	authz, rules, err := newAuthorizer(s.informers)
 	if err != nil {
 		return nil, err
 	}
 
 	cfg.Authorization.Authorizer = authz
 	cfg.Authentication.APIAudiences = tokens.audiences()
-	s.secretTokens = tokens.inSecrets
-	cfg.Authentication.Authenticator, err = authenticate(cfg.SecureServing.ClientCA, tokens, s.client, s.informers,
+	s.secretTokens = tokens.legacyGenerator
+	cfg.Authentication.Authenticator, err = newAuthenticator(cfg.SecureServing.ClientCA, tokens, s.client, s.informers,
 		s.expiring)
 	if err != nil {
 		return nil, err
 	}
-	if cfg.AdmissionControl, err = s.admit(ctx, authz); err != nil {
+	if cfg.AdmissionControl, err = s.buildAdmissionChain(ctx, authz); err != nil {
 		return nil, err
 	}
 
 	cfg.AuditBackend = auditLog{s.cfg.Log}
 	cfg.AuditPolicyRuleEvaluator = auditLog{}
-	s.describe(cfg)
-	checkFeatures(ctx, s.etcd)
-	if s.newPolicy, err = (seeder{s.etcd, cfg.RESTOptionsGetter, s.cfg.ServiceCIDRs}).seed(ctx); err != nil {
+	s.configureDiscoveryAndStorage(cfg)
+	checkEtcdFeatures(ctx, s.etcd)
+	if s.policyOutdated, err = (seeder{s.etcd, cfg.RESTOptionsGetter, s.cfg.ServiceCIDRs}).seed(ctx); err != nil {
 		return nil, err
 	}
 
@@ -97,15 +97,15 @@ func (s *Server) build(ctx context.Context) (*genericapiserver.GenericAPIServer,
 			return nil, err
 		}
 	}
-	return s.assemble(ctx, cfg, tokens, rules)
+	return s.assembleServer(ctx, cfg, tokens, rules)
 }
 
-// secure sets the listeners, the serving certificate and the configuration of the process's own clients.
-func (s *Server) secure(cfg *genericapiserver.Config) error {
+// configureTLS sets the listeners, the serving certificate and the configuration of the process's own clients.
+func (s *Server) configureTLS(cfg *genericapiserver.Config) error {
 	names := []string{"localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc",
 		"kubernetes.default.svc." + s.cfg.ClusterDomain}
 	addrs := []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.IPv6Loopback(), s.cfg.AdvertiseAddr.Addr(),
-		firstAddr(s.cfg.ServiceCIDRs[0])}
+		apiServiceIP(s.cfg.ServiceCIDRs[0])}
 	if _, err := s.pki.ServerCert(s.serving.Name(), names, addrs); err != nil {
 		return err
 	}
@@ -128,16 +128,16 @@ func (s *Server) secure(cfg *genericapiserver.Config) error {
 		},
 	}
 
-	s.loopback.Dial = s.own.dial
+	s.loopback.Dial = s.loopbackDialer.dial
 	s.loopback.DisableCompression = true
 	s.loopback.WarningHandler = rest.NoWarnings{} // warnings about deprecated APIs are for users
 	cfg.LoopbackClientConfig = s.loopback
 	return nil
 }
 
-// describe sets the API's documentation, discovery and version, and where it stores its objects.
-func (s *Server) describe(cfg *genericapiserver.Config) {
-	cfg.OpenAPIV3Config = genericapiserver.DefaultOpenAPIV3Config(openapi.GetOpenAPIDefinitions, s.namer())
+// configureDiscoveryAndStorage sets the API's documentation, discovery and version, and where it stores its objects.
+func (s *Server) configureDiscoveryAndStorage(cfg *genericapiserver.Config) {
+	cfg.OpenAPIV3Config = genericapiserver.DefaultOpenAPIV3Config(openapi.GetOpenAPIDefinitions, s.definitionNamer())
 	cfg.OpenAPIV3Config.Info.Title = "Kubernetes"
 
 	// Without this function, the first builder of documents would set one that refers to all definitions, forever.
@@ -145,13 +145,13 @@ func (s *Server) describe(cfg *genericapiserver.Config) {
 		return apiopenapi.GetOperationIDAndTags(r.(*restfuladapter.RouteAdapter).Route)
 	}
 
-	cfg.SkipOpenAPIInstallation = true // describeAll does it
+	cfg.SkipOpenAPIInstallation = true // installOpenAPI does it
 	cfg.EffectiveVersion = newEffectiveVersion()
 	cfg.AggregatedDiscoveryGroupManager = aggregated.NewResourceManager("apis")
-	cfg.MergedResourceConfig = served()
+	cfg.MergedResourceConfig = servedResources()
 	cfg.PublicAddress = s.cfg.AdvertiseAddr.Addr().AsSlice()
 	cfg.EnableProfiling = false
-	cfg.LongRunningFunc = longRunning()
+	cfg.LongRunningFunc = longRunningCheck()
 	cfg.RESTOptionsGetter = storageOptions{
 		store:     s.store,
 		scheme:    legacyscheme.Scheme,
@@ -160,20 +160,20 @@ func (s *Server) describe(cfg *genericapiserver.Config) {
 	}
 }
 
-// namer returns the names of all types in OpenAPI documents.
-func (s *Server) namer() *apiopenapi.DefinitionNamer {
-	return apiopenapi.NewDefinitionNamer(legacyscheme.Scheme, apiextensions.Scheme, aggregatorscheme.Scheme, s.metrics)
+// definitionNamer returns the names of all types in OpenAPI documents.
+func (s *Server) definitionNamer() *apiopenapi.DefinitionNamer {
+	return apiopenapi.NewDefinitionNamer(legacyscheme.Scheme, apiextensions.Scheme, aggregatorscheme.Scheme, s.metricsScheme)
 }
 
-func (s *Server) assemble(ctx context.Context, cfg *genericapiserver.Config, tokens tokens,
+func (s *Server) assembleServer(ctx context.Context, cfg *genericapiserver.Config, tokens tokenConfig,
 	rules authorizer.RuleResolver) (*genericapiserver.GenericAPIServer, error) {
-	s.dormant = &dormant{etcd: s.etcd, stopping: ctx.Done(), kinds: map[schema.GroupResource]chan struct{}{}}
-	crds, err := s.customResources(cfg)
+	s.lazyCRDs = &lazyCRDs{etcd: s.etcd, stopping: ctx.Done(), activated: map[schema.GroupResource]chan struct{}{}}
+	crds, err := s.buildCRDServer(cfg)
 	if err != nil {
 		return nil, err
 	}
 
-	s.dormant.crds = crds.Informers.Apiextensions().V1().CustomResourceDefinitions().Lister()
+	s.lazyCRDs.crds = crds.Informers.Apiextensions().V1().CustomResourceDefinitions().Lister()
 	aggregation := &aggregation{
 		server: s,
 		crds:   crds.Informers.Apiextensions().V1().CustomResourceDefinitions(),
@@ -181,7 +181,7 @@ func (s *Server) assemble(ctx context.Context, cfg *genericapiserver.Config, tok
 	}
 
 	cfg.BuildHandlerChainFunc = func(h http.Handler, c *genericapiserver.Config) http.Handler {
-		aggregation.own = s.dormant.before(h)
+		aggregation.local = s.lazyCRDs.wrapHandler(h)
 		return genericapiserver.DefaultBuildHandlerChain(aggregation, c)
 	}
 
@@ -189,7 +189,7 @@ func (s *Server) assemble(ctx context.Context, cfg *genericapiserver.Config, tok
 	if err != nil {
 		return nil, fmt.Errorf("make the API server: %w", err)
 	}
-	if s.aggregate, err = aggregation.controllers(ctx); err != nil {
+	if s.runAggregation, err = aggregation.newControllers(ctx); err != nil {
 		return nil, err
 	}
 
@@ -203,7 +203,7 @@ func (s *Server) assemble(ctx context.Context, cfg *genericapiserver.Config, tok
 
 	server.ShutdownTimeout = shutdownTimeout
 	s.crds = crds
-	if err := s.install(ctx, cfg, server, tokens, rules); err != nil {
+	if err := s.installAPIGroups(ctx, cfg, server, tokens, rules); err != nil {
 		return nil, err
 	}
 
@@ -218,18 +218,18 @@ func (s *Server) assemble(ctx context.Context, cfg *genericapiserver.Config, tok
 			instanceHandler(ctx, s.cfg.InstanceHandler))
 	}
 
-	s.describeAll(server, cfg.OpenAPIV3Config)
+	s.installOpenAPI(server, cfg.OpenAPIV3Config)
 	return server, s.addHooks(server)
 }
 
-func (s *Server) install(ctx context.Context, cfg *genericapiserver.Config, server *genericapiserver.GenericAPIServer,
-	tokens tokens, rules authorizer.RuleResolver) error {
+func (s *Server) installAPIGroups(ctx context.Context, cfg *genericapiserver.Config, server *genericapiserver.GenericAPIServer,
+	tokens tokenConfig, rules authorizer.RuleResolver) error {
 	kubelet, err := s.kubeletClient(s.cfg.Dial)
 	if err != nil {
 		return err
 	}
 
-	c := core{
+	c := coreGroupBuilder{
 		options:   cfg.RESTOptionsGetter,
 		cfg:       s.cfg,
 		client:    s.client,
@@ -247,7 +247,7 @@ func (s *Server) install(ctx context.Context, cfg *genericapiserver.Config, serv
 	}
 
 	s.nodePorts = c.nodePorts
-	s.services = &systemServices{s.cfg, s.client, c.clusterIPs, make(chan struct{})}
+	s.systemServices = &systemServices{s.cfg, s.client, c.clusterIPs, make(chan struct{})}
 	info := genericapiserver.NewDefaultAPIGroupInfo("", legacyscheme.Scheme, legacyscheme.ParameterCodec,
 		legacyscheme.Codecs)
 	info.VersionedResourcesStorageMap["v1"] = resources
@@ -255,12 +255,12 @@ func (s *Server) install(ctx context.Context, cfg *genericapiserver.Config, serv
 		return fmt.Errorf("install the core resources: %w", err)
 	}
 
-	infos, err := groups(cfg, s.client, rules, s.cfg.EventTTL)
+	infos, err := buildAPIGroups(cfg, s.client, rules, s.cfg.EventTTL)
 	if err != nil {
 		return err
 	}
 
-	infos = append(infos, metrics.NewAPIGroup(s.metrics, usage(s.client, s.informers)))
+	infos = append(infos, metrics.NewAPIGroup(s.metricsScheme, metricsSource(s.client, s.informers)))
 	if err := server.InstallAPIGroups(infos...); err != nil {
 		return fmt.Errorf("install the API groups: %w", err)
 	}

@@ -14,27 +14,27 @@ import (
 )
 
 const (
-	shortLived     = 90 * 24 * time.Hour // whoever asks for a shorter certificate expects it to expire
-	expiringMemory = 24 * time.Hour      // after the last request; minato cannot see that a copy was replaced
-	maxExpiring    = 20
+	minWarnedLifetime  = 90 * 24 * time.Hour // whoever asks for a shorter certificate expects it to expire
+	expiringClientTTL  = 24 * time.Hour      // after the last request; minato cannot see that a copy was replaced
+	maxExpiringClients = 20
 )
 
 // expiringClients remembers the client certificates that are in use and expire soon. minato cannot renew a copy of a
 // kubeconfig, and learns of it only from its requests.
 type expiringClients struct {
-	notice time.Duration // how long before the expiry the warnings start
+	warnBefore time.Duration // how long before the expiry the warnings start
 
-	mu   sync.Mutex
-	used map[string]expiringClient // by serial number
+	mu       sync.Mutex
+	bySerial map[string]expiringClient // by serial number
 }
 
 type expiringClient struct {
-	text string
-	seen time.Time
+	warning  string
+	lastSeen time.Time
 }
 
-// observe wraps the authenticator of client certificates. It adds a warning to the response, which kubectl prints.
-func (e *expiringClients) observe(certificates authenticator.Request) authenticator.Request {
+// wrapAuthenticator wraps the authenticator of client certificates. It adds a warning to the response, which kubectl prints.
+func (e *expiringClients) wrapAuthenticator(certificates authenticator.Request) authenticator.Request {
 	return authenticator.RequestFunc(func(r *http.Request) (*authenticator.Response, bool, error) {
 		response, ok, err := certificates.AuthenticateRequest(r)
 		if !ok {
@@ -42,7 +42,7 @@ func (e *expiringClients) observe(certificates authenticator.Request) authentica
 		}
 
 		c := r.TLS.PeerCertificates[0]
-		if life := c.NotAfter.Sub(c.NotBefore); life >= shortLived && time.Until(c.NotAfter) < min(e.notice, life/4) {
+		if life := c.NotAfter.Sub(c.NotBefore); life >= minWarnedLifetime && time.Until(c.NotAfter) < min(e.warnBefore, life/4) {
 			cure := "request a new certificate"
 			if c.Subject.CommonName == adminUser {
 				cure = "copy the cluster's kubeconfig again"
@@ -60,11 +60,11 @@ func (e *expiringClients) observe(certificates authenticator.Request) authentica
 func (e *expiringClients) remember(serial, text string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.used == nil {
-		e.used = map[string]expiringClient{}
+	if e.bySerial == nil {
+		e.bySerial = map[string]expiringClient{}
 	}
-	if _, known := e.used[serial]; known || len(e.used) < maxExpiring {
-		e.used[serial] = expiringClient{text, time.Now()}
+	if _, known := e.bySerial[serial]; known || len(e.bySerial) < maxExpiringClients {
+		e.bySerial[serial] = expiringClient{text, time.Now()}
 	}
 }
 
@@ -74,9 +74,9 @@ func (c *Credentials) ClientExpiryWarnings() (warnings []string) {
 	e := c.expiring
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	maps.DeleteFunc(e.used, func(_ string, c expiringClient) bool { return time.Since(c.seen) > expiringMemory })
-	for _, client := range e.used {
-		warnings = append(warnings, client.text)
+	maps.DeleteFunc(e.bySerial, func(_ string, c expiringClient) bool { return time.Since(c.lastSeen) > expiringClientTTL })
+	for _, client := range e.bySerial {
+		warnings = append(warnings, client.warning)
 	}
 	slices.Sort(warnings)
 	return slices.Compact(warnings)

@@ -17,31 +17,31 @@ const repairInterval = 3 * time.Minute
 func (s *Server) repairClusterIPs(ctx context.Context) {
 	networking := s.informers.Networking().V1()
 	repair := ipallocatorcontroller.NewRepairIPAddress(repairInterval, s.client, s.informers.Core().V1().Services(),
-		networking.ServiceCIDRs(), lateAddresses{networking.IPAddresses()})
+		networking.ServiceCIDRs(), delayedIPAddresses{networking.IPAddresses()})
 	stop := make(chan struct{}) // upstream's signature does not accept the receive-only ctx.Done()
 	context.AfterFunc(ctx, func() { close(stop) })
 	s.running.Go(func() { repair.RunUntil(func() {}, stop) })
 }
 
-// serviceLag is ample time for a Service to follow its address. Upstream releases no address in its first minute.
-const serviceLag = 10 * time.Second
+// serviceCreationDelay is ample time for a Service to follow its address. Upstream releases no address in its first minute.
+const serviceCreationDelay = 10 * time.Second
 
-// lateAddresses announces a new address only after serviceLag. The repair would otherwise put nearly all of them into
+// delayedIPAddresses announces a new address only after serviceCreationDelay. The repair would otherwise put nearly all of them into
 // its queue of delayed work, which never frees the entries of its peak, and each of those keeps a page of the heap.
-type lateAddresses struct {
+type delayedIPAddresses struct {
 	networkinginformers.IPAddressInformer
 }
 
-func (a lateAddresses) Informer() cache.SharedIndexInformer {
-	return lateInformer{a.IPAddressInformer.Informer()}
+func (a delayedIPAddresses) Informer() cache.SharedIndexInformer {
+	return delayedInformer{a.IPAddressInformer.Informer()}
 }
 
-type lateInformer struct{ cache.SharedIndexInformer }
+type delayedInformer struct{ cache.SharedIndexInformer }
 
-func (i lateInformer) AddEventHandlerWithResyncPeriod(h cache.ResourceEventHandler,
+func (i delayedInformer) AddEventHandlerWithResyncPeriod(h cache.ResourceEventHandler,
 	period time.Duration) (cache.ResourceEventHandlerRegistration, error) {
 	return i.SharedIndexInformer.AddEventHandlerWithResyncPeriod(cache.ResourceEventHandlerDetailedFuncs{
-		AddFunc:    func(o any, initial bool) { time.AfterFunc(serviceLag, func() { h.OnAdd(o, initial) }) },
+		AddFunc:    func(o any, initial bool) { time.AfterFunc(serviceCreationDelay, func() { h.OnAdd(o, initial) }) },
 		UpdateFunc: h.OnUpdate,
 		DeleteFunc: h.OnDelete,
 	}, period)

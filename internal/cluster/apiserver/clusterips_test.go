@@ -37,7 +37,7 @@ func TestANewAddressIsRepairedLate(t *testing.T) {
 	if _, err := addresses.Create(t.Context(), leaked, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if awaitRelease(); time.Since(began) < serviceLag {
+	if awaitRelease(); time.Since(began) < serviceCreationDelay {
 		t.Errorf("the repair has seen the address after %v", time.Since(began))
 	}
 }

@@ -70,8 +70,8 @@ func connectRole() rbacv1.ClusterRole {
 	}
 }
 
-// longRunning returns the check for requests that have no time limit: upstream's, and those of this file.
-func longRunning() request.LongRunningRequestCheck {
+// longRunningCheck returns the check for requests that have no time limit: upstream's, and those of this file.
+func longRunningCheck() request.LongRunningRequestCheck {
 	upstream := filters.BasicLongRunningRequestCheck(sets.NewString("watch", "proxy"),
 		sets.NewString("attach", "exec", "proxy", "log", "portforward"))
 	return func(r *http.Request, i *request.RequestInfo) bool {

@@ -42,24 +42,24 @@ import (
 	"minato/internal/sys/tunnel"
 )
 
-// core builds the resources of the core API group.
-type core struct {
+// coreGroupBuilder builds the resources of the core API group.
+type coreGroupBuilder struct {
 	options   generic.RESTOptionsGetter
 	cfg       Config
 	client    kubernetes.Interface
 	informers informers.SharedInformerFactory
 	authz     authorizer.Authorizer
-	tokens    tokens
+	tokens    tokenConfig
 	kubelet   kubeletclient.KubeletClientConfig
 	kubelets  kubeletConnections
 	transport http.RoundTripper // to pods and Services
 
 	resources  map[string]rest.Storage
 	clusterIPs map[api.IPFamily]ipallocator.Interface
-	nodePorts  *nodePorts
+	nodePorts  *nodePortRegistry
 }
 
-func (c *core) build(ctx context.Context) (map[string]rest.Storage, error) {
+func (c *coreGroupBuilder) build(ctx context.Context) (map[string]rest.Storage, error) {
 	c.resources = map[string]rest.Storage{}
 	node, err := nodestore.NewStorage(c.options, c.kubelet, c.transport)
 	if err != nil {
@@ -81,10 +81,10 @@ func (c *core) build(ctx context.Context) (map[string]rest.Storage, error) {
 	if err := c.addServiceAccounts(node, pod); err != nil {
 		return nil, err
 	}
-	return c.resources, c.addPlain()
+	return c.resources, c.addIndependentResources()
 }
 
-func (c *core) addPods(pod podstore.PodStorage) {
+func (c *coreGroupBuilder) addPods(pod podstore.PodStorage) {
 	for name, storage := range map[string]rest.Storage{
 		"pods":                     pod.Pod,
 		"pods/attach":              pod.Attach,
@@ -103,7 +103,7 @@ func (c *core) addPods(pod podstore.PodStorage) {
 	}
 }
 
-func (c *core) addServices(ctx context.Context, pod podstore.PodStorage) error {
+func (c *coreGroupBuilder) addServices(ctx context.Context, pod podstore.PodStorage) error {
 	endpoints, err := endpointsstore.NewREST(c.options)
 	if err != nil {
 		return err
@@ -123,12 +123,12 @@ func (c *core) addServices(ctx context.Context, pod podstore.PodStorage) error {
 		families, c.clusterIPs[ips.IPFamily()] = append(families, ips.IPFamily()), ips
 	}
 
-	ports, err := portallocator.NewInMemory(c.cfg.NodePortRange.upstream())
+	ports, err := portallocator.NewInMemory(c.cfg.NodePortRange.toUtilPortRange())
 	if err != nil {
 		return fmt.Errorf("make the NodePort allocator: %w", err)
 	}
 
-	c.nodePorts = &nodePorts{allocator: ports}
+	c.nodePorts = &nodePortRegistry{allocator: ports}
 	backends, err := proxyutil.NewEndpointSliceIndexerGetter(c.informers.Discovery().V1().EndpointSlices())
 	if err != nil {
 		return err
@@ -188,7 +188,7 @@ func reservePorts(ctx context.Context, svc *servicestore.REST, ports portallocat
 	return nil
 }
 
-func (c *core) addServiceAccounts(node *nodestore.NodeStorage, pod podstore.PodStorage) error {
+func (c *coreGroupBuilder) addServiceAccounts(node *nodestore.NodeStorage, pod podstore.PodStorage) error {
 	secrets, err := secretstore.NewREST(c.options)
 	if err != nil {
 		return err
@@ -208,8 +208,8 @@ func (c *core) addServiceAccounts(node *nodestore.NodeStorage, pod podstore.PodS
 	return nil
 }
 
-// addPlain adds the resources that do not depend on others.
-func (c *core) addPlain() error {
+// addIndependentResources adds the resources that do not depend on others.
+func (c *coreGroupBuilder) addIndependentResources() error {
 	var errs []error
 	add := func(name string, storage rest.Storage, err error) {
 		c.resources[name] = storage
@@ -244,8 +244,8 @@ func (c *core) addPlain() error {
 	return errors.Join(errs...)
 }
 
-// firstAddr returns the ClusterIP of the kubernetes Service.
-func firstAddr(services netip.Prefix) netip.Addr { return services.Masked().Addr().Next() }
+// apiServiceIP returns the ClusterIP of the kubernetes Service.
+func apiServiceIP(services netip.Prefix) netip.Addr { return services.Masked().Addr().Next() }
 
 // dialTransport returns the transport to pods and Services. It cannot verify their certificates, because their
 // authorities are unknown here.

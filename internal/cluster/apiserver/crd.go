@@ -9,9 +9,9 @@ import (
 	"k8s.io/apiserver/pkg/util/webhook"
 )
 
-// customResources builds the server of custom resource definitions and custom resources. It gets the requests that the
+// buildCRDServer builds the server of custom resource definitions and custom resources. It gets the requests that the
 // main server does not know.
-func (s *Server) customResources(main *genericapiserver.Config) (*apiextensions.CustomResourceDefinitions, error) {
+func (s *Server) buildCRDServer(main *genericapiserver.Config) (*apiextensions.CustomResourceDefinitions, error) {
 	cfg := *main
 	cfg.PostStartHooks = map[string]genericapiserver.PostStartHookConfigEntry{}
 	cfg.MergedResourceConfig = apiextensions.DefaultAPIResourceConfigSource()
@@ -25,9 +25,9 @@ func (s *Server) customResources(main *genericapiserver.Config) (*apiextensions.
 	config := apiextensions.Config{
 		GenericConfig: &genericapiserver.RecommendedConfig{Config: cfg, SharedInformerFactory: s.informers},
 		ExtraConfig: apiextensions.ExtraConfig{
-			CRDRESTOptionsGetter: customOptions{s.store, s.dormant},
+			CRDRESTOptionsGetter: customOptions{s.store, s.lazyCRDs},
 			MasterCount:          1,
-			ServiceResolver:      s.resolver(),
+			ServiceResolver:      s.serviceResolver(),
 			AuthResolverWrapper: webhook.NewDefaultAuthenticationInfoResolverWrapper(dialTransport(s.cfg.Dial), nil, s.loopback,
 				nil),
 		},

@@ -33,7 +33,7 @@ const (
 // for concurrent use.
 type Credentials struct {
 	pki      *pki.Authority
-	proxyPKI *pki.Authority // see aggregation.trust
+	proxyPKI *pki.Authority // see aggregation.newAuthTrustController
 	serving  *servingCertificate
 	expiring *expiringClients
 	loopback *rest.Config // has all permissions; valid only in this process and until it ends
@@ -74,7 +74,7 @@ func openCredentials(cfg Config) (*Credentials, error) {
 		pki:      authority,
 		proxyPKI: proxies,
 		serving:  &servingCertificate{pki: authority},
-		expiring: &expiringClients{notice: authority.Lifetime / 4},
+		expiring: &expiringClients{warnBefore: authority.Lifetime / 4},
 	}, nil
 }
 
@@ -109,7 +109,7 @@ func (c *Credentials) clientConfig(name, user string, groups ...string) (*rest.C
 			pki:  c.pki,
 			name: "client-" + name,
 			dial: dial,
-			tls:  verifying(c.pki.CertPool(), "localhost"),
+			tls:  verifyingTLSConfig(c.pki.CertPool(), "localhost"),
 		}
 	}
 	return cfg, nil

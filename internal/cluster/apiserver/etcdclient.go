@@ -17,9 +17,9 @@ import (
 // saveTimeout limits how long a stopping API waits to save the last heartbeats.
 const saveTimeout = 2 * time.Second
 
-// connect returns the client of the store for one resource. Leases are served from a mirror in memory, because the
+// newClient returns the client of the store for one resource. Leases are served from a mirror in memory, because the
 // heartbeats of nodes would wear out a memory card.
-func (b backend) connect(cfg *storagebackend.ConfigForResource, prefix string) (_ *etcdkubernetes.Client,
+func (b storageBackend) newClient(cfg *storagebackend.ConfigForResource, prefix string) (_ *etcdkubernetes.Client,
 	_ etcd3.Compactor, disconnect func(), _ error) {
 	if cfg.GroupResource != coordinationv1.Resource("leases") {
 		kube := &etcdkubernetes.Client{Client: b.store.NewClient()}

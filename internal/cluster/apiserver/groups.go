@@ -75,9 +75,9 @@ import (
 	_ "k8s.io/kubernetes/pkg/apis/storagemigration/install"
 )
 
-// served returns all group versions of the API except custom resources. They are the stable ones that Services,
+// servedResources returns all group versions of the API except custom resources. They are the stable ones that Services,
 // workloads, the scheduler and kubectl depend on.
-func served() *serverstorage.ResourceConfig {
+func servedResources() *serverstorage.ResourceConfig {
 	c := serverstorage.NewResourceConfig()
 	c.EnableVersions(
 		corev1.SchemeGroupVersion, appsv1.SchemeGroupVersion, batchv1.SchemeGroupVersion,
@@ -93,11 +93,11 @@ func served() *serverstorage.ResourceConfig {
 	return c
 }
 
-// groups builds all API groups except the core group and the one of custom resource definitions. kubectl prefers the
+// buildAPIGroups builds all API groups except the core group and the one of custom resource definitions. kubectl prefers the
 // first version of a group in discovery.
-func groups(cfg *genericapiserver.Config, client kubernetes.Interface,
+func buildAPIGroups(cfg *genericapiserver.Config, client kubernetes.Interface,
 	rules authorizer.RuleResolver, eventTTL time.Duration) ([]*genericapiserver.APIGroupInfo, error) {
-	authz, resources := cfg.Authorization.Authorizer, served()
+	authz, resources := cfg.Authorization.Authorizer, servedResources()
 	providers := []interface {
 		GroupName() string
 		NewRESTStorage(serverstorage.APIResourceConfigSource,

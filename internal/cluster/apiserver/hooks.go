@@ -12,8 +12,8 @@ import (
 // addHooks adds the hooks that run once the API listens, and the checks that must succeed before it is ready.
 func (s *Server) addHooks(server *genericapiserver.GenericAPIServer) error {
 	hooks := map[string]genericapiserver.PostStartHookFunc{"storage-readiness": server.StorageReadinessHook.Hook}
-	if s.newPolicy {
-		hooks[rbacrest.PostStartHookName] = s.reconcile
+	if s.policyOutdated {
+		hooks[rbacrest.PostStartHookName] = s.reconcileRBAC
 	}
 
 	for name, hook := range hooks {
@@ -22,7 +22,7 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer) error {
 		}
 	}
 
-	allocates := healthz.NamedCheck("cluster-ips", func(*http.Request) error { return s.services.allocates() })
+	allocates := healthz.NamedCheck("cluster-ips", func(*http.Request) error { return s.systemServices.checkAllocators() })
 	if err := server.AddReadyzChecks(allocates); err != nil {
 		return fmt.Errorf("add a check: %w", err)
 	}

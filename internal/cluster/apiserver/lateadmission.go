@@ -13,15 +13,15 @@ import (
 	"k8s.io/apiserver/pkg/admission"
 )
 
-// lateAdmission builds admission plugins when they are needed for the first time.
-type lateAdmission struct {
+// lazyAdmission builds admission plugins when they are needed for the first time.
+type lazyAdmission struct {
 	server *Server
 	ctx    context.Context // of the server
 	init   admission.PluginInitializer
 }
 
 // register adds one of upstream's plugins, which does nothing before the API has an object of the given resource.
-func (l lateAdmission) register(plugins *admission.Plugins, name string, register func(*admission.Plugins),
+func (l lazyAdmission) register(plugins *admission.Plugins, name string, register func(*admission.Plugins),
 	configuredBy schema.GroupResource) error {
 	found, err := l.server.etcd.Get(l.ctx, path.Join(keyPrefix, resourcePrefix(configuredBy))+"/",
 		clientv3.WithPrefix(), clientv3.WithCountOnly())
@@ -29,7 +29,7 @@ func (l lateAdmission) register(plugins *admission.Plugins, name string, registe
 		return fmt.Errorf("look for %s: %w", configuredBy, err)
 	}
 
-	p := &latePlugin{
+	p := &lazyPlugin{
 		configuredBy: configuredBy,
 		build: sync.OnceValues(func() (admission.Interface, error) {
 			upstream := admission.NewPlugins()
@@ -45,18 +45,18 @@ func (l lateAdmission) register(plugins *admission.Plugins, name string, registe
 	return nil
 }
 
-// latePlugin is an admission plugin that is built by the request that creates the first object of its configuration.
+// lazyPlugin is an admission plugin that is built by the request that creates the first object of its configuration.
 // Most clusters have no such object, and then its informers and its expression compiler cost nothing.
-type latePlugin struct {
+type lazyPlugin struct {
 	configuredBy schema.GroupResource
 	needed       atomic.Bool
 	build        func() (admission.Interface, error)
 }
 
-func (*latePlugin) Handles(admission.Operation) bool { return true }
+func (*lazyPlugin) Handles(admission.Operation) bool { return true }
 
-// plugin returns upstream's plugin if it handles the request, and otherwise nil.
-func (p *latePlugin) plugin(a admission.Attributes) (admission.Interface, error) {
+// pluginFor returns upstream's plugin if it handles the request, and otherwise nil.
+func (p *lazyPlugin) pluginFor(a admission.Attributes) (admission.Interface, error) {
 	if a.GetOperation() == admission.Create && a.GetResource().GroupResource() == p.configuredBy {
 		p.needed.Store(true)
 	}
@@ -70,16 +70,16 @@ func (p *latePlugin) plugin(a admission.Attributes) (admission.Interface, error)
 	return plugin, nil
 }
 
-func (p *latePlugin) Admit(ctx context.Context, a admission.Attributes, o admission.ObjectInterfaces) error {
-	plugin, err := p.plugin(a)
+func (p *lazyPlugin) Admit(ctx context.Context, a admission.Attributes, o admission.ObjectInterfaces) error {
+	plugin, err := p.pluginFor(a)
 	if m, ok := plugin.(admission.MutationInterface); ok {
 		return m.Admit(ctx, a, o)
 	}
 	return err
 }
 
-func (p *latePlugin) Validate(ctx context.Context, a admission.Attributes, o admission.ObjectInterfaces) error {
-	plugin, err := p.plugin(a)
+func (p *lazyPlugin) Validate(ctx context.Context, a admission.Attributes, o admission.ObjectInterfaces) error {
+	plugin, err := p.pluginFor(a)
 	if v, ok := plugin.(admission.ValidationInterface); ok {
 		return v.Validate(ctx, a, o)
 	}

@@ -27,33 +27,33 @@ import (
 // that knows none misses nothing.
 const anyVersion = "0"
 
-// dormant answers this process's own lists and watches of custom resources that nobody has used yet. At the first
+// lazyCRDs answers this process's own lists and watches of custom resources that nobody has used yet. At the first
 // request for a kind, upstream compiles all its schemas and CEL rules, and keeps them. The garbage collector watches
 // every kind, so each CRD would cost up to megabytes from the start.
-type dormant struct {
+type lazyCRDs struct {
 	etcd     clientv3.KV
 	crds     crdlisters.CustomResourceDefinitionLister
 	stopping <-chan struct{}
 
-	mu    sync.Mutex
-	kinds map[schema.GroupResource]chan struct{} // closed once upstream serves the kind
+	mu        sync.Mutex
+	activated map[schema.GroupResource]chan struct{} // closed once upstream serves the kind
 }
 
-func (d *dormant) awake(kind schema.GroupResource) chan struct{} {
+func (d *lazyCRDs) activatedChan(kind schema.GroupResource) chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.kinds[kind] == nil {
-		d.kinds[kind] = make(chan struct{})
+	if d.activated[kind] == nil {
+		d.activated[kind] = make(chan struct{})
 	}
-	return d.kinds[kind]
+	return d.activated[kind]
 }
 
-// wake hands a kind over to upstream, which has just created its storage. It first waits a moment for the watch cache,
+// activate hands a kind over to upstream, which has just created its storage. It first waits a moment for the watch cache,
 // because a client that comes too early is sent away for a second.
-func (d *dormant) wake(kind schema.GroupResource, s storage.Interface) {
+func (d *lazyCRDs) activate(kind schema.GroupResource, s storage.Interface) {
 	wait.PollUntilContextTimeout(context.Background(), time.Millisecond, time.Second, true,
 		func(context.Context) (bool, error) { return s.ReadinessCheck() == nil, nil }) // late is no error
-	awake := d.awake(kind)
+	awake := d.activatedChan(kind)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !isClosed(awake) {
@@ -70,11 +70,11 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// before returns a handler that passes all other requests to next. Its requests must be authorized already.
-func (d *dormant) before(next http.Handler) http.Handler {
+// wrapHandler returns a handler that passes all other requests to next. Its requests must be authorized already.
+func (d *lazyCRDs) wrapHandler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		info, _ := request.RequestInfoFrom(r.Context())
-		crd := d.definition(r, info)
+		crd := d.unusedCRD(r, info)
 		if crd == nil {
 			next.ServeHTTP(w, r)
 			return
@@ -89,7 +89,7 @@ func (d *dormant) before(next http.Handler) http.Handler {
 
 		w.Header().Set("Content-Type", runtime.ContentTypeJSON)
 		if info.Verb == "watch" {
-			d.watch(w, r, object, d.awake(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}))
+			d.serveEmptyWatch(w, r, object, d.activatedChan(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}))
 			return
 		}
 
@@ -101,16 +101,16 @@ func (d *dormant) before(next http.Handler) http.Handler {
 	})
 }
 
-// definition returns the CRD of a request that can be answered here, or nil. A client with a resource version may know
+// unusedCRD returns the CRD of a request that can be answered here, or nil. A client with a resource version may know
 // objects, so it must ask upstream. The namespace controller deletes the collections of all kinds.
-func (d *dormant) definition(r *http.Request, info *request.RequestInfo) *apiextensionsv1.CustomResourceDefinition {
+func (d *lazyCRDs) unusedCRD(r *http.Request, info *request.RequestInfo) *apiextensionsv1.CustomResourceDefinition {
 	if info == nil || (info.Verb != "list" && info.Verb != "watch" && info.Verb != "deletecollection") {
 		return nil
 	}
 
 	kind := schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}
 	crd, err := d.crds.Get(kind.String())
-	if err != nil || !takesRequests(crd, info.APIVersion) || isClosed(d.awake(kind)) ||
+	if err != nil || !acceptsRequests(crd, info.APIVersion) || isClosed(d.activatedChan(kind)) ||
 		(info.Namespace != "" && crd.Spec.Scope != apiextensionsv1.NamespaceScoped) {
 		return nil
 	}
@@ -129,19 +129,19 @@ func (d *dormant) definition(r *http.Request, info *request.RequestInfo) *apiext
 	return crd
 }
 
-// takesRequests reports whether upstream would answer, which it does a moment before the CRD is established.
-func takesRequests(crd *apiextensionsv1.CustomResourceDefinition, version string) bool {
-	return serves(crd, version) ||
+// acceptsRequests reports whether upstream would answer, which it does a moment before the CRD is established.
+func acceptsRequests(crd *apiextensionsv1.CustomResourceDefinition, version string) bool {
+	return isEstablishedVersion(crd, version) ||
 		(apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.NamesAccepted) && apihelpers.HasServedCRDVersion(crd, version))
 }
 
-func serves(crd *apiextensionsv1.CustomResourceDefinition, version string) bool {
+func isEstablishedVersion(crd *apiextensionsv1.CustomResourceDefinition, version string) bool {
 	return apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established) &&
 		apihelpers.HasServedCRDVersion(crd, version)
 }
 
-// watch sends no objects, and ends when the kind is awake. The client then watches again.
-func (d *dormant) watch(w http.ResponseWriter, r *http.Request, kind metav1.TypeMeta, awake <-chan struct{}) {
+// serveEmptyWatch sends no objects, and ends when the kind is awake. The client then watches again.
+func (d *lazyCRDs) serveEmptyWatch(w http.ResponseWriter, r *http.Request, kind metav1.TypeMeta, activated <-chan struct{}) {
 	// A reflector takes a short watch without any event for a failure, and pauses.
 	bookmark := &metav1.PartialObjectMetadata{TypeMeta: kind, ObjectMeta: metav1.ObjectMeta{ResourceVersion: anyVersion}}
 	send := func() {
@@ -164,7 +164,7 @@ func (d *dormant) watch(w http.ResponseWriter, r *http.Request, kind metav1.Type
 	}
 
 	select {
-	case <-awake:
+	case <-activated:
 		bookmark.Annotations = nil
 		send()
 	case <-timeout:

@@ -17,7 +17,7 @@ import (
 // without a Service, which is still longer than any request can take. Tests shorten it.
 var portRepairInterval = 30 * time.Second
 
-func (r PortRange) upstream() utilnet.PortRange {
+func (r PortRange) toUtilPortRange() utilnet.PortRange {
 	return utilnet.PortRange{Base: int(r.First), Size: int(r.Last) - int(r.First) + 1}
 }
 
@@ -26,7 +26,7 @@ func (r PortRange) upstream() utilnet.PortRange {
 func (s *Server) repairNodePorts(ctx context.Context) {
 	interval := portRepairInterval
 	repair := portcontroller.NewRepair(interval, servicesWithPorts{s.client.CoreV1().Services(""), ctx},
-		s.client.EventsV1(), s.cfg.NodePortRange.upstream(), s.nodePorts)
+		s.client.EventsV1(), s.cfg.NodePortRange.toUtilPortRange(), s.nodePorts)
 	stop := make(chan struct{})
 	context.AfterFunc(ctx, func() { close(stop) })
 	s.running.Go(func() {
@@ -38,21 +38,21 @@ func (s *Server) repairNodePorts(ctx context.Context) {
 	})
 }
 
-// nodePorts lets the repair loop work on the allocator in memory, so it never writes to the store.
-type nodePorts struct {
-	allocator *portallocator.PortAllocator
-	seen      api.RangeAllocation // by the last Get
+// nodePortRegistry lets the repair loop work on the allocator in memory, so it never writes to the store.
+type nodePortRegistry struct {
+	allocator    *portallocator.PortAllocator
+	lastSnapshot api.RangeAllocation // by the last Get
 }
 
 // Get implements rangeallocation.RangeRegistry.
-func (p *nodePorts) Get() (*api.RangeAllocation, error) {
-	err := p.allocator.Snapshot(&p.seen)
-	return p.seen.DeepCopy(), err
+func (p *nodePortRegistry) Get() (*api.RangeAllocation, error) {
+	err := p.allocator.Snapshot(&p.lastSnapshot)
+	return p.lastSnapshot.DeepCopy(), err
 }
 
 // CreateOrUpdate applies only the differences from the last Get, and so keeps what requests have changed since.
-func (p *nodePorts) CreateOrUpdate(repaired *api.RangeAllocation) error {
-	before, err := portallocator.NewFromSnapshot(&p.seen)
+func (p *nodePortRegistry) CreateOrUpdate(repaired *api.RangeAllocation) error {
+	before, err := portallocator.NewFromSnapshot(&p.lastSnapshot)
 	if err != nil {
 		return err
 	}

@@ -14,27 +14,27 @@ import (
 )
 
 const (
-	noDrivers = "minato has no CSI drivers: this object is stored, but pods cannot use the volumes of such a driver"
-	noLevels  = "minato treats all requests to the API alike: this object is stored, but has no effect"
-	noDevices = "minato has no devices for pods: this object is stored, but pods with resourceClaims do not start"
+	noCSIWarning         = "minato has no CSI drivers: this object is stored, but pods cannot use the volumes of such a driver"
+	noFlowControlWarning = "minato treats all requests to the API alike: this object is stored, but has no effect"
+	noDevicesWarning     = "minato has no devices for pods: this object is stored, but pods with resourceClaims do not start"
 )
 
-// notEnforced has a warning for each resource that the API stores although nothing in minato acts on it.
-var notEnforced = map[schema.GroupResource]string{
-	storagev1.Resource("volumeattributesclasses"): noDrivers,
-	storagev1.Resource("volumeattachments"):       noDrivers,
-	storagev1.Resource("csidrivers"):              noDrivers,
-	storagev1.Resource("csinodes"):                noDrivers,
-	storagev1.Resource("csistoragecapacities"):    noDrivers,
+// notEnforcedWarnings has a warning for each resource that the API stores although nothing in minato acts on it.
+var notEnforcedWarnings = map[schema.GroupResource]string{
+	storagev1.Resource("volumeattributesclasses"): noCSIWarning,
+	storagev1.Resource("volumeattachments"):       noCSIWarning,
+	storagev1.Resource("csidrivers"):              noCSIWarning,
+	storagev1.Resource("csinodes"):                noCSIWarning,
+	storagev1.Resource("csistoragecapacities"):    noCSIWarning,
 
-	flowcontrolv1.Resource("flowschemas"):                 noLevels,
-	flowcontrolv1.Resource("prioritylevelconfigurations"): noLevels,
+	flowcontrolv1.Resource("flowschemas"):                 noFlowControlWarning,
+	flowcontrolv1.Resource("prioritylevelconfigurations"): noFlowControlWarning,
 
-	resourcev1.Resource("deviceclasses"):          noDevices,
-	resourcev1.Resource("devicetaintrules"):       noDevices,
-	resourcev1.Resource("resourceclaims"):         noDevices,
-	resourcev1.Resource("resourceclaimtemplates"): noDevices,
-	resourcev1.Resource("resourceslices"):         noDevices,
+	resourcev1.Resource("deviceclasses"):          noDevicesWarning,
+	resourcev1.Resource("devicetaintrules"):       noDevicesWarning,
+	resourcev1.Resource("resourceclaims"):         noDevicesWarning,
+	resourcev1.Resource("resourceclaimtemplates"): noDevicesWarning,
+	resourcev1.Resource("resourceslices"):         noDevicesWarning,
 }
 
 const notEnforcedPlugin = "NotEnforced"
@@ -49,7 +49,7 @@ func (s *Server) registerNotEnforced(plugins *admission.Plugins) {
 // effect.
 type notEnforcedWarner struct {
 	*admission.Handler
-	policies func() string // may be nil
+	policyWarning func() string // may be nil
 }
 
 func (w notEnforcedWarner) Validate(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
@@ -57,9 +57,9 @@ func (w notEnforcedWarner) Validate(ctx context.Context, a admission.Attributes,
 		return nil
 	}
 	resource := a.GetResource().GroupResource()
-	text := notEnforced[resource]
-	if resource == networkingv1.Resource("networkpolicies") && w.policies != nil {
-		text = w.policies()
+	text := notEnforcedWarnings[resource]
+	if resource == networkingv1.Resource("networkpolicies") && w.policyWarning != nil {
+		text = w.policyWarning()
 	}
 	if text != "" {
 		warning.AddWarning(ctx, "", text)

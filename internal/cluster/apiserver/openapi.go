@@ -24,31 +24,31 @@ import (
 
 const openAPIPath = "/openapi/v3"
 
-// documents serves OpenAPI version 3. Upstream builds the documents of all groups at the start and keeps them, about 25
+// openAPIServer serves OpenAPI version 3. Upstream builds the documents of all groups at the start and keeps them, about 25
 // MB, because the index contains their hashes. Here the hash covers the input of a document, so a document is built
 // only when a client requests it. Clients cache documents by their hash.
-type documents struct {
-	groups map[string]document // documents of built-in groups, by path, such as apis/apps/v1
+type openAPIServer struct {
+	groups map[string]openAPIDocument // documents of built-in groups, by path, such as apis/apps/v1
 	crds   crdlisters.CustomResourceDefinitionLister
 
 	building sync.Mutex // a document needs up to 50 MB while it is built, and every pod may request some
 }
 
-type document struct {
+type openAPIDocument struct {
 	hash  string
 	build func() (*spec3.OpenAPI, error)
 }
 
-// describeAll installs the documents of both servers.
-func (s *Server) describeAll(server *genericapiserver.GenericAPIServer, cfg *common.OpenAPIV3Config) {
+// installOpenAPI installs the documents of both servers.
+func (s *Server) installOpenAPI(server *genericapiserver.GenericAPIServer, cfg *common.OpenAPIV3Config) {
 	cfg.Definitions = nil // 5 MB; each builder of a document makes its own
-	d := &documents{groups: map[string]document{}, crds: s.dormant.crds}
+	d := &openAPIServer{groups: map[string]openAPIDocument{}, crds: s.lazyCRDs.crds}
 	var services []*restful.WebService
 	for _, service := range append(server.Handler.GoRestfulContainer.RegisteredWebServices(),
 		s.crds.GenericAPIServer.Handler.GoRestfulContainer.RegisteredWebServices()...) {
 		path := strings.Trim(service.RootPath(), "/")
 		if _, ok := d.groups[path]; !ok { // both servers have /version
-			d.groups[path] = document{hashOf(service), func() (*spec3.OpenAPI, error) {
+			d.groups[path] = openAPIDocument{hashRoutes(service), func() (*spec3.OpenAPI, error) {
 				return builder3.BuildOpenAPISpecFromRoutes(restfuladapter.AdaptWebServices([]*restful.WebService{service}), cfg)
 			}}
 			services = append(services, service)
@@ -57,17 +57,17 @@ func (s *Server) describeAll(server *genericapiserver.GenericAPIServer, cfg *com
 
 	server.Handler.NonGoRestfulMux.Handle(openAPIPath, http.HandlerFunc(d.serveIndex))
 	server.Handler.NonGoRestfulMux.HandlePrefix(openAPIPath+"/", http.HandlerFunc(d.serveDocument))
-	server.Handler.NonGoRestfulMux.Handle("/openapi/v2", &version2{
+	server.Handler.NonGoRestfulMux.Handle("/openapi/v2", &openAPIV2Handler{
 		documents: d,
 		services:  services,
-		namer:     s.namer(),
+		namer:     s.definitionNamer(),
 		crds:      d.crds,
 	})
 }
 
-// hashOf returns a hash of everything that can differ between two builds of this program: the types, which depend on
+// hashRoutes returns a hash of everything that can differ between two builds of this program: the types, which depend on
 // the Kubernetes release, and our routes.
-func hashOf(service *restful.WebService) string {
+func hashRoutes(service *restful.WebService) string {
 	h := sha256.New()
 	fmt.Fprintln(h, kubeversion.Version)
 	for _, r := range service.Routes() {
@@ -76,7 +76,7 @@ func hashOf(service *restful.WebService) string {
 	return fmt.Sprintf("%X", h.Sum(nil))
 }
 
-func (d *documents) serveIndex(w http.ResponseWriter, _ *http.Request) {
+func (d *openAPIServer) serveIndex(w http.ResponseWriter, _ *http.Request) {
 	index := handler3.OpenAPIV3Discovery{Paths: map[string]handler3.OpenAPIV3DiscoveryGroupVersion{}}
 	all := customDocuments(d.crds)
 	maps.Copy(all, d.groups)
@@ -87,9 +87,11 @@ func (d *documents) serveIndex(w http.ResponseWriter, _ *http.Request) {
 	json.NewEncoder(w).Encode(index) // an error means that the client has disconnected
 }
 
-func (doc document) url(path string) string { return openAPIPath + "/" + path + "?hash=" + doc.hash }
+func (doc openAPIDocument) url(path string) string {
+	return openAPIPath + "/" + path + "?hash=" + doc.hash
+}
 
-func (d *documents) serveDocument(w http.ResponseWriter, r *http.Request) {
+func (d *openAPIServer) serveDocument(w http.ResponseWriter, r *http.Request) {
 	path := strings.TrimPrefix(r.URL.Path, openAPIPath+"/")
 	doc, ok := d.groups[path]
 	if !ok {
@@ -120,40 +122,40 @@ func (d *documents) serveDocument(w http.ResponseWriter, r *http.Request) {
 	d.encode(r, "v3", handler3.ToV3ProtoBinary, func() (any, error) { return doc.build() }).send(w)
 }
 
-// encoded is an OpenAPI document that is ready to be sent, or the error that prevented it.
-type encoded struct {
-	form string
-	data []byte
-	err  error
+// encodedDocument is an OpenAPI document that is ready to be sent, or the error that prevented it.
+type encodedDocument struct {
+	contentType string
+	data        []byte
+	err         error
 }
 
-func (e encoded) send(w http.ResponseWriter) {
+func (e encodedDocument) send(w http.ResponseWriter) {
 	if e.err != nil {
 		http.Error(w, e.err.Error(), http.StatusInternalServerError)
 		return
 	}
-	w.Header().Set("Content-Type", e.form)
+	w.Header().Set("Content-Type", e.contentType)
 	w.Write(e.data)
 }
 
-// wantsBinary reports whether a client accepts a document in protobuf.
-func wantsBinary(r *http.Request) bool {
+// acceptsProtobuf reports whether a client accepts a document in protobuf.
+func acceptsProtobuf(r *http.Request) bool {
 	return strings.Contains(r.Header.Get("Accept"), "proto-openapi")
 }
 
 // encode builds a document in the format that the client accepts.
-func (d *documents) encode(r *http.Request, version string, binary func([]byte) ([]byte, error),
-	build func() (any, error)) encoded {
+func (d *openAPIServer) encode(r *http.Request, version string, binary func([]byte) ([]byte, error),
+	build func() (any, error)) encodedDocument {
 	d.building.Lock()
 	defer d.building.Unlock()
 	built, err := build()
 	if err != nil {
-		return encoded{err: err}
+		return encodedDocument{err: err}
 	}
 	data, err := json.Marshal(built)
-	if err != nil || !wantsBinary(r) {
-		return encoded{"application/json", data, err}
+	if err != nil || !acceptsProtobuf(r) {
+		return encodedDocument{"application/json", data, err}
 	}
 	data, err = binary(data)
-	return encoded{"application/com.github.proto-openapi.spec." + version + ".v1.0+protobuf", data, err}
+	return encodedDocument{"application/com.github.proto-openapi.spec." + version + ".v1.0+protobuf", data, err}
 }

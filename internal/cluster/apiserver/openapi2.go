@@ -25,27 +25,27 @@ import (
 	"minato/internal/cluster/apiserver/kubeversion"
 )
 
-// version2 serves OpenAPI version 2: one document of all resources. kubectl reads it in protobuf when it applies a
+// openAPIV2Handler serves OpenAPI version 2: one document of all resources. kubectl reads it in protobuf when it applies a
 // custom resource that exists, so the last document in this format is kept, some 2 MB. Generators of clients read it in
 // JSON, and seldom.
-type version2 struct {
-	documents *documents
+type openAPIV2Handler struct {
+	documents *openAPIServer
 	services  []*restful.WebService
 	namer     *apiopenapi.DefinitionNamer
 	crds      crdlisters.CustomResourceDefinitionLister
 
-	mu   sync.Mutex // held while a document is built, so that clients do not build the same one
-	kept encoded
-	tag  string // of kept
+	mu         sync.Mutex // held while a document is built, so that clients do not build the same one
+	cached     encodedDocument
+	cachedETag string // of kept
 }
 
-func (v *version2) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (v *openAPIV2Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	crds, err := v.crds.List(labels.Everything())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	tag := version2Tag(crds)
+	tag := openAPIV2ETag(crds)
 	w.Header().Set("Etag", tag)
 	w.Header().Set("Vary", "Accept")
 	if r.Header.Get("If-None-Match") == tag {
@@ -55,22 +55,22 @@ func (v *version2) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	v.document(r, tag, crds).send(w)
 }
 
-func (v *version2) document(r *http.Request, tag string, crds []*apiextensionsv1.CustomResourceDefinition) encoded {
+func (v *openAPIV2Handler) document(r *http.Request, tag string, crds []*apiextensionsv1.CustomResourceDefinition) encodedDocument {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if wantsBinary(r) && tag == v.tag {
-		return v.kept
+	if acceptsProtobuf(r) && tag == v.cachedETag {
+		return v.cached
 	}
 	e := v.documents.encode(r, "v2", handler.ToProtoBinary, func() (any, error) { return v.build(crds) })
-	if wantsBinary(r) && e.err == nil {
-		v.kept = e
-		v.tag = tag
+	if acceptsProtobuf(r) && e.err == nil {
+		v.cached = e
+		v.cachedETag = tag
 	}
 	return e
 }
 
-// version2Tag identifies a document by everything that can change it: the release and the custom resources.
-func version2Tag(crds []*apiextensionsv1.CustomResourceDefinition) string {
+// openAPIV2ETag identifies a document by everything that can change it: the release and the custom resources.
+func openAPIV2ETag(crds []*apiextensionsv1.CustomResourceDefinition) string {
 	versions := []string{kubeversion.Version}
 	for _, crd := range crds {
 		versions = append(versions, string(crd.UID)+crd.ResourceVersion)
@@ -79,7 +79,7 @@ func version2Tag(crds []*apiextensionsv1.CustomResourceDefinition) string {
 	return fmt.Sprintf(`"%x"`, sha256.Sum256([]byte(strings.Join(versions, " "))))
 }
 
-func (v *version2) build(crds []*apiextensionsv1.CustomResourceDefinition) (*spec.Swagger, error) {
+func (v *openAPIV2Handler) build(crds []*apiextensionsv1.CustomResourceDefinition) (*spec.Swagger, error) {
 	config := genericapiserver.DefaultOpenAPIConfig(openapi.GetOpenAPIDefinitions, v.namer)
 	config.Info.Title = "Kubernetes"
 	config.Info.Version = kubeversion.Version

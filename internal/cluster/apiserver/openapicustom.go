@@ -16,14 +16,14 @@ import (
 )
 
 // customDocuments returns the OpenAPI v3 documents of custom resources, by path.
-func customDocuments(lister crdlisters.CustomResourceDefinitionLister) map[string]document {
+func customDocuments(lister crdlisters.CustomResourceDefinitionLister) map[string]openAPIDocument {
 	crds, _ := lister.List(labels.Everything()) // a lister has no errors
 	type groupVersion struct{ group, version string }
 	members := map[groupVersion]map[string]*apiextensionsv1.CustomResourceDefinition{}
 	for _, crd := range crds {
 		for _, v := range crd.Spec.Versions {
 			gv := (groupVersion{crd.Spec.Group, v.Name})
-			if serves(crd, v.Name) {
+			if isEstablishedVersion(crd, v.Name) {
 				if members[gv] == nil {
 					members[gv] = map[string]*apiextensionsv1.CustomResourceDefinition{}
 				}
@@ -32,7 +32,7 @@ func customDocuments(lister crdlisters.CustomResourceDefinitionLister) map[strin
 		}
 	}
 
-	all := map[string]document{}
+	all := map[string]openAPIDocument{}
 	for gv, named := range members {
 		var sorted []*apiextensionsv1.CustomResourceDefinition
 		for _, name := range slices.Sorted(maps.Keys(named)) {
@@ -44,14 +44,14 @@ func customDocuments(lister crdlisters.CustomResourceDefinitionLister) map[strin
 }
 
 // customDocument returns the document of one version of the CRDs of a group.
-func customDocument(crds []*apiextensionsv1.CustomResourceDefinition, version string) document {
+func customDocument(crds []*apiextensionsv1.CustomResourceDefinition, version string) openAPIDocument {
 	h := sha256.New()
 	fmt.Fprintln(h, kubeversion.Version)
 	for _, crd := range crds {
 		fmt.Fprintln(h, crd.UID, crd.ResourceVersion)
 	}
 
-	return document{
+	return openAPIDocument{
 		hash: fmt.Sprintf("%X", h.Sum(nil)),
 		build: func() (*spec3.OpenAPI, error) {
 			var parts []*spec3.OpenAPI

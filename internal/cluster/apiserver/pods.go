@@ -10,12 +10,12 @@ import (
 // PodIndex finds pods by their addresses. Its methods are safe for concurrent use.
 type PodIndex struct{ pods cache.SharedIndexInformer }
 
-const podAddrs = "pods by namespace and address"
+const podAddrIndex = "pods by namespace and address"
 
 // newPodIndex adds the index to the shared informer of pods. It must be called before the informers start.
 func newPodIndex(inf informers.SharedInformerFactory) (*PodIndex, error) {
 	pods := inf.Core().V1().Pods().Informer()
-	return &PodIndex{pods}, pods.AddIndexers(cache.Indexers{podAddrs: func(o any) (keys []string, _ error) {
+	return &PodIndex{pods}, pods.AddIndexers(cache.Indexers{podAddrIndex: func(o any) (keys []string, _ error) {
 		p, ok := o.(*corev1.Pod)
 		if !ok || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed ||
 			p.Status.Phase == corev1.PodUnknown {
@@ -34,7 +34,7 @@ func (i *PodIndex) HasSynced() bool { return i.pods.HasSynced() }
 // HasPod reports whether a running or pending pod of the namespace has the address, by the same rule as CoreDNS. DNS
 // may call it for every query.
 func (i *PodIndex) HasPod(namespace, addr string) bool {
-	pods, err := i.pods.GetIndexer().IndexKeys(podAddrs, namespace+"/"+addr)
+	pods, err := i.pods.GetIndexer().IndexKeys(podAddrIndex, namespace+"/"+addr)
 	return err == nil && len(pods) > 0
 }
 

@@ -16,21 +16,21 @@ import (
 	"minato/internal/model"
 )
 
-// policy contains the default permissions of users and components.
-type policy rbacrest.PolicyData
+// rbacPolicy contains the default permissions of users and components.
+type rbacPolicy rbacrest.PolicyData
 
 // bootstrapPolicy returns upstream's policy, extended by the permissions of nodes, of minato's agents, of readers of
 // metrics and of services/connect.
-func bootstrapPolicy() policy {
-	p := policy{
+func bootstrapPolicy() rbacPolicy {
+	p := rbacPolicy{
 		ClusterRoles: append(append(bootstrappolicy.ClusterRoles(), bootstrappolicy.ControllerRoles()...), agentRole(),
-			metricsReader(), connectRole()),
+			metricsReaderRole(), connectRole()),
 		ClusterRoleBindings: append(append(bootstrappolicy.ClusterRoleBindings(),
 			bootstrappolicy.ControllerRoleBindings()...),
 			// Upstream authorizes nodes by its Node authorizer, which is not used here.
-			bind("minato:nodes", "system:node",
+			newClusterRoleBinding("minato:nodes", "system:node",
 				rbacv1.Subject{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: user.NodesGroup}),
-			bind("minato:agent", "minato:agent",
+			newClusterRoleBinding("minato:agent", "minato:agent",
 				rbacv1.Subject{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: agentUser}),
 		),
 		Roles:        bootstrappolicy.NamespaceRoles(),
@@ -43,32 +43,32 @@ func bootstrapPolicy() policy {
 	return p
 }
 
-func (p policy) seeds() []seeded {
-	var all []seeded
+func (p rbacPolicy) seedObjects() []seedObject {
+	var all []seedObject
 	for _, o := range p.ClusterRoles {
-		all = append(all, seeded{rbacv1.Resource("clusterroles"), &o})
+		all = append(all, seedObject{rbacv1.Resource("clusterroles"), &o})
 	}
 
 	for _, o := range p.ClusterRoleBindings {
-		all = append(all, seeded{rbacv1.Resource("clusterrolebindings"), &o})
+		all = append(all, seedObject{rbacv1.Resource("clusterrolebindings"), &o})
 	}
 
 	for _, objects := range p.Roles {
 		for _, o := range objects {
-			all = append(all, seeded{rbacv1.Resource("roles"), &o})
+			all = append(all, seedObject{rbacv1.Resource("roles"), &o})
 		}
 	}
 
 	for _, objects := range p.RoleBindings {
 		for _, o := range objects {
-			all = append(all, seeded{rbacv1.Resource("rolebindings"), &o})
+			all = append(all, seedObject{rbacv1.Resource("rolebindings"), &o})
 		}
 	}
 	return all
 }
 
 // fingerprint returns a hash of the policy, to detect a release with another policy.
-func (p policy) fingerprint() string {
+func (p rbacPolicy) fingerprint() string {
 	data, err := json.Marshal(p)
 	if err != nil {
 		panic(err) // cannot happen: the policy consists of plain structs of strings
@@ -76,9 +76,9 @@ func (p policy) fingerprint() string {
 	return fmt.Sprintf("%x", sha256.Sum256(data))
 }
 
-// reconcile updates the policy of an instance that was last started by another release. Like upstream, it adds missing
+// reconcileRBAC updates the policy of an instance that was last started by another release. Like upstream, it adds missing
 // rules and subjects and keeps the user's additions.
-func (s *Server) reconcile(h genericapiserver.PostStartHookContext) error {
+func (s *Server) reconcileRBAC(h genericapiserver.PostStartHookContext) error {
 	p := bootstrapPolicy()
 	data := rbacrest.PolicyData(p)
 	if err := data.EnsureRBACPolicy()(h); err != nil {
@@ -90,7 +90,7 @@ func (s *Server) reconcile(h genericapiserver.PostStartHookContext) error {
 	return nil
 }
 
-func bind(name, role string, to rbacv1.Subject) rbacv1.ClusterRoleBinding {
+func newClusterRoleBinding(name, role string, to rbacv1.Subject) rbacv1.ClusterRoleBinding {
 	return rbacv1.ClusterRoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role},
@@ -98,8 +98,8 @@ func bind(name, role string, to rbacv1.Subject) rbacv1.ClusterRoleBinding {
 	}
 }
 
-// metricsReader lets everyone who may view a namespace read the metrics of its pods, as metrics-server's manifest does.
-func metricsReader() rbacv1.ClusterRole {
+// metricsReaderRole lets everyone who may view a namespace read the metrics of its pods, as metrics-server's manifest does.
+func metricsReaderRole() rbacv1.ClusterRole {
 	role := rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: "system:aggregated-metrics-reader"}}
 	role.Labels = map[string]string{}
 	for _, to := range []string{"view", "edit", "admin"} {

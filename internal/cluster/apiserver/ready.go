@@ -41,7 +41,7 @@ func (s *Server) PendingChecks(ctx context.Context) []string {
 		return []string{fmt.Sprintf("its listeners (%v)", err)}
 	}
 	select {
-	case <-s.services.exist:
+	case <-s.systemServices.created:
 		return nil
 	default:
 		return []string{"the Services kubernetes and kube-dns"}

@@ -17,9 +17,9 @@ import (
 	"minato/internal/cluster/apiserver/pki"
 )
 
-// renew keeps all certificates valid until ctx ends. It polls, because a timer would miss a suspend or a jump of the
+// runCertRenewal keeps all certificates valid until ctx ends. It polls, because a timer would miss a suspend or a jump of the
 // clock.
-func (s *Server) renew(ctx context.Context) {
+func (s *Server) runCertRenewal(ctx context.Context) {
 	for failing := false; ; {
 		select {
 		case <-ctx.Done():
@@ -117,7 +117,7 @@ func (t *renewingTransport) WrappedRoundTripper() http.RoundTripper {
 	return t.transport
 }
 
-func verifying(roots *x509.CertPool, serverName string) *tls.Config {
+func verifyingTLSConfig(roots *x509.CertPool, serverName string) *tls.Config {
 	return &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: serverName}
 }
 
@@ -129,7 +129,7 @@ type kubeletConnections struct {
 
 func (c *Credentials) kubeletConnections(dial utilnet.DialFunc) kubeletConnections {
 	return kubeletConnections{
-		secure:   &renewingTransport{pki: c.pki, name: "client-kubelet", dial: dial, tls: verifying(c.pki.CertPool(), "")},
+		secure:   &renewingTransport{pki: c.pki, name: "client-kubelet", dial: dial, tls: verifyingTLSConfig(c.pki.CertPool(), "")},
 		insecure: &renewingTransport{pki: c.pki, name: "client-kubelet", dial: dial, tls: insecureTLS()},
 	}
 }

@@ -14,8 +14,8 @@ import (
 // SecretTokenGenerator returns what signs the tokens in Secrets.
 func (s *Server) SecretTokenGenerator() serviceaccount.TokenGenerator { return s.secretTokens }
 
-// authenticateSecrets verifies the tokens in Secrets.
-func (t tokens) authenticateSecrets(getter serviceaccount.ServiceAccountTokenGetter,
+// newLegacyAuthenticator verifies the tokens in Secrets.
+func (t tokenConfig) newLegacyAuthenticator(getter serviceaccount.ServiceAccountTokenGetter,
 	client kubernetes.Interface) (authenticator.Token, error) {
 	validator, err := serviceaccount.NewLegacyValidator(true, getter, client.CoreV1())
 	if err != nil {

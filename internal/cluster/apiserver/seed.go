@@ -40,8 +40,8 @@ var systemNamespaces = []string{metav1.NamespaceDefault, metav1.NamespaceSystem,
 
 const poolNamespace = "metallb-system"
 
-// seeded is one object that must exist before the API serves.
-type seeded struct {
+// seedObject is one object that must exist before the API serves.
+type seedObject struct {
 	resource schema.GroupResource
 	object   interface {
 		runtime.Object
@@ -52,9 +52,9 @@ type seeded struct {
 // policyKey is the key of the fingerprint of the store's policy.
 const policyKey = "/minato/policy"
 
-// classKey exists if the default StorageClass was created once. If the user deletes the class, it must not come back:
+// storageClassKey exists if the default StorageClass was created once. If the user deletes the class, it must not come back:
 // it would be preferred to the user's own default class, because it would be newer.
-const classKey = "/minato/storage-class"
+const storageClassKey = "/minato/storage-class"
 
 // seeder writes the objects that a cluster starts with into the store.
 type seeder struct {
@@ -67,8 +67,8 @@ type seeder struct {
 // through the API would take most of a second. newPolicy reports whether the stored policy is that of another release.
 func (s seeder) seed(ctx context.Context) (newPolicy bool, err error) {
 	policy := bootstrapPolicy()
-	objects := append(s.firstObjects(), policy.seeds()...)
-	lookups := []clientv3.Op{clientv3.OpGet(policyKey), clientv3.OpGet(classKey, clientv3.WithCountOnly())}
+	objects := append(s.initialObjects(), policy.seedObjects()...)
+	lookups := []clientv3.Op{clientv3.OpGet(policyKey), clientv3.OpGet(storageClassKey, clientv3.WithCountOnly())}
 	for _, o := range objects {
 		lookups = append(lookups, clientv3.OpGet(o.key(), clientv3.WithCountOnly()))
 	}
@@ -87,7 +87,7 @@ func (s seeder) seed(ctx context.Context) (newPolicy bool, err error) {
 
 	hadClass := found.Responses[1].GetResponseRange().Count > 0
 	if !hadClass {
-		writes = append(writes, clientv3.OpPut(classKey, ""))
+		writes = append(writes, clientv3.OpPut(storageClassKey, ""))
 	}
 
 	for i, o := range objects {
@@ -105,12 +105,12 @@ func (s seeder) seed(ctx context.Context) (newPolicy bool, err error) {
 	if _, err := s.etcd.Txn(ctx).Then(writes...).Commit(); err != nil {
 		return false, fmt.Errorf("write the cluster's first objects: %w", err)
 	}
-	return newPolicy, s.checkRange(ctx)
+	return newPolicy, s.checkServiceCIDRs(ctx)
 }
 
-// checkRange refuses ranges of ClusterIPs that differ from those with which the instance was created. Existing Services
+// checkServiceCIDRs refuses ranges of ClusterIPs that differ from those with which the instance was created. Existing Services
 // would keep their old addresses, which no node would serve.
-func (s seeder) checkRange(ctx context.Context) error {
+func (s seeder) checkServiceCIDRs(ctx context.Context) error {
 	resource := networkingv1.Resource("servicecidrs")
 	rest, err := s.options.GetRESTOptions(resource, nil)
 	if err != nil {
@@ -126,27 +126,27 @@ func (s seeder) checkRange(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read the range of ClusterIPs: %w", err)
 	}
-	if cidrs := obj.(*networking.ServiceCIDR).Spec.CIDRs; !slices.Equal(cidrs, s.ranges()) {
+	if cidrs := obj.(*networking.ServiceCIDR).Spec.CIDRs; !slices.Equal(cidrs, s.cidrStrings()) {
 		return fmt.Errorf("%w: it has %s, not %s", ErrServiceCIDRChanged, strings.Join(cidrs, ","),
-			strings.Join(s.ranges(), ","))
+			strings.Join(s.cidrStrings(), ","))
 	}
 	return nil
 }
 
-// ranges returns the ranges of ClusterIPs in the form of the ServiceCIDR object.
-func (s seeder) ranges() (texts []string) {
+// cidrStrings returns the ranges of ClusterIPs in the form of the ServiceCIDR object.
+func (s seeder) cidrStrings() (texts []string) {
 	for _, p := range s.serviceCIDRs {
 		texts = append(texts, p.Masked().String())
 	}
 	return texts
 }
 
-func (o seeded) key() string {
+func (o seedObject) key() string {
 	return path.Join(keyPrefix, resourcePrefix(o.resource), o.object.GetNamespace(), o.object.GetName())
 }
 
 // encode sets the fields that the API would have set, and returns the object in its stored form.
-func (o seeded) encode(options generic.RESTOptionsGetter) ([]byte, error) {
+func (o seedObject) encode(options generic.RESTOptionsGetter) ([]byte, error) {
 	o.object.SetUID(types.UID(uuid.NewString()))
 	o.object.SetCreationTimestamp(metav1.Time{Time: time.Now().Truncate(time.Second)})
 	legacyscheme.Scheme.Default(o.object)
@@ -161,15 +161,15 @@ func (o seeded) encode(options generic.RESTOptionsGetter) ([]byte, error) {
 	return data, nil
 }
 
-// firstObjects returns the range of ClusterIPs and the objects that controllers would create a little later. They exist
+// initialObjects returns the range of ClusterIPs and the objects that controllers would create a little later. They exist
 // from the start, so that the first kubectl command can use them.
-func (s seeder) firstObjects() []seeded {
+func (s seeder) initialObjects() []seedObject {
 	cidr := &networkingv1.ServiceCIDR{
 		ObjectMeta: metav1.ObjectMeta{
 			Name:       defaultservicecidr.DefaultServiceCIDRName,
 			Finalizers: []string{"networking.k8s.io/service-cidr-finalizer"},
 		},
-		Spec: networkingv1.ServiceCIDRSpec{CIDRs: s.ranges()},
+		Spec: networkingv1.ServiceCIDRSpec{CIDRs: s.cidrStrings()},
 	}
 
 	cidr.Status.Conditions = []metav1.Condition{{
@@ -178,43 +178,43 @@ func (s seeder) firstObjects() []seeded {
 		LastTransitionTime: metav1.Now(),
 	}}
 
-	objects := []seeded{{networkingv1.Resource("servicecidrs"), cidr}, {storagev1.Resource("storageclasses"),
-		defaultClass()}}
+	objects := []seedObject{{networkingv1.Resource("servicecidrs"), cidr}, {storagev1.Resource("storageclasses"),
+		defaultStorageClass()}}
 	for _, class := range scheduling.SystemPriorityClasses() {
-		objects = append(objects, seeded{schedulingv1.Resource("priorityclasses"), class.DeepCopy()})
+		objects = append(objects, seedObject{schedulingv1.Resource("priorityclasses"), class.DeepCopy()})
 	}
 
 	for _, name := range systemNamespaces {
 		objects = append(objects,
-			seeded{corev1.Resource("namespaces"), &corev1.Namespace{
+			seedObject{corev1.Resource("namespaces"), &corev1.Namespace{
 				ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelMetadataName: name}},
 				Spec:       corev1.NamespaceSpec{Finalizers: []corev1.FinalizerName{corev1.FinalizerKubernetes}},
 				Status:     corev1.NamespaceStatus{Phase: corev1.NamespaceActive},
 			}},
-			seeded{corev1.Resource("serviceaccounts"),
+			seedObject{corev1.Resource("serviceaccounts"),
 				&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "default", Namespace: name}}},
 		)
 	}
 
-	for _, service := range append(localServices(), metricsService()) {
+	for _, service := range append(localAPIServices(), metricsAPIService()) {
 		service.Status.Conditions = []apiregistrationv1.APIServiceCondition{
 			apiservicehelper.NewLocalAvailableAPIServiceCondition()}
-		objects = append(objects, seeded{apiregistrationv1.Resource("apiservices"), service})
+		objects = append(objects, seedObject{apiregistrationv1.Resource("apiservices"), service})
 	}
 
 	for _, level := range slices.Concat(flowcontrol.MandatoryPriorityLevelConfigurations,
 		flowcontrol.SuggestedPriorityLevelConfigurations) {
-		objects = append(objects, seeded{flowcontrolv1.Resource("prioritylevelconfigurations"), level.DeepCopy()})
+		objects = append(objects, seedObject{flowcontrolv1.Resource("prioritylevelconfigurations"), level.DeepCopy()})
 	}
 
 	for _, schema := range slices.Concat(flowcontrol.MandatoryFlowSchemas, flowcontrol.SuggestedFlowSchemas) {
-		objects = append(objects, seeded{flowcontrolv1.Resource("flowschemas"), schema.DeepCopy()})
+		objects = append(objects, seedObject{flowcontrolv1.Resource("flowschemas"), schema.DeepCopy()})
 	}
 	return objects
 }
 
-// defaultClass returns the StorageClass of claims that name none. Its name is the same as in kind and minikube.
-func defaultClass() *storagev1.StorageClass {
+// defaultStorageClass returns the StorageClass of claims that name none. Its name is the same as in kind and minikube.
+func defaultStorageClass() *storagev1.StorageClass {
 	later := storagev1.VolumeBindingWaitForFirstConsumer
 	expands := true
 	return &storagev1.StorageClass{

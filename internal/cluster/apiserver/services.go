@@ -24,8 +24,8 @@ import (
 // Intervals between two checks of the system's Services: short until the Services exist, then as long as upstream's. A
 // deletion triggers a check at once.
 const (
-	firstLook = 20 * time.Millisecond
-	nextLook  = 10 * time.Second
+	initialCheckInterval = 20 * time.Millisecond
+	checkInterval        = 10 * time.Second
 )
 
 // systemServices keeps the Services default/kubernetes, with its endpoints, and kube-system/kube-dns.
@@ -33,11 +33,11 @@ type systemServices struct {
 	cfg        Config
 	client     kubernetes.Interface
 	clusterIPs map[api.IPFamily]ipallocator.Interface
-	exist      chan struct{} // closed when the Services exist
+	created    chan struct{} // closed when the Services exist
 }
 
-// keep creates the Services, and creates them again after a deletion, until ctx ends.
-func (s *systemServices) keep(ctx context.Context, services cache.SharedIndexInformer) {
+// run creates the Services, and creates them again after a deletion, until ctx ends.
+func (s *systemServices) run(ctx context.Context, services cache.SharedIndexInformer) {
 	deleted := wake.New()
 	_, err := services.AddEventHandler(cache.ResourceEventHandlerFuncs{DeleteFunc: func(any) { deleted.Notify() }})
 	if err != nil { // only if the informer has stopped, and then ctx has ended
@@ -46,21 +46,21 @@ func (s *systemServices) keep(ctx context.Context, services cache.SharedIndexInf
 
 	endpoints := reconcilers.NewMasterCountEndpointReconciler(1,
 		reconcilers.NewEndpointsAdapter(s.client.CoreV1(), s.client.DiscoveryV1()))
-	for every := firstLook; ; {
+	for interval := initialCheckInterval; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-deleted:
-		case <-time.After(every):
+		case <-time.After(interval):
 		}
 
 		dns, err := s.ensure(ctx, endpoints)
-		if err == nil && every == firstLook {
-			every = nextLook
-			close(s.exist)
+		if err == nil && interval == initialCheckInterval {
+			interval = checkInterval
+			close(s.created)
 		}
 		if err == nil { // the start does not wait for this, since a webhook may refuse it
-			err = s.annotate(ctx, dns)
+			err = s.updateHostAnnotation(ctx, dns)
 		}
 		if err != nil && ctx.Err() == nil {
 			s.cfg.Log.Debug("creating the system Services failed; trying again", "error", err)
@@ -73,7 +73,7 @@ func (s *systemServices) ensure(ctx context.Context, endpoints reconcilers.Endpo
 	err error) {
 	// Wait until every IP family has addresses. If a Service gets an address of one family but none of the other,
 	// upstream does not release the first one; only its repair loop does, a minute later.
-	if err := s.allocates(); err != nil {
+	if err := s.checkAllocators(); err != nil {
 		return nil, fmt.Errorf("wait for addresses of Services: %w", err)
 	}
 
@@ -94,8 +94,8 @@ func (s *systemServices) ensure(ctx context.Context, endpoints reconcilers.Endpo
 	return last, nil
 }
 
-// annotate keeps model.HostAddressesAnnotation up to date.
-func (s *systemServices) annotate(ctx context.Context, dns *corev1.Service) error {
+// updateHostAnnotation keeps model.HostAddressesAnnotation up to date.
+func (s *systemServices) updateHostAnnotation(ctx context.Context, dns *corev1.Service) error {
 	addrs, _ := json.Marshal(s.cfg.MachineAddrs) // addresses are texts
 	if cmp.Or(dns.Annotations[model.HostAddressesAnnotation], "null") == string(addrs) {
 		return nil
@@ -105,8 +105,8 @@ func (s *systemServices) annotate(ctx context.Context, dns *corev1.Service) erro
 	return err
 }
 
-// allocates returns an error until ClusterIPs of every IP family can be allocated.
-func (s *systemServices) allocates() error {
+// checkAllocators returns an error until ClusterIPs of every IP family can be allocated.
+func (s *systemServices) checkAllocators() error {
 	for _, ips := range s.clusterIPs {
 		if _, err := ips.DryRun().AllocateNext(); err != nil {
 			return err
@@ -123,7 +123,7 @@ func kubernetesService(cfg Config) *corev1.Service {
 			Labels:    map[string]string{"component": "apiserver", "provider": "kubernetes"},
 		},
 		Spec: corev1.ServiceSpec{
-			ClusterIP: firstAddr(cfg.ServiceCIDRs[0]).String(),
+			ClusterIP: apiServiceIP(cfg.ServiceCIDRs[0]).String(),
 			Ports: []corev1.ServicePort{{
 				Name:       "https",
 				Port:       443,

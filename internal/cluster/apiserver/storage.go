@@ -34,7 +34,7 @@ type storageOptions struct {
 
 // GetRESTOptions implements generic.RESTOptionsGetter.
 func (o storageOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object) (generic.RESTOptions, error) {
-	gr = storedAs(gr)
+	gr = storageResource(gr)
 	if gr.Group == apiregistration.GroupName {
 		o.scheme = aggregatorscheme.Scheme
 		o.codecs = aggregatorscheme.Codecs
@@ -60,16 +60,16 @@ func (o storageOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object
 	cfg.Codec = codec
 	cfg.EncodeVersioner = encodeVersioner
 	rest := restOptions(o.store, gr, cfg)
-	if !busy.Has(gr.Resource) {
-		rest.Decorator = backend{o.store}.direct
+	if !cachedResources.Has(gr.Resource) {
+		rest.Decorator = storageBackend{o.store}.newUncachedStorage
 	}
 	return rest, nil
 }
 
-// busy are the kinds with a watch cache, because they change often or many programs watch them. A cache for each of the
+// cachedResources are the kinds with a watch cache, because they change often or many programs watch them. A cache for each of the
 // other forty would cost ten goroutines and some memory, and time at every start. Upstream does not cache Events
 // either: they are written often and watched seldom.
-var busy = sets.New("configmaps", "customresourcedefinitions", "deployments", "endpoints",
+var cachedResources = sets.New("configmaps", "customresourcedefinitions", "deployments", "endpoints",
 	"endpointslices", "ingresses",
 	"jobs", "leases", "namespaces", "nodes", "persistentvolumeclaims", "pods", "replicasets", "secrets", "serviceaccounts",
 	"services", "statefulsets")
@@ -77,7 +77,7 @@ var busy = sets.New("configmaps", "customresourcedefinitions", "deployments", "e
 // customOptions configures how custom resources are stored: unchanged, as JSON.
 type customOptions struct {
 	store   *store.Store
-	dormant *dormant
+	dormant *lazyCRDs
 }
 
 // GetRESTOptions implements generic.RESTOptionsGetter.
@@ -86,9 +86,9 @@ func (o customOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object)
 	rest.Decorator = func(cfg *storagebackend.ConfigForResource, prefix string, key func(runtime.Object) (string, error),
 		newObject, newList func() runtime.Object, attrs storage.AttrFunc, triggers storage.IndexerFuncs,
 		indexers *cache.Indexers) (storage.Interface, factory.DestroyFunc, error) {
-		s, destroy, err := backend{o.store}.cached(cfg, prefix, key, newObject, newList, attrs, triggers, indexers)
+		s, destroy, err := storageBackend{o.store}.newCachedStorage(cfg, prefix, key, newObject, newList, attrs, triggers, indexers)
 		if err == nil {
-			go o.dormant.wake(gr, s)
+			go o.dormant.activate(gr, s)
 		}
 		return s, destroy, err
 	}
@@ -98,16 +98,16 @@ func (o customOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object)
 func restOptions(s *store.Store, gr schema.GroupResource, cfg *storagebackend.Config) generic.RESTOptions {
 	return generic.RESTOptions{
 		StorageConfig:           cfg.ForResource(gr),
-		Decorator:               backend{s}.cached,
+		Decorator:               storageBackend{s}.newCachedStorage,
 		EnableGarbageCollection: true,
 		DeleteCollectionWorkers: 1,
 		ResourcePrefix:          resourcePrefix(gr),
 	}
 }
 
-// storedAs returns the resource whose objects gr shares: an event can be written through one API group and read through
+// storageResource returns the resource whose objects gr shares: an event can be written through one API group and read through
 // the other.
-func storedAs(gr schema.GroupResource) schema.GroupResource {
+func storageResource(gr schema.GroupResource) schema.GroupResource {
 	if gr.Resource == "events" {
 		gr.Group = ""
 	}

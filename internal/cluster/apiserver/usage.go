@@ -16,8 +16,8 @@ import (
 // summaryTimeout limits how long one unreachable node delays a request for the metrics of all nodes.
 const summaryTimeout = 2 * time.Second
 
-// usage returns the source of metrics.k8s.io: the kubelets, reached through the API's own proxy.
-func usage(client kubernetes.Interface, inf informers.SharedInformerFactory) metrics.Source {
+// metricsSource returns the source of metrics.k8s.io: the kubelets, reached through the API's own proxy.
+func metricsSource(client kubernetes.Interface, inf informers.SharedInformerFactory) metrics.Source {
 	summary := func(ctx context.Context, node string) (*stats.Summary, error) {
 		ctx, cancel := context.WithTimeout(ctx, summaryTimeout)
 		defer cancel()

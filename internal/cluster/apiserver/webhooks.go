@@ -7,9 +7,9 @@ import (
 	aggregator "k8s.io/kube-aggregator/pkg/apiserver"
 )
 
-// resolver returns the addresses of Services that the API itself calls: webhooks, and servers of aggregated APIs. The
+// serviceResolver returns the addresses of Services that the API itself calls: webhooks, and servers of aggregated APIs. The
 // API connects to their ClusterIPs from a node.
-func (s *Server) resolver() webhook.ServiceResolver {
+func (s *Server) serviceResolver() webhook.ServiceResolver {
 	return aggregator.NewLoopbackServiceResolver(
 		aggregator.NewClusterIPServiceResolver(s.informers.Core().V1().Services().Lister()),
 		&url.URL{Scheme: "https", Host: s.cfg.Listeners[0].Addr().String()})

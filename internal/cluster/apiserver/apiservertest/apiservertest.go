@@ -159,7 +159,7 @@ func RegisterNode(t testing.TB, s *apiserver.Server, name string) (stop func()) 
 		t.Fatal(err)
 	}
 
-	renew(t, ctx, client, name)
+	renewLease(t, ctx, client, name)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -167,7 +167,7 @@ func RegisterNode(t testing.TB, s *apiserver.Server, name string) (stop func()) 
 			select {
 			case <-ctx.Done():
 			case <-time.After(time.Second):
-				renew(t, ctx, client, name)
+				renewLease(t, ctx, client, name)
 			}
 		}
 	}()
@@ -184,8 +184,8 @@ func RegisterNode(t testing.TB, s *apiserver.Server, name string) (stop func()) 
 	return stop
 }
 
-// renew renews the Lease that is the Node's heartbeat.
-func renew(t testing.TB, ctx context.Context, client kubernetes.Interface, name string) {
+// renewLease renews the Lease that is the Node's heartbeat.
+func renewLease(t testing.TB, ctx context.Context, client kubernetes.Interface, name string) {
 	leases := client.CoordinationV1().Leases(corev1.NamespaceNodeLease)
 	now := metav1.NewMicroTime(time.Now())
 	lease, err := leases.Get(ctx, name, metav1.GetOptions{})

@@ -30,8 +30,8 @@ import (
 	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
 )
 
-// window is the period over which CPU usage is averaged. It is the interval between two samples of a kubelet.
-var window = metav1.Duration{Duration: 15 * time.Second}
+// sampleWindow is the period over which CPU usage is averaged. It is the interval between two samples of a kubelet.
+var sampleWindow = metav1.Duration{Duration: 15 * time.Second}
 
 // Source provides the nodes, the pods and their usage.
 type Source struct {
@@ -57,15 +57,15 @@ func NewAPIGroup(scheme *runtime.Scheme, source Source) *genericapiserver.APIGro
 	info.PrioritizedVersions = []schema.GroupVersion{v1beta1.SchemeGroupVersion}
 	info.VersionedResourcesStorageMap[v1beta1.SchemeGroupVersion.Version] = map[string]rest.Storage{
 		"nodes": storage{rest.NewDefaultTableConvertor(metrics.Resource("nodes")), "nodes", "NodeMetrics", false,
-			&metrics.NodeMetrics{}, &metrics.NodeMetricsList{}, source.nodes},
+			&metrics.NodeMetrics{}, &metrics.NodeMetricsList{}, source.listNodeMetrics},
 		"pods": storage{rest.NewDefaultTableConvertor(metrics.Resource("pods")), "pods", "PodMetrics", true,
-			&metrics.PodMetrics{}, &metrics.PodMetricsList{}, source.pods},
+			&metrics.PodMetrics{}, &metrics.PodMetricsList{}, source.listPodMetrics},
 	}
 	return &info
 }
 
-// nodes returns the metrics of the selected nodes whose kubelets answer.
-func (s Source) nodes(ctx context.Context, byLabel labels.Selector, byField fields.Selector) (found []runtime.Object,
+// listNodeMetrics returns the metrics of the selected nodes whose kubelets answer.
+func (s Source) listNodeMetrics(ctx context.Context, byLabel labels.Selector, byField fields.Selector) (found []runtime.Object,
 	err error) {
 	nodes, err := s.Nodes.List(byLabel)
 	if err != nil {
@@ -81,14 +81,14 @@ func (s Source) nodes(ctx context.Context, byLabel labels.Selector, byField fiel
 		names[n.Name] = true
 	}
 
-	summaries := s.summaries(ctx, names)
+	summaries := s.fetchSummaries(ctx, names)
 	for _, n := range nodes {
 		if summary := summaries[n.Name]; summary != nil {
-			if use, at, ok := usage(summary.Node.CPU, summary.Node.Memory); ok {
+			if use, at, ok := toResourceList(summary.Node.CPU, summary.Node.Memory); ok {
 				found = append(found, &metrics.NodeMetrics{
-					ObjectMeta: metadata(n.ObjectMeta),
+					ObjectMeta: metricsMeta(n.ObjectMeta),
 					Timestamp:  at,
-					Window:     window,
+					Window:     sampleWindow,
 					Usage:      use,
 				})
 			}
@@ -97,9 +97,9 @@ func (s Source) nodes(ctx context.Context, byLabel labels.Selector, byField fiel
 	return found, nil
 }
 
-// pods returns the metrics of the selected pods whose kubelets answer. Pods can be selected by the same fields as in
+// listPodMetrics returns the metrics of the selected pods whose kubelets answer. Pods can be selected by the same fields as in
 // the core API group.
-func (s Source) pods(ctx context.Context, byLabel labels.Selector, byField fields.Selector) (found []runtime.Object,
+func (s Source) listPodMetrics(ctx context.Context, byLabel labels.Selector, byField fields.Selector) (found []runtime.Object,
 	err error) {
 	pods, err := s.Pods.Pods(genericapirequest.NamespaceValue(ctx)).List(byLabel)
 	if err != nil {
@@ -121,7 +121,7 @@ func (s Source) pods(ctx context.Context, byLabel labels.Selector, byField field
 		nodes[p.Spec.NodeName] = true
 	}
 
-	summaries := s.summaries(ctx, nodes)
+	summaries := s.fetchSummaries(ctx, nodes)
 	for _, p := range pods {
 		if m := podMetrics(p, summaries[p.Spec.NodeName]); m != nil {
 			found = append(found, m)
@@ -130,8 +130,8 @@ func (s Source) pods(ctx context.Context, byLabel labels.Selector, byField field
 	return found, nil
 }
 
-// summaries asks the kubelets of nodes, all at once. The result leaves out kubelets that do not answer.
-func (s Source) summaries(ctx context.Context, nodes map[string]bool) map[string]*stats.Summary {
+// fetchSummaries asks the kubelets of nodes, all at once. The result leaves out kubelets that do not answer.
+func (s Source) fetchSummaries(ctx context.Context, nodes map[string]bool) map[string]*stats.Summary {
 	var (
 		mu     sync.Mutex
 		asking sync.WaitGroup
@@ -165,9 +165,9 @@ func podMetrics(pod *v1.Pod, s *stats.Summary) *metrics.PodMetrics {
 		return nil
 	}
 
-	m := &metrics.PodMetrics{ObjectMeta: metadata(pod.ObjectMeta), Window: window}
+	m := &metrics.PodMetrics{ObjectMeta: metricsMeta(pod.ObjectMeta), Window: sampleWindow}
 	for _, c := range s.Pods[i].Containers {
-		use, at, ok := usage(c.CPU, c.Memory)
+		use, at, ok := toResourceList(c.CPU, c.Memory)
 		if !ok {
 			continue
 		}
@@ -183,8 +183,8 @@ func podMetrics(pod *v1.Pod, s *stats.Summary) *metrics.PodMetrics {
 	return m
 }
 
-// usage returns CPU and memory usage as quantities in the units of metrics-server.
-func usage(cpu *stats.CPUStats, memory *stats.MemoryStats) (use v1.ResourceList, at metav1.Time, ok bool) {
+// toResourceList returns CPU and memory usage as quantities in the units of metrics-server.
+func toResourceList(cpu *stats.CPUStats, memory *stats.MemoryStats) (use v1.ResourceList, at metav1.Time, ok bool) {
 	if cpu == nil || cpu.UsageNanoCores == nil || memory == nil || memory.WorkingSetBytes == nil {
 		return nil, at, false
 	}
@@ -194,7 +194,7 @@ func usage(cpu *stats.CPUStats, memory *stats.MemoryStats) (use v1.ResourceList,
 	}, cpu.Time, true
 }
 
-// metadata returns the metadata of the metrics of an object.
-func metadata(of metav1.ObjectMeta) metav1.ObjectMeta {
+// metricsMeta returns the metadata of the metrics of an object.
+func metricsMeta(of metav1.ObjectMeta) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: of.Namespace, Name: of.Name, Labels: of.Labels, CreationTimestamp: metav1.Now()}
 }

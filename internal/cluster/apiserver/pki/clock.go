@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// earliest is older than this program, so a clock that shows an earlier time is wrong.
-var earliest = time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)
+// earliestValidTime is older than this program, so a clock that shows an earlier time is wrong.
+var earliestValidTime = time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// expiry returns the end of a new certificate. Counted from 1970, an authority would expire as soon as the clock is
+// notAfter returns the end of a new certificate. Counted from 1970, an authority would expire as soon as the clock is
 // corrected.
-func (a *Authority) expiry(lifetime time.Duration) time.Time {
-	if now := a.now(); now.After(earliest) {
+func (a *Authority) notAfter(lifetime time.Duration) time.Time {
+	if now := a.now(); now.After(earliestValidTime) {
 		return now.Add(lifetime)
 	}
-	return earliest.Add(lifetime)
+	return earliestValidTime.Add(lifetime)
 }
 
 // backdate signs the authority's certificate again with an earlier start, if it is not yet valid. Key, subject and
@@ -27,16 +27,16 @@ func (a *Authority) backdate() error {
 	if err != nil {
 		return fmt.Errorf("the clock is before the start of the certificate authority; set the clock (%w)", err)
 	}
-	a.past = a.cert.NotBefore
+	a.minValidTime = a.cert.NotBefore
 	a.pem = p.CertPEM
 	a.Backdated = true
-	_, a.cert, _, err = a.read("ca")
+	_, a.cert, _, err = a.readPair("ca")
 	return err
 }
 
 // clockWarning says what fails while the clock is in the past.
 func (a *Authority) clockWarning() string {
-	if !a.now().Before(a.past) {
+	if !a.now().Before(a.minValidTime) {
 		return ""
 	}
 	return fmt.Sprintf("the clock shows %s UTC, which is in the past, so image pulls and older copies of the kubeconfig "+

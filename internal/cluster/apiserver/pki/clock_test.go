@@ -16,7 +16,7 @@ import (
 // redate gives a stored certificate other dates, relative to now.
 func redate(t *testing.T, a *Authority, name string, from, until time.Duration) []byte {
 	t.Helper()
-	p, c, key, err := a.read(name)
+	p, c, key, err := a.readPair(name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func TestAuthorityThatIsNotYetValidKeepsItsClients(t *testing.T) {
 func TestAuthorityOf1970SurvivesTheRightTime(t *testing.T) {
 	a := bootIn1970(t, t.TempDir())
 	verify(t, server(t, a, "localhost"), a.CertPEM(), a.now())
-	later := earliest.AddDate(5, 0, 0)
+	later := earliestValidTime.AddDate(5, 0, 0)
 	a.now = func() time.Time { return later }
 	if _, err := a.Renew(); err != nil {
 		t.Fatal(err)

@@ -41,14 +41,14 @@ type Authority struct {
 	Created   bool          // Open has found no authority, and has created this one
 	Backdated bool          // Open has moved the start of the authority, because the clock was before it
 
-	writing sync.Mutex
-	issued  sync.Map // by name, of type issued
-	now     func() time.Time
-	past    time.Time // a clock that shows an earlier time is wrong
-	dir     string
-	cert    *x509.Certificate
-	pem     []byte
-	key     crypto.Signer
+	writeMu      sync.Mutex
+	issued       sync.Map // by name, of type issued
+	now          func() time.Time
+	minValidTime time.Time // a clock that shows an earlier time is wrong
+	dir          string
+	cert         *x509.Certificate
+	pem          []byte
+	key          crypto.Signer
 }
 
 // KeyPair is a certificate with its key, in memory and together in one PEM file.
@@ -75,8 +75,8 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 		return nil, fmt.Errorf("create the certificates' folder: %w", err)
 	}
 
-	a := &Authority{dir: dir, Lifetime: leafLifetime, now: now, past: earliest}
-	p, cert, key, err := a.read("ca")
+	a := &Authority{dir: dir, Lifetime: leafLifetime, now: now, minValidTime: earliestValidTime}
+	p, cert, key, err := a.readPair("ca")
 	if err == nil {
 		a.cert = cert
 		a.key = key
@@ -84,11 +84,11 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 		if err := a.backdate(); err != nil {
 			return nil, err
 		}
-		return a, a.valid()
+		return a, a.checkValidity()
 	}
 
 	if others, _ := fs.Glob(os.DirFS(dir), "*.pem"); len(others) > 0 || !errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("read the certificate authority: %w; put a copy of the file back, or %s", err, a.cure())
+		return nil, fmt.Errorf("read the certificate authority: %w; put a copy of the file back, or %s", err, a.recreateAdvice())
 	}
 
 	signer, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -98,7 +98,7 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 
 	p, err = a.issue("ca", &x509.Certificate{
 		Subject:               pkix.Name{CommonName: "minato"},
-		NotAfter:              a.expiry(caLifetime),
+		NotAfter:              a.notAfter(caLifetime),
 		IsCA:                  true,
 		BasicConstraintsValid: true,
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
@@ -106,7 +106,7 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, a.cert, a.key, err = a.read("ca"); err != nil {
+	if _, a.cert, a.key, err = a.readPair("ca"); err != nil {
 		return nil, fmt.Errorf("read the certificate authority: %w", err)
 	}
 
@@ -119,7 +119,7 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 func (a *Authority) CertPEM() []byte { return a.pem }
 
 // File returns the path of the file with the authority's certificate and key.
-func (a *Authority) File() string { return a.file("ca") }
+func (a *Authority) File() string { return a.pemPath("ca") }
 
 // CertPool returns a pool that contains only the authority's certificate.
 func (a *Authority) CertPool() *x509.CertPool {
@@ -140,41 +140,41 @@ func (a *Authority) ServerCert(name string, dns []string, addrs []netip.Addr) (K
 	for _, ip := range addrs {
 		t.IPAddresses = append(t.IPAddresses, net.IP(ip.AsSlice()))
 	}
-	return a.keep(name, t)
+	return a.ensureCert(name, t)
 }
 
 // ClientCert returns the client certificate stored under name. Kubernetes reads the user from its common name and the
 // groups from its organizations. The certificate is renewed like those of Server.
 func (a *Authority) ClientCert(name, user string, groups ...string) (KeyPair, error) {
-	return a.keep(name, &x509.Certificate{
+	return a.ensureCert(name, &x509.Certificate{
 		Subject:     pkix.Name{CommonName: user, Organization: groups},
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	})
 }
 
-// keep returns a valid pair that matches t, and remembers it for Renew and Current.
-func (a *Authority) keep(name string, t *x509.Certificate) (KeyPair, error) {
-	a.writing.Lock()
-	defer a.writing.Unlock()
+// ensureCert returns a valid pair that matches t, and remembers it for Renew and Current.
+func (a *Authority) ensureCert(name string, t *x509.Certificate) (KeyPair, error) {
+	a.writeMu.Lock()
+	defer a.writeMu.Unlock()
 	p, err := a.readOrIssue(name, new(*t))
 	if err != nil {
 		return p, err
 	}
 	c, err := p.TLSCertificate()
 	if err == nil {
-		a.issued.Store(name, issued{t, p, &c})
+		a.issued.Store(name, issuedCert{t, p, &c})
 	}
 	return p, err
 }
 
 // readOrIssue returns the stored pair if it still matches t, and otherwise issues a new one.
 func (a *Authority) readOrIssue(name string, t *x509.Certificate) (KeyPair, error) {
-	p, old, _, err := a.read(name)
-	if err == nil && a.good(old, t) {
+	p, old, _, err := a.readPair(name)
+	if err == nil && a.isReusable(old, t) {
 		return p, nil
 	}
-	t.NotAfter = a.expiry(a.Lifetime)
+	t.NotAfter = a.notAfter(a.Lifetime)
 	if err == nil && a.now().Before(old.NotBefore) && old.NotAfter.After(t.NotAfter) {
 		t.NotAfter = old.NotAfter // it must still be valid when the clock is corrected
 	}
@@ -185,11 +185,11 @@ func (a *Authority) readOrIssue(name string, t *x509.Certificate) (KeyPair, erro
 	return a.issue(name, t, key)
 }
 
-func (a *Authority) good(old, want *x509.Certificate) bool {
-	if old.CheckSignatureFrom(a.cert) != nil || a.due(old) {
+func (a *Authority) isReusable(old, want *x509.Certificate) bool {
+	if old.CheckSignatureFrom(a.cert) != nil || a.needsRenewal(old) {
 		return false
 	}
-	if a.Lifetime != leafLifetime && old.NotAfter.After(a.expiry(a.Lifetime)) { // the user has shortened the lifetime
+	if a.Lifetime != leafLifetime && old.NotAfter.After(a.notAfter(a.Lifetime)) { // the user has shortened the lifetime
 		return false
 	}
 	return old.Subject.CommonName == want.Subject.CommonName &&
@@ -226,15 +226,15 @@ func (a *Authority) issue(name string, t *x509.Certificate, key crypto.Signer) (
 	p := KeyPair{
 		CertPEM: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
 		KeyPEM:  keyPEM,
-		File:    a.file(name),
+		File:    a.pemPath(name),
 	}
 	return p, atomicfile.Write(p.File, slices.Concat(p.CertPEM, p.KeyPEM))
 }
 
-func (a *Authority) file(name string) string { return filepath.Join(a.dir, name+".pem") }
+func (a *Authority) pemPath(name string) string { return filepath.Join(a.dir, name+".pem") }
 
-func (a *Authority) read(name string) (KeyPair, *x509.Certificate, crypto.Signer, error) {
-	p := KeyPair{File: a.file(name)}
+func (a *Authority) readPair(name string) (KeyPair, *x509.Certificate, crypto.Signer, error) {
+	p := KeyPair{File: a.pemPath(name)}
 	data, err := os.ReadFile(p.File)
 	if err != nil {
 		return p, nil, nil, err

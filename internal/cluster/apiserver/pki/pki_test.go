@@ -55,7 +55,7 @@ func TestCertificateIsIssuedAnewForOtherNames(t *testing.T) {
 	if bytes.Equal(before.CertPEM, after.CertPEM) {
 		t.Fatal("the certificate is the same")
 	}
-	_, cert, _, err := a.read("api")
+	_, cert, _, err := a.readPair("api")
 	if err != nil || cert.VerifyHostname("kubernetes") != nil {
 		t.Errorf("the stored certificate is not for the new name, error %v", err)
 	}
@@ -75,16 +75,16 @@ func TestCertificateOfAnotherAuthorityIsReplaced(t *testing.T) {
 func TestCertificateInItsSecondHalfIsRenewed(t *testing.T) {
 	a := open(t, t.TempDir())
 	server(t, a, "localhost")
-	_, cert, _, err := a.read("api")
+	_, cert, _, err := a.readPair("api")
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := *cert
-	if !a.good(cert, &want) {
+	if !a.isReusable(cert, &want) {
 		t.Error("a fresh certificate is not good")
 	}
 	cert.NotAfter = time.Now().Add(leafLifetime/2 - time.Hour)
-	if a.good(cert, &want) {
+	if a.isReusable(cert, &want) {
 		t.Error("a certificate in its second half is good")
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// issued is a certificate that Renew keeps valid.
-type issued struct {
+// issuedCert is a certificate that Renew keeps valid.
+type issuedCert struct {
 	template *x509.Certificate
 	pair     KeyPair
 	tls      *tls.Certificate
@@ -19,18 +19,18 @@ type issued struct {
 // every renewal.
 func (a *Authority) CurrentCert(name string) (KeyPair, *tls.Certificate) {
 	v, _ := a.issued.Load(name)
-	return v.(issued).pair, v.(issued).tls
+	return v.(issuedCert).pair, v.(issuedCert).tls
 }
 
 // Renew issues the certificates again that are not yet valid or in the second half of their lifetime. It goes by the
 // wall clock, which may have jumped, and is cheap if nothing is due.
 func (a *Authority) Renew() (renewed bool, err error) {
-	if err := a.valid(); err != nil {
+	if err := a.checkValidity(); err != nil {
 		return false, err
 	}
 	for name, v := range a.issued.Range {
-		if old := v.(issued); a.due(old.tls.Leaf) {
-			_, failed := a.keep(name.(string), old.template)
+		if old := v.(issuedCert); a.needsRenewal(old.tls.Leaf) {
+			_, failed := a.ensureCert(name.(string), old.template)
 			renewed = renewed || failed == nil
 			err = errors.Join(err, failed)
 		}
@@ -38,43 +38,43 @@ func (a *Authority) Renew() (renewed bool, err error) {
 	return renewed, err
 }
 
-func (a *Authority) due(c *x509.Certificate) bool {
+func (a *Authority) needsRenewal(c *x509.Certificate) bool {
 	return a.now().Before(c.NotBefore) || c.NotAfter.Sub(a.now()) < a.Lifetime/2
 }
 
 // Check returns an error if the authority or one of its certificates is unusable now, and a warning during the last
 // year of the authority or while the clock is in the past.
 func (a *Authority) Check() (warning string, err error) {
-	if err := a.valid(); err != nil {
+	if err := a.checkValidity(); err != nil {
 		return "", err
 	}
 	for _, v := range a.issued.Range {
-		if c := v.(issued); a.now().Before(c.tls.Leaf.NotBefore) || a.now().After(c.tls.Leaf.NotAfter) {
+		if c := v.(issuedCert); a.now().Before(c.tls.Leaf.NotBefore) || a.now().After(c.tls.Leaf.NotAfter) {
 			return "", fmt.Errorf("%s is not valid now, and is not renewed yet; check that its folder can be written",
 				c.pair.File)
 		}
 	}
 	if a.cert.NotAfter.Sub(a.now()) < caLifetime/10 {
-		return fmt.Sprintf("the certificate authority expires on %s; %s", date(a.cert.NotAfter), a.cure()), nil
+		return fmt.Sprintf("the certificate authority expires on %s; %s", formatDate(a.cert.NotAfter), a.recreateAdvice()), nil
 	}
 	return a.clockWarning(), nil
 }
 
-func (a *Authority) valid() error {
+func (a *Authority) checkValidity() error {
 	switch now := a.now(); {
 	case now.Before(a.cert.NotBefore):
 		return fmt.Errorf("the certificate authority is not valid before %s; if today is not %s, set the clock; "+
-			"otherwise, restart the cluster", date(a.cert.NotBefore), date(now))
+			"otherwise, restart the cluster", formatDate(a.cert.NotBefore), formatDate(now))
 	case now.After(a.cert.NotAfter):
 		return fmt.Errorf("the certificate authority expired on %s; if today is not %s, set the clock; otherwise, %s",
-			date(a.cert.NotAfter), date(now), a.cure())
+			formatDate(a.cert.NotAfter), formatDate(now), a.recreateAdvice())
 	}
 	return nil
 }
 
-func (a *Authority) cure() string {
+func (a *Authority) recreateAdvice() string {
 	return fmt.Sprintf("to create a new authority, stop the cluster, run `sudo find %s -name '*.pem' -delete`, and start "+
 		"it again (all objects stay, but copies of the kubeconfig stop working)", a.dir)
 }
 
-func date(t time.Time) string { return t.UTC().Format(time.DateOnly) }
+func formatDate(t time.Time) string { return t.UTC().Format(time.DateOnly) }

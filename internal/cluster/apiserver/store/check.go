@@ -23,8 +23,8 @@ import (
 // unfinished write. If entries that the database already contains are missing in the log, etcd would start but never
 // become ready. checkLog also adds a snapshot to a log that would take too much memory.
 func checkLog(data string, log *zap.Logger) error {
-	folder := filepath.Join(data, "member", "wal")
-	if _, err := os.Stat(folder); errors.Is(err, fs.ErrNotExist) {
+	walDir := filepath.Join(data, "member", "wal")
+	if _, err := os.Stat(walDir); errors.Is(err, fs.ErrNotExist) {
 		return nil // the first start
 	}
 
@@ -33,7 +33,7 @@ func checkLog(data string, log *zap.Logger) error {
 		return err
 	}
 
-	logged, err := scanLog(folder, saved)
+	logged, err := scanLog(walDir, saved)
 	if err != nil {
 		return fmt.Errorf("read the log: %w", err)
 	}
@@ -44,10 +44,10 @@ func checkLog(data string, log *zap.Logger) error {
 	if saved == 0 && logged.last <= 1 && logged.state.GetCommit() == 0 {
 		// A power cut ended the first start before entry 1, which adds the only member, was committed. Nobody could be
 		// elected. Without a log etcd starts anew, and removes wal.tmp.
-		return errors.Join(os.RemoveAll(folder+".tmp"), os.Rename(folder, folder+".tmp"))
+		return errors.Join(os.RemoveAll(walDir+".tmp"), os.Rename(walDir, walDir+".tmp"))
 	}
 
-	if logged.redundant > maxRedundant {
+	if logged.redundant > maxRedundantLogBytes {
 		if err := writeSnapshot(data, saved, logged, log); err != nil {
 			return fmt.Errorf("write a snapshot: %w", err)
 		}
@@ -100,15 +100,15 @@ type logSummary struct {
 
 // scanLog reads the log one record at a time, because it can be larger than the machine's memory. The database contains
 // the entries up to the index saved.
-func scanLog(folder string, saved uint64) (sum logSummary, err error) {
-	names, err := fileutil.ReadDir(folder, fileutil.WithExt(".wal"))
+func scanLog(walDir string, saved uint64) (sum logSummary, err error) {
+	names, err := fileutil.ReadDir(walDir, fileutil.WithExt(".wal"))
 	if err != nil {
 		return sum, err
 	}
 
 	var files []fileutil.FileReader
 	for _, name := range names {
-		file, err := os.Open(filepath.Join(folder, name))
+		file, err := os.Open(filepath.Join(walDir, name))
 		if err != nil {
 			return sum, err
 		}

@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// compactEvery is the interval of kube-apiserver: a revision is gone 5 to 10 minutes after the next one.
-	compactEvery = 5 * time.Minute
-	// maxStep is the same in bytes: a revision is gone when one to two steps have been written after the next one.
-	maxStep = 32 << 20
-	// rest is the pause of the housekeeper between two looks at a busy store.
-	rest = 100 * time.Millisecond
+	// compactInterval is the interval of kube-apiserver: a revision is gone 5 to 10 minutes after the next one.
+	compactInterval = 5 * time.Minute
+	// maxCompactStepBytes is the same in bytes: a revision is gone when one to two steps have been written after the next one.
+	maxCompactStepBytes = 32 << 20
+	// housekeepingPause is the pause of the housekeeper between two looks at a busy store.
+	housekeepingPause = 100 * time.Millisecond
 	// compactKey is where kube-apiserver notes the last compaction.
 	compactKey = "compact_rev_key"
 )
@@ -26,13 +26,13 @@ const (
 // uses it at a time.
 type housekeeper struct {
 	*Store
-	step       int64
-	timeMark   int64 // the revision at the last tick
-	sizeMark   int64 // the revision at the last step
-	reclaimed  int64 // meter.written when all history was last deleted
-	stepped    int64 // meter.written at the last step
-	committed  int64 // meter.written at the last forced commit
-	lastDefrag time.Time
+	stepBytes        int64
+	revisionAtTick   int64 // the revision at the last tick
+	revisionAtStep   int64 // the revision at the last step
+	writtenAtReclaim int64 // meter.written when all history was last deleted
+	writtenAtStep    int64 // meter.written at the last step
+	writtenAtCommit  int64 // meter.written at the last forced commit
+	lastDefrag       time.Time
 }
 
 // run looks at the store after writes, and at every tick, until ctx ends.
@@ -46,12 +46,12 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-			err = errors.Join(h.compactByTime(ctx), h.makeRoom(ctx, true))
+			err = errors.Join(h.compactByTime(ctx), h.enforceQuota(ctx, true))
 		case <-h.meter.wrote:
-			err = errors.Join(h.compactBySize(ctx), h.makeRoom(ctx, false))
+			err = errors.Join(h.compactBySize(ctx), h.enforceQuota(ctx, false))
 		}
 
-		pause := rest
+		pause := housekeepingPause
 		if err != nil && ctx.Err() == nil {
 			h.log.Warn("compacting the store failed; trying again", "error", err)
 			pause = 10 * time.Second
@@ -65,17 +65,17 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 	}
 }
 
-// burst is how many revisions between two ticks make a snapshot worthwhile, which frees etcd's log.
-const burst = 200
+// snapshotRevisionThreshold is how many revisions between two ticks make a snapshot worthwhile, which frees etcd's log.
+const snapshotRevisionThreshold = 200
 
 func (h *housekeeper) compactByTime(ctx context.Context) error {
-	old := h.timeMark
-	next, err := h.advance(ctx) // so that the newest revision of a quiet store expires too, as in upstream
+	old := h.revisionAtTick
+	next, err := h.bumpRevision(ctx) // so that the newest revision of a quiet store expires too, as in upstream
 	if err != nil {
 		return err
 	}
-	h.timeMark = next
-	if next-old > burst {
+	h.revisionAtTick = next
+	if next-old > snapshotRevisionThreshold {
 		h.requestSnapshot() // lets it drop the entries of its log
 	}
 	return h.compact(ctx, old)
@@ -83,11 +83,11 @@ func (h *housekeeper) compactByTime(ctx context.Context) error {
 
 func (h *housekeeper) compactBySize(ctx context.Context) error {
 	written := h.meter.written.Load()
-	if written-h.stepped < h.step {
+	if written-h.writtenAtStep < h.stepBytes {
 		return nil
 	}
-	old := h.sizeMark
-	h.stepped, h.sizeMark = written, h.etcd.Server.KV().Rev()
+	old := h.revisionAtStep
+	h.writtenAtStep, h.revisionAtStep = written, h.etcd.Server.KV().Rev()
 	// etcd counts entries and not bytes. Only a snapshot lets it drop them from memory, and release the log's files.
 	h.requestSnapshot()
 	return h.compact(ctx, old)
@@ -101,7 +101,7 @@ func (h *housekeeper) requestSnapshot() { h.etcd.Server.ForceSnapshot() }
 
 // compact deletes the history before a revision, unless a backup may still read it.
 func (h *housekeeper) compact(ctx context.Context, revision int64) error {
-	if h.dumps.Load() > 0 {
+	if h.activeDumps.Load() > 0 {
 		return nil
 	}
 	return h.compactNow(ctx, revision)
@@ -118,8 +118,8 @@ func (h *housekeeper) compactNow(ctx context.Context, revision int64) error {
 	return nil
 }
 
-// advance creates a revision without changing an object, and returns it. It works in a full store too.
-func (s *Store) advance(ctx context.Context) (int64, error) {
+// bumpRevision creates a revision without changing an object, and returns it. It works in a full store too.
+func (s *Store) bumpRevision(ctx context.Context) (int64, error) {
 	answer, err := s.etcd.Server.Put(ctx, &etcdserverpb.PutRequest{
 		Key:   []byte(compactKey),
 		Value: strconv.AppendInt(nil, s.CompactRevision(), 10),
@@ -133,7 +133,7 @@ func (s *Store) advance(ctx context.Context) (int64, error) {
 // CompactRevision implements etcd3.Compactor: earlier revisions are gone. The watch caches ask for it, so that they do
 // not go on to serve these revisions.
 func (s *Store) CompactRevision() int64 {
-	if s.services.begin() != nil {
+	if s.services.beginCall() != nil {
 		return 0
 	}
 	defer s.services.running.RUnlock()

@@ -16,8 +16,8 @@ type Object struct {
 }
 
 const (
-	page       = 500
-	batchBytes = 512 << 10 // etcd refuses requests of more than 1.5 MiB
+	dumpPageSize         = 500
+	maxRestoreBatchBytes = 512 << 10 // etcd refuses requests of more than 1.5 MiB
 	// leaseTTL is the new lifetime of restored objects with a lease, in seconds. It is that of events.
 	leaseTTL = 3600
 )
@@ -27,7 +27,7 @@ func Dump(ctx context.Context, client *clientv3.Client) iter.Seq2[Object, error]
 	return func(yield func(Object, error) bool) {
 		var revision int64
 		for key := "\x00"; ; {
-			answer, err := client.Get(ctx, key, clientv3.WithFromKey(), clientv3.WithLimit(page), clientv3.WithRev(revision))
+			answer, err := client.Get(ctx, key, clientv3.WithFromKey(), clientv3.WithLimit(dumpPageSize), clientv3.WithRev(revision))
 			if err != nil {
 				yield(Object{}, fmt.Errorf("read the store: %w", err))
 				return
@@ -54,8 +54,8 @@ func Dump(ctx context.Context, client *clientv3.Client) iter.Seq2[Object, error]
 // all the same.
 func (s *Store) Dump(ctx context.Context) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
-		s.dumps.Add(1)
-		defer s.dumps.Add(-1)
+		s.activeDumps.Add(1)
+		defer s.activeDumps.Add(-1)
 		client := s.NewClient()
 		defer client.Close()
 		Dump(ctx, client)(yield)
@@ -98,7 +98,7 @@ func Restore(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Obj
 		bytes += len(o.Key) + len(o.Value)
 		batch = append(batch, clientv3.OpPut(string(o.Key), string(o.Value), options...))
 		if len(batch) == maxTxnOps ||
-			bytes > batchBytes {
+			bytes > maxRestoreBatchBytes {
 			if err := commit(); err != nil {
 				return err
 			}

@@ -20,25 +20,27 @@ var (
 	ErrCorrupt  = errors.New("the store is damaged")
 )
 
-// failure records an error that etcd considers fatal. By default, etcd would then end the whole process with os.Exit or
+// fatalErrorHook records an error that etcd considers fatal. By default, etcd would then end the whole process with os.Exit or
 // a panic, without a useful message. Instead, only the goroutine with the error ends.
-type failure struct {
-	once sync.Once
-	err  error         // valid after done is closed
-	done chan struct{} // closed at the first failure
-	dir  string
-	read atomic.Bool // etcd has read its files
+type fatalErrorHook struct {
+	once      sync.Once
+	err       error         // valid after done is closed
+	done      chan struct{} // closed at the first failure
+	dir       string
+	filesRead atomic.Bool // etcd has read its files
 }
 
-func newFailure(dir string) *failure { return &failure{dir: dir, done: make(chan struct{})} }
+func newFatalErrorHook(dir string) *fatalErrorHook {
+	return &fatalErrorHook{dir: dir, done: make(chan struct{})}
+}
 
 // OnWrite implements zapcore.CheckWriteHook. zap calls it after it has logged a fatal message.
-func (f *failure) OnWrite(e *zapcore.CheckedEntry, fields []zapcore.Field) {
+func (f *fatalErrorHook) OnWrite(e *zapcore.CheckedEntry, fields []zapcore.Field) {
 	f.fail(e.Message, fields)
 	runtime.Goexit()
 }
 
-func (f *failure) fail(message string, fields []zapcore.Field) {
+func (f *fatalErrorHook) fail(message string, fields []zapcore.Field) {
 	f.once.Do(func() {
 		cause := errors.New(message)
 		for _, field := range fields {
@@ -46,29 +48,29 @@ func (f *failure) fail(message string, fields []zapcore.Field) {
 				cause = fmt.Errorf("%s: %w", message, err)
 			}
 		}
-		if !f.read.Load() {
-			cause = unreadable{cause}
+		if !f.filesRead.Load() {
+			cause = unreadableError{cause}
 		}
-		f.err = classify(f.dir, cause)
+		f.err = explainError(f.dir, cause)
 		close(f.done)
 	})
 }
 
-// unreadable is an error in reading the files of the store at its start. Unless the system has caused it, it is proof
+// unreadableError is an error in reading the files of the store at its start. Unless the system has caused it, it is proof
 // of damage.
-type unreadable struct{ error }
+type unreadableError struct{ error }
 
-func (u unreadable) Unwrap() error { return u.error }
+func (u unreadableError) Unwrap() error { return u.error }
 
-// classify extends an error of the store by what the user can do about it. etcd sometimes keeps the system's error only
+// explainError extends an error of the store by what the user can do about it. etcd sometimes keeps the system's error only
 // as text, so classify searches the text too.
-func classify(dir string, err error) error {
+func explainError(dir string, err error) error {
 	is := func(causes ...unix.Errno) bool {
 		return slices.ContainsFunc(causes, func(c unix.Errno) bool { return strings.Contains(err.Error(), c.Error()) })
 	}
 
 	const again = "and start again, nothing saved is lost"
-	switch _, damaged := errors.AsType[unreadable](err); {
+	switch _, damaged := errors.AsType[unreadableError](err); {
 	case is(unix.ENOSPC, unix.EDQUOT):
 		return fmt.Errorf("%w; free space in %s %s: %w", ErrDiskFull, dir, again, err)
 	case is(unix.EROFS):

@@ -306,8 +306,8 @@ func TestOnlyDamageAsksForABackup(t *testing.T) {
 		{"read wal: input/output error", false, "dmesg"},
 		{"something unknown", true, "start again"},
 	} {
-		f := newFailure("dir")
-		f.read.Store(c.running)
+		f := newFatalErrorHook("dir")
+		f.filesRead.Store(c.running)
 		if f.fail(c.message, nil); !strings.Contains(f.err.Error(), c.want) || errors.Is(f.err, ErrCorrupt) {
 			t.Errorf("%s: %v", c.message, f.err)
 		}

@@ -25,7 +25,7 @@ func TestTheFilesKeepTheVersionOfEarlierReleases(t *testing.T) {
 	}
 }
 
-// keepFormat is right only while etcd writes nothing that 3.6 cannot read.
+// pinStorageVersion is right only while etcd writes nothing that 3.6 cannot read.
 func TestTheFormatWasCheckedForThisEtcd(t *testing.T) {
 	if version.APIVersion != "3.7" {
 		t.Errorf("check etcd %s as docs/design/decisions/0013-store-format.md says", version.APIVersion)

@@ -11,7 +11,7 @@ import (
 // newLog returns a logger for etcd that writes to log, with the fields of each message as JSON. Messages that would end
 // the process are logged as errors. All others are logged at level debug, because etcd retries after its errors or also
 // returns them to its callers.
-func newLog(log *slog.Logger, f *failure) *zap.Logger {
+func newLog(log *slog.Logger, f *fatalErrorHook) *zap.Logger {
 	to := func(level slog.Level, fatal bool) zapcore.Core {
 		writer := zapcore.AddSync(slog.NewLogLogger(log.Handler(), level).Writer())
 		return zapcore.NewCore(zapcore.NewConsoleEncoder(zapcore.EncoderConfig{MessageKey: "message"}), writer,

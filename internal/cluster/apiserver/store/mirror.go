@@ -19,35 +19,35 @@ import (
 )
 
 const (
-	// perRevision is how many revisions of a Mirror belong to one revision of etcd.
-	perRevision = 1 << 20
-	// A Mirror keeps at least mirrorEvents past events, and more of them up to mirrorBytes and the age compactEvery.
-	mirrorEvents = 32
-	mirrorBytes  = 1 << 20
+	// revisionScale is how many revisions of a Mirror belong to one revision of etcd.
+	revisionScale = 1 << 20
+	// A Mirror keeps at least minMirrorEvents past events, and more of them up to maxMirrorBytes and the age compactInterval.
+	minMirrorEvents = 32
+	maxMirrorBytes  = 1 << 20
 )
 
 // A Mirror serves the keys with one prefix from memory, so that heartbeats need not reach the disk. All other writes go
 // to etcd first, and are as durable as any.
 //
-// Heartbeats need revisions that etcd has not counted. So a write at revision R of etcd gets R*perRevision, and the
+// Heartbeats need revisions that etcd has not counted. So a write at revision R of etcd gets R*revisionScale, and the
 // heartbeats after it count on from there. Revisions never go back, also after a crash, and an object that was written
 // to the disk keeps its revision.
 type Mirror struct {
 	disk        *clientv3.Client
 	isHeartbeat func(ctx context.Context, key string) bool
 
-	writing sync.Mutex      // held for a whole write, so that readers never wait for the disk
+	writeMu sync.Mutex      // held for a whole write, so that readers never wait for the disk
 	unsaved map[string]bool // keys that may differ on the disk; guarded by writing
 
-	mu       sync.Mutex // guards the rest; revision and values change only with both locks
-	revision int64
-	values   map[string]*mvccpb.KeyValue
-	events   []*clientv3.Event // all since the revision oldest
-	times    []time.Time       // of events
-	bytes    int               // of events
-	oldest   int64
-	requests int           // of progress notifications
-	changed  chan struct{} // closed and replaced when the watches have work
+	mu               sync.Mutex // guards the rest; revision and values change only with both locks
+	revision         int64
+	values           map[string]*mvccpb.KeyValue
+	events           []*clientv3.Event // all since the revision oldest
+	times            []time.Time       // of events
+	bytes            int               // of events
+	oldestRevision   int64
+	progressRequests int           // of progress notifications
+	changed          chan struct{} // closed and replaced when the watches have work
 }
 
 // NewMirror reads the keys with a prefix. From then on they must be used only through the Mirror, until Close. An
@@ -55,7 +55,7 @@ type Mirror struct {
 func (s *Store) NewMirror(ctx context.Context, prefix string,
 	isHeartbeat func(ctx context.Context, key string) bool) (*Mirror, error) {
 	// Without a new revision of etcd, those of the last heartbeats before a crash would be given out again.
-	if _, err := s.advance(ctx); err != nil {
+	if _, err := s.bumpRevision(ctx); err != nil {
 		return nil, err
 	}
 
@@ -74,13 +74,13 @@ func (s *Store) NewMirror(ctx context.Context, prefix string,
 	}
 
 	for _, kv := range answer.Kvs {
-		kv.CreateRevision = kv.CreateRevision * perRevision
-		kv.ModRevision = kv.ModRevision * perRevision
+		kv.CreateRevision = kv.CreateRevision * revisionScale
+		kv.ModRevision = kv.ModRevision * revisionScale
 		m.values[string(kv.Key)] = kv
 	}
 
-	m.revision = answer.Header.Revision * perRevision
-	m.oldest = m.revision
+	m.revision = answer.Header.Revision * revisionScale
+	m.oldestRevision = m.revision
 	return m, nil
 }
 
@@ -97,13 +97,13 @@ func (m *Mirror) Client() *kubernetes.Client {
 func (m *Mirror) CompactRevision() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.oldest
+	return m.oldestRevision
 }
 
 // Close saves the last heartbeats for the next start.
 func (m *Mirror) Close(ctx context.Context) error {
-	m.writing.Lock()
-	defer m.writing.Unlock()
+	m.writeMu.Lock()
+	defer m.writeMu.Unlock()
 	defer m.disk.Close()
 	var errs []error
 	for key := range m.unsaved {
@@ -116,8 +116,8 @@ func (m *Mirror) Close(ctx context.Context) error {
 // write replaces the value of a key that is at the expected revision; a nil next deletes it.
 func (m *Mirror) write(ctx context.Context, key string, expected int64,
 	next *mvccpb.KeyValue) (kubernetes.PutResponse, error) {
-	m.writing.Lock()
-	defer m.writing.Unlock()
+	m.writeMu.Lock()
+	defer m.writeMu.Unlock()
 
 	if err := ctx.Err(); err != nil {
 		return kubernetes.PutResponse{}, err
@@ -130,16 +130,16 @@ func (m *Mirror) write(ctx context.Context, key string, expected int64,
 
 	m.unsaved[key] = true
 	revision := m.revision + 1
-	if old == nil || next == nil || revision%perRevision == 0 || !m.isHeartbeat(ctx, key) {
+	if old == nil || next == nil || revision%revisionScale == 0 || !m.isHeartbeat(ctx, key) {
 		// etcd finishes a write even if its client has left, so the Mirror must learn the result.
 		saved, err := m.save(context.WithoutCancel(ctx), key, next)
 		if err != nil {
 			return kubernetes.PutResponse{}, err
 		}
-		revision = max(revision, saved*perRevision)
+		revision = max(revision, saved*revisionScale)
 	}
 
-	m.record(key, revision, old, next)
+	m.applyWrite(key, revision, old, next)
 	return kubernetes.PutResponse{Succeeded: true, Revision: revision}, nil
 }
 
@@ -157,8 +157,8 @@ func (m *Mirror) save(ctx context.Context, key string, kv *mvccpb.KeyValue) (int
 	return answer.Header.Revision, nil
 }
 
-// record makes a write visible.
-func (m *Mirror) record(key string, revision int64, old, next *mvccpb.KeyValue) {
+// applyWrite makes a write visible.
+func (m *Mirror) applyWrite(key string, revision int64, old, next *mvccpb.KeyValue) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -177,11 +177,11 @@ func (m *Mirror) record(key string, revision int64, old, next *mvccpb.KeyValue) 
 
 	event.Kv.Key = []byte(key)
 	event.Kv.ModRevision = revision
-	set(m.values, key, next)
+	setOrDelete(m.values, key, next)
 	m.revision, m.events, m.bytes = revision, append(m.events, event), m.bytes+eventSize(event)
 	m.times = append(m.times, time.Now())
-	for len(m.events) > mirrorEvents && (m.bytes > mirrorBytes || time.Since(m.times[0]) > compactEvery) {
-		m.oldest, m.bytes = m.events[0].Kv.ModRevision, m.bytes-eventSize(m.events[0])
+	for len(m.events) > minMirrorEvents && (m.bytes > maxMirrorBytes || time.Since(m.times[0]) > compactInterval) {
+		m.oldestRevision, m.bytes = m.events[0].Kv.ModRevision, m.bytes-eventSize(m.events[0])
 		m.events[0], m.events, m.times = nil, m.events[1:], m.times[1:]
 	}
 	m.wakeWatches()
@@ -189,7 +189,7 @@ func (m *Mirror) record(key string, revision int64, old, next *mvccpb.KeyValue) 
 
 func eventSize(e *clientv3.Event) int { return proto.Size(e.Kv) + proto.Size(e.PrevKv) }
 
-func set(values map[string]*mvccpb.KeyValue, key string, kv *mvccpb.KeyValue) {
+func setOrDelete(values map[string]*mvccpb.KeyValue, key string, kv *mvccpb.KeyValue) {
 	if kv == nil {
 		delete(values, key)
 	} else {
@@ -215,12 +215,12 @@ func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*
 	switch {
 	case q.Revision > m.revision:
 		return nil, rpctypes.ErrGRPCFutureRev
-	case q.Revision > 0 && q.Revision < m.oldest:
+	case q.Revision > 0 && q.Revision < m.oldestRevision:
 		return nil, rpctypes.ErrGRPCCompacted
 	case q.Revision > 0:
 		values = maps.Clone(values)
 		for _, e := range slices.Backward(m.eventsAfter(q.Revision)) {
-			set(values, string(e.Kv.Key), e.PrevKv)
+			setOrDelete(values, string(e.Kv.Key), e.PrevKv)
 		}
 	}
 

@@ -13,7 +13,7 @@ func TestAMirrorKeepsTheEventsOfFiveMinutes(t *testing.T) {
 		m := &Mirror{values: map[string]*mvccpb.KeyValue{}, changed: make(chan struct{})}
 		for second := int64(1); second <= 1000; second++ {
 			time.Sleep(time.Second)
-			m.record("lease", second, m.values["lease"], &mvccpb.KeyValue{})
+			m.applyWrite("lease", second, m.values["lease"], &mvccpb.KeyValue{})
 		}
 		if got := m.CompactRevision(); got != 699 {
 			t.Errorf("after a write in each of 1,000 seconds, the history begins after revision %d, want 699", got)

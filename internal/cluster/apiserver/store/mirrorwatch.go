@@ -18,7 +18,7 @@ func (w mirrorWatcher) Close() error { return nil }
 func (w mirrorWatcher) RequestProgress(context.Context) error {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
-	w.m.requests++
+	w.m.progressRequests++
 	w.m.wakeWatches()
 	return nil
 }
@@ -31,7 +31,7 @@ func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv
 		defer close(answers)
 
 		for {
-			answer, wait := w.m.next(at)
+			answer, wait := w.m.nextResponse(at)
 			send := answers
 			if wait != nil {
 				send = nil
@@ -53,20 +53,20 @@ func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv
 
 // mirrorWatch is the position of one watch.
 type mirrorWatch struct {
-	first, end string
-	revision   int64 // all events up to it were sent
-	requests   int   // of progress notifications that were answered
+	first, end   string
+	revision     int64 // all events up to it were sent
+	progressSent int   // of progress notifications that were answered
 }
 
-// next returns the next answer of a watch or, if there is none, a channel to wait for.
-func (m *Mirror) next(w *mirrorWatch) (answer clientv3.WatchResponse, wait <-chan struct{}) {
+// nextResponse returns the next answer of a watch or, if there is none, a channel to wait for.
+func (m *Mirror) nextResponse(w *mirrorWatch) (answer clientv3.WatchResponse, wait <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	answer.Header = &etcdserverpb.ResponseHeader{Revision: m.revision}
-	if w.revision < m.oldest {
+	if w.revision < m.oldestRevision {
 		answer.Canceled = true
-		answer.CompactRevision = m.oldest
+		answer.CompactRevision = m.oldestRevision
 		return answer, nil
 	}
 
@@ -79,8 +79,8 @@ func (m *Mirror) next(w *mirrorWatch) (answer clientv3.WatchResponse, wait <-cha
 	w.revision = max(w.revision, m.revision)
 	switch {
 	case len(answer.Events) > 0:
-	case w.requests < m.requests && w.revision == m.revision:
-		w.requests = m.requests
+	case w.progressSent < m.progressRequests && w.revision == m.revision:
+		w.progressSent = m.progressRequests
 	default:
 		wait = m.changed
 	}

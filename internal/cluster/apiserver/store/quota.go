@@ -31,21 +31,21 @@ const (
 // database's mapping, in the watch cache and in informers, and the heap grows to twice its content.
 func QuotaForMemory(memory int64) int64 { return min(max(memory/8, minQuota), maxQuota) }
 
-// meter counts the writes, and refuses those that a full store does not take. It replaces etcd's own quota, which also
+// quotaMeter counts the writes, and refuses those that a full store does not take. It replaces etcd's own quota, which also
 // counts history and free pages, and whose alarm refuses even the updates that deleting a pod or a namespace needs.
-type meter struct {
+type quotaMeter struct {
 	written atomic.Int64 // bytes
 	freed   atomic.Bool  // an object was deleted or has shrunk
 	wrote   wake.Signal
 
-	quota   int64
-	ceiling int64        // above it, no object may grow at all
-	excess  atomic.Int64 // the size of a full store, and otherwise 0
+	quota      int64
+	ceiling    int64        // above it, no object may grow at all
+	sizeIfFull atomic.Int64 // the size of a full store, and otherwise 0
 }
 
 // admit returns an error if a store that is full must refuse the operations.
-func (m *meter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []*etcdserverpb.RequestOp) error {
-	size := m.excess.Load()
+func (m *quotaMeter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []*etcdserverpb.RequestOp) error {
+	size := m.sizeIfFull.Load()
 	if size == 0 {
 		return nil
 	}
@@ -61,12 +61,12 @@ func (m *meter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []*etcd
 			return err
 		}
 		if len(old.Kvs) == 0 {
-			return m.refusal(size)
+			return m.fullError(size)
 		}
 
 		growth := len(put.Value) - len(old.Kvs[0].Value)
 		if growth > smallGrowth || (growth > 0 && size > m.ceiling) {
-			return m.refusal(size)
+			return m.fullError(size)
 		}
 		if growth < -smallGrowth {
 			m.freed.Store(true)
@@ -75,14 +75,14 @@ func (m *meter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []*etcd
 	return nil
 }
 
-// refusal starts with etcd's own words, which users search for.
-func (m *meter) refusal(size int64) error {
+// fullError starts with etcd's own words, which users search for.
+func (m *quotaMeter) fullError(size int64) error {
 	return fmt.Errorf("%w: the store is full (%d MiB of %d MiB), so objects cannot be created or enlarged; delete "+
 		"large ones, such as ConfigMaps, Secrets or custom resources", rpctypes.ErrNoSpace, size>>20, m.quota>>20)
 }
 
-// count records operations that etcd has carried out, or may still carry out.
-func (m *meter) count(ops []*etcdserverpb.RequestOp) {
+// recordWrites records operations that etcd has carried out, or may still carry out.
+func (m *quotaMeter) recordWrites(ops []*etcdserverpb.RequestOp) {
 	for _, op := range ops {
 		if op.GetRequestRange() != nil {
 			continue
@@ -97,8 +97,8 @@ func (m *meter) count(ops []*etcdserverpb.RequestOp) {
 
 // CheckQuota returns an error with the cause and the cure while the objects themselves exceed the quota.
 func (s *Store) CheckQuota() error {
-	if size := s.meter.excess.Load(); size > 0 {
-		return s.meter.refusal(size)
+	if size := s.meter.sizeIfFull.Load(); size > 0 {
+		return s.meter.fullError(size)
 	}
 	return nil
 }
@@ -121,27 +121,27 @@ func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
 		}
 	}
 
-	if alarmed || h.inUse() > quota/2 {
+	if alarmed || h.sizeInUse() > quota/2 {
 		h.requestSnapshot() // so that the next start need not read the whole log
-		if err := h.reclaim(ctx); err != nil {
+		if err := h.deleteAllHistory(ctx); err != nil {
 			return err
 		}
 	}
 
-	least, err := leastQuota(h.dir, h.inUse())
+	least, err := loadMinQuota(h.dir, h.sizeInUse())
 	if err != nil {
 		return err
 	}
 
 	h.meter.quota = max(quota, least)
-	h.meter.ceiling = max(h.meter.quota, h.inUse()) * 5 / 4
-	h.step = min(h.meter.quota/8, maxStep)
-	return h.makeRoom(ctx, false)
+	h.meter.ceiling = max(h.meter.quota, h.sizeInUse()) * 5 / 4
+	h.stepBytes = min(h.meter.quota/8, maxCompactStepBytes)
+	return h.enforceQuota(ctx, false)
 }
 
-// leastQuota returns a quarter more than the store held when it first got a quota. Objects from a backup, or from a
+// loadMinQuota returns a quarter more than the store held when it first got a quota. Objects from a backup, or from a
 // release with a larger quota, thus never make a store full.
-func leastQuota(dir string, inUse int64) (int64, error) {
+func loadMinQuota(dir string, inUse int64) (int64, error) {
 	file := filepath.Join(dir, "least-quota")
 	text, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

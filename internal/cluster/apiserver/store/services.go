@@ -13,41 +13,41 @@ import (
 	"go.etcd.io/etcd/server/v3/proxy/grpcproxy/adapter"
 )
 
-// services are the parts of etcd that read its database for clients. They must end before the database is closed.
+// etcdServices are the parts of etcd that read its database for clients. They must end before the database is closed.
 // etcd's gRPC server would see to that, but the clients in this process call etcd directly. Upstream's watches read for
 // a moment after they were stopped.
-type services struct {
+type etcdServices struct {
 	etcdserverpb.KVServer
 	etcdserverpb.WatchServer
-	meter   *meter
-	writes  writes
+	meter   *quotaMeter
+	writes  writeRevisions
 	running sync.RWMutex // locked for reading by each call
 	ctx     context.Context
 	cancel  context.CancelFunc
 }
 
-func newServices(etcd *etcdserver.EtcdServer, m *meter) *services {
-	s := &services{KVServer: v3rpc.NewKVServer(etcd), WatchServer: v3rpc.NewWatchServer(etcd), meter: m}
+func newServices(etcd *etcdserver.EtcdServer, m *quotaMeter) *etcdServices {
+	s := &etcdServices{KVServer: v3rpc.NewKVServer(etcd), WatchServer: v3rpc.NewWatchServer(etcd), meter: m}
 	s.writes.last = map[string]int64{}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
 // stop ends the watches and waits for all calls. Later calls fail.
-func (s *services) stop() {
+func (s *etcdServices) stop() {
 	s.cancel()
 	s.running.Lock()
 	defer s.running.Unlock()
 }
 
-func (s *services) newClient(etcd *etcdserver.EtcdServer) *clientv3.Client {
+func (s *etcdServices) newClient(etcd *etcdserver.EtcdServer) *clientv3.Client {
 	c := v3client.New(etcd)
 	c.KV = clientv3.NewKVFromKVClient(adapter.KvServerToKvClient(s), c)
 	c.Watcher = clientv3.NewWatchFromWatchClient(adapter.WatchServerToWatchClient(s), c)
 	return c
 }
 
-func (s *services) begin() error {
+func (s *etcdServices) beginCall() error {
 	s.running.RLock()
 	if s.ctx.Err() != nil {
 		s.running.RUnlock()
@@ -56,23 +56,23 @@ func (s *services) begin() error {
 	return nil
 }
 
-func (s *services) Range(ctx context.Context, r *etcdserverpb.RangeRequest) (*etcdserverpb.RangeResponse, error) {
-	if err := s.begin(); err != nil {
+func (s *etcdServices) Range(ctx context.Context, r *etcdserverpb.RangeRequest) (*etcdserverpb.RangeResponse, error) {
+	if err := s.beginCall(); err != nil {
 		return nil, err
 	}
 	defer s.running.RUnlock()
 	return s.KVServer.Range(ctx, r)
 }
 
-func (s *services) Txn(ctx context.Context, r *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error) {
-	if err := s.begin(); err != nil {
+func (s *etcdServices) Txn(ctx context.Context, r *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error) {
+	if err := s.beginCall(); err != nil {
 		return nil, err
 	}
 	defer s.running.RUnlock()
 	if err := s.meter.admit(ctx, s.KVServer, r.Success); err != nil {
 		return nil, err
 	}
-	defer s.meter.count(r.Success) // upstream's storage writes only in this branch of transactions
+	defer s.meter.recordWrites(r.Success) // upstream's storage writes only in this branch of transactions
 	answer, err := s.KVServer.Txn(ctx, r)
 	if err == nil && answer.Succeeded {
 		s.writes.record(r.Success, answer.Header.Revision)
@@ -80,8 +80,8 @@ func (s *services) Txn(ctx context.Context, r *etcdserverpb.TxnRequest) (*etcdse
 	return answer, err
 }
 
-func (s *services) Watch(stream etcdserverpb.Watch_WatchServer) error {
-	if err := s.begin(); err != nil {
+func (s *etcdServices) Watch(stream etcdserverpb.Watch_WatchServer) error {
+	if err := s.beginCall(); err != nil {
 		return err
 	}
 	defer s.running.RUnlock()

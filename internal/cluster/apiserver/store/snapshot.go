@@ -19,9 +19,9 @@ import (
 	"minato/internal/sys/atomicfile"
 )
 
-// maxRedundant limits the bytes of log entries that etcd loads at its start although the database contains them. The
+// maxRedundantLogBytes limits the bytes of log entries that etcd loads at its start although the database contains them. The
 // housekeeper takes a snapshot at every step, but older releases only took one every 2,000 entries of any size.
-const maxRedundant = 2 * maxStep
+const maxRedundantLogBytes = 2 * maxCompactStepBytes
 
 // writeSnapshot takes a snapshot of a stopped etcd at the entry saved, because etcd loads all entries after the newest
 // snapshot into memory. It deletes no entry, and keeps etcd's own order: the database, the snapshot's file, and then
@@ -50,14 +50,14 @@ func writeSnapshot(data string, saved uint64, logged logSummary, log *zap.Logger
 		return err
 	}
 
-	folder := filepath.Join(data, "member", "wal")
+	walDir := filepath.Join(data, "member", "wal")
 	record := &walpb.Snapshot{Index: &saved, Term: &logged.savedTerm, ConfState: &voters}
 
 	// etcd ignores a snapshot beyond the commit index, which it writes lazily. An entry in the database is committed.
 	logged.state.Commit = new(max(logged.state.GetCommit(), saved))
-	err = appendSnapshot(folder, record, logged.state, log)
-	if errors.Is(err, io.ErrUnexpectedEOF) && wal.Repair(log, folder) { // as etcd does with an unfinished write
-		err = appendSnapshot(folder, record, logged.state, log)
+	err = appendSnapshot(walDir, record, logged.state, log)
+	if errors.Is(err, io.ErrUnexpectedEOF) && wal.Repair(log, walDir) { // as etcd does with an unfinished write
+		err = appendSnapshot(walDir, record, logged.state, log)
 	}
 	return err
 }
@@ -89,8 +89,8 @@ func syncedMembers(file string) (members []*membership.Member, err error) {
 }
 
 // appendSnapshot adds the state and the record of a snapshot to the log, and syncs it.
-func appendSnapshot(folder string, record *walpb.Snapshot, state *raftpb.HardState, log *zap.Logger) error {
-	w, err := wal.Open(log, folder, record)
+func appendSnapshot(walDir string, record *walpb.Snapshot, state *raftpb.HardState, log *zap.Logger) error {
+	w, err := wal.Open(log, walDir, record)
 	if err != nil {
 		return err
 	}

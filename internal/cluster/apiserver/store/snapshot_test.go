@@ -34,7 +34,7 @@ func loadedEntries(t *testing.T, member string) int {
 }
 
 func TestAStartLoadsOnlyTheEntriesThatTheDatabaseLacks(t *testing.T) {
-	const saved, unsaved = maxRedundant>>20 + 2, 3
+	const saved, unsaved = maxRedundantLogBytes>>20 + 2, 3
 	dir, value := t.TempDir(), strings.Repeat("v", 1<<20)
 	member := filepath.Join(dir, "data", "member")
 	newest := func(pattern string) string {

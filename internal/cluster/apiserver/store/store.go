@@ -40,24 +40,24 @@ type Config struct {
 
 // Store is a running etcd. Its methods are safe for concurrent use.
 type Store struct {
-	etcd        *embed.Etcd
-	services    *services
-	meter       *meter
-	dumps       atomic.Int32 // that are running
-	dir         string
-	log         *slog.Logger
-	stopKeeping func() // nil without a housekeeper
-	stopPurging func()
-	lock        *os.File
-	failure     *failure
-	stopped     chan struct{} // closed when etcd has stopped or failed
+	etcd            *embed.Etcd
+	services        *etcdServices
+	meter           *quotaMeter
+	activeDumps     atomic.Int32 // that are running
+	dir             string
+	log             *slog.Logger
+	stopHousekeeper func() // nil without a housekeeper
+	stopPurging     func()
+	lock            *os.File
+	failure         *fatalErrorHook
+	stopped         chan struct{} // closed when etcd has stopped or failed
 }
 
 // Start opens the store and waits until it is ready. If another process has opened the same store, the error wraps
 // ErrLocked: two writers would destroy each other's data.
 func Start(ctx context.Context, cfg Config) (*Store, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, classify(cfg.Dir, fmt.Errorf("create the store's folder: %w", err))
+		return nil, explainError(cfg.Dir, fmt.Errorf("create the store's folder: %w", err))
 	}
 
 	path := filepath.Join(cfg.Dir, "lock")
@@ -66,19 +66,19 @@ func Start(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("%w: %s is locked", ErrLocked, path)
 	}
 	if err != nil {
-		return nil, classify(cfg.Dir, err)
+		return nil, explainError(cfg.Dir, err)
 	}
 
 	s := &Store{
 		lock:    lock,
-		failure: newFailure(cfg.Dir),
+		failure: newFatalErrorHook(cfg.Dir),
 		stopped: make(chan struct{}),
-		meter:   &meter{wrote: wake.New()},
+		meter:   &quotaMeter{wrote: wake.New()},
 		dir:     cfg.Dir,
 		log:     cfg.Log,
 	}
 	if err = s.open(ctx, cfg); err == nil && cfg.Quota > 0 {
-		err = s.startKeeping(ctx, cfg.Quota)
+		err = s.startHousekeeper(ctx, cfg.Quota)
 	}
 	if err != nil {
 		s.Stop()
@@ -87,13 +87,13 @@ func Start(ctx context.Context, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// startKeeping starts the housekeeper, and waits until it has prepared the store. A fatal error of etcd can end the
+// startHousekeeper starts the housekeeper, and waits until it has prepared the store. A fatal error of etcd can end the
 // housekeeper's goroutine or block it forever, so every wait for it also ends with a failure.
-func (s *Store) startKeeping(ctx context.Context, quota int64) error {
+func (s *Store) startHousekeeper(ctx context.Context, quota int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	prepared := make(chan error, 1)
 	ended := make(chan struct{})
-	s.stopKeeping = func() {
+	s.stopHousekeeper = func() {
 		cancel()
 		select {
 		case <-ended:
@@ -109,7 +109,7 @@ func (s *Store) startKeeping(ctx context.Context, quota int64) error {
 		err := h.prepare(ctx, quota)
 		prepared <- err
 		if err == nil {
-			h.run(ctx, compactEvery)
+			h.run(ctx, compactInterval)
 		}
 	}()
 
@@ -147,10 +147,10 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 	select {
 	case r := <-started:
 		if r.err != nil {
-			return classify(cfg.Dir, fmt.Errorf("start etcd: %w", unreadable{r.err}))
+			return explainError(cfg.Dir, fmt.Errorf("start etcd: %w", unreadableError{r.err}))
 		}
 		e = r.etcd
-		s.failure.read.Store(true)
+		s.failure.filesRead.Store(true)
 	case <-s.failure.done:
 		return s.failure.err
 	}
@@ -176,12 +176,12 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 	}
 }
 
-// keepFormat makes etcd announce the version that the first releases have. etcd raises the version of its files to that
+// pinStorageVersion makes etcd announce the version that the first releases have. etcd raises the version of its files to that
 // of its oldest member, and has no setting for it. See docs/design/decisions/0013-store-format.md.
-var keepFormat = sync.OnceFunc(func() { version.Version = version.V3_6.String() })
+var pinStorageVersion = sync.OnceFunc(func() { version.Version = version.V3_6.String() })
 
-func etcdConfig(cfg Config, f *failure) *embed.Config {
-	keepFormat()
+func etcdConfig(cfg Config, f *fatalErrorHook) *embed.Config {
+	pinStorageVersion()
 	c := embed.NewConfig()
 	c.Name = "minato"
 	c.Dir = filepath.Join(cfg.Dir, "data")
@@ -226,8 +226,8 @@ func (s *Store) Err() error {
 // Stop waits for the calls of all clients, closes the store, and then releases the lock. If the store has failed, etcd
 // is not closed: one of its goroutines is gone, and closing would wait for it forever.
 func (s *Store) Stop() {
-	if s.stopKeeping != nil {
-		s.stopKeeping()
+	if s.stopHousekeeper != nil {
+		s.stopHousekeeper()
 	}
 	if s.etcd != nil && s.Err() == nil {
 		s.services.stop()

@@ -7,14 +7,14 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// writes has the revision of the last write to each resource, by its folder. That is /registry/GROUP/RESOURCE if the
+// writeRevisions has the revision of the last write to each resource, by its folder. That is /registry/GROUP/RESOURCE if the
 // group has a dot, and else the second level, such as /registry/pods.
-type writes struct {
+type writeRevisions struct {
 	mu   sync.Mutex
 	last map[string]int64
 }
 
-func (w *writes) record(ops []*etcdserverpb.RequestOp, revision int64) {
+func (w *writeRevisions) record(ops []*etcdserverpb.RequestOp, revision int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 

@@ -15,9 +15,9 @@ func (h *History) tooLarge() bool { return h.bytes > maxBytes || len(h.sizes) > 
 func (h *History) limitSize() {
 	// Events never change, so they can be measured without the lock.
 	h.lock.RLock()
-	h.forget(*h.start)
+	h.forgetSizesBefore(*h.start)
 	var added []reflect.Value
-	for i := h.first + len(h.sizes); i < *h.end; i++ {
+	for i := h.firstMeasured + len(h.sizes); i < *h.end; i++ {
 		added = append(added, h.event(i).Elem())
 	}
 
@@ -34,21 +34,21 @@ func (h *History) limitSize() {
 	}
 
 	for h.tooLarge() && len(h.sizes) > 1 {
-		h.forget(h.first + 1)
+		h.forgetSizesBefore(h.firstMeasured + 1)
 	}
 
 	h.lock.Lock()
 	defer h.lock.Unlock()
 
-	h.dropBefore(h.first)
+	h.dropBefore(h.firstMeasured)
 }
 
-// forget stops counting the events before start.
-func (h *History) forget(start int) {
-	for ; h.first < start && len(h.sizes) > 0; h.first++ {
+// forgetSizesBefore stops counting the events before start.
+func (h *History) forgetSizesBefore(start int) {
+	for ; h.firstMeasured < start && len(h.sizes) > 0; h.firstMeasured++ {
 		h.sizes, h.bytes = h.sizes[1:], h.bytes-h.sizes[0]
 	}
-	h.first = max(h.first, start)
+	h.firstMeasured = max(h.firstMeasured, start)
 }
 
 // sizeOf estimates the memory that a value points to. The API's internal types have no method for this. Private fields

@@ -19,29 +19,29 @@ import (
 	"k8s.io/apiserver/pkg/storage/cacher"
 )
 
-// batchTime lets an announced change reach the ring, and collects the changes of a burst.
-const batchTime = 100 * time.Millisecond
+// batchDelay lets an announced change reach the ring, and collects the changes of a burst.
+const batchDelay = 100 * time.Millisecond
 
 // History is the ring of events of one watch cache. Only one goroutine may trim it.
 type History struct {
 	cacher *cacher.Cacher
 
 	// These point into upstream's watchCache. Event i, from start to before end, is at ring[i%capacity].
-	lock                        *sync.RWMutex
-	ring                        reflect.Value
-	capacity, least, start, end *int
-	removed                     *bool
-	fresh                       *time.Duration // how long upstream promises to keep an event
+	lock                              *sync.RWMutex
+	ring                              reflect.Value
+	capacity, minCapacity, start, end *int
+	removed                           *bool
+	freshDuration                     *time.Duration // how long upstream promises to keep an event
 
-	first int   // the event that sizes begins with
-	sizes []int // of the events that were measured
-	bytes int   // the sum of sizes
+	firstMeasured int   // the event that sizes begins with
+	sizes         []int // of the events that were measured
+	bytes         int   // the sum of sizes
 }
 
 // New finds the history of a cache. It fails if a new version of upstream has other fields.
 func New(c *cacher.Cacher) (*History, error) {
-	cache := follow(reflect.ValueOf(c).Elem(), "watchCache")
-	history := follow(cache, "history")
+	cache := derefField(reflect.ValueOf(c).Elem(), "watchCache")
+	history := derefField(cache, "history")
 	ring := history.FieldByName("cache")
 	if ring.Kind() != reflect.Slice || !pointsToStruct(reflect.Zero(ring.Type().Elem())) {
 		return nil, errors.New("upstream's Cacher has no ring of events at watchCache.history.cache")
@@ -49,16 +49,16 @@ func New(c *cacher.Cacher) (*History, error) {
 
 	h := &History{cacher: c, ring: reflect.NewAt(ring.Type(), ring.Addr().UnsafePointer()).Elem()}
 	event := reflect.New(ring.Type().Elem().Elem()).Elem()
-	return h, errors.Join(find(cache, "RWMutex", &h.lock), find(history, "capacity", &h.capacity),
-		find(history, "lowerBoundCapacity", &h.least), find(history, "startIndex", &h.start),
-		find(history, "endIndex", &h.end), find(history, "removedEventSinceRelist", &h.removed),
-		find(history, "eventFreshDuration", &h.fresh),
-		find(event, "Object", new(*runtime.Object)), find(event, "PrevObject", new(*runtime.Object)),
-		find(event, "RecordTime", new(*time.Time)), find(event, "ResourceVersion", new(*uint64)))
+	return h, errors.Join(bindField(cache, "RWMutex", &h.lock), bindField(history, "capacity", &h.capacity),
+		bindField(history, "lowerBoundCapacity", &h.minCapacity), bindField(history, "startIndex", &h.start),
+		bindField(history, "endIndex", &h.end), bindField(history, "removedEventSinceRelist", &h.removed),
+		bindField(history, "eventFreshDuration", &h.freshDuration),
+		bindField(event, "Object", new(*runtime.Object)), bindField(event, "PrevObject", new(*runtime.Object)),
+		bindField(event, "RecordTime", new(*time.Time)), bindField(event, "ResourceVersion", new(*uint64)))
 }
 
-// follow returns the struct that a field points to, or an empty one.
-func follow(of reflect.Value, name string) reflect.Value {
+// derefField returns the struct that a field points to, or an empty one.
+func derefField(of reflect.Value, name string) reflect.Value {
 	if field := of.FieldByName(name); pointsToStruct(field) && !field.IsNil() {
 		return field.Elem()
 	}
@@ -69,8 +69,8 @@ func pointsToStruct(v reflect.Value) bool {
 	return v.Kind() == reflect.Pointer && v.Type().Elem().Kind() == reflect.Struct
 }
 
-// find sets pointer to the address of a field.
-func find[T any](of reflect.Value, name string, pointer **T) error {
+// bindField sets pointer to the address of a field.
+func bindField[T any](of reflect.Value, name string, pointer **T) error {
 	field := of.FieldByName(name)
 	if !field.IsValid() || field.Type() != reflect.TypeFor[T]() {
 		return fmt.Errorf("upstream's %s has no field %s of type %s", of.Type(), name, reflect.TypeFor[T]())
@@ -92,7 +92,7 @@ func (h *History) Run(ctx context.Context, changed <-chan struct{}) {
 			h.expire(now)
 			h.Trim(now)
 		case <-changed:
-			time.Sleep(batchTime)
+			time.Sleep(batchDelay)
 		}
 		h.limitSize()
 	}
@@ -105,8 +105,8 @@ func (h *History) Trim(now time.Time) {
 	defer h.lock.Unlock()
 
 	capacity := *h.capacity
-	for capacity > *h.least && !h.isFresh(*h.end-capacity/4, now) {
-		capacity = max(capacity/2, *h.least)
+	for capacity > *h.minCapacity && !h.isFresh(*h.end-capacity/4, now) {
+		capacity = max(capacity/2, *h.minCapacity)
 	}
 
 	if capacity == *h.capacity {
@@ -139,5 +139,5 @@ func (h *History) dropBefore(start int) {
 func (h *History) event(i int) reflect.Value { return h.ring.Index(i % *h.capacity) }
 
 func (h *History) isFresh(i int, now time.Time) bool {
-	return i >= *h.start && now.Sub(h.event(i).Elem().FieldByName("RecordTime").Interface().(time.Time)) <= *h.fresh
+	return i >= *h.start && now.Sub(h.event(i).Elem().FieldByName("RecordTime").Interface().(time.Time)) <= *h.freshDuration
 }
