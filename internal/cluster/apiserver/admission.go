@@ -41,9 +41,9 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/admission/storage/storageobjectinuseprotection"
 )
 
-// buildAdmissionChain builds the admission chain: upstream's default plugins in upstream's order, and notEnforcedWarnings. It leaves out
-// NodeDeclaredFeatureValidator, because the kubelets declare no features. Plugins for webhooks and policies are built
-// when the first of these is configured.
+// buildAdmissionChain returns upstream's default plugins in upstream's order, plus the plugin NotEnforced. It omits
+// NodeDeclaredFeatureValidator, because the kubelets declare no features. The plugins for webhooks and policies are
+// built only when the first such object is configured.
 func (s *Server) buildAdmissionChain(ctx context.Context, authz authorizer.Authorizer) (admission.Interface, error) {
 	init, err := s.admissionInitializers(ctx, authz)
 	if err != nil {
@@ -86,8 +86,9 @@ func (s *Server) buildAdmissionChain(ctx context.Context, authz authorizer.Autho
 		names = append(names, p.name)
 		if p.configuredBy == "" {
 			p.register(plugins)
-		} else if err := late.register(plugins, p.name, p.register,
-			admissionregistrationv1.Resource(p.configuredBy)); err != nil {
+			continue
+		}
+		if err := late.register(plugins, p.name, p.register, admissionregistrationv1.Resource(p.configuredBy)); err != nil {
 			return nil, err
 		}
 	}
@@ -99,10 +100,10 @@ func (s *Server) buildAdmissionChain(ctx context.Context, authz authorizer.Autho
 	return chain, nil
 }
 
-// discoveryPeriod is how long a policy may not know a new kind of parameters. It is upstream's value.
+// discoveryPeriod is how soon admission policies learn about new kinds of parameters. It is upstream's value.
 const discoveryPeriod = 10 * time.Second
 
-// admissionInitializers returns what gives the plugins their clients, informers and settings.
+// admissionInitializers returns the initializers that give the plugins their clients, informers and settings.
 func (s *Server) admissionInitializers(ctx context.Context, authz authorizer.Authorizer) (admission.PluginInitializers,
 	error) {
 	config := controlplane.Config{
@@ -126,8 +127,9 @@ func (s *Server) admissionInitializers(ctx context.Context, authz authorizer.Aut
 		wait.UntilWithContext(ctx, func(context.Context) { mapper.Reset() }, discoveryPeriod)
 	})
 
-	return append(admission.PluginInitializers{initializer.New(s.client, objects, s.informers, authz,
-		utilfeature.DefaultFeatureGate, newEffectiveVersion(), ctx.Done(), mapper)}, others...), nil
+	generic := initializer.New(s.client, objects, s.informers, authz, utilfeature.DefaultFeatureGate,
+		newEffectiveVersion(), ctx.Done(), mapper)
+	return append(admission.PluginInitializers{generic}, others...), nil
 }
 
 // noConfig leaves every plugin at its defaults.

@@ -44,16 +44,17 @@ type aggregation struct {
 
 func (a *aggregation) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	remote := a.aggregator.Load()
-	if remote != nil && (r.URL.Path == "/apis" || strings.HasPrefix(r.URL.Path, "/apis/") ||
-		strings.HasPrefix(r.URL.Path, openAPIPath)) {
+	path := r.URL.Path
+	isAggregated := path == "/apis" || strings.HasPrefix(path, "/apis/") || strings.HasPrefix(path, openAPIPath)
+	if remote != nil && isAggregated {
 		remote.GenericAPIServer.UnprotectedHandler().ServeHTTP(w, r)
 		return
 	}
 	a.local.ServeHTTP(w, r)
 }
 
-// newControllers makes the controllers of APIServices, and that of the ConfigMap from which the servers of aggregated APIs
-// learn how to authenticate this API and its users. run blocks until ctx ends.
+// newControllers creates the controllers for APIServices, and for the ConfigMap that tells aggregated API servers how
+// to authenticate this API and its users. run blocks until ctx is canceled.
 func (a *aggregation) newControllers(ctx context.Context) (run func(), err error) {
 	client, err := clientset.NewForConfig(a.server.loopback)
 	if err != nil {
@@ -84,7 +85,7 @@ func (a *aggregation) newControllers(ctx context.Context) (run func(), err error
 	return func() {
 		factory.Start(ctx.Done())
 		synced := make(chan struct{})
-		go func() { // may never end if the server stops before
+		go func() { // it leaks if the server stops first
 			custom.WaitForInitialSync()
 			close(synced)
 		}()
@@ -94,7 +95,7 @@ func (a *aggregation) newControllers(ctx context.Context) (run func(), err error
 		running.Go(func() { available.Run(1, ctx.Done()) })
 		running.Go(func() { trust.Run(ctx, 1) })
 		select {
-		case <-synced: // before, register would delete the APIServices of custom resources
+		case <-synced: // any earlier, register would delete the APIServices of custom resources
 			register.Run(1, ctx.Done())
 		case <-ctx.Done():
 		}
@@ -129,9 +130,9 @@ func (a *aggregation) startAggregatorOnDemand(ctx context.Context, services cach
 	return nil
 }
 
-// newAuthTrustController returns the controller that publishes the ConfigMap kube-system/extension-apiserver-authentication. Whoever has
-// a certificate for proxyUser can claim to be any user there. So these certificates have an authority of their own,
-// which signs no certificate requests.
+// newAuthTrustController returns the controller that publishes the ConfigMap
+// kube-system/extension-apiserver-authentication. A certificate for proxyUser can claim to be any user there. So these
+// certificates have their own CA, which signs no certificate requests.
 func (a *aggregation) newAuthTrustController() (*clusterauthenticationtrust.Controller, error) {
 	clients, err := dynamiccertificates.NewStaticCAContent("clients", a.server.CACertPEM())
 	if err != nil {
@@ -213,15 +214,15 @@ func localAPIServices() (services []*apiregistrationv1.APIService) {
 	return services
 }
 
-// metricsAPIService returns the APIService of metrics.k8s.io. Unlike the others, it can be replaced by that of a
-// metrics-server for good. If a user deletes it, it stays away until the next start: while it exists, Helm refuses to
-// install a metrics-server.
+// metricsAPIService returns the APIService of metrics.k8s.io. Unlike the others, a real metrics-server can replace it
+// permanently. If a user deletes it, it stays deleted until the next start, because Helm refuses to install a
+// metrics-server while it exists.
 func metricsAPIService() *apiregistrationv1.APIService {
 	return newAPIService(metricsv1beta1.SchemeGroupVersion, 100, 100)
 }
 
-// newAPIService returns the APIService of a group version that this process serves. The aggregator sorts groups and their
-// versions by priority.
+// newAPIService returns the APIService of a group version that this process serves. The aggregator sorts groups and
+// their versions by priority.
 func newAPIService(gv schema.GroupVersion, groupPriority, versionPriority int32) *apiregistrationv1.APIService {
 	return &apiregistrationv1.APIService{
 		ObjectMeta: metav1.ObjectMeta{Name: gv.Version + "." + gv.Group},

@@ -33,7 +33,7 @@ import (
 
 // Config configures the API. All fields before CertificateLifetime must be set.
 type Config struct {
-	// Dir is the state folder of the instance. It contains the folders etcd and pki.
+	// Dir is the state directory of the instance. It contains the directories etcd and pki.
 	Dir string
 	// Listeners are all served with TLS. The first one must be reachable from this process, because the components in
 	// it use that one. The Server closes the listeners, even if Start fails.
@@ -64,9 +64,9 @@ type Config struct {
 	Seed func(ctx context.Context, kv clientv3.KV, prefix string) error
 	// PolicyWarning returns the warning for a client that writes a NetworkPolicy; empty if there is none.
 	PolicyWarning func() string
-	// Services is where the connections of services/connect go. Without it, the API lacks this subresource.
+	// Services connects the subresource services/connect to its targets. If it is nil, the API lacks that subresource.
 	Services tunnel.ServiceDialer
-	// InstanceHandler serves the paths below controlsocket.APIPath, for accounts with a right to them.
+	// InstanceHandler serves the paths below controlsocket.APIPath, for accounts that RBAC allows.
 	InstanceHandler http.Handler
 }
 
@@ -82,14 +82,14 @@ type Server struct {
 	*PodIndex
 	cfg            Config
 	store          *store.Store
-	etcd           *clientv3.Client // of the store
-	loopbackDialer *loopbackDialer  // of the loopback client
+	etcd           *clientv3.Client
+	loopbackDialer *loopbackDialer
 	client         kubernetes.Interface
 	informers      informers.SharedInformerFactory
 	crds           *apiextensions.CustomResourceDefinitions
 	lazyCRDs       *lazyCRDs
-	metricsScheme  *runtime.Scheme // of metrics.k8s.io
-	policyOutdated bool            // the stored policy is that of another release
+	metricsScheme  *runtime.Scheme // the types of metrics.k8s.io
+	policyOutdated bool            // another release wrote the stored RBAC policy
 	systemServices *systemServices
 	nodePorts      *nodePortRegistry
 	runAggregation func() // runs the controllers of aggregated APIs
@@ -112,7 +112,12 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 
 	cfg.EventTTL = cmp.Or(cfg.EventTTL, time.Hour)
-	s := &Server{cfg: cfg, metricsScheme: metrics.NewScheme(), loopbackDialer: newLoopbackDialer(), done: make(chan struct{})}
+	s := &Server{
+		cfg:            cfg,
+		metricsScheme:  metrics.NewScheme(),
+		loopbackDialer: newLoopbackDialer(),
+		done:           make(chan struct{}),
+	}
 	ctx, s.cancel = context.WithCancelCause(ctx)
 	if err := s.start(ctx); err != nil {
 		s.cancel(nil)
@@ -207,7 +212,6 @@ func (s *Server) run(ctx context.Context, serve func(context.Context) error) {
 	}()
 }
 
-// closeStore closes the store.
 func (s *Server) closeStore() {
 	if s.store == nil {
 		return

@@ -25,8 +25,9 @@ type auditLog struct{ log *slog.Logger }
 // EvaluatePolicyRule restricts auditing to requests that Pod Security checks, to save time. They include
 // those for services/connect.
 func (auditLog) EvaluatePolicyRule(a authorizer.Attributes) audit.RequestAuditConfig {
-	if a.IsResourceRequest() && slices.Contains([]string{"create", "update", "patch"}, a.GetVerb()) &&
-		slices.Contains([]string{"", "apps", "batch"}, a.GetAPIGroup()) && a.GetResource() != "events" {
+	isWrite := slices.Contains([]string{"create", "update", "patch"}, a.GetVerb())
+	mayHavePods := slices.Contains([]string{"", "apps", "batch"}, a.GetAPIGroup())
+	if a.IsResourceRequest() && isWrite && mayHavePods && a.GetResource() != "events" {
 		return audit.RequestAuditConfig{Level: auditapi.LevelMetadata}
 	}
 	return audit.RequestAuditConfig{Level: auditapi.LevelNone}
@@ -38,7 +39,8 @@ func (l auditLog) ProcessEvents(events ...*auditapi.Event) bool {
 			l.log.Warn("pod security audit", "user", e.User.Username, "verb", e.Verb, "resource", e.ObjectRef.Resource,
 				"namespace", e.ObjectRef.Namespace, "name", e.ObjectRef.Name, "violation", text)
 		}
-		// Requests without the right are left out, because anybody could fill the log with them.
+
+		// Denied requests are not logged, because anybody could fill the log with them.
 		if o := e.ObjectRef; e.Stage == auditapi.StageResponseStarted && isConnect(o.APIGroup, o.Resource, o.Subresource) &&
 			e.Annotations[decisionAnnotation] == "allow" {
 			l.log.Info("connection to a Service through the API", "user", e.User.Username,

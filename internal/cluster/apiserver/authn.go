@@ -21,7 +21,7 @@ import (
 	"k8s.io/kubernetes/pkg/serviceaccount"
 )
 
-// tokenConfig signs and verifies ServiceAccount tokens.
+// tokenConfig holds the keys and the issuer for ServiceAccount tokens.
 type tokenConfig struct {
 	issuer          string
 	generator       serviceaccount.TokenGenerator
@@ -46,8 +46,8 @@ func newTokenConfig(clusterDomain string, key *ecdsa.PrivateKey) (tokenConfig, e
 
 func (t tokenConfig) audiences() authenticator.Audiences { return authenticator.Audiences{t.issuer} }
 
-// newAuthenticator identifies users by client certificate or ServiceAccount token. A request with neither comes from
-// system:anonymous. A request with an invalid token is refused.
+// newAuthenticator returns an authenticator for client certificates and ServiceAccount tokens. A request with neither
+// comes from system:anonymous. A request with an invalid token is refused.
 func newAuthenticator(ca dynamiccertificates.CAContentProvider, t tokenConfig, client kubernetes.Interface,
 	inf informers.SharedInformerFactory, expiring *expiringClients) (authenticator.Request, error) {
 	core := inf.Core().V1()

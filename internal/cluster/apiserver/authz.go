@@ -24,17 +24,21 @@ func newAuthorizer(inf informers.SharedInformerFactory) (authorizer.Authorizer, 
 		&rbac.ClusterRoleGetter{Lister: v1.ClusterRoles().Lister()},
 		&rbac.ClusterRoleBindingLister{Lister: v1.ClusterRoleBindings().Lister()},
 	)
+
 	read := awaitRoles(v1.Roles().Informer().HasSynced, v1.RoleBindings().Informer().HasSynced,
 		v1.ClusterRoles().Informer().HasSynced, v1.ClusterRoleBindings().Informer().HasSynced)
+
 	masters := authorizerfactory.NewPrivilegedGroups(user.SystemPrivilegedGroup)
-	all, err := union.New(union.NamedAuthorizer{AuthorizerName: "masters", Authorizer: masters},
+	all, err := union.New(
+		union.NamedAuthorizer{AuthorizerName: "masters", Authorizer: masters},
 		union.NamedAuthorizer{AuthorizerName: "roles-read", Authorizer: read},
-		union.NamedAuthorizer{AuthorizerName: "rbac", Authorizer: roles})
+		union.NamedAuthorizer{AuthorizerName: "rbac", Authorizer: roles},
+	)
 	return all, roles, err
 }
 
-// awaitRoles holds requests back until the roles are read. Otherwise, the clients that have waited for a new process
-// would be told that they lack their rights.
+// awaitRoles delays requests until the RBAC informers have synced. Otherwise, clients that waited for a restart would
+// be told that they lack permissions.
 func awaitRoles(synced ...cache.InformerSynced) authorizer.AuthorizerFunc {
 	var rolesSynced atomic.Bool
 	return func(ctx context.Context, _ authorizer.Attributes) (authorizer.Decision, string, error) {

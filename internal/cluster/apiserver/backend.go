@@ -23,12 +23,13 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// storageBackend connects upstream's storage of one resource to the store in this process. Upstream's own factory would open
-// one or two gRPC connections for each of some seventy resources, with buffers and goroutines at both ends.
+// storageBackend connects upstream's storage of one resource to the store in this process. Upstream's own factory would
+// open one or two gRPC connections for each of some seventy resources, with buffers and goroutines at both ends.
 type storageBackend struct{ store *store.Store }
 
 // newUncachedStorage is a generic.StorageDecorator without a cache: every read goes to the store.
-func (b storageBackend) newUncachedStorage(cfg *storagebackend.ConfigForResource, prefix string, _ func(runtime.Object) (string, error),
+func (b storageBackend) newUncachedStorage(cfg *storagebackend.ConfigForResource, prefix string,
+	_ func(runtime.Object) (string, error),
 	newObject, newList func() runtime.Object, _ storage.AttrFunc, _ storage.IndexerFuncs, _ *cache.Indexers,
 ) (storage.Interface, factory.DestroyFunc, error) {
 	kube, compactor, disconnect, err := b.newClient(cfg, prefix)
@@ -46,12 +47,15 @@ func (b storageBackend) newUncachedStorage(cfg *storagebackend.ConfigForResource
 	}
 
 	// Subresources share the storage, and each of them destroys it.
-	return bookmarkingStorage{etcd3.NewStoreWithUnsafeCorruptObjectDeletion(s, cfg.GroupResource)},
-		sync.OnceFunc(func() { s.Close(); disconnect() }), nil
+	cleanup := sync.OnceFunc(func() {
+		s.Close()
+		disconnect()
+	})
+	return bookmarkingStorage{etcd3.NewStoreWithUnsafeCorruptObjectDeletion(s, cfg.GroupResource)}, cleanup, nil
 }
 
-// bookmarkingStorage sends the bookmarks that upstream leaves to a watch cache. Without them, the version of a quiet watch
-// expires, and its client has to list again every few minutes.
+// bookmarkingStorage sends the bookmarks that upstream leaves to a watch cache. Without them, the version of a quiet
+// watch expires, and its client has to list again every few minutes.
 type bookmarkingStorage struct{ storage.Interface }
 
 func (b bookmarkingStorage) Watch(ctx context.Context, key string, o storage.ListOptions) (watch.Interface, error) {
@@ -59,8 +63,10 @@ func (b bookmarkingStorage) Watch(ctx context.Context, key string, o storage.Lis
 	return b.Interface.Watch(ctx, key, o)
 }
 
-// newCachedStorage is a generic.StorageDecorator with upstream's watch cache, which serves watches and most reads from memory.
-func (b storageBackend) newCachedStorage(cfg *storagebackend.ConfigForResource, prefix string, key func(runtime.Object) (string, error),
+// newCachedStorage is a generic.StorageDecorator with upstream's watch cache, which serves watches and most reads from
+// memory.
+func (b storageBackend) newCachedStorage(cfg *storagebackend.ConfigForResource, prefix string,
+	key func(runtime.Object) (string, error),
 	newObject, newList func() runtime.Object, attrs storage.AttrFunc, triggers storage.IndexerFuncs,
 	indexers *cache.Indexers,
 ) (storage.Interface, factory.DestroyFunc, error) {
@@ -102,11 +108,17 @@ func (b storageBackend) newCachedStorage(cfg *storagebackend.ConfigForResource, 
 	}
 
 	d := cacher.NewCacheDelegator(c, s)
-	return d, sync.OnceFunc(func() { stopTrimming(); d.Stop(); c.Stop(); destroy() }), nil
+	cleanup := sync.OnceFunc(func() {
+		stopTrimming()
+		d.Stop()
+		c.Stop()
+		destroy()
+	})
+	return d, cleanup, nil
 }
 
-// clientWithEndpoint is a client with an endpoint. Upstream asks the endpoint for its version, to find out whether the store can
-// report the progress of a watch. Only then does the cache serve consistent reads.
+// clientWithEndpoint gives the in-process client a dummy endpoint. Upstream asks each endpoint for its version, to
+// learn whether the store supports watch progress. Only then does the watch cache serve consistent reads.
 type clientWithEndpoint struct{ *clientv3.Client }
 
 func (clientWithEndpoint) Endpoints() []string { return []string{"minato"} }

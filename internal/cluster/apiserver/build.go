@@ -34,12 +34,12 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// resyncPeriod is the default resync period of the informers. It must not be zero, because then handlers that ask for another
-// period would get no resync at all.
+// resyncPeriod is the default resync period of the informers. It must not be zero, because then handlers that ask for
+// another period would get no resync at all.
 const resyncPeriod = 12 * time.Hour
 
-// buildServer creates the server in the order of its dependencies: certificates, a client of its own API, authentication and
-// authorization, resources.
+// buildServer creates the server in the order of its dependencies: certificates, a client of its own API,
+// authentication and authorization, resources.
 func (s *Server) buildServer(ctx context.Context) (*genericapiserver.GenericAPIServer, error) {
 	cfg := genericapiserver.NewConfig(legacyscheme.Codecs)
 	if err := s.configureTLS(cfg); err != nil {
@@ -88,7 +88,8 @@ func (s *Server) buildServer(ctx context.Context) (*genericapiserver.GenericAPIS
 	cfg.AuditPolicyRuleEvaluator = auditLog{}
 	s.configureDiscoveryAndStorage(cfg)
 	checkEtcdFeatures(ctx, s.etcd)
-	if s.policyOutdated, err = (seeder{s.etcd, cfg.RESTOptionsGetter, s.cfg.ServiceCIDRs}).seed(ctx); err != nil {
+	seeder := seeder{etcd: s.etcd, options: cfg.RESTOptionsGetter, serviceCIDRs: s.cfg.ServiceCIDRs}
+	if s.policyOutdated, err = seeder.seed(ctx); err != nil {
 		return nil, err
 	}
 
@@ -145,7 +146,7 @@ func (s *Server) configureDiscoveryAndStorage(cfg *genericapiserver.Config) {
 		return apiopenapi.GetOperationIDAndTags(r.(*restfuladapter.RouteAdapter).Route)
 	}
 
-	cfg.SkipOpenAPIInstallation = true // installOpenAPI does it
+	cfg.SkipOpenAPIInstallation = true // see installOpenAPI
 	cfg.EffectiveVersion = newEffectiveVersion()
 	cfg.AggregatedDiscoveryGroupManager = aggregated.NewResourceManager("apis")
 	cfg.MergedResourceConfig = servedResources()
@@ -160,9 +161,10 @@ func (s *Server) configureDiscoveryAndStorage(cfg *genericapiserver.Config) {
 	}
 }
 
-// definitionNamer returns the names of all types in OpenAPI documents.
+// definitionNamer names the types in OpenAPI documents.
 func (s *Server) definitionNamer() *apiopenapi.DefinitionNamer {
-	return apiopenapi.NewDefinitionNamer(legacyscheme.Scheme, apiextensions.Scheme, aggregatorscheme.Scheme, s.metricsScheme)
+	return apiopenapi.NewDefinitionNamer(legacyscheme.Scheme, apiextensions.Scheme,
+		aggregatorscheme.Scheme, s.metricsScheme)
 }
 
 func (s *Server) assembleServer(ctx context.Context, cfg *genericapiserver.Config, tokens tokenConfig,
@@ -193,7 +195,7 @@ func (s *Server) assembleServer(ctx context.Context, cfg *genericapiserver.Confi
 		return nil, err
 	}
 
-	// Clients that do not know aggregated discovery see only the groups of this server, and so not that of crds.
+	// Clients without aggregated discovery see only this server's own groups, so add the group of CRDs by hand.
 	v1 := metav1.GroupVersionForDiscovery{GroupVersion: apiextensionsv1.SchemeGroupVersion.String(), Version: "v1"}
 	server.DiscoveryGroupManager.AddGroup(metav1.APIGroup{
 		Name:             apiextensionsv1.GroupName,
@@ -222,7 +224,8 @@ func (s *Server) assembleServer(ctx context.Context, cfg *genericapiserver.Confi
 	return server, s.addHooks(server)
 }
 
-func (s *Server) installAPIGroups(ctx context.Context, cfg *genericapiserver.Config, server *genericapiserver.GenericAPIServer,
+func (s *Server) installAPIGroups(ctx context.Context, cfg *genericapiserver.Config,
+	server *genericapiserver.GenericAPIServer,
 	tokens tokenConfig, rules authorizer.RuleResolver) error {
 	kubelet, err := s.kubeletClient(s.cfg.Dial)
 	if err != nil {
@@ -247,7 +250,12 @@ func (s *Server) installAPIGroups(ctx context.Context, cfg *genericapiserver.Con
 	}
 
 	s.nodePorts = c.nodePorts
-	s.systemServices = &systemServices{s.cfg, s.client, c.clusterIPs, make(chan struct{})}
+	s.systemServices = &systemServices{
+		cfg:        s.cfg,
+		client:     s.client,
+		clusterIPs: c.clusterIPs,
+		created:    make(chan struct{}),
+	}
 	info := genericapiserver.NewDefaultAPIGroupInfo("", legacyscheme.Scheme, legacyscheme.ParameterCodec,
 		legacyscheme.Codecs)
 	info.VersionedResourcesStorageMap["v1"] = resources
@@ -267,5 +275,5 @@ func (s *Server) installAPIGroups(ctx context.Context, cfg *genericapiserver.Con
 	return nil
 }
 
-// insecureTLS is for the targets of upstream's proxies: any pod with any certificate.
+// insecureTLS skips verification. It is for upstream's proxies, whose targets may be any pod with any certificate.
 func insecureTLS() *tls.Config { return &tls.Config{InsecureSkipVerify: true} }

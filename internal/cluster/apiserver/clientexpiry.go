@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	minWarnedLifetime  = 90 * 24 * time.Hour // whoever asks for a shorter certificate expects it to expire
-	expiringClientTTL  = 24 * time.Hour      // after the last request; minato cannot see that a copy was replaced
+	minWarnedLifetime  = 90 * 24 * time.Hour // a user who asks for a shorter certificate expects it to expire
+	expiringClientTTL  = 24 * time.Hour      // since its last request, because minato cannot see that a copy was replaced
 	maxExpiringClients = 20
 )
 
@@ -33,7 +33,8 @@ type expiringClient struct {
 	lastSeen time.Time
 }
 
-// wrapAuthenticator wraps the authenticator of client certificates. It adds a warning to the response, which kubectl prints.
+// wrapAuthenticator wraps the authenticator of client certificates. It adds a warning to the response, which kubectl
+// prints.
 func (e *expiringClients) wrapAuthenticator(certificates authenticator.Request) authenticator.Request {
 	return authenticator.RequestFunc(func(r *http.Request) (*authenticator.Response, bool, error) {
 		response, ok, err := certificates.AuthenticateRequest(r)
@@ -42,14 +43,17 @@ func (e *expiringClients) wrapAuthenticator(certificates authenticator.Request) 
 		}
 
 		c := r.TLS.PeerCertificates[0]
-		if life := c.NotAfter.Sub(c.NotBefore); life >= minWarnedLifetime && time.Until(c.NotAfter) < min(e.warnBefore, life/4) {
+		lifetime := c.NotAfter.Sub(c.NotBefore)
+		if lifetime >= minWarnedLifetime && time.Until(c.NotAfter) < min(e.warnBefore, lifetime/4) {
 			cure := "request a new certificate"
 			if c.Subject.CommonName == adminUser {
 				cure = "copy the cluster's kubeconfig again"
 			}
+
 			text := fmt.Sprintf("the client certificate of %q expires on %s; %s", c.Subject.CommonName,
 				c.NotAfter.UTC().Format(time.DateOnly), cure)
 			warning.AddWarning(r.Context(), "", text)
+
 			from, _, _ := net.SplitHostPort(r.RemoteAddr)
 			e.remember(c.SerialNumber.String(), text+" (last used from "+from+")")
 		}
@@ -74,7 +78,9 @@ func (c *Credentials) ClientExpiryWarnings() (warnings []string) {
 	e := c.expiring
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	maps.DeleteFunc(e.bySerial, func(_ string, c expiringClient) bool { return time.Since(c.lastSeen) > expiringClientTTL })
+	maps.DeleteFunc(e.bySerial, func(_ string, c expiringClient) bool {
+		return time.Since(c.lastSeen) > expiringClientTTL
+	})
 	for _, client := range e.bySerial {
 		warnings = append(warnings, client.warning)
 	}

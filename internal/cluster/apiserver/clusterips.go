@@ -23,11 +23,13 @@ func (s *Server) repairClusterIPs(ctx context.Context) {
 	s.running.Go(func() { repair.RunUntil(func() {}, stop) })
 }
 
-// serviceCreationDelay is ample time for a Service to follow its address. Upstream releases no address in its first minute.
+// serviceCreationDelay is ample time for a Service to be stored after its IPAddress. Upstream releases no address in
+// its first minute anyway.
 const serviceCreationDelay = 10 * time.Second
 
-// delayedIPAddresses announces a new address only after serviceCreationDelay. The repair would otherwise put nearly all of them into
-// its queue of delayed work, which never frees the entries of its peak, and each of those keeps a page of the heap.
+// delayedIPAddresses reports a new IPAddress only after serviceCreationDelay. Otherwise the repair loop would put
+// nearly every address into its delaying queue. That queue never shrinks, and each leftover entry pins a page of the
+// heap.
 type delayedIPAddresses struct {
 	networkinginformers.IPAddressInformer
 }

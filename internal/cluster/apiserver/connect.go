@@ -30,7 +30,7 @@ func (connectREST) New() runtime.Object                               { return &
 func (connectREST) Destroy()                                          {}
 func (connectREST) NewConnectOptions() (runtime.Object, bool, string) { return nil, false, "" }
 
-// ConnectMethods lacks GET, so that a right to read everything allows no connection.
+// ConnectMethods omits GET, so that permission to read everything does not allow connections.
 func (connectREST) ConnectMethods() []string { return []string{http.MethodPost} }
 
 func (c connectREST) Connect(ctx context.Context, name string, _ runtime.Object, to rest.Responder) (http.Handler,
@@ -70,7 +70,8 @@ func connectRole() rbacv1.ClusterRole {
 	}
 }
 
-// longRunningCheck returns the check for requests that have no time limit: upstream's, and those of this file.
+// longRunningCheck identifies the requests that have no timeout: upstream's, services/connect, and the instance's own
+// paths.
 func longRunningCheck() request.LongRunningRequestCheck {
 	upstream := filters.BasicLongRunningRequestCheck(sets.NewString("watch", "proxy"),
 		sets.NewString("attach", "exec", "proxy", "log", "portforward"))
@@ -84,8 +85,8 @@ func isConnect(group, resource, subresource string) bool {
 	return group == "" && subresource != "" && resource+"/"+subresource == tunnel.Subresource
 }
 
-// instanceHandler serves Config.InstanceHandler. Its requests end with running, or an open dashboard would delay every
-// stop.
+// instanceHandler serves Config.InstanceHandler. It cancels requests when running is canceled, or an open dashboard
+// would delay every shutdown.
 func instanceHandler(running context.Context, h http.Handler) http.Handler {
 	return http.StripPrefix(controlsocket.APIPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())

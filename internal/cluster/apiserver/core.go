@@ -66,7 +66,10 @@ func (c *coreGroupBuilder) build(ctx context.Context) (map[string]rest.Storage, 
 		return nil, err
 	}
 
-	c.resources["nodes"], c.resources["nodes/status"], c.resources["nodes/proxy"] = node.Node, node.Status, node.Proxy
+	c.resources["nodes"] = node.Node
+	c.resources["nodes/status"] = node.Status
+	c.resources["nodes/proxy"] = node.Proxy
+
 	c.kubelets.ConnectionInfoGetter = node.KubeletConnectionInfo
 	node.Proxy.Connection = c.kubelets
 	pod, err := podstore.NewStorage(c.options, c.kubelets, c.transport, c.client.PolicyV1(), c.authz)
@@ -120,7 +123,8 @@ func (c *coreGroupBuilder) addServices(ctx context.Context, pod podstore.PodStor
 		if err != nil {
 			return fmt.Errorf("make the ClusterIP allocator: %w", err)
 		}
-		families, c.clusterIPs[ips.IPFamily()] = append(families, ips.IPFamily()), ips
+		families = append(families, ips.IPFamily())
+		c.clusterIPs[ips.IPFamily()] = ips
 	}
 
 	ports, err := portallocator.NewInMemory(c.cfg.NodePortRange.toUtilPortRange())
@@ -144,7 +148,9 @@ func (c *coreGroupBuilder) addServices(ctx context.Context, pod podstore.PodStor
 	}
 
 	c.resources["endpoints"] = endpoints
-	c.resources["services"], c.resources["services/status"], c.resources["services/proxy"] = svc, status, proxy
+	c.resources["services"] = svc
+	c.resources["services/status"] = status
+	c.resources["services/proxy"] = proxy
 	if c.cfg.Services != nil {
 		c.resources[tunnel.Subresource] = connectREST{ctx, &tunnel.Server{Services: c.cfg.Services}}
 	}
@@ -176,8 +182,8 @@ func reservePorts(ctx context.Context, svc *servicestore.REST, ports portallocat
 			// A port may be allocated twice, for TCP and UDP. A port outside the range stays valid, because the range
 			// may have been changed.
 			err := ports.Allocate(int(port))
-			if outside := new(portallocator.ErrNotInRange); port == 0 || errors.Is(err, portallocator.ErrAllocated) ||
-				errors.As(err, &outside) {
+			_, outOfRange := errors.AsType[*portallocator.ErrNotInRange](err)
+			if port == 0 || outOfRange || errors.Is(err, portallocator.ErrAllocated) {
 				continue
 			}
 			if err != nil {
@@ -203,8 +209,9 @@ func (c *coreGroupBuilder) addServiceAccounts(node *nodestore.NodeStorage, pod p
 		return err
 	}
 
-	c.resources["secrets"], c.resources["serviceaccounts"], c.resources["serviceaccounts/token"] = secrets,
-		accounts, accounts.Token
+	c.resources["secrets"] = secrets
+	c.resources["serviceaccounts"] = accounts
+	c.resources["serviceaccounts/token"] = accounts.Token
 	return nil
 }
 
@@ -218,29 +225,38 @@ func (c *coreGroupBuilder) addIndependentResources() error {
 
 	configMaps, err := configmapstore.NewREST(c.options)
 	add("configmaps", configMaps, err)
+
 	events, err := eventstore.NewREST(c.options, uint64(c.cfg.EventTTL.Seconds()))
 	add("events", events, err)
+
 	limits, err := limitrangestore.NewREST(c.options)
 	add("limitranges", limits, err)
+
 	templates, err := podtemplatestore.NewREST(c.options)
 	add("podtemplates", templates, err)
+
 	namespaces, namespaceStatus, finalize, err := namespacestore.NewREST(c.options)
 	add("namespaces", namespaces, err)
 	add("namespaces/status", namespaceStatus, nil)
 	add("namespaces/finalize", finalize, nil)
+
 	quotas, quotaStatus, err := resourcequotastore.NewREST(c.options)
 	add("resourcequotas", quotas, err)
 	add("resourcequotas/status", quotaStatus, nil)
+
 	volumes, volumeStatus, err := pvstore.NewREST(c.options)
 	add("persistentvolumes", volumes, err)
 	add("persistentvolumes/status", volumeStatus, nil)
+
 	claims, claimStatus, err := pvcstore.NewREST(c.options)
 	add("persistentvolumeclaims", claims, err)
 	add("persistentvolumeclaims/status", claimStatus, nil)
+
 	replication, err := controllerstore.NewStorage(c.options)
 	add("replicationcontrollers", replication.Controller, err)
 	add("replicationcontrollers/status", replication.Status, nil)
 	add("replicationcontrollers/scale", replication.Scale, nil)
+
 	return errors.Join(errs...)
 }
 

@@ -39,8 +39,8 @@ type Credentials struct {
 	loopback *rest.Config // has all permissions; valid only in this process and until it ends
 }
 
-// openCredentials opens the authorities. Call it before the store is opened, whose folder shows that the cluster is not
-// new.
+// openCredentials opens the certificate authorities. Call it before the store is opened, because it takes an existing
+// store directory as the sign of an existing cluster.
 func openCredentials(cfg Config) (*Credentials, error) {
 	dir := filepath.Join(cfg.Dir, "pki")
 	authority, err := pki.Open(dir)
@@ -184,5 +184,5 @@ func (c *Credentials) kubeletClient(dial utilnet.DialFunc) (kubeletclient.Kubele
 // CACertPEM returns the certificate, as PEM, that signed all serving certificates of the instance.
 func (c *Credentials) CACertPEM() []byte { return c.pki.CertPEM() }
 
-// CAFile returns the path of the file with the certificate and the key that signed them.
+// CAFile returns the path of the file with the CA's certificate and key.
 func (c *Credentials) CAFile() string { return c.pki.File() }

@@ -75,8 +75,8 @@ import (
 	_ "k8s.io/kubernetes/pkg/apis/storagemigration/install"
 )
 
-// servedResources returns all group versions of the API except custom resources. They are the stable ones that Services,
-// workloads, the scheduler and kubectl depend on.
+// servedResources returns all group versions of the API except custom resources. They are the stable ones that
+// Services, workloads, the scheduler and kubectl depend on.
 func servedResources() *serverstorage.ResourceConfig {
 	c := serverstorage.NewResourceConfig()
 	c.EnableVersions(
@@ -93,8 +93,8 @@ func servedResources() *serverstorage.ResourceConfig {
 	return c
 }
 
-// buildAPIGroups builds all API groups except the core group and the one of custom resource definitions. kubectl prefers the
-// first version of a group in discovery.
+// buildAPIGroups builds all API groups except the core group and the one of custom resource definitions. kubectl
+// prefers the first version of a group in discovery.
 func buildAPIGroups(cfg *genericapiserver.Config, client kubernetes.Interface,
 	rules authorizer.RuleResolver, eventTTL time.Duration) ([]*genericapiserver.APIGroupInfo, error) {
 	authz, resources := cfg.Authorization.Authorizer, servedResources()

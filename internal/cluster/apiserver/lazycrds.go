@@ -23,8 +23,8 @@ import (
 	"k8s.io/apiserver/pkg/storage"
 )
 
-// anyVersion is the resource version of a dormant kind. A watch from this version begins with all objects, so a client
-// that knows none misses nothing.
+// anyVersion is the resource version reported for an unused kind. A watch from this version starts with all objects, so
+// a client that knows none misses nothing.
 const anyVersion = "0"
 
 // lazyCRDs answers this process's own lists and watches of custom resources that nobody has used yet. At the first
@@ -39,6 +39,7 @@ type lazyCRDs struct {
 	activated map[schema.GroupResource]chan struct{} // closed once upstream serves the kind
 }
 
+// activatedChan returns a channel that is closed once upstream serves the kind.
 func (d *lazyCRDs) activatedChan(kind schema.GroupResource) chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -48,11 +49,12 @@ func (d *lazyCRDs) activatedChan(kind schema.GroupResource) chan struct{} {
 	return d.activated[kind]
 }
 
-// activate hands a kind over to upstream, which has just created its storage. It first waits a moment for the watch cache,
-// because a client that comes too early is sent away for a second.
+// activate hands a kind over to upstream, which has just created its storage. It first waits a moment for the watch
+// cache, because a client that comes too early is told to retry after a second.
 func (d *lazyCRDs) activate(kind schema.GroupResource, s storage.Interface) {
 	wait.PollUntilContextTimeout(context.Background(), time.Millisecond, time.Second, true,
-		func(context.Context) (bool, error) { return s.ReadinessCheck() == nil, nil }) // late is no error
+		func(context.Context) (bool, error) { return s.ReadinessCheck() == nil, nil }) // a timeout is harmless
+
 	awake := d.activatedChan(kind)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -70,7 +72,8 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// wrapHandler returns a handler that passes all other requests to next. Its requests must be authorized already.
+// wrapHandler answers requests for unused kinds, and passes all others to next. The requests must already be
+// authorized.
 func (d *lazyCRDs) wrapHandler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		info, _ := request.RequestInfoFrom(r.Context())
@@ -101,8 +104,9 @@ func (d *lazyCRDs) wrapHandler(next http.Handler) http.Handler {
 	})
 }
 
-// unusedCRD returns the CRD of a request that can be answered here, or nil. A client with a resource version may know
-// objects, so it must ask upstream. The namespace controller deletes the collections of all kinds.
+// unusedCRD returns the CRD of a request that can be answered without upstream, or nil. A client with a resource
+// version may know objects, so it must ask upstream. deletecollection counts because the namespace controller sends it
+// for every kind.
 func (d *lazyCRDs) unusedCRD(r *http.Request, info *request.RequestInfo) *apiextensionsv1.CustomResourceDefinition {
 	if info == nil || (info.Verb != "list" && info.Verb != "watch" && info.Verb != "deletecollection") {
 		return nil
@@ -110,14 +114,18 @@ func (d *lazyCRDs) unusedCRD(r *http.Request, info *request.RequestInfo) *apiext
 
 	kind := schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}
 	crd, err := d.crds.Get(kind.String())
-	if err != nil || !acceptsRequests(crd, info.APIVersion) || isClosed(d.activatedChan(kind)) ||
-		(info.Namespace != "" && crd.Spec.Scope != apiextensionsv1.NamespaceScoped) {
+	if err != nil || !acceptsRequests(crd, info.APIVersion) || isClosed(d.activatedChan(kind)) {
+		return nil
+	}
+	if info.Namespace != "" && crd.Spec.Scope != apiextensionsv1.NamespaceScoped {
 		return nil
 	}
 
 	client, ok := request.UserFrom(r.Context())
-	if v := r.URL.Query().Get("resourceVersion"); !ok || (v != "" && v != anyVersion) ||
-		(client.GetName() != user.APIServerUser && client.GetName() != agentUser) {
+	if !ok || (client.GetName() != user.APIServerUser && client.GetName() != agentUser) {
+		return nil
+	}
+	if v := r.URL.Query().Get("resourceVersion"); v != "" && v != anyVersion {
 		return nil
 	}
 
@@ -140,9 +148,11 @@ func isEstablishedVersion(crd *apiextensionsv1.CustomResourceDefinition, version
 		apihelpers.HasServedCRDVersion(crd, version)
 }
 
-// serveEmptyWatch sends no objects, and ends when the kind is awake. The client then watches again.
-func (d *lazyCRDs) serveEmptyWatch(w http.ResponseWriter, r *http.Request, kind metav1.TypeMeta, activated <-chan struct{}) {
-	// A reflector takes a short watch without any event for a failure, and pauses.
+// serveEmptyWatch sends no objects, and returns when the kind is activated. The client then watches again.
+func (d *lazyCRDs) serveEmptyWatch(
+	w http.ResponseWriter, r *http.Request, kind metav1.TypeMeta, activated <-chan struct{},
+) {
+	// Send bookmarks, because a reflector treats a short watch without any event as a failure, and backs off.
 	bookmark := &metav1.PartialObjectMetadata{TypeMeta: kind, ObjectMeta: metav1.ObjectMeta{ResourceVersion: anyVersion}}
 	send := func() {
 		if r.URL.Query().Get("allowWatchBookmarks") == "true" {

@@ -19,9 +19,9 @@ func bridgeLogs(log *slog.Logger) {
 // errFatal is the error of an API that ended because upstream's code called klog.Fatal. The log has the reason.
 var errFatal = errors.New("a part of the Kubernetes API failed; `minato up --log-level debug` says which")
 
-// interceptFatal makes klog.Fatal end only the API instead of the whole process, because the process has more to clean up.
-// Upstream's hooks also call klog.Fatal if the API is stopped before they are done. The setting applies to the whole
-// process.
+// interceptFatal makes klog.Fatal end only the API instead of the whole process, because the process has more to clean
+// up. Upstream's hooks also call klog.Fatal if the API is stopped before they are done. The setting applies to the
+// whole process.
 func interceptFatal(end func(error)) {
 	klog.OsExit = func(int) {
 		end(errFatal)

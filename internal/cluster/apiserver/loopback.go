@@ -9,9 +9,9 @@ import (
 // errAPIStopped is returned to components of this process that call its API after the API has ended.
 var errAPIStopped = errors.New("the API of this process has ended")
 
-// loopbackDialer connects the components of this process to its API, until the API has ended. Then it fails at once, because
-// a process that takes over listens on the same ports: a component would wait for the new process to accept its
-// connection, while the new process waits for this one to end.
+// loopbackDialer connects the components of this process to its API. Once the API has stopped, it fails at once. A
+// process that takes over listens on the same ports, so a component would wait for the new process, while the new
+// process waits for this one to exit.
 type loopbackDialer struct {
 	ctx    context.Context // ends with the API
 	cancel context.CancelFunc
@@ -27,13 +27,15 @@ func (d *loopbackDialer) dial(ctx context.Context, network, addr string) (net.Co
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(d.ctx, cancel)()
+
 	c, err := new(net.Dialer).DialContext(ctx, network, addr)
 	if d.ctx.Err() != nil {
 		if err == nil {
 			c.Close()
 		}
 		return nil, errAPIStopped
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
 	return &loopbackConn{Conn: c, stopAutoClose: context.AfterFunc(d.ctx, func() { c.Close() })}, nil

@@ -41,7 +41,7 @@ func (s *Server) repairNodePorts(ctx context.Context) {
 // nodePortRegistry lets the repair loop work on the allocator in memory, so it never writes to the store.
 type nodePortRegistry struct {
 	allocator    *portallocator.PortAllocator
-	lastSnapshot api.RangeAllocation // by the last Get
+	lastSnapshot api.RangeAllocation // as of the last Get
 }
 
 // Get implements rangeallocation.RangeRegistry.

@@ -24,9 +24,9 @@ import (
 
 const openAPIPath = "/openapi/v3"
 
-// openAPIServer serves OpenAPI version 3. Upstream builds the documents of all groups at the start and keeps them, about 25
-// MB, because the index contains their hashes. Here the hash covers the input of a document, so a document is built
-// only when a client requests it. Clients cache documents by their hash.
+// openAPIServer serves OpenAPI v3. Upstream builds the documents of all groups at the start and keeps them, about 25
+// MB, because the index contains their hashes. Here the hash covers a document's input instead, so it is built only on
+// request. Clients cache documents by their hash.
 type openAPIServer struct {
 	groups map[string]openAPIDocument // documents of built-in groups, by path, such as apis/apps/v1
 	crds   crdlisters.CustomResourceDefinitionLister
@@ -39,10 +39,11 @@ type openAPIDocument struct {
 	build func() (*spec3.OpenAPI, error)
 }
 
-// installOpenAPI installs the documents of both servers.
+// installOpenAPI serves the OpenAPI documents of the main server and of the CRD server.
 func (s *Server) installOpenAPI(server *genericapiserver.GenericAPIServer, cfg *common.OpenAPIV3Config) {
 	cfg.Definitions = nil // 5 MB; each builder of a document makes its own
 	d := &openAPIServer{groups: map[string]openAPIDocument{}, crds: s.lazyCRDs.crds}
+
 	var services []*restful.WebService
 	for _, service := range append(server.Handler.GoRestfulContainer.RegisteredWebServices(),
 		s.crds.GenericAPIServer.Handler.GoRestfulContainer.RegisteredWebServices()...) {
@@ -65,8 +66,8 @@ func (s *Server) installOpenAPI(server *genericapiserver.GenericAPIServer, cfg *
 	})
 }
 
-// hashRoutes returns a hash of everything that can differ between two builds of this program: the types, which depend on
-// the Kubernetes release, and our routes.
+// hashRoutes returns a hash of everything that can differ between two builds of this program: the types, which depend
+// on the Kubernetes release, and our routes.
 func hashRoutes(service *restful.WebService) string {
 	h := sha256.New()
 	fmt.Fprintln(h, kubeversion.Version)
@@ -148,14 +149,17 @@ func (d *openAPIServer) encode(r *http.Request, version string, binary func([]by
 	build func() (any, error)) encodedDocument {
 	d.building.Lock()
 	defer d.building.Unlock()
+
 	built, err := build()
 	if err != nil {
 		return encodedDocument{err: err}
 	}
+
 	data, err := json.Marshal(built)
 	if err != nil || !acceptsProtobuf(r) {
 		return encodedDocument{"application/json", data, err}
 	}
+
 	data, err = binary(data)
 	return encodedDocument{"application/com.github.proto-openapi.spec." + version + ".v1.0+protobuf", data, err}
 }

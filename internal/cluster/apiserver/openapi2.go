@@ -25,9 +25,9 @@ import (
 	"minato/internal/cluster/apiserver/kubeversion"
 )
 
-// openAPIV2Handler serves OpenAPI version 2: one document of all resources. kubectl reads it in protobuf when it applies a
-// custom resource that exists, so the last document in this format is kept, some 2 MB. Generators of clients read it in
-// JSON, and seldom.
+// openAPIV2Handler serves OpenAPI v2, which is one document for all resources. kubectl reads it as protobuf whenever it
+// applies an existing custom resource, so that form is cached (about 2 MB). The JSON form is only for client
+// generators, and is not cached.
 type openAPIV2Handler struct {
 	documents *openAPIServer
 	services  []*restful.WebService
@@ -36,7 +36,7 @@ type openAPIV2Handler struct {
 
 	mu         sync.Mutex // held while a document is built, so that clients do not build the same one
 	cached     encodedDocument
-	cachedETag string // of kept
+	cachedETag string
 }
 
 func (v *openAPIV2Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -55,7 +55,9 @@ func (v *openAPIV2Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	v.document(r, tag, crds).send(w)
 }
 
-func (v *openAPIV2Handler) document(r *http.Request, tag string, crds []*apiextensionsv1.CustomResourceDefinition) encodedDocument {
+func (v *openAPIV2Handler) document(
+	r *http.Request, tag string, crds []*apiextensionsv1.CustomResourceDefinition,
+) encodedDocument {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if acceptsProtobuf(r) && tag == v.cachedETag {

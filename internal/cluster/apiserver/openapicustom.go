@@ -22,7 +22,7 @@ func customDocuments(lister crdlisters.CustomResourceDefinitionLister) map[strin
 	members := map[groupVersion]map[string]*apiextensionsv1.CustomResourceDefinition{}
 	for _, crd := range crds {
 		for _, v := range crd.Spec.Versions {
-			gv := (groupVersion{crd.Spec.Group, v.Name})
+			gv := groupVersion{crd.Spec.Group, v.Name}
 			if isEstablishedVersion(crd, v.Name) {
 				if members[gv] == nil {
 					members[gv] = map[string]*apiextensionsv1.CustomResourceDefinition{}

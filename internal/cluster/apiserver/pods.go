@@ -15,17 +15,24 @@ const podAddrIndex = "pods by namespace and address"
 // newPodIndex adds the index to the shared informer of pods. It must be called before the informers start.
 func newPodIndex(inf informers.SharedInformerFactory) (*PodIndex, error) {
 	pods := inf.Core().V1().Pods().Informer()
-	return &PodIndex{pods}, pods.AddIndexers(cache.Indexers{podAddrIndex: func(o any) (keys []string, _ error) {
-		p, ok := o.(*corev1.Pod)
-		if !ok || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed ||
-			p.Status.Phase == corev1.PodUnknown {
-			return nil, nil
-		}
-		for _, ip := range p.Status.PodIPs {
-			keys = append(keys, p.Namespace+"/"+ip.IP)
-		}
-		return keys, nil
-	}})
+	return &PodIndex{pods}, pods.AddIndexers(cache.Indexers{podAddrIndex: podAddrKeys})
+}
+
+// podAddrKeys returns NAMESPACE/IP for each address of a running or pending pod.
+func podAddrKeys(o any) (keys []string, _ error) {
+	p, ok := o.(*corev1.Pod)
+	if !ok {
+		return nil, nil
+	}
+	switch p.Status.Phase {
+	case corev1.PodSucceeded, corev1.PodFailed, corev1.PodUnknown:
+		return nil, nil
+	}
+
+	for _, ip := range p.Status.PodIPs {
+		keys = append(keys, p.Namespace+"/"+ip.IP)
+	}
+	return keys, nil
 }
 
 // HasSynced reports whether all pods have been read once. Before that, HasPod may return false for an existing pod.

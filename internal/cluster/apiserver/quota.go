@@ -16,5 +16,5 @@ func startStore(ctx context.Context, cfg Config) (*store.Store, error) {
 	})
 }
 
-// CheckQuota returns an error with the cause and the cure while the store takes no new objects.
+// CheckQuota returns an error with the cause and the fix while the store is full.
 func (s *Server) CheckQuota() error { return s.store.CheckQuota() }

@@ -22,24 +22,27 @@ type rbacPolicy rbacrest.PolicyData
 // bootstrapPolicy returns upstream's policy, extended by the permissions of nodes, of minato's agents, of readers of
 // metrics and of services/connect.
 func bootstrapPolicy() rbacPolicy {
+	roles := append(bootstrappolicy.ClusterRoles(), bootstrappolicy.ControllerRoles()...)
+	roles = append(roles, agentRole(), metricsReaderRole(), connectRole())
+
+	// Upstream authorizes nodes with its Node authorizer, which is not used here.
+	nodes := rbacv1.Subject{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: user.NodesGroup}
+	agent := rbacv1.Subject{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: agentUser}
+	bindings := append(bootstrappolicy.ClusterRoleBindings(), bootstrappolicy.ControllerRoleBindings()...)
+	bindings = append(bindings,
+		newClusterRoleBinding("minato:nodes", "system:node", nodes),
+		newClusterRoleBinding("minato:agent", "minato:agent", agent))
+
 	p := rbacPolicy{
-		ClusterRoles: append(append(bootstrappolicy.ClusterRoles(), bootstrappolicy.ControllerRoles()...), agentRole(),
-			metricsReaderRole(), connectRole()),
-		ClusterRoleBindings: append(append(bootstrappolicy.ClusterRoleBindings(),
-			bootstrappolicy.ControllerRoleBindings()...),
-			// Upstream authorizes nodes by its Node authorizer, which is not used here.
-			newClusterRoleBinding("minato:nodes", "system:node",
-				rbacv1.Subject{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: user.NodesGroup}),
-			newClusterRoleBinding("minato:agent", "minato:agent",
-				rbacv1.Subject{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: agentUser}),
-		),
-		Roles:        bootstrappolicy.NamespaceRoles(),
-		RoleBindings: bootstrappolicy.NamespaceRoleBindings(),
+		ClusterRoles:        roles,
+		ClusterRoleBindings: bindings,
+		Roles:               maps.Clone(bootstrappolicy.NamespaceRoles()), // upstream's maps are shared
+		RoleBindings:        maps.Clone(bootstrappolicy.NamespaceRoleBindings()),
 	}
 
 	role, binding := poolRole()
-	p.Roles, p.RoleBindings = maps.Clone(p.Roles), maps.Clone(p.RoleBindings) // upstream's maps are shared
-	p.Roles[poolNamespace], p.RoleBindings[poolNamespace] = []rbacv1.Role{role}, []rbacv1.RoleBinding{binding}
+	p.Roles[poolNamespace] = []rbacv1.Role{role}
+	p.RoleBindings[poolNamespace] = []rbacv1.RoleBinding{binding}
 	return p
 }
 
@@ -76,8 +79,8 @@ func (p rbacPolicy) fingerprint() string {
 	return fmt.Sprintf("%x", sha256.Sum256(data))
 }
 
-// reconcileRBAC updates the policy of an instance that was last started by another release. Like upstream, it adds missing
-// rules and subjects and keeps the user's additions.
+// reconcileRBAC updates the policy of an instance that was last started by another release. Like upstream, it adds
+// missing rules and subjects and keeps the user's additions.
 func (s *Server) reconcileRBAC(h genericapiserver.PostStartHookContext) error {
 	p := bootstrapPolicy()
 	data := rbacrest.PolicyData(p)
@@ -98,7 +101,8 @@ func newClusterRoleBinding(name, role string, to rbacv1.Subject) rbacv1.ClusterR
 	}
 }
 
-// metricsReaderRole lets everyone who may view a namespace read the metrics of its pods, as metrics-server's manifest does.
+// metricsReaderRole lets everyone who may view a namespace read the metrics of its pods, as metrics-server's manifest
+// does.
 func metricsReaderRole() rbacv1.ClusterRole {
 	role := rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: "system:aggregated-metrics-reader"}}
 	role.Labels = map[string]string{}
@@ -113,7 +117,7 @@ func metricsReaderRole() rbacv1.ClusterRole {
 	return role
 }
 
-// poolRole lets an agent write the objects that say which nodes announce a Service, in the namespace of the pools.
+// poolRole lets an agent write MetalLB's status objects, which say which nodes announce a Service.
 func poolRole() (rbacv1.Role, rbacv1.RoleBinding) {
 	name := metav1.ObjectMeta{Namespace: poolNamespace, Name: "minato:agent"}
 	role := rbacv1.Role{
@@ -158,7 +162,7 @@ func agentRole() rbacv1.ClusterRole {
 			// explain finds the NetworkPolicies that keep the API from a webhook.
 			rule("admissionregistration.k8s.io", []string{"list"}, "validatingwebhookconfigurations",
 				"mutatingwebhookconfigurations"),
-			// explain says that these have no effect.
+			// explain reports that these have no effect.
 			rule("cilium.io", []string{"list"}, "ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies"),
 			rule("traefik.io", []string{"list"}, traefik...),
 			rule("traefik.containo.us", []string{"list"}, traefik...),

@@ -17,10 +17,11 @@ import (
 	"minato/internal/cluster/apiserver/pki"
 )
 
-// runCertRenewal keeps all certificates valid until ctx ends. It polls, because a timer would miss a suspend or a jump of the
-// clock.
+// runCertRenewal keeps all certificates valid until ctx ends. It polls, because a timer would miss a suspend or a jump
+// of the clock.
 func (s *Server) runCertRenewal(ctx context.Context) {
-	for failing := false; ; {
+	failing := false
+	for {
 		select {
 		case <-ctx.Done():
 			return
@@ -34,7 +35,8 @@ func (s *Server) runCertRenewal(ctx context.Context) {
 		}
 
 		_, proxyErr := s.proxyPKI.Renew() // the aggregator watches its file
-		if err = errors.Join(err, proxyErr); err != nil && !failing {
+		err = errors.Join(err, proxyErr)
+		if err != nil && !failing {
 			s.cfg.Log.Error("cannot renew certificates", "error", err)
 		}
 		failing = err != nil
@@ -104,9 +106,11 @@ func (t *renewingTransport) WrappedRoundTripper() http.RoundTripper {
 		if t.transport != nil {
 			t.transport.CloseIdleConnections()
 		}
+
 		config := t.tls.Clone()
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
-		t.cert, t.transport = cert, utilnet.SetTransportDefaults(&http.Transport{
+		t.cert = cert
+		t.transport = utilnet.SetTransportDefaults(&http.Transport{
 			DialContext:         t.dial,
 			TLSClientConfig:     config,
 			Proxy:               http.ProxyURL(nil),
@@ -129,7 +133,12 @@ type kubeletConnections struct {
 
 func (c *Credentials) kubeletConnections(dial utilnet.DialFunc) kubeletConnections {
 	return kubeletConnections{
-		secure:   &renewingTransport{pki: c.pki, name: "client-kubelet", dial: dial, tls: verifyingTLSConfig(c.pki.CertPool(), "")},
+		secure: &renewingTransport{
+			pki:  c.pki,
+			name: "client-kubelet",
+			dial: dial,
+			tls:  verifyingTLSConfig(c.pki.CertPool(), ""),
+		},
 		insecure: &renewingTransport{pki: c.pki, name: "client-kubelet", dial: dial, tls: insecureTLS()},
 	}
 }

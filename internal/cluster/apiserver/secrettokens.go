@@ -11,10 +11,10 @@ import (
 // A Secret of type kubernetes.io/service-account-token holds a token that is valid for as long as the Secret exists.
 // Upstream calls these tokens legacy, and gives them an issuer of their own.
 
-// SecretTokenGenerator returns what signs the tokens in Secrets.
+// SecretTokenGenerator returns the signer for the tokens in Secrets.
 func (s *Server) SecretTokenGenerator() serviceaccount.TokenGenerator { return s.secretTokens }
 
-// newLegacyAuthenticator verifies the tokens in Secrets.
+// newLegacyAuthenticator returns an authenticator for the tokens in Secrets.
 func (t tokenConfig) newLegacyAuthenticator(getter serviceaccount.ServiceAccountTokenGetter,
 	client kubernetes.Interface) (authenticator.Token, error) {
 	validator, err := serviceaccount.NewLegacyValidator(true, getter, client.CoreV1())

@@ -49,11 +49,11 @@ type seedObject struct {
 	}
 }
 
-// policyKey is the key of the fingerprint of the store's policy.
+// policyKey is the etcd key that holds the fingerprint of the stored RBAC policy.
 const policyKey = "/minato/policy"
 
-// storageClassKey exists if the default StorageClass was created once. If the user deletes the class, it must not come back:
-// it would be preferred to the user's own default class, because it would be newer.
+// storageClassKey exists if the default StorageClass was created once. If the user deletes the class, it must not come
+// back: it would be preferred to the user's own default class, because it would be newer.
 const storageClassKey = "/minato/storage-class"
 
 // seeder writes the objects that a cluster starts with into the store.
@@ -91,10 +91,12 @@ func (s seeder) seed(ctx context.Context) (newPolicy bool, err error) {
 	}
 
 	for i, o := range objects {
-		if _, class := o.object.(*storagev1.StorageClass); (class && hadClass) ||
-			found.Responses[i+2].GetResponseRange().Count > 0 {
+		_, isClass := o.object.(*storagev1.StorageClass)
+		exists := found.Responses[i+2].GetResponseRange().Count > 0
+		if exists || (isClass && hadClass) {
 			continue
 		}
+
 		data, err := o.encode(s.options)
 		if err != nil {
 			return false, err
@@ -108,8 +110,8 @@ func (s seeder) seed(ctx context.Context) (newPolicy bool, err error) {
 	return newPolicy, s.checkServiceCIDRs(ctx)
 }
 
-// checkServiceCIDRs refuses ranges of ClusterIPs that differ from those with which the instance was created. Existing Services
-// would keep their old addresses, which no node would serve.
+// checkServiceCIDRs refuses ranges of ClusterIPs that differ from those with which the instance was created. Existing
+// Services would keep their old addresses, which no node would serve.
 func (s seeder) checkServiceCIDRs(ctx context.Context) error {
 	resource := networkingv1.Resource("servicecidrs")
 	rest, err := s.options.GetRESTOptions(resource, nil)
@@ -150,6 +152,7 @@ func (o seedObject) encode(options generic.RESTOptionsGetter) ([]byte, error) {
 	o.object.SetUID(types.UID(uuid.NewString()))
 	o.object.SetCreationTimestamp(metav1.Time{Time: time.Now().Truncate(time.Second)})
 	legacyscheme.Scheme.Default(o.object)
+
 	rest, err := options.GetRESTOptions(o.resource, nil)
 	if err != nil {
 		return nil, err
@@ -161,8 +164,8 @@ func (o seedObject) encode(options generic.RESTOptionsGetter) ([]byte, error) {
 	return data, nil
 }
 
-// initialObjects returns the range of ClusterIPs and the objects that controllers would create a little later. They exist
-// from the start, so that the first kubectl command can use them.
+// initialObjects returns the range of ClusterIPs and the objects that controllers would create a little later. They
+// exist from the start, so that the first kubectl command can use them.
 func (s seeder) initialObjects() []seedObject {
 	cidr := &networkingv1.ServiceCIDR{
 		ObjectMeta: metav1.ObjectMeta{
@@ -213,7 +216,7 @@ func (s seeder) initialObjects() []seedObject {
 	return objects
 }
 
-// defaultStorageClass returns the StorageClass of claims that name none. Its name is the same as in kind and minikube.
+// defaultStorageClass returns the class for claims that name none. Its name is the same as in kind and minikube.
 func defaultStorageClass() *storagev1.StorageClass {
 	later := storagev1.VolumeBindingWaitForFirstConsumer
 	expands := true

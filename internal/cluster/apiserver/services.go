@@ -28,7 +28,7 @@ const (
 	checkInterval        = 10 * time.Second
 )
 
-// systemServices keeps the Services default/kubernetes, with its endpoints, and kube-system/kube-dns.
+// systemServices maintains the Services default/kubernetes, with its endpoints, and kube-system/kube-dns.
 type systemServices struct {
 	cfg        Config
 	client     kubernetes.Interface
@@ -46,7 +46,8 @@ func (s *systemServices) run(ctx context.Context, services cache.SharedIndexInfo
 
 	endpoints := reconcilers.NewMasterCountEndpointReconciler(1,
 		reconcilers.NewEndpointsAdapter(s.client.CoreV1(), s.client.DiscoveryV1()))
-	for interval := initialCheckInterval; ; {
+	interval := initialCheckInterval
+	for {
 		select {
 		case <-ctx.Done():
 			return
@@ -96,7 +97,7 @@ func (s *systemServices) ensure(ctx context.Context, endpoints reconcilers.Endpo
 
 // updateHostAnnotation keeps model.HostAddressesAnnotation up to date.
 func (s *systemServices) updateHostAnnotation(ctx context.Context, dns *corev1.Service) error {
-	addrs, _ := json.Marshal(s.cfg.MachineAddrs) // addresses are texts
+	addrs, _ := json.Marshal(s.cfg.MachineAddrs) // addresses always encode
 	if cmp.Or(dns.Annotations[model.HostAddressesAnnotation], "null") == string(addrs) {
 		return nil
 	}

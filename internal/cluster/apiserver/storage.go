@@ -66,13 +66,14 @@ func (o storageOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object
 	return rest, nil
 }
 
-// cachedResources are the kinds with a watch cache, because they change often or many programs watch them. A cache for each of the
-// other forty would cost ten goroutines and some memory, and time at every start. Upstream does not cache Events
-// either: they are written often and watched seldom.
-var cachedResources = sets.New("configmaps", "customresourcedefinitions", "deployments", "endpoints",
-	"endpointslices", "ingresses",
-	"jobs", "leases", "namespaces", "nodes", "persistentvolumeclaims", "pods", "replicasets", "secrets", "serviceaccounts",
-	"services", "statefulsets")
+// cachedResources have a watch cache, because they change often or many clients watch them. A cache for each of the
+// other forty would cost ten goroutines, memory, and time at every start. Upstream does not cache Events either: they
+// are written often and watched seldom.
+var cachedResources = sets.New(
+	"configmaps", "customresourcedefinitions", "deployments", "endpoints", "endpointslices", "ingresses", "jobs",
+	"leases", "namespaces", "nodes", "persistentvolumeclaims", "pods", "replicasets", "secrets", "serviceaccounts",
+	"services", "statefulsets",
+)
 
 // customOptions configures how custom resources are stored: unchanged, as JSON.
 type customOptions struct {
@@ -86,7 +87,8 @@ func (o customOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object)
 	rest.Decorator = func(cfg *storagebackend.ConfigForResource, prefix string, key func(runtime.Object) (string, error),
 		newObject, newList func() runtime.Object, attrs storage.AttrFunc, triggers storage.IndexerFuncs,
 		indexers *cache.Indexers) (storage.Interface, factory.DestroyFunc, error) {
-		s, destroy, err := storageBackend{o.store}.newCachedStorage(cfg, prefix, key, newObject, newList, attrs, triggers, indexers)
+		s, destroy, err := storageBackend{o.store}.newCachedStorage(cfg, prefix, key, newObject,
+			newList, attrs, triggers, indexers)
 		if err == nil {
 			go o.dormant.activate(gr, s)
 		}
@@ -105,8 +107,7 @@ func restOptions(s *store.Store, gr schema.GroupResource, cfg *storagebackend.Co
 	}
 }
 
-// storageResource returns the resource whose objects gr shares: an event can be written through one API group and read through
-// the other.
+// storageResource returns the resource under which the objects of gr are stored. Events are shared by two API groups.
 func storageResource(gr schema.GroupResource) schema.GroupResource {
 	if gr.Resource == "events" {
 		gr.Group = ""

@@ -7,8 +7,8 @@ import (
 	aggregator "k8s.io/kube-aggregator/pkg/apiserver"
 )
 
-// serviceResolver returns the addresses of Services that the API itself calls: webhooks, and servers of aggregated APIs. The
-// API connects to their ClusterIPs from a node.
+// serviceResolver resolves the Services that the API itself calls: webhooks and aggregated API servers. The API
+// connects to their ClusterIPs from a node.
 func (s *Server) serviceResolver() webhook.ServiceResolver {
 	return aggregator.NewLoopbackServiceResolver(
 		aggregator.NewClusterIPServiceResolver(s.informers.Core().V1().Services().Lister()),

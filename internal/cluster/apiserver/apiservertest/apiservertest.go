@@ -118,8 +118,8 @@ func Eventually(t testing.TB, condition func(ctx context.Context) string) {
 	}
 }
 
-// RegisterNode registers a ready Node as its kubelet would, waits until the controllers let pods go there, and renews
-// its Lease until stop is called or the test ends.
+// RegisterNode registers a ready Node as its kubelet would, and waits until the controllers have removed its taints. It
+// renews the Node's Lease until stop is called or the test ends.
 func RegisterNode(t testing.TB, s *apiserver.Server, name string) (stop func()) {
 	t.Helper()
 	cfg, err := s.NodeConfig(name)
@@ -172,7 +172,10 @@ func RegisterNode(t testing.TB, s *apiserver.Server, name string) (stop func()) 
 		}
 	}()
 
-	stop = func() { cancel(); <-done }
+	stop = func() {
+		cancel()
+		<-done
+	}
 	t.Cleanup(stop)
 	Eventually(t, func(ctx context.Context) string {
 		node, err := client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})

@@ -49,23 +49,38 @@ func NewScheme() *runtime.Scheme {
 	return s
 }
 
-// NewAPIGroup returns the API group to install in an API server. scheme comes from Scheme.
+// NewAPIGroup returns the API group to install in an API server. scheme comes from NewScheme.
 func NewAPIGroup(scheme *runtime.Scheme, source Source) *genericapiserver.APIGroupInfo {
 	info := genericapiserver.NewDefaultAPIGroupInfo(metrics.GroupName, scheme, metav1.ParameterCodec,
 		serializer.NewCodecFactory(scheme))
-	// With v1, kubectl would pass over a metrics-server that takes the place of this version.
+	// Offer only v1beta1. With v1, kubectl would ignore a metrics-server that replaces this version.
 	info.PrioritizedVersions = []schema.GroupVersion{v1beta1.SchemeGroupVersion}
 	info.VersionedResourcesStorageMap[v1beta1.SchemeGroupVersion.Version] = map[string]rest.Storage{
-		"nodes": storage{rest.NewDefaultTableConvertor(metrics.Resource("nodes")), "nodes", "NodeMetrics", false,
-			&metrics.NodeMetrics{}, &metrics.NodeMetricsList{}, source.listNodeMetrics},
-		"pods": storage{rest.NewDefaultTableConvertor(metrics.Resource("pods")), "pods", "PodMetrics", true,
-			&metrics.PodMetrics{}, &metrics.PodMetricsList{}, source.listPodMetrics},
+		"nodes": storage{
+			TableConvertor: rest.NewDefaultTableConvertor(metrics.Resource("nodes")),
+			resource:       "nodes",
+			kind:           "NodeMetrics",
+			object:         &metrics.NodeMetrics{},
+			list:           &metrics.NodeMetricsList{},
+			read:           source.listNodeMetrics,
+		},
+		"pods": storage{
+			TableConvertor: rest.NewDefaultTableConvertor(metrics.Resource("pods")),
+			resource:       "pods",
+			kind:           "PodMetrics",
+			namespaced:     true,
+			object:         &metrics.PodMetrics{},
+			list:           &metrics.PodMetricsList{},
+			read:           source.listPodMetrics,
+		},
 	}
 	return &info
 }
 
 // listNodeMetrics returns the metrics of the selected nodes whose kubelets answer.
-func (s Source) listNodeMetrics(ctx context.Context, byLabel labels.Selector, byField fields.Selector) (found []runtime.Object,
+func (s Source) listNodeMetrics(
+	ctx context.Context, byLabel labels.Selector, byField fields.Selector,
+) (found []runtime.Object,
 	err error) {
 	nodes, err := s.Nodes.List(byLabel)
 	if err != nil {
@@ -97,9 +112,11 @@ func (s Source) listNodeMetrics(ctx context.Context, byLabel labels.Selector, by
 	return found, nil
 }
 
-// listPodMetrics returns the metrics of the selected pods whose kubelets answer. Pods can be selected by the same fields as in
-// the core API group.
-func (s Source) listPodMetrics(ctx context.Context, byLabel labels.Selector, byField fields.Selector) (found []runtime.Object,
+// listPodMetrics returns the metrics of the selected pods whose kubelets answer. Pods can be selected by the same
+// fields as in the core API group.
+func (s Source) listPodMetrics(
+	ctx context.Context, byLabel labels.Selector, byField fields.Selector,
+) (found []runtime.Object,
 	err error) {
 	pods, err := s.Pods.Pods(genericapirequest.NamespaceValue(ctx)).List(byLabel)
 	if err != nil {

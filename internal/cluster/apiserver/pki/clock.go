@@ -8,8 +8,8 @@ import (
 // earliestValidTime is older than this program, so a clock that shows an earlier time is wrong.
 var earliestValidTime = time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// notAfter returns the end of a new certificate. Counted from 1970, an authority would expire as soon as the clock is
-// corrected.
+// notAfter returns the expiry of a new certificate. It never counts from before earliestValidTime: with a clock at
+// 1970, a CA would expire as soon as the clock is corrected.
 func (a *Authority) notAfter(lifetime time.Duration) time.Time {
 	if now := a.now(); now.After(earliestValidTime) {
 		return now.Add(lifetime)
@@ -23,10 +23,12 @@ func (a *Authority) backdate() error {
 	if !a.now().Before(a.cert.NotBefore) || a.cert.CheckSignatureFrom(a.cert) != nil {
 		return nil
 	}
+
 	p, err := a.issue("ca", new(*a.cert), a.key)
 	if err != nil {
 		return fmt.Errorf("the clock is before the start of the certificate authority; set the clock (%w)", err)
 	}
+
 	a.minValidTime = a.cert.NotBefore
 	a.pem = p.CertPEM
 	a.Backdated = true
@@ -34,7 +36,7 @@ func (a *Authority) backdate() error {
 	return err
 }
 
-// clockWarning says what fails while the clock is in the past.
+// clockWarning returns a warning if the clock is in the past, or "".
 func (a *Authority) clockWarning() string {
 	if !a.now().Before(a.minValidTime) {
 		return ""

@@ -18,11 +18,11 @@ func (a *Authority) SigningKey(name string) (*ecdsa.PrivateKey, error) {
 	file := filepath.Join(a.dir, name+".key")
 	data, err := os.ReadFile(file)
 	if errors.Is(err, os.ErrNotExist) {
-		if data, err = keyutil.MakeEllipticPrivateKeyPEM(); err == nil {
+		data, err = keyutil.MakeEllipticPrivateKeyPEM()
+		if err == nil {
 			err = atomicfile.Write(file, data)
 		}
 	}
-
 	if err != nil {
 		return nil, fmt.Errorf("read the signing key: %w", err)
 	}

@@ -35,14 +35,14 @@ const (
 	leafLifetime = 2 * 365 * 24 * time.Hour
 )
 
-// Authority issues certificates and keeps them in its folder. Its methods are safe for concurrent use.
+// Authority is a CA that issues certificates and stores them in its directory. It is safe for concurrent use.
 type Authority struct {
-	Lifetime  time.Duration // of new certificates; set it before the first one
-	Created   bool          // Open has found no authority, and has created this one
-	Backdated bool          // Open has moved the start of the authority, because the clock was before it
+	Lifetime  time.Duration // the lifetime of new certificates; set it before the first is issued
+	Created   bool          // Open found no CA, and created this one
+	Backdated bool          // Open moved the CA's start back, because the clock was before it
 
 	writeMu      sync.Mutex
-	issued       sync.Map // by name, of type issued
+	issued       sync.Map // issuedCert by name
 	now          func() time.Time
 	minValidTime time.Time // a clock that shows an earlier time is wrong
 	dir          string
@@ -88,7 +88,8 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 	}
 
 	if others, _ := fs.Glob(os.DirFS(dir), "*.pem"); len(others) > 0 || !errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("read the certificate authority: %w; put a copy of the file back, or %s", err, a.recreateAdvice())
+		return nil, fmt.Errorf("read the certificate authority: %w; put a copy of the file back, or %s",
+			err, a.recreateAdvice())
 	}
 
 	signer, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -144,7 +145,7 @@ func (a *Authority) ServerCert(name string, dns []string, addrs []netip.Addr) (K
 }
 
 // ClientCert returns the client certificate stored under name. Kubernetes reads the user from its common name and the
-// groups from its organizations. The certificate is renewed like those of Server.
+// groups from its organizations. It is renewed like the certificates of ServerCert.
 func (a *Authority) ClientCert(name, user string, groups ...string) (KeyPair, error) {
 	return a.ensureCert(name, &x509.Certificate{
 		Subject:     pkix.Name{CommonName: user, Organization: groups},
@@ -153,14 +154,16 @@ func (a *Authority) ClientCert(name, user string, groups ...string) (KeyPair, er
 	})
 }
 
-// ensureCert returns a valid pair that matches t, and remembers it for Renew and Current.
+// ensureCert returns a valid key pair that matches the template, and registers it for Renew and CurrentCert.
 func (a *Authority) ensureCert(name string, t *x509.Certificate) (KeyPair, error) {
 	a.writeMu.Lock()
 	defer a.writeMu.Unlock()
+
 	p, err := a.readOrIssue(name, new(*t))
 	if err != nil {
 		return p, err
 	}
+
 	c, err := p.TLSCertificate()
 	if err == nil {
 		a.issued.Store(name, issuedCert{t, p, &c})
@@ -174,10 +177,12 @@ func (a *Authority) readOrIssue(name string, t *x509.Certificate) (KeyPair, erro
 	if err == nil && a.isReusable(old, t) {
 		return p, nil
 	}
+
 	t.NotAfter = a.notAfter(a.Lifetime)
 	if err == nil && a.now().Before(old.NotBefore) && old.NotAfter.After(t.NotAfter) {
 		t.NotAfter = old.NotAfter // it must still be valid when the clock is corrected
 	}
+
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return KeyPair{}, fmt.Errorf("make the key %s: %w", name, err)

@@ -15,15 +15,15 @@ type issuedCert struct {
 	tls      *tls.Certificate
 }
 
-// CurrentCert returns the newest certificate of a name that was passed to Server or Client. The pointer changes with
-// every renewal.
+// CurrentCert returns the newest certificate of a name that was passed to ServerCert or ClientCert. The pointer changes
+// with every renewal.
 func (a *Authority) CurrentCert(name string) (KeyPair, *tls.Certificate) {
 	v, _ := a.issued.Load(name)
 	return v.(issuedCert).pair, v.(issuedCert).tls
 }
 
-// Renew issues the certificates again that are not yet valid or in the second half of their lifetime. It goes by the
-// wall clock, which may have jumped, and is cheap if nothing is due.
+// Renew reissues the certificates that are not yet valid, or in the second half of their lifetime. It uses the wall
+// clock, which may have jumped, and is cheap if nothing is due.
 func (a *Authority) Renew() (renewed bool, err error) {
 	if err := a.checkValidity(); err != nil {
 		return false, err
@@ -55,7 +55,8 @@ func (a *Authority) Check() (warning string, err error) {
 		}
 	}
 	if a.cert.NotAfter.Sub(a.now()) < caLifetime/10 {
-		return fmt.Sprintf("the certificate authority expires on %s; %s", formatDate(a.cert.NotAfter), a.recreateAdvice()), nil
+		return fmt.Sprintf("the certificate authority expires on %s; %s", formatDate(a.cert.NotAfter),
+			a.recreateAdvice()), nil
 	}
 	return a.clockWarning(), nil
 }

@@ -42,8 +42,8 @@ func checkLog(data string, log *zap.Logger) error {
 	}
 
 	if saved == 0 && logged.last <= 1 && logged.state.GetCommit() == 0 {
-		// A power cut ended the first start before entry 1, which adds the only member, was committed. Nobody could be
-		// elected. Without a log etcd starts anew, and removes wal.tmp.
+		// A power cut interrupted the first start before entry 1, which adds the only member, was committed. No leader could
+		// be elected. Without a log, etcd starts from scratch and removes wal.tmp.
 		return errors.Join(os.RemoveAll(walDir+".tmp"), os.Rename(walDir, walDir+".tmp"))
 	}
 

@@ -14,9 +14,9 @@ import (
 const (
 	// compactInterval is the interval of kube-apiserver: a revision is gone 5 to 10 minutes after the next one.
 	compactInterval = 5 * time.Minute
-	// maxCompactStepBytes is the same in bytes: a revision is gone when one to two steps have been written after the next one.
+	// maxCompactStepBytes triggers compaction by size: a revision is gone one to two steps of writes after the next one.
 	maxCompactStepBytes = 32 << 20
-	// housekeepingPause is the pause of the housekeeper between two looks at a busy store.
+	// housekeepingPause is the minimum time between two rounds of the housekeeper.
 	housekeepingPause = 100 * time.Millisecond
 	// compactKey is where kube-apiserver notes the last compaction.
 	compactKey = "compact_rev_key"
@@ -29,13 +29,13 @@ type housekeeper struct {
 	stepBytes        int64
 	revisionAtTick   int64 // the revision at the last tick
 	revisionAtStep   int64 // the revision at the last step
-	writtenAtReclaim int64 // meter.written when all history was last deleted
-	writtenAtStep    int64 // meter.written at the last step
-	writtenAtCommit  int64 // meter.written at the last forced commit
+	writtenAtReclaim int64 // quotaMeter.written when all history was last deleted
+	writtenAtStep    int64 // quotaMeter.written at the last compaction by size
+	writtenAtCommit  int64 // quotaMeter.written at the last forced commit
 	lastDefrag       time.Time
 }
 
-// run looks at the store after writes, and at every tick, until ctx ends.
+// run compacts the store after writes and at every tick, until ctx is canceled.
 func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()
@@ -46,9 +46,9 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-			err = errors.Join(h.compactByTime(ctx), h.enforceQuota(ctx, true))
+			err = errors.Join(h.compactByTime(ctx), h.enforceQuota(ctx, recheckAlways))
 		case <-h.meter.wrote:
-			err = errors.Join(h.compactBySize(ctx), h.enforceQuota(ctx, false))
+			err = errors.Join(h.compactBySize(ctx), h.enforceQuota(ctx, recheckIfShrunk))
 		}
 
 		pause := housekeepingPause
@@ -65,7 +65,7 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 	}
 }
 
-// snapshotRevisionThreshold is how many revisions between two ticks make a snapshot worthwhile, which frees etcd's log.
+// snapshotRevisionThreshold is how many revisions between two ticks justify a snapshot, which frees etcd's log.
 const snapshotRevisionThreshold = 200
 
 func (h *housekeeper) compactByTime(ctx context.Context) error {
@@ -86,8 +86,11 @@ func (h *housekeeper) compactBySize(ctx context.Context) error {
 	if written-h.writtenAtStep < h.stepBytes {
 		return nil
 	}
+
 	old := h.revisionAtStep
-	h.writtenAtStep, h.revisionAtStep = written, h.etcd.Server.KV().Rev()
+	h.writtenAtStep = written
+	h.revisionAtStep = h.etcd.Server.KV().Rev()
+
 	// etcd counts entries and not bytes. Only a snapshot lets it drop them from memory, and release the log's files.
 	h.requestSnapshot()
 	return h.compact(ctx, old)
@@ -130,8 +133,8 @@ func (s *Store) bumpRevision(ctx context.Context) (int64, error) {
 	return answer.Header.Revision, nil
 }
 
-// CompactRevision implements etcd3.Compactor: earlier revisions are gone. The watch caches ask for it, so that they do
-// not go on to serve these revisions.
+// CompactRevision implements etcd3.Compactor. It returns the oldest revision that still exists, so that the watch
+// caches stop serving earlier ones.
 func (s *Store) CompactRevision() int64 {
 	if s.services.beginCall() != nil {
 		return 0

@@ -13,7 +13,7 @@ import (
 const (
 	// walReserveBytes is the free space that defragmenting leaves on the disk, for two more files of etcd's log.
 	walReserveBytes = 128 << 20
-	// minDefragInterval limits how often the store stands still for defragmenting.
+	// minDefragInterval limits how often the store pauses for defragmentation.
 	minDefragInterval = time.Minute
 	// purgeInterval is how often released files of the log are removed. With etcd's 30 s, gigabytes can pile up.
 	purgeInterval = 5 * time.Second
@@ -22,37 +22,46 @@ const (
 // sizeInUse returns the size of the database without its free pages.
 func (s *Store) sizeInUse() int64 { return s.etcd.Server.Backend().SizeInUse() }
 
-// enforceQuota deletes all history if the store exceeds its quota, and then decides whether it is full. Deleting reads the
-// whole database, so a full store is examined again only if it may have shrunk, or at a tick: Events expire unnoticed.
-func (h *housekeeper) enforceQuota(ctx context.Context, tick bool) error {
+// recheckMode says when enforceQuota examines a store that is already full.
+type recheckMode int
+
+const (
+	recheckIfShrunk recheckMode = iota
+	recheckAlways               // at a tick, because Events expire without a write
+)
+
+// enforceQuota deletes all history if the store exceeds its quota, and then decides whether it is full. Deleting reads
+// the whole database, so it is not repeated after every write to a full store.
+func (h *housekeeper) enforceQuota(ctx context.Context, mode recheckMode) error {
 	m := h.meter
-	// inUse misses the writes that etcd has not committed yet, and no later write may come to show them.
+	// sizeInUse omits the writes that etcd has not committed yet, and no later write may come to commit them.
 	if written := m.written.Load(); h.sizeInUse()+written-h.writtenAtCommit > m.quota {
 		h.etcd.Server.Backend().ForceCommit()
 		h.writtenAtCommit = written
 	}
 
 	size := h.sizeInUse()
-	if size > m.quota && (m.freed.Swap(false) || tick || m.sizeIfFull.Load() == 0 || m.written.Load()-h.writtenAtReclaim > h.stepBytes) {
+	if size > m.quota && h.shouldReclaim(mode) {
 		before := m.written.Load()
 		if err := h.deleteAllHistory(ctx); err != nil {
 			m.freed.Store(true)
 			return err
 		}
-		// Writes during the compaction may be history already. They have woken the housekeeper for another look.
+		// Writes during the compaction may already be history. They have woken the housekeeper for another round.
 		size = h.sizeInUse()
 		if m.sizeIfFull.Load() == 0 && size <= m.ceiling {
 			size -= m.written.Load() - before
 		}
 	}
 
-	switch was := m.sizeIfFull.Load() > 0; {
+	wasFull := m.sizeIfFull.Load() > 0
+	switch {
 	case size > m.quota:
 		m.sizeIfFull.Store(size)
-		if !was {
+		if !wasFull {
 			h.log.Warn("the store is full", "error", h.CheckQuota())
 		}
-	case was:
+	case wasFull:
 		m.sizeIfFull.Store(0)
 		h.log.Info("the store takes new objects again")
 	}
@@ -61,7 +70,16 @@ func (h *housekeeper) enforceQuota(ctx context.Context, tick bool) error {
 	return nil
 }
 
-// deleteAllHistory deletes all history, so that inUse is the size of the objects.
+// shouldReclaim reports whether deleting the history may bring a store below its quota.
+func (h *housekeeper) shouldReclaim(mode recheckMode) bool {
+	m := h.meter
+	if m.freed.Swap(false) || mode == recheckAlways {
+		return true
+	}
+	return m.sizeIfFull.Load() == 0 || m.written.Load()-h.writtenAtReclaim > h.stepBytes
+}
+
+// deleteAllHistory compacts up to the newest revision, so that sizeInUse is the size of the objects alone.
 func (h *housekeeper) deleteAllHistory(ctx context.Context) error {
 	h.writtenAtReclaim = h.meter.written.Load()
 	revision, err := h.bumpRevision(ctx) // etcd keeps a deletion at the revision of the compaction
@@ -86,8 +104,8 @@ func (h *housekeeper) deleteAllHistory(ctx context.Context) error {
 // leaves one of two complete files. If this fails, later writes still use the free pages.
 func (h *housekeeper) defragment() {
 	inUse := h.sizeInUse()
-	if free := h.etcd.Server.Backend().Size() - inUse; free < max(inUse, 4*h.stepBytes) ||
-		time.Since(h.lastDefrag) < minDefragInterval {
+	free := h.etcd.Server.Backend().Size() - inUse
+	if free < max(inUse, 4*h.stepBytes) || time.Since(h.lastDefrag) < minDefragInterval {
 		return
 	}
 

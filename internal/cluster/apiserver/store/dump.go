@@ -26,8 +26,10 @@ const (
 func Dump(ctx context.Context, client *clientv3.Client) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		var revision int64
-		for key := "\x00"; ; {
-			answer, err := client.Get(ctx, key, clientv3.WithFromKey(), clientv3.WithLimit(dumpPageSize), clientv3.WithRev(revision))
+		key := "\x00"
+		for {
+			answer, err := client.Get(ctx, key, clientv3.WithFromKey(), clientv3.WithLimit(dumpPageSize),
+				clientv3.WithRev(revision))
 			if err != nil {
 				yield(Object{}, fmt.Errorf("read the store: %w", err))
 				return
@@ -50,8 +52,7 @@ func Dump(ctx context.Context, client *clientv3.Client) iter.Seq2[Object, error]
 	}
 }
 
-// Dump is like the function Dump, and delays compaction until it ends. Only a store that exceeds its quota compacts
-// all the same.
+// Dump is like the function Dump, but also delays compaction until it is done, unless the store exceeds its quota.
 func (s *Store) Dump(ctx context.Context) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		s.activeDumps.Add(1)
@@ -97,8 +98,7 @@ func Restore(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Obj
 
 		bytes += len(o.Key) + len(o.Value)
 		batch = append(batch, clientv3.OpPut(string(o.Key), string(o.Value), options...))
-		if len(batch) == maxTxnOps ||
-			bytes > maxRestoreBatchBytes {
+		if len(batch) == maxTxnOps || bytes > maxRestoreBatchBytes {
 			if err := commit(); err != nil {
 				return err
 			}

@@ -20,8 +20,8 @@ var (
 	ErrCorrupt  = errors.New("the store is damaged")
 )
 
-// fatalErrorHook records an error that etcd considers fatal. By default, etcd would then end the whole process with os.Exit or
-// a panic, without a useful message. Instead, only the goroutine with the error ends.
+// fatalErrorHook records an error that etcd considers fatal. By default, etcd would call os.Exit or panic, without a
+// useful message. With this hook, only the failing goroutine exits.
 type fatalErrorHook struct {
 	once      sync.Once
 	err       error         // valid after done is closed
@@ -56,21 +56,22 @@ func (f *fatalErrorHook) fail(message string, fields []zapcore.Field) {
 	})
 }
 
-// unreadableError is an error in reading the files of the store at its start. Unless the system has caused it, it is proof
-// of damage.
+// unreadableError is an error while the store reads its files at the start. Unless the system caused it, it proves that
+// the files are damaged.
 type unreadableError struct{ error }
 
 func (u unreadableError) Unwrap() error { return u.error }
 
-// explainError extends an error of the store by what the user can do about it. etcd sometimes keeps the system's error only
-// as text, so classify searches the text too.
+// explainError adds to an error what the user can do about it. It searches the error's text, because etcd sometimes
+// keeps a system error only as text.
 func explainError(dir string, err error) error {
 	is := func(causes ...unix.Errno) bool {
 		return slices.ContainsFunc(causes, func(c unix.Errno) bool { return strings.Contains(err.Error(), c.Error()) })
 	}
 
 	const again = "and start again, nothing saved is lost"
-	switch _, damaged := errors.AsType[unreadableError](err); {
+	_, damaged := errors.AsType[unreadableError](err)
+	switch {
 	case is(unix.ENOSPC, unix.EDQUOT):
 		return fmt.Errorf("%w; free space in %s %s: %w", ErrDiskFull, dir, again, err)
 	case is(unix.EROFS):

@@ -14,11 +14,14 @@ import (
 func newLog(log *slog.Logger, f *fatalErrorHook) *zap.Logger {
 	to := func(level slog.Level, fatal bool) zapcore.Core {
 		writer := zapcore.AddSync(slog.NewLogLogger(log.Handler(), level).Writer())
-		return zapcore.NewCore(zapcore.NewConsoleEncoder(zapcore.EncoderConfig{MessageKey: "message"}), writer,
-			zap.LevelEnablerFunc(func(l zapcore.Level) bool {
-				return l > zapcore.ErrorLevel == fatal && log.Enabled(context.Background(), level)
-			}))
+		encoder := zapcore.NewConsoleEncoder(zapcore.EncoderConfig{MessageKey: "message"})
+		enabled := func(l zapcore.Level) bool {
+			isFatal := l > zapcore.ErrorLevel
+			return isFatal == fatal && log.Enabled(context.Background(), level)
+		}
+		return zapcore.NewCore(encoder, writer, zap.LevelEnablerFunc(enabled))
 	}
+
 	return zap.New(zapcore.NewTee(to(slog.LevelDebug, false), to(slog.LevelError, true)), zap.WithFatalHook(f),
 		zap.WithPanicHook(f))
 }

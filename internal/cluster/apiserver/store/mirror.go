@@ -19,9 +19,10 @@ import (
 )
 
 const (
-	// revisionScale is how many revisions of a Mirror belong to one revision of etcd.
+	// revisionScale is how many revisions of a Mirror fit between two revisions of etcd.
 	revisionScale = 1 << 20
-	// A Mirror keeps at least minMirrorEvents past events, and more of them up to maxMirrorBytes and the age compactInterval.
+	// A Mirror keeps at least minMirrorEvents past events. It keeps more, up to maxMirrorBytes and the age
+	// compactInterval.
 	minMirrorEvents = 32
 	maxMirrorBytes  = 1 << 20
 )
@@ -29,8 +30,8 @@ const (
 // A Mirror serves the keys with one prefix from memory, so that heartbeats need not reach the disk. All other writes go
 // to etcd first, and are as durable as any.
 //
-// Heartbeats need revisions that etcd has not counted. So a write at revision R of etcd gets R*revisionScale, and the
-// heartbeats after it count on from there. Revisions never go back, also after a crash, and an object that was written
+// Heartbeats need revisions that etcd has not counted. So a write at etcd's revision R gets R*revisionScale, and the
+// heartbeats after it count up from there. Revisions never go back, even after a crash, and an object that was written
 // to the disk keeps its revision.
 type Mirror struct {
 	disk        *clientv3.Client
@@ -42,11 +43,11 @@ type Mirror struct {
 	mu               sync.Mutex // guards the rest; revision and values change only with both locks
 	revision         int64
 	values           map[string]*mvccpb.KeyValue
-	events           []*clientv3.Event // all since the revision oldest
-	times            []time.Time       // of events
-	bytes            int               // of events
+	events           []*clientv3.Event // every event since oldestRevision
+	times            []time.Time       // the time of each event
+	bytes            int               // the total size of events
 	oldestRevision   int64
-	progressRequests int           // of progress notifications
+	progressRequests int
 	changed          chan struct{} // closed and replaced when the watches have work
 }
 
@@ -54,7 +55,7 @@ type Mirror struct {
 // update for which isHeartbeat is true stays in memory, and is lost in a crash.
 func (s *Store) NewMirror(ctx context.Context, prefix string,
 	isHeartbeat func(ctx context.Context, key string) bool) (*Mirror, error) {
-	// Without a new revision of etcd, those of the last heartbeats before a crash would be given out again.
+	// Without a new etcd revision, the revisions of the last heartbeats before a crash would be reused.
 	if _, err := s.bumpRevision(ctx); err != nil {
 		return nil, err
 	}
@@ -178,12 +179,20 @@ func (m *Mirror) applyWrite(key string, revision int64, old, next *mvccpb.KeyVal
 	event.Kv.Key = []byte(key)
 	event.Kv.ModRevision = revision
 	setOrDelete(m.values, key, next)
-	m.revision, m.events, m.bytes = revision, append(m.events, event), m.bytes+eventSize(event)
+	m.revision = revision
+	m.events = append(m.events, event)
 	m.times = append(m.times, time.Now())
+	m.bytes += eventSize(event)
+
+	// Drop the oldest events beyond the limits.
 	for len(m.events) > minMirrorEvents && (m.bytes > maxMirrorBytes || time.Since(m.times[0]) > compactInterval) {
-		m.oldestRevision, m.bytes = m.events[0].Kv.ModRevision, m.bytes-eventSize(m.events[0])
-		m.events[0], m.events, m.times = nil, m.events[1:], m.times[1:]
+		m.oldestRevision = m.events[0].Kv.ModRevision
+		m.bytes -= eventSize(m.events[0])
+		m.events[0] = nil
+		m.events = m.events[1:]
+		m.times = m.times[1:]
 	}
+
 	m.wakeWatches()
 }
 

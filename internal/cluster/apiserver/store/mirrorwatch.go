@@ -55,10 +55,10 @@ func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv
 type mirrorWatch struct {
 	first, end   string
 	revision     int64 // all events up to it were sent
-	progressSent int   // of progress notifications that were answered
+	progressSent int   // how many of the Mirror's progressRequests it has answered
 }
 
-// nextResponse returns the next answer of a watch or, if there is none, a channel to wait for.
+// nextResponse returns the next response of a watch, or else a channel that is closed when there may be one.
 func (m *Mirror) nextResponse(w *mirrorWatch) (answer clientv3.WatchResponse, wait <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

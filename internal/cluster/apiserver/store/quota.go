@@ -27,12 +27,12 @@ const (
 	smallGrowth = 4 << 10
 )
 
-// QuotaForMemory returns the quota for a process with so much memory. An object is in memory several times: in the
-// database's mapping, in the watch cache and in informers, and the heap grows to twice its content.
+// QuotaForMemory returns the quota for a process with the given memory. An object is in memory several times: in the
+// database's mapping, in the watch cache and in informers. The heap also grows to twice its live size.
 func QuotaForMemory(memory int64) int64 { return min(max(memory/8, minQuota), maxQuota) }
 
-// quotaMeter counts the writes, and refuses those that a full store does not take. It replaces etcd's own quota, which also
-// counts history and free pages, and whose alarm refuses even the updates that deleting a pod or a namespace needs.
+// quotaMeter counts writes, and refuses growth while the store is full. It replaces etcd's own quota, which also counts
+// history and free pages, and whose alarm refuses even the updates that are needed to delete a pod or a namespace.
 type quotaMeter struct {
 	written atomic.Int64 // bytes
 	freed   atomic.Bool  // an object was deleted or has shrunk
@@ -75,7 +75,7 @@ func (m *quotaMeter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []
 	return nil
 }
 
-// fullError starts with etcd's own words, which users search for.
+// fullError returns the error for a refused write. It starts with etcd's own message, which users search for.
 func (m *quotaMeter) fullError(size int64) error {
 	return fmt.Errorf("%w: the store is full (%d MiB of %d MiB), so objects cannot be created or enlarged; delete "+
 		"large ones, such as ConfigMaps, Secrets or custom resources", rpctypes.ErrNoSpace, size>>20, m.quota>>20)
@@ -95,7 +95,7 @@ func (m *quotaMeter) recordWrites(ops []*etcdserverpb.RequestOp) {
 	}
 }
 
-// CheckQuota returns an error with the cause and the cure while the objects themselves exceed the quota.
+// CheckQuota returns an error with the cause and the fix while the objects alone exceed the quota.
 func (s *Store) CheckQuota() error {
 	if size := s.meter.sizeIfFull.Load(); size > 0 {
 		return s.meter.fullError(size)
@@ -103,7 +103,7 @@ func (s *Store) CheckQuota() error {
 	return nil
 }
 
-// prepare makes a store writable that was filled under etcd's own quota, and sets the limits.
+// prepare sets the limits. It first clears the NOSPACE alarm of a store that was filled under etcd's own quota.
 func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
 	alarmed := false
 	for _, alarm := range h.etcd.Server.Alarms() {
@@ -136,7 +136,7 @@ func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
 	h.meter.quota = max(quota, least)
 	h.meter.ceiling = max(h.meter.quota, h.sizeInUse()) * 5 / 4
 	h.stepBytes = min(h.meter.quota/8, maxCompactStepBytes)
-	return h.enforceQuota(ctx, false)
+	return h.enforceQuota(ctx, recheckIfShrunk)
 }
 
 // loadMinQuota returns a quarter more than the store held when it first got a quota. Objects from a backup, or from a

@@ -13,9 +13,9 @@ import (
 	"go.etcd.io/etcd/server/v3/proxy/grpcproxy/adapter"
 )
 
-// etcdServices are the parts of etcd that read its database for clients. They must end before the database is closed.
-// etcd's gRPC server would see to that, but the clients in this process call etcd directly. Upstream's watches read for
-// a moment after they were stopped.
+// etcdServices wraps the etcd services that read the database for clients, so that their calls finish before the
+// database closes. etcd's gRPC server would ensure that, but the clients in this process call etcd directly. Upstream's
+// watches keep reading for a moment after they are stopped.
 type etcdServices struct {
 	etcdserverpb.KVServer
 	etcdserverpb.WatchServer

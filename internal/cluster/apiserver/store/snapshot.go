@@ -19,8 +19,9 @@ import (
 	"minato/internal/sys/atomicfile"
 )
 
-// maxRedundantLogBytes limits the bytes of log entries that etcd loads at its start although the database contains them. The
-// housekeeper takes a snapshot at every step, but older releases only took one every 2,000 entries of any size.
+// maxRedundantLogBytes limits the bytes of log entries that etcd loads at its start although the database contains
+// them. The housekeeper takes a snapshot at every step, but older releases only took one every 2,000 entries of any
+// size.
 const maxRedundantLogBytes = 2 * maxCompactStepBytes
 
 // writeSnapshot takes a snapshot of a stopped etcd at the entry saved, because etcd loads all entries after the newest

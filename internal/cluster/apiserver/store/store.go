@@ -43,7 +43,7 @@ type Store struct {
 	etcd            *embed.Etcd
 	services        *etcdServices
 	meter           *quotaMeter
-	activeDumps     atomic.Int32 // that are running
+	activeDumps     atomic.Int32
 	dir             string
 	log             *slog.Logger
 	stopHousekeeper func() // nil without a housekeeper
@@ -77,7 +77,8 @@ func Start(ctx context.Context, cfg Config) (*Store, error) {
 		dir:     cfg.Dir,
 		log:     cfg.Log,
 	}
-	if err = s.open(ctx, cfg); err == nil && cfg.Quota > 0 {
+	err = s.open(ctx, cfg)
+	if err == nil && cfg.Quota > 0 {
 		err = s.startHousekeeper(ctx, cfg.Quota)
 	}
 	if err != nil {
@@ -155,7 +156,8 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 		return s.failure.err
 	}
 
-	s.etcd, s.services = e, newServices(e.Server, s.meter)
+	s.etcd = e
+	s.services = newServices(e.Server, s.meter)
 	go func() { // ends with etcd
 		defer close(s.stopped)
 		select {
@@ -176,8 +178,8 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 	}
 }
 
-// pinStorageVersion makes etcd announce the version that the first releases have. etcd raises the version of its files to that
-// of its oldest member, and has no setting for it. See docs/design/decisions/0013-store-format.md.
+// pinStorageVersion makes etcd announce the version that minato's first releases used. etcd upgrades its files to the
+// version of its oldest member, and has no setting to prevent that. See docs/design/decisions/0013-store-format.md.
 var pinStorageVersion = sync.OnceFunc(func() { version.Version = version.V3_6.String() })
 
 func etcdConfig(cfg Config, f *fatalErrorHook) *embed.Config {
@@ -194,7 +196,7 @@ func etcdConfig(cfg Config, f *fatalErrorHook) *embed.Config {
 
 	// There are no other voters, so the election can be over in a tenth of a second.
 	c.TickMs, c.ElectionMs = 20, 100
-	c.QuotaBackendBytes = -1 // see meter
+	c.QuotaBackendBytes = -1 // see quotaMeter
 	c.MaxWalFiles = 0        // see startPurging
 	c.MaxTxnOps = maxTxnOps
 	c.WatchProgressNotifyInterval = time.Minute // as often as a watch cache sends bookmarks

@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// writeRevisions has the revision of the last write to each resource, by its folder. That is /registry/GROUP/RESOURCE if the
-// group has a dot, and else the second level, such as /registry/pods.
+// writeRevisions tracks the revision of the last write to each resource, by key prefix. The prefix is
+// /registry/GROUP/RESOURCE if the group has a dot, and otherwise has two levels, such as /registry/pods.
 type writeRevisions struct {
 	mu   sync.Mutex
 	last map[string]int64
@@ -35,8 +35,8 @@ func (w *writeRevisions) record(ops []*etcdserverpb.RequestOp, revision int64) {
 	}
 }
 
-// LastWriteRevision returns the revision of the last write below a folder such as /registry/pods; 0 if there was none
-// since Start. A watch that has reached it has missed nothing that a client was told.
+// LastWriteRevision returns the revision of the last write below a prefix such as /registry/pods, or 0 if there was
+// none since Start. A watch that has reached it has seen every acknowledged write.
 func (s *Store) LastWriteRevision(folder string) int64 {
 	w := &s.services.writes
 	w.mu.Lock()

@@ -5,7 +5,7 @@ import "time"
 // maxAge is how long Kubernetes promises that a watch can be resumed: the interval at which the store is compacted.
 const maxAge = 5 * time.Minute
 
-// expire drops the events that are older than maxAge. The last events of a burst are few, but they keep many pages of
+// expire drops the events that are older than maxAge. The last events of a burst are few, but they pin many pages of
 // the heap. The newest event stays, because upstream needs one to know where the history begins.
 func (h *History) expire(now time.Time) {
 	h.lock.Lock()

@@ -20,8 +20,8 @@ func (h *History) limitSize() {
 	for i := h.firstMeasured + len(h.sizes); i < *h.end; i++ {
 		added = append(added, h.event(i).Elem())
 	}
-
 	h.lock.RUnlock()
+
 	for _, event := range added {
 		// The previous object is usually that of an earlier event, so only the larger of the two counts.
 		size := max(sizeOf(event.FieldByName("Object")), sizeOf(event.FieldByName("PrevObject")))
@@ -46,7 +46,8 @@ func (h *History) limitSize() {
 // forgetSizesBefore stops counting the events before start.
 func (h *History) forgetSizesBefore(start int) {
 	for ; h.firstMeasured < start && len(h.sizes) > 0; h.firstMeasured++ {
-		h.sizes, h.bytes = h.sizes[1:], h.bytes-h.sizes[0]
+		h.bytes -= h.sizes[0]
+		h.sizes = h.sizes[1:]
 	}
 	h.firstMeasured = max(h.firstMeasured, start)
 }

@@ -19,7 +19,7 @@ import (
 	"k8s.io/apiserver/pkg/storage/cacher"
 )
 
-// batchDelay lets an announced change reach the ring, and collects the changes of a burst.
+// batchDelay gives a change time to reach the ring, and merges the changes of a burst.
 const batchDelay = 100 * time.Millisecond
 
 // History is the ring of events of one watch cache. Only one goroutine may trim it.
@@ -33,8 +33,8 @@ type History struct {
 	removed                           *bool
 	freshDuration                     *time.Duration // how long upstream promises to keep an event
 
-	firstMeasured int   // the event that sizes begins with
-	sizes         []int // of the events that were measured
+	firstMeasured int   // the index of the event that sizes starts with
+	sizes         []int // the size of each measured event
 	bytes         int   // the sum of sizes
 }
 
@@ -49,12 +49,20 @@ func New(c *cacher.Cacher) (*History, error) {
 
 	h := &History{cacher: c, ring: reflect.NewAt(ring.Type(), ring.Addr().UnsafePointer()).Elem()}
 	event := reflect.New(ring.Type().Elem().Elem()).Elem()
-	return h, errors.Join(bindField(cache, "RWMutex", &h.lock), bindField(history, "capacity", &h.capacity),
-		bindField(history, "lowerBoundCapacity", &h.minCapacity), bindField(history, "startIndex", &h.start),
-		bindField(history, "endIndex", &h.end), bindField(history, "removedEventSinceRelist", &h.removed),
+	return h, errors.Join(
+		bindField(cache, "RWMutex", &h.lock),
+		bindField(history, "capacity", &h.capacity),
+		bindField(history, "lowerBoundCapacity", &h.minCapacity),
+		bindField(history, "startIndex", &h.start),
+		bindField(history, "endIndex", &h.end),
+		bindField(history, "removedEventSinceRelist", &h.removed),
 		bindField(history, "eventFreshDuration", &h.freshDuration),
-		bindField(event, "Object", new(*runtime.Object)), bindField(event, "PrevObject", new(*runtime.Object)),
-		bindField(event, "RecordTime", new(*time.Time)), bindField(event, "ResourceVersion", new(*uint64)))
+		// The fields of an event are only checked here, and read by name later.
+		bindField(event, "Object", new(*runtime.Object)),
+		bindField(event, "PrevObject", new(*runtime.Object)),
+		bindField(event, "RecordTime", new(*time.Time)),
+		bindField(event, "ResourceVersion", new(*uint64)),
+	)
 }
 
 // derefField returns the struct that a field points to, or an empty one.
@@ -98,8 +106,8 @@ func (h *History) Run(ctx context.Context, changed <-chan struct{}) {
 	}
 }
 
-// Trim halves the ring by upstream's own rule: while its newest quarter holds all fresh events. Open watches go on. A
-// new watch that starts before the events that are left is told that its version has expired.
+// Trim halves the ring as long as its newest quarter holds all fresh events, which is upstream's own rule. Open watches
+// continue. A new watch that starts before the remaining events is told that its version has expired.
 func (h *History) Trim(now time.Time) {
 	h.lock.Lock()
 	defer h.lock.Unlock()
@@ -139,5 +147,6 @@ func (h *History) dropBefore(start int) {
 func (h *History) event(i int) reflect.Value { return h.ring.Index(i % *h.capacity) }
 
 func (h *History) isFresh(i int, now time.Time) bool {
-	return i >= *h.start && now.Sub(h.event(i).Elem().FieldByName("RecordTime").Interface().(time.Time)) <= *h.freshDuration
+	return i >= *h.start &&
+		now.Sub(h.event(i).Elem().FieldByName("RecordTime").Interface().(time.Time)) <= *h.freshDuration
 }
