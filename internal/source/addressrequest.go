@@ -13,9 +13,10 @@ import (
 	"minato/internal/source/annotation"
 )
 
-// metalLBPrefixes are those of MetalLB's annotations: the present one, and the one before it.
+// metalLBPrefixes are the prefixes of MetalLB's annotations: the current one first, then the legacy one.
 var metalLBPrefixes = []string{"metallb.io/", "metallb.universe.tf/"}
 
+// metalLBAnnotation returns the value of a MetalLB annotation under either prefix, or "" if it is not set.
 func metalLBAnnotation(svc *corev1.Service, name string) string {
 	for _, prefix := range metalLBPrefixes {
 		if v, ok := svc.Annotations[prefix+name]; ok {
@@ -25,8 +26,11 @@ func metalLBAnnotation(svc *corev1.Service, name string) string {
 	return ""
 }
 
-// parseAddressRequest reads which load balancer address a Service asks for.
-func parseAddressRequest(svc *corev1.Service, annotations annotation.Values, warnings *model.Warnings) model.AddressRequest {
+// parseAddressRequest returns the load balancer address that a Service requests. The result is zero unless the Service
+// has type LoadBalancer.
+func parseAddressRequest(
+	svc *corev1.Service, annotations annotation.Values, warnings *model.Warnings,
+) model.AddressRequest {
 	if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return model.AddressRequest{}
 	}
@@ -42,18 +46,21 @@ func parseAddressRequest(svc *corev1.Service, annotations annotation.Values, war
 		LastResort:         annotations.Enabled(model.LastResortAnnotation),
 	}
 
-	request.Addrs, request.Problem = parseRequestedAddrs(svc.Spec.LoadBalancerIP, metalLBAnnotation(svc, "loadBalancerIPs"))
+	request.Addrs, request.Problem = parseRequestedAddrs(svc.Spec.LoadBalancerIP,
+		metalLBAnnotation(svc, "loadBalancerIPs"))
 	if request.Problem != "" {
 		warnings.Addf("%s", request.Problem)
 	}
 	return request
 }
 
-// metalLBAnnotationNames are MetalLB's annotations of a Service. MetalLB writes the last one itself.
+// metalLBAnnotationNames are the Service annotations that MetalLB knows, without their prefix. Users set the first
+// three, and MetalLB writes the last one.
 var metalLBAnnotationNames = []string{"address-pool", "allow-shared-ip", "loadBalancerIPs", "ip-allocated-from-pool"}
 
-// foreignAnnotations ask kube-vip and Cilium for addresses. Each comes with MetalLB's name for it.
-var foreignAnnotations = [][2]string{
+// foreignAnnotations are the annotations that request addresses from kube-vip and Cilium, each with its MetalLB
+// equivalent.
+var foreignAnnotations = []struct{ key, metalLBName string }{
 	{"kube-vip.io/loadbalancerIPs", "loadBalancerIPs"},
 	{"lbipam.cilium.io/ips", "loadBalancerIPs"},
 	{"io.cilium/lb-ipam-ips", "loadBalancerIPs"},
@@ -61,22 +68,33 @@ var foreignAnnotations = [][2]string{
 	{"io.cilium/lb-ipam-sharing-key", "allow-shared-ip"},
 }
 
-// findIgnoredAnnotations warns of the annotations that look like settings, but that MetalLB and kube-proxy ignore too.
+// findIgnoredAnnotations returns warnings about annotations that look like load balancer settings but have no effect.
+// MetalLB and kube-proxy ignore these annotations too.
 func findIgnoredAnnotations(svc *corev1.Service) model.Findings {
 	var warnings model.Warnings
-	for _, a := range foreignAnnotations {
-		if value := strings.TrimSpace(svc.Annotations[a[0]]); value != "" && value != metalLBAnnotation(svc, a[1]) {
-			warnings.Add(model.ForeignAnnotation.Findingf("minato does not read annotation %s; use %s%s", a[0],
-				metalLBPrefixes[0], a[1]))
+	for _, foreign := range foreignAnnotations {
+		value := strings.TrimSpace(svc.Annotations[foreign.key])
+		if value != "" && value != metalLBAnnotation(svc, foreign.metalLBName) {
+			warnings.Add(model.ForeignAnnotation.Findingf("minato does not read annotation %s; use %s%s",
+				foreign.key, metalLBPrefixes[0], foreign.metalLBName))
 		}
 	}
 
-	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
-	if svc.Annotations[ranges] != "" && len(svc.Spec.LoadBalancerSourceRanges) == 0 {
+	const sourceRangesKey = corev1.AnnotationLoadBalancerSourceRangesKey
+	if svc.Annotations[sourceRangesKey] != "" && len(svc.Spec.LoadBalancerSourceRanges) == 0 {
 		warnings.Add(model.SettingIgnored.Sharedf("minato keeps no client out because of annotation %s; use "+
-			"spec.loadBalancerSourceRanges", ranges))
+			"spec.loadBalancerSourceRanges", sourceRangesKey))
 	}
 
+	if unknown := unknownMetalLBAnnotations(svc); len(unknown) > 0 {
+		warnings.Add(model.SettingIgnored.Sharedf("annotation %s has no effect; MetalLB's annotations are %s",
+			slices.Min(unknown), strings.Join(metalLBAnnotationNames[:3], ", ")))
+	}
+	return warnings.All()
+}
+
+// unknownMetalLBAnnotations returns the annotation keys of svc that have a MetalLB prefix but an unknown name.
+func unknownMetalLBAnnotations(svc *corev1.Service) []string {
 	var unknown []string
 	for key := range svc.Annotations {
 		for _, prefix := range metalLBPrefixes {
@@ -85,41 +103,40 @@ func findIgnoredAnnotations(svc *corev1.Service) model.Findings {
 			}
 		}
 	}
-
-	if len(unknown) > 0 {
-		warnings.Add(model.SettingIgnored.Sharedf("annotation %s has no effect; MetalLB's annotations are %s", slices.Min(unknown),
-			strings.Join(metalLBAnnotationNames[:3], ", ")))
-	}
-	return warnings.All()
+	return unknown
 }
 
-// parseRequestedAddrs reads the addresses in the field loadBalancerIP and in the annotation loadBalancerIPs.
-func parseRequestedAddrs(field, list string) (addrs []netip.Addr, problem string) {
-	if list == "" && field == "" {
+// parseRequestedAddrs parses the addresses that a Service requests in spec.loadBalancerIP (specIP) and in MetalLB's
+// annotation loadBalancerIPs (annotationIPs). If they are invalid or disagree, it returns a message for the user.
+func parseRequestedAddrs(specIP, annotationIPs string) (addrs []netip.Addr, problem string) {
+	if annotationIPs == "" && specIP == "" {
 		return nil, ""
 	}
 
-	what := "loadBalancerIP"
-	given := []string{field}
-	if list != "" {
-		what = "annotation loadBalancerIPs"
-		given = strings.Split(list, ",")
+	origin := "loadBalancerIP"
+	ips := []string{specIP}
+	if annotationIPs != "" {
+		origin = "annotation loadBalancerIPs"
+		ips = strings.Split(annotationIPs, ",")
 	}
 
-	for _, s := range given {
-		a, ok := parseAddr(s)
-		switch {
-		case !ok:
-			return nil, fmt.Sprintf("%s %q is not an address", what, strings.TrimSpace(s))
-		case slices.ContainsFunc(addrs, func(o netip.Addr) bool { return o.Is6() == a.Is6() }):
-			return nil, fmt.Sprintf("%s %q asks for more than one address of an IP family", what, list)
+	for _, ip := range ips {
+		addr, ok := parseAddr(ip)
+		if !ok {
+			return nil, fmt.Sprintf("%s %q is not an address", origin, strings.TrimSpace(ip))
 		}
-		addrs = append(addrs, a)
+
+		sameFamily := func(other netip.Addr) bool { return other.Is6() == addr.Is6() }
+		if slices.ContainsFunc(addrs, sameFamily) {
+			return nil, fmt.Sprintf("%s %q asks for more than one address of an IP family", origin, annotationIPs)
+		}
+		addrs = append(addrs, addr)
 	}
 
-	if a, ok := parseAddr(field); field != "" && (!ok || !slices.Contains(addrs, a)) {
+	specAddr, ok := parseAddr(specIP)
+	if specIP != "" && (!ok || !slices.Contains(addrs, specAddr)) {
 		return nil, fmt.Sprintf("loadBalancerIP %q and annotation loadBalancerIPs %q ask for different addresses",
-			field, list)
+			specIP, annotationIPs)
 	}
 	return addrs, ""
 }

@@ -6,62 +6,72 @@ import (
 	"minato/internal/model"
 )
 
-// agentTracker follows the endpoints of the agents' Service. During a rolling update, a node has two of them.
+// agentTracker counts the live agents on each node, using the endpoints of the agents' Service. During a rolling
+// update, a node has two agents.
 type agentTracker struct {
-	slices         []*SliceObject // that are counted
-	numStaticNodes int            // how many of Policy.AgentNodes are counted
-	liveByNode     map[string]int // backends by node
+	slices         []*SliceObject // EndpointSlices that liveByNode includes
+	numStaticNodes int            // number of AdminRestrictions.AgentNodes that liveByNode includes
+	liveByNode     map[string]int // number of live backends, by node name
 }
 
-// commitAgents writes the nodes whose agent has come or gone. It reads only the slices that have changed.
+// commitAgents updates the nodes whose agent has started or stopped. It reads only the EndpointSlices that changed.
 func (j *joiner) commitAgents(e *model.Editor) {
-	var now []*SliceObject
-	if r := j.services[j.Restrictions.AgentService]; r != nil && r.object != nil { // slices without it go one by one
-		now = r.slices
+	// When the Service is deleted, its slices disappear one by one, so they are all ignored at once.
+	var current []*SliceObject
+	if rec := j.services[j.Restrictions.AgentService]; rec != nil && rec.object != nil {
+		current = rec.slices
 	}
-	if slices.Equal(now, j.agents.slices) && j.agents.numStaticNodes == len(j.Restrictions.AgentNodes) {
+	if slices.Equal(current, j.agents.slices) && j.agents.numStaticNodes == len(j.Restrictions.AgentNodes) {
 		return
 	}
 
-	change := map[string]int{}
+	deltaByNode := map[string]int{}
 	for _, node := range j.Restrictions.AgentNodes[j.agents.numStaticNodes:] {
-		change[node]++
+		deltaByNode[node]++
 	}
+	countAgents(deltaByNode, j.agents.slices, current, -1)
+	countAgents(deltaByNode, current, j.agents.slices, +1)
 
-	countAgents(change, j.agents.slices, now, -1)
-	countAgents(change, now, j.agents.slices, +1)
-	for node, by := range change {
-		if by == 0 {
+	for node, delta := range deltaByNode {
+		if delta == 0 {
 			continue
 		}
-		addCount(j.agents.liveByNode, node, by)
+		addCount(j.agents.liveByNode, node, delta)
 		e.SetAgent(node, j.agents.liveByNode[node] > 0)
 	}
-	j.agents.slices, j.agents.numStaticNodes = slices.Clone(now), len(j.Restrictions.AgentNodes)
+
+	j.agents.slices = slices.Clone(current)
+	j.agents.numStaticNodes = len(j.Restrictions.AgentNodes)
 }
 
-// countAgents adds step for each live agent in the slices that are not among others. An agent that terminates counts
-// while it serves, because the slice with its successor may arrive later.
-func countAgents(byNode map[string]int, in, others []*SliceObject, step int) {
-	for _, s := range in {
-		if slices.Contains(others, s) {
+// countAgents adds delta to byNode for each live agent in endpointSlices, skipping the slices in skip. A terminating
+// agent counts as long as it is serving, because the slice with its replacement may arrive later.
+func countAgents(byNode map[string]int, endpointSlices, skip []*SliceObject, delta int) {
+	for _, s := range endpointSlices {
+		if slices.Contains(skip, s) {
 			continue
 		}
 		for _, b := range s.Slice.Backends {
 			if b.NodeName != "" && b.Serving && (b.Ready || b.Terminating) {
-				byNode[b.NodeName] += step
+				byNode[b.NodeName] += delta
 			}
 		}
 	}
 }
 
-// FindAgentService returns the Service of the agents, for readers that do not know their namespace; zero if there is
-// none. Anybody can make a Service of this name, so agents must not use it. Of several, it takes the oldest.
+// FindAgentService searches all namespaces for the agents' Service. It returns the oldest match, or the zero name if
+// there is none. Anyone can create a Service with this name, so agents must not call it. It is for callers that do not
+// know the agents' namespace.
 func FindAgentService(s *model.Snapshot) model.ServiceName {
 	oldest := &model.Service{}
 	for namespace := range s.Namespaces() {
 		svc := s.Service(model.ServiceName{Namespace: namespace, Name: model.AgentServiceName})
-		if svc != nil && svc.Headless && (!oldest.Headless || svc.Created.Before(oldest.Created)) {
+		if svc == nil || !svc.Headless {
+			continue
+		}
+
+		isFirstMatch := !oldest.Headless
+		if isFirstMatch || svc.Created.Before(oldest.Created) {
 			oldest = svc
 		}
 	}

@@ -9,7 +9,8 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// authHeadersConfigMap returns the ConfigMap with the headers for the server of auth-url; the zero value if there is none.
+// authHeadersConfigMap returns the name of the ConfigMap with the headers that an Ingress sends to its external
+// authentication server (auth-url). It returns the zero name if there is none.
 func authHeadersConfigMap(ing *model.Ingress) model.ObjectName {
 	if a := ing.Policy().Access; a != nil && a.External != nil {
 		return a.External.HeadersConfigMap
@@ -17,26 +18,28 @@ func authHeadersConfigMap(ing *model.Ingress) model.ObjectName {
 	return model.ObjectName{}
 }
 
-// joinAuthHeaders adds the headers of auth-proxy-set-headers. The server may decide by them, so the Ingress is closed
-// without them, as in ingress-nginx.
+// joinAuthHeaders adds the headers from the auth-proxy-set-headers ConfigMap to an Ingress's authentication requests.
+// The authentication server may depend on them, so the Ingress fails closed if they are unusable, as in ingress-nginx.
 func (j *joiner) joinAuthHeaders(ing *model.Ingress) {
 	name := authHeadersConfigMap(ing)
 	if name == (model.ObjectName{}) {
 		return
 	}
 
-	found := cmp.Or(j.Headers.byName[name], MissingHeadersConfigMap(name, nil))
-	headers, err := nginx.ParseAuthHeaders(found.data)
-	if found.missing {
-		err = errors.New(found.problem)
+	configMap := cmp.Or(j.Headers.byName[name], MissingHeadersConfigMap(name, nil))
+	headers, err := nginx.ParseAuthHeaders(configMap.data)
+	if configMap.missing {
+		err = errors.New(configMap.problem)
 	}
 	if err != nil {
 		ing.FailClosed(fmt.Sprintf("%sauth-proxy-set-headers (ConfigMap %s: %v)", nginx.AnnotationPrefix, name, err))
 		return
 	}
 
-	access, external := *ing.Policy().Access, *ing.Policy().Access.External
+	// Copies of the Ingress share the policy, so copy each level before changing it.
+	access := *ing.Policy().Access
+	external := *access.External
 	external.RequestHeaders = append(headers, external.RequestHeaders...)
-	ing.EditPolicy().Access = &access
 	access.External = &external
+	ing.EditPolicy().Access = &access
 }

@@ -1,46 +1,49 @@
-// Package source makes model.Snapshots from Kubernetes API objects.
+// Package source builds model.Snapshots from Kubernetes API objects.
 //
-// Builder is the single writer. It gets objects that the pure functions Service, Slice and Node have converted, joins
-// EndpointSlices to their Services, settles conflicts between Services, and publishes a new snapshot for every batch
-// that changes something. The work is proportional to the change: an unchanged Service stays the same pointer, and an
-// unchanged EndpointSlice is shared. API objects are not kept.
+// Builder is the only writer of snapshots. It receives objects from pure converters such as ConvertService, joins
+// EndpointSlices to their Services, resolves conflicts between Services, and publishes a new snapshot for every batch
+// that changes something. The work is proportional to the change: an unchanged Service keeps its pointer, and an
+// unchanged EndpointSlice is shared between snapshots. The API objects themselves are not retained.
 //
-// It opens no connection or file. The table of Inputs says which objects a snapshot needs: package source/kube watches
-// them, and Load asks a Reader for them once. It does not decide which backends are used (model.Select does) and it
-// writes nothing back to the API.
+// The package opens no connections or files. Inputs lists the objects that a snapshot needs. Package source/kube
+// watches them, and Load reads them once from a Reader. The package does not choose backends (model.Select does), and
+// it writes nothing back to the API.
 //
-// An object whose conversion or plan panics is set aside: the snapshots list it, and have a fallback in its place.
+// If converting or planning an object panics, the object is quarantined: snapshots list it, and contain a fallback in
+// its place.
 //
 // The files, in reading order:
 //
-//	builder.go       publishes snapshots
-//	inputs.go        the table of all that is read, with input.go (its columns) and kind.go
-//	load.go          reads the table once, from a Reader (reader.go)
-//	objects.go       the objects of each kind, and which of them have changed
-//	join.go         joins Services and EndpointSlices, and writes the changes into a snapshot
-//	conversion.go       sets aside objects whose conversion panics; isolate.go those whose plans panic
-//	fallback.go      what is in force while an object is set aside
-//	joinrecovery.go        the guards of the joins
-//	limits.go        the limits for the size of an object
-//	claims.go        settles which Service gets an address
-//	systemports.go        keeps Services from the addresses of the cluster itself
-//	ingresses.go     joins Ingresses with their classes and certificates
-//	                 and with the ConfigMap of a controller that was taken over (ingress_controller.go)
-//	referrers.go     finds the Ingresses that refer to a changed object
-//	gateways.go      joins the objects of the Gateway API, with package source/gateway
-//	loadbalancing.go     joins what the allocation of load balancer addresses depends on, with package source/metallb
-//	agents.go        finds the nodes that have a live agent
-//	restrictions.go        the rules of the nodes' administrator
-//	subscribers.go   notifies readers of new snapshots
-//	nodeview.go          the snapshots that the agent of one node may know
-//	service.go       converts Services, with frontend.go (addresses) and addressrequest.go (the requested address)
-//	statusowner.go        finds out which program has written the load balancer status of a Service
-//	endpointslice.go         converts EndpointSlices, with intern.go (shared strings)
-//	node.go          converts Nodes
-//	certificate.go   converts Secrets and IngressClasses; package source/ingress converts Ingresses
-//	passwords.go     reads the Secrets with the users of Ingresses; headers.go reads the ConfigMaps with their headers
-//	dnsconfig.go     reads the ConfigMaps of CoreDNS
-//	parse.go         reads addresses, ports and protocols as Kubernetes does
+//	builder.go        publishes snapshots
+//	inputs.go         lists all objects that are read; its types are in input.go and kind.go
+//	load.go           reads the inputs once, from a Reader (reader.go)
+//	objects.go        stores the objects of each kind, and tracks their changes
+//	join.go           joins Services and EndpointSlices, and writes the changes into a snapshot
+//	conversion.go     quarantines objects whose conversion panics
+//	isolate.go        quarantines objects whose planning panics
+//	fallback.go       chooses the replacement for a quarantined object
+//	joinrecovery.go   recovers from panics during a join
+//	limits.go         limits the size of an object
+//	claims.go         decides which Service gets a contested address
+//	systemports.go    keeps Services from taking the cluster's own addresses
+//	ingresses.go      joins Ingresses with their classes and certificates,
+//	                  and with the ConfigMap of a taken-over controller (ingress_controller.go)
+//	referrers.go      finds the Ingresses that refer to a changed object
+//	gateways.go       joins Gateway API objects, using package source/gateway
+//	loadbalancing.go  joins the inputs of load balancer address allocation, using package source/metallb
+//	agents.go         finds the nodes that have a live agent
+//	restrictions.go   defines the restrictions set by the cluster administrator
+//	subscribers.go    notifies readers of new snapshots
+//	nodeview.go       adapts snapshots for the agent of one node
+//	service.go        converts Services, with frontend.go (addresses) and addressrequest.go (the requested address)
+//	statusowner.go    detects which controller wrote the load balancer status of a Service
+//	endpointslice.go  converts EndpointSlices, with intern.go (shared strings)
+//	node.go           converts Nodes
+//	certificate.go    converts Secrets and IngressClasses; package source/ingress converts Ingresses
+//	passwords.go      converts Secrets for basic authentication
+//	headers.go        converts ConfigMaps with HTTP headers
+//	dnsconfig.go      converts the CoreDNS ConfigMaps
+//	parse.go          parses addresses and protocols as Kubernetes does
 package source
 
 import (
@@ -50,26 +53,27 @@ import (
 	"minato/internal/model"
 )
 
-// Builder collects objects and publishes snapshots. It is safe for concurrent use. NewBuilder makes one.
+// Builder collects objects and publishes snapshots. It is safe for concurrent use. Create one with NewBuilder.
 type Builder struct {
 	current atomic.Pointer[model.Snapshot]
 
 	subscribers subscribers
 
-	mu         sync.Mutex // guards all below
+	mu         sync.Mutex // guards the fields below
 	joiner     joiner
-	joined     *model.Snapshot // what world has written: the newest snapshot, but with the parts that are held
+	joined     *model.Snapshot // the joiner's latest output, before fallbacks replace the quarantined parts
 	quarantine quarantine
 }
 
-// NewBuilder makes a Builder without objects.
+// NewBuilder returns an empty Builder.
 func NewBuilder() *Builder {
 	b := &Builder{joiner: newJoiner(), joined: model.EmptySnapshot(), quarantine: quarantine{}}
 	b.current.Store(b.joined)
 	return b
 }
 
-// Update applies one batch. It makes at most one new revision, however many objects edit changes.
+// Update calls edit to change a batch of objects. It then publishes at most one new revision, however many objects
+// changed.
 func (b *Builder) Update(edit func(*Batch)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -79,39 +83,45 @@ func (b *Builder) Update(edit func(*Batch)) {
 		return
 	}
 
-	last := b.joined
-	b.joined = b.joiner.nextSnapshot(last)
+	previous := b.joined
+	b.joined = b.joiner.nextSnapshot(previous)
+
 	switch {
-	case b.joined.SameContent(last):
-		b.publish(b.Current())
+	case b.joined.SameContent(previous):
+		b.publish(b.Current()) // the list of quarantined objects may still have changed
 	case len(b.quarantine) == 0:
 		b.publish(b.joined)
 	default:
-		b.publish(b.quarantine.applyFallbacks(b.Current(), last, b.joined))
+		b.publish(b.quarantine.applyFallbacks(b.Current(), previous, b.joined))
 	}
 }
 
-// publish makes the content of s the next revision, if it differs from the present one. The mutex is held.
+// publish adds the list of quarantined objects to s and stores the result as the next revision, unless it equals the
+// current one. b.mu must be held.
 func (b *Builder) publish(s *model.Snapshot) {
-	aside := b.joiner.quarantinedObjects()
-	for _, h := range b.quarantine {
-		aside = append(aside, h.objects...)
+	quarantined := b.joiner.quarantinedObjects()
+	for _, part := range b.quarantine {
+		quarantined = append(quarantined, part.objects...)
 	}
-	last := b.Current()
-	next := s.Edit(func(e *model.Editor) { e.SetQuarantined(aside) })
-	if next.SameContent(last) {
+
+	current := b.Current()
+	next := s.Edit(func(e *model.Editor) { e.SetQuarantined(quarantined) })
+	if next.SameContent(current) {
 		return
 	}
-	next.Revision = last.Revision + 1
+
+	next.Revision = current.Revision + 1
 	b.current.Store(next)
 	b.subscribers.notifyAll()
 }
 
-// Current is the newest snapshot. It is empty and not Complete until every kind of object was read once.
+// Current returns the latest snapshot. The snapshot is empty and not Complete until the initial lists of Services,
+// EndpointSlices, Nodes and Namespaces have been read.
 func (b *Builder) Current() *model.Snapshot { return b.current.Load() }
 
-// Subscribe returns a channel that has a value whenever Current has changed since the last receive. A slow reader may
-// miss revisions, but never the newest, and delays nobody. The channel is never closed; cancel ends the subscription.
+// Subscribe returns a channel that is ready whenever Current has changed since the last receive. A slow reader may miss
+// revisions, but never the latest one, and it does not block the Builder. The channel is never closed. Call cancel to
+// unsubscribe.
 func (b *Builder) Subscribe() (changed <-chan struct{}, cancel func()) {
 	return b.subscribers.subscribe(b)
 }

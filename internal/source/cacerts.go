@@ -12,12 +12,12 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// This file joins the annotations auth-tls-secret and proxy-ssl-secret with their Secrets.
+// This file resolves the Secrets that the annotations auth-tls-secret and proxy-ssl-secret refer to.
 
 var errNoCAs = errors.New("it has no key ca.crt")
 
-// parseCABundle reads the keys ca.crt and ca.crl of a Secret. As in ingress-nginx, the chain in its tls.crt can
-// supply the CAs that a peer does not send.
+// parseCABundle parses the keys ca.crt and ca.crl of a Secret. As in ingress-nginx, the chain in tls.crt can supply
+// intermediate CAs that a peer does not send.
 func (s *SecretObject) parseCABundle() (*model.CABundle, error) {
 	if len(bytes.TrimSpace(s.caPEM)) == 0 {
 		return nil, errNoCAs
@@ -28,128 +28,152 @@ func (s *SecretObject) parseCABundle() (*model.CABundle, error) {
 		return nil, fmt.Errorf("its ca.crt is invalid: %w", err)
 	}
 
-	a := &model.CABundle{All: x509.NewCertPool()}
+	bundle := &model.CABundle{All: x509.NewCertPool()}
 	for _, ca := range cas {
-		a.All.AddCert(ca)
-		if !bytes.Equal(ca.RawIssuer, ca.RawSubject) {
-			a.Intermediates = append(a.Intermediates, ca)
+		bundle.All.AddCert(ca)
+
+		isRoot := bytes.Equal(ca.RawIssuer, ca.RawSubject)
+		if !isRoot {
+			bundle.Intermediates = append(bundle.Intermediates, ca)
 			continue
 		}
-		if a.Roots == nil {
-			a.Roots = x509.NewCertPool()
+		if bundle.Roots == nil {
+			bundle.Roots = x509.NewCertPool()
 		}
-		a.Roots.AddCert(ca)
+		bundle.Roots.AddCert(ca)
 	}
 
 	if s.Certificate != nil {
-		more, _ := x509.ParseCertificates(bytes.Join(s.Certificate.Chain[1:], nil)) // invalid ones vouch for nobody
-		a.Intermediates = append(a.Intermediates, more...)
+		chainDER := bytes.Join(s.Certificate.Chain[1:], nil)
+		chain, _ := x509.ParseCertificates(chainDER) // an invalid chain adds no CAs
+		bundle.Intermediates = append(bundle.Intermediates, chain...)
 	}
 
 	if len(s.crlPEM) > 0 {
-		if a.Revocations, err = parsePEM(s.crlPEM, x509.ParseRevocationList); err != nil {
+		bundle.Revocations, err = parsePEM(s.crlPEM, x509.ParseRevocationList)
+		if err != nil {
 			return nil, fmt.Errorf("its ca.crl is invalid: %w", err)
 		}
 	}
-	return a, nil
+	return bundle, nil
 }
 
-// parsePEM parses all blocks of a text, which must have at least one. A damaged block is an error, because package pem
-// would skip it, and it may revoke a certificate.
-func parsePEM[T any](text []byte, parse func(der []byte) (T, error)) (parsed []T, err error) {
+// parsePEM parses every PEM block in text. It fails if there is no block, or if a block is damaged. Package pem would
+// silently skip a damaged block, which might be the one that revokes a certificate.
+func parsePEM[T any](text []byte, parse func(der []byte) (T, error)) ([]T, error) {
+	var parsed []T
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		v, err := parse(block.Bytes)
+		value, err := parse(block.Bytes)
 		if err != nil {
 			return nil, err
 		}
-		parsed = append(parsed, v)
+		parsed = append(parsed, value)
 	}
-	if len(parsed) < max(1, bytes.Count(text, []byte("-----BEGIN"))) {
+
+	numBlocks := bytes.Count(text, []byte("-----BEGIN"))
+	if len(parsed) < max(1, numBlocks) {
 		return nil, errors.New("it is not in the format PEM")
 	}
 	return parsed, nil
 }
 
-// joinTLS gives an Ingress the CAs for its clients and its backends.
+// joinTLS resolves the CAs with which an Ingress verifies its clients and its backends.
 func (j *joiner) joinTLS(ing *model.Ingress) {
 	if ing.Policy().TLS == nil {
 		return
 	}
-	p := *ing.Policy().TLS
-	ing.EditPolicy().TLS = &p
-	if p.ClientAuth != nil {
+
+	tlsPolicy := *ing.Policy().TLS
+	ing.EditPolicy().TLS = &tlsPolicy
+
+	if tlsPolicy.ClientAuth != nil {
 		j.joinClientCAs(ing)
 	}
-	if p.BackendTLS != nil {
+	if tlsPolicy.BackendTLS != nil {
 		j.joinBackendSecret(ing)
 	}
 }
 
-// lookupCABundle looks up a Secret that an annotation names. Both results are nil without an error if no Secrets are
-// read, as in `migrate ingress`.
-func (j *joiner) lookupCABundle(ing *model.Ingress, name model.ObjectName) (*model.CABundle, *model.Certificate,
-	error) {
-	switch foreign := name.Namespace != ing.Name.Namespace; {
-	case foreign && ing.TakenOverConfig == nil:
+// lookupCABundle returns the CAs and the certificate of a Secret that an annotation of ing refers to. If Secrets are
+// not read at all, as in `migrate ingress`, it only checks the namespace and returns neither.
+func (j *joiner) lookupCABundle(
+	ing *model.Ingress, name model.ObjectName,
+) (*model.CABundle, *model.Certificate, error) {
+	crossNamespace := name.Namespace != ing.Name.Namespace
+	switch {
+	case crossNamespace && ing.TakenOverConfig == nil:
 		return nil, nil, errors.New("it is in another namespace")
-	case foreign && !ing.TakenOverConfig.TLS.AllowCrossNamespace:
+	case crossNamespace && !ing.TakenOverConfig.TLS.AllowCrossNamespace:
 		return nil, nil, errors.New("it is in another namespace, and allow-cross-namespace-resources is not set")
 	case j.Restrictions.TakeOverAll:
 		return nil, nil, nil
 	}
 
+	// Only Secrets of type kubernetes.io/tls are listed. Any other Secret must be requested by name.
 	if j.Secrets.byName[name] == nil {
 		ing.EditPolicy().TLS.SecretsByName = append(slices.Clip(ing.Policy().TLS.SecretsByName), name)
 	}
 
-	s := j.lookupSecret(name)
-	if s.loadCABundle == nil {
-		return nil, nil, errors.New(s.Problem)
+	secret := j.lookupSecret(name)
+	if secret.loadCABundle == nil {
+		return nil, nil, errors.New(secret.Problem)
 	}
 
-	a, err := s.loadCABundle()
-	if err == nil && a.Roots == nil {
-		ing.Findings.Add(model.SecretUnusable.Sharedf("no certificate is valid for Secret %s, because its ca.crt has no "+
-			"root CA; add it", name))
+	bundle, err := secret.loadCABundle()
+	if err == nil && bundle.Roots == nil {
+		ing.Findings.Add(model.SecretUnusable.Sharedf(
+			"no certificate is valid for Secret %s, because its ca.crt has no root CA; add it", name))
 	}
-	return a, s.Certificate, err
+	return bundle, secret.Certificate, err
 }
 
+// failClosedForSecret makes an Ingress fail closed because the Secret in one of its annotations is unusable.
 func failClosedForSecret(ing *model.Ingress, annotation string, secret model.ObjectName, err error) {
 	ing.FailClosed(fmt.Sprintf("%s%s (Secret %s: %v)", nginx.AnnotationPrefix, annotation, secret, err))
 }
 
-// joinClientCAs closes the hosts of an Ingress if its CAs cannot be used.
+// joinClientCAs resolves the CAs for client certificates (auth-tls-secret). If they are unusable, all hosts of the
+// Ingress fail closed.
 func (j *joiner) joinClientCAs(ing *model.Ingress) {
-	a := *ing.Policy().TLS.ClientAuth
-	ing.EditPolicy().TLS.ClientAuth = &a
+	clientAuth := *ing.Policy().TLS.ClientAuth
+	ing.EditPolicy().TLS.ClientAuth = &clientAuth
+
 	var err error
-	if a.CAs, _, err = j.lookupCABundle(ing, a.Secret); err != nil {
-		failClosedForSecret(ing, "auth-tls-secret", a.Secret, err)
-		ing.EditProtection().CoversHosts, ing.EditPolicy().TLS.ClientAuth = true, nil
+	clientAuth.CAs, _, err = j.lookupCABundle(ing, clientAuth.Secret)
+	if err != nil {
+		failClosedForSecret(ing, "auth-tls-secret", clientAuth.Secret, err)
+		ing.EditProtection().CoversHosts = true
+		ing.EditPolicy().TLS.ClientAuth = nil
 	}
 }
 
+// joinBackendSecret resolves the CAs and the client certificate for connections to backends (proxy-ssl-secret).
 func (j *joiner) joinBackendSecret(ing *model.Ingress) {
-	b := *ing.Policy().TLS.BackendTLS
-	adopted := ing.TakenOverConfig != nil
-	ing.EditPolicy().TLS.BackendTLS = &b
+	backend := *ing.Policy().TLS.BackendTLS
+	ing.EditPolicy().TLS.BackendTLS = &backend
+
 	var err error
-	b.CAs, b.ClientCertificate, err = j.lookupCABundle(ing, b.Secret)
-	switch onlyKey := errors.Is(err, errNoCAs) && b.ClientCertificate != nil; {
-	case err == nil, onlyKey && !adopted && !b.Verify:
-	case onlyKey && adopted: // ingress-nginx then uses only the name
-		b = model.BackendTLS{Secret: b.Secret, ServerName: b.ServerName, SendSNI: b.SendSNI}
+	backend.CAs, backend.ClientCertificate, err = j.lookupCABundle(ing, backend.Secret)
+
+	takenOver := ing.TakenOverConfig != nil
+	certWithoutCAs := errors.Is(err, errNoCAs) && backend.ClientCertificate != nil
+	switch {
+	case err == nil, certWithoutCAs && !takenOver && !backend.Verify:
+		// The Secret has everything that is needed.
+	case certWithoutCAs && takenOver: // ingress-nginx uses only the server name in this case
+		backend = model.BackendTLS{Secret: backend.Secret, ServerName: backend.ServerName, SendSNI: backend.SendSNI}
 		ing.Findings.Add(model.SecretUnusable.Sharedf("backends get no client certificate and are not verified, because "+
-			"Secret %s has no key ca.crt", b.Secret))
-	case adopted || b.Verify:
-		failClosedForSecret(ing, "proxy-ssl-secret", b.Secret, err)
+			"Secret %s has no key ca.crt", backend.Secret))
+	case takenOver || backend.Verify:
+		failClosedForSecret(ing, "proxy-ssl-secret", backend.Secret, err)
 		ing.EditPolicy().TLS.BackendTLS = nil
 		return
 	default:
 		ing.Findings.Add(model.SecretUnusable.Findingf("backends get no client certificate, because Secret %s "+
-			"cannot be used (%v)", b.Secret, err))
+			"cannot be used (%v)", backend.Secret, err))
 		ing.EditPolicy().TLS.BackendTLS = nil
 	}
-	ing.Server.VerifiesBackends = false // it would close the other Ingresses of the hosts
+
+	// If this stayed set, the other Ingresses of the same hosts would fail closed.
+	ing.Server.VerifiesBackends = false
 }

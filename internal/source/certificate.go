@@ -13,18 +13,19 @@ import (
 	"minato/internal/source/ingress"
 )
 
-// SecretObject is a Secret with its certificate, or the reason why it has none.
+// SecretObject is a converted Secret. It holds either a certificate or, in Problem, the reason why there is none.
 type SecretObject struct {
 	Name        model.ObjectName
 	Certificate *model.Certificate
 	Problem     string
 
-	caPEM, crlPEM []byte // its keys ca.crt and ca.crl
-	// loadCABundle parses them when an Ingress first asks, because few are ever used. It is nil without a Secret.
+	caPEM, crlPEM []byte // contents of the keys ca.crt and ca.crl
+	// loadCABundle parses caPEM and crlPEM on first use, because few Secrets are ever used as CAs. It is nil if the Secret
+	// is missing.
 	loadCABundle func() (*model.CABundle, error)
 }
 
-// ConvertTLSSecret converts an API object; ok is false if its type is not kubernetes.io/tls.
+// ConvertTLSSecret converts a Secret of type kubernetes.io/tls. ok is false for any other type.
 func ConvertTLSSecret(secret *corev1.Secret) (out *SecretObject, ok bool) {
 	if secret.Type != corev1.SecretTypeTLS {
 		return nil, false
@@ -32,77 +33,99 @@ func ConvertTLSSecret(secret *corev1.Secret) (out *SecretObject, ok bool) {
 	return ConvertNamedSecret(secret), true
 }
 
-const reasonNoSecret, reasonNoConfigMap = "there is no such Secret", "there is no such ConfigMap"
+// Reasons that users see when a referenced object does not exist.
+const (
+	reasonNoSecret    = "there is no such Secret"
+	reasonNoConfigMap = "there is no such ConfigMap"
+)
 
-// missingReason returns the API's refusal, if there is one.
-func missingReason(readErr error, otherwise string) string {
+// missingReason explains why an object is unavailable. It returns the text of readErr, or notFound if readErr is nil.
+func missingReason(readErr error, notFound string) string {
 	if readErr != nil {
 		return readErr.Error()
 	}
-	return otherwise
+	return notFound
 }
 
-// MissingSecret stands for a Secret that does not exist, or that minato may not read. Then refused is the API's answer.
+// MissingSecret returns a placeholder for an unavailable Secret. readErr says why minato cannot read the Secret, and is
+// nil if the Secret does not exist.
 func MissingSecret(name model.ObjectName, readErr error) *SecretObject {
 	return &SecretObject{Name: name, Problem: missingReason(readErr, reasonNoSecret)}
 }
 
-// ConvertNamedSecret converts a Secret of any type, as ingress-nginx does. It is pure. Only the certificate holds the
-// key, and no error text contains any part of it.
+// ConvertNamedSecret converts a Secret of any type, as ingress-nginx does. It is pure. The private key is stored only
+// in the certificate, and never appears in an error message.
 func ConvertNamedSecret(secret *corev1.Secret) *SecretObject {
-	out := &SecretObject{Name: model.NameOf(secret), caPEM: stripBOMs(secret.Data["ca.crt"]), crlPEM: stripBOMs(secret.Data["ca.crl"])}
-	out.loadCABundle = sync.OnceValues(out.parseCABundle)
-	cert := stripBOMs(secret.Data[corev1.TLSCertKey])
-	key := stripBOMs(secret.Data[corev1.TLSPrivateKeyKey])
-	switch {
-	case len(bytes.TrimSpace(cert)) == 0:
-		out.Problem = "its tls.crt is empty"
-	case len(bytes.TrimSpace(key)) == 0:
-		out.Problem = "its tls.key is empty"
-	default:
-		pair, err := tls.X509KeyPair(cert, key)
-		if err != nil {
-			out.Problem = err.Error()
-			break
-		}
-		out.Certificate = &model.Certificate{
-			Chain:    pair.Certificate,
-			Key:      model.HidePrivateKey(pair.PrivateKey),
-			NotAfter: pair.Leaf.NotAfter,
-			Names:    pair.Leaf.DNSNames,
-		}
-		if cn := pair.Leaf.Subject.CommonName; len(pair.Leaf.DNSNames) == 0 && cn != "" {
-			out.Certificate.Names = []string{cn}
-		}
+	out := &SecretObject{
+		Name:   model.NameOf(secret),
+		caPEM:  stripBOMs(secret.Data["ca.crt"]),
+		crlPEM: stripBOMs(secret.Data["ca.crl"]),
 	}
+	out.loadCABundle = sync.OnceValues(out.parseCABundle)
+
+	certPEM := stripBOMs(secret.Data[corev1.TLSCertKey])
+	keyPEM := stripBOMs(secret.Data[corev1.TLSPrivateKeyKey])
+	out.Certificate, out.Problem = parseKeyPair(certPEM, keyPEM)
 	return out
 }
 
-// stripBOMs removes the byte order marks of the files that a PEM text was joined from. Package pem skips a block
-// after one without an error, so a chain would lose a certificate.
-func stripBOMs(text []byte) []byte { return bytes.ReplaceAll(text, []byte("\ufeff"), nil) }
-
-// equal compares two Secrets. Equal chains have the same key, because the leaf certificate contains its public half.
-func (s *SecretObject) equal(other *SecretObject) bool {
-	if s.Problem != other.Problem || (s.Certificate == nil) != (other.Certificate == nil) ||
-		!bytes.Equal(s.caPEM, other.caPEM) || !bytes.Equal(s.crlPEM, other.crlPEM) {
-		return false
+// parseKeyPair parses a certificate chain and its private key. If they are unusable, it returns the reason.
+func parseKeyPair(certPEM, keyPEM []byte) (cert *model.Certificate, problem string) {
+	if len(bytes.TrimSpace(certPEM)) == 0 {
+		return nil, "its tls.crt is empty"
 	}
-	return s.Certificate == nil || slices.EqualFunc(s.Certificate.Chain, other.Certificate.Chain, bytes.Equal)
+	if len(bytes.TrimSpace(keyPEM)) == 0 {
+		return nil, "its tls.key is empty"
+	}
+
+	pair, err := tls.X509KeyPair(certPEM, keyPEM)
+	if err != nil {
+		return nil, err.Error()
+	}
+
+	cert = &model.Certificate{
+		Chain:    pair.Certificate,
+		Key:      model.HidePrivateKey(pair.PrivateKey),
+		NotAfter: pair.Leaf.NotAfter,
+		Names:    pair.Leaf.DNSNames,
+	}
+	if cn := pair.Leaf.Subject.CommonName; len(pair.Leaf.DNSNames) == 0 && cn != "" {
+		cert.Names = []string{cn}
+	}
+	return cert, ""
 }
 
-// IngressClassObject is an IngressClass.
+// stripBOMs removes all byte order marks, which appear in PEM text that was concatenated from several files. Package
+// pem silently skips a block that follows one, so a chain would lose a certificate.
+func stripBOMs(text []byte) []byte {
+	return bytes.ReplaceAll(text, []byte("\ufeff"), nil)
+}
+
+// equal reports whether two Secrets have the same content. It need not compare private keys, because the leaf
+// certificate contains the matching public key.
+func (s *SecretObject) equal(other *SecretObject) bool {
+	if s.Problem != other.Problem || !bytes.Equal(s.caPEM, other.caPEM) || !bytes.Equal(s.crlPEM, other.crlPEM) {
+		return false
+	}
+	if s.Certificate == nil || other.Certificate == nil {
+		return s.Certificate == other.Certificate
+	}
+	return slices.EqualFunc(s.Certificate.Chain, other.Certificate.Chain, bytes.Equal)
+}
+
+// IngressClassObject is a converted IngressClass.
 type IngressClassObject struct {
 	Name   string
-	Served bool // its controller is minato
+	Served bool // spec.controller names minato
 
 	controller string
-	parameters model.ObjectRef // zero: it has none
-	// The Helm release of its controller; empty if it is not known.
+	parameters model.ObjectRef // zero if spec.parameters is not set
+
+	// releaseNamespace and releaseName identify the Helm release of the controller. They are empty if unknown.
 	releaseNamespace, releaseName string
 }
 
-// ConvertIngressClass converts an API object. It is pure.
+// ConvertIngressClass converts an IngressClass from the API. It is pure.
 func ConvertIngressClass(class *networkingv1.IngressClass) *IngressClassObject {
 	return &IngressClassObject{
 		Name:             class.Name,

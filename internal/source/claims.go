@@ -8,26 +8,31 @@ import (
 	"minato/internal/model"
 )
 
-// claim is an address at which only one Service can answer.
+// claim is an address, port and protocol that only one Service can serve.
 type claim struct {
 	addr     netip.AddrPort
 	protocol model.Protocol
 }
 
-// claimTable records which Service holds each frontend address. When several Services claim one, it goes to the Service
-// whose ClusterIP it is, then to one whose load balancer address it is, because anybody can write parseExternalIPs.
-// Otherwise it goes to the oldest, by creation time and then by name. The order in which they become known does not
-// matter. When the holder goes, the next Service gets the address. No Service gets an address of the cluster itself.
-// A NodePort is one claim for all nodes; overlap.go settles it against claims on the address of a single node.
+// claimTable records which Service holds each frontend address. If several Services claim one address, the order of
+// priority is:
+//
+//  1. the Service that has it as a ClusterIP
+//  2. a Service that has it as a load balancer address, because anyone can set externalIPs
+//  3. the oldest Service, by creation time and then by name
+//
+// The order in which Services are added does not matter. When the holder is removed, the next Service gets the address.
+// No Service gets an address that the cluster itself uses. A NodePort is a single claim for all nodes; overlap.go
+// resolves its conflicts with claims on the address of one node.
 type claimTable struct {
 	holders      map[claim]*serviceRecord
-	contenders   map[claim][]*serviceRecord // other Services that claim the address, in order; absent where there are none
-	systemOwners map[claim]string           // the part of the cluster that uses the address
-	// overlaps has the claims on a node's address for which another claim, a NodePort, has the same port.
+	contenders   map[claim][]*serviceRecord // Services that lost the claim, by priority; never an empty list
+	systemOwners map[claim]string           // the cluster component that uses the address
+	// overlaps contains the claims on a node's address whose port is also claimed as a NodePort.
 	overlaps map[claim]struct{}
 
-	dirtyServices    map[*serviceRecord]struct{} // their held frontends may have changed since settled
-	conflictsChanged bool                        // rivals changed since settled
+	dirtyServices    map[*serviceRecord]struct{} // Services whose held frontends may have changed since clearChanges
+	conflictsChanged bool                        // the conflicts may have changed since clearChanges
 }
 
 func newClaimTable() claimTable {
@@ -39,35 +44,38 @@ func newClaimTable() claimTable {
 	}
 }
 
-// comparePriority compares two Services that want an address.
+// comparePriority orders two Services that compete for c. The result is negative if a wins.
 func (c claim) comparePriority(a, b *serviceRecord) int {
-	return cmp.Or(-model.CompareBool(c.isClusterIP(a), c.isClusterIP(b)),
-		-cmp.Compare(c.allocationRank(a), c.allocationRank(b)),
-		a.object.CompareAge(&b.object.Service))
+	byClusterIP := -model.CompareBool(c.isClusterIP(a), c.isClusterIP(b))
+	byAllocation := -cmp.Compare(c.allocationRank(a), c.allocationRank(b))
+	byAge := a.object.CompareAge(&b.object.Service)
+	return cmp.Or(byClusterIP, byAllocation, byAge)
 }
 
-// allocationRank ranks a Service by whether the address is in its load balancer status. A status that minato leaves to a
-// cloud controller ranks lower: its Service can change its ports without being moved to another address.
-func (c claim) allocationRank(r *serviceRecord) int {
+// allocationRank ranks a Service by whether the claimed address is in its load balancer status; higher wins. A status
+// written by a cloud controller ranks lower, because such a Service can change its ports without being moved to another
+// address.
+func (c claim) allocationRank(rec *serviceRecord) int {
 	switch {
-	case !slices.Contains(r.object.LoadBalancerAddrs, c.addr.Addr()):
+	case !slices.Contains(rec.object.LoadBalancerAddrs, c.addr.Addr()):
 		return 0
-	case r.object.LoadBalancer.StatusAuthor == model.AuthorCloud:
+	case rec.object.LoadBalancer.StatusAuthor == model.AuthorCloud:
 		return 1
 	}
 	return 2
 }
 
-func (c claim) isClusterIP(r *serviceRecord) bool {
-	return slices.Contains(r.object.ClusterIPs, c.addr.Addr())
+// isClusterIP reports whether the claimed address is a ClusterIP of the Service.
+func (c claim) isClusterIP(rec *serviceRecord) bool {
+	return slices.Contains(rec.object.ClusterIPs, c.addr.Addr())
 }
 
-// setSystemOwners replaces the addresses that belong to the cluster itself.
+// setSystemOwners replaces the addresses that the cluster itself uses, and marks the affected Services as dirty.
 func (t *claimTable) setSystemOwners(next map[claim]string) {
-	for _, all := range []map[claim]string{t.systemOwners, next} {
-		for k := range all {
-			if h := t.holders[k]; h != nil && t.systemOwners[k] != next[k] {
-				t.dirtyServices[h] = struct{}{}
+	for _, owners := range []map[claim]string{t.systemOwners, next} {
+		for c := range owners {
+			if holder := t.holders[c]; holder != nil && t.systemOwners[c] != next[c] {
+				t.dirtyServices[holder] = struct{}{}
 				t.conflictsChanged = true
 			}
 		}
@@ -75,106 +83,122 @@ func (t *claimTable) setSystemOwners(next map[claim]string) {
 	t.systemOwners = next
 }
 
-func (t *claimTable) addService(r *serviceRecord) {
-	t.dirtyServices[r] = struct{}{}
-	for _, f := range r.object.Frontends {
-		k := claim{f.Addr, f.Protocol}
-		t.conflictsChanged = t.conflictsChanged || t.systemOwners[k] != ""
-		h := t.holders[k]
-		if h == nil {
-			t.holders[k] = r
+// addService claims every frontend of a Service, displacing holders with a lower priority.
+func (t *claimTable) addService(rec *serviceRecord) {
+	t.dirtyServices[rec] = struct{}{}
+
+	for _, f := range rec.object.Frontends {
+		c := claim{f.Addr, f.Protocol}
+		t.conflictsChanged = t.conflictsChanged || t.systemOwners[c] != ""
+
+		holder := t.holders[c]
+		if holder == nil {
+			t.holders[c] = rec
 			continue
 		}
 
-		loser := r
-		if k.comparePriority(r, h) < 0 {
-			t.holders[k], loser = r, h
+		loser := rec
+		if c.comparePriority(rec, holder) < 0 {
+			t.holders[c] = rec
+			loser = holder
 		}
 
-		i, _ := slices.BinarySearchFunc(t.contenders[k], loser, k.comparePriority)
-		t.contenders[k] = slices.Insert(t.contenders[k], i, loser)
+		i, _ := slices.BinarySearchFunc(t.contenders[c], loser, c.comparePriority)
+		t.contenders[c] = slices.Insert(t.contenders[c], i, loser)
 		t.dirtyServices[loser] = struct{}{}
 		t.conflictsChanged = true
 	}
 }
 
-// removeService removes every claim of r. It must be called before r.object changes, because that decides the order.
-func (t *claimTable) removeService(r *serviceRecord) {
-	for _, f := range r.object.Frontends {
-		k := claim{f.Addr, f.Protocol}
-		t.conflictsChanged = t.conflictsChanged || t.systemOwners[k] != ""
-		waiting := t.contenders[k]
+// removeService releases every claim of a Service, and passes each address that it held to the next contender. It must
+// be called before rec.object changes, because that object determines the claims and their order.
+func (t *claimTable) removeService(rec *serviceRecord) {
+	for _, f := range rec.object.Frontends {
+		c := claim{f.Addr, f.Protocol}
+		t.conflictsChanged = t.conflictsChanged || t.systemOwners[c] != ""
+
+		waiting := t.contenders[c]
 		switch {
-		case t.holders[k] != r:
-			i := slices.Index(waiting, r)
+		case t.holders[c] != rec:
+			i := slices.Index(waiting, rec)
 			waiting = slices.Delete(waiting, i, i+1)
 		case len(waiting) == 0:
-			delete(t.holders, k)
+			delete(t.holders, c)
 			continue
 		default:
-			t.holders[k] = waiting[0]
+			t.holders[c] = waiting[0]
 			t.dirtyServices[waiting[0]] = struct{}{}
 			waiting = slices.Delete(waiting, 0, 1)
 		}
 
 		t.conflictsChanged = true
-		t.contenders[k] = waiting
+		t.contenders[c] = waiting
 		if len(waiting) == 0 {
-			delete(t.contenders, k)
+			delete(t.contenders, c)
 		}
 	}
 }
 
-// systemOwner is the part of the cluster that uses the address, empty where a Service may have it. A ClusterIP always belongs
-// to its Service, because agents that reach the API at the ClusterIP of Service kubernetes need the translation.
-func (t *claimTable) systemOwner(k claim) string {
-	if h := t.holders[k]; h != nil && k.isClusterIP(h) {
+// systemOwner returns the cluster component that uses the claimed address, or "" if a Service may use it. A ClusterIP
+// always belongs to its Service, because agents that reach the API through the Service "kubernetes" need its DNAT.
+func (t *claimTable) systemOwner(c claim) string {
+	if holder := t.holders[c]; holder != nil && c.isClusterIP(holder) {
 		return ""
 	}
-	return t.systemOwners[k]
+	return t.systemOwners[c]
 }
 
-// heldFrontends is the frontends of r that neither another Service nor the cluster itself holds.
-func (t *claimTable) heldFrontends(r *serviceRecord) []model.Frontend {
-	lost := func(f model.Frontend) bool {
-		k := claim{f.Addr, f.Protocol}
-		return t.holders[k] != r || t.systemOwner(k) != "" || t.losesToNodePort(k)
+// heldFrontends returns the frontends of a Service, except any that it lost to another Service or to the cluster.
+func (t *claimTable) heldFrontends(rec *serviceRecord) []model.Frontend {
+	isLost := func(f model.Frontend) bool {
+		c := claim{f.Addr, f.Protocol}
+		return t.holders[c] != rec || t.systemOwner(c) != "" || t.losesToNodePort(c)
 	}
-	if !slices.ContainsFunc(r.object.Frontends, lost) {
-		return r.object.Frontends
+
+	if !slices.ContainsFunc(rec.object.Frontends, isLost) {
+		return rec.object.Frontends
 	}
-	return slices.DeleteFunc(slices.Clone(r.object.Frontends), lost)
+	return slices.DeleteFunc(slices.Clone(rec.object.Frontends), isLost)
 }
 
+// listConflicts returns one Conflict for each address that a Service claims but does not get.
 func (t *claimTable) listConflicts() []model.Conflict {
 	conflicts := t.overlapConflicts()
-	for k, waiting := range t.contenders {
-		if t.systemOwner(k) != "" || t.losesToNodePort(k) {
+
+	// Addresses lost to another Service.
+	for c, losers := range t.contenders {
+		if t.systemOwner(c) != "" || t.losesToNodePort(c) {
 			continue
 		}
-		for _, r := range waiting {
+
+		winner := t.holders[c]
+		for _, loser := range losers {
 			conflicts = append(conflicts, model.Conflict{
-				Addr:      k.addr,
-				Protocol:  k.protocol,
-				Winner:    t.holders[k].name,
-				Loser:     r.name,
-				ClusterIP: k.isClusterIP(t.holders[k]),
-				Allocated: k.allocationRank(t.holders[k]) > k.allocationRank(r),
+				Addr:      c.addr,
+				Protocol:  c.protocol,
+				Winner:    winner.name,
+				Loser:     loser.name,
+				ClusterIP: c.isClusterIP(winner),
+				Allocated: c.allocationRank(winner) > c.allocationRank(loser),
 			})
 		}
 	}
 
-	for k, owner := range t.systemOwners {
-		if t.holders[k] == nil || t.systemOwner(k) == "" {
+	// Addresses lost to the cluster itself.
+	for c, owner := range t.systemOwners {
+		if t.holders[c] == nil || t.systemOwner(c) == "" {
 			continue
 		}
-		for _, r := range append([]*serviceRecord{t.holders[k]}, t.contenders[k]...) {
-			conflicts = append(conflicts, model.Conflict{Addr: k.addr, Protocol: k.protocol, System: owner, Loser: r.name})
+
+		losers := append([]*serviceRecord{t.holders[c]}, t.contenders[c]...)
+		for _, loser := range losers {
+			conflicts = append(conflicts, model.Conflict{Addr: c.addr, Protocol: c.protocol, System: owner, Loser: loser.name})
 		}
 	}
 	return conflicts
 }
 
+// clearChanges resets change tracking after the changes have been written to a snapshot.
 func (t *claimTable) clearChanges() {
 	t.dirtyServices = map[*serviceRecord]struct{}{} // a new map, because Go maps never shrink
 	t.conflictsChanged = false

@@ -10,13 +10,13 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// Conversion is the result of converting one API object. Read makes one.
+// Conversion is the result of converting one API object. Convert and Deleted return one.
 type Conversion[T any] struct {
 	name    model.ObjectName
 	value   T
-	usable  bool               // the object counts
-	failure *conversionFailure // the object is set aside
-	err     error              // see Converted
+	usable  bool               // value is valid and should be stored
+	failure *conversionFailure // set if the object must be quarantined
+	err     error              // see Converted.Err
 }
 
 // IsUsable implements Converted.
@@ -25,53 +25,67 @@ func (c Conversion[T]) IsUsable() bool { return c.usable }
 // Err implements Converted.
 func (c Conversion[T]) Err() error { return c.err }
 
-// conversionFailure is an API object that is too large, or whose conversion panicked.
+// conversionFailure describes an API object that is too large, or whose conversion panicked.
 type conversionFailure struct {
 	object metav1.Object
 	model.QuarantinedObject
 }
 
-// Convert converts an API object with one of the pure functions of this package. If that panics, or the object is too
-// large, Take sets it aside.
-func Convert[O metav1.Object, T any](o O, convert func(O) (T, bool)) Conversion[T] {
-	r := Deleted[T](model.NameOf(o))
+// Convert checks the size of an API object and converts it with convert, one of this package's pure functions. If the
+// object is too large or convert panics, the result records the failure, and Store quarantines the object.
+func Convert[O metav1.Object, T any](obj O, convert func(O) (T, bool)) Conversion[T] {
+	result := Conversion[T]{name: model.NameOf(obj)}
+
 	var err error
-	if p := guard.Run(func() {
-		if err = CheckSize(o); err == nil {
-			r.value, r.usable = convert(o)
+	panicErr := guard.Run(func() {
+		err = CheckSize(obj)
+		if err == nil {
+			result.value, result.usable = convert(obj)
 		}
-	}); p != nil {
-		if eventObject(o).Kind == "Secret" {
-			p.Value = "the message is left out, because it may quote the Secret"
+	})
+	if panicErr != nil {
+		if eventObject(obj).Kind == "Secret" {
+			panicErr.Value = "the message is left out, because it may quote the Secret"
 		}
-		err = panicError("read it", p)
+		err = panicError("read it", panicErr)
 	}
 
 	if err != nil {
-		r.err, r.failure = err, &conversionFailure{o, model.QuarantinedObject{Object: eventObject(o), Failure: err.Error()}}
+		result.err = err
+		result.failure = &conversionFailure{
+			object:            obj,
+			QuarantinedObject: model.QuarantinedObject{Object: eventObject(obj), Failure: err.Error()},
+		}
 	}
-	return r
+	return result
 }
 
-// panicError is the error for a panic during an action.
+// panicError wraps a recovered panic in an error that tells the user which action failed.
 func panicError(action string, p *guard.PanicError) error {
 	return fmt.Errorf("minato failed to %s, which is a bug (%w)", action, p)
 }
 
-// Deleted is the Reading of an object that was deleted.
+// Deleted returns a Conversion that makes Store delete the named object.
 func Deleted[T any](name model.ObjectName) Conversion[T] { return Conversion[T]{name: name} }
 
-// eventObject identifies an object for Events.
+// eventObject returns the reference by which Events identify an API object.
 func eventObject(obj metav1.Object) model.ConfigObject {
 	kind := kindName(obj)
-	object := model.ConfigObject{APIVersion: apiVersionForKind(kind), Kind: kind, Name: model.NameOf(obj), UID: string(obj.GetUID())}
-	if u, ok := obj.(interface{ GetAPIVersion() string }); ok && gateway.IsSupportedKind(u.GetAPIVersion(), kind) {
-		object.APIVersion = u.GetAPIVersion()
+	ref := model.ConfigObject{
+		APIVersion: apiVersionForKind(kind),
+		Kind:       kind,
+		Name:       model.NameOf(obj),
+		UID:        string(obj.GetUID()),
 	}
-	return object
+
+	versioned, ok := obj.(interface{ GetAPIVersion() string })
+	if ok && gateway.IsSupportedKind(versioned.GetAPIVersion(), kind) {
+		ref.APIVersion = versioned.GetAPIVersion()
+	}
+	return ref
 }
 
-// apiVersionForKind returns the group and version in which minato reads a kind of object.
+// apiVersionForKind returns the preferred group and version in which minato reads a kind.
 func apiVersionForKind(kind string) string {
 	for _, in := range DefaultInputs() {
 		if in.Name == kind {
@@ -81,51 +95,55 @@ func apiVersionForKind(kind string) string {
 	return "v1"
 }
 
-// Store puts a Reading into s, which is a field of b. An object that could not be read is set aside: its fallback is in
-// force until the next Reading.
-func Store[T any](b *Batch, s *Objects[T], r Conversion[T]) {
-	if r.failure == nil {
-		delete(b.quarantined[s], r.name)
+// Store applies a Conversion to objects, which must belong to b. If the conversion failed, the object is quarantined,
+// and a fallback replaces it until its next version is stored.
+func Store[T any](b *Batch, objects *Objects[T], c Conversion[T]) {
+	if c.failure == nil {
+		delete(b.quarantined[objects], c.name)
 	} else {
-		last, known := s.byName[r.name]
-		aside := r.failure.QuarantinedObject
-		r.value, r.usable, aside.Fallback = conversionFallback(r.failure.object, last, known)
-		if b.quarantined[s] == nil {
-			b.quarantined[s] = map[model.ObjectName]model.QuarantinedObject{}
+		last, hasLast := objects.byName[c.name]
+		entry := c.failure.QuarantinedObject
+		c.value, c.usable, entry.Fallback = conversionFallback(c.failure.object, last, hasLast)
+
+		if b.quarantined[objects] == nil {
+			b.quarantined[objects] = map[model.ObjectName]model.QuarantinedObject{}
 		}
-		b.quarantined[s][r.name] = aside
+		b.quarantined[objects][c.name] = entry
 	}
 
-	if r.usable {
-		s.Set(r.value)
+	if c.usable {
+		objects.Set(c.value)
 	} else {
-		s.Delete(r.name)
+		objects.Delete(c.name)
 	}
 }
 
-// StoreAll is Take for a complete list.
-func StoreAll[T any](b *Batch, s *Objects[T], all []Conversion[T]) {
-	delete(b.quarantined, s)
-	values := make([]T, 0, len(all))
-	for _, r := range all {
-		if r.failure != nil {
-			Store(b, s, r)
-			r.value, r.usable = s.byName[r.name]
+// StoreAll is like Store, but replaces all objects with a complete list.
+func StoreAll[T any](b *Batch, objects *Objects[T], conversions []Conversion[T]) {
+	delete(b.quarantined, objects)
+
+	values := make([]T, 0, len(conversions))
+	for _, c := range conversions {
+		if c.failure != nil {
+			Store(b, objects, c)
+			c.value, c.usable = objects.byName[c.name] // the fallback, if there is one
 		}
-		if r.usable {
-			values = append(values, r.value)
+		if c.usable {
+			values = append(values, c.value)
 		}
 	}
-	s.Replace(values)
+
+	objects.Replace(values)
 }
 
-// objectCollection is a pointer to Objects of any kind.
+// objectCollection is a *Objects[T] for any T.
 type objectCollection interface{ markAllChanged() }
 
+// markAllChanged records every object as newly added, so that the next commit joins all of them again.
 func (s *Objects[T]) markAllChanged() {
-	var none T
+	var zero T
 	clear(s.changed)
-	for n := range s.byName {
-		s.changed[n] = none
+	for name := range s.byName {
+		s.changed[name] = zero
 	}
 }

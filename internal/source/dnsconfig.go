@@ -8,14 +8,15 @@ import (
 	"minato/internal/model"
 )
 
-// The ConfigMaps of CoreDNS: the one of kubeadm, and the one that several distributions add.
+// The names of the CoreDNS ConfigMaps. kubeadm creates "coredns", and several distributions add "coredns-custom".
 const (
 	DNSConfigNamespace  = "kube-system"
 	DNSConfigName       = "coredns"
 	DNSConfigCustomName = "coredns-custom"
 )
 
-// RKE2DNSConfigName is RKE2's name for DNSConfigName. Commands look there too, but minato's own DNS does not.
+// RKE2DNSConfigName is the name of the CoreDNS ConfigMap in RKE2. The CLI commands read it too, but minato's DNS server
+// does not.
 const RKE2DNSConfigName = "rke2-coredns-rke2-coredns"
 
 var (
@@ -23,7 +24,7 @@ var (
 	customDNSConfig = model.ObjectName{Namespace: DNSConfigNamespace, Name: DNSConfigCustomName}
 )
 
-// DNSConfigMap is one of the ConfigMaps of CoreDNS.
+// DNSConfigMap holds the files of one CoreDNS ConfigMap.
 type DNSConfigMap struct {
 	name model.ObjectName
 	data map[string]string
@@ -31,20 +32,22 @@ type DNSConfigMap struct {
 
 func (c *DNSConfigMap) objectName() model.ObjectName { return c.name }
 
-// ConvertDNSConfigMap converts a ConfigMap of CoreDNS; ok is false for any other. It is pure.
+// ConvertDNSConfigMap converts a CoreDNS ConfigMap. ok is false for any other ConfigMap. It is pure.
 func ConvertDNSConfigMap(configMap *corev1.ConfigMap) (c *DNSConfigMap, ok bool) {
-	if configMap.Namespace != DNSConfigNamespace || (configMap.Name != DNSConfigName && configMap.Name != DNSConfigCustomName) {
+	name := model.NameOf(configMap)
+	if name != mainDNSConfig && name != customDNSConfig {
 		return nil, false
 	}
-	return &DNSConfigMap{model.NameOf(configMap), ConfigMapFiles(configMap)}, true
+	return &DNSConfigMap{name: name, data: ConfigMapFiles(configMap)}, true
 }
 
-// ConfigMapFiles returns the files that a volume with a ConfigMap has. kubectl puts a file that is not UTF-8 into
-// binaryData, even if only a comment is in another encoding. The caller must not change the result.
+// ConfigMapFiles returns the files that a pod sees when it mounts a ConfigMap. They include binaryData, because kubectl
+// stores a file there if any part of it, even a comment, is not UTF-8. The caller must not modify the result.
 func ConfigMapFiles(configMap *corev1.ConfigMap) map[string]string {
 	if len(configMap.BinaryData) == 0 {
 		return configMap.Data
 	}
+
 	files := map[string]string{}
 	maps.Copy(files, configMap.Data)
 	for name, content := range configMap.BinaryData {
@@ -53,7 +56,8 @@ func ConfigMapFiles(configMap *corev1.ConfigMap) map[string]string {
 	return files
 }
 
-// mergeDNSConfig joins the ConfigMaps, which are nil if there are none. Without any file there is no configuration.
+// mergeDNSConfig combines the two CoreDNS ConfigMaps, either of which may be nil. It returns nil if they contain no
+// files.
 func mergeDNSConfig(main, custom *DNSConfigMap) *model.DNSConfig {
 	config := &model.DNSConfig{Custom: map[string]string{}, ConfigMaps: map[string]string{}}
 	if main != nil {
@@ -64,17 +68,20 @@ func mergeDNSConfig(main, custom *DNSConfigMap) *model.DNSConfig {
 		if configMap == nil {
 			continue
 		}
-		for file, text := range configMap.data { // such as NodeHosts of k3s
-			config.Custom[file], config.ConfigMaps[file] = text, configMap.name.Name
+		for file, text := range configMap.data { // includes extra files, such as NodeHosts in k3s
+			config.Custom[file] = text
+			config.ConfigMaps[file] = configMap.name.Name
 		}
 	}
-
 	delete(config.Custom, "Corefile")
 	delete(config.ConfigMaps, "Corefile")
+
 	if config.Corefile == "" && len(config.Custom) == 0 {
 		return nil
 	}
-	if main == nil { // Events about the configuration as a whole need a ConfigMap that exists
+
+	// Events about the configuration as a whole must be attached to a ConfigMap that exists.
+	if main == nil {
 		config.ConfigMaps["Corefile"] = custom.name.Name
 	}
 	return config

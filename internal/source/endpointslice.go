@@ -12,12 +12,12 @@ import (
 	"minato/internal/model"
 )
 
-// SliceObject is one EndpointSlice and the Service that it belongs to.
+// SliceObject is a converted EndpointSlice, with the name of its Service.
 type SliceObject struct {
 	Service  model.ServiceName
 	Slice    *model.BackendSlice
-	Headless bool // kept from proxies by its author; see isHiddenFromProxies
-	Unusable bool // no Service gets it, for the reason in Findings
+	Headless bool // a label hides the slice from proxies; see isHiddenFromProxies
+	Unusable bool // the slice is ignored; Findings says why
 	Findings model.Findings
 }
 
@@ -26,9 +26,13 @@ func (s *SliceObject) objectName() model.ObjectName {
 }
 
 func (s *SliceObject) equal(other *SliceObject) bool {
-	return s.Service == other.Service && s.Headless == other.Headless && s.Unusable == other.Unusable &&
+	return s.Service == other.Service &&
+		s.Headless == other.Headless &&
+		s.Unusable == other.Unusable &&
 		slices.Equal(s.Findings, other.Findings) &&
-		s.Slice.IPv6 == other.Slice.IPv6 && s.Slice.ManagedBy == other.Slice.ManagedBy && s.Slice.Shares == other.Slice.Shares &&
+		s.Slice.IPv6 == other.Slice.IPv6 &&
+		s.Slice.ManagedBy == other.Slice.ManagedBy &&
+		s.Slice.Shares == other.Slice.Shares &&
 		slices.EqualFunc(s.Slice.Backends, other.Slice.Backends, sameBackend)
 }
 
@@ -39,18 +43,21 @@ func sameBackend(a, b model.Backend) bool {
 		slices.Equal(a.ForZones(), b.ForZones()) && slices.Equal(a.ForNodes(), b.ForNodes())
 }
 
-// ConvertEndpointSlice converts an API object. It is pure; ok is false for a slice that belongs to no Service. The
-// rules are kube-proxy's (k8s.io/kubernetes/pkg/proxy/endpointslicecache.go).
+// ConvertEndpointSlice converts an EndpointSlice by kube-proxy's rules (see
+// k8s.io/kubernetes/pkg/proxy/endpointslicecache.go). ok is false if the slice belongs to no Service. It is pure.
 func ConvertEndpointSlice(slice *discoveryv1.EndpointSlice) (out *SliceObject, ok bool) {
 	serviceName := slice.Labels[discoveryv1.LabelServiceName]
 	if serviceName == "" {
 		return nil, false
 	}
 
-	converted := &model.BackendSlice{Name: slice.Name, IPv6: slice.AddressType == discoveryv1.AddressTypeIPv6, ManagedBy: sliceManager(slice)}
 	out = &SliceObject{
-		Service:  model.ServiceName{Namespace: slice.Namespace, Name: serviceName},
-		Slice:    converted,
+		Service: model.ServiceName{Namespace: slice.Namespace, Name: serviceName},
+		Slice: &model.BackendSlice{
+			Name:      slice.Name,
+			IPv6:      slice.AddressType == discoveryv1.AddressTypeIPv6,
+			ManagedBy: sliceManager(slice),
+		},
 		Headless: isHiddenFromProxies(slice),
 	}
 	if slice.AddressType == discoveryv1.AddressTypeFQDN {
@@ -60,67 +67,79 @@ func ConvertEndpointSlice(slice *discoveryv1.EndpointSlice) (out *SliceObject, o
 		return out, true
 	}
 
+	triggerTime := slice.Annotations[corev1.EndpointsLastChangeTriggerTime]
+	if t, err := time.Parse(time.RFC3339Nano, triggerTime); err == nil {
+		out.Slice.TriggeredAt = t
+	}
+	out.Slice.Shares = slice.Annotations[SharesAnnotation]
+
 	var warnings model.Warnings
-	if t, err := time.Parse(time.RFC3339Nano, slice.Annotations[corev1.EndpointsLastChangeTriggerTime]); err == nil {
-		converted.TriggeredAt = t
-	}
-
-	converted.Shares = slice.Annotations[SharesAnnotation]
-	ports := convertSlicePorts(slice.Ports)
-	converted.Backends = make([]model.Backend, 0, len(slice.Endpoints)*len(ports))
-	for i := range slice.Endpoints {
-		b, addr, ok := convertEndpoint(slice, &slice.Endpoints[i], converted.IPv6, &warnings)
-		if !ok {
-			continue
-		}
-		for _, p := range ports {
-			b.Addr = netip.AddrPortFrom(addr, p.number)
-			b.Protocol = p.protocol
-			b.PortName = p.name
-			converted.Backends = append(converted.Backends, b)
-		}
-	}
-
+	out.Slice.Backends = convertBackends(slice, &warnings)
 	out.Findings = warnings.All()
 	return out, true
 }
 
-// sliceManager names who keeps a slice up to date. The copy of an Endpoints object that was made for a selector counts as
-// the selector's: when the Service loses its selector, both stay behind.
+// convertBackends returns one backend for each combination of a valid endpoint and a port of an EndpointSlice.
+func convertBackends(slice *discoveryv1.EndpointSlice, warnings *model.Warnings) []model.Backend {
+	ports := convertSlicePorts(slice.Ports)
+	backends := make([]model.Backend, 0, len(slice.Endpoints)*len(ports))
+
+	for i := range slice.Endpoints {
+		backend, addr, ok := convertEndpoint(slice, &slice.Endpoints[i], warnings)
+		if !ok {
+			continue
+		}
+		for _, port := range ports {
+			backend.Addr = netip.AddrPortFrom(addr, port.number)
+			backend.Protocol = port.protocol
+			backend.PortName = port.name
+			backends = append(backends, backend)
+		}
+	}
+	return backends
+}
+
+// sliceManager returns the controller that manages an EndpointSlice. A slice that mirrors a selector-generated
+// Endpoints object counts as managed by the selector controller, because both are left behind when the Service loses
+// its selector.
 func sliceManager(slice *discoveryv1.EndpointSlice) string {
 	manager := slice.Labels[discoveryv1.LabelManagedBy]
-	if manager == model.MirroringController && slice.Labels["endpoints.kubernetes.io/managed-by"] == "endpoint-controller" {
+	endpointsManager := slice.Labels["endpoints.kubernetes.io/managed-by"]
+	if manager == model.MirroringController && endpointsManager == "endpoint-controller" {
 		return model.SelectorController
 	}
 	return manager
 }
 
-// isHiddenFromProxies reports whether the author of a slice has kept it from proxies by the label
-// service.kubernetes.io/headless. Upstream's controllers set that label too, but do not remove it when a headless
-// Service gets a ClusterIP: on their slices it says nothing, because the Service itself says whether it is headless.
+// isHiddenFromProxies reports whether the label service.kubernetes.io/headless hides an EndpointSlice from proxies. The
+// label is ignored on slices of the built-in controllers, which do not remove it when a headless Service gets a
+// ClusterIP. For these slices, the Service itself says whether it is headless.
 func isHiddenFromProxies(slice *discoveryv1.EndpointSlice) bool {
 	_, headless := slice.Labels[corev1.IsHeadlessService]
 	manager := slice.Labels[discoveryv1.LabelManagedBy]
 	return headless && manager != model.SelectorController && manager != model.MirroringController
 }
 
+// slicePort is a valid port of an EndpointSlice.
 type slicePort struct {
 	name     string
 	number   uint16
 	protocol model.Protocol
 }
 
-// convertSlicePorts are the ports with a name and a number. Without any, endpoints are kept with port 0 and no protocol,
-// which joins no frontend: a headless Service without ports has its addresses in DNS only.
+// convertSlicePorts returns the ports that have a name, a valid number and a known protocol. If there are none, it
+// returns one zero port, which matches no frontend. That keeps the endpoints of a headless Service without ports
+// available to DNS.
 func convertSlicePorts(apiPorts []discoveryv1.EndpointPort) []slicePort {
 	ports := make([]slicePort, 0, len(apiPorts))
 	for _, p := range apiPorts {
 		if p.Name == nil || p.Port == nil {
 			continue
 		}
+
 		protocol, known := ParseProtocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP))
 		if number, ok := model.PortNumber(*p.Port); ok && known {
-			ports = append(ports, slicePort{*p.Name, number, protocol})
+			ports = append(ports, slicePort{name: *p.Name, number: number, protocol: protocol})
 		}
 	}
 
@@ -130,18 +149,21 @@ func convertSlicePorts(apiPorts []discoveryv1.EndpointPort) []slicePort {
 	return ports
 }
 
-// convertEndpoint converts what the backends of all ports of an endpoint share. Only its first address counts: the API
-// gives no meaning to others.
-func convertEndpoint(slice *discoveryv1.EndpointSlice, endpoint *discoveryv1.Endpoint, ipv6 bool, warnings *model.Warnings) (model.Backend,
-	netip.Addr, bool) {
+// convertEndpoint returns an endpoint's address, and a backend with the fields that are the same for all ports. Only
+// the first address is used, because the API defines no meaning for the others.
+func convertEndpoint(
+	slice *discoveryv1.EndpointSlice, endpoint *discoveryv1.Endpoint, warnings *model.Warnings,
+) (model.Backend, netip.Addr, bool) {
 	if len(endpoint.Addresses) == 0 {
 		warnings.Addf("EndpointSlice %s has an endpoint without an address", slice.Name)
 		return model.Backend{}, netip.Addr{}, false
 	}
 
+	wantIPv6 := slice.AddressType == discoveryv1.AddressTypeIPv6
 	addr, ok := parseAddr(endpoint.Addresses[0])
-	if !ok || addr.Is6() != ipv6 {
-		warnings.Addf("EndpointSlice %s has an endpoint %q, which is not an %s address", slice.Name, endpoint.Addresses[0], slice.AddressType)
+	if !ok || addr.Is6() != wantIPv6 {
+		warnings.Addf("EndpointSlice %s has an endpoint %q, which is not an %s address", slice.Name,
+			endpoint.Addresses[0], slice.AddressType)
 		return model.Backend{}, netip.Addr{}, false
 	}
 
@@ -153,17 +175,17 @@ func convertEndpoint(slice *discoveryv1.EndpointSlice, endpoint *discoveryv1.End
 		NodeName:    ptr.Deref(endpoint.NodeName, ""),
 		Zone:        ptr.Deref(endpoint.Zone, ""),
 	}
-	if t := endpoint.TargetRef; t != nil && t.Kind == "Pod" {
-		backend.Pod = t.Namespace + "/" + t.Name
+	if ref := endpoint.TargetRef; ref != nil && ref.Kind == "Pod" {
+		backend.Pod = ref.Namespace + "/" + ref.Name
 	}
 
-	if h := endpoint.Hints; h != nil {
+	if hints := endpoint.Hints; hints != nil {
 		backend.Hints = new(model.Hints)
-		for _, z := range h.ForZones {
-			backend.Hints.Zones = append(backend.Hints.Zones, z.Name)
+		for _, zone := range hints.ForZones {
+			backend.Hints.Zones = append(backend.Hints.Zones, zone.Name)
 		}
-		for _, n := range h.ForNodes {
-			backend.Hints.Nodes = append(backend.Hints.Nodes, n.Name)
+		for _, node := range hints.ForNodes {
+			backend.Hints.Nodes = append(backend.Hints.Nodes, node.Name)
 		}
 	}
 	return backend, addr, true

@@ -16,114 +16,130 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// A fallback is in force while an object is set aside. Usually it is the last good version. But that version must not
-// let in clients whom the newest one may keep out, and without it, the object's addresses and paths must not go to
-// others.
+// A fallback replaces an object while it is quarantined. Usually the fallback is the last good version, with two
+// exceptions. The last good version must not admit clients that the newest version may block. And if there is no good
+// version, the object's addresses and paths must not pass to other objects.
 
-// The values of model.QuarantinedObject.Instead.
+// Descriptions of the fallbacks for users, stored in model.QuarantinedObject.Fallback.
 const (
-	fallbackLastGood           = "its last good version stays in force"
-	fallbackNoEffect           = "it has no effect"
-	fallbackCloseLoadBalancers = "its last good version stays in force, except at its load balancer addresses, which are closed"
-	fallbackClosePaths         = "its paths answer 503"
-	fallbackCloseHosts         = "its hosts answer 503"
-	fallbackCloseBasicAuth     = "the Ingresses that use its passwords answer 503"
-	fallbackCloseClass         = "the Ingresses that it may protect answer 503"
+	fallbackLastGood   = "its last good version stays in force"
+	fallbackNoEffect   = "it has no effect"
+	fallbackCloseVIPs  = "its last good version stays in force, except at its load balancer addresses, which are closed"
+	fallbackClosePaths = "its paths answer 503"
+	fallbackCloseHosts = "its hosts answer 503"
+	fallbackCloseAuth  = "the Ingresses that use its passwords answer 503"
+	fallbackCloseClass = "the Ingresses that it may protect answer 503"
 )
 
 var errQuarantined = errors.New("it is set aside, because minato cannot read it")
 
-// conversionFallback returns the fallback for an object that could not be read; ok is false if there is none. last is
-// the version in force, if one is known.
-func conversionFallback[T any](o metav1.Object, last T, known bool) (v T, ok bool, instead string) {
-	var special any
-	// A panic in here leaves the last good version.
-	guard.Run(func() { special, instead = kindSpecificFallback(o, last, known) })
-	if v, ok = special.(T); ok {
-		return v, true, instead
+// conversionFallback returns the fallback for an object that could not be converted, and its description. ok is false
+// if there is no fallback. last is the version in use, and is valid only if hasLast is true.
+func conversionFallback[T any](obj metav1.Object, last T, hasLast bool) (value T, ok bool, description string) {
+	// If this panics too, the last good version is used.
+	var specific any
+	guard.Run(func() { specific, description = kindSpecificFallback(obj, last, hasLast) })
+
+	if value, ok := specific.(T); ok {
+		return value, true, description
 	}
-	return last, known, describeDefaultFallback(known)
+	return last, hasLast, describeDefaultFallback(hasLast)
 }
 
-func describeDefaultFallback(known bool) string {
-	if known {
+// describeDefaultFallback describes the usual fallback: the last good version if there is one, or else nothing.
+func describeDefaultFallback(hasLast bool) string {
+	if hasLast {
 		return fallbackLastGood
 	}
 	return fallbackNoEffect
 }
 
-// kindSpecificFallback returns a value of the same type as last, or nil if the last good version, or else nothing, is right.
-func kindSpecificFallback(o metav1.Object, last any, known bool) (fallback any, instead string) {
-	name := model.NameOf(o)
-	instead = describeDefaultFallback(known)
+// kindSpecificFallback returns the fallback for an object whose kind needs special handling. The result has the same
+// type as last. It is nil if the default applies, which is to keep the last good version, if any.
+func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback any, description string) {
+	name := model.NameOf(obj)
+	description = describeDefaultFallback(hasLast)
+
 	switch last := last.(type) {
 	case *ServiceObject:
-		api := o.(*corev1.Service)
-		newest := &model.Service{Name: name}
-		w := new(model.Warnings)
-		parseLoadBalancerStatus(newest, api.Status.LoadBalancer.Ingress, w)
-		if !known {
-			return &ServiceObject{*placeholderService(newest)}, instead
-		}
-		read := func() { newest.SourceRanges = parseSourceRanges(api.Spec.LoadBalancerSourceRanges, w) }
-		if guard.Run(read) != nil || mayRestrictClients(newest, &last.Service) {
-			return &ServiceObject{*withoutLoadBalancerFrontends(&last.Service)}, fallbackCloseLoadBalancers
-		}
+		return serviceFallback(obj.(*corev1.Service), last, hasLast)
 	case *model.Ingress:
-		if api := o.(*networkingv1.Ingress); ingress.MayRestrictAccess(api) {
-			return failClosedIngress(api)
+		if ing := obj.(*networkingv1.Ingress); ingress.MayRestrictAccess(ing) {
+			return failClosedIngress(ing)
 		}
-	case *PasswordObject: // a user may have been removed
-		return MissingPasswordSecret(name, errQuarantined), fallbackCloseBasicAuth
-	case *NginxConfigMap: // it may ask for protection
-		g := nginx.ParseConfigMap(name, nil)
-		g.AccessControlKeys = []string{"all of them (the ConfigMap is set aside)"}
-		g.FailClosed.All = g.AccessControlKeys
-		return &NginxConfigMap{Name: name, labels: o.GetLabels(), global: g}, fallbackCloseClass
-	case *metallb.PoolConfig: // for an error, the last valid version stays
-		return &metallb.PoolConfig{Name: name, UID: string(o.GetUID()), Err: errQuarantined}, instead
+	case *PasswordObject: // the new version may remove a user
+		return MissingPasswordSecret(name, errQuarantined), fallbackCloseAuth
+	case *NginxConfigMap: // the new version may restrict access
+		global := nginx.ParseConfigMap(name, nil)
+		global.AccessControlKeys = []string{"all of them (the ConfigMap is set aside)"}
+		global.FailClosed.All = global.AccessControlKeys
+		return &NginxConfigMap{Name: name, labels: obj.GetLabels(), global: global}, fallbackCloseClass
+	case *metallb.PoolConfig: // package metallb keeps the last valid version of an object that has an error
+		return &metallb.PoolConfig{Name: name, UID: string(obj.GetUID()), Err: errQuarantined}, description
 	case *metallb.PoolObject:
-		return metallb.InvalidPool(eventObject(o), errQuarantined), instead
+		return metallb.InvalidPool(eventObject(obj), errQuarantined), description
 	case *metallb.AdvertisementObject:
-		return metallb.InvalidAdvertisement(eventObject(o), errQuarantined), instead
+		return metallb.InvalidAdvertisement(eventObject(obj), errQuarantined), description
 	case *metallb.BGPObject:
-		return metallb.InvalidBGPObject(eventObject(o), errQuarantined), instead
+		return metallb.InvalidBGPObject(eventObject(obj), errQuarantined), description
 	case *SecretObject:
-		if !known {
-			return MissingSecret(name, errQuarantined), instead
+		if !hasLast {
+			return MissingSecret(name, errQuarantined), description
 		}
 	case *HeadersObject:
-		if !known {
-			return MissingHeadersConfigMap(name, errQuarantined), instead
+		if !hasLast {
+			return MissingHeadersConfigMap(name, errQuarantined), description
 		}
 	case *model.Node:
-		if !known {
-			conditions := corev1.NodeStatus{Conditions: o.(*corev1.Node).Status.Conditions}
-			return placeholderNode(ConvertNode(&corev1.Node{
+		if !hasLast {
+			node := ConvertNode(&corev1.Node{
 				ObjectMeta: metav1.ObjectMeta{Name: name.Name},
-				Status:     conditions,
-			})), instead
+				Status:     corev1.NodeStatus{Conditions: obj.(*corev1.Node).Status.Conditions},
+			})
+			return placeholderNode(node), description
 		}
 	}
 	return nil, ""
 }
 
-// placeholderService only keeps other Services from the load balancer addresses of s.
+// serviceFallback returns the *ServiceObject that replaces a Service which could not be converted, or nil if the last
+// good version is safe to keep.
+func serviceFallback(svc *corev1.Service, last *ServiceObject, hasLast bool) (fallback any, description string) {
+	newest := &model.Service{Name: model.NameOf(svc)}
+	warnings := new(model.Warnings)
+	parseLoadBalancerStatus(newest, svc.Status.LoadBalancer.Ingress, warnings)
+	if !hasLast {
+		return &ServiceObject{*placeholderService(newest)}, fallbackNoEffect
+	}
+
+	panicErr := guard.Run(func() {
+		newest.SourceRanges = parseSourceRanges(svc.Spec.LoadBalancerSourceRanges, warnings)
+	})
+	if panicErr != nil || mayRestrictClients(newest, &last.Service) {
+		return &ServiceObject{*withoutLoadBalancerFrontends(&last.Service)}, fallbackCloseVIPs
+	}
+	return nil, ""
+}
+
+// placeholderService returns a Service that serves nothing, but keeps the load balancer addresses of svc from being
+// allocated to other Services.
 func placeholderService(svc *model.Service) *model.Service {
 	return &model.Service{Name: svc.Name, LoadBalancerAddrs: svc.LoadBalancerAddrs}
 }
 
-// placeholderNode only says whether n is ready, because the start of a cluster waits for that.
-func placeholderNode(n *model.Node) *model.Node {
-	return &model.Node{Name: n.Name, Ready: n.Ready, NoLoadBalancers: true}
+// placeholderNode returns a Node that keeps only the name and readiness of node, because cluster startup waits for
+// nodes to be ready.
+func placeholderNode(node *model.Node) *model.Node {
+	return &model.Node{Name: node.Name, Ready: node.Ready, NoLoadBalancers: true}
 }
 
-// mayRestrictClients reports whether the newest version of a Service may keep out clients that the last good one lets in.
+// mayRestrictClients reports whether the newest version of a Service may block clients that the last good one admits.
 func mayRestrictClients(newest, lastGood *model.Service) bool {
 	return len(newest.SourceRanges) > 0 && !slices.Equal(newest.SourceRanges, lastGood.SourceRanges)
 }
 
-// withoutLoadBalancerFrontends returns s without the frontends to which source ranges apply.
+// withoutLoadBalancerFrontends returns a copy of svc without its load balancer frontends, the only ones to which source
+// ranges apply.
 func withoutLoadBalancerFrontends(svc *model.Service) *model.Service {
 	out := *svc
 	out.Frontends = slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
@@ -132,77 +148,94 @@ func withoutLoadBalancerFrontends(svc *model.Service) *model.Service {
 	return &out
 }
 
-// failClosedIngress closes the paths of an Ingress that could not be read, or else its hosts.
-func failClosedIngress(o *networkingv1.Ingress) (closed *model.Ingress, instead string) {
-	plain := ingress.KeepRoutingAnnotations(o)
-	var i *model.Ingress
-	guard.Run(func() { // after a panic, i is nil
-		if CheckSize(plain) == nil {
-			i = ingress.Convert(plain)
+// failClosedIngress returns a fallback that answers 503 for an Ingress that could not be converted. It covers only the
+// paths of the Ingress if that is possible and sufficient, and otherwise its entire hosts.
+func failClosedIngress(ing *networkingv1.Ingress) (closed *model.Ingress, description string) {
+	routingOnly := ingress.KeepRoutingAnnotations(ing)
+	var converted *model.Ingress
+	guard.Run(func() { // after a panic, converted stays nil
+		if CheckSize(routingOnly) == nil {
+			converted = ingress.Convert(routingOnly)
 		}
 	})
 
-	if i != nil && !ingress.MayRestrictHosts(o) {
-		return ingress.FailClosedPaths(i), fallbackClosePaths
+	if converted == nil {
+		return ingress.FailClosedHosts(hostsOnlyIngress(ing)), fallbackCloseHosts
 	}
-
-	if i == nil {
-		i = &model.Ingress{
-			Name:    model.NameOf(o),
-			UID:     string(o.UID),
-			Created: o.CreationTimestamp.Time,
-			Class:   ingress.ClassName(o),
-		}
-		for _, r := range o.Spec.Rules[:min(maxHosts, len(o.Spec.Rules))] {
-			i.Rules = append(i.Rules, model.IngressRule{Host: strings.ToLower(r.Host)})
-		}
-		if o.Spec.DefaultBackend != nil {
-			i.DefaultBackend = &model.IngressBackend{}
-		}
+	if ingress.MayRestrictHosts(ing) {
+		return ingress.FailClosedHosts(converted), fallbackCloseHosts
 	}
-	return ingress.FailClosedHosts(i), fallbackCloseHosts
+	return ingress.FailClosedPaths(converted), fallbackClosePaths
 }
 
-// fallback is a version of a part that may take the place of one whose plan panics.
+// hostsOnlyIngress converts only the identity, class and hosts of an Ingress, and whether it has a default backend.
+func hostsOnlyIngress(ing *networkingv1.Ingress) *model.Ingress {
+	out := &model.Ingress{
+		Name:    model.NameOf(ing),
+		UID:     string(ing.UID),
+		Created: ing.CreationTimestamp.Time,
+		Class:   ingress.ClassName(ing),
+	}
+
+	numRules := min(maxHosts, len(ing.Spec.Rules))
+	for _, rule := range ing.Spec.Rules[:numRules] {
+		out.Rules = append(out.Rules, model.IngressRule{Host: strings.ToLower(rule.Host)})
+	}
+	if ing.Spec.DefaultBackend != nil {
+		out.DefaultBackend = &model.IngressBackend{}
+	}
+	return out
+}
+
+// fallback is a candidate replacement for a snapshot part whose planning panics.
 type fallback struct {
 	apply       func(*model.Editor)
 	description string
 }
 
-// planFallbacks returns the fallbacks for a part, the best one first. good has its last good version, if any.
-func planFallbacks(p model.SnapshotPart, newest, good *model.Snapshot) []fallback {
-	service := func(s *model.Service, instead string) []fallback {
-		return []fallback{{func(e *model.Editor) { e.SetService(s) }, instead}}
+// planFallbacks returns the candidate replacements for a snapshot part whose planning panics, best first. lastGood
+// contains the part's last good version, if there is one.
+func planFallbacks(part model.SnapshotPart, newest, lastGood *model.Snapshot) []fallback {
+	useService := func(svc *model.Service, description string) fallback {
+		return fallback{apply: func(e *model.Editor) { e.SetService(svc) }, description: description}
+	}
+	useIngress := func(ing *model.Ingress, description string) fallback {
+		return fallback{apply: func(e *model.Editor) { e.SetIngress(ing) }, description: description}
 	}
 
-	closed := func(i *model.Ingress, instead string) fallback {
-		return fallback{func(e *model.Editor) { e.SetIngress(i) }, instead}
-	}
-
-	switch p.Kind {
+	switch part.Kind {
 	case model.ServicePart:
-		s, last := newest.Service(p.Name), good.Service(p.Name)
+		svc := newest.Service(part.Name)
+		last := lastGood.Service(part.Name)
 		switch {
-		case s != nil && last == nil:
-			return service(placeholderService(s), fallbackNoEffect)
-		case s != nil && mayRestrictClients(s, last):
-			return service(withoutLoadBalancerFrontends(last), fallbackCloseLoadBalancers)
+		case svc != nil && last == nil:
+			return []fallback{useService(placeholderService(svc), fallbackNoEffect)}
+		case svc != nil && mayRestrictClients(svc, last):
+			return []fallback{useService(withoutLoadBalancerFrontends(last), fallbackCloseVIPs)}
 		}
+
 	case model.IngressPart:
-		i, last := newest.Ingress(p.Name), good.Ingress(p.Name)
-		if i == nil || (!i.RestrictsAccess() && i.Policy().StaticResponse == nil) {
-			break
+		ing := newest.Ingress(part.Name)
+		if ing == nil || (!ing.RestrictsAccess() && ing.Policy().StaticResponse == nil) {
+			return nil
 		}
-		all := []fallback{closed(ingress.FailClosedPaths(i), fallbackClosePaths), closed(ingress.FailClosedHosts(i), fallbackCloseHosts)}
-		if last != nil {
-			all = append(all, closed(ingress.FailClosedPaths(last), fallbackClosePaths))
+		candidates := []fallback{
+			useIngress(ingress.FailClosedPaths(ing), fallbackClosePaths),
+			useIngress(ingress.FailClosedHosts(ing), fallbackCloseHosts),
 		}
-		return all
-	case model.GatewayPart: // its last good version may rest on a grant that is gone
-		return []fallback{{func(e *model.Editor) { e.CopyParts(model.EmptySnapshot(), p) }, fallbackNoEffect}}
+		if last := lastGood.Ingress(part.Name); last != nil {
+			candidates = append(candidates, useIngress(ingress.FailClosedPaths(last), fallbackClosePaths))
+		}
+		return candidates
+
+	case model.GatewayPart: // the last good version may depend on a ReferenceGrant that was deleted
+		removePart := func(e *model.Editor) { e.CopyParts(model.EmptySnapshot(), part) }
+		return []fallback{{apply: removePart, description: fallbackNoEffect}}
+
 	case model.NodePart:
-		if n := newest.NodeByName(p.Name.Name); n != nil && good.NodeByName(n.Name) == nil {
-			return []fallback{{func(e *model.Editor) { e.SetNode(placeholderNode(n)) }, fallbackNoEffect}}
+		if node := newest.NodeByName(part.Name.Name); node != nil && lastGood.NodeByName(node.Name) == nil {
+			usePlaceholder := func(e *model.Editor) { e.SetNode(placeholderNode(node)) }
+			return []fallback{{apply: usePlaceholder, description: fallbackNoEffect}}
 		}
 	}
 	return nil

@@ -9,9 +9,11 @@ import (
 	"minato/internal/model"
 )
 
-// parseLoadBalancerStatus reads status.loadBalancer.ingress, and returns the addresses that nodes answer for. An address with
-// ipMode Proxy has a machine of its own in front (KEP-1860), and nodes cannot answer for a host name.
-func parseLoadBalancerStatus(svc *model.Service, entries []corev1.LoadBalancerIngress, warnings *model.Warnings) []netip.Addr {
+// parseLoadBalancerStatus copies status.loadBalancer.ingress into svc, and returns the addresses that nodes must serve.
+// These exclude host names, and addresses with ipMode Proxy, which an external proxy serves (KEP-1860).
+func parseLoadBalancerStatus(
+	svc *model.Service, entries []corev1.LoadBalancerIngress, warnings *model.Warnings,
+) []netip.Addr {
 	var vips []netip.Addr
 	for _, entry := range entries {
 		if entry.Hostname != "" {
@@ -28,14 +30,15 @@ func parseLoadBalancerStatus(svc *model.Service, entries []corev1.LoadBalancerIn
 		}
 
 		svc.LoadBalancerAddrs = append(svc.LoadBalancerAddrs, addr)
-		vip := entry.IPMode == nil || *entry.IPMode == corev1.LoadBalancerIPModeVIP
-		if vip && checkExternalAddr(svc, "load balancer address", addr, warnings) {
+		isVIP := entry.IPMode == nil || *entry.IPMode == corev1.LoadBalancerIPModeVIP
+		if isVIP && checkExternalAddr(svc, "load balancer address", addr, warnings) {
 			vips = append(vips, addr)
 		}
 	}
 	return vips
 }
 
+// parseExternalIPs returns the usable addresses in spec.externalIPs, and adds a warning for each of the others.
 func parseExternalIPs(svc *model.Service, ips []string, warnings *model.Warnings) []netip.Addr {
 	var addrs []netip.Addr
 	for _, ip := range ips {
@@ -51,8 +54,9 @@ func parseExternalIPs(svc *model.Service, ips []string, warnings *model.Warnings
 	return addrs
 }
 
-// checkExternalAddr reports whether a Service can have an external address. It refuses addresses with a meaning on one machine
-// only, and those of an IP family that the Service does not have: IPv4 backends never serve an IPv6 frontend.
+// checkExternalAddr reports whether a Service can use an external address, and adds a warning if it cannot. It rejects
+// addresses that only have local meaning, such as loopback. It also rejects an IP family that the Service lacks,
+// because IPv4 backends never serve an IPv6 frontend.
 func checkExternalAddr(svc *model.Service, field string, addr netip.Addr, warnings *model.Warnings) bool {
 	if reason := unusableAddrReason(addr); reason != "" {
 		warnings.Addf("%s %s cannot be used, because it is %s", field, addr, reason)
@@ -65,42 +69,44 @@ func checkExternalAddr(svc *model.Service, field string, addr netip.Addr, warnin
 	return true
 }
 
+// hasClusterIPFamily reports whether svc has a ClusterIP of the given IP family.
 func hasClusterIPFamily(svc *model.Service, ipv6 bool) bool {
 	return slices.ContainsFunc(svc.ClusterIPs, func(a netip.Addr) bool { return a.Is6() == ipv6 })
 }
 
-// buildFrontends lists the addresses of a proxied Service, each once. An address of both a load balancer and an externalIP
-// counts as the load balancer's, so that loadBalancerSourceRanges apply to it.
-func buildFrontends(svc *model.Service, balancers, externals []netip.Addr) []model.Frontend {
-	var out []model.Frontend
+// buildFrontends returns the frontends of a proxied Service, without duplicates. An address that is both a load
+// balancer address and an externalIP counts as the former, so that loadBalancerSourceRanges apply to it.
+func buildFrontends(svc *model.Service, loadBalancerIPs, externalIPs []netip.Addr) []model.Frontend {
+	const ipv4, ipv6 = false, true
+
+	var frontends []model.Frontend
 	seen := map[claim]bool{}
-	for _, p := range svc.Ports {
-		add := func(kind model.FrontendKind, a netip.Addr, port uint16) {
-			f := model.Frontend{Addr: netip.AddrPortFrom(a, port), Protocol: p.Protocol, Kind: kind, PortName: p.Name}
-			if k := (claim{f.Addr, f.Protocol}); !seen[k] {
-				seen[k] = true
-				out = append(out, f)
+	for _, port := range svc.Ports {
+		add := func(kind model.FrontendKind, addr netip.Addr, number uint16) {
+			c := claim{netip.AddrPortFrom(addr, number), port.Protocol}
+			if !seen[c] {
+				seen[c] = true
+				frontends = append(frontends, model.Frontend{Addr: c.addr, Protocol: c.protocol, Kind: kind, PortName: port.Name})
 			}
 		}
 
-		for _, a := range svc.ClusterIPs {
-			add(model.ClusterIP, a, p.Port)
+		for _, addr := range svc.ClusterIPs {
+			add(model.ClusterIP, addr, port.Port)
 		}
 
-		if p.NodePort != 0 && hasClusterIPFamily(svc, false) {
-			add(model.NodePort, netip.IPv4Unspecified(), p.NodePort)
+		if port.NodePort != 0 && hasClusterIPFamily(svc, ipv4) {
+			add(model.NodePort, netip.IPv4Unspecified(), port.NodePort)
 		}
-		if p.NodePort != 0 && hasClusterIPFamily(svc, true) {
-			add(model.NodePort, netip.IPv6Unspecified(), p.NodePort)
-		}
-
-		for _, a := range balancers {
-			add(model.LoadBalancer, a, p.Port)
+		if port.NodePort != 0 && hasClusterIPFamily(svc, ipv6) {
+			add(model.NodePort, netip.IPv6Unspecified(), port.NodePort)
 		}
 
-		for _, a := range externals {
-			add(model.ExternalIP, a, p.Port)
+		for _, addr := range loadBalancerIPs {
+			add(model.LoadBalancer, addr, port.Port)
+		}
+		for _, addr := range externalIPs {
+			add(model.ExternalIP, addr, port.Port)
 		}
 	}
-	return out
+	return frontends
 }

@@ -16,184 +16,217 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// GatewayObjects has the objects of the Gateway API by their kinds. Until Await, a kind counts as listed, so a process
-// that does not read it waits for nothing.
+// GatewayObjects holds the Gateway API objects by kind. Every kind counts as listed until RequireInitialList is called,
+// so a process that does not read these objects never waits for them.
 type GatewayObjects map[string]*Objects[*gateway.Object]
 
-// ConvertGatewayObject converts an object of any of gateway.AllKinds.
+// ConvertGatewayObject converts an object whose kind is one of gateway.AllKinds.
 func ConvertGatewayObject(u *unstructured.Unstructured) (*gateway.Object, error) {
 	return gateway.Convert(u, ingress.RestrictsAccess)
 }
 
-// convertGatewayInput ignores an object that does not fit the types. It comes from a definition that is not upstream's.
-func convertGatewayInput(u *unstructured.Unstructured) (_ *gateway.Object, misfit error) {
-	switch o, err := ConvertGatewayObject(u); {
-	case err != nil:
+// convertGatewayInput converts a Gateway API object. An object that does not match the Go types comes from a CRD other
+// than upstream's, and yields only an error. An object with unknown fields is returned with an error that names them.
+func convertGatewayInput(u *unstructured.Unstructured) (*gateway.Object, error) {
+	obj, err := ConvertGatewayObject(u)
+	if err != nil {
 		return nil, err
-	case o.Unknown != "":
-		return o, errors.New(o.Unknown)
-	default:
-		return o, nil
 	}
+	if obj.Unknown != "" {
+		return obj, errors.New(obj.Unknown)
+	}
+	return obj, nil
 }
 
 func newGatewayObjects() GatewayObjects {
-	all := GatewayObjects{}
-	for _, k := range gateway.AllKinds() {
-		all[k.Name] = new(newObjects(func(o *gateway.Object) model.ObjectName { return o.Ref.ObjectName }))
-		all[k.Name].listed = true
+	byKind := GatewayObjects{}
+	for _, kind := range gateway.AllKinds() {
+		objects := newObjects(func(o *gateway.Object) model.ObjectName { return o.Ref.ObjectName })
+		objects.listed = true
+		byKind[kind.Name] = &objects
 	}
-	return all
+	return byKind
 }
 
-// RequireInitialList keeps all objects from the snapshots until each kind is listed.
+// RequireInitialList keeps all Gateway API objects out of snapshots until every kind has been listed.
 func (g GatewayObjects) RequireInitialList() {
-	for _, s := range g {
-		s.listed = false
+	for _, objects := range g {
+		objects.listed = false
 	}
 }
 
-// Replace makes a list the complete one of all kinds.
+// Replace replaces the objects of all kinds with list.
 func (g GatewayObjects) Replace(list []*gateway.Object) {
 	byKind := map[string][]*gateway.Object{}
-	for _, o := range list {
-		byKind[o.Ref.Kind] = append(byKind[o.Ref.Kind], o)
+	for _, obj := range list {
+		byKind[obj.Ref.Kind] = append(byKind[obj.Ref.Kind], obj)
 	}
-	for kind, s := range g {
-		s.Replace(byKind[kind])
+
+	for kind, objects := range g {
+		objects.Replace(byKind[kind])
 	}
 }
 
 func (g GatewayObjects) markAllChanged() {
-	for _, s := range g {
-		s.markAllChanged()
+	for _, objects := range g {
+		objects.markAllChanged()
 	}
 }
 
-// CAObject is a ConfigMap that an object of the Gateway API names. It has the certificates of CAs, or the reason why it
-// has none.
+// CAObject is a ConfigMap that a Gateway API object refers to, for CA certificates or for parameters.
 type CAObject struct {
 	Name        model.ObjectName
 	certsDER    [][]byte
-	certProblem string
+	certProblem string // why there are no certificates
 
-	data        map[string]string // for those that name it as their parameters
-	dataProblem string            // why these cannot be read; empty if they can
+	data        map[string]string // used when the ConfigMap is referenced as parameters
+	dataProblem string            // why data is unusable; empty if it is usable
 }
 
-// MissingCAConfigMap stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the API's
-// answer.
+// MissingCAConfigMap returns a placeholder for an unavailable ConfigMap. readErr says why minato cannot read the
+// ConfigMap, and is nil if the ConfigMap does not exist.
 func MissingCAConfigMap(name model.ObjectName, readErr error) *CAObject {
 	reason := missingReason(readErr, reasonNoConfigMap)
 	return &CAObject{Name: name, certProblem: reason, dataProblem: reason}
 }
 
-// ConvertCAConfigMap converts a ConfigMap that has certificates in its key ca.crt.
+// ConvertCAConfigMap converts a ConfigMap with CA certificates in its key ca.crt. It skips invalid certificates.
 func ConvertCAConfigMap(configMap *corev1.ConfigMap) *CAObject {
 	out := &CAObject{Name: model.NameOf(configMap), data: configMap.Data, dataProblem: binaryDataProblem(configMap)}
-	text := stripBOMs(append([]byte(configMap.Data["ca.crt"]), configMap.BinaryData["ca.crt"]...))
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+
+	caPEM := append([]byte(configMap.Data["ca.crt"]), configMap.BinaryData["ca.crt"]...)
+	caPEM = stripBOMs(caPEM)
+	for block, rest := pem.Decode(caPEM); block != nil; block, rest = pem.Decode(rest) {
 		if _, err := x509.ParseCertificate(block.Bytes); err == nil {
 			out.certsDER = append(out.certsDER, block.Bytes)
 		}
 	}
+
 	if len(out.certsDER) == 0 {
 		out.certProblem = "its key ca.crt has no certificate in the format PEM"
 	}
 	return out
 }
 
-// invalidateGatewayRefs tells the graph which of the objects that it may refer to have changed. It must run before the other
-// joins take these changes.
+// invalidateGatewayRefs tells the gateway graph about changes to objects that Gateways and routes may refer to. It must
+// run before the other joins consume these changes.
 func (j *joiner) invalidateGatewayRefs() {
 	invalidateAll(j.gateways, gateway.KindService, j.Services.changed)
+
 	for name, old := range j.Slices.changed {
-		if s := cmp.Or(old, j.Slices.byName[name]); s != nil && s.Slice.ManagedBy == model.GatewayManager {
-			j.gateways.Invalidate(model.ObjectRef{Kind: gateway.KindEndpoints, ObjectName: s.Service})
+		slice := cmp.Or(old, j.Slices.byName[name])
+		if slice != nil && slice.Slice.ManagedBy == model.GatewayManager {
+			j.gateways.Invalidate(model.ObjectRef{Kind: gateway.KindEndpoints, ObjectName: slice.Service})
 		}
 	}
+
 	invalidateAll(j.gateways, gateway.KindSecret, j.Secrets.changed)
 	invalidateAll(j.gateways, gateway.KindNamespace, j.Namespaces.changed)
 	invalidateAll(j.gateways, gateway.KindConfigMap, j.CAs.takeChanges())
 }
 
-func invalidateAll[T any](g *gateway.Graph, kind string, changed map[model.ObjectName]T) {
+// invalidateAll invalidates every changed object of one kind in graph.
+func invalidateAll[T any](graph *gateway.Graph, kind string, changed map[model.ObjectName]T) {
 	for name := range changed {
-		g.Invalidate(model.ObjectRef{Kind: kind, ObjectName: name})
+		graph.Invalidate(model.ObjectRef{Kind: kind, ObjectName: name})
 	}
 }
 
-// commitGateways writes no object before all kinds and the Secrets were read.
+// commitGateways writes the changed Gateway API objects to out. It does nothing until all Gateway API kinds and the
+// Secrets have been listed.
 func (j *joiner) commitGateways(out *model.GatewayAPI) {
-	for _, s := range j.GatewayAPI {
-		if !s.listed || !j.Secrets.listed {
+	for _, objects := range j.GatewayAPI {
+		if !objects.listed || !j.Secrets.listed {
 			return
 		}
 	}
 
 	var forbiddenKinds []string
-	for kind, s := range j.GatewayAPI {
-		if s.forbidden {
+	for kind, objects := range j.GatewayAPI {
+		if objects.forbidden {
 			forbiddenKinds = append(forbiddenKinds, kind)
 		}
-		if len(s.changed) == 0 {
+		if len(objects.changed) == 0 {
 			continue
 		}
-		for name := range s.takeChanges() {
-			j.gateways.Set(model.ObjectRef{Kind: kind, ObjectName: name}, s.byName[name])
+		for name := range objects.takeChanges() {
+			j.gateways.Set(model.ObjectRef{Kind: kind, ObjectName: name}, objects.byName[name])
 		}
 	}
-
 	slices.Sort(forbiddenKinds)
 	j.gateways.SetUnreadableKinds(forbiddenKinds)
+
 	j.gateways.Commit(j.gatewayCluster(), out)
+
+	// The initial sync is complete once every referenced ConfigMap has been loaded.
 	if !out.Synced {
 		out.Synced = true
 		for name := range out.ConfigMaps.All() {
-			out.Synced = out.Synced && (j.CAs.isLoaded(name) || j.Restrictions.TakeOverAll)
+			if !j.CAs.isLoaded(name) && !j.Restrictions.TakeOverAll {
+				out.Synced = false
+			}
 		}
 	}
 }
 
+// gatewayCluster returns the functions with which package gateway looks up objects outside the Gateway API.
 func (j *joiner) gatewayCluster() gateway.Cluster {
 	return gateway.Cluster{
 		Class:       j.Restrictions.GatewayClass,
 		TakeOverAll: j.Restrictions.TakeOverAll,
 		Service: func(name model.ServiceName) *model.Service {
-			if o := j.Services.byName[name]; o != nil {
-				return &o.Service
+			if svc := j.Services.byName[name]; svc != nil {
+				return &svc.Service
 			}
 			return nil
 		},
-		HasProxyEndpoint: func(proxyService model.ServiceName, port uint16) bool {
-			r := j.services[proxyService]
-			return r != nil && slices.ContainsFunc(r.slices, func(s *SliceObject) bool {
-				return s.Slice.ManagedBy == model.GatewayManager &&
-					slices.ContainsFunc(s.Slice.Backends, func(b model.Backend) bool { return b.Addr.Port() == port })
-			})
-		},
+		HasProxyEndpoint: j.hasProxyEndpoint,
 		Certificate: func(name model.ObjectName) (*model.Certificate, string) {
-			if s := j.Secrets.byName[name]; s != nil {
-				return s.Certificate, s.Problem
+			if secret := j.Secrets.byName[name]; secret != nil {
+				return secret.Certificate, secret.Problem
 			}
 			return nil, "there is no such Secret of the type kubernetes.io/tls"
 		},
 		CAs: func(name model.ObjectName) ([][]byte, string) {
-			o := cmp.Or(j.CAs.byName[name], MissingCAConfigMap(name, nil))
-			return o.certsDER, o.certProblem
+			configMap := cmp.Or(j.CAs.byName[name], MissingCAConfigMap(name, nil))
+			return configMap.certsDER, configMap.certProblem
 		},
 		Parameters: func(name model.ObjectName) (nginx.ParameterMap, bool) {
-			o := cmp.Or(j.CAs.byName[name], MissingCAConfigMap(name, nil))
-			return j.Restrictions.parameterMap(name, o.data, o.dataProblem), j.CAs.isLoaded(name)
+			configMap := cmp.Or(j.CAs.byName[name], MissingCAConfigMap(name, nil))
+			return j.Restrictions.parameterMap(name, configMap.data, configMap.dataProblem), j.CAs.isLoaded(name)
 		},
-		HasUDPStream: func(port uint16) bool { return model.HasUDPStream(j.takenOverConfigs(), port) },
+		HasUDPStream: func(port uint16) bool {
+			return model.HasUDPStream(j.takenOverConfigs(), port)
+		},
 		NamespaceLabels: func(name string) map[string]string {
 			return j.Namespaces.byName[model.ObjectName{Name: name}].Labels
 		},
 	}
 }
 
-// gatewayEventObject identifies an object of the Gateway API for Events.
-func gatewayEventObject(o *model.ObjectMeta) model.ConfigObject {
-	return model.ConfigObject{APIVersion: model.GatewayGroup + "/v1", Kind: o.Ref.Kind, Name: o.Ref.ObjectName, UID: o.UID}
+// hasProxyEndpoint reports whether the Service of a Gateway has an endpoint on port, in an EndpointSlice that minato
+// manages.
+func (j *joiner) hasProxyEndpoint(service model.ServiceName, port uint16) bool {
+	rec := j.services[service]
+	if rec == nil {
+		return false
+	}
+
+	hasPort := func(b model.Backend) bool { return b.Addr.Port() == port }
+	for _, s := range rec.slices {
+		if s.Slice.ManagedBy == model.GatewayManager && slices.ContainsFunc(s.Slice.Backends, hasPort) {
+			return true
+		}
+	}
+	return false
+}
+
+// gatewayEventObject returns the reference by which Events identify a Gateway API object.
+func gatewayEventObject(meta *model.ObjectMeta) model.ConfigObject {
+	return model.ConfigObject{
+		APIVersion: model.GatewayGroup + "/v1",
+		Kind:       meta.Ref.Kind,
+		Name:       meta.Ref.ObjectName,
+		UID:        meta.UID,
+	}
 }

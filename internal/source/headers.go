@@ -13,20 +13,20 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// HeadersObject is a ConfigMap that an Ingress or a class names. Most have headers.
+// HeadersObject is a ConfigMap that an Ingress or an ingress class refers to. Most of these contain HTTP headers.
 type HeadersObject struct {
 	Name    model.ObjectName
 	headers []model.Header
-	problem string // why some of them are missing
+	problem string // why some or all headers are missing
 
-	data              map[string]string // for the settings of a class, which read it in their own ways
-	binaryDataProblem string            // see binaryDataProblem
+	data              map[string]string // the raw data, for settings that parse it themselves
+	binaryDataProblem string            // why the ConfigMap cannot be used as parameters
 	missing           bool
-	forbidden         bool // it is missing, because it may not be read
+	forbidden         bool // the ConfigMap is missing because minato cannot read it
 }
 
-// MissingHeadersConfigMap stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the
-// API's answer.
+// MissingHeadersConfigMap returns a placeholder for an unavailable ConfigMap. readErr says why minato cannot read the
+// ConfigMap, and is nil if the ConfigMap does not exist.
 func MissingHeadersConfigMap(name model.ObjectName, readErr error) *HeadersObject {
 	return &HeadersObject{
 		Name:      name,
@@ -36,9 +36,14 @@ func MissingHeadersConfigMap(name model.ObjectName, readErr error) *HeadersObjec
 	}
 }
 
-// ConvertHeadersConfigMap converts a ConfigMap whose keys are names of headers.
+// ConvertHeadersConfigMap converts a ConfigMap that maps header names to values.
 func ConvertHeadersConfigMap(configMap *corev1.ConfigMap) *HeadersObject {
-	out := &HeadersObject{Name: model.NameOf(configMap), data: configMap.Data, binaryDataProblem: binaryDataProblem(configMap)}
+	out := &HeadersObject{
+		Name:              model.NameOf(configMap),
+		data:              configMap.Data,
+		binaryDataProblem: binaryDataProblem(configMap),
+	}
+
 	var unusable []string
 	for _, name := range slices.Sorted(maps.Keys(configMap.Data)) {
 		if h, ok := nginx.ParseResponseHeader(name, configMap.Data[name]); ok {
@@ -47,14 +52,15 @@ func ConvertHeadersConfigMap(configMap *corev1.ConfigMap) *HeadersObject {
 			unusable = append(unusable, name)
 		}
 	}
+
 	if len(unusable) > 0 {
 		out.problem = "these keys and their values are not headers: " + strings.Join(unusable, ", ")
 	}
 	return out
 }
 
-// HeaderConfigMapRefs returns the ConfigMap with headers for the responses of an Ingress, if it needs one. The Ingress
-// may be nil.
+// HeaderConfigMapRefs returns the ConfigMaps from which an Ingress takes headers, for responses and for authentication
+// requests. ing may be nil.
 func HeaderConfigMapRefs(ing *model.Ingress) []model.ObjectName {
 	if ing == nil {
 		return nil
@@ -62,42 +68,50 @@ func HeaderConfigMapRefs(ing *model.Ingress) []model.ObjectName {
 	return validRefs(ing, ing.Policy().HeadersConfigMap, authHeadersConfigMap(ing))
 }
 
-// standardHeaders are patterns of headers that are meant for responses, and so are no secrets. A ConfigMap may also
-// have headers for backends, or other settings. Names that could be such a setting, like "server", are not in the list.
+// standardHeaders lists patterns of well-known response headers, whose values are never secret. A ConfigMap may also
+// hold headers for backends, or unrelated settings. The list omits names that could be such a setting, like "server".
 const standardHeaders = "access-control-* cache-control clear-site-data content-disposition content-language " +
 	"content-security-policy* content-type cross-origin-* feature-policy permissions-policy referrer-policy report-to " +
 	"reporting-endpoints strict-transport-security timing-allow-origin x-content-type-options x-dns-prefetch-control " +
 	"x-download-options x-frame-options x-permitted-cross-domain-policies x-robots-tag x-ua-compatible x-xss-protection"
 
-// joinHeaders adds the headers of the ConfigMap that an Ingress names. If it is in another namespace, the Ingress must
-// not show what else it contains.
+// joinHeaders adds the response headers from the ConfigMap that an Ingress refers to. From a ConfigMap in another
+// namespace it takes only standardHeaders, so that the Ingress cannot leak the rest of its content.
 func (j *joiner) joinHeaders(ing *model.Ingress) {
-	if ing.Policy().HeadersConfigMap == (model.ObjectName{}) {
+	name := ing.Policy().HeadersConfigMap
+	if name == (model.ObjectName{}) {
 		return
 	}
 
-	found := cmp.Or(j.Headers.byName[ing.Policy().HeadersConfigMap],
-		MissingHeadersConfigMap(ing.Policy().HeadersConfigMap, nil))
-	headers := found.headers
-	problem := found.problem
-	if ing.Policy().HeadersConfigMap.Namespace != ing.Name.Namespace {
+	configMap := cmp.Or(j.Headers.byName[name], MissingHeadersConfigMap(name, nil))
+	headers := configMap.headers
+	problem := configMap.problem
+	if name.Namespace != ing.Name.Namespace {
 		headers = slices.DeleteFunc(slices.Clone(headers), func(h model.Header) bool {
 			return !ingress.MatchesAny(standardHeaders, strings.ToLower(h.Name))
 		})
-		if len(headers) < len(found.data) {
+		if len(headers) < len(configMap.data) {
 			problem = "only standard ones are used of a ConfigMap in another namespace"
 		}
 	}
 
 	ing.EditPolicy().ResponseHeaders = slices.Concat(ing.Policy().ResponseHeaders, headers)
 	if problem != "" {
-		ing.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s",
-			ing.Policy().HeadersConfigMap, problem))
+		ing.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s", name, problem))
 	}
 
-	unlisted := func(name string) bool { return !slices.Contains(ing.TakenOverConfig.Headers.Allowed, name) }
-	if ing.TakenOverConfig != nil && slices.ContainsFunc(slices.Collect(maps.Keys(found.data)), unlisted) {
-		ing.Findings.Add(model.SettingIgnored.Findingf("unlike minato, ingress-nginx answers with error 503, because its key "+
-			"global-allowed-response-headers lacks a header of ConfigMap %s", ing.Policy().HeadersConfigMap))
+	if ing.TakenOverConfig != nil && !allowsAllHeaders(ing.TakenOverConfig, configMap.data) {
+		ing.Findings.Add(model.SettingIgnored.Findingf("unlike minato, ingress-nginx answers with error 503, because its "+
+			"key global-allowed-response-headers lacks a header of ConfigMap %s", name))
 	}
+}
+
+// allowsAllHeaders reports whether the key global-allowed-response-headers of a class lists every one of headers.
+func allowsAllHeaders(config *model.ProxyConfig, headers map[string]string) bool {
+	for name := range headers {
+		if !slices.Contains(config.Headers.Allowed, name) {
+			return false
+		}
+	}
+	return true
 }

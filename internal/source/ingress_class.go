@@ -11,121 +11,138 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// This file makes the settings of a class that is taken over, and says which Ingresses belong to it.
+// This file builds the settings of a taken-over ingress class, and decides which Ingresses belong to it.
 
-// buildClassSettings joins the ConfigMap of a class, which may be nil, with its flags and with the objects that both name.
+// buildClassSettings combines the ConfigMap of a taken-over class with the class's flags, and with the objects that
+// either refers to. configMap may be nil.
 func (j *joiner) buildClassSettings(class string, configMap *nginx.GlobalConfig) *nginx.GlobalConfig {
-	flags := j.Restrictions.ClassFlags(class)
-	all := flags
-	if j.Restrictions.NoExternalNames { // also for its streams and snippets
-		all = append(slices.Clip(flags), "--disable-svc-external-name")
+	classFlags := j.Restrictions.ClassFlags(class)
+	flags := classFlags
+	if j.Restrictions.NoExternalNames { // the restriction also applies to the class's streams and snippets
+		flags = append(slices.Clip(classFlags), "--disable-svc-external-name")
 	}
 
-	g := cmp.Or(configMap, new(nginx.GlobalConfig)).ForClass(class, all, j.Restrictions.ClassDefaults(class), j.lookupConfigMap)
-	program := j.controllerName(class)
-	g.MaybeOtherController = isOtherController(program) ||
-		(configMap == nil && len(flags) == 0 && !strings.Contains(program, "nginx"))
-	if name := g.Flags.DefaultCertificate; name != (model.ObjectName{}) && !j.Restrictions.TakeOverAll {
-		s := j.lookupSecret(name)
-		g.DefaultCertificate = s.Certificate
-		if s.Certificate == nil {
-			g.Findings.Add(model.SecretUnusable.Sharedf("%s", describeUnusableDefaultCert(s)))
+	base := cmp.Or(configMap, new(nginx.GlobalConfig))
+	settings := base.ForClass(class, flags, j.Restrictions.ClassDefaults(class), j.lookupConfigMap)
+
+	controller := j.controllerName(class)
+	looksLikeNginx := configMap != nil || len(classFlags) > 0 || strings.Contains(controller, "nginx")
+	settings.MaybeOtherController = isOtherController(controller) || !looksLikeNginx
+
+	if name := settings.Flags.DefaultCertificate; name != (model.ObjectName{}) && !j.Restrictions.TakeOverAll {
+		secret := j.lookupSecret(name)
+		settings.DefaultCertificate = secret.Certificate
+		if secret.Certificate == nil {
+			settings.Findings.Add(model.SecretUnusable.Sharedf("%s", describeUnusableDefaultCert(secret)))
 		}
 	}
 
-	j.Restrictions.applyPlacement(&g.ProxyConfig)
-	return g
+	j.Restrictions.applyPlacement(&settings.ProxyConfig)
+	return settings
 }
 
-// lookupConfigMap is a nginx.ConfigMapLookup.
-func (j *joiner) lookupConfigMap(name model.ObjectName) (data map[string]string, problem string, refused bool) {
-	switch m := j.Headers.byName[name]; {
-	case m == nil && !gateway.IsInvalidName(name) && !j.Headers.isLoaded(name):
-		return nil, "", false // no request is served before it is read
-	case m == nil:
+// lookupConfigMap returns the data of a ConfigMap, or the reason why it is unavailable. It is a nginx.ConfigMapLookup.
+func (j *joiner) lookupConfigMap(name model.ObjectName) (data map[string]string, problem string, forbidden bool) {
+	configMap := j.Headers.byName[name]
+	switch {
+	case configMap == nil && !gateway.IsInvalidName(name) && !j.Headers.isLoaded(name):
+		return nil, "", false // no request is served until the ConfigMap is loaded
+	case configMap == nil:
 		return nil, reasonNoConfigMap, false
-	case m.missing:
-		return nil, m.problem, m.forbidden
+	case configMap.missing:
+		return nil, configMap.problem, configMap.forbidden
 	default:
-		return m.data, "", false
+		return configMap.data, "", false
 	}
 }
 
-// ClassConfigMapRefs returns the ConfigMaps that the settings of a class name.
-func ClassConfigMapRefs(c *model.ProxyConfig) []model.ObjectName {
-	return slices.DeleteFunc(slices.Clone(c.ReferencedConfigMaps), gateway.IsInvalidName)
+// ClassConfigMapRefs returns the ConfigMaps that the settings of an ingress class refer to.
+func ClassConfigMapRefs(config *model.ProxyConfig) []model.ObjectName {
+	return slices.DeleteFunc(slices.Clone(config.ReferencedConfigMaps), gateway.IsInvalidName)
 }
 
-// ClassSecretRefs returns the Secrets that the settings of a class name.
-func ClassSecretRefs(c *model.ProxyConfig) []model.ObjectName {
-	return slices.DeleteFunc([]model.ObjectName{c.Flags.DefaultCertificate}, gateway.IsInvalidName)
+// ClassSecretRefs returns the Secrets that the settings of an ingress class refer to.
+func ClassSecretRefs(config *model.ProxyConfig) []model.ObjectName {
+	return slices.DeleteFunc([]model.ObjectName{config.Flags.DefaultCertificate}, gateway.IsInvalidName)
 }
 
-// invalidateSettings drops the settings that name a changed object, and reports whether there were any.
-func (c *controllerState) invalidateSettings(classes, configMaps, secrets func(model.ObjectName) bool) (forgot bool) {
-	for class, known := range c.byClass {
-		if s := known.settings; classes(model.ObjectName{Name: class}) ||
-			slices.ContainsFunc(s.ReferencedConfigMaps, configMaps) ||
-			secrets(s.Flags.DefaultCertificate) {
-			known.settings = nil
-			forgot = true
-			c.byClass[class] = known
+// invalidateSettings drops the cached settings of every class that depends on a changed IngressClass, ConfigMap or
+// Secret. It reports whether it dropped any.
+func (c *controllerState) invalidateSettings(
+	classChanged, configMapChanged, secretChanged func(model.ObjectName) bool,
+) (invalidated bool) {
+	for class, config := range c.byClass {
+		stale := classChanged(model.ObjectName{Name: class}) ||
+			slices.ContainsFunc(config.settings.ReferencedConfigMaps, configMapChanged) ||
+			secretChanged(config.settings.Flags.DefaultCertificate)
+		if stale {
+			config.settings = nil
+			c.byClass[class] = config
+			invalidated = true
 		}
 	}
-	return forgot
+	return invalidated
 }
 
-// takenOverConfigs returns the settings of the classes that are taken over, once they are known.
-func (j *joiner) takenOverConfigs() (all []*model.ProxyConfig) {
-	for _, class := range j.Restrictions.TakenOverClasses() {
-		if own := j.IngressClasses.byName[model.ObjectName{Name: class}]; own != nil && own.Served {
+// takenOverConfigs returns the settings of all taken-over classes. It omits classes whose settings are not loaded yet.
+func (j *joiner) takenOverConfigs() []*model.ProxyConfig {
+	var configs []*model.ProxyConfig
+	for _, name := range j.Restrictions.TakenOverClasses() {
+		if class := j.IngressClasses.byName[model.ObjectName{Name: name}]; class != nil && class.Served {
 			continue
 		}
-		if c := j.controllerForClass(class); c.settings != nil {
-			all = append(all, &c.settings.ProxyConfig)
+		if controller := j.controllerForClass(name); controller.settings != nil {
+			configs = append(configs, &controller.settings.ProxyConfig)
 		}
 	}
-	return all
+	return configs
 }
 
-// classRefsLoaded reports whether everything has been read that the classes name.
+// classRefsLoaded reports whether all ConfigMaps and Secrets that ingress classes refer to have been loaded.
 func (j *joiner) classRefsLoaded() bool {
-	return !slices.ContainsFunc(append(j.takenOverConfigs(), j.classParameters()...), func(c *model.ProxyConfig) bool {
-		return slices.ContainsFunc(ClassConfigMapRefs(c), func(n model.ObjectName) bool { return !j.Headers.isLoaded(n) }) ||
-			slices.ContainsFunc(ClassSecretRefs(c), func(n model.ObjectName) bool { return !j.NamedSecrets.isLoaded(n) })
-	})
+	configs := append(j.takenOverConfigs(), j.classParameters()...)
+	for _, config := range configs {
+		if !j.Headers.allLoaded(ClassConfigMapRefs(config)) || !j.NamedSecrets.allLoaded(ClassSecretRefs(config)) {
+			return false
+		}
+	}
+	return true
 }
 
-// defaultClass returns the class that serves the Ingresses without one; empty if none does.
+// defaultClass returns the taken-over class that serves Ingresses without a class, or "" if there is none.
 func (j *joiner) defaultClass() string {
-	for _, c := range j.takenOverConfigs() {
-		if c.Flags.WatchWithoutClass {
-			return c.Class
+	for _, config := range j.takenOverConfigs() {
+		if config.Flags.WatchWithoutClass {
+			return config.Class
 		}
 	}
 	return ""
 }
 
-// exclusionReason says why the controller of an Ingress has not served it; empty if it has.
+// exclusionReason explains which flag of a taken-over ingress-nginx excludes an Ingress. It returns "" if none does.
 func exclusionReason(ing *model.Ingress) string {
-	const text = "minato does not serve this Ingress, because ingress-nginx does not with its flag "
-	switch c := ing.TakenOverConfig; {
-	case c == nil:
-	case c.Flags.WatchNamespace != "" && c.Flags.WatchNamespace != ing.Name.Namespace:
-		return text + "--watch-namespace=" + c.Flags.WatchNamespace
-	case c.Flags.NoCatchAll && ing.DefaultBackend != nil:
-		return text + "--disable-catch-all; remove spec.defaultBackend"
+	if ing.TakenOverConfig == nil {
+		return ""
+	}
+
+	const prefix = "minato does not serve this Ingress, because ingress-nginx does not with its flag "
+	flags := &ing.TakenOverConfig.Flags
+	switch {
+	case flags.WatchNamespace != "" && flags.WatchNamespace != ing.Name.Namespace:
+		return prefix + "--watch-namespace=" + flags.WatchNamespace
+	case flags.NoCatchAll && ing.DefaultBackend != nil:
+		return prefix + "--disable-catch-all; remove spec.defaultBackend"
 	}
 	return ""
 }
 
-// describeUnusableDefaultCert says that the Secret with a default certificate has none.
-func describeUnusableDefaultCert(s *SecretObject) string {
+// describeUnusableDefaultCert returns the warning for a default certificate Secret that has no usable certificate.
+func describeUnusableDefaultCert(secret *SecretObject) string {
 	return fmt.Sprintf("Secret %s, which --default-ssl-certificate names, cannot be used (%s), so clients get a "+
-		"certificate that they do not trust", s.Name, s.Problem)
+		"certificate that they do not trust", secret.Name, secret.Problem)
 }
 
-// controllerName returns the controller of a class, or else its name.
+// controllerName returns spec.controller of an IngressClass. If that is unknown, it returns the name of the class.
 func (j *joiner) controllerName(class string) string {
 	if c := j.IngressClasses.byName[model.ObjectName{Name: class}]; c != nil {
 		return cmp.Or(c.controller, class)

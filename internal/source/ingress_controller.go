@@ -17,10 +17,12 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// This file finds the ConfigMap of an ingress-nginx whose class is taken over. Whoever writes that ConfigMap chooses a
-// server that sees the headers of all requests. So it counts only in a namespace that an administrator has chosen.
+// This file finds the ConfigMap of an ingress-nginx controller whose class is taken over. Anyone who can write that
+// ConfigMap can send the headers of all requests to a server of their choice. It is therefore trusted only in a
+// namespace that an administrator has chosen.
 
-// standardConfigMap is that of ingress-nginx's own manifests, and of its Helm chart as the documentation installs it.
+// standardConfigMap is the controller ConfigMap that ingress-nginx's manifests create. Its Helm chart uses the same
+// name when installed as documented.
 var standardConfigMap = model.ObjectName{Namespace: "ingress-nginx", Name: "ingress-nginx-controller"}
 
 const (
@@ -30,20 +32,24 @@ const (
 		"that flag the value none"
 )
 
-// defaultConfigMapQueries finds the ConfigMaps of the usual installations.
+// defaultConfigMapQueries find the controller ConfigMap in common installations of ingress-nginx.
 var defaultConfigMapQueries = []Query{
-	{Namespace: standardConfigMap.Namespace}, {Name: standardConfigMap.Name},
+	{Namespace: standardConfigMap.Namespace},
+	{Name: standardConfigMap.Name},
 	{Labels: "app.kubernetes.io/name=ingress-nginx"},
-	{Labels: "app.kubernetes.io/component=controller"}, // charts under other names, such as that of RKE2
+	{Labels: "app.kubernetes.io/component=controller"}, // renamed charts, such as RKE2's
 	{Namespace: "ingress", Name: "nginx-load-balancer-microk8s-conf"},
 }
 
-// NginxConfigMapQueries returns the lists of ConfigMaps that the classes which are taken over need.
-func (r AdminRestrictions) NginxConfigMapQueries() (queries []Query) {
+// NginxConfigMapQueries returns the ConfigMap queries that all taken-over classes need, without duplicates.
+func (r AdminRestrictions) NginxConfigMapQueries() []Query {
 	classes := r.TakenOverClasses()
 	if r.TakeOverAll {
-		classes = append(slices.Sorted(maps.Keys(r.ConfigMaps())), "")
+		classes = slices.Sorted(maps.Keys(r.ConfigMaps()))
+		classes = append(classes, "") // any other class
 	}
+
+	var queries []Query
 	for _, class := range classes {
 		for _, q := range r.configMapQueries(class) {
 			if !slices.Contains(queries, q) {
@@ -54,289 +60,351 @@ func (r AdminRestrictions) NginxConfigMapQueries() (queries []Query) {
 	return queries
 }
 
+// configMapQueries returns the queries that find the controller ConfigMap of one class.
 func (r AdminRestrictions) configMapQueries(class string) []Query {
-	switch name, named := r.ClassConfigMap(class); {
-	case !named:
+	name, configured := r.ClassConfigMap(class)
+	switch {
+	case !configured:
 		return defaultConfigMapQueries
-	case gateway.IsInvalidName(name): // also "none"
+	case gateway.IsInvalidName(name): // includes the flag value "none"
 		return nil
 	default:
 		return []Query{QueryByName(name)}
 	}
 }
 
-// NginxConfigMap is a ConfigMap that may be that of ingress-nginx.
+// NginxConfigMap is a ConfigMap that may configure an ingress-nginx controller.
 type NginxConfigMap struct {
 	Name            model.ObjectName
 	labels          map[string]string
 	global          *nginx.GlobalConfig
-	forbiddenReason string // the API's answer, if this stands for a list that may not be read
+	forbiddenReason string // the API's error, if this is the placeholder for a forbidden list
 }
 
-// ConvertNginxConfigMap converts an API object. It is pure.
+// ConvertNginxConfigMap parses a ConfigMap as the configuration of ingress-nginx. It is pure.
 func ConvertNginxConfigMap(configMap *corev1.ConfigMap) *NginxConfigMap {
-	return &NginxConfigMap{Name: model.NameOf(configMap), labels: configMap.Labels, global: nginx.ParseConfigMap(model.NameOf(configMap), configMap.Data)}
+	name := model.NameOf(configMap)
+	return &NginxConfigMap{Name: name, labels: configMap.Labels, global: nginx.ParseConfigMap(name, configMap.Data)}
 }
 
-// controllerState has what is known about the controllers whose classes are taken over.
+// controllerState tracks the configuration of the controllers whose classes are taken over.
 type controllerState struct {
 	lists           map[Query]*Objects[*NginxConfigMap]
-	synced          bool                        // all lists
-	byClass         map[string]controllerConfig // until a list or a class changes
-	previousByClass map[string]controllerConfig // byClass before that change
-	// by class; like ingress-nginx, minato keeps the settings of a deleted ConfigMap
+	synced          bool                        // all lists have been read
+	byClass         map[string]controllerConfig // cached until a list or a class changes
+	previousByClass map[string]controllerConfig // byClass before the last change
+	// lastGlobalByClass keeps the settings of a ConfigMap after it is deleted, as ingress-nginx does.
 	lastGlobalByClass map[string]*nginx.GlobalConfig
 }
 
-// controllerConfig is the result for a class.
+// controllerConfig is the configuration that was found for one taken-over class.
 type controllerConfig struct {
-	global *nginx.GlobalConfig // nil: it has no ConfigMap
-	// settings are global with the flags and the defaults of the class; nil while the ConfigMaps are not read.
+	global *nginx.GlobalConfig // the parsed ConfigMap; nil if the class has none
+	// settings combines global with the flags and defaults of the class. It is nil until the ConfigMaps have been read.
 	settings      *nginx.GlobalConfig
-	unknownReason string // why its settings are not known, with advice
+	unknownReason string // why the settings cannot be determined, and how to fix that
 	warning       string
 }
 
-// NginxConfigMaps returns the ConfigMaps of one of the Policy's NginxConfigMapQueries.
+// NginxConfigMaps returns the ConfigMaps that match q, which is one of AdminRestrictions.NginxConfigMapQueries.
 func (b *Batch) NginxConfigMaps(q Query) *Objects[*NginxConfigMap] {
-	c := &b.controllers
-	if c.lists[q] == nil {
-		c.lists[q] = new(newObjects(func(m *NginxConfigMap) model.ObjectName { return m.Name }))
+	lists := b.controllers.lists
+	if lists[q] == nil {
+		lists[q] = new(newObjects(func(m *NginxConfigMap) model.ObjectName { return m.Name }))
 	}
-	return c.lists[q]
+	return lists[q]
 }
 
-// forbiddenNginxConfigMap is the stand-in for a list of ConfigMaps that may not be read.
+// forbiddenNginxConfigMap returns the placeholder for a list of ConfigMaps that minato may not read. It has no name.
 func forbiddenNginxConfigMap(_ model.ObjectName, readErr error) *NginxConfigMap {
 	return &NginxConfigMap{forbiddenReason: readErr.Error()}
 }
 
-// nginxConfigMapsListed reports whether all lists of ConfigMaps have been read.
+// nginxConfigMapsListed reports whether every query for controller ConfigMaps has returned its initial list.
 func (j *joiner) nginxConfigMapsListed() bool {
-	return !slices.ContainsFunc(j.Restrictions.NginxConfigMapQueries(), func(q Query) bool {
-		return !j.NginxConfigMaps(q).listed
-	})
+	for _, q := range j.Restrictions.NginxConfigMapQueries() {
+		if !j.NginxConfigMaps(q).listed {
+			return false
+		}
+	}
+	return true
 }
 
-// refreshControllers reports whether the settings of a class that is taken over have changed. The lists also have
-// ConfigMaps of other programs, whose changes must not cost all Ingresses.
-func (j *joiner) refreshControllers(classes, configMaps, secrets func(model.ObjectName) bool) (changed bool) {
-	c := &j.controllers
-	stale := c.invalidateSettings(classes, configMaps, secrets)
-	if !c.synced && j.nginxConfigMapsListed() {
-		c.synced, changed = true, true
+// refreshControllers updates the settings of the taken-over classes, and reports whether any of them changed. The lists
+// also contain unrelated ConfigMaps, and a change to one of those must not cause all Ingresses to be joined again.
+func (j *joiner) refreshControllers(classChanged, configMapChanged, secretChanged func(model.ObjectName) bool) bool {
+	state := &j.controllers
+	stale := state.invalidateSettings(classChanged, configMapChanged, secretChanged)
+
+	var changed bool
+	if !state.synced && j.nginxConfigMapsListed() {
+		state.synced = true
+		changed = true
 	}
 
-	for _, list := range c.lists {
-		stale = len(list.changed) > 0 || stale
+	for _, list := range state.lists {
+		if len(list.changed) > 0 {
+			stale = true
+		}
 		list.consumeAll()
 	}
 
 	if stale {
-		c.previousByClass = c.byClass
-		c.byClass = nil
-		for class, was := range c.previousByClass {
-			changed = j.controllerForClass(class) != was || changed
+		state.previousByClass = state.byClass
+		state.byClass = nil
+		for class, previous := range state.previousByClass {
+			if j.controllerForClass(class) != previous {
+				changed = true
+			}
 		}
 	}
-	return changed && (len(c.lists) > 0 || j.Restrictions.TakeOverClass != "")
+	return changed && (len(state.lists) > 0 || j.Restrictions.TakeOverClass != "")
 }
 
-// joinController gives an Ingress that is taken over the protection in the ConfigMap of its controller.
+// joinController applies the settings of a taken-over controller, including its access control, to an Ingress.
 func (j *joiner) joinController(ing *model.Ingress) {
-	c := j.controllerForClass(ing.Class)
-	if other := j.IngressClasses.byName[model.ObjectName{Name: ing.SpecClassName}]; other != nil && !other.Served {
-		c = j.controllerForConflictingClasses(ing.Class, ing.SpecClassName)
+	controller := j.controllerForClass(ing.Class)
+	specClass := j.IngressClasses.byName[model.ObjectName{Name: ing.SpecClassName}]
+	if specClass != nil && !specClass.Served {
+		controller = j.controllerForConflictingClasses(ing.Class, ing.SpecClassName)
 	}
 
-	ingress.ReparseAnnotations(ing, c.settings)
-	ing.AllowTargetPorts = !j.Restrictions.TakeOverAll || (c.settings != nil && !c.settings.MaybeOtherController)
+	ingress.ReparseAnnotations(ing, controller.settings)
+	isNginx := controller.settings != nil && !controller.settings.MaybeOtherController
+	ing.AllowTargetPorts = !j.Restrictions.TakeOverAll || isNginx
 	ing.FromOtherController = !ing.AllowTargetPorts || isOtherController(j.controllerName(ing.Class))
-	if c.warning != "" {
-		ing.Findings.Add(model.ConfigMapUnusable.Findingf("%s", c.warning))
+
+	if controller.warning != "" {
+		ing.Findings.Add(model.ConfigMapUnusable.Findingf("%s", controller.warning))
 	}
-	if c.unknownReason != "" {
-		ing.EditProtection().ConfigMapReasons = []string{c.unknownReason}
+	if controller.unknownReason != "" {
+		ing.EditProtection().ConfigMapReasons = []string{controller.unknownReason}
 	}
-	if c.settings == nil {
+	if controller.settings == nil {
 		return
 	}
 
-	ing.TakenOverConfig = &c.settings.ProxyConfig
-	access, closed := c.settings.EffectiveAccess(ing.Policy().Access, ing.Overrides)
+	ing.TakenOverConfig = &controller.settings.ProxyConfig
+	controller.applyAccessControl(ing)
+	if !j.Restrictions.TrustsProxies { // otherwise minato's own flags define the trusted proxies
+		warnIfClientIPSpoofable(ing)
+	}
+}
+
+// applyAccessControl merges the access control of a class into an Ingress. The Ingress fails closed if the class
+// requires protection that minato does not support.
+func (c controllerConfig) applyAccessControl(ing *model.Ingress) {
+	access, unsupportedKeys := c.settings.EffectiveAccess(ing.Policy().Access, ing.Overrides)
 	if access != ing.Policy().Access {
 		ing.EditPolicy().Access = access
 	}
-
-	if len(closed) > 0 {
-		where := "its class"
-		if c.global != nil {
-			where = "ConfigMap " + c.global.ConfigMap.String()
-		}
-		ing.EditProtection().ConfigMapReasons = []string{fmt.Sprintf("minato cannot give the protection that these keys of %s "+
-			"ask for: %s; remove them if everybody may have access", where, strings.Join(closed, ", "))}
-	}
-
-	if j.Restrictions.TrustsProxies { // minato's own flags decide
+	if len(unsupportedKeys) == 0 {
 		return
 	}
 
-	everybody := func(p netip.Prefix) bool { return p.Bits() == 0 }
-	a := ing.Policy().Access
-	e := ing.TakenOverConfig.TrustedProxies
-	if a != nil &&
-		len(a.Allow)+len(a.Deny) > 0 && e.UseRealIP &&
-		slices.ContainsFunc(e.Ranges, everybody) {
-		ing.Findings.Add(model.ProtectionWeak.Sharedf("as in ingress-nginx, any client can pass its lists of addresses with "+
-			"the header %s; set proxy-real-ip-cidr to the addresses of the proxies in front", e.ForwardedForHeader))
+	origin := "its class"
+	if c.global != nil {
+		origin = "ConfigMap " + c.global.ConfigMap.String()
+	}
+	reason := fmt.Sprintf("minato cannot give the protection that these keys of %s ask for: %s; remove them if "+
+		"everybody may have access", origin, strings.Join(unsupportedKeys, ", "))
+	ing.EditProtection().ConfigMapReasons = []string{reason}
+}
+
+// warnIfClientIPSpoofable warns if a taken-over Ingress filters by client IP, but accepts that IP in a header from any
+// sender.
+func warnIfClientIPSpoofable(ing *model.Ingress) {
+	proxies := ing.TakenOverConfig.TrustedProxies
+	matchesAll := func(p netip.Prefix) bool { return p.Bits() == 0 }
+	if filtersByClientIP(ing) && proxies.UseRealIP && slices.ContainsFunc(proxies.Ranges, matchesAll) {
+		ing.Findings.Add(model.ProtectionWeak.Sharedf("as in ingress-nginx, any client can pass its lists of addresses "+
+			"with the header %s; set proxy-real-ip-cidr to the addresses of the proxies in front", proxies.ForwardedForHeader))
 	}
 }
 
-// controllerForConflictingClasses is for an Ingress whose annotation and field name different classes. ingress-nginx follows the
-// field, whose controller may be one for internal clients.
-func (j *joiner) controllerForConflictingClasses(annotation, field string) controllerConfig {
+// filtersByClientIP reports whether an Ingress has an allowlist or a denylist of client addresses.
+func filtersByClientIP(ing *model.Ingress) bool {
+	access := ing.Policy().Access
+	return access != nil && len(access.Allow)+len(access.Deny) > 0
+}
+
+// controllerForConflictingClasses returns the configuration for an Ingress whose class annotation and
+// spec.ingressClassName differ. ingress-nginx follows the spec, whose controller may be meant for internal clients.
+func (j *joiner) controllerForConflictingClasses(annotationClass, specClass string) controllerConfig {
 	conflict := fmt.Sprintf("annotation %s names class %q, but ingress-nginx follows spec.ingressClassName %q",
-		ingress.ClassAnnotation, annotation, field)
-	if !j.Restrictions.TakeOverAll && !j.Restrictions.TakesOver(field) {
+		ingress.ClassAnnotation, annotationClass, specClass)
+	if !j.Restrictions.TakeOverAll && !j.Restrictions.TakesOver(specClass) {
 		return controllerConfig{unknownReason: conflict + ", which is not taken over; remove one of the two"}
 	}
-	c := j.controllerForClass(field)
-	if j.Restrictions.TakeOverAll && c.warning == "" {
-		c.warning = conflict + "; remove one of the two, or take over both classes"
+
+	config := j.controllerForClass(specClass)
+	if j.Restrictions.TakeOverAll && config.warning == "" {
+		config.warning = conflict + "; remove one of the two, or take over both classes"
 	}
-	return c
+	return config
 }
 
+// controllerForClass returns the configuration of a taken-over class, and caches it.
 func (j *joiner) controllerForClass(class string) controllerConfig {
-	c := &j.controllers
-	if !c.synced {
+	state := &j.controllers
+	if !state.synced {
 		return controllerConfig{unknownReason: "the ConfigMap of ingress-nginx has not been read yet"}
 	}
-
-	found, ok := c.byClass[class]
-	if ok {
-		return found
-	}
-	if c.byClass == nil {
-		c.byClass = map[string]controllerConfig{}
+	if config, ok := state.byClass[class]; ok {
+		return config
 	}
 
-	found = j.findController(class)
-	if was := c.previousByClass[class]; was.settings != nil && was.global == found.global {
-		found.settings = was.settings
+	config := j.findController(class)
+	previous := state.previousByClass[class]
+	if previous.settings != nil && previous.global == config.global {
+		config.settings = previous.settings
 	} else {
-		found.settings = j.buildClassSettings(class, found.global)
+		config.settings = j.buildClassSettings(class, config.global)
 	}
 
-	c.byClass[class] = found
-	if found.unknownReason == "" {
-		c.lastGlobalByClass[class] = found.global
+	if state.byClass == nil {
+		state.byClass = map[string]controllerConfig{}
 	}
-	return found
+	state.byClass[class] = config
+	if config.unknownReason == "" {
+		state.lastGlobalByClass[class] = config.global
+	}
+	return config
 }
 
+// findController finds the ConfigMap of a taken-over class. It leaves the settings field of the result unset.
 func (j *joiner) findController(class string) controllerConfig {
-	all := map[model.ObjectName]*NginxConfigMap{}
+	candidates := map[model.ObjectName]*NginxConfigMap{}
 	for _, q := range j.Restrictions.configMapQueries(class) {
-		maps.Copy(all, j.NginxConfigMaps(q).byName)
+		maps.Copy(candidates, j.NginxConfigMaps(q).byName)
 	}
 
-	if m := all[model.ObjectName{}]; m != nil {
-		if j.Restrictions.TakeOverAll { // minato's own account may be able to
-			return controllerConfig{warning: "the ConfigMap of ingress-nginx may protect or close this Ingress, but it cannot be " +
-				"read: " + m.forbiddenReason}
+	// A forbidden list is represented by a placeholder without a name.
+	if placeholder := candidates[model.ObjectName{}]; placeholder != nil {
+		if j.Restrictions.TakeOverAll { // only a warning, because minato's own service account may have access
+			return controllerConfig{warning: "the ConfigMap of ingress-nginx may protect or close this Ingress, but it " +
+				"cannot be read: " + placeholder.forbiddenReason}
 		}
-		return controllerConfig{unknownReason: fmt.Sprintf("minato may not read the ConfigMap of ingress-nginx, which may ask for "+
-			"protection (%s); allow it, or %s", m.forbiddenReason, configMapFlagHint)}
+		return controllerConfig{unknownReason: fmt.Sprintf("minato may not read the ConfigMap of ingress-nginx, which "+
+			"may ask for protection (%s); allow it, or %s", placeholder.forbiddenReason, configMapFlagHint)}
 	}
 
 	last := j.controllers.lastGlobalByClass[class]
-	name, named := j.Restrictions.ClassConfigMap(class)
-	var found controllerConfig
-	if m := all[name]; m != nil {
-		found.global = m.global
-	} else if !named {
-		found = chooseConfigMap(class, j.IngressClasses.byName[model.ObjectName{Name: class}], all, last)
+	name, configured := j.Restrictions.ClassConfigMap(class)
+	var config controllerConfig
+	if configMap := candidates[name]; configMap != nil {
+		config.global = configMap.global
+	} else if !configured {
+		config = chooseConfigMap(class, j.IngressClasses.byName[model.ObjectName{Name: class}], candidates, last)
+	}
+	if config.global != nil || config.unknownReason != "" {
+		return config
 	}
 
 	switch {
-	case found.global != nil || found.unknownReason != "":
-	case last != nil && len(last.AccessControlKeys) > 0 && all[last.ConfigMap] == nil:
-		found.global, found.warning = last, fmt.Sprintf("ConfigMap %s of ingress-nginx is gone, and its protection (%s) "+
+	case last != nil && len(last.AccessControlKeys) > 0 && candidates[last.ConfigMap] == nil:
+		config.global = last
+		config.warning = fmt.Sprintf("ConfigMap %s of ingress-nginx is gone, and its protection (%s) "+
 			"lasts only until minato restarts; create it again", last.ConfigMap, strings.Join(last.AccessControlKeys, ", "))
 	case name != (model.ObjectName{}):
-		found.unknownReason = fmt.Sprintf("there is no ConfigMap %s, which --take-over-configmap names; create it, or give "+
-			"that flag the value none", name)
+		config.unknownReason = fmt.Sprintf("there is no ConfigMap %s, which --take-over-configmap names; create it, or "+
+			"give that flag the value none", name)
 	}
-	return found
+	return config
 }
 
-// otherControllerPattern matches spec.controller of other programs. That of ingress-nginx can be any name.
+// otherControllerPattern matches spec.controller of well-known controllers other than ingress-nginx. ingress-nginx
+// itself cannot be recognized, because it can use any name.
 var otherControllerPattern = regexp.MustCompile(
 	`traefik|haproxy|kong|contour|apisix|higress|ambassador|istio|cilium|\.aws/|azure|f5\.com|^nginx\.org/`)
 
+// isOtherController reports whether name belongs to a well-known controller other than ingress-nginx.
 func isOtherController(name string) bool {
 	return otherControllerPattern.MatchString(name) && !strings.Contains(name, "ingress-nginx")
 }
 
-// chooseConfigMap finds the ConfigMap of a class. c is nil if there is no such IngressClass, and last if no ConfigMap
-// was found before.
-func chooseConfigMap(class string, c *IngressClassObject, all map[model.ObjectName]*NginxConfigMap,
-	last *nginx.GlobalConfig) controllerConfig {
-	c = cmp.Or(c, &IngressClassObject{})
-	if isOtherController(c.controller) {
+// chooseConfigMap picks the controller ConfigMap of a class from candidates, for when no flag names one. class is nil
+// if the IngressClass does not exist. last is the previous choice, or nil.
+func chooseConfigMap(
+	className string, class *IngressClassObject, candidates map[model.ObjectName]*NginxConfigMap, last *nginx.GlobalConfig,
+) controllerConfig {
+	class = cmp.Or(class, &IngressClassObject{})
+	if isOtherController(class.controller) {
 		return controllerConfig{}
 	}
 
-	standard := c.controller == "k8s.io/ingress-nginx" || (c.controller == "" && class == "nginx")
-	var certain, trusted, others, otherReleases []*nginx.GlobalConfig
-	for _, name := range slices.SortedFunc(maps.Keys(all), model.ObjectName.Compare) {
-		m := all[name]
-		g := m.global
-		release := m.labels[helmInstanceLabel]
+	trusted, uncertain := classifyConfigMaps(className, class, candidates, last)
+
+	// If an uncertain ConfigMap restricts access, ignoring it could expose the Ingresses of the class.
+	var ambiguous []string
+	for _, config := range uncertain {
+		if len(config.AccessControlKeys) > 0 {
+			ambiguous = append(ambiguous, fmt.Sprintf("%s (%s)", config.ConfigMap, strings.Join(config.AccessControlKeys, ", ")))
+		}
+	}
+
+	switch {
+	case len(ambiguous) > 0:
+		return controllerConfig{unknownReason: fmt.Sprintf("minato cannot tell whether the protection in ConfigMap %s "+
+			"is for class %q; %s", ingress.SummarizeNames(ambiguous), className, configMapFlagHint)}
+	case len(trusted) > 0:
+		return controllerConfig{global: trusted[0]}
+	}
+	return controllerConfig{}
+}
+
+// classifyConfigMaps returns at most one ConfigMap that can be trusted to belong to a class, and the ConfigMaps that
+// only might belong to it.
+func classifyConfigMaps(
+	className string, class *IngressClassObject, candidates map[model.ObjectName]*NginxConfigMap, last *nginx.GlobalConfig,
+) (trusted, uncertain []*nginx.GlobalConfig) {
+	isStandardClass := class.controller == "k8s.io/ingress-nginx" || (class.controller == "" && className == "nginx")
+	names := slices.SortedFunc(maps.Keys(candidates), model.ObjectName.Compare)
+
+	var certain, otherReleases []*nginx.GlobalConfig
+	for _, name := range names {
+		configMap := candidates[name]
+		if !configMap.looksLikeControllerConfig() {
+			continue
+		}
+
+		release := configMap.labels[helmInstanceLabel]
 		switch {
-		case !strings.Contains(fmt.Sprint(name, m.labels), "nginx"):
-		case len(g.AccessControlKeys)+len(g.ClientIPKeys) == 0 && !strings.HasSuffix(name.Name, "controller"):
-		case c.releaseName != "" && release != "" && release != c.releaseName:
-			otherReleases = append(otherReleases, g)
-		case name.Namespace == c.releaseNamespace:
-			certain = append(certain, g)
-		case c.releaseNamespace != "":
-			others = append(others, g)
-		case last != nil && name == last.ConfigMap, standard && name == standardConfigMap:
-			certain = append(certain, g)
+		case class.releaseName != "" && release != "" && release != class.releaseName:
+			otherReleases = append(otherReleases, configMap.global)
+		case name.Namespace == class.releaseNamespace:
+			certain = append(certain, configMap.global)
+		case class.releaseNamespace != "":
+			uncertain = append(uncertain, configMap.global)
+		case last != nil && name == last.ConfigMap, isStandardClass && name == standardConfigMap:
+			certain = append(certain, configMap.global)
 		case name.Namespace == standardConfigMap.Namespace, name.Namespace == "kube-system":
-			trusted = append(trusted, g)
+			trusted = append(trusted, configMap.global)
 		default:
-			others = append(others, g)
+			uncertain = append(uncertain, configMap.global)
 		}
 	}
 
 	if len(certain) > 0 {
 		trusted = certain
-		others = nil
+		uncertain = nil
 	}
 
 	switch {
 	case len(trusted) > 1:
-		trusted, others = nil, append(trusted, others...)
-	case len(trusted) == 0 && last == nil && c.releaseNamespace == "": // the label of the class may not be that of a release
-		others = append(others, otherReleases...)
+		return nil, append(trusted, uncertain...)
+	case len(trusted) == 0 && last == nil && class.releaseNamespace == "":
+		// The instance label of the class may not name a Helm release, so other releases cannot be ruled out.
+		return nil, append(uncertain, otherReleases...)
 	}
+	return trusted, uncertain
+}
 
-	var doubtful []string
-	for _, g := range others {
-		if len(g.AccessControlKeys) > 0 {
-			doubtful = append(doubtful, fmt.Sprintf("%s (%s)", g.ConfigMap, strings.Join(g.AccessControlKeys, ", ")))
-		}
+// looksLikeControllerConfig reports whether the name, labels and keys of m suggest an ingress-nginx controller.
+func (m *NginxConfigMap) looksLikeControllerConfig() bool {
+	if !strings.Contains(fmt.Sprint(m.Name, m.labels), "nginx") {
+		return false
 	}
-
-	switch {
-	case len(doubtful) > 0:
-		return controllerConfig{unknownReason: fmt.Sprintf("minato cannot tell whether the protection in ConfigMap %s is for class "+
-			"%q; %s", ingress.SummarizeNames(doubtful), class, configMapFlagHint)}
-	case len(trusted) > 0:
-		return controllerConfig{global: trusted[0]}
-	}
-	return controllerConfig{}
+	hasSecurityKeys := len(m.global.AccessControlKeys)+len(m.global.ClientIPKeys) > 0
+	return hasSecurityKeys || strings.HasSuffix(m.Name.Name, "controller")
 }

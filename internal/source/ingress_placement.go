@@ -7,45 +7,50 @@ import (
 	"minato/internal/model"
 )
 
-// classPlacement says where a class is served that is taken over. Pods cannot create Services, so all their classes share
-// one address.
+// classPlacement decides at which address a taken-over class is served. Pods cannot create Services, so when minato
+// runs as pods, all their classes share one address.
 func (r AdminRestrictions) classPlacement(class string) model.ClassPlacement {
-	all := r.TakenOverClasses()
-	other := func(name string) bool { return name != class }
+	takenOver := r.TakenOverClasses()
+	isOtherClass := func(name string) bool { return name != class }
+
 	switch {
-	case r.IngressClass == "" && slices.Index(all, class) > 0:
+	case r.IngressClass == "" && slices.Index(takenOver, class) > 0:
 		return model.AtDedicatedAddress
-	case r.TakeOverAll, r.IngressClass == class && !slices.ContainsFunc(all, other):
+	case r.TakeOverAll, r.IngressClass == class && !slices.ContainsFunc(takenOver, isOtherClass):
 		return model.AtExclusiveAddress
 	}
 	return model.AtSharedAddress
 }
 
-// applyPlacement completes the new settings of a class by its placement.
-func (r AdminRestrictions) applyPlacement(c *model.ProxyConfig) {
-	c.Placement = r.classPlacement(c.Class)
-	if c.Placement != model.AtSharedAddress {
+// applyPlacement sets the placement of a taken-over class, and warns about the effects of sharing an address.
+func (r AdminRestrictions) applyPlacement(config *model.ProxyConfig) {
+	config.Placement = r.classPlacement(config.Class)
+	if config.Placement != model.AtSharedAddress {
 		return
 	}
+
 	if r.IngressClass != "" && len(r.TakenOverClasses()) > 1 {
-		c.Findings.Add(model.AddressShared.Sharedf("%s", "its hosts answer at the same address as those of the other "+
-			"classes of these pods; for an address of its own, "+r.dedicatedAddressHint(c.Class)))
+		config.Findings.Add(model.AddressShared.Sharedf("%s", "its hosts answer at the same address as those of the other "+
+			"classes of these pods; for an address of its own, "+r.dedicatedAddressHint(config.Class)))
 	}
-	if r.ignoresProxyProtocol(c) {
-		c.Findings.Add(model.SettingIgnored.Findingf("%s", r.proxyProtocolWarning(c.Class)))
+	if r.ignoresProxyProtocol(config) {
+		config.Findings.Add(model.SettingIgnored.Findingf("%s", r.proxyProtocolWarning(config.Class)))
 	}
 }
 
-// ignoresProxyProtocol reports whether a class asks for the PROXY protocol at an address where it cannot decide that.
-func (r AdminRestrictions) ignoresProxyProtocol(c *model.ProxyConfig) bool {
-	return c.TrustedProxies.ProxyProtocol && c.Placement == model.AtSharedAddress && !r.TrustsProxies
+// ignoresProxyProtocol reports whether a class enables the PROXY protocol without effect, because the class shares its
+// address with other classes.
+func (r AdminRestrictions) ignoresProxyProtocol(config *model.ProxyConfig) bool {
+	return config.TrustedProxies.ProxyProtocol && config.Placement == model.AtSharedAddress && !r.TrustsProxies
 }
 
+// proxyProtocolWarning returns the message for a class whose key use-proxy-protocol is ignored.
 func (r AdminRestrictions) proxyProtocolWarning(class string) string {
 	return "key use-proxy-protocol has no effect, because other classes are served at the same address; start minato " +
 		"with --proxy-protocol RANGES, or " + r.dedicatedAddressHint(class)
 }
 
+// dedicatedAddressHint tells the user how to give a class its own address.
 func (r AdminRestrictions) dedicatedAddressHint(class string) string {
 	if r.IngressClass == "" {
 		return fmt.Sprintf("give the class its own address with --take-over-class %s,%s", DefaultIngressClass, class)
@@ -53,8 +58,8 @@ func (r AdminRestrictions) dedicatedAddressHint(class string) string {
 	return fmt.Sprintf("run pods with --ingress-class %s --take-over-class %[1]s", class)
 }
 
-// placeIngress gives an Ingress that is taken over the address of its class. It closes one whose lists of addresses
-// would see a load balancer instead of the client.
+// placeIngress assigns a taken-over Ingress to the address of its class. The Ingress fails closed if its allowlist or
+// denylist would see the address of a load balancer instead of the client's.
 func (r AdminRestrictions) placeIngress(ing *model.Ingress) {
 	class := ing.Class
 	if ing.TakenOverConfig != nil {
@@ -63,10 +68,10 @@ func (r AdminRestrictions) placeIngress(ing *model.Ingress) {
 	if r.classPlacement(class) == model.AtDedicatedAddress {
 		ing.DedicatedClass = class
 	}
-	if a := ing.Policy().Access; a != nil && len(a.Allow)+len(a.Deny) > 0 && ing.TakenOverConfig != nil &&
-		r.ignoresProxyProtocol(ing.TakenOverConfig) {
-		closed := ing.EditProtection()
-		closed.ConfigMapReasons = append(closed.ConfigMapReasons,
-			"its lists of addresses would see the load balancer and not the client: "+r.proxyProtocolWarning(class))
+
+	if filtersByClientIP(ing) && ing.TakenOverConfig != nil && r.ignoresProxyProtocol(ing.TakenOverConfig) {
+		reason := "its lists of addresses would see the load balancer and not the client: " + r.proxyProtocolWarning(class)
+		protection := ing.EditProtection()
+		protection.ConfigMapReasons = append(protection.ConfigMapReasons, reason)
 	}
 }

@@ -11,7 +11,8 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// commitIngresses writes no Ingress before the classes and Secrets were read too.
+// commitIngresses writes the changed Ingresses to e. It does nothing until the Ingresses, IngressClasses and Secrets
+// have all been listed.
 func (j *joiner) commitIngresses(e *model.Editor) {
 	if !j.Ingresses.listed || !j.IngressClasses.listed || !j.Secrets.listed {
 		return
@@ -19,25 +20,27 @@ func (j *joiner) commitIngresses(e *model.Editor) {
 
 	e.SetDefaultCertificate(j.defaultCertificate())
 	for name := range j.takeStaleIngresses() {
-		i := j.Ingresses.byName[name]
-		if i != nil {
-			i = j.joinOrFailClosed(i)
-			e.SetIngress(i)
+		ing := j.Ingresses.byName[name]
+		if ing != nil {
+			ing = j.joinOrFailClosed(ing)
+			e.SetIngress(ing)
 		} else {
 			e.DeleteIngress(name)
 		}
-		j.takenOverRefs.setIngress(name, i)
+		j.takenOverRefs.setIngress(name, ing)
 	}
 
 	e.SetTakenOverConfigs(j.takenOverConfigs())
 	e.SetClassParameters(j.classParameters())
+
 	if !j.ingressesSynced && j.ingressRefsLoaded() {
 		j.ingressesSynced = true
 		e.SetIngressesSynced()
 	}
 }
 
-// takeStaleIngresses returns the Ingresses that have changed since the last call, or that refer to an object that has.
+// takeStaleIngresses returns the Ingresses that must be joined again, because they or an object that they refer to
+// changed since the last call.
 func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 	stale := map[model.IngressName]struct{}{}
 	for name, old := range j.Ingresses.takeChanges() {
@@ -45,32 +48,37 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 		stale[name] = struct{}{}
 	}
 
+	classes := j.IngressClasses.takeChanges()
+	secrets := j.Secrets.takeChanges()
+	maps.Copy(secrets, j.NamedSecrets.takeChanges())
+	passwords := j.Passwords.takeChanges()
+	configMaps := j.Headers.takeChanges()
+
 	addReferrers := func(kind referenceKind, names iter.Seq[model.ObjectName]) {
 		for name := range names {
 			maps.Copy(stale, j.ingressRefs[reference{kind, name}])
 			maps.Copy(stale, j.takenOverRefs.refs[reference{kind, name}])
 		}
 	}
-
-	classes := j.IngressClasses.takeChanges()
-	secrets := j.Secrets.takeChanges()
-	maps.Copy(secrets, j.NamedSecrets.takeChanges())
 	addReferrers(refClass, maps.Keys(classes))
 	addReferrers(refCertificate, maps.Keys(secrets))
-	addReferrers(refPasswords, maps.Keys(j.Passwords.takeChanges()))
-	configMaps := j.Headers.takeChanges()
+	addReferrers(refPasswords, maps.Keys(passwords))
 	addReferrers(refHeaders, maps.Keys(configMaps))
+
 	if len(classes)+len(configMaps) > 0 {
-		addReferrers(refClass, slices.Values(j.refreshParameters()))
+		changedClasses := j.refreshParameters()
+		addReferrers(refClass, slices.Values(changedClasses))
 	}
 	if _, changed := secrets[j.Restrictions.DefaultCertificate]; changed {
 		maps.Copy(stale, j.ingressRefs[reference{kind: refDefaultCertificate}])
 	}
 
-	if j.refreshControllers(hasKey(classes), hasKey(configMaps), hasKey(secrets)) { // rare, and usually for all Ingresses
+	// The settings of a controller rarely change, and usually affect all Ingresses.
+	controllersChanged := j.refreshControllers(hasKey(classes), hasKey(configMaps), hasKey(secrets))
+	if controllersChanged {
 		j.gateways.Invalidate(model.ObjectRef{Kind: gateway.KindStreams})
-		for name, i := range j.Ingresses.byName {
-			if j.Restrictions.TakeOverAll || i.Class == "" || j.Restrictions.TakesOver(i.Class) {
+		for name, ing := range j.Ingresses.byName {
+			if j.Restrictions.TakeOverAll || ing.Class == "" || j.Restrictions.TakesOver(ing.Class) {
 				stale[name] = struct{}{}
 			}
 		}
@@ -78,31 +86,36 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 	return stale
 }
 
+// hasKey returns a function that reports whether m contains a name.
 func hasKey[T any](m map[model.ObjectName]T) func(model.ObjectName) bool {
-	return func(name model.ObjectName) bool { _, has := m[name]; return has }
+	return func(name model.ObjectName) bool {
+		_, ok := m[name]
+		return ok
+	}
 }
 
-// lookupSecret returns the Secret with a certificate that has a name. It is never nil.
+// lookupSecret returns the named certificate Secret, or a placeholder if it is missing. It never returns nil.
 func (j *joiner) lookupSecret(name model.ObjectName) *SecretObject {
 	return cmp.Or(j.Secrets.byName[name], j.NamedSecrets.byName[name], MissingSecret(name, nil))
 }
 
-// defaultCertificate returns the certificate for hosts that have no other, or the reason why the Secret that the
-// administrator has named has none.
-func (j *joiner) defaultCertificate() (c *model.Certificate, problem string) {
+// defaultCertificate returns the certificate for hosts without one of their own. If the configured Secret is unusable,
+// it returns the reason instead. Both results are zero if no Secret is configured.
+func (j *joiner) defaultCertificate() (cert *model.Certificate, problem string) {
 	name := j.Restrictions.DefaultCertificate
 	if name == (model.ObjectName{}) {
 		return nil, ""
 	}
-	s := j.lookupSecret(name)
-	if s.Certificate == nil {
-		problem = describeUnusableDefaultCert(s)
+
+	secret := j.lookupSecret(name)
+	if secret.Certificate == nil {
+		return nil, describeUnusableDefaultCert(secret)
 	}
-	return s.Certificate, problem
+	return secret.Certificate, ""
 }
 
-// validRefs returns the names of objects that an Ingress refers to. It leaves out those that no object can have. There
-// are none if the Ingress is not served.
+// validRefs filters the names that an Ingress refers to, dropping any that are not valid object names. It returns nil
+// if the Ingress is not served.
 func validRefs(ing *model.Ingress, names ...model.ObjectName) []model.ObjectName {
 	if !ing.Served {
 		return nil
@@ -110,25 +123,28 @@ func validRefs(ing *model.Ingress, names ...model.ObjectName) []model.ObjectName
 	return slices.DeleteFunc(names, gateway.IsInvalidName)
 }
 
-// ingressRefsLoaded reports whether everything has been read that Ingresses and the administrator name. Before that,
-// Ingresses with passwords are closed, responses lack headers, and some hosts have the wrong certificate.
+// ingressRefsLoaded reports whether every object that the Ingresses and the administrator's settings refer to has been
+// loaded. Until then, Ingresses with basic authentication fail closed, responses lack headers, and some hosts have the
+// wrong certificate.
 func (j *joiner) ingressRefsLoaded() bool {
-	unread := func(n model.ObjectName) bool { return !j.NamedSecrets.isLoaded(n) }
-	if !j.controllers.synced || !j.classRefsLoaded() || slices.ContainsFunc(j.Restrictions.DefaultSecretRefs(), unread) {
+	if !j.controllers.synced || !j.classRefsLoaded() || !j.NamedSecrets.allLoaded(j.Restrictions.DefaultSecretRefs()) {
 		return false
 	}
-	for _, i := range j.Ingresses.byName {
-		i = j.joinOrFailClosed(i)
-		if slices.ContainsFunc(CertificateSecretRefs(i), unread) ||
-			slices.ContainsFunc(PasswordSecretRefs(i), func(n model.ObjectName) bool { return !j.Passwords.isLoaded(n) }) ||
-			slices.ContainsFunc(HeaderConfigMapRefs(i), func(n model.ObjectName) bool { return !j.Headers.isLoaded(n) }) {
+
+	for _, ing := range j.Ingresses.byName {
+		joined := j.joinOrFailClosed(ing)
+		loaded := j.NamedSecrets.allLoaded(CertificateSecretRefs(joined)) &&
+			j.Passwords.allLoaded(PasswordSecretRefs(joined)) &&
+			j.Headers.allLoaded(HeaderConfigMapRefs(joined))
+		if !loaded {
 			return false
 		}
 	}
 	return true
 }
 
-// joinIngress returns an Ingress with its class looked up, and with its certificates if it is served.
+// joinIngress returns a copy of an Ingress with its class resolved. If minato serves the Ingress, the copy also has the
+// settings of the class, and the content of the Secrets and ConfigMaps that the Ingress refers to.
 func (j *joiner) joinIngress(ing *model.Ingress) *model.Ingress {
 	out := *ing
 	out.SharesHosts = j.Restrictions.ShareHosts
@@ -136,25 +152,27 @@ func (j *joiner) joinIngress(ing *model.Ingress) *model.Ingress {
 		out.Class = j.defaultClass()
 	}
 
-	c := j.IngressClasses.byName[model.ObjectName{Name: out.Class}]
-	foreign := c == nil || !c.Served
-	out.TakenOver = j.Restrictions.TakeOverAll || (j.Restrictions.TakesOver(out.Class) && foreign)
-	out.Served = out.TakenOver || (!foreign && j.Restrictions.servesClass(ing.Class))
+	class := j.IngressClasses.byName[model.ObjectName{Name: out.Class}]
+	isForeignClass := class == nil || !class.Served
+	out.TakenOver = j.Restrictions.TakeOverAll || (j.Restrictions.TakesOver(out.Class) && isForeignClass)
+	out.Served = out.TakenOver || (!isForeignClass && j.Restrictions.servesClass(ing.Class))
 	if !out.Served {
-		out.Findings = j.Restrictions.unservedFindings(ing, c)
+		out.Findings = j.Restrictions.unservedFindings(ing, class)
 		out.Passthrough = false
 		return &out
 	}
 
 	out.TLS = slices.Clone(ing.TLS)
-	if out.TakenOver && foreign {
+	if out.TakenOver && isForeignClass {
 		j.joinController(&out)
 		j.Restrictions.placeIngress(&out)
 	}
-
 	j.joinParameters(&out)
-	if why := exclusionReason(&out); why != "" {
-		out.Served, out.Passthrough, out.Findings = false, false, model.Findings{model.ClassUnserved.Sharedf("%s", why)}
+
+	if reason := exclusionReason(&out); reason != "" {
+		out.Served = false
+		out.Passthrough = false
+		out.Findings = model.Findings{model.ClassUnserved.Sharedf("%s", reason)}
 		return &out
 	}
 
@@ -173,18 +191,17 @@ func (j *joiner) joinIngress(ing *model.Ingress) *model.Ingress {
 	return &out
 }
 
-// restrictPassthrough leaves TLS to the backends of an Ingress only if the administrator allows that.
+// restrictPassthrough disables TLS passthrough for an Ingress, with a warning, unless the administrator has enabled it.
 func (j *joiner) restrictPassthrough(ing *model.Ingress) {
-	if !ing.Passthrough || j.Restrictions.SSLPassthrough ||
-		(ing.TakenOverConfig != nil && ing.TakenOverConfig.Flags.SSLPassthrough) {
+	allowed := j.Restrictions.SSLPassthrough || (ing.TakenOverConfig != nil && ing.TakenOverConfig.Flags.SSLPassthrough)
+	if !ing.Passthrough || allowed {
 		return
 	}
 
 	ing.Passthrough = false
-	if j.Restrictions.TakeOverAll { // nobody knows the flags with which minato would run
+	if j.Restrictions.TakeOverAll { // the flags with which minato would run are unknown
 		ing.Findings.Add(model.SettingIgnored.Sharedf("annotation " + nginx.AnnotationPrefix +
-			"ssl-passthrough works with the flag " +
-			"--ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough)"))
+			"ssl-passthrough works with the flag --ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough)"))
 		return
 	}
 
@@ -193,67 +210,81 @@ func (j *joiner) restrictPassthrough(ing *model.Ingress) {
 		"the flag --ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough), so TLS ends at the proxy"))
 }
 
-// joinCertificates gives an Ingress the certificates of its Secrets.
+// joinCertificates resolves the Secrets in spec.tls of an Ingress, and warns about certificates that cannot be used.
 func (j *joiner) joinCertificates(ing *model.Ingress) {
-	unnamed := func(t model.IngressTLS) bool { return t.Secret == "" }
-	namesHost := func(r model.IngressRule) bool { return r.Host != "" }
-	hasDefault := len(j.Restrictions.DefaultSecretRefs()) > 0 ||
-		(ing.TakenOverConfig != nil && ing.TakenOverConfig.DefaultCertificate != nil)
-	_, problem := j.defaultCertificate()
-	if c := ing.TakenOverConfig; c != nil && c.Flags.DefaultCertificate != (model.ObjectName{}) {
-		problem = ""
-		if c.DefaultCertificate == nil {
-			problem = describeUnusableDefaultCert(j.lookupSecret(c.Flags.DefaultCertificate))
-		}
-	}
-
-	if problem != "" && slices.ContainsFunc(ing.TLS, unnamed) {
+	usesDefaultCert := func(t model.IngressTLS) bool { return t.Secret == "" }
+	if problem := j.defaultCertProblem(ing); problem != "" && slices.ContainsFunc(ing.TLS, usesDefaultCert) {
 		ing.Findings.Add(model.SecretUnusable.Sharedf("%s", problem))
 	}
 
-	for k := range ing.TLS {
-		t := &ing.TLS[k]
-		if unnamed(*t) {
+	hasDefaultCert := len(j.Restrictions.DefaultSecretRefs()) > 0 ||
+		(ing.TakenOverConfig != nil && ing.TakenOverConfig.DefaultCertificate != nil)
+	hasHost := func(r model.IngressRule) bool { return r.Host != "" }
+
+	for i := range ing.TLS {
+		entry := &ing.TLS[i]
+		if usesDefaultCert(*entry) {
 			continue
 		}
 
-		name := model.ObjectName{Namespace: ing.Name.Namespace, Name: t.Secret}
-		s := j.lookupSecret(name)
-		t.Certificate = s.Certificate
-		t.LookupByName = j.Secrets.byName[name] == nil
+		name := model.ObjectName{Namespace: ing.Name.Namespace, Name: entry.Secret}
+		secret := j.lookupSecret(name)
+		entry.Certificate = secret.Certificate
+		entry.LookupByName = j.Secrets.byName[name] == nil
+
 		switch {
-		case s.Certificate != nil && hasDefault && len(t.Hosts) == 0 && !slices.ContainsFunc(ing.Rules, namesHost):
-			ing.Findings.Add(model.CertificateUnused.Sharedf("the certificate of --default-ssl-certificate comes before Secret "+
-				"%s, because the rules have no host; give them one", t.Secret))
-		case s.Certificate != nil || ing.Passthrough: // with passthrough, the backend has a certificate
-		case s.Problem == reasonNoSecret:
+		case secret.Certificate != nil:
+			if hasDefaultCert && len(entry.Hosts) == 0 && !slices.ContainsFunc(ing.Rules, hasHost) {
+				ing.Findings.Add(model.CertificateUnused.Sharedf("the certificate of --default-ssl-certificate comes before "+
+					"Secret %s, because the rules have no host; give them one", entry.Secret))
+			}
+		case ing.Passthrough:
+			// The backend presents its own certificate.
+		case secret.Problem == reasonNoSecret:
 			ing.Findings.Add(model.CertificateMissing.Sharedf("there is no Secret %s, so the default certificate is used; "+
-				"create it with `kubectl -n %s create secret tls %[1]s --cert=FILE --key=FILE`", t.Secret, ing.Name.Namespace))
+				"create it with `kubectl -n %s create secret tls %[1]s --cert=FILE --key=FILE`", entry.Secret, ing.Name.Namespace))
 		default:
 			ing.Findings.Add(model.CertificateMissing.Sharedf("Secret %s cannot be used (%s), so the default certificate is "+
-				"used; create the Secret again from a certificate and its key", t.Secret, s.Problem))
+				"used; create the Secret again from a certificate and its key", entry.Secret, secret.Problem))
 		}
 	}
 }
 
-// CertificateSecretRefs returns the Secrets of an Ingress that can only be found by their names. The Ingress may be
-// nil.
-func CertificateSecretRefs(ing *model.Ingress) (names []model.ObjectName) {
+// defaultCertProblem explains why the default certificate of an Ingress is unusable, or returns "". The default
+// certificate of a taken-over class takes precedence over minato's own.
+func (j *joiner) defaultCertProblem(ing *model.Ingress) string {
+	config := ing.TakenOverConfig
+	if config == nil || config.Flags.DefaultCertificate == (model.ObjectName{}) {
+		_, problem := j.defaultCertificate()
+		return problem
+	}
+
+	if config.DefaultCertificate == nil {
+		return describeUnusableDefaultCert(j.lookupSecret(config.Flags.DefaultCertificate))
+	}
+	return ""
+}
+
+// CertificateSecretRefs returns the certificate Secrets of an Ingress that must be requested by name, because they are
+// not in the list of kubernetes.io/tls Secrets. ing may be nil.
+func CertificateSecretRefs(ing *model.Ingress) []model.ObjectName {
 	if ing == nil {
 		return nil
 	}
-	if p := ing.Policy().TLS; p != nil {
-		names = slices.Clone(p.SecretsByName)
+
+	var names []model.ObjectName
+	if tlsPolicy := ing.Policy().TLS; tlsPolicy != nil {
+		names = slices.Clone(tlsPolicy.SecretsByName)
 	}
-	for _, t := range ing.TLS {
-		if t.LookupByName {
-			names = append(names, model.ObjectName{Namespace: ing.Name.Namespace, Name: t.Secret})
+	for _, entry := range ing.TLS {
+		if entry.LookupByName {
+			names = append(names, model.ObjectName{Namespace: ing.Name.Namespace, Name: entry.Secret})
 		}
 	}
 	return validRefs(ing, names...)
 }
 
-// servesClass reports whether this process serves a class whose controller is minato.
+// servesClass reports whether this process serves the named IngressClass, given that its controller is minato.
 func (r AdminRestrictions) servesClass(class string) bool {
 	return r.IngressClass == "" || r.IngressClass == class || r.TakesOver(class)
 }
@@ -261,23 +292,25 @@ func (r AdminRestrictions) servesClass(class string) bool {
 // DefaultIngressClass is the name of minato's IngressClass, unless the administrator chooses another one.
 const DefaultIngressClass = "minato"
 
-// unservedFindings warns about an Ingress that no controller serves. Other problems of an Ingress with a foreign class are left
-// to the controller of that class. If each class has its own processes, those of the default class speak for all.
-func (r AdminRestrictions) unservedFindings(ing *model.Ingress, c *IngressClassObject) model.Findings {
-	class := ing.Class
-	own := r.IngressClass == "" || r.IngressClass == ing.Class
+// unservedFindings warns if no controller at all serves an Ingress. Other problems are left to the controller of its
+// class. If each class has its own minato processes, those of the default class report for all of them.
+func (r AdminRestrictions) unservedFindings(ing *model.Ingress, class *IngressClassObject) model.Findings {
+	isResponsible := r.IngressClass == "" || r.IngressClass == ing.Class
+	hasAddress := len(ing.Addrs)+len(ing.Hostnames) > 0 // if so, other pods have probably taken over its class
+	if !isResponsible && (r.IngressClass != DefaultIngressClass || hasAddress) {
+		return nil
+	}
+
 	switch {
-	case !own && (r.IngressClass != DefaultIngressClass || len(ing.Addrs)+len(ing.Hostnames) > 0):
-		// With an address, its class is probably taken over by other pods.
-	case r.IngressClass == class && c != nil:
+	case r.IngressClass == ing.Class && class != nil:
 		return model.Findings{model.ClassUnserved.Findingf("minato does not serve this Ingress, because class %q has the "+
-			"controller %s; start minato with --take-over-class %[1]s", class, c.controller)}
-	case class == "":
+			"controller %s; start minato with --take-over-class %[1]s", ing.Class, class.controller)}
+	case ing.Class == "":
 		return model.Findings{model.ClassUnserved.Findingf("no controller serves this Ingress, because it has no class; " +
 			"set spec.ingressClassName (`kubectl get ingressclass` lists the classes)")}
-	case c == nil:
+	case class == nil:
 		return model.Findings{model.ClassUnserved.Findingf("no controller serves this Ingress, because there is no class "+
-			"%q; set spec.ingressClassName to another one (`kubectl get ingressclass` lists them)", class)}
+			"%q; set spec.ingressClassName to another one (`kubectl get ingressclass` lists them)", ing.Class)}
 	}
 	return nil
 }

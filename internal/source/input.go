@@ -8,74 +8,88 @@ import (
 	"minato/internal/model"
 )
 
-// Input is a row of the table of Inputs: some objects of one kind, their converter, and their place in a Batch.
+// Input describes one set of API objects that snapshots are built from: their kind, the query that selects them, and
+// the Converter that stores them in a Batch.
 type Input struct {
 	Kind
 	Converter
 	Query       Query
 	OnForbidden ForbiddenAction
-	// Omitted says that the objects are not requested, and that there are taken to be none.
+	// Omitted means that the objects are not requested, and the list is treated as empty.
 	Omitted bool
-	// StartSignal is closed when the objects may be requested; nil if they may at once.
+	// StartSignal delays the first request until the channel is closed. If it is nil, there is no delay.
 	StartSignal <-chan struct{}
-	// DiffRefs is set if each object is requested by its name, and only while something refers to it. It returns a name
-	// once for each reference that has come or gone between two snapshots. Always has the names in the settings.
-	DiffRefs   func(last, next *model.Snapshot) (added, removed []model.ObjectName)
+	// DiffRefs is set if the objects are requested by name, and only while something refers to them. It returns one name
+	// for each reference that was added or removed between two snapshots.
+	DiffRefs func(last, next *model.Snapshot) (added, removed []model.ObjectName)
+	// StaticRefs are the names that the administrator's settings refer to. They are requested in addition to DiffRefs.
 	StaticRefs []model.ObjectName
 }
 
-// ForbiddenAction says what a watch does while its account may not read an Input. Objects that were read earlier always
-// stay in force, because an API server that has just started can refuse everything for a moment.
+// ForbiddenAction says what a watch does while RBAC forbids it to read an Input. Objects that were read earlier are
+// always kept, because an API server that has just started can briefly reject all requests.
 type ForbiddenAction uint8
 
 const (
-	// ForbiddenWait keeps back the part of the snapshot that needs the objects.
+	// ForbiddenWait holds back the part of the snapshot that needs the objects.
 	ForbiddenWait ForbiddenAction = iota
-	// ForbiddenIgnore goes on without the objects: the account's manifests may be older than the program.
+	// ForbiddenIgnore continues without the objects, because the RBAC manifests may be older than the binary.
 	ForbiddenIgnore
-	// ForbiddenReport is like Ignore, but the snapshots name the missing right.
+	// ForbiddenReport is like ForbiddenIgnore, but snapshots report the missing permission.
 	ForbiddenReport
-	// ForbiddenReportIfInstalled is Report for objects that protect something, unless the API lacks their kind.
+	// ForbiddenReportIfInstalled is like ForbiddenReport, but only if the API serves the kind. It is for objects that
+	// restrict access.
 	ForbiddenReportIfInstalled
-	// ForbiddenFailClosed goes on with a stand-in, which closes whatever the objects may protect.
+	// ForbiddenFailClosed continues with a placeholder, so that everything the objects may protect fails closed.
 	ForbiddenFailClosed
 )
 
-// Converter converts the objects of an Input, and puts them into a Batch. It hides the type that they have there.
+// Converter converts the objects of an Input and stores them in a Batch. It hides their converted type from callers.
 type Converter interface {
 	Convert(Object) Converted
-	// Store and Delete change one object.
+	// Store adds or updates one object.
 	Store(*Batch, Converted)
+	// Delete removes one object.
 	Delete(*Batch, model.ObjectName)
-	// StoreAll sets the complete list.
+	// StoreAll replaces all objects with a complete list.
 	StoreAll(*Batch, []Converted)
-	// StoreResponse takes the result of a request for one of the Names or, with the zero name, for the list. A missing or
-	// refused object gets its stand-in, and so does a refused list if it has one.
-	StoreResponse(b *Batch, name model.ObjectName, found []Converted, refused error)
-	// SetForbidden is for Report and Doubt.
+	// StoreResponse stores the result of a request for one named object or, if name is zero, for the whole list. A missing
+	// or forbidden object is replaced by a placeholder. So is a forbidden list, if the Input defines a placeholder.
+	StoreResponse(b *Batch, name model.ObjectName, objects []Converted, readErr error)
+	// SetForbidden records whether the list is forbidden. It is used with ForbiddenReport and ForbiddenReportIfInstalled.
 	SetForbidden(*Batch, bool)
 }
 
-// Converted is a Reading of any type. Only the Converter that has made it can take it.
+// Converted is a Conversion of any type. It must be passed only to the Converter that returned it.
 type Converted interface {
-	// IsUsable is false if the object is ignored or set aside.
+	// IsUsable returns false if the object is ignored or quarantined.
 	IsUsable() bool
-	// Err says why the object is set aside, or which of its fields are unknown or have the wrong type.
+	// Err says why the object is quarantined, or which of its fields are unknown or have the wrong type.
 	Err() error
 }
 
+// converter implements Converter for objects that are stored as a T.
 type converter[T any] struct {
 	convert     func(Object) Conversion[T]
-	objectsIn   func(*Batch) *Objects[T]
-	placeholder func(model.ObjectName, error) T
+	objectsIn   func(*Batch) *Objects[T]        // selects the field of the Batch that holds the objects
+	placeholder func(model.ObjectName, error) T // replaces an unavailable object; may be nil
 }
 
-func (c converter[T]) Convert(o Object) Converted    { return c.convert(o) }
-func (c converter[T]) Store(b *Batch, obj Converted) { Store(b, c.objectsIn(b), obj.(Conversion[T])) }
+func (c converter[T]) Convert(obj Object) Converted {
+	return c.convert(obj)
+}
+
+func (c converter[T]) Store(b *Batch, obj Converted) {
+	Store(b, c.objectsIn(b), obj.(Conversion[T]))
+}
+
 func (c converter[T]) Delete(b *Batch, name model.ObjectName) {
 	Store(b, c.objectsIn(b), Deleted[T](name))
 }
-func (c converter[T]) SetForbidden(b *Batch, forbidden bool) { c.objectsIn(b).setForbidden(forbidden) }
+
+func (c converter[T]) SetForbidden(b *Batch, forbidden bool) {
+	c.objectsIn(b).setForbidden(forbidden)
+}
 
 func (c converter[T]) StoreAll(b *Batch, objects []Converted) {
 	conversions := make([]Conversion[T], len(objects))
@@ -86,10 +100,11 @@ func (c converter[T]) StoreAll(b *Batch, objects []Converted) {
 }
 
 func (c converter[T]) StoreResponse(b *Batch, name model.ObjectName, objects []Converted, readErr error) {
-	switch named := name != (model.ObjectName{}); {
-	case named && len(objects) > 0:
+	byName := name != (model.ObjectName{})
+	switch {
+	case byName && len(objects) > 0:
 		c.Store(b, objects[0])
-	case named:
+	case byName:
 		c.Store(b, Conversion[T]{name: name, value: c.placeholder(name, readErr), usable: true})
 	case readErr != nil && c.placeholder != nil:
 		c.objectsIn(b).Replace([]T{c.placeholder(name, readErr)})
@@ -98,26 +113,34 @@ func (c converter[T]) StoreResponse(b *Batch, name model.ObjectName, objects []C
 	}
 }
 
-// newFilteringConverter makes a Converter of a function that returns false for the objects that do not count.
-func newFilteringConverter[O Object, T any](convert func(O) (T, bool), objectsIn func(*Batch) *Objects[T]) converter[T] {
-	return converter[T]{convert: func(o Object) Conversion[T] { return Convert(o.(O), convert) }, objectsIn: objectsIn}
+// newFilteringConverter returns a converter that ignores the objects for which convert returns false.
+func newFilteringConverter[O Object, T any](
+	convert func(O) (T, bool), objectsIn func(*Batch) *Objects[T],
+) converter[T] {
+	return converter[T]{
+		convert:   func(obj Object) Conversion[T] { return Convert(obj.(O), convert) },
+		objectsIn: objectsIn,
+	}
 }
 
-// newConverter makes a Converter of a function for which all objects count.
+// newConverter returns a converter that stores every object.
 func newConverter[O Object, T any](convert func(O) T, objectsIn func(*Batch) *Objects[T]) converter[T] {
-	return newFilteringConverter(func(o O) (T, bool) { return convert(o), true }, objectsIn)
+	acceptAll := func(obj O) (T, bool) { return convert(obj), true }
+	return newFilteringConverter(acceptAll, objectsIn)
 }
 
-// newUnstructuredConverter makes a Converter for a custom resource. The error of convert names the fields that do not fit; the object
-// counts all the same, unless the result is nil.
-func newUnstructuredConverter[T any](convert func(*unstructured.Unstructured) (*T, error), objectsIn func(*Batch) *Objects[*T]) Converter {
+// newUnstructuredConverter returns a Converter for a custom resource. An error from convert names the fields that could
+// not be decoded. The object is stored despite such an error, unless convert returns nil.
+func newUnstructuredConverter[T any](
+	convert func(*unstructured.Unstructured) (*T, error), objectsIn func(*Batch) *Objects[*T],
+) Converter {
 	return converter[*T]{
 		objectsIn: objectsIn,
-		convert: func(o Object) Conversion[*T] {
+		convert: func(obj Object) Conversion[*T] {
 			var decodeErr error
-			result := Convert(o, func(o Object) (v *T, ok bool) {
-				v, decodeErr = convert(o.(*unstructured.Unstructured))
-				return v, v != nil
+			result := Convert(obj, func(obj Object) (value *T, ok bool) {
+				value, decodeErr = convert(obj.(*unstructured.Unstructured))
+				return value, value != nil
 			})
 			result.err = cmp.Or(result.err, decodeErr)
 			return result
@@ -125,7 +148,8 @@ func newUnstructuredConverter[T any](convert func(*unstructured.Unstructured) (*
 	}
 }
 
-// withPlaceholder adds the stand-in that Substitute and Names need.
+// withPlaceholder sets the function that replaces unavailable objects. Inputs with DiffRefs or ForbiddenFailClosed need
+// one.
 func (c converter[T]) withPlaceholder(placeholder func(model.ObjectName, error) T) Converter {
 	c.placeholder = placeholder
 	return c

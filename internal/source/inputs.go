@@ -14,25 +14,34 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// Components select the Inputs, beside the Services and EndpointSlices that every job needs.
+// Components selects the optional Inputs. Services and EndpointSlices are always read.
 type Components struct {
 	Nodes         bool
 	DNS           bool
 	LoadBalancing bool
 	Ingresses     bool
-	Gateways      bool // needs Ingresses
+	Gateways      bool // requires Ingresses
 }
 
 // AllComponents selects all Inputs.
-var AllComponents = Components{true, true, true, true, true}
+var AllComponents = Components{Nodes: true, DNS: true, LoadBalancing: true, Ingresses: true, Gateways: true}
 
-// Inputs is the table of all that snapshots are made of. The watch, Load and the readers of files follow it, so a new
-// kind needs only a row here. Use each result for one Builder only.
-func Inputs(components Components, restrictions AdminRestrictions, balancing LoadBalancerDefaults) []Input {
+// Inputs lists everything that the given components need in a snapshot. The watch, Load and the file readers all use
+// this list, so a new kind only has to be added here. Each result must be used with a single Builder.
+func Inputs(components Components, restrictions AdminRestrictions, lbDefaults LoadBalancerDefaults) []Input {
+	services := Input{
+		Kind:      ServiceKind,
+		Converter: newConverter(ConvertService, func(b *Batch) *Objects[*ServiceObject] { return &b.Services }),
+	}
+	endpointSlices := Input{
+		Kind:      EndpointSliceKind,
+		Converter: newFilteringConverter(ConvertEndpointSlice, func(b *Batch) *Objects[*SliceObject] { return &b.Slices }),
+	}
+
 	nodes := NodeInput("")
 	nodes.Omitted = !components.Nodes
 
-	// DNS needs the names of namespaces. Pools and listeners select them by their labels.
+	// DNS needs the names of namespaces. Address pools and Gateway listeners select namespaces by label.
 	namespaces := Input{
 		Kind:      NamespaceKind,
 		Converter: newConverter(ConvertNamespace, func(b *Batch) *Objects[Namespace] { return &b.Namespaces }),
@@ -42,21 +51,13 @@ func Inputs(components Components, restrictions AdminRestrictions, balancing Loa
 		namespaces.OnForbidden = ForbiddenIgnore
 	}
 
-	inputs := []Input{
-		{Kind: ServiceKind, Converter: newConverter(ConvertService, func(b *Batch) *Objects[*ServiceObject] { return &b.Services })},
-		{
-			Kind:      EndpointSliceKind,
-			Converter: newFilteringConverter(ConvertEndpointSlice, func(b *Batch) *Objects[*SliceObject] { return &b.Slices }),
-		},
-		nodes, namespaces,
-	}
+	inputs := []Input{services, endpointSlices, nodes, namespaces}
 	if components.DNS {
 		inputs = append(inputs, dnsInputs()...)
 	}
 	if components.LoadBalancing {
-		inputs = append(inputs, loadBalancingInputs(balancing.Namespace())...)
+		inputs = append(inputs, loadBalancingInputs(lbDefaults.Namespace())...)
 	}
-
 	if components.Ingresses {
 		inputs = append(inputs, ingressInputs(restrictions)...)
 	}
@@ -66,74 +67,67 @@ func Inputs(components Components, restrictions AdminRestrictions, balancing Loa
 	return inputs
 }
 
-// DefaultInputs returns the Inputs of all jobs with the default settings.
+// DefaultInputs returns the Inputs of all components with default settings.
 func DefaultInputs() []Input {
 	return Inputs(AllComponents, AdminRestrictions{}, LoadBalancerDefaults{})
 }
 
-// LookupInput returns the first of the DefaultInputs for the objects of a type.
-func LookupInput(t schema.GroupVersionKind) (in Input, ok bool) {
+// LookupInput returns the first of DefaultInputs that reads objects of the given group, version and kind.
+func LookupInput(gvk schema.GroupVersionKind) (in Input, ok bool) {
 	for _, in := range DefaultInputs() {
-		if in.Name == t.Kind && in.Group == t.Group && slices.Contains(in.Versions, t.Version) {
+		if in.Name == gvk.Kind && in.Group == gvk.Group && slices.Contains(in.Versions, gvk.Version) {
 			return in, true
 		}
 	}
 	return Input{}, false
 }
 
-// NodeInput returns the Input of the Node with a name, or of all Nodes if the name is empty.
+// NodeInput returns the Input for the named Node, or for all Nodes if name is empty.
 func NodeInput(name string) Input {
 	return Input{
 		Kind:  NodeKind,
 		Query: Query{Name: name},
 		Converter: newConverter(ConvertNode, func(b *Batch) *Objects[*model.Node] {
-			b.LocalNodeOnly = name != "" // in the same batch as the list
+			b.LocalNodeOnly = name != "" // set here, so that it changes in the same batch as the list
 			return &b.Nodes
 		}),
 	}
 }
 
-// dnsInputs names each ConfigMap, so that an account needs no right to read the others.
+// dnsInputs returns the Inputs for the CoreDNS ConfigMaps. It requests each by name, so that the service account needs
+// no permission to read other ConfigMaps.
 func dnsInputs() []Input {
 	return []Input{
 		{
-			Kind:      ConfigMapKind,
-			Query:     QueryByName(mainDNSConfig),
-			Converter: newFilteringConverter(ConvertDNSConfigMap, func(b *Batch) *Objects[*DNSConfigMap] { return &b.DNSConfigs }),
+			Kind:  ConfigMapKind,
+			Query: QueryByName(mainDNSConfig),
+			Converter: newFilteringConverter(ConvertDNSConfigMap,
+				func(b *Batch) *Objects[*DNSConfigMap] { return &b.DNSConfigs }),
 		},
 		{
-			Kind:      ConfigMapKind,
-			Query:     QueryByName(customDNSConfig),
-			Converter: newFilteringConverter(ConvertDNSConfigMap, func(b *Batch) *Objects[*DNSConfigMap] { return &b.CustomDNSConfigs }),
+			Kind:  ConfigMapKind,
+			Query: QueryByName(customDNSConfig),
+			Converter: newFilteringConverter(ConvertDNSConfigMap,
+				func(b *Batch) *Objects[*DNSConfigMap] { return &b.CustomDNSConfigs }),
 		},
 	}
 }
 
-// loadBalancingInputs has MetalLB's custom resources of all namespaces, so that misplaced ones get an Event. Only pods in
-// the namespace of the pools count as MetalLB: whoever may write there controls all addresses anyway.
+// loadBalancingInputs returns the Inputs for MetalLB's configuration and pods, given the namespace of the pools. Custom
+// resources are read from all namespaces, so that misplaced ones get an Event. Pods count as MetalLB only in the pool
+// namespace, because anyone who can write there controls all addresses anyway.
 func loadBalancingInputs(namespace string) []Input {
 	podSelectors := MetalLBLabels
-	if namespace == metallb.PoolConfigNamespace { // it has hardly any other pods, so one list does for both labels
+	if namespace == metallb.PoolConfigNamespace { // few other pods run there, so one unfiltered list covers both labels
 		podSelectors = [2]string{}
-	}
-
-	secretsNeeded := make(chan struct{})
-	requestSecrets := sync.OnceFunc(func() { close(secretsNeeded) })
-	decodeBGP := func(u *unstructured.Unstructured) (*metallb.BGPObject, error) {
-		o := metallb.DecodeBGPObject(u)
-		if o.HasPasswordSecret() && u.GetNamespace() == namespace {
-			requestSecrets()
-		}
-		return o, o.DecodeErr
 	}
 
 	inputs := []Input{
 		{
 			Kind:  ConfigMapKind,
 			Query: Query{Namespace: namespace, Name: metallb.PoolConfigName},
-			Converter: newFilteringConverter(metallb.ConfigMapConverter(namespace), func(b *Batch) *Objects[*metallb.PoolConfig] {
-				return &b.PoolConfigs
-			}),
+			Converter: newFilteringConverter(metallb.ConfigMapConverter(namespace),
+				func(b *Batch) *Objects[*metallb.PoolConfig] { return &b.PoolConfigs }),
 		},
 		{
 			Kind:      PodKind,
@@ -141,10 +135,11 @@ func loadBalancingInputs(namespace string) []Input {
 			Converter: newFilteringConverter(ConvertMetalLBPod, func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBPods }),
 		},
 		{
-			Kind:      PodKind,
-			Query:     Query{Namespace: namespace, Labels: podSelectors[1]},
-			Omitted:   podSelectors[1] == "",
-			Converter: newFilteringConverter(ConvertMetalLBPod, func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBChartPods }),
+			Kind:    PodKind,
+			Query:   Query{Namespace: namespace, Labels: podSelectors[1]},
+			Omitted: podSelectors[1] == "",
+			Converter: newFilteringConverter(ConvertMetalLBPod,
+				func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBChartPods }),
 		},
 		{
 			Kind: metalLBKind("IPAddressPool", "ipaddresspools"),
@@ -156,17 +151,38 @@ func loadBalancingInputs(namespace string) []Input {
 			Converter: newUnstructuredConverter(metallb.DecodeL2Advertisement,
 				func(b *Batch) *Objects[*metallb.AdvertisementObject] { return &b.L2Advertisements }),
 		},
-		{
-			Kind:        SecretKind,
-			Query:       secretsOfType(namespace, corev1.SecretTypeBasicAuth),
-			OnForbidden: ForbiddenReport,
-			StartSignal: secretsNeeded,
-			Converter:   newFilteringConverter(metallb.ConvertBGPSecret, func(b *Batch) *Objects[metallb.BGPSecret] { return &b.BGPSecrets }),
-		},
+	}
+	return append(inputs, bgpInputs(namespace)...)
+}
+
+// bgpInputs returns the Inputs for MetalLB's BGP resources and their password Secrets. The Secrets are not requested
+// until a peer in the pool namespace refers to one.
+func bgpInputs(namespace string) []Input {
+	secretsNeeded := make(chan struct{})
+	requestSecrets := sync.OnceFunc(func() { close(secretsNeeded) })
+	decode := func(u *unstructured.Unstructured) (*metallb.BGPObject, error) {
+		obj := metallb.DecodeBGPObject(u)
+		if obj.HasPasswordSecret() && u.GetNamespace() == namespace {
+			requestSecrets()
+		}
+		return obj, obj.DecodeErr
 	}
 
-	for _, k := range BGPKinds() {
-		inputs = append(inputs, Input{Kind: k.Kind, OnForbidden: ForbiddenReport, Converter: newUnstructuredConverter(decodeBGP, k.Objects)})
+	inputs := []Input{{
+		Kind:        SecretKind,
+		Query:       secretsOfType(namespace, corev1.SecretTypeBasicAuth),
+		OnForbidden: ForbiddenReport,
+		StartSignal: secretsNeeded,
+		Converter: newFilteringConverter(metallb.ConvertBGPSecret,
+			func(b *Batch) *Objects[metallb.BGPSecret] { return &b.BGPSecrets }),
+	}}
+
+	for _, kind := range BGPKinds() {
+		inputs = append(inputs, Input{
+			Kind:        kind.Kind,
+			OnForbidden: ForbiddenReport,
+			Converter:   newUnstructuredConverter(decode, kind.Objects),
+		})
 	}
 	return inputs
 }
@@ -192,11 +208,12 @@ func metalLBKind(name, resource string) Kind {
 	return Kind{Group: metallb.Group, Name: name, Resource: resource, Versions: metallb.Versions(name)}
 }
 
-func secretsOfType(namespace string, t corev1.SecretType) Query {
-	return Query{Namespace: namespace, Fields: "type=" + string(t)}
+func secretsOfType(namespace string, secretType corev1.SecretType) Query {
+	return Query{Namespace: namespace, Fields: "type=" + string(secretType)}
 }
 
-// ingressInputs has no Secrets but those of type kubernetes.io/tls, and those that an Ingress or the settings name.
+// ingressInputs returns the Inputs of the ingress controller. It lists only Secrets of type kubernetes.io/tls. Any
+// other Secret is read only if an Ingress or a setting refers to it.
 func ingressInputs(restrictions AdminRestrictions) []Input {
 	inputs := []Input{
 		{
@@ -204,8 +221,9 @@ func ingressInputs(restrictions AdminRestrictions) []Input {
 			Converter: newConverter(ingress.Convert, func(b *Batch) *Objects[*model.Ingress] { return &b.Ingresses }),
 		},
 		{
-			Kind:      IngressClassKind,
-			Converter: newConverter(ConvertIngressClass, func(b *Batch) *Objects[*IngressClassObject] { return &b.IngressClasses }),
+			Kind: IngressClassKind,
+			Converter: newConverter(ConvertIngressClass,
+				func(b *Batch) *Objects[*IngressClassObject] { return &b.IngressClasses }),
 		},
 		{
 			Kind:      SecretKind,
@@ -217,55 +235,65 @@ func ingressInputs(restrictions AdminRestrictions) []Input {
 			DiffRefs:    diffIngressRefs(CertificateSecretRefs, ClassSecretRefs),
 			StaticRefs:  restrictions.DefaultSecretRefs(),
 			OnForbidden: ForbiddenFailClosed,
-			Converter: newConverter(ConvertNamedSecret, func(b *Batch) *Objects[*SecretObject] {
-				return &b.NamedSecrets
-			}).withPlaceholder(MissingSecret),
+			Converter: newConverter(ConvertNamedSecret, func(b *Batch) *Objects[*SecretObject] { return &b.NamedSecrets }).
+				withPlaceholder(MissingSecret),
 		},
 		{
 			Kind:        SecretKind,
 			DiffRefs:    diffIngressRefs(PasswordSecretRefs, nil),
 			OnForbidden: ForbiddenFailClosed,
-			Converter: newConverter(ConvertPasswordSecret, func(b *Batch) *Objects[*PasswordObject] {
-				return &b.Passwords
-			}).withPlaceholder(MissingPasswordSecret),
+			Converter: newConverter(ConvertPasswordSecret, func(b *Batch) *Objects[*PasswordObject] { return &b.Passwords }).
+				withPlaceholder(MissingPasswordSecret),
 		},
 		{
 			Kind:        ConfigMapKind,
 			DiffRefs:    diffIngressRefs(HeaderConfigMapRefs, ClassConfigMapRefs),
 			OnForbidden: ForbiddenFailClosed,
-			Converter: newConverter(ConvertHeadersConfigMap,
-				func(b *Batch) *Objects[*HeadersObject] { return &b.Headers }).withPlaceholder(MissingHeadersConfigMap),
+			Converter: newConverter(ConvertHeadersConfigMap, func(b *Batch) *Objects[*HeadersObject] { return &b.Headers }).
+				withPlaceholder(MissingHeadersConfigMap),
 		},
 	}
 
-	for _, q := range restrictions.NginxConfigMapQueries() {
-		matches, _ := q.Matcher() // the selectors are constants
-		convert := func(o *corev1.ConfigMap) (*NginxConfigMap, bool) { return ConvertNginxConfigMap(o), matches(o) }
-		inputs = append(inputs, Input{
-			Kind:        ConfigMapKind,
-			Query:       q,
-			OnForbidden: ForbiddenFailClosed,
-			Converter:   newFilteringConverter(convert, func(b *Batch) *Objects[*NginxConfigMap] { return b.NginxConfigMaps(q) }).withPlaceholder(forbiddenNginxConfigMap),
-		})
+	for _, query := range restrictions.NginxConfigMapQueries() {
+		inputs = append(inputs, nginxConfigMapInput(query))
 	}
 	return inputs
 }
 
+// nginxConfigMapInput returns the Input for one query that searches for the ConfigMap of ingress-nginx.
+func nginxConfigMapInput(query Query) Input {
+	matches, _ := query.Matcher() // cannot fail, because the selectors are constants
+	convert := func(configMap *corev1.ConfigMap) (*NginxConfigMap, bool) {
+		return ConvertNginxConfigMap(configMap), matches(configMap)
+	}
+	objectsIn := func(b *Batch) *Objects[*NginxConfigMap] { return b.NginxConfigMaps(query) }
+
+	return Input{
+		Kind:        ConfigMapKind,
+		Query:       query,
+		OnForbidden: ForbiddenFailClosed,
+		Converter:   newFilteringConverter(convert, objectsIn).withPlaceholder(forbiddenNginxConfigMap),
+	}
+}
+
+// gatewayInputs returns the Inputs for the Gateway API objects and the ConfigMaps that they refer to.
 func gatewayInputs() []Input {
 	inputs := []Input{{
 		Kind:        ConfigMapKind,
 		DiffRefs:    diffGatewayRefs,
 		OnForbidden: ForbiddenFailClosed,
-		Converter:   newConverter(ConvertCAConfigMap, func(b *Batch) *Objects[*CAObject] { return &b.CAs }).withPlaceholder(MissingCAConfigMap),
+		Converter: newConverter(ConvertCAConfigMap, func(b *Batch) *Objects[*CAObject] { return &b.CAs }).
+			withPlaceholder(MissingCAConfigMap),
 	}}
 
-	for _, k := range gateway.AllKinds() {
+	for _, kind := range gateway.AllKinds() {
+		objectsIn := func(b *Batch) *Objects[*gateway.Object] { return b.GatewayAPI[kind.Name] }
 		in := Input{
-			Kind:        Kind{Group: k.Group, Name: k.Name, Resource: k.Resource, Versions: k.Versions},
+			Kind:        Kind{Group: kind.Group, Name: kind.Name, Resource: kind.Resource, Versions: kind.Versions},
 			OnForbidden: ForbiddenReportIfInstalled,
-			Converter:   newUnstructuredConverter(convertGatewayInput, func(b *Batch) *Objects[*gateway.Object] { return b.GatewayAPI[k.Name] }),
+			Converter:   newUnstructuredConverter(convertGatewayInput, objectsIn),
 		}
-		if k.Group == model.GatewayGroup { // only the policies of other vendors close routes
+		if kind.Group == model.GatewayGroup { // only third-party policies make routes fail closed
 			in.OnForbidden = ForbiddenIgnore
 		}
 		inputs = append(inputs, in)
@@ -273,32 +301,35 @@ func gatewayInputs() []Input {
 	return inputs
 }
 
-// diffIngressRefs makes Input.DiffRefs of a function for an Ingress, and of an optional one for the settings of a class.
-func diffIngressRefs(ofIngress func(*model.Ingress) []model.ObjectName,
-	class func(*model.ProxyConfig) []model.ObjectName) func(_, _ *model.Snapshot) (_, _ []model.ObjectName) {
+// diffIngressRefs returns an Input.DiffRefs function for objects that Ingresses and their classes refer to. ingressRefs
+// lists the references of one Ingress, and classRefs those of one class. classRefs may be nil.
+func diffIngressRefs(
+	ingressRefs func(*model.Ingress) []model.ObjectName,
+	classRefs func(*model.ProxyConfig) []model.ObjectName,
+) func(last, next *model.Snapshot) (added, removed []model.ObjectName) {
 	return func(last, next *model.Snapshot) (added, removed []model.ObjectName) {
-		for _, c := range model.Diff(last, next).Ingresses {
-			added = append(added, ofIngress(c.New)...)
-			removed = append(removed, ofIngress(c.Old)...)
+		for _, change := range model.Diff(last, next).Ingresses {
+			added = append(added, ingressRefs(change.New)...)
+			removed = append(removed, ingressRefs(change.Old)...)
 		}
 
-		before := slices.Concat(last.TakenOverConfigs, last.ClassParameters)
-		now := slices.Concat(next.TakenOverConfigs, next.ClassParameters)
-		if class == nil || slices.Equal(before, now) {
+		oldConfigs := slices.Concat(last.TakenOverConfigs, last.ClassParameters)
+		newConfigs := slices.Concat(next.TakenOverConfigs, next.ClassParameters)
+		if classRefs == nil || slices.Equal(oldConfigs, newConfigs) {
 			return added, removed
 		}
 
-		for _, c := range now {
-			added = append(added, class(c)...)
+		for _, config := range newConfigs {
+			added = append(added, classRefs(config)...)
 		}
-
-		for _, c := range before {
-			removed = append(removed, class(c)...)
+		for _, config := range oldConfigs {
+			removed = append(removed, classRefs(config)...)
 		}
 		return added, removed
 	}
 }
 
+// diffGatewayRefs is the Input.DiffRefs function for the ConfigMaps that Gateway API objects refer to.
 func diffGatewayRefs(last, next *model.Snapshot) (added, removed []model.ObjectName) {
 	next.GatewayAPI.ConfigMaps.Diff(last.GatewayAPI.ConfigMaps, func(name model.ObjectName, _, referenced bool) {
 		if referenced {

@@ -2,12 +2,14 @@ package source
 
 import "minato/internal/model"
 
-// interner keeps one copy of each string that many backends have: names of nodes, zones and ports.
+// interner deduplicates strings that many backends have in common: the names of nodes, zones and ports.
 type interner map[string]string
 
-// maxInternedStrings limits the memory for names that are long gone. Starting anew only makes some strings exist twice.
+// maxInternedStrings bounds the memory used by names that are no longer in use. At this size the interner is cleared,
+// which only means that some strings are stored twice.
 const maxInternedStrings = 1 << 16
 
+// intern returns the shared copy of s.
 func (in interner) intern(s string) string {
 	if s == "" {
 		return ""
@@ -15,6 +17,7 @@ func (in interner) intern(s string) string {
 	if interned, ok := in[s]; ok {
 		return interned
 	}
+
 	if len(in) >= maxInternedStrings {
 		clear(in)
 	}
@@ -22,7 +25,8 @@ func (in interner) intern(s string) string {
 	return s
 }
 
-// internBackends replaces the repeated strings of a slice that is not published yet.
+// internBackends replaces the repeated strings in an EndpointSlice with shared copies. The slice must not be published
+// yet.
 func (in interner) internBackends(slice *model.BackendSlice) {
 	for i := range slice.Backends {
 		b := &slice.Backends[i]

@@ -10,25 +10,29 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// Isolate sets aside the objects for which plan panics, and publishes a snapshot with their fallbacks. A component
-// calls it after a panic, with the last snapshot that it took without one, or nil. So planning costs nothing extra
-// until something panics.
-func (b *Builder) Isolate(good *model.Snapshot, plan model.Planner) {
+// Isolate finds the objects for which plan panics, quarantines them, and publishes a snapshot with their fallbacks.
+// Components call it only after a panic, so normal planning has no extra cost. lastGood is the last snapshot that the
+// caller planned successfully, or nil.
+func (b *Builder) Isolate(lastGood *model.Snapshot, plan model.Planner) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	current := b.Current()
-	t := &planTrial{plan}
-	if good == nil || !t.passes(good.WithoutDeadNodes()) {
-		good = model.EmptySnapshot()
+	trial := &planTrial{plan: plan}
+	if lastGood == nil || !trial.passes(lastGood.WithoutDeadNodes()) {
+		lastGood = model.EmptySnapshot()
 	}
-	b.publish(b.quarantine.admitChanges(t, good.WithoutDeadNodes(), current))
+
+	safe := b.quarantine.admitChanges(trial, lastGood.WithoutDeadNodes(), current)
+	b.publish(safe)
 }
 
-// Isolate is as Builder.Isolate. The plans see the peers of this View.
-func (v *NodeView) Isolate(good *model.Snapshot, plan model.Planner) {
-	v.builder.Isolate(good, withPeers(plan, v.node, v.Current().Peers, model.EmptySnapshot()))
+// Isolate is like Builder.Isolate, but the snapshots that plan receives include the peers of this view.
+func (v *NodeView) Isolate(lastGood *model.Snapshot, plan model.Planner) {
+	v.builder.Isolate(lastGood, withPeers(plan, v.node, v.Current().Peers, model.EmptySnapshot()))
 }
 
+// withPeers wraps plan so that every snapshot first gets the peers and dead nodes that node sees.
 func withPeers(plan model.Planner, node string, peers []model.Peer, last *model.Snapshot) model.Planner {
 	return func(s *model.Snapshot) model.Planner {
 		s = s.WithPeers(peers).WithDeadNodes(model.DeadNodes(node, peers), last)
@@ -36,143 +40,165 @@ func withPeers(plan model.Planner, node string, peers []model.Peer, last *model.
 	}
 }
 
-// planTrial has the Planner that starts from the last snapshot that it planned without a panic.
+// planTrial tests whether snapshots can be planned without a panic. Each test starts from the last one that passed.
 type planTrial struct{ plan model.Planner }
 
+// runPlan plans s, and returns the panic if there is one.
 func (t *planTrial) runPlan(s *model.Snapshot) *guard.PanicError {
 	return guard.Run(func() { t.plan = t.plan(s) })
 }
 
+// passes reports whether s can be planned without a panic.
 func (t *planTrial) passes(s *model.Snapshot) bool { return t.runPlan(s) == nil }
 
-// quarantine has the parts whose plans panic. The published snapshot has their fallbacks.
+// quarantine holds the snapshot parts whose planning panics. The published snapshot contains their fallbacks.
 type quarantine map[model.SnapshotPart]quarantinedPart
 
+// quarantinedPart is the state of one snapshot part in quarantine.
 type quarantinedPart struct {
-	trial    *planTrial      // that the next version must pass
-	lastGood *model.Snapshot // has the last good version, if there is one
+	trial    *planTrial      // the test that the next version must pass
+	lastGood *model.Snapshot // contains the last good version, if there is one
 	objects  []model.QuarantinedObject
 }
 
-// admitChanges goes from good to next, and returns next with fallbacks for the parts that do not pass the trial. It finds them
-// by halving the changes, so it also finds an object that panics only together with another one.
-func (q quarantine) admitChanges(t *planTrial, good, next *model.Snapshot) *model.Snapshot {
-	parts := model.ChangedParts(good, next)
-	found := false
-	admitted := next.Edit(func(e *model.Editor) { e.CopyParts(good, parts...) })
-	if !t.passes(admitted) {
+// admitChanges applies the changes from lastGood to next, and quarantines the parts that fail the trial. It returns
+// next with fallbacks for those parts. It bisects the changes, so it also finds an object that panics only in
+// combination with another one.
+func (q quarantine) admitChanges(trial *planTrial, lastGood, next *model.Snapshot) *model.Snapshot {
+	changed := model.ChangedParts(lastGood, next)
+	admitted := next.Edit(func(e *model.Editor) { e.CopyParts(lastGood, changed...) })
+	if !trial.passes(admitted) {
 		return next // none of the changes is the cause
 	}
 
-	var add func(parts []model.SnapshotPart)
-	add = func(parts []model.SnapshotPart) {
-		s := admitted.Edit(func(e *model.Editor) { e.CopyParts(next, parts...) })
-		switch failure := t.runPlan(s); {
-		case failure == nil:
-			admitted = s
+	var foundCause bool
+	var bisect func(parts []model.SnapshotPart)
+	bisect = func(parts []model.SnapshotPart) {
+		candidate := admitted.Edit(func(e *model.Editor) { e.CopyParts(next, parts...) })
+		panicErr := trial.runPlan(candidate)
+		switch {
+		case panicErr == nil:
+			admitted = candidate
 		case len(parts) > 1:
-			add(parts[:len(parts)/2])
-			add(parts[len(parts)/2:])
+			bisect(parts[:len(parts)/2])
+			bisect(parts[len(parts)/2:])
 		case len(parts) == 1:
-			admitted = q.quarantinePart(t, parts[0], admitted, next, failure)
-			found = true
+			admitted = q.quarantinePart(trial, parts[0], admitted, next, panicErr)
+			foundCause = true
 		}
 	}
+	bisect(changed)
 
-	add(parts)
-	if !found {
-		return next // a new revision would make the caller try again at once
+	if !foundCause {
+		return next // a new revision would make the caller retry immediately
 	}
 	return admitted
 }
 
-// quarantinePart returns good with the first fallback for a part of next that passes the trial.
+// quarantinePart quarantines one part of next. It returns lastGood with the first fallback that passes the trial, or
+// lastGood unchanged if none does.
 func (q quarantine) quarantinePart(
-	t *planTrial, p model.SnapshotPart, good, next *model.Snapshot, failure *guard.PanicError,
+	trial *planTrial, part model.SnapshotPart, lastGood, next *model.Snapshot, panicErr *guard.PanicError,
 ) *model.Snapshot {
-	objects, known := objectsForPart(p, good, next)
-	instead := describeDefaultFallback(known)
-	result := good
-	for _, fallback := range planFallbacks(p, next, good) {
-		if s := good.Edit(fallback.apply); t.passes(s) {
-			result = s
-			instead = fallback.description
+	objects, hasLastGood := objectsForPart(part, lastGood, next)
+
+	result := lastGood
+	description := describeDefaultFallback(hasLastGood)
+	for _, fallback := range planFallbacks(part, next, lastGood) {
+		candidate := lastGood.Edit(fallback.apply)
+		if trial.passes(candidate) {
+			result = candidate
+			description = fallback.description
 			break
 		}
 	}
 
-	var all []model.QuarantinedObject
-	for _, o := range objects {
-		all = append(all, model.QuarantinedObject{Object: o, Failure: panicError("plan it", failure).Error(), Fallback: instead})
+	var quarantined []model.QuarantinedObject
+	for _, obj := range objects {
+		quarantined = append(quarantined, model.QuarantinedObject{
+			Object:   obj,
+			Failure:  panicError("plan it", panicErr).Error(),
+			Fallback: description,
+		})
 	}
 
-	q[p] = quarantinedPart{t, good, all}
+	q[part] = quarantinedPart{trial: trial, lastGood: lastGood, objects: quarantined}
 	return result
 }
 
-// applyFallbacks returns next with the fallbacks that published has. It tries a part again when it has changed since last, or
-// when something that rarely changes may have been the other half of the cause.
-func (q quarantine) applyFallbacks(published, last, next *model.Snapshot) *model.Snapshot {
-	changed := model.ChangedParts(last, next)
-	all := slices.ContainsFunc(changed, func(p model.SnapshotPart) bool { return p.Kind != model.ServicePart })
+// applyFallbacks returns next with each quarantined part replaced by its fallback from published. It retries a part
+// that has changed since previous. It retries all parts if anything other than a Service has changed, because such
+// changes are rare and may have contributed to the panic.
+func (q quarantine) applyFallbacks(published, previous, next *model.Snapshot) *model.Snapshot {
+	changed := model.ChangedParts(previous, next)
+	retryAll := slices.ContainsFunc(changed, func(p model.SnapshotPart) bool { return p.Kind != model.ServicePart })
+
 	trials := map[*planTrial]bool{}
-	good := published
-	for p, hold := range q {
-		if all || slices.Contains(changed, p) {
-			trials[hold.trial] = true
-			good = good.Edit(func(e *model.Editor) { e.CopyParts(hold.lastGood, p) })
-			delete(q, p)
+	lastGood := published
+	for part, entry := range q {
+		if retryAll || slices.Contains(changed, part) {
+			trials[entry.trial] = true
+			lastGood = lastGood.Edit(func(e *model.Editor) { e.CopyParts(entry.lastGood, part) })
+			delete(q, part)
 		}
 	}
 
-	next = next.Edit(func(e *model.Editor) { e.CopyParts(published, slices.Collect(maps.Keys(q))...) })
-	for t := range trials {
-		next = q.admitChanges(t, good, next)
+	remaining := slices.Collect(maps.Keys(q))
+	next = next.Edit(func(e *model.Editor) { e.CopyParts(published, remaining...) })
+
+	for trial := range trials {
+		next = q.admitChanges(trial, lastGood, next)
 	}
 	return next
 }
 
-// objectsForPart returns the API objects behind the change of a part, and whether good has a version of the part.
-func objectsForPart(p model.SnapshotPart, good, next *model.Snapshot) (all []model.ConfigObject, known bool) {
-	object := func(kind string, name model.ObjectName, uid string) []model.ConfigObject {
-		return []model.ConfigObject{{APIVersion: apiVersionForKind(kind), Kind: kind, Name: name, UID: uid}}
+// objectsForPart returns the API objects that caused a snapshot part to change. It also reports whether lastGood
+// contains a version of the part.
+func objectsForPart(
+	part model.SnapshotPart, lastGood, next *model.Snapshot,
+) (objects []model.ConfigObject, hasLastGood bool) {
+	add := func(kind string, name model.ObjectName, uid string) {
+		objects = append(objects, model.ConfigObject{APIVersion: apiVersionForKind(kind), Kind: kind, Name: name, UID: uid})
 	}
 
-	switch p.Kind {
+	switch part.Kind {
 	case model.NodePart:
-		return object("Node", p.Name, p.Name.Name), good.NodeByName(p.Name.Name) != nil // Events have its name as UID
+		add("Node", part.Name, part.Name.Name) // Events use the name of a Node as its UID
+		hasLastGood = lastGood.NodeByName(part.Name.Name) != nil
 	case model.ServicePart:
-		return object("Service", p.Name, ""), good.Service(p.Name) != nil
+		add("Service", part.Name, "")
+		hasLastGood = lastGood.Service(part.Name) != nil
 	case model.IngressPart:
-		return object("Ingress", p.Name, cmp.Or(next.Ingress(p.Name), &model.Ingress{}).UID), good.Ingress(p.Name) != nil
+		ing := cmp.Or(next.Ingress(part.Name), &model.Ingress{})
+		add("Ingress", part.Name, ing.UID)
+		hasLastGood = lastGood.Ingress(part.Name) != nil
 	case model.GatewayPart:
-		return []model.ConfigObject{gatewayEventObject(&model.ObjectMeta{Ref: model.ObjectRef{
-			Kind:       p.ObjectKind,
-			ObjectName: p.Name,
-		}})}, false
+		ref := model.ObjectRef{Kind: part.ObjectKind, ObjectName: part.Name}
+		objects = []model.ConfigObject{gatewayEventObject(&model.ObjectMeta{Ref: ref})}
 	case model.DNSPart:
 		for _, name := range []model.ObjectName{mainDNSConfig, customDNSConfig} {
-			if !maps.Equal(dnsFilesFrom(good.DNS, name), dnsFilesFrom(next.DNS, name)) {
-				all = append(all, object("ConfigMap", name, "")...)
+			if !maps.Equal(dnsFilesFrom(lastGood.DNS, name), dnsFilesFrom(next.DNS, name)) {
+				add("ConfigMap", name, "")
 			}
 		}
-		known = good.DNSSynced
+		hasLastGood = lastGood.DNSSynced
 	case model.LoadBalancingPart:
-		all = changedPoolsAndPeers(good.LoadBalancing, next.LoadBalancing)
-		known = good.LoadBalancing != nil
+		objects = changedPoolsAndPeers(lastGood.LoadBalancing, next.LoadBalancing)
+		hasLastGood = lastGood.LoadBalancing != nil
 	}
 
-	if len(all) == 0 {
-		all = []model.ConfigObject{{}}
+	if len(objects) == 0 {
+		objects = []model.ConfigObject{{}} // no single object is the cause
 	}
-	return all, known
+	return objects, hasLastGood
 }
 
-// dnsFilesFrom returns the files that a DNS configuration has from one ConfigMap.
+// dnsFilesFrom returns the files of a DNS configuration that come from one ConfigMap.
 func dnsFilesFrom(c *model.DNSConfig, configMap model.ObjectName) map[string]string {
 	if c == nil {
 		return nil
 	}
+
 	files := map[string]string{}
 	for file, text := range c.Custom {
 		if c.ConfigMaps[file] == configMap.Name {
@@ -185,21 +211,24 @@ func dnsFilesFrom(c *model.DNSConfig, configMap model.ObjectName) map[string]str
 	return files
 }
 
-// changedPoolsAndPeers returns the objects of the pools and the peers that are new or changed in next.
-func changedPoolsAndPeers(lastGood, next *model.LoadBalancing) (objects []model.ConfigObject) {
+// changedPoolsAndPeers returns the API objects of the address pools and BGP peers that are new or changed in next.
+func changedPoolsAndPeers(lastGood, next *model.LoadBalancing) []model.ConfigObject {
 	if next == nil {
 		return nil
 	}
 
-	for _, p := range next.Pools {
-		if lastGood == nil || !slices.ContainsFunc(lastGood.Pools, func(o model.Pool) bool { return reflect.DeepEqual(o, p) }) {
-			objects = append(objects, p.Object)
+	var objects []model.ConfigObject
+	for _, pool := range next.Pools {
+		isSame := func(old model.Pool) bool { return reflect.DeepEqual(old, pool) }
+		if lastGood == nil || !slices.ContainsFunc(lastGood.Pools, isSame) {
+			objects = append(objects, pool.Object)
 		}
 	}
 
-	for _, p := range next.Peers {
-		if lastGood == nil || !slices.ContainsFunc(lastGood.Peers, func(o model.BGPPeer) bool { return reflect.DeepEqual(o, p) }) {
-			objects = append(objects, p.Object)
+	for _, peer := range next.Peers {
+		isSame := func(old model.BGPPeer) bool { return reflect.DeepEqual(old, peer) }
+		if lastGood == nil || !slices.ContainsFunc(lastGood.Peers, isSame) {
+			objects = append(objects, peer.Object)
 		}
 	}
 	return objects

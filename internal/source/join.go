@@ -10,35 +10,36 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// joiner joins the objects, and writes into each snapshot what has changed since the last one.
+// joiner combines related objects, such as a Service and its EndpointSlices, and writes the results into snapshots. It
+// works incrementally: each commit handles only the changes since the previous one.
 type joiner struct {
 	Batch
 	services           map[model.ServiceName]*serviceRecord
-	servicesPeak       model.PeakSize // of services
+	servicesPeak       model.PeakSize // decides when to shrink the services map
 	claims             claimTable
 	shareIndex         shareIndex
 	machines           machineIndex
 	agents             agentTracker
 	interner           interner
 	metalLB            *metallb.Configuration
-	selectedNodeLabels map[string]bool // keys that matter, see node
+	selectedNodeLabels map[string]bool // the label keys that snapshotNode keeps
 	takenOverNodes     []string        // see model.LoadBalancing.TakenOver
 
 	gateways          *gateway.Graph
 	ingressRefs       referenceIndex
 	takenOverRefs     takenOverIndex
-	parametersByClass map[string]*model.ProxyConfig // of each served IngressClass; nil if it has none
-	ingressesSynced   bool                          // with everything that they refer to
+	parametersByClass map[string]*model.ProxyConfig // for each served IngressClass; nil if it has no parameters
+	ingressesSynced   bool                          // all Ingresses and the objects that they refer to are loaded
 
 	failedIngresses map[model.IngressName]model.QuarantinedObject // Ingresses for which joinIngress panicked
-	commitPanic     *guard.PanicError                             // of the last commit
-	rebuildFailed   bool                                          // joining all objects anew has failed too
+	commitPanic     *guard.PanicError                             // set if the last commit panicked
+	rebuildFailed   bool                                          // joining all objects from scratch panicked too
 }
 
-// serviceRecord has the Service of one name and its slices, which may come before it and outlive it.
+// serviceRecord holds a Service and its EndpointSlices. The slices may arrive before the Service, and may outlive it.
 type serviceRecord struct {
 	name   model.ServiceName
-	object *ServiceObject // nil while there is none
+	object *ServiceObject // nil if the Service does not exist
 	slices []*SliceObject // sorted by name
 }
 
@@ -59,144 +60,172 @@ func newJoiner() joiner {
 	}
 }
 
-// hasInitialLists reports whether every kind of object was read that the first snapshot needs.
+// hasInitialLists reports whether all kinds that the first snapshot needs have been listed.
 func (j *joiner) hasInitialLists() bool {
 	return j.Services.listed && j.Slices.listed && j.Nodes.listed && j.Namespaces.listed
 }
 
-// commit writes into e what has changed since the last call.
+// commit writes all changes since the last call to e.
 func (j *joiner) commit(e *model.Editor) {
 	e.SetComplete()
 	j.invalidateGatewayRefs()
-	nodes := j.Nodes.hasChanges()
-	moved := j.commitNodes(e)
-	changed := map[*serviceRecord]struct{}{}
-	j.joinServices(changed)
-	if j.joinSlices(changed) || moved || !j.reservationsCurrent || j.machineSettingsChanged() {
+
+	nodesChanged := j.Nodes.hasChanges()
+	nodeAddrsChanged := j.commitNodes(e)
+
+	changedServices := map[*serviceRecord]struct{}{}
+	j.joinServices(changedServices)
+	apiEndpointsChanged := j.joinSlices(changedServices)
+	if apiEndpointsChanged || nodeAddrsChanged || !j.reservationsCurrent || j.machineSettingsChanged() {
 		j.updateReservations()
 	}
-
-	j.commitServices(e, changed)
+	j.commitServices(e, changedServices)
 	j.commitAgents(e)
-	namespaces := j.Namespaces.takeChanges()
-	for name := range namespaces {
+
+	namespacesChanged := j.commitNamespaces(e)
+	j.commitIngresses(e)
+	j.commitGateways(e.GatewayAPI())
+	j.commitLoadBalancing(e, namespacesChanged, nodesChanged)
+	j.commitDNS(e)
+}
+
+// commitNamespaces writes the changed namespaces to e, and reports whether there were any.
+func (j *joiner) commitNamespaces(e *model.Editor) bool {
+	changes := j.Namespaces.takeChanges()
+	for name := range changes {
 		_, exists := j.Namespaces.byName[name]
 		e.SetNamespace(name.Name, exists)
 	}
-
-	j.commitIngresses(e)
-	j.commitGateways(e.GatewayAPI())
-	j.commitLoadBalancing(e, len(namespaces) > 0, nodes)
-	if j.DNSConfigs.listed && j.CustomDNSConfigs.listed {
-		e.SetDNS(mergeDNSConfig(j.DNSConfigs.consumeAll()[mainDNSConfig], j.CustomDNSConfigs.consumeAll()[customDNSConfig]))
-	}
+	return len(changes) > 0
 }
 
-// commitNodes reports whether the addresses of any node have changed.
+// commitDNS writes the DNS configuration to e, once both CoreDNS ConfigMaps have been listed.
+func (j *joiner) commitDNS(e *model.Editor) {
+	if !j.DNSConfigs.listed || !j.CustomDNSConfigs.listed {
+		return
+	}
+
+	main := j.DNSConfigs.consumeAll()[mainDNSConfig]
+	custom := j.CustomDNSConfigs.consumeAll()[customDNSConfig]
+	e.SetDNS(mergeDNSConfig(main, custom))
+}
+
+// commitNodes writes the changed Nodes to e, and reports whether the addresses of any of them changed.
 func (j *joiner) commitNodes(e *model.Editor) (addrsChanged bool) {
 	for name, old := range j.Nodes.takeChanges() {
-		n := j.Nodes.byName[name]
-		if n == nil || old == nil || !slices.Equal(n.Addrs, old.Addrs) || !slices.Equal(n.External, old.External) {
+		node := j.Nodes.byName[name]
+		sameAddrs := node != nil && old != nil &&
+			slices.Equal(node.Addrs, old.Addrs) && slices.Equal(node.External, old.External)
+		if !sameAddrs {
 			addrsChanged = true
 			j.countNode(old, -1)
-			j.countNode(n, +1)
+			j.countNode(node, +1)
 		}
-		if n == nil {
+
+		if node == nil {
 			e.DeleteNode(name.Name)
 			continue
 		}
-		e.SetNode(j.snapshotNode(n))
+		e.SetNode(j.snapshotNode(node))
 	}
 	return addrsChanged
 }
 
-// snapshotNode returns the copy of a node for snapshots. It keeps only the labels that advertisements and peers select by, so
-// that a change of another label makes no new revision.
-func (j *joiner) snapshotNode(n *model.Node) *model.Node {
-	node := *n
-	node.NodePorts = j.Restrictions.NodePortRanges
-	node.Labels = map[string]string{}
-	for key, value := range n.Labels {
+// snapshotNode returns the copy of a Node that goes into snapshots. It keeps only the labels that advertisements and
+// BGP peers select on, so that a change to any other label does not create a new revision.
+func (j *joiner) snapshotNode(node *model.Node) *model.Node {
+	out := *node
+	out.NodePorts = j.Restrictions.NodePortRanges
+	out.Labels = map[string]string{}
+	for key, value := range node.Labels {
 		if j.selectedNodeLabels[key] {
-			node.Labels[key] = value
+			out.Labels[key] = value
 		}
 	}
-	return &node
+	return &out
 }
 
-// joinServices brings the changed Services into their records, and adds these to changed.
+// joinServices updates the records and address claims of the changed Services, and adds the records to changed.
 func (j *joiner) joinServices(changed map[*serviceRecord]struct{}) {
 	for name := range j.Services.takeChanges() {
-		r := j.ensureRecord(name)
-		if r.object != nil {
-			j.claims.removeService(r)
-			j.countFrontends(r, -1)
+		rec := j.ensureRecord(name)
+		changed[rec] = struct{}{}
+
+		if rec.object != nil {
+			j.claims.removeService(rec)
+			j.countFrontends(rec, -1)
+			rec.object = nil
 		}
-		r.object = nil
-		if o := j.Services.byName[name]; o != nil {
-			r.object = j.LoadBalancing.addAnnotationWarnings(j.Restrictions.restrictService(o))
-			j.claims.addService(r)
-			j.countFrontends(r, +1)
+
+		if svc := j.Services.byName[name]; svc != nil {
+			svc = j.Restrictions.restrictService(svc)
+			rec.object = j.LoadBalancing.addAnnotationWarnings(svc)
+			j.claims.addService(rec)
+			j.countFrontends(rec, +1)
 		}
-		changed[r] = struct{}{}
 	}
 }
 
-// joinSlices brings the changed EndpointSlices into the records of their Services, and adds these to changed. It
-// reports whether the endpoints of the API have changed.
+// joinSlices stores the changed EndpointSlices in the records of their Services, and adds the records to changed. It
+// reports whether the endpoints of the Kubernetes API changed.
 func (j *joiner) joinSlices(changed map[*serviceRecord]struct{}) (apiChanged bool) {
 	for name, old := range j.Slices.takeChanges() {
 		if old != nil {
-			r := j.ensureRecord(old.Service)
-			if i, found := r.findSlice(name.Name); found {
-				r.slices = slices.Delete(r.slices, i, i+1)
+			rec := j.ensureRecord(old.Service)
+			if i, found := rec.findSlice(name.Name); found {
+				rec.slices = slices.Delete(rec.slices, i, i+1)
 			}
-			changed[r] = struct{}{}
+			changed[rec] = struct{}{}
 		}
 
-		current := j.Slices.byName[name]
-		if current != nil {
+		if current := j.Slices.byName[name]; current != nil {
 			j.interner.internBackends(current.Slice)
-			r := j.ensureRecord(current.Service)
-			i, _ := r.findSlice(name.Name)
-			r.slices = slices.Insert(r.slices, i, current)
-			changed[r] = struct{}{}
+			rec := j.ensureRecord(current.Service)
+			i, _ := rec.findSlice(name.Name)
+			rec.slices = slices.Insert(rec.slices, i, current)
+			changed[rec] = struct{}{}
 		}
-		apiChanged = apiChanged || name == model.APIService
+
+		if name == model.APIService {
+			apiChanged = true
+		}
 	}
 	return apiChanged
 }
 
+// ensureRecord returns the record of the named Service, creating it if necessary.
 func (j *joiner) ensureRecord(name model.ServiceName) *serviceRecord {
-	r := j.services[name]
-	if r == nil {
-		r = &serviceRecord{name: name}
-		j.services[name] = r
+	rec := j.services[name]
+	if rec == nil {
+		rec = &serviceRecord{name: name}
+		j.services[name] = rec
 	}
-	return r
+	return rec
 }
 
-// commitServices writes the changed Services, those with shares of them, and those that have won or lost an address.
+// commitServices writes the changed Services to e. It also rewrites every Service that forwards traffic to one of them
+// (see SharesAnnotation), or that has won or lost an address.
 func (j *joiner) commitServices(e *model.Editor, changed map[*serviceRecord]struct{}) {
 	j.shareIndex.addDependents(changed)
-	for r := range j.claims.dirtyServices {
-		changed[r] = struct{}{}
+	for rec := range j.claims.dirtyServices {
+		changed[rec] = struct{}{}
 	}
 
 	if j.claims.conflictsChanged {
 		e.SetConflicts(j.claims.listConflicts())
 	}
-
 	j.claims.clearChanges()
-	for r := range changed {
-		j.shareIndex.removeService(r)
-		if r.object != nil {
-			e.SetService(j.joinService(r))
+
+	for rec := range changed {
+		j.shareIndex.removeService(rec)
+		if rec.object != nil {
+			e.SetService(j.joinService(rec))
 			continue
 		}
-		e.DeleteService(r.name)
-		if len(r.slices) == 0 {
-			delete(j.services, r.name)
+
+		e.DeleteService(rec.name)
+		if len(rec.slices) == 0 {
+			delete(j.services, rec.name)
 		}
 	}
 
@@ -206,35 +235,47 @@ func (j *joiner) commitServices(e *model.Editor, changed map[*serviceRecord]stru
 	}
 }
 
-// joinService makes the Service of the next snapshot. Usually it differs from its object only in the slices. It then
-// replaces the object, so that it is in memory once.
-func (j *joiner) joinService(r *serviceRecord) *model.Service {
-	joined := r.withSlices(j.machines.markFrontends(&r.object.Service, j.claims.heldFrontends(r)))
+// joinService builds a Service for the next snapshot from its record.
+func (j *joiner) joinService(rec *serviceRecord) *model.Service {
+	frontends := j.claims.heldFrontends(rec)
+	frontends = j.machines.markFrontends(&rec.object.Service, frontends)
+
+	joined := rec.withSlices(frontends)
 	joined.ShadowingFrontends = j.shadowingFrontends(joined.Frontends)
-	j.addShares(r, &joined.Service)
-	asWritten := r.object == j.Services.byName[r.name] && slices.Equal(joined.Frontends, r.object.Frontends) &&
-		len(joined.Findings) == len(r.object.Findings) && joined.Shares == nil && joined.ShadowingFrontends == nil
-	if asWritten {
-		r.object, j.Services.byName[r.name] = joined, joined
+	j.addShares(rec, &joined.Service)
+
+	// Usually the result differs from the stored object only in its slices. It can then replace that object, so that the
+	// Service is in memory only once.
+	onlySlicesDiffer := rec.object == j.Services.byName[rec.name] &&
+		slices.Equal(joined.Frontends, rec.object.Frontends) &&
+		len(joined.Findings) == len(rec.object.Findings) &&
+		joined.Shares == nil &&
+		joined.ShadowingFrontends == nil
+	if onlySlicesDiffer {
+		rec.object = joined
+		j.Services.byName[rec.name] = joined
 	}
 	return &joined.Service
 }
 
-// withSlices returns a copy of the object with its usable slices. frontends are those that it asks for and gets.
+// withSlices returns a copy of the Service with the given frontends, its usable EndpointSlices, and their findings.
 func (r *serviceRecord) withSlices(frontends []model.Frontend) *ServiceObject {
 	svc := *r.object
 	svc.Frontends = frontends
 	svc.Slices = make([]*model.BackendSlice, 0, len(r.slices))
+
 	for _, s := range r.slices {
 		warnings := s.Findings
 		switch {
 		case s.Unusable:
+			// The findings of the slice already say why.
 		case s.Headless && svc.Proxied:
 			warnings = model.Findings{model.SliceUnused.Findingf("EndpointSlice %s is not used: its label "+
 				"service.kubernetes.io/headless keeps it from proxies", s.Slice.Name)}
 		default:
 			svc.Slices = append(svc.Slices, s.Slice)
 		}
+
 		if len(warnings) > 0 {
 			svc.Findings = append(slices.Clip(svc.Findings), warnings...)
 		}
@@ -242,6 +283,7 @@ func (r *serviceRecord) withSlices(frontends []model.Frontend) *ServiceObject {
 	return &svc
 }
 
+// findSlice returns the index of the named EndpointSlice in r.slices, or the index at which to insert it.
 func (r *serviceRecord) findSlice(name string) (int, bool) {
 	return slices.BinarySearchFunc(r.slices, name, func(s *SliceObject, name string) int {
 		return strings.Compare(s.Slice.Name, name)

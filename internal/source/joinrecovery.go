@@ -11,61 +11,73 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// nextSnapshot returns the snapshot that follows last. If a join panics, the records of w may be half changed. So it joins all
-// objects anew, and if that panics too, last stays in force until a later batch succeeds.
-func (j *joiner) nextSnapshot(last *model.Snapshot) (next *model.Snapshot) {
-	failure := j.commitPanic
+// nextSnapshot commits the pending changes on top of last. A panic can leave the joiner half updated, so it then joins
+// all objects from scratch. If that panics too, it returns last, and tries again with the next batch.
+func (j *joiner) nextSnapshot(last *model.Snapshot) *model.Snapshot {
+	var next *model.Snapshot
 	if !j.rebuildFailed {
 		j.commitPanic = guard.Run(func() { next = last.Edit(j.commit) })
 		if j.commitPanic == nil {
 			return next
 		}
-		failure = j.commitPanic
 	}
 
+	firstPanic := j.commitPanic
 	j.reset()
-	again := guard.Run(func() { next = model.EmptySnapshot().Edit(j.commit) })
-	j.commitPanic = cmp.Or(again, failure)
-	j.rebuildFailed = again != nil
+	rebuildPanic := guard.Run(func() { next = model.EmptySnapshot().Edit(j.commit) })
+
+	j.commitPanic = cmp.Or(rebuildPanic, firstPanic)
+	j.rebuildFailed = rebuildPanic != nil
 	if j.rebuildFailed {
 		return last
 	}
 	return next
 }
 
-// reset forgets everything that was joined. It keeps the objects, and the last valid versions of the pools.
+// reset discards all joined state, so that the next commit starts from scratch. It keeps the objects themselves, and
+// the last valid MetalLB configuration.
 func (j *joiner) reset() {
 	fresh := newJoiner()
-	fresh.Batch, fresh.metalLB = j.Batch, j.metalLB
+	fresh.Batch = j.Batch
+	fresh.metalLB = j.metalLB
 	*j = fresh
 	j.reservationsCurrent = false
-	for _, field := range reflect.ValueOf(&j.Batch).Elem().Fields() { // so that no new kind can be forgotten
-		if field.CanInterface() {
-			if objects, ok := field.Addr().Interface().(objectCollection); ok {
-				objects.markAllChanged()
-			}
+
+	// Reflection ensures that a kind that is added to Batch cannot be forgotten here.
+	batch := reflect.ValueOf(&j.Batch).Elem()
+	for _, field := range batch.Fields() {
+		if !field.CanInterface() {
+			continue
+		}
+		if objects, ok := field.Addr().Interface().(objectCollection); ok {
+			objects.markAllChanged()
 		}
 	}
 }
 
-// joinOrFailClosed is joinIngress, but closes an Ingress for which that panics.
-func (j *joiner) joinOrFailClosed(ing *model.Ingress) (joined *model.Ingress) {
-	failure := guard.Run(func() { joined = j.joinIngress(ing) })
-	if failure == nil {
+// joinOrFailClosed calls joinIngress. If that panics, it quarantines the Ingress and returns a version that fails
+// closed.
+func (j *joiner) joinOrFailClosed(ing *model.Ingress) *model.Ingress {
+	var joined *model.Ingress
+	panicErr := guard.Run(func() { joined = j.joinIngress(ing) })
+	if panicErr == nil {
 		delete(j.failedIngresses, ing.Name)
 		return joined
 	}
+
 	j.failedIngresses[ing.Name] = model.QuarantinedObject{
-		Failure:  panicError("look up what it refers to", failure).Error(),
+		Failure:  panicError("look up what it refers to", panicErr).Error(),
 		Object:   model.ConfigObject{APIVersion: apiVersionForKind("Ingress"), Kind: "Ingress", Name: ing.Name, UID: ing.UID},
 		Fallback: fallbackClosePaths,
 	}
+
 	closed := ingress.FailClosedPaths(ing)
 	closed.TLS = nil
 	return j.joinIngress(closed)
 }
 
-// quarantinedObjects lists the objects that could not be read or joined.
+// quarantinedObjects lists the objects that could not be converted or joined. It also forgets the failures of deleted
+// Ingresses.
 func (j *joiner) quarantinedObjects() (objects []model.QuarantinedObject) {
 	for _, byName := range j.quarantined {
 		objects = slices.AppendSeq(objects, maps.Values(byName))
@@ -92,7 +104,10 @@ func (j *joiner) quarantinedObjects() (objects []model.QuarantinedObject) {
 		if j.rebuildFailed {
 			description = "no change of any object is applied"
 		}
-		objects = append(objects, model.QuarantinedObject{Failure: panicError("join the objects", j.commitPanic).Error(), Fallback: description})
+		objects = append(objects, model.QuarantinedObject{
+			Failure:  panicError("join the objects", j.commitPanic).Error(),
+			Fallback: description,
+		})
 	}
 	return objects
 }

@@ -21,21 +21,22 @@ import (
 	"minato/internal/source/gateway"
 )
 
-// Object is an API object: of its Go type if its kind is built in, and else an *unstructured.Unstructured.
+// Object is a Kubernetes API object. Built-in kinds use their Go types, and custom resources use
+// *unstructured.Unstructured.
 type Object interface {
 	runtime.Object
 	metav1.Object
 }
 
-// Kind is a kind of API objects. No two that minato reads have the same name.
+// Kind describes a kind of API object. The name is unique among the kinds that minato reads.
 type Kind struct {
 	Group, Name, Resource string
-	Versions              []string // the best one first
+	Versions              []string // in order of preference
 
-	prototype Object // nil for a custom resource
+	prototype Object // an empty object of the Go type; nil for a custom resource
 }
 
-// The built-in kinds. Package kube has a typed client for each, so that they arrive as protobuf.
+// The built-in kinds. Package kube has a typed client for each of them, so that they are transferred as protobuf.
 var (
 	ServiceKind       = builtInKind(corev1.GroupName, "services", &corev1.Service{})
 	EndpointsKind     = builtInKind(corev1.GroupName, "endpoints", &corev1.Endpoints{})
@@ -62,10 +63,17 @@ var (
 )
 
 func builtInKind(group, resource string, prototype Object) Kind {
-	return Kind{group, kindName(prototype), resource, []string{"v1"}, prototype}
+	return Kind{
+		Group:     group,
+		Name:      kindName(prototype),
+		Resource:  resource,
+		Versions:  []string{"v1"},
+		prototype: prototype,
+	}
 }
 
-// kindName returns the kind of an object. Typed clients leave that field empty, but the Go type has the same name.
+// kindName returns the kind of an object. Typed clients leave TypeMeta empty, so it uses the name of the Go type for
+// them.
 func kindName(o metav1.Object) string {
 	if u, ok := o.(*unstructured.Unstructured); ok {
 		return u.GetKind()
@@ -73,15 +81,15 @@ func kindName(o metav1.Object) string {
 	return reflect.Indirect(reflect.ValueOf(o)).Type().Name()
 }
 
-// IsOneOf reports whether k is one of some kinds.
+// IsOneOf reports whether k is among kinds.
 func (k Kind) IsOneOf(kinds ...Kind) bool {
 	return slices.ContainsFunc(kinds, func(other Kind) bool { return other.Name == k.Name })
 }
 
-// IsCustomResource reports whether the kind needs a CustomResourceDefinition, so that a cluster may lack it.
+// IsCustomResource reports whether the kind is defined by a CRD, which a cluster may not have installed.
 func (k Kind) IsCustomResource() bool { return k.prototype == nil }
 
-// IsNamespaced reports whether the objects are in namespaces.
+// IsNamespaced reports whether objects of this kind belong to a namespace.
 func (k Kind) IsNamespaced() bool {
 	return !k.IsOneOf(NodeKind, NamespaceKind, IngressClassKind, ServiceCIDRKind) && k.Name != model.KindGatewayClass
 }
@@ -91,12 +99,12 @@ func (k Kind) IsGatewayAPI() bool {
 	return slices.ContainsFunc(gateway.AllKinds(), func(g gateway.Kind) bool { return g.Name == k.Name })
 }
 
-// GroupVersionResource returns the resource of the kind in one version.
+// GroupVersionResource returns the API resource that serves the kind in the given version.
 func (k Kind) GroupVersionResource(version string) schema.GroupVersionResource {
 	return schema.GroupVersionResource{Group: k.Group, Version: version, Resource: k.Resource}
 }
 
-// NewObject returns an empty object.
+// NewObject returns a new, empty object of this kind.
 func (k Kind) NewObject() Object {
 	if k.IsCustomResource() {
 		return &unstructured.Unstructured{}

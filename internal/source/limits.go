@@ -16,52 +16,77 @@ import (
 	"minato/internal/text/regexsize"
 )
 
-// The API limits only the size of an object. But the work grows with products of its lists, so that an object of 1 MB
-// could take all memory, or hours. No guard would catch that.
+// Size limits for API objects. The API server limits only the bytes of an object, but the work grows with the product
+// of its list lengths. An object of 1 MB could therefore use all memory or take hours, which no panic handler catches.
 const (
-	maxFrontends    = 200_000   // of a Service
-	maxSourceRanges = 1_000_000 // of a Service, counted for each frontend of its load balancer
-	maxBackends     = 100_000   // of an EndpointSlice
-	maxHosts        = 10_000    // of an Ingress
-	maxAliases      = 1_000     // of an Ingress
-	maxRoutes       = 50_000    // of an Ingress
+	maxFrontends    = 200_000   // per Service
+	maxSourceRanges = 1_000_000 // per Service, counted once for each load balancer frontend
+	maxBackends     = 100_000   // per EndpointSlice
+	maxHosts        = 10_000    // per Ingress
+	maxAliases      = 1_000     // per Ingress
+	maxRoutes       = 50_000    // per Ingress
 	maxRegexSize    = regexsize.Max
-	maxKeySize      = 10_000 // bytes; enough for RSA with 16,384 bits
+	maxKeySize      = 10_000 // bytes; enough for a 16,384-bit RSA key
 )
 
-// CheckSize returns an error if reading and planning an API object would take too much time or memory.
-func CheckSize(o metav1.Object) error {
-	switch o := o.(type) {
+// CheckSize returns an error if converting and planning an API object would take too much time or memory.
+func CheckSize(obj metav1.Object) error {
+	switch obj := obj.(type) {
 	case *corev1.Service:
-		ports := len(o.Spec.Ports)
-		balancers := len(o.Status.LoadBalancer.Ingress)
-		addrs := 2*max(1, len(o.Spec.ClusterIPs)) + len(o.Spec.ExternalIPs) + balancers // with those of NodePorts
-		return cmp.Or(checkLimit(maxFrontends, "pairs of a port and an address", ports, addrs),
-			checkLimit(maxSourceRanges, "source ranges for all ports and load balancer addresses", ports, balancers,
-				len(o.Spec.LoadBalancerSourceRanges)))
+		return checkServiceSize(obj)
 	case *discoveryv1.EndpointSlice:
-		return checkLimit(maxBackends, "pairs of a port and an endpoint", len(o.Ports), len(o.Endpoints))
+		return checkLimit(maxBackends, "pairs of a port and an endpoint", len(obj.Ports), len(obj.Endpoints))
 	case *networkingv1.Ingress:
-		return checkIngressSize(o)
-	case *corev1.ConfigMap: // these are keys of ingress-nginx
-		size := 0
-		for blocked := range strings.SplitSeq(o.Data["block-user-agents"]+","+o.Data["block-referers"], ",") {
-			if size <= maxRegexSize {
-				size += regexsize.Estimate(strings.Trim(strings.ReplaceAll(blocked, `\\`, `\`), "\"'~* \t\r\n"))
-			}
-		}
-		return checkLimit(maxRegexSize, "or more steps in regular expressions", size)
+		return checkIngressSize(obj)
+	case *corev1.ConfigMap:
+		return checkConfigMapSize(obj)
 	case *corev1.Secret:
-		for block, rest := pem.Decode(o.Data[corev1.TLSPrivateKeyKey]); block != nil; block, rest = pem.Decode(rest) {
-			if strings.HasSuffix(block.Type, "PRIVATE KEY") {
-				return checkLimit(maxKeySize, "bytes in its private key", len(block.Bytes))
-			}
+		return checkSecretSize(obj)
+	}
+	return nil
+}
+
+func checkServiceSize(svc *corev1.Service) error {
+	ports := len(svc.Spec.Ports)
+	lbAddrs := len(svc.Status.LoadBalancer.Ingress)
+	sourceRanges := len(svc.Spec.LoadBalancerSourceRanges)
+	families := max(1, len(svc.Spec.ClusterIPs))
+	addrs := 2*families + len(svc.Spec.ExternalIPs) + lbAddrs // each family has a ClusterIP and a NodePort
+
+	return cmp.Or(
+		checkLimit(maxFrontends, "pairs of a port and an address", ports, addrs),
+		checkLimit(maxSourceRanges, "source ranges for all ports and load balancer addresses", ports, lbAddrs, sourceRanges),
+	)
+}
+
+// checkConfigMapSize limits the regular expressions in the ingress-nginx keys block-user-agents and block-referers.
+func checkConfigMapSize(configMap *corev1.ConfigMap) error {
+	patterns := configMap.Data["block-user-agents"] + "," + configMap.Data["block-referers"]
+
+	var regexSize int
+	for pattern := range strings.SplitSeq(patterns, ",") {
+		if regexSize > maxRegexSize {
+			break
+		}
+		pattern = strings.ReplaceAll(pattern, `\\`, `\`)
+		pattern = strings.Trim(pattern, "\"'~* \t\r\n")
+		regexSize += regexsize.Estimate(pattern)
+	}
+	return checkLimit(maxRegexSize, "or more steps in regular expressions", regexSize)
+}
+
+// checkSecretSize limits the size of the first private key in tls.key.
+func checkSecretSize(secret *corev1.Secret) error {
+	keyPEM := secret.Data[corev1.TLSPrivateKeyKey]
+	for block, rest := pem.Decode(keyPEM); block != nil; block, rest = pem.Decode(rest) {
+		if strings.HasSuffix(block.Type, "PRIVATE KEY") {
+			return checkLimit(maxKeySize, "bytes in its private key", len(block.Bytes))
 		}
 	}
 	return nil
 }
 
-// checkLimit returns an error if the product of the factors is above a limit.
+// checkLimit returns an error if the product of factors exceeds limit. unit describes the counted items in that error.
 func checkLimit(limit int, unit string, factors ...int) error {
 	product := int64(1)
 	for _, f := range factors {
@@ -76,27 +101,31 @@ func checkLimit(limit int, unit string, factors ...int) error {
 func checkIngressSize(ing *networkingv1.Ingress) error {
 	aliases := ingress.CountAliases(ing.Annotations)
 	hosts := len(ing.Spec.Rules)
-	paths := 0
-	regexSize := regexsize.Estimate(ing.Annotations[nginx.AnnotationPrefix+"canary-by-header-pattern"])
-	for _, t := range ing.Spec.TLS {
-		hosts += max(1, len(t.Hosts))
+	for _, tls := range ing.Spec.TLS {
+		hosts += max(1, len(tls.Hosts))
 	}
 
-	for _, r := range ing.Spec.Rules {
-		if r.HTTP == nil {
+	var paths int
+	regexSize := regexsize.Estimate(ing.Annotations[nginx.AnnotationPrefix+"canary-by-header-pattern"])
+	for _, rule := range ing.Spec.Rules {
+		if rule.HTTP == nil {
 			continue
 		}
-		paths += len(r.HTTP.Paths)
-		for _, p := range r.HTTP.Paths {
+		paths += len(rule.HTTP.Paths)
+
+		// Every path counts, because another Ingress of the same host can turn it into a regular expression.
+		for _, path := range rule.HTTP.Paths {
 			if regexSize <= maxRegexSize {
-				regexSize += regexsize.Estimate(p.Path) // another Ingress of the host may make it a regular expression
+				regexSize += regexsize.Estimate(path.Path)
 			}
 		}
 	}
 
-	return cmp.Or(checkLimit(maxAliases, "aliases", aliases),
+	return cmp.Or(
+		checkLimit(maxAliases, "aliases", aliases),
 		checkLimit(maxHosts, "rules and hosts of certificates", hosts),
 		checkLimit(maxRoutes, "paths, counted again for each alias", paths, 1+aliases),
 		checkLimit(maxRoutes, "entries in spec.tls, counted again for each alias", len(ing.Spec.TLS), 1+aliases),
-		checkLimit(maxRegexSize, "or more steps in regular expressions, counted again for each alias", regexSize, 1+aliases))
+		checkLimit(maxRegexSize, "or more steps in regular expressions, counted again for each alias", regexSize, 1+aliases),
+	)
 }

@@ -10,85 +10,99 @@ import (
 	"minato/internal/model"
 )
 
-// LoadOptions say what Load reads, and with which settings.
+// LoadOptions configures which objects Load reads, and the settings with which it joins them.
 type LoadOptions struct {
 	Components    Components
 	Restrictions  AdminRestrictions
 	LoadBalancing LoadBalancerDefaults
-	// SkipSecrets omits all Secrets, and takes the passwords of BGP peers for granted.
+	// SkipSecrets omits all Secrets, and assumes that the passwords of BGP peers exist.
 	SkipSecrets bool
-	// Omit selects further Inputs that are not requested. It may be nil.
+	// Omit returns true for additional Inputs that should not be requested. It may be nil.
 	Omit func(Input) bool
 	// EditBatch may change the lists and the settings before they are joined for the first time. It may be nil.
 	EditBatch func(*Batch)
 }
 
-// maxConcurrentRequests limits those at the same time, because the Secrets of all Ingresses are asked for at once.
+// maxConcurrentRequests limits parallel requests, because Load needs the Secrets of all Ingresses at the same time.
 const maxConcurrentRequests = 16
 
-// Load reads the Inputs of some jobs, then the objects that these name, until none is missing. Objects that cannot be
-// seen count as absent, or get the stand-in of their Input; the caller decides whether that is an error.
-func Load(ctx context.Context, r Reader, o LoadOptions) (s *model.Snapshot, unread []*UnreadableError, err error) {
-	b := NewBuilder()
-	inputs := Inputs(o.Components, o.Restrictions, o.LoadBalancing)
-	b.Update(func(b *Batch) {
-		b.Restrictions = o.Restrictions
-		b.LoadBalancing = o.LoadBalancing
-		b.AssumeBGPSecrets = o.SkipSecrets
+// Load builds one snapshot from r. It reads the Inputs of the selected components, then the objects that they refer to,
+// until nothing is missing. Objects that cannot be read count as absent, or get the placeholder of their Input. They
+// are reported in unreadable, and the caller decides whether that is an error.
+func Load(
+	ctx context.Context, r Reader, opts LoadOptions,
+) (s *model.Snapshot, unreadable []*UnreadableError, err error) {
+	builder := NewBuilder()
+	builder.Update(func(b *Batch) {
+		b.Restrictions = opts.Restrictions
+		b.LoadBalancing = opts.LoadBalancing
+		b.AssumeBGPSecrets = opts.SkipSecrets
 	})
 
-	for i, in := range inputs {
-		inputs[i].Omitted = in.Omitted || (o.SkipSecrets && in.IsOneOf(SecretKind)) || (o.Omit != nil && o.Omit(in))
-	}
-
-	asked := map[readRequest]bool{}
-	for last, amend := b.Current(), o.EditBatch; ; amend = nil {
-		due := pendingRequests(inputs, asked, last, b.Current())
-		last = b.Current()
-		if len(due) == 0 {
+	inputs := opts.selectInputs()
+	requested := map[readRequest]bool{}
+	editBatch := opts.EditBatch
+	last := builder.Current()
+	for {
+		requests := pendingRequests(inputs, requested, last, builder.Current())
+		if len(requests) == 0 {
 			break
 		}
+		last = builder.Current()
 
-		results := readAll(ctx, r, due)
+		results := readAll(ctx, r, requests)
 		for _, result := range results {
-			if u, ok := errors.AsType[*UnreadableError](result.err); ok {
-				unread = append(unread, u)
+			if unreadableErr, ok := errors.AsType[*UnreadableError](result.err); ok {
+				unreadable = append(unreadable, unreadableErr)
 			} else if result.err != nil {
 				return nil, nil, result.query().WrapError(result.input.Kind, result.err)
 			}
 		}
 
-		b.Update(func(b *Batch) {
+		builder.Update(func(b *Batch) {
 			for _, result := range results {
 				result.input.StoreResponse(b, result.name, result.objects, result.err)
 			}
-			if amend != nil {
-				amend(b)
+			if editBatch != nil {
+				editBatch(b)
 			}
 		})
+		editBatch = nil // only the first batch is edited
 	}
 
-	if o.Restrictions.TakeOverAll { // such a reader has no settings that name the Service
-		agents := FindAgentService(b.Current())
-		b.Update(func(b *Batch) { b.Restrictions.AgentService = agents })
+	if opts.Restrictions.TakeOverAll { // in this mode, no setting names the agents' Service
+		agentService := FindAgentService(builder.Current())
+		builder.Update(func(b *Batch) { b.Restrictions.AgentService = agentService })
 	}
-	return b.Current(), unread, nil
+	return builder.Current(), unreadable, nil
+}
+
+// selectInputs returns the Inputs of the selected components, with Omitted set according to SkipSecrets and Omit.
+func (o LoadOptions) selectInputs() []Input {
+	inputs := Inputs(o.Components, o.Restrictions, o.LoadBalancing)
+	for i, in := range inputs {
+		isSkippedSecret := o.SkipSecrets && in.IsOneOf(SecretKind)
+		inputs[i].Omitted = in.Omitted || isSkippedSecret || (o.Omit != nil && o.Omit(in))
+	}
+	return inputs
 }
 
 // readRequest is one request to a Reader.
 type readRequest struct {
 	input *Input
-	name  model.ObjectName // zero: the whole list
+	name  model.ObjectName // zero to request the whole list
 }
 
 func (r readRequest) query() Query { return cmp.Or(QueryByName(r.name), r.input.Query) }
 
-// pendingRequests returns those that are needed by now and were not asked before, and adds them to asked.
-func pendingRequests(inputs []Input, asked map[readRequest]bool, last, next *model.Snapshot) (due []readRequest) {
+// pendingRequests returns the requests that are now needed but not yet in requested, and adds them to requested.
+func pendingRequests(inputs []Input, requested map[readRequest]bool, last, next *model.Snapshot) []readRequest {
+	var pending []readRequest
 	for i, in := range inputs {
-		names := []model.ObjectName{{}}
+		names := []model.ObjectName{{}} // the whole list
 		switch {
 		case in.Omitted:
+			// readAll returns an empty list for this request.
 		case in.DiffRefs != nil:
 			names, _ = in.DiffRefs(last, next)
 			names = append(names, in.StaticRefs...)
@@ -101,42 +115,51 @@ func pendingRequests(inputs []Input, asked map[readRequest]bool, last, next *mod
 		}
 
 		for _, name := range names {
-			if l := (readRequest{&inputs[i], name}); !asked[l] {
-				asked[l], due = true, append(due, l)
+			request := readRequest{input: &inputs[i], name: name}
+			if !requested[request] {
+				requested[request] = true
+				pending = append(pending, request)
 			}
 		}
 	}
-	return due
+	return pending
 }
 
-// readResult is the answer to a lookup. Objects are converted on arrival, so a large list is never in memory as a whole.
+// readResult is the response to a readRequest. Objects are converted as they arrive, so that a large list of API
+// objects is never in memory all at once.
 type readResult struct {
 	readRequest
 	objects []Converted
 	err     error
 }
 
-func readAll(ctx context.Context, r Reader, all []readRequest) []readResult {
-	results := make([]readResult, len(all))
-	turns := make(chan struct{}, maxConcurrentRequests)
-	var running sync.WaitGroup
-	var failed atomic.Bool // then no other result is used
-	for i, l := range all {
-		to := &results[i]
-		to.readRequest = l
-		if l.input.Omitted || failed.Load() {
+// readAll runs requests in parallel, and returns their results in the same order. After a fatal error it starts no more
+// requests, because the caller discards all results.
+func readAll(ctx context.Context, r Reader, requests []readRequest) []readResult {
+	results := make([]readResult, len(requests))
+	semaphore := make(chan struct{}, maxConcurrentRequests)
+	var wg sync.WaitGroup
+	var failed atomic.Bool
+
+	for i, request := range requests {
+		result := &results[i]
+		result.readRequest = request
+		if request.input.Omitted || failed.Load() {
 			continue
 		}
-		turns <- struct{}{}
-		running.Go(func() {
-			to.err = r.Each(ctx, l.input.Kind, l.query(), func(o Object) { to.objects = append(to.objects, l.input.Convert(o)) })
-			if to.err != nil && !IsUnreadable(to.err) {
+
+		semaphore <- struct{}{}
+		wg.Go(func() {
+			result.err = r.Each(ctx, request.input.Kind, request.query(), func(obj Object) {
+				result.objects = append(result.objects, request.input.Convert(obj))
+			})
+			if result.err != nil && !IsUnreadable(result.err) {
 				failed.Store(true)
 			}
-			<-turns
+			<-semaphore
 		})
 	}
 
-	running.Wait()
+	wg.Wait()
 	return results
 }

@@ -15,25 +15,25 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// LoadBalancerDefaults are the settings of load balancing that do not come from the API.
+// LoadBalancerDefaults holds the load balancing settings that do not come from the API.
 type LoadBalancerDefaults struct {
-	Pools         []model.Pool          // in force while there is no ConfigMap; may be empty
-	NoPoolHint    string                // how to make a pool, for Services that wait because there is none
-	NodeNetworks  []netip.Prefix        // of the nodes' links
-	ReservedAddrs map[netip.Addr]string // addresses of other machines in Networks, with their owners in words
+	Pools         []model.Pool          // used while there is no ConfigMap; may be empty
+	NoPoolHint    string                // tells users how to create a pool, if a Service is pending for lack of one
+	NodeNetworks  []netip.Prefix        // the subnets of the nodes' interfaces
+	ReservedAddrs map[netip.Addr]string // addresses in NodeNetworks that other machines use, and who uses them
 	Links         *model.NodeNetworks
 
-	// These two must be set before any object is known.
-	PoolNamespace string // empty: metallb.PoolConfigNamespace
+	// PoolNamespace and Class must be set before any object is stored.
+	PoolNamespace string // defaults to metallb.PoolConfigNamespace
 	Class         string // see model.LoadBalancing
 }
 
-// Namespace returns the namespace of the pools.
+// Namespace returns the namespace from which address pools are read.
 func (d LoadBalancerDefaults) Namespace() string {
 	return cmp.Or(d.PoolNamespace, metallb.PoolConfigNamespace)
 }
 
-// SetPoolNamespace checks a name, and sets it. An empty one stands for the default.
+// SetPoolNamespace validates name and sets it as the pool namespace. An empty name selects the default.
 func (d *LoadBalancerDefaults) SetPoolNamespace(name string) error {
 	if name != "" && len(validation.IsDNS1123Label(name)) > 0 {
 		return fmt.Errorf("%q is not the name of a namespace, such as %s", name, metallb.PoolConfigNamespace)
@@ -42,7 +42,7 @@ func (d *LoadBalancerDefaults) SetPoolNamespace(name string) error {
 	return nil
 }
 
-// SetClass checks a class as the API does, and sets it. An empty one stands for the default.
+// SetClass validates a load balancer class as the API server does, and sets it. An empty class selects the default.
 func (d *LoadBalancerDefaults) SetClass(class string) error {
 	if class != "" && len(validation.IsQualifiedName(class)) > 0 {
 		return fmt.Errorf("%q is not a load balancer class, such as %s", class, model.LoadBalancerClass)
@@ -51,25 +51,31 @@ func (d *LoadBalancerDefaults) SetClass(class string) error {
 	return nil
 }
 
-// addAnnotationWarnings adds the warnings about annotations to a Service of minato's class. For other Services, another load
-// balancer may read these annotations.
+// addAnnotationWarnings returns svc with warnings about its ignored load balancer annotations. Services of another
+// class are returned unchanged, because their load balancer may read these annotations.
 func (d LoadBalancerDefaults) addAnnotationWarnings(svc *ServiceObject) *ServiceObject {
-	if len(svc.LoadBalancer.IgnoredAnnotations) == 0 || !(&model.LoadBalancing{Class: d.Class}).Serves(&svc.Service) {
+	if len(svc.LoadBalancer.IgnoredAnnotations) == 0 {
 		return svc
 	}
-	warned := *svc
-	warned.Findings = slices.Concat(svc.Findings, svc.LoadBalancer.IgnoredAnnotations)
-	return &warned
+	lb := &model.LoadBalancing{Class: d.Class}
+	if !lb.Serves(&svc.Service) {
+		return svc
+	}
+
+	out := *svc
+	out.Findings = slices.Concat(svc.Findings, svc.LoadBalancer.IgnoredAnnotations)
+	return &out
 }
 
-// MetalLBPod is a pod of MetalLB.
+// MetalLBPod describes a pod of a MetalLB installation in the cluster.
 type MetalLBPod struct {
 	Pod         model.ObjectName
-	Idle        bool   // it is terminating, or none of its containers runs
-	SpeakerNode string // the node, if the pod is a speaker
+	Idle        bool   // the pod is terminating, or none of its containers is running
+	SpeakerNode string // the name of the pod's node, if the pod is a speaker
 }
 
-// MetalLBLabels select the pods of MetalLB: those of its manifests, and those of its Helm chart.
+// MetalLBLabels are the label selectors for MetalLB's pods. The first matches its manifests, and the second its Helm
+// chart.
 var MetalLBLabels = [2]string{"app=metallb", "app.kubernetes.io/name=metallb"}
 
 // HasMetalLBLabel reports whether the labels of a pod include one of the MetalLBLabels.
@@ -80,8 +86,8 @@ func HasMetalLBLabel(labels map[string]string) bool {
 	})
 }
 
-// ConvertMetalLBPod converts a pod; ok is false if it has none of the MetalLBLabels, and for an idle pod unless it is
-// the speaker of a node. It need not be ready: MetalLB's controller changes Services before that.
+// ConvertMetalLBPod converts a pod. ok is false if the pod has none of the MetalLBLabels, or if it is idle and not a
+// speaker. Readiness does not matter, because MetalLB's controller modifies Services before it is ready.
 func ConvertMetalLBPod(pod *corev1.Pod) (out MetalLBPod, ok bool) {
 	running := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
 	out = MetalLBPod{
@@ -94,33 +100,30 @@ func ConvertMetalLBPod(pod *corev1.Pod) (out MetalLBPod, ok bool) {
 	return out, HasMetalLBLabel(pod.Labels) && (!out.Idle || out.SpeakerNode != "")
 }
 
-// commitLoadBalancing writes nothing before the whole configuration and the rivals were read. A node tells its peers
-// when it has sent all routes, and they drop the others then. namespaces and nodes say whether any of these changed.
-func (j *joiner) commitLoadBalancing(e *model.Editor, namespaces, nodes bool) {
+// commitLoadBalancing writes the load balancing configuration to e. It waits until the whole configuration and
+// MetalLB's pods have been listed: a node tells its BGP peers when it has sent all routes, and they then drop the rest.
+func (j *joiner) commitLoadBalancing(e *model.Editor, namespacesChanged, nodesChanged bool) {
 	bgpListed, bgpChanged := j.bgpState()
-	rejoin := namespaces || bgpChanged || j.PoolConfigs.hasChanges() || j.AddressPools.hasChanges() || j.L2Advertisements.hasChanges() ||
-		(nodes && j.metalLB.BGPSelectsNodes()) // the nodes decide whether the selectors of two objects overlap
-	if rejoin {
-		j.metalLB.Update(j.takeMetalLBObjects())
-		if keys := j.metalLB.NodeLabelKeys(); !maps.Equal(keys, j.selectedNodeLabels) {
-			j.selectedNodeLabels = keys
-			for _, n := range j.Nodes.byName {
-				e.SetNode(j.snapshotNode(n))
-			}
-		}
-	}
+	poolsChanged := j.PoolConfigs.hasChanges() || j.AddressPools.hasChanges() || j.L2Advertisements.hasChanges()
 
-	if nodes || j.MetalLBPods.hasChanges() || j.MetalLBChartPods.hasChanges() {
+	// Nodes matter because they determine whether the node selectors of two BGP objects overlap.
+	if namespacesChanged || bgpChanged || poolsChanged || (nodesChanged && j.metalLB.BGPSelectsNodes()) {
+		j.updateMetalLBConfig(e)
+	}
+	if nodesChanged || j.MetalLBPods.hasChanges() || j.MetalLBChartPods.hasChanges() {
 		j.takenOverNodes = j.nodesWithoutSpeaker()
 	}
 
-	if !j.PoolConfigs.listed || !j.AddressPools.listed || !j.L2Advertisements.listed ||
-		!bgpListed || !j.MetalLBPods.listed ||
-		!j.MetalLBChartPods.listed || (j.metalLB.NeedsSecrets() && !j.BGPSecrets.listed) {
+	poolsListed := j.PoolConfigs.listed && j.AddressPools.listed && j.L2Advertisements.listed
+	podsListed := j.MetalLBPods.listed && j.MetalLBChartPods.listed
+	if !poolsListed || !bgpListed || !podsListed {
+		return
+	}
+	if j.metalLB.NeedsSecrets() && !j.BGPSecrets.listed {
 		return
 	}
 
-	l := &model.LoadBalancing{
+	lb := &model.LoadBalancing{
 		Networks:  j.LoadBalancing.NodeNetworks,
 		Taken:     j.LoadBalancing.ReservedAddrs,
 		Links:     j.LoadBalancing.Links,
@@ -129,18 +132,36 @@ func (j *joiner) commitLoadBalancing(e *model.Editor, namespaces, nodes bool) {
 		Elsewhere: j.describeRunningMetalLB(),
 		APIAddrs:  j.APIAddrs,
 	}
-	if l.Elsewhere != "" {
-		l.TakenOver = j.takenOverNodes
+	if lb.Elsewhere != "" {
+		lb.TakenOver = j.takenOverNodes
 	}
+	j.metalLB.Populate(lb, j.LoadBalancing.Namespace(), j.LoadBalancing.Pools)
 
-	j.metalLB.Populate(l, j.LoadBalancing.Namespace(), j.LoadBalancing.Pools)
-	e.SetLoadBalancing(l)
-	j.updatePools(e, l)
+	e.SetLoadBalancing(lb)
+	j.updatePools(e, lb)
 }
 
-// metalLBPods yields the pods of MetalLB in the namespace of the pools. Anybody can label a pod in another one.
+// updateMetalLBConfig rebuilds the MetalLB configuration. If it now selects on different node labels, all Nodes are
+// written to e again.
+func (j *joiner) updateMetalLBConfig(e *model.Editor) {
+	j.metalLB.Update(j.takeMetalLBObjects())
+
+	labelKeys := j.metalLB.NodeLabelKeys()
+	if maps.Equal(labelKeys, j.selectedNodeLabels) {
+		return
+	}
+
+	j.selectedNodeLabels = labelKeys
+	for _, node := range j.Nodes.byName {
+		e.SetNode(j.snapshotNode(node))
+	}
+}
+
+// metalLBPods yields MetalLB's pods in the pool namespace. Other namespaces are ignored, because anyone can label a pod
+// there. It also marks the changes to these pods as handled.
 func (j *joiner) metalLBPods(yield func(MetalLBPod) bool) {
-	for _, pods := range []map[model.ObjectName]MetalLBPod{j.MetalLBPods.consumeAll(), j.MetalLBChartPods.consumeAll()} {
+	lists := []map[model.ObjectName]MetalLBPod{j.MetalLBPods.consumeAll(), j.MetalLBChartPods.consumeAll()}
+	for _, pods := range lists {
 		for _, pod := range pods {
 			if pod.Pod.Namespace == j.LoadBalancing.Namespace() && !yield(pod) {
 				return
@@ -149,7 +170,8 @@ func (j *joiner) metalLBPods(yield func(MetalLBPod) bool) {
 	}
 }
 
-// describeRunningMetalLB names MetalLB if one of its pods runs.
+// describeRunningMetalLB returns a description of the MetalLB installation if one of its pods is running, or ""
+// otherwise.
 func (j *joiner) describeRunningMetalLB() string {
 	for pod := range j.metalLBPods {
 		if !pod.Idle {
@@ -159,13 +181,14 @@ func (j *joiner) describeRunningMetalLB() string {
 	return ""
 }
 
-// nodesWithoutSpeaker returns the nodes with model.BGPNodeLabel that have no speaker of MetalLB, sorted. A terminating
-// speaker may still have its sessions.
+// nodesWithoutSpeaker returns the sorted names of the nodes that have model.BGPNodeLabel and no MetalLB speaker. A
+// terminating speaker still counts, because its BGP sessions may still be open.
 func (j *joiner) nodesWithoutSpeaker() (nodes []string) {
 	hasSpeaker := map[string]bool{}
 	for pod := range j.metalLBPods {
 		hasSpeaker[pod.SpeakerNode] = true
 	}
+
 	for _, n := range j.Nodes.byName {
 		if n.Labels[model.BGPNodeLabel] == "true" && !hasSpeaker[n.Name] {
 			nodes = append(nodes, n.Name)
@@ -175,17 +198,21 @@ func (j *joiner) nodesWithoutSpeaker() (nodes []string) {
 	return nodes
 }
 
-// bgpState reports whether all BGPKinds were read, and whether they or the Secrets have changed since the last join.
+// bgpState reports whether all BGP resources have been listed, and whether they or their Secrets have changed since the
+// last join.
 func (b *Batch) bgpState() (listed, changed bool) {
 	listed = true
 	changed = b.BGPSecrets.hasChanges()
-	for _, s := range []*Objects[*metallb.BGPObject]{&b.BGPPeers, &b.BGPAdvertisements, &b.BFDProfiles, &b.Communities} {
-		listed, changed = listed && s.listed, changed || s.hasChanges()
+
+	kinds := []*Objects[*metallb.BGPObject]{&b.BGPPeers, &b.BGPAdvertisements, &b.BFDProfiles, &b.Communities}
+	for _, objects := range kinds {
+		listed = listed && objects.listed
+		changed = changed || objects.hasChanges()
 	}
 	return listed, changed
 }
 
-// takeMetalLBObjects returns what the configuration is made of. Afterwards, none of MetalLB's objects counts as changed.
+// takeMetalLBObjects returns all objects that make up the MetalLB configuration, and marks their changes as handled.
 func (b *Batch) takeMetalLBObjects() *metallb.Objects {
 	namespace := b.LoadBalancing.Namespace()
 	objects := &metallb.Objects{

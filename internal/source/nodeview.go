@@ -7,28 +7,29 @@ import (
 	"minato/internal/model"
 )
 
-// NodeView gives the agent of one node the snapshots of a Builder. They have the peers that this agent hears, mark the
-// Services with endpoints on silent nodes, and do not change while the node cannot reach the API. It is safe for
-// concurrent use.
+// NodeView adapts the snapshots of a Builder for the agent of one node. It adds the peers from which the agent receives
+// heartbeats, and marks Services that have endpoints on dead nodes. It can be frozen while the node cannot reach the
+// API. It is safe for concurrent use.
 type NodeView struct {
 	builder     *Builder
 	node        string
 	subscribers subscribers
 
-	mu      sync.Mutex // guards all below
+	mu      sync.Mutex // guards the fields below
 	frozen  bool
-	base    *model.Snapshot // the newest one of the Builder that the agent may know
+	base    *model.Snapshot // the latest snapshot taken from the Builder; not updated while frozen
 	peers   []model.Peer
-	current *model.Snapshot // base with peers
-	stale   bool            // current has to be made again
+	current *model.Snapshot // base with the peers and dead nodes added
+	stale   bool            // current must be rebuilt
 }
 
-// NewNodeView makes a View of a Builder for a node. Subscribers are notified while Run runs.
+// NewNodeView returns the view of builder for the named node. Subscribers learn of the Builder's snapshots only while
+// Run is running.
 func NewNodeView(builder *Builder, node string) *NodeView {
 	return &NodeView{builder: builder, node: node, base: model.EmptySnapshot(), current: model.EmptySnapshot()}
 }
 
-// Run notifies subscribers of newer snapshots until ctx ends.
+// Run notifies subscribers of the Builder's new snapshots until ctx is canceled.
 func (v *NodeView) Run(ctx context.Context) error {
 	changed, cancel := v.builder.Subscribe()
 	defer cancel()
@@ -47,19 +48,20 @@ func (v *NodeView) Run(ctx context.Context) error {
 	}
 }
 
-// Current is the newest snapshot that the agent may know.
+// Current returns the latest snapshot for this node.
 func (v *NodeView) Current() *model.Snapshot {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.currentLocked()
 }
 
-// currentLocked is Current. The mutex is held.
+// currentLocked brings the view up to date and returns its snapshot. v.mu must be held.
 func (v *NodeView) currentLocked() *model.Snapshot {
 	if base := v.builder.Current(); !v.frozen && base != v.base {
 		v.base = base
 		v.stale = true
 	}
+
 	if v.stale {
 		v.current = v.base.WithPeers(v.peers).WithDeadNodes(model.DeadNodes(v.node, v.peers), v.current)
 		v.stale = false
@@ -67,23 +69,25 @@ func (v *NodeView) currentLocked() *model.Snapshot {
 	return v.current
 }
 
-// SetPeers replaces the peers that the agent hears, also while the View is frozen. The caller gives p away.
+// SetPeers replaces the agent's peers, even while the view is frozen. The caller must not modify peers afterwards.
 func (v *NodeView) SetPeers(peers []model.Peer) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	v.currentLocked()
 	v.peers = peers
 	v.stale = true
 	v.subscribers.notifyAll()
 }
 
-// SetFrozen keeps the agent at the present snapshot, or lets it have newer ones again.
+// SetFrozen freezes the view at the current snapshot, or lets it follow the Builder again.
 func (v *NodeView) SetFrozen(frozen bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.frozen == frozen {
 		return
 	}
+
 	v.currentLocked()
 	v.frozen = frozen
 	if !frozen {
@@ -91,14 +95,14 @@ func (v *NodeView) SetFrozen(frozen bool) {
 	}
 }
 
-// IsFrozen reports whether newer snapshots are stopped.
+// IsFrozen reports whether the view is ignoring new snapshots from the Builder.
 func (v *NodeView) IsFrozen() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.frozen
 }
 
-// Subscribe is as Builder.Subscribe.
+// Subscribe is like Builder.Subscribe, but reports changes of this view.
 func (v *NodeView) Subscribe() (changed <-chan struct{}, cancel func()) {
 	return v.subscribers.subscribe(v)
 }

@@ -11,8 +11,8 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// Batch changes the objects and the settings of a Builder. It must not be used after the function that Builder.Update
-// calls has returned.
+// Batch gives write access to the objects and settings of a Builder. It is valid only inside the function passed to
+// Builder.Update.
 type Batch struct {
 	Services         Objects[*ServiceObject]
 	Slices           Objects[*SliceObject]
@@ -20,47 +20,51 @@ type Batch struct {
 	Namespaces       Objects[Namespace]
 	Ingresses        Objects[*model.Ingress]
 	IngressClasses   Objects[*IngressClassObject]
-	Secrets          Objects[*SecretObject]       // of type kubernetes.io/tls
-	NamedSecrets     Objects[*SecretObject]       // of any type, because an Ingress or the administrator names them
-	Passwords        Objects[*PasswordObject]     // Secrets that Ingresses name
-	Headers          Objects[*HeadersObject]      // ConfigMaps that Ingresses and their classes name
-	PoolConfigs      Objects[*metallb.PoolConfig] // has at most one
+	Secrets          Objects[*SecretObject]       // all Secrets of type kubernetes.io/tls
+	NamedSecrets     Objects[*SecretObject]       // certificate Secrets of any type, requested by name
+	Passwords        Objects[*PasswordObject]     // Secrets that Ingresses use for basic authentication
+	Headers          Objects[*HeadersObject]      // ConfigMaps that Ingresses and their classes refer to
+	PoolConfigs      Objects[*metallb.PoolConfig] // MetalLB's ConfigMap; at most one
 	AddressPools     Objects[*metallb.PoolObject]
 	L2Advertisements Objects[*metallb.AdvertisementObject]
-	MetalLBPods      Objects[MetalLBPod] // pods of MetalLB in the namespace of the pools
-	MetalLBChartPods Objects[MetalLBPod] // those of its Helm chart, if they are listed separately
-	// The ConfigMaps coredns and coredns-custom are requested one by one, so each has a list of its own. Others in the
-	// lists do not matter.
+	MetalLBPods      Objects[MetalLBPod] // MetalLB's pods in the pool namespace
+	MetalLBChartPods Objects[MetalLBPod] // the pods of MetalLB's Helm chart, if they are listed separately
+	// DNSConfigs and CustomDNSConfigs hold the ConfigMaps coredns and coredns-custom. These are requested separately, so
+	// each needs its own list. Any other entry is ignored.
 	DNSConfigs, CustomDNSConfigs Objects[*DNSConfigMap]
 
 	BGPPeers, BGPAdvertisements, BFDProfiles, Communities Objects[*metallb.BGPObject]
 
-	BGPSecrets Objects[metallb.BGPSecret] // in the namespace of the pools
-	// AssumeBGPSecrets makes a peer count without its Secret, for readers that open no sessions and read no Secrets.
+	BGPSecrets Objects[metallb.BGPSecret] // BGP passwords in the pool namespace
+	// AssumeBGPSecrets accepts BGP peers without their password Secrets. It is for callers that open no BGP sessions and
+	// read no Secrets.
 	AssumeBGPSecrets bool
 
 	GatewayAPI GatewayObjects
-	CAs        Objects[*CAObject] // ConfigMaps that objects of the Gateway API name
+	CAs        Objects[*CAObject] // ConfigMaps that Gateway API objects refer to
 
 	controllers controllerState // see NginxConfigMaps
 
-	Restrictions  AdminRestrictions // must be set before any object is known
+	Restrictions  AdminRestrictions // must be set before any object is stored
 	LoadBalancing LoadBalancerDefaults
 
-	// LocalNodeOnly says that Nodes has only the agent's own. Any address may then be that of another node.
+	// LocalNodeOnly means that Nodes contains only the agent's own node. Any address may then belong to another node.
 	LocalNodeOnly bool
 	APIAddrs      []netip.Addr // see model.LoadBalancing
 
 	agentAPIAddrs       []netip.AddrPort // addresses at which agents reach the API
-	reservationsCurrent bool             // the addresses in api are reserved
+	reservationsCurrent bool             // false if the cluster's reserved addresses must be recomputed
 
-	quarantined map[objectCollection]map[model.ObjectName]model.QuarantinedObject // objects that are set aside by Take
+	quarantined map[objectCollection]map[model.ObjectName]model.QuarantinedObject // filled by Store
 }
 
 func newBatch() Batch {
 	return Batch{
 		quarantined: map[objectCollection]map[model.ObjectName]model.QuarantinedObject{},
-		controllers: controllerState{lists: map[Query]*Objects[*NginxConfigMap]{}, lastGlobalByClass: map[string]*nginx.GlobalConfig{}},
+		controllers: controllerState{
+			lists:             map[Query]*Objects[*NginxConfigMap]{},
+			lastGlobalByClass: map[string]*nginx.GlobalConfig{},
+		},
 
 		Services:       newObjectsWithEqual((*ServiceObject).objectName, (*ServiceObject).equal),
 		Slices:         newObjectsWithEqual((*SliceObject).objectName, (*SliceObject).equal),
@@ -91,8 +95,9 @@ func newBatch() Batch {
 	}
 }
 
-// ReserveAPIAddr keeps Services from an address at which agents of this process reach the API. It may be called before
-// any object is known: an agent that a Service cuts off from the API would never learn that the Service is gone.
+// ReserveAPIAddr keeps Services from taking an address at which this process's agents reach the API. An agent that a
+// Service cuts off from the API would never learn that the Service was deleted. It may be called before any object is
+// stored.
 func (b *Batch) ReserveAPIAddr(addr netip.AddrPort) {
 	if !slices.Contains(b.agentAPIAddrs, addr) {
 		b.agentAPIAddrs = append(b.agentAPIAddrs, addr)
@@ -100,66 +105,74 @@ func (b *Batch) ReserveAPIAddr(addr netip.AddrPort) {
 	}
 }
 
-// Objects holds all objects of one kind. Those that it gets belong to it from then on. An object that is set to what it
-// was before is no change, so heartbeats and annotations cost nothing.
+// Objects holds all objects of one kind, and tracks their changes. It takes ownership of the objects passed to it.
+// Setting an object to an equal value is not a change, so heartbeats and irrelevant annotations cause no work.
 type Objects[T any] struct {
 	nameOf  func(T) model.ObjectName
 	equal   func(a, b T) bool
 	byName  map[model.ObjectName]T
-	changed map[model.ObjectName]T // what the newest snapshot has in place of each changed object; the zero T: nothing
-	listed  bool                   // a complete list was read
-	peak    model.PeakSize         // of known
+	changed map[model.ObjectName]T // the previous value of each changed object; zero if the object is new
+	listed  bool                   // a complete list has been read
+	peak    model.PeakSize         // decides when to shrink byName
 
 	forbidden, forbiddenChanged bool // see setForbidden
 }
 
-func newObjects[T any](name func(T) model.ObjectName) Objects[T] {
-	return newObjectsWithEqual(name, func(a, b T) bool { return reflect.DeepEqual(a, b) })
+// newObjects returns an empty collection that compares objects with reflect.DeepEqual.
+func newObjects[T any](nameOf func(T) model.ObjectName) Objects[T] {
+	return newObjectsWithEqual(nameOf, func(a, b T) bool { return reflect.DeepEqual(a, b) })
 }
 
-func newObjectsWithEqual[T any](name func(T) model.ObjectName, equal func(a, b T) bool) Objects[T] {
-	return Objects[T]{nameOf: name, equal: equal, byName: map[model.ObjectName]T{}, changed: map[model.ObjectName]T{}}
-}
-
-// Set puts an object in place of the one with its name, if there is one.
-func (s *Objects[T]) Set(o T) {
-	n := s.nameOf(o)
-	if old, ok := s.byName[n]; !ok || !s.equal(old, o) {
-		s.recordChange(n)
-		s.byName[n] = o
+func newObjectsWithEqual[T any](nameOf func(T) model.ObjectName, equal func(a, b T) bool) Objects[T] {
+	return Objects[T]{
+		nameOf:  nameOf,
+		equal:   equal,
+		byName:  map[model.ObjectName]T{},
+		changed: map[model.ObjectName]T{},
 	}
 }
 
-// Delete removes the object with a name, if there is one.
-func (s *Objects[T]) Delete(n model.ObjectName) {
-	if _, ok := s.byName[n]; ok {
-		s.recordChange(n)
-		delete(s.byName, n)
+// Set adds an object, or replaces the object with the same name.
+func (s *Objects[T]) Set(obj T) {
+	name := s.nameOf(obj)
+	if old, ok := s.byName[name]; !ok || !s.equal(old, obj) {
+		s.recordChange(name)
+		s.byName[name] = obj
 	}
 }
 
-// Replace makes all the complete list of objects.
+// Delete removes the named object, if it exists.
+func (s *Objects[T]) Delete(name model.ObjectName) {
+	if _, ok := s.byName[name]; ok {
+		s.recordChange(name)
+		delete(s.byName, name)
+	}
+}
+
+// Replace replaces all objects with a complete list.
 func (s *Objects[T]) Replace(objects []T) {
 	s.listed = true
+
 	keep := make(map[model.ObjectName]bool, len(objects))
-	for _, o := range objects {
-		keep[s.nameOf(o)] = true
-		s.Set(o)
+	for _, obj := range objects {
+		keep[s.nameOf(obj)] = true
+		s.Set(obj)
 	}
-	for n := range s.byName {
-		if !keep[n] {
-			s.Delete(n)
+
+	for name := range s.byName {
+		if !keep[name] {
+			s.Delete(name)
 		}
 	}
 }
 
-// Sorted returns all objects in the order of their names.
+// Sorted returns all objects, sorted by name.
 func (s *Objects[T]) Sorted() []T {
 	return slices.SortedFunc(maps.Values(s.byName), func(a, b T) int { return s.nameOf(a).Compare(s.nameOf(b)) })
 }
 
-// setForbidden records whether the list is empty only because the account may not read it. After a change, the objects
-// are unknown until the next Replace.
+// setForbidden records whether the list is empty only because RBAC forbids reading it. When that changes, the objects
+// count as not listed until the next Replace.
 func (s *Objects[T]) setForbidden(forbidden bool) {
 	if forbidden != s.forbidden {
 		s.forbidden = forbidden
@@ -168,23 +181,34 @@ func (s *Objects[T]) setForbidden(forbidden bool) {
 	}
 }
 
-// hasChanges reports whether anything has changed since the last call of all.
+// hasChanges reports whether an object, or the permission to list objects, has a change that is not handled yet.
 func (s *Objects[T]) hasChanges() bool { return len(s.changed) > 0 || s.forbiddenChanged }
 
-// isLoaded reports whether it is known what the object with a name is, or that there is none.
-func (s *Objects[T]) isLoaded(n model.ObjectName) bool {
-	_, ok := s.byName[n]
+// isLoaded reports whether the named object has been read, or is known not to exist.
+func (s *Objects[T]) isLoaded(name model.ObjectName) bool {
+	_, ok := s.byName[name]
 	return s.listed || ok
 }
 
-func (s *Objects[T]) recordChange(n model.ObjectName) {
-	if _, ok := s.changed[n]; !ok {
-		s.changed[n] = s.byName[n]
+// allLoaded reports whether isLoaded is true for every name.
+func (s *Objects[T]) allLoaded(names []model.ObjectName) bool {
+	for _, name := range names {
+		if !s.isLoaded(name) {
+			return false
+		}
+	}
+	return true
+}
+
+// recordChange saves the current value of an object that is about to change, unless an older value is already saved.
+func (s *Objects[T]) recordChange(name model.ObjectName) {
+	if _, ok := s.changed[name]; !ok {
+		s.changed[name] = s.byName[name]
 	}
 }
 
-// takeChanges returns what has changed since the last call, with the earlier objects. It starts a new map, because Go maps
-// never shrink: ranging over this one would forever cost as much as the initial list.
+// takeChanges returns the previous value of each object that changed since the last call. It starts a new map, because
+// Go maps never shrink: ranging over the old one would forever cost as much as the initial list.
 func (s *Objects[T]) takeChanges() map[model.ObjectName]T {
 	changed := s.changed
 	s.changed = map[model.ObjectName]T{}
@@ -194,7 +218,7 @@ func (s *Objects[T]) takeChanges() map[model.ObjectName]T {
 	return changed
 }
 
-// consumeAll returns every object, for callers that need not know which ones have changed.
+// consumeAll returns all objects, and marks their changes as handled. It is for callers that do not work incrementally.
 func (s *Objects[T]) consumeAll() map[model.ObjectName]T {
 	clear(s.changed)
 	s.forbiddenChanged = false

@@ -9,88 +9,101 @@ import (
 	"minato/internal/model"
 )
 
-// This file settles a NodePort against an externalIP or a load balancer address that is a node's own, at the same port.
-// The older Service gets that address and port. A younger NodePort keeps all other addresses of all nodes.
+// This file resolves overlaps. An overlap occurs when an externalIP or a load balancer address is also a node's
+// address, and its port is also a NodePort. The older Service gets that address and port. If the NodePort loses, it
+// still works on all other node addresses.
 
-// nodePortClaim returns the claim of the NodePort that has the same port.
+// nodePortClaim returns the claim that a NodePort with the same port, protocol and IP family would have.
 func (c claim) nodePortClaim() claim {
-	all := netip.IPv4Unspecified()
+	unspecified := netip.IPv4Unspecified()
 	if c.addr.Addr().Is6() {
-		all = netip.IPv6Unspecified()
+		unspecified = netip.IPv6Unspecified()
 	}
-	return claim{netip.AddrPortFrom(all, c.addr.Port()), c.protocol}
+	return claim{netip.AddrPortFrom(unspecified, c.addr.Port()), c.protocol}
 }
 
-// updateOverlaps follows a frontend that has come or gone, or whose address a node has gained or lost.
+// updateOverlaps rechecks the overlaps of a frontend. It is called when the frontend is added or removed, and when a
+// node gains or loses the frontend's address.
 func (j *joiner) updateOverlaps(f model.Frontend) {
 	switch f.Kind {
 	case model.ExternalIP, model.LoadBalancer:
 		j.updateOverlap(claim{f.Addr, f.Protocol})
 	case model.NodePort:
-		for k := range j.machines.overlapCandidates(f) {
-			j.updateOverlap(k)
+		for c := range j.machines.overlapCandidates(f) {
+			j.updateOverlap(c)
 		}
 	}
 }
 
-// overlapCandidates returns the claims that may overlap a NodePort. Usually there are none.
+// overlapCandidates yields the claims that may overlap a NodePort. Usually there are none.
 func (m *machineIndex) overlapCandidates(nodePort model.Frontend) iter.Seq[claim] {
 	return func(yield func(claim) bool) {
 		for addr := range m.overlapAddrs {
-			k := claim{netip.AddrPortFrom(addr, nodePort.Addr.Port()), nodePort.Protocol}
-			if addr.Is6() == nodePort.Addr.Addr().Is6() && !yield(k) {
+			if addr.Is6() != nodePort.Addr.Addr().Is6() {
+				continue
+			}
+
+			c := claim{netip.AddrPortFrom(addr, nodePort.Addr.Port()), nodePort.Protocol}
+			if !yield(c) {
 				return
 			}
 		}
 	}
 }
 
-func (j *joiner) updateOverlap(k claim) {
-	c := &j.claims
-	exact, nodePort := c.holders[k], c.holders[k.nodePortClaim()]
-	_, overlapped := c.overlaps[k]
-	overlaps := exact != nil && nodePort != nil && j.machines.nodePortAddrs[k.addr.Addr()] > 0
-	if !overlaps && !overlapped {
+// updateOverlap records whether c overlaps a NodePort, and marks the Services involved as dirty.
+func (j *joiner) updateOverlap(c claim) {
+	claims := &j.claims
+	addrHolder := claims.holders[c]
+	nodePortHolder := claims.holders[c.nodePortClaim()]
+
+	_, wasOverlap := claims.overlaps[c]
+	isOverlap := addrHolder != nil && nodePortHolder != nil && j.machines.nodePortAddrs[c.addr.Addr()] > 0
+	if !isOverlap && !wasOverlap {
 		return
 	}
 
-	delete(c.overlaps, k)
-	if overlaps {
-		c.overlaps[k] = struct{}{}
+	if isOverlap {
+		claims.overlaps[c] = struct{}{}
+	} else {
+		delete(claims.overlaps, c)
 	}
 
-	c.conflictsChanged = true
-	for _, r := range []*serviceRecord{exact, nodePort} {
-		if r != nil {
-			c.dirtyServices[r] = struct{}{}
+	claims.conflictsChanged = true
+	for _, rec := range []*serviceRecord{addrHolder, nodePortHolder} {
+		if rec != nil {
+			claims.dirtyServices[rec] = struct{}{}
 		}
 	}
 }
 
-// isOverlap reports whether a claim and a NodePort want the same address, and the cluster itself uses neither.
-func (t *claimTable) isOverlap(k claim) bool {
-	_, overlaps := t.overlaps[k]
-	return overlaps && t.systemOwner(k) == "" && t.systemOwner(k.nodePortClaim()) == ""
+// isOverlap reports whether c overlaps a NodePort, and the cluster has reserved neither of the two.
+func (t *claimTable) isOverlap(c claim) bool {
+	_, overlaps := t.overlaps[c]
+	return overlaps && t.systemOwner(c) == "" && t.systemOwner(c.nodePortClaim()) == ""
 }
 
-// losesToNodePort reports whether the NodePort of an older Service has the address of a claim.
-func (t *claimTable) losesToNodePort(k claim) bool {
-	if !t.isOverlap(k) {
+// losesToNodePort reports whether c overlaps the NodePort of an older Service.
+func (t *claimTable) losesToNodePort(c claim) bool {
+	if !t.isOverlap(c) {
 		return false
 	}
-	exact, nodePort := t.holders[k].object, t.holders[k.nodePortClaim()].object
-	return nodePort.CompareAge(&exact.Service) < 0
+
+	addrHolder := t.holders[c].object
+	nodePortHolder := t.holders[c.nodePortClaim()].object
+	return nodePortHolder.CompareAge(&addrHolder.Service) < 0
 }
 
-// shadowingFrontends returns the value of model.Service.Shadowed for the frontends that a Service holds.
-func (j *joiner) shadowingFrontends(held []model.Frontend) (shadowing []model.Frontend) {
+// shadowingFrontends returns the frontends on node addresses that take precedence over the NodePorts in held, sorted.
+func (j *joiner) shadowingFrontends(held []model.Frontend) []model.Frontend {
+	var shadowing []model.Frontend
 	for _, f := range held {
 		if f.Kind != model.NodePort {
 			continue
 		}
-		for k := range j.machines.overlapCandidates(f) {
-			if j.claims.isOverlap(k) && !j.claims.losesToNodePort(k) {
-				shadowing = append(shadowing, model.Frontend{Addr: k.addr, Protocol: k.protocol})
+		for c := range j.machines.overlapCandidates(f) {
+			if j.claims.isOverlap(c) && !j.claims.losesToNodePort(c) {
+				shadowing = append(shadowing, model.Frontend{Addr: c.addr, Protocol: c.protocol})
 			}
 		}
 	}
@@ -101,20 +114,29 @@ func (j *joiner) shadowingFrontends(held []model.Frontend) (shadowing []model.Fr
 	return shadowing
 }
 
-func (t *claimTable) overlapConflicts() (conflicts []model.Conflict) {
-	for k := range t.overlaps {
-		if !t.isOverlap(k) {
+// overlapConflicts returns one Conflict for each Service that loses an overlap.
+func (t *claimTable) overlapConflicts() []model.Conflict {
+	var conflicts []model.Conflict
+	for c := range t.overlaps {
+		if !t.isOverlap(c) {
 			continue
 		}
 
-		winner, losers := t.holders[k], []*serviceRecord{t.holders[k.nodePortClaim()]}
-		if t.losesToNodePort(k) {
-			winner, losers = losers[0], append([]*serviceRecord{winner}, t.contenders[k]...)
+		addrHolder := t.holders[c]
+		nodePortHolder := t.holders[c.nodePortClaim()]
+		winner := addrHolder
+		losers := []*serviceRecord{nodePortHolder}
+		if t.losesToNodePort(c) {
+			winner = nodePortHolder
+			losers = append([]*serviceRecord{addrHolder}, t.contenders[c]...)
 		}
+
 		for _, loser := range losers {
-			if loser != winner {
-				conflicts = append(conflicts, model.Conflict{Addr: k.addr, Protocol: k.protocol, Winner: winner.name, Loser: loser.name})
+			if loser == winner {
+				continue
 			}
+			conflict := model.Conflict{Addr: c.addr, Protocol: c.protocol, Winner: winner.name, Loser: loser.name}
+			conflicts = append(conflicts, conflict)
 		}
 	}
 	return conflicts

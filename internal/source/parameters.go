@@ -20,7 +20,8 @@ import (
 
 // This file reads spec.parameters of minato's own IngressClasses.
 
-// ClassParametersRef returns the object that an IngressClass names as its parameters; zero if it names none.
+// ClassParametersRef returns the object in spec.parameters of an IngressClass, or the zero value if that field is not
+// set.
 func ClassParametersRef(class *networkingv1.IngressClass) model.ObjectRef {
 	p := class.Spec.Parameters
 	if p == nil {
@@ -32,17 +33,18 @@ func ClassParametersRef(class *networkingv1.IngressClass) model.ObjectRef {
 	}
 }
 
-// binaryDataProblem says why a ConfigMap with binaryData cannot be parameters; empty if it has none. kubectl puts a file there
-// that is not UTF-8, and the key may be one that protects.
+// binaryDataProblem explains why a ConfigMap with binaryData cannot be used as parameters, or returns "" if it has no
+// binaryData. kubectl stores files there that are not UTF-8, and such a key may be one that restricts access.
 func binaryDataProblem(configMap *corev1.ConfigMap) string {
 	if len(configMap.BinaryData) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("key %s is in binaryData; write it as UTF-8, in data",
-		slices.Min(slices.Collect(maps.Keys(configMap.BinaryData))))
+	keys := slices.Collect(maps.Keys(configMap.BinaryData))
+	return fmt.Sprintf("key %s is in binaryData; write it as UTF-8, in data", slices.Min(keys))
 }
 
-// parameterMap returns a ConfigMap with parameters, or with the problem that it has none.
+// parameterMap prepares a ConfigMap for nginx.ParseParameters, and marks the keys that minato's flags override as
+// ignored. problem says why the ConfigMap is unusable, if it is.
 func (r AdminRestrictions) parameterMap(
 	name model.ObjectName, data map[string]string, problem string,
 ) nginx.ParameterMap {
@@ -56,105 +58,123 @@ func (r AdminRestrictions) parameterMap(
 	return m
 }
 
-// refreshParameters reads the parameters of the served classes again, and returns the classes whose settings differ.
+// refreshParameters rebuilds the parameters of all served classes, and returns the classes whose parameters changed.
 func (j *joiner) refreshParameters() (changed []model.ObjectName) {
-	before := j.parametersByClass
+	previous := j.parametersByClass
 	j.parametersByClass = map[string]*model.ProxyConfig{}
-	for name, c := range j.IngressClasses.byName {
-		if !c.Served || !j.Restrictions.servesClass(c.Name) {
+
+	for name, class := range j.IngressClasses.byName {
+		if !class.Served || !j.Restrictions.servesClass(class.Name) {
 			continue
 		}
 
-		old, served := before[c.Name]
-		var now *model.ProxyConfig
-		if c.parameters.Kind == ConfigMapKind.Name && served && j.isConfigMapPending(c.parameters) {
-			// The Ingresses must not close for the moment between new parameters and their ConfigMap.
-			now = new(*cmp.Or(old, j.buildParameters(&IngressClassObject{Name: c.Name})))
-			now.ReferencedConfigMaps = []model.ObjectName{c.parameters.ObjectName}
-		} else if c.parameters != (model.ObjectRef{}) {
-			now = j.buildParameters(c)
+		old, wasServed := previous[class.Name]
+		var current *model.ProxyConfig
+		switch {
+		case class.parameters.Kind == ConfigMapKind.Name && wasServed && j.isConfigMapPending(class.parameters):
+			// Keep the old settings until the new ConfigMap is loaded, so that the Ingresses do not briefly fail closed.
+			defaults := j.buildParameters(&IngressClassObject{Name: class.Name})
+			current = new(*cmp.Or(old, defaults))
+			current.ReferencedConfigMaps = []model.ObjectName{class.parameters.ObjectName}
+		case class.parameters != (model.ObjectRef{}):
+			current = j.buildParameters(class)
 		}
 
-		if reflect.DeepEqual(old, now) {
-			now = old
+		if reflect.DeepEqual(old, current) {
+			current = old
 		} else {
 			changed = append(changed, name)
 		}
-		j.parametersByClass[c.Name] = now
+		j.parametersByClass[class.Name] = current
 	}
 	return changed
 }
 
+// isConfigMapPending reports whether ref is a valid ConfigMap name that has not been loaded yet.
 func (j *joiner) isConfigMapPending(ref model.ObjectRef) bool {
 	return !gateway.IsInvalidName(ref.ObjectName) && !j.Headers.isLoaded(ref.ObjectName)
 }
 
-// buildParameters returns the settings of a class.
-func (j *joiner) buildParameters(c *IngressClassObject) *model.ProxyConfig {
-	p := j.Restrictions
-	to := c.parameters
-	main := p.TakeOverAll || c.Name == cmp.Or(p.IngressClass, DefaultIngressClass)
-	var all []nginx.ParameterMap
-	if to.Kind == ConfigMapKind.Name && to.Namespace != "" {
-		found := cmp.Or(j.Headers.byName[to.ObjectName], MissingHeadersConfigMap(to.ObjectName, nil))
-		m := p.parameterMap(to.ObjectName, found.data, found.binaryDataProblem)
-		if found.missing {
-			m.Problem = found.problem
+// buildParameters builds the settings of one of minato's IngressClasses from the ConfigMap in its spec.parameters.
+func (j *joiner) buildParameters(class *IngressClassObject) *model.ProxyConfig {
+	ref := class.parameters
+	var configMaps []nginx.ParameterMap
+	if ref.Kind == ConfigMapKind.Name && ref.Namespace != "" {
+		configMap := cmp.Or(j.Headers.byName[ref.ObjectName], MissingHeadersConfigMap(ref.ObjectName, nil))
+		params := j.Restrictions.parameterMap(ref.ObjectName, configMap.data, configMap.binaryDataProblem)
+		if configMap.missing {
+			params.Problem = configMap.problem
 		}
-
-		m.Ignored = append(m.Ignored, nginx.IgnoredKeys{Keys: model.InternalParameter, Reason: "it is only for Gateways"})
-		shares := func(class string) bool { return class != c.Name && p.classPlacement(class) == model.AtSharedAddress }
-		if !main {
-			m.Ignored = append(m.Ignored, nginx.IgnoredKeys{
-				Keys:   nginx.ConnectionKeys,
-				Reason: "class " + DefaultIngressClass + " decides about the connections at the same address",
-			})
-		} else if slices.ContainsFunc(p.TakenOverClasses(), shares) {
-			m.Ignored = append(m.Ignored, nginx.IgnoredKeys{
-				Keys:   "use-proxy-protocol",
-				Reason: "a class that was taken over has the same address; start minato with --proxy-protocol RANGES",
-			})
-		}
-		all = append(all, m)
+		params.Ignored = append(params.Ignored, j.Restrictions.ignoredClassKeys(class.Name)...)
+		configMaps = append(configMaps, params)
 	}
 
-	settings := nginx.ParseParameters(all...)
-	settings.Class = c.Name
-	if !main {
+	settings := nginx.ParseParameters(configMaps...)
+	settings.Class = class.Name
+	if !j.Restrictions.isPrimaryClass(class.Name) {
 		settings.Placement = model.AtSharedAddress
 	}
-	if len(all) == 0 && to.Kind != "" {
+	if len(configMaps) == 0 && ref.Kind != "" {
 		settings.Findings.Add(model.SettingIgnored.Findingf("spec.parameters of IngressClass %s has no effect, because "+
-			"it names %s; it needs the kind ConfigMap, the scope Namespace and a namespace", c.Name, to))
+			"it names %s; it needs the kind ConfigMap, the scope Namespace and a namespace", class.Name, ref))
 	}
 	return settings
 }
 
-// classParameters returns the settings of the served classes that have parameters, sorted.
-func (j *joiner) classParameters() (configs []*model.ProxyConfig) {
+// isPrimaryClass reports whether class controls the connection settings of the address that minato's classes share.
+func (r AdminRestrictions) isPrimaryClass(class string) bool {
+	return r.TakeOverAll || class == cmp.Or(r.IngressClass, DefaultIngressClass)
+}
+
+// ignoredClassKeys returns the parameter keys that have no effect for one of minato's IngressClasses.
+func (r AdminRestrictions) ignoredClassKeys(class string) []nginx.IgnoredKeys {
+	ignored := []nginx.IgnoredKeys{{Keys: model.InternalParameter, Reason: "it is only for Gateways"}}
+	sharesAddress := func(other string) bool { return other != class && r.classPlacement(other) == model.AtSharedAddress }
+
+	switch {
+	case !r.isPrimaryClass(class):
+		ignored = append(ignored, nginx.IgnoredKeys{
+			Keys:   nginx.ConnectionKeys,
+			Reason: "class " + DefaultIngressClass + " decides about the connections at the same address",
+		})
+	case slices.ContainsFunc(r.TakenOverClasses(), sharesAddress):
+		ignored = append(ignored, nginx.IgnoredKeys{
+			Keys:   "use-proxy-protocol",
+			Reason: "a class that was taken over has the same address; start minato with --proxy-protocol RANGES",
+		})
+	}
+	return ignored
+}
+
+// classParameters returns the settings of all served classes that have parameters, sorted by class name.
+func (j *joiner) classParameters() []*model.ProxyConfig {
+	var configs []*model.ProxyConfig
 	for _, class := range slices.Sorted(maps.Keys(j.parametersByClass)) {
-		if c := j.parametersByClass[class]; c != nil {
-			configs = append(configs, c)
+		if config := j.parametersByClass[class]; config != nil {
+			configs = append(configs, config)
 		}
 	}
 	return configs
 }
 
-// joinParameters gives an Ingress the parameters of its class, which may have none.
+// joinParameters applies the parameters of its class, if any, to an Ingress. If they are unusable, the Ingress fails
+// closed.
 func (j *joiner) joinParameters(ing *model.Ingress) {
-	c := j.parametersByClass[ing.Class]
-	ing.Parameters = c
-	if c == nil {
+	params := j.parametersByClass[ing.Class]
+	ing.Parameters = params
+	if params == nil {
 		return
 	}
-	if u := ing.Policy().Upstream.WithDefaultTimeouts(c.BackendTimeouts()); u != ing.Policy().Upstream {
-		ing.EditPolicy().Upstream = u
+
+	upstream := ing.Policy().Upstream.WithDefaultTimeouts(params.BackendTimeouts())
+	if upstream != ing.Policy().Upstream {
+		ing.EditPolicy().Upstream = upstream
 	}
 
-	ing.Findings.Add(c.Findings...)
-	if len(c.FailClosedSettings) > 0 {
-		ing.EditProtection().ConfigMapReasons = []string{fmt.Sprintf("the parameters of IngressClass %s cannot be used: %s",
-			ing.Class,
-			strings.Join(c.FailClosedSettings, ", "))}
+	ing.Findings.Add(params.Findings...)
+	if len(params.FailClosedSettings) > 0 {
+		reason := fmt.Sprintf("the parameters of IngressClass %s cannot be used: %s",
+			ing.Class, strings.Join(params.FailClosedSettings, ", "))
+		ing.EditProtection().ConfigMapReasons = []string{reason}
 	}
 }

@@ -10,25 +10,27 @@ import (
 	"minato/internal/model"
 )
 
-// parseAddr reads an address in the forms that old API servers accepted: with leading zeros, and with spaces around it.
+// parseAddr parses an IP address as leniently as old API servers did: it accepts leading zeros and surrounding spaces.
 func parseAddr(s string) (netip.Addr, bool) {
-	a, ok := netip.AddrFromSlice(netutils.ParseIPSloppy(strings.TrimSpace(s)))
-	return a.Unmap(), ok
+	ip := netutils.ParseIPSloppy(strings.TrimSpace(s))
+	addr, ok := netip.AddrFromSlice(ip)
+	return addr.Unmap(), ok
 }
 
-// parsePrefix reads an address range in the same way, and clears the bits after the prefix length. masked reports
-// whether there were any.
-func parsePrefix(s string) (p netip.Prefix, masked, ok bool) {
+// parsePrefix parses a CIDR as leniently as parseAddr, and clears its host bits. hadHostBits reports whether any of
+// them were set.
+func parsePrefix(s string) (prefix netip.Prefix, hadHostBits, ok bool) {
 	ip, ipnet, err := netutils.ParseCIDRSloppy(strings.TrimSpace(s))
 	if err != nil {
 		return netip.Prefix{}, false, false
 	}
-	a, _ := netip.AddrFromSlice(ipnet.IP)
+
+	addr, _ := netip.AddrFromSlice(ipnet.IP)
 	bits, _ := ipnet.Mask.Size()
-	return netip.PrefixFrom(a.Unmap(), bits), !ip.Equal(ipnet.IP), true
+	return netip.PrefixFrom(addr.Unmap(), bits), !ip.Equal(ipnet.IP), true
 }
 
-// ParseProtocol reads a protocol name; TCP is the default of the API.
+// ParseProtocol converts a protocol name, and reports whether it is known. An empty name means TCP, as in the API.
 func ParseProtocol(p corev1.Protocol) (model.Protocol, bool) {
 	switch p {
 	case corev1.ProtocolTCP, "":
@@ -41,7 +43,8 @@ func ParseProtocol(p corev1.Protocol) (model.Protocol, bool) {
 	return 0, false
 }
 
-// unusableAddrReason says why an address cannot be an external frontend, in the words of the API's validation; empty when it can.
+// unusableAddrReason says why an address cannot be an external frontend, or returns "" if it can. It uses the same
+// terms as the API server's validation.
 func unusableAddrReason(a netip.Addr) string {
 	switch {
 	case a.IsUnspecified():

@@ -16,82 +16,89 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// PasswordObject is a Secret with the users for the basic authentication of Ingresses.
+// PasswordObject is a Secret that holds the users for basic authentication. It is parsed in both supported formats,
+// because the Ingress chooses the format.
 type PasswordObject struct {
 	Name      model.ObjectName
-	fileUsers userSet // of its key auth, which is a file as htpasswd writes it
-	keyUsers  userSet // with a key for each user
+	fileUsers userSet // from the key "auth", which contains an htpasswd file
+	keyUsers  userSet // from all keys, with one key for each user
 	checksum  [sha256.Size]byte
 }
 
-// userSet is what one reading of a Secret gives.
+// userSet is the result of parsing a password Secret in one format. Its messages never contain any part of a password.
 type userSet struct {
 	passwords model.Passwords
-	problem   string // why the Ingress is closed; it has no part of a password
-	warning   string // about users who cannot log in; it has none either
+	problem   string // why the Ingress must fail closed
+	warning   string // describes users who cannot log in
 }
 
-// MissingPasswordSecret stands for a Secret that does not exist, or that minato may not read. Then refused is the API's
-// answer.
+// MissingPasswordSecret returns a placeholder for an unavailable Secret. readErr says why minato cannot read the
+// Secret, and is nil if the Secret does not exist.
 func MissingPasswordSecret(name model.ObjectName, readErr error) *PasswordObject {
 	noUsers := userSet{problem: missingReason(readErr, reasonNoSecret)}
 	return &PasswordObject{Name: name, fileUsers: noUsers, keyUsers: noUsers}
 }
 
-// ConvertPasswordSecret converts a Secret. It is pure, and keeps no password that can be read.
+// ConvertPasswordSecret converts a Secret for basic authentication. It is pure, and the result exposes no passwords.
 func ConvertPasswordSecret(secret *corev1.Secret) *PasswordObject {
 	out := &PasswordObject{Name: model.NameOf(secret)}
-	var lines bytes.Buffer
+
+	var htpasswd bytes.Buffer
 	digest := sha256.New()
 	for _, user := range slices.Sorted(maps.Keys(secret.Data)) {
-		fmt.Fprintf(&lines, "%s:%s\n", user, secret.Data[user])
+		fmt.Fprintf(&htpasswd, "%s:%s\n", user, secret.Data[user])
 		fmt.Fprintf(digest, "%q:%q\n", user, secret.Data[user])
 	}
-
 	digest.Sum(out.checksum[:0])
-	out.keyUsers = parseUsers(lines.Bytes(), func(l nginx.InvalidLine) string {
-		if _, isKey := secret.Data[l.User]; isKey {
-			return fmt.Sprintf("key %q", l.User)
+
+	out.keyUsers = parseUsers(htpasswd.Bytes(), func(line nginx.InvalidLine) string {
+		if _, isKey := secret.Data[line.User]; isKey {
+			return fmt.Sprintf("key %q", line.User)
 		}
 		return "the second line of a value"
 	})
+
 	if file, ok := secret.Data["auth"]; ok {
-		out.fileUsers = parseUsers(file, func(l nginx.InvalidLine) string { return fmt.Sprintf("line %d", l.Number) })
+		out.fileUsers = parseUsers(file, func(line nginx.InvalidLine) string { return fmt.Sprintf("line %d", line.Number) })
 	} else {
 		out.fileUsers.problem = `it has no key "auth"`
 	}
 	return out
 }
 
-// parseUsers reads a file of passwords. describe names a line for the owner of the Secret.
-func parseUsers(file []byte, describe func(nginx.InvalidLine) string) userSet {
-	all, unusable := nginx.ParseHtpasswd(string(file))
-	out := userSet{passwords: model.HidePasswords((&loginCache{verify: all.Match, salt: rand.Text()}).checkPassword)}
-	if len(unusable) > 0 {
-		out.warning = fmt.Sprintf("%s lets nobody log in, because %s", describe(unusable[0]), unusable[0].Reason)
-		if more := len(unusable) - 1; more > 0 {
-			out.warning += fmt.Sprintf(" (and %d more)", more)
+// parseUsers parses an htpasswd file. describeLine tells the owner of the Secret where an invalid line is.
+func parseUsers(htpasswd []byte, describeLine func(nginx.InvalidLine) string) userSet {
+	users, invalid := nginx.ParseHtpasswd(string(htpasswd))
+	cache := &loginCache{verify: users.Match, salt: rand.Text()}
+	out := userSet{passwords: model.HidePasswords(cache.checkPassword)}
+
+	switch {
+	case len(invalid) > 0:
+		out.warning = fmt.Sprintf("%s lets nobody log in, because %s", describeLine(invalid[0]), invalid[0].Reason)
+		if len(invalid) > 1 {
+			out.warning += fmt.Sprintf(" (and %d more)", len(invalid)-1)
 		}
-	} else if len(all) == 0 {
+	case len(users) == 0:
 		out.warning = "it has no user, so nobody can log in"
 	}
 	return out
 }
 
-// loginCache remembers the users that have logged in. Good hashes take a tenth of a second, and browsers send the
+// loginCache caches successful logins. Verifying a strong hash takes a tenth of a second, and browsers send the
 // password with every request.
 type loginCache struct {
 	verify func(user, password string) bool
-	salt   string // makes the hashes in memory useless elsewhere
+	salt   string // makes the cached hashes useless outside this process
 
-	mu     sync.Mutex // also keeps clients that guess from taking all processors
-	logins sync.Map   // by the hash of user and password
-	size   int        // of known
+	mu     sync.Mutex // also serializes verify, so that password guessing cannot occupy all CPUs
+	logins sync.Map   // keyed by a hash of the user, the password and the salt
+	size   int        // number of entries in logins
 }
 
-// maxCachedLogins is far more than people share a file of passwords.
+// maxCachedLogins is the size at which a loginCache is cleared. Real password files have far fewer users.
 const maxCachedLogins = 10_000
 
+// checkPassword reports whether password is correct for user, using the cache if possible.
 func (c *loginCache) checkPassword(user, password string) bool {
 	key := sha256.Sum256([]byte(fmt.Sprintf("%q %q %s", user, password, c.salt)))
 	if _, ok := c.logins.Load(key); ok {
@@ -110,7 +117,6 @@ func (c *loginCache) checkPassword(user, password string) bool {
 		c.logins.Clear()
 		c.size = 1
 	}
-
 	c.logins.Store(key, true)
 	return true
 }
@@ -119,33 +125,36 @@ func (p *PasswordObject) equal(other *PasswordObject) bool {
 	return p.checksum == other.checksum && p.fileUsers.problem == other.fileUsers.problem
 }
 
-// joinPasswords gives an Ingress the users of its Secret. Without them, the Ingress is closed.
+// joinPasswords resolves the users for the basic authentication of an Ingress. If their Secret is unusable, the Ingress
+// fails closed.
 func (j *joiner) joinPasswords(ing *model.Ingress) {
 	if ing.Policy().Access == nil || ing.Policy().Access.Basic == nil {
 		return
 	}
 
-	access, basic := *ing.Policy().Access, *ing.Policy().Access.Basic
-	ing.EditPolicy().Access = &access
+	// Copies of the Ingress share the policy, so copy each level before changing it.
+	access := *ing.Policy().Access
+	basic := *access.Basic
 	access.Basic = &basic
-	name := model.ObjectName{Namespace: ing.Name.Namespace, Name: basic.Secret}
-	s := cmp.Or(j.Passwords.byName[name], MissingPasswordSecret(name, nil))
-	found := s.fileUsers
-	if basic.KeyPerUser {
-		found = s.keyUsers
-	}
+	ing.EditPolicy().Access = &access
 
-	basic.Passwords = found.passwords
-	if found.problem != "" && basic.Secret != "" { // no name: closed already
-		ing.FailClosed(fmt.Sprintf("basic authentication with Secret %s (%s)", basic.Secret, found.problem))
+	name := model.ObjectName{Namespace: ing.Name.Namespace, Name: basic.Secret}
+	secret := cmp.Or(j.Passwords.byName[name], MissingPasswordSecret(name, nil))
+	users := secret.fileUsers
+	if basic.KeyPerUser {
+		users = secret.keyUsers
 	}
-	if found.warning != "" {
-		ing.Findings.Add(model.SecretUnusable.Findingf("Secret %s: %s", basic.Secret, found.warning))
+	basic.Passwords = users.passwords
+
+	if users.problem != "" && basic.Secret != "" { // without a Secret name, the Ingress already fails closed
+		ing.FailClosed(fmt.Sprintf("basic authentication with Secret %s (%s)", basic.Secret, users.problem))
+	}
+	if users.warning != "" {
+		ing.Findings.Add(model.SecretUnusable.Findingf("Secret %s: %s", basic.Secret, users.warning))
 	}
 }
 
-// PasswordSecretRefs returns the Secret with the users for the basic authentication of an Ingress, if it needs one. The
-// Ingress may be nil.
+// PasswordSecretRefs returns the Secret that an Ingress uses for basic authentication, if any. ing may be nil.
 func PasswordSecretRefs(ing *model.Ingress) []model.ObjectName {
 	if ing == nil || ing.Policy().Access == nil || ing.Policy().Access.Basic == nil {
 		return nil

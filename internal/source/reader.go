@@ -17,39 +17,40 @@ import (
 	"minato/internal/model"
 )
 
-// Reader has the objects of a cluster. It is safe for concurrent use.
+// Reader provides the objects of a cluster. It is safe for concurrent use.
 type Reader interface {
-	// Each yields objects one after another; they must not be changed. A kind that the cluster lacks has none. The
-	// error is an *Unread if objects may exist that cannot be seen.
+	// Each calls yield for every object that matches q. yield must not modify the objects. A kind that the cluster does
+	// not serve has no objects. Each returns an *UnreadableError if objects may exist but cannot be read.
 	Each(ctx context.Context, k Kind, q Query, yield func(Object)) error
 }
 
-// UnreadableError is the error for objects that may exist, but cannot be seen.
+// UnreadableError reports that objects of a kind may exist, but cannot be read.
 type UnreadableError struct {
 	Kind Kind
-	Err  error // usually the API's refusal
+	Err  error // usually a Forbidden error from the API
 }
 
 func (u *UnreadableError) Error() string { return u.Err.Error() }
 func (u *UnreadableError) Unwrap() error { return u.Err }
 
-// IsUnreadable reports whether an error is an *Unread.
+// IsUnreadable reports whether err is or wraps an *UnreadableError.
 func IsUnreadable(err error) bool {
 	_, ok := errors.AsType[*UnreadableError](err)
 	return ok
 }
 
-// Query selects objects of a kind. Empty fields select all. Labels and Fields are selectors as the API takes them.
+// Query selects objects of one kind. An empty field matches everything. Labels and Fields are selectors in the syntax
+// of the API.
 type Query struct{ Namespace, Name, Labels, Fields string }
 
 // QueryByName returns the Query for one object.
 func QueryByName(n model.ObjectName) Query { return Query{Namespace: n.Namespace, Name: n.Name} }
 
-// IsSingleObject reports whether the query names one object in a namespace. Reading it needs the right to get, not that
-// to list.
+// IsSingleObject reports whether q selects one object by namespace and name. Such a query needs the RBAC verb get
+// rather than list.
 func (q Query) IsSingleObject() bool { return q.Namespace != "" && q.Name != "" }
 
-// WrapError adds the request to the error of a Reader.
+// WrapError wraps an error from a Reader with a description of the request that failed.
 func (q Query) WrapError(k Kind, err error) error {
 	if q.IsSingleObject() {
 		return fmt.Errorf("read %s %s/%s: %w", k.Name, q.Namespace, q.Name, err)
@@ -57,7 +58,7 @@ func (q Query) WrapError(k Kind, err error) error {
 	return fmt.Errorf("list %s: %w", DescribeScope(k.Resource, q.Namespace), err)
 }
 
-// DescribeScope words the objects that a list asks for.
+// DescribeScope describes a list request for messages, for example "pods in namespace default".
 func DescribeScope(resource, namespace string) string {
 	if namespace == "" {
 		return resource + " in the whole cluster"
@@ -65,7 +66,8 @@ func DescribeScope(resource, namespace string) string {
 	return resource + " in namespace " + namespace
 }
 
-// Matcher returns a function that selects objects as the API does. It fails for a field that only the API knows.
+// Matcher returns a function that reports whether an object matches q, as the API server would. It fails if q has an
+// invalid selector, or selects on a field that this package does not support.
 func (q Query) Matcher() (func(Object) bool, error) {
 	byLabel, labelErr := labels.Parse(q.Labels)
 	byField, fieldErr := apifields.ParseSelector(q.Fields)
@@ -74,32 +76,37 @@ func (q Query) Matcher() (func(Object) bool, error) {
 	}
 
 	for _, r := range byField.Requirements() {
-		if !selectableFields(&corev1.Pod{}).Has(r.Field) && !selectableFields(&corev1.Secret{}).Has(r.Field) {
+		supported := selectableFields(&corev1.Pod{}).Has(r.Field) || selectableFields(&corev1.Secret{}).Has(r.Field)
+		if !supported {
 			return nil, fmt.Errorf("cannot select objects by the field %s", r.Field)
 		}
 	}
 
-	return func(o Object) bool {
-		return (q.Namespace == "" || q.Namespace == o.GetNamespace()) && (q.Name == "" || q.Name == o.GetName()) &&
-			(q.Labels == "" || byLabel.Matches(labels.Set(o.GetLabels()))) && (q.Fields == "" || byField.Matches(selectableFields(o)))
+	return func(obj Object) bool {
+		return (q.Namespace == "" || q.Namespace == obj.GetNamespace()) &&
+			(q.Name == "" || q.Name == obj.GetName()) &&
+			(q.Labels == "" || byLabel.Matches(labels.Set(obj.GetLabels()))) &&
+			(q.Fields == "" || byField.Matches(selectableFields(obj)))
 	}, nil
 }
 
-func selectableFields(o Object) apifields.Set {
-	set := apifields.Set{metav1.ObjectNameField: o.GetName()}
-	switch o := o.(type) {
+// selectableFields returns the fields of obj that a field selector can match.
+func selectableFields(obj Object) apifields.Set {
+	set := apifields.Set{metav1.ObjectNameField: obj.GetName()}
+	switch obj := obj.(type) {
 	case *corev1.Pod:
-		set["spec.nodeName"], set["status.podIP"] = o.Spec.NodeName, o.Status.PodIP
+		set["spec.nodeName"] = obj.Spec.NodeName
+		set["status.podIP"] = obj.Status.PodIP
 	case *corev1.Secret:
-		set["type"] = string(o.Type)
+		set["type"] = string(obj.Type)
 	}
 	return set
 }
 
-// MemoryReader is a Reader of the objects that were put into it. It holds them by kind, namespace and name.
+// MemoryReader is an in-memory Reader. It stores objects by kind, namespace and name.
 type MemoryReader map[string]map[string]map[string]Object
 
-// NewMemoryReader returns a Memory with some objects.
+// NewMemoryReader returns a MemoryReader that contains objects.
 func NewMemoryReader(objects []runtime.Object) MemoryReader {
 	m := MemoryReader{}
 	for _, o := range objects {
@@ -108,7 +115,7 @@ func NewMemoryReader(objects []runtime.Object) MemoryReader {
 	return m
 }
 
-// Put adds an object, or replaces the one with its name.
+// Put adds an object, or replaces the object with the same kind, namespace and name.
 func (m MemoryReader) Put(o Object) {
 	kind, namespace := kindName(o), o.GetNamespace()
 	if m[kind] == nil {
@@ -120,15 +127,18 @@ func (m MemoryReader) Put(o Object) {
 	m[kind][namespace][o.GetName()] = o
 }
 
-// Delete removes the object with the kind and the name of o.
-func (m MemoryReader) Delete(o Object) { delete(m[kindName(o)][o.GetNamespace()], o.GetName()) }
+// Delete removes the object with the same kind, namespace and name as obj.
+func (m MemoryReader) Delete(obj Object) {
+	delete(m[kindName(obj)][obj.GetNamespace()], obj.GetName())
+}
 
-// Each yields the objects in the order of their namespaces and names.
+// Each implements Reader. It yields objects sorted by namespace and name.
 func (m MemoryReader) Each(_ context.Context, k Kind, q Query, yield func(Object)) error {
 	matches, err := q.Matcher()
 	if err != nil {
 		return err
 	}
+
 	for _, namespace := range selectKeys(q.Namespace, m[k.Name]) {
 		byName := m[k.Name][namespace]
 		for _, name := range selectKeys(q.Name, byName) {
@@ -140,7 +150,7 @@ func (m MemoryReader) Each(_ context.Context, k Kind, q Query, yield func(Object
 	return nil
 }
 
-// selectKeys returns the only key that is wanted or, if that is empty, all keys in order.
+// selectKeys returns only wanted if it is not empty, and otherwise all keys of m in sorted order.
 func selectKeys[V any](wanted string, m map[string]V) []string {
 	if wanted != "" {
 		return []string{wanted}

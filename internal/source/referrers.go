@@ -2,30 +2,34 @@ package source
 
 import "minato/internal/model"
 
-// reference names an object that an Ingress is joined with. The object need not exist.
+// reference identifies an object that an Ingress depends on. The object need not exist.
 type reference struct {
 	kind referenceKind
 	name model.ObjectName
 }
 
+// referenceKind says what an Ingress uses a referenced object for.
 type referenceKind uint8
 
 const (
 	refClass referenceKind = iota
 	refCertificate
-	refDefaultCertificate // without a name
+	refDefaultCertificate // a reference of this kind has no name
 	refPasswords
 	refHeaders
 )
 
-// ingressReferences returns the objects that joinIngress may read for an Ingress, except the ConfigMap of its controller.
-// The Ingress may be nil.
+// ingressReferences returns the objects that joinIngress may read for an Ingress, except the ConfigMap of its
+// controller. ing may be nil.
 func ingressReferences(ing *model.Ingress) []reference {
 	if ing == nil {
 		return nil
 	}
 
-	inSameNamespace := func(name string) model.ObjectName { return model.ObjectName{Namespace: ing.Name.Namespace, Name: name} }
+	inSameNamespace := func(name string) model.ObjectName {
+		return model.ObjectName{Namespace: ing.Name.Namespace, Name: name}
+	}
+
 	refs := []reference{{refClass, model.ObjectName{Name: ing.Class}}}
 	if ing.SpecClassName != "" {
 		refs = append(refs, reference{refClass, model.ObjectName{Name: ing.SpecClassName}})
@@ -38,7 +42,6 @@ func ingressReferences(ing *model.Ingress) []reference {
 			refs = append(refs, reference{refCertificate, inSameNamespace(t.Secret)})
 		}
 	}
-
 	for _, name := range ing.Policy().TLS.Secrets() {
 		refs = append(refs, reference{refCertificate, name})
 	}
@@ -55,41 +58,45 @@ func ingressReferences(ing *model.Ingress) []reference {
 	return refs
 }
 
-// referenceIndex finds the Ingresses that refer to an object, so that a change of the object costs only those.
+// referenceIndex maps each object to the Ingresses that refer to it. When the object changes, only those Ingresses are
+// joined again.
 type referenceIndex map[reference]map[model.IngressName]struct{}
 
-// replaceIngress records that an Ingress has changed. old and now are nil where it does not exist.
+// replaceIngress updates the index after an Ingress has changed. old is nil for a new Ingress, and current is nil for a
+// deleted one.
 func (r referenceIndex) replaceIngress(old, current *model.Ingress) {
-	for _, to := range ingressReferences(old) {
-		delete(r[to], old.Name)
-		if len(r[to]) == 0 {
-			delete(r, to)
+	for _, ref := range ingressReferences(old) {
+		delete(r[ref], old.Name)
+		if len(r[ref]) == 0 {
+			delete(r, ref)
 		}
 	}
-	for _, to := range ingressReferences(current) {
-		if r[to] == nil {
-			r[to] = map[model.IngressName]struct{}{}
+
+	for _, ref := range ingressReferences(current) {
+		if r[ref] == nil {
+			r[ref] = map[model.IngressName]struct{}{}
 		}
-		r[to][current.Name] = struct{}{}
+		r[ref][current.Name] = struct{}{}
 	}
 }
 
-// takenOverIndex has the references of Ingresses as a class that was taken over reads them. Its settings, such as another
-// prefix of annotations, can add some.
+// takenOverIndex indexes the references of taken-over Ingresses after they are joined. The settings of a class, such as
+// a custom annotation prefix, can add references that the plain Ingress lacks.
 type takenOverIndex struct {
 	refs   referenceIndex
 	joined map[model.IngressName]*model.Ingress
 }
 
 func newTakenOverIndex() takenOverIndex {
-	return takenOverIndex{referenceIndex{}, map[model.IngressName]*model.Ingress{}}
+	return takenOverIndex{refs: referenceIndex{}, joined: map[model.IngressName]*model.Ingress{}}
 }
 
-// setIngress records an Ingress after it is joined; nil if it is gone.
+// setIngress records the references of a joined Ingress. It removes them if ing is nil or not taken over.
 func (t takenOverIndex) setIngress(name model.IngressName, ing *model.Ingress) {
 	if ing != nil && ing.TakenOverConfig == nil {
 		ing = nil
 	}
+
 	t.refs.replaceIngress(t.joined[name], ing)
 	t.joined[name] = ing
 	if ing == nil {

@@ -8,42 +8,45 @@ import (
 	"minato/internal/source/gateway"
 )
 
-// AdminRestrictions has the rules of the nodes' administrator. They go before what Services ask for.
+// AdminRestrictions holds the settings of the cluster administrator. They take precedence over what Services request.
 type AdminRestrictions struct {
-	NodePortRanges    []netip.Prefix // only node addresses in these ranges answer NodePorts; empty: all do
-	RefuseExternalIPs bool           // spec.externalIPs has no effect (CVE-2020-8554)
-	MachineAddrs      []netip.Addr   // further addresses where the cluster uses system ports, beside those of its Nodes
-	// ProxySettings has the settings of an agent, which take the place of NodePorts. Both must be set before Nodes are
+	NodePortRanges    []netip.Prefix // limits NodePorts to node addresses in these ranges; empty means all addresses
+	RefuseExternalIPs bool           // ignore spec.externalIPs (CVE-2020-8554)
+	MachineAddrs      []netip.Addr   // addresses besides those of the Nodes on which system ports are reserved
+	// ProxySettings are the settings of an agent, and override NodePortRanges. Both fields must be set before Nodes are
 	// read.
 	ProxySettings *model.KubeProxySettings
 
 	model.IngressPolicy
-	// IngressClass is the only one of minato's classes that is served, beside those that are taken over; empty: all are.
+	// IngressClass limits this process to one of minato's IngressClasses, plus the taken-over classes. If it is empty,
+	// all of minato's classes are served.
 	IngressClass string
-	// GatewayClass is the only one of minato's GatewayClasses that is served; empty: all are.
+	// GatewayClass limits this process to one of minato's GatewayClasses. If it is empty, all of them are served.
 	GatewayClass string
-	// TakeOverAll serves the Ingresses and Gateways of all classes, without any look at Secrets. It is for reading
-	// clusters where minato does not run.
+	// TakeOverAll treats the Ingresses and Gateways of all classes as served, without reading any Secrets. It is for
+	// inspecting clusters where minato does not run.
 	TakeOverAll bool
-	// TrustsProxies says that --trusted-proxies or --proxy-protocol is given.
+	// TrustsProxies is true if --trusted-proxies or --proxy-protocol is set.
 	TrustsProxies bool
-	ProxyProtocol bool // the second of these is
+	ProxyProtocol bool // --proxy-protocol is set
 
-	SystemPorts []model.SystemPort // of all machines, beside model.SystemPorts
+	SystemPorts []model.SystemPort // reserved on all machines, in addition to model.SystemPorts
 
-	// AgentService selects the pods of the agents; zero: there is none. It may be set at any time.
+	// AgentService is the Service that selects the agent pods, or zero if there is none. It may be set at any time.
 	AgentService model.ServiceName
-	// AgentNodes are the nodes of `minato up`, whose agents are no pods. Any other Node there is only an object. The
-	// list may only grow.
+	// AgentNodes lists the nodes started by `minato up`, whose agents do not run as pods. Any other Node in such a cluster
+	// exists only as an API object. Entries may be appended, but never removed.
 	AgentNodes []string
 }
 
-// restrictService returns a Service without the frontends that the policy refuses.
+// restrictService returns svc without its externalIP frontends, and with a warning, if the administrator has disabled
+// externalIPs.
 func (r AdminRestrictions) restrictService(svc *ServiceObject) *ServiceObject {
 	isExternalIP := func(f model.Frontend) bool { return f.Kind == model.ExternalIP }
 	if !r.RefuseExternalIPs || !slices.ContainsFunc(svc.Frontends, isExternalIP) {
 		return svc
 	}
+
 	restricted := *svc
 	restricted.Frontends = slices.DeleteFunc(slices.Clone(svc.Frontends), isExternalIP)
 	restricted.Findings.Add(model.SettingIgnored.Findingf("the externalIPs of this Service have no effect, because " +
@@ -51,7 +54,7 @@ func (r AdminRestrictions) restrictService(svc *ServiceObject) *ServiceObject {
 	return &restricted
 }
 
-// DefaultSecretRefs returns the Secret with the default certificate, if there can be one.
+// DefaultSecretRefs returns the Secret with the default certificate, or nothing if its name is unset or invalid.
 func (r AdminRestrictions) DefaultSecretRefs() []model.ObjectName {
 	return slices.DeleteFunc([]model.ObjectName{r.DefaultCertificate}, gateway.IsInvalidName)
 }

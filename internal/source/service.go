@@ -18,71 +18,77 @@ import (
 	"minato/internal/source/annotation"
 )
 
-// proxyNameLabel leaves a Service to another proxy (KEP-2447).
+// proxyNameLabel marks a Service that another proxy handles (KEP-2447).
 const proxyNameLabel = "service.kubernetes.io/service-proxy-name"
 
-// defaultAffinityTimeout is the API's default of sessionAffinityConfig.clientIP.timeoutSeconds.
+// defaultAffinityTimeout is the API's default for sessionAffinityConfig.clientIP.timeoutSeconds.
 const defaultAffinityTimeout = 10800 * time.Second
 
-// ServiceObject is a Service object on its own: with every frontend that it asks for, even one that another Service
-// holds. Its Slices do not count: if it has any, they are those of a snapshot that may be out of date.
+// ServiceObject is a converted Service before it is joined with other objects. It has every frontend that the Service
+// requests, even one that another Service holds. Do not use its Slices, which may come from an outdated snapshot.
 type ServiceObject struct{ model.Service }
 
 func (s *ServiceObject) objectName() model.ObjectName { return s.Name }
 
+// equal reports whether two Services are the same, ignoring their Slices.
 func (s *ServiceObject) equal(other *ServiceObject) bool {
 	withSameSlices := *s
 	withSameSlices.Slices = other.Slices
 	return reflect.DeepEqual(&withSameSlices, other)
 }
 
-// ConvertService converts an API object. It is pure and never fails: it skips what cannot be used, and adds a Warning.
-// The rules are kube-proxy's (k8s.io/kubernetes/pkg/proxy/serviceport.go, proxy/util).
-func ConvertService(o *corev1.Service) *ServiceObject {
-	var w model.Warnings
-	spec := &o.Spec
+// ConvertService converts a Service by kube-proxy's rules (see k8s.io/kubernetes/pkg/proxy/serviceport.go and
+// proxy/util). It is pure and never fails: it skips unusable values, and reports them in Findings.
+func ConvertService(apiSvc *corev1.Service) *ServiceObject {
+	var warnings model.Warnings
+	spec := &apiSvc.Spec
 	out := &ServiceObject{}
-	s := &out.Service
-	s.Created = o.CreationTimestamp.UTC() // UTC, so that equal times compare equal however they were read
-	s.Name = model.NameOf(o)
-	if owner := metav1.GetControllerOfNoCopy(o); owner != nil && owner.Kind == model.KindGateway {
-		s.GatewayUID = string(owner.UID)
-		s.GatewayAnnotations = o.Annotations
+	svc := &out.Service
+
+	svc.Name = model.NameOf(apiSvc)
+	svc.Created = apiSvc.CreationTimestamp.UTC() // in UTC, so that equal times compare equal however they were decoded
+	svc.HasKongPlugins = strings.TrimSpace(apiSvc.Annotations[model.KongPluginsAnnotation]) != ""
+	if owner := metav1.GetControllerOfNoCopy(apiSvc); owner != nil && owner.Kind == model.KindGateway {
+		svc.GatewayUID = string(owner.UID)
+		svc.GatewayAnnotations = apiSvc.Annotations
 	}
 
-	s.HasKongPlugins = strings.TrimSpace(o.Annotations[model.KongPluginsAnnotation]) != ""
-	s.Type = convertServiceType(spec.Type)
-	s.Headless = spec.ClusterIP == corev1.ClusterIPNone
-	s.Selector = labels.Set(spec.Selector).String()
-	s.PublishNotReady = spec.PublishNotReadyAddresses
-	s.Ports = convertPorts(spec.Ports, &w)
-	if s.Type == model.TypeExternalName {
-		s.Headless = false
-		s.ExternalName = spec.ExternalName
-	} else if !s.Headless {
-		s.ClusterIPs = parseClusterIPs(spec, &w)
+	svc.Type = convertServiceType(spec.Type)
+	svc.Selector = labels.Set(spec.Selector).String()
+	svc.PublishNotReady = spec.PublishNotReadyAddresses
+	svc.Ports = convertPorts(spec.Ports, &warnings)
+	switch {
+	case svc.Type == model.TypeExternalName:
+		svc.ExternalName = spec.ExternalName
+	case spec.ClusterIP == corev1.ClusterIPNone:
+		svc.Headless = true
+	default:
+		svc.ClusterIPs = parseClusterIPs(spec, &warnings)
 	}
 
-	setTrafficPolicies(s, spec)
-	s.SessionAffinity = affinityTimeout(spec)
-	s.SourceRanges = parseSourceRanges(spec.LoadBalancerSourceRanges, &w)
-	own, ignored := annotation.Parse("Service", o.Annotations)
-	s.LoadBalancer = parseAddressRequest(o, own, &w)
-	if o.Labels[model.ManagedByLabel] == model.GatewayManager { // the leader also compares those of a ClusterIP
-		s.LoadBalancer.Labels = o.Labels
+	setTrafficPolicies(svc, spec)
+	svc.SessionAffinity = affinityTimeout(spec)
+	svc.SourceRanges = parseSourceRanges(spec.LoadBalancerSourceRanges, &warnings)
+
+	annotations, annotationFindings := annotation.Parse("Service", apiSvc.Annotations)
+	svc.LoadBalancer = parseAddressRequest(apiSvc, annotations, &warnings)
+	if apiSvc.Labels[model.ManagedByLabel] == model.GatewayManager {
+		// The leader compares the labels of a Gateway's Service, even if it has type ClusterIP.
+		svc.LoadBalancer.Labels = apiSvc.Labels
 	}
 
-	balancers := parseLoadBalancerStatus(s, o.Status.LoadBalancer.Ingress, &w)
-	_, other := o.Labels[proxyNameLabel]
-	s.Proxied = len(s.ClusterIPs) > 0 && !other
-	if s.Proxied {
-		s.Frontends = buildFrontends(s, balancers, parseExternalIPs(s, spec.ExternalIPs, &w))
+	loadBalancerIPs := parseLoadBalancerStatus(svc, apiSvc.Status.LoadBalancer.Ingress, &warnings)
+	_, hasOtherProxy := apiSvc.Labels[proxyNameLabel]
+	svc.Proxied = len(svc.ClusterIPs) > 0 && !hasOtherProxy
+	if svc.Proxied {
+		externalIPs := parseExternalIPs(svc, spec.ExternalIPs, &warnings)
+		svc.Frontends = buildFrontends(svc, loadBalancerIPs, externalIPs)
 	}
 
-	w.Add(ignored...)
-	s.DrainTimeout = parseDrainTimeout(s, own, &w)
-	s.DSR = useDSR(s, own, &w)
-	s.Findings = w.All()
+	warnings.Add(annotationFindings...)
+	svc.DrainTimeout = parseDrainTimeout(svc, annotations, &warnings)
+	svc.DSR = useDSR(svc, annotations, &warnings)
+	svc.Findings = warnings.All()
 	return out
 }
 
@@ -98,6 +104,7 @@ func convertServiceType(t corev1.ServiceType) model.ServiceType {
 	return model.TypeClusterIP
 }
 
+// convertPorts converts the ports of a Service. It skips invalid ports, and adds a warning for each.
 func convertPorts(apiPorts []corev1.ServicePort, warnings *model.Warnings) []model.Port {
 	var ports []model.Port
 	for i := range apiPorts {
@@ -126,8 +133,9 @@ func convertPorts(apiPorts []corev1.ServicePort, warnings *model.Warnings) []mod
 		}
 
 		if p.NodePort != 0 {
-			if port.NodePort, ok = model.PortNumber(p.NodePort); !ok {
-				port.NodePort = 0
+			if nodePort, ok := model.PortNumber(p.NodePort); ok {
+				port.NodePort = nodePort
+			} else {
 				warnings.Addf("port %q has an invalid nodePort: %d", p.Name, p.NodePort)
 			}
 		}
@@ -136,6 +144,7 @@ func convertPorts(apiPorts []corev1.ServicePort, warnings *model.Warnings) []mod
 	return ports
 }
 
+// parseClusterIPs returns the valid addresses in spec.clusterIPs, or in spec.clusterIP if that list is empty.
 func parseClusterIPs(spec *corev1.ServiceSpec, warnings *model.Warnings) []netip.Addr {
 	ips := spec.ClusterIPs
 	if len(ips) == 0 && spec.ClusterIP != "" {
@@ -156,16 +165,17 @@ func parseClusterIPs(spec *corev1.ServiceSpec, warnings *model.Warnings) []netip
 	return addrs
 }
 
+// setTrafficPolicies copies the traffic policies, the health check port and the traffic distribution from spec to svc.
 func setTrafficPolicies(svc *model.Service, spec *corev1.ServiceSpec) {
-	if p := spec.InternalTrafficPolicy; p != nil && *p == corev1.ServiceInternalTrafficPolicyLocal {
+	if ptr.Deref(spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal {
 		svc.InternalTrafficPolicy = model.Local
 	}
 
-	external := svc.Type == model.TypeNodePort || svc.Type == model.TypeLoadBalancer || len(spec.ExternalIPs) > 0
-	if external && spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
+	isExposed := svc.Type == model.TypeNodePort || svc.Type == model.TypeLoadBalancer || len(spec.ExternalIPs) > 0
+	if isExposed && spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 		svc.ExternalTrafficPolicy = model.Local
-		if n, ok := model.PortNumber(spec.HealthCheckNodePort); ok && svc.Type == model.TypeLoadBalancer {
-			svc.HealthCheckNodePort = n
+		if port, ok := model.PortNumber(spec.HealthCheckNodePort); ok && svc.Type == model.TypeLoadBalancer {
+			svc.HealthCheckNodePort = port
 		}
 	}
 
@@ -177,38 +187,49 @@ func setTrafficPolicies(svc *model.Service, spec *corev1.ServiceSpec) {
 	}
 }
 
+// affinityTimeout returns the timeout of ClientIP session affinity, or 0 if the Service has no session affinity.
 func affinityTimeout(spec *corev1.ServiceSpec) time.Duration {
 	if spec.SessionAffinity != corev1.ServiceAffinityClientIP {
 		return 0
 	}
-	c := spec.SessionAffinityConfig
-	if c == nil || c.ClientIP == nil || c.ClientIP.TimeoutSeconds == nil || *c.ClientIP.TimeoutSeconds <= 0 {
+
+	config := spec.SessionAffinityConfig
+	if config == nil || config.ClientIP == nil {
 		return defaultAffinityTimeout
 	}
-	return time.Duration(*c.ClientIP.TimeoutSeconds) * time.Second
+
+	seconds := ptr.Deref(config.ClientIP.TimeoutSeconds, 0)
+	if seconds <= 0 {
+		return defaultAffinityTimeout
+	}
+	return time.Duration(seconds) * time.Second
 }
 
-// parseSourceRanges reads loadBalancerSourceRanges. A range with all addresses of a family is the same as no range of it.
+// parseSourceRanges parses loadBalancerSourceRanges. If one range covers a whole IP family, it drops all ranges of that
+// family, because that is the same as having none.
 func parseSourceRanges(cidrs []string, warnings *model.Warnings) []netip.Prefix {
 	var ranges []netip.Prefix
 	var allowsAllIPv4, allowsAllIPv6 bool
-	for _, s := range cidrs {
-		if strings.TrimSpace(s) == "" {
+	for _, cidr := range cidrs {
+		if strings.TrimSpace(cidr) == "" {
 			continue
 		}
 
-		p, masked, ok := parsePrefix(s)
+		prefix, hadHostBits, ok := parsePrefix(cidr)
 		if !ok {
-			warnings.Addf("loadBalancerSourceRanges: %q is not an address range", s)
+			warnings.Addf("loadBalancerSourceRanges: %q is not an address range", cidr)
 			continue
 		}
-		if masked {
-			warnings.Addf("loadBalancerSourceRanges: %q has address bits after its prefix length, so it is read as %s", s, p)
+		if hadHostBits {
+			warnings.Addf("loadBalancerSourceRanges: %q has address bits after its prefix length, so it is read as %s",
+				cidr, prefix)
 		}
 
-		allowsAllIPv4 = allowsAllIPv4 || (p.Bits() == 0 && p.Addr().Is4())
-		allowsAllIPv6 = allowsAllIPv6 || (p.Bits() == 0 && p.Addr().Is6())
-		ranges = append(ranges, p)
+		if prefix.Bits() == 0 {
+			allowsAllIPv4 = allowsAllIPv4 || prefix.Addr().Is4()
+			allowsAllIPv6 = allowsAllIPv6 || prefix.Addr().Is6()
+		}
+		ranges = append(ranges, prefix)
 	}
 
 	return slices.DeleteFunc(ranges, func(p netip.Prefix) bool {

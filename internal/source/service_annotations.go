@@ -7,7 +7,8 @@ import (
 	"minato/internal/source/annotation"
 )
 
-// parseDrainTimeout returns nil if the annotation is missing or unusable.
+// parseDrainTimeout returns the value of the drain annotation. It returns nil if the annotation is not set, or cannot
+// apply to this Service.
 func parseDrainTimeout(svc *model.Service, annotations annotation.Values, warnings *model.Warnings) *time.Duration {
 	timeout, ok := annotations.Duration(model.DrainAnnotation)
 	if !ok {
@@ -29,12 +30,14 @@ func parseDrainTimeout(svc *model.Service, annotations annotation.Values, warnin
 	return nil
 }
 
+// useDSR reports whether a Service requests direct server return and is able to use it. It adds a warning if the
+// request must be ignored.
 func useDSR(svc *model.Service, annotations annotation.Values, warnings *model.Warnings) bool {
 	if !annotations.Enabled(model.DSRAnnotation) {
 		return false
 	}
-	if why := svc.DSRBlocker(); why.Text != "" {
-		warnings.Add(annotation.IgnoredFinding(model.DSRAnnotation, why))
+	if blocker := svc.DSRBlocker(); blocker.Text != "" {
+		warnings.Add(annotation.IgnoredFinding(model.DSRAnnotation, blocker))
 		return false
 	}
 	return true

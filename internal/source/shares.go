@@ -9,12 +9,15 @@ import (
 	"minato/internal/model"
 )
 
-// SharesAnnotation on an EndpointSlice says where the kernel forwards ports of its Service: it has the shares of each
-// port by the port's name, as JSON. So nodes need not read Gateways and routes. It is not on the Service, because only
-// an account that may write EndpointSlices may lead traffic into other namespaces (CVE-2021-25740).
+// SharesAnnotation is an EndpointSlice annotation that makes the kernel forward a Service's ports to other Services.
+// Its value is a JSON object that maps each port name to weighted targets, called shares. With it, nodes need not read
+// Gateways and routes.
+//
+// It is not on the Service, because only an account that can write EndpointSlices may direct traffic into other
+// namespaces (CVE-2021-25740).
 const SharesAnnotation = "minato.io/shares"
 
-// shareJSON is a model.Share in the annotation. An invalid backend has only a weight.
+// shareJSON is the JSON form of a model.Share in SharesAnnotation. A share for an invalid backend has only a weight.
 type shareJSON struct {
 	Namespace string `json:"namespace,omitempty"`
 	Service   string `json:"service,omitempty"`
@@ -22,30 +25,37 @@ type shareJSON struct {
 	Weight    int    `json:"weight"`
 }
 
-// EncodeShares returns the value of SharesAnnotation for the ports of a Gateway; empty if none has shares.
+// EncodeShares returns the value of SharesAnnotation for the ports of a Gateway, or "" if no port has shares.
 func EncodeShares(ports []model.GatewayPort) string {
 	sharesByPort := map[string][]shareJSON{}
-	for _, p := range ports {
-		for _, s := range p.Shares {
-			sharesByPort[p.Name()] = append(sharesByPort[p.Name()], shareJSON{s.Service.Namespace, s.Service.Name, s.Port, s.Weight})
+	for _, port := range ports {
+		for _, share := range port.Shares {
+			sharesByPort[port.Name()] = append(sharesByPort[port.Name()], shareJSON{
+				Namespace: share.Service.Namespace,
+				Service:   share.Service.Name,
+				Port:      share.Port,
+				Weight:    share.Weight,
+			})
 		}
 	}
 	if len(sharesByPort) == 0 {
 		return ""
 	}
-	text, _ := json.Marshal(sharesByPort) // it has only strings and numbers
+
+	text, _ := json.Marshal(sharesByPort) // cannot fail for strings and numbers
 	return string(text)
 }
 
-// The limits of SharesAnnotation. Those of a route are lower, but anyone who writes EndpointSlices can set it.
+// Limits for SharesAnnotation. Routes have lower limits, but anyone who can write EndpointSlices can set the annotation
+// directly.
 const (
-	maxSharesBytes   = 256 << 10 // bytes
-	maxSharesPerPort = 256       // of a port
+	maxSharesBytes   = 256 << 10
+	maxSharesPerPort = 256
 	maxShareWeight   = 1_000_000
-	maxShareBackends = 100_000 // of all shares of a Service together
+	maxShareBackends = 100_000 // in all shares of one Service together
 )
 
-// decodeShares is the reverse of EncodeShares.
+// decodeShares parses the value of SharesAnnotation, and returns the shares by port name.
 func decodeShares(text string) (ports map[string][]shareJSON, err error) {
 	if err := checkLimit(maxSharesBytes, "bytes", len(text)); err != nil {
 		return nil, err
@@ -56,7 +66,7 @@ func decodeShares(text string) (ports map[string][]shareJSON, err error) {
 	return ports, nil
 }
 
-// checkShares returns an error if the shares of a port are beyond the limits.
+// checkShares returns an error if a port has too many shares, or a weight is out of range.
 func checkShares(shares []shareJSON) error {
 	for _, s := range shares {
 		if s.Weight < 0 || s.Weight > maxShareWeight {
@@ -66,154 +76,171 @@ func checkShares(shares []shareJSON) error {
 	return checkLimit(maxSharesPerPort, "shares", len(shares))
 }
 
-// shareIndex finds the Services whose shares name a Service, so that a change of that one costs only those.
+// shareIndex tracks which Services forward traffic to which targets. When a target changes, only the Services that
+// depend on it are joined again.
 type shareIndex struct {
-	dependentsByTarget map[model.ServiceName]map[*serviceRecord]struct{} // by target, which need not exist
+	dependentsByTarget map[model.ServiceName]map[*serviceRecord]struct{} // a target need not exist
 	targets            map[*serviceRecord][]model.ServiceName
 }
 
 func newShareIndex() shareIndex {
-	return shareIndex{map[model.ServiceName]map[*serviceRecord]struct{}{}, map[*serviceRecord][]model.ServiceName{}}
+	return shareIndex{
+		dependentsByTarget: map[model.ServiceName]map[*serviceRecord]struct{}{},
+		targets:            map[*serviceRecord][]model.ServiceName{},
+	}
 }
 
-// addDependents adds the Services whose targets have changed to changed.
+// addDependents extends changed with every Service that forwards traffic to a Service in changed.
 func (s shareIndex) addDependents(changed map[*serviceRecord]struct{}) {
 	if len(s.dependentsByTarget) == 0 {
 		return
 	}
+
 	var dependents []*serviceRecord
-	for r := range changed {
-		dependents = slices.AppendSeq(dependents, maps.Keys(s.dependentsByTarget[r.name]))
+	for rec := range changed {
+		dependents = slices.AppendSeq(dependents, maps.Keys(s.dependentsByTarget[rec.name]))
 	}
-	for _, r := range dependents {
-		changed[r] = struct{}{}
+	for _, rec := range dependents {
+		changed[rec] = struct{}{}
 	}
 }
 
-func (s shareIndex) addTarget(r *serviceRecord, target model.ServiceName) {
+// addTarget records that rec forwards traffic to target.
+func (s shareIndex) addTarget(rec *serviceRecord, target model.ServiceName) {
 	if s.dependentsByTarget[target] == nil {
 		s.dependentsByTarget[target] = map[*serviceRecord]struct{}{}
 	}
-	s.dependentsByTarget[target][r] = struct{}{}
-	s.targets[r] = append(s.targets[r], target)
+	s.dependentsByTarget[target][rec] = struct{}{}
+	s.targets[rec] = append(s.targets[rec], target)
 }
 
-func (s shareIndex) removeService(r *serviceRecord) {
-	for _, target := range s.targets[r] {
-		delete(s.dependentsByTarget[target], r)
+// removeService forgets all targets of rec.
+func (s shareIndex) removeService(rec *serviceRecord) {
+	for _, target := range s.targets[rec] {
+		delete(s.dependentsByTarget[target], rec)
 		if len(s.dependentsByTarget[target]) == 0 {
 			delete(s.dependentsByTarget, target)
 		}
 	}
-	delete(s.targets, r)
+	delete(s.targets, rec)
 }
 
-// addShares gives the ports of the new Service of r their shares. A port whose shares cannot be read has no endpoints,
-// so it refuses connections.
-func (w *joiner) addShares(r *serviceRecord, svc *model.Service) {
+// addShares sets svc.Shares from the first EndpointSlice of svc that has SharesAnnotation. svc is the next version of
+// the Service in rec. A port with invalid shares gets no endpoints, so it refuses connections.
+func (j *joiner) addShares(rec *serviceRecord, svc *model.Service) {
 	i := slices.IndexFunc(svc.Slices, func(s *model.BackendSlice) bool { return s.Shares != "" })
 	if i < 0 {
 		return
 	}
+	annotated := svc.Slices[i]
 
-	from := svc.Slices[i]
-	var warn model.Warnings
-	for _, s := range svc.Slices[i+1:] {
-		if s.Shares != "" && s.Shares != from.Shares {
-			warn.Addf("annotation %s of EndpointSlice %s is not used, because EndpointSlice %s has it too",
-				SharesAnnotation, s.Name, from.Name)
+	var warnings model.Warnings
+	for _, other := range svc.Slices[i+1:] {
+		if other.Shares != "" && other.Shares != annotated.Shares {
+			warnings.Addf("annotation %s of EndpointSlice %s is not used, because EndpointSlice %s has it too",
+				SharesAnnotation, other.Name, annotated.Name)
 		}
 	}
 
-	ports, err := decodeShares(from.Shares)
+	sharesByPort, err := decodeShares(annotated.Shares)
 	if err != nil {
-		warn.Addf("annotation %s of EndpointSlice %s is not used: %.200s", SharesAnnotation, from.Name, err)
+		warnings.Addf("annotation %s of EndpointSlice %s is not used: %.200s", SharesAnnotation, annotated.Name, err)
 	}
 
-	j := shareResolver{joiner: w, owner: r, targets: map[model.ServiceName]*model.Service{}}
+	resolver := shareResolver{joiner: j, owner: rec, targets: map[model.ServiceName]*model.Service{}}
 	svc.Shares = map[string][]model.ServiceShare{}
-	for _, p := range svc.Ports {
-		shares, err := j.resolvePort(ports[p.Name], p.Protocol)
+	for _, port := range svc.Ports {
+		shares, err := resolver.resolvePort(sharesByPort[port.Name], port.Protocol)
 		if err != nil {
-			warn.Addf("port %q gets no connections, because of annotation %s of EndpointSlice %s: %s", p.Name,
-				SharesAnnotation, from.Name, err)
+			warnings.Addf("port %q gets no connections, because of annotation %s of EndpointSlice %s: %s",
+				port.Name, SharesAnnotation, annotated.Name, err)
 			shares = []model.ServiceShare{{Share: model.Share{Weight: 1}, Problem: err.Error()}}
 		}
 		if len(shares) > 0 {
-			svc.Shares[p.Name] = shares
+			svc.Shares[port.Name] = shares
 		}
 	}
-	svc.Findings.Add(warn.All()...)
+
+	svc.Findings.Add(warnings.All()...)
 }
 
-// shareResolver joins the shares of one Service with their targets.
+// shareResolver looks up the target Services for the shares of one Service.
 type shareResolver struct {
 	joiner      *joiner
 	owner       *serviceRecord
-	targets     map[model.ServiceName]*model.Service // nil for one that does not exist
-	numBackends int                                  // of the ports so far
+	targets     map[model.ServiceName]*model.Service // results of lookupTarget; nil if the Service does not exist
+	numBackends int                                  // total for the ports resolved so far
 }
 
-func (j *shareResolver) resolvePort(shares []shareJSON, p model.Protocol) (joined []model.ServiceShare, err error) {
+// resolvePort resolves all shares of one port. It fails if they exceed a limit.
+func (r *shareResolver) resolvePort(shares []shareJSON, protocol model.Protocol) ([]model.ServiceShare, error) {
 	if err := checkShares(shares); err != nil {
 		return nil, err
 	}
 
-	backends := j.numBackends
+	var result []model.ServiceShare
+	numBackends := r.numBackends
 	for _, s := range shares {
-		one := j.resolveShare(model.Share{
+		share := model.Share{
 			Service: model.ServiceName{Namespace: s.Namespace, Name: s.Service},
 			Port:    s.Port,
 			Weight:  s.Weight,
-		}, p)
-		if one.Target != nil {
-			for range one.Target.Backends(one.PortName, p) {
-				backends++
+		}
+		resolved := r.resolveShare(share, protocol)
+
+		if resolved.Target != nil {
+			for range resolved.Target.Backends(resolved.PortName, protocol) {
+				numBackends++
 			}
 		}
-
-		if err := checkLimit(maxShareBackends, "or more endpoints in the shares of all ports", backends); err != nil {
+		if err := checkLimit(maxShareBackends, "or more endpoints in the shares of all ports", numBackends); err != nil {
 			return nil, err
 		}
-		joined = append(joined, one)
+		result = append(result, resolved)
 	}
 
-	j.numBackends = backends
-	return joined, nil
+	r.numBackends = numBackends
+	return result, nil
 }
 
-func (j *shareResolver) resolveShare(s model.Share, p model.Protocol) model.ServiceShare {
-	invalid := func(format string, v ...any) model.ServiceShare {
-		return model.ServiceShare{Share: s, Problem: fmt.Sprintf(format, v...)}
+// resolveShare finds the target Service and port of a share. If there is none, the result has a Problem.
+func (r *shareResolver) resolveShare(share model.Share, protocol model.Protocol) model.ServiceShare {
+	invalid := func(format string, args ...any) model.ServiceShare {
+		return model.ServiceShare{Share: share, Problem: fmt.Sprintf(format, args...)}
 	}
-	if s.Service == (model.ServiceName{}) {
+	if share.Service == (model.ServiceName{}) {
 		return invalid("the route has no valid backend for it")
 	}
 
-	target := j.lookupTarget(s.Service)
+	target := r.lookupTarget(share.Service)
 	switch {
 	case target == nil:
-		return invalid("there is no Service %s", s.Service)
+		return invalid("there is no Service %s", share.Service)
 	case target.Type == model.TypeExternalName:
-		return invalid("Service %s has type ExternalName", s.Service)
+		return invalid("Service %s has type ExternalName", share.Service)
 	}
 
 	for _, port := range target.Ports {
-		if port.Port == s.Port && port.Protocol == p {
-			return model.ServiceShare{Share: s, Target: target, PortName: port.Name}
+		if port.Port == share.Port && port.Protocol == protocol {
+			return model.ServiceShare{Share: share, Target: target, PortName: port.Name}
 		}
 	}
-	return invalid("Service %s has no port %d/%s", s.Service, s.Port, p)
+	return invalid("Service %s has no port %d/%s", share.Service, share.Port, protocol)
 }
 
-func (j *shareResolver) lookupTarget(name model.ServiceName) *model.Service {
-	target, known := j.targets[name]
-	if !known {
-		if r := j.joiner.services[name]; r != nil && r.object != nil {
-			target = &r.withSlices(nil).Service
-		}
-		j.targets[name] = target
-		j.joiner.shareIndex.addTarget(j.owner, name)
+// lookupTarget returns the named Service with its EndpointSlices, or nil if it does not exist. It records the
+// dependency in the share index.
+func (r *shareResolver) lookupTarget(name model.ServiceName) *model.Service {
+	if target, ok := r.targets[name]; ok {
+		return target
 	}
+
+	var target *model.Service
+	if rec := r.joiner.services[name]; rec != nil && rec.object != nil {
+		target = &rec.withSlices(nil).Service
+	}
+
+	r.targets[name] = target
+	r.joiner.shareIndex.addTarget(r.owner, name)
 	return target
 }

@@ -15,53 +15,60 @@ import (
 // AddressFieldManager is the field manager with which minato writes load balancer addresses.
 const AddressFieldManager = "minato-addresses"
 
-// CloudFinalizer is put on a Service by the cloud controller that makes its load balancer.
+// CloudFinalizer is the finalizer that a cloud controller adds to a Service when it creates its load balancer.
 const CloudFinalizer = "service.kubernetes.io/load-balancer-cleanup"
 
-// detectStatusAuthor finds out which program has written status.loadBalancer.ingress. The list is atomic, so its field
-// manager is the last program that has changed it.
+// detectStatusAuthor determines which controller wrote status.loadBalancer.ingress. The list is atomic, so its field
+// manager is the controller that changed it last.
 func detectStatusAuthor(svc *corev1.Service) model.StatusAuthor {
-	ingress := svc.Status.LoadBalancer.Ingress
-	if len(ingress) == 0 {
+	entries := svc.Status.LoadBalancer.Ingress
+	if len(entries) == 0 {
 		return model.AuthorMinato
 	}
 
-	hasManager, byMetalLB := false, false
-	for _, f := range svc.ManagedFields {
-		if !ownsLoadBalancerIngress(f.FieldsV1) {
+	var hasManager, managedByMetalLB bool
+	for _, fields := range svc.ManagedFields {
+		if !ownsLoadBalancerIngress(fields.FieldsV1) {
 			continue
 		}
-		hasManager = true
-		if f.Manager == AddressFieldManager {
+		if fields.Manager == AddressFieldManager {
 			return model.AuthorMinato
 		}
-		// MetalLB names no manager, so the API takes the name of its program.
-		byMetalLB = byMetalLB || f.Manager == "controller" || strings.Contains(strings.ToLower(f.Manager), "metallb")
+		hasManager = true
+		managedByMetalLB = managedByMetalLB || isMetalLBManager(fields.Manager)
 	}
 
-	isProxy := func(in corev1.LoadBalancerIngress) bool {
-		return in.Hostname != "" || ptr.Deref(in.IPMode, "") == corev1.LoadBalancerIPModeProxy
+	isProxy := func(entry corev1.LoadBalancerIngress) bool {
+		return entry.Hostname != "" || ptr.Deref(entry.IPMode, "") == corev1.LoadBalancerIPModeProxy
 	}
 
 	switch {
-	case slices.ContainsFunc(ingress, isProxy):
+	case slices.ContainsFunc(entries, isProxy):
 		return model.AuthorCloud
-	case byMetalLB: // the finalizer may be left from an earlier load balancer, such as that of k3s
+	case managedByMetalLB:
+		// This precedes the finalizer, which may be left over from an earlier load balancer, such as the one in k3s.
 		return model.AuthorMetalLB
 	case slices.Contains(svc.Finalizers, CloudFinalizer):
 		return model.AuthorCloud
-	case !hasManager && metalLBAnnotation(svc, "ip-allocated-from-pool") != "": // it stays when another program follows MetalLB
+	case !hasManager && metalLBAnnotation(svc, "ip-allocated-from-pool") != "":
+		// The annotation is a last resort, because it stays when another controller replaces MetalLB.
 		return model.AuthorMetalLB
 	}
 	return model.AuthorUnknown
 }
 
-// ownsLoadBalancerIngress reports whether the fields of a manager include status.loadBalancer.ingress. A label can have that name
-// too.
+// isMetalLBManager reports whether a field manager belongs to MetalLB. MetalLB sets no manager name, so the API server
+// uses the name of its binary.
+func isMetalLBManager(manager string) bool {
+	return manager == "controller" || strings.Contains(strings.ToLower(manager), "metallb")
+}
+
+// ownsLoadBalancerIngress reports whether a set of managed fields includes status.loadBalancer.ingress. It searches
+// only after "loadBalancer", because a label can be named "ingress" too.
 func ownsLoadBalancerIngress(fields *metav1.FieldsV1) bool {
 	if fields == nil {
 		return false
 	}
-	_, below, _ := bytes.Cut(fields.GetRawBytes(), []byte(`"f:loadBalancer"`))
-	return bytes.Contains(below, []byte(`"f:ingress"`))
+	_, after, _ := bytes.Cut(fields.GetRawBytes(), []byte(`"f:loadBalancer"`))
+	return bytes.Contains(after, []byte(`"f:ingress"`))
 }

@@ -7,22 +7,27 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// subscribers are notified of newer snapshots. The zero value has none. It is safe for concurrent use.
+// subscribers is the set of channels to notify of a new snapshot. The zero value is an empty set. It is safe for
+// concurrent use.
 type subscribers struct {
 	mu      sync.Mutex
 	signals map[wake.Signal]struct{}
 }
 
-// subscribe makes a subscription, and notifies it at once if there is a complete snapshot already.
-func (s *subscribers) subscribe(source interface{ Current() *model.Snapshot }) (changed <-chan struct{}, cancel func()) {
+// subscribe adds a subscriber. If source already has a complete snapshot, the subscriber is notified immediately.
+func (s *subscribers) subscribe(
+	source interface{ Current() *model.Snapshot },
+) (changed <-chan struct{}, cancel func()) {
 	signal := wake.New()
+
 	s.mu.Lock()
 	if s.signals == nil {
 		s.signals = map[wake.Signal]struct{}{}
 	}
-
 	s.signals[signal] = struct{}{}
-	s.mu.Unlock() // Current may take a lock that the caller of notify holds
+	s.mu.Unlock()
+
+	// s.mu must not be held here, because Current may take a lock that a caller of notifyAll holds.
 	if source.Current().Complete {
 		signal.Notify()
 	}

@@ -7,21 +7,21 @@ import (
 	"minato/internal/model"
 )
 
-// machineIndex are the addresses of the nodes, and those that the policy names, with the frontends that depend on them.
-// So a node that comes or goes costs no loop over all nodes or Services.
+// machineIndex tracks the addresses of the cluster's machines, and the frontends that depend on them. With it, adding
+// or removing a node needs no loop over all nodes or Services.
 type machineIndex struct {
-	nodesByAddr   map[netip.Addr]int // how many nodes have the address
-	addrsByFamily map[bool]int       // the sum of these numbers, by Is6
-	extraAddrs    []netip.Addr
+	nodesByAddr   map[netip.Addr]int   // number of nodes that have the address
+	addrsByFamily map[bool]int         // number of node addresses, keyed by Is6
+	extraAddrs    []netip.Addr         // see AdminRestrictions.MachineAddrs
 	apiAddrs      []netip.Addr         // see Batch.APIAddrs
 	localNodeOnly bool                 // see Batch.LocalNodeOnly
-	pools         *model.LoadBalancing // nil while they are not known
+	pools         *model.LoadBalancing // nil until the pools are loaded
 
-	servicesByExternalAddr map[netip.Addr][]*serviceRecord // the Services with a load balancer address or an externalIP
-	systemPortClaims       map[claim]int                   // the number of frontends at an address with a system port
+	servicesByExternalAddr map[netip.Addr][]*serviceRecord // keyed by load balancer address or externalIP
+	systemPortClaims       map[claim]int                   // number of frontends, for claims on a system port
 
-	nodePortAddrs map[netip.Addr]int      // how many nodes answer NodePorts at the address
-	overlapAddrs  map[netip.Addr]struct{} // the addresses that are in both nodePortAddrs and external
+	nodePortAddrs map[netip.Addr]int      // number of nodes that serve NodePorts on the address
+	overlapAddrs  map[netip.Addr]struct{} // addresses in both nodePortAddrs and servicesByExternalAddr
 }
 
 func newMachineIndex() machineIndex {
@@ -35,7 +35,7 @@ func newMachineIndex() machineIndex {
 	}
 }
 
-// addCount adds step to the number of a key, and keeps no zeros.
+// addCount adds delta to counts[key], and deletes the entry when it reaches zero.
 func addCount[K comparable](counts map[K]int, key K, delta int) {
 	counts[key] += delta
 	if counts[key] == 0 {
@@ -43,7 +43,7 @@ func addCount[K comparable](counts map[K]int, key K, delta int) {
 	}
 }
 
-// countNode adds the addresses of a node with step 1, and removes them with -1. n may be nil.
+// countNode adds the addresses of a node to the machine index (delta +1), or removes them (delta -1). node may be nil.
 func (j *joiner) countNode(node *model.Node, delta int) {
 	if node == nil {
 		return
@@ -55,15 +55,20 @@ func (j *joiner) countNode(node *model.Node, delta int) {
 		j.markServicesDirty(addr)
 	}
 
-	proxied := model.Node{Addrs: node.Addrs, NodePorts: j.Restrictions.NodePortRanges, Proxy: j.Restrictions.ProxySettings}
+	proxyNode := model.Node{
+		Addrs:     node.Addrs,
+		NodePorts: j.Restrictions.NodePortRanges,
+		Proxy:     j.Restrictions.ProxySettings,
+	}
 	for _, addr := range node.Addrs {
-		if !proxied.ServesNodePortsAt(addr) {
+		if !proxyNode.ServesNodePortsAt(addr) {
 			continue
 		}
+
 		addCount(j.machines.nodePortAddrs, addr, delta)
 		j.machines.updateOverlapAddr(addr)
-		for _, r := range j.machines.servicesByExternalAddr[addr] {
-			for _, f := range r.object.Frontends {
+		for _, rec := range j.machines.servicesByExternalAddr[addr] {
+			for _, f := range rec.object.Frontends {
 				if f.Addr.Addr() == addr {
 					j.updateOverlaps(f)
 				}
@@ -72,25 +77,30 @@ func (j *joiner) countNode(node *model.Node, delta int) {
 	}
 }
 
-func (m *machineIndex) updateOverlapAddr(a netip.Addr) {
-	delete(m.overlapAddrs, a)
-	if m.nodePortAddrs[a] > 0 && len(m.servicesByExternalAddr[a]) > 0 {
-		m.overlapAddrs[a] = struct{}{}
+// updateOverlapAddr records whether addr both serves NodePorts and is an external address of a Service.
+func (m *machineIndex) updateOverlapAddr(addr netip.Addr) {
+	delete(m.overlapAddrs, addr)
+	if m.nodePortAddrs[addr] > 0 && len(m.servicesByExternalAddr[addr]) > 0 {
+		m.overlapAddrs[addr] = struct{}{}
 	}
 }
 
+// markServicesDirty marks all Services with the external address addr to be joined again.
 func (j *joiner) markServicesDirty(addr netip.Addr) {
-	for _, r := range j.machines.servicesByExternalAddr[addr] {
-		j.claims.dirtyServices[r] = struct{}{}
+	for _, rec := range j.machines.servicesByExternalAddr[addr] {
+		j.claims.dirtyServices[rec] = struct{}{}
 	}
 }
 
-// countFrontends does the same for the frontends of a Service.
-func (j *joiner) countFrontends(r *serviceRecord, delta int) {
+// countFrontends adds the frontends of a Service to the machine index (delta +1), or removes them (delta -1).
+func (j *joiner) countFrontends(rec *serviceRecord, delta int) {
 	m := &j.machines
-	for _, f := range r.object.Frontends {
-		if k := (claim{f.Addr, f.Protocol}); j.systemPortOwner(k) != "" {
-			addCount(m.systemPortClaims, k, delta)
+	isThisService := func(other *serviceRecord) bool { return other == rec }
+
+	for _, f := range rec.object.Frontends {
+		c := claim{f.Addr, f.Protocol}
+		if j.systemPortOwner(c) != "" {
+			addCount(m.systemPortClaims, c, delta)
 			j.reservationsCurrent = false
 		}
 
@@ -100,21 +110,24 @@ func (j *joiner) countFrontends(r *serviceRecord, delta int) {
 		}
 
 		addr := f.Addr.Addr()
-		m.servicesByExternalAddr[addr] = slices.DeleteFunc(m.servicesByExternalAddr[addr], func(o *serviceRecord) bool { return o == r })
+		services := slices.DeleteFunc(m.servicesByExternalAddr[addr], isThisService)
 		if delta > 0 {
-			m.servicesByExternalAddr[addr] = append(m.servicesByExternalAddr[addr], r)
-		} else if len(m.servicesByExternalAddr[addr]) == 0 {
+			services = append(services, rec)
+		}
+		if len(services) > 0 {
+			m.servicesByExternalAddr[addr] = services
+		} else {
 			delete(m.servicesByExternalAddr, addr)
 		}
 		m.updateOverlapAddr(addr)
 	}
 }
 
-// systemPortOwner returns the part of the cluster that uses the port of a claim on every machine; empty if none does.
-func (j *joiner) systemPortOwner(k claim) string {
+// systemPortOwner returns the cluster component that uses the port of c on every machine, or "" if there is none.
+func (j *joiner) systemPortOwner(c claim) string {
 	for _, ports := range [][]model.SystemPort{j.Restrictions.SystemPorts, model.SystemPorts()} {
 		for _, p := range ports {
-			if p.Port == k.addr.Port() && p.Protocol == k.protocol {
+			if p.Port == c.addr.Port() && p.Protocol == c.protocol {
 				return p.Owner
 			}
 		}
@@ -122,47 +135,44 @@ func (j *joiner) systemPortOwner(k claim) string {
 	return ""
 }
 
-// systemClaims lists the addresses of the cluster itself, with the part that uses them: the system ports of machines
-// that a Service asks for, the endpoints of the API, and the addresses at which agents reach it. A NodePort is at the
-// addresses of all nodes, so the port numbers on machines are reserved for NodePorts too.
+// systemClaims returns the addresses that the cluster reserves, each with the component that uses it:
+//   - system ports on machine addresses, if a Service requests them
+//   - the addresses at which agents reach the API
+//   - the endpoints of the API
+//
+// A NodePort listens on all node addresses, so a port that is reserved on a machine is also reserved as a NodePort.
 func (j *joiner) systemClaims() map[claim]string {
-	all := map[claim]string{}
-	for k := range j.machines.systemPortClaims {
-		if j.machines.mayBeMachineAddr(k.addr.Addr()) {
-			all[k] = j.systemPortOwner(k)
+	owners := map[claim]string{}
+	for c := range j.machines.systemPortClaims {
+		if j.machines.mayBeMachineAddr(c.addr.Addr()) {
+			owners[c] = j.systemPortOwner(c)
 		}
 	}
 
-	reserveAPI := func(at netip.AddrPort, p model.Protocol) {
+	reserveForAPI := func(c claim) {
 		const owner = "the Kubernetes API"
-		all[claim{at, p}] = owner
-		if !j.machines.mayBeMachineAddr(at.Addr()) {
-			return
+		owners[c] = owner
+		if j.machines.mayBeMachineAddr(c.addr.Addr()) {
+			owners[c.nodePortClaim()] = owner
 		}
-		any := netip.IPv4Unspecified()
-		if at.Addr().Is6() {
-			any = netip.IPv6Unspecified()
-		}
-		all[claim{netip.AddrPortFrom(any, at.Port()), p}] = owner
 	}
 
-	for _, at := range j.agentAPIAddrs {
-		reserveAPI(at, model.TCP)
+	for _, addr := range j.agentAPIAddrs {
+		reserveForAPI(claim{addr, model.TCP})
 	}
-
-	if s := j.Slices.byName[model.APIService]; s != nil {
-		for _, b := range s.Slice.Backends {
-			reserveAPI(b.Addr, b.Protocol)
+	if apiSlice := j.Slices.byName[model.APIService]; apiSlice != nil {
+		for _, backend := range apiSlice.Slice.Backends {
+			reserveForAPI(claim{backend.Addr, backend.Protocol})
 		}
 	}
-	return all
+	return owners
 }
 
-// updateReservations updates the reserved addresses after a change of nodes, of the API's endpoints, or of the Services that
-// ask for system ports.
+// updateReservations recomputes the addresses that the cluster reserves. It must run after a change to the nodes, to
+// the API's endpoints, or to the Services that request system ports.
 func (j *joiner) updateReservations() {
-	m := &j.machines
 	if j.machineSettingsChanged() {
+		m := &j.machines
 		m.localNodeOnly = j.LocalNodeOnly
 		m.extraAddrs = j.Restrictions.MachineAddrs
 		m.apiAddrs = j.APIAddrs
@@ -170,64 +180,78 @@ func (j *joiner) updateReservations() {
 			j.markServicesDirty(addr)
 		}
 	}
+
 	j.claims.setSystemOwners(j.systemClaims())
 	j.reservationsCurrent = true
 }
 
-// machineSettingsChanged reports whether the Batch has other settings about machines than those in force.
+// machineSettingsChanged reports whether the settings in the Batch differ from their copies in the machine index.
 func (j *joiner) machineSettingsChanged() bool {
 	m := &j.machines
-	return m.localNodeOnly != j.LocalNodeOnly || !slices.Equal(m.extraAddrs, j.Restrictions.MachineAddrs) ||
+	return m.localNodeOnly != j.LocalNodeOnly ||
+		!slices.Equal(m.extraAddrs, j.Restrictions.MachineAddrs) ||
 		!slices.Equal(m.apiAddrs, j.APIAddrs)
 }
 
-// mayBeMachineAddr reports whether an address may be a machine's own. The unspecified address stands for all of its family.
-func (m *machineIndex) mayBeMachineAddr(a netip.Addr) bool {
-	if a.IsUnspecified() {
-		return m.localNodeOnly || m.addrsByFamily[a.Is6()] > 0 ||
-			slices.ContainsFunc(m.extraAddrs, func(p netip.Addr) bool { return p.Is6() == a.Is6() })
+// mayBeMachineAddr reports whether addr may belong to one of the cluster's machines. The unspecified address matches
+// any machine address of its IP family.
+func (m *machineIndex) mayBeMachineAddr(addr netip.Addr) bool {
+	if m.localNodeOnly {
+		return true // the addresses of the other nodes are unknown
 	}
-	return m.localNodeOnly || m.nodesByAddr[a] > 0 || slices.Contains(m.extraAddrs, a)
+	if addr.IsUnspecified() {
+		sameFamily := func(other netip.Addr) bool { return other.Is6() == addr.Is6() }
+		return m.addrsByFamily[addr.Is6()] > 0 || slices.ContainsFunc(m.extraAddrs, sameFamily)
+	}
+	return m.nodesByAddr[addr] > 0 || slices.Contains(m.extraAddrs, addr)
 }
 
-// markFrontends sets Machine and Foreign of the frontends at the load balancer addresses of a Service.
-func (m *machineIndex) markFrontends(s *model.Service, all []model.Frontend) []model.Frontend {
-	marked := func(f model.Frontend) model.Frontend {
+// markFrontends returns frontends with SharedWithHost and Foreign set on each load balancer frontend. It copies the
+// slice only if a frontend changes.
+func (m *machineIndex) markFrontends(svc *model.Service, frontends []model.Frontend) []model.Frontend {
+	mark := func(f model.Frontend) model.Frontend {
 		if f.Kind == model.LoadBalancer {
-			at := f.Addr.Addr()
-			f.SharedWithHost, f.Foreign = m.mayBeMachineAddr(at) ||
-				slices.Contains(m.apiAddrs, at), hasForeignStatus(s) && m.pools.PoolByAddr(at) == nil
+			addr := f.Addr.Addr()
+			f.SharedWithHost = m.mayBeMachineAddr(addr) || slices.Contains(m.apiAddrs, addr)
+			f.Foreign = hasForeignStatus(svc) && m.pools.PoolByAddr(addr) == nil
 		}
 		return f
 	}
-	if !slices.ContainsFunc(all, func(f model.Frontend) bool { return marked(f) != f }) {
-		return all
+
+	needsUpdate := func(f model.Frontend) bool { return mark(f) != f }
+	if !slices.ContainsFunc(frontends, needsUpdate) {
+		return frontends
 	}
 
-	all = slices.Clone(all)
-	for i := range all {
-		all[i] = marked(all[i])
+	marked := slices.Clone(frontends)
+	for i, f := range marked {
+		marked[i] = mark(f)
 	}
-	return all
+	return marked
 }
 
-// hasForeignStatus reports whether neither minato nor MetalLB has given a Service its addresses. Those of kube-vip, for
-// example, are also those of the API.
+// hasForeignStatus reports whether a controller other than minato or MetalLB assigned the load balancer addresses of a
+// Service. Such an address can have other uses: kube-vip, for example, also serves the API on it.
 func hasForeignStatus(svc *model.Service) bool {
-	return svc.LoadBalancer.StatusAuthor != model.AuthorMinato && svc.LoadBalancer.StatusAuthor != model.AuthorMetalLB
+	author := svc.LoadBalancer.StatusAuthor
+	return author != model.AuthorMinato && author != model.AuthorMetalLB
 }
 
-// updatePools marks the frontends anew whose addresses have come into a pool, or have left it.
+// updatePools stores the new address pools. It writes every Service to e again whose external address has entered or
+// left a pool, because that can change Frontend.Foreign.
 func (j *joiner) updatePools(e *model.Editor, next *model.LoadBalancing) {
-	m := &j.machines
+	last := j.machines.pools
+	j.machines.pools = next
+
 	sameRanges := func(a, b model.Pool) bool { return slices.Equal(a.Ranges, b.Ranges) }
-	last := m.pools
-	m.pools = next
 	if last != nil && slices.EqualFunc(last.Pools, next.Pools, sameRanges) {
 		return
 	}
-	for addr := range m.servicesByExternalAddr {
-		if (last.PoolByAddr(addr) == nil) != (next.PoolByAddr(addr) == nil) {
+
+	for addr := range j.machines.servicesByExternalAddr {
+		wasInPool := last.PoolByAddr(addr) != nil
+		isInPool := next.PoolByAddr(addr) != nil
+		if wasInPool != isInPool {
 			j.markServicesDirty(addr)
 		}
 	}
