@@ -1,5 +1,6 @@
-// Package annotation reads the annotations below minato.io that users set. One table has their keys, their types and
-// the kinds of objects that they belong on. So all of them accept the same spellings, and report the same mistakes.
+// Package annotation parses the minato.io annotations that users set. A single table lists their keys, their types and
+// the kinds of objects on which they are valid. All annotations therefore accept the same syntax and report mistakes in
+// the same way.
 package annotation
 
 import (
@@ -25,17 +26,17 @@ const (
 	typeDuration
 )
 
-// definition is a row of the table.
+// definition describes one known annotation.
 type definition struct {
 	key       string
 	valueType valueType
 	placement placement
 }
 
-// placement says where an annotation has an effect.
+// placement lists the kinds of objects on which an annotation has an effect.
 type placement struct {
-	kinds []string // nil: all
-	hint  string   // for an annotation on another kind
+	kinds []string // nil means all kinds
+	hint  string   // tells the user where to move a misplaced annotation
 }
 
 var (
@@ -60,7 +61,7 @@ var definitions = []definition{
 	{model.IgnoreAnnotation, typeString, onAnyObject},
 }
 
-// Values are the valid annotations of one object.
+// Values holds the parsed values of the valid annotations of one object.
 type Values struct {
 	enabled   map[string]bool
 	durations map[string]time.Duration
@@ -69,20 +70,23 @@ type Values struct {
 // Enabled reports whether a boolean annotation is true.
 func (v Values) Enabled(key string) bool { return v.enabled[key] }
 
-// Duration returns the value of an annotation with a duration, and whether it is set.
+// Duration returns the value of a duration annotation, and whether it is set.
 func (v Values) Duration(key string) (time.Duration, bool) {
 	duration, ok := v.durations[key]
 	return duration, ok
 }
 
-// Parse returns the valid annotations of an object of a kind. It reports those with a misspelled key, with an invalid
-// value, or on the wrong kind. Other unknown keys may be internal, or belong to a later release.
+// Parse parses the annotations of an object of the given kind. It returns a finding for each annotation that has a
+// misspelled key or an invalid value, or is on the wrong kind. Other unknown keys are not reported, because they may be
+// internal or belong to a later release.
 func Parse(kind string, annotations map[string]string) (values Values, ignored []model.Finding) {
 	for key, text := range annotations {
 		if !mayBeOurs(key) {
 			continue
 		}
-		if reason := values.addAnnotation(kind, key, strings.TrimSpace(text)); reason.Text != "" {
+
+		reason := values.addAnnotation(kind, key, strings.TrimSpace(text))
+		if reason.Text != "" {
 			ignored = append(ignored, IgnoredFinding(key, reason))
 		}
 	}
@@ -91,19 +95,21 @@ func Parse(kind string, annotations map[string]string) (values Values, ignored [
 	return values, ignored
 }
 
-// IgnoredFinding returns the finding that an annotation has no effect. why has the reason.
+// IgnoredFinding returns a finding which says that the annotation key is ignored, and gives reason as the explanation.
 func IgnoredFinding(key string, reason model.Finding) model.Finding {
 	reason.Text = "annotation " + key + " is ignored: " + reason.Text
 	return reason.CausedBy(model.KindAnnotation, model.ObjectName{Name: key})
 }
 
-// mayBeOurs spares the annotations of other tools the search for typos.
+// mayBeOurs reports whether key could be meant as a minato annotation. It lets Parse skip the typo search for the
+// annotations of other tools.
 func mayBeOurs(key string) bool {
 	prefix, _, _ := strings.Cut(key, "/")
 	return strings.HasPrefix(key, "minato") || typo.IsSimilar(prefix, domain)
 }
 
-// addAnnotation stores one annotation, or returns why it cannot be used.
+// addAnnotation validates and stores one annotation. It returns a finding if the annotation cannot be used, and the
+// zero Finding otherwise.
 func (v *Values) addAnnotation(kind, key, text string) model.Finding {
 	if key == model.PinCertificateOption || isMisspelled(key, model.PinCertificateOption) {
 		return model.SettingIgnored.Findingf("it is an option, not an annotation").
@@ -111,12 +117,14 @@ func (v *Values) addAnnotation(kind, key, text string) model.Finding {
 	}
 
 	for _, def := range definitions {
-		switch {
-		case isMisspelled(key, def.key):
+		if isMisspelled(key, def.key) {
 			return model.SettingIgnored.Findingf("minato does not know it").Fixf("write %s", def.key)
-		case key != def.key:
+		}
+		if key != def.key {
 			continue
-		case def.placement.kinds != nil && !slices.Contains(def.placement.kinds, kind):
+		}
+
+		if def.placement.kinds != nil && !slices.Contains(def.placement.kinds, kind) {
 			return model.SettingIgnored.Finding("it has no effect on this "+kind, def.placement.hint)
 		}
 		return v.parseValue(def, text)
@@ -124,15 +132,16 @@ func (v *Values) addAnnotation(kind, key, text string) model.Finding {
 	return model.Finding{}
 }
 
-// similarDomainPattern matches the domains that people write for ours, such as "minato" and "minato.dev".
+// similarDomainPattern matches prefixes that users write instead of minato.io, such as "minato" and "minato.dev".
 var similarDomainPattern = regexp.MustCompile(`^minato(\.[a-z]+)?/`)
 
-// isMisspelled reports whether a key is probably meant to be a known one.
+// isMisspelled reports whether key is probably a misspelling of known.
 func isMisspelled(key, known string) bool {
 	corrected := similarDomainPattern.ReplaceAllLiteralString(key, domain+"/")
 	return key != known && (corrected == known || typo.IsSimilar(corrected, known))
 }
 
+// parseValue parses and stores the value of a known annotation. It returns a finding if the value is invalid.
 func (v *Values) parseValue(def definition, text string) model.Finding {
 	switch def.valueType {
 	case typeBool:
@@ -153,7 +162,7 @@ func (v *Values) parseValue(def definition, text string) model.Finding {
 	return model.Finding{}
 }
 
-// setLazily creates the map on demand, because most objects have none of these annotations.
+// setLazily sets a map entry. It creates the map on first use, because most objects have none of these annotations.
 func setLazily[T bool | time.Duration](values *map[string]T, key string, value T) {
 	if *values == nil {
 		*values = map[string]T{}
