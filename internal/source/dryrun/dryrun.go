@@ -1,5 +1,5 @@
-// Package dryrun runs all plans for a snapshot, and applies none of them. After a panic, package source uses it to find
-// the objects that cause the panic. Fuzz tests use it to plan what they have read.
+// Package dryrun computes all plans for a snapshot without applying any of them. After a panic, package source uses it
+// to find the objects that cause the panic. Fuzz tests use it to plan the objects that they generate.
 package dryrun
 
 import (
@@ -14,19 +14,25 @@ import (
 	"minato/internal/route"
 )
 
-// Config has the plans that need more than a snapshot. They may be nil.
+// Config provides the planning steps that need more than a snapshot. Each of them may be nil.
 type Config struct {
 	PlanDNS       func(*model.Service, *model.Node)         // plans the DNS records of a Service
-	CheckCorefile func(*model.DNSConfig) []model.DNSProblem // reads the DNS configuration
+	CheckCorefile func(*model.DNSConfig) []model.DNSProblem // parses the DNS configuration
 }
 
-// NewPlanner returns the Planner that starts from nothing. It makes the plans of a node only for snapshots that have
-// one.
+// NewPlanner returns a Planner that starts from an empty snapshot. It computes node-specific plans only for snapshots
+// whose Node is set.
 func NewPlanner(cfg Config) model.Planner {
-	return planner{cfg, model.EmptySnapshot(), route.New(model.EmptySnapshot()), &announce.Plan{}, nil}.planSnapshot
+	initial := planner{
+		Config:   cfg,
+		snapshot: model.EmptySnapshot(),
+		routes:   route.New(model.EmptySnapshot()),
+		announce: &announce.Plan{},
+	}
+	return initial.planSnapshot
 }
 
-// planner are those of one snapshot.
+// planner holds the plans for one snapshot, from which the next snapshot is planned incrementally.
 type planner struct {
 	Config
 	snapshot *model.Snapshot
@@ -35,48 +41,64 @@ type planner struct {
 	health   *health.Plan
 }
 
+// planSnapshot plans the changes from p.snapshot to s, and returns the Planner that continues from s.
 func (p planner) planSnapshot(s *model.Snapshot) model.Planner {
 	changes := model.Diff(p.snapshot, s)
-	if s.Node != p.snapshot.Node {
+	if s.Node != p.snapshot.Node { // the plan of every Service depends on the node
 		changes.Services = model.Diff(nil, s).Services
 	}
+
 	if s.Node != nil {
 		p.planNode(s, changes)
 	}
 	if s.DNS != p.snapshot.DNS && p.CheckCorefile != nil {
 		p.CheckCorefile(s.DNS)
 	}
-
-	if changes.Nodes || changes.LoadBalancing ||
-		slices.ContainsFunc(changes.Services, func(c model.ServiceChange) bool {
-			return !ipam.SameAllocationInputs(c.Old, c.New)
-		}) {
+	if affectsAllocation(changes) {
 		ipam.Allocate(s, nil)
 	}
 
 	routes := p.routes.Next(s)
 	p.routes.Withdraw(routes)
-	for _, c := range changes.Ingresses {
-		routes.Findings(c.Name)
+	for _, change := range changes.Ingresses {
+		routes.Findings(change.Name)
 	}
 
-	announcements := p.announce.Next(s)
-	if s.Node != nil && len(announce.NodeBGPPeers(s, s.Node.Name)) > 0 {
-		announcements.DiffRoutes(p.announce, s.Node.Name, func(_ netip.Addr, a *announce.Announcement) {
-			if a != nil {
-				a.Routes(s.Node.Name)
-			}
-		})
-	}
-	return planner{p.Config, s, routes, announcements, p.health.Next(s)}.planSnapshot
+	announcements := p.planAnnouncements(s)
+	next := planner{Config: p.Config, snapshot: s, routes: routes, announce: announcements, health: p.health.Next(s)}
+	return next.planSnapshot
 }
 
+// affectsAllocation reports whether changes can alter the allocation of load balancer addresses.
+func affectsAllocation(changes model.Changes) bool {
+	inputsDiffer := func(c model.ServiceChange) bool { return !ipam.SameAllocationInputs(c.Old, c.New) }
+	return changes.Nodes || changes.LoadBalancing || slices.ContainsFunc(changes.Services, inputsDiffer)
+}
+
+// planAnnouncements plans the load balancer announcements. If the node has BGP peers, it also plans the changed routes.
+func (p planner) planAnnouncements(s *model.Snapshot) *announce.Plan {
+	plan := p.announce.Next(s)
+	if s.Node == nil || len(announce.NodeBGPPeers(s, s.Node.Name)) == 0 {
+		return plan
+	}
+
+	plan.DiffRoutes(p.announce, s.Node.Name, func(_ netip.Addr, a *announce.Announcement) {
+		if a != nil {
+			a.Routes(s.Node.Name)
+		}
+	})
+	return plan
+}
+
+// planNode plans the nftables rules of the node, and the rules and DNS records of the changed Services.
 func (p planner) planNode(s *model.Snapshot, changes model.Changes) {
+	const excluded = false
+
 	nftables.PlanNode(s.Node)
-	for _, c := range changes.Services {
-		nftables.PlanService(c.New, s.Node, false)
+	for _, change := range changes.Services {
+		nftables.PlanService(change.New, s.Node, excluded)
 		if p.PlanDNS != nil {
-			p.PlanDNS(c.New, s.Node)
+			p.PlanDNS(change.New, s.Node)
 		}
 	}
 }
