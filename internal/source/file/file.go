@@ -1,8 +1,8 @@
-// Package file feeds a source.Builder from YAML or JSON files of API objects, for tests.
+// Package file feeds a source.Builder from YAML or JSON manifests. It is meant for tests.
 //
-// It reads the kinds of source.Inputs, and Lists of them, strictly: an unknown field is an error that names file,
-// document and field. It skips and reports pods and objects of other kinds. It fills in the few API defaults that
-// matter. It does no other validation, and allocates no addresses.
+// It reads the kinds in source.Inputs, and Lists of them. Decoding is strict: an unknown field is an error that names
+// the file, the document and the field. Pods and objects of other kinds are skipped and reported. The package fills in
+// the few API defaults that matter, but does no other validation and allocates no addresses.
 package file
 
 import (
@@ -28,11 +28,11 @@ import (
 	"minato/internal/source"
 )
 
-// Error says where a file has an error.
+// Error is an error in a manifest, with its location.
 type Error struct {
 	File     string
 	Document int    // starting at 1
-	Object   string // "Service default/web"; empty if the error comes before the name
+	Object   string // such as "Service default/web"; empty if the error occurred before the name was read
 	Err      error
 }
 
@@ -45,27 +45,27 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// Objects is the content of files. The zero value is empty.
+// Objects holds the objects parsed from manifests. The zero value is empty and ready to use.
 type Objects struct {
-	Skipped []string // "Deployment default/web", in the order of the files
+	Skipped []string // the skipped objects in file order, such as "Deployment default/web"
 
 	entries []*entry
 }
 
-// entry is an object. It keeps its conversions, because property tests fill thousands of Builders with it.
+// entry is one parsed object. It caches its conversions, because property tests load it into thousands of Builders.
 type entry struct {
 	kind        string
 	object      source.Object
-	conversions sync.Map // by row
+	conversions sync.Map // maps inputKey to source.Converted
 }
 
-// inputKey identifies a source.Input.
+// inputKey identifies an element of source.Inputs.
 type inputKey struct {
 	index int
 	query source.Query
 }
 
-// All returns the objects. A later one replaces an earlier one with its name.
+// All returns the objects in the order in which they were parsed. If several have the same name, the last one applies.
 func (o *Objects) All() (objects []runtime.Object) {
 	for _, e := range o.entries {
 		objects = append(objects, e.object)
@@ -73,7 +73,7 @@ func (o *Objects) All() (objects []runtime.Object) {
 	return objects
 }
 
-// Load reads files and replaces everything that b knows with their content.
+// Load parses the files at paths, and replaces all objects in b with their content.
 func Load(b *source.Builder, paths ...string) (*Objects, error) {
 	var objects Objects
 	for _, path := range paths {
@@ -85,19 +85,20 @@ func Load(b *source.Builder, paths ...string) (*Objects, error) {
 			return nil, err
 		}
 	}
+
 	objects.Populate(b)
 	return &objects, nil
 }
 
-// Populate replaces everything that b knows with the objects, in one batch. It may be called again. It panics if a
-// converter does, so that no test overlooks an object that is set aside.
+// Populate replaces all objects in b, in a single batch. It may be called repeatedly. It panics if a conversion fails,
+// so that no test overlooks a quarantined object.
 func (o *Objects) Populate(b *source.Builder) {
 	b.Update(func(b *source.Batch) {
 		for i, in := range source.Inputs(source.AllComponents, b.Restrictions, b.LoadBalancing) {
 			var converted []source.Converted
 			for _, e := range o.entries {
-				if e.kind == in.Name { // the converters themselves ignore what their queries do not select
-					converted = append(converted, e.convertCached(inputKey{i, in.Query}, in))
+				if e.kind == in.Name { // the converters themselves ignore objects that their queries do not select
+					converted = append(converted, e.convertCached(inputKey{index: i, query: in.Query}, in))
 				}
 			}
 			in.StoreAll(b, converted)
@@ -105,40 +106,47 @@ func (o *Objects) Populate(b *source.Builder) {
 	})
 }
 
+// convertCached converts the object for one Input, or returns the cached result. It panics if the conversion fails.
 func (e *entry) convertCached(key inputKey, in source.Input) source.Converted {
 	if cached, ok := e.conversions.Load(key); ok {
 		return cached.(source.Converted)
 	}
+
 	converted := in.Convert(e.object)
 	if converted.Err() != nil {
 		panic(converted.Err())
 	}
+
 	e.conversions.Store(key, converted)
 	return converted
 }
 
-// Parse adds the documents of one file. name is used in errors. Every error is an *Error.
+// Parse adds the documents of one file. name identifies the file in errors, which always have the type *Error.
 func (o *Objects) Parse(name string, data []byte) error {
-	o.entries = slices.Clip(o.entries) // o may be a copy
+	o.entries = slices.Clip(o.entries) // o may be a copy that shares the array with its original
+
 	reader := yamlutil.NewYAMLReader(bufio.NewReader(bytes.NewReader(data)))
 	for n := 1; ; n++ {
-		doc, err := reader.Read()
+		yamlDoc, err := reader.Read()
 		if errors.Is(err, io.EOF) {
 			return nil
-		}
-		if err == nil {
-			doc, err = yaml.YAMLToJSONStrict(doc)
 		}
 		if err != nil {
 			return &Error{File: name, Document: n, Err: err}
 		}
-		if object, err := o.addDocument(doc); err != nil {
-			return &Error{File: name, Document: n, Object: object, Err: err}
+
+		jsonDoc, err := yaml.YAMLToJSONStrict(yamlDoc)
+		if err != nil {
+			return &Error{File: name, Document: n, Err: err}
+		}
+		if description, err := o.addDocument(jsonDoc); err != nil {
+			return &Error{File: name, Document: n, Object: description, Err: err}
 		}
 	}
 }
 
-// addDocument adds one object, or the items of a List. It ignores a document without content.
+// addDocument adds the object in a JSON document, or the items if it is a List. It ignores empty documents. description
+// names the object for error messages.
 func (o *Objects) addDocument(doc []byte) (description string, err error) {
 	if bytes.Equal(doc, []byte("null")) {
 		return "", nil
@@ -154,9 +162,11 @@ func (o *Objects) addDocument(doc []byte) (description string, err error) {
 		description = meta.Kind + " " + meta.Namespace + "/" + meta.Name
 	}
 
-	switch meta.APIVersion + " " + meta.Kind {
-	case " " + meta.Kind, meta.APIVersion + " ":
+	if meta.APIVersion == "" || meta.Kind == "" {
 		return meta.Name, errors.New("apiVersion and kind must be given")
+	}
+
+	switch meta.APIVersion + " " + meta.Kind {
 	case "v1 List", "v1 ServiceList", "v1 NodeList", "v1 NamespaceList", "discovery.k8s.io/v1 EndpointSliceList":
 		return o.addList(doc)
 	}
@@ -169,22 +179,24 @@ func (o *Objects) addDocument(doc []byte) (description string, err error) {
 	return description, nil
 }
 
-func (o *Objects) addList(doc []byte) (object string, err error) {
+// addList adds the items of a List. After an error, description names the item that caused it.
+func (o *Objects) addList(doc []byte) (description string, err error) {
 	var list struct {
 		Items []json.RawMessage `json:"items"`
 	}
 	if err := json.Unmarshal(doc, &list); err != nil {
 		return "List", err
 	}
+
 	for _, item := range list.Items {
-		if object, err := o.addDocument(item); err != nil {
-			return object, err
+		if description, err := o.addDocument(item); err != nil {
+			return description, err
 		}
 	}
 	return "", nil
 }
 
-// addObject decodes one object strictly.
+// addObject strictly decodes one object, checks it, fills in defaults and adds it.
 func (o *Objects) addObject(doc []byte, in source.Input) error {
 	object := in.NewObject()
 	strictErrs, err := strictjson.UnmarshalStrict(doc, object)
@@ -204,8 +216,8 @@ func (o *Objects) addObject(doc []byte, in source.Input) error {
 	}
 
 	setDefaults(object)
-	if in.IsOneOf(source.ServiceKind, source.IngressKind) ||
-		(in.IsCustomResource() && in.IsNamespaced() && in.IsGatewayAPI()) {
+	isNamespacedGatewayKind := in.IsCustomResource() && in.IsNamespaced() && in.IsGatewayAPI()
+	if in.IsOneOf(source.ServiceKind, source.IngressKind) || isNamespacedGatewayKind {
 		o.ensureNamespace(object.GetNamespace())
 	}
 
@@ -213,6 +225,8 @@ func (o *Objects) addObject(doc []byte, in source.Input) error {
 	return nil
 }
 
+// setDefaults does what the API server would: it defaults port names, and merges the stringData of a Secret into its
+// data.
 func setDefaults(obj source.Object) {
 	switch o := obj.(type) {
 	case *discoveryv1.EndpointSlice:
@@ -229,11 +243,14 @@ func setDefaults(obj source.Object) {
 	}
 }
 
-// ensureNamespace adds the namespace of another object, which may have no document of its own.
+// ensureNamespace adds the named Namespace unless it exists, so that manifests need not declare their namespaces.
 func (o *Objects) ensureNamespace(name string) {
 	kind := source.NamespaceKind.Name
-	if !slices.ContainsFunc(o.entries, func(e *entry) bool { return e.kind == kind && e.object.GetName() == name }) {
-		namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
-		o.entries = append(o.entries, &entry{kind: kind, object: namespace})
+	isNamespace := func(e *entry) bool { return e.kind == kind && e.object.GetName() == name }
+	if slices.ContainsFunc(o.entries, isNamespace) {
+		return
 	}
+
+	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
+	o.entries = append(o.entries, &entry{kind: kind, object: namespace})
 }
