@@ -8,34 +8,44 @@ import (
 	"minato/internal/source"
 )
 
-// NewAnnotationLookup returns a function that looks up one annotation of objects, since snapshots have none. It lists
-// each kind once, in the namespace scope, or for "" in all namespaces. An object that cannot be read has no annotation.
-func NewAnnotationLookup(ctx context.Context, client API, scope, key string) func(model.ObjectRef) string {
-	inputs := source.DefaultInputs()
-	values := map[model.ObjectRef]string{}
-	listed := map[[2]string]error{}
-	for _, k := range []source.Kind{source.NetworkPolicyKind, source.PodKind, source.ConfigMapKind, source.DeploymentKind,
-		source.DaemonSetKind, source.StatefulSetKind, source.JobKind, source.CronJobKind} {
-		inputs = append(inputs, source.Input{Kind: k})
+// NewAnnotationLookup returns a function that looks up the annotation key of an object, because snapshots contain no
+// annotations. The function lists each kind only once, in namespace or, if that is empty, in all namespaces. It returns
+// "" for an object that cannot be read.
+func NewAnnotationLookup(ctx context.Context, client API, namespace, key string) func(model.ObjectRef) string {
+	var kinds []source.Kind
+	for _, in := range source.DefaultInputs() {
+		kinds = append(kinds, in.Kind)
 	}
+	kinds = append(kinds, source.NetworkPolicyKind, source.PodKind, source.ConfigMapKind, source.DeploymentKind,
+		source.DaemonSetKind, source.StatefulSetKind, source.JobKind, source.CronJobKind)
 
-	list := func(k source.Kind, namespace string) error {
-		err, done := listed[[2]string{k.Name, namespace}]
-		if !done {
-			err = ClientReader(client).Each(ctx, k, source.Query{Namespace: namespace}, func(o source.Object) {
-				if value := o.GetAnnotations()[key]; value != "" {
-					values[model.ObjectRef{Kind: k.Name, ObjectName: model.NameOf(o)}] = value
-				}
-			})
-			listed[[2]string{k.Name, namespace}] = err
+	type listKey struct{ kind, namespace string }
+	listResults := map[listKey]error{}
+	values := map[model.ObjectRef]string{}
+
+	listOnce := func(kind source.Kind, namespace string) error {
+		if err, done := listResults[listKey{kind.Name, namespace}]; done {
+			return err
 		}
+
+		err := ClientReader(client).Each(ctx, kind, source.Query{Namespace: namespace}, func(obj source.Object) {
+			if value := obj.GetAnnotations()[key]; value != "" {
+				values[model.ObjectRef{Kind: kind.Name, ObjectName: model.NameOf(obj)}] = value
+			}
+		})
+		listResults[listKey{kind.Name, namespace}] = err
 		return err
 	}
 
 	return func(ref model.ObjectRef) string {
-		i := slices.IndexFunc(inputs, func(in source.Input) bool { return in.Kind.Name == ref.Kind })
-		if i >= 0 && list(inputs[i].Kind, scope) != nil {
-			_ = list(inputs[i].Kind, ref.Namespace) // after an error, the finding stays
+		i := slices.IndexFunc(kinds, func(k source.Kind) bool { return k.Name == ref.Kind })
+		if i < 0 {
+			return ""
+		}
+
+		if err := listOnce(kinds[i], namespace); err != nil {
+			// Try only the object's own namespace. If that fails too, the annotation counts as unset.
+			_ = listOnce(kinds[i], ref.Namespace)
 		}
 		return values[ref]
 	}

@@ -23,122 +23,156 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// APIServerHosts returns the hosts with ports by which kube-proxy and kubeadm reach the API. They usually stay when the
-// API servers get other addresses. Files that are missing or broken have none. With an error, some may be missing.
-func APIServerHosts(ctx context.Context, client kubernetes.Interface) (_ []string, failure error) {
-	names := map[string]bool{}
-	add := func(server, port string) {
-		if u, err := url.Parse(server); err == nil && u.Hostname() != "" {
-			names[net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port))] = true
+// APIServerHosts returns the "host:port" addresses at which kube-proxy and kubeadm reach the API. These usually stay
+// the same when the API servers get new IPs. Missing or invalid configuration files are skipped. If the error is not
+// nil, the result may be incomplete.
+func APIServerHosts(ctx context.Context, client kubernetes.Interface) ([]string, error) {
+	hosts := map[string]bool{}
+	addHost := func(serverURL, defaultPort string) {
+		if u, err := url.Parse(serverURL); err == nil && u.Hostname() != "" {
+			hosts[net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), defaultPort))] = true
 		}
 	}
 
+	var lastErr error
 	for _, name := range []string{"kube-proxy", "kubeadm-config"} {
 		files, err := readSystemConfigMap(ctx, client, name)
 		if err != nil && !apierrors.IsNotFound(err) {
-			failure = err
+			lastErr = err
 		}
 
 		for key, text := range files {
-			var kubeadm struct {
-				ControlPlaneEndpoint string `json:"controlPlaneEndpoint"`
+			if key == "ClusterConfiguration" {
+				var kubeadm struct {
+					ControlPlaneEndpoint string `json:"controlPlaneEndpoint"`
+				}
+				if err := yaml.Unmarshal([]byte(text), &kubeadm); err == nil {
+					addHost("https://"+kubeadm.ControlPlaneEndpoint, "6443")
+				}
 			}
-			if key == "ClusterConfiguration" && yaml.Unmarshal([]byte(text), &kubeadm) == nil {
-				add("https://"+kubeadm.ControlPlaneEndpoint, "6443")
-			}
-			if config, err := clientcmd.Load([]byte(text)); err == nil && strings.HasPrefix(key, "kubeconfig") {
+
+			config, err := clientcmd.Load([]byte(text))
+			if err == nil && strings.HasPrefix(key, "kubeconfig") {
 				for _, cluster := range config.Clusters {
-					add(cluster.Server, "443")
+					addHost(cluster.Server, "443")
 				}
 			}
 		}
 	}
-	return slices.Sorted(maps.Keys(names)), failure
+	return slices.Sorted(maps.Keys(hosts)), lastErr
 }
 
-// APIAddrResolver tells a Builder the addresses behind APINames. keepalived or kube-vip often has one inside a pool.
+// APIAddrResolver resolves APIServerHosts and passes the IPs to a Builder. With keepalived or kube-vip, such an IP is
+// often inside an address pool, and must not be allocated by accident.
 type APIAddrResolver struct {
 	Client     kubernetes.Interface
 	Builder    *source.Builder
-	ExtraHosts []string // hosts with ports that the administrator has named
+	ExtraHosts []string // additional "host:port" addresses from the administrator
 	Log        *slog.Logger
-	// FirstLookupTimeout limits the wait for names at the start. It is short in an agent, whose resolver may be behind a
-	// Service.
+	// FirstLookupTimeout limits the DNS lookups at startup. Agents use a short timeout, because their resolver may be
+	// behind a Service that is not programmed yet.
 	FirstLookupTimeout time.Duration
 
-	addrsByHost       map[string][]netip.Addr // by host; they stay if a look-up fails
+	addrsByHost       map[string][]netip.Addr // an entry is kept if a later lookup fails
 	lastRefreshFailed bool
 }
 
-// LongLookupTimeout leaves a resolver the time to try its other servers.
+// LongLookupTimeout is a DNS lookup timeout that leaves the resolver enough time to try its other servers.
 const LongLookupTimeout = 30 * time.Second
 
-// Run is the function Run, with addresses that are known before the first Service can get one.
-func (a *APIAddrResolver) Run(ctx context.Context, kinds WatchOptions) error {
-	for failures := 0; failures < 5; { // of an API that answers; without one, Run could not begin either
-		err := a.refreshAddrs(ctx, a.FirstLookupTimeout)
-		if err == nil || apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
-			break
-		} else if _, unreachable := errors.AsType[*url.Error](err); !unreachable {
-			failures++
-		}
-		if wake.Sleep(ctx, time.Second) != nil {
-			return nil
-		}
+// Run is like the package's Run function, but also keeps the API's addresses up to date. It resolves them before it
+// starts to watch, so that they are known before any Service is allocated an address.
+func (a *APIAddrResolver) Run(ctx context.Context, opts WatchOptions) error {
+	if err := a.resolveAtStartup(ctx); err != nil {
+		return nil // ctx was canceled
 	}
 
-	var following sync.WaitGroup
-	defer following.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	following.Go(func() {
-		const rarely = 10 * time.Minute
-		for pause := 5 * time.Second; ; pause = min(2*pause, rarely) {
-			if !a.lastRefreshFailed {
-				pause = rarely
-			}
-			if wake.Sleep(ctx, pause) != nil {
-				return
-			}
-			_ = a.refreshAddrs(ctx, LongLookupTimeout) // it sets failed
-		}
-	})
-	return Run(ctx, a.Client, a.Builder, kinds)
+	wg.Go(func() { a.refreshPeriodically(ctx) })
+	return Run(ctx, a.Client, a.Builder, opts)
 }
 
-// refreshAddrs returns only the errors of the API.
+// resolveAtStartup retries the first refresh until the API answers it or denies access, or has failed several times. An
+// unreachable API does not count as a failure, because the watch could not start either. It returns an error only if
+// ctx is canceled.
+func (a *APIAddrResolver) resolveAtStartup(ctx context.Context) error {
+	const maxFailures = 5
+
+	var failures int
+	for failures < maxFailures {
+		err := a.refreshAddrs(ctx, a.FirstLookupTimeout)
+		if err == nil || apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
+			return nil
+		}
+		if _, unreachable := errors.AsType[*url.Error](err); !unreachable {
+			failures++
+		}
+
+		if err := wake.Sleep(ctx, time.Second); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// refreshPeriodically refreshes the addresses until ctx is canceled. If the refresh at startup failed, it begins with a
+// short delay and backs off exponentially.
+func (a *APIAddrResolver) refreshPeriodically(ctx context.Context) {
+	const refreshInterval = 10 * time.Minute
+
+	delay := 5 * time.Second
+	for {
+		if !a.lastRefreshFailed {
+			delay = refreshInterval
+		}
+		if err := wake.Sleep(ctx, delay); err != nil {
+			return
+		}
+
+		_ = a.refreshAddrs(ctx, LongLookupTimeout) // a failure is recorded in lastRefreshFailed
+		delay = min(2*delay, refreshInterval)
+	}
+}
+
+// refreshAddrs reads and resolves the API's host names, and updates the Builder. It returns errors from the API, but
+// only logs DNS errors.
 func (a *APIAddrResolver) refreshAddrs(ctx context.Context, lookupTimeout time.Duration) error {
-	names, err := APIServerHosts(MarkOptional(ctx), a.Client)
-	known := map[string][]netip.Addr{}
-	a.lastRefreshFailed = err != nil
-	if a.lastRefreshFailed {
-		maps.Copy(known, a.addrsByHost)
+	hostPorts, apiErr := APIServerHosts(MarkOptional(ctx), a.Client)
+	a.lastRefreshFailed = apiErr != nil
+
+	addrsByHost := map[string][]netip.Addr{}
+	if apiErr != nil { // hostPorts may be incomplete
+		maps.Copy(addrsByHost, a.addrsByHost)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 
-	for _, name := range slices.Concat(names, a.ExtraHosts) {
-		host, _, _ := net.SplitHostPort(name)
+	for _, hostPort := range slices.Concat(hostPorts, a.ExtraHosts) {
+		host, _, _ := net.SplitHostPort(hostPort)
 		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-		known[host] = addrs
 		if err != nil {
-			known[host], a.lastRefreshFailed = a.addrsByHost[host], true
+			addrs = a.addrsByHost[host]
+			a.lastRefreshFailed = true
 			a.Log.Warn("cannot resolve a name of the API; make sure that no pool has its address", "error", err)
 		}
+		addrsByHost[host] = addrs
 	}
+	a.addrsByHost = addrsByHost
 
-	var all []netip.Addr
-	for _, addrs := range known {
+	var apiAddrs []netip.Addr
+	for _, addrs := range addrsByHost {
 		for _, addr := range addrs {
-			all = append(all, addr.Unmap())
+			apiAddrs = append(apiAddrs, addr.Unmap())
 		}
 	}
+	slices.SortFunc(apiAddrs, netip.Addr.Compare)
 
-	slices.SortFunc(all, netip.Addr.Compare)
-	a.addrsByHost = known
-	a.Builder.Update(func(b *source.Batch) { b.APIAddrs = slices.Compact(all) })
-	return err
+	a.Builder.Update(func(b *source.Batch) { b.APIAddrs = slices.Compact(apiAddrs) })
+	return apiErr
 }

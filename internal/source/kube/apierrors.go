@@ -12,35 +12,41 @@ import (
 	"sync"
 )
 
-// APIErrors records the requests that the API refuses, until it grants them. The zero value is ready; it is safe for
-// concurrent use.
+// APIErrors tracks the requests that the API server currently rejects. An error is cleared when the request succeeds
+// again. The zero value is ready to use, and is safe for concurrent use.
 type APIErrors struct {
 	mu           sync.Mutex
-	forbidden    map[string]string // "list services" or "watch services", by the verb and the path
-	authErr      error             // why no request gets as far as the check of rights
-	transportErr error             // why the newest request got no response
+	forbidden    map[string]string // maps verb and URL path to a description such as "list services"
+	authErr      error             // a certificate or authentication error, which affects all requests
+	transportErr error             // why the latest request got no response
 }
 
-// Err says what the API refuses. It is nil if the API refuses nothing, or has never been reached.
+// Err describes the requests that the API server rejects. It returns nil if there are none, or if the server has never
+// been reached.
 func (e *APIErrors) Err() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.authErr != nil || len(e.forbidden) == 0 {
+
+	if e.authErr != nil {
 		return e.authErr
 	}
-	return errors.New("the account may not " +
-		strings.Join(slices.Compact(slices.Sorted(maps.Values(e.forbidden))), ", "))
+	if len(e.forbidden) == 0 {
+		return nil
+	}
+
+	requests := slices.Sorted(maps.Values(e.forbidden))
+	return errors.New("the account may not " + strings.Join(slices.Compact(requests), ", "))
 }
 
-// RejectedErr says why the API grants no request at all, such as a token that it no longer accepts.
+// RejectedErr returns the error that makes all requests fail, such as an expired token, or nil if there is none.
 func (e *APIErrors) RejectedErr() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.authErr
 }
 
-// IsWatchForbidden reports whether Services or Ingresses would follow their changes late, because a watch is forbidden.
-// A reflector then lists again and again, so its snapshots are complete all the same.
+// IsWatchForbidden reports whether RBAC forbids a watch on which Services or Ingresses depend. The reflector then falls
+// back to repeated lists, so snapshots are still complete, but changes arrive late.
 func (e *APIErrors) IsWatchForbidden() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -53,13 +59,14 @@ func (e *APIErrors) IsWatchForbidden() bool {
 	return false
 }
 
-// UnreachableErr says why the newest request got no response. It is nil if it got one.
+// UnreachableErr returns the reason why the latest request got no response, or nil if it got one.
 func (e *APIErrors) UnreachableErr() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.transportErr
 }
 
+// recordResponse updates the tracked errors with the outcome of one request.
 func (e *APIErrors) recordResponse(request *http.Request, response *http.Response, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -93,7 +100,8 @@ func (e *APIErrors) recordResponse(request *http.Request, response *http.Respons
 	switch {
 	case response.StatusCode != http.StatusForbidden:
 		delete(e.forbidden, verb+urlPath)
-		if request.URL.Query().Get("sendInitialEvents") == "true" { // a reflector then never lists again
+		// After a streamed list, a reflector never sends a plain list.
+		if request.URL.Query().Get("sendInitialEvents") == "true" {
 			delete(e.forbidden, "list "+urlPath)
 		}
 	case isCollectionPath(urlPath):
@@ -104,16 +112,17 @@ func (e *APIErrors) recordResponse(request *http.Request, response *http.Respons
 	}
 }
 
-// isCollectionPath reports whether a path names all objects of a kind, and not a single one.
+// isCollectionPath reports whether an API path refers to a collection rather than to a single object. A namespace adds
+// two segments, so only the parity of their number matters.
 func isCollectionPath(urlPath string) bool {
-	if _, rest, ok := strings.Cut(urlPath, "/apis/"); ok {
-		return strings.Count(rest, "/")%2 == 0 // GROUP/v1/ingresses, and two more for a namespace
+	if _, suffix, ok := strings.Cut(urlPath, "/apis/"); ok {
+		return strings.Count(suffix, "/")%2 == 0 // such as GROUP/v1/ingresses
 	}
-	_, rest, _ := strings.Cut(urlPath, "/api/")
-	return strings.Count(rest, "/")%2 == 1 // v1/services
+	_, suffix, _ := strings.Cut(urlPath, "/api/")
+	return strings.Count(suffix, "/")%2 == 1 // such as v1/services
 }
 
-// recordingTransport is an http.RoundTripper that fills Refusals.
+// recordingTransport is an http.RoundTripper that records the outcome of every request in an APIErrors.
 type recordingTransport struct {
 	next      http.RoundTripper
 	apiErrors *APIErrors
@@ -125,12 +134,14 @@ func (t recordingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-// WrappedRoundTripper lets client-go reach the transport, to close its idle connections.
+// WrappedRoundTripper returns the underlying transport, so that client-go can close its idle connections.
 func (t recordingTransport) WrappedRoundTripper() http.RoundTripper { return t.next }
 
+// optionalKey is the context key that MarkOptional sets.
 type optionalKey struct{}
 
-// MarkOptional marks requests that an agent can do without. If they are forbidden, their sender says so, and only once.
+// MarkOptional returns a context for requests that an agent can do without. If such a request is forbidden, the
+// transport neither logs nor records that. The caller should report it, and only once.
 func MarkOptional(ctx context.Context) context.Context {
 	return context.WithValue(ctx, optionalKey{}, true)
 }

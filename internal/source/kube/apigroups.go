@@ -18,10 +18,10 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// commandGroups is a clientset with only the API groups that the commands use. That of client-go links all groups,
-// which adds megabytes to kubectl-minato. A test in archtest fails if a command uses another group.
+// commandGroups is a clientset with only the API groups that the CLI commands use. The clientset of client-go links all
+// groups, which adds megabytes to kubectl-minato. A test in archtest fails if a command uses any other group.
 type commandGroups struct {
-	kubernetes.Interface  // nil
+	kubernetes.Interface  // always nil; embedded only to satisfy the interface
 	serverDiscovery       *discovery.DiscoveryClient
 	admissionregistration *admissionregistrationv1.AdmissionregistrationV1Client
 	apps                  *appsv1.AppsV1Client
@@ -35,7 +35,8 @@ type commandGroups struct {
 	rbac                  *rbacv1.RbacV1Client
 }
 
-func newCommandGroups(cfg *rest.Config, httpClient *http.Client) (_ kubernetes.Interface, firstErr error) {
+func newCommandGroups(cfg *rest.Config, httpClient *http.Client) (kubernetes.Interface, error) {
+	var firstErr error
 	g := &commandGroups{}
 	g.serverDiscovery = newGroupClient(discovery.NewDiscoveryClientForConfigAndClient, cfg, httpClient, &firstErr)
 	g.admissionregistration = newGroupClient(admissionregistrationv1.NewForConfigAndClient, cfg, httpClient, &firstErr)
@@ -51,9 +52,10 @@ func newCommandGroups(cfg *rest.Config, httpClient *http.Client) (_ kubernetes.I
 	return g, firstErr
 }
 
-// newGroupClient returns the client of one group, and keeps the first error in failure.
-func newGroupClient[T any](create func(*rest.Config, *http.Client) (*T, error), cfg *rest.Config, httpClient *http.Client,
-	firstErr *error) *T {
+// newGroupClient returns the client for one API group. It stores an error in *firstErr, unless that is already set.
+func newGroupClient[T any](
+	create func(*rest.Config, *http.Client) (*T, error), cfg *rest.Config, httpClient *http.Client, firstErr *error,
+) *T {
 	client, err := create(cfg, httpClient)
 	if *firstErr == nil {
 		*firstErr = err

@@ -19,79 +19,89 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// deadConnTimeout is the silence that ends a connection to the API. Go's defaults take minutes.
+// deadConnTimeout is how long a connection to the API server may be unresponsive before it is closed. With Go's
+// defaults, that takes minutes.
 const deadConnTimeout = 15 * time.Second
 
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: deadConnTimeout / 3, Interval: deadConnTimeout / 3, Count: 2}
 
-// APIServers connects an agent to the API servers of its cluster. Its methods may be called from any goroutine.
+// APIServers connects an agent to the API servers of its cluster. It is safe for concurrent use.
 //
-// As a pod, an agent learns only the ClusterIP of the API, which leads nowhere before there is a proxy, and that proxy
-// may be the agent itself. So an agent connects to the servers themselves, whose addresses it was given or has
-// remembered.
+// An agent that runs as a pod is told only the ClusterIP of the API. That address does not work until a service proxy
+// is running, and the proxy may be the agent itself. The agent therefore dials the servers directly, at addresses that
+// it was given or has remembered.
 type APIServers struct {
 	// OnConnect is called with each address before a connection to it is opened. It may be nil.
 	OnConnect func(netip.AddrPort)
-	// ExtraServers is asked before each connection for more servers, and for names that lead to one. It may be nil.
+	// ExtraServers is called before each connection. It returns additional server addresses, and host names that lead to a
+	// server. It may be nil.
 	ExtraServers func() (servers, names []string)
-	// Log is told when the API cannot be used, and why. It may be nil.
+	// Log receives a message when the API cannot be used. It may be nil.
 	Log *slog.Logger
-	// Errors are those of all clients.
+	// Errors tracks the failed requests of all clients from NewClient.
 	Errors APIErrors
 
 	mu           sync.Mutex
 	knownServers []string
-	lastDialed   string // the address of the newest connection
+	lastDialed   string // the address of the latest connection attempt
 }
 
-// SetKnown replaces the known servers. Each is a host and a port.
+// SetKnown replaces the known servers. Each has the form "host:port".
 func (s *APIServers) SetKnown(servers []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.knownServers = slices.Clone(servers)
 }
 
-// dialCandidates returns the known servers in random order, so that the agents of a cluster spread over them. The names
-// are the last resort, because a load balancer behind them may depend on the agents.
+// dialCandidates returns the known servers in random order, so that the agents of a cluster spread across them. It
+// returns host names separately as a last resort, because a load balancer behind them may depend on the agents.
 func (s *APIServers) dialCandidates() (servers, names []string) {
 	if s.ExtraServers != nil {
 		servers, names = s.ExtraServers()
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	servers = slices.Compact(slices.Sorted(slices.Values(slices.Concat(servers, s.knownServers))))
+
+	servers = slices.Concat(servers, s.knownServers)
+	slices.Sort(servers)
+	servers = slices.Compact(servers)
 	rand.Shuffle(len(servers), func(i, j int) { servers[i], servers[j] = servers[j], servers[i] })
 	return servers, names
 }
 
-// NewClient returns a Client for a kubeconfig file. It connects to the server that the file names, and to another known
-// one if that fails. Without a file, the client has the service account of its pod, and prefers the known servers.
+// NewClient returns a client for a kubeconfig file. The client dials the server in that file first, and falls back to
+// the known servers. If kubeconfig is empty, the client uses the pod's service account, and dials the known servers
+// first.
 func (s *APIServers) NewClient(kubeconfig string) (kubernetes.Interface, error) {
+	inCluster := kubeconfig == ""
+
 	var cfg *rest.Config
 	var err error
-	if kubeconfig == "" {
+	if inCluster {
 		cfg, err = rest.InClusterConfig()
 	} else {
 		cfg, err = clientcmd.BuildConfigFromFlags("", kubeconfig)
 	}
-
 	if err != nil {
 		return nil, fmt.Errorf("read how to reach the API: %w", err)
 	}
-	if kubeconfig == "" { // the known servers take the place of the dialed address, so that must not be a proxy's
+
+	if inCluster { // the known servers replace the dialed address, so that address must not be an HTTP proxy
 		cfg.Proxy = http.ProxyURL(nil)
 	}
-
-	cfg.QPS = -1 // no limit, because a watcher sends few requests
+	cfg.QPS = -1 // no rate limit, because a watcher sends few requests
 	cfg.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		servers, names := s.dialCandidates()
-		if kubeconfig == "" {
+		if inCluster {
 			return s.dialFirst(ctx, network, slices.Concat(servers, []string{address}, names))
 		}
 		return s.dialFirst(ctx, network, slices.Concat([]string{address}, servers, names))
 	}
 
-	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return recordingTransport{next, &s.Errors} })
+	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper {
+		return recordingTransport{next: next, apiErrors: &s.Errors}
+	})
 	if s.Log != nil {
 		cfg.Wrap(func(next http.RoundTripper) http.RoundTripper {
 			return newLoggingTransport(next, s.Log, s.lastDialedAddr)
@@ -106,7 +116,7 @@ func (s *APIServers) lastDialedAddr() string {
 	return s.lastDialed
 }
 
-// dialFirst connects to the first address that answers.
+// dialFirst tries addresses in order, and returns the first connection that succeeds.
 func (s *APIServers) dialFirst(ctx context.Context, network string, addresses []string) (net.Conn, error) {
 	dialer := net.Dialer{
 		Timeout:         5 * time.Second,
@@ -124,6 +134,7 @@ func (s *APIServers) dialFirst(ctx context.Context, network string, addresses []
 		s.mu.Lock()
 		s.lastDialed = address
 		s.mu.Unlock()
+
 		conn, err := dialer.DialContext(ctx, network, address)
 		if err == nil {
 			return conn, nil

@@ -6,10 +6,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setTCPUserTimeout ends a connection whose data is not acknowledged for deadConnTimeout. The kernel sends no keep-alive
-// probes meanwhile, and agents write to the API just when a control plane dies.
+// setTCPUserTimeout makes the kernel close a connection whose data stays unacknowledged for deadConnTimeout. Keep-alive
+// probes are not sent while data is unacknowledged, and agents write to the API exactly when a control plane node dies.
 func setTCPUserTimeout(c syscall.RawConn) error {
-	return c.Control(func(fd uintptr) { // without the option, the pings of HTTP/2 notice it after 45 s
+	return c.Control(func(fd uintptr) {
+		// If this fails, HTTP/2 pings still detect a dead connection after 45 s.
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(deadConnTimeout.Milliseconds()))
 	})
 }

@@ -9,14 +9,16 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// InstallNamespace is where the instructions install minato. Like kube-system, it counts as an administrator's.
+// InstallNamespace is the namespace in which the documentation installs minato. Like kube-system, it is assumed to be
+// controlled by an administrator.
 const InstallNamespace = "minato-system"
 
-// HasHostNetworkPod reports whether the API has admitted a hostNetwork pod to a namespace. A DaemonSet is no proof of
-// that: Pod Security only warns about its template, and its status also counts the pods of an earlier template.
+// HasHostNetworkPod reports whether a namespace contains a hostNetwork pod, which proves that admission allows such
+// pods. A DaemonSet proves nothing: Pod Security only warns about its template, and its status also counts the pods of
+// earlier templates.
 func HasHostNetworkPod(ctx context.Context, client kubernetes.Interface, namespace string) (bool, error) {
-	list, err := client.CoreV1().Pods(namespace).List(ctx,
-		metav1.ListOptions{FieldSelector: "spec.hostNetwork=true", Limit: 1})
+	opts := metav1.ListOptions{FieldSelector: "spec.hostNetwork=true", Limit: 1}
+	list, err := client.CoreV1().Pods(namespace).List(ctx, opts)
 	if err != nil {
 		return false, err
 	}

@@ -1,14 +1,14 @@
-// Package kube feeds a source.Builder from a Kubernetes API server by list and watch, as the table source.Inputs says.
-// For commands, it is the source.Reader of an API.
+// Package kube feeds a source.Builder from a Kubernetes API server, by listing and watching the objects in
+// source.Inputs. For CLI commands, it also implements source.Reader on top of the API.
 //
-// It converts each object when it arrives, and keeps no copy of the API objects. If the server streams the initial list
-// (KEP-3157), this is true for that list too. All changes that arrive while the Builder works form the next batch.
-// Endpoints that change all the time make two batches a second. After a lost connection it retries with back-off, and
-// the last known state stays in force.
+// Each object is converted as it arrives, and no copy of the API object is kept. This includes the initial list if the
+// server streams it (KEP-3157). All changes that arrive while the Builder is busy form the next batch. Endpoints that
+// change constantly are limited to two batches per second. After a lost connection, the watch retries with backoff, and
+// the last known state stays in use.
 //
-// The server does not filter Services and EndpointSlices, because DNS also needs headless Services and those of other
-// proxies; package source selects them. Only the ConfigMaps and Pods that matter are requested. This package
-// writes nothing to the API.
+// Services and EndpointSlices are not filtered on the server, because DNS also needs headless Services and those of
+// other proxies; package source filters them. Only the relevant ConfigMaps and Pods are requested. This package writes
+// nothing to the API.
 package kube
 
 import (
@@ -29,60 +29,65 @@ import (
 	"minato/internal/source"
 )
 
-// NewClient returns a client that speaks protobuf, which takes a fraction of the CPU time and memory of JSON.
+// NewClient returns a client that uses protobuf, which needs a fraction of the CPU time and memory of JSON. It includes
+// a dynamic client for custom resources.
 func NewClient(cfg *rest.Config) (kubernetes.Interface, error) {
-	return newClient(cfg, func(cfg *rest.Config, connection *http.Client) (kubernetes.Interface, error) {
-		return kubernetes.NewForConfigAndClient(cfg, connection)
+	return newClient(cfg, func(cfg *rest.Config, httpClient *http.Client) (kubernetes.Interface, error) {
+		return kubernetes.NewForConfigAndClient(cfg, httpClient)
 	})
 }
 
-// NewCommandClient is Client for the commands of kubectl-minato. It has only their API groups.
+// NewCommandClient is like NewClient, but supports only the API groups that the commands of kubectl-minato use.
 func NewCommandClient(cfg *rest.Config) (kubernetes.Interface, error) {
 	return newClient(cfg, newCommandGroups)
 }
 
-func newClient(cfg *rest.Config,
-	typed func(*rest.Config, *http.Client) (kubernetes.Interface, error)) (kubernetes.Interface, error) {
+// newClient creates a clientset and a dynamic client that share one HTTP client.
+func newClient(
+	cfg *rest.Config, newClientset func(*rest.Config, *http.Client) (kubernetes.Interface, error),
+) (kubernetes.Interface, error) {
 	cfg = rest.CopyConfig(cfg)
 	cfg.ContentType = runtime.ContentTypeProtobuf
 	cfg.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
 	cfg.UserAgent = cmp.Or(cfg.UserAgent, rest.DefaultKubernetesUserAgent())
-	var c kubernetes.Interface
-	var custom dynamic.Interface
-	connection, err := rest.HTTPClientFor(cfg)
-	if err == nil {
-		c, err = typed(cfg, connection)
-	}
-	if err == nil {
-		custom, err = dynamic.NewForConfigAndClient(cfg, connection)
-	}
 
+	wrapError := func(err error) error { return fmt.Errorf("make a client for %s: %w", cfg.Host, err) }
+
+	httpClient, err := rest.HTTPClientFor(cfg)
 	if err != nil {
-		return nil, fmt.Errorf("make a client for %s: %w", cfg.Host, err)
+		return nil, wrapError(err)
 	}
-	return WithDynamicClient(c, custom), nil
+	clientset, err := newClientset(cfg, httpClient)
+	if err != nil {
+		return nil, wrapError(err)
+	}
+	dynamicClient, err := dynamic.NewForConfigAndClient(cfg, httpClient)
+	if err != nil {
+		return nil, wrapError(err)
+	}
+	return WithDynamicClient(clientset, dynamicClient), nil
 }
 
-// WatchOptions selects what Run watches, beside the Services, EndpointSlices and nodes that everybody needs.
+// WatchOptions selects the objects that Run watches in addition to Services and EndpointSlices.
 type WatchOptions struct {
-	DNS           bool // the ConfigMaps with the Corefile
-	LoadBalancing bool // the pools, the BGP peers, and the pods of other load balancers
-	Ingresses     bool // with their IngressClasses and TLS certificates
-	Gateways      bool // the kinds of the Gateway API that the API has; needs Ingresses
+	DNS           bool // the CoreDNS ConfigMaps
+	LoadBalancing bool // address pools, BGP peers, and the pods of other load balancers
+	Ingresses     bool // Ingresses, IngressClasses and TLS certificates
+	Gateways      bool // the Gateway API kinds that are installed; requires Ingresses
 
-	LocalNode string // the only Node that is needed; empty: all are
-	SkipNodes bool   // none is needed, as in most ordinary pods
-	// AllNodesNeeded is closed when LocalNode is no longer enough. It may be nil.
+	LocalNode string // watch only this Node; if empty, all Nodes are watched
+	SkipNodes bool   // watch no Nodes, which most ordinary pods do not need
+	// AllNodesNeeded is closed to switch from watching LocalNode to watching all Nodes. It may be nil.
 	AllNodesNeeded <-chan struct{}
 }
 
-// WatchAll is all Kinds.
+// WatchAll selects all kinds of objects.
 var WatchAll = WatchOptions{DNS: true, LoadBalancing: true, Ingresses: true, Gateways: true}
 
-// Run lists and watches until ctx ends. It returns nil after everything that it started has ended. The client should
-// come from Client. client-go logs connection errors and retries forever.
+// Run lists and watches API objects and feeds them to b until ctx is canceled. It returns nil once its watches have
+// stopped. client should come from NewClient. Connection errors are logged by client-go and retried forever.
 func Run(ctx context.Context, client kubernetes.Interface, b *source.Builder, opts WatchOptions) error {
-	w := watcher{client, newEditQueue(), defaultRecheckInterval}
+	w := watcher{client: client, queue: newEditQueue(), recheckInterval: defaultRecheckInterval}
 	w.run(ctx, b, opts)
 	return nil
 }
@@ -91,7 +96,7 @@ func Run(ctx context.Context, client kubernetes.Interface, b *source.Builder, op
 type watcher struct {
 	client          kubernetes.Interface
 	queue           *editQueue
-	recheckInterval time.Duration
+	recheckInterval time.Duration // base interval for retrying a missing or forbidden kind
 }
 
 func (w *watcher) run(ctx context.Context, b *source.Builder, opts WatchOptions) {
@@ -104,10 +109,10 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, opts WatchOptions)
 	}
 
 	var inputs []source.Input
-	b.Update(func(b *source.Batch) {
-		inputs = source.Inputs(components, b.Restrictions, b.LoadBalancing)
+	b.Update(func(batch *source.Batch) {
+		inputs = source.Inputs(components, batch.Restrictions, batch.LoadBalancing)
 		if opts.Gateways {
-			b.GatewayAPI.RequireInitialList()
+			batch.GatewayAPI.RequireInitialList()
 		}
 	})
 
@@ -117,7 +122,7 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, opts WatchOptions)
 	for _, in := range inputs {
 		switch {
 		case in.Omitted || (in.IsCustomResource() && DynamicClient(w.client) == nil):
-			w.queue.push(false, func(b *source.Batch) { in.StoreAll(b, nil) })
+			w.queue.push(unthrottled, func(batch *source.Batch) { in.StoreAll(batch, nil) })
 		case in.DiffRefs != nil:
 			wg.Go(func() { w.watchReferenced(ctx, b, in) })
 		case in.IsOneOf(source.NodeKind) && opts.LocalNode != "":
@@ -126,10 +131,11 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, opts WatchOptions)
 			wg.Go(func() { w.watchList(ctx, in) })
 		}
 	}
+
 	w.queue.applyEdits(ctx, b)
 }
 
-// watchList watches the list of an Input from the time when it is needed until ctx ends.
+// watchList waits for the start signal of an Input, if any, and then watches its objects until ctx is canceled.
 func (w *watcher) watchList(ctx context.Context, in source.Input) {
 	if in.StartSignal != nil {
 		select {
@@ -138,17 +144,21 @@ func (w *watcher) watchList(ctx context.Context, in source.Input) {
 			return
 		}
 	}
-	w.newReflector(newReflectorStore(w.queue, in), newWatchBackoff()).RunWithContext(ctx)
+
+	store := newReflectorStore(w.queue, in)
+	w.newReflector(store, newWatchBackoff()).RunWithContext(ctx)
 }
 
-func (w *watcher) newReflector(s *reflectorStore, backoff *wait.Backoff) *cache.Reflector {
-	example := s.input.NewObject()
-	return cache.NewReflectorWithOptions(newListWatch(w.client, w.listerFor(s)), example, s,
-		cache.ReflectorOptions{Name: fmt.Sprintf("%T", example), Backoff: backoff})
+// newReflector returns a reflector that feeds store. A nil backoff selects the default of client-go.
+func (w *watcher) newReflector(store *reflectorStore, backoff *wait.Backoff) *cache.Reflector {
+	expectedType := store.input.NewObject()
+	listWatch := newListWatch(w.client, w.listerFor(store))
+	opts := cache.ReflectorOptions{Name: fmt.Sprintf("%T", expectedType), Backoff: backoff}
+	return cache.NewReflectorWithOptions(listWatch, expectedType, store, opts)
 }
 
-// newWatchBackoff is the back-off of a watch. After an outage of the API, endpoints are old until the next attempt. It
-// comes after 20 s at the latest; with client-go's own back-off, that would be a minute.
+// newWatchBackoff returns the backoff for reconnecting a watch. After an API outage, endpoints stay stale until the
+// next attempt, so this waits at most 20 s. The default of client-go would wait up to a minute.
 func newWatchBackoff() *wait.Backoff {
 	return &wait.Backoff{Duration: 800 * time.Millisecond, Factor: 2, Jitter: 1, Cap: 10 * time.Second, Steps: 5}
 }

@@ -15,11 +15,11 @@ import (
 	"minato/internal/text/caddytree"
 )
 
-// API is a client of a cluster, for packages that use no types of Kubernetes.
+// API is an alias for the clientset interface, for packages that do not import Kubernetes libraries.
 type API = kubernetes.Interface
 
-// NewUserClient returns a Client with the account of a kubeconfig's context. An empty file or context selects the one
-// that kubectl uses without a flag.
+// NewUserClient returns a client for CLI commands, with the credentials of a kubeconfig context. If kubeconfig or
+// context is empty, it uses the same default as kubectl.
 func NewUserClient(kubeconfig, context string) (kubernetes.Interface, error) {
 	cfg, err := UserConfig(kubeconfig, context)
 	if err != nil {
@@ -28,7 +28,7 @@ func NewUserClient(kubeconfig, context string) (kubernetes.Interface, error) {
 	return NewCommandClient(cfg)
 }
 
-// UserConfig returns the settings of NewUserClient.
+// UserConfig returns the client configuration that NewUserClient uses.
 func UserConfig(kubeconfig, context string) (*rest.Config, error) {
 	cfg, err := loadKubeconfig(kubeconfig, context).ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {
@@ -37,24 +37,27 @@ func UserConfig(kubeconfig, context string) (*rest.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the kubeconfig: %w", err)
 	}
-	cfg.QPS = -1 // a command sends few requests, and its user waits for them
-	// The API's warnings are about minato's own requests, such as a dry run under Pod Security.
+
+	cfg.QPS = -1 // no rate limit: a command sends few requests, and the user is waiting for them
+
+	// API warnings would only concern minato's own requests, such as a dry run that violates Pod Security.
 	cfg.WarningHandler = rest.NoWarnings{}
 	return cfg, nil
 }
 
-// UserNamespace returns the namespace that kubectl uses with a context if it gets no flag.
+// UserNamespace returns the namespace that kubectl uses for a context when --namespace is not given.
 func UserNamespace(kubeconfig, context string) string {
 	namespace, _, _ := loadKubeconfig(kubeconfig, context).Namespace() // UserConfig reports the error
 	return cmp.Or(namespace, metav1.NamespaceDefault)
 }
 
-// ContextNamespace returns the namespace of a context, or that of the current one if it has the same cluster. It is
-// empty if none is set.
+// ContextNamespace returns the namespace of the named context, or "" if none is set. If the current context points to
+// the same cluster, it returns the namespace of the current context instead.
 func ContextNamespace(kubeconfig, context string) string {
-	file, _ := loadKubeconfig(kubeconfig, "").RawConfig() // a file that cannot be read sets none
-	named := file.Contexts[context]
-	current := file.Contexts[file.CurrentContext]
+	config, _ := loadKubeconfig(kubeconfig, "").RawConfig() // an unreadable file sets no namespace
+	named := config.Contexts[context]
+	current := config.Contexts[config.CurrentContext]
+
 	switch {
 	case named == nil:
 		return ""
@@ -65,39 +68,44 @@ func ContextNamespace(kubeconfig, context string) string {
 	}
 }
 
-// ContextName returns the name of the context that the flags select.
+// ContextName returns context if it is not empty, and otherwise the current context of the kubeconfig.
 func ContextName(kubeconfig, context string) string {
-	file, _ := loadKubeconfig(kubeconfig, context).RawConfig() // UserConfig reports the error
-	return cmp.Or(context, file.CurrentContext)
+	config, _ := loadKubeconfig(kubeconfig, context).RawConfig() // UserConfig reports the error
+	return cmp.Or(context, config.CurrentContext)
 }
 
+// loadKubeconfig loads a kubeconfig as kubectl does with the flags --kubeconfig and --context.
 func loadKubeconfig(kubeconfig, context string) clientcmd.ClientConfig {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	rules.ExplicitPath = kubeconfig
-	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules,
-		&clientcmd.ConfigOverrides{CurrentContext: context})
+	overrides := &clientcmd.ConfigOverrides{CurrentContext: context}
+	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides)
 }
 
-// CurrentContext returns the context that kubectl uses without a flag; empty if there is none.
+// CurrentContext returns the context that kubectl uses by default, or "" if there is none.
 func CurrentContext() string { return ContextName("", "") }
 
-// CorefileDomain returns the domain of a cluster's names in a Corefile, which may import files.
+// CorefileDomain returns the cluster domain that a Corefile configures, or "cluster.local" if it cannot tell. files
+// holds the files that the Corefile may import.
 func CorefileDomain(corefile string, files map[string]string) string {
 	tree, err := caddytree.Parse(corefile, files)
 	if err != nil {
 		return defaultDomain
 	}
-	// Of several domains, the usual one is most likely that of the kubelets.
-	if domains := clusterDomains(tree); len(domains) > 0 && !slices.Contains(domains, defaultDomain) {
-		return domains[0]
+
+	// If the default is one of several domains, it is most likely the one that the kubelets use.
+	domains := clusterDomains(tree)
+	if len(domains) == 0 || slices.Contains(domains, defaultDomain) {
+		return defaultDomain
 	}
-	return defaultDomain
+	return domains[0]
 }
 
 const defaultDomain = "cluster.local"
 
-// clusterDomains returns the zones of all kubernetes directives, except those of reverse names.
-func clusterDomains(tree *caddytree.Tree) (domains []string) {
+// clusterDomains returns the forward zones of all kubernetes directives in a Corefile.
+func clusterDomains(tree *caddytree.Tree) []string {
+	var domains []string
 	for _, server := range tree.Servers {
 		for _, directive := range server.Block {
 			if directive.Words[0] != "kubernetes" {
@@ -108,19 +116,27 @@ func clusterDomains(tree *caddytree.Tree) (domains []string) {
 			if len(zones) == 0 {
 				zones = server.Words
 			}
-
-			for _, z := range zones {
-				z = strings.TrimPrefix(strings.ToLower(z), "dns://")
-				isRange := strings.Contains(z, "/")
-				z, _, _ = strings.Cut(z, ":")
-				z = strings.TrimSuffix(z, ".")
-				if z != "" && !isRange && !isReverseZone(z) && caddytree.FirstEnvVar(z) == "" {
-					domains = append(domains, z)
+			for _, zone := range zones {
+				if domain, ok := parseForwardZone(zone); ok {
+					domains = append(domains, domain)
 				}
 			}
 		}
 	}
 	return domains
+}
+
+// parseForwardZone returns the domain of a Corefile zone, without its scheme, port and trailing dot. ok is false for
+// the root zone, for reverse zones and CIDRs, and for zones that contain an environment variable.
+func parseForwardZone(zone string) (domain string, ok bool) {
+	zone = strings.TrimPrefix(strings.ToLower(zone), "dns://")
+	if strings.Contains(zone, "/") {
+		return "", false
+	}
+
+	domain, _, _ = strings.Cut(zone, ":")
+	domain = strings.TrimSuffix(domain, ".")
+	return domain, domain != "" && !isReverseZone(domain) && caddytree.FirstEnvVar(domain) == ""
 }
 
 func isReverseZone(zone string) bool {

@@ -17,15 +17,17 @@ import (
 	"minato/internal/source"
 )
 
-// ErrKubeProxyConfigUnreadable marks an answer of the API that asking again would not change.
+// ErrKubeProxyConfigUnreadable marks errors from KubeProxyConfig that are permanent, so a retry would not help.
 var ErrKubeProxyConfigUnreadable = errors.New("kube-proxy's configuration cannot be read")
 
-// KubeProxyConfigMaps lists the ConfigMaps of kube-system in which KubeProxyConfig looks.
+// KubeProxyConfigMaps returns the names of the ConfigMaps in kube-system that KubeProxyConfig searches.
 func KubeProxyConfigMaps() []string { return []string{"kube-proxy", "kube-proxy-config"} }
 
-// GetNodeOrZero returns a Node. It is zero if it does not exist, or the account may not list it.
+// GetNodeOrZero returns the named Node. It returns the zero Node if the Node does not exist, or RBAC forbids listing
+// it.
 func GetNodeOrZero(ctx context.Context, client kubernetes.Interface, name string) (corev1.Node, error) {
-	list, err := client.CoreV1().Nodes().List(MarkOptional(ctx), withSelectors(metav1.ListOptions{}, source.Query{Name: name}))
+	opts := withSelectors(metav1.ListOptions{}, source.Query{Name: name})
+	list, err := client.CoreV1().Nodes().List(MarkOptional(ctx), opts)
 	switch {
 	case apierrors.IsForbidden(err), err == nil && len(list.Items) == 0:
 		return corev1.Node{}, nil
@@ -35,8 +37,8 @@ func GetNodeOrZero(ctx context.Context, client kubernetes.Interface, name string
 	return list.Items[0], nil
 }
 
-// KubeProxyConfig returns the configuration file in kube-proxy's ConfigMap. It is empty if there is no such ConfigMap.
-// Where that has only a kubeconfig, as on EKS, the file is in a second one.
+// KubeProxyConfig returns the configuration file from kube-proxy's ConfigMap, or "" if that ConfigMap does not exist.
+// If the ConfigMap holds only a kubeconfig, as on EKS, it looks for the file in a second ConfigMap.
 func KubeProxyConfig(ctx context.Context, client kubernetes.Interface) (string, error) {
 	for i, name := range KubeProxyConfigMaps() {
 		files, err := readSystemConfigMap(MarkOptional(ctx), client, name)
@@ -49,7 +51,8 @@ func KubeProxyConfig(ctx context.Context, client kubernetes.Interface) (string, 
 			return "", err
 		}
 
-		for _, key := range append([]string{"config.conf"}, slices.Sorted(maps.Keys(files))...) {
+		keys := append([]string{"config.conf"}, slices.Sorted(maps.Keys(files))...) // the usual key first
+		for _, key := range keys {
 			if strings.Contains(files[key], "KubeProxyConfiguration") {
 				return files[key], nil
 			}
@@ -60,7 +63,8 @@ func KubeProxyConfig(ctx context.Context, client kubernetes.Interface) (string, 
 		ErrKubeProxyConfigUnreadable)
 }
 
-// readSystemConfigMap returns the files of a ConfigMap in kube-system. The accounts of older manifests may only list it.
+// readSystemConfigMap returns the files of a ConfigMap in kube-system. If get is forbidden, it falls back to list,
+// because older RBAC manifests grant only that verb.
 func readSystemConfigMap(ctx context.Context, client kubernetes.Interface, name string) (map[string]string, error) {
 	configMaps := client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
 	configMap, err := configMaps.Get(ctx, name, metav1.GetOptions{})
@@ -81,19 +85,23 @@ func readSystemConfigMap(ctx context.Context, client kubernetes.Interface, name 
 	return source.ConfigMapFiles(&list.Items[0]), nil
 }
 
-// HasKubeProxyPod reports whether a node has a pod of kube-proxy, as far as the account may know. If it may not list
-// pods, a pod on any node counts.
+// HasKubeProxyPod reports whether kube-proxy is running on a node. If RBAC forbids listing pods, it checks the
+// DaemonSet instead, so a ready pod on any node counts. It returns false if neither can be read.
 func HasKubeProxyPod(ctx context.Context, client kubernetes.Interface, node string) bool {
-	pods, err := client.CoreV1().Pods(metav1.NamespaceSystem).List(MarkOptional(ctx), metav1.ListOptions{
+	ctx = MarkOptional(ctx)
+	pods, err := client.CoreV1().Pods(metav1.NamespaceSystem).List(ctx, metav1.ListOptions{
 		ResourceVersion: "0",
 		FieldSelector:   fields.OneTermEqualSelector("spec.nodeName", node).String(),
 	})
 	if apierrors.IsForbidden(err) {
-		set, err := client.AppsV1().DaemonSets(metav1.NamespaceSystem).Get(MarkOptional(ctx),
-			"kube-proxy", metav1.GetOptions{})
-		return err == nil && set.Status.NumberReady > 0
+		daemonSet, err := client.AppsV1().DaemonSets(metav1.NamespaceSystem).Get(ctx, "kube-proxy", metav1.GetOptions{})
+		return err == nil && daemonSet.Status.NumberReady > 0
 	}
-	return err == nil && slices.ContainsFunc(pods.Items, func(p corev1.Pod) bool {
+	if err != nil {
+		return false
+	}
+
+	return slices.ContainsFunc(pods.Items, func(p corev1.Pod) bool {
 		return strings.HasPrefix(p.Name, "kube-proxy-") && p.Status.Phase == corev1.PodRunning
 	})
 }

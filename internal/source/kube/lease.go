@@ -14,28 +14,38 @@ import (
 	"minato/internal/source"
 )
 
-// WatchLease calls changed with every version of a Lease, and with nil while there is none, until ctx ends. The caller
-// can do without it: if the account may not read it, WatchLease calls forbidden once, and asks again every minute.
-func WatchLease(ctx context.Context, client kubernetes.Interface, name model.ObjectName,
-	changed func(*coordinationv1.Lease), forbidden func(error)) {
+// WatchLease calls onChange with every version of a Lease until ctx is canceled, or with nil if the Lease does not
+// exist. The Lease is treated as optional: if RBAC forbids reading it, WatchLease calls onForbidden once and retries
+// every minute.
+func WatchLease(
+	ctx context.Context, client kubernetes.Interface, name model.ObjectName,
+	onChange func(*coordinationv1.Lease), onForbidden func(error),
+) {
 	leases := wrapTypedClient(client.CoordinationV1().Leases(name.Namespace), source.QueryByName(name))
-	watchSingleObject(ctx, newListWatch(client, leases), &coordinationv1.Lease{}, name, changed, forbidden)
+	watchSingleObject(ctx, newListWatch(client, leases), &coordinationv1.Lease{}, name, onChange, onForbidden)
 }
 
-// WatchSecret is WatchLease for a Secret.
-func WatchSecret(ctx context.Context, client kubernetes.Interface, name model.ObjectName,
-	changed func(*corev1.Secret), forbidden func(error)) {
+// WatchSecret is like WatchLease, but watches a Secret.
+func WatchSecret(
+	ctx context.Context, client kubernetes.Interface, name model.ObjectName,
+	onChange func(*corev1.Secret), onForbidden func(error),
+) {
 	secrets := wrapTypedClient(client.CoreV1().Secrets(name.Namespace), source.QueryByName(name))
-	watchSingleObject(ctx, newListWatch(client, secrets), &corev1.Secret{}, name, changed, forbidden)
+	watchSingleObject(ctx, newListWatch(client, secrets), &corev1.Secret{}, name, onChange, onForbidden)
 }
 
-func watchSingleObject[T runtime.Object](ctx context.Context, list cache.ListerWatcher, example T, name model.ObjectName,
-	changed func(T), forbidden func(error)) {
+// watchSingleObject implements WatchLease and WatchSecret.
+func watchSingleObject[T runtime.Object](
+	ctx context.Context, listWatch cache.ListerWatcher, expectedType T, name model.ObjectName,
+	onChange func(T), onForbidden func(error),
+) {
 	var store *cache.UndeltaStore
 	store = cache.NewUndeltaStore(func([]any) {
-		found, _, _ := store.GetByKey(name.String())
-		object, _ := found.(T)
-		changed(object)
+		item, _, _ := store.GetByKey(name.String())
+		obj, _ := item.(T) // nil if the object does not exist
+		onChange(obj)
 	}, cache.MetaNamespaceKeyFunc)
-	runOptionalReflector(ctx, cache.NewReflector(list, example, store, 0), time.Minute, forbidden)
+
+	reflector := cache.NewReflector(listWatch, expectedType, store, 0)
+	runOptionalReflector(ctx, reflector, time.Minute, onForbidden)
 }

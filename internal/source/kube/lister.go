@@ -17,28 +17,35 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// lister sends the requests of one reflector.
+// lister sends the list and watch requests of one reflector.
 type lister interface {
 	List(context.Context, metav1.ListOptions) (runtime.Object, error)
 	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
-// newListWatch lets a reflector use a lister. The client says whether lists can be streamed.
+// newListWatch adapts a lister for a reflector, and adds detection of etcd restores. client is only used to find out
+// whether lists can be streamed.
 func newListWatch(client kubernetes.Interface, l lister) cache.ListerWatcher {
 	if c, ok := client.(extendedClient); ok {
 		client = c.Interface
 	}
+
 	l = &restoreAwareLister{lister: l}
-	return cache.ToListWatcherWithWatchListSemantics(
-		&cache.ListWatch{ListWithContextFunc: l.List, WatchFuncWithContext: l.Watch}, client)
+	listWatch := &cache.ListWatch{ListWithContextFunc: l.List, WatchFuncWithContext: l.Watch}
+	return cache.ToListWatcherWithWatchListSemantics(listWatch, client)
 }
 
-// listerFor returns a lister that treats a missing kind and a missing right as the Input of a store says.
-func (w *watcher) listerFor(s *reflectorStore) lister {
-	in := s.input
-	var l lister = NewResourceClient(w.client, in.Kind, in.Query)
+// forbiddenRetries is how often a forbidden list is retried before the error is accepted. An API server that has just
+// started can briefly reject all requests, and that must not withdraw or expose any route.
+const forbiddenRetries = 3
+
+// listerFor returns the lister for the Input of a store. It handles a missing CRD, and handles a missing permission as
+// the Input's OnForbidden says.
+func (w *watcher) listerFor(store *reflectorStore) lister {
+	in := store.input
+	var base lister = NewResourceClient(w.client, in.Kind, in.Query)
 	if in.IsCustomResource() {
-		l = &customResourceLister{
+		base = &customResourceLister{
 			client:          DynamicClient(w.client),
 			kind:            in.GroupVersionResource(in.Versions[0]),
 			versions:        in.Versions,
@@ -47,89 +54,100 @@ func (w *watcher) listerFor(s *reflectorStore) lister {
 		}
 	}
 
-	// An API server that has just started refuses everything for a moment. That must withdraw and open no route.
-	p := &lenientLister{lister: l, resource: in.Resource, recheckInterval: w.recheckInterval, retriesLeft: 3}
+	lenient := &lenientLister{
+		lister:          base,
+		resource:        in.Resource,
+		recheckInterval: w.recheckInterval,
+		retriesLeft:     forbiddenRetries,
+	}
 	if in.Query.Namespace != "" {
-		p.resource += " in " + in.Query.Namespace
+		lenient.resource += " in " + in.Query.Namespace
 	}
 
 	switch in.OnForbidden {
 	case source.ForbiddenWait:
-		return l
+		return base
 	case source.ForbiddenFailClosed:
-		return failClosedLister{l, s.storePlaceholder}
+		return failClosedLister{lister: base, onForbidden: store.storePlaceholder}
 	case source.ForbiddenReport:
-		p.reportForbidden = s.reportForbidden
+		lenient.reportForbidden = store.reportForbidden
 	case source.ForbiddenReportIfInstalled:
-		p.reportForbidden = s.reportForbidden
-		p.isKindMissing = func() bool {
+		lenient.reportForbidden = store.reportForbidden
+		lenient.isKindMissing = func() bool {
 			versions, err := NewReader(w.client).servedVersion(in.Kind)
 			return len(versions) == 0 && err == nil
 		}
 	}
-	return p
+	return lenient
 }
 
-// failClosedLister is a lister that reports when the account may not list the objects.
+// failClosedLister is a lister that calls onForbidden whenever RBAC forbids a list.
 type failClosedLister struct {
 	lister
 	onForbidden func(error)
 }
 
-func (r failClosedLister) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	all, err := r.lister.List(ctx, o)
+func (l failClosedLister) List(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
+	list, err := l.lister.List(ctx, opts)
 	if apierrors.IsForbidden(err) {
-		r.onForbidden(err)
+		l.onForbidden(err)
 	}
-	return all, err
+	return list, err
 }
 
-// lenientLister lists objects that the account may lack the right to read, because its manifests are older than the
-// program. Then there are none, and the rest is served all the same. What was read earlier stays in force.
+// lenientLister is a lister that treats a forbidden list as empty, so that everything else is still served. This
+// happens when the RBAC manifests are older than the binary. Objects that were read earlier are kept.
 type lenientLister struct {
 	lister
-	resource        string
+	resource        string // describes the objects in log messages
 	recheckInterval time.Duration
-	reportForbidden func(refused bool) // is called when that changes, before the list arrives; may be nil
-	isKindMissing   func() bool        // the API lacks the kind, so a refusal hides nothing; may be nil
-	retriesLeft     int                // how often List asks again before it believes a refusal
+	reportForbidden func(forbidden bool) // called on each change, before the list is delivered; may be nil
+	isKindMissing   func() bool          // reports that the kind is not installed, so it has no objects; may be nil
+	retriesLeft     int                  // see forbiddenRetries
 
-	everAllowed, forbidden, reported bool
+	everAllowed bool // a list or watch has succeeded at least once
+	forbidden   bool // the last list was forbidden, and was replaced by an empty one
+	reported    bool // the last value passed to reportForbidden
 }
 
-func (l *lenientLister) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	all, err := l.lister.List(MarkOptional(ctx), o)
+// List returns an empty list if the request is still forbidden after all retries, and has never been allowed.
+func (l *lenientLister) List(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
+	list, err := l.lister.List(MarkOptional(ctx), opts)
 	if err == nil {
 		l.markAllowed()
 	}
 	if !apierrors.IsForbidden(err) || l.everAllowed {
-		return all, err
+		return list, err
 	}
 
-	hides := l.isKindMissing == nil || !l.isKindMissing()
-	if hides && l.retriesLeft > 0 {
+	objectsMayExist := l.isKindMissing == nil || !l.isKindMissing()
+	if objectsMayExist && l.retriesLeft > 0 {
 		l.retriesLeft--
 		if err := wake.Sleep(ctx, l.recheckInterval/5); err != nil {
-			return all, err
+			return list, err
 		}
-		return l.List(ctx, o)
+		return l.List(ctx, opts)
 	}
 
 	l.forbidden = true
-	l.setReported(hides)
+	l.setReported(objectsMayExist)
 	return &unstructured.UnstructuredList{}, nil
 }
 
+// markAllowed records that a request has succeeded.
 func (l *lenientLister) markAllowed() {
-	l.everAllowed, l.forbidden = true, false
+	l.everAllowed = true
+	l.forbidden = false
 	l.setReported(false)
 }
 
+// setReported reports that the permission is missing or has been granted, unless that was already reported.
 func (l *lenientLister) setReported(forbidden bool) {
 	if forbidden == l.reported {
 		return
 	}
 	l.reported = forbidden
+
 	if forbidden {
 		klog.InfoS("the account may not read a kind that Gateways or BGP need; install the manifests of this release",
 			"resource", l.resource)
@@ -139,13 +157,14 @@ func (l *lenientLister) setReported(forbidden bool) {
 	}
 }
 
-// Watch waits for a while if List was refused, and then makes the reflector list again.
-func (l *lenientLister) Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-	if l.forbidden && o.SendInitialEvents == nil {
-		_ = wake.Sleep(ctx, 6*l.recheckInterval) // if ctx has ended, so does the reflector
+// Watch starts a watch. If the last list was forbidden, it waits instead, and then makes the reflector list again.
+func (l *lenientLister) Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
+	if l.forbidden && opts.SendInitialEvents == nil {
+		_ = wake.Sleep(ctx, 6*l.recheckInterval) // if ctx is canceled, the reflector stops anyway
 		return nil, apierrors.NewResourceExpired("the account may have the right by now")
 	}
-	w, err := l.lister.Watch(MarkOptional(ctx), o)
+
+	w, err := l.lister.Watch(MarkOptional(ctx), opts)
 	if err == nil {
 		l.markAllowed()
 	}

@@ -14,20 +14,20 @@ import (
 )
 
 const (
-	slowResponseDelay = 2 * time.Second // how long the API may take to begin a response before the log says so
-	logRepeatInterval = time.Minute     // how often a lasting problem is logged
+	slowResponseDelay = 2 * time.Second // how long a request may wait for a response before that is logged
+	logRepeatInterval = time.Minute     // how often a persistent problem is logged again
 )
 
-// loggingTransport is an http.RoundTripper that logs why requests to the API fail. client-go retries refused connections
-// without a word, and waits forever for a response.
+// loggingTransport is an http.RoundTripper that logs why requests to the API fail. It is needed because client-go
+// silently retries refused connections, and waits forever for a response.
 type loggingTransport struct {
 	next       http.RoundTripper
 	log        *slog.Logger
-	serverAddr func() string // of the server, which need not be the host of the URL
+	serverAddr func() string // returns the dialed address, which may differ from the host in the URL
 
 	mu              sync.Mutex
-	loggedAt        map[string]time.Time // by message, since the last success
-	recoveryLimiter *rate.Limiter        // of successes that end a problem, because an API may fail every other request
+	loggedAt        map[string]time.Time // when each message was last logged; reset on recovery
+	recoveryLimiter *rate.Limiter        // limits recovery messages, because an API may fail every other request
 }
 
 func newLoggingTransport(next http.RoundTripper, log *slog.Logger, address func() string) *loggingTransport {
@@ -40,29 +40,32 @@ func newLoggingTransport(next http.RoundTripper, log *slog.Logger, address func(
 	}
 }
 
-func (t *loggingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t *loggingTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	answered := make(chan struct{})
-	slow := time.AfterFunc(slowResponseDelay, func() { t.logUntilAnswered(answered) })
-	response, err := t.next.RoundTrip(r)
-	slow.Stop()
+	slowTimer := time.AfterFunc(slowResponseDelay, func() { t.logUntilAnswered(answered) })
+	resp, err := t.next.RoundTrip(req)
+	slowTimer.Stop()
 	close(answered)
+
 	switch {
-	case errors.Is(r.Context().Err(), context.Canceled):
+	case errors.Is(req.Context().Err(), context.Canceled):
+		// The caller gave up, which says nothing about the API.
 	case err != nil:
 		t.logProblem("cannot reach the API", err)
-	case response.StatusCode == http.StatusUnauthorized:
-		t.logProblem("the API rejects the credentials", errors.New(response.Status))
-	case response.StatusCode == http.StatusForbidden && r.Method == http.MethodGet && !isOptional(r.Context()):
-		t.logProblem(forbiddenMessage, fmt.Errorf("GET %s: %s", r.URL.Path, response.Status))
-	case response.StatusCode >= http.StatusInternalServerError || response.StatusCode == http.StatusTooManyRequests:
-		t.logProblem("the API fails", fmt.Errorf("%s %s: %s", r.Method, r.URL.Path, response.Status))
+	case resp.StatusCode == http.StatusUnauthorized:
+		t.logProblem("the API rejects the credentials", errors.New(resp.Status))
+	case resp.StatusCode == http.StatusForbidden && req.Method == http.MethodGet && !isOptional(req.Context()):
+		t.logProblem(forbiddenMessage, fmt.Errorf("GET %s: %s", req.URL.Path, resp.Status))
+	case resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode == http.StatusTooManyRequests:
+		t.logProblem("the API fails", fmt.Errorf("%s %s: %s", req.Method, req.URL.Path, resp.Status))
 	default:
 		t.logRecovery()
 	}
-	return response, err
+	return resp, err
 }
 
-// logUntilAnswered logs that a request waits, until it is answered. No other request may come that would say so.
+// logUntilAnswered logs periodically that a request is still waiting, until answered is closed. There may be no other
+// request that would reveal the problem.
 func (t *loggingTransport) logUntilAnswered(answered <-chan struct{}) {
 	for waited := slowResponseDelay; ; waited += logRepeatInterval {
 		t.logProblem("the API does not answer", fmt.Errorf("no response after %s", waited))
@@ -74,24 +77,29 @@ func (t *loggingTransport) logUntilAnswered(answered <-chan struct{}) {
 	}
 }
 
-// WrappedRoundTripper lets client-go reach the transport, to close its idle connections.
+// WrappedRoundTripper returns the underlying transport, so that client-go can close its idle connections.
 func (t *loggingTransport) WrappedRoundTripper() http.RoundTripper { return t.next }
 
-// forbiddenMessage is the only problem that the success of another request does not end.
+// forbiddenMessage is logged for a forbidden request. Unlike the other problems, it is not resolved when a different
+// request succeeds.
 const forbiddenMessage = "the API forbids a request"
 
+// logProblem logs a warning, unless the same message was logged within logRepeatInterval.
 func (t *loggingTransport) logProblem(message string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if time.Since(t.loggedAt[message]) >= logRepeatInterval {
 		t.loggedAt[message] = time.Now()
 		t.log.Warn(message, "address", t.serverAddr(), "error", err)
 	}
 }
 
+// logRecovery logs that the API works again, if a problem was logged before.
 func (t *loggingTransport) logRecovery() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for message := range t.loggedAt {
 		if message != forbiddenMessage && t.recoveryLimiter.Allow() {
 			t.loggedAt = map[string]time.Time{forbiddenMessage: t.loggedAt[forbiddenMessage]}
@@ -101,13 +109,15 @@ func (t *loggingTransport) logRecovery() {
 	}
 }
 
-// SetClientLogger sends the messages of client-go to log, each at most once a minute: every watch would repeat the same
-// error at every attempt. It changes the whole process, so call it before there is a client.
+// SetClientLogger sends the log output of client-go to log. Each message is logged at most once a minute, because every
+// watch would repeat the same error on every attempt. It affects the whole process, so call it before creating a
+// client.
 func SetClientLogger(log *slog.Logger) {
-	klog.SetSlogLogger(slog.New(dedupHandler{log.Handler(), new(recentMessages)}))
+	handler := dedupHandler{Handler: log.Handler(), recent: new(recentMessages)}
+	klog.SetSlogLogger(slog.New(handler))
 }
 
-// dedupHandler is a slog.Handler that drops the messages that it has recently handled.
+// dedupHandler is a slog.Handler that drops a record if it has recently handled the same message.
 type dedupHandler struct {
 	slog.Handler
 	recent *recentMessages
@@ -120,28 +130,31 @@ func (h dedupHandler) Handle(ctx context.Context, r slog.Record) error {
 	return h.Handler.Handle(ctx, r)
 }
 
-func (h dedupHandler) WithAttrs(a []slog.Attr) slog.Handler {
-	return dedupHandler{h.Handler.WithAttrs(a), h.recent}
-}
-func (h dedupHandler) WithGroup(name string) slog.Handler {
-	return dedupHandler{h.Handler.WithGroup(name), h.recent}
+func (h dedupHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return dedupHandler{Handler: h.Handler.WithAttrs(attrs), recent: h.recent}
 }
 
-// recentMessages holds the messages of the current logRepeatInterval.
+func (h dedupHandler) WithGroup(name string) slog.Handler {
+	return dedupHandler{Handler: h.Handler.WithGroup(name), recent: h.recent}
+}
+
+// recentMessages is a set of log messages that is cleared every logRepeatInterval.
 type recentMessages struct {
 	mu       sync.Mutex
 	since    time.Time
 	messages map[string]bool
 }
 
-// addIfNew reports whether the message is new.
+// addIfNew adds message to the set, and reports whether it was new.
 func (r *recentMessages) addIfNew(message string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if time.Since(r.since) >= logRepeatInterval {
 		r.since = time.Now()
 		r.messages = map[string]bool{}
 	}
+
 	seen := r.messages[message]
 	r.messages[message] = true
 	return !seen

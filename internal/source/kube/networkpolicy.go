@@ -14,22 +14,24 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	netutils "k8s.io/utils/net"
+	"k8s.io/utils/ptr"
 
 	"minato/internal/model"
 	"minato/internal/source"
 )
 
-// ConvertNetworkPolicy converts a NetworkPolicy. It adds the API's defaults, so the object may come from a manifest.
-// After an error, the result is as much as could be read.
+// ConvertNetworkPolicy converts a NetworkPolicy. It applies the API's defaults, so the object may come straight from a
+// manifest. If it returns an error, the result still contains everything that could be converted.
 func ConvertNetworkPolicy(policy *networkingv1.NetworkPolicy) (model.NetworkPolicy, error) {
 	var c policyConverter
 	types := policy.Spec.PolicyTypes
+	useDefaultTypes := len(types) == 0
 	out := model.NetworkPolicy{
 		Namespace: policy.Namespace,
 		Name:      policy.Name,
 		Pods:      c.convertSelector(&policy.Spec.PodSelector),
-		Ingress:   slices.Contains(types, networkingv1.PolicyTypeIngress) || len(types) == 0,
-		Egress:    slices.Contains(types, networkingv1.PolicyTypeEgress) || (len(types) == 0 && len(policy.Spec.Egress) > 0),
+		Ingress:   slices.Contains(types, networkingv1.PolicyTypeIngress) || useDefaultTypes,
+		Egress:    slices.Contains(types, networkingv1.PolicyTypeEgress) || (useDefaultTypes && len(policy.Spec.Egress) > 0),
 	}
 
 	for _, t := range types {
@@ -41,7 +43,6 @@ func ConvertNetworkPolicy(policy *networkingv1.NetworkPolicy) (model.NetworkPoli
 	for _, rule := range policy.Spec.Ingress {
 		out.IngressRules = append(out.IngressRules, c.convertRule(rule.From, rule.Ports))
 	}
-
 	for _, rule := range policy.Spec.Egress {
 		out.EgressRules = append(out.EgressRules, c.convertRule(rule.To, rule.Ports))
 	}
@@ -59,13 +60,16 @@ func ConvertSelector(selector *metav1.LabelSelector) (model.Selector, error) {
 	return out, c.err
 }
 
-// policyConverter converts the parts of a NetworkPolicy, and keeps the first error.
+// policyConverter converts the parts of a NetworkPolicy. It continues after errors, and remembers the first one.
 type policyConverter struct{ err error }
 
+// recordError remembers err if it is the first error. err may be nil.
 func (c *policyConverter) recordError(err error) { c.err = cmp.Or(c.err, err) }
 
-func (c *policyConverter) convertRule(peers []networkingv1.NetworkPolicyPeer,
-	ports []networkingv1.NetworkPolicyPort) (rule model.PolicyRule) {
+func (c *policyConverter) convertRule(
+	peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort,
+) model.PolicyRule {
+	var rule model.PolicyRule
 	for _, p := range peers {
 		rule.Peers = append(rule.Peers, c.convertPeer(p))
 	}
@@ -76,7 +80,9 @@ func (c *policyConverter) convertRule(peers []networkingv1.NetworkPolicyPeer,
 }
 
 func (c *policyConverter) convertPeer(peer networkingv1.NetworkPolicyPeer) model.PolicyPeer {
-	if (peer.IPBlock == nil) == (peer.PodSelector == nil && peer.NamespaceSelector == nil) {
+	hasIPBlock := peer.IPBlock != nil
+	hasSelector := peer.PodSelector != nil || peer.NamespaceSelector != nil
+	if hasIPBlock == hasSelector {
 		c.recordError(errors.New("a peer needs either an ipBlock or selectors"))
 	}
 
@@ -94,20 +100,22 @@ func (c *policyConverter) convertPeer(peer networkingv1.NetworkPolicyPeer) model
 	return out
 }
 
-// parseCIDR accepts leading zeros and host bits, because older versions of the API have stored them.
+// parseCIDR parses the CIDR of an ipBlock. It accepts leading zeros and host bits, because older API servers stored
+// such values.
 func (c *policyConverter) parseCIDR(cidr string) netip.Prefix {
 	_, block, err := netutils.ParseCIDRSloppy(cidr)
 	if err != nil {
 		c.recordError(err)
 		return netip.Prefix{}
 	}
+
 	p, err := netip.ParsePrefix(block.String())
 	c.recordError(err)
 	return p
 }
 
 func (c *policyConverter) convertPort(port networkingv1.NetworkPolicyPort) model.PolicyPort {
-	name := *cmp.Or(port.Protocol, new(corev1.ProtocolTCP))
+	name := ptr.Deref(port.Protocol, corev1.ProtocolTCP)
 	protocol, ok := source.ParseProtocol(name)
 	if !ok {
 		c.recordError(fmt.Errorf("protocol %q is not TCP, UDP or SCTP", name))
@@ -117,7 +125,7 @@ func (c *policyConverter) convertPort(port networkingv1.NetworkPolicyPort) model
 	switch {
 	case port.Port != nil && port.Port.Type == intstr.Int:
 		first = port.Port.IntVal
-		last = *cmp.Or(port.EndPort, &port.Port.IntVal)
+		last = ptr.Deref(port.EndPort, first)
 	case port.EndPort != nil:
 		c.recordError(errors.New("endPort needs a port that is a number"))
 	case port.Port != nil:
@@ -135,8 +143,9 @@ func (c *policyConverter) convertSelector(selector *metav1.LabelSelector) (out m
 		return nil
 	}
 
-	_, err := metav1.LabelSelectorAsSelector(selector)
+	_, err := metav1.LabelSelectorAsSelector(selector) // only for validation
 	c.recordError(err)
+
 	for _, key := range slices.Sorted(maps.Keys(selector.MatchLabels)) {
 		out = append(out, model.Requirement{Key: key, Values: []string{selector.MatchLabels[key]}})
 	}

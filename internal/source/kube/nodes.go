@@ -11,51 +11,62 @@ import (
 	"minato/internal/source"
 )
 
-// watchLocalNode watches one Node until ctx ends, because the reports of all kubelets are most of what an idle proxy
-// would read. If a Service asks for a port that the cluster uses on every node, it changes to watching all Nodes: only
-// they tell whether the Service may have the port at its address. It does the same when allNodes is closed.
-func (w *watcher) watchLocalNode(ctx context.Context, b *source.Builder, name string, allNodes <-chan struct{}) {
-	narrow, widen := context.WithCancel(ctx)
+// watchLocalNode watches only the named Node until ctx is canceled, because the status updates of all kubelets would be
+// most of an idle proxy's API traffic. It switches to watching all Nodes when waitUntilAllNodesNeeded returns.
+func (w *watcher) watchLocalNode(ctx context.Context, b *source.Builder, name string, allNodesNeeded <-chan struct{}) {
+	localCtx, stopLocalWatch := context.WithCancel(ctx)
 	go func() {
-		defer widen()
-		changed, cancel := b.Subscribe()
-		defer cancel()
-		for !slices.ContainsFunc(b.Current().Conflicts(), func(c model.Conflict) bool { return c.System != "" }) {
-			select {
-			case <-ctx.Done():
-				return
-			case <-allNodes:
-				return
-			case <-changed:
-			}
-		}
+		defer stopLocalWatch()
+		waitUntilAllNodesNeeded(ctx, b, allNodesNeeded)
 	}()
 
-	w.watchList(narrow, source.NodeInput(name))
+	w.watchList(localCtx, source.NodeInput(name))
 	if ctx.Err() == nil {
 		w.watchList(ctx, source.NodeInput(""))
 	}
 }
 
-// CountNodes reads all Nodes once, and counts them and those that match. It holds only one page at a time.
-func CountNodes(ctx context.Context, client kubernetes.Interface, match func(*model.Node) bool) (all, matching int,
-	err error) {
-	for options := (metav1.ListOptions{Limit: 250}); ; {
-		page, err := client.CoreV1().Nodes().List(ctx, options)
+// waitUntilAllNodesNeeded returns when allNodesNeeded is closed, ctx is canceled, or a Service requests a port that the
+// cluster reserves on every node. In that last case, only the full list of Nodes shows whether the Service's address
+// belongs to a node.
+func waitUntilAllNodesNeeded(ctx context.Context, b *source.Builder, allNodesNeeded <-chan struct{}) {
+	changed, cancel := b.Subscribe()
+	defer cancel()
+
+	isSystemConflict := func(c model.Conflict) bool { return c.System != "" }
+	for !slices.ContainsFunc(b.Current().Conflicts(), isSystemConflict) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-allNodesNeeded:
+			return
+		case <-changed:
+		}
+	}
+}
+
+// CountNodes lists all Nodes once, and returns their total number and the number for which match is true. It keeps only
+// one page in memory at a time.
+func CountNodes(
+	ctx context.Context, client kubernetes.Interface, match func(*model.Node) bool,
+) (total, matching int, err error) {
+	opts := metav1.ListOptions{Limit: 250}
+	for {
+		page, err := client.CoreV1().Nodes().List(ctx, opts)
 		if err != nil {
 			return 0, 0, err
 		}
 
 		for i := range page.Items {
-			all++
+			total++
 			if match(source.ConvertNode(&page.Items[i])) {
 				matching++
 			}
 		}
 
-		options.Continue = page.Continue
 		if page.Continue == "" {
-			return all, matching, nil
+			return total, matching, nil
 		}
+		opts.Continue = page.Continue
 	}
 }

@@ -20,10 +20,11 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// defaultRecheckInterval is how often the API is asked for a missing kind if the account may not watch the kind's definition.
+// defaultRecheckInterval is how often a missing kind is polled for if RBAC forbids watching its CRD.
 const defaultRecheckInterval = 10 * time.Second
 
-// crdForbiddenTTL is how long a refusal counts. An API server that has just started can refuse everything for a moment.
+// crdForbiddenTTL is how long to wait before retrying a forbidden CRD watch. It is retried at all because an API server
+// that has just started can briefly reject all requests.
 const crdForbiddenTTL = time.Hour
 
 var crdResource = schema.GroupVersionResource{
@@ -32,23 +33,24 @@ var crdResource = schema.GroupVersionResource{
 	Resource: "customresourcedefinitions",
 }
 
-// customResourceLister lists and watches a kind that the API may not have. As long as it does not, there are no objects, and the
-// watch of the kind's definition takes the place of that of its objects. One reflector uses it.
+// customResourceLister lists and watches a kind whose CRD may not be installed. While the CRD is missing, the list is
+// empty, and the lister watches for the CRD instead. It must be used by only one reflector.
 type customResourceLister struct {
 	client          dynamic.Interface
 	kind            schema.GroupVersionResource
-	versions        []string // that will do, the best one first; none: only that of kind
+	versions        []string // acceptable versions in order of preference; if empty, only kind.Version
 	query           source.Query
 	recheckInterval time.Duration
-	kindExists      bool      // the API had the kind when it was last asked
-	crdForbiddenAt  time.Time // when the API last forbade to watch the definition
+	kindExists      bool      // the API served the kind at the last request
+	crdForbiddenAt  time.Time // when watching the CRD was last forbidden
 }
 
-// List returns an empty list without a resource version if the API does not have the kind.
+// List lists the objects. If the API does not serve the kind, it returns an empty list without a resource version.
 func (l *customResourceLister) List(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
 	list, err := inAnyVersion(l, func(r dynamic.ResourceInterface) (*unstructured.UnstructuredList, error) {
 		return r.List(ctx, withSelectors(opts, l.query))
 	})
+
 	l.kindExists = !apierrors.IsNotFound(err)
 	if !l.kindExists {
 		return &unstructured.UnstructuredList{}, nil
@@ -56,48 +58,57 @@ func (l *customResourceLister) List(ctx context.Context, opts metav1.ListOptions
 	return list, err
 }
 
-// Watch waits until the API has the kind. A watch without a resource version begins with all objects.
-func (l *customResourceLister) Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-	o = withSelectors(o, l.query)
+// Watch waits until the API serves the kind, and then starts a watch. No objects are missed after an empty list,
+// because a watch without a resource version begins with all existing objects.
+func (l *customResourceLister) Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
+	opts = withSelectors(opts, l.query)
+	isStreamedList := opts.SendInitialEvents != nil // if this fails, the reflector falls back to List
+	startWatch := func(r dynamic.ResourceInterface) (watch.Interface, error) { return r.Watch(ctx, opts) }
+
 	for {
-		w, err := inAnyVersion(l, func(r dynamic.ResourceInterface) (watch.Interface, error) { return r.Watch(ctx, o) })
-		if !apierrors.IsNotFound(err) || o.SendInitialEvents != nil { // the latter is a list, and List follows if it fails
+		w, err := inAnyVersion(l, startWatch)
+		if !apierrors.IsNotFound(err) || isStreamedList {
 			l.kindExists = true
 			return w, err
 		}
 		if l.kindExists {
-			return nil, apierrors.NewResourceExpired("the API no longer has this kind") // List finds no objects now
+			// The CRD was deleted. Make the reflector list again, which removes the objects.
+			return nil, apierrors.NewResourceExpired("the API no longer has this kind")
 		}
 
-		pause := l.recheckInterval
-		if l.waitForCRD(ctx) {
-			pause /= 20 // an API server serves a kind a moment after its definition says so
+		delay := l.recheckInterval
+		established := l.waitForCRD(ctx)
+		if established {
+			delay /= 20 // the API server starts serving a kind shortly after its CRD is established
 		}
-		if wake.Sleep(ctx, pause) != nil {
+		if err := wake.Sleep(ctx, delay); err != nil {
 			return nil, apierrors.NewResourceExpired("the watch has ended")
 		}
 	}
 }
 
-// inAnyVersion sends a request in the best version that the API has.
+// inAnyVersion sends a request in each acceptable version of the kind, until one does not fail with NotFound.
 func inAnyVersion[T any](l *customResourceLister, send func(dynamic.ResourceInterface) (T, error)) (T, error) {
-	answer, err := send(l.client.Resource(l.kind).Namespace(l.query.Namespace))
+	result, err := send(l.client.Resource(l.kind).Namespace(l.query.Namespace))
 	for _, version := range l.versions {
 		if version != l.kind.Version && apierrors.IsNotFound(err) {
-			answer, err = send(l.client.Resource(l.kind.GroupResource().WithVersion(version)).Namespace(l.query.Namespace))
+			resource := l.kind.GroupResource().WithVersion(version)
+			result, err = send(l.client.Resource(resource).Namespace(l.query.Namespace))
 		}
 	}
-	return answer, err
+	return result, err
 }
 
-// waitForCRD returns true when the kind is defined, and false when the watch for that fails or ends.
+// waitForCRD watches the CRD of the kind. It returns true once the CRD is established, and false if the watch fails or
+// ends first.
 func (l *customResourceLister) waitForCRD(ctx context.Context) bool {
 	if time.Since(l.crdForbiddenAt) < crdForbiddenTTL {
 		return false
 	}
 
 	name := l.kind.GroupResource().String()
-	w, err := l.client.Resource(crdResource).Watch(ctx, withSelectors(metav1.ListOptions{}, source.Query{Name: name}))
+	opts := withSelectors(metav1.ListOptions{}, source.Query{Name: name})
+	w, err := l.client.Resource(crdResource).Watch(ctx, opts)
 	if apierrors.IsForbidden(err) {
 		if l.crdForbiddenAt.IsZero() {
 			klog.InfoS("the account may not watch a missing CustomResourceDefinition, so the agent polls for it",
@@ -105,7 +116,6 @@ func (l *customResourceLister) waitForCRD(ctx context.Context) bool {
 		}
 		l.crdForbiddenAt = time.Now()
 	}
-
 	if err != nil {
 		return false
 	}
@@ -115,19 +125,19 @@ func (l *customResourceLister) waitForCRD(ctx context.Context) bool {
 		select {
 		case <-ctx.Done():
 			return false
-		case e, open := <-w.ResultChan():
-			if !open || e.Type == watch.Error {
+		case event, open := <-w.ResultChan():
+			if !open || event.Type == watch.Error {
 				return false
 			}
-			u, ok := e.Object.(*unstructured.Unstructured)
-			if ok && e.Type != watch.Deleted && crdServesVersion(u, l.kind.Version, l.versions) {
+			crd, ok := event.Object.(*unstructured.Unstructured)
+			if ok && event.Type != watch.Deleted && crdServesVersion(crd, l.kind.Version, l.versions) {
 				return true
 			}
 		}
 	}
 }
 
-// partialCRD has the fields of a CustomResourceDefinition that say whether its kind can be used.
+// partialCRD holds the fields of a CustomResourceDefinition that show whether its kind can be used.
 type partialCRD struct {
 	Spec struct {
 		Versions []struct {
@@ -140,12 +150,13 @@ type partialCRD struct {
 	} `json:"status"`
 }
 
-// crdServesVersion reports whether a definition is in force, and has a version or one of some others.
+// crdServesVersion reports whether a CRD is established, and serves version or one of otherVersions.
 func crdServesVersion(u *unstructured.Unstructured, version string, otherVersions []string) bool {
 	var crd partialCRD
-	if runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &crd) != nil {
+	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &crd); err != nil {
 		return false
 	}
+
 	for _, v := range crd.Spec.Versions {
 		if v.Served && (v.Name == version || slices.Contains(otherVersions, v.Name)) {
 			return meta.IsStatusConditionTrue(crd.Status.Conditions, "Established")
@@ -154,27 +165,32 @@ func crdServesVersion(u *unstructured.Unstructured, version string, otherVersion
 	return false
 }
 
-// runOptionalReflector runs a reflector until ctx ends. If the API forbids its objects or does not have them, runOptionalReflector calls
-// unavailable once, and asks again only after long pauses.
-func runOptionalReflector(ctx context.Context, r *cache.Reflector, long time.Duration, unavailable func(error)) {
+// runOptionalReflector runs a reflector until ctx is canceled. If the API forbids its objects or does not serve their
+// kind, it calls onUnavailable once, and retries every retryInterval.
+func runOptionalReflector(
+	ctx context.Context, reflector *cache.Reflector, retryInterval time.Duration, onUnavailable func(error),
+) {
 	ctx = MarkOptional(ctx)
-	for said, backoff := false, newWatchBackoff(); ; {
-		start := time.Now()
-		err := r.ListAndWatchWithContext(ctx)
-		if time.Since(start) > time.Minute {
+	backoff := newWatchBackoff()
+	var reported bool
+
+	for {
+		startedAt := time.Now()
+		err := reflector.ListAndWatchWithContext(ctx)
+		if time.Since(startedAt) > time.Minute {
 			backoff = newWatchBackoff()
 		}
 
-		pause := backoff.Step()
+		delay := backoff.Step()
 		if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
-			pause = long
-			if !said {
-				unavailable(err)
+			delay = retryInterval
+			if !reported {
+				onUnavailable(err)
+				reported = true
 			}
-			said = true
 		}
 
-		if wake.Sleep(ctx, pause) != nil {
+		if err := wake.Sleep(ctx, delay); err != nil {
 			return
 		}
 	}

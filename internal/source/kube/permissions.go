@@ -12,32 +12,40 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// AllowedKinds returns the Kinds that the client may read, judging by one request for each. With any other, Run never
-// completes its first snapshot.
-func AllowedKinds(ctx context.Context, client kubernetes.Interface, poolNamespace string) (k WatchOptions, err error) {
-	mayList := func(kind source.Kind, namespace, name string) bool {
-		if err == nil {
-			q := source.Query{Namespace: namespace, Name: name}
-			_, err = NewResourceClient(client, kind, q).List(ctx, metav1.ListOptions{Limit: 1})
+// AllowedKinds returns WatchOptions that select only what client is allowed to list, based on one test request for each
+// option. If Run were to watch anything else, it would never complete its first snapshot.
+func AllowedKinds(ctx context.Context, client kubernetes.Interface, poolNamespace string) (WatchOptions, error) {
+	var firstErr error
+	canList := func(kind source.Kind, query source.Query) bool {
+		if firstErr != nil {
+			return false
 		}
-		allowed := err == nil
-		if apierrors.IsForbidden(err) {
-			err = nil
+
+		_, err := NewResourceClient(client, kind, query).List(ctx, metav1.ListOptions{Limit: 1})
+		if !apierrors.IsForbidden(err) {
+			firstErr = err
 		}
-		return allowed
+		return err == nil
 	}
 
-	k.DNS = mayList(source.ConfigMapKind, source.DNSConfigNamespace, source.DNSConfigName)
-	k.LoadBalancing = mayList(source.ConfigMapKind, poolNamespace, metallb.PoolConfigName)
-	k.Ingresses = mayList(source.IngressKind, "", "")
-	return k, err
+	var opts WatchOptions
+	opts.DNS = canList(source.ConfigMapKind, source.Query{
+		Namespace: source.DNSConfigNamespace,
+		Name:      source.DNSConfigName,
+	})
+	opts.LoadBalancing = canList(source.ConfigMapKind, source.Query{
+		Namespace: poolNamespace,
+		Name:      metallb.PoolConfigName,
+	})
+	opts.Ingresses = canList(source.IngressKind, source.Query{})
+	return opts, firstErr
 }
 
-// GetNode asks for one Node; nil if it cannot be read.
+// GetNode fetches and converts the named Node. It returns nil if the Node cannot be read.
 func GetNode(ctx context.Context, client kubernetes.Interface, name string) *model.Node {
-	n, err := client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+	node, err := client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil
 	}
-	return source.ConvertNode(n)
+	return source.ConvertNode(node)
 }

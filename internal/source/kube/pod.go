@@ -18,64 +18,100 @@ import (
 	"minato/internal/source"
 )
 
-// ConvertPod extracts the facts about a pod that matter for connections to and from it.
-func ConvertPod(o *corev1.Pod) model.Pod {
-	p := model.Pod{
-		Namespace:      o.Namespace,
-		Name:           o.Name,
-		Node:           o.Spec.NodeName,
-		HostNetwork:    o.Spec.HostNetwork,
-		Phase:          string(o.Status.Phase),
-		Labels:         o.Labels,
-		DNSPolicy:      string(cmp.Or(o.Spec.DNSPolicy, corev1.DNSClusterFirst)),
-		Owner:          describeOwner(o),
-		NotReadyReason: DiagnosePod(o).Message,
-		Hostname:       o.Spec.Hostname,
-		Subdomain:      o.Spec.Subdomain,
-		StockImage:     stockImageName(o),
-		ServiceAccount: cmp.Or(o.Spec.ServiceAccountName, "default"),
+// ConvertPod extracts the properties of a pod that affect connections to and from it.
+func ConvertPod(pod *corev1.Pod) model.Pod {
+	out := model.Pod{
+		Namespace:      pod.Namespace,
+		Name:           pod.Name,
+		Node:           pod.Spec.NodeName,
+		HostNetwork:    pod.Spec.HostNetwork,
+		Phase:          string(pod.Status.Phase),
+		Labels:         pod.Labels,
+		DNSPolicy:      string(cmp.Or(pod.Spec.DNSPolicy, corev1.DNSClusterFirst)),
+		Owner:          describeOwner(pod),
+		NotReadyReason: DiagnosePod(pod).Message,
+		Hostname:       pod.Spec.Hostname,
+		Subdomain:      pod.Spec.Subdomain,
+		StockImage:     stockImageName(pod),
+		ServiceAccount: cmp.Or(pod.Spec.ServiceAccountName, "default"),
 	}
 
-	p.Addr, _ = netip.ParseAddr(o.Status.PodIP) // invalid if the pod has not started yet
-	p.NodeAddr, _ = netip.ParseAddr(o.Status.HostIP)
-	for _, ip := range o.Status.PodIPs {
-		if a, err := netip.ParseAddr(ip.IP); err == nil && a != p.Addr {
-			p.SecondaryAddr = a
+	out.Addr, _ = netip.ParseAddr(pod.Status.PodIP) // invalid if the pod has not started yet
+	out.NodeAddr, _ = netip.ParseAddr(pod.Status.HostIP)
+	for _, ip := range pod.Status.PodIPs {
+		if addr, err := netip.ParseAddr(ip.IP); err == nil && addr != out.Addr {
+			out.SecondaryAddr = addr
 		}
 	}
 
-	for i := range o.Spec.Containers {
-		addContainer(&p, &o.Spec.Containers[i])
+	for i := range pod.Spec.Containers {
+		addContainer(&out, &pod.Spec.Containers[i])
 	}
-
-	for i := range o.Spec.InitContainers {
-		if c := &o.Spec.InitContainers[i]; c.RestartPolicy != nil { // a sidecar, which keeps running
-			addContainer(&p, c)
+	for i := range pod.Spec.InitContainers {
+		container := &pod.Spec.InitContainers[i]
+		if container.RestartPolicy != nil { // a sidecar, which keeps running
+			addContainer(&out, container)
 		} else {
-			p.Containers = append(p.Containers, c.Name)
+			out.Containers = append(out.Containers, container.Name)
 		}
 	}
 
-	for _, s := range o.Status.ContainerStatuses {
-		last := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated)
-		if !s.Ready && last != nil && last.ExitCode != 0 {
-			p.CrashedContainer = s.Name
-		}
-		if c, probe := pendingProbe(o, s); probe != nil && p.NotReadyReason != "" && p.FailingProbe.Port == 0 {
-			if port, _ := probeTarget(c, probe); port != 0 {
-				p.FailingProbe = convertProbe(probe, port)
-			}
-		}
-	}
-
-	addDNSSettings(&p, &o.Spec)
-	return p
+	addContainerFailures(&out, pod)
+	addDNSSettings(&out, &pod.Spec)
+	return out
 }
 
+// addContainerFailures records a crashed container, and the first failing network probe, of a pod in out.
+func addContainerFailures(out *model.Pod, pod *corev1.Pod) {
+	for _, status := range pod.Status.ContainerStatuses {
+		lastExit := cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
+		if !status.Ready && lastExit != nil && lastExit.ExitCode != 0 {
+			out.CrashedContainer = status.Name
+		}
+
+		container, probe := pendingProbe(pod, status)
+		if probe == nil || out.NotReadyReason == "" || out.FailingProbe.Port != 0 {
+			continue
+		}
+		if port, _ := probeTarget(container, probe); port != 0 {
+			out.FailingProbe = convertProbe(probe, port)
+		}
+	}
+}
+
+// addContainer adds the name, proxy settings, ports and probes of a container to pod.
 func addContainer(pod *model.Pod, container *corev1.Container) {
 	pod.Containers = append(pod.Containers, container.Name)
+	addProxyEnv(pod, container)
+
+	for _, port := range container.Ports {
+		protocol, _ := source.ParseProtocol(port.Protocol) // the API accepts only known protocols
+		pod.Ports = append(pod.Ports, model.Port{Name: port.Name, Protocol: protocol, Port: uint16(port.ContainerPort)})
+		if port.HostPort == 0 {
+			continue
+		}
+
+		hostIP, _ := netip.ParseAddr(port.HostIP) // invalid if the port listens on all addresses
+		pod.HostPorts = append(pod.HostPorts, model.HostPort{
+			Addr:     hostIP,
+			Port:     uint16(port.HostPort),
+			Protocol: protocol,
+			PodPort:  uint16(port.ContainerPort),
+		})
+	}
+
+	for _, probe := range []*corev1.Probe{container.ReadinessProbe, container.LivenessProbe, container.StartupProbe} {
+		if port, _ := probeTarget(container, probe); port != 0 {
+			pod.Probes = append(pod.Probes, convertProbe(probe, port))
+		}
+	}
+}
+
+// addProxyEnv copies the HTTP proxy variables of a container to pod. If the value of no_proxy cannot be determined, it
+// assumes "*", which exempts all hosts.
+func addProxyEnv(pod *model.Pod, container *corev1.Container) {
 	if len(container.EnvFrom) > 0 {
-		pod.NoProxy = cmp.Or(pod.NoProxy, "*") // it may come from there
+		pod.NoProxy = cmp.Or(pod.NoProxy, "*") // envFrom may set no_proxy
 	}
 
 	for _, env := range container.Env {
@@ -91,41 +127,24 @@ func addContainer(pod *model.Pod, container *corev1.Container) {
 			}
 		}
 	}
-
-	for _, port := range container.Ports {
-		protocol, _ := source.ParseProtocol(port.Protocol) // the API allows only known ones
-		pod.Ports = append(pod.Ports, model.Port{Name: port.Name, Protocol: protocol, Port: uint16(port.ContainerPort)})
-		if port.HostPort != 0 {
-			hostIP, _ := netip.ParseAddr(port.HostIP) // invalid if the port listens at every address
-			pod.HostPorts = append(pod.HostPorts, model.HostPort{
-				Addr:     hostIP,
-				Port:     uint16(port.HostPort),
-				Protocol: protocol,
-				PodPort:  uint16(port.ContainerPort),
-			})
-		}
-	}
-
-	for _, probe := range []*corev1.Probe{container.ReadinessProbe, container.LivenessProbe, container.StartupProbe} {
-		if port, _ := probeTarget(container, probe); port != 0 {
-			pod.Probes = append(pod.Probes, convertProbe(probe, port))
-		}
-	}
 }
 
+// convertProbe converts a network probe whose port has been resolved to a number.
 func convertProbe(probe *corev1.Probe, port uint16) model.PodProbe {
-	switch get := probe.HTTPGet; {
-	case get != nil && get.Scheme == corev1.URISchemeHTTPS:
-		return model.PodProbe{Port: port, Kind: model.ProbeHTTPS, Path: cmp.Or(get.Path, "/")}
-	case get != nil:
-		return model.PodProbe{Port: port, Kind: model.ProbeHTTP, Path: cmp.Or(get.Path, "/")}
+	httpGet := probe.HTTPGet
+	switch {
+	case httpGet != nil && httpGet.Scheme == corev1.URISchemeHTTPS:
+		return model.PodProbe{Port: port, Kind: model.ProbeHTTPS, Path: cmp.Or(httpGet.Path, "/")}
+	case httpGet != nil:
+		return model.PodProbe{Port: port, Kind: model.ProbeHTTP, Path: cmp.Or(httpGet.Path, "/")}
 	case probe.GRPC != nil:
 		return model.PodProbe{Port: port, Kind: model.ProbeGRPC}
 	}
 	return model.PodProbe{Port: port}
 }
 
-// probeTarget returns the port at the pod's own address that a probe connects to, or 0, and the probe in words.
+// probeTarget returns the pod port that a probe connects to, and a description of the probe for users. The port is 0 if
+// the probe is nil, runs a command, or connects to another host.
 func probeTarget(container *corev1.Container, probe *corev1.Probe) (port uint16, description string) {
 	var target intstr.IntOrString
 	var host string
@@ -159,67 +178,83 @@ func probeTarget(container *corev1.Container, probe *corev1.Probe) (port uint16,
 	return uint16(target.IntValue()), description
 }
 
-func addDNSSettings(p *model.Pod, spec *corev1.PodSpec) {
+// addDNSSettings copies the hostAliases and dnsConfig of spec to pod.
+func addDNSSettings(pod *model.Pod, spec *corev1.PodSpec) {
 	for _, alias := range spec.HostAliases {
-		a, err := netip.ParseAddr(alias.IP)
+		addr, err := netip.ParseAddr(alias.IP)
 		if err != nil {
 			continue
 		}
-		if p.HostAliases == nil {
-			p.HostAliases = map[string][]netip.Addr{}
+
+		if pod.HostAliases == nil {
+			pod.HostAliases = map[string][]netip.Addr{}
 		}
-		for _, name := range alias.Hostnames {
-			p.HostAliases[strings.ToLower(name)] = append(p.HostAliases[strings.ToLower(name)], a)
+		for _, hostname := range alias.Hostnames {
+			hostname = strings.ToLower(hostname)
+			pod.HostAliases[hostname] = append(pod.HostAliases[hostname], addr)
 		}
 	}
 
-	if c := spec.DNSConfig; c != nil {
-		p.Nameservers, p.Searches = c.Nameservers, c.Searches
-		for _, option := range c.Options {
-			if option.Name == "ndots" && option.Value != nil {
-				n, _ := strconv.Atoi(*option.Value) // not validated by the API; resolvers treat bad numbers as 0
-				p.Ndots = &n
-			}
+	if spec.DNSConfig == nil {
+		return
+	}
+
+	pod.Nameservers = spec.DNSConfig.Nameservers
+	pod.Searches = spec.DNSConfig.Searches
+	for _, option := range spec.DNSConfig.Options {
+		if option.Name == "ndots" && option.Value != nil {
+			ndots, _ := strconv.Atoi(*option.Value) // not validated by the API; resolvers treat an invalid number as 0
+			pod.Ndots = &ndots
 		}
 	}
 }
 
-// describeOwner names the workload of a pod. A Deployment names its ReplicaSets after itself and the hash in the pod's labels.
+// describeOwner returns the kind and name of the workload that owns a pod, or "" if there is none.
 func describeOwner(pod *corev1.Pod) string {
 	ref := metav1.GetControllerOfNoCopy(pod)
 	if ref == nil {
 		return ""
 	}
-	name, hasHash := strings.CutSuffix(ref.Name, "-"+pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
+
+	// The ReplicaSets of a Deployment are named after the Deployment and the pod template hash.
+	hash := pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey]
+	deployment, hasHash := strings.CutSuffix(ref.Name, "-"+hash)
 	if hasHash && ref.Kind == "ReplicaSet" {
-		return "Deployment " + name
+		return "Deployment " + deployment
 	}
 	return ref.Kind + " " + ref.Name
 }
 
-// stockImageName returns the name of the official image that a pod runs, if nothing in the pod can change its port.
-func stockImageName(o *corev1.Pod) string {
-	if len(o.Spec.Containers) != 1 {
+// stockImageName returns the name of the official image that a single-container pod runs, such as "nginx". It returns
+// "" for any other image, and if the pod has settings that could change the image's default port.
+func stockImageName(pod *corev1.Pod) string {
+	if len(pod.Spec.Containers) != 1 {
+		return ""
+	}
+	container := &pod.Spec.Containers[0]
+	if mayOverridePort(container) {
 		return ""
 	}
 
-	c := &o.Spec.Containers[0]
-	configures := func(m corev1.VolumeMount) bool {
+	image, _, _ := strings.Cut(container.Image, "@")
+	repository, nameAndTag := path.Split(image)
+	if repository != "" && path.Base(repository) != "library" {
+		return ""
+	}
+
+	name, _, _ := strings.Cut(nameAndTag, ":")
+	return name
+}
+
+// mayOverridePort reports whether a container has arguments, configuration files or environment variables that could
+// change the port on which its image listens.
+func mayOverridePort(container *corev1.Container) bool {
+	isConfigMount := func(m corev1.VolumeMount) bool {
 		return strings.Contains(m.MountPath, "conf") || strings.HasPrefix(m.MountPath, "/etc")
 	}
+	isPortVariable := func(e corev1.EnvVar) bool { return strings.Contains(e.Name, "PORT") }
 
-	sets := func(e corev1.EnvVar) bool { return strings.Contains(e.Name, "PORT") }
-	if len(c.Command)+len(c.Args)+len(c.EnvFrom) > 0 || slices.ContainsFunc(c.VolumeMounts, configures) ||
-		slices.ContainsFunc(c.Env, sets) {
-		return ""
-	}
-
-	image, _, _ := strings.Cut(c.Image, "@")
-	folder, name := path.Split(image)
-	if folder != "" && path.Base(folder) != "library" {
-		return ""
-	}
-
-	name, _, _ = strings.Cut(name, ":")
-	return name
+	return len(container.Command)+len(container.Args)+len(container.EnvFrom) > 0 ||
+		slices.ContainsFunc(container.VolumeMounts, isConfigMount) ||
+		slices.ContainsFunc(container.Env, isPortVariable)
 }

@@ -18,33 +18,35 @@ import (
 	"minato/internal/source"
 )
 
-// PodIPWatcher follows the addresses of all pods, for "pods verified". It is apart from the snapshots, so Services
-// never wait for it. The zero value is ready; it is safe for concurrent use.
+// PodIPWatcher tracks the IPs of all pods, for the Corefile option "pods verified". It is separate from snapshots, so
+// that Services never wait for the list of pods. The zero value is ready to use, and is safe for concurrent use.
 type PodIPWatcher struct {
 	mu    sync.RWMutex
 	index *podIndex // nil before the first list
 }
 
-// Run watches the API until ctx ends.
+// Run watches all pods until ctx is canceled.
 func (p *PodIPWatcher) Run(ctx context.Context, client kubernetes.Interface) {
 	pods := pagedPodLister{NewResourceClient(client, source.PodKind, source.Query{})}
-	cache.NewReflectorWithOptions(newListWatch(client, pods), &corev1.Pod{}, podAddrsStore{p},
-		cache.ReflectorOptions{Name: "pod addresses", Backoff: newWatchBackoff()}).RunWithContext(ctx)
+	opts := cache.ReflectorOptions{Name: "pod addresses", Backoff: newWatchBackoff()}
+	reflector := cache.NewReflectorWithOptions(newListWatch(client, pods), &corev1.Pod{}, podAddrsStore{p}, opts)
+	reflector.RunWithContext(ctx)
 }
 
-// Synced reports whether all pods were listed.
+// Synced reports whether the initial list of pods has been read.
 func (p *PodIPWatcher) Synced() bool {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	return p.index != nil
 }
 
-// Has reports whether a pod of the namespace has the address.
+// Has reports whether a pod in namespace has the IP addr.
 func (p *PodIPWatcher) Has(namespace, addr string) bool {
-	a, _ := netip.ParseAddr(addr) // no pod has an invalid one
+	ip, _ := netip.ParseAddr(addr) // an invalid address matches no pod
+
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	return p.index != nil && p.index.podCounts[namespacedAddr{namespace, a}] > 0
+	return p.index != nil && p.index.podCounts[namespacedAddr{namespace, ip}] > 0
 }
 
 type namespacedAddr struct {
@@ -52,11 +54,13 @@ type namespacedAddr struct {
 	addr      netip.Addr
 }
 
+// podIndex indexes the IPs of pods.
 type podIndex struct {
 	addrsByPod map[model.ObjectName][]netip.Addr
-	podCounts  map[namespacedAddr]int // pods with hostNetwork share an address
+	podCounts  map[namespacedAddr]int // number of pods with each IP; hostNetwork pods share one
 }
 
+// setAddrs replaces the IPs of the named pod. An empty addrs removes the pod.
 func (p *podIndex) setAddrs(name model.ObjectName, addrs []netip.Addr) {
 	for _, a := range p.addrsByPod[name] {
 		key := namespacedAddr{name.Namespace, a}
@@ -77,7 +81,7 @@ func (p *podIndex) setAddrs(name model.ObjectName, addrs []netip.Addr) {
 	}
 }
 
-// slimPod is an immutable runtime.Object with all that is kept of a pod.
+// slimPod is an immutable runtime.Object that holds only the name and IPs of a pod.
 type slimPod struct {
 	name  model.ObjectName
 	addrs []netip.Addr
@@ -86,32 +90,39 @@ type slimPod struct {
 func (*slimPod) GetObjectKind() schema.ObjectKind { return schema.EmptyObjectKind }
 func (p *slimPod) DeepCopyObject() runtime.Object { return p }
 
-// toSlimPod converts a pod, unless that was done before. One that has ended no longer has its addresses.
+// toSlimPod converts a pod, or returns obj unchanged if it is already a slimPod. A finished pod has no IPs, because it
+// has released them.
 func toSlimPod(obj runtime.Object) *slimPod {
 	pod, ok := obj.(*corev1.Pod)
 	if !ok {
 		return obj.(*slimPod)
 	}
+
 	out := &slimPod{name: model.NameOf(pod)}
+	if IsPodFinished(pod) {
+		return out
+	}
+
 	for _, ip := range pod.Status.PodIPs {
-		if a, err := netip.ParseAddr(ip.IP); err == nil && !IsPodFinished(pod) {
-			out.addrs = append(out.addrs, a)
+		if addr, err := netip.ParseAddr(ip.IP); err == nil {
+			out.addrs = append(out.addrs, addr)
 		}
 	}
 	return out
 }
 
-// pagedPodLister keeps only one page of whole pods in memory, for API servers that cannot stream a list.
+// pagedPodLister converts each page of a list to slimPods, so that only one page of full pods is in memory at a time.
+// It matters for API servers that cannot stream a list.
 type pagedPodLister struct{ ResourceClient }
 
-func (p pagedPodLister) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	// with the version 0, the API ignores the limit
-	o.ResourceVersion = ""
-	o.Limit = cmp.Or(o.Limit, pageSize)
-	page, err := p.ResourceClient.List(ctx, o)
+func (l pagedPodLister) List(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
+	opts.ResourceVersion = "" // with resource version "0", the API server ignores the limit
+	opts.Limit = cmp.Or(opts.Limit, pageSize)
+	page, err := l.ResourceClient.List(ctx, opts)
 	if err != nil {
 		return nil, err
 	}
+
 	pods := page.(*corev1.PodList)
 	out := &internalversion.List{ListMeta: pods.ListMeta}
 	for i := range pods.Items {
@@ -138,20 +149,22 @@ func (s podAddrsStore) Update(obj any) error {
 	return nil
 }
 
-// Replace builds the new index without the lock, because queries for Services may wait behind one for a pod.
+// Replace swaps in a new index. It builds the index without holding the lock, because DNS queries for Services may be
+// queued behind a query for a pod.
 func (s podAddrsStore) Replace(list []any, _ string) error {
-	index := &podIndex{map[model.ObjectName][]netip.Addr{}, map[namespacedAddr]int{}}
+	index := &podIndex{addrsByPod: map[model.ObjectName][]netip.Addr{}, podCounts: map[namespacedAddr]int{}}
 	for _, obj := range list {
 		pod := toSlimPod(obj.(runtime.Object))
 		index.setAddrs(pod.name, pod.addrs)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.index = index
 	return nil
 }
 
-// Transformer converts the pods of a streamed list one by one.
+// Transformer makes the reflector convert the pods of a streamed list as they arrive.
 func (podAddrsStore) Transformer() cache.TransformFunc {
 	return func(obj any) (any, error) { return toSlimPod(obj.(runtime.Object)), nil }
 }

@@ -14,109 +14,146 @@ import (
 	"minato/internal/model"
 )
 
-// NotReadyCause says why a pod is not ready. It is zero if the pod is, or if its status does not say.
+// NotReadyCause says why a pod is not ready. It is zero if the pod is ready, or if its status gives no reason.
 type NotReadyCause struct {
 	Message  string
 	Reason   string // one word, as `kubectl get pods` shows it; may be empty
-	Stuck    bool   // the pod is on a node, and is not merely slow to start
-	ExitCode int32  // of the container's last run
+	Stuck    bool   // the pod is scheduled, and is not merely slow to start
+	ExitCode int32  // from the container's last run
 }
 
-// IsImagePullError reports whether the node cannot get the image of a container.
+// imagePullReasons are the reasons that the kubelet reports when it cannot get an image.
+var imagePullReasons = []string{"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}
+
+// startupReasons are the reasons for which a container waits during a normal start.
+var startupReasons = []string{"", "ContainerCreating", "PodInitializing"}
+
+// IsImagePullError reports whether the node cannot pull the image of a container.
 func (c NotReadyCause) IsImagePullError() bool {
-	return slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}, c.Reason)
+	return slices.Contains(imagePullReasons, c.Reason)
 }
 
-// DiagnosePod reads the status of a pod. A container that is stuck comes before one that is slow.
-func DiagnosePod(o *corev1.Pod) NotReadyCause {
-	var own, first NotReadyCause
-	for _, s := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
-		if s.Ready {
-			continue
-		}
-		if t := diagnoseContainer(o, s); first.Message == "" || (t.Stuck && !first.Stuck) {
-			t.Message = "container " + s.Name + " " + t.Message
-			first = t
-		}
-	}
+// DiagnosePod derives from the status of a pod why it is not ready.
+func DiagnosePod(pod *corev1.Pod) NotReadyCause {
+	containerCause := diagnoseContainers(pod)
+	status := &pod.Status
 
-	switch s := o.Status; {
-	case o.DeletionTimestamp != nil:
+	switch {
+	case pod.DeletionTimestamp != nil:
 		return NotReadyCause{Message: "it is being deleted", Reason: "Terminating"}
-	case s.Phase == corev1.PodSucceeded:
+	case status.Phase == corev1.PodSucceeded:
 		return NotReadyCause{Message: "its containers have ended", Reason: "Completed", Stuck: true}
-	case s.Phase == corev1.PodFailed:
-		return NotReadyCause{"it has failed" + detailSuffix(cmp.Or(s.Reason, first.Message)) + detailSuffix(s.Message), s.Reason, true,
-			first.ExitCode}
+	case status.Phase == corev1.PodFailed:
+		summary := cmp.Or(status.Reason, containerCause.Message)
+		return NotReadyCause{
+			Message:  "it has failed" + detailSuffix(summary) + detailSuffix(status.Message),
+			Reason:   status.Reason,
+			Stuck:    true,
+			ExitCode: containerCause.ExitCode,
+		}
 	}
 
-	for _, c := range o.Status.Conditions {
+	var conditionCause NotReadyCause
+	for _, c := range status.Conditions {
 		switch {
 		case c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse:
 			return NotReadyCause{Message: "it is on no node" + detailSuffix(cmp.Or(c.Message, c.Reason)), Reason: c.Reason}
 		case c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue:
 			return NotReadyCause{}
 		case c.Type == corev1.PodReady:
-			own.Message = FirstLine(cmp.Or(c.Message, c.Reason, "its condition Ready is false"))
+			conditionCause.Message = FirstLine(cmp.Or(c.Message, c.Reason, "its condition Ready is false"))
 		}
 	}
-	return cmp.Or(first, own)
+	return cmp.Or(containerCause, conditionCause)
 }
 
+// diagnoseContainers returns the cause for the first stuck container of a pod or, if none is stuck, for the first
+// container that is not ready.
+func diagnoseContainers(pod *corev1.Pod) NotReadyCause {
+	var result NotReadyCause
+	for _, status := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
+		if status.Ready {
+			continue
+		}
+
+		cause := diagnoseContainer(pod, status)
+		if result.Message == "" || (cause.Stuck && !result.Stuck) {
+			cause.Message = "container " + status.Name + " " + cause.Message
+			result = cause
+		}
+	}
+	return result
+}
+
+// detailSuffix returns ": " followed by the first line of message, or "" if message is blank.
 func detailSuffix(message string) string {
 	return model.PrefixIfNotEmpty(": ", FirstLine(strings.TrimSpace(message)))
 }
 
-func diagnoseContainer(o *corev1.Pod, s corev1.ContainerStatus) NotReadyCause {
-	w := s.State.Waiting
-	ended := s.State.Terminated
-	last := s.LastTerminationState.Terminated
+// diagnoseContainer says why one container is not ready. The message is meant to follow the name of the container.
+func diagnoseContainer(pod *corev1.Pod, status corev1.ContainerStatus) NotReadyCause {
+	waiting := status.State.Waiting
+	terminated := status.State.Terminated
+	lastExit := status.LastTerminationState.Terminated
+
 	switch {
-	case w != nil && last != nil:
-		return NotReadyCause{fmt.Sprintf("waits (%s) after it ended with exit code %d%s", w.Reason, last.ExitCode,
-			detailSuffix(last.Message)), w.Reason, true, last.ExitCode}
-	case w != nil:
+	case waiting != nil && lastExit != nil:
+		detail := detailSuffix(lastExit.Message)
 		return NotReadyCause{
-			Message: fmt.Sprintf("waits (%s)%s", w.Reason, detailSuffix(w.Message)),
-			Reason:  w.Reason,
-			Stuck:   !slices.Contains([]string{"", "ContainerCreating", "PodInitializing"}, w.Reason),
+			Message:  fmt.Sprintf("waits (%s) after it ended with exit code %d%s", waiting.Reason, lastExit.ExitCode, detail),
+			Reason:   waiting.Reason,
+			Stuck:    true,
+			ExitCode: lastExit.ExitCode,
 		}
-	case ended != nil:
-		return NotReadyCause{fmt.Sprintf("has ended with exit code %d%s", ended.ExitCode,
-			detailSuffix(cmp.Or(ended.Message, ended.Reason))),
-			ended.Reason, ended.ExitCode != 0, ended.ExitCode}
+	case waiting != nil:
+		return NotReadyCause{
+			Message: fmt.Sprintf("waits (%s)%s", waiting.Reason, detailSuffix(waiting.Message)),
+			Reason:  waiting.Reason,
+			Stuck:   !slices.Contains(startupReasons, waiting.Reason),
+		}
+	case terminated != nil:
+		detail := detailSuffix(cmp.Or(terminated.Message, terminated.Reason))
+		return NotReadyCause{
+			Message:  fmt.Sprintf("has ended with exit code %d%s", terminated.ExitCode, detail),
+			Reason:   terminated.Reason,
+			Stuck:    terminated.ExitCode != 0,
+			ExitCode: terminated.ExitCode,
+		}
 	}
 
-	c, probe := pendingProbe(o, s)
+	container, probe := pendingProbe(pod, status)
 	if probe == nil {
 		return NotReadyCause{Message: "is not ready"}
 	}
 
-	what := "does not pass its readiness"
-	if probe == c.StartupProbe {
-		what = "has not passed its startup"
+	prefix := "does not pass its readiness"
+	if probe == container.StartupProbe {
+		prefix = "has not passed its startup"
 	}
-
-	_, text := probeTarget(c, probe)
-	return NotReadyCause{Message: what + " probe (" + text + ")"}
+	_, description := probeTarget(container, probe)
+	return NotReadyCause{Message: prefix + " probe (" + description + ")"}
 }
 
-// pendingProbe returns the probe that keeps a running container from being ready, or nil.
-func pendingProbe(o *corev1.Pod, s corev1.ContainerStatus) (*corev1.Container, *corev1.Probe) {
-	i := slices.IndexFunc(o.Spec.Containers, func(c corev1.Container) bool { return c.Name == s.Name })
-	if i < 0 || s.Ready || s.State.Waiting != nil || s.State.Terminated != nil {
+// pendingProbe returns a running container, and the probe that keeps it from becoming ready. The probe is nil if there
+// is none.
+func pendingProbe(pod *corev1.Pod, status corev1.ContainerStatus) (*corev1.Container, *corev1.Probe) {
+	i := slices.IndexFunc(pod.Spec.Containers, func(c corev1.Container) bool { return c.Name == status.Name })
+	if i < 0 || status.Ready || status.State.Waiting != nil || status.State.Terminated != nil {
 		return nil, nil
 	}
-	c := &o.Spec.Containers[i]
-	if c.StartupProbe != nil && s.Started != nil && !*s.Started {
-		return c, c.StartupProbe
+
+	container := &pod.Spec.Containers[i]
+	if container.StartupProbe != nil && status.Started != nil && !*status.Started {
+		return container, container.StartupProbe
 	}
-	return c, c.ReadinessProbe
+	return container, container.ReadinessProbe
 }
 
-// FirstLine shortens a message of another program, which may be long, and may have control codes for a terminal.
+// FirstLine returns the first line of a message from another program, made safe to print. It truncates long lines, and
+// replaces control characters with spaces.
 func FirstLine(text string) string {
 	const maxRunes = 240
+
 	text, _, _ = strings.Cut(text, "\n")
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
@@ -124,6 +161,7 @@ func FirstLine(text string) string {
 		}
 		return r
 	}, text)
+
 	if r := []rune(text); len(r) > maxRunes {
 		return string(r[:maxRunes]) + "..."
 	}
@@ -137,22 +175,24 @@ type PodState struct {
 	NotReadyCause
 }
 
-// ParsePodStates reads the output of `kubectl get pods -o json`. The phase stands in for a missing Reason.
-func ParsePodStates(output string) (all []PodState, err error) {
+// ParsePodStates parses the output of `kubectl get pods -o json`. If a pod has no Reason, its phase is used instead.
+func ParsePodStates(output string) ([]PodState, error) {
 	var list corev1.PodList
-	err = json.Unmarshal([]byte(output), &list)
-	for _, p := range list.Items {
-		s := PodState{p.Name, IsPodReady(&p), DiagnosePod(&p)}
-		s.Reason = cmp.Or(s.Reason, string(p.Status.Phase))
-		all = append(all, s)
+	err := json.Unmarshal([]byte(output), &list)
+
+	var states []PodState
+	for _, pod := range list.Items {
+		state := PodState{Name: pod.Name, Ready: IsPodReady(&pod), NotReadyCause: DiagnosePod(&pod)}
+		state.Reason = cmp.Or(state.Reason, string(pod.Status.Phase))
+		states = append(states, state)
 	}
-	return all, err
+	return states, err
 }
 
 // IsPodReady reports whether a pod is ready, and is not being deleted.
 func IsPodReady(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && podutils.IsPodReady(p) }
 
-// IsPodFinished reports whether no container of a pod will run again.
+// IsPodFinished reports whether a pod has succeeded or failed, so that none of its containers will run again.
 func IsPodFinished(p *corev1.Pod) bool {
 	return p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
 }

@@ -14,77 +14,94 @@ import (
 	"minato/internal/source/gateway"
 )
 
-// Reader is the source.Reader of an API. It remembers which kinds the API has, so use a new one for each snapshot.
+// Reader implements source.Reader with requests to an API server. It caches which kinds the server has, so use a new
+// Reader for each snapshot.
 type Reader struct {
 	client kubernetes.Interface
 
 	mu               sync.Mutex
-	discoveryByGroup map[string]func() (*metav1.APIResourceList, error) // by group and version
+	discoveryByGroup map[string]func() (*metav1.APIResourceList, error) // keyed by "group/version"
 }
 
-// NewReader returns a Reader. For custom resources, the client should come from Client.
+// NewReader returns a Reader for client. To read custom resources, client must have a dynamic client (see NewClient).
 func NewReader(client kubernetes.Interface) *Reader { return &Reader{client: client} }
 
 // Each implements source.Reader.
-func (r *Reader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
-	return r.TryVersions(k, func(k source.Kind) error {
-		_, err := NewResourceClient(r.client, k, q).Each(ctx, yield)
+func (r *Reader) Each(ctx context.Context, kind source.Kind, q source.Query, yield func(source.Object)) error {
+	return r.TryVersions(kind, func(kind source.Kind) error {
+		_, err := NewResourceClient(r.client, kind, q).Each(ctx, yield)
 		return err
 	})
 }
 
-// TryVersions calls read with the kind in one version after another, until the API has it. It returns the error of
-// read as a source.Reader must.
-func (r *Reader) TryVersions(k source.Kind, read func(source.Kind) error) error {
-	versions, err := r.versionsToTry(k)
+// TryVersions calls read with each candidate version of kind, until read does not fail with NotFound. It translates
+// errors as source.Reader requires: NotFound becomes nil, and Forbidden becomes a *source.UnreadableError.
+func (r *Reader) TryVersions(kind source.Kind, read func(source.Kind) error) error {
+	versions, err := r.versionsToTry(kind)
 	for _, version := range versions {
-		k.Versions = []string{version}
-		if err = read(k); !apierrors.IsNotFound(err) {
+		kind.Versions = []string{version}
+		err = read(kind)
+		if !apierrors.IsNotFound(err) {
 			break
 		}
 		err = nil
 	}
+
 	if apierrors.IsForbidden(err) {
-		return &source.UnreadableError{Kind: k, Err: err}
+		return &source.UnreadableError{Kind: kind, Err: err}
 	}
 	return err
 }
 
-// versionsToTry looks up the many kinds for Gateways first, because the API refuses an account without the right even
-// if it lacks the kind. Without the Gateway API, no policy of a vendor matters.
-func (r *Reader) versionsToTry(k source.Kind) ([]string, error) {
-	inUse := func(g gateway.Kind) bool {
-		versions, err := r.servedVersion(source.Kind{Group: g.Group, Resource: g.Resource, Versions: g.Versions})
-		return len(versions) > 0 && err == nil
+// versionsToTry returns the versions in which kind should be requested. It checks the many Gateway API kinds through
+// discovery first, because the API server answers Forbidden to an unauthorized account even if a kind is not installed.
+func (r *Reader) versionsToTry(kind source.Kind) ([]string, error) {
+	if !kind.IsCustomResource() {
+		return kind.Versions, nil
+	}
+	if DynamicClient(r.client) == nil {
+		return nil, nil
+	}
+	if !kind.IsGatewayAPI() {
+		return kind.Versions, nil
 	}
 
-	switch {
-	case !k.IsCustomResource():
-	case DynamicClient(r.client) == nil:
-		return nil, nil
-	case !k.IsGatewayAPI():
-	case k.Group == model.GatewayGroup || slices.ContainsFunc(gateway.Kinds(), inUse):
-		return r.servedVersion(k)
-	default:
+	// Third-party policies matter only if the Gateway API is installed.
+	if kind.Group != model.GatewayGroup && !slices.ContainsFunc(gateway.Kinds(), r.isInstalled) {
 		return nil, nil
 	}
-	return k.Versions, nil
+	return r.servedVersion(kind)
 }
 
-// servedVersion returns the best version in which the API has a kind, or none. Every account may ask.
-func (r *Reader) servedVersion(k source.Kind) ([]string, error) {
-	for _, version := range k.Versions {
-		switch all, err := r.discoverResources(k.GroupVersionResource(version).GroupVersion().String()); {
-		case apierrors.IsNotFound(err):
-		case err != nil:
+// isInstalled reports whether the API is known to serve a Gateway API kind.
+func (r *Reader) isInstalled(kind gateway.Kind) bool {
+	versions, err := r.servedVersion(source.Kind{Group: kind.Group, Resource: kind.Resource, Versions: kind.Versions})
+	return len(versions) > 0 && err == nil
+}
+
+// servedVersion returns a slice with the most preferred version in which the API serves kind, or nil if there is none.
+// It uses discovery, which needs no special permissions.
+func (r *Reader) servedVersion(kind source.Kind) ([]string, error) {
+	isKind := func(resource metav1.APIResource) bool { return resource.Name == kind.Resource }
+
+	for _, version := range kind.Versions {
+		groupVersion := kind.GroupVersionResource(version).GroupVersion()
+		resources, err := r.discoverResources(groupVersion.String())
+		if apierrors.IsNotFound(err) {
+			continue
+		}
+		if err != nil {
 			return nil, err
-		case slices.ContainsFunc(all.APIResources, func(r metav1.APIResource) bool { return r.Name == k.Resource }):
+		}
+		if slices.ContainsFunc(resources.APIResources, isKind) {
 			return []string{version}, nil
 		}
 	}
 	return nil, nil
 }
 
+// discoverResources returns the resources of an API group version. It sends only one request for each group version,
+// even if it is called concurrently.
 func (r *Reader) discoverResources(groupVersion string) (*metav1.APIResourceList, error) {
 	r.mu.Lock()
 	fetch := r.discoveryByGroup[groupVersion]
@@ -98,5 +115,6 @@ func (r *Reader) discoverResources(groupVersion string) (*metav1.APIResourceList
 		r.discoveryByGroup[groupVersion] = fetch
 	}
 	r.mu.Unlock()
+
 	return fetch()
 }

@@ -8,61 +8,69 @@ import (
 	"minato/internal/source"
 )
 
-// watchReferenced watches each object of an Input by its name while the snapshots refer to it, so that no other one is ever
-// requested. It ends with ctx.
-func (w *watcher) watchReferenced(ctx context.Context, b *source.Builder, in source.Input) {
-	type watched struct {
-		users int // objects that name it
-		stop  context.CancelFunc
-	}
+// objectWatch is the reference-counted watch of a single object.
+type objectWatch struct {
+	refCount int
+	stop     context.CancelFunc
+}
 
+// watchReferenced watches each object of an Input by name, for as long as a snapshot refers to it. No other object of
+// the kind is requested. It runs until ctx is canceled.
+func (w *watcher) watchReferenced(ctx context.Context, b *source.Builder, in source.Input) {
 	changed, cancel := b.Subscribe()
 	defer cancel()
 
-	var running sync.WaitGroup
-	defer running.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 
-	all := map[model.ObjectName]*watched{}
-	last := model.EmptySnapshot()
-	use := func(name model.ObjectName) {
-		if all[name] == nil {
-			life, stop := context.WithCancel(ctx)
-			all[name] = &watched{stop: stop}
-			one := in
-			one.Query = source.QueryByName(name)
-			s := newReflectorStore(w.queue, one)
-			s.name = name
-			// There may be thousands of these, so they keep client-go's longer back-off.
-			running.Go(func() { w.newReflector(s, nil).RunWithContext(life) })
+	watches := map[model.ObjectName]*objectWatch{}
+	addRef := func(name model.ObjectName) {
+		if watches[name] == nil {
+			watchCtx, stop := context.WithCancel(ctx)
+			watches[name] = &objectWatch{stop: stop}
+			wg.Go(func() { w.watchByName(watchCtx, in, name) })
 		}
-		all[name].users++
+		watches[name].refCount++
+	}
+	removeRef := func(name model.ObjectName) {
+		watches[name].refCount--
+		if watches[name].refCount == 0 {
+			watches[name].stop()
+			delete(watches, name)
+			w.queue.push(unthrottled, func(batch *source.Batch) { in.Delete(batch, name) })
+		}
 	}
 
 	for _, name := range in.StaticRefs {
-		use(name)
+		addRef(name)
 	}
 
+	last := model.EmptySnapshot()
 	for {
 		next := b.Current()
 		added, removed := in.DiffRefs(last, next)
 		for _, name := range added {
-			use(name)
+			addRef(name)
 		}
-
 		for _, name := range removed {
-			all[name].users--
-			if all[name].users == 0 {
-				all[name].stop()
-				delete(all, name)
-				w.queue.push(false, func(b *source.Batch) { in.Delete(b, name) })
-			}
+			removeRef(name)
 		}
-
 		last = next
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// watchByName watches one object of an Input until ctx is canceled.
+func (w *watcher) watchByName(ctx context.Context, in source.Input, name model.ObjectName) {
+	in.Query = source.QueryByName(name)
+	store := newReflectorStore(w.queue, in)
+	store.name = name
+
+	// There may be thousands of these watches, so they keep the longer default backoff of client-go.
+	w.newReflector(store, nil).RunWithContext(ctx)
 }

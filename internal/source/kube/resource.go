@@ -23,10 +23,10 @@ import (
 	"minato/internal/source"
 )
 
-// pageSize limits the memory that one response needs, in the API server too.
+// pageSize is the number of objects per list request. It bounds the memory for one response, in the API server too.
 const pageSize = 2000
 
-// ResourceClient sends the requests for the objects of one query, whatever their Go type is.
+// ResourceClient lists and watches the objects that match one query, independently of their Go type.
 type ResourceClient struct {
 	query source.Query
 	get   func(context.Context, string) (source.Object, error)
@@ -34,7 +34,8 @@ type ResourceClient struct {
 	watch func(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
-// NewResourceClient returns the Resource of a kind in its first version. A built-in kind has a typed client.
+// NewResourceClient returns a client for the preferred version of a kind. It uses a typed client for a built-in kind,
+// and the dynamic client otherwise.
 func NewResourceClient(c kubernetes.Interface, k source.Kind, q source.Query) ResourceClient {
 	switch k.NewObject().(type) {
 	case *corev1.Service:
@@ -76,23 +77,26 @@ func NewResourceClient(c kubernetes.Interface, k source.Kind, q source.Query) Re
 	case *batchv1.CronJob:
 		return wrapTypedClient(c.BatchV1().CronJobs(q.Namespace), q)
 	}
-	return wrapTypedClient(dynamicAdapter{DynamicClient(c).Resource(k.GroupVersionResource(k.Versions[0])).Namespace(q.Namespace)}, q)
+
+	resource := DynamicClient(c).Resource(k.GroupVersionResource(k.Versions[0]))
+	return wrapTypedClient(dynamicAdapter{resource.Namespace(q.Namespace)}, q)
 }
 
-// typedClient has the methods that all typed clients share.
+// typedClient is the set of methods that all typed clients of client-go have in common.
 type typedClient[O source.Object, L runtime.Object] interface {
 	Get(context.Context, string, metav1.GetOptions) (O, error)
 	List(context.Context, metav1.ListOptions) (L, error)
 	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
-// dynamicAdapter is a typedClient for custom resources.
+// dynamicAdapter adapts a dynamic client to the typedClient interface.
 type dynamicAdapter struct{ dynamic.ResourceInterface }
 
-func (c dynamicAdapter) Get(ctx context.Context, name string, o metav1.GetOptions) (source.Object, error) {
-	return c.ResourceInterface.Get(ctx, name, o)
+func (a dynamicAdapter) Get(ctx context.Context, name string, opts metav1.GetOptions) (source.Object, error) {
+	return a.ResourceInterface.Get(ctx, name, opts)
 }
 
+// wrapTypedClient returns a ResourceClient that sends the requests for q through c.
 func wrapTypedClient[O source.Object, L runtime.Object](c typedClient[O, L], q source.Query) ResourceClient {
 	return ResourceClient{
 		query: q,
@@ -100,17 +104,21 @@ func wrapTypedClient[O source.Object, L runtime.Object](c typedClient[O, L], q s
 		get: func(ctx context.Context, name string) (source.Object, error) {
 			return c.Get(ctx, name, metav1.GetOptions{})
 		},
-		list: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return c.List(ctx, o) },
+		list: func(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
+			return c.List(ctx, opts)
+		},
 	}
 }
 
-// withSelectors returns options with the selectors of a query.
-func withSelectors(o metav1.ListOptions, q source.Query) metav1.ListOptions {
-	o.LabelSelector, o.FieldSelector = q.Labels, q.Fields
+// withSelectors returns opts with the label and field selectors of q. The name in q becomes a field selector.
+func withSelectors(opts metav1.ListOptions, q source.Query) metav1.ListOptions {
+	opts.LabelSelector = q.Labels
+	opts.FieldSelector = q.Fields
 	if q.Name != "" {
-		o.FieldSelector = strings.TrimPrefix(q.Fields+","+metav1.ObjectNameField+"="+fields.EscapeValue(q.Name), ",")
+		nameSelector := metav1.ObjectNameField + "=" + fields.EscapeValue(q.Name)
+		opts.FieldSelector = strings.TrimPrefix(q.Fields+","+nameSelector, ",")
 	}
-	return o
+	return opts
 }
 
 // List returns one page of the objects.
@@ -123,32 +131,38 @@ func (r ResourceClient) Watch(ctx context.Context, opts metav1.ListOptions) (wat
 	return r.watch(ctx, withSelectors(opts, r.query))
 }
 
-// Each yields all objects, page by page, and returns the resource version of their list.
+// Each calls yield for every object, reading page by page. It returns the resource version of the list, or "" if the
+// query is for a single object.
 func (r ResourceClient) Each(ctx context.Context, yield func(source.Object)) (version string, err error) {
 	if r.query.IsSingleObject() {
-		o, err := r.get(ctx, r.query.Name)
-		if err == nil {
-			yield(o)
+		obj, err := r.get(ctx, r.query.Name)
+		if err != nil {
+			return "", err
 		}
-		return "", err
+		yield(obj)
+		return "", nil
 	}
 
-	for o := (metav1.ListOptions{Limit: pageSize}); ; {
-		page, err := r.List(ctx, o)
+	opts := metav1.ListOptions{Limit: pageSize}
+	for {
+		page, err := r.List(ctx, opts)
+		if err != nil {
+			return "", err
+		}
+		listMeta, err := meta.ListAccessor(page)
 		if err != nil {
 			return "", err
 		}
 
-		m, err := meta.ListAccessor(page)
-		if err != nil {
-			return "", err
-		}
+		// Copy each object, so that retaining one does not keep its whole page in memory.
+		err = meta.EachListItemWithAlloc(page, func(obj runtime.Object) error {
+			yield(obj.(source.Object))
+			return nil
+		})
 
-		// Each object is copied, so that one which is kept does not keep its whole page in memory.
-		err = meta.EachListItemWithAlloc(page, func(o runtime.Object) error { yield(o.(source.Object)); return nil })
-		o.Continue = m.GetContinue()
-		if err != nil || o.Continue == "" {
-			return m.GetResourceVersion(), err
+		opts.Continue = listMeta.GetContinue()
+		if err != nil || opts.Continue == "" {
+			return listMeta.GetResourceVersion(), err
 		}
 	}
 }

@@ -15,74 +15,99 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// restoreAwareLister is a lister that notices when etcd was restored from an older copy. An API server accepts a watch from a
-// version that it has not reached, and then sends nothing.
+// restoreAwareLister is a lister that detects when etcd has been restored from a backup. Without it, a watch would
+// hang: an API server accepts a watch from a resource version that it has not reached yet, and then sends nothing.
 type restoreAwareLister struct {
 	lister
-	watchEndsAt time.Time // when the API ends the last watch; zero after a list
+	watchEndsAt time.Time // when the last watch is due to time out; zero after a list
 	sawOutage   bool      // a connection was refused since the last list
 }
 
-// watchEndTolerance is how close to its timeout a watch must end to count as unbroken.
+// watchEndTolerance is how close to its timeout a watch must end to count as having ended normally.
 const watchEndTolerance = 5 * time.Second
 
-func (r *restoreAwareLister) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	return r.lister.List(ctx, r.prepareList(ctx, o))
+func (r *restoreAwareLister) List(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
+	opts = r.prepareList(ctx, opts)
+	return r.lister.List(ctx, opts)
 }
 
-func (r *restoreAwareLister) Watch(ctx context.Context, o metav1.ListOptions) (w watch.Interface, err error) {
-	if o.SendInitialEvents != nil {
-		o = r.prepareList(ctx, o)
-	} else if isSpecificVersion(o.ResourceVersion) && (r.sawOutage || (!r.watchEndsAt.IsZero() && time.Since(r.watchEndsAt).Abs() > watchEndTolerance)) {
-		err = r.checkResumable(ctx, o.ResourceVersion)
+func (r *restoreAwareLister) Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
+	w, err := r.startWatch(ctx, opts)
+	if utilnet.IsConnectionRefused(err) {
+		r.sawOutage = true
 	}
-	if err == nil {
-		r.watchEndsAt = time.Now().Add(time.Duration(ptr.Deref(o.TimeoutSeconds, 0)) * time.Second)
-		w, err = r.lister.Watch(ctx, o)
-	}
-	r.sawOutage = r.sawOutage || utilnet.IsConnectionRefused(err)
 	return w, err
 }
 
-// prepareList returns the options for a list. After a restore, it is a consistent read.
-func (r *restoreAwareLister) prepareList(ctx context.Context, o metav1.ListOptions) metav1.ListOptions {
-	r.watchEndsAt = (time.Time{})
-	r.sawOutage = false
-	if isSpecificVersion(o.ResourceVersion) {
-		if lost, _ := r.isVersionLost(ctx, o.ResourceVersion); lost { // the list itself reports errors
-			o.ResourceVersion = ""
+// startWatch starts a watch. If the previous watch was interrupted, it first checks that resuming is safe.
+func (r *restoreAwareLister) startWatch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
+	switch {
+	case opts.SendInitialEvents != nil: // a streamed list
+		opts = r.prepareList(ctx, opts)
+	case isSpecificVersion(opts.ResourceVersion) && r.wasInterrupted():
+		if err := r.checkResumable(ctx, opts.ResourceVersion); err != nil {
+			return nil, err
 		}
 	}
-	return o
+
+	timeout := time.Duration(ptr.Deref(opts.TimeoutSeconds, 0)) * time.Second
+	r.watchEndsAt = time.Now().Add(timeout)
+	return r.lister.Watch(ctx, opts)
 }
 
-// checkResumable decides about a watch that has broken. Its error makes the reflector list again, or wait.
+// wasInterrupted reports whether the API had an outage, or the previous watch did not end at its timeout.
+func (r *restoreAwareLister) wasInterrupted() bool {
+	if r.sawOutage {
+		return true
+	}
+	return !r.watchEndsAt.IsZero() && time.Since(r.watchEndsAt).Abs() > watchEndTolerance
+}
+
+// prepareList resets the lister's state, and returns the options for a list. After a restore, it clears the resource
+// version, so that the list is a consistent read.
+func (r *restoreAwareLister) prepareList(ctx context.Context, opts metav1.ListOptions) metav1.ListOptions {
+	r.watchEndsAt = time.Time{}
+	r.sawOutage = false
+
+	if isSpecificVersion(opts.ResourceVersion) {
+		lost, _ := r.isVersionLost(ctx, opts.ResourceVersion) // the list itself will report any error
+		if lost {
+			opts.ResourceVersion = ""
+		}
+	}
+	return opts
+}
+
+// checkResumable returns nil if an interrupted watch can resume from version. Otherwise it returns an error that makes
+// the reflector list again, or wait and retry.
 func (r *restoreAwareLister) checkResumable(ctx context.Context, version string) error {
-	switch lost, err := r.isVersionLost(ctx, version); {
-	case apierrors.IsTimeout(err): // a server that lags; a list would only add to its load
+	lost, err := r.isVersionLost(ctx, version)
+	switch {
+	case apierrors.IsTimeout(err): // the server is lagging, and a list would only add to its load
 		return apierrors.NewTooManyRequestsError(err.Error())
 	case err != nil:
 		return err
-	case lost || r.sawOutage: // during an outage, a restored etcd may have passed the version again
+	case lost || r.sawOutage: // during an outage, a restored etcd may have caught up with version again
 		return apierrors.NewResourceExpired("the API may have other content now")
 	}
 	return nil
 }
 
-// isVersionLost reports whether the API is behind a version that it has had. The read is consistent, so the cache of a server
-// that lags does not count.
+// isVersionLost reports whether the API server is now behind a resource version that it returned earlier. It uses a
+// consistent read, so that the cache of a lagging server is not mistaken for a restore.
 func (r *restoreAwareLister) isVersionLost(ctx context.Context, version string) (bool, error) {
 	page, err := r.lister.List(ctx, metav1.ListOptions{Limit: 1})
 	if err != nil {
 		return false, err
 	}
-	newest, _ := meta.NewAccessor().ResourceVersion(page) // it has none if its kind is gone
-	order, err := resourceversion.CompareResourceVersion(newest, version)
+
+	current, _ := meta.NewAccessor().ResourceVersion(page) // empty if the kind no longer exists
+	order, err := resourceversion.CompareResourceVersion(current, version)
 	if order < 0 {
-		klog.InfoS("the API has gone back, as after a restore of etcd; listing again", "from", version, "to", newest)
+		klog.InfoS("the API has gone back, as after a restore of etcd; listing again", "from", version, "to", current)
 	}
 	return order < 0 || err != nil, nil
 }
 
-// isSpecificVersion is false for the values that mean the newest version, and any version.
+// isSpecificVersion reports whether v is an actual resource version, rather than "" (the latest) or "0" (any).
 func isSpecificVersion(v string) bool { return v != "" && v != "0" }

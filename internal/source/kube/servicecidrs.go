@@ -13,23 +13,26 @@ import (
 	"minato/internal/source"
 )
 
-// serviceCIDRRetryInterval is how often an agent asks for ServiceCIDRs that the API does not have or forbids.
+// serviceCIDRRetryInterval is how often an agent retries if the API forbids ServiceCIDRs or does not serve them.
 const serviceCIDRRetryInterval = 10 * time.Minute
 
-// WatchServiceCIDRs calls changed with the ranges of all ServiceCIDRs, by name, whenever they may have changed. It ends
-// with ctx. If the API is older than Kubernetes 1.33, or the account lacks the right, it says so once, and asks rarely.
-func WatchServiceCIDRs(ctx context.Context, client kubernetes.Interface, log *slog.Logger,
-	changed func(map[string][]netip.Prefix)) {
-	store := cache.NewUndeltaStore(func(all []any) {
-		ranges := map[string][]netip.Prefix{}
-		for _, item := range all {
-			o := item.(*networkingv1.ServiceCIDR) // the reflector drops other types
-			ranges[o.Name] = ParseServiceCIDR(o)
+// WatchServiceCIDRs calls onChange with the ranges of all ServiceCIDRs, by name, whenever they may have changed. It
+// runs until ctx is canceled. If the cluster is older than Kubernetes 1.33, or RBAC forbids the watch, it logs that
+// once and retries at long intervals.
+func WatchServiceCIDRs(
+	ctx context.Context, client kubernetes.Interface, log *slog.Logger, onChange func(map[string][]netip.Prefix),
+) {
+	store := cache.NewUndeltaStore(func(items []any) {
+		rangesByName := map[string][]netip.Prefix{}
+		for _, item := range items {
+			serviceCIDR := item.(*networkingv1.ServiceCIDR) // the reflector drops other types
+			rangesByName[serviceCIDR.Name] = ParseServiceCIDR(serviceCIDR)
 		}
-		changed(ranges)
+		onChange(rangesByName)
 	}, cache.MetaNamespaceKeyFunc)
-	reflector := cache.NewReflector(newListWatch(client, NewResourceClient(client, source.ServiceCIDRKind, source.Query{})),
-		new(networkingv1.ServiceCIDR), store, 0)
+
+	listWatch := newListWatch(client, NewResourceClient(client, source.ServiceCIDRKind, source.Query{}))
+	reflector := cache.NewReflector(listWatch, new(networkingv1.ServiceCIDR), store, 0)
 	runOptionalReflector(ctx, reflector, serviceCIDRRetryInterval, func(err error) {
 		log.Info("ServiceCIDRs cannot be read, so only the ranges of --service-cidr are guarded", "error", err)
 	})

@@ -17,158 +17,182 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// reflectorStore is a cache.ReflectorStore that stores nothing. It converts every object on arrival and queues it as an edit.
+// reflectorStore is a cache.ReflectorStore that retains no objects. It converts each object as it arrives, and queues
+// the result as an edit for the Builder.
 type reflectorStore struct {
 	queue     *editQueue
 	input     source.Input
-	name      model.ObjectName // of its only object, if the Input has Names
+	name      model.ObjectName // the watched object, if the Input's objects are requested by name
 	goType    reflect.Type
-	throttled bool        // see queue.push
-	listed    atomic.Bool // at least once
+	throttled bool        // see editQueue.push
+	listed    atomic.Bool // a list has been received at least once
 }
 
-func newReflectorStore(q *editQueue, in source.Input) *reflectorStore {
+func newReflectorStore(queue *editQueue, in source.Input) *reflectorStore {
 	return &reflectorStore{
-		queue:     q,
+		queue:     queue,
 		input:     in,
 		goType:    reflect.TypeOf(in.NewObject()),
 		throttled: in.IsOneOf(source.EndpointSliceKind),
 	}
 }
 
-// convertObject takes an API object, or one that Transformer has converted.
+// convertObject converts an API object. An object that Transformer has already converted is returned unchanged.
 func (s *reflectorStore) convertObject(obj any) (source.Converted, error) {
-	if c, ok := obj.(source.Converted); ok {
-		return c, nil
+	if converted, ok := obj.(source.Converted); ok {
+		return converted, nil
 	}
 	if reflect.TypeOf(obj) != s.goType {
 		return nil, fmt.Errorf("the API gave a %T", obj)
 	}
-	o := obj.(source.Object)
-	c := s.input.Convert(o)
-	if c.Err() != nil && !c.IsUsable() && s.input.IsGatewayAPI() {
-		klog.ErrorS(c.Err(), "an object of the Gateway API is ignored", "kind", s.input.Name, "name", klog.KObj(o))
+
+	apiObj := obj.(source.Object)
+	converted := s.input.Convert(apiObj)
+	if err := converted.Err(); err != nil && !converted.IsUsable() && s.input.IsGatewayAPI() {
+		klog.ErrorS(err, "an object of the Gateway API is ignored", "kind", s.input.Name, "name", klog.KObj(apiObj))
 	}
-	return c, nil
+	return converted, nil
 }
 
 func (s *reflectorStore) Add(obj any) error { return s.Update(obj) }
 
 func (s *reflectorStore) Update(obj any) error {
-	c, err := s.convertObject(obj)
-	if err == nil {
-		s.queue.push(s.throttled, func(b *source.Batch) { s.input.Store(b, c) })
+	converted, err := s.convertObject(obj)
+	if err != nil {
+		return err
 	}
-	return err
+	s.queue.push(s.throttled, func(b *source.Batch) { s.input.Store(b, converted) })
+	return nil
 }
 
 func (s *reflectorStore) Delete(obj any) error {
 	if reflect.TypeOf(obj) != s.goType {
 		return fmt.Errorf("the API gave a %T", obj)
 	}
-	if s.input.DiffRefs != nil {
+	if s.input.DiffRefs != nil { // an object that is requested by name is replaced by a placeholder
 		return s.Replace(nil, "")
 	}
+
 	name := model.NameOf(obj.(source.Object))
 	s.queue.push(s.throttled, func(b *source.Batch) { s.input.Delete(b, name) })
 	return nil
 }
 
-// Replace processes a complete list.
-func (s *reflectorStore) Replace(list []any, _ string) (err error) {
-	all := make([]source.Converted, len(list))
+// Replace converts and queues a complete list.
+func (s *reflectorStore) Replace(list []any, _ string) error {
+	objects := make([]source.Converted, len(list))
 	for i, obj := range list {
-		if all[i], err = s.convertObject(obj); err != nil {
+		converted, err := s.convertObject(obj)
+		if err != nil {
 			return err
 		}
+		objects[i] = converted
 	}
+
 	s.listed.Store(true)
-	s.queue.push(false, func(b *source.Batch) { s.input.StoreResponse(b, s.name, all, nil) })
+	s.queue.push(unthrottled, func(b *source.Batch) { s.input.StoreResponse(b, s.name, objects, nil) })
 	return nil
 }
 
 func (s *reflectorStore) Resync() error { return nil }
 
-// Transformer makes a Reflector convert the objects of a streamed list one by one. So they are never all in memory at
-// the same time.
+// Transformer makes the reflector convert the objects of a streamed list as they arrive, so that the API objects are
+// never all in memory at once.
 func (s *reflectorStore) Transformer() cache.TransformFunc {
 	return func(obj any) (any, error) { return s.convertObject(obj) }
 }
 
-// storePlaceholder carries out source.ForbiddenFailClosed.
+// storePlaceholder implements source.ForbiddenFailClosed. It queues a placeholder for the forbidden objects, unless
+// they have been listed before.
 func (s *reflectorStore) storePlaceholder(readErr error) {
 	if !s.listed.Load() {
-		s.queue.push(false, func(b *source.Batch) { s.input.StoreResponse(b, s.name, nil, readErr) })
+		s.queue.push(unthrottled, func(b *source.Batch) { s.input.StoreResponse(b, s.name, nil, readErr) })
 	}
 }
 
-// reportForbidden carries out source.ForbiddenReport.
+// reportForbidden implements source.ForbiddenReport. It tells the Builder whether the list is forbidden.
 func (s *reflectorStore) reportForbidden(forbidden bool) {
-	s.queue.push(false, func(b *source.Batch) { s.input.SetForbidden(b, forbidden) })
+	s.queue.push(unthrottled, func(b *source.Batch) { s.input.SetForbidden(b, forbidden) })
 }
 
-// editQueue collects edits. Those that arrive while a batch is being processed form the next batch.
+// editQueue collects edits for a Builder. Edits that arrive while one batch is being applied form the next batch.
+//
+// In a large cluster, endpoints may change constantly, and a batch of many changes costs little more than a single
+// change. Their edits are therefore throttled: after an initial burst, they are applied twice a second. Waking up for
+// each event would cost as much again, so the watch is blocked until shortly before the next batch, unless the events
+// are too many to read in that time.
 type editQueue struct {
 	wake, wakeThrottled wake.Signal
-	throttleGate        chan struct{} // full while patient edits must wait to be added
+	throttleGate        chan struct{} // a semaphore; while it is held, pushing a throttled edit blocks
 
 	mu    sync.Mutex
 	edits []func(*source.Batch)
 }
 
-// In a large cluster, endpoints may change all the time, and a batch of many changes costs little more than one change.
-// So after a thousand batches in a row, patient edits wait for the next half second. Waking up for each of them would
-// cost as much again, so their events stay unread until shortly before, unless there are very many.
 const (
-	throttledBatchRate  = 2 // a second
+	// throttledBatchRate and throttledBatchBurst limit the batches of throttled edits. The rate is per second.
+	throttledBatchRate  = 2
 	throttledBatchBurst = 1000
-	readWindow          = 20 * time.Millisecond
-	minLargeBatch       = 200 // in a batch; fewer are read in a part of readWindow
+	// readWindow is how long before the next batch a blocked watch is allowed to read its pending events.
+	readWindow = 20 * time.Millisecond
+	// minLargeBatch is the number of edits from which the watch is no longer blocked. Fewer fit easily into readWindow.
+	minLargeBatch = 200
 )
+
+// unthrottled is the argument to editQueue.push for an edit that must be applied without delay.
+const unthrottled = false
 
 func newEditQueue() *editQueue {
 	return &editQueue{wake: wake.New(), wakeThrottled: wake.New(), throttleGate: make(chan struct{}, 1)}
 }
 
-// push adds an edit. A patient one may wait until its turn.
-func (q *editQueue) push(patient bool, edit func(*source.Batch)) {
+// push queues an edit. For a throttled edit, it may block until shortly before the next batch.
+func (q *editQueue) push(throttled bool, edit func(*source.Batch)) {
 	signal := q.wake
-	if patient {
+	if throttled {
 		signal = q.wakeThrottled
 		q.throttleGate <- struct{}{}
 		defer func() { <-q.throttleGate }()
 	}
+
 	q.mu.Lock()
 	q.edits = append(q.edits, edit)
 	q.mu.Unlock()
+
 	signal.Notify()
 }
 
+// drain removes and returns all queued edits.
 func (q *editQueue) drain() []func(*source.Batch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	edits := q.edits
 	q.edits = nil
 	return edits
 }
 
-// applyEdits passes the queued edits to b, in order, until ctx ends.
+// applyEdits applies the queued edits to b, in order and in batches, until ctx is canceled.
 func (q *editQueue) applyEdits(ctx context.Context, b *source.Builder) {
-	limit := rate.NewLimiter(throttledBatchRate, throttledBatchBurst)
-	for last := 0; ; {
+	limiter := rate.NewLimiter(throttledBatchRate, throttledBatchBurst)
+	var lastBatchSize int
+
+	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-q.wake:
 		case <-q.wakeThrottled:
-			turn := limit.Reserve()
-			if !q.waitForBatch(ctx, turn.Delay(), last < minLargeBatch) {
-				turn.Cancel() // or these turns would add up to minutes
+			reservation := limiter.Reserve()
+			blockWatch := lastBatchSize < minLargeBatch
+			completed := q.waitForBatch(ctx, reservation.Delay(), blockWatch)
+			if !completed {
+				reservation.Cancel() // otherwise unused reservations would add up to a delay of minutes
 			}
 		}
 
 		edits := q.drain()
-		last = len(edits)
+		lastBatchSize = len(edits)
 		b.Update(func(batch *source.Batch) {
 			for _, edit := range edits {
 				edit(batch)
@@ -177,29 +201,30 @@ func (q *editQueue) applyEdits(ctx context.Context, b *source.Builder) {
 	}
 }
 
-// waitForBatch lets patient edits come together. It returns false if it ends early, because another edit has come or ctx has
-// ended. If unread is set, further patient edits are added only at the end.
-func (q *editQueue) waitForBatch(ctx context.Context, d time.Duration, unread bool) (whole bool) {
-	if unread && d > readWindow {
+// waitForBatch waits for delay, so that throttled edits can accumulate. If blockWatch is true, it blocks them until the
+// final readWindow. It returns false if an unthrottled edit or the cancellation of ctx ends the wait early.
+func (q *editQueue) waitForBatch(ctx context.Context, delay time.Duration, blockWatch bool) (completed bool) {
+	if blockWatch && delay > readWindow {
 		q.throttleGate <- struct{}{}
-		whole = q.sleepUnlessWoken(ctx, d-readWindow)
+		completed = q.sleepUnlessWoken(ctx, delay-readWindow)
 		<-q.throttleGate
-		if !whole {
+
+		if !completed {
 			return false
 		}
-		d = readWindow
+		delay = readWindow
 	}
-	return q.sleepUnlessWoken(ctx, d)
+	return q.sleepUnlessWoken(ctx, delay)
 }
 
-// sleepUnlessWoken waits for a time. It returns false if it ends early, like rest.
-func (q *editQueue) sleepUnlessWoken(ctx context.Context, d time.Duration) (whole bool) {
+// sleepUnlessWoken sleeps for delay. It returns false early if an unthrottled edit arrives or ctx is canceled.
+func (q *editQueue) sleepUnlessWoken(ctx context.Context, delay time.Duration) (completed bool) {
 	select {
 	case <-ctx.Done():
 		return false
 	case <-q.wake:
 		return false
-	case <-time.After(d):
+	case <-time.After(delay):
 		return true
 	}
 }

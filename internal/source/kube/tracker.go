@@ -20,21 +20,21 @@ import (
 	"minato/internal/source"
 )
 
-// PolicySubject has what NetworkPolicies can ask about a pod or a namespace.
+// PolicySubject holds the properties of a pod or a namespace that NetworkPolicies can select on.
 type PolicySubject struct {
 	UID    string
 	Labels map[string]string
 	Ports  []model.Port
 }
 
-// Policy is a NetworkPolicy with the UID for its Events.
+// Policy is a converted NetworkPolicy, with the UID that Events about it need.
 type Policy struct {
 	UID string
 	model.NetworkPolicy
 }
 
-// Tracker follows all objects of a kind that no snapshot has. It is safe for concurrent use, and its values are
-// immutable.
+// Tracker watches all objects of a kind that is not part of snapshots. It is safe for concurrent use. The values that
+// it returns must not be modified.
 type Tracker[V Policy | PolicySubject] struct {
 	kind    source.Kind
 	convert func(source.Object) *V
@@ -43,7 +43,7 @@ type Tracker[V Policy | PolicySubject] struct {
 	mu             sync.Mutex
 	objects        map[model.ObjectName]*V
 	changed        map[model.ObjectName]*V
-	version        uint64        // of the last event; 0 before the first list
+	version        uint64        // resource version of the last event; 0 before the first list
 	versionChanged chan struct{} // closed and replaced when version changes
 }
 
@@ -58,34 +58,36 @@ func newTracker[V Policy | PolicySubject](k source.Kind, notify func(), convert 
 	}
 }
 
-// TrackPolicies returns a Tracker that calls notify when there are changes. That must not block.
+// TrackPolicies returns a Tracker for NetworkPolicies. It calls notify after each change; notify must not block.
 func TrackPolicies(notify func()) *Tracker[Policy] {
-	return newTracker(source.NetworkPolicyKind, notify, func(o source.Object) *Policy {
-		p, err := ConvertNetworkPolicy(o.(*networkingv1.NetworkPolicy))
+	return newTracker(source.NetworkPolicyKind, notify, func(obj source.Object) *Policy {
+		policy, err := ConvertNetworkPolicy(obj.(*networkingv1.NetworkPolicy))
 		if err != nil {
 			klog.ErrorS(err, "a NetworkPolicy isolates its pods, but grants nothing")
-			p = netpol.FailClosed(p)
+			policy = netpol.FailClosed(policy)
 		}
-		return &Policy{string(o.GetUID()), p}
+		return &Policy{UID: string(obj.GetUID()), NetworkPolicy: policy}
 	})
 }
 
-// TrackPods is TrackPolicies for pods.
+// TrackPods is like TrackPolicies, but tracks pods.
 func TrackPods(notify func()) *Tracker[PolicySubject] {
-	return newTracker(source.PodKind, notify, func(o source.Object) *PolicySubject {
-		uid := cmp.Or(o.GetAnnotations()[corev1.MirrorPodAnnotationKey], string(o.GetUID())) // as its sandbox has it
-		return &PolicySubject{uid, o.GetLabels(), ConvertPod(o.(*corev1.Pod)).Ports}
+	return newTracker(source.PodKind, notify, func(obj source.Object) *PolicySubject {
+		// The sandbox of a static pod has the UID in the mirror annotation, not that of the API object.
+		uid := cmp.Or(obj.GetAnnotations()[corev1.MirrorPodAnnotationKey], string(obj.GetUID()))
+		pod := ConvertPod(obj.(*corev1.Pod))
+		return &PolicySubject{UID: uid, Labels: obj.GetLabels(), Ports: pod.Ports}
 	})
 }
 
-// TrackNamespaces is TrackPolicies for namespaces.
+// TrackNamespaces is like TrackPolicies, but tracks namespaces.
 func TrackNamespaces(notify func()) *Tracker[PolicySubject] {
-	return newTracker(source.NamespaceKind, notify, func(o source.Object) *PolicySubject {
-		return &PolicySubject{Labels: NamespaceLabels(o.(*corev1.Namespace))}
+	return newTracker(source.NamespaceKind, notify, func(obj source.Object) *PolicySubject {
+		return &PolicySubject{Labels: NamespaceLabels(obj.(*corev1.Namespace))}
 	})
 }
 
-// HasPolicies reports whether a cluster has a NetworkPolicy.
+// HasPolicies reports whether the cluster has at least one NetworkPolicy.
 func HasPolicies(ctx context.Context, client API) (bool, error) {
 	list, err := client.NetworkingV1().NetworkPolicies("").List(ctx, metav1.ListOptions{Limit: 1})
 	if err != nil {
@@ -94,31 +96,37 @@ func HasPolicies(ctx context.Context, client API) (bool, error) {
 	return len(list.Items) > 0, nil
 }
 
-// Run watches the API until ctx ends.
+// Run lists and watches the objects until ctx is canceled.
 func (t *Tracker[V]) Run(ctx context.Context, client API) {
-	cache.NewReflectorWithOptions(newListWatch(client, NewResourceClient(client, t.kind, source.Query{})), t.kind.NewObject(),
-		trackerStore[V]{t}, cache.ReflectorOptions{Name: t.kind.Resource, Backoff: newWatchBackoff()}).RunWithContext(ctx)
+	listWatch := newListWatch(client, NewResourceClient(client, t.kind, source.Query{}))
+	opts := cache.ReflectorOptions{Name: t.kind.Resource, Backoff: newWatchBackoff()}
+	reflector := cache.NewReflectorWithOptions(listWatch, t.kind.NewObject(), trackerStore[V]{t}, opts)
+	reflector.RunWithContext(ctx)
 }
 
-// WaitForSync returns when the Tracker has all objects, and has seen the write whose version lastWrite returns.
+// WaitForSync blocks until the Tracker has read its initial list, and has reached the resource version that lastWrite
+// returns for its kind.
 func (t *Tracker[V]) WaitForSync(ctx context.Context, lastWrite func(group, resource string) uint64) error {
-	for wanted := max(lastWrite(t.kind.Group, t.kind.Resource), 1); ; {
+	minVersion := max(lastWrite(t.kind.Group, t.kind.Resource), 1)
+	for {
 		t.mu.Lock()
 		version := t.version
-		advanced := t.versionChanged
+		versionChanged := t.versionChanged
 		t.mu.Unlock()
-		if version >= wanted {
+
+		if version >= minVersion {
 			return nil
 		}
+
 		select {
-		case <-advanced:
+		case <-versionChanged:
 		case <-ctx.Done():
 			return fmt.Errorf("wait for the newest %s: %w", t.kind.Resource, context.Cause(ctx))
 		}
 	}
 }
 
-// Get returns nil if there is no such object.
+// Get returns the named object, or nil if it does not exist.
 func (t *Tracker[V]) Get(name model.ObjectName) *V {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -132,7 +140,7 @@ func (t *Tracker[V]) Len() int {
 	return len(t.objects)
 }
 
-// TakeChanges returns the objects that have changed since the last call. Deleted ones are nil.
+// TakeChanges returns the objects that have changed since the last call. A deleted object has a nil value.
 func (t *Tracker[V]) TakeChanges() (changed map[model.ObjectName]*V) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -143,15 +151,18 @@ func (t *Tracker[V]) TakeChanges() (changed map[model.ObjectName]*V) {
 	return changed
 }
 
-// setLocked records a version of an object. The mutex is held.
-func (t *Tracker[V]) setLocked(name model.ObjectName, v *V) {
-	if reflect.DeepEqual(t.objects[name], v) {
+// setLocked stores a new version of an object, or deletes the object if value is nil. t.mu must be held.
+func (t *Tracker[V]) setLocked(name model.ObjectName, value *V) {
+	if reflect.DeepEqual(t.objects[name], value) {
 		return
 	}
-	t.objects[name], t.changed[name] = v, v
-	if v == nil {
+
+	if value == nil {
 		delete(t.objects, name)
+	} else {
+		t.objects[name] = value
 	}
+	t.changed[name] = value
 	t.notify()
 }
 
@@ -178,35 +189,40 @@ func (s trackerStore[V]) Delete(obj any) error {
 
 func (s trackerStore[V]) Replace(list []any, version string) error {
 	listed := map[model.ObjectName]*V{}
-	for _, obj := range list {
-		listed[model.NameOf(obj.(source.Object))] = s.convert(obj.(source.Object))
+	for _, item := range list {
+		obj := item.(source.Object)
+		listed[model.NameOf(obj)] = s.convert(obj)
 	}
-	defer s.UpdateResourceVersion(version)
+
+	defer s.UpdateResourceVersion(version) // runs after the mutex is released
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	for name := range s.objects {
-		s.setLocked(name, listed[name])
+		s.setLocked(name, listed[name]) // deletes an object that is not in the list
 	}
-
-	for name, v := range listed {
-		s.setLocked(name, v)
+	for name, value := range listed {
+		s.setLocked(name, value)
 	}
 	return nil
 }
 
-// UpdateResourceVersion is called by the reflector after each event.
+// UpdateResourceVersion records the latest resource version, and wakes up WaitForSync. The reflector calls it after
+// each event.
 func (s trackerStore[V]) UpdateResourceVersion(version string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	number, _ := strconv.ParseUint(version, 10, 64) // the API's versions are numbers
+
+	number, _ := strconv.ParseUint(version, 10, 64) // the API server's resource versions are numbers
 	s.version = max(number, 1)
+
 	close(s.versionChanged)
 	s.versionChanged = make(chan struct{})
 }
 
-// NamespaceLabels includes the label that the API gives to every namespace.
+// NamespaceLabels returns the labels of a namespace, including kubernetes.io/metadata.name, which the API server adds
+// to every namespace.
 func NamespaceLabels(ns *corev1.Namespace) map[string]string {
 	return labels.Merge(labels.Set{corev1.LabelMetadataName: ns.Name}, ns.Labels)
 }

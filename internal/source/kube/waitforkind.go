@@ -10,13 +10,14 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// WaitForKind returns when the API has a kind of custom resources, or a while after an error. The client should come
-// from Client.
+// WaitForKind blocks until the API serves a custom resource. After an error it waits briefly and returns, so callers
+// can retry in a loop. client should come from NewClient.
 func WaitForKind(ctx context.Context, client kubernetes.Interface, kind schema.GroupVersionResource) {
 	l := &customResourceLister{client: DynamicClient(client), kind: kind, recheckInterval: defaultRecheckInterval}
-	if w, err := l.Watch(ctx, metav1.ListOptions{}); err == nil {
-		w.Stop()
-	} else {
-		_ = wake.Sleep(ctx, defaultRecheckInterval) // the caller sees whether ctx has ended
+	w, err := l.Watch(ctx, metav1.ListOptions{})
+	if err != nil {
+		_ = wake.Sleep(ctx, defaultRecheckInterval) // the caller checks whether ctx is canceled
+		return
 	}
+	w.Stop()
 }
