@@ -1,12 +1,13 @@
 //go:build linux
 
-// Package firewall lets the traffic of Services through the filter table of iptables, as kube-proxy's iptables mode
-// does. Docker and ufw set its policies to DROP, and a table of our own cannot overrule that, because every base chain
-// has to accept a packet.
+// Package firewall lets Service traffic through the filter table of iptables, as kube-proxy's iptables mode does.
+// Docker and ufw set that table's policies to DROP. A table of our own cannot override this, because a packet must be
+// accepted by every base chain.
 //
-// FORWARD accepts masqueraded connections to Services and all established ones, and INPUT accepts health check node
-// ports. Each of them jumps to a chain of ours for that, in iptables-nft and in iptables-legacy. A chain that cannot
-// drop anything gets no jump, because network plugins count rules to find out which iptables the machine uses.
+// FORWARD is made to accept masqueraded connections to Services and all established connections, and INPUT to accept
+// health check node ports. Each of the two jumps to one of our chains, in both iptables-nft and iptables-legacy. A
+// built-in chain that cannot drop anything gets no jump, because CNI plugins count rules to detect which iptables
+// variant the machine uses.
 package firewall
 
 import (
@@ -30,41 +31,48 @@ import (
 
 const filterTable = "filter"
 
-// acceptChain is a chain of ours that accepts packets, and the chain of iptables that jumps to it.
+// acceptChain describes one of our iptables chains, whose rules accept packets.
 type acceptChain struct {
-	parent, name string
-	protocol     uint8           // of all its rules; 0: any
-	matches      []xtables.Match // one for each rule
+	parent   string // the built-in chain that jumps to this one
+	name     string
+	protocol uint8           // IP protocol that all rules require; 0 means any
+	matches  []xtables.Match // each match becomes one ACCEPT rule
 }
 
-// acceptChains returns what a node with these health check node ports accepts.
-func acceptChains(ports []uint16) []acceptChain {
+// acceptChains returns the chains that a node with these health check node ports needs.
+func acceptChains(healthCheckPorts []uint16) []acceptChain {
 	input := acceptChain{parent: "INPUT", name: "MINATO-NODEPORTS", protocol: unix.IPPROTO_TCP}
-	for _, p := range ports {
-		input.matches = append(input.matches, xtables.MatchTCPPort(p))
+	for _, port := range healthCheckPorts {
+		input.matches = append(input.matches, xtables.MatchTCPPort(port))
 	}
-	return []acceptChain{input, {
+
+	forward := acceptChain{
 		parent: "FORWARD",
 		name:   "MINATO-FORWARD",
-		matches: []xtables.Match{xtables.MatchMark(rules.MasqueradeMark),
-			xtables.MatchState(xtables.StateEstablishedRelated)},
-	}}
+		matches: []xtables.Match{
+			xtables.MatchMark(rules.MasqueradeMark),
+			xtables.MatchState(xtables.StateEstablishedRelated),
+		},
+	}
+	return []acceptChain{input, forward}
 }
 
-// jumpPosition returns how many rules of a chain stay before our jump, given the chains to which they lead. It comes first,
-// but after the engines of NetworkPolicies, which must see a connection before it is accepted.
-func jumpPosition(jumps []string) (n int) {
-	for i, chain := range jumps {
-		for _, engine := range []string{"cali-", "KUBE-ROUTER-", "AZURE-NPM"} {
-			if strings.HasPrefix(chain, engine) {
-				n = i + 1
+// jumpPosition returns the index at which to insert our jump into a built-in chain, given the jump target of each of
+// its rules. Our jump comes as early as possible, but after the NetworkPolicy engines, which must see a connection
+// before it is accepted.
+func jumpPosition(targets []string) int {
+	position := 0
+	for i, target := range targets {
+		for _, enginePrefix := range []string{"cali-", "KUBE-ROUTER-", "AZURE-NPM"} {
+			if strings.HasPrefix(target, enginePrefix) {
+				position = i + 1
 			}
 		}
 	}
-	return n
+	return position
 }
 
-// Reconciler keeps the openings of one node in place. It is an apply.Publisher.
+// Reconciler keeps our iptables chains in place on one node. It implements apply.Publisher.
 type Reconciler struct {
 	ns  netns.NS
 	log *slog.Logger
@@ -73,49 +81,59 @@ type Reconciler struct {
 	nft               nftFilter
 	lastSnapshot      *model.Snapshot
 	healthCheckPorts  map[model.ServiceName]uint16
-	checkedGeneration uint32 // the generation of nf_tables at which the openings were there; 0: none
-	lastError         string // the last one that was logged
+	checkedGeneration uint32 // nf_tables generation at which the chains were last verified; 0 forces a check
+	lastError         string // the last error that was logged, to avoid repeating it
 }
 
-// New returns a Keeper. commit changes nf_tables; the data path provides it, so that it does not take the change for
-// that of another program.
+// New returns a Reconciler. It writes to nf_tables through commit, which the data path provides so that it does not
+// mistake these changes for those of another process.
 func New(ns netns.NS, commit func(*nfnl.Batch) error, log *slog.Logger) (*Reconciler, error) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return nil, err
 	}
-	return &Reconciler{ns: ns, log: log, nft: nftFilter{conn, commit}, healthCheckPorts: map[model.ServiceName]uint16{}}, nil
+
+	return &Reconciler{
+		ns:               ns,
+		log:              log,
+		nft:              nftFilter{Conn: conn, commit: commit},
+		healthCheckPorts: map[model.ServiceName]uint16{},
+	}, nil
 }
 
-// Close leaves the openings in place.
+// Close closes the netlink socket. The rules stay in place.
 func (r *Reconciler) Close() error { return r.nft.Close() }
 
-// Name names the component in the status.
+// Name returns the name of this component in status reports.
 func (r *Reconciler) Name() string { return "firewall" }
 
-// Withdraw does nothing: Publish closes the ports that are gone.
+// Withdraw does nothing, because Publish also closes the ports that were removed.
 func (r *Reconciler) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
-// Publish opens the health check node ports of next. A failure is logged and Run tries again, because most machines do
-// not need the openings.
+// Publish opens the health check node ports of next. It only logs a failure, because most machines do not need these
+// rules, and Run tries again.
 func (r *Reconciler) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	changed := r.lastSnapshot == nil
-	for _, c := range model.Diff(r.lastSnapshot, next).Services {
+	for _, change := range model.Diff(r.lastSnapshot, next).Services {
 		var port uint16
-		if c.New != nil && c.New.Proxied {
-			port = c.New.HealthCheckNodePort
+		if change.New != nil && change.New.Proxied {
+			port = change.New.HealthCheckNodePort
 		}
-		changed = changed || r.healthCheckPorts[c.Name] != port
-		delete(r.healthCheckPorts, c.Name)
-		if port != 0 {
-			r.healthCheckPorts[c.Name] = port
+		if r.healthCheckPorts[change.Name] != port {
+			changed = true
+		}
+
+		if port == 0 {
+			delete(r.healthCheckPorts, change.Name)
+		} else {
+			r.healthCheckPorts[change.Name] = port
 		}
 	}
-
 	r.lastSnapshot = next
+
 	if changed {
 		r.checkedGeneration = 0
 		r.ensureRules()
@@ -123,55 +141,87 @@ func (r *Reconciler) Publish(_ context.Context, next *model.Snapshot, _ func(mod
 	return nil
 }
 
-// Run looks at iptables every second, but for at most a hundredth of the time, because Docker and ufw may start later
-// and remove rules when they reload. It returns nil when ctx ends.
+const (
+	// checkPauseFactor makes the pause after a check of iptables this many times as long as the check, which limits
+	// checks to about 1% of the time.
+	checkPauseFactor = 100
+	// minCheckInterval and maxCheckInterval bound that pause. The maximum is the interval that kube-proxy uses.
+	minCheckInterval = time.Second
+	maxCheckInterval = 30 * time.Second
+)
+
+// Run restores missing rules until ctx is canceled, and then returns nil. It normally checks every second, because
+// Docker and ufw may start later, and remove rules when they reload.
 func (r *Reconciler) Run(ctx context.Context) error {
-	for pause := time.Second; ; {
+	pause := minCheckInterval
+	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(pause):
 		}
+
 		r.mu.Lock()
 		start := time.Now()
 		if r.lastSnapshot != nil {
 			r.ensureRules()
 		}
-		pause = min(max(time.Second, 100*time.Since(start)), maxCheckInterval)
+		elapsed := time.Since(start)
 		r.mu.Unlock()
+
+		pause = min(max(minCheckInterval, checkPauseFactor*elapsed), maxCheckInterval)
 	}
 }
 
-// maxCheckInterval is how often kube-proxy looks.
-const maxCheckInterval = 30 * time.Second
-
-// ensureRules adds what is missing. The mutex is held.
+// ensureRules adds any missing chains and rules to iptables-nft and iptables-legacy. It logs a failure, unless the
+// previous call had the same one. r.mu must be held.
 func (r *Reconciler) ensureRules() {
-	all := acceptChains(slices.Compact(slices.Sorted(maps.Values(r.healthCheckPorts))))
-	generation, err := r.nft.Generation()
-	if err == nil && generation != r.checkedGeneration {
-		if err = errors.Join(r.nft.ensureChains(nfnl.IPv4, all), r.nft.ensureChains(nfnl.IPv6, all)); err == nil {
-			r.checkedGeneration = generation
-		}
-	}
+	ports := slices.Sorted(maps.Values(r.healthCheckPorts))
+	chains := acceptChains(slices.Compact(ports))
 
+	err := r.ensureNFTRules(chains)
 	for _, ipv6 := range []bool{false, true} {
-		failed := xtables.Edit(r.ns, ipv6, filterTable, func(t *xtables.Table) bool { return ensureLegacyChains(t, all) })
-		if !errors.Is(failed, xtables.ErrBusy) {
-			err = errors.Join(err, failed)
+		legacyErr := xtables.Edit(r.ns, ipv6, filterTable, func(t *xtables.Table) bool {
+			return ensureLegacyChains(t, chains)
+		})
+		if !errors.Is(legacyErr, xtables.ErrBusy) {
+			err = errors.Join(err, legacyErr)
 		}
 	}
 
 	if err == nil {
 		r.lastError = ""
-	} else if err.Error() != r.lastError {
+		return
+	}
+	if err.Error() != r.lastError {
 		r.lastError = err.Error()
 		r.log.Warn("cannot add rules to iptables; if it drops packets, NodePorts and health checks may fail",
 			"error", err)
 	}
 }
 
-// Remove deletes the openings from a namespace.
+// ensureNFTRules adds any missing chains and rules to iptables-nft. It does nothing if the ruleset has not changed
+// since the last successful call.
+func (r *Reconciler) ensureNFTRules(chains []acceptChain) error {
+	generation, err := r.nft.Generation()
+	if err != nil || generation == r.checkedGeneration {
+		return err
+	}
+
+	err4 := r.nft.ensureChains(nfnl.IPv4, chains)
+	err6 := r.nft.ensureChains(nfnl.IPv6, chains)
+	if err := errors.Join(err4, err6); err != nil {
+		return err
+	}
+
+	r.checkedGeneration = generation
+	return nil
+}
+
+// lockTimeout is how long Remove waits for other processes that hold the lock of iptables-legacy.
+const lockTimeout = 10 * time.Second
+
+// Remove deletes our chains, and the jumps to them, from a network namespace.
 func Remove(ctx context.Context, ns netns.NS) error {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
@@ -179,21 +229,18 @@ func Remove(ctx context.Context, ns netns.NS) error {
 	}
 	defer conn.Close()
 
-	n := nftFilter{conn, conn.Commit}
-	err = errors.Join(n.removeChains(nfnl.IPv4), n.removeChains(nfnl.IPv6))
+	nft := nftFilter{Conn: conn, commit: conn.Commit}
+	err = errors.Join(nft.removeChains(nfnl.IPv4), nft.removeChains(nfnl.IPv6))
+
 	ctx, cancel := context.WithTimeout(ctx, lockTimeout)
 	defer cancel()
-
 	for _, ipv6 := range []bool{false, true} {
-		failed := xtables.Edit(ns, ipv6, filterTable, removeLegacyChains)
-		for errors.Is(failed, xtables.ErrBusy) && ctx.Err() == nil {
+		legacyErr := xtables.Edit(ns, ipv6, filterTable, removeLegacyChains)
+		for errors.Is(legacyErr, xtables.ErrBusy) && ctx.Err() == nil {
 			time.Sleep(50 * time.Millisecond)
-			failed = xtables.Edit(ns, ipv6, filterTable, removeLegacyChains)
+			legacyErr = xtables.Edit(ns, ipv6, filterTable, removeLegacyChains)
 		}
-		err = errors.Join(err, failed)
+		err = errors.Join(err, legacyErr)
 	}
 	return err
 }
-
-// lockTimeout is how long Remove waits for other programs that change iptables-legacy.
-const lockTimeout = 10 * time.Second

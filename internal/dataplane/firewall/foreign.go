@@ -12,52 +12,68 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// ListBlockingChains lists the chains of other programs that stop all forwarded packets which they do not name, and
-// have no rule about translated connections. The agent opens only iptables.
-func ListBlockingChains(ns netns.NS) (names []string, err error) {
+// ListBlockingChains returns the nftables chains of other firewalls that would block forwarded Service traffic. Such a
+// chain drops all forwarded packets by default, and has no rule about NATed connections. The agent cannot fix them,
+// because it adds rules only to iptables.
+func ListBlockingChains(ns netns.NS) ([]string, error) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
 
-	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6, unix.NFPROTO_INET} {
-		tables, err := conn.Tables(f)
+	var names []string
+	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6, unix.NFPROTO_INET} {
+		tables, err := conn.Tables(family)
 		if err != nil {
 			return nil, err
 		}
 
-		for _, t := range tables {
-			chains, err := conn.Chains(f, t.Name)
+		for _, table := range tables {
+			blocking, err := listBlockingChainsInTable(conn, family, table)
 			if err != nil {
 				return nil, err
 			}
-
-			for _, c := range chains {
-				opened := f != unix.NFPROTO_INET && t.Name == filterTable && c.Name == "FORWARD"
-				if c.Type == "" || c.Hook != nfnl.Forward || t.Dormant || opened {
-					continue
-				}
-				rules, err := conn.Rules(f, t.Name, c.Name)
-				if err != nil {
-					return nil, err
-				}
-				if (c.PolicyDrop || slices.ContainsFunc(rules, dropsEverything)) && !slices.ContainsFunc(rules, matchesConntrackStatus) {
-					names = append(names, fmt.Sprint(f, " ", t.Name, " ", c.Name))
-				}
-			}
+			names = append(names, blocking...)
 		}
 	}
 	return names, nil
 }
 
-func dropsEverything(r nfnl.Rule) bool {
-	for _, e := range r.Exprs {
+func listBlockingChainsInTable(conn *nfnl.Conn, family nfnl.Family, table nfnl.Table) ([]string, error) {
+	chains, err := conn.Chains(family, table.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	var names []string
+	for _, chain := range chains {
+		isForwardHook := chain.Type != "" && chain.Hook == nfnl.Forward
+		isIPTables := family != unix.NFPROTO_INET && table.Name == filterTable && chain.Name == "FORWARD"
+		if !isForwardHook || isIPTables || table.Dormant {
+			continue
+		}
+
+		rules, err := conn.Rules(family, table.Name, chain.Name)
+		if err != nil {
+			return nil, err
+		}
+		dropsByDefault := chain.PolicyDrop || slices.ContainsFunc(rules, dropsEverything)
+		if dropsByDefault && !slices.ContainsFunc(rules, matchesConntrackStatus) {
+			names = append(names, fmt.Sprint(family, " ", table.Name, " ", chain.Name))
+		}
+	}
+	return names, nil
+}
+
+// dropsEverything reports whether a rule drops or rejects packets without any condition.
+func dropsEverything(rule nfnl.Rule) bool {
+	for _, e := range rule.Exprs {
 		switch e.Name {
 		case "counter", "log":
 		case "immediate":
-			_, v := nfnl.DecodeData(nfnl.Attr(e.Data, unix.NFTA_IMMEDIATE_DATA))
-			return v != nil && v.Code == nfnl.Drop
+			_, verdict := nfnl.DecodeData(nfnl.Attr(e.Data, unix.NFTA_IMMEDIATE_DATA))
+			return verdict != nil && verdict.Code == nfnl.Drop
 		default:
 			return e.Name == "reject"
 		}
@@ -65,8 +81,13 @@ func dropsEverything(r nfnl.Rule) bool {
 	return false
 }
 
-func matchesConntrackStatus(r nfnl.Rule) bool {
-	return slices.ContainsFunc(r.Exprs, func(e nfnl.Expr) bool {
-		return e.Name == "ct" && nfnl.CtKey(nfnl.DecodeU32(nfnl.Attr(e.Data, unix.NFTA_CT_KEY))) == nfnl.CtStatus
+// matchesConntrackStatus reports whether a rule tests the conntrack status, as `ct status dnat accept` does.
+func matchesConntrackStatus(rule nfnl.Rule) bool {
+	return slices.ContainsFunc(rule.Exprs, func(e nfnl.Expr) bool {
+		if e.Name != "ct" {
+			return false
+		}
+		key := nfnl.DecodeU32(nfnl.Attr(e.Data, unix.NFTA_CT_KEY))
+		return nfnl.CtKey(key) == nfnl.CtStatus
 	})
 }

@@ -8,41 +8,48 @@ import (
 	"minato/internal/sys/xtables"
 )
 
-// ensureLegacyChains adds what the filter table of iptables-legacy lacks.
-func ensureLegacyChains(t *xtables.Table, all []acceptChain) (changed bool) {
-	for _, o := range all {
-		from := t.Chain(o.parent)
-		if from == nil || (!t.HasDropPolicy(from) && len(from.Rules) == 0) {
+// ensureLegacyChains adds any missing chains, rules and jumps to the filter table of iptables-legacy.
+func ensureLegacyChains(table *xtables.Table, chains []acceptChain) (changed bool) {
+	for _, want := range chains {
+		parent := table.Chain(want.parent)
+		if parent == nil {
 			continue
 		}
+		if !table.HasDropPolicy(parent) && len(parent.Rules) == 0 {
+			continue // it cannot drop anything
+		}
 
-		if c := t.AddChain(o.name); !slices.EqualFunc(c.Rules, o.matches, t.RuleHasMatch) {
-			c.Rules = nil
-			changed = true
-			for _, m := range o.matches {
-				c.Rules = append(c.Rules, t.AcceptRule(o.protocol, m))
+		chain := table.AddChain(want.name)
+		if !slices.EqualFunc(chain.Rules, want.matches, table.RuleHasMatch) {
+			chain.Rules = nil
+			for _, match := range want.matches {
+				chain.Rules = append(chain.Rules, table.AcceptRule(want.protocol, match))
 			}
+			changed = true
 		}
 
-		var jumps []string
-		for _, r := range from.Rules {
-			jumps = append(jumps, r.JumpTarget)
+		var targets []string
+		for _, rule := range parent.Rules {
+			targets = append(targets, rule.JumpTarget)
 		}
-
-		if !slices.Contains(jumps, o.name) {
-			from.Rules = slices.Insert(from.Rules, jumpPosition(jumps), t.JumpRule(o.name))
+		if !slices.Contains(targets, want.name) {
+			parent.Rules = slices.Insert(parent.Rules, jumpPosition(targets), table.JumpRule(want.name))
 			changed = true
 		}
 	}
 	return changed
 }
 
-func removeLegacyChains(t *xtables.Table) (changed bool) {
-	for _, o := range acceptChains(nil) {
-		changed = changed || t.Chain(o.name) != nil
-		t.Chains = slices.DeleteFunc(t.Chains, func(c *xtables.Chain) bool { return c.Name == o.name })
-		for _, c := range t.Chains {
-			c.Rules = slices.DeleteFunc(c.Rules, func(r xtables.Rule) bool { return r.JumpTarget == o.name })
+// removeLegacyChains deletes our chains, and the jumps to them, from the filter table of iptables-legacy.
+func removeLegacyChains(table *xtables.Table) (changed bool) {
+	for _, ours := range acceptChains(nil) {
+		if table.Chain(ours.name) != nil {
+			changed = true
+		}
+
+		table.Chains = slices.DeleteFunc(table.Chains, func(c *xtables.Chain) bool { return c.Name == ours.name })
+		for _, chain := range table.Chains {
+			chain.Rules = slices.DeleteFunc(chain.Rules, func(r xtables.Rule) bool { return r.JumpTarget == ours.name })
 		}
 	}
 	return changed

@@ -13,116 +13,135 @@ import (
 	"minato/internal/sys/xtables"
 )
 
-// nftFilter is the filter table of iptables-nft.
+// nftFilter edits the filter table of iptables-nft. It reads through Conn and writes through commit.
 type nftFilter struct {
 	*nfnl.Conn
 	commit func(*nfnl.Batch) error
 }
 
-// ensureChains adds what the table of a family lacks.
-func (n nftFilter) ensureChains(f nfnl.Family, all []acceptChain) error {
+// ensureChains adds any missing chains, rules and jumps to the filter table of one IP family, in one transaction.
+func (n nftFilter) ensureChains(family nfnl.Family, chains []acceptChain) error {
 	b := nfnl.NewBatch()
-	for _, o := range all {
-		if err := n.ensureChain(b, f, o); err != nil {
+	for _, chain := range chains {
+		if err := n.ensureChain(b, family, chain); err != nil {
 			return err
 		}
 	}
-	return n.commitBatch(f, b)
+	return n.commitBatch(family, b)
 }
 
-func (n nftFilter) commitBatch(f nfnl.Family, b *nfnl.Batch) error {
+func (n nftFilter) commitBatch(family nfnl.Family, b *nfnl.Batch) error {
 	if b.Len() == 0 {
 		return nil
 	}
 	if err := n.commit(b); err != nil {
-		return fmt.Errorf("change table %s %s of iptables-nft: %w", f, filterTable, err)
+		return fmt.Errorf("change table %s %s of iptables-nft: %w", family, filterTable, err)
 	}
 	return nil
 }
 
-func (n nftFilter) ensureChain(b *nfnl.Batch, f nfnl.Family, o acceptChain) error {
-	from, exists, err := n.Chain(f, filterTable, o.parent)
+// ensureChain adds the operations to b that write one of our chains and the jump to it, unless both are already
+// correct.
+func (n nftFilter) ensureChain(b *nfnl.Batch, family nfnl.Family, want acceptChain) error {
+	parent, exists, err := n.Chain(family, filterTable, want.parent)
 	if err != nil || !exists {
 		return err
 	}
-
-	before, err := n.Rules(f, filterTable, o.parent)
-	if err != nil || (!from.PolicyDrop && len(before) == 0) {
+	parentRules, err := n.Rules(family, filterTable, want.parent)
+	if err != nil {
 		return err
 	}
+	if !parent.PolicyDrop && len(parentRules) == 0 {
+		return nil // it cannot drop anything
+	}
 
-	have, err := n.Rules(f, filterTable, o.name)
+	currentRules, err := n.Rules(family, filterTable, want.name)
 	if err != nil {
 		return err
 	}
 
-	var jumps []string
-	for _, r := range before {
-		jumps = append(jumps, r.JumpTarget())
+	var targets []string
+	for _, rule := range parentRules {
+		targets = append(targets, rule.JumpTarget())
 	}
-
-	jumped := slices.Contains(jumps, o.name)
-	if jumped && slices.EqualFunc(have, o.matches, ruleHasMatch) {
+	hasJump := slices.Contains(targets, want.name)
+	if hasJump && slices.EqualFunc(currentRules, want.matches, ruleHasMatch) {
 		return nil
 	}
 
-	b.AddChain(nfnl.Chain{Family: f, Table: filterTable, Name: o.name})
-	b.FlushChain(f, filterTable, o.name)
-	for _, m := range o.matches {
-		r := nfnl.Rule{Family: f, Table: filterTable, Chain: o.name, Protocol: o.protocol}
-		if o.protocol != 0 {
-			r.Exprs = []nfnl.Expr{nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)),
-				nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{o.protocol})}
-		}
-		r.Exprs = append(r.Exprs, m.Expr(), nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept}))
-		b.AddRule(r)
+	writeChain(b, family, want)
+	if hasJump {
+		return nil
 	}
 
 	jump := nfnl.Rule{
-		Family: f,
+		Family: family,
 		Table:  filterTable,
-		Chain:  o.parent,
-		Exprs:  []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Jump, Chain: o.name})},
+		Chain:  want.parent,
+		Exprs:  []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Jump, Chain: want.name})},
 	}
-
-	switch at := jumpPosition(jumps); {
-	case jumped:
-	case at == 0:
+	if position := jumpPosition(targets); position == 0 {
 		b.InsertRule(jump)
-	default:
-		b.AddRuleAfter(jump, before[at-1])
+	} else {
+		b.AddRuleAfter(jump, parentRules[position-1])
 	}
 	return nil
 }
 
-// ruleHasMatch reports whether a rule has a match. After iptables-restore has written the rule again, it may have native
-// expressions instead; then it is replaced once more.
-func ruleHasMatch(r nfnl.Rule, m xtables.Match) bool {
-	return slices.ContainsFunc(r.Exprs, func(e nfnl.Expr) bool {
-		return e.Name == "match" && nfnl.DecodeString(nfnl.Attr(e.Data, unix.NFTA_MATCH_NAME)) == m.Name &&
-			bytes.Equal(nfnl.Attr(e.Data, unix.NFTA_MATCH_INFO), m.Info)
+// writeChain adds the operations to b that create one of our chains, or replace its rules.
+func writeChain(b *nfnl.Batch, family nfnl.Family, chain acceptChain) {
+	b.AddChain(nfnl.Chain{Family: family, Table: filterTable, Name: chain.name})
+	b.FlushChain(family, filterTable, chain.name)
+
+	for _, match := range chain.matches {
+		rule := nfnl.Rule{Family: family, Table: filterTable, Chain: chain.name, Protocol: chain.protocol}
+		if chain.protocol != 0 {
+			rule.Exprs = []nfnl.Expr{
+				nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)),
+				nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{chain.protocol}),
+			}
+		}
+		accept := nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept})
+		rule.Exprs = append(rule.Exprs, match.Expr(), nfnl.Counter(), accept)
+		b.AddRule(rule)
+	}
+}
+
+// ruleHasMatch reports whether a rule contains an xtables match. iptables-restore may rewrite the match as native
+// nftables expressions. The rule is then not recognized, and is replaced once more.
+func ruleHasMatch(rule nfnl.Rule, match xtables.Match) bool {
+	return slices.ContainsFunc(rule.Exprs, func(e nfnl.Expr) bool {
+		if e.Name != "match" {
+			return false
+		}
+		name := nfnl.DecodeString(nfnl.Attr(e.Data, unix.NFTA_MATCH_NAME))
+		return name == match.Name && bytes.Equal(nfnl.Attr(e.Data, unix.NFTA_MATCH_INFO), match.Info)
 	})
 }
 
-func (n nftFilter) removeChains(f nfnl.Family) error {
-	rules, err := n.Rules(f, filterTable, "")
+// removeChains deletes our chains, and the jumps to them, from the filter table of one IP family.
+func (n nftFilter) removeChains(family nfnl.Family) error {
+	rules, err := n.Rules(family, filterTable, "")
 	if err != nil {
 		return err
 	}
 
 	b := nfnl.NewBatch()
-	for _, o := range acceptChains(nil) {
-		for _, r := range rules {
-			if r.JumpTarget() == o.name {
-				b.DeleteRule(r)
+	for _, ours := range acceptChains(nil) {
+		for _, rule := range rules {
+			if rule.JumpTarget() == ours.name {
+				b.DeleteRule(rule)
 			}
 		}
-		if _, exists, err := n.Chain(f, filterTable, o.name); err != nil {
+
+		_, exists, err := n.Chain(family, filterTable, ours.name)
+		if err != nil {
 			return err
-		} else if exists {
-			b.FlushChain(f, filterTable, o.name)
-			b.DeleteChain(f, filterTable, o.name)
+		}
+		if exists {
+			b.FlushChain(family, filterTable, ours.name)
+			b.DeleteChain(family, filterTable, ours.name)
 		}
 	}
-	return n.commitBatch(f, b)
+	return n.commitBatch(family, b)
 }
