@@ -1,15 +1,14 @@
-// Package localhost serves NodePorts over TCP and UDP at 127.0.0.1 and ::1 of one node. (kube-proxy's iptables mode
-// serves them at 127.0.0.1.) It opens a socket for each port, and forwards connections and datagrams to the node's own
-// address.
+// Package localhost serves TCP and UDP NodePorts at 127.0.0.1 and ::1 of one node. (kube-proxy's iptables mode serves
+// them at 127.0.0.1.) It opens a socket for each port, and forwards connections and datagrams to the node's own
+// address. There, nftables handles them like any other connection that starts on the node.
 //
 // The kernel cannot do this by itself. A translated packet from 127.0.0.1 leaves the node only with route_localnet,
-// which also lets the LAN reach programs that listen on the loopback interface (CVE-2020-8558). A packet from ::1 never
-// leaves the node. (Kubernetes takes the same approach in KEP-6032.) nftables decides what happens to a forwarded
-// connection, as for every connection of the node itself.
+// which also lets the LAN reach processes that listen on the loopback interface (CVE-2020-8558). A packet from ::1
+// never leaves the node. Kubernetes takes the same approach in KEP-6032.
 //
-// A Server is an apply.Publisher: it opens a port after the port is programmed, and closes it before the port is
-// removed. It does not support SCTP, or addresses that --nodeport-addresses excludes. TCP connections end with the
-// process.
+// Server implements apply.Publisher: it opens a port after the port is programmed, and closes it before the port is
+// removed. It does not support SCTP, or addresses that --nodeport-addresses excludes. TCP connections do not survive
+// the exit of this process.
 package localhost
 
 import (
@@ -36,31 +35,30 @@ import (
 // Config configures a Server.
 type Config struct {
 	Netns   netns.NS
-	Sockets *handover.Set // handed over to the next process; nil: none are
+	Sockets *handover.Set // passes the listening sockets on to the next process; may be nil
 	Log     *slog.Logger
-	// UDPIdleTimeout and Sessions limit the clients of UDP; see portforward.Config.
+	// UDPIdleTimeout and MaxUDPSessions limit the sessions of UDP clients; see portforward.Config.
 	UDPIdleTimeout time.Duration
 	MaxUDPSessions int
 }
 
-// Server has the listeners of one node. Create it with New and start it with Run. Withdraw and Publish may be called
-// before and during Run.
+// Server manages the loopback listeners of one node. Create it with New and start it with Run. Withdraw and Publish may
+// be called before and during Run.
 type Server struct {
 	cfg          Config
-	targetAddrs  atomic.Pointer[[]netip.Addr]   // see targets
-	lastSnapshot atomic.Pointer[model.Snapshot] // published last
+	targetAddrs  atomic.Pointer[[]netip.Addr]   // node addresses to forward to; see findTargetAddrs
+	lastSnapshot atomic.Pointer[model.Snapshot] // passed to the last Publish
 	forwarder    *portforward.Forwarder
-	// portsClosed is closed when all ports are closed.
-	portsClosed chan struct{}
+	portsClosed  chan struct{} // closed once Run has closed all ports
 
 	mu             sync.Mutex // guards all fields below
 	closed         bool
-	retryServices  map[model.ServiceName]bool // Services to check again even if unchanged: held ones, and those with errors
+	retryServices  map[model.ServiceName]bool // held and failed Services, which are checked again even if unchanged
 	listeners      map[listenAddr]listener
 	addrsByService map[model.ServiceName][]listenAddr
 }
 
-// listenAddr is an address and port at which the node listens.
+// listenAddr is a loopback address, port and protocol on which the node listens.
 type listenAddr struct {
 	netip.AddrPort
 	protocol model.Protocol
@@ -68,85 +66,92 @@ type listenAddr struct {
 
 func (a listenAddr) String() string { return a.AddrPort.String() + "/" + a.protocol.String() }
 
+// listener is an open TCP or UDP socket, and the Service that it belongs to.
 type listener struct {
 	io.Closer
 	service model.ServiceName
 }
 
-// New returns a server without open ports.
+// New returns a Server without open ports.
 func New(cfg Config) *Server {
-	s := &Server{
+	forwarder := portforward.New(portforward.Config{
+		IdleTimeout: cfg.UDPIdleTimeout,
+		MaxSessions: cfg.MaxUDPSessions,
+		OnError: func(addr net.Addr, err error) {
+			cfg.Log.Warn("a connection to a NodePort at the loopback was not taken", "address", addr, "error", err)
+		},
+	})
+
+	return &Server{
 		cfg:            cfg,
+		forwarder:      forwarder,
+		portsClosed:    make(chan struct{}),
 		retryServices:  map[model.ServiceName]bool{},
 		listeners:      map[listenAddr]listener{},
 		addrsByService: map[model.ServiceName][]listenAddr{},
-		portsClosed:    make(chan struct{}),
 	}
-
-	s.forwarder = portforward.New(portforward.Config{
-		IdleTimeout: cfg.UDPIdleTimeout,
-		MaxSessions: cfg.MaxUDPSessions,
-		OnError: func(at net.Addr, err error) {
-			cfg.Log.Warn("a connection to a NodePort at the loopback was not taken", "address", at, "error", err)
-		},
-	})
-	return s
 }
 
-// Name names the component in the status.
+// Name returns the name of this component in status reports.
 func (s *Server) Name() string { return "localhost" }
 
-// Run keeps the ports open until ctx ends. Then it closes them and ends all connections. If the next process has taken
-// over the ports, existing connections get a minute to end by themselves.
+// Run blocks until ctx is canceled, and then closes all ports and connections. If the next process has taken over the
+// ports, existing connections get a minute to finish.
 func (s *Server) Run(ctx context.Context) error {
 	<-ctx.Done()
+
 	s.mu.Lock()
 	s.closed = true
-	for _, p := range s.listeners {
-		p.Close()
+	for _, l := range s.listeners {
+		l.Close()
 	}
 	s.mu.Unlock()
 	close(s.portsClosed)
+
 	s.forwarder.Shutdown(s.cfg.Sockets.HasSuccessor())
 	return nil
 }
 
-// Closed returns a channel that is closed when Run has closed all ports. Before that, datagrams may still come to this
-// process instead of the next one, and their answers would be lost.
+// Closed returns a channel that is closed once Run has closed all ports. Until then, datagrams may still reach this
+// process instead of the next one, and their replies would be lost.
 func (s *Server) Closed() <-chan struct{} { return s.portsClosed }
 
-// wantedAddrs returns the addresses at which the node should listen for a Service. svc is nil if the Service was deleted.
-func wantedAddrs(svc *model.Service, n *model.Node) (at []listenAddr) {
-	if svc == nil || n == nil {
+// wantedAddrs returns the addresses on which the node should listen for a Service. svc is nil if it was deleted.
+func wantedAddrs(svc *model.Service, node *model.Node) []listenAddr {
+	if svc == nil || node == nil {
 		return nil
 	}
+
+	var addrs []listenAddr
 	for _, f := range svc.Frontends {
-		if local, ok := loopbackAddr(f); ok && n.ServesNodePortsAt(local.Addr()) {
-			at = append(at, local)
+		if addr, ok := loopbackAddr(f); ok && node.ServesNodePortsAt(addr.Addr()) {
+			addrs = append(addrs, addr)
 		}
 	}
-	return at
+	return addrs
 }
 
-// loopbackAddr returns the address at which a frontend is served here, if it is of a kind that can be.
-func loopbackAddr(f model.Frontend) (at listenAddr, ok bool) {
-	local := netip.AddrFrom4([4]byte{127, 0, 0, 1})
+// loopbackAddr returns the loopback address for a frontend. ok is false unless the frontend is a TCP or UDP NodePort.
+func loopbackAddr(f model.Frontend) (addr listenAddr, ok bool) {
+	loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	if f.Addr.Addr().Is6() {
-		local = netip.IPv6Loopback()
+		loopback = netip.IPv6Loopback()
 	}
-	return listenAddr{netip.AddrPortFrom(local, f.Addr.Port()), f.Protocol},
-		f.Kind == model.NodePort && f.Protocol != model.SCTP
+
+	addr = listenAddr{AddrPort: netip.AddrPortFrom(loopback, f.Addr.Port()), protocol: f.Protocol}
+	return addr, f.Kind == model.NodePort && f.Protocol != model.SCTP
 }
 
-// servicesToCheck returns the Services to check: those that changed, those in again, and all of them if the node's addresses
-// changed.
+// servicesToCheck returns the Services that have changed or must be retried. If the node's addresses have changed, it
+// returns all Services.
 func (s *Server) servicesToCheck(next *model.Snapshot) map[model.ServiceName]bool {
 	names := maps.Clone(s.retryServices)
-	seen := s.lastSnapshot.Load()
-	for _, c := range model.Diff(seen, next).Services {
-		names[c.Name] = true
+	last := s.lastSnapshot.Load()
+	for _, change := range model.Diff(last, next).Services {
+		names[change.Name] = true
 	}
-	if seen == nil || !sameNodePortAddrs(seen.Node, next.Node) {
+
+	if last == nil || !sameNodePortAddrs(last.Node, next.Node) {
 		for svc := range next.Services() {
 			names[svc.Name] = true
 		}
@@ -154,41 +159,54 @@ func (s *Server) servicesToCheck(next *model.Snapshot) map[model.ServiceName]boo
 	return names
 }
 
+// sameNodePortAddrs reports whether two nodes have the same addresses and NodePort ranges. Either may be nil.
 func sameNodePortAddrs(a, b *model.Node) bool {
-	return a == b || (a != nil && b != nil && slices.Equal(a.Addrs, b.Addrs) &&
-		slices.Equal(a.NodePortRanges(), b.NodePortRanges()))
+	if a == b {
+		return true
+	}
+	if a == nil || b == nil {
+		return false
+	}
+	return slices.Equal(a.Addrs, b.Addrs) && slices.Equal(a.NodePortRanges(), b.NodePortRanges())
 }
 
-// Withdraw closes the ports that next no longer has.
+// Withdraw closes the ports that are not in next.
 func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err := ctx.Err(); err != nil || s.closed {
 		return err
 	}
+
 	for name := range s.servicesToCheck(next) {
-		s.closeListenersExcept(name, wantedAddrs(next.Service(name), next.Node))
+		keep := wantedAddrs(next.Service(name), next.Node)
+		s.closeListenersExcept(name, keep)
 	}
 	return nil
 }
 
+// closeListenersExcept closes the listeners of a Service whose addresses are not in keep. s.mu must be held.
 func (s *Server) closeListenersExcept(name model.ServiceName, keep []listenAddr) {
-	left := slices.DeleteFunc(s.addrsByService[name], func(at listenAddr) bool {
-		if slices.Contains(keep, at) {
-			return false
+	remaining := s.addrsByService[name][:0]
+	for _, addr := range s.addrsByService[name] {
+		if slices.Contains(keep, addr) {
+			remaining = append(remaining, addr)
+			continue
 		}
-		s.listeners[at].Close()
-		delete(s.listeners, at)
-		return true
-	})
-	s.addrsByService[name] = left
-	if len(left) == 0 {
+		s.listeners[addr].Close()
+		delete(s.listeners, addr)
+	}
+
+	if len(remaining) == 0 {
 		delete(s.addrsByService, name)
+	} else {
+		s.addrsByService[name] = remaining
 	}
 }
 
-// Publish opens the ports of next, except those of held Services. If some ports cannot be opened, it returns an error
-// and opens all others.
+// Publish opens the ports of next, except for those of held Services. If some ports cannot be opened, it still opens
+// all others, and returns an error.
 func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -196,75 +214,84 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	if err := ctx.Err(); err != nil || s.closed {
 		return err
 	}
-	if seen := s.lastSnapshot.Load(); seen == nil || seen.Node != next.Node {
-		own := s.findTargetAddrs(next.Node)
-		s.targetAddrs.Store(&own)
+
+	if last := s.lastSnapshot.Load(); last == nil || last.Node != next.Node {
+		targets := s.findTargetAddrs(next.Node)
+		s.targetAddrs.Store(&targets)
 	}
 
 	names := s.servicesToCheck(next)
 	s.lastSnapshot.Store(next)
 	s.retryServices = map[model.ServiceName]bool{}
+
 	var errs []error
 	for _, name := range slices.SortedFunc(maps.Keys(names), model.ServiceName.Compare) {
 		if held(name) {
 			s.retryServices[name] = true
 			continue
 		}
-		for _, at := range wantedAddrs(next.Service(name), next.Node) {
-			if err := s.ensureListener(ctx, name, at); err != nil {
+
+		for _, addr := range wantedAddrs(next.Service(name), next.Node) {
+			if err := s.ensureListener(ctx, name, addr); err != nil {
 				s.retryServices[name] = true
-				errs = append(errs,
-					fmt.Errorf("the NodePort of Service %s is not answered at %s, but at the node's other addresses (%w): %w", name,
-						at, apply.ErrWithdrawn, err))
+				errs = append(errs, fmt.Errorf(
+					"the NodePort of Service %s is not answered at %s, but at the node's other addresses (%w): %w",
+					name, addr, apply.ErrWithdrawn, err))
 			}
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// ensureListener listens at an address, unless it already does. It returns an error if another Service uses the address.
-func (s *Server) ensureListener(ctx context.Context, name model.ServiceName, at listenAddr) error {
-	if p, ok := s.listeners[at]; ok {
-		if p.service != name {
-			return fmt.Errorf("the Service %s has it", p.service)
+// ensureListener listens on addr for a Service, unless it already does. It returns an error if another Service uses the
+// address. s.mu must be held.
+func (s *Server) ensureListener(ctx context.Context, name model.ServiceName, addr listenAddr) error {
+	if existing, ok := s.listeners[addr]; ok {
+		if existing.service != name {
+			return fmt.Errorf("the Service %s has it", existing.service)
 		}
 		return nil
 	}
 
-	open := s.listenTCP
-	if at.protocol == model.UDP {
-		open = s.listenUDP
+	listen := s.listenTCP
+	if addr.protocol == model.UDP {
+		listen = s.listenUDP
 	}
-
-	c, err := open(ctx, &portDialer{server: s, service: name, addr: at})
+	socket, err := listen(ctx, &portDialer{server: s, service: name, addr: addr})
 	if err != nil {
 		return err
 	}
 
-	s.listeners[at] = listener{c, name}
-	s.addrsByService[name] = append(s.addrsByService[name], at)
+	s.listeners[addr] = listener{Closer: socket, service: name}
+	s.addrsByService[name] = append(s.addrsByService[name], addr)
 	return nil
 }
 
-func (s *Server) listenTCP(ctx context.Context, to *portDialer) (io.Closer, error) {
-	at := to.addr.AddrPort
-	l, err := s.cfg.Sockets.Listener("localhost/"+s.cfg.Netns.String()+"/"+at.String(), func() (net.Listener, error) {
-		return s.cfg.Netns.Listen(ctx, "tcp", at.String())
-	})
-	if err == nil {
-		s.forwarder.ServeTCP(l, to.dial)
-	}
-	return l, err
-}
-
-func (s *Server) listenUDP(ctx context.Context, to *portDialer) (io.Closer, error) {
-	at := to.addr.AddrPort
-	name := "localhost/" + s.cfg.Netns.String() + "/" + at.String() + "/udp"
-	c, err := s.cfg.Sockets.PacketConn(name, func() (net.PacketConn, error) {
-		return s.cfg.Netns.ListenPacket(ctx, "udp", at.String())
+// listenTCP opens or inherits the TCP socket for dialer's address, and forwards its connections through dialer.
+func (s *Server) listenTCP(ctx context.Context, dialer *portDialer) (io.Closer, error) {
+	addr := dialer.addr.AddrPort.String()
+	socketName := "localhost/" + s.cfg.Netns.String() + "/" + addr
+	l, err := s.cfg.Sockets.Listener(socketName, func() (net.Listener, error) {
+		return s.cfg.Netns.Listen(ctx, "tcp", addr)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return s.forwarder.ServeUDP(c, to.dial), nil
+
+	s.forwarder.ServeTCP(l, dialer.dial)
+	return l, nil
+}
+
+// listenUDP opens or inherits the UDP socket for dialer's address, and forwards its datagrams through dialer.
+func (s *Server) listenUDP(ctx context.Context, dialer *portDialer) (io.Closer, error) {
+	addr := dialer.addr.AddrPort.String()
+	socketName := "localhost/" + s.cfg.Netns.String() + "/" + addr + "/udp"
+	conn, err := s.cfg.Sockets.PacketConn(socketName, func() (net.PacketConn, error) {
+		return s.cfg.Netns.ListenPacket(ctx, "udp", addr)
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	return s.forwarder.ServeUDP(conn, dialer.dial), nil
 }

@@ -13,72 +13,93 @@ import (
 	"minato/internal/sys/portforward"
 )
 
-// portDialer leads the clients of one port on. It is safe for concurrent use.
+// portDialer opens the upstream connections for the clients of one loopback port. It is safe for concurrent use.
 type portDialer struct {
 	server      *Server
 	service     model.ServiceName
 	addr        listenAddr
-	lastBackend atomic.Pointer[netip.AddrPort] // the backend that was chosen last
+	lastBackend atomic.Pointer[netip.AddrPort] // for session affinity
 }
 
-func (r *portDialer) dial(ctx context.Context) (net.Conn, error) {
-	to, ok := r.chooseTarget()
+func (d *portDialer) dial(ctx context.Context) (net.Conn, error) {
+	target, ok := d.chooseTarget()
 	if !ok {
 		return nil, portforward.ErrNoTarget
 	}
-	return r.server.cfg.Netns.DialContext(ctx, r.addr.protocol.String(), to.String())
+	return d.server.cfg.Netns.DialContext(ctx, d.addr.protocol.String(), target.String())
 }
 
-// chooseTarget returns the same port of the node's own address. There, nftables decides whether the connection is forwarded.
-// If only the loopback serves the NodePort, the target is a backend.
-func (r *portDialer) chooseTarget() (to netip.AddrPort, ok bool) {
-	snapshot := r.server.lastSnapshot.Load()
-	svc := snapshot.Service(r.service)
+// chooseTarget returns the address to dial. Normally that is the same port at one of the node's own addresses, where
+// nftables handles the connection. If the NodePort is served only on loopback, it is a backend.
+func (d *portDialer) chooseTarget() (netip.AddrPort, bool) {
+	snapshot := d.server.lastSnapshot.Load()
+	svc := snapshot.Service(d.service)
 
-	for _, own := range *r.server.targetAddrs.Load() {
-		at := netip.AddrPortFrom(own, r.addr.Port())
-		shadowed := svc != nil && svc.IsNodePortShadowed(at, r.addr.protocol)
-		if own.Is6() == r.addr.Addr().Is6() && !shadowed {
-			return at, true
+	for _, nodeAddr := range *d.server.targetAddrs.Load() {
+		target := netip.AddrPortFrom(nodeAddr, d.addr.Port())
+		shadowed := svc != nil && svc.IsNodePortShadowed(target, d.addr.protocol)
+		if nodeAddr.Is6() == d.addr.Addr().Is6() && !shadowed {
+			return target, true
 		}
 	}
 
 	if svc == nil {
-		return to, false
+		return netip.AddrPort{}, false
 	}
-
 	for _, f := range svc.Frontends {
-		if at, ok := loopbackAddr(f); ok && at == r.addr {
-			return r.chooseBackend(model.Select(svc, f, snapshot.Node, model.Inside).Backends, svc.SessionAffinity > 0)
+		if addr, ok := loopbackAddr(f); ok && addr == d.addr {
+			selection := model.Select(svc, f, snapshot.Node, model.Inside)
+			return d.chooseBackend(selection.Backends, svc.SessionAffinity > 0)
 		}
 	}
-	return to, false
+	return netip.AddrPort{}, false
 }
 
-// chooseBackend returns one of the backends. All clients have the same address, so session affinity keeps them all at one.
-func (r *portDialer) chooseBackend(all []*model.Backend, affinity bool) (to netip.AddrPort, ok bool) {
-	if last := r.lastBackend.Load(); affinity && last != nil &&
-		slices.ContainsFunc(all, func(b *model.Backend) bool { return b.Addr == *last }) {
-		return *last, true
+// chooseBackend returns a random backend, or with session affinity the previous one if it still exists. All clients
+// have the same source address, so one remembered backend is enough.
+func (d *portDialer) chooseBackend(backends []*model.Backend, hasAffinity bool) (netip.AddrPort, bool) {
+	last := d.lastBackend.Load()
+	if hasAffinity && last != nil {
+		for _, backend := range backends {
+			if backend.Addr == *last {
+				return *last, true
+			}
+		}
 	}
-	if len(all) > 0 {
-		to = all[rand.IntN(len(all))].Addr
-		r.lastBackend.Store(&to)
+	if len(backends) == 0 {
+		return netip.AddrPort{}, false
 	}
-	return to, to.IsValid()
+
+	chosen := backends[rand.IntN(len(backends))].Addr
+	d.lastBackend.Store(&chosen)
+	return chosen, chosen.IsValid()
 }
 
-// findTargetAddrs returns the addresses at which nftables serves the NodePorts of a node, the best ones first. On a cluster of
-// others, the Node may have no address, or one that no link has.
-func (s *Server) findTargetAddrs(n *model.Node) []netip.Addr {
-	if n == nil {
+// findTargetAddrs returns the addresses at which nftables serves the node's NodePorts, in order of preference.
+func (s *Server) findTargetAddrs(node *model.Node) []netip.Addr {
+	if node == nil {
 		return nil
 	}
-	all := slices.Clone(n.Addrs)
-	var own []netip.Addr
-	if n.Proxy != nil && s.cfg.Netns.Do(func() (err error) { own, err = netns.HostAddrs(); return err }) == nil {
-		all = slices.DeleteFunc(append(all, own...),
-			func(a netip.Addr) bool { return !a.IsGlobalUnicast() || !slices.Contains(own, a) })
+	addrs := slices.Clone(node.Addrs)
+
+	// In a cluster that minato did not create, the Node may list no address, or one that is on no interface.
+	if node.Proxy != nil {
+		if hostAddrs, err := s.readHostAddrs(); err == nil {
+			addrs = append(addrs, hostAddrs...)
+			addrs = slices.DeleteFunc(addrs, func(addr netip.Addr) bool {
+				return !addr.IsGlobalUnicast() || !slices.Contains(hostAddrs, addr)
+			})
+		}
 	}
-	return slices.DeleteFunc(all, func(a netip.Addr) bool { return !n.ServesNodePortsAt(a) })
+
+	return slices.DeleteFunc(addrs, func(addr netip.Addr) bool { return !node.ServesNodePortsAt(addr) })
+}
+
+// readHostAddrs calls netns.HostAddrs in the node's network namespace.
+func (s *Server) readHostAddrs() (addrs []netip.Addr, err error) {
+	err = s.cfg.Netns.Do(func() (err error) {
+		addrs, err = netns.HostAddrs()
+		return err
+	})
+	return addrs, err
 }
