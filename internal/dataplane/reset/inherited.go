@@ -19,58 +19,61 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// InheritedTableName is the name of the tables of Inherited, one for each IP family. They have no rules, and exist only
-// while they have connections.
+// InheritedTableName is the name of the nftables tables of InheritedConns, one for each IP family. They have no rules,
+// and exist only while they hold connections.
 const InheritedTableName = "minato-inherited"
 
-// setInherited maps the direction from the backend to the client to the id of the flow.
+// setInherited is the map from a connection's backend-to-client direction to the ID of its conntrack flow.
 const setInherited = "connections"
 
-// pruneInterval is how often Inherited looks whether its connections are still open.
+// pruneInterval is how often InheritedConns checks whether its connections are still open.
 const pruneInterval = time.Minute
 
-// InheritedConns remembers the TCP connections that a deleted Service has left at the ClusterIP of a new one. It keeps
-// them in nftables, which outlives the process and ends with conntrack. Its methods may be called from any goroutine.
+// InheritedConns remembers the TCP connections of a deleted Service whose ClusterIP now belongs to a new Service. It
+// stores them in nftables, so that they survive a restart of the process, but not a reboot, just like conntrack. Its
+// methods are safe for concurrent use.
 type InheritedConns struct {
 	ns        netns.NS
 	dataplane Dataplane
 
-	writeMu sync.Mutex // held during transactions, for which Has must not wait
-	mu      sync.Mutex
-	flows   map[direction]uint32
+	writeMu sync.Mutex           // serializes updates; separate from mu so that Has does not wait for a transaction
+	mu      sync.Mutex           // guards flows
+	flows   map[direction]uint32 // conntrack flow IDs, by backend-to-client direction
 }
 
-// OpenInherited reads what earlier processes have recorded. The result is usable even after an error.
+// OpenInherited loads the connections that earlier processes have recorded. The result is usable even after an error.
 func OpenInherited(ns netns.NS, dataplane Dataplane) (*InheritedConns, error) {
-	in := &InheritedConns{ns: ns, dataplane: dataplane, flows: map[direction]uint32{}}
+	inherited := &InheritedConns{ns: ns, dataplane: dataplane, flows: map[direction]uint32{}}
 	conn, err := nfnl.Open(ns)
 	if err != nil {
-		return in, err
+		return inherited, err
 	}
 	defer conn.Close()
 
-	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
-		err := conn.Elements(f, InheritedTableName, setInherited, func() {}, func(e nfnl.Element) {
-			in.flows[decodeDirection(e.Key)] = nfnl.DecodeU32(e.Data)
+	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
+		err := conn.Elements(family, InheritedTableName, setInherited, func() {}, func(e nfnl.Element) {
+			inherited.flows[decodeDirection(e.Key)] = nfnl.DecodeU32(e.Data)
 		})
 		if err != nil && !errors.Is(err, unix.ENOENT) {
-			return in, err
+			return inherited, err
 		}
 	}
-	return in, nil
+	return inherited, nil
 }
 
-// Has reports whether a connection was added. If its ID is unknown, as in `minato flows`, the addresses decide.
-func (in *InheritedConns) Has(c model.Connection) bool {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	id, ok := in.flows[fromBackend(c)]
+// Has reports whether a connection is recorded. If its ID is unknown, as in `minato flows`, only the addresses are
+// compared.
+func (ic *InheritedConns) Has(c model.Connection) bool {
+	ic.mu.Lock()
+	defer ic.mu.Unlock()
+
+	id, ok := ic.flows[fromBackend(c)]
 	return ok && c.Protocol == model.TCP && (c.ID == id || c.ID == 0)
 }
 
-// Add records connections.
-func (in *InheritedConns) Add(connections []model.Connection) error {
-	return in.updateFlows(func(flows map[direction]uint32) error {
+// Add records connections, in memory and in nftables.
+func (ic *InheritedConns) Add(connections []model.Connection) error {
+	return ic.updateFlows(func(flows map[direction]uint32) error {
 		for _, c := range connections {
 			flows[fromBackend(c)] = c.ID
 		}
@@ -78,92 +81,100 @@ func (in *InheritedConns) Add(connections []model.Connection) error {
 	})
 }
 
-// Run calls Prune from time to time until ctx ends, and then returns nil.
-func (in *InheritedConns) Run(ctx context.Context) error {
-	for wake.Sleep(ctx, pruneInterval) == nil {
-		_ = in.Prune() // the next call tries again, and a stale element matches no other flow
+// Run calls Prune periodically until ctx is canceled, and then returns nil.
+func (ic *InheritedConns) Run(ctx context.Context) error {
+	for {
+		if err := wake.Sleep(ctx, pruneInterval); err != nil {
+			return nil
+		}
+		_ = ic.Prune() // the next call tries again, and a stale element matches no other flow
 	}
-	return nil
 }
 
-// Prune forgets the connections that have ended.
-func (in *InheritedConns) Prune() error {
-	return in.updateFlows(func(flows map[direction]uint32) error {
+// Prune forgets the connections that are no longer open.
+func (ic *InheritedConns) Prune() error {
+	return ic.updateFlows(func(flows map[direction]uint32) error {
 		if len(flows) == 0 {
 			return nil
 		}
 
-		conn, err := nfnl.Open(in.ns)
+		conn, err := nfnl.Open(ic.ns)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
 
-		for d, id := range flows {
-			flow, err := conn.FlowOfReply(unix.IPPROTO_TCP, d.from, d.to)
-			if err != nil && !errors.Is(err, unix.ENOENT) {
+		for reply, id := range flows {
+			flow, err := conn.FlowOfReply(unix.IPPROTO_TCP, reply.from, reply.to)
+			missing := errors.Is(err, unix.ENOENT)
+			if err != nil && !missing {
 				return err
 			}
-			if err != nil || flow.ID != id || nfnl.IsClosedState(flow.State) {
-				delete(flows, d)
+			if missing || flow.ID != id || nfnl.IsClosedState(flow.State) {
+				delete(flows, reply)
 			}
 		}
 		return nil
 	})
 }
 
-// updateFlows lets edit change a copy of the flows, and then replaces the tables in one transaction.
-func (in *InheritedConns) updateFlows(edit func(map[direction]uint32) error) error {
-	in.writeMu.Lock()
-	defer in.writeMu.Unlock()
+// updateFlows calls edit on a copy of the flows. If edit changed the copy, it replaces the tables in one transaction.
+func (ic *InheritedConns) updateFlows(edit func(map[direction]uint32) error) error {
+	ic.writeMu.Lock()
+	defer ic.writeMu.Unlock()
 
-	flows := maps.Clone(in.flows)
-	if err := edit(flows); err != nil || maps.Equal(flows, in.flows) {
+	flows := maps.Clone(ic.flows)
+	if err := edit(flows); err != nil {
 		return err
 	}
-	if err := in.dataplane.Commit(newReplaceBatch(in.flows, flows)); err != nil {
+	if maps.Equal(flows, ic.flows) {
+		return nil
+	}
+
+	if err := ic.dataplane.Commit(newReplaceBatch(ic.flows, flows)); err != nil {
 		return fmt.Errorf("write the table %s: %w", InheritedTableName, err)
 	}
 
-	in.mu.Lock()
-	defer in.mu.Unlock()
-
-	in.flows = flows
+	ic.mu.Lock()
+	defer ic.mu.Unlock()
+	ic.flows = flows
 	return nil
 }
 
+// newReplaceBatch returns the transaction that replaces the flows in the tables, from before to after. An IP family
+// without flows is left without a table.
 func newReplaceBatch(before, after map[direction]uint32) *nfnl.Batch {
-	elements := map[nfnl.Family][]nfnl.Element{}
+	elementsByFamily := map[nfnl.Family][]nfnl.Element{}
 	for d := range before {
-		elements[d.family()] = nil
+		elementsByFamily[d.family()] = nil
 	}
-
 	for d, id := range after {
 		e := nfnl.Element{Key: d.encodeKey(), Data: binary.BigEndian.AppendUint32(nil, id)}
-		elements[d.family()] = append(elements[d.family()], e)
+		elementsByFamily[d.family()] = append(elementsByFamily[d.family()], e)
 	}
 
 	b := nfnl.NewBatch()
-	for f, some := range elements {
-		table := nfnl.Table{Family: f, Name: InheritedTableName, Comment: "connections of deleted Services"}
+	for family, elements := range elementsByFamily {
+		table := nfnl.Table{Family: family, Name: InheritedTableName, Comment: "connections of deleted Services"}
 		b.AddTable(table) // deleting a missing table would fail
-		b.DeleteTable(f, InheritedTableName)
-		if len(some) == 0 {
+		b.DeleteTable(family, InheritedTableName)
+		if len(elements) == 0 {
 			continue
 		}
 
-		set := directionSet(f, InheritedTableName, setInherited)
+		set := directionSet(family, InheritedTableName, setInherited)
 		set.Flags = nfnl.Map
 		set.DataType = nfnl.TypeMark
 		set.DataLen = 4
+
 		b.AddTable(table)
 		b.AddSet(set)
-		b.AddElements(f, InheritedTableName, setInherited, some...)
+		b.AddElements(family, InheritedTableName, setInherited, elements...)
 	}
 	return b
 }
 
-// RemoveInherited deletes the tables of Inherited, if there are any.
+// RemoveInherited deletes the tables of InheritedConns, if they exist.
 func RemoveInherited(ns netns.NS, dataplane Dataplane) error {
 	return nfnl.RemoveTables(ns, InheritedTableName, dataplane.Commit)
 }

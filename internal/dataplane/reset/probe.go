@@ -15,25 +15,29 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// probeSeqAck are the sequence and the acknowledgment number of every probe. The rules recognize a probe by them,
-// because CNI plugins use the bits of the packet mark.
+// probeSeqAck holds the eight bytes that every probe has as its sequence and acknowledgment numbers. The rules
+// recognize probes by these numbers instead of a packet mark, because CNI plugins use the mark's bits.
 const probeSeqAck = "minato-r"
 
-// errFirewall is the failure of a probe that netfilter has dropped. Such a firewall also drops the reset.
+// errFirewall reports that netfilter has dropped a probe. Such a firewall also drops the reset.
 var errFirewall = errors.New("the node's firewall drops the probes; accept untracked TCP packets in its OUTPUT chain")
 
-// sendProbes sends one probe to both ends of each connection, and records the clients whose probe has left.
-//
-// Linux's conntrack, on a router or on the backend's node, takes most ACKs with wrong numbers for invalid. But it lets
-// a repeated SYN or SYN-ACK pass. Other firewalls may do the opposite, so clients get both kinds in turn.
+// sendProbes sends one probe to the client and one to the backend of each connection. It records in b.probed the
+// connections whose client probe has left the node.
 func (b *resetBatch) sendProbes(ns netns.NS) error {
-	toClient := []uint8{nfnl.SYN | nfnl.ACK, nfnl.ACK}[b.round%2]
+	// Linux conntrack, on a router or on the backend's node, treats most ACKs with wrong numbers as invalid, but lets a
+	// repeated SYN or SYN-ACK pass. Other firewalls may do the opposite, so clients get both kinds in turn.
+	var clientFlags uint8 = nfnl.ACK
+	if b.round%2 == 0 {
+		clientFlags = nfnl.SYN | nfnl.ACK
+	}
+
 	return ns.Do(func() error {
 		sockets := rawSockets{}
 		defer sockets.closeAll()
 
 		for _, c := range b.connections {
-			err := sockets.sendProbe(c.Frontend, c.Client, toClient)
+			err := sockets.sendProbe(c.Frontend, c.Client, clientFlags)
 			if err != nil && !errors.Is(err, errFirewall) {
 				return err
 			}
@@ -54,20 +58,21 @@ func (b *resetBatch) sendProbes(ns netns.NS) error {
 	})
 }
 
-// CheckProbePermissions returns an error if this process may not send probes.
+// CheckProbePermissions returns an error if this process cannot open the raw socket that probes need.
 func CheckProbePermissions(ns netns.NS) error {
 	sockets := rawSockets{}
 	defer sockets.closeAll()
 	return ns.Do(func() error { return sockets.ensureOpen(unix.AF_INET) })
 }
 
-// rawSockets has a socket for each address family that was needed.
+// rawSockets maps an address family to the file descriptor of a raw socket. Sockets are opened on demand.
 type rawSockets map[int]int
 
 func (s rawSockets) ensureOpen(family int) error {
 	if _, open := s[family]; open {
 		return nil
 	}
+
 	fd, err := unix.Socket(family, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
 	if err != nil {
 		return fmt.Errorf("open a raw socket, which needs the capability NET_RAW: %w", err)
@@ -83,13 +88,15 @@ func (s rawSockets) closeAll() {
 	clear(s)
 }
 
-// sendProbe fails without a socket, or with errFirewall. It is normal that a dead peer cannot be reached.
+// sendProbe sends one probe. It returns an error only if no socket can be opened, or errFirewall if netfilter drops the
+// probe. Other errors are ignored, because a dead peer is expected to be unreachable.
 func (s rawSockets) sendProbe(from, to netip.AddrPort, flags uint8) error {
 	family, addr := netns.Sockaddr(netip.AddrPortFrom(to.Addr(), 0))
 	for range 2 {
 		if err := s.ensureOpen(family); err != nil {
 			return err
 		}
+
 		err := unix.Sendto(s[family], buildProbePacket(from, to, flags), 0, addr)
 		if errors.Is(err, unix.EPERM) {
 			return errFirewall
@@ -97,31 +104,50 @@ func (s rawSockets) sendProbe(from, to netip.AddrPort, flags uint8) error {
 		if !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.ENOBUFS) {
 			break
 		}
-		s.closeAll() // packets that wait for the ARP reply of a dead node have filled its buffer
+
+		// Packets that wait for the ARP reply of a dead node have filled the send buffer. Retry with a new socket.
+		s.closeAll()
 	}
 	return nil
 }
 
-// buildProbePacket returns a probe with its IP header. The kernel adds the checksum of IPv4.
+// buildProbePacket returns a TCP probe, including its IP header. The kernel fills in the IPv4 header checksum.
 func buildProbePacket(from, to netip.AddrPort, flags uint8) []byte {
-	const length, window, hops = 20, 1024, 64
+	const (
+		ipv4HeaderLen = 20
+		tcpHeaderLen  = 20
+		dataOffset    = tcpHeaderLen / 4 << 4 // in 32-bit words, in the upper four bits
+		window        = 1024
+		hopLimit      = 64
+	)
+
+	// The IP header, up to the addresses.
+	ipHeader := []byte{0x45, 0, 0, ipv4HeaderLen + tcpHeaderLen, 0, 0, 0, 0, hopLimit, unix.IPPROTO_TCP, 0, 0}
+	if to.Addr().Is6() {
+		ipHeader = []byte{0x60, 0, 0, 0, 0, tcpHeaderLen, unix.IPPROTO_TCP, hopLimit}
+	}
 	addrs := slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice())
-	tcp := slices.Concat(bigEndian(from.Port(), to.Port()), []byte(probeSeqAck), []byte{length / 4 << 4, flags},
-		bigEndian(window))
-	sum := uint32(unix.IPPROTO_TCP + length)
-	for word := range slices.Chunk(slices.Concat(addrs, tcp), 2) {
+
+	// The TCP header, up to the checksum.
+	ports := bigEndian(from.Port(), to.Port())
+	tcpHeader := slices.Concat(ports, []byte(probeSeqAck), []byte{dataOffset, flags}, bigEndian(window))
+
+	// The checksum also covers a pseudo-header with the addresses, the protocol and the length.
+	sum := uint32(unix.IPPROTO_TCP + tcpHeaderLen)
+	for word := range slices.Chunk(slices.Concat(addrs, tcpHeader), 2) {
 		sum += uint32(binary.BigEndian.Uint16(word))
 	}
-	ip := []byte{0x45, 0, 0, 20 + length, 0, 0, 0, 0, hops, unix.IPPROTO_TCP, 0, 0}
-	if to.Addr().Is6() {
-		ip = []byte{0x60, 0, 0, 0, 0, length, unix.IPPROTO_TCP, hops}
-	}
-	return slices.Concat(ip, addrs, tcp, bigEndian(^uint16((sum-1)%0xffff+1), 0))
+	checksum := ^uint16((sum-1)%0xffff + 1) // fold the carries into 16 bits, then invert
+
+	const urgentPointer = 0
+	return slices.Concat(ipHeader, addrs, tcpHeader, bigEndian(checksum, urgentPointer))
 }
 
-func bigEndian(words ...uint16) (b []byte) {
-	for _, w := range words {
-		b = binary.BigEndian.AppendUint16(b, w)
+// bigEndian encodes 16-bit words in network byte order.
+func bigEndian(words ...uint16) []byte {
+	var b []byte
+	for _, word := range words {
+		b = binary.BigEndian.AppendUint16(b, word)
 	}
 	return b
 }

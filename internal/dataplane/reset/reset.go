@@ -1,8 +1,8 @@
 //go:build linux
 
-// Package reset ends connections that the node has translated, so that both of their ends notice at once.
+// Package reset closes connections that the node has translated, so that both peers notice immediately.
 //
-// A TCP reset needs the exact sequence number, which conntrack does not reveal. So the node asks for it:
+// A TCP reset needs the exact sequence number, which conntrack does not reveal. So the node gets it from each peer:
 //
 //	client                        node                        backend
 //	   │                  deletes the flow                       │
@@ -10,12 +10,13 @@
 //	   ├─ ACK with its numbers ───►││◄── ACK with its numbers ───┤
 //	   │◄───────────────── RST ────┤├─── RST ───────────────────►│
 //
-// A probe has wrong numbers, which TCP corrects with an ACK (RFC 9293, RFC 5961). A rule rejects that ACK, and the
-// kernel makes a valid reset from it. This needs no living endpoint, and works whatever nf_conntrack_tcp_loose says.
-// The rule also records who has answered, and only these connections are reported as ended.
+// A probe has wrong sequence numbers, which the peer corrects with an ACK (RFC 9293, RFC 5961). A rule rejects that
+// ACK, and the kernel builds a valid reset from it. This works even if the endpoint is dead, and regardless of
+// nf_conntrack_tcp_loose. The rules also record which peers have answered, and only those connections are reported as
+// closed.
 //
-// The rules are in a table of their own, which exists only for some seconds. So packets usually pass none of them.
-// Flows of UDP and SCTP, and unanswered ones of TCP, are only deleted: their next packet gets a new backend.
+// The rules are in a table of their own, which exists only for a few seconds, so packets usually pass none of them.
+// UDP and SCTP flows, and unanswered TCP flows, are only deleted: their next packet goes to a new backend.
 package reset
 
 import (
@@ -36,49 +37,55 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Dataplane has the rules for Services; *kernel.Applier is the real one.
+// Dataplane gives access to the nftables rules of the Services. *kernel.Applier implements it.
 type Dataplane interface {
 	Commit(*nfnl.Batch) error
 	HasFrontend(nftables.Key) bool
 }
 
-// Config is what a Resetter works with.
+// Config configures a Resetter.
 type Config struct {
-	Netns         netns.NS
-	Dataplane     Dataplane
-	Excluded      map[model.ServiceName]bool // Services that the node itself answers
-	ReportProblem func(problem string)       // says why clients that only wait cannot be reset; empty when they can again
+	Netns     netns.NS
+	Dataplane Dataplane
+	Excluded  map[model.ServiceName]bool // Services that the node itself serves
+	// ReportProblem is called with the reason why idle clients cannot be reset, or with an empty string if they can.
+	ReportProblem func(problem string)
 }
 
-// Resetter is the drainer.ConnTable of a node's conntrack. Its methods may be called from any goroutine.
+// Resetter lists and closes the connections in a node's conntrack table. It implements drainer.ConnTable. Its methods
+// are safe for concurrent use.
 type Resetter struct {
 	cfg        Config
 	batchAdded wake.Signal
 
 	mu      sync.Mutex
-	batches []*resetBatch // the oldest first; the table exists while there are any
+	batches []*resetBatch // oldest first; the nftables table exists while there are any
 }
 
-// resetBatch is the connections of one transaction. End hands it over to Run.
+// resetBatch tracks the connections whose resets were set up in one transaction. CloseConnections runs its first round,
+// and Run all later ones.
 type resetBatch struct {
 	connections []model.Connection
-	unconfirmed []model.Connection        // those whose clients have not answered yet
-	probed      map[model.Connection]bool // a probe for the client has passed the node's firewall
-	probeErr    error                     // of the last probes
-	round       int
+	unconfirmed []model.Connection        // connections whose client has not answered yet
+	probed      map[model.Connection]bool // connections whose client probe has passed the node's firewall
+	probeErr    error                     // result of the last sendProbes
+	round       int                       // number of completed rounds
 	done        func([]model.Connection, error)
 }
 
 const (
-	roundInterval = 600 * time.Millisecond // Linux corrects a peer at most twice a second
-	probeRounds   = 5                      // rounds with probes
-	totalRounds   = 16                     // in which the rules stay, for late answers and retransmissions
+	// roundInterval is the time between two rounds. Linux answers a wrong ACK at most twice a second.
+	roundInterval = 600 * time.Millisecond
+	// probeRounds is the number of rounds that send probes.
+	probeRounds = 5
+	// totalRounds is the number of rounds for which the rules stay, to catch late answers and retransmissions.
+	totalRounds = 16
 )
 
-// New returns a Resetter. Without Run, it sends each probe only once, and misses late answers.
+// New returns a Resetter. Unless Run is called, it sends each probe only once, and misses late answers.
 func New(cfg Config) *Resetter { return &Resetter{cfg: cfg, batchAdded: wake.New()} }
 
-// List calls yield for each open connection through one of the Services.
+// List calls yield for each open connection to one of the Services, except for Config.Excluded.
 func (r *Resetter) List(services map[model.ServiceName]*model.Service, node *model.Node,
 	yield func(model.Connection)) error {
 	services = maps.Clone(services)
@@ -88,32 +95,60 @@ func (r *Resetter) List(services map[model.ServiceName]*model.Service, node *mod
 	return conntrack.ListConnections(r.cfg.Netns, services, node, r.cfg.Dataplane.HasFrontend, yield)
 }
 
-// CloseConnections ends connections, as drainer.ConnTable describes. If it can only delete a flow, the client notices
-// when it writes.
-func (r *Resetter) CloseConnections(all []model.Connection, done func([]model.Connection, error)) error {
+// CloseConnections closes connections and reports the outcome to done, as drainer.ConnTable describes. If it can only
+// delete a connection's flow, the client notices on its next write.
+func (r *Resetter) CloseConnections(connections []model.Connection, done func([]model.Connection, error)) error {
 	conn, err := nfnl.Open(r.cfg.Netns)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 
-	const most = 1000 // in one transaction, for which changes of Services and other calls have to wait
-	for some := range slices.Chunk(all, most) {
-		err = errors.Join(err, r.closeBatch(conn, some, done))
+	// Each batch is one transaction, for which Service changes and other calls have to wait.
+	const maxBatchSize = 1000
+	for chunk := range slices.Chunk(connections, maxBatchSize) {
+		err = errors.Join(err, r.closeBatch(conn, chunk, done))
 	}
 	return err
 }
 
-func (r *Resetter) closeBatch(conn *nfnl.Conn, all []model.Connection, done func([]model.Connection, error)) (err error) {
+// closeBatch installs the reject rules for the established connections, deletes all flows, and sends the first probes.
+// It returns the errors from deleting flows.
+func (r *Resetter) closeBatch(
+	conn *nfnl.Conn, connections []model.Connection, done func([]model.Connection, error),
+) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	answered := slices.DeleteFunc(slices.Clone(all), func(c model.Connection) bool { return !c.Established })
-	refusal := r.cfg.Dataplane.Commit(newRejectBatch(answered))
+	established := slices.DeleteFunc(slices.Clone(connections), func(c model.Connection) bool { return !c.Established })
+	commitErr := r.cfg.Dataplane.Commit(newRejectBatch(established))
 
-	var moved, toReset []model.Connection
-	for _, c := range all {
-		failure := conn.DeleteFlow(nfnl.Flow{
+	finished, toReset, deleteErr := deleteFlows(conn, connections)
+	done(finished, nil)
+
+	if commitErr != nil {
+		r.reportProblem(commitErr)
+		done(toReset, commitErr)
+		return deleteErr
+	}
+	if len(established) == 0 {
+		return deleteErr
+	}
+
+	batch := &resetBatch{connections: toReset, unconfirmed: toReset, probed: map[model.Connection]bool{}, done: done}
+	r.runRound(batch)
+	r.reportProblem(batch.probeErr)
+
+	r.batches = append(r.batches, batch)
+	r.batchAdded.Notify()
+	return deleteErr
+}
+
+// deleteFlows deletes the conntrack flows of connections. It returns the established connections in toReset, and the
+// others, which need nothing more, in finished. A connection whose flow cannot be deleted is in neither list.
+func deleteFlows(conn *nfnl.Conn, connections []model.Connection) (finished, toReset []model.Connection, err error) {
+	for _, c := range connections {
+		deleteErr := conn.DeleteFlow(nfnl.Flow{
 			Family:   nfnl.FamilyOf(c.Client.Addr()),
 			Protocol: uint8(c.Protocol),
 			Src:      c.Client,
@@ -122,45 +157,27 @@ func (r *Resetter) closeBatch(conn *nfnl.Conn, all []model.Connection, done func
 		})
 
 		switch {
-		case failure != nil:
-			err = errors.Join(err, failure)
+		case deleteErr != nil:
+			err = errors.Join(err, deleteErr)
 		case c.Established:
 			toReset = append(toReset, c)
 		default:
-			moved = append(moved, c)
+			finished = append(finished, c)
 		}
 	}
-
-	done(moved, nil)
-
-	if refusal != nil {
-		r.reportProblem(refusal)
-		done(toReset, refusal)
-		return err
-	}
-
-	if len(answered) == 0 {
-		return err
-	}
-
-	b := &resetBatch{connections: toReset, unconfirmed: toReset, probed: map[model.Connection]bool{}, done: done}
-	r.runRound(b)
-	r.reportProblem(b.probeErr)
-	r.batches = append(r.batches, b)
-	r.batchAdded.Notify()
-	return err
+	return finished, toReset, err
 }
 
-// errNoAnswer is the failure of a connection whose probes have left the node.
+// errNoAnswer is reported for a connection whose probes have left the node, but were never answered.
 var errNoAnswer = errors.New("the client did not answer the probes; it is gone, or a firewall drops them")
 
-// runRound probes and confirms. After the last round, the connections that are left have failed.
+// runRound sends a batch's probes, if it is still in its probe rounds, and checks for answers. After the last round, it
+// reports the remaining connections as failed.
 func (r *Resetter) runRound(b *resetBatch) {
 	if b.round < probeRounds {
 		b.probeErr = b.sendProbes(r.cfg.Netns)
 	}
-
-	err := b.confirmResets(r.cfg.Netns)
+	confirmErr := b.confirmResets(r.cfg.Netns)
 
 	b.round++
 	if b.round < totalRounds {
@@ -175,12 +192,11 @@ func (r *Resetter) runRound(b *resetBatch) {
 			unprobed = append(unprobed, c)
 		}
 	}
-
-	b.done(probed, cmp.Or(err, errNoAnswer))
+	b.done(probed, cmp.Or(confirmErr, errNoAnswer))
 	b.done(unprobed, cmp.Or(b.probeErr, errNoAnswer))
 }
 
-// confirmResets reports the connections whose clients have got a reset since the last call.
+// confirmResets passes the connections whose client has received a reset since the last call to b.done.
 func (b *resetBatch) confirmResets(ns netns.NS) error {
 	if len(b.unconfirmed) == 0 {
 		return nil
@@ -192,25 +208,28 @@ func (b *resetBatch) confirmResets(ns netns.NS) error {
 	}
 	defer conn.Close()
 
-	var ended, waiting []model.Connection
+	var confirmed, unconfirmed []model.Connection
+	var firstErr error
 	for _, c := range b.unconfirmed {
 		d := fromClient(c)
-		_, answered, failure := conn.Element(d.family(), TableName, setAnswered, d.encodeKey())
-		err = cmp.Or(err, failure)
+		_, answered, err := conn.Element(d.family(), TableName, setAnswered, d.encodeKey())
+		firstErr = cmp.Or(firstErr, err)
 
+		// A firewall that drops the probe also drops the reset.
 		blocked := errors.Is(b.probeErr, errFirewall) && !b.probed[c]
 		if answered && !blocked {
-			ended = append(ended, c)
+			confirmed = append(confirmed, c)
 		} else {
-			waiting = append(waiting, c)
+			unconfirmed = append(unconfirmed, c)
 		}
 	}
 
-	b.unconfirmed = waiting
-	b.done(ended, nil)
-	return err
+	b.unconfirmed = unconfirmed
+	b.done(confirmed, nil)
+	return firstErr
 }
 
+// reportProblem passes err to Config.ReportProblem. A nil error clears the problem.
 func (r *Resetter) reportProblem(err error) {
 	problem := ""
 	if err != nil {
@@ -219,51 +238,60 @@ func (r *Resetter) reportProblem(err error) {
 	r.cfg.ReportProblem(problem)
 }
 
-// UnavailableImpact is the consequence if a node cannot reset connections.
+// UnavailableImpact describes to the user what happens if a node cannot reset connections.
 const UnavailableImpact = "idle clients do not notice that their backend is gone"
 
-// Run repeats the probes and removes the rules until ctx ends, and then returns nil.
+// Run repeats the probes, and removes the rules when they are no longer needed. It returns nil when ctx is canceled.
 func (r *Resetter) Run(ctx context.Context) error {
 	if err := CheckProbePermissions(r.cfg.Netns); err != nil {
 		r.reportProblem(err)
 	}
 
 	for {
-		var again <-chan time.Time
-		begun := r.batchAdded
-		if r.runNextRound() {
-			again = time.After(roundInterval)
-			begun = nil
+		// While there is work, wait for the next round. Otherwise wait for a new batch.
+		var nextRound <-chan time.Time
+		var batchAdded wake.Signal
+		hasWork := r.runNextRound()
+		if hasWork {
+			nextRound = time.After(roundInterval)
+		} else {
+			batchAdded = r.batchAdded
 		}
+
 		select {
 		case <-ctx.Done():
-			return nil // the next process removes the table, whose elements expire
-		case <-again:
-		case <-begun:
-			_ = wake.Sleep(ctx, roundInterval) // the loop sees whether ctx has ended
+			return nil // the table's elements expire, and the next process removes it
+		case <-nextRound:
+		case <-batchAdded:
+			_ = wake.Sleep(ctx, roundInterval) // the next select checks for cancellation
 		}
 	}
 }
 
-// runNextRound reports whether another round is needed. It sends the probes without the mutex, for which End waits.
+// runNextRound runs one round for each batch, and removes the tables once all batches are finished. It reports whether
+// another round is needed. It sends the probes without holding r.mu, so that CloseConnections does not have to wait.
 func (r *Resetter) runNextRound() bool {
 	r.mu.Lock()
 	batches := slices.Clone(r.batches)
 	r.mu.Unlock()
 
-	var problem error
+	var probeErr error
 	for _, b := range batches {
 		r.runRound(b)
-		problem = cmp.Or(problem, b.probeErr)
+		probeErr = cmp.Or(probeErr, b.probeErr)
 	}
-
 	if len(batches) > 0 {
-		r.reportProblem(problem)
+		r.reportProblem(probeErr)
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	r.batches = slices.DeleteFunc(r.batches, func(b *resetBatch) bool { return b.round == totalRounds })
-	return len(r.batches) > 0 || RemoveTables(r.cfg.Netns, r.cfg.Dataplane) != nil
+	if len(r.batches) > 0 {
+		return true
+	}
+
+	err := RemoveTables(r.cfg.Netns, r.cfg.Dataplane)
+	return err != nil // retry the removal in the next round
 }

@@ -12,89 +12,126 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// TableName is the name of the tables, one for each IP family.
+// TableName is the name of the nftables tables with the reset rules, one for each IP family.
 const TableName = "minato-reset"
 
 const (
-	setClosed   = "ended"    // has both directions of each connection
-	setAnswered = "answered" // gets those of them in which a packet was rejected
-	maxAnswered = 1 << 22    // more than both directions of all flows that a node tracks by default
+	// setClosed holds both directions of each connection that is being reset.
+	setClosed = "ended"
+	// setAnswered collects the directions of setClosed in which a packet was rejected.
+	setAnswered = "answered"
+	// maxAnswered is the size of setAnswered. It exceeds both directions of all flows that a node tracks by default.
+	maxAnswered = 1 << 22
 )
 
-// kubeRouterAllowMark is the bit of the packet mark by which kube-router's NetworkPolicies allow a packet. Probes and resets
-// belong to a connection that the policies have allowed, but conntrack no longer says so.
+// kubeRouterAllowMark is the packet mark bit with which kube-router's NetworkPolicies allow a packet. Probes and resets
+// need it: they belong to a connection that the policies have allowed, but conntrack no longer knows that connection.
 const kubeRouterAllowMark = 0x10000
 
-// newRejectBatch returns a transaction after which the ends of the connections get a reset for every packet.
-func newRejectBatch(all []model.Connection) *nfnl.Batch {
-	elements := map[nfnl.Family][]nfnl.Element{}
-	for _, c := range all {
+// newRejectBatch returns the transaction after which both peers of each connection get a reset for every packet that
+// they send.
+func newRejectBatch(connections []model.Connection) *nfnl.Batch {
+	elementsByFamily := map[nfnl.Family][]nfnl.Element{}
+	for _, c := range connections {
 		for _, d := range []direction{fromClient(c), fromBackend(c)} {
-			elements[d.family()] = append(elements[d.family()], nfnl.Element{Key: d.encodeKey()})
+			elementsByFamily[d.family()] = append(elementsByFamily[d.family()], nfnl.Element{Key: d.encodeKey()})
 		}
 	}
+
 	b := nfnl.NewBatch()
-	for f, some := range elements {
-		InstallTable(b, f)
-		b.AddElements(f, TableName, setClosed, some...)
+	for family, elements := range elementsByFamily {
+		InstallTable(b, family)
+		b.AddElements(family, TableName, setClosed, elements...)
 	}
 	return b
 }
 
-// InstallTable writes the table of a family into a batch. If the table exists, it keeps its elements.
-func InstallTable(b *nfnl.Batch, f nfnl.Family) {
-	h := f.Header()
-	r := nfnl.R(0)
-	b.AddTable(nfnl.Table{Family: f, Name: TableName, Comment: "resets for connections whose backend is gone"})
+// InstallTable adds the reset table of one IP family to a batch. If the table already exists, it keeps its elements.
+func InstallTable(b *nfnl.Batch, family nfnl.Family) {
+	b.AddTable(nfnl.Table{Family: family, Name: TableName, Comment: "resets for connections whose backend is gone"})
+	addSets(b, family)
 
-	lifetime := uint64((totalRounds * roundInterval).Milliseconds())
-	ended := directionSet(f, TableName, setClosed)
-	ended.Flags = nfnl.Timeout
-	ended.DefaultTimeoutMS = lifetime
-	b.AddSet(ended)
-	answered := directionSet(f, TableName, setAnswered)
-	answered.Flags = nfnl.Timeout | nfnl.Dynamic
-	answered.DefaultTimeoutMS = lifetime
-	answered.Size = maxAnswered
-	b.AddSet(answered)
-
-	addChain := func(name string, hook nfnl.Hook, priority int32, rules ...[]nfnl.Expr) {
-		b.AddChain(nfnl.Chain{Family: f, Table: TableName, Name: name, Type: "filter", Hook: hook, Priority: priority})
-		b.FlushChain(f, TableName, name)
+	addChain := func(name string, hook nfnl.Hook, priority int32, rules [][]nfnl.Expr) {
+		b.AddChain(nfnl.Chain{Family: family, Table: TableName, Name: name, Type: "filter", Hook: hook, Priority: priority})
+		b.FlushChain(family, TableName, name)
 		for _, rule := range rules {
 			exprs := append(nfnl.MatchProtocol(unix.IPPROTO_TCP), rule...)
-			b.AddRule(nfnl.Rule{Family: f, Table: TableName, Chain: name, Exprs: exprs})
+			b.AddRule(nfnl.Rule{Family: family, Table: TableName, Chain: name, Exprs: exprs})
 		}
 	}
 
-	isEnded := []nfnl.Expr{nfnl.Lookup(setClosed, r)}
+	header := family.Header()
+	addChain("probes", nfnl.Output, nfnl.PriorityRaw, untrackRules(header))
 
-	// With nf_conntrack_tcp_loose=0, conntrack would take the node's own resets for invalid, and firewalls drop those.
-	isProbe := []nfnl.Expr{
-		nfnl.Payload(nfnl.TransportHeader, 4, 4, r), nfnl.Cmp(nfnl.Equal, r, []byte(probeSeqAck[:4])),
-		nfnl.Payload(nfnl.TransportHeader, 8, 4, r), nfnl.Cmp(nfnl.Equal, r, []byte(probeSeqAck[4:]))}
-	isOwnReset := slices.Concat(nfnl.MatchTCPFlags(nfnl.RST, nfnl.NotEqual), loadDirection(h, true), isEnded)
-	letPass := []nfnl.Expr{
-		nfnl.Meta(nfnl.MetaMark, r),
-		nfnl.Bitwise(r, r, nfnl.NativeU32(^uint32(kubeRouterAllowMark)), nfnl.NativeU32(kubeRouterAllowMark)),
-		nfnl.SetMeta(nfnl.MetaMark, r),
-		nfnl.Counter(), nfnl.NoTrack()}
-	addChain("probes", nfnl.Output, nfnl.PriorityRaw,
-		slices.Concat(isProbe, letPass), slices.Concat(isOwnReset, letPass))
-
-	// A new connection from the same port passes: its SYN has neither flag, and conntrack knows its other packets.
-	// The kernel answers no reset, so the rule only drops those.
-	isAnswer := slices.Concat(
-		nfnl.MatchBits(nfnl.Ct(nfnl.CtState, r), nfnl.CtStateNew|nfnl.CtStateInvalid, nfnl.NotEqual),
-		nfnl.MatchTCPFlags(nfnl.ACK|nfnl.RST, nfnl.NotEqual), loadDirection(h, false), isEnded)
-	record := slices.Concat(isAnswer, []nfnl.Expr{nfnl.CountInSet(setAnswered, r)}) // a full set would end the rule
-	reject := slices.Concat(isAnswer, []nfnl.Expr{nfnl.Counter(), nfnl.RejectReset()})
-	const afterConntrack = nfnl.PriorityMangle - 20 // and before a load balancer passes unknown packets to another node
-	addChain("prerouting", nfnl.Prerouting, afterConntrack, record, reject)
-	addChain("output", nfnl.Output, afterConntrack, record, reject)
+	// The reject rules run after conntrack, but before a load balancer passes unknown packets on to another node.
+	const rejectPriority = nfnl.PriorityMangle - 20
+	reject := rejectRules(header)
+	addChain("prerouting", nfnl.Prerouting, rejectPriority, reject)
+	addChain("output", nfnl.Output, rejectPriority, reject)
 }
 
-// RemoveTables deletes the tables, if there are any.
+// addSets adds setClosed and setAnswered to a batch. Their elements expire after the last round.
+func addSets(b *nfnl.Batch, family nfnl.Family) {
+	timeoutMS := uint64((totalRounds * roundInterval).Milliseconds())
+
+	closed := directionSet(family, TableName, setClosed)
+	closed.Flags = nfnl.Timeout
+	closed.DefaultTimeoutMS = timeoutMS
+	b.AddSet(closed)
+
+	answered := directionSet(family, TableName, setAnswered)
+	answered.Flags = nfnl.Timeout | nfnl.Dynamic
+	answered.DefaultTimeoutMS = timeoutMS
+	answered.Size = maxAnswered
+	b.AddSet(answered)
+}
+
+// untrackRules returns the rules that let the node's own probes and resets bypass conntrack and kube-router's policies.
+// With nf_conntrack_tcp_loose=0, conntrack would classify these resets as invalid, and firewalls drop invalid packets.
+func untrackRules(header nfnl.Header) [][]nfnl.Expr {
+	reg := nfnl.R(0)
+	isProbe := []nfnl.Expr{
+		nfnl.Payload(nfnl.TransportHeader, 4, 4, reg), // sequence number
+		nfnl.Cmp(nfnl.Equal, reg, []byte(probeSeqAck[:4])),
+		nfnl.Payload(nfnl.TransportHeader, 8, 4, reg), // acknowledgment number
+		nfnl.Cmp(nfnl.Equal, reg, []byte(probeSeqAck[4:])),
+	}
+	isOwnReset := slices.Concat(
+		nfnl.MatchTCPFlags(nfnl.RST, nfnl.NotEqual),
+		loadReverseDirection(header),
+		[]nfnl.Expr{nfnl.Lookup(setClosed, reg)},
+	)
+
+	markAndUntrack := []nfnl.Expr{
+		nfnl.Meta(nfnl.MetaMark, reg),
+		nfnl.Bitwise(reg, reg, nfnl.NativeU32(^uint32(kubeRouterAllowMark)), nfnl.NativeU32(kubeRouterAllowMark)),
+		nfnl.SetMeta(nfnl.MetaMark, reg),
+		nfnl.Counter(),
+		nfnl.NoTrack(),
+	}
+	return [][]nfnl.Expr{slices.Concat(isProbe, markAndUntrack), slices.Concat(isOwnReset, markAndUntrack)}
+}
+
+// rejectRules returns the rules that answer a packet of a closed connection with a reset, and record its direction in
+// setAnswered. The kernel never answers a reset, so such a packet is only dropped.
+func rejectRules(header nfnl.Header) [][]nfnl.Expr {
+	reg := nfnl.R(0)
+
+	// A new connection from the same port does not match: its SYN has neither flag, and conntrack knows its other packets.
+	isAnswer := slices.Concat(
+		nfnl.MatchBits(nfnl.Ct(nfnl.CtState, reg), nfnl.CtStateNew|nfnl.CtStateInvalid, nfnl.NotEqual),
+		nfnl.MatchTCPFlags(nfnl.ACK|nfnl.RST, nfnl.NotEqual),
+		loadDirection(header),
+		[]nfnl.Expr{nfnl.Lookup(setClosed, reg)},
+	)
+
+	// These are two rules, because a rule stops early if the set is full.
+	record := slices.Concat(isAnswer, []nfnl.Expr{nfnl.CountInSet(setAnswered, reg)})
+	reject := slices.Concat(isAnswer, []nfnl.Expr{nfnl.Counter(), nfnl.RejectReset()})
+	return [][]nfnl.Expr{record, reject}
+}
+
+// RemoveTables deletes the reset tables, if they exist.
 func RemoveTables(ns netns.NS, dataplane Dataplane) error {
 	return nfnl.RemoveTables(ns, TableName, dataplane.Commit)
 }
