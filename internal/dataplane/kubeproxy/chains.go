@@ -10,7 +10,7 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// iptablesTable is a table of iptables.
+// iptablesTable is one table of iptables-nft or iptables-legacy, for one IP family.
 type iptablesTable struct {
 	family  nfnl.Family
 	variant string // "nft" or "legacy"
@@ -19,36 +19,38 @@ type iptablesTable struct {
 	store   ruleStore
 }
 
-// ruleStore is where the kernel keeps a table.
+// ruleStore gives access to the rules of a table, in either variant of iptables.
 type ruleStore interface {
-	// editRules reads the rules, and carries out the plan for them in one transaction. It may call plan twice.
+	// editRules reads the rules, passes them to plan, and applies the resulting change in one transaction. It may call
+	// plan twice.
 	editRules(plan func([]iptablesRule) tableChange) (tableChange, error)
 }
 
-// iptablesRule is what matters of a rule of iptables.
+// iptablesRule holds the properties of a rule that the cleanup needs.
 type iptablesRule struct {
-	id                  uint64 // for its store
+	id                  uint64 // identifies the rule to its ruleStore
 	chain               string
-	target              string // the chain to which it jumps, if any
-	hasKubeProxyComment bool   // like kube-proxy's rules in the built-in chains
+	target              string // the chain to which the rule jumps, if any
+	hasKubeProxyComment bool   // the rule has one of kubeProxyComments
 }
 
-// tableChange is what is to be removed from a table.
+// tableChange lists the rules and chains to remove from a table.
 type tableChange struct {
-	deletedRules  []iptablesRule  // of the built-in chains
+	deletedRules  []iptablesRule  // rules in the built-in chains
 	flushedChains map[string]bool // chains that lose all their rules
-	deletedChains map[string]bool // those of them that go themselves
-	keptChains    []string        // kube-proxy's chains that stay
+	deletedChains map[string]bool // flushed chains that are also deleted
+	keptChains    []string        // kube-proxy's chains that stay because other rules need them
 }
 
 func (t *iptablesTable) String() string {
-	program := "iptables"
+	binary := "iptables"
 	if t.family == nfnl.IPv6 {
-		program = "ip6tables"
+		binary = "ip6tables"
 	}
-	return fmt.Sprintf("table %s of %s-%s", t.name, program, t.variant)
+	return fmt.Sprintf("table %s of %s-%s", t.name, binary, t.variant)
 }
 
+// tableNames lists the iptables tables in which kube-proxy creates chains.
 var tableNames = []string{"nat", "filter", "mangle"}
 
 const (
@@ -56,94 +58,123 @@ const (
 	postroutingChain = "KUBE-POSTROUTING"
 )
 
-// kubeProxyChains are the chains of the modes iptables and IPVS (k8s.io/kubernetes/pkg/proxy), by table. A final dash makes a
-// name a prefix. Other chains that begin with KUBE- belong to the kubelet, such as KUBE-FIREWALL, or to kube-router.
+// kubeProxyChains lists, by table, the chains that kube-proxy creates in iptables mode and IPVS mode
+// (k8s.io/kubernetes/pkg/proxy). A name that ends in a dash is a prefix. Other chains that start with KUBE- belong to
+// kube-router or to the kubelet, such as KUBE-FIREWALL.
 var kubeProxyChains = map[string][]string{
-	"nat": {"KUBE-SERVICES", "KUBE-NODEPORTS", "KUBE-NODE-PORT", "KUBE-LOAD-BALANCER", "KUBE-PROXY-CANARY", markChain,
-		postroutingChain, "KUBE-SVC-", "KUBE-SVL-", "KUBE-SEP-", "KUBE-EXT-", "KUBE-FW-", "KUBE-XLB-"},
-	"filter": {"KUBE-SERVICES", "KUBE-EXTERNAL-SERVICES", "KUBE-NODEPORTS", "KUBE-NODE-PORT", "KUBE-FORWARD",
+	"nat": {
+		"KUBE-SERVICES", "KUBE-NODEPORTS", "KUBE-NODE-PORT", "KUBE-LOAD-BALANCER", "KUBE-PROXY-CANARY",
+		markChain, postroutingChain,
+		"KUBE-SVC-", "KUBE-SVL-", "KUBE-SEP-", "KUBE-EXT-", "KUBE-FW-", "KUBE-XLB-",
+	},
+	"filter": {
+		"KUBE-SERVICES", "KUBE-EXTERNAL-SERVICES", "KUBE-NODEPORTS", "KUBE-NODE-PORT", "KUBE-FORWARD",
 		"KUBE-PROXY-FIREWALL", "KUBE-SOURCE-RANGES-FIREWALL", "KUBE-IPVS-FILTER", "KUBE-IPVS-OUT-FILTER",
-		"KUBE-PROXY-CANARY"},
+		"KUBE-PROXY-CANARY",
+	},
 	"mangle": {"KUBE-PROXY-CANARY"},
 }
 
-// isKubeProxyChain reports whether a chain is kube-proxy's.
+// isKubeProxyChain reports whether a chain of this table belongs to kube-proxy.
 func (t *iptablesTable) isKubeProxyChain(chain string) bool {
-	return slices.ContainsFunc(kubeProxyChains[t.name], func(own string) bool {
-		return chain == own || (strings.HasSuffix(own, "-") && strings.HasPrefix(chain, own))
+	return slices.ContainsFunc(kubeProxyChains[t.name], func(name string) bool {
+		isPrefix := strings.HasSuffix(name, "-")
+		return chain == name || (isPrefix && strings.HasPrefix(chain, name))
 	})
 }
 
-// hasServices reports whether the table has the chain of a Service.
+// hasServices reports whether the table has a chain for at least one Service.
 func (t *iptablesTable) hasServices() bool {
 	return slices.ContainsFunc(t.chains, func(chain string) bool { return strings.HasPrefix(chain, "KUBE-SVC-") })
 }
 
 // hasLeftovers reports whether a cleanup would remove anything from the table.
 func (t *iptablesTable) hasLeftovers() (found bool, err error) {
-	if t.hasServices() { // then it may have too many rules to read them every minute
+	// A table with Services may have too many rules to read them every minute.
+	if t.hasServices() {
 		return true, nil
 	}
+
 	_, err = t.store.editRules(func(rules []iptablesRule) tableChange {
-		c := t.planRemoval(rules)
-		found = len(c.deletedRules)+len(c.deletedChains) > 0 || slices.ContainsFunc(rules, func(r iptablesRule) bool { return c.flushedChains[r.chain] })
-		return tableChange{}
+		change := t.planRemoval(rules)
+		flushesRules := slices.ContainsFunc(rules, func(r iptablesRule) bool { return change.flushedChains[r.chain] })
+		found = flushesRules || len(change.deletedRules) > 0 || len(change.deletedChains) > 0
+		return tableChange{} // dry run
 	})
 	return found, err
 }
 
-// kubeProxyComments are those of kube-proxy's rules in the built-in chains.
-var kubeProxyComments = []string{"kubernetes service portals", "kubernetes externally-visible service portals",
-	"kubernetes health check service ports", "kubernetes health check rules", "kubernetes forwarding rules",
-	"kubernetes postrouting rules", "kubernetes load balancer firewall", "kubernetes ipvs access filter",
-	"kube-proxy firewall rules"}
+// kubeProxyComments lists the comments of the rules that kube-proxy adds to the built-in chains.
+var kubeProxyComments = []string{
+	"kubernetes service portals",
+	"kubernetes externally-visible service portals",
+	"kubernetes health check service ports",
+	"kubernetes health check rules",
+	"kubernetes forwarding rules",
+	"kubernetes postrouting rules",
+	"kubernetes load balancer firewall",
+	"kubernetes ipvs access filter",
+	"kube-proxy firewall rules",
+}
 
 var builtInChains = []string{"PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"}
 
-// isEntryRule reports whether kube-proxy has added a rule to a built-in chain.
-func (t *iptablesTable) isEntryRule(r iptablesRule) bool {
-	return r.hasKubeProxyComment && slices.Contains(builtInChains, r.chain) && r.target != markChain && t.isKubeProxyChain(r.target)
+// isEntryRule reports whether a rule is one of kube-proxy's jumps from a built-in chain to its own chains.
+func (t *iptablesTable) isEntryRule(rule iptablesRule) bool {
+	if !rule.hasKubeProxyComment || !slices.Contains(builtInChains, rule.chain) {
+		return false
+	}
+	return rule.target != markChain && t.isKubeProxyChain(rule.target)
 }
 
-// planUnhook plans the removal of the rules by which new connections reach kube-proxy's translation.
-func (t *iptablesTable) planUnhook(rules []iptablesRule) (c tableChange) {
-	for _, r := range rules {
-		if t.name == "nat" && t.isEntryRule(r) && r.target != postroutingChain {
-			c.deletedRules = append(c.deletedRules, r)
+// planUnhook returns the change that stops kube-proxy's DNAT of new connections, but keeps its masquerading.
+func (t *iptablesTable) planUnhook(rules []iptablesRule) tableChange {
+	var change tableChange
+	for _, rule := range rules {
+		if t.name == "nat" && t.isEntryRule(rule) && rule.target != postroutingChain {
+			change.deletedRules = append(change.deletedRules, rule)
 		}
 	}
-	return c
+	return change
 }
 
-// planRemoval plans the removal of all that is kube-proxy's. A chain to which a foreign rule jumps cannot be deleted, so it
-// is only flushed. The CNI plugin portmap can jump to markChain to get its connections masqueraded. In that case,
-// markChain and postroutingChain keep their rules.
+// planRemoval returns the change that removes all of kube-proxy's rules and chains. A chain that another program's rule
+// jumps to cannot be deleted, so it is only flushed.
 func (t *iptablesTable) planRemoval(rules []iptablesRule) tableChange {
-	needed := map[string]bool{}
-	for _, r := range rules {
-		if !t.isEntryRule(r) && !t.isKubeProxyChain(r.chain) {
-			needed[r.target] = true
+	usedByOthers := map[string]bool{}
+	for _, rule := range rules {
+		if !t.isEntryRule(rule) && !t.isKubeProxyChain(rule.chain) {
+			usedByOthers[rule.target] = true
 		}
 	}
 
-	intact := func(chain string) bool { return needed[markChain] && (chain == markChain || chain == postroutingChain) }
-	c := tableChange{flushedChains: map[string]bool{}, deletedChains: map[string]bool{}}
-	for _, r := range rules {
-		if t.isEntryRule(r) && !intact(r.target) {
-			c.deletedRules = append(c.deletedRules, r)
+	// The CNI plugin portmap can jump to markChain to get its connections masqueraded. That needs the rules of both
+	// markChain and postroutingChain.
+	keepsRules := func(chain string) bool {
+		return usedByOthers[markChain] && (chain == markChain || chain == postroutingChain)
+	}
+
+	change := tableChange{flushedChains: map[string]bool{}, deletedChains: map[string]bool{}}
+	for _, rule := range rules {
+		if t.isEntryRule(rule) && !keepsRules(rule.target) {
+			change.deletedRules = append(change.deletedRules, rule)
 		}
 	}
 
 	for _, chain := range t.chains {
+		if !t.isKubeProxyChain(chain) {
+			continue
+		}
 		switch {
-		case !t.isKubeProxyChain(chain):
-		case intact(chain):
-			c.keptChains = append(c.keptChains, chain)
-		case needed[chain]:
-			c.keptChains, c.flushedChains[chain] = append(c.keptChains, chain), true
+		case keepsRules(chain):
+			change.keptChains = append(change.keptChains, chain)
+		case usedByOthers[chain]:
+			change.keptChains = append(change.keptChains, chain)
+			change.flushedChains[chain] = true
 		default:
-			c.flushedChains[chain], c.deletedChains[chain] = true, true
+			change.flushedChains[chain] = true
+			change.deletedChains[chain] = true
 		}
 	}
-	return c
+	return change
 }

@@ -20,174 +20,208 @@ import (
 	"minato/internal/sys/version"
 )
 
-// Config is what minato follows of kube-proxy's configuration. The zero value sets nothing.
+// Config holds the settings of kube-proxy's configuration that minato supports. The zero value sets nothing.
 type Config struct {
 	Mode               string // iptables, ipvs or nftables
 	Proxy              model.KubeProxySettings
 	Conntrack          conntrack.Limits
-	LocalhostNodePorts bool       // NodePorts answer at the loopback
-	MetricsAddr        netip.Addr // invalid: not set
-	// Ignored has the settings that minato does not follow, with their values.
+	LocalhostNodePorts bool       // NodePorts are served on loopback addresses
+	MetricsAddr        netip.Addr // invalid if not set
+	// Ignored lists the unsupported and the invalid settings, with their values.
 	Ignored []string
 }
 
-// proxyModes are those of kube-proxy on Linux. Each has a section of the same name.
+// proxyModes lists kube-proxy's modes on Linux. Each has a configuration section of the same name.
 var proxyModes = []string{"iptables", "ipvs", "nftables"}
 
-// ParseConfig reads a KubeProxyConfiguration. A wrong value spoils only its own setting, and is listed as ignored.
-// Upstream's types are not used, because they bring its logging and metrics along, and would hide unknown keys.
+// ParseConfig parses a KubeProxyConfiguration. An invalid value affects only its own setting, and is listed in
+// Config.Ignored. It does not use upstream's types, because they pull in upstream's logging and metrics, and would hide
+// unknown keys.
 func ParseConfig(text string) (Config, error) {
 	raw, err := yaml.YAMLToJSON([]byte(text))
 	if err != nil {
 		return Config{}, err
 	}
 
-	f := &configReader{values: map[string]json.RawMessage{}}
-	f.flatten("", raw)
-	if readSetting[string](f, "kind") != "KubeProxyConfiguration" {
+	r := &configReader{values: map[string]json.RawMessage{}}
+	r.flatten("", raw)
+	kind := readSetting[string](r, "kind")
+	if kind != "KubeProxyConfiguration" {
 		return Config{}, errors.New("its kind is not KubeProxyConfiguration")
 	}
 
-	mode := cmp.Or(readSetting[string](f, "mode"), "iptables")
+	mode := cmp.Or(readSetting[string](r, "mode"), "iptables")
 	if !slices.Contains(proxyModes, mode) {
-		f.ignored = append(f.ignored, fmt.Sprintf("mode: %q (unknown mode)", mode))
+		r.ignored = append(r.ignored, fmt.Sprintf("mode: %q (unknown mode)", mode))
 	}
 
-	c := Config{
+	cfg := Config{
 		Mode:        mode,
-		Proxy:       f.readProxySettings(mode),
-		MetricsAddr: parseSetting(f, "metricsBindAddress", parseMetricsAddr),
-		Conntrack: conntrack.Limits{
-			MaxPerCore:         f.readCount("conntrack.maxPerCore"),
-			Min:                f.readCount("conntrack.min"),
-			EstablishedTimeout: f.readTimeout("conntrack.tcpEstablishedTimeout"),
-			CloseWaitTimeout:   f.readTimeout("conntrack.tcpCloseWaitTimeout"),
-			UDPTimeout:         f.readTimeout("conntrack.udpTimeout"),
-			UDPStreamTimeout:   f.readTimeout("conntrack.udpStreamTimeout"),
-			BeLiberal:          readSetting[*bool](f, "conntrack.tcpBeLiberal"),
-		},
+		Proxy:       r.readProxySettings(mode),
+		MetricsAddr: parseSetting(r, "metricsBindAddress", parseMetricsAddr),
+		Conntrack:   r.readConntrackLimits(),
 	}
-	if !c.MetricsAddr.IsValid() && bytes.ContainsRune(f.values["bindAddress"], ':') {
-		c.MetricsAddr = netip.IPv6Loopback() // kube-proxy's default follows the family of bindAddress
+	if !cfg.MetricsAddr.IsValid() && bytes.ContainsRune(r.values["bindAddress"], ':') {
+		cfg.MetricsAddr = netip.IPv6Loopback() // kube-proxy's default follows the IP family of bindAddress
 	}
 
-	on := func(key string) bool { value := readSetting[*bool](f, key); return value == nil || *value }
-	gate := readSetting[*bool](f, "featureGates."+localhostGate)
-	inIPTables := on("iptables.localhostNodePorts")
-	inNFTables := gate != nil && *gate
-	c.LocalhostNodePorts = (mode == "iptables" && inIPTables) ||
-		(mode == "nftables" && inNFTables && c.Proxy.NodePorts.IncludesLoopback())
-	if !on("featureGates.AllowServiceExternalIPs") {
-		c.Proxy.RefuseExternalIPs = new(true)
+	cfg.LocalhostNodePorts = r.readLocalhostNodePorts(mode, cfg.Proxy)
+	allowExternalIPs := readSetting[*bool](r, "featureGates.AllowServiceExternalIPs")
+	if allowExternalIPs != nil && !*allowExternalIPs {
+		cfg.Proxy.RefuseExternalIPs = new(true)
 	}
 
-	for _, key := range slices.Sorted(maps.Keys(f.values)) {
-		if value := string(f.values[key]); hasEffect(mode, key, strings.Trim(value, `"`)) {
-			f.ignored = append(f.ignored, key+": "+value)
-		}
-	}
-
-	c.Ignored = f.ignored
-	return c, nil
+	r.ignoreUnread(mode)
+	cfg.Ignored = r.ignored
+	return cfg, nil
 }
 
+// localhostGate is the feature gate that lets kube-proxy's nftables mode serve NodePorts on loopback addresses.
 const localhostGate = "KubeProxyNFTablesLocalhostNodePorts"
 
 // AddVersionDefaults writes the defaults of a Kubernetes version into a configuration, so that a stored copy has them
-// too.
-func AddVersionDefaults(text, kubernetes string) string {
-	if kubernetes == "" || version.IsOlder(kubernetes, "1.38") {
+// too. It returns an invalid configuration unchanged, for ParseConfig to report.
+func AddVersionDefaults(text, kubernetesVersion string) string {
+	if kubernetesVersion == "" || version.IsOlder(kubernetesVersion, "1.38") {
 		return text
 	}
-	var config, given map[string]json.RawMessage
-	if yaml.Unmarshal([]byte(text), &config) != nil || config == nil ||
-		yaml.Unmarshal(config["featureGates"], &given) != nil {
-		return text // ParseConfig reports it
+
+	var config, explicitGates map[string]json.RawMessage
+	if err := yaml.Unmarshal([]byte(text), &config); err != nil || config == nil {
+		return text
 	}
+	if err := yaml.Unmarshal(config["featureGates"], &explicitGates); err != nil {
+		return text
+	}
+
 	gates := map[string]json.RawMessage{localhostGate: encodeJSON(true)}
-	maps.Copy(gates, given)
+	maps.Copy(gates, explicitGates)
 	config["featureGates"] = encodeJSON(gates)
 	return string(encodeJSON(config))
 }
 
-// readProxySettings reads the settings of the data path.
-func (f *configReader) readProxySettings(mode string) model.KubeProxySettings {
-	section := "iptables" // also for IPVS
+// configReader reads the settings of a configuration one by one. Reading a setting removes it, so that the unsupported
+// ones remain at the end.
+type configReader struct {
+	values  map[string]json.RawMessage // unread settings, by keys such as "conntrack.min"
+	ignored []string                   // becomes Config.Ignored
+}
+
+// flatten stores value under key. If value is an object, it stores each of its fields under key.field, recursively.
+func (r *configReader) flatten(key string, value json.RawMessage) {
+	var section map[string]json.RawMessage
+	if err := json.Unmarshal(value, &section); err != nil {
+		r.values[strings.TrimPrefix(key, ".")] = value
+	}
+	for name, inner := range section {
+		r.flatten(key+"."+name, inner)
+	}
+}
+
+// readProxySettings reads the settings that affect the data path.
+func (r *configReader) readProxySettings(mode string) model.KubeProxySettings {
+	section := "iptables" // IPVS mode uses this section too
 	if mode == "nftables" {
 		section = mode
 	}
 
-	s := model.KubeProxySettings{
-		ClusterCIDRs:    parseSetting(f, "clusterCIDR", parsePrefixList),
-		DetectLocal:     cmp.Or(parseSetting(f, "detectLocalMode", model.ParseDetectLocalMode), model.LocalByClusterCIDR),
-		BridgeInterface: readSetting[string](f, "detectLocal.bridgeInterface"),
-		InterfacePrefix: readSetting[string](f, "detectLocal.interfaceNamePrefix"),
-		MasqueradeAll:   readSetting[*bool](f, section+".masqueradeAll"),
+	settings := model.KubeProxySettings{
+		ClusterCIDRs:    parseSetting(r, "clusterCIDR", parsePrefixList),
+		DetectLocal:     cmp.Or(parseSetting(r, "detectLocalMode", model.ParseDetectLocalMode), model.LocalByClusterCIDR),
+		BridgeInterface: readSetting[string](r, "detectLocal.bridgeInterface"),
+		InterfacePrefix: readSetting[string](r, "detectLocal.interfaceNamePrefix"),
+		MasqueradeAll:   readSetting[*bool](r, section+".masqueradeAll"),
 	}
-	if err := s.Validate(); err != nil {
-		f.ignored = append(f.ignored, fmt.Sprintf("detectLocalMode (%v)", err))
-		s.DetectLocal = model.LocalByClusterCIDR
+	if err := settings.Validate(); err != nil {
+		r.ignored = append(r.ignored, fmt.Sprintf("detectLocalMode (%v)", err))
+		settings.DetectLocal = model.LocalByClusterCIDR
 	}
 
-	before := len(f.ignored)
-	s.NodePorts = parseSetting(f, "nodePortAddresses", model.ParseNodePortAddresses)
-	if len(f.ignored) > before || (mode == "nftables" && len(s.NodePorts.Ranges) == 0) {
-		s.NodePorts.Primary = true // a restriction with a mistake must not open all addresses
+	ignoredBefore := len(r.ignored)
+	settings.NodePorts = parseSetting(r, "nodePortAddresses", model.ParseNodePortAddresses)
+	isInvalid := len(r.ignored) > ignoredBefore // a mistyped restriction must not open all addresses
+	isNFTablesDefault := mode == "nftables" && len(settings.NodePorts.Ranges) == 0
+	if isInvalid || isNFTablesDefault {
+		settings.NodePorts.Primary = true
 	}
-	return s
+	return settings
 }
 
-// configReader holds the settings that have not been read yet, by keys such as "conntrack.min".
-type configReader struct {
-	values  map[string]json.RawMessage
-	ignored []string
-}
-
-func (f *configReader) flatten(key string, value json.RawMessage) {
-	var section map[string]json.RawMessage
-	if json.Unmarshal(value, &section) != nil {
-		f.values[strings.TrimPrefix(key, ".")] = value
-	}
-	for name, inner := range section {
-		f.flatten(key+"."+name, inner)
+func (r *configReader) readConntrackLimits() conntrack.Limits {
+	return conntrack.Limits{
+		MaxPerCore:         r.readCount("conntrack.maxPerCore"),
+		Min:                r.readCount("conntrack.min"),
+		EstablishedTimeout: r.readTimeout("conntrack.tcpEstablishedTimeout"),
+		CloseWaitTimeout:   r.readTimeout("conntrack.tcpCloseWaitTimeout"),
+		UDPTimeout:         r.readTimeout("conntrack.udpTimeout"),
+		UDPStreamTimeout:   r.readTimeout("conntrack.udpStreamTimeout"),
+		BeLiberal:          readSetting[*bool](r, "conntrack.tcpBeLiberal"),
 	}
 }
 
-// parseSetting reads a setting of type T, and converts it. The result is zero if the setting is missing or wrong.
-func parseSetting[T, R any](f *configReader, key string, convert func(T) (R, error)) (result R) {
-	raw, ok := f.values[key]
+// readLocalhostNodePorts reports whether kube-proxy would serve NodePorts on loopback addresses. It reads the settings
+// of both modes, so that neither is listed as unsupported.
+func (r *configReader) readLocalhostNodePorts(mode string, proxy model.KubeProxySettings) bool {
+	nftablesGate := readSetting[*bool](r, "featureGates."+localhostGate)
+	iptablesSetting := readSetting[*bool](r, "iptables.localhostNodePorts")
+
+	switch mode {
+	case "iptables":
+		return iptablesSetting == nil || *iptablesSetting
+	case "nftables":
+		return nftablesGate != nil && *nftablesGate && proxy.NodePorts.IncludesLoopback()
+	}
+	return false
+}
+
+// ignoreUnread lists each setting that was not read as ignored, if it would have changed kube-proxy's behavior.
+func (r *configReader) ignoreUnread(mode string) {
+	for _, key := range slices.Sorted(maps.Keys(r.values)) {
+		value := string(r.values[key])
+		if hasEffect(mode, key, strings.Trim(value, `"`)) {
+			r.ignored = append(r.ignored, key+": "+value)
+		}
+	}
+}
+
+// parseSetting consumes the setting with the given key, decodes it as a T and passes it to convert. It returns the zero
+// value if the setting is missing or invalid, and lists an invalid one as ignored.
+func parseSetting[T, R any](r *configReader, key string, convert func(T) (R, error)) R {
+	var zero R
+	raw, ok := r.values[key]
 	if !ok {
-		return result
+		return zero
 	}
+	delete(r.values, key)
 
-	delete(f.values, key)
 	var value T
-	if json.Unmarshal(raw, &value) != nil {
-		f.ignored = append(f.ignored, fmt.Sprintf("%s: %s (wrong type)", key, raw))
-		return result
+	if err := json.Unmarshal(raw, &value); err != nil {
+		r.ignored = append(r.ignored, fmt.Sprintf("%s: %s (wrong type)", key, raw))
+		return zero
 	}
 
 	converted, err := convert(value)
 	if err != nil {
-		f.ignored = append(f.ignored, fmt.Sprintf("%s: %s (%v)", key, raw, err))
-		return result
+		r.ignored = append(r.ignored, fmt.Sprintf("%s: %s (%v)", key, raw, err))
+		return zero
 	}
 	return converted
 }
 
-func readSetting[T any](f *configReader, key string) T {
-	return parseSetting(f, key, func(v T) (T, error) { return v, nil })
+// readSetting is like parseSetting, without a conversion.
+func readSetting[T any](r *configReader, key string) T {
+	return parseSetting(r, key, func(value T) (T, error) { return value, nil })
 }
 
-func (f *configReader) readCount(key string) *int {
-	return parseSetting(f, key, func(n json.Number) (*int, error) { return ParseCount(n.String()) })
+func (r *configReader) readCount(key string) *int {
+	return parseSetting(r, key, func(n json.Number) (*int, error) { return ParseCount(n.String()) })
 }
 
-func (f *configReader) readTimeout(key string) *time.Duration {
-	return parseSetting(f, key, ParseTimeout)
+func (r *configReader) readTimeout(key string) *time.Duration {
+	return parseSetting(r, key, ParseTimeout)
 }
 
-// ParseCount reads a number of conntrack entries.
+// ParseCount parses a number of conntrack entries.
 func ParseCount(s string) (*int, error) {
 	n, err := strconv.ParseUint(s, 10, 31)
 	if err != nil {
@@ -196,7 +230,7 @@ func ParseCount(s string) (*int, error) {
 	return new(int(n)), nil
 }
 
-// ParseTimeout reads a timeout of conntrack.
+// ParseTimeout parses a conntrack timeout, which must be 0 or at least one second.
 func ParseTimeout(s string) (*time.Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil || (d != 0 && d < time.Second) {
@@ -205,53 +239,81 @@ func ParseTimeout(s string) (*time.Duration, error) {
 	return &d, nil
 }
 
-func parsePrefixList(list string) (all []netip.Prefix, err error) {
-	for _, s := range strings.Fields(strings.ReplaceAll(list, ",", " ")) {
-		p, err := netip.ParsePrefix(s)
+// parsePrefixList parses a list of CIDRs that are separated by commas or spaces.
+func parsePrefixList(list string) ([]netip.Prefix, error) {
+	var prefixes []netip.Prefix
+	for _, item := range splitList(list) {
+		prefix, err := netip.ParsePrefix(item)
 		if err != nil {
-			return nil, fmt.Errorf("%q is not a range such as 10.0.0.0/16", s)
+			return nil, fmt.Errorf("%q is not a range such as 10.0.0.0/16", item)
 		}
-		all = append(all, p)
+		prefixes = append(prefixes, prefix)
 	}
-	return all, nil
+	return prefixes, nil
 }
 
+// splitList splits a list at commas and spaces.
+func splitList(list string) []string {
+	return strings.Fields(strings.ReplaceAll(list, ",", " "))
+}
+
+// parseMetricsAddr parses metricsBindAddress. If it includes a port, that must be model.MetricsPort. An empty string
+// yields the zero Addr.
 func parseMetricsAddr(s string) (netip.Addr, error) {
-	if a, err := netip.ParseAddr(s); err == nil || s == "" {
-		return a, nil
+	if addr, err := netip.ParseAddr(s); err == nil || s == "" {
+		return addr, nil
 	}
-	at, err := netip.ParseAddrPort(s)
-	if err != nil || at.Port() != model.MetricsPort {
+
+	addrPort, err := netip.ParseAddrPort(s)
+	if err != nil || addrPort.Port() != model.MetricsPort {
 		return netip.Addr{}, fmt.Errorf("minato serves metrics at an address with port %d", model.MetricsPort)
 	}
-	return at.Addr(), nil
+	return addrPort.Addr(), nil
 }
 
-// defaultValues are the values with which the other settings change nothing, besides the zero values.
+// defaultValues holds kube-proxy's non-zero defaults for the settings that minato does not support. Equivalent values
+// are separated by spaces.
 var defaultValues = map[string]string{
-	"bindAddress": "0.0.0.0 ::", "healthzBindAddress": "0.0.0.0 0.0.0.0:10256 :: [::]:10256", "oomScoreAdj": "-999",
-	"configSyncPeriod": "15m 15m0s", "clientConnection.qps": "5", "clientConnection.burst": "10",
+	"bindAddress":                  "0.0.0.0 ::",
+	"healthzBindAddress":           "0.0.0.0 0.0.0.0:10256 :: [::]:10256",
+	"oomScoreAdj":                  "-999",
+	"configSyncPeriod":             "15m 15m0s",
+	"clientConnection.qps":         "5",
+	"clientConnection.burst":       "10",
 	"clientConnection.contentType": "application/vnd.kubernetes.protobuf",
-	"logging.format":               "text", "logging.flushFrequency": "5s 5000000000",
-	"iptables.masqueradeBit": "14", "iptables.syncPeriod": "30s", "iptables.minSyncPeriod": "1s",
-	"nftables.masqueradeBit": "14", "nftables.syncPeriod": "30s", "nftables.minSyncPeriod": "1s",
-	"ipvs.syncPeriod": "30s",
+	"logging.format":               "text",
+	"logging.flushFrequency":       "5s 5000000000",
+	"iptables.masqueradeBit":       "14",
+	"iptables.syncPeriod":          "30s",
+	"iptables.minSyncPeriod":       "1s",
+	"nftables.masqueradeBit":       "14",
+	"nftables.syncPeriod":          "30s",
+	"nftables.minSyncPeriod":       "1s",
+	"ipvs.syncPeriod":              "30s",
 }
 
-// irrelevantKeys are the keys and sections that say nothing about a Linux node, or that kube-proxy no longer reads.
-var irrelevantKeys = []string{"apiVersion", "metadata", "clientConnection.kubeconfig", "winkernel", "portRange",
-	"udpIdleTimeout", "resourceContainer", "conntrack.max"}
+// irrelevantKeys lists the keys and sections that do not affect a Linux node, or that kube-proxy no longer reads.
+var irrelevantKeys = []string{
+	"apiVersion", "metadata", "clientConnection.kubeconfig", "winkernel", "portRange", "udpIdleTimeout",
+	"resourceContainer", "conntrack.max",
+}
 
-// hasEffect reports whether a setting that minato does not follow makes a difference to kube-proxy.
+// hasEffect reports whether a setting that minato does not support would change kube-proxy's behavior in this mode.
 func hasEffect(mode, key, value string) bool {
-	switch section, _, _ := strings.Cut(key, "."); {
-	case slices.Contains(irrelevantKeys, key), slices.Contains(irrelevantKeys, section):
-		return false
-	case section == "featureGates":
-		return true
-	case mode == "ipvs" && key == "iptables.masqueradeBit": // that mode has no such key of its own
-	case section != mode && slices.Contains(proxyModes, section):
+	section, _, _ := strings.Cut(key, ".")
+	if slices.Contains(irrelevantKeys, key) || slices.Contains(irrelevantKeys, section) {
 		return false
 	}
-	return value != "" && !slices.Contains(strings.Fields("0 0s false [] "+defaultValues[key]), value)
+	if section == "featureGates" {
+		return true
+	}
+
+	isForOtherMode := section != mode && slices.Contains(proxyModes, section)
+	isSharedWithIPVS := mode == "ipvs" && key == "iptables.masqueradeBit" // IPVS mode has no such key of its own
+	if isForOtherMode && !isSharedWithIPVS {
+		return false
+	}
+
+	zeroOrDefault := strings.Fields("0 0s false [] " + defaultValues[key])
+	return value != "" && !slices.Contains(zeroOrDefault, value)
 }

@@ -8,80 +8,100 @@ import (
 	"strings"
 )
 
-// configKeysByFlag has the key in a configuration file for each flag. Other flags keep their names, so that ParseConfig
-// lists them as ignored.
+// configKeysByFlag maps kube-proxy's flags to the keys in its configuration file. A flag that is not listed keeps its
+// name as the key, so that ParseConfig reports it as ignored.
 var configKeysByFlag = map[string]string{
-	"proxy-mode": "mode", "cluster-cidr": "clusterCIDR", "nodeport-addresses": "nodePortAddresses",
-	"bind-address": "bindAddress", "healthz-bind-address": "healthzBindAddress",
-	"metrics-bind-address": "metricsBindAddress", "oom-score-adj": "oomScoreAdj",
-	"detect-local-mode": "detectLocalMode", "pod-bridge-interface": "detectLocal.bridgeInterface",
-	"pod-interface-name-prefix": "detectLocal.interfaceNamePrefix", "ipvs-scheduler": "ipvs.scheduler",
-	"iptables-localhost-nodeports": "iptables.localhostNodePorts", "iptables-sync-period": "iptables.syncPeriod",
-	"iptables-min-sync-period": "iptables.minSyncPeriod", "conntrack-max-per-core": "conntrack.maxPerCore",
-	"conntrack-min": "conntrack.min", "conntrack-tcp-be-liberal": "conntrack.tcpBeLiberal",
+	"proxy-mode":                        "mode",
+	"cluster-cidr":                      "clusterCIDR",
+	"nodeport-addresses":                "nodePortAddresses",
+	"bind-address":                      "bindAddress",
+	"healthz-bind-address":              "healthzBindAddress",
+	"metrics-bind-address":              "metricsBindAddress",
+	"oom-score-adj":                     "oomScoreAdj",
+	"detect-local-mode":                 "detectLocalMode",
+	"pod-bridge-interface":              "detectLocal.bridgeInterface",
+	"pod-interface-name-prefix":         "detectLocal.interfaceNamePrefix",
+	"ipvs-scheduler":                    "ipvs.scheduler",
+	"iptables-localhost-nodeports":      "iptables.localhostNodePorts",
+	"iptables-sync-period":              "iptables.syncPeriod",
+	"iptables-min-sync-period":          "iptables.minSyncPeriod",
+	"conntrack-max-per-core":            "conntrack.maxPerCore",
+	"conntrack-min":                     "conntrack.min",
+	"conntrack-tcp-be-liberal":          "conntrack.tcpBeLiberal",
 	"conntrack-tcp-timeout-established": "conntrack.tcpEstablishedTimeout",
-	"conntrack-tcp-timeout-close-wait":  "conntrack.tcpCloseWaitTimeout", "conntrack-udp-timeout": "conntrack.udpTimeout",
-	"conntrack-udp-timeout-stream": "conntrack.udpStreamTimeout",
+	"conntrack-tcp-timeout-close-wait":  "conntrack.tcpCloseWaitTimeout",
+	"conntrack-udp-timeout":             "conntrack.udpTimeout",
+	"conntrack-udp-timeout-stream":      "conntrack.udpStreamTimeout",
 }
 
-// irrelevantFlags only say how kube-proxy reaches the API and writes its log.
-var irrelevantFlags = []string{"kubeconfig", "master", "hostname-override", "logtostderr", "alsologtostderr", "log-file"}
+// irrelevantFlags lists the flags that only control how kube-proxy connects to the API server and writes its log.
+var irrelevantFlags = []string{"kubeconfig", "master", "hostname-override", "logtostderr",
+	"alsologtostderr", "log-file"}
 
-// ParseFlags returns the last value of each flag in a command line. That of a flag without a value is "true".
-func ParseFlags(words []string) map[string]string {
-	all := map[string]string{}
-	for i, word := range words {
-		name, value, joined := strings.Cut(strings.Trim(word, `"'`), "=")
-		if !joined {
+// ParseFlags returns the last value of each flag in a command line. A flag without a value gets the value "true".
+func ParseFlags(args []string) map[string]string {
+	flags := map[string]string{}
+	for i, arg := range args {
+		name, value, hasValue := strings.Cut(strings.Trim(arg, `"'`), "=")
+		if !strings.HasPrefix(name, "-") {
+			continue
+		}
+
+		if !hasValue {
 			value = "true"
-			if i+1 < len(words) && !strings.HasPrefix(words[i+1], "-") {
-				value = words[i+1]
+			if i+1 < len(args) && !strings.HasPrefix(args[i+1], "-") {
+				value = args[i+1]
 			}
 		}
-		if strings.HasPrefix(name, "-") {
-			all[strings.TrimLeft(name, "-")] = strings.Trim(value, `"'`)
-		}
+		flags[strings.TrimLeft(name, "-")] = strings.Trim(value, `"'`)
 	}
-	return all
+	return flags
 }
 
-// FlagValues returns all values of a flag in a command line.
-func FlagValues(words []string, name string) (values []string) {
-	for i, word := range words {
-		if value, joined := strings.CutPrefix(word, "--"+name+"="); joined {
+// FlagValues returns all values of a repeatable flag in a command line, given as --name=value or as --name value.
+func FlagValues(args []string, name string) (values []string) {
+	for i, arg := range args {
+		if value, ok := strings.CutPrefix(arg, "--"+name+"="); ok {
 			values = append(values, value)
-		} else if i > 0 && words[i-1] == "--"+name {
-			values = append(values, word)
+		} else if i > 0 && args[i-1] == "--"+name {
+			values = append(values, arg)
 		}
 	}
 	return values
 }
 
-// ConfigFromFlags writes the flags of a kube-proxy as a configuration file.
+// ConfigFromFlags converts kube-proxy's flags to the equivalent KubeProxyConfiguration, as JSON.
 func ConfigFromFlags(flags map[string]string) string {
-	sections := map[string]map[string]json.RawMessage{"": {"kind": json.RawMessage(`"KubeProxyConfiguration"`)}}
+	const topLevel = ""
+	sections := map[string]map[string]json.RawMessage{topLevel: {"kind": json.RawMessage(`"KubeProxyConfiguration"`)}}
 	set := func(key string, value json.RawMessage) {
-		dot := strings.IndexByte(key, '.')
-		section := key[:max(dot, 0)]
+		section, field, isNested := strings.Cut(key, ".")
+		if !isNested {
+			section = topLevel
+			field = key
+		}
 		if sections[section] == nil {
 			sections[section] = map[string]json.RawMessage{}
 		}
-		sections[section][key[dot+1:]] = value
+		sections[section][field] = value
 	}
 
 	for name, value := range flags {
-		list := strings.Fields(strings.ReplaceAll(value, ",", " "))
-		switch {
-		case len(name) <= 3 || slices.Contains(irrelevantFlags, name): // the short ones are -v, and those of a shell
-		case name == "nodeport-addresses":
-			set(configKeysByFlag[name], encodeJSON(list))
-		case name == "masquerade-all":
+		isShort := len(name) <= 3 // -v, or a flag of the shell that starts kube-proxy
+		if isShort || slices.Contains(irrelevantFlags, name) {
+			continue
+		}
+
+		switch name {
+		case "nodeport-addresses":
+			set(configKeysByFlag[name], encodeJSON(splitList(value)))
+		case "masquerade-all":
 			set("iptables.masqueradeAll", encodeScalar(value))
 			set("nftables.masqueradeAll", encodeScalar(value))
-		case name == "feature-gates":
-			for _, gate := range list {
-				gate, on, _ := strings.Cut(gate, "=")
-				set("featureGates."+gate, encodeScalar(on))
+		case "feature-gates":
+			for _, item := range splitList(value) {
+				gate, enabled, _ := strings.Cut(item, "=")
+				set("featureGates."+gate, encodeScalar(enabled))
 			}
 		default:
 			set(cmp.Or(configKeysByFlag[name], name), encodeScalar(value))
@@ -89,17 +109,18 @@ func ConfigFromFlags(flags map[string]string) string {
 	}
 
 	for name, section := range sections {
-		if name != "" {
-			sections[""][name] = encodeJSON(section)
+		if name != topLevel {
+			sections[topLevel][name] = encodeJSON(section)
 		}
 	}
-	return string(encodeJSON(sections[""]))
+	return string(encodeJSON(sections[topLevel]))
 }
 
-// encodeScalar is a text, unless it is a boolean. ParseConfig reads numbers from texts too.
+// encodeScalar encodes a flag's value as a JSON boolean if it is one, and otherwise as a string. Single characters such
+// as 0 and 1 stay strings. Numbers need no conversion, because ParseConfig also accepts them as strings.
 func encodeScalar(value string) json.RawMessage {
-	if on, err := strconv.ParseBool(value); err == nil && len(value) > 1 {
-		return encodeJSON(on)
+	if b, err := strconv.ParseBool(value); err == nil && len(value) > 1 {
+		return encodeJSON(b)
 	}
 	return encodeJSON(value)
 }
@@ -109,27 +130,33 @@ func encodeJSON[T bool | string | []string | map[string]json.RawMessage](value T
 	return text
 }
 
-// NodeArgs returns the command line of k3s or RKE2, which they publish in an annotation of their Node, together with
-// the settings of config.yaml. It is empty on other nodes.
-func NodeArgs(annotations map[string]string) (words []string) {
-	_ = json.Unmarshal([]byte(cmp.Or(annotations["k3s.io/node-args"], annotations["rke2.io/node-args"])), &words)
-	return words
+// NodeArgs returns the command line of k3s or RKE2, including the settings of config.yaml. Both publish it in an
+// annotation of their Node. The result is empty for other nodes.
+func NodeArgs(annotations map[string]string) (args []string) {
+	annotation := cmp.Or(annotations["k3s.io/node-args"], annotations["rke2.io/node-args"])
+	_ = json.Unmarshal([]byte(annotation), &args)
+	return args
 }
 
-// ConfigFromNodeArgs returns the configuration of the kube-proxy that k3s or RKE2 starts on a node: their defaults and
-// kube-proxy-arg. It is empty on other nodes.
-func ConfigFromNodeArgs(words []string) string {
-	if len(words) == 0 {
+// ConfigFromNodeArgs returns the configuration of the kube-proxy that k3s or RKE2 starts with this command line: their
+// defaults, overridden by each --kube-proxy-arg. It returns an empty string if args is empty.
+func ConfigFromNodeArgs(args []string) string {
+	if len(args) == 0 {
 		return ""
 	}
-	var given []string
-	for _, arg := range FlagValues(words, "kube-proxy-arg") {
-		given = append(given, "--"+strings.TrimLeft(arg, "-"))
+
+	proxyArgs := []string{
+		"--conntrack-max-per-core=0",
+		"--conntrack-tcp-timeout-established=0s",
+		"--conntrack-tcp-timeout-close-wait=0s",
 	}
-	defaults := []string{"--conntrack-max-per-core=0", "--conntrack-tcp-timeout-established=0s",
-		"--conntrack-tcp-timeout-close-wait=0s"}
-	if pods := strings.Join(FlagValues(words, "cluster-cidr"), ","); pods != "" { // only servers publish it
-		defaults = append(defaults, "--cluster-cidr="+pods)
+	clusterCIDR := strings.Join(FlagValues(args, "cluster-cidr"), ",") // only server nodes publish it
+	if clusterCIDR != "" {
+		proxyArgs = append(proxyArgs, "--cluster-cidr="+clusterCIDR)
 	}
-	return ConfigFromFlags(ParseFlags(append(defaults, given...)))
+
+	for _, arg := range FlagValues(args, "kube-proxy-arg") {
+		proxyArgs = append(proxyArgs, "--"+strings.TrimLeft(arg, "-"))
+	}
+	return ConfigFromFlags(ParseFlags(proxyArgs))
 }

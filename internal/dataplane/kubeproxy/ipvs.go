@@ -19,10 +19,10 @@ import (
 	"minato/internal/text/plural"
 )
 
-// ipvsLinkName is the link on which the IPVS mode has the addresses of all Services.
+// ipvsLinkName is the dummy interface to which kube-proxy's IPVS mode assigns the addresses of all Services.
 const ipvsLinkName = "kube-ipvs0"
 
-// findIPVSLink returns nil if there is no such link.
+// findIPVSLink returns the interface ipvsLinkName, or nil if it does not exist.
 func findIPVSLink() (netlink.Link, error) {
 	link, err := netlink.LinkByName(ipvsLinkName)
 	if errors.As(err, new(netlink.LinkNotFoundError)) {
@@ -31,14 +31,15 @@ func findIPVSLink() (netlink.Link, error) {
 	return link, err
 }
 
-// removeIPVS removes kube-proxy's virtual servers, and then its link.
+// removeIPVS removes kube-proxy's IPVS virtual servers, and then its interface.
 func (c *cleanup) removeIPVS() error {
 	link, err := findIPVSLink()
 	if link == nil {
 		return err
 	}
 
-	if _, err := os.Stat("/proc/thread-self/net/ip_vs"); err == nil { // asking for IPVS would load its module
+	// Query IPVS only if its kernel module is loaded, because the query would load it.
+	if _, err := os.Stat("/proc/thread-self/net/ip_vs"); err == nil {
 		family, err := netlink.GenlFamilyGet("IPVS")
 		if err == nil {
 			err = c.removeVirtualServers(link, ipvsFamily(family.ID).sendRequest)
@@ -51,88 +52,80 @@ func (c *cleanup) removeIPVS() error {
 	if err := netlink.LinkDel(link); err != nil {
 		return fmt.Errorf("remove link %s: %w", ipvsLinkName, err)
 	}
-
 	c.report("removed link %s", ipvsLinkName)
 	return nil
 }
 
-// The commands and attributes of linux/ip_vs.h.
+// Netlink commands and attributes from linux/ip_vs.h, which calls a virtual server a service.
 const (
-	ipvsCmdDelService, ipvsCmdGetService = 3, 4
+	ipvsCmdDelService = 3
+	ipvsCmdGetService = 4
 
-	ipvsAttrService                                              = 1
-	ipvsAttrFamily, ipvsAttrProtocol, ipvsAttrAddr, ipvsAttrPort = 1, 2, 3, 4
+	ipvsAttrService = 1
+
+	// These are nested in ipvsAttrService.
+	ipvsAttrFamily   = 1
+	ipvsAttrProtocol = 2
+	ipvsAttrAddr     = 3
+	ipvsAttrPort     = 4
 )
 
-// ipvsFamily is the number of IPVS in generic netlink.
+// ipvsFamily is the generic netlink family ID of IPVS.
 type ipvsFamily uint16
 
-// sendRequest sends a command about a virtual server, or without one about all. It returns the attributes of each response.
+// sendRequest sends a command for one virtual server, or a dump request for all if server is nil. It returns the
+// attributes of each response.
 func (f ipvsFamily) sendRequest(command uint8, server []byte) ([][]byte, error) {
-	r := nl.NewNetlinkRequest(int(f), unix.NLM_F_ACK)
-	r.AddRawData([]byte{command, 1, 0, 0}) // struct genlmsghdr, version 1
+	req := nl.NewNetlinkRequest(int(f), unix.NLM_F_ACK)
+	req.AddRawData([]byte{command, 1, 0, 0}) // struct genlmsghdr, version 1
 	if server == nil {
-		r.Flags = unix.NLM_F_REQUEST | unix.NLM_F_DUMP
+		req.Flags = unix.NLM_F_REQUEST | unix.NLM_F_DUMP
 	} else {
-		r.AddRawData(nl.NewRtAttr(ipvsAttrService|unix.NLA_F_NESTED, server).Serialize())
+		req.AddRawData(nl.NewRtAttr(ipvsAttrService|unix.NLA_F_NESTED, server).Serialize())
 	}
-	all, err := r.Execute(unix.NETLINK_GENERIC, 0)
-	for i := range all {
-		all[i] = all[i][nl.SizeofGenlmsg:]
+
+	responses, err := req.Execute(unix.NETLINK_GENERIC, 0)
+	for i := range responses {
+		responses[i] = responses[i][nl.SizeofGenlmsg:]
 	}
-	return all, err
+	return responses, err
 }
 
-// nodePort is a port that kube-proxy serves at the node's own addresses.
+// nodePort is the IP protocol number and the port of a NodePort.
 type nodePort struct{ protocol, port uint16 }
 
-// removeVirtualServers removes those at the addresses of the link, and those of NodePorts. kube-proxy's own cleanup removes
-// all, also those of keepalived or kube-vip.
+// removeVirtualServers removes the virtual servers at the addresses of link, and those of NodePorts. Unlike
+// kube-proxy's own cleanup, it leaves all others alone, such as those of keepalived or kube-vip.
 func (c *cleanup) removeVirtualServers(link netlink.Link, request func(uint8, []byte) ([][]byte, error)) error {
-	addrs, err := netlink.AddrList(link, netlink.FAMILY_ALL)
+	linkAddrs, err := netlink.AddrList(link, netlink.FAMILY_ALL)
 	if err != nil {
 		return err
 	}
-
-	onLink := map[netip.Addr]bool{}
-	for _, a := range addrs {
-		addr, _ := netip.AddrFromSlice(a.IP)
-		onLink[addr.Unmap()] = true
+	isOnLink := map[netip.Addr]bool{}
+	for _, linkAddr := range linkAddrs {
+		addr, _ := netip.AddrFromSlice(linkAddr.IP)
+		isOnLink[addr.Unmap()] = true
 	}
+	nodePorts := readNodePorts()
 
-	ports := readNodePorts()
-	all, err := request(ipvsCmdGetService, nil)
+	responses, err := request(ipvsCmdGetService, nil)
 	if err != nil {
 		return err
 	}
 
 	removed := 0
-	for _, response := range all {
+	for _, response := range responses {
 		server := nfnl.Attr(response, ipvsAttrService)
-		family := nfnl.Attr(server, ipvsAttrFamily)
-		protocol := nfnl.Attr(server, ipvsAttrProtocol)
-		raw := nfnl.Attr(server, ipvsAttrAddr)
-		port := nfnl.Attr(server, ipvsAttrPort)
-		if len(family) != 2 || len(protocol) != 2 || len(raw) != 16 || len(port) != 2 {
-			continue // it is selected by a firewall mark
+		addr, protocol, ok := decodeVirtualServer(server)
+		if !ok {
+			continue
 		}
-		if binary.NativeEndian.Uint16(family) == unix.AF_INET {
-			raw = raw[:4]
-		}
-
-		addr, _ := netip.AddrFromSlice(raw)
-		at := nodePort{binary.NativeEndian.Uint16(protocol), binary.BigEndian.Uint16(port)}
-		if !onLink[addr] && !ports[at] {
+		if !isOnLink[addr.Addr()] && !nodePorts[nodePort{protocol: protocol, port: addr.Port()}] {
 			continue
 		}
 
-		var key []byte // the response also has statistics, which the kernel does not accept
-		for attr := ipvsAttrFamily; attr <= ipvsAttrPort; attr++ {
-			key = append(key, nl.NewRtAttr(attr, nfnl.Attr(server, uint16(attr))).Serialize()...)
-		}
-
-		if _, err := request(ipvsCmdDelService, key); err != nil {
-			return fmt.Errorf("%s: %w", netip.AddrPortFrom(addr, at.port), err)
+		if _, err := request(ipvsCmdDelService, virtualServerKey(server)); err != nil {
+			return fmt.Errorf("%s: %w", addr, err)
 		}
 		removed++
 	}
@@ -143,22 +136,54 @@ func (c *cleanup) removeVirtualServers(link netlink.Link, request func(uint8, []
 	return nil
 }
 
+// decodeVirtualServer returns the address and the IP protocol number in the attributes of a virtual server. ok is false
+// if it has none, because it is selected by a firewall mark.
+func decodeVirtualServer(attrs []byte) (addr netip.AddrPort, protocol uint16, ok bool) {
+	rawFamily := nfnl.Attr(attrs, ipvsAttrFamily)
+	rawProtocol := nfnl.Attr(attrs, ipvsAttrProtocol)
+	rawAddr := nfnl.Attr(attrs, ipvsAttrAddr)
+	rawPort := nfnl.Attr(attrs, ipvsAttrPort)
+	if len(rawFamily) != 2 || len(rawProtocol) != 2 || len(rawAddr) != 16 || len(rawPort) != 2 {
+		return netip.AddrPort{}, 0, false
+	}
+
+	if binary.NativeEndian.Uint16(rawFamily) == unix.AF_INET {
+		rawAddr = rawAddr[:4]
+	}
+	ip, _ := netip.AddrFromSlice(rawAddr)
+	addr = netip.AddrPortFrom(ip, binary.BigEndian.Uint16(rawPort))
+	return addr, binary.NativeEndian.Uint16(rawProtocol), true
+}
+
+// virtualServerKey returns only the attributes that identify a virtual server. A listing also contains statistics,
+// which the kernel does not accept in a request.
+func virtualServerKey(attrs []byte) []byte {
+	var key []byte
+	for attrType := ipvsAttrFamily; attrType <= ipvsAttrPort; attrType++ {
+		attr := nl.NewRtAttr(attrType, nfnl.Attr(attrs, uint16(attrType)))
+		key = append(key, attr.Serialize()...)
+	}
+	return key
+}
+
 // readNodePorts reads the NodePorts from kube-proxy's ipsets.
 func readNodePorts() map[nodePort]bool {
-	ports := map[nodePort]bool{}
-	for suffix, protocol := range map[string]uint16{
+	protocolsBySuffix := map[string]uint16{
 		"TCP":       unix.IPPROTO_TCP,
 		"UDP":       unix.IPPROTO_UDP,
 		"SCTP-HASH": unix.IPPROTO_SCTP,
-	} {
+	}
+
+	ports := map[nodePort]bool{}
+	for suffix, protocol := range protocolsBySuffix {
 		for _, name := range ipsetNames("NODE-PORT-" + suffix) {
 			set, err := netlink.IpsetList(name)
 			if err != nil {
-				continue // kube-proxy has only the sets of its IP families
+				continue // kube-proxy creates sets only for the IP families that it uses
 			}
-			for _, e := range set.Entries {
-				if e.Port != nil {
-					ports[nodePort{protocol, *e.Port}] = true
+			for _, entry := range set.Entries {
+				if entry.Port != nil {
+					ports[nodePort{protocol: protocol, port: *entry.Port}] = true
 				}
 			}
 		}
@@ -166,42 +191,41 @@ func readNodePorts() map[nodePort]bool {
 	return ports
 }
 
-// kubeProxyIPSets are the ipsets of the IPVS mode, without their prefix. kube-router has others with the same prefix.
-const kubeProxyIPSets = `LOOP-BACK CLUSTER-IP EXTERNAL-IP EXTERNAL-IP-LOCAL LOAD-BALANCER LOAD-BALANCER-LOCAL LOAD-BALANCER-FW
+// ipvsSets lists the ipsets of kube-proxy's IPVS mode, without their KUBE- prefix. The prefix alone does not
+// identify them, because kube-router uses it too.
+const ipvsSets = `LOOP-BACK CLUSTER-IP EXTERNAL-IP EXTERNAL-IP-LOCAL LOAD-BALANCER LOAD-BALANCER-LOCAL LOAD-BALANCER-FW
 	LOAD-BALANCER-SOURCE-IP LOAD-BALANCER-SOURCE-CIDR NODE-PORT-TCP NODE-PORT-LOCAL-TCP NODE-PORT-UDP
 	NODE-PORT-LOCAL-UDP NODE-PORT-SCTP-HASH NODE-PORT-LOCAL-SCTP-HASH HEALTH-CHECK-NODE-PORT IPVS-IPS`
 
-// ipsetNames returns the names of a set for IPv4 and IPv6.
+// ipsetNames returns the full IPv4 and IPv6 names for an entry of ipvsSets.
 func ipsetNames(set string) []string {
-	const longest = 31
-	v6 := "KUBE-6-" + set
-	return []string{"KUBE-" + set, v6[:min(len(v6), longest)]}
+	const maxNameLen = 31
+	ipv6Name := "KUBE-6-" + set
+	return []string{"KUBE-" + set, ipv6Name[:min(len(ipv6Name), maxNameLen)]}
 }
 
-// removeIPSets removes the ipsets, after the rules that use them.
+// errIPSetInUse is the kernel's error for destroying an ipset that a rule still refers to.
+const errIPSetInUse = nl.IPSetError(nl.IPSET_ERR_BUSY)
+
+// removeIPSets removes kube-proxy's ipsets. The rules that use them must have been removed before.
 func (c *cleanup) removeIPSets() error {
 	if _, _, err := netlink.IpsetProtocol(); err != nil {
-		return nil // the kernel has no ipsets
+		return nil // the kernel does not support ipsets
 	}
 
-	const inUse = nl.IPSetError(nl.IPSET_ERR_BUSY)
 	removed := 0
-	freed := time.Now().Add(2 * time.Second) // the kernel frees deleted rules a little later
-	for set := range strings.FieldsSeq(kubeProxyIPSets) {
+	deadline := time.Now().Add(2 * time.Second)
+	for set := range strings.FieldsSeq(ipvsSets) {
 		for _, name := range ipsetNames(set) {
 			if _, err := netlink.IpsetList(name); errors.Is(err, unix.ENOENT) {
 				continue
 			}
 
-			err := netlink.IpsetDestroy(name)
-			for ; errors.Is(err, inUse) && time.Now().Before(freed); err = netlink.IpsetDestroy(name) {
-				time.Sleep(10 * time.Millisecond)
-			}
-
+			err := destroyIPSet(name, deadline)
 			switch {
 			case err == nil:
 				removed++
-			case errors.Is(err, inUse):
+			case errors.Is(err, errIPSetInUse):
 				c.report("kept ipset %s, because rules of another program need it", name)
 			default:
 				return fmt.Errorf("remove ipset %s: %w", name, err)
@@ -213,4 +237,15 @@ func (c *cleanup) removeIPSets() error {
 		c.report("removed %s", plural.Count(removed, "ipset"))
 	}
 	return nil
+}
+
+// destroyIPSet destroys an ipset. While the set is in use, it retries until deadline, because the kernel frees deleted
+// rules with a delay.
+func destroyIPSet(name string, deadline time.Time) error {
+	err := netlink.IpsetDestroy(name)
+	for errors.Is(err, errIPSetInUse) && time.Now().Before(deadline) {
+		time.Sleep(10 * time.Millisecond)
+		err = netlink.IpsetDestroy(name)
+	}
+	return err
 }

@@ -1,16 +1,19 @@
 //go:build linux
 
-// Package kubeproxy deals with what kube-proxy leaves behind: its rules on a node, and its configuration. It runs no
-// other program, because the agent's image has none.
+// Package kubeproxy handles what kube-proxy leaves behind: its rules on a node, and its configuration. It runs no
+// external binaries, because the agent's image contains none.
 //
 //	kubeproxy.go  finds and removes the leftovers of all modes
-//	running.go    tells whether kube-proxy still runs
-//	wait.go      waits until a new kube-proxy translates connections
-//	chains.go     which chains and rules of iptables are kube-proxy's
-//	nft.go        reads and changes them in iptables-nft; removes the tables of the nftables mode
-//	legacy.go     reads and changes them in iptables-legacy
-//	ipvs.go       removes the virtual servers, the link and the ipsets of the IPVS mode
-//	config.go     reads kube-proxy's configuration file; the only part for all systems, because `migrate` needs it
+//	running.go    detects whether kube-proxy is still running
+//	wait.go       waits until a new kube-proxy has rules for Services
+//	chains.go     decides which iptables chains and rules belong to kube-proxy
+//	nft.go        reads and edits iptables-nft, and removes the tables of nftables mode
+//	legacy.go     reads and edits iptables-legacy
+//	ipvs.go       removes the virtual servers, the interface and the ipsets of IPVS mode
+//	config.go     parses kube-proxy's configuration file
+//	flags.go      converts kube-proxy's flags to a configuration file
+//
+// Only config.go and flags.go are built on all platforms, because `migrate` needs them.
 package kubeproxy
 
 import (
@@ -28,25 +31,27 @@ import (
 
 var families = []nfnl.Family{nfnl.IPv4, nfnl.IPv6}
 
-// FindLeftovers names the places where kube-proxy has rules in a namespace, whether or not it still runs.
+// FindLeftovers describes each table or interface of a network namespace that holds leftovers of kube-proxy, whether or
+// not kube-proxy is still running.
 func FindLeftovers(ns netns.NS) (places []string, err error) {
 	err = doInNamespace(ns, func(conn *nfnl.Conn) error {
 		tables, err := listIPTables(conn)
 		if err != nil {
 			return err
 		}
-
 		for _, t := range tables {
-			if found, err := t.hasLeftovers(); err != nil {
+			found, err := t.hasLeftovers()
+			if err != nil {
 				return err
-			} else if found {
+			}
+			if found {
 				places = append(places, t.String())
 			}
 		}
 
-		own, err := findNFTablesModeTables(conn)
-		for _, f := range own {
-			places = append(places, describeNFTablesModeTable(f))
+		nftFamilies, err := findNFTablesModeTables(conn)
+		for _, family := range nftFamilies {
+			places = append(places, describeNFTablesModeTable(family))
 		}
 
 		if link, _ := findIPVSLink(); link != nil {
@@ -57,31 +62,18 @@ func FindLeftovers(ns netns.NS) (places []string, err error) {
 	return places, err
 }
 
-// packetDrainDelay is longer than a packet needs from one hook of netfilter to the next.
+// packetDrainDelay is longer than the time that a packet takes from one netfilter hook to the next.
 const packetDrainDelay = 50 * time.Millisecond
 
-// Cleanup removes the leftovers of all modes from a namespace, and writes a line for each to out. It refuses while
-// kube-proxy runs there. After an error or an interruption, it can be run again.
+// Cleanup removes the leftovers of all kube-proxy modes from a network namespace, and reports each removal to out. It
+// returns an error if kube-proxy is still running there. It is safe to run again after an error or an interruption.
 func Cleanup(ctx context.Context, ns netns.NS, out io.Writer) error {
-	if sign := DetectRunning(ctx, ns); sign != "" {
-		return fmt.Errorf("kube-proxy still runs on this node (%s); stop it first", sign)
+	if evidence := DetectRunning(ctx, ns); evidence != "" {
+		return fmt.Errorf("kube-proxy still runs on this node (%s); stop it first", evidence)
 	}
 
 	c := cleanup{out: out}
-	err := doInNamespace(ns, func(conn *nfnl.Conn) error {
-		// New connections are no longer translated before the rest goes: a packet that is translated but not
-		// masqueraded would lead its connection astray for good.
-		if err := errors.Join(c.editIPTables(conn, (*iptablesTable).planUnhook), unhookNFTablesMode(conn)); err != nil {
-			return err
-		}
-		time.Sleep(packetDrainDelay)
-		err := errors.Join(c.editIPTables(conn, (*iptablesTable).planRemoval), c.removeNFTablesMode(conn), c.removeIPVS())
-		if err != nil {
-			return err // the next attempt needs the ipsets to find the virtual servers
-		}
-		return c.removeIPSets()
-	})
-	if err != nil {
+	if err := doInNamespace(ns, c.removeAll); err != nil {
 		return fmt.Errorf("remove the rules of kube-proxy: %w", err)
 	}
 
@@ -91,7 +83,7 @@ func Cleanup(ctx context.Context, ns netns.NS, out io.Writer) error {
 	return nil
 }
 
-// doInNamespace calls f on a thread in the namespace.
+// doInNamespace calls f on a thread in the network namespace, with a netlink connection to that namespace.
 func doInNamespace(ns netns.NS, f func(*nfnl.Conn) error) error {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
@@ -101,34 +93,60 @@ func doInNamespace(ns netns.NS, f func(*nfnl.Conn) error) error {
 	return ns.Do(func() error { return f(conn) })
 }
 
-// cleanup is one run of Cleanup.
+// cleanup holds the state of one call of Cleanup.
 type cleanup struct {
 	out      io.Writer
-	reported bool
+	reported bool // at least one line was written to out
 }
 
-func (c *cleanup) report(format string, a ...any) {
+func (c *cleanup) report(format string, args ...any) {
 	c.reported = true
-	fmt.Fprintf(c.out, format+"\n", a...)
+	fmt.Fprintf(c.out, format+"\n", args...)
 }
 
-// listIPTables reads the tables of both kinds of iptables in which kube-proxy has chains.
-func listIPTables(conn *nfnl.Conn) (all []*iptablesTable, err error) {
-	for _, f := range families {
-		nft, err := listNFTTables(conn, f)
-		if err != nil {
-			return nil, err
-		}
-		legacy, err := listLegacyTables(f)
-		if err != nil {
-			return nil, err
-		}
-		all = slices.Concat(all, nft, legacy)
+// removeAll removes the leftovers of all modes. It must run in the node's network namespace.
+func (c *cleanup) removeAll(conn *nfnl.Conn) error {
+	// First stop DNAT of new connections, and wait for packets in flight. A packet that got DNAT but missed
+	// masquerading would break its connection permanently.
+	iptablesErr := c.editIPTables(conn, (*iptablesTable).planUnhook)
+	nftablesErr := unhookNFTablesMode(conn)
+	if err := errors.Join(iptablesErr, nftablesErr); err != nil {
+		return err
 	}
-	return slices.DeleteFunc(all, func(t *iptablesTable) bool { return !slices.ContainsFunc(t.chains, t.isKubeProxyChain) }), nil
+	time.Sleep(packetDrainDelay)
+
+	iptablesErr = c.editIPTables(conn, (*iptablesTable).planRemoval)
+	nftablesErr = c.removeNFTablesMode(conn)
+	ipvsErr := c.removeIPVS()
+	if err := errors.Join(iptablesErr, nftablesErr, ipvsErr); err != nil {
+		return err // keep the ipsets, because the next attempt needs them to find the virtual servers
+	}
+
+	return c.removeIPSets()
 }
 
-// editIPTables carries out a plan for every table.
+// listIPTables returns the tables of iptables-nft and iptables-legacy that contain chains of kube-proxy.
+func listIPTables(conn *nfnl.Conn) ([]*iptablesTable, error) {
+	var tables []*iptablesTable
+	for _, family := range families {
+		nft, err := listNFTTables(conn, family)
+		if err != nil {
+			return nil, err
+		}
+		legacy, err := listLegacyTables(family)
+		if err != nil {
+			return nil, err
+		}
+		tables = slices.Concat(tables, nft, legacy)
+	}
+
+	return slices.DeleteFunc(tables, func(t *iptablesTable) bool {
+		return !slices.ContainsFunc(t.chains, t.isKubeProxyChain)
+	}), nil
+}
+
+// editIPTables applies the change that plan returns to each table with chains of kube-proxy, and reports the result. It
+// continues after an error.
 func (c *cleanup) editIPTables(conn *nfnl.Conn, plan func(*iptablesTable, []iptablesRule) tableChange) error {
 	tables, err := listIPTables(conn)
 	errs := []error{err}
@@ -138,6 +156,7 @@ func (c *cleanup) editIPTables(conn *nfnl.Conn, plan func(*iptablesTable, []ipta
 			errs = append(errs, fmt.Errorf("%s: %w", t, err))
 			continue
 		}
+
 		if len(change.deletedChains) > 0 {
 			c.report("removed %s from %s", plural.Count(len(change.deletedChains), "chain"), t)
 		}

@@ -12,67 +12,89 @@ import (
 	"minato/internal/sys/xtables"
 )
 
-// listLegacyTables returns the tables of iptables-legacy in the thread's namespace.
-func listLegacyTables(f nfnl.Family) (all []*iptablesTable, err error) {
+// listLegacyTables returns the tables of iptables-legacy in the calling thread's network namespace.
+func listLegacyTables(family nfnl.Family) ([]*iptablesTable, error) {
+	var tables []*iptablesTable
 	for _, name := range tableNames {
-		s := legacyStore{f, name}
-		t := &iptablesTable{family: f, variant: "legacy", name: name, store: s}
-		all = append(all, t)
-		if err := s.editWithRetry(func(x *xtables.Table) bool {
-			for _, c := range x.Chains {
-				t.chains = append(t.chains, c.Name)
+		store := legacyStore{family: family, table: name}
+		t := &iptablesTable{family: family, variant: "legacy", name: name, store: store}
+
+		err := store.editWithRetry(func(table *xtables.Table) (changed bool) {
+			for _, chain := range table.Chains {
+				t.chains = append(t.chains, chain.Name)
 			}
 			return false
-		}); err != nil {
+		})
+		if err != nil {
 			return nil, err
 		}
+		tables = append(tables, t)
 	}
-	return all, nil
+	return tables, nil
 }
 
-// legacyStore is a table of iptables-legacy.
+// legacyStore is the ruleStore for a table of iptables-legacy.
 type legacyStore struct {
 	family nfnl.Family
 	table  string
 }
 
-// editWithRetry is xtables.Edit, but waits for other programs.
+// editWithRetry calls xtables.Edit, and retries for up to ten seconds while another process holds the lock.
 func (s legacyStore) editWithRetry(edit func(*xtables.Table) bool) error {
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+	deadline := time.Now().Add(10 * time.Second)
+	for {
 		err := xtables.Edit(netns.NS{}, s.family == nfnl.IPv6, s.table, edit)
 		if !errors.Is(err, xtables.ErrBusy) || time.Now().After(deadline) {
 			return err
 		}
+		time.Sleep(10 * time.Millisecond)
 	}
 }
 
-func (s legacyStore) editRules(plan func([]iptablesRule) tableChange) (c tableChange, err error) {
-	err = s.editWithRetry(func(x *xtables.Table) bool {
-		var rules []iptablesRule
-		for _, chain := range x.Chains {
-			for i, r := range chain.Rules {
-				commented := slices.Contains(builtInChains, chain.Name) && slices.ContainsFunc(kubeProxyComments, func(text string) bool {
-					info := make([]byte, 256) // struct xt_comment_info
-					copy(info, text)
-					return x.RuleHasMatch(r, xtables.Match{Name: "comment", Info: info})
-				})
-				rules = append(rules, iptablesRule{id: uint64(i), chain: chain.Name, target: r.JumpTarget, hasKubeProxyComment: commented})
-			}
+func (s legacyStore) editRules(plan func([]iptablesRule) tableChange) (change tableChange, err error) {
+	err = s.editWithRetry(func(table *xtables.Table) (changed bool) {
+		change = plan(listLegacyRules(table))
+
+		// A rule's ID is its index in the chain, so delete from the end.
+		for _, rule := range slices.Backward(change.deletedRules) {
+			chain := table.Chain(rule.chain)
+			chain.Rules = slices.Delete(chain.Rules, int(rule.id), int(rule.id)+1)
 		}
 
-		c = plan(rules)
-		for _, r := range slices.Backward(c.deletedRules) {
-			chain := x.Chain(r.chain)
-			chain.Rules = slices.Delete(chain.Rules, int(r.id), int(r.id)+1)
-		}
-
-		x.Chains = slices.DeleteFunc(x.Chains, func(chain *xtables.Chain) bool { return c.deletedChains[chain.Name] })
-		for _, chain := range x.Chains {
-			if c.flushedChains[chain.Name] {
+		table.Chains = slices.DeleteFunc(table.Chains, func(c *xtables.Chain) bool { return change.deletedChains[c.Name] })
+		for _, chain := range table.Chains {
+			if change.flushedChains[chain.Name] {
 				chain.Rules = nil
 			}
 		}
-		return len(c.deletedRules)+len(c.flushedChains) > 0
+		return len(change.deletedRules)+len(change.flushedChains) > 0
 	})
-	return c, err
+	return change, err
+}
+
+// listLegacyRules returns the rules of all chains in a table of iptables-legacy. It checks comments only in the
+// built-in chains.
+func listLegacyRules(table *xtables.Table) []iptablesRule {
+	var rules []iptablesRule
+	for _, chain := range table.Chains {
+		isBuiltIn := slices.Contains(builtInChains, chain.Name)
+		for i, rule := range chain.Rules {
+			rules = append(rules, iptablesRule{
+				id:                  uint64(i),
+				chain:               chain.Name,
+				target:              rule.JumpTarget,
+				hasKubeProxyComment: isBuiltIn && hasLegacyKubeProxyComment(table, rule),
+			})
+		}
+	}
+	return rules
+}
+
+// hasLegacyKubeProxyComment reports whether a rule of iptables-legacy has one of kubeProxyComments.
+func hasLegacyKubeProxyComment(table *xtables.Table, rule xtables.Rule) bool {
+	return slices.ContainsFunc(kubeProxyComments, func(comment string) bool {
+		info := make([]byte, 256) // struct xt_comment_info
+		copy(info, comment)
+		return table.RuleHasMatch(rule, xtables.Match{Name: "comment", Info: info})
+	})
 }

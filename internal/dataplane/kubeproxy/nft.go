@@ -10,110 +10,133 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// listNFTTables returns the tables of iptables-nft.
-func listNFTTables(conn *nfnl.Conn, f nfnl.Family) (all []*iptablesTable, err error) {
-	chains, err := conn.AllChains(f)
+// listNFTTables returns the tables of iptables-nft for one IP family.
+func listNFTTables(conn *nfnl.Conn, family nfnl.Family) ([]*iptablesTable, error) {
+	chains, err := conn.AllChains(family)
+
+	var tables []*iptablesTable
 	for _, name := range tableNames {
-		t := &iptablesTable{family: f, variant: "nft", name: name, store: nftStore{conn, f, name}}
-		for _, c := range chains {
-			if c.Table == name {
-				t.chains = append(t.chains, c.Name)
+		store := nftStore{conn: conn, family: family, table: name}
+		t := &iptablesTable{family: family, variant: "nft", name: name, store: store}
+		for _, chain := range chains {
+			if chain.Table == name {
+				t.chains = append(t.chains, chain.Name)
 			}
 		}
-		all = append(all, t)
+		tables = append(tables, t)
 	}
-	return all, err
+	return tables, err
 }
 
-// nftStore is a table of iptables-nft.
+// nftStore is the ruleStore for a table of iptables-nft.
 type nftStore struct {
 	conn   *nfnl.Conn
 	family nfnl.Family
 	table  string
 }
 
-// hasKubeProxyComment reports whether a rule has one of kube-proxy's comments. Versions of iptables store them in two ways.
-func hasKubeProxyComment(r nfnl.Rule) bool {
-	return slices.Contains(kubeProxyComments, r.Comment) || slices.ContainsFunc(r.Exprs, func(e nfnl.Expr) bool {
-		return e.Name == "match" && slices.Contains(kubeProxyComments, nfnl.DecodeString(nfnl.Attr(e.Data, unix.NFTA_MATCH_INFO)))
+// hasKubeProxyComment reports whether a rule of iptables-nft has one of kubeProxyComments. Depending on its version,
+// iptables stores a comment either in the rule itself or as an xtables match.
+func hasKubeProxyComment(rule nfnl.Rule) bool {
+	if slices.Contains(kubeProxyComments, rule.Comment) {
+		return true
+	}
+
+	return slices.ContainsFunc(rule.Exprs, func(e nfnl.Expr) bool {
+		if e.Name != "match" {
+			return false
+		}
+		comment := nfnl.DecodeString(nfnl.Attr(e.Data, unix.NFTA_MATCH_INFO))
+		return slices.Contains(kubeProxyComments, comment)
 	})
 }
 
 func (s nftStore) editRules(plan func([]iptablesRule) tableChange) (tableChange, error) {
-	all, err := s.conn.Rules(s.family, s.table, "")
+	listed, err := s.conn.Rules(s.family, s.table, "")
 	if err != nil {
 		return tableChange{}, err
 	}
 
 	var rules []iptablesRule
-	for _, r := range all {
-		rules = append(rules, iptablesRule{id: r.Handle, chain: r.Chain, target: r.JumpTarget(), hasKubeProxyComment: hasKubeProxyComment(r)})
+	for _, rule := range listed {
+		rules = append(rules, iptablesRule{
+			id:                  rule.Handle,
+			chain:               rule.Chain,
+			target:              rule.JumpTarget(),
+			hasKubeProxyComment: hasKubeProxyComment(rule),
+		})
 	}
+	change := plan(rules)
 
-	c := plan(rules)
 	b := nfnl.NewBatch()
-	for _, r := range c.deletedRules {
-		b.DeleteRule(nfnl.Rule{Family: s.family, Table: s.table, Chain: r.chain, Handle: r.id})
+	for _, rule := range change.deletedRules {
+		b.DeleteRule(nfnl.Rule{Family: s.family, Table: s.table, Chain: rule.chain, Handle: rule.id})
 	}
-
-	for chain := range c.flushedChains {
+	for chain := range change.flushedChains {
 		b.FlushChain(s.family, s.table, chain)
 	}
-
-	for chain := range c.deletedChains {
+	for chain := range change.deletedChains {
 		b.DeleteChain(s.family, s.table, chain)
 	}
-	return c, s.conn.Commit(b)
+	return change, s.conn.Commit(b)
 }
 
-// nftablesModeTable is the table of the nftables mode, in each family.
+// nftablesModeTable is the name of the table that kube-proxy's nftables mode creates for each IP family.
 const nftablesModeTable = "kube-proxy"
 
-func describeNFTablesModeTable(f nfnl.Family) string {
-	return "nftables table " + f.String() + " " + nftablesModeTable
+func describeNFTablesModeTable(family nfnl.Family) string {
+	return "nftables table " + family.String() + " " + nftablesModeTable
 }
 
-// findNFTablesModeTables returns the families that have an nftablesModeTable.
-func findNFTablesModeTables(conn *nfnl.Conn) (found []nfnl.Family, err error) {
-	for _, f := range families {
-		tables, err := conn.Tables(f)
+// findNFTablesModeTables returns the IP families in which nftablesModeTable exists.
+func findNFTablesModeTables(conn *nfnl.Conn) ([]nfnl.Family, error) {
+	var withTable []nfnl.Family
+	for _, family := range families {
+		tables, err := conn.Tables(family)
 		if err != nil {
 			return nil, err
 		}
 		if slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == nftablesModeTable }) {
-			found = append(found, f)
+			withTable = append(withTable, family)
 		}
 	}
-	return found, nil
+	return withTable, nil
 }
 
-// unhookNFTablesMode makes the nftables mode translate no new connections. Its filters go at the same time, because they
-// refuse connections to ClusterIPs that are not translated.
+// unhookNFTablesMode stops the DNAT of new connections in kube-proxy's nftables mode, but keeps its masquerading. It
+// flushes the filter chains in the same transaction, because they reject untranslated connections to ClusterIPs.
 func unhookNFTablesMode(conn *nfnl.Conn) error {
 	b := nfnl.NewBatch()
-	for _, f := range families {
-		chains, err := conn.Chains(f, nftablesModeTable)
+	for _, family := range families {
+		chains, err := conn.Chains(family, nftablesModeTable)
 		if err != nil {
 			return err
 		}
-		for _, c := range chains {
-			if c.Type != "" && c.Hook != nfnl.Postrouting {
-				b.FlushChain(f, nftablesModeTable, c.Name)
+
+		for _, chain := range chains {
+			isBaseChain := chain.Type != ""
+			if isBaseChain && chain.Hook != nfnl.Postrouting {
+				b.FlushChain(family, nftablesModeTable, chain.Name)
 			}
 		}
 	}
 	return conn.Commit(b)
 }
 
+// removeNFTablesMode deletes the tables of kube-proxy's nftables mode.
 func (c *cleanup) removeNFTablesMode(conn *nfnl.Conn) error {
-	found, err := findNFTablesModeTables(conn)
-	for _, f := range found {
+	withTable, err := findNFTablesModeTables(conn)
+	if err != nil {
+		return err
+	}
+
+	for _, family := range withTable {
 		b := nfnl.NewBatch()
-		b.DeleteTable(f, nftablesModeTable)
+		b.DeleteTable(family, nftablesModeTable)
 		if err := conn.Commit(b); err != nil {
 			return err
 		}
-		c.report("removed %s", describeNFTablesModeTable(f))
+		c.report("removed %s", describeNFTablesModeTable(family))
 	}
-	return err
+	return nil
 }

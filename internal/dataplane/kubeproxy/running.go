@@ -16,9 +16,9 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// DetectRunning says how it is known that kube-proxy runs in a namespace; it is empty if there is no sign. A container
-// that does not see the node's processes misses a kube-proxy whose ports an agent has taken.
-func DetectRunning(ctx context.Context, ns netns.NS) (sign string) {
+// DetectRunning returns the evidence that kube-proxy is running in a network namespace, or an empty string if there is
+// none. In a container that cannot see the node's processes, it misses a kube-proxy whose ports an agent has taken.
+func DetectRunning(ctx context.Context, ns netns.NS) (evidence string) {
 	if port := findKubeProxyPort(ctx, ns); port != 0 {
 		return fmt.Sprintf("it answers at port %d", port)
 	}
@@ -28,63 +28,82 @@ func DetectRunning(ctx context.Context, ns netns.NS) (sign string) {
 	return ""
 }
 
-// findKubeProxyPort returns a port at which kube-proxy answers, also as a part of k3s; 0 if there is none. Agents use the same
-// ports, but have no /configz, and newer ones have /readyz.
+// findKubeProxyPort returns the metrics or health port on which kube-proxy responds, or 0 if there is none. This also
+// finds the kube-proxy that is embedded in k3s. minato-agent uses the same ports, but can be told apart: it has no
+// /configz, and newer versions have /readyz.
 func findKubeProxyPort(ctx context.Context, ns netns.NS) uint16 {
-	client := http.Client{
+	client := &http.Client{
 		Timeout:       2 * time.Second,
 		Transport:     &http.Transport{DisableKeepAlives: true, DialContext: ns.DialContext},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 
-	get := func(port uint16, path string) (status int, body string) {
-		for _, host := range []string{"127.0.0.1", "[::1]"} {
-			r, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://%s:%d%s", host, port, path), nil)
-			if err != nil {
-				continue
-			}
-			if response, err := client.Do(r); err == nil {
-				text, _ := io.ReadAll(io.LimitReader(response.Body, 1<<16))
-				response.Body.Close()
-				return response.StatusCode, string(text)
-			}
-		}
-		return 0, ""
-	}
-
-	_, mode := get(model.MetricsPort, "/proxyMode")
+	_, mode := getFromLoopback(ctx, client, model.MetricsPort, "/proxyMode")
 	switch mode {
 	case "iptables", "ipvs":
 		return model.MetricsPort
 	case "nftables":
-		if status, _ := get(model.MetricsPort, "/configz"); status == http.StatusOK {
+		status, _ := getFromLoopback(ctx, client, model.MetricsPort, "/configz")
+		if status == http.StatusOK {
 			return model.MetricsPort
 		}
 		return 0
 	}
 
-	if status, _ := get(model.HealthPort, "/readyz"); status == http.StatusNotFound {
-		if _, body := get(model.HealthPort, "/healthz"); strings.Contains(body, `"lastUpdated"`) {
-			return model.HealthPort
-		}
+	status, _ := getFromLoopback(ctx, client, model.HealthPort, "/readyz")
+	if status != http.StatusNotFound {
+		return 0
+	}
+	_, body := getFromLoopback(ctx, client, model.HealthPort, "/healthz")
+	if strings.Contains(body, `"lastUpdated"`) {
+		return model.HealthPort
 	}
 	return 0
 }
 
-// findKubeProxyPID returns the id of a process kube-proxy in the namespace. Each namespace has files of its own in /proc/net,
-// and unlike /proc/PID/ns, these can be looked at without the right to trace the process.
+// getFromLoopback sends a GET request to the IPv4 loopback address, and if that fails, to the IPv6 one. It returns
+// status 0 if neither responds.
+func getFromLoopback(ctx context.Context, client *http.Client, port uint16, path string) (status int, body string) {
+	const maxBodySize = 1 << 16
+	for _, host := range []string{"127.0.0.1", "[::1]"} {
+		url := fmt.Sprintf("http://%s:%d%s", host, port, path)
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+		if err != nil {
+			continue
+		}
+		resp, err := client.Do(req)
+		if err != nil {
+			continue
+		}
+
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, maxBodySize))
+		resp.Body.Close()
+		return resp.StatusCode, string(text)
+	}
+	return 0, ""
+}
+
+// findKubeProxyPID returns the PID of a process named kube-proxy in the network namespace, or an empty string.
+//
+// It compares namespaces by their /proc/PID/net/dev files, which are distinct for each namespace. Unlike /proc/PID/ns,
+// these can be examined without permission to trace the process.
 func findKubeProxyPID(ns netns.NS) string {
-	var own os.FileInfo
-	if ns.Do(func() (err error) { own, err = os.Stat("/proc/thread-self/net/dev"); return err }) != nil {
+	var nsNetDev os.FileInfo
+	err := ns.Do(func() (err error) {
+		nsNetDev, err = os.Stat("/proc/thread-self/net/dev")
+		return err
+	})
+	if err != nil {
 		return ""
 	}
 
-	all, _ := filepath.Glob("/proc/[0-9]*")
-	for _, dir := range all {
-		if name, _ := os.ReadFile(dir + "/comm"); string(name) != "kube-proxy\n" {
+	procDirs, _ := filepath.Glob("/proc/[0-9]*")
+	for _, dir := range procDirs {
+		comm, _ := os.ReadFile(dir + "/comm")
+		if string(comm) != "kube-proxy\n" {
 			continue
 		}
-		if other, err := os.Stat(dir + "/net/dev"); err == nil && os.SameFile(own, other) {
+		if netDev, err := os.Stat(dir + "/net/dev"); err == nil && os.SameFile(nsNetDev, netDev) {
 			return filepath.Base(dir)
 		}
 	}

@@ -15,44 +15,70 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// WaitForRules waits until kube-proxy translates connections in a namespace, or until ctx ends. If its rules appear
-// meanwhile, WaitForRules waits a little longer, because kube-proxy writes those of each IP family separately.
+// WaitForRules waits until kube-proxy has rules for Services in a network namespace. It returns an error if ctx is
+// canceled first. If the rules appear during the wait, it waits one more interval, because kube-proxy writes the rules
+// of each IP family separately.
 func WaitForRules(ctx context.Context, ns netns.NS) error {
-	for first := true; ; first = false {
-		var ready bool
-		err := doInNamespace(ns, func(conn *nfnl.Conn) (err error) { ready, err = hasServiceRules(conn); return err })
-		if err != nil || (ready && first) {
-			return err
-		}
+	var ready bool
+	check := func(conn *nfnl.Conn) (err error) {
+		ready, err = hasServiceRules(conn)
+		return err
+	}
+
+	if err := doInNamespace(ns, check); err != nil || ready {
+		return err
+	}
+
+	const pollInterval = 5 * time.Second
+	for {
 		select {
 		case <-ctx.Done():
 			return errors.New("kube-proxy has written no rules for Services on this node; see its log")
-		case <-time.After(5 * time.Second):
+		case <-time.After(pollInterval):
 		}
 		if ready {
 			return nil
 		}
+
+		if err := doInNamespace(ns, check); err != nil {
+			return err
+		}
 	}
 }
 
-// hasServiceRules reports whether kube-proxy has rules for a Service; every cluster has at least that of the API. Its other
-// chains prove nothing: it makes them first, and may need minutes to add the Services of a large cluster.
+// hasServiceRules reports whether kube-proxy, in any mode, has rules for a Service. Every cluster has at least the
+// Service of the API server. kube-proxy's other chains prove nothing: it creates them first, and may need minutes to
+// add the Services of a large cluster.
 func hasServiceRules(conn *nfnl.Conn) (bool, error) {
+	// iptables mode.
 	tables, err := listIPTables(conn)
-	if err != nil || slices.ContainsFunc(tables, (*iptablesTable).hasServices) {
-		return err == nil, err
+	if err != nil {
+		return false, err
+	}
+	if slices.ContainsFunc(tables, (*iptablesTable).hasServices) {
+		return true, nil
 	}
 
-	for _, f := range families {
-		chains, err := conn.Chains(f, nftablesModeTable)
-		if err != nil || slices.ContainsFunc(chains, func(c nfnl.Chain) bool { return strings.Contains(c.Name, "/") }) {
-			return err == nil, err // the chains of Services have NAMESPACE/NAME in their names
+	// nftables mode: the chains of Services have NAMESPACE/NAME in their names.
+	for _, family := range families {
+		chains, err := conn.Chains(family, nftablesModeTable)
+		if err != nil {
+			return false, err
+		}
+		if slices.ContainsFunc(chains, func(c nfnl.Chain) bool { return strings.Contains(c.Name, "/") }) {
+			return true, nil
 		}
 	}
 
+	// IPVS mode: the ipset of ClusterIPs is filled after the virtual servers are created.
 	link, err := findIPVSLink()
-	return link != nil && slices.ContainsFunc(ipsetNames("CLUSTER-IP"), func(name string) bool {
-		set, err := netlink.IpsetList(name) // the IPVS mode fills it after its virtual servers
-		return err == nil && len(set.Entries) > 0
-	}), err
+	if link == nil {
+		return false, err
+	}
+	return slices.ContainsFunc(ipsetNames("CLUSTER-IP"), ipsetHasEntries), err
+}
+
+func ipsetHasEntries(name string) bool {
+	set, err := netlink.IpsetList(name)
+	return err == nil && len(set.Entries) > 0
 }
