@@ -7,14 +7,14 @@ import (
 	"minato/internal/model"
 )
 
-// denial is the answer to a request that is not let in.
+// denial describes the response to a request that failed access control.
 type denial struct {
 	status     int
 	reason     string
-	challenges []string // for the header WWW-Authenticate
+	challenges []string // values for the WWW-Authenticate header
 }
 
-// checkAccess answers requests that the rule's access control keeps out.
+// checkAccess enforces the rule's access control. It rejects a denied request, or redirects it to the sign-in URL.
 func checkAccess(x *exchange) bool {
 	access := x.policy.Access
 	if access == nil {
@@ -28,7 +28,9 @@ func checkAccess(x *exchange) bool {
 	if denied == nil {
 		return false
 	}
-	if denied.status == http.StatusUnauthorized && access.External != nil && len(access.External.SignInURL) > 0 {
+
+	hasSignInURL := access.External != nil && len(access.External.SignInURL) > 0
+	if denied.status == http.StatusUnauthorized && hasSignInURL {
 		return x.redirect(http.StatusFound, x.expandTemplate(access.External.SignInURL))
 	}
 
@@ -39,19 +41,24 @@ func checkAccess(x *exchange) bool {
 	return true
 }
 
-// evaluateAccess runs the checks in the order of nginx, and returns nil if the request is let in.
+// evaluateAccess runs the access checks in the same order as nginx: client address, basic auth, external auth. It
+// returns nil if the request is allowed.
 func evaluateAccess(x *exchange, access *model.AccessControl) *denial {
 	denied := checkClientAddress(x, access)
-	switch {
-	case denied != nil && !access.SatisfyAny:
+	if denied != nil && !access.SatisfyAny {
 		return denied
-	case denied == nil && access.SatisfyAny && len(access.Allow) > 0: // an address that is only not denied satisfies nothing
+	}
+	// To satisfy "any", the address must be on the allowlist. Being absent from the denylist is not enough.
+	if denied == nil && access.SatisfyAny && len(access.Allow) > 0 {
 		return nil
 	}
 
 	if access.Basic != nil {
 		denied = checkBasicAuth(x, access.Basic)
-		if (denied == nil && access.SatisfyAny) || (denied != nil && !access.SatisfyAny) {
+		if denied == nil && access.SatisfyAny {
+			return nil
+		}
+		if denied != nil && !access.SatisfyAny {
 			return denied
 		}
 	}
@@ -59,19 +66,24 @@ func evaluateAccess(x *exchange, access *model.AccessControl) *denial {
 	if access.External == nil {
 		return denied
 	}
-
-	external := checkExternalAuth(x, access.External)
-	if access.Basic == nil || denied == nil || external == nil || external.status == http.StatusInternalServerError {
-		return external
+	externalDenied := checkExternalAuth(x, access.External)
+	basicAuthFailed := access.Basic != nil && denied != nil
+	if !basicAuthFailed || externalDenied == nil || externalDenied.status == http.StatusInternalServerError {
+		return externalDenied
 	}
 
-	// The password would still do, so the client is asked for it, whatever the server has said.
-	denied.challenges = append(denied.challenges, external.challenges...)
+	// Both checks failed. A valid password would still be enough, so ask for one regardless of the auth server's status.
+	denied.challenges = append(denied.challenges, externalDenied.challenges...)
 	return denied
 }
 
+// checkClientAddress applies the IP allowlist and denylist. If either is set, a client without a valid address is
+// denied.
 func checkClientAddress(x *exchange, access *model.AccessControl) *denial {
-	if len(access.Allow)+len(access.Deny) == 0 || (x.clientAddr.IsValid() && access.Admits(x.clientAddr)) {
+	if len(access.Allow)+len(access.Deny) == 0 {
+		return nil
+	}
+	if x.clientAddr.IsValid() && access.Admits(x.clientAddr) {
 		return nil
 	}
 	return &denial{status: http.StatusForbidden, reason: "Requests from this address are not allowed."}
@@ -82,6 +94,9 @@ func checkBasicAuth(x *exchange, basic *model.BasicAuth) *denial {
 	if ok && basic.Passwords.Match(user, password) {
 		return nil
 	}
-	return &denial{http.StatusUnauthorized, "This address needs a user name and a password.",
-		[]string{fmt.Sprintf("Basic realm=%q", basic.Realm)}}
+	return &denial{
+		status:     http.StatusUnauthorized,
+		reason:     "This address needs a user name and a password.",
+		challenges: []string{fmt.Sprintf("Basic realm=%q", basic.Realm)},
+	}
 }

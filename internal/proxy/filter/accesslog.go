@@ -3,8 +3,6 @@ package filter
 import (
 	"cmp"
 	"net/http"
-	"regexp"
-	"slices"
 	"time"
 
 	"minato/internal/model"
@@ -15,10 +13,11 @@ import (
 	"minato/internal/route/table"
 )
 
-// statusClientGone is what nginx logs and counts if the client closes its connection before the response.
+// statusClientGone is the status that nginx logs if the client closes its connection before the response.
 const statusClientGone = 499
 
-// classAccessLog returns the access log of the request's class; nil if it has none, or if --access-log decides.
+// classAccessLog returns the access log settings of the request's ingress-nginx class. It returns nil if the class has
+// none, if the rule disables logging, or if the --access-log flag overrides them.
 func (x *exchange) classAccessLog() *model.AccessLog {
 	if x.chain.AccessLogger.Format != "" || x.policy.SkipAccessLog {
 		return nil
@@ -26,33 +25,35 @@ func (x *exchange) classAccessLog() *model.AccessLog {
 	return x.nginxClass.AccessLog
 }
 
-// startTrace records the attempts at backends, if the class logs or counts them.
+// startTrace enables tracing of backend attempts if the ingress-nginx class needs them for its access log or metrics.
 func startTrace(x *exchange) bool {
 	if x.nginxClass == nil {
 		return false
 	}
-	if log := x.classAccessLog(); log != nil || x.nginxClass.Flags.Metrics.Enabled {
+
+	accessLog := x.classAccessLog()
+	if accessLog != nil || x.nginxClass.Flags.Metrics.Enabled {
 		x.call.Trace = &upstream.Trace{
 			Context:    x.ctx,
 			Response:   &x.response,
-			KeepHeader: log != nil && log.UsesBackendHeaders,
+			KeepHeader: accessLog != nil && accessLog.UsesBackendHeaders,
 		}
 		x.ctx = x.call.Trace
 	}
 	return false
 }
 
-// requestReport is a request of a class that was taken over, as ingress-nginx would log and count it.
+// requestReport describes a finished request for the access log and metrics of an ingress-nginx class.
 type requestReport struct {
 	*exchange
 	outcome        record.Request
-	totalBytesSent int64 // with the head
+	totalBytesSent int64 // includes the status line and headers
 	attempts       []upstream.Attempt
-	ingressHost    *table.Host // nil unless an Ingress has the host, and none has a rule for the path
+	ingressHost    *table.Host // set only if an Ingress has the host but no rule matches the path
 }
 
-// closeResponse closes the body of the response, which ends the life of its header. So for a class that was taken over,
-// it first measures the head, and copies the header if the log needs it.
+// closeResponse closes the response body, which also invalidates the response header. For an ingress-nginx class it
+// first measures the status line and headers, and copies the header if the access log needs it.
 func (x *exchange) closeResponse() (headSize int64) {
 	if x.nginxClass != nil && !x.dropped {
 		headSize = responseHeadSize(&x.response)
@@ -60,32 +61,48 @@ func (x *exchange) closeResponse() (headSize int64) {
 			x.response.Header = x.response.Header.Clone()
 		}
 	}
+
 	x.response.Body.Close()
 	return headSize
 }
 
-// reportToClass logs and counts a request that has ended. head is the result of closeResponse.
-func (x *exchange) reportToClass(outcome record.Request, head int64) {
-	r := requestReport{exchange: x, outcome: outcome, totalBytesSent: head + outcome.BytesSent}
+// reportToClass writes a finished request to the access log and metrics of its ingress-nginx class. headSize is the
+// result of closeResponse.
+func (x *exchange) reportToClass(outcome record.Request, headSize int64) {
+	report := requestReport{exchange: x, outcome: outcome, totalBytesSent: headSize + outcome.BytesSent}
 	if x.call.Trace != nil {
-		r.attempts = x.call.Trace.Attempts
+		report.attempts = x.call.Trace.Attempts
 	}
-
-	if !r.matchedRule() {
+	if !report.matchedRule() {
 		port := x.routes.Plan.Port(route.IngressPort(x.in.Conn.TLS))
-		name := table.NormalizeHost(x.in.Host)
-		if port.ServesHost(name) {
-			r.ingressHost = port.Host(name)
+		host := table.NormalizeHost(x.in.Host)
+		if port.ServesHost(host) {
+			report.ingressHost = port.Host(host)
 		}
 	}
 
-	if log := x.classAccessLog(); log != nil && (r.matchedRule() || r.ingressHost != nil || log.LogUnknownHosts) &&
-		!slices.ContainsFunc(log.SkipURLs, func(p *regexp.Regexp) bool { return p.MatchString(x.in.Path + x.in.Query) }) {
-		x.chain.AccessLogger.WriteFormat(log, r.lookupLogVariable)
+	accessLog := x.classAccessLog()
+	if accessLog != nil && report.shouldLog(accessLog) {
+		x.chain.AccessLogger.WriteFormat(accessLog, report.lookupLogVariable)
 	}
 	if x.nginxClass.Flags.Metrics.Enabled {
-		r.recordMetrics()
+		report.recordMetrics()
 	}
+}
+
+// shouldLog reports whether the request belongs in the access log, which may exclude unknown hosts and certain URLs.
+func (r *requestReport) shouldLog(accessLog *model.AccessLog) bool {
+	knownHost := r.matchedRule() || r.ingressHost != nil
+	if !knownHost && !accessLog.LogUnknownHosts {
+		return false
+	}
+
+	for _, pattern := range accessLog.SkipURLs {
+		if pattern.MatchString(r.in.Path + r.in.Query) {
+			return false
+		}
+	}
+	return true
 }
 
 func (r *requestReport) recordMetrics() {
@@ -105,22 +122,25 @@ func (r *requestReport) recordMetrics() {
 		ResponseDuration: upstream.NotReached,
 	}
 	if r.matchedRule() {
-		sample.Path, sample.Service = cmp.Or(r.rule.OriginalPath, "/"), r.rule.FirstPool().Service.Name
+		sample.Path = cmp.Or(r.rule.OriginalPath, "/")
+		sample.Service = r.rule.FirstPool().Service.Name
+	}
+	if len(r.attempts) == 1 { // ingress-nginx cannot parse the timings of multiple attempts
+		attempt := &r.attempts[0]
+		sample.ConnectDuration = attempt.ConnectDuration
+		sample.HeaderDuration = attempt.HeaderDuration
+		sample.ResponseDuration = r.responseTime(attempt)
 	}
 
-	if len(r.attempts) == 1 { // ingress-nginx cannot read the times of several
-		a := &r.attempts[0]
-		sample.ConnectDuration, sample.HeaderDuration, sample.ResponseDuration = a.ConnectDuration, a.HeaderDuration, r.responseTime(a)
-	}
 	r.chain.Metrics.Classes.Get(r.nginxClass).Observe(&sample)
 }
 
-// matchedRule reports whether an Ingress has a rule for the request.
+// matchedRule reports whether the request matched a rule of an Ingress.
 func (r *requestReport) matchedRule() bool { return r.outcome.Source.Name != "" }
 
 func (r *requestReport) statusCode() int { return cmp.Or(r.outcome.Status, statusClientGone) }
 
-// serverName returns the host as an Ingress has it.
+// serverName returns the host as it is written in the Ingress, or "_" for the catch-all server.
 func (r *requestReport) serverName() string {
 	switch {
 	case r.matchedRule():
@@ -131,55 +151,66 @@ func (r *requestReport) serverName() string {
 	return "_"
 }
 
-// upstreamName returns the name that ingress-nginx gives to the backends of the rule.
+// upstreamName returns the name of the nginx upstream that would have served the request in ingress-nginx.
 func (r *requestReport) upstreamName() string {
-	switch {
-	case !r.matchedRule(), r.rule.Default && r.rule.FirstPool().IsZero(), r.errorPageStatus != 0 && (r.rule.ErrorPool == nil ||
-		r.rule.ErrorPool.Service == r.nginxClass.Flags.DefaultBackend):
-		return "upstream-default-backend"
-	case r.errorPageStatus != 0:
-		return "custom-default-backend-" + r.rule.ErrorPool.Service.Namespace + "-" + r.rule.ErrorPool.Service.Name
+	const defaultUpstream = "upstream-default-backend"
+	if !r.matchedRule() || (r.rule.Default && r.rule.FirstPool().IsZero()) {
+		return defaultUpstream
 	}
-	return r.rule.FirstPool().UpstreamName()
+	if r.errorPageStatus == 0 {
+		return r.rule.FirstPool().UpstreamName()
+	}
+
+	errorPool := r.rule.ErrorPool
+	if errorPool == nil || errorPool.Service == r.nginxClass.Flags.DefaultBackend {
+		return defaultUpstream
+	}
+	return "custom-default-backend-" + errorPool.Service.Namespace + "-" + errorPool.Service.Name
 }
 
-// canaryUpstreamName returns the name of the canary's backends if they have got the request.
+// canaryUpstreamName returns the upstream name of the canary if the request was sent to it, and "" otherwise.
 func (r *requestReport) canaryUpstreamName() string {
 	if r.pool == nil || !r.matchedRule() || len(r.rule.Backends) < 2 {
 		return ""
 	}
-	if p := r.rule.Backends[1].Pool; p != r.rule.FirstPool() && r.routes.Pools.Get(p) == r.pool {
-		return p.UpstreamName()
+
+	canary := r.rule.Backends[1].Pool
+	if canary != r.rule.FirstPool() && r.routes.Pools.Get(canary) == r.pool {
+		return canary.UpstreamName()
 	}
 	return ""
 }
 
+// responseTime returns how long an attempt took. The attempt that produced the response ends with the request.
 func (r *requestReport) responseTime(attempt *upstream.Attempt) time.Duration {
 	if attempt.TotalDuration != upstream.NotReached {
 		return attempt.TotalDuration
 	}
-	return r.startTime.Add(r.outcome.Duration).Sub(attempt.StartTime)
+	endTime := r.startTime.Add(r.outcome.Duration)
+	return endTime.Sub(attempt.StartTime)
 }
 
-// requestLength returns the size that the request has in HTTP/1.1, without the framing of chunks.
+// requestLength returns the size that the request would have in HTTP/1.1, without chunk framing.
 func (r *requestReport) requestLength() int64 {
-	in := r.in
-	return int64(len(in.Method)+len(in.Target)+len(in.Host)+len("  HTTP/1.1\r\nHost: \r\n")) + int64(in.Header.Size()) +
-		r.outcome.BytesReceived
+	req := r.in
+	lineAndHost := len(req.Method) + len(req.Target) + len(req.Host) + len("  HTTP/1.1\r\nHost: \r\n")
+	return int64(lineAndHost) + int64(req.Header.Size()) + r.outcome.BytesReceived
 }
 
-// responseHeadSize returns the size that the head of a response has in HTTP/1.1.
+// responseHeadSize returns the size that the status line and headers of a response would have in HTTP/1.1.
 func responseHeadSize(res *message.Response) int64 {
-	size := len("HTTP/1.1 200 \r\n") + len(cmp.Or(res.Reason, http.StatusText(res.Status)))
-	if _, dated := res.Header.Lookup("Date"); !dated {
+	reason := cmp.Or(res.Reason, http.StatusText(res.Status))
+	size := len("HTTP/1.1 200 \r\n") + len(reason)
+
+	if _, hasDate := res.Header.Lookup("Date"); !hasDate {
 		size += len("Date: \r\n") + len(http.TimeFormat)
 	}
-	switch {
-	case !message.HasBody(http.MethodGet, res.Status):
-	case res.Body.Length == message.UnknownLength:
-		size += len("Transfer-Encoding: chunked\r\n")
-	default:
-		size += len("Content-Length: \r\n") + len(formatInt(res.Body.Length))
+	if message.HasBody(http.MethodGet, res.Status) {
+		if res.Body.Length == message.UnknownLength {
+			size += len("Transfer-Encoding: chunked\r\n")
+		} else {
+			size += len("Content-Length: \r\n") + len(formatInt(res.Body.Length))
+		}
 	}
 	return int64(size) + int64(res.Header.Size())
 }

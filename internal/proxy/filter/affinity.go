@@ -2,7 +2,7 @@ package filter
 
 import "net/http"
 
-// setAffinityCookie gives the client the cookie by which its next requests find the same backend.
+// setAffinityCookie sets the session affinity cookie, which routes the client's later requests to the same endpoint.
 func setAffinityCookie(x *exchange) {
 	affinity := x.policy.Affinity
 	if affinity == nil || x.source != fromBackend || x.errorPageStatus != 0 {
@@ -12,21 +12,24 @@ func setAffinityCookie(x *exchange) {
 		return
 	}
 
-	have, id := x.call.EndpointID, x.call.Endpoint.ID
-	if have == id || (x.pool.HasEndpoint(have) && !affinity.ChangeOnFailure) {
+	cookieID := x.call.EndpointID
+	endpointID := x.call.Endpoint.ID
+	if cookieID == endpointID {
 		return
+	}
+	if x.pool.HasEndpoint(cookieID) && !affinity.ChangeOnFailure {
+		return // the session's endpoint still exists, so the client returns to it next time
 	}
 
 	cookie := http.Cookie{
 		Name:     affinity.Cookie,
-		Value:    id,
+		Value:    endpointID,
 		Path:     x.rule.CookiePath,
 		Domain:   affinity.Domain,
 		MaxAge:   affinity.MaxAge,
 		HttpOnly: true,
 		Secure:   affinity.Secure || x.scheme == "https",
 	}
-
 	switch affinity.SameSite {
 	case "None":
 		cookie.SameSite = http.SameSiteNoneMode
@@ -35,5 +38,6 @@ func setAffinityCookie(x *exchange) {
 	case "Strict":
 		cookie.SameSite = http.SameSiteStrictMode
 	}
+
 	x.response.Header.Add("Set-Cookie", cookie.String())
 }

@@ -12,117 +12,139 @@ import (
 	"minato/internal/route/table"
 )
 
-// checkExternalAuth asks the server of auth-url. Only a status from 200 to 299 lets the request in.
+// envoyRemoveHeader lists request headers that an auth server written for Envoy wants to keep from the backend, such
+// as one with a password.
+const envoyRemoveHeader = "X-Envoy-Auth-Headers-To-Remove"
+
+// authResponseOnlyHeaders describe the auth server's response itself. They are not copied to the backend request by
+// default, because they would change its meaning.
+var authResponseOnlyHeaders = message.NewNameSet("Content-Type", "Content-Encoding", "Date", "Trailer", passesHeader,
+	envoyRemoveHeader)
+
+// checkExternalAuth sends a subrequest to the server in the auth-url annotation. Only a 2xx status allows the request.
 func checkExternalAuth(x *exchange, auth *model.ExternalAuth) *denial {
-	answer, err := fetchExternalAuth(x, auth)
-	status := answer.Status
-	header := answer.Header
-	x.authHeader = header
+	result, err := fetchExternalAuth(x, auth)
+	x.authHeader = result.Header
+
 	switch {
-	case status >= 200 && status < 300:
+	case result.Status >= 200 && result.Status < 300:
 		return nil
-	case status == http.StatusUnauthorized:
-		return &denial{status, "This address needs authentication.", slices.Collect(header.Values("WWW-Authenticate"))}
-	case status == http.StatusForbidden:
-		return &denial{status: status, reason: "The server for authentication has refused this request."}
+	case result.Status == http.StatusUnauthorized:
+		return &denial{
+			status:     result.Status,
+			reason:     "This address needs authentication.",
+			challenges: slices.Collect(result.Header.Values("WWW-Authenticate")),
+		}
+	case result.Status == http.StatusForbidden:
+		return &denial{status: result.Status, reason: "The server for authentication has refused this request."}
 	}
-	return x.denyOnAuthError(answer, err)
+	return x.denyOnAuthError(result, err)
 }
 
-// denyOnAuthError is for a server that has not decided about the request.
+// denyOnAuthError reports an auth server that was unreachable or returned an unexpected status, and denies the request
+// with status 500.
 func (x *exchange) denyOnAuthError(result upstream.FetchResult, err error) *denial {
 	reason := "The server for authentication did not answer."
 	if err == nil {
 		reason = "The server for authentication has failed."
 		err = upstream.StatusError(result.Status)
 	}
+
 	x.logDebug("ingress: authentication failed", err)
 	x.reportFailure("the server for authentication", err)
 	return &denial{status: http.StatusInternalServerError, reason: reason}
 }
 
-func fetchExternalAuth(x *exchange, e *model.ExternalAuth) (upstream.FetchResult, error) {
-	server := "http://"
-	if e.HTTPS {
-		server = "https://"
+// fetchExternalAuth returns the auth server's response to the request, from the cache if auth-cache-key is set.
+func fetchExternalAuth(x *exchange, auth *model.ExternalAuth) (upstream.FetchResult, error) {
+	scheme := "http://"
+	if auth.HTTPS {
+		scheme = "https://"
 	}
+	host := cmp.Or(auth.Host, x.variableValue("host"))
+	serverURL := scheme + host
 
-	host := cmp.Or(e.Host, x.variableValue("host"))
-	server += host
-	pool, err := x.serverPool(upstream.Server{URL: server, IsRequestHost: e.Host == "", VerifyTLS: true})
+	pool, err := x.serverPool(upstream.Server{URL: serverURL, IsRequestHost: auth.Host == "", VerifyTLS: true})
 	if err != nil {
 		return upstream.FetchResult{}, err
 	}
 
-	r := newAuthRequest(x, e)
-	r.Host = cmp.Or(r.Host, host)
+	req := newAuthRequest(x, auth)
+	req.Host = cmp.Or(req.Host, host)
 	var key upstream.CacheKey
-	if e.Cache != nil {
-		key = authCacheKey(x, server, e.Cache)
+	if auth.Cache != nil {
+		key = authCacheKey(x, serverURL, auth.Cache)
+	}
+	if x.expander.LimitExceeded() {
+		return upstream.FetchResult{}, errExpansionTooLong
 	}
 
-	switch {
-	case x.expander.LimitExceeded():
-		return upstream.FetchResult{}, errExpansionTooLong
-	case e.Cache != nil:
-		return x.chain.authCache.Fetch(x.ctx, pool, r, key)
+	if auth.Cache != nil {
+		return x.chain.authCache.Fetch(x.ctx, pool, req, key)
 	}
-	return pool.Fetch(x.ctx, r, 0)
+	return pool.Fetch(x.ctx, req, 0)
 }
 
-// newAuthRequest returns the head of the request, with the headers that ingress-nginx adds.
-func newAuthRequest(x *exchange, e *model.ExternalAuth) *message.Request {
-	r := &message.Request{Method: cmp.Or(e.Method, http.MethodGet), Header: slices.Clone(x.in.Header)}
-	r.SetTarget(table.EscapeArgument(x.expandTemplate(e.Path), "#"))
-	r.Header.DelHopByHop()
-	x.copyProxyAuthorization(&r.Header)
-	r.Header = slices.DeleteFunc(r.Header, func(f message.Field) bool {
-		// Some servers let in whoever writes a public path into X-Forwarded-Uri.
-		return x.shouldStripHeader(f.Name) || strings.HasPrefix(strings.ToLower(dashReplacer.Replace(f.Name)), "x-forwarded-")
+// newAuthRequest builds the subrequest for the auth server. It has no body, and carries the client's headers and the
+// ones that ingress-nginx adds.
+func newAuthRequest(x *exchange, auth *model.ExternalAuth) *message.Request {
+	req := &message.Request{Method: cmp.Or(auth.Method, http.MethodGet), Header: slices.Clone(x.in.Header)}
+	target := x.expandTemplate(auth.Path)
+	req.SetTarget(table.EscapeArgument(target, "#"))
+
+	req.Header.DelHopByHop()
+	x.copyProxyAuthorization(&req.Header)
+	req.Header = slices.DeleteFunc(req.Header, func(f message.Field) bool {
+		// Some auth servers would admit any client that puts a public path in X-Forwarded-Uri.
+		return x.shouldStripHeader(f.Name) || strings.HasPrefix(normalizeHeaderName(f.Name), "x-forwarded-")
 	})
 
-	for _, f := range [...][2]string{
-		{"X-Original-URL", x.scheme + "://" + x.in.Host + x.requestURI()}, {"X-Original-Method", x.in.Method},
-		{"X-Original-URI", x.requestURI()}, {"X-Real-IP", x.clientIP}, {"X-Forwarded-For", x.forwardedFor()},
-		{"X-Scheme", x.scheme}, {"X-Auth-Request-Redirect", x.requestURI()}, {"X-Request-ID", x.requestID()},
-	} {
-		r.Header.Set(f[0], f[1])
+	req.Header.Set("X-Original-URL", x.scheme+"://"+x.in.Host+x.requestURI())
+	req.Header.Set("X-Original-Method", x.in.Method)
+	req.Header.Set("X-Original-URI", x.requestURI())
+	req.Header.Set("X-Real-IP", x.clientIP)
+	req.Header.Set("X-Forwarded-For", x.forwardedFor())
+	req.Header.Set("X-Scheme", x.scheme)
+	req.Header.Set("X-Auth-Request-Redirect", x.requestURI())
+	req.Header.Set("X-Request-ID", x.requestID())
+	if len(auth.RequestRedirect) > 0 {
+		req.Header.Set("X-Auth-Request-Redirect", x.expandTemplate(auth.RequestRedirect))
 	}
-
-	if len(e.RequestRedirect) > 0 {
-		r.Header.Set("X-Auth-Request-Redirect", x.expandTemplate(e.RequestRedirect))
-	}
-
-	x.setClientCertHeaders(&r.Header)
+	x.setClientCertHeaders(&req.Header)
 	if x.nginxClass != nil {
-		applyNginxAuthHeaders(x, e, r)
+		applyNginxAuthHeaders(x, auth, req)
 	}
 
-	for _, h := range e.RequestHeaders {
-		value := x.expandTemplate(h.Value)
-		if strings.EqualFold(h.Name, "Host") {
-			r.Host = value
+	for _, header := range auth.RequestHeaders {
+		value := x.expandTemplate(header.Value)
+		if strings.EqualFold(header.Name, "Host") {
+			req.Host = value
 		} else {
-			setOrDeleteHeader(&r.Header, h.Name, value)
+			setOrDeleteHeader(&req.Header, header.Name, value)
 		}
 	}
 
-	r.Header.Del(passesHeader)
-	x.addLoopToken(&r.Header)
-	return r
+	req.Header.Del(passesHeader)
+	x.addLoopToken(&req.Header)
+	return req
 }
 
-// applyNginxAuthHeaders removes the differences from ingress-nginx that a server could notice, for a class that was taken over.
+// applyNginxAuthHeaders adjusts the auth subrequest of an ingress-nginx class, so that the auth server sees the same
+// headers as it did from ingress-nginx.
 func applyNginxAuthHeaders(x *exchange, auth *model.ExternalAuth, req *message.Request) {
 	req.Header.Set("X-Sent-From", "nginx-ingress-controller")
-	if colon := strings.LastIndexByte(auth.Host, ':'); colon > strings.LastIndexByte(auth.Host, ']') {
+
+	// Strip the port. A colon inside brackets belongs to an IPv6 address.
+	colon := strings.LastIndexByte(auth.Host, ':')
+	if colon > strings.LastIndexByte(auth.Host, ']') {
 		req.Host = auth.Host[:colon]
 	}
+
 	if auth.Method == "" {
 		req.Header.Del("X-Original-URI")
 		req.Header.Del("X-Scheme")
 	}
-	if x.host != x.in.Host { // the class believes a proxy in front
+	if x.host != x.in.Host { // the host was forwarded by a downstream proxy
 		req.Header.Set("X-Forwarded-Host", x.host)
 	}
 	if x.nginxClass.TrustedProxies.NoRequestID {
@@ -130,66 +152,76 @@ func applyNginxAuthHeaders(x *exchange, auth *model.ExternalAuth, req *message.R
 	}
 }
 
-// copyProxyAuthorization adds a header that ends at this proxy, because the server decides for it.
+// copyProxyAuthorization adds the client's Proxy-Authorization header to h. The header is hop-by-hop, but the auth
+// server needs it because it decides on behalf of this proxy.
 func (x *exchange) copyProxyAuthorization(h *message.Header) {
-	if password, has := x.in.Header.Lookup("Proxy-Authorization"); has {
-		h.Add("Proxy-Authorization", password)
+	if credentials, ok := x.in.Header.Lookup("Proxy-Authorization"); ok {
+		h.Add("Proxy-Authorization", credentials)
 	}
 }
 
-// passAuthHeaders gives the backend the headers of the server's answer. e may be nil.
-func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
-	if e == nil {
+// passAuthHeaders copies the configured headers from the auth server's response to the backend request. auth may be
+// nil.
+func (x *exchange) passAuthHeaders(auth *model.ExternalAuth) {
+	if auth == nil {
 		return
 	}
 
-	names := slices.Clip(e.ResponseHeaders)
-	if e.Filter != nil && len(names) == 0 {
-		for _, f := range x.authHeader {
-			if !authResponseOnlyHeaders.Has(f.Name) {
-				names = append(names, f.Name)
+	// A Gateway filter that lists no headers passes all of them.
+	names := slices.Clip(auth.ResponseHeaders)
+	if auth.Filter != nil && len(names) == 0 {
+		for _, field := range x.authHeader {
+			if !authResponseOnlyHeaders.Has(field.Name) {
+				names = append(names, field.Name)
 			}
 		}
 	}
 
-	// A value of the client's would be a lie, in any spelling: see unforwarded.
-	removed := slices.Clip(names)
-	if e.Filter != nil {
+	// Remove the client's values for these headers in every spelling, so that they cannot be spoofed.
+	// See isUnsafeHeaderName.
+	toRemove := slices.Clip(names)
+	if auth.Filter != nil {
 		for list := range x.authHeader.Values(envoyRemoveHeader) {
-			removed = append(removed, strings.Fields(strings.ReplaceAll(list, ",", " "))...)
+			listed := strings.Fields(strings.ReplaceAll(list, ",", " "))
+			toRemove = append(toRemove, listed...)
 		}
 	}
-
 	x.out.Header = slices.DeleteFunc(x.out.Header, func(f message.Field) bool {
-		return !f.Is(passesHeader) &&
-			slices.ContainsFunc(removed, func(name string) bool { return isHeaderAlias(name, f.Name) })
+		isAlias := func(name string) bool { return isHeaderAlias(name, f.Name) }
+		return !f.Is(passesHeader) && slices.ContainsFunc(toRemove, isAlias)
 	})
-	if e.Filter == nil { // ingress-nginx joins repeated lines, and many backends read only one
-		for i, name := range names {
-			f := message.Field{Name: name, Value: x.authHeader.Join(name)}
-			if f.Is("Cookie") && x.nginxClass == nil { // the commas of ingress-nginx make one cookie of them
-				f.Value = x.authHeader.JoinWith(name, "; ")
-			}
-			if f.Value != "" && !f.Is("Host") && !slices.ContainsFunc(names[:i], f.Is) {
-				x.out.Header = append(x.out.Header, f)
-			}
-		}
-		return
-	}
 
-	for _, f := range x.authHeader {
+	if auth.Filter == nil {
+		x.addJoinedAuthHeaders(names)
+	} else {
+		x.addAuthHeaders(names)
+	}
+}
+
+// addJoinedAuthHeaders adds the named headers of the auth response to the backend request, except Host. It joins
+// repeated headers into one line, because ingress-nginx does so and many backends read only one line.
+func (x *exchange) addJoinedAuthHeaders(names []string) {
+	for i, name := range names {
+		field := message.Field{Name: name, Value: x.authHeader.Join(name)}
+		if field.Is("Cookie") && x.nginxClass == nil {
+			// ingress-nginx joins cookies with commas, which merges them into a single cookie.
+			field.Value = x.authHeader.JoinWith(name, "; ")
+		}
+
+		if field.Value != "" && !field.Is("Host") && !slices.ContainsFunc(names[:i], field.Is) {
+			x.out.Header = append(x.out.Header, field)
+		}
+	}
+}
+
+// addAuthHeaders adds the named headers of the auth response to the backend request line by line, except Host.
+func (x *exchange) addAuthHeaders(names []string) {
+	for _, field := range x.authHeader {
 		for _, name := range names {
-			if f.Is(name) && !f.Is("Host") {
-				x.out.Header.Add(name, f.Value)
+			if field.Is(name) && !field.Is("Host") {
+				x.out.Header.Add(name, field.Value)
 				break
 			}
 		}
 	}
 }
-
-// authResponseOnlyHeaders are headers that would change the meaning of the client's request.
-var authResponseOnlyHeaders = message.NewNameSet("Content-Type", "Content-Encoding", "Date", "Trailer", passesHeader,
-	envoyRemoveHeader)
-
-// envoyRemoveHeader is how a server that was written for Envoy keeps a password from the backend.
-const envoyRemoveHeader = "X-Envoy-Auth-Headers-To-Remove"

@@ -9,44 +9,53 @@ import (
 	"minato/internal/proxy/upstream"
 )
 
-// authCacheKey returns the key for the answer of a server to a request. Beside the text of auth-cache-key, it has all
-// that ingress-nginx puts there. It also has the server and the requested host, which a wildcard would leave out.
-func authCacheKey(x *exchange, server string, c *model.AuthCache) upstream.CacheKey {
-	r := x.rule
-	text := make([]byte, 0, 512)
-	add := func(part string) { text = append(append(strconv.AppendInt(text, int64(len(part)), 10), ':'), part...) }
-	for _, part := range [...]string{server, x.variableValue("host"), r.Host, r.Source.Namespace, r.Source.Name, r.OriginalPath,
-		r.Type.String()} {
-		add(part)
+// authCacheKey returns the key under which the auth server's response to this request is cached. The key covers the
+// variables in auth-cache-key and everything that ingress-nginx adds to it. It also covers the auth server and the
+// requested host, because the hosts of a wildcard rule would otherwise share a key.
+func authCacheKey(x *exchange, serverURL string, cache *model.AuthCache) upstream.CacheKey {
+	key := make([]byte, 0, 512)
+	appendPart := func(part string) { // the length prefix keeps the parts unambiguous
+		key = strconv.AppendInt(key, int64(len(part)), 10)
+		key = append(key, ':')
+		key = append(key, part...)
 	}
 
-	for i, part := range c.Key {
-		variable := c.Key[i : i+1]
-		if part.Variable != "" {
-			add(x.expandTemplate(variable))
-			add(x.expander.Expand(variable, func(name string) string { return rawVariableValue(x, name) }))
+	appendPart(serverURL)
+	appendPart(x.variableValue("host"))
+	appendPart(x.rule.Host)
+	appendPart(x.rule.Source.Namespace)
+	appendPart(x.rule.Source.Name)
+	appendPart(x.rule.OriginalPath)
+	appendPart(x.rule.Type.String())
+
+	for i, part := range cache.Key {
+		if part.Variable == "" {
+			continue
 		}
+		variable := cache.Key[i : i+1]
+		appendPart(x.expandTemplate(variable))
+		appendPart(x.expander.Expand(variable, func(name string) string { return rawVariableValue(x, name) }))
 	}
-	return upstream.CacheKey{Settings: c, RequestHash: sha256.Sum256(text)}
+	return upstream.CacheKey{Settings: cache, RequestHash: sha256.Sum256(key)}
 }
 
-// rawVariableValue returns all that a client has sent for a variable. The value alone may lack a repeated header or a
-// malformed cookie, which the server still reads. Different users would then have the same key.
+// rawVariableValue returns all client input that a variable is derived from. The variable's own value may omit a
+// repeated header or a malformed cookie that the auth server still reads, so different users could get the same key.
 func rawVariableValue(x *exchange, variable string) string {
-	h := x.in.Header
-	switch kind, name, _ := strings.Cut(variable, "_"); {
-	case kind == "http":
+	prefix, name, _ := strings.Cut(variable, "_")
+	switch {
+	case prefix == "http":
 		return x.joinHeaderValues(name, "\n")
-	case kind == "cookie":
-		var all []string
-		for cookie := range strings.SplitSeq(h.JoinWith("Cookie", ";"), ";") {
+	case prefix == "cookie":
+		var matching []string
+		for cookie := range strings.SplitSeq(x.in.Header.JoinWith("Cookie", ";"), ";") {
 			if strings.Contains(strings.ToLower(cookie), strings.ToLower(name)) {
-				all = append(all, strings.TrimSpace(cookie))
+				matching = append(matching, strings.TrimSpace(cookie))
 			}
 		}
-		return strings.Join(all, ";")
+		return strings.Join(matching, ";")
 	case variable == "remote_user" && x.variableValue(variable) == "":
-		return h.Get("Authorization")
+		return x.in.Header.Get("Authorization")
 	}
 	return ""
 }

@@ -10,59 +10,66 @@ import (
 	"minato/internal/route/table"
 )
 
-// maxDenialBodySize bounds the body with which the server of ExternalAuth refuses a request, such as a page for the login.
+// maxDenialBodySize limits the body of an ExternalAuth server's denial, such as a login page.
 const maxDenialBodySize = 128 << 10
 
-// checkAuthFilter asks the server of the filter ExternalAuth, as Envoy does. Only status 200 lets the request in. The
-// client gets any other answer that is no failure of the server.
-func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
-	if f.MaxBody > 0 && x.in.Body.Stream != nil {
-		from := &upload{Stream: x.in.Body.Stream, client: x.responder, readTimeout: x.chain.BodyReadTimeout, maxSize: f.MaxBody}
-		content, err := io.ReadAll(from)
-		x.bytesReceived, x.out.Body = from.closeAndWait(), message.BytesBody(content)
+// checkAuthFilter applies the Gateway API's ExternalAuth filter, as Envoy does. Only status 200 allows the request.
+// Any other status below 500 is relayed to the client with its headers and body.
+func checkAuthFilter(x *exchange, filter *model.AuthFilter) (answered bool) {
+	if filter.MaxBody > 0 && x.in.Body.Stream != nil {
+		body := x.newUpload(x.in.Body.Stream, x.chain.BodyReadTimeout, filter.MaxBody)
+		content, err := io.ReadAll(body)
+		x.bytesReceived = body.closeAndWait()
+		x.out.Body = message.BytesBody(content)
 		if err != nil {
 			return x.rejectBody(err)
 		}
 	}
 
-	h := x.appendForwardedHeader(nil)
-	if f.AfterHeaderFilter {
-		x.modifyHeader(&h, x.policy.RequestHeaders)
+	req := newAuthFilterRequest(x, filter)
+	pool := x.routes.Pools.Get(*x.rule.AuthPool)
+	result, err := pool.Fetch(x.ctx, req, maxDenialBodySize)
+	if err != nil || result.Status >= http.StatusInternalServerError {
+		denied := x.denyOnAuthError(result, err)
+		return x.reject(denied.status, denied.reason)
+	}
+	if result.Status == http.StatusOK {
+		x.authHeader = result.Header
+		return false
 	}
 
-	x.copyProxyAuthorization(&h)
-	h = slices.DeleteFunc(h, func(field message.Field) bool {
-		return !slices.ContainsFunc(f.Headers, field.Is) && !field.Is(passesHeader)
+	if result.Body == nil {
+		result.Header.Del("Content-Encoding")
+	}
+	x.respondWith(result.Status)
+	x.response.Header = result.Header
+	x.response.Body = message.BytesBody(result.Body)
+	return true
+}
+
+// newAuthFilterRequest builds the subrequest for an ExternalAuth server, with only the headers that the filter allows.
+func newAuthFilterRequest(x *exchange, filter *model.AuthFilter) *message.Request {
+	header := x.appendForwardedHeader(nil)
+	if filter.AfterHeaderFilter {
+		x.modifyHeader(&header, x.policy.RequestHeaders)
+	}
+	x.copyProxyAuthorization(&header)
+	header = slices.DeleteFunc(header, func(field message.Field) bool {
+		return !slices.ContainsFunc(filter.Headers, field.Is) && !field.Is(passesHeader)
 	})
 
-	// The server gets the host by which the rule was found: "ADMIN.example.com." must not escape its rules.
+	// Send the normalized host that was used for routing, so that "ADMIN.example.com." cannot bypass the server's rules.
 	host := table.NormalizeHost(x.in.Host)
 	if _, port := model.SplitHost(x.in.Host); port != "" {
 		host += ":" + port
 	}
 
-	r := &message.Request{
+	return &message.Request{
 		Method: x.in.Method,
 		Host:   host,
-		Path:   f.Prefix + x.path.Escaped,
+		Path:   filter.Prefix + x.path.Escaped,
 		Query:  x.in.Query,
-		Header: h,
+		Header: header,
 		Body:   x.out.Body,
 	}
-
-	answer, err := x.routes.Pools.Get(*x.rule.AuthPool).Fetch(x.ctx, r, maxDenialBodySize)
-	switch {
-	case err != nil || answer.Status >= http.StatusInternalServerError:
-		d := x.denyOnAuthError(answer, err)
-		return x.reject(d.status, d.reason)
-	case answer.Status == http.StatusOK:
-		x.authHeader = answer.Header
-		return false
-	case answer.Body == nil:
-		answer.Header.Del("Content-Encoding")
-	}
-
-	x.respondWith(answer.Status)
-	x.response.Header, x.response.Body = answer.Header, message.BytesBody(answer.Body)
-	return true
 }

@@ -3,26 +3,32 @@ package filter
 import (
 	"context"
 
-	tokens "golang.org/x/time/rate"
+	"golang.org/x/time/rate"
 
 	"minato/internal/proxy/message"
 )
 
-// limitResponseRate sends the body of a backend's response at a limited rate.
+// limitResponseRate throttles a streamed response body to the rule's rate in bytes per second.
 func limitResponseRate(x *exchange) {
-	p := x.policy
+	bytesPerSecond := x.policy.ResponseRate
 	body := &x.response.Body
-	if p.ResponseRate > 0 && body.Stream != nil {
-		body.Stream = &rateLimitedStream{body.Stream, x.ctx, tokens.NewLimiter(tokens.Limit(p.ResponseRate), p.ResponseRate),
-			p.ResponseRateAfter}
+	if bytesPerSecond <= 0 || body.Stream == nil {
+		return
+	}
+
+	body.Stream = &rateLimitedStream{
+		Stream:         body.Stream,
+		ctx:            x.ctx,
+		limiter:        rate.NewLimiter(rate.Limit(bytesPerSecond), bytesPerSecond),
+		unlimitedBytes: x.policy.ResponseRateAfter,
 	}
 }
 
 type rateLimitedStream struct {
 	message.Stream
 	ctx            context.Context
-	limiter        *tokens.Limiter
-	unlimitedBytes int // bytes that are not limited
+	limiter        *rate.Limiter
+	unlimitedBytes int // bytes that may still be read before the limit applies
 }
 
 func (s *rateLimitedStream) Ready() bool { return s.unlimitedBytes > 0 && s.Stream.Ready() }
@@ -33,9 +39,10 @@ func (s *rateLimitedStream) Read(p []byte) (int, error) {
 		s.unlimitedBytes -= n
 		return n, err
 	}
+
 	n, err := s.Stream.Read(p[:min(len(p), s.limiter.Burst())])
-	if gone := s.limiter.WaitN(s.ctx, n); gone != nil {
-		return 0, gone
+	if waitErr := s.limiter.WaitN(s.ctx, n); waitErr != nil {
+		return 0, waitErr
 	}
 	return n, err
 }

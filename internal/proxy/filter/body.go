@@ -11,86 +11,107 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// maxSmallBodySize is the largest body that is read before a backend is asked, as with nginx's client_body_buffer_size. It
-// then goes out with the head, and can be sent again.
+// maxSmallBodySize is the largest request body that is always read into memory before a backend is contacted, like
+// nginx's client_body_buffer_size. Such a body is sent together with the headers, and can be replayed on a retry.
 const maxSmallBodySize = 16 << 10
 
-var smallBodyPool = sync.Pool{New: func() any { return new([maxSmallBodySize + 1]byte) }} // a last read needs room
+// smallBodyPool holds buffers for small bodies. The extra byte leaves room for the final read, which returns io.EOF.
+var smallBodyPool = sync.Pool{New: func() any { return new([maxSmallBodySize + 1]byte) }}
 
 var errBodyTooLarge = errors.New("the body is larger than its rule allows")
 
-// checkBodySize refuses a body whose length is known, and too large. An upload counts the others.
+// checkBodySize rejects a request whose declared length exceeds the rule's limit. A body of unknown length is checked
+// while it is read; see upload.
 func checkBodySize(x *exchange) bool {
-	return x.policy.MaxBody > 0 && x.in.Body.Length > x.policy.MaxBody && x.rejectBody(errBodyTooLarge)
+	if x.policy.MaxBody > 0 && x.in.Body.Length > x.policy.MaxBody {
+		return x.rejectBody(errBodyTooLarge)
+	}
+	return false
 }
 
-// prepareBody reads a small body, and one that is to be buffered. It prepares any other for streaming.
+// prepareBody sets the body of the backend request. A small body is read into memory. A larger one is buffered if the
+// rule asks for that, and streamed otherwise.
 func prepareBody(x *exchange) bool {
-	in := x.in.Body
-	if in.Stream == nil || x.out.Body.Bytes != nil { // checkAuthFilter may have read it
+	body := x.in.Body
+	if body.Stream == nil || x.out.Body.Bytes != nil { // checkAuthFilter may already have read the body
 		return false
 	}
 
-	silence := max(x.chain.BodyReadTimeout, x.pool.Upstream.ReadTimeout) // who may answer late may be asked slowly
+	// A route that allows a slow backend also allows a slow client.
+	readTimeout := max(x.chain.BodyReadTimeout, x.pool.Upstream.ReadTimeout)
 	if x.proxyConfig != nil && x.proxyConfig.ClientTimeouts.Body > 0 {
-		silence = x.proxyConfig.ClientTimeouts.Body
+		readTimeout = x.proxyConfig.ClientTimeouts.Body
 	}
 
-	if in.Length == message.UnknownLength || in.Length > maxSmallBodySize {
-		if x.shouldBufferBody() {
-			return x.bufferBody(silence)
-		}
-		x.streamBody(in.Stream, silence)
-		return false
+	if body.Length != message.UnknownLength && body.Length <= maxSmallBodySize {
+		return x.readSmallBody(readTimeout)
 	}
+	if x.shouldBufferBody() {
+		return x.bufferBody(readTimeout)
+	}
+	x.streamBody(body.Stream, readTimeout)
+	return false
+}
 
+// readSmallBody reads the request body into a pooled buffer. It rejects the request if that fails.
+func (x *exchange) readSmallBody(readTimeout time.Duration) (answered bool) {
+	body := x.in.Body
 	x.smallBody = smallBodyPool.Get().(*[maxSmallBodySize + 1]byte)
+
+	// Read until io.EOF, so that the HTTP server knows that the request is complete.
 	var err error
-	for err == nil { // up to io.EOF, so that the engine knows that the request has ended
-		if !in.Stream.Ready() {
-			_ = x.responder.SetReadDeadline(time.Now().Add(silence)) // an error shows in Read
+	for err == nil {
+		if !body.Stream.Ready() {
+			_ = x.responder.SetReadDeadline(time.Now().Add(readTimeout)) // Read reports any error
 		}
+
 		var n int
-		n, err = in.Stream.Read(x.smallBody[x.bytesReceived:])
+		n, err = body.Stream.Read(x.smallBody[x.bytesReceived:])
 		x.bytesReceived += int64(n)
-		if x.bytesReceived > in.Length {
+		if x.bytesReceived > body.Length {
 			err = message.ErrAmbiguousFraming
 		}
 	}
-
 	if err != io.EOF {
 		return x.rejectBody(err)
 	}
 
 	x.out.Body = message.BytesBody(x.smallBody[:x.bytesReceived])
-	_ = x.responder.SetReadDeadline(time.Time{}) // an error says that the client is gone
+	_ = x.responder.SetReadDeadline(time.Time{}) // fails only if the client is gone
 	return false
 }
 
-// streamBody lets the backend get the body while it arrives.
+// streamBody arranges for the request body to be forwarded to the backend as it arrives.
 func (x *exchange) streamBody(stream message.Stream, readTimeout time.Duration) {
-	x.upload = &upload{Stream: stream, client: x.responder, readTimeout: readTimeout, maxSize: x.policy.MaxBody}
+	x.upload = x.newUpload(stream, readTimeout, x.policy.MaxBody)
 	x.out.Body = message.Body{Length: x.in.Body.Length, Stream: x.upload}
 }
 
-// rejectBody answers a request whose body cannot be used.
+// rejectBody responds to an error in the request body with 413, 408 or 400, or drops the connection if the client is
+// gone.
 func (x *exchange) rejectBody(err error) bool {
-	switch {
-	case errors.Is(err, errBodyTooLarge):
+	if errors.Is(err, errBodyTooLarge) {
 		return x.reject(http.StatusRequestEntityTooLarge, "The request is larger than its rule allows.")
-	case wire.IsTimeout(err):
+	}
+	if wire.IsTimeout(err) {
 		return x.reject(http.StatusRequestTimeout, "The request did not come to its end.")
-	case !errors.Is(err, message.ErrAmbiguousFraming) && (errors.Is(err, io.ErrUnexpectedEOF) || x.ctx.Err() != nil):
-		return x.dropConnection(0) // nobody is there to read an answer
+	}
+
+	clientGone := errors.Is(err, io.ErrUnexpectedEOF) || x.ctx.Err() != nil
+	if clientGone && !errors.Is(err, message.ErrAmbiguousFraming) {
+		return x.dropConnection(0)
 	}
 	return x.reject(http.StatusBadRequest, "The body of the request is malformed.")
 }
 
-// releaseBody returns when nothing reads the body any more, with the number of bytes that were read.
-func (x *exchange) releaseBody() (received int64) {
+// releaseBody waits until the request body is no longer being read, and frees its buffers. It returns the number of
+// bytes that were read.
+func (x *exchange) releaseBody() int64 {
 	if x.upload != nil {
-		x.bytesReceived = max(x.bytesReceived, x.upload.closeAndWait())
+		uploaded := x.upload.closeAndWait()
+		x.bytesReceived = max(x.bytesReceived, uploaded)
 	}
+
 	x.spooledBody.Close()
 	if x.smallBody != nil {
 		smallBodyPool.Put(x.smallBody)

@@ -12,82 +12,110 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// With HTTP/2, net/http sends the end of a response after the exchange, and waits as long as the client likes. Waiting
-// for it here costs a frame. So only a random sample of the responses does, and each one pays for the others.
-// Package http2 always waits, and there the sample pays for the buffers of the connection.
+// With HTTP/2, net/http sends the end of a response after the handler returns, and holds that memory for as long as the
+// client does not read. Waiting for it in the handler costs an extra frame. So only one in flushSampleRate responses
+// waits, and it reserves responseTailMemory on behalf of all the others. Package http2 always waits; there, the sampled
+// reservation covers the connection's buffers.
 const (
 	flushSampleRate    = 32
 	responseTailMemory = 32 << 10
 )
 
-// acquireBudget refuses a request for which the Budget has no room. It does nothing the second time.
-// A request over HTTP/3 counts as 80 KB until its headers are read, as if all were for one host; without room it is
-// rejected unread. Short uploads of a connection share one window's claim, and over HTTP/3 those up to 16 KB add up
-// too.
+// acquireBudget reserves resources for the request from the Budget, and responds with 503 if it is exhausted. Only the
+// first call for a request has an effect.
+//
+// Until its headers are read, an HTTP/3 request counts as 80 KB, as if all such requests were for the same host, and it
+// is rejected unread if that does not fit. Short uploads on one connection share the reservation for one flow-control
+// window. Over HTTP/3, this includes uploads of up to 16 KB.
 func acquireBudget(x *exchange) bool {
 	if x.budgetChecked {
 		return false
 	}
-
 	x.budgetChecked = true
-	var more int64
+
+	var extraMemory int64
 	x.flushResponse = x.in.Conn.HTTP2 && rand.IntN(flushSampleRate) == 0
 	if x.flushResponse {
-		more += flushSampleRate * responseTailMemory
+		extraMemory += flushSampleRate * responseTailMemory
 	}
 	if x.in.Conn.HTTP2 {
-		more += extraHeaderMemory(x.in)
+		extraMemory += extraHeaderMemory(x.in)
 	}
-
-	for i := 0; x.rule != nil && i < len(x.rule.Backends); i++ {
-		if x.rule.Backends[i].Pool.Upstream.Protocol.UsesHTTP2() {
-			more += message.BackendWindowSize
-			break
-		}
+	if x.hasHTTP2Backend() {
+		extraMemory += message.BackendWindowSize
 	}
 
 	var ok bool
-	x.budgetClaim, ok = x.chain.Budget.Acquire(x.budgetHolder(), more)
-	if n := x.in.Body.Length; ok && x.in.Conn.HTTP2 && n != 0 && (n == message.UnknownLength ||
-		n > maxSmallBodySize || x.isHTTP3()) {
-		x.holdsUploadWindow = x.chain.uploadWindows.adjustUploads(x, 1)
-		ok = x.holdsUploadWindow
+	x.budgetClaim, ok = x.chain.Budget.Acquire(x.budgetHolder(), extraMemory)
+	if ok && x.needsUploadWindow() {
+		ok = x.chain.uploadWindows.adjustUploads(x, 1)
+		x.holdsUploadWindow = ok
+	}
+	x.overBudget = !ok
+	if x.overBudget {
+		return x.rejectOverloaded()
 	}
 
-	if pacer, paces := x.responder.(message.Pacer); paces && ok {
+	if pacer, isPacer := x.responder.(message.Pacer); isPacer {
 		pacer.MarkCounted()
 	}
-
-	x.overBudget = !ok
-	return !ok && x.rejectOverloaded()
+	return false
 }
 
-// extraHeaderMemory returns what a large head needs beyond a usual claim, with its copies for the backend. Compression lets
-// one packet carry many such heads.
-func extraHeaderMemory(r *message.Request) int64 {
-	const usual, copies = 8 << 10, 8
-	return copies * int64(max(r.HeadSize()-usual, 0))
+// extraHeaderMemory returns how much memory large request headers need beyond the usual reservation, including their
+// copies for the backend. With header compression, one packet can carry many such requests.
+func extraHeaderMemory(req *message.Request) int64 {
+	const (
+		usualSize = 8 << 10
+		copies    = 8
+	)
+	return copies * int64(max(req.HeadSize()-usualSize, 0))
+}
+
+func (x *exchange) hasHTTP2Backend() bool {
+	if x.rule == nil {
+		return false
+	}
+	for i := range x.rule.Backends {
+		if x.rule.Backends[i].Pool.Upstream.Protocol.UsesHTTP2() {
+			return true
+		}
+	}
+	return false
+}
+
+// needsUploadWindow reports whether memory must be reserved for the flow-control window of the request body.
+func (x *exchange) needsUploadWindow() bool {
+	length := x.in.Body.Length
+	if !x.in.Conn.HTTP2 || length == 0 {
+		return false
+	}
+	return length == message.UnknownLength || length > maxSmallBodySize || x.isHTTP3()
 }
 
 func (x *exchange) isHTTP3() bool { return x.in.Protocol == "HTTP/3.0" }
 
-// budgetHolder says whom the request is for.
+// budgetHolder returns the client, namespace and host that the request is charged to.
 func (x *exchange) budgetHolder() connlimit.Holder {
-	h := connlimit.Holder{Client: x.clientAddr}
+	holder := connlimit.Holder{Client: x.clientAddr}
 	if x.gateway != nil && !x.chain.TrustsProxies() {
-		h.Client = x.in.Conn.SocketAddr // the owner of a Gateway must not spend the share of another client
+		// Use the socket address, so that the owner of a Gateway cannot spend another client's share.
+		holder.Client = x.in.Conn.SocketAddr
 	}
-	if slices.Contains(x.chain.Resolver.ProxyAddrs, h.Client) && x.in.Header.Get(passesHeader) != "" {
-		h.Client = netip.Addr{} // the proxy asks one of its own hosts, for all clients
+	if slices.Contains(x.chain.Resolver.ProxyAddrs, holder.Client) && x.in.Header.Get(passesHeader) != "" {
+		// The proxy sent this request to one of its own hosts, which it does on behalf of all clients.
+		holder.Client = netip.Addr{}
 	}
-	if r := x.rule; r != nil {
-		h.Namespace = r.Source.Namespace
-		h.Host = cmp.Or(r.Host, r.Source.Name)
+
+	if x.rule != nil {
+		holder.Namespace = x.rule.Source.Namespace
+		holder.Host = cmp.Or(x.rule.Host, x.rule.Source.Name)
 	}
-	return h
+	return holder
 }
 
-// rejectOverloaded answers without a body and without the rule's policy, so that the answer holds nothing.
+// rejectOverloaded responds with 503. It sends no body and ignores the rule's policy, so that the response needs no
+// further resources.
 func (x *exchange) rejectOverloaded() bool {
 	x.respondWith(http.StatusServiceUnavailable)
 	x.source = fromProxyError
@@ -99,49 +127,54 @@ func (x *exchange) rejectOverloaded() bool {
 	return true
 }
 
-// uploadWindows has the claims for what the uploads of each connection of HTTP/2 or HTTP/3 may send ahead.
+// uploadWindows tracks the memory reserved on each HTTP/2 or HTTP/3 connection for request bodies that the client may
+// send before the proxy reads them.
 type uploadWindows struct {
 	mu     sync.Mutex
 	byConn map[*message.Conn]connWindow
 }
 
 type connWindow struct {
-	claims       []connlimit.Claim // each for the window of one stream
-	pendingBytes int64             // bytes of all uploads
+	claims       []connlimit.Claim // each one covers the window of one stream
+	pendingBytes int64             // how much all uploads together may send ahead
 }
 
-// adjustUploads adds or subtracts an upload. It returns false if there is no room for it.
-func (all *uploadWindows) adjustUploads(x *exchange, sign int64) bool {
+// adjustUploads adds the request's upload to its connection (delta 1) or removes it (delta -1), and acquires or
+// releases memory to match. It returns false if the budget has no room for the upload.
+func (w *uploadWindows) adjustUploads(x *exchange, delta int64) bool {
 	limit := x.chain.Budget.HTTP2Window()
 	if x.isHTTP3() {
 		limit = x.chain.Budget.HTTP3Window()
 	}
-
-	ahead := limit.StreamBytes
+	uploadBytes := limit.StreamBytes
 	if length := x.in.Body.Length; length != message.UnknownLength {
-		ahead = min(ahead, length)
+		uploadBytes = min(uploadBytes, length)
 	}
 
-	all.mu.Lock()
-	defer all.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
 
-	w := all.byConn[x.in.Conn]
-	w.pendingBytes += sign * ahead
-	switch needed := int(min((w.pendingBytes-maxSmallBodySize+limit.StreamBytes-1)/limit.StreamBytes, limit.MaxStreams)); {
-	case needed > len(w.claims):
+	window := w.byConn[x.in.Conn]
+	window.pendingBytes += delta * uploadBytes
+
+	// Round up to whole stream windows. The first maxSmallBodySize bytes need no claim.
+	streams := (window.pendingBytes - maxSmallBodySize + limit.StreamBytes - 1) / limit.StreamBytes
+	needed := int(min(streams, limit.MaxStreams))
+	switch {
+	case needed > len(window.claims):
 		claim, ok := x.chain.Budget.AcquireMemory(x.budgetHolder(), limit.MemoryPerStream)
 		if !ok {
 			return false
 		}
-		w.claims = append(w.claims, claim)
-	case needed < len(w.claims):
-		w.claims[needed].Release()
-		w.claims = w.claims[:needed]
+		window.claims = append(window.claims, claim)
+	case needed < len(window.claims):
+		window.claims[needed].Release()
+		window.claims = window.claims[:needed]
 	}
 
-	all.byConn[x.in.Conn] = w
-	if w.pendingBytes == 0 {
-		delete(all.byConn, x.in.Conn)
+	w.byConn[x.in.Conn] = window
+	if window.pendingBytes == 0 {
+		delete(w.byConn, x.in.Conn)
 	}
 	return true
 }

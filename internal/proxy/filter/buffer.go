@@ -10,41 +10,53 @@ import (
 	"minato/internal/proxy/spool"
 )
 
-// shouldBufferBody reports whether the backend is asked only when the whole body has arrived. With gRPC and after an upgrade,
-// the client may wait for an answer before it sends more.
+// shouldBufferBody reports whether to read the whole request body before contacting the backend. gRPC requests and
+// upgrades are never buffered, because the client may wait for a response before it sends more.
 func (x *exchange) shouldBufferBody() bool {
-	return x.policy.ProxyOptions.BufferRequest && !x.pool.Upstream.Protocol.UsesHTTP2() && !isGRPC(x.in.Header) &&
-		(x.requestedUpgrade() == "" || isHTTPTunnel(x.in.Upgrade)) && x.chain.Spool.Fits(x.in.Body.Length)
+	if !x.policy.ProxyOptions.BufferRequest {
+		return false
+	}
+	if x.pool.Upstream.Protocol.UsesHTTP2() || isGRPC(x.in.Header) {
+		return false
+	}
+	if x.requestedUpgrade() != "" && !isHTTPTunnel(x.in.Upgrade) {
+		return false
+	}
+	return x.chain.Spool.Fits(x.in.Body.Length)
 }
 
+// isGRPC reports whether the Content-Type is gRPC. gRPC-Web does not count.
 func isGRPC(h message.Header) bool {
-	rest, is := strings.CutPrefix(h.Get("Content-Type"), "application/grpc")
-	return is && !strings.HasPrefix(rest, "-web")
+	suffix, ok := strings.CutPrefix(h.Get("Content-Type"), "application/grpc")
+	return ok && !strings.HasPrefix(suffix, "-web")
 }
 
-// bufferBody reads the whole body. If there is no room for it, the backend gets what has arrived, and then the rest as
-// a stream.
-func (x *exchange) bufferBody(silence time.Duration) (answered bool) {
-	in := x.in.Body
-	from := &upload{Stream: in.Stream, client: x.responder, readTimeout: silence, maxSize: x.policy.MaxBody}
+// bufferBody reads the whole request body into the spool. If the spool fills up, the backend gets the buffered part
+// first and then the remainder as a stream.
+func (x *exchange) bufferBody(readTimeout time.Duration) (answered bool) {
+	stream := x.in.Body.Stream
+	body := x.newUpload(stream, readTimeout, x.policy.MaxBody)
 	x.spooledBody = x.chain.Spool.NewBody(x.clientAddr, x.policy.ProxyOptions.BufferMemory)
-	err := x.spooledBody.Fill(from)
-	x.bytesReceived = from.closeAndWait()
+	err := x.spooledBody.Fill(body)
+	x.bytesReceived = body.closeAndWait()
+
 	switch {
 	case err == nil:
 		x.out.Body = x.spooledBody.Content()
 	case errors.Is(err, spool.ErrFull):
-		x.streamBody(&resumedBody{Stream: in.Stream, prefix: x.spooledBody.Content().Stream, spooled: x.spooledBody}, silence)
+		resumed := &resumedBody{Stream: stream, prefix: x.spooledBody.Content().Stream, spooled: x.spooledBody}
+		x.streamBody(resumed, readTimeout)
 	default:
 		return x.rejectBody(err)
 	}
 	return false
 }
 
-// resumedBody is a body whose beginning was buffered.
+// resumedBody is a partly buffered request body. It reads the buffered prefix, and then continues with the client's
+// stream.
 type resumedBody struct {
 	message.Stream
-	prefix  io.Reader // nil when it has been read
+	prefix  io.Reader // nil once it has been read completely
 	spooled *spool.Body
 }
 
@@ -54,10 +66,12 @@ func (r *resumedBody) Read(p []byte) (int, error) {
 	if r.prefix == nil {
 		return r.Stream.Read(p)
 	}
+
 	n, err := r.prefix.Read(p)
 	if err == io.EOF {
-		r.spooled.Close() // the rest may take hours
-		r.prefix, err = nil, nil
+		r.spooled.Close() // free the spool now, because the remainder may take hours
+		r.prefix = nil
+		return n, nil
 	}
 	return n, err
 }

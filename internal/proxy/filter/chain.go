@@ -1,8 +1,11 @@
-// Package filter makes every decision about a request, between the engine that has read it and the backend. It is the
-// message.Handler of both engines, and no request goes around it.
+// Package filter implements the proxy's HTTP request handling: routing, access control, rewriting and forwarding. Its
+// Chain is the message.Handler of every HTTP server in the proxy, so no request bypasses it.
 //
-// chain.go lists the filters in their order, and each of them has a file. A filter fills the response, and never writes
-// to a connection. A filter that a rule does not use returns at once.
+// chain.go lists the filters in the order in which they run. A filter may fill in the response, but never writes to a
+// connection. A filter that the rule does not use returns immediately.
+//
+// An "ingress-nginx class" is an IngressClass that minato has taken over from ingress-nginx. For such a class, the
+// filters also reproduce the ConfigMap settings and the quirks of ingress-nginx.
 package filter
 
 import (
@@ -22,8 +25,8 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// requestFilters run in this order, until one of them has answered. As in nginx, the answers that need no backend come
-// before access control.
+// requestFilters run in this order until one of them produces a response and returns true. As in nginx, responses that
+// need no backend come before access control.
 var requestFilters = [...]func(*exchange) (answered bool){
 	identifyClient,      // clientip.go
 	checkSyntax,         // syntax.go
@@ -48,7 +51,7 @@ var requestFilters = [...]func(*exchange) (answered bool){
 	forwardToBackend,    // forward.go
 }
 
-// responseFilters change every response, whoever has given it.
+// responseFilters run in this order on every response, whether it comes from a backend or from the proxy itself.
 var responseFilters = [...]func(*exchange){
 	redirectOnError,         // failure.go
 	serveErrorPage,          // failure.go
@@ -62,15 +65,15 @@ var responseFilters = [...]func(*exchange){
 	limitResponseRate,       // bandwidth.go
 }
 
-// Config is what a Chain needs.
+// Config holds the settings and dependencies of a Chain.
 type Config struct {
 	route.Settings
-	Ports            route.Ports    // at which clients reach the proxy
-	Routes           func() *Routes // the current ones
-	Class            string         // whose own address it serves; empty: the shared one
+	Ports            route.Ports    // the public ports that clients connect to
+	Routes           func() *Routes // returns the current routes
+	Class            string         // the IngressClass with a dedicated address; empty for the shared one
 	Resolver         *upstream.Resolver
 	LoopToken        string        // see LoopToken
-	BodyReadTimeout  time.Duration // how long a client may pause within a body
+	BodyReadTimeout  time.Duration // how long a client may pause while sending a body
 	Spool            *spool.Store
 	Budget           *connlimit.Budget
 	Metrics          *record.Metrics
@@ -79,13 +82,13 @@ type Config struct {
 	OnBackendFailure func(model.BackendFailure) // see proxy.Config
 }
 
-// Routes is what requests are looked up in. It is immutable.
+// Routes is an immutable routing plan together with its backend pools.
 type Routes struct {
 	Plan  *route.Plan
 	Pools upstream.Pools
 }
 
-// Chain takes requests through the filters.
+// Chain handles requests by running them through the filters.
 type Chain struct {
 	Config
 	httpPort, httpsPort string
@@ -99,16 +102,25 @@ type Chain struct {
 	exchangePool    sync.Pool
 }
 
-// New returns a Chain. Close it when no request is left.
+// New returns a Chain for cfg. Call Close after the last request has finished.
 func New(cfg Config) *Chain {
-	c := &Chain{Config: cfg, httpPort: strconv.Itoa(int(cfg.Ports.HTTP)), httpsPort: strconv.Itoa(int(cfg.Ports.HTTPS))}
-	c.mirrors = mirrorTracker{baseCtx: cfg.Resolver.Dialer.BaseContext, log: cfg.Log, inFlightByPool: map[*upstream.Pool]int{}}
-	c.uploadWindows.byConn, c.failureThrottle = map[*message.Conn]connWindow{}, newFailureThrottle()
+	c := &Chain{
+		Config:    cfg,
+		httpPort:  strconv.Itoa(int(cfg.Ports.HTTP)),
+		httpsPort: strconv.Itoa(int(cfg.Ports.HTTPS)),
+		mirrors: mirrorTracker{
+			baseCtx:        cfg.Resolver.Dialer.BaseContext,
+			log:            cfg.Log,
+			inFlightByPool: map[*upstream.Pool]int{},
+		},
+		uploadWindows:   uploadWindows{byConn: map[*message.Conn]connWindow{}},
+		failureThrottle: newFailureThrottle(),
+	}
 	c.exchangePool.New = func() any { return newExchange(c) }
 	return c
 }
 
-// Serve is for message.Handler.
+// Serve implements message.Handler. It runs the filters for one request and sends the response.
 func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.Responder) {
 	if !in.Conn.LimitSlot.BeginRequest() {
 		return
@@ -122,27 +134,27 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 			break
 		}
 	}
+	acquireBudget(x) // in case an earlier filter responded and this one was skipped
 
-	acquireBudget(x) // if a filter has answered before it
 	for _, filter := range &responseFilters {
 		filter(x)
 	}
-
 	if x.dropped {
 		return
 	}
-	if !x.overBudget { // a body could wait for the client
+	if !x.overBudget { // the error response has a body, and sending that could block on the client
 		checkExpansionLimit(x)
 	}
 
 	var err error
 	x.response.Flush = x.flushResponse
-	if x.bytesSent, err = client.Respond(&x.response); err != nil {
+	x.bytesSent, err = client.Respond(&x.response)
+	if err != nil {
 		x.logDebug("ingress: response cut off", err)
 	}
 }
 
-// Forget frees what is kept for a deleted Ingress or route.
+// Forget drops the metrics and rate limit state of a deleted Ingress or route.
 func (c *Chain) Forget(source model.ObjectRef) {
 	c.Metrics.Forget(source)
 	if source.Kind == record.KindIngress {
@@ -150,5 +162,5 @@ func (c *Chain) Forget(source model.ObjectRef) {
 	}
 }
 
-// Close waits for the copies of requests.
+// Close waits for all mirrored requests to finish.
 func (c *Chain) Close() { c.mirrors.senders.Wait() }

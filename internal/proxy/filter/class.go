@@ -10,43 +10,49 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// This file applies the settings of a class that was taken over, and parameters.
+// This file applies a model.ProxyConfig, which comes from the ConfigMap of an ingress-nginx class or from parameters.
 
-// applyProxyConfig sets the settings of a request, which may be nil, and believes the headers that their ConfigMap names. If
-// minato has been told which proxies to trust, that decides instead.
-func (x *exchange) applyProxyConfig(c *model.ProxyConfig) {
-	x.proxyConfig = c
+// applyProxyConfig selects the configuration for the request, which may be nil, and reads the forwarding headers that
+// it trusts. If minato has its own list of trusted proxies, that list takes precedence.
+func (x *exchange) applyProxyConfig(cfg *model.ProxyConfig) {
+	x.proxyConfig = cfg
 	x.nginxClass = nil
-	if c.IsTakenOver() {
-		x.nginxClass = c
+	if cfg.IsTakenOver() {
+		x.nginxClass = cfg
+	}
+	if cfg == nil || len(x.chain.TrustedProxies) > 0 {
+		return
 	}
 
+	proxies := &cfg.TrustedProxies
 	switch {
-	case c == nil || len(x.chain.TrustedProxies) > 0:
 	case x.nginxClass != nil:
-		x.trustForwardedAsNginx(c)
-	case c.TrustedProxies.TrustForwarded && model.PrefixesContain(c.TrustedProxies.Ranges, x.clientAddr):
-		x.trustForwarded(c.TrustedProxies.ForwardedForHeader, c.TrustedProxies.Ranges)
+		x.trustForwardedAsNginx(cfg)
+	case proxies.TrustForwarded && model.PrefixesContain(proxies.Ranges, x.clientAddr):
+		x.trustForwarded(proxies.ForwardedForHeader, proxies.Ranges)
 		x.allowHSTS = x.scheme == "https"
-	case c.TrustedProxies.UseRealIP:
-		x.trustForwardedFor(c.TrustedProxies.ForwardedForHeader, c.TrustedProxies.Ranges)
+	case proxies.UseRealIP:
+		x.trustForwardedFor(proxies.ForwardedForHeader, proxies.Ranges)
 	}
 }
 
-// trustForwardedAsNginx takes scheme, host and port from any peer, and not only from the trusted ones.
+// trustForwardedAsNginx updates the request's origin from the forwarding headers, as ingress-nginx does. In particular,
+// it accepts the scheme, host and port from any peer, not only from trusted ones.
 func (x *exchange) trustForwardedAsNginx(cfg *model.ProxyConfig) {
-	if conn := x.in.Conn; cfg.TrustedProxies.ProxyProtocol && conn.TrustsProxyHeader != nil {
-		// ingress-nginx sends no Strict-Transport-Security if the load balancer terminates TLS.
+	proxies := &cfg.TrustedProxies
+	conn := x.in.Conn
+	if proxies.ProxyProtocol && conn.TrustsProxyHeader != nil {
 		x.port = strconv.Itoa(int(conn.LocalPort))
+		// ingress-nginx sends no Strict-Transport-Security if the load balancer terminates TLS.
 		x.allowHSTS = conn.TLS
 	}
 
-	if cfg.TrustedProxies.UseRealIP {
-		x.trustForwardedFor(cfg.TrustedProxies.ForwardedForHeader, cfg.TrustedProxies.Ranges)
+	if proxies.UseRealIP {
+		x.trustForwardedFor(proxies.ForwardedForHeader, proxies.Ranges)
 	}
 
-	if cfg.TrustedProxies.TrustForwarded {
-		// Of a list, the first one is that of the client. Some proxies write "wss" for WebSockets.
+	if proxies.TrustForwarded {
+		// In a list, the first scheme is the client's. Some proxies send "wss" for WebSockets.
 		scheme, _, _ := strings.Cut(x.in.Header.Get("X-Forwarded-Proto"), ",")
 		scheme = strings.ToLower(scheme)
 		if scheme == "http" || scheme == "https" || scheme == "ws" || scheme == "wss" {
@@ -56,56 +62,76 @@ func (x *exchange) trustForwardedAsNginx(cfg *model.ProxyConfig) {
 	}
 }
 
-// forwardedFor returns the header X-Forwarded-For for other servers.
+// forwardedFor returns the X-Forwarded-For value to send upstream. It is the client's IP, unless the class appends the
+// peer's IP to the incoming header instead.
 func (x *exchange) forwardedFor() string {
 	if x.nginxClass == nil || !x.nginxClass.TrustedProxies.FullForwardedFor {
 		return x.clientIP
 	}
-	return strings.TrimPrefix(x.in.Header.Join("X-Forwarded-For")+", "+x.in.Conn.PeerString, ", ")
+	hops := x.in.Header.Join("X-Forwarded-For") + ", " + x.in.Conn.PeerString
+	return strings.TrimPrefix(hops, ", ")
 }
 
-// shouldStripHeader reports whether no server gets a client's header. Gateways and some classes let names with "_" or "." pass,
-// unless a backend could take them for a header that the proxy sets.
+// shouldStripHeader reports whether a client's header must not be sent upstream. Gateways and some classes allow names
+// with "_" or ".", unless a backend could mistake them for a header that the proxy sets.
 func (x *exchange) shouldStripHeader(name string) bool {
 	if !isUnsafeHeaderName(name) {
 		return false
 	}
-	allowed := x.gateway != nil ||
-		(x.nginxClass != nil && (x.nginxClass.TrustedProxies.AllowDots ||
-			(x.nginxClass.TrustedProxies.AllowUnderscores && !strings.Contains(name, "."))))
-	return !allowed || x.aliasesManagedHeader(name) || (x.nginxClass != nil && x.aliasesTrustedHeader(name))
-}
-
-// aliasesTrustedHeader reports whether a backend could take a header for one from the class, from the server of auth-url, or
-// about a client certificate.
-func (x *exchange) aliasesTrustedHeader(name string) bool {
-	alias := strings.ToLower(dashReplacer.Replace(name))
-	same := func(other string) bool { return isHeaderAlias(other, name) }
-	if a := x.policy.Access; a != nil && a.External != nil && slices.ContainsFunc(a.External.ResponseHeaders, same) {
+	if !x.allowsHeaderSpelling(name) || x.aliasesManagedHeader(name) {
 		return true
 	}
-	return strings.HasPrefix(alias, "ssl-client-") || strings.HasPrefix(alias, "x-original-") ||
-		slices.ContainsFunc(x.nginxClass.Headers.Request, func(h model.Header) bool { return same(h.Name) })
+	return x.nginxClass != nil && x.aliasesTrustedHeader(name)
 }
 
-// setClassRequestHeaders changes the request for the backend, before the rule does.
+// allowsHeaderSpelling reports whether the Gateway or class permits the underscores or dots in a header name.
+func (x *exchange) allowsHeaderSpelling(name string) bool {
+	if x.gateway != nil {
+		return true
+	}
+	if x.nginxClass == nil {
+		return false
+	}
+	proxies := &x.nginxClass.TrustedProxies
+	return proxies.AllowDots || (proxies.AllowUnderscores && !strings.Contains(name, "."))
+}
+
+// aliasesTrustedHeader reports whether a backend could mistake name for a header that it trusts: one that the class
+// sets, that comes from the auth server, or that describes the client certificate or the original request.
+func (x *exchange) aliasesTrustedHeader(name string) bool {
+	isAlias := func(other string) bool { return isHeaderAlias(other, name) }
+
+	access := x.policy.Access
+	if access != nil && access.External != nil && slices.ContainsFunc(access.External.ResponseHeaders, isAlias) {
+		return true
+	}
+
+	normalized := normalizeHeaderName(name)
+	if strings.HasPrefix(normalized, "ssl-client-") || strings.HasPrefix(normalized, "x-original-") {
+		return true
+	}
+	return slices.ContainsFunc(x.nginxClass.Headers.Request, func(h model.Header) bool { return isAlias(h.Name) })
+}
+
+// setClassRequestHeaders applies the header settings of the ingress-nginx class to the backend request. It runs before
+// the rule's own settings.
 func (x *exchange) setClassRequestHeaders() {
 	proxies := &x.nginxClass.TrustedProxies
 	in := x.in.Header
-	h := &x.out.Header
+	out := &x.out.Header
+
 	if proxies.TrustForwarded && len(x.chain.TrustedProxies) == 0 {
 		x.out.Host = cmp.Or(x.host, x.out.Host)
 	}
 	if proxies.ForwardedForHeader != "" {
-		setOrDeleteHeader(h, "X-Original-Forwarded-For", in.Join(proxies.ForwardedForHeader))
-		setOrDeleteHeader(h, "X-Original-Forwarded-Host", in.Join(proxies.ForwardedHostHeader))
+		setOrDeleteHeader(out, "X-Original-Forwarded-For", in.Join(proxies.ForwardedForHeader))
+		setOrDeleteHeader(out, "X-Original-Forwarded-Host", in.Join(proxies.ForwardedHostHeader))
 	}
 	if proxies.NoRequestID {
-		setOrDeleteHeader(h, "X-Request-ID", in.Get("X-Request-ID"))
+		setOrDeleteHeader(out, "X-Request-ID", in.Get("X-Request-ID"))
 	}
-
 	if proxies.SendOriginalURI {
-		h.Set("X-Original-URI", x.requestURI())
+		out.Set("X-Original-URI", x.requestURI())
 	}
 
 	for _, header := range x.nginxClass.Headers.Request {
@@ -118,7 +144,8 @@ func (x *exchange) setClassRequestHeaders() {
 	}
 }
 
-// setBackendHeader sets a header in place of the client's. ingress-nginx sends it beside one that it has set itself.
+// setBackendHeader sets a header of the backend request, replacing the client's value. In an ingress-nginx class, a
+// header that the proxy sets itself is not replaced; the backend gets both values.
 func (x *exchange) setBackendHeader(name, value string) {
 	if x.nginxClass != nil && value != "" && proxyManagedHeaders.Has(name) {
 		x.out.Header.Add(name, value)
@@ -127,7 +154,7 @@ func (x *exchange) setBackendHeader(name, value string) {
 	}
 }
 
-// setOrDeleteHeader sets a header. As in nginx, an empty value removes it.
+// setOrDeleteHeader replaces all values of a header. As in nginx, an empty value deletes the header.
 func setOrDeleteHeader(h *message.Header, name, value string) {
 	h.Del(name)
 	if value != "" {
@@ -135,7 +162,8 @@ func setOrDeleteHeader(h *message.Header, name, value string) {
 	}
 }
 
-// setClassResponseHeaders changes the headers of a response, before the rule does.
+// setClassResponseHeaders applies the header settings of the ProxyConfig to the response. It runs before the rule's own
+// settings.
 func setClassResponseHeaders(x *exchange) {
 	if x.proxyConfig == nil {
 		return
@@ -156,7 +184,8 @@ func setClassResponseHeaders(x *exchange) {
 		setOrDeleteHeader(h, header.Name, x.expandTemplate(header.Value))
 	}
 
-	if (x.rule == nil || x.nginxClass == nil) && x.allowHSTS && headers.HSTS != "" { // otherwise the rule has it
+	ruleSetsHSTS := x.rule != nil && x.nginxClass != nil
+	if !ruleSetsHSTS && x.allowHSTS && headers.HSTS != "" {
 		h.Set("Strict-Transport-Security", headers.HSTS)
 	}
 }

@@ -11,94 +11,130 @@ import (
 	"minato/internal/route/table"
 )
 
-// checkHostTLS answers a request whose connection is not as its host wants it. As in nginx, this comes before every
-// other answer, and requests over plain HTTP need no certificate.
-func (x *exchange) checkHostTLS(q table.Request, host *model.HostTLS) (answered bool) {
+// checkHostTLS rejects a request whose connection does not meet the TLS requirements of its host, including client
+// certificates. As in nginx, this check precedes all other responses, and plain HTTP requests need no certificate.
+func (x *exchange) checkHostTLS(req table.Request, host *model.HostTLS) (answered bool) {
 	x.clientAuth = host.ClientAuth
 	defer func() {
 		if answered {
 			x.applyProxyConfig(host.ProxyConfig)
-			x.allowHSTS = false // ingress-nginx sends Strict-Transport-Security only with the answers of paths
+			x.allowHSTS = false // ingress-nginx sends Strict-Transport-Security only once a path has matched
 		}
 	}()
 
-	if s := x.in.Conn.Session; s != nil {
-		known := x.routes.Plan.Port(q.Port).ServesHost(q.SNI)
-		own := known && q.SNI == q.Host
-		if (!own && !canShareSession(s, known, host)) || (x.clientAuth.RequestsCertificate() && known && !(own && s.CertRequested)) {
-			x.response.CloseConn = q.SNI == q.Host // the connection is older than the settings
-			return x.reject(http.StatusMisdirectedRequest, "This host has its own settings for TLS. Open a connection for it.")
+	if session := x.in.Conn.Session; session != nil {
+		if x.isMisdirected(req, session, host) {
+			x.response.CloseConn = req.SNI == req.Host // the connection predates the current settings
+			return x.reject(http.StatusMisdirectedRequest,
+				"This host has its own settings for TLS. Open a connection for it.")
 		}
-		if x.clientAuth.RequestsCertificate() && x.checkClientCert(s) {
+		if x.clientAuth.RequestsCertificate() && x.checkClientCert(session) {
 			return true
 		}
 	}
 
-	if x.clientAuth == nil || x.clientAuth.Subject == nil || x.clientAuth.Subject.MatchString(x.tlsVariable("client_s_dn")) {
+	if x.clientAuth == nil || x.clientAuth.Subject == nil {
+		return false
+	}
+	if x.clientAuth.Subject.MatchString(x.tlsVariable("client_s_dn")) {
 		return false
 	}
 	return x.reject(http.StatusForbidden, "This host needs a client certificate with another subject.")
 }
 
-// canShareSession reports whether a host takes a connection that was made for another name. As in ingress-nginx, the settings of
-// its class are enough. known says that there are rules for that name.
-func canShareSession(s *message.TLSSession, known bool, host *model.HostTLS) bool {
+// isMisdirected reports whether the TLS session was negotiated with settings that do not suit the requested host, so
+// that the client has to open a new connection.
+func (x *exchange) isMisdirected(req table.Request, session *message.TLSSession, host *model.HostTLS) bool {
+	knownSNI := x.routes.Plan.Port(req.Port).ServesHost(req.SNI)
+	sameHost := knownSNI && req.SNI == req.Host
+	if !sameHost && !canShareSession(session, knownSNI, host) {
+		return true
+	}
+
+	certRequestedForHost := sameHost && session.CertRequested
+	return x.clientAuth.RequestsCertificate() && knownSNI && !certRequestedForHost
+}
+
+// canShareSession reports whether host accepts a TLS session that was negotiated for a different server name. As in
+// ingress-nginx, the session only has to meet the TLS options of the class. knownSNI is true if that name has rules.
+func canShareSession(session *message.TLSSession, knownSNI bool, host *model.HostTLS) bool {
 	if host.ProxyConfig == nil {
 		return true
 	}
-	h := host.ProxyConfig.TLS.TLSOptions
-	if h.Suites != 0 {
-		h.Suites |= host.Suites
-	}
-	return (known || !h.RejectUnknownSNI) && h.Accepts(s.Version, s.CipherSuite, s.Curve)
-}
 
-// certVerdictTTL is how long a verdict counts. Certificates and lists of revocations expire while a connection is open.
-const certVerdictTTL = time.Minute
-
-// checkClientCert verifies with the CAs that the host has now, whichever it had during the handshake.
-func (x *exchange) checkClientCert(s *message.TLSSession) (answered bool) {
-	a := x.clientAuth
-	text := "This host needs a client certificate."
-	if len(s.PeerCertificates) > 0 {
-		v := s.Verdict.Load()
-		if v == nil || v.ClientAuth != a || x.startTime.Sub(v.VerifiedAt) > certVerdictTTL {
-			own := s.PeerCertificates[0]
-			v = &message.CertVerdict{
-				ClientAuth: a,
-				VerifiedAt: x.startTime,
-				Failure:    string(trust.VerifyClient(s.PeerCertificates, a, x.startTime)),
-				Subject:    trust.FormatDN(own.RawSubject),
-				Issuer:     trust.FormatDN(own.RawIssuer),
-			}
-			s.Verdict.Store(v)
-		}
-
-		x.certVerdict = v
-		if v.Failure == "" ||
-			(a.Mode == model.ClientAuthOptionalNoCA && trust.VerifyError(v.Failure).IsUnknownCA()) {
-			return false
-		}
-		text = "The client certificate is not valid: " + v.Failure + "."
-	} else if a.Mode != model.ClientAuthRequired {
+	options := host.ProxyConfig.TLS.TLSOptions
+	if !knownSNI && options.RejectUnknownSNI {
 		return false
 	}
-
-	x.response.CloseConn = true // only a new connection can have another certificate
-	if a.ErrorPage != "" {
-		return x.redirect(http.StatusFound, a.ErrorPage)
+	if options.Suites != 0 {
+		options.Suites |= host.Suites
 	}
-	return x.reject(http.StatusBadRequest, text)
+	return options.Accepts(session.Version, session.CipherSuite, session.Curve)
 }
 
-// clientCertHeaders describe the certificate of a client, each with a variable of tlsVariable.
+// certVerdictTTL is how long the result of verifying a client certificate is cached. It is limited because certificates
+// and CRLs can expire while a connection is open.
+const certVerdictTTL = time.Minute
+
+// checkClientCert rejects the request if the client certificate is invalid, or is required but missing.
+func (x *exchange) checkClientCert(session *message.TLSSession) (answered bool) {
+	if len(session.PeerCertificates) == 0 {
+		if x.clientAuth.Mode != model.ClientAuthRequired {
+			return false
+		}
+		return x.rejectClientCert("This host needs a client certificate.")
+	}
+
+	x.certVerdict = x.verifyClientCert(session)
+	failure := x.certVerdict.Failure
+	if failure == "" {
+		return false
+	}
+	if x.clientAuth.Mode == model.ClientAuthOptionalNoCA && trust.VerifyError(failure).IsUnknownCA() {
+		return false
+	}
+	return x.rejectClientCert("The client certificate is not valid: " + failure + ".")
+}
+
+// verifyClientCert verifies the client certificate against the host's current CAs, which may have changed since the
+// handshake. It caches the result in the session.
+func (x *exchange) verifyClientCert(session *message.TLSSession) *message.CertVerdict {
+	cached := session.Verdict.Load()
+	if cached != nil && cached.ClientAuth == x.clientAuth && x.startTime.Sub(cached.VerifiedAt) <= certVerdictTTL {
+		return cached
+	}
+
+	leaf := session.PeerCertificates[0]
+	verdict := &message.CertVerdict{
+		ClientAuth: x.clientAuth,
+		VerifiedAt: x.startTime,
+		Failure:    string(trust.VerifyClient(session.PeerCertificates, x.clientAuth, x.startTime)),
+		Subject:    trust.FormatDN(leaf.RawSubject),
+		Issuer:     trust.FormatDN(leaf.RawIssuer),
+	}
+	session.Verdict.Store(verdict)
+	return verdict
+}
+
+// rejectClientCert redirects to the host's error page if it has one, and responds with 400 otherwise.
+func (x *exchange) rejectClientCert(reason string) bool {
+	x.response.CloseConn = true // the client needs a new connection to present another certificate
+	if x.clientAuth.ErrorPage != "" {
+		return x.redirect(http.StatusFound, x.clientAuth.ErrorPage)
+	}
+	return x.reject(http.StatusBadRequest, reason)
+}
+
+// clientCertHeaders lists the headers that describe the client certificate, and the tlsVariable for each value.
 var clientCertHeaders = [...]struct{ name, variable string }{
-	{"ssl-client-verify", "client_verify"}, {"ssl-client-subject-dn", "client_s_dn"},
-	{"ssl-client-issuer-dn", "client_i_dn"}, {"ssl-client-cert", "client_escaped_cert"},
+	{name: "ssl-client-verify", variable: "client_verify"},
+	{name: "ssl-client-subject-dn", variable: "client_s_dn"},
+	{name: "ssl-client-issuer-dn", variable: "client_i_dn"},
+	{name: "ssl-client-cert", variable: "client_escaped_cert"},
 }
 
-// setClientCertHeaders puts the proxy's headers about the client's certificate in place of those that the client has
-// written, in any spelling that a server could take for them.
+// setClientCertHeaders sets the ssl-client-* headers in h if the host uses client certificates. It first removes any
+// that the client sent, in every spelling that a server could mistake for them.
 func (x *exchange) setClientCertHeaders(h *message.Header) {
 	if x.clientAuth == nil {
 		return
@@ -108,6 +144,7 @@ func (x *exchange) setClientCertHeaders(h *message.Header) {
 		*h = slices.DeleteFunc(*h, func(f message.Field) bool {
 			return isHeaderAlias(f.Name, header.name)
 		})
+
 		if header.name == "ssl-client-cert" && !x.clientAuth.PassCertificate {
 			continue
 		}

@@ -10,81 +10,101 @@ import (
 	"minato/internal/route"
 )
 
-// origin says how a client has sent its request, as ingress-nginx tells it to backends. If a trusted proxy is in
-// between, it is what that one says.
+// origin describes the client and how it sent its request, as ingress-nginx reports it to backends. Behind a trusted
+// proxy, the values come from that proxy's forwarding headers.
 type origin struct {
-	clientAddr netip.Addr // of the client, without a zone
-	clientIP   string     // the same as a text
-	scheme     string     // http or https
-	host       string     // with the port, as the client has written it
-	port       string     // the port that the client has connected to
-	allowHSTS  bool       // browsers may be told to insist on HTTPS
+	clientAddr netip.Addr // without an IPv6 zone
+	clientIP   string     // clientAddr as a string
+	scheme     string     // "http" or "https"
+	host       string     // as the client sent it, including any port
+	port       string     // the port that the client connected to
+	allowHSTS  bool       // the response may carry Strict-Transport-Security
 }
 
-// identifyClient finds the origin of a request.
+// identifyClient sets the request's origin from its connection, and from its headers if the peer is a trusted proxy.
 func identifyClient(x *exchange) bool {
-	c := x.chain
+	chain := x.chain
 	conn := x.in.Conn
-	x.origin = origin{clientAddr: conn.Peer, clientIP: conn.PeerString, scheme: "http", host: x.in.Host, port: c.httpPort}
+	x.origin = origin{
+		clientAddr: conn.Peer,
+		clientIP:   conn.PeerString,
+		scheme:     "http",
+		host:       x.in.Host,
+		port:       chain.httpPort,
+	}
 	if conn.TLS {
 		x.scheme = "https"
-		x.port = c.httpsPort
+		x.port = chain.httpsPort
 	}
 	if x.gateway != nil {
 		x.port = x.gateway.PublicString
 	}
-	if !conn.TLS && conn.LocalPort == route.DefaultPorts.HTTPS {
-		x.scheme, x.port = "https", "443" // the load balancer has terminated TLS
+	if !conn.TLS && conn.LocalPort == route.DefaultPorts.HTTPS { // the load balancer has terminated TLS
+		x.scheme = "https"
+		x.port = "443"
 	}
 
-	if model.PrefixesContain(c.TrustedProxies, x.clientAddr) {
-		x.trustForwarded("X-Forwarded-For", c.TrustedProxies)
+	if model.PrefixesContain(chain.TrustedProxies, x.clientAddr) {
+		x.trustForwarded("X-Forwarded-For", chain.TrustedProxies)
 	}
 
-	x.clientAddr = x.clientAddr.WithZone("") // no range contains an address with a zone
+	x.clientAddr = x.clientAddr.WithZone("") // an address with a zone would match no prefix
 	x.allowHSTS = x.scheme == "https"
 	return false
 }
 
-// trustForwarded reads a header with addresses, and X-Forwarded-Proto, -Host and -Port. Anybody but a trusted proxy
-// can write anything there.
+// trustForwarded updates the origin from the given client address header and from X-Forwarded-Proto, -Host and -Port.
+// Call it only if the peer is a trusted proxy, because any other peer can forge these headers.
 func (x *exchange) trustForwarded(header string, trusted []netip.Prefix) {
 	x.trustForwardedFor(header, trusted)
+
 	switch strings.ToLower(x.in.Header.Get("X-Forwarded-Proto")) {
 	case "http":
-		x.scheme, x.port = "http", "80"
+		x.scheme = "http"
+		x.port = "80"
 	case "https":
-		x.scheme, x.port = "https", "443"
+		x.scheme = "https"
+		x.port = "443"
 	}
+
 	x.trustForwardedHostAndPort()
 }
 
-// trustForwardedFor finds the client in a header. Each proxy adds the address of its client at the end, and whoever is
-// not trusted can invent those before its own.
+// trustForwardedFor takes the client address from a header such as X-Forwarded-For. Each proxy appends the address of
+// its peer, so the list is read from the right. It stops at the first untrusted address, because the entries before
+// that one may be forged.
 func (x *exchange) trustForwardedFor(header string, trusted []netip.Prefix) {
-	for hops := x.in.Header.Join(header); model.PrefixesContain(trusted, x.clientAddr); {
+	hops := x.in.Header.Join(header)
+	for model.PrefixesContain(trusted, x.clientAddr) {
 		hops = strings.TrimRight(hops, ", \t")
-		gap := strings.LastIndexAny(hops, ", \t")
-		hop := hops[gap+1:]
-		addr, err := netip.ParseAddr(hop)
-		if err != nil {
-			withPort, err := netip.ParseAddrPort(hop) // some write the port too
-			if err != nil {
-				return
-			}
-			addr = withPort.Addr()
+		separator := strings.LastIndexAny(hops, ", \t")
+		addr, ok := parseForwardedAddr(hops[separator+1:])
+		if !ok {
+			return
 		}
 
 		x.clientAddr = addr.Unmap().WithZone("")
-		hops = hops[:max(gap, 0)]
 		x.clientIP = x.clientAddr.String()
+		hops = hops[:max(separator, 0)]
 	}
 }
 
+// parseForwardedAddr parses one entry of X-Forwarded-For. Some proxies include a port, which is dropped.
+func parseForwardedAddr(hop string) (netip.Addr, bool) {
+	if addr, err := netip.ParseAddr(hop); err == nil {
+		return addr, true
+	}
+	addrPort, err := netip.ParseAddrPort(hop)
+	return addrPort.Addr(), err == nil
+}
+
+// trustForwardedHostAndPort updates the origin from X-Forwarded-Host and X-Forwarded-Port, if they are present.
 func (x *exchange) trustForwardedHostAndPort() {
-	if port, err := strconv.ParseUint(x.in.Header.Get("X-Forwarded-Port"), 10, 16); err == nil {
+	port, err := strconv.ParseUint(x.in.Header.Get("X-Forwarded-Port"), 10, 16)
+	if err == nil {
 		x.port = strconv.Itoa(int(port))
 	}
+
 	host, _, _ := strings.Cut(x.in.Header.Get("X-Forwarded-Host"), ",")
 	x.host = cmp.Or(strings.TrimSpace(host), x.host)
 }

@@ -11,29 +11,37 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// compressBody compresses the response of a backend by the rules of nginx. As there, the answer to HEAD has the header
-// that GET would get.
+// compressBody compresses a backend's response with Brotli or gzip, following nginx's rules. As in nginx, a response to
+// HEAD gets the same headers as a response to GET.
 func compressBody(x *exchange) {
 	if x.proxyConfig == nil || x.proxyConfig.Compression == nil || !x.isCompressible() {
 		return
 	}
 
-	c := x.proxyConfig.Compression
+	cfg := x.proxyConfig.Compression
 	res := &x.response
-	asked := x.in.Header
-	brotli, gzip := matchesTypeAndLength(c.Brotli, res), matchesTypeAndLength(c.Gzip, res)
-	if (brotli || gzip) && !res.Header.HasToken("Vary", "Accept-Encoding") {
+	brotliEnabled := matchesTypeAndLength(cfg.Brotli, res)
+	gzipEnabled := matchesTypeAndLength(cfg.Gzip, res)
+	if (brotliEnabled || gzipEnabled) && !res.Header.HasToken("Vary", "Accept-Encoding") {
 		res.Header = slices.Insert(res.Header, 0, message.Field{Name: "Vary", Value: "Accept-Encoding"})
 	}
-	if (brotli && x.tryCompress(compress.Brotli, c.Brotli.Level)) || !gzip || x.in.Protocol == "HTTP/1.0" {
+
+	if brotliEnabled && x.tryCompress(compress.Brotli, cfg.Brotli.Level) {
 		return
 	}
-	if agent, named := asked.Lookup("User-Agent"); !named || c.NoGzipUserAgents == nil ||
-		!c.NoGzipUserAgents.MatchString(agent) {
-		x.tryCompress(compress.Gzip, c.Gzip.Level)
+
+	if !gzipEnabled || x.in.Protocol == "HTTP/1.0" {
+		return
 	}
+	userAgent, ok := x.in.Header.Lookup("User-Agent")
+	if ok && cfg.NoGzipUserAgents != nil && cfg.NoGzipUserAgents.MatchString(userAgent) {
+		return
+	}
+	x.tryCompress(compress.Gzip, cfg.Gzip.Level)
 }
 
+// isCompressible reports whether the response has a status that nginx compresses, and a streamed body that is neither
+// encoded already nor gRPC.
 func (x *exchange) isCompressible() bool {
 	res := &x.response
 	switch res.Status {
@@ -43,18 +51,27 @@ func (x *exchange) isCompressible() bool {
 	return false
 }
 
-// matchesTypeAndLength reports whether an encoding, which may be nil, is for a response of this type and length.
-func matchesTypeAndLength(e *model.CompressionOptions, res *message.Response) bool {
-	if e == nil || (res.Body.Length != message.UnknownLength && res.Body.Length < e.MinLength) {
+// matchesTypeAndLength reports whether the response has one of the content types in opts, and is not known to be
+// shorter than their minimum length. It returns false if opts is nil.
+func matchesTypeAndLength(opts *model.CompressionOptions, res *message.Response) bool {
+	if opts == nil {
 		return false
 	}
-	kind, parameters, has := strings.Cut(res.Header.Get("Content-Type"), ";")
-	name, _, _ := strings.Cut(strings.TrimSpace(parameters), "=")
-	known := !has || strings.EqualFold(name, "charset") // nginx takes other parameters for a part of the type
-	return slices.ContainsFunc(e.Types, func(t string) bool { return t == "*" || (known && strings.EqualFold(t, kind)) })
+	if res.Body.Length != message.UnknownLength && res.Body.Length < opts.MinLength {
+		return false
+	}
+
+	// nginx ignores a charset, but treats any other parameter as part of the type.
+	mediaType, params, hasParams := strings.Cut(res.Header.Get("Content-Type"), ";")
+	firstParam, _, _ := strings.Cut(strings.TrimSpace(params), "=")
+	isPlainType := !hasParams || strings.EqualFold(firstParam, "charset")
+
+	return slices.ContainsFunc(opts.Types, func(wanted string) bool {
+		return wanted == "*" || (isPlainType && strings.EqualFold(wanted, mediaType))
+	})
 }
 
-// tryCompress compresses the response if the client accepts the coding, and an encoder is free.
+// tryCompress compresses the response if the client accepts the encoding and an encoder is available.
 func (x *exchange) tryCompress(encoding compress.Encoding, level int) (compressed bool) {
 	body := &x.response.Body
 	h := &x.response.Header
@@ -77,14 +94,18 @@ func (x *exchange) tryCompress(encoding compress.Encoding, level int) (compresse
 	return true
 }
 
-// acceptsEncoding reports whether Accept-Encoding names a coding with a weight above 0. As in nginx, "*" names none.
-func acceptsEncoding(list, coding string) bool {
-	for part := range strings.SplitSeq(list, ",") {
-		name, weight, weighted := strings.Cut(part, ";")
-		if strings.EqualFold(strings.TrimSpace(name), coding) {
-			q, err := strconv.ParseFloat(strings.TrimLeft(strings.TrimSpace(weight), "qQ="), 64)
-			return !weighted || (err == nil && q > 0)
+// acceptsEncoding reports whether an Accept-Encoding value lists the encoding with a q-value above 0. As in nginx, "*"
+// matches nothing.
+func acceptsEncoding(acceptEncoding, encoding string) bool {
+	for entry := range strings.SplitSeq(acceptEncoding, ",") {
+		name, weight, hasWeight := strings.Cut(entry, ";")
+		if !strings.EqualFold(strings.TrimSpace(name), encoding) {
+			continue
 		}
+
+		weight = strings.TrimLeft(strings.TrimSpace(weight), "qQ=")
+		q, err := strconv.ParseFloat(weight, 64)
+		return !hasWeight || (err == nil && q > 0)
 	}
 	return false
 }

@@ -11,24 +11,35 @@ import (
 	"minato/internal/route/table"
 )
 
-// handlePreflight answers a browser that asks whether it may send a request. As with ingress-nginx, it comes before
-// access control, because browsers send no credentials with it.
+// handlePreflight responds to CORS preflight requests. As in ingress-nginx, it runs before access control, because
+// browsers send no credentials with a preflight.
 func handlePreflight(x *exchange) bool { return x.respondToPreflight(x.policy.CORS) }
 
-func (x *exchange) respondToPreflight(c *model.CORS) (answered bool) {
-	if c == nil || x.in.Method != http.MethodOptions {
+// respondToPreflight responds with 204 if the request is a preflight under the given settings, which may be nil.
+func (x *exchange) respondToPreflight(cors *model.CORS) (answered bool) {
+	if cors == nil || x.in.Method != http.MethodOptions {
 		return false
 	}
-	h := x.in.Header
-	if c.GatewaySemantics { // also for an origin that is not allowed, which then gets no permission
-		return h.Get("Origin") != "" && h.Get("Access-Control-Request-Method") != "" && x.respondWith(http.StatusNoContent)
+
+	var isPreflight bool
+	if cors.GatewaySemantics {
+		// An origin that is not allowed also gets a response, but without the Access-Control headers.
+		isPreflight = x.in.Header.Get("Origin") != "" && x.in.Header.Get("Access-Control-Request-Method") != ""
+	} else {
+		isPreflight = allowedOrigin(x, cors) != ""
 	}
-	return allowedOrigin(x, c) != "" && x.respondWith(http.StatusNoContent)
+	if !isPreflight {
+		return false
+	}
+	return x.respondWith(http.StatusNoContent)
 }
 
-// allowedOrigin returns the origin of the request or "*" if its pages may read the response; otherwise it is empty.
-func allowedOrigin(x *exchange, cors *model.CORS) (allowed string) {
+// allowedOrigin returns the value for Access-Control-Allow-Origin: "*", the request's origin, or "" if that origin is
+// not allowed.
+func allowedOrigin(x *exchange, cors *model.CORS) string {
 	origin := x.in.Header.Get("Origin")
+
+	var allowed string
 	for _, pattern := range cors.Origins {
 		if pattern == "*" {
 			return pattern
@@ -40,15 +51,16 @@ func allowedOrigin(x *exchange, cors *model.CORS) (allowed string) {
 	return allowed
 }
 
-// addCORSHeaders tells a browser whether a page of another origin may read the response.
+// addCORSHeaders adds the Access-Control headers to the response if the request's origin is allowed.
 func addCORSHeaders(x *exchange, cors *model.CORS) {
 	if cors.GatewaySemantics {
 		addGatewayCORSHeaders(x, cors)
 		return
 	}
 
-	h, allowed := &x.response.Header, allowedOrigin(x, cors)
-	if allowed != "*" && x.nginxClass == nil { // ingress-nginx leaves it to the backend
+	h := &x.response.Header
+	allowed := allowedOrigin(x, cors)
+	if allowed != "*" && x.nginxClass == nil { // ingress-nginx leaves Vary to the backend
 		h.Add("Vary", "Origin")
 	}
 	if allowed == "" {
@@ -56,10 +68,10 @@ func addCORSHeaders(x *exchange, cors *model.CORS) {
 	}
 
 	h.Set("Access-Control-Allow-Origin", allowed)
-	if cors.Credentials && (allowed != "*" || x.nginxClass != nil) { // browsers refuse both together; ingress-nginx sends both
+	// Browsers reject credentials together with "*", but ingress-nginx sends both anyway.
+	if cors.Credentials && (allowed != "*" || x.nginxClass != nil) {
 		h.Set("Access-Control-Allow-Credentials", "true")
 	}
-
 	h.Set("Access-Control-Allow-Methods", cors.Methods)
 	h.Set("Access-Control-Allow-Headers", cors.Headers)
 	h.Set("Access-Control-Max-Age", strconv.Itoa(cors.MaxAge))
@@ -68,77 +80,99 @@ func addCORSHeaders(x *exchange, cors *model.CORS) {
 	}
 }
 
-// matchesNginxOrigin compares an origin with a pattern, in which "*." stands for exactly one label.
+// matchesNginxOrigin reports whether origin matches an ingress-nginx pattern, in which "*." matches exactly one label.
 func matchesNginxOrigin(pattern, origin string) bool {
-	scheme, host, wildcard := strings.Cut(pattern, "*.")
-	if !wildcard {
+	scheme, wantParent, hasWildcard := strings.Cut(pattern, "*.")
+	if !hasWildcard {
 		return pattern == origin
 	}
-	rest, ok := strings.CutPrefix(origin, scheme)
-	label, parent, has := strings.Cut(rest, ".")
-	return ok && has && parent == host && label != "" && strings.IndexFunc(label, func(c rune) bool {
-		return !(('a' <= c && c <= 'z') || ('0' <= c && c <= '9') || c == '-')
-	}) < 0
+
+	host, ok := strings.CutPrefix(origin, scheme)
+	if !ok {
+		return false
+	}
+	label, parent, ok := strings.Cut(host, ".")
+	return ok && parent == wantParent && isDNSLabel(label)
 }
 
-// addGatewayCORSHeaders is addCORSHeaders by the Gateway API. It never writes "*" where a browser would not take it for a wildcard,
-// and it replaces the permissions that a backend has given.
-func addGatewayCORSHeaders(x *exchange, c *model.CORS) {
-	const prefix = "Access-Control-"
-	h, origin := &x.response.Header, x.in.Header.Get("Origin")
+// isDNSLabel reports whether label is not empty and has only lower-case letters, digits and hyphens.
+func isDNSLabel(label string) bool {
+	for _, c := range label {
+		valid := ('a' <= c && c <= 'z') || ('0' <= c && c <= '9') || c == '-'
+		if !valid {
+			return false
+		}
+	}
+	return label != ""
+}
+
+// addGatewayCORSHeaders adds the CORS headers that the Gateway API specifies, replacing those from the backend. It
+// expands "*" wherever a browser would not treat it as a wildcard.
+func addGatewayCORSHeaders(x *exchange, cors *model.CORS) {
+	h := &x.response.Header
 	*h = slices.DeleteFunc(*h, func(f message.Field) bool {
+		const prefix = "Access-Control-"
 		return len(f.Name) > len(prefix) && strings.EqualFold(f.Name[:len(prefix)], prefix)
 	})
-
 	h.Add("Vary", "Origin")
-	if origin == "" || !slices.ContainsFunc(c.Origins, func(o string) bool { return matchesGatewayOrigin(o, origin) }) {
+
+	origin := x.in.Header.Get("Origin")
+	matchesOrigin := func(pattern string) bool { return matchesGatewayOrigin(pattern, origin) }
+	if origin == "" || !slices.ContainsFunc(cors.Origins, matchesOrigin) {
 		return
 	}
 
-	methods := c.Methods
-	headers := c.Headers
-	expose := c.ExposeHeaders
-	if methods == "*" {
-		methods = x.in.Header.Get("Access-Control-Request-Method")
+	allowMethods := cors.Methods
+	if allowMethods == "*" {
+		allowMethods = x.in.Header.Get("Access-Control-Request-Method")
 	}
-	if headers == "*" {
-		headers = x.in.Header.Join("Access-Control-Request-Headers")
+	allowHeaders := cors.Headers
+	if allowHeaders == "*" {
+		allowHeaders = x.in.Header.Join("Access-Control-Request-Headers")
 	}
-
-	if expose == "*" && c.Credentials {
+	exposeHeaders := cors.ExposeHeaders
+	if exposeHeaders == "*" && cors.Credentials {
 		var names []string
-		for _, f := range *h {
-			names = append(names, f.Name)
+		for _, field := range *h {
+			names = append(names, field.Name)
 		}
-		expose = strings.Join(names, ", ")
+		exposeHeaders = strings.Join(names, ", ")
 	}
 
 	h.Add("Access-Control-Allow-Origin", origin)
-	if c.Credentials {
+	if cors.Credentials {
 		h.Add("Access-Control-Allow-Credentials", "true")
 	}
+	addIfNotEmpty(h, "Access-Control-Allow-Methods", allowMethods)
+	addIfNotEmpty(h, "Access-Control-Allow-Headers", allowHeaders)
+	addIfNotEmpty(h, "Access-Control-Expose-Headers", exposeHeaders)
+	h.Add("Access-Control-Max-Age", strconv.Itoa(cors.MaxAge))
+}
 
-	for _, f := range [...][2]string{{"Access-Control-Allow-Methods", methods}, {"Access-Control-Allow-Headers", headers},
-		{"Access-Control-Expose-Headers", expose}, {"Access-Control-Max-Age", strconv.Itoa(c.MaxAge)}} {
-		if f[1] != "" {
-			h.Add(f[0], f[1])
-		}
+func addIfNotEmpty(h *message.Header, name, value string) {
+	if value != "" {
+		h.Add(name, value)
 	}
 }
 
-// matchesGatewayOrigin compares an origin with a pattern, in whose host "*" stands for one or more labels.
+// matchesGatewayOrigin reports whether origin matches a Gateway API pattern, in whose host "*" matches one or more
+// labels.
 func matchesGatewayOrigin(pattern, origin string) bool {
 	if pattern == "*" {
 		return true
 	}
-	split := func(address string) (scheme, host, port string) {
-		scheme, host, _ = strings.Cut(strings.ToLower(address), "://")
-		if host, port = model.SplitHost(host); port == "" {
-			port = table.DefaultPort(scheme)
-		}
-		return scheme, host, port
-	}
-	wantScheme, wantHost, wantPort := split(pattern)
-	scheme, host, port := split(origin)
+
+	wantScheme, wantHost, wantPort := splitOrigin(pattern)
+	scheme, host, port := splitOrigin(origin)
 	return scheme == wantScheme && port == wantPort && message.ValidHost(host) && model.HostnameCovers(wantHost, host)
+}
+
+// splitOrigin splits an origin into its lower-case parts. A missing port defaults to that of the scheme.
+func splitOrigin(origin string) (scheme, host, port string) {
+	scheme, hostPort, _ := strings.Cut(strings.ToLower(origin), "://")
+	host, port = model.SplitHost(hostPort)
+	if port == "" {
+		port = table.DefaultPort(scheme)
+	}
+	return scheme, host, port
 }

@@ -9,34 +9,42 @@ import (
 	"minato/internal/route"
 )
 
-// redirectToAppRoot sends requests for "/" to the application's root.
+// redirectToAppRoot redirects requests for "/" to the path in the app-root annotation.
 func redirectToAppRoot(x *exchange) bool {
 	if x.policy.AppRoot == "" || x.path.Normalized != "/" {
 		return false
 	}
-	scheme, host := x.scheme, x.host
-	if x.nginxClass != nil { // ingress-nginx does not ask a proxy in front here
+
+	scheme := x.scheme
+	host := x.host
+	if x.nginxClass != nil { // ingress-nginx ignores X-Forwarded-Host for this redirect
 		scheme = x.variableValue("scheme")
 		host = x.in.Host
 	}
 	return x.redirect(http.StatusFound, scheme+"://"+host+x.policy.AppRoot)
 }
 
-// statusNoResponse is nginx's status for closing the connection without an answer.
+// statusNoResponse is nginx's pseudo status for closing the connection without a response.
 const statusNoResponse = 444
 
-// serveDirectResponse gives the answer that a rule has in the place of backends.
+// serveDirectResponse serves the redirect or static response of a rule that does not forward to a backend.
 func serveDirectResponse(x *exchange) bool {
+	if x.policy.Redirect != nil {
+		if checkAccess(x) {
+			return true
+		}
+		return x.applyRedirect(x.policy.Redirect)
+	}
+
 	static := x.policy.StaticResponse
 	switch {
-	case x.policy.Redirect != nil:
-		return checkAccess(x) || x.applyRedirect(x.policy.Redirect)
 	case static == nil || static.AfterAccessControl:
 		return false
 	case static.Status == statusNoResponse:
 		return x.dropConnection(static.Status)
 	case static.TrimSlash:
-		return x.redirect(static.Status, strings.TrimSuffix(x.expandRedirectURL(static.Location), "/"))
+		location := x.expandRedirectURL(static.Location)
+		return x.redirect(static.Status, strings.TrimSuffix(location, "/"))
 	case len(static.Location) > 0:
 		return x.redirect(static.Status, x.expandRedirectURL(static.Location))
 	}
@@ -47,20 +55,23 @@ func serveDirectResponse(x *exchange) bool {
 	return true
 }
 
-// applyRedirect answers with the address of the request, changed as a route wants it.
-func (x *exchange) applyRedirect(r *model.Redirect) bool {
+// applyRedirect redirects to the request's own URL, with the parts replaced that the route's redirect filter sets.
+func (x *exchange) applyRedirect(redirect *model.Redirect) bool {
 	host, _ := model.SplitHost(x.host)
-	return x.redirect(r.Status, x.rule.RedirectURL(r, x.scheme, host, x.port, x.path)+x.in.Query)
+	location := x.rule.RedirectURL(redirect, x.scheme, host, x.port, x.path) + x.in.Query
+	return x.redirect(redirect.Status, location)
 }
 
-// redirectToHTTPS answers requests without TLS for rules that want it.
+// redirectToHTTPS redirects plain HTTP requests if the rule requires HTTPS.
 func redirectToHTTPS(x *exchange) bool {
 	if x.scheme != "http" || !x.requireHTTPS {
 		return false
 	}
+
 	host, _ := model.SplitHost(x.host)
 	if x.chain.Ports.HTTPS != route.DefaultPorts.HTTPS || x.policy.ProxyOptions.PortInRedirects {
 		host += ":" + x.chain.httpsPort
 	}
-	return x.redirect(x.nginxClass.RedirectCode(), "https://"+host+x.policy.ProxyOptions.URIAfterRedirect(x.requestURI()))
+	uri := x.policy.ProxyOptions.URIAfterRedirect(x.requestURI())
+	return x.redirect(x.nginxClass.RedirectCode(), "https://"+host+uri)
 }

@@ -20,65 +20,69 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// exchange is one request on its way. It belongs to the goroutine that serves it, and is used again afterwards.
+// exchange holds the state of one request and its response. It is owned by the goroutine that serves the request, and
+// is reused afterwards.
 type exchange struct {
 	chain        *Chain
-	variableFunc func(name string) string // the method value, which would need an allocation each time
+	variableFunc func(name string) string // the method value x.variableValue, cached to avoid an allocation
 
 	ctx       context.Context
-	in        *message.Request // as it came
+	in        *message.Request // the request from the client
 	responder message.Responder
 	startTime time.Time
 	routes    *Routes
-	gateway   *message.GatewayPort // nil: the request is for an Ingress
+	gateway   *message.GatewayPort // nil if the request is for an Ingress
 	origin
 
-	path          table.Path  // in its normal form
-	rule          *table.Rule // nil until it is found
+	path          table.Path  // the parsed and normalized request path
+	rule          *table.Rule // nil until a rule has matched
 	policy        *model.RoutePolicy
-	proxyConfig   *model.ProxyConfig // of the rule, or else of the port; may be nil
-	nginxClass    *model.ProxyConfig // the same, but nil unless they are those of a class that was taken over
-	backendPolicy *model.RoutePolicy // of the chosen backend; nil if it has none
+	proxyConfig   *model.ProxyConfig // from the rule, or else from the port; may be nil
+	nginxClass    *model.ProxyConfig // proxyConfig if it was taken over from ingress-nginx, otherwise nil
+	backendPolicy *model.RoutePolicy // the chosen backend's own policy; may be nil
 	requireHTTPS  bool
 	expander      model.Expander
 
-	clientAuth  *model.ClientAuth    // of the host; may be nil
-	certVerdict *message.CertVerdict // nil unless the client has shown a certificate that the host asks for
+	clientAuth  *model.ClientAuth    // the host's client certificate settings; may be nil
+	certVerdict *message.CertVerdict // nil unless the host asked for a certificate and the client sent one
 
-	budgetClaim                                                 connlimit.Claim
-	budgetChecked, overBudget, flushResponse, holdsUploadWindow bool // see budget.go
+	budgetClaim       connlimit.Claim
+	budgetChecked     bool // acquireBudget has run
+	overBudget        bool // acquireBudget has rejected the request
+	flushResponse     bool // see flushSampleRate
+	holdsUploadWindow bool // the request is counted in Chain.uploadWindows
 
-	releaseLimiter func()         // of the limiter; may be nil
-	authHeader     message.Header // of the answer from the server of auth-url
+	releaseLimiter func()         // frees the request's slot in the rate limiter; may be nil
+	authHeader     message.Header // the header of the auth server's response
 
-	out             message.Request // for the backend
+	out             message.Request // the request to the backend
 	pool            *upstream.Pool
 	call            upstream.Call
-	smallBody       *[maxSmallBodySize + 1]byte // has a small body
-	spooledBody     *spool.Body                 // has a buffered one
-	upload          *upload                     // streams any other
-	bytesReceived   int64                       // bytes of a body, unless upload has them
+	smallBody       *[maxSmallBodySize + 1]byte // set if the request body was read into memory
+	spooledBody     *spool.Body                 // set if the request body was buffered
+	upload          *upload                     // set if the request body is streamed
+	bytesReceived   int64                       // body bytes read; upload keeps its own count
 	cachedRequestID string                      // see requestID
 	requestIDBuf    [32]byte
 
 	response        message.Response
 	source          responseSource
-	errorPageStatus int  // the status that the default backend answers; 0: it has not been asked
-	loggedStatus    int  // the status for metrics and the log, if the client gets it in another form
-	dropped         bool // the client gets no response
+	errorPageStatus int  // the error that the default backend was asked to render; 0 if none
+	loggedStatus    int  // overrides response.Status in metrics and logs, as for gRPC errors
+	dropped         bool // close the connection without sending a response
 	bytesSent       int64
 }
 
-// responseSource says who has given a response.
+// responseSource identifies where a response came from.
 type responseSource uint8
 
 const (
-	fromPolicy     responseSource = iota // it is what the rule asks for, such as a redirect
-	fromProxyError                       // the proxy refuses the request, or has no response of a backend
+	fromPolicy     responseSource = iota // configured by the rule, such as a redirect
+	fromProxyError                       // the proxy rejected the request, or got no response from a backend
 	fromBackend
 )
 
-// emptyPolicy is the policy of a request that has no rule.
+// emptyPolicy is the policy of a request that has not matched a rule.
 var emptyPolicy = new(model.RoutePolicy)
 
 func newExchange(c *Chain) *exchange {
@@ -87,55 +91,62 @@ func newExchange(c *Chain) *exchange {
 	return x
 }
 
+// beginExchange takes an exchange from the pool and initializes it for a request. The caller must call finish.
 func (c *Chain) beginExchange(ctx context.Context, in *message.Request, responder message.Responder) *exchange {
 	c.Metrics.BeginRequest(in.Conn.Gateway != nil)
+
 	x := c.exchangePool.Get().(*exchange)
-	x.ctx, x.in, x.responder, x.startTime, x.routes, x.policy = ctx, in, responder, time.Now(), c.Routes(), emptyPolicy
+	x.ctx = ctx
+	x.in = in
+	x.responder = responder
+	x.startTime = time.Now()
+	x.routes = c.Routes()
+	x.policy = emptyPolicy
 	x.gateway = in.Conn.Gateway
 	return x
 }
 
-// finish frees what the request has used, counts it, and logs it.
+// finish releases the request's resources, records it in the access log and metrics, and returns x to the pool.
 func (x *exchange) finish() {
 	c := x.chain
-	r := record.Request{
+	outcome := record.Request{
 		StartTime: x.startTime,
 		Status:    cmp.Or(x.loggedStatus, x.response.Status),
 		BytesSent: x.bytesSent,
 		Retries:   x.call.Retries,
 	}
+	if x.rule != nil {
+		outcome.Source = x.rule.Source
+	}
+	if x.gateway != nil {
+		outcome.Gateway = x.gateway.Name
+	}
 
-	head := x.closeResponse()
-	r.BytesReceived = x.releaseBody()
+	headSize := x.closeResponse()
+	outcome.BytesReceived = x.releaseBody()
 	if x.releaseLimiter != nil {
 		x.releaseLimiter()
 	}
 	if x.call.Endpoint != nil {
-		r.Backend = x.call.Endpoint.Addr
+		outcome.Backend = x.call.Endpoint.Addr
 		x.call.End()
 	}
-
 	x.budgetClaim.Release()
 	if x.holdsUploadWindow {
 		c.uploadWindows.adjustUploads(x, -1)
 	}
-	if x.rule != nil {
-		r.Source = x.rule.Source
-	}
-	if x.gateway != nil {
-		r.Gateway = x.gateway.Name
-	}
 
-	r.Duration = time.Since(x.startTime)
-	x.in.Conn.LimitSlot.EndRequest(x.startTime.Add(r.Duration))
+	outcome.Duration = time.Since(x.startTime)
+	x.in.Conn.LimitSlot.EndRequest(x.startTime.Add(outcome.Duration))
 	if c.AccessLogger.Format != "" && !x.policy.SkipAccessLog {
-		c.AccessLogger.Write(x.in, x.clientIP, x.requestID(), &r)
+		c.AccessLogger.Write(x.in, x.clientIP, x.requestID(), &outcome)
 	}
 	if x.nginxClass != nil {
-		x.reportToClass(r, head)
+		x.reportToClass(outcome, headSize)
 	}
+	c.Metrics.EndRequest(&outcome)
 
-	c.Metrics.EndRequest(&r)
+	// Reset x for the next request, but keep the header slices.
 	*x = exchange{
 		chain:        c,
 		variableFunc: x.variableFunc,
@@ -145,7 +156,8 @@ func (x *exchange) finish() {
 	c.exchangePool.Put(x)
 }
 
-// respondWith begins a response of the proxy itself. It returns true, as a filter does that has answered.
+// respondWith replaces the response with an empty one that has the given status. Like redirect, reject and
+// dropConnection, it always returns true, so that a filter can return its result.
 func (x *exchange) respondWith(status int) bool {
 	x.response.Body.Close()
 	x.response = message.Response{Status: status, Header: x.response.Header.Reset(), CloseConn: x.response.CloseConn}
@@ -153,14 +165,14 @@ func (x *exchange) respondWith(status int) bool {
 	return true
 }
 
-// redirect answers with a redirect.
+// redirect responds with the given status and Location header.
 func (x *exchange) redirect(status int, location string) bool {
 	x.respondWith(status)
 	x.response.Header.Add("Location", location)
 	return true
 }
 
-// reject answers with an error, and with a sentence that says why.
+// reject responds with an error status and a plain-text body that gives the reason.
 func (x *exchange) reject(status int, reason string) bool {
 	x.respondWith(status)
 	x.source = fromProxyError
@@ -170,13 +182,13 @@ func (x *exchange) reject(status int, reason string) bool {
 	return true
 }
 
-// dropConnection closes the connection without a response. The status is only counted.
+// dropConnection marks the connection to be closed without a response. The status appears only in logs and metrics.
 func (x *exchange) dropConnection(status int) bool {
 	x.dropped = true
 	return x.respondWith(status)
 }
 
-// requestID returns the header X-Request-ID, or a random text that stays the same for the whole exchange.
+// requestID returns the client's X-Request-ID header, or else a random ID that is generated once per request.
 func (x *exchange) requestID() string {
 	if x.cachedRequestID == "" {
 		x.cachedRequestID = x.in.Header.Get("X-Request-ID")

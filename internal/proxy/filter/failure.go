@@ -11,29 +11,34 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// handleBackendError answers when there is no response of a backend.
+// handleBackendError reports a failed backend request to the operator, and chooses the error response for the client.
 func (x *exchange) handleBackendError(err error) bool {
 	defer x.logDebug("ingress: request failed", err)
 
-	x.response.CloseConn = errors.Is(err, message.ErrUnexpectedUpgrade) // the client may believe that it has switched, too
-	switch failure := x.upload.bodyError(); {
-	case failure != nil && x.out.Body.Stream != nil: // the request of serveErrorPage has no body
-		return x.rejectBody(failure)
-	case x.ctx.Err() != nil:
-		return x.dropConnection(0) // nobody is there to read an answer
+	// After an unexpected upgrade, the client may also assume that the protocol has changed.
+	x.response.CloseConn = errors.Is(err, message.ErrUnexpectedUpgrade)
+
+	bodyErr := x.upload.bodyError()
+	switch {
+	case bodyErr != nil && x.out.Body.Stream != nil: // the request for an error page does not use the upload
+		return x.rejectBody(bodyErr)
+	case x.ctx.Err() != nil: // the client is gone
+		return x.dropConnection(0)
 	case errors.Is(err, connlimit.ErrBudgetExhausted):
 		return x.rejectOverloaded()
-	case !errors.Is(err, upstream.ErrNoBackend):
+	}
+
+	noBackend := errors.Is(err, upstream.ErrNoBackend)
+	if !noBackend {
 		x.reportFailure(x.pool.DisplayName(), err)
 	}
 
 	switch {
 	case x.errorPageStatus != 0:
 		return x.reject(x.errorPageStatus, "The backend has failed, and so has the default backend.")
-	case errors.Is(err, upstream.ErrNoBackend) && x.nginxClass != nil && x.rule.Default &&
-		x.rule.FirstPool().Service == x.nginxClass.Flags.DefaultBackend:
+	case noBackend && x.usesClassDefaultBackend():
 		return x.reject(http.StatusNotFound, noRuleMessage)
-	case errors.Is(err, upstream.ErrNoBackend):
+	case noBackend:
 		return x.reject(http.StatusServiceUnavailable, "The Service behind this address has no backend that is ready.")
 	case upstream.IsTimeout(err):
 		return x.reject(http.StatusGatewayTimeout, "The backend did not answer in time.")
@@ -41,32 +46,56 @@ func (x *exchange) handleBackendError(err error) bool {
 	return x.reject(http.StatusBadGateway, "The backend could not be reached, or its answer was not HTTP.")
 }
 
-// serveErrorPage lets the default backend of a rule answer errors. As in ingress-nginx, it gets the path "/". Only in a
-// class that was taken over does it get the query, the method and a buffered body too. It is asked only once.
+// usesClassDefaultBackend reports whether the request was routed to the default backend of its ingress-nginx class.
+func (x *exchange) usesClassDefaultBackend() bool {
+	return x.nginxClass != nil && x.rule.Default && x.rule.FirstPool().Service == x.nginxClass.Flags.DefaultBackend
+}
+
+// serveErrorPage replaces a response whose status is in custom-http-errors with a page from the rule's default backend.
+// That backend is called at most once per request.
 func serveErrorPage(x *exchange) {
-	if x.source == fromPolicy || x.errorPageStatus != 0 || !slices.Contains(x.policy.CustomErrors, x.response.Status) ||
-		(x.source == fromBackend && x.policy.PassBackendErrors) {
+	if x.source == fromPolicy || x.errorPageStatus != 0 || !slices.Contains(x.policy.CustomErrors, x.response.Status) {
+		return
+	}
+	if x.source == fromBackend && x.policy.PassBackendErrors {
 		return
 	}
 
 	pool := x.routes.Pools.Get(x.rule.ErrorPool.OrZero())
 	if !pool.Ready() {
-		if x.nginxClass != nil && x.policy.DefaultBackend.Service == "" { // ingress-nginx has a default backend of its own
+		if x.nginxClass != nil && x.policy.DefaultBackend.Service == "" {
+			// Imitate the built-in default backend of ingress-nginx.
 			x.reject(http.StatusNotFound, "There is no page for this error.")
 		}
 		return
 	}
 
-	before := x.response.Header.Clone()
-	last := x.response.CloseConn
+	originalHeader := x.response.Header.Clone()
+	closeConn := x.response.CloseConn
 	x.pool = pool
 	x.errorPageStatus = x.response.Status
 
-	// An upload goes on until the exchange ends: net/http would take a read that is cut short for the end of the client.
+	x.prepareErrorPageRequest()
+	forwardToBackend(x)
+
+	x.response.CloseConn = closeConn
+	// Keep WWW-Authenticate, because a browser does not prompt for a password without it.
+	for challenge := range originalHeader.Values("WWW-Authenticate") {
+		x.response.Header.Add("WWW-Authenticate", challenge)
+	}
+}
+
+// prepareErrorPageRequest turns x.out into the request for an error page. As in ingress-nginx, the path is "/". Only an
+// ingress-nginx class also passes on the query, the method and a buffered body.
+//
+// A running upload is left open until the exchange ends, because net/http would treat an interrupted read as a
+// disconnect of the client.
+func (x *exchange) prepareErrorPageRequest() {
 	method := http.MethodGet
-	body := message.Body{}
-	repeats := x.nginxClass != nil && (x.in.Body.Stream == nil || (x.out.Body.Length > 0 && x.out.Body.IsBuffered()))
-	if repeats {
+	var body message.Body
+	replayRequest := x.nginxClass != nil &&
+		(x.in.Body.Stream == nil || (x.out.Body.Length > 0 && x.out.Body.IsBuffered()))
+	if replayRequest {
 		method = x.in.Method
 		body = x.out.Body
 	}
@@ -78,38 +107,38 @@ func serveErrorPage(x *exchange) {
 
 	buildBackendHeader(x)
 	x.out.Upgrade = ""
-	if !repeats {
+	if !replayRequest {
 		x.out.Header.Del("Content-Type")
-	}
-
-	forwardToBackend(x)
-	x.response.CloseConn = last
-	for challenge := range before.Values("WWW-Authenticate") { // without it, a browser asks for no password
-		x.response.Header.Add("WWW-Authenticate", challenge)
 	}
 }
 
-// redirectOnError sends the client elsewhere in place of an error of the proxy itself, as error_page does.
+// redirectOnError replaces an error that the proxy generated with a redirect, like nginx's error_page directive.
 func redirectOnError(x *exchange) {
 	if len(x.policy.ErrorRedirects) == 0 {
 		return
 	}
-	a := x.policy.StaticResponse
-	bare := x.source == fromPolicy && a != nil && a.Body.String() == ""
-	to := x.policy.ErrorRedirects[x.response.Status]
-	if to != nil && (x.source == fromProxyError || bare) && !x.dropped &&
-		!slices.Contains(x.policy.CustomErrors, x.response.Status) {
-		x.redirect(to.Status, x.expandRedirectURL(to.Location))
+
+	static := x.policy.StaticResponse
+	isEmptyStaticResponse := x.source == fromPolicy && static != nil && static.Body.String() == ""
+	if x.source != fromProxyError && !isEmptyStaticResponse {
+		return
 	}
+
+	target := x.policy.ErrorRedirects[x.response.Status]
+	if target == nil || x.dropped || slices.Contains(x.policy.CustomErrors, x.response.Status) {
+		return
+	}
+	x.redirect(target.Status, x.expandRedirectURL(target.Location))
 }
 
-// setErrorPageHeaders tells the default backend which request has failed, with the headers of ingress-nginx.
+// setErrorPageHeaders sets the ingress-nginx headers that tell the default backend which request has failed.
 func (x *exchange) setErrorPageHeaders() {
-	for _, f := range [...][2]string{
-		{"X-Code", strconv.Itoa(x.errorPageStatus)}, {"X-Format", x.in.Header.Get("Accept")}, {"X-Original-URI", x.requestURI()},
-		{"X-Namespace", x.variableValue("namespace")}, {"X-Ingress-Name", x.variableValue("ingress_name")},
-		{"X-Service-Name", x.variableValue("service_name")}, {"X-Service-Port", x.variableValue("service_port")},
-	} {
-		setOrDeleteHeader(&x.out.Header, f[0], f[1])
-	}
+	h := &x.out.Header
+	setOrDeleteHeader(h, "X-Code", strconv.Itoa(x.errorPageStatus))
+	setOrDeleteHeader(h, "X-Format", x.in.Header.Get("Accept"))
+	setOrDeleteHeader(h, "X-Original-URI", x.requestURI())
+	setOrDeleteHeader(h, "X-Namespace", x.variableValue("namespace"))
+	setOrDeleteHeader(h, "X-Ingress-Name", x.variableValue("ingress_name"))
+	setOrDeleteHeader(h, "X-Service-Name", x.variableValue("service_name"))
+	setOrDeleteHeader(h, "X-Service-Port", x.variableValue("service_port"))
 }

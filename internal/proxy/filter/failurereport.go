@@ -7,71 +7,84 @@ import (
 	"sync"
 	"time"
 
-	tokens "golang.org/x/time/rate"
+	"golang.org/x/time/rate"
 
 	"minato/internal/model"
 	"minato/internal/proxy/upstream"
 )
 
-// reportFailure tells the operator why a server has given no response. The client learns only the status.
+// reportFailure logs why a request to server failed, and passes the failure to OnBackendFailure. The reason is meant
+// for the operator; the client sees only the status.
 func (x *exchange) reportFailure(server string, err error) {
 	cause, detail := upstream.DescribeFailure(err)
-	f := model.BackendFailure{Route: x.rule.Source, At: time.Now()}
-	if x.ctx.Err() != nil || !x.chain.failureThrottle.shouldReport(failureKey{f.Route, x.pool, server, cause}, f.At) {
+	failure := model.BackendFailure{Route: x.rule.Source, At: time.Now()}
+	key := failureKey{source: failure.Route, pool: x.pool, server: server, cause: cause}
+	if x.ctx.Err() != nil || !x.chain.failureThrottle.shouldReport(key, failure.At) {
 		return
 	}
-	f.Text = fmt.Sprintf("a request to %s failed, because %s%s", server, cause, detail)
+
+	failure.Text = fmt.Sprintf("a request to %s failed, because %s%s", server, cause, detail)
 	if x.call.Endpoint != nil {
-		f.Backend = x.call.Endpoint.Addr
+		failure.Backend = x.call.Endpoint.Addr
 	}
-	x.chain.Log.Warn("ingress: a request has failed", "route", f.Route.String(), "server", server, "cause", cause,
+
+	x.chain.Log.Warn("ingress: a request has failed", "route", failure.Route.String(), "server", server, "cause", cause,
 		"error", fmt.Sprintf("%.500s", err))
-	x.chain.OnBackendFailure(f)
+	x.chain.OnBackendFailure(failure)
 }
 
-// ReportEjection is for upstream.Dialer.Ejected.
+// ReportEjection logs that a backend was ejected, and passes the failure to OnBackendFailure if route is not nil. It is
+// the callback for upstream.Dialer.OnEject.
 func (c *Chain) ReportEjection(route *model.ObjectRef, p *upstream.Pool, backend netip.AddrPort, err error) {
-	f := model.BackendFailure{Backend: backend, At: time.Now()}
-	if !c.failureThrottle.shouldReport(failureKey{pool: p, server: backend.String()}, f.At) {
+	failure := model.BackendFailure{Backend: backend, At: time.Now()}
+	key := failureKey{pool: p, server: backend.String()}
+	if !c.failureThrottle.shouldReport(key, failure.At) {
 		return
 	}
+
 	c.Log.Warn("ingress: a backend is unreachable, and is avoided until it accepts connections", "backend", backend,
 		"error", err)
-	if route != nil {
-		cause, detail := upstream.DescribeFailure(err)
-		f.Route, f.Text = *route, fmt.Sprintf("a backend of %s is avoided, because %s%s", p.DisplayName(), cause, detail)
-		c.OnBackendFailure(f)
+	if route == nil {
+		return
 	}
+
+	cause, detail := upstream.DescribeFailure(err)
+	failure.Route = *route
+	failure.Text = fmt.Sprintf("a backend of %s is avoided, because %s%s", p.DisplayName(), cause, detail)
+	c.OnBackendFailure(failure)
 }
 
-// failureKey is equal for the failures that are reported only once in a reportInterval.
+// failureKey identifies a kind of failure. Each kind is reported at most once per reportInterval.
 type failureKey struct {
 	source        model.ObjectRef
-	pool          *upstream.Pool // a new one has other settings, which may fail in another way
+	pool          *upstream.Pool // a new pool has new settings, which may fail differently
 	server, cause string
 }
 
 const reportInterval = time.Minute
 
-// failureThrottle limits the reports, because any client can cause them.
+// failureThrottle rate-limits failure reports, because any client can trigger them.
 type failureThrottle struct {
 	mu         sync.Mutex
 	reportedAt map[failureKey]time.Time
-	limiter    *tokens.Limiter // of all reports, and so of the size of reported
+	limiter    *rate.Limiter // limits all reports together, which also bounds the size of reportedAt
 }
 
 func newFailureThrottle() *failureThrottle {
-	return &failureThrottle{reportedAt: map[failureKey]time.Time{}, limiter: tokens.NewLimiter(1, 20)}
+	return &failureThrottle{reportedAt: map[failureKey]time.Time{}, limiter: rate.NewLimiter(1, 20)}
 }
 
-func (all *failureThrottle) shouldReport(f failureKey, now time.Time) bool {
-	old := func(_ failureKey, at time.Time) bool { return now.Sub(at) >= reportInterval }
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if !old(f, all.reportedAt[f]) || !all.limiter.AllowN(now, 1) {
+// shouldReport returns true if a failure may be reported now, and then records it as reported.
+func (t *failureThrottle) shouldReport(key failureKey, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	isExpired := func(_ failureKey, reportedAt time.Time) bool { return now.Sub(reportedAt) >= reportInterval }
+	if !isExpired(key, t.reportedAt[key]) || !t.limiter.AllowN(now, 1) {
 		return false
 	}
-	maps.DeleteFunc(all.reportedAt, old)
-	all.reportedAt[f] = now
+
+	maps.DeleteFunc(t.reportedAt, isExpired)
+	t.reportedAt[key] = now
 	return true
 }

@@ -10,13 +10,16 @@ import (
 	"minato/internal/proxy/upstream"
 )
 
-// appendForwardedHeader appends the header for other servers to h. It is that of ingress-nginx with its defaults: what the
-// client says of itself is replaced, because anybody can write anything there.
+// appendForwardedHeader appends to h the request headers that upstream servers receive, matching the defaults of
+// ingress-nginx. It replaces the client's own forwarding headers, because a client can forge them.
 func (x *exchange) appendForwardedHeader(h message.Header) message.Header {
 	in := x.in
 	h = append(h, in.Header...)
 	h.DelHopByHop()
-	h = slices.DeleteFunc(h, func(f message.Field) bool { return proxyManagedHeaders.Has(f.Name) || x.shouldStripHeader(f.Name) })
+	h = slices.DeleteFunc(h, func(f message.Field) bool {
+		return proxyManagedHeaders.Has(f.Name) || x.shouldStripHeader(f.Name)
+	})
+
 	h.Add("X-Request-ID", x.requestID())
 	h.Add("X-Real-IP", x.clientIP)
 	h.Add("X-Forwarded-For", x.forwardedFor())
@@ -25,14 +28,14 @@ func (x *exchange) appendForwardedHeader(h message.Header) message.Header {
 	h.Add("X-Forwarded-Proto", x.scheme)
 	h.Add("X-Forwarded-Scheme", x.scheme)
 	h.Add("X-Scheme", x.scheme)
-	if was := in.Header.Join("X-Forwarded-For"); was != "" {
-		h.Add("X-Original-Forwarded-For", was)
-	}
 
-	if was := in.Header.Join("X-Forwarded-Host"); was != "" {
-		h.Add("X-Original-Forwarded-Host", was)
+	if original := in.Header.Join("X-Forwarded-For"); original != "" {
+		h.Add("X-Original-Forwarded-For", original)
 	}
-	if in.Header.HasToken("TE", "trailers") { // gRPC insists on it
+	if original := in.Header.Join("X-Forwarded-Host"); original != "" {
+		h.Add("X-Original-Forwarded-Host", original)
+	}
+	if in.Header.HasToken("TE", "trailers") { // required by gRPC
 		h.Add("TE", "trailers")
 	}
 
@@ -41,34 +44,36 @@ func (x *exchange) appendForwardedHeader(h message.Header) message.Header {
 	return h
 }
 
-// buildBackendHeader makes the header for the backend.
+// buildBackendHeader builds the headers of the backend request. It starts with the forwarded headers, and then applies
+// the class, the rule's policy and the auth server's response.
 func buildBackendHeader(x *exchange) bool {
-	in := x.in
 	out := &x.out
 	out.Header = x.appendForwardedHeader(out.Header.Reset())
-	out.Host = cmp.Or(in.Host, "backend")
+	out.Host = cmp.Or(x.in.Host, "backend")
 	out.InterimWriter = x.responder
 	out.Upgrade = x.requestedUpgrade()
 	if isHTTPTunnel(out.Upgrade) {
 		out.Upgrade = ""
 	}
 
-	if x.nginxClass != nil && x.rule.SnippetResult != nil && x.rule.SnippetResult.OmitProxyHeaders {
-		x.removeForwardedHeaders()
-	} else if x.nginxClass != nil {
-		x.setClassRequestHeaders()
+	if x.nginxClass != nil {
+		snippet := x.rule.SnippetResult
+		if snippet != nil && snippet.OmitProxyHeaders {
+			x.removeForwardedHeaders()
+		} else {
+			x.setClassRequestHeaders()
+		}
 	}
 
 	var auth *model.ExternalAuth
-	if a := x.policy.Access; a != nil {
-		auth = a.External
+	if x.policy.Access != nil {
+		auth = x.policy.Access.External
 	}
-
 	switch {
 	case x.gateway == nil:
 		x.applyIngressPolicy()
 		x.passAuthHeaders(auth)
-	case auth != nil && !auth.Filter.AfterHeaderFilter:
+	case auth != nil && !auth.Filter.AfterHeaderFilter: // a route's filters apply in the order they are listed
 		x.passAuthHeaders(auth)
 		x.modifyRequest(x.policy)
 	default:
@@ -82,22 +87,25 @@ func buildBackendHeader(x *exchange) bool {
 	return false
 }
 
-// proxyManagedHeaders are the headers of which backends get only the proxy's own values.
-var proxyManagedHeaders = message.NewNameSet("Forwarded", "X-Request-ID", "X-Real-IP", "X-Forwarded-For", "X-Forwarded-Host",
-	"X-Forwarded-Port", "X-Forwarded-Proto", "X-Forwarded-Scheme", "X-Scheme", "X-Original-Forwarded-For",
-	"X-Original-Forwarded-Host", passesHeader)
+// proxyManagedHeaders are the request headers whose client values are discarded, so that backends see only the values
+// that the proxy sets.
+var proxyManagedHeaders = message.NewNameSet(
+	"Forwarded", "X-Request-ID", "X-Real-IP", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Port",
+	"X-Forwarded-Proto", "X-Forwarded-Scheme", "X-Scheme", "X-Original-Forwarded-For", "X-Original-Forwarded-Host",
+	passesHeader,
+)
 
-// neverForwardedHeaders are the headers that end at the proxy. For Proxy, see CVE-2016-5385 (httpoxy).
+// neverForwardedHeaders are the request headers that the proxy drops. For Proxy, see CVE-2016-5385 (httpoxy).
 var neverForwardedHeaders = message.NewNameSet("Expect", "HTTP2-Settings", "Proxy", "Trailer")
 
-// isUnsafeHeaderName reports whether no server gets a client's header. Some programs take one name for another: CGI reads
-// X_Real_IP as X-Real-IP, and PHP also X.Real.IP.
+// isUnsafeHeaderName reports whether a client's header is dropped by default. This includes names with "_" or ".",
+// which can spoof other headers: CGI reads X_Real_IP as X-Real-IP, and PHP does the same with X.Real.IP.
 func isUnsafeHeaderName(name string) bool {
 	return neverForwardedHeaders.Has(name) || strings.IndexByte(name, '_') >= 0 || strings.IndexByte(name, '.') >= 0
 }
 
-// requestedUpgrade returns the protocols that the client wants to switch to. ingress-nginx needs no "Connection: upgrade", and
-// some proxies in front of it send none.
+// requestedUpgrade returns the protocols that the client wants to switch to. An ingress-nginx class also accepts a
+// WebSocket upgrade without "Connection: upgrade", because ingress-nginx does and some downstream proxies omit it.
 func (x *exchange) requestedUpgrade() string {
 	if x.nginxClass != nil && x.in.Protocol == "HTTP/1.1" {
 		if protocol := x.in.Header.Get("Upgrade"); strings.EqualFold(protocol, "websocket") {
@@ -107,48 +115,51 @@ func (x *exchange) requestedUpgrade() string {
 	return x.in.Upgrade
 }
 
-// isHTTPTunnel reports whether an upgrade would let requests reach the backend past every rule (h2c smuggling). The
-// request goes on without it.
+// isHTTPTunnel reports whether an upgrade would let the client send further requests to the backend that bypass all
+// rules (h2c smuggling). Such a request is forwarded without the upgrade.
 func isHTTPTunnel(protocols string) bool {
-	for p := range strings.SplitSeq(protocols, ",") {
-		p, _, _ := strings.Cut(strings.ToLower(strings.TrimSpace(p)), "/")
-		if p == "h2c" || p == "h2" || p == "http" || p == "tls" {
+	for protocol := range strings.SplitSeq(protocols, ",") {
+		protocol = strings.ToLower(strings.TrimSpace(protocol))
+		name, _, _ := strings.Cut(protocol, "/")
+		if name == "h2c" || name == "h2" || name == "http" || name == "tls" {
 			return true
 		}
 	}
 	return false
 }
 
-// applyIngressPolicy changes the request for the backend as the rule of an Ingress wants it.
+// applyIngressPolicy applies the keep-alive, host and header settings of an Ingress rule to the backend request.
 func (x *exchange) applyIngressPolicy() {
 	policy := x.policy
-	h := &x.out.Header
 	x.out.CloseConn = policy.ProxyOptions.DisableKeepAlive
 	if len(policy.Host) > 0 {
 		x.out.Host = cmp.Or(x.expandTemplate(policy.Host), "backend")
 	}
+
 	if policy.Access != nil && policy.Access.Basic != nil {
-		h.Del("Authorization") // the password is not for the backend, unless the rule sets this header
+		x.out.Header.Del("Authorization") // the backend gets the password only if the rule sets this header below
 	}
 	for _, header := range policy.RequestHeaders {
 		x.setBackendHeader(header.Name, x.expandTemplate(header.Value))
 	}
 }
 
-// forwardToBackend gets the response of a backend. It is the last filter, and always answers.
+// forwardToBackend sends the request to the chosen pool. It is the last request filter, and always produces a response.
 func forwardToBackend(x *exchange) bool {
 	if checkExpansionLimit(x) {
 		return true
 	}
 
-	x.respondWith(0)
+	x.respondWith(0) // clear the response, which RoundTrip fills in
 	x.source = fromBackend
 	x.call.Downstream = upstream.Downstream{Request: x.in, Addr: x.clientAddr}
 	x.call.Route = &x.rule.Source
 	if err := x.call.RoundTrip(x.ctx, x.pool, &x.out, &x.response); err != nil {
 		return x.handleBackendError(err)
 	}
-	if body := &x.response.Body; x.upload != nil && body.Stream != nil {
+
+	body := &x.response.Body
+	if x.upload != nil && body.Stream != nil {
 		body.Stream = &duplexResponse{Stream: body.Stream, upload: x.upload}
 	}
 	return true

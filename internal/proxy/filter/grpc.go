@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// convertErrorToGRPC turns the proxy's own errors into statuses of gRPC, for the gRPC clients of a Gateway.
+// convertErrorToGRPC turns an error that the proxy generated into a gRPC status, if the request came from a gRPC client
+// of a Gateway.
 func convertErrorToGRPC(x *exchange) {
 	if x.source != fromProxyError || x.gateway == nil {
 		return
@@ -14,14 +15,17 @@ func convertErrorToGRPC(x *exchange) {
 	if contentType != "application/grpc" && !strings.HasPrefix(contentType, "application/grpc+") {
 		return
 	}
+
 	x.loggedStatus = x.response.Status
 	grpcMessage := strings.ReplaceAll(strings.TrimSpace(string(x.response.Body.Bytes)), "\n", ": ")
+
 	x.respondWith(http.StatusOK)
 	x.response.Header.Add("Content-Type", "application/grpc")
 	x.response.Header.Add("Grpc-Status", grpcStatus(x.loggedStatus))
 	x.response.Header.Add("Grpc-Message", grpcMessage)
 }
 
+// grpcStatus maps an HTTP error status to the value of the Grpc-Status header.
 func grpcStatus(status int) string {
 	switch status {
 	case http.StatusNotFound:

@@ -6,12 +6,13 @@ import (
 	"minato/internal/model"
 )
 
-// setResponseHeaders changes the headers of a response as the rule's policy wants it.
+// setResponseHeaders applies the rule's policy to the response headers: HSTS, CORS, auth cookies and custom headers.
 func setResponseHeaders(x *exchange) {
 	h := &x.response.Header
-	status := x.response.Status
 	policy := x.policy
-	var values []string // they may read headers of the backend that are then removed
+
+	// Expand the custom headers first, because they may refer to backend headers that are removed below.
+	var values []string
 	if len(policy.ResponseHeaders) > 0 && x.gateway == nil {
 		values = make([]string, 0, 16)
 		for _, header := range policy.ResponseHeaders {
@@ -22,13 +23,13 @@ func setResponseHeaders(x *exchange) {
 	if policy.Snippet != nil {
 		x.prepareSnippetResponse(policy.Snippet)
 	}
-	if _, named := h.Lookup("Server"); !named {
-		h.Add("Server", "minato") // the conformance tests of the Ingress API want one
+	if _, ok := h.Lookup("Server"); !ok {
+		h.Add("Server", "minato") // required by the Ingress conformance tests
 	}
 	if x.rule != nil && x.rule.HSTS != "" && x.allowHSTS {
 		h.Set("Strict-Transport-Security", x.rule.HSTS)
 	}
-	if twin := x.in.Conn.HasHTTP3; twin != nil && twin.Load() {
+	if hasHTTP3 := x.in.Conn.HasHTTP3; hasHTTP3 != nil && hasHTTP3.Load() {
 		x.advertiseHTTP3()
 	}
 
@@ -38,7 +39,7 @@ func setResponseHeaders(x *exchange) {
 		addCORSHeaders(x, policy.CORS)
 	}
 
-	if x.authHeader != nil && (isSuccessOrRedirect(status) || policy.Access.External.AlwaysSetCookie) {
+	if x.authHeader != nil && (isSuccessOrRedirect(x.response.Status) || policy.Access.External.AlwaysSetCookie) {
 		for cookie := range x.authHeader.Values("Set-Cookie") {
 			h.Add("Set-Cookie", cookie)
 		}
@@ -51,26 +52,28 @@ func setResponseHeaders(x *exchange) {
 		}
 		return
 	}
-
 	if len(values) > 0 || policy.Snippet != nil {
 		x.applyResponseHeaders(values)
 	}
 }
 
-// advertiseHTTP3 names the UDP port, unless the client has come through another port, such as a NodePort. Browsers remember
-// it for an hour.
+// advertiseHTTP3 sets the Alt-Svc header, which browsers remember for an hour. It does nothing if the client connected
+// through a different port, such as a NodePort.
 func (x *exchange) advertiseHTTP3() {
-	publicPort, altSvc := "443", `h3=":443"; ma=3600`
+	publicPort := "443"
+	altSvc := `h3=":443"; ma=3600`
 	if x.gateway != nil && x.gateway.PublicString != publicPort {
 		publicPort = x.gateway.PublicString
 		altSvc = `h3=":` + publicPort + `"; ma=3600`
 	}
-	if _, port := model.SplitHost(x.in.Host); cmp.Or(port, "443") == publicPort {
+
+	_, requestedPort := model.SplitHost(x.in.Host)
+	if cmp.Or(requestedPort, "443") == publicPort {
 		x.response.Header.Set("Alt-Svc", altSvc)
 	}
 }
 
-// isSuccessOrRedirect reports whether nginx adds headers to responses with this status.
+// isSuccessOrRedirect reports whether status is one of those to which nginx's add_header applies by default.
 func isSuccessOrRedirect(status int) bool {
 	switch status {
 	case 200, 201, 204, 206, 301, 302, 303, 304, 307, 308:

@@ -13,7 +13,8 @@ import (
 	"minato/internal/route/table"
 )
 
-// lookupLogVariable returns a variable of the access log. As in nginx, only some variables are set although they are empty.
+// lookupLogVariable returns the value of an access log variable, and whether it is set. As in nginx, most variables
+// count as unset when they are empty.
 func (r *requestReport) lookupLogVariable(name string) (value string, set bool) {
 	switch name {
 	case "proxy_alternative_upstream_name":
@@ -21,7 +22,7 @@ func (r *requestReport) lookupLogVariable(name string) (value string, set bool) 
 	case "is_args":
 		return r.variableValue(name), true
 	case "remote_port":
-		if r.clientIP == r.in.Conn.PeerString { // else a header has named the client
+		if r.clientIP == r.in.Conn.PeerString { // the port is unknown if the address came from a header
 			value = strconv.Itoa(int(r.in.Conn.PeerPort))
 		}
 		return value, true
@@ -37,17 +38,18 @@ func (r *requestReport) lookupLogVariable(name string) (value string, set bool) 
 		return value, true
 	}
 
-	if header, is := strings.CutPrefix(name, "sent_http_"); is {
+	if header, ok := strings.CutPrefix(name, "sent_http_"); ok {
 		return r.sentHeaderVariable(header)
 	}
-	if rest, is := strings.CutPrefix(name, "upstream_"); is {
-		return r.upstreamVariable(rest)
+	if suffix, ok := strings.CutPrefix(name, "upstream_"); ok {
+		return r.upstreamVariable(suffix)
 	}
 
 	value = r.generalVariable(name)
 	return value, value != ""
 }
 
+// generalVariable returns the value of a log variable that counts as unset when it is empty.
 func (r *requestReport) generalVariable(name string) string {
 	in := r.in
 	end := r.startTime.Add(r.outcome.Duration)
@@ -56,11 +58,11 @@ func (r *requestReport) generalVariable(name string) string {
 		return ""
 	case "request":
 		return in.Method + " " + in.Target + " " + in.Protocol
-	case "request_uri": // as the client has written it
+	case "request_uri": // as the client sent it, not normalized
 		return in.Path + in.Query
 	case "server_name":
 		return r.serverName()
-	case "scheme": // of the connection, whatever a proxy in front says
+	case "scheme": // the connection's scheme, ignoring X-Forwarded-Proto
 		if in.Conn.TLS {
 			return "https"
 		}
@@ -87,7 +89,7 @@ func (r *requestReport) generalVariable(name string) string {
 	case "msec":
 		return formatSeconds(time.Duration(end.UnixNano()))
 	case "hostname":
-		name, _ := os.Hostname() // without one, the variable is not set
+		name, _ := os.Hostname() // on error, the variable stays unset
 		return name
 	case "pid":
 		return strconv.Itoa(os.Getpid())
@@ -95,63 +97,69 @@ func (r *requestReport) generalVariable(name string) string {
 		return r.upstreamName()
 	}
 
-	if r.rule == nil { // some variables read it
+	if r.rule == nil { // some variables need a rule
 		r.rule = &table.Rule{Policy: emptyPolicy}
 	}
 	return r.variableValue(name)
 }
 
+// sentHeaderVariable returns $sent_http_NAME, a header of the response that was sent to the client.
 func (r *requestReport) sentHeaderVariable(name string) (value string, set bool) {
 	if r.dropped {
 		return "", false
 	}
-	length := r.response.Body.Length
+
 	if name == "content_length" {
-		return formatInt(length), length != message.UnknownLength && message.HasBody(http.MethodGet, r.response.Status)
+		length := r.response.Body.Length
+		set = length != message.UnknownLength && message.HasBody(http.MethodGet, r.response.Status)
+		return formatInt(length), set
 	}
+
 	value = r.response.Header.Join(strings.ReplaceAll(name, "_", "-"))
 	return value, value != ""
 }
 
-// upstreamVariable returns a variable $upstream_NAME. It has a value for each attempt.
+// upstreamVariable returns $upstream_NAME. Except for response headers, it lists one value for each attempt.
 func (r *requestReport) upstreamVariable(name string) (value string, set bool) {
 	if len(r.attempts) == 0 || name == "cache_status" {
 		return "", false
 	}
-	if header, is := strings.CutPrefix(name, "http_"); is {
+	if header, ok := strings.CutPrefix(name, "http_"); ok {
 		value = r.call.Trace.Header.Join(strings.ReplaceAll(header, "_", "-"))
 		return value, value != ""
 	}
 
-	for n := range r.attempts {
-		switch {
-		case n == 0:
-		case r.attempts[n-1].HeaderDuration != upstream.NotReached: // an error page has replaced its response
-			value += " : "
-		default:
-			value += ", "
+	value = r.attemptVariable(&r.attempts[0], name)
+	for i := 1; i < len(r.attempts); i++ {
+		separator := ", "
+		if r.attempts[i-1].HeaderDuration != upstream.NotReached {
+			separator = " : " // the previous attempt got a response, which an error page replaced
 		}
-		value += r.attemptVariable(&r.attempts[n], name)
+		value += separator + r.attemptVariable(&r.attempts[i], name)
 	}
 	return value, true
 }
 
+// attemptVariable returns the value of $upstream_NAME for one attempt, or "-" if it has none.
 func (r *requestReport) attemptVariable(attempt *upstream.Attempt, name string) string {
-	switch {
-	case name == "addr":
+	switch name {
+	case "addr":
 		return attempt.Addr.String()
-	case name == "status" && attempt.Status != 0:
-		return strconv.Itoa(attempt.Status)
-	case name == "connect_time":
+	case "status":
+		if attempt.Status != 0 {
+			return strconv.Itoa(attempt.Status)
+		}
+	case "connect_time":
 		return formatSeconds(attempt.ConnectDuration)
-	case name == "header_time":
+	case "header_time":
 		return formatSeconds(attempt.HeaderDuration)
-	case name == "response_time":
+	case "response_time":
 		return formatSeconds(r.responseTime(attempt))
-	case name == "response_length" && attempt.TotalDuration == upstream.NotReached &&
-		(attempt.Length == message.UnknownLength || !message.HasBody(r.in.Method, attempt.Status)):
-		return formatInt(r.outcome.BytesSent)
-	case name == "response_length":
+	case "response_length":
+		isFinalAttempt := attempt.TotalDuration == upstream.NotReached
+		if isFinalAttempt && (attempt.Length == message.UnknownLength || !message.HasBody(r.in.Method, attempt.Status)) {
+			return formatInt(r.outcome.BytesSent)
+		}
 		return formatInt(attempt.Length)
 	}
 	return "-"
@@ -159,6 +167,7 @@ func (r *requestReport) attemptVariable(attempt *upstream.Attempt, name string) 
 
 func formatInt(n int64) string { return strconv.FormatInt(n, 10) }
 
+// formatSeconds formats d in seconds with three decimals, or as "-" if d is upstream.NotReached.
 func formatSeconds(d time.Duration) string {
 	if d == upstream.NotReached {
 		return "-"

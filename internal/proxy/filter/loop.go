@@ -13,16 +13,17 @@ import (
 )
 
 const (
-	// passesHeader has a mark for every time that a request went through an instance of minato. Via would be the
-	// standard's header, but nginx does not compress answers to requests that have it.
+	// passesHeader carries one loop token for each time that a request has passed through a minato instance. The standard
+	// Via header is not used, because nginx does not compress responses to requests that have it.
 	passesHeader = "X-Minato-Passes"
 
-	// maxPasses is how often a request may come back: a pod may well ask another host of the same Ingress.
+	// maxPasses is how often a request may pass through the same instance. A few passes are legitimate, because a pod may
+	// call another host of the same Ingress.
 	maxPasses = 10
 )
 
-// LoopToken is the instance's own mark. All nodes of an instance have the same default certificate, and so one mark. It
-// is made of the key, so that clients cannot guess it.
+// LoopToken returns the token that identifies this instance for loop detection. It is derived from the private key of
+// the default certificate, so all nodes have the same token and clients cannot guess it.
 func LoopToken(c *tls.Certificate) (string, error) {
 	key, err := x509.MarshalPKCS8PrivateKey(c.PrivateKey)
 	if err != nil {
@@ -32,20 +33,23 @@ func LoopToken(c *tls.Certificate) (string, error) {
 	return hex.EncodeToString(sum[:8]), nil
 }
 
-// detectLoop refuses a request that has gone through this instance too often.
+// detectLoop rejects a request that has already passed through this instance maxPasses times.
 func detectLoop(x *exchange) bool {
-	passes := 0
-	for marks := range x.in.Header.Values(passesHeader) {
-		passes += strings.Count(marks, x.chain.LoopToken)
+	var passes int
+	for tokens := range x.in.Header.Values(passesHeader) {
+		passes += strings.Count(tokens, x.chain.LoopToken)
 	}
-	return passes >= maxPasses && x.reject(http.StatusLoopDetected, "The request came back to this proxy too often.")
+	if passes >= maxPasses {
+		return x.reject(http.StatusLoopDetected, "The request came back to this proxy too often.")
+	}
+	return false
 }
 
-// addLoopToken marks a request that goes on. Marks that it came with stay, whatever its Connection header says: a loop may
-// lead through several instances.
+// addLoopToken adds this instance's loop token to an outgoing header. It keeps the tokens of the incoming request even
+// if its Connection header lists them as hop-by-hop, because a loop may span several instances.
 func (x *exchange) addLoopToken(h *message.Header) {
-	for marks := range x.in.Header.Values(passesHeader) {
-		h.Add(passesHeader, marks)
+	for tokens := range x.in.Header.Values(passesHeader) {
+		h.Add(passesHeader, tokens)
 	}
 	h.Add(passesHeader, x.chain.LoopToken)
 }

@@ -18,16 +18,16 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// Limits for copies of requests. A mirror that is slow misses requests, so that nobody waits for it.
+// Limits for mirrored requests. Requests beyond them are not mirrored, so that a slow mirror never delays a client.
 const (
-	maxIngressMirrorRequests = 64      // on their way to the mirror of an Ingress
-	maxRouteMirrorRequests   = 256     // to that of a route
-	maxMirrorBodySize        = 1 << 20 // ingress-nginx accepts no larger bodies by default
+	maxIngressMirrorRequests = 64      // in flight to one mirror of an Ingress
+	maxRouteMirrorRequests   = 256     // in flight to one mirror of a Gateway API route
+	maxMirrorBodySize        = 1 << 20 // the default body size limit of ingress-nginx
 )
 
 var errMirrorSkipped = errors.New("the mirror is too slow, or the body is too large")
 
-// mirrorTracker counts the copies of requests that are on their way.
+// mirrorTracker counts and limits the mirrored requests in flight.
 type mirrorTracker struct {
 	baseCtx context.Context
 	log     *slog.Logger
@@ -37,15 +37,22 @@ type mirrorTracker struct {
 	inFlightByPool map[*upstream.Pool]int
 }
 
-// acquire counts a copy. It is for no client, because it goes on when its request has ended.
-func (m *mirrorTracker) acquire(x *exchange, req *mirrorRequest, limit int) error {
+// acquire reserves a slot and memory for a mirrored request. It charges only the namespace and not the client, because
+// the mirrored request may outlive the original one.
+func (m *mirrorTracker) acquire(x *exchange, req *mirrorRequest, maxInFlight int) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if req.maxBodySize > maxMirrorBodySize || m.inFlightByPool[req.pool] >= limit || x.chain.Budget.IsOverFairShare(x.rule.Source.Namespace) {
+
+	budget := x.chain.Budget
+	namespace := x.rule.Source.Namespace
+	overLimit := req.maxBodySize > maxMirrorBodySize || m.inFlightByPool[req.pool] >= maxInFlight
+	if overLimit || budget.IsOverFairShare(namespace) {
 		return errMirrorSkipped
 	}
+
 	var ok bool
-	if req.claim, ok = x.chain.Budget.Acquire(connlimit.Holder{Namespace: x.rule.Source.Namespace}, 2*req.maxBodySize); !ok {
+	req.claim, ok = budget.Acquire(connlimit.Holder{Namespace: namespace}, 2*req.maxBodySize)
+	if !ok {
 		return connlimit.ErrBudgetExhausted
 	}
 	m.inFlightByPool[req.pool]++
@@ -54,144 +61,167 @@ func (m *mirrorTracker) acquire(x *exchange, req *mirrorRequest, limit int) erro
 
 func (m *mirrorTracker) release(req *mirrorRequest) {
 	req.claim.Release()
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.inFlightByPool[req.pool]--
 	if m.inFlightByPool[req.pool] == 0 {
 		delete(m.inFlightByPool, req.pool)
 	}
 }
 
-// MirrorsInFlight returns the number of copies that are on their way to mirrors.
-func (c *Chain) MirrorsInFlight() (n int) {
+// MirrorsInFlight returns the number of mirrored requests that have not finished.
+func (c *Chain) MirrorsInFlight() int {
 	c.mirrors.mu.Lock()
 	defer c.mirrors.mu.Unlock()
-	for _, copies := range c.mirrors.inFlightByPool {
-		n += copies
+
+	var total int
+	for _, count := range c.mirrors.inFlightByPool {
+		total += count
 	}
-	return n
+	return total
 }
 
-// mirrorToServers sends copies of the request to other servers. A copy is not copied again, because a mirror may be a host of
-// this proxy.
+// mirrorToServers sends copies of the request to the rule's mirrors. A copy is marked with a token and is never
+// mirrored again, because a mirror may be a host of this same proxy.
 func mirrorToServers(x *exchange) bool {
-	if len(x.policy.Mirrors)+len(x.rule.Mirrors) == 0 || x.errorPageStatus != 0 {
+	if !x.hasMirrors() || x.errorPageStatus != 0 {
 		return false
 	}
 
-	mark := x.chain.LoopToken + "-copy"
-	if slices.Contains(slices.Collect(x.out.Header.Values(passesHeader)), mark) {
+	copyToken := x.chain.LoopToken + "-copy"
+	tokens := slices.Collect(x.out.Header.Values(passesHeader))
+	if slices.Contains(tokens, copyToken) {
 		return false
 	}
 
 	for i := range x.policy.Mirrors {
-		if m := &x.policy.Mirrors[i]; m.Total == 0 || rand.IntN(m.Total) < m.Weight {
-			if pool, err := x.serverPool(upstream.Server{URL: m.Server}); err != nil {
-				x.logDebug("ingress: request not copied", err)
-			} else {
-				x.startMirrorRequest(m, pool, maxIngressMirrorRequests, mark)
-			}
+		mirror := &x.policy.Mirrors[i]
+		if !isSampled(mirror.Weight, mirror.Total) {
+			continue
 		}
+		pool, err := x.serverPool(upstream.Server{URL: mirror.Server})
+		if err != nil {
+			x.logDebug("ingress: request not copied", err)
+			continue
+		}
+		x.startMirrorRequest(mirror, pool, maxIngressMirrorRequests, copyToken)
 	}
 
-	for _, m := range x.rule.Mirrors {
-		if pool := x.routes.Pools.Get(m.Pool); pool.Ready() && (m.Total == 0 || rand.IntN(m.Total) < m.Weight) {
-			x.startMirrorRequest(&model.Mirror{Server: m.Pool.String()}, pool, maxRouteMirrorRequests, mark)
+	for _, mirror := range x.rule.Mirrors {
+		pool := x.routes.Pools.Get(mirror.Pool)
+		if pool.Ready() && isSampled(mirror.Weight, mirror.Total) {
+			x.startMirrorRequest(&model.Mirror{Server: mirror.Pool.String()}, pool, maxRouteMirrorRequests, copyToken)
 		}
 	}
 	return false
 }
 
-// startMirrorRequest sends a copy to a pool, unless limit copies are on their way there.
-func (x *exchange) startMirrorRequest(m *model.Mirror, pool *upstream.Pool, limit int, mark string) {
+func (x *exchange) hasMirrors() bool { return len(x.policy.Mirrors)+len(x.rule.Mirrors) > 0 }
+
+// isSampled returns true with the probability weight/total, or always if total is 0.
+func isSampled(weight, total int) bool { return total == 0 || rand.IntN(total) < weight }
+
+// startMirrorRequest sends a copy of the backend request to pool, unless maxInFlight copies are already in flight to
+// it. If the body is being streamed, the copy is sent once the upload is complete.
+func (x *exchange) startMirrorRequest(mirror *model.Mirror, pool *upstream.Pool, maxInFlight int, copyToken string) {
 	out := &x.out
-	c := &mirrorRequest{tracker: &x.chain.mirrors, server: m.Server, pool: pool}
-	if !m.WithoutBody {
-		c.maxBodySize = out.Body.Length
-		if c.maxBodySize == message.UnknownLength {
-			c.maxBodySize = maxMirrorBodySize
+	req := &mirrorRequest{tracker: &x.chain.mirrors, server: mirror.Server, pool: pool}
+	if !mirror.WithoutBody {
+		req.maxBodySize = out.Body.Length
+		if req.maxBodySize == message.UnknownLength {
+			req.maxBodySize = maxMirrorBodySize
 		}
 	}
-
-	if err := c.tracker.acquire(x, c, limit); err != nil {
-		c.tracker.log.Debug("ingress: request not copied", "mirror", c.server, "error", err)
+	if err := req.tracker.acquire(x, req, maxInFlight); err != nil {
+		req.tracker.log.Debug("ingress: request not copied", "mirror", req.server, "error", err)
 		return
 	}
 
-	target := cmp.Or(table.EscapeArgument(x.expandTemplate(m.Path), "#"), out.Path+out.Query)
+	mirrorPath := table.EscapeArgument(x.expandTemplate(mirror.Path), "#")
+	target := cmp.Or(mirrorPath, out.Path+out.Query)
 	if !strings.HasPrefix(target, "/") {
-		target = "/" + target // a variable must not change the host
+		target = "/" + target // a variable must not be able to change the host
 	}
 
-	c.request = message.Request{
+	req.request = message.Request{
 		Method: strings.Clone(out.Method),
-		Host:   strings.Clone(cmp.Or(m.Host, out.Host)),
+		Host:   strings.Clone(cmp.Or(mirror.Host, out.Host)),
 		Header: out.Header.Clone(),
 	}
-
-	c.request.SetTarget(strings.Clone(target))
+	req.request.SetTarget(strings.Clone(target))
 	if !pool.Upstream.Protocol.UsesHTTP2() {
-		c.request.Header.Del("TE")
+		req.request.Header.Del("TE")
 	}
+	req.request.Header.Add(passesHeader, copyToken)
 
-	c.request.Header.Add(passesHeader, mark)
 	switch {
 	case x.expander.LimitExceeded():
-		c.discard()
-	case m.WithoutBody:
-		c.send()
+		req.discard()
+	case mirror.WithoutBody:
+		req.send()
 	case out.Body.Stream == nil:
-		c.appendBody(out.Body.Bytes, io.EOF)
+		req.appendBody(out.Body.Bytes, io.EOF)
 	case out.Body.IsBuffered():
 		content, err := io.ReadAll(out.Body.Open())
-		c.appendBody(content, cmp.Or(err, io.EOF))
+		req.appendBody(content, cmp.Or(err, io.EOF))
 	default:
-		x.upload.mirrors = append(x.upload.mirrors, c)
+		x.upload.mirrors = append(x.upload.mirrors, req)
 	}
 }
 
-// mirrorRequest is a copy of a request. It is sent as soon as the whole body has been read for the backend.
+// mirrorRequest is a copy of a request for a mirror. It is sent as soon as the whole request body has been read.
 type mirrorRequest struct {
 	tracker     *mirrorTracker
 	server      string
 	pool        *upstream.Pool
-	maxBodySize int64 // for which it is counted
+	maxBodySize int64 // the body size that memory was reserved for
 	claim       connlimit.Claim
 	request     message.Request
 	body        []byte
-	done        bool // it was sent, or it never will be
+	done        bool // the request was sent or discarded
 }
 
-// appendBody takes what was read of the client's body, and the error with it.
-func (c *mirrorRequest) appendBody(p []byte, err error) {
-	switch {
-	case c.done:
-	case (err != nil && err != io.EOF) || int64(len(c.body)+len(p)) > c.maxBodySize:
-		c.discard()
-	default:
-		c.body = append(c.body, p...)
-		if err != nil {
-			c.send()
-		}
+// appendBody takes the result of one read from the client's body. It sends the request on io.EOF, and discards it on
+// any other error or if the body grows too large.
+func (r *mirrorRequest) appendBody(p []byte, err error) {
+	if r.done {
+		return
+	}
+
+	readFailed := err != nil && err != io.EOF
+	if readFailed || int64(len(r.body)+len(p)) > r.maxBodySize {
+		r.discard()
+		return
+	}
+
+	r.body = append(r.body, p...)
+	if err == io.EOF {
+		r.send()
 	}
 }
 
-// discard gives up a copy that was not sent.
+// discard releases the request, unless it was already sent or discarded.
 func (r *mirrorRequest) discard() {
-	if !r.done {
-		r.done = true
-		r.body = nil
-		r.tracker.release(r)
+	if r.done {
+		return
 	}
+	r.done = true
+	r.body = nil
+	r.tracker.release(r)
 }
 
-func (c *mirrorRequest) send() {
-	c.done, c.request.Body = true, message.BytesBody(c.body)
-	m := c.tracker
-	m.senders.Go(func() {
-		defer m.release(c)
-		if _, err := c.pool.Fetch(m.baseCtx, &c.request, 0); err != nil {
-			m.log.Debug("ingress: request not copied", "mirror", c.server, "error", err)
+// send sends the request in the background, and ignores the response.
+func (r *mirrorRequest) send() {
+	r.done = true
+	r.request.Body = message.BytesBody(r.body)
+
+	tracker := r.tracker
+	tracker.senders.Go(func() {
+		defer tracker.release(r)
+		if _, err := r.pool.Fetch(tracker.baseCtx, &r.request, 0); err != nil {
+			tracker.log.Debug("ingress: request not copied", "mirror", r.server, "error", err)
 		}
 	})
 }

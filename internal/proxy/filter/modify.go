@@ -8,7 +8,8 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// applyBackendPolicy changes the request as the filters of the chosen backend want it. Mirrors do not get these changes.
+// applyBackendPolicy applies the filters of the chosen backend to the request. It runs after mirroring, so mirrors do
+// not see these changes.
 func applyBackendPolicy(x *exchange) bool {
 	if x.backendPolicy == nil {
 		return false
@@ -20,7 +21,7 @@ func applyBackendPolicy(x *exchange) bool {
 	return false
 }
 
-// modifyRequest changes the host and the header for the backend as a route wants it.
+// modifyRequest applies the host rewrite and the request header changes of a Gateway API route to the backend request.
 func (x *exchange) modifyRequest(policy *model.RoutePolicy) {
 	if len(policy.Host) > 0 {
 		x.out.Host = x.expandTemplate(policy.Host)
@@ -28,18 +29,19 @@ func (x *exchange) modifyRequest(policy *model.RoutePolicy) {
 	if len(policy.RequestHeaders) == 0 {
 		return
 	}
+
 	x.modifyHeader(&x.out.Header, policy.RequestHeaders)
-	if host, set := x.out.Header.Lookup("Host"); set {
+	if host, ok := x.out.Header.Lookup("Host"); ok {
 		x.out.Host = host
 		x.out.Header.Del("Host")
 	}
 }
 
-// modifyHeader sets, appends to and removes fields as the Gateway API defines it.
+// modifyHeader sets, appends to and removes headers in h, as specified for the Gateway API's HTTPHeaderFilter.
 func (x *exchange) modifyHeader(h *message.Header, changes []model.Header) {
 	for _, change := range changes {
 		field := message.Field{Name: change.Name, Value: x.expandTemplate(change.Value)}
-		if change.Add && field.Is("Set-Cookie") { // it is no list
+		if change.Add && field.Is("Set-Cookie") { // Set-Cookie values cannot be joined into a list
 			*h = append(*h, field)
 			continue
 		}
@@ -60,22 +62,35 @@ func (x *exchange) modifyHeader(h *message.Header, changes []model.Header) {
 	}
 }
 
+// dashReplacer maps the characters that some backends treat as "-" in header names.
 var dashReplacer = strings.NewReplacer("_", "-", ".", "-")
 
-// isHeaderAlias reports whether some backends take two names of headers for the same.
+// normalizeHeaderName returns name in lower case, with "_" and "." replaced by "-".
+func normalizeHeaderName(name string) string {
+	return strings.ToLower(dashReplacer.Replace(name))
+}
+
+// isHeaderAlias reports whether some backends treat two header names as the same, such as X_Real_IP and X-Real-IP.
 func isHeaderAlias(a, b string) bool {
 	return len(a) == len(b) && strings.EqualFold(dashReplacer.Replace(a), dashReplacer.Replace(b))
 }
 
-// aliasesManagedHeader reports whether a backend could take a client's header for one that the proxy or the route decides about.
-// See unforwarded.
+// aliasesManagedHeader reports whether a backend could mistake a client's header for one that the proxy or the route
+// sets or removes. See isUnsafeHeaderName.
 func (x *exchange) aliasesManagedHeader(name string) bool {
 	alias := dashReplacer.Replace(name)
-	changes := func(p *model.RoutePolicy) bool {
-		return p != nil && slices.ContainsFunc(p.RequestHeaders, func(h model.Header) bool {
-			return !strings.EqualFold(h.Name, name) && isHeaderAlias(h.Name, name)
-		})
+	if neverForwardedHeaders.Has(alias) || proxyManagedHeaders.Has(alias) || message.IsFramingHeader(alias) {
+		return true
 	}
-	return neverForwardedHeaders.Has(alias) || proxyManagedHeaders.Has(alias) || message.IsFramingHeader(alias) ||
-		changes(x.policy) || changes(x.backendPolicy)
+	return modifiesAliasOf(x.policy, name) || modifiesAliasOf(x.backendPolicy, name)
+}
+
+// modifiesAliasOf reports whether policy, which may be nil, changes a request header that is another spelling of name.
+func modifiesAliasOf(policy *model.RoutePolicy, name string) bool {
+	if policy == nil {
+		return false
+	}
+	return slices.ContainsFunc(policy.RequestHeaders, func(h model.Header) bool {
+		return !strings.EqualFold(h.Name, name) && isHeaderAlias(h.Name, name)
+	})
 }

@@ -10,41 +10,49 @@ import (
 	"minato/internal/route/table"
 )
 
-// accelHeaders are the headers with which a backend instructs nginx. They can name internal paths.
+// accelHeaders are the response headers with which a backend controls nginx. They are hidden from clients, because they
+// can reveal internal paths.
 var accelHeaders = message.NewNameSet("X-Accel-Redirect", "X-Accel-Buffering", "X-Accel-Limit-Rate", "X-Accel-Charset",
 	"X-Accel-Expires")
 
-// nginxHiddenHeaders are all headers that nginx keeps from the client, except Server. The engine writes its own Date.
+// nginxHiddenHeaders are all the backend headers that nginx hides from the client, except Server. The proxy's HTTP
+// server writes its own Date.
 var nginxHiddenHeaders = accelHeaders.With("Date", "X-Pad")
 
-// adaptResponseAsNginx changes a response for an Ingress as nginx does before it adds headers.
+// adaptResponseAsNginx makes the changes to an Ingress response that nginx makes before it adds headers: it hides
+// internal headers, and rewrites redirects and cookies.
 func adaptResponseAsNginx(x *exchange) {
+	if x.gateway != nil {
+		return
+	}
+
 	h := &x.response.Header
-	p := &x.policy.ProxyOptions
 	switch {
-	case x.gateway != nil:
 	case x.source == fromBackend:
 		hidden := accelHeaders
 		if x.nginxClass != nil {
 			hidden = nginxHiddenHeaders
 		}
 		*h = slices.DeleteFunc(*h, func(f message.Field) bool { return hidden.Has(f.Name) })
-		if p.Location != nil || p.CookieDomain != nil || p.CookiePath != nil {
-			x.rewriteResponseHeaders(p)
+
+		opts := &x.policy.ProxyOptions
+		if opts.Location != nil || opts.CookieDomain != nil || opts.CookiePath != nil {
+			x.rewriteResponseHeaders(opts)
 		}
 	case x.nginxClass != nil:
-		if location, has := h.Lookup("Location"); has {
+		if location, ok := h.Lookup("Location"); ok {
 			h.Set("Location", x.absoluteURL(location))
 		}
 	}
 }
 
-// absoluteURL puts the scheme and the host before an address that is only a path. nginx leaves out the client's port, but
-// that is needed if the proxy does not have the usual ones.
+// absoluteURL prepends the scheme and host to a location that is only a path. nginx omits the port that the client
+// used, but the port has to stay if the proxy is not on the default ports.
 func (x *exchange) absoluteURL(location string) string {
 	if !strings.HasPrefix(location, "/") || x.policy.ProxyOptions.RelativeRedirects || x.in.Host == "" {
 		return location
 	}
+
 	host := x.in.Host
 	if x.nginxClass != nil && x.chain.Ports == route.DefaultPorts {
 		host = table.NormalizeHost(host)
@@ -52,39 +60,48 @@ func (x *exchange) absoluteURL(location string) string {
 	return x.variableValue("scheme") + "://" + host + location
 }
 
-func (x *exchange) rewriteResponseHeaders(p *model.ProxyOptions) {
+// rewriteResponseHeaders rewrites the Location, Refresh and Set-Cookie headers, like nginx's proxy_redirect,
+// proxy_cookie_domain and proxy_cookie_path.
+func (x *exchange) rewriteResponseHeaders(opts *model.ProxyOptions) {
 	for i := range x.response.Header {
-		switch f := &x.response.Header[i]; {
-		case f.Is("Location"):
-			if to, done := x.applyReplacement(p.Location, f.Value); done {
-				f.Value = x.absoluteURL(to)
+		field := &x.response.Header[i]
+		switch {
+		case field.Is("Location"):
+			if location, matched := x.applyReplacement(opts.Location, field.Value); matched {
+				field.Value = x.absoluteURL(location)
 			}
-		case f.Is("Refresh"):
-			const key = "url="
-			for at := len(key); at <= len(f.Value); at++ {
-				if strings.EqualFold(f.Value[at-len(key):at], key) {
-					to, _ := x.applyReplacement(p.Location, f.Value[at:])
-					f.Value = f.Value[:at] + to
-					break
-				}
-			}
-		case f.Is("Set-Cookie"):
-			f.Value = x.rewriteSetCookie(p, f.Value)
+		case field.Is("Refresh"):
+			field.Value = x.rewriteRefresh(opts.Location, field.Value)
+		case field.Is("Set-Cookie"):
+			field.Value = x.rewriteSetCookie(opts, field.Value)
 		}
 	}
 }
 
-// applyReplacement applies a replacement, which may be nil, and reports whether it has matched.
+// rewriteRefresh applies a replacement to the URL in the value of a Refresh header, such as "5; url=/login".
+func (x *exchange) rewriteRefresh(r *model.Replacement, value string) string {
+	const key = "url="
+	for urlStart := len(key); urlStart <= len(value); urlStart++ {
+		if strings.EqualFold(value[urlStart-len(key):urlStart], key) {
+			location, _ := x.applyReplacement(r, value[urlStart:])
+			return value[:urlStart] + location
+		}
+	}
+	return value
+}
+
+// applyReplacement rewrites value by prefix or by regular expression, and reports whether it matched. r may be nil.
 func (x *exchange) applyReplacement(r *model.Replacement, value string) (string, bool) {
 	if r == nil {
 		return value, false
 	}
 
 	if r.Pattern == nil {
-		if rest, begins := strings.CutPrefix(value, x.expandTemplate(r.From)); begins {
-			return x.expandTemplate(r.To) + rest, true
+		suffix, ok := strings.CutPrefix(value, x.expandTemplate(r.From))
+		if !ok {
+			return value, false
 		}
-		return value, false
+		return x.expandTemplate(r.To) + suffix, true
 	}
 
 	groups := r.Pattern.FindStringSubmatch(value)
@@ -92,7 +109,8 @@ func (x *exchange) applyReplacement(r *model.Replacement, value string) (string,
 		return value, false
 	}
 
-	return x.expander.Expand(r.To, func(name string) string {
+	// A one-character name is the number of a capture group, as in $1.
+	lookup := func(name string) string {
 		if len(name) > 1 {
 			return x.variableValue(name)
 		}
@@ -100,27 +118,34 @@ func (x *exchange) applyReplacement(r *model.Replacement, value string) (string,
 			return groups[n]
 		}
 		return ""
-	}), true
+	}
+	return x.expander.Expand(r.To, lookup), true
 }
 
-// replaceCookieDomain is replace for a domain, which must be the same as a whole. A dot before it stays.
+// replaceCookieDomain is like applyReplacement, but a literal must match the whole domain. A leading dot is preserved.
 func (x *exchange) replaceCookieDomain(r *model.Replacement, value string) (string, bool) {
 	if r == nil || r.Pattern != nil {
 		return x.applyReplacement(r, value)
 	}
-	if name := strings.TrimPrefix(value, "."); strings.EqualFold(name, x.expandTemplate(r.From)) {
-		return strings.TrimSuffix(value, name) + x.expandTemplate(r.To), true
+
+	domain := strings.TrimPrefix(value, ".")
+	if !strings.EqualFold(domain, x.expandTemplate(r.From)) {
+		return value, false
 	}
-	return value, false
+	leadingDot := strings.TrimSuffix(value, domain)
+	return leadingDot + x.expandTemplate(r.To), true
 }
 
+// rewriteSetCookie rewrites the Domain and Path attributes of a Set-Cookie value. If neither matches, it returns the
+// value unchanged.
 func (x *exchange) rewriteSetCookie(opts *model.ProxyOptions, cookie string) string {
 	parts := strings.Split(cookie, ";")
-	changed := false
+	var changed bool
 	for i, part := range parts {
 		name, value, hasValue := strings.Cut(part, "=")
 		name = strings.TrimSpace(name)
 		value = strings.TrimSpace(value)
+
 		var replaced bool
 		switch {
 		case !hasValue && i == 0:

@@ -13,9 +13,9 @@ import (
 	"minato/internal/route/table"
 )
 
-// PassThrough connects a client to a backend, and returns when both sides have ended. The backend terminates TLS unless
-// the proxy has. Only the client's address can be checked. It counts as one request, with the statuses of nginx for
-// streams.
+// PassThrough proxies a client's TLS connection to a backend as a raw stream, and returns when both sides have closed.
+// If terminated is true, the proxy has terminated TLS; otherwise the backend does. Access control can check only the
+// client's address. The connection is recorded as one request, with the status codes of nginx's stream module.
 func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.Conn, rule *table.Rule,
 	terminated bool) {
 	if !conn.LimitSlot.BeginRequest() {
@@ -26,41 +26,43 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 	defer x.finish()
 
 	identifyClient(x)
-	x.rule, x.policy = rule, rule.Policy
+	x.rule = rule
+	x.policy = rule.Policy
 	if rule.FailsClosed() || acquireBudget(x) {
 		x.dropConnection(http.StatusServiceUnavailable)
 		return
 	}
-	if a := x.policy.Access; a != nil && checkClientAddress(x, a) != nil {
+	if access := x.policy.Access; access != nil && checkClientAddress(x, access) != nil {
 		x.dropConnection(http.StatusForbidden)
 		return
 	}
 
-	pool := rule.FirstPool()
+	poolName := rule.FirstPool()
 	opts := upstream.StreamOptions{TLSTerminated: terminated, Postgres: conn.Postgres}
 	if x.gateway != nil {
-		b := rule.ChooseBackend(rand.Int())
-		if b == nil || b.ErrorStatus != 0 {
+		backend := rule.ChooseBackend(rand.Int())
+		if backend == nil || backend.ErrorStatus != 0 {
 			x.dropConnection(http.StatusInternalServerError)
 			return
 		}
-		pool = b.Pool
-		opts.IdleTimeout = b.Pool.Upstream.ReadTimeout
+		poolName = backend.Pool
+		opts.IdleTimeout = backend.Pool.Upstream.ReadTimeout
 	}
 
-	backend, err := x.call.Connect(ctx, x.routes.Pools.Get(pool), opts)
+	pool := x.routes.Pools.Get(poolName)
+	backendConn, err := x.call.Connect(ctx, pool, opts)
 	if err != nil {
-		x.dropConnection(http.StatusBadGateway)
 		if errors.Is(err, upstream.ErrNoBackend) {
 			x.dropConnection(http.StatusServiceUnavailable)
 		} else {
-			x.reportFailure(x.routes.Pools.Get(pool).DisplayName(), err)
+			x.dropConnection(http.StatusBadGateway)
+			x.reportFailure(pool.DisplayName(), err)
 		}
 		x.logDebug("ingress: TLS passthrough failed", err)
 		return
 	}
-	defer backend.Close()
+	defer backendConn.Close()
 
 	x.respondWith(http.StatusOK)
-	wire.CopyBidirectional(ctx, client, backend, c.BodyReadTimeout)
+	wire.CopyBidirectional(ctx, client, backendConn, c.BodyReadTimeout)
 }

@@ -8,66 +8,89 @@ import (
 	"minato/internal/route/table"
 )
 
-// choosePool chooses among the pools of the rule, and says which of its backends the request prefers.
+// choosePool selects the backend pool for the request, by session affinity or by weight. If that pool has no ready
+// endpoint, it falls back to the rule's default backend or responds with an error.
 func choosePool(x *exchange) bool {
-	if a := x.policy.StaticResponse; a != nil { // see model.StaticResponse.Late
-		return x.reject(a.Status, noRuleMessage)
+	if static := x.policy.StaticResponse; static != nil { // see model.StaticResponse.AfterAccessControl
+		return x.reject(static.Status, noRuleMessage)
 	}
 
-	x.call.MaxTries = x.policy.MaxAttempts
-	x.call.Retry = x.policy.Retry
-	x.call.AttemptTimeout = x.policy.AttemptTimeout
-	if x.policy.Timeout > 0 {
-		x.call.Deadline = x.startTime.Add(x.policy.Timeout)
-	}
-	if a := x.policy.Affinity; a != nil {
-		x.call.EndpointID = x.in.Header.Cookie(a.Cookie)
-	}
-	if by := x.policy.HashBy; len(by) > 0 {
-		x.call.Hashed, x.call.HashKey = true, x.expandTemplate(by)
-	}
+	x.configureCall()
 
-	b := x.sessionBackend()
-	if b == nil {
-		b = x.rule.ChooseBackend(rand.Int())
+	backend := x.sessionBackend()
+	if backend == nil {
+		backend = x.rule.ChooseBackend(rand.Int())
 	}
-
-	if b == nil || b.ErrorStatus != 0 {
+	if backend == nil || backend.ErrorStatus != 0 {
 		status := http.StatusInternalServerError
-		if b != nil {
-			status = b.ErrorStatus
+		if backend != nil {
+			status = backend.ErrorStatus
 		}
 		return x.reject(status, "The rule for this address has no valid backend, or it is closed.")
 	}
 
-	x.backendPolicy = b.Policy
-	if x.backendPolicy != nil {
-		if x.respondToPreflight(x.backendPolicy.CORS) || (x.backendPolicy.Redirect != nil && x.applyRedirect(x.backendPolicy.Redirect)) {
+	x.backendPolicy = backend.Policy
+	if backend.Policy != nil {
+		if x.respondToPreflight(backend.Policy.CORS) {
 			return true
+		}
+		if backend.Policy.Redirect != nil {
+			return x.applyRedirect(backend.Policy.Redirect)
 		}
 	}
 
 	pools := x.routes.Pools
-	x.pool = pools.Get(b.ReadyPool(func(n table.PoolName) bool { return pools.Get(n).Ready() }))
-	if x.pool.Ready() {
-		if x.backendPolicy != nil && len(x.backendPolicy.HashBy) > 0 && x.pool == pools.Get(b.Pool) { // a canary with its own hash
-			x.call.Hashed, x.call.HashKey = true, x.expandTemplate(x.backendPolicy.HashBy)
-		}
-		return false
+	poolName := backend.ReadyPool(func(name table.PoolName) bool { return pools.Get(name).Ready() })
+	x.pool = pools.Get(poolName)
+	if !x.pool.Ready() {
+		return x.handleEmptyPool()
 	}
 
-	if instead := pools.Get(x.rule.ErrorPool.OrZero()); x.policy.DefaultBackend.Service != "" && instead.Ready() {
-		x.pool = instead
+	hasOwnHashKey := backend.Policy != nil && len(backend.Policy.HashBy) > 0 // as a canary may have
+	if hasOwnHashKey && x.pool == pools.Get(backend.Pool) {
+		x.call.Hashed = true
+		x.call.HashKey = x.expandTemplate(backend.Policy.HashBy)
+	}
+	return false
+}
+
+// configureCall copies the rule's retry, timeout and load-balancing settings to x.call.
+func (x *exchange) configureCall() {
+	policy := x.policy
+	x.call.MaxTries = policy.MaxAttempts
+	x.call.Retry = policy.Retry
+	x.call.AttemptTimeout = policy.AttemptTimeout
+	if policy.Timeout > 0 {
+		x.call.Deadline = x.startTime.Add(policy.Timeout)
+	}
+
+	if policy.Affinity != nil {
+		x.call.EndpointID = x.in.Header.Cookie(policy.Affinity.Cookie)
+	}
+	if len(policy.HashBy) > 0 {
+		x.call.Hashed = true
+		x.call.HashKey = x.expandTemplate(policy.HashBy)
+	}
+}
+
+// handleEmptyPool switches to the rule's default backend if that is ready, and otherwise fails the request.
+func (x *exchange) handleEmptyPool() (answered bool) {
+	fallback := x.routes.Pools.Get(x.rule.ErrorPool.OrZero())
+	if x.policy.DefaultBackend.Service != "" && fallback.Ready() {
+		x.pool = fallback
 		x.errorPageStatus = http.StatusServiceUnavailable
 		return false
 	}
 
-	// The answer need not wait for the body, unless a mirror gets the request all the same.
-	return (x.pool == nil || len(x.policy.Mirrors)+len(x.rule.Mirrors) == 0) && x.handleBackendError(upstream.ErrNoBackend)
+	// Mirrors still get the request, so it fails later. Without mirrors, there is no need to wait for the body.
+	if x.pool != nil && x.hasMirrors() {
+		return false
+	}
+	return x.handleBackendError(upstream.ErrNoBackend)
 }
 
-// sessionBackend returns the backend with the endpoint of the client's session, which comes before the weights; nil if
-// there is none.
+// sessionBackend returns the backend that contains the endpoint from the client's affinity cookie, or nil if there is
+// none. Session affinity takes precedence over weights.
 func (x *exchange) sessionBackend() *table.Backend {
 	if x.call.EndpointID == "" {
 		return nil
@@ -79,16 +102,17 @@ func (x *exchange) sessionBackend() *table.Backend {
 	}
 
 	for i := range backends {
-		if b := &backends[i]; b.ErrorStatus == 0 && x.routes.Pools.Get(b.Pool).HasEndpoint(x.call.EndpointID) {
-			return b
+		backend := &backends[i]
+		if backend.ErrorStatus == 0 && x.routes.Pools.Get(backend.Pool).HasEndpoint(x.call.EndpointID) {
+			return backend
 		}
 	}
 	return nil
 }
 
-// serverPool returns the pool of a server that the rule names by a URL.
-func (x *exchange) serverPool(s upstream.Server) (*upstream.Pool, error) {
-	s.Namespace = x.rule.Source.Namespace
-	s.Class = x.chain.Class
-	return x.chain.Resolver.ServerPool(s)
+// serverPool returns the pool for a server that the rule refers to by URL, such as an auth server or a mirror.
+func (x *exchange) serverPool(server upstream.Server) (*upstream.Pool, error) {
+	server.Namespace = x.rule.Source.Namespace
+	server.Class = x.chain.Class
+	return x.chain.Resolver.ServerPool(server)
 }

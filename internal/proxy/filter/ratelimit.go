@@ -10,33 +10,37 @@ import (
 	"minato/internal/model"
 )
 
-// enforceRateLimits answers the requests of clients that send too many.
+// enforceRateLimits rejects the request if its client exceeds the rule's request rate or concurrency limit.
 func enforceRateLimits(x *exchange) bool {
 	if x.policy.Limits == nil {
 		return false
 	}
 
+	ingress := x.rule.Source.ObjectName
 	var ok bool
-	if x.releaseLimiter, ok = x.chain.limiters.acquire(x.rule.Source.ObjectName, x.policy.Limits, x.clientAddr, x.startTime); ok {
+	x.releaseLimiter, ok = x.chain.limiters.acquire(ingress, x.policy.Limits, x.clientAddr, x.startTime)
+	if ok {
 		return false
 	}
 
 	status := http.StatusServiceUnavailable
-	if c := x.nginxClass; c != nil && x.chain.limiters.isAtConnLimit(x.rule.Source.ObjectName, x.clientAddr) {
-		status = cmp.Or(c.ConnLimitStatus, status)
-	} else if c != nil {
-		status = cmp.Or(c.RateLimitStatus, status)
+	if x.nginxClass != nil {
+		if x.chain.limiters.isAtConnLimit(ingress, x.clientAddr) {
+			status = cmp.Or(x.nginxClass.ConnLimitStatus, status)
+		} else {
+			status = cmp.Or(x.nginxClass.RateLimitStatus, status)
+		}
 	}
 	return x.reject(status, "This client has sent too many requests.")
 }
 
-// limiterSet bound what each client may do with each Ingress. An Ingress that nobody has used for a while is forgotten.
+// limiterSet holds the rate limit state of each Ingress. Entries that are unused for limiterIdleTTL may be dropped.
 type limiterSet struct {
 	mu        sync.Mutex
 	byIngress map[model.IngressName]*ingressLimiter
 }
 
-// ingressLimiter counts the requests of the clients of one Ingress.
+// ingressLimiter tracks the request rate and the concurrent requests of each client of one Ingress.
 type ingressLimiter struct {
 	limits               *model.RateLimits
 	perSecond, perMinute rateLimiter
@@ -44,129 +48,146 @@ type ingressLimiter struct {
 	lastUsedAt           time.Time
 }
 
-// limiterIdleTTL is how long an Ingress is remembered without requests. A rate per minute needs some minutes.
+// limiterIdleTTL is how long the state of an idle Ingress is kept. Per-minute limits need at least several minutes.
 const limiterIdleTTL = time.Hour
 
-// acquire counts a request, unless its client has sent too many. Then it returns false. done must be called when the
-// request ends.
-func (l *limiterSet) acquire(i model.IngressName, limits *model.RateLimits, client netip.Addr, now time.Time) (done func(),
-	ok bool) {
+// acquire counts a request against the client's limits, and returns false if it exceeds one of them. On success, the
+// caller must call release when the request ends.
+func (s *limiterSet) acquire(
+	ingress model.IngressName, limits *model.RateLimits, client netip.Addr, now time.Time,
+) (release func(), ok bool) {
 	if limits.Exempts(client) {
 		return func() {}, true
 	}
-
 	client = clientKey(client)
-	l.mu.Lock()
-	defer l.mu.Unlock()
 
-	c := l.byIngress[i]
-	if c == nil || c.limits != limits {
-		c = l.resetLimiterLocked(i, limits, now)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	limiter := s.byIngress[ingress]
+	if limiter == nil || limiter.limits != limits {
+		limiter = s.resetLimiterLocked(ingress, limits, now)
 	}
+	limiter.lastUsedAt = now
 
-	c.lastUsedAt = now
-	if (limits.Connections > 0 && c.inFlight[client] >= limits.Connections) || !c.perSecond.allow(client, now) ||
-		!c.perMinute.allow(client, now) {
+	if limits.Connections > 0 && limiter.inFlight[client] >= limits.Connections {
+		return nil, false
+	}
+	if !limiter.perSecond.allow(client, now) || !limiter.perMinute.allow(client, now) {
 		return nil, false
 	}
 	if limits.Connections == 0 {
 		return func() {}, true
 	}
 
-	c.inFlight[client]++
+	limiter.inFlight[client]++
 	return func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		c.inFlight[client]--
-		if c.inFlight[client] == 0 {
-			delete(c.inFlight, client)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+
+		limiter.inFlight[client]--
+		if limiter.inFlight[client] == 0 {
+			delete(limiter.inFlight, client)
 		}
 	}, true
 }
 
-// clientKey returns the key for an address. An IPv6 client has all addresses of its network.
-func clientKey(a netip.Addr) netip.Addr {
-	network, _ := a.Prefix(64)
-	if a.Is6() {
-		return network.Addr()
+// clientKey returns the address under which a client is counted. IPv6 clients are counted by their /64 network, because
+// one client can use every address in it.
+func clientKey(addr netip.Addr) netip.Addr {
+	if !addr.Is6() {
+		return addr
 	}
-	return a
+	network, _ := addr.Prefix(64)
+	return network.Addr()
 }
 
-// isAtConnLimit reports whether a client has as many running requests as it may have.
-func (l *limiterSet) isAtConnLimit(i model.IngressName, client netip.Addr) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	c := l.byIngress[i]
-	return c != nil && c.limits.Connections > 0 && c.inFlight[clientKey(client)] >= c.limits.Connections
+// isAtConnLimit reports whether a client has reached the limit of concurrent requests to an Ingress.
+func (s *limiterSet) isAtConnLimit(ingress model.IngressName, client netip.Addr) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	limiter := s.byIngress[ingress]
+	if limiter == nil || limiter.limits.Connections <= 0 {
+		return false
+	}
+	return limiter.inFlight[clientKey(client)] >= limiter.limits.Connections
 }
 
-func (l *limiterSet) resetLimiterLocked(i model.IngressName, limits *model.RateLimits, now time.Time) *ingressLimiter {
-	for name, c := range l.byIngress {
-		if now.Sub(c.lastUsedAt) > limiterIdleTTL {
-			delete(l.byIngress, name)
+// resetLimiterLocked installs a new limiter for an Ingress, and drops the idle ones. The caller must hold s.mu.
+func (s *limiterSet) resetLimiterLocked(
+	ingress model.IngressName, limits *model.RateLimits, now time.Time,
+) *ingressLimiter {
+	for name, limiter := range s.byIngress {
+		if now.Sub(limiter.lastUsedAt) > limiterIdleTTL {
+			delete(s.byIngress, name)
 		}
 	}
 
-	if l.byIngress == nil {
-		l.byIngress = map[model.IngressName]*ingressLimiter{}
+	if s.byIngress == nil {
+		s.byIngress = map[model.IngressName]*ingressLimiter{}
 	}
-
-	l.byIngress[i] = &ingressLimiter{
+	s.byIngress[ingress] = &ingressLimiter{
 		limits:    limits,
 		perSecond: newRateLimiter(limits.PerSecond, limits.Burst, time.Second),
 		perMinute: newRateLimiter(limits.PerMinute, limits.Burst, time.Minute),
 		inFlight:  map[netip.Addr]int{},
 	}
-	return l.byIngress[i]
+	return s.byIngress[ingress]
 }
 
-// forget frees the limiter of a deleted Ingress.
-func (l *limiterSet) forget(i model.IngressName) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.byIngress, i)
+// forget drops the limiter of a deleted Ingress.
+func (s *limiterSet) forget(ingress model.IngressName) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.byIngress, ingress)
 }
 
-// maxTrackedClients bounds the memory of a rate. When it has seen so many clients, it forgets those that were not seen since
-// it last did so.
+// maxTrackedClients bounds the memory of a rateLimiter. When its current map reaches this size, that map becomes the
+// previous one, and the clients that were only in the old previous map are forgotten.
 const maxTrackedClients = 1 << 16
 
-// rateLimiter allows a number of requests per time to each client. It remembers one time for each: when the client will have
-// used up what it has taken (the generic cell rate algorithm).
+// rateLimiter limits the request rate of each client with the generic cell rate algorithm (GCRA). It stores one
+// timestamp per client: the time at which the client's next request is due at the allowed rate.
 type rateLimiter struct {
-	interval, burst   time.Duration // zero interval: no limit
+	interval          time.Duration // between two requests at the allowed rate; 0 means no limit
+	burst             time.Duration // how far a client may get ahead of that rate
 	current, previous map[netip.Addr]time.Time
 }
 
-func newRateLimiter(n, burst int, per time.Duration) rateLimiter {
-	if n == 0 {
+// newRateLimiter returns a limiter for the given number of requests per period. 0 requests means no limit.
+func newRateLimiter(requests, burstMultiplier int, period time.Duration) rateLimiter {
+	if requests == 0 {
 		return rateLimiter{}
 	}
-	interval := per / time.Duration(n)
-	return rateLimiter{interval: interval, burst: per * time.Duration(burst), current: map[netip.Addr]time.Time{}}
+	return rateLimiter{
+		interval: period / time.Duration(requests),
+		burst:    period * time.Duration(burstMultiplier),
+		current:  map[netip.Addr]time.Time{},
+	}
 }
 
+// allow reports whether the client may send a request now, and counts the request if so.
 func (r *rateLimiter) allow(client netip.Addr, now time.Time) bool {
 	if r.interval == 0 {
 		return true
 	}
 
-	until, ok := r.current[client]
-	if !ok {
-		until = r.previous[client]
+	dueAt, inCurrent := r.current[client]
+	if !inCurrent {
+		dueAt = r.previous[client]
 	}
-	if until.Before(now) {
-		until = now
+	if dueAt.Before(now) {
+		dueAt = now
 	}
-	if until.Sub(now) > r.burst {
+	if dueAt.Sub(now) > r.burst {
 		return false
 	}
-	if !ok && len(r.current) >= maxTrackedClients {
+
+	if !inCurrent && len(r.current) >= maxTrackedClients {
 		r.previous = r.current
 		r.current = map[netip.Addr]time.Time{}
 	}
-
-	r.current[client] = until.Add(r.interval)
+	r.current[client] = dueAt.Add(r.interval)
 	return true
 }

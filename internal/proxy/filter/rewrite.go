@@ -2,7 +2,7 @@ package filter
 
 import "net/http"
 
-// rewriteTarget makes the request line for the backend.
+// rewriteTarget sets the method, path and query of the backend request, and applies the rule's rewrites to them.
 func rewriteTarget(x *exchange) bool {
 	path, err := x.rule.RewritePath(x.path)
 	if err != nil {
@@ -12,8 +12,8 @@ func rewriteTarget(x *exchange) bool {
 	x.out.Method = x.in.Method
 	x.out.Path = path.Escaped
 	x.out.Query = x.in.Query
-	if run := x.rule.SnippetResult; run != nil && run.QueryRewritten {
-		x.out.Query = run.Query
+	if snippet := x.rule.SnippetResult; snippet != nil && snippet.QueryRewritten {
+		x.out.Query = snippet.Query
 	}
 	if change := x.policy.PathModifier; change != nil {
 		x.out.Path = x.rule.ApplyPathChange(x.path, change)

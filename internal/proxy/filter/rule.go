@@ -13,91 +13,111 @@ import (
 
 const noRuleMessage = "No Ingress has a rule for this host and path."
 
-// findRule looks the request up in the route table.
+// findRule looks up the rule for the request in the route table, and checks the TLS requirements of its host.
 func findRule(x *exchange) bool {
 	if x.gateway != nil {
 		return findGatewayRoute(x)
 	}
 
-	q := table.Request{
+	req := table.Request{
 		Port: route.IngressPort(x.in.Conn.TLS),
 		SNI:  x.in.Conn.ServerName,
 		Host: table.NormalizeHost(x.in.Host),
 		Path: x.path,
 	}
+	result := x.routes.Plan.Lookup(req, x.variableFunc)
 
-	found := x.routes.Plan.Lookup(q, x.variableFunc)
-	if found.Misdirected { // browsers use a connection for several hosts if its certificate is for all of them
-		x.response.CloseConn = q.SNI == q.Host // the connection is older than the passthrough
+	// Browsers reuse a connection for every host that its certificate covers, even for one with TLS passthrough.
+	if result.Misdirected {
+		x.response.CloseConn = req.SNI == req.Host // the connection predates the passthrough setting
 		return x.reject(http.StatusMisdirectedRequest, "The backend of this host ends TLS. Open a connection for this host.")
 	}
-	if found.Security != nil && x.checkHostTLS(q, found.Security) {
+	if result.Security != nil && x.checkHostTLS(req, result.Security) {
 		return true
 	}
-	if found.SnippetRule != nil {
-		found = x.rerunSnippets(q, found)
+	if result.SnippetRule != nil {
+		result = x.rerunSnippets(req, result)
 	}
 
-	x.rule = cmp.Or(found.Rule, found.Unmatched)
+	x.rule = cmp.Or(result.Rule, result.Unmatched)
 	if x.rule == nil {
-		x.applyProxyConfig(x.routes.Plan.Port(q.Port).Controller)
+		x.applyProxyConfig(x.routes.Plan.Port(req.Port).Controller)
 		return x.reject(http.StatusNotFound, noRuleMessage)
 	}
-	return x.applyRule(found)
+	return x.applyRule(result)
 }
 
-// applyRule takes the policy of the rule that was found.
-func (x *exchange) applyRule(found table.Result) (answered bool) {
-	x.policy, x.requireHTTPS = x.rule.Policy, found.RedirectsToHTTPS()
+// applyRule adopts the policy of the matched rule. It responds with 503 if the rule fails closed.
+func (x *exchange) applyRule(result table.Result) (answered bool) {
+	x.policy = x.rule.Policy
+	x.requireHTTPS = result.RedirectsToHTTPS()
 	if x.gateway == nil {
 		x.applyProxyConfig(x.rule.Controller)
 	}
-	return x.rule.FailsClosed() &&
-		x.reject(http.StatusServiceUnavailable, "This address asks for a protection that is not available here.")
+
+	if x.rule.FailsClosed() {
+		return x.reject(http.StatusServiceUnavailable, "This address asks for a protection that is not available here.")
+	}
+	return false
 }
 
-// findGatewayRoute is findRule at the port of a Gateway.
+// findGatewayRoute is the variant of findRule for requests that arrive on a Gateway's port.
 func findGatewayRoute(x *exchange) bool {
 	conn := x.in.Conn
 	plan := x.routes.Plan
 	port := LookupPort(plan, x.gateway, conn.TLS)
-	if port == nil || (conn.TLS && !listenerAccepts(port.Listener(conn.ServerName), conn)) ||
-		(conn.TrustsProxyHeader != nil && !conn.TrustsProxyHeader(port.Controller)) {
+	if port == nil || !portAccepts(port, conn) {
 		x.response.CloseConn = true
 		return x.reject(http.StatusMisdirectedRequest, "The listener of this connection has changed. Open a new one.")
 	}
-
 	x.applyProxyConfig(port.Controller)
-	q := table.Request{Port: port.Number, SNI: conn.ServerName, Host: table.NormalizeHost(x.in.Host), Path: x.path}
-	found := plan.Lookup(q, x.variableFunc)
-	if found.Misdirected {
+
+	req := table.Request{Port: port.Number, SNI: conn.ServerName, Host: table.NormalizeHost(x.in.Host), Path: x.path}
+	result := plan.Lookup(req, x.variableFunc)
+	if result.Misdirected {
 		return x.reject(http.StatusMisdirectedRequest, "Another listener has this host. Open a connection for this host.")
 	}
 
-	x.rule = found.Rule
+	x.rule = result.Rule
 	if x.rule == nil {
 		return x.reject(http.StatusNotFound, "No route matches this request.")
 	}
-	return x.applyRule(found)
+	return x.applyRule(result)
 }
 
-// LookupPort returns the port for which a connection was accepted; nil if its number has another use by now.
-func LookupPort(plan *route.Plan, at *message.GatewayPort, secure bool) *table.Port {
-	if p := plan.Port(at.Target); p != nil && p.Owner == at.Name && p.Public == at.Public && p.TLS == secure {
-		return p
+// LookupPort returns the plan's entry for the Gateway port on which a connection was accepted. It returns nil if that
+// port has since been removed or reassigned, or has switched between TLS and plain text.
+func LookupPort(plan *route.Plan, accepted *message.GatewayPort, useTLS bool) *table.Port {
+	port := plan.Port(accepted.Target)
+	if port != nil && port.Owner == accepted.Name && port.Public == accepted.Public && port.TLS == useTLS {
+		return port
 	}
 	return nil
 }
 
-// listenerAccepts reports whether a listener, which may be nil, would still accept the handshake of a connection.
+// portAccepts reports whether an open connection still meets the TLS and PROXY protocol settings of a Gateway port.
+func portAccepts(port *table.Port, conn *message.Conn) bool {
+	if conn.TLS && !listenerAccepts(port.Listener(conn.ServerName), conn) {
+		return false
+	}
+	return conn.TrustsProxyHeader == nil || conn.TrustsProxyHeader(port.Controller)
+}
+
+// listenerAccepts reports whether listener, which may be nil, would still accept the TLS handshake of an open
+// connection.
 func listenerAccepts(listener *table.Listener, conn *message.Conn) bool {
 	if listener == nil || !listener.Spec.Valid || listener.ForwardsStreams() {
 		return false
 	}
-	if s := conn.Session; !listener.Spec.TLSOptions.Accepts(s.Version, s.CipherSuite, s.Curve) {
+
+	session := conn.Session
+	if !listener.Spec.TLSOptions.Accepts(session.Version, session.CipherSuite, session.Curve) {
 		return false
 	}
-	v := listener.Spec.ClientValidation
-	return v == nil || v.Optional ||
-		slices.ContainsFunc(v.CAs, func(ca []byte) bool { return bytes.Equal(ca, conn.ClientCA) })
+
+	validation := listener.Spec.ClientValidation
+	if validation == nil || validation.Optional {
+		return true
+	}
+	return slices.ContainsFunc(validation.CAs, func(ca []byte) bool { return bytes.Equal(ca, conn.ClientCA) })
 }

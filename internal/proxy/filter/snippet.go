@@ -14,58 +14,73 @@ import (
 	"minato/internal/route/table"
 )
 
-// rerunSnippets repeats the look-up if snippets have run before the client was known. Only the host's class gives
-// the client's address and the headers that count, and only the host verifies its certificate. As in ingress-nginx,
-// snippets never see a forwarded scheme or host.
-func (x *exchange) rerunSnippets(q table.Request, found table.Result) table.Result {
-	before := x.origin
-	x.applyProxyConfig(found.SnippetRule.Controller)
-	addr := x.clientAddr
-	client := x.clientIP
-	x.origin = before
-	if addr != before.clientAddr || x.certVerdict != nil || (x.nginxClass != nil && x.nginxClass.TrustedProxies.AllowUnderscores) {
-		x.clientAddr = addr
-		x.clientIP = client
-		found = x.routes.Plan.Lookup(q, x.variableFunc)
-		x.origin = before
+// rerunSnippets repeats the route lookup if snippets ran with incomplete information about the client. The client's
+// address, the allowed header names and the certificate verdict are known only after the host has been found. As in
+// ingress-nginx, snippets never see a forwarded scheme or host.
+func (x *exchange) rerunSnippets(req table.Request, result table.Result) table.Result {
+	original := x.origin
+	x.applyProxyConfig(result.SnippetRule.Controller)
+	forwarded := x.origin
+	x.origin = original
+
+	allowsUnderscores := x.nginxClass != nil && x.nginxClass.TrustedProxies.AllowUnderscores
+	if forwarded.clientAddr == original.clientAddr && x.certVerdict == nil && !allowsUnderscores {
+		return result
 	}
-	return found
+
+	x.clientAddr = forwarded.clientAddr
+	x.clientIP = forwarded.clientIP
+	result = x.routes.Plan.Lookup(req, x.variableFunc)
+	x.origin = original
+	return result
 }
 
-// applyInputHeaders changes the header of the request itself, so that access control and variables see the new values.
+// applyInputHeaders applies a snippet's header changes to the incoming request itself, so that access control and
+// variables see the new values.
 func applyInputHeaders(x *exchange) bool {
-	if s := x.policy.Snippet; s != nil {
-		for _, change := range s.InputHeaders {
-			if x.in.Header.HasToken("Connection", change.Name) { // the client would have the new value removed
-				x.in.Header.Del("Connection")
-			}
-			setOrDeleteMatching(&x.in.Header, change.Name, x.expandTemplate(change.Value))
+	snippet := x.policy.Snippet
+	if snippet == nil {
+		return false
+	}
+
+	for _, change := range snippet.InputHeaders {
+		// Do not let the client remove the new value by declaring the header hop-by-hop.
+		if x.in.Header.HasToken("Connection", change.Name) {
+			x.in.Header.Del("Connection")
 		}
+		setOrDeleteMatching(&x.in.Header, change.Name, x.expandTemplate(change.Value))
 	}
 	return false
 }
 
-// removeForwardedHeaders leaves the header for the server of a proxy_pass as nginx has it by default, but without what the
-// client says of itself.
+// removeForwardedHeaders removes the forwarding headers from the backend request, because nginx sends none to the
+// target of a snippet's proxy_pass by default. Unlike nginx, it also removes those that the client sent.
 func (x *exchange) removeForwardedHeaders() {
 	h := &x.out.Header
-	*h = slices.DeleteFunc(*h, func(f message.Field) bool { return proxyManagedHeaders.Has(f.Name) && !f.Is(passesHeader) })
+	*h = slices.DeleteFunc(*h, func(f message.Field) bool {
+		return proxyManagedHeaders.Has(f.Name) && !f.Is(passesHeader)
+	})
 	setOrDeleteMatching(h, "X-Forwarded-*", "")
 	setOrDeleteHeader(h, "X-Request-ID", x.in.Header.Get("X-Request-ID"))
 }
 
-// setOrDeleteMatching sets a field, or removes it if the value is empty. A name that ends with "*" is a beginning of names.
+// setOrDeleteMatching is like setOrDeleteHeader, but a name that ends in "*" deletes all headers with that prefix,
+// except for framing headers.
 func setOrDeleteMatching(h *message.Header, name, value string) {
-	if start, wildcard := strings.CutSuffix(name, "*"); wildcard {
-		*h = slices.DeleteFunc(*h, func(f message.Field) bool {
-			return len(f.Name) >= len(start) && strings.EqualFold(f.Name[:len(start)], start) && !message.IsFramingHeader(f.Name)
-		})
-	} else {
+	prefix, isWildcard := strings.CutSuffix(name, "*")
+	if !isWildcard {
 		setOrDeleteHeader(h, name, value)
+		return
 	}
+
+	*h = slices.DeleteFunc(*h, func(f message.Field) bool {
+		hasPrefix := len(f.Name) >= len(prefix) && strings.EqualFold(f.Name[:len(prefix)], prefix)
+		return hasPrefix && !message.IsFramingHeader(f.Name)
+	})
 }
 
-// contentTypeByExtension are the types that nginx gives its own answers by the path, as far as people use them.
+// contentTypeByExtension is the commonly used subset of nginx's MIME types. nginx picks the Content-Type of a "return"
+// by the extension of the request path.
 var contentTypeByExtension = map[string]string{
 	".txt":  "text/plain",
 	".json": "application/json",
@@ -75,60 +90,72 @@ var contentTypeByExtension = map[string]string{
 	".css":  "text/css",
 }
 
-// prepareSnippetResponse removes the headers of a backend that a snippet hides, and gives the text of a "return" its type.
-func (x *exchange) prepareSnippetResponse(s *model.Snippet) {
+// prepareSnippetResponse removes the backend headers that a snippet hides, and sets the Content-Type for the body of a
+// "return" directive.
+func (x *exchange) prepareSnippetResponse(snippet *model.Snippet) {
 	h := &x.response.Header
 	if x.source == fromBackend {
-		for _, name := range s.HiddenHeaders {
+		for _, name := range snippet.HiddenHeaders {
 			h.Del(name)
 		}
 	}
 
-	a := x.policy.StaticResponse
-	if x.source != fromPolicy || a == nil || len(a.Location) > 0 {
+	static := x.policy.StaticResponse
+	if x.source != fromPolicy || static == nil || len(static.Location) > 0 {
 		return
 	}
 
-	kind := cmp.Or(contentTypeByExtension[strings.ToLower(path.Ext(x.variableValue("uri")))], s.DefaultType)
+	extension := strings.ToLower(path.Ext(x.variableValue("uri")))
+	contentType := cmp.Or(contentTypeByExtension[extension], snippet.DefaultType)
 	switch {
-	case a.Status == http.StatusNoContent:
+	case static.Status == http.StatusNoContent:
 		h.Del("Content-Type")
-	case kind != "" && (a.Status < http.StatusBadRequest || a.Body.String() != ""):
-		h.Set("Content-Type", kind)
+	case contentType != "" && (static.Status < http.StatusBadRequest || static.Body.String() != ""):
+		h.Set("Content-Type", contentType)
 	}
 }
 
-// applyResponseHeaders applies the headers of a policy with their values. As in nginx, add_header comes last, wherever it is
-// written.
+// applyResponseHeaders applies the response headers of an Ingress policy. values holds their expanded values, in the
+// same order. As in nginx, add_header is applied last, regardless of its position in the snippet.
 func (x *exchange) applyResponseHeaders(values []string) {
 	h := &x.response.Header
-	status := x.response.Status
-	all := x.policy.ResponseHeaders
-	for i, header := range all {
+	succeeded := isSuccessOrRedirect(x.response.Status)
+
+	for i, header := range x.policy.ResponseHeaders {
 		if !header.Add && (header.Match == nil || x.responseMatches(header.Match)) {
 			setOrDeleteMatching(h, header.Name, values[i])
 		}
 	}
 
-	if s := x.policy.Snippet; s != nil && s.Expires != nil && !s.Expires.Off && isSuccessOrRedirect(status) {
-		control := "no-cache"
-		if s.Expires.Seconds >= 0 {
-			control = "max-age=" + strconv.Itoa(s.Expires.Seconds)
+	snippet := x.policy.Snippet
+	if succeeded && snippet != nil && snippet.Expires != nil && !snippet.Expires.Off {
+		expires := snippet.Expires
+		cacheControl := "no-cache"
+		if expires.Seconds >= 0 {
+			cacheControl = "max-age=" + strconv.Itoa(expires.Seconds)
 		}
-		at := time.Now().Add(time.Duration(s.Expires.Seconds) * time.Second)
-		h.Set("Expires", cmp.Or(s.Expires.Date, at.UTC().Format(http.TimeFormat)))
-		h.Set("Cache-Control", control)
+		expiresAt := time.Now().Add(time.Duration(expires.Seconds) * time.Second)
+		h.Set("Expires", cmp.Or(expires.Date, expiresAt.UTC().Format(http.TimeFormat)))
+		h.Set("Cache-Control", cacheControl)
 	}
 
-	for i, header := range all {
-		if header.Add && values[i] != "" && (header.Always || isSuccessOrRedirect(status)) {
+	for i, header := range x.policy.ResponseHeaders {
+		if header.Add && values[i] != "" && (header.Always || succeeded) {
 			h.Add(header.Name, values[i])
 		}
 	}
 }
 
-func (x *exchange) responseMatches(m *model.ResponseMatch) bool {
-	kind, _, _ := strings.Cut(x.response.Header.Get("Content-Type"), ";")
-	return (len(m.Statuses) == 0 || slices.Contains(m.Statuses, x.response.Status)) &&
-		(len(m.Types) == 0 || slices.Contains(m.Types, strings.ToLower(strings.TrimSpace(kind))))
+// responseMatches reports whether the response has one of the statuses and one of the content types in match. An empty
+// list matches everything.
+func (x *exchange) responseMatches(match *model.ResponseMatch) bool {
+	if len(match.Statuses) > 0 && !slices.Contains(match.Statuses, x.response.Status) {
+		return false
+	}
+	if len(match.Types) == 0 {
+		return true
+	}
+
+	mediaType, _, _ := strings.Cut(x.response.Header.Get("Content-Type"), ";")
+	return slices.Contains(match.Types, strings.ToLower(strings.TrimSpace(mediaType)))
 }

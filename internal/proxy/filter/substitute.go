@@ -11,34 +11,38 @@ import (
 
 var defaultSubFilterTypes = []string{"text/html"}
 
-// substituteBody replaces texts in the response of a backend, as nginx's sub_filter does. A compressed one has none.
+// substituteBody replaces strings in a backend's response body, like nginx's sub_filter. It skips compressed responses.
 func substituteBody(x *exchange) {
 	if x.policy.Snippet == nil || x.policy.Snippet.SubFilter == nil {
 		return
 	}
 
-	sub := x.policy.Snippet.SubFilter
 	res := &x.response
-	wanted := model.CompressionOptions{Types: sub.Types, MinLength: 1}
-	if len(sub.Types) == 0 {
-		wanted.Types = defaultSubFilterTypes
-	}
-	if res.Body.Stream == nil || res.Tunnel != nil || res.Header.Get("Content-Encoding") != "" || isGRPC(res.Header) ||
-		!matchesTypeAndLength(&wanted, res) {
+	if res.Body.Stream == nil || res.Tunnel != nil || res.Header.Get("Content-Encoding") != "" || isGRPC(res.Header) {
 		return
 	}
 
-	pairs := x.expandSubstitutions(sub.Pairs)
+	subFilter := x.policy.Snippet.SubFilter
+	wanted := model.CompressionOptions{Types: subFilter.Types, MinLength: 1}
+	if len(subFilter.Types) == 0 {
+		wanted.Types = defaultSubFilterTypes
+	}
+	if !matchesTypeAndLength(&wanted, res) {
+		return
+	}
+
+	pairs := x.expandSubstitutions(subFilter.Pairs)
 	if len(pairs) == 0 {
 		return
 	}
 
 	res.Body.Length = message.UnknownLength
 	if x.in.Method != http.MethodHead {
-		res.Body.Stream = newSubFilterStream(res.Body.Stream, pairs, sub.Once == nil || *sub.Once)
+		once := subFilter.Once == nil || *subFilter.Once
+		res.Body.Stream = newSubFilterStream(res.Body.Stream, pairs, once)
 	}
 
-	if sub.LastModified != nil && *sub.LastModified {
+	if subFilter.LastModified != nil && *subFilter.LastModified {
 		weakenETag(&res.Header)
 	} else {
 		res.Header.Del("ETag")
@@ -46,110 +50,122 @@ func substituteBody(x *exchange) {
 	}
 }
 
-// substitution is a model.SubFilterPair for one response.
+// substitution is a model.SubFilterPair with its variables expanded.
 type substitution struct{ from, to string }
 
-func (x *exchange) expandSubstitutions(all []model.SubFilterPair) (pairs []substitution) {
-	var texts model.Expander // of its own, because the response is of use without these pairs
-	for _, p := range all {
-		from := texts.Expand(p.From, x.variableFunc)
-		to := texts.Expand(p.To, x.variableFunc)
-		if from != "" && len(from) <= model.MaxSubFilterLength && !texts.LimitExceeded() {
-			pairs = append(pairs, substitution{from, to})
+// expandSubstitutions expands the variables in the sub_filter pairs, and skips pairs that turn out empty or too long.
+func (x *exchange) expandSubstitutions(templates []model.SubFilterPair) []substitution {
+	// Use a separate Expander, so that exceeding its limit skips pairs and does not fail the whole response.
+	var expander model.Expander
+	var pairs []substitution
+	for _, template := range templates {
+		from := expander.Expand(template.From, x.variableFunc)
+		to := expander.Expand(template.To, x.variableFunc)
+		if from != "" && len(from) <= model.MaxSubFilterLength && !expander.LimitExceeded() {
+			pairs = append(pairs, substitution{from: from, to: to})
 		}
 	}
 	return pairs
 }
 
-// subFilterStream is a stream with other texts. It holds back only what may be the beginning of one.
+// subFilterStream replaces strings in a stream, ignoring ASCII case. It holds back only bytes that may be the start of
+// a match.
 type subFilterStream struct {
 	message.Stream
-	pairs       []substitution // that are still searched; of two at the same place, the first one counts
-	once        bool
-	isFirstByte [256]bool // the first bytes of the pairs, in lower case
+	pairs       []substitution // still searched for; if two match at the same position, the first wins
+	once        bool           // replace only the first match of each pair
+	isFirstByte [256]bool      // true for the first byte of each search string, in lower case
 
 	buffer  [16 * model.MaxSubFilterLength]byte
-	pending []byte // of the buffer, and not searched yet
-	output  string // for the reader; it may point into the buffer
-	readErr error  // follows the bytes in the buffer
+	pending []byte // the part of buffer that has not been searched yet
+	output  string // ready to be read; may point into buffer
+	readErr error  // returned after the buffered bytes
 }
 
 func newSubFilterStream(stream message.Stream, pairs []substitution, once bool) *subFilterStream {
 	s := &subFilterStream{Stream: stream, pairs: pairs, once: once}
-	for _, p := range pairs {
-		s.isFirstByte[lowerByte(p.from[0])] = true
+	for _, pair := range pairs {
+		s.isFirstByte[lowerByte(pair.from[0])] = true
 	}
 	return s
 }
 
 func (s *subFilterStream) Ready() bool { return s.fillOutput() || s.readErr != nil || s.Stream.Ready() }
 
-// Read asks the backend at most once, so that a writer can send what it has before the next wait.
-func (s *subFilterStream) Read(p []byte) (n int, err error) {
+// Read reads from the backend at most once per call, so that the caller can flush its data before blocking again.
+func (s *subFilterStream) Read(p []byte) (int, error) {
 	if !s.fillOutput() && s.readErr == nil {
-		held := copy(s.buffer[:], s.pending)
-		got, end := s.Stream.Read(s.buffer[held:])
-		s.pending = s.buffer[:held+got]
-		s.readErr = end
+		kept := copy(s.buffer[:], s.pending)
+		read, err := s.Stream.Read(s.buffer[kept:])
+		s.pending = s.buffer[:kept+read]
+		s.readErr = err
 	}
 
+	var n int
 	for s.fillOutput() {
 		if n == len(p) {
 			return n, nil
 		}
 		copied := copy(p[n:], s.output)
-		n = n + copied
+		n += copied
 		s.output = s.output[copied:]
 	}
 	return n, s.readErr
 }
 
-// fillOutput reports whether there is something for the reader, without more bytes from the backend.
+// fillOutput processes pending bytes until s.output is not empty. It returns false if that needs more input.
 func (s *subFilterStream) fillOutput() bool {
 	for s.output == "" {
-		at, pair := s.findMatch()
+		offset, pairIndex := s.findMatch()
 		switch {
-		case at > 0:
-			s.output = message.UnsafeString(s.pending[:at])
-			s.pending = s.pending[at:]
-		case pair < 0:
+		case offset > 0:
+			s.output = message.UnsafeString(s.pending[:offset])
+			s.pending = s.pending[offset:]
+		case pairIndex < 0:
 			return false
 		default:
-			s.output = s.pairs[pair].to
-			s.pending = s.pending[len(s.pairs[pair].from):]
+			s.output = s.pairs[pairIndex].to
+			s.pending = s.pending[len(s.pairs[pairIndex].from):]
 			if s.once {
-				s.pairs = slices.Delete(s.pairs, pair, pair+1)
+				s.pairs = slices.Delete(s.pairs, pairIndex, pairIndex+1)
 			}
 		}
 	}
 	return true
 }
 
-// findMatch returns how many bytes stay as they are, and the pair that follows them; -1 if only more bytes can tell.
-func (s *subFilterStream) findMatch() (at, pair int) {
-	for at, c := range s.pending {
+// findMatch returns the offset of the first match in s.pending and the index of its pair. If there is no complete match
+// yet, the index is -1, and the offset is the number of bytes that can be passed through unchanged.
+func (s *subFilterStream) findMatch() (offset, pairIndex int) {
+	for offset, c := range s.pending {
 		if !s.isFirstByte[lowerByte(c)] {
 			continue
 		}
 
-		for pair, p := range s.pairs {
-			same := 0
-			rest := s.pending[at:]
-			for same < min(len(rest), len(p.from)) && lowerByte(rest[same]) == lowerByte(p.from[same]) {
-				same++
+		remaining := s.pending[offset:]
+		for i, pair := range s.pairs {
+			matched := commonPrefixLen(remaining, pair.from)
+			if matched == len(pair.from) {
+				return offset, i
 			}
-			if same == len(p.from) {
-				return at, pair
-			}
-			if same == len(rest) && s.readErr == nil {
-				return at, -1
+			if matched == len(remaining) && s.readErr == nil {
+				return offset, -1 // the next read may complete this match
 			}
 		}
 	}
 	return len(s.pending), -1
 }
 
-// lowerByte knows only the letters of ASCII, as nginx does.
+// commonPrefixLen returns the number of leading bytes in which a and b are equal, ignoring ASCII case.
+func commonPrefixLen(a []byte, b string) int {
+	var n int
+	for n < min(len(a), len(b)) && lowerByte(a[n]) == lowerByte(b[n]) {
+		n++
+	}
+	return n
+}
+
+// lowerByte converts an ASCII letter to lower case. Like nginx, it leaves all other bytes unchanged.
 func lowerByte(c byte) byte {
 	if 'A' <= c && c <= 'Z' {
 		return c + 'a' - 'A'
@@ -157,11 +173,12 @@ func lowerByte(c byte) byte {
 	return c
 }
 
-// weakenETag says that the bytes of a response are others than those of the backend.
+// weakenETag marks the ETag as weak after the proxy has changed the response body. It deletes a malformed ETag.
 func weakenETag(h *message.Header) {
-	if tag := h.Get("ETag"); strings.HasPrefix(tag, `"`) {
-		h.Set("ETag", "W/"+tag)
-	} else if !strings.HasPrefix(tag, "W/") {
+	etag := h.Get("ETag")
+	if strings.HasPrefix(etag, `"`) {
+		h.Set("ETag", "W/"+etag)
+	} else if !strings.HasPrefix(etag, "W/") {
 		h.Del("ETag")
 	}
 }

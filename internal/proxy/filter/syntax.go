@@ -8,7 +8,7 @@ import (
 	"minato/internal/route/table"
 )
 
-// checkSyntax refuses requests that a backend could read otherwise, and brings the path into its normal form.
+// checkSyntax rejects requests that a backend could interpret differently from the proxy, and normalizes the path.
 func checkSyntax(x *exchange) bool {
 	if x.in.Method == http.MethodConnect || (x.in.Method == http.MethodTrace && x.gateway == nil) {
 		return x.reject(http.StatusMethodNotAllowed, "This method is not served.")
@@ -21,15 +21,16 @@ func checkSyntax(x *exchange) bool {
 	}
 
 	var err error
-	if x.path, err = parsePath(x.in.Path); err != nil {
+	x.path, err = parsePath(x.in.Path)
+	if err != nil {
 		return x.reject(http.StatusBadRequest,
 			"The path is ambiguous: NUL, unescaped backslashes and hidden steps to other folders are not served.")
 	}
 	return false
 }
 
-// isValidRequestLine checks the method, the query and the host as nginx does. HTTP/2 can send parts of which a backend would
-// read another request line.
+// isValidRequestLine validates the method, query and host as nginx does. HTTP/2 can carry values that would form a
+// different request line when they are forwarded to a backend.
 func isValidRequestLine(r *message.Request) bool {
 	for _, c := range []byte(r.Method) {
 		if (c < 'A' || c > 'Z') && c != '-' && c != '_' {
@@ -49,23 +50,26 @@ func isValidRequestLine(r *message.Request) bool {
 	return message.ValidHost(r.Host)
 }
 
-// singletonHeaders are the headers that nginx accepts only once. Of two passwords, a backend could take the one that was not
-// checked.
+// singletonHeaders are the request headers that nginx accepts only once. With two Authorization headers, for example, a
+// backend could use the one that was not checked.
 var singletonHeaders = message.NewNameSet("Authorization", "Content-Range", "Expect", "If-Match", "If-Modified-Since",
 	"If-None-Match", "If-Range", "If-Unmodified-Since", "Proxy-Authorization")
 
+// hasDuplicateSingleton reports whether one of the singletonHeaders appears more than once in h.
 func hasDuplicateSingleton(h message.Header) bool {
-	for i, f := range h {
-		if singletonHeaders.Has(f.Name) {
-			if _, again := h[i+1:].Lookup(f.Name); again {
-				return true
-			}
+	for i, field := range h {
+		if !singletonHeaders.Has(field.Name) {
+			continue
+		}
+		if _, repeated := h[i+1:].Lookup(field.Name); repeated {
+			return true
 		}
 	}
 	return false
 }
 
-// parsePath first adds the escapes that a client has left out, and changes no other.
+// parsePath parses a request path. It first percent-encodes the characters that the client should have encoded, and
+// leaves existing escapes unchanged.
 func parsePath(rawPath string) (table.Path, error) {
 	if table.NeedsEscaping(rawPath) {
 		if _, err := url.PathUnescape(rawPath); err != nil {

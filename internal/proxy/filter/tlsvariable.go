@@ -14,44 +14,52 @@ import (
 	"minato/internal/route/table"
 )
 
-// tlsVariable returns the value of the variable $ssl_NAME, as nginx defines it. All are empty without TLS.
+// tlsVariable returns the value of the nginx variable $ssl_NAME. All of these are empty on a connection without TLS.
 func (x *exchange) tlsVariable(name string) string {
 	session := x.in.Conn.Session
-	switch {
-	case session == nil:
+	if session == nil {
 		return ""
-	case name == "protocol":
+	}
+
+	switch name {
+	case "protocol":
 		return strings.Replace(tls.VersionName(session.Version), " ", "v", 1)
-	case name == "cipher":
+	case "cipher":
 		return cipherSuiteName(session.CipherSuite)
-	case name == "server_name": // a client can write any bytes there, such as the end of a header
+	case "server_name": // escaped, because a client can send any bytes as SNI, including line breaks
 		return table.EscapeArgument(x.in.Conn.ServerName, "")
-	case name == "session_reused" && session.Resumed:
-		return "r"
-	case name == "session_reused":
+	case "session_reused":
+		if session.Resumed {
+			return "r"
+		}
 		return "."
-	case x.certVerdict != nil:
+	}
+
+	if x.certVerdict != nil {
 		return x.clientCertVariable(name)
-	case name == "client_verify": // a certificate that was shown to another host counts for nothing
+	}
+	if name == "client_verify" { // a certificate that was presented to another host is ignored
 		return "NONE"
 	}
 	return ""
 }
 
+// cipherSuiteName returns OpenSSL's name for a cipher suite.
 func cipherSuiteName(id uint16) string {
 	for _, suite := range model.KnownCipherSuites {
 		if suite.ID == id {
 			return suite.Name
 		}
 	}
-	return tls.CipherSuiteName(id) // those of TLS 1.3 have the same names in OpenSSL
+	return tls.CipherSuiteName(id) // TLS 1.3 suites have the same names in Go and OpenSSL
 }
 
-// clientCertVariable is tlsVariable for a client that has shown a certificate to this host.
+// clientCertVariable returns $ssl_NAME for the certificate that the client presented to this host.
 func (x *exchange) clientCertVariable(name string) string {
 	const dateFormat = "Jan _2 15:04:05 2006 GMT"
 	cert := x.in.Conn.Session.PeerCertificates[0]
 	verdict := x.certVerdict
+
 	switch name {
 	case "client_verify":
 		if verdict.Failure != "" {
@@ -63,11 +71,11 @@ func (x *exchange) clientCertVariable(name string) string {
 	case "client_i_dn":
 		return verdict.Issuer
 	case "client_escaped_cert":
-		text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
-		return strings.ReplaceAll(url.QueryEscape(string(text)), "+", "%20")
-	case "client_cert": // nginx folds the lines, and a server reads a fold as a space
-		text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
-		return strings.Join(strings.Fields(string(text)), " ")
+		certPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
+		return strings.ReplaceAll(url.QueryEscape(string(certPEM)), "+", "%20")
+	case "client_cert": // nginx folds the lines, and servers read each fold as a space
+		certPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
+		return strings.Join(strings.Fields(string(certPEM)), " ")
 	case "client_serial":
 		return fmt.Sprintf("%02X", cert.SerialNumber.Bytes())
 	case "client_fingerprint":
@@ -77,7 +85,8 @@ func (x *exchange) clientCertVariable(name string) string {
 	case "client_v_end":
 		return cert.NotAfter.UTC().Format(dateFormat)
 	case "client_v_remain":
-		return strconv.Itoa(int(max(0, cert.NotAfter.Sub(x.startTime)/(24*time.Hour))))
+		daysLeft := cert.NotAfter.Sub(x.startTime) / (24 * time.Hour)
+		return strconv.Itoa(int(max(0, daysLeft)))
 	}
 	return ""
 }

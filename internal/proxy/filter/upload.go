@@ -10,31 +10,35 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// upload is a client's body on its way to a backend, with limits for its size and for silence. A Transport reads it
-// while the exchange goes on, and may still try to when that has ended.
+// upload wraps a client's request body to enforce a size limit and a read timeout. A Transport reads it concurrently
+// with the exchange, and may still try to read it after the exchange has ended.
 type upload struct {
-	message.Stream                   // of no use after stop
-	client         message.Responder // the same
+	message.Stream                   // must not be used after closeAndWait
+	client         message.Responder // must not be used after closeAndWait
 	readTimeout    time.Duration
-	maxSize        int64            // 0: none
-	mirrors        []*mirrorRequest // get what is read
+	maxSize        int64            // 0 means no limit
+	mirrors        []*mirrorRequest // receive a copy of everything that is read
 
-	mu          sync.Mutex // of all below; nobody waits for the client with it
-	bytesRead   int64      // of what was read
-	readErr     error      // io.EOF, or what was wrong with the body
+	mu          sync.Mutex // guards the fields below; never held while waiting for the client
+	bytesRead   int64
+	readErr     error // io.EOF, or the error that ended the body
 	reading     bool
 	closed      bool
 	activeReads sync.WaitGroup
 }
 
-// Ready is for message.Stream.
+func (x *exchange) newUpload(body message.Stream, readTimeout time.Duration, maxSize int64) *upload {
+	return &upload{Stream: body, client: x.responder, readTimeout: readTimeout, maxSize: maxSize}
+}
+
+// Ready implements message.Stream.
 func (u *upload) Ready() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.closed || u.readErr != nil || u.Stream.Ready()
 }
 
-// Trailer is for message.Stream.
+// Trailer implements message.Stream. Request trailers are not forwarded.
 func (u *upload) Trailer() message.Header { return nil }
 
 func (u *upload) Read(p []byte) (int, error) {
@@ -44,6 +48,7 @@ func (u *upload) Read(p []byte) (int, error) {
 	defer u.activeReads.Done()
 
 	n, err := u.Stream.Read(p)
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
@@ -54,37 +59,41 @@ func (u *upload) Read(p []byte) (int, error) {
 		err = errBodyTooLarge
 	}
 	if err == io.EOF {
-		_ = u.client.SetReadDeadline(time.Time{}) // the engine goes on reading the connection by its own times
+		_ = u.client.SetReadDeadline(time.Time{}) // the HTTP server keeps reading the connection with its own timeouts
 	}
-	if err == io.EOF || !u.closed { // otherwise Close has caused it
+	if err == io.EOF || !u.closed { // any other error after Close was caused by Close
 		u.readErr = err
 	}
 
-	for _, c := range u.mirrors {
-		c.appendBody(p[:n], err)
+	for _, mirror := range u.mirrors {
+		mirror.appendBody(p[:n], err)
 	}
 	return n, err
 }
 
+// beginRead sets the read deadline and registers a read in progress. It fails if the body has ended or is closed.
 func (u *upload) beginRead() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	switch {
-	case u.readErr != nil:
+
+	if u.readErr != nil {
 		return u.readErr
-	case u.closed:
+	}
+	if u.closed {
 		return net.ErrClosed
 	}
-	_ = u.client.SetReadDeadline(time.Now().Add(u.readTimeout)) // an error shows in Read
+
+	_ = u.client.SetReadDeadline(time.Now().Add(u.readTimeout)) // Read reports any error
 	u.reading = true
 	u.activeReads.Add(1)
 	return nil
 }
 
-// Close ends a Read that waits for the client, and lets no other begin.
+// Close interrupts a Read that is waiting for the client, and makes later reads fail.
 func (u *upload) Close() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	u.closed = true
 	if u.reading {
 		return u.client.SetReadDeadline(wire.ExpiredDeadline())
@@ -92,46 +101,54 @@ func (u *upload) Close() error {
 	return nil
 }
 
-// closeAndWait closes the body, and returns its size when nothing reads it.
+// closeAndWait closes the upload, waits for a running Read to return, and discards the mirror requests that were not
+// sent. It returns the number of bytes read.
 func (u *upload) closeAndWait() int64 {
-	_ = u.Close() // an error says that the connection is gone, which ends a Read too
+	_ = u.Close() // fails only if the connection is gone, which also interrupts Read
 	u.activeReads.Wait()
-	for _, c := range u.mirrors {
-		c.discard()
+
+	for _, mirror := range u.mirrors {
+		mirror.discard()
 	}
 	return u.bytesRead
 }
 
-// bodyError returns what was wrong with the body; nil if nothing is. It may be called on nil.
+// bodyError returns the error that occurred while reading the body, if any. It may be called on a nil upload.
 func (u *upload) bodyError() error {
 	if u == nil {
 		return nil
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	if u.readErr == io.EOF {
 		return nil
 	}
 	return u.readErr
 }
 
-// duplexResponse is the body of a response that has begun during an upload. A client that is being answered need not send
-// anything, as in a stream of gRPC.
+// duplexResponse wraps a response body that starts while the upload is still running. Reading it extends the upload's
+// read deadline, because a client that is receiving data need not send any, as in a gRPC stream.
 type duplexResponse struct {
 	message.Stream
 	upload     *upload
 	extendedAt time.Time
 }
 
-func (a *duplexResponse) Read(p []byte) (int, error) {
-	// With HTTP/2, each deadline costs a message to the connection's goroutine.
-	if u := a.upload; time.Since(a.extendedAt) > u.readTimeout/64 {
+func (d *duplexResponse) Read(p []byte) (int, error) {
+	// Extend the deadline only occasionally: with HTTP/2, each change costs a message to the connection's goroutine.
+	u := d.upload
+	extendInterval := u.readTimeout / 64
+	if time.Since(d.extendedAt) > extendInterval {
 		u.mu.Lock()
-		a.extendedAt = time.Now()
+		d.extendedAt = time.Now()
 		if u.reading && !u.closed {
-			_ = u.client.SetReadDeadline(a.extendedAt.Add(u.readTimeout + u.readTimeout/64)) // an error shows in upload.Read
+			deadline := d.extendedAt.Add(u.readTimeout + extendInterval)
+			_ = u.client.SetReadDeadline(deadline) // upload.Read reports any error
 		}
 		u.mu.Unlock()
 	}
-	return a.Stream.Read(p)
+
+	return d.Stream.Read(p)
 }

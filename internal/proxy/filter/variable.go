@@ -16,18 +16,20 @@ import (
 
 var errExpansionTooLong = errors.New("the values of variables are too long")
 
-// expandTemplate returns a text with the values for the request.
+// expandTemplate replaces the variables in t with their values for this request.
 func (x *exchange) expandTemplate(t model.Template) string {
 	return x.expander.Expand(t, x.variableFunc)
 }
 
-// checkExpansionLimit refuses a request for which some text could not be expanded.
+// checkExpansionLimit responds with 500 if the templates expanded for this request have exceeded the size limit.
 func checkExpansionLimit(x *exchange) bool {
-	return x.expander.LimitExceeded() &&
-		x.reject(http.StatusInternalServerError, "The variables in the rules for this address are too long.")
+	if x.expander.LimitExceeded() {
+		return x.reject(http.StatusInternalServerError, "The variables in the rules for this address are too long.")
+	}
+	return false
 }
 
-// variableValue returns the value of a variable for the request, as nginx defines it.
+// variableValue returns the value of an nginx variable for this request, or "" if the variable is unknown.
 func (x *exchange) variableValue(name string) string {
 	if x.rule != nil {
 		if value, ok := x.rule.SnippetResult.Variable(name); ok {
@@ -35,14 +37,14 @@ func (x *exchange) variableValue(name string) string {
 		}
 	}
 
-	r := x.in
+	req := x.in
 	switch name {
 	case "scheme", "pass_access_scheme":
 		return x.scheme
 	case "host":
-		return table.NormalizeHost(r.Host)
+		return table.NormalizeHost(req.Host)
 	case "http_host":
-		return r.Host
+		return req.Host
 	case "best_http_host":
 		return x.host
 	case "request_uri":
@@ -50,80 +52,83 @@ func (x *exchange) variableValue(name string) string {
 	case "escaped_request_uri":
 		return url.QueryEscape(x.requestURI())
 	case table.RawRequestURIVariable:
-		return r.Path + r.Query
+		return req.Path + req.Query
 	case "uri", "document_uri":
 		return x.path.Normalized
 	case "remote_addr", "binary_remote_addr":
 		return x.clientIP
 	case "request_method":
-		return r.Method
+		return req.Method
 	case "server_port", "pass_server_port", "pass_port":
 		return x.port
 	case "proxy_add_x_forwarded_for":
-		return strings.Join(append(slices.Collect(r.Header.Values("X-Forwarded-For")), x.clientIP), ", ")
+		hops := slices.Collect(req.Header.Values("X-Forwarded-For"))
+		return strings.Join(append(hops, x.clientIP), ", ")
 	case "req_id", "request_id":
 		return x.requestID()
 	case "remote_user":
-		user, _, _ := r.Header.BasicAuth()
+		user, _, _ := req.Header.BasicAuth()
 		return user
 	}
 
 	if value, ok := x.rule.Variable(name); ok {
 		return value
 	}
-
 	if x.gateway == nil {
-		if value, ok := table.QueryVariable(r.Query, name); ok {
+		if value, ok := table.QueryVariable(req.Query, name); ok {
 			return value
 		}
 	}
 
-	kind, rest, _ := strings.Cut(name, "_")
-	switch kind {
+	prefix, suffix, _ := strings.Cut(name, "_")
+	switch prefix {
 	case "http":
 		if x.gateway != nil {
-			return x.routeHeaderValue(rest)
+			return x.routeHeaderValue(suffix)
 		}
 		if x.nginxClass != nil {
 			return x.snippetVariable(table.AllValuesPrefix + name)
 		}
-		return r.Header.Get(strings.ReplaceAll(rest, "_", "-"))
+		return req.Header.Get(strings.ReplaceAll(suffix, "_", "-"))
 	case "arg":
-		return queryArgument(strings.TrimPrefix(r.Query, "?"), rest)
+		return queryArgument(strings.TrimPrefix(req.Query, "?"), suffix)
 	case "ssl":
-		return x.tlsVariable(rest)
+		return x.tlsVariable(suffix)
 	case "cookie":
-		return rawCookie(r.Header, rest)
+		return rawCookie(req.Header, suffix)
 	}
 
 	if len(name) > 1 || x.rule == nil {
 		return x.snippetVariable(name)
 	}
-	if groups := x.rule.CaptureGroups(x.path); int(name[0]-'0') < len(groups) {
-		return groups[name[0]-'0']
+
+	// A one-character name is the number of a capture group in the rule's path, as in $1.
+	groups := x.rule.CaptureGroups(x.path)
+	if n := int(name[0] - '0'); n < len(groups) {
+		return groups[n]
 	}
 	return ""
 }
 
-// snippetVariable has the variables that mostly snippets use. Other parts of the proxy add a case for a prefix of their own,
-// and an entry to knownVariables in package source/nginx.
+// snippetVariable returns the value of a less common variable, of the kind that mostly snippets use. A variable or
+// prefix that is added here also needs an entry in knownVariablePatterns in package source/nginx.
 func (x *exchange) snippetVariable(name string) string {
-	r := x.in
+	req := x.in
 	switch name {
 	case "https":
-		if r.Conn.TLS {
+		if req.Conn.TLS {
 			return "on"
 		}
 	case "server_name":
-		return table.NormalizeHost(r.Host)
+		return table.NormalizeHost(req.Host)
 	case "server_protocol":
-		return r.Protocol
+		return req.Protocol
 	case "request":
-		return r.Method + " " + x.requestURI() + " " + r.Protocol
+		return req.Method + " " + x.requestURI() + " " + req.Protocol
 	case "realip_remote_addr":
-		return r.Conn.PeerString
+		return req.Conn.PeerString
 	case "content_type", "content_length":
-		return r.Header.Get(dashReplacer.Replace(name))
+		return req.Header.Get(dashReplacer.Replace(name))
 	case "connection_upgrade":
 		if x.requestedUpgrade() != "" {
 			return "upgrade"
@@ -136,96 +141,106 @@ func (x *exchange) snippetVariable(name string) string {
 		return fmt.Sprintf("%03d", x.response.Status)
 	case "literal_dollar":
 		return "$"
-	}
-
-	var rest string
-	begins := func(prefix string) (ok bool) {
-		rest, ok = strings.CutPrefix(name, prefix)
-		return ok
-	}
-
-	switch {
-	case name == table.AllValuesPrefix+"http_cookie":
-		return r.Header.JoinWith("Cookie", "; ")
-	case begins(table.AllValuesPrefix + "http_"):
-		return x.joinHeaderValues(rest, ", ")
-	case begins("sent_http_"):
-		return x.response.Header.Join(dashReplacer.Replace(rest))
-	case name == "upstream_http_set_cookie": // a browser would read a list as one cookie with broken attributes
+	case table.AllValuesPrefix + "http_cookie":
+		return req.Header.JoinWith("Cookie", "; ")
+	case "upstream_http_set_cookie": // not joined, because a browser would read a list as one broken cookie
 		return x.authHeader.Get("Set-Cookie")
-	case begins("upstream_http_"): // of the server of auth-url
-		return x.authHeader.Join(dashReplacer.Replace(rest))
-	case begins("upstream_cookie_"):
-		for line := range x.authHeader.Values("Set-Cookie") {
-			if value, ok := strings.CutPrefix(line, rest+"="); ok {
-				value, _, _ = strings.Cut(value, ";")
-				return value
-			}
-		}
-	case begins(model.MapVariablePrefix) && x.nginxClass != nil:
+	}
+
+	if header, ok := strings.CutPrefix(name, table.AllValuesPrefix+"http_"); ok {
+		return x.joinHeaderValues(header, ", ")
+	}
+	if header, ok := strings.CutPrefix(name, "sent_http_"); ok {
+		return x.response.Header.Join(dashReplacer.Replace(header))
+	}
+	if header, ok := strings.CutPrefix(name, "upstream_http_"); ok { // here the upstream is the auth server
+		return x.authHeader.Join(dashReplacer.Replace(header))
+	}
+	if cookie, ok := strings.CutPrefix(name, "upstream_cookie_"); ok {
+		return x.authResponseCookie(cookie)
+	}
+	if strings.HasPrefix(name, model.MapVariablePrefix) && x.nginxClass != nil {
 		return x.nginxClass.Snippets.Maps[name].Value(&x.expander, x.variableFunc)
 	}
 	return ""
 }
 
-// pathEscapedVariable returns the value of a variable for the address of a redirect.
-func (x *exchange) pathEscapedVariable(name string) string {
-	if name == "uri" || len(name) == 1 { // a group of the path
-		return table.Escape(x.variableValue(name))
+// authResponseCookie returns the value of a cookie that the auth server has set, without its attributes.
+func (x *exchange) authResponseCookie(name string) string {
+	for line := range x.authHeader.Values("Set-Cookie") {
+		if value, ok := strings.CutPrefix(line, name+"="); ok {
+			value, _, _ = strings.Cut(value, ";")
+			return value
+		}
 	}
-	return x.variableValue(name)
+	return ""
 }
 
-// queryEscapedVariable returns the value of a variable for the query of an address.
+// isPathVariable reports whether a variable holds the decoded path or one of its capture groups.
+func isPathVariable(name string) bool { return name == "uri" || len(name) == 1 }
+
+// pathEscapedVariable returns the value of a variable for use in a redirect URL, before the query.
+func (x *exchange) pathEscapedVariable(name string) string {
+	value := x.variableValue(name)
+	if isPathVariable(name) {
+		return table.Escape(value)
+	}
+	return value
+}
+
+// queryEscapedVariable returns the value of a variable for use in the query of a URL.
 func (x *exchange) queryEscapedVariable(name string) string {
 	value := x.variableValue(name)
-	if name == "uri" || len(name) == 1 { // a part of the path
+	if isPathVariable(name) {
 		return table.EscapePathForQuery(value, x.in.Path)
 	}
-	return strings.ReplaceAll(value, " ", "%20") // a space would end the address
+	return strings.ReplaceAll(value, " ", "%20") // a space would end the URL
 }
 
-// expandRedirectURL returns the address of a redirect.
+// expandRedirectURL expands the template of a redirect URL, with different escaping for its path and its query.
 func (x *exchange) expandRedirectURL(t model.Template) string {
 	for i, part := range t {
 		if strings.Contains(part.Literal, "?") {
-			return x.expander.Expand(t[:i+1], x.pathEscapedVariable) + x.expander.Expand(t[i+1:], x.queryEscapedVariable)
+			beforeQuery := x.expander.Expand(t[:i+1], x.pathEscapedVariable)
+			return beforeQuery + x.expander.Expand(t[i+1:], x.queryEscapedVariable)
 		}
 	}
 	return x.expander.Expand(t, x.pathEscapedVariable)
 }
 
-// requestURI returns the path and the query as the backend gets them without a rewrite. nginx has them as the client wrote
-// them, but a server for authentication that is asked for "/public/../admin" must not answer for another path than
-// "/admin".
+// requestURI returns the normalized path and the query, as the backend receives them without a rewrite. nginx uses the
+// client's raw URI instead, but then an auth server could approve "/public/../admin" while the backend serves "/admin".
 func (x *exchange) requestURI() string { return x.path.Escaped + x.in.Query }
 
-// joinHeaderValues joins the values of the header that a variable names. If names may have "_", it stands for "-" too.
+// joinHeaderValues joins all values of the request header that $http_NAME refers to. If the class allows underscores in
+// header names, this includes headers that are spelled with "_" instead of "-".
 func (x *exchange) joinHeaderValues(name, separator string) string {
 	name = dashReplacer.Replace(name)
 	if x.nginxClass == nil || !x.nginxClass.TrustedProxies.AllowUnderscores {
 		return x.in.Header.JoinWith(name, separator)
 	}
-	var all []string
-	for _, f := range x.in.Header {
-		if len(f.Name) == len(name) && strings.EqualFold(strings.ReplaceAll(f.Name, "_", "-"), name) {
-			all = append(all, f.Value)
+
+	var values []string
+	for _, field := range x.in.Header {
+		if len(field.Name) == len(name) && strings.EqualFold(strings.ReplaceAll(field.Name, "_", "-"), name) {
+			values = append(values, field.Value)
 		}
 	}
-	return strings.Join(all, separator)
+	return strings.Join(values, separator)
 }
 
-// rawCookie reads a cookie as nginx does: its name in any case, and its value whatever characters it has.
+// rawCookie returns the value of a cookie as nginx does: the name is case-insensitive, and the value is not validated.
 func rawCookie(h message.Header, name string) string {
 	for pair := range strings.SplitSeq(h.JoinWith("Cookie", ";"), ";") {
-		if key, value, has := strings.Cut(pair, "="); has && strings.EqualFold(strings.Trim(key, " "), name) {
+		key, value, ok := strings.Cut(pair, "=")
+		if ok && strings.EqualFold(strings.Trim(key, " "), name) {
 			return strings.TrimLeft(value, " ")
 		}
 	}
 	return ""
 }
 
-// routeHeaderValue returns a header of the request as routes match it.
+// routeHeaderValue returns a request header as Gateway API routes match it, with repeated values joined by commas.
 func (x *exchange) routeHeaderValue(name string) string {
 	if strings.EqualFold(name, "Host") {
 		return x.in.Host
@@ -233,16 +248,19 @@ func (x *exchange) routeHeaderValue(name string) string {
 	return x.in.Header.JoinWith(name, ",")
 }
 
-// queryArgument returns the first argument of a query with a name, without escapes. A malformed escape stands for itself.
+// queryArgument returns the unescaped value of the first query parameter with the given name. A name or value with a
+// malformed escape is used as is.
 func queryArgument(query, name string) string {
-	unescape := func(text string) string {
-		if plain, err := url.QueryUnescape(text); err == nil {
-			return plain
+	unescape := func(escaped string) string {
+		if unescaped, err := url.QueryUnescape(escaped); err == nil {
+			return unescaped
 		}
-		return text
+		return escaped
 	}
-	for part := range strings.SplitSeq(query, "&") {
-		if key, value, _ := strings.Cut(part, "="); unescape(key) == name {
+
+	for param := range strings.SplitSeq(query, "&") {
+		key, value, _ := strings.Cut(param, "=")
+		if unescape(key) == name {
 			return unescape(value)
 		}
 	}
