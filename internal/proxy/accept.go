@@ -21,211 +21,230 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// acceptor takes the connections of clients, and gives each to an engine. There is one for the shared address, and one
-// for each target port of a Gateway or a class.
+// Values for the useTLS argument of functions that select a port.
+const (
+	plainPort = false
+	tlsPort   = true
+)
+
+// acceptor accepts client connections and hands each one to an HTTP server (see engineSet). There is one acceptor for
+// the shared Ingress address, and one for each target port of a Gateway or a class.
 type acceptor struct {
 	server      *Server
 	entry       *entryPoint
-	ports       route.Ports          // of the shared address
-	gateway     *message.GatewayPort // nil: it is for Ingresses
+	ports       route.Ports          // set only for the shared address
+	gateway     *message.GatewayPort // nil if the acceptor serves Ingresses
 	listeners   []net.Listener
 	errs        chan error
-	udpPorts    map[netip.AddrPort]*http3Port // of the listeners for TLS
-	cancelHTTP3 context.CancelFunc            // nil while they are not wanted
+	udpPorts    map[netip.AddrPort]*http3Port // one for each TLS listener
+	cancelHTTP3 context.CancelFunc            // nil while HTTP/3 is disabled
 
 	mu                sync.Mutex
 	enginesByTimeouts map[model.ClientTimeouts]*engineSet
-	engineWG          sync.WaitGroup // the engines
-	stopping          chan struct{}  // closed by stop, after it has set linger
+	engineWG          sync.WaitGroup // waits for the HTTP servers to shut down
+	stopping          chan struct{}  // closed by stop, after it has set lingerTimeout
 	lingerTimeout     time.Duration
 
-	connCtx     context.Context // of connections and their requests
+	connCtx     context.Context // ends all connections and their requests
 	cancelConns context.CancelFunc
-	setupCtx    context.Context // of connections that have no engine yet
+	setupCtx    context.Context // ends the connections that have not been handed to an HTTP server yet
 	cancelSetup context.CancelFunc
-	setupWG     sync.WaitGroup // these connections, and the listeners
-	connWG      sync.WaitGroup // the connections that do not belong to net/http
+	setupWG     sync.WaitGroup // waits for the accept loops and the connections in setup
+	connWG      sync.WaitGroup // waits for all connections except those served by net/http
 }
 
+// newAcceptor starts accepting connections on the listeners. The caller must call stop.
 func newAcceptor(ctx context.Context, s *Server, class string, gateway *message.GatewayPort,
-	plain, secure []net.Listener) *acceptor {
+	plainListeners, tlsListeners []net.Listener) *acceptor {
 	a := &acceptor{
 		server:            s,
-		listeners:         append(plain, secure...),
-		errs:              make(chan error, len(plain)+len(secure)),
+		listeners:         append(plainListeners, tlsListeners...),
+		errs:              make(chan error, len(plainListeners)+len(tlsListeners)),
 		entry:             s.entryPointFor(class),
 		gateway:           gateway,
+		udpPorts:          map[netip.AddrPort]*http3Port{},
 		enginesByTimeouts: map[model.ClientTimeouts]*engineSet{},
 		stopping:          make(chan struct{}),
 	}
-
 	a.connCtx, a.cancelConns = context.WithCancel(context.WithoutCancel(ctx))
 	a.setupCtx, a.cancelSetup = context.WithCancel(a.connCtx)
-	a.udpPorts = map[netip.AddrPort]*http3Port{}
-	for _, l := range secure {
-		at := wire.ToAddrPort(l.Addr())
-		a.udpPorts[at] = &http3Port{addr: at}
+
+	for _, listener := range tlsListeners {
+		addr := wire.ToAddrPort(listener.Addr())
+		a.udpPorts[addr] = &http3Port{addr: addr}
 	}
 
-	for i, l := range a.listeners {
-		a.setupWG.Go(func() { a.acceptLoop(l, i >= len(plain)) })
+	for i, listener := range a.listeners {
+		useTLS := i >= len(plainListeners)
+		a.setupWG.Go(func() { a.acceptLoop(listener, useTLS) })
 	}
 	return a
 }
 
-func (a *acceptor) acceptLoop(l net.Listener, secure bool) {
+// acceptLoop serves each new connection in its own goroutine, until the listener fails or is closed.
+func (a *acceptor) acceptLoop(listener net.Listener, useTLS bool) {
 	for {
-		c, err := l.Accept()
-		switch errno, _ := errors.AsType[syscall.Errno](err); {
-		case err == nil:
-			a.setupWG.Add(1)
-			var limited *connlimit.Slot
-			if tcp, ok := c.(*connlimit.TCPConn); ok {
-				limited = &tcp.Slot
-			}
-			limited.EndRequest(time.Now()) // as in nginx, it is idle until its first request
-			a.connWG.Go(func() { a.serveConn(a.server.countConn(c, a.proxyConfig(secure)), limited, secure) })
-		case errno.Temporary(): // such as too many open files
+		socket, err := listener.Accept()
+		if errno, _ := errors.AsType[syscall.Errno](err); errno.Temporary() { // such as too many open files
 			time.Sleep(10 * time.Millisecond)
-		default:
-			a.errs <- fmt.Errorf("accept connections at %s: %w", l.Addr(), err)
+			continue
+		}
+		if err != nil {
+			a.errs <- fmt.Errorf("accept connections at %s: %w", listener.Addr(), err)
 			return
 		}
+
+		a.setupWG.Add(1)
+		var slot *connlimit.Slot
+		if tcp, ok := socket.(*connlimit.TCPConn); ok {
+			slot = &tcp.Slot
+		}
+		slot.EndRequest(time.Now()) // as in nginx, a connection counts as idle until its first request
+
+		a.connWG.Go(func() {
+			counted := a.server.countConn(socket, a.proxyConfig(useTLS))
+			a.serveConn(counted, slot, useTLS)
+		})
 	}
 }
 
-// serveConn takes a connection through its layers, and gives it to an engine.
-func (a *acceptor) serveConn(socket net.Conn, limited *connlimit.Slot, secure bool) {
+// serveConn sets up a new connection, and then hands it to an HTTP server or passes it through to a backend.
+func (a *acceptor) serveConn(socket net.Conn, slot *connlimit.Slot, useTLS bool) {
 	closeSocket := func() { socket.Close() }
-	keep := context.AfterFunc(a.setupCtx, closeSocket)
-	c, err := a.setUpConn(socket, secure)
-	opened := func() {
-		a.setupWG.Done()
-		if c.engines != nil {
-			c.engines.pendingConns.Done()
-		}
-	}
-	if !keep() || err != nil {
+	stopSetupWatch := context.AfterFunc(a.setupCtx, closeSocket)
+	conn, err := a.setUpConn(socket, useTLS)
+	canceled := !stopSetupWatch()
+	if canceled || err != nil {
 		a.server.cfg.Log.Debug("ingress: connection closed", "client", socket.RemoteAddr(), "error", err)
 		socket.Close()
-		opened()
+		a.finishSetup(conn.engines)
 		return
 	}
 
-	c.meta.LimitSlot = limited
-	c.meta.HTTP2 = c.isHTTP2
-	if c.passthrough == nil && c.engines.netHTTP != nil {
-		c.engines.netHTTP.AddConn(c.Conn, c.meta, c.isHTTP2)
-		opened()
+	meta := conn.meta
+	meta.LimitSlot = slot
+	meta.HTTP2 = conn.isHTTP2
+	if conn.passthrough == nil && conn.engines.netHTTP != nil {
+		conn.engines.netHTTP.AddConn(conn.Conn, meta, conn.isHTTP2)
+		a.finishSetup(conn.engines)
 		return
 	}
 
-	opened()
+	a.finishSetup(conn.engines)
 	a.connWG.Add(1)
-	forget := context.AfterFunc(a.connCtx, closeSocket)
-	about := c.meta
-	ended := func() { forget(); socket.Close(); about.MarkClosed(); a.connWG.Done() }
+	stopConnWatch := context.AfterFunc(a.connCtx, closeSocket)
+	onClosed := func() {
+		stopConnWatch()
+		socket.Close()
+		meta.MarkClosed()
+		a.connWG.Done()
+	}
+
 	switch {
-	case c.passthrough != nil:
-		defer ended()
-		a.entry.chain.PassThrough(a.connCtx, c.Conn, c.meta, c.passthrough, c.tlsTerminated)
-	case c.isHTTP2:
-		c.engines.http2.Serve(c.Conn, c.meta, ended)
+	case conn.passthrough != nil:
+		defer onClosed()
+		a.entry.chain.PassThrough(a.connCtx, conn.Conn, meta, conn.passthrough, conn.tlsTerminated)
+	case conn.isHTTP2:
+		conn.engines.http2.Serve(conn.Conn, meta, onClosed)
 	default:
-		c.engines.http1.Serve(a.connCtx, c.Conn, c.meta, ended)
+		conn.engines.http1.Serve(a.connCtx, conn.Conn, meta, onClosed)
 	}
 }
 
-// clientConn is a connection whose protocol is known.
+// finishSetup records that a connection has left the setup phase. engines is nil if the setup failed early.
+func (a *acceptor) finishSetup(engines *engineSet) {
+	a.setupWG.Done()
+	if engines != nil {
+		engines.pendingConns.Done()
+	}
+}
+
+// clientConn is a client connection together with the results of its setup.
 type clientConn struct {
 	net.Conn
 	meta          *message.Conn
 	engines       *engineSet
 	isHTTP2       bool
-	passthrough   *table.Rule // nil unless a backend gets the whole connection
-	tlsTerminated bool        // the proxy has terminated TLS
+	passthrough   *table.Rule // set if the connection is forwarded to a backend as a raw stream
+	tlsTerminated bool
 }
 
-// setUpConn reads what comes before the first request: the PROXY protocol, and the handshake of TLS.
-func (a *acceptor) setUpConn(socket net.Conn, secure bool) (c clientConn, err error) {
+// setUpConn checks the peer's address, and handles everything that precedes the first request: the PROXY protocol
+// header, and the TLS handshake or the HTTP/2 preface. conn.engines may be set even if it returns an error.
+func (a *acceptor) setUpConn(socket net.Conn, useTLS bool) (conn clientConn, err error) {
 	cfg := &a.server.cfg
 	peer := wire.ToAddrPort(socket.RemoteAddr())
 	local := wire.ToAddrPort(socket.LocalAddr())
-	c.meta = &message.Conn{
+	conn.meta = &message.Conn{
 		Peer:       peer.Addr(),
 		PeerPort:   peer.Port(),
 		LocalPort:  local.Port(),
 		Gateway:    a.gateway,
 		SocketAddr: peer.Addr().WithZone(""),
 	}
-	if err := a.checkPeer(c.meta.SocketAddr, func() bool { return isDNATed(socket) }); err != nil {
-		return c, err
+	if err := a.checkPeer(conn.meta.SocketAddr, func() bool { return isDNATed(socket) }); err != nil {
+		return conn, err
 	}
 
-	if twin := a.udpPorts[local]; twin != nil {
-		c.meta.HasHTTP3 = &twin.listening
+	if udpPort := a.udpPorts[local]; udpPort != nil {
+		conn.meta.HasHTTP3 = &udpPort.listening
 	}
-	if c.Conn, err = wire.New(socket, cfg.Timeouts.ClientIO); err != nil {
-		return c, err
-	}
-
-	var settings model.ClientTimeouts
-	class := a.proxyConfig(secure)
-	if class != nil {
-		settings = class.ClientTimeouts
-	}
-
-	c.engines = a.enginesFor(settings)
-	if b, expected := a.server.proxyHeaderPolicyFor(c.meta.Peer, class); expected {
-		peer := c.meta.SocketAddr
-		b.trustedBy = func(now *model.ProxyConfig) bool {
-			b, expected := a.server.proxyHeaderPolicyFor(peer, now)
-			return expected && b.trusted
-		}
-		if c.Conn, err = b.readHeader(c.Conn, c.meta); err != nil {
-			if !secure && errors.Is(err, errProxyHeader) {
-				_, _ = io.WriteString(socket, "HTTP/1.0 400 Bad Request\r\n\r\nThis port expects the PROXY protocol.\n")
-			}
-			return c, err
-		}
-	}
-
-	c.meta.PeerString = c.meta.Peer.String()
-	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(settings.Header, cfg.Timeouts.ClientIO))); err != nil {
-		return c, err
-	}
-
-	if secure {
-		err = c.engines.tls.handshake(&c)
-	} else if !settings.DisableHTTP2 {
-		c.Conn, c.isHTTP2, err = sniffHTTP2(c.Conn)
-	}
-
+	conn.Conn, err = wire.New(socket, cfg.Timeouts.ClientIO)
 	if err != nil {
-		return c, err
+		return conn, err
 	}
-	return c, c.SetReadDeadline(time.Time{})
+
+	var timeouts model.ClientTimeouts
+	proxyConfig := a.proxyConfig(useTLS)
+	if proxyConfig != nil {
+		timeouts = proxyConfig.ClientTimeouts
+	}
+	conn.engines = a.enginesFor(timeouts)
+
+	if err := a.server.acceptProxyHeader(&conn, proxyConfig); err != nil {
+		if !useTLS && errors.Is(err, errProxyHeader) {
+			_, _ = io.WriteString(socket, "HTTP/1.0 400 Bad Request\r\n\r\nThis port expects the PROXY protocol.\n")
+		}
+		return conn, err
+	}
+	conn.meta.PeerString = conn.meta.Peer.String()
+
+	headerTimeout := cmp.Or(timeouts.Header, cfg.Timeouts.ClientIO)
+	if err := conn.SetReadDeadline(time.Now().Add(headerTimeout)); err != nil {
+		return conn, err
+	}
+	if useTLS {
+		err = conn.engines.tls.handshake(&conn)
+	} else if !timeouts.DisableHTTP2 {
+		conn.Conn, conn.isHTTP2, err = sniffHTTP2(conn.Conn)
+	}
+	if err != nil {
+		return conn, err
+	}
+	return conn, conn.SetReadDeadline(time.Time{})
 }
 
-// http2Preface begins connections that speak HTTP/2 without TLS (RFC 9113, section 3.4).
+// http2Preface is the first data that a client sends on an HTTP/2 connection (RFC 9113, section 3.4).
 const http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
-// sniffHTTP2 reads until it knows whether a connection begins with the preface. The result has these bytes again.
-func sniffHTTP2(c net.Conn) (_ net.Conn, http2 bool, err error) {
-	// many requests need no second read
-	seen := make([]byte, 256)
-	n := 0
-	for n < len(http2Preface) && strings.HasPrefix(http2Preface, string(seen[:n])) {
-		more, err := c.Read(seen[n:])
-		n += more
+// sniffHTTP2 reads from a plain-text connection until it is clear whether the client sends the HTTP/2 preface. The
+// returned connection replays the bytes that were read.
+func sniffHTTP2(c net.Conn) (_ net.Conn, isHTTP2 bool, err error) {
+	buf := make([]byte, 256) // large enough that many requests need no second read
+	var total int
+	for total < len(http2Preface) && strings.HasPrefix(http2Preface, string(buf[:total])) {
+		n, err := c.Read(buf[total:])
+		total += n
 		if err != nil {
 			return c, false, err
 		}
 	}
-	return wire.WithPrefix(c, seen[:n]), strings.HasPrefix(string(seen[:n]), http2Preface), nil
+
+	isHTTP2 = strings.HasPrefix(string(buf[:total]), http2Preface)
+	return wire.WithPrefix(c, buf[:total]), isHTTP2, nil
 }
 
-// listenErrors gives the reason why it no longer listens. A nil acceptor never fails.
+// listenErrors returns a channel that receives an error when a listener fails. For a nil acceptor it blocks forever.
 func (a *acceptor) listenErrors() <-chan error {
 	if a == nil {
 		return nil
@@ -233,23 +252,29 @@ func (a *acceptor) listenErrors() <-chan error {
 	return a.errs
 }
 
-// shutdownSetupTimeout is how long a client that has just connected may take for its first bytes when the proxy stops.
+// shutdownSetupTimeout is how long a newly connected client has to send its first bytes when the proxy shuts down.
 const shutdownSetupTimeout = 5 * time.Second
 
-// stop closes the listeners, gives requests and WebSockets the time grace, then ends them, and returns when nothing of
-// them is left. During linger, each response tells its client to open a new connection.
+// stop closes the listeners and waits for all connections to end. Requests and WebSockets that are still running after
+// the grace period are canceled. Idle connections stay open for the linger time, in which each response tells its
+// client to reconnect. stop does nothing on a nil acceptor.
 func (a *acceptor) stop(grace, linger time.Duration) {
 	if a == nil {
 		return
 	}
+
 	closeAll(a.listeners)
 	defer a.cancelConns()
-	defer time.AfterFunc(grace, a.cancelConns).Stop()
-	defer time.AfterFunc(shutdownSetupTimeout, a.cancelSetup).Stop()
+	graceTimer := time.AfterFunc(grace, a.cancelConns)
+	defer graceTimer.Stop()
+	setupTimer := time.AfterFunc(shutdownSetupTimeout, a.cancelSetup)
+	defer setupTimer.Stop()
+
 	a.lingerTimeout = linger
 	close(a.stopping)
 	a.stopHTTP3()
-	a.setupWG.Wait() // these connections may still start engines
+
+	a.setupWG.Wait() // first, because connections in setup may still start HTTP servers
 	a.engineWG.Wait()
 	a.connWG.Wait()
 }

@@ -9,32 +9,41 @@ import (
 	"minato/internal/route"
 )
 
-// Name is the component's name in reports of package apply.
+// Name returns the name under which package apply reports this component.
 func (s *Server) Name() string { return "ingress" }
 
-// Plan is what the proxy does now.
+// Plan returns the routing plan that requests currently use.
 func (s *Server) Plan() *route.Plan { return s.routes.Load().Plan }
 
 // BackendConns returns the open connections to backends.
 func (s *Server) BackendConns() *upstream.BackendConns { return &s.chain.Resolver.Dialer.Conns }
 
-// Withdraw stops sending requests to routes and backends that next does not have.
+// Withdraw stops sending requests to the routes and backends that are missing from next. It adds no new ones.
 func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
-	if err := ctx.Err(); err != nil || !next.Complete || !next.IngressesSynced {
+	if err := ctx.Err(); err != nil {
 		return err
 	}
+	if !next.Complete || !next.IngressesSynced {
+		return nil
+	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.latestSnapshot.Store(next)
 	s.latestPlan = s.latestPlan.Next(next)
 	s.activatePlan(s.Plan().Withdraw(s.latestPlan))
 	return nil
 }
 
-// Publish takes over next. Pools of held Services keep the backends that they have.
+// Publish starts serving the routes in next. The pools of Services for which held returns true keep their current
+// backends.
 func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
-	if err := ctx.Err(); err != nil || !next.Complete || !next.IngressesSynced {
+	if err := ctx.Err(); err != nil {
 		return err
+	}
+	if !next.Complete || !next.IngressesSynced {
+		return nil
 	}
 
 	s.mu.Lock()
@@ -45,11 +54,11 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	s.activatePlan(s.latestPlan.Hold(held, s.Plan()))
 	s.streams.Apply(s.latestPlan)
 	s.published.Store(true)
+
 	s.classPorts.changed.Notify()
-	if next.GatewayAPI.Synced { // a part of the routes would give wrong errors 404
+	if next.GatewayAPI.Synced { // with only some of the routes, valid requests would get 404
 		s.gatewayPorts.changed.Notify()
 	}
-
 	select {
 	case s.routesChanged <- struct{}{}:
 	default:
@@ -57,12 +66,13 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	return nil
 }
 
-// activatePlan makes a plan what requests see.
+// activatePlan switches new requests to plan, and releases the pools and state of routes that it no longer has.
 func (s *Server) activatePlan(plan *route.Plan) {
 	old := s.routes.Load()
-	pools, closeGone := old.Pools.Next(old.Plan, plan)
+	pools, closeRemovedPools := old.Pools.Next(old.Plan, plan)
 	s.routes.Store(&filter.Routes{Plan: plan, Pools: pools})
-	closeGone()
+	closeRemovedPools()
+
 	for _, source := range plan.DeletedSources(old.Plan) {
 		for _, chain := range s.allChains() {
 			chain.Forget(source)

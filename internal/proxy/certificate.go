@@ -14,12 +14,13 @@ import (
 	"time"
 )
 
-// LoadOrCreateCertificate is the self-signed one for names without a certificate. It is kept in file, so that an
-// exception in a browser outlives a restart. If the file is missing, expired, or damaged, as by a full disk, a new one
-// is made. Without a file, it is not kept.
+// LoadOrCreateCertificate returns the self-signed default certificate, for hosts without their own. It is stored in
+// file, so that a browser's security exception survives a restart. A new one is generated if the file is missing,
+// expired or corrupt, as after a full disk. If file is empty, nothing is stored.
 func LoadOrCreateCertificate(file string) (*tls.Certificate, error) {
-	if c, err := tls.LoadX509KeyPair(file, file); err == nil && time.Now().Before(c.Leaf.NotAfter) {
-		return &c, nil
+	stored, err := tls.LoadX509KeyPair(file, file)
+	if err == nil && time.Now().Before(stored.Leaf.NotAfter) {
+		return &stored, nil
 	}
 
 	data, err := generateSelfSignedCert(time.Now())
@@ -33,18 +34,19 @@ func LoadOrCreateCertificate(file string) (*tls.Certificate, error) {
 		}
 	}
 
-	c, err := tls.X509KeyPair(data, data)
-	return &c, err
+	cert, err := tls.X509KeyPair(data, data)
+	return &cert, err
 }
 
-// generateSelfSignedCert makes a certificate and its key as PEM.
+// generateSelfSignedCert returns a new self-signed certificate followed by its private key, PEM-encoded.
 func generateSelfSignedCert(now time.Time) ([]byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}
 
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))
+	maxSerial := new(big.Int).Lsh(big.NewInt(1), 120)
+	serial, err := rand.Int(rand.Reader, maxSerial)
 	if err != nil {
 		return nil, err
 	}
@@ -54,8 +56,8 @@ func generateSelfSignedCert(now time.Time) ([]byte, error) {
 		SerialNumber:          serial,
 		Subject:               pkix.Name{CommonName: name},
 		DNSNames:              []string{"ingress.local"},
-		NotBefore:             now.Add(-time.Hour),
-		NotAfter:              now.AddDate(10, 0, 0), // clocks differ
+		NotBefore:             now.Add(-time.Hour), // allow for clock skew
+		NotAfter:              now.AddDate(10, 0, 0),
 		KeyUsage:              x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		BasicConstraintsValid: true,
@@ -71,6 +73,7 @@ func generateSelfSignedCert(now time.Time) ([]byte, error) {
 		return nil, err
 	}
 
-	return append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
-		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})...), nil
+	certPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	keyPEM := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})
+	return append(certPEM, keyPEM...), nil
 }

@@ -12,24 +12,24 @@ import (
 	"minato/internal/route/table"
 )
 
-// entryPoint serves the requests at one address: the shared one, or that of a class. The filters and TLS of a class see only
-// its own hosts, so no header or server name can lead to those of another.
+// entryPoint is the filter chain and routes for one address: the shared Ingress address, or the dedicated address of an
+// IngressClass. A class's entry point sees only that class's hosts, so no Host header or SNI can reach another class.
 type entryPoint struct {
-	class  string // empty: the shared address, and the ports of Gateways
+	class  string // empty for the shared address and for Gateway ports
 	chain  *filter.Chain
 	routes func() *filter.Routes
 }
 
 func (e *entryPoint) plan() *route.Plan { return e.routes().Plan }
 
-// classEntryPoints has the fronts of the classes with their own addresses. Only a restart can bring other classes, so none
-// is ever removed.
+// classEntryPoints holds the entry points of the classes with a dedicated address. None is ever removed, because the
+// set of classes changes only with a restart.
 type classEntryPoints struct {
 	mu      sync.Mutex
 	entries []*entryPoint
 }
 
-// entryPointFor returns the front of a class, and makes it when it is first needed.
+// entryPointFor returns the entry point of a class, and creates it on first use. The class "" is the shared address.
 func (s *Server) entryPointFor(class string) *entryPoint {
 	if class == "" {
 		return &entryPoint{chain: s.chain, routes: s.routes.Load}
@@ -38,128 +38,152 @@ func (s *Server) entryPointFor(class string) *entryPoint {
 	s.classEntries.mu.Lock()
 	defer s.classEntries.mu.Unlock()
 
-	if at := slices.IndexFunc(s.classEntries.entries, func(f *entryPoint) bool { return f.class == class }); at >= 0 {
-		return s.classEntries.entries[at]
+	for _, entry := range s.classEntries.entries {
+		if entry.class == class {
+			return entry
+		}
 	}
 
-	f := &entryPoint{class: class, routes: s.classRoutesFunc(class)}
 	cfg := s.chain.Config
-	cfg.Routes = f.routes
+	cfg.Routes = s.classRoutesFunc(class)
 	cfg.Class = class
-	f.chain = filter.New(cfg)
-	s.classEntries.entries = append(s.classEntries.entries, f)
-	return f
+	entry := &entryPoint{class: class, chain: filter.New(cfg), routes: cfg.Routes}
+	s.classEntries.entries = append(s.classEntries.entries, entry)
+	return entry
 }
 
-// allChains returns the filters of all fronts.
+// allChains returns the filter chains of all entry points.
 func (s *Server) allChains() []*filter.Chain {
 	s.classEntries.mu.Lock()
 	defer s.classEntries.mu.Unlock()
+
 	chains := []*filter.Chain{s.chain}
-	for _, f := range s.classEntries.entries {
-		chains = append(chains, f.chain)
+	for _, entry := range s.classEntries.entries {
+		chains = append(chains, entry.chain)
 	}
 	return chains
 }
 
-// classRoutesFunc returns a function for the current routes of a class. It allocates only after they have changed.
+// classRoutesFunc returns a function that yields the current routes of one class. That function caches its result, and
+// allocates only after the routes have changed.
 func (s *Server) classRoutesFunc(class string) func() *filter.Routes {
-	type view struct {
+	type classView struct {
 		filter.Routes
-		of *filter.Routes
+		derivedFrom *filter.Routes
 	}
 
-	var last atomic.Pointer[view]
+	var cached atomic.Pointer[classView]
 	return func() *filter.Routes {
-		all := s.routes.Load()
-		v := last.Load()
-		if v == nil || v.of != all {
-			v = &view{*all, all}
-			v.Plan = all.Plan.ClassView(class)
-			last.Store(v)
+		current := s.routes.Load()
+		view := cached.Load()
+		if view == nil || view.derivedFrom != current {
+			view = &classView{Routes: *current, derivedFrom: current}
+			view.Plan = current.Plan.ClassView(class)
+			cached.Store(view)
 		}
-		return &v.Routes
+		return &view.Routes
 	}
 }
 
-// localListenAddr is for upstream.Resolver.
+// localListenAddr returns the address on which this proxy serves port 80 or 443 of a class, or the zero value if it is
+// not listening there. It is the callback for upstream.Resolver.LocalListenAddr.
 func (s *Server) localListenAddr(class string, port uint16) netip.AddrPort {
-	ports := s.state.Load().ports
-	at := map[uint16]uint16{route.DefaultPorts.HTTP: ports.HTTP, route.DefaultPorts.HTTPS: ports.HTTPS}[port]
-	listening := at != 0
 	if class != "" {
-		at = s.latestSnapshot.Load().ClassTargetPort(class, port)
-		listening, _ = s.ListensOnTargetPort(at)
+		targetPort := s.latestSnapshot.Load().ClassTargetPort(class, port)
+		if listening, _ := s.ListensOnTargetPort(targetPort); !listening {
+			return netip.AddrPort{}
+		}
+		return netip.AddrPortFrom(s.cfg.Addrs[0], targetPort)
 	}
-	if !listening {
+
+	var listenPort uint16
+	switch port {
+	case route.DefaultPorts.HTTP:
+		listenPort = s.state.Load().ports.HTTP
+	case route.DefaultPorts.HTTPS:
+		listenPort = s.state.Load().ports.HTTPS
+	}
+	if listenPort == 0 {
 		return netip.AddrPort{}
 	}
-	return netip.AddrPortFrom(s.cfg.Addrs[0], at)
+	return netip.AddrPortFrom(s.cfg.Addrs[0], listenPort)
 }
 
-// isProxyAddr is for upstream.Resolver.
-func (s *Server) isProxyAddr(class string, at netip.AddrPort) bool {
-	now := s.latestSnapshot.Load()
-	front := model.ClassService(class)
+// isProxyAddr reports whether clients reach the proxies of a class at addr, either on a node or through a Service. It
+// is the callback for upstream.Resolver.IsProxyAddr.
+func (s *Server) isProxyAddr(class string, addr netip.AddrPort) bool {
+	snapshot := s.latestSnapshot.Load()
+	service := model.ClassService(class)
 	if pod := s.cfg.Pod; pod != nil {
-		front = pod.ProxyService
-		if pod.SourceRangesService == front && hasEndpointOnNode(now, front, at.Addr()) { // by its host ports
+		service = pod.ProxyService
+		usesHostPorts := pod.SourceRangesService == service
+		if usesHostPorts && hasEndpointOnNode(snapshot, service, addr.Addr()) {
 			return true
 		}
-	} else if s.localListenAddr(class, at.Port()).Port() == at.Port() && s.Plan().IsNodeAddr(at.Addr()) {
+	} else {
+		local := s.localListenAddr(class, addr.Port())
+		if local.Port() == addr.Port() && s.Plan().IsNodeAddr(addr.Addr()) {
+			return true
+		}
+	}
+
+	if hasFrontend(snapshot.Service(service), addr) {
 		return true
 	}
-
-	has := func(name model.ServiceName) bool {
-		svc := now.Service(name)
-		return svc != nil && slices.ContainsFunc(svc.Frontends, func(f model.Frontend) bool { return f.Addr == at })
-	}
-
-	return has(front) || slices.ContainsFunc(now.TakenOverConfigs, func(c *model.ProxyConfig) bool {
-		return c.IsServedAt(class) && has(c.PublishService())
+	return slices.ContainsFunc(snapshot.TakenOverConfigs, func(cfg *model.ProxyConfig) bool {
+		return cfg.IsServedAt(class) && hasFrontend(snapshot.Service(cfg.PublishService()), addr)
 	})
 }
 
-// hasEndpointOnNode reports whether a Service has an endpoint on the node with an address.
-func hasEndpointOnNode(s *model.Snapshot, name model.ServiceName, node netip.Addr) bool {
-	if svc := s.Service(name); svc != nil {
-		for b := range svc.AllBackends() {
-			if n := s.NodeByName(b.NodeName); n != nil && slices.Contains(n.Addrs, node) {
-				return true
-			}
+// hasFrontend reports whether svc, which may be nil, is reachable at addr.
+func hasFrontend(svc *model.Service, addr netip.AddrPort) bool {
+	return svc != nil && slices.ContainsFunc(svc.Frontends, func(f model.Frontend) bool { return f.Addr == addr })
+}
+
+// hasEndpointOnNode reports whether a Service has an endpoint on the node that has the given address.
+func hasEndpointOnNode(snapshot *model.Snapshot, name model.ServiceName, nodeAddr netip.Addr) bool {
+	svc := snapshot.Service(name)
+	if svc == nil {
+		return false
+	}
+
+	for backend := range svc.AllBackends() {
+		node := snapshot.NodeByName(backend.NodeName)
+		if node != nil && slices.Contains(node.Addrs, nodeAddr) {
+			return true
 		}
 	}
 	return false
 }
 
-// diffClassPorts calls follow for the target ports that classes have in one of two plans.
-func diffClassPorts(last, plan *route.Plan, follow func(uint16, *portOwner)) {
-	uses := map[uint16]*portOwner{}
-	for _, p := range []*route.Plan{last, plan} {
-		for _, class := range p.Classes() {
-			at := p.TargetPorts(class)
-			if at == (route.Ports{}) {
-				continue
-			}
-			uses[at.HTTP], uses[at.HTTPS] = nil, nil
-			if p == plan {
-				uses[at.HTTP], uses[at.HTTPS] = &portOwner{class: class}, &portOwner{class: class, useTLS: true}
-			}
+// diffClassPorts is the portDiffFunc for classes. It reports every target port that a class has in either plan.
+func diffClassPorts(old, next *route.Plan, update func(uint16, *portOwner)) {
+	owners := map[uint16]*portOwner{}
+	for _, class := range old.Classes() {
+		if ports := old.TargetPorts(class); ports != (route.Ports{}) {
+			owners[ports.HTTP] = nil
+			owners[ports.HTTPS] = nil
+		}
+	}
+	for _, class := range next.Classes() {
+		if ports := next.TargetPorts(class); ports != (route.Ports{}) {
+			owners[ports.HTTP] = &portOwner{class: class}
+			owners[ports.HTTPS] = &portOwner{class: class, useTLS: true}
 		}
 	}
 
-	for number, use := range uses {
-		follow(number, use)
+	for number, owner := range owners {
+		update(number, owner)
 	}
 }
 
-// diffGatewayPorts calls follow for the target ports of Gateways that differ between two plans.
-func diffGatewayPorts(last, plan *route.Plan, follow func(uint16, *portOwner)) {
-	plan.PortChanges(last, func(number uint16, p *table.Port) {
-		if p == nil || !model.IsGatewayTargetPort(int(number)) {
-			follow(number, nil)
+// diffGatewayPorts is the portDiffFunc for Gateways. It reports the ports that differ between the two plans.
+func diffGatewayPorts(old, next *route.Plan, update func(uint16, *portOwner)) {
+	next.PortChanges(old, func(number uint16, port *table.Port) {
+		if port == nil || !model.IsGatewayTargetPort(int(number)) {
+			update(number, nil)
 		} else {
-			follow(number, gatewayPortOwner(p))
+			update(number, gatewayPortOwner(port))
 		}
 	})
 }

@@ -21,17 +21,18 @@ import (
 	"minato/internal/sys/version"
 )
 
-// collector has minato's own metrics, and those with the names of ingress-nginx for the classes that ask for them. It
-// describes only the former, because the labels of the latter depend on the flags of each class.
+// collector exports minato's own metrics, and ingress-nginx-compatible metrics for the classes that enable them. It
+// describes only minato's metrics, because the labels of the others depend on the flags of each class.
 type collector struct {
 	*record.Metrics
 	server *Server
 
 	mu            sync.Mutex
-	configByClass map[string]configVersion // by class
+	configByClass map[string]configVersion
 }
 
-// configVersion stands for the reloads of nginx. Only scrapes look for a change, so that changes themselves cost nothing.
+// configVersion tracks the configuration changes of a class, which are exported as nginx reloads. Changes are detected
+// only during a scrape, so that applying them costs nothing extra.
 type configVersion struct {
 	hash, changes uint32
 	changedAt     time.Time
@@ -41,34 +42,35 @@ func newCollector(s *Server) *collector {
 	return &collector{Metrics: s.chain.Metrics, server: s, configByClass: map[string]configVersion{}}
 }
 
-// Collect is for prometheus.Collector.
+// Collect implements prometheus.Collector.
 func (c *collector) Collect(out chan<- prometheus.Metric) {
 	c.Metrics.Collect(out)
+
 	snapshot := c.server.latestSnapshot.Load()
-	taken := map[string]bool{}
+	usedControllers := map[string]bool{}
 	for _, class := range snapshot.TakenOverConfigs {
 		if !class.Flags.Metrics.Enabled {
 			continue
 		}
 
 		controller := cmp.Or(class.Flags.ControllerClass, "k8s.io/ingress-nginx")
-		if taken[controller] { // equal series would spoil the scrape
+		if usedControllers[controller] { // duplicate series would fail the whole scrape
 			controller += "/" + class.Class
 		}
+		usedControllers[controller] = true
 
-		taken[controller] = true
-		s := classScrape{collector: c, class: class, snapshot: snapshot, plan: c.server.Plan()}
+		scrape := classScrape{collector: c, class: class, snapshot: snapshot, plan: c.server.Plan()}
 		if class.Placement == model.AtDedicatedAddress {
-			s.plan = s.plan.ClassView(class.Class)
+			scrape.plan = scrape.plan.ClassView(class.Class)
 		}
 
-		hostname, _ := os.Hostname() // without one, the label is empty
-		collectWithLabels(out, s.collectController, prometheus.Labels{
+		hostname, _ := os.Hostname() // on error, the label is empty
+		collectWithLabels(out, scrape.collectController, prometheus.Labels{
 			"controller_class":     controller,
 			"controller_namespace": cmp.Or(os.Getenv("POD_NAMESPACE"), "default"),
 			"controller_pod":       cmp.Or(os.Getenv("POD_NAME"), hostname),
 		})
-		collectWithLabels(out, s.collectCertificates, prometheus.Labels{"class": controller})
+		collectWithLabels(out, scrape.collectCertificates, prometheus.Labels{"class": controller})
 	}
 }
 
@@ -76,7 +78,7 @@ func collectWithLabels(out chan<- prometheus.Metric, collect prometheus.Collecto
 	prometheus.WrapCollectorWith(labels, collect).Collect(out)
 }
 
-// classScrape reads the metrics of one class once.
+// classScrape collects the metrics of one class during one scrape.
 type classScrape struct {
 	*collector
 	class    *model.ProxyConfig
@@ -84,27 +86,34 @@ type classScrape struct {
 	plan     *route.Plan
 }
 
-// sendMetric sends a metric. labels has names and values in turns.
-func sendMetric(out chan<- prometheus.Metric, kind prometheus.ValueType, name, help string, value float64, labels ...string) {
-	pairs := prometheus.Labels{}
-	for n := 0; n < len(labels); n += 2 {
-		pairs[labels[n]] = labels[n+1]
+// sendMetric sends one metric, with the ingress-nginx prefix added to its name. labelPairs alternates names and values.
+func sendMetric(out chan<- prometheus.Metric, valueType prometheus.ValueType, name, help string, value float64,
+	labelPairs ...string) {
+	labels := prometheus.Labels{}
+	for i := 0; i < len(labelPairs); i += 2 {
+		labels[labelPairs[i]] = labelPairs[i+1]
 	}
-	// A certificate may have a name that is no UTF-8, and must not spoil the other series.
-	if m, err := prometheus.NewConstMetric(prometheus.NewDesc(record.NginxMetricPrefix+name, help, nil, pairs), kind,
-		value); err == nil {
-		out <- m
+
+	desc := prometheus.NewDesc(record.NginxMetricPrefix+name, help, nil, labels)
+	metric, err := prometheus.NewConstMetric(desc, valueType, value)
+	if err != nil {
+		return // a name in a certificate may be invalid UTF-8, which must not break the other series
 	}
+	out <- metric
 }
 
+// collectController sends the request, connection, process and configuration metrics of the class.
 func (s classScrape) collectController(out chan<- prometheus.Metric) {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
-	counted := s.Classes.Get(s.class)
-	counted.Collect(out)
-	sendMetric(out, counter, "nginx_process_requests_total", "Requests that have ended.", float64(counted.Requests.Load()))
-	if s.plan.Port(route.IngressPort(false)).Controller.IsTakenOver() { // else connections belong to no class
-		closed := counted.Closed.Load() // first, so that the difference is never negative
-		accepted := counted.Accepted.Load()
+
+	stats := s.Classes.Get(s.class)
+	stats.Collect(out)
+	sendMetric(out, counter, "nginx_process_requests_total", "Requests that have ended.", float64(stats.Requests.Load()))
+
+	// Connections are attributed to a class only if it owns the port.
+	if s.plan.Port(route.IngressPort(plainPort)).Controller.IsTakenOver() {
+		closed := stats.Closed.Load() // load this first, so that the difference is never negative
+		accepted := stats.Accepted.Load()
 		sendMetric(out, gauge, "nginx_process_connections", "Open connections of clients.", float64(accepted-closed),
 			"state", "active")
 		for _, state := range []string{"accepted", "handled"} {
@@ -113,27 +122,29 @@ func (s classScrape) collectController(out chan<- prometheus.Metric) {
 		}
 	}
 
-	collectors.NewProcessCollector(collectors.ProcessCollectorOpts{Namespace: record.NginxMetricPrefix + "nginx"}).Collect(
-		out)
+	processOpts := collectors.ProcessCollectorOpts{Namespace: record.NginxMetricPrefix + "nginx"}
+	collectors.NewProcessCollector(processOpts).Collect(out)
 	sendMetric(out, gauge, "build_info", "The release of minato.", 1, "release", version.Release, "repository", "minato")
 
-	now := s.currentConfigVersion()
-	sendMetric(out, gauge, "config_hash", "Checksum of the rules and annotations of the class.", float64(now.hash))
-	sendMetric(out, counter, "success", "Scrapes that have found a new config_hash.", float64(now.changes))
-	sendMetric(out, gauge, "config_last_reload_successful_timestamp_seconds", "When a scrape first found this config_hash.",
-		float64(now.changedAt.Unix()))
+	config := s.currentConfigVersion()
+	sendMetric(out, gauge, "config_hash", "Checksum of the rules and annotations of the class.", float64(config.hash))
+	sendMetric(out, counter, "success", "Scrapes that have found a new config_hash.", float64(config.changes))
+	sendMetric(out, gauge, "config_last_reload_successful_timestamp_seconds",
+		"When a scrape first found this config_hash.", float64(config.changedAt.Unix()))
 	sendMetric(out, gauge, "config_last_reload_successful", "0 while the proxy cannot listen; minato reloads nothing.",
 		boolToFloat(s.server.state.Load().problem == ""))
-	for name, lacks := range s.orphanStatuses() {
-		for kind, orphan := range map[string]bool{"no-service": lacks.noService, "no-endpoint": lacks.noEndpoint} {
+
+	for name, status := range s.orphanStatuses() {
+		orphanByType := map[string]bool{"no-service": status.noService, "no-endpoint": status.noEndpoint}
+		for orphanType, isOrphan := range orphanByType {
 			sendMetric(out, gauge, "orphan_ingress", "1 if a backend of the Ingress has no Service, or no ready endpoint.",
-				boolToFloat(orphan), "namespace", name.Namespace, "ingress", name.Name, "type", kind)
+				boolToFloat(isOrphan), "namespace", name.Namespace, "ingress", name.Name, "type", orphanType)
 		}
 	}
 }
 
-func boolToFloat(yes bool) float64 {
-	if yes {
+func boolToFloat(b bool) float64 {
+	if b {
 		return 1
 	}
 	return 0
@@ -141,103 +152,134 @@ func boolToFloat(yes bool) float64 {
 
 // classRules iterates over the rules of the class.
 func (s classScrape) classRules(yield func(*table.Rule) bool) {
-	for _, h := range s.plan.Hosts() {
-		for _, r := range h.AllRules() {
-			if s.isSameClass(r.Controller) && !yield(r) {
+	for _, host := range s.plan.Hosts() {
+		for _, rule := range host.AllRules() {
+			if s.isSameClass(rule.Controller) && !yield(rule) {
 				return
 			}
 		}
 	}
 }
 
-func (s classScrape) isSameClass(c *model.ProxyConfig) bool {
-	return c != nil && c.Class == s.class.Class
+func (s classScrape) isSameClass(cfg *model.ProxyConfig) bool {
+	return cfg != nil && cfg.Class == s.class.Class
 }
 
+// currentConfigVersion hashes the rules and annotations of the class, and counts a change if the hash differs from that
+// of the previous scrape.
 func (s classScrape) currentConfigVersion() configVersion {
 	hash := crc32.NewIEEE()
-	for r := range s.classRules {
-		fmt.Fprintln(hash, r.Host, r)
+	for rule := range s.classRules {
+		fmt.Fprintln(hash, rule.Host, rule)
 	}
-
-	for i := range s.snapshot.Ingresses() {
-		if s.isSameClass(i.TakenOverConfig) && i.Raw != nil {
-			fmt.Fprintln(hash, i.Name, i.Raw.Annotations)
+	for ingress := range s.snapshot.Ingresses() {
+		if s.isSameClass(ingress.TakenOverConfig) && ingress.Raw != nil {
+			fmt.Fprintln(hash, ingress.Name, ingress.Raw.Annotations)
 		}
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if last, known := s.configByClass[s.class.Class]; !known || last.hash != hash.Sum32() {
-		s.configByClass[s.class.Class] = configVersion{hash: hash.Sum32(), changes: last.changes + 1, changedAt: time.Now()}
+	config, ok := s.configByClass[s.class.Class]
+	if !ok || config.hash != hash.Sum32() {
+		config = configVersion{hash: hash.Sum32(), changes: config.changes + 1, changedAt: time.Now()}
+		s.configByClass[s.class.Class] = config
 	}
-	return s.configByClass[s.class.Class]
+	return config
 }
 
+// orphanStatus records whether any backend of an Ingress lacks its Service, or has no ready endpoint.
 type orphanStatus struct{ noService, noEndpoint bool }
 
 func (s classScrape) orphanStatuses() map[model.IngressName]orphanStatus {
-	all := map[model.IngressName]orphanStatus{}
-	for r := range s.classRules {
-		for _, b := range r.Backends {
-			if b.Source.Name == "" {
+	statuses := map[model.IngressName]orphanStatus{}
+	for rule := range s.classRules {
+		for _, backend := range rule.Backends {
+			if backend.Source.Name == "" {
 				continue
 			}
-			lacks, service, pool := all[b.Source.ObjectName], s.snapshot.Service(b.Pool.Service), s.plan.Pool(b.Pool)
-			lacks.noService = lacks.noService || service == nil
-			lacks.noEndpoint = lacks.noEndpoint || (service != nil && service.ExternalName == "" &&
-				(pool == nil || len(pool.Backends) == 0))
-			all[b.Source.ObjectName] = lacks
+
+			status := statuses[backend.Source.ObjectName]
+			svc := s.snapshot.Service(backend.Pool.Service)
+			pool := s.plan.Pool(backend.Pool)
+			switch {
+			case svc == nil:
+				status.noService = true
+			case svc.ExternalName == "" && (pool == nil || len(pool.Backends) == 0):
+				status.noEndpoint = true
+			}
+			statuses[backend.Source.ObjectName] = status
 		}
 	}
-	return all
+	return statuses
 }
 
-// collectCertificates reports the certificate that each host with TLS shows, and the default one as the host "_".
+// collectCertificates sends the metrics for the certificate of each TLS host. The default certificate has the host "_".
 func (s classScrape) collectCertificates(out chan<- prometheus.Metric) {
-	byDefault := s.class.Flags.DefaultCertificate
-	sendCertificateMetrics(out, "_", byDefault, s.class.DefaultCertificate)
-	for _, h := range s.plan.Hosts() {
-		if h.TLS == nil || h.Name == "" || h.Passthrough != nil {
+	defaultSecret := s.class.Flags.DefaultCertificate
+	defaultCert := s.class.DefaultCertificate
+	sendCertificateMetrics(out, "_", defaultSecret, defaultCert)
+
+	for _, host := range s.plan.Hosts() {
+		if host.TLS == nil || host.Name == "" || host.Passthrough != nil {
 			continue
 		}
-		if i := s.snapshot.Ingress(h.TLS.Source.ObjectName); i != nil && s.isSameClass(i.TakenOverConfig) {
-			secret, _ := model.ParseObjectName(h.TLS.Secret) // zero if none is named
-			if h.TLS.Certificate == nil || h.TLS.Certificate == s.class.DefaultCertificate {
-				secret = byDefault
-			}
-			sendCertificateMetrics(out, h.Name, secret, cmp.Or(h.TLS.Certificate, s.class.DefaultCertificate))
+		ingress := s.snapshot.Ingress(host.TLS.Source.ObjectName)
+		if ingress == nil || !s.isSameClass(ingress.TakenOverConfig) {
+			continue
 		}
+
+		secret, _ := model.ParseObjectName(host.TLS.Secret) // zero if the Ingress names no Secret
+		cert := cmp.Or(host.TLS.Certificate, defaultCert)
+		if cert == defaultCert {
+			secret = defaultSecret
+		}
+		sendCertificateMetrics(out, host.Name, secret, cert)
 	}
 }
 
-func sendCertificateMetrics(out chan<- prometheus.Metric, host string, secret model.ObjectName, c *model.Certificate) {
-	if c == nil {
+func sendCertificateMetrics(out chan<- prometheus.Metric, host string, secret model.ObjectName,
+	cert *model.Certificate) {
+	if cert == nil {
+		return
+	}
+	leaf, err := x509.ParseCertificate(cert.Chain[0])
+	if err != nil { // not expected, because package source has already parsed it
 		return
 	}
 
-	leaf, err := x509.ParseCertificate(c.Chain[0])
-	if err != nil { // package source has read it before
-		return
+	labels := []string{
+		"host", host,
+		"namespace", secret.Namespace,
+		"secret_name", secret.Name,
+		"identifier", leaf.Issuer.SerialNumber + "-" + leaf.SerialNumber.String(),
 	}
+	sendMetric(out, prometheus.GaugeValue, "ssl_expire_time_seconds",
+		"When the certificate of a host expires, as Unix time.", float64(leaf.NotAfter.Unix()), labels...)
 
-	labels := []string{"host", host, "namespace", secret.Namespace, "secret_name", secret.Name,
-		"identifier", leaf.Issuer.SerialNumber + "-" + leaf.SerialNumber.String()}
-	sendMetric(out, prometheus.GaugeValue, "ssl_expire_time_seconds", "When the certificate of a host expires, as Unix time.",
-		float64(leaf.NotAfter.Unix()), labels...)
-	sendMetric(out, prometheus.GaugeValue, "ssl_certificate_info", "The certificate of a host.", 1, append(labels,
-		"issuer_common_name", leaf.Issuer.CommonName, "issuer_organization", append(leaf.Issuer.Organization, "")[0],
-		"serial_number", leaf.SerialNumber.String(), "public_key_algorithm", leaf.PublicKeyAlgorithm.String())...)
+	var organization string
+	if len(leaf.Issuer.Organization) > 0 {
+		organization = leaf.Issuer.Organization[0]
+	}
+	labels = append(labels,
+		"issuer_common_name", leaf.Issuer.CommonName,
+		"issuer_organization", organization,
+		"serial_number", leaf.SerialNumber.String(),
+		"public_key_algorithm", leaf.PublicKeyAlgorithm.String(),
+	)
+	sendMetric(out, prometheus.GaugeValue, "ssl_certificate_info", "The certificate of a host.", 1, labels...)
 }
 
-// countConn returns a socket that counts as a connection of a class until it is closed. The class may be nil.
-func (s *Server) countConn(socket net.Conn, class *model.ProxyConfig) net.Conn {
-	tcp, is := socket.(connlimit.Socket)
-	if class == nil || !class.Flags.Metrics.Enabled || !is {
-		return socket
+// countConn counts a new connection in the metrics of class, and wraps it so that its close is counted too. It returns
+// conn unchanged if class is nil or has metrics disabled.
+func (s *Server) countConn(conn net.Conn, class *model.ProxyConfig) net.Conn {
+	socket, ok := conn.(connlimit.Socket)
+	if !ok || class == nil || !class.Flags.Metrics.Enabled {
+		return conn
 	}
-	counts := s.chain.Metrics.Classes.Get(class)
-	counts.Accepted.Add(1)
-	return connlimit.WithCloseHook(tcp, func() { counts.Closed.Add(1) })
+
+	stats := s.chain.Metrics.Classes.Get(class)
+	stats.Accepted.Add(1)
+	return connlimit.WithCloseHook(socket, func() { stats.Closed.Add(1) })
 }

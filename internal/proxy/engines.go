@@ -15,109 +15,126 @@ import (
 	"minato/internal/route/table"
 )
 
-// engineSet serve the connections that were accepted with the same settings. A connection keeps them until it ends.
+// engineSet holds the TLS terminator and the HTTP servers ("engines") for one value of model.ClientTimeouts. A
+// connection stays with the set that accepted it, even if the settings change.
 type engineSet struct {
 	tls          *tlsTerminator
 	http1        *http1.Server
 	http2        *http2.Server
-	netHTTP      *nethttp.Server // nil unless it takes the place of these two
-	pendingConns sync.WaitGroup  // the connections that may still be given to them
-	retired      chan struct{}   // closed when they get no further connections
+	netHTTP      *nethttp.Server // if set, it replaces http1 and http2
+	pendingConns sync.WaitGroup  // connections in setup that may still be handed to this set
+	retired      chan struct{}   // closed when the set gets no new connections
 }
 
-// maxEngineSets bounds the engines of an acceptor, because the owner of a Gateway can change its settings without end.
+// maxEngineSets limits the engine sets of an acceptor, because the owner of a Gateway can change its settings any
+// number of times.
 const maxEngineSets = 8
 
-// plannedPort returns what the plan has for the sockets with or without TLS; nil if it no longer has them.
-func (a *acceptor) plannedPort(secure bool) *table.Port {
+// plannedPort returns the plan's entry for the acceptor's TLS or plain-text port, or nil if the plan no longer has it.
+func (a *acceptor) plannedPort(useTLS bool) *table.Port {
 	if a.gateway == nil {
-		return a.entry.plan().Port(route.IngressPort(secure))
+		return a.entry.plan().Port(route.IngressPort(useTLS))
 	}
-	return filter.LookupPort(a.entry.plan(), a.gateway, secure)
+	return filter.LookupPort(a.entry.plan(), a.gateway, useTLS)
 }
 
-// proxyConfig returns the settings that count for new connections; nil if there are none.
-func (a *acceptor) proxyConfig(secure bool) *model.ProxyConfig {
-	if port := a.plannedPort(secure); port != nil {
+// proxyConfig returns the settings for new connections on the TLS or plain-text port, or nil if there are none.
+func (a *acceptor) proxyConfig(useTLS bool) *model.ProxyConfig {
+	if port := a.plannedPort(useTLS); port != nil {
 		return port.Controller
 	}
 	return nil
 }
 
-// enginesFor returns the engines for some settings, and starts them when they are first needed. The caller must
-// call Done of their opening.
-func (a *acceptor) enginesFor(c model.ClientTimeouts) *engineSet {
+// enginesFor returns the engine set for the given timeouts, and starts it on first use. The caller must call
+// pendingConns.Done on the result.
+func (a *acceptor) enginesFor(timeouts model.ClientTimeouts) *engineSet {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if e := a.enginesByTimeouts[c]; e != nil {
-		e.pendingConns.Add(1)
-		return e
+	if engines := a.enginesByTimeouts[timeouts]; engines != nil {
+		engines.pendingConns.Add(1)
+		return engines
 	}
 
 	if len(a.enginesByTimeouts) == maxEngineSets {
-		for _, e := range a.enginesByTimeouts {
-			close(e.retired)
+		for _, old := range a.enginesByTimeouts {
+			close(old.retired)
 		}
 		clear(a.enginesByTimeouts)
 	}
 
+	engines := &engineSet{
+		tls:     newTLSTerminator(a.entry.plan, a.server.cfg.DefaultCertificate, a.server.stapler),
+		retired: make(chan struct{}),
+	}
+	if timeouts.DisableHTTP2 {
+		engines.tls.config.NextProtos = []string{"http/1.1"}
+	}
+	a.enginesByTimeouts[timeouts] = engines
+	engines.pendingConns.Add(1)
+
+	a.startHTTPServers(engines, timeouts)
+	return engines
+}
+
+// startHTTPServers creates the HTTP servers of a new engine set, and registers them for shutdown.
+func (a *acceptor) startHTTPServers(engines *engineSet, timeouts model.ClientTimeouts) {
 	cfg := &a.server.cfg
-	chain := a.entry.chain
-	silence := cfg.Timeouts.ClientIO
-	idle := cmp.Or(c.Idle, cfg.Timeouts.Idle)
-	head := cmp.Or(c.Header, silence)
+	ioTimeout := cfg.Timeouts.ClientIO
+	idleTimeout := cmp.Or(timeouts.Idle, cfg.Timeouts.Idle)
+	headerTimeout := cmp.Or(timeouts.Header, ioTimeout)
 	window := cfg.Budget.HTTP2Window()
-	e := &engineSet{tls: newTLSTerminator(a.entry.plan, cfg.DefaultCertificate, a.server.stapler), retired: make(chan struct{})}
-	if c.DisableHTTP2 {
-		e.tls.config.NextProtos = []string{"http/1.1"}
-	}
 
-	a.enginesByTimeouts[c] = e
-	e.pendingConns.Add(1)
 	if cfg.Engine == route.EngineStandard {
-		e.netHTTP = nethttp.NewServer(a.connCtx, chain, head, silence, idle, window, a.rejectionCounter(), cfg.Log)
-		e.tls.needsRawTLSConn = true
-		a.onShutdown(e, func(linger time.Duration, awaitAdded func()) { e.netHTTP.Shutdown(a.connCtx, linger, awaitAdded) })
-		return e
+		engines.netHTTP = nethttp.NewServer(a.connCtx, a.entry.chain, headerTimeout, ioTimeout, idleTimeout, window,
+			a.rejectionCounter(), cfg.Log)
+		engines.tls.needsRawTLSConn = true
+		a.onShutdown(engines, func(linger time.Duration, waitForPending func()) {
+			engines.netHTTP.Shutdown(a.connCtx, linger, waitForPending)
+		})
+		return
 	}
 
-	e.http1 = &http1.Server{
-		Handler:           chain,
-		ReadHeaderTimeout: head,
-		IOTimeout:         silence,
-		IdleTimeout:       idle,
+	engines.http1 = &http1.Server{
+		Handler:           a.entry.chain,
+		ReadHeaderTimeout: headerTimeout,
+		IOTimeout:         ioTimeout,
+		IdleTimeout:       idleTimeout,
 		Log:               cfg.Log,
 		Rejections:        a.rejectionCounter(),
 	}
-
-	e.http2 = &http2.Server{
-		Handler:           chain,
-		ReadHeaderTimeout: head,
-		WriteTimeout:      silence,
-		IdleTimeout:       idle,
+	engines.http2 = &http2.Server{
+		Handler:           a.entry.chain,
+		ReadHeaderTimeout: headerTimeout,
+		WriteTimeout:      ioTimeout,
+		IdleTimeout:       idleTimeout,
 		Window:            window,
 		Log:               cfg.Log,
 		Rejections:        a.rejectionCounter(),
 	}
 
-	a.onShutdown(e, func(linger time.Duration, _ func()) { e.http1.Shutdown(a.connCtx, linger, shutdownSetupTimeout) })
-	a.onShutdown(e, func(linger time.Duration, _ func()) { e.http2.Shutdown(a.connCtx, linger, shutdownSetupTimeout) })
-	return e
+	a.onShutdown(engines, func(linger time.Duration, _ func()) {
+		engines.http1.Shutdown(a.connCtx, linger, shutdownSetupTimeout)
+	})
+	a.onShutdown(engines, func(linger time.Duration, _ func()) {
+		engines.http2.Shutdown(a.connCtx, linger, shutdownSetupTimeout)
+	})
 }
 
 func (a *acceptor) rejectionCounter() *message.RejectionCounter {
 	return a.entry.chain.Metrics.Rejections(a.gateway != nil)
 }
 
-// onShutdown calls shutdown as soon as the engines are retired, or the acceptor stops, which then waits for it.
-func (a *acceptor) onShutdown(e *engineSet, shutdown func(linger time.Duration, awaitAdded func())) {
+// onShutdown arranges for shutdown to be called when the engine set is retired or the acceptor stops. acceptor.stop
+// waits for it to return. waitForPending blocks until no more connections can be handed to the set.
+func (a *acceptor) onShutdown(engines *engineSet, shutdown func(linger time.Duration, waitForPending func())) {
 	a.engineWG.Go(func() {
 		select {
 		case <-a.stopping:
 			shutdown(a.lingerTimeout, a.setupWG.Wait)
-		case <-e.retired:
-			shutdown(defaultLingerTimeout, e.pendingConns.Wait)
+		case <-engines.retired:
+			shutdown(defaultLingerTimeout, engines.pendingConns.Wait)
 		}
 	})
 }

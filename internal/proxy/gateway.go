@@ -17,59 +17,62 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// ListensOnTargetPort reports whether the Server listens at a target port of a Gateway or a class. known is false until
-// it has tried all ports of that kind once, and again when it stops.
+// ListensOnTargetPort reports whether the Server is listening on a target port of a Gateway or a class. known is false
+// until the Server has tried to open all ports of that kind once, and again after it has stopped.
 func (s *Server) ListensOnTargetPort(port uint16) (listening, known bool) {
-	g := s.gatewayPorts
+	ports := s.gatewayPorts
 	if model.IsClassTargetPort(int(port)) {
-		g = s.classPorts
+		ports = s.classPorts
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	problem, tried := g.problems[port]
-	return tried && problem == "", g.synced
+
+	ports.mu.Lock()
+	defer ports.mu.Unlock()
+
+	problem, attempted := ports.problems[port]
+	return attempted && problem == "", ports.synced
 }
 
-// GatewaysSynced reports whether the Server has tried the target ports of all Gateways and classes once.
+// GatewaysSynced reports whether the Server has tried to open the target ports of all Gateways and classes once.
 func (s *Server) GatewaysSynced() bool {
-	_, gateways := s.ListensOnTargetPort(model.FirstGatewayTargetPort)
-	_, classes := s.ListensOnTargetPort(model.FirstClassTargetPort)
-	return gateways && classes
+	_, gatewaysSynced := s.ListensOnTargetPort(model.FirstGatewayTargetPort)
+	_, classesSynced := s.ListensOnTargetPort(model.FirstClassTargetPort)
+	return gatewaysSynced && classesSynced
 }
 
-// targetPorts listens at the target ports of Gateways, or of classes. Each port has a goroutine, so none waits for
-// another.
+// targetPorts opens and closes the target ports of either Gateways or classes to match the plan. Each port has its own
+// goroutine, so that one port never blocks another.
 type targetPorts struct {
 	server    *Server
-	changed   wake.Signal // a plan was published that knows all owners
+	changed   wake.Signal // notified when a plan is published that includes all port owners
 	diffPorts portDiffFunc
 
-	sockets  map[uint16]*targetSocket // only for run
+	sockets  map[uint16]*targetSocket // accessed only by the run goroutine
 	socketWG sync.WaitGroup
 
 	mu       sync.Mutex
-	problems map[uint16]string // of the ports that were tried; empty: it listens
+	problems map[uint16]string // has an entry for each attempted port; "" means that it is listening
 	synced   bool
 }
 
-// portDiffFunc calls follow for the target ports that may differ between two plans. use is nil for a free port.
-type portDiffFunc func(last, plan *route.Plan, follow func(number uint16, use *portOwner))
+// portDiffFunc calls update for each target port that may differ between two plans. owner is nil if the port is unused
+// in the next plan.
+type portDiffFunc func(old, next *route.Plan, update func(number uint16, owner *portOwner))
 
-// portOwner says whose a target port is.
+// portOwner identifies the Gateway or class that a target port belongs to.
 type portOwner struct {
-	gateway message.GatewayPort // zero: it belongs to class
+	gateway message.GatewayPort // zero if the port belongs to a class
 	class   string
 	useTLS  bool
 }
 
-func gatewayPortOwner(p *table.Port) *portOwner {
+func gatewayPortOwner(port *table.Port) *portOwner {
 	return &portOwner{
-		useTLS: p.TLS,
+		useTLS: port.TLS,
 		gateway: message.GatewayPort{
-			Name:         p.Owner,
-			Target:       p.Number,
-			Public:       p.Public,
-			PublicString: strconv.Itoa(int(p.Public)),
+			Name:         port.Owner,
+			Target:       port.Number,
+			Public:       port.Public,
+			PublicString: strconv.Itoa(int(port.Public)),
 		},
 	}
 }
@@ -81,168 +84,198 @@ func (o portOwner) String() string {
 	return fmt.Sprintf("port %d of Gateway %s", o.gateway.Public, o.gateway.Name)
 }
 
-// targetSocket is a target port while it has one owner.
+// targetSocket is the state of a target port for as long as it has the same owner.
 type targetSocket struct {
 	portOwner
 	number   uint16
-	changed  wake.Signal   // the plan has other settings for it
-	removed  chan struct{} // closed when the plan no longer has the port
-	released chan struct{} // closed when the number is free again
+	changed  wake.Signal   // notified when the port's settings may have changed
+	removed  chan struct{} // closed when the plan no longer assigns the port to this owner
+	released chan struct{} // closed when the listeners are closed, so that the port can be reused
 }
 
-func newTargetPorts(s *Server, changes portDiffFunc) *targetPorts {
+func newTargetPorts(s *Server, diffPorts portDiffFunc) *targetPorts {
 	return &targetPorts{
 		server:    s,
 		changed:   wake.New(),
-		diffPorts: changes,
+		diffPorts: diffPorts,
 		sockets:   map[uint16]*targetSocket{},
 		problems:  map[uint16]string{},
 	}
 }
 
-// run follows the plans until ctx ends, and returns when no connection is left.
+// run reconciles the sockets with each published plan until ctx is done. It returns after all connections have closed.
 func (t *targetPorts) run(ctx context.Context) {
 	defer t.socketWG.Wait()
 	defer t.setSynced(false)
 
-	for followed := route.New(model.EmptySnapshot()); ; {
+	applied := route.New(model.EmptySnapshot())
+	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-t.changed:
 		}
+
 		plan := t.server.Plan()
-		var tried sync.WaitGroup
-		t.diffPorts(followed, plan, func(number uint16, use *portOwner) { t.updateSocket(ctx, number, use, &tried) })
-		tried.Wait()
-		followed = plan
+		var firstAttempts sync.WaitGroup
+		t.diffPorts(applied, plan, func(number uint16, owner *portOwner) {
+			t.updateSocket(ctx, number, owner, &firstAttempts)
+		})
+		firstAttempts.Wait()
+
+		applied = plan
 		t.setSynced(true)
 	}
 }
 
-// updateSocket opens or closes the socket of a port. A new owner gets a new socket, so that it inherits no connection.
-func (g *targetPorts) updateSocket(ctx context.Context, number uint16, use *portOwner, tried *sync.WaitGroup) {
-	if old := g.sockets[number]; old != nil {
-		if use != nil && *use == old.portOwner {
+// updateSocket opens, keeps or closes the socket of one port. A new owner always gets a new socket, so that it inherits
+// no connections. firstAttempts is incremented until the first attempt to listen on a new socket has finished.
+func (t *targetPorts) updateSocket(
+	ctx context.Context, number uint16, owner *portOwner, firstAttempts *sync.WaitGroup,
+) {
+	if old := t.sockets[number]; old != nil {
+		if owner != nil && *owner == old.portOwner {
 			old.changed.Notify()
 			return
 		}
-		close(old.removed)
-		<-old.released
-		delete(g.sockets, number)
-		g.mu.Lock()
-		delete(g.problems, number)
-		g.mu.Unlock()
-		g.server.cfg.OnChange()
+		t.removeSocket(old)
+	}
+	if owner == nil {
+		return
 	}
 
-	if use != nil {
-		next := &targetSocket{*use, number, wake.New(), make(chan struct{}), make(chan struct{})}
-		g.sockets[number] = next
-		tried.Add(1)
-		g.socketWG.Go(func() { g.serveSocket(ctx, next, sync.OnceFunc(tried.Done)) })
+	socket := &targetSocket{
+		portOwner: *owner,
+		number:    number,
+		changed:   wake.New(),
+		removed:   make(chan struct{}),
+		released:  make(chan struct{}),
 	}
+	t.sockets[number] = socket
+	firstAttempts.Add(1)
+	t.socketWG.Go(func() { t.serveSocket(ctx, socket, sync.OnceFunc(firstAttempts.Done)) })
 }
 
-// serveSocket keeps a socket open until it is removed or ctx ends. It calls tried after each attempt to open it.
-func (g *targetPorts) serveSocket(ctx context.Context, socket *targetSocket, tried func()) {
-	var open *acceptor
-	var again <-chan time.Time
-	for {
-		if open == nil {
-			var err error
-			if open, err = g.startAcceptor(ctx, socket); err != nil {
-				again = time.After(listenRetryInterval)
-			}
-			g.reportProblem(socket, err)
-			tried()
-		}
+// removeSocket stops a socket, and waits until its port is free. Its connections drain in the background.
+func (t *targetPorts) removeSocket(socket *targetSocket) {
+	close(socket.removed)
+	<-socket.released
+	delete(t.sockets, socket.number)
 
-		open.syncHTTP3()
-		grace := min(g.server.cfg.GracePeriod, shortGracePeriod)
-		linger := time.Duration(0)
+	t.mu.Lock()
+	delete(t.problems, socket.number)
+	t.mu.Unlock()
+	t.server.cfg.OnChange()
+}
+
+// serveSocket listens on a target port, retrying after errors, until the socket is removed or ctx is done. It calls
+// attempted after each attempt to listen.
+func (t *targetPorts) serveSocket(ctx context.Context, socket *targetSocket, attempted func()) {
+	var active *acceptor // nil while not listening
+	var retry <-chan time.Time
+	for {
+		if active == nil {
+			var err error
+			active, err = t.startAcceptor(ctx, socket)
+			if err != nil {
+				retry = time.After(listenRetryInterval)
+			}
+			t.reportProblem(socket, err)
+			attempted()
+		}
+		active.syncHTTP3()
+
+		var grace, linger time.Duration
 		select {
-		case <-again:
+		case <-retry:
 			continue
 		case <-socket.changed:
 			continue
-		case err := <-open.listenErrors():
-			g.reportProblem(socket, err)
-			open.stop(0, 0)
-			open = nil
+		case err := <-active.listenErrors():
+			t.reportProblem(socket, err)
+			active.stop(0, 0)
+			active = nil
 			continue
 		case <-ctx.Done():
-			grace, linger = g.server.shutdownTimeouts()
+			grace, linger = t.server.shutdownTimeouts()
 		case <-socket.removed:
+			grace = min(t.server.cfg.GracePeriod, shortGracePeriod)
 		}
 
-		if open != nil {
-			closeAll(open.listeners)
+		// Free the port for its next owner before draining the connections.
+		if active != nil {
+			closeAll(active.listeners)
 		}
-
 		close(socket.released)
-		open.stop(grace, linger)
+		active.stop(grace, linger)
 		return
 	}
 }
 
-func (g *targetPorts) startAcceptor(ctx context.Context, socket *targetSocket) (*acceptor, error) {
-	var secure []net.Listener
-	plain, _, err := g.server.listenOnAllAddrs(ctx, socket.number, socket.number)
+func (t *targetPorts) startAcceptor(ctx context.Context, socket *targetSocket) (*acceptor, error) {
+	listeners, _, err := t.server.listenOnAllAddrs(ctx, socket.number, socket.number)
 	if err != nil {
 		return nil, err
 	}
+
+	var gateway *message.GatewayPort
+	if socket.class == "" {
+		gateway = &socket.gateway
+	}
+
+	var plainListeners, tlsListeners []net.Listener
 	if socket.useTLS {
-		plain, secure = nil, plain
+		tlsListeners = listeners
+	} else {
+		plainListeners = listeners
 	}
-	gateway := &socket.gateway
-	if socket.class != "" {
-		gateway = nil
-	}
-	return newAcceptor(ctx, g.server, socket.class, gateway, plain, secure), nil
+	return newAcceptor(ctx, t.server, socket.class, gateway, plainListeners, tlsListeners), nil
 }
 
-// reportProblem records why a port is not served; err is nil if it is.
-func (g *targetPorts) reportProblem(port *targetSocket, err error) {
-	problem := ""
+// reportProblem records why a port is not being served, or that it is if err is nil. It logs and calls OnChange only
+// when the state changes.
+func (t *targetPorts) reportProblem(socket *targetSocket, err error) {
+	var problem string
 	if err != nil {
-		problem = fmt.Sprintf("%s is not served: %v", port.portOwner, err)
+		problem = fmt.Sprintf("%s is not served: %v", socket.portOwner, err)
 	}
 
-	g.mu.Lock()
-	before, tried := g.problems[port.number]
-	g.problems[port.number] = problem
-	g.mu.Unlock()
-	if tried && before == problem {
+	t.mu.Lock()
+	previous, attempted := t.problems[socket.number]
+	t.problems[socket.number] = problem
+	t.mu.Unlock()
+	if attempted && previous == problem {
 		return
 	}
 
 	if err != nil {
-		kind := "gateway"
-		if port.class != "" {
-			kind = "ingress"
+		component := "gateway"
+		if socket.class != "" {
+			component = "ingress"
 		}
-		g.server.cfg.Log.Warn(kind+": not listening", "problem", problem)
+		t.server.cfg.Log.Warn(component+": not listening", "problem", problem)
 	}
-	g.server.cfg.OnChange()
+	t.server.cfg.OnChange()
 }
 
-func (g *targetPorts) setSynced(settled bool) {
-	g.mu.Lock()
-	// nobody waits for a class then
-	before := g.synced
-	unused := g == g.server.classPorts && len(g.problems) == 0
-	g.synced = settled
-	g.mu.Unlock()
-	if before != settled && !unused {
-		g.server.cfg.OnChange()
+func (t *targetPorts) setSynced(synced bool) {
+	t.mu.Lock()
+	changed := t.synced != synced
+	noClassPorts := t == t.server.classPorts && len(t.problems) == 0 // then nothing waits for them to sync
+	t.synced = synced
+	t.mu.Unlock()
+
+	if changed && !noClassPorts {
+		t.server.cfg.OnChange()
 	}
 }
 
-// allProblems says why ports are not served, in the order of their numbers.
-func (t *targetPorts) allProblems() (problems []string) {
+// allProblems returns the reasons why ports are not being served, ordered by port number.
+func (t *targetPorts) allProblems() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
+	var problems []string
 	for _, number := range slices.Sorted(maps.Keys(t.problems)) {
 		if problem := t.problems[number]; problem != "" {
 			problems = append(problems, problem)

@@ -19,62 +19,70 @@ import (
 
 var errUnknownServerName = errors.New("the Gateway does not serve the server name")
 
-// gatewayConfigForClient says how a handshake at the port of a Gateway goes on. The rule is nil if the listener reads
-// requests.
-func (t *tlsTerminator) gatewayConfigForClient(c *helloConn, protocols []string) (*tls.Config, *table.Rule, error) {
+// gatewayConfigForClient selects the TLS configuration for a handshake on a Gateway port by its server name. It also
+// returns the rule if the connection is forwarded as a raw stream. errPassedThrough means that the backend terminates
+// TLS.
+func (t *tlsTerminator) gatewayConfigForClient(conn *helloConn, protocols []string) (*tls.Config, *table.Rule, error) {
 	plan := t.plan()
-	at := c.gateway
-	name := c.serverName
-	l := filter.LookupPort(plan, at, true).Listener(name)
-	if l == nil || !l.Spec.Valid {
+	listener := filter.LookupPort(plan, conn.gateway, tlsPort).Listener(conn.serverName)
+	if listener == nil || !listener.Spec.Valid {
 		return nil, nil, errUnknownServerName
 	}
 
-	rule := plan.PassthroughRule(at.Target, name)
+	rule := plan.PassthroughRule(conn.gateway.Target, conn.serverName)
 	switch {
-	case (l.ForwardsStreams() || c.postgres) && rule == nil:
+	case (listener.ForwardsStreams() || conn.postgres) && rule == nil:
 		return nil, nil, errUnknownServerName
-	case l.Spec.Passthrough:
+	case listener.Spec.Passthrough:
 		return nil, rule, errPassedThrough
-	case len(l.Spec.Certificates) == 0:
+	case len(listener.Spec.Certificates) == 0:
 		return nil, nil, errUnknownServerName
 	}
 
-	config := t.listeners.configFor(l.Spec)
-	if rule != nil && slices.Contains(protocols, postgres.ALPN) { // crypto/tls would refuse clients with other protocols
+	// Set the PostgreSQL ALPN only for clients that offer it, because crypto/tls would reject those with other protocols.
+	config := t.listeners.configFor(listener.Spec)
+	if rule != nil && slices.Contains(protocols, postgres.ALPN) {
 		config = config.Clone()
 		config.NextProtos = []string{postgres.ALPN}
 	}
 	return config, rule, nil
 }
 
-// acceptPostgres lets a client of PostgreSQL ask for TLS, at a port with TLSRoutes.
-func (t *tlsTerminator) acceptPostgres(c *clientConn) (err error) {
-	if at := c.meta.Gateway; at != nil {
-		if port := filter.LookupPort(t.plan(), at, true); port != nil && port.HasPassthrough {
-			c.Conn, c.meta.Postgres, err = postgres.AcceptSSLRequest(c.Conn)
-		}
+// acceptPostgres answers the SSLRequest that a PostgreSQL client sends before its TLS handshake. It does so only on
+// Gateway ports with TLSRoutes.
+func (t *tlsTerminator) acceptPostgres(conn *clientConn) error {
+	if conn.meta.Gateway == nil {
+		return nil
 	}
+	port := filter.LookupPort(t.plan(), conn.meta.Gateway, tlsPort)
+	if port == nil || !port.HasPassthrough {
+		return nil
+	}
+
+	var err error
+	conn.Conn, conn.meta.Postgres, err = postgres.AcceptSSLRequest(conn.Conn)
 	return err
 }
 
-// listenerConfigs keeps the TLS configuration of each listener for as long as the listener exists, so that a handshake
-// parses no certificates.
+// listenerConfigs caches the TLS configuration of each Gateway listener, so that handshakes need not parse
+// certificates. An entry is removed when its listener is garbage collected.
 type listenerConfigs struct {
 	mu         sync.Mutex
 	byListener map[weak.Pointer[model.Listener]]*tls.Config
 }
 
-func (c *listenerConfigs) configFor(l *model.Listener) *tls.Config {
-	key := weak.Make(l)
+func (c *listenerConfigs) configFor(listener *model.Listener) *tls.Config {
+	key := weak.Make(listener)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.byListener == nil {
 		c.byListener = map[weak.Pointer[model.Listener]]*tls.Config{}
 	}
 	if c.byListener[key] == nil {
-		c.byListener[key] = newListenerConfig(l)
-		runtime.AddCleanup(l, c.forget, key)
+		c.byListener[key] = newListenerConfig(listener)
+		runtime.AddCleanup(listener, c.forget, key)
 	}
 	return c.byListener[key]
 }
@@ -85,37 +93,48 @@ func (c *listenerConfigs) forget(key weak.Pointer[model.Listener]) {
 	delete(c.byListener, key)
 }
 
-// newListenerConfig prefers a certificate with the server name itself to one with a wildcard. Otherwise crypto/tls chooses
-// the first one that fits the name and the client, or else the first one.
-func newListenerConfig(l *model.Listener) *tls.Config {
-	config := &tls.Config{CipherSuites: cmp.Or(l.TLSOptions.Suites, model.ClientCipherSuites).IDs()}
-	config.MinVersion, config.MaxVersion = l.TLSOptions.Versions.Range()
-	if l.Protocol == model.ListenHTTPS {
+// newListenerConfig builds the TLS configuration for a Gateway listener.
+func newListenerConfig(listener *model.Listener) *tls.Config {
+	suites := cmp.Or(listener.TLSOptions.Suites, model.ClientCipherSuites)
+	config := &tls.Config{CipherSuites: suites.IDs()}
+	config.MinVersion, config.MaxVersion = listener.TLSOptions.Versions.Range()
+	if listener.Protocol == model.ListenHTTPS {
 		config.NextProtos = []string{"h2", "http/1.1"}
 	}
 
-	for _, c := range l.Certificates {
-		leaf, _ := x509.ParseCertificate(c.Chain[0]) // package source has checked it
+	for _, cert := range listener.Certificates {
+		leaf, _ := x509.ParseCertificate(cert.Chain[0]) // package source has already validated it
 		config.Certificates = append(config.Certificates,
-			tls.Certificate{Certificate: c.Chain, PrivateKey: c.Key.Reveal(), Leaf: leaf})
+			tls.Certificate{Certificate: cert.Chain, PrivateKey: cert.Key.Reveal(), Leaf: leaf})
+	}
+	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		return exactCertificate(config.Certificates, hello), nil
 	}
 
-	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		for i := range config.Certificates {
-			c := &config.Certificates[i]
-			if len(config.Certificates) > 1 && slices.Contains(c.Leaf.DNSNames, table.NormalizeHost(hello.ServerName)) &&
-				hello.SupportsCertificate(c) == nil {
-				return c, nil
-			}
-		}
-		return nil, nil
-	}
-	if v := l.ClientValidation; v != nil {
-		config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, upstream.NewCertPool(v.CAs)
-		config.SessionTicketsDisabled = true // a session may come from another listener, or from before a change of CAs
-		if v.Optional {
+	if validation := listener.ClientValidation; validation != nil {
+		config.ClientAuth = tls.RequireAndVerifyClientCert
+		if validation.Optional {
 			config.ClientAuth = tls.RequestClientCert
 		}
+		config.ClientCAs = upstream.NewCertPool(validation.CAs)
+		config.SessionTicketsDisabled = true // a resumed session could come from another listener, or predate the CAs
 	}
 	return config
+}
+
+// exactCertificate returns the certificate that lists the client's server name exactly, so that it wins over a wildcard
+// certificate. If it returns nil, crypto/tls uses the first compatible certificate, or else the first one.
+func exactCertificate(certs []tls.Certificate, hello *tls.ClientHelloInfo) *tls.Certificate {
+	if len(certs) < 2 {
+		return nil
+	}
+
+	serverName := table.NormalizeHost(hello.ServerName)
+	for i := range certs {
+		cert := &certs[i]
+		if slices.Contains(cert.Leaf.DNSNames, serverName) && hello.SupportsCertificate(cert) == nil {
+			return cert
+		}
+	}
+	return nil
 }

@@ -6,7 +6,7 @@ import (
 	"minato/internal/model"
 )
 
-// ingressTLSConfig returns the configuration for a handshake at a port of Ingresses; nil if the usual one will do.
+// ingressTLSConfig returns the TLS configuration for an Ingress host, or nil if the default configuration applies.
 func (t *tlsTerminator) ingressTLSConfig(opts model.TLSOptions, clientAuth *model.ClientAuth) *tls.Config {
 	if opts.IsZero() && !clientAuth.RequestsCertificate() {
 		return nil
@@ -28,8 +28,8 @@ func (t *tlsTerminator) ingressTLSConfig(opts model.TLSOptions, clientAuth *mode
 	}
 
 	if clientAuth.RequestsCertificate() {
-		// The handshake accepts any certificate, so that a filter can answer with an error that people can read. A resumed
-		// session may come from a host that has not asked for one.
+		// Accept any certificate in the handshake, so that a filter can verify it and respond with a readable error. Disable
+		// resumption, because the session could come from a host that did not ask for a certificate.
 		config.ClientAuth = tls.RequestClientCert
 		config.SessionTicketsDisabled = true
 		if clientAuth.CAs != nil {
@@ -39,12 +39,14 @@ func (t *tlsTerminator) ingressTLSConfig(opts model.TLSOptions, clientAuth *mode
 	return config
 }
 
+// stapledCertificate returns the host's certificate with its OCSP response attached, if one is available.
 func (t *tlsTerminator) stapledCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	c, err := t.config.GetCertificate(hello)
+	cert, err := t.config.GetCertificate(hello)
 	if err != nil {
 		return nil, err
 	}
-	stapled := *c // other classes share the default certificate
-	stapled.OCSPStaple = t.stapler.stapleFor(c.Certificate)
+
+	stapled := *cert // copy it, because other classes share the default certificate
+	stapled.OCSPStaple = t.stapler.stapleFor(cert.Certificate)
 	return &stapled, nil
 }

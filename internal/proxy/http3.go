@@ -25,32 +25,38 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// This file serves HTTP/3 at a UDP socket beside each socket for TLS, so it has the same owner.
+// This file serves HTTP/3 on a UDP socket next to each TLS listener, with the same address and owner.
 //
-// These sockets are not handed over, because two processes would take each other's packets. The old process keeps its
-// socket until its requests have ended, and refuses new clients. They use TCP until the new process has the port.
+// UDP sockets are not handed over to a new process, because the two processes would read each other's packets. The old
+// process keeps its socket until its requests have finished, and refuses new clients. Those clients use TCP until the
+// new process has bound the port.
 
-// http3Port is the UDP port with the address of a socket for TLS.
+// http3Port is the UDP port that has the same address as a TLS listener.
 type http3Port struct {
 	addr      netip.AddrPort
 	listening atomic.Bool
 }
 
-// syncHTTP3 opens or closes the UDP ports, as the plan wants. Only the goroutine that stops the acceptor may call it.
-// a may be nil.
+// syncHTTP3 starts or stops serving HTTP/3 to match the plan. It must be called from the goroutine that calls stop. It
+// does nothing on a nil acceptor.
 func (a *acceptor) syncHTTP3() {
 	if a == nil {
 		return
 	}
-	switch port := a.plannedPort(true); {
-	case port == nil || !port.HTTP3:
+
+	port := a.plannedPort(tlsPort)
+	if port == nil || !port.HTTP3 {
 		a.stopHTTP3()
-	case a.cancelHTTP3 == nil:
-		var wanted context.Context
-		wanted, a.cancelHTTP3 = context.WithCancel(a.connCtx)
-		for _, twin := range a.udpPorts {
-			a.engineWG.Go(func() { a.serveHTTP3WithRetry(wanted, twin) })
-		}
+		return
+	}
+	if a.cancelHTTP3 != nil {
+		return // already running
+	}
+
+	ctx, cancel := context.WithCancel(a.connCtx)
+	a.cancelHTTP3 = cancel
+	for _, udpPort := range a.udpPorts {
+		a.engineWG.Go(func() { a.serveHTTP3WithRetry(ctx, udpPort) })
 	}
 }
 
@@ -61,157 +67,168 @@ func (a *acceptor) stopHTTP3() {
 	}
 }
 
-// predecessorTimeout is how long a process that was replaced may still have a port.
+// predecessorTimeout is how long the previous process may keep a UDP port after a handover before that is reported as a
+// problem.
 const predecessorTimeout = 75 * time.Second
 
-// serveHTTP3WithRetry serves a port while it is wanted, and tries again if it is taken.
-func (a *acceptor) serveHTTP3WithRetry(wanted context.Context, twin *http3Port) {
+// serveHTTP3WithRetry serves HTTP/3 on a port until ctx is done, and retries after errors such as a port in use.
+func (a *acceptor) serveHTTP3WithRetry(ctx context.Context, port *http3Port) {
 	s := a.server
-	defer s.http3.reportProblem(s, twin, nil)
-	for began := time.Now(); wanted.Err() == nil; _ = wake.Sleep(wanted, listenRetryInterval) {
-		err := a.serveHTTP3(wanted, twin)
-		if !errors.Is(err, unix.EADDRINUSE) || !s.cfg.Sockets.HasPredecessor() || time.Since(began) > predecessorTimeout {
-			s.http3.reportProblem(s, twin, err)
+	defer s.http3.reportProblem(s, port, nil)
+
+	start := time.Now()
+	for ctx.Err() == nil {
+		err := a.serveHTTP3(ctx, port)
+		heldByPredecessor := errors.Is(err, unix.EADDRINUSE) && s.cfg.Sockets.HasPredecessor()
+		if !heldByPredecessor || time.Since(start) > predecessorTimeout {
+			s.http3.reportProblem(s, port, err)
 		}
+		_ = wake.Sleep(ctx, listenRetryInterval) // the loop condition handles cancellation
 	}
 }
 
-func (a *acceptor) serveHTTP3(wanted context.Context, twin *http3Port) error {
+// serveHTTP3 opens a UDP port and serves it. When acceptCtx is done, it refuses new clients and drains the others.
+func (a *acceptor) serveHTTP3(acceptCtx context.Context, port *http3Port) error {
 	cfg := &a.server.cfg
-	socket, err := cfg.Netns.ListenPacket(a.connCtx, "udp", twin.addr.String())
+	socket, err := cfg.Netns.ListenPacket(a.connCtx, "udp", port.addr.String())
 	if err != nil {
 		return err
 	}
 	defer socket.Close()
 
-	a.server.http3.reportProblem(a.server, twin, nil)
-	twin.listening.Store(true)
-	defer twin.listening.Store(false)
+	a.server.http3.reportProblem(a.server, port, nil)
+	port.listening.Store(true)
+	defer port.listening.Store(false)
 
-	life, end := context.WithCancel(a.connCtx)
-	defer end()
-	defer context.AfterFunc(wanted, func() {
-		twin.listening.Store(false)
+	connCtx, cancelConns := context.WithCancel(a.connCtx)
+	defer cancelConns()
+	stopWatch := context.AfterFunc(acceptCtx, func() {
+		port.listening.Store(false)
 		select {
-		case <-a.stopping: // it has its own grace
-		default:
-			time.AfterFunc(min(cfg.GracePeriod, shortGracePeriod), end) // the Service is about to lose its port
+		case <-a.stopping: // acceptor.stop applies its own grace period
+		default: // HTTP/3 was disabled, so the Service is about to lose its UDP port
+			time.AfterFunc(min(cfg.GracePeriod, shortGracePeriod), cancelConns)
 		}
-	})()
+	})
+	defer stopWatch()
 
-	key, _ := x509.MarshalPKCS8PrivateKey(cfg.DefaultCertificate.PrivateKey) // New has checked it
-	engine := nethttp.HTTP3Server{
+	key, _ := x509.MarshalPKCS8PrivateKey(cfg.DefaultCertificate.PrivateKey) // New has already validated the key
+	server := nethttp.HTTP3Server{
 		Handler:           a.entry.chain,
 		IOTimeout:         cfg.Timeouts.ClientIO,
 		Log:               cfg.Log,
 		Budget:            cfg.Budget,
 		TLS:               newTLSTerminator(a.entry.plan, cfg.DefaultCertificate, a.server.stapler).quicConfig(),
 		Rejections:        a.rejectionCounter(),
-		StatelessResetKey: sha256.Sum256(fmt.Appendf(key, "minato resets at %s", twin.addr)),
+		StatelessResetKey: sha256.Sum256(fmt.Appendf(key, "minato resets at %s", port.addr)),
 		Admit: func(ctx context.Context, peer netip.AddrPort, closeConn func()) (*nethttp.QUICClient, error) {
-			return a.admitQUIC(ctx, twin, peer, closeConn)
+			return a.admitQUIC(ctx, port, peer, closeConn)
 		},
 	}
-	return engine.Serve(life, wanted, socket)
+	return server.Serve(connCtx, acceptCtx, socket)
 }
 
 var errTooManyConnections = errors.New("there are too many connections")
 
-// admitQUIC applies the same ranges and limits as for TCP. ctx ends with the connection.
-func (a *acceptor) admitQUIC(ctx context.Context, twin *http3Port, peer netip.AddrPort,
+// admitQUIC checks a new QUIC connection against the same source ranges and limits as a TCP connection, and returns its
+// settings. ctx is done when the connection closes.
+func (a *acceptor) admitQUIC(ctx context.Context, port *http3Port, peer netip.AddrPort,
 	closeConn func()) (*nethttp.QUICClient, error) {
 	s := a.server
-	from := peer.Addr().WithZone("")
-	if err := a.checkPeer(from, func() bool { return s.http3.isDNATed(s, twin.addr, peer) }); err != nil {
+	peerIP := peer.Addr().WithZone("")
+	if err := a.checkPeer(peerIP, func() bool { return s.http3.isDNATed(s, port.addr, peer) }); err != nil {
 		return nil, err
 	}
 
-	slot := s.cfg.Budget.AdmitQUIC(from, closeConn)
+	slot := s.cfg.Budget.AdmitQUIC(peerIP, closeConn)
 	if slot == nil {
 		return nil, errTooManyConnections
 	}
-
 	context.AfterFunc(ctx, slot.Release)
-	var settings model.ClientTimeouts
-	if c := a.proxyConfig(true); c != nil {
-		settings = c.ClientTimeouts
+
+	var timeouts model.ClientTimeouts
+	if proxyConfig := a.proxyConfig(tlsPort); proxyConfig != nil {
+		timeouts = proxyConfig.ClientTimeouts
 	}
 
 	hello := &helloConn{gateway: a.gateway}
 	return &nethttp.QUICClient{
 		Context:           context.WithValue(ctx, helloKey{}, hello),
-		ReadHeaderTimeout: cmp.Or(settings.Header, s.cfg.Timeouts.ClientIO),
-		IdleTimeout:       cmp.Or(settings.Idle, s.cfg.Timeouts.Idle),
+		ReadHeaderTimeout: cmp.Or(timeouts.Header, s.cfg.Timeouts.ClientIO),
+		IdleTimeout:       cmp.Or(timeouts.Idle, s.cfg.Timeouts.Idle),
 		DescribeConn: func(state tls.ConnectionState) *message.Conn {
 			slot.FinishHandshake(time.Now())
-			about := &message.Conn{
-				SocketAddr: from,
+
+			meta := &message.Conn{
+				SocketAddr: peerIP,
 				Peer:       peer.Addr(),
 				PeerString: peer.Addr().String(),
 				PeerPort:   peer.Port(),
-				LocalPort:  twin.addr.Port(),
+				LocalPort:  port.addr.Port(),
 				Gateway:    a.gateway,
 				TLS:        true,
 				HTTP2:      true,
-				HasHTTP3:   &twin.listening,
+				HasHTTP3:   &port.listening,
 				LimitSlot:  &slot.Slot,
 			}
-
-			hello.recordSession(about, &state)
-			return about
+			hello.recordSession(meta, &state)
+			return meta
 		},
 	}, nil
 }
 
-// quicConfig returns a configuration that decides as for TCP. It refuses the names whose connections go to a backend as a
-// whole.
+// quicConfig returns the TLS configuration for QUIC. It is the same as for TCP, but rejects server names whose
+// connections are forwarded to a backend as a raw stream.
 func (t *tlsTerminator) quicConfig() *tls.Config {
 	config := t.config.Clone()
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		own, err := t.configForClient(hello)
-		if hello.Context().Value(helloKey{}).(*helloConn).rule != nil {
+		hostConfig, err := t.configForClient(hello)
+		conn := hello.Context().Value(helloKey{}).(*helloConn)
+		if conn.rule != nil {
 			return nil, errPassedThrough
 		}
-		return own, err
+		return hostConfig, err
 	}
 	return config
 }
 
-// missingUDPPortProblem says why no client of a pod can use the HTTP/3 that its class asks for; empty if they can.
+// missingUDPPortProblem returns a message if the proxy runs in a pod with HTTP/3 enabled, but its Service has no UDP
+// port 443. Otherwise it returns "".
 func (s *Server) missingUDPPortProblem() string {
-	if s.cfg.Pod == nil || !s.Plan().Port(route.IngressPort(true)).HTTP3 {
+	if s.cfg.Pod == nil || !s.Plan().Port(route.IngressPort(tlsPort)).HTTP3 {
 		return ""
 	}
-	front := s.latestSnapshot.Load().Service(s.cfg.Pod.ProxyService)
-	if front == nil || slices.ContainsFunc(front.Ports, func(p model.Port) bool {
-		return p.Protocol == model.UDP && p.Port == route.DefaultPorts.HTTPS
-	}) {
+
+	svc := s.latestSnapshot.Load().Service(s.cfg.Pod.ProxyService)
+	isHTTP3Port := func(p model.Port) bool { return p.Protocol == model.UDP && p.Port == route.DefaultPorts.HTTPS }
+	if svc == nil || slices.ContainsFunc(svc.Ports, isHTTP3Port) {
 		return ""
 	}
 	return fmt.Sprintf("HTTP/3 is not served, because Service %s has no UDP port 443; set the chart's value "+
-		"ingress.http3=true", front.Name)
+		"ingress.http3=true", svc.Name)
 }
 
-// http3State has what the UDP ports of a Server share.
+// http3State is the state shared by all HTTP/3 ports of a Server.
 type http3State struct {
 	mu        sync.Mutex
 	problems  map[*http3Port]string
-	conntrack *nfnl.Conn // nil until it is needed
+	conntrack *nfnl.Conn // opened on first use
 }
 
-// reportProblem records why a port is not served; err is nil if it is, or need not be.
-func (u *http3State) reportProblem(s *Server, twin *http3Port, err error) {
-	u.mu.Lock()
-	before := u.problems[twin]
-	problem := ""
-	delete(u.problems, twin)
-	if err != nil {
-		problem = fmt.Sprintf("HTTP/3 is not served at %s, so clients use TCP: %v", twin.addr, err)
-		u.problems[twin] = problem
-	}
+// reportProblem records why a port is not being served. A nil err clears the problem.
+func (h *http3State) reportProblem(s *Server, port *http3Port, err error) {
+	var problem string
 
-	u.mu.Unlock()
-	if problem == before {
+	h.mu.Lock()
+	previous := h.problems[port]
+	delete(h.problems, port)
+	if err != nil {
+		problem = fmt.Sprintf("HTTP/3 is not served at %s, so clients use TCP: %v", port.addr, err)
+		h.problems[port] = problem
+	}
+	h.mu.Unlock()
+
+	if problem == previous {
 		return
 	}
 	if err != nil {
@@ -226,23 +243,25 @@ func (h *http3State) allProblems() []string {
 	return slices.Sorted(maps.Values(h.problems))
 }
 
-// isDNATed is the function of that name for UDP, whose sockets do not know the original destination.
-func (u *http3State) isDNATed(s *Server, local, peer netip.AddrPort) bool {
-	u.mu.Lock()
-	defer u.mu.Unlock()
+// isDNATed reports whether this node has translated the destination of a UDP flow, as it does for a Service. It queries
+// conntrack, because a UDP socket does not know the original destination.
+func (h *http3State) isDNATed(s *Server, local, peer netip.AddrPort) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 
 	var flow nfnl.Flow
 	var err error
-	if u.conntrack == nil {
-		u.conntrack, err = nfnl.Open(s.cfg.Netns)
+	if h.conntrack == nil {
+		h.conntrack, err = nfnl.Open(s.cfg.Netns)
 	}
 	if err == nil {
-		flow, err = u.conntrack.FlowOfReply(unix.IPPROTO_UDP, local, peer)
+		flow, err = h.conntrack.FlowOfReply(unix.IPPROTO_UDP, local, peer)
 	}
 	if err != nil {
 		s.cfg.Log.Debug("ingress: conntrack does not know a client of HTTP/3", "client", peer, "error", err)
+		return false
 	}
-	return err == nil && flow.ReplySrc != flow.Dst
+	return flow.ReplySrc != flow.Dst
 }
 
 func (h *http3State) close() {

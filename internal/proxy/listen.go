@@ -12,73 +12,79 @@ import (
 	"minato/internal/route"
 )
 
-// startSharedAcceptor listens on every address and begins to serve.
+// startSharedAcceptor opens the HTTP and HTTPS ports of the shared Ingress address, and starts serving them.
 func (s *Server) startSharedAcceptor(ctx context.Context) (*acceptor, error) {
-	plain, http, err := s.listenWithFallback(ctx, s.cfg.Ports.HTTP, s.cfg.ProxyServicePorts.HTTP)
+	plainListeners, httpPort, err := s.listenWithFallback(ctx, s.cfg.Ports.HTTP, s.cfg.ProxyServicePorts.HTTP)
 	if err != nil {
 		return nil, err
 	}
-	secure, https, err := s.listenWithFallback(ctx, s.cfg.Ports.HTTPS, s.cfg.ProxyServicePorts.HTTPS)
+
+	tlsListeners, httpsPort, err := s.listenWithFallback(ctx, s.cfg.Ports.HTTPS, s.cfg.ProxyServicePorts.HTTPS)
 	if err != nil {
-		closeAll(plain)
+		closeAll(plainListeners)
 		return nil, err
 	}
-	a := newAcceptor(ctx, s, "", nil, plain, secure)
-	a.ports = route.Ports{HTTP: http, HTTPS: https}
+
+	a := newAcceptor(ctx, s, "", nil, plainListeners, tlsListeners)
+	a.ports = route.Ports{HTTP: httpPort, HTTPS: httpsPort}
 	return a, nil
 }
 
-// listenWithFallback opens a port on all addresses, and says which one it is. It also opens the port front, unless that is 0.
-func (s *Server) listenWithFallback(ctx context.Context, port, front uint16) (all []net.Listener, at uint16, err error) {
+// listenWithFallback listens on port, and also on servicePort unless that is 0. It returns the listeners and the main
+// port that it bound. In a pod it uses only servicePort. With SharedNetns, if port is in use, it falls back to
+// servicePort or else to any free port.
+func (s *Server) listenWithFallback(ctx context.Context, port, servicePort uint16) ([]net.Listener, uint16, error) {
 	if s.cfg.Pod != nil {
-		return s.listenOnAllAddrs(ctx, front, front)
+		return s.listenOnAllAddrs(ctx, servicePort, servicePort)
 	}
 
-	all, at, err = s.listenOnAllAddrs(ctx, port, port)
-	taken := s.cfg.SharedNetns && errors.Is(err, ErrPortInUse)
-	switch {
-	case taken && front == 0:
-		return s.listenOnAllAddrs(ctx, port, 0)
-	case taken:
-		return s.listenOnAllAddrs(ctx, front, front)
-	case err != nil || front == 0:
-		return all, at, err
+	listeners, boundPort, err := s.listenOnAllAddrs(ctx, port, port)
+	if s.cfg.SharedNetns && errors.Is(err, ErrPortInUse) {
+		if servicePort == 0 {
+			return s.listenOnAllAddrs(ctx, port, 0)
+		}
+		return s.listenOnAllAddrs(ctx, servicePort, servicePort)
+	}
+	if err != nil || servicePort == 0 {
+		return listeners, boundPort, err
 	}
 
-	more, _, err := s.listenOnAllAddrs(ctx, front, front)
+	serviceListeners, _, err := s.listenOnAllAddrs(ctx, servicePort, servicePort)
 	if s.cfg.SharedNetns && errors.Is(err, ErrPortInUse) {
 		s.cfg.Log.Warn("ingress: the Service in front does not lead to this node; free the port and restart minato",
 			"error", err)
-		return all, at, nil
+		return listeners, boundPort, nil
 	}
-
 	if err != nil {
-		closeAll(all)
+		closeAll(listeners)
 		return nil, 0, err
 	}
-	return append(all, more...), at, nil
+	return append(listeners, serviceListeners...), boundPort, nil
 }
 
-// listenOnAllAddrs listens in the place of a port at another one, the same on all addresses; 0 is one that is free.
-func (s *Server) listenOnAllAddrs(ctx context.Context, port, at uint16) (all []net.Listener, _ uint16, err error) {
-	for _, a := range s.cfg.Addrs {
-		name := "ingress/" + s.cfg.Netns.String() + "/" + netip.AddrPortFrom(a, port).String()
-		l, err := s.cfg.Sockets.Listener(name, func() (net.Listener, error) {
-			return s.cfg.Netns.Listen(ctx, "tcp", netip.AddrPortFrom(a, at).String())
+// listenOnAllAddrs listens on the same port on every address, and returns that port. If port is 0, it picks a free one.
+// nominalPort names the sockets for the handover to a new process, whichever port is bound.
+func (s *Server) listenOnAllAddrs(ctx context.Context, nominalPort, port uint16) ([]net.Listener, uint16, error) {
+	var listeners []net.Listener
+	for _, ip := range s.cfg.Addrs {
+		addr := netip.AddrPortFrom(ip, port)
+		name := "ingress/" + s.cfg.Netns.String() + "/" + netip.AddrPortFrom(ip, nominalPort).String()
+		listener, err := s.cfg.Sockets.Listener(name, func() (net.Listener, error) {
+			return s.cfg.Netns.Listen(ctx, "tcp", addr.String())
 		})
 		if err != nil {
-			closeAll(all)
+			closeAll(listeners)
 			if errors.Is(err, unix.EADDRINUSE) {
 				return nil, 0, fmt.Errorf("%w: another program has %s; `ss -lntp 'sport = %d'` on the node names it: "+
-					"stop it, or let it listen on addresses of its own only", ErrPortInUse, netip.AddrPortFrom(a, at), at)
+					"stop it, or let it listen on addresses of its own only", ErrPortInUse, addr, port)
 			}
-			return nil, 0, fmt.Errorf("listen on %s: %w", netip.AddrPortFrom(a, at), err)
+			return nil, 0, fmt.Errorf("listen on %s: %w", addr, err)
 		}
 
-		at = netip.MustParseAddrPort(l.Addr().String()).Port()
-		all = append(all, l)
+		port = netip.MustParseAddrPort(listener.Addr().String()).Port()
+		listeners = append(listeners, listener)
 	}
-	return all, at, nil
+	return listeners, port, nil
 }
 
 func closeAll(listeners []net.Listener) {

@@ -16,31 +16,31 @@ import (
 )
 
 const (
-	maxStaples          = 4096     // certificates; further ones get no staple
-	maxStapleSize       = 16 << 10 // of an answer, and of each of the two certificates that it is about
+	maxStaples          = 4096     // certificates beyond this number get no staple
+	maxStapleSize       = 16 << 10 // limits the OCSP response, the certificate and its issuer
 	stapleTimeout       = 5 * time.Second
 	stapleRetryInterval = 5 * time.Minute
-	maxStapleAge        = 3 * 24 * time.Hour // the longest use of an answer, as in ingress-nginx
-	stapleIdleTTL       = 24 * time.Hour     // without a handshake, after which a certificate is forgotten
+	maxStapleAge        = 3 * 24 * time.Hour // how long a response is used at most, as in ingress-nginx
+	stapleIdleTTL       = 24 * time.Hour     // a certificate without a handshake for this long is forgotten
 	maxClockSkew        = 5 * time.Minute
 )
 
-// ocspAccessMethodDER is id-ad-ocsp in DER. Certificates without it name no responder, and take no room.
+// ocspAccessMethodDER is the DER encoding of the OID id-ad-ocsp. A certificate that does not contain it names no OCSP
+// responder, and does not count toward maxStaples.
 var ocspAccessMethodDER = []byte{6, 8, 0x2b, 6, 1, 5, 5, 7, 0x30, 1}
 
-// stapler keeps the answers of OCSP responders for the certificates that handshakes use, each with a goroutine that
-// renews it.
+// stapler caches OCSP responses for the certificates used in handshakes. Each response is renewed by its own goroutine.
 type stapler struct {
 	ctx  context.Context
 	post func(ctx context.Context, url, contentType string, content []byte, limit int) ([]byte, error)
 	log  *slog.Logger
 
-	renewWG sync.WaitGroup // ends with life
-	mu      sync.Mutex     // guards all, and the fields of its staples
+	renewWG sync.WaitGroup // waits for the renewLoop goroutines, which exit when ctx is done
+	mu      sync.Mutex     // guards staples and the fields of its values
 	staples map[stapleKey]*staple
 }
 
-// stapleKey has the digests of a certificate and its issuer.
+// stapleKey holds the SHA-256 digests of a certificate and its issuer.
 type stapleKey [2][sha256.Size]byte
 
 type staple struct {
@@ -48,58 +48,48 @@ type staple struct {
 	expiresAt, lastUsedAt time.Time
 }
 
-// stapleFor returns the OCSP response for a chain, or nil if there is none yet. It never waits for the responder.
+// stapleFor returns the OCSP response for a certificate chain, or nil if there is no valid one yet. It never waits for
+// the responder: the first call for a chain starts fetching the response in the background.
 func (s *stapler) stapleFor(chain [][]byte) []byte {
-	if len(chain) < 2 || max(len(chain[0]), len(chain[1])) > maxStapleSize || !bytes.Contains(chain[0], ocspAccessMethodDER) {
+	if len(chain) < 2 {
 		return nil
 	}
+	leaf, issuer := chain[0], chain[1]
+	if max(len(leaf), len(issuer)) > maxStapleSize || !bytes.Contains(leaf, ocspAccessMethodDER) {
+		return nil
+	}
+	key := stapleKey{sha256.Sum256(leaf), sha256.Sum256(issuer)}
 
-	key := stapleKey{sha256.Sum256(chain[0]), sha256.Sum256(chain[1])}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	st := s.staples[key]
-	if st == nil {
+	entry := s.staples[key]
+	if entry == nil {
 		if len(s.staples) >= maxStaples || s.ctx.Err() != nil {
 			return nil
 		}
-		st = new(staple)
-		s.staples[key] = st
-		leaf, issuer := chain[0], chain[1]
-		s.renewWG.Go(func() { s.renewLoop(key, st, leaf, issuer) })
+		entry = new(staple)
+		s.staples[key] = entry
+		s.renewWG.Go(func() { s.renewLoop(key, entry, leaf, issuer) })
 	}
 
-	st.lastUsedAt = time.Now()
-	if st.lastUsedAt.Before(st.expiresAt) {
-		return st.response
+	entry.lastUsedAt = time.Now()
+	if entry.lastUsedAt.Before(entry.expiresAt) {
+		return entry.response
 	}
 	return nil
 }
 
-// renewLoop renews a staple after half of its time, until it is no longer used. A failure leaves the last answer in place.
-func (s *stapler) renewLoop(key stapleKey, st *staple, leafDER, issuerDER []byte) {
+// renewLoop keeps a staple up to date until it is no longer used or s.ctx is done.
+func (s *stapler) renewLoop(key stapleKey, entry *staple, leafDER, issuerDER []byte) {
 	leaf, leafErr := x509.ParseCertificate(leafDER)
 	issuer, issuerErr := x509.ParseCertificate(issuerDER)
-	for idle := false; !idle; {
-		var answer *ocsp.Response
-		wait := stapleRetryInterval
+	for {
+		delay := stapleRetryInterval
 		err := errors.Join(leafErr, issuerErr)
 		if err == nil {
-			answer, err = s.queryResponder(leaf, issuer)
+			delay, err = s.renewStaple(entry, leaf, issuer)
 		}
-
-		if err == nil {
-			s.mu.Lock()
-			st.response, st.expiresAt = nil, answer.NextUpdate
-			if answer.Status == ocsp.Good {
-				st.response = answer.Raw
-				wait = max(time.Until(st.expiresAt)/2, time.Minute)
-			} else {
-				err = errors.New("the responder says that the certificate is revoked or unknown")
-			}
-			s.mu.Unlock()
-		}
-
 		if err != nil && leaf != nil && s.ctx.Err() == nil {
 			s.log.Warn("ingress: no new OCSP answer to staple", "names", leaf.DNSNames, "error", err)
 		}
@@ -107,19 +97,49 @@ func (s *stapler) renewLoop(key stapleKey, st *staple, leafDER, issuerDER []byte
 		select {
 		case <-s.ctx.Done():
 			return
-		case <-time.After(wait):
+		case <-time.After(delay):
 		}
 
-		s.mu.Lock()
-		idle = time.Since(st.lastUsedAt) > stapleIdleTTL
-		if idle {
-			delete(s.staples, key)
+		if s.evictIfIdle(key, entry) {
+			return
 		}
-		s.mu.Unlock()
 	}
 }
 
-// queryResponder returns a verified and current answer with any status. Its NextUpdate is the end of its use.
+// renewStaple fetches a new OCSP response into entry, and returns the delay until the next renewal: half of the
+// response's remaining lifetime, or the retry interval after an error. A failed query keeps the previous response.
+func (s *stapler) renewStaple(entry *staple, leaf, issuer *x509.Certificate) (time.Duration, error) {
+	response, err := s.queryResponder(leaf, issuer)
+	if err != nil {
+		return stapleRetryInterval, err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	entry.expiresAt = response.NextUpdate
+	if response.Status != ocsp.Good {
+		entry.response = nil
+		return stapleRetryInterval, errors.New("the responder says that the certificate is revoked or unknown")
+	}
+	entry.response = response.Raw
+	return max(time.Until(entry.expiresAt)/2, time.Minute), nil
+}
+
+// evictIfIdle removes a staple that has not been used for stapleIdleTTL, and reports whether it did.
+func (s *stapler) evictIfIdle(key stapleKey, entry *staple) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if time.Since(entry.lastUsedAt) <= stapleIdleTTL {
+		return false
+	}
+	delete(s.staples, key)
+	return true
+}
+
+// queryResponder returns a verified, current OCSP response for leaf, whatever its status. It sets NextUpdate to the
+// time until which the response may be used, at most maxStapleAge from now.
 func (s *stapler) queryResponder(leaf, issuer *x509.Certificate) (*ocsp.Response, error) {
 	if len(leaf.OCSPServer) == 0 || leaf.CheckSignatureFrom(issuer) != nil {
 		return nil, errors.New("the certificate names no responder, or its issuer does not follow it in tls.crt")
@@ -138,38 +158,40 @@ func (s *stapler) queryResponder(leaf, issuer *x509.Certificate) (*ocsp.Response
 		return nil, fmt.Errorf("ask %.200s: %w", leaf.OCSPServer[0], err)
 	}
 
-	answer, err := ocsp.ParseResponseForCert(body, leaf, nil)
+	response, err := ocsp.ParseResponseForCert(body, leaf, nil)
 	if err == nil {
-		err = checkOCSPSigner(answer, issuer)
+		err = checkOCSPSigner(response, issuer)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("verify the answer: %w", err)
 	}
 
 	now := time.Now()
-	if answer.NextUpdate.IsZero() {
-		answer.NextUpdate = answer.ThisUpdate.Add(maxStapleAge)
+	if response.NextUpdate.IsZero() {
+		response.NextUpdate = response.ThisUpdate.Add(maxStapleAge)
 	}
-	if answer.ThisUpdate.After(now.Add(maxClockSkew)) || !now.Before(answer.NextUpdate) {
+	if response.ThisUpdate.After(now.Add(maxClockSkew)) || !now.Before(response.NextUpdate) {
 		return nil, errors.New("the answer has expired, or is not valid yet")
 	}
-	if last := now.Add(maxStapleAge); answer.NextUpdate.After(last) {
-		answer.NextUpdate = last
+	if latest := now.Add(maxStapleAge); response.NextUpdate.After(latest) {
+		response.NextUpdate = latest
 	}
-	return answer, nil
+	return response, nil
 }
 
-// checkOCSPSigner accepts the issuer, and a responder that it has appointed (RFC 6960, section 4.2.2.2). Package ocsp alone
-// would accept any certificate of the issuer, but not the issuer's own.
-func checkOCSPSigner(answer *ocsp.Response, issuer *x509.Certificate) error {
-	// the parser has checked it against signer
-	err := answer.CheckSignatureFrom(issuer)
-	signer := answer.Certificate
+// checkOCSPSigner verifies that a response was signed by the issuer, or by a responder that the issuer has delegated to
+// (RFC 6960, section 4.2.2.2). Package ocsp alone would accept any certificate from the issuer as the signer, but not
+// the issuer's own.
+func checkOCSPSigner(response *ocsp.Response, issuer *x509.Certificate) error {
+	err := response.CheckSignatureFrom(issuer)
+	signer := response.Certificate // the parser has already checked the signature against this certificate
 	if err == nil || signer == nil {
 		return err
 	}
-	if now := time.Now(); !slices.Contains(signer.ExtKeyUsage, x509.ExtKeyUsageOCSPSigning) ||
-		now.Before(signer.NotBefore) || now.After(signer.NotAfter) {
+
+	now := time.Now()
+	isResponder := slices.Contains(signer.ExtKeyUsage, x509.ExtKeyUsageOCSPSigning)
+	if !isResponder || now.Before(signer.NotBefore) || now.After(signer.NotAfter) {
 		return errors.New("its signer has no valid certificate of a responder")
 	}
 	return signer.CheckSignatureFrom(issuer)

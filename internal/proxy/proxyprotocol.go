@@ -17,53 +17,78 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// proxyHeaderTimeout is how long a header may take, as in ingress-nginx.
+// proxyHeaderTimeout is the default timeout for reading a PROXY protocol header, as in ingress-nginx.
 const proxyHeaderTimeout = 5 * time.Second
 
-// proxyHeaderPolicy is a peer whose connections begin with a header of the PROXY protocol (haproxy.org, doc/proxy-protocol.txt),
-// version 1 or 2, in which it names its client.
+// proxyHeaderPolicy controls how to treat the PROXY protocol header with which a load balancer passes on its client's
+// address. Versions 1 and 2 are supported; see doc/proxy-protocol.txt at haproxy.org.
 type proxyHeaderPolicy struct {
-	timeout   time.Duration // for the header
-	trusted   bool
-	optional  bool                          // the header may be missing
-	trustedBy func(*model.ProxyConfig) bool // see message.Conn.Believes
+	timeout   time.Duration
+	trusted   bool                          // use the addresses in the header
+	optional  bool                          // accept a connection without a header
+	trustedBy func(*model.ProxyConfig) bool // becomes message.Conn.TrustsProxyHeader
 }
 
-// proxyHeaderPolicyFor says whether a peer must send a header at the port of a class, which may be nil. The peer's address or the
-// port decides that, because guessing would let clients choose their address.
-func (s *Server) proxyHeaderPolicyFor(peer netip.Addr, class *model.ProxyConfig) (b proxyHeaderPolicy, expected bool) {
-	b.timeout = proxyHeaderTimeout
-	if class != nil {
-		b.timeout = cmp.Or(class.ClientTimeouts.ProxyHeader, b.timeout)
-	}
-	if ranges := s.cfg.ProxyProtocol; len(ranges) > 0 || class == nil || class.Placement == model.AtSharedAddress {
-		b.trusted = true
-		return b, model.PrefixesContain(ranges, peer)
+// acceptProxyHeader reads the PROXY protocol header of a new connection, if its peer is expected to send one.
+func (s *Server) acceptProxyHeader(conn *clientConn, cfg *model.ProxyConfig) error {
+	policy, expected := s.proxyHeaderPolicyFor(conn.meta.Peer, cfg)
+	if !expected {
+		return nil
 	}
 
-	// The proxy itself sends none when it asks one of its own hosts for auth-url.
-	b.trusted, b.optional = model.PrefixesContain(class.TrustedProxies.Ranges, peer.WithZone("")),
-		slices.Contains(s.cfg.Addrs, peer)
-	if !class.IsTakenOver() { // as with the flag, other clients connect directly
-		return b, class.TrustedProxies.ProxyProtocol && b.trusted
+	peer := conn.meta.SocketAddr
+	policy.trustedBy = func(current *model.ProxyConfig) bool {
+		currentPolicy, stillExpected := s.proxyHeaderPolicyFor(peer, current)
+		return stillExpected && currentPolicy.trusted
 	}
-	return b, class.TrustedProxies.ProxyProtocol
+
+	var err error
+	conn.Conn, err = policy.readHeader(conn.Conn, conn.meta)
+	return err
 }
 
-// readHeader reads the header, and returns the connection without it.
-func (b proxyHeaderPolicy) readHeader(c net.Conn, about *message.Conn) (rest net.Conn, err error) {
-	if err := c.SetReadDeadline(time.Now().Add(b.timeout)); err != nil {
+// proxyHeaderPolicyFor reports whether peer is expected to send a PROXY protocol header on a port with the settings in
+// cfg, which may be nil. Only the address and the settings decide that, because detecting the header automatically
+// would let any client spoof its address.
+func (s *Server) proxyHeaderPolicyFor(
+	peer netip.Addr, cfg *model.ProxyConfig,
+) (policy proxyHeaderPolicy, expected bool) {
+	policy.timeout = proxyHeaderTimeout
+	if cfg != nil {
+		policy.timeout = cmp.Or(cfg.ClientTimeouts.ProxyHeader, policy.timeout)
+	}
+
+	globalRanges := s.cfg.ProxyProtocol
+	if len(globalRanges) > 0 || cfg == nil || cfg.Placement == model.AtSharedAddress {
+		policy.trusted = true
+		return policy, model.PrefixesContain(globalRanges, peer)
+	}
+
+	policy.trusted = model.PrefixesContain(cfg.TrustedProxies.Ranges, peer.WithZone(""))
+	// The proxy sends no header when it calls one of its own hosts for auth-url.
+	policy.optional = slices.Contains(s.cfg.Addrs, peer)
+	if !cfg.IsTakenOver() { // as with the global ranges, untrusted peers connect without a header
+		return policy, cfg.TrustedProxies.ProxyProtocol && policy.trusted
+	}
+	return policy, cfg.TrustedProxies.ProxyProtocol
+}
+
+// readHeader consumes the PROXY protocol header from c, and stores its addresses in meta if the peer is trusted. It
+// returns a connection that continues after the header.
+func (p proxyHeaderPolicy) readHeader(c net.Conn, meta *message.Conn) (_ net.Conn, err error) {
+	if err := c.SetReadDeadline(time.Now().Add(p.timeout)); err != nil {
 		return nil, err
 	}
 
 	r := bufio.NewReaderSize(c, 128)
-	if !b.optional || !lacksProxyHeader(r) {
-		var from, to netip.AddrPort
-		if from, to, err = readProxyHeader(r); from.IsValid() && b.trusted {
-			about.Peer = from.Addr().Unmap()
-			about.PeerPort = from.Port()
-			about.LocalPort = to.Port()
-			about.TrustsProxyHeader = b.trustedBy
+	if !p.optional || !lacksProxyHeader(r) {
+		var src, dst netip.AddrPort
+		src, dst, err = readProxyHeader(r)
+		if src.IsValid() && p.trusted {
+			meta.Peer = src.Addr().Unmap()
+			meta.PeerPort = src.Port()
+			meta.LocalPort = dst.Port()
+			meta.TrustsProxyHeader = p.trustedBy
 		}
 	}
 
@@ -71,7 +96,8 @@ func (b proxyHeaderPolicy) readHeader(c net.Conn, about *message.Conn) (rest net
 	return wire.WithPrefix(c, buffered), err
 }
 
-// lacksProxyHeader reports whether the first bytes are not those of a header. No request or handshake is shorter.
+// lacksProxyHeader reports whether r starts with something other than a PROXY protocol header. It peeks at 12 bytes;
+// every HTTP request and TLS handshake is at least that long.
 func lacksProxyHeader(r *bufio.Reader) bool {
 	start, err := r.Peek(len(proxyV2Signature))
 	return err == nil && !bytes.Equal(start, proxyV2Signature) && !bytes.HasPrefix(start, []byte("PROXY "))
@@ -82,70 +108,93 @@ var (
 	errProxyHeader   = errors.New("the load balancer did not begin with a header of the PROXY protocol")
 )
 
-// maxProxyV1Length is the longest header of version 1, with its end.
+// maxProxyV1Length is the maximum length of a version 1 header, including the CRLF.
 const maxProxyV1Length = 107
 
-// readProxyHeader reads a header, and nothing after it. The addresses are zero if the load balancer speaks for itself,
-// as in health checks. The reader's buffer bounds what is read of a header of version 1.
-func readProxyHeader(r *bufio.Reader) (from, to netip.AddrPort, err error) {
+// readProxyHeader consumes exactly one PROXY protocol header of version 1 or 2. The addresses are zero if the
+// connection is the load balancer's own, as for a health check. r's buffer size limits how much of a version 1 header
+// is read.
+func readProxyHeader(r *bufio.Reader) (src, dst netip.AddrPort, err error) {
 	start, err := r.Peek(len(proxyV2Signature))
 	if err != nil {
-		return from, to, err
+		return src, dst, err
 	}
 	if bytes.Equal(start, proxyV2Signature) {
 		return readProxyHeaderV2(r)
 	}
-
-	line, err := r.ReadSlice('\n')
-	if err != nil || len(line) > maxProxyV1Length {
-		return from, to, errors.Join(errProxyHeader, err)
-	}
-
-	text, ok := strings.CutSuffix(string(line), "\r\n")
-	f := strings.Split(text, " ")
-	switch {
-	case !ok || f[0] != "PROXY" || len(f) < 2:
-		return from, to, errProxyHeader
-	case f[1] == "UNKNOWN":
-		return from, to, nil
-	case len(f) != 6 || (f[1] != "TCP4" && f[1] != "TCP6"):
-		return from, to, errProxyHeader
-	}
-
-	from, err = netip.ParseAddrPort(net.JoinHostPort(f[2], f[4]))
-	to, toErr := netip.ParseAddrPort(net.JoinHostPort(f[3], f[5]))
-	if err != nil || toErr != nil || from.Addr().Is4() != (f[1] == "TCP4") || from.Addr().Zone() != "" {
-		return netip.AddrPort{}, netip.AddrPort{}, errProxyHeader
-	}
-	return from, to, nil
+	return readProxyHeaderV1(r)
 }
 
-func readProxyHeaderV2(r *bufio.Reader) (from, to netip.AddrPort, err error) {
-	const fixed = 16
-	head, err := r.Peek(fixed)
+// readProxyHeaderV1 reads a text header, such as "PROXY TCP4 192.0.2.1 192.0.2.2 56324 443\r\n".
+func readProxyHeaderV1(r *bufio.Reader) (src, dst netip.AddrPort, err error) {
+	line, err := r.ReadSlice('\n')
+	if err != nil || len(line) > maxProxyV1Length {
+		return src, dst, errors.Join(errProxyHeader, err)
+	}
+
+	text, hasCRLF := strings.CutSuffix(string(line), "\r\n")
+	fields := strings.Split(text, " ")
+	if !hasCRLF || fields[0] != "PROXY" || len(fields) < 2 {
+		return src, dst, errProxyHeader
+	}
+
+	protocol := fields[1]
+	if protocol == "UNKNOWN" {
+		return src, dst, nil
+	}
+	if len(fields) != 6 || (protocol != "TCP4" && protocol != "TCP6") {
+		return src, dst, errProxyHeader
+	}
+
+	src, srcErr := netip.ParseAddrPort(net.JoinHostPort(fields[2], fields[4]))
+	dst, dstErr := netip.ParseAddrPort(net.JoinHostPort(fields[3], fields[5]))
+	wrongFamily := src.Addr().Is4() != (protocol == "TCP4")
+	if srcErr != nil || dstErr != nil || wrongFamily || src.Addr().Zone() != "" {
+		return netip.AddrPort{}, netip.AddrPort{}, errProxyHeader
+	}
+	return src, dst, nil
+}
+
+// Fields of the binary header of PROXY protocol version 2.
+const (
+	proxyV2FixedSize    = 16 // signature, command, address family and length
+	proxyV2CommandLocal = 0x20
+	proxyV2CommandProxy = 0x21
+	proxyV2FamilyUnspec = 0
+	proxyV2FamilyTCP4   = 0x11
+	proxyV2FamilyTCP6   = 0x21
+)
+
+// readProxyHeaderV2 reads a binary header. It skips any TLV extensions.
+func readProxyHeaderV2(r *bufio.Reader) (src, dst netip.AddrPort, err error) {
+	fixed, err := r.Peek(proxyV2FixedSize)
 	if err != nil {
-		return from, to, err
+		return src, dst, err
 	}
+	command := fixed[12]
+	family := fixed[13]
+	length := int(binary.BigEndian.Uint16(fixed[14:]))
 
-	command, family, length := head[12], head[13], int(binary.BigEndian.Uint16(head[14:]))
-	size := map[byte]int{0x11: 4, 0x21: 16}[family] // of an address: TCP over IPv4, over IPv6
-	local := command == 0x20 || (command == 0x21 && family == 0)
-	if !local && (command != 0x21 || size == 0 || length < 2*size+4) {
-		return from, to, errProxyHeader
-	}
-
-	if !local {
-		all, err := r.Peek(fixed + 2*size + 4)
-		if err != nil {
-			return from, to, err
+	isLocal := command == proxyV2CommandLocal || (command == proxyV2CommandProxy && family == proxyV2FamilyUnspec)
+	if !isLocal {
+		addrSize := map[byte]int{proxyV2FamilyTCP4: 4, proxyV2FamilyTCP6: 16}[family]
+		blockSize := 2*addrSize + 4 // two addresses and two ports
+		if command != proxyV2CommandProxy || addrSize == 0 || length < blockSize {
+			return src, dst, errProxyHeader
 		}
-		addrs, ports := all[fixed:], all[fixed+2*size:]
-		source, _ := netip.AddrFromSlice(addrs[:size])
-		target, _ := netip.AddrFromSlice(addrs[size : 2*size])
-		from = netip.AddrPortFrom(source.Unmap(), binary.BigEndian.Uint16(ports))
-		to = netip.AddrPortFrom(target.Unmap(), binary.BigEndian.Uint16(ports[2:]))
+
+		header, err := r.Peek(proxyV2FixedSize + blockSize)
+		if err != nil {
+			return src, dst, err
+		}
+		addrs := header[proxyV2FixedSize:]
+		ports := addrs[2*addrSize:]
+		srcIP, _ := netip.AddrFromSlice(addrs[:addrSize])
+		dstIP, _ := netip.AddrFromSlice(addrs[addrSize : 2*addrSize])
+		src = netip.AddrPortFrom(srcIP.Unmap(), binary.BigEndian.Uint16(ports))
+		dst = netip.AddrPortFrom(dstIP.Unmap(), binary.BigEndian.Uint16(ports[2:]))
 	}
 
-	_, err = r.Discard(fixed + length) // with the extensions (TLV)
-	return from, to, err
+	_, err = r.Discard(proxyV2FixedSize + length)
+	return src, dst, err
 }

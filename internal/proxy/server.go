@@ -1,25 +1,27 @@
 // Package proxy serves the Ingresses and Gateways of one node over HTTP and TLS. It listens on ports 80 and 443 of the
-// node's addresses and on the target ports of Gateways, and connects the parts that take a request to a backend.
-// ARCHITECTURE.md follows a request through them.
+// node's addresses and on the target ports of Gateways, and wires together the packages that take a request to a
+// backend. ARCHITECTURE.md follows a request through them.
 //
-// There is one immutable plan behind an atomic pointer, and nothing is ever reloaded. The client's address is true
-// because the proxy listens where the traffic arrives. It chooses no rule (package route does), and writes no status.
+// The routing plan is immutable and is swapped atomically, so there are no reloads. The proxy sees the real client
+// address because it listens where the traffic arrives. Route matching is done by package route, and this package
+// writes no status to the API server.
 //
 // The files, in reading order:
 //
-//	server.go         listens while there are Ingresses; apply.go takes over the plans of package route
-//	gateway.go        listens at each target port of a Gateway, or of a class with its own address (class.go)
+//	server.go         listens while there are Ingresses; apply.go activates the plans from package route
+//	gateway.go        listens on the target ports of Gateways, and of classes with a dedicated address (class.go)
 //	listen.go         opens the ports
-//	accept.go         gives each connection to an engine (engines.go), if the source ranges admit it (sourceranges.go)
-//	proxyprotocol.go  reads who the client of a load balancer is
-//	tls.go            terminates TLS, or leaves that to a backend; certificate.go makes the default certificate
-//	gatewaytls.go     decides the same by the listeners of a Gateway
-//	http3.go          serves HTTP/3 beside the ports for TLS
-//	ocsp.go         keeps the answers of OCSP responders for handshakes
-//	classmetrics.go   has the metrics with the names of ingress-nginx
+//	accept.go         checks each connection (sourceranges.go), and hands it to an HTTP server (engines.go)
+//	proxyprotocol.go  reads the client address from a PROXY protocol header
+//	tls.go            terminates TLS, or passes it through; certificate.go creates the default certificate
+//	gatewaytls.go     selects the TLS settings of a Gateway listener; hosttls.go those of an Ingress host
+//	http3.go          serves HTTP/3 next to each TLS port
+//	ocsp.go           fetches OCSP responses for stapling
+//	classmetrics.go   exports metrics that are compatible with ingress-nginx
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -48,58 +50,62 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// Config is what a Server needs. Netns, Addrs and Default are required.
+// Config configures a Server. Netns, Addrs and DefaultCertificate are required.
 type Config struct {
 	route.Settings
-	Netns             netns.NS         // in which it listens, and from which it reaches backends
-	Sockets           *handover.Set    // of the process; nil: none are handed over
-	Addrs             []netip.Addr     // addresses to listen on; never a wildcard, so that other programs keep theirs
-	Ports             route.Ports      // zero: 80 and 443
-	ProxyServicePorts route.Ports      // it also listens there, for a Service in front of the proxies; zero: it does not
-	ClusterDomain     string           // of the cluster, for the names of Services in auth-url and mirror-target
-	Nameservers       []netip.AddrPort // for names outside of the cluster; empty: those of resolv.conf
-	// other programs listen in the namespace too: where one has a port, the Server takes that of Front, or else a free one
+	Netns             netns.NS         // the network namespace for listening and for connecting to backends
+	Sockets           *handover.Set    // the sockets that are handed over on an upgrade; may be nil
+	Addrs             []netip.Addr     // addresses to listen on; never a wildcard, so other processes keep theirs
+	Ports             route.Ports      // defaults to 80 and 443
+	ProxyServicePorts route.Ports      // additional ports, targeted by the proxy's Service; zero means none
+	ClusterDomain     string           // used to resolve Service names in auth-url and mirror-target
+	Nameservers       []netip.AddrPort // resolve names outside the cluster; defaults to resolv.conf
+	// SharedNetns means that other processes also listen in Netns. If one of them uses a port in Ports, the Server falls
+	// back to ProxyServicePorts, or else to a free port.
 	SharedNetns        bool
-	DefaultCertificate *tls.Certificate // for names that have no other
-	Log                *slog.Logger     // nil: slog.Default()
-	// takes whole lines of the access log, from several goroutines; nil: standard output
+	DefaultCertificate *tls.Certificate // for hosts without a certificate of their own
+	Log                *slog.Logger     // defaults to slog.Default()
+	// AccessLogWriter receives complete access log lines from multiple goroutines. It defaults to os.Stdout.
 	AccessLogWriter io.Writer
-	OnChange        func()            // called when it has begun or ceased to listen; may be nil, must not block
-	Spool           *spool.Store      // of the process, for buffered requests; nil: one in os.TempDir()
-	Budget          *connlimit.Budget // of the process; nil: the Server has it alone
-	Pod             *PodConfig        // nil: it runs in the namespace of a node
-	// OnBackendFailure is told why a backend gave no response, at a limited rate. It may be nil, and must not block.
+	OnChange        func()            // called when the Server starts or stops listening; may be nil, must not block
+	Spool           *spool.Store      // stores buffered request bodies; defaults to one in os.TempDir()
+	Budget          *connlimit.Budget // the process-wide resource limits; defaults to a budget for this Server alone
+	Pod             *PodConfig        // nil if the Server runs in the node's network namespace
+	// OnBackendFailure is called, at a limited rate, when a backend gives no response. It may be nil, and must not block.
 	OnBackendFailure func(model.BackendFailure)
-	// Dial connects to backends; nil: as any program in Netns does.
+	// Dial connects to backends. It defaults to Netns.DialContext.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-	Timeouts Timeouts // zero: those of ingress-nginx
-	// for requests and WebSockets when Run ends; 0: 2 s. A minute where a successor has the ports
+	Timeouts Timeouts
+	// GracePeriod is how long requests and WebSockets may continue when Run ends. It defaults to 2 s, and is at least one
+	// minute if a new process has taken over the ports.
 	GracePeriod time.Duration
 }
 
-// PodConfig configures a Server that has a network namespace of its own. It listens only at the ports of Front, and
-// also while there is no Ingress.
+// PodConfig configures a Server that runs in a pod's network namespace. Such a Server listens only on
+// Config.ProxyServicePorts, and does so even while there is no Ingress.
 type PodConfig struct {
-	ProxyService model.ServiceName // in front of the pods
-	// SourceRangesService is the Service whose source ranges the Server applies itself, because clients can also come
-	// through host ports. Zero: all come through a Service, and the nodes apply its ranges.
+	ProxyService model.ServiceName // the Service that selects the proxy pods
+	// SourceRangesService is the Service whose source ranges the Server enforces itself, because clients can also connect
+	// through host ports. It is zero if all traffic comes through a Service, whose ranges the nodes enforce.
 	SourceRangesService model.ServiceName
 }
 
-// Timeouts bound how long others may be silent. The zero value of each is ingress-nginx's default.
+// Timeouts limits how long the proxy waits for clients and backends. A zero field uses the default of ingress-nginx.
 type Timeouts struct {
-	Connect   time.Duration // to a backend: 5 s
-	BackendIO time.Duration // in which a backend sends or takes nothing: 60 s
-	TCPAck    time.Duration // in which the machine of a backend acknowledges nothing: 60 s
-	ClientIO  time.Duration // in which a client sends or takes nothing of a request: 60 s
-	Idle      time.Duration // of a client's connection between requests: 75 s
+	Connect   time.Duration // for connecting to a backend; default 5 s
+	BackendIO time.Duration // for each read from or write to a backend; default 60 s
+	TCPAck    time.Duration // for a backend's host to acknowledge sent data; default 60 s
+	ClientIO  time.Duration // for each read from or write to a client during a request; default 60 s
+	Idle      time.Duration // between two requests on a client connection; default 75 s
 }
 
+// setDefaults checks the required fields, and fills in the optional ones.
 func (c *Config) setDefaults() error {
 	if len(c.Addrs) == 0 || c.DefaultCertificate == nil {
 		return errors.New("ingress proxy: an address and a default certificate are needed")
 	}
+
 	if c.Ports == (route.Ports{}) {
 		c.Ports = route.DefaultPorts
 	}
@@ -109,7 +115,6 @@ func (c *Config) setDefaults() error {
 	if c.Log == nil {
 		c.Log = slog.Default()
 	}
-
 	if c.Budget == nil {
 		c.Budget = connlimit.New(c.Log, 0).Budget
 	}
@@ -122,48 +127,43 @@ func (c *Config) setDefaults() error {
 	if c.OnBackendFailure == nil {
 		c.OnBackendFailure = func(model.BackendFailure) {}
 	}
-
 	if c.OnChange == nil {
 		c.OnChange = func() {}
 	}
 
-	for d, value := range map[*time.Duration]time.Duration{
-		&c.Timeouts.Connect:   5 * time.Second,
-		&c.Timeouts.BackendIO: time.Minute,
-		&c.Timeouts.ClientIO:  model.DefaultReadTimeout,
-		&c.Timeouts.Idle:      model.DefaultIdleTimeout,
-		&c.GracePeriod:        shortGracePeriod,
-	} {
-		if *d == 0 {
-			*d = value
-		}
-	}
+	c.Timeouts.Connect = cmp.Or(c.Timeouts.Connect, 5*time.Second)
+	c.Timeouts.BackendIO = cmp.Or(c.Timeouts.BackendIO, time.Minute)
+	c.Timeouts.ClientIO = cmp.Or(c.Timeouts.ClientIO, model.DefaultReadTimeout)
+	c.Timeouts.Idle = cmp.Or(c.Timeouts.Idle, model.DefaultIdleTimeout)
+	c.GracePeriod = cmp.Or(c.GracePeriod, shortGracePeriod)
 	return nil
 }
 
-// shortGracePeriod is how long requests and WebSockets go on when nothing is served any more.
+// shortGracePeriod is how long requests and WebSockets may continue on a port that is no longer served. It is also the
+// default for Config.GracePeriod.
 const shortGracePeriod = 2 * time.Second
 
-// defaultLingerTimeout is how long responses tell clients to open a new connection, if another proxy will take it.
+// defaultLingerTimeout is how long idle connections stay open during a shutdown if another server will take their
+// clients. In this time, each response tells its client to reconnect.
 const defaultLingerTimeout = time.Second
 
-// ErrPortInUse says that another program has a port of the proxy on one of the addresses.
+// ErrPortInUse is returned when another process is listening on one of the proxy's addresses and ports.
 var ErrPortInUse = errors.New("port in use")
 
-// listenRetryInterval is how often a port that was taken is tried again.
+// listenRetryInterval is the delay between attempts to listen on a port that could not be opened.
 const listenRetryInterval = 2 * time.Second
 
-// Server is the proxy of one node. Make it with New and call Run once. It is an apply.Publisher and a
+// Server is the proxy of one node. Create it with New and call Run once. It implements apply.Publisher and
 // prometheus.Collector.
 type Server struct {
 	prometheus.Collector
 	cfg           Config
 	chain         *filter.Chain
 	routes        atomic.Pointer[filter.Routes]
-	routesChanged chan struct{}               // the routes have changed
-	published     atomic.Bool                 // Publish has been called
-	state         atomic.Pointer[listenState] // of listening
-	cancelDials   context.CancelFunc          // of dials to backends
+	routesChanged chan struct{} // wakes up Run
+	published     atomic.Bool   // Publish has applied a snapshot
+	state         atomic.Pointer[listenState]
+	cancelDials   context.CancelFunc
 
 	gatewayPorts, classPorts *targetPorts
 	classEntries             classEntryPoints
@@ -172,36 +172,75 @@ type Server struct {
 	stapler *stapler
 	http3   http3State
 
-	latestSnapshot atomic.Pointer[model.Snapshot] // for the source ranges, which hold from Withdraw on
+	latestSnapshot atomic.Pointer[model.Snapshot] // already set by Withdraw, so that source ranges apply early
 
-	mu         sync.Mutex  // guards all below: Withdraw and Publish
-	latestPlan *route.Plan // of the newest snapshot; that of routes differs where Services are held
+	mu         sync.Mutex  // serializes Withdraw and Publish, and guards latestPlan
+	latestPlan *route.Plan // the plan for latestSnapshot; the active plan differs for held Services
 }
 
+// listenState describes the listeners of the shared Ingress address.
 type listenState struct {
-	ports   route.Ports // zero: not listening
+	ports   route.Ports // zero while not listening
 	problem string
 }
 
 func (s *listenState) isListening() bool { return s.ports != route.Ports{} }
 
-// New makes a server that does not listen yet.
+// New returns a Server for cfg. The Server does not listen until Run is called.
 func New(cfg Config) (*Server, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
 
-	mark, err := filter.LoopToken(cfg.DefaultCertificate)
+	loopToken, err := filter.LoopToken(cfg.DefaultCertificate)
 	if err != nil {
 		return nil, err
 	}
 
-	life, end := context.WithCancel(context.Background())
-	s := &Server{cfg: cfg, routesChanged: make(chan struct{}, 1), cancelDials: end, latestPlan: route.New(model.EmptySnapshot())}
-	s.gatewayPorts, s.classPorts = newTargetPorts(s, diffGatewayPorts), newTargetPorts(s, diffClassPorts)
+	dialCtx, cancelDials := context.WithCancel(context.Background())
+	s := &Server{
+		cfg:           cfg,
+		routesChanged: make(chan struct{}, 1),
+		cancelDials:   cancelDials,
+		http3:         http3State{problems: map[*http3Port]string{}},
+		latestPlan:    route.New(model.EmptySnapshot()),
+	}
+	s.gatewayPorts = newTargetPorts(s, diffGatewayPorts)
+	s.classPorts = newTargetPorts(s, diffClassPorts)
+
+	dialer := s.newDialer(dialCtx)
+	s.chain = filter.New(filter.Config{
+		Settings:         cfg.Settings,
+		Ports:            cfg.Ports,
+		Routes:           s.routes.Load,
+		LoopToken:        loopToken,
+		Spool:            cfg.Spool,
+		Budget:           cfg.Budget,
+		Resolver:         dialer.Resolver,
+		OnBackendFailure: cfg.OnBackendFailure,
+		Metrics:          record.NewMetrics(func(ref model.ObjectRef) bool { return s.Plan().HasSource(ref) }),
+		AccessLogger:     record.AccessLogger{Format: cfg.AccessLog, Writer: cfg.AccessLogWriter},
+		BodyReadTimeout:  cfg.Timeouts.ClientIO,
+		Log:              cfg.Log,
+	})
+	dialer.OnEject = s.chain.ReportEjection
+
+	s.streams = newStreamServer(s)
+	s.stapler = &stapler{ctx: dialCtx, post: s.chain.Resolver.Post, log: cfg.Log, staples: map[stapleKey]*staple{}}
+	s.Collector = newCollector(s)
+
+	s.routes.Store(&filter.Routes{Plan: s.latestPlan, Pools: upstream.NewPools(dialer)})
+	s.state.Store(&listenState{})
+	s.latestSnapshot.Store(model.EmptySnapshot())
+	return s, nil
+}
+
+// newDialer returns the dialer for backends, with its resolver. All dials are canceled when ctx is done.
+func (s *Server) newDialer(ctx context.Context) *upstream.Dialer {
+	cfg := &s.cfg
 	dialer := &upstream.Dialer{
 		Dial:           cfg.Dial,
-		BaseContext:    life,
+		BaseContext:    ctx,
 		ConnectTimeout: cfg.Timeouts.Connect,
 		IOTimeout:      cfg.Timeouts.BackendIO,
 		UseNetHTTP:     cfg.Engine == route.EngineStandard,
@@ -209,7 +248,6 @@ func New(cfg Config) (*Server, error) {
 		Lookup:         upstream.NewLookupFunc(cfg.Nameservers),
 		AckTimeout:     cfg.Timeouts.TCPAck,
 	}
-
 	dialer.Resolver = &upstream.Resolver{
 		Dialer:          dialer,
 		ClusterDomain:   cfg.ClusterDomain,
@@ -218,46 +256,24 @@ func New(cfg Config) (*Server, error) {
 		LocalListenAddr: s.localListenAddr,
 		IsProxyAddr:     s.isProxyAddr,
 	}
-
-	s.chain = filter.New(filter.Config{
-		Settings:         cfg.Settings,
-		Ports:            cfg.Ports,
-		Routes:           s.routes.Load,
-		LoopToken:        mark,
-		Spool:            cfg.Spool,
-		Budget:           cfg.Budget,
-		Resolver:         dialer.Resolver,
-		OnBackendFailure: cfg.OnBackendFailure,
-		Metrics:          record.NewMetrics(func(r model.ObjectRef) bool { return s.Plan().HasSource(r) }),
-		AccessLogger:     record.AccessLogger{Format: cfg.AccessLog, Writer: cfg.AccessLogWriter},
-		BodyReadTimeout:  cfg.Timeouts.ClientIO,
-		Log:              cfg.Log,
-	})
-
-	dialer.OnEject = s.chain.ReportEjection
-	s.streams, s.http3.problems = newStreamServer(s), map[*http3Port]string{}
-	s.stapler = &stapler{ctx: life, post: s.chain.Resolver.Post, log: cfg.Log, staples: map[stapleKey]*staple{}}
-	s.Collector = newCollector(s)
-	s.routes.Store(&filter.Routes{Plan: s.latestPlan, Pools: upstream.NewPools(dialer)})
-	s.state.Store(&listenState{})
-	s.latestSnapshot.Store(model.EmptySnapshot())
-	return s, nil
+	return dialer
 }
 
-// Listening reports whether requests for Ingresses are accepted. They are while there is one to serve, so that the
-// ports are free for others until then.
+// Listening reports whether the Server accepts requests for Ingresses. On a node it listens only while there is an
+// Ingress to serve, which leaves the ports free for other processes until then.
 func (s *Server) Listening() bool { return s.state.Load().isListening() }
 
-// ListenPorts returns the ports at which requests are accepted, zero while none are. known is false while the Server
-// has not decided that yet, as after a start.
+// ListenPorts returns the ports on which Ingresses are served, or zero while the Server is not listening. known is
+// false while the listeners have not caught up with the routes, such as right after startup.
 func (s *Server) ListenPorts() (ports route.Ports, known bool) {
-	now := s.state.Load()
-	// It listens exactly if there is something to serve, unless it cannot.
-	settled := now.problem != "" || now.isListening() != s.isIdle()
-	return now.ports, settled && s.published.Load()
+	state := s.state.Load()
+	shouldListen := !s.isIdle()
+	upToDate := state.problem != "" || state.isListening() == shouldListen
+	return state.ports, upToDate && s.published.Load()
 }
 
-// isIdle reports whether there is no reason to listen. A pod waits for its routes, so that it sends no wrong error 404.
+// isIdle reports whether there is no reason to listen. On a node, that is the case while there are no Ingresses. A pod
+// waits only for its first routes, so that it does not respond to valid requests with 404.
 func (s *Server) isIdle() bool {
 	if s.cfg.Pod != nil {
 		return !s.published.Load()
@@ -265,80 +281,89 @@ func (s *Server) isIdle() bool {
 	return s.Plan().Empty()
 }
 
-// Problem says why it does not listen although it should, empty when all is well.
+// Problem describes the ports that the Server should serve but cannot. It returns "" if there are none.
 func (s *Server) Problem() string {
-	all := append(s.classPorts.allProblems(), s.gatewayPorts.allProblems()...)
-	all = append(append(all, s.streams.Problems()...), s.http3.allProblems()...)
+	problems := []string{s.state.Load().problem}
+	problems = append(problems, s.classPorts.allProblems()...)
+	problems = append(problems, s.gatewayPorts.allProblems()...)
+	problems = append(problems, s.streams.Problems()...)
+	problems = append(problems, s.http3.allProblems()...)
+
 	plan := s.Plan()
 	for _, class := range plan.Classes() {
-		if problem := plan.UnreachableReason(class); problem != "" && !plan.ClassView(class).Empty() {
-			all = append(all, problem)
+		reason := plan.UnreachableReason(class)
+		if reason != "" && !plan.ClassView(class).Empty() {
+			problems = append(problems, reason)
 		}
 	}
-	all = append(append([]string{s.state.Load().problem}, all...), s.missingUDPPortProblem())
-	return strings.Join(slices.DeleteFunc(all, func(problem string) bool { return problem == "" }), "; ")
+	problems = append(problems, s.missingUDPPortProblem())
+
+	problems = slices.DeleteFunc(problems, func(problem string) bool { return problem == "" })
+	return strings.Join(problems, "; ")
 }
 
-func (s *Server) setState(n listenState) {
-	if old := s.state.Swap(&n); *old != n {
-		if n.problem != "" {
-			s.cfg.Log.Warn("ingress: not listening", "problem", n.problem)
-		}
-		s.cfg.OnChange()
+// setState stores the state of the shared listeners. If the state has changed, it logs any problem and calls OnChange.
+func (s *Server) setState(next listenState) {
+	old := s.state.Swap(&next)
+	if *old == next {
+		return
 	}
+
+	if next.problem != "" {
+		s.cfg.Log.Warn("ingress: not listening", "problem", next.problem)
+	}
+	s.cfg.OnChange()
 }
 
-// Run serves until ctx ends and then returns nil. A port that another program has is no end: Problem says so, and it
-// is tried again. All that it started is gone when it returns.
+// Run serves until ctx is done, and returns nil after everything that it started has stopped. A port that is in use is
+// not fatal: Run keeps retrying, and Problem reports it.
 func (s *Server) Run(ctx context.Context) error {
 	defer s.close()
 
-	var targets sync.WaitGroup
-	defer targets.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { s.gatewayPorts.run(ctx) })
+	wg.Go(func() { s.classPorts.run(ctx) })
+	wg.Go(func() { s.streams.Run(ctx, s.streamGracePeriod) })
 
-	targets.Go(func() { s.gatewayPorts.run(ctx) })
-	targets.Go(func() { s.classPorts.run(ctx) })
-	targets.Go(func() { s.streams.Run(ctx, s.streamGracePeriod) })
-	var open *acceptor
+	var active *acceptor // nil while not listening
 	for {
-		var again <-chan time.Time
-		switch empty := s.isIdle(); {
-		case !empty && open == nil:
+		var retry <-chan time.Time
+		if s.isIdle() {
+			s.setState(listenState{})
+			active.stop(min(s.cfg.GracePeriod, shortGracePeriod), 0)
+			active = nil
+		} else if active == nil {
 			var err error
-			if open, err = s.startSharedAcceptor(ctx); err != nil {
+			active, err = s.startSharedAcceptor(ctx)
+			if err != nil {
 				s.setState(listenState{problem: noIngressPrefix + err.Error()})
-				again = time.After(listenRetryInterval)
-				break
+				retry = time.After(listenRetryInterval)
+			} else {
+				s.setState(listenState{ports: active.ports})
 			}
-			s.setState(listenState{ports: open.ports})
-		case empty && open != nil:
-			s.setState(listenState{})
-			open.stop(min(s.cfg.GracePeriod, shortGracePeriod), 0)
-			open = nil
-		case empty:
-			s.setState(listenState{})
 		}
+		active.syncHTTP3()
 
-		open.syncHTTP3()
 		select {
 		case <-ctx.Done():
 			s.setState(listenState{})
-			open.stop(s.shutdownTimeouts())
+			active.stop(s.shutdownTimeouts())
 			return nil
 		case <-s.routesChanged:
-		case <-again:
-		case err := <-open.listenErrors():
+		case <-retry:
+		case err := <-active.listenErrors():
 			s.setState(listenState{problem: noIngressPrefix + err.Error()})
-			open.stop(0, 0)
-			open = nil
+			active.stop(0, 0)
+			active = nil
 		}
 	}
 }
 
 const noIngressPrefix = "no Ingress is served: "
 
-// shutdownTimeouts returns the arguments of acceptor.stop for the end of Run.
-func (s *Server) shutdownTimeouts() (grace, lingering time.Duration) {
+// shutdownTimeouts returns the grace period and linger time with which acceptors are stopped when Run ends.
+func (s *Server) shutdownTimeouts() (grace, linger time.Duration) {
 	switch {
 	case s.cfg.Sockets.HasSuccessor():
 		return max(s.cfg.GracePeriod, time.Minute), defaultLingerTimeout
@@ -348,7 +373,7 @@ func (s *Server) shutdownTimeouts() (grace, lingering time.Duration) {
 	return s.cfg.GracePeriod, 0
 }
 
-// close ends every connection to backends.
+// close stops the background work, and closes all connections to backends.
 func (s *Server) close() {
 	s.cancelDials()
 	s.http3.close()
@@ -357,6 +382,7 @@ func (s *Server) close() {
 		chain.Close()
 	}
 	s.chain.Resolver.Close()
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.routes.Load().Pools.Close()

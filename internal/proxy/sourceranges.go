@@ -19,22 +19,24 @@ var (
 	errBypassedService     = errors.New("the client has not come through the Service of the Gateway or the class")
 )
 
-// checkPeer says why a new connection is refused; nil if it is not. A Gateway or a class has its own address, and its
-// Service has the ranges. So clients from outside must not get past that Service by the address of a node.
-func (a *acceptor) checkPeer(peer netip.Addr, translated func() bool) error {
+// checkPeer returns an error if a new connection from peer must be refused. For a Gateway or a class with a dedicated
+// address, the source ranges are enforced at its Service. So external clients must not bypass that Service by
+// connecting to a node's address. cameThroughService is called only when that needs to be checked.
+func (a *acceptor) checkPeer(peer netip.Addr, cameThroughService func() bool) error {
 	s := a.server
-	ownAddress := a.gateway != nil || a.entry.class != ""
-	switch {
-	case a.gateway == nil && !s.sourceRangesAdmit(a.entry.class, peer):
+	if a.gateway == nil && !s.sourceRangesAdmit(a.entry.class, peer) {
 		return errOutsideSourceRanges
-	case ownAddress && s.cfg.Pod == nil && !translated() && !s.isClusterAddr(peer):
+	}
+
+	hasDedicatedAddress := a.gateway != nil || a.entry.class != ""
+	if hasDedicatedAddress && s.cfg.Pod == nil && !cameThroughService() && !s.isClusterAddr(peer) {
 		return errBypassedService
 	}
 	return nil
 }
 
-// sourceRangesAdmit reports whether the source ranges of the Service in front let a peer in. It judges the peer of the
-// connection, as the dataplane does at the load balancer address, so no header can get a client in.
+// sourceRangesAdmit reports whether the loadBalancerSourceRanges of the proxy's Service allow peer. Like the dataplane,
+// it checks the address of the connection, so that no header can grant access.
 func (s *Server) sourceRangesAdmit(class string, peer netip.Addr) bool {
 	service := model.ClassService(class)
 	if s.cfg.Pod != nil {
@@ -43,41 +45,51 @@ func (s *Server) sourceRangesAdmit(class string, peer netip.Addr) bool {
 	return s.latestSnapshot.Load().ProxyServiceAdmits(service, peer) || slices.Contains(s.cfg.Addrs, peer)
 }
 
-// isClusterAddr reports whether a peer is a node or a pod. Another node may have translated their connections.
+// isClusterAddr reports whether peer is a node or a pod. Their connections to a Service may have been translated on
+// another node, where isDNATed cannot see it.
 func (s *Server) isClusterAddr(peer netip.Addr) bool {
 	return s.latestSnapshot.Load().IsNodeOrPod(peer) || slices.Contains(s.cfg.Addrs, peer)
 }
 
-// isDNATed reports whether this node has changed the destination of a connection, as it does for a Service.
+// isDNATed reports whether this node has translated the destination of a TCP connection, as it does for a Service.
 func isDNATed(socket net.Conn) bool {
-	c, ok := socket.(syscall.Conn)
+	sysConn, ok := socket.(syscall.Conn)
 	if !ok {
 		return false
 	}
-	raw, err := c.SyscallConn()
+	rawConn, err := sysConn.SyscallConn()
 	if err != nil {
 		return false
 	}
+
 	local := wire.ToAddrPort(socket.LocalAddr())
 	var original netip.AddrPort
-	_ = raw.Control(func(fd uintptr) { original = originalDestination(int(fd), local.Addr().Is6()) }) // or it is closed
-	return original.IsValid() && original != netip.AddrPortFrom(local.Addr().WithZone(""), local.Port())
+	_ = rawConn.Control(func(fd uintptr) { // fails only if the socket is closed
+		original = originalDestination(int(fd), local.Addr().Is6())
+	})
+
+	localWithoutZone := netip.AddrPortFrom(local.Addr().WithZone(""), local.Port())
+	return original.IsValid() && original != localWithoutZone
 }
 
-// originalDestination asks conntrack, and returns the zero value if that does not know the connection. Package unix has
-// no function for SO_ORIGINAL_DST, so it uses two whose results begin with room for a socket address.
+// originalDestination returns the destination of a connection before DNAT, or the zero value if conntrack has no entry
+// for it. Package unix has no getter for SO_ORIGINAL_DST, so this uses two getters whose results start with enough
+// room for a socket address.
 func originalDestination(fd int, ipv6 bool) netip.AddrPort {
 	if ipv6 {
-		got, err := unix.GetsockoptIPv6MTUInfo(fd, unix.SOL_IPV6, unix.SO_ORIGINAL_DST)
+		info, err := unix.GetsockoptIPv6MTUInfo(fd, unix.SOL_IPV6, unix.SO_ORIGINAL_DST)
 		if err != nil {
 			return netip.AddrPort{}
 		}
-		port := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, got.Addr.Port))
-		return netip.AddrPortFrom(netip.AddrFrom16(got.Addr.Addr), port)
+		portBytes := binary.NativeEndian.AppendUint16(nil, info.Addr.Port) // in network byte order
+		return netip.AddrPortFrom(netip.AddrFrom16(info.Addr.Addr), binary.BigEndian.Uint16(portBytes))
 	}
-	got, err := unix.GetsockoptIPv6Mreq(fd, unix.SOL_IP, unix.SO_ORIGINAL_DST)
+
+	mreq, err := unix.GetsockoptIPv6Mreq(fd, unix.SOL_IP, unix.SO_ORIGINAL_DST)
 	if err != nil {
 		return netip.AddrPort{}
 	}
-	return netip.AddrPortFrom(netip.AddrFrom4([4]byte(got.Multiaddr[4:8])), binary.BigEndian.Uint16(got.Multiaddr[2:]))
+	sockaddr := mreq.Multiaddr // holds a struct sockaddr_in
+	addr := netip.AddrFrom4([4]byte(sockaddr[4:8]))
+	return netip.AddrPortFrom(addr, binary.BigEndian.Uint16(sockaddr[2:]))
 }

@@ -14,7 +14,7 @@ import (
 	"minato/internal/route"
 )
 
-// newStreamServer returns the server for the ports of tcp-services and udp-services.
+// newStreamServer returns the server for the ports in the tcp-services and udp-services ConfigMaps of ingress-nginx.
 func newStreamServer(s *Server) *stream.Server {
 	return stream.New(stream.Config{
 		Netns:               s.cfg.Netns,
@@ -34,14 +34,14 @@ func newStreamServer(s *Server) *stream.Server {
 	})
 }
 
-// streamGracePeriod is how long open streams go on when Run ends.
+// streamGracePeriod returns how long open streams may continue when Run ends.
 func (s *Server) streamGracePeriod() time.Duration {
 	grace, _ := s.shutdownTimeouts()
 	return grace
 }
 
-// admitsStream applies the source ranges of the Service in front of a class. On a node, connections from outside must
-// also have come through a Service. The kernel does not say that of a datagram, whose socket is nil.
+// admitsStream reports whether the source ranges of the class's Service allow a TCP or UDP client. On a node, external
+// TCP connections must also have come through a Service. The kernel does not report that for UDP, where socket is nil.
 func (s *Server) admitsStream(class *model.ProxyConfig, peer netip.Addr, socket net.Conn) bool {
 	service := model.IngressService
 	switch {
@@ -57,14 +57,20 @@ func (s *Server) admitsStream(class *model.ProxyConfig, peer netip.Addr, socket 
 	return s.latestSnapshot.Load().ProxyServiceAdmits(service, peer)
 }
 
-func readStreamProxyHeader(c net.Conn, class *model.ProxyConfig) (rest net.Conn, client netip.AddrPort, err error) {
-	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(class.ClientTimeouts.ProxyHeader, proxyHeaderTimeout))); err != nil {
+// readStreamProxyHeader consumes the PROXY protocol header of a TCP stream. It returns a connection that continues
+// after the header, and the client's address.
+func readStreamProxyHeader(c net.Conn, class *model.ProxyConfig) (_ net.Conn, client netip.AddrPort, err error) {
+	timeout := cmp.Or(class.ClientTimeouts.ProxyHeader, proxyHeaderTimeout)
+	if err := c.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, client, err
 	}
+
 	r := bufio.NewReaderSize(c, 128)
-	if client, _, err = readProxyHeader(r); err != nil {
+	client, _, err = readProxyHeader(r)
+	if err != nil {
 		return nil, client, err
 	}
+
 	buffered, _ := r.Peek(r.Buffered())
 	return wire.WithPrefix(c, buffered), client, c.SetReadDeadline(time.Time{})
 }

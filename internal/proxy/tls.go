@@ -15,15 +15,15 @@ import (
 	"minato/internal/route/table"
 )
 
-// cipherSuites are those of TLS 1.2, as in ingress-nginx. TLS 1.3 has its own.
+// cipherSuites are the TLS 1.2 cipher suites that ingress-nginx enables. They do not apply to TLS 1.3.
 var cipherSuites = model.ClientCipherSuites.IDs()
 
-// tlsTerminator terminates TLS, with the certificates of the current plan.
+// tlsTerminator performs TLS handshakes with clients, using the certificates of the current plan.
 type tlsTerminator struct {
 	plan            func() *route.Plan
 	config          *tls.Config
 	stapler         *stapler
-	needsRawTLSConn bool // HTTP/2 needs the *tls.Conn as it is, for net/http
+	needsRawTLSConn bool // net/http needs the unwrapped *tls.Conn to serve HTTP/2
 
 	listeners listenerConfigs
 }
@@ -36,101 +36,119 @@ func newTLSTerminator(plan func() *route.Plan, defaultCert *tls.Certificate, sta
 		NextProtos:         []string{"h2", "http/1.1"},
 		GetConfigForClient: t.configForClient,
 		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-			c := plan().Port(route.IngressPort(true)).Certificate(table.NormalizeHost(hello.ServerName))
-			if c == nil {
+			port := plan().Port(route.IngressPort(tlsPort))
+			cert := port.Certificate(table.NormalizeHost(hello.ServerName))
+			if cert == nil {
 				return defaultCert, nil
 			}
-			return &tls.Certificate{Certificate: c.Chain, PrivateKey: c.Key.Reveal()}, nil
+			return &tls.Certificate{Certificate: cert.Chain, PrivateKey: cert.Key.Reveal()}, nil
 		},
 	}
 	return t
 }
 
-// handshake puts TLS on a connection, unless a backend terminates TLS for the server name. It sets the rule for a
-// connection that goes to a backend as a whole.
-func (t *tlsTerminator) handshake(c *clientConn) error {
-	c.meta.TLS = true
-	if err := t.acceptPostgres(c); err != nil {
+// handshake terminates TLS on conn. If the server name is configured for passthrough, it instead leaves the ClientHello
+// for the backend to read. It sets conn.passthrough whenever the connection is to be forwarded as a raw stream.
+func (t *tlsTerminator) handshake(conn *clientConn) error {
+	conn.meta.TLS = true
+	if err := t.acceptPostgres(conn); err != nil {
 		return err
 	}
 
-	batch := &wire.BatchConn{Conn: c.Conn}
-	hello := &helloConn{Conn: batch, gateway: c.meta.Gateway, postgres: c.meta.Postgres}
-	below := net.Conn(batch)
-	if hello.gateway != nil || t.plan().Port(route.IngressPort(true)).HasPassthrough {
-		below = hello
+	// Read through hello only if passthrough is possible on this port, because it records the ClientHello.
+	batch := &wire.BatchConn{Conn: conn.Conn}
+	hello := &helloConn{Conn: batch, gateway: conn.meta.Gateway, postgres: conn.meta.Postgres}
+	transport := net.Conn(batch)
+	if hello.gateway != nil || t.plan().Port(route.IngressPort(tlsPort)).HasPassthrough {
+		transport = hello
 	}
 
-	secure := tls.Server(below, t.config)
-	err := secure.HandshakeContext(context.WithValue(context.Background(), helloKey{}, hello))
+	tlsConn := tls.Server(transport, t.config)
+	ctx := context.WithValue(context.Background(), helloKey{}, hello)
+	err := tlsConn.HandshakeContext(ctx)
 	if errors.Is(err, errPassedThrough) {
-		c.Conn, c.meta.ServerName, c.passthrough = wire.WithPrefix(c.Conn, hello.recorded), hello.serverName, hello.rule
+		conn.Conn = wire.WithPrefix(conn.Conn, hello.recorded)
+		conn.meta.ServerName = hello.serverName
+		conn.passthrough = hello.rule
 		return nil
 	}
-	if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
-		_, _ = io.WriteString(c, "HTTP/1.0 400 Bad Request\r\n\r\nThis port is for HTTPS.\n") // the client may be gone
+	if headerErr, ok := errors.AsType[tls.RecordHeaderError](err); ok && headerErr.Conn != nil {
+		// The client is not speaking TLS. Ignore a write error, because it may already be gone.
+		_, _ = io.WriteString(conn, "HTTP/1.0 400 Bad Request\r\n\r\nThis port is for HTTPS.\n")
 	}
 
-	state := secure.ConnectionState()
-	hello.recordSession(c.meta, &state)
-	c.meta.Postgres = hello.postgres || state.NegotiatedProtocol == postgres.ALPN
-	c.isHTTP2 = state.NegotiatedProtocol == "h2"
-	c.passthrough = hello.rule
-	c.tlsTerminated = true
-	c.Conn = batch.WrapTLS(secure)
-	if c.isHTTP2 && t.needsRawTLSConn {
-		c.Conn = secure
+	state := tlsConn.ConnectionState()
+	hello.recordSession(conn.meta, &state)
+	conn.meta.Postgres = hello.postgres || state.NegotiatedProtocol == postgres.ALPN
+	conn.isHTTP2 = state.NegotiatedProtocol == "h2"
+	conn.passthrough = hello.rule
+	conn.tlsTerminated = true
+
+	conn.Conn = batch.WrapTLS(tlsConn)
+	if conn.isHTTP2 && t.needsRawTLSConn {
+		conn.Conn = tlsConn
 		batch.EnableAsyncWrites()
 	}
 	return err
 }
 
-// errPassedThrough ends a handshake that a backend goes on with.
+// errPassedThrough aborts the proxy's own handshake when the backend terminates TLS.
 var errPassedThrough = errors.New("the backend terminates TLS")
 
-// helloKey finds the helloConn of a handshake, which is below TLS only if it may have to keep something.
+// helloKey is the context key for the helloConn of a handshake. ClientHelloInfo.Conn cannot be used for this, because
+// the helloConn is part of the connection only where passthrough is possible.
 type helloKey struct{}
 
+// configForClient implements tls.Config.GetConfigForClient. It selects the TLS configuration or passthrough by the
+// server name, and stores the result in the handshake's helloConn.
 func (t *tlsTerminator) configForClient(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	c := hello.Context().Value(helloKey{}).(*helloConn)
-	c.helloReceived, c.serverName = true, table.NormalizeHost(hello.ServerName)
+	conn := hello.Context().Value(helloKey{}).(*helloConn)
+	conn.helloReceived = true
+	conn.serverName = table.NormalizeHost(hello.ServerName)
+
 	var config *tls.Config
 	var err error
-	if c.gateway != nil {
-		config, c.rule, err = t.gatewayConfigForClient(c, hello.SupportedProtos)
+	if conn.gateway != nil {
+		config, conn.rule, err = t.gatewayConfigForClient(conn, hello.SupportedProtos)
 	} else {
-		c.rule = t.plan().PassthroughRule(route.IngressPort(true), c.serverName)
-		if c.rule != nil {
-			err = errPassedThrough
-		} else {
-			settings, clients := t.plan().TLSOptions(route.IngressPort(true), c.serverName)
-			config = t.ingressTLSConfig(settings, clients)
-			c.certRequested = clients.RequestsCertificate()
-		}
+		config, conn.rule, err = t.ingressConfigForClient(conn)
 	}
 
-	c.discardWrites = err != nil
-	if !c.discardWrites {
-		c.recorded = nil
+	conn.discardWrites = err != nil
+	if err == nil {
+		conn.recorded = nil
 	}
 	return config, err
 }
 
-// helloConn is a connection whose server name (SNI) says who terminates TLS. Until that is known, it keeps what the
-// client sends, because a backend may need it.
-type helloConn struct {
-	net.Conn
-	gateway       *message.GatewayPort // nil: the port is that of Ingresses
-	recorded      []byte
-	postgres      bool // the client has asked for TLS as one of PostgreSQL
-	helloReceived bool
-	discardWrites bool        // the proxy does not go on with the handshake
-	serverName    string      // the server name
-	certRequested bool        // a host of Ingresses has asked for a client certificate
-	rule          *table.Rule // nil: the proxy reads requests
+// ingressConfigForClient selects the TLS configuration for a handshake on the Ingress port. For a passthrough host, it
+// returns the host's rule and errPassedThrough.
+func (t *tlsTerminator) ingressConfigForClient(conn *helloConn) (*tls.Config, *table.Rule, error) {
+	port := route.IngressPort(tlsPort)
+	if rule := t.plan().PassthroughRule(port, conn.serverName); rule != nil {
+		return nil, rule, errPassedThrough
+	}
+
+	opts, clientAuth := t.plan().TLSOptions(port, conn.serverName)
+	conn.certRequested = clientAuth.RequestsCertificate()
+	return t.ingressTLSConfig(opts, clientAuth), nil, nil
 }
 
-// recordSession records the result of the handshake.
+// helloConn holds the state of a TLS handshake. It records what the client sends until the ClientHello has been parsed,
+// so that those bytes can be replayed to a backend if the server name (SNI) selects passthrough.
+type helloConn struct {
+	net.Conn
+	gateway       *message.GatewayPort // nil on the Ingress port
+	recorded      []byte
+	postgres      bool // the client sent a PostgreSQL SSLRequest
+	helloReceived bool
+	discardWrites bool // the proxy has abandoned the handshake
+	serverName    string
+	certRequested bool        // an Ingress host asked for a client certificate
+	rule          *table.Rule // set if the connection is forwarded as a raw stream
+}
+
+// recordSession stores the result of the handshake in meta.
 func (c *helloConn) recordSession(meta *message.Conn, state *tls.ConnectionState) {
 	meta.ServerName = table.NormalizeHost(state.ServerName)
 	meta.Session = &message.TLSSession{
@@ -154,7 +172,8 @@ func (c *helloConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write drops the alert with which crypto/tls ends the handshake if a backend goes on with it, or if nobody does.
+// Write discards the alert that crypto/tls sends when the proxy abandons a handshake, either for passthrough or because
+// the server name is unknown.
 func (c *helloConn) Write(p []byte) (int, error) {
 	if c.discardWrites {
 		return len(p), nil
