@@ -26,7 +26,8 @@ func hasDNAT(flow *nfnl.Flow) bool { return flow.ReplySrc != flow.Dst }
 func frontendDestinations(svc *model.Service, f model.Frontend, node *model.Node) []destination {
 	var destinations []destination
 	for _, addr := range nftables.FrontendAddrs(svc, f, node) {
-		destinations = append(destinations, destination{protocol: f.Protocol, addr: netip.AddrPortFrom(addr, f.Addr.Port())})
+		addrPort := netip.AddrPortFrom(addr, f.Addr.Port())
+		destinations = append(destinations, destination{protocol: f.Protocol, addr: addrPort})
 	}
 	return destinations
 }

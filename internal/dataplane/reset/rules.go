@@ -117,7 +117,8 @@ func untrackRules(header nfnl.Header) [][]nfnl.Expr {
 func rejectRules(header nfnl.Header) [][]nfnl.Expr {
 	reg := nfnl.R(0)
 
-	// A new connection from the same port does not match: its SYN has neither flag, and conntrack knows its other packets.
+	// A new connection from the same port does not match. Its SYN has neither flag, and conntrack knows all its later
+	// packets.
 	isAnswer := slices.Concat(
 		nfnl.MatchBits(nfnl.Ct(nfnl.CtState, reg), nfnl.CtStateNew|nfnl.CtStateInvalid, nfnl.NotEqual),
 		nfnl.MatchTCPFlags(nfnl.ACK|nfnl.RST, nfnl.NotEqual),

@@ -45,7 +45,7 @@ func (s *State) Endpoints(pool uint32) iter.Seq2[uint32, netip.AddrPort] {
 	}
 }
 
-// SourceRanges returns the sorted client CIDRs that may connect to those of a pool's frontends that have source ranges.
+// SourceRanges returns the client CIDRs that a pool admits, sorted. They apply only to frontends with source ranges.
 func (s *State) SourceRanges(pool uint32) []netip.Prefix {
 	return slices.SortedFunc(maps.Keys(s.poolByID(pool).sourceRanges), netip.Prefix.Compare)
 }
