@@ -9,7 +9,7 @@ import (
 	"minato/internal/text/redact"
 )
 
-// The defaults of ingress-nginx.
+// Defaults of ingress-nginx.
 const (
 	defaultCORSMethods = "GET, PUT, POST, DELETE, PATCH, OPTIONS"
 	defaultCORSHeaders = "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range," +
@@ -20,125 +20,146 @@ const (
 
 var (
 	corsOriginPattern = regexp.MustCompile(`^([a-z]+://(\*\.)?[A-Za-z0-9.-]+(:\d+)?|\*|null)$`)
-	// corsHostPattern matches parts that ingress-nginx leaves out. If another part is not an origin, it allows all origins.
+	// corsHostPattern matches an origin without a scheme. ingress-nginx skips such entries, while any other invalid
+	// entry makes it allow all origins.
 	corsHostPattern   = regexp.MustCompile(`^(\*\.)?[A-Za-z0-9.-]*(:\d+)?$`)
 	headerListPattern = regexp.MustCompile(`^[A-Za-z0-9_*, -]*$`)
 )
 
+// readCORS reads enable-cors and the cors-* annotations. The latter are validated even if CORS is disabled.
 func (r *reader) readCORS() {
-	names := func(name, otherwise string) string {
-		s := r.getString(name)
-		if !headerListPattern.MatchString(s) {
+	getNames := func(name, fallback string) string {
+		value := r.getString(name)
+		if !headerListPattern.MatchString(value) {
 			r.reportProblem(name, "write names and commas")
-			s = ""
+			return fallback
 		}
-		return cmp.Or(s, otherwise)
+		return cmp.Or(value, fallback)
 	}
 
-	c := &model.CORS{
-		Methods:       names("cors-allow-methods", defaultCORSMethods),
-		Headers:       names("cors-allow-headers", defaultCORSHeaders),
-		ExposeHeaders: names("cors-expose-headers", ""),
+	cors := &model.CORS{
+		Methods:       getNames("cors-allow-methods", defaultCORSMethods),
+		Headers:       getNames("cors-allow-headers", defaultCORSHeaders),
+		ExposeHeaders: getNames("cors-expose-headers", ""),
 		MaxAge:        r.getInt("cors-max-age", maxSeconds, defaultCORSMaxAge),
 		Credentials:   r.getBoolOr("cors-allow-credentials", true),
 	}
 
-	all := r.getString("cors-allow-origin") == ""
-	for _, o := range r.getList("cors-allow-origin") {
-		if corsOriginPattern.MatchString(o) {
-			c.Origins = append(c.Origins, strings.ToLower(o))
-		} else if corsHostPattern.MatchString(o) {
-			r.reportProblem("cors-allow-origin", "%s is not an origin; write one like https://example.com", o)
-		} else {
+	allowAll := r.getString("cors-allow-origin") == ""
+	for _, origin := range r.getList("cors-allow-origin") {
+		switch {
+		case corsOriginPattern.MatchString(origin):
+			cors.Origins = append(cors.Origins, strings.ToLower(origin))
+		case corsHostPattern.MatchString(origin):
+			r.reportProblem("cors-allow-origin", "%s is not an origin; write one like https://example.com", origin)
+		default:
 			r.reportHint("cors-allow-origin", "all origins are allowed, because %s is not an origin like https://example.com",
-				redact.URL(o))
-			all = true
+				redact.URL(origin))
+			allowAll = true
 		}
 	}
-
-	if all {
-		c.Origins = []string{"*"}
+	if allowAll {
+		cors.Origins = []string{"*"}
 	}
+
 	if r.getBool("enable-cors") {
-		r.Policy.CORS = c
+		r.Policy.CORS = cors
 	}
 }
 
+// readRateLimits reads the limit-* annotations, which limit bandwidth, request rate and connections.
 func (r *reader) readRateLimits() {
-	const most, kilobyte = 1_000_000, 1 << 10
-	r.Policy.ResponseRate = r.getInt("limit-rate", most, 0) * kilobyte
-	r.Policy.ResponseRateAfter = r.getInt("limit-rate-after", most, 0) * kilobyte
-	l := &model.RateLimits{Burst: r.getInt("limit-burst-multiplier", most, defaultBurstMultiplier)}
-	l.PerSecond, l.PerMinute = r.getInt("limit-rps", most, 0), r.getInt("limit-rpm", most, 0)
-	l.Connections = r.getInt("limit-connections", most, 0)
-	if name := r.chooseName("limit-allowlist", "limit-whitelist"); r.getRaw(name) != "" {
-		var err error
-		if l.Except, err = ParseRanges(r.getRaw(name)); err != nil {
-			r.reportProblem(name, "%v", err)
-		}
+	const (
+		maxLimit = 1_000_000
+		kilobyte = 1 << 10
+	)
+	r.Policy.ResponseRate = r.getInt("limit-rate", maxLimit, 0) * kilobyte
+	r.Policy.ResponseRateAfter = r.getInt("limit-rate-after", maxLimit, 0) * kilobyte
+
+	limits := &model.RateLimits{
+		Burst:       r.getInt("limit-burst-multiplier", maxLimit, defaultBurstMultiplier),
+		PerSecond:   r.getInt("limit-rps", maxLimit, 0),
+		PerMinute:   r.getInt("limit-rpm", maxLimit, 0),
+		Connections: r.getInt("limit-connections", maxLimit, 0),
 	}
 
-	if l.PerSecond+l.PerMinute+l.Connections > 0 {
-		r.Policy.Limits = l
+	allowlistName := r.chooseName("limit-allowlist", "limit-whitelist")
+	if allowlist := r.getRaw(allowlistName); allowlist != "" {
+		ranges, err := ParseRanges(allowlist)
+		if err != nil {
+			r.reportProblem(allowlistName, "%v", err)
+		}
+		limits.Except = ranges
+	}
+
+	if limits.PerSecond+limits.PerMinute+limits.Connections > 0 {
+		r.Policy.Limits = limits
 	}
 }
 
-// readAccessControl reads who may send requests. What it cannot read closes the Ingress.
+// readAccessControl reads the source ranges and the authentication settings. If one of them is invalid, the Ingress
+// fails closed.
 func (r *reader) readAccessControl() {
-	var a model.AccessControl
-	a.Allow = r.readSourceRanges(r.chooseName("allowlist-source-range", "whitelist-source-range"))
-	a.Deny = r.readSourceRanges("denylist-source-range")
-	a.Basic = r.readBasicAuth()
-	a.External = r.readExternalAuth()
+	allowlistName := r.chooseName("allowlist-source-range", "whitelist-source-range")
+	access := model.AccessControl{
+		Allow:    r.readSourceRanges(allowlistName),
+		Deny:     r.readSourceRanges("denylist-source-range"),
+		Basic:    r.readBasicAuth(),
+		External: r.readExternalAuth(),
+	}
 
-	// For ingress-nginx, a line break is a part of the value, and every value but "any" means "all".
-	switch strings.Trim(r.getRaw("satisfy"), " \t\r") {
+	// ingress-nginx does not trim newlines from this value, and treats everything except "any" as "all".
+	satisfy := strings.Trim(r.getRaw("satisfy"), " \t\r")
+	switch satisfy {
 	case "", "all":
 	case "any":
-		a.SatisfyAny = true
+		access.SatisfyAny = true
 	default:
 		r.reportHint("satisfy", `all checks must pass; write "any" or "all"`)
 	}
 
-	if len(a.Allow)+len(a.Deny) > 0 || a.Basic != nil || a.External != nil {
-		r.Policy.Access = &a
+	if len(access.Allow)+len(access.Deny) > 0 || access.Basic != nil || access.External != nil {
+		r.Policy.Access = &access
 	}
 }
 
+// readBasicAuth reads the annotations for HTTP basic authentication. It returns nil if neither auth-type nor
+// auth-secret is set.
 func (r *reader) readBasicAuth() *model.BasicAuth {
-	kind := r.getString("auth-type")
+	authType := r.getString("auth-type")
 	secret := strings.TrimPrefix(r.getString("auth-secret"), r.namespace+"/")
-	b := &model.BasicAuth{Realm: strings.Map(dropUnquotable, r.getString("auth-realm")), Secret: secret}
+	realm := strings.Map(dropUnquotable, r.getString("auth-realm"))
 	secretType := r.getString("auth-secret-type")
 	if r.getRaw("auth-type") == "" && secret == "" {
 		return nil
 	}
 
+	auth := &model.BasicAuth{Realm: realm, Secret: secret}
 	switch secretType {
 	case "", "auth-file":
 	case "auth-map":
-		b.KeyPerUser = true
+		auth.KeyPerUser = true
 	default:
 		r.failClosed("auth-secret-type", `write "auth-file" or "auth-map"`)
 	}
 
-	if b.Realm == "off" {
-		r.reportProblem("auth-realm", "minato asks for a password, although nginx does not with this realm; remove auth-type "+
-			"and auth-secret if everybody may have access")
+	if realm == "off" {
+		r.reportProblem("auth-realm", "minato asks for a password, although nginx does not with this realm; remove "+
+			"auth-type and auth-secret if everybody may have access")
 	}
 
 	switch {
-	case kind != "basic":
+	case authType != "basic":
 		r.failClosed("auth-type", `minato supports only "basic"`)
 	case secret == "":
 		r.failClosed("auth-secret", "it names no Secret")
 	case strings.Contains(secret, "/"):
 		r.failClosed("auth-secret", "it names a Secret of another namespace")
 	}
-	return b
+	return auth
 }
 
-// dropUnquotable leaves out what would end a quoted string.
+// dropUnquotable is a mapping for strings.Map. It drops the characters that are unsafe in a quoted header value.
 func dropUnquotable(c rune) rune {
 	if c < ' ' || c > '~' || c == '"' || c == '\\' {
 		return -1

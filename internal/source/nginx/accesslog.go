@@ -9,13 +9,13 @@ import (
 	"minato/internal/model"
 )
 
-// defaultLogFormat must stay that of ingress-nginx, because the parsers of log collectors expect it.
+// defaultLogFormat must match the default of ingress-nginx, because the parsers of log collectors expect that format.
 const defaultLogFormat = `$remote_addr - $remote_user [$time_local] "$request" $status $body_bytes_sent ` +
 	`"$http_referer" "$http_user_agent" $request_length $request_time [$proxy_upstream_name] ` +
 	`[$proxy_alternative_upstream_name] $upstream_addr $upstream_response_length $upstream_response_time ` +
 	`$upstream_status $req_id`
 
-// logVariables are known in a log format, beside the variables of a request.
+// logVariables lists the variables that a log format may use in addition to the request variables.
 const logVariables = "request status body_bytes_sent bytes_sent request_length request_time time_local time_iso8601 " +
 	"msec server_protocol server_name https content_length content_type hostname pid realip_remote_addr " +
 	"proxy_protocol_addr document_uri proxy_host proxy_upstream_name proxy_alternative_upstream_name upstream_addr " +
@@ -24,45 +24,55 @@ const logVariables = "request status body_bytes_sent bytes_sent request_length r
 
 var (
 	logVariablePattern = regexp.MustCompile(`\$(?:\w+|\{\w+\})`)
-	// ingress-nginx writes the format between single quotes, so nginx reads escapes in it, and joins several strings.
+	// logEscapePattern matches escape sequences and the gaps between quoted strings. ingress-nginx puts the format in
+	// single quotes, so nginx resolves the escapes and concatenates adjacent strings.
 	logEscapePattern = regexp.MustCompile(`\\["'\\tnr]|'\s+'`)
 	logEscapes       = map[string]string{`\"`: `"`, `\'`: `'`, `\\`: `\`, `\t`: "\t", `\n`: "\n", `\r`: "\r"}
 )
 
-// readAccessLog reads the keys for the access log.
+// readAccessLog reads the ConfigMap keys that configure the access log.
 func (g *GlobalConfig) readAccessLog(keys *reader) {
 	log := &model.AccessLog{LogUnknownHosts: keys.getBool("enable-access-log-for-default-backend")}
-	none := keys.getBool("log-format-escape-none")
-	json := keys.getBool("log-format-escape-json")
+
+	escapeNone := keys.getBool("log-format-escape-none")
+	escapeJSON := keys.getBool("log-format-escape-json")
 	switch {
-	case none:
+	case escapeNone:
 		log.Escape = model.EscapeNone
-	case json:
+	case escapeJSON:
 		log.Escape = model.EscapeJSON
 	}
 
-	if unknown := parseLogFormat(cmp.Or(keys.getString("log-format-upstream"), defaultLogFormat), log); len(unknown) > 0 {
+	format := cmp.Or(keys.getString("log-format-upstream"), defaultLogFormat)
+	unknown := parseLogFormat(format, log)
+	if len(unknown) > 0 {
 		keys.reportHint("log-format-upstream", "these variables never have a value: $%s", strings.Join(unknown, ", $"))
 	}
 
-	var skipped GlobalConfig // the list has the same syntax as that of blocked headers
-	if err := skipped.addBlockedHeaders("request_uri", keys.getString("skip-access-log-urls")); err != nil {
+	// The list of skipped URLs has the same syntax as the lists of blocked headers.
+	var scratch GlobalConfig
+	if err := scratch.addBlockedHeaders("request_uri", keys.getString("skip-access-log-urls")); err != nil {
 		keys.reportHint("skip-access-log-urls", "%v, so its requests and those of the following entries are logged", err)
 	}
-
-	for _, b := range skipped.BlockedHeaders {
-		log.SkipURLs = append(log.SkipURLs, b.Pattern)
+	for _, rule := range scratch.BlockedHeaders {
+		log.SkipURLs = append(log.SkipURLs, rule.Pattern)
 	}
 
-	all := keys.getBool("disable-access-log")
-	http := keys.getBool("disable-http-access-log")
-	if !all && !http {
+	disabled := keys.getBool("disable-access-log")
+	httpDisabled := keys.getBool("disable-http-access-log")
+	if !disabled && !httpDisabled {
 		g.AccessLog = log
 	}
 
+	checkLogDestination(keys)
+}
+
+// checkLogDestination reports the keys that send the access log anywhere but to standard output.
+func checkLogDestination(keys *reader) {
 	const onlyStdout = "minato writes the access log to its standard output; collect it there"
 	for _, key := range []string{"access-log-path", "http-access-log-path"} {
-		if !containsWord("/dev/stdout /var/log/nginx/access.log", cmp.Or(keys.getString(key), "/dev/stdout")) {
+		path := cmp.Or(keys.getString(key), "/dev/stdout")
+		if !containsWord("/dev/stdout /var/log/nginx/access.log", path) {
 			keys.reportHint(key, onlyStdout)
 		}
 	}
@@ -73,13 +83,16 @@ func (g *GlobalConfig) readAccessLog(keys *reader) {
 	keys.markHandled("syslog-host", "syslog-port")
 }
 
-// parseLogFormat fills in the format of a log, and returns the variables that the proxy does not know.
+// parseLogFormat parses an nginx log format into log, and returns the variables that the proxy does not know.
 func parseLogFormat(format string, log *model.AccessLog) (unknown []string) {
-	format = logEscapePattern.ReplaceAllStringFunc(format, func(s string) string { return logEscapes[s] })
-	end := 0
-	for _, at := range logVariablePattern.FindAllStringIndex(format, -1) {
-		name := strings.ToLower(strings.Trim(format[at[0]:at[1]], "${}"))
-		switch _, err := new(reader).parseTemplate("${" + name + "}"); {
+	format = logEscapePattern.ReplaceAllStringFunc(format, func(escape string) string { return logEscapes[escape] })
+
+	var offset int
+	for _, match := range logVariablePattern.FindAllStringIndex(format, -1) {
+		start, end := match[0], match[1]
+		name := strings.ToLower(strings.Trim(format[start:end], "${}"))
+		_, err := new(reader).parseTemplate("${" + name + "}")
+		switch {
 		case strings.HasPrefix(name, "upstream_http_"):
 			log.UsesBackendHeaders = true
 		case strings.HasPrefix(name, "sent_http_"):
@@ -91,10 +104,10 @@ func parseLogFormat(format string, log *model.AccessLog) (unknown []string) {
 			name = model.UnknownVariable
 		}
 
-		log.Format = append(log.Format, model.TemplatePart{Literal: format[end:at[0]]}, model.TemplatePart{Variable: name})
-		end = at[1]
+		log.Format = append(log.Format, model.TemplatePart{Literal: format[offset:start]}, model.TemplatePart{Variable: name})
+		offset = end
 	}
 
-	log.Format = append(log.Format, model.TemplatePart{Literal: format[end:]})
+	log.Format = append(log.Format, model.TemplatePart{Literal: format[offset:]})
 	return unknown
 }

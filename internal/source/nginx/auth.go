@@ -14,10 +14,11 @@ var (
 	authorityPattern  = regexp.MustCompile(`^([A-Za-z0-9._-]+|\[[0-9a-fA-F:.]+\])(:\d+)?$`)
 )
 
+// readExternalAuth reads auth-url and its related annotations. It returns nil if auth-url is not set.
 func (r *reader) readExternalAuth() *model.ExternalAuth {
-	// The connections to the server are always kept.
+	// Connections to the auth server are always kept alive.
 	r.markHandled("auth-keepalive", "auth-keepalive-requests", "auth-keepalive-timeout", "auth-keepalive-share-vars")
-	e := &model.ExternalAuth{
+	auth := &model.ExternalAuth{
 		SignInURL:       r.readSignInURL(),
 		RequestRedirect: r.getTemplate("auth-request-redirect"),
 		Method:          r.getString("auth-method"),
@@ -26,71 +27,78 @@ func (r *reader) readExternalAuth() *model.ExternalAuth {
 		AlwaysSetCookie: r.getBool("auth-always-set-cookie"),
 	}
 
-	address := r.getString("auth-url")
-	if strings.Trim(r.getRaw("auth-url"), " ") == "" { // with a line break alone, ingress-nginx serves nothing
+	// A value with only a newline counts as set, because ingress-nginx then serves no requests.
+	if strings.Trim(r.getRaw("auth-url"), " ") == "" {
 		r.markHandled("auth-cache-key", "auth-cache-duration")
-		if r.class != nil { // ingress-nginx ignores it; elsewhere, it is a sign of protection that is missing
+		// ingress-nginx ignores this annotation without auth-url. In other classes it suggests missing authentication.
+		if r.class != nil {
 			r.markHandled("auth-proxy-set-headers")
 		}
 		return nil
 	}
 
-	e.Cache, e.HeadersConfigMap = r.readAuthCache(), r.readAuthHeadersRef()
-	m := authURLPattern.FindStringSubmatch(address)
-	if m == nil {
-		r.failClosed("auth-url", "it is not an address that begins with http:// or https://")
-		return e
-	}
+	auth.Cache = r.readAuthCache()
+	auth.HeadersConfigMap = r.readAuthHeadersRef()
 
-	e.HTTPS = m[1] == "https"
-	e.Host = m[2]
+	match := authURLPattern.FindStringSubmatch(r.getString("auth-url"))
+	if match == nil {
+		r.failClosed("auth-url", "it is not an address that begins with http:// or https://")
+		return auth
+	}
+	scheme, host, path := match[1], match[2], match[3]
+	r.setAuthServer(auth, scheme, host, path)
+
+	if auth.Method != "" && !authMethodPattern.MatchString(auth.Method) {
+		r.failClosed("auth-method", "it is not a method")
+	}
+	for _, header := range auth.ResponseHeaders {
+		if !headerNamePattern.MatchString(header) {
+			r.failClosed("auth-response-headers", "%q is not the name of a header", header)
+		}
+	}
+	return auth
+}
+
+// setAuthServer validates the parts of auth-url and stores them in auth.
+func (r *reader) setAuthServer(auth *model.ExternalAuth, scheme, host, path string) {
+	auth.HTTPS = scheme == "https"
+	auth.Host = host
 	switch {
-	case e.Host == "$host", e.Host == "$http_host", e.Host == "$best_http_host":
-		e.Host = ""
-	case !authorityPattern.MatchString(e.Host):
+	case host == "$host", host == "$http_host", host == "$best_http_host":
+		auth.Host = "" // use the host of the request
+	case !authorityPattern.MatchString(host):
 		r.failClosed("auth-url", "its host can only be a name, an address or $host")
-	case r.class != nil && strings.Contains(e.Host+":", ".svc:"):
+	case r.class != nil && strings.Contains(host+":", ".svc:"):
 		r.reportProblem("auth-url", "unlike minato, ingress-nginx cannot resolve this name without the cluster's domain")
 	}
 
-	path := m[3]
 	if !strings.HasPrefix(path, "/") {
 		path = "/" + path
 	}
-
-	var err error
-	if e.Path, err = r.parseTemplate(path); err != nil {
+	template, err := r.parseTemplate(path)
+	if err != nil {
 		r.failClosed("auth-url", "%v", err)
 	}
-	if e.Method != "" && !authMethodPattern.MatchString(e.Method) {
-		r.failClosed("auth-method", "it is not a method")
-	}
-
-	for _, h := range e.ResponseHeaders {
-		if !headerNamePattern.MatchString(h) {
-			r.failClosed("auth-response-headers", "%q is not the name of a header", h)
-		}
-	}
-	return e
+	auth.Path = template
 }
 
-// readSignInURL returns the address at which clients sign in. If its query does not say where they return to, that is added.
+// readSignInURL returns the URL of the login page from auth-signin. Unless the URL already has the redirect parameter,
+// it adds one that leads back to the original request.
 func (r *reader) readSignInURL() model.Template {
-	parameter := cmp.Or(r.getString("auth-signin-redirect-param"), "rd")
-	to := r.getTemplate("auth-signin")
-	_, query, has := strings.Cut(r.getString("auth-signin"), "?")
-	if len(to) == 0 || strings.Contains("&"+query, "&"+parameter+"=") {
-		return to
+	param := cmp.Or(r.getString("auth-signin-redirect-param"), "rd")
+	signIn := r.getTemplate("auth-signin")
+	_, query, hasQuery := strings.Cut(r.getString("auth-signin"), "?")
+	if len(signIn) == 0 || strings.Contains("&"+query, "&"+param+"=") {
+		return signIn
 	}
 
 	separator := "?"
-	if has {
+	if hasQuery {
 		separator = "&"
 	}
-
-	back, err := r.parseTemplate(separator + parameter + "=$pass_access_scheme://$http_host$escaped_request_uri")
+	returnTo, err := r.parseTemplate(separator + param + "=$pass_access_scheme://$http_host$escaped_request_uri")
 	if err != nil {
 		r.reportProblem("auth-signin-redirect-param", "%v", err)
 	}
-	return append(to, back...)
+	return append(signIn, returnTo...)
 }

@@ -12,81 +12,91 @@ import (
 	"minato/internal/model"
 )
 
-// readAuthCache reads which answers of the server of auth-url are used again; nil if none is.
+// readAuthCache reads the annotations for caching the responses of the auth server. It returns nil if none are cached.
 func (r *reader) readAuthCache() *model.AuthCache {
-	c := &model.AuthCache{Key: r.getTemplate("auth-cache-key")}
-	for _, entry := range splitList(cmp.Or(r.getString("auth-cache-duration"), "200 202 401 5m")) {
-		times, ok := parseCacheDuration(entry)
-		if !ok && r.class != nil { // ingress-nginx refuses the requests too
-			r.failClosed("auth-cache-duration", "%.50q is not a list of statuses with a time", entry)
-		} else if !ok {
-			r.reportProblem("auth-cache-duration", `no answer is kept; write statuses and a time, like "200 202 10m, 401 30s"`)
-		}
-		c.TTLs = append(c.TTLs, times...)
+	cache := &model.AuthCache{Key: r.getTemplate("auth-cache-key")}
+
+	durations := cmp.Or(r.getString("auth-cache-duration"), "200 202 401 5m")
+	for _, entry := range splitList(durations) {
+		ttls, ok := parseCacheDuration(entry)
 		if !ok {
+			if r.class != nil { // ingress-nginx rejects the requests too
+				r.failClosed("auth-cache-duration", "%.50q is not a list of statuses with a time", entry)
+			} else {
+				r.reportProblem("auth-cache-duration", `no answer is kept; write statuses and a time, like "200 202 10m, 401 30s"`)
+			}
 			return nil
 		}
+		cache.TTLs = append(cache.TTLs, ttls...)
 	}
 
-	if len(c.Key) == 0 {
+	if len(cache.Key) == 0 {
 		return nil
 	}
-	return c
+	return cache
 }
 
+// cacheDurationPattern matches optional status codes followed by a duration, such as "200 202 10m".
 var cacheDurationPattern = regexp.MustCompile(`^((?:(?:[1-5]\d\d|any) +)*)((?:\d+(?:ms|[yMwdhms]) *)+)$`)
 
-// parseCacheDuration reads the arguments of proxy_cache_valid.
-func parseCacheDuration(entry string) (all []model.StatusTTL, ok bool) {
-	m := cacheDurationPattern.FindStringSubmatch(entry)
-	if m == nil {
+// parseCacheDuration parses one entry of auth-cache-duration, which has the syntax of nginx's proxy_cache_valid.
+func parseCacheDuration(entry string) (ttls []model.StatusTTL, ok bool) {
+	match := cacheDurationPattern.FindStringSubmatch(entry)
+	if match == nil {
 		return nil, false
 	}
-	valid, _, ok := parseTimeSpan(m[2])
-	for word := range strings.FieldsSeq(cmp.Or(m[1], "200 301 302")) {
+
+	statuses := cmp.Or(match[1], "200 301 302")
+	ttl, _, ok := parseTimeSpan(match[2])
+	for word := range strings.FieldsSeq(statuses) {
 		status, _ := strconv.Atoi(word) // 0 for "any"
-		all = append(all, model.StatusTTL{Status: status, TTL: valid})
+		ttls = append(ttls, model.StatusTTL{Status: status, TTL: ttl})
 	}
-	return all, ok
+	return ttls, ok
 }
 
-// readAuthHeadersRef reads the name of the ConfigMap with headers for the server of auth-url. That server would learn its
-// content, so it must be in the namespace of the Ingress, unless the administrator allows others.
+// readAuthHeadersRef returns the name of the ConfigMap with extra headers for the auth server. That server receives
+// the ConfigMap's content, so it must be in the namespace of the Ingress, unless the administrator allows others.
 func (r *reader) readAuthHeadersRef() model.ObjectName {
 	const annotation = "auth-proxy-set-headers"
-	text := r.getString(annotation)
-	if text == "" || r.namespace == "" { // global-auth-url has no such key
+	ref := r.getString(annotation)
+	if ref == "" || r.namespace == "" { // the global-auth-* keys, which have no namespace, lack this setting
 		return model.ObjectName{}
 	}
-	if !strings.Contains(text, "/") {
-		text = r.namespace + "/" + text
+	if !strings.Contains(ref, "/") {
+		ref = r.namespace + "/" + ref
 	}
 
-	name, err := model.ParseObjectName(text)
-	switch {
-	case err != nil:
+	name, err := model.ParseObjectName(ref)
+	if err != nil {
 		r.failClosed(annotation, "%v", err)
-	case name.Namespace != r.namespace && (r.class == nil || !r.class.TLS.AllowCrossNamespace):
-		r.failClosed(annotation, "it names a ConfigMap of another namespace")
-	default:
-		return name
+		return model.ObjectName{}
 	}
-	return model.ObjectName{}
+
+	crossNamespaceAllowed := r.class != nil && r.class.TLS.AllowCrossNamespace
+	if name.Namespace != r.namespace && !crossNamespaceAllowed {
+		r.failClosed(annotation, "it names a ConfigMap of another namespace")
+		return model.ObjectName{}
+	}
+	return name
 }
 
-// ParseAuthHeaders reads the data of the ConfigMap of auth-proxy-set-headers. Its values may have variables.
-func ParseAuthHeaders(data map[string]string) (all []model.Header, err error) {
+// ParseAuthHeaders parses the ConfigMap that auth-proxy-set-headers refers to. Its values may contain variables.
+func ParseAuthHeaders(data map[string]string) (headers []model.Header, err error) {
+	isControl := func(c rune) bool { return c < ' ' || c == 0x7f }
+
 	var r reader
 	for _, name := range slices.Sorted(maps.Keys(data)) {
 		text := strings.TrimSpace(data[name])
-		if !headerNamePattern.MatchString(name) || strings.ContainsFunc(text, func(c rune) bool { return c < ' ' || c == 0x7f }) {
+		if !headerNamePattern.MatchString(name) || strings.ContainsFunc(text, isControl) {
 			return nil, fmt.Errorf("key %.50q and its value are not a header", name)
 		}
+
 		value, err := r.parseTemplate(text)
 		if err != nil {
 			return nil, fmt.Errorf("key %.50q: %w", name, err)
 		}
-		all = append(all, model.Header{Name: name, Value: value})
+		headers = append(headers, model.Header{Name: name, Value: value})
 	}
-	return all, nil
+	return headers, nil
 }

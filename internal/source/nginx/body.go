@@ -1,32 +1,34 @@
 package nginx
 
-// readBodyOptions reads how requests and responses pass. Responses are always streamed, so their buffers need no settings.
+// readBodyOptions reads the annotations for body size, buffering and response rewriting.
 func (r *reader) readBodyOptions() {
-	p := &r.Policy.ProxyOptions
-	options := []string{"off", "on"}
-	limit := int64(0)
-	if r.class != nil { // the defaults of ingress-nginx
-		options = []string{"on", "off"}
-		limit = 1 << 20
+	bufferingOptions := []string{"off", "on"} // the first one is the default
+	var defaultMaxBody int64
+	if r.class != nil { // use the defaults of ingress-nginx
+		bufferingOptions = []string{"on", "off"}
+		defaultMaxBody = 1 << 20
 	}
+	r.Policy.MaxBody = r.getSize("proxy-body-size", defaultMaxBody)
 
-	r.Policy.MaxBody = r.getSize("proxy-body-size", limit)
+	// Responses are always streamed, so these annotations are only validated.
 	for _, name := range []string{"proxy-buffer-size", "proxy-busy-buffers-size", "proxy-max-temp-file-size"} {
 		r.getSize(name, 0)
 	}
-
 	r.getInt("proxy-buffers-number", 1<<20, 0)
 	r.getEnum("proxy-buffering", "off", "on")
-	memory := r.getSize("client-body-buffer-size", 0)
-	if r.getEnum("proxy-request-buffering", options...) == "on" {
-		p.BufferRequest = true
-		p.BufferMemory = memory
+
+	options := &r.Policy.ProxyOptions
+	bufferSize := r.getSize("client-body-buffer-size", 0)
+	if r.getEnum("proxy-request-buffering", bufferingOptions...) == "on" {
+		options.BufferRequest = true
+		options.BufferMemory = bufferSize
 	}
+
 	if r.getEnum("proxy-http-version", "1.1", "1.0") == "1.0" {
 		r.reportProblem("proxy-http-version", "minato uses HTTP/1.1")
 	}
+	options.DisableKeepAlive = r.getEnum("connection-proxy-header", "keep-alive", "close") == "close"
 
-	p.DisableKeepAlive = r.getEnum("connection-proxy-header", "keep-alive", "close") == "close"
 	r.readReplacements()
 	r.readRedirectOptions()
 }

@@ -13,16 +13,16 @@ import (
 
 const canaryBehaviorAnnotation = "affinity-canary-behavior"
 
-// canaryAnnotationPattern matches the names that ingress-nginx reads from a canary. They choose its requests and its endpoints,
-// or they apply to the whole host.
+// canaryAnnotationPattern matches the annotations that ingress-nginx reads from a canary Ingress. They select its
+// requests and endpoints, or they apply to the whole host.
 var canaryAnnotationPattern = regexp.MustCompile(`^(canary.*|` + canaryBehaviorAnnotation +
 	`|upstream-hash-by.*|load-balance|service-upstream|auth-tls-.*|proxy-ssl-.*)$`)
 
 // AppliesToCanary reports whether an annotation has an effect on a canary. A canary inherits all other settings from
 // its main Ingress.
 func AppliesToCanary(annotation string) bool {
-	name, ours := strings.CutPrefix(annotation, AnnotationPrefix)
-	return ours && canaryAnnotationPattern.MatchString(name)
+	name, hasPrefix := strings.CutPrefix(annotation, AnnotationPrefix)
+	return hasPrefix && canaryAnnotationPattern.MatchString(name)
 }
 
 func isCanary(annotations map[string]string) bool {
@@ -30,28 +30,29 @@ func isCanary(annotations map[string]string) bool {
 	if value == "" {
 		return false
 	}
-	on, _ := strconv.ParseBool(value) // reader.readCanary reports an invalid value
-	return on
+	enabled, _ := strconv.ParseBool(value) // readCanary reports an invalid value
+	return enabled
 }
 
-// effectiveAnnotations returns the annotations without those that have no effect because the Ingress is a canary.
-func effectiveAnnotations(all map[string]string) map[string]string {
-	if !isCanary(all) {
-		return all
+// effectiveAnnotations returns the annotations that have an effect. For a canary, it leaves out the inherited settings.
+func effectiveAnnotations(annotations map[string]string) map[string]string {
+	if !isCanary(annotations) {
+		return annotations
 	}
 
-	effective := maps.Clone(all)
+	effective := maps.Clone(annotations)
 	maps.DeleteFunc(effective, func(key, _ string) bool { return !AppliesToCanary(key) })
 	return effective
 }
 
-// isInheritedByCanary reports whether the Ingress is a canary that inherits the setting with this name.
+// isInheritedByCanary reports whether the Ingress is a canary that takes the named setting from its main Ingress.
 func (r *reader) isInheritedByCanary(name string) bool {
 	return r.Canary != nil && !canaryAnnotationPattern.MatchString(name)
 }
 
+// readCanary reads the canary-* annotations. They are validated even if the Ingress is not a canary.
 func (r *reader) readCanary() {
-	c := &model.Canary{
+	canary := &model.Canary{
 		Header:         r.getString("canary-by-header"),
 		HeaderValue:    r.getString("canary-by-header-value"),
 		HeaderPattern:  r.getString("canary-by-header-pattern"),
@@ -59,20 +60,20 @@ func (r *reader) readCanary() {
 		Total:          max(100, r.getInt("canary-weight-total", 1<<30, 100)),
 		IgnoreAffinity: r.getEnum(canaryBehaviorAnnotation, "sticky", "legacy") == "legacy",
 	}
-
-	c.Weight = min(r.getInt("canary-weight", math.MaxInt32, 0), c.Total)
+	canary.Weight = min(r.getInt("canary-weight", math.MaxInt32, 0), canary.Total)
 
 	if !r.getBool("canary") {
-		if c.IgnoreAffinity {
+		if canary.IgnoreAffinity {
 			r.reportHint(canaryBehaviorAnnotation, "it has no effect on a main Ingress; put it on the canary Ingress")
 			r.Findings[len(r.Findings)-1].Cause.Kind = model.KindCanaryBehavior
 		}
 		return
 	}
 
-	if _, err := regexp.Compile(c.HeaderPattern); err != nil {
+	if _, err := regexp.Compile(canary.HeaderPattern); err != nil {
 		r.reportProblem("canary-by-header-pattern", "%s", redact.ParseError(err))
-		c.Header, c.HeaderPattern = "", ""
+		canary.Header = ""
+		canary.HeaderPattern = ""
 	}
-	r.Canary = c
+	r.Canary = canary
 }

@@ -16,27 +16,32 @@ import (
 	"minato/internal/text/regexsize"
 )
 
-// blockContext is where a directive stands.
+// blockContext is the kind of nginx block that contains a directive.
 type blockContext uint8
 
 const (
 	contextHTTP blockContext = iota
 	contextServer
-	contextServerIf
-	contextPath       // the location of a path of an Ingress
-	contextLocation   // a location of a snippet
-	contextLocationIf // within either kind of location
-	contextAuth       // the location that asks the server of auth-url
-	contextAuthIf
+	contextServerIf   // an "if" block directly in a server block
+	contextPath       // the location that ingress-nginx generates for an Ingress path
+	contextLocation   // a location that a snippet declares
+	contextLocationIf // an "if" block in contextPath or contextLocation
+	contextAuth       // the location that sends the subrequest to the auth server
+	contextAuthIf     // an "if" block in contextAuth
 )
 
-// compiledSnippet is a snippet with the settings that have a field outside of model.Snippet.
+// isAuth reports whether the context is the location for the auth subrequest, or a block within it.
+func (ctx blockContext) isAuth() bool {
+	return ctx >= contextAuth
+}
+
+// compiledSnippet is a snippet together with those of its settings that are stored outside model.Snippet.
 type compiledSnippet struct {
-	*model.Snippet                           // nil if it has no text
+	*model.Snippet                           // nil if the snippet is empty
 	proxyHeaders, grpcHeaders                []model.Header
 	connectTimeout, readTimeout, sendTimeout time.Duration
 	maxBody                                  *int64
-	hasAddressRules                          bool
+	hasAddressRules                          bool // an allow or deny directive names an IP range
 	requestBuffering                         string
 	errorRedirects                           map[int]*model.StaticResponse
 	satisfy                                  string
@@ -44,136 +49,163 @@ type compiledSnippet struct {
 	upstreams                                []string
 }
 
-// compiler compiles one snippet.
+// compiler holds the state for compiling one snippet.
 type compiler struct {
 	compiledSnippet
-	reader                     *reader
-	name                       string // of the annotation or key
-	unneeded, unsupported      []string
-	regexSize, numBacktracking int
-	numSteps                   int
-	proxyPasses                []*model.ProxyPass
+	reader          *reader
+	name            string   // the annotation or ConfigMap key that holds the snippet
+	unneeded        []string // skipped directives that make no difference in minato
+	unsupported     []string // skipped directives whose absence users may notice
+	regexSize       int
+	numBacktracking int
+	numSteps        int
+	proxyPasses     []*model.ProxyPass
 }
 
-// maxSteps bounds the work for a request: the steps, locations, headers and address rules of a snippet.
+// maxSteps limits the steps, locations, headers and address rules in a snippet, which bounds the work per request.
 const maxSteps = 2000
 
 var errUnsupported = errors.New("it is not supported")
 
-// compileSnippet reads the snippet in an annotation. If all its requests must be refused, Closed is the bare reason.
-func (r *reader) compileSnippet(name string, at blockContext) compiledSnippet {
+// compileSnippet compiles the snippet in an annotation or ConfigMap key. If the snippet must fail closed, the result
+// has a FailClosedReason, which does not yet name the annotation.
+func (r *reader) compileSnippet(name string, ctx blockContext) compiledSnippet {
 	text := r.getString(name)
 	if text == "" {
 		return compiledSnippet{}
 	}
 
-	all, err := nginxconf.Parse(text)
+	directives, err := nginxconf.Parse(text)
 	if err != nil {
 		return compiledSnippet{Snippet: &model.Snippet{FailClosedReason: err.Error()}}
 	}
 
 	c := compiler{reader: r, name: name}
-	c.Snippet = c.compileBlock(all, at)
+	c.Snippet = c.compileBlock(directives, ctx)
 	c.Raw = text
 	c.ProxyPasses = c.proxyPasses
 	if c.numSteps > maxSteps {
-		return compiledSnippet{Snippet: &model.Snippet{FailClosedReason: fmt.Sprintf("it has more than %d directives", maxSteps)}}
+		reason := fmt.Sprintf("it has more than %d directives", maxSteps)
+		return compiledSnippet{Snippet: &model.Snippet{FailClosedReason: reason}}
 	}
 
-	list := func(names []string) string {
-		slices.Sort(names)
-		return fmt.Sprintf("%.500s", strings.Join(slices.Compact(names), ", "))
-	}
-	if len(c.unsupported) > 0 {
-		r.reportProblem(name, "these directives have no effect: %s", list(c.unsupported))
-	}
-	if len(c.proxyPasses) > 0 { // they inherit it
-		c.unneeded = slices.DeleteFunc(c.unneeded, func(d string) bool { return strings.HasPrefix(d, "proxy_set_header") })
-	}
-	if len(c.unneeded) > 0 {
-		r.reportHint(name, "these directives are not needed: %s", list(c.unneeded))
-	}
+	c.reportSkippedDirectives()
 	return c.compiledSnippet
 }
 
-// compileBlock compiles directives. One that is not known may protect, so it closes the block.
-func (c *compiler) compileBlock(all []nginxconf.Directive, at blockContext) *model.Snippet {
-	s := new(model.Snippet)
-	all, err := c.compileProxyPass(s, all, at)
-	if err != nil {
-		s.FailClosedReason = fmt.Sprintf("minato cannot follow its directive proxy_pass: %.200s", err)
+// reportSkippedDirectives adds findings for the directives that were left out of the snippet.
+func (c *compiler) reportSkippedDirectives() {
+	formatNames := func(names []string) string {
+		slices.Sort(names)
+		return fmt.Sprintf("%.500s", strings.Join(slices.Compact(names), ", "))
 	}
 
-	for _, d := range all {
-		if c.numSteps > maxSteps { // compile refuses the whole snippet
+	if len(c.unsupported) > 0 {
+		c.reader.reportProblem(c.name, "these directives have no effect: %s", formatNames(c.unsupported))
+	}
+
+	if len(c.proxyPasses) > 0 { // proxy_pass inherits proxy_set_header, so that directive is needed after all
+		c.unneeded = slices.DeleteFunc(c.unneeded, func(name string) bool {
+			return strings.HasPrefix(name, "proxy_set_header")
+		})
+	}
+	if len(c.unneeded) > 0 {
+		c.reader.reportHint(c.name, "these directives are not needed: %s", formatNames(c.unneeded))
+	}
+}
+
+// compileBlock compiles the directives of one block. An unknown directive may restrict access, so it makes the block
+// fail closed.
+func (c *compiler) compileBlock(directives []nginxconf.Directive, ctx blockContext) *model.Snippet {
+	block := new(model.Snippet)
+	directives, err := c.compileProxyPass(block, directives, ctx)
+	if err != nil {
+		block.FailClosedReason = fmt.Sprintf("minato cannot follow its directive proxy_pass: %.200s", err)
+	}
+
+	for _, d := range directives {
+		if c.numSteps > maxSteps { // compileSnippet rejects the whole snippet
 			break
 		}
 
-		ignored := len(c.unneeded) + len(c.unsupported)
-		switch err := c.compileDirective(s, d, at); {
+		numSkipped := len(c.unneeded) + len(c.unsupported)
+		err := c.compileDirective(block, d, ctx)
+		switch {
 		case errors.Is(err, errUnsupported):
-			s.FailClosedReason = cmp.Or(s.FailClosedReason,
+			block.FailClosedReason = cmp.Or(block.FailClosedReason,
 				fmt.Sprintf("minato does not support its directive %.50s here", d.Name))
 		case err != nil:
-			s.FailClosedReason = cmp.Or(s.FailClosedReason,
+			block.FailClosedReason = cmp.Or(block.FailClosedReason,
 				fmt.Sprintf("minato cannot read its directive %.50s: %.200s", d.Name, err))
 		}
 
-		if d.HasBlock || (d.Name != "expires" && ignored == len(c.unneeded)+len(c.unsupported)) {
+		skipped := len(c.unneeded)+len(c.unsupported) != numSkipped
+		if d.HasBlock || (d.Name != "expires" && !skipped) {
 			c.numSteps++
 		}
 	}
-	return s
+	return block
 }
 
-// compileNestedBlock compiles the block of a location or a condition.
-func (c *compiler) compileNestedBlock(all []nginxconf.Directive, at blockContext, written string) *model.Snippet {
-	passes := len(c.proxyPasses)
-	s := c.compileBlock(all, at)
-	if s.ProxyPass != nil && s.ProxyPass.Path != "" && strings.HasPrefix(written, "location ~") {
-		s.FailClosedReason = "its proxy_pass cannot have a path beside a regular expression"
+// compileNestedBlock compiles the body of a location or "if" block, whose first line is header. If the body cannot be
+// compiled, only the requests that enter this block fail closed.
+func (c *compiler) compileNestedBlock(directives []nginxconf.Directive, ctx blockContext,
+	header string) *model.Snippet {
+	numProxyPasses := len(c.proxyPasses)
+	block := c.compileBlock(directives, ctx)
+	if block.ProxyPass != nil && block.ProxyPass.Path != "" && strings.HasPrefix(header, "location ~") {
+		block.FailClosedReason = "its proxy_pass cannot have a path beside a regular expression"
 	}
-	if s.FailClosedReason == "" {
-		return s
+	if block.FailClosedReason == "" {
+		return block
 	}
 
-	c.proxyPasses = c.proxyPasses[:passes]
-	whose := "annotation " + AnnotationPrefix + c.name
+	c.proxyPasses = c.proxyPasses[:numProxyPasses] // discard those of the failed block
+
+	source := "annotation " + AnnotationPrefix + c.name
 	if c.reader.configMapTitle != "" {
-		whose = "key " + c.name + " of " + c.reader.configMapTitle
+		source = "key " + c.name + " of " + c.reader.configMapTitle
 	}
-
-	return &model.Snippet{FailClosedReason: fmt.Sprintf("requests for %q in %s get error 503, because %s; remove it if "+
-		"everybody may have access", written, whose, s.FailClosedReason)}
+	reason := fmt.Sprintf("requests for %q in %s get error 503, because %s; remove it if "+
+		"everybody may have access", header, source, block.FailClosedReason)
+	return &model.Snippet{FailClosedReason: reason}
 }
 
-func (c *compiler) compileDirective(s *model.Snippet, d nginxconf.Directive, at blockContext) error {
+// compileDirective compiles one directive into block. It returns an error if the directive cannot be compiled and is
+// not safe to skip.
+func (c *compiler) compileDirective(block *model.Snippet, d nginxconf.Directive, ctx blockContext) error {
 	var err error
 	switch {
-	case d.Name == "location" && d.HasBlock && (at == contextServer || at == contextPath || at == contextLocation):
-		err = c.compileLocation(s, d)
-	case d.Name == "if" && d.HasBlock && at != contextHTTP:
-		err = c.compileIf(s, d, at)
-	case (d.Name == "map" || d.Name == "geo") && at == contextHTTP:
-		if c.compileVariableMap(d) != nil { // the directives that use its variable are closed
+	case d.Name == "location" && d.HasBlock && (ctx == contextServer || ctx == contextPath || ctx == contextLocation):
+		err = c.compileLocation(block, d)
+	case d.Name == "if" && d.HasBlock && ctx != contextHTTP:
+		err = c.compileIf(block, d, ctx)
+	case (d.Name == "map" || d.Name == "geo") && ctx == contextHTTP:
+		// Skipping an invalid map is safe, because the directives that use its variable fail closed.
+		if err := c.compileVariableMap(d); err != nil {
 			c.unsupported = append(c.unsupported, d.Name)
 		}
 		return nil
-	case setsAuthVariable(d) && (at == contextPath || at == contextAuth), at == contextPath && isOAuth2ProxyCookieScript(d):
+	case setsAuthVariable(d) && (ctx == contextPath || ctx == contextAuth):
+		return nil // handled by collectSnippetVariables
+	case ctx == contextPath && isOAuth2ProxyCookieScript(d):
 		return nil
-	case d.Name == "upstream" && at == contextHTTP:
+	case d.Name == "upstream" && ctx == contextHTTP:
 		c.upstreams = append(c.upstreams, strings.ToLower(strings.Join(d.Args, " ")))
 		err = errUnsupported
 	case d.HasBlock:
 		err = errUnsupported
-	case at != contextHTTP && slices.Contains([]string{"set", "rewrite", "return", "break"}, d.Name):
-		return c.compileStep(s, d, at)
+	case ctx != contextHTTP && slices.Contains([]string{"set", "rewrite", "return", "break"}, d.Name):
+		return c.compileStep(block, d, ctx)
 	default:
-		err = c.compileSetting(s, d, at)
+		err = c.compileSetting(block, d, ctx)
+	}
+	if err == nil {
+		return nil
 	}
 
+	// The directive could not be compiled. Skip it if that is safe.
 	switch {
-	case err == nil:
 	case isUnneeded(d):
 		c.unneeded = append(c.unneeded, d.Name)
 	case isIgnorable(d), d.HasBlock && areHarmless([]nginxconf.Directive{d}):
@@ -184,117 +216,151 @@ func (c *compiler) compileDirective(s *model.Snippet, d nginxconf.Directive, at 
 	return nil
 }
 
-// compileRegex compiles a regular expression, within the limits for one snippet.
-func (c *compiler) compileRegex(written string, anyCase bool) (*pcre.Regexp, error) {
-	c.regexSize += regexsize.Estimate(written)
+// compileRegex compiles a PCRE expression. It enforces the snippet's limits on total size and on backtracking.
+func (c *compiler) compileRegex(expr string, ignoreCase bool) (*pcre.Regexp, error) {
+	c.regexSize += regexsize.Estimate(expr)
 	if c.regexSize > regexsize.Max/5 {
 		return nil, errors.New("its regular expressions are too large")
 	}
-	if anyCase {
-		written = "(?i)" + written
-	}
 
-	e, err := pcre.Compile(written)
-	if err == nil && e.Backtracks() {
+	if ignoreCase {
+		expr = "(?i)" + expr
+	}
+	regex, err := pcre.Compile(expr)
+	if err == nil && regex.Backtracks() {
 		c.numBacktracking++
 		if c.numBacktracking > pcre.MaxBacktracking {
 			return nil, errors.New("too many regular expressions need backtracking")
 		}
 	}
-	return e, err
+	return regex, err
 }
 
 // locationArgsPattern matches the modifier and the path of a location. nginx needs no space between them.
 var locationArgsPattern = regexp.MustCompile(`(?s)^(=|\^~|~\*|~|) ?(.+)$`)
 
-func (c *compiler) compileLocation(s *model.Snippet, d nginxconf.Directive) error {
-	m := locationArgsPattern.FindStringSubmatch(strings.Join(d.Args, " "))
-	switch {
-	case m == nil || (len(d.Args) == 2 && d.Args[0] != m[1]):
+// compileLocation compiles a location directive and adds it to block.
+func (c *compiler) compileLocation(block *model.Snippet, d nginxconf.Directive) error {
+	args := strings.Join(d.Args, " ")
+	match := locationArgsPattern.FindStringSubmatch(args)
+	if match == nil || (len(d.Args) == 2 && d.Args[0] != match[1]) {
 		return errors.New("it needs a path")
-	case m[1] == "" && strings.HasPrefix(m[2], "@"): // only directives that minato lacks lead there
-		c.unsupported = append(c.unsupported, "location "+m[2])
-		return nil
-	case c.reader.class == nil && c.reader.configMapTitle == "" && areHarmless([]nginxconf.Directive{d}):
-		return errUnsupported // its requests go to the backends; nginx would look for files
 	}
 
-	l := model.SnippetLocation{
-		Type:    model.PathStringPrefix,
-		Path:    m[2],
-		NoRegex: m[1] == "^~",
-		Raw:     fmt.Sprintf("location %.200s", strings.Join(d.Args, " ")),
+	modifier, path := match[1], match[2]
+	if modifier == "" && strings.HasPrefix(path, "@") { // only unsupported directives can jump to a named location
+		c.unsupported = append(c.unsupported, "location "+path)
+		return nil
 	}
-	if m[1] == "=" {
-		l.Type = model.PathExact
-	} else if strings.HasPrefix(m[1], "~") {
-		pattern, err := c.compileRegex(m[2], m[1] == "~*")
+
+	// In minato's own classes, a harmless location is skipped, so that its requests go to the backends. nginx would
+	// look for static files there.
+	isOwnClass := c.reader.class == nil && c.reader.configMapTitle == ""
+	if isOwnClass && areHarmless([]nginxconf.Directive{d}) {
+		return errUnsupported
+	}
+
+	location := model.SnippetLocation{
+		Type:    model.PathStringPrefix,
+		Path:    path,
+		NoRegex: modifier == "^~",
+		Raw:     fmt.Sprintf("location %.200s", args),
+	}
+	if modifier == "=" {
+		location.Type = model.PathExact
+	} else if strings.HasPrefix(modifier, "~") {
+		ignoreCase := modifier == "~*"
+		pattern, err := c.compileRegex(path, ignoreCase)
 		if err != nil {
 			return err
 		}
-		l.Type = model.PathRegex
-		l.Pattern = pattern
+		location.Type = model.PathRegex
+		location.Pattern = pattern
 	}
 
 	body := slices.DeleteFunc(slices.Clone(d.Block), func(d nginxconf.Directive) bool { return d.Name == "internal" })
-	l.Internal, l.Snippet = len(body) < len(d.Block), c.compileNestedBlock(body, contextLocation, l.Raw)
-	s.Locations = append(s.Locations, l)
+	location.Internal = len(body) < len(d.Block)
+	location.Snippet = c.compileNestedBlock(body, contextLocation, location.Raw)
+	block.Locations = append(block.Locations, location)
 	return nil
 }
 
-func (c *compiler) compileIf(s *model.Snippet, d nginxconf.Directive, at blockContext) error {
-	words := slices.Clone(d.Args)
-	last := len(d.Args) - 1
+// compileIf compiles an "if" directive and adds it to the steps of block.
+func (c *compiler) compileIf(block *model.Snippet, d nginxconf.Directive, ctx blockContext) error {
+	words, err := splitCondition(d.Args)
+	if err != nil {
+		return err
+	}
+	subject, err := c.compileTemplate(words[0], ctx)
+	if err != nil {
+		return err
+	}
+
+	step := &model.SnippetIf{Variable: subject[0].Variable, Raw: formatCondition(words)}
+	if len(words) == 3 {
+		operator, negated := strings.CutPrefix(words[1], "!")
+		step.Negated = negated
+		switch operator {
+		case "=":
+			step.HasValue = true
+			step.Value, err = c.compileTemplate(words[2], ctx)
+		case "~", "~*":
+			ignoreCase := operator == "~*"
+			step.Pattern, err = c.compileRegex(words[2], ignoreCase)
+		default:
+			err = errors.New("its condition has no known operator")
+		}
+		if err != nil {
+			return err
+		}
+	}
+
+	var bodyCtx blockContext
+	switch ctx {
+	case contextServer:
+		bodyCtx = contextServerIf
+	case contextPath, contextLocation:
+		bodyCtx = contextLocationIf
+	case contextAuth:
+		bodyCtx = contextAuthIf
+	default:
+		return errUnsupported
+	}
+
+	step.Then = c.compileNestedBlock(d.Block, bodyCtx, step.Raw)
+	block.Steps = append(block.Steps, model.SnippetStep{If: step})
+	return nil
+}
+
+// splitCondition strips the parentheses from the arguments of an "if" directive. The result is either a variable alone,
+// or a variable, an operator and a value.
+func splitCondition(args []string) ([]string, error) {
+	words := slices.Clone(args)
+	last := len(words) - 1
 	if last < 0 || !strings.HasPrefix(words[0], "(") || !strings.HasSuffix(words[last], ")") {
-		return errors.New("its condition needs parentheses")
+		return nil, errors.New("its condition needs parentheses")
 	}
 
 	words[last] = strings.TrimSuffix(words[last], ")")
 	if words[last] == "" {
 		words = words[:last]
 	}
-
 	words[0] = words[0][1:]
 	if words[0] == "" {
 		words = words[1:]
 	}
+
 	if (len(words) != 1 && len(words) != 3) || variableName(words[0]) == "" {
-		return errors.New("its condition must begin with a variable")
+		return nil, errors.New("its condition must begin with a variable")
 	}
-
-	subject, err := c.compileTemplate(words[0], at)
-	if err != nil {
-		return err
-	}
-
-	out := &model.SnippetIf{Variable: subject[0].Variable, Raw: formatCondition(words)}
-	if len(words) == 3 {
-		var operator string
-		switch operator, out.Negated = strings.CutPrefix(words[1], "!"); operator {
-		case "=":
-			out.HasValue = true
-			out.Value, err = c.compileTemplate(words[2], at)
-		case "~", "~*":
-			out.Pattern, err = c.compileRegex(words[2], operator == "~*")
-		default:
-			err = errors.New("its condition has no known operator")
-		}
-	}
-
-	body, allowed := map[blockContext]blockContext{contextServer: contextServerIf, contextPath: contextLocationIf, contextLocation: contextLocationIf, contextAuth: contextAuthIf}[at]
-	if err != nil || !allowed {
-		return cmp.Or(err, errUnsupported)
-	}
-
-	out.Then = c.compileNestedBlock(d.Block, body, out.Raw)
-	s.Steps = append(s.Steps, model.SnippetStep{If: out})
-	return nil
+	return words, nil
 }
 
-// requestVariablePrefix matches the start of a variable that has the name of a header, a cookie or an argument after it.
+// requestVariablePrefix matches the prefix of the variables for a request header, cookie or query parameter.
 var requestVariablePrefix = regexp.MustCompile(`^(http|cookie|arg)_`)
 
-// formatCondition returns a condition for people. Snippets often compare a header with an API key.
+// formatCondition formats an "if" condition for display. It redacts sensitive values, because snippets often compare a
+// header with an API key.
 func formatCondition(words []string) string {
 	text := words[0]
 	if len(words) == 3 {
@@ -304,15 +370,17 @@ func formatCondition(words []string) string {
 	return fmt.Sprintf("if (%.200s)", text)
 }
 
-// compileTemplate reads the text of a step. In nginx, the question to the server of auth-url has a path and a query of its own.
-func (c *compiler) compileTemplate(written string, at blockContext) (model.Template, error) {
-	t, err := c.reader.parseTemplate(written)
-	for _, part := range t {
-		if at >= contextAuth && subrequestVariablePattern.MatchString(part.Variable) {
+// compileTemplate parses a string with variables in a step. In an auth snippet, it rejects the variables for the path
+// and the query, because nginx fills them from the auth subrequest there.
+func (c *compiler) compileTemplate(text string, ctx blockContext) (model.Template, error) {
+	template, err := c.reader.parseTemplate(text)
+	for _, part := range template {
+		if ctx.isAuth() && subrequestVariablePattern.MatchString(part.Variable) {
 			return nil, fmt.Errorf("variable $%s is not known here", part.Variable)
 		}
 	}
-	return t, err
+	return template, err
 }
 
+// subrequestVariablePattern matches the variables for the path and the query, which differ in an nginx subrequest.
 var subrequestVariablePattern = regexp.MustCompile(`^(uri|document_uri|args|query_string|is_args|arg_.*)$`)

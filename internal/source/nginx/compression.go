@@ -14,44 +14,73 @@ const defaultCompressedTypes = "text/css text/javascript text/plain text/x-compo
 	"application/atom+xml application/rss+xml application/xhtml+xml application/vnd.ms-fontobject " +
 	"application/x-font-ttf application/x-web-app-manifest+json"
 
-// The default levels.
+// Default compression levels of ingress-nginx.
 const (
 	defaultGzipLevel   = 1
 	defaultBrotliLevel = 4
 )
 
-// readCompression reads the keys for gzip and brotli.
+// readCompression reads the ConfigMap keys for gzip and brotli.
 func (g *GlobalConfig) readCompression(keys *reader) {
-	encoding := func(on, name string, level, highest, length int, types string) *model.CompressionOptions {
-		e := &model.CompressionOptions{
-			Level:     keys.getInt(name+"-level", highest, level),
-			MinLength: int64(keys.getInt(name+"-min-length", 1<<30, length)),
-			Types:     strings.Fields("text/html " + strings.ToLower(cmp.Or(keys.getString(name+"-types"), types))),
-		}
-		for i, t := range e.Types {
-			e.Types[i] = strings.Trim(t, `"'`)
-		}
-		if !keys.getBool(on) {
-			return nil
-		}
-		return e
-	}
+	compression := &model.Compression{}
+	compression.Gzip = keys.readEncoding(encodingKeys{
+		enableKey:        "use-gzip",
+		prefix:           "gzip",
+		defaultLevel:     defaultGzipLevel,
+		maxLevel:         9,
+		defaultMinLength: 256,
+		defaultTypes:     defaultCompressedTypes,
+	})
+	compression.Brotli = keys.readEncoding(encodingKeys{
+		enableKey:        "enable-brotli",
+		prefix:           "brotli",
+		defaultLevel:     defaultBrotliLevel,
+		maxLevel:         11,
+		defaultMinLength: 20,
+		defaultTypes:     defaultCompressedTypes + " application/xml+rss",
+	})
 
-	c := &model.Compression{
-		Gzip:   encoding("use-gzip", "gzip", defaultGzipLevel, 9, 256, defaultCompressedTypes),
-		Brotli: encoding("enable-brotli", "brotli", defaultBrotliLevel, 11, 20, defaultCompressedTypes+" application/xml+rss"),
-	}
 	if agents := keys.getString("gzip-disable"); agents != "" {
-		if agents == "msie6" { // nginx's name for these
+		if agents == "msie6" { // nginx's shorthand for old versions of Internet Explorer
 			agents = `MSIE [4-6]\.`
 		}
-		var err error
-		if c.NoGzipUserAgents, err = regexp.Compile("(?i)" + strings.ReplaceAll(agents, `\\`, `\`)); err != nil {
+		pattern, err := regexp.Compile("(?i)" + strings.ReplaceAll(agents, `\\`, `\`))
+		if err != nil {
 			keys.reportProblem("gzip-disable", "it has no effect, because minato does not support this regular expression")
 		}
+		compression.NoGzipUserAgents = pattern
 	}
 
-	if c.Gzip != nil || c.Brotli != nil {
-		g.Compression = c
+	if compression.Gzip != nil || compression.Brotli != nil {
+		g.Compression = compression
 	}
+}
+
+// encodingKeys describes the ConfigMap keys of one content encoding, and their defaults.
+type encodingKeys struct {
+	enableKey        string
+	prefix           string // shared by the keys for the level, the minimum length and the types
+	defaultLevel     int
+	maxLevel         int
+	defaultMinLength int
+	defaultTypes     string
+}
+
+// readEncoding returns the options of a content encoding, or nil if it is disabled. It validates the keys either way.
+func (r *reader) readEncoding(enc encodingKeys) *model.CompressionOptions {
+	options := &model.CompressionOptions{
+		Level:     r.getInt(enc.prefix+"-level", enc.maxLevel, enc.defaultLevel),
+		MinLength: int64(r.getInt(enc.prefix+"-min-length", 1<<30, enc.defaultMinLength)),
+	}
+
+	types := cmp.Or(r.getString(enc.prefix+"-types"), enc.defaultTypes)
+	options.Types = strings.Fields("text/html " + strings.ToLower(types))
+	for i, mediaType := range options.Types {
+		options.Types[i] = strings.Trim(mediaType, `"'`)
+	}
+
+	if !r.getBool(enc.enableKey) {
+		return nil
+	}
+	return options
 }

@@ -14,69 +14,76 @@ import (
 	"minato/internal/model"
 )
 
-// GlobalConfig is what the ConfigMap of ingress-nginx asks for to protect all Ingresses.
+// GlobalConfig holds the settings from the ConfigMap and flags of ingress-nginx, which apply to all Ingresses of a
+// class.
 type GlobalConfig struct {
 	model.ProxyConfig
 	Allow, Deny  []netip.Prefix // for Ingresses without a list of their own
 	ExternalAuth *model.ExternalAuth
-	// FailClosed has protection that cannot be given. Each entry is a key with the reason.
+	// FailClosed lists the access restrictions that cannot be enforced, each as "KEY (REASON)". The fields say which
+	// Ingresses fail closed as a result.
 	FailClosed struct {
 		All                                []string
-		Allow, Deny, External, ModSecurity []string // for the Ingresses that do not override this part
-		Lists                              []string // for the Ingresses with any list of addresses
+		Allow, Deny, External, ModSecurity []string // Ingresses that do not override this setting
+		Lists                              []string // Ingresses with an allowlist or a denylist
 	}
 
-	// MaybeOtherController says that the class may have belonged to another program than ingress-nginx.
+	// MaybeOtherController is true if the class may have belonged to a controller other than ingress-nginx.
 	MaybeOtherController bool
 
 	snippets           classSnippets
-	data               map[string]string // of the ConfigMap
-	lookupConfigMap    ConfigMapLookup   // only while it is read
-	annotationDefaults map[string]string // values for the annotations that an Ingress lacks
+	data               map[string]string // the data of the ConfigMap
+	lookupConfigMap    ConfigMapLookup   // set only during parsing
+	annotationDefaults map[string]string // values for the annotations that an Ingress does not set
 
 	annotationRestrictions
-	retryAnyMethod bool // requests such as POST are sent to a second backend too
+	retryAnyMethod bool // also retry non-idempotent requests, such as POST, on another backend
 }
 
-// Installation is what an ingress-nginx was started with.
+// Installation holds the ConfigMap and the flags that an ingress-nginx controller was started with.
 type Installation struct {
 	Class           string
-	ConfigMap       model.ObjectName // zero: it had none
+	ConfigMap       model.ObjectName // zero if the controller had none
 	Data            map[string]string
 	Flags           []string
-	LookupConfigMap ConfigMapLookup // nil: no other ConfigMap is known
+	LookupConfigMap ConfigMapLookup // nil if no other ConfigMaps are available
 }
 
-// ConfigMapLookup returns the data of a ConfigMap, or why it has none. refused says that it may exist all the same.
+// ConfigMapLookup returns the data of a ConfigMap, or the reason why it is unavailable. refused is true if minato may
+// not read the ConfigMap, so that it may well exist.
 type ConfigMapLookup func(model.ObjectName) (data map[string]string, problem string, refused bool)
 
-// ParseConfigMap reads a ConfigMap whose class is not known yet.
+// ParseConfigMap parses an ingress-nginx ConfigMap whose class is not known yet.
 func ParseConfigMap(name model.ObjectName, data map[string]string) *GlobalConfig {
 	return ParseInstallation(Installation{ConfigMap: name, Data: data})
 }
 
-// ForClass returns the settings for a class with this ConfigMap. defaults has values for the keys that it lacks.
+// ForClass parses the ConfigMap again, together with the flags of a class. defaults supplies the keys that the
+// ConfigMap does not set.
 func (g *GlobalConfig) ForClass(
-	class string, flags []string, defaults map[string]string, named ConfigMapLookup,
+	class string, flags []string, defaults map[string]string, lookup ConfigMapLookup,
 ) *GlobalConfig {
 	data := map[string]string{}
 	maps.Copy(data, defaults)
 	maps.Copy(data, g.data)
+
 	out := ParseInstallation(Installation{
 		Class:           class,
 		ConfigMap:       g.ConfigMap,
 		Data:            data,
 		Flags:           flags,
-		LookupConfigMap: named,
+		LookupConfigMap: lookup,
 	})
-	if g.data == nil { // a fallback is closed without a key
+
+	// A fallback configuration has no data to parse again, so its reasons for failing closed must be carried over.
+	if g.data == nil {
 		out.FailClosed.All = append(out.FailClosed.All, g.FailClosed.All...)
 	}
-
 	out.FailClosedSettings = out.FailClosed.All
 	return out
 }
 
+// configMapTitle names the source of the keys in messages.
 func (g *GlobalConfig) configMapTitle() string {
 	if g.ConfigMap == (model.ObjectName{}) {
 		return "--take-over-default"
@@ -84,8 +91,9 @@ func (g *GlobalConfig) configMapTitle() string {
 	return "ConfigMap " + g.ConfigMap.String()
 }
 
-// annotationDefaultKeys are the keys of the ConfigMap that are defaults for the annotations of the same names.
-const annotationDefaultKeys = "client-body-buffer-size custom-http-errors disable-proxy-intercept-errors force-ssl-redirect " +
+// annotationDefaultKeys lists the ConfigMap keys that are defaults for the annotations with the same names.
+const annotationDefaultKeys = "" +
+	"client-body-buffer-size custom-http-errors disable-proxy-intercept-errors force-ssl-redirect " +
 	"limit-rate limit-rate-after load-balance preserve-trailing-slash proxy-body-size proxy-buffer-size proxy-buffering " +
 	"proxy-buffers-number proxy-busy-buffers-size proxy-connect-timeout proxy-cookie-domain proxy-cookie-path " +
 	"proxy-http-version proxy-max-temp-file-size proxy-next-upstream proxy-next-upstream-timeout " +
@@ -93,11 +101,10 @@ const annotationDefaultKeys = "client-body-buffer-size custom-http-errors disabl
 	"proxy-send-timeout relative-redirects service-upstream ssl-redirect upstream-hash-by upstream-hash-by-subset " +
 	"upstream-hash-by-subset-size use-port-in-redirects"
 
-// ParseInstallation reads the ConfigMap and the flags. Like ParseAnnotations, it never fails.
+// ParseInstallation parses the ConfigMap and the flags of ingress-nginx. Like ParseAnnotations, it never fails.
 func ParseInstallation(in Installation) *GlobalConfig {
-	data := in.Data
 	g := &GlobalConfig{
-		data:               data,
+		data:               in.Data,
 		annotationDefaults: map[string]string{},
 		ProxyConfig: model.ProxyConfig{
 			Class:              in.Class,
@@ -107,7 +114,7 @@ func ParseInstallation(in Installation) *GlobalConfig {
 		},
 	}
 
-	keys := newKeyReader(g.configMapTitle(), data)
+	keys := newKeyReader(g.configMapTitle(), in.Data)
 	for key := range strings.FieldsSeq(annotationDefaultKeys) {
 		g.annotationDefaults[key] = keys.getRaw(key)
 	}
@@ -117,27 +124,42 @@ func ParseInstallation(in Installation) *GlobalConfig {
 	g.readKeys(keys)
 	g.lookupConfigMap = nil
 	g.Findings.Add(keys.Findings...)
-	for _, key := range slices.Sorted(maps.Keys(data)) {
-		value := strings.TrimSpace(data[key])
-		switch on, _ := strconv.ParseBool(value); {
-		case key == "no-auth-locations":
-			g.NoAuthPrefixes = splitPaths(data[key])
-		case key == "no-tls-redirect-locations":
-			g.NoRedirectPrefixes = splitPaths(data[key])
-		case len(splitList(value)) == 0:
-		case key == "enable-modsecurity" && !on:
-		case g.readAccessControlKey(key, value):
-			g.AccessControlKeys = append(g.AccessControlKeys, key)
-		case !strings.HasPrefix(key, "global-auth-") && !keys.Handled[AnnotationPrefix+key]:
-			g.recordIgnoredKey(key, value)
-		}
-	}
 
-	g.readGlobalAuth(data)
+	for _, key := range slices.Sorted(maps.Keys(in.Data)) {
+		g.readRemainingKey(keys, key)
+	}
+	g.readGlobalAuth(in.Data)
 	return g
 }
 
-// readKeys reads the keys that are neither defaults for annotations nor protection.
+// readRemainingKey reads a key that exempts paths or restricts access. It records any other key as ignored, unless
+// that key has already been handled.
+func (g *GlobalConfig) readRemainingKey(keys *reader, key string) {
+	switch key {
+	case "no-auth-locations":
+		g.NoAuthPrefixes = splitPaths(g.data[key])
+		return
+	case "no-tls-redirect-locations":
+		g.NoRedirectPrefixes = splitPaths(g.data[key])
+		return
+	}
+
+	value := strings.TrimSpace(g.data[key])
+	enabled, _ := strconv.ParseBool(value)
+	if len(splitList(value)) == 0 || (key == "enable-modsecurity" && !enabled) {
+		return
+	}
+
+	restrictsAccess := g.readAccessControlKey(key, value)
+	if restrictsAccess {
+		g.AccessControlKeys = append(g.AccessControlKeys, key)
+	} else if !strings.HasPrefix(key, "global-auth-") && !keys.Handled[AnnotationPrefix+key] {
+		g.recordIgnoredKey(key, value)
+	}
+}
+
+// readKeys reads the ConfigMap keys that configure the proxy itself, as opposed to annotation defaults and the keys of
+// readRemainingKey.
 func (g *GlobalConfig) readKeys(keys *reader) {
 	g.readCompression(keys)
 	g.readRedirectStatus(keys)
@@ -150,10 +172,11 @@ func (g *GlobalConfig) readKeys(keys *reader) {
 	g.readRestrictions(keys)
 	g.readSnippets(keys)
 	g.readHeaders(keys)
-	g.RateLimitStatus, g.ConnLimitStatus = keys.getLimitStatus("limit-req-status-code"), keys.getLimitStatus("limit-conn-status-code")
+	g.RateLimitStatus = keys.getLimitStatus("limit-req-status-code")
+	g.ConnLimitStatus = keys.getLimitStatus("limit-conn-status-code")
 }
 
-// getLimitStatus reads the status for requests beyond a limit.
+// getLimitStatus returns the HTTP status code for requests that exceed a limit. The default is 503.
 func (r *reader) getLimitStatus(name string) int {
 	status := r.getInt(name, 599, http.StatusServiceUnavailable)
 	if status < http.StatusBadRequest {
@@ -163,8 +186,9 @@ func (r *reader) getLimitStatus(name string) int {
 	return status
 }
 
-// loadConfigMap returns the data of a ConfigMap that a key or a flag names. If there is none, the class has a problem.
-func (g *GlobalConfig) loadConfigMap(by string, name model.ObjectName) (data map[string]string, refused bool) {
+// loadConfigMap returns the data of a ConfigMap that a key or flag refers to, and adds a finding if it is unavailable.
+// referrer names that key or flag. refused is true if minato may not read the ConfigMap.
+func (g *GlobalConfig) loadConfigMap(referrer string, name model.ObjectName) (data map[string]string, refused bool) {
 	if name == (model.ObjectName{}) {
 		return nil, false
 	}
@@ -172,22 +196,24 @@ func (g *GlobalConfig) loadConfigMap(by string, name model.ObjectName) (data map
 	if g.lookupConfigMap == nil {
 		return nil, false
 	}
+
 	data, problem, refused := g.lookupConfigMap(name)
 	if problem != "" {
-		g.Findings.Add(model.ConfigMapUnusable.Findingf("%s has no effect, because ConfigMap %s cannot be used: %s", by, name,
-			problem).SharedIf(!refused)) // ingress-nginx goes on without it too
+		finding := model.ConfigMapUnusable.Findingf("%s has no effect, because ConfigMap %s cannot be used: %s", referrer,
+			name, problem)
+		g.Findings.Add(finding.SharedIf(!refused)) // ingress-nginx also carries on without a missing ConfigMap
 	}
 	return data, refused
 }
 
-// unsupportedKeys change something for requests in ingress-nginx, unless they are off. Keys that are read are not
-// looked up here.
+// unsupportedKeys lists the keys that affect requests in ingress-nginx unless they are false. The list is consulted
+// only for keys that were not handled.
 const unsupportedKeys = "bind-address default-type disable-ipv6 enable-opentelemetry limit-conn-zone-variable " +
 	"main-snippet stream-snippet retry-non-idempotent use-geoip2"
 
-// recordIgnoredKey records a key that nobody has read.
+// recordIgnoredKey records a key that was not handled. It adds a finding only if the key would affect requests.
 func (g *GlobalConfig) recordIgnoredKey(key, value string) {
-	if on, err := strconv.ParseBool(value); !containsWord(unsupportedKeys, key) || (err == nil && !on) {
+	if !containsWord(unsupportedKeys, key) || isFalse(value) {
 		g.IgnoredKeys = append(g.IgnoredKeys, key)
 		return
 	}
@@ -195,92 +221,100 @@ func (g *GlobalConfig) recordIgnoredKey(key, value string) {
 		g.configMapTitle()))
 }
 
-// splitList divides a list as ingress-nginx does in its ConfigMap, where empty parts do no harm.
-func splitList(list string) []string { return splitAndTrim(list, unicode.IsSpace) }
+// splitList splits a comma-separated list as ingress-nginx does in its ConfigMap, where empty entries are allowed.
+func splitList(list string) []string {
+	return splitAndTrim(list, unicode.IsSpace)
+}
 
-// splitPaths divides a list of paths. For ingress-nginx, a line break is a part of a path, which then exempts nothing.
+// splitPaths splits a comma-separated list of paths, and trims only spaces. ingress-nginx keeps a newline as part of
+// the path, which then matches no request.
 func splitPaths(list string) []string {
 	return splitAndTrim(list, func(c rune) bool { return c == ' ' })
 }
 
-// splitAndTrim returns the trimmed parts between commas, except the empty ones.
-func splitAndTrim(list string, trim func(rune) bool) (all []string) {
-	for part := range strings.SplitSeq(list, ",") {
-		part = strings.TrimFunc(part, trim)
-		if part != "" {
-			all = append(all, part)
+// splitAndTrim splits a list at commas, trims each entry, and drops the empty ones.
+func splitAndTrim(list string, trim func(rune) bool) []string {
+	var entries []string
+	for entry := range strings.SplitSeq(list, ",") {
+		entry = strings.TrimFunc(entry, trim)
+		if entry != "" {
+			entries = append(entries, entry)
 		}
 	}
-	return all
+	return entries
 }
 
-// accessControlKeys are those that protect reads.
+// accessControlKeys lists the ConfigMap keys that readAccessControlKey handles.
 const accessControlKeys = "whitelist-source-range denylist-source-range block-cidrs block-user-agents block-referers " +
 	"global-auth-url enable-modsecurity http-snippet server-snippet location-snippet"
 
-// readAccessControlKey reads a key, and reports whether it may keep requests out.
+// readAccessControlKey applies a key if it is one of accessControlKeys, and reports whether it may restrict access. An
+// invalid value is added to g.FailClosed.
 func (g *GlobalConfig) readAccessControlKey(key, value string) bool {
 	if !containsWord(accessControlKeys, key) {
 		return false
 	}
 
+	ranges := strings.Join(splitList(value), ",")
+	failClosed := &g.FailClosed.All
 	var err error
-	closed, ranges := &g.FailClosed.All, strings.Join(splitList(value), ",")
 	switch key {
 	case "whitelist-source-range":
 		g.Allow, err = ParseRanges(ranges)
-		closed = &g.FailClosed.Allow
+		failClosed = &g.FailClosed.Allow
 	case "denylist-source-range":
 		g.Deny, err = ParseRanges(ranges)
-		closed = &g.FailClosed.Deny
+		failClosed = &g.FailClosed.Deny
 	case "block-cidrs":
 		g.BlockedCIDRs, err = ParseRanges(ranges)
 	case "block-user-agents":
 		err = g.addBlockedHeaders("http_user_agent", value)
 	case "block-referers":
 		err = g.addBlockedHeaders("http_referer", value)
-	case "global-auth-url": // see readGlobalAuth
+	case "global-auth-url": // applied by readGlobalAuth
 	case "enable-modsecurity":
 		g.FailClosed.ModSecurity = []string{key + " (minato has no ModSecurity)"}
-	case "http-snippet", "server-snippet", "location-snippet":
-		return !IsHarmlessSnippet(value) // see readSnippets
+	case "http-snippet", "server-snippet", "location-snippet": // applied by readSnippets
+		return !IsHarmlessSnippet(value)
 	}
 
 	if err != nil {
-		*closed = append(*closed, fmt.Sprintf("%s (%v)", key, err))
+		*failClosed = append(*failClosed, fmt.Sprintf("%s (%v)", key, err))
 	}
 	return true
 }
 
-// addBlockedHeaders reads values of a header that are refused. They are keys of a map of nginx: "~" begins a regular expression,
-// "~*" one that ignores case, and other keys are whole values in any case.
+// addBlockedHeaders adds a deny rule for each header value in a list. The entries have the syntax of nginx map keys:
+// "~" starts a regular expression, "~*" a case-insensitive one, and anything else matches the whole value in any case.
 func (g *GlobalConfig) addBlockedHeaders(variable, list string) error {
-	for _, element := range splitList(list) {
-		key := element
-		if n := len(key); n > 1 && key[0] == key[n-1] && (key[0] == '"' || key[0] == '\'') {
-			key = key[1 : n-1]
+	for _, entry := range splitList(list) {
+		key := entry
+		last := len(key) - 1
+		isQuoted := last > 0 && key[0] == key[last] && (key[0] == '"' || key[0] == '\'')
+		if isQuoted {
+			key = key[1:last]
 		} else if strings.ContainsAny(key, " \t\r\n;") {
-			return fmt.Errorf("%.50q needs quotes", element)
+			return fmt.Errorf("%.50q needs quotes", entry)
 		}
-
 		key = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\'`, `'`).Replace(key)
+
 		expr := "(?i)^" + regexp.QuoteMeta(strings.TrimPrefix(key, `\`)) + "$"
-		if rest, ok := strings.CutPrefix(key, "~*"); ok {
-			expr = "(?i)" + rest
-		} else if rest, ok := strings.CutPrefix(key, "~"); ok {
-			expr = rest
+		if regex, ok := strings.CutPrefix(key, "~*"); ok {
+			expr = "(?i)" + regex
+		} else if regex, ok := strings.CutPrefix(key, "~"); ok {
+			expr = regex
 		}
 
 		pattern, err := regexp.Compile(expr)
 		if err != nil {
-			return fmt.Errorf("%.50q is not a regular expression that minato supports", element)
+			return fmt.Errorf("%.50q is not a regular expression that minato supports", entry)
 		}
 		g.BlockedHeaders = append(g.BlockedHeaders, model.HeaderDenyRule{Variable: variable, Pattern: pattern})
 	}
 	return nil
 }
 
-// readGlobalAuth reads the keys global-auth-*, which mean the same as the annotations auth-*.
+// readGlobalAuth reads the global-auth-* keys, which have the same meaning as the auth-* annotations.
 func (g *GlobalConfig) readGlobalAuth(data map[string]string) {
 	if !slices.Contains(g.AccessControlKeys, "global-auth-url") {
 		return
@@ -300,45 +334,55 @@ func (g *GlobalConfig) readGlobalAuth(data map[string]string) {
 	}
 }
 
-// EffectiveAccess returns the access control of an Ingress whose annotations ask for own, which may be nil. closed has
-// the keys for protection that it should have and cannot get.
+// EffectiveAccess merges the access control from the annotations of an Ingress, which may be nil, with that of the
+// class. failClosed lists the keys that apply to this Ingress but cannot be enforced.
 func (g *GlobalConfig) EffectiveAccess(
-	own *model.AccessControl, o model.IngressOverrides,
-) (access *model.AccessControl, closed []string) {
-	a := model.AccessControl{SatisfyAny: o.SatisfyAny}
-	if own != nil {
-		a = *own
+	annotated *model.AccessControl, overrides model.IngressOverrides,
+) (access *model.AccessControl, failClosed []string) {
+	merged := model.AccessControl{SatisfyAny: overrides.SatisfyAny}
+	if annotated != nil {
+		merged = *annotated
 	}
+	failClosed = slices.Clone(g.FailClosed.All)
 
-	closed = slices.Clone(g.FailClosed.All)
-	if len(a.Allow) == 0 {
-		a.Allow, closed = g.Allow, append(closed, g.FailClosed.Allow...)
+	if len(merged.Allow) == 0 {
+		merged.Allow = g.Allow
+		failClosed = append(failClosed, g.FailClosed.Allow...)
 	}
-	if len(a.Deny) == 0 {
-		a.Deny, closed = g.Deny, append(closed, g.FailClosed.Deny...)
+	if len(merged.Deny) == 0 {
+		merged.Deny = g.Deny
+		failClosed = append(failClosed, g.FailClosed.Deny...)
 	}
 	if len(g.BlockedCIDRs) > 0 {
-		a.Deny = slices.Concat(a.Deny, g.BlockedCIDRs)
+		merged.Deny = slices.Concat(merged.Deny, g.BlockedCIDRs)
 	}
-	if len(a.Allow)+len(a.Deny) > 0 {
-		closed = append(closed, g.FailClosed.Lists...)
+	hasRanges := len(merged.Allow)+len(merged.Deny) > 0
+	if hasRanges {
+		failClosed = append(failClosed, g.FailClosed.Lists...)
 	}
 
-	if a.External == nil && !o.NoGlobalAuth {
-		a.External, closed = g.ExternalAuth, append(closed, g.FailClosed.External...)
+	if merged.External == nil && !overrides.NoGlobalAuth {
+		merged.External = g.ExternalAuth
+		failClosed = append(failClosed, g.FailClosed.External...)
 	}
-	if !o.NoModSecurity {
-		closed = append(closed, g.FailClosed.ModSecurity...)
+	if !overrides.NoModSecurity {
+		failClosed = append(failClosed, g.FailClosed.ModSecurity...)
 	}
-	if len(a.Allow)+len(a.Deny) == 0 && a.Basic == nil && a.External == nil {
-		return nil, closed
+
+	if !hasRanges && merged.Basic == nil && merged.External == nil {
+		return nil, failClosed
 	}
-	return &a, closed
+	return &merged, failClosed
 }
 
-// newKeyReader reads the keys of a ConfigMap as if they were annotations. Those that nobody asks it for have no effect.
+// newKeyReader returns a reader that treats the keys of a ConfigMap as annotations. title names the ConfigMap in
+// messages.
 func newKeyReader(title string, data map[string]string) *reader {
-	keys := &reader{configMapTitle: title, annotations: map[string]string{}, Settings: Settings{Handled: map[string]bool{}}}
+	keys := &reader{
+		configMapTitle: title,
+		annotations:    map[string]string{},
+		Settings:       Settings{Handled: map[string]bool{}},
+	}
 	for key, value := range data {
 		keys.annotations[AnnotationPrefix+key] = value
 	}

@@ -7,45 +7,47 @@ import (
 	"time"
 )
 
-// maxRequestHeaderBytes is the proxy's limit for the request line and all headers.
+// maxRequestHeaderBytes is the proxy's limit for the request line and all headers together.
 const maxRequestHeaderBytes = 36 << 10
 
-// readConnections reads the keys for the connections of clients.
+// readConnections reads the ConfigMap keys for client connections.
 func (g *GlobalConfig) readConnections(keys *reader) {
-	c := &g.ClientTimeouts
-	for _, k := range []struct {
-		name string
-		to   *time.Duration
-	}{{"keep-alive", &c.Idle}, {"client-header-timeout", &c.Header}, {"client-body-timeout", &c.Body}} {
-		seconds := keys.getInt(k.name, math.MaxInt32, -1)
-		*k.to = time.Duration(max(seconds, 0)) * time.Second
-		if seconds == 0 {
-			keys.reportProblem(k.name, "minato needs at least one second, and uses its default")
-		}
-	}
+	timeouts := &g.ClientTimeouts
+	timeouts.Idle = keys.getClientTimeout("keep-alive")
+	timeouts.Header = keys.getClientTimeout("client-header-timeout")
+	timeouts.Body = keys.getClientTimeout("client-body-timeout")
+	timeouts.DisableHTTP2 = !keys.getBoolOr("use-http2", true)
 
-	c.DisableHTTP2 = !keys.getBoolOr("use-http2", true)
-
-	const timeout = "proxy-protocol-header-timeout"
-	if text := keys.getRaw(timeout); text != "" {
-		limit, err := time.ParseDuration(text)
-		c.ProxyHeader = max(limit, 0)
+	const timeoutKey = "proxy-protocol-header-timeout"
+	if value := keys.getRaw(timeoutKey); value != "" {
+		timeout, err := time.ParseDuration(value)
+		timeouts.ProxyHeader = max(timeout, 0)
 		if err != nil {
-			keys.reportHint(timeout, `write a time such as "5s"`)
+			keys.reportHint(timeoutKey, `write a time such as "5s"`)
 		}
 	}
 
-	const buffers = "large-client-header-buffers"
-	if text := keys.getString(buffers); text != "" && !headerBuffersFit(text) {
-		keys.reportProblem(buffers, "the request line and all headers may have %d KB together, and larger requests get error 431",
+	const buffersKey = "large-client-header-buffers"
+	if value := keys.getString(buffersKey); value != "" && !headerBuffersFit(value) {
+		keys.reportProblem(buffersKey,
+			"the request line and all headers may have %d KB together, and larger requests get error 431",
 			maxRequestHeaderBytes>>10)
 	}
 }
 
-// headerBuffersFit reports whether a number and a size of buffers, such as "4 8k", hold no more than the proxy accepts.
-func headerBuffersFit(text string) bool {
-	number, size, _ := strings.Cut(text, " ")
-	n, err := strconv.ParseInt(number, 10, 64)
-	each, _ := parseSize(size) // 0 if it is not a size
-	return err == nil && each > 0 && n <= maxRequestHeaderBytes/each
+// getClientTimeout returns a timeout that is given in seconds. A result of 0 selects the proxy's default.
+func (r *reader) getClientTimeout(name string) time.Duration {
+	seconds := r.getInt(name, math.MaxInt32, -1)
+	if seconds == 0 {
+		r.reportProblem(name, "minato needs at least one second, and uses its default")
+	}
+	return time.Duration(max(seconds, 0)) * time.Second
+}
+
+// headerBuffersFit reports whether a buffer count and size, such as "4 8k", stay within maxRequestHeaderBytes.
+func headerBuffersFit(value string) bool {
+	countText, sizeText, _ := strings.Cut(value, " ")
+	count, err := strconv.ParseInt(countText, 10, 64)
+	size, _ := parseSize(sizeText) // 0 if it is invalid
+	return err == nil && size > 0 && count <= maxRequestHeaderBytes/size
 }

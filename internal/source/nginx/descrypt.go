@@ -7,24 +7,32 @@ import (
 	"github.com/tg123/go-htpasswd"
 )
 
-// desHash is a hash of the traditional crypt(3), as `htpasswd -d` writes it: 2 characters of salt and 11 of the result.
-// crypto/des cannot compute it, because the salt changes the inside of the cipher.
+// desHash is a traditional crypt(3) hash, as written by `htpasswd -d`: 2 characters of salt and 11 of digest. Package
+// crypto/des cannot compute it, because the salt modifies the cipher itself.
 type desHash string
 
-func parseDESCrypt(hash string) (htpasswd.EncodedPasswd, error) { return desHash(hash), nil }
-
-func (h desHash) MatchesPassword(password string) bool {
-	return subtle.ConstantTimeCompare([]byte(desCrypt(password, string(h[:2]))), []byte(h)) == 1
+func parseDESCrypt(hash string) (htpasswd.EncodedPasswd, error) {
+	return desHash(hash), nil
 }
 
+func (h desHash) MatchesPassword(password string) bool {
+	salt := string(h[:2])
+	computed := desCrypt(password, salt)
+	return subtle.ConstantTimeCompare([]byte(computed), []byte(h)) == 1
+}
+
+// cryptDigits is the base64 alphabet of crypt(3).
 const cryptDigits = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 
 // desCrypt encrypts a block of zeros 25 times, with the first 8 characters of the password as the key.
 func desCrypt(password, salt string) string {
 	keys := desRoundKeys(password)
-	var swaps uint64 // each bit of the salt swaps a bit of the expansion with the one 24 places later
+
+	// Each of the 12 salt bits swaps one bit of the expansion with the bit 24 places later.
+	var swaps uint64
 	for i := range 12 {
-		swaps |= uint64(strings.IndexByte(cryptDigits, salt[i/6])>>(i%6)&1) << (23 - i)
+		digit := strings.IndexByte(cryptDigits, salt[i/6])
+		swaps |= uint64(digit>>(i%6)&1) << (23 - i)
 	}
 
 	var left, right uint64
@@ -39,45 +47,55 @@ func desCrypt(password, salt string) string {
 	out := []byte(salt)
 	for range 11 {
 		out = append(out, cryptDigits[block>>58])
-		block = block << 6
+		block <<= 6
 	}
 	return string(out)
 }
 
-// desRoundKeys returns the keys of the 16 rounds.
+// desRoundKeys derives the 16 DES round keys from the first 8 characters of a password.
 func desRoundKeys(password string) (keys [16]uint64) {
 	var key uint64
 	for i := range min(len(password), 8) {
 		key |= uint64(password[i]<<1) << (56 - 8*i)
 	}
-	const half = 1<<28 - 1
+
+	const halfMask = 1<<28 - 1
 	key = permuteBits(key, 64, desChoice1[:])
-	c, d := key>>28, key&half
-	for i, by := range [16]int{1, 1, 2, 2, 2, 2, 2, 2, 1, 2, 2, 2, 2, 2, 2, 1} {
-		c, d = (c<<by|c>>(28-by))&half, (d<<by|d>>(28-by))&half
-		keys[i] = permuteBits(c<<28|d, 56, desChoice2[:])
+	left, right := key>>28, key&halfMask
+	for i, shift := range [16]int{1, 1, 2, 2, 2, 2, 2, 2, 1, 2, 2, 2, 2, 2, 2, 1} {
+		left = (left<<shift | left>>(28-shift)) & halfMask
+		right = (right<<shift | right>>(28-shift)) & halfMask
+		keys[i] = permuteBits(left<<28|right, 56, desChoice2[:])
 	}
 	return keys
 }
 
-// desRound is the cipher function f of the standard.
+// desRound computes the cipher function f of FIPS 46-3, modified by the salt bits in swaps.
 func desRound(right, key, swaps uint64) uint64 {
+	// Expand 32 bits to 48.
 	wrapped := right&1<<33 | right<<1 | right>>31
-	var expanded, out uint64
+	var expanded uint64
 	for i := range 8 {
 		expanded = expanded<<6 | wrapped>>(28-4*i)&63
 	}
-	differ := (expanded>>24 ^ expanded) & swaps
-	expanded ^= differ<<24 ^ differ ^ key
+
+	// Swap the bits that the salt selects, and mix in the round key.
+	differing := (expanded>>24 ^ expanded) & swaps
+	expanded ^= differing<<24 ^ differing ^ key
+
+	// Substitute each group of 6 bits through its S-box.
+	var out uint64
 	for i, box := range desBoxes {
-		six := expanded >> (42 - 6*i) & 63
-		row, column := six>>4&2|six&1, six>>1&15
+		group := expanded >> (42 - 6*i) & 63
+		row := group>>4&2 | group&1
+		column := group >> 1 & 15
 		out = out<<4 | box[row]>>(60-4*column)&15
 	}
 	return permuteBits(out, 32, desPermutation[:])
 }
 
-// permuteBits picks bits from a number with width bits. The table counts them from the highest, which is 1.
+// permuteBits selects and reorders the bits of a number that is width bits wide. In the table, 1 means the most
+// significant bit.
 func permuteBits(in uint64, width uint8, table []uint8) (out uint64) {
 	for _, bit := range table {
 		out = out<<1 | in>>(width-bit)&1
@@ -85,7 +103,7 @@ func permuteBits(in uint64, width uint8, table []uint8) (out uint64) {
 	return out
 }
 
-// The tables of FIPS 46-3. A row of a box has a hexadecimal digit for each column.
+// Tables from FIPS 46-3. Each S-box row is packed into a uint64, with one hexadecimal digit per column.
 var (
 	desChoice1 = [56]uint8{
 		57, 49, 41, 33, 25, 17, 9, 1, 58, 50, 42, 34, 26, 18, 10, 2, 59, 51, 43, 35, 27, 19, 11, 3, 60, 52, 44, 36,

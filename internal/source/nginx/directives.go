@@ -15,147 +15,175 @@ import (
 )
 
 var (
-	// tuningDirectives matches directives that clients and backends hardly notice, or that nginx ignores outside of a location.
-	tuningDirectives = regexp.MustCompile(`^(client_\w+|large_client_header_buffers|chunked_transfer_encoding|server_tokens|` +
-		`(proxy|grpc|fastcgi)_\w*(timeout|buffer\w*|size)|proxy_http_version|(proxy|grpc)_socket_keepalive|` +
-		`keepalive_\w+|send_timeout|lingering_\w+|reset_timedout_connection|sendfile\w*|aio|output_buffers|` +
-		`tcp_no(delay|push)|http2_\w+|\w+_hash_(max|bucket)_size|resolver(_timeout)?|etag|error_log|log_not_found|` +
-		`rewrite_log|uninitialized_variable_warn|ssl_(session_\w+|buffer_size)|proxy_ssl_session_reuse|` +
-		`(port|server_name)_in_redirect|log_format|lua_shared_dict)$`)
-	// ignorableDirectives matches directives that change requests or responses, but restrict nobody.
+	// tuningDirectives matches directives that clients and backends hardly notice, or that nginx ignores outside of a
+	// location.
+	tuningDirectives = regexp.MustCompile(
+		`^(client_\w+|large_client_header_buffers|chunked_transfer_encoding|server_tokens|` +
+			`(proxy|grpc|fastcgi)_\w*(timeout|buffer\w*|size)|proxy_http_version|(proxy|grpc)_socket_keepalive|` +
+			`keepalive_\w+|send_timeout|lingering_\w+|reset_timedout_connection|sendfile\w*|aio|output_buffers|` +
+			`tcp_no(delay|push)|http2_\w+|\w+_hash_(max|bucket)_size|resolver(_timeout)?|etag|error_log|log_not_found|` +
+			`rewrite_log|uninitialized_variable_warn|ssl_(session_\w+|buffer_size)|proxy_ssl_session_reuse|` +
+			`(port|server_name)_in_redirect|log_format|lua_shared_dict)$`)
+	// ignorableDirectives matches directives that change requests or responses, but do not restrict access.
 	ignorableDirectives = regexp.MustCompile(`^(charset\w*|gzip\w*|gunzip|brotli\w*|sub_filter\w*|access_log|expires|` +
 		`limit_(req|conn|rate)\w*|proxy_(cache\w*|no_cache|force_ranges|ignore_\w+|cookie_\w+|redirect|pass_header|` +
 		`next_upstream\w*|intercept_errors|ssl_(server_)?name)|error_page|absolute_redirect|underscores_in_headers|` +
 		`ignore_invalid_headers|ssl_stapling\w*|(opentelemetry|opentracing)\w*|split_clients|upstream)$`)
-	// switchableDirectives matches directives that can protect, but are safe to leave out if their value is "off".
-	switchableDirectives = regexp.MustCompile(`^(auth_basic|auth_request|modsecurity|ssl_verify_client|proxy_pass_request_body)$`)
+	// switchableDirectives matches directives that can restrict access, but are safe to skip if their value is "off".
+	switchableDirectives = regexp.MustCompile(
+		`^(auth_basic|auth_request|modsecurity|ssl_verify_client|proxy_pass_request_body)$`)
 
-	// connectionHeaders matches what belongs to a connection, and so to the proxy. It also has the mark against loops.
+	// connectionHeaders matches the hop-by-hop and framing headers, and minato's header for loop detection. Only the
+	// proxy itself may set them.
 	connectionHeaders = regexp.MustCompile(
 		`(?i)^(Content-Length|Transfer-Encoding|Te|Trailer|Expect|Keep-Alive|Proxy-Connection|X-Minato-.*)$`)
-	// proxyOwnedHeaders matches headers for the backend that the proxy sets in any case.
+	// proxyOwnedHeaders matches the request headers that the proxy sets for the backend anyway.
 	proxyOwnedHeaders  = regexp.MustCompile(`(?i)^(Host|Upgrade|Connection|X-Real-IP|X-Scheme|X-Forwarded-\w+)$`)
 	controlCharPattern = regexp.MustCompile(`\s*[\x00-\x08\x0a-\x1f\x7f]\s*`)
 
-	// oauth2ProxyCookieLua matches the Lua code with which oauth2-proxy's manual passes on the second part of a large cookie.
-	oauth2ProxyCookieLua = regexp.MustCompile(`^(if ngx\.var\.\w+ ~= "" then ngx\.header\["Set-Cookie"\] = "[\w-]+=" \.\. ` +
-		`ngx\.var\.\w+ \.\. ngx\.var\.auth_cookie:match\("\(; \.\*\)"\) end ?)+$`)
+	// oauth2ProxyCookieLua matches the Lua code from the oauth2-proxy manual that forwards the second part of a large
+	// cookie.
+	oauth2ProxyCookieLua = regexp.MustCompile(
+		`^(if ngx\.var\.\w+ ~= "" then ngx\.header\["Set-Cookie"\] = "[\w-]+=" \.\. ` +
+			`ngx\.var\.\w+ \.\. ngx\.var\.auth_cookie:match\("\(; \.\*\)"\) end ?)+$`)
 )
 
-func isDirectiveOff(d nginxconf.Directive) bool { return slices.Equal(d.Args, []string{"off"}) }
-
-// isUnneeded reports whether minato needs nothing in place of a directive.
-func isUnneeded(d nginxconf.Directive) bool {
-	return tuningDirectives.MatchString(d.Name) ||
-		(isDirectiveOff(d) && (d.Name == "proxy_ssl_verify" || d.Name == "proxy_pass_request_body"))
+func isDirectiveOff(d nginxconf.Directive) bool {
+	return slices.Equal(d.Args, []string{"off"})
 }
 
-// isIgnorable reports whether requests may be served without a directive, although somebody may notice.
+// isUnneeded reports whether skipping a directive makes no noticeable difference in minato.
+func isUnneeded(d nginxconf.Directive) bool {
+	if tuningDirectives.MatchString(d.Name) {
+		return true
+	}
+	return isDirectiveOff(d) && (d.Name == "proxy_ssl_verify" || d.Name == "proxy_pass_request_body")
+}
+
+// isIgnorable reports whether it is safe to serve requests without a directive, although users may notice.
 func isIgnorable(d nginxconf.Directive) bool {
 	return ignorableDirectives.MatchString(d.Name) || (isDirectiveOff(d) && switchableDirectives.MatchString(d.Name))
 }
 
-// isOAuth2ProxyCookieScript reports whether a directive does what minato does anyway: it passes all cookies of auth-url on.
+// isOAuth2ProxyCookieScript reports whether a directive is the Lua script that forwards oauth2-proxy's split cookies.
+// minato does not need it, because it forwards all cookies from the auth server.
 func isOAuth2ProxyCookieScript(d nginxconf.Directive) bool {
-	return d.Name == "access_by_lua_block" && oauth2ProxyCookieLua.MatchString(strings.Join(strings.Fields(d.Lua), " "))
+	if d.Name != "access_by_lua_block" {
+		return false
+	}
+	code := strings.Join(strings.Fields(d.Lua), " ")
+	return oauth2ProxyCookieLua.MatchString(code)
 }
 
-// toSingleLine makes a text fit for a header. Long policies are often written in several lines.
-func toSingleLine(text string) string { return controlCharPattern.ReplaceAllString(text, " ") }
+// toSingleLine replaces newlines and other control characters with a space, so that text is a valid header value. Long
+// values, such as a Content-Security-Policy, are often written on several lines.
+func toSingleLine(text string) string {
+	return controlCharPattern.ReplaceAllString(text, " ")
+}
 
-// compileSetting compiles a directive that is neither a step nor a block.
-func (c *compiler) compileSetting(s *model.Snippet, d nginxconf.Directive, at blockContext) (err error) {
-	one := ""
+// compileSetting compiles a directive that is neither a rewrite step nor a block.
+func (c *compiler) compileSetting(block *model.Snippet, d nginxconf.Directive, ctx blockContext) error {
+	name := d.Name
+	var arg string // stays empty unless there is exactly one argument
 	if len(d.Args) == 1 {
-		one = d.Args[0]
+		arg = d.Args[0]
 	}
 
-	switch name := d.Name; {
+	switch {
 	case name == "proxy_set_header", name == "grpc_set_header":
-		return c.compileBackendHeader(s, d, at)
-	case at >= contextAuth, at == contextServerIf:
+		return c.compileBackendHeader(block, d, ctx)
+	case ctx.isAuth(), ctx == contextServerIf:
 		return errUnsupported
 	case name == "add_header", name == "more_set_headers", name == "more_clear_headers":
 		headers, err := c.compileHeaders(d)
-		s.Headers = append(s.Headers, headers...)
-		if err != nil { // a header of a response keeps nobody out
+		block.Headers = append(block.Headers, headers...)
+		if err != nil { // a response header does not restrict access, so it is safe to skip
 			c.unsupported = append(c.unsupported, name+" ("+err.Error()+")")
 		}
 	case name == "more_set_input_headers", name == "more_clear_input_headers":
 		headers, err := c.compileHeaders(d)
-		s.InputHeaders = append(s.InputHeaders, headers...)
+		block.InputHeaders = append(block.InputHeaders, headers...)
 		return err
-	case name == "proxy_hide_header" && headerNamePattern.MatchString(one):
-		s.HiddenHeaders = append(s.HiddenHeaders, one)
-	case strings.HasPrefix(name, "sub_filter") && at != contextLocationIf:
-		return c.compileSubFilter(s, d)
+	case name == "proxy_hide_header" && headerNamePattern.MatchString(arg):
+		block.HiddenHeaders = append(block.HiddenHeaders, arg)
+	case strings.HasPrefix(name, "sub_filter") && ctx != contextLocationIf:
+		return c.compileSubFilter(block, d)
 	case name == "expires":
-		s.Expires, err = parseExpires(one)
-	case name == "default_type" && headerValuePattern.MatchString(one):
-		s.DefaultType = one
-	case name == "access_log" && one == "off":
-		s.SkipAccessLog = true
-	case (name == "allow" || name == "deny") && at != contextLocationIf:
-		rule := model.AddressRule{Allow: name == "allow"}
-		if one != "all" {
-			if g := c.reader.class; g != nil && len(g.FailClosed.Lists) > 0 {
-				return errors.New("the addresses of clients are not known, because of the key " + g.FailClosed.Lists[0])
-			}
-			ranges, err := ParseRanges(one)
-			if err != nil || len(ranges) > 1 {
-				return errInvalidArguments
-			}
-			rule.Range = ranges[0]
-			c.hasAddressRules = true
-		}
-		s.AddressRules = append(s.AddressRules, rule)
-	case at == contextPath && name == "error_page":
+		expires, err := parseExpires(arg)
+		block.Expires = expires
+		return err
+	case name == "default_type" && headerValuePattern.MatchString(arg):
+		block.DefaultType = arg
+	case name == "access_log" && arg == "off":
+		block.SkipAccessLog = true
+	case (name == "allow" || name == "deny") && ctx != contextLocationIf:
+		return c.compileAddressRule(block, name, arg)
+	case ctx == contextPath && name == "error_page":
 		return c.compileErrorPage(d.Args)
-	case at == contextPath:
-		return c.compilePathSetting(name, one)
+	case ctx == contextPath:
+		return c.compilePathSetting(name, arg)
 	default:
 		return errUnsupported
 	}
-	return err
+	return nil
 }
 
-// compileErrorPage compiles "error_page STATUS... [=[STATUS]] ADDRESS", if the address is that of a redirect.
-func (c *compiler) compileErrorPage(words []string) error {
-	last := len(words) - 1
-	if last < 1 || !absoluteURLPattern.MatchString(words[last]) {
-		return errUnsupported
+// compileAddressRule compiles an "allow" or "deny" directive, whose argument is one IP range or "all".
+func (c *compiler) compileAddressRule(block *model.Snippet, directive, arg string) error {
+	rule := model.AddressRule{Allow: directive == "allow"}
+	if arg != "all" {
+		if class := c.reader.class; class != nil && len(class.FailClosed.Lists) > 0 {
+			return errors.New("the addresses of clients are not known, because of the key " + class.FailClosed.Lists[0])
+		}
+
+		ranges, err := ParseRanges(arg)
+		if err != nil || len(ranges) > 1 {
+			return errInvalidArguments
+		}
+		rule.Range = ranges[0]
+		c.hasAddressRules = true
 	}
 
-	location, err := c.reader.parseTemplate(words[last])
+	block.AddressRules = append(block.AddressRules, rule)
+	return nil
+}
+
+// compileErrorPage compiles "error_page STATUS... [=[STATUS]] URL". Only redirects to an absolute URL are supported.
+func (c *compiler) compileErrorPage(args []string) error {
+	last := len(args) - 1
+	if last < 1 || !absoluteURLPattern.MatchString(args[last]) {
+		return errUnsupported
+	}
+	location, err := c.reader.parseTemplate(args[last])
 	if err != nil {
 		return err
 	}
 
-	to := &model.StaticResponse{Status: http.StatusFound, Location: location}
-	statuses := words[:last]
-	if code, has := strings.CutPrefix(words[last-1], "="); has {
-		statuses = words[:last-1]
+	redirect := &model.StaticResponse{Status: http.StatusFound, Location: location}
+	statuses := args[:last]
+	if code, ok := strings.CutPrefix(args[last-1], "="); ok {
+		statuses = args[:last-1]
 		if containsWord("301 303 307 308", code) {
-			to.Status, _ = strconv.Atoi(code)
+			redirect.Status, _ = strconv.Atoi(code)
 		}
 	}
 
 	if c.errorRedirects == nil {
 		c.errorRedirects = map[int]*model.StaticResponse{}
 	}
-
 	for _, text := range statuses {
 		status, err := strconv.Atoi(text)
 		if err != nil || status < http.StatusMultipleChoices || status > 599 {
 			return errInvalidArguments
 		}
-		c.errorRedirects[status] = cmp.Or(c.errorRedirects[status], to)
+		c.errorRedirects[status] = cmp.Or(c.errorRedirects[status], redirect) // the first directive wins
 	}
 	return nil
 }
 
-// compilePathSetting compiles a directive that has an annotation too.
-func (c *compiler) compilePathSetting(name, value string) (err error) {
+// compilePathSetting compiles a directive for which there is an equivalent annotation.
+func (c *compiler) compilePathSetting(name, value string) error {
+	var err error
 	switch name {
 	case "proxy_connect_timeout", "grpc_connect_timeout":
 		c.connectTimeout, err = parseTime(value)
@@ -163,6 +191,7 @@ func (c *compiler) compilePathSetting(name, value string) (err error) {
 		c.readTimeout, err = parseTime(value)
 	case "proxy_send_timeout", "grpc_send_timeout":
 		c.sendTimeout, err = parseTime(value)
+
 	case "client_max_body_size":
 		size, ok := parseSize(value)
 		if value == "" || !ok {
@@ -171,39 +200,42 @@ func (c *compiler) compilePathSetting(name, value string) (err error) {
 		c.maxBody = &size
 	case "proxy_request_buffering":
 		c.requestBuffering = value
+
 	case "satisfy":
 		c.satisfy = value
 		if (value != "any" && value != "all") || c.reader.configMapTitle != "" {
 			return errUnsupported
 		}
-		if value == "any" {
+		if value == "any" { // it lets more clients in
 			return c.reader.checkSnippetsAllowed()
 		}
+
 	default:
 		return errUnsupported
 	}
 	return err
 }
 
-// compileBackendHeader reads a header for the backend. The backend may trust it, so one that cannot be set closes its block.
-func (c *compiler) compileBackendHeader(s *model.Snippet, d nginxconf.Directive, at blockContext) error {
+// compileBackendHeader compiles proxy_set_header or grpc_set_header. The backend may trust the header, so a header that
+// cannot be set makes its block fail closed.
+func (c *compiler) compileBackendHeader(block *model.Snippet, d nginxconf.Directive, ctx blockContext) error {
 	if len(d.Args) != 2 || !headerNamePattern.MatchString(d.Args[0]) || toSingleLine(d.Args[1]) != d.Args[1] {
 		return errInvalidArguments
 	}
 
 	name := http.CanonicalHeaderKey(d.Args[0])
 	switch {
-	case name == "Connection", name == "Upgrade", at == contextAuth && name == "Content-Length" && d.Args[1] == "":
-		return nil // the proxy sets them as they are needed
-	case connectionHeaders.MatchString(name), at == contextAuth && name == "Host":
+	case name == "Connection", name == "Upgrade", ctx == contextAuth && name == "Content-Length" && d.Args[1] == "":
+		return nil // the proxy sets these headers as needed
+	case connectionHeaders.MatchString(name), ctx == contextAuth && name == "Host":
 		return errors.New("the proxy decides about the header " + name)
-	case at == contextLocation:
-		c.addProxyPassHeader(s, d, name)
+	case ctx == contextLocation:
+		c.addProxyPassHeader(block, d, name)
 		return nil
-	case at == contextLocationIf || at == contextServerIf || at == contextAuthIf:
+	case ctx == contextLocationIf, ctx == contextServerIf, ctx == contextAuthIf:
 		return errUnsupported
-	case at == contextHTTP, at == contextServer && (c.reader.class != nil || !proxyOwnedHeaders.MatchString(name)):
-		c.addProxyPassHeader(s, d, name)
+	case ctx == contextHTTP, ctx == contextServer && (c.reader.class != nil || !proxyOwnedHeaders.MatchString(name)):
+		c.addProxyPassHeader(block, d, name)
 		c.unneeded = append(c.unneeded, d.Name+" (the paths of Ingresses do not inherit it)")
 		return nil
 	}
@@ -213,90 +245,108 @@ func (c *compiler) compileBackendHeader(s *model.Snippet, d nginxconf.Directive,
 		return err
 	}
 
-	h := (model.Header{Name: name, Value: value})
+	header := model.Header{Name: name, Value: value}
 	if d.Name == "grpc_set_header" {
-		c.grpcHeaders = append(c.grpcHeaders, h)
+		c.grpcHeaders = append(c.grpcHeaders, header)
 	} else {
-		c.proxyHeaders = append(c.proxyHeaders, h)
+		c.proxyHeaders = append(c.proxyHeaders, header)
 	}
 	return nil
 }
 
-// compileHeaders reads add_header, and the directives of the module headers-more.
-func (c *compiler) compileHeaders(d nginxconf.Directive) (all []model.Header, err error) {
-	input := strings.Contains(d.Name, "_input_")
-	clears := strings.Contains(d.Name, "_clear_")
-	add := func(h model.Header, value string) {
-		var failure error
-		h.Name = http.CanonicalHeaderKey(h.Name)
-		h.Value, failure = c.reader.parseTemplate(toSingleLine(value))
-		ofProxy := connectionHeaders.MatchString(h.Name) || h.Name == "Connection" || h.Name == "Upgrade"
-		start, wildcard := strings.CutSuffix(h.Name, "*")
+// compileHeaders compiles add_header and the directives of the headers-more module. If some headers are invalid, it
+// returns the valid ones together with the last error.
+func (c *compiler) compileHeaders(d nginxconf.Directive) ([]model.Header, error) {
+	isRequest := strings.Contains(d.Name, "_input_")
+
+	var headers []model.Header
+	var lastErr error
+	addHeader := func(header model.Header, value string) {
+		template, err := c.reader.parseTemplate(toSingleLine(value))
+		if err != nil {
+			lastErr = err
+			return
+		}
+		header.Name = http.CanonicalHeaderKey(header.Name)
+		header.Value = template
+
+		// A name that ends with "*" can only remove headers.
+		prefix, isWildcard := strings.CutSuffix(header.Name, "*")
+		invalidName := !headerNamePattern.MatchString(prefix) || (isWildcard && (value != "" || header.Add))
+		reserved := connectionHeaders.MatchString(header.Name) || header.Name == "Connection" || header.Name == "Upgrade"
 		switch {
-		case failure != nil:
-			err = failure
-		case !headerNamePattern.MatchString(start) || (wildcard && (value != "" || h.Add)), input && (ofProxy || h.Name == "Host"):
-			err = errInvalidArguments
-		case !ofProxy:
-			all = append(all, h)
+		case invalidName, isRequest && (reserved || header.Name == "Host"):
+			lastErr = errInvalidArguments
+		case !reserved:
+			headers = append(headers, header)
 		}
 	}
+
 	if d.Name == "add_header" {
 		always := len(d.Args) == 3 && d.Args[2] == "always"
 		if len(d.Args) != 2 && !always {
 			return nil, errInvalidArguments
 		}
-		add(model.Header{Name: d.Args[0], Add: true, Always: always}, d.Args[1])
-		return all, err
+		addHeader(model.Header{Name: d.Args[0], Add: true, Always: always}, d.Args[1])
+		return headers, lastErr
 	}
 
-	lines, only, err := parseHeaderOptions(d.Args)
-	if err != nil || (input && only != nil) {
+	lines, match, err := parseHeaderOptions(d.Args)
+	if err != nil || (isRequest && match != nil) {
 		return nil, errInvalidArguments
 	}
 
+	isClear := strings.Contains(d.Name, "_clear_")
 	for _, line := range lines {
 		name, value, _ := strings.Cut(line, ":")
-		if clears {
+		if isClear {
 			value = ""
 		}
-		add(model.Header{Name: strings.TrimSpace(name), Match: only}, strings.TrimSpace(value))
+		addHeader(model.Header{Name: strings.TrimSpace(name), Match: match}, strings.TrimSpace(value))
 	}
-	return all, err
+	return headers, lastErr
 }
 
-// parseHeaderOptions takes the options -s and -t out of the arguments. They count for all headers of the directive.
-func parseHeaderOptions(words []string) (lines []string, only *model.ResponseMatch, err error) {
-	var m model.ResponseMatch
-	for ; len(words) > 0; words = words[1:] {
-		switch option := words[0]; {
-		case !strings.HasPrefix(option, "-"):
-			lines = append(lines, option)
+// parseHeaderOptions separates the header lines of a headers-more directive from its options -s (status codes) and -t
+// (content types). The options apply to all headers of the directive. match is nil if there are no options.
+func parseHeaderOptions(args []string) (lines []string, match *model.ResponseMatch, err error) {
+	var options model.ResponseMatch
+	for len(args) > 0 {
+		if !strings.HasPrefix(args[0], "-") {
+			lines = append(lines, args[0])
+			args = args[1:]
 			continue
-		case option == "-t" && len(words) > 1:
-			m.Types = append(m.Types, strings.Fields(strings.ToLower(words[1]))...)
-		case option == "-s" && len(words) > 1:
-			for text := range strings.FieldsSeq(words[1]) {
+		}
+		if len(args) < 2 {
+			return nil, nil, errInvalidArguments
+		}
+
+		option, value := args[0], args[1]
+		args = args[2:]
+		switch option {
+		case "-t":
+			options.Types = append(options.Types, strings.Fields(strings.ToLower(value))...)
+		case "-s":
+			for text := range strings.FieldsSeq(value) {
 				status, err := strconv.Atoi(text)
 				if err != nil {
 					return nil, nil, errInvalidArguments
 				}
-				m.Statuses = append(m.Statuses, status)
+				options.Statuses = append(options.Statuses, status)
 			}
 		default:
 			return nil, nil, errInvalidArguments
 		}
-
-		only = &m
-		words = words[1:]
+		match = &options
 	}
 
 	if len(lines) == 0 {
 		return nil, nil, errInvalidArguments
 	}
-	return lines, only, nil
+	return lines, match, nil
 }
 
+// parseExpires parses the argument of nginx's expires directive: off, epoch, max, or a time with an optional sign.
 func parseExpires(value string) (*model.Expires, error) {
 	switch value {
 	case "off":
@@ -307,18 +357,21 @@ func parseExpires(value string) (*model.Expires, error) {
 		return &model.Expires{Seconds: 315360000, Date: "Thu, 31 Dec 2037 23:55:55 GMT"}, nil
 	}
 
-	value, past := strings.CutPrefix(strings.TrimPrefix(value, "+"), "-")
-	d, err := parseTime(value)
+	value, negative := strings.CutPrefix(strings.TrimPrefix(value, "+"), "-")
+	duration, err := parseTime(value)
 	if err != nil {
 		return nil, err
 	}
-	if past {
-		d = -d
+	if negative {
+		duration = -duration
 	}
-	return &model.Expires{Seconds: int(d / time.Second)}, nil
+	return &model.Expires{Seconds: int(duration / time.Second)}, nil
 }
 
-const day, maxDuration = 24 * time.Hour, 100 * 365 * 24 * time.Hour
+const (
+	day         = 24 * time.Hour
+	maxDuration = 100 * 365 * 24 * time.Hour
+)
 
 var timeUnits = map[string]time.Duration{
 	"y":  365 * day,
@@ -334,30 +387,34 @@ var timeUnits = map[string]time.Duration{
 
 var timePartPattern = regexp.MustCompile(`^(\d{1,10})(ms|[yMwdhms]|$) *`)
 
-// parseTimeSpan reads a time as nginx writes it, such as "1h 30m". A time beyond maxDuration is clamped.
-func parseTimeSpan(text string) (sum time.Duration, clamped, ok bool) {
+// parseTimeSpan parses a duration in nginx syntax, such as "1h 30m". It clamps the result to maxDuration.
+func parseTimeSpan(text string) (total time.Duration, clamped, ok bool) {
 	for text != "" {
-		m := timePartPattern.FindStringSubmatch(text)
-		if m == nil {
+		match := timePartPattern.FindStringSubmatch(text)
+		if match == nil {
 			return 0, false, false
 		}
-		n, _ := strconv.ParseInt(m[1], 10, 64) // it has ten digits at most
-		if unit := timeUnits[m[2]]; time.Duration(n) > (maxDuration-sum)/unit {
-			sum = maxDuration
+
+		n, _ := strconv.ParseInt(match[1], 10, 64) // cannot fail with at most ten digits
+		unit := timeUnits[match[2]]
+		if time.Duration(n) > (maxDuration-total)/unit {
+			total = maxDuration
 			clamped = true
 		} else {
-			sum += time.Duration(n) * unit
+			total += time.Duration(n) * unit
 		}
-		text = text[len(m[0]):]
+
+		text = text[len(match[0]):]
 		ok = true
 	}
-	return sum, clamped, ok
+	return total, clamped, ok
 }
 
-// parseTime reads the time of a directive, and refuses one that is too long.
+// parseTime parses the duration argument of a directive. Unlike parseTimeSpan, it rejects values above maxDuration.
 func parseTime(text string) (time.Duration, error) {
-	if d, clamped, ok := parseTimeSpan(text); ok && !clamped {
-		return d, nil
+	duration, clamped, ok := parseTimeSpan(text)
+	if !ok || clamped {
+		return 0, errInvalidArguments
 	}
-	return 0, errInvalidArguments
+	return duration, nil
 }

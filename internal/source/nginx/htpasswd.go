@@ -10,60 +10,63 @@ import (
 	"github.com/tg123/go-htpasswd"
 )
 
-// Users are those of a file of passwords. A user whose hash cannot be used has nil.
+// Users maps the user names in an htpasswd file to their password hashes. An unusable hash is nil.
 type Users map[string]htpasswd.EncodedPasswd
 
-// Match reports whether a user has this password.
+// Match reports whether the user exists and has this password.
 func (u Users) Match(user, password string) bool {
 	return u[user] != nil && u[user].MatchesPassword(password)
 }
 
-// InvalidLine is a line of a file of passwords with which nobody can log in.
+// InvalidLine is a line of an htpasswd file that nobody can log in with.
 type InvalidLine struct {
 	Number int
-	User   string // empty if the line has none
-	Reason string // it has no part of the line
+	User   string // empty if the line has no user name
+	Reason string // never quotes the line, which may contain a password
 }
 
-// ParseHtpasswd reads a file of passwords as nginx does. Lines that begin with "#" are comments, a hash ends at the
-// next colon, and only the first line of a user counts. Spaces are never removed.
-func ParseHtpasswd(file string) (users Users, unusable []InvalidLine) {
+// ParseHtpasswd parses an htpasswd file as nginx does. Lines that begin with "#" are comments, a hash ends at the next
+// colon, and only the first line for each user counts. Spaces are never trimmed.
+func ParseHtpasswd(file string) (users Users, invalid []InvalidLine) {
 	users = Users{}
 	for i, line := range strings.Split(file, "\n") {
-		if line, _, _ = strings.Cut(line, "\r"); strings.TrimSpace(line) == "" || line[0] == '#' {
+		line, _, _ = strings.Cut(line, "\r")
+		if strings.TrimSpace(line) == "" || line[0] == '#' {
 			continue
 		}
 
-		user, hash, ok := strings.Cut(line, ":")
+		user, hash, hasColon := strings.Cut(line, ":")
 		hash, _, _ = strings.Cut(hash, ":")
-		why := ""
-		switch _, known := users[user]; {
+		_, isDuplicate := users[user]
+
+		var reason string
+		switch {
 		case strings.HasPrefix(line, "\ufeff"):
-			why = "it begins with a byte order mark"
-		case !ok || user == "":
+			reason = "it begins with a byte order mark"
+		case !hasColon || user == "":
 			user = ""
-			why = "it does not begin with a user name and a colon"
-		case known:
-			why = "only the first line of a user counts"
+			reason = "it does not begin with a user name and a colon"
+		case isDuplicate:
+			reason = "only the first line of a user counts"
 		default:
 			users[user] = parseHash(hash)
 			if users[user] == nil {
-				why = "it has no hash as `htpasswd` writes them, or a space beside it"
+				reason = "it has no hash as `htpasswd` writes them, or a space beside it"
 			}
 		}
 
-		if why != "" {
-			unusable = append(unusable, InvalidLine{i + 1, user, why})
+		if reason != "" {
+			invalid = append(invalid, InvalidLine{Number: i + 1, User: user, Reason: reason})
 		}
 	}
-	return users, unusable
+	return users, invalid
 }
 
-// hashFormats are the ways to store a password. Their forms are checked here, because the library accepts more than nginx,
-// and panics on some invalid numbers of rounds. They also bound the time that a check takes.
+// hashFormats lists the supported password hashes. Their syntax is checked here, because the library accepts more than
+// nginx does, and panics on some invalid round counts. The patterns also bound the time that a password check takes.
 var hashFormats = []struct {
-	form *regexp.Regexp
-	read htpasswd.PasswdParser
+	pattern *regexp.Regexp
+	parse   htpasswd.PasswdParser
 }{
 	{regexp.MustCompile(`^\$(apr1|1)\$[ -#%-~]{0,8}\$[./0-9A-Za-z]{22}$`), htpasswd.AcceptMd5},
 	{regexp.MustCompile(`^\$2[abxy]\$(0[4-9]|1[0-9])\$[./0-9A-Za-z]{53}$`), htpasswd.AcceptBcrypt},
@@ -74,31 +77,36 @@ var hashFormats = []struct {
 	{regexp.MustCompile(`^[./0-9A-Za-z]{13}$`), parseDESCrypt},
 }
 
-// parseHash returns nil if no password can have this hash.
+// parseHash parses a password hash in one of hashFormats. It returns nil if the hash is invalid.
 func parseHash(hash string) htpasswd.EncodedPasswd {
-	for _, h := range hashFormats {
-		if h.form.MatchString(hash) {
-			if p, err := h.read(hash); err == nil {
-				return p
-			}
+	for _, format := range hashFormats {
+		if !format.pattern.MatchString(hash) {
+			continue
+		}
+		if password, err := format.parse(hash); err == nil {
+			return password
 		}
 	}
 	return nil
 }
 
-// parseSHACrypt refuses a hash that has rounds in the place of its salt.
+// parseSHACrypt parses a SHA-256 or SHA-512 crypt hash. It rejects a hash that has a round count but no salt.
 func parseSHACrypt(hash string) (htpasswd.EncodedPasswd, error) {
-	if parts := strings.Split(hash, "$"); strings.HasPrefix(parts[len(parts)-2], "rounds=") {
+	parts := strings.Split(hash, "$")
+	salt := parts[len(parts)-2]
+	if strings.HasPrefix(salt, "rounds=") {
 		return nil, errors.New("no salt")
 	}
 	return htpasswd.AcceptCryptSha(hash)
 }
 
-// plainPassword is the digest of a password that a file has in plain text, so that memory does not have it too.
+// plainPassword is the digest of a password that an htpasswd file stores in plain text. Only the digest is kept, so
+// that the password does not stay in memory.
 type plainPassword [sha256.Size]byte
 
 func parsePlainPassword(hash string) (htpasswd.EncodedPasswd, error) {
-	return plainPassword(sha256.Sum256([]byte(strings.TrimPrefix(hash, "{PLAIN}")))), nil
+	password := strings.TrimPrefix(hash, "{PLAIN}")
+	return plainPassword(sha256.Sum256([]byte(password))), nil
 }
 
 func (p plainPassword) MatchesPassword(password string) bool {

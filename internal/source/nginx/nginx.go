@@ -1,23 +1,23 @@
-// Package nginx reads the annotations of ingress-nginx into typed data. It is pure, and never fails: an invalid value
-// is a Problem, and if it was meant to keep requests out, the Ingress is Closed.
+// Package nginx parses the annotations, ConfigMap and flags of ingress-nginx into typed settings. It is pure and never
+// fails. An invalid value becomes a Finding, and if the value was meant to restrict access, the Ingress fails closed.
 //
-// Names, defaults and valid values are those of ingress-nginx 1.15. Nothing of it is a template: a value can only
-// become what its type can say.
+// Names, defaults and valid values follow ingress-nginx 1.15. Values are never pasted into a configuration template, so
+// a value can only express what its Go type allows.
 //
 // The files, in reading order:
 //
-//	nginx.go      the settings of an Ingress, and the readers of simple values
+//	nginx.go      the settings of an Ingress, and the getters for simple values
 //	route.go      paths, redirects, headers and backends
 //	canary.go     canaries, and the annotations that they inherit
-//	access.go     who may send requests, and how many
-//	ranges.go     lists of addresses
-//	htpasswd.go      files of passwords (descrypt.go)
+//	access.go     CORS, rate limits and access control
+//	ranges.go     lists of IP ranges
+//	htpasswd.go   password files, with descrypt.go
 //	snippet.go    snippets: their blocks (compile.go), steps (steps.go) and settings (directives.go)
-//	configmap.go  the keys of its ConfigMap that protect all Ingresses
-//	parameters.go some of these keys as parameters of minato's own classes and Gateways
-//	restrict.go   the keys that limit annotations
-//	validation.go the values that ingress-nginx refuses
-//	template.go       text with variables
+//	configmap.go  the ConfigMap of ingress-nginx, which applies to all Ingresses of a class
+//	parameters.go the ConfigMap keys that also work as parameters of minato's own classes and Gateways
+//	restrict.go   the ConfigMap keys that restrict annotations
+//	validation.go the values that ingress-nginx rejects
+//	template.go   strings with nginx variables
 package nginx
 
 import (
@@ -32,30 +32,32 @@ import (
 	"minato/internal/text/redact"
 )
 
-// AnnotationPrefix begins the names of the annotations.
+// AnnotationPrefix is the default prefix of the ingress-nginx annotations.
 const AnnotationPrefix = "nginx.ingress.kubernetes.io/"
 
-// Settings is what the annotations of an Ingress ask for.
+// Settings holds the parsed annotations of an Ingress.
 type Settings struct {
 	Policy      model.RoutePolicy
 	Regex       bool // the paths are regular expressions
 	Canary      *model.Canary
-	Aliases     []string // more names of the hosts
+	Aliases     []string // additional hostnames, from server-alias
 	WWWRedirect bool     // requests for the host with "www." are redirected to the one without it, or the reverse
-	// Passthrough says that the backend ends TLS. In ingress-nginx, this needs the flag --enable-ssl-passthrough.
+	// Passthrough is true if the backend terminates TLS. In ingress-nginx, this needs --enable-ssl-passthrough.
 	Passthrough     bool
-	FailClosed      []string        // annotations for protection that cannot be given, each with the reason
-	FailClosedHosts bool            // some of Closed are for all paths of the hosts
-	ServerSnippet   *model.Snippet  // the server-snippet; nil: none
+	FailClosed      []string        // access restrictions that cannot be enforced, each as "ANNOTATION (REASON)"
+	FailClosedHosts bool            // at least one entry of FailClosed covers all paths of the hosts
+	ServerSnippet   *model.Snippet  // nil if there is no usable server-snippet
 	Findings        model.Findings  // worded for the owner of the Ingress
-	Handled         map[string]bool // names of the annotations that are dealt with
+	Handled         map[string]bool // keys of the annotations that this package has read
 }
 
-// ParseAnnotations reads all annotations of an Ingress in a namespace, for a class that was taken over or, if class is
-// nil, for one of minato's own. Those that are not in Settings.Handled are not known to this package.
+// ParseAnnotations parses the annotations of an Ingress in the given namespace. class is the configuration of a class
+// that was taken over from ingress-nginx, or nil for one of minato's own classes. Annotations that this package does
+// not know are missing from Settings.Handled.
 func ParseAnnotations(class *GlobalConfig, namespace string, annotations map[string]string) Settings {
 	r := reader{class: class, namespace: namespace, Settings: Settings{Handled: map[string]bool{}}}
 	r.annotations = effectiveAnnotations(annotations)
+
 	r.collectSnippetVariables()
 	r.readRewrite()
 	r.readRedirects()
@@ -73,54 +75,59 @@ func ParseAnnotations(class *GlobalConfig, namespace string, annotations map[str
 	r.Policy.SkipAccessLog = !r.getBoolOr("enable-access-log", true)
 	r.readSnippets()
 
-	r.annotations = annotations // ingress-nginx may drop a canary for a value that it would never use
+	// Check all annotations, because ingress-nginx may drop a canary over a value that it would never use.
+	r.annotations = annotations
 	r.checkRestrictions()
 	r.reportRejectedValues()
 	return r.Settings
 }
 
-// unsupportedAnnotations are the annotations that have an effect in ingress-nginx, but none here. Those for protection are not
-// among them, because they are never ignored.
+// unsupportedAnnotations lists the annotations that work in ingress-nginx, but that minato ignores. Access restrictions
+// are not listed, because they are never ignored. Each name has a space on both sides.
 const unsupportedAnnotations = " " +
 	"enable-opentelemetry enable-rewrite-log fastcgi-index fastcgi-params-configmap " +
 	"http2-push-preload opentelemetry-operation-name opentelemetry-trust-incoming-span "
 
-// IsUnsupported reports whether an annotation has an effect only in ingress-nginx.
+// IsUnsupported reports whether an annotation works in ingress-nginx but has no effect in minato.
 func IsUnsupported(annotation string) bool {
-	name, ours := strings.CutPrefix(annotation, AnnotationPrefix)
-	return ours && strings.Contains(unsupportedAnnotations, " "+name+" ")
+	name, hasPrefix := strings.CutPrefix(annotation, AnnotationPrefix)
+	return hasPrefix && strings.Contains(unsupportedAnnotations, " "+name+" ")
 }
 
-// reader collects the Settings. Its methods mark every annotation that they ask for as read.
+// reader parses annotations, or the keys of a ConfigMap, into Settings. Its methods take names without
+// AnnotationPrefix. Every getter marks its annotation as handled.
 type reader struct {
 	Settings
-	class            *GlobalConfig // nil unless the class was taken over
-	configMapTitle   string        // its name, if the annotations are the keys of a ConfigMap
-	noFallback       bool          // a list of which minato supports nothing is refused by the caller, which says so
+	class            *GlobalConfig // nil unless the class was taken over from ingress-nginx
+	configMapTitle   string        // names the ConfigMap in messages; empty when reading annotations
+	noFallback       bool          // the caller rejects a list without supported entries, so do not report a fallback
 	namespace        string
 	annotations      map[string]string
-	reportedNames    []string            // the names that have a finding
-	displayValues    map[string]string   // see displayValue
-	snippetVariables map[string]string   // see collectSnippetVariables
-	authSteps        []model.SnippetStep // see readAuthSnippet
+	reportedNames    []string            // annotations that already have a finding
+	displayValues    map[string]string   // cached results of displayValue
+	snippetVariables map[string]string   // variables that snippets define, mapped to their names in a model.Template
+	authSteps        []model.SnippetStep // set by readAuthSnippet
 }
 
-// getString returns a value without the spaces around it; empty if the annotation is not set.
-func (r *reader) getString(name string) string { return strings.TrimSpace(r.getRaw(name)) }
+// getString is like getRaw, but trims surrounding whitespace.
+func (r *reader) getString(name string) string {
+	return strings.TrimSpace(r.getRaw(name))
+}
 
-// getRaw returns a value as it is. If the annotation is not set, it is the default of the class, or else empty.
+// getRaw returns the value of an annotation. If that is missing or empty, it returns the class's default, or "".
 func (r *reader) getRaw(name string) string {
-	if len(r.annotations) == 0 { // the key would be allocated, for each of a hundred names
+	if len(r.annotations) == 0 { // avoid allocating a key for each of about a hundred names
 		return r.classDefault(name)
 	}
-	value, given := r.annotations[AnnotationPrefix+name]
-	if given {
+
+	value, isSet := r.annotations[AnnotationPrefix+name]
+	if isSet {
 		r.Handled[AnnotationPrefix+name] = true
 	}
 	return cmp.Or(value, r.classDefault(name))
 }
 
-// classDefault returns the default of the class for an annotation; empty if there is none.
+// classDefault returns the default for an annotation from the ConfigMap of the class, or "" if there is none.
 func (r *reader) classDefault(name string) string {
 	if r.class == nil {
 		return ""
@@ -128,39 +135,43 @@ func (r *reader) classDefault(name string) string {
 	return r.class.annotationDefaults[name]
 }
 
-// markHandled marks annotations that need nothing, because minato always does what they ask for.
+// markHandled accepts annotations that need no action, so that they are not reported as ignored.
 func (r *reader) markHandled(names ...string) {
-	for _, n := range names {
-		r.getString(n)
+	for _, name := range names {
+		r.getString(name)
 	}
 }
 
-func (r *reader) reportProblem(name, format string, v ...any) {
-	what := "annotation " + AnnotationPrefix + name
+// reportProblem adds a finding about the value of an annotation or ConfigMap key.
+func (r *reader) reportProblem(name, format string, args ...any) {
+	subject := "annotation " + AnnotationPrefix + name
 	if r.configMapTitle != "" {
-		what = "key " + name + " of " + r.configMapTitle
+		subject = "key " + name + " of " + r.configMapTitle
 	} else if r.class != nil && r.annotations[AnnotationPrefix+name] == "" {
-		what = "key " + name + " of " + r.class.configMapTitle()
-	}
-	value := r.displayValue(name)
-	if !strings.HasSuffix(name, "-snippet") { // any argument of a directive may be a credential
-		what += fmt.Sprintf(" is %q", value)
+		subject = "key " + name + " of " + r.class.configMapTitle()
 	}
 
+	value := r.displayValue(name)
+	if !strings.HasSuffix(name, "-snippet") { // never show a snippet, because any argument may be a credential
+		subject += fmt.Sprintf(" is %q", value)
+	}
+
+	message := redact.Text(fmt.Sprintf(format, args...))
 	r.reportedNames = append(r.reportedNames, name)
-	r.Findings = append(r.Findings, model.ValueInvalid.Findingf("%s: %s", what, redact.Text(fmt.Sprintf(format, v...))))
+	r.Findings = append(r.Findings, model.ValueInvalid.Findingf("%s: %s", subject, message))
 }
 
-// urlAnnotation matches the names whose value is one address.
+// urlAnnotation matches the names of annotations whose value is a single URL.
 var urlAnnotation = regexp.MustCompile(`-(url|signin|redirect|redirect-from|redirect-to|target|root|page)$`)
 
-// hostAnnotation matches the names whose value has host names. People may put a login before them, without a scheme.
+// hostAnnotation matches the names of annotations whose value contains hostnames. Users sometimes put credentials
+// before a hostname, without a scheme.
 var hostAnnotation = regexp.MustCompile(`(host|-alias|-domain|-origin|-ssl-name)$`)
 
-// displayValue returns a value for a finding, without its credentials. A long list may have a problem for each of its
-// parts, so the result is short, and is computed once.
+// displayValue returns the value of an annotation for use in a finding, with credentials redacted. The result is
+// truncated and cached, because a long list can cause a finding for each of its entries.
 func (r *reader) displayValue(name string) string {
-	const longest = 300
+	const maxLength = 300
 	if value, ok := r.displayValues[name]; ok {
 		return value
 	}
@@ -174,110 +185,125 @@ func (r *reader) displayValue(name string) string {
 	default:
 		value = redact.Text(value)
 	}
-
-	if len(value) > longest {
-		value = strings.ToValidUTF8(value[:longest], "") + "..."
+	if len(value) > maxLength {
+		value = strings.ToValidUTF8(value[:maxLength], "") + "..."
 	}
 
 	if r.displayValues == nil {
 		r.displayValues = map[string]string{}
 	}
-
 	r.displayValues[name] = value
 	return value
 }
 
-// reportHint reports a problem that has the same result in ingress-nginx.
-func (r *reader) reportHint(name, format string, v ...any) {
-	r.reportProblem(name, format, v...)
+// reportHint is like reportProblem, for a value with which ingress-nginx behaves the same way as minato.
+func (r *reader) reportHint(name, format string, args ...any) {
+	r.reportProblem(name, format, args...)
 	r.Findings[len(r.Findings)-1].Shared = true
 }
 
-// failClosed refuses all requests, because the protection by an annotation cannot be given.
-func (r *reader) failClosed(name, format string, v ...any) {
-	r.FailClosed = append(r.FailClosed, AnnotationPrefix+name+" ("+redact.Text(fmt.Sprintf(format, v...))+")")
+// failClosed makes the Ingress reject all requests, because an annotation that restricts access cannot be enforced.
+func (r *reader) failClosed(name, format string, args ...any) {
+	reason := redact.Text(fmt.Sprintf(format, args...))
+	r.FailClosed = append(r.FailClosed, AnnotationPrefix+name+" ("+reason+")")
 }
 
-// getBool returns false if the annotation is not set.
-func (r *reader) getBool(name string) bool { return r.getBoolOr(name, false) }
-
-// getBoolOr reads a boolean. As in ingress-nginx, a value with spaces around it is invalid.
-func (r *reader) getBoolOr(name string, otherwise bool) bool {
-	s := r.getRaw(name)
-	if s == "" {
-		return otherwise
-	}
-	on, err := strconv.ParseBool(s)
-	if err != nil {
-		r.reportHint(name, `write "true" or "false"`)
-		if on, err = strconv.ParseBool(r.classDefault(name)); err == nil {
-			return on
-		}
-		return otherwise
-	}
-	return on
+// getBool returns a boolean annotation that defaults to false.
+func (r *reader) getBool(name string) bool {
+	return r.getBoolOr(name, false)
 }
 
-// getInt returns a whole number between 0 and most, and the default if the annotation is not set.
-func (r *reader) getInt(name string, most, otherwise int) int {
-	s := r.getString(name)
-	if s == "" {
-		return otherwise
+// getBoolOr returns a boolean annotation, or fallback if it is not set. An invalid value is reported and replaced by
+// the default. As in ingress-nginx, surrounding spaces make a value invalid.
+func (r *reader) getBoolOr(name string, fallback bool) bool {
+	value := r.getRaw(name)
+	if value == "" {
+		return fallback
+	}
+	if enabled, err := strconv.ParseBool(value); err == nil {
+		return enabled
 	}
 
-	n, err := strconv.Atoi(s)
-	report := r.reportProblem
-	if err != nil {
-		report = r.reportHint
+	r.reportHint(name, `write "true" or "false"`)
+	if enabled, err := strconv.ParseBool(r.classDefault(name)); err == nil {
+		return enabled
 	}
-
-	if err != nil || n < 0 || n > most {
-		report(name, "write a whole number from 0 to %d", most)
-		if n, err = strconv.Atoi(r.classDefault(name)); err == nil && n >= 0 && n <= most {
-			return n
-		}
-		return otherwise
-	}
-	return n
+	return fallback
 }
 
-// getEnum returns one of the options, and the first one if the annotation is not set. Upper and lower case are the same.
+// getInt returns an integer annotation between 0 and maxValue, or fallback if it is not set. An invalid value is
+// reported and replaced by the default.
+func (r *reader) getInt(name string, maxValue, fallback int) int {
+	value := r.getString(name)
+	if value == "" {
+		return fallback
+	}
+
+	const advice = "write a whole number from 0 to %d"
+	n, err := strconv.Atoi(value)
+	switch {
+	case err != nil:
+		r.reportHint(name, advice, maxValue)
+	case n < 0 || n > maxValue:
+		r.reportProblem(name, advice, maxValue)
+	default:
+		return n
+	}
+
+	n, err = strconv.Atoi(r.classDefault(name))
+	if err == nil && n >= 0 && n <= maxValue {
+		return n
+	}
+	return fallback
+}
+
+// getEnum returns the option that equals the annotation, ignoring case, or the first option if the annotation is not
+// set. An invalid value is reported and replaced by the default.
 func (r *reader) getEnum(name string, options ...string) string {
-	s := r.getString(name)
-	if s == "" {
+	value := r.getString(name)
+	if value == "" {
 		return options[0]
 	}
-	i := slices.IndexFunc(options, func(o string) bool { return strings.EqualFold(o, s) })
-	if i < 0 {
-		r.reportHint(name, "write one of %s", strings.Join(options, ", "))
-		i = max(0, slices.Index(options, strings.TrimSpace(r.classDefault(name))))
+	for _, option := range options {
+		if strings.EqualFold(option, value) {
+			return option
+		}
 	}
-	return options[i]
+
+	r.reportHint(name, "write one of %s", strings.Join(options, ", "))
+	classDefault := strings.TrimSpace(r.classDefault(name))
+	if slices.Contains(options, classDefault) {
+		return classDefault
+	}
+	return options[0]
 }
 
-// getSize returns 0 if the annotation is not set. For an invalid value, it returns the default of the class, or otherwise.
-func (r *reader) getSize(name string, otherwise int64) int64 {
-	n, ok := parseSize(r.getString(name))
-	if ok {
-		return n
+// getSize returns a size annotation in bytes, or 0 if it is not set. An invalid value is reported and replaced by the
+// class's default, or else by fallback.
+func (r *reader) getSize(name string, fallback int64) int64 {
+	if size, ok := parseSize(r.getString(name)); ok {
+		return size
 	}
+
 	r.reportHint(name, `write a size like "8m", or "0" for no limit`)
-	if n, ok = parseSize(r.classDefault(name)); ok && r.classDefault(name) != "" {
-		return n
+	classDefault := r.classDefault(name)
+	if size, ok := parseSize(classDefault); ok && classDefault != "" {
+		return size
 	}
-	return otherwise
+	return fallback
 }
 
-// parseSize reads a size as nginx writes it: a number with k, m or g of 1024. An empty text is 0.
+// parseSize parses an nginx size such as "8m". The suffixes k, m and g are powers of 1024. An empty string means 0.
 func parseSize(text string) (size int64, ok bool) {
-	s := strings.ToLower(strings.TrimSpace(text))
-	if s == "" {
+	text = strings.ToLower(strings.TrimSpace(text))
+	if text == "" {
 		return 0, true
 	}
 
-	digits := strings.TrimRight(s, "bkmg")
-	shift := 0
-	switch s[len(digits):] {
+	digits := strings.TrimRight(text, "bkmg")
+	unit := text[len(digits):]
+	var shift int
+	switch unit {
 	case "", "b":
 	case "k":
 		shift = 10
@@ -286,7 +312,7 @@ func parseSize(text string) (size int64, ok bool) {
 	case "g":
 		shift = 30
 	default:
-		digits = ""
+		return 0, false
 	}
 
 	n, err := strconv.ParseUint(digits, 10, 62-shift)
@@ -296,7 +322,7 @@ func parseSize(text string) (size int64, ok bool) {
 	return int64(n) << shift, true
 }
 
-// getList returns the parts of a value between commas.
+// getList returns the entries of an annotation that are separated by commas or whitespace.
 func (r *reader) getList(name string) []string {
 	return strings.FieldsFunc(r.getString(name), func(c rune) bool { return strings.ContainsRune(", \t\r\n", c) })
 }

@@ -13,12 +13,12 @@ import (
 	"minato/internal/text/typo"
 )
 
-// The keys that parameters may have. They mean the same as in the ConfigMap of ingress-nginx, which lacks use-http3
-// and model.InternalParameter.
+// The keys that are allowed in parameters. They have the same meaning as in the ConfigMap of ingress-nginx, except for
+// use-http3 and model.InternalParameter, which only minato has.
 const (
-	// TrustedProxyKeys say who may name the client.
+	// TrustedProxyKeys lists the keys that decide which proxies may report the client's address.
 	TrustedProxyKeys = "enable-real-ip forwarded-for-header proxy-real-ip-cidr use-forwarded-headers use-proxy-protocol"
-	// ConnectionKeys count before the proxy knows the host of a request.
+	// ConnectionKeys lists the keys that take effect before the proxy knows the host of a request.
 	ConnectionKeys = "client-header-timeout keep-alive use-http3 use-proxy-protocol"
 
 	parameterKeys = TrustedProxyKeys + " " + ConnectionKeys + " " + model.InternalParameter + " client-body-timeout " +
@@ -27,7 +27,8 @@ const (
 		"use-gzip gzip-level gzip-min-length gzip-types enable-brotli brotli-level brotli-min-length brotli-types"
 )
 
-// tenantLimits are the defaults of the keys that spend connections and CPU time, which all Gateways share.
+// tenantLimits holds the highest values that a tenant may set, unless its GatewayClass sets the key. These keys consume
+// connections and CPU time, which all Gateways share.
 var tenantLimits = map[string]int{
 	"keep-alive":            int(model.DefaultIdleTimeout.Seconds()),
 	"client-header-timeout": int(model.DefaultReadTimeout.Seconds()),
@@ -36,291 +37,385 @@ var tenantLimits = map[string]int{
 	"brotli-level":          defaultBrotliLevel,
 }
 
-// ParameterMap is a ConfigMap that a class or a Gateway names as its parameters.
+// ParameterMap is a ConfigMap that a class or a Gateway refers to as its parameters.
 type ParameterMap struct {
 	Name    model.ObjectName
 	Data    map[string]string
-	Problem string // why it has no data
-	// TenantOwned says that its writer is not the administrator, and may only lower the limits of the maps before it.
+	Problem string // why the data is unavailable
+	// TenantOwned is true if a tenant controls the ConfigMap. A tenant may only lower the limits of earlier ConfigMaps.
 	TenantOwned bool
 	Ignored     []IgnoredKeys
 }
 
-// IgnoredKeys are keys that have no effect in a ParameterMap.
+// IgnoredKeys lists keys that have no effect in a ParameterMap, with the reason.
 type IgnoredKeys struct {
-	Keys   string // with spaces between them
+	Keys   string // space-separated
 	Reason string
 }
 
-// IgnoreTrustedProxyKeys bars the TrustedProxyKeys if the administrator has chosen the proxies in front for the whole
-// process.
-var IgnoreTrustedProxyKeys = IgnoredKeys{TrustedProxyKeys,
-	"--trusted-proxies or --proxy-protocol is given, and decides instead"}
+// IgnoreTrustedProxyKeys disables TrustedProxyKeys. It is used if flags set the trusted proxies for the whole process.
+var IgnoreTrustedProxyKeys = IgnoredKeys{
+	Keys:   TrustedProxyKeys,
+	Reason: "--trusted-proxies or --proxy-protocol is given, and decides instead",
+}
 
-// IgnoreHTTP3Key bars HTTP/3 behind the load balancers of --proxy-protocol.
-var IgnoreHTTP3Key = IgnoredKeys{"use-http3", "--proxy-protocol is given, and " + quicLacksProxyProtocol}
+// IgnoreHTTP3Key disables HTTP/3. It is used if --proxy-protocol is set.
+var IgnoreHTTP3Key = IgnoredKeys{
+	Keys:   "use-http3",
+	Reason: "--proxy-protocol is given, and " + quicLacksProxyProtocol,
+}
 
 const quicLacksProxyProtocol = "QUIC cannot carry the header of the PROXY protocol"
 
-// ParseParameters reads ConfigMaps whose keys override those of the ones before. It never fails: Unprotected of the
-// result says why nothing may be served, and Findings has the other keys that do not work as they are written.
-func ParseParameters(all ...ParameterMap) *model.ProxyConfig {
+// ParseParameters merges and parses ConfigMaps, where later ones override earlier ones. It never fails. In the result,
+// FailClosedSettings says why no traffic may be served, and Findings lists other keys that do not work as written.
+func ParseParameters(configMaps ...ParameterMap) *model.ProxyConfig {
 	g := &GlobalConfig{data: map[string]string{}}
-	for _, m := range all {
-		g.addParameters(m)
+	for _, configMap := range configMaps {
+		g.addParameters(configMap)
 	}
 
 	keys := g.readParameters("the parameters")
-	p := new(model.Parameters)
-	p.BackendTimeouts, p.HTTP3 = p.BackendTimeouts.WithDefaultTimeouts(keys.Policy.Upstream), keys.getBool("use-http3")
-	p.Internal = keys.getBool(model.InternalParameter)
+	params := new(model.Parameters)
+	params.BackendTimeouts = params.BackendTimeouts.WithDefaultTimeouts(keys.Policy.Upstream)
+	params.HTTP3 = keys.getBool("use-http3")
+	params.Internal = keys.getBool(model.InternalParameter)
+
 	for _, key := range slices.Sorted(maps.Keys(g.data)) {
-		if why := g.ineffectiveReason(key, p.HTTP3); why == "" {
-			p.Keys = append(p.Keys, key+"="+strings.Join(strings.Fields(g.data[key]), " "))
-		} else {
-			g.Findings.Add(model.SettingIgnored.Findingf("key %s of the parameters has no effect, because %s", key, why))
-			p.HTTP3 = p.HTTP3 && key != "use-http3"
+		if reason := g.ineffectiveReason(key, params.HTTP3); reason != "" {
+			g.Findings.Add(model.SettingIgnored.Findingf("key %s of the parameters has no effect, because %s", key, reason))
+			params.HTTP3 = params.HTTP3 && key != "use-http3"
+			continue
 		}
+		value := strings.Join(strings.Fields(g.data[key]), " ")
+		params.Keys = append(params.Keys, key+"="+value)
 	}
 
-	// The readers also fill in the defaults of ingress-nginx, so only these parts are taken.
-	c := &model.ProxyConfig{
-		Parameters:           p,
+	// Copy only selected fields, because g also contains defaults of ingress-nginx that do not apply here.
+	config := &model.ProxyConfig{
+		Parameters:           params,
 		ReferencedConfigMaps: g.ReferencedConfigMaps,
 		Placement:            model.AtExclusiveAddress,
 		ClientTimeouts:       g.ClientTimeouts,
 		Compression:          g.Compression,
 		TLS:                  g.TLS,
 	}
-	if len(g.ClientIPKeys) > 0 && g.hasValidProxyRanges(keys) { // other classes at the same address stay open
-		c.TrustedProxies = g.TrustedProxies
+	// Never copy invalid proxy settings. This class fails closed then, but others at the same address keep serving.
+	if len(g.ClientIPKeys) > 0 && g.hasValidProxyRanges(keys) {
+		config.TrustedProxies = g.TrustedProxies
 	}
 	if keys.getBool("hsts") {
-		c.Headers.HSTS = g.Headers.HSTS
+		config.Headers.HSTS = g.Headers.HSTS
 	}
 
-	c.FailClosedSettings = append(g.FailClosed.All, g.unsafeParameters(keys)...)
-	c.Findings = slices.Clone(g.Findings)
-	c.Findings.Add(keys.Findings...)
-	return c
+	config.FailClosedSettings = append(g.FailClosed.All, g.unsafeParameters(keys)...)
+	config.Findings = slices.Clone(g.Findings)
+	config.Findings.Add(keys.Findings...)
+	return config
 }
 
-// keyPrerequisites has the keys that turn on the others with a prefix. The levels are missing, because a class may have them
-// only as limits.
-var keyPrerequisites = []struct{ prefix, keys string }{{"hsts-", "hsts"}, {"gzip-min", "use-gzip"}, {"gzip-types", "use-gzip"},
-	{"brotli-min", "enable-brotli"}, {"brotli-types", "enable-brotli"},
+// keyPrerequisites lists the keys, by prefix, that have an effect only if one of some other keys is enabled. The
+// compression levels are not listed, because a class may set them only as limits for its Gateways.
+var keyPrerequisites = []struct{ prefix, anyOf string }{
+	{"hsts-", "hsts"},
+	{"gzip-min", "use-gzip"},
+	{"gzip-types", "use-gzip"},
+	{"brotli-min", "enable-brotli"},
+	{"brotli-types", "enable-brotli"},
 	{"forwarded-for-header", "enable-real-ip use-forwarded-headers"},
-	{"proxy-real-ip-cidr", "enable-real-ip use-forwarded-headers use-proxy-protocol"}}
+	{"proxy-real-ip-cidr", "enable-real-ip use-forwarded-headers use-proxy-protocol"},
+}
 
-// ineffectiveReason says why the other keys leave a valid one without an effect; empty if they do not.
-func (g *GlobalConfig) ineffectiveReason(key string, http3 bool) string {
+// ineffectiveReason explains why a valid key has no effect in combination with the other keys. It returns "" if the
+// key works.
+func (g *GlobalConfig) ineffectiveReason(key string, http3Enabled bool) string {
 	switch {
-	case key == "use-http3" && http3 && g.TrustedProxies.ProxyProtocol:
+	case key == "use-http3" && http3Enabled && g.TrustedProxies.ProxyProtocol:
 		return "use-proxy-protocol is on, and " + quicLacksProxyProtocol
-	case key == "use-http3" && http3 && g.TLS.Versions == model.OnlyTLS12:
+	case key == "use-http3" && http3Enabled && g.TLS.Versions == model.OnlyTLS12:
 		return "HTTP/3 needs TLSv1.3 in ssl-protocols"
 	case key == "enable-real-ip" && g.isEnabled(key) && !g.TrustedProxies.UseRealIP:
 		return "use-proxy-protocol is on, and names the client instead"
 	}
 
-	for _, s := range keyPrerequisites {
-		on := strings.Fields(s.keys)
-		if strings.HasPrefix(key, s.prefix) && !slices.ContainsFunc(on, g.isEnabled) {
-			return "it needs " + strings.Join(on, " or ")
+	for _, prerequisite := range keyPrerequisites {
+		required := strings.Fields(prerequisite.anyOf)
+		if strings.HasPrefix(key, prerequisite.prefix) && !slices.ContainsFunc(required, g.isEnabled) {
+			return "it needs " + strings.Join(required, " or ")
 		}
 	}
 	return ""
 }
 
-func (g *GlobalConfig) isEnabled(key string) bool { return newKeyReader("", g.data).getBool(key) }
+// isEnabled reports whether a boolean key is true. It adds no finding for an invalid value.
+func (g *GlobalConfig) isEnabled(key string) bool {
+	return newKeyReader("", g.data).getBool(key)
+}
 
-// readParameters runs the readers of all keys that parameters may have.
+// readParameters parses all keys that are allowed in parameters. It returns the reader, which holds the findings.
 func (g *GlobalConfig) readParameters(title string) *reader {
 	keys := newKeyReader(title, g.data)
 	keys.noFallback = true
+
 	g.readTrustedProxies(keys)
 	g.readTLS(keys)
 	g.readConnections(keys)
 	g.readCompression(keys)
 	g.readHeaders(keys)
 	keys.readBackendOptions()
-	keys.getBool("use-http3") // it reports an invalid value
+
+	// These calls only report invalid values.
+	keys.getBool("use-http3")
 	keys.getBool(model.InternalParameter)
 	return keys
 }
 
-// hasValidProxyRanges reports whether the ranges of the proxies in front are given and valid.
+// hasValidProxyRanges reports whether proxy-real-ip-cidr is set to a valid list of trusted proxies.
 func (g *GlobalConfig) hasValidProxyRanges(keys *reader) bool {
 	return keys.getString("proxy-real-ip-cidr") != "" && len(g.TrustedProxies.Ranges) > 0 && len(g.FailClosed.Lists) == 0
 }
 
-// The limits of a ParameterMap. All Gateways share the time for reading it, and for passing its lists in each request.
+// Size limits of a ParameterMap. All Gateways share the CPU time for parsing it, and for scanning its lists on each
+// request.
 const (
 	maxParameterKeys  = 100
 	maxParameterBytes = 8 << 10
 )
 
-// addParameters takes the keys of a ConfigMap that its writer may set, and reports the others.
-func (g *GlobalConfig) addParameters(m ParameterMap) {
-	if len(m.Data) > maxParameterKeys || slices.ContainsFunc(slices.Collect(maps.Values(m.Data)),
-		func(value string) bool { return len(value) > maxParameterBytes }) {
-		m.Data, m.Problem = nil, fmt.Sprintf("it may have %d keys, and %d KB for each", maxParameterKeys, maxParameterBytes>>10)
+func exceedsParameterLimits(data map[string]string) bool {
+	if len(data) > maxParameterKeys {
+		return true
+	}
+	for _, value := range data {
+		if len(value) > maxParameterBytes {
+			return true
+		}
+	}
+	return false
+}
+
+// addParameters merges the keys of a ConfigMap that its owner may set into g.data, and reports the other keys.
+func (g *GlobalConfig) addParameters(configMap ParameterMap) {
+	if exceedsParameterLimits(configMap.Data) {
+		configMap.Data = nil
+		configMap.Problem = fmt.Sprintf("it may have %d keys, and %d KB for each", maxParameterKeys, maxParameterBytes>>10)
 	}
 
-	g.ReferencedConfigMaps = append(g.ReferencedConfigMaps, m.Name)
-	if m.Problem != "" {
-		g.FailClosed.All = append(g.FailClosed.All, fmt.Sprintf("ConfigMap %s (%s)", m.Name, m.Problem))
+	g.ReferencedConfigMaps = append(g.ReferencedConfigMaps, configMap.Name)
+	if configMap.Problem != "" {
+		g.FailClosed.All = append(g.FailClosed.All, fmt.Sprintf("ConfigMap %s (%s)", configMap.Name, configMap.Problem))
 	}
 
-	written := m.Data
-	m.Data = map[string]string{}
-	for key, value := range written { // a value from a file often has a line break, or a byte order mark
-		m.Data[key] = strings.TrimSpace(strings.TrimPrefix(value, "\ufeff"))
+	// A value that was read from a file often has a trailing newline or a byte order mark.
+	trimmed := map[string]string{}
+	for key, value := range configMap.Data {
+		trimmed[key] = strings.TrimSpace(strings.TrimPrefix(value, "\ufeff"))
 	}
+	configMap.Data = trimmed
 
-	for _, key := range slices.Sorted(maps.Keys(m.Data)) {
-		switch why := g.rejectionReason(m, key); {
-		case why == "":
-			if faults := validateParameter(m, key); len(faults) == 0 {
-				g.data[key] = m.Data[key]
-			} else if key == model.InternalParameter { // without it, the Gateway would get a load balancer
-				g.FailClosed.All = append(g.FailClosed.All,
-					fmt.Sprintf(`key %s of ConfigMap %s (write "true" or "false")`, key, m.Name))
-			} else if containsWord(TrustedProxyKeys, key) && m.Data[key] != "" { // without it, another address would pass for the client's
-				g.FailClosed.All = append(g.FailClosed.All, faults.Texts()...)
-			} else {
-				g.Findings.Add(faults...) // an earlier value stays
-			}
-		case mayRestrictAccess(key, m.Data[key]):
+	for _, key := range slices.Sorted(maps.Keys(configMap.Data)) {
+		reason := g.rejectionReason(configMap, key)
+		switch {
+		case reason == "":
+			g.addAllowedParameter(configMap, key)
+		case mayRestrictAccess(key, configMap.Data[key]):
 			g.FailClosed.All = append(g.FailClosed.All,
-				fmt.Sprintf("key %s of ConfigMap %s (%s, and it may be meant to protect)",
-					key, m.Name, why))
+				fmt.Sprintf("key %s of ConfigMap %s (%s, and it may be meant to protect)", key, configMap.Name, reason))
 		default:
-			g.Findings.Add(model.SettingIgnored.Findingf("key %s of ConfigMap %s has no effect, because %s", key, m.Name, why))
+			g.Findings.Add(model.SettingIgnored.Findingf("key %s of ConfigMap %s has no effect, because %s", key,
+				configMap.Name, reason))
 		}
 	}
 }
 
-func normalizeKey(key string) string { return strings.ReplaceAll(strings.ToLower(key), "_", "-") }
+// addAllowedParameter stores the value of a key in g.data if it is valid. An invalid value fails closed if ignoring it
+// would be unsafe.
+func (g *GlobalConfig) addAllowedParameter(configMap ParameterMap, key string) {
+	value := configMap.Data[key]
+	findings := validateParameter(configMap, key)
+	switch {
+	case len(findings) == 0:
+		g.data[key] = value
+	case key == model.InternalParameter:
+		// Ignoring the key would give the Gateway a load balancer.
+		g.FailClosed.All = append(g.FailClosed.All,
+			fmt.Sprintf(`key %s of ConfigMap %s (write "true" or "false")`, key, configMap.Name))
+	case containsWord(TrustedProxyKeys, key) && value != "":
+		// Ignoring the key would make another address pass for the client's.
+		g.FailClosed.All = append(g.FailClosed.All, findings.Texts()...)
+	default:
+		g.Findings.Add(findings...) // the value from an earlier ConfigMap stays
+	}
+}
 
-// findIntendedKey returns the one of some keys for which a key stands, perhaps with a typing error; empty if there is none.
-func findIntendedKey(keys, key string) string {
+func normalizeKey(key string) string {
+	return strings.ReplaceAll(strings.ToLower(key), "_", "-")
+}
+
+// findIntendedKey returns the entry of the space-separated knownKeys that key most likely means. It tolerates typos and
+// other separators, and returns "" if nothing is close.
+func findIntendedKey(knownKeys, key string) string {
 	key = normalizeKey(key)
-	if containsWord(keys, key) {
+	if containsWord(knownKeys, key) {
 		return key
 	}
-	for known := range strings.FieldsSeq(keys) {
-		if key == strings.ReplaceAll(known, "-", "") || // without separators
-			(typo.IsSimilar(key, known) && !containsWord("use-http2 use-geoip", key)) { // these are keys of ingress-nginx
+
+	for known := range strings.FieldsSeq(knownKeys) {
+		if key == strings.ReplaceAll(known, "-", "") {
+			return known
+		}
+		// The two exceptions look like typos, but are real keys of ingress-nginx.
+		if typo.IsSimilar(key, known) && !containsWord("use-http2 use-geoip", key) {
 			return known
 		}
 	}
 	return ""
 }
 
-// otherAccessControlKeys may protect too, but ParseConfigMap does not count them as Protecting.
+// otherAccessControlKeys lists keys that may restrict access, but that ParseConfigMap does not put in
+// AccessControlKeys.
 const otherAccessControlKeys = "main-snippet stream-snippet modsecurity-snippet configuration-snippet " +
 	"annotation-value-word-blocklist auth-url auth-type auth-secret"
 
-// mayRestrictAccess reports whether a key looks like one that keeps requests out. It does not parse the value, which may be
-// a tenant's, and costly to compile.
+// mayRestrictAccess reports whether a rejected key looks like it was meant to restrict access. It does not parse the
+// value, which may come from a tenant and be expensive to compile.
 func mayRestrictAccess(key, value string) bool {
 	if key == model.InternalParameter || (value == "" && findIntendedKey(model.InternalParameter, key) != "") {
 		return !isFalse(value)
 	}
-	if containsWord(parameterKeys, key) { // it is barred, so only its writer's trust or limit is lost
+	if containsWord(parameterKeys, key) { // the owner may not set this key, and loses only a trusted proxy or a limit
 		return false
 	}
-	dashed := camelCaseBoundary.ReplaceAllString(key, "$1-$2")
-	return looksLikeAccessControl(key, value) || (dashed != key && looksLikeAccessControl(dashed, value))
+
+	kebabKey := camelCaseBoundary.ReplaceAllString(key, "$1-$2")
+	return looksLikeAccessControl(key, value) || (kebabKey != key && looksLikeAccessControl(kebabKey, value))
 }
 
+// isFalse reports whether value is a valid spelling of false.
 func isFalse(value string) bool {
-	on, err := strconv.ParseBool(value)
-	return err == nil && !on
+	enabled, err := strconv.ParseBool(value)
+	return err == nil && !enabled
 }
 
 var camelCaseBoundary = regexp.MustCompile(`([a-z0-9])([A-Z])`)
 
+// looksLikeAccessControl reports whether a key, which may be misspelled, resembles a TLS or access control setting.
 func looksLikeAccessControl(key, value string) bool {
-	const known = parameterKeys + " " + accessControlKeys + " allowlist-source-range " + otherAccessControlKeys + " " + allowSnippetsKey
-	key = cmp.Or(findIntendedKey(known, key), normalizeKey(key))
-	if _, err := strconv.ParseBool(value); err != nil && value != "" {
-		value = "true"
+	const knownKeys = parameterKeys + " " + accessControlKeys + " allowlist-source-range " + otherAccessControlKeys +
+		" " + allowSnippetsKey
+	key = cmp.Or(findIntendedKey(knownKeys, key), normalizeKey(key))
+
+	isHarmless := containsWord("ssl-redirect ssl-buffer-size "+allowSnippetsKey, key) ||
+		strings.HasPrefix(key, "ssl-session-")
+	if value == "" || isHarmless {
+		return false
 	}
 
 	switch {
-	case value == "", containsWord("ssl-redirect ssl-buffer-size "+allowSnippetsKey, key), strings.HasPrefix(key, "ssl-session-"):
-		return false
-	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"), strings.Contains(key, "-source-range"),
-		strings.HasPrefix(key, "block-"), strings.HasPrefix(strings.TrimPrefix(key, "global-"), "auth-"),
-		strings.Contains(key, "snippet"), containsWord(TrustedProxyKeys, key), containsWord(otherAccessControlKeys, key):
+	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"):
+		return true
+	case strings.Contains(key, "-source-range"), strings.HasPrefix(key, "block-"):
+		return true
+	case strings.HasPrefix(strings.TrimPrefix(key, "global-"), "auth-"), strings.Contains(key, "snippet"):
+		return true
+	case containsWord(TrustedProxyKeys, key), containsWord(otherAccessControlKeys, key):
 		return true
 	}
-	return len(ParseConfigMap(model.ObjectName{}, map[string]string{key: value}).AccessControlKeys) > 0
+
+	// Let the ConfigMap parser decide, but never pass it anything more expensive than a boolean.
+	if _, err := strconv.ParseBool(value); err != nil {
+		value = "true"
+	}
+	parsed := ParseConfigMap(model.ObjectName{}, map[string]string{key: value})
+	return len(parsed.AccessControlKeys) > 0
 }
 
-// validateParameter says why a value cannot be used. It leaves the lists that protect to unsafeParameters.
-func validateParameter(m ParameterMap, key string) model.Findings {
+// validateParameter returns the findings that make the value of a key unusable. The lists of TLS versions, ciphers and
+// trusted proxies are left to unsafeParameters.
+func validateParameter(configMap ParameterMap, key string) model.Findings {
+	value := configMap.Data[key]
 	switch {
-	case m.Data[key] == "":
-		return model.Findings{model.ValueInvalid.Findingf("key %s of ConfigMap %s is empty, and has no effect", key, m.Name)}
-	case strings.HasSuffix(key, "-types") && strings.Contains(m.Data[key], ","):
+	case value == "":
+		return model.Findings{model.ValueInvalid.Findingf("key %s of ConfigMap %s is empty, and has no effect", key,
+			configMap.Name)}
+	case strings.HasSuffix(key, "-types") && strings.Contains(value, ","):
 		return model.Findings{model.ValueInvalid.Findingf("key %s of ConfigMap %s has no effect; put spaces between the "+
-			"types, and no commas", key, m.Name)}
-	case key == "hsts-max-age" && strings.Trim(m.Data[key], "0123456789") != "":
+			"types, and no commas", key, configMap.Name)}
+	case key == "hsts-max-age" && strings.Trim(value, "0123456789") != "":
 		return model.Findings{model.ValueInvalid.Findingf("key %s of ConfigMap %s has no effect; write a whole number of "+
-			"seconds, in quotes", key, m.Name)}
+			"seconds, in quotes", key, configMap.Name)}
 	case containsWord("ssl-protocols ssl-ciphers proxy-real-ip-cidr", key):
 		return nil
 	}
 
-	alone := GlobalConfig{data: map[string]string{key: m.Data[key]}}
-	return alone.readParameters("ConfigMap " + m.Name.String()).Findings
+	scratch := GlobalConfig{data: map[string]string{key: value}}
+	return scratch.readParameters("ConfigMap " + configMap.Name.String()).Findings
 }
 
-// rejectionReason says why a key does not count; empty if it does.
-func (g *GlobalConfig) rejectionReason(m ParameterMap, key string) string {
-	if meant := findIntendedKey(parameterKeys, key); meant == "" {
+// rejectionReason explains why a ConfigMap may not set a key to its value. It returns "" if the key is allowed.
+func (g *GlobalConfig) rejectionReason(configMap ParameterMap, key string) string {
+	intended := findIntendedKey(parameterKeys, key)
+	if intended == "" {
 		return "parameters have no such key"
-	} else if meant != key {
-		return "parameters have no such key, but they have " + meant
+	}
+	if intended != key {
+		return "parameters have no such key, but they have " + intended
 	}
 
-	for _, b := range m.Ignored {
-		if containsWord(b.Keys, key) {
-			return b.Reason
+	for _, ignored := range configMap.Ignored {
+		if containsWord(ignored.Keys, key) {
+			return ignored.Reason
 		}
 	}
 
-	if key == model.InternalParameter && m.TenantOwned && g.isEnabled(key) && isFalse(m.Data[key]) {
+	if !configMap.TenantOwned {
+		return ""
+	}
+	return g.tenantRejectionReason(key, configMap.Data[key])
+}
+
+// tenantRejectionReason explains why a tenant may not set a key to value, given the keys of the GatewayClass in g.data.
+// It returns "" if the value is allowed.
+func (g *GlobalConfig) tenantRejectionReason(key, value string) string {
+	if key == model.InternalParameter && g.isEnabled(key) && isFalse(value) {
 		return "the GatewayClass makes all its Gateways internal"
 	}
 
-	if most, limited := tenantLimits[key]; limited && m.TenantOwned {
-		if ofClass, err := strconv.Atoi(g.data[key]); err == nil && (ofClass > 0 || strings.HasSuffix(key, "-level")) {
-			most = max(ofClass, 1)
-		}
-		if n, err := strconv.Atoi(m.Data[key]); err == nil && (n < 1 || n > most) { // validateParameter reports other texts
-			return fmt.Sprintf("for a Gateway, the least is 1 and the most is %d; its GatewayClass can allow more", most)
-		}
+	limit, isLimited := tenantLimits[key]
+	if !isLimited {
+		return ""
+	}
+	classValue, err := strconv.Atoi(g.data[key])
+	if err == nil && (classValue > 0 || strings.HasSuffix(key, "-level")) {
+		limit = max(classValue, 1)
+	}
+
+	n, err := strconv.Atoi(value)
+	if err == nil && (n < 1 || n > limit) { // validateParameter reports values that are not numbers
+		return fmt.Sprintf("for a Gateway, the least is 1 and the most is %d; its GatewayClass can allow more", limit)
 	}
 	return ""
 }
 
-// unsafeParameters lists the values for which ingress-nginx falls back to something weaker than they ask for.
-func (g *GlobalConfig) unsafeParameters(keys *reader) (all []string) {
+// unsafeParameters returns the keys that must fail closed, because the fallback of ingress-nginx would be weaker than
+// the value asks for.
+func (g *GlobalConfig) unsafeParameters(keys *reader) []string {
+	var reasons []string
+
 	versions := strings.ToLower(keys.getString("ssl-protocols"))
-	if len(g.FailClosed.All) == 0 && versions != "" && !strings.Contains(versions, "tlsv1.2") &&
-		!strings.Contains(versions, "tlsv1.3") {
-		all = append(all, "ssl-protocols (it has neither TLSv1.2 nor TLSv1.3)")
+	hasSupportedVersion := strings.Contains(versions, "tlsv1.2") || strings.Contains(versions, "tlsv1.3")
+	if len(g.FailClosed.All) == 0 && versions != "" && !hasSupportedVersion {
+		reasons = append(reasons, "ssl-protocols (it has neither TLSv1.2 nor TLSv1.3)")
 	}
+
 	if keys.getString("ssl-ciphers") != "" && g.TLS.Suites == 0 {
-		all = append(all, "ssl-ciphers (it has no cipher of TLS 1.2 that minato supports)")
+		reasons = append(reasons, "ssl-ciphers (it has no cipher of TLS 1.2 that minato supports)")
 	}
+
 	if len(g.ClientIPKeys) > 0 && !g.hasValidProxyRanges(keys) {
-		all = append(all, fmt.Sprintf("%s (it needs proxy-real-ip-cidr with the ranges of the proxies in front, such as "+
-			"192.0.2.0/24, but that has %.60q)", g.ClientIPKeys[0], keys.getString("proxy-real-ip-cidr")))
+		reason := fmt.Sprintf("%s (it needs proxy-real-ip-cidr with the ranges of the proxies in front, such as "+
+			"192.0.2.0/24, but that has %.60q)", g.ClientIPKeys[0], keys.getString("proxy-real-ip-cidr"))
+		reasons = append(reasons, reason)
 	}
-	return all
+	return reasons
 }

@@ -15,123 +15,150 @@ import (
 )
 
 var (
-	// proxyPassPattern matches a scheme, a host, a port and a path. A name without a dot would be an upstream of nginx.
+	// proxyPassPattern matches the scheme, host, port and path of a proxy_pass URL. A hostname needs a dot, because nginx
+	// would take a name without one for an upstream block.
 	proxyPassPattern = regexp.MustCompile(
 		`^(?i:http(s?))://([\w-]+(?:\.[\w-]+)+\.?|\[[0-9a-fA-F:.]+\])(?::(\d+))?(/[\w./~@:+,=-]*)?$`)
 	serviceHostPattern = regexp.MustCompile(`^([^.]+)\.([^.]+)\.svc(\.cluster\.local)?\.?$`)
 	serverNamePattern  = regexp.MustCompile(`^[\w.-]+$`)
 )
 
-// maxProxyPasses bounds the pools that each path of a host needs.
+// maxProxyPasses limits the proxy_pass directives in a snippet, because each path of a host needs a connection pool for
+// each of them.
 const maxProxyPasses = 100
 
-// compileProxyPass compiles the proxy_pass of a block, with the directives that are only for it. It returns the others.
-func (c *compiler) compileProxyPass(s *model.Snippet, all []nginxconf.Directive, at blockContext) ([]nginxconf.Directive, error) {
-	n := slices.IndexFunc(all, func(d nginxconf.Directive) bool { return d.Name == "proxy_pass" && !d.HasBlock })
-	if n < 0 || c.reader.class == nil || (at != contextLocation && at != contextLocationIf) {
-		return all, nil
+// compileProxyPass compiles the proxy_pass directive of a block, together with the directives that only configure it.
+// It returns the remaining directives.
+func (c *compiler) compileProxyPass(block *model.Snippet, directives []nginxconf.Directive,
+	ctx blockContext) ([]nginxconf.Directive, error) {
+	i := slices.IndexFunc(directives, func(d nginxconf.Directive) bool { return d.Name == "proxy_pass" && !d.HasBlock })
+	if i < 0 || c.reader.class == nil || (ctx != contextLocation && ctx != contextLocationIf) {
+		return directives, nil
 	}
 
-	p, err := parseProxyPass(all[n].Args)
-	if err == nil {
-		err = cmp.Or(c.reader.checkSnippetsAllowed(), c.checkProxyPass(p, at))
-	}
+	pass, err := parseProxyPass(directives[i].Args)
 	if err != nil {
 		return nil, err
 	}
+	if err := c.reader.checkSnippetsAllowed(); err != nil {
+		return nil, err
+	}
+	if err := c.checkProxyPass(pass, ctx); err != nil {
+		return nil, err
+	}
 
-	var own compiler
-	name := strings.Trim(p.Host, ".")
-	sendName := false
-	rest := slices.DeleteFunc(slices.Concat(all[:n], all[n+1:]), func(d nginxconf.Directive) bool {
+	remaining := c.applyProxyPassOptions(pass, slices.Concat(directives[:i], directives[i+1:]))
+	pass.BlockedCIDRs = c.reader.class.BlockedCIDRs
+
+	block.ProxyPass = pass
+	c.proxyPasses = append(c.proxyPasses, pass)
+	return remaining, nil
+}
+
+// applyProxyPassOptions applies the directives for timeouts, body size, SNI and redirects to pass. It removes them from
+// directives, and returns the rest.
+func (c *compiler) applyProxyPassOptions(pass *model.ProxyPass,
+	directives []nginxconf.Directive) []nginxconf.Directive {
+	var options compiler // collects the timeouts and the body size of this block alone
+	serverName := strings.Trim(pass.Host, ".")
+	var sendSNI bool
+	remaining := slices.DeleteFunc(directives, func(d nginxconf.Directive) (applied bool) {
 		value := strings.Join(d.Args, " ")
 		switch d.Name {
 		case "proxy_connect_timeout", "proxy_read_timeout", "proxy_send_timeout", "client_max_body_size":
-			return own.compilePathSetting(d.Name, value) == nil
+			err := options.compilePathSetting(d.Name, value)
+			return err == nil
 		case "proxy_ssl_server_name":
-			sendName = value == "on"
+			sendSNI = value == "on"
 			return true
 		case "proxy_ssl_name":
 			if serverNamePattern.MatchString(value) {
-				name = value
+				serverName = value
 			}
-			return name == value || value == "$proxy_host"
+			return serverName == value || value == "$proxy_host"
 		case "proxy_redirect":
-			p.NoRedirect = p.NoRedirect || value == "off"
+			pass.NoRedirect = pass.NoRedirect || value == "off"
 			return value == "off" || value == "default"
 		}
 		return false
 	})
 
-	var outer model.Upstream
+	// A block in a configuration-snippet inherits the timeouts of the Ingress.
+	var inherited model.Upstream
 	if c.name == "configuration-snippet" {
-		outer = c.reader.Policy.Upstream
+		inherited = c.reader.Policy.Upstream
 	}
 
-	u := &p.Upstream
-	u.ConnectTimeout = cmp.Or(own.connectTimeout, outer.ConnectTimeout)
-	u.ReadTimeout = cmp.Or(own.readTimeout, outer.ReadTimeout)
-	u.SendTimeout = cmp.Or(own.sendTimeout, outer.SendTimeout)
-	p.MaxBody = own.maxBody
-	p.BlockedCIDRs = c.reader.class.BlockedCIDRs
-	if sendName && u.Protocol.UsesTLS() {
-		u.ServerName = name
+	upstream := &pass.Upstream
+	upstream.ConnectTimeout = cmp.Or(options.connectTimeout, inherited.ConnectTimeout)
+	upstream.ReadTimeout = cmp.Or(options.readTimeout, inherited.ReadTimeout)
+	upstream.SendTimeout = cmp.Or(options.sendTimeout, inherited.SendTimeout)
+	if sendSNI && upstream.Protocol.UsesTLS() {
+		upstream.ServerName = serverName
 	}
-
-	s.ProxyPass, c.proxyPasses = p, append(c.proxyPasses, p)
-	return rest, nil
+	pass.MaxBody = options.maxBody
+	return remaining
 }
 
-func parseProxyPass(words []string) (*model.ProxyPass, error) {
-	m := proxyPassPattern.FindStringSubmatch(strings.Join(words, " "))
-	if m == nil {
+// parseProxyPass parses the URL of a proxy_pass directive. Variables are not supported.
+func parseProxyPass(args []string) (*model.ProxyPass, error) {
+	match := proxyPassPattern.FindStringSubmatch(strings.Join(args, " "))
+	if match == nil {
 		return nil, errors.New("it needs an address such as http://NAME.NAMESPACE.svc:PORT/PATH, without variables")
 	}
+	isHTTPS := match[1] != ""
+	host, portText, path := match[2], match[3], match[4]
 
-	p := &model.ProxyPass{
-		Host:      strings.ToLower(strings.Trim(m[2], "[]")),
+	pass := &model.ProxyPass{
+		Host:      strings.ToLower(strings.Trim(host, "[]")),
 		Port:      80,
-		Authority: m[2],
-		Path:      m[4],
-		Raw:       fmt.Sprintf("proxy_pass %.200s", m[0]),
+		Authority: host,
+		Path:      path,
+		Raw:       fmt.Sprintf("proxy_pass %.200s", match[0]),
 	}
-	if m[1] != "" {
-		p.Port = 443
-		p.Upstream.Protocol = model.HTTPS
+	if isHTTPS {
+		pass.Port = 443
+		pass.Upstream.Protocol = model.HTTPS
 	}
 
-	if m[3] != "" {
-		port, err := strconv.ParseUint(m[3], 10, 16)
+	if portText != "" {
+		port, err := strconv.ParseUint(portText, 10, 16)
 		if err != nil || port == 0 {
 			return nil, errInvalidArguments
 		}
-		if uint16(port) != p.Port {
-			p.Port = uint16(port)
-			p.Authority = m[2] + ":" + m[3]
+		if uint16(port) != pass.Port {
+			pass.Port = uint16(port)
+			pass.Authority = host + ":" + portText
 		}
 	}
 
-	if name := serviceHostPattern.FindStringSubmatch(p.Host); name != nil {
-		p.Service = model.ServiceName{Namespace: name[2], Name: name[1]}
+	if service := serviceHostPattern.FindStringSubmatch(pass.Host); service != nil {
+		pass.Service = model.ServiceName{Namespace: service[2], Name: service[1]}
 	}
-	return p, nil
+	return pass, nil
 }
 
-// checkProxyPass says why requests must not go to a server. The proxy checks the addresses behind a name when it gets them.
-func (c *compiler) checkProxyPass(p *model.ProxyPass, at blockContext) error {
-	g := c.reader.class
-	switch addr, err := netip.ParseAddr(strings.TrimSuffix(p.Host, ".")); {
-	case g.Flags.NoExternalNames:
+// checkProxyPass returns an error if requests must not be sent to the target of a proxy_pass. For a hostname, the proxy
+// also checks the IP addresses when it resolves the name.
+func (c *compiler) checkProxyPass(pass *model.ProxyPass, ctx blockContext) error {
+	class := c.reader.class
+	addr, err := netip.ParseAddr(strings.TrimSuffix(pass.Host, "."))
+	isIP := err == nil
+	classFailsClosed := len(class.FailClosed.All)+len(class.FailClosed.ModSecurity) > 0 ||
+		(len(class.BlockedCIDRs) > 0 && len(class.FailClosed.Lists) > 0)
+
+	switch {
+	case class.Flags.NoExternalNames:
 		return errors.New("the flag --disable-svc-external-name forbids it")
-	case err == nil && !model.IsAllowedUpstreamAddr(addr):
-		return errors.New("only the node itself may reach " + p.Host)
-	case slices.Contains(g.snippets.upstreams, p.Host):
+	case isIP && !model.IsAllowedUpstreamAddr(addr):
+		return errors.New("only the node itself may reach " + pass.Host)
+	case slices.Contains(class.snippets.upstreams, pass.Host):
 		return errors.New("it names an upstream of the key http-snippet")
-	case len(g.FailClosed.All)+len(g.FailClosed.ModSecurity) > 0, len(g.BlockedCIDRs) > 0 && len(g.FailClosed.Lists) > 0:
+	case classFailsClosed:
 		return errors.New("the class asks for a protection that minato cannot give")
-	case p.Upstream.Protocol.UsesTLS() && c.reader.annotations[AnnotationPrefix+"proxy-ssl-secret"] != "":
+	case pass.Upstream.Protocol.UsesTLS() && c.reader.annotations[AnnotationPrefix+"proxy-ssl-secret"] != "":
 		return errors.New("it cannot use the annotation proxy-ssl-secret")
-	case p.Path != "" && at == contextLocationIf:
+	case pass.Path != "" && ctx == contextLocationIf:
 		return errors.New("it cannot have a path within a condition")
 	case len(c.proxyPasses) == maxProxyPasses:
 		return fmt.Errorf("there are more than %d", maxProxyPasses)
@@ -139,15 +166,16 @@ func (c *compiler) checkProxyPass(p *model.ProxyPass, at blockContext) error {
 	return nil
 }
 
-// addProxyPassHeader keeps a header for the servers of proxy_pass. One whose value is not known is removed, because they may
-// trust it.
-func (c *compiler) addProxyPassHeader(s *model.Snippet, d nginxconf.Directive, name string) {
+// addProxyPassHeader records a proxy_set_header directive for the proxy_pass targets of a block. If the value cannot be
+// parsed, the header is removed from requests, because the target may trust it.
+func (c *compiler) addProxyPassHeader(block *model.Snippet, d nginxconf.Directive, name string) {
 	if d.Name != "proxy_set_header" {
 		return
 	}
+
 	value, err := c.reader.parseTemplate(d.Args[1])
-	if err != nil && s.ProxyPass != nil {
+	if err != nil && block.ProxyPass != nil {
 		c.unsupported = append(c.unsupported, "proxy_set_header ("+err.Error()+")")
 	}
-	s.ProxyPassHeaders = append(s.ProxyPassHeaders, model.Header{Name: name, Value: value})
+	block.ProxyPassHeaders = append(block.ProxyPassHeaders, model.Header{Name: name, Value: value})
 }

@@ -8,57 +8,63 @@ import (
 	"strings"
 )
 
-// chooseName returns which of two names of an annotation counts. As in ingress-nginx, the old one counts only if it has a
-// value and the new one has none.
-func (r *reader) chooseName(name, old string) string {
-	value, oldValue := r.getRaw(name), r.getRaw(old)
-	switch {
-	case oldValue == "":
-	case value == "":
-		return old
-	case value != oldValue:
-		r.reportHint(old, "it has no effect beside %s", name)
+// chooseName returns the name to read for an annotation that ingress-nginx has renamed. As there, the old name is used
+// only if it has a value and the new name has none.
+func (r *reader) chooseName(name, oldName string) string {
+	value := r.getRaw(name)
+	oldValue := r.getRaw(oldName)
+	if oldValue == "" {
+		return name
+	}
+	if value == "" {
+		return oldName
+	}
+
+	if value != oldValue {
+		r.reportHint(oldName, "it has no effect beside %s", name)
 	}
 	return name
 }
 
-// readSourceRanges reads a list that keeps clients out. If it is set but empty or invalid, the Ingress is closed.
+// readSourceRanges reads an allowlist or denylist. If it is set but empty or invalid, the Ingress fails closed.
 func (r *reader) readSourceRanges(name string) []netip.Prefix {
-	if _, set := r.annotations[AnnotationPrefix+name]; !set {
+	if _, isSet := r.annotations[AnnotationPrefix+name]; !isSet {
 		return nil
 	}
-	all, err := ParseRanges(r.getRaw(name))
+
+	ranges, err := ParseRanges(r.getRaw(name))
 	if err != nil {
 		r.failClosed(name, "%v", err)
 	}
-	return all
+	return ranges
 }
 
-// ParseRanges reads addresses and ranges with commas between them. As in ingress-nginx, no part may be empty.
-func ParseRanges(list string) (all []netip.Prefix, err error) {
+// ParseRanges parses a comma-separated list of IP addresses and CIDRs. As in ingress-nginx, no entry may be empty.
+func ParseRanges(list string) (ranges []netip.Prefix, err error) {
 	if strings.Trim(list, ", \t\r\n") == "" {
 		return nil, errors.New("it has no address")
 	}
 
-	for part := range strings.SplitSeq(list, ",") {
-		part = strings.TrimSpace(part)
-		if part == "" {
+	for entry := range strings.SplitSeq(list, ",") {
+		entry = strings.TrimSpace(entry)
+		if entry == "" {
 			return nil, errors.New("it has a comma too many")
 		}
 
-		// Package net reads them, because it turns "::ffff:10.0.0.0/104" into the range of IPv4 that ingress-nginx uses.
-		text := ""
-		if _, network, err := net.ParseCIDR(part); err == nil {
-			text = network.String()
-		} else if a, ok := netip.AddrFromSlice(net.ParseIP(part)); ok {
-			text = netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen()).String()
+		// Normalize with package net, which turns "::ffff:10.0.0.0/104" into an IPv4 range, as ingress-nginx does.
+		var cidr string
+		if _, network, err := net.ParseCIDR(entry); err == nil {
+			cidr = network.String()
+		} else if addr, ok := netip.AddrFromSlice(net.ParseIP(entry)); ok {
+			addr = addr.Unmap()
+			cidr = netip.PrefixFrom(addr, addr.BitLen()).String()
 		}
 
-		p, err := netip.ParsePrefix(text)
+		prefix, err := netip.ParsePrefix(cidr)
 		if err != nil {
-			return nil, fmt.Errorf("%.50q is not an address or a range like 10.0.0.0/8", part)
+			return nil, fmt.Errorf("%.50q is not an address or a range like 10.0.0.0/8", entry)
 		}
-		all = append(all, p)
+		ranges = append(ranges, prefix)
 	}
-	return all, nil
+	return ranges, nil
 }

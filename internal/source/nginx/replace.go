@@ -10,103 +10,125 @@ import (
 	"minato/internal/text/redact"
 )
 
-var (
-	// replacementWordPattern matches a word as nginx reads it, with or without quotes.
-	replacementWordPattern = regexp.MustCompile(`^\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s"';][^\s;]*))`)
-)
+// replacementWordPattern matches one nginx argument: double-quoted, single-quoted or bare.
+var replacementWordPattern = regexp.MustCompile(`^\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s"';][^\s;]*))`)
 
-// readReplacements reads how the redirects and the cookies of backends are changed.
+// readReplacements reads the annotations that rewrite the redirects and cookies in backend responses.
 func (r *reader) readReplacements() {
-	p := &r.Policy.ProxyOptions
+	options := &r.Policy.ProxyOptions
+
 	from := r.getValidatedReplacement("proxy-redirect-from")
 	to := r.getValidatedReplacement("proxy-redirect-to")
 	switch {
-	case from == "" || from == "off":
-	case from == "default" || to == "" || to == "off": // the address that ingress-nginx gives all backends
+	case from == "" || from == "off": // redirects are not rewritten
+	case from == "default" || to == "" || to == "off":
+		// By default, nginx strips the proxy_pass URL, which in ingress-nginx is the same for all backends.
 		scheme := "http"
 		if r.Policy.Upstream.Protocol.UsesTLS() {
 			scheme = "https"
 		}
-		p.Location = r.buildReplacement("proxy-redirect-from", scheme+"://upstream_balancer/ /")
+		options.Location = r.buildReplacement("proxy-redirect-from", scheme+"://upstream_balancer/ /")
 		if from != "default" {
 			r.reportHint("proxy-redirect-from", "it has no effect without proxy-redirect-to")
 		}
 	default:
-		p.Location = r.buildReplacement("proxy-redirect-from", from+" "+to)
+		options.Location = r.buildReplacement("proxy-redirect-from", from+" "+to)
 	}
 
-	p.CookiePath = r.buildReplacement("proxy-cookie-path", r.getValidatedReplacement("proxy-cookie-path"))
-	p.CookieDomain = r.buildReplacement("proxy-cookie-domain", r.getValidatedReplacement("proxy-cookie-domain"))
+	options.CookiePath = r.buildReplacement("proxy-cookie-path", r.getValidatedReplacement("proxy-cookie-path"))
+	options.CookieDomain = r.buildReplacement("proxy-cookie-domain", r.getValidatedReplacement("proxy-cookie-domain"))
 }
 
-// getValidatedReplacement returns a value for a replacement. If the ingress-nginx of the class has ignored it, its default counts.
+// getValidatedReplacement returns the value of a replacement annotation. If the annotation validation of ingress-nginx
+// would reject the value, it returns the class's default instead.
 func (r *reader) getValidatedReplacement(name string) string {
 	value := r.getString(name)
 	if !r.isValidationEnabled() || isValidURL(r.annotations[AnnotationPrefix+name]) {
 		return value
 	}
+
 	r.reportHint(name, "as in ingress-nginx, variables, expressions and quotes have no effect here without its flag "+
 		"--enable-annotation-validation=false")
 	return strings.TrimSpace(r.class.annotationDefaults[name])
 }
 
-// buildReplacement reads two words: what is replaced, and by what. It returns nil if nothing is.
+// buildReplacement parses the text "OLD NEW" from the named annotation. It returns nil if the replacement is off, or if
+// it is invalid, which it reports.
 func (r *reader) buildReplacement(name, text string) *model.Replacement {
 	if text == "" || text == "off" {
 		return nil
 	}
-	out, err := r.parseReplacement(text, name == "proxy-cookie-domain")
+
+	isDomain := name == "proxy-cookie-domain"
+	replacement, err := r.parseReplacement(text, isDomain)
 	if err != nil {
 		r.reportProblem(name, "cannot read the replacement %.200q: %s", redact.Text(text), redact.ParseError(err))
 		return nil
 	}
-	return out
+	return replacement
 }
 
-func (r *reader) parseReplacement(text string, domain bool) (out *model.Replacement, err error) {
-	var words []string
-	for m := replacementWordPattern.FindStringSubmatch(text); m != nil; m = replacementWordPattern.FindStringSubmatch(text) {
-		words = append(words, strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\'`, `'`).Replace(m[1]+m[2]+m[3]))
-		text = text[len(m[0]):]
-	}
-
-	if len(words) != 2 || text != "" {
+// parseReplacement parses "OLD NEW", where OLD is a regular expression if it begins with "~" or "~*". For a cookie
+// domain, expressions ignore case, and plain values lose their leading dot.
+func (r *reader) parseReplacement(text string, isDomain bool) (*model.Replacement, error) {
+	words, rest := splitReplacementWords(text)
+	if len(words) != 2 || rest != "" {
 		return nil, errors.New("write the old and the new value, each as one word")
 	}
-
-	out = new(model.Replacement)
 	from, to := words[0], words[1]
-	if expression, is := strings.CutPrefix(from, "~"); is {
-		if expression, is = strings.CutPrefix(expression, "*"); is || domain {
-			expression = "(?i)" + expression
+
+	replacement := new(model.Replacement)
+	var err error
+	if expr, isRegex := strings.CutPrefix(from, "~"); isRegex {
+		expr, ignoreCase := strings.CutPrefix(expr, "*")
+		if ignoreCase || isDomain {
+			expr = "(?i)" + expr
 		}
-		out.Pattern, err = regexp.Compile(expression)
+		replacement.Pattern, err = regexp.Compile(expr)
 	} else {
-		if domain {
+		if isDomain {
 			from = strings.TrimPrefix(from, ".")
 			to = strings.TrimPrefix(to, ".")
 		}
-		out.From, err = r.parseTemplate(from)
+		replacement.From, err = r.parseTemplate(from)
+	}
+	if err != nil {
+		return nil, err
 	}
 
-	if err == nil {
-		out.To, err = r.parseTemplate(to)
-	}
-	return out, err
+	replacement.To, err = r.parseTemplate(to)
+	return replacement, err
 }
 
-// readRedirectOptions reads how the addresses of the proxy's own redirects are written.
+// splitReplacementWords splits text into unquoted nginx arguments. rest is the remainder that could not be parsed.
+func splitReplacementWords(text string) (words []string, rest string) {
+	for {
+		match := replacementWordPattern.FindStringSubmatch(text)
+		if match == nil {
+			return words, text
+		}
+
+		word := match[1] + match[2] + match[3] // only one of the groups has matched
+		words = append(words, strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\'`, `'`).Replace(word))
+		text = text[len(match[0]):]
+	}
+}
+
+// readRedirectOptions reads the annotations that shape the URLs in the proxy's own redirects.
 func (r *reader) readRedirectOptions() {
-	p := &r.Policy.ProxyOptions
-	p.PortInRedirects = r.getBool("use-port-in-redirects")
-	p.TrimSlash = !r.getBool("preserve-trailing-slash") && r.class != nil
-	p.RelativeRedirects = r.getBool("relative-redirects")
-	if r.class != nil && !p.RelativeRedirects {
-		p.RelativeRedirects, _ = strconv.ParseBool(r.class.annotationDefaults["relative-redirects"]) // no Ingress can undo it
+	options := &r.Policy.ProxyOptions
+	options.PortInRedirects = r.getBool("use-port-in-redirects")
+	options.TrimSlash = !r.getBool("preserve-trailing-slash") && r.class != nil
+
+	// An Ingress cannot turn relative redirects off if the ConfigMap turns them on.
+	options.RelativeRedirects = r.getBool("relative-redirects")
+	if r.class != nil && !options.RelativeRedirects {
+		options.RelativeRedirects, _ = strconv.ParseBool(r.class.annotationDefaults["relative-redirects"])
 	}
 }
 
-// readRedirectStatus reads the status of the redirects to HTTPS and for "www.".
+// readRedirectStatus reads the status code for HTTPS redirects and "www." redirects.
 func (g *GlobalConfig) readRedirectStatus(keys *reader) {
-	g.RedirectStatus, _ = strconv.Atoi(keys.getEnum("http-redirect-code", "308", "301", "302", "307"))
+	code := keys.getEnum("http-redirect-code", "308", "301", "302", "307")
+	g.RedirectStatus, _ = strconv.Atoi(code)
 }

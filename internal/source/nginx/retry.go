@@ -5,29 +5,28 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"minato/internal/model"
 )
 
-// readRetryPolicy reads when a request goes to another backend. Tries must be read before.
+// readRetryPolicy reads the conditions for retrying a request on another backend. r.Policy.MaxAttempts must already be
+// set.
 func (r *reader) readRetryPolicy() {
 	const name = "proxy-next-upstream"
-	words := strings.Fields(cmp.Or(r.getString(name), "error timeout"))
-	within := time.Duration(r.getInt(name+"-timeout", maxSeconds, 0)) * time.Second
+	conditions := strings.Fields(cmp.Or(r.getString(name), "error timeout"))
 	retry := model.RetryPolicy{
 		Attempts:       cmp.Or(r.Policy.MaxAttempts, 3) - 1,
 		NginxSemantics: true,
-		Timeout:        within,
-		NoErrors:       !slices.Contains(words, "error"),
-		NoTimeouts:     !slices.Contains(words, "timeout"),
+		Timeout:        r.getSeconds(name + "-timeout"),
+		NoErrors:       !slices.Contains(conditions, "error"),
+		NoTimeouts:     !slices.Contains(conditions, "timeout"),
 	}
 	if r.class != nil {
 		retry.AnyMethod = r.class.retryAnyMethod
 	}
 
-	for _, word := range words {
-		switch word {
+	for _, condition := range conditions {
+		switch condition {
 		case "off":
 			r.Policy.MaxAttempts = 1
 			return
@@ -35,15 +34,17 @@ func (r *reader) readRetryPolicy() {
 		case "non_idempotent":
 			retry.AnyMethod = true
 		case "http_403", "http_404", "http_429", "http_500", "http_502", "http_503", "http_504":
-			status, _ := strconv.Atoi(strings.TrimPrefix(word, "http_"))
+			status, _ := strconv.Atoi(strings.TrimPrefix(condition, "http_"))
 			retry.Codes = append(retry.Codes, status)
 		default:
-			r.reportProblem(name, "%.30q is not a condition of nginx", word)
+			r.reportProblem(name, "%.30q is not a condition of nginx", condition)
 			return
 		}
 	}
 
-	if len(retry.Codes) > 0 || retry.AnyMethod || retry.NoErrors || retry.NoTimeouts || retry.Timeout > 0 {
+	differsFromDefault := len(retry.Codes) > 0 || retry.AnyMethod || retry.NoErrors || retry.NoTimeouts ||
+		retry.Timeout > 0
+	if differsFromDefault {
 		r.Policy.Retry = &retry
 	}
 }

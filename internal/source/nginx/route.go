@@ -16,60 +16,66 @@ import (
 )
 
 const (
-	maxSeconds = 10 * 366 * 24 * 3600
-	maxTries   = 100
+	maxSeconds = 10 * 366 * 24 * 3600 // upper limit for annotations that are given in seconds
+	maxTries   = 100                  // upper limit for proxy-next-upstream-tries
 )
 
 var (
 	headerValuePattern = regexp.MustCompile(`^[ -~]+$`)
 	headerNamePattern  = regexp.MustCompile(`^[A-Za-z0-9_-]+$`)
 	hostnamePattern    = regexp.MustCompile(`^(\*\.)?[a-z0-9]([a-z0-9._-]*[a-z0-9])?$`)
-	// mirrorTargetPattern matches a server, its host, and a path that may begin with a variable.
+	// mirrorTargetPattern captures the server URL, its host, and a path that may begin with a variable.
 	mirrorTargetPattern = regexp.MustCompile(`^(https?://([A-Za-z0-9._-]+|\[[0-9a-fA-F:.]+\])(?::\d+)?)([/$]\S*)?$`)
 	serviceNamePattern  = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?$`)
 	absoluteURLPattern  = regexp.MustCompile(`^(https?|\$scheme|\$\{scheme\})://[^/\s]`)
 )
 
-// readRewrite reads how paths are matched and rewritten.
+// readRewrite reads use-regex and rewrite-target. As in nginx, a target that is an absolute URL becomes a redirect.
 func (r *reader) readRewrite() {
 	r.Regex = r.getBool("use-regex")
+
 	target := r.getString("rewrite-target")
-	t := r.getTemplate("rewrite-target")
+	template := r.getTemplate("rewrite-target")
+	isNamedVariable := func(part model.TemplatePart) bool { return len(part.Variable) > 1 }
 	switch {
-	case absoluteURLPattern.MatchString(target) && len(t) == 0:
+	case absoluteURLPattern.MatchString(target) && len(template) == 0:
 		r.failClosed("rewrite-target", "minato cannot read its address")
 	case absoluteURLPattern.MatchString(target):
-		r.Regex, r.Policy.StaticResponse = true, &model.StaticResponse{
+		r.Regex = true
+		r.Policy.StaticResponse = &model.StaticResponse{
 			Status:   http.StatusFound,
-			Location: appendRequestQuery(t, target),
+			Location: appendRequestQuery(template, target),
 		}
 	case strings.ContainsAny(target, "# \t\r\n"):
 		r.reportProblem("rewrite-target", "write a path without spaces")
-	case slices.ContainsFunc(t, func(p model.TemplatePart) bool { return len(p.Variable) > 1 }):
+	case slices.ContainsFunc(template, isNamedVariable):
 		r.reportProblem("rewrite-target", "it can only have groups of the path, such as $1")
-	case len(t) > 0:
-		path, query, has := strings.Cut(target, "?")
-		r.Policy.Rewrite, _ = r.parseTemplate(path) // parts of what is read already
-		if has {
-			own, _ := r.parseTemplate("?" + query)
-			r.Policy.RewriteQuery = appendRequestQuery(own, target)
+	case len(template) > 0:
+		// The whole target has been parsed, so parsing its parts cannot fail.
+		path, query, hasQuery := strings.Cut(target, "?")
+		r.Policy.Rewrite, _ = r.parseTemplate(path)
+		if hasQuery {
+			queryTemplate, _ := r.parseTemplate("?" + query)
+			r.Policy.RewriteQuery = appendRequestQuery(queryTemplate, target)
 		}
 	}
 }
 
-// appendRequestQuery adds the query of the request to the address of a redirect, as nginx's rewrite does: after the address's
-// own one, and not if the address ends with "?".
-func appendRequestQuery(address model.Template, written string) model.Template {
-	switch last := &address[len(address)-1]; {
-	case strings.HasSuffix(written, "?"):
+// appendRequestQuery appends the query of the request to a rewrite target, whose source text is raw. As in nginx, it
+// goes after the target's own query, and a trailing "?" suppresses it.
+func appendRequestQuery(target model.Template, raw string) model.Template {
+	last := &target[len(target)-1]
+	switch {
+	case strings.HasSuffix(raw, "?"):
 		last.Literal = strings.TrimSuffix(last.Literal, "?")
-		return address
-	case strings.Contains(written, "?"):
-		return append(address, model.TemplatePart{Variable: "and_args"})
+		return target
+	case strings.Contains(raw, "?"):
+		return append(target, model.TemplatePart{Variable: "and_args"})
 	}
-	return append(address, model.TemplatePart{Variable: "is_args"}, model.TemplatePart{Variable: "args"})
+	return append(target, model.TemplatePart{Variable: "is_args"}, model.TemplatePart{Variable: "args"})
 }
 
+// readRedirects reads the annotations for redirects and server aliases.
 func (r *reader) readRedirects() {
 	if !r.getBoolOr("ssl-redirect", true) {
 		r.Policy.HTTPSRedirect = model.RedirectNever
@@ -79,139 +85,156 @@ func (r *reader) readRedirects() {
 	}
 
 	if root := r.getString("app-root"); root != "" {
-		if u, err := url.ParseRequestURI(root); err != nil || u.IsAbs() || strings.ContainsAny(root, "$ \r\n") {
+		parsed, err := url.ParseRequestURI(root)
+		if err != nil || parsed.IsAbs() || strings.ContainsAny(root, "$ \r\n") {
 			r.reportProblem("app-root", `write a path like "/app"`)
 		} else {
 			r.Policy.AppRoot = root
 		}
 	}
 
-	r.readFixedRedirect("permanent-redirect", r.getInt("permanent-redirect-code", 999, 0), http.StatusMovedPermanently,
-		http.StatusPermanentRedirect)
-	r.readFixedRedirect("temporal-redirect", r.getInt("temporal-redirect-code", 999, 0), http.StatusFound,
-		http.StatusTemporaryRedirect)
+	permanentCode := r.getInt("permanent-redirect-code", 999, 0)
+	r.readFixedRedirect("permanent-redirect", permanentCode, http.StatusMovedPermanently, http.StatusPermanentRedirect)
+	temporalCode := r.getInt("temporal-redirect-code", 999, 0)
+	r.readFixedRedirect("temporal-redirect", temporalCode, http.StatusFound, http.StatusTemporaryRedirect)
+
 	r.WWWRedirect = r.getBool("from-to-www-redirect")
-	for _, name := range r.getList("server-alias") {
-		name = strings.ToLower(name)
-		if hostnamePattern.MatchString(name) {
-			r.Aliases = append(r.Aliases, name)
+	for _, alias := range r.getList("server-alias") {
+		alias = strings.ToLower(alias)
+		if hostnamePattern.MatchString(alias) {
+			r.Aliases = append(r.Aliases, alias)
 		} else {
 			r.reportProblem("server-alias", "%s is not a host name; regular expressions are not supported here",
-				redact.URL(name))
+				redact.URL(alias))
 		}
 	}
 }
 
-// readFixedRedirect answers requests with a redirect. If it cannot be read, requests must not reach the backend either.
-func (r *reader) readFixedRedirect(name string, code, usual, highest int) {
-	to := r.getString(name)
-	if to == "" {
+// readFixedRedirect reads an annotation that redirects all requests. If its URL is invalid, the Ingress fails closed,
+// because the requests were not meant to reach the backend. A code outside 300 to maxCode becomes defaultCode.
+func (r *reader) readFixedRedirect(name string, code, defaultCode, maxCode int) {
+	target := r.getString(name)
+	if target == "" {
 		return
 	}
-
-	t, err := r.parseTemplate(to)
-	if !absoluteURLPattern.MatchString(to) && !strings.HasPrefix(to, "/") {
+	if !absoluteURLPattern.MatchString(target) && !strings.HasPrefix(target, "/") {
 		r.failClosed(name, "it is not an address that begins with http:// or https://")
 		return
 	}
+
+	location, err := r.parseTemplate(target)
 	if err != nil {
 		r.failClosed(name, "%v", err)
 		return
 	}
-	if code < http.StatusMultipleChoices || code > highest {
-		code = usual
+
+	if code < http.StatusMultipleChoices || code > maxCode {
+		code = defaultCode
 	}
-	r.Policy.StaticResponse = &model.StaticResponse{Status: code, Location: t}
+	r.Policy.StaticResponse = &model.StaticResponse{Status: code, Location: location}
 }
 
-// readBackendOptions reads how the proxy talks to the backends, and how it chooses one.
+// readBackendOptions reads the annotations for the backend protocol, timeouts, retries and load balancing.
 func (r *reader) readBackendOptions() {
-	u := &r.Policy.Upstream
-	switch p := r.getEnum("backend-protocol", "HTTP", "HTTPS", "GRPC", "GRPCS", "AUTO_HTTP", "FCGI"); p {
+	upstream := &r.Policy.Upstream
+
+	protocol := r.getEnum("backend-protocol", "HTTP", "HTTPS", "GRPC", "GRPCS", "AUTO_HTTP", "FCGI")
+	switch protocol {
 	case "AUTO_HTTP", "FCGI":
 		r.reportProblem("backend-protocol", "minato uses HTTP, because it does not support this protocol")
 	case "HTTPS":
-		u.Protocol = model.HTTPS
+		upstream.Protocol = model.HTTPS
 	case "GRPC":
-		u.Protocol = model.GRPC
+		upstream.Protocol = model.GRPC
 	case "GRPCS":
-		u.Protocol = model.GRPCS
+		upstream.Protocol = model.GRPCS
 	}
-
 	r.Passthrough = r.getBool("ssl-passthrough")
-	for name, d := range map[string]*time.Duration{
-		"proxy-connect-timeout": &u.ConnectTimeout,
-		"proxy-read-timeout":    &u.ReadTimeout,
-		"proxy-send-timeout":    &u.SendTimeout,
-	} {
-		*d = time.Duration(r.getInt(name, maxSeconds, 0)) * time.Second
-	}
+
+	upstream.ConnectTimeout = r.getSeconds("proxy-connect-timeout")
+	upstream.ReadTimeout = r.getSeconds("proxy-read-timeout")
+	upstream.SendTimeout = r.getSeconds("proxy-send-timeout")
 
 	r.Policy.MaxAttempts = r.getInt("proxy-next-upstream-tries", maxTries, 0)
-	if r.getString("proxy-next-upstream-tries") == "0" {
+	if r.getString("proxy-next-upstream-tries") == "0" { // unlimited in nginx
 		r.Policy.MaxAttempts = maxTries
 	}
-
 	r.readRetryPolicy()
+
 	r.Policy.HashBy = r.readHashKey()
 	if r.getBool("upstream-hash-by-subset") {
 		r.reportProblem("upstream-hash-by-subset", "minato chooses a single backend for each text")
 	}
-
 	r.markHandled("upstream-hash-by-subset-size")
-	r.getEnum("load-balance", "round_robin", "ewma") // minato prefers backends with fewer requests, which suits both
-	u.UseClusterIP = r.getBool("service-upstream") && r.class != nil
+
+	// The algorithm is only validated. minato prefers backends with fewer active requests, which suits both.
+	r.getEnum("load-balance", "round_robin", "ewma")
+	upstream.UseClusterIP = r.getBool("service-upstream") && r.class != nil
 }
 
-// moduleVariablePattern matches the names that the modules of ingress-nginx may define.
-var moduleVariablePattern = regexp.MustCompile(`^(binary|body|bytes|connection|content|document|geoip2?|gzip|hostname|https?|` +
-	`invalid|limit|msec|nginx|opentelemetry|pass|pid|pipe|proxy|realip|remote|request|sent|server|ssl|status|tcpinfo|time|` +
-	`upstream)(_|$)`)
+// getSeconds returns a duration that is given in whole seconds, or 0 if the annotation is not set.
+func (r *reader) getSeconds(name string) time.Duration {
+	return time.Duration(r.getInt(name, maxSeconds, 0)) * time.Second
+}
 
-// readHashKey reads the text that chooses a backend. ingress-nginx takes a variable that nobody defines as empty.
+// moduleVariablePattern matches the variable names that the nginx modules in ingress-nginx may define.
+var moduleVariablePattern = regexp.MustCompile(
+	`^(binary|body|bytes|connection|content|document|geoip2?|gzip|hostname|https?|` +
+		`invalid|limit|msec|nginx|opentelemetry|pass|pid|pipe|proxy|realip|remote|request|sent|server|ssl|status|` +
+		`tcpinfo|time|upstream)(_|$)`)
+
+// readHashKey reads upstream-hash-by, the key for choosing a backend by hashing.
 func (r *reader) readHashKey() model.Template {
 	const name = "upstream-hash-by"
 	text := r.getString(name)
 	_, err := r.parseTemplate(text)
 	if err != nil && isCanary(r.annotations) {
-		return nil // a snippet of the main Ingress may define the variable, so that Ingress's key is used
+		return nil // a snippet of the main Ingress may define the variable, so use that Ingress's key
 	}
 	if err == nil || r.class == nil {
 		return r.getTemplate(name)
 	}
 
+	// ingress-nginx treats an undefined variable as empty. Replace a variable with a constant if neither a module nor a
+	// snippet could define it.
 	snippets := fmt.Sprint(r.class.data["http-snippet"], r.class.data["server-snippet"], r.class.data["location-snippet"],
 		r.annotations[AnnotationPrefix+"server-snippet"], r.annotations[AnnotationPrefix+"configuration-snippet"])
-	by, err := r.parseTemplate(variablePattern.ReplaceAllStringFunc(text, func(v string) string {
-		word := strings.Trim(v, "${}")
-		if _, err := r.parseTemplate(v); err == nil || moduleVariablePattern.MatchString(word) || strings.Contains(snippets, word) {
-			return v
+	text = variablePattern.ReplaceAllStringFunc(text, func(variable string) string {
+		bareName := strings.Trim(variable, "${}")
+		_, err := r.parseTemplate(variable)
+		if err == nil || moduleVariablePattern.MatchString(bareName) || strings.Contains(snippets, bareName) {
+			return variable
 		}
-		r.reportHint(name, "there is no variable %s, so it is the same for all requests", v)
+		r.reportHint(name, "there is no variable %s, so it is the same for all requests", variable)
 		return "-"
-	}))
+	})
+
+	key, err := r.parseTemplate(text)
 	if err != nil {
 		r.reportProblem(name, "%v", err)
 	}
-	return by
+	return key
 }
 
+// readHeaderOptions reads upstream-vhost, x-forwarded-prefix and custom-headers.
 func (r *reader) readHeaderOptions() {
 	if host := r.getTemplate("upstream-vhost"); len(host) > 0 {
 		r.Policy.Host = host
 	}
 
-	if prefix := r.getTemplate("x-forwarded-prefix"); len(prefix) > 0 && r.class != nil && r.getString("rewrite-target") == "" {
-		r.reportHint("x-forwarded-prefix", "it has no effect without rewrite-target")
-	} else if len(prefix) > 0 {
-		r.Policy.RequestHeaders = append(r.Policy.RequestHeaders, model.Header{Name: "X-Forwarded-Prefix", Value: prefix})
+	if prefix := r.getTemplate("x-forwarded-prefix"); len(prefix) > 0 {
+		if r.class != nil && r.getString("rewrite-target") == "" {
+			r.reportHint("x-forwarded-prefix", "it has no effect without rewrite-target")
+		} else {
+			r.Policy.RequestHeaders = append(r.Policy.RequestHeaders, model.Header{Name: "X-Forwarded-Prefix", Value: prefix})
+		}
 	}
 
-	if m := r.getString("custom-headers"); m != "" {
-		namespace, name, ok := strings.Cut(m, "/")
-		if !ok {
+	if ref := r.getString("custom-headers"); ref != "" {
+		namespace, name, hasNamespace := strings.Cut(ref, "/")
+		if !hasNamespace {
 			namespace = r.namespace
-			name = m
+			name = ref
 		}
 		if strings.Contains(name, "/") {
 			r.reportProblem("custom-headers", "write the namespace and the name of a ConfigMap, as in default/headers")
@@ -221,15 +244,15 @@ func (r *reader) readHeaderOptions() {
 	}
 }
 
-// ParseResponseHeader returns the header that a key and a value of a ConfigMap stand for. As in ingress-nginx, the
-// value has no variables.
-func ParseResponseHeader(name, value string) (h model.Header, ok bool) {
+// ParseResponseHeader converts an entry of a custom-headers ConfigMap to a header, and reports whether it is valid. As
+// in ingress-nginx, variables in the value are not expanded.
+func ParseResponseHeader(name, value string) (header model.Header, ok bool) {
 	value = strings.TrimSpace(value)
-	return model.Header{Name: http.CanonicalHeaderKey(name), Value: model.Template{{Literal: value}}},
-		headerNamePattern.MatchString(name) && headerValuePattern.MatchString(value)
+	header = model.Header{Name: http.CanonicalHeaderKey(name), Value: model.Template{{Literal: value}}}
+	return header, headerNamePattern.MatchString(name) && headerValuePattern.MatchString(value)
 }
 
-// readMirror reads where copies of requests are sent. A path without variables gets the query of the request, as in nginx.
+// readMirror reads the mirror-* annotations, which send a copy of each request to another server.
 func (r *reader) readMirror() {
 	host := r.getString("mirror-host")
 	withoutBody := r.getEnum("mirror-request-body", "on", "off") == "off"
@@ -238,48 +261,49 @@ func (r *reader) readMirror() {
 		return
 	}
 
-	m := mirrorTargetPattern.FindStringSubmatch(target)
-	if m == nil {
+	match := mirrorTargetPattern.FindStringSubmatch(target)
+	if match == nil {
 		r.reportProblem("mirror-target", "write an address like https://example.com$request_uri")
 		return
 	}
+	server, serverHost, path := match[1], match[2], match[3]
+
 	if strings.ContainsAny(host, " \t\r\n") {
 		r.reportHint("mirror-host", "write a host name")
 		host = ""
 	}
 
-	server, path := m[1], m[3]
+	// As in nginx, a path without variables gets the query of the request.
 	if path != "" && !strings.Contains(path, "$") {
 		path += "$is_args$args"
 	}
-
-	text, err := r.parseTemplate(path)
+	pathTemplate, err := r.parseTemplate(path)
 	if err != nil {
 		r.reportProblem("mirror-target", "%v", err)
 		return
 	}
-	r.Policy.Mirrors = []model.Mirror{{Server: server, Path: text, Host: cmp.Or(host, m[2]), WithoutBody: withoutBody}}
+
+	r.Policy.Mirrors = []model.Mirror{{
+		Server:      server,
+		Path:        pathTemplate,
+		Host:        cmp.Or(host, serverHost),
+		WithoutBody: withoutBody,
+	}}
 }
 
-// readCustomErrors reads which errors the default backend answers instead of the proxy or a backend.
+// readCustomErrors reads default-backend, and the error statuses for which the default backend serves the response.
 func (r *reader) readCustomErrors() {
-	var statuses []int
-	for _, s := range r.getList("custom-http-errors") {
-		status, err := strconv.Atoi(s)
-		if err != nil || status < http.StatusMultipleChoices || status > 599 {
-			r.reportProblem("custom-http-errors", "write statuses from 300 to 599, such as 404,503")
-			statuses = nil
-			break
-		}
-		statuses = append(statuses, status)
-	}
+	statuses := r.readErrorStatuses()
 
-	const disable = "disable-proxy-intercept-errors"
-	if off := r.getBool(disable); off && r.class == nil {
-		statuses = nil
-	} else if off { // an Ingress cannot undo what the ConfigMap has turned on
-		offForAll, _ := strconv.ParseBool(r.classDefault(disable))
-		r.Policy.PassBackendErrors = offForAll || r.classDefault("custom-http-errors") == ""
+	const disableIntercept = "disable-proxy-intercept-errors"
+	if r.getBool(disableIntercept) {
+		if r.class == nil {
+			statuses = nil
+		} else {
+			// An Ingress cannot turn interception off if the ConfigMap turns it on.
+			disabledForClass, _ := strconv.ParseBool(r.classDefault(disableIntercept))
+			r.Policy.PassBackendErrors = disabledForClass || r.classDefault("custom-http-errors") == ""
+		}
 	}
 
 	service := r.getString("default-backend")
@@ -301,37 +325,55 @@ func (r *reader) readCustomErrors() {
 	}
 }
 
-func (r *reader) readAffinity() {
-	kind := r.getEnum("affinity", "", "cookie")
-	r.getEnum("affinity-mode", "balanced", "persistent") // both keep a client at its backend as long as that is there
-	a := &model.CookieAffinity{
-		Cookie:          r.getString("session-cookie-name"),
-		Path:            r.getString("session-cookie-path"),
-		Domain:          r.getString("session-cookie-domain"),
-		SameSite:        r.getEnum("session-cookie-samesite", "", "None", "Lax", "Strict"),
-		Secure:          r.getBool("session-cookie-secure"),
-		MaxAge:          r.getInt("session-cookie-max-age", maxSeconds, r.getInt("session-cookie-expires", maxSeconds, 0)),
-		ChangeOnFailure: r.getBool("session-cookie-change-on-failure"),
+// readErrorStatuses returns the status codes in custom-http-errors, or nil if any of them is invalid.
+func (r *reader) readErrorStatuses() []int {
+	var statuses []int
+	for _, text := range r.getList("custom-http-errors") {
+		status, err := strconv.Atoi(text)
+		if err != nil || status < http.StatusMultipleChoices || status > 599 {
+			r.reportProblem("custom-http-errors", "write statuses from 300 to 599, such as 404,503")
+			return nil
+		}
+		statuses = append(statuses, status)
 	}
+	return statuses
+}
 
+// readAffinity reads the annotations for cookie-based session affinity.
+func (r *reader) readAffinity() {
+	enabled := r.getEnum("affinity", "", "cookie") != ""
+	// The mode is only validated. In both modes, minato keeps a client on its backend for as long as that exists.
+	r.getEnum("affinity-mode", "balanced", "persistent")
+
+	affinity := &model.CookieAffinity{
+		Cookie:   r.getString("session-cookie-name"),
+		Path:     r.getString("session-cookie-path"),
+		Domain:   r.getString("session-cookie-domain"),
+		SameSite: r.getEnum("session-cookie-samesite", "", "None", "Lax", "Strict"),
+		Secure:   r.getBool("session-cookie-secure"),
+	}
+	expires := r.getInt("session-cookie-expires", maxSeconds, 0)
+	affinity.MaxAge = r.getInt("session-cookie-max-age", maxSeconds, expires)
+	affinity.ChangeOnFailure = r.getBool("session-cookie-change-on-failure")
 	r.markHandled("session-cookie-conditional-samesite-none")
-	if kind == "" {
+	if !enabled {
 		return
 	}
-	if a.Cookie != "" && !headerNamePattern.MatchString(strings.ReplaceAll(a.Cookie, ".", "-")) {
+
+	if affinity.Cookie != "" && !headerNamePattern.MatchString(strings.ReplaceAll(affinity.Cookie, ".", "-")) {
 		r.reportProblem("session-cookie-name", "write letters, digits, dots, - and _")
-		a.Cookie = ""
+		affinity.Cookie = ""
 	}
-	if strings.ContainsAny(a.Path, "; \r\n") {
+	if strings.ContainsAny(affinity.Path, "; \r\n") {
 		r.reportProblem("session-cookie-path", "write a path without spaces and semicolons")
-		a.Path = ""
+		affinity.Path = ""
 	}
-
-	if (&http.Cookie{Name: "a", Domain: a.Domain}).Valid() != nil {
+	sample := &http.Cookie{Name: "a", Domain: affinity.Domain}
+	if err := sample.Valid(); err != nil {
 		r.reportProblem("session-cookie-domain", "write a domain such as example.com")
-		a.Domain = ""
+		affinity.Domain = ""
 	}
 
-	a.Cookie = cmp.Or(a.Cookie, "INGRESSCOOKIE")
-	r.Policy.Affinity = a
+	affinity.Cookie = cmp.Or(affinity.Cookie, "INGRESSCOOKIE")
+	r.Policy.Affinity = affinity
 }

@@ -12,64 +12,114 @@ import (
 	"minato/internal/text/nginxconf"
 )
 
-// snippetNames are the annotations and keys whose snippets may define variables.
+// snippetNames lists the annotations and ConfigMap keys whose snippets may define variables.
 var snippetNames = []string{"server-snippet", "configuration-snippet", "location-snippet", "auth-snippet"}
 
-// reservedVariablePattern matches the variables with which ingress-nginx decides about a request. Setting them would change nothing.
+// reservedVariablePattern matches the variables that control how ingress-nginx handles a request. Setting them would
+// have no effect in minato, so snippets may not define them.
 var reservedVariablePattern = regexp.MustCompile(
 	`^((force_(no_)?)?ssl_redirect|proxy_alternative_upstream_name|limit_rate|auth_path)$`)
 
-// namedGroupPattern matches the name of a group in a regular expression.
+// namedGroupPattern captures the name of a named group in a regular expression.
 var namedGroupPattern = regexp.MustCompile(`\(\?P?<([A-Za-z_]\w*)>`)
 
-// collectSnippetVariables finds the variables that snippets define, because other annotations use them too.
+// collectSnippetVariables fills r.snippetVariables. It must run first, because other annotations may use the variables
+// that snippets define.
 func (r *reader) collectSnippetVariables() {
 	r.snippetVariables = map[string]string{}
 	if r.class != nil {
 		maps.Copy(r.snippetVariables, r.class.snippets.variables)
 	}
+
 	for _, name := range snippetNames {
 		if text := r.annotations[AnnotationPrefix+name]; text != "" {
-			all, _ := nginxconf.Parse(text) // compile reports the error
-			r.defineVariables(all)
+			directives, _ := nginxconf.Parse(text) // compileSnippet reports the error
+			r.defineVariables(directives)
 		}
 	}
 }
 
-func (r *reader) defineVariables(all []nginxconf.Directive) {
-	define := func(name, meaning string) {
-		if _, has := r.snippetVariables[name]; !has && !isKnownVariable(name) && !reservedVariablePattern.MatchString(name) {
-			r.snippetVariables[name] = meaning
+// defineVariables records the variables that auth_request_set, set and named regex groups define, at any depth.
+func (r *reader) defineVariables(directives []nginxconf.Directive) {
+	define := func(name string) {
+		_, exists := r.snippetVariables[name]
+		if !exists && !isKnownVariable(name) && !reservedVariablePattern.MatchString(name) {
+			r.snippetVariables[name] = model.SetVariablePrefix + name
 		}
 	}
 
-	for _, d := range all {
+	for _, d := range directives {
 		switch {
 		case setsAuthVariable(d):
 			r.snippetVariables[variableName(d.Args[0])] = variableName(d.Args[1])
 		case d.Name == "set" && len(d.Args) == 2:
-			define(variableName(d.Args[0]), model.SetVariablePrefix+variableName(d.Args[0]))
+			define(variableName(d.Args[0]))
 		default:
-			for _, m := range namedGroupPattern.FindAllStringSubmatch(strings.Join(d.Args, " "), -1) {
-				define(strings.ToLower(m[1]), model.SetVariablePrefix+strings.ToLower(m[1]))
+			args := strings.Join(d.Args, " ")
+			for _, match := range namedGroupPattern.FindAllStringSubmatch(args, -1) {
+				define(strings.ToLower(match[1]))
 			}
 		}
 		r.defineVariables(d.Block)
 	}
 }
 
-// setsAuthVariable reports whether a directive names a header or a cookie in the answer of the server of auth-url.
+// setsAuthVariable reports whether a directive is an auth_request_set that stores a header or cookie from the auth
+// server's response in a new variable.
 func setsAuthVariable(d nginxconf.Directive) bool {
-	if d.Name != "auth_request_set" || len(d.Args) != 2 || variableName(d.Args[0]) == "" ||
-		isKnownVariable(variableName(d.Args[0])) {
+	if d.Name != "auth_request_set" || len(d.Args) != 2 {
 		return false
 	}
-	from := variableName(d.Args[1])
-	return strings.HasPrefix(from, "upstream_http_") || strings.HasPrefix(from, "upstream_cookie_")
+
+	name := variableName(d.Args[0])
+	if name == "" || isKnownVariable(name) {
+		return false
+	}
+	source := variableName(d.Args[1])
+	return strings.HasPrefix(source, "upstream_http_") || strings.HasPrefix(source, "upstream_cookie_")
 }
 
-// readSnippets reads the snippets of an Ingress. It comes after the annotations that they override.
+// readSnippets reads the snippets of an Ingress and merges them with the location-snippet of the class. It must run
+// after the annotations that snippets can override.
 func (r *reader) readSnippets() {
+	r.readServerSnippet()
+
+	configuration := r.readConfigurationSnippet()
+	r.applySnippetSettings(configuration)
+	merged := configuration.Snippet
+	if r.class != nil {
+		r.applySnippetSettings(r.class.snippets.location)
+		merged = merged.Merge(r.class.snippets.location.Snippet)
+	}
+	if len(r.authSteps) > 0 && r.Policy.Access != nil && r.Policy.Access.External != nil {
+		authSnippet := &model.Snippet{AuthSteps: r.authSteps}
+		merged = authSnippet.Merge(merged)
+	}
+	if merged == nil {
+		return
+	}
+
+	// Move the parts that the policy can express out of the snippet, and keep the snippet only if something is left.
+	snippet := *merged
+	r.addAddressRules(snippet.AddressRules, configuration.satisfy)
+	r.Policy.ResponseHeaders = append(r.Policy.ResponseHeaders, snippet.Headers...)
+	snippet.Headers = nil
+
+	alwaysReturns := len(snippet.Steps) > 0 && snippet.Steps[0].Return != nil && len(snippet.Locations) == 0
+	if alwaysReturns {
+		r.Policy.StaticResponse = snippet.Steps[0].Return
+		snippet.Steps = nil
+		snippet.ProxyPasses = nil
+	}
+
+	snippet.FailClosedReason = ""
+	if snippet.String() != "" || snippet.DefaultType != "" || snippet.SkipAccessLog {
+		r.Policy.Snippet = &snippet
+	}
+}
+
+// readServerSnippet reads server-snippet. If it cannot be compiled, all paths of the hosts fail closed.
+func (r *reader) readServerSnippet() {
 	server := r.compileSnippet("server-snippet", contextServer)
 	if server.Snippet != nil && server.FailClosedReason != "" {
 		r.failClosed("server-snippet", "%s", server.FailClosedReason)
@@ -78,189 +128,195 @@ func (r *reader) readSnippets() {
 		r.ServerSnippet = server.Snippet
 	}
 
-	if r.class == nil { // nginx would not inherit these
-		r.setRequestHeaders(slices.DeleteFunc(server.proxyHeaders, func(h model.Header) bool {
-			return !proxyOwnedHeaders.MatchString(h.Name)
-		}))
+	// In ingress-nginx, the paths of an Ingress would not inherit these headers.
+	if r.class == nil {
+		headers := slices.DeleteFunc(server.proxyHeaders, func(header model.Header) bool {
+			return !proxyOwnedHeaders.MatchString(header.Name)
+		})
+		r.setRequestHeaders(headers)
+	}
+}
+
+// readConfigurationSnippet compiles configuration-snippet. If that fails, the Ingress fails closed.
+func (r *reader) readConfigurationSnippet() compiledSnippet {
+	compiled := r.compileSnippet("configuration-snippet", contextPath)
+	if compiled.Snippet == nil {
+		return compiled
 	}
 
-	own := r.compileSnippet("configuration-snippet", contextPath)
-	if own.Snippet != nil && own.FailClosedReason != "" {
-		r.failClosed("configuration-snippet", "%s", own.FailClosedReason)
+	if compiled.FailClosedReason != "" {
+		r.failClosed("configuration-snippet", "%s", compiled.FailClosedReason)
 	}
 
-	if r.class != nil && own.Snippet != nil && slices.ContainsFunc(own.Locations, func(l model.SnippetLocation) bool {
-		return len(l.Steps) == 0
-	}) {
+	hasNoSteps := func(location model.SnippetLocation) bool { return len(location.Steps) == 0 }
+	if r.class != nil && slices.ContainsFunc(compiled.Locations, hasNoSteps) {
 		r.reportProblem("configuration-snippet", "unlike minato, ingress-nginx answers a location in it with error 503")
 	}
+	return compiled
+}
 
-	r.applySnippetSettings(own)
-	all := own.Snippet
-	if r.class != nil {
-		r.applySnippetSettings(r.class.snippets.location)
-		all = all.Merge(r.class.snippets.location.Snippet)
-	}
-	if len(r.authSteps) > 0 && r.Policy.Access != nil && r.Policy.Access.External != nil {
-		all = (&model.Snippet{AuthSteps: r.authSteps}).Merge(all)
-	}
-	if all == nil {
-		return
+// applySnippetSettings copies the headers, timeouts and other settings of a snippet into the route policy.
+func (r *reader) applySnippetSettings(compiled compiledSnippet) {
+	policy := &r.Policy
+
+	r.setRequestHeaders(compiled.proxyHeaders)
+	if policy.Upstream.Protocol.UsesHTTP2() {
+		r.setRequestHeaders(compiled.grpcHeaders)
 	}
 
-	s := *all
-	r.addAddressRules(s.AddressRules, own.satisfy)
-	r.Policy.ResponseHeaders = append(r.Policy.ResponseHeaders, s.Headers...)
-	if len(s.Steps) > 0 && s.Steps[0].Return != nil && len(s.Locations) == 0 {
-		r.Policy.StaticResponse = s.Steps[0].Return
-		s.Steps = nil
-		s.ProxyPasses = nil
+	policy.Upstream.ConnectTimeout = cmp.Or(compiled.connectTimeout, policy.Upstream.ConnectTimeout)
+	policy.Upstream.ReadTimeout = cmp.Or(compiled.readTimeout, policy.Upstream.ReadTimeout)
+	policy.Upstream.SendTimeout = cmp.Or(compiled.sendTimeout, policy.Upstream.SendTimeout)
+
+	if len(compiled.errorRedirects) > 0 {
+		redirects := maps.Clone(compiled.errorRedirects)
+		maps.Copy(redirects, policy.ErrorRedirects) // an earlier redirect for the same status wins
+		policy.ErrorRedirects = redirects
 	}
 
-	s.Headers = nil
-	s.FailClosedReason = ""
-	if s.String() != "" || s.DefaultType != "" || s.SkipAccessLog {
-		r.Policy.Snippet = &s
+	if compiled.Snippet != nil && compiled.SkipAccessLog {
+		policy.SkipAccessLog = true
+	}
+	if compiled.requestBuffering != "" {
+		policy.ProxyOptions.BufferRequest = compiled.requestBuffering == "on"
+	}
+	if compiled.maxBody != nil {
+		policy.MaxBody = *compiled.maxBody
 	}
 }
 
-// applySnippetSettings sets the fields of the policy for which a snippet has directives.
-func (r *reader) applySnippetSettings(c compiledSnippet) {
-	p := &r.Policy
-	r.setRequestHeaders(c.proxyHeaders)
-	if p.Upstream.Protocol.UsesHTTP2() {
-		r.setRequestHeaders(c.grpcHeaders)
-	}
-
-	p.Upstream.ConnectTimeout = cmp.Or(c.connectTimeout, p.Upstream.ConnectTimeout)
-	p.Upstream.ReadTimeout = cmp.Or(c.readTimeout, p.Upstream.ReadTimeout)
-	p.Upstream.SendTimeout = cmp.Or(c.sendTimeout, p.Upstream.SendTimeout)
-	p.SkipAccessLog = p.SkipAccessLog ||
-		(c.Snippet != nil && c.SkipAccessLog)
-	if len(c.errorRedirects) > 0 {
-		all := maps.Clone(c.errorRedirects)
-		maps.Copy(all, p.ErrorRedirects) // the first one counts
-		p.ErrorRedirects = all
-	}
-
-	if c.requestBuffering != "" {
-		p.ProxyOptions.BufferRequest = c.requestBuffering == "on"
-	}
-	if c.maxBody != nil {
-		p.MaxBody = *c.maxBody
-	}
-}
-
-func (r *reader) setRequestHeaders(all []model.Header) {
-	for _, h := range all {
-		if h.Name == "Host" {
-			r.Policy.Host = h.Value
+func (r *reader) setRequestHeaders(headers []model.Header) {
+	for _, header := range headers {
+		if header.Name == "Host" {
+			r.Policy.Host = header.Value
 		} else {
-			r.Policy.RequestHeaders = append(r.Policy.RequestHeaders, h)
+			r.Policy.RequestHeaders = append(r.Policy.RequestHeaders, header)
 		}
 	}
 }
 
-// addAddressRules puts the rules of a snippet behind the lists of the annotations, or else behind those of the ConfigMap.
+// addAddressRules applies the allow, deny and satisfy directives of a snippet. The rules come after the source ranges
+// from the annotations or, if there are none, after those from the ConfigMap.
 func (r *reader) addAddressRules(rules []model.AddressRule, satisfy string) {
-	var a model.AccessControl
+	var access model.AccessControl
 	if r.Policy.Access != nil {
-		a = *r.Policy.Access
+		access = *r.Policy.Access
+		r.Policy.Access = &access
 	}
+	annotatedSatisfy := strings.Trim(r.getRaw("satisfy"), " \t\r")
+	access.SatisfyAny = cmp.Or(satisfy, annotatedSatisfy) == "any"
 
-	a.SatisfyAny = cmp.Or(satisfy, strings.Trim(r.getRaw("satisfy"), " \t\r")) == "any"
-	if r.Policy.Access != nil {
-		r.Policy.Access = &a
-	}
-
-	if g := r.class; g != nil && len(rules) > 0 {
-		if len(g.Allow)+len(g.FailClosed.Allow) > 0 || (len(a.Deny) == 0 && len(g.FailClosed.Deny) > 0) {
-			return // Inherit adds a list after which no rule counts, or closes the Ingress
+	if class := r.class; class != nil && len(rules) > 0 {
+		// In these cases, EffectiveAccess either adds an allowlist, after which no rule counts, or fails closed.
+		classHasAllowlist := len(class.Allow)+len(class.FailClosed.Allow) > 0
+		inheritsInvalidDenylist := len(access.Deny) == 0 && len(class.FailClosed.Deny) > 0
+		if classHasAllowlist || inheritsInvalidDenylist {
+			return
 		}
-		if len(a.Deny) == 0 {
-			a.Deny = g.Deny
+		if len(access.Deny) == 0 {
+			access.Deny = class.Deny
 		}
 	}
 
-	if with := a.WithAddressRules(rules); with != &a {
-		r.Policy.Access = with
+	// WithAddressRules returns its receiver if the rules have no effect.
+	merged := access.WithAddressRules(rules)
+	if merged != &access {
+		r.Policy.Access = merged
 	}
 }
 
-// readAuthSnippet reads the headers of requests to the server of auth-url, and the steps that answer in its place.
+// readAuthSnippet reads auth-snippet and returns its headers for the auth server. It stores the steps, which can answer
+// instead of the auth server, in r.authSteps.
 func (r *reader) readAuthSnippet() []model.Header {
-	c := r.compileSnippet("auth-snippet", contextAuth)
-	switch {
-	case c.Snippet == nil:
-	case c.FailClosedReason != "":
-		r.failClosed("auth-snippet", "%s", c.FailClosedReason)
-	case r.namespace == "" && c.DependsOnRequest(): // that of the ConfigMap
-		r.failClosed("auth-snippet", "minato supports only proxy_set_header here")
-	case c.DependsOnRequest() && r.checkSnippetsAllowed() != nil:
-		r.failClosed("auth-snippet", "%v", r.checkSnippetsAllowed())
-	default:
-		r.authSteps = c.Steps
+	compiled := r.compileSnippet("auth-snippet", contextAuth)
+	if compiled.Snippet == nil {
+		return nil
 	}
-	return c.proxyHeaders
+
+	isGlobal := r.namespace == "" // global-auth-snippet in the ConfigMap
+	forbiddenErr := r.checkSnippetsAllowed()
+	switch {
+	case compiled.FailClosedReason != "":
+		r.failClosed("auth-snippet", "%s", compiled.FailClosedReason)
+	case isGlobal && compiled.DependsOnRequest():
+		r.failClosed("auth-snippet", "minato supports only proxy_set_header here")
+	case compiled.DependsOnRequest() && forbiddenErr != nil:
+		r.failClosed("auth-snippet", "%v", forbiddenErr)
+	default:
+		r.authSteps = compiled.Steps
+	}
+	return compiled.proxyHeaders
 }
 
-// classSnippets is what the Ingresses of a class need of the snippets in its ConfigMap.
+// classSnippets holds the parts of the ConfigMap's snippets that are needed to parse the Ingresses of the class.
 type classSnippets struct {
 	location  compiledSnippet
-	upstreams []string          // their names
+	upstreams []string          // names of the upstream blocks in http-snippet
 	variables map[string]string // see reader.snippetVariables
 }
 
-// readSnippets reads the snippets of the ConfigMap.
+// readSnippets reads http-snippet, server-snippet and location-snippet from the ConfigMap. If one of them cannot be
+// compiled, the whole class fails closed.
 func (g *GlobalConfig) readSnippets(keys *reader) {
 	keys.collectSnippetVariables()
-	compile := func(key string, at blockContext) compiledSnippet {
-		c := keys.compileSnippet(key, at)
-		if c.Snippet != nil && c.FailClosedReason != "" {
-			g.FailClosed.All = append(g.FailClosed.All, key+" ("+c.FailClosedReason+")")
+
+	compile := func(key string, ctx blockContext) compiledSnippet {
+		compiled := keys.compileSnippet(key, ctx)
+		if compiled.Snippet != nil && compiled.FailClosedReason != "" {
+			g.FailClosed.All = append(g.FailClosed.All, key+" ("+compiled.FailClosedReason+")")
 			return compiledSnippet{}
 		}
-		if c.hasAddressRules {
+		if compiled.hasAddressRules {
 			g.FailClosed.All = append(g.FailClosed.All, g.FailClosed.Lists...)
 		}
-		return c
+		return compiled
 	}
+	httpSnippet := compile("http-snippet", contextHTTP)
+	serverSnippet := compile("server-snippet", contextServer)
+	locationSnippet := compile("location-snippet", contextPath)
 
-	top := compile("http-snippet", contextHTTP)
 	g.Snippets = model.ControllerSnippets{
-		HTTP:   top.Snippet,
-		Maps:   top.variableMaps,
-		Server: compile("server-snippet", contextServer).Snippet,
+		HTTP:   httpSnippet.Snippet,
+		Maps:   httpSnippet.variableMaps,
+		Server: serverSnippet.Snippet,
+	}
+	g.snippets = classSnippets{
+		location:  locationSnippet,
+		variables: keys.snippetVariables,
+		upstreams: httpSnippet.upstreams,
 	}
 
-	g.snippets = classSnippets{
-		location:  compile("location-snippet", contextPath),
-		variables: keys.snippetVariables,
-		upstreams: top.upstreams,
-	}
-	if s := g.Snippets.Server; s != nil {
-		for i := range s.Locations {
-			s.Locations[i].AfterIngressPaths = true
+	if server := g.Snippets.Server; server != nil {
+		for i := range server.Locations {
+			server.Locations[i].AfterIngressPaths = true
 		}
 	}
 }
 
-// IsHarmlessSnippet reports whether a snippet of any controller that uses nginx keeps nobody out.
+// IsHarmlessSnippet reports whether a snippet for any nginx-based controller is known not to restrict access.
 func IsHarmlessSnippet(snippet string) bool {
-	all, err := nginxconf.Parse(snippet)
-	return err == nil && areHarmless(all)
+	directives, err := nginxconf.Parse(snippet)
+	return err == nil && areHarmless(directives)
 }
 
-func areHarmless(all []nginxconf.Directive) bool {
-	return !slices.ContainsFunc(all, func(d nginxconf.Directive) bool {
-		switch d.Name {
-		case "location", "if":
-			return len(d.Block) == 0 || !areHarmless(d.Block)
-		case "proxy_set_header":
-			return len(d.Args) != 2 || !proxyOwnedHeaders.MatchString(http.CanonicalHeaderKey(d.Args[0]))
-		case "add_header", "more_set_headers", "more_clear_headers", "expires", "default_type", "map", "geo":
+// areHarmless reports whether all directives are known not to restrict access.
+func areHarmless(directives []nginxconf.Directive) bool {
+	for _, d := range directives {
+		if !isHarmless(d) {
 			return false
 		}
-		return !isUnneeded(d) && !isIgnorable(d)
-	})
+	}
+	return true
+}
+
+func isHarmless(d nginxconf.Directive) bool {
+	switch d.Name {
+	case "location", "if":
+		return len(d.Block) > 0 && areHarmless(d.Block)
+	case "proxy_set_header":
+		return len(d.Args) == 2 && proxyOwnedHeaders.MatchString(http.CanonicalHeaderKey(d.Args[0]))
+	case "add_header", "more_set_headers", "more_clear_headers", "expires", "default_type", "map", "geo":
+		return true
+	}
+	return isUnneeded(d) || isIgnorable(d)
 }

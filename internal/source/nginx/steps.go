@@ -15,92 +15,103 @@ import (
 
 var (
 	errInvalidArguments = errors.New("its arguments are not valid")
-	// redirectTargetPattern matches the targets that make a redirect of a rewrite or a return.
+	// redirectTargetPattern matches the targets that turn a rewrite or return directive into a redirect.
 	redirectTargetPattern = regexp.MustCompile(`^(https?://|\$scheme)`)
 )
 
-// compileStep compiles a directive of nginx's rewrite module, other than "if".
-func (c *compiler) compileStep(s *model.Snippet, d nginxconf.Directive, at blockContext) (err error) {
-	var step model.SnippetStep
+// compileStep compiles a return, rewrite, set or break directive, and adds it to the steps of block.
+func (c *compiler) compileStep(block *model.Snippet, d nginxconf.Directive, ctx blockContext) error {
+	var step model.SnippetStep // the zero step means "break"
+	var err error
 	switch {
 	case d.Name == "return":
-		step.Return, err = c.compileReturn(d.Args, at)
-	case at >= contextAuth && d.Name != "set":
+		step.Return, err = c.compileReturn(d.Args, ctx)
+	case ctx.isAuth() && d.Name != "set":
 		err = errUnsupported
 	case d.Name == "rewrite":
 		step.Rewrite, err = c.compileRewrite(d.Args)
 	case d.Name == "set":
-		step.Set, err = c.compileSet(d.Args, at)
-	case len(d.Args) > 0:
+		step.Set, err = c.compileSet(d.Args, ctx)
+	case len(d.Args) > 0: // break takes no arguments
 		err = errInvalidArguments
 	}
-
-	if err == nil {
-		s.Steps = append(s.Steps, step)
+	if err != nil {
+		return err
 	}
-	return err
+
+	block.Steps = append(block.Steps, step)
+	return nil
 }
 
-// compileReturn reads "return CODE", "return CODE TEXT", "return CODE ADDRESS" and "return ADDRESS".
-func (c *compiler) compileReturn(words []string, at blockContext) (*model.StaticResponse, error) {
-	if len(words) == 1 && redirectTargetPattern.MatchString(words[0]) {
-		words = []string{"302", words[0]}
+// compileReturn compiles "return CODE", "return CODE TEXT", "return CODE URL" and "return URL".
+func (c *compiler) compileReturn(args []string, ctx blockContext) (*model.StaticResponse, error) {
+	if len(args) == 1 && redirectTargetPattern.MatchString(args[0]) {
+		args = []string{"302", args[0]}
 	}
-	if len(words) == 0 || len(words) > 2 {
+	if len(args) == 0 || len(args) > 2 {
 		return nil, errInvalidArguments
 	}
 
-	status, err := strconv.Atoi(words[0])
+	status, err := strconv.Atoi(args[0])
 	if err != nil || status < http.StatusOK || status > 599 {
 		return nil, errors.New("it has no status")
 	}
-	if at >= contextAuth && status >= http.StatusMultipleChoices && status != http.StatusForbidden {
+	if ctx.isAuth() && status >= http.StatusMultipleChoices && status != http.StatusForbidden {
 		return nil, errUnsupported
 	}
 
-	a := &model.StaticResponse{Status: status}
-	switch {
-	case len(words) == 1:
-	case slices.Contains([]int{301, 302, 303, 307, 308}, status):
-		a.Location, err = c.reader.parseTemplate(toSingleLine(words[1]))
-	default:
-		a.Body, err = c.reader.parseTemplate(words[1])
+	response := &model.StaticResponse{Status: status}
+	if len(args) == 1 {
+		return response, nil
 	}
-	return a, err
+
+	if slices.Contains([]int{301, 302, 303, 307, 308}, status) {
+		response.Location, err = c.reader.parseTemplate(toSingleLine(args[1]))
+	} else {
+		response.Body, err = c.reader.parseTemplate(args[1])
+	}
+	return response, err
 }
 
-func (c *compiler) compileRewrite(words []string) (*model.SnippetRewrite, error) {
-	if (len(words) != 2 && len(words) != 3) || words[1] == "" || toSingleLine(words[1]) != words[1] {
+// compileRewrite compiles "rewrite REGEX TARGET [FLAG]".
+func (c *compiler) compileRewrite(args []string) (*model.SnippetRewrite, error) {
+	if len(args) != 2 && len(args) != 3 {
+		return nil, errInvalidArguments
+	}
+	target := args[1]
+	if target == "" || toSingleLine(target) != target {
 		return nil, errInvalidArguments
 	}
 
-	pattern, err := c.compileRegex(words[0], false)
+	const ignoreCase = false
+	pattern, err := c.compileRegex(args[0], ignoreCase)
 	if err != nil {
 		return nil, err
 	}
 
-	out := &model.SnippetRewrite{Pattern: pattern}
-	target := words[1]
+	rewrite := &model.SnippetRewrite{Pattern: pattern}
 	if redirectTargetPattern.MatchString(target) {
-		out.Status = http.StatusFound
+		rewrite.Status = http.StatusFound
 	}
 
-	switch strings.Join(words[2:], "") {
+	flag := strings.Join(args[2:], "")
+	switch flag {
 	case "":
 	case "last":
-		out.Last = true
+		rewrite.Last = true
 	case "break":
-		out.Break = true
+		rewrite.Break = true
 	case "redirect":
-		out.Status = http.StatusFound
+		rewrite.Status = http.StatusFound
 	case "permanent":
-		out.Status = http.StatusMovedPermanently
+		rewrite.Status = http.StatusMovedPermanently
 	default:
 		return nil, errInvalidArguments
 	}
 
 	path, _, _ := strings.Cut(target, "?")
-	if out.Path, err = c.reader.parseTemplate(path); err != nil {
+	rewrite.Path, err = c.reader.parseTemplate(path)
+	if err != nil {
 		return nil, err
 	}
 
@@ -108,50 +119,60 @@ func (c *compiler) compileRewrite(words []string) (*model.SnippetRewrite, error)
 	if err != nil {
 		return nil, err
 	}
-
-	out.Query = appendRequestQuery(append(model.Template{{}}, query...), target)
-	return out, nil
+	query = append(model.Template{{}}, query...) // appendRequestQuery needs at least one part
+	rewrite.Query = appendRequestQuery(query, target)
+	return rewrite, nil
 }
 
-// compileSet refuses the variables of the proxy, because access control reads them.
-func (c *compiler) compileSet(words []string, at blockContext) (*model.SnippetSet, error) {
-	if len(words) != 2 {
+// compileSet compiles "set VARIABLE VALUE". Except for $args, the proxy's own variables cannot be set, because access
+// control reads them.
+func (c *compiler) compileSet(args []string, ctx blockContext) (*model.SnippetSet, error) {
+	if len(args) != 2 {
 		return nil, errInvalidArguments
 	}
-	name := variableName(words[0])
-	if own := c.reader.snippetVariables[name]; strings.HasPrefix(own, model.SetVariablePrefix) && name != "" {
-		name = own
-	} else if name != "args" || at >= contextAuth {
-		return nil, errors.New("it cannot change " + words[0])
+
+	name := variableName(args[0])
+	resolved := c.reader.snippetVariables[name]
+	if name != "" && strings.HasPrefix(resolved, model.SetVariablePrefix) {
+		name = resolved
+	} else if name != "args" || ctx.isAuth() {
+		return nil, errors.New("it cannot change " + args[0])
 	}
-	value, err := c.compileTemplate(toSingleLine(words[1]), at)
+
+	value, err := c.compileTemplate(toSingleLine(args[1]), ctx)
 	return &model.SnippetSet{Variable: name, Value: value}, err
 }
 
-// compileVariableMap reads "map" and "geo". Their expressions must not backtrack, because a variable cannot fail.
+// compileVariableMap compiles a "map" or "geo" block, and defines its variable.
 func (c *compiler) compileVariableMap(d nginxconf.Directive) error {
-	words := d.Args
-	if d.Name == "geo" && len(words) == 1 {
-		words = []string{"$remote_addr", words[0]}
+	isGeo := d.Name == "geo"
+	args := d.Args
+	if isGeo && len(args) == 1 {
+		args = []string{"$remote_addr", args[0]}
 	}
-	if len(words) != 2 || variableName(words[1]) == "" {
+	if len(args) != 2 {
 		return errInvalidArguments
 	}
 
-	name := variableName(words[1])
-	if _, has := c.reader.snippetVariables[name]; has || isKnownVariable(name) {
+	name := variableName(args[1])
+	_, exists := c.reader.snippetVariables[name]
+	if name == "" || exists || isKnownVariable(name) {
 		return errInvalidArguments
 	}
 
 	c.reader.defineVariables(keysAsArguments(d.Block))
-	source, err := c.reader.parseTemplate(words[0])
+	source, err := c.reader.parseTemplate(args[0])
 	if err != nil {
 		return err
 	}
 
-	m := &model.VariableMap{Source: source, Exact: map[string]model.Template{}, Ranges: map[netip.Prefix]model.Template{}}
+	variableMap := &model.VariableMap{
+		Source: source,
+		Exact:  map[string]model.Template{},
+		Ranges: map[netip.Prefix]model.Template{},
+	}
 	for _, entry := range d.Block {
-		if err := c.compileMapEntry(m, entry, d.Name == "geo"); err != nil {
+		if err := c.compileMapEntry(variableMap, entry, isGeo); err != nil {
 			return err
 		}
 	}
@@ -159,19 +180,25 @@ func (c *compiler) compileVariableMap(d nginxconf.Directive) error {
 	if c.variableMaps == nil {
 		c.variableMaps = map[string]*model.VariableMap{}
 	}
-
-	c.variableMaps[model.MapVariablePrefix+name], c.reader.snippetVariables[name] = m, model.MapVariablePrefix+name
+	resolved := model.MapVariablePrefix + name
+	c.variableMaps[resolved] = variableMap
+	c.reader.snippetVariables[name] = resolved
 	return nil
 }
 
-func keysAsArguments(entries []nginxconf.Directive) (all []nginxconf.Directive) {
-	for _, e := range entries {
-		all = append(all, nginxconf.Directive{Args: []string{e.Name}})
+// keysAsArguments turns the keys of map entries into directive arguments, so that defineVariables finds the named
+// groups in them.
+func keysAsArguments(entries []nginxconf.Directive) []nginxconf.Directive {
+	var directives []nginxconf.Directive
+	for _, entry := range entries {
+		directives = append(directives, nginxconf.Directive{Args: []string{entry.Name}})
 	}
-	return all
+	return directives
 }
 
-func (c *compiler) compileMapEntry(m *model.VariableMap, entry nginxconf.Directive, geo bool) error {
+// compileMapEntry adds one entry of a "map" or "geo" block to variableMap. A regex must not need backtracking, because
+// evaluating a variable has no way to fail.
+func (c *compiler) compileMapEntry(variableMap *model.VariableMap, entry nginxconf.Directive, isGeo bool) error {
 	key := entry.Name
 	if key == "volatile" && len(entry.Args) == 0 {
 		return nil
@@ -180,32 +207,36 @@ func (c *compiler) compileMapEntry(m *model.VariableMap, entry nginxconf.Directi
 		return errInvalidArguments
 	}
 
-	result := model.Template{{Literal: toSingleLine(entry.Args[0])}}
-	err := error(nil)
-	if !geo {
-		if result, err = c.reader.parseTemplate(result[0].Literal); err != nil {
+	// The values in a geo block cannot contain variables.
+	value := toSingleLine(entry.Args[0])
+	result := model.Template{{Literal: value}}
+	if !isGeo {
+		var err error
+		result, err = c.reader.parseTemplate(value)
+		if err != nil {
 			return err
 		}
 	}
 
 	switch {
 	case key == "default":
-		m.Default = result
-	case geo:
+		variableMap.Default = result
+	case isGeo:
 		ranges, err := ParseRanges(key)
 		if err != nil {
 			return err
 		}
-		m.Ranges[ranges[0]] = result
+		variableMap.Ranges[ranges[0]] = result
 	case strings.HasPrefix(key, "~"):
-		written, anyCase := strings.CutPrefix(key[1:], "*")
-		e, err := c.compileRegex(written, anyCase)
-		if err != nil || e.Backtracks() {
+		expr, ignoreCase := strings.CutPrefix(key[1:], "*")
+		regex, err := c.compileRegex(expr, ignoreCase)
+		if err != nil || regex.Backtracks() {
 			return errInvalidArguments
 		}
-		m.Patterns = append(m.Patterns, model.MapPattern{Pattern: regexp.MustCompile(e.String()), Result: result})
+		pattern := model.MapPattern{Pattern: regexp.MustCompile(regex.String()), Result: result}
+		variableMap.Patterns = append(variableMap.Patterns, pattern)
 	default:
-		m.Exact[strings.ToLower(strings.TrimPrefix(key, `\`))] = result
+		variableMap.Exact[strings.ToLower(strings.TrimPrefix(key, `\`))] = result
 	}
 	return nil
 }

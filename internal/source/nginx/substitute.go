@@ -1,7 +1,6 @@
 package nginx
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -9,32 +8,41 @@ import (
 	"minato/internal/text/nginxconf"
 )
 
-// maxSubFilters is nginx's limit for sub_filter in one block.
+// maxSubFilters is nginx's limit for the number of sub_filter directives in one block.
 const maxSubFilters = 255
 
-// compileSubFilter compiles sub_filter and its options.
-func (c *compiler) compileSubFilter(s *model.Snippet, d nginxconf.Directive) error {
-	sub := *cmp.Or(s.SubFilter, new(model.SubFilter))
-	on := slices.Equal(d.Args, []string{"on"})
+// compileSubFilter compiles sub_filter and the sub_filter_* directives, which replace strings in response bodies.
+func (c *compiler) compileSubFilter(block *model.Snippet, d nginxconf.Directive) error {
+	var filter model.SubFilter
+	if block.SubFilter != nil {
+		filter = *block.SubFilter
+	}
+
+	isOn := slices.Equal(d.Args, []string{"on"})
+	isPair := len(d.Args) == 2 && d.Args[0] != "" && len(d.Args[0]) <= model.MaxSubFilterLength
 	switch {
-	case d.Name == "sub_filter" && len(d.Args) == 2 && d.Args[0] != "" && len(d.Args[0]) <= model.MaxSubFilterLength &&
-		len(sub.Pairs) < maxSubFilters:
-		from, fromErr := c.reader.parseTemplate(d.Args[0])
-		to, toErr := c.reader.parseTemplate(d.Args[1])
-		if err := cmp.Or(fromErr, toErr); err != nil {
+	case d.Name == "sub_filter" && isPair && len(filter.Pairs) < maxSubFilters:
+		from, err := c.reader.parseTemplate(d.Args[0])
+		if err != nil {
 			return err
 		}
-		sub.Pairs = append(sub.Pairs, model.SubFilterPair{From: from, To: to})
+		to, err := c.reader.parseTemplate(d.Args[1])
+		if err != nil {
+			return err
+		}
+		filter.Pairs = append(filter.Pairs, model.SubFilterPair{From: from, To: to})
 	case d.Name == "sub_filter_types" && len(d.Args) > 0:
-		sub.Types = append(append(sub.Types, "text/html"), strings.Fields(strings.ToLower(strings.Join(d.Args, " ")))...)
-	case d.Name == "sub_filter_once" && (on || isDirectiveOff(d)):
-		sub.Once = &on
-	case d.Name == "sub_filter_last_modified" && (on || isDirectiveOff(d)):
-		sub.LastModified = &on
+		types := strings.ToLower(strings.Join(d.Args, " "))
+		filter.Types = append(filter.Types, "text/html")
+		filter.Types = append(filter.Types, strings.Fields(types)...)
+	case d.Name == "sub_filter_once" && (isOn || isDirectiveOff(d)):
+		filter.Once = &isOn
+	case d.Name == "sub_filter_last_modified" && (isOn || isDirectiveOff(d)):
+		filter.LastModified = &isOn
 	default:
 		return errInvalidArguments
 	}
 
-	s.SubFilter = &sub
+	block.SubFilter = &filter
 	return nil
 }

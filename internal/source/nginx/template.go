@@ -11,30 +11,35 @@ import (
 	"minato/internal/text/redact"
 )
 
-// variablePattern matches a variable in a text: $name or ${name}. A group of an expression has one digit.
+// variablePattern matches an nginx variable, written as $name or ${name}, or a regex group from $1 to $9.
 var variablePattern = regexp.MustCompile(`\$(?:[1-9]|\{[1-9]\}|[A-Za-z_]\w*|\{[A-Za-z_]\w*\})`)
 
-// requestVariablePattern matches the variables that follow from a request and its rule.
-var requestVariablePattern = regexp.MustCompile(`^([1-9]|scheme|https|host|http_host|best_http_host|server_name|request|` +
-	`request_uri|escaped_request_uri|uri|document_uri|args|query_string|is_args|remote_addr|binary_remote_addr|` +
-	`realip_remote_addr|request_method|server_port|server_protocol|req_id|request_id|pass_access_scheme|pass_port|` +
-	`pass_server_port|proxy_add_x_forwarded_for|remote_user|content_type|content_length|connection_upgrade|msec|` +
-	`time_iso8601|status|literal_dollar|namespace|ingress_name|service_name|service_port|location_path|` +
-	`proxy_host|proxy_upstream_name|(http|arg|cookie|sent_http)_.+)$`)
+// requestVariablePattern matches the variables whose values come from the request and its route.
+var requestVariablePattern = regexp.MustCompile(
+	`^([1-9]|scheme|https|host|http_host|best_http_host|server_name|request|` +
+		`request_uri|escaped_request_uri|uri|document_uri|args|query_string|is_args|remote_addr|binary_remote_addr|` +
+		`realip_remote_addr|request_method|server_port|server_protocol|req_id|request_id|pass_access_scheme|pass_port|` +
+		`pass_server_port|proxy_add_x_forwarded_for|remote_user|content_type|content_length|connection_upgrade|msec|` +
+		`time_iso8601|status|literal_dollar|namespace|ingress_name|service_name|service_port|location_path|` +
+		`proxy_host|proxy_upstream_name|(http|arg|cookie|sent_http)_.+)$`)
 
-// knownVariablePatterns has an entry for each part of the proxy that has variables. See exchange.value in package filter.
+// knownVariablePatterns matches all variables that the proxy can evaluate. It must be kept in sync with
+// exchange.variableValue in package filter.
 var knownVariablePatterns = []*regexp.Regexp{requestVariablePattern, tlsVariablePattern}
 
 func isKnownVariable(name string) bool {
-	return slices.ContainsFunc(knownVariablePatterns, func(known *regexp.Regexp) bool { return known.MatchString(name) })
+	return slices.ContainsFunc(knownVariablePatterns, func(pattern *regexp.Regexp) bool {
+		return pattern.MatchString(name)
+	})
 }
 
-// variableName returns the name if a text is just one variable, and is empty otherwise. Only names of cookies keep
-// their case.
+// variableName returns the name of the variable that text consists of, or "" if text is anything else. The name is
+// converted to lower case, unless it refers to a cookie.
 func variableName(text string) string {
 	if variablePattern.FindString(text) != text {
 		return ""
 	}
+
 	name := strings.Trim(text, "${}")
 	if strings.HasPrefix(name, "cookie_") || strings.HasPrefix(name, "upstream_cookie_") {
 		return name
@@ -42,55 +47,63 @@ func variableName(text string) string {
 	return strings.ToLower(name)
 }
 
-// parseTemplate reads a text with variables. It has an error for a variable that the proxy does not know.
-func (r *reader) parseTemplate(s string) (model.Template, error) {
-	var out model.Template
-	whole := s
-	for s != "" {
-		at := strings.IndexByte(s, '$')
-		if at < 0 {
-			at = len(s)
+// parseTemplate parses a string with nginx variables. It returns an error for a variable that the proxy does not know.
+func (r *reader) parseTemplate(text string) (model.Template, error) {
+	var template model.Template
+	rest := text
+	for rest != "" {
+		literalEnd := strings.IndexByte(rest, '$')
+		if literalEnd < 0 {
+			literalEnd = len(rest)
 		}
-
-		if at > 0 {
-			out = append(out, model.TemplatePart{Literal: s[:at]})
-			s = s[at:]
+		if literalEnd > 0 {
+			template = append(template, model.TemplatePart{Literal: rest[:literalEnd]})
+			rest = rest[literalEnd:]
 			continue
 		}
 
-		m := variablePattern.FindStringSubmatchIndex(s)
-		if m == nil || m[0] != 0 {
+		match := variablePattern.FindStringSubmatchIndex(rest)
+		if match == nil || match[0] != 0 {
 			return nil, fmt.Errorf(`"$" begins the name of a variable`)
 		}
+		variable := rest[:match[1]]
+		rest = rest[match[1]:]
 
-		name := variableName(s[:m[1]])
-		if header, ok := r.snippetVariables[name]; ok {
-			name = header
-		} else if header, ok := strings.CutPrefix(name, "upstream_http_"); ok {
-			name = "sent_http_" + header // that of the backend; in a model.Template, the name is for the server of auth-url
-		} else if !isKnownVariable(name) {
-			return nil, unknownVariableError(whole, s[:m[1]])
+		name, ok := r.resolveVariable(variableName(variable))
+		if !ok {
+			return nil, unknownVariableError(text, variable)
 		}
-
-		out = append(out, model.TemplatePart{Variable: name})
-		s = s[m[1]:]
+		template = append(template, model.TemplatePart{Variable: name})
 	}
-	return out, nil
+	return template, nil
 }
 
-// unknownVariableError returns the error for a variable in a text. It names none that may be a part of a URL's password.
-func unknownVariableError(text, written string) error {
-	if !strings.Contains(redact.URL(text), written) {
+// resolveVariable returns the name that an nginx variable has in a model.Template, and whether the proxy knows it.
+func (r *reader) resolveVariable(name string) (string, bool) {
+	if resolved, ok := r.snippetVariables[name]; ok {
+		return resolved, true
+	}
+	// In nginx, this prefix means a response header of the backend. In a model.Template, it means the auth server.
+	if header, ok := strings.CutPrefix(name, "upstream_http_"); ok {
+		return "sent_http_" + header, true
+	}
+	return name, isKnownVariable(name)
+}
+
+// unknownVariableError returns the error for an unknown variable in text. It does not name the variable if that could
+// be part of a credential in a URL.
+func unknownVariableError(text, variable string) error {
+	if !strings.Contains(redact.URL(text), variable) {
 		return errors.New("a variable in its login or its query is not known")
 	}
-	return fmt.Errorf("variable $%s is not known", variableName(written))
+	return fmt.Errorf("variable $%s is not known", variableName(variable))
 }
 
-// getTemplate reads an annotation as text with variables.
+// getTemplate parses an annotation as a string with nginx variables. An invalid value is reported, and yields nil.
 func (r *reader) getTemplate(name string) model.Template {
-	t, err := r.parseTemplate(r.getString(name))
+	template, err := r.parseTemplate(r.getString(name))
 	if err != nil {
 		r.reportProblem(name, "%v", err)
 	}
-	return t
+	return template
 }

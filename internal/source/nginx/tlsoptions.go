@@ -9,50 +9,58 @@ import (
 	"minato/internal/text/plural"
 )
 
-// readTLS reads the keys of the ConfigMap about TLS. They only narrow what minato agrees to, so the settings of one
-// class never make a connection weaker than another class allows.
+// readTLS reads the ConfigMap keys for TLS. They can only narrow what minato accepts, so the settings of one class
+// never make a connection weaker than another class allows.
 func (g *GlobalConfig) readTLS(keys *reader) {
-	t := &g.TLS
-	t.AllowCrossNamespace, t.BackendTLSPerIngress = keys.getBool("allow-cross-namespace-resources"),
-		keys.getBool("proxy-ssl-location-only")
-	t.Suites, t.Curves = keys.getCipherSuites("ssl-ciphers", model.ClientCipherSuites), keys.getCurves("ssl-ecdh-curve")
-	t.RejectUnknownSNI, t.OCSPStapling = keys.getBool("ssl-reject-handshake"), keys.getBool("enable-ocsp")
+	config := &g.TLS
+	config.AllowCrossNamespace = keys.getBool("allow-cross-namespace-resources")
+	config.BackendTLSPerIngress = keys.getBool("proxy-ssl-location-only")
+	config.Suites = keys.getCipherSuites("ssl-ciphers", model.ClientCipherSuites)
+	config.Curves = keys.getCurves("ssl-ecdh-curve")
+	config.RejectUnknownSNI = keys.getBool("ssl-reject-handshake")
+	config.OCSPStapling = keys.getBool("enable-ocsp")
 
-	// minato has no cache of sessions, so tickets take its place unless they are turned off.
-	t.NoSessionTickets = !keys.getBoolOr("ssl-session-tickets", keys.getBoolOr("ssl-session-cache", true))
-	var ok bool
-	if t.Versions, ok = keys.getTLSVersions("ssl-protocols"); !ok {
+	// minato has no session cache, so session tickets replace it unless they are turned off.
+	wantsSessionCache := keys.getBoolOr("ssl-session-cache", true)
+	config.NoSessionTickets = !keys.getBoolOr("ssl-session-tickets", wantsSessionCache)
+
+	versions, ok := keys.getTLSVersions("ssl-protocols")
+	if !ok {
 		g.FailClosed.All = append(g.FailClosed.All, "ssl-protocols (it is not a list like \"TLSv1.2 TLSv1.3\")")
 	}
-	if IsOff(keys.annotations[AnnotationPrefix+"ssl-early-data"]) { // if it is on, it is reported as without effect
+	config.Versions = versions
+
+	// If early data is enabled, the key stays unhandled, so that it is listed as ignored.
+	if IsOff(keys.annotations[AnnotationPrefix+"ssl-early-data"]) {
 		keys.markHandled("ssl-early-data")
 	}
 }
 
-// getTLSVersions reads a list of versions of TLS; ok is false if it has another word.
-func (r *reader) getTLSVersions(name string) (v model.TLSVersions, ok bool) {
-	var has12, has13, old bool
-	for word := range strings.FieldsSeq(strings.ToLower(r.getString(name))) {
+// getTLSVersions parses a list of TLS versions. ok is false if the list contains an unknown word.
+func (r *reader) getTLSVersions(name string) (versions model.TLSVersions, ok bool) {
+	var hasTLS12, hasTLS13, hasObsolete bool
+	list := strings.ToLower(r.getString(name))
+	for word := range strings.FieldsSeq(list) {
 		switch word {
 		case "tlsv1.2":
-			has12 = true
+			hasTLS12 = true
 		case "tlsv1.3":
-			has13 = true
+			hasTLS13 = true
 		case "tlsv1.1", "tlsv1", "sslv3", "sslv2":
-			old = true
+			hasObsolete = true
 		default:
 			return 0, false
 		}
 	}
 
-	if old {
+	if hasObsolete {
 		r.reportProblem(name, "minato speaks no version before TLS 1.2")
 	}
 
 	switch {
-	case has12 == has13:
-		return 0, true
-	case has12:
+	case hasTLS12 == hasTLS13:
+		return 0, true // the default allows both
+	case hasTLS12:
 		return model.OnlyTLS12, true
 	}
 	return model.OnlyTLS13, true
@@ -72,102 +80,111 @@ var curvesByName = map[string]tls.CurveID{
 	"secp384r1mlkem1024": tls.SecP384r1MLKEM1024,
 }
 
-// getCurves reads a list of groups for the key exchange; nil stands for the usual ones.
-func (r *reader) getCurves(name string) (all []tls.CurveID) {
+// getCurves parses a colon-separated list of key exchange groups. It returns nil to select the default groups.
+func (r *reader) getCurves(name string) []tls.CurveID {
 	list := r.getString(name)
 	if list == "" || list == "auto" {
 		return nil
 	}
 
+	var curves []tls.CurveID
 	var unknown []string
 	for word := range strings.SplitSeq(list, ":") {
 		if id, ok := curvesByName[strings.ToLower(word)]; ok {
-			all = append(all, id)
+			curves = append(curves, id)
 		} else {
 			unknown = append(unknown, word)
 		}
 	}
 
-	r.reportUnsupportedWords(name, unknown, len(all) > 0)
-	return all
+	anySupported := len(curves) > 0
+	r.reportUnsupportedWords(name, unknown, anySupported)
+	return curves
 }
 
-// getCipherSuites reads a list in the language of `openssl ciphers`, and returns those of the usable suites that it allows.
-// Their order is lost, because crypto/tls has its own.
+// getCipherSuites parses a list in the syntax of `openssl ciphers`, and returns the usable suites that it allows. The
+// order of the list is ignored, because crypto/tls has its own.
 func (r *reader) getCipherSuites(name string, usable model.CipherSuites) model.CipherSuites {
+	words := strings.FieldsFunc(r.getString(name), func(c rune) bool { return strings.ContainsRune(":,; \t\r\n", c) })
+
 	var allowed, banned model.CipherSuites
 	var unknown []string
-	words := strings.FieldsFunc(r.getString(name), func(c rune) bool { return strings.ContainsRune(":,; \t\r\n", c) })
 	for _, word := range words {
-		word, _, _ = strings.Cut(word, "@") // @STRENGTH sorts, and no level of security excludes a usable suite for all keys
-		named := matchCipherSuites(strings.TrimLeft(word, "!+-")) & usable
+		// Drop @STRENGTH, which only sorts, and @SECLEVEL, because no level excludes a usable suite for all keys.
+		word, _, _ = strings.Cut(word, "@")
+		matched := matchCipherSuites(strings.TrimLeft(word, "!+-")) & usable
 		switch {
-		case word == "", word[0] == '+': // it only changes the order
+		case word == "", word[0] == '+': // only changes the order
 		case word[0] == '!':
-			banned |= named
+			banned |= matched
 		case word[0] == '-':
-			allowed &^= named
-		case named != 0:
-			allowed |= named
+			allowed &^= matched
+		case matched != 0:
+			allowed |= matched
 		case !isUsuallyIneffective(word):
 			unknown = append(unknown, word)
 		}
 	}
-
 	allowed &^= banned
+
 	if len(words) > 0 {
-		r.reportUnsupportedWords(name, unknown, allowed != 0)
+		anySupported := allowed != 0
+		r.reportUnsupportedWords(name, unknown, anySupported)
 	}
 	return allowed
 }
 
-// isUsuallyIneffective reports whether a word of a list of ciphers usually has no effect in ingress-nginx: DHE needs
-// ssl-dh-param, which is reported, and the list does not count for TLS 1.3.
+// isUsuallyIneffective reports whether an entry of a cipher list usually has no effect in ingress-nginx either. DHE
+// needs ssl-dh-param, which is reported separately, and the list does not apply to TLS 1.3.
 func isUsuallyIneffective(word string) bool {
-	return slices.ContainsFunc([]string{"DHE", "EDH", "TLS_AES", "TLS_CHACHA20"}, func(start string) bool {
-		return strings.HasPrefix(word, start)
+	return slices.ContainsFunc([]string{"DHE", "EDH", "TLS_AES", "TLS_CHACHA20"}, func(prefix string) bool {
+		return strings.HasPrefix(word, prefix)
 	})
 }
 
-// reportUnsupportedWords reports the words of a list that minato does not support. left says that it supports others.
-func (r *reader) reportUnsupportedWords(name string, unknown []string, left bool) {
+// reportUnsupportedWords reports the entries of a list that minato does not support. anySupported says whether the list
+// also has supported entries.
+func (r *reader) reportUnsupportedWords(name string, unknown []string, anySupported bool) {
 	unknown = plural.Truncate(unknown, 3)
-	if !left && !r.noFallback {
+	if !anySupported && !r.noFallback {
 		r.reportProblem(name, "minato supports none of these, and uses its usual ones")
-	} else if left && len(unknown) > 0 {
+	} else if anySupported && len(unknown) > 0 {
 		r.reportProblem(name, "minato uses only a part of this list, without %.200s", strings.Join(unknown, ", "))
 	}
 }
 
-// matchCipherSuites returns the suites for a name, a keyword, or keywords that are joined by "+".
-func matchCipherSuites(word string) (all model.CipherSuites) {
+// matchCipherSuites returns the suites that match a suite name, an OpenSSL keyword, or keywords joined by "+".
+func matchCipherSuites(word string) model.CipherSuites {
+	keywords := strings.Split(word, "+")
+
+	var matched model.CipherSuites
 	for i, suite := range model.KnownCipherSuites {
-		lacks := func(keyword string) bool { return !hasKeyword(suite, keyword) }
-		if !slices.ContainsFunc(strings.Split(word, "+"), lacks) {
-			all |= 1 << i
+		lacksKeyword := func(keyword string) bool { return !hasKeyword(suite, keyword) }
+		if !slices.ContainsFunc(keywords, lacksKeyword) {
+			matched |= 1 << i
 		}
 	}
-	return all
+	return matched
 }
 
+// hasKeyword reports whether an OpenSSL keyword or a suite name selects the suite.
 func hasKeyword(suite model.CipherSuite, keyword string) bool {
-	has := func(part string) bool { return strings.Contains(suite.Name, part) }
-	cbc := strings.HasSuffix(suite.Name, "-SHA")
+	isCBC := strings.HasSuffix(suite.Name, "-SHA")
 	switch keyword {
 	case "ALL", "DEFAULT", "HIGH", "ECDH", "ECDHE", "EECDH", "kECDHE", "kEECDH":
 		return true
 	case "ECDSA", "AES", "AES128", "AES256", "CHACHA20":
-		return has(keyword)
-	case "aECDSA", "aRSA": // "RSA" alone is the key exchange without forward secrecy
-		return has(keyword[1:])
+		return strings.Contains(suite.Name, keyword)
+	case "aECDSA", "aRSA": // "RSA" alone means the key exchange without forward secrecy
+		return strings.Contains(suite.Name, keyword[1:])
 	case "AESGCM":
-		return has("GCM")
+		return strings.Contains(suite.Name, "GCM")
 	case "SHA", "SHA1", "CBC", "TLSv1", "TLSv1.0":
-		return cbc
+		return isCBC
 	case "TLSv1.2":
-		return !cbc
+		return !isCBC
 	case "FIPS":
-		return has("AES")
+		return strings.Contains(suite.Name, "AES")
 	}
 	return keyword == suite.Name || keyword == tls.CipherSuiteName(suite.ID)
 }

@@ -13,120 +13,146 @@ import (
 	"minato/internal/model"
 )
 
-// readTrustedProxies reads what the class believes of the proxies in front of it.
+// readTrustedProxies reads the ConfigMap keys that decide which downstream proxies are trusted, and how they report the
+// client's address.
 func (g *GlobalConfig) readTrustedProxies(keys *reader) {
-	forwarding := func(key string) bool {
-		on := keys.getBool(key)
-		if on {
+	readClientIPKey := func(key string) bool {
+		enabled := keys.getBool(key)
+		if enabled {
 			g.ClientIPKeys = append(g.ClientIPKeys, key)
 		}
-		return on
+		return enabled
 	}
+	realIP := readClientIPKey("enable-real-ip")
+	trustForwarded := readClientIPKey("use-forwarded-headers")
+	proxyProtocol := readClientIPKey("use-proxy-protocol")
 
-	realIP := forwarding("enable-real-ip")
-	forwarded := forwarding("use-forwarded-headers")
-	proxyProtocol := forwarding("use-proxy-protocol")
 	g.TrustedProxies = model.TrustedProxies{
 		Ranges:              []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)},
 		ProxyProtocol:       proxyProtocol,
-		UseRealIP:           forwarded || (realIP && !proxyProtocol),
-		TrustForwarded:      forwarded,
+		UseRealIP:           trustForwarded || (realIP && !proxyProtocol),
+		TrustForwarded:      trustForwarded,
 		ForwardedForHeader:  keys.getHeaderName("forwarded-for-header", "X-Forwarded-For"),
 		ForwardedHostHeader: keys.getHeaderName("forwarded-host-header", "X-Forwarded-Host"),
-		FullForwardedFor:    keys.getBool("compute-full-forwarded-for") && forwarded,
+		FullForwardedFor:    keys.getBool("compute-full-forwarded-for") && trustForwarded,
 		SendOriginalURI:     keys.getBool("proxy-add-original-uri-header"),
 		NoRequestID:         !keys.getBoolOr("generate-request-id", true),
 		AllowDots:           !keys.getBoolOr("ignore-invalid-headers", true),
 	}
-
 	g.TrustedProxies.AllowUnderscores = keys.getBool("enable-underscores-in-headers") || g.TrustedProxies.AllowDots
+
+	g.readProxyRanges(keys)
+}
+
+// readProxyRanges replaces the default ranges of trusted proxies if proxy-real-ip-cidr is set. If the key is empty or
+// invalid, no proxy is trusted.
+func (g *GlobalConfig) readProxyRanges(keys *reader) {
 	const key = "proxy-real-ip-cidr"
-	if _, set := g.data[key]; !set {
+	if _, isSet := g.data[key]; !isSet {
 		return
 	}
 
 	g.TrustedProxies.Ranges = nil
-	if list := splitList(keys.getString(key)); len(list) > 0 {
-		var err error
-		if g.TrustedProxies.Ranges, err = ParseRanges(strings.Join(list, ",")); err != nil && len(g.ClientIPKeys) > 0 {
-			// The lists of addresses would see the proxy in front, which they may allow.
-			g.FailClosed.Lists = []string{fmt.Sprintf("%s (%v)", key, err)}
-			keys.reportProblem(key, "no proxy in front is trusted, because %v", err)
-		}
+	entries := splitList(keys.getString(key))
+	if len(entries) == 0 {
+		return
+	}
+
+	ranges, err := ParseRanges(strings.Join(entries, ","))
+	g.TrustedProxies.Ranges = ranges
+	if err != nil && len(g.ClientIPKeys) > 0 {
+		// Allowlists and denylists would now see the proxy's address instead of the client's, and might allow it.
+		g.FailClosed.Lists = []string{fmt.Sprintf("%s (%v)", key, err)}
+		keys.reportProblem(key, "no proxy in front is trusted, because %v", err)
 	}
 }
 
-// getHeaderName reads the name of a header.
-func (r *reader) getHeaderName(name, otherwise string) string {
-	value := cmp.Or(r.getString(name), otherwise)
+// getHeaderName returns a value that must be a header name, or fallback if it is not set or invalid.
+func (r *reader) getHeaderName(name, fallback string) string {
+	value := cmp.Or(r.getString(name), fallback)
 	if !headerNamePattern.MatchString(value) {
 		r.reportProblem(name, "write the name of a header")
-		return otherwise
+		return fallback
 	}
 	return value
 }
 
-// readHeaders reads the changes of headers for all requests.
+// readHeaders reads the ConfigMap keys that change the headers of all requests and responses.
 func (g *GlobalConfig) readHeaders(keys *reader) {
-	h := &g.Headers
-	const year = "31536000"
-	age := cmp.Or(keys.getString("hsts-max-age"), year)
-	switch _, err := strconv.ParseUint(age, 10, 64); {
-	case !headerValuePattern.MatchString(age):
-		keys.reportProblem("hsts-max-age", "write a number of seconds")
-		age = year
-	case err != nil: // Helm writes 3.14496e+07 for a number without quotes
-		keys.reportHint("hsts-max-age", "it is sent as it is, and browsers ignore the header; write a whole number in quotes")
-	}
+	headers := &g.Headers
+	headers.HSTS = keys.readHSTS()
+	headers.Hidden = splitList(keys.getString("hide-headers"))
+	headers.Allowed = splitList(keys.getString("global-allowed-response-headers"))
 
-	h.HSTS = "max-age=" + age
-	if keys.getBoolOr("hsts-include-subdomains", true) {
-		h.HSTS += "; includeSubDomains"
-	}
-	if keys.getBool("hsts-preload") {
-		h.HSTS += "; preload"
-	}
-	if !keys.getBoolOr("hsts", true) {
-		h.HSTS = ""
-	}
+	// Without server-tokens, ingress-nginx removes the Server header even if allow-backend-server-header is set.
+	allowServerHeader := keys.getBool("allow-backend-server-header")
+	serverTokens := keys.getBool("server-tokens")
+	headers.HideServer = !allowServerHeader || !serverTokens
 
-	h.Hidden, h.Allowed = splitList(keys.getString("hide-headers")), splitList(keys.getString("global-allowed-response-headers"))
-	// Without server-tokens, ingress-nginx removes the header that allow-backend-server-header has let through.
-	allowed := keys.getBool("allow-backend-server-header")
-	tokens := keys.getBool("server-tokens")
-	h.HideServer = !allowed || !tokens
-	h.Response, _ = g.loadHeaders(keys, "add-headers")
-	var refused bool
-	if h.Request, refused = g.loadHeaders(keys, "proxy-set-headers"); refused { // backends may trust these headers
+	headers.Response, _ = g.loadHeaders(keys, "add-headers")
+
+	requestHeaders, refused := g.loadHeaders(keys, "proxy-set-headers")
+	headers.Request = requestHeaders
+	if refused { // backends may trust these headers
 		g.FailClosed.All = append(g.FailClosed.All, "proxy-set-headers (minato may not read its ConfigMap)")
 	}
 }
 
-// loadHeaders reads the ConfigMap with headers that a key names. A header whose value cannot be read gets none, so that a
-// client cannot set it instead.
-func (g *GlobalConfig) loadHeaders(keys *reader, key string) (all []model.Header, refused bool) {
-	name, err := model.ParseObjectName(keys.getString(key))
+// readHSTS returns the value of the Strict-Transport-Security header, or "" if HSTS is disabled.
+func (r *reader) readHSTS() string {
+	const oneYear = "31536000"
+	maxAge := cmp.Or(r.getString("hsts-max-age"), oneYear)
+	_, err := strconv.ParseUint(maxAge, 10, 64)
+	switch {
+	case !headerValuePattern.MatchString(maxAge):
+		r.reportProblem("hsts-max-age", "write a number of seconds")
+		maxAge = oneYear
+	case err != nil: // Helm renders an unquoted number as 3.14496e+07
+		r.reportHint("hsts-max-age", "it is sent as it is, and browsers ignore the header; write a whole number in quotes")
+	}
+
+	value := "max-age=" + maxAge
+	if r.getBoolOr("hsts-include-subdomains", true) {
+		value += "; includeSubDomains"
+	}
+	if r.getBool("hsts-preload") {
+		value += "; preload"
+	}
+
+	if !r.getBoolOr("hsts", true) {
+		return ""
+	}
+	return value
+}
+
+// loadHeaders returns the headers in the ConfigMap that a key refers to. A header with an invalid value is returned
+// without a value, which removes it, so that a client cannot supply it instead. refused is true if minato may not read
+// the ConfigMap.
+func (g *GlobalConfig) loadHeaders(keys *reader, key string) (headers []model.Header, refused bool) {
+	configMap, err := model.ParseObjectName(keys.getString(key))
 	if err != nil {
 		keys.reportHint(key, "write the namespace and the name of a ConfigMap, as in default/headers")
 	}
 
-	data, refused := g.loadConfigMap("key "+key, name)
-	for _, header := range slices.Sorted(maps.Keys(data)) {
-		text := strings.TrimSpace(data[header])
-		value, err := keys.parseTemplate(text)
-		switch {
-		case strings.EqualFold(header, "Connection"), strings.EqualFold(header, "Upgrade"): // WebSockets need no setting
-			continue
-		case !headerNamePattern.MatchString(header), connectionHeaders.MatchString(header):
-			keys.reportProblem(key, "minato cannot set header %q", header)
-			continue
-		case err != nil:
-			keys.reportProblem(key, "header %s is removed, because %v", header, err)
-		case text != "" && !headerValuePattern.MatchString(text):
-			value = nil
-			keys.reportProblem(key, "header %s is removed, because its value is not one line of ASCII", header)
+	data, refused := g.loadConfigMap("key "+key, configMap)
+	for _, name := range slices.Sorted(maps.Keys(data)) {
+		if strings.EqualFold(name, "Connection") || strings.EqualFold(name, "Upgrade") {
+			continue // WebSockets work without them
 		}
-		all = append(all, model.Header{Name: http.CanonicalHeaderKey(header), Value: value})
+		if !headerNamePattern.MatchString(name) || connectionHeaders.MatchString(name) {
+			keys.reportProblem(key, "minato cannot set header %q", name)
+			continue
+		}
+
+		text := strings.TrimSpace(data[name])
+		value, err := keys.parseTemplate(text)
+		if err != nil {
+			keys.reportProblem(key, "header %s is removed, because %v", name, err)
+		} else if text != "" && !headerValuePattern.MatchString(text) {
+			value = nil
+			keys.reportProblem(key, "header %s is removed, because its value is not one line of ASCII", name)
+		}
+		headers = append(headers, model.Header{Name: http.CanonicalHeaderKey(name), Value: value})
 	}
-	return all, refused
+	return headers, refused
 }

@@ -9,10 +9,11 @@ import (
 	"sync"
 )
 
-// ingress-nginx validates annotations since 1.12, and refuses many values that nginx could use. minato applies them all
-// the same, because earlier releases did. This file names the difference. test/nginxoracle has what was observed.
+// Since version 1.12, ingress-nginx validates annotations, and rejects many values that nginx could use. minato still
+// applies those values, because earlier versions did. This file reports the difference. The observed behavior is
+// recorded in test/nginxoracle.
 
-// reaction is what ingress-nginx does about a value that it refuses.
+// reaction describes what ingress-nginx does when it rejects a value. The text is used in findings.
 type reaction string
 
 const (
@@ -21,22 +22,24 @@ const (
 	reactionSkipAuth    reaction = "ignores auth-url beside this value"
 )
 
-// validationRule is a row of the table of what ingress-nginx accepts.
+// validationRule describes which values ingress-nginx accepts for some annotations.
 type validationRule struct {
-	names    string
+	names    string // space-separated
 	accepts  func(value string) bool
 	reaction reaction
 }
 
-// regexValidator compiles its pattern at the first use, because most processes never validate an annotation.
+// regexValidator returns a function that reports whether a whole value matches pattern. The pattern is compiled on
+// first use, because most processes never validate an annotation.
 func regexValidator(pattern string) func(string) bool {
 	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^(" + pattern + ")$") })
 	return func(value string) bool { return compiled().MatchString(value) }
 }
 
-// charsetValidator accepts the characters of names and paths, and some more.
-func charsetValidator(more string) func(string) bool {
-	return regexValidator(`[-\w.~/:` + regexp.QuoteMeta(more) + `]*`)
+// charsetValidator returns a function that accepts values made of the usual characters in names and paths, plus
+// extraChars.
+func charsetValidator(extraChars string) func(string) bool {
+	return regexValidator(`[-\w.~/:` + regexp.QuoteMeta(extraChars) + `]*`)
 }
 
 func isBool(value string) bool {
@@ -44,14 +47,24 @@ func isBool(value string) bool {
 	return err == nil
 }
 
-const urlChars, regexChars = ",?&=", `^$[](){}*+?|&=\`
+// Additional characters that ingress-nginx allows in URLs and in regular expressions.
+const (
+	urlChars   = ",?&="
+	regexChars = `^$[](){}*+?|&=\`
+)
 
 var (
 	isValidServer = regexValidator(`\s*[-\w.~/:` + regexp.QuoteMeta(regexChars) + `]*\s*`)
 	isValidURL    = charsetValidator(urlChars + " ")
 )
 
-// validationRules leaves out the annotations for which both programs take the default.
+// isValidServerList reports whether every entry of a comma-separated list is a valid server name.
+func isValidServerList(list string) bool {
+	return !slices.ContainsFunc(strings.Split(list, ","), func(name string) bool { return !isValidServer(name) })
+}
+
+// validationRules mirrors the annotation validation of ingress-nginx. It omits the annotations for which both
+// ingress-nginx and minato replace an invalid value with the default.
 var validationRules = []validationRule{
 	{"from-to-www-redirect relative-redirects ssl-passthrough upstream-hash-by-subset " +
 		"auth-tls-pass-certificate-to-upstream", isBool, reactionDropIngress},
@@ -60,11 +73,10 @@ var validationRules = []validationRule{
 	{"permanent-redirect temporal-redirect", charsetValidator(urlChars), reactionDropIngress},
 	{"x-forwarded-prefix", charsetValidator("$ "), reactionDropIngress},
 	{"upstream-vhost", isValidServer, reactionDropIngress},
-	{"server-alias", func(list string) bool {
-		return !slices.ContainsFunc(strings.Split(list, ","), func(name string) bool { return !isValidServer(name) })
-	}, reactionDropIngress},
+	{"server-alias", isValidServerList, reactionDropIngress},
 	{"upstream-hash-by", regexValidator(`[-\w${} ]*`), reactionDropIngress},
-	{"load-balance", regexValidator(`\s*(round_robin|chash|chashsubset|sticky_balanced|sticky_persistent|ewma)\s*`), reactionDropIngress},
+	{"load-balance", regexValidator(`\s*(round_robin|chash|chashsubset|sticky_balanced|sticky_persistent|ewma)\s*`),
+		reactionDropIngress},
 	{"connection-proxy-header", regexValidator(` *(close|keep-alive) *`), reactionDropIngress},
 	{"client-body-buffer-size", regexValidator(`(?i)[\d ]+[bkmg]? *`), reactionDropIngress},
 	{"custom-http-errors", regexValidator(`( *[45]\d\d *,? *)*`), reactionDropIngress},
@@ -86,52 +98,63 @@ var validationRules = []validationRule{
 	{"cors-allow-headers", regexValidator(`[-\w, ]*`), reactionIgnoreValue},
 	{"cors-allow-methods", regexValidator(`( *[A-Za-z]+ *,? *)+`), reactionIgnoreValue},
 	{"cors-expose-headers", regexValidator(`[-\w*, ]*`), reactionIgnoreValue},
-	{"canary-by-header canary-by-header-value canary-by-cookie session-cookie-name session-cookie-domain", charsetValidator(" "),
-		reactionIgnoreValue},
+	{"canary-by-header canary-by-header-value canary-by-cookie session-cookie-name session-cookie-domain",
+		charsetValidator(" "), reactionIgnoreValue},
 	{"canary-by-header-pattern", charsetValidator(regexChars), reactionIgnoreValue},
 	{"canary-weight canary-weight-total cors-max-age limit-burst-multiplier limit-rate limit-rate-after " +
 		"proxy-connect-timeout proxy-read-timeout proxy-send-timeout proxy-next-upstream-tries",
 		regexValidator(`[-+]?\d+`), reactionIgnoreValue},
-	{"affinity affinity-canary-behavior proxy-request-buffering mirror-request-body", regexValidator(`[^A-Z]*`), reactionIgnoreValue},
+	{"affinity affinity-canary-behavior proxy-request-buffering mirror-request-body",
+		regexValidator(`[^A-Z]*`), reactionIgnoreValue},
 	{"session-cookie-samesite", regexValidator(`\s*(None|Lax|Strict)\s*`), reactionIgnoreValue},
 	{"proxy-body-size", regexValidator(`(?i) *\d+[kmg]? *`), reactionIgnoreValue},
 }
 
-// isValidationEnabled reports whether the controller of the class has validated annotations.
+// isValidationEnabled reports whether the class was taken over from an ingress-nginx that validated annotations.
 func (r *reader) isValidationEnabled() bool {
 	return r.class != nil && !r.class.Flags.NoAnnotationValidation
 }
 
-// reportRejectedValues reports the values that have another result in ingress-nginx, because it refuses them.
+// reportRejectedValues reports the annotation values that ingress-nginx rejects, because it then behaves differently
+// from minato.
 func (r *reader) reportRejectedValues() {
 	if !r.isValidationEnabled() || r.class.MaybeOtherController {
 		return
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(r.annotations)) {
-		name, ours := strings.CutPrefix(key, AnnotationPrefix)
-		at := slices.IndexFunc(validationRules, func(v validationRule) bool { return ours && containsWord(v.names, name) })
-		if value := r.annotations[key]; at < 0 || value == "" || validationRules[at].accepts(value) || r.isUnusedAuthAnnotation(name) {
+		name, hasPrefix := strings.CutPrefix(key, AnnotationPrefix)
+		if !hasPrefix {
+			continue
+		}
+		i := slices.IndexFunc(validationRules, func(rule validationRule) bool { return containsWord(rule.names, name) })
+		if i < 0 {
 			continue
 		}
 
-		does := validationRules[at].reaction
-		if does != reactionDropIngress && r.isInheritedByCanary(name) {
+		rule := validationRules[i]
+		value := r.annotations[key]
+		if value == "" || rule.accepts(value) || r.isUnusedAuthAnnotation(name) {
 			continue
 		}
-		if does != reactionIgnoreValue || !slices.Contains(r.reportedNames, name) {
-			r.reportProblem(name, "unlike minato, ingress-nginx 1.15 %s", does)
+		if rule.reaction != reactionDropIngress && r.isInheritedByCanary(name) {
+			continue
 		}
+		if rule.reaction == reactionIgnoreValue && slices.Contains(r.reportedNames, name) {
+			continue
+		}
+		r.reportProblem(name, "unlike minato, ingress-nginx 1.15 %s", rule.reaction)
 	}
 }
 
-// isUnusedAuthAnnotation reports whether an annotation belongs to a kind of login that the Ingress lacks.
+// isUnusedAuthAnnotation reports whether an annotation configures a kind of authentication that the Ingress does not
+// use.
 func (r *reader) isUnusedAuthAnnotation(name string) bool {
-	main := "auth-url"
+	enabledBy := "auth-url"
 	if name == "auth-realm" {
-		main = "auth-type"
+		enabledBy = "auth-type"
 	} else if strings.HasPrefix(name, "auth-tls-") {
-		main = "auth-tls-secret"
+		enabledBy = "auth-tls-secret"
 	}
-	return strings.HasPrefix(name, "auth-") && r.annotations[AnnotationPrefix+main] == ""
+	return strings.HasPrefix(name, "auth-") && r.annotations[AnnotationPrefix+enabledBy] == ""
 }
