@@ -10,35 +10,36 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// controllerDomain matches the domains of annotations for ingress controllers, whatever prefix they were started with.
+// controllerDomain matches the annotation domains of ingress controllers, including custom annotation prefixes.
 var controllerDomain = regexp.MustCompile(
 	`ingress|nginx|haproxy|traefik|konghq|contour|apisix|higress|ambassador|(^|\.)f5\.com$|^zalando\.org$`)
 
-// annotationRule is a row of the table of what annotations ask for.
+// annotationRule infers the intent of an annotation from its name.
 type annotationRule struct {
-	patterns        string            // patterns of the name after the slash, separated by spaces
-	intent          annotationIntent  // of what is asked
-	controllersOnly bool              // counts only with a domain that matches controllerDomain
-	isHarmless      func(string) bool // reports whether a value asks for nothing; nil: none does but those of isOff
-	namesObject     bool              // the value names an object, so words such as "none" turn nothing off
+	patterns        string // space-separated glob patterns for the name after the slash
+	intent          annotationIntent
+	controllersOnly bool              // the rule applies only to domains that match controllerDomain
+	isHarmless      func(string) bool // optional; reports whether a value restricts nothing, in addition to isOff
+	namesObject     bool              // the value is an object name, so words such as "none" do not turn it off
 }
 
+// annotationIntent is the effect that an annotation is meant to have on routing or access control.
 type annotationIntent uint8
 
 const (
-	intentNone          annotationIntent = iota // that keeps anybody out: the annotation may be ignored
-	intentCanary                                // to get a share of another Ingress's requests
-	intentRestrictPaths                         // to protect the paths of the Ingress
-	intentRestrictHosts                         // to protect its hosts with all their paths
-	intentRegex                                 // to read its paths as regular expressions
+	intentNone          annotationIntent = iota // the annotation is safe to ignore
+	intentCanary                                // receive a share of another Ingress's requests
+	intentRestrictPaths                         // restrict access to the paths of the Ingress
+	intentRestrictHosts                         // restrict access to all paths on the hosts of the Ingress
+	intentRegex                                 // treat the paths as regular expressions
 )
 
-// annotationRules says what annotations ask for, if package nginx does not know them. The first row with the name counts, and a
-// name without a row asks for nothing.
+// annotationRules classifies the annotations that package nginx does not handle. The first matching rule wins. An
+// annotation that matches no rule has intentNone.
 //
-// Rows for every domain have ingress-nginx's own names, because its prefix can be chosen; haproxy-ingress and the ALB
-// controller use the same ones. Rows for controllers only have words that tell protection in names that nobody has
-// listed yet.
+// The rules for all domains list the annotation names of ingress-nginx, because its prefix is configurable, and
+// haproxy-ingress and the ALB controller use the same names. The controllersOnly rules list words that suggest access
+// control, to catch annotations that are not known yet.
 var annotationRules = []annotationRule{
 	{patterns: "canary", intent: intentCanary},
 	{patterns: "use-regex path-regex", intent: intentRegex, controllersOnly: true},
@@ -51,15 +52,26 @@ var annotationRules = []annotationRule{
 	{patterns: "auth-tls-*", intent: intentRestrictHosts},
 	{patterns: "server-snippet server-snippets", intent: intentRestrictHosts, isHarmless: nginx.IsHarmlessSnippet},
 	{patterns: "*-snippet *-snippets", intent: intentRestrictPaths, isHarmless: nginx.IsHarmlessSnippet},
-	{patterns: "allowlist-source-range whitelist-source-range inbound-cidrs", intent: intentRestrictPaths, isHarmless: allowsAllAddresses},
+	{
+		patterns:   "allowlist-source-range whitelist-source-range inbound-cidrs",
+		intent:     intentRestrictPaths,
+		isHarmless: allowsAllAddresses,
+	},
 	{
 		patterns: "auth-* enable-global-auth *-source-range satisfy enable-modsecurity enable-owasp-core-rules",
 		intent:   intentRestrictPaths,
 	},
-	{patterns: "permanent-redirect temporal-redirect", intent: intentRestrictPaths, controllersOnly: true}, // no request reaches the backend
-	{patterns: "router.entrypoints frontend-entry-points", intent: intentRestrictPaths, controllersOnly: true, isHarmless: isPublicEntryPoint},
+	// With a redirect, no request is meant to reach the backend.
+	{patterns: "permanent-redirect temporal-redirect", intent: intentRestrictPaths, controllersOnly: true},
 	{
-		patterns:        "*auth* *allow* *deny* *white*list* *black*list* *block* *restrict* *protect* *security* *mutual* *client-ca*",
+		patterns:        "router.entrypoints frontend-entry-points",
+		intent:          intentRestrictPaths,
+		controllersOnly: true,
+		isHarmless:      isPublicEntryPoint,
+	},
+	{
+		patterns: "*auth* *allow* *deny* *white*list* *black*list* *block* *restrict* *protect* *security* *mutual* " +
+			"*client-ca*",
 		intent:          intentRestrictPaths,
 		controllersOnly: true,
 	},
@@ -69,33 +81,36 @@ var annotationRules = []annotationRule{
 		controllersOnly: true,
 	},
 	{
-		patterns:        "*middleware* *plugin* *filter* *predicate* *tls.options *ssl-profile* config-* *internal* *private*",
+		patterns: "*middleware* *plugin* *filter* *predicate* *tls.options *ssl-profile* config-* *internal* " +
+			"*private*",
 		intent:          intentRestrictPaths,
 		controllersOnly: true,
 	},
 }
 
-// classifyAnnotation is what an annotation asks for. foreign reports whether it is for an ingress controller at all.
-func classifyAnnotation(key, value string) (kind annotationIntent, foreign bool) {
+// classifyAnnotation returns the intent of an annotation, and whether it is meant for an ingress controller at all.
+func classifyAnnotation(key, value string) (intent annotationIntent, forController bool) {
 	domain, name, ok := strings.Cut(strings.ToLower(key), "/")
 	if !ok {
 		return intentNone, false
 	}
 
-	foreign = controllerDomain.MatchString(domain)
-	for _, d := range annotationRules {
-		if (d.controllersOnly && !foreign) || !MatchesAny(d.patterns, name) {
+	forController = controllerDomain.MatchString(domain)
+	for _, rule := range annotationRules {
+		if (rule.controllersOnly && !forController) || !MatchesAny(rule.patterns, name) {
 			continue
 		}
-		if (isOff(value) && (!d.namesObject || value == "")) || (d.isHarmless != nil && d.isHarmless(value)) {
-			return intentNone, foreign
+
+		turnedOff := isOff(value) && (!rule.namesObject || value == "")
+		if turnedOff || (rule.isHarmless != nil && rule.isHarmless(value)) {
+			return intentNone, forController
 		}
-		return d.intent, true
+		return rule.intent, true
 	}
-	return intentNone, foreign
+	return intentNone, forController
 }
 
-// MatchesAny reports whether a name matches one of the patterns, which are separated by spaces.
+// MatchesAny reports whether name matches one of the space-separated glob patterns.
 func MatchesAny(patterns, name string) bool {
 	for p := range strings.FieldsSeq(patterns) {
 		if ok, err := path.Match(p, name); ok && err == nil {
@@ -105,111 +120,124 @@ func MatchesAny(patterns, name string) bool {
 	return false
 }
 
-// isOff reports whether a value turns a feature off.
+// isOff reports whether an annotation value is empty or turns a feature off.
 func isOff(value string) bool {
 	value = strings.TrimSpace(value)
 	return value == "" || nginx.IsOff(value)
 }
 
+// splitList splits an annotation value at commas, spaces and newlines.
 func splitList(value string) []string {
 	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || r == ' ' || r == '\n' })
 }
 
-// allowsAllAddresses reports whether source ranges are all addresses, as cert-manager writes them for its challenges.
+// allowsAllAddresses reports whether a list of source ranges covers all IPv4 and IPv6 addresses. cert-manager writes
+// such a list for its ACME challenges.
 func allowsAllAddresses(value string) bool {
 	ranges := splitList(value)
 	return slices.Contains(ranges, "0.0.0.0/0") && slices.Contains(ranges, "::/0")
 }
 
-// isPublicEntryPoint reports whether Traefik's entry points are those on ports 80 and 443 that its charts make.
+// isPublicEntryPoint reports whether a list of Traefik entry points has only the default ones for ports 80 and 443.
 func isPublicEntryPoint(value string) bool {
-	return !slices.ContainsFunc(splitList(value), func(name string) bool {
-		return !slices.Contains([]string{"web", "websecure", "http", "https"}, name)
-	})
+	public := []string{"web", "websecure", "http", "https"}
+	for _, name := range splitList(value) {
+		if !slices.Contains(public, name) {
+			return false
+		}
+	}
+	return true
 }
 
-// applyUnhandledAnnotations reads what the annotations of an Ingress ask for, but for those in known. It returns those of ingress
-// controllers that have no effect.
-func applyUnhandledAnnotations(out *model.Ingress, annotations map[string]string, known map[string]bool) (ignored []string) {
-	p := out.Protection()
-	p.Annotations = slices.Clone(p.Annotations)
+// applyUnhandledAnnotations applies the inferred intent of every annotation that is not in handled. Annotations that
+// restrict access make the Ingress fail closed. It returns the ingress controller annotations that have no effect.
+func applyUnhandledAnnotations(ing *model.Ingress, annotations map[string]string, handled map[string]bool) []string {
+	protection := ing.Protection()
+	protection.Annotations = slices.Clone(protection.Annotations)
+
+	var ignored []string
 	for key, value := range annotations {
-		if known[key] {
+		if handled[key] {
 			continue
 		}
 
-		kind, foreign := classifyAnnotation(key, value)
-		switch kind {
+		intent, forController := classifyAnnotation(key, value)
+		switch intent {
 		case intentCanary:
-			out.Canary = &model.Canary{}
+			ing.Canary = &model.Canary{}
 		case intentRegex:
-			out.UseRegex = true
+			ing.UseRegex = true
 			ignored = append(ignored, key)
 		case intentRestrictPaths, intentRestrictHosts:
-			p.Annotations = append(p.Annotations, key)
-			p.CoversHosts = p.CoversHosts || kind == intentRestrictHosts
+			protection.Annotations = append(protection.Annotations, key)
+			protection.CoversHosts = protection.CoversHosts || intent == intentRestrictHosts
 		default:
-			if foreign {
+			if forController {
 				ignored = append(ignored, key)
 			}
 		}
 	}
 
-	slices.Sort(p.Annotations)
-	out.SetProtection(p)
+	slices.Sort(protection.Annotations)
+	ing.SetProtection(protection)
+
 	slices.Sort(ignored)
 	return ignored
 }
 
-// otherControllerDomain matches the domains of annotations that are surely meant for another controller than ingress-nginx.
+// otherControllerDomain matches the annotation domains that certainly belong to a controller other than ingress-nginx.
 var otherControllerDomain = regexp.MustCompile(`traefik|haproxy|konghq|contour|apisix|higress|ambassador|cilium|` +
 	`^(alb|appgw)\.ingress\.|^nginx\.(org|com)$|(^|\.)f5\.com$|^zalando\.org$`)
 
-// nginxAccessAnnotations are the annotations of ingress-nginx that keep requests out by themselves.
+// nginxAccessAnnotations lists the ingress-nginx annotations that restrict access without needing another annotation.
 const nginxAccessAnnotations = "auth-tls-secret auth-type auth-url enable-modsecurity *-source-range server-snippet " +
 	"configuration-snippet stream-snippet"
 
-// ignoredByNginx returns the annotations that ask for something, but that the ingress-nginx of a class has never read.
-// It adds them to known. Without the flag --annotations-prefix, and without an annotation that has the usual prefix,
-// another prefix may have been in use.
-func ignoredByNginx(
-	annotations map[string]string, known map[string]bool, class *nginx.GlobalConfig,
-) (ignored []string) {
+// ignoredByNginx returns the annotations that have an intent, but that had no effect in the ingress-nginx that used to
+// serve the class. It marks them as handled, so that they do not make the Ingress fail closed.
+func ignoredByNginx(annotations map[string]string, handled map[string]bool, class *nginx.GlobalConfig) []string {
 	if class == nil || class.MaybeOtherController {
 		return nil
 	}
 
-	usual := class.Flags.AnnotationsPrefix != ""
+	// Unless --annotations-prefix is given or an annotation has the default prefix, any prefix may have been in use.
+	prefixKnown := class.Flags.AnnotationsPrefix != ""
 	for key := range annotations {
-		usual = usual || strings.HasPrefix(key, nginx.AnnotationPrefix)
+		prefixKnown = prefixKnown || strings.HasPrefix(key, nginx.AnnotationPrefix)
 	}
 
+	var ignored []string
 	for key, value := range annotations {
-		domain, name, _ := strings.Cut(key, "/")
-		kind, _ := classifyAnnotation(key, value)
-		mayBeRead := domain+"/" == nginx.AnnotationPrefix || (!usual && !otherControllerDomain.MatchString(domain))
-		if known[key] || kind == intentNone || (mayBeRead && (kind == intentCanary || MatchesAny(nginxAccessAnnotations, name))) {
+		intent, _ := classifyAnnotation(key, value)
+		if handled[key] || intent == intentNone {
 			continue
 		}
-		known[key], ignored = true, append(ignored, key)
+
+		domain, name, _ := strings.Cut(key, "/")
+		mayBeRead := domain+"/" == nginx.AnnotationPrefix || (!prefixKnown && !otherControllerDomain.MatchString(domain))
+		if mayBeRead && (intent == intentCanary || MatchesAny(nginxAccessAnnotations, name)) {
+			continue
+		}
+
+		handled[key] = true
+		ignored = append(ignored, key)
 	}
 	return ignored
 }
 
-// ignoredOnCanary returns the keys, as they are written, of the annotations for ingress controllers that have no effect
-// on a canary. It adds them to known.
-func ignoredOnCanary(
-	annotations map[string]string, known map[string]bool, class *nginx.GlobalConfig,
-) (ignored []string) {
+// ignoredOnCanary returns the ingress controller annotations that have no effect on a canary, and marks them as
+// handled. The returned keys have the prefix that the user wrote.
+func ignoredOnCanary(annotations map[string]string, handled map[string]bool, class *nginx.GlobalConfig) []string {
+	var ignored []string
 	for key, value := range annotations {
 		_, forController := classifyAnnotation(key, value)
 		if !forController || nginx.AppliesToCanary(key) {
 			continue
 		}
-		known[key] = true
+		handled[key] = true
 
-		name, usual := strings.CutPrefix(key, nginx.AnnotationPrefix)
-		if usual && class != nil && class.Flags.AnnotationsPrefix != "" { // see withDefaultPrefix
+		name, hasDefaultPrefix := strings.CutPrefix(key, nginx.AnnotationPrefix)
+		if hasDefaultPrefix && class != nil && class.Flags.AnnotationsPrefix != "" { // undo withDefaultPrefix
 			key = class.Flags.AnnotationsPrefix + name
 		}
 		ignored = append(ignored, key)
@@ -219,13 +247,13 @@ func ignoredOnCanary(
 	return ignored
 }
 
-// RestrictsAccess reports whether an annotation asks some controller to keep requests out.
+// RestrictsAccess reports whether an annotation asks any ingress controller to restrict access.
 func RestrictsAccess(key, value string) bool {
-	kind, _ := classifyAnnotation(key, value)
-	return kind == intentRestrictPaths || kind == intentRestrictHosts
+	intent, _ := classifyAnnotation(key, value)
+	return intent == intentRestrictPaths || intent == intentRestrictHosts
 }
 
-// CountAliases returns the number of names in the annotation server-alias, without reading them.
+// CountAliases returns the number of names in the server-alias annotation, without validating them.
 func CountAliases(annotations map[string]string) int {
 	return len(splitList(annotations[nginx.AnnotationPrefix+"server-alias"]))
 }

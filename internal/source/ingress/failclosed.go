@@ -9,66 +9,76 @@ import (
 	"minato/internal/model"
 )
 
-// MayRestrictAccess reports whether an Ingress may ask to keep requests out. It judges by the names of the annotations,
-// because their values may be the cause of the panic.
-func MayRestrictAccess(o *networkingv1.Ingress) bool {
-	return hasIntent(o, intentRestrictPaths) || hasIntent(o, intentRestrictHosts)
+// MayRestrictAccess reports whether an Ingress may be meant to restrict access. It is used after converting the Ingress
+// has panicked. It looks only at the names of the annotations, because their values may have caused the panic.
+func MayRestrictAccess(ing *networkingv1.Ingress) bool {
+	return hasIntent(ing, intentRestrictPaths) || hasIntent(ing, intentRestrictHosts)
 }
 
-// MayRestrictHosts is MayRestrictAccess for all paths of its hosts.
-func MayRestrictHosts(o *networkingv1.Ingress) bool { return hasIntent(o, intentRestrictHosts) }
+// MayRestrictHosts is like MayRestrictAccess, but counts only restrictions that cover all paths of a host.
+func MayRestrictHosts(ing *networkingv1.Ingress) bool {
+	return hasIntent(ing, intentRestrictHosts)
+}
 
-func hasIntent(o *networkingv1.Ingress, want annotationIntent) bool {
-	for key := range o.Annotations {
-		if kind, _ := classifyAnnotation(key, "unreadable"); kind == want {
+// hasIntent reports whether the name of any annotation suggests the given intent. It ignores the values.
+func hasIntent(ing *networkingv1.Ingress, want annotationIntent) bool {
+	for key := range ing.Annotations {
+		if intent, _ := classifyAnnotation(key, "unreadable"); intent == want {
 			return true
 		}
 	}
 	return false
 }
 
-// routingAnnotations are the annotations that decide which requests an Ingress gets.
+// routingAnnotations lists the annotations that decide which requests an Ingress receives.
 const routingAnnotations = "ingress.class use-regex rewrite-target server-alias canary ssl-passthrough"
 
-// KeepRoutingAnnotations returns a copy of o with only the annotations that decide which requests it gets.
-func KeepRoutingAnnotations(o *networkingv1.Ingress) *networkingv1.Ingress {
-	plain := *o
-	plain.Annotations = maps.Clone(o.Annotations)
-	maps.DeleteFunc(plain.Annotations, func(key, _ string) bool {
-		return !MatchesAny(routingAnnotations, key[strings.LastIndexByte(key, '/')+1:])
+// KeepRoutingAnnotations returns a copy of an Ingress with only the annotations that decide which requests it receives.
+func KeepRoutingAnnotations(ing *networkingv1.Ingress) *networkingv1.Ingress {
+	stripped := *ing
+	stripped.Annotations = maps.Clone(ing.Annotations)
+	maps.DeleteFunc(stripped.Annotations, func(key, _ string) bool {
+		name := key[strings.LastIndexByte(key, '/')+1:]
+		return !MatchesAny(routingAnnotations, name)
 	})
-	return &plain
+	return &stripped
 }
 
-// FailClosedPaths returns an Ingress that gets the same requests as i, and refuses them all.
-func FailClosedPaths(i *model.Ingress) *model.Ingress {
-	out := *i
-	out.Findings, out.Raw = nil, nil
-	out.SetPolicy(model.RoutePolicy{Rewrite: i.Policy().Rewrite}) // it makes the paths regular expressions
-	closed := out.EditProtection()
-	closed.Annotations = []string{"all of them (the Ingress is set aside)"}
-	closed.CoversHosts = closed.CoversHosts || i.Policy().TLS.HasClientAuth()
-	if i.Canary != nil {
-		out.Canary = &model.Canary{} // it gets no share
+// FailClosedPaths returns an Ingress that matches the same requests as ing, and rejects all of them.
+func FailClosedPaths(ing *model.Ingress) *model.Ingress {
+	out := *ing
+	out.Findings = nil
+	out.Raw = nil
+
+	// Keep the rewrite, because it turns the paths into regular expressions.
+	out.SetPolicy(model.RoutePolicy{Rewrite: ing.Policy().Rewrite})
+
+	protection := out.EditProtection()
+	protection.Annotations = []string{"all of them (the Ingress is set aside)"}
+	protection.CoversHosts = protection.CoversHosts || ing.Policy().TLS.HasClientAuth()
+
+	if ing.Canary != nil {
+		out.Canary = &model.Canary{} // an empty canary receives no traffic
 	}
 	return &out
 }
 
-// FailClosedHosts returns an Ingress that refuses all requests for the hosts of i. It is for an Ingress whose paths are
-// not usable, so that any request may be one that it protects.
-func FailClosedHosts(i *model.Ingress) *model.Ingress {
-	out := FailClosedPaths(i)
+// FailClosedHosts returns an Ingress that rejects all requests for the hosts of ing. Use it if the paths of ing are
+// unusable, because then any request could be one that ing was meant to restrict.
+func FailClosedHosts(ing *model.Ingress) *model.Ingress {
+	out := FailClosedPaths(ing)
 	out.SetPolicy(model.RoutePolicy{})
 	out.EditProtection().CoversHosts = true
 	out.UseRegex = false
 	out.Passthrough = false
+
 	out.Rules = nil
-	for _, r := range i.Rules {
-		r.Paths = nil
-		if !r.Alias {
-			r.Paths = []model.IngressPath{{Path: "/"}}
+	for _, rule := range ing.Rules {
+		rule.Paths = nil
+		if !rule.Alias {
+			rule.Paths = []model.IngressPath{{Path: "/"}}
 		}
-		out.Rules = append(out.Rules, r)
+		out.Rules = append(out.Rules, rule)
 	}
 	return out
 }

@@ -1,9 +1,9 @@
-// Package ingress converts one Ingress into a model.Ingress. Its functions are pure. Package source joins the result
-// with its class and its Secrets, and package source/nginx reads the annotations of ingress-nginx.
+// Package ingress converts a single Ingress into a model.Ingress. Its functions are pure. Package source then joins the
+// result with its class and its Secrets. The annotations of ingress-nginx are parsed by package source/nginx.
 //
-//	ingress.go     converts the spec, and applies the annotations
-//	annotation.go  what the annotations of other controllers ask for
-//	failclosed.go      the Ingresses that stand in for one that is set aside
+//	ingress.go     converts the spec and applies the annotations
+//	annotation.go  infers the intent of other controllers' annotations
+//	failclosed.go  builds the replacement for a quarantined Ingress, which rejects its requests
 package ingress
 
 import (
@@ -25,244 +25,273 @@ import (
 	"minato/internal/text/plural"
 )
 
-// ControllerName is spec.controller of the IngressClasses whose Ingresses minato serves.
+// ControllerName is the spec.controller of the IngressClasses that minato serves.
 const ControllerName = "minato.io/ingress"
 
-// ClassAnnotation names the class of an Ingress from before IngressClasses. Where it is there, it counts.
+// ClassAnnotation is the legacy way to choose the class of an Ingress. It takes precedence over spec.ingressClassName.
 const ClassAnnotation = "kubernetes.io/ingress.class"
 
-// Convert converts an API object. It is pure and never fails: what cannot be used is left out, and a Finding says so.
-// Served and the certificates are not known to the object alone and stay empty.
-func Convert(o *networkingv1.Ingress) *model.Ingress {
-	var w model.Warnings
+// Convert converts an Ingress to the model. It never fails: unusable parts are left out and reported as Findings.
+// Served and the certificates depend on other objects, so they stay empty.
+func Convert(api *networkingv1.Ingress) *model.Ingress {
 	out := &model.Ingress{
-		Name:    model.NameOf(o),
-		UID:     string(o.UID),
-		Created: o.CreationTimestamp.Time,
-		Class:   ClassName(o),
+		Name:    model.NameOf(api),
+		UID:     string(api.UID),
+		Created: api.CreationTimestamp.Time,
+		Class:   ClassName(api),
 	}
-	if field := ptr.Deref(o.Spec.IngressClassName, ""); field != out.Class {
-		out.SpecClassName = field
-	}
-	if d := o.Spec.DefaultBackend; d != nil {
-		b := convertBackend(d, "defaultBackend", &w)
-		out.DefaultBackend = &b
+	if specClass := ptr.Deref(api.Spec.IngressClassName, ""); specClass != out.Class {
+		out.SpecClassName = specClass
 	}
 
-	for i := range o.Spec.Rules {
-		out.Rules = append(out.Rules, convertRule(&o.Spec.Rules[i], &w))
+	var warnings model.Warnings
+	if api.Spec.DefaultBackend != nil {
+		backend := convertBackend(api.Spec.DefaultBackend, "defaultBackend", &warnings)
+		out.DefaultBackend = &backend
+	}
+	for i := range api.Spec.Rules {
+		out.Rules = append(out.Rules, convertRule(&api.Spec.Rules[i], &warnings))
+	}
+	for _, tls := range api.Spec.TLS {
+		out.TLS = append(out.TLS, model.IngressTLS{Hosts: lowercaseHosts(tls.Hosts), Secret: tls.SecretName})
 	}
 
-	for _, t := range o.Spec.TLS {
-		out.TLS = append(out.TLS, model.IngressTLS{Hosts: lowercaseHosts(t.Hosts), Secret: t.SecretName})
-	}
-
-	for _, in := range o.Status.LoadBalancer.Ingress {
-		if a, err := netip.ParseAddr(in.IP); err == nil {
-			out.Addrs = append(out.Addrs, a.Unmap())
+	for _, status := range api.Status.LoadBalancer.Ingress {
+		if addr, err := netip.ParseAddr(status.IP); err == nil {
+			out.Addrs = append(out.Addrs, addr.Unmap())
 		}
-		if in.Hostname != "" {
-			out.Hostnames = append(out.Hostnames, in.Hostname)
+		if status.Hostname != "" {
+			out.Hostnames = append(out.Hostnames, status.Hostname)
 		}
 	}
 
-	_, ignored := annotation.Parse("Ingress", o.Annotations)
-	w.Add(ignored...)
+	_, ignored := annotation.Parse("Ingress", api.Annotations)
+	warnings.Add(ignored...)
+
+	// Raw keeps the state before the annotations are applied, for ReparseAnnotations.
 	out.Raw = &model.RawIngress{
-		Annotations: maps.Clone(o.Annotations),
+		Annotations: maps.Clone(api.Annotations),
 		Rules:       out.Rules,
 		TLS:         out.TLS,
-		Findings:    w.All(),
+		Findings:    warnings.All(),
 	}
-
 	delete(out.Raw.Annotations, corev1.LastAppliedConfigAnnotation)
-	applyAnnotations(out, nil, &w)
+
+	applyAnnotations(out, nil, &warnings)
 	return out
 }
 
-// ReparseAnnotations reads the annotations of an Ingress as the controller of its class does.
-func ReparseAnnotations(i *model.Ingress, class *nginx.GlobalConfig) {
-	if i.Raw == nil || i.Final {
+// ReparseAnnotations applies the annotations of an Ingress again, with the ingress-nginx configuration of its class.
+func ReparseAnnotations(ing *model.Ingress, class *nginx.GlobalConfig) {
+	if ing.Raw == nil || ing.Final {
 		return
 	}
-	var w model.Warnings
-	w.Add(i.Raw.Findings...)
-	applyAnnotations(i, class, &w)
+
+	var warnings model.Warnings
+	warnings.Add(ing.Raw.Findings...)
+	applyAnnotations(ing, class, &warnings)
 }
 
-// ClassName returns the class that an Ingress names; empty if it has none.
-func ClassName(o *networkingv1.Ingress) string {
-	if c := o.Annotations[ClassAnnotation]; c != "" {
-		return c
+// ClassName returns the class of an Ingress, or "" if it has none.
+func ClassName(ing *networkingv1.Ingress) string {
+	if class := ing.Annotations[ClassAnnotation]; class != "" {
+		return class
 	}
-	return ptr.Deref(o.Spec.IngressClassName, "")
+	return ptr.Deref(ing.Spec.IngressClassName, "")
 }
 
 func lowercaseHosts(hosts []string) []string {
 	out := make([]string, 0, len(hosts))
-	for _, h := range hosts {
-		out = append(out, strings.ToLower(h))
+	for _, host := range hosts {
+		out = append(out, strings.ToLower(host))
 	}
 	return out
 }
 
-func convertRule(r *networkingv1.IngressRule, w *model.Warnings) model.IngressRule {
-	out := model.IngressRule{Host: strings.ToLower(r.Host)}
-	if r.HTTP == nil {
-		return out
+func convertRule(api *networkingv1.IngressRule, warnings *model.Warnings) model.IngressRule {
+	rule := model.IngressRule{Host: strings.ToLower(api.Host)}
+	if api.HTTP == nil {
+		return rule
 	}
 
-	for i := range r.HTTP.Paths {
-		p := &r.HTTP.Paths[i]
-		path := model.IngressPath{Path: cmp.Or(p.Path, "/"), Backend: convertBackend(&p.Backend, "path "+p.Path, w)}
-		switch ptr.Deref(p.PathType, "") {
+	for i := range api.HTTP.Paths {
+		apiPath := &api.HTTP.Paths[i]
+		path := model.IngressPath{
+			Path:    cmp.Or(apiPath.Path, "/"),
+			Backend: convertBackend(&apiPath.Backend, "path "+apiPath.Path, warnings),
+		}
+		switch ptr.Deref(apiPath.PathType, "") {
 		case networkingv1.PathTypeExact:
 			path.Type = model.PathExact
 		case networkingv1.PathTypeImplementationSpecific:
 			path.Type = model.PathStringPrefix
 		}
-		out.Paths = append(out.Paths, path)
+		rule.Paths = append(rule.Paths, path)
 	}
-	return out
+	return rule
 }
 
-func convertBackend(b *networkingv1.IngressBackend, where string, w *model.Warnings) model.IngressBackend {
-	if b.Service == nil {
-		w.Add(model.BackendInvalid.Findingf("%s: its backend is not a Service: name a Service, because "+
-			"nothing else can be reached", where))
+// convertBackend converts a Service backend. For an invalid backend, it adds a warning that begins with location and
+// returns the zero value.
+func convertBackend(api *networkingv1.IngressBackend, location string, warnings *model.Warnings) model.IngressBackend {
+	svc := api.Service
+	if svc == nil {
+		warnings.Add(model.BackendInvalid.Findingf("%s: its backend is not a Service: name a Service, because "+
+			"nothing else can be reached", location))
 		return model.IngressBackend{}
 	}
-
-	out := model.IngressBackend{Service: b.Service.Name, PortName: b.Service.Port.Name}
-	if out.PortName == "" {
-		var ok bool
-		if out.Port, ok = model.PortNumber(b.Service.Port.Number); !ok {
-			w.Addf("%s: port %d of Service %s is not a port", where, b.Service.Port.Number, b.Service.Name)
-			return model.IngressBackend{}
-		}
+	if svc.Port.Name != "" {
+		return model.IngressBackend{Service: svc.Name, PortName: svc.Port.Name}
 	}
-	return out
+
+	port, ok := model.PortNumber(svc.Port.Number)
+	if !ok {
+		warnings.Addf("%s: port %d of Service %s is not a port", location, svc.Port.Number, svc.Name)
+		return model.IngressBackend{}
+	}
+	return model.IngressBackend{Service: svc.Name, Port: port}
 }
 
-// applyAnnotations reads those of ingress-nginx, and reports the others: an Ingress that was made for another controller
-// must not behave differently in silence.
-func applyAnnotations(out *model.Ingress, class *nginx.GlobalConfig, w *model.Warnings) {
-	all := withDefaultPrefix(out.Raw.Annotations, class)
-	n := nginx.ParseAnnotations(class, out.Name.Namespace, all)
-	out.Rules, out.TLS = slices.Clip(out.Raw.Rules), slices.Clone(out.Raw.TLS)
-	out.SetPolicy(n.Policy)
-	out.UseRegex = n.Regex
-	out.Canary = n.Canary
-	out.Passthrough = n.Passthrough
-	out.SetProtection(model.UnsupportedProtection{Annotations: n.FailClosed, CoversHosts: n.FailClosedHosts})
-	addAliases(out, n.Aliases, n.WWWRedirect)
-	w.Add(n.Findings...)
-	out.Server, out.Overrides = parseServerSettings(all), parseOverrides(all)
-	out.Server.Snippet = n.ServerSnippet
-	n.Handled[enableGlobalAuth] = out.Overrides.NoGlobalAuth
-	if n.Canary != nil {
-		n.Canary.IgnoredAnnotations = ignoredOnCanary(all, n.Handled, class)
-	}
+// applyAnnotations applies the ingress-nginx annotations to ing, and reports those of other controllers. An Ingress
+// that was written for another controller must not change its behavior silently. class may be nil.
+func applyAnnotations(ing *model.Ingress, class *nginx.GlobalConfig, warnings *model.Warnings) {
+	annotations := withDefaultPrefix(ing.Raw.Annotations, class)
+	settings := nginx.ParseAnnotations(class, ing.Name.Namespace, annotations)
+	warnings.Add(settings.Findings...)
 
+	ing.Rules = slices.Clip(ing.Raw.Rules)
+	ing.TLS = slices.Clone(ing.Raw.TLS)
+	ing.SetPolicy(settings.Policy)
+	ing.UseRegex = settings.Regex
+	ing.Canary = settings.Canary
+	ing.Passthrough = settings.Passthrough
+	ing.SetProtection(model.UnsupportedProtection{Annotations: settings.FailClosed, CoversHosts: settings.FailClosedHosts})
+	addAliases(ing, settings.Aliases, settings.WWWRedirect)
+
+	ing.Server = parseServerSettings(annotations)
+	ing.Server.Snippet = settings.ServerSnippet
+	ing.Overrides = parseOverrides(annotations)
+
+	handled := settings.Handled
+	handled[enableGlobalAuth] = ing.Overrides.NoGlobalAuth
+	if settings.Canary != nil {
+		settings.Canary.IgnoredAnnotations = ignoredOnCanary(annotations, handled, class)
+	}
+	alwaysIgnored := ignoredByNginx(annotations, handled, class)
+	ignored := applyUnhandledAnnotations(ing, annotations, handled)
+	reportIgnoredAnnotations(annotations, ignored, alwaysIgnored, warnings)
+
+	if ing.Protection().IsRequested() {
+		protection := ing.EditProtection()
+		protection.Annotations = truncateReasons(protection.Annotations)
+	}
+	ing.Findings = warnings.All()
+}
+
+// reportIgnoredAnnotations warns about the ignored annotations. It separates those that minato does not support from
+// those that have no effect in ingress-nginx either. alwaysIgnored is already known to be of the second kind.
+func reportIgnoredAnnotations(annotations map[string]string, ignored, alwaysIgnored []string,
+	warnings *model.Warnings) {
 	var unsupported []string
-	useless := ignoredByNginx(all, n.Handled, class)
-	for _, name := range applyUnhandledAnnotations(out, all, n.Handled) {
-		kind, _ := classifyAnnotation(name, all[name])
-		if kind != intentNone || (nginx.IsUnsupported(name) && !isOff(all[name])) {
-			unsupported = append(unsupported, name)
+	for _, key := range ignored {
+		value := annotations[key]
+		intent, _ := classifyAnnotation(key, value)
+		if intent != intentNone || (nginx.IsUnsupported(key) && !isOff(value)) {
+			unsupported = append(unsupported, key)
 		} else {
-			useless = append(useless, name)
+			alwaysIgnored = append(alwaysIgnored, key)
 		}
 	}
+	slices.Sort(alwaysIgnored)
 
 	if len(unsupported) > 0 {
-		w.Add(model.SettingIgnored.Findingf("annotations without effect, because minato does not support them: %s",
+		warnings.Add(model.SettingIgnored.Findingf("annotations without effect, because minato does not support them: %s",
 			SummarizeNames(unsupported)))
 	}
-
-	slices.Sort(useless)
-	if len(useless) > 0 {
-		w.Add(model.SettingIgnored.Sharedf("annotations without effect, as in ingress-nginx: %s", SummarizeNames(useless)))
+	if len(alwaysIgnored) > 0 {
+		warnings.Add(model.SettingIgnored.Sharedf("annotations without effect, as in ingress-nginx: %s",
+			SummarizeNames(alwaysIgnored)))
 	}
-	if out.Protection().IsRequested() {
-		closed := out.EditProtection()
-		closed.Annotations = truncateReasons(closed.Annotations)
-	}
-	out.Findings = w.All()
 }
 
 const enableGlobalAuth = nginx.AnnotationPrefix + "enable-global-auth"
 
-// parseServerSettings reads the annotations that count for all Ingresses of a host.
-func parseServerSettings(all map[string]string) (s model.ServerSettings) {
-	s.ClientCertificates = all[nginx.AnnotationPrefix+"auth-tls-secret"] != ""
-	s.VerifiesBackends = all[nginx.AnnotationPrefix+"proxy-ssl-secret"] != "" &&
-		strings.EqualFold(strings.TrimSpace(all[nginx.AnnotationPrefix+"proxy-ssl-verify"]), "on")
-	return s
+// parseServerSettings reads the annotations that affect all Ingresses with the same host.
+func parseServerSettings(annotations map[string]string) model.ServerSettings {
+	hasBackendSecret := annotations[nginx.AnnotationPrefix+"proxy-ssl-secret"] != ""
+	verify := strings.TrimSpace(annotations[nginx.AnnotationPrefix+"proxy-ssl-verify"])
+	return model.ServerSettings{
+		ClientCertificates: annotations[nginx.AnnotationPrefix+"auth-tls-secret"] != "",
+		VerifiesBackends:   hasBackendSecret && strings.EqualFold(verify, "on"),
+	}
 }
 
-// parseOverrides reads the annotations by which an Ingress departs from the ConfigMap of ingress-nginx.
-func parseOverrides(all map[string]string) model.IngressOverrides {
-	off := func(name string) bool {
-		on, err := strconv.ParseBool(all[name])
-		return err == nil && !on
+// parseOverrides reads the annotations with which an Ingress overrides the ConfigMap of ingress-nginx.
+func parseOverrides(annotations map[string]string) model.IngressOverrides {
+	isFalse := func(key string) bool {
+		enabled, err := strconv.ParseBool(annotations[key])
+		return err == nil && !enabled
 	}
 	return model.IngressOverrides{
-		NoGlobalAuth:  off(enableGlobalAuth),
-		NoModSecurity: off(nginx.AnnotationPrefix + "enable-modsecurity"),
-		SatisfyAny:    strings.Trim(all[nginx.AnnotationPrefix+"satisfy"], " \t\r") == "any",
+		NoGlobalAuth:  isFalse(enableGlobalAuth),
+		NoModSecurity: isFalse(nginx.AnnotationPrefix + "enable-modsecurity"),
+		SatisfyAny:    strings.Trim(annotations[nginx.AnnotationPrefix+"satisfy"], " \t\r") == "any",
 	}
 }
 
-// SummarizeNames joins the first few names.
+// SummarizeNames joins names with commas for a message. A long list is truncated.
 func SummarizeNames(names []string) string {
 	return strings.Join(plural.Truncate(names, model.MaxWarnings), ", ")
 }
 
-// addAliases adds rules for other names of the hosts. With www, requests for the host with "www." are redirected to the
-// one without it, or the reverse.
-func addAliases(out *model.Ingress, aliases []string, www bool) {
-	aliases = slices.DeleteFunc(aliases, func(a string) bool {
-		return slices.ContainsFunc(out.Rules, func(r model.IngressRule) bool { return r.Host == a })
+// addAliases adds a rule for each server alias. With wwwRedirect, it also adds a rule that redirects "www.HOST" to each
+// host, or the reverse if the host begins with "www.". The new names share the TLS entries of their host.
+func addAliases(ing *model.Ingress, aliases []string, wwwRedirect bool) {
+	aliases = slices.DeleteFunc(aliases, func(alias string) bool {
+		return slices.ContainsFunc(ing.Rules, func(rule model.IngressRule) bool { return rule.Host == alias })
 	})
 
-	main := out.AliasedHost()
-	for _, r := range slices.Clone(out.Rules) {
-		var more []model.IngressRule
-		if r.Host == main {
-			for _, a := range aliases {
-				more = append(more, model.IngressRule{Host: a, Alias: true})
+	aliasedHost := ing.AliasedHost()
+	for _, rule := range slices.Clone(ing.Rules) {
+		var added []model.IngressRule
+		if rule.Host == aliasedHost {
+			for _, alias := range aliases {
+				added = append(added, model.IngressRule{Host: alias, Alias: true})
 			}
-			aliases = nil
+			aliases = nil // add them only once, even if the host has several rules
 		}
 
-		if www && r.Host != "" && !strings.HasPrefix(r.Host, "*") {
-			other, has := strings.CutPrefix(r.Host, "www.")
-			if !has {
-				other = "www." + r.Host
+		if wwwRedirect && rule.Host != "" && !strings.HasPrefix(rule.Host, "*") {
+			from, hasWWW := strings.CutPrefix(rule.Host, "www.")
+			if !hasWWW {
+				from = "www." + rule.Host
 			}
-			more = append(more, model.IngressRule{Host: other, Alias: true, RedirectTo: r.Host})
+			added = append(added, model.IngressRule{Host: from, Alias: true, RedirectTo: rule.Host})
 		}
+		ing.Rules = append(ing.Rules, added...)
 
-		out.Rules = append(out.Rules, more...)
-		for i := range out.TLS {
-			if t := &out.TLS[i]; slices.Contains(t.Hosts, r.Host) {
-				for _, m := range more {
-					t.Hosts = append(slices.Clip(t.Hosts), m.Host)
-				}
+		for i := range ing.TLS {
+			tls := &ing.TLS[i]
+			if !slices.Contains(tls.Hosts, rule.Host) {
+				continue
+			}
+			for _, alias := range added {
+				tls.Hosts = append(slices.Clip(tls.Hosts), alias.Host)
 			}
 		}
 	}
 }
 
-// withDefaultPrefix returns the annotations as a controller with another prefix reads them. It ignores the usual one.
-func withDefaultPrefix(all map[string]string, class *nginx.GlobalConfig) map[string]string {
+// withDefaultPrefix replaces the custom annotation prefix of a class with nginx.AnnotationPrefix. It drops annotations
+// that already had the default prefix, because a controller with a custom prefix ignores them.
+func withDefaultPrefix(annotations map[string]string, class *nginx.GlobalConfig) map[string]string {
 	if class == nil || class.Flags.AnnotationsPrefix == "" || class.Flags.AnnotationsPrefix == nginx.AnnotationPrefix {
-		return all
+		return annotations
 	}
-	out := maps.Clone(all)
+
+	out := maps.Clone(annotations)
 	maps.DeleteFunc(out, func(key, _ string) bool { return strings.HasPrefix(key, nginx.AnnotationPrefix) })
-	for key, value := range all {
+	for key, value := range annotations {
 		if name, ok := strings.CutPrefix(key, class.Flags.AnnotationsPrefix); ok {
 			delete(out, key)
 			out[nginx.AnnotationPrefix+name] = value
@@ -271,11 +300,12 @@ func withDefaultPrefix(all map[string]string, class *nginx.GlobalConfig) map[str
 	return out
 }
 
-// truncateReasons shortens the reasons for closing an Ingress, because each of its routes repeats them.
-func truncateReasons(all []string) []string {
-	all = plural.Truncate(all, model.MaxWarnings)
-	for i, reason := range all {
-		all[i] = fmt.Sprintf("%.500s", reason)
+// truncateReasons limits the number and length of the reasons why an Ingress fails closed, because each of its routes
+// repeats them.
+func truncateReasons(reasons []string) []string {
+	reasons = plural.Truncate(reasons, model.MaxWarnings)
+	for i, reason := range reasons {
+		reasons[i] = fmt.Sprintf("%.500s", reason)
 	}
-	return all
+	return reasons
 }
