@@ -1,11 +1,11 @@
 // Package gateway compiles Gateways and their attached routes into ports of the route table. Package source/gateway has
-// judged them before, so nothing is refused here.
+// already validated them, so nothing is rejected here.
 //
-// A changed route costs the hosts that it names, and a changed Gateway its listeners.
+// Compilation is incremental: a changed route recompiles only its hosts, and a changed Gateway only its listeners.
 //
 // The files, in reading order:
 //
-//	gateway.go  follows changes, and puts listeners into ports
+//	gateway.go  applies changes, and assigns listeners to ports
 //	host.go     orders the rules of a host
 //	rule.go     compiles the rules of a route
 package gateway
@@ -17,194 +17,222 @@ import (
 	"minato/internal/route/table"
 )
 
-// Compiled has the ports of all Gateways. It is immutable. New and Next make one.
+// Compiled holds the compiled ports of all Gateways. It is immutable; create one with New and update it with Next.
 type Compiled struct {
-	api             model.GatewayAPI
+	api             model.GatewayAPI // the objects that were compiled
 	hostsByListener table.Map[model.ListenerRef, table.HostMap[*table.Host]]
-	placements      table.Map[model.ListenerRef, listenerPlacement] // those that are in a port
+	placements      table.Map[model.ListenerRef, listenerPlacement] // only listeners that are served on a port
 	ports           model.OrderedMap[portKey, *table.Port]
 }
 
-// portKey is a port at the address of a Gateway.
+// portKey identifies a port of a Gateway by the number that clients connect to.
 type portKey struct {
 	gateway model.ObjectName
 	number  uint16
 }
 
-// listenerPlacement is a listener with its port.
+func (k portKey) compare(other portKey) int {
+	return cmp.Or(k.gateway.Compare(other.gateway), cmp.Compare(k.number, other.number))
+}
+
+// listenerPlacement records the port on which a listener is served.
 type listenerPlacement struct {
 	port     portKey
 	listener *model.Listener
 }
 
-// New returns the result for a snapshot without objects.
+// New returns a Compiled without any Gateways.
 func New() *Compiled {
 	return &Compiled{
-		api: model.EmptySnapshot().GatewayAPI,
-		ports: model.NewOrderedMap[portKey, *table.Port](func(a, b portKey) int {
-			return cmp.Or(a.gateway.Compare(b.gateway), cmp.Compare(a.number, b.number))
-		}),
+		api:   model.EmptySnapshot().GatewayAPI,
+		ports: model.NewOrderedMap[portKey, *table.Port](portKey.compare),
 	}
 }
 
-// Changes has the rules that have come and gone with a snapshot.
+// Changes lists the rules that a call of Next added and removed.
 type Changes struct{ Added, Removed []*table.Rule }
 
-// Next compiles the next state. It returns c itself if no Gateway and no route has changed.
+// Next compiles the changes between c and api. It returns c itself if no Gateway or route has changed.
 func (c *Compiled) Next(api *model.GatewayAPI) (*Compiled, Changes) {
-	n := *c
-	edits := hostEdits{}
-	n.api = *api
-	var gateways []model.ObjectName
-	routes := map[model.ObjectRef]struct{}{}
-	api.Routes.Diff(c.api.Routes, func(ref model.ObjectRef, _, _ *model.Route) { routes[ref] = struct{}{} })
-	api.Gateways.Diff(c.api.Gateways, func(name model.ObjectName, old, now *model.Gateway) {
-		gateways = append(gateways, name)
-		if old != nil && now != nil && !sameBackendSettings(old, now) {
-			c.collectRoutes(old, routes)
-		}
-	})
-
-	if len(gateways)+len(routes) == 0 {
+	gateways, routes := c.changedObjects(api)
+	if len(gateways) == 0 && len(routes) == 0 {
 		return c, Changes{}
 	}
 
+	edits := hostEdits{}
 	for ref := range routes {
 		edits.removeRoute(c.api.Route(ref))
 		edits.addRoute(api.Route(ref), api)
 	}
 
+	next := *c
+	next.api = *api
 	var changes Changes
-	stale := map[model.ListenerRef]struct{}{}
+	staleListeners := map[model.ListenerRef]struct{}{}
 	for key, edit := range edits {
-		n.applyHostEdit(key, edit, &changes)
-		stale[key.listener] = struct{}{}
+		next.applyHostEdit(key, edit, &changes)
+		staleListeners[key.listener] = struct{}{}
 	}
 
 	for _, name := range gateways {
-		n.replaceGateway(c.api.Gateway(name), api.Gateway(name))
+		next.replaceGateway(c.api.Gateway(name), api.Gateway(name))
 	}
+	for ref := range staleListeners {
+		next.refreshListener(ref)
+	}
+	return &next, changes
+}
 
-	for ref := range stale {
-		if at, ok := n.placements.Get(ref); ok {
-			port := *n.Port(at.port.gateway, at.port.number)
-			n.addListener(&port, at.listener)
-			n.ports = n.ports.Set(at.port, &port)
+// changedObjects returns the Gateways that differ in api, and the routes that must be recompiled.
+func (c *Compiled) changedObjects(api *model.GatewayAPI) ([]model.ObjectName, map[model.ObjectRef]struct{}) {
+	routes := map[model.ObjectRef]struct{}{}
+	api.Routes.Diff(c.api.Routes, func(ref model.ObjectRef, _, _ *model.Route) { routes[ref] = struct{}{} })
+
+	var gateways []model.ObjectName
+	api.Gateways.Diff(c.api.Gateways, func(name model.ObjectName, old, updated *model.Gateway) {
+		gateways = append(gateways, name)
+		if old != nil && updated != nil && !sameBackendSettings(old, updated) {
+			c.collectRoutes(old, routes)
+		}
+	})
+	return gateways, routes
+}
+
+// sameBackendSettings reports whether two versions of a Gateway agree on the settings that are compiled into its rules.
+func sameBackendSettings(a, b *model.Gateway) bool {
+	return a.ClientCertificate == b.ClientCertificate && a.Parameters.BackendTimeouts() == b.Parameters.BackendTimeouts()
+}
+
+// collectRoutes adds every route that has rules on a listener of gw to routes.
+func (c *Compiled) collectRoutes(gw *model.Gateway, routes map[model.ObjectRef]struct{}) {
+	for _, listener := range gw.AllListeners() {
+		hosts, _ := c.hostsByListener.Get(listener.Ref)
+		for host := range hosts.All() {
+			for _, rule := range host.Rules.All() {
+				routes[rule.Source] = struct{}{}
+			}
+			for _, rule := range host.Streams {
+				routes[rule.Source] = struct{}{}
+			}
 		}
 	}
-	return &n, changes
 }
 
-// sameBackendSettings reports whether the rules of a Gateway's routes stay as they are.
-func sameBackendSettings(old, now *model.Gateway) bool {
-	return old.ClientCertificate == now.ClientCertificate &&
-		old.Parameters.BackendTimeouts() == now.Parameters.BackendTimeouts()
-}
-
-// collectRoutes adds the routes that have rules in a Gateway.
-func (c *Compiled) collectRoutes(g *model.Gateway, routes map[model.ObjectRef]struct{}) {
-	for _, l := range g.AllListeners() {
-		hosts, _ := c.hostsByListener.Get(l.Ref)
-		for h := range hosts.All() {
-			for _, r := range h.Rules.All() {
-				routes[r.Source] = struct{}{}
-			}
-			for _, r := range h.Streams {
-				routes[r.Source] = struct{}{}
-			}
-		}
-	}
-}
-
-// replaceGateway builds the ports of a Gateway anew. old or now may be nil.
-func (c *Compiled) replaceGateway(old, now *model.Gateway) {
+// replaceGateway rebuilds the ports of a Gateway. old is nil for a new Gateway, and updated is nil for a deleted one.
+func (c *Compiled) replaceGateway(old, updated *model.Gateway) {
 	if old != nil {
-		for _, p := range old.Ports {
-			c.ports = c.ports.Delete(portKey{old.Ref.ObjectName, p.Number})
-		}
-		for _, l := range old.AllListeners() {
-			// A ListenerSet may have moved to a Gateway that was built before this one.
-			if at, _ := c.placements.Get(l.Ref); at.port.gateway == old.Ref.ObjectName {
-				c.placements = c.placements.Delete(l.Ref)
-			}
-		}
+		c.removeGateway(old)
+	}
+	if updated != nil {
+		c.addGateway(updated)
+	}
+}
+
+func (c *Compiled) removeGateway(gw *model.Gateway) {
+	for _, port := range gw.Ports {
+		c.ports = c.ports.Delete(portKey{gateway: gw.Ref.ObjectName, number: port.Number})
 	}
 
-	if now == nil {
-		return
+	for _, listener := range gw.AllListeners() {
+		// A ListenerSet may have moved to a Gateway that was already rebuilt.
+		placement, _ := c.placements.Get(listener.Ref)
+		if placement.port.gateway == gw.Ref.ObjectName {
+			c.placements = c.placements.Delete(listener.Ref)
+		}
 	}
+}
 
-	listeners := now.AllListeners()
-	for _, p := range now.Ports {
-		if !p.Proxied {
+// addGateway builds the ports of a Gateway that the proxy serves.
+func (c *Compiled) addGateway(gw *model.Gateway) {
+	listeners := gw.AllListeners()
+	for _, spec := range gw.Ports {
+		if !spec.Proxied {
 			continue
 		}
 
-		name := portKey{now.Ref.ObjectName, p.Number}
+		key := portKey{gateway: gw.Ref.ObjectName, number: spec.Number}
 		port := &table.Port{
-			Number:     p.TargetPort,
-			Owner:      name.gateway,
-			Public:     p.Number,
-			Controller: now.Parameters,
-			HTTP3:      p.HTTP3,
-			TLS:        true,
-		} // see Uncertified
+			Number:     spec.TargetPort,
+			Owner:      key.gateway,
+			Public:     spec.Number,
+			Controller: gw.Parameters,
+			HTTP3:      spec.HTTP3,
+			TLS:        true, // unless a valid listener says otherwise; see Listener.MissingCertificate
+		}
 
-		for _, l := range listeners {
-			if l.Port == p.Number && l.Protocol.IsProxied() && l.Valid {
-				c.addListener(port, l)
-				c.placements = c.placements.Set(l.Ref, listenerPlacement{name, l})
+		for _, listener := range listeners {
+			if listener.Port == spec.Number && listener.Protocol.IsProxied() && listener.Valid {
+				c.addListener(port, listener)
+				c.placements = c.placements.Set(listener.Ref, listenerPlacement{port: key, listener: listener})
 			}
 		}
-
-		for _, l := range listeners {
-			reserveHostname(port, l)
+		for _, listener := range listeners {
+			reserveHostname(port, listener)
 		}
-		c.ports = c.ports.Set(name, port)
+		c.ports = c.ports.Set(key, port)
 	}
 }
 
-// reserveHostname gives an invalid listener a place without routes. Otherwise a wider listener, perhaps of another namespace,
-// would get its requests.
-func reserveHostname(port *table.Port, l *model.Listener) {
-	fits := l.Port == port.Public && l.Protocol.IsProxied() && (l.Protocol != model.ListenHTTP) == port.TLS
-	if fits && port.Listeners.Get(hostPattern(l.Hostname)) == nil {
-		port.Listeners = port.Listeners.With(hostPattern(l.Hostname), &table.Listener{Spec: l})
+// reserveHostname adds an invalid listener to its port, without routes. Otherwise a less specific listener, perhaps of
+// another namespace, would get its requests.
+func reserveHostname(port *table.Port, listener *model.Listener) {
+	usesTLS := listener.Protocol != model.ListenHTTP
+	if listener.Port != port.Public || !listener.Protocol.IsProxied() || usesTLS != port.TLS {
+		return
+	}
+
+	pattern := hostPattern(listener.Hostname)
+	if port.Listeners.Get(pattern) == nil {
+		port.Listeners = port.Listeners.With(pattern, &table.Listener{Spec: listener})
 	}
 }
 
-// addListener puts a listener with its present hosts into a port that nobody else has yet.
-func (c *Compiled) addListener(port *table.Port, l *model.Listener) {
-	hosts, _ := c.hostsByListener.Get(l.Ref)
-	port.Listeners = port.Listeners.With(hostPattern(l.Hostname), &table.Listener{Hosts: hosts, Spec: l})
-	port.TLS = l.Protocol != model.ListenHTTP
-	port.HasPassthrough = port.HasPassthrough || l.Protocol == model.ListenTLS
+// refreshListener updates the port of a listener after the listener's hosts have changed.
+func (c *Compiled) refreshListener(ref model.ListenerRef) {
+	placement, ok := c.placements.Get(ref)
+	if !ok {
+		return
+	}
+
+	port := *c.Port(placement.port.gateway, placement.port.number)
+	c.addListener(&port, placement.listener)
+	c.ports = c.ports.Set(placement.port, &port)
 }
 
+// addListener adds a listener with its current hosts to port. It modifies port, which must not be shared yet.
+func (c *Compiled) addListener(port *table.Port, listener *model.Listener) {
+	hosts, _ := c.hostsByListener.Get(listener.Ref)
+	port.Listeners = port.Listeners.With(hostPattern(listener.Hostname), &table.Listener{Hosts: hosts, Spec: listener})
+	port.TLS = listener.Protocol != model.ListenHTTP
+	port.HasPassthrough = port.HasPassthrough || listener.Protocol == model.ListenTLS
+}
+
+// hostPattern returns the pattern for a Gateway API hostname, whose wildcard matches one or more labels.
 func hostPattern(hostname string) table.HostPattern {
 	return table.HostPattern{Name: hostname, MultiLabel: true}
 }
 
-// Port returns a port of a Gateway by the number that clients use; nil if no valid listener of the proxy has it. Its
-// Number is 0 while it has no target port.
+// Port returns a port of a Gateway by the number that clients connect to, or nil if the proxy has no valid listener on
+// it. The port's Number is 0 until it is assigned a target port.
 func (c *Compiled) Port(gateway model.ObjectName, number uint16) *table.Port {
-	p, _ := c.ports.Get(portKey{gateway, number})
-	return p
+	port, _ := c.ports.Get(portKey{gateway: gateway, number: number})
+	return port
 }
 
-// AddPorts returns a table with the ports that have a target, in place of those of an older state.
+// AddPorts returns t with the ports of older replaced by the ports of c. It omits ports that have no target port.
 func (c *Compiled) AddPorts(t table.Table, older *Compiled) table.Table {
 	var added []*table.Port
-	c.ports.Diff(older.ports, func(_ portKey, old, now *table.Port) {
+	c.ports.Diff(older.ports, func(_ portKey, old, updated *table.Port) {
 		if old != nil && old.Number != 0 {
 			t = t.Without(old.Number)
 		}
-		if now != nil && now.Number != 0 {
-			added = append(added, now)
+		if updated != nil && updated.Number != 0 {
+			added = append(added, updated)
 		}
 	})
-	for _, p := range added {
-		t = t.With(p)
+
+	for _, port := range added {
+		t = t.With(port)
 	}
 	return t
 }

@@ -8,96 +8,97 @@ import (
 	"minato/internal/route/table"
 )
 
-// hostKey is a hostname of routes at a listener. It is the route's own and not the intersection with the listener's,
-// because that decides the precedence.
+// hostKey identifies a route hostname on a listener. The name is the route's own, not its intersection with the
+// listener's hostname, because the route's hostname decides precedence.
 type hostKey struct {
 	listener model.ListenerRef
 	name     string
 }
 
-// hostEdit is the change of one host.
+// hostEdit is a pending change to the rules of one host.
 type hostEdit struct {
-	removedRoutes map[model.ObjectRef]bool // routes
+	removedRoutes map[model.ObjectRef]bool
 	addedRules    []*table.Rule
 }
 
+// hostEdits collects the pending changes of all hosts, so that each host is rebuilt only once.
 type hostEdits map[hostKey]*hostEdit
 
-func (all hostEdits) forHost(key hostKey) *hostEdit {
-	if all[key] == nil {
-		all[key] = &hostEdit{}
+// forHost returns the edit for a host, creating it if necessary.
+func (e hostEdits) forHost(key hostKey) *hostEdit {
+	if e[key] == nil {
+		e[key] = &hostEdit{}
 	}
-	return all[key]
+	return e[key]
 }
 
-// routeHosts returns the hosts of a route that may be nil, each with its Gateway.
-func routeHosts(r *model.Route) map[hostKey]model.ObjectName {
-	if r == nil || r.Ref.Kind == model.KindTCPRoute || r.Ref.Kind == model.KindUDPRoute {
+// routeHosts maps each host that a route is attached to to its Gateway. It returns nil for a nil route, and for TCP and
+// UDP routes, which the proxy does not serve.
+func routeHosts(route *model.Route) map[hostKey]model.ObjectName {
+	if route == nil || route.Ref.Kind == model.KindTCPRoute || route.Ref.Kind == model.KindUDPRoute {
 		return nil
 	}
 
-	all := map[hostKey]model.ObjectName{}
-	for _, p := range r.Parents {
-		for _, a := range p.Attachments {
-			if len(r.Hostnames) == 0 {
-				all[hostKey{a.Listener, ""}] = p.Gateway
+	gatewayByHost := map[hostKey]model.ObjectName{}
+	for _, parent := range route.Parents {
+		for _, attachment := range parent.Attachments {
+			if len(route.Hostnames) == 0 {
+				gatewayByHost[hostKey{listener: attachment.Listener, name: ""}] = parent.Gateway
 			}
-			for _, name := range a.Hostnames(r.Hostnames) {
-				all[hostKey{a.Listener, name}] = p.Gateway
+			for _, name := range attachment.Hostnames(route.Hostnames) {
+				gatewayByHost[hostKey{listener: attachment.Listener, name: name}] = parent.Gateway
 			}
 		}
 	}
-	return all
+	return gatewayByHost
 }
 
-func (all hostEdits) removeRoute(r *model.Route) {
-	for key := range routeHosts(r) {
-		e := all.forHost(key)
-		if e.removedRoutes == nil {
-			e.removedRoutes = map[model.ObjectRef]bool{}
+// removeRoute marks the rules of a route, which may be nil, for removal from all its hosts.
+func (e hostEdits) removeRoute(route *model.Route) {
+	for key := range routeHosts(route) {
+		edit := e.forHost(key)
+		if edit.removedRoutes == nil {
+			edit.removedRoutes = map[model.ObjectRef]bool{}
 		}
-		e.removedRoutes[r.Ref] = true
+		edit.removedRoutes[route.Ref] = true
 	}
 }
 
-// addRoute compiles a route once for each Gateway, and lets all its hosts there share the rules.
-func (all hostEdits) addRoute(r *model.Route, api *model.GatewayAPI) {
-	compiled := map[model.ObjectName][]*table.Rule{}
-	for key, name := range routeHosts(r) {
-		if compiled[name] == nil {
-			compiled[name] = compileRoute(r, api.Gateway(name))
+// addRoute adds the rules of a route, which may be nil, to all its hosts. The hosts of one Gateway share the compiled
+// rules.
+func (e hostEdits) addRoute(route *model.Route, api *model.GatewayAPI) {
+	rulesByGateway := map[model.ObjectName][]*table.Rule{}
+	for key, gateway := range routeHosts(route) {
+		if rulesByGateway[gateway] == nil {
+			rulesByGateway[gateway] = compileRoute(route, api.Gateway(gateway))
 		}
-		e := all.forHost(key)
-		e.addedRules = append(e.addedRules, compiled[name]...)
+		edit := e.forHost(key)
+		edit.addedRules = append(edit.addedRules, rulesByGateway[gateway]...)
 	}
 }
 
-// applyHostEdit applies an edit, and records it in changes.
-func (c *Compiled) applyHostEdit(key hostKey, e *hostEdit, changes *Changes) {
+// applyHostEdit rebuilds one host, and records its added and removed rules in changes.
+func (c *Compiled) applyHostEdit(key hostKey, edit *hostEdit, changes *Changes) {
 	hosts, _ := c.hostsByListener.Get(key.listener)
+	pattern := hostPattern(key.name)
+
 	var kept []*table.Rule
-	if old := hosts.Get(hostPattern(key.name)); old != nil {
-		for _, r := range slices.Concat(old.Rules.All(), old.Streams) {
-			if e.removedRoutes[r.Source] {
-				changes.Removed = append(changes.Removed, r)
+	if old := hosts.Get(pattern); old != nil {
+		for _, rule := range slices.Concat(old.Rules.All(), old.Streams) {
+			if edit.removedRoutes[rule.Source] {
+				changes.Removed = append(changes.Removed, rule)
 			} else {
-				kept = append(kept, r)
+				kept = append(kept, rule)
 			}
 		}
 	}
+	changes.Added = append(changes.Added, edit.addedRules...)
 
-	changes.Added = append(changes.Added, e.addedRules...)
-	if rules := c.mergeRules(kept, e.addedRules); len(rules) == 0 {
-		hosts = hosts.Without(hostPattern(key.name))
+	rules := c.mergeRules(kept, edit.addedRules)
+	if len(rules) == 0 {
+		hosts = hosts.Without(pattern)
 	} else {
-		h := &table.Host{HostPattern: hostPattern(key.name), FallThrough: true}
-		if rules[0].Passthrough { // a listener takes either TLSRoutes or others
-			h.Passthrough = rules[0]
-			h.Streams = rules
-		} else {
-			h.Rules = table.NewRules(rules...)
-		}
-		hosts = hosts.With(h.HostPattern, h)
+		hosts = hosts.With(pattern, newHost(pattern, rules))
 	}
 
 	if hosts.Empty() {
@@ -107,22 +108,40 @@ func (c *Compiled) applyHostEdit(key hostKey, e *hostEdit, changes *Changes) {
 	}
 }
 
-// mergeRules sorts new rules into those that are in order already. It compares only as often as a search does.
-func (c *Compiled) mergeRules(ordered, added []*table.Rule) []*table.Rule {
-	slices.SortStableFunc(added, c.comparePrecedence)
-	all := make([]*table.Rule, 0, len(ordered)+len(added))
-	for _, r := range added {
-		at, _ := slices.BinarySearchFunc(ordered, r, c.comparePrecedence)
-		all = append(append(all, ordered[:at]...), r)
-		ordered = ordered[at:]
+// newHost returns a host with the given rules, which must be sorted and not empty.
+func newHost(pattern table.HostPattern, rules []*table.Rule) *table.Host {
+	host := &table.Host{HostPattern: pattern, FallThrough: true}
+	if rules[0].Passthrough { // a listener never mixes TLSRoutes with other routes
+		host.Passthrough = rules[0]
+		host.Streams = rules
+	} else {
+		host.Rules = table.NewRules(rules...)
 	}
-	return append(all, ordered...)
+	return host
 }
 
-// comparePrecedence orders rules by their precedence: that of their matches, then the age of their routes, then as written.
+// mergeRules inserts added into the already sorted rules. It uses binary search to keep the number of comparisons low.
+func (c *Compiled) mergeRules(sorted, added []*table.Rule) []*table.Rule {
+	slices.SortStableFunc(added, c.comparePrecedence)
+
+	merged := make([]*table.Rule, 0, len(sorted)+len(added))
+	for _, rule := range added {
+		pos, _ := slices.BinarySearchFunc(sorted, rule, c.comparePrecedence)
+		merged = append(merged, sorted[:pos]...)
+		merged = append(merged, rule)
+		sorted = sorted[pos:]
+	}
+	return append(merged, sorted...)
+}
+
+// comparePrecedence orders rules by the rank of their matches, then by the age of their routes, then by their position
+// in the route.
 func (c *Compiled) comparePrecedence(a, b *table.Rule) int {
-	if order := slices.Compare(b.Rank[:], a.Rank[:]); order != 0 || a.Source == b.Source {
-		return cmp.Or(order, cmp.Compare(a.Index, b.Index))
+	if order := slices.Compare(b.Rank[:], a.Rank[:]); order != 0 {
+		return order
+	}
+	if a.Source == b.Source {
+		return cmp.Compare(a.Index, b.Index)
 	}
 	return c.api.Route(a.Source).CompareAge(&c.api.Route(b.Source).ObjectMeta)
 }

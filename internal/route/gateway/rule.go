@@ -8,161 +8,187 @@ import (
 	"minato/internal/route/table"
 )
 
-// statusInvalid is the status for the requests of a rule or a backend that cannot be applied.
+// statusInvalid is the HTTP status for requests that reach an invalid rule or backend.
 const statusInvalid = 500
 
-// compileRoute returns a rule of the table for each match of a route. g may be nil.
-func compileRoute(r *model.Route, g *model.Gateway) (all []*table.Rule) {
-	for i := range r.Rules {
-		rule := &r.Rules[i]
-		base := table.Rule{Source: r.Ref, Index: i, Policy: rule.Policy, CookiePath: "/"}
-		if rule.Problem != "" {
-			base.Policy = model.DefaultRoutePolicy
-			base.Backends = []table.Backend{{
-				Weight:      1,
-				Source:      r.Ref,
-				ErrorStatus: statusInvalid,
-			}}
-		} else {
-			to := gatewayUpstream(g, rule.Policy)
-			base.Backends, base.Mirrors = compileBackends(r.Ref, rule.Backends, to), compileMirrors(rule.Mirrors, to)
-			if rule.Auth != nil {
-				base.AuthPool = new(backendPool(*rule.Auth, to))
-			}
-		}
-
-		base.ResponseBlocksAccess = base.Policy.Redirect == nil &&
-			!slices.ContainsFunc(base.Backends, func(b table.Backend) bool { return b.ErrorStatus == 0 || b.Policy != nil })
-		if r.Ref.Kind == model.KindTLSRoute {
+// compileRoute returns a table rule for each match of a route. gw may be nil.
+func compileRoute(route *model.Route, gw *model.Gateway) []*table.Rule {
+	var rules []*table.Rule
+	for i := range route.Rules {
+		base := compileAction(route, i, gw)
+		if route.Ref.Kind == model.KindTLSRoute {
 			base.Passthrough = true
-			all = append(all, &base)
+			rules = append(rules, &base)
 		}
 
-		for _, m := range rule.Matches {
-			if match, ok := compileMatch(m); ok {
-				out := base
-				out.Match, out.OriginalPath, out.Rank = match, m.Path, rankMatch(r.Ref.Kind, m, match)
-				all = append(all, &out)
-				if r.Ref.Kind == model.KindGRPCRoute && m.ServiceLength+m.MethodLength == 0 {
-					all = append(all, restrictToGRPC(out))
-				}
+		for _, spec := range route.Rules[i].Matches {
+			match, ok := compileMatch(spec)
+			if !ok {
+				continue
+			}
+
+			rule := base
+			rule.Match = match
+			rule.OriginalPath = spec.Path
+			rule.Rank = rankMatch(route.Ref.Kind, spec, match)
+			rules = append(rules, &rule)
+			if route.Ref.Kind == model.KindGRPCRoute && spec.ServiceLength+spec.MethodLength == 0 {
+				rules = append(rules, restrictToGRPC(rule))
 			}
 		}
 	}
-	return all
+	return rules
+}
+
+// compileAction compiles the filters and backends of one rule of a route, without its matches.
+func compileAction(route *model.Route, index int, gw *model.Gateway) table.Rule {
+	spec := &route.Rules[index]
+	rule := table.Rule{Source: route.Ref, Index: index, Policy: spec.Policy, CookiePath: "/"}
+	if spec.Problem != "" {
+		rule.Policy = model.DefaultRoutePolicy
+		rule.Backends = []table.Backend{{Weight: 1, Source: route.Ref, ErrorStatus: statusInvalid}}
+	} else {
+		defaults := gatewayUpstream(gw, spec.Policy)
+		rule.Backends = compileBackends(route.Ref, spec.Backends, defaults)
+		rule.Mirrors = compileMirrors(spec.Mirrors, defaults)
+		if spec.Auth != nil {
+			rule.AuthPool = new(backendPool(*spec.Auth, defaults))
+		}
+	}
+
+	isUsable := func(b table.Backend) bool { return b.ErrorStatus == 0 || b.Policy != nil }
+	rule.ResponseBlocksAccess = rule.Policy.Redirect == nil && !slices.ContainsFunc(rule.Backends, isUsable)
+	return rule
 }
 
 var grpcContentType = regexp.MustCompile(`^application/grpc`)
 
-// restrictToGRPC narrows a rule for all methods to requests of gRPC. The result comes before the path "/" of an HTTPRoute
-// with the same hostname, and the rule itself after it, so each route gets its own clients.
-func restrictToGRPC(r table.Rule) *table.Rule {
-	r.Conditions = append(slices.Clip(r.Conditions), table.HeaderCondition("content-type", "").WithPattern(grpcContentType))
-	r.Rank[0], r.Rank[2] = rankPrefix, 2
-	return &r
+// restrictToGRPC returns a copy of a GRPCRoute rule for all methods that matches only gRPC requests. The copy ranks
+// above the path "/" of an HTTPRoute with the same hostname and the original below it, so each route gets its own
+// clients.
+func restrictToGRPC(rule table.Rule) *table.Rule {
+	isGRPC := table.HeaderCondition("content-type", "").WithPattern(grpcContentType)
+	rule.Conditions = append(slices.Clip(rule.Conditions), isGRPC)
+	rule.Rank[0] = rankPrefix
+	rule.Rank[2] = 2 // above an HTTP method match, which has 1
+	return &rule
 }
 
-func compileBackends(source model.ObjectRef, given []model.RouteBackend, to model.Upstream) []table.Backend {
-	all := make([]table.Backend, len(given))
-	for i, b := range given {
-		all[i] = (table.Backend{Weight: b.Weight, Source: source, ErrorStatus: statusInvalid})
-		if b.Problem == nil {
-			all[i].Pool, all[i].Policy, all[i].ErrorStatus = backendPool(b, to), b.Policy, 0
+// compileBackends converts the backendRefs of a rule. An invalid one keeps its weight, and its requests get an error.
+func compileBackends(source model.ObjectRef, specs []model.RouteBackend, defaults model.Upstream) []table.Backend {
+	backends := make([]table.Backend, len(specs))
+	for i, spec := range specs {
+		backend := table.Backend{Weight: spec.Weight, Source: source}
+		if spec.Problem != nil {
+			backend.ErrorStatus = statusInvalid
+		} else {
+			backend.Pool = backendPool(spec, defaults)
+			backend.Policy = spec.Policy
+		}
+		backends[i] = backend
+	}
+	return backends
+}
+
+// compileMirrors converts the mirrors of a rule. It omits those with an invalid backend, as the Gateway API requires.
+func compileMirrors(specs []model.RouteMirror, defaults model.Upstream) []table.Mirror {
+	var mirrors []table.Mirror
+	for _, spec := range specs {
+		if spec.Backend.Problem == nil {
+			pool := backendPool(spec.Backend, defaults)
+			mirrors = append(mirrors, table.Mirror{Pool: pool, Weight: spec.Weight, Total: spec.Total})
 		}
 	}
-	return all
+	return mirrors
 }
 
-// compileMirrors leaves out those whose backends are invalid, as the Gateway API demands.
-func compileMirrors(given []model.RouteMirror, to model.Upstream) (all []table.Mirror) {
-	for _, m := range given {
-		if m.Backend.Problem == nil {
-			all = append(all, table.Mirror{Pool: backendPool(m.Backend, to), Weight: m.Weight, Total: m.Total})
-		}
+// gatewayUpstream returns the timeouts and the client certificate that a Gateway, which may be nil, sets for the
+// backends of a rule. Timeouts in the rule's policy override the Gateway's read and send timeouts.
+func gatewayUpstream(gw *model.Gateway, policy *model.RoutePolicy) model.Upstream {
+	if gw == nil {
+		return model.Upstream{}
 	}
-	return all
+
+	upstream := gw.Parameters.BackendTimeouts()
+	if policy.Timeout+policy.AttemptTimeout > 0 {
+		upstream.ReadTimeout = 0
+		upstream.SendTimeout = 0
+	}
+	upstream.ClientCertificate = gw.ClientCertificate
+	return upstream
 }
 
-// gatewayUpstream returns what a Gateway, which may be nil, adds to the backends of a rule. The timeouts of the rule come
-// before those of the parameters.
-func gatewayUpstream(g *model.Gateway, rule *model.RoutePolicy) (u model.Upstream) {
-	if g == nil {
-		return u
+// backendPool returns the name of the pool for a backend, with the Gateway's defaults applied.
+func backendPool(backend model.RouteBackend, defaults model.Upstream) table.PoolName {
+	upstream := backend.Upstream.WithDefaultTimeouts(defaults)
+	if upstream.Protocol.UsesTLS() {
+		upstream.ClientCertificate = defaults.ClientCertificate
 	}
-	u = g.Parameters.BackendTimeouts()
-	if rule.Timeout+rule.AttemptTimeout > 0 {
-		u.ReadTimeout, u.SendTimeout = 0, 0
-	}
-	u.ClientCertificate = g.ClientCertificate
-	return u
+	return table.PoolName{Service: backend.Service, Port: backend.Port, Upstream: upstream}
 }
 
-func backendPool(b model.RouteBackend, to model.Upstream) table.PoolName {
-	b.Upstream = b.Upstream.WithDefaultTimeouts(to)
-	if b.Upstream.Protocol.UsesTLS() {
-		b.Upstream.ClientCertificate = to.ClientCertificate
-	}
-	return table.PoolName{Service: b.Service, Port: b.Port, Upstream: b.Upstream}
-}
-
-// compileMatch returns false for a path that no request can have.
-func compileMatch(m model.RouteMatch) (out table.Match, ok bool) {
-	out = table.Match{Type: m.Type, Path: m.Path, Regexp: m.Regexp}
-	if m.Type != model.PathRegex {
+// compileMatch converts a match of a route. ok is false if no request can have its path.
+func compileMatch(spec model.RouteMatch) (match table.Match, ok bool) {
+	match = table.Match{Type: spec.Type, Path: spec.Path, Regexp: spec.Regexp}
+	if spec.Type != model.PathRegex {
 		var err error
-		if out.Path, err = table.NormalizeRulePath(m.Path, m.Type == model.PathExact); err != nil && out.Path == "" {
-			return out, false
+		match.Path, err = table.NormalizeRulePath(spec.Path, spec.Type == model.PathExact)
+		if err != nil && match.Path == "" {
+			return match, false
 		}
 	}
 
-	if m.Method != "" {
-		out.Conditions = append(out.Conditions, table.MethodCondition(m.Method))
+	if spec.Method != "" {
+		match.Conditions = append(match.Conditions, table.MethodCondition(spec.Method))
 	}
-
-	for _, h := range m.Headers {
-		out.Conditions = append(out.Conditions, withOptionalPattern(table.HeaderCondition(h.Name, h.Value), h))
+	for _, header := range spec.Headers {
+		condition := table.HeaderCondition(header.Name, header.Value)
+		match.Conditions = append(match.Conditions, withOptionalPattern(condition, header))
 	}
-
-	for _, q := range m.Query {
-		out.Conditions = append(out.Conditions, withOptionalPattern(table.QueryCondition(q.Name, q.Value), q))
+	for _, param := range spec.Query {
+		condition := table.QueryCondition(param.Name, param.Value)
+		match.Conditions = append(match.Conditions, withOptionalPattern(condition, param))
 	}
-	return out, true
+	return match, true
 }
 
-func withOptionalPattern(exact table.Condition, v model.ValueMatch) table.Condition {
-	if v.Regexp != nil {
-		return exact.WithPattern(v.Regexp)
+// withOptionalPattern makes condition match the regular expression of spec, if spec has one.
+func withOptionalPattern(condition table.Condition, spec model.ValueMatch) table.Condition {
+	if spec.Regexp != nil {
+		return condition.WithPattern(spec.Regexp)
 	}
-	return exact
+	return condition
 }
 
-// The first numbers of a table.Rank. The API leaves the place of regular expressions open. They come before prefixes,
-// as in Envoy Gateway, because the prefix "/" would hide them.
+// Values for the first element of a table.Rank, from lowest to highest precedence. The API leaves the precedence of
+// regular expressions open. As in Envoy Gateway, they rank above prefixes, because the prefix "/" would shadow them.
 const (
-	rankGRPCAnyMethod = iota // of a GRPCRoute, see restrictToGRPC
+	rankGRPCAnyMethod = iota // see restrictToGRPC
 	rankPrefix
 	rankRegex
 	rankExact
-	rankGRPCMethod // of a GRPCRoute
+	rankGRPCMethod
 )
 
-// rankMatch says how specific a match is.
-func rankMatch(kind string, m model.RouteMatch, compiled table.Match) table.Rank {
-	headers := uint16(len(m.Headers))
-	r := table.Rank{rankPrefix, uint16(len(compiled.Path)), 0, headers, uint16(len(m.Query))}
-	switch {
-	case m.ServiceLength+m.MethodLength > 0:
-		return table.Rank{rankGRPCMethod, uint16(m.ServiceLength), uint16(m.MethodLength), headers}
-	case kind == model.KindGRPCRoute:
-		r[0] = rankGRPCAnyMethod
-	case m.Type == model.PathExact:
-		r[0] = rankExact
-	case m.Type == model.PathRegex:
-		r[0] = rankRegex
+// rankMatch returns the precedence of a match. For HTTP, the elements are the path type, the path length, whether the
+// match has a method, the number of headers and the number of query parameters.
+func rankMatch(kind string, spec model.RouteMatch, match table.Match) table.Rank {
+	headers := uint16(len(spec.Headers))
+	if spec.ServiceLength+spec.MethodLength > 0 {
+		return table.Rank{rankGRPCMethod, uint16(spec.ServiceLength), uint16(spec.MethodLength), headers}
 	}
 
-	if m.Method != "" {
-		r[2] = 1
+	rank := table.Rank{rankPrefix, uint16(len(match.Path)), 0, headers, uint16(len(spec.Query))}
+	switch {
+	case kind == model.KindGRPCRoute:
+		rank[0] = rankGRPCAnyMethod
+	case spec.Type == model.PathExact:
+		rank[0] = rankExact
+	case spec.Type == model.PathRegex:
+		rank[0] = rankRegex
 	}
-	return r
+	if spec.Method != "" {
+		rank[2] = 1
+	}
+	return rank
 }
