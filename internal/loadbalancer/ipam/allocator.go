@@ -10,17 +10,19 @@ import (
 	"minato/internal/model"
 )
 
-// allocator knows which addresses are in use, as long as the pools and the nodes in them stay the same.
+// allocator tracks which addresses are in use. It must be rebuilt when the pools change, or the nodes that overlap
+// them.
 type allocator struct {
-	config       *model.LoadBalancing
-	unavailable  map[netip.Addr]string           // addresses that our Services cannot have, with their users in words
-	reservations map[netip.Addr][]*model.Service // by addresses in their externalIPs, or in a status that is not ours
-	podCIDRs     map[netip.Prefix]string         // ranges of pods that meet a pool, by node
-	holders      map[netip.Addr][]*request       // our Services by their addresses
+	config      *model.LoadBalancing
+	unavailable map[netip.Addr]string // addresses that no Service can get, each with a description of its user
+	// reservations lists the Services that have an address in their externalIPs, or in a status that minato does not own.
+	reservations map[netip.Addr][]*model.Service
+	podCIDRs     map[netip.Prefix]string   // pod CIDRs that overlap a pool, each with the name of its node
+	holders      map[netip.Addr][]*request // the Services that each address is assigned to
 
-	requests          map[model.ServiceName]*request // all Services in named and users
-	addrsBySharingKey map[string][]netip.Addr        // the addresses in users, by their sharing keys
-	assignedCounts    map[PoolFamily]int             // counts the addresses in users
+	requests          map[model.ServiceName]*request // every Service in reservations or holders
+	addrsBySharingKey map[string][]netip.Addr        // the assigned addresses that have a sharing key
+	assignedCounts    map[PoolFamily]int             // number of assigned addresses
 	searches          map[searchKey]*searchState
 }
 
@@ -37,272 +39,308 @@ func newAllocator(s *model.Snapshot) *allocator {
 		searches:          map[searchKey]*searchState{},
 	}
 
-	for n := range s.Nodes() {
-		for _, addr := range n.Addrs {
-			a.unavailable[addr] = "node " + n.Name
+	for node := range s.Nodes() {
+		for _, addr := range node.Addrs {
+			a.unavailable[addr] = "node " + node.Name
 		}
-		for _, c := range n.PodCIDRs {
-			if a.overlapsPool(c) {
-				a.podCIDRs[c] = n.Name
+		for _, cidr := range node.PodCIDRs {
+			if overlapsPool(a.config, cidr) {
+				a.podCIDRs[cidr] = node.Name
 			}
 		}
 	}
 
 	maps.Copy(a.unavailable, a.config.Taken)
-	for _, p := range a.config.Networks {
-		if p.Addr().Is4() && p.Bits() < 31 {
-			a.unavailable[model.RangeFromPrefix(p).First] = "the network " + p.String() + " itself"
-			a.unavailable[model.RangeFromPrefix(p).Last] = "broadcasts of the network " + p.String()
+	for _, network := range a.config.Networks {
+		if network.Addr().Is4() && network.Bits() < 31 { // a /31 or /32 has no network or broadcast address
+			addrs := model.RangeFromPrefix(network)
+			a.unavailable[addrs.First] = "the network " + network.String() + " itself"
+			a.unavailable[addrs.Last] = "broadcasts of the network " + network.String()
 		}
 	}
 	return a
 }
 
-func (a *allocator) overlapsPool(p netip.Prefix) bool {
-	return slices.ContainsFunc(a.config.Pools, func(pool model.Pool) bool {
-		return slices.ContainsFunc(pool.Ranges, func(r model.AddrRange) bool {
-			return r.Overlaps(model.RangeFromPrefix(p))
-		})
-	})
-}
-
-// reserveUnmanaged reserves the addresses of a Service that is not ours.
-func (a *allocator) reserveUnmanaged(s *model.Service) {
-	for _, addr := range s.LoadBalancerAddrs {
-		a.addReservation(addr, s)
+// overlapsPool reports whether prefix contains an address of any pool.
+func overlapsPool(config *model.LoadBalancing, prefix netip.Prefix) bool {
+	for _, pool := range config.Pools {
+		for _, r := range pool.Ranges {
+			if r.Overlaps(model.RangeFromPrefix(prefix)) {
+				return true
+			}
+		}
 	}
-	a.reserveExternalIPs(s)
+	return false
 }
 
-// reserveExternalIPs reserves the externalIPs of a Service, unless their pool does not serve it.
-func (a *allocator) reserveExternalIPs(s *model.Service) {
-	for _, f := range s.Frontends {
-		if f.Kind != model.ExternalIP {
+// reserveUnmanaged reserves the status addresses and externalIPs of a Service whose status minato does not manage.
+func (a *allocator) reserveUnmanaged(svc *model.Service) {
+	for _, addr := range svc.LoadBalancerAddrs {
+		a.addReservation(addr, svc)
+	}
+	a.reserveExternalIPs(svc)
+}
+
+// reserveExternalIPs reserves the externalIPs of a Service that lie in a pool that the Service may use.
+func (a *allocator) reserveExternalIPs(svc *model.Service) {
+	for _, frontend := range svc.Frontends {
+		if frontend.Kind != model.ExternalIP {
 			continue
 		}
-		addr := f.Addr.Addr()
-		if pool := a.config.PoolByAddr(addr); pool != nil && pool.RefusalReason(s) == "" {
-			a.addReservation(addr, s)
+		addr := frontend.Addr.Addr()
+		if pool := a.config.PoolByAddr(addr); pool != nil && pool.RefusalReason(svc) == "" {
+			a.addReservation(addr, svc)
 		}
 	}
 }
 
-// addReservation keeps the Services that name an address sorted, so that reasons do not depend on the order of changes.
-func (a *allocator) addReservation(addr netip.Addr, s *model.Service) {
-	a.reservations[addr] = append(a.reservations[addr], s)
+// addReservation records that svc uses addr. It keeps the list sorted, so that messages do not depend on the order of
+// changes.
+func (a *allocator) addReservation(addr netip.Addr, svc *model.Service) {
+	a.reservations[addr] = append(a.reservations[addr], svc)
 	slices.SortFunc(a.reservations[addr], func(x, y *model.Service) int { return x.Name.Compare(y.Name) })
 }
 
-// checkReservations says which other Service keeps a free address from being given; empty if none does. Anybody can name any
-// address, so this never counts against Services that have the address already.
-func (a *allocator) checkReservations(r *request, addr netip.Addr) model.Finding {
-	for _, s := range a.reservations[addr] {
-		switch {
-		case s == r.svc || len(a.holders[addr]) > 0:
-		case slices.Contains(s.LoadBalancerAddrs, addr):
-			return allocationProblemf("%q is used by Service %s", addr, s.Name).Fixf(adviceChooseAnother)
-		default:
-			return allocationProblemf("%q is used by an externalIP of Service %s", addr, s.Name).Fixf(adviceChooseAnother)
+// checkReservations returns a problem if another Service has reserved addr, and the zero Finding otherwise. Anybody can
+// reserve any address, so reservations are ignored once the address is assigned.
+func (a *allocator) checkReservations(req *request, addr netip.Addr) model.Finding {
+	if len(a.holders[addr]) > 0 {
+		return model.Finding{}
+	}
+
+	for _, other := range a.reservations[addr] {
+		if other == req.svc {
+			continue
 		}
+		if slices.Contains(other.LoadBalancerAddrs, addr) {
+			return allocationProblemf("%q is used by Service %s", addr, other.Name).Fixf(adviceChooseAnother)
+		}
+		return allocationProblemf("%q is used by an externalIP of Service %s", addr, other.Name).Fixf(adviceChooseAnother)
 	}
 	return model.Finding{}
 }
 
-// allocateAll decides about all Services. First they keep the addresses that are still right, then they get the addresses
-// that they ask for, then the others get any address. In each step the oldest Service comes first, so a newer one never
-// takes an address from it.
-func (a *allocator) allocateAll(all []*request) {
-	byAge := slices.Clone(all)
+// allocateAll assigns addresses in three passes. First Services keep their current addresses, then they get the
+// addresses that they request, and then the rest get any free address. Each pass starts with the oldest Service, so a
+// newer one never takes an address from it.
+func (a *allocator) allocateAll(requests []*request) {
+	byAge := slices.Clone(requests)
 	slices.SortFunc(byAge, compareRequests)
-	for _, r := range byAge {
-		a.reserveExternalIPs(r.svc)
+	for _, req := range byAge {
+		a.reserveExternalIPs(req.svc)
 	}
 
-	for _, step := range []func(*request, *familyRequest){a.keepCurrent, a.assignRequested, a.assignFromPools} {
-		for _, r := range byAge {
-			for i := range r.families {
-				if f := &r.families[i]; !f.assigned.IsValid() {
-					step(r, f)
-				}
+	runPass(byAge, a.keepCurrent)
+
+	// A Service with invalid settings keeps its addresses, but gets no new ones.
+	byAge = slices.DeleteFunc(byAge, func(req *request) bool { return req.svc.LoadBalancer.Problem != "" })
+	runPass(byAge, a.assignRequested)
+	runPass(byAge, a.assignFromPools)
+}
+
+// runPass calls assign for every IP family of the requests that has no address yet.
+func runPass(requests []*request, assign func(*request, *familyRequest)) {
+	for _, req := range requests {
+		for i := range req.families {
+			if family := &req.families[i]; !family.assigned.IsValid() {
+				assign(req, family)
 			}
 		}
-		// keeps what it has
-		byAge = slices.DeleteFunc(byAge, func(r *request) bool { return r.svc.LoadBalancer.Problem != "" })
 	}
 }
 
-// keepCurrent lets a Service keep the address in its status, if that is still right.
-func (a *allocator) keepCurrent(r *request, f *familyRequest) {
-	if !f.current.IsValid() {
+// keepCurrent lets a Service keep the address in its status, or records why it must release it.
+func (a *allocator) keepCurrent(req *request, family *familyRequest) {
+	addr := family.current
+	if !addr.IsValid() {
 		return
 	}
 
-	want := r.svc.LoadBalancer
-	pool := a.config.PoolByAddr(f.current)
+	wantPool := req.svc.LoadBalancer.Pool
+	pool := a.config.PoolByAddr(addr)
 	switch {
 	case a.config.Problem != "" && len(a.config.Pools) == 0:
-		f.assigned = f.current // without a valid configuration, every address may be right
-	case f.requested.IsValid() && f.requested != f.current:
-		f.releaseReason = fmt.Sprintf("the Service now asks for %s instead of %s", f.requested, f.current)
+		family.assigned = addr // without a valid configuration, any address may be correct
+	case family.requested.IsValid() && family.requested != addr:
+		family.releaseReason = fmt.Sprintf("the Service now asks for %s instead of %s", family.requested, addr)
 	case pool == nil && a.config.Problem != "":
-		f.assigned = f.current // its pool may be the one with the error
+		family.assigned = addr // its pool may be the one with the error
 	case pool == nil:
-		f.releaseReason = fmt.Sprintf("%s is in no pool any more", f.current)
-	case pool.RefusalReason(r.svc) != "":
-		f.releaseReason = pool.RefusalReason(r.svc)
-	case want.Pool != "" && want.Pool != pool.Name:
-		f.releaseReason = fmt.Sprintf("the Service asks for pool %q, and %s is in pool %q", want.Pool, f.current, pool.Name)
+		family.releaseReason = fmt.Sprintf("%s is in no pool any more", addr)
+	case pool.RefusalReason(req.svc) != "":
+		family.releaseReason = pool.RefusalReason(req.svc)
+	case wantPool != "" && wantPool != pool.Name:
+		family.releaseReason = fmt.Sprintf("the Service asks for pool %q, and %s is in pool %q", wantPool, addr, pool.Name)
 	default:
-		f.releaseReason = a.checkConflicts(r, f.current, pool).String()
-		if f.releaseReason == "" {
-			a.assignAddr(r, f, f.current, pool)
+		family.releaseReason = a.checkConflicts(req, addr, pool).String()
+		if family.releaseReason == "" {
+			a.assignAddr(req, family, addr, pool)
 		}
 	}
 }
 
-// assignRequested gives a Service the address that it asks for.
-func (a *allocator) assignRequested(r *request, f *familyRequest) {
-	if !f.requested.IsValid() {
+// assignRequested assigns the address that a Service explicitly requests, or records why that is impossible.
+func (a *allocator) assignRequested(req *request, family *familyRequest) {
+	addr := family.requested
+	if !addr.IsValid() {
 		return
 	}
 
-	pool := a.config.PoolByAddr(f.requested)
-	want := r.svc.LoadBalancer
+	wantPool := req.svc.LoadBalancer.Pool
+	pool := a.config.PoolByAddr(addr)
 	switch {
 	case len(a.config.Pools) == 0:
-		f.problem = allocationProblemf("%s", a.describeConfigError())
+		family.problem = allocationProblemf("%s", a.describeConfigError())
 	case pool == nil || pool.Replaced:
 		advice := "add it to a pool that this Service may use"
-		if ranges := a.describeRanges(r.svc, f.ipv6, ""); ranges != "" {
+		if ranges := a.describeRanges(req.svc, family.ipv6, ""); ranges != "" {
 			advice = "ask for an address in " + ranges + ", or add it to a pool"
 		}
-		f.problem = allocationProblemf("%q is not allowed in config", f.requested).Fixf("%s", advice)
-	case pool.RefusalReason(r.svc) != "":
-		f.problem = allocationProblemf("%q is not for this Service: %s", f.requested, pool.RefusalReason(r.svc))
-	case want.Pool != "" && want.Pool != pool.Name:
-		f.problem = allocationProblemf("%q is in pool %q, and the Service asks for pool %q", f.requested, pool.Name, want.Pool)
+		family.problem = allocationProblemf("%q is not allowed in config", addr).Fixf("%s", advice)
+	case pool.RefusalReason(req.svc) != "":
+		family.problem = allocationProblemf("%q is not for this Service: %s", addr, pool.RefusalReason(req.svc))
+	case wantPool != "" && wantPool != pool.Name:
+		family.problem = allocationProblemf("%q is in pool %q, and the Service asks for pool %q", addr, pool.Name, wantPool)
 	default:
-		f.problem = cmp.Or(a.checkConflicts(r, f.requested, pool), a.checkReservations(r, f.requested))
-		if f.problem.Text == "" {
-			a.assignAddr(r, f, f.requested, pool)
+		family.problem = cmp.Or(a.checkConflicts(req, addr, pool), a.checkReservations(req, addr))
+		if family.problem.Text == "" {
+			a.assignAddr(req, family, addr, pool)
 		}
 	}
 }
 
-// assignFromPools gives a Service a free address of the pool that it asks for, or else of the first pool that has one. A
-// Service with a sharing key gets an address that it can share, if there is one.
-func (a *allocator) assignFromPools(r *request, f *familyRequest) {
-	if f.requested.IsValid() {
+// assignFromPools assigns a free address to a Service that requests no specific one. It uses the requested pool, or
+// else the first pool with a free address. A Service with a sharing key gets an address that it can share, if there is
+// one.
+func (a *allocator) assignFromPools(req *request, family *familyRequest) {
+	if family.requested.IsValid() {
 		return
 	}
 
-	want := r.svc.LoadBalancer
+	want := req.svc.LoadBalancer
 	if want.Pool != "" && a.config.PoolByName(want.Pool) == nil {
-		f.problem = allocationProblemf("unknown pool %q: %s", want.Pool, a.describePools())
-		return
-	}
-	if want.SharingKey != "" && a.assignShared(r, f) {
+		family.problem = allocationProblemf("unknown pool %q: %s", want.Pool, a.describePools())
 		return
 	}
 
-	for i := range a.config.Pools {
-		pool := &a.config.Pools[i]
-		if !isEligiblePool(pool, r.svc) {
-			continue
-		}
-		if addr, ok := a.findFreeAddr(pool, f.ipv6, want.PreferLast); ok {
-			a.assignAddr(r, f, addr, pool)
+	if want.SharingKey != "" {
+		if addr, ok := a.findSharedAddr(req, family.ipv6); ok {
+			a.assignAddr(req, family, addr, a.config.PoolByAddr(addr))
 			return
 		}
 	}
 
-	f.problem = a.explainExhaustion(r.svc, f.ipv6)
-	f.problem.Fix += a.sharingHint(r, f)
-	for _, addr := range a.config.APIAddrs {
-		if pool := a.config.PoolByAddr(addr); pool != nil && isEligiblePool(pool, r.svc) && a.requiresExplicitRequest(addr, pool) &&
-			a.checkAssignable(addr, pool).Text == "" {
-			f.problem.Fix += fmt.Sprintf(". %s leads to the Kubernetes API, so it is given only on request", addr)
+	for i := range a.config.Pools {
+		pool := &a.config.Pools[i]
+		if !isEligiblePool(pool, req.svc) {
+			continue
+		}
+		if addr, ok := a.findFreeAddr(pool, family.ipv6, want.PreferLast); ok {
+			a.assignAddr(req, family, addr, pool)
+			return
 		}
 	}
+
+	family.problem = a.explainExhaustion(req.svc, family.ipv6)
+	family.problem.Fix += a.sharingHint(req, family) + a.apiAddrHint(req.svc)
 }
 
-func isEligiblePool(p *model.Pool, s *model.Service) bool {
-	want := s.LoadBalancer.Pool
-	return !p.Replaced && (want == p.Name || (want == "" && p.AutoAssign)) && p.RefusalReason(s) == ""
+// isEligiblePool reports whether a Service that requests no specific address may get one from pool.
+func isEligiblePool(pool *model.Pool, svc *model.Service) bool {
+	wantPool := svc.LoadBalancer.Pool
+	selected := wantPool == pool.Name || (wantPool == "" && pool.AutoAssign)
+	return selected && !pool.Replaced && pool.RefusalReason(svc) == ""
 }
 
-// assignShared gives a Service the lowest address of other Services with the same sharing key.
-func (a *allocator) assignShared(r *request, f *familyRequest) bool {
-	var best netip.Addr
-	for _, addr := range a.addrsBySharingKey[r.svc.LoadBalancer.SharingKey] {
+// findSharedAddr returns the lowest address that a Service can share with other Services that have its sharing key.
+func (a *allocator) findSharedAddr(req *request, ipv6 bool) (lowest netip.Addr, ok bool) {
+	for _, addr := range a.addrsBySharingKey[req.svc.LoadBalancer.SharingKey] {
 		pool := a.config.PoolByAddr(addr)
-		if addr.Is6() == f.ipv6 && isEligiblePool(pool, r.svc) && a.checkConflicts(r, addr, pool).Text == "" &&
-			a.holderInOtherNamespace(r.svc, addr) == nil && !a.requiresExplicitRequest(addr, pool) && (!best.IsValid() || addr.Less(best)) {
-			best = addr
+		if addr.Is6() != ipv6 || !a.canShare(req, addr, pool) {
+			continue
+		}
+		if a.holderInOtherNamespace(req.svc, addr) != nil || a.requiresExplicitRequest(addr, pool) {
+			continue
+		}
+		if !lowest.IsValid() || addr.Less(lowest) {
+			lowest = addr
 		}
 	}
-	if best.IsValid() {
-		a.assignAddr(r, f, best, a.config.PoolByAddr(best))
-	}
-	return best.IsValid()
+	return lowest, lowest.IsValid()
 }
 
-func (a *allocator) assignAddr(r *request, f *familyRequest, addr netip.Addr, p *model.Pool) {
-	f.assigned = addr
-	f.pool = p.Name
-	f.problem = model.Finding{}
-	a.holders[addr] = append(a.holders[addr], r)
+// assignAddr assigns addr to one IP family of a Service, and marks it as in use.
+func (a *allocator) assignAddr(req *request, family *familyRequest, addr netip.Addr, pool *model.Pool) {
+	family.assigned = addr
+	family.pool = pool.Name
+	family.problem = model.Finding{}
+
+	a.holders[addr] = append(a.holders[addr], req)
 	if len(a.holders[addr]) > 1 {
-		return
+		return // a shared address is counted once
 	}
-	a.assignedCounts[PoolFamily{a.config.PoolByAddr(addr).Object, f.ipv6}]++
-	if key := r.svc.LoadBalancer.SharingKey; key != "" {
+
+	a.assignedCounts[PoolFamily{Object: a.config.PoolByAddr(addr).Object, IPv6: family.ipv6}]++
+	if key := req.svc.LoadBalancer.SharingKey; key != "" {
 		a.addrsBySharingKey[key] = append(a.addrsBySharingKey[key], addr)
 	}
 }
 
 const adviceChooseAnother = "choose another address"
 
-// checkAssignable says why no Service can have an address, zero if one can.
-func (a *allocator) checkAssignable(addr netip.Addr, p *model.Pool) model.Finding {
+// checkAssignable returns a problem if addr cannot be assigned to any Service, and the zero Finding otherwise.
+func (a *allocator) checkAssignable(addr netip.Addr, pool *model.Pool) model.Finding {
 	if user := a.unavailable[addr]; user != "" {
 		return allocationProblemf("%q is used by %s", addr, user).Fixf(adviceChooseAnother)
 	}
-	if b := addr.AsSlice(); p.AvoidBuggyIPs && addr.Is4() && (b[3] == 0 || b[3] == 255) {
-		return allocationProblemf("pool %[2]q does not give out %[1]q (avoid-buggy-ips)", addr, p.Name)
+	if pool.AvoidBuggyIPs && isBuggyIP(addr) {
+		return allocationProblemf("pool %[2]q does not give out %[1]q (avoid-buggy-ips)", addr, pool.Name)
 	}
-	if pods, ok := a.findPodCIDR(addr); ok {
-		return allocationProblemf("%q is in the pod range of node %s", addr, a.podCIDRs[pods]).
-			Fixf("remove that range from pool %q", p.Name)
+	if cidr, ok := a.findPodCIDR(addr); ok {
+		return allocationProblemf("%q is in the pod range of node %s", addr, a.podCIDRs[cidr]).
+			Fixf("remove that range from pool %q", pool.Name)
 	}
 	return model.Finding{}
 }
 
-// requiresExplicitRequest reports whether only a Service that names an address gets it. To name a pool with this single address
-// counts as the same.
-func (a *allocator) requiresExplicitRequest(addr netip.Addr, p *model.Pool) bool {
-	return slices.Contains(a.config.APIAddrs, addr) &&
-		(p.AutoAssign || !slices.Equal(p.Ranges, []model.AddrRange{{First: addr, Last: addr}}))
+// isBuggyIP reports whether addr is an IPv4 address that ends in .0 or .255.
+func isBuggyIP(addr netip.Addr) bool {
+	if !addr.Is4() {
+		return false
+	}
+	lastByte := addr.As4()[3]
+	return lastByte == 0 || lastByte == 255
 }
 
-// findPodCIDR finds the range of pods that has an address of a pool.
+// requiresExplicitRequest reports whether addr is an address of the Kubernetes API, which is assigned only to a Service
+// that requests it. Requesting a pool that contains only this address counts as requesting the address.
+func (a *allocator) requiresExplicitRequest(addr netip.Addr, pool *model.Pool) bool {
+	if !slices.Contains(a.config.APIAddrs, addr) {
+		return false
+	}
+	isOnlyAddr := slices.Equal(pool.Ranges, []model.AddrRange{{First: addr, Last: addr}})
+	return pool.AutoAssign || !isOnlyAddr
+}
+
+// findPodCIDR returns the pod CIDR that contains an address of a pool, if there is one.
 func (a *allocator) findPodCIDR(addr netip.Addr) (netip.Prefix, bool) {
-	for c := range a.podCIDRs {
-		if c.Contains(addr) {
-			return c, true
+	for cidr := range a.podCIDRs {
+		if cidr.Contains(addr) {
+			return cidr, true
 		}
 	}
 	return netip.Prefix{}, false
 }
 
-// checkConflicts says why a Service cannot have an address, zero if it can.
-func (a *allocator) checkConflicts(r *request, addr netip.Addr, p *model.Pool) model.Finding {
-	if why := a.checkAssignable(addr, p); why.Text != "" {
-		return why
+// checkConflicts returns a problem if addr cannot be assigned, or if the Service cannot share it with its current
+// holders. It returns the zero Finding otherwise.
+func (a *allocator) checkConflicts(req *request, addr netip.Addr, pool *model.Pool) model.Finding {
+	if problem := a.checkAssignable(addr, pool); problem.Text != "" {
+		return problem
 	}
-	for _, o := range a.holders[addr] {
-		if why := checkSharing(r.svc, o.svc, addr); why.Text != "" {
-			return why
+	for _, holder := range a.holders[addr] {
+		if problem := checkSharing(req.svc, holder.svc, addr); problem.Text != "" {
+			return problem
 		}
 	}
 	return model.Finding{}

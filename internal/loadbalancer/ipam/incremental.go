@@ -7,97 +7,115 @@ import (
 	"minato/internal/model"
 )
 
-// ServiceSet is a set of Services.
+// ServiceSet is a set of Service names.
 type ServiceSet = map[model.ServiceName]bool
 
-// IncrementalAllocator decides about one snapshot after the other, as Allocate would. It looks only at the Services
-// that have changed, at those that share an address with them, and at those that still wait for something. The zero
-// value is ready.
+// IncrementalAllocator makes the same decisions as Allocate for a sequence of snapshots. It revisits only the Services
+// that changed, those that share an address with them, and those that are still pending. The zero value is ready to
+// use.
 type IncrementalAllocator struct {
 	lastSnapshot *model.Snapshot
 	allocator    *allocator
-	pending      ServiceSet // whose decisions may change although they do not
+	pending      ServiceSet // Services whose decision may change even if the Service does not
 }
 
-// Next returns a Plan with the decisions that may be new, all that have a Problem or must be written, and those about
-// the Services in also. If Services can no longer share an address, the edited ones leave it, however old they are.
-func (f *IncrementalAllocator) Next(s *model.Snapshot, given RecentAssignments, edited, also ServiceSet) *Plan {
-	l := s.LoadBalancing
-	last := f.lastSnapshot
-	f.lastSnapshot = nil // so that the next call starts anew after a panic
-	if l == nil || l.Elsewhere != "" {
+// Next returns a Plan for s. It contains the decisions that may have changed, that have a Problem or that must be
+// written, and the decisions for all Services in include. If Services can no longer share an address, the ones in
+// edited lose it, regardless of their age.
+func (ia *IncrementalAllocator) Next(s *model.Snapshot, recent RecentAssignments, edited, include ServiceSet) *Plan {
+	config := s.LoadBalancing
+	last := ia.lastSnapshot
+	ia.lastSnapshot = nil // after a panic, the next call starts from scratch
+	if config == nil || config.Elsewhere != "" {
 		return nil
 	}
 
-	names := f.pending
+	dirty := ia.syncAllocator(last, s)
+	ia.pending = ServiceSet{}
+	maps.Copy(ia.pending, edited)
+	for name := range recent {
+		ia.pending[name] = true
+	}
+	maps.Copy(dirty, ia.pending)
+	maps.Copy(dirty, include)
+
+	plan := &Plan{
+		Revision: s.Revision,
+		Warnings: slices.Concat(config.Notes, checkNodeNetworks(config), checkInterfaceNetworks(s)),
+	}
+	services := ia.releaseServices(s, recent, dirty)
+	if len(config.Pools) == 0 && config.Problem == "" {
+		plan.Decisions = decideWithoutPools(config, services, recent)
+	} else {
+		plan.Decisions = ia.decideServices(services, recent, edited)
+	}
+
+	for _, d := range plan.Decisions {
+		if d.Changed() || d.Problem.Text != "" {
+			ia.pending[d.Service] = true
+		}
+	}
+
+	slices.SortFunc(plan.Decisions, func(a, b Decision) int { return a.Service.Compare(b.Service) })
+	plan.AssignedCounts = maps.Clone(ia.allocator.assignedCounts)
+	ia.lastSnapshot = s
+	return plan
+}
+
+// syncAllocator returns the Services to revisit in s: the pending ones, and those that changed since last. If last is
+// nil or the pools are affected, it replaces the allocator and returns all relevant Services.
+func (ia *IncrementalAllocator) syncAllocator(last, s *model.Snapshot) ServiceSet {
 	var changes model.Changes
 	if last != nil {
 		changes = model.Diff(last, s)
 	}
 
-	if last == nil || changes.LoadBalancing || NodeChangesAffectPlan(l, changes.NodeChanges) {
-		f.allocator = newAllocator(s)
-		names = ServiceSet{}
+	if last == nil || changes.LoadBalancing || NodeChangesAffectPlan(s.LoadBalancing, changes.NodeChanges) {
+		ia.allocator = newAllocator(s)
+		dirty := ServiceSet{}
 		for svc := range s.Services() {
 			if !isIrrelevant(svc) {
-				names[svc.Name] = true
+				dirty[svc.Name] = true
 			}
 		}
-	} else {
-		for _, c := range changes.Services {
-			if !SameAllocationInputs(c.Old, c.New) {
-				names[c.Name] = true
-			}
+		return dirty
+	}
+
+	dirty := ia.pending
+	for _, change := range changes.Services {
+		if !SameAllocationInputs(change.Old, change.New) {
+			dirty[change.Name] = true
 		}
 	}
-
-	f.pending = ServiceSet{}
-	maps.Copy(f.pending, edited)
-	for name := range given {
-		f.pending[name] = true
-	}
-
-	maps.Copy(names, f.pending)
-	maps.Copy(names, also)
-	p := &Plan{Revision: s.Revision, Warnings: slices.Concat(l.Notes, checkNodeNetworks(l), checkInterfaceNetworks(s))}
-	services := f.releaseServices(s, given, names)
-	if len(l.Pools) == 0 && l.Problem == "" {
-		p.Decisions = decideWithoutPools(l, services, given)
-	} else {
-		p.Decisions = f.decideServices(services, given, edited)
-	}
-
-	for _, d := range p.Decisions {
-		if d.Changed() || d.Problem.Text != "" {
-			f.pending[d.Service] = true
-		}
-	}
-
-	slices.SortFunc(p.Decisions, func(a, b Decision) int { return a.Service.Compare(b.Service) })
-	p.AssignedCounts = maps.Clone(f.allocator.assignedCounts)
-	f.lastSnapshot = s
-	return p
+	return dirty
 }
 
-// releaseServices makes the allocator forget the named Services, and returns those that exist. It does the same for all that
-// have one of their addresses, because the age of each decides who keeps it.
-func (f *IncrementalAllocator) releaseServices(
-	s *model.Snapshot, given RecentAssignments, names ServiceSet,
-) (services []*model.Service) {
-	for queue := slices.Collect(maps.Keys(names)); len(queue) > 0; queue = queue[1:] {
-		f.allocator.releaseService(queue[0])
-		svc := s.Service(queue[0])
+// releaseServices removes the dirty Services from the allocator, and returns those that still exist. It also releases
+// every Service that holds one of their addresses, because the age of all holders decides which of them keep it.
+func (ia *IncrementalAllocator) releaseServices(
+	s *model.Snapshot, recent RecentAssignments, dirty ServiceSet,
+) []*model.Service {
+	var services []*model.Service
+	queue := slices.Collect(maps.Keys(dirty))
+	for len(queue) > 0 {
+		name := queue[0]
+		queue = queue[1:]
+
+		ia.allocator.releaseService(name)
+		svc := s.Service(name)
 		if svc == nil {
 			continue
 		}
 
-		lean := *svc // the allocator must not keep old endpoints alive
-		lean.Slices = nil
-		services = append(services, &lean)
-		for _, addr := range given.statusAddrs(svc) {
-			for _, other := range f.allocator.holders[addr] {
-				if !names[other.svc.Name] {
-					names[other.svc.Name], queue = true, append(queue, other.svc.Name)
+		withoutEndpoints := *svc // the allocator must not keep old endpoints in memory
+		withoutEndpoints.Slices = nil
+		services = append(services, &withoutEndpoints)
+
+		for _, addr := range recent.statusAddrs(svc) {
+			for _, holder := range ia.allocator.holders[addr] {
+				if !dirty[holder.svc.Name] {
+					dirty[holder.svc.Name] = true
+					queue = append(queue, holder.svc.Name)
 				}
 			}
 		}
@@ -105,33 +123,35 @@ func (f *IncrementalAllocator) releaseServices(
 	return services
 }
 
-func (f *IncrementalAllocator) decideServices(
-	services []*model.Service, given RecentAssignments, edited ServiceSet,
-) (all []Decision) {
-	a := f.allocator
+// decideServices allocates addresses for the Services that minato manages, and reserves the addresses of the others.
+func (ia *IncrementalAllocator) decideServices(
+	services []*model.Service, recent RecentAssignments, edited ServiceSet,
+) []Decision {
+	a := ia.allocator
+	var decisions []Decision
 	var requests []*request
 	for _, svc := range services {
-		r := &request{svc: svc}
+		req := &request{svc: svc}
 		switch {
 		case !a.config.Serves(svc):
 			a.reserveUnmanaged(svc)
 		case a.config.HasForeignStatus(svc):
 			a.reserveUnmanaged(svc)
-			all = append(all, foreignStatusDecision(svc))
+			decisions = append(decisions, foreignStatusDecision(svc))
 		default:
-			r = newRequest(svc, given.statusAddrs(svc))
-			r.edited = edited[svc.Name]
-			requests = append(requests, r)
+			req = newRequest(svc, recent.statusAddrs(svc))
+			req.edited = edited[svc.Name]
+			requests = append(requests, req)
 		}
-		a.requests[svc.Name] = r
+		a.requests[svc.Name] = req
 	}
 
 	a.allocateAll(requests)
-	for _, r := range requests {
-		all = append(all, r.toDecision())
-		if r.isWaitingForAddr(a.config) {
-			f.pending[r.svc.Name] = true
+	for _, req := range requests {
+		decisions = append(decisions, req.toDecision())
+		if req.isWaitingForAddr(a.config) {
+			ia.pending[req.svc.Name] = true
 		}
 	}
-	return all
+	return decisions
 }

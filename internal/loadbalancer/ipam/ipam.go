@@ -1,11 +1,11 @@
-// Package ipam decides which Services of type LoadBalancer get which addresses from the pools of a snapshot.
+// Package ipam assigns addresses from the pools of a snapshot to Services of type LoadBalancer.
 //
-// Allocate is a pure function. It keeps the address in the status of a Service as long as that address is still right.
-// So the API is the only record of allocations, and unrelated changes move nothing. The annotations, and the words of
-// most reasons, are those of MetalLB (its internal/allocator and controller/service.go), so that clusters can switch.
+// Allocate is a pure function. A Service keeps the address in its status as long as that address is still valid for it.
+// So the API is the only record of allocations, and unrelated changes never move an address. The annotations and most
+// messages are the same as in MetalLB (internal/allocator and controller/service.go), so that clusters can switch.
 //
-// It writes nothing: package statuswriter does. It does not decide which node announces an address: package announce
-// does.
+// This package only decides. Package statuswriter writes the results to the API, and package announce chooses the node
+// that announces an address.
 package ipam
 
 import (
@@ -17,118 +17,142 @@ import (
 	"minato/internal/model"
 )
 
-// Decision is which addresses a Service gets.
+// Decision is the outcome of allocation for one Service.
 type Decision struct {
 	Service       model.ServiceName
-	PreviousAddrs []netip.Addr  // in its status
-	Addrs         []netip.Addr  // that its status must have, at most one of each family
-	Pool          string        // of the first of Addrs
-	ReleaseReason string        // why it loses an address that it had
-	Problem       model.Finding // why it gets no address, or not the one it asks for; may be zero
-	// another load balancer has written its status, which stays as it is; Problem says so
+	PreviousAddrs []netip.Addr  // the addresses currently in its status
+	Addrs         []netip.Addr  // the addresses that its status must have, at most one per IP family
+	Pool          string        // the pool of the first address in Addrs
+	ReleaseReason string        // why the Service loses an address that it had
+	Problem       model.Finding // why it gets no address, or not the requested one; may be zero
+	// OwnedByOtherLoadBalancer is true if another load balancer wrote the status. The status is then left unchanged, and
+	// Problem explains this.
 	OwnedByOtherLoadBalancer bool
 }
 
 // Changed reports whether the status must be written.
 func (d *Decision) Changed() bool { return !slices.Equal(d.PreviousAddrs, d.Addrs) }
 
-// Plan is the decisions for one snapshot.
+// Plan holds the decisions for one snapshot.
 type Plan struct {
 	Revision       uint64
-	Decisions      []Decision         // in the order of the names of their Services
-	Warnings       []model.ConfigNote // about the pools
-	AssignedCounts map[PoolFamily]int // how many addresses Services have once all decisions are written
+	Decisions      []Decision         // sorted by Service name
+	Warnings       []model.ConfigNote // problems with the configuration of pools
+	AssignedCounts map[PoolFamily]int // number of addresses in use once all decisions are written
 }
 
-// PoolFamily is the addresses of one IP family in the pools of an object.
+// PoolFamily identifies the addresses of one IP family in the pools that one object configures.
 type PoolFamily struct {
 	Object model.ConfigObject
 	IPv6   bool
 }
 
-// RecentAssignments are addresses that were written to the status of Services, and may not be in the snapshot yet.
+// RecentAssignments holds addresses that were written to the status of Services, but may not be in the snapshot yet.
 type RecentAssignments map[model.ServiceName][]netip.Addr
 
-// Allocate decides about every Service of ours in s. The addresses in given count as the status of their Services,
-// because the snapshot may be older than the last write. Allocate returns nil before the pools are known, and while
-// another load balancer runs: then no address may be given or taken back.
-func Allocate(s *model.Snapshot, given RecentAssignments) *Plan {
-	return new(IncrementalAllocator).Next(s, given, nil, nil)
+// Allocate decides the addresses of every Service in s that minato serves. The addresses in recent override the status
+// of their Services, because the snapshot may be older than the last write.
+//
+// It returns nil until the pools are known, and while another load balancer is running. No address may be assigned or
+// released in that case.
+func Allocate(s *model.Snapshot, recent RecentAssignments) *Plan {
+	return new(IncrementalAllocator).Next(s, recent, nil, nil)
 }
 
-// foreignStatusDecision is the decision about a Service whose status belongs to another load balancer.
-func foreignStatusDecision(s *model.Service) Decision {
-	first := ""
-	if s.LoadBalancer.StatusAuthor == model.AuthorCloud {
-		first = "remove its finalizer, and "
+// foreignStatusDecision returns the decision for a Service whose status belongs to another load balancer.
+func foreignStatusDecision(svc *model.Service) Decision {
+	var firstStep string
+	if svc.LoadBalancer.StatusAuthor == model.AuthorCloud {
+		firstStep = "remove its finalizer, and "
 	}
+	problem := allocationProblemf("another load balancer has written its status, so minato leaves the Service alone").
+		Fixf("if that one is gone, %sadd the address to a pool or clear status.loadBalancer", firstStep)
+
 	return Decision{
-		Service:                  s.Name,
-		PreviousAddrs:            s.LoadBalancerAddrs,
-		Addrs:                    s.LoadBalancerAddrs,
+		Service:                  svc.Name,
+		PreviousAddrs:            svc.LoadBalancerAddrs,
+		Addrs:                    svc.LoadBalancerAddrs,
 		OwnedByOtherLoadBalancer: true,
-		Problem: allocationProblemf("another load balancer has written its status, so minato leaves the Service alone").
-			Fixf("if that one is gone, %sadd the address to a pool or clear status.loadBalancer", first),
+		Problem:                  problem,
 	}
 }
 
-// statusAddrs returns the addresses in the status of a Service, as last written or seen.
-func (g RecentAssignments) statusAddrs(s *model.Service) []netip.Addr {
-	if addrs, ok := g[s.Name]; ok {
+// statusAddrs returns the addresses in the status of a Service, preferring a recent write over the snapshot.
+func (r RecentAssignments) statusAddrs(svc *model.Service) []netip.Addr {
+	if addrs, ok := r[svc.Name]; ok {
 		return addrs
 	}
-	return s.LoadBalancerAddrs
+	return svc.LoadBalancerAddrs
 }
 
-// decideWithoutPools decides for a cluster without pools. It takes back only the addresses that minato has given.
-// Services without an address wait for another load balancer or, if LoadBalancing has Advice, for a pool.
-func decideWithoutPools(l *model.LoadBalancing, services []*model.Service, given RecentAssignments) (all []Decision) {
+// decideWithoutPools returns the decisions for a cluster that has no pools. It releases only the addresses that minato
+// assigned. Services without an address wait for another load balancer, or for a pool if config has Advice.
+func decideWithoutPools(config *model.LoadBalancing, services []*model.Service, recent RecentAssignments) []Decision {
+	var decisions []Decision
 	for _, svc := range services {
-		d := Decision{Service: svc.Name, PreviousAddrs: given.statusAddrs(svc)}
-		if l.Advice != "" {
-			d.Problem = allocationProblemf("no addresses are set aside for load balancers").Fixf("%s", l.Advice)
+		if !config.Serves(svc) || config.HasForeignStatus(svc) {
+			continue
+		}
+
+		d := Decision{Service: svc.Name, PreviousAddrs: recent.statusAddrs(svc)}
+		if config.Advice != "" {
+			d.Problem = allocationProblemf("no addresses are set aside for load balancers").Fixf("%s", config.Advice)
 		}
 		if len(d.PreviousAddrs) > 0 {
 			d.ReleaseReason = "there are no pools any more"
 		}
-		if l.Serves(svc) && !l.HasForeignStatus(svc) && (d.ReleaseReason != "" || d.Problem.Text != "") {
-			all = append(all, d)
+		if d.ReleaseReason != "" || d.Problem.Text != "" {
+			decisions = append(decisions, d)
 		}
 	}
-	return all
+	return decisions
 }
 
-// SameAllocationInputs reports whether Allocate would decide the same for two versions of a Service. Their endpoints do
-// not matter.
+// SameAllocationInputs reports whether Allocate would make the same decisions for two versions of a Service. It ignores
+// their endpoints. Either version may be nil.
 func SameAllocationInputs(a, b *model.Service) bool {
-	if a == nil || b == nil || (isIrrelevant(a) && isIrrelevant(b)) {
-		return isIrrelevant(a) && isIrrelevant(b)
+	if isIrrelevant(a) && isIrrelevant(b) {
+		return true
 	}
-	x, y := *a, *b
-	x.Slices = nil
-	x.Shares = nil
-	x.Findings = nil
-	y.Slices = nil
-	y.Shares = nil
-	y.Findings = nil
-	return reflect.DeepEqual(x, y)
+	if a == nil || b == nil {
+		return false
+	}
+	return reflect.DeepEqual(allocationInputs(a), allocationInputs(b))
 }
 
-// SharingChanged reports whether a Service has changed in a way that decides with which others it can share an address.
-// It need not have one: a write of its status may be under way.
-func SharingChanged(old, new *model.Service) bool {
-	return old != nil && new != nil && old.Type == model.TypeLoadBalancer && (!slices.Equal(old.Ports, new.Ports) ||
-		old.LoadBalancer.SharingKey != new.LoadBalancer.SharingKey || backendKey(old) != backendKey(new) ||
-		old.DSR != new.DSR)
+// allocationInputs returns a copy of svc without the fields that change with its endpoints or are irrelevant here.
+func allocationInputs(svc *model.Service) model.Service {
+	inputs := *svc
+	inputs.Slices = nil
+	inputs.Shares = nil
+	inputs.Findings = nil
+	return inputs
 }
 
-// isIrrelevant reports whether a Service neither wants an address nor uses one that a pool could have.
-func isIrrelevant(s *model.Service) bool {
-	return s == nil || (s.Type != model.TypeLoadBalancer && len(s.LoadBalancerAddrs) == 0 &&
-		!slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP }))
+// SharingChanged reports whether an update of a Service affects which other Services it can share an address with. The
+// Service need not have an address yet, because a status write may be in flight.
+func SharingChanged(old, updated *model.Service) bool {
+	if old == nil || updated == nil || old.Type != model.TypeLoadBalancer {
+		return false
+	}
+	return !slices.Equal(old.Ports, updated.Ports) ||
+		old.LoadBalancer.SharingKey != updated.LoadBalancer.SharingKey ||
+		backendKey(old) != backendKey(updated) ||
+		old.DSR != updated.DSR
 }
 
-// compareRequests orders Services by who asked first. One that was just edited asks anew.
+// isIrrelevant reports whether a Service, which may be nil, neither needs an address nor uses one that may be in a
+// pool.
+func isIrrelevant(svc *model.Service) bool {
+	if svc == nil {
+		return true
+	}
+	isExternalIP := func(f model.Frontend) bool { return f.Kind == model.ExternalIP }
+	return svc.Type != model.TypeLoadBalancer && len(svc.LoadBalancerAddrs) == 0 &&
+		!slices.ContainsFunc(svc.Frontends, isExternalIP)
+}
+
+// compareRequests orders requests by the age of their Services, oldest first. Services that were just edited come last.
 func compareRequests(a, b *request) int {
 	return cmp.Or(model.CompareBool(a.edited, b.edited), a.svc.CompareAge(b.svc))
 }

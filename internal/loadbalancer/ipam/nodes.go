@@ -7,18 +7,30 @@ import (
 	"minato/internal/model"
 )
 
-// NodeChangesAffectPlan reports whether changes of nodes can change a Plan. They can only if a node's addresses, or
-// those of its pods, are in a pool, or if the pools are compared with the node's links.
-func NodeChangesAffectPlan(l *model.LoadBalancing, changes []model.NodeChange) bool {
-	if l == nil {
+// NodeChangesAffectPlan reports whether changes to nodes can change a Plan. That is the case only if a node's addresses
+// or pod CIDRs overlap a pool, or if the pools are checked against that node's interfaces.
+func NodeChangesAffectPlan(config *model.LoadBalancing, changes []model.NodeChange) bool {
+	if config == nil {
 		return false
 	}
-	meetsPool := (&allocator{config: l}).overlapsPool
-	inPool := func(n *model.Node) bool {
-		return n != nil && (slices.ContainsFunc(n.PodCIDRs, meetsPool) ||
-			slices.ContainsFunc(n.Addrs, func(a netip.Addr) bool { return meetsPool(netip.PrefixFrom(a, a.BitLen())) }))
+
+	for _, change := range changes {
+		if change.AddrsChanged() && (nodeOverlapsPool(config, change.Old) || nodeOverlapsPool(config, change.New)) {
+			return true
+		}
+		if config.Links != nil && change.Name == config.Links.Node {
+			return true
+		}
 	}
-	return slices.ContainsFunc(changes, func(c model.NodeChange) bool {
-		return (c.AddrsChanged() && (inPool(c.Old) || inPool(c.New))) || (l.Links != nil && c.Name == l.Links.Node)
-	})
+	return false
+}
+
+// nodeOverlapsPool reports whether an address or a pod CIDR of node, which may be nil, overlaps a pool.
+func nodeOverlapsPool(config *model.LoadBalancing, node *model.Node) bool {
+	if node == nil {
+		return false
+	}
+	cidrOverlaps := func(cidr netip.Prefix) bool { return overlapsPool(config, cidr) }
+	addrOverlaps := func(addr netip.Addr) bool { return overlapsPool(config, netip.PrefixFrom(addr, addr.BitLen())) }
+	return slices.ContainsFunc(node.PodCIDRs, cidrOverlaps) || slices.ContainsFunc(node.Addrs, addrOverlaps)
 }

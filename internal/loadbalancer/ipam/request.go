@@ -9,100 +9,118 @@ import (
 	"minato/internal/model"
 )
 
-// request is a Service for which the decision is being made.
+// request holds the allocation state of one Service.
 type request struct {
 	svc         *model.Service
 	statusAddrs []netip.Addr
-	edited      bool // see Follower.Next
+	edited      bool // the Service loses any sharing conflict; see IncrementalAllocator.Next
 	families    []familyRequest
 }
 
-// familyRequest is what a Service gets of one IP family.
+// familyRequest holds the allocation state of one IP family of a Service.
 type familyRequest struct {
 	ipv6          bool
-	requested     netip.Addr // invalid: any
-	current       netip.Addr // in the status, invalid: none
-	assigned      netip.Addr
+	requested     netip.Addr // invalid if any address will do
+	current       netip.Addr // the address in the status; invalid if there is none
+	assigned      netip.Addr // invalid until an address is assigned
 	pool          string
-	releaseReason string
-	problem       model.Finding
+	releaseReason string        // why the Service cannot keep current
+	problem       model.Finding // why no address is assigned
 }
 
-// newRequest asks for one address of each IP family that the Service has, the primary family first.
-func newRequest(svc *model.Service, had []netip.Addr) *request {
-	r := &request{svc: svc, statusAddrs: had}
-	for _, c := range svc.ClusterIPs {
-		f := familyRequest{ipv6: c.Is6()}
-		is := func(a netip.Addr) bool { return a.Is6() == f.ipv6 }
-		if i := slices.IndexFunc(svc.LoadBalancer.Addrs, is); i >= 0 {
-			f.requested = svc.LoadBalancer.Addrs[i]
+// newRequest returns a request for one address of each IP family that the Service has, primary family first.
+func newRequest(svc *model.Service, statusAddrs []netip.Addr) *request {
+	req := &request{svc: svc, statusAddrs: statusAddrs}
+	for _, clusterIP := range svc.ClusterIPs {
+		family := familyRequest{ipv6: clusterIP.Is6()}
+		inFamily := func(addr netip.Addr) bool { return addr.Is6() == family.ipv6 }
+		if i := slices.IndexFunc(svc.LoadBalancer.Addrs, inFamily); i >= 0 {
+			family.requested = svc.LoadBalancer.Addrs[i]
 		}
-		if i := slices.IndexFunc(had, is); i >= 0 {
-			f.current = had[i]
+		if i := slices.IndexFunc(statusAddrs, inFamily); i >= 0 {
+			family.current = statusAddrs[i]
 		}
-		r.families = append(r.families, f)
+		req.families = append(req.families, family)
 	}
-	return r
+	return req
 }
 
+// toDecision combines the results for all IP families into a Decision.
 func (r *request) toDecision() Decision {
 	d := Decision{Service: r.svc.Name, PreviousAddrs: r.statusAddrs}
-	var dropped []string
-	var problem model.Finding
-	for _, f := range r.families {
-		if f.assigned.IsValid() {
-			d.Addrs = append(d.Addrs, f.assigned)
-			d.Pool = cmp.Or(d.Pool, f.pool)
+	var releaseReasons []string
+	for _, family := range r.families {
+		if family.assigned.IsValid() {
+			d.Addrs = append(d.Addrs, family.assigned)
+			d.Pool = cmp.Or(d.Pool, family.pool)
 		}
-		if f.releaseReason != "" && f.assigned != f.current {
-			dropped = append(dropped, f.releaseReason)
-		}
-
-		if f.problem.Text != "" {
-			earlier := problem.String()
-			problem = f.problem
-			if earlier != "" {
-				problem.Text = earlier + "; " + problem.Text
-			}
+		if family.releaseReason != "" && family.assigned != family.current {
+			releaseReasons = append(releaseReasons, family.releaseReason)
 		}
 	}
+	d.ReleaseReason = strings.Join(releaseReasons, "; ")
 
-	d.ReleaseReason = strings.Join(dropped, "; ")
 	switch {
 	case r.svc.LoadBalancer.Problem != "":
 		d.Problem = allocationProblemf("%s", r.svc.LoadBalancer.Problem)
 	case len(r.families) == 0:
 		d.Problem = allocationProblemf("the Service has no clusterIP")
 	case len(d.Addrs) > 0 && len(r.svc.LoadBalancer.Addrs) == 0:
-		// A dual-stack Service may go without the family that no pool has (PreferDualStack).
+		// A dual-stack Service can do without a family that no pool has (PreferDualStack).
 	default:
-		d.Problem = problem
+		d.Problem = r.joinFamilyProblems()
 	}
 
 	d.Problem = cmp.Or(d.Problem, r.checkRequestedFamilies())
 	return d
 }
 
-// isWaitingForAddr reports whether the Service lacks an address of a family that it would get if one became free.
-func (r *request) isWaitingForAddr(l *model.LoadBalancing) bool {
-	return slices.ContainsFunc(r.families, func(f familyRequest) bool {
-		return !f.assigned.IsValid() && slices.ContainsFunc(l.Pools, func(p model.Pool) bool {
-			return CanAllocateFromPool(&p, f.ipv6, r.svc)
-		})
-	})
+// joinFamilyProblems merges the problems of all IP families into one finding. It is zero if there are none.
+func (r *request) joinFamilyProblems() model.Finding {
+	var joined model.Finding
+	for _, family := range r.families {
+		if family.problem.Text == "" {
+			continue
+		}
+
+		previous := joined.String()
+		joined = family.problem
+		if previous != "" {
+			joined.Text = previous + "; " + joined.Text
+		}
+	}
+	return joined
+}
+
+// isWaitingForAddr reports whether the Service lacks an address that it would get as soon as one became free.
+func (r *request) isWaitingForAddr(config *model.LoadBalancing) bool {
+	for _, family := range r.families {
+		if family.assigned.IsValid() {
+			continue
+		}
+		for i := range config.Pools {
+			if CanAllocateFromPool(&config.Pools[i], family.ipv6, r.svc) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // CanAllocateFromPool reports whether a Service may get a free address of one IP family from a pool.
-func CanAllocateFromPool(p *model.Pool, ipv6 bool, svc *model.Service) bool {
-	return isEligiblePool(p, svc) && p.HasFamily(ipv6) &&
-		slices.ContainsFunc(svc.ClusterIPs, func(a netip.Addr) bool { return a.Is6() == ipv6 })
+func CanAllocateFromPool(pool *model.Pool, ipv6 bool, svc *model.Service) bool {
+	return isEligiblePool(pool, svc) && pool.HasFamily(ipv6) && serviceHasFamily(svc, ipv6)
 }
 
-// checkRequestedFamilies says that the Service asks for an address of an IP family that it does not have.
+func serviceHasFamily(svc *model.Service, ipv6 bool) bool {
+	return slices.ContainsFunc(svc.ClusterIPs, func(addr netip.Addr) bool { return addr.Is6() == ipv6 })
+}
+
+// checkRequestedFamilies returns a problem if the Service requests an address of an IP family that it does not have.
 func (r *request) checkRequestedFamilies() model.Finding {
-	for _, a := range r.svc.LoadBalancer.Addrs {
-		if !slices.ContainsFunc(r.svc.ClusterIPs, func(c netip.Addr) bool { return c.Is6() == a.Is6() }) {
-			return allocationProblemf("%q is of an IP family that the Service does not have", a)
+	for _, addr := range r.svc.LoadBalancer.Addrs {
+		if !serviceHasFamily(r.svc, addr.Is6()) {
+			return allocationProblemf("%q is of an IP family that the Service does not have", addr)
 		}
 	}
 	return model.Finding{}

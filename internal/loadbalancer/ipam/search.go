@@ -7,120 +7,138 @@ import (
 	"minato/internal/model"
 )
 
-// searchKey names a search through one range of a pool.
+// searchKey identifies a search for free addresses in one range of a pool.
 type searchKey struct {
 	addrRange model.AddrRange
 	pool      *model.Pool
-	reverse   bool // from the end
+	reverse   bool // search from the last address to the first
 }
 
-// searchState goes through a range once, however many Services come and go.
+// searchState is the progress of a search. It is kept between allocations, so that a range is scanned only once,
+// however many Services come and go.
 type searchState struct {
-	next     netip.Addr   // where it goes on; invalid after the last address of the family
-	released []netip.Addr // before next, and released since; in the order of the search
+	next     netip.Addr   // where the scan resumes; invalid once it has passed the end of the address space
+	released []netip.Addr // addresses that were released after the scan passed them, in search order
 }
 
-func (c searchKey) compareAddrs(a, b netip.Addr) int {
-	if c.reverse {
+// compareAddrs orders two addresses in the direction of the search.
+func (k searchKey) compareAddrs(a, b netip.Addr) int {
+	if k.reverse {
 		return b.Compare(a)
 	}
 	return a.Compare(b)
 }
 
-// findFreeAddr finds the first unused address of a pool. With last, it searches from the end.
-func (a *allocator) findFreeAddr(p *model.Pool, ipv6, last bool) (netip.Addr, bool) {
-	for i := range p.Ranges {
-		if last {
-			i = len(p.Ranges) - 1 - i
+// findFreeAddr returns the first free address of one IP family in a pool, or the last one if reverse is set.
+func (a *allocator) findFreeAddr(pool *model.Pool, ipv6, reverse bool) (netip.Addr, bool) {
+	for i := range pool.Ranges {
+		addrRange := pool.Ranges[i]
+		if reverse {
+			addrRange = pool.Ranges[len(pool.Ranges)-1-i]
 		}
-		if r := p.Ranges[i]; r.First.Is6() == ipv6 {
-			if addr, ok := a.searchRange(searchKey{r, p, last}); ok {
-				return addr, true
-			}
+		if addrRange.First.Is6() != ipv6 {
+			continue
+		}
+
+		if addr, ok := a.searchRange(searchKey{addrRange: addrRange, pool: pool, reverse: reverse}); ok {
+			return addr, true
 		}
 	}
 	return netip.Addr{}, false
 }
 
-func (a *allocator) searchRange(c searchKey) (netip.Addr, bool) {
-	first := c.addrRange.First
+// searchRange returns the next free address of a range. It tries released addresses first, and then resumes the scan.
+func (a *allocator) searchRange(key searchKey) (netip.Addr, bool) {
+	start := key.addrRange.First
 	step := netip.Addr.Next
-	if c.reverse {
-		first = c.addrRange.Last
+	if key.reverse {
+		start = key.addrRange.Last
 		step = netip.Addr.Prev
 	}
 
-	s := a.searches[c]
-	if s == nil {
-		s = &searchState{next: first}
-		a.searches[c] = s
+	state := a.searches[key]
+	if state == nil {
+		state = &searchState{next: start}
+		a.searches[key] = state
 	}
 
-	free := func(addr netip.Addr) bool {
-		return len(a.holders[addr])+len(a.reservations[addr]) == 0 && a.checkAssignable(addr, c.pool).Text == "" && !a.requiresExplicitRequest(addr, c.pool)
-	}
-
-	for ; len(s.released) > 0; s.released = s.released[1:] {
-		if free(s.released[0]) {
-			return s.released[0], true
+	for len(state.released) > 0 {
+		if addr := state.released[0]; a.isFree(addr, key.pool) {
+			return addr, true
 		}
+		state.released = state.released[1:]
 	}
 
-	for ; s.next.IsValid() && c.addrRange.Contains(s.next); s.next = step(s.next) {
-		if free(s.next) {
-			return s.next, true
+	for state.next.IsValid() && key.addrRange.Contains(state.next) {
+		if a.isFree(state.next, key.pool) {
+			return state.next, true
 		}
-		if pods, ok := a.findPodCIDR(s.next); ok { // it may have 2^64 addresses, so the search goes on behind it
-			s.next = model.RangeFromPrefix(pods).Last
-			if c.reverse {
-				s.next = model.RangeFromPrefix(pods).First
+
+		// Skip a pod CIDR in one step, because it may have 2^64 addresses.
+		if cidr, ok := a.findPodCIDR(state.next); ok {
+			pods := model.RangeFromPrefix(cidr)
+			state.next = pods.Last
+			if key.reverse {
+				state.next = pods.First
 			}
 		}
+		state.next = step(state.next)
 	}
 	return netip.Addr{}, false
 }
 
-// markReleased lets the searches that have passed an address find it again.
+// isFree reports whether addr is unused, and may be assigned to a Service that did not request it.
+func (a *allocator) isFree(addr netip.Addr, pool *model.Pool) bool {
+	if len(a.holders[addr]) > 0 || len(a.reservations[addr]) > 0 {
+		return false
+	}
+	return a.checkAssignable(addr, pool).Text == "" && !a.requiresExplicitRequest(addr, pool)
+}
+
+// markReleased makes addr available again to the searches that have already passed it.
 func (a *allocator) markReleased(addr netip.Addr) {
-	for c, s := range a.searches {
-		if !c.addrRange.Contains(addr) || (s.next.IsValid() && c.compareAddrs(addr, s.next) >= 0) {
+	for key, state := range a.searches {
+		passed := !state.next.IsValid() || key.compareAddrs(addr, state.next) < 0
+		if !passed || !key.addrRange.Contains(addr) {
 			continue
 		}
-		if i, found := slices.BinarySearchFunc(s.released, addr, c.compareAddrs); !found {
-			s.released = slices.Insert(s.released, i, addr)
+		if i, found := slices.BinarySearchFunc(state.released, addr, key.compareAddrs); !found {
+			state.released = slices.Insert(state.released, i, addr)
 		}
 	}
 }
 
-// releaseService releases all that a Service has or reserves.
+// releaseService releases all addresses that a Service holds or has reserved.
 func (a *allocator) releaseService(name model.ServiceName) {
-	r := a.requests[name]
-	if r == nil {
+	req := a.requests[name]
+	if req == nil {
 		return
 	}
-
 	delete(a.requests, name)
-	for _, f := range r.families {
-		if removeFromList(a.holders, f.assigned, r) {
-			a.markReleased(f.assigned)
-			a.assignedCounts[PoolFamily{a.config.PoolByAddr(f.assigned).Object, f.ipv6}]--
-			removeFromList(a.addrsBySharingKey, r.svc.LoadBalancer.SharingKey, f.assigned)
+
+	for _, family := range req.families {
+		addr := family.assigned
+		wasLastHolder := removeFromList(a.holders, addr, req)
+		if wasLastHolder {
+			a.markReleased(addr)
+			a.assignedCounts[PoolFamily{Object: a.config.PoolByAddr(addr).Object, IPv6: family.ipv6}]--
+			removeFromList(a.addrsBySharingKey, req.svc.LoadBalancer.SharingKey, addr)
 		}
 	}
 
-	named := slices.Clone(r.svc.LoadBalancerAddrs)
-	for _, f := range r.svc.Frontends {
-		named = append(named, f.Addr.Addr())
+	reserved := slices.Clone(req.svc.LoadBalancerAddrs)
+	for _, frontend := range req.svc.Frontends {
+		reserved = append(reserved, frontend.Addr.Addr())
 	}
-
-	for _, addr := range named {
-		if removeFromList(a.reservations, addr, r.svc) {
+	for _, addr := range reserved {
+		wasLastReservation := removeFromList(a.reservations, addr, req.svc)
+		if wasLastReservation {
 			a.markReleased(addr)
 		}
 	}
 }
 
-// removeFromList removes a value from a list in a map, and reports whether it was the last one there.
+// removeFromList removes value from lists[key]. If that empties the list, it deletes the key and returns true.
 func removeFromList[K, V comparable](lists map[K][]V, key K, value V) (emptied bool) {
 	list, found := lists[key]
 	list = slices.DeleteFunc(list, func(v V) bool { return v == value })

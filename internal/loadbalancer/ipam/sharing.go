@@ -9,72 +9,84 @@ import (
 	"minato/internal/model"
 )
 
-// checkSharing says why two Services cannot share an address, zero if they can. They need the same key and different
-// ports. With policy Local they also need the same selector, because all traffic for an address goes to one node
-// (MetalLB's rule), unless that node passes it on by direct server return.
-func checkSharing(s, o *model.Service, addr netip.Addr) model.Finding {
-	key := s.LoadBalancer.SharingKey
-	theirs := o.LoadBalancer.SharingKey
-	if key == "" || key != theirs {
-		return allocationProblemf("can't change sharing key for %q, address also in use by %s", addr, o.Name).
+// checkSharing returns a problem if two Services cannot share an address, and the zero Finding otherwise. They need the
+// same sharing key and different ports. With externalTrafficPolicy Local they also need the same selector, as in
+// MetalLB, because all traffic for an address goes to one node. Direct server return lifts that rule, because the node
+// can then forward the traffic.
+func checkSharing(svc, other *model.Service, addr netip.Addr) model.Finding {
+	key := svc.LoadBalancer.SharingKey
+	if key == "" || key != other.LoadBalancer.SharingKey {
+		return allocationProblemf("can't change sharing key for %q, address also in use by %s", addr, other.Name).
 			Fixf(adviceChooseAnother + ", or give both Services the same annotation metallb.universe.tf/allow-shared-ip")
 	}
 
-	for _, p := range s.Ports {
-		if slices.ContainsFunc(o.Ports, func(q model.Port) bool { return p.Port == q.Port && p.Protocol == q.Protocol }) {
-			return allocationProblemf("port %s/%d is already in use on %q by %s", strings.ToUpper(p.Protocol.String()), p.Port,
-				addr, o.Name)
+	for _, port := range svc.Ports {
+		samePort := func(p model.Port) bool { return p.Port == port.Port && p.Protocol == port.Protocol }
+		if slices.ContainsFunc(other.Ports, samePort) {
+			return allocationProblemf("port %s/%d is already in use on %q by %s",
+				strings.ToUpper(port.Protocol.String()), port.Port, addr, other.Name)
 		}
 	}
 
-	younger := s
-	if s.CompareAge(o) < 0 {
-		younger = o
+	if backendKey(svc) == backendKey(other) {
+		return model.Finding{}
 	}
-
-	switch {
-	case backendKey(s) == backendKey(o):
-	case !s.DSR || !o.DSR:
-		return allocationProblemf("can't share %q with %s", addr, o.Name).
+	if !svc.DSR || !other.DSR {
+		return allocationProblemf("can't share %q with %s", addr, other.Name).
 			Fixf("with externalTrafficPolicy Local, both need that policy, and the same selector or direct server "+
 				"return (%s=true, without session affinity)", model.DSRAnnotation)
-	case !younger.AllPortsUseDSR():
-		return allocationProblemf("can't share %q with %s, because the UDP or SCTP ports of %s would get no traffic: only the "+
-			"oldest Service has a pod on the announcing node", addr, o.Name, younger.Name).
+	}
+
+	newer := svc
+	if svc.CompareAge(other) < 0 {
+		newer = other
+	}
+	if !newer.AllPortsUseDSR() {
+		return allocationProblemf("can't share %q with %s, because the UDP or SCTP ports of %s would get no traffic: "+
+			"only the oldest Service has a pod on the announcing node", addr, other.Name, newer.Name).
 			Fixf(adviceChooseAnother + ", or create the Service with these ports first")
 	}
 	return model.Finding{}
 }
 
-func backendKey(s *model.Service) string {
-	if s.ExternalTrafficPolicy == model.Local {
-		return "Local " + s.Selector
+// backendKey returns a string that is equal for Services that can be announced from the same nodes.
+func backendKey(svc *model.Service) string {
+	if svc.ExternalTrafficPolicy == model.Local {
+		return "Local " + svc.Selector
 	}
 	return ""
 }
 
-// holderInOtherNamespace returns a Service of another namespace that has an address, if the policy is Local. Equal selectors mean
-// different pods there, as when two namespaces install one chart. So such Services share an address only on request.
-func (a *allocator) holderInOtherNamespace(s *model.Service, addr netip.Addr) *model.Service {
-	if s.ExternalTrafficPolicy != model.Local {
+// canShare reports whether a Service may use pool, and has no conflict with the current holders of addr.
+func (a *allocator) canShare(req *request, addr netip.Addr, pool *model.Pool) bool {
+	return isEligiblePool(pool, req.svc) && a.checkConflicts(req, addr, pool).Text == ""
+}
+
+// holderInOtherNamespace returns a Service of another namespace that holds addr, if svc has externalTrafficPolicy
+// Local. Equal selectors match different pods in different namespaces, for example when both install the same chart. So
+// such Services share an address only if they request it explicitly.
+func (a *allocator) holderInOtherNamespace(svc *model.Service, addr netip.Addr) *model.Service {
+	if svc.ExternalTrafficPolicy != model.Local {
 		return nil
 	}
-	for _, user := range a.holders[addr] {
-		if user.svc.Name.Namespace != s.Name.Namespace {
-			return user.svc
+	for _, holder := range a.holders[addr] {
+		if holder.svc.Name.Namespace != svc.Name.Namespace {
+			return holder.svc
 		}
 	}
 	return nil
 }
 
-// sharingHint continues the advice for a Service without an address, if it could share one on request.
-func (a *allocator) sharingHint(r *request, f *familyRequest) string {
-	for _, addr := range slices.SortedFunc(slices.Values(a.addrsBySharingKey[r.svc.LoadBalancer.SharingKey]), netip.Addr.Compare) {
+// sharingHint returns extra advice for a Service without an address, if it could share one with another namespace by
+// requesting it explicitly.
+func (a *allocator) sharingHint(req *request, family *familyRequest) string {
+	addrs := a.addrsBySharingKey[req.svc.LoadBalancer.SharingKey]
+	for _, addr := range slices.SortedFunc(slices.Values(addrs), netip.Addr.Compare) {
 		pool := a.config.PoolByAddr(addr)
-		user := a.holderInOtherNamespace(r.svc, addr)
-		if user != nil && addr.Is6() == f.ipv6 && isEligiblePool(pool, r.svc) && a.checkConflicts(r, addr, pool).Text == "" {
+		holder := a.holderInOtherNamespace(req.svc, addr)
+		if holder != nil && addr.Is6() == family.ipv6 && a.canShare(req, addr, pool) {
 			return fmt.Sprintf(". With externalTrafficPolicy Local, %s of Service %s is shared with another namespace "+
-				"only on request, by the annotation metallb.io/loadBalancerIPs", addr, user.Name)
+				"only on request, by the annotation metallb.io/loadBalancerIPs", addr, holder.Name)
 		}
 	}
 	return ""

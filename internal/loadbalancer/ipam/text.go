@@ -9,32 +9,31 @@ import (
 	"minato/internal/model"
 )
 
-// WriteText prints the plan: one line for each Service, and the warnings.
+// WriteText prints the plan as a table with one line per Service, followed by the warnings.
 func (p *Plan) WriteText(w io.Writer) error {
-	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
-	fmt.Fprintln(t, "SERVICE\tADDRESSES\tPOOL\tREMARK")
+	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(table, "SERVICE\tADDRESSES\tPOOL\tREMARK")
 	for _, d := range p.Decisions {
 		addrs := strings.Join(model.Strings(d.Addrs), ",")
 		pool := d.Pool
-		remark := "kept"
+		state := "kept"
 		if addrs == "" {
 			addrs = "<none>"
 			pool = "-"
-			remark = ""
+			state = ""
 		} else if d.Changed() {
-			remark = "new"
+			state = "new"
 		}
 
 		var remarks []string
-		for _, s := range []string{remark, d.ReleaseReason, d.Problem.String()} {
-			if s != "" {
-				remarks = append(remarks, s)
+		for _, remark := range []string{state, d.ReleaseReason, d.Problem.String()} {
+			if remark != "" {
+				remarks = append(remarks, remark)
 			}
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", d.Service, addrs, pool, strings.Join(remarks, "; "))
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", d.Service, addrs, pool, strings.Join(remarks, "; "))
 	}
-
-	if err := t.Flush(); err != nil {
+	if err := table.Flush(); err != nil {
 		return err
 	}
 
