@@ -12,151 +12,169 @@ import (
 	"minato/internal/route/table"
 )
 
-// addressRoutes has the routes at one address.
+// addressRoutes holds the routes that are served at one address: the shared one, or the dedicated address of a class.
 type addressRoutes struct {
 	ingresses *ingress.Compiled
 	table     table.Table
 }
 
-// emptyAddressRoutes has the ports of Ingresses, and no hosts.
+// emptyAddressRoutes returns routes that have the two Ingress ports, but no hosts.
 func emptyAddressRoutes() addressRoutes {
-	none := ingress.New()
-	return addressRoutes{none, none.AddPorts(table.Table{}, nil, nil, nil)}
+	ingresses := ingress.New()
+	return addressRoutes{ingresses: ingresses, table: ingresses.AddPorts(table.Table{}, nil, nil, nil)}
 }
 
-// withChanges compiles the changes of the Ingresses at the address. own is the class that it belongs to; empty for the shared
-// address.
-func (f addressRoutes) withChanges(own string, all []model.IngressChange, last, s *model.Snapshot) (addressRoutes, []ingress.HostChange) {
-	here := func(i *model.Ingress) *model.Ingress {
-		if i == nil || i.DedicatedClass != own {
-			return nil
-		}
-		return i
-	}
-
-	var changes []model.IngressChange
-	for _, c := range all {
-		c.Old, c.New = here(c.Old), here(c.New)
-		if c.Old != nil || c.New != nil {
-			changes = append(changes, c)
-		}
-	}
-
+// withChanges returns the routes updated from the snapshot last to s, and the hosts that changed. dedicatedClass is the
+// class that owns the address, or empty for the shared address.
+func (r addressRoutes) withChanges(
+	dedicatedClass string, changes []model.IngressChange, last, s *model.Snapshot,
+) (addressRoutes, []ingress.HostChange) {
 	var hosts []ingress.HostChange
-	f.ingresses, hosts = f.ingresses.Next(changes)
-	class := s.TakenOverConfig(own)
-	if own == "" {
-		class = cmp.Or(f.soleClass(s), s.SharedAddressParameters())
+	r.ingresses, hosts = r.ingresses.Next(changesAtAddress(dedicatedClass, changes))
+
+	config := s.TakenOverConfig(dedicatedClass)
+	if dedicatedClass == "" {
+		config = cmp.Or(r.soleClass(s), s.SharedAddressParameters())
+	}
+	healthClass := firstTakenOverClass(dedicatedClass, s)
+
+	portsUnchanged := len(hosts) == 0 &&
+		s.DefaultCertificate == last.DefaultCertificate &&
+		config == r.portConfig() &&
+		healthClass == firstTakenOverClass(dedicatedClass, last)
+	if portsUnchanged {
+		return r, hosts
 	}
 
-	if len(hosts) > 0 || s.DefaultCertificate != last.DefaultCertificate || class != f.portConfig() ||
-		firstTakenOverClass(own, s) != firstTakenOverClass(own, last) {
-		old := f.fallbackHost()
-		f.table = f.ingresses.AddPorts(f.table, s.DefaultCertificate, class, firstTakenOverClass(own, s))
-		hosts = append(hosts, ingress.HostChange{Old: old, New: f.fallbackHost()})
-	}
-	return f, hosts
+	oldFallback := r.fallbackHost()
+	r.table = r.ingresses.AddPorts(r.table, s.DefaultCertificate, config, healthClass)
+	return r, append(hosts, ingress.HostChange{Old: oldFallback, New: r.fallbackHost()})
 }
 
-// firstTakenOverClass returns the first class at an address that was taken over; nil if there is none.
-func firstTakenOverClass(own string, s *model.Snapshot) *model.ProxyConfig {
-	for _, c := range s.TakenOverConfigs {
-		if c.IsServedAt(own) {
-			return c
+// changesAtAddress returns the changes that affect one address. An Ingress that moves between addresses appears as
+// deleted at the old one, and as created at the new one.
+func changesAtAddress(dedicatedClass string, changes []model.IngressChange) []model.IngressChange {
+	var relevant []model.IngressChange
+	for _, change := range changes {
+		if change.Old != nil && change.Old.DedicatedClass != dedicatedClass {
+			change.Old = nil
+		}
+		if change.New != nil && change.New.DedicatedClass != dedicatedClass {
+			change.New = nil
+		}
+		if change.Old != nil || change.New != nil {
+			relevant = append(relevant, change)
+		}
+	}
+	return relevant
+}
+
+// firstTakenOverClass returns the first taken-over class that is served at the address of dedicatedClass, or nil.
+func firstTakenOverClass(dedicatedClass string, s *model.Snapshot) *model.ProxyConfig {
+	for _, config := range s.TakenOverConfigs {
+		if config.IsServedAt(dedicatedClass) {
+			return config
 		}
 	}
 	return nil
 }
 
-// soleClass returns the class whose settings count for the shared ports: the one that has all Ingresses there.
-// So its settings never change what another class gets.
-func (f addressRoutes) soleClass(s *model.Snapshot) *model.ProxyConfig {
-	for _, c := range s.TakenOverConfigs {
-		// also if an Ingress lacks its settings
-		alone := c.Placement == model.AtExclusiveAddress && len(s.TakenOverConfigs) == 1
-		if alone || (c.Placement != model.AtDedicatedAddress && f.ingresses.HasOnlyClass(c.Class)) {
-			return c
+// soleClass returns the taken-over class that has all Ingresses at the shared address, or nil. Only such a class may
+// configure the shared ports, so that its settings never affect another class.
+func (r addressRoutes) soleClass(s *model.Snapshot) *model.ProxyConfig {
+	for _, config := range s.TakenOverConfigs {
+		// An exclusive class qualifies even if some Ingress does not carry its settings.
+		isExclusive := config.Placement == model.AtExclusiveAddress && len(s.TakenOverConfigs) == 1
+		if isExclusive || (config.Placement != model.AtDedicatedAddress && r.ingresses.HasOnlyClass(config.Class)) {
+			return config
 		}
 	}
 	return nil
 }
 
-func (f addressRoutes) portConfig() *model.ProxyConfig {
-	return f.table.Port(ingress.HTTPPort).Controller
+// portConfig returns the class settings that currently apply to the Ingress ports, or nil.
+func (r addressRoutes) portConfig() *model.ProxyConfig {
+	return r.table.Port(ingress.HTTPPort).Controller
 }
 
-// fallbackHost returns a host with the rule for all other requests, so that its pool is counted; nil if there is none.
-func (f addressRoutes) fallbackHost() *table.Host {
-	if r := f.table.Port(ingress.HTTPPort).Fallback; r != nil {
-		return &table.Host{Rules: table.NewRules(r)}
+// fallbackHost wraps the ports' fallback rule in a host, so that its pool is counted like those of other hosts. It
+// returns nil if there is no fallback rule.
+func (r addressRoutes) fallbackHost() *table.Host {
+	if rule := r.table.Port(ingress.HTTPPort).Fallback; rule != nil {
+		return &table.Host{Rules: table.NewRules(rule)}
 	}
 	return nil
 }
 
-// applyIngressChanges brings the changes of Ingresses and of their classes since last into p.
-func (p *Plan) applyIngressChanges(last *Plan, changes []model.IngressChange) (hosts []ingress.HostChange) {
+// applyIngressChanges updates p with the changes to Ingresses and their classes since last. It returns the hosts that
+// changed at any address.
+func (p *Plan) applyIngressChanges(last *Plan, changes []model.IngressChange) []ingress.HostChange {
+	var hosts []ingress.HostChange
 	p.addressRoutes, hosts = last.addressRoutes.withChanges("", changes, last.snapshot, p.snapshot)
+
 	p.dedicatedClasses = maps.Clone(last.dedicatedClasses)
-	add := func(class string) {
-		if _, has := p.dedicatedClasses[class]; !has && class != "" {
+	ensureClass := func(class string) {
+		if _, ok := p.dedicatedClasses[class]; !ok && class != "" {
 			p.dedicatedClasses[class] = emptyAddressRoutes()
 		}
 	}
-
-	for _, c := range p.snapshot.TakenOverConfigs {
-		if c.Placement == model.AtDedicatedAddress {
-			add(c.Class)
+	for _, config := range p.snapshot.TakenOverConfigs {
+		if config.Placement == model.AtDedicatedAddress {
+			ensureClass(config.Class)
+		}
+	}
+	for _, change := range changes {
+		if change.New != nil {
+			ensureClass(change.New.DedicatedClass)
 		}
 	}
 
-	for _, c := range changes {
-		if c.New != nil {
-			add(c.New.DedicatedClass)
-		}
-	}
+	for class, old := range p.dedicatedClasses {
+		routes, classHosts := old.withChanges(class, changes, last.snapshot, p.snapshot)
+		p.dedicatedClasses[class] = routes
+		hosts = append(hosts, classHosts...)
 
-	for class, f := range p.dedicatedClasses {
-		f, more := f.withChanges(class, changes, last.snapshot, p.snapshot)
-		p.dedicatedClasses[class], hosts = f, append(hosts, more...)
-		if f.portConfig() == nil && f.ingresses.Hosts().Empty() &&
-			f.ingresses.Empty() {
+		isUnused := routes.portConfig() == nil && routes.ingresses.Hosts().Empty() && routes.ingresses.Empty()
+		if isUnused {
 			delete(p.dedicatedClasses, class)
 		}
 	}
 	return hosts
 }
 
-// ShareIngresses returns an equal plan that uses the compiled Ingresses of other, so that a process holds them once. It
-// returns p if other is nil, or has planned other Ingresses or classes.
+// ShareIngresses returns an equivalent plan that reuses the compiled Ingresses of other, so that a process keeps only
+// one copy in memory. It returns p if other is nil, or was planned from different Ingresses or classes.
 func (p *Plan) ShareIngresses(other *Plan) *Plan {
 	if other == nil || !p.snapshot.SameIngresses(other.snapshot) {
 		return p
 	}
-	out := *p
-	out.ingresses = other.ingresses
-	out.dedicatedClasses = other.dedicatedClasses
-	out.table = p.table.With(other.table.Port(ingress.HTTPPort)).With(other.table.Port(ingress.HTTPSPort))
-	return &out
+
+	shared := *p
+	shared.ingresses = other.ingresses
+	shared.dedicatedClasses = other.dedicatedClasses
+	shared.table = p.table.With(other.table.Port(ingress.HTTPPort)).With(other.table.Port(ingress.HTTPSPort))
+	return &shared
 }
 
 // sameTables reports whether two plans have the same routes at all addresses.
-func (p *Plan) sameTables(o *Plan) bool {
-	return p.table.Equal(o.table) && maps.EqualFunc(p.dedicatedClasses, o.dedicatedClasses, func(a, b addressRoutes) bool {
-		return a.table.Equal(b.table)
-	})
+func (p *Plan) sameTables(other *Plan) bool {
+	sameTable := func(a, b addressRoutes) bool { return a.table.Equal(b.table) }
+	return p.table.Equal(other.table) && maps.EqualFunc(p.dedicatedClasses, other.dedicatedClasses, sameTable)
 }
 
-// Classes returns the classes that have their own addresses, sorted.
+// Classes returns the sorted names of the classes that have dedicated addresses.
 func (p *Plan) Classes() []string { return slices.Sorted(maps.Keys(p.dedicatedClasses)) }
 
-// ClassView returns the plan as it looks at the own address of a class: its ports 80 and 443 have only the hosts of
-// that class, and it has no other ports. For the empty class, it returns p. The result is only for look-ups.
+// ClassView returns the plan as seen at the dedicated address of a class. Its ports 80 and 443 have only the hosts of
+// that class, and it has no other ports. If class is empty, it returns p. Use the result only for lookups.
 func (p *Plan) ClassView(class string) *Plan {
 	if class == "" {
 		return p
 	}
+
 	view := *p
-	view.addressRoutes, view.viewClass = p.dedicatedClasses[class], class
+	view.viewClass = class
+	view.addressRoutes = p.dedicatedClasses[class]
 	if view.ingresses == nil {
 		view.addressRoutes = emptyAddressRoutes()
 	}
@@ -166,18 +184,21 @@ func (p *Plan) ClassView(class string) *Plan {
 	return &view
 }
 
-// TargetPorts returns the ports at which the proxies listen for a class with its own address. They are zero unless its
-// Service has both.
+// TargetPorts returns the ports on which the proxies listen for a class with a dedicated address. They are zero unless
+// the class's Service has both ports.
 func (p *Plan) TargetPorts(class string) Ports {
-	at := Ports{p.snapshot.ClassTargetPort(class, DefaultPorts.HTTP),
-		p.snapshot.ClassTargetPort(class, DefaultPorts.HTTPS)}
-	if at.HTTP == 0 || at.HTTPS == 0 {
+	ports := Ports{
+		HTTP:  p.snapshot.ClassTargetPort(class, DefaultPorts.HTTP),
+		HTTPS: p.snapshot.ClassTargetPort(class, DefaultPorts.HTTPS),
+	}
+	if ports.HTTP == 0 || ports.HTTPS == 0 {
 		return Ports{}
 	}
-	return at
+	return ports
 }
 
-// UnreachableReason says why the proxies do not listen for a class with its own address; empty if they do.
+// UnreachableReason explains why the proxies do not listen for a class with a dedicated address. It is empty if they
+// do.
 func (p *Plan) UnreachableReason(class string) string {
 	if p.TargetPorts(class) != (Ports{}) {
 		return ""
@@ -187,34 +208,39 @@ func (p *Plan) UnreachableReason(class string) string {
 		model.FirstClassTargetPort, model.LastClassTargetPort)
 }
 
-// ClassProblems lists the settings of a class that do not work as they are written, for the administrator.
-func (p *Plan) ClassProblems(c *model.ProxyConfig) model.Findings {
-	all := c.Findings
-	if len(c.IgnoredKeys) > 0 {
-		all.Add(model.SettingIgnored.Findingf("these keys of its ConfigMap have no effect: %s",
-			strings.Join(c.IgnoredKeys, ", ")))
+// ClassProblems returns findings for the administrator about the settings of a class that do not work as written.
+func (p *Plan) ClassProblems(config *model.ProxyConfig) model.Findings {
+	findings := config.Findings
+	if len(config.IgnoredKeys) > 0 {
+		findings.Add(model.SettingIgnored.Findingf("these keys of its ConfigMap have no effect: %s",
+			strings.Join(config.IgnoredKeys, ", ")))
 	}
-	if c.Placement == model.AtSharedAddress && p.portConfig() != c {
-		all.Add(model.AddressShared.Findingf("its settings for connections and for unknown hosts have no effect while " +
-			"Ingresses of other classes are served at the same address"))
+	if config.Placement == model.AtSharedAddress && p.portConfig() != config {
+		findings.Add(model.AddressShared.Findingf("its settings for connections and for unknown hosts have no effect " +
+			"while Ingresses of other classes are served at the same address"))
 	}
-	return all
+	return findings
 }
 
-// AllClassProblems lists what is wrong with the classes. Each text names its class.
-func (p *Plan) AllClassProblems() (all []string) {
-	for _, c := range p.snapshot.TakenOverConfigs {
-		for _, problem := range p.ClassProblems(c) {
-			all = append(all, fmt.Sprintf("class %s: %s", c.Class, problem))
+// AllClassProblems returns the problems of all taken-over classes. Each message names its class.
+func (p *Plan) AllClassProblems() []string {
+	var problems []string
+	for _, config := range p.snapshot.TakenOverConfigs {
+		for _, finding := range p.ClassProblems(config) {
+			problems = append(problems, fmt.Sprintf("class %s: %s", config.Class, finding))
 		}
-		if problem := p.UnreachableReason(c.Class); c.Placement == model.AtDedicatedAddress && problem != "" {
-			all = append(all, problem)
+
+		if config.Placement != model.AtDedicatedAddress {
+			continue
+		}
+		if reason := p.UnreachableReason(config.Class); reason != "" {
+			problems = append(problems, reason)
 		}
 	}
-	return all
+	return problems
 }
 
-// DefaultCertificate returns the certificate for a host that has none of its own; nil for that of the proxy.
+// DefaultCertificate returns the certificate for a host that has none of its own. If it is nil, the proxy uses its own.
 func (p *Plan) DefaultCertificate(host string) *model.Certificate {
 	return p.Port(ingress.HTTPSPort).DefaultCertificate(table.NormalizeHost(host))
 }

@@ -10,132 +10,161 @@ import (
 	"minato/internal/route/table"
 )
 
-// Explanation is where a request goes, and why nowhere else.
+// Explanation describes where Ingresses route a request, and why other rules do not apply.
 type Explanation struct {
-	Host             string      // the host in the rules that apply; empty if none apply, or if they have no host
-	Rule             *table.Rule // nil: not found
-	EffectiveRule    *table.Rule // Rule with the weights that requests get now; see Plan.EffectiveRule
-	Pool             *Pool       // nil without a Rule, and if the rule is closed
-	TLS              *table.TLS  // of the request's host; nil: the default certificate
-	RedirectsToHTTPS bool        // answered by a redirect to HTTPS
-	DirectResponse   bool        // the proxy itself gives another answer that the Ingress asks for
-	AmbiguousPath    bool        // the path gets error 400
+	Host             string      // the host of the rules that apply; empty if none apply, or if they have no host
+	Rule             *table.Rule // nil if no rule matches
+	EffectiveRule    *table.Rule // Rule with the weights that currently apply; see Plan.EffectiveRule
+	Pool             *Pool       // nil if there is no Rule, or if it does not forward requests
+	TLS              *table.TLS  // the TLS entry for the request's host; if nil, the default certificate is used
+	RedirectsToHTTPS bool        // the request is answered with a redirect to HTTPS
+	DirectResponse   bool        // the proxy itself sends some other response, as the Ingress asks it to
+	AmbiguousPath    bool        // the path is rejected with a 400
 	NotFound         bool        // the host has rules, but none for the path
-	Location         string      // of a redirect, if it depends only on the URL; it may be relative
-	Outcome          string      // in one sentence
+	Location         string      // the target of a redirect, if it depends only on the URL; may be relative
+	Outcome          string      // a one-sentence summary
 	OtherRules       []string
 	Advice           []string
-	Unserved         model.Findings // the Ingresses of a host without rules; Advice has them too
+	Unserved         model.Findings // Ingresses that name the host but are not served; also listed in Advice
 }
 
-// Explain follows a request with the same functions as the proxy. path is escaped, as clients send it.
-func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
+// Explain traces a request with the same lookups that the proxy uses. path is escaped, as clients send it.
+func (p *Plan) Explain(host, path string, https bool) Explanation {
 	host = table.NormalizeHost(host)
 	port := p.Port(IngressPort(https))
-	e = Explanation{TLS: port.HostTLS(host)}
+	e := Explanation{TLS: port.HostTLS(host)}
+
 	parsed, err := table.ParsePath(path)
-	passed := p.PassthroughRule(port.Number, host) != nil
-	probe := table.Request{SNI: host, Host: host, Path: parsed}
-	q := &exampleRequest{host: host, path: path, https: https}
-	e.AmbiguousPath = !passed && (err != nil || port.Lookup(probe, q.lookupVariable).Rule.HasAmbiguousPath())
-	if e.AmbiguousPath {
+	lookup := table.Request{Port: port.Number, SNI: host, Host: host, Path: parsed}
+	req := &exampleRequest{host: host, path: path, https: https}
+	passthrough := p.PassthroughRule(port.Number, host) != nil
+	if !passthrough && (err != nil || port.Lookup(lookup, req.lookupVariable).Rule.HasAmbiguousPath()) {
+		e.AmbiguousPath = true
 		e.Outcome = fmt.Sprintf("error 400: proxy and backend could read path %s differently", path)
 		return e
 	}
 
-	if port.HealthRule != nil && port.Lookup(probe, table.DefaultVariables).Rule == port.HealthRule {
+	if port.HealthRule != nil && port.Lookup(lookup, table.DefaultVariables).Rule == port.HealthRule {
 		e.DirectResponse = true
 		e.Outcome = "answered by the proxy with status 200, as ingress-nginx answers the probes of load balancers"
 		return e
 	}
 
-	h := port.Host(host)
-	e.OtherRules = explainOtherHosts(p.Hosts(), host, h)
-	if h == nil {
-		e.Outcome = fmt.Sprintf("error 404: no Ingress has a rule for host %s", host)
-		if r := port.Fallback; r != nil {
-			e.Outcome = fmt.Sprintf("answered by the default backend %s: no Ingress has a rule for host %s", r.FirstPool(), host)
-			if outcome, answered := explainClassSnippets(q, port, parsed); answered {
-				e.Outcome = outcome
-			}
-		}
-		e.Unserved = ingress.UnservedFindings(p.snapshot, host)
-		e.Advice = e.Unserved.Texts()
+	matchedHost := port.Host(host)
+	e.OtherRules = explainOtherHosts(p.Hosts(), host, matchedHost)
+	if matchedHost == nil {
+		p.explainUnknownHost(&e, req, port, parsed)
 		return e
 	}
+	e.Host = matchedHost.Name
+	e.OtherRules = append(e.OtherRules, p.ingresses.HostRejections(matchedHost)...)
 
-	e.Host = h.Name
-	e.OtherRules = append(e.OtherRules, p.ingresses.HostRejections(h)...)
-	found := table.Result{Rule: h.Passthrough}
-	defer e.addSnippetDetails(q)
-
-	if !passed {
-		found = p.table.Lookup(table.Request{Port: port.Number, SNI: host, Host: host, Path: parsed}, q.lookupVariable)
+	result := table.Result{Rule: matchedHost.Passthrough}
+	failure := "connection closed"
+	if !passthrough {
+		result = p.table.Lookup(lookup, req.lookupVariable)
+		failure = "error 503"
 	}
 
-	e.Rule = found.Rule
-	for _, r := range h.AllRules() {
-		if r != baseRule(e.Rule) {
-			e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", p.EffectiveRule(r), explainUnusedRule(r, e.Rule, parsed.Normalized)))
+	e.Rule = result.Rule
+	for _, rule := range matchedHost.AllRules() {
+		if rule != baseRule(e.Rule) {
+			reason := explainUnusedRule(rule, e.Rule, parsed.Normalized)
+			e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", p.EffectiveRule(rule), reason))
 		}
 	}
 
-	if found.Security.RefusesAll(https) {
-		e.Rule, e.Outcome = nil, fmt.Sprintf("error 403: host %s needs a client certificate, and none is asked for", host)
+	p.explainResult(&e, req, result, parsed, failure)
+	e.addSnippetDetails(req)
+	return e
+}
+
+// explainUnknownHost sets the outcome of a request for a host that no Ingress serves.
+func (p *Plan) explainUnknownHost(e *Explanation, req *exampleRequest, port *table.Port, path table.Path) {
+	e.Outcome = fmt.Sprintf("error 404: no Ingress has a rule for host %s", req.host)
+	if port.Fallback != nil {
+		e.Outcome = fmt.Sprintf("answered by the default backend %s: no Ingress has a rule for host %s",
+			port.Fallback.FirstPool(), req.host)
+		if outcome, answered := explainClassSnippets(req, port, path); answered {
+			e.Outcome = outcome
+		}
+	}
+
+	e.Unserved = ingress.UnservedFindings(p.snapshot, req.host)
+	e.Advice = e.Unserved.Texts()
+}
+
+// explainResult sets the outcome from the result of the lookup. failure describes what the client sees if no backend
+// can be used.
+func (p *Plan) explainResult(
+	e *Explanation, req *exampleRequest, result table.Result, path table.Path, failure string,
+) {
+	if result.Security.RefusesAll(req.https) {
+		e.Rule = nil
+		e.Outcome = fmt.Sprintf("error 403: host %s needs a client certificate, and none is asked for", req.host)
 		e.Advice = []string{"auth-tls-match-cn needs HTTPS, and another auth-tls-verify-client than off"}
-		return e
+		return
 	}
 
-	e.NotFound = e.Rule == nil
-	if e.NotFound {
+	redirectsToHTTPS := !req.https && result.RedirectsToHTTPS()
+	if e.Rule == nil {
+		e.NotFound = true
 		e.Outcome = fmt.Sprintf("error 404: host %s has no rule for path %s, and no default backend",
-			cmp.Or(h.Name, "(any)"), parsed.Normalized)
-		if !https && found.RedirectsToHTTPS() {
+			cmp.Or(e.Host, "(any)"), path.Normalized)
+		if redirectsToHTTPS {
 			e.Outcome += "; the client is first redirected to HTTPS"
 		}
-		return e
+		return
 	}
 
 	e.EffectiveRule = p.EffectiveRule(e.Rule)
-	policy := e.Rule.Policy
-	failure := "error 503"
-	if passed {
-		failure = "connection closed"
-	}
-
 	if e.Rule.FailsClosed() {
 		e.Outcome = fmt.Sprintf("%s by %s", failure, e.Rule)
 		e.Advice = []string{e.Rule.FailClosedReason}
-		return e
-	}
-	defer func() { e.Outcome += found.Security.ClientRequirement(https || e.RedirectsToHTTPS) }()
-
-	if policy.AppRoot != "" && parsed.Normalized == "/" {
-		e.DirectResponse, e.Outcome = true, fmt.Sprintf("redirected (302) to %s by %s", policy.AppRoot, e.Rule)
-		e.Location = policy.AppRoot
-		return e
+		return
 	}
 
-	if policy.StaticResponse != nil {
-		e.DirectResponse, e.Outcome = true, fmt.Sprintf("answered by the proxy itself: %s", e.Rule)
-		e.Location = q.redirectLocation(policy.StaticResponse)
-		return e
-	}
-
-	e.Pool = p.Pool(e.EffectiveRule.MainBackend().Pool)
-	defer func() { e.addForwardingDetails(parsed) }()
-
-	if instead := p.Pool(e.Rule.ErrorPool.OrZero()); !e.Pool.Ready() && instead != nil && instead.Ready() &&
-		e.Rule.Policy.DefaultBackend.Service != "" {
-		e.Pool = instead
-	}
-
-	e.RedirectsToHTTPS = !https && found.RedirectsToHTTPS()
+	policy := e.Rule.Policy
 	switch {
-	case e.RedirectsToHTTPS:
-		e.Location = "https://" + host + policy.ProxyOptions.URIAfterRedirect(path)
-		e.Outcome = fmt.Sprintf("redirected (%d) to %s, there by %s", e.Rule.Controller.RedirectCode(), e.Location,
-			e.EffectiveRule)
+	case policy.AppRoot != "" && path.Normalized == "/":
+		e.DirectResponse = true
+		e.Outcome = fmt.Sprintf("redirected (302) to %s by %s", policy.AppRoot, e.Rule)
+		e.Location = policy.AppRoot
+	case policy.StaticResponse != nil:
+		e.DirectResponse = true
+		e.Outcome = fmt.Sprintf("answered by the proxy itself: %s", e.Rule)
+		e.Location = req.redirectLocation(policy.StaticResponse)
+	case redirectsToHTTPS:
+		e.Pool = p.servingPool(e.EffectiveRule)
+		e.RedirectsToHTTPS = true
+		e.Location = "https://" + req.host + policy.ProxyOptions.URIAfterRedirect(req.path)
+		e.Outcome = fmt.Sprintf("redirected (%d) to %s, there by %s",
+			e.Rule.Controller.RedirectCode(), e.Location, e.EffectiveRule)
+	default:
+		e.Pool = p.servingPool(e.EffectiveRule)
+		e.explainForwarding(failure)
+		e.addForwardingDetails(path)
+	}
+	e.Outcome += result.Security.ClientRequirement(req.https || e.RedirectsToHTTPS)
+}
+
+// servingPool returns the pool of a rule's main backend. If that pool is not ready, it returns the pool of the
+// default-backend annotation instead, provided that one is ready.
+func (p *Plan) servingPool(rule *table.Rule) *Pool {
+	pool := p.Pool(rule.MainBackend().Pool)
+	if pool.Ready() || rule.Policy.DefaultBackend.Service == "" {
+		return pool
+	}
+
+	if fallback := p.Pool(rule.ErrorPool.OrZero()); fallback != nil && fallback.Ready() {
+		return fallback
+	}
+	return pool
+}
+
+// explainForwarding sets the outcome of a request that is sent to e.Pool.
+func (e *Explanation) explainForwarding(failure string) {
+	switch {
 	case e.Pool.Problem != nil:
 		e.Outcome = fmt.Sprintf("%s by %s", failure, e.EffectiveRule)
 		e.Advice = []string{e.Pool.Problem.Text}
@@ -148,106 +177,107 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	default:
 		e.Outcome = fmt.Sprintf("forwarded by %s, to one of %d backends", e.EffectiveRule, len(e.Pool.Backends))
 	}
-	return e
 }
 
-// addForwardingDetails adds to the outcome what depends on more than the host and the path, and the path for the backend.
+// addForwardingDetails appends the rewritten path, canary shares, custom error handling and mirrors to the outcome.
 func (e *Explanation) addForwardingDetails(path table.Path) {
-	if e.RedirectsToHTTPS {
-		return
-	}
-
-	policy := e.Rule.Policy
-	if to, err := e.Rule.RewritePath(path); err != nil {
+	rewritten, err := e.Rule.RewritePath(path)
+	if err != nil {
 		e.Outcome = "error 400: the rewritten path is ambiguous"
-	} else if to.Escaped != path.Escaped {
-		e.Outcome += ", as " + to.Escaped
+	} else if rewritten.Escaped != path.Escaped {
+		e.Outcome += ", as " + rewritten.Escaped
 	}
 
-	for _, b := range secondaryBackends(e.EffectiveRule) {
-		e.Outcome += fmt.Sprintf("; %d of %d requests go to %s", b.Weight, e.Rule.TotalWeight(), b)
+	for _, backend := range secondaryBackends(e.EffectiveRule) {
+		e.Outcome += fmt.Sprintf("; %d of %d requests go to %s", backend.Weight, e.Rule.TotalWeight(), backend)
 	}
-
-	for n, b := range e.Rule.Backends {
-		if b.Weight > 0 && e.EffectiveRule.Backends[n].Weight == 0 {
-			e.Outcome += fmt.Sprintf("; the canary %s gets no requests, because it has no ready endpoint", b)
+	for i, backend := range e.Rule.Backends {
+		if backend.Weight > 0 && e.EffectiveRule.Backends[i].Weight == 0 {
+			e.Outcome += fmt.Sprintf("; the canary %s gets no requests, because it has no ready endpoint", backend)
 		}
 	}
 
+	policy := e.Rule.Policy
 	if e.Pool.Name == e.Rule.ErrorPool.OrZero() && policy.DefaultBackend.Service != "" {
 		e.Outcome += fmt.Sprintf("; that is the default backend %s, because no other one is ready", e.Pool.Name)
 		return
 	}
 
-	if len(policy.CustomErrors) > 0 && e.Rule.ErrorPool == nil {
-		e.Outcome += fmt.Sprintf("; errors %s become error 404", policy.CustomErrorList())
-	} else if len(policy.CustomErrors) > 0 {
-		e.Outcome += fmt.Sprintf("; errors %s are answered by %s", policy.CustomErrorList(), e.Rule.ErrorPool)
+	if len(policy.CustomErrors) > 0 {
+		if e.Rule.ErrorPool == nil {
+			e.Outcome += fmt.Sprintf("; errors %s become error 404", policy.CustomErrorList())
+		} else {
+			e.Outcome += fmt.Sprintf("; errors %s are answered by %s", policy.CustomErrorList(), e.Rule.ErrorPool)
+		}
 	}
 
-	for _, m := range policy.Mirrors {
-		e.Outcome += fmt.Sprintf("; a copy goes to %s%s", m.Server, m.Path)
+	for _, mirror := range policy.Mirrors {
+		e.Outcome += fmt.Sprintf("; a copy goes to %s%s", mirror.Server, mirror.Path)
 	}
 }
 
-// explainOtherHosts returns the hosts that the user may have meant, and why their rules do not apply.
-func explainOtherHosts(all []*table.Host, name string, used *table.Host) (others []string) {
+// explainOtherHosts lists the hosts that the user may have expected to match name, each with the reason why it does not
+// apply. matched is the host that does apply, and may be nil.
+func explainOtherHosts(hosts []*table.Host, name string, matched *table.Host) []string {
+	var reasons []string
 	label, parent, _ := strings.Cut(name, ".")
-	for _, h := range all {
-		if h == used || (h.FallThrough && len(h.Rules.All()) == 0) { // it has only a certificate
+	for _, host := range hosts {
+		hasOnlyCertificate := host.FallThrough && len(host.Rules.All()) == 0
+		if host == matched || hasOnlyCertificate {
 			continue
 		}
-		suffix, wildcard := strings.CutPrefix(h.Name, "*")
+
+		suffix, isWildcard := strings.CutPrefix(host.Name, "*")
 		switch {
-		case h.Name == "":
-			others = append(others, fmt.Sprintf("rules without a host: host %s has rules of its own", used.Name))
-		case wildcard && used != nil && label != "" && "."+parent == suffix:
-			others = append(others, fmt.Sprintf("host %s: the name itself comes before a wildcard", h.Name))
-		case wildcard && (strings.HasSuffix(name, suffix) || name == suffix[1:]):
-			others = append(others, fmt.Sprintf("host %s: a wildcard stands for exactly one label", h.Name))
+		case host.Name == "":
+			reasons = append(reasons, fmt.Sprintf("rules without a host: host %s has rules of its own", matched.Name))
+		case isWildcard && matched != nil && label != "" && "."+parent == suffix:
+			reasons = append(reasons, fmt.Sprintf("host %s: the name itself comes before a wildcard", host.Name))
+		case isWildcard && (strings.HasSuffix(name, suffix) || name == suffix[1:]):
+			reasons = append(reasons, fmt.Sprintf("host %s: a wildcard stands for exactly one label", host.Name))
 		}
 	}
-	return others
+	return reasons
 }
 
-func explainUnusedRule(r, used *table.Rule, path string) string {
-	matches := r.MatchesPath(path)
+// explainUnusedRule returns why an Ingress rule does not get a request. used is the rule that does, and may be nil.
+func explainUnusedRule(rule, used *table.Rule, path string) string {
+	matches := rule.MatchesPath(path)
 	switch {
 	case used != nil && used.Passthrough:
 		return "the backend ends TLS, so the proxy cannot read the path"
-	case r.Passthrough:
+	case rule.Passthrough:
 		return "only for HTTPS"
-	case used == nil && matches, used != nil && used.SnippetResult != nil &&
-		(used.SnippetResult.BaseRule == nil || used.SnippetResult.Rewritten):
+	case (used == nil && matches) || isDivertedBySnippet(used):
 		return "a snippet decides about this request"
-	case r.Default:
+	case rule.Default:
 		return "a path matches"
-	case matches && !r.Matches(path, table.DefaultVariables):
+	case matches && !rule.Matches(path, table.DefaultVariables):
 		return "only for requests with this value"
-	case r.Type == model.PathExact:
+	case rule.Type == model.PathExact:
 		return "not the whole path"
 	case matches && used.Type == model.PathExact:
 		return "an exact path comes first"
 	case matches:
 		return "a longer path matches"
-	case r.Type == model.PathPrefix:
+	case rule.Type == model.PathPrefix:
 		return "the path does not begin with these elements"
 	}
 	return "the path does not begin so"
 }
 
-// String returns the explanation with one fact on each line.
+// String formats the explanation with one fact per line.
 func (e Explanation) String() string {
 	var b strings.Builder
 	b.WriteString(e.Outcome + "\n")
-	for _, o := range e.OtherRules {
-		fmt.Fprintf(&b, "  not %s\n", o)
+	for _, rule := range e.OtherRules {
+		fmt.Fprintf(&b, "  not %s\n", rule)
 	}
 	if e.Pool != nil && !e.RedirectsToHTTPS {
 		e.Pool.writeText(&b)
 	}
-	for _, a := range e.Advice {
-		fmt.Fprintf(&b, "advice: %s\n", a)
+	for _, advice := range e.Advice {
+		fmt.Fprintf(&b, "advice: %s\n", advice)
 	}
 	return b.String()
 }

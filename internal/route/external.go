@@ -10,12 +10,13 @@ import (
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/route/ingress"
 	"minato/internal/route/table"
 )
 
-// ExternalAddr is a server that is known by a name or an address, and not by endpoints.
+// ExternalAddr is a server that is identified by a host name or an IP address rather than by endpoints.
 type ExternalAddr struct {
-	Host string // in lower case; empty: there is none
+	Host string // in lower case; empty in the zero value, which means no server
 	Port uint16
 }
 
@@ -26,158 +27,180 @@ func (e ExternalAddr) String() string {
 	return fmt.Sprintf("%s:%d", e.Host, e.Port)
 }
 
-// ParseServerURL reads a URL without a path.
-func ParseServerURL(address string) (name ExternalAddr, upstream model.Upstream, err error) {
-	u, err := url.Parse(address)
+// ParseServerURL parses an http or https URL without a path into the server's address and the protocol to use.
+func ParseServerURL(rawURL string) (addr ExternalAddr, upstream model.Upstream, err error) {
+	u, err := url.Parse(rawURL)
 	if err != nil {
-		return name, upstream, err
+		return addr, upstream, err
 	}
 
 	host := strings.ToLower(u.Hostname())
-	number := cmp.Or(u.Port(), "80")
+	var defaultPort string
 	switch u.Scheme {
-	case "https":
-		upstream = model.Upstream{Protocol: model.HTTPS, ServerName: host}
-		number = cmp.Or(u.Port(), "443")
 	case "http":
+		defaultPort = "80"
+	case "https":
+		defaultPort = "443"
+		upstream = model.Upstream{Protocol: model.HTTPS, ServerName: host}
 	default:
-		return name, upstream, fmt.Errorf("unsupported protocol %q", u.Scheme)
+		return addr, upstream, fmt.Errorf("unsupported protocol %q", u.Scheme)
 	}
 
-	port, err := strconv.ParseUint(number, 10, 16)
+	port, err := strconv.ParseUint(cmp.Or(u.Port(), defaultPort), 10, 16)
 	return ExternalAddr{Host: host, Port: uint16(port)}, upstream, err
 }
 
-// planExternalName lets a pool lead to the name of an ExternalName Service. As in ingress-nginx, the Service need not list
-// a port that is given by its number. If it does, the target port counts.
+// planExternalName points the pool at the external name of a Service. As in ingress-nginx, the Service need not list a
+// port that is given by number. If it does list the port, its targetPort is used.
 func (p *Pool) planExternalName(svc *model.Service, protocol model.Protocol) {
-	n := p.Name
-	host := strings.ToLower(svc.ExternalName)
-	number := n.Port
-	n.AllowTargetPort = false
-	if port := findServicePort(svc, n, protocol); port != nil {
-		target, _ := strconv.ParseUint(port.TargetPort, 10, 16) // 0 for a name
+	name := p.Name
+	name.AllowTargetPort = false
+	number := name.Port
+	if port := findServicePort(svc, name, protocol); port != nil {
+		target, _ := strconv.ParseUint(port.TargetPort, 10, 16) // 0 for a named port
 		number = cmp.Or(uint16(target), port.Port)
 	}
 
-	bare := strings.TrimSuffix(host, ".")
-	switch addr, err := netip.ParseAddr(bare); {
-	case n.NoExternalNames:
-		p.setProblem(model.BackendInvalid, "Service %s has type ExternalName, which the flag --disable-svc-external-name forbids; "+
-			"name a Service with a selector", n.Service)
-	case bare == "" || bare == "localhost" || (err == nil && !model.IsAllowedUpstreamAddr(addr)):
-		p.setProblem(model.BackendInvalid, "Service %s is a name for %q, which only the node itself may reach; give it another "+
-			"externalName", n.Service, svc.ExternalName)
+	host := strings.ToLower(svc.ExternalName)
+	switch {
+	case name.NoExternalNames:
+		p.setProblem(model.BackendInvalid, "Service %s has type ExternalName, which the flag "+
+			"--disable-svc-external-name forbids; name a Service with a selector", name.Service)
+	case isForbiddenExternalName(host):
+		p.setProblem(model.BackendInvalid, "Service %s is a name for %q, which only the node itself may reach; give it "+
+			"another externalName", name.Service, svc.ExternalName)
 	case number == 0:
-		p.setProblem(model.BackendInvalid, "Service %s has no %s; name the port by its number", n.Service, describePort(n))
+		p.setProblem(model.BackendInvalid, "Service %s has no %s; name the port by its number",
+			name.Service, describePort(name))
 	default:
-		p.setExternal(ExternalAddr{host, number}, protocol)
+		p.setExternal(ExternalAddr{Host: host, Port: number}, protocol)
 	}
 }
 
-func (p *Pool) setExternal(e ExternalAddr, protocol model.Protocol) {
-	p.External = e
+// isForbiddenExternalName reports whether a lower-case host is empty, is localhost, or is an IP address that only the
+// node itself may reach.
+func isForbiddenExternalName(host string) bool {
+	host = strings.TrimSuffix(host, ".")
+	if host == "" || host == "localhost" {
+		return true
+	}
+	addr, err := netip.ParseAddr(host)
+	return err == nil && !model.IsAllowedUpstreamAddr(addr)
+}
+
+// setExternal points the pool at an external server, unless the port is one of minato's status ports.
+func (p *Pool) setExternal(addr ExternalAddr, protocol model.Protocol) {
+	p.External = addr
 	p.Verdict = model.Forward
-	if protocol == model.TCP && isStatusPort(e.Port) {
+	if protocol == model.TCP && isStatusPort(addr.Port) {
 		p.rejectInternalPort()
 	}
 }
 
-// Resolution says where a name leads.
+// Resolution is the result of resolving a host name within the cluster.
 type Resolution struct {
-	IsService bool             // it is the name of a Service, or of one of its pods
-	Addrs     []netip.AddrPort // the endpoints behind it
-	External  ExternalAddr     // the name or address to look up instead; zero if the cluster has the answer
+	IsService bool             // the name belongs to a Service, or to one of its pods
+	Addrs     []netip.AddrPort // the endpoints behind the name
+	External  ExternalAddr     // the name or address to look up in DNS instead; zero if the cluster has the answer
 }
 
-// maxExternalNameHops bounds a chain of ExternalName Services.
+// maxExternalNameHops limits the length of a chain of ExternalName Services.
 const maxExternalNameHops = 8
 
-// Resolve answers for the names of Services as the cluster's DNS and the Service's address would together. With search,
-// it also knows the short names that a pod finds by its search domains, such as NAME.NAMESPACE.
-func (p *Plan) Resolve(e ExternalAddr, protocol model.Protocol, domain string, search bool) (l Resolution) {
+// Resolve maps the DNS name of a Service to its endpoints, as cluster DNS and the Service's ClusterIP would together.
+// If useSearchDomains is set, it also accepts the short names that pods can use, such as NAME.NAMESPACE.
+func (p *Plan) Resolve(addr ExternalAddr, protocol model.Protocol, domain string, useSearchDomains bool) Resolution {
+	var result Resolution
 	for range maxExternalNameHops {
-		name, pod, ok := ParseServiceHost(e.Host, domain)
-		if !ok && search && !strings.HasSuffix(e.Host, ".") {
-			name, pod, ok = ParseServiceHost(e.Host+".svc", domain)
+		name, pod, ok := ParseServiceHost(addr.Host, domain)
+		if !ok && useSearchDomains && !strings.HasSuffix(addr.Host, ".") {
+			name, pod, ok = ParseServiceHost(addr.Host+".svc", domain)
 			ok = ok && p.snapshot.Service(name) != nil
 		}
 		if !ok {
-			l.External = e
-			return l
+			result.External = addr
+			return result
 		}
 
-		l.IsService = true
+		result.IsService = true
 		svc := p.snapshot.Service(name)
 		if svc == nil {
-			return l
+			return result
 		}
 		if svc.Type != model.TypeExternalName || pod != "" {
-			l.Addrs = p.resolveEndpoints(svc, pod, e.Port, protocol)
-			return l
+			result.Addrs = p.resolveEndpoints(svc, pod, addr.Port, protocol)
+			return result
 		}
 
-		// DNS follows an alias without search domains
-		e.Host = strings.ToLower(svc.ExternalName)
-		search = false
+		// DNS follows a CNAME without applying search domains.
+		addr.Host = strings.ToLower(svc.ExternalName)
+		useSearchDomains = false
 	}
-	return l
+	return result
 }
 
-// resolveEndpoints returns the addresses behind a port of a Service, or only those of the pod with a host name. DNS gives the
-// addresses of the pods for these and for headless Services, so the Service need not list the port.
-func (p *Plan) resolveEndpoints(svc *model.Service, pod string, port uint16, protocol model.Protocol) (all []netip.AddrPort) {
-	// The endpoints of a Gateway are inner ports, so only its ClusterIP can lead there.
-	n := table.PoolName{
+// resolveEndpoints returns the addresses behind a port of a Service, or only those of one pod if pod is its host name.
+// For pods and headless Services, DNS returns pod IPs directly, so the Service need not list the port.
+func (p *Plan) resolveEndpoints(svc *model.Service, pod string, port uint16, protocol model.Protocol) []netip.AddrPort {
+	// The endpoints of a Gateway's Service are internal ports, so it can be reached only through its ClusterIP.
+	name := table.PoolName{
 		Service:  svc.Name,
 		Port:     port,
 		Upstream: model.Upstream{UseClusterIP: svc.IsDedicatedProxyService()},
 	}
-	if pod == "" && findServicePort(svc, n, protocol) != nil {
-		for _, b := range planPoolForProtocol(n, protocol, p.snapshot).Backends {
-			all = append(all, b.Addr)
-		}
-		return all
-	}
 
+	var addrs []netip.AddrPort
+	if pod == "" && findServicePort(svc, name, protocol) != nil {
+		for _, backend := range planPoolForProtocol(name, protocol, p.snapshot).Backends {
+			addrs = append(addrs, backend.Addr)
+		}
+		return addrs
+	}
 	if pod == "" && !svc.Headless {
 		return nil
 	}
 
-	dashed := strings.NewReplacer(".", "-", ":", "-")
-	for b := range svc.AllBackends() {
-		if b.Ready && (pod == "" || pod == cmp.Or(b.Hostname, dashed.Replace(b.Addr.Addr().String()))) {
-			all = append(all, netip.AddrPortFrom(b.Addr.Addr(), port))
+	dashed := strings.NewReplacer(".", "-", ":", "-") // a pod without a host name is named after its IP
+	for backend := range svc.AllBackends() {
+		if !backend.Ready {
+			continue
+		}
+		ip := backend.Addr.Addr()
+		if pod == "" || pod == cmp.Or(backend.Hostname, dashed.Replace(ip.String())) {
+			addrs = append(addrs, netip.AddrPortFrom(ip, port))
 		}
 	}
 
-	slices.SortFunc(all, netip.AddrPort.Compare)
-	return slices.Compact(all)
+	slices.SortFunc(addrs, netip.AddrPort.Compare)
+	return slices.Compact(addrs)
 }
 
-// HasHost reports whether a namespace has rules for exactly this host at the plan's address.
+// HasHost reports whether a namespace has Ingress rules for exactly this host name at the plan's address.
 func (p *Plan) HasHost(namespace, name string) bool {
-	h := p.Port(IngressPort(false)).Host(name)
-	return h != nil && h.Name == name &&
-		slices.ContainsFunc(h.AllRules(), func(r *table.Rule) bool { return r.Source.Namespace == namespace })
+	host := p.Port(ingress.HTTPPort).Host(name)
+	if host == nil || host.Name != name {
+		return false
+	}
+	return slices.ContainsFunc(host.AllRules(), func(r *table.Rule) bool { return r.Source.Namespace == namespace })
 }
 
-// ParseServiceHost reads the DNS name of a Service or of one of its pods: [POD.]NAME.NAMESPACE.svc, alone or before the
-// cluster's domain. The usual domain works in every cluster, because charts have it as their default.
+// ParseServiceHost parses the DNS name of a Service or of one of its pods: [POD.]NAME.NAMESPACE.svc, optionally
+// followed by the cluster domain. It accepts cluster.local in every cluster, because Helm charts use it by default.
 func ParseServiceHost(host, domain string) (name model.ServiceName, pod string, ok bool) {
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
-	short, own := strings.CutSuffix(host, "."+strings.ToLower(strings.Trim(domain, ".")))
-	if !own || !strings.HasSuffix(short, ".svc") {
+	domain = strings.ToLower(strings.Trim(domain, "."))
+	short, inDomain := strings.CutSuffix(host, "."+domain)
+	if !inDomain || !strings.HasSuffix(short, ".svc") {
 		short = strings.TrimSuffix(host, ".cluster.local")
 	}
 
-	parts := strings.Split(short, ".")
-	if len(parts) == 4 {
-		pod = parts[0]
-		parts = parts[1:]
+	labels := strings.Split(short, ".")
+	if len(labels) == 4 {
+		pod = labels[0]
+		labels = labels[1:]
 	}
-	if len(parts) != 3 || parts[2] != "svc" {
+	if len(labels) != 3 || labels[2] != "svc" {
 		return name, "", false
 	}
-	return model.ServiceName{Namespace: parts[1], Name: parts[0]}, pod, true
+	return model.ServiceName{Namespace: labels[1], Name: labels[0]}, pod, true
 }

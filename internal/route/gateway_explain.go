@@ -12,55 +12,62 @@ import (
 	"minato/internal/route/table"
 )
 
-// GatewayExplanation is where a listener sends a request or a connection, and why nowhere else.
+// GatewayExplanation describes where a listener routes a request or a connection, and why other rules do not apply.
 type GatewayExplanation struct {
-	Rule       *GatewayRule   // nil: Failure says why there is none
-	Failure    string         // why no backend gets it
-	Status     int            // of that error, for a request without a Rule
-	Location   string         // of a redirect
-	Path       string         // that the backends get, if the rule changes it
-	Shares     []BackendShare // of the backends that have weight
-	Rules      []*table.Rule  // all that the listener has for the host
-	OtherRules []string       // the other rules for the host, and why they do not apply
+	Rule       *GatewayRule   // nil if no rule applies; Failure then explains why
+	Failure    string         // why no backend receives the traffic
+	Status     int            // the HTTP status of that failure, for a request without a Rule
+	Location   string         // the target of a redirect
+	Path       string         // the path that the backends receive, if the rule rewrites it
+	Shares     []BackendShare // the backends with a non-zero weight
+	Rules      []*table.Rule  // all rules that the listener has for the host
+	OtherRules []string       // the other rules for the host, each with the reason why it does not apply
 }
 
-// BackendShare is the part of a rule's requests that one backend gets.
+// BackendShare is the fraction of a rule's requests that one backend receives.
 type BackendShare struct {
 	model.RouteBackend
 	Fraction float64
 	Pool     *Pool // nil if the backend has a Problem
 }
 
-// ExplainGateway follows a GET request through a valid listener, with the same look-up as the proxy. A listener for
-// TLS needs only the host of the URL, and one for TCP or UDP nothing. With grpc, the request has the content type of
-// gRPC.
-func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, grpc bool) (e GatewayExplanation) {
+// ExplainGateway traces a GET request through a valid listener, with the same lookup that the proxy uses. A TLS
+// listener needs only the host of u, and a TCP or UDP listener ignores it. If grpc is set, the request has the gRPC
+// content type.
+func (p *Plan) ExplainGateway(gw *model.Gateway, listener *model.Listener, u *url.URL, grpc bool) GatewayExplanation {
+	var e GatewayExplanation
 	host := table.NormalizeHost(u.Host)
-	rules := slices.DeleteFunc(p.listenerRules(g, l), func(r GatewayRule) bool { return !model.HostnameCovers(r.Host, host) })
-	for _, r := range rules {
-		e.Rules = append(e.Rules, r.Rule)
+	rules := p.listenerRules(gw, listener)
+	rules = slices.DeleteFunc(rules, func(r GatewayRule) bool { return !model.HostnameCovers(r.Host, host) })
+	for _, rule := range rules {
+		e.Rules = append(e.Rules, rule.Rule)
 	}
 
-	if l.Protocol == model.ListenHTTP || l.Protocol == model.ListenHTTPS {
-		p.explainRequest(&e, g, l, u, grpc, rules)
+	if listener.Protocol == model.ListenHTTP || listener.Protocol == model.ListenHTTPS {
+		port := p.GatewayPort(gw.Ref.ObjectName, listener.Port) // the plan's table lacks it until it has a target port
+		e.explainRequest(port, listener, u, gatewayVariables(u, grpc), rules)
 	} else {
 		e.explainConnection(rules)
 	}
 
-	if e.Rule == nil || e.Location != "" {
-		return e
+	if e.Rule != nil && e.Location == "" {
+		p.explainBackends(&e, listener)
 	}
+	return e
+}
 
+// explainBackends sets the shares of the backends of e.Rule, or the reason why none of them receives traffic.
+func (p *Plan) explainBackends(e *GatewayExplanation, listener *model.Listener) {
 	spec := e.Rule.Spec
-	for _, b := range spec.Backends {
-		share := BackendShare{RouteBackend: b, Fraction: BackendFraction(spec, b)}
-		if b.Problem == nil {
-			share.Pool = p.planBackendPool(b, l.Protocol.Transport())
+	for _, backend := range spec.Backends {
+		share := BackendShare{RouteBackend: backend, Fraction: BackendFraction(spec, backend)}
+		if backend.Problem == nil {
+			share.Pool = p.planBackendPool(backend, listener.Protocol.Transport())
 		}
-		if b.Weight > 0 {
+		if backend.Weight > 0 {
 			e.Shares = append(e.Shares, share)
 		} else {
-			e.OtherRules = append(e.OtherRules, fmt.Sprintf("backend %s: its weight is 0", BackendName(b)))
+			e.OtherRules = append(e.OtherRules, fmt.Sprintf("backend %s: its weight is 0", BackendName(backend)))
 		}
 	}
 
@@ -70,18 +77,17 @@ func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, g
 	} else if len(e.Shares) == 0 {
 		e.Failure = "the rule has no backend with a weight"
 	}
-	return e
 }
 
-// AuthFailure says so if the server of a rule's ExternalAuth has no ready endpoint; empty otherwise.
-func (p *Plan) AuthFailure(r *model.RouteRule) string {
-	if r.Auth == nil || p.planBackendPool(*r.Auth, model.TCP).Ready() {
+// AuthFailure returns a message if the ExternalAuth server of a rule has no ready endpoint, and "" otherwise.
+func (p *Plan) AuthFailure(rule *model.RouteRule) string {
+	if rule.Auth == nil || p.planBackendPool(*rule.Auth, model.TCP).Ready() {
 		return ""
 	}
-	return "the server of ExternalAuth, " + BackendName(*r.Auth) + ", has no ready endpoint"
+	return "the server of ExternalAuth, " + BackendName(*rule.Auth) + ", has no ready endpoint"
 }
 
-// explainConnection takes the rule for a connection.
+// explainConnection picks the rule for a TLS, TCP or UDP connection, which is always the first one in rules.
 func (e *GatewayExplanation) explainConnection(rules []GatewayRule) {
 	if len(rules) == 0 {
 		e.Failure = "no route takes the connection"
@@ -89,132 +95,154 @@ func (e *GatewayExplanation) explainConnection(rules []GatewayRule) {
 	}
 
 	e.Rule = &rules[0]
-	for _, r := range rules[1:] {
-		if r.Rule == e.Rule.Rule {
+	for _, rule := range rules[1:] {
+		if rule.Rule == e.Rule.Rule {
 			continue
 		}
-		why := "an older route comes first"
-		if r.Host != e.Rule.Host {
-			why = "a more specific hostname comes first"
+		reason := "an older route comes first"
+		if rule.Host != e.Rule.Host {
+			reason = "a more specific hostname comes first"
 		}
-		e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", r, why))
+		e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", rule, reason))
 	}
 }
 
-func (p *Plan) explainRequest(e *GatewayExplanation, g *model.Gateway, l *model.Listener, u *url.URL,
-	grpc bool, rules []GatewayRule) {
-	host := table.NormalizeHost(u.Host)
-	path, err := table.ParsePath(u.EscapedPath())
-	if err != nil {
-		e.Status, e.Failure = 400, fmt.Sprintf("proxy and backend could read path %s differently", u.EscapedPath())
-		return
-	}
-
-	value := func(name string) string {
-		if argument, ok := strings.CutPrefix(name, "arg_"); ok {
-			return u.Query().Get(argument)
+// gatewayVariables returns the variables of a GET request for u. Its only header is the gRPC content type, if grpc is
+// set.
+func gatewayVariables(u *url.URL, grpc bool) table.Variables {
+	return func(name string) string {
+		if param, ok := strings.CutPrefix(name, "arg_"); ok {
+			return u.Query().Get(param)
 		}
 		if grpc && name == table.HeaderCondition("content-type", "").Variable {
 			return "application/grpc"
 		}
 		return table.DefaultVariables(name)
 	}
+}
 
-	port := p.GatewayPort(g.Ref.ObjectName, l.Port) // the plan's own table lacks it while it has no target port
-	request := table.Request{SNI: host, Host: host, Path: path}
-	found := port.Lookup(request, value).Rule
-	switch i := slices.IndexFunc(rules, func(r GatewayRule) bool { return r.Rule == found }); {
+// explainRequest looks up an HTTP request, and explains why each of the other rules for its host does not apply.
+func (e *GatewayExplanation) explainRequest(
+	port *table.Port, listener *model.Listener, u *url.URL, vars table.Variables, rules []GatewayRule,
+) {
+	host := table.NormalizeHost(u.Host)
+	path, err := table.ParsePath(u.EscapedPath())
+	if err != nil {
+		e.Status = 400
+		e.Failure = fmt.Sprintf("proxy and backend could read path %s differently", u.EscapedPath())
+		return
+	}
+
+	matched := port.Lookup(table.Request{SNI: host, Host: host, Path: path}, vars).Rule
+	i := slices.IndexFunc(rules, func(r GatewayRule) bool { return r.Rule == matched })
+	switch {
 	case i >= 0:
 		e.Rule = &rules[i]
-		e.applyFilters(l, u, path)
-	case found != nil: // the look-up has put a refusal in its place
+		e.applyFilters(listener, u, path)
+	case matched != nil: // the lookup replaced the rule with a rejection
 		e.Status = 400
 		e.Failure = "the path is ambiguous"
 	case len(rules) == 0:
-		e.Status, e.Failure = 404, fmt.Sprintf("listener %s has no route for host %s", l.Ref.Name, host)
+		e.Status = 404
+		e.Failure = fmt.Sprintf("listener %s has no route for host %s", listener.Ref.Name, host)
 	default:
-		e.Status, e.Failure = 404, fmt.Sprintf("no rule for host %s matches GET %s", host, u.RequestURI())
+		e.Status = 404
+		e.Failure = fmt.Sprintf("no rule for host %s matches GET %s", host, u.RequestURI())
 	}
 
-	listed := map[*table.Rule]bool{found: true} // several hostnames of a route may match
-	for _, r := range rules {
-		// A match for all methods of gRPC is compiled into two rules.
-		twin := e.Rule != nil && r.Source.Kind == model.KindGRPCRoute && r.Spec == e.Rule.Spec && len(r.Spec.Matches) == 1
-		if !listed[r.Rule] && !twin {
-			listed[r.Rule] = true
-			e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", r, explainUnusedRoute(r, e.Rule, path.Normalized, value)))
+	listed := map[*table.Rule]bool{matched: true} // a rule appears once for each matching hostname of its route
+	for _, rule := range rules {
+		if listed[rule.Rule] || isSameGRPCMatch(rule, e.Rule) {
+			continue
 		}
+		listed[rule.Rule] = true
+		reason := explainUnusedRoute(rule, e.Rule, path.Normalized, vars)
+		e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", rule, reason))
 	}
 }
 
-// applyFilters computes the address of a redirect, or the path for the backends.
-func (e *GatewayExplanation) applyFilters(l *model.Listener, u *url.URL, path table.Path) {
+// isSameGRPCMatch reports whether rule and used, which may be nil, come from the only match of one GRPCRoute rule. A
+// match for all methods is compiled into two rules.
+func isSameGRPCMatch(rule GatewayRule, used *GatewayRule) bool {
+	return used != nil && rule.Source.Kind == model.KindGRPCRoute && rule.Spec == used.Spec && len(rule.Spec.Matches) == 1
+}
+
+// applyFilters computes the rewritten path and the redirect target of e.Rule.
+func (e *GatewayExplanation) applyFilters(listener *model.Listener, u *url.URL, path table.Path) {
 	policy := e.Rule.Spec.Policy
 	if policy.PathModifier != nil {
 		e.Path = e.Rule.ApplyPathChange(path, policy.PathModifier)
 	}
-	r := policy.Redirect
-	if r == nil || e.Rule.Spec.Problem != "" {
+	if policy.Redirect == nil || e.Rule.Spec.Problem != "" {
 		return
 	}
-	scheme := strings.ToLower(string(l.Protocol))
-	e.Location = e.Rule.RedirectURL(r, scheme, table.NormalizeHost(u.Host), fmt.Sprint(l.Port), path)
+
+	scheme := strings.ToLower(string(listener.Protocol))
+	host := table.NormalizeHost(u.Host)
+	e.Location = e.Rule.RedirectURL(policy.Redirect, scheme, host, fmt.Sprint(listener.Port), path)
 	if u.RawQuery != "" {
 		e.Location += "?" + u.RawQuery
 	}
 }
 
-// explainUnusedRoute says why a rule of a route does not get a request. used may be nil.
-func explainUnusedRoute(r GatewayRule, used *GatewayRule, path string, value table.Variables) string {
-	switch matches := r.MatchesPath(path); {
-	case !matches && r.Type == model.PathExact:
-		return "not the whole path"
-	case !matches && r.Type == model.PathRegex:
-		return "the expression does not match the path"
-	case !matches:
+// explainUnusedRoute returns why a rule of a route does not get a request. used is the rule that does, and may be nil.
+func explainUnusedRoute(rule GatewayRule, used *GatewayRule, path string, vars table.Variables) string {
+	if !rule.MatchesPath(path) {
+		switch rule.Type {
+		case model.PathExact:
+			return "not the whole path"
+		case model.PathRegex:
+			return "the expression does not match the path"
+		}
 		return "the path does not begin with these elements"
-	case !r.Matches(path, value):
+	}
+
+	switch {
+	case !rule.Matches(path, vars):
 		return "only for requests with these values"
 	case used == nil:
 		return "the request is refused"
-	case used.Host != r.Host:
+	case used.Host != rule.Host:
 		return "a more specific hostname comes first"
-	case used.Source.Kind != r.Source.Kind && used.Source.Kind == model.KindGRPCRoute:
+	case used.Source.Kind != rule.Source.Kind && used.Source.Kind == model.KindGRPCRoute:
 		return "a GRPCRoute comes first"
-	case used.Type != r.Type:
+	case used.Type != rule.Type:
 		return fmt.Sprintf("a path of type %s comes first", used.Type)
-	case len(used.Path) != len(r.Path):
+	case len(used.Path) != len(rule.Path):
 		return "a longer path matches"
-	case used.Rank != r.Rank:
+	case used.Rank != rule.Rank:
 		return "a rule with more specific conditions matches"
-	case used.Source != r.Source:
+	case used.Source != rule.Source:
 		return "the older route, or the first by name, comes first"
 	}
 	return "an earlier match of the route comes first"
 }
 
-// planBackendPool returns the endpoints of a valid backend. The table has no pools for the kernel's ports, and none for UDP.
-func (p *Plan) planBackendPool(b model.RouteBackend, protocol model.Protocol) *Pool {
-	name := table.PoolName{Service: b.Service, Port: b.Port, Upstream: b.Upstream}
-	s := p.snapshot.Service(b.Service)
-	if protocol == model.TCP || s == nil {
+// planBackendPool computes the pool of a valid backend. It cannot use the plan's pools, because those do not cover UDP
+// or the ports that the kernel forwards.
+func (p *Plan) planBackendPool(backend model.RouteBackend, protocol model.Protocol) *Pool {
+	name := table.PoolName{Service: backend.Service, Port: backend.Port, Upstream: backend.Upstream}
+	svc := p.snapshot.Service(backend.Service)
+	if protocol == model.TCP || svc == nil {
 		return planPool(name, p.snapshot).withoutProxies(p.nodeAddrs)
 	}
 
 	pool := &Pool{Name: name}
-	for _, port := range s.Ports {
-		for _, a := range addrPerFamily(s) {
-			if port.Port == b.Port && port.Protocol == protocol && len(pool.Backends) == 0 {
-				f := model.Frontend{
-					Addr:     netip.AddrPortFrom(a, b.Port),
-					Protocol: protocol,
-					Kind:     model.LoadBalancer,
-					PortName: port.Name,
-				}
-				sel := model.Select(s, f, &model.Node{}, model.Inside)
-				pool.Backends = sel.Backends
-				pool.Excluded = sel.Excluded
-				pool.Verdict = sel.Verdict
+	for _, port := range svc.Ports {
+		if port.Port != backend.Port || port.Protocol != protocol {
+			continue
+		}
+
+		for _, addr := range addrPerFamily(svc) {
+			frontend := model.Frontend{
+				Addr:     netip.AddrPortFrom(addr, backend.Port),
+				Protocol: protocol,
+				Kind:     model.LoadBalancer,
+				PortName: port.Name,
+			}
+			pool.setSelection(model.Select(svc, frontend, &model.Node{}, model.Inside))
+			if len(pool.Backends) > 0 {
+				return pool
 			}
 		}
 	}

@@ -12,11 +12,11 @@ import (
 	"minato/internal/text/redact"
 )
 
-// GatewayRule is one match of a route at a listener, for people.
+// GatewayRule is one match of a route on a listener, with the context needed to show it to users.
 type GatewayRule struct {
 	*table.Rule
-	Host string           // the hostname of the route under which it is tried; empty: any
-	Spec *model.RouteRule // that it was compiled from
+	Host string           // the route hostname that the rule is tried for; empty for any host
+	Spec *model.RouteRule // the route rule that it was compiled from
 }
 
 // ListenerRules is a listener with its rules, in the order in which they are tried.
@@ -25,101 +25,116 @@ type ListenerRules struct {
 	Rules []GatewayRule
 }
 
-// Gateways iterates over the Gateways that are served, each with all its listeners.
+// Gateways iterates over the Gateways that minato serves, each with all its listeners.
 func (p *Plan) Gateways() iter.Seq2[*model.Gateway, []ListenerRules] {
 	return func(yield func(*model.Gateway, []ListenerRules) bool) {
-		for g := range p.snapshot.GatewayAPI.Gateways.Values() {
-			var all []ListenerRules
-			for _, l := range g.AllListeners() {
-				all = append(all, ListenerRules{l, p.listenerRules(g, l)})
+		for gw := range p.snapshot.GatewayAPI.Gateways.Values() {
+			var listeners []ListenerRules
+			for _, listener := range gw.AllListeners() {
+				listeners = append(listeners, ListenerRules{Listener: listener, Rules: p.listenerRules(gw, listener)})
 			}
-			if g.Served && !yield(g, all) {
+			if gw.Served && !yield(gw, listeners) {
 				return
 			}
 		}
 	}
 }
 
-func (p *Plan) listenerRules(g *model.Gateway, l *model.Listener) (all []GatewayRule) {
-	if !l.Valid {
+// listenerRules returns the rules of a listener in the order in which they are tried. An invalid listener has none.
+func (p *Plan) listenerRules(gw *model.Gateway, listener *model.Listener) []GatewayRule {
+	if !listener.Valid {
 		return nil
 	}
-	if !l.Protocol.IsProxied() {
-		return p.l4Rules(l)
+	if !listener.Protocol.IsProxied() {
+		return p.l4Rules(listener)
 	}
 
-	port := p.GatewayPort(g.Ref.ObjectName, l.Port)
+	port := p.GatewayPort(gw.Ref.ObjectName, listener.Port)
 	if port == nil {
 		return nil
 	}
-
-	compiled := port.Listeners.Get(table.HostPattern{Name: l.Hostname, MultiLabel: true})
+	compiled := port.Listeners.Get(table.HostPattern{Name: listener.Hostname, MultiLabel: true})
 	if compiled == nil {
 		return nil
 	}
 
-	mostSpecific := func(a, b *table.Host) int { return CompareHostnames(a.Name, b.Name) }
-	for _, h := range slices.SortedFunc(compiled.Hosts.All(), mostSpecific) {
-		for _, r := range slices.Concat(h.Streams, h.Rules.All()) {
-			all = append(all, GatewayRule{r, h.Name, &p.snapshot.GatewayAPI.Route(r.Source).Rules[r.Index]})
+	var rules []GatewayRule
+	mostSpecificFirst := func(a, b *table.Host) int { return CompareHostnames(a.Name, b.Name) }
+	for _, host := range slices.SortedFunc(compiled.Hosts.All(), mostSpecificFirst) {
+		for _, rule := range slices.Concat(host.Streams, host.Rules.All()) {
+			route := p.snapshot.GatewayAPI.Route(rule.Source)
+			rules = append(rules, GatewayRule{Rule: rule, Host: host.Name, Spec: &route.Rules[rule.Index]})
 		}
 	}
-	return all
+	return rules
 }
 
-// l4Rules returns a rule for each route of a TCP or UDP listener, which the table does not have. Only the first
-// one gets connections.
-func (p *Plan) l4Rules(l *model.Listener) (all []GatewayRule) {
+// l4Rules returns one rule for each route of a TCP or UDP listener, oldest first. These routes are not in the table.
+// Only the first one receives connections.
+func (p *Plan) l4Rules(listener *model.Listener) []GatewayRule {
 	var routes []*model.Route
-	for r := range p.snapshot.GatewayAPI.Routes.Values() {
-		if len(r.Rules) > 0 && IsAttached(r, l.Ref) {
-			routes = append(routes, r)
+	for route := range p.snapshot.GatewayAPI.Routes.Values() {
+		if len(route.Rules) > 0 && IsAttached(route, listener.Ref) {
+			routes = append(routes, route)
 		}
 	}
-
 	slices.SortFunc(routes, func(a, b *model.Route) int { return a.CompareAge(&b.ObjectMeta) })
-	for _, r := range routes {
-		spec := &model.RouteRule{Policy: r.Rules[0].Policy}
-		for _, rule := range r.Rules { // older versions of the API allow several
+
+	var rules []GatewayRule
+	isValid := func(rule model.RouteRule) bool { return rule.Problem == "" }
+	for _, route := range routes {
+		spec := &model.RouteRule{Policy: route.Rules[0].Policy}
+		for _, rule := range route.Rules { // older versions of the API allow several rules
 			spec.Backends = append(spec.Backends, rule.Backends...)
 		}
-		if !slices.ContainsFunc(r.Rules, func(rule model.RouteRule) bool { return rule.Problem == "" }) {
-			spec.Problem = r.Rules[0].Problem
+		if !slices.ContainsFunc(route.Rules, isValid) {
+			spec.Problem = route.Rules[0].Problem
 		}
-		all = append(all, GatewayRule{Rule: &table.Rule{Source: r.Ref, Passthrough: true}, Spec: spec})
+		rules = append(rules, GatewayRule{Rule: &table.Rule{Source: route.Ref, Passthrough: true}, Spec: spec})
 	}
-	return all
+	return rules
 }
 
-// IsAttached reports whether a listener has taken a route.
-func IsAttached(r *model.Route, l model.ListenerRef) bool {
-	return slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool {
-		return slices.ContainsFunc(p.Attachments, func(a model.Attachment) bool { return a.Listener == l })
-	})
-}
-
-// CompareHostnames puts the more specific hostname of the Gateway API first.
-func CompareHostnames(a, b string) int {
-	wide := func(name string) bool { return name == "" || name[0] == '*' }
-	if !wide(a) && !wide(b) {
-		return strings.Compare(a, b)
-	}
-	return cmp.Or(model.CompareBool(wide(a), wide(b)), cmp.Compare(len(b), len(a)), strings.Compare(a, b))
-}
-
-// ListenerProblem says why a listener serves nothing; empty if it is valid.
-func ListenerProblem(g *model.Gateway, l *model.Listener) (c model.Condition, invalid bool) {
-	for _, all := range []model.Conditions{l.Conditions, g.Conditions} {
-		for _, kind := range []string{model.Accepted, model.ResolvedRefs, model.Programmed} {
-			if c, ok := all.Get(kind); ok && !c.True && !l.Valid {
-				return c, true
+// IsAttached reports whether a route is attached to a listener.
+func IsAttached(route *model.Route, listener model.ListenerRef) bool {
+	for _, parent := range route.Parents {
+		for _, attachment := range parent.Attachments {
+			if attachment.Listener == listener {
+				return true
 			}
 		}
 	}
-	return c, !l.Valid
+	return false
 }
 
-// DescribeMatch says what the rule matches, such as "prefix /cart with method=POST".
+// CompareHostnames orders Gateway API hostnames from most to least specific: exact names, then wildcards from longest
+// to shortest, then the empty hostname.
+func CompareHostnames(a, b string) int {
+	isWildcard := func(name string) bool { return name == "" || name[0] == '*' }
+	if !isWildcard(a) && !isWildcard(b) {
+		return strings.Compare(a, b)
+	}
+	return cmp.Or(model.CompareBool(isWildcard(a), isWildcard(b)), cmp.Compare(len(b), len(a)), strings.Compare(a, b))
+}
+
+// ListenerProblem reports whether a listener is invalid. If so, it also returns the first false condition of the
+// listener or its Gateway that explains why, if there is one.
+func ListenerProblem(gw *model.Gateway, listener *model.Listener) (cause model.Condition, invalid bool) {
+	if listener.Valid {
+		return model.Condition{}, false
+	}
+
+	for _, conditions := range []model.Conditions{listener.Conditions, gw.Conditions} {
+		for _, conditionType := range []string{model.Accepted, model.ResolvedRefs, model.Programmed} {
+			if condition, ok := conditions.Get(conditionType); ok && !condition.True {
+				return condition, true
+			}
+		}
+	}
+	return model.Condition{}, true
+}
+
+// DescribeMatch describes what the rule matches, such as "prefix /cart with method=POST".
 func (r GatewayRule) DescribeMatch() string {
 	if r.Passthrough {
 		return "connections"
@@ -131,204 +146,233 @@ func (r GatewayRule) DescribeMatch() string {
 	return text
 }
 
-// Name says where the rule is written, such as "HTTPRoute default/shop, rules[1]".
+// Name identifies the rule in its route, such as "HTTPRoute default/shop, rules[1]".
 func (r GatewayRule) Name() string {
 	return fmt.Sprintf("%s, rules[%d]", r.Source, r.Index)
 }
 
-// String returns what the rule matches, and where it leads.
+// String describes what the rule matches and where it sends traffic.
 func (r GatewayRule) String() string {
 	return fmt.Sprintf("%s -> %s (%s)", r.DescribeMatch(), DescribeTarget(r.Spec), r.Name())
 }
 
-// DescribeTarget says where a rule leads, such as "90% default/web:80, 10% default/next:80".
-func DescribeTarget(r *model.RouteRule) string {
+// DescribeTarget describes where a rule sends traffic, such as "90% default/web:80, 10% default/next:80".
+func DescribeTarget(rule *model.RouteRule) string {
 	switch {
-	case r.Problem != "":
+	case rule.Problem != "":
 		return "error 500"
-	case r.Policy.Redirect != nil:
-		return fmt.Sprintf("redirect %d", r.Policy.Redirect.Status)
+	case rule.Policy.Redirect != nil:
+		return fmt.Sprintf("redirect %d", rule.Policy.Redirect.Status)
 	}
 
-	var all []string
-	for _, b := range r.Backends {
-		switch share := BackendFraction(r, b); share {
-		case 0:
-		case 1:
-			all = append(all, BackendName(b))
-		default:
-			all = append(all, FormatPercent(share)+" "+BackendName(b))
+	var targets []string
+	for _, backend := range rule.Backends {
+		fraction := BackendFraction(rule, backend)
+		if fraction == 1 {
+			targets = append(targets, BackendName(backend))
+		} else if fraction != 0 {
+			targets = append(targets, FormatPercent(fraction)+" "+BackendName(backend))
 		}
 	}
-	return cmp.Or(strings.Join(all, ", "), "no backend")
+	return cmp.Or(strings.Join(targets, ", "), "no backend")
 }
 
-// BackendFraction returns the part of a rule's requests that one of its backends gets.
-func BackendFraction(r *model.RouteRule, b model.RouteBackend) float64 {
-	total := 0
-	for _, other := range r.Backends {
-		total += other.Weight
+// BackendFraction returns the fraction of a rule's requests that one of its backends receives.
+func BackendFraction(rule *model.RouteRule, backend model.RouteBackend) float64 {
+	var total int
+	for _, b := range rule.Backends {
+		total += b.Weight
 	}
-	return float64(b.Weight) / float64(max(total, 1))
+	return float64(backend.Weight) / float64(max(total, 1))
 }
 
-// FormatPercent formats a fraction.
+// FormatPercent formats a fraction as a percentage with up to three significant digits.
 func FormatPercent(fraction float64) string { return fmt.Sprintf("%.3g%%", 100*fraction) }
 
-// BackendName returns a text such as "default/web:80". Other kinds than Service are named.
-func BackendName(b model.RouteBackend) string {
-	if b.Kind != "Service" {
-		return b.Kind + " " + b.Service.String()
+// BackendName returns a name such as "default/web:80". If the backend is not a Service, the name starts with its kind.
+func BackendName(backend model.RouteBackend) string {
+	if backend.Kind != "Service" {
+		return backend.Kind + " " + backend.Service.String()
 	}
-	return table.PoolName{Service: b.Service, Port: b.Port}.String()
+	return table.PoolName{Service: backend.Service, Port: backend.Port}.String()
 }
 
-// DescribeFilters lists what happens to the requests of a rule, besides the choice of a backend.
-func DescribeFilters(r *model.RouteRule) []string {
-	var all []string
-	if r.Auth != nil {
-		all = append(all, "let in only the requests that "+BackendName(*r.Auth)+" allows")
+// DescribeFilters describes everything that a rule does to its requests apart from choosing a backend. Credentials are
+// redacted.
+func DescribeFilters(rule *model.RouteRule) []string {
+	var filters []string
+	if rule.Auth != nil {
+		filters = append(filters, "let in only the requests that "+BackendName(*rule.Auth)+" allows")
+	}
+	filters = append(filters, describePolicyFilters(rule.Policy)...)
+	for _, mirror := range rule.Mirrors {
+		filters = append(filters, describeMirror(mirror))
 	}
 
-	all = append(all, describePolicyFilters(r.Policy)...)
-	for _, m := range r.Mirrors {
-		text := "mirror to " + BackendName(m.Backend)
-		if m.Weight < m.Total {
-			text = fmt.Sprintf("mirror %s to %s", FormatPercent(float64(m.Weight)/float64(m.Total)), BackendName(m.Backend))
+	for _, backend := range rule.Backends {
+		backendFilters := describePolicyFilters(backend.Policy)
+		if backend.Upstream.Protocol.UsesTLS() {
+			backendFilters = append(backendFilters, "use TLS, with the server name "+backend.Upstream.ServerName)
 		}
-		if m.Backend.Problem != nil {
-			text += ", which gets nothing: " + m.Backend.Problem.Text
-		}
-		all = append(all, text)
-	}
-
-	for _, b := range r.Backends {
-		own := describePolicyFilters(b.Policy)
-		if b.Upstream.Protocol.UsesTLS() {
-			own = append(own, "use TLS, with the server name "+b.Upstream.ServerName)
-		}
-		for _, text := range own {
-			all = append(all, fmt.Sprintf("for %s: %s", BackendName(b), text))
+		for _, text := range backendFilters {
+			filters = append(filters, fmt.Sprintf("for %s: %s", BackendName(backend), text))
 		}
 	}
-	return redact.Texts(all)
+	return redact.Texts(filters)
 }
 
-func describePolicyFilters(p *model.RoutePolicy) (all []string) {
-	if p == nil {
+func describeMirror(mirror model.RouteMirror) string {
+	text := "mirror to " + BackendName(mirror.Backend)
+	if mirror.Weight < mirror.Total {
+		fraction := float64(mirror.Weight) / float64(mirror.Total)
+		text = fmt.Sprintf("mirror %s to %s", FormatPercent(fraction), BackendName(mirror.Backend))
+	}
+	if mirror.Backend.Problem != nil {
+		text += ", which gets nothing: " + mirror.Backend.Problem.Text
+	}
+	return text
+}
+
+// describePolicyFilters describes the filters, timeouts and retries of a policy, which may be nil.
+func describePolicyFilters(policy *model.RoutePolicy) []string {
+	if policy == nil {
 		return nil
 	}
 
-	add := func(format string, v ...any) { all = append(all, fmt.Sprintf(format, v...)) }
-	if r := p.Redirect; r != nil {
-		add("redirect (%d), changing %s", r.Status, describeRedirect(r))
+	var filters []string
+	addf := func(format string, args ...any) { filters = append(filters, fmt.Sprintf(format, args...)) }
+	if policy.Redirect != nil {
+		addf("redirect (%d), changing %s", policy.Redirect.Status, describeRedirect(policy.Redirect))
 	}
-	if p.PathModifier != nil {
-		add("rewrite %s", describePathChange(p.PathModifier))
+	if policy.PathModifier != nil {
+		addf("rewrite %s", describePathChange(policy.PathModifier))
 	}
-	if len(p.Host) > 0 {
-		add("rewrite the host to %s", p.Host)
-	}
-
-	for i, headers := range [][]model.Header{p.RequestHeaders, p.ResponseHeaders} {
-		for _, h := range headers { // their values may be credentials
-			verb := "set"
-			if h.Add {
-				verb = "add"
-			} else if len(h.Value) == 0 {
-				verb = "remove"
-			}
-			add("%s the %s header %s", verb, [...]string{"request", "response"}[i], h.Name)
-		}
+	if len(policy.Host) > 0 {
+		addf("rewrite the host to %s", policy.Host)
 	}
 
-	if p.CORS != nil {
-		add("allow CORS for %s", cmp.Or(strings.Join(p.CORS.Origins, ", "), "no origin"))
+	for _, header := range policy.RequestHeaders {
+		filters = append(filters, describeHeaderChange("request", header))
 	}
-	if p.Timeout > 0 {
-		add("time out after %s", p.Timeout)
+	for _, header := range policy.ResponseHeaders {
+		filters = append(filters, describeHeaderChange("response", header))
 	}
-	if p.AttemptTimeout > 0 {
-		add("time out each attempt after %s", p.AttemptTimeout)
+
+	if policy.CORS != nil {
+		addf("allow CORS for %s", cmp.Or(strings.Join(policy.CORS.Origins, ", "), "no origin"))
 	}
-	if r := p.Retry; r != nil {
-		add("retry, attempts=%d codes=%v", r.Attempts, r.Codes)
+	if policy.Timeout > 0 {
+		addf("time out after %s", policy.Timeout)
 	}
-	return all
+	if policy.AttemptTimeout > 0 {
+		addf("time out each attempt after %s", policy.AttemptTimeout)
+	}
+	if policy.Retry != nil {
+		addf("retry, attempts=%d codes=%v", policy.Retry.Attempts, policy.Retry.Codes)
+	}
+	return filters
 }
 
-func describeRedirect(r *model.Redirect) string {
-	var all []string
-	if r.Scheme != "" {
-		all = append(all, "the scheme to "+r.Scheme)
+// describeHeaderChange describes a header modifier. It omits the value, which may be a credential.
+func describeHeaderChange(direction string, header model.Header) string {
+	verb := "set"
+	if header.Add {
+		verb = "add"
+	} else if len(header.Value) == 0 {
+		verb = "remove"
 	}
-	if r.Host != "" {
-		all = append(all, "the host to "+r.Host)
-	}
-	if r.Port != 0 {
-		all = append(all, fmt.Sprint("the port to ", r.Port))
-	}
-	if r.Path != nil {
-		all = append(all, describePathChange(r.Path))
-	}
-	return cmp.Or(strings.Join(all, ", "), "nothing")
+	return fmt.Sprintf("%s the %s header %s", verb, direction, header.Name)
 }
 
-func describePathChange(c *model.PathModifier) string {
-	if c.Prefix {
-		return "the prefix to " + cmp.Or(c.Value, "/")
+// describeRedirect lists the parts of the URL that a redirect changes.
+func describeRedirect(redirect *model.Redirect) string {
+	var changes []string
+	if redirect.Scheme != "" {
+		changes = append(changes, "the scheme to "+redirect.Scheme)
 	}
-	return "the path to " + c.Value
+	if redirect.Host != "" {
+		changes = append(changes, "the host to "+redirect.Host)
+	}
+	if redirect.Port != 0 {
+		changes = append(changes, fmt.Sprint("the port to ", redirect.Port))
+	}
+	if redirect.Path != nil {
+		changes = append(changes, describePathChange(redirect.Path))
+	}
+	return cmp.Or(strings.Join(changes, ", "), "nothing")
+}
+
+func describePathChange(change *model.PathModifier) string {
+	if change.Prefix {
+		return "the prefix to " + cmp.Or(change.Value, "/")
+	}
+	return "the path to " + change.Value
 }
 
 // writeGateways prints each Gateway with its listeners and their rules.
 func (p *Plan) writeGateways(b *strings.Builder) {
-	for g, listeners := range p.Gateways() {
-		fmt.Fprintf(b, "gateway %s class=%s%s\n", g.Ref.ObjectName, g.Class, g.Parameters.ParameterSummary())
-		for _, l := range listeners {
-			fmt.Fprintf(b, "  listener %s", DescribeListener(l.Listener))
-			if c, invalid := ListenerProblem(g, l.Listener); invalid {
-				fmt.Fprintf(b, " is invalid: %s", c.Message)
-			}
-
-			b.WriteByte('\n')
-			for i, r := range l.Rules {
-				if l.Protocol.IsProxied() && (i == 0 || r.Host != l.Rules[i-1].Host) {
-					fmt.Fprintf(b, "    host %s\n", cmp.Or(r.Host, "(any)"))
-				}
-				if !l.Protocol.IsProxied() && i > 0 {
-					fmt.Fprintf(b, "      nothing for %s: an older route has the listener\n", r.Source)
-					continue
-				}
-				fmt.Fprintf(b, "      %s\n", strings.Join(append([]string{r.String()}, DescribeFilters(r.Spec)...), "; "))
-			}
+	for gw, listeners := range p.Gateways() {
+		fmt.Fprintf(b, "gateway %s class=%s%s\n", gw.Ref.ObjectName, gw.Class, gw.Parameters.ParameterSummary())
+		for _, listener := range listeners {
+			writeListener(b, gw, listener)
 		}
 	}
 }
 
-// DescribeListener returns a text such as "web (HTTPS, port 443, *.example.com)".
-func DescribeListener(l *model.Listener) string {
-	facts := []string{string(l.Protocol), fmt.Sprint("port ", l.Port)}
-	if l.Passthrough {
-		facts[0] += " passthrough"
+func writeListener(b *strings.Builder, gw *model.Gateway, listener ListenerRules) {
+	fmt.Fprintf(b, "  listener %s", DescribeListener(listener.Listener))
+	if cause, invalid := ListenerProblem(gw, listener.Listener); invalid {
+		fmt.Fprintf(b, " is invalid: %s", cause.Message)
 	}
-	if l.Hostname != "" {
-		facts = append(facts, l.Hostname)
+	b.WriteByte('\n')
+
+	proxied := listener.Protocol.IsProxied()
+	for i, rule := range listener.Rules {
+		if !proxied && i > 0 {
+			fmt.Fprintf(b, "      nothing for %s: an older route has the listener\n", rule.Source)
+			continue
+		}
+
+		startsHost := i == 0 || rule.Host != listener.Rules[i-1].Host
+		if proxied && startsHost {
+			fmt.Fprintf(b, "    host %s\n", cmp.Or(rule.Host, "(any)"))
+		}
+		parts := append([]string{rule.String()}, DescribeFilters(rule.Spec)...)
+		fmt.Fprintf(b, "      %s\n", strings.Join(parts, "; "))
 	}
-	if l.Ref.Owner.Kind == model.KindListenerSet {
-		facts = append(facts, "of "+l.Ref.Owner.String())
-	}
-	return fmt.Sprintf("%s (%s)", l.Ref.Name, strings.Join(facts, ", "))
 }
 
-// RouteProblems lists why a route is not attached to the parents that are served, or cannot be applied there.
-func RouteProblems(r *model.Route) (all []string) {
-	for _, parent := range r.Parents {
-		for _, c := range parent.Conditions {
-			if c.True == (c.Type == "PartiallyInvalid") {
-				all = append(all, fmt.Sprintf("at %s: %s", parent.Ref, c))
+// DescribeListener returns a description such as "web (HTTPS, port 443, *.example.com)".
+func DescribeListener(listener *model.Listener) string {
+	protocol := string(listener.Protocol)
+	if listener.Passthrough {
+		protocol += " passthrough"
+	}
+
+	details := []string{protocol, fmt.Sprint("port ", listener.Port)}
+	if listener.Hostname != "" {
+		details = append(details, listener.Hostname)
+	}
+	if listener.Ref.Owner.Kind == model.KindListenerSet {
+		details = append(details, "of "+listener.Ref.Owner.String())
+	}
+	return fmt.Sprintf("%s (%s)", listener.Ref.Name, strings.Join(details, ", "))
+}
+
+// RouteProblems lists the status conditions that explain why a route is not attached to a served parent, or cannot be
+// fully applied there.
+func RouteProblems(route *model.Route) []string {
+	var problems []string
+	for _, parent := range route.Parents {
+		for _, condition := range parent.Conditions {
+			isProblem := !condition.True
+			if condition.Type == "PartiallyInvalid" { // this condition has negative polarity
+				isProblem = condition.True
+			}
+			if isProblem {
+				problems = append(problems, fmt.Sprintf("at %s: %s", parent.Ref, condition))
 			}
 		}
 	}
-	return all
+	return problems
 }

@@ -6,95 +6,111 @@ import (
 	"minato/internal/model"
 )
 
-// internalPortSet finds the ports of minato that no name may lead to. The proxies connect from inside of the cluster, so
-// outsiders would get past firewalls and source ranges.
+// internalPortSet tracks the ports of minato itself that no ExternalName or URL may lead to. The proxies connect from
+// inside the cluster, so external clients could otherwise bypass firewalls and source ranges.
 type internalPortSet struct {
-	// counts has the number of Services for each key. A key without a port is the address of a proxy, and one without an
-	// address is a port of every node.
+	// counts holds the number of Services that contribute each key. A key with port 0 is the address of a proxy, and a
+	// key without an address is a port on every node.
 	counts model.OrderedMap[netip.AddrPort, int]
 }
 
-// adjustForService adds or subtracts the ports of a Service, which may be nil.
-func (p *internalPortSet) adjustForService(svc *model.Service, by int) {
-	count := func(a netip.Addr, port uint16) {
-		key := netip.AddrPortFrom(a, port)
-		if n, _ := p.counts.Get(key); n+by == 0 {
-			p.counts = p.counts.Delete(key)
-		} else {
-			p.counts = p.counts.Set(key, n+by)
-		}
-	}
+// adjustForService adds delta to the counts of all internal ports of a Service, which may be nil.
+func (s *internalPortSet) adjustForService(svc *model.Service, delta int) {
 	if svc == nil {
 		return
 	}
 	if svc.HealthCheckNodePort != 0 {
-		count(netip.Addr{}, svc.HealthCheckNodePort)
+		s.adjustCount(netip.Addr{}, svc.HealthCheckNodePort, delta)
 	}
 
-	front := svc.IsDedicatedProxyService()
-	dns := svc.Name == model.DNSService
-	if !front && !dns {
+	isProxy := svc.IsDedicatedProxyService()
+	isDNS := svc.Name == model.DNSService
+	if !isProxy && !isDNS {
 		return
 	}
 
-	for b := range svc.AllBackends() {
-		if front {
-			count(b.Addr.Addr(), 0)
+	for backend := range svc.AllBackends() {
+		if isProxy {
+			s.adjustCount(backend.Addr.Addr(), 0, delta)
 		} else {
-			count(b.Addr.Addr(), model.DNSMetricsPort)
+			s.adjustCount(backend.Addr.Addr(), model.DNSMetricsPort, delta)
 		}
 	}
 
+	// Source ranges are not enforced on node ports and ClusterIPs, so these must be blocked.
+	isRestricted := (isProxy && len(svc.SourceRanges) > 0) || svc.IsInternalGatewayService()
 	for _, port := range svc.Ports {
-		if (front && len(svc.SourceRanges) > 0) || svc.IsInternalGatewayService() ||
-			(dns && port.Port == model.DNSMetricsPort) {
-			count(netip.Addr{}, port.NodePort) // source ranges do not apply there, or at a ClusterIP
-			for _, a := range svc.ClusterIPs {
-				count(a, port.Port)
+		if isRestricted || (isDNS && port.Port == model.DNSMetricsPort) {
+			s.adjustCount(netip.Addr{}, port.NodePort, delta)
+			for _, clusterIP := range svc.ClusterIPs {
+				s.adjustCount(clusterIP, port.Port, delta)
 			}
 		}
 	}
 }
 
-func (p *internalPortSet) contains(a netip.Addr, port uint16) bool {
-	_, has := p.counts.Get(netip.AddrPortFrom(a, port))
-	return has
+func (s *internalPortSet) adjustCount(addr netip.Addr, port uint16, delta int) {
+	key := netip.AddrPortFrom(addr, port)
+	count, _ := s.counts.Get(key)
+	count += delta
+	if count == 0 {
+		s.counts = s.counts.Delete(key)
+	} else {
+		s.counts = s.counts.Set(key, count)
+	}
 }
 
-// isStatusPort reports whether minato has its metrics or its health at a port. It may listen there on any address of a
-// node or a pod, and no proxy knows them all.
+func (s *internalPortSet) contains(addr netip.Addr, port uint16) bool {
+	_, ok := s.counts.Get(netip.AddrPortFrom(addr, port))
+	return ok
+}
+
+// isStatusPort reports whether minato serves metrics or health checks on port. These ports are blocked on every
+// address, because minato may listen on any address of a node or pod, and no proxy knows all of them.
 func isStatusPort(port uint16) bool {
 	return port == model.MetricsPort || port == model.HealthPort || port == model.AlternateHealthPort
 }
 
-// isReservedTargetPort reports whether a port of the proxies is reserved for Gateways or classes.
+// isReservedTargetPort reports whether the proxies reserve port as a target port for Gateways or classes.
 func isReservedTargetPort(port uint16) bool {
 	return model.IsGatewayTargetPort(int(port)) || model.IsClassTargetPort(int(port))
 }
 
-// IsInternalPort reports whether a TCP port is one of minato's own, to which no ExternalName and no URL may lead. own
-// says that the proxy itself has the address.
-func (p *Plan) IsInternalPort(at netip.AddrPort, own bool) bool {
-	a := at.Addr()
-	port := at.Port()
-	switch {
-	case isStatusPort(port), p.internalPorts.contains(a, port),
-		p.internalPorts.contains(netip.Addr{}, port): // at any address, because a node has more than its Node object lists
+// The default ports of the DNS plugins health and ready.
+const (
+	dnsHealthPort = 8080
+	dnsReadyPort  = 8181
+)
+
+// IsInternalPort reports whether target is a TCP port of minato itself, which no ExternalName or URL may lead to.
+// isLocal is true if the address belongs to the calling proxy.
+func (p *Plan) IsInternalPort(target netip.AddrPort, isLocal bool) bool {
+	addr, port := target.Addr(), target.Port()
+	if isStatusPort(port) || p.internalPorts.contains(addr, port) {
 		return true
-	case port == 8080 || port == 8181: // the defaults of the plugins health and ready
-		return !p.nodeAddrs[a] && p.internalPorts.contains(a, model.DNSMetricsPort)
 	}
-	proxy := own || p.nodeAddrs[a] || p.internalPorts.contains(a, 0)
-	return proxy && (isReservedTargetPort(port) || model.IsStreamTargetPort(p.snapshot.TakenOverConfigs, port))
+
+	// Node ports are blocked on every address, because a node may have more addresses than its Node object lists.
+	if p.internalPorts.contains(netip.Addr{}, port) {
+		return true
+	}
+
+	if port == dnsHealthPort || port == dnsReadyPort {
+		isDNSPod := !p.nodeAddrs[addr] && p.internalPorts.contains(addr, model.DNSMetricsPort)
+		return isDNSPod
+	}
+
+	isProxy := isLocal || p.nodeAddrs[addr] || p.internalPorts.contains(addr, 0)
+	return isProxy && (isReservedTargetPort(port) || model.IsStreamTargetPort(p.snapshot.TakenOverConfigs, port))
 }
 
-// IsNodeAddr reports whether a node has an address.
-func (p *Plan) IsNodeAddr(a netip.Addr) bool { return p.nodeAddrs[a] }
+// IsNodeAddr reports whether addr belongs to any node.
+func (p *Plan) IsNodeAddr(addr netip.Addr) bool { return p.nodeAddrs[addr] }
 
-// rejectInternalPort takes the name from a pool that leads to a port of minato.
+// rejectInternalPort clears the pool's external address because it is a port of minato itself, and records the problem.
 func (p *Pool) rejectInternalPort() {
-	p.setProblem(model.BackendInvalid, "requests for %s "+requestsFail+", because %s is a port of minato itself; name "+
-		"another one", p.Name, p.External)
+	p.setProblem(model.BackendInvalid,
+		"requests for %s "+requestsFail+", because %s is a port of minato itself; name another one", p.Name, p.External)
 	p.External = ExternalAddr{}
 	p.Verdict = model.Reject
 }

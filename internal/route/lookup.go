@@ -2,35 +2,38 @@ package route
 
 import "minato/internal/route/table"
 
-// Lookup finds the rule for a request. A host whose backend terminates TLS is not served on a connection that the proxy
-// has terminated: browsers use one connection for all hosts that its certificate is valid for.
-func (p *Plan) Lookup(q table.Request, value table.Variables) table.Result {
-	if p.PassthroughRule(q.Port, q.Host) != nil {
+// Lookup finds the rule for a request. A request for a TLS passthrough host is misdirected, because it arrived on a
+// connection that the proxy terminated. Browsers do that when they reuse a connection whose certificate covers the
+// host.
+func (p *Plan) Lookup(req table.Request, vars table.Variables) table.Result {
+	if p.PassthroughRule(req.Port, req.Host) != nil {
 		return table.Result{Misdirected: true}
 	}
-	found := p.table.Lookup(q, value)
-	if found.Rule != nil && p.next != nil {
-		next := p.next.table.Lookup(q, value)
-		found.Rule, found.Security = withdrawRule(found.Rule, next.Rule), withdrawSecurity(found.Security, next.Security)
+
+	result := p.table.Lookup(req, vars)
+	if result.Rule != nil && p.next != nil {
+		next := p.next.table.Lookup(req, vars)
+		result.Rule = withdrawRule(result.Rule, next.Rule)
+		result.Security = withdrawSecurity(result.Security, next.Security)
 	}
-	return found
+	return result
 }
 
-// PassthroughRule returns the rule for TLS connections that go to a backend as they are, by their server name. It
-// returns nil if the proxy terminates TLS.
+// PassthroughRule returns the TLS passthrough rule for a server name, or nil if the proxy terminates TLS.
 func (p *Plan) PassthroughRule(port uint16, sni string) *table.Rule {
-	r := p.Port(port).PassthroughRule(sni)
-	if r != nil && p.next != nil {
-		return withdrawPassthrough(r, p.next.Port(port).Host(sni))
+	rule := p.Port(port).PassthroughRule(sni)
+	if rule != nil && p.next != nil {
+		return withdrawPassthrough(rule, p.next.Port(port).Host(sni))
 	}
-	return r
+	return rule
 }
 
-// Port returns a port of the table, for its certificates and names; nil if there is none. Rules must come from Lookup
-// and Passthrough, because only these follow Withdraw.
+// Port returns a port of the table, or nil if there is none. Use it only for certificates and host names. Rules must
+// come from Lookup and PassthroughRule, because only those take Withdraw into account.
 func (p *Plan) Port(number uint16) *table.Port { return p.table.Port(number) }
 
-// PortChanges calls changed for every port that differs from an older plan. A port that does not exist is nil.
+// PortChanges calls changed for every port that was added, modified or removed since an older plan. A removed port is
+// passed as nil.
 func (p *Plan) PortChanges(older *Plan, changed func(number uint16, port *table.Port)) {
 	p.table.Changes(older.table, changed)
 }

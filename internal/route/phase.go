@@ -7,88 +7,98 @@ import (
 	"minato/internal/route/table"
 )
 
-// Withdraw returns p without the backends that next no longer has, and with the protection that next adds. It is for
-// the phase of the same name. Requests keep their routes until Publish, so one that both plans serve never fails.
+// Withdraw returns the plan for the Withdraw phase of an update: p without the backends that next no longer has, and
+// with the access control that next adds. Requests keep their routes until the Publish phase, so a request that both
+// plans can serve never fails.
 func (p *Plan) Withdraw(next *Plan) *Plan {
-	out := *p
-	out.next = nil
+	interim := *p
+	interim.next = nil
 	if !next.sameTables(p) {
-		out.next = next
+		interim.next = next
 	}
 
-	next.pools.Diff(p.pools, func(name table.PoolName, old, pool *Pool) {
-		if old == nil || pool == nil {
+	next.pools.Diff(p.pools, func(name table.PoolName, old, updated *Pool) {
+		if old == nil || updated == nil {
 			return
 		}
-		// The last backends stay if Publish may soon give their requests to others.
-		left := old.intersectBackends(pool)
-		if len(left.Backends) > 0 || (!pool.Ready() && out.next == nil) {
-			out.pools = out.pools.Set(name, left)
+
+		// Do not empty a pool if Publish may soon send its requests to new backends or along other routes.
+		remaining := old.intersectBackends(updated)
+		staysUnavailable := !updated.Ready() && interim.next == nil
+		if len(remaining.Backends) > 0 || staysUnavailable {
+			interim.pools = interim.pools.Set(name, remaining)
 		}
 	})
-	return &out
+	return &interim
 }
 
-// withdrawRule returns the rule for a request between the phases. next is its rule after Publish, and may be nil. The
-// backends of r never get less protection than r gives them.
-func withdrawRule(r, next *table.Rule) *table.Rule {
+// withdrawRule returns the rule for a request between Withdraw and Publish. next is the request's rule after Publish,
+// and may be nil. The backends of current never get less protection than current gives them.
+func withdrawRule(current, next *table.Rule) *table.Rule {
 	switch {
 	case next == nil:
 		return nil
 	case !next.RestrictsAccess():
-		return r
-	case next.BlocksAll(), r.SamePools(next):
-		return next // it needs no new pool
-	case r.FailsClosed() || !next.AtLeastAsStrict(r):
-		return r
+		return current
+	case next.BlocksAll() || current.SamePools(next):
+		return next // it needs no new pool, so it can be used at once
+	case current.FailsClosed() || !next.AtLeastAsStrict(current):
+		return current
 	}
 
-	out := *r
-	policy := *r.Policy
-	out.Policy, policy.Access, out.AuthPool = &policy, next.Policy.Access, next.AuthPool
-	return &out
+	// Combine the current backends with the new access control.
+	policy := *current.Policy
+	policy.Access = next.Policy.Access
+	combined := *current
+	combined.Policy = &policy
+	combined.AuthPool = next.AuthPool
+	return &combined
 }
 
-// withdrawPassthrough is withdrawRule for the TLS connections of a host, whose next state may be nil. If that
-// terminates TLS to protect requests, the proxy does so at once.
-func withdrawPassthrough(r *table.Rule, next *table.Host) *table.Rule {
+// withdrawPassthrough is like withdrawRule for the TLS passthrough rule of a host. next is the host after Publish, and
+// may be nil. If next terminates TLS in order to restrict access, passthrough stops at once.
+func withdrawPassthrough(current *table.Rule, next *table.Host) *table.Rule {
 	switch {
 	case next == nil:
 		return nil
 	case next.Passthrough != nil:
-		return withdrawRule(r, next.Passthrough)
+		return withdrawRule(current, next.Passthrough)
 	case slices.ContainsFunc(next.Rules.All(), (*table.Rule).RestrictsAccess):
 		return nil
 	}
-	return r
+	return current
 }
 
-func (p *Pool) intersectBackends(next *Pool) *Pool {
-	out := *p
-	out.Backends = slices.DeleteFunc(slices.Clone(p.Backends), func(b *model.Backend) bool {
-		return !slices.ContainsFunc(next.Backends, func(n *model.Backend) bool { return n.Addr == b.Addr })
-	})
-	return &out
+// intersectBackends returns a copy of p with only the backends whose addresses are also in other.
+func (p *Pool) intersectBackends(other *Pool) *Pool {
+	isRemoved := func(backend *model.Backend) bool {
+		return !slices.ContainsFunc(other.Backends, func(b *model.Backend) bool { return b.Addr == backend.Addr })
+	}
+
+	result := *p
+	result.Backends = slices.DeleteFunc(slices.Clone(p.Backends), isRemoved)
+	return &result
 }
 
-// Hold returns p, but with the pools that shown has for held Services. Pools that shown does not have get no backends.
-// It asks only about the pools that differ, so it costs as much as the change.
-func (p *Plan) Hold(held func(model.ServiceName) bool, shown *Plan) *Plan {
-	if held == nil {
+// Hold returns p, except that the pools of held Services stay as they are in the published plan. A held pool that is
+// not published yet gets no backends. It calls isHeld only for pools that differ, so its cost is proportional to the
+// change.
+func (p *Plan) Hold(isHeld func(model.ServiceName) bool, published *Plan) *Plan {
+	if isHeld == nil {
 		return p
 	}
 
-	out := *p
-	p.pools.Diff(shown.pools, func(name table.PoolName, have, pool *Pool) {
-		if pool == nil || !held(name.Service) {
+	result := *p
+	p.pools.Diff(published.pools, func(name table.PoolName, old, updated *Pool) {
+		if updated == nil || !isHeld(name.Service) {
 			return
 		}
-		if have == nil {
-			empty := *pool
+		if old == nil {
+			empty := *updated
 			empty.Backends = nil
-			have = &empty
+			old = &empty
 		}
-		out.pools = out.pools.Set(name, have)
+		result.pools = result.pools.Set(name, old)
 	})
-	return &out
+	return &result
 }

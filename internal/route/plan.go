@@ -1,24 +1,27 @@
-// Package route plans what the HTTP proxy of a node does: the route table, and the endpoints of every pool that the
-// table names. It is a plan: a pure function of a snapshot.
+// Package route plans what the HTTP proxy of a node does: it computes the route table, and the endpoints of every pool
+// that the table refers to. A plan is a pure function of a snapshot.
 //
-// Package route/table has the types and the look-up, into which route/ingress and route/gateway compile their APIs.
-// model.Select chooses the endpoints that are ready. Package proxy opens the sockets and speaks HTTP.
+// Package route/table defines the table and its lookup, and packages route/ingress and route/gateway compile their APIs
+// into it. model.Select chooses the ready endpoints. Package proxy opens the sockets and speaks HTTP.
 //
 // The files, in reading order:
 //
-//	plan.go      the plan of a node, and how it follows a change
-//	class.go     the classes with their own addresses
-//	gateway.go   the ports of Gateways
-//	lookup.go    the look-ups for a request and for a connection
-//	pool.go      the endpoints behind a port of a Service
-//	canary.go    the requests that canaries get, given their endpoints
-//	external.go  where names lead, and where they must not (internalports.go)
-//	phase.go     the plans between two snapshots
-//	problem.go   what is wrong with an Ingress
-//	explain.go   explains where a request goes
-//	             and through a Gateway (gateway_explain.go), whose rules gateway_rules.go lists and describes
-//	text.go      prints the plan
-//	settings.go  what the administrator of the proxies chooses
+//	plan.go             the plan of a node, and its incremental updates
+//	class.go            Ingress classes with dedicated addresses
+//	gateway.go          the ports of Gateways
+//	lookup.go           lookups for requests and connections (tls.go: handshake settings)
+//	pool.go             the endpoints behind a Service port
+//	stream.go           tcp-services and udp-services
+//	canary.go           the effective weights of canaries
+//	external.go         resolves ExternalName Services and other host names
+//	internalports.go    minato's own ports, which host names must not lead to
+//	phase.go            the intermediate plans between two snapshots
+//	problem.go          the problems of an Ingress
+//	explain.go          explains how Ingresses route a request (with snippet.go)
+//	gateway_explain.go  explains how a Gateway routes a request
+//	gateway_rules.go    lists and describes the rules of Gateways
+//	text.go             prints the plan
+//	settings.go         the administrator's settings for the proxies
 package route
 
 import (
@@ -33,24 +36,25 @@ import (
 	"minato/internal/route/table"
 )
 
-// Plan has the route table and the pools for the proxy of one node. It is immutable. New and Next make one.
+// Plan holds the route table and the pools for the proxy of one node. It is immutable; create one with New and update
+// it with Next.
 type Plan struct {
 	snapshot         *model.Snapshot
-	addressRoutes                             // the shared address, and the ports of Gateways
-	dedicatedClasses map[string]addressRoutes // those with their own addresses
-	viewClass        string                   // see At
+	addressRoutes                             // the routes at the shared address, and the ports of Gateways
+	dedicatedClasses map[string]addressRoutes // the routes of each class that has a dedicated address
+	viewClass        string                   // set only in the result of ClassView
 	gateways         *gateway.Compiled
 	pools            model.OrderedMap[table.PoolName, *Pool]
 	poolRefs         poolRefCounts
 	internalPorts    internalPortSet
-	nodeAddrs        map[netip.Addr]bool // addresses of nodes, where the proxies listen
-	ingressVersion   int                 // see Version
-	next             *Plan               // only after Withdraw, and only if its table differs
+	nodeAddrs        map[netip.Addr]bool // the addresses of all nodes, on which the proxies listen
+	ingressVersion   int                 // see IngressVersion
+	next             *Plan               // the upcoming plan; set only by Withdraw, if its table differs
 }
 
-// New plans a snapshot, as the snapshot's node sees it.
+// New returns the plan for a snapshot, from the point of view of the snapshot's node.
 func New(s *model.Snapshot) *Plan {
-	none := &Plan{
+	empty := &Plan{
 		snapshot:         model.EmptySnapshot(),
 		addressRoutes:    emptyAddressRoutes(),
 		dedicatedClasses: map[string]addressRoutes{},
@@ -59,162 +63,181 @@ func New(s *model.Snapshot) *Plan {
 		internalPorts:    internalPortSet{model.NewOrderedMap[netip.AddrPort, int](netip.AddrPort.Compare)},
 		poolRefs:         poolRefCounts{model.NewOrderedMap[table.PoolName, int](table.PoolName.Compare)},
 	}
-	return none.Next(s)
+	return empty.Next(s)
 }
 
-// Next plans the next snapshot. It shares everything that is unchanged: a change of a Service costs its pools, and a
-// change of an Ingress or of its Secret costs its hosts.
+// Next returns the plan for the next snapshot, sharing everything that is unchanged with p. A changed Service replans
+// only its pools, and a changed Ingress or Secret only its hosts.
 func (p *Plan) Next(s *model.Snapshot) *Plan {
-	n := *p
-	n.snapshot = s
-	n.next = nil
+	next := *p
+	next.snapshot = s
+	next.next = nil
+
 	changes := model.Diff(p.snapshot, s)
 	if len(changes.Ingresses) > 0 || !slices.Equal(s.TakenOverConfigs, p.snapshot.TakenOverConfigs) {
-		n.ingressVersion++
+		next.ingressVersion++
 	}
-
-	hosts := n.applyIngressChanges(p, changes.Ingresses)
 
 	stale := map[table.PoolName]bool{}
-	for _, h := range hosts {
-		n.poolRefs.adjustForRules(hostRules(h.New), 1, stale)
-		n.poolRefs.adjustForRules(hostRules(h.Old), -1, stale)
+	hostChanges := next.applyIngressChanges(p, changes.Ingresses)
+	for _, host := range hostChanges {
+		next.poolRefs.adjustForRules(hostRules(host.New), 1, stale)
+		next.poolRefs.adjustForRules(hostRules(host.Old), -1, stale)
+	}
+	next.applyGatewayChanges(p, stale)
+
+	for _, change := range changes.Services {
+		next.internalPorts.adjustForService(change.New, 1)
+		next.internalPorts.adjustForService(change.Old, -1)
+		next.markServicePools(change.Name, stale)
 	}
 
-	n.applyGatewayChanges(p, stale)
-	for _, c := range changes.Services {
-		n.internalPorts.adjustForService(c.New, 1)
-		n.internalPorts.adjustForService(c.Old, -1)
-		for name := range n.pools.From(table.PoolName{Service: c.Name}) {
-			if name.Service != c.Name {
-				break
-			}
-			stale[name] = true
-		}
+	// Every pool depends on the local node, and on the addresses of all nodes.
+	nodeAddrsChanged := changes.NodeAddrsChanged()
+	if nodeAddrsChanged {
+		next.nodeAddrs = collectNodeAddrs(s)
 	}
-
-	moved := changes.NodeAddrsChanged()
-	if moved {
-		n.nodeAddrs = collectNodeAddrs(s)
-	}
-
-	if p.snapshot.Node != s.Node || (moved && !maps.Equal(p.nodeAddrs, n.nodeAddrs)) {
-		for name := range n.poolRefs.All() {
+	if p.snapshot.Node != s.Node || (nodeAddrsChanged && !maps.Equal(p.nodeAddrs, next.nodeAddrs)) {
+		for name := range next.poolRefs.All() {
 			stale[name] = true
 		}
 	}
 
 	for name := range stale {
-		if _, used := n.poolRefs.Get(name); !used {
-			n.pools = n.pools.Delete(name)
-			continue
-		}
-		pool := planPool(name, s).withoutProxies(n.nodeAddrs)
-		if old := n.Pool(name); (!n.Empty() || len(n.dedicatedClasses) > 0) &&
-			(old == nil || old.Problem.OrZero() != pool.Problem.OrZero()) {
-			n.ingressVersion++
-		}
-		n.pools = n.pools.Set(name, pool)
+		next.replanPool(name)
 	}
-	return &n
+	return &next
+}
+
+// markServicePools adds all pools of a Service to stale.
+func (p *Plan) markServicePools(service model.ServiceName, stale map[table.PoolName]bool) {
+	for name := range p.pools.From(table.PoolName{Service: service}) {
+		if name.Service != service {
+			break
+		}
+		stale[name] = true
+	}
+}
+
+// replanPool recomputes a pool, or deletes it if no rule refers to it any more.
+func (p *Plan) replanPool(name table.PoolName) {
+	if _, used := p.poolRefs.Get(name); !used {
+		p.pools = p.pools.Delete(name)
+		return
+	}
+
+	old := p.Pool(name)
+	pool := planPool(name, p.snapshot).withoutProxies(p.nodeAddrs)
+	p.pools = p.pools.Set(name, pool)
+
+	servesIngresses := !p.Empty() || len(p.dedicatedClasses) > 0
+	if servesIngresses && (old == nil || old.Problem.OrZero() != pool.Problem.OrZero()) {
+		p.ingressVersion++
+	}
 }
 
 func collectNodeAddrs(s *model.Snapshot) map[netip.Addr]bool {
-	all := map[netip.Addr]bool{}
+	addrs := map[netip.Addr]bool{}
 	for node := range s.Nodes() {
-		for _, a := range node.Addrs {
-			all[a] = true
+		for _, addr := range node.Addrs {
+			addrs[addr] = true
 		}
 	}
-	return all
+	return addrs
 }
 
-// poolRefCounts says how often the rules of the table name each pool.
+// poolRefCounts counts how often the rules of the table refer to each pool.
 type poolRefCounts struct {
 	model.OrderedMap[table.PoolName, int]
 }
 
-// hostRules returns the rules of a host, which may be nil.
-func hostRules(h *table.Host) []*table.Rule {
-	if h == nil {
+// hostRules returns every rule of a host that may refer to a pool. host may be nil.
+func hostRules(host *table.Host) []*table.Rule {
+	if host == nil {
 		return nil
 	}
-	all := append(h.AllRules(), hostRules(h.NativeVariant)...)
-	for _, part := range append(slices.Clip(h.Partitions), h) {
-		if part.ServerBlock != nil { // its snippet may name pools
-			all = append(all, part.ServerBlock)
+
+	rules := append(host.AllRules(), hostRules(host.NativeVariant)...)
+	for _, h := range append(slices.Clip(host.Partitions), host) {
+		if h.ServerBlock != nil { // its snippet may contain a proxy_pass
+			rules = append(rules, h.ServerBlock)
 		}
 	}
-	return all
+	return rules
 }
 
-// adjustForRules adds or subtracts the uses of rules. It adds the pools that appear or disappear to stale.
-func (u *poolRefCounts) adjustForRules(rules []*table.Rule, by int, stale map[table.PoolName]bool) {
-	for _, r := range rules {
-		for _, use := range r.Pools() {
-			before, _ := u.Get(use.Pool)
-			if after := before + by; after == 0 {
-				u.OrderedMap = u.Delete(use.Pool)
+// adjustForRules adds delta to the count of every pool that rules refer to. It adds the pools that become used or
+// unused to stale.
+func (c *poolRefCounts) adjustForRules(rules []*table.Rule, delta int, stale map[table.PoolName]bool) {
+	for _, rule := range rules {
+		for _, use := range rule.Pools() {
+			before, _ := c.Get(use.Pool)
+			after := before + delta
+			if after == 0 {
+				c.OrderedMap = c.Delete(use.Pool)
 			} else {
-				u.OrderedMap = u.Set(use.Pool, after)
+				c.OrderedMap = c.Set(use.Pool, after)
 			}
-			if before == 0 || before+by == 0 {
+
+			if before == 0 || after == 0 {
 				stale[use.Pool] = true
 			}
 		}
 	}
 }
 
-// Empty reports whether there is nothing to serve at the plan's address: no Ingress, and no stream.
+// Empty reports whether there is nothing to serve at the plan's address: no Ingress, and no TCP or UDP stream.
 func (p *Plan) Empty() bool {
-	return p.ingresses.Empty() && !slices.ContainsFunc(p.snapshot.TakenOverConfigs, func(c *model.ProxyConfig) bool {
-		return len(c.Streams) > 0 && c.IsServedAt(p.viewClass)
-	})
+	hasStreams := func(c *model.ProxyConfig) bool { return len(c.Streams) > 0 && c.IsServedAt(p.viewClass) }
+	return p.ingresses.Empty() && !slices.ContainsFunc(p.snapshot.TakenOverConfigs, hasStreams)
 }
 
-// Pool returns a pool. It is never nil for one that a rule of this plan names.
-func (p *Plan) Pool(n table.PoolName) *Pool {
-	pool, _ := p.pools.Get(n)
+// Pool returns the named pool. The result is never nil if a rule of this plan refers to that pool.
+func (p *Plan) Pool(name table.PoolName) *Pool {
+	pool, _ := p.pools.Get(name)
 	return pool
 }
 
 // Pools returns all pools, sorted by name.
 func (p *Plan) Pools() []*Pool { return slices.Collect(p.pools.Values()) }
 
-// PoolChanges calls changed for every pool that differs from an older plan. A pool that does not exist is nil.
+// PoolChanges calls changed for every pool that was added, modified or removed since an older plan. A removed pool is
+// passed as nil.
 func (p *Plan) PoolChanges(older *Plan, changed func(name table.PoolName, pool *Pool)) {
 	p.pools.Diff(older.pools, func(name table.PoolName, _, pool *Pool) { changed(name, pool) })
 }
 
-// HasSource reports whether the source of a rule still exists.
-func (p *Plan) HasSource(r table.ObjectRef) bool {
-	return (r == ingress.Ref(r.ObjectName) && p.snapshot.Ingress(r.ObjectName) != nil) ||
-		p.snapshot.GatewayAPI.Route(r) != nil
+// HasSource reports whether the Ingress or route that a rule was compiled from still exists.
+func (p *Plan) HasSource(source table.ObjectRef) bool {
+	isIngress := source == ingress.Ref(source.ObjectName)
+	return (isIngress && p.snapshot.Ingress(source.ObjectName) != nil) || p.snapshot.GatewayAPI.Route(source) != nil
 }
 
-// DeletedSources returns the sources of rules that only an older plan has.
-func (p *Plan) DeletedSources(older *Plan) (deleted []table.ObjectRef) {
-	p.snapshot.GatewayAPI.Routes.Diff(older.snapshot.GatewayAPI.Routes, func(ref model.ObjectRef, _, now *model.Route) {
-		if now == nil {
+// DeletedSources returns the Ingresses and routes that were deleted since an older plan.
+func (p *Plan) DeletedSources(older *Plan) []table.ObjectRef {
+	var deleted []table.ObjectRef
+	routes := p.snapshot.GatewayAPI.Routes
+	routes.Diff(older.snapshot.GatewayAPI.Routes, func(ref model.ObjectRef, _, current *model.Route) {
+		if current == nil {
 			deleted = append(deleted, ref)
 		}
 	})
 
-	if p.ingressVersion == older.ingressVersion { // most changes are of endpoints
+	if p.ingressVersion == older.ingressVersion { // the usual case: only endpoints have changed
 		return deleted
 	}
 
-	for _, c := range model.Diff(older.snapshot, p.snapshot).Ingresses {
-		if c.New == nil {
-			deleted = append(deleted, ingress.Ref(c.Name))
+	for _, change := range model.Diff(older.snapshot, p.snapshot).Ingresses {
+		if change.New == nil {
+			deleted = append(deleted, ingress.Ref(change.Name))
 		}
 	}
 	return deleted
 }
 
-// Hosts returns the hosts at the plan's address: names first, then wildcards, then the rules for every host.
+// Hosts returns the Ingress hosts at the plan's address: exact names first, then wildcards, then the catch-all host.
 func (p *Plan) Hosts() []*table.Host {
-	rank := func(h *table.Host) string {
+	sortKey := func(h *table.Host) string {
 		switch {
 		case h.Name == "":
 			return "2"
@@ -224,6 +247,6 @@ func (p *Plan) Hosts() []*table.Host {
 		return "0" + h.Name
 	}
 	return slices.SortedFunc(p.ingresses.Hosts().All(), func(a, b *table.Host) int {
-		return strings.Compare(rank(a), rank(b))
+		return strings.Compare(sortKey(a), sortKey(b))
 	})
 }

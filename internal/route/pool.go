@@ -12,119 +12,141 @@ import (
 	"minato/internal/route/table"
 )
 
-// Pool has the backends behind a port of a Service. It is immutable.
+// Pool holds the backends behind one port of a Service. It is immutable.
 type Pool struct {
 	Name     table.PoolName
-	Backends []*model.Backend // for new requests, by address
-	External ExternalAddr     // takes their place for a Service of type ExternalName
+	Backends []*model.Backend // the backends for new requests, sorted by address
+	External ExternalAddr     // used instead of Backends for an ExternalName Service or a proxy_pass host
 	Excluded []model.ExcludedBackend
-	Verdict  model.Verdict  // of model.Select
-	Problem  *model.Finding // why there are no backends, if a change of pods cannot help
+	Verdict  model.Verdict  // the result of model.Select
+	Problem  *model.Finding // why there are no backends, if the cause is configuration rather than pods
 
-	canaryProblem *model.Finding // Problem, worded for a canary
+	canaryProblem *model.Finding // Problem, reworded for a canary
 }
 
-// Ready reports whether requests have somewhere to go.
+// Ready reports whether the pool has at least one backend or an external address.
 func (p *Pool) Ready() bool { return len(p.Backends) > 0 || p.External != ExternalAddr{} }
 
-// Frontend returns the pool's port as a frontend of its Service without an address, or nil. p may be nil.
-func (p *Pool) Frontend(s *model.Service) *model.Frontend {
+// Frontend returns the pool's port of svc as a frontend without an address. It returns nil if p is nil, or if svc has
+// no such TCP port.
+func (p *Pool) Frontend(svc *model.Service) *model.Frontend {
 	if p == nil {
 		return nil
 	}
-	if port := findServicePort(s, p.Name, model.TCP); port != nil {
+	if port := findServicePort(svc, p.Name, model.TCP); port != nil {
 		return &model.Frontend{PortName: port.Name, Protocol: port.Protocol}
 	}
 	return nil
 }
 
-// These phrases say what happens to the requests for a pool with a problem: usually, and if it is a canary's.
+// These phrases describe what happens to the requests for a pool that has a problem.
 const (
-	requestsFail     = "get error 503"
-	requestsFallBack = "go to the backend of the main Ingress"
+	requestsFail     = "get error 503"                         // for an ordinary backend
+	requestsFallBack = "go to the backend of the main Ingress" // for a canary
 )
 
-// setProblem sets the Problem. Without the Service or its port, ingress-nginx gives the same answer. A format that says what
-// happens to requests must use requestsFail.
-func (p *Pool) setProblem(code model.Code, format string, v ...any) {
-	problem := code.Findingf(format, v...).CausedBy("Service", p.Name.Service).SharedIf(code != model.BackendInvalid)
+// setProblem records why the pool has no backends. If format describes what happens to requests, it must use
+// requestsFail, so that it can be reworded for canaries. A missing Service or port is marked as shared, because
+// ingress-nginx responds in the same way.
+func (p *Pool) setProblem(code model.Code, format string, args ...any) {
+	problem := code.Findingf(format, args...).CausedBy("Service", p.Name.Service).SharedIf(code != model.BackendInvalid)
 	p.Problem = new(problem)
 
-	problem.Text = model.FormatText(strings.Replace(format, requestsFail, requestsFallBack, 1), v...)
+	canaryFormat := strings.Replace(format, requestsFail, requestsFallBack, 1)
+	problem.Text = model.FormatText(canaryFormat, args...)
 	p.canaryProblem = &problem
 }
 
-// problemFor returns the Problem, worded for a canary or for any other user of the pool.
-func (p *Pool) problemFor(canary bool) *model.Finding {
-	if canary {
+// problemFor returns the pool's problem, worded for a canary if isCanary is true.
+func (p *Pool) problemFor(isCanary bool) *model.Finding {
+	if isCanary {
 		return p.canaryProblem
 	}
 	return p.Problem
 }
 
-// planPool chooses the backends that the node's dataplane would use for the Service's ClusterIP, with its internal
-// traffic policy. A headless Service works too. With two IP families, the first one with backends counts, because both
-// have the same pods. A node without a name stands for a pod: it serves all nodes, so like ingress-nginx it uses the
-// backends of all.
-func planPool(n table.PoolName, s *model.Snapshot) *Pool { return planPoolForProtocol(n, model.TCP, s) }
+// planPool computes the pool for a TCP port.
+func planPool(name table.PoolName, s *model.Snapshot) *Pool {
+	return planPoolForProtocol(name, model.TCP, s)
+}
 
-func planPoolForProtocol(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *Pool {
-	p := &Pool{Name: n, Verdict: model.Reject}
-	svc := s.Service(n.Service)
+// planPoolForProtocol computes a pool. If the name leads to no usable Service port, the pool's Problem says why.
+func planPoolForProtocol(name table.PoolName, protocol model.Protocol, s *model.Snapshot) *Pool {
+	pool := &Pool{Name: name, Verdict: model.Reject}
+	svc := s.Service(name.Service)
 	switch {
-	case n.Host != "":
-		p.setExternal(ExternalAddr{n.Host, n.Port}, protocol)
-		return p
-	case n.Service.Name == "":
-		p.setProblem(model.BackendInvalid, "requests "+requestsFail+", because only a Service can be a backend; name one")
-		return p
+	case name.Host != "":
+		pool.setExternal(ExternalAddr{Host: name.Host, Port: name.Port}, protocol)
+		return pool
+	case name.Service.Name == "":
+		pool.setProblem(model.BackendInvalid,
+			"requests "+requestsFail+", because only a Service can be a backend; name one")
+		return pool
 	case svc == nil:
-		p.setProblem(model.BackendMissing, "there is no Service %s, so requests for it "+requestsFail+"; create it, or name "+
-			"another one", n.Service)
-		return p
+		pool.setProblem(model.BackendMissing,
+			"there is no Service %s, so requests for it "+requestsFail+"; create it, or name another one", name.Service)
+		return pool
 	case svc.Type == model.TypeExternalName:
-		p.planExternalName(svc, protocol)
-		return p
+		pool.planExternalName(svc, protocol)
+		return pool
 	}
 
-	port := findServicePort(svc, n, protocol)
+	port := findServicePort(svc, name, protocol)
 	if port == nil {
-		p.setProblem(model.BackendPortMissing, "Service %s has no %s %s; name one of its ports (%s)", n.Service,
-			strings.ToUpper(protocol.String()), describePort(n), describeServicePorts(svc, protocol))
-		return p
+		pool.setProblem(model.BackendPortMissing, "Service %s has no %s %s; name one of its ports (%s)",
+			name.Service, strings.ToUpper(protocol.String()), describePort(name), describeServicePorts(svc, protocol))
+		return pool
 	}
 
-	for _, anyAddr := range addrPerFamily(svc) {
-		f := model.Frontend{
-			Addr:     netip.AddrPortFrom(anyAddr, port.Port),
-			Protocol: protocol,
+	pool.selectBackends(svc, port, s.Node)
+	return pool
+}
+
+// selectBackends chooses the backends that the node's dataplane would use for the Service's ClusterIP, respecting its
+// internal traffic policy. Headless Services work too. With two IP families it uses the first one that has backends,
+// because both have the same pods.
+//
+// A node without a name means that the proxy runs in a pod. It then serves all nodes, so like ingress-nginx it uses the
+// backends on all nodes.
+func (p *Pool) selectBackends(svc *model.Service, port *model.Port, node *model.Node) {
+	for _, addr := range addrPerFamily(svc) {
+		frontend := model.Frontend{
+			Addr:     netip.AddrPortFrom(addr, port.Port),
+			Protocol: port.Protocol,
 			Kind:     model.ClusterIP,
 			PortName: port.Name,
 		}
-		if s.Node != nil && s.Node.Name == "" {
-			f.Kind = model.LoadBalancer // no traffic policy applies to it from inside
+		if node != nil && node.Name == "" {
+			frontend.Kind = model.LoadBalancer // no traffic policy applies to this kind from inside the cluster
 		}
 
-		sel := model.Select(svc, f, s.Node, model.Inside)
+		p.setSelection(model.Select(svc, frontend, node, model.Inside))
 		if len(p.Backends) == 0 {
-			p.Backends = sel.Backends
-			p.Excluded = sel.Excluded
-			p.Verdict = sel.Verdict
-			if n.Upstream.UseClusterIP && len(svc.ClusterIPs) > 0 && len(p.Backends) > 0 {
-				p.Backends = []*model.Backend{{Addr: f.Addr, Protocol: protocol, PortName: port.Name, Ready: true, Serving: true}}
+			continue
+		}
+
+		if p.Name.Upstream.UseClusterIP && len(svc.ClusterIPs) > 0 {
+			p.Backends = []*model.Backend{
+				{Addr: frontend.Addr, Protocol: port.Protocol, PortName: port.Name, Ready: true, Serving: true},
 			}
 		}
+		return
 	}
-	return p
 }
 
-// Ports are the ports at which a proxy takes requests. Zero means that it takes none.
+func (p *Pool) setSelection(selection model.Selection) {
+	p.Backends = selection.Backends
+	p.Excluded = selection.Excluded
+	p.Verdict = selection.Verdict
+}
+
+// Ports are the ports on which a proxy accepts requests. Zero means that it does not listen for that protocol.
 type Ports struct{ HTTP, HTTPS uint16 }
 
-// DefaultPorts are the ports that clients try when a URL has none.
+// DefaultPorts are the ports that clients use when a URL has none.
 var DefaultPorts = Ports{HTTP: 80, HTTPS: 443}
 
-// IngressPort returns the number that the table has for the Ingresses' port with or without TLS.
+// IngressPort returns the table's number for the Ingress port with or without TLS.
 func IngressPort(tls bool) uint16 {
 	if tls {
 		return ingress.HTTPSPort
@@ -132,49 +154,64 @@ func IngressPort(tls bool) uint16 {
 	return ingress.HTTPPort
 }
 
-// withoutProxies leaves out backends that are Ingress proxies, because their requests would return forever, and
-// a written address with one of their inner ports.
-func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
-	if a, _ := netip.ParseAddr(strings.TrimSuffix(p.External.Host, ".")); nodes[a] && isReservedTargetPort(p.External.Port) {
+// withoutProxies excludes backends that are Ingress proxies themselves, because requests to them would loop forever. It
+// also rejects an external address that is a reserved target port of a node. It modifies and returns p.
+func (p *Pool) withoutProxies(nodeAddrs map[netip.Addr]bool) *Pool {
+	externalIP, _ := netip.ParseAddr(strings.TrimSuffix(p.External.Host, "."))
+	if nodeAddrs[externalIP] && isReservedTargetPort(p.External.Port) {
 		p.rejectInternalPort()
 	}
 
-	proxy := func(b *model.Backend) bool {
-		return (b.Addr.Port() == DefaultPorts.HTTP || b.Addr.Port() == DefaultPorts.HTTPS) && nodes[b.Addr.Addr()]
+	isProxy := func(b *model.Backend) bool {
+		port := b.Addr.Port()
+		return (port == DefaultPorts.HTTP || port == DefaultPorts.HTTPS) && nodeAddrs[b.Addr.Addr()]
 	}
-	if !slices.ContainsFunc(p.Backends, proxy) {
+	if !slices.ContainsFunc(p.Backends, isProxy) {
 		return p
 	}
 
-	var others []*model.Backend
+	var remaining []*model.Backend
 	for _, b := range p.Backends {
-		if proxy(b) {
+		if isProxy(b) {
 			p.Excluded = append(p.Excluded, model.ExcludedBackend{Backend: b, Reason: model.IngressProxy})
 		} else {
-			others = append(others, b)
+			remaining = append(remaining, b)
 		}
 	}
+	p.Backends = remaining
 
-	p.Backends = others
-	if len(others) == 0 {
+	if len(remaining) == 0 {
 		p.Verdict = model.Reject
-		p.setProblem(model.BackendInvalid, "requests for Service %s "+requestsFail+", because its endpoints are the Ingress "+
-			"proxies themselves; name the Service that the requests are for", p.Name.Service)
+		p.setProblem(model.BackendInvalid, "requests for Service %s "+requestsFail+", because its endpoints are the "+
+			"Ingress proxies themselves; name the Service that the requests are for", p.Name.Service)
 	}
 	return p
 }
 
-func findServicePort(svc *model.Service, n table.PoolName, protocol model.Protocol) *model.Port {
-	i := slices.IndexFunc(svc.Ports, func(p model.Port) bool {
-		return p.Protocol == protocol && ((n.PortName != "" && p.Name == n.PortName) ||
-			(n.PortName == "" && (p.Port == n.Port || n.Port == 0)) || (n.AllowTargetPort && p.TargetPort == n.ServicePort()))
-	})
-	if i < 0 {
-		return nil
+// findServicePort returns the first port of svc that has this protocol and matches the pool name, or nil.
+func findServicePort(svc *model.Service, name table.PoolName, protocol model.Protocol) *model.Port {
+	for i := range svc.Ports {
+		port := &svc.Ports[i]
+		if port.Protocol == protocol && portMatches(port, name) {
+			return port
+		}
 	}
-	return &svc.Ports[i]
+	return nil
 }
 
+// portMatches reports whether a pool name refers to port. A pool name without a port name or number matches any port.
+func portMatches(port *model.Port, name table.PoolName) bool {
+	switch {
+	case name.PortName != "" && port.Name == name.PortName:
+		return true
+	case name.PortName == "" && (port.Port == name.Port || name.Port == 0):
+		return true
+	}
+	return name.AllowTargetPort && port.TargetPort == name.ServicePort()
+}
+
+// addrPerFamily returns the ClusterIPs of a Service. If it has none, it returns the unspecified address of each IP
+// family, so that callers can try both.
 func addrPerFamily(svc *model.Service) []netip.Addr {
 	if len(svc.ClusterIPs) > 0 {
 		return svc.ClusterIPs
@@ -182,22 +219,22 @@ func addrPerFamily(svc *model.Service) []netip.Addr {
 	return []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()}
 }
 
-func describePort(n table.PoolName) string {
-	if n.PortName != "" {
-		return fmt.Sprintf("port %q", n.PortName)
+func describePort(name table.PoolName) string {
+	if name.PortName != "" {
+		return fmt.Sprintf("port %q", name.PortName)
 	}
-	if n.Port == 0 {
+	if name.Port == 0 {
 		return "port"
 	}
-	return fmt.Sprintf("port %d", n.Port)
+	return fmt.Sprintf("port %d", name.Port)
 }
 
 func describeServicePorts(svc *model.Service, protocol model.Protocol) string {
-	var all []string
-	for _, p := range svc.Ports {
-		if p.Protocol == protocol {
-			all = append(all, strings.TrimSpace(fmt.Sprintf("%d %s", p.Port, p.Name)))
+	var ports []string
+	for _, port := range svc.Ports {
+		if port.Protocol == protocol {
+			ports = append(ports, strings.TrimSpace(fmt.Sprintf("%d %s", port.Port, port.Name)))
 		}
 	}
-	return cmp.Or(strings.Join(all, ", "), "it has none")
+	return cmp.Or(strings.Join(ports, ", "), "it has none")
 }

@@ -10,50 +10,60 @@ import (
 	"minato/internal/route/table"
 )
 
-// Findings lists the mistakes in an Ingress, for its owner.
-func (p *Plan) Findings(n model.IngressName) model.Findings {
-	i := p.snapshot.Ingress(n)
-	if i == nil {
+// Findings returns the problems of an Ingress for its owner, sorted and without duplicates.
+func (p *Plan) Findings(name model.IngressName) model.Findings {
+	ing := p.snapshot.Ingress(name)
+	if ing == nil {
 		return nil
 	}
 
-	report := p.ClassView(i.DedicatedClass).ingresses.Report(i)
-	all := report.Findings
-	for _, name := range report.Pools {
-		if problem := p.Pool(name).problemFor(i.Canary != nil); problem != nil {
-			all = append(all, *problem)
-		} else if _, err := netip.ParseAddr(p.Pool(name).External.Host); err == nil && i.TakenOver && name.Host == "" {
-			all = append(all, model.ValueInvalid.Findingf("unlike minato, ingress-nginx 1.15 answers with error 503, "+
-				"because the externalName of Service %s is an address", name.Service))
+	report := p.ClassView(ing.DedicatedClass).ingresses.Report(ing)
+	findings := report.Findings
+	isCanary := ing.Canary != nil
+	for _, poolName := range report.Pools {
+		pool := p.Pool(poolName)
+		if problem := pool.problemFor(isCanary); problem != nil {
+			findings = append(findings, *problem)
+			continue
+		}
+
+		_, err := netip.ParseAddr(pool.External.Host)
+		externalNameIsIP := err == nil && poolName.Host == ""
+		if externalNameIsIP && ing.TakenOver {
+			findings = append(findings, model.ValueInvalid.Findingf("unlike minato, ingress-nginx 1.15 answers with error "+
+				"503, because the externalName of Service %s is an address", poolName.Service))
 		}
 	}
 
-	slices.SortFunc(all, func(a, b model.Finding) int { return strings.Compare(a.Text, b.Text) })
-	return slices.Compact(all)
+	slices.SortFunc(findings, func(a, b model.Finding) int { return strings.Compare(a.Text, b.Text) })
+	return slices.Compact(findings)
 }
 
-// BackendProblem says why an Ingress cannot use a backend; nil if it can. The Ingress need not be served.
-func BackendProblem(s *model.Snapshot, i *model.Ingress, b model.IngressBackend) *model.Finding {
-	return planPool(ingress.PoolName(i, b, model.Upstream{}), s.ForNode(new(model.Node))).problemFor(i.Canary != nil)
+// BackendProblem returns why an Ingress cannot use a backend, or nil if it can. The Ingress need not be served.
+func BackendProblem(s *model.Snapshot, ing *model.Ingress, backend model.IngressBackend) *model.Finding {
+	name := ingress.PoolName(ing, backend, model.Upstream{})
+	pool := planPool(name, s.ForNode(new(model.Node)))
+	isCanary := ing.Canary != nil
+	return pool.problemFor(isCanary)
 }
 
-// BackendPort returns the port of the Service that a backend of an Ingress names; nil if there is none.
-func BackendPort(s *model.Snapshot, i *model.Ingress, b model.IngressBackend) *model.Port {
-	return poolServicePort(s, ingress.PoolName(i, b, model.Upstream{}))
+// BackendPort returns the Service port that a backend of an Ingress refers to, or nil if there is none.
+func BackendPort(s *model.Snapshot, ing *model.Ingress, backend model.IngressBackend) *model.Port {
+	return poolServicePort(s, ingress.PoolName(ing, backend, model.Upstream{}))
 }
 
-// RouteBackendPort is BackendPort for a route that the proxy serves.
-func RouteBackendPort(s *model.Snapshot, b model.RouteBackend) *model.Port {
-	return poolServicePort(s, table.PoolName{Service: b.Service, Port: b.Port})
+// RouteBackendPort is like BackendPort, for a backend of a Gateway API route that the proxy serves.
+func RouteBackendPort(s *model.Snapshot, backend model.RouteBackend) *model.Port {
+	return poolServicePort(s, table.PoolName{Service: backend.Service, Port: backend.Port})
 }
 
-func poolServicePort(s *model.Snapshot, n table.PoolName) *model.Port {
-	if svc := s.Service(n.Service); svc != nil {
-		return findServicePort(svc, n, model.TCP)
+func poolServicePort(s *model.Snapshot, name table.PoolName) *model.Port {
+	if svc := s.Service(name.Service); svc != nil {
+		return findServicePort(svc, name, model.TCP)
 	}
 	return nil
 }
 
-// IngressVersion increases from one plan to the next if an Ingress or its problems may have changed, but not with the
-// endpoints of a Service.
+// IngressVersion returns a counter that increases whenever an Ingress or its problems may have changed. It stays the
+// same if only the endpoints of a Service change.
 func (p *Plan) IngressVersion() int { return p.ingressVersion }

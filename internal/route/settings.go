@@ -5,29 +5,29 @@ import (
 	"net/netip"
 )
 
-// Settings are those of the HTTP proxies that their administrator chooses.
+// Settings holds the administrator's configuration of the HTTP proxies.
 type Settings struct {
 	AccessLog LogFormat `json:"accessLog,omitempty"`
-	// TrustedProxies are addresses of HTTP proxies in front. Their headers X-Forwarded-* say who the client is.
+	// TrustedProxies lists the addresses of HTTP proxies whose X-Forwarded-* headers are trusted to identify the client.
 	TrustedProxies []netip.Prefix `json:"trustedProxies,omitempty"`
-	// ProxyProtocol are addresses of load balancers whose connections begin with a header of the PROXY protocol.
+	// ProxyProtocol lists the addresses of load balancers whose connections start with a PROXY protocol header.
 	ProxyProtocol []netip.Prefix `json:"proxyProtocol,omitempty"`
 	Engine        Engine         `json:"engine,omitempty"`
 }
 
-// TrustsProxies reports whether some proxy in front may say who the client is.
+// TrustsProxies reports whether any proxy or load balancer is trusted to report the client's address.
 func (s Settings) TrustsProxies() bool { return len(s.TrustedProxies)+len(s.ProxyProtocol) > 0 }
 
-// LogFormat is a format of the access log; empty for none.
+// LogFormat is a format of the access log. The empty format disables the log.
 type LogFormat string
 
-// The formats. LogCombined is that of the same name in Apache and nginx.
+// The access log formats. LogCombined is the "combined" format of Apache and nginx.
 const (
 	LogJSON     LogFormat = "json"
 	LogCombined LogFormat = "combined"
 )
 
-// ParseLogFormat reads the name of a format. An empty text stands for no access log.
+// ParseLogFormat parses the name of an access log format. The empty string means no access log.
 func ParseLogFormat(text string) (LogFormat, error) {
 	switch f := LogFormat(text); f {
 	case "", LogJSON, LogCombined:
@@ -36,16 +36,16 @@ func ParseLogFormat(text string) (LogFormat, error) {
 	return "", fmt.Errorf("%q is no format of the access log; choose %s or %s", text, LogJSON, LogCombined)
 }
 
-// Engine names the code that speaks HTTP/1.1, and HTTP/2 with clients. The empty name is EngineMinato.
+// Engine selects the implementation of HTTP/1.1, and of HTTP/2 towards clients. The empty value means EngineMinato.
 type Engine string
 
-// The engines. EngineStandard is net/http, which speaks HTTP/2 with backends in any case.
+// The HTTP engines. EngineStandard is net/http, which is always used for HTTP/2 towards backends.
 const (
 	EngineMinato   Engine = "minato"
 	EngineStandard Engine = "standard"
 )
 
-// ParseEngine reads the name of an engine.
+// ParseEngine parses the name of an HTTP engine.
 func ParseEngine(text string) (Engine, error) {
 	switch e := Engine(text); e {
 	case "", EngineMinato, EngineStandard:

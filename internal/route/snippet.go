@@ -9,100 +9,119 @@ import (
 	"minato/internal/route/table"
 )
 
-// exampleRequest is the request that Explain follows: a GET without headers, from no particular address.
+// exampleRequest is the request that Explain traces: a GET without headers, from no particular address.
 type exampleRequest struct {
 	host, path       string
 	https            bool
-	lastVariable     string   // the variable that was read last
-	assumedVariables []string // the variables that were read, and that another request for the same address may change
+	lastVariable     string   // the last variable read that does not follow from the URL
+	assumedVariables []string // variables that were read, and that may differ in another request for the same URL
 }
 
-func (q *exampleRequest) lookupVariable(name string) string {
+// lookupVariable implements table.Variables. It records the variables whose values it has to assume.
+func (r *exampleRequest) lookupVariable(name string) string {
 	scheme := "http"
 	port := "80"
-	on := ""
-	if q.https {
+	httpsFlag := ""
+	if r.https {
 		scheme = "https"
 		port = "443"
-		on = "on"
+		httpsFlag = "on"
 	}
 
 	name = strings.TrimPrefix(name, table.AllValuesPrefix)
 	switch name {
 	case "host", "http_host", "best_http_host", "server_name":
-		return q.host
+		return r.host
 	case "request_uri", table.RawRequestURIVariable:
-		return q.path
+		return r.path
 	case "scheme", "pass_access_scheme":
 		return scheme
 	case "server_port", "pass_server_port", "pass_port":
 		return port
 	case "https":
-		return on
+		return httpsFlag
 	}
 
-	passedOn := name == "is_args" || name == "and_args" || (name == "args" && q.lastVariable == "is_args") // by every rewrite
-	q.lastVariable = name
-	if !passedOn && !slices.Contains(q.assumedVariables, "$"+name) {
-		q.assumedVariables = append(q.assumedVariables, "$"+name)
+	// Every rewrite reads these variables to pass the query on, which does not affect routing.
+	copiesQuery := name == "is_args" || name == "and_args" || (name == "args" && r.lastVariable == "is_args")
+	r.lastVariable = name
+	if !copiesQuery && !slices.Contains(r.assumedVariables, "$"+name) {
+		r.assumedVariables = append(r.assumedVariables, "$"+name)
 	}
 	return table.DefaultVariables(name)
 }
 
-// redirectLocation returns the address to which an answer redirects; empty if another request for the URL may get another one.
-func (q exampleRequest) redirectLocation(a *model.StaticResponse) string {
-	q.assumedVariables = slices.Clone(q.assumedVariables)
-	to := new(model.Expander).Expand(a.Location, q.lookupVariable)
-	if len(q.assumedVariables) > 0 {
+// redirectLocation returns the target of a redirect response, or "" if another request for the same URL may get a
+// different one. It works on a copy of r, so it records no variables.
+func (r exampleRequest) redirectLocation(response *model.StaticResponse) string {
+	r.assumedVariables = slices.Clone(r.assumedVariables)
+	location := new(model.Expander).Expand(response.Location, r.lookupVariable)
+	if len(r.assumedVariables) > 0 {
 		return ""
 	}
-	if a.TrimSlash {
-		return strings.TrimSuffix(to, "/")
+
+	if response.TrimSlash {
+		return strings.TrimSuffix(location, "/")
 	}
-	return to
+	return location
 }
 
-// addSnippetDetails adds to the outcome what snippets have done, and what they would do for other requests.
-func (e *Explanation) addSnippetDetails(q *exampleRequest) {
+// addSnippetDetails appends to the outcome how snippets changed the request, and which variables the result depends on.
+func (e *Explanation) addSnippetDetails(req *exampleRequest) {
 	if e.Rule == nil || e.Rule.SnippetResult == nil {
 		return
 	}
-	if run := e.Rule.SnippetResult; run.Rewritten && e.DirectResponse {
-		e.Outcome += ", after a rewrite to " + run.Path.Escaped
-	} else if run.Query != "" && !e.DirectResponse && !e.RedirectsToHTTPS {
-		e.Outcome += "; the query is " + run.Query
+
+	result := e.Rule.SnippetResult
+	isForwarded := !e.DirectResponse && !e.RedirectsToHTTPS
+	if result.Rewritten && e.DirectResponse {
+		e.Outcome += ", after a rewrite to " + result.Path.Escaped
+	} else if result.Query != "" && isForwarded {
+		e.Outcome += "; the query is " + result.Query
 	}
-	if len(q.assumedVariables) > 0 {
+
+	if len(req.assumedVariables) > 0 {
 		e.Outcome += fmt.Sprintf("; the result depends on %s, and is that for a GET request without headers, from an "+
-			"unknown address", strings.Join(q.assumedVariables, ", "))
+			"unknown address", strings.Join(req.assumedVariables, ", "))
 	}
 }
 
-// explainClassSnippets returns the outcome if the snippets of a class answer in place of its default backend.
-func explainClassSnippets(q *exampleRequest, port *table.Port, path table.Path) (outcome string, answered bool) {
-	r := port.Lookup(table.Request{SNI: q.host, Host: q.host, Path: path}, q.lookupVariable).Rule
-	if r == nil || r.SnippetResult == nil || r.Policy.StaticResponse == nil {
+// explainClassSnippets returns the outcome if the snippets of a class answer the request instead of its default
+// backend.
+func explainClassSnippets(req *exampleRequest, port *table.Port, path table.Path) (outcome string, answered bool) {
+	rule := port.Lookup(table.Request{SNI: req.host, Host: req.host, Path: path}, req.lookupVariable).Rule
+	if rule == nil || rule.SnippetResult == nil || rule.Policy.StaticResponse == nil {
 		return "", false
 	}
 	return fmt.Sprintf("status %d by %s in the ConfigMap of the class: no Ingress has a rule for host %s",
-		r.Policy.StaticResponse.Status, r.SnippetResult.AnsweredBy, q.host), true
+		rule.Policy.StaticResponse.Status, rule.SnippetResult.AnsweredBy, req.host), true
 }
 
-// baseRule returns the rule of the table that a rule for one request was made of; nil if there is none.
-func baseRule(r *table.Rule) *table.Rule {
-	if r != nil && r.SnippetResult != nil {
-		return r.SnippetResult.BaseRule
+// baseRule returns the table's rule from which the result of a lookup was derived, or nil if there is none.
+func baseRule(rule *table.Rule) *table.Rule {
+	if rule != nil && rule.SnippetResult != nil {
+		return rule.SnippetResult.BaseRule
 	}
-	return r
+	return rule
 }
 
-// snippetAttributes lists what snippets do to the requests of a rule.
-func snippetAttributes(r *table.Rule) (all []string) {
-	if r.ServerBlock != nil {
-		all = append(all, fmt.Sprintf("serverSnippet={%s}", r.ServerBlock.Policy.Snippet))
+// isDivertedBySnippet reports whether a snippet handled the request itself or rewrote its path. rule is the result of a
+// lookup, and may be nil.
+func isDivertedBySnippet(rule *table.Rule) bool {
+	if rule == nil || rule.SnippetResult == nil {
+		return false
 	}
-	if s := r.Policy.Snippet; s != nil && s.String() != "" {
-		all = append(all, fmt.Sprintf("snippet={%s}", s))
+	return rule.SnippetResult.BaseRule == nil || rule.SnippetResult.Rewritten
+}
+
+// snippetAttributes describes the snippets that apply to a rule.
+func snippetAttributes(rule *table.Rule) []string {
+	var attrs []string
+	if rule.ServerBlock != nil {
+		attrs = append(attrs, fmt.Sprintf("serverSnippet={%s}", rule.ServerBlock.Policy.Snippet))
 	}
-	return all
+	if snippet := rule.Policy.Snippet; snippet != nil && snippet.String() != "" {
+		attrs = append(attrs, fmt.Sprintf("snippet={%s}", snippet))
+	}
+	return attrs
 }

@@ -10,47 +10,53 @@ import (
 	"minato/internal/route/table"
 )
 
-// Stream is a port of tcp-services or udp-services with its backends. It is immutable.
+// Stream is a port from the tcp-services or udp-services ConfigMap, with its backends. It is immutable.
 type Stream struct {
 	model.Stream
 	Class *model.ProxyConfig
 	Pool  *Pool
 
-	service *model.Service // with node, what Pool was planned from
+	// service and node are the inputs that Pool was planned from.
+	service *model.Service
 	node    *model.Node
 }
 
-// Streams plans the streams of all classes. It takes those that are unchanged from last, which may be nil.
-func (p *Plan) Streams(last []*Stream) (all []*Stream) {
-	s := p.snapshot
-	for _, class := range s.TakenOverConfigs {
-		for _, stream := range class.Streams {
-			next := Stream{Stream: stream, Class: class, service: s.Service(stream.Service), node: s.Node}
-			if n := len(all); n < len(last) {
-				next.Pool = last[n].Pool
-				if next == *last[n] {
-					all = append(all, last[n])
+// Streams plans the streams of all classes. It reuses the unchanged ones from last, which may be nil.
+func (p *Plan) Streams(last []*Stream) []*Stream {
+	var streams []*Stream
+	for _, class := range p.snapshot.TakenOverConfigs {
+		for _, spec := range class.Streams {
+			stream := Stream{Stream: spec, Class: class, service: p.snapshot.Service(spec.Service), node: p.snapshot.Node}
+			if i := len(streams); i < len(last) {
+				stream.Pool = last[i].Pool // so that only the inputs are compared
+				if stream == *last[i] {
+					streams = append(streams, last[i])
 					continue
 				}
 			}
 
-			next.Pool = planPoolForProtocol(table.PoolName{
-				Service:         stream.Service,
-				Port:            stream.ServicePort,
-				PortName:        stream.PortName,
-				NoExternalNames: class.Flags.NoExternalNames,
-			}, stream.Protocol, s)
-			if next.service == nil {
-				next.Pool.setProblem(model.BackendMissing, "there is no Service %s; create it, or name another one", stream.Service)
-			}
-			all = append(all, &next)
+			stream.planPool(p.snapshot)
+			streams = append(streams, &stream)
 		}
 	}
-	return all
+	return streams
 }
 
-// TrustsProxyHeader reports whether a peer's header of the PROXY protocol says who the client is. As in ingress-nginx,
-// that needs the key enable-real-ip. Otherwise the header is dropped, and the peer counts as the client.
+func (s *Stream) planPool(snapshot *model.Snapshot) {
+	name := table.PoolName{
+		Service:         s.Service,
+		Port:            s.ServicePort,
+		PortName:        s.PortName,
+		NoExternalNames: s.Class.Flags.NoExternalNames,
+	}
+	s.Pool = planPoolForProtocol(name, s.Protocol, snapshot)
+	if s.service == nil { // replace the usual message, which mentions an HTTP status
+		s.Pool.setProblem(model.BackendMissing, "there is no Service %s; create it, or name another one", s.Service)
+	}
+}
+
+// TrustsProxyHeader reports whether the PROXY protocol header from peer is trusted to identify the client. As in
+// ingress-nginx, that requires enable-real-ip. Otherwise the header is dropped, and the peer counts as the client.
 func (s *Stream) TrustsProxyHeader(peer netip.Addr) bool {
 	return slices.Contains(s.Class.ClientIPKeys, "enable-real-ip") &&
 		model.PrefixesContain(s.Class.TrustedProxies.Ranges, peer)

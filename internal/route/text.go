@@ -12,8 +12,8 @@ import (
 	"minato/internal/text/redact"
 )
 
-// WriteText prints the plan for people and golden files: every host with its certificate and its rules in the order
-// in which they are tried, then the same for every Gateway, then every pool with its backends, then what is wrong.
+// WriteText prints the plan for users and golden files. It lists every host with its certificate and its rules in the
+// order in which they are tried. Streams, Gateways, pools and problems follow.
 func (p *Plan) WriteText(w io.Writer) error {
 	var b strings.Builder
 	p.writeHosts(&b, "")
@@ -31,16 +31,14 @@ func (p *Plan) WriteText(w io.Writer) error {
 	for _, problem := range p.AllClassProblems() {
 		fmt.Fprintf(&b, "problem %s\n", problem)
 	}
-
-	for i := range p.snapshot.Ingresses() {
-		for _, problem := range p.Findings(i.Name) {
-			fmt.Fprintf(&b, "problem %s: %s\n", i.Name, problem)
+	for ing := range p.snapshot.Ingresses() {
+		for _, problem := range p.Findings(ing.Name) {
+			fmt.Fprintf(&b, "problem %s: %s\n", ing.Name, problem)
 		}
 	}
-
-	for r := range p.snapshot.GatewayAPI.Routes.Values() {
-		for _, problem := range RouteProblems(r) {
-			fmt.Fprintf(&b, "problem %s %s\n", r.Ref, problem)
+	for route := range p.snapshot.GatewayAPI.Routes.Values() {
+		for _, problem := range RouteProblems(route) {
+			fmt.Fprintf(&b, "problem %s %s\n", route.Ref, problem)
 		}
 	}
 
@@ -49,82 +47,109 @@ func (p *Plan) WriteText(w io.Writer) error {
 }
 
 func (p *Plan) writeHosts(b *strings.Builder, indent string) {
-	for _, h := range p.Hosts() {
-		fmt.Fprintf(b, "%shost %s%s\n", indent, cmp.Or(h.Name, "(any)"), describeTLS(h))
-		if s := h.ServerBlock; s != nil && len(h.AllRules()) == 0 {
-			fmt.Fprintf(b, "%s  serverSnippet={%s} (%s)\n", indent, redact.Text(s.Policy.Snippet.String()), s.Source)
+	for _, host := range p.Hosts() {
+		fmt.Fprintf(b, "%shost %s%s\n", indent, cmp.Or(host.Name, "(any)"), describeTLS(host))
+
+		rules := host.AllRules()
+		if server := host.ServerBlock; server != nil && len(rules) == 0 {
+			snippet := redact.Text(server.Policy.Snippet.String())
+			fmt.Fprintf(b, "%s  serverSnippet={%s} (%s)\n", indent, snippet, server.Source)
 		}
-		for _, r := range h.AllRules() {
-			r = p.EffectiveRule(r)
-			fmt.Fprintf(b, "%s  %s\n", indent, strings.Join(append([]string{r.String()}, RuleAttributes(h, r)...), " "))
+
+		for _, rule := range rules {
+			effective := p.EffectiveRule(rule)
+			parts := append([]string{effective.String()}, RuleAttributes(host, effective)...)
+			fmt.Fprintf(b, "%s  %s\n", indent, strings.Join(parts, " "))
 		}
 	}
 }
 
-func describeTLS(h *table.Host) string {
+// describeTLS returns the certificate attributes of a host with a leading space, or "" if it has no TLS.
+func describeTLS(host *table.Host) string {
 	switch {
-	case h.Passthrough != nil:
+	case host.Passthrough != nil:
 		return " tls=passthrough"
-	case h.TLS == nil:
+	case host.TLS == nil:
 		return ""
-	case h.TLS.Certificate == nil:
+	case host.TLS.Certificate == nil:
 		return " tls=default"
 	}
-	c := h.TLS.Certificate
-	return fmt.Sprintf(" tls=%s names=%s until=%s", h.TLS.Secret, strings.Join(c.Names, ","),
-		c.NotAfter.UTC().Format(time.DateOnly))
+
+	cert := host.TLS.Certificate
+	return fmt.Sprintf(" tls=%s names=%s until=%s",
+		host.TLS.Secret, strings.Join(cert.Names, ","), cert.NotAfter.UTC().Format(time.DateOnly))
 }
 
-// RuleAttributes lists what happens to the requests of a rule of a host, besides the choice of a backend.
-func RuleAttributes(host *table.Host, r *table.Rule) []string {
-	if r.FailsClosed() {
-		return []string{"closed"} // before any redirect
+// RuleAttributes describes everything that a rule of host does to its requests apart from choosing the main backend.
+// Credentials are redacted.
+func RuleAttributes(host *table.Host, rule *table.Rule) []string {
+	if rule.FailsClosed() {
+		return []string{"closed"} // requests are rejected before any redirect
 	}
 
-	var all []string
-	switch {
-	case r.Policy.StaticResponse != nil, r.Passthrough: // whatever the protocol
-	case r.Policy.HTTPSRedirect == model.RedirectAlways, r.Policy.HTTPSRedirect == model.RedirectTLSHosts &&
-		host.TLS.ForNamespace(r.Source.Namespace) != nil:
-		all = append(all, fmt.Sprint("http=", r.Controller.RedirectCode()))
-	case r.Policy.HTTPSRedirect == model.RedirectNever:
-		all = append(all, "http=served")
+	var attrs []string
+	if attr := plainHTTPAttribute(host, rule); attr != "" {
+		attrs = append(attrs, attr)
 	}
 
-	for _, part := range host.Partitions {
-		if part.OwnerNamespace == r.Source.Namespace {
-			host = part
+	security := host.Security
+	for _, partition := range host.Partitions {
+		if partition.OwnerNamespace == rule.Source.Namespace {
+			security = partition.Security
 		}
 	}
+	attrs = append(attrs, security.Attributes()...)
+	attrs = append(attrs, rule.Controller.ParameterKeys()...)
 
-	all = append(append(all, host.Security.Attributes()...), r.Controller.ParameterKeys()...)
-	policy := *r.Policy
-	if len(policy.Host) > 0 { // a login before the host has no scheme, so redact.Texts would miss it
+	// In "user:password@host" there is no scheme, so redact.Texts would miss the password.
+	policy := *rule.Policy
+	if len(policy.Host) > 0 {
 		policy.Host = model.Template{{Literal: redact.URL(policy.Host.String())}}
 	}
+	attrs = append(attrs, policy.Attributes()...)
+	attrs = append(attrs, snippetAttributes(rule)...)
 
-	all = append(append(all, policy.Attributes()...), snippetAttributes(r)...)
-	for _, b := range secondaryBackends(r) {
-		all = append(all, fmt.Sprintf("%d of %d to %s (%s)", b.Weight, r.TotalWeight(), b, b.Source))
+	for _, b := range secondaryBackends(rule) {
+		attrs = append(attrs, fmt.Sprintf("%d of %d to %s (%s)", b.Weight, rule.TotalWeight(), b, b.Source))
 	}
-	return redact.Texts(all)
+	return redact.Texts(attrs)
 }
 
-// secondaryBackends returns the backends that get some requests of a rule, beside the one that Rule.String names.
-func secondaryBackends(r *table.Rule) (all []table.Backend) {
-	total := r.TotalWeight()
-	for i, b := range r.Backends {
+// plainHTTPAttribute describes whether a rule redirects or serves plain HTTP. It returns "" if that is not worth
+// showing.
+func plainHTTPAttribute(host *table.Host, rule *table.Rule) string {
+	if rule.Policy.StaticResponse != nil || rule.Passthrough {
+		return "" // the protocol makes no difference
+	}
+
+	mode := rule.Policy.HTTPSRedirect
+	hasTLS := host.TLS.ForNamespace(rule.Source.Namespace) != nil
+	switch {
+	case mode == model.RedirectAlways || (mode == model.RedirectTLSHosts && hasTLS):
+		return fmt.Sprint("http=", rule.Controller.RedirectCode())
+	case mode == model.RedirectNever:
+		return "http=served"
+	}
+	return ""
+}
+
+// secondaryBackends returns the backends that receive some requests of a rule, apart from the one that Rule.String
+// shows.
+func secondaryBackends(rule *table.Rule) []table.Backend {
+	var backends []table.Backend
+	total := rule.TotalWeight()
+	for i, b := range rule.Backends {
 		if i > 0 && b.Weight > 0 && b.Weight < total {
-			all = append(all, b)
+			backends = append(backends, b)
 		}
 	}
-	return all
+	return backends
 }
 
 func (p *Pool) writeText(b *strings.Builder) {
 	fmt.Fprintf(b, "pool %s %s", p.Name, p.Verdict)
-	if u := p.Name.Upstream.String(); u != "" {
-		b.WriteString(" " + u)
+	if upstream := p.Name.Upstream.String(); upstream != "" {
+		b.WriteString(" " + upstream)
 	}
 	b.WriteByte('\n')
 	p.writeBackends(b)
@@ -136,21 +161,23 @@ func (p *Pool) writeBackends(b *strings.Builder) {
 	} else if p.External != (ExternalAddr{}) {
 		fmt.Fprintf(b, "  backend %s (ExternalName)\n", p.External)
 	}
-	for _, be := range p.Backends {
-		fmt.Fprintf(b, "  backend %s%s\n", be.Addr, describePod(be))
+
+	for _, backend := range p.Backends {
+		fmt.Fprintf(b, "  backend %s%s\n", backend.Addr, describePod(backend))
 	}
-	for _, l := range p.Excluded {
-		fmt.Fprintf(b, "  left out %s%s: %s\n", l.Backend.Addr, describePod(l.Backend), l.Reason)
+	for _, excluded := range p.Excluded {
+		fmt.Fprintf(b, "  left out %s%s: %s\n", excluded.Backend.Addr, describePod(excluded.Backend), excluded.Reason)
 	}
 }
 
-func describePod(b *model.Backend) string {
-	var s string
-	if b.Pod != "" {
-		s += " " + b.Pod
+// describePod returns the pod and the node of a backend with a leading space, as far as they are known.
+func describePod(backend *model.Backend) string {
+	var text string
+	if backend.Pod != "" {
+		text += " " + backend.Pod
 	}
-	if b.NodeName != "" {
-		s += " on " + b.NodeName
+	if backend.NodeName != "" {
+		text += " on " + backend.NodeName
 	}
-	return s
+	return text
 }

@@ -5,51 +5,57 @@ import (
 	"minato/internal/route/table"
 )
 
-// TLSOptions returns the settings for a TLS handshake at a port of Ingresses, and those for the certificate of the
-// client, which may be nil. A name that no Ingress has rules for gets the settings of the port's class.
-func (p *Plan) TLSOptions(number uint16, sni string) (settings model.TLSOptions, clients *model.ClientAuth) {
+// TLSOptions returns the handshake settings for a server name on an Ingress port, and the client certificate settings,
+// which may be nil. A name that no Ingress has rules for gets the settings of the port's class.
+func (p *Plan) TLSOptions(number uint16, sni string) (options model.TLSOptions, clientAuth *model.ClientAuth) {
 	port := p.Port(number)
 	if port == nil {
-		return settings, nil
+		return options, nil
 	}
 
 	host := port.Host(sni)
-	t := hostSecurity(host)
+	security := hostSecurity(host)
 	if p.next != nil {
-		t = withdrawSecurity(t, hostSecurity(p.next.Port(number).Host(sni)))
+		nextHost := p.next.Port(number).Host(sni)
+		security = withdrawSecurity(security, hostSecurity(nextHost))
 	}
-	if t == nil {
-		t = &model.HostTLS{}
+	if security == nil {
+		security = &model.HostTLS{}
 	}
 
 	class := port.Controller
-	known := host != nil && host.Name != ""
-	if known {
-		class = t.ProxyConfig
-	}
-	if class != nil {
-		settings = class.TLS.TLSOptions
-	}
-	if t.Suites != 0 {
-		settings.Suites = t.Suites
+	isKnownHost := host != nil && host.Name != ""
+	if isKnownHost {
+		class = security.ProxyConfig
 	}
 
-	settings.RejectUnknownSNI = settings.RejectUnknownSNI && !known
-	return settings, t.ClientAuth
+	if class != nil {
+		options = class.TLS.TLSOptions
+	}
+	if security.Suites != 0 {
+		options.Suites = security.Suites
+	}
+	options.RejectUnknownSNI = options.RejectUnknownSNI && !isKnownHost
+	return options, security.ClientAuth
 }
 
-func hostSecurity(h *table.Host) *model.HostTLS {
-	if h == nil {
+// hostSecurity returns host.Security, or nil if host is nil.
+func hostSecurity(host *table.Host) *model.HostTLS {
+	if host == nil {
 		return nil
 	}
-	return h.Security
+	return host.Security
 }
 
-// withdrawSecurity returns the settings of a host between the phases: it asks for client certificates as soon as either
-// plan does. Each may be nil.
-func withdrawSecurity(now, next *model.HostTLS) *model.HostTLS {
-	if next != nil && next.ClientAuth.RequestsCertificate() && (now == nil || !now.ClientAuth.RequestsCertificate()) {
+// withdrawSecurity returns the TLS settings of a host between Withdraw and Publish. Client certificates are requested
+// as soon as either plan requests them. Both arguments may be nil.
+func withdrawSecurity(current, next *model.HostTLS) *model.HostTLS {
+	if !requestsClientCertificate(current) && requestsClientCertificate(next) {
 		return next
 	}
-	return now
+	return current
+}
+
+func requestsClientCertificate(security *model.HostTLS) bool {
+	return security != nil && security.ClientAuth.RequestsCertificate()
 }
