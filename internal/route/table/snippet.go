@@ -350,7 +350,7 @@ func (r *snippetRunner) isClientDenied(vars Variables, rules []model.AddressRule
 	if len(rules) == 0 {
 		return false
 	}
-	client, _ := netip.ParseAddr(vars("remote_addr")) // an invalid address passes no deny directive
+	client, _ := netip.ParseAddr(vars("remote_addr")) // every deny directive rejects an invalid address
 	return model.DeniesAddress(rules, client.WithZone("").Unmap())
 }
 
@@ -364,10 +364,10 @@ var (
 // standaloneRule returns the rule for a request that a server block or a snippet's location handles itself. The result
 // is derived from base, but has no BaseRule and no CORS settings.
 func (r *snippetRunner) standaloneRule(base *Rule, settings model.SnippetSettings) *Rule {
-	out := r.deriveRule(base, settings)
-	out.Policy.CORS = nil
+	rule := r.deriveRule(base, settings)
+	rule.Policy.CORS = nil
 	r.BaseRule = nil
-	return out
+	return rule
 }
 
 // deriveRule returns a copy of base that contains the outcome of the steps. As in nginx, the settings of the last "if"
