@@ -12,98 +12,98 @@ import (
 	"minato/internal/model"
 )
 
-// bfdPatience is how long BFD may take to come up.
-const bfdPatience = 10 * time.Second
+// bfdStartTimeout is how long BFD may take to come up.
+const bfdStartTimeout = 10 * time.Second
 
-// detector keeps the BFD session of a peer in line with its profile and its path. The BFD session outlasts connections,
+// bfdMonitor keeps the BFD session of a peer in line with its profile and its path. The BFD session outlasts connections,
 // because some routers accept one only while BFD is up.
-type detector struct {
-	ports  *bfd.Listeners
-	failed func(error)
+type bfdMonitor struct {
+	listeners *bfd.Listeners
+	onFailure func(error)
 
-	mu      sync.Mutex
-	profile *model.BFDProfile // nil: no BFD
-	path    bfd.Config        // zero before the first attempt to connect, and after stop
-	running bfd.Config
-	session *bfd.Session
-	started time.Time
-	err     error // why there is no session
+	mu           sync.Mutex
+	profile      *model.BFDProfile // nil: no BFD
+	path         bfd.Config        // zero before the first attempt to connect, and after stop
+	activeConfig bfd.Config
+	session      *bfd.Session
+	startedAt    time.Time
+	err          error // why there is no session
 }
 
-func (d *detector) setProfile(p *model.BFDProfile) {
+func (d *bfdMonitor) setProfile(p *model.BFDProfile) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.profile = p
 	if p == nil {
-		d.reconcile(bfd.StopAdminDown)
+		d.reconcileSession(bfd.StopAdminDown)
 	} else {
-		d.reconcile(bfd.StopForHandover)
+		d.reconcileSession(bfd.StopForHandover)
 	}
 }
 
-func (d *detector) setPath(path bfd.Config) {
+func (d *bfdMonitor) setPath(path bfd.Config) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.path = path
-	d.reconcile(bfd.StopAdminDown)
+	d.reconcileSession(bfd.StopAdminDown)
 }
 
 // stop ends BFD together with its BGP session.
-func (d *detector) stop(why ending) {
+func (d *bfdMonitor) stop(why stopReason) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.path = bfd.Config{}
 	switch why {
-	case dying:
-		d.reconcile(bfd.StopSilently)
-	case restarting, reconfigured:
-		d.reconcile(bfd.StopForHandover)
+	case stopSilent:
+		d.reconcileSession(bfd.StopSilently)
+	case stopRestart, stopReconfigured:
+		d.reconcileSession(bfd.StopForHandover)
 	default:
-		d.reconcile(bfd.StopAdminDown)
+		d.reconcileSession(bfd.StopAdminDown)
 	}
 }
 
-// reconcile replaces the session if it has other settings. how ends the old one.
-func (d *detector) reconcile(how bfd.StopMode) {
+// reconcileSession replaces the session if it has other settings. how ends the old one.
+func (d *bfdMonitor) reconcileSession(how bfd.StopMode) {
 	var wanted bfd.Config
 	if d.profile != nil && d.path.Remote.IsValid() {
 		wanted = d.path
 		wanted.Profile = *d.profile
 	}
-	if wanted == d.running {
+	if wanted == d.activeConfig {
 		return
 	}
 	if d.session != nil {
 		d.session.Stop(how)
 	}
 
-	d.running = wanted
+	d.activeConfig = wanted
 	d.session = nil
 	d.err = nil
 	if wanted.Remote.IsValid() {
-		d.start()
+		d.startSession()
 	}
 }
 
-// start tries until the port is free. The BFD daemon of the last speaker may have it a little longer.
-func (d *detector) start() {
-	d.session, d.err = d.ports.StartSession(d.running, d.failed)
+// startSession tries until the port is free. The BFD daemon of the last speaker may have it a little longer.
+func (d *bfdMonitor) startSession() {
+	d.session, d.err = d.listeners.StartSession(d.activeConfig, d.onFailure)
 	if d.err == nil {
-		d.started = time.Now()
+		d.startedAt = time.Now()
 		return
 	}
 	failed := d.err
-	time.AfterFunc(retryMax, func() {
+	time.AfterFunc(maxRetryDelay, func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if d.err == failed {
-			d.start()
+			d.startSession()
 		}
 	})
 }
 
-// state is that of status.BGPSession.
-func (d *detector) state() string {
+// sessionState is that of status.BGPSession.
+func (d *bfdMonitor) sessionState() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
@@ -115,17 +115,17 @@ func (d *detector) state() string {
 	return "down"
 }
 
-// problem says why BFD does not guard a BGP session. If BFD fails, that session ends, so BFD has not been up in it.
-func (d *detector) problem(bgp status.BGPSession) string {
+// describeProblem says why BFD does not guard a BGP session. If BFD fails, that session ends, so BFD has not been up in it.
+func (d *bfdMonitor) describeProblem(bgp status.BGPSession) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
 	case d.err != nil:
 		return d.err.Error()
-	case bgp.Up && d.session != nil && !d.session.IsUp() && min(time.Since(d.started),
-		time.Since(bgp.Since)) > bfdPatience:
+	case bgp.Up && d.session != nil && !d.session.IsUp() && min(time.Since(d.startedAt),
+		time.Since(bgp.Since)) > bfdStartTimeout:
 		return fmt.Sprintf("BFD does not come up at UDP port %d; check the router's BFD, ebgpMultiHop on both sides, "+
-			"and firewalls", d.running.Port())
+			"and firewalls", d.activeConfig.Port())
 	}
 	return ""
 }

@@ -16,31 +16,31 @@ import (
 )
 
 const (
-	openTimeout = 30 * time.Second // for each of the peer's first two messages
-	closeTime   = time.Second      // for the last message to reach the peer
-	bfdDown     = 10               // the subcode of Cease in RFC 9384
+	openTimeout    = 30 * time.Second // for each of the peer's first two messages
+	closeTimeout   = time.Second      // for the last message to reach the peer
+	subcodeBFDDown = 10               // the subcode of Cease in RFC 9384
 )
 
-// ending is why a session is stopped.
-type ending int
+// stopReason is why a session is stopped.
+type stopReason int
 
 const (
-	shuttingDown ending = iota // the node stops forwarding
-	deconfigured               // the peer is gone
-	reconfigured               // a session with other settings follows
-	restarting                 // a session with the same router follows at once
-	exiting                    // the process ends, and the node goes on forwarding
-	dying                      // the peer is told nothing
+	stopShutdown     stopReason = iota // the node stops forwarding
+	stopDeconfigured                   // the peer is gone
+	stopReconfigured                   // a session with other settings follows
+	stopRestart                        // a session with the same router follows at once
+	stopExit                           // the process ends, and the node goes on forwarding
+	stopSilent                         // the peer is told nothing
 )
 
-func (ending) Error() string { return "the session is stopped" }
+func (stopReason) Error() string { return "the session is stopped" }
 
-// subcode is that of the Cease with which the session ends.
-func (e ending) subcode() uint8 {
+// ceaseSubcode is that of the Cease with which the session ends.
+func (e stopReason) ceaseSubcode() uint8 {
 	switch e {
-	case deconfigured:
+	case stopDeconfigured:
 		return packet.BGP_ERROR_SUB_PEER_DECONFIGURED
-	case reconfigured, restarting:
+	case stopReconfigured, stopRestart:
 		return packet.BGP_ERROR_SUB_ADMINISTRATIVE_RESET
 	}
 	return packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN
@@ -48,31 +48,31 @@ func (e ending) subcode() uint8 {
 
 // connection is an established session.
 type connection struct {
-	*wire
-	*terms
-	table  *table
-	report func(routes int, problem error) // after each change
+	*messageConn
+	*sessionParams
+	table    *peerTable
+	onUpdate func(routes int, problem error) // after each change
 	// wantedKeepalive returns the keepalive time of the BGPPeer as it is now. The table wakes the connection for a new
 	// one.
 	wantedKeepalive func() time.Duration
-	paths           <-chan path // with other next hops; may be nil
+	pathUpdates     <-chan peerPath // with other next hops; may be nil
 
-	sent     map[netip.Prefix]bool
-	unsent   map[netip.Prefix]bool // routes that the peer cannot have
-	problem  error                 // why it cannot
-	complete bool                  // End-of-RIB was sent
+	sent         map[netip.Prefix]bool
+	unsent       map[netip.Prefix]bool // routes that the peer cannot have
+	unsentErr    error                 // why it cannot
+	sentEndOfRIB bool                  // End-of-RIB was sent
 }
 
 // handshake exchanges OPEN and KEEPALIVE.
-func handshake(w *wire, s *model.BGPSession, p path, restarted bool) (*terms, error) {
-	ours, err := open(s, p, restarted)
+func handshake(w *messageConn, s *model.BGPSession, p peerPath, restarted bool) (*sessionParams, error) {
+	ours, err := newOpenMessage(s, p, restarted)
 	if err != nil {
 		return nil, fmt.Errorf("encode the OPEN message: %w", err)
 	}
 
 	var m *packet.BGPMessage
-	if err = w.write(ours); err == nil {
-		m, err = w.read(openTimeout)
+	if err = w.writeMessages(ours); err == nil {
+		m, err = w.readMessage(openTimeout)
 	}
 	if errors.Is(err, errClosedByPeer) {
 		return nil, fmt.Errorf("%w at once; it may not have the neighbor %s, may have another session with it, or "+
@@ -84,17 +84,17 @@ func handshake(w *wire, s *model.BGPSession, p path, restarted bool) (*terms, er
 
 	theirs, ok := m.Body.(*packet.BGPOpen)
 	if !ok {
-		return nil, unexpected(m)
+		return nil, unexpectedMessageError(m)
 	}
 
-	t, err := negotiate(s, p, theirs)
+	t, err := negotiateParams(s, p, theirs)
 	if err != nil {
 		return nil, err
 	}
 
-	_ = w.write(packet.NewBGPKeepAliveMessage()) // after an error, the peer's NOTIFICATION says more
-	if m, err = w.read(openTimeout); err == nil && m.Header.Type != packet.BGP_MSG_KEEPALIVE {
-		err = unexpected(m)
+	_ = w.writeMessages(packet.NewBGPKeepAliveMessage()) // after an error, the peer's NOTIFICATION says more
+	if m, err = w.readMessage(openTimeout); err == nil && m.Header.Type != packet.BGP_MSG_KEEPALIVE {
+		err = unexpectedMessageError(m)
 	}
 	return t, err
 }
@@ -102,7 +102,7 @@ func handshake(w *wire, s *model.BGPSession, p path, restarted bool) (*terms, er
 // serve sends the table and its changes until the connection fails or ctx ends. It returns why it has ended. bfd
 // reports whether the peer watches the node with BFD.
 func (c *connection) serve(ctx context.Context, bfd func() bool) error {
-	defer c.table.disconnect()
+	defer c.table.stopTracking()
 
 	c.sent = map[netip.Prefix]bool{}
 	c.unsent = map[netip.Prefix]bool{}
@@ -110,13 +110,13 @@ func (c *connection) serve(ctx context.Context, bfd func() bool) error {
 	defer fail(nil)
 
 	// A peer that reads nothing must not delay the end.
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(drainTime+closeTime, func() { c.Close() }) })()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(drainPeriod+closeTimeout, func() { c.Close() }) })()
 
 	refresh := wake.New()
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
-		fail(c.receive(refresh))
+		fail(c.receiveLoop(refresh))
 	}()
 
 	var keepalives <-chan time.Time
@@ -127,82 +127,82 @@ func (c *connection) serve(ctx context.Context, bfd func() bool) error {
 		keepalives = ticker.C
 	}
 
-	err := c.send(true, false)
+	err := c.sendRoutes(true, false)
 	for err == nil {
 		before := c.keepalive
 		c.setKeepalive(c.wantedKeepalive())
 		if c.keepalive != before {
 			ticker.Reset(c.keepalive)
-			_ = c.write(packet.NewBGPKeepAliveMessage()) // the reader reports a failed connection
+			_ = c.writeMessages(packet.NewBGPKeepAliveMessage()) // the reader reports a failed connection
 		}
 
 		select {
-		case c.path = <-c.paths:
-			err = c.send(true, false)
-		case <-c.table.wake:
-			err = c.send(false, false)
+		case c.peerPath = <-c.pathUpdates:
+			err = c.sendRoutes(true, false)
+		case <-c.table.updated:
+			err = c.sendRoutes(false, false)
 		case <-refresh:
-			err = c.send(true, false)
+			err = c.sendRoutes(true, false)
 		case <-keepalives:
-			err = c.write(packet.NewBGPKeepAliveMessage())
+			err = c.writeMessages(packet.NewBGPKeepAliveMessage())
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}
 	}
 
-	how, stopped := errors.AsType[ending](err)
+	how, stopped := errors.AsType[stopReason](err)
 	switch {
 	case !stopped:
-		c.notify(err)
-	case how == dying:
+		c.sendNotification(err)
+	case how == stopSilent:
 	// A NOTIFICATION would end the routes (RFC 4724). With BFD, they stay only for a successor.
-	case c.gracefulRestart && (how == restarting || (how == exiting && !bfd())):
+	case c.gracefulRestart && (how == stopRestart || (how == stopExit && !bfd())):
 	default:
-		c.shutDown(how, closed)
+		c.drainAndClose(how, closed)
 	}
 	return err
 }
 
-// shutDown drains all routes and ends the session. closed is closed when the peer has ended it too.
-func (c *connection) shutDown(how ending, closed <-chan struct{}) {
+// drainAndClose drains all routes and ends the session. closed is closed when the peer has ended it too.
+func (c *connection) drainAndClose(how stopReason, closed <-chan struct{}) {
 	await := func(limit time.Duration) {
 		select {
 		case <-closed:
 		case <-time.After(limit):
 		}
 	}
-	if c.send(true, true) == nil && len(c.sent) > 0 {
-		await(drainTime)
+	if c.sendRoutes(true, true) == nil && len(c.sent) > 0 {
+		await(drainPeriod)
 	}
-	c.notify(packet.NewMessageError(packet.BGP_ERROR_CEASE, how.subcode(), nil, ""))
-	await(closeTime)
+	c.sendNotification(packet.NewMessageError(packet.BGP_ERROR_CEASE, how.ceaseSubcode(), nil, ""))
+	await(closeTimeout)
 }
 
-// receive reads messages until one is an error.
-func (c *connection) receive(refresh wake.Signal) error {
+// receiveLoop reads messages until one is an error.
+func (c *connection) receiveLoop(refresh wake.Signal) error {
 	for {
-		m, err := c.read(c.hold)
+		m, err := c.readMessage(c.holdTime)
 		switch {
 		case err != nil:
 			return err
 		case m.Header.Type == packet.BGP_MSG_ROUTE_REFRESH:
 			refresh.Notify()
 		case m.Header.Type == packet.BGP_MSG_OPEN:
-			return unexpected(m)
+			return unexpectedMessageError(m)
 		}
 	}
 }
 
-// group is routes that can share a message.
-type group struct {
-	attributes interned
-	ipv6       bool
+// routeGroup is routes that can share a message.
+type routeGroup struct {
+	attrs attrsHandle
+	ipv6  bool
 }
 
-// send sends the changes of the table, or all of it. With drain, all routes say that they will be withdrawn.
-func (c *connection) send(all, drain bool) error {
-	changes, complete := c.table.take(all)
-	groups := map[group][]netip.Prefix{}
+// sendRoutes sends the changes of the table, or all of it. With drain, all routes say that they will be withdrawn.
+func (c *connection) sendRoutes(all, drain bool) error {
+	changes, complete := c.table.takeChanges(all)
+	groups := map[routeGroup][]netip.Prefix{}
 	gone := map[bool][]netip.Prefix{}
 	remove := func(p netip.Prefix) {
 		if c.sent[p] {
@@ -213,22 +213,22 @@ func (c *connection) send(all, drain bool) error {
 
 	for p, a := range changes {
 		delete(c.unsent, p)
-		if a == (interned{}) {
+		if a == (attrsHandle{}) {
 			remove(p)
 		} else {
-			g := group{a, p.Addr().Is6()}
+			g := routeGroup{a, p.Addr().Is6()}
 			groups[g] = append(groups[g], p)
 		}
 	}
 
 	var messages []*packet.BGPMessage
 	for g, prefixes := range groups {
-		a := g.attributes.Value()
+		a := g.attrs.Value()
 		a.draining = a.draining || drain
-		some, err := c.advertise(prefixes, a)
+		some, err := c.buildAdvertisements(prefixes, a)
 		messages = append(messages, some...)
 		if err != nil {
-			c.problem = fmt.Errorf("%s routes are not sent: %w", map[bool]string{false: "IPv4", true: "IPv6"}[g.ipv6], err)
+			c.unsentErr = fmt.Errorf("%s routes are not sent: %w", map[bool]string{false: "IPv4", true: "IPv6"}[g.ipv6], err)
 		}
 
 		for _, p := range prefixes {
@@ -242,27 +242,27 @@ func (c *connection) send(all, drain bool) error {
 	}
 
 	for _, prefixes := range gone { // after the new routes, which may be their replacement
-		some, err := withdraw(prefixes)
+		some, err := buildWithdrawals(prefixes)
 		if err != nil {
 			return fmt.Errorf("encode a withdrawal: %w", err)
 		}
 		messages = append(messages, some...)
 	}
 
-	if complete && !c.complete {
-		c.complete = true
+	if complete && !c.sentEndOfRIB {
+		c.sentEndOfRIB = true
 		for _, family := range c.families {
 			messages = append(messages, packet.NewEndOfRib(family))
 		}
 	}
 
-	if err := c.write(messages...); err != nil {
+	if err := c.writeMessages(messages...); err != nil {
 		return err
 	}
 	if len(c.unsent) == 0 {
-		c.problem = nil
+		c.unsentErr = nil
 	}
 
-	c.report(len(c.sent), c.problem)
+	c.onUpdate(len(c.sent), c.unsentErr)
 	return nil
 }

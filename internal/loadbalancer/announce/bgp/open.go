@@ -16,28 +16,28 @@ import (
 	"minato/internal/model"
 )
 
-// restartTime is how long a peer keeps the routes of a node whose session has ended without a word. It is FRR's.
-const restartTime = 120
+// restartTimeSeconds is how long a peer keeps the routes of a node whose session has ended without a word. It is FRR's.
+const restartTimeSeconds = 120
 
-// terms are what both sides of a connection have agreed on.
-type terms struct {
-	path
-	asn             uint32
-	internal        bool
-	longASNs        bool
-	families        []packet.Family
-	ipv6Hops        bool // for IPv4 routes (RFC 8950)
-	gracefulRestart bool
-	hold, keepalive time.Duration
+// sessionParams are what both sides of a connection have agreed on.
+type sessionParams struct {
+	peerPath
+	localASN            uint32
+	ibgp                bool
+	fourOctetASNs       bool
+	families            []packet.Family
+	extendedNextHop     bool // for IPv4 routes (RFC 8950)
+	gracefulRestart     bool
+	holdTime, keepalive time.Duration
 }
 
-// offersIPv6Hops reports whether IPv4 routes should have IPv6 next hops.
-func offersIPv6Hops(s *model.BGPSession, p path) bool {
-	return s.CarriesFamily(false) && (s.Interface != "" || !p.hop4.IsValid())
+// wantsExtendedNextHop reports whether IPv4 routes should have IPv6 next hops.
+func wantsExtendedNextHop(s *model.BGPSession, p peerPath) bool {
+	return s.CarriesFamily(false) && (s.Interface != "" || !p.nextHop4.IsValid())
 }
 
-// open returns the OPEN message. restarted says that this process has not had a session with the peer yet.
-func open(s *model.BGPSession, p path, restarted bool) (*packet.BGPMessage, error) {
+// newOpenMessage returns the OPEN message. restarted says that this process has not had a session with the peer yet.
+func newOpenMessage(s *model.BGPSession, p peerPath, restarted bool) (*packet.BGPMessage, error) {
 	all := []packet.ParameterCapabilityInterface{packet.NewCapRouteRefresh(), packet.NewCapFourOctetASNumber(s.LocalASN)}
 	var preserved []*packet.CapGracefulRestartTuple
 	for _, ipv6 := range []bool{false, true} {
@@ -49,21 +49,21 @@ func open(s *model.BGPSession, p path, restarted bool) (*packet.BGPMessage, erro
 	}
 
 	if s.GracefulRestart {
-		all = append(all, packet.NewCapGracefulRestart(restarted, false, restartTime, preserved))
+		all = append(all, packet.NewCapGracefulRestart(restarted, false, restartTimeSeconds, preserved))
 	}
-	if offersIPv6Hops(s, p) {
+	if wantsExtendedNextHop(s, p) {
 		all = append(all, packet.NewCapExtendedNexthop([]*packet.CapExtendedNexthopTuple{
 			packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)}))
 	}
 
-	return packet.NewBGPOpenMessage(shortASN(s.LocalASN), seconds(s.Hold), p.routerID,
+	return packet.NewBGPOpenMessage(twoOctetASN(s.LocalASN), toSeconds(s.Hold), p.routerID,
 		[]packet.OptionParameterInterface{packet.NewOptionParameterCapability(all)})
 }
 
-func seconds(d time.Duration) uint16 { return uint16(min(d/time.Second, math.MaxUint16)) }
+func toSeconds(d time.Duration) uint16 { return uint16(min(d/time.Second, math.MaxUint16)) }
 
-// negotiate checks the OPEN message of the peer.
-func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, error) {
+// negotiateParams checks the OPEN message of the peer.
+func negotiateParams(s *model.BGPSession, p peerPath, theirs *packet.BGPOpen) (*sessionParams, error) {
 	asn, err := packet.ValidateOpenMsg(theirs, 0, s.LocalASN, p.routerID)
 	wrongASN := func(format string, v uint32) error {
 		return packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil,
@@ -79,25 +79,25 @@ func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, err
 		return nil, wrongASN("dynamicASN is external, and the node has %d", s.LocalASN)
 	}
 
-	t := &terms{
-		path:     p,
-		asn:      s.LocalASN,
-		internal: s.IsIBGP(),
-		hold:     time.Duration(min(seconds(s.Hold), theirs.HoldTime)) * time.Second,
+	t := &sessionParams{
+		peerPath: p,
+		localASN: s.LocalASN,
+		ibgp:     s.IsIBGP(),
+		holdTime: time.Duration(min(toSeconds(s.Hold), theirs.HoldTime)) * time.Second,
 	}
 
 	t.setKeepalive(s.Keepalive)
 	var families []packet.Family
-	for _, c := range capabilities(theirs) {
+	for _, c := range openCapabilities(theirs) {
 		switch c := c.(type) {
 		case *packet.CapMultiProtocol:
 			families = append(families, c.CapValue)
 		case *packet.CapFourOctetASNumber:
-			t.longASNs = true
+			t.fourOctetASNs = true
 		case *packet.CapGracefulRestart:
 			t.gracefulRestart = s.GracefulRestart
 		case *packet.CapExtendedNexthop:
-			t.ipv6Hops = t.ipv6Hops || (offersIPv6Hops(s, p) && slices.ContainsFunc(c.Tuples, isIPv6HopForIPv4))
+			t.extendedNextHop = t.extendedNextHop || (wantsExtendedNextHop(s, p) && slices.ContainsFunc(c.Tuples, isIPv6NextHopForIPv4))
 		}
 	}
 
@@ -114,18 +114,18 @@ func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, err
 }
 
 // setKeepalive shortens a keepalive time that fits the node's hold time, but not the peer's. 0 is the default.
-func (t *terms) setKeepalive(wanted time.Duration) {
-	t.keepalive = t.hold / 3
+func (t *sessionParams) setKeepalive(wanted time.Duration) {
+	t.keepalive = t.holdTime / 3
 	if wanted > 0 {
 		t.keepalive = min(wanted, t.keepalive)
 	}
 }
 
-func isIPv6HopForIPv4(t *packet.CapExtendedNexthopTuple) bool {
+func isIPv6NextHopForIPv4(t *packet.CapExtendedNexthopTuple) bool {
 	return t.NLRIAFI == packet.AFI_IP && t.NLRISAFI == packet.SAFI_UNICAST && t.NexthopAFI == packet.AFI_IP6
 }
 
-func capabilities(m *packet.BGPOpen) (all []packet.ParameterCapabilityInterface) {
+func openCapabilities(m *packet.BGPOpen) (all []packet.ParameterCapabilityInterface) {
 	for _, parameter := range m.OptParams {
 		if p, ok := parameter.(*packet.OptionParameterCapability); ok {
 			all = append(all, p.Capability...)
@@ -134,19 +134,19 @@ func capabilities(m *packet.BGPOpen) (all []packet.ParameterCapabilityInterface)
 	return all
 }
 
-var errFamily = errors.New("the peer has not enabled this family for the node")
+var errFamilyNotEnabled = errors.New("the peer has not enabled this family for the node")
 
 // nextHops returns the next hop for routes of a family, and on an unnumbered link the link-local one after it.
-func (t *terms) nextHops(ipv6 bool) ([]netip.Addr, error) {
+func (t *sessionParams) nextHops(ipv6 bool) ([]netip.Addr, error) {
 	switch {
 	case !slices.Contains(t.families, familyOf(ipv6)):
-		return nil, errFamily
-	case (ipv6 || t.ipv6Hops) && t.local.Is6() && t.local.IsLinkLocalUnicast():
-		return []netip.Addr{cmp.Or(t.hop6, t.local), t.local}, nil
-	case (ipv6 || t.ipv6Hops) && t.hop6.IsValid():
-		return []netip.Addr{t.hop6}, nil
-	case !ipv6 && t.hop4.IsValid():
-		return []netip.Addr{t.hop4}, nil
+		return nil, errFamilyNotEnabled
+	case (ipv6 || t.extendedNextHop) && t.local.Is6() && t.local.IsLinkLocalUnicast():
+		return []netip.Addr{cmp.Or(t.nextHop6, t.local), t.local}, nil
+	case (ipv6 || t.extendedNextHop) && t.nextHop6.IsValid():
+		return []netip.Addr{t.nextHop6}, nil
+	case !ipv6 && t.nextHop4.IsValid():
+		return []netip.Addr{t.nextHop4}, nil
 	}
 	return nil, fmt.Errorf("the link with %s has no address of this family to be the next hop", t.local)
 }

@@ -28,14 +28,14 @@ func parseOpen(b []byte) (*packet.BGPOpen, error) {
 
 	var parameters cryptobyte.String
 	if !value(&rest, &parameters) {
-		return nil, errCutOff
+		return nil, errTruncatedOpen
 	}
 
 	for !parameters.Empty() {
 		var kind uint8
 		var content cryptobyte.String
 		if !parameters.ReadUint8(&kind) || !value(&parameters, &content) {
-			return nil, errCutOff
+			return nil, errTruncatedOpen
 		}
 		if kind != packet.BGP_OPT_CAPABILITY {
 			continue
@@ -49,7 +49,7 @@ func parseOpen(b []byte) (*packet.BGPOpen, error) {
 	return m, nil
 }
 
-var errCutOff = packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, 0, nil,
+var errTruncatedOpen = packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, 0, nil,
 	"a parameter of its OPEN is cut off")
 
 func parseCapabilities(rest cryptobyte.String) (used []packet.ParameterCapabilityInterface, err error) {
@@ -57,7 +57,7 @@ func parseCapabilities(rest cryptobyte.String) (used []packet.ParameterCapabilit
 		start := rest
 		var value cryptobyte.String
 		if !rest.Skip(1) || !rest.ReadUint8LengthPrefixed(&value) {
-			return nil, errCutOff
+			return nil, errTruncatedOpen
 		}
 
 		switch packet.BGPCapabilityCode(start[0]) {

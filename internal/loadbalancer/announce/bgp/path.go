@@ -26,18 +26,18 @@ import (
 
 const dialTimeout = 5 * time.Second
 
-// path is how a node reaches a peer at the moment.
-type path struct {
-	local, remote netip.Addr
-	device        string     // to which sockets are bound; may be empty
-	direct        bool       // the peer is in a network of the node
-	hop4, hop6    netip.Addr // of the link with the local address; each may be invalid
-	routerID      netip.Addr
+// peerPath is how a node reaches a peer at the moment.
+type peerPath struct {
+	local, remote      netip.Addr
+	device             string     // to which sockets are bound; may be empty
+	onLink             bool       // the peer is in a network of the node
+	nextHop4, nextHop6 netip.Addr // of the link with the local address; each may be invalid
+	routerID           netip.Addr
 }
 
 // findPath asks the kernel for the addresses of a session.
-func findPath(ctx context.Context, cfg *Config, s *model.BGPSession) (p path, err error) {
-	p = path{remote: s.Addr, device: cmp.Or(s.Interface, s.VRF)}
+func findPath(ctx context.Context, cfg *Config, s *model.BGPSession) (p peerPath, err error) {
+	p = peerPath{remote: s.Addr, device: cmp.Or(s.Interface, s.VRF)}
 	if s.Interface != "" {
 		if p.remote, err = findRouter(ctx, cfg.Netns, s.Interface); err != nil {
 			return p, err
@@ -64,11 +64,11 @@ func findPath(ctx context.Context, cfg *Config, s *model.BGPSession) (p path, er
 	}
 
 	if err != nil {
-		return p, fmt.Errorf("find a route to %s: %w", p.remote, cause(err))
+		return p, fmt.Errorf("find a route to %s: %w", p.remote, unwrapSocketError(err))
 	}
 
-	p.readAddrs(addrs, cfg.Addrs)
-	p.routerID = cmp.Or(s.RouterID, p.hop4, defaultRouterID(cfg))
+	p.selectNextHops(addrs, cfg.Addrs)
+	p.routerID = cmp.Or(s.RouterID, p.nextHop4, defaultRouterID(cfg))
 	return p, nil
 }
 
@@ -76,13 +76,13 @@ func listAddrs() ([]netlink.Addr, error) {
 	return netns.RetryDump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 }
 
-// followHops sends the path again whenever its next hops have changed, until ctx ends. A link may get its address of
+// watchNextHops sends the path again whenever its next hops have changed, until ctx ends. A link may get its address of
 // the other IP family late, as from a router advertisement, or get another one.
-func (p path) followHops(ctx context.Context, cfg *Config, changed chan<- path) {
+func (p peerPath) watchNextHops(ctx context.Context, cfg *Config, changed chan<- peerPath) {
 	const missing, complete = time.Second, 10 * time.Second
 	for {
 		pause := complete
-		if !p.hop4.IsValid() || !p.hop6.IsValid() {
+		if !p.nextHop4.IsValid() || !p.nextHop6.IsValid() {
 			pause = missing
 		}
 		if wake.Sleep(ctx, pause) != nil {
@@ -95,8 +95,8 @@ func (p path) followHops(ctx context.Context, cfg *Config, changed chan<- path) 
 		}
 
 		next := p
-		next.hop4, next.hop6 = netip.Addr{}, netip.Addr{}
-		next.readAddrs(addrs, cfg.Addrs)
+		next.nextHop4, next.nextHop6 = netip.Addr{}, netip.Addr{}
+		next.selectNextHops(addrs, cfg.Addrs)
 		if next == p {
 			continue
 		}
@@ -122,17 +122,17 @@ func defaultRouterID(cfg *Config) netip.Addr {
 	return netip.AddrFrom4(hashed)
 }
 
-// readAddrs finds the next hops. Of several addresses on the link, those in own come first.
-func (p *path) readAddrs(all []netlink.Addr, own []netip.Addr) {
+// selectNextHops finds the next hops. Of several addresses on the link, those in own come first.
+func (p *peerPath) selectNextHops(all []netlink.Addr, own []netip.Addr) {
 	addrOf := func(a netlink.Addr) netip.Addr {
 		addr, _ := netip.AddrFromSlice(a.IP)
 		return addr.Unmap()
 	}
 
 	use := func(addr netip.Addr, preferred bool) {
-		hop := &p.hop4
+		hop := &p.nextHop4
 		if addr.Is6() {
-			hop = &p.hop6
+			hop = &p.nextHop6
 		}
 		if !addr.IsLoopback() && (addr.Is4() || !addr.IsLinkLocalUnicast()) && (preferred || !hop.IsValid()) {
 			*hop = addr
@@ -142,7 +142,7 @@ func (p *path) readAddrs(all []netlink.Addr, own []netip.Addr) {
 	link := slices.IndexFunc(all, func(a netlink.Addr) bool { return addrOf(a) == p.local })
 	for _, a := range all {
 		remote := net.IP(p.remote.AsSlice())
-		p.direct = p.direct || a.Contains(remote) || (a.Peer != nil && a.Peer.Contains(remote))
+		p.onLink = p.onLink || a.Contains(remote) || (a.Peer != nil && a.Peer.Contains(remote))
 		const unfit = unix.IFA_F_TEMPORARY | unix.IFA_F_TENTATIVE // for IPv4, the first means secondary
 		if link >= 0 && a.LinkIndex == all[link].LinkIndex && a.Flags&unfit == 0 {
 			use(addrOf(a), slices.Contains(own, addrOf(a)))
@@ -151,18 +151,18 @@ func (p *path) readAddrs(all []netlink.Addr, own []netip.Addr) {
 
 	use(p.local, true)
 	if p.local.Is4() {
-		p.hop4 = p.local // also at the loopback
+		p.nextHop4 = p.local // also at the loopback
 	}
 }
 
 // dial connects to the peer. The TTL is 255 whatever the settings are: MetalLB's native speaker also reaches distant
 // peers without ebgpMultiHop, and routers with TTL security accept nothing else.
-func (p path) dial(ctx context.Context, cfg *Config, s *model.BGPSession) (conn net.Conn, err error) {
+func (p peerPath) dial(ctx context.Context, cfg *Config, s *model.BGPSession) (conn net.Conn, err error) {
 	to := netip.AddrPortFrom(p.remote, s.Port)
 	dialer := net.Dialer{
 		Timeout:   dialTimeout,
 		LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(p.local, 0)),
-		Control:   bfd.SocketControl(p.device, p.remote.Is6(), func(fd int) error { return sign(fd, p.remote, s.Password) }),
+		Control:   bfd.SocketControl(p.device, p.remote.Is6(), func(fd int) error { return setTCPMD5(fd, p.remote, s.Password) }),
 	}
 
 	dialer.SetMultipathTCP(false) // it has no signatures
@@ -179,11 +179,11 @@ func (p path) dial(ctx context.Context, cfg *Config, s *model.BGPSession) (conn 
 	case os.IsTimeout(err):
 		return nil, fmt.Errorf("no answer from %s; the peer may need a password, or is down or behind a firewall", to)
 	}
-	return nil, fmt.Errorf("connect to %s: %w", to, cause(err))
+	return nil, fmt.Errorf("connect to %s: %w", to, unwrapSocketError(err))
 }
 
-// sign has the kernel sign and check the segments of a connection (RFC 2385).
-func sign(fd int, peer netip.Addr, password model.Password) error {
+// setTCPMD5 has the kernel sign and check the segments of a connection (RFC 2385).
+func setTCPMD5(fd int, peer netip.Addr, password model.Password) error {
 	if password == "" {
 		return nil
 	}
@@ -204,8 +204,8 @@ func sign(fd int, peer netip.Addr, password model.Password) error {
 	return nil
 }
 
-// cause removes the addresses from the error of a socket. With its random port, every attempt would have a new reason.
-func cause(err error) error {
+// unwrapSocketError removes the addresses from the error of a socket. With its random port, every attempt would have a new reason.
+func unwrapSocketError(err error) error {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		err = op.Err
 	}

@@ -21,89 +21,89 @@ import (
 )
 
 const (
-	// The pause between attempts doubles from retryMin to retryMax, or to the connect time of the peer.
-	retryMin, retryMax = 100 * time.Millisecond, 5 * time.Second
+	// The pause between attempts doubles from minRetryDelay to maxRetryDelay, or to the connect time of the peer.
+	minRetryDelay, maxRetryDelay = 100 * time.Millisecond, 5 * time.Second
 	// A session that ends sooner than this is flapping, so the pause goes on growing.
-	stableTime = 10 * time.Second
+	minStableUptime = 10 * time.Second
 	// A router may refuse connections for a moment after the last session. That is not worth an Event.
-	settleTime = 3 * time.Second
+	startupGracePeriod = 3 * time.Second
 
-	notConnected = "not connected yet"
+	reasonNotConnected = "not connected yet"
 )
 
 // session keeps a connection to one peer. Only the settings that are not negotiated can change.
 type session struct {
-	cfg      *Config
-	name     string
-	settings model.BGPSession
-	table    *table
-	ctx      context.Context
-	stop     func(ending)
-	done     chan struct{}
-	edited   wake.Signal // of the connect time
-	// keepsRoutes says that the peer has agreed to graceful restart in the last connection.
-	keepsRoutes atomic.Bool
+	cfg          *Config
+	name         string
+	settings     model.BGPSession
+	table        *peerTable
+	ctx          context.Context
+	stop         func(stopReason)
+	done         chan struct{}
+	retryChanged wake.Signal // of the connect time
+	// peerKeepsRoutes says that the peer has agreed to graceful restart in the last connection.
+	peerKeepsRoutes atomic.Bool
 
-	mu       sync.Mutex
-	peer     model.BGPPeer // as it is now
-	outdated bool          // the negotiated settings of peer differ, and wait for this node's turn
-	status   status.BGPSession
-	detector detector
-	fail     func(error) // ends the present connection
+	mu         sync.Mutex
+	peer       model.BGPPeer // as it is now
+	needsReset bool          // the negotiated settings of peer differ, and wait for this node's turn
+	status     status.BGPSession
+	bfd        bfdMonitor
+	failConn   func(error) // ends the present connection
 
-	reporting sync.Mutex
-	reported  string // what Config.OnSessionChange was told last
+	reportMu     sync.Mutex
+	lastReported string // what Config.OnSessionChange was told last
 }
 
 func newSession(cfg *Config, ports *bfd.Listeners, peer model.BGPPeer) *session {
 	ctx, stop := context.WithCancelCause(context.Background())
 	s := &session{
-		cfg:      cfg,
-		name:     peer.Name,
-		settings: peer.Session,
-		table:    newTable(),
-		ctx:      ctx,
-		peer:     peer,
-		edited:   wake.New(),
-		stop:     func(how ending) { stop(how) },
-		done:     make(chan struct{}),
-		fail:     func(error) {},
+		cfg:          cfg,
+		name:         peer.Name,
+		settings:     peer.Session,
+		table:        newPeerTable(),
+		ctx:          ctx,
+		peer:         peer,
+		retryChanged: wake.New(),
+		stop:         func(how stopReason) { stop(how) },
+		done:         make(chan struct{}),
+		failConn:     func(error) {},
 		status: status.BGPSession{
 			Node:    cfg.Node,
 			Peer:    peer.Name,
 			Address: peer.Session.Remote(),
 			Since:   time.Now(),
-			Reason:  notConnected,
+			Reason:  reasonNotConnected,
 		},
 	}
 
-	s.detector = detector{ports: ports, profile: peer.BFD, failed: s.bfdFailed}
+	s.bfd = bfdMonitor{listeners: ports, profile: peer.BFD, onFailure: s.handleBFDFailure}
 	return s
 }
 
-// update follows the settings of a peer that do not need a new session.
-func (s *session) update(peer model.BGPPeer) {
+// updatePeer follows the settings of a peer that do not need a new session.
+func (s *session) updatePeer(peer model.BGPPeer) {
 	s.mu.Lock()
 	before := s.peer.Session
-	s.peer, s.outdated = peer, peer.Session.Negotiated() != s.settings.Negotiated()
+	s.peer, s.needsReset = peer, peer.Session.Negotiated() != s.settings.Negotiated()
 	s.mu.Unlock()
 	if before.ConnectRetry != peer.Session.ConnectRetry {
-		s.edited.Notify()
+		s.retryChanged.Notify()
 	}
 	if before.Keepalive != peer.Session.Keepalive {
-		s.table.wake.Notify()
+		s.table.updated.Notify()
 	}
-	s.detector.setProfile(peer.BFD)
+	s.bfd.setProfile(peer.BFD)
 }
 
-// newest returns the current BGPPeer, and whether its changes need a new session.
-func (s *session) newest() (peer model.BGPPeer, outdated bool) {
+// currentPeer returns the current BGPPeer, and whether its changes need a new session.
+func (s *session) currentPeer() (peer model.BGPPeer, outdated bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.peer, s.outdated
+	return s.peer, s.needsReset
 }
 
-func (s *session) ended() bool {
+func (s *session) isDone() bool {
 	select {
 	case <-s.done:
 		return true
@@ -128,11 +128,11 @@ func (s *session) run(before []*session) {
 	}
 
 	restarted := true
-	pause := retryMin
+	pause := minRetryDelay
 	began := time.Now()
 	var refusal error // the last NOTIFICATION since the session was up
 	for s.ctx.Err() == nil {
-		established, err := s.connect(restarted)
+		established, err := s.connectAndServe(restarted)
 		if s.ctx.Err() != nil {
 			break
 		}
@@ -140,13 +140,13 @@ func (s *session) run(before []*session) {
 		if !established.IsZero() {
 			restarted = false
 			refusal = nil
-			if time.Since(established) > stableTime {
-				pause = retryMin
+			if time.Since(established) > minStableUptime {
+				pause = minRetryDelay
 			}
 		}
 
 		// After a NOTIFICATION, routers refuse connections for a while. That must not hide the cause.
-		if n, ok := errors.AsType[notification](err); ok {
+		if n, ok := errors.AsType[notificationError](err); ok {
 			refusal = err
 			s.mu.Lock()
 			s.status.Notification = string(n)
@@ -158,34 +158,34 @@ func (s *session) run(before []*session) {
 			reason = refusal.Error() + "; since then: " + reason
 		}
 
-		s.record(status.BGPSession{Reason: reason}, !established.IsZero() || time.Since(began) > settleTime)
+		s.setStatus(status.BGPSession{Reason: reason}, !established.IsZero() || time.Since(began) > startupGracePeriod)
 		select {
 		case <-s.ctx.Done():
-		case <-s.edited:
+		case <-s.retryChanged:
 		case <-time.After(pause - rand.N(pause/4)): // so that the nodes do not all come back at once
 		}
 
-		peer, _ := s.newest()
-		pause = min(2*pause, cmp.Or(peer.Session.ConnectRetry, retryMax))
+		peer, _ := s.currentPeer()
+		pause = min(2*pause, cmp.Or(peer.Session.ConnectRetry, maxRetryDelay))
 	}
 
-	why, _ := errors.AsType[ending](context.Cause(s.ctx))
-	s.detector.stop(why)
+	why, _ := errors.AsType[stopReason](context.Cause(s.ctx))
+	s.bfd.stop(why)
 }
 
-// connect makes one connection, and serves it. It returns when that was established, if it was, and why it has ended.
-func (s *session) connect(restarted bool) (established time.Time, err error) {
+// connectAndServe makes one connection, and serves it. It returns when that was established, if it was, and why it has ended.
+func (s *session) connectAndServe(restarted bool) (established time.Time, err error) {
 	p, err := findPath(s.ctx, s.cfg, &s.settings)
 	if err != nil {
 		return established, err
 	}
 
 	// As in FRR, ebgpMultiHop counts even if the peer is in the node's network. Both sides must choose the same port.
-	s.detector.setPath(bfd.Config{
+	s.bfd.setPath(bfd.Config{
 		Local:    p.local,
 		Remote:   p.remote,
 		Device:   p.device,
-		MultiHop: s.settings.Interface == "" && (s.settings.MultiHop || (s.settings.IsIBGP() && !p.direct)),
+		MultiHop: s.settings.Interface == "" && (s.settings.MultiHop || (s.settings.IsIBGP() && !p.onLink)),
 	})
 
 	conn, err := p.dial(s.ctx, s.cfg, &s.settings)
@@ -194,12 +194,12 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 	}
 	defer conn.Close()
 
-	w := newWire(conn)
+	w := newMessageConn(conn)
 	opened := context.AfterFunc(s.ctx, func() { conn.Close() })
 	agreed, err := handshake(w, &s.settings, p, restarted)
 	opened()
 	if err != nil {
-		w.notify(err)
+		w.sendNotification(err)
 		return established, err
 	}
 
@@ -207,59 +207,59 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 	defer fail(nil)
 
 	s.mu.Lock()
-	s.fail = fail
+	s.failConn = fail
 	s.mu.Unlock()
 	c := connection{
-		wire:  w,
-		terms: agreed,
-		table: s.table,
-		report: func(routes int, unsent error) {
+		messageConn:   w,
+		sessionParams: agreed,
+		table:         s.table,
+		onUpdate: func(routes int, unsent error) {
 			problem := ""
 			if unsent != nil {
 				problem = unsent.Error()
 			}
 
-			s.keepsRoutes.Store(agreed.gracefulRestart)
+			s.peerKeepsRoutes.Store(agreed.gracefulRestart)
 			if s.settings.GracefulRestart && !agreed.gracefulRestart {
 				problem = joinReasons(problem, "the peer does not offer graceful restart")
 			}
 
-			s.record(status.BGPSession{
+			s.setStatus(status.BGPSession{
 				Up:          true,
 				Routes:      routes,
 				Reason:      problem,
-				LacksFamily: errors.Is(unsent, errFamily),
+				LacksFamily: errors.Is(unsent, errFamilyNotEnabled),
 			}, true)
 		},
 	}
 
-	c.wantedKeepalive = func() time.Duration { peer, _ := s.newest(); return peer.Session.Keepalive }
+	c.wantedKeepalive = func() time.Duration { peer, _ := s.currentPeer(); return peer.Session.Keepalive }
 	if s.settings.CarriesFamily(!p.local.Is6()) {
-		paths := make(chan path)
-		c.paths = paths
-		go p.followHops(ctx, s.cfg, paths)
+		paths := make(chan peerPath)
+		c.pathUpdates = paths
+		go p.watchNextHops(ctx, s.cfg, paths)
 	}
 
 	established = time.Now()
 	go s.watchBFD(ctx)
-	return established, c.serve(ctx, func() bool { return s.detector.state() == "up" })
+	return established, c.serve(ctx, func() bool { return s.bfd.sessionState() == "up" })
 }
 
 // watchBFD reports when BFD stays down beside a connection, and when it comes up after all.
 func (s *session) watchBFD(ctx context.Context) {
-	for wake.Sleep(ctx, bfdPatience/4) == nil {
-		s.report()
+	for wake.Sleep(ctx, bfdStartTimeout/4) == nil {
+		s.reportStatus()
 	}
 }
 
-func (s *session) bfdFailed(why error) {
+func (s *session) handleBFDFailure(why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.fail(packet.NewMessageError(packet.BGP_ERROR_CEASE, bfdDown, nil, why.Error()))
+	s.failConn(packet.NewMessageError(packet.BGP_ERROR_CEASE, subcodeBFDDown, nil, why.Error()))
 }
 
-// record sets the state, and may report it.
-func (s *session) record(now status.BGPSession, report bool) {
+// setStatus sets the state, and may report it.
+func (s *session) setStatus(now status.BGPSession, report bool) {
 	s.mu.Lock()
 	if now.Up != s.status.Up {
 		s.status.Since = time.Now()
@@ -270,24 +270,24 @@ func (s *session) record(now status.BGPSession, report bool) {
 	s.status.LacksFamily = now.LacksFamily
 	s.mu.Unlock()
 	if report {
-		s.report()
+		s.reportStatus()
 	}
 }
 
-// report logs a state that is new, and calls Config.OnSessionChange.
-func (s *session) report() {
-	s.reporting.Lock()
-	defer s.reporting.Unlock()
+// reportStatus logs a state that is new, and calls Config.OnSessionChange.
+func (s *session) reportStatus() {
+	s.reportMu.Lock()
+	defer s.reportMu.Unlock()
 
-	peer, _ := s.newest()
-	state := s.state()
+	peer, _ := s.currentPeer()
+	state := s.currentStatus()
 	text := "a BGP session is down"
 	if state.Up {
 		text = "a BGP session is up"
 	}
 
-	if s.reported != text+state.Reason {
-		s.reported = text + state.Reason
+	if s.lastReported != text+state.Reason {
+		s.lastReported = text + state.Reason
 		if state.Reason == "" {
 			s.cfg.Log.Info(text, "peer", s.name, "address", state.Address)
 		} else {
@@ -297,14 +297,14 @@ func (s *session) report() {
 	}
 }
 
-func (s *session) state() status.BGPSession {
+func (s *session) currentStatus() status.BGPSession {
 	s.mu.Lock()
 	state := s.status
-	if s.outdated && state.Up {
+	if s.needsReset && state.Up {
 		state.Reason = joinReasons(state.Reason, "the changed BGPPeer waits until other nodes have their new sessions")
 	}
 	s.mu.Unlock()
-	state.BFD, state.Reason = s.detector.state(), joinReasons(state.Reason, s.detector.problem(state))
+	state.BFD, state.Reason = s.bfd.sessionState(), joinReasons(state.Reason, s.bfd.describeProblem(state))
 	return state
 }
 

@@ -34,8 +34,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// drainTime is how long a route has the community GRACEFUL_SHUTDOWN before a planned withdrawal (RFC 8326).
-const drainTime = time.Second
+// drainPeriod is how long a route has the community GRACEFUL_SHUTDOWN before a planned withdrawal (RFC 8326).
+const drainPeriod = time.Second
 
 // Config is what a Speaker works with. Node and Log must be set.
 type Config struct {
@@ -59,19 +59,19 @@ type Config struct {
 
 // Speaker has the BGP sessions of one node. It is an apply.Publisher. Its methods are safe for concurrent use.
 type Speaker struct {
-	cfg   Config
-	ports bfd.Listeners
-	ended chan struct{}
+	cfg          Config
+	bfdListeners bfd.Listeners
+	done         chan struct{}
 
-	mu       sync.Mutex
-	plan     *announce.Plan
-	peers    []model.BGPPeer
-	routes   routes
-	waiting  map[netip.Addr]bool // have routes that are not advertised before Publish
-	sessions map[string]*session // by the name of the peer
-	retiring []*session
-	complete bool // the routes of a complete snapshot are in the tables
-	queued   bool // the node waits for its turn
+	mu                sync.Mutex
+	plan              *announce.Plan
+	peers             []model.BGPPeer
+	routes            routeSet
+	pendingAddrs      map[netip.Addr]bool // have routes that are not advertised before Publish
+	sessions          map[string]*session // by the name of the peer
+	stoppingSessions  []*session
+	synced            bool // the routes of a complete snapshot are in the tables
+	awaitingResetLock bool // the node waits for its turn
 
 	muted, leaving, closed bool // each of them means that there are no sessions
 }
@@ -86,17 +86,17 @@ func New(cfg Config) *Speaker {
 	}
 
 	s := &Speaker{
-		cfg:      cfg,
-		ports:    bfd.Listeners{Netns: cfg.Netns},
-		ended:    make(chan struct{}),
-		plan:     &announce.Plan{},
-		waiting:  map[netip.Addr]bool{},
-		sessions: map[string]*session{},
+		cfg:          cfg,
+		bfdListeners: bfd.Listeners{Netns: cfg.Netns},
+		done:         make(chan struct{}),
+		plan:         &announce.Plan{},
+		pendingAddrs: map[netip.Addr]bool{},
+		sessions:     map[string]*session{},
 	}
 
-	s.routes = newRoutes(func(r announce.Route, count int) {
+	s.routes = newRouteSet(func(r announce.Route, count int) {
 		if session := s.sessions[r.Peer]; session != nil {
-			session.table.count(r, count)
+			session.table.adjustRoute(r, count)
 		}
 	})
 	return s
@@ -109,8 +109,8 @@ func (s *Speaker) Name() string { return "bgp" }
 func (s *Speaker) Withdraw(_ context.Context, next *model.Snapshot) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.follow(next)
-	s.flush()
+	s.updatePlan(next)
+	s.commitTables()
 	return nil
 }
 
@@ -120,30 +120,30 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.follow(next)
-	waited := len(s.waiting)
-	for addr := range s.waiting {
+	s.updatePlan(next)
+	waited := len(s.pendingAddrs)
+	for addr := range s.pendingAddrs {
 		if a := s.plan.Lookup(addr); slices.ContainsFunc(a.Services, func(n model.ServiceName) bool { return !held(n) }) {
-			s.routes.set(addr, a.Routes(s.cfg.Node), func(announce.Route) bool { return true })
-			delete(s.waiting, addr)
+			s.routes.setPlanned(addr, a.Routes(s.cfg.Node), func(announce.Route) bool { return true })
+			delete(s.pendingAddrs, addr)
 		}
 	}
 
-	if waited > 0 && len(s.waiting) == 0 {
-		s.waiting = map[netip.Addr]bool{} // Go maps never shrink, and every round ranges over this one
+	if waited > 0 && len(s.pendingAddrs) == 0 {
+		s.pendingAddrs = map[netip.Addr]bool{} // Go maps never shrink, and every round ranges over this one
 	}
 
 	// If nothing could be programmed, the rules of the last process may still work, and End-of-RIB would end its routes.
-	s.complete = s.complete || (next.LoadBalancing != nil && (waited == 0 || len(s.waiting) < waited))
+	s.synced = s.synced || (next.LoadBalancing != nil && (waited == 0 || len(s.pendingAddrs) < waited))
 	s.startSessions()
-	s.flush()
+	s.commitTables()
 	return nil
 }
 
-// follow plans next. New routes wait for Publish. The caller holds the mutex, as for all methods in lower case.
-func (s *Speaker) follow(next *model.Snapshot) {
+// updatePlan plans next. New routes wait for Publish. The caller holds the mutex, as for all methods in lower case.
+func (s *Speaker) updatePlan(next *model.Snapshot) {
 	s.peers = announce.NodeBGPPeers(next, s.cfg.Node)
-	s.stopSessions(false)
+	s.stopOutdatedSessions(false)
 	plan := &announce.Plan{}
 	if len(s.peers) > 0 {
 		plan = s.plan.Next(next)
@@ -156,39 +156,39 @@ func (s *Speaker) follow(next *model.Snapshot) {
 			planned = a.Routes(s.cfg.Node)
 		}
 		drains := func(r announce.Route) bool { return a != nil && a.CanDrainRoute(s.cfg.Node, r.Prefix) }
-		kept := s.routes.advertised(addr, planned)
-		draining = s.routes.set(addr, kept, drains) || draining
-		delete(s.waiting, addr)
+		kept := s.routes.filterAdvertised(addr, planned)
+		draining = s.routes.setPlanned(addr, kept, drains) || draining
+		delete(s.pendingAddrs, addr)
 		if len(kept) < len(planned) {
-			s.waiting[addr] = true
+			s.pendingAddrs[addr] = true
 		}
 	})
 
 	if draining {
-		time.AfterFunc(drainTime, func() {
+		time.AfterFunc(drainPeriod, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.routes.expire(time.Now())
-			s.flush()
+			s.routes.expireDraining(time.Now())
+			s.commitTables()
 		})
 	}
 	s.plan = plan // last, so that the next call repeats the work after a panic
 }
 
-func (s *Speaker) flush() {
+func (s *Speaker) commitTables() {
 	for _, session := range s.sessions {
-		session.table.commit(s.complete)
+		session.table.commitChanges(s.synced)
 	}
 }
 
-// stopSessions stops the sessions whose peers are gone or have other settings. Unless it is this node's turn, a session
+// stopOutdatedSessions stops the sessions whose peers are gone or have other settings. Unless it is this node's turn, a session
 // stays while its end would withdraw routes.
-func (s *Speaker) stopSessions(myTurn bool) {
+func (s *Speaker) stopOutdatedSessions(myTurn bool) {
 	for name, session := range s.sessions {
 		before := session.settings
 		i := slices.IndexFunc(s.peers, func(p model.BGPPeer) bool { return p.Name == name })
 		if i >= 0 && s.peers[i].Session.Negotiated() == before.Negotiated() {
-			session.update(s.peers[i])
+			session.updatePeer(s.peers[i])
 			continue
 		}
 
@@ -198,18 +198,18 @@ func (s *Speaker) stopSessions(myTurn bool) {
 		}
 
 		switch {
-		case slices.ContainsFunc(s.peers, succeeds) && (session.keepsRoutes.Load() || i < 0):
-			s.retire(session, restarting)
-		case i >= 0 && !myTurn && s.cfg.AcquireResetLock != nil && session.state().Up:
-			session.update(s.peers[i])
-			if !s.queued {
-				s.queued = true
-				go takeTurn(s)
+		case slices.ContainsFunc(s.peers, succeeds) && (session.peerKeepsRoutes.Load() || i < 0):
+			s.stopSession(session, stopRestart)
+		case i >= 0 && !myTurn && s.cfg.AcquireResetLock != nil && session.currentStatus().Up:
+			session.updatePeer(s.peers[i])
+			if !s.awaitingResetLock {
+				s.awaitingResetLock = true
+				go runRollingReset(s)
 			}
 		case i >= 0:
-			s.retire(session, reconfigured)
+			s.stopSession(session, stopReconfigured)
 		default:
-			s.retire(session, deconfigured)
+			s.stopSession(session, stopDeconfigured)
 		}
 	}
 }
@@ -219,31 +219,31 @@ func (s *Speaker) startSessions() {
 		return
 	}
 
-	s.retiring = slices.DeleteFunc(s.retiring, (*session).ended)
+	s.stoppingSessions = slices.DeleteFunc(s.stoppingSessions, (*session).isDone)
 	for _, peer := range s.peers {
 		if s.sessions[peer.Name] != nil {
 			continue
 		}
-		session := newSession(&s.cfg, &s.ports, peer)
-		for r := range s.routes.all() {
+		session := newSession(&s.cfg, &s.bfdListeners, peer)
+		for r := range s.routes.allRoutes() {
 			if r.Peer == peer.Name {
-				session.table.count(r, 1)
+				session.table.adjustRoute(r, 1)
 			}
 		}
-		session.table.commit(s.complete)
+		session.table.commitChanges(s.synced)
 		s.sessions[peer.Name] = session
-		go session.run(slices.Clone(s.retiring))
+		go session.run(slices.Clone(s.stoppingSessions))
 	}
 }
 
-func (s *Speaker) retire(session *session, how ending) {
+func (s *Speaker) stopSession(session *session, how stopReason) {
 	session.stop(how)
 	delete(s.sessions, session.name)
-	s.retiring = append(s.retiring, session)
+	s.stoppingSessions = append(s.stoppingSessions, session)
 }
 
-// suspend sets or clears one of the reasons for having no sessions, and waits for the end of those that it stops.
-func (s *Speaker) suspend(reason *bool, set bool, how ending) {
+// setSuspended sets or clears one of the reasons for having no sessions, and waits for the end of those that it stops.
+func (s *Speaker) setSuspended(reason *bool, set bool, how stopReason) {
 	s.mu.Lock()
 	*reason = set
 	if !set {
@@ -253,10 +253,10 @@ func (s *Speaker) suspend(reason *bool, set bool, how ending) {
 	}
 
 	for _, session := range s.sessions {
-		s.retire(session, how)
+		s.stopSession(session, how)
 	}
 
-	retiring := slices.Clone(s.retiring)
+	retiring := slices.Clone(s.stoppingSessions)
 	s.mu.Unlock()
 	for _, session := range retiring {
 		<-session.done
@@ -264,37 +264,37 @@ func (s *Speaker) suspend(reason *bool, set bool, how ending) {
 }
 
 // SetMuted drops the sessions without a word, as if the program had died, or opens them again.
-func (s *Speaker) SetMuted(muted bool) { s.suspend(&s.muted, muted, dying) }
+func (s *Speaker) SetMuted(muted bool) { s.setSuspended(&s.muted, muted, stopSilent) }
 
 // SetLeaving withdraws all routes before the node stops, or advertises them again.
-func (s *Speaker) SetLeaving(leaving bool) { s.suspend(&s.leaving, leaving, shuttingDown) }
+func (s *Speaker) SetLeaving(leaving bool) { s.setSuspended(&s.leaving, leaving, stopShutdown) }
 
 // Run ends the sessions when ctx ends, and then returns nil.
 func (s *Speaker) Run(ctx context.Context) error {
-	defer close(s.ended)
+	defer close(s.done)
 	<-ctx.Done()
-	how := shuttingDown
+	how := stopShutdown
 	switch {
 	case s.cfg.HasSuccessor():
-		how = restarting
+		how = stopRestart
 	case s.cfg.ForwardsAfterExit:
-		how = exiting
+		how = stopExit
 	}
-	s.suspend(&s.closed, true, how)
+	s.setSuspended(&s.closed, true, how)
 	return nil
 }
 
 // Done is closed when Run has returned.
-func (s *Speaker) Done() <-chan struct{} { return s.ended }
+func (s *Speaker) Done() <-chan struct{} { return s.done }
 
 // Sessions returns the state of the session with each peer.
 func (s *Speaker) Sessions() (all []status.BGPSession) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, peer := range s.peers {
-		state := status.BGPSession{Node: s.cfg.Node, Peer: peer.Name, Address: peer.Session.Remote(), Reason: notConnected}
+		state := status.BGPSession{Node: s.cfg.Node, Peer: peer.Name, Address: peer.Session.Remote(), Reason: reasonNotConnected}
 		if session := s.sessions[peer.Name]; session != nil {
-			state = session.state()
+			state = session.currentStatus()
 		} else if s.muted || s.leaving || s.closed {
 			state.Reason = "the node or its agent is stopped"
 		}

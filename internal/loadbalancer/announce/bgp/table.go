@@ -14,55 +14,55 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// attributes are what a route says besides its prefix and its next hop.
-type attributes struct {
-	localPref   uint32
-	prepend     int
-	communities string // in wire format, sorted
-	large       string // the same
-	draining    bool
+// routeAttrs are what a route says besides its prefix and its next hop.
+type routeAttrs struct {
+	localPref        uint32
+	prepend          int
+	communities      string // in wire format, sorted
+	largeCommunities string // the same
+	draining         bool
 }
 
-// interned makes the many routes with the same attributes small, and quick to compare. The zero value means no route.
-type interned = unique.Handle[attributes]
+// attrsHandle makes the many routes with the same attributes small, and quick to compare. The zero value means no route.
+type attrsHandle = unique.Handle[routeAttrs]
 
-// claim is an advertisement that asks for a prefix, for one address or for several of an aggregate.
-type claim struct {
+// prefixClaim is an advertisement that asks for a prefix, for one address or for several of an aggregate.
+type prefixClaim struct {
 	advertisement *model.BGPAdvertisement
 	draining      bool
-	addresses     int
+	numAddrs      int
 }
 
-// table has the routes that one peer should have. The Speaker edits it with count and commit, and the connection takes
+// peerTable has the routes that one peer should have. The Speaker edits it with count and commit, and the connection takes
 // the changes at its own pace, so a slow peer delays nobody.
-type table struct {
-	claims  map[netip.Prefix][]claim
-	touched []netip.Prefix // since the last commit
-	wake    wake.Signal
+type peerTable struct {
+	claims        map[netip.Prefix][]prefixClaim
+	dirtyPrefixes []netip.Prefix // since the last commit
+	updated       wake.Signal
 
-	mu       sync.Mutex
-	routes   map[netip.Prefix]interned
-	changed  map[netip.Prefix]interned // nil while no connection takes changes
-	complete bool
+	mu      sync.Mutex
+	routes  map[netip.Prefix]attrsHandle
+	changed map[netip.Prefix]attrsHandle // nil while no connection takes changes
+	synced  bool
 }
 
-func newTable() *table {
-	return &table{claims: map[netip.Prefix][]claim{}, routes: map[netip.Prefix]interned{}, wake: wake.New()}
+func newPeerTable() *peerTable {
+	return &peerTable{claims: map[netip.Prefix][]prefixClaim{}, routes: map[netip.Prefix]attrsHandle{}, updated: wake.New()}
 }
 
-// count adds a route (1) or removes it (-1).
-func (t *table) count(r announce.Route, n int) {
+// adjustRoute adds a route (1) or removes it (-1).
+func (t *peerTable) adjustRoute(r announce.Route, n int) {
 	all := t.claims[r.Prefix]
-	i := slices.IndexFunc(all, func(c claim) bool {
+	i := slices.IndexFunc(all, func(c prefixClaim) bool {
 		return c.advertisement == r.Advertisement && c.draining == r.Draining
 	})
 	if i < 0 {
 		i = len(all)
-		all = append(all, claim{r.Advertisement, r.Draining, 0})
+		all = append(all, prefixClaim{r.Advertisement, r.Draining, 0})
 	}
 
-	all[i].addresses += n
-	if all[i].addresses <= 0 {
+	all[i].numAddrs += n
+	if all[i].numAddrs <= 0 {
 		all = slices.Delete(all, i, i+1)
 	}
 
@@ -70,21 +70,21 @@ func (t *table) count(r announce.Route, n int) {
 	if len(all) == 0 {
 		delete(t.claims, r.Prefix)
 	}
-	t.touched = append(t.touched, r.Prefix)
+	t.dirtyPrefixes = append(t.dirtyPrefixes, r.Prefix)
 }
 
-// commit shows the changes to the connection, all at once. complete says that no route of the start is missing.
-func (t *table) commit(complete bool) {
+// commitChanges shows the changes to the connection, all at once. complete says that no route of the start is missing.
+func (t *peerTable) commitChanges(complete bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	for _, prefix := range t.touched {
-		next := merge(t.claims[prefix])
+	for _, prefix := range t.dirtyPrefixes {
+		next := mergeClaims(t.claims[prefix])
 		if next == t.routes[prefix] {
 			continue
 		}
 		t.routes[prefix] = next
-		if next == (interned{}) {
+		if next == (attrsHandle{}) {
 			delete(t.routes, prefix)
 		}
 		if t.changed != nil {
@@ -92,43 +92,43 @@ func (t *table) commit(complete bool) {
 		}
 	}
 
-	if len(t.changed) > 0 || complete != t.complete {
-		t.wake.Notify()
+	if len(t.changed) > 0 || complete != t.synced {
+		t.updated.Notify()
 	}
 
-	t.touched = nil
-	t.complete = complete
+	t.dirtyPrefixes = nil
+	t.synced = complete
 }
 
-// take returns the routes that have changed since the last call. With all, it also returns the others.
-func (t *table) take(all bool) (changes map[netip.Prefix]interned, complete bool) {
+// takeChanges returns the routes that have changed since the last call. With all, it also returns the others.
+func (t *peerTable) takeChanges(all bool) (changes map[netip.Prefix]attrsHandle, complete bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	changes = t.changed
-	t.changed = map[netip.Prefix]interned{}
+	t.changed = map[netip.Prefix]attrsHandle{}
 	if changes == nil {
-		changes = make(map[netip.Prefix]interned, len(t.routes))
+		changes = make(map[netip.Prefix]attrsHandle, len(t.routes))
 	}
 	if all {
 		maps.Copy(changes, t.routes)
 	}
-	return changes, t.complete
+	return changes, t.synced
 }
 
-// disconnect stops the recording of changes until the next take.
-func (t *table) disconnect() {
+// stopTracking stops the recording of changes until the next take.
+func (t *peerTable) stopTracking() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.changed = nil
 }
 
-// merge joins the advertisements of one prefix. The route drains only if all of them do.
-func merge(claims []claim) interned {
+// mergeClaims joins the advertisements of one prefix. The route drains only if all of them do.
+func mergeClaims(claims []prefixClaim) attrsHandle {
 	if len(claims) == 0 {
-		return interned{}
+		return attrsHandle{}
 	}
 
-	a := attributes{draining: !slices.ContainsFunc(claims, func(c claim) bool { return !c.draining })}
+	a := routeAttrs{draining: !slices.ContainsFunc(claims, func(c prefixClaim) bool { return !c.draining })}
 	var communities []uint32
 	var large [][3]uint32
 	for _, c := range claims {
@@ -142,9 +142,9 @@ func merge(claims []claim) interned {
 
 	slices.Sort(communities)
 	slices.SortFunc(large, func(x, y [3]uint32) int { return slices.Compare(x[:], y[:]) })
-	a.communities = pack(slices.Compact(communities))
+	a.communities = packUint32s(slices.Compact(communities))
 	for _, c := range slices.Compact(large) {
-		a.large += pack(c[:])
+		a.largeCommunities += packUint32s(c[:])
 	}
 	return unique.Make(a)
 }

@@ -18,9 +18,9 @@ func TestChangesAddUpToTheWholeTable(t *testing.T) {
 	advertisements := []*model.BGPAdvertisement{{Length4: 32}, {Length4: 30, Communities: []uint32{1}},
 		{Length4: 30, Communities: []uint32{2}, LocalPref: 7}}
 	for seed := range uint64(50) {
-		random, followed := rand.New(rand.NewPCG(seed, 0)), newTable()
-		all, peer := newRoutes(followed.count), map[netip.Prefix]interned{}
-		followed.take(true)
+		random, followed := rand.New(rand.NewPCG(seed, 0)), newPeerTable()
+		all, peer := newRouteSet(followed.adjustRoute), map[netip.Prefix]attrsHandle{}
+		followed.takeChanges(true)
 		for range 200 {
 			addr, draining := netip.AddrFrom4([4]byte{192, 0, 2, byte(random.IntN(8))}), random.IntN(4) == 0
 			var next []announce.Route
@@ -30,22 +30,22 @@ func TestChangesAddUpToTheWholeTable(t *testing.T) {
 						Draining: draining})
 				}
 			}
-			all.set(addr, next, func(announce.Route) bool { return random.IntN(2) == 0 })
+			all.setPlanned(addr, next, func(announce.Route) bool { return random.IntN(2) == 0 })
 			if random.IntN(10) == 0 {
-				all.expire(time.Now().Add(drainTime))
+				all.expireDraining(time.Now().Add(drainPeriod))
 			}
-			if followed.commit(true); random.IntN(3) > 0 {
+			if followed.commitChanges(true); random.IntN(3) > 0 {
 				continue
 			}
-			changes, _ := followed.take(false)
+			changes, _ := followed.takeChanges(false)
 			maps.Copy(peer, changes)
-			maps.DeleteFunc(peer, func(_ netip.Prefix, a interned) bool { return a == interned{} })
-			fresh := newTable()
-			for r := range all.all() {
-				fresh.count(r, 1)
+			maps.DeleteFunc(peer, func(_ netip.Prefix, a attrsHandle) bool { return a == attrsHandle{} })
+			fresh := newPeerTable()
+			for r := range all.allRoutes() {
+				fresh.adjustRoute(r, 1)
 			}
-			fresh.commit(true)
-			if want, _ := fresh.take(true); !maps.Equal(peer, want) {
+			fresh.commitChanges(true)
+			if want, _ := fresh.takeChanges(true); !maps.Equal(peer, want) {
 				t.Fatalf("seed %d: the peer has %v, want %v", seed, peer, want)
 			}
 		}

@@ -17,8 +17,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// routerSearch is longer than the 10 s between the advertisements that FRR sends on an unnumbered link.
-const routerSearch = 12 * time.Second
+// routerSearchTimeout is longer than the 10 s between the advertisements that FRR sends on an unnumbered link.
+const routerSearchTimeout = 12 * time.Second
 
 // findRouter returns the link-local address of the router at the other end of a link. Both ends learn the other's
 // address from router advertisements (RFC 4861). The node's have a lifetime of 0, so nobody takes it for a gateway.
@@ -30,7 +30,7 @@ func findRouter(ctx context.Context, ns netns.NS, link string) (netip.Addr, erro
 		return err
 	})
 	if err != nil {
-		return netip.Addr{}, fmt.Errorf("look for a router: %w", cause(err))
+		return netip.Addr{}, fmt.Errorf("look for a router: %w", unwrapSocketError(err))
 	}
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
@@ -45,7 +45,7 @@ func findRouter(ctx context.Context, ns netns.NS, link string) (netip.Addr, erro
 	advertisement := [16]byte{byte(ipv6.ICMPTypeRouterAdvertisement)}
 	solicitation := [8]byte{byte(ipv6.ICMPTypeRouterSolicitation)}
 	const pause = 4 * time.Second // between solicitations (RFC 4861, 10)
-	for i := time.Duration(0); err == nil && i < routerSearch; i += pause {
+	for i := time.Duration(0); err == nil && i < routerSearchTimeout; i += pause {
 		if _, err = raw.WriteTo(advertisement[:], &net.IPAddr{IP: net.IPv6linklocalallnodes}); err == nil {
 			_, err = raw.WriteTo(solicitation[:], &net.IPAddr{IP: net.IPv6linklocalallrouters})
 		}
@@ -68,7 +68,7 @@ func findRouter(ctx context.Context, ns netns.NS, link string) (netip.Addr, erro
 	}
 
 	if err != nil {
-		return netip.Addr{}, fmt.Errorf("look for a router on %s: %w", link, cause(err))
+		return netip.Addr{}, fmt.Errorf("look for a router on %s: %w", link, unwrapSocketError(err))
 	}
 	return netip.Addr{}, fmt.Errorf("no router advertisement has arrived on %s; enable them on the router", link)
 }

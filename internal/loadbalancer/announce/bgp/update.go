@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	defaultLocalPref = 100 // as in routers
-	gracefulShutdown = uint32(packet.COMMUNITY_PLANNED_SHUT)
+	defaultLocalPref          = 100 // as in routers
+	communityGracefulShutdown = uint32(packet.COMMUNITY_PLANNED_SHUT)
 	// updateOverhead is enough for the header of an UPDATE, and for the longest attribute with a next hop.
 	updateOverhead = packet.BGP_HEADER_LENGTH + 4 + 41
 )
 
 var errTooManyCommunities = errors.New("their communities do not fit into a message")
 
-func pack(numbers []uint32) string {
+func packUint32s(numbers []uint32) string {
 	var b []byte
 	for _, n := range numbers {
 		b = binary.BigEndian.AppendUint32(b, n)
@@ -29,7 +29,7 @@ func pack(numbers []uint32) string {
 	return string(b)
 }
 
-func unpack(packed string) (numbers []uint32) {
+func unpackUint32s(packed string) (numbers []uint32) {
 	for b := range slices.Chunk([]byte(packed), 4) {
 		numbers = append(numbers, binary.BigEndian.Uint32(b))
 	}
@@ -43,8 +43,8 @@ func familyOf(ipv6 bool) packet.Family {
 	return packet.RF_IPv4_UC
 }
 
-// shortASN is an AS number for a field of two bytes (RFC 6793).
-func shortASN(asn uint32) uint16 {
+// twoOctetASN is an AS number for a field of two bytes (RFC 6793).
+func twoOctetASN(asn uint32) uint16 {
 	if asn > math.MaxUint16 {
 		return packet.AS_TRANS
 	}
@@ -52,12 +52,12 @@ func shortASN(asn uint32) uint16 {
 }
 
 // pathAttributes returns all attributes but the next hop.
-func (t *terms) pathAttributes(a attributes) []packet.PathAttributeInterface {
+func (t *sessionParams) pathAttributes(a routeAttrs) []packet.PathAttributeInterface {
 	all := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP)}
 	var path []packet.AsPathParamInterface
-	long := packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint32{t.asn}, 1+a.prepend))
+	long := packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint32{t.localASN}, 1+a.prepend))
 	switch {
-	case t.internal:
+	case t.ibgp:
 		preference := a.localPref
 		if a.draining {
 			preference = 0
@@ -65,27 +65,27 @@ func (t *terms) pathAttributes(a attributes) []packet.PathAttributeInterface {
 			preference = defaultLocalPref
 		}
 		all = append(all, packet.NewPathAttributeLocalPref(preference))
-	case t.longASNs:
+	case t.fourOctetASNs:
 		path = append(path, long)
 	default:
-		short := slices.Repeat([]uint16{shortASN(t.asn)}, 1+a.prepend)
+		short := slices.Repeat([]uint16{twoOctetASN(t.localASN)}, 1+a.prepend)
 		path = append(path, packet.NewAsPathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, short))
-		if t.asn > math.MaxUint16 {
+		if t.localASN > math.MaxUint16 {
 			all = append(all, packet.NewPathAttributeAs4Path([]*packet.As4PathParam{long}))
 		}
 	}
 
 	all = append(all, packet.NewPathAttributeAsPath(path))
-	communities := unpack(a.communities)
-	if a.draining && !slices.Contains(communities, gracefulShutdown) {
-		communities = append(communities, gracefulShutdown)
+	communities := unpackUint32s(a.communities)
+	if a.draining && !slices.Contains(communities, communityGracefulShutdown) {
+		communities = append(communities, communityGracefulShutdown)
 	}
 	if len(communities) > 0 {
 		all = append(all, packet.NewPathAttributeCommunities(communities))
 	}
 
 	var large []*packet.LargeCommunity
-	for c := range slices.Chunk(unpack(a.large), 3) {
+	for c := range slices.Chunk(unpackUint32s(a.largeCommunities), 3) {
 		large = append(large, packet.NewLargeCommunity(c[0], c[1], c[2]))
 	}
 
@@ -95,9 +95,9 @@ func (t *terms) pathAttributes(a attributes) []packet.PathAttributeInterface {
 	return all
 }
 
-// advertise returns the messages that advertise prefixes of one family with the same attributes. The error says why
+// buildAdvertisements returns the messages that advertise prefixes of one family with the same attributes. The error says why
 // the peer cannot have these routes.
-func (t *terms) advertise(prefixes []netip.Prefix, a attributes) ([]*packet.BGPMessage, error) {
+func (t *sessionParams) buildAdvertisements(prefixes []netip.Prefix, a routeAttrs) ([]*packet.BGPMessage, error) {
 	ipv6 := prefixes[0].Addr().Is6()
 	hops, err := t.nextHops(ipv6)
 	if err != nil {
@@ -110,7 +110,7 @@ func (t *terms) advertise(prefixes []netip.Prefix, a attributes) ([]*packet.BGPM
 		size += attribute.Len()
 	}
 
-	return updates(prefixes, size, func(nlri []packet.PathNLRI) (*packet.BGPMessage, error) {
+	return splitIntoUpdates(prefixes, size, func(nlri []packet.PathNLRI) (*packet.BGPMessage, error) {
 		var hop packet.PathAttributeInterface
 		if hops[0].Is4() {
 			hop, err = packet.NewPathAttributeNextHop(hops[0])
@@ -127,9 +127,9 @@ func (t *terms) advertise(prefixes []netip.Prefix, a attributes) ([]*packet.BGPM
 	})
 }
 
-// withdraw returns the messages that withdraw prefixes of one family.
-func withdraw(prefixes []netip.Prefix) ([]*packet.BGPMessage, error) {
-	return updates(prefixes, 0, func(nlri []packet.PathNLRI) (*packet.BGPMessage, error) {
+// buildWithdrawals returns the messages that withdraw prefixes of one family.
+func buildWithdrawals(prefixes []netip.Prefix) ([]*packet.BGPMessage, error) {
+	return splitIntoUpdates(prefixes, 0, func(nlri []packet.PathNLRI) (*packet.BGPMessage, error) {
 		if prefixes[0].Addr().Is4() {
 			return packet.NewBGPUpdateMessage(nlri, nil, nil), nil
 		}
@@ -138,8 +138,8 @@ func withdraw(prefixes []netip.Prefix) ([]*packet.BGPMessage, error) {
 	})
 }
 
-// updates puts as many prefixes into each message as fit beside attributes of a size.
-func updates(prefixes []netip.Prefix, size int,
+// splitIntoUpdates puts as many prefixes into each message as fit beside attributes of a size.
+func splitIntoUpdates(prefixes []netip.Prefix, size int,
 	update func([]packet.PathNLRI) (*packet.BGPMessage, error)) (all []*packet.BGPMessage, err error) {
 	fit := (packet.BGP_MAX_MESSAGE_LENGTH - updateOverhead - size) / (1 + prefixes[0].Addr().BitLen()/8)
 	if fit < 1 {

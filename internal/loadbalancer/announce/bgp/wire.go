@@ -20,33 +20,33 @@ import (
 // writeTimeout ends a connection whose peer has stopped reading (RFC 9687).
 const writeTimeout = 2 * time.Minute
 
-// wire reads and writes messages. One goroutine may read while another one writes.
-type wire struct {
+// messageConn reads and writes messages. One goroutine may read while another one writes.
+type messageConn struct {
 	net.Conn
 	reader *bufio.Reader
 }
 
-func newWire(conn net.Conn) *wire {
-	return &wire{conn, bufio.NewReaderSize(conn, 4*packet.BGP_MAX_MESSAGE_LENGTH)}
+func newMessageConn(conn net.Conn) *messageConn {
+	return &messageConn{conn, bufio.NewReaderSize(conn, 4*packet.BGP_MAX_MESSAGE_LENGTH)}
 }
 
 var errClosedByPeer = errors.New("the peer has closed the connection")
 
-// notification is a NOTIFICATION of the peer, in words.
-type notification string
+// notificationError is a NOTIFICATION of the peer, in words.
+type notificationError string
 
-func (n notification) Error() string { return "the peer has ended the session: " + string(n) }
+func (n notificationError) Error() string { return "the peer has ended the session: " + string(n) }
 
-// read returns the next message, which must come within hold unless that is 0. An UPDATE has no body. A NOTIFICATION
+// readMessage returns the next message, which must come within hold unless that is 0. An UPDATE has no body. A NOTIFICATION
 // is an error.
-func (w *wire) read(hold time.Duration) (*packet.BGPMessage, error) {
+func (w *messageConn) readMessage(hold time.Duration) (*packet.BGPMessage, error) {
 	var deadline time.Time
 	if hold > 0 {
 		deadline = time.Now().Add(hold)
 	}
 
 	_ = w.SetReadDeadline(deadline)
-	m, err := w.next()
+	m, err := w.decodeNext()
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil, packet.NewMessageError(packet.BGP_ERROR_HOLD_TIMER_EXPIRED, 0, nil,
@@ -58,12 +58,12 @@ func (w *wire) read(hold time.Duration) (*packet.BGPMessage, error) {
 	}
 
 	if n, ok := m.Body.(*packet.BGPNotification); ok {
-		return nil, notification(describe(n))
+		return nil, notificationError(describeNotification(n))
 	}
 	return m, nil
 }
 
-func (w *wire) next() (m *packet.BGPMessage, err error) {
+func (w *messageConn) decodeNext() (m *packet.BGPMessage, err error) {
 	b, err := w.reader.Peek(packet.BGP_HEADER_LENGTH)
 	if err != nil {
 		return nil, err
@@ -84,7 +84,7 @@ func (w *wire) next() (m *packet.BGPMessage, err error) {
 	}
 
 	if m.Header.Type != packet.BGP_MSG_UPDATE {
-		if failure := guard.Run(func() { m, err = parse(m.Header, bytes.Clone(b)) }); failure != nil {
+		if failure := guard.Run(func() { m, err = parseMessage(m.Header, bytes.Clone(b)) }); failure != nil {
 			err = failure
 		}
 	}
@@ -93,8 +93,8 @@ func (w *wire) next() (m *packet.BGPMessage, err error) {
 	return m, err
 }
 
-// parse decodes a whole message.
-func parse(header packet.BGPHeader, b []byte) (*packet.BGPMessage, error) {
+// parseMessage decodes a whole message.
+func parseMessage(header packet.BGPHeader, b []byte) (*packet.BGPMessage, error) {
 	if header.Type != packet.BGP_MSG_OPEN {
 		return packet.ParseBGPMessage(b)
 	}
@@ -102,7 +102,7 @@ func parse(header packet.BGPHeader, b []byte) (*packet.BGPMessage, error) {
 	return &packet.BGPMessage{Header: header, Body: body}, err
 }
 
-func (w *wire) write(all ...*packet.BGPMessage) error {
+func (w *messageConn) writeMessages(all ...*packet.BGPMessage) error {
 	var out []byte
 	for _, m := range all {
 		b, err := m.Serialize()
@@ -123,25 +123,25 @@ func (w *wire) write(all ...*packet.BGPMessage) error {
 	return nil
 }
 
-// notify tells the peer why the connection ends, if err is an error of the protocol.
-func (w *wire) notify(err error) {
+// sendNotification tells the peer why the connection ends, if err is an error of the protocol.
+func (w *messageConn) sendNotification(err error) {
 	if e, ok := errors.AsType[*packet.MessageError](err); ok {
-		_ = w.write(packet.NewBGPNotificationMessage(e.TypeCode, e.SubTypeCode, e.Data))
+		_ = w.writeMessages(packet.NewBGPNotificationMessage(e.TypeCode, e.SubTypeCode, e.Data))
 	}
 }
 
-func unexpected(m *packet.BGPMessage) error {
+func unexpectedMessageError(m *packet.BGPMessage) error {
 	return packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil,
 		fmt.Sprintf("the peer has sent an unexpected message of type %d", m.Header.Type))
 }
 
-// describe words a NOTIFICATION. Its text (RFC 9003) is quoted, because the peer has written it.
-func describe(n *packet.BGPNotification) string {
+// describeNotification words a NOTIFICATION. Its text (RFC 9003) is quoted, because the peer has written it.
+func describeNotification(n *packet.BGPNotification) string {
 	text := packet.NewNotificationErrorCode(n.ErrorCode, n.ErrorSubcode).String()
 	switch [2]uint8{n.ErrorCode, n.ErrorSubcode} {
 	case [2]uint8{packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS}:
 		return "it expects another AS number from this node (Bad Peer AS); compare myASN with the router's settings"
-	case [2]uint8{packet.BGP_ERROR_CEASE, bfdDown}:
+	case [2]uint8{packet.BGP_ERROR_CEASE, subcodeBFDDown}:
 		return "its BFD session has failed"
 	case [2]uint8{packet.BGP_ERROR_CEASE, packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN},
 		[2]uint8{packet.BGP_ERROR_CEASE, packet.BGP_ERROR_SUB_ADMINISTRATIVE_RESET}:

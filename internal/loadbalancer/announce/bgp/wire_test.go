@@ -27,15 +27,15 @@ func unhex(t testing.TB, text string) []byte {
 	return b
 }
 
-func reading(b []byte) *wire {
-	return &wire{reader: bufio.NewReaderSize(bytes.NewReader(b), packet.BGP_MAX_MESSAGE_LENGTH)}
+func reading(b []byte) *messageConn {
+	return &messageConn{reader: bufio.NewReaderSize(bytes.NewReader(b), packet.BGP_MAX_MESSAGE_LENGTH)}
 }
 
 // No router at hand lacks 4-byte AS numbers and accepts AS_TRANS, so the bytes are those of RFC 6793, 4.2.2.
 func TestAnOldPeerGetsALongASNumberInAS4Path(t *testing.T) {
-	old := terms{asn: 4200000001, families: []packet.Family{packet.RF_IPv4_UC},
-		path: path{hop4: netip.MustParseAddr("192.0.2.11")}}
-	messages, err := old.advertise([]netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}, attributes{})
+	old := sessionParams{localASN: 4200000001, families: []packet.Family{packet.RF_IPv4_UC},
+		peerPath: peerPath{nextHop4: netip.MustParseAddr("192.0.2.11")}}
+	messages, err := old.buildAdvertisements([]netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}, routeAttrs{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,12 +47,12 @@ func TestAnOldPeerGetsALongASNumberInAS4Path(t *testing.T) {
 }
 
 func TestRoutesWhoseCommunitiesFillAMessageAreRefused(t *testing.T) {
-	peer := terms{longASNs: true, families: []packet.Family{packet.RF_IPv6_UC},
-		path: path{local: netip.MustParseAddr("fe80::1")}}
+	peer := sessionParams{fourOctetASNs: true, families: []packet.Family{packet.RF_IPv6_UC},
+		peerPath: peerPath{local: netip.MustParseAddr("fe80::1")}}
 	refused := false
 	for n := 980; n < 1030; n++ {
-		messages, err := peer.advertise([]netip.Prefix{netip.MustParsePrefix("2001:db8::1/128")},
-			attributes{communities: pack(make([]uint32, n))})
+		messages, err := peer.buildAdvertisements([]netip.Prefix{netip.MustParsePrefix("2001:db8::1/128")},
+			routeAttrs{communities: packUint32s(make([]uint32, n))})
 		if refused = err == errTooManyCommunities; refused {
 			continue
 		}
@@ -75,7 +75,7 @@ func TestReadingAMessage(t *testing.T) {
 		"a type that does not exist":  {marker + "0013 09", "unknown message type"},
 		"an OPEN that ends too early": {marker + "0015 01 04fd", "Not all BGP Open"},
 	} {
-		_, err := reading(unhex(t, tt.bytes)).next()
+		_, err := reading(unhex(t, tt.bytes)).decodeNext()
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: the error is %v, want %q", name, err, tt.want)
 		}
@@ -98,7 +98,7 @@ func TestTheCapabilitiesOfAPeerAreFoundInEveryForm(t *testing.T) {
 		got := fmt.Sprint(err)
 		if err == nil {
 			var codes []packet.BGPCapabilityCode
-			for _, c := range capabilities(m) {
+			for _, c := range openCapabilities(m) {
 				codes = append(codes, c.Code())
 			}
 			got = fmt.Sprint(m.MyAS, m.HoldTime, m.ID, codes)
@@ -128,7 +128,7 @@ func TestTheDefaultRouterID(t *testing.T) {
 }
 
 func TestTheTextOfAPeerIsQuoted(t *testing.T) {
-	got := describe(&packet.BGPNotification{ErrorCode: 6, ErrorSubcode: 2, Data: []byte("\x05up\n\x1b\xff")})
+	got := describeNotification(&packet.BGPNotification{ErrorCode: 6, ErrorSubcode: 2, Data: []byte("\x05up\n\x1b\xff")})
 	if want := `(administrative shutdown): "up\n\x1b\xff"`; !strings.HasSuffix(got, want) {
 		t.Errorf("got %q, want it to end with %q", got, want)
 	}
@@ -138,9 +138,10 @@ func TestTheShorterHoldTimeCounts(t *testing.T) {
 	for _, tt := range []struct{ hold, keepalive, theirs, wantHold, wantKeepalive time.Duration }{
 		{90, 30, 180, 90, 30}, {90, 30, 9, 9, 3}, {90, 2, 9, 9, 2}, {90, 30, 0, 0, 0}, {0, 0, 9, 0, 0}, {9, 0, 9, 9, 3},
 	} {
-		got, err := negotiate(&model.BGPSession{LocalASN: 1, Hold: tt.hold * time.Second, Keepalive: tt.keepalive * time.Second},
-			path{}, &packet.BGPOpen{Version: 4, MyAS: 2, HoldTime: uint16(tt.theirs), ID: netip.MustParseAddr("192.0.2.1")})
-		if err != nil || got.hold != tt.wantHold*time.Second || got.keepalive != tt.wantKeepalive*time.Second {
+		got, err := negotiateParams(&model.BGPSession{LocalASN: 1, Hold: tt.hold * time.Second,
+			Keepalive: tt.keepalive * time.Second},
+			peerPath{}, &packet.BGPOpen{Version: 4, MyAS: 2, HoldTime: uint16(tt.theirs), ID: netip.MustParseAddr("192.0.2.1")})
+		if err != nil || got.holdTime != tt.wantHold*time.Second || got.keepalive != tt.wantKeepalive*time.Second {
 			t.Errorf("%d: got %+v, %v", tt, got, err)
 		}
 	}
@@ -150,18 +151,18 @@ func FuzzMessagesOfAPeer(f *testing.F) {
 	f.Add(unhex(f, marker+"002d 01 04 fde9 005a c0000201 10 020e 010400010001 41040000fde9 0200"))
 	f.Add(unhex(f, marker+"0018 03 0602 026f6b"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		m, err := reading(b).next()
+		m, err := reading(b).decodeNext()
 		if err != nil {
 			return
 		}
 		switch body := m.Body.(type) {
 		case *packet.BGPOpen:
-			agreed, err := negotiate(&model.BGPSession{LocalASN: 1, Hold: time.Minute}, path{}, body)
-			if err == nil && (agreed.hold > time.Minute || agreed.keepalive > agreed.hold/3) {
-				t.Errorf("the timers are %s and %s", agreed.hold, agreed.keepalive)
+			agreed, err := negotiateParams(&model.BGPSession{LocalASN: 1, Hold: time.Minute}, peerPath{}, body)
+			if err == nil && (agreed.holdTime > time.Minute || agreed.keepalive > agreed.holdTime/3) {
+				t.Errorf("the timers are %s and %s", agreed.holdTime, agreed.keepalive)
 			}
 		case *packet.BGPNotification:
-			if text := describe(body); strings.ContainsAny(text, "\n\x1b") {
+			if text := describeNotification(body); strings.ContainsAny(text, "\n\x1b") {
 				t.Errorf("the text is %q", text)
 			}
 		}
