@@ -12,120 +12,135 @@ import (
 	"minato/internal/model"
 )
 
-// bfdStartTimeout is how long BFD may take to come up.
+// bfdStartTimeout is how long BFD may take to come up before that is reported as a problem.
 const bfdStartTimeout = 10 * time.Second
 
-// bfdMonitor keeps the BFD session of a peer in line with its profile and its path. The BFD session outlasts connections,
-// because some routers accept one only while BFD is up.
+// bfdMonitor runs the BFD session for one BGP peer, and replaces it when the profile or the path changes. The BFD
+// session outlives individual BGP connections, because some routers accept a connection only while BFD is up.
 type bfdMonitor struct {
 	listeners *bfd.Listeners
 	onFailure func(error)
 
 	mu           sync.Mutex
-	profile      *model.BFDProfile // nil: no BFD
-	path         bfd.Config        // zero before the first attempt to connect, and after stop
-	activeConfig bfd.Config
+	profile      *model.BFDProfile // nil if BFD is disabled
+	path         bfd.Config        // zero before the first connection attempt, and after stop
+	activeConfig bfd.Config        // the configuration of the session that is running or being started
 	session      *bfd.Session
 	startedAt    time.Time
-	err          error // why there is no session
+	err          error // why the session could not be started
 }
 
-func (d *bfdMonitor) setProfile(p *model.BFDProfile) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.profile = p
-	if p == nil {
-		d.reconcileSession(bfd.StopAdminDown)
+// setProfile changes the BFD profile. A nil profile disables BFD.
+func (m *bfdMonitor) setProfile(profile *model.BFDProfile) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	m.profile = profile
+	if profile == nil {
+		m.reconcileSession(bfd.StopAdminDown)
 	} else {
-		d.reconcileSession(bfd.StopForHandover)
+		m.reconcileSession(bfd.StopForHandover)
 	}
 }
 
-func (d *bfdMonitor) setPath(path bfd.Config) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.path = path
-	d.reconcileSession(bfd.StopAdminDown)
+// setPath changes the addresses and the interface that the BFD session uses.
+func (m *bfdMonitor) setPath(path bfd.Config) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.path = path
+	m.reconcileSession(bfd.StopAdminDown)
 }
 
-// stop ends BFD together with its BGP session.
-func (d *bfdMonitor) stop(why stopReason) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.path = bfd.Config{}
-	switch why {
+// stop stops the BFD session in the way that matches the reason why the BGP session has stopped.
+func (m *bfdMonitor) stop(reason stopReason) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	m.path = bfd.Config{}
+	switch reason {
 	case stopSilent:
-		d.reconcileSession(bfd.StopSilently)
+		m.reconcileSession(bfd.StopSilently)
 	case stopRestart, stopReconfigured:
-		d.reconcileSession(bfd.StopForHandover)
+		m.reconcileSession(bfd.StopForHandover)
 	default:
-		d.reconcileSession(bfd.StopAdminDown)
+		m.reconcileSession(bfd.StopAdminDown)
 	}
 }
 
-// reconcileSession replaces the session if it has other settings. how ends the old one.
-func (d *bfdMonitor) reconcileSession(how bfd.StopMode) {
+// reconcileSession starts, stops or replaces the BFD session to match the profile and the path. stopMode is used to
+// stop the old session. The caller must hold m.mu.
+func (m *bfdMonitor) reconcileSession(stopMode bfd.StopMode) {
 	var wanted bfd.Config
-	if d.profile != nil && d.path.Remote.IsValid() {
-		wanted = d.path
-		wanted.Profile = *d.profile
+	if m.profile != nil && m.path.Remote.IsValid() {
+		wanted = m.path
+		wanted.Profile = *m.profile
 	}
-	if wanted == d.activeConfig {
+	if wanted == m.activeConfig {
 		return
 	}
-	if d.session != nil {
-		d.session.Stop(how)
-	}
 
-	d.activeConfig = wanted
-	d.session = nil
-	d.err = nil
+	if m.session != nil {
+		m.session.Stop(stopMode)
+	}
+	m.activeConfig = wanted
+	m.session = nil
+	m.err = nil
+
 	if wanted.Remote.IsValid() {
-		d.startSession()
+		m.startSession()
 	}
 }
 
-// startSession tries until the port is free. The BFD daemon of the last speaker may have it a little longer.
-func (d *bfdMonitor) startSession() {
-	d.session, d.err = d.listeners.StartSession(d.activeConfig, d.onFailure)
-	if d.err == nil {
-		d.startedAt = time.Now()
+// startSession starts the BFD session, and schedules a retry if that fails: the previous speaker's BFD daemon may hold
+// the port a little longer. The caller must hold m.mu.
+func (m *bfdMonitor) startSession() {
+	m.session, m.err = m.listeners.StartSession(m.activeConfig, m.onFailure)
+	if m.err == nil {
+		m.startedAt = time.Now()
 		return
 	}
-	failed := d.err
+
+	startErr := m.err
 	time.AfterFunc(maxRetryDelay, func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		if d.err == failed {
-			d.startSession()
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.err == startErr { // otherwise the configuration has changed in the meantime
+			m.startSession()
 		}
 	})
 }
 
-// sessionState is that of status.BGPSession.
-func (d *bfdMonitor) sessionState() string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+// sessionState returns the value for status.BGPSession.BFD: "up", "down", or "" if BFD is disabled.
+func (m *bfdMonitor) sessionState() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
 	switch {
-	case d.profile == nil:
+	case m.profile == nil:
 		return ""
-	case d.session != nil && d.session.IsUp():
+	case m.session != nil && m.session.IsUp():
 		return "up"
 	}
 	return "down"
 }
 
-// describeProblem says why BFD does not guard a BGP session. If BFD fails, that session ends, so BFD has not been up in it.
-func (d *bfdMonitor) describeProblem(bgp status.BGPSession) string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	switch {
-	case d.err != nil:
-		return d.err.Error()
-	case bgp.Up && d.session != nil && !d.session.IsUp() && min(time.Since(d.startedAt),
-		time.Since(bgp.Since)) > bfdStartTimeout:
-		return fmt.Sprintf("BFD does not come up at UDP port %d; check the router's BFD, ebgpMultiHop on both sides, "+
-			"and firewalls", d.activeConfig.Port())
+// describeProblem explains why BFD is not protecting a BGP session, or returns "" if there is no problem.
+func (m *bfdMonitor) describeProblem(bgpStatus status.BGPSession) string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if m.err != nil {
+		return m.err.Error()
 	}
-	return ""
+	if !bgpStatus.Up || m.session == nil || m.session.IsUp() {
+		return ""
+	}
+
+	// A BFD failure ends the BGP session. So if BGP is up and BFD is not, BFD has never come up during this session.
+	waited := min(time.Since(m.startedAt), time.Since(bgpStatus.Since))
+	if waited <= bfdStartTimeout {
+		return ""
+	}
+	return fmt.Sprintf("BFD does not come up at UDP port %d; check the router's BFD, ebgpMultiHop on both sides, "+
+		"and firewalls", m.activeConfig.Port())
 }

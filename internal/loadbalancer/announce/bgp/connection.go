@@ -16,28 +16,29 @@ import (
 )
 
 const (
-	openTimeout    = 30 * time.Second // for each of the peer's first two messages
-	closeTimeout   = time.Second      // for the last message to reach the peer
-	subcodeBFDDown = 10               // the subcode of Cease in RFC 9384
+	openTimeout    = 30 * time.Second // how long to wait for the peer's OPEN, and then for its first KEEPALIVE
+	closeTimeout   = time.Second      // how long to wait for the final NOTIFICATION to reach the peer
+	subcodeBFDDown = 10               // the Cease subcode "BFD Down" (RFC 9384)
 )
 
-// stopReason is why a session is stopped.
+// stopReason is the reason why a session is stopped. It determines what the peer is told. It implements error, so that
+// it can be the cause of a canceled context.
 type stopReason int
 
 const (
 	stopShutdown     stopReason = iota // the node stops forwarding
-	stopDeconfigured                   // the peer is gone
-	stopReconfigured                   // a session with other settings follows
-	stopRestart                        // a session with the same router follows at once
-	stopExit                           // the process ends, and the node goes on forwarding
-	stopSilent                         // the peer is told nothing
+	stopDeconfigured                   // the peer was removed from the configuration
+	stopReconfigured                   // a session with different settings follows
+	stopRestart                        // a new session with the same router follows immediately
+	stopExit                           // the process exits, but the node keeps forwarding
+	stopSilent                         // the peer is not notified
 )
 
 func (stopReason) Error() string { return "the session is stopped" }
 
-// ceaseSubcode is that of the Cease with which the session ends.
-func (e stopReason) ceaseSubcode() uint8 {
-	switch e {
+// ceaseSubcode returns the subcode for the Cease notification that ends the session.
+func (r stopReason) ceaseSubcode() uint8 {
+	switch r {
 	case stopDeconfigured:
 		return packet.BGP_ERROR_SUB_PEER_DECONFIGURED
 	case stopReconfigured, stopRestart:
@@ -46,210 +47,193 @@ func (e stopReason) ceaseSubcode() uint8 {
 	return packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN
 }
 
-// connection is an established session.
+// connection is an established BGP connection. It keeps the peer in sync with a peerTable.
 type connection struct {
 	*messageConn
 	*sessionParams
 	table    *peerTable
-	onUpdate func(routes int, problem error) // after each change
-	// wantedKeepalive returns the keepalive time of the BGPPeer as it is now. The table wakes the connection for a new
-	// one.
+	onUpdate func(numRoutes int, unsentErr error) // called each time routes have been sent
+	// wantedKeepalive returns the BGPPeer's current keepalive time. A change is signaled through table.updated.
 	wantedKeepalive func() time.Duration
-	pathUpdates     <-chan peerPath // with other next hops; may be nil
+	pathUpdates     <-chan peerPath // delivers the path when its next hops change; may be nil
 
-	sent         map[netip.Prefix]bool
-	unsent       map[netip.Prefix]bool // routes that the peer cannot have
-	unsentErr    error                 // why it cannot
-	sentEndOfRIB bool                  // End-of-RIB was sent
+	sent         map[netip.Prefix]bool // the prefixes that the peer currently has
+	unsent       map[netip.Prefix]bool // the prefixes that cannot be advertised to the peer
+	unsentErr    error                 // why they cannot
+	sentEndOfRIB bool
 }
 
-// handshake exchanges OPEN and KEEPALIVE.
-func handshake(w *messageConn, s *model.BGPSession, p peerPath, restarted bool) (*sessionParams, error) {
-	ours, err := newOpenMessage(s, p, restarted)
+// handshake exchanges OPEN and KEEPALIVE messages with the peer, and returns the negotiated parameters.
+func handshake(conn *messageConn, settings *model.BGPSession, path peerPath, restarted bool) (*sessionParams, error) {
+	ourOpen, err := newOpenMessage(settings, path, restarted)
 	if err != nil {
 		return nil, fmt.Errorf("encode the OPEN message: %w", err)
 	}
 
-	var m *packet.BGPMessage
-	if err = w.writeMessages(ours); err == nil {
-		m, err = w.readMessage(openTimeout)
+	var reply *packet.BGPMessage
+	err = conn.writeMessages(ourOpen)
+	if err == nil {
+		reply, err = conn.readMessage(openTimeout)
 	}
 	if errors.Is(err, errClosedByPeer) {
 		return nil, fmt.Errorf("%w at once; it may not have the neighbor %s, may have another session with it, or "+
-			"may be waiting after an error", err, p.local)
+			"may be waiting after an error", err, path.local)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	theirs, ok := m.Body.(*packet.BGPOpen)
+	peerOpen, ok := reply.Body.(*packet.BGPOpen)
 	if !ok {
-		return nil, unexpectedMessageError(m)
+		return nil, unexpectedMessageError(reply)
 	}
-
-	t, err := negotiateParams(s, p, theirs)
+	params, err := negotiateParams(settings, path, peerOpen)
 	if err != nil {
 		return nil, err
 	}
 
-	_ = w.writeMessages(packet.NewBGPKeepAliveMessage()) // after an error, the peer's NOTIFICATION says more
-	if m, err = w.readMessage(openTimeout); err == nil && m.Header.Type != packet.BGP_MSG_KEEPALIVE {
-		err = unexpectedMessageError(m)
+	// A write error is ignored, because the NOTIFICATION that is then read from the peer is more informative.
+	_ = conn.writeMessages(packet.NewBGPKeepAliveMessage())
+	reply, err = conn.readMessage(openTimeout)
+	if err != nil {
+		return nil, err
 	}
-	return t, err
+	if reply.Header.Type != packet.BGP_MSG_KEEPALIVE {
+		return nil, unexpectedMessageError(reply)
+	}
+	return params, nil
 }
 
-// serve sends the table and its changes until the connection fails or ctx ends. It returns why it has ended. bfd
-// reports whether the peer watches the node with BFD.
-func (c *connection) serve(ctx context.Context, bfd func() bool) error {
+// serve sends the table and its changes to the peer until the connection fails or ctx is canceled, and returns the
+// reason. isBFDUp reports whether the peer is monitoring this node with BFD.
+func (c *connection) serve(ctx context.Context, isBFDUp func() bool) error {
 	defer c.table.stopTracking()
-
 	c.sent = map[netip.Prefix]bool{}
 	c.unsent = map[netip.Prefix]bool{}
+
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 
-	// A peer that reads nothing must not delay the end.
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(drainPeriod+closeTimeout, func() { c.Close() }) })()
+	// Force the connection closed soon after ctx is canceled, so that a peer that does not read cannot delay the shutdown.
+	cancelForcedClose := context.AfterFunc(ctx, func() {
+		time.AfterFunc(drainPeriod+closeTimeout, func() { c.Close() })
+	})
+	defer cancelForcedClose()
 
-	refresh := wake.New()
-	closed := make(chan struct{})
+	refreshRequested := wake.New()
+	receiverDone := make(chan struct{})
 	go func() {
-		defer close(closed)
-		fail(c.receiveLoop(refresh))
+		defer close(receiverDone)
+		fail(c.receiveLoop(refreshRequested))
 	}()
 
-	var keepalives <-chan time.Time
-	var ticker *time.Ticker
+	err := c.sendLoop(ctx, refreshRequested)
+
+	reason, stopped := errors.AsType[stopReason](err)
+	switch {
+	case !stopped:
+		c.sendNotification(err)
+	case reason == stopSilent:
+		// Close without telling the peer.
+	case c.gracefulRestart && (reason == stopRestart || (reason == stopExit && !isBFDUp())):
+		// Send no NOTIFICATION, because the peer would then drop the routes (RFC 4724). If BFD is up, the routes survive
+		// only if a successor takes over.
+	default:
+		c.drainAndClose(reason, receiverDone)
+	}
+	return err
+}
+
+// sendLoop sends all routes, and then route changes and keepalives, until a write fails or ctx is canceled.
+func (c *connection) sendLoop(ctx context.Context, refreshRequested wake.Signal) error {
+	var keepaliveTicker *time.Ticker
+	var keepaliveDue <-chan time.Time
 	if c.keepalive > 0 {
-		ticker = time.NewTicker(c.keepalive)
-		defer ticker.Stop()
-		keepalives = ticker.C
+		keepaliveTicker = time.NewTicker(c.keepalive)
+		defer keepaliveTicker.Stop()
+		keepaliveDue = keepaliveTicker.C
 	}
 
-	err := c.sendRoutes(true, false)
+	err := c.sendRoutes(sendAll)
 	for err == nil {
-		before := c.keepalive
+		oldKeepalive := c.keepalive
 		c.setKeepalive(c.wantedKeepalive())
-		if c.keepalive != before {
-			ticker.Reset(c.keepalive)
-			_ = c.writeMessages(packet.NewBGPKeepAliveMessage()) // the reader reports a failed connection
+		if c.keepalive != oldKeepalive {
+			keepaliveTicker.Reset(c.keepalive)
+			_ = c.writeMessages(packet.NewBGPKeepAliveMessage()) // receiveLoop reports a failed connection
 		}
 
 		select {
 		case c.peerPath = <-c.pathUpdates:
-			err = c.sendRoutes(true, false)
+			err = c.sendRoutes(sendAll)
 		case <-c.table.updated:
-			err = c.sendRoutes(false, false)
-		case <-refresh:
-			err = c.sendRoutes(true, false)
-		case <-keepalives:
+			err = c.sendRoutes(sendChanges)
+		case <-refreshRequested:
+			err = c.sendRoutes(sendAll)
+		case <-keepaliveDue:
 			err = c.writeMessages(packet.NewBGPKeepAliveMessage())
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}
 	}
-
-	how, stopped := errors.AsType[stopReason](err)
-	switch {
-	case !stopped:
-		c.sendNotification(err)
-	case how == stopSilent:
-	// A NOTIFICATION would end the routes (RFC 4724). With BFD, they stay only for a successor.
-	case c.gracefulRestart && (how == stopRestart || (how == stopExit && !bfd())):
-	default:
-		c.drainAndClose(how, closed)
-	}
 	return err
 }
 
-// drainAndClose drains all routes and ends the session. closed is closed when the peer has ended it too.
-func (c *connection) drainAndClose(how stopReason, closed <-chan struct{}) {
-	await := func(limit time.Duration) {
+// drainAndClose marks all routes as draining, waits for drainPeriod, and ends the session with a Cease notification. It
+// stops waiting as soon as receiverDone is closed, which happens when the peer ends the session.
+func (c *connection) drainAndClose(reason stopReason, receiverDone <-chan struct{}) {
+	waitForPeer := func(timeout time.Duration) {
 		select {
-		case <-closed:
-		case <-time.After(limit):
+		case <-receiverDone:
+		case <-time.After(timeout):
 		}
 	}
-	if c.sendRoutes(true, true) == nil && len(c.sent) > 0 {
-		await(drainPeriod)
+
+	err := c.sendRoutes(sendAllDraining)
+	if err == nil && len(c.sent) > 0 {
+		waitForPeer(drainPeriod)
 	}
-	c.sendNotification(packet.NewMessageError(packet.BGP_ERROR_CEASE, how.ceaseSubcode(), nil, ""))
-	await(closeTimeout)
+
+	c.sendNotification(packet.NewMessageError(packet.BGP_ERROR_CEASE, reason.ceaseSubcode(), nil, ""))
+	waitForPeer(closeTimeout)
 }
 
-// receiveLoop reads messages until one is an error.
-func (c *connection) receiveLoop(refresh wake.Signal) error {
+// receiveLoop reads messages until an error occurs. It signals refreshRequested for each ROUTE-REFRESH message.
+func (c *connection) receiveLoop(refreshRequested wake.Signal) error {
 	for {
-		m, err := c.readMessage(c.holdTime)
-		switch {
-		case err != nil:
+		msg, err := c.readMessage(c.holdTime)
+		if err != nil {
 			return err
-		case m.Header.Type == packet.BGP_MSG_ROUTE_REFRESH:
-			refresh.Notify()
-		case m.Header.Type == packet.BGP_MSG_OPEN:
-			return unexpectedMessageError(m)
+		}
+
+		switch msg.Header.Type {
+		case packet.BGP_MSG_ROUTE_REFRESH:
+			refreshRequested.Notify()
+		case packet.BGP_MSG_OPEN:
+			return unexpectedMessageError(msg)
 		}
 	}
 }
 
-// routeGroup is routes that can share a message.
-type routeGroup struct {
-	attrs attrsHandle
-	ipv6  bool
-}
+// sendMode selects the routes that sendRoutes sends.
+type sendMode int
 
-// sendRoutes sends the changes of the table, or all of it. With drain, all routes say that they will be withdrawn.
-func (c *connection) sendRoutes(all, drain bool) error {
-	changes, complete := c.table.takeChanges(all)
-	groups := map[routeGroup][]netip.Prefix{}
-	gone := map[bool][]netip.Prefix{}
-	remove := func(p netip.Prefix) {
-		if c.sent[p] {
-			delete(c.sent, p)
-			gone[p.Addr().Is6()] = append(gone[p.Addr().Is6()], p)
-		}
+const (
+	sendChanges     sendMode = iota // only the routes that have changed
+	sendAll                         // the whole table
+	sendAllDraining                 // the whole table, with every route marked as draining
+)
+
+// sendRoutes sends routes from the table to the peer. It sends End-of-RIB once, as soon as the table is synced.
+func (c *connection) sendRoutes(mode sendMode) error {
+	includeUnchanged := mode != sendChanges
+	routes, synced := c.table.takeChanges(includeUnchanged)
+
+	messages, err := c.buildUpdates(routes, mode)
+	if err != nil {
+		return err
 	}
-
-	for p, a := range changes {
-		delete(c.unsent, p)
-		if a == (attrsHandle{}) {
-			remove(p)
-		} else {
-			g := routeGroup{a, p.Addr().Is6()}
-			groups[g] = append(groups[g], p)
-		}
-	}
-
-	var messages []*packet.BGPMessage
-	for g, prefixes := range groups {
-		a := g.attrs.Value()
-		a.draining = a.draining || drain
-		some, err := c.buildAdvertisements(prefixes, a)
-		messages = append(messages, some...)
-		if err != nil {
-			c.unsentErr = fmt.Errorf("%s routes are not sent: %w", map[bool]string{false: "IPv4", true: "IPv6"}[g.ipv6], err)
-		}
-
-		for _, p := range prefixes {
-			if err == nil {
-				c.sent[p] = true
-			} else {
-				c.unsent[p] = true
-				remove(p)
-			}
-		}
-	}
-
-	for _, prefixes := range gone { // after the new routes, which may be their replacement
-		some, err := buildWithdrawals(prefixes)
-		if err != nil {
-			return fmt.Errorf("encode a withdrawal: %w", err)
-		}
-		messages = append(messages, some...)
-	}
-
-	if complete && !c.sentEndOfRIB {
+	if synced && !c.sentEndOfRIB {
 		c.sentEndOfRIB = true
 		for _, family := range c.families {
 			messages = append(messages, packet.NewEndOfRib(family))
@@ -259,10 +243,78 @@ func (c *connection) sendRoutes(all, drain bool) error {
 	if err := c.writeMessages(messages...); err != nil {
 		return err
 	}
+
 	if len(c.unsent) == 0 {
 		c.unsentErr = nil
 	}
-
 	c.onUpdate(len(c.sent), c.unsentErr)
 	return nil
+}
+
+// routeGroup identifies the routes that can share one UPDATE message.
+type routeGroup struct {
+	attrs attrsHandle
+	ipv6  bool
+}
+
+// buildUpdates returns the UPDATE messages that advertise or withdraw the routes, and updates c.sent and c.unsent. A
+// route that can no longer be advertised to this peer is withdrawn.
+func (c *connection) buildUpdates(routes map[netip.Prefix]attrsHandle, mode sendMode) ([]*packet.BGPMessage, error) {
+	withdrawnByFamily := map[packet.Family][]netip.Prefix{}
+	withdrawIfSent := func(prefix netip.Prefix) {
+		if c.sent[prefix] {
+			delete(c.sent, prefix)
+			family := familyOf(prefix.Addr().Is6())
+			withdrawnByFamily[family] = append(withdrawnByFamily[family], prefix)
+		}
+	}
+
+	groups := map[routeGroup][]netip.Prefix{}
+	for prefix, attrs := range routes {
+		delete(c.unsent, prefix)
+		if attrs == (attrsHandle{}) {
+			withdrawIfSent(prefix)
+			continue
+		}
+		group := routeGroup{attrs: attrs, ipv6: prefix.Addr().Is6()}
+		groups[group] = append(groups[group], prefix)
+	}
+
+	var messages []*packet.BGPMessage
+	for group, prefixes := range groups {
+		attrs := group.attrs.Value()
+		attrs.draining = attrs.draining || mode == sendAllDraining
+
+		updates, err := c.buildAdvertisements(prefixes, attrs)
+		if err != nil {
+			c.unsentErr = fmt.Errorf("%s routes are not sent: %w", familyName(group.ipv6), err)
+			for _, prefix := range prefixes {
+				c.unsent[prefix] = true
+				withdrawIfSent(prefix)
+			}
+			continue
+		}
+
+		messages = append(messages, updates...)
+		for _, prefix := range prefixes {
+			c.sent[prefix] = true
+		}
+	}
+
+	// Withdrawals come last, because the new routes may be their replacements.
+	for _, prefixes := range withdrawnByFamily {
+		withdrawals, err := buildWithdrawals(prefixes)
+		if err != nil {
+			return nil, fmt.Errorf("encode a withdrawal: %w", err)
+		}
+		messages = append(messages, withdrawals...)
+	}
+	return messages, nil
+}
+
+func familyName(ipv6 bool) string {
+	if ipv6 {
+		return "IPv6"
+	}
+	return "IPv4"
 }

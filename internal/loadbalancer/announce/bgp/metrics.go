@@ -4,6 +4,7 @@ package bgp
 
 import "github.com/prometheus/client_golang/prometheus"
 
+// newPeerDesc describes a metric that has the labels peer and address.
 func newPeerDesc(name, help string) *prometheus.Desc {
 	return prometheus.NewDesc("minato_"+name, help, []string{"peer", "address"}, nil)
 }
@@ -14,36 +15,42 @@ var (
 	sinceDesc   = newPeerDesc("bgp_session_since_timestamp_seconds", "Since when the BGP session is up, or down.")
 	bfdDesc     = newPeerDesc("bfd_session_up", "1 if BFD with the peer is up; only for peers with a BFD profile.")
 	problemDesc = prometheus.NewDesc("minato_bgp_session_problem",
-		"1 while the BGP session is down or does not work in full, with the reason.", []string{"peer", "address", "reason"},
-		nil)
+		"1 while the BGP session is down or does not work in full, with the reason.",
+		[]string{"peer", "address", "reason"}, nil)
 )
 
-// Describe is part of prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (*Speaker) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{upDesc, routesDesc, sinceDesc, bfdDesc, problemDesc} {
-		out <- d
+	for _, desc := range []*prometheus.Desc{upDesc, routesDesc, sinceDesc, bfdDesc, problemDesc} {
+		out <- desc
 	}
 }
 
-// Collect is part of prometheus.Collector.
+// Collect implements prometheus.Collector. It reports the status of each session.
 func (s *Speaker) Collect(out chan<- prometheus.Metric) {
-	number := map[bool]float64{true: 1}
 	for _, session := range s.Sessions() {
-		gauge := func(d *prometheus.Desc, v float64, more ...string) {
-			labels := append([]string{session.Peer, session.Address}, more...)
-			out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
+		emitGauge := func(desc *prometheus.Desc, value float64, extraLabels ...string) {
+			labels := append([]string{session.Peer, session.Address}, extraLabels...)
+			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
 		}
 
-		gauge(upDesc, number[session.Up])
-		gauge(routesDesc, float64(session.Routes))
+		emitGauge(upDesc, boolToFloat(session.Up))
+		emitGauge(routesDesc, float64(session.Routes))
 		if !session.Since.IsZero() {
-			gauge(sinceDesc, float64(session.Since.Unix()))
+			emitGauge(sinceDesc, float64(session.Since.Unix()))
 		}
 		if session.BFD != "" {
-			gauge(bfdDesc, number[session.BFD == "up"])
+			emitGauge(bfdDesc, boolToFloat(session.BFD == "up"))
 		}
 		if session.Reason != "" {
-			gauge(problemDesc, 1, session.Reason)
+			emitGauge(problemDesc, 1, session.Reason)
 		}
 	}
+}
+
+func boolToFloat(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }

@@ -16,108 +16,134 @@ import (
 	"minato/internal/model"
 )
 
-// restartTimeSeconds is how long a peer keeps the routes of a node whose session has ended without a word. It is FRR's.
+// restartTimeSeconds is the graceful restart time: how long a peer keeps the node's routes after the session has ended
+// without a NOTIFICATION. The value is the same as FRR's.
 const restartTimeSeconds = 120
 
-// sessionParams are what both sides of a connection have agreed on.
+// sessionParams holds the parameters that were negotiated for one connection.
 type sessionParams struct {
 	peerPath
-	localASN            uint32
-	ibgp                bool
-	fourOctetASNs       bool
-	families            []packet.Family
-	extendedNextHop     bool // for IPv4 routes (RFC 8950)
-	gracefulRestart     bool
-	holdTime, keepalive time.Duration
+	localASN        uint32
+	ibgp            bool
+	fourOctetASNs   bool            // the peer supports 4-octet AS numbers (RFC 6793)
+	families        []packet.Family // the address families that both sides have enabled
+	extendedNextHop bool            // IPv4 routes may have IPv6 next hops (RFC 8950)
+	gracefulRestart bool
+	holdTime        time.Duration
+	keepalive       time.Duration
 }
 
-// wantsExtendedNextHop reports whether IPv4 routes should have IPv6 next hops.
-func wantsExtendedNextHop(s *model.BGPSession, p peerPath) bool {
-	return s.CarriesFamily(false) && (s.Interface != "" || !p.nextHop4.IsValid())
+// wantsExtendedNextHop reports whether IPv4 routes should use IPv6 next hops (RFC 8950). That is the case for
+// unnumbered sessions, and if there is no IPv4 next hop.
+func wantsExtendedNextHop(settings *model.BGPSession, path peerPath) bool {
+	carriesIPv4 := settings.CarriesFamily(false)
+	return carriesIPv4 && (settings.Interface != "" || !path.nextHop4.IsValid())
 }
 
-// newOpenMessage returns the OPEN message. restarted says that this process has not had a session with the peer yet.
-func newOpenMessage(s *model.BGPSession, p peerPath, restarted bool) (*packet.BGPMessage, error) {
-	all := []packet.ParameterCapabilityInterface{packet.NewCapRouteRefresh(), packet.NewCapFourOctetASNumber(s.LocalASN)}
-	var preserved []*packet.CapGracefulRestartTuple
+// newOpenMessage builds the OPEN message for a session. restarted is the Restart State flag for graceful restart, and
+// is true until the session has been established once.
+func newOpenMessage(settings *model.BGPSession, path peerPath, restarted bool) (*packet.BGPMessage, error) {
+	caps := []packet.ParameterCapabilityInterface{
+		packet.NewCapRouteRefresh(),
+		packet.NewCapFourOctetASNumber(settings.LocalASN),
+	}
+
+	// Sessions open only after the node's rules are in the kernel, so the forwarding state always counts as preserved.
+	const forwardingPreserved = true
+	var restartFamilies []*packet.CapGracefulRestartTuple
 	for _, ipv6 := range []bool{false, true} {
-		if s.CarriesFamily(ipv6) {
-			all = append(all, packet.NewCapMultiProtocol(familyOf(ipv6)))
-			// The node forwards: sessions open only after its rules are in the kernel.
-			preserved = append(preserved, packet.NewCapGracefulRestartTuple(familyOf(ipv6), true))
+		if settings.CarriesFamily(ipv6) {
+			family := familyOf(ipv6)
+			caps = append(caps, packet.NewCapMultiProtocol(family))
+			restartFamilies = append(restartFamilies, packet.NewCapGracefulRestartTuple(family, forwardingPreserved))
 		}
 	}
 
-	if s.GracefulRestart {
-		all = append(all, packet.NewCapGracefulRestart(restarted, false, restartTimeSeconds, preserved))
+	if settings.GracefulRestart {
+		const gracefulNotification = false
+		caps = append(caps, packet.NewCapGracefulRestart(restarted, gracefulNotification, restartTimeSeconds,
+			restartFamilies))
 	}
-	if wantsExtendedNextHop(s, p) {
-		all = append(all, packet.NewCapExtendedNexthop([]*packet.CapExtendedNexthopTuple{
-			packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)}))
+	if wantsExtendedNextHop(settings, path) {
+		ipv4ViaIPv6 := packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)
+		caps = append(caps, packet.NewCapExtendedNexthop([]*packet.CapExtendedNexthopTuple{ipv4ViaIPv6}))
 	}
 
-	return packet.NewBGPOpenMessage(twoOctetASN(s.LocalASN), toSeconds(s.Hold), p.routerID,
-		[]packet.OptionParameterInterface{packet.NewOptionParameterCapability(all)})
+	options := []packet.OptionParameterInterface{packet.NewOptionParameterCapability(caps)}
+	return packet.NewBGPOpenMessage(twoOctetASN(settings.LocalASN), toSeconds(settings.Hold), path.routerID, options)
 }
 
+// toSeconds converts a duration to whole seconds, capped to fit the 16-bit hold time field.
 func toSeconds(d time.Duration) uint16 { return uint16(min(d/time.Second, math.MaxUint16)) }
 
-// negotiateParams checks the OPEN message of the peer.
-func negotiateParams(s *model.BGPSession, p peerPath, theirs *packet.BGPOpen) (*sessionParams, error) {
-	asn, err := packet.ValidateOpenMsg(theirs, 0, s.LocalASN, p.routerID)
-	wrongASN := func(format string, v uint32) error {
-		return packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil,
-			fmt.Sprintf("the peer has the AS number %d, but "+format, asn, v))
+// negotiateParams validates the peer's OPEN message, and combines it with the local settings.
+func negotiateParams(settings *model.BGPSession, path peerPath, peerOpen *packet.BGPOpen) (*sessionParams, error) {
+	if err := validateOpen(settings, path, peerOpen); err != nil {
+		return nil, err
 	}
 
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("the peer's OPEN message is not acceptable: %w", err)
-	case s.PeerASN != 0 && asn != s.PeerASN:
-		return nil, wrongASN("the BGPPeer expects %d", s.PeerASN)
-	case s.PeerASN == 0 && (asn == s.LocalASN || asn == 0):
-		return nil, wrongASN("dynamicASN is external, and the node has %d", s.LocalASN)
+	holdSeconds := min(toSeconds(settings.Hold), peerOpen.HoldTime)
+	params := &sessionParams{
+		peerPath: path,
+		localASN: settings.LocalASN,
+		ibgp:     settings.IsIBGP(),
+		holdTime: time.Duration(holdSeconds) * time.Second,
 	}
+	params.setKeepalive(settings.Keepalive)
 
-	t := &sessionParams{
-		peerPath: p,
-		localASN: s.LocalASN,
-		ibgp:     s.IsIBGP(),
-		holdTime: time.Duration(min(toSeconds(s.Hold), theirs.HoldTime)) * time.Second,
-	}
-
-	t.setKeepalive(s.Keepalive)
-	var families []packet.Family
-	for _, c := range openCapabilities(theirs) {
-		switch c := c.(type) {
+	var peerFamilies []packet.Family
+	for _, capability := range openCapabilities(peerOpen) {
+		switch capability := capability.(type) {
 		case *packet.CapMultiProtocol:
-			families = append(families, c.CapValue)
+			peerFamilies = append(peerFamilies, capability.CapValue)
 		case *packet.CapFourOctetASNumber:
-			t.fourOctetASNs = true
+			params.fourOctetASNs = true
 		case *packet.CapGracefulRestart:
-			t.gracefulRestart = s.GracefulRestart
+			params.gracefulRestart = settings.GracefulRestart
 		case *packet.CapExtendedNexthop:
-			t.extendedNextHop = t.extendedNextHop || (wantsExtendedNextHop(s, p) && slices.ContainsFunc(c.Tuples, isIPv6NextHopForIPv4))
+			if wantsExtendedNextHop(settings, path) && slices.ContainsFunc(capability.Tuples, isIPv6NextHopForIPv4) {
+				params.extendedNextHop = true
+			}
 		}
 	}
-
-	if len(families) == 0 {
-		families = append(families, packet.RF_IPv4_UC) // RFC 4760, 8
+	if len(peerFamilies) == 0 {
+		peerFamilies = append(peerFamilies, packet.RF_IPv4_UC) // the default (RFC 4760, 8)
 	}
 
 	for _, ipv6 := range []bool{false, true} {
-		if s.CarriesFamily(ipv6) && slices.Contains(families, familyOf(ipv6)) {
-			t.families = append(t.families, familyOf(ipv6))
+		if settings.CarriesFamily(ipv6) && slices.Contains(peerFamilies, familyOf(ipv6)) {
+			params.families = append(params.families, familyOf(ipv6))
 		}
 	}
-	return t, nil
+	return params, nil
 }
 
-// setKeepalive shortens a keepalive time that fits the node's hold time, but not the peer's. 0 is the default.
-func (t *sessionParams) setKeepalive(wanted time.Duration) {
-	t.keepalive = t.holdTime / 3
+// validateOpen checks that the peer's OPEN message is well-formed and has the expected AS number.
+func validateOpen(settings *model.BGPSession, path peerPath, peerOpen *packet.BGPOpen) error {
+	peerASN, err := packet.ValidateOpenMsg(peerOpen, 0, settings.LocalASN, path.routerID)
+	if err != nil {
+		return fmt.Errorf("the peer's OPEN message is not acceptable: %w", err)
+	}
+
+	badASNError := func(format string, asn uint32) error {
+		text := fmt.Sprintf("the peer has the AS number %d, but "+format, peerASN, asn)
+		return packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil, text)
+	}
+	switch {
+	case settings.PeerASN != 0 && peerASN != settings.PeerASN:
+		return badASNError("the BGPPeer expects %d", settings.PeerASN)
+	case settings.PeerASN == 0 && (peerASN == settings.LocalASN || peerASN == 0):
+		return badASNError("dynamicASN is external, and the node has %d", settings.LocalASN)
+	}
+	return nil
+}
+
+// setKeepalive sets the keepalive interval to wanted, but to no more than a third of the negotiated hold time, which
+// may be shorter than the node's own. If wanted is 0, that third is used.
+func (p *sessionParams) setKeepalive(wanted time.Duration) {
+	p.keepalive = p.holdTime / 3
 	if wanted > 0 {
-		t.keepalive = min(wanted, t.keepalive)
+		p.keepalive = min(wanted, p.keepalive)
 	}
 }
 
@@ -125,28 +151,34 @@ func isIPv6NextHopForIPv4(t *packet.CapExtendedNexthopTuple) bool {
 	return t.NLRIAFI == packet.AFI_IP && t.NLRISAFI == packet.SAFI_UNICAST && t.NexthopAFI == packet.AFI_IP6
 }
 
-func openCapabilities(m *packet.BGPOpen) (all []packet.ParameterCapabilityInterface) {
-	for _, parameter := range m.OptParams {
-		if p, ok := parameter.(*packet.OptionParameterCapability); ok {
-			all = append(all, p.Capability...)
+// openCapabilities returns all capabilities in an OPEN message.
+func openCapabilities(open *packet.BGPOpen) []packet.ParameterCapabilityInterface {
+	var caps []packet.ParameterCapabilityInterface
+	for _, option := range open.OptParams {
+		if param, ok := option.(*packet.OptionParameterCapability); ok {
+			caps = append(caps, param.Capability...)
 		}
 	}
-	return all
+	return caps
 }
 
 var errFamilyNotEnabled = errors.New("the peer has not enabled this family for the node")
 
-// nextHops returns the next hop for routes of a family, and on an unnumbered link the link-local one after it.
-func (t *sessionParams) nextHops(ipv6 bool) ([]netip.Addr, error) {
-	switch {
-	case !slices.Contains(t.families, familyOf(ipv6)):
+// nextHops returns the next hop for routes of one IP family. On an unnumbered link, the link-local address follows as a
+// second next hop.
+func (p *sessionParams) nextHops(ipv6 bool) ([]netip.Addr, error) {
+	if !slices.Contains(p.families, familyOf(ipv6)) {
 		return nil, errFamilyNotEnabled
-	case (ipv6 || t.extendedNextHop) && t.local.Is6() && t.local.IsLinkLocalUnicast():
-		return []netip.Addr{cmp.Or(t.nextHop6, t.local), t.local}, nil
-	case (ipv6 || t.extendedNextHop) && t.nextHop6.IsValid():
-		return []netip.Addr{t.nextHop6}, nil
-	case !ipv6 && t.nextHop4.IsValid():
-		return []netip.Addr{t.nextHop4}, nil
 	}
-	return nil, fmt.Errorf("the link with %s has no address of this family to be the next hop", t.local)
+
+	allowsIPv6Hop := ipv6 || p.extendedNextHop
+	switch {
+	case allowsIPv6Hop && p.local.Is6() && p.local.IsLinkLocalUnicast():
+		return []netip.Addr{cmp.Or(p.nextHop6, p.local), p.local}, nil
+	case allowsIPv6Hop && p.nextHop6.IsValid():
+		return []netip.Addr{p.nextHop6}, nil
+	case !ipv6 && p.nextHop4.IsValid():
+		return []netip.Addr{p.nextHop4}, nil
+	}
+	return nil, fmt.Errorf("the link with %s has no address of this family to be the next hop", p.local)
 }

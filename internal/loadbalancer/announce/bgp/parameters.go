@@ -7,68 +7,83 @@ import (
 	"golang.org/x/crypto/cryptobyte"
 )
 
-// parseOpen decodes the body of an OPEN message, with only the capabilities that negotiate uses. gobgp knows no
-// extended parameters (RFC 9072). It also refuses the message if it misreads any capability, although RFC 5492 says to
-// ignore those that are not supported.
-func parseOpen(b []byte) (*packet.BGPOpen, error) {
-	const fixed, extended = 9, 255 // bytes before the parameters; their length and first type in RFC 9072
-	m := new(packet.BGPOpen)
-	if len(b) <= fixed {
-		return m, m.DecodeFromBytes(b) // an error
+// parseOpen decodes the body of an OPEN message, keeping only the capabilities that negotiateParams uses. gobgp's
+// parser is not used for the parameters, because it does not support extended parameters (RFC 9072). It also rejects
+// the whole message if it misreads any capability, although RFC 5492 requires unsupported ones to be ignored.
+func parseOpen(body []byte) (*packet.BGPOpen, error) {
+	const (
+		fixedLen     = 9   // the number of bytes before the optional parameters
+		extendedType = 255 // the first parameter type that marks the extended format of RFC 9072
+	)
+
+	open := new(packet.BGPOpen)
+	if len(body) <= fixedLen {
+		return open, open.DecodeFromBytes(body) // too short; let gobgp produce the error
 	}
-	if err := m.DecodeFromBytes(append(b[:fixed:fixed], 0)); err != nil {
+
+	// Let gobgp decode the fixed fields, followed by an empty parameter list.
+	withoutParams := append(body[:fixedLen:fixedLen], 0)
+	if err := open.DecodeFromBytes(withoutParams); err != nil {
 		return nil, err
 	}
 
-	rest := cryptobyte.String(b[fixed:])
-	value := (*cryptobyte.String).ReadUint8LengthPrefixed
-	if len(rest) > 1 && rest[0] != 0 && rest[1] == extended {
-		rest, value = rest[2:], (*cryptobyte.String).ReadUint16LengthPrefixed
+	// The extended format uses two bytes for each length instead of one.
+	input := cryptobyte.String(body[fixedLen:])
+	readPrefixed := (*cryptobyte.String).ReadUint8LengthPrefixed
+	if len(input) > 1 && input[0] != 0 && input[1] == extendedType {
+		input = input[2:]
+		readPrefixed = (*cryptobyte.String).ReadUint16LengthPrefixed
 	}
 
-	var parameters cryptobyte.String
-	if !value(&rest, &parameters) {
+	var params cryptobyte.String
+	if !readPrefixed(&input, &params) {
 		return nil, errTruncatedOpen
 	}
 
-	for !parameters.Empty() {
-		var kind uint8
-		var content cryptobyte.String
-		if !parameters.ReadUint8(&kind) || !value(&parameters, &content) {
+	for !params.Empty() {
+		var paramType uint8
+		var value cryptobyte.String
+		if !params.ReadUint8(&paramType) || !readPrefixed(&params, &value) {
 			return nil, errTruncatedOpen
 		}
-		if kind != packet.BGP_OPT_CAPABILITY {
+		if paramType != packet.BGP_OPT_CAPABILITY {
 			continue
 		}
-		used, err := parseCapabilities(content)
+
+		caps, err := parseCapabilities(value)
 		if err != nil {
 			return nil, err
 		}
-		m.OptParams = append(m.OptParams, packet.NewOptionParameterCapability(used))
+		open.OptParams = append(open.OptParams, packet.NewOptionParameterCapability(caps))
 	}
-	return m, nil
+	return open, nil
 }
 
 var errTruncatedOpen = packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, 0, nil,
 	"a parameter of its OPEN is cut off")
 
-func parseCapabilities(rest cryptobyte.String) (used []packet.ParameterCapabilityInterface, err error) {
-	for !rest.Empty() {
-		start := rest
+// parseCapabilities decodes the capabilities that negotiateParams uses, and skips all others.
+func parseCapabilities(input cryptobyte.String) ([]packet.ParameterCapabilityInterface, error) {
+	var caps []packet.ParameterCapabilityInterface
+	for !input.Empty() {
+		start := input
 		var value cryptobyte.String
-		if !rest.Skip(1) || !rest.ReadUint8LengthPrefixed(&value) {
+		if !input.Skip(1) || !input.ReadUint8LengthPrefixed(&value) {
 			return nil, errTruncatedOpen
 		}
+		encoded := start[:len(start)-len(input)] // code, length and value
 
-		switch packet.BGPCapabilityCode(start[0]) {
-		case packet.BGP_CAP_MULTIPROTOCOL, packet.BGP_CAP_FOUR_OCTET_AS_NUMBER, packet.BGP_CAP_GRACEFUL_RESTART,
+		switch packet.BGPCapabilityCode(encoded[0]) {
+		case packet.BGP_CAP_MULTIPROTOCOL,
+			packet.BGP_CAP_FOUR_OCTET_AS_NUMBER,
+			packet.BGP_CAP_GRACEFUL_RESTART,
 			packet.BGP_CAP_EXTENDED_NEXTHOP:
-			c, err := packet.DecodeCapability(start[:len(start)-len(rest)])
+			capability, err := packet.DecodeCapability(encoded)
 			if err != nil {
 				return nil, err
 			}
-			used = append(used, c)
+			caps = append(caps, capability)
 		}
 	}
-	return used, nil
+	return caps, nil
 }

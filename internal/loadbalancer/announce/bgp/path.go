@@ -26,163 +26,207 @@ import (
 
 const dialTimeout = 5 * time.Second
 
-// peerPath is how a node reaches a peer at the moment.
+// peerPath holds the addresses with which the node currently reaches a peer.
 type peerPath struct {
-	local, remote      netip.Addr
-	device             string     // to which sockets are bound; may be empty
-	onLink             bool       // the peer is in a network of the node
-	nextHop4, nextHop6 netip.Addr // of the link with the local address; each may be invalid
+	local, remote netip.Addr
+	device        string // the interface or VRF to bind sockets to; may be empty
+	onLink        bool   // the peer is in one of the node's subnets
+	// nextHop4 and nextHop6 are addresses of the interface that has the local address. Either may be zero.
+	nextHop4, nextHop6 netip.Addr
 	routerID           netip.Addr
 }
 
-// findPath asks the kernel for the addresses of a session.
-func findPath(ctx context.Context, cfg *Config, s *model.BGPSession) (p peerPath, err error) {
-	p = peerPath{remote: s.Addr, device: cmp.Or(s.Interface, s.VRF)}
-	if s.Interface != "" {
-		if p.remote, err = findRouter(ctx, cfg.Netns, s.Interface); err != nil {
-			return p, err
+// findPath determines the local address, the next hops and the router ID for a session. For an unnumbered session, it
+// also discovers the peer's address.
+func findPath(ctx context.Context, cfg *Config, settings *model.BGPSession) (path peerPath, err error) {
+	path = peerPath{remote: settings.Addr, device: cmp.Or(settings.Interface, settings.VRF)}
+	if settings.Interface != "" {
+		path.remote, err = findRouter(ctx, cfg.Netns, settings.Interface)
+		if err != nil {
+			return path, err
 		}
 	}
 
 	var addrs []netlink.Addr
-	err = cfg.Netns.Do(func() error {
-		dialer := net.Dialer{Control: bfd.SocketControl(p.device, p.remote.Is6(), nil)}
-		if s.Source.IsValid() {
-			dialer.LocalAddr = net.UDPAddrFromAddrPort(netip.AddrPortFrom(s.Source, 0))
-		}
-		probe, err := dialer.DialContext(ctx, "udp", netip.AddrPortFrom(p.remote, s.Port).String()) // sends nothing
+	err = cfg.Netns.Do(func() (err error) {
+		path.local, err = path.lookUpLocalAddr(ctx, settings)
 		if err != nil {
 			return err
 		}
-		defer probe.Close()
-		p.local = probe.LocalAddr().(*net.UDPAddr).AddrPort().Addr().WithZone("").Unmap()
 		addrs, err = listAddrs()
 		return err
 	})
-	if errors.Is(err, unix.EADDRNOTAVAIL) && s.Source.IsValid() {
-		return p, fmt.Errorf("the node does not have the sourceAddress %s; select its node with nodeSelectors", s.Source)
+	if errors.Is(err, unix.EADDRNOTAVAIL) && settings.Source.IsValid() {
+		return path, fmt.Errorf("the node does not have the sourceAddress %s; select its node with nodeSelectors",
+			settings.Source)
 	}
-
 	if err != nil {
-		return p, fmt.Errorf("find a route to %s: %w", p.remote, unwrapSocketError(err))
+		return path, fmt.Errorf("find a route to %s: %w", path.remote, unwrapSocketError(err))
 	}
 
-	p.selectNextHops(addrs, cfg.Addrs)
-	p.routerID = cmp.Or(s.RouterID, p.nextHop4, defaultRouterID(cfg))
-	return p, nil
+	path.selectNextHops(addrs, cfg.Addrs)
+	path.routerID = cmp.Or(settings.RouterID, path.nextHop4, defaultRouterID(cfg))
+	return path, nil
 }
 
+// lookUpLocalAddr returns the source address that the kernel uses to reach the peer, in the network namespace of the
+// calling thread. It connects a UDP socket to find out, which sends no packet.
+func (p peerPath) lookUpLocalAddr(ctx context.Context, settings *model.BGPSession) (netip.Addr, error) {
+	dialer := net.Dialer{Control: bfd.SocketControl(p.device, p.remote.Is6(), nil)}
+	if settings.Source.IsValid() {
+		dialer.LocalAddr = net.UDPAddrFromAddrPort(netip.AddrPortFrom(settings.Source, 0))
+	}
+
+	conn, err := dialer.DialContext(ctx, "udp", netip.AddrPortFrom(p.remote, settings.Port).String())
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	defer conn.Close()
+
+	local := conn.LocalAddr().(*net.UDPAddr).AddrPort()
+	return local.Addr().WithZone("").Unmap(), nil
+}
+
+// listAddrs returns the addresses of all interfaces in the network namespace of the calling thread.
 func listAddrs() ([]netlink.Addr, error) {
 	return netns.RetryDump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 }
 
-// watchNextHops sends the path again whenever its next hops have changed, until ctx ends. A link may get its address of
-// the other IP family late, as from a router advertisement, or get another one.
-func (p peerPath) watchNextHops(ctx context.Context, cfg *Config, changed chan<- peerPath) {
-	const missing, complete = time.Second, 10 * time.Second
+// watchNextHops polls the node's addresses until ctx is canceled, and sends the path to updates whenever its next hops
+// change. An interface may get its address of the other IP family late, for example from a router advertisement, and
+// that address may change.
+func (p peerPath) watchNextHops(ctx context.Context, cfg *Config, updates chan<- peerPath) {
+	const (
+		fastPollInterval = time.Second // used while a next hop is missing
+		slowPollInterval = 10 * time.Second
+	)
+
 	for {
-		pause := complete
+		interval := slowPollInterval
 		if !p.nextHop4.IsValid() || !p.nextHop6.IsValid() {
-			pause = missing
+			interval = fastPollInterval
 		}
-		if wake.Sleep(ctx, pause) != nil {
+		if err := wake.Sleep(ctx, interval); err != nil {
 			return
 		}
 
 		var addrs []netlink.Addr
-		if cfg.Netns.Do(func() (err error) { addrs, err = listAddrs(); return err }) != nil {
+		err := cfg.Netns.Do(func() (err error) {
+			addrs, err = listAddrs()
+			return err
+		})
+		if err != nil {
 			continue
 		}
 
 		next := p
-		next.nextHop4, next.nextHop6 = netip.Addr{}, netip.Addr{}
+		next.nextHop4 = netip.Addr{}
+		next.nextHop6 = netip.Addr{}
 		next.selectNextHops(addrs, cfg.Addrs)
 		if next == p {
 			continue
 		}
 
 		select {
-		case changed <- next:
+		case updates <- next:
 			p = next
 		case <-ctx.Done():
 		}
 	}
 }
 
-// defaultRouterID is for a link without IPv4. Routers from before RFC 6286 accept only a unicast address.
+// defaultRouterID returns the router ID for a session on an interface without an IPv4 address. It is the node's IPv4
+// address if it has one, and otherwise a hash of the node's name.
 func defaultRouterID(cfg *Config) netip.Addr {
 	if i := slices.IndexFunc(cfg.Addrs, netip.Addr.Is4); i >= 0 {
 		return cfg.Addrs[i]
 	}
-	var hashed [4]byte // MetalLB's choice, so that the router ID stays
-	binary.LittleEndian.PutUint32(hashed[:], crc32.ChecksumIEEE([]byte(cfg.Node)))
-	if first := hashed[0]; first == 0 || first == 127 || first >= 224 {
-		hashed[0] = 1 + first%126
+
+	// Use the same hash as MetalLB, so that a migration keeps the router ID.
+	var id [4]byte
+	binary.LittleEndian.PutUint32(id[:], crc32.ChecksumIEEE([]byte(cfg.Node)))
+
+	// Routers that predate RFC 6286 accept only a unicast address.
+	if first := id[0]; first == 0 || first == 127 || first >= 224 {
+		id[0] = 1 + first%126
 	}
-	return netip.AddrFrom4(hashed)
+	return netip.AddrFrom4(id)
 }
 
-// selectNextHops finds the next hops. Of several addresses on the link, those in own come first.
-func (p *peerPath) selectNextHops(all []netlink.Addr, own []netip.Addr) {
-	addrOf := func(a netlink.Addr) netip.Addr {
-		addr, _ := netip.AddrFromSlice(a.IP)
-		return addr.Unmap()
-	}
+// selectNextHops chooses the next hops among the addresses of the interface that has p.local, and sets p.onLink. It
+// prefers p.local itself, and then the addresses in nodeAddrs.
+func (p *peerPath) selectNextHops(addrs []netlink.Addr, nodeAddrs []netip.Addr) {
+	const unusableFlags = unix.IFA_F_TEMPORARY | unix.IFA_F_TENTATIVE // for IPv4, IFA_F_TEMPORARY means secondary
 
-	use := func(addr netip.Addr, preferred bool) {
-		hop := &p.nextHop4
+	remote := net.IP(p.remote.AsSlice())
+	localIndex := slices.IndexFunc(addrs, func(a netlink.Addr) bool { return toNetipAddr(a) == p.local })
+	for _, a := range addrs {
+		if a.Contains(remote) || (a.Peer != nil && a.Peer.Contains(remote)) {
+			p.onLink = true
+		}
+
+		onLocalInterface := localIndex >= 0 && a.LinkIndex == addrs[localIndex].LinkIndex
+		addr := toNetipAddr(a)
+		if !onLocalInterface || a.Flags&unusableFlags != 0 || !canBeNextHop(addr) {
+			continue
+		}
+
+		nextHop := &p.nextHop4
 		if addr.Is6() {
-			hop = &p.nextHop6
+			nextHop = &p.nextHop6
 		}
-		if !addr.IsLoopback() && (addr.Is4() || !addr.IsLinkLocalUnicast()) && (preferred || !hop.IsValid()) {
-			*hop = addr
-		}
-	}
-
-	link := slices.IndexFunc(all, func(a netlink.Addr) bool { return addrOf(a) == p.local })
-	for _, a := range all {
-		remote := net.IP(p.remote.AsSlice())
-		p.onLink = p.onLink || a.Contains(remote) || (a.Peer != nil && a.Peer.Contains(remote))
-		const unfit = unix.IFA_F_TEMPORARY | unix.IFA_F_TENTATIVE // for IPv4, the first means secondary
-		if link >= 0 && a.LinkIndex == all[link].LinkIndex && a.Flags&unfit == 0 {
-			use(addrOf(a), slices.Contains(own, addrOf(a)))
+		if !nextHop.IsValid() || slices.Contains(nodeAddrs, addr) {
+			*nextHop = addr
 		}
 	}
 
-	use(p.local, true)
-	if p.local.Is4() {
-		p.nextHop4 = p.local // also at the loopback
+	switch {
+	case !p.local.Is6():
+		p.nextHop4 = p.local // even if it is a loopback address
+	case canBeNextHop(p.local):
+		p.nextHop6 = p.local
 	}
 }
 
-// dial connects to the peer. The TTL is 255 whatever the settings are: MetalLB's native speaker also reaches distant
-// peers without ebgpMultiHop, and routers with TTL security accept nothing else.
-func (p peerPath) dial(ctx context.Context, cfg *Config, s *model.BGPSession) (conn net.Conn, err error) {
-	to := netip.AddrPortFrom(p.remote, s.Port)
+// canBeNextHop reports whether addr is neither a loopback address nor an IPv6 link-local address.
+func canBeNextHop(addr netip.Addr) bool {
+	return !addr.IsLoopback() && (addr.Is4() || !addr.IsLinkLocalUnicast())
+}
+
+func toNetipAddr(a netlink.Addr) netip.Addr {
+	addr, _ := netip.AddrFromSlice(a.IP)
+	return addr.Unmap()
+}
+
+// dial opens the TCP connection to the peer. The TTL is always 255, regardless of the settings: MetalLB's native
+// speaker also reaches distant peers without ebgpMultiHop, and routers with TTL security accept nothing else.
+func (p peerPath) dial(ctx context.Context, cfg *Config, settings *model.BGPSession) (conn net.Conn, err error) {
+	setPassword := func(fd int) error { return setTCPMD5(fd, p.remote, settings.Password) }
 	dialer := net.Dialer{
 		Timeout:   dialTimeout,
 		LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(p.local, 0)),
-		Control:   bfd.SocketControl(p.device, p.remote.Is6(), func(fd int) error { return setTCPMD5(fd, p.remote, s.Password) }),
+		Control:   bfd.SocketControl(p.device, p.remote.Is6(), setPassword),
 	}
+	dialer.SetMultipathTCP(false) // Multipath TCP does not support MD5 signatures
 
-	dialer.SetMultipathTCP(false) // it has no signatures
+	dst := netip.AddrPortFrom(p.remote, settings.Port)
 	err = cfg.Netns.Do(func() error {
-		conn, err = dialer.DialContext(ctx, "tcp", to.String())
+		conn, err = dialer.DialContext(ctx, "tcp", dst.String())
 		return err
 	})
 
 	switch {
 	case err == nil:
 		return conn, nil
-	case os.IsTimeout(err) && s.Password != "":
-		return nil, fmt.Errorf("no answer from %s; the password may be wrong, or the peer is down or behind a firewall", to)
+	case os.IsTimeout(err) && settings.Password != "":
+		return nil, fmt.Errorf("no answer from %s; the password may be wrong, or the peer is down or behind a firewall", dst)
 	case os.IsTimeout(err):
-		return nil, fmt.Errorf("no answer from %s; the peer may need a password, or is down or behind a firewall", to)
+		return nil, fmt.Errorf("no answer from %s; the peer may need a password, or is down or behind a firewall", dst)
 	}
-	return nil, fmt.Errorf("connect to %s: %w", to, unwrapSocketError(err))
+	return nil, fmt.Errorf("connect to %s: %w", dst, unwrapSocketError(err))
 }
 
-// setTCPMD5 has the kernel sign and check the segments of a connection (RFC 2385).
+// setTCPMD5 enables TCP MD5 signatures (RFC 2385) on a socket. It does nothing if the password is empty.
 func setTCPMD5(fd int, peer netip.Addr, password model.Password) error {
 	if password == "" {
 		return nil
@@ -190,27 +234,29 @@ func setTCPMD5(fd int, peer netip.Addr, password model.Password) error {
 
 	signature := unix.TCPMD5Sig{Keylen: uint16(len(password))}
 	copy(signature.Key[:], password)
-	offset := 2 // of the address in a sockaddr, after the family
+
+	addrOffset := 2 // where the address starts in a sockaddr, counted from the end of the family field
 	signature.Addr.Family = unix.AF_INET
 	if peer.Is6() {
+		addrOffset = 6
 		signature.Addr.Family = unix.AF_INET6
-		offset = 6
 	}
+	copy(signature.Addr.Data[addrOffset:], peer.AsSlice())
 
-	copy(signature.Addr.Data[offset:], peer.AsSlice())
 	if err := unix.SetsockoptTCPMD5Sig(fd, unix.IPPROTO_TCP, unix.TCP_MD5SIG, &signature); err != nil {
 		return fmt.Errorf("set the password, which needs a kernel with CONFIG_TCP_MD5SIG: %w", err)
 	}
 	return nil
 }
 
-// unwrapSocketError removes the addresses from the error of a socket. With its random port, every attempt would have a new reason.
+// unwrapSocketError strips the addresses and the system call name from a socket error. The addresses include a random
+// local port, which would make every failed attempt look like a new problem.
 func unwrapSocketError(err error) error {
-	if op, ok := errors.AsType[*net.OpError](err); ok {
-		err = op.Err
+	if opErr, ok := errors.AsType[*net.OpError](err); ok {
+		err = opErr.Err
 	}
-	if call, ok := err.(*os.SyscallError); ok {
-		return call.Err
+	if syscallErr, ok := err.(*os.SyscallError); ok {
+		return syscallErr.Err
 	}
 	return err
 }

@@ -9,66 +9,90 @@ import (
 )
 
 const (
-	// resetTimeout is how long the next node waits for a session that does not come up. OpenBGPD refuses a neighbor for up
-	// to two minutes after repeated resets.
+	// resetTimeout is how long a node keeps the reset lock while a new session does not come up. It is this long because
+	// OpenBGPD refuses a neighbor for up to two minutes after repeated resets.
 	resetTimeout = 150 * time.Second
-	// routeInstallDelay lets the routers install the routes of a new session.
+	// routeInstallDelay gives the routers time to install the routes of a new session.
 	routeInstallDelay = time.Second
 	resetPollInterval = 100 * time.Millisecond
 )
 
-// runRollingReset resets the sessions whose settings have changed, once no other node does so. The next node waits until the
-// new sessions are up, so the routers always keep the paths through all nodes but one.
-func runRollingReset(s *Speaker) {
+// Values for the hasResetLock parameters.
+const (
+	withoutResetLock = false
+	withResetLock    = true
+)
+
+// runRollingReset resets the sessions whose settings have changed, as soon as this node gets the cluster-wide reset
+// lock. It holds the lock until the new sessions are up, so the routers always keep the paths through all nodes but
+// one.
+func (s *Speaker) runRollingReset() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 
-	granted := make(chan func(), 1)
-	go func() { granted <- s.cfg.AcquireResetLock(ctx) }()
-	for len(replaceOutdatedSessions(s, false)) > 0 { // a session that fails meanwhile has nothing to wait for
+	acquired := make(chan func(), 1)
+	go func() { acquired <- s.cfg.AcquireResetLock(ctx) }()
+
+	// Keep polling while waiting for the lock, because a session that fails in the meantime can be replaced right away.
+	for {
+		waiting := s.replaceOutdatedSessions(withoutResetLock)
+		if len(waiting) == 0 {
+			break
+		}
+
 		select {
-		case done := <-granted:
-			defer done()
-			waitUntilEstablished(replaceOutdatedSessions(s, true))
+		case release := <-acquired:
+			defer release()
+			replacements := s.replaceOutdatedSessions(withResetLock)
+			waitUntilEstablished(replacements)
 			return
 		case <-time.After(resetPollInterval):
 		}
 	}
 
+	// No session needs the lock any more.
 	cancel()
-	(<-granted)()
+	release := <-acquired
+	release()
 }
 
-// replaceOutdatedSessions replaces the outdated sessions that may end now. It returns the new ones if it is this node's turn,
-// and otherwise those that still wait.
-func replaceOutdatedSessions(s *Speaker, myTurn bool) (result []*session) {
+// replaceOutdatedSessions replaces the outdated sessions that may be reset now. With the reset lock, it returns the new
+// sessions. Without it, it returns the sessions that still wait for the lock.
+func (s *Speaker) replaceOutdatedSessions(hasResetLock bool) []*session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	var outdated []string
 	for name, session := range s.sessions {
-		if _, is := session.currentPeer(); is {
+		if _, needsReset := session.currentPeer(); needsReset {
 			outdated = append(outdated, name)
 		}
 	}
 
-	s.stopOutdatedSessions(myTurn)
+	s.stopOutdatedSessions(hasResetLock)
 	s.startSessions()
+
+	var result []*session
 	for _, name := range outdated {
-		if session := s.sessions[name]; session != nil {
-			if _, waits := session.currentPeer(); waits || myTurn {
-				result = append(result, session)
-			}
+		session := s.sessions[name]
+		if session == nil {
+			continue
+		}
+		if _, needsReset := session.currentPeer(); needsReset || hasResetLock {
+			result = append(result, session)
 		}
 	}
 
-	s.awaitingResetLock = !myTurn && len(result) > 0
+	s.awaitingResetLock = !hasResetLock && len(result) > 0
 	return result
 }
 
-func waitUntilEstablished(all []*session) {
-	pending := func(s *session) bool { return s.ctx.Err() == nil && !s.currentStatus().Up }
-	for deadline := time.Now().Add(resetTimeout); slices.ContainsFunc(all, pending) && time.Now().Before(deadline); {
+// waitUntilEstablished waits until every session is up or stopped, but no longer than resetTimeout. It then waits for
+// routeInstallDelay.
+func waitUntilEstablished(sessions []*session) {
+	isConnecting := func(s *session) bool { return s.ctx.Err() == nil && !s.currentStatus().Up }
+	deadline := time.Now().Add(resetTimeout)
+	for slices.ContainsFunc(sessions, isConnecting) && time.Now().Before(deadline) {
 		time.Sleep(resetPollInterval)
 	}
 	time.Sleep(routeInstallDelay)

@@ -11,97 +11,115 @@ import (
 	"minato/internal/loadbalancer/announce"
 )
 
-// routeSet has the routes that a node advertises for each address.
+// routeSet tracks the routes that a node advertises for each load balancer address.
 type routeSet struct {
 	planned  map[netip.Addr][]announce.Route
-	draining map[netip.Addr][]drainingRoute // no longer planned
-	onChange func(r announce.Route, n int)  // is told of each route that comes (1) or goes (-1)
+	draining map[netip.Addr][]drainingRoute
+	onChange func(route announce.Route, delta int) // called with routeAdded or routeRemoved
 }
 
+// drainingRoute is a route that is no longer planned, but stays advertised as draining until withdrawAt.
 type drainingRoute struct {
 	announce.Route
 	withdrawAt time.Time
 }
 
-func newRouteSet(count func(announce.Route, int)) routeSet {
-	return routeSet{map[netip.Addr][]announce.Route{}, map[netip.Addr][]drainingRoute{}, count}
+func newRouteSet(onChange func(announce.Route, int)) routeSet {
+	return routeSet{
+		planned:  map[netip.Addr][]announce.Route{},
+		draining: map[netip.Addr][]drainingRoute{},
+		onChange: onChange,
+	}
 }
 
-// hasPeerAndPrefix reports whether one of the routes gives the same prefix to the same peer as r.
-func hasPeerAndPrefix(routes []announce.Route, r announce.Route) bool {
-	return slices.ContainsFunc(routes, func(o announce.Route) bool { return o.Peer == r.Peer && o.Prefix == r.Prefix })
+// hasPeerAndPrefix reports whether any of the routes has the same peer and prefix as route.
+func hasPeerAndPrefix(routes []announce.Route, route announce.Route) bool {
+	return slices.ContainsFunc(routes, func(other announce.Route) bool {
+		return other.Peer == route.Peer && other.Prefix == route.Prefix
+	})
 }
 
-// filterAdvertised returns those of the routes whose prefixes the peers have already.
-func (t *routeSet) filterAdvertised(addr netip.Addr, routes []announce.Route) (known []announce.Route) {
-	for _, r := range routes {
-		if hasPeerAndPrefix(t.planned[addr], r) {
-			known = append(known, r)
+// filterAdvertised returns the subset of routes whose prefix is already advertised to the same peer for addr.
+func (s *routeSet) filterAdvertised(addr netip.Addr, routes []announce.Route) []announce.Route {
+	var advertised []announce.Route
+	for _, route := range routes {
+		if hasPeerAndPrefix(s.planned[addr], route) {
+			advertised = append(advertised, route)
 		}
 	}
-	return known
+	return advertised
 }
 
-// setPlanned replaces the planned routes of an address. A route that goes is drained while drains allows it. set
-// reports whether a route has begun to drain.
-func (t *routeSet) setPlanned(addr netip.Addr, next []announce.Route, drains func(announce.Route) bool) (began bool) {
-	for _, r := range next {
-		t.onChange(r, 1)
+// setPlanned replaces the planned routes of an address. A removed route is drained if canDrain allows it, and is
+// otherwise withdrawn immediately. It reports whether any route has started draining.
+func (s *routeSet) setPlanned(addr netip.Addr, next []announce.Route, canDrain func(announce.Route) bool) bool {
+	for _, route := range next {
+		s.onChange(route, routeAdded)
 	}
 
-	t.stopDraining(addr, func(r drainingRoute) bool { return hasPeerAndPrefix(next, r.Route) || !drains(r.Route) })
-	for _, r := range t.planned[addr] {
-		t.onChange(r, -1)
-		if !hasPeerAndPrefix(next, r) && drains(r) {
-			r.Draining, began = true, true
-			t.onChange(r, 1)
-			t.draining[addr] = append(t.draining[addr], drainingRoute{r, time.Now().Add(drainPeriod)})
+	// Stop draining the routes that are planned again, or that may no longer be drained.
+	s.stopDraining(addr, func(r drainingRoute) bool { return hasPeerAndPrefix(next, r.Route) || !canDrain(r.Route) })
+
+	startedDraining := false
+	for _, route := range s.planned[addr] {
+		s.onChange(route, routeRemoved)
+		if hasPeerAndPrefix(next, route) || !canDrain(route) {
+			continue
 		}
+
+		route.Draining = true
+		s.onChange(route, routeAdded)
+		s.draining[addr] = append(s.draining[addr], drainingRoute{Route: route, withdrawAt: time.Now().Add(drainPeriod)})
+		startedDraining = true
 	}
 
-	t.planned[addr] = next
 	if len(next) == 0 {
-		delete(t.planned, addr)
+		delete(s.planned, addr)
+	} else {
+		s.planned[addr] = next
 	}
-	return began
+	return startedDraining
 }
 
-// expireDraining withdraws the routes that have drained long enough.
-func (t *routeSet) expireDraining(now time.Time) {
-	for addr := range t.draining {
-		t.stopDraining(addr, func(r drainingRoute) bool { return !r.withdrawAt.After(now) })
+// expireDraining withdraws the draining routes whose drainPeriod has ended.
+func (s *routeSet) expireDraining(now time.Time) {
+	for addr := range s.draining {
+		s.stopDraining(addr, func(r drainingRoute) bool { return !r.withdrawAt.After(now) })
 	}
 }
 
-func (t *routeSet) stopDraining(addr netip.Addr, ends func(drainingRoute) bool) {
-	var rest []drainingRoute
-	for _, r := range t.draining[addr] {
-		if ends(r) {
-			t.onChange(r.Route, -1)
+// stopDraining removes the draining routes of an address for which shouldStop returns true.
+func (s *routeSet) stopDraining(addr netip.Addr, shouldStop func(drainingRoute) bool) {
+	var remaining []drainingRoute
+	for _, route := range s.draining[addr] {
+		if shouldStop(route) {
+			s.onChange(route.Route, routeRemoved)
 		} else {
-			rest = append(rest, r)
+			remaining = append(remaining, route)
 		}
 	}
-	if rest == nil {
-		delete(t.draining, addr)
+
+	if remaining == nil {
+		delete(s.draining, addr)
 	} else {
-		t.draining[addr] = rest
+		s.draining[addr] = remaining
 	}
 }
 
-func (t *routeSet) allRoutes() iter.Seq[announce.Route] {
+// allRoutes iterates over all planned and draining routes.
+func (s *routeSet) allRoutes() iter.Seq[announce.Route] {
 	return func(yield func(announce.Route) bool) {
-		for _, routes := range t.planned {
-			for _, r := range routes {
-				if !yield(r) {
+		for _, routes := range s.planned {
+			for _, route := range routes {
+				if !yield(route) {
 					return
 				}
 			}
 		}
 
-		for _, routes := range t.draining {
-			for _, r := range routes {
-				if !yield(r.Route) {
+		for _, routes := range s.draining {
+			for _, route := range routes {
+				if !yield(route.Route) {
 					return
 				}
 			}

@@ -21,42 +21,46 @@ import (
 )
 
 const (
-	// The pause between attempts doubles from minRetryDelay to maxRetryDelay, or to the connect time of the peer.
-	minRetryDelay, maxRetryDelay = 100 * time.Millisecond, 5 * time.Second
-	// A session that ends sooner than this is flapping, so the pause goes on growing.
+	// The delay between connection attempts doubles from minRetryDelay up to the peer's connect time, or up to
+	// maxRetryDelay if the peer has none.
+	minRetryDelay = 100 * time.Millisecond
+	maxRetryDelay = 5 * time.Second
+	// minStableUptime is how long a connection must last to reset the retry delay. A shorter one counts as flapping.
 	minStableUptime = 10 * time.Second
-	// A router may refuse connections for a moment after the last session. That is not worth an Event.
+	// startupGracePeriod is how long a new session may fail to connect before that is reported. A router may refuse
+	// connections for a moment after the previous session, which is not worth an Event.
 	startupGracePeriod = 3 * time.Second
 
 	reasonNotConnected = "not connected yet"
 )
 
-// session keeps a connection to one peer. Only the settings that are not negotiated can change.
+// session maintains the connection to one BGP peer, and reconnects after failures. Settings that are negotiated with
+// the peer are fixed for its lifetime; the others can be updated.
 type session struct {
 	cfg          *Config
 	name         string
-	settings     model.BGPSession
+	settings     model.BGPSession // the settings at the time the session was created
 	table        *peerTable
 	ctx          context.Context
 	stop         func(stopReason)
 	done         chan struct{}
-	retryChanged wake.Signal // of the connect time
-	// peerKeepsRoutes says that the peer has agreed to graceful restart in the last connection.
+	retryChanged wake.Signal // signals that the peer's connect time has changed
+	// peerKeepsRoutes is true if the peer agreed to graceful restart on the last connection.
 	peerKeepsRoutes atomic.Bool
 
 	mu         sync.Mutex
-	peer       model.BGPPeer // as it is now
-	needsReset bool          // the negotiated settings of peer differ, and wait for this node's turn
+	peer       model.BGPPeer // the latest version of the BGPPeer
+	needsReset bool          // peer's negotiated settings have changed, and the reset waits for the reset lock
 	status     status.BGPSession
 	bfd        bfdMonitor
-	failConn   func(error) // ends the present connection
+	failConn   func(error) // terminates the current connection
 
 	reportMu     sync.Mutex
-	lastReported string // what Config.OnSessionChange was told last
+	lastReported string // identifies the status that was last passed to Config.OnSessionChange
 }
 
-func newSession(cfg *Config, ports *bfd.Listeners, peer model.BGPPeer) *session {
-	ctx, stop := context.WithCancelCause(context.Background())
+func newSession(cfg *Config, listeners *bfd.Listeners, peer model.BGPPeer) *session {
+	ctx, cancel := context.WithCancelCause(context.Background())
 	s := &session{
 		cfg:          cfg,
 		name:         peer.Name,
@@ -65,7 +69,7 @@ func newSession(cfg *Config, ports *bfd.Listeners, peer model.BGPPeer) *session 
 		ctx:          ctx,
 		peer:         peer,
 		retryChanged: wake.New(),
-		stop:         func(how stopReason) { stop(how) },
+		stop:         func(reason stopReason) { cancel(reason) },
 		done:         make(chan struct{}),
 		failConn:     func(error) {},
 		status: status.BGPSession{
@@ -76,28 +80,29 @@ func newSession(cfg *Config, ports *bfd.Listeners, peer model.BGPPeer) *session 
 			Reason:  reasonNotConnected,
 		},
 	}
-
-	s.bfd = bfdMonitor{listeners: ports, profile: peer.BFD, onFailure: s.handleBFDFailure}
+	s.bfd = bfdMonitor{listeners: listeners, profile: peer.BFD, onFailure: s.handleBFDFailure}
 	return s
 }
 
-// updatePeer follows the settings of a peer that do not need a new session.
+// updatePeer applies the settings of a BGPPeer that can change without a reset, and records whether any others differ.
 func (s *session) updatePeer(peer model.BGPPeer) {
 	s.mu.Lock()
-	before := s.peer.Session
-	s.peer, s.needsReset = peer, peer.Session.Negotiated() != s.settings.Negotiated()
+	old := s.peer.Session
+	s.peer = peer
+	s.needsReset = peer.Session.Negotiated() != s.settings.Negotiated()
 	s.mu.Unlock()
-	if before.ConnectRetry != peer.Session.ConnectRetry {
+
+	if old.ConnectRetry != peer.Session.ConnectRetry {
 		s.retryChanged.Notify()
 	}
-	if before.Keepalive != peer.Session.Keepalive {
-		s.table.updated.Notify()
+	if old.Keepalive != peer.Session.Keepalive {
+		s.table.updated.Notify() // wakes the connection, which then adjusts its keepalive timer
 	}
 	s.bfd.setProfile(peer.BFD)
 }
 
-// currentPeer returns the current BGPPeer, and whether its changes need a new session.
-func (s *session) currentPeer() (peer model.BGPPeer, outdated bool) {
+// currentPeer returns the latest BGPPeer, and whether applying its settings requires a new session.
+func (s *session) currentPeer() (peer model.BGPPeer, needsReset bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.peer, s.needsReset
@@ -112,14 +117,14 @@ func (s *session) isDone() bool {
 	}
 }
 
-// run connects again and again until the session is stopped. It begins when the sessions before it have ended.
-func (s *session) run(before []*session) {
+// run keeps the session connected until it is stopped. It first waits until the earlier sessions of this process and of
+// the previous process have ended.
+func (s *session) run(earlier []*session) {
 	defer close(s.done)
 
-	for _, b := range before {
-		<-b.done
+	for _, old := range earlier {
+		<-old.done
 	}
-
 	if s.cfg.PredecessorDone != nil {
 		select {
 		case <-s.cfg.PredecessorDone:
@@ -127,185 +132,236 @@ func (s *session) run(before []*session) {
 		}
 	}
 
+	s.reconnectLoop()
+
+	reason, _ := errors.AsType[stopReason](context.Cause(s.ctx))
+	s.bfd.stop(reason)
+}
+
+// reconnectLoop connects to the peer, and reconnects with exponential backoff until the session is stopped.
+func (s *session) reconnectLoop() {
+	startedAt := time.Now()
+	delay := minRetryDelay
 	restarted := true
-	pause := minRetryDelay
-	began := time.Now()
-	var refusal error // the last NOTIFICATION since the session was up
+	var lastNotification error // the last NOTIFICATION since the session was up
+
 	for s.ctx.Err() == nil {
-		established, err := s.connectAndServe(restarted)
+		establishedAt, err := s.connectAndServe(restarted)
 		if s.ctx.Err() != nil {
-			break
+			return
 		}
 
-		if !established.IsZero() {
+		wasEstablished := !establishedAt.IsZero()
+		if wasEstablished {
 			restarted = false
-			refusal = nil
-			if time.Since(established) > minStableUptime {
-				pause = minRetryDelay
+			lastNotification = nil
+			if time.Since(establishedAt) > minStableUptime {
+				delay = minRetryDelay
 			}
 		}
 
-		// After a NOTIFICATION, routers refuse connections for a while. That must not hide the cause.
-		if n, ok := errors.AsType[notificationError](err); ok {
-			refusal = err
+		if notification, ok := errors.AsType[notificationError](err); ok {
+			lastNotification = err
 			s.mu.Lock()
-			s.status.Notification = string(n)
+			s.status.Notification = string(notification)
 			s.mu.Unlock()
 		}
 
+		// After a NOTIFICATION, routers refuse connections for a while. These later errors must not hide the real cause.
 		reason := err.Error()
-		if refusal != nil && refusal != err {
-			reason = refusal.Error() + "; since then: " + reason
+		if lastNotification != nil && lastNotification != err {
+			reason = lastNotification.Error() + "; since then: " + reason
+		}
+		s.setStatus(status.BGPSession{Reason: reason})
+		if wasEstablished || time.Since(startedAt) > startupGracePeriod {
+			s.reportStatus()
 		}
 
-		s.setStatus(status.BGPSession{Reason: reason}, !established.IsZero() || time.Since(began) > startupGracePeriod)
-		select {
-		case <-s.ctx.Done():
-		case <-s.retryChanged:
-		case <-time.After(pause - rand.N(pause/4)): // so that the nodes do not all come back at once
-		}
-
+		s.waitBeforeRetry(delay)
 		peer, _ := s.currentPeer()
-		pause = min(2*pause, cmp.Or(peer.Session.ConnectRetry, maxRetryDelay))
+		delay = min(2*delay, cmp.Or(peer.Session.ConnectRetry, maxRetryDelay))
 	}
-
-	why, _ := errors.AsType[stopReason](context.Cause(s.ctx))
-	s.bfd.stop(why)
 }
 
-// connectAndServe makes one connection, and serves it. It returns when that was established, if it was, and why it has ended.
-func (s *session) connectAndServe(restarted bool) (established time.Time, err error) {
-	p, err := findPath(s.ctx, s.cfg, &s.settings)
+// waitBeforeRetry sleeps for up to delay. It returns early if the session is stopped or its connect time changes.
+func (s *session) waitBeforeRetry(delay time.Duration) {
+	jitter := rand.N(delay / 4) // so that the nodes do not all reconnect at once
+	select {
+	case <-s.ctx.Done():
+	case <-s.retryChanged:
+	case <-time.After(delay - jitter):
+	}
+}
+
+// connectAndServe opens one connection and serves it until it ends. It returns the time when the BGP session was
+// established, or the zero time if it never was, and the reason why the connection ended. restarted is the Restart
+// State flag for graceful restart.
+func (s *session) connectAndServe(restarted bool) (establishedAt time.Time, err error) {
+	path, err := findPath(s.ctx, s.cfg, &s.settings)
 	if err != nil {
-		return established, err
+		return time.Time{}, err
 	}
 
-	// As in FRR, ebgpMultiHop counts even if the peer is in the node's network. Both sides must choose the same port.
+	// As in FRR, ebgpMultiHop selects multihop BFD even if the peer is in the node's subnet. Both sides must make the same
+	// choice, because it determines the port.
+	multiHop := s.settings.MultiHop || (s.settings.IsIBGP() && !path.onLink)
 	s.bfd.setPath(bfd.Config{
-		Local:    p.local,
-		Remote:   p.remote,
-		Device:   p.device,
-		MultiHop: s.settings.Interface == "" && (s.settings.MultiHop || (s.settings.IsIBGP() && !p.onLink)),
+		Local:    path.local,
+		Remote:   path.remote,
+		Device:   path.device,
+		MultiHop: s.settings.Interface == "" && multiHop,
 	})
 
-	conn, err := p.dial(s.ctx, s.cfg, &s.settings)
+	conn, err := path.dial(s.ctx, s.cfg, &s.settings)
 	if err != nil {
-		return established, err
+		return time.Time{}, err
 	}
 	defer conn.Close()
 
-	w := newMessageConn(conn)
-	opened := context.AfterFunc(s.ctx, func() { conn.Close() })
-	agreed, err := handshake(w, &s.settings, p, restarted)
-	opened()
+	// Stopping the session aborts the handshake by closing the connection.
+	msgConn := newMessageConn(conn)
+	cancelAbort := context.AfterFunc(s.ctx, func() { conn.Close() })
+	params, err := handshake(msgConn, &s.settings, path, restarted)
+	cancelAbort()
 	if err != nil {
-		w.sendNotification(err)
-		return established, err
+		msgConn.sendNotification(err)
+		return time.Time{}, err
 	}
 
+	establishedAt = time.Now()
+	return establishedAt, s.serveConnection(msgConn, params)
+}
+
+// serveConnection advertises the session's routes on an established connection. It returns the reason why the
+// connection has ended.
+func (s *session) serveConnection(msgConn *messageConn, params *sessionParams) error {
 	ctx, fail := context.WithCancelCause(s.ctx)
 	defer fail(nil)
 
 	s.mu.Lock()
 	s.failConn = fail
 	s.mu.Unlock()
-	c := connection{
-		messageConn:   w,
-		sessionParams: agreed,
+
+	conn := connection{
+		messageConn:   msgConn,
+		sessionParams: params,
 		table:         s.table,
-		onUpdate: func(routes int, unsent error) {
-			problem := ""
-			if unsent != nil {
-				problem = unsent.Error()
-			}
-
-			s.peerKeepsRoutes.Store(agreed.gracefulRestart)
-			if s.settings.GracefulRestart && !agreed.gracefulRestart {
-				problem = joinReasons(problem, "the peer does not offer graceful restart")
-			}
-
-			s.setStatus(status.BGPSession{
-				Up:          true,
-				Routes:      routes,
-				Reason:      problem,
-				LacksFamily: errors.Is(unsent, errFamilyNotEnabled),
-			}, true)
+		onUpdate: func(numRoutes int, unsentErr error) {
+			s.markUp(params, numRoutes, unsentErr)
+		},
+		wantedKeepalive: func() time.Duration {
+			peer, _ := s.currentPeer()
+			return peer.Session.Keepalive
 		},
 	}
 
-	c.wantedKeepalive = func() time.Duration { peer, _ := s.currentPeer(); return peer.Session.Keepalive }
-	if s.settings.CarriesFamily(!p.local.Is6()) {
-		paths := make(chan peerPath)
-		c.pathUpdates = paths
-		go p.watchNextHops(ctx, s.cfg, paths)
+	// The next hop for the other IP family is not the connection's own address, so it can change at any time.
+	carriesOtherFamily := s.settings.CarriesFamily(!params.local.Is6())
+	if carriesOtherFamily {
+		pathUpdates := make(chan peerPath)
+		conn.pathUpdates = pathUpdates
+		go params.peerPath.watchNextHops(ctx, s.cfg, pathUpdates)
 	}
-
-	established = time.Now()
 	go s.watchBFD(ctx)
-	return established, c.serve(ctx, func() bool { return s.bfd.sessionState() == "up" })
+
+	isBFDUp := func() bool { return s.bfd.sessionState() == "up" }
+	return conn.serve(ctx, isBFDUp)
 }
 
-// watchBFD reports when BFD stays down beside a connection, and when it comes up after all.
+// markUp records and reports that the session is up and has sent numRoutes routes. unsentErr explains why other routes
+// could not be sent, and may be nil.
+func (s *session) markUp(params *sessionParams, numRoutes int, unsentErr error) {
+	s.peerKeepsRoutes.Store(params.gracefulRestart)
+
+	var problem string
+	if unsentErr != nil {
+		problem = unsentErr.Error()
+	}
+	if s.settings.GracefulRestart && !params.gracefulRestart {
+		problem = joinReasons(problem, "the peer does not offer graceful restart")
+	}
+
+	s.setStatus(status.BGPSession{
+		Up:          true,
+		Routes:      numRoutes,
+		Reason:      problem,
+		LacksFamily: errors.Is(unsentErr, errFamilyNotEnabled),
+	})
+	s.reportStatus()
+}
+
+// watchBFD polls the status until ctx is canceled. This way it is reported if BFD stays down while BGP is up, or comes
+// up late.
 func (s *session) watchBFD(ctx context.Context) {
-	for wake.Sleep(ctx, bfdStartTimeout/4) == nil {
+	for {
+		if err := wake.Sleep(ctx, bfdStartTimeout/4); err != nil {
+			return
+		}
 		s.reportStatus()
 	}
 }
 
-func (s *session) handleBFDFailure(why error) {
+// handleBFDFailure terminates the current connection with a Cease notification (RFC 9384).
+func (s *session) handleBFDFailure(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.failConn(packet.NewMessageError(packet.BGP_ERROR_CEASE, subcodeBFDDown, nil, why.Error()))
+	s.failConn(packet.NewMessageError(packet.BGP_ERROR_CEASE, subcodeBFDDown, nil, cause.Error()))
 }
 
-// setStatus sets the state, and may report it.
-func (s *session) setStatus(now status.BGPSession, report bool) {
+// setStatus copies the fields Up, Routes, Reason and LacksFamily into the session's status. It updates Since if Up has
+// changed.
+func (s *session) setStatus(update status.BGPSession) {
 	s.mu.Lock()
-	if now.Up != s.status.Up {
+	defer s.mu.Unlock()
+
+	if update.Up != s.status.Up {
 		s.status.Since = time.Now()
 	}
-	s.status.Up = now.Up
-	s.status.Routes = now.Routes
-	s.status.Reason = now.Reason
-	s.status.LacksFamily = now.LacksFamily
-	s.mu.Unlock()
-	if report {
-		s.reportStatus()
-	}
+	s.status.Up = update.Up
+	s.status.Routes = update.Routes
+	s.status.Reason = update.Reason
+	s.status.LacksFamily = update.LacksFamily
 }
 
-// reportStatus logs a state that is new, and calls Config.OnSessionChange.
+// reportStatus logs the status and calls Config.OnSessionChange, unless the same state and reason were reported last
+// time.
 func (s *session) reportStatus() {
 	s.reportMu.Lock()
 	defer s.reportMu.Unlock()
 
 	peer, _ := s.currentPeer()
-	state := s.currentStatus()
-	text := "a BGP session is down"
-	if state.Up {
-		text = "a BGP session is up"
+	current := s.currentStatus()
+	msg := "a BGP session is down"
+	if current.Up {
+		msg = "a BGP session is up"
 	}
 
-	if s.lastReported != text+state.Reason {
-		s.lastReported = text + state.Reason
-		if state.Reason == "" {
-			s.cfg.Log.Info(text, "peer", s.name, "address", state.Address)
-		} else {
-			s.cfg.Log.Warn(text, "peer", s.name, "address", state.Address, "error", state.Reason)
-		}
-		s.cfg.OnSessionChange(peer.Object, state)
+	if s.lastReported == msg+current.Reason {
+		return
 	}
+	s.lastReported = msg + current.Reason
+
+	if current.Reason == "" {
+		s.cfg.Log.Info(msg, "peer", s.name, "address", current.Address)
+	} else {
+		s.cfg.Log.Warn(msg, "peer", s.name, "address", current.Address, "error", current.Reason)
+	}
+	s.cfg.OnSessionChange(peer.Object, current)
 }
 
+// currentStatus returns the session's status, including the state of BFD and any postponed reset.
 func (s *session) currentStatus() status.BGPSession {
 	s.mu.Lock()
-	state := s.status
-	if s.needsReset && state.Up {
-		state.Reason = joinReasons(state.Reason, "the changed BGPPeer waits until other nodes have their new sessions")
+	current := s.status
+	if s.needsReset && current.Up {
+		current.Reason = joinReasons(current.Reason, "the changed BGPPeer waits until other nodes have their new sessions")
 	}
 	s.mu.Unlock()
-	state.BFD, state.Reason = s.bfd.sessionState(), joinReasons(state.Reason, s.bfd.describeProblem(state))
-	return state
+
+	current.BFD = s.bfd.sessionState()
+	current.Reason = joinReasons(current.Reason, s.bfd.describeProblem(current))
+	return current
 }
 
+// joinReasons joins two reasons with a semicolon. Either may be empty.
 func joinReasons(a, b string) string { return strings.Trim(a+"; "+b, "; ") }

@@ -1,22 +1,26 @@
 //go:build linux
 
-// Package bgp advertises load balancer addresses to routers (RFC 4271). It advertises what package announce has
-// planned, and decides nothing.
+// Package bgp advertises load balancer addresses to routers by BGP (RFC 4271). It only carries out the plan of package
+// announce.
 //
-// A Speaker only connects and only sends: it listens at no port, and skips the routes of its peers without parsing
-// them. gobgp encodes and decodes the messages. Its server is not used, because that cannot open its sockets in the
-// network namespace of a virtual node, and keeps every route that a peer sends.
+// A Speaker only dials and only advertises: it listens on no port, and discards its peers' routes without parsing them.
+// Messages are encoded and decoded by gobgp. The gobgp server is not used, because it cannot open sockets in the
+// network namespace of a virtual node, and because it stores every route that a peer sends.
 //
-//	speaker.go     follows the snapshots, and starts and stops sessions
-//	rollingreset.go        lets one node after the other reset its sessions
-//	routes.go      the routes of each address, and those that are being withdrawn
-//	table.go       the routes that one peer should have
-//	session.go     connects to one peer again and again; bfd.go runs its BFD
-//	path.go        finds the addresses of a session, and dials; unnumbered.go finds the router on a link
-//	open.go        negotiates a connection; parameters.go reads what the peer offers
-//	connection.go  keeps a connection in line with the table, and ends it
-//	update.go      encodes routes; wire.go reads and writes messages
-//	metrics.go     exports the state of the sessions
+//	speaker.go       applies snapshots, and starts and stops sessions
+//	rollingreset.go  resets sessions on one node at a time
+//	routes.go        tracks the routes of each address, including draining ones
+//	table.go         holds the routes that one peer should have
+//	session.go       connects to one peer, and reconnects after failures
+//	bfd.go           runs BFD for a session
+//	path.go          finds the addresses for a session, and dials
+//	unnumbered.go    discovers the router on an unnumbered link
+//	open.go          negotiates the session parameters
+//	parameters.go    parses the peer's OPEN message
+//	connection.go    sends the table over an established connection, and closes it
+//	update.go        encodes routes as UPDATE messages
+//	wire.go          reads and writes messages
+//	metrics.go       exports the state of the sessions
 package bgp
 
 import (
@@ -34,30 +38,30 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// drainPeriod is how long a route has the community GRACEFUL_SHUTDOWN before a planned withdrawal (RFC 8326).
+// drainPeriod is how long a route carries the GRACEFUL_SHUTDOWN community before a planned withdrawal (RFC 8326).
 const drainPeriod = time.Second
 
-// Config is what a Speaker works with. Node and Log must be set.
+// Config configures a Speaker. Node and Log are required.
 type Config struct {
 	Node  string
 	Netns netns.NS
-	Addrs []netip.Addr // of the node; preferred as next hops of the other IP family
-	// PredecessorDone is closed when no earlier process has sessions any more, because a router accepts only one from each
-	// address. nil: there is no such process.
+	Addrs []netip.Addr // the node's addresses; preferred as next hops for the IP family that a session does not run over
+	// PredecessorDone is closed once the previous process has closed its sessions. The Speaker waits for that, because a
+	// router accepts only one session per address. It is nil if there is no previous process.
 	PredecessorDone <-chan struct{}
-	// HasSuccessor reports whether another process is about to open the sessions again.
+	// HasSuccessor reports whether another process is about to reopen the sessions.
 	HasSuccessor func() bool
-	// ForwardsAfterExit says that the node goes on forwarding after this process has ended.
+	// ForwardsAfterExit is true if the node keeps forwarding traffic after this process has exited.
 	ForwardsAfterExit bool
-	// AcquireResetLock waits until no other node resets its sessions, or until ctx ends. Other nodes then wait for done.
-	// nil: there is no other node.
+	// AcquireResetLock blocks until no other node is resetting its sessions, or until ctx is canceled. Other nodes then
+	// wait until done is called. It is nil if there are no other nodes.
 	AcquireResetLock func(ctx context.Context) (done func())
-	// OnSessionChange is called when a session has come up, or is down for a new reason. It must not block.
+	// OnSessionChange is called when a session comes up, or is down for a new reason. It must not block.
 	OnSessionChange func(peer model.ConfigObject, s status.BGPSession)
 	Log             *slog.Logger
 }
 
-// Speaker has the BGP sessions of one node. It is an apply.Publisher. Its methods are safe for concurrent use.
+// Speaker manages the BGP sessions of one node. It implements apply.Publisher. Its methods are safe for concurrent use.
 type Speaker struct {
 	cfg          Config
 	bfdListeners bfd.Listeners
@@ -67,16 +71,17 @@ type Speaker struct {
 	plan              *announce.Plan
 	peers             []model.BGPPeer
 	routes            routeSet
-	pendingAddrs      map[netip.Addr]bool // have routes that are not advertised before Publish
-	sessions          map[string]*session // by the name of the peer
+	pendingAddrs      map[netip.Addr]bool // addresses with new routes that wait for Publish
+	sessions          map[string]*session // keyed by peer name
 	stoppingSessions  []*session
-	synced            bool // the routes of a complete snapshot are in the tables
-	awaitingResetLock bool // the node waits for its turn
+	synced            bool // the initial routes are in the tables, so End-of-RIB may be sent
+	awaitingResetLock bool // runRollingReset is waiting for the reset lock
 
-	muted, leaving, closed bool // each of them means that there are no sessions
+	// While any of these is set, the Speaker has no sessions.
+	muted, leaving, closed bool
 }
 
-// New makes a Speaker. It opens no socket before a snapshot has a peer for its node.
+// New creates a Speaker. It opens no socket until a snapshot has a peer for its node.
 func New(cfg Config) *Speaker {
 	if cfg.HasSuccessor == nil {
 		cfg.HasSuccessor = func() bool { return false }
@@ -93,19 +98,19 @@ func New(cfg Config) *Speaker {
 		pendingAddrs: map[netip.Addr]bool{},
 		sessions:     map[string]*session{},
 	}
-
-	s.routes = newRouteSet(func(r announce.Route, count int) {
-		if session := s.sessions[r.Peer]; session != nil {
-			session.table.adjustRoute(r, count)
+	s.routes = newRouteSet(func(route announce.Route, delta int) {
+		if session := s.sessions[route.Peer]; session != nil {
+			session.table.adjustRoute(route, delta)
 		}
 	})
 	return s
 }
 
-// Name is the component's name on the status board.
+// Name returns the component's name in the status.
 func (s *Speaker) Name() string { return "bgp" }
 
-// Withdraw withdraws the routes that next does not have. Those that the node can still serve are drained first.
+// Withdraw withdraws the routes that are not planned in the snapshot. Routes that the node can still serve are drained
+// first.
 func (s *Speaker) Withdraw(_ context.Context, next *model.Snapshot) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,108 +119,154 @@ func (s *Speaker) Withdraw(_ context.Context, next *model.Snapshot) error {
 	return nil
 }
 
-// Publish advertises new routes. An address whose Services are all held waits until one of them is programmed. A peer
-// that cannot be reached is no error of the revision; Sessions tells of it.
+// Publish advertises new routes. An address whose Services are all held stays pending until one of them is programmed.
+// An unreachable peer is not an error; Sessions reports it instead.
 func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	s.updatePlan(next)
-	waited := len(s.pendingAddrs)
-	for addr := range s.pendingAddrs {
-		if a := s.plan.Lookup(addr); slices.ContainsFunc(a.Services, func(n model.ServiceName) bool { return !held(n) }) {
-			s.routes.setPlanned(addr, a.Routes(s.cfg.Node), func(announce.Route) bool { return true })
-			delete(s.pendingAddrs, addr)
-		}
+	numPending := len(s.pendingAddrs)
+	s.advertisePending(held)
+
+	// If every address is held, the previous process's rules may still work. End-of-RIB must then wait, because it would
+	// make the peers drop that process's routes.
+	allHeld := numPending > 0 && len(s.pendingAddrs) == numPending
+	if next.LoadBalancing != nil && !allHeld {
+		s.synced = true
 	}
 
-	if waited > 0 && len(s.pendingAddrs) == 0 {
-		s.pendingAddrs = map[netip.Addr]bool{} // Go maps never shrink, and every round ranges over this one
-	}
-
-	// If nothing could be programmed, the rules of the last process may still work, and End-of-RIB would end its routes.
-	s.synced = s.synced || (next.LoadBalancing != nil && (waited == 0 || len(s.pendingAddrs) < waited))
 	s.startSessions()
 	s.commitTables()
 	return nil
 }
 
-// updatePlan plans next. New routes wait for Publish. The caller holds the mutex, as for all methods in lower case.
+// advertisePending adds the routes of each pending address that has at least one Service which is not held. The caller
+// must hold s.mu.
+func (s *Speaker) advertisePending(held func(model.ServiceName) bool) {
+	if len(s.pendingAddrs) == 0 {
+		return
+	}
+
+	isProgrammed := func(name model.ServiceName) bool { return !held(name) }
+	alwaysDrain := func(announce.Route) bool { return true }
+	for addr := range s.pendingAddrs {
+		announcement := s.plan.Lookup(addr)
+		if slices.ContainsFunc(announcement.Services, isProgrammed) {
+			s.routes.setPlanned(addr, announcement.Routes(s.cfg.Node), alwaysDrain)
+			delete(s.pendingAddrs, addr)
+		}
+	}
+
+	if len(s.pendingAddrs) == 0 {
+		s.pendingAddrs = map[netip.Addr]bool{} // Go maps never shrink, so ranging over the old one would stay slow
+	}
+}
+
+// updatePlan plans a snapshot, stops outdated sessions, and withdraws or drains the routes that are no longer planned.
+// New routes stay pending until Publish. The caller must hold s.mu.
 func (s *Speaker) updatePlan(next *model.Snapshot) {
 	s.peers = announce.NodeBGPPeers(next, s.cfg.Node)
-	s.stopOutdatedSessions(false)
+	s.stopOutdatedSessions(withoutResetLock)
+
 	plan := &announce.Plan{}
 	if len(s.peers) > 0 {
 		plan = s.plan.Next(next)
 	}
 
-	draining := false
-	plan.DiffRoutes(s.plan, s.cfg.Node, func(addr netip.Addr, a *announce.Announcement) {
-		var planned []announce.Route
-		if a != nil {
-			planned = a.Routes(s.cfg.Node)
-		}
-		drains := func(r announce.Route) bool { return a != nil && a.CanDrainRoute(s.cfg.Node, r.Prefix) }
-		kept := s.routes.filterAdvertised(addr, planned)
-		draining = s.routes.setPlanned(addr, kept, drains) || draining
-		delete(s.pendingAddrs, addr)
-		if len(kept) < len(planned) {
-			s.pendingAddrs[addr] = true
-		}
+	anyDraining := false
+	plan.DiffRoutes(s.plan, s.cfg.Node, func(addr netip.Addr, announcement *announce.Announcement) {
+		startedDraining := s.updateRoutes(addr, announcement)
+		anyDraining = anyDraining || startedDraining
 	})
-
-	if draining {
-		time.AfterFunc(drainPeriod, func() {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			s.routes.expireDraining(time.Now())
-			s.commitTables()
-		})
+	if anyDraining {
+		time.AfterFunc(drainPeriod, s.withdrawDrainedRoutes)
 	}
-	s.plan = plan // last, so that the next call repeats the work after a panic
+
+	// Store the plan last, so that the next call repeats the work after a panic.
+	s.plan = plan
 }
 
+// updateRoutes keeps the planned routes of an address that are already advertised, and marks the address as pending if
+// it has new ones. announcement is nil if the address is gone. The caller must hold s.mu.
+func (s *Speaker) updateRoutes(addr netip.Addr, announcement *announce.Announcement) (startedDraining bool) {
+	var planned []announce.Route
+	if announcement != nil {
+		planned = announcement.Routes(s.cfg.Node)
+	}
+	canDrain := func(route announce.Route) bool {
+		return announcement != nil && announcement.CanDrainRoute(s.cfg.Node, route.Prefix)
+	}
+
+	kept := s.routes.filterAdvertised(addr, planned)
+	startedDraining = s.routes.setPlanned(addr, kept, canDrain)
+
+	delete(s.pendingAddrs, addr)
+	if len(kept) < len(planned) {
+		s.pendingAddrs[addr] = true
+	}
+	return startedDraining
+}
+
+// withdrawDrainedRoutes withdraws the routes whose drainPeriod has ended.
+func (s *Speaker) withdrawDrainedRoutes() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.routes.expireDraining(time.Now())
+	s.commitTables()
+}
+
+// commitTables makes all route changes visible to the connections. The caller must hold s.mu.
 func (s *Speaker) commitTables() {
 	for _, session := range s.sessions {
 		session.table.commitChanges(s.synced)
 	}
 }
 
-// stopOutdatedSessions stops the sessions whose peers are gone or have other settings. Unless it is this node's turn, a session
-// stays while its end would withdraw routes.
-func (s *Speaker) stopOutdatedSessions(myTurn bool) {
+// stopOutdatedSessions stops the sessions whose peer was removed, or whose negotiated settings have changed. If
+// resetting a session would withdraw routes, the reset is postponed until this node holds the reset lock. The caller
+// must hold s.mu.
+func (s *Speaker) stopOutdatedSessions(hasResetLock bool) {
 	for name, session := range s.sessions {
-		before := session.settings
-		i := slices.IndexFunc(s.peers, func(p model.BGPPeer) bool { return p.Name == name })
-		if i >= 0 && s.peers[i].Session.Negotiated() == before.Negotiated() {
+		i := slices.IndexFunc(s.peers, func(peer model.BGPPeer) bool { return peer.Name == name })
+		removed := i < 0
+		if !removed && s.peers[i].Session.Negotiated() == session.settings.Negotiated() {
 			session.updatePeer(s.peers[i])
 			continue
 		}
 
-		succeeds := func(p model.BGPPeer) bool { // maybe under another name
-			return (p.Name == name || s.sessions[p.Name] == nil) && p.Session.GracefulRestart &&
-				p.Session.Remote() == before.Remote() && p.Session.Source == before.Source
-		}
-
 		switch {
-		case slices.ContainsFunc(s.peers, succeeds) && (session.peerKeepsRoutes.Load() || i < 0):
+		case s.hasGracefulReplacement(session) && (session.peerKeepsRoutes.Load() || removed):
 			s.stopSession(session, stopRestart)
-		case i >= 0 && !myTurn && s.cfg.AcquireResetLock != nil && session.currentStatus().Up:
+		case removed:
+			s.stopSession(session, stopDeconfigured)
+		case !hasResetLock && s.cfg.AcquireResetLock != nil && session.currentStatus().Up:
 			session.updatePeer(s.peers[i])
 			if !s.awaitingResetLock {
 				s.awaitingResetLock = true
-				go runRollingReset(s)
+				go s.runRollingReset()
 			}
-		case i >= 0:
-			s.stopSession(session, stopReconfigured)
 		default:
-			s.stopSession(session, stopDeconfigured)
+			s.stopSession(session, stopReconfigured)
 		}
 	}
 }
 
+// hasGracefulReplacement reports whether a session will be replaced by one with graceful restart between the same two
+// addresses. The replacement's peer may have another name. The caller must hold s.mu.
+func (s *Speaker) hasGracefulReplacement(old *session) bool {
+	return slices.ContainsFunc(s.peers, func(peer model.BGPPeer) bool {
+		getsNewSession := peer.Name == old.name || s.sessions[peer.Name] == nil
+		return getsNewSession &&
+			peer.Session.GracefulRestart &&
+			peer.Session.Remote() == old.settings.Remote() &&
+			peer.Session.Source == old.settings.Source
+	})
+}
+
+// startSessions starts a session for every peer that has none. The caller must hold s.mu.
 func (s *Speaker) startSessions() {
-	if s.muted || s.leaving || s.closed {
+	if s.isSuspended() {
 		return
 	}
 
@@ -224,81 +275,103 @@ func (s *Speaker) startSessions() {
 		if s.sessions[peer.Name] != nil {
 			continue
 		}
+
 		session := newSession(&s.cfg, &s.bfdListeners, peer)
-		for r := range s.routes.allRoutes() {
-			if r.Peer == peer.Name {
-				session.table.adjustRoute(r, 1)
+		for route := range s.routes.allRoutes() {
+			if route.Peer == peer.Name {
+				session.table.adjustRoute(route, routeAdded)
 			}
 		}
 		session.table.commitChanges(s.synced)
+
 		s.sessions[peer.Name] = session
 		go session.run(slices.Clone(s.stoppingSessions))
 	}
 }
 
-func (s *Speaker) stopSession(session *session, how stopReason) {
-	session.stop(how)
+// stopSession tells a session to stop, without waiting for it. The caller must hold s.mu.
+func (s *Speaker) stopSession(session *session, reason stopReason) {
+	session.stop(reason)
 	delete(s.sessions, session.name)
 	s.stoppingSessions = append(s.stoppingSessions, session)
 }
 
-// setSuspended sets or clears one of the reasons for having no sessions, and waits for the end of those that it stops.
-func (s *Speaker) setSuspended(reason *bool, set bool, how stopReason) {
+// isSuspended reports whether the Speaker must have no sessions. The caller must hold s.mu.
+func (s *Speaker) isSuspended() bool { return s.muted || s.leaving || s.closed }
+
+// setSuspended sets or clears flag, which must be s.muted, s.leaving or s.closed. Setting it stops all sessions and
+// waits until they have ended. Clearing it restarts the sessions, unless another of these flags is set.
+func (s *Speaker) setSuspended(flag *bool, suspended bool, reason stopReason) {
 	s.mu.Lock()
-	*reason = set
-	if !set {
+	*flag = suspended
+	if !suspended {
 		s.startSessions()
 		s.mu.Unlock()
 		return
 	}
 
 	for _, session := range s.sessions {
-		s.stopSession(session, how)
+		s.stopSession(session, reason)
 	}
-
-	retiring := slices.Clone(s.stoppingSessions)
+	stopping := slices.Clone(s.stoppingSessions)
 	s.mu.Unlock()
-	for _, session := range retiring {
+
+	for _, session := range stopping {
 		<-session.done
 	}
 }
 
-// SetMuted drops the sessions without a word, as if the program had died, or opens them again.
-func (s *Speaker) SetMuted(muted bool) { s.setSuspended(&s.muted, muted, stopSilent) }
+// SetMuted closes the sessions without notifying the peers, as if the process had crashed. Passing false reopens them.
+func (s *Speaker) SetMuted(muted bool) {
+	s.setSuspended(&s.muted, muted, stopSilent)
+}
 
-// SetLeaving withdraws all routes before the node stops, or advertises them again.
-func (s *Speaker) SetLeaving(leaving bool) { s.setSuspended(&s.leaving, leaving, stopShutdown) }
+// SetLeaving drains and withdraws all routes, because the node is about to stop. Passing false advertises them again.
+func (s *Speaker) SetLeaving(leaving bool) {
+	s.setSuspended(&s.leaving, leaving, stopShutdown)
+}
 
-// Run ends the sessions when ctx ends, and then returns nil.
+// Run blocks until ctx is canceled, then closes all sessions and returns nil.
 func (s *Speaker) Run(ctx context.Context) error {
 	defer close(s.done)
 	<-ctx.Done()
-	how := stopShutdown
+
+	reason := stopShutdown
 	switch {
 	case s.cfg.HasSuccessor():
-		how = stopRestart
+		reason = stopRestart
 	case s.cfg.ForwardsAfterExit:
-		how = stopExit
+		reason = stopExit
 	}
-	s.setSuspended(&s.closed, true, how)
+	s.setSuspended(&s.closed, true, reason)
 	return nil
 }
 
-// Done is closed when Run has returned.
+// Done returns a channel that is closed when Run has returned.
 func (s *Speaker) Done() <-chan struct{} { return s.done }
 
-// Sessions returns the state of the session with each peer.
-func (s *Speaker) Sessions() (all []status.BGPSession) {
+// Sessions returns the status of the session with each peer.
+func (s *Speaker) Sessions() []status.BGPSession {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	var statuses []status.BGPSession
 	for _, peer := range s.peers {
-		state := status.BGPSession{Node: s.cfg.Node, Peer: peer.Name, Address: peer.Session.Remote(), Reason: reasonNotConnected}
 		if session := s.sessions[peer.Name]; session != nil {
-			state = session.currentStatus()
-		} else if s.muted || s.leaving || s.closed {
-			state.Reason = "the node or its agent is stopped"
+			statuses = append(statuses, session.currentStatus())
+			continue
 		}
-		all = append(all, state)
+
+		reason := reasonNotConnected
+		if s.isSuspended() {
+			reason = "the node or its agent is stopped"
+		}
+		statuses = append(statuses, status.BGPSession{
+			Node:    s.cfg.Node,
+			Peer:    peer.Name,
+			Address: peer.Session.Remote(),
+			Reason:  reason,
+		})
 	}
-	return all
+	return statuses
 }

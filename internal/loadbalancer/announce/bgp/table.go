@@ -14,137 +14,161 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// routeAttrs are what a route says besides its prefix and its next hop.
+// routeAttrs holds the path attributes of a route, except for the next hop. It is comparable, so that it can be
+// interned.
 type routeAttrs struct {
 	localPref        uint32
-	prepend          int
-	communities      string // in wire format, sorted
-	largeCommunities string // the same
+	prepend          int    // how many extra times the local AS number is added to the AS path
+	communities      string // sorted, in wire format
+	largeCommunities string // sorted, in wire format
 	draining         bool
 }
 
-// attrsHandle makes the many routes with the same attributes small, and quick to compare. The zero value means no route.
+// attrsHandle is an interned routeAttrs. Many routes have the same attributes, so interning saves memory and makes
+// comparisons cheap. The zero value means that there is no route.
 type attrsHandle = unique.Handle[routeAttrs]
 
-// prefixClaim is an advertisement that asks for a prefix, for one address or for several of an aggregate.
+// prefixClaim records that a BGPAdvertisement requires a prefix to be advertised.
 type prefixClaim struct {
 	advertisement *model.BGPAdvertisement
 	draining      bool
-	numAddrs      int
+	numAddrs      int // the number of addresses that need the prefix; several if it is an aggregate
 }
 
-// peerTable has the routes that one peer should have. The Speaker edits it with count and commit, and the connection takes
-// the changes at its own pace, so a slow peer delays nobody.
+// peerTable holds the routes that one peer should have (its Adj-RIB-Out). The Speaker edits it with adjustRoute and
+// commitChanges. The connection collects the changes at its own pace, so a slow peer does not block anything else.
 type peerTable struct {
 	claims        map[netip.Prefix][]prefixClaim
-	dirtyPrefixes []netip.Prefix // since the last commit
-	updated       wake.Signal
+	dirtyPrefixes []netip.Prefix // the prefixes whose claims have changed since the last commit
+	updated       wake.Signal    // wakes the connection
 
-	mu      sync.Mutex
+	mu      sync.Mutex // guards the fields below, which the connection reads
 	routes  map[netip.Prefix]attrsHandle
-	changed map[netip.Prefix]attrsHandle // nil while no connection takes changes
-	synced  bool
+	changed map[netip.Prefix]attrsHandle // changes since the last takeChanges; nil while there is no connection
+	synced  bool                         // all initial routes are present
 }
 
 func newPeerTable() *peerTable {
-	return &peerTable{claims: map[netip.Prefix][]prefixClaim{}, routes: map[netip.Prefix]attrsHandle{}, updated: wake.New()}
+	return &peerTable{
+		claims:  map[netip.Prefix][]prefixClaim{},
+		routes:  map[netip.Prefix]attrsHandle{},
+		updated: wake.New(),
+	}
 }
 
-// adjustRoute adds a route (1) or removes it (-1).
-func (t *peerTable) adjustRoute(r announce.Route, n int) {
-	all := t.claims[r.Prefix]
-	i := slices.IndexFunc(all, func(c prefixClaim) bool {
-		return c.advertisement == r.Advertisement && c.draining == r.Draining
+// Values for the delta of adjustRoute and routeSet.onChange.
+const (
+	routeAdded   = 1
+	routeRemoved = -1
+)
+
+// adjustRoute adds delta to the reference count of a route. The change takes effect with the next commitChanges.
+func (t *peerTable) adjustRoute(route announce.Route, delta int) {
+	claims := t.claims[route.Prefix]
+	i := slices.IndexFunc(claims, func(c prefixClaim) bool {
+		return c.advertisement == route.Advertisement && c.draining == route.Draining
 	})
 	if i < 0 {
-		i = len(all)
-		all = append(all, prefixClaim{r.Advertisement, r.Draining, 0})
+		i = len(claims)
+		claims = append(claims, prefixClaim{advertisement: route.Advertisement, draining: route.Draining})
 	}
 
-	all[i].numAddrs += n
-	if all[i].numAddrs <= 0 {
-		all = slices.Delete(all, i, i+1)
+	claims[i].numAddrs += delta
+	if claims[i].numAddrs <= 0 {
+		claims = slices.Delete(claims, i, i+1)
 	}
 
-	t.claims[r.Prefix] = all
-	if len(all) == 0 {
-		delete(t.claims, r.Prefix)
+	if len(claims) == 0 {
+		delete(t.claims, route.Prefix)
+	} else {
+		t.claims[route.Prefix] = claims
 	}
-	t.dirtyPrefixes = append(t.dirtyPrefixes, r.Prefix)
+	t.dirtyPrefixes = append(t.dirtyPrefixes, route.Prefix)
 }
 
-// commitChanges shows the changes to the connection, all at once. complete says that no route of the start is missing.
-func (t *peerTable) commitChanges(complete bool) {
+// commitChanges makes all adjustments visible to the connection at once. synced tells it that all initial routes are
+// present.
+func (t *peerTable) commitChanges(synced bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	for _, prefix := range t.dirtyPrefixes {
-		next := mergeClaims(t.claims[prefix])
-		if next == t.routes[prefix] {
+		attrs := mergeClaims(t.claims[prefix])
+		if attrs == t.routes[prefix] {
 			continue
 		}
-		t.routes[prefix] = next
-		if next == (attrsHandle{}) {
+
+		if attrs == (attrsHandle{}) {
 			delete(t.routes, prefix)
+		} else {
+			t.routes[prefix] = attrs
 		}
 		if t.changed != nil {
-			t.changed[prefix] = next
+			t.changed[prefix] = attrs
 		}
 	}
+	t.dirtyPrefixes = nil
 
-	if len(t.changed) > 0 || complete != t.synced {
+	if len(t.changed) > 0 || synced != t.synced {
 		t.updated.Notify()
 	}
-
-	t.dirtyPrefixes = nil
-	t.synced = complete
+	t.synced = synced
 }
 
-// takeChanges returns the routes that have changed since the last call. With all, it also returns the others.
-func (t *peerTable) takeChanges(all bool) (changes map[netip.Prefix]attrsHandle, complete bool) {
+// takeChanges returns the routes that have changed since the last call, and starts tracking changes anew. A withdrawn
+// route has the zero attrsHandle. If includeUnchanged is true, the result also contains all other routes.
+func (t *peerTable) takeChanges(includeUnchanged bool) (changes map[netip.Prefix]attrsHandle, synced bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	changes = t.changed
 	t.changed = map[netip.Prefix]attrsHandle{}
+
 	if changes == nil {
 		changes = make(map[netip.Prefix]attrsHandle, len(t.routes))
 	}
-	if all {
+	if includeUnchanged {
 		maps.Copy(changes, t.routes)
 	}
 	return changes, t.synced
 }
 
-// stopTracking stops the recording of changes until the next take.
+// stopTracking stops recording changes until the next takeChanges. It is called when the connection ends.
 func (t *peerTable) stopTracking() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.changed = nil
 }
 
-// mergeClaims joins the advertisements of one prefix. The route drains only if all of them do.
+// mergeClaims combines all claims on one prefix into the attributes of a single route. The route is draining only if
+// all claims are; otherwise the draining claims are ignored. Without claims it returns the zero attrsHandle.
 func mergeClaims(claims []prefixClaim) attrsHandle {
 	if len(claims) == 0 {
 		return attrsHandle{}
 	}
 
-	a := routeAttrs{draining: !slices.ContainsFunc(claims, func(c prefixClaim) bool { return !c.draining })}
+	anyActive := slices.ContainsFunc(claims, func(c prefixClaim) bool { return !c.draining })
+	attrs := routeAttrs{draining: !anyActive}
+
 	var communities []uint32
-	var large [][3]uint32
-	for _, c := range claims {
-		ad := c.advertisement
-		if c.draining == a.draining {
-			a.localPref = max(a.localPref, ad.LocalPref)
-			a.prepend = max(a.prepend, ad.Prepend)
-			communities, large = append(communities, ad.Communities...), append(large, ad.LargeCommunities...)
+	var largeCommunities [][3]uint32
+	for _, claim := range claims {
+		if claim.draining != attrs.draining {
+			continue
 		}
+		ad := claim.advertisement
+		attrs.localPref = max(attrs.localPref, ad.LocalPref)
+		attrs.prepend = max(attrs.prepend, ad.Prepend)
+		communities = append(communities, ad.Communities...)
+		largeCommunities = append(largeCommunities, ad.LargeCommunities...)
 	}
 
 	slices.Sort(communities)
-	slices.SortFunc(large, func(x, y [3]uint32) int { return slices.Compare(x[:], y[:]) })
-	a.communities = packUint32s(slices.Compact(communities))
-	for _, c := range slices.Compact(large) {
-		a.largeCommunities += packUint32s(c[:])
+	attrs.communities = packUint32s(slices.Compact(communities))
+
+	slices.SortFunc(largeCommunities, func(a, b [3]uint32) int { return slices.Compare(a[:], b[:]) })
+	for _, community := range slices.Compact(largeCommunities) {
+		attrs.largeCommunities += packUint32s(community[:])
 	}
-	return unique.Make(a)
+	return unique.Make(attrs)
 }

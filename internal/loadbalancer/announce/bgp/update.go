@@ -13,14 +13,15 @@ import (
 )
 
 const (
-	defaultLocalPref          = 100 // as in routers
+	defaultLocalPref          = 100 // the same default that routers use
 	communityGracefulShutdown = uint32(packet.COMMUNITY_PLANNED_SHUT)
-	// updateOverhead is enough for the header of an UPDATE, and for the longest attribute with a next hop.
+	// updateOverhead is the space that an UPDATE needs for its header and for the longest next hop attribute.
 	updateOverhead = packet.BGP_HEADER_LENGTH + 4 + 41
 )
 
 var errTooManyCommunities = errors.New("their communities do not fit into a message")
 
+// packUint32s encodes numbers as a big-endian string, which unlike a slice is comparable.
 func packUint32s(numbers []uint32) string {
 	var b []byte
 	for _, n := range numbers {
@@ -29,13 +30,16 @@ func packUint32s(numbers []uint32) string {
 	return string(b)
 }
 
-func unpackUint32s(packed string) (numbers []uint32) {
+// unpackUint32s is the inverse of packUint32s.
+func unpackUint32s(packed string) []uint32 {
+	var numbers []uint32
 	for b := range slices.Chunk([]byte(packed), 4) {
 		numbers = append(numbers, binary.BigEndian.Uint32(b))
 	}
 	return numbers
 }
 
+// familyOf returns the BGP address family for IPv4 or IPv6 unicast.
 func familyOf(ipv6 bool) packet.Family {
 	if ipv6 {
 		return packet.RF_IPv6_UC
@@ -43,7 +47,7 @@ func familyOf(ipv6 bool) packet.Family {
 	return packet.RF_IPv4_UC
 }
 
-// twoOctetASN is an AS number for a field of two bytes (RFC 6793).
+// twoOctetASN converts an AS number for a 2-octet field. Numbers that do not fit become AS_TRANS (RFC 6793).
 func twoOctetASN(asn uint32) uint16 {
 	if asn > math.MaxUint16 {
 		return packet.AS_TRANS
@@ -51,83 +55,93 @@ func twoOctetASN(asn uint32) uint16 {
 	return uint16(asn)
 }
 
-// pathAttributes returns all attributes but the next hop.
-func (t *sessionParams) pathAttributes(a routeAttrs) []packet.PathAttributeInterface {
-	all := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP)}
-	var path []packet.AsPathParamInterface
-	long := packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint32{t.localASN}, 1+a.prepend))
+// effectiveLocalPref returns the LOCAL_PREF that is sent to iBGP peers. A draining route has the lowest one.
+func (a routeAttrs) effectiveLocalPref() uint32 {
 	switch {
-	case t.ibgp:
-		preference := a.localPref
-		if a.draining {
-			preference = 0
-		} else if preference == 0 {
-			preference = defaultLocalPref
-		}
-		all = append(all, packet.NewPathAttributeLocalPref(preference))
-	case t.fourOctetASNs:
-		path = append(path, long)
+	case a.draining:
+		return 0
+	case a.localPref == 0:
+		return defaultLocalPref
+	}
+	return a.localPref
+}
+
+// pathAttributes encodes all path attributes of a route for this peer, except for the next hop.
+func (p *sessionParams) pathAttributes(attrs routeAttrs) []packet.PathAttributeInterface {
+	result := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP)}
+
+	pathLen := 1 + attrs.prepend
+	as4Segment := packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint32{p.localASN}, pathLen))
+	var asPath []packet.AsPathParamInterface // stays empty for iBGP
+	switch {
+	case p.ibgp:
+		result = append(result, packet.NewPathAttributeLocalPref(attrs.effectiveLocalPref()))
+	case p.fourOctetASNs:
+		asPath = append(asPath, as4Segment)
 	default:
-		short := slices.Repeat([]uint16{twoOctetASN(t.localASN)}, 1+a.prepend)
-		path = append(path, packet.NewAsPathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, short))
-		if t.localASN > math.MaxUint16 {
-			all = append(all, packet.NewPathAttributeAs4Path([]*packet.As4PathParam{long}))
+		asns := slices.Repeat([]uint16{twoOctetASN(p.localASN)}, pathLen)
+		asPath = append(asPath, packet.NewAsPathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, asns))
+		if p.localASN > math.MaxUint16 {
+			result = append(result, packet.NewPathAttributeAs4Path([]*packet.As4PathParam{as4Segment}))
 		}
 	}
+	result = append(result, packet.NewPathAttributeAsPath(asPath))
 
-	all = append(all, packet.NewPathAttributeAsPath(path))
-	communities := unpackUint32s(a.communities)
-	if a.draining && !slices.Contains(communities, communityGracefulShutdown) {
+	communities := unpackUint32s(attrs.communities)
+	if attrs.draining && !slices.Contains(communities, communityGracefulShutdown) {
 		communities = append(communities, communityGracefulShutdown)
 	}
 	if len(communities) > 0 {
-		all = append(all, packet.NewPathAttributeCommunities(communities))
+		result = append(result, packet.NewPathAttributeCommunities(communities))
 	}
 
-	var large []*packet.LargeCommunity
-	for c := range slices.Chunk(unpackUint32s(a.largeCommunities), 3) {
-		large = append(large, packet.NewLargeCommunity(c[0], c[1], c[2]))
+	var largeCommunities []*packet.LargeCommunity
+	for parts := range slices.Chunk(unpackUint32s(attrs.largeCommunities), 3) {
+		largeCommunities = append(largeCommunities, packet.NewLargeCommunity(parts[0], parts[1], parts[2]))
 	}
-
-	if len(large) > 0 {
-		all = append(all, packet.NewPathAttributeLargeCommunities(large))
+	if len(largeCommunities) > 0 {
+		result = append(result, packet.NewPathAttributeLargeCommunities(largeCommunities))
 	}
-	return all
+	return result
 }
 
-// buildAdvertisements returns the messages that advertise prefixes of one family with the same attributes. The error says why
-// the peer cannot have these routes.
-func (t *sessionParams) buildAdvertisements(prefixes []netip.Prefix, a routeAttrs) ([]*packet.BGPMessage, error) {
+// buildAdvertisements returns the UPDATE messages that advertise prefixes with the same attributes. All prefixes must
+// be of one IP family. An error explains why these routes cannot be advertised to the peer.
+func (p *sessionParams) buildAdvertisements(prefixes []netip.Prefix, attrs routeAttrs) ([]*packet.BGPMessage, error) {
 	ipv6 := prefixes[0].Addr().Is6()
-	hops, err := t.nextHops(ipv6)
+	nextHops, err := p.nextHops(ipv6)
 	if err != nil {
 		return nil, err
 	}
 
-	common := t.pathAttributes(a)
-	size := 0
-	for _, attribute := range common {
-		size += attribute.Len()
+	commonAttrs := p.pathAttributes(attrs)
+	var attrsLen int
+	for _, attr := range commonAttrs {
+		attrsLen += attr.Len()
 	}
 
-	return splitIntoUpdates(prefixes, size, func(nlri []packet.PathNLRI) (*packet.BGPMessage, error) {
-		var hop packet.PathAttributeInterface
-		if hops[0].Is4() {
-			hop, err = packet.NewPathAttributeNextHop(hops[0])
+	return splitIntoUpdates(prefixes, attrsLen, func(nlri []packet.PathNLRI) (*packet.BGPMessage, error) {
+		var nextHopAttr packet.PathAttributeInterface
+		var err error
+		if nextHops[0].Is4() {
+			nextHopAttr, err = packet.NewPathAttributeNextHop(nextHops[0])
 		} else {
-			hop, err = packet.NewPathAttributeMpReachNLRI(familyOf(ipv6), nlri, hops...)
-			nlri = nil
+			nextHopAttr, err = packet.NewPathAttributeMpReachNLRI(familyOf(ipv6), nlri, nextHops...)
+			nlri = nil // MP_REACH_NLRI carries the prefixes itself
 		}
 		if err != nil {
 			return nil, err
 		}
-		all := append(slices.Clone(common), hop)
-		slices.SortFunc(all, func(x, y packet.PathAttributeInterface) int { return int(x.GetType()) - int(y.GetType()) })
-		return packet.NewBGPUpdateMessage(nil, all, nlri), nil
+
+		allAttrs := append(slices.Clone(commonAttrs), nextHopAttr)
+		slices.SortFunc(allAttrs, func(a, b packet.PathAttributeInterface) int {
+			return int(a.GetType()) - int(b.GetType())
+		})
+		return packet.NewBGPUpdateMessage(nil, allAttrs, nlri), nil
 	})
 }
 
-// buildWithdrawals returns the messages that withdraw prefixes of one family.
+// buildWithdrawals returns the UPDATE messages that withdraw prefixes. All prefixes must be of one IP family.
 func buildWithdrawals(prefixes []netip.Prefix) ([]*packet.BGPMessage, error) {
 	return splitIntoUpdates(prefixes, 0, func(nlri []packet.PathNLRI) (*packet.BGPMessage, error) {
 		if prefixes[0].Addr().Is4() {
@@ -138,26 +152,32 @@ func buildWithdrawals(prefixes []netip.Prefix) ([]*packet.BGPMessage, error) {
 	})
 }
 
-// splitIntoUpdates puts as many prefixes into each message as fit beside attributes of a size.
-func splitIntoUpdates(prefixes []netip.Prefix, size int,
-	update func([]packet.PathNLRI) (*packet.BGPMessage, error)) (all []*packet.BGPMessage, err error) {
-	fit := (packet.BGP_MAX_MESSAGE_LENGTH - updateOverhead - size) / (1 + prefixes[0].Addr().BitLen()/8)
-	if fit < 1 {
+// splitIntoUpdates splits prefixes into chunks that fit into one message along with attrsLen bytes of attributes, and
+// calls newUpdate to build the message for each chunk.
+func splitIntoUpdates(prefixes []netip.Prefix, attrsLen int,
+	newUpdate func([]packet.PathNLRI) (*packet.BGPMessage, error)) ([]*packet.BGPMessage, error) {
+	maxPrefixLen := 1 + prefixes[0].Addr().BitLen()/8 // in bytes, including the length byte
+	prefixesPerMessage := (packet.BGP_MAX_MESSAGE_LENGTH - updateOverhead - attrsLen) / maxPrefixLen
+	if prefixesPerMessage < 1 {
 		return nil, errTooManyCommunities
 	}
 
-	for some := range slices.Chunk(prefixes, fit) {
-		nlri := make([]packet.PathNLRI, len(some))
-		for i, p := range some {
-			if nlri[i].NLRI, err = packet.NewIPAddrPrefix(p); err != nil {
+	var messages []*packet.BGPMessage
+	for chunk := range slices.Chunk(prefixes, prefixesPerMessage) {
+		nlri := make([]packet.PathNLRI, len(chunk))
+		for i, prefix := range chunk {
+			encoded, err := packet.NewIPAddrPrefix(prefix)
+			if err != nil {
 				return nil, err
 			}
+			nlri[i].NLRI = encoded
 		}
-		m, err := update(nlri)
+
+		msg, err := newUpdate(nlri)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, m)
+		messages = append(messages, msg)
 	}
-	return all, nil
+	return messages, nil
 }
