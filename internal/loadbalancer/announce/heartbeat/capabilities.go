@@ -7,55 +7,63 @@ import (
 	"minato/internal/model"
 )
 
-// SetSupportsDSR tells the other agents whether they may pass packets to this node; see model.Peer.Spreads.
-func (h *Heartbeat) SetSupportsDSR(spreads bool) {
+// SetSupportsDSR tells the other agents whether they may pass packets to this node; see model.Peer.SupportsDSR.
+func (h *Heartbeat) SetSupportsDSR(supported bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.setCapability(dsrBit, spreads)
+	h.setCapability(dsrBit, supported)
 }
 
-// setCapability changes a bit of the numbers of this agent's messages. The mutex is held.
-func (h *Heartbeat) setCapability(bit uint64, set bool) {
+// setCapability sets or clears a capability bit in this agent's message numbers. The caller must hold h.mu.
+func (h *Heartbeat) setCapability(bit uint64, enabled bool) {
 	switch {
-	case set:
+	case enabled:
 		h.lastNumberSent |= bit
 	case h.lastNumberSent&bit != 0:
 		h.lastNumberSent &^= bit
-		h.session = newSession() // within a session, a lower number is a replay
+		h.session = newSession() // within a session, peers would reject the lower number as a replay
 	}
 }
 
-// fillCapabilities also keeps the word of an agent that has stopped, because its rules stay. The mutex is held.
+// fillCapabilities sets each peer's capability fields from its last message, and updates this agent's seenAllPeersBit.
+// A stopped agent keeps its capabilities, because its rules stay in the kernel. The caller must hold h.mu.
 func (h *Heartbeat) fillCapabilities(peers []model.Peer, members []Member) {
 	h.setCapability(seenAllPeersBit, h.hasSeenAllPeers(peers, members))
 
-	for i, p := range peers {
-		number := h.lastNumberFrom(p.NodeName)
+	for i, peer := range peers {
+		number := h.lastNumberFrom(peer.NodeName)
 		peers[i].SupportsDSR = number&dsrBit != 0
 		peers[i].ElectionV2 = number&electionV2Bit != 0
 		peers[i].SeenAllPeers = number&seenAllPeersBit != 0
 	}
 }
 
-// hasSeenAllPeers computes this agent's model.Peer.HeardAll. peers is sorted by name.
+// hasSeenAllPeers reports whether this agent has heard every member that may be running, and all live ones support the
+// second version of the election; see model.Peer.SeenAllPeers. peers must be sorted by name.
 func (h *Heartbeat) hasSeenAllPeers(peers []model.Peer, members []Member) bool {
-	for _, m := range members {
-		i, heard := slices.BinarySearchFunc(peers, m.Name, func(p model.Peer, name string) int {
-			return strings.Compare(p.NodeName, name)
+	for _, member := range members {
+		i, heard := slices.BinarySearchFunc(peers, member.Name, func(peer model.Peer, name string) int {
+			return strings.Compare(peer.NodeName, name)
 		})
-		switch {
-		case !heard && !m.KnownDown && !m.NoAgent:
+
+		mayBeRunning := !member.KnownDown && !member.NoAgent
+		if !heard && mayBeRunning {
 			return false
-		case heard && peers[i].State < model.PeerDead && h.lastNumberFrom(m.Name)&electionV2Bit == 0:
+		}
+
+		isAlive := heard && peers[i].State < model.PeerDead
+		if isAlive && h.lastNumberFrom(member.Name)&electionV2Bit == 0 {
 			return false
 		}
 	}
-	return len(members) > 0 // a large cluster has none
+	return len(members) > 0 // a cluster that is too large for heartbeats has no members
 }
 
-func (h *Heartbeat) lastNumberFrom(agent string) uint64 {
-	if agent == h.cfg.Self.Name {
+// lastNumberFrom returns the number of the last message from an agent, which may be this one. The caller must hold
+// h.mu.
+func (h *Heartbeat) lastNumberFrom(name string) uint64 {
+	if name == h.cfg.Self.Name {
 		return h.lastNumberSent
 	}
-	return h.replayGuardFor(agent).number
+	return h.replayGuardFor(name).number
 }

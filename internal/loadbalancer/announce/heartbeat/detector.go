@@ -8,165 +8,204 @@ import (
 	"minato/internal/model"
 )
 
-// detector records when an agent has heard others, and judges which of them are alive. It reads no clock.
+// detector is the failure detector of one agent. It records when each peer was last heard, and decides which peers are
+// alive. It never reads a clock; callers pass in the time.
 type detector struct {
-	self, witness   string // no witness: empty
-	peers           map[string]peerRecord
+	self            string
+	witness         string                // empty if there is no witness
+	peers           map[string]peerRecord // keyed by name
 	ownState        model.PeerState
-	recoveringSince time.Time // when the agent last became new
-	healthyAt       time.Time // when it ceases to be new
-	evaluatedAt     time.Time // when judge was last called
-	majorityLateAt  time.Time // when most agents were last silent or late
+	recoveringSince time.Time // when this agent last became PeerNew
+	healthyAt       time.Time // when this agent stops being PeerNew
+	evaluatedAt     time.Time // when evaluateMembership was last called
+	majorityLateAt  time.Time // when most agents were last found to be late or missing
 }
 
+// peerRecord is the detector's knowledge about one peer.
 type peerRecord struct {
-	heardAt         time.Time
-	state           model.PeerState
-	recoveringSince time.Time // when it last became new
-	portClosedAt    time.Time // when its node last answered that no agent listens there
+	heardAt         time.Time       // when the last heartbeat arrived
+	state           model.PeerState // the state that the peer reported in that heartbeat
+	recoveringSince time.Time       // when the peer last became PeerNew
+	portClosedAt    time.Time       // when the peer's node last answered with ICMP "port unreachable"
 }
 
-// newDetector is for an agent that was never away. The witness counts as just heard.
+// newDetector returns a detector for an agent that starts out healthy. The witness counts as just heard.
 func newDetector(self, witness string, now time.Time) detector {
-	h := detector{self: self, witness: witness, peers: map[string]peerRecord{}, evaluatedAt: now}
+	d := detector{self: self, witness: witness, peers: map[string]peerRecord{}, evaluatedAt: now}
 	if witness != "" {
-		h.peers[witness] = peerRecord{heardAt: now}
+		d.peers[witness] = peerRecord{heardAt: now}
 	}
-	return h
+	return d
 }
 
-func (h *detector) recordHeartbeat(name string, state model.PeerState, now time.Time) {
-	l := h.peers[name]
-	if state == model.PeerNew && l.state != state {
-		l.recoveringSince = now
+// recordHeartbeat records that a peer has sent a heartbeat with the given state.
+func (d *detector) recordHeartbeat(name string, state model.PeerState, now time.Time) {
+	peer := d.peers[name]
+	if state == model.PeerNew && peer.state != state {
+		peer.recoveringSince = now
 	}
-	h.peers[name] = peerRecord{heardAt: now, state: state, recoveringSince: l.recoveringSince}
+	d.peers[name] = peerRecord{heardAt: now, state: state, recoveringSince: peer.recoveringSince}
 }
 
-// recordPortClosed records that the node of an agent works without it. Agents that were never heard stay unknown.
-func (h *detector) recordPortClosed(name string, now time.Time) {
-	if l, known := h.peers[name]; known {
-		l.portClosedAt = now
-		h.peers[name] = l
+// recordPortClosed records that a peer's node is up, but no agent is listening on it. Peers that have never been heard
+// are ignored.
+func (d *detector) recordPortClosed(name string, now time.Time) {
+	if peer, known := d.peers[name]; known {
+		peer.portClosedAt = now
+		d.peers[name] = peer
 	}
 }
 
-// resumeAfterPause starts anew after a time in which nothing could be heard. Agents that were silent before stay so, or a node
-// that stalls now and then would never give up on a dead one.
-func (h *detector) resumeAfterPause(now time.Time) {
-	for name, l := range h.peers {
-		if h.evaluatedAt.Sub(l.heardAt) <= peerTimeout {
-			h.peers[name] = peerRecord{heardAt: now, state: l.state, recoveringSince: l.recoveringSince}
+// resumeAfterPause restarts the timeouts after a period in which this agent could not receive heartbeats. Peers that
+// had already timed out stay failed; otherwise a node that stalls regularly would never give up on a dead peer.
+func (d *detector) resumeAfterPause(now time.Time) {
+	for name, peer := range d.peers {
+		if d.evaluatedAt.Sub(peer.heardAt) <= peerTimeout {
+			d.peers[name] = peerRecord{heardAt: now, state: peer.state, recoveringSince: peer.recoveringSince}
 		}
 	}
-	h.evaluatedAt = now
-	h.startRecovery(now)
+	d.evaluatedAt = now
+	d.startRecovery(now)
 }
 
-func (h *detector) startRecovery(now time.Time) {
-	h.recoveringSince = now
-	h.healthyAt = now.Add(recoveryDelay)
+// startRecovery makes this agent count as new for the next recoveryDelay.
+func (d *detector) startRecovery(now time.Time) {
+	d.recoveringSince = now
+	d.healthyAt = now.Add(recoveryDelay)
 }
 
-// recoveredTogether reports whether an agent became new at the same time as this one: the machine under them has stood still, or
-// the network between them. They must also cease to be new at the same time. Otherwise, the first one takes over all
-// addresses for a moment, which ends connections.
-func (h *detector) recoveredTogether(l peerRecord) bool {
-	return l.recoveringSince.Sub(h.recoveringSince).Abs() <= peerTimeout
+// recoveredTogether reports whether a peer became new at the same time as this agent, because the machine under both or
+// the network between them had stalled. The two must then also become healthy at the same time. Otherwise the first one
+// would briefly take over all addresses, which breaks connections.
+func (d *detector) recoveredTogether(peer peerRecord) bool {
+	return peer.recoveringSince.Sub(d.recoveringSince).Abs() <= peerTimeout
 }
 
-// discountDelay does not count the time by which judge is late as silence of others. On a busy machine, their heartbeats are
-// then late too, or wait to be read.
-func (h *detector) discountDelay(late time.Duration) {
-	for name, l := range h.peers {
-		if late > 0 && l.heardAt.Before(h.evaluatedAt) {
-			l.heardAt = l.heardAt.Add(late)
-			h.peers[name] = l
+// discountDelay extends the peers' timeouts by the time that this evaluation is overdue. On a busy machine their
+// heartbeats are probably late too, or waiting to be read.
+func (d *detector) discountDelay(delay time.Duration) {
+	if delay <= 0 {
+		return
+	}
+	for name, peer := range d.peers {
+		if peer.heardAt.Before(d.evaluatedAt) {
+			peer.heardAt = peer.heardAt.Add(delay)
+			d.peers[name] = peer
 		}
 	}
 }
 
-// hasStalled reports whether this process has missed so many beats that others take it for dead.
-func (h *detector) hasStalled(now time.Time) bool { return now.Sub(h.evaluatedAt) >= peerTimeout }
+// hasStalled reports whether this process has skipped so many heartbeats that its peers consider it dead.
+func (d *detector) hasStalled(now time.Time) bool {
+	return now.Sub(d.evaluatedAt) >= peerTimeout
+}
 
-// evaluateMembership says which agents are alive. It is called every interval, and forgets agents that are no longer members.
-func (h *detector) evaluateMembership(now time.Time, members []Member) Membership {
-	away := map[string]bool{h.witness: false}
-	for _, m := range members {
-		away[m.Name] = m.KnownDown
+// evaluateMembership decides which agents are alive, and forgets peers that are no longer members. It must be called
+// every heartbeatInterval.
+func (d *detector) evaluateMembership(now time.Time, members []Member) Membership {
+	knownDown := map[string]bool{d.witness: false}
+	for _, member := range members {
+		knownDown[member.Name] = member.KnownDown
+	}
+	maps.DeleteFunc(d.peers, func(name string, _ peerRecord) bool {
+		_, isMember := knownDown[name]
+		return !isMember
+	})
+
+	if d.hasStalled(now) { // other nodes may have taken over
+		d.resumeAfterPause(now)
+	}
+	d.discountDelay(now.Sub(d.evaluatedAt) - heartbeatInterval)
+	d.evaluatedAt = now
+
+	states, counts := d.classifyPeers(now, knownDown)
+	d.updateOwnState(now, counts)
+	d.promoteRecoveredPeers(now, states)
+	if counts.alive-counts.late < counts.missing+counts.late {
+		d.majorityLateAt = now
 	}
 
-	maps.DeleteFunc(h.peers, func(name string, _ peerRecord) bool { _, is := away[name]; return !is })
-	if h.hasStalled(now) { // others may have taken over
-		h.resumeAfterPause(now)
+	membership := Membership{
+		WitnessReachable:   d.witness == "" || now.Sub(d.peers[d.witness].heardAt) <= witnessTimeout,
+		SuspectsLocalFault: counts.missing > 0 && now.Sub(d.majorityLateAt) <= peerTimeout/2,
 	}
-
-	h.discountDelay(now.Sub(h.evaluatedAt) - heartbeatInterval)
-	h.evaluatedAt = now
-
-	// itself is loud
-	loud := 1
-	silent := 0
-	late := 0
-	with := h.witness == ""
-	states := map[string]model.PeerState{}
-	for name, l := range h.peers {
-		if now.Sub(l.heardAt) <= peerTimeout {
-			loud++
-			if now.Sub(l.heardAt) > peerTimeout/2 {
-				late++
-			}
-			states[name] = l.state
-			with = with || name == h.witness
-			if l.state == model.PeerHealthy && h.recoveredTogether(l) && now.Before(h.healthyAt) {
-				h.healthyAt = now
-			}
-			continue
-		}
-
-		if now.Sub(l.portClosedAt) <= portClosedTTL {
-			states[name] = model.PeerStopped
-			continue
-		}
-
-		states[name] = model.PeerDead
-		if !away[name] {
-			silent++
-			if now.Sub(l.heardAt) > nodeVerdictTimeout {
-				states[name] = model.PeerStopped
-			}
-		}
-	}
-
-	switch cutOff := loud < silent || (loud == silent && !with); {
-	case cutOff:
-		h.ownState = model.PeerPartitioned
-		h.startRecovery(now)
-	case now.Before(h.healthyAt):
-		h.ownState = model.PeerNew
-	default:
-		h.ownState = model.PeerHealthy
-	}
-
-	for name, state := range states {
-		if state == model.PeerNew && h.ownState == model.PeerHealthy && now.Sub(h.healthyAt) <= peerTimeout && h.recoveredTogether(h.peers[name]) {
-			states[name] = model.PeerHealthy // it is about to say so
-		}
-	}
-
-	if loud-late < silent+late {
-		h.majorityLateAt = now
-	}
-
-	states[h.self] = h.ownState
-	delete(states, h.witness)
-	v := Membership{
-		WitnessReachable:   h.witness == "" || now.Sub(h.peers[h.witness].heardAt) <= witnessTimeout,
-		SuspectsLocalFault: silent > 0 && now.Sub(h.majorityLateAt) <= peerTimeout/2,
-	}
-
+	states[d.self] = d.ownState
+	delete(states, d.witness)
 	for _, name := range slices.Sorted(maps.Keys(states)) {
-		v.Peers = append(v.Peers, model.Peer{NodeName: name, State: states[name]})
+		membership.Peers = append(membership.Peers, model.Peer{NodeName: name, State: states[name]})
 	}
-	return v
+	return membership
+}
+
+// peerCounts summarizes the peers for the detection of partitions and local faults.
+type peerCounts struct {
+	alive   int  // agents that were heard within peerTimeout, including this one
+	late    int  // alive peers whose last heartbeat is older than half of peerTimeout
+	missing int  // peers that have timed out, and that neither the API nor their node reports as down
+	winsTie bool // the witness is alive, or there is none
+}
+
+// classifyPeers returns the state of every peer, and counts the peers by state. It also ends this agent's recovery
+// early if a peer that recovered together with it has already become healthy.
+func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[string]model.PeerState, peerCounts) {
+	states := map[string]model.PeerState{}
+	counts := peerCounts{alive: 1, winsTie: d.witness == ""}
+
+	for name, peer := range d.peers {
+		age := now.Sub(peer.heardAt)
+		switch {
+		case age <= peerTimeout:
+			states[name] = peer.state
+			counts.alive++
+			if age > peerTimeout/2 {
+				counts.late++
+			}
+			if name == d.witness {
+				counts.winsTie = true
+			}
+			if peer.state == model.PeerHealthy && d.recoveredTogether(peer) && now.Before(d.healthyAt) {
+				d.healthyAt = now
+			}
+		case now.Sub(peer.portClosedAt) <= portClosedTTL:
+			states[name] = model.PeerStopped
+		case knownDown[name]:
+			states[name] = model.PeerDead
+		case age > nodeVerdictTimeout:
+			// The API would have noticed a dead node by now, so only the agent is gone.
+			states[name] = model.PeerStopped
+			counts.missing++
+		default:
+			states[name] = model.PeerDead
+			counts.missing++
+		}
+	}
+	return states, counts
+}
+
+// updateOwnState decides whether this agent is partitioned, still recovering, or healthy.
+func (d *detector) updateOwnState(now time.Time, counts peerCounts) {
+	partitioned := counts.alive < counts.missing || (counts.alive == counts.missing && !counts.winsTie)
+	switch {
+	case partitioned:
+		d.ownState = model.PeerPartitioned
+		d.startRecovery(now)
+	case now.Before(d.healthyAt):
+		d.ownState = model.PeerNew
+	default:
+		d.ownState = model.PeerHealthy
+	}
+}
+
+// promoteRecoveredPeers marks the peers that recovered together with this agent as healthy, if this agent has just
+// become healthy. Their next heartbeats are about to report the same.
+func (d *detector) promoteRecoveredPeers(now time.Time, states map[string]model.PeerState) {
+	justBecameHealthy := d.ownState == model.PeerHealthy && now.Sub(d.healthyAt) <= peerTimeout
+	if !justBecameHealthy {
+		return
+	}
+	for name, state := range states {
+		if state == model.PeerNew && d.recoveredTogether(d.peers[name]) {
+			states[name] = model.PeerHealthy
+		}
+	}
 }

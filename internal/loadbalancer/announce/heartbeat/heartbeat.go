@@ -1,47 +1,54 @@
 // Package heartbeat detects within a second that an agent has failed, so that load balancer addresses move before the
-// API notices that a node is gone.
+// API server notices that a node is gone.
 //
-// Every agent sends a small UDP packet to every other one, ten times a second. An agent that was heard before and is
-// silent for 600 ms has failed. An agent is cut off when it hears fewer than half of the agents that it has heard
-// before, counting itself. It says so in its heartbeats and announces nothing; of two equal halves, the one with the
-// witness goes on. So after a network partition at most one side announces, except that without a witness both of two
-// equal halves do.
+// Every agent sends a small UDP packet to every other agent, ten times a second. An agent that was heard before and
+// then sends nothing for 600 ms has failed. An agent is partitioned when it hears fewer than half of the agents that it
+// has heard before, counting itself. It then reports that state in its heartbeats and announces nothing. If the cluster
+// splits into two equal halves, the half with the witness continues. So at most one side of a network partition
+// announces, except that two equal halves without a witness both do.
 //
-// If only the agent of a node has ended, the kernel of that node answers that the port is closed. Other nodes then take
-// over its addresses, but go on using its pods, and the connections that it forwards.
+// If only a node's agent has exited, the node's kernel answers with ICMP "port unreachable". Other nodes then take over
+// its addresses, but keep using its pods and the connections that it forwards.
 //
-// Agents that are down according to the API do not count. An agent that comes back counts as new for some seconds, so
-// that an unstable link does not move addresses back and forth. When this process itself has stood still, it does not
-// take that time for the silence of others. Agents that share a process use RunInLockstep, which no delay disturbs.
+// Agents that the API reports as down are not counted. An agent that comes back counts as new for a few seconds, so
+// that an unstable link does not move addresses back and forth. If this process stalls, the stall is not held against
+// the other agents. Agents that share a process use RunInLockstep, which is immune to delays.
 //
-// The result goes into the agent's snapshots (model.Peer). Package announce then moves addresses, and model.Select
-// leaves out the endpoints of dead nodes. With many hundred nodes the number of packets becomes a problem, because
-// every agent sends to every other one.
+// The result is added to the agent's snapshots (model.Peer). Package announce then moves addresses, and model.Select
+// skips the endpoints of dead nodes. Because every agent sends to every other one, the number of packets becomes a
+// problem with many hundreds of nodes.
 //
 // # Messages
 //
-// A message goes from port 10262 to port 10262. Numbers are big endian.
+// Messages are sent from port 10262 to port 10262. Integers are big endian.
 //
 //	bytes
 //	4        "mnto"
 //	1        version: 2
-//	1        state of the sender, a model.PeerState
-//	8        session of the sender: a random number, another one after every start
-//	8        session of the receiver, as the sender knows it; 0: unknown
-//	8        number of the message, greater than that of the one before
-//	1 to 253 name of the sender
-//	32       HMAC-SHA256 of everything before it, with the key that all agents share
+//	1        the sender's state, a model.PeerState
+//	8        the sender's session: a random number that changes with every start
+//	8        the receiver's session, as far as the sender knows it; 0 if unknown
+//	8        the message number, which increases with every message
+//	1 to 253 the sender's name
+//	32       HMAC-SHA256 of all preceding bytes, with the key that all agents share
 //
-// While a link of the sender is down, the version is 3, and a zero byte and model.LANInterfaces as JSON follow the
-// name. Older agents would discard such a message. So only those get it whose own numbers have the highest bit set. The
-// next bit says that the sender takes part in direct server return. The third says that it knows the second version of
-// the election (package announce), and the fourth that it has heard all agents say so. Numbers must grow, so a sender
-// that clears a bit begins a new session.
+// While one of the sender's interfaces is down, the version is 3, and the name is followed by a zero byte and
+// model.LANInterfaces as JSON. Older agents would discard such a message, so it is only sent to agents that support it.
 //
-// A message is accepted if it comes from the address and port of the member that it names, has the right signature, and
-// is new: it echoes the receiver's session, and its number is greater than the last one. So a recorded message is
-// worthless after either side has restarted, and no clocks are compared. A signed message with another echo is answered
-// at once, because its sender does not know the receiver's session yet. All other messages are only counted.
+// The highest bits of the message number advertise the sender's capabilities:
+//
+//	bit 63  understands version 3
+//	bit 62  supports direct server return
+//	bit 61  supports the second version of the election (package announce)
+//	bit 60  has seen bit 61 from all agents
+//
+// Message numbers must increase, so a sender that clears a bit starts a new session.
+//
+// A message is accepted if it comes from the address and port of the member that it names, has a valid signature, and
+// is fresh. Fresh means that it echoes the receiver's session and has a higher number than the previous message. A
+// recorded message is therefore useless after either side has restarted, and no clocks need to be compared. A signed
+// message with the wrong echo is answered immediately, because its sender does not know the receiver's session yet. All
+// other messages are only counted in a metric.
 package heartbeat
 
 import (
@@ -62,19 +69,23 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// Port is the UDP port on which agents hear each other.
+// Port is the UDP port on which agents send and receive heartbeats.
 const Port = model.HeartbeatPort
 
 const (
 	heartbeatInterval = 100 * time.Millisecond
-	peerTimeout       = 600 * time.Millisecond // silence after which a peer is gone
-	recoveryDelay     = 3 * time.Second        // how long an agent that comes back counts as new
-	// How long the answer counts that the port of an agent is closed. The kernel sends one a second.
+	// peerTimeout is how long a peer may send no heartbeats before it counts as failed.
+	peerTimeout = 600 * time.Millisecond
+	// recoveryDelay is how long an agent that comes back counts as new, and an interface that comes back as down.
+	recoveryDelay = 3 * time.Second
+	// portClosedTTL is how long an ICMP "port unreachable" from a peer's node stays valid. The kernel sends one per
+	// second.
 	portClosedTTL = 3 * time.Second
-	// After this silence, the API knows whether the node is dead: Kubernetes needs 50 s by default.
+	// nodeVerdictTimeout is the time without heartbeats after which the API must know whether the node is dead.
+	// Kubernetes needs 50 s for that by default.
 	nodeVerdictTimeout = 90 * time.Second
-	// After this silence of the witness, its side of the network counts as out of reach. That costs more than an
-	// address that moves without need, so a busy machine gets more time.
+	// witnessTimeout is how long the witness may send no heartbeats before its side of the network counts as unreachable.
+	// A false alarm costs more than an unnecessary address move, so a busy machine gets more time than peerTimeout.
 	witnessTimeout = 3 * time.Second
 )
 
@@ -82,29 +93,38 @@ const (
 type Member struct {
 	Name      string
 	Addr      netip.Addr
-	KnownDown bool // the API knows that it is down, so its silence does not count
-	NoAgent   bool // the API knows no ready agent on its node
+	KnownDown bool // the API reports the node as down, so its missing heartbeats do not suggest a partition
+	NoAgent   bool // the API reports no ready agent on the node
 }
 
-// Membership is which agents are alive, as one agent sees it.
+// Membership is one agent's view of which agents are alive.
 type Membership struct {
-	Peers []model.Peer // sorted by name, with the agent itself
-	// WitnessReachable is false when the witness was not heard for 3 s. Everything on its side of the network is then out
-	// of reach.
+	Peers []model.Peer // sorted by name; includes the agent itself
+	// WitnessReachable is false if the witness has not been heard for 3 s. Everything on the witness's side of the network
+	// then counts as unreachable.
 	WitnessReachable bool
-	// SuspectsLocalFault says that a peer is silent, and most others are late too, or just were. The fault is then
-	// probably this agent's own.
+	// SuspectsLocalFault is true if a peer misses heartbeats while most others are late too, or just were. The fault is
+	// then probably on this agent's side.
 	SuspectsLocalFault bool
 }
 
-// Config is what a Heartbeat works with.
+func (m Membership) equal(other Membership) bool {
+	return slices.Equal(m.Peers, other.Peers) &&
+		m.WitnessReachable == other.WitnessReachable &&
+		m.SuspectsLocalFault == other.SuspectsLocalFault
+}
+
+// Config configures a Heartbeat.
 type Config struct {
-	Self     Member
-	Key      []byte // the same for all agents, and secret
-	Netns    netns.NS
-	Members  func() []Member  // all agents, with or without Self
-	Witness  Member           // an agent that announces nothing; zero for none, and for the witness itself
-	OnChange func(Membership) // called after every change, never twice at a time; nil for an agent that only sends
+	Self    Member
+	Key     []byte // the secret that all agents share, used to sign messages
+	Netns   netns.NS
+	Members func() []Member // returns all agents; may or may not include Self
+	// Witness is an agent that announces nothing, and breaks the tie in a partition. It is zero if there is none, and in
+	// the witness's own Config.
+	Witness Member
+	// OnChange is called after every change of the Membership, never concurrently. It is nil for an agent that only sends.
+	OnChange func(Membership)
 }
 
 // Heartbeat sends and receives the heartbeats of one agent. Its methods are safe for concurrent use.
@@ -119,49 +139,51 @@ type Heartbeat struct {
 	lastReported   Membership
 	paused         bool
 	session        uint64
-	lastNumberSent uint64 // number of the last message
-	replayGuards   map[string]*replayGuard
+	lastNumberSent uint64                  // the number of the last message, including the capability bits
+	replayGuards   map[string]*replayGuard // keyed by member name
 
 	localLinks linkDebouncer
-	sentLinks  linkReport // zero unless all agents read links
-	peerLinks  map[string]linkReport
+	sentLinks  linkReport            // zero unless all live peers support link reports
+	peerLinks  map[string]linkReport // keyed by member name
 }
 
-// New makes a Heartbeat. It sends nothing before Run.
+// New creates a Heartbeat. It sends nothing until Run is called.
 func New(cfg Config) *Heartbeat {
 	return &Heartbeat{
 		cfg:            cfg,
-		session:        newSession(),
 		signer:         newSigner(cfg.Key),
-		replayGuards:   map[string]*replayGuard{},
 		now:            time.Now,
-		peerLinks:      map[string]linkReport{},
+		session:        newSession(),
 		lastNumberSent: linksBit | electionV2Bit,
+		replayGuards:   map[string]*replayGuard{},
+		peerLinks:      map[string]linkReport{},
 		refusedPackets: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "minato_heartbeats_refused_total",
-			Help: "Packets at the heartbeat port that were refused because of their format, source or signature, or as stale (a few after each start).",
-		},
-			[]string{"reason"}),
+			Help: "Packets at the heartbeat port that were refused because of their format, source or signature, " +
+				"or as stale (a few after each start).",
+		}, []string{"reason"}),
 	}
 }
 
+// newSession returns a random session ID.
 func newSession() uint64 {
 	var session [8]byte
 	rand.Read(session[:]) // never fails
 	return binary.BigEndian.Uint64(session[:])
 }
 
-// Describe and Collect make a Heartbeat a prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (h *Heartbeat) Describe(out chan<- *prometheus.Desc) { h.refusedPackets.Describe(out) }
 
-// Collect gives the number of refused messages.
+// Collect implements prometheus.Collector. It reports the number of refused packets.
 func (h *Heartbeat) Collect(out chan<- prometheus.Metric) { h.refusedPackets.Collect(out) }
 
-// SetPaused stops sending and listening, or starts both again. After a pause the agent counts as new, and the next beat
-// reports the membership again.
+// SetPaused pauses or resumes sending and receiving. After a pause the agent counts as new, and the next round reports
+// the Membership again.
 func (h *Heartbeat) SetPaused(paused bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if h.paused && !paused {
 		h.detector.resumeAfterPause(h.now())
 		h.lastReported = Membership{}
@@ -169,126 +191,147 @@ func (h *Heartbeat) SetPaused(paused bool) {
 	h.paused = paused
 }
 
-// MayHaveFailedOver reports whether other nodes may have taken over this node's addresses. Unlike the Membership, it is
-// true as soon as the process runs again after a stall.
+// MayHaveFailedOver reports whether other nodes may have taken over this node's addresses. After a stall it returns
+// true as soon as the process runs again, even before the Membership is updated.
 func (h *Heartbeat) MayHaveFailedOver() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	running := !h.detector.evaluatedAt.IsZero()
-	return running && (h.detector.ownState != model.PeerHealthy || h.detector.hasStalled(h.now()))
+
+	started := !h.detector.evaluatedAt.IsZero()
+	return started && (h.detector.ownState != model.PeerHealthy || h.detector.hasStalled(h.now()))
 }
 
-// Run sends and receives heartbeats until ctx ends, and then returns nil. It fails only if it cannot open its port: a
-// network that loses heartbeats is not an error, but what it has to detect. Two processes of a node may run one at the
-// same time, so that the node is never silent while the second one replaces the first.
+// Run sends and receives heartbeats until ctx is canceled. It fails only if it cannot open or close its socket: lost
+// heartbeats are what it exists to detect, and not an error. Two processes on a node may call Run at the same time, so
+// that heartbeats continue while one process replaces the other.
 func (h *Heartbeat) Run(ctx context.Context) error {
 	conn, err := h.openSocket(ctx, time.Now)
 	if err != nil {
 		return err
 	}
 
-	listening := make(chan struct{})
-	go func() { // ended by Close, waited for below
-		defer close(listening)
+	receiverDone := make(chan struct{})
+	go func() { // returns when conn is closed below
+		defer close(receiverDone)
 		h.receiveLoop(conn)
 	}()
 
-	tick := time.NewTicker(heartbeatInterval)
-	defer tick.Stop()
-
+	ticker := time.NewTicker(heartbeatInterval)
+	defer ticker.Stop()
 	for ctx.Err() == nil {
 		h.runRound(conn, conn)
 		select {
 		case <-ctx.Done():
-		case <-tick.C:
+		case <-ticker.C:
 		}
 	}
 
 	err = conn.Close()
-	<-listening
+	<-receiverDone
 	return err
 }
 
-// openSocket opens the port, and starts to hear by a clock.
+// openSocket opens the heartbeat socket, and starts a new failure detector that uses the given clock.
 func (h *Heartbeat) openSocket(ctx context.Context, now func() time.Time) (*net.UDPConn, error) {
-	packets, err := h.cfg.Netns.ListenPacketShared(ctx, "udp", netip.AddrPortFrom(h.cfg.Self.Addr, Port).String())
+	addr := netip.AddrPortFrom(h.cfg.Self.Addr, Port)
+	packetConn, err := h.cfg.Netns.ListenPacketShared(ctx, "udp", addr.String())
 	if err != nil {
 		return nil, fmt.Errorf("open the heartbeat port: %w", err)
 	}
-	conn := packets.(*net.UDPConn)
+
+	conn := packetConn.(*net.UDPConn)
 	if err := enableICMPErrors(conn); err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("prepare the heartbeat port: %w", err)
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.now, h.detector = now, newDetector(h.cfg.Self.Name, h.cfg.Witness.Name, now())
+	h.now = now
+	h.detector = newDetector(h.cfg.Self.Name, h.cfg.Witness.Name, now())
 	return conn, nil
 }
 
-// packetSender sends from the heartbeat port.
+// packetSender sends UDP packets from the heartbeat port.
 type packetSender interface {
 	WriteToUDPAddrPort([]byte, netip.AddrPort) (int, error)
 }
 
-// runRound judges what was heard, reports a change, and sends a message to every member.
-func (h *Heartbeat) runRound(conn *net.UDPConn, out packetSender) {
+// runRound updates the Membership, reports it if it has changed, and sends a heartbeat to every member. It reads ICMP
+// errors from conn, and sends through sender.
+func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 	h.mu.Lock()
 	if h.paused {
 		h.mu.Unlock()
 		return
 	}
-
-	to := h.cfg.Members()
-	refused := readClosedPortErrors(conn)
-	for _, m := range to {
-		if slices.Contains(refused, m.Addr) {
-			h.detector.recordPortClosed(m.Name, h.now())
-		}
-	}
-
-	now := h.detector.evaluateMembership(h.now(), to)
-	h.fillInterfaces(now.Peers)
-	h.fillCapabilities(now.Peers, to)
-	changed := !slices.Equal(now.Peers, h.lastReported.Peers) || now.WitnessReachable != h.lastReported.WitnessReachable ||
-		now.SuspectsLocalFault != h.lastReported.SuspectsLocalFault
-	h.lastReported = now
+	members := h.cfg.Members()
+	membership := h.computeMembership(conn, members)
+	changed := !membership.equal(h.lastReported)
+	h.lastReported = membership
 	h.mu.Unlock()
+
 	if changed && h.cfg.OnChange != nil {
-		h.cfg.OnChange(now)
-	}
-	if h.cfg.Witness.Name != "" {
-		to = append(slices.Clip(to), h.cfg.Witness)
+		h.cfg.OnChange(membership)
 	}
 
-	for _, m := range to {
-		if m.Name != h.cfg.Self.Name && m.Addr.IsValid() {
-			h.mu.Lock()
-			last := *h.replayGuardFor(m.Name)
-			h.mu.Unlock()
-			h.sendHeartbeat(out, m.Addr, last.session, supportsLinks(last.number))
+	if h.cfg.Witness.Name != "" {
+		members = append(slices.Clip(members), h.cfg.Witness)
+	}
+	for _, member := range members {
+		if member.Name == h.cfg.Self.Name || !member.Addr.IsValid() {
+			continue
 		}
+
+		h.mu.Lock()
+		guard := *h.replayGuardFor(member.Name)
+		h.mu.Unlock()
+		h.sendHeartbeat(sender, member.Addr, guard.session, supportsLinks(guard.number))
 	}
 }
 
-// sendHeartbeat sends a message to the agent whose session is echo. An agent out of reach hears nothing, so errors do not
-// matter.
-func (h *Heartbeat) sendHeartbeat(conn packetSender, to netip.Addr, echo uint64, links bool) {
+// computeMembership feeds the ICMP errors from conn to the failure detector, and returns its verdict with each peer's
+// interfaces and capabilities filled in. The caller must hold h.mu.
+func (h *Heartbeat) computeMembership(conn *net.UDPConn, members []Member) Membership {
+	closedAddrs := readClosedPortErrors(conn)
+	for _, member := range members {
+		if slices.Contains(closedAddrs, member.Addr) {
+			h.detector.recordPortClosed(member.Name, h.now())
+		}
+	}
+
+	membership := h.detector.evaluateMembership(h.now(), members)
+	h.fillInterfaces(membership.Peers)
+	h.fillCapabilities(membership.Peers, members)
+	return membership
+}
+
+// sendHeartbeat sends one message to an agent. echo is that agent's session. Errors are ignored, because an unreachable
+// agent is expected to miss heartbeats.
+func (h *Heartbeat) sendHeartbeat(sender packetSender, to netip.Addr, echo uint64, includeLinks bool) {
 	h.mu.Lock()
 	h.lastNumberSent++
-	m := message{state: h.detector.ownState, session: h.session, echo: echo, number: h.lastNumberSent, name: h.cfg.Self.Name}
-	if links {
-		m.links = h.sentLinks.encoded
+	msg := message{
+		state:   h.detector.ownState,
+		session: h.session,
+		echo:    echo,
+		number:  h.lastNumberSent,
+		name:    h.cfg.Self.Name,
+	}
+	if includeLinks {
+		msg.links = h.sentLinks.encoded
 	}
 	h.mu.Unlock()
-	packet := m.marshalSigned(h.signer)
-	at := netip.AddrPortFrom(to, Port)
-	if _, err := conn.WriteToUDPAddrPort(packet, at); err != nil { // maybe about an earlier packet to another agent
-		_, _ = conn.WriteToUDPAddrPort(packet, at)
+
+	packet := msg.marshalSigned(h.signer)
+	dst := netip.AddrPortFrom(to, Port)
+	if _, err := sender.WriteToUDPAddrPort(packet, dst); err != nil {
+		// Retry once: the error may be an ICMP error about an earlier packet to another agent.
+		_, _ = sender.WriteToUDPAddrPort(packet, dst)
 	}
 }
 
-// replayGuardFor is the replayGuard of a member. The mutex is held.
+// replayGuardFor returns a member's replayGuard, and creates it if necessary. The caller must hold h.mu.
 func (h *Heartbeat) replayGuardFor(name string) *replayGuard {
 	if h.replayGuards[name] == nil {
 		h.replayGuards[name] = &replayGuard{}
@@ -296,29 +339,33 @@ func (h *Heartbeat) replayGuardFor(name string) *replayGuard {
 	return h.replayGuards[name]
 }
 
+// receiveLoop handles incoming packets until conn is closed.
 func (h *Heartbeat) receiveLoop(conn *net.UDPConn) {
-	buf := make([]byte, maxMessageLen+1)
+	buf := make([]byte, maxMessageLen+1) // the extra byte reveals oversized packets
 	for {
 		n, from, err := conn.ReadFromUDPAddrPort(buf)
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
 		if err != nil {
-			continue // an ICMP error about something that was sent
+			continue // an ICMP error about a packet that was sent earlier
 		}
-		if reason := h.handlePacket(conn, buf[:n], from); reason != "" {
-			h.refusedPackets.WithLabelValues(reason).Inc()
+
+		refusal := h.handlePacket(conn, buf[:n], from)
+		if refusal != "" {
+			h.refusedPackets.WithLabelValues(refusal).Inc()
 		}
 	}
 }
 
-// handlePacket handles a packet. It returns the reason if it refuses the packet.
-func (h *Heartbeat) handlePacket(conn packetSender, packet []byte, from netip.AddrPort) (refused string) {
-	m, ok := parseMessage(packet)
+// handlePacket validates a received packet and records it as a heartbeat. If it refuses the packet, it returns the
+// reason as a metric label.
+func (h *Heartbeat) handlePacket(sender packetSender, packet []byte, from netip.AddrPort) (refusal string) {
+	msg, ok := parseMessage(packet)
 	switch {
 	case !ok:
 		return "format"
-	case from.Port() != Port || !h.isMember(m.name, from.Addr().Unmap()):
+	case from.Port() != Port || !h.isMember(msg.name, from.Addr().Unmap()):
 		return "source"
 	case !h.signer.verify(packet):
 		return "signature"
@@ -326,24 +373,29 @@ func (h *Heartbeat) handlePacket(conn packetSender, packet []byte, from netip.Ad
 
 	h.mu.Lock()
 	paused := h.paused
-	known := m.echo == h.session
-	heard := !paused && known && h.replayGuardFor(m.name).accept(m)
-	if heard {
-		h.detector.recordHeartbeat(m.name, m.state, h.now())
-		h.peerLinks[m.name] = h.peerLinks[m.name].withEncoded(m.links)
+	echoesSession := msg.echo == h.session
+	accepted := !paused && echoesSession && h.replayGuardFor(msg.name).accept(msg)
+	if accepted {
+		h.detector.recordHeartbeat(msg.name, msg.state, h.now())
+		h.peerLinks[msg.name] = h.peerLinks[msg.name].withEncoded(msg.links)
 	}
-
 	h.mu.Unlock()
-	if paused || heard {
+
+	if paused || accepted {
 		return ""
 	}
-	if !known {
-		h.sendHeartbeat(conn, from.Addr().Unmap(), m.session, supportsLinks(m.number))
+	if !echoesSession {
+		// The peer does not know our session yet, so tell it right away.
+		h.sendHeartbeat(sender, from.Addr().Unmap(), msg.session, supportsLinks(msg.number))
 	}
 	return "stale"
 }
 
+// isMember reports whether the witness or another member has the given name and address.
 func (h *Heartbeat) isMember(name string, addr netip.Addr) bool {
-	is := func(m Member) bool { return m.Name == name && m.Addr == addr }
-	return name != h.cfg.Self.Name && (is(h.cfg.Witness) || slices.ContainsFunc(h.cfg.Members(), is))
+	if name == h.cfg.Self.Name {
+		return false
+	}
+	matches := func(m Member) bool { return m.Name == name && m.Addr == addr }
+	return matches(h.cfg.Witness) || slices.ContainsFunc(h.cfg.Members(), matches)
 }

@@ -11,126 +11,139 @@ import (
 	"minato/internal/model"
 )
 
-// maxLinksLen keeps a message within the smallest MTU of IPv6.
+// maxLinksLen limits the size of an encoded link report in bytes, so that a message fits into the minimum MTU of IPv6.
 const maxLinksLen = 900
 
-// linkReport is the links of a node, also as a message has them. It is zero while none is down.
+// linkReport holds the state of a node's interfaces, both decoded and as it is sent in a message. It is zero while no
+// interface is down.
 type linkReport struct {
 	encoded string
 	links   *model.LANInterfaces
 }
 
-// encodeLinks leaves out the links that do not fit, in an order that makes no working network look unplugged.
+// encodeLinks encodes the interfaces as JSON, or returns "" if none is down. If the result would exceed maxLinksLen, it
+// omits interfaces, in an order that never makes a working subnet appear to be down.
 func encodeLinks(links model.LANInterfaces) string {
-	if !slices.ContainsFunc(links, func(l model.LANInterface) bool { return l.Down }) {
+	if !slices.ContainsFunc(links, func(link model.LANInterface) bool { return link.Down }) {
 		return ""
 	}
 
-	var lost []netip.Prefix
-	for _, l := range links {
-		if l.Down {
-			lost = append(lost, l.Networks...)
+	var downNetworks []netip.Prefix
+	for _, link := range links {
+		if link.Down {
+			downNetworks = append(downNetworks, link.Networks...)
 		}
 	}
+	overlapsDownNetwork := func(network netip.Prefix) bool { return slices.ContainsFunc(downNetworks, network.Overlaps) }
+	isRelevant := func(link model.LANInterface) bool { return slices.ContainsFunc(link.Networks, overlapsDownNetwork) }
 
-	matters := func(l model.LANInterface) bool {
-		return slices.ContainsFunc(l.Networks, func(n netip.Prefix) bool { return slices.ContainsFunc(lost, n.Overlaps) })
-	}
-
+	// Sort the relevant interfaces first and, among them, the working ones. Then drop from the end until the rest fits.
 	links = slices.SortedStableFunc(slices.Values(links), func(a, b model.LANInterface) int {
-		return cmp.Or(model.CompareBool(matters(b), matters(a)), model.CompareBool(a.Down, b.Down))
+		return cmp.Or(model.CompareBool(isRelevant(b), isRelevant(a)), model.CompareBool(a.Down, b.Down))
 	})
-
-	for ; ; links = links[:len(links)-1] {
-		if text, _ := json.Marshal(links); len(text) <= maxLinksLen { // these types cannot fail
-			return string(text)
+	for {
+		encoded, _ := json.Marshal(links) // cannot fail for these types
+		if len(encoded) <= maxLinksLen {
+			return string(encoded)
 		}
+		links = links[:len(links)-1]
 	}
 }
 
-// withEncoded returns the report with the text of a message. The same text keeps its pointer, and so changes no snapshot.
-func (r linkReport) withEncoded(text string) linkReport {
-	if text != r.encoded {
-		r = (linkReport{encoded: text})
-		if json.Unmarshal([]byte(text), &r.links) != nil {
-			r.links = nil
-		}
+// withEncoded decodes a link report. If the encoding is unchanged it returns r itself, so that the links pointer stays
+// the same and no new snapshot is triggered.
+func (r linkReport) withEncoded(encoded string) linkReport {
+	if encoded == r.encoded {
+		return r
+	}
+
+	r = linkReport{encoded: encoded}
+	if err := json.Unmarshal([]byte(encoded), &r.links); err != nil {
+		r.links = nil
 	}
 	return r
 }
 
-// linkDebouncer reports the loss of a carrier at once, and its return late. So a loose cable does not move addresses back
-// and forth.
+// linkDebouncer builds the link report for this node. It reports a lost carrier immediately, but a restored one only
+// after recoveryDelay, so that a loose cable does not move addresses back and forth.
 type linkDebouncer struct {
 	links       model.LANInterfaces
-	heldDown    map[string]heldLink // by name
+	heldDown    map[string]heldLink // keyed by interface name
 	report      linkReport
-	reportStale bool // links have changed since report
+	reportStale bool // links has changed since report was built
 }
 
+// heldLink is an interface that was down recently, and is still reported as down.
 type heldLink struct {
-	state     model.LANInterface
+	state     model.LANInterface // the interface's state while it was down
 	expiresAt time.Time
 }
 
-func (o *linkDebouncer) setLinks(links model.LANInterfaces, now time.Time) {
-	if o.heldDown == nil {
-		o.heldDown = map[string]heldLink{}
+// setLinks records the current interfaces. Those that were down until now stay reported as down for recoveryDelay.
+func (d *linkDebouncer) setLinks(links model.LANInterfaces, now time.Time) {
+	if d.heldDown == nil {
+		d.heldDown = map[string]heldLink{}
 	}
-	for _, l := range o.links {
-		if l.Down {
-			o.heldDown[l.Name] = heldLink{l, now.Add(recoveryDelay)}
+	for _, link := range d.links {
+		if link.Down {
+			d.heldDown[link.Name] = heldLink{state: link, expiresAt: now.Add(recoveryDelay)}
 		}
 	}
-	o.links = links
-	o.reportStale = true
+
+	d.links = links
+	d.reportStale = true
 }
 
-func (o *linkDebouncer) currentReport(now time.Time) linkReport {
-	held := len(o.heldDown)
-	maps.DeleteFunc(o.heldDown, func(_ string, r heldLink) bool { return !now.Before(r.expiresAt) })
-	if o.reportStale || len(o.heldDown) < held {
-		links := slices.Clone(o.links)
-		for i, l := range links {
-			if r, ok := o.heldDown[l.Name]; ok {
-				links[i] = r.state
-			}
-		}
-		o.report = o.report.withEncoded(encodeLinks(links))
-		o.reportStale = false
+// currentReport returns the link report to send. It is rebuilt only if the interfaces have changed or a delay has
+// ended.
+func (d *linkDebouncer) currentReport(now time.Time) linkReport {
+	numHeld := len(d.heldDown)
+	maps.DeleteFunc(d.heldDown, func(_ string, held heldLink) bool { return !now.Before(held.expiresAt) })
+	anyExpired := len(d.heldDown) < numHeld
+	if !d.reportStale && !anyExpired {
+		return d.report
 	}
-	return o.report
+
+	links := slices.Clone(d.links)
+	for i, link := range links {
+		if held, ok := d.heldDown[link.Name]; ok {
+			links[i] = held.state
+		}
+	}
+
+	d.report = d.report.withEncoded(encodeLinks(links))
+	d.reportStale = false
+	return d.report
 }
 
-// SetLinks tells the other agents about the links of this node, if one of them is down.
+// SetLinks sets the state of this node's interfaces. The other agents are told about them while one of them is down.
 func (h *Heartbeat) SetLinks(links model.LANInterfaces) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.localLinks.setLinks(links, h.now())
 }
 
-// fillInterfaces adds the links to the peers. This agent reports its own only if it hears others, and all of them read
-// links: an older agent would not take over its share of the addresses. The mutex is held.
+// fillInterfaces sets the Interfaces of every live peer, and updates h.sentLinks. This agent reports its own interfaces
+// only if it has live peers and all of them support link reports, because an older agent would not take over its share
+// of the addresses. The caller must hold h.mu.
 func (h *Heartbeat) fillInterfaces(peers []model.Peer) {
-	heard := 0
-	readers := 0
-	self := 0
-	for i, p := range peers {
+	var selfIndex, numAlive, numSupporting int
+	for i, peer := range peers {
 		switch {
-		case p.NodeName == h.cfg.Self.Name:
-			self = i
-		case p.State < model.PeerDead:
-			peers[i].Interfaces = h.peerLinks[p.NodeName].links
-			heard++
-			if supportsLinks(h.replayGuardFor(p.NodeName).number) {
-				readers++
+		case peer.NodeName == h.cfg.Self.Name:
+			selfIndex = i
+		case peer.State < model.PeerDead:
+			peers[i].Interfaces = h.peerLinks[peer.NodeName].links
+			numAlive++
+			if supportsLinks(h.replayGuardFor(peer.NodeName).number) {
+				numSupporting++
 			}
 		}
 	}
 
-	h.sentLinks = (linkReport{})
-	if heard > 0 && readers == heard {
+	h.sentLinks = linkReport{}
+	if numAlive > 0 && numSupporting == numAlive {
 		h.sentLinks = h.localLinks.currentReport(h.now())
 	}
-	peers[self].Interfaces = h.sentLinks.links
+	peers[selfIndex].Interfaces = h.sentLinks.links
 }

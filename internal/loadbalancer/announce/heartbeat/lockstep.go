@@ -15,70 +15,78 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// RunInLockstep is Run for a cluster whose agents are all in this process. They send and receive in rounds, and their
-// clock counts these rounds. So an agent is silent only if it is paused or the network loses its messages, however slow
-// the process is.
-func RunInLockstep(ctx context.Context, all ...*Heartbeat) error {
+// RunInLockstep replaces Run for a cluster whose agents all run in this process. The agents send and receive in rounds,
+// and their clock advances with the rounds instead of real time. However slow the process is, an agent therefore misses
+// heartbeats only if it is paused or the network loses its messages.
+func RunInLockstep(ctx context.Context, heartbeats ...*Heartbeat) error {
 	var rounds atomic.Int64
 	start := time.Now()
 	now := func() time.Time { return start.Add(time.Duration(rounds.Load()) * heartbeatInterval) }
+
 	var agents []polledAgent
-	for _, h := range all {
+	for _, h := range heartbeats {
 		conn, err := h.openSocket(ctx, now)
 		if err != nil {
 			return fmt.Errorf("%s: %w", h.cfg.Self.Name, err)
 		}
 		defer conn.Close()
+
 		raw, err := conn.SyscallConn()
 		if err != nil {
 			return fmt.Errorf("%s: %w", h.cfg.Self.Name, err)
 		}
-		agents = append(agents, polledAgent{h, conn, raw})
+		agents = append(agents, polledAgent{Heartbeat: h, conn: conn, raw: raw})
 	}
 
-	tick := time.NewTicker(heartbeatInterval)
-	defer tick.Stop()
+	ticker := time.NewTicker(heartbeatInterval)
+	defer ticker.Stop()
 
-	for buf := make([]byte, maxMessageLen+1); ; rounds.Add(1) {
-		for _, a := range agents {
-			a.receivePending(buf) // stray packets must not take the room of this round's messages
+	buf := make([]byte, maxMessageLen+1)
+	for {
+		// Empty the receive buffers first, so that stray packets do not crowd out this round's messages.
+		for _, agent := range agents {
+			agent.receivePending(buf)
 		}
-
-		for _, a := range agents {
-			a.runRound(a.conn, a)
+		for _, agent := range agents {
+			agent.runRound(agent.conn, agent)
 		}
-
-		for _, a := range agents {
-			a.receivePending(buf)
+		for _, agent := range agents {
+			agent.receivePending(buf)
 		}
 
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-ticker.C:
 		}
+		rounds.Add(1)
 	}
 }
 
-// polledAgent never waits for its socket, because that would hold up all other agents.
+// polledAgent is a Heartbeat with non-blocking socket I/O. Blocking would delay all other agents in the process.
 type polledAgent struct {
 	*Heartbeat
 	conn *net.UDPConn
 	raw  syscall.RawConn
 }
 
-// WriteToUDPAddrPort fails if the socket is full, as it may be on a node that is cut off.
+// WriteToUDPAddrPort sends a packet without blocking. It fails if the send buffer is full, which can happen on a
+// partitioned node.
 func (a polledAgent) WriteToUDPAddrPort(packet []byte, to netip.AddrPort) (n int, err error) {
 	_, addr := netns.Sockaddr(to)
-	closed := a.raw.Control(func(fd uintptr) { n, err = unix.SendmsgN(int(fd), packet, nil, addr, unix.MSG_DONTWAIT) })
-	return n, errors.Join(closed, err)
+	controlErr := a.raw.Control(func(fd uintptr) {
+		n, err = unix.SendmsgN(int(fd), packet, nil, addr, unix.MSG_DONTWAIT)
+	})
+	return n, errors.Join(controlErr, err)
 }
 
-// receivePending receives the packets that have arrived.
+// receivePending handles the packets that are waiting on the socket, without blocking.
 func (a polledAgent) receivePending(buf []byte) {
-	const most = 1024                    // ends the round during a flood
-	_ = a.raw.Control(func(fd uintptr) { // fails only after Close
-		for range most {
+	const maxPackets = 1024 // lets the round finish during a flood
+
+	// Control fails only after the socket is closed.
+	_ = a.raw.Control(func(fd uintptr) {
+		for range maxPackets {
 			n, addr, err := unix.Recvfrom(int(fd), buf, unix.MSG_DONTWAIT)
 			if errors.Is(err, unix.EAGAIN) {
 				return
@@ -91,11 +99,12 @@ func (a polledAgent) receivePending(buf []byte) {
 			case *unix.SockaddrInet6:
 				from = netip.AddrPortFrom(netip.AddrFrom16(addr.Addr), uint16(addr.Port))
 			default:
-				continue // an ICMP error about something that was sent
+				continue // an ICMP error about a packet that was sent earlier
 			}
 
-			if reason := a.handlePacket(a, buf[:n], from); reason != "" {
-				a.refusedPackets.WithLabelValues(reason).Inc()
+			refusal := a.handlePacket(a, buf[:n], from)
+			if refusal != "" {
+				a.refusedPackets.WithLabelValues(refusal).Inc()
 			}
 		}
 	})

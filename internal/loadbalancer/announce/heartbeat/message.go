@@ -11,33 +11,40 @@ import (
 	"minato/internal/model"
 )
 
-// message is one heartbeat. The package documentation has its bytes.
+// message is one heartbeat. The package documentation describes the wire format.
 type message struct {
 	state   model.PeerState
-	session uint64 // of the sender
-	echo    uint64 // session of the receiver, as the sender knows it; 0: unknown
-	number  uint64
+	session uint64 // the sender's session
+	echo    uint64 // the receiver's session, as far as the sender knows it; 0 if unknown
+	number  uint64 // a sequence number; its highest bits are capability bits
 	name    string
-	links   string // see linkReport
+	links   string // an encoded linkReport
 }
 
 const (
 	magic            = "mnto"
 	version          = 2
-	versionWithLinks = 3 // the version of a message that has links
-	headerLen        = len(magic) + 2 + 3*8
-	maxNameLen       = 253 // of a Node
-	maxMessageLen    = headerLen + maxNameLen + 1 + maxLinksLen + sha256.Size
-	linksBit         = 1 << 63 // agents that know only version 2 count from 0
-	dsrBit           = 1 << 62 // of the number; see model.Peer.Spreads
-	electionV2Bit    = 1 << 61 // of the number; see model.Peer.ElectionV2
-	seenAllPeersBit  = 1 << 60 // of the number; see model.Peer.HeardAll
+	versionWithLinks = 3 // the version of a message that contains a link report
+
+	versionOffset = len(magic)
+	stateOffset   = versionOffset + 1
+	headerLen     = len(magic) + 2 + 3*8
+	maxNameLen    = 253 // the longest valid Node name
+	maxMessageLen = headerLen + maxNameLen + 1 + maxLinksLen + sha256.Size
 )
 
-// supportsLinks reports whether the sender of the message with a number understands version 3.
-func supportsLinks(number uint64) bool { return number >= linksBit }
+// Capability bits in the message number. Agents that know only version 2 count from 0, and so set none of them.
+const (
+	linksBit        = 1 << 63 // the sender understands versionWithLinks
+	dsrBit          = 1 << 62 // see model.Peer.SupportsDSR
+	electionV2Bit   = 1 << 61 // see model.Peer.ElectionV2
+	seenAllPeersBit = 1 << 60 // see model.Peer.SeenAllPeers
+)
 
-// marshalSigned encodes a message and signs it.
+// supportsLinks reports whether the agent that sent the given message number understands link reports.
+func supportsLinks(number uint64) bool { return number&linksBit != 0 }
+
+// marshalSigned encodes the message and appends its signature.
 func (m message) marshalSigned(s *signer) []byte {
 	b := make([]byte, 0, headerLen+len(m.name)+1+len(m.links)+sha256.Size)
 	b = append(b, magic...)
@@ -46,37 +53,41 @@ func (m message) marshalSigned(s *signer) []byte {
 	b = binary.BigEndian.AppendUint64(b, m.echo)
 	b = binary.BigEndian.AppendUint64(b, m.number)
 	b = append(b, m.name...)
+
 	if m.links != "" {
-		b[len(magic)] = versionWithLinks
-		b = append(append(b, 0), m.links...)
+		b[versionOffset] = versionWithLinks
+		b = append(b, 0)
+		b = append(b, m.links...)
 	}
 	return append(b, s.sign(b)...)
 }
 
-// parseMessage reads a message without checking its signature; ok is false for other packets.
-func parseMessage(b []byte) (m message, ok bool) {
+// parseMessage decodes a message without verifying its signature. It returns false if the packet is malformed.
+func parseMessage(b []byte) (msg message, ok bool) {
 	if len(b) <= headerLen+sha256.Size || len(b) > maxMessageLen || string(b[:len(magic)]) != magic {
 		return message{}, false
 	}
 
-	numbers := b[len(magic)+2:]
-	m = message{
-		state:   model.PeerState(b[len(magic)+1]),
+	numbers := b[stateOffset+1:]
+	msg = message{
+		state:   model.PeerState(b[stateOffset]),
 		session: binary.BigEndian.Uint64(numbers),
 		echo:    binary.BigEndian.Uint64(numbers[8:]),
 		number:  binary.BigEndian.Uint64(numbers[16:]),
 		name:    string(b[headerLen : len(b)-sha256.Size]),
 	}
 
-	ok = b[len(magic)] == version
-	if b[len(magic)] == versionWithLinks {
-		m.name, m.links, ok = strings.Cut(m.name, "\x00")
+	switch b[versionOffset] {
+	case version:
+		ok = true
+	case versionWithLinks:
+		msg.name, msg.links, ok = strings.Cut(msg.name, "\x00")
 	}
-	return m, ok && len(m.name) <= maxNameLen && m.state <= model.PeerPartitioned
+	return msg, ok && len(msg.name) <= maxNameLen && msg.state <= model.PeerPartitioned
 }
 
-// signer signs messages with the key that all agents share. It is safe for concurrent use. A new HMAC for each message
-// would take four times as long, and leave several megabytes of garbage a minute.
+// signer signs and verifies messages with the key that all agents share. It is safe for concurrent use. It reuses one
+// HMAC, because creating one per message would take four times as long and produce megabytes of garbage per minute.
 type signer struct {
 	mu  sync.Mutex
 	mac hash.Hash
@@ -84,45 +95,49 @@ type signer struct {
 
 func newSigner(key []byte) *signer { return &signer{mac: hmac.New(sha256.New, key)} }
 
-func (s *signer) sign(b []byte) []byte {
+// sign returns the HMAC of data.
+func (s *signer) sign(data []byte) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.mac.Reset()
-	s.mac.Write(b)
+	s.mac.Write(data)
 	return s.mac.Sum(nil)
 }
 
-// verify reports whether a message has the right signature.
-func (s *signer) verify(b []byte) bool {
-	end := len(b) - sha256.Size
-	return hmac.Equal(b[end:], s.sign(b[:end]))
+// verify reports whether a packet ends with a valid signature. The packet must be at least as long as a signature.
+func (s *signer) verify(packet []byte) bool {
+	end := len(packet) - sha256.Size
+	return hmac.Equal(packet[end:], s.sign(packet[:end]))
 }
 
-// replayGuard tells new messages of a peer from recorded ones that somebody sends again.
+// replayGuard protects against replay attacks by tracking the session and the last message number of one peer.
 type replayGuard struct {
-	session       uint64 // of the peer; 0 before its first message
-	number        uint64 // of its last message
-	endedSessions map[uint64]bool
+	session       uint64          // the peer's current session; 0 before its first message
+	number        uint64          // the number of the peer's last accepted message
+	endedSessions map[uint64]bool // the peer's earlier sessions
 }
 
-// accept reports whether a message is new. It must echo the receiver's own session.
-func (g *replayGuard) accept(m message) bool {
-	if m.session == g.session {
-		if m.number <= g.number {
+// accept reports whether a message is fresh, and records it if so. The caller must have checked that the message echoes
+// this agent's session.
+func (g *replayGuard) accept(msg message) bool {
+	if msg.session == g.session {
+		if msg.number <= g.number {
 			return false
 		}
-		g.number = m.number
+		g.number = msg.number
 		return true
 	}
-
-	if g.endedSessions[m.session] {
+	if g.endedSessions[msg.session] {
 		return false
 	}
+
+	// The peer has started a new session.
 	if g.endedSessions == nil {
 		g.endedSessions = map[uint64]bool{}
 	}
-
 	g.endedSessions[g.session] = true
-	g.session, g.number = m.session, m.number
+	g.session = msg.session
+	g.number = msg.number
 	return true
 }

@@ -11,48 +11,60 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// enableICMPErrors makes the kernel keep the answers "port unreachable" for refusals.
+// enableICMPErrors makes the kernel queue ICMP errors, such as "port unreachable", for readClosedPortErrors.
 func enableICMPErrors(conn *net.UDPConn) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return err
 	}
+
 	level, option := unix.SOL_IP, unix.IP_RECVERR
 	if conn.LocalAddr().(*net.UDPAddr).IP.To4() == nil {
 		level, option = unix.SOL_IPV6, unix.IPV6_RECVERR
 	}
-	var set error
-	err = raw.Control(func(fd uintptr) { set = unix.SetsockoptInt(int(fd), level, option, 1) })
-	return errors.Join(err, set)
+
+	var setErr error
+	controlErr := raw.Control(func(fd uintptr) { setErr = unix.SetsockoptInt(int(fd), level, option, 1) })
+	return errors.Join(controlErr, setErr)
 }
 
-// readClosedPortErrors returns the nodes that have answered since the last call that no agent listens there.
-func readClosedPortErrors(conn *net.UDPConn) (nodes []netip.Addr) {
+// readClosedPortErrors drains the socket's error queue. It returns the addresses of the nodes that have answered with
+// ICMP "port unreachable" since the last call, which means that no agent is listening there.
+func readClosedPortErrors(conn *net.UDPConn) (addrs []netip.Addr) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return nil
 	}
 
 	_ = raw.Control(func(fd uintptr) {
-		for message, control := make([]byte, maxMessageLen), make([]byte, 256); ; {
-			_, n, _, to, err := unix.Recvmsg(int(fd), message, control, unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
+		buf := make([]byte, maxMessageLen)
+		oob := make([]byte, 256)
+		for {
+			_, oobLen, _, dst, err := unix.Recvmsg(int(fd), buf, oob, unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
 			if err != nil {
-				return // there are no more
+				return // the queue is empty
 			}
-
-			all, err := unix.ParseSocketControlMessage(control[:n])
-			if err != nil || len(all) == 0 || len(all[0].Data) < 4 ||
-				unix.Errno(binary.NativeEndian.Uint32(all[0].Data)) != unix.ECONNREFUSED {
+			if !isConnRefused(oob[:oobLen]) {
 				continue
 			}
 
-			switch to := to.(type) {
+			switch dst := dst.(type) {
 			case *unix.SockaddrInet4:
-				nodes = append(nodes, netip.AddrFrom4(to.Addr))
+				addrs = append(addrs, netip.AddrFrom4(dst.Addr))
 			case *unix.SockaddrInet6:
-				nodes = append(nodes, netip.AddrFrom16(to.Addr))
+				addrs = append(addrs, netip.AddrFrom16(dst.Addr))
 			}
 		}
 	})
-	return nodes
+	return addrs
+}
+
+// isConnRefused reports whether the control message of an entry in a socket's error queue has the errno ECONNREFUSED.
+func isConnRefused(oob []byte) bool {
+	messages, err := unix.ParseSocketControlMessage(oob)
+	if err != nil || len(messages) == 0 || len(messages[0].Data) < 4 {
+		return false
+	}
+	errno := unix.Errno(binary.NativeEndian.Uint32(messages[0].Data))
+	return errno == unix.ECONNREFUSED
 }
