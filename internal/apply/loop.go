@@ -154,7 +154,7 @@ func (v *nodeView) snapshotForNode(s *model.Snapshot) *model.Snapshot {
 
 	merged := *apiNode
 	merged.Netns = v.configured.Netns
-	merged.Proxy = v.configured.Proxy
+	merged.KubeProxy = v.configured.KubeProxy
 	if len(merged.Addrs) == 0 {
 		merged.Addrs = v.configured.Addrs
 	}

@@ -19,8 +19,8 @@ var testZone = Zone{
 	ReverseCIDRs: []netip.Prefix{
 		netip.MustParsePrefix("10.96.0.0/12"), netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:10::/108"),
 	},
-	Addrs:   []netip.Addr{netip.MustParseAddr("10.96.0.10")},
-	Service: model.ServiceName{Namespace: "kube-system", Name: "kube-dns"},
+	NameserverAddrs: []netip.Addr{netip.MustParseAddr("10.96.0.10")},
+	DNSService:      model.ServiceName{Namespace: "kube-system", Name: "kube-dns"},
 }
 
 func serviceName(s string) model.ServiceName {

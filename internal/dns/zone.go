@@ -43,11 +43,11 @@ type Zone struct {
 	// ReverseCIDRs lists the Service and pod ranges, whose reverse zones also belong to the cluster. See also
 	// Options.ReverseZones.
 	ReverseCIDRs []netip.Prefix
-	// Addrs lists the addresses of the DNS service, which ns.dns.DOMAIN resolves to.
-	Addrs []netip.Addr
-	// Service is the DNS Service. If it has addresses, the NS record points to it.
-	Service model.ServiceName
-	Options Options
+	// NameserverAddrs lists the addresses of the DNS service, which ns.dns.DOMAIN resolves to.
+	NameserverAddrs []netip.Addr
+	// DNSService is the DNS Service. If it has addresses, the NS record points to it.
+	DNSService model.ServiceName
+	Options    Options
 }
 
 // zone is a validated Zone, with its domain in wire format.
@@ -72,8 +72,8 @@ func newZone(z Zone) (*zone, error) {
 		domain:       domain,
 		labels:       countLabels(domain),
 		reverseCIDRs: z.ReverseCIDRs,
-		addrs:        z.Addrs,
-		service:      z.Service,
+		addrs:        z.NameserverAddrs,
+		service:      z.DNSService,
 	}
 	parsed.setOptions(z.Options)
 	return parsed, nil

@@ -64,12 +64,12 @@ func (c ScheduledClose) Earlier(other ScheduledClose) ScheduledClose {
 
 // DrainingBackend counts a node's connections to a backend that no longer gets new connections.
 type DrainingBackend struct {
-	Addr   netip.AddrPort `json:"Addr"`
-	Pod    string         `json:"Pod"`
-	Open   int            `json:"Open"`
-	Ended  int            `json:"Ended"`
-	Reason CloseReason    `json:"Reason"` // empty if the open connections will not be closed
-	Left   time.Duration  `json:"Left"`   // time until the open connections are closed
+	Addr     netip.AddrPort `json:"Addr"`
+	Pod      string         `json:"Pod"`
+	Open     int            `json:"Open"`
+	Closed   int            `json:"Ended"`
+	Reason   CloseReason    `json:"Reason"` // empty if the open connections will not be closed
+	TimeLeft time.Duration  `json:"Left"`   // time until the open connections are closed
 }
 
 // ActiveBackends returns the backends that get new connections from the node. It includes the backends that only

@@ -142,7 +142,7 @@ type InterfaceMatcher struct {
 // pods. If nothing is known about the cluster, it falls back to the Node's pod CIDRs. MasqueradesClusterIPs does not
 // rely on that fallback.
 func (n *Node) PodTrafficSources() ([]netip.Prefix, InterfaceMatcher) {
-	settings := n.Proxy
+	settings := n.KubeProxy
 	switch {
 	case settings == nil, settings.DetectLocal == LocalByNodeCIDR, !settings.hasLocalDetection():
 		return n.PodCIDRs, InterfaceMatcher{}
@@ -164,7 +164,7 @@ func (s *KubeProxySettings) hasLocalDetection() bool {
 // IP family. Clients other than pods need this, because replies might otherwise bypass the node. A node that cannot
 // reliably recognize pods masquerades nothing, because NetworkPolicies need the pods' source addresses.
 func (n *Node) MasqueradesClusterIPs(ipv6 bool, scope Scope) bool {
-	settings := n.Proxy
+	settings := n.KubeProxy
 	switch {
 	case settings != nil && settings.MasqueradeAll != nil && *settings.MasqueradeAll:
 		return true

@@ -10,7 +10,7 @@ import (
 const LoadBalancerClass = "minato.io/lb"
 
 // BGPNodeLabel, set to "true" on a node, moves the node's BGP sessions to minato while MetalLB still runs on other
-// nodes. See LoadBalancing.TakenOver.
+// nodes. See LoadBalancing.TakenOverNodes.
 const BGPNodeLabel = "minato.io/bgp"
 
 // StatusAuthor identifies the controller that wrote the load balancer status of a Service.
@@ -50,7 +50,7 @@ func (l *LoadBalancing) HasForeignStatus(svc *Service) bool {
 		return false
 	case author == AuthorCloud:
 		return true
-	case author == AuthorMetalLB && !l.PoolsElsewhere:
+	case author == AuthorMetalLB && !l.HasPoolsInOtherNamespaces:
 		return false
 	}
 

@@ -12,28 +12,29 @@ type Node struct {
 	// nodes that run on this machine.
 	Netns string       `json:"Netns"`
 	Addrs []netip.Addr `json:"Addrs"` // node addresses, primary first
-	// External lists the node's ExternalIPs that are not in Addrs. A router may translate them, so they need not be
+	// ExternalAddrs lists the node's ExternalIPs that are not in Addrs. A router may translate them, so they need not be
 	// assigned to any interface.
-	External []netip.Addr   `json:"External"`
-	PodCIDRs []netip.Prefix `json:"PodCIDRs"`
+	ExternalAddrs []netip.Addr   `json:"External"`
+	PodCIDRs      []netip.Prefix `json:"PodCIDRs"`
 	// NodePorts are the address ranges that serve NodePorts. If an IP family has no range, all its addresses serve them
 	// (k8s.io/kubernetes/pkg/proxy/util/nodeport_addresses.go).
 	NodePorts []netip.Prefix `json:"NodePorts"`
-	// Proxy holds kube-proxy's settings, which override NodePorts. It is set only in Snapshot.Node, for the node on which
-	// minato-agent runs.
-	Proxy  *KubeProxySettings `json:"Proxy"`
-	Zone   string             `json:"Zone"`
-	Labels map[string]string  `json:"Labels"` // only the labels that advertisements and BGP peers select on
-	Ready  bool               `json:"Ready"`
-	// Unknown is true if the node has the condition Ready=Unknown, which means that its kubelet has stopped reporting.
-	Unknown bool `json:"Unknown"`
+	// KubeProxy holds kube-proxy's settings, which override NodePorts. It is set only in Snapshot.Node, for the node on
+	// which minato-agent runs.
+	KubeProxy *KubeProxySettings `json:"Proxy"`
+	Zone      string             `json:"Zone"`
+	Labels    map[string]string  `json:"Labels"` // only the labels that advertisements and BGP peers select on
+	Ready     bool               `json:"Ready"`
+	// ReadyUnknown is true if the node has the condition Ready=Unknown, which means that its kubelet has stopped
+	// reporting.
+	ReadyUnknown bool `json:"Unknown"`
 	// NoLoadBalancers is true if the node has the label node.kubernetes.io/exclude-from-external-load-balancers.
 	NoLoadBalancers bool `json:"NoLoadBalancers"`
 	NoNetwork       bool `json:"NoNetwork"` // the condition NetworkUnavailable
-	// Leaving is true if the node is being deleted, or if the cluster autoscaler is about to delete it (taint
+	// Terminating is true if the node is being deleted, or if the cluster autoscaler is about to delete it (taint
 	// ToBeDeletedByClusterAutoscaler). Existing connections continue, but load balancers should send new ones elsewhere
 	// (KEP-3836).
-	Leaving bool `json:"Leaving"`
+	Terminating bool `json:"Leaving"`
 }
 
 // Addr returns the node's first address of the given IP family, or the zero Addr if there is none.
@@ -59,14 +60,14 @@ func (n *Node) NodePortAddrs(ipv6 bool) (addrs []netip.Addr) {
 // NodePortRanges returns the address ranges that serve NodePorts. If an IP family has no range, all its addresses serve
 // them.
 func (n *Node) NodePortRanges() []netip.Prefix {
-	if n.Proxy == nil {
+	if n.KubeProxy == nil {
 		return n.NodePorts
 	}
-	if !n.Proxy.NodePorts.Primary {
-		return n.Proxy.NodePorts.Ranges
+	if !n.KubeProxy.NodePorts.Primary {
+		return n.KubeProxy.NodePorts.Ranges
 	}
 
-	ranges := slices.Clone(n.Proxy.NodePorts.Ranges)
+	ranges := slices.Clone(n.KubeProxy.NodePorts.Ranges)
 	for _, primary := range []netip.Addr{n.Addr(false), n.Addr(true)} {
 		// As in kube-proxy, a family without a primary address serves NodePorts at all addresses.
 		if primary.IsValid() {

@@ -185,21 +185,23 @@ type LoadBalancing struct {
 	Problem string         `json:"Problem"`
 	Objects []ConfigObject `json:"Objects"` // the API objects that make up the configuration
 	Notes   []ConfigNote   `json:"Notes"`   // warnings about Objects, including the cause of Problem
-	// Elsewhere names another load balancer in the cluster that serves the same Services.
-	Elsewhere string `json:"Elsewhere"`
-	// TakenOver lists the nodes whose BGP sessions have moved from that other load balancer to minato.
-	TakenOver []string `json:"TakenOver"`
-	// PoolsElsewhere is true if other namespaces have pools, from which a MetalLB running there may allocate addresses.
-	PoolsElsewhere bool   `json:"PoolsElsewhere"`
-	Class          string `json:"Class"` // if set, the only spec.loadBalancerClass that is served; see Serves
+	// OtherLoadBalancer names another load balancer in the cluster that serves the same Services.
+	OtherLoadBalancer string `json:"Elsewhere"`
+	// TakenOverNodes lists the nodes whose BGP sessions have moved from that other load balancer to minato.
+	TakenOverNodes []string `json:"TakenOver"`
+	// HasPoolsInOtherNamespaces is true if other namespaces have pools, from which a MetalLB running there may allocate
+	// addresses.
+	HasPoolsInOtherNamespaces bool   `json:"PoolsElsewhere"`
+	Class                     string `json:"Class"` // if set, the only spec.loadBalancerClass that is served; see Serves
 	// Advice tells the user how to create a pool if there is none. It is empty if another controller may allocate
 	// addresses.
 	Advice   string         `json:"Advice"`
 	Networks []netip.Prefix `json:"Networks"` // the networks of the nodes' interfaces, if known
-	// Taken maps each address in Networks that another machine uses to a description of that machine.
-	Taken map[netip.Addr]string `json:"Taken"`
-	// Links holds the networks of the node that allocates addresses, for use when Networks is unknown. It may be nil.
-	Links *NodeNetworks `json:"Links"`
+	// TakenAddrs maps each address in Networks that another machine uses to a description of that machine.
+	TakenAddrs map[netip.Addr]string `json:"Taken"`
+	// AllocatorNetworks holds the networks of the node that allocates addresses, for use when Networks is unknown. It may
+	// be nil.
+	AllocatorNetworks *NodeNetworks `json:"Links"`
 	// APIAddrs are addresses of the Kubernetes API, such as controlPlaneEndpoint. They are allocated only to a Service
 	// that requests them explicitly.
 	APIAddrs []netip.Addr `json:"APIAddrs"`
@@ -207,7 +209,7 @@ type LoadBalancing struct {
 
 // OwnsBGPSessions reports whether minato, rather than another load balancer, runs the BGP sessions of a node.
 func (l *LoadBalancing) OwnsBGPSessions(node string) bool {
-	return l.Elsewhere == "" || slices.Contains(l.TakenOver, node)
+	return l.OtherLoadBalancer == "" || slices.Contains(l.TakenOverNodes, node)
 }
 
 // PoolByAddr returns the pool that contains the address, or nil if there is none.
@@ -250,7 +252,7 @@ type AddressRequest struct {
 }
 
 func (l *LoadBalancing) writeText(w io.Writer) {
-	isEmpty := len(l.Pools) == 0 && len(l.Peers) == 0 && len(l.Notes) == 0 && l.Problem == "" && l.Elsewhere == ""
+	isEmpty := len(l.Pools) == 0 && len(l.Peers) == 0 && len(l.Notes) == 0 && l.Problem == "" && l.OtherLoadBalancer == ""
 	if isEmpty {
 		return
 	}
@@ -263,8 +265,8 @@ func (l *LoadBalancing) writeText(w io.Writer) {
 		l.Peers[i].writeText(w)
 	}
 
-	writeIf(w, len(l.TakenOver) > 0, "  taken over %v\n", l.TakenOver)
-	writeIf(w, l.Elsewhere != "", "  elsewhere %s\n", l.Elsewhere)
+	writeIf(w, len(l.TakenOverNodes) > 0, "  taken over %v\n", l.TakenOverNodes)
+	writeIf(w, l.OtherLoadBalancer != "", "  elsewhere %s\n", l.OtherLoadBalancer)
 	writeIf(w, l.Problem != "", "  problem %s\n", l.Problem)
 	for _, note := range l.Notes {
 		fmt.Fprintf(w, "  note %s %s: %s\n", note.Object, note.Reason, note.Text)

@@ -67,13 +67,13 @@ type SnippetIf struct {
 // SnippetLocation is an nginx "location" block. Matching requests do not reach the backends, unless the block rewrites
 // them to another path.
 type SnippetLocation struct {
-	Type              PathType // never PathPrefix
-	Path              string
-	Pattern           Regexp // PathRegex only
-	NoRegex           bool   // "^~": if this is the longest matching prefix, regular expressions are skipped
-	AfterIngressPaths bool   // Pattern is tried after the regular expressions of the Ingresses
-	Internal          bool   // only rewritten requests can reach the location
-	Raw               string
+	Type           PathType // never PathPrefix
+	Path           string
+	Pattern        Regexp // PathRegex only
+	NoRegex        bool   // "^~": if this is the longest matching prefix, regular expressions are skipped
+	AfterRulePaths bool   // Pattern is tried after the regular expressions of the Ingresses
+	Internal       bool   // only rewritten requests can reach the location
+	Raw            string
 	*Snippet
 }
 

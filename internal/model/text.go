@@ -127,10 +127,10 @@ func (n *Node) attributes() (attrs string) {
 	if n.NoLoadBalancers {
 		attrs += " noLoadBalancers"
 	}
-	if n.Unknown {
+	if n.ReadyUnknown {
 		attrs += " unknown"
 	}
-	if n.Leaving {
+	if n.Terminating {
 		attrs += " leaving"
 	}
 	return attrs

@@ -35,7 +35,7 @@ type DNSConfig struct {
 
 	Zone dns.Zone // the cluster's own names
 	// Port, if set, makes the server an endpoint of the DNS Service, which listens on this port of the node's own
-	// addresses. If it is 0, the server listens on port 53 of the Service's ClusterIPs (Zone.Addrs).
+	// addresses. If it is 0, the server listens on port 53 of the Service's ClusterIPs (Zone.NameserverAddrs).
 	Port uint16
 	// AllowedClients restricts who may send queries; empty allows everyone. With Port, nodes and pods are always allowed.
 	AllowedClients []netip.Prefix
@@ -77,7 +77,7 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 
 	serverCfg := dnsserver.Config{
 		Netns:           ns,
-		Addrs:           cfg.Zone.Addrs,
+		Addrs:           cfg.Zone.NameserverAddrs,
 		Port:            53,
 		Table:           d.table,
 		Log:             cfg.Log,

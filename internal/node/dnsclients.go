@@ -55,10 +55,10 @@ func (m *clusterClients) Publish(_ context.Context, next *model.Snapshot, _ func
 
 // clusterCIDRs returns the cluster-wide pod ranges, because some CNI plugins ignore the Nodes' podCIDRs. s may be nil.
 func clusterCIDRs(s *model.Snapshot) []netip.Prefix {
-	if s == nil || s.Node == nil || s.Node.Proxy == nil {
+	if s == nil || s.Node == nil || s.Node.KubeProxy == nil {
 		return nil
 	}
-	return s.Node.Proxy.ClusterCIDRs
+	return s.Node.KubeProxy.ClusterCIDRs
 }
 
 // contains reports whether an address belongs to a node or a pod. It is safe for concurrent use.

@@ -39,7 +39,7 @@ func TestNodesAndPodsAreMembers(t *testing.T) {
 		"198.51.100.7": true, "198.51.101.7": false, "2001:db8:2::5": false, "8.8.8.8": false})
 
 	self := *one
-	self.Proxy = &model.KubeProxySettings{ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
+	self.KubeProxy = &model.KubeProxySettings{ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
 	if err := m.Publish(t.Context(), s.ForNode(&self), nil); err != nil {
 		t.Fatal(err)
 	}

@@ -213,7 +213,7 @@ func (n *Node) addServer(name string, run func(context.Context) error) {
 // openDataplane opens the nftables dataplane. Close leaves its table in the kernel, so that connections continue.
 func (n *Node) openDataplane() (err error) {
 	cfg := n.cfg.Dataplane
-	n.cfg.Node.Proxy = cfg.Settings
+	n.cfg.Node.KubeProxy = cfg.Settings
 	n.dataplane, err = kernel.Open(kernel.Config{
 		Netns:               n.netns,
 		ServiceCIDRs:        cfg.ServiceCIDRs,
@@ -329,7 +329,7 @@ func (n *Node) openIngress() error {
 	n.ingress, err = proxy.New(proxy.Config{
 		Settings:           cfg.Settings,
 		Netns:              n.netns,
-		Sockets:            n.cfg.Sockets,
+		HandoverSockets:    n.cfg.Sockets,
 		Addrs:              n.cfg.Node.Addrs,
 		SharedNetns:        cfg.SharedNetns,
 		ProxyServicePorts:  cfg.ProxyServicePorts,

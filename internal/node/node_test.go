@@ -43,7 +43,7 @@ func TestOnlyWhatServesClientsGoesOnDuringATakeover(t *testing.T) {
 	cfg := config(t)
 	var err error
 	cfg.DNS, err = NewDNS(DNSConfig{Node: cfg.Node, Sockets: cfg.Sockets, Log: cfg.Log,
-		Zone:      dns.Zone{Domain: "cluster.local", Addrs: []netip.Addr{netip.MustParseAddr("10.96.0.10")}},
+		Zone:      dns.Zone{Domain: "cluster.local", NameserverAddrs: []netip.Addr{netip.MustParseAddr("10.96.0.10")}},
 		StateFile: filepath.Join(t.TempDir(), "node1", "names")})
 	if err != nil {
 		t.Fatal(err)
@@ -71,7 +71,7 @@ func TestOnlyWhatServesClientsGoesOnDuringATakeover(t *testing.T) {
 func TestTheCorefileOfASnapshotIsInForceBeforeItsNames(t *testing.T) {
 	d, err := NewDNS(DNSConfig{Sockets: handover.New(), Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		Upstreams: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:53")},
-		Zone:      dns.Zone{Domain: "cluster.local", Addrs: []netip.Addr{netip.MustParseAddr("10.96.0.10")}}})
+		Zone:      dns.Zone{Domain: "cluster.local", NameserverAddrs: []netip.Addr{netip.MustParseAddr("10.96.0.10")}}})
 	if err != nil {
 		t.Fatal(err)
 	}

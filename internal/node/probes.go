@@ -26,7 +26,7 @@ func (d *DNS) serveProbes(ctx context.Context) error {
 		health, ready := http.NewServeMux(), http.NewServeMux()
 		health.HandleFunc("/health", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "OK") })
 		ready.HandleFunc("/ready", d.handleReady)
-		for _, addr := range d.cfg.Zone.Addrs {
+		for _, addr := range d.cfg.Zone.NameserverAddrs {
 			servers.Go(func() { d.serveHTTP(ctx, netip.AddrPortFrom(addr, 8080), health) })
 			servers.Go(func() { d.serveHTTP(ctx, netip.AddrPortFrom(addr, 8181), ready) })
 		}

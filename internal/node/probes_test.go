@@ -20,7 +20,7 @@ func TestTheDNSAddressAnswersTheProbesOfCoreDNS(t *testing.T) {
 	d, err := NewDNS(DNSConfig{Node: cfg.Node, Sockets: cfg.Sockets, Log: cfg.Log,
 		StateFile: filepath.Join(t.TempDir(), "names"),
 		Zone: dns.Zone{Domain: "cluster.local",
-			Addrs: []netip.Addr{netip.MustParseAddr("10.96.0.10"), netip.MustParseAddr("fd00:10:96::a")}}})
+			NameserverAddrs: []netip.Addr{netip.MustParseAddr("10.96.0.10"), netip.MustParseAddr("fd00:10:96::a")}}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -137,8 +137,8 @@ func (n *Node) ExplainInput() explain.World {
 		w.Zone = d.cfg.Zone
 		w.ResolveUpstream = n.resolveUpstream
 		w.Zone.Options.ExtraDomains = d.table.View().ExtraDomains()
-		w.DNSService = w.Zone.Service
-		w.LocalDNS = n.cfg.ExcludedServices[w.Zone.Service]
+		w.DNSService = w.Zone.DNSService
+		w.LocalDNS = n.cfg.ExcludedServices[w.Zone.DNSService]
 		w.Corefile.Resolve = d.server.Directives().Resolve
 	}
 	return w
@@ -170,7 +170,7 @@ func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.Kern
 	var self *model.Node
 	if settings := n.cfg.Dataplane.Settings; settings != nil {
 		self = new(*n.Snapshot().Node)
-		self.Proxy = settings
+		self.KubeProxy = settings
 		if f.NodePort {
 			key = key.WithUnspecifiedAddr()
 		}
@@ -185,7 +185,7 @@ func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.Kern
 		Direct:           new(n.DSRStatus(f.Addr)),
 	}
 	if err == nil {
-		state.Old, err = n.drainer.OldBackends(f.Service)
+		state.Old, err = n.drainer.DrainingBackends(f.Service)
 	}
 	return state, err
 }

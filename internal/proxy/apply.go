@@ -51,7 +51,7 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 
 	s.latestSnapshot.Store(next)
 	s.latestPlan = s.latestPlan.Next(next)
-	s.activatePlan(s.latestPlan.Hold(held, s.Plan()))
+	s.activatePlan(s.latestPlan.HoldPools(held, s.Plan()))
 	s.streams.Apply(s.latestPlan)
 	s.published.Store(true)
 

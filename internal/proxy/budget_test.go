@@ -22,8 +22,8 @@ import (
 func limited(t *testing.T, files int, memory int64) (*world, *connlimit.Limits) {
 	limits := connlimit.NewWithCapacity(files, memory, slog.New(slog.DiscardHandler))
 	return start(t, func(c *Config) {
-		c.Budget, c.Sockets = limits.Budget, handover.New()
-		c.Sockets.WrapListeners(limits.Listener)
+		c.Budget, c.HandoverSockets = limits.Budget, handover.New()
+		c.HandoverSockets.WrapListeners(limits.Listener)
 	}), limits
 }
 

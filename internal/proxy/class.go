@@ -159,13 +159,13 @@ func hasEndpointOnNode(snapshot *model.Snapshot, name model.ServiceName, nodeAdd
 // diffClassPorts is the portDiffFunc for classes. It reports every target port that a class has in either plan.
 func diffClassPorts(old, next *route.Plan, update func(uint16, *portOwner)) {
 	owners := map[uint16]*portOwner{}
-	for _, class := range old.Classes() {
+	for _, class := range old.DedicatedClasses() {
 		if ports := old.TargetPorts(class); ports != (route.Ports{}) {
 			owners[ports.HTTP] = nil
 			owners[ports.HTTPS] = nil
 		}
 	}
-	for _, class := range next.Classes() {
+	for _, class := range next.DedicatedClasses() {
 		if ports := next.TargetPorts(class); ports != (route.Ports{}) {
 			owners[ports.HTTP] = &portOwner{class: class}
 			owners[ports.HTTPS] = &portOwner{class: class, useTLS: true}

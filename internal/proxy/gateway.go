@@ -71,8 +71,8 @@ func gatewayPortOwner(port *table.Port) *portOwner {
 		gateway: message.GatewayPort{
 			Name:         port.Owner,
 			Target:       port.Number,
-			Public:       port.Public,
-			PublicString: strconv.Itoa(int(port.Public)),
+			Public:       port.PublicPort,
+			PublicString: strconv.Itoa(int(port.PublicPort)),
 		},
 	}
 }

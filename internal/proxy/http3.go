@@ -79,7 +79,7 @@ func (a *acceptor) serveHTTP3WithRetry(ctx context.Context, port *http3Port) {
 	start := time.Now()
 	for ctx.Err() == nil {
 		err := a.serveHTTP3(ctx, port)
-		heldByPredecessor := errors.Is(err, unix.EADDRINUSE) && s.cfg.Sockets.HasPredecessor()
+		heldByPredecessor := errors.Is(err, unix.EADDRINUSE) && s.cfg.HandoverSockets.HasPredecessor()
 		if !heldByPredecessor || time.Since(start) > predecessorTimeout {
 			s.http3.reportProblem(s, port, err)
 		}

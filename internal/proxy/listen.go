@@ -69,7 +69,7 @@ func (s *Server) listenOnAllAddrs(ctx context.Context, nominalPort, port uint16)
 	for _, ip := range s.cfg.Addrs {
 		addr := netip.AddrPortFrom(ip, port)
 		name := "ingress/" + s.cfg.Netns.String() + "/" + netip.AddrPortFrom(ip, nominalPort).String()
-		listener, err := s.cfg.Sockets.Listener(name, func() (net.Listener, error) {
+		listener, err := s.cfg.HandoverSockets.Listener(name, func() (net.Listener, error) {
 			return s.cfg.Netns.Listen(ctx, "tcp", addr.String())
 		})
 		if err != nil {

@@ -38,7 +38,7 @@ func withPasswords(t *testing.T, file string) (_ model.Passwords, directives str
 		t.Fatal(err)
 	}
 	users, _ := annotation.ParseHtpasswd(file)
-	return model.HidePasswords(users.Match),
+	return model.HidePasswords(users.CheckPassword),
 		fmt.Sprintf(`auth_basic "Staff"; auth_basic_user_file %s; proxy_set_header Authorization "";`, path)
 }
 

@@ -54,7 +54,7 @@ import (
 type Config struct {
 	route.Settings
 	Netns             netns.NS         // the network namespace for listening and for connecting to backends
-	Sockets           *handover.Set    // the sockets that are handed over on an upgrade; may be nil
+	HandoverSockets   *handover.Set    // the sockets that are handed over on an upgrade; may be nil
 	Addrs             []netip.Addr     // addresses to listen on; never a wildcard, so other processes keep theirs
 	Ports             route.Ports      // defaults to 80 and 443
 	ProxyServicePorts route.Ports      // additional ports, targeted by the proxy's Service; zero means none
@@ -290,7 +290,7 @@ func (s *Server) Problem() string {
 	problems = append(problems, s.http3.allProblems()...)
 
 	plan := s.Plan()
-	for _, class := range plan.Classes() {
+	for _, class := range plan.DedicatedClasses() {
 		reason := plan.UnreachableReason(class)
 		if reason != "" && !plan.ClassView(class).Empty() {
 			problems = append(problems, reason)
@@ -365,7 +365,7 @@ const noIngressPrefix = "no Ingress is served: "
 // shutdownTimeouts returns the grace period and linger time with which acceptors are stopped when Run ends.
 func (s *Server) shutdownTimeouts() (grace, linger time.Duration) {
 	switch {
-	case s.cfg.Sockets.HasSuccessor():
+	case s.cfg.HandoverSockets.HasSuccessor():
 		return max(s.cfg.GracePeriod, time.Minute), defaultLingerTimeout
 	case s.cfg.Pod != nil:
 		return s.cfg.GracePeriod, defaultLingerTimeout

@@ -18,7 +18,7 @@ import (
 func newStreamServer(s *Server) *stream.Server {
 	return stream.New(stream.Config{
 		Netns:               s.cfg.Netns,
-		Sockets:             s.cfg.Sockets,
+		Sockets:             s.cfg.HandoverSockets,
 		Addrs:               s.cfg.Addrs,
 		Dial:                s.chain.Resolver.Dialer.DialBackend,
 		ConnectTimeout:      s.cfg.Timeouts.Connect,

@@ -36,7 +36,7 @@ func startStreamWith(t *testing.T, sockets *handover.Set, change func(*model.Pro
 	w := &streamWorld{world: start(t, func(c *Config) {
 		c.Pod, c.ProxyServicePorts, c.GracePeriod = &PodConfig{SourceRangesService: model.IngressService},
 			c.Ports, time.Millisecond
-		c.Sockets = sockets
+		c.HandoverSockets = sockets
 	})}
 	w.edit(func(*model.Editor) {})
 	eventually(t, "listening", w.Listening)
@@ -222,7 +222,7 @@ func TestASuccessorTakesOverTheSocketsOfStreams(t *testing.T) {
 	}
 	defer inherited.Close()
 	cfg := w.cfg
-	cfg.Sockets = inherited
+	cfg.HandoverSockets = inherited
 	next, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -49,7 +49,7 @@ func (p *Plan) PoolProblems() map[table.PoolName]model.Finding {
 // countCanaryUses returns how many rules use each pool as their canary.
 func (p *Plan) countCanaryUses() map[table.PoolName]int {
 	uses := map[table.PoolName]int{}
-	for _, class := range append([]string{""}, p.Classes()...) {
+	for _, class := range append([]string{""}, p.DedicatedClasses()...) {
 		for host := range p.ClassView(class).ingresses.Hosts().All() {
 			for _, rule := range hostRules(host) {
 				for _, backend := range rule.Backends {

@@ -162,8 +162,8 @@ func (p *Plan) sameTables(other *Plan) bool {
 	return p.table.Equal(other.table) && maps.EqualFunc(p.dedicatedClasses, other.dedicatedClasses, sameTable)
 }
 
-// Classes returns the sorted names of the classes that have dedicated addresses.
-func (p *Plan) Classes() []string { return slices.Sorted(maps.Keys(p.dedicatedClasses)) }
+// DedicatedClasses returns the sorted names of the classes that have dedicated addresses.
+func (p *Plan) DedicatedClasses() []string { return slices.Sorted(maps.Keys(p.dedicatedClasses)) }
 
 // ClassView returns the plan as seen at the dedicated address of a class. Its ports 80 and 443 have only the hosts of
 // that class, and it has no other ports. If class is empty, it returns p. Use the result only for lookups.

@@ -59,7 +59,7 @@ func TestHoldAsksOnlyAboutChangedPools(t *testing.T) {
 	planned := shown.Next(s.Edit(func(e *model.Editor) { e.SetService(newService("s1", "10.244.1.6")) }))
 	for range 2 { // the Service is still held in the next round
 		var asked []string
-		shown = planned.Hold(func(n model.ServiceName) bool { asked = append(asked, n.Name); return true }, shown)
+		shown = planned.HoldPools(func(n model.ServiceName) bool { asked = append(asked, n.Name); return true }, shown)
 		if fmt.Sprint(asked) != "[s1]" || text(shown) != text(New(s)) {
 			t.Errorf("it has asked about %v, and the plan is\n%s", asked, text(shown))
 		}

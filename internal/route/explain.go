@@ -12,17 +12,17 @@ import (
 
 // Explanation describes where Ingresses route a request, and why other rules do not apply.
 type Explanation struct {
-	Host             string      // the host of the rules that apply; empty if none apply, or if they have no host
-	Rule             *table.Rule // nil if no rule matches
-	EffectiveRule    *table.Rule // Rule with the weights that currently apply; see Plan.EffectiveRule
-	Pool             *Pool       // nil if there is no Rule, or if it does not forward requests
-	TLS              *table.TLS  // the TLS entry for the request's host; if nil, the default certificate is used
-	RedirectsToHTTPS bool        // the request is answered with a redirect to HTTPS
-	DirectResponse   bool        // the proxy itself sends some other response, as the Ingress asks it to
-	AmbiguousPath    bool        // the path is rejected with a 400
-	NotFound         bool        // the host has rules, but none for the path
-	Location         string      // the target of a redirect, if it depends only on the URL; may be relative
-	Outcome          string      // a one-sentence summary
+	Host             string          // the host of the rules that apply; empty if none apply, or if they have no host
+	Rule             *table.Rule     // nil if no rule matches
+	EffectiveRule    *table.Rule     // Rule with the weights that currently apply; see Plan.EffectiveRule
+	Pool             *Pool           // nil if there is no Rule, or if it does not forward requests
+	TLS              *table.TLSEntry // the TLS entry for the request's host; if nil, the default certificate is used
+	RedirectsToHTTPS bool            // the request is answered with a redirect to HTTPS
+	DirectResponse   bool            // the proxy itself sends some other response, as the Ingress asks it to
+	AmbiguousPath    bool            // the path is rejected with a 400
+	NotFound         bool            // the host has rules, but none for the path
+	Location         string          // the target of a redirect, if it depends only on the URL; may be relative
+	Outcome          string          // a one-sentence summary
 	OtherRules       []string
 	Advice           []string
 	Unserved         model.Findings // Ingresses that name the host but are not served; also listed in Advice
@@ -99,7 +99,7 @@ func (p *Plan) explainUnknownHost(e *Explanation, req *exampleRequest, port *tab
 func (p *Plan) explainResult(
 	e *Explanation, req *exampleRequest, result table.Result, path table.Path, failure string,
 ) {
-	if result.Security.RefusesAll(req.https) {
+	if result.TLSSettings.RefusesAll(req.https) {
 		e.Rule = nil
 		e.Outcome = fmt.Sprintf("error 403: host %s needs a client certificate, and none is asked for", req.host)
 		e.Advice = []string{"auth-tls-match-cn needs HTTPS, and another auth-tls-verify-client than off"}
@@ -145,7 +145,7 @@ func (p *Plan) explainResult(
 		e.explainForwarding(failure)
 		e.addForwardingDetails(path)
 	}
-	e.Outcome += result.Security.ClientRequirement(req.https || e.RedirectsToHTTPS)
+	e.Outcome += result.TLSSettings.ClientRequirement(req.https || e.RedirectsToHTTPS)
 }
 
 // servingPool returns the pool of a rule's main backend. If that pool is not ready, it returns the pool of the
@@ -250,7 +250,7 @@ func explainUnusedRule(rule, used *table.Rule, path string) string {
 		return "only for HTTPS"
 	case (used == nil && matches) || isDivertedBySnippet(used):
 		return "a snippet decides about this request"
-	case rule.Default:
+	case rule.IsDefault:
 		return "a path matches"
 	case matches && !rule.Matches(path, table.DefaultVariables):
 		return "only for requests with this value"

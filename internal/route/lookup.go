@@ -14,7 +14,7 @@ func (p *Plan) Lookup(req table.Request, vars table.Variables) table.Result {
 	if result.Rule != nil && p.next != nil {
 		next := p.next.table.Lookup(req, vars)
 		result.Rule = withdrawRule(result.Rule, next.Rule)
-		result.Security = withdrawSecurity(result.Security, next.Security)
+		result.TLSSettings = withdrawSecurity(result.TLSSettings, next.TLSSettings)
 	}
 	return result
 }
@@ -35,5 +35,5 @@ func (p *Plan) Port(number uint16) *table.Port { return p.table.Port(number) }
 // PortChanges calls changed for every port that was added, modified or removed since an older plan. A removed port is
 // passed as nil.
 func (p *Plan) PortChanges(older *Plan, changed func(number uint16, port *table.Port)) {
-	p.table.Changes(older.table, changed)
+	p.table.ForEachChange(older.table, changed)
 }

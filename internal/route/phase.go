@@ -80,10 +80,10 @@ func (p *Pool) intersectBackends(other *Pool) *Pool {
 	return &result
 }
 
-// Hold returns p, except that the pools of held Services stay as they are in the published plan. A held pool that is
-// not published yet gets no backends. It calls isHeld only for pools that differ, so its cost is proportional to the
+// HoldPools returns p, except that the pools of held Services stay as they are in the published plan. A held pool that
+// is not published yet gets no backends. It calls isHeld only for pools that differ, so its cost is proportional to the
 // change.
-func (p *Plan) Hold(isHeld func(model.ServiceName) bool, published *Plan) *Plan {
+func (p *Plan) HoldPools(isHeld func(model.ServiceName) bool, published *Plan) *Plan {
 	if isHeld == nil {
 		return p
 	}

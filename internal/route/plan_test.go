@@ -132,7 +132,7 @@ func TestCertificatesBySNI(t *testing.T) {
 	a.TLS[0].Certificate, a.TLS[0].Secret = own, "own"
 	a.TLS[1].Certificate, a.TLS[1].Secret = wild, "wild"
 	p := New(snapshot(a))
-	name := func(c *table.TLS) string {
+	name := func(c *table.TLSEntry) string {
 		if c == nil {
 			return "default"
 		}
@@ -344,7 +344,7 @@ func TestHeldServicesKeepTheirBackends(t *testing.T) {
 		e.SetService(newService("new", "10.244.1.10"))
 		e.SetIngress(newIngress(t, "b", "y.example.com Prefix / new"))
 	}))
-	held := next.Hold(func(model.ServiceName) bool { return true }, p)
+	held := next.HoldPools(func(model.ServiceName) bool { return true }, p)
 	if got := held.Pool(lookup(p, "x.example.com",
 		table.Path{Normalized: "/"}).Rule.FirstPool()).Backends[0].Addr.String(); got != "10.244.1.5:8080" {
 		t.Errorf("the held Service has %s", got)
@@ -352,7 +352,7 @@ func TestHeldServicesKeepTheirBackends(t *testing.T) {
 	if n := len(held.Pool(lookup(held, "y.example.com", table.Path{Normalized: "/"}).Rule.FirstPool()).Backends); n != 0 {
 		t.Errorf("a held Service that is new has %d backends", n)
 	}
-	if got := next.Hold(nil, p); text(got) != text(next) {
+	if got := next.HoldPools(nil, p); text(got) != text(next) {
 		t.Error("nothing held is not the plan itself")
 	}
 }

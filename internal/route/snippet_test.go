@@ -18,7 +18,7 @@ func annotate(i *model.Ingress, pairs ...string) *model.Ingress {
 	}
 	s := nginx.ParseAnnotations(nil, i.Name.Namespace, all)
 	i.SetPolicy(s.Policy)
-	i.UseRegex, i.Server.Snippet = s.Regex, s.ServerSnippet
+	i.UseRegex, i.Server.Snippet = s.UseRegex, s.ServerSnippet
 	i.SetProtection(model.UnsupportedProtection{Annotations: s.FailClosed, CoversHosts: s.FailClosedHosts})
 	i.Findings = s.Findings
 	return i

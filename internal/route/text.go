@@ -17,7 +17,7 @@ import (
 func (p *Plan) WriteText(w io.Writer) error {
 	var b strings.Builder
 	p.writeHosts(&b, "")
-	for _, class := range p.Classes() {
+	for _, class := range p.DedicatedClasses() {
 		fmt.Fprintf(&b, "class %s at Service %s\n", class, model.ClassService(class))
 		p.ClassView(class).writeHosts(&b, "  ")
 	}
@@ -92,10 +92,10 @@ func RuleAttributes(host *table.Host, rule *table.Rule) []string {
 		attrs = append(attrs, attr)
 	}
 
-	security := host.Security
+	security := host.TLSSettings
 	for _, partition := range host.Partitions {
 		if partition.OwnerNamespace == rule.Source.Namespace {
-			security = partition.Security
+			security = partition.TLSSettings
 		}
 	}
 	attrs = append(attrs, security.Attributes()...)

@@ -44,7 +44,7 @@ func hostSecurity(host *table.Host) *model.HostTLS {
 	if host == nil {
 		return nil
 	}
-	return host.Security
+	return host.TLSSettings
 }
 
 // withdrawSecurity returns the TLS settings of a host between Withdraw and Publish. Client certificates are requested

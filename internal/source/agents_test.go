@@ -25,7 +25,7 @@ func withAgents(t *testing.T) (*source.Builder, func(name string, pods ...discov
 	return b, func(name string, pods ...discoveryv1.Endpoint) {
 		o := newSlice(name, "minato-agent")
 		o.Endpoints = pods
-		b.Update(func(b *source.Batch) { b.Slices.Set(slice(t, o)) })
+		b.Update(func(b *source.Batch) { b.EndpointSlices.Set(slice(t, o)) })
 	}
 }
 

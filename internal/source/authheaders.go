@@ -26,7 +26,7 @@ func (j *joiner) joinAuthHeaders(ing *model.Ingress) {
 		return
 	}
 
-	configMap := cmp.Or(j.Headers.byName[name], MissingHeadersConfigMap(name, nil))
+	configMap := cmp.Or(j.IngressConfigMaps.byName[name], MissingHeadersConfigMap(name, nil))
 	headers, err := nginx.ParseAuthHeaders(configMap.data)
 	if configMap.missing {
 		err = errors.New(configMap.problem)

@@ -11,7 +11,9 @@ import (
 )
 
 func setMap(b *source.Builder, name string, data keys) {
-	b.Update(func(b *source.Batch) { b.Headers.Set(source.ConvertHeadersConfigMap(controllerMap(name, "", data))) })
+	b.Update(func(b *source.Batch) {
+		b.IngressConfigMaps.Set(source.ConvertHeadersConfigMap(controllerMap(name, "", data)))
+	})
 }
 
 func TestHeadersForTheServerOfAuthURL(t *testing.T) {

@@ -54,7 +54,7 @@ func build(b *source.Builder, services []*corev1.Service, endpoints []*discovery
 	}
 	b.Update(func(batch *source.Batch) {
 		batch.Services.Replace(cs)
-		batch.Slices.Replace(ce)
+		batch.EndpointSlices.Replace(ce)
 		batch.Nodes.Replace(nil)
 		batch.Namespaces.Replace([]source.Namespace{{Name: "default"}})
 	})
@@ -94,7 +94,7 @@ func BenchmarkOneEndpointChange(b *testing.B) {
 		e.Endpoints[7].Conditions.Ready = ready[n%2]
 		before := builder.Current()
 		o, _ := source.ConvertEndpointSlice(e)
-		builder.Update(func(batch *source.Batch) { batch.Slices.Set(o) })
+		builder.Update(func(batch *source.Batch) { batch.EndpointSlices.Set(o) })
 		if c := model.Diff(before, builder.Current()); len(c.Services) != 1 {
 			b.Fatalf("%d Services changed", len(c.Services))
 		}

@@ -232,7 +232,7 @@ func TestALabelledNodeIsTakenOverWhenItsSpeakerIsGone(t *testing.T) {
 		{label("b", ""), ""},
 	} {
 		b.Update(step.edit)
-		if got := strings.Join(b.Current().LoadBalancing.TakenOver, " "); got != step.want {
+		if got := strings.Join(b.Current().LoadBalancing.TakenOverNodes, " "); got != step.want {
 			t.Errorf("step %d: got %q, want %q", i, got, step.want)
 		}
 	}

@@ -60,7 +60,7 @@ func complete(services ...*source.ServiceObject) *source.Builder {
 	b := source.NewBuilder()
 	b.Update(func(t *source.Batch) {
 		t.Services.Replace(services)
-		t.Slices.Replace(nil)
+		t.EndpointSlices.Replace(nil)
 		t.Nodes.Replace(nil)
 		t.Namespaces.Replace(nil)
 	})
@@ -86,7 +86,7 @@ func TestNothingIsShownBeforeEveryKindWasReadOnce(t *testing.T) {
 		func(t *source.Batch) { t.Nodes.Replace(nil) },
 		func(t *source.Batch) { t.Namespaces.Replace([]source.Namespace{{Name: "default"}}) },
 		func(b *source.Batch) {
-			b.Slices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5"))) // an event is not a list
+			b.EndpointSlices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5"))) // an event is not a list
 		},
 	}
 	for i, step := range steps {
@@ -96,7 +96,7 @@ func TestNothingIsShownBeforeEveryKindWasReadOnce(t *testing.T) {
 		}
 	}
 	b.Update(func(b *source.Batch) {
-		b.Slices.Replace([]*source.SliceObject{slice(t, newSlice("web-1", "web", "10.244.1.5"))})
+		b.EndpointSlices.Replace([]*source.SliceObject{slice(t, newSlice("web-1", "web", "10.244.1.5"))})
 	})
 	s := b.Current()
 	if !s.Complete || s.Revision != 1 || s.Service(web("web")) == nil || len(s.Service(web("web")).Slices) != 1 ||
@@ -130,7 +130,7 @@ func TestObjectsThatSayNothingNewMakeNoRevision(t *testing.T) {
 	b := complete(source.ConvertService(newService("web", "10.96.0.20", "")))
 	node := corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node1"}}
 	b.Update(func(batch *source.Batch) {
-		batch.Slices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5")))
+		batch.EndpointSlices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5")))
 		batch.Nodes.Set(source.ConvertNode(&node))
 		batch.Namespaces.Set(source.Namespace{Name: "default"})
 	})
@@ -145,11 +145,11 @@ func TestObjectsThatSayNothingNewMakeNoRevision(t *testing.T) {
 	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeMemoryPressure, Status: corev1.ConditionFalse}}
 	b.Update(func(batch *source.Batch) {
 		batch.Services.Set(source.ConvertService(labelled))
-		batch.Slices.Set(slice(t, annotated))
+		batch.EndpointSlices.Set(slice(t, annotated))
 		batch.Nodes.Set(source.ConvertNode(&node))
 		batch.Namespaces.Set(source.Namespace{Name: "default"})
 		batch.Services.Delete(web("none"))
-		batch.Slices.Delete(model.ObjectName{Namespace: "default", Name: "none"})
+		batch.EndpointSlices.Delete(model.ObjectName{Namespace: "default", Name: "none"})
 		batch.Nodes.Delete(model.ObjectName{Name: "none"})
 		batch.Namespaces.Delete(model.ObjectName{Name: "none"})
 	})
@@ -162,12 +162,12 @@ func TestUnchangedServicesAndSlicesAreShared(t *testing.T) {
 	b := complete(source.ConvertService(newService("web", "10.96.0.20", "")),
 		source.ConvertService(newService("other", "10.96.0.21", "")))
 	b.Update(func(batch *source.Batch) {
-		batch.Slices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5")))
-		batch.Slices.Set(slice(t, newSlice("web-2", "web", "10.244.1.6")))
+		batch.EndpointSlices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5")))
+		batch.EndpointSlices.Set(slice(t, newSlice("web-2", "web", "10.244.1.6")))
 	})
 	before := b.Current()
 	was := text(before)
-	b.Update(func(batch *source.Batch) { batch.Slices.Set(slice(t, newSlice("web-2", "web", "10.244.1.7"))) })
+	b.Update(func(batch *source.Batch) { batch.EndpointSlices.Set(slice(t, newSlice("web-2", "web", "10.244.1.7"))) })
 	after := b.Current()
 	if before.Service(web("other")) != after.Service(web("other")) {
 		t.Error("a Service that did not change has another pointer")
@@ -183,7 +183,7 @@ func TestUnchangedServicesAndSlicesAreShared(t *testing.T) {
 
 func TestSlicesMayComeBeforeTheirServiceAndOutliveIt(t *testing.T) {
 	b := complete()
-	b.Update(func(batch *source.Batch) { batch.Slices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5"))) })
+	b.Update(func(batch *source.Batch) { batch.EndpointSlices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5"))) })
 	if b.Current().ServiceCount() != 0 || b.Current().Revision != 1 {
 		t.Fatalf("a slice alone is nothing to publish:\n%s", text(b.Current()))
 	}
@@ -205,10 +205,10 @@ func TestSlicesMayComeBeforeTheirServiceAndOutliveIt(t *testing.T) {
 func TestAServiceMayGoAndComeBackInOneBatch(t *testing.T) {
 	for range 20 { // maps are walked in random order
 		b := complete(source.ConvertService(newService("web", "10.96.0.20", "")))
-		b.Update(func(batch *source.Batch) { batch.Slices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5"))) })
+		b.Update(func(batch *source.Batch) { batch.EndpointSlices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5"))) })
 		b.Update(func(batch *source.Batch) {
 			batch.Services.Delete(web("web"))
-			batch.Slices.Delete(model.ObjectName{Namespace: "default", Name: "web-1"})
+			batch.EndpointSlices.Delete(model.ObjectName{Namespace: "default", Name: "web-1"})
 			batch.Services.Set(source.ConvertService(newService("web", "10.96.0.21", "")))
 		})
 		if s := b.Current().Service(web("web")); s == nil || len(s.Slices) != 0 || s.ClusterIPs[0].String() != "10.96.0.21" {
@@ -260,7 +260,7 @@ func TestTheOrderOfEventsDoesNotMatter(t *testing.T) {
 			}
 			for _, s := range endpoints {
 				o, _ := source.ConvertEndpointSlice(s)
-				batch.Slices.Set(o)
+				batch.EndpointSlices.Set(o)
 			}
 		})
 		if got, want := text(b.Current()), text(fresh.Current()); got != want {
@@ -293,10 +293,10 @@ func drawEvent(t *rapid.T, batch *source.Batch, services map[string]*corev1.Serv
 		s := newSlice(slice, name, fmt.Sprint("10.244.1.", rapid.IntRange(1, 9).Draw(t, "endpoint")))
 		endpoints[slice] = s
 		o, _ := source.ConvertEndpointSlice(s)
-		batch.Slices.Set(o)
+		batch.EndpointSlices.Set(o)
 	case 3:
 		delete(endpoints, slice)
-		batch.Slices.Delete(model.ObjectName{Namespace: "default", Name: slice})
+		batch.EndpointSlices.Delete(model.ObjectName{Namespace: "default", Name: slice})
 	}
 }
 
@@ -330,7 +330,7 @@ func TestRefusedExternalIPsAreNotServedAndSaidSo(t *testing.T) {
 	b.Update(func(t *source.Batch) { t.Restrictions = source.AdminRestrictions{RefuseExternalIPs: true} })
 	b.Update(func(t *source.Batch) {
 		t.Services.Replace([]*source.ServiceObject{source.ConvertService(newService("web", "10.96.0.1", "192.0.2.1"))})
-		t.Slices.Replace(nil)
+		t.EndpointSlices.Replace(nil)
 		t.Nodes.Replace(nil)
 		t.Namespaces.Replace(nil)
 	})
@@ -372,7 +372,7 @@ func TestNoServiceTakesWhereAgentsReachTheAPI(t *testing.T) {
 		b.Update(func(t *source.Batch) { t.ReserveAPIAddr(netip.MustParseAddrPort(c.api + ":6443")) })
 		b.Update(func(t *source.Batch) {
 			t.Services.Replace([]*source.ServiceObject{source.ConvertService(o)})
-			t.Slices.Replace(nil)
+			t.EndpointSlices.Replace(nil)
 			t.Nodes.Replace([]*model.Node{{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(node)}}})
 			t.Namespaces.Replace(nil)
 		})
@@ -394,7 +394,7 @@ func TestNoServiceTakesThePortsOfThePolicy(t *testing.T) {
 	b.Update(func(t *source.Batch) {
 		t.Restrictions.SystemPorts = []model.SystemPort{{Protocol: model.TCP, Port: 10053, Owner: "DNS"}}
 		t.Services.Replace([]*source.ServiceObject{source.ConvertService(o)})
-		t.Slices.Replace(nil)
+		t.EndpointSlices.Replace(nil)
 		t.Nodes.Replace([]*model.Node{{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(node)}}})
 		t.Namespaces.Replace(nil)
 	})

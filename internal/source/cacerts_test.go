@@ -139,7 +139,7 @@ func TestWhatTheAnnotationsForTLSProtectAndClose(t *testing.T) {
 				return "none"
 			}
 			asked := plan.Lookup(table.Request{Port: 443, Host: "x", Path: table.Path{Normalized: path}},
-				table.DefaultVariables).Security
+				table.DefaultVariables).TLSSettings
 			switch backends, _ := r.FirstPool().Upstream.TLS.Get(); {
 			case r.FailsClosed():
 				return "closed"

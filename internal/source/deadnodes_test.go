@@ -14,7 +14,7 @@ func TestAViewMarksServicesOnSilentNodes(t *testing.T) {
 	for i, node := range []string{"node1", "node2"} {
 		endpoints.Endpoints[i].NodeName = &node
 	}
-	b.Update(func(batch *source.Batch) { batch.Slices.Set(slice(t, endpoints)) })
+	b.Update(func(batch *source.Batch) { batch.EndpointSlices.Set(slice(t, endpoints)) })
 	v := source.NewNodeView(b, "node1")
 	service := func() *model.Service { return v.Current().Service(web("web")) }
 	hear := func(node1, node2 model.PeerState) {

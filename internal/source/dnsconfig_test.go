@@ -18,7 +18,7 @@ func TestTheConfigurationOfDNSComesFromTwoConfigMaps(t *testing.T) {
 	b := NewBuilder()
 	b.Update(func(b *Batch) {
 		b.Services.Replace(nil)
-		b.Slices.Replace(nil)
+		b.EndpointSlices.Replace(nil)
 		b.Nodes.Replace(nil)
 		b.Namespaces.Replace(nil)
 	})

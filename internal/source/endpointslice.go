@@ -14,11 +14,11 @@ import (
 
 // SliceObject is a converted EndpointSlice, with the name of its Service.
 type SliceObject struct {
-	Service  model.ServiceName
-	Slice    *model.BackendSlice
-	Headless bool // a label hides the slice from proxies; see isHiddenFromProxies
-	Unusable bool // the slice is ignored; Findings says why
-	Findings model.Findings
+	Service           model.ServiceName
+	Slice             *model.BackendSlice
+	HiddenFromProxies bool // a label hides the slice from proxies; see isHiddenFromProxies
+	Unusable          bool // the slice is ignored; Findings says why
+	Findings          model.Findings
 }
 
 func (s *SliceObject) objectName() model.ObjectName {
@@ -27,7 +27,7 @@ func (s *SliceObject) objectName() model.ObjectName {
 
 func (s *SliceObject) equal(other *SliceObject) bool {
 	return s.Service == other.Service &&
-		s.Headless == other.Headless &&
+		s.HiddenFromProxies == other.HiddenFromProxies &&
 		s.Unusable == other.Unusable &&
 		slices.Equal(s.Findings, other.Findings) &&
 		s.Slice.IPv6 == other.Slice.IPv6 &&
@@ -58,7 +58,7 @@ func ConvertEndpointSlice(slice *discoveryv1.EndpointSlice) (out *SliceObject, o
 			IPv6:      slice.AddressType == discoveryv1.AddressTypeIPv6,
 			ManagedBy: sliceManager(slice),
 		},
-		Headless: isHiddenFromProxies(slice),
+		HiddenFromProxies: isHiddenFromProxies(slice),
 	}
 	if slice.AddressType == discoveryv1.AddressTypeFQDN {
 		out.Unusable = true

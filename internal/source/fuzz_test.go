@@ -24,7 +24,7 @@ func hostile(t *testing.T, set, remove func(*source.Batch)) {
 	b := complete(source.ConvertService(newService("web", "10.96.0.1", "192.0.2.1")),
 		source.ConvertService(newService("db", "10.96.0.2", "")))
 	b.Update(func(t2 *source.Batch) {
-		t2.Slices.Set(slice(t, newSlice("web-1", "web", "10.244.1.1", "10.244.2.1")))
+		t2.EndpointSlices.Set(slice(t, newSlice("web-1", "web", "10.244.1.1", "10.244.2.1")))
 		t2.Nodes.Set(source.ConvertNode(&corev1.Node{}))
 	})
 	before := text(b.Current())
@@ -118,8 +118,8 @@ func FuzzSlice(f *testing.F) {
 		if !ok {
 			return
 		}
-		hostile(t, func(b *source.Batch) { b.Slices.Set(s) },
-			func(b *source.Batch) { b.Slices.Delete(model.ObjectName{Namespace: o.Namespace, Name: o.Name}) })
+		hostile(t, func(b *source.Batch) { b.EndpointSlices.Set(s) },
+			func(b *source.Batch) { b.EndpointSlices.Delete(model.ObjectName{Namespace: o.Namespace, Name: o.Name}) })
 	})
 }
 

@@ -32,8 +32,8 @@ func convertGatewayInput(u *unstructured.Unstructured) (*gateway.Object, error) 
 	if err != nil {
 		return nil, err
 	}
-	if obj.Unknown != "" {
-		return obj, errors.New(obj.Unknown)
+	if obj.UnknownFields != "" {
+		return obj, errors.New(obj.UnknownFields)
 	}
 	return obj, nil
 }
@@ -113,8 +113,8 @@ func ConvertCAConfigMap(configMap *corev1.ConfigMap) *CAObject {
 func (j *joiner) invalidateGatewayRefs() {
 	invalidateAll(j.gateways, gateway.KindService, j.Services.changed)
 
-	for name, old := range j.Slices.changed {
-		slice := cmp.Or(old, j.Slices.byName[name])
+	for name, old := range j.EndpointSlices.changed {
+		slice := cmp.Or(old, j.EndpointSlices.byName[name])
 		if slice != nil && slice.Slice.ManagedBy == model.GatewayManager {
 			j.gateways.Invalidate(model.ObjectRef{Kind: gateway.KindEndpoints, ObjectName: slice.Service})
 		}
@@ -122,7 +122,7 @@ func (j *joiner) invalidateGatewayRefs() {
 
 	invalidateAll(j.gateways, gateway.KindSecret, j.Secrets.changed)
 	invalidateAll(j.gateways, gateway.KindNamespace, j.Namespaces.changed)
-	invalidateAll(j.gateways, gateway.KindConfigMap, j.CAs.takeChanges())
+	invalidateAll(j.gateways, gateway.KindConfigMap, j.GatewayConfigMaps.takeChanges())
 }
 
 // invalidateAll invalidates every changed object of one kind in graph.
@@ -162,7 +162,7 @@ func (j *joiner) commitGateways(out *model.GatewayAPI) {
 	if !out.Synced {
 		out.Synced = true
 		for name := range out.ConfigMaps.All() {
-			if !j.CAs.isLoaded(name) && !j.Restrictions.TakeOverAll {
+			if !j.GatewayConfigMaps.isLoaded(name) && !j.Restrictions.TakeOverAll {
 				out.Synced = false
 			}
 		}
@@ -188,12 +188,12 @@ func (j *joiner) gatewayCluster() gateway.Cluster {
 			return nil, "there is no such Secret of the type kubernetes.io/tls"
 		},
 		CAs: func(name model.ObjectName) ([][]byte, string) {
-			configMap := cmp.Or(j.CAs.byName[name], MissingCAConfigMap(name, nil))
+			configMap := cmp.Or(j.GatewayConfigMaps.byName[name], MissingCAConfigMap(name, nil))
 			return configMap.certsDER, configMap.certProblem
 		},
 		Parameters: func(name model.ObjectName) (nginx.ParameterMap, bool) {
-			configMap := cmp.Or(j.CAs.byName[name], MissingCAConfigMap(name, nil))
-			return j.Restrictions.parameterMap(name, configMap.data, configMap.dataProblem), j.CAs.isLoaded(name)
+			configMap := cmp.Or(j.GatewayConfigMaps.byName[name], MissingCAConfigMap(name, nil))
+			return j.Restrictions.parameterMap(name, configMap.data, configMap.dataProblem), j.GatewayConfigMaps.isLoaded(name)
 		},
 		HasUDPStream: func(port uint16) bool {
 			return model.HasUDPStream(j.takenOverConfigs(), port)

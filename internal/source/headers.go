@@ -83,7 +83,7 @@ func (j *joiner) joinHeaders(ing *model.Ingress) {
 		return
 	}
 
-	configMap := cmp.Or(j.Headers.byName[name], MissingHeadersConfigMap(name, nil))
+	configMap := cmp.Or(j.IngressConfigMaps.byName[name], MissingHeadersConfigMap(name, nil))
 	headers := configMap.headers
 	problem := configMap.problem
 	if name.Namespace != ing.Name.Namespace {

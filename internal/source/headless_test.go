@@ -43,11 +43,11 @@ func TestAServiceIsWhatItSaysWhateverItWasBefore(t *testing.T) {
 		for _, kind := range history {
 			labelled := rapid.Bool().Draw(rt, "labelled as headless")
 			b.Update(func(u *source.Batch) { u.Services.Set(service(kind)) })
-			b.Update(func(u *source.Batch) { u.Slices.Set(slices(labelled)) })
+			b.Update(func(u *source.Batch) { u.EndpointSlices.Set(slices(labelled)) })
 		}
 		now := history[len(history)-1]
 		fresh := complete(service(now))
-		fresh.Update(func(u *source.Batch) { u.Slices.Set(slices(now == "headless")) })
+		fresh.Update(func(u *source.Batch) { u.EndpointSlices.Set(slices(now == "headless")) })
 		if got, want := text(b.Current()), text(fresh.Current()); got != want {
 			rt.Fatalf("after %v:\n%s\na new Service of that kind:\n%s", history, got, want)
 		}

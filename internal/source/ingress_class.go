@@ -43,9 +43,9 @@ func (j *joiner) buildClassSettings(class string, configMap *nginx.GlobalConfig)
 
 // lookupConfigMap returns the data of a ConfigMap, or the reason why it is unavailable. It is a nginx.ConfigMapLookup.
 func (j *joiner) lookupConfigMap(name model.ObjectName) (data map[string]string, problem string, forbidden bool) {
-	configMap := j.Headers.byName[name]
+	configMap := j.IngressConfigMaps.byName[name]
 	switch {
-	case configMap == nil && !gateway.IsInvalidName(name) && !j.Headers.isLoaded(name):
+	case configMap == nil && !gateway.IsInvalidName(name) && !j.IngressConfigMaps.isLoaded(name):
 		return nil, "", false // no request is served until the ConfigMap is loaded
 	case configMap == nil:
 		return nil, reasonNoConfigMap, false
@@ -102,7 +102,7 @@ func (j *joiner) takenOverConfigs() []*model.ProxyConfig {
 func (j *joiner) classRefsLoaded() bool {
 	configs := append(j.takenOverConfigs(), j.classParameters()...)
 	for _, config := range configs {
-		if !j.Headers.allLoaded(ClassConfigMapRefs(config)) || !j.NamedSecrets.allLoaded(ClassSecretRefs(config)) {
+		if !j.IngressConfigMaps.allLoaded(ClassConfigMapRefs(config)) || !j.NamedSecrets.allLoaded(ClassSecretRefs(config)) {
 			return false
 		}
 	}

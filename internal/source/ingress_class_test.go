@@ -187,7 +187,7 @@ func TestAClassFollowsOnlyTheConfigMapsThatItNames(t *testing.T) {
 	}
 	set := func(name, value string) *model.Ingress {
 		b.Update(func(b *source.Batch) {
-			b.Headers.Set(source.ConvertHeadersConfigMap(controllerMap(name, "", keys{"X-A": value})))
+			b.IngressConfigMaps.Set(source.ConvertHeadersConfigMap(controllerMap(name, "", keys{"X-A": value})))
 		})
 		return b.Current().Ingress(site)
 	}
@@ -216,7 +216,7 @@ func TestAnIngressFollowsTheSecretOfAnAnnotationWithAnotherPrefix(t *testing.T) 
 		t.Error("it is open without the Secret")
 	}
 	b.Update(func(b *source.Batch) {
-		b.Passwords.Set(source.ConvertPasswordSecret(
+		b.PasswordSecrets.Set(source.ConvertPasswordSecret(
 			&corev1.Secret{Data: map[string][]byte{"auth": []byte("ada:{PLAIN}secret")},
 				ObjectMeta: metav1.ObjectMeta{Namespace: site.Namespace, Name: "users"}}))
 	})

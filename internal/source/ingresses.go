@@ -51,8 +51,8 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 	classes := j.IngressClasses.takeChanges()
 	secrets := j.Secrets.takeChanges()
 	maps.Copy(secrets, j.NamedSecrets.takeChanges())
-	passwords := j.Passwords.takeChanges()
-	configMaps := j.Headers.takeChanges()
+	passwords := j.PasswordSecrets.takeChanges()
+	configMaps := j.IngressConfigMaps.takeChanges()
 
 	addReferrers := func(kind referenceKind, names iter.Seq[model.ObjectName]) {
 		for name := range names {
@@ -76,7 +76,7 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 	// The settings of a controller rarely change, and usually affect all Ingresses.
 	controllersChanged := j.refreshControllers(hasKey(classes), hasKey(configMaps), hasKey(secrets))
 	if controllersChanged {
-		j.gateways.Invalidate(model.ObjectRef{Kind: gateway.KindStreams})
+		j.gateways.Invalidate(model.ObjectRef{Kind: gateway.KindUDPServices})
 		for name, ing := range j.Ingresses.byName {
 			if j.Restrictions.TakeOverAll || ing.Class == "" || j.Restrictions.TakesOver(ing.Class) {
 				stale[name] = struct{}{}
@@ -134,8 +134,8 @@ func (j *joiner) ingressRefsLoaded() bool {
 	for _, ing := range j.Ingresses.byName {
 		joined := j.joinOrFailClosed(ing)
 		loaded := j.NamedSecrets.allLoaded(CertificateSecretRefs(joined)) &&
-			j.Passwords.allLoaded(PasswordSecretRefs(joined)) &&
-			j.Headers.allLoaded(HeaderConfigMapRefs(joined))
+			j.PasswordSecrets.allLoaded(PasswordSecretRefs(joined)) &&
+			j.IngressConfigMaps.allLoaded(HeaderConfigMapRefs(joined))
 		if !loaded {
 			return false
 		}

@@ -34,8 +34,10 @@ func Inputs(components Components, restrictions AdminRestrictions, lbDefaults Lo
 		Converter: newConverter(ConvertService, func(b *Batch) *Objects[*ServiceObject] { return &b.Services }),
 	}
 	endpointSlices := Input{
-		Kind:      EndpointSliceKind,
-		Converter: newFilteringConverter(ConvertEndpointSlice, func(b *Batch) *Objects[*SliceObject] { return &b.Slices }),
+		Kind: EndpointSliceKind,
+		Converter: newFilteringConverter(ConvertEndpointSlice, func(b *Batch) *Objects[*SliceObject] {
+			return &b.EndpointSlices
+		}),
 	}
 
 	nodes := NodeInput("")
@@ -242,14 +244,18 @@ func ingressInputs(restrictions AdminRestrictions) []Input {
 			Kind:        SecretKind,
 			DiffRefs:    diffIngressRefs(PasswordSecretRefs, nil),
 			OnForbidden: ForbiddenFailClosed,
-			Converter: newConverter(ConvertPasswordSecret, func(b *Batch) *Objects[*PasswordObject] { return &b.Passwords }).
+			Converter: newConverter(ConvertPasswordSecret, func(b *Batch) *Objects[*PasswordObject] {
+				return &b.PasswordSecrets
+			}).
 				withPlaceholder(MissingPasswordSecret),
 		},
 		{
 			Kind:        ConfigMapKind,
 			DiffRefs:    diffIngressRefs(HeaderConfigMapRefs, ClassConfigMapRefs),
 			OnForbidden: ForbiddenFailClosed,
-			Converter: newConverter(ConvertHeadersConfigMap, func(b *Batch) *Objects[*HeadersObject] { return &b.Headers }).
+			Converter: newConverter(ConvertHeadersConfigMap, func(b *Batch) *Objects[*HeadersObject] {
+				return &b.IngressConfigMaps
+			}).
 				withPlaceholder(MissingHeadersConfigMap),
 		},
 	}
@@ -282,7 +288,7 @@ func gatewayInputs() []Input {
 		Kind:        ConfigMapKind,
 		DiffRefs:    diffGatewayRefs,
 		OnForbidden: ForbiddenFailClosed,
-		Converter: newConverter(ConvertCAConfigMap, func(b *Batch) *Objects[*CAObject] { return &b.CAs }).
+		Converter: newConverter(ConvertCAConfigMap, func(b *Batch) *Objects[*CAObject] { return &b.GatewayConfigMaps }).
 			withPlaceholder(MissingCAConfigMap),
 	}}
 

@@ -62,7 +62,7 @@ func newJoiner() joiner {
 
 // hasInitialLists reports whether all kinds that the first snapshot needs have been listed.
 func (j *joiner) hasInitialLists() bool {
-	return j.Services.listed && j.Slices.listed && j.Nodes.listed && j.Namespaces.listed
+	return j.Services.listed && j.EndpointSlices.listed && j.Nodes.listed && j.Namespaces.listed
 }
 
 // commit writes all changes since the last call to e.
@@ -115,7 +115,7 @@ func (j *joiner) commitNodes(e *model.Editor) (addrsChanged bool) {
 	for name, old := range j.Nodes.takeChanges() {
 		node := j.Nodes.byName[name]
 		sameAddrs := node != nil && old != nil &&
-			slices.Equal(node.Addrs, old.Addrs) && slices.Equal(node.External, old.External)
+			slices.Equal(node.Addrs, old.Addrs) && slices.Equal(node.ExternalAddrs, old.ExternalAddrs)
 		if !sameAddrs {
 			addrsChanged = true
 			j.countNode(old, -1)
@@ -169,7 +169,7 @@ func (j *joiner) joinServices(changed map[*serviceRecord]struct{}) {
 // joinSlices stores the changed EndpointSlices in the records of their Services, and adds the records to changed. It
 // reports whether the endpoints of the Kubernetes API changed.
 func (j *joiner) joinSlices(changed map[*serviceRecord]struct{}) (apiChanged bool) {
-	for name, old := range j.Slices.takeChanges() {
+	for name, old := range j.EndpointSlices.takeChanges() {
 		if old != nil {
 			rec := j.ensureRecord(old.Service)
 			if i, found := rec.findSlice(name.Name); found {
@@ -178,7 +178,7 @@ func (j *joiner) joinSlices(changed map[*serviceRecord]struct{}) (apiChanged boo
 			changed[rec] = struct{}{}
 		}
 
-		if current := j.Slices.byName[name]; current != nil {
+		if current := j.EndpointSlices.byName[name]; current != nil {
 			j.interner.internBackends(current.Slice)
 			rec := j.ensureRecord(current.Service)
 			i, _ := rec.findSlice(name.Name)
@@ -269,7 +269,7 @@ func (r *serviceRecord) withSlices(frontends []model.Frontend) *ServiceObject {
 		switch {
 		case s.Unusable:
 			// The findings of the slice already say why.
-		case s.Headless && svc.Proxied:
+		case s.HiddenFromProxies && svc.Proxied:
 			warnings = model.Findings{model.SliceUnused.Findingf("EndpointSlice %s is not used: its label "+
 				"service.kubernetes.io/headless keeps it from proxies", s.Slice.Name)}
 		default:

@@ -124,16 +124,16 @@ func (j *joiner) commitLoadBalancing(e *model.Editor, namespacesChanged, nodesCh
 	}
 
 	lb := &model.LoadBalancing{
-		Networks:  j.LoadBalancing.NodeNetworks,
-		Taken:     j.LoadBalancing.ReservedAddrs,
-		Links:     j.LoadBalancing.Links,
-		Class:     j.LoadBalancing.Class,
-		Advice:    j.LoadBalancing.NoPoolHint,
-		Elsewhere: j.describeRunningMetalLB(),
-		APIAddrs:  j.APIAddrs,
+		Networks:          j.LoadBalancing.NodeNetworks,
+		TakenAddrs:        j.LoadBalancing.ReservedAddrs,
+		AllocatorNetworks: j.LoadBalancing.Links,
+		Class:             j.LoadBalancing.Class,
+		Advice:            j.LoadBalancing.NoPoolHint,
+		OtherLoadBalancer: j.describeRunningMetalLB(),
+		APIAddrs:          j.APIAddrs,
 	}
-	if lb.Elsewhere != "" {
-		lb.TakenOver = j.takenOverNodes
+	if lb.OtherLoadBalancer != "" {
+		lb.TakenOverNodes = j.takenOverNodes
 	}
 	j.metalLB.Populate(lb, j.LoadBalancing.Namespace(), j.LoadBalancing.Pools)
 

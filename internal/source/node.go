@@ -18,9 +18,9 @@ func ConvertNode(node *corev1.Node) *model.Node {
 	_, out.NoLoadBalancers = node.Labels[corev1.LabelNodeExcludeBalancers]
 
 	isScaleDown := func(t corev1.Taint) bool { return t.Key == scaleDownTaint }
-	out.Leaving = node.DeletionTimestamp != nil || slices.ContainsFunc(node.Spec.Taints, isScaleDown)
+	out.Terminating = node.DeletionTimestamp != nil || slices.ContainsFunc(node.Spec.Taints, isScaleDown)
 
-	out.Addrs, out.External = parseNodeAddrs(node.Status.Addresses)
+	out.Addrs, out.ExternalAddrs = parseNodeAddrs(node.Status.Addresses)
 
 	cidrs := node.Spec.PodCIDRs
 	if len(cidrs) == 0 && node.Spec.PodCIDR != "" {
@@ -36,7 +36,7 @@ func ConvertNode(node *corev1.Node) *model.Node {
 		switch condition.Type {
 		case corev1.NodeReady:
 			out.Ready = condition.Status == corev1.ConditionTrue
-			out.Unknown = condition.Status == corev1.ConditionUnknown
+			out.ReadyUnknown = condition.Status == corev1.ConditionUnknown
 		case corev1.NodeNetworkUnavailable:
 			out.NoNetwork = condition.Status == corev1.ConditionTrue
 		}

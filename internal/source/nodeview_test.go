@@ -13,7 +13,7 @@ func viewed(t *testing.T) (*Builder, *NodeView, <-chan struct{}) {
 	b := NewBuilder()
 	b.Update(func(e *Batch) {
 		e.Services.Replace(nil)
-		e.Slices.Replace(nil)
+		e.EndpointSlices.Replace(nil)
 		e.Nodes.Replace(nil)
 		e.Namespaces.Replace(nil)
 	})

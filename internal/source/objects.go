@@ -14,21 +14,21 @@ import (
 // Batch gives write access to the objects and settings of a Builder. It is valid only inside the function passed to
 // Builder.Update.
 type Batch struct {
-	Services         Objects[*ServiceObject]
-	Slices           Objects[*SliceObject]
-	Nodes            Objects[*model.Node]
-	Namespaces       Objects[Namespace]
-	Ingresses        Objects[*model.Ingress]
-	IngressClasses   Objects[*IngressClassObject]
-	Secrets          Objects[*SecretObject]       // all Secrets of type kubernetes.io/tls
-	NamedSecrets     Objects[*SecretObject]       // certificate Secrets of any type, requested by name
-	Passwords        Objects[*PasswordObject]     // Secrets that Ingresses use for basic authentication
-	Headers          Objects[*HeadersObject]      // ConfigMaps that Ingresses and their classes refer to
-	PoolConfigs      Objects[*metallb.PoolConfig] // MetalLB's ConfigMap; at most one
-	AddressPools     Objects[*metallb.PoolObject]
-	L2Advertisements Objects[*metallb.AdvertisementObject]
-	MetalLBPods      Objects[MetalLBPod] // MetalLB's pods in the pool namespace
-	MetalLBChartPods Objects[MetalLBPod] // the pods of MetalLB's Helm chart, if they are listed separately
+	Services          Objects[*ServiceObject]
+	EndpointSlices    Objects[*SliceObject]
+	Nodes             Objects[*model.Node]
+	Namespaces        Objects[Namespace]
+	Ingresses         Objects[*model.Ingress]
+	IngressClasses    Objects[*IngressClassObject]
+	Secrets           Objects[*SecretObject]       // all Secrets of type kubernetes.io/tls
+	NamedSecrets      Objects[*SecretObject]       // certificate Secrets of any type, requested by name
+	PasswordSecrets   Objects[*PasswordObject]     // Secrets that Ingresses use for basic authentication
+	IngressConfigMaps Objects[*HeadersObject]      // ConfigMaps that Ingresses and their classes refer to
+	PoolConfigs       Objects[*metallb.PoolConfig] // MetalLB's ConfigMap; at most one
+	AddressPools      Objects[*metallb.PoolObject]
+	L2Advertisements  Objects[*metallb.AdvertisementObject]
+	MetalLBPods       Objects[MetalLBPod] // MetalLB's pods in the pool namespace
+	MetalLBChartPods  Objects[MetalLBPod] // the pods of MetalLB's Helm chart, if they are listed separately
 	// DNSConfigs and CustomDNSConfigs hold the ConfigMaps coredns and coredns-custom. These are requested separately, so
 	// each needs its own list. Any other entry is ignored.
 	DNSConfigs, CustomDNSConfigs Objects[*DNSConfigMap]
@@ -40,8 +40,8 @@ type Batch struct {
 	// read no Secrets.
 	AssumeBGPSecrets bool
 
-	GatewayAPI GatewayObjects
-	CAs        Objects[*CAObject] // ConfigMaps that Gateway API objects refer to
+	GatewayAPI        GatewayObjects
+	GatewayConfigMaps Objects[*CAObject] // ConfigMaps that Gateway API objects refer to
 
 	controllers controllerState // see NginxConfigMaps
 
@@ -67,25 +67,25 @@ func newBatch() Batch {
 		},
 
 		Services:       newObjectsWithEqual((*ServiceObject).objectName, (*ServiceObject).equal),
-		Slices:         newObjectsWithEqual((*SliceObject).objectName, (*SliceObject).equal),
+		EndpointSlices: newObjectsWithEqual((*SliceObject).objectName, (*SliceObject).equal),
 		Nodes:          newObjects(func(n *model.Node) model.ObjectName { return model.ObjectName{Name: n.Name} }),
 		Namespaces:     newObjects(func(n Namespace) model.ObjectName { return model.ObjectName{Name: n.Name} }),
 		Ingresses:      newObjects(func(i *model.Ingress) model.ObjectName { return i.Name }),
 		IngressClasses: newObjects(func(c *IngressClassObject) model.ObjectName { return model.ObjectName{Name: c.Name} }),
 		Secrets:        newObjectsWithEqual(func(s *SecretObject) model.ObjectName { return s.Name }, (*SecretObject).equal),
 		NamedSecrets:   newObjectsWithEqual(func(s *SecretObject) model.ObjectName { return s.Name }, (*SecretObject).equal),
-		Passwords: newObjectsWithEqual(func(p *PasswordObject) model.ObjectName { return p.Name },
+		PasswordSecrets: newObjectsWithEqual(func(p *PasswordObject) model.ObjectName { return p.Name },
 			(*PasswordObject).equal),
-		Headers:          newObjects(func(h *HeadersObject) model.ObjectName { return h.Name }),
-		PoolConfigs:      newObjects(func(c *metallb.PoolConfig) model.ObjectName { return c.Name }),
-		AddressPools:     newObjects((*metallb.PoolObject).Name),
-		L2Advertisements: newObjects((*metallb.AdvertisementObject).Name),
-		MetalLBPods:      newObjects(func(r MetalLBPod) model.ObjectName { return r.Pod }),
-		MetalLBChartPods: newObjects(func(r MetalLBPod) model.ObjectName { return r.Pod }),
-		DNSConfigs:       newObjects((*DNSConfigMap).objectName),
-		CustomDNSConfigs: newObjects((*DNSConfigMap).objectName),
-		GatewayAPI:       newGatewayObjects(),
-		CAs:              newObjects(func(o *CAObject) model.ObjectName { return o.Name }),
+		IngressConfigMaps: newObjects(func(h *HeadersObject) model.ObjectName { return h.Name }),
+		PoolConfigs:       newObjects(func(c *metallb.PoolConfig) model.ObjectName { return c.Name }),
+		AddressPools:      newObjects((*metallb.PoolObject).Name),
+		L2Advertisements:  newObjects((*metallb.AdvertisementObject).Name),
+		MetalLBPods:       newObjects(func(r MetalLBPod) model.ObjectName { return r.Pod }),
+		MetalLBChartPods:  newObjects(func(r MetalLBPod) model.ObjectName { return r.Pod }),
+		DNSConfigs:        newObjects((*DNSConfigMap).objectName),
+		CustomDNSConfigs:  newObjects((*DNSConfigMap).objectName),
+		GatewayAPI:        newGatewayObjects(),
+		GatewayConfigMaps: newObjects(func(o *CAObject) model.ObjectName { return o.Name }),
 
 		BGPPeers:          newObjects((*metallb.BGPObject).Name),
 		BGPAdvertisements: newObjects((*metallb.BGPObject).Name),

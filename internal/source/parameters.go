@@ -92,7 +92,7 @@ func (j *joiner) refreshParameters() (changed []model.ObjectName) {
 
 // isConfigMapPending reports whether ref is a valid ConfigMap name that has not been loaded yet.
 func (j *joiner) isConfigMapPending(ref model.ObjectRef) bool {
-	return !gateway.IsInvalidName(ref.ObjectName) && !j.Headers.isLoaded(ref.ObjectName)
+	return !gateway.IsInvalidName(ref.ObjectName) && !j.IngressConfigMaps.isLoaded(ref.ObjectName)
 }
 
 // buildParameters builds the settings of one of minato's IngressClasses from the ConfigMap in its spec.parameters.
@@ -100,7 +100,7 @@ func (j *joiner) buildParameters(class *IngressClassObject) *model.ProxyConfig {
 	ref := class.parameters
 	var configMaps []nginx.ParameterMap
 	if ref.Kind == ConfigMapKind.Name && ref.Namespace != "" {
-		configMap := cmp.Or(j.Headers.byName[ref.ObjectName], MissingHeadersConfigMap(ref.ObjectName, nil))
+		configMap := cmp.Or(j.IngressConfigMaps.byName[ref.ObjectName], MissingHeadersConfigMap(ref.ObjectName, nil))
 		params := j.Restrictions.parameterMap(ref.ObjectName, configMap.data, configMap.binaryDataProblem)
 		if configMap.missing {
 			params.Problem = configMap.problem

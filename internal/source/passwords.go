@@ -69,7 +69,7 @@ func ConvertPasswordSecret(secret *corev1.Secret) *PasswordObject {
 // parseUsers parses an htpasswd file. describeLine tells the owner of the Secret where an invalid line is.
 func parseUsers(htpasswd []byte, describeLine func(nginx.InvalidLine) string) userSet {
 	users, invalid := nginx.ParseHtpasswd(string(htpasswd))
-	cache := &loginCache{verify: users.Match, salt: rand.Text()}
+	cache := &loginCache{verify: users.CheckPassword, salt: rand.Text()}
 	out := userSet{passwords: model.HidePasswords(cache.checkPassword)}
 
 	switch {
@@ -139,7 +139,7 @@ func (j *joiner) joinPasswords(ing *model.Ingress) {
 	ing.EditPolicy().Access = &access
 
 	name := model.ObjectName{Namespace: ing.Name.Namespace, Name: basic.Secret}
-	secret := cmp.Or(j.Passwords.byName[name], MissingPasswordSecret(name, nil))
+	secret := cmp.Or(j.PasswordSecrets.byName[name], MissingPasswordSecret(name, nil))
 	users := secret.fileUsers
 	if basic.KeyPerUser {
 		users = secret.keyUsers

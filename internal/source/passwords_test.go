@@ -32,7 +32,7 @@ func protectedBy(t *testing.T, kind string, data map[string]string) *model.Ingre
 		for k, v := range data {
 			o.Data[k] = []byte(v)
 		}
-		b.Update(func(t *source.Batch) { t.Passwords.Set(source.ConvertPasswordSecret(o)) })
+		b.Update(func(t *source.Batch) { t.PasswordSecrets.Set(source.ConvertPasswordSecret(o)) })
 	}
 	return b.Current().Ingress(site)
 }
@@ -88,7 +88,7 @@ func TestAChangedPasswordHoldsAtOnce(t *testing.T) {
 	b := withIngresses(nil, i)
 	for _, hash := range []string{sha1, "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="} { // of "secret" and of "password"
 		b.Update(func(t *source.Batch) {
-			t.Passwords.Set(source.ConvertPasswordSecret(&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default",
+			t.PasswordSecrets.Set(source.ConvertPasswordSecret(&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default",
 				Name: "users"},
 				Data: map[string][]byte{"ada": []byte(hash)}}))
 		})
@@ -108,7 +108,7 @@ func TestIngressesWaitForTheirHeaders(t *testing.T) {
 		t.Error("the Ingress is served before its headers are known")
 	}
 	b.Update(func(t *source.Batch) {
-		t.Headers.Set(source.MissingHeadersConfigMap(i.Policy().HeadersConfigMap, nil))
+		t.IngressConfigMaps.Set(source.MissingHeadersConfigMap(i.Policy().HeadersConfigMap, nil))
 	})
 	if !b.Current().IngressesSynced {
 		t.Error("the Ingress still waits for its headers, although there are none")

@@ -283,7 +283,7 @@ func TestAnotherLoadBalancerIsSeenWhileAContainerOfItRuns(t *testing.T) {
 		batch.MetalLBPods.Replace([]source.MetalLBPod{rival})
 		noCustomPools(batch)
 	})
-	if got := b.Current().LoadBalancing.Elsewhere; got != "MetalLB in namespace metallb-system" {
+	if got := b.Current().LoadBalancing.OtherLoadBalancer; got != "MetalLB in namespace metallb-system" {
 		t.Errorf("got %q", got)
 	}
 	before := b.Current().Revision
@@ -292,12 +292,12 @@ func TestAnotherLoadBalancerIsSeenWhileAContainerOfItRuns(t *testing.T) {
 		t.Error("a heartbeat made a revision")
 	}
 	b.Update(func(batch *source.Batch) { batch.MetalLBPods.Delete(rival.Pod) })
-	if got := b.Current().LoadBalancing.Elsewhere; got != "" {
+	if got := b.Current().LoadBalancing.OtherLoadBalancer; got != "" {
 		t.Errorf("still %q", got)
 	}
 	rival.Pod.Namespace = "tenant"
 	b.Update(func(batch *source.Batch) { batch.MetalLBPods.Set(rival) })
-	if got := b.Current().LoadBalancing.Elsewhere; got != "" {
+	if got := b.Current().LoadBalancing.OtherLoadBalancer; got != "" {
 		t.Errorf("a tenant's pod counts as %q", got)
 	}
 }

@@ -234,13 +234,13 @@ func TestPasswordsThatCannotBeReadCloseTheirIngressAndAreNotQuoted(t *testing.T)
 	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "users"},
 		Data: map[string][]byte{"auth": []byte("bob:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=")}}
 	b.Update(func(b *source.Batch) {
-		source.Store(b, &b.Passwords, source.Convert(secret, works(source.ConvertPasswordSecret)))
+		source.Store(b, &b.PasswordSecrets, source.Convert(secret, works(source.ConvertPasswordSecret)))
 	})
 	if got := answerer(t, b.Current(), "/admin"); got != "admin" {
 		t.Fatalf("with its passwords, the Ingress is %s", got)
 	}
 	b.Update(func(b *source.Batch) {
-		source.Store(b, &b.Passwords, source.Convert(secret, func(o *corev1.Secret) (*source.PasswordObject, bool) {
+		source.Store(b, &b.PasswordSecrets, source.Convert(secret, func(o *corev1.Secret) (*source.PasswordObject, bool) {
 			panic(string(o.Data["auth"]))
 		}))
 	})

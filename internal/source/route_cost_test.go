@@ -42,7 +42,9 @@ func TestAChangeCostsOnlyTheRoutesThatUseIt(t *testing.T) {
 		{func(b *source.Batch) { b.Secrets.Set(newSecret("s1")) }, "[host s1]"},
 		{func(b *source.Batch) { b.Secrets.Delete(web("s2")) }, "[host s2]"},
 		{func(b *source.Batch) { b.Secrets.Set(newSecret("fallback")) }, "[]"},
-		{func(b *source.Batch) { b.Slices.Set(slice(t, newSlice("s3-a", "s3", "10.244.1.5"))) }, "[held? s3 pool s3]"},
+		{func(b *source.Batch) {
+			b.EndpointSlices.Set(slice(t, newSlice("s3-a", "s3", "10.244.1.5")))
+		}, "[held? s3 pool s3]"},
 		{func(b *source.Batch) { b.Services.Delete(web("s4")) }, "[held? s4 pool s4]"},
 		{func(b *source.Batch) { b.Services.Set(service("unused", "10.96.2.1")) }, "[]"},
 	} {
@@ -53,7 +55,7 @@ func TestAChangeCostsOnlyTheRoutesThatUseIt(t *testing.T) {
 		var work []string
 		planned := shown.Next(b.Current())
 		held := func(n model.ServiceName) bool { work = append(work, "held? "+n.Name); return false }
-		next := planned.Hold(held, shown.Withdraw(planned))
+		next := planned.HoldPools(held, shown.Withdraw(planned))
 		next.PoolChanges(shown, func(n table.PoolName, _ *route.Pool) { work = append(work, "pool "+n.Service.Name) })
 		for _, h := range next.Hosts() {
 			if !slices.Contains(shown.Hosts(), h) {

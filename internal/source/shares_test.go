@@ -22,7 +22,7 @@ const toWeb = `{"":[{"namespace":"default","service":"web","port":80,"weight":1}
 func front(t *testing.T, annotation string) *source.Builder {
 	b := complete(source.ConvertService(newService("front", "10.96.0.1", "")),
 		source.ConvertService(newService("web", "10.96.0.2", "")))
-	b.Update(func(batch *source.Batch) { batch.Slices.Set(sharing(t, "front", annotation)) })
+	b.Update(func(batch *source.Batch) { batch.EndpointSlices.Set(sharing(t, "front", annotation)) })
 	return b
 }
 
@@ -49,7 +49,7 @@ func TestOnlyAChangeOfATargetRenewsAServiceWithShares(t *testing.T) {
 		{"the former target changes", slice(t, newSlice("web-1", "web", "10.244.1.7")), false, nil},
 	} {
 		before := b.Current().Service(web("front"))
-		b.Update(func(batch *source.Batch) { batch.Slices.Set(step.change) })
+		b.Update(func(batch *source.Batch) { batch.EndpointSlices.Set(step.change) })
 		now := b.Current().Service(web("front"))
 		if (now != before) != step.renewed || !slices.Equal(chosen(now), step.want) {
 			t.Errorf("%s: renewed is %t, backends are %v", step.name, now != before, chosen(now))
@@ -63,7 +63,7 @@ func TestSharesLeaveOutSilentNodes(t *testing.T) {
 	for i, node := range []string{"node1", "node2"} {
 		endpoints.Endpoints[i].NodeName = &node
 	}
-	b.Update(func(batch *source.Batch) { batch.Slices.Set(slice(t, endpoints)) })
+	b.Update(func(batch *source.Batch) { batch.EndpointSlices.Set(slice(t, endpoints)) })
 	v := source.NewNodeView(b, "node1")
 	for state, want := range map[model.PeerState][]string{model.PeerDead: {"10.244.1.5"},
 		model.PeerHealthy: {"10.244.1.5", "10.244.2.5"}} {
@@ -93,7 +93,7 @@ func TestBadSharesAreReportedAndRefused(t *testing.T) {
 		"bytes, and the limit is 262144":    toWeb + strings.Repeat(" ", 256<<10),
 	} {
 		b := front(t, annotation)
-		b.Update(func(batch *source.Batch) { batch.Slices.Set(slice(t, newSlice("web-1", "web", addrs...))) })
+		b.Update(func(batch *source.Batch) { batch.EndpointSlices.Set(slice(t, newSlice("web-1", "web", addrs...))) })
 		s := b.Current().Service(web("front"))
 		verdict := model.Select(s, s.Frontends[0], nil, model.Outside).Verdict
 		if len(s.Findings) != 1 || !strings.Contains(s.Findings[0].Text, want) || verdict != model.Reject {

@@ -49,7 +49,7 @@ func (j *joiner) countNode(node *model.Node, delta int) {
 		return
 	}
 
-	for _, addr := range slices.Concat(node.Addrs, node.External) {
+	for _, addr := range slices.Concat(node.Addrs, node.ExternalAddrs) {
 		addCount(j.machines.nodesByAddr, addr, delta)
 		addCount(j.machines.addrsByFamily, addr.Is6(), delta)
 		j.markServicesDirty(addr)
@@ -58,7 +58,7 @@ func (j *joiner) countNode(node *model.Node, delta int) {
 	proxyNode := model.Node{
 		Addrs:     node.Addrs,
 		NodePorts: j.Restrictions.NodePortRanges,
-		Proxy:     j.Restrictions.ProxySettings,
+		KubeProxy: j.Restrictions.ProxySettings,
 	}
 	for _, addr := range node.Addrs {
 		if !proxyNode.ServesNodePortsAt(addr) {
@@ -160,7 +160,7 @@ func (j *joiner) systemClaims() map[claim]string {
 	for _, addr := range j.agentAPIAddrs {
 		reserveForAPI(claim{addr, model.TCP})
 	}
-	if apiSlice := j.Slices.byName[model.APIService]; apiSlice != nil {
+	if apiSlice := j.EndpointSlices.byName[model.APIService]; apiSlice != nil {
 		for _, backend := range apiSlice.Slice.Backends {
 			reserveForAPI(claim{backend.Addr, backend.Protocol})
 		}

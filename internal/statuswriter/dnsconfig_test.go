@@ -60,7 +60,7 @@ func TestWhatIsWrongWithACorefileIsToldOnItsConfigMap(t *testing.T) {
 		c, _ := source.ConvertDNSConfigMap(object)
 		b.Update(func(b *source.Batch) {
 			b.Services.Replace(nil)
-			b.Slices.Replace(nil)
+			b.EndpointSlices.Replace(nil)
 			b.Nodes.Replace(nil)
 			b.Namespaces.Replace(nil)
 			b.DNSConfigs.Replace([]*source.DNSConfigMap{c})

@@ -32,7 +32,7 @@ func (w *AddressWriter) yield(s *model.Snapshot) {
 		if l.Serves(c.New) {
 			w.problems.Set(AddressComponent, events.ServiceObject(c.Name), 0, events.Warning{
 				Reason: servedElsewhere,
-				Text: l.Elsewhere +
+				Text: l.OtherLoadBalancer +
 					" runs in this cluster; while it does, minato neither gives this Service an address nor announces one",
 			})
 		} else {
@@ -41,7 +41,7 @@ func (w *AddressWriter) yield(s *model.Snapshot) {
 	}
 
 	w.yielded = s
-	w.cfg.Board.SetNote("", AddressComponent, "standing aside: "+l.Elsewhere+" serves load balancers")
+	w.cfg.Board.SetNote("", AddressComponent, "standing aside: "+l.OtherLoadBalancer+" serves load balancers")
 	w.cfg.Board.Report("", AddressComponent, s.Revision, nil)
 }
 

@@ -155,7 +155,7 @@ func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) 
 	at := map[string]location{}
 	var wait time.Duration
 	at[""], wait = w.locateShared(s, nodes)
-	for _, class := range w.plan.Classes() {
+	for _, class := range w.plan.DedicatedClasses() {
 		l, left := w.locateClass(s, class)
 		at[class], wait = l, earlier(wait, left)
 	}

@@ -141,7 +141,7 @@ func customized(svc *model.Service) bool {
 // that users can choose their addresses first.
 func (fs *ingressFronts) reconcileClasses(ctx context.Context, s *model.Snapshot, plan *routes.Plan) error {
 	var errs []error
-	for _, class := range plan.Classes() {
+	for _, class := range plan.DedicatedClasses() {
 		f := ingressFront{name: model.ClassService(class), class: class}
 		have := s.Service(f.name)
 		if have != nil && (have.Selector != "" || have.Type == model.TypeExternalName) {

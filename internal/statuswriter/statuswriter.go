@@ -34,7 +34,7 @@ const AddressComponent = "addresses"
 type AddressConfig struct {
 	API
 	// ProbeAddrs asks the network, before addresses are given, which of them another machine has. These will be in the
-	// LoadBalancing.Taken of a later snapshot. nil: there is no other machine.
+	// LoadBalancing.TakenAddrs of a later snapshot. nil: there is no other machine.
 	ProbeAddrs func(context.Context, []netip.Addr) ([]netip.Addr, error)
 
 	MinRetryDelay, MaxRetryDelay time.Duration // back-off of one Service: 200 ms doubling to 1 min

@@ -34,7 +34,7 @@ import (
 var (
 	dnsService = model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}
 	dnsAddr    = netip.MustParseAddr("10.96.0.10")
-	zone       = dns.Zone{Domain: "cluster.local", Service: dnsService, Addrs: []netip.Addr{dnsAddr}}
+	zone       = dns.Zone{Domain: "cluster.local", DNSService: dnsService, NameserverAddrs: []netip.Addr{dnsAddr}}
 	// known are the names that the servers outside the cluster know.
 	known = map[string]string{"www.example.com.": netnstest.RemoteAddr, "db.example.com.": netnstest.InternetAddr,
 		"s0.corp.example.": netnstest.RemoteAddr}

@@ -223,8 +223,8 @@ func startLimitedProxy(t *testing.T) (at string, _ procfs.Proc) {
 // serveWithLittleMemory runs until its input ends. The kernel refuses more memory, and Go then ends the process.
 func serveWithLittleMemory(t *testing.T, backend string) {
 	limits := connlimit.NewWithCapacity(1<<14, floodMemory, slog.New(slog.DiscardHandler))
-	cfg := proxy.Config{Budget: limits.Budget, Sockets: handover.New(), GracePeriod: time.Millisecond}
-	cfg.Sockets.WrapListeners(limits.Listener)
+	cfg := proxy.Config{Budget: limits.Budget, HandoverSockets: handover.New(), GracePeriod: time.Millisecond}
+	cfg.HandoverSockets.WrapListeners(limits.Listener)
 	p := StartProxy(t, cfg, backend, model.HTTP)
 	self, _ := procfs.Self()
 	status, err := self.NewStatus()

@@ -16,7 +16,7 @@ import (
 // configure gives the node the settings of minato-agent, or with nil those of `minato up`.
 func (w *world) configure(s *model.KubeProxySettings) {
 	w.t.Helper()
-	if (s == nil) != (w.self.Proxy == nil) {
+	if (s == nil) != (w.self.KubeProxy == nil) {
 		dp, err := kernel.Open(kernel.Config{Netns: w.node, NodePortsOnAllAddrs: s != nil})
 		if err != nil {
 			w.t.Fatal(err)
@@ -25,7 +25,7 @@ func (w *world) configure(s *model.KubeProxySettings) {
 		w.dp = dp
 	}
 	self := *w.self
-	self.Proxy, w.self = s, &self
+	self.KubeProxy, w.self = s, &self
 	w.apply()
 }
 
@@ -84,7 +84,7 @@ func TestNodePortsAtAllAddresses(t *testing.T) {
 	w.configure(&model.KubeProxySettings{NodePorts: model.NodePortAddresses{Primary: true}})
 	netnstest.MustEcho(t, w.outside, "tcp", nodeAddr+":30001")
 	refused("with primary", floating+":30001")
-	w.self = &model.Node{Name: w.self.Name, Proxy: w.self.Proxy}
+	w.self = &model.Node{Name: w.self.Name, KubeProxy: w.self.KubeProxy}
 	w.apply()
 	for _, at := range []string{nodeAddr, floating} { // kube-proxy has no range then
 		netnstest.MustEcho(t, w.outside, "tcp", at+":30001")

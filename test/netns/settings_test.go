@@ -26,7 +26,7 @@ func (w *world) startAgent(l conntrack.Limits) {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { dp.Close() })
-	w.dp, w.self.Proxy = dp, &model.KubeProxySettings{}
+	w.dp, w.self.KubeProxy = dp, &model.KubeProxySettings{}
 }
 
 // An agent may not know kube-proxy's settings yet when it opens the data path, and --cleanup runs beside kube-proxy.

@@ -117,7 +117,7 @@ func snapshot(b upstream.Block) *model.Snapshot {
 			}
 		}
 		batch.Services.Replace(services)
-		batch.Slices.Replace(all)
+		batch.EndpointSlices.Replace(all)
 		batch.Nodes.Replace([]*model.Node{node(b)})
 		batch.Namespaces.Replace(nil)
 	})

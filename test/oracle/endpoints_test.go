@@ -93,7 +93,7 @@ func checkJoin(t *testing.T, u upstream.Join) {
 				all = append(all, o)
 			}
 		}
-		batch.Slices.Replace(all)
+		batch.EndpointSlices.Replace(all)
 		batch.Services.Replace([]*source.ServiceObject{source.ConvertService(svc)})
 		batch.Nodes.Replace(nil)
 		batch.Namespaces.Replace(nil)

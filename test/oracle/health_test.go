@@ -179,7 +179,7 @@ func (w *healthWorld) happen(e upstream.HealthEvent) {
 			for name, n := range e.Endpoints {
 				all = append(all, localSlice(serviceName(name), n))
 			}
-			b.Slices.Replace(all)
+			b.EndpointSlices.Replace(all)
 		})
 	case upstream.Answer:
 		w.breakOrRepair(!e.Healthy)

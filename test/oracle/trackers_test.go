@@ -112,7 +112,7 @@ func (tr *trackers) check(t *testing.T, u upstream.Tracked) {
 func completeBuilder() *source.Builder {
 	b := source.NewBuilder()
 	b.Update(func(batch *source.Batch) {
-		batch.Slices.Replace(nil)
+		batch.EndpointSlices.Replace(nil)
 		batch.Services.Replace(nil)
 		batch.Nodes.Replace(nil)
 		batch.Namespaces.Replace(nil)
@@ -125,9 +125,9 @@ func told(t *testing.T, b *source.Builder, u upstream.Tracked) {
 	before := b.Current()
 	b.Update(func(batch *source.Batch) {
 		if o, ok := source.ConvertEndpointSlice(u.Slice); ok && !u.Removed {
-			batch.Slices.Set(o)
+			batch.EndpointSlices.Set(o)
 		} else {
-			batch.Slices.Delete(model.ObjectName{Namespace: u.Slice.Namespace, Name: u.Slice.Name})
+			batch.EndpointSlices.Delete(model.ObjectName{Namespace: u.Slice.Namespace, Name: u.Slice.Name})
 		}
 	})
 	if changed := slices.ContainsFunc(model.Diff(before, b.Current()).Services, concernsProxies); changed != u.Changed {

@@ -43,7 +43,7 @@ type Node struct {
 	Dataplane *kernel.Applier
 	Direct    *dsr.Applier
 	Relay     *relay.Relay
-	Path      *pass.Path
+	Path      *pass.EgressPath
 	Joined    bool
 	Events    []string
 	t         testing.TB

@@ -177,7 +177,7 @@ func (o *objects) snapshot() *model.Snapshot {
 			}
 		}
 		batch.Services.Replace(all)
-		batch.Slices.Replace(slices)
+		batch.EndpointSlices.Replace(slices)
 		batch.Nodes.Replace([]*model.Node{source.ConvertNode(o.node.DeepCopy()), source.ConvertNode(o.far.DeepCopy())})
 		batch.Namespaces.Replace([]source.Namespace{{Name: "default"}})
 	})

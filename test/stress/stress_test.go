@@ -72,7 +72,7 @@ func round(t *testing.T, seed uint64) {
 		}
 		s := o.snapshot()
 		self := *s.Node
-		self.Proxy = w.settings
+		self.KubeProxy = w.settings
 		s = s.ForNode(&self)
 		if err := w.settled(s); err != nil {
 			t.Fatalf("step %d, after %q: %v", step, done, err)

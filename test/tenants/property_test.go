@@ -122,7 +122,7 @@ func (t *tenant) claimOf(found table.Result) *table.Rule {
 	if found.Rule != nil && found.Rule.Source.Namespace != r.Source.Namespace {
 		r = found.Rule // the snippets ran for a reading that has lost
 	}
-	if r != nil && r.Default && t.root && t.class == "nginx" {
+	if r != nil && r.IsDefault && t.root && t.class == "nginx" {
 		return &table.Rule{Source: r.Source, OriginalPath: "/"}
 	}
 	return r
@@ -151,12 +151,12 @@ func takesPath(path table.Path, b, a *table.Rule) bool {
 	exact := func(r *table.Rule) bool { return r.Type == model.PathExact && r.Path == r.OriginalPath }
 	switch {
 	// a snippet or a redirect has answered
-	case a.OriginalPath == "" && !a.Default, a.Type == model.PathExact && !exact(a):
+	case a.OriginalPath == "" && !a.IsDefault, a.Type == model.PathExact && !exact(a):
 		return true
 	case !a.MatchesPath(path.Normalized): // a had it only by another reading
 		return true
-	case a.Default || b.Default:
-		return !b.Default
+	case a.IsDefault || b.IsDefault:
+		return !b.IsDefault
 	case a.Type == model.PathRegex && b.Type == model.PathRegex && a.Controller != nil && b.Controller != nil:
 		return len(b.Path) > len(a.Path) || len(b.Path) == len(a.Path) && b.Path > a.Path
 	}
@@ -211,7 +211,7 @@ func outcomeOf(p *route.Plan, found table.Result) outcome {
 		r.Type = model.PathPrefix
 	}
 	o := outcome{rule: r.String(), closed: r.FailClosedReason, policy: *r.Policy, rewrite: r.Rewrite, backends: r.Backends,
-		pools: r.Pools(), security: found.Security, redirected: found.RedirectsToHTTPS()}
+		pools: r.Pools(), security: found.TLSSettings, redirected: found.RedirectsToHTTPS()}
 	if a := r.Policy.Access; a != nil && a.External != nil {
 		o.server = p.Resolve(route.ExternalAddr{Host: a.External.Host, Port: 80}, model.TCP, "", false)
 		o.ownServer = p.HasHost("a", a.External.Host)

@@ -59,7 +59,7 @@ func (w *drainWorld) do(word string) {
 		w.base = w.base.Edit(func(e *model.Editor) { e.DeleteNode(name) })
 		w.peers = slices.DeleteFunc(slices.Clone(w.peers), func(p model.Peer) bool { return p.NodeName == name })
 	case word[1] == ':':
-		w.base = w.base.Edit(func(e *model.Editor) { e.SetNode(&model.Node{Name: name, Unknown: state == "Unknown"}) })
+		w.base = w.base.Edit(func(e *model.Editor) { e.SetNode(&model.Node{Name: name, ReadyUnknown: state == "Unknown"}) })
 	case word[1] == '~':
 		states := map[string]model.PeerState{"silent": model.PeerDead, "stopped": model.PeerStopped,
 			"cut": model.PeerPartitioned}

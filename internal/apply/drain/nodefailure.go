@@ -85,9 +85,9 @@ func (f failureSigns) afterChange(name string, old, next *model.Snapshot, now ti
 	oldNode := old.NodeByName(name)
 	node := next.NodeByName(name)
 	f.deadSince = conditionSince(f.deadSince, now, slices.Contains(next.DeadNodes(), name))
-	f.unknownSince = conditionSince(f.unknownSince, now, node != nil && node.Unknown)
+	f.unknownSince = conditionSince(f.unknownSince, now, node != nil && node.ReadyUnknown)
 
-	deletedWhileUnknown := node == nil && oldNode != nil && oldNode.Unknown
+	deletedWhileUnknown := node == nil && oldNode != nil && oldNode.ReadyUnknown
 	switch {
 	case deletedWhileUnknown && !isPeerAlive(old, name) && !isPeerAlive(next, name):
 		f.deletedAt = now

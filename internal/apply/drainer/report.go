@@ -75,9 +75,9 @@ func (d *Drainer) History() []ClosedConnection {
 	return slices.DeleteFunc(slices.Clone(d.history), isExpired)
 }
 
-// OldBackends counts a Service's connections to backends that no longer get new ones. It includes both open and
+// DrainingBackends counts a Service's connections to backends that no longer get new ones. It includes both open and
 // recently closed connections, and puts the backends with the most open connections first.
-func (d *Drainer) OldBackends(service model.ServiceName) ([]model.DrainingBackend, error) {
+func (d *Drainer) DrainingBackends(service model.ServiceName) ([]model.DrainingBackend, error) {
 	d.mu.Lock()
 	svc := d.timers.Snapshot().Service(service)
 	node := d.timers.Snapshot().Node
@@ -90,7 +90,7 @@ func (d *Drainer) OldBackends(service model.ServiceName) ([]model.DrainingBacken
 	backends = append(backends, d.countClosedConns(svc.Name)...)
 
 	slices.SortFunc(backends, func(a, b model.DrainingBackend) int {
-		return cmp.Or(b.Open-a.Open, b.Ended-a.Ended, a.Addr.Compare(b.Addr))
+		return cmp.Or(b.Open-a.Open, b.Closed-a.Closed, a.Addr.Compare(b.Addr))
 	})
 	return backends, err
 }
@@ -106,11 +106,11 @@ func (d *Drainer) countOpenConns(svc *model.Service, node *model.Node) ([]model.
 		}
 		scheduled := d.ScheduledClose(conn)
 		byAddr[conn.Backend] = model.DrainingBackend{
-			Addr:   conn.Backend,
-			Pod:    scheduled.Pod,
-			Open:   byAddr[conn.Backend].Open + 1,
-			Reason: scheduled.Reason,
-			Left:   max(0, time.Until(scheduled.At)),
+			Addr:     conn.Backend,
+			Pod:      scheduled.Pod,
+			Open:     byAddr[conn.Backend].Open + 1,
+			Reason:   scheduled.Reason,
+			TimeLeft: max(0, time.Until(scheduled.At)),
 		}
 	}
 
@@ -133,7 +133,7 @@ func (d *Drainer) countClosedConns(service model.ServiceName) []model.DrainingBa
 
 	var backends []model.DrainingBackend
 	for backend, count := range counts {
-		backend.Ended = count
+		backend.Closed = count
 		backends = append(backends, backend)
 	}
 	return backends

@@ -83,7 +83,7 @@ func (s *Server) findTargetAddrs(node *model.Node) []netip.Addr {
 	addrs := slices.Clone(node.Addrs)
 
 	// In a cluster that minato did not create, the Node may list no address, or one that is on no interface.
-	if node.Proxy != nil {
+	if node.KubeProxy != nil {
 		if hostAddrs, err := s.readHostAddrs(); err == nil {
 			addrs = append(addrs, hostAddrs...)
 			addrs = slices.DeleteFunc(addrs, func(addr netip.Addr) bool {

@@ -38,7 +38,7 @@ func PlanNode(node *model.Node) NodePlan {
 		plan.InsideCIDRs = append(plan.InsideCIDRs, cidr.Masked())
 	}
 
-	if node.Proxy == nil { // a node of `minato up`
+	if node.KubeProxy == nil { // a node of `minato up`
 		// This includes connections to the node itself, for which masquerading would pick the DNS address on lo.
 		plan.UseSourceForInside = true
 		plan.InsideCIDRs = append(plan.InsideCIDRs, netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"))
@@ -95,7 +95,7 @@ func (p NodePlan) MatchesNode(node *model.Node) bool {
 
 	return planned.Name == node.Name &&
 		planned.Zone == node.Zone &&
-		planned.Proxy == node.Proxy &&
+		planned.KubeProxy == node.KubeProxy &&
 		slices.Equal(planned.Addrs, node.Addrs) &&
 		slices.Equal(planned.PodCIDRs, node.PodCIDRs) &&
 		slices.Equal(planned.NodePorts, node.NodePorts)
@@ -105,7 +105,7 @@ func (p NodePlan) MatchesNode(node *model.Node) bool {
 // addresses of the machine, which can change at any time, so it uses the unspecified address. `minato up` uses the
 // addresses that the Node lists.
 func FrontendAddrs(svc *model.Service, f model.Frontend, node *model.Node) []netip.Addr {
-	if f.Kind != model.NodePort || node.Proxy != nil {
+	if f.Kind != model.NodePort || node.KubeProxy != nil {
 		return []netip.Addr{f.Addr.Addr()}
 	}
 

@@ -163,7 +163,7 @@ func (b *planBuilder) addFrontend(f model.Frontend) {
 // servesRemotePods reports whether pods on other nodes reach all endpoints through f without being masqueraded. Such a
 // pod may be forwarded to itself, so every endpoint is a hairpin IP.
 func (b *planBuilder) servesRemotePods(f model.Frontend) bool {
-	knowsClusterCIDRs := b.node.Proxy != nil && len(b.node.Proxy.ClusterCIDRs) > 0
+	knowsClusterCIDRs := b.node.KubeProxy != nil && len(b.node.KubeProxy.ClusterCIDRs) > 0
 	return knowsClusterCIDRs && f.Kind.IsExternal() && !b.needsMasquerade(f, model.Inside)
 }
 

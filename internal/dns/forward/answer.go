@@ -106,8 +106,8 @@ func withMoreRecords(earlier, later *Answer) *Answer {
 	return later
 }
 
-// Append appends the records, with their remaining TTLs, to a message that ends with the question.
-func (a *Answer) Append(msg []byte) []byte {
+// AppendRecords appends the records, with their remaining TTLs, to a message that ends with the question.
+func (a *Answer) AppendRecords(msg []byte) []byte {
 	shift := len(msg) - a.recordsOffset
 	msg = append(msg, a.wire[a.recordsOffset:]...)
 
@@ -135,7 +135,7 @@ func (a *Answer) Records() ([]mdns.RR, error) {
 	}
 
 	headerAndQuestion := slices.Clone(a.wire[:a.recordsOffset])
-	wire := a.Append(headerAndQuestion)
+	wire := a.AppendRecords(headerAndQuestion)
 
 	msg := new(mdns.Msg)
 	if err := msg.Unpack(wire); err != nil {

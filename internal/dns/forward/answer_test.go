@@ -46,7 +46,7 @@ func FuzzUpstreamAnswers(f *testing.F) {
 				return
 			}
 			a.stale, a.staleTTL = true, 7
-			if got := a.Append(slices.Clone(a.wire[:a.recordsOffset])); !slices.Equal(got, want) {
+			if got := a.AppendRecords(slices.Clone(a.wire[:a.recordsOffset])); !slices.Equal(got, want) {
 				t.Errorf("got  %x\nwant %x", got, want)
 			}
 		}

@@ -18,7 +18,7 @@ import (
 
 // BenchmarkRespond is everything between reading a packet and writing the reply.
 func BenchmarkRespond(b *testing.B) {
-	s, err := New(Config{Table: testTable(b, world()), Addrs: testZone.Addrs, Log: discard})
+	s, err := New(Config{Table: testTable(b, world()), Addrs: testZone.NameserverAddrs, Log: discard})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -15,7 +15,7 @@ import (
 // respondTo gives b to a server without sockets and returns the reply, nil when there is none.
 func respondTo(t testing.TB, b []byte) *mdns.Msg {
 	t.Helper()
-	s, err := New(Config{Table: testTable(t, world()), Addrs: testZone.Addrs, Log: discard})
+	s, err := New(Config{Table: testTable(t, world()), Addrs: testZone.NameserverAddrs, Log: discard})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,7 +237,7 @@ func TestOneClientCannotTakeAllConnections(t *testing.T) {
 }
 
 func TestNoAllocationForOwnNames(t *testing.T) {
-	s, err := New(Config{Table: testTable(t, world()), Addrs: testZone.Addrs, Log: discard})
+	s, err := New(Config{Table: testTable(t, world()), Addrs: testZone.NameserverAddrs, Log: discard})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -264,7 +264,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(pack(f, new(mdns.Msg).SetUpdate("cluster.local.")))
 	f.Add(pack(f, dnstest.Question("1.1.96.10.in-addr.arpa.", mdns.TypePTR)))
 	f.Add(pack(f, dnstest.Question(`a\.b\000\255.x--1.default.pod.cluster.local.`, mdns.TypeANY)))
-	s, err := New(Config{Table: testTable(f, world()), Addrs: testZone.Addrs, Log: discard})
+	s, err := New(Config{Table: testTable(f, world()), Addrs: testZone.NameserverAddrs, Log: discard})
 	if err != nil {
 		f.Fatal(err)
 	}

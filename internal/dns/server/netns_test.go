@@ -46,8 +46,9 @@ func TestUpstreamsInTheClusterAreAskedFromTheNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	dnstest.Serve(t, &mdns.Server{Listener: l, Handler: dnstest.Answering("192.0.2.1", 60)})
-	_, at := startServer(t, Config{Netns: ns, Addrs: testZone.Addrs, Table: testTable(t, world()), UpstreamNetns: host,
-		ClusterCIDRs: testZone.ReverseCIDRs, Settings: asking(&dnstest.Upstream{Addr: netip.MustParseAddrPort(consul)})})
+	_, at := startServer(t,
+		Config{Netns: ns, Addrs: testZone.NameserverAddrs, Table: testTable(t, world()), UpstreamNetns: host,
+			ClusterCIDRs: testZone.ReverseCIDRs, Settings: asking(&dnstest.Upstream{Addr: netip.MustParseAddrPort(consul)})})
 	addrs, err := LookupAddrs(t.Context(), ns, netip.MustParseAddrPort(at), "db.consul.")
 	if err != nil || len(addrs) != 1 {
 		t.Errorf("got %v (%v), want one address", addrs, err)

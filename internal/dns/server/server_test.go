@@ -26,10 +26,10 @@ import (
 
 // testZone is the zone of all tests here.
 var testZone = dns.Zone{
-	Domain:       "cluster.local",
-	ReverseCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12"), netip.MustParsePrefix("10.244.0.0/16")},
-	Addrs:        []netip.Addr{netip.MustParseAddr("10.96.0.10")},
-	Service:      model.ServiceName{Namespace: "kube-system", Name: "kube-dns"},
+	Domain:          "cluster.local",
+	ReverseCIDRs:    []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12"), netip.MustParsePrefix("10.244.0.0/16")},
+	NameserverAddrs: []netip.Addr{netip.MustParseAddr("10.96.0.10")},
+	DNSService:      model.ServiceName{Namespace: "kube-system", Name: "kube-dns"},
 }
 
 // world is a small complete cluster.

@@ -236,7 +236,7 @@ func TestRewrites(t *testing.T) {
 }
 
 func TestOnlyClientsOfTheClusterAreAnswered(t *testing.T) {
-	s, err := New(Config{Table: testTable(t, world()), Addrs: testZone.Addrs, Log: discard,
+	s, err := New(Config{Table: testTable(t, world()), Addrs: testZone.NameserverAddrs, Log: discard,
 		AllowedClients:  []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fe80::/10")},
 		IsClusterClient: func(a netip.Addr) bool { return a == netip.MustParseAddr("198.51.100.1") }})
 	if err != nil {

@@ -25,7 +25,7 @@ func TestNoAllocationFromTheSocketAndBack(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			s, err := New(Config{Table: testTable(t, world()), Addrs: testZone.Addrs, Log: discard})
+			s, err := New(Config{Table: testTable(t, world()), Addrs: testZone.NameserverAddrs, Log: discard})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -102,7 +102,7 @@ func completeForwardedReply(q *query, out []byte, answer *forward.Answer) []byte
 	}
 
 	start := len(out)
-	out = answer.Append(out)
+	out = answer.AppendRecords(out)
 	if len(out) <= q.replyRoom() {
 		return q.finishReply(out, flags, answer.Rcode, answer.Answers, answer.Authority, answer.Extra)
 	}

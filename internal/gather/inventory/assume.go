@@ -55,8 +55,8 @@ func (a *gatewayAPI) complete(namespaces map[string]source.Namespace) (all []*ga
 			continue
 		}
 		all = append(all, converted)
-		if converted.Unknown != "" {
-			a.assumef(o, "a part of %s that minato does not know: %s", o, converted.Unknown)
+		if converted.UnknownFields != "" {
+			a.assumef(o, "a part of %s that minato does not know: %s", o, converted.UnknownFields)
 		}
 	}
 	return all

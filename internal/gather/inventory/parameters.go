@@ -18,7 +18,7 @@ func (c *collection) setParameters(ctx context.Context, b *source.Batch) {
 		to := source.ClassParametersRef(class)
 		found, unseen := c.parameters(ctx, to)
 		if found != nil {
-			b.Headers.Set(source.ConvertHeadersConfigMap(found))
+			b.IngressConfigMaps.Set(source.ConvertHeadersConfigMap(found))
 		}
 
 		for _, i := range b.Ingresses.Sorted() {
@@ -42,7 +42,7 @@ func (c *collection) setParameters(ctx context.Context, b *source.Batch) {
 			a.spec(o).child("infrastructure", "parametersRef").ref("", o.Namespace)} {
 			found, unseen := c.parameters(ctx, to)
 			if found != nil {
-				b.CAs.Set(source.ConvertCAConfigMap(found))
+				b.GatewayConfigMaps.Set(source.ConvertCAConfigMap(found))
 			}
 			if unseen != "" {
 				a.assumef(o, "the parameters of %s in %s: %s", o, to, unseen)

@@ -55,7 +55,7 @@ func (c *collection) reduce(b *source.Batch, a *account) {
 	}
 
 	if !a.sees(source.NodeKind.Resource, "") {
-		b.Nodes.Replace(guessNodes(b.Slices.Sorted(), c.Pods, visible))
+		b.Nodes.Replace(guessNodes(b.EndpointSlices.Sorted(), c.Pods, visible))
 	}
 	if !a.sees(source.ConfigMapKind.Resource, "") {
 		b.CustomDNSConfigs.Replace(nil) // it is of no use without the Corefile

@@ -135,7 +135,7 @@ func FromManifests(
 
 func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
 	s := i.Snapshot
-	zone := dns.Zone{Domain: i.Domain, Service: i.DNSService}
+	zone := dns.Zone{Domain: i.Domain, DNSService: i.DNSService}
 	table, err := dns.NewTable(zone)
 	if err != nil {
 		return nil, err

@@ -25,7 +25,7 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 		}
 
 		row := Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: routing(a)}
-		if s := plan.Snapshot(); s.LoadBalancing != nil && s.LoadBalancing.Elsewhere == "" { // or it may do the rest
+		if s := plan.Snapshot(); s.LoadBalancing != nil && s.LoadBalancing.OtherLoadBalancer == "" { // or it may do the rest
 			row.Needed, row.Unadvertised = a.Reason == 0, a.Reason == announce.NoAdvertisement && needsAnnouncer(s, a)
 		}
 
@@ -46,7 +46,7 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 // needsAnnouncer reports whether an address has an endpoint, and is not that of a node.
 func needsAnnouncer(s *model.Snapshot, a *announce.Announcement) bool {
 	for n := range s.Nodes() {
-		if slices.Contains(n.Addrs, a.Addr) || slices.Contains(n.External, a.Addr) {
+		if slices.Contains(n.Addrs, a.Addr) || slices.Contains(n.ExternalAddrs, a.Addr) {
 			return false
 		}
 	}
@@ -139,7 +139,7 @@ func (p Pool) Family() string {
 // CountAllocation counts the addresses of a snapshot with its plan. It is empty while minato gives none.
 func CountAllocation(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 	l := s.LoadBalancing
-	if l == nil || l.Elsewhere != "" || len(l.Pools) == 0 {
+	if l == nil || l.OtherLoadBalancer != "" || len(l.Pools) == 0 {
 		return a
 	}
 

@@ -93,8 +93,9 @@ func TestAnAddressIsNotMissedWhileAnotherLoadBalancerRuns(t *testing.T) {
 		s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 			e.SetNode(&model.Node{Name: "n0", Ready: true, Addrs: []netip.Addr{addr.Next()}})
 			e.SetService(served(addr))
-			e.SetLoadBalancing(&model.LoadBalancing{Elsewhere: other, TakenOver: []string{"n0"}, Pools: []model.Pool{{
-				Advertised: true, Ranges: []model.AddrRange{{First: addr, Last: addr}}, BGP: []model.BGPAdvertisement{{}}}}})
+			e.SetLoadBalancing(&model.LoadBalancing{OtherLoadBalancer: other, TakenOverNodes: []string{"n0"},
+				Pools: []model.Pool{{
+					Advertised: true, Ranges: []model.AddrRange{{First: addr, Last: addr}}, BGP: []model.BGPAdvertisement{{}}}}})
 		})
 		if rows := PlannedAddresses(announce.New(s)); len(rows) != 1 || rows[0].IsUnreachable() != (other == "") {
 			t.Errorf("beside %q: %+v", other, rows)

@@ -261,7 +261,7 @@ func notBy(leftOut []announce.SkippedNode) map[string]string {
 func routes(p *route.Plan, only model.ServiceName) Routes {
 	out := Routes{Hosts: []Host{}, Gateways: gateways(p, only), Backends: []Pool{}}
 	wanted := func(n table.PoolName) bool { return only == model.ServiceName{} || n.Service == only }
-	for _, class := range append([]string{""}, p.Classes()...) {
+	for _, class := range append([]string{""}, p.DedicatedClasses()...) {
 		out.Hosts = append(out.Hosts, hosts(p.ClassView(class), class, wanted)...)
 	}
 
@@ -318,7 +318,7 @@ func hosts(p *route.Plan, class string, wanted func(table.PoolName) bool) (all [
 			}
 
 			switch {
-			case r.Default:
+			case r.IsDefault:
 				row.Type = "default"
 			case r.Passthrough:
 				row.Type = "passthrough"

@@ -129,10 +129,10 @@ func alone(s *model.Snapshot, only model.ServiceName) *model.Snapshot {
 
 func addresses(s *model.Snapshot, only model.ServiceName) View {
 	l := s.LoadBalancing
-	if l == nil || l.Elsewhere != "" {
+	if l == nil || l.OtherLoadBalancer != "" {
 		reason := "the configuration has not been read yet"
 		if l != nil {
-			reason = l.Elsewhere + " serves load balancers"
+			reason = l.OtherLoadBalancer + " serves load balancers"
 		}
 		return View{Addresses{NoAllocationReason: reason, Services: []Address{}}, func(w io.Writer) error {
 			_, err := fmt.Fprintln(w, "no addresses are allocated: "+reason)

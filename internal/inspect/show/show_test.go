@@ -53,9 +53,9 @@ func world(t *testing.T) show.World {
 		}
 	}).ForNode(node)
 	table, err := dns.NewTable(dns.Zone{Domain: "cluster.local",
-		ReverseCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
-		Addrs:        []netip.Addr{netip.MustParseAddr("10.96.0.53")},
-		Service:      model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}})
+		ReverseCIDRs:    []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
+		NameserverAddrs: []netip.Addr{netip.MustParseAddr("10.96.0.53")},
+		DNSService:      model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -310,7 +310,7 @@ func (r *planRound) planAddress(addr netip.Addr, services []*model.Service, prev
 // contains the address, and may be nil.
 func (r *planRound) checkOwnership(pool *model.Pool, services []*model.Service) Reason {
 	lb := r.LoadBalancing
-	if r.hasOtherLoadBalancer() && len(lb.TakenOver) == 0 {
+	if r.hasOtherLoadBalancer() && len(lb.TakenOverNodes) == 0 {
 		return OtherLoadBalancerActive
 	}
 
@@ -329,7 +329,7 @@ func (r *planRound) checkOwnership(pool *model.Pool, services []*model.Service) 
 
 // hasOtherLoadBalancer reports whether another load balancer in the cluster serves the same Services.
 func (r *planRound) hasOtherLoadBalancer() bool {
-	return r.LoadBalancing != nil && r.LoadBalancing.Elsewhere != ""
+	return r.LoadBalancing != nil && r.LoadBalancing.OtherLoadBalancer != ""
 }
 
 // otherLoadBalancerCanAnnounce reports whether a node that minato has not taken over yet can announce the address on

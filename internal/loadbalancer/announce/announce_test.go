@@ -37,7 +37,7 @@ func node(name string, edits ...func(*model.Node)) *model.Node {
 
 func unready(n *model.Node)  { n.Ready = false }
 func excluded(n *model.Node) { n.NoLoadBalancers = true }
-func leaving(n *model.Node)  { n.Leaving = true }
+func leaving(n *model.Node)  { n.Terminating = true }
 
 // balancer is a Service with an address, and one ready endpoint on each of the nodes.
 func balancer(name string, a netip.Addr, nodes ...string) *model.Service {
@@ -234,7 +234,7 @@ func TestWhyNobodyAnnounces(t *testing.T) {
 	oneClass := pools()
 	oneClass.Class = "example.com/other"
 	aside := pools()
-	aside.Elsewhere = "MetalLB"
+	aside.OtherLoadBalancer = "MetalLB"
 	broken := &model.LoadBalancing{Origin: "a test", Problem: "line 1: bad"}
 	for _, tt := range []struct {
 		name  string

@@ -99,7 +99,7 @@ func (c cluster) evaluateNode(node *model.Node) candidate {
 		result.unfitReason = NoAgent
 	case state == model.PeerNew:
 		result.unfitReason = NodeRecovering
-	case node.Leaving:
+	case node.Terminating:
 		result.unfitReason = NodeLeaving
 	}
 	return result

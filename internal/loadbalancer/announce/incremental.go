@@ -21,7 +21,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	}
 
 	// During a migration, any node change can affect any address; see otherLoadBalancerCanAnnounce.
-	migrating := s.LoadBalancing != nil && len(s.LoadBalancing.TakenOver) > 0
+	migrating := s.LoadBalancing != nil && len(s.LoadBalancing.TakenOverNodes) > 0
 	toPlan := servicesByAddr{}
 	if round.replanAll || changes.LoadBalancing || (migrating && len(round.changedNodes) > 0) {
 		next.announcements = model.NewOrderedMap[netip.Addr, *Announcement](netip.Addr.Compare)

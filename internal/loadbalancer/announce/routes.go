@@ -105,7 +105,7 @@ func (a *Announcement) routesForNode(node *model.Node) ([]Route, Reason) {
 
 	nodeRank, canServe := a.eligibility.rankNode(node)
 	// With traffic policy Cluster, all nodes use the same terminating endpoints, so draining this node would not help.
-	draining := node.Leaving || (nodeRank == rankTerminating && !a.eligibility.servedByAnyNode)
+	draining := node.Terminating || (nodeRank == rankTerminating && !a.eligibility.servedByAnyNode)
 
 	lb := a.cluster.LoadBalancing
 	pool := lb.PoolByAddr(a.Addr)
@@ -231,6 +231,6 @@ func SameNodeRoutes(a, b *model.Node) bool {
 	}
 	return a.NoNetwork == b.NoNetwork &&
 		a.NoLoadBalancers == b.NoLoadBalancers &&
-		a.Leaving == b.Leaving &&
+		a.Terminating == b.Terminating &&
 		maps.Equal(a.Labels, b.Labels)
 }

@@ -74,10 +74,11 @@ func TestWhichNodesAdvertiseAnAddress(t *testing.T) {
 			config: func(l *model.LoadBalancing) { l.Problem = "a mistake" }, want: "and on the LAN"},
 		{name: "beside layer 2", want: a + b + "and on the LAN",
 			config: func(l *model.LoadBalancing) { l.Pools[0].Advertisements = []model.L2Advertisement{{}} }},
-		{name: "none beside MetalLB", config: func(l *model.LoadBalancing) { l.Elsewhere = "MetalLB" },
+		{name: "none beside MetalLB", config: func(l *model.LoadBalancing) { l.OtherLoadBalancer = "MetalLB" },
 			want: announce.OtherLoadBalancerActive.String()},
 		{name: "but those that were taken over, and only by BGP", config: func(l *model.LoadBalancing) {
-			l.Elsewhere, l.TakenOver, l.Pools[0].Advertisements = "MetalLB", []string{"b"}, []model.L2Advertisement{{}}
+			l.OtherLoadBalancer, l.TakenOverNodes, l.Pools[0].Advertisements = "MetalLB", []string{"b"},
+				[]model.L2Advertisement{{}}
 		}, want: b + "a: " + announce.OtherLoadBalancerActive.String()},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

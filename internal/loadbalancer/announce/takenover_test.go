@@ -9,7 +9,7 @@ import (
 
 func TestANodeThatWasTakenOverAnswersOnlyIfNoSpeakerCan(t *testing.T) {
 	moving := pools()
-	moving.Elsewhere, moving.TakenOver = "MetalLB", []string{"a"}
+	moving.OtherLoadBalancer, moving.TakenOverNodes = "MetalLB", []string{"a"}
 	for name, c := range map[string]struct {
 		svc   *model.Service
 		other *model.Node

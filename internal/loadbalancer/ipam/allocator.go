@@ -50,7 +50,7 @@ func newAllocator(s *model.Snapshot) *allocator {
 		}
 	}
 
-	maps.Copy(a.unavailable, a.config.Taken)
+	maps.Copy(a.unavailable, a.config.TakenAddrs)
 	for _, network := range a.config.Networks {
 		if network.Addr().Is4() && network.Bits() < 31 { // a /31 or /32 has no network or broadcast address
 			addrs := model.RangeFromPrefix(network)

@@ -26,7 +26,7 @@ func (ia *IncrementalAllocator) Next(s *model.Snapshot, recent RecentAssignments
 	config := s.LoadBalancing
 	last := ia.lastSnapshot
 	ia.lastSnapshot = nil // after a panic, the next call starts from scratch
-	if config == nil || config.Elsewhere != "" {
+	if config == nil || config.OtherLoadBalancer != "" {
 		return nil
 	}
 

@@ -228,9 +228,9 @@ func TestWhoGetsWhat(t *testing.T) {
 		},
 		{
 			"nothing that the network itself uses", &model.LoadBalancing{
-				Pools:    []model.Pool{pool("one", "192.0.2.0", "192.0.2.2"), pool("two", "192.0.2.254", "192.0.2.255")},
-				Taken:    map[netip.Addr]string{netip.MustParseAddr("192.0.2.1"): "the host"},
-				Networks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
+				Pools:      []model.Pool{pool("one", "192.0.2.0", "192.0.2.2"), pool("two", "192.0.2.254", "192.0.2.255")},
+				TakenAddrs: map[netip.Addr]string{netip.MustParseAddr("192.0.2.1"): "the host"},
+				Networks:   []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
 			},
 			[]*model.Service{balancer("a"), balancer("b"), balancer("c")},
 			[]string{"a 192.0.2.2", "b 192.0.2.254", "c "},
@@ -359,7 +359,7 @@ func TestWhyNot(t *testing.T) {
 			`"192.0.2.11" is used by node node1; choose another address`},
 		{
 			"another machine's", &model.LoadBalancing{Pools: []model.Pool{one},
-				Taken: map[netip.Addr]string{addr("192.0.2.201"): "another machine on the LAN, 02:00:00:00:00:09"}},
+				TakenAddrs: map[netip.Addr]string{addr("192.0.2.201"): "another machine on the LAN, 02:00:00:00:00:09"}},
 			balancer("a", asks("192.0.2.201")),
 			`"192.0.2.201" is used by another machine on the LAN, 02:00:00:00:00:09; choose another address`,
 		},
@@ -396,7 +396,8 @@ func TestWhyNot(t *testing.T) {
 
 func TestNothingIsDecidedBeforePoolsAreKnownOrWhileAnotherServes(t *testing.T) {
 	for name, l := range map[string]*model.LoadBalancing{
-		"unknown": nil, "another": {Pools: []model.Pool{pool("one", "192.0.2.200", "192.0.2.201")}, Elsewhere: "MetalLB"},
+		"unknown": nil, "another": {Pools: []model.Pool{pool("one", "192.0.2.200", "192.0.2.201")},
+			OtherLoadBalancer: "MetalLB"},
 	} {
 		if p := ipam.Allocate(snapshot(l, balancer("a")), nil); p != nil {
 			t.Errorf("%s: decided %v", name, p.Decisions)

@@ -18,7 +18,7 @@ func NodeChangesAffectPlan(config *model.LoadBalancing, changes []model.NodeChan
 		if change.AddrsChanged() && (nodeOverlapsPool(config, change.Old) || nodeOverlapsPool(config, change.New)) {
 			return true
 		}
-		if config.Links != nil && change.Name == config.Links.Node {
+		if config.AllocatorNetworks != nil && change.Name == config.AllocatorNetworks.Node {
 			return true
 		}
 	}

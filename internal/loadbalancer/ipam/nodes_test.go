@@ -30,7 +30,7 @@ func TestOnlyNodesThatMoveIntoOrOutOfAPoolMatter(t *testing.T) {
 
 // Its labels decide which pools it would announce, and so which ones get a warning.
 func TestTheNodeWhoseLinksAreKnownAlwaysMatters(t *testing.T) {
-	l := &model.LoadBalancing{Links: &model.NodeNetworks{Node: "leader"}}
+	l := &model.LoadBalancing{AllocatorNetworks: &model.NodeNetworks{Node: "leader"}}
 	for name, want := range map[string]bool{"leader": true, "other": false} {
 		if got := ipam.NodeChangesAffectPlan(l, []model.NodeChange{{Name: name, New: &model.Node{Name: name}}}); got != want {
 			t.Errorf("%s: got %t", name, got)

@@ -40,10 +40,10 @@ func ExplainOutsideSubnet(
 }
 
 // checkInterfaceNetworks returns a warning for each range that is not inside the networks of one node's interfaces, as
-// listed in LoadBalancing.Links. It skips BGP pools, and pools that only other nodes announce, because those nodes may
-// have other interfaces.
+// listed in LoadBalancing.AllocatorNetworks. It skips BGP pools, and pools that only other nodes announce, because
+// those nodes may have other interfaces.
 func checkInterfaceNetworks(s *model.Snapshot) []model.ConfigNote {
-	links := s.LoadBalancing.Links
+	links := s.LoadBalancing.AllocatorNetworks
 	if links == nil {
 		return nil
 	}

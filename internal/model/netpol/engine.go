@@ -59,9 +59,9 @@ const EngineAnnotation = "minato.io/network-policy"
 // EngineState holds everything besides pods, namespaces and policies that decides whether `minato up` allows a
 // connection.
 type EngineState struct {
-	Mode   Mode         `json:"mode"`
-	Proxy  []VirtualPod `json:"proxy"`            // see ProxyPods
-	Closed []string     `json:"closed,omitempty"` // policies as NAMESPACE/NAME; see FailClosed
+	Mode               Mode         `json:"mode"`
+	Proxy              []VirtualPod `json:"proxy"`            // see ProxyPods
+	FailClosedPolicies []string     `json:"closed,omitempty"` // policies as NAMESPACE/NAME; see FailClosed
 }
 
 // FailClosed returns the version of a policy that applies if the policy cannot be programmed. That version still

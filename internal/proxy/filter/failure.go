@@ -48,7 +48,7 @@ func (x *exchange) handleBackendError(err error) bool {
 
 // usesClassDefaultBackend reports whether the request was routed to the default backend of its ingress-nginx class.
 func (x *exchange) usesClassDefaultBackend() bool {
-	return x.nginxClass != nil && x.rule.Default && x.rule.FirstPool().Service == x.nginxClass.Flags.DefaultBackend
+	return x.nginxClass != nil && x.rule.IsDefault && x.rule.FirstPool().Service == x.nginxClass.Flags.DefaultBackend
 }
 
 // serveErrorPage replaces a response whose status is in custom-http-errors with a page from the rule's default backend.

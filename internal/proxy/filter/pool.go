@@ -48,7 +48,7 @@ func choosePool(x *exchange) bool {
 
 	hasOwnHashKey := backend.Policy != nil && len(backend.Policy.HashBy) > 0 // as a canary may have
 	if hasOwnHashKey && x.pool == pools.Get(backend.Pool) {
-		x.call.Hashed = true
+		x.call.UseHashKey = true
 		x.call.HashKey = x.expandTemplate(backend.Policy.HashBy)
 	}
 	return false
@@ -57,7 +57,7 @@ func choosePool(x *exchange) bool {
 // configureCall copies the rule's retry, timeout and load-balancing settings to x.call.
 func (x *exchange) configureCall() {
 	policy := x.policy
-	x.call.MaxTries = policy.MaxAttempts
+	x.call.MaxAttempts = policy.MaxAttempts
 	x.call.Retry = policy.Retry
 	x.call.AttemptTimeout = policy.AttemptTimeout
 	if policy.Timeout > 0 {
@@ -68,7 +68,7 @@ func (x *exchange) configureCall() {
 		x.call.EndpointID = x.in.Header.Cookie(policy.Affinity.Cookie)
 	}
 	if len(policy.HashBy) > 0 {
-		x.call.Hashed = true
+		x.call.UseHashKey = true
 		x.call.HashKey = x.expandTemplate(policy.HashBy)
 	}
 }

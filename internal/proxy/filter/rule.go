@@ -32,7 +32,7 @@ func findRule(x *exchange) bool {
 		x.response.CloseConn = req.SNI == req.Host // the connection predates the passthrough setting
 		return x.reject(http.StatusMisdirectedRequest, "The backend of this host ends TLS. Open a connection for this host.")
 	}
-	if result.Security != nil && x.checkHostTLS(req, result.Security) {
+	if result.TLSSettings != nil && x.checkHostTLS(req, result.TLSSettings) {
 		return true
 	}
 	if result.SnippetRule != nil {
@@ -89,7 +89,7 @@ func findGatewayRoute(x *exchange) bool {
 // port has since been removed or reassigned, or has switched between TLS and plain text.
 func LookupPort(plan *route.Plan, accepted *message.GatewayPort, useTLS bool) *table.Port {
 	port := plan.Port(accepted.Target)
-	if port != nil && port.Owner == accepted.Name && port.Public == accepted.Public && port.TLS == useTLS {
+	if port != nil && port.Owner == accepted.Name && port.PublicPort == accepted.Public && port.TLS == useTLS {
 		return port
 	}
 	return nil

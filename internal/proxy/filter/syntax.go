@@ -75,7 +75,7 @@ func parsePath(rawPath string) (table.Path, error) {
 		if _, err := url.PathUnescape(rawPath); err != nil {
 			return table.Path{}, err
 		}
-		rawPath = table.Escape(rawPath)
+		rawPath = table.EscapePath(rawPath)
 	}
 	return table.ParsePath(rawPath)
 }

@@ -183,7 +183,7 @@ func isPathVariable(name string) bool { return name == "uri" || len(name) == 1 }
 func (x *exchange) pathEscapedVariable(name string) string {
 	value := x.variableValue(name)
 	if isPathVariable(name) {
-		return table.Escape(value)
+		return table.EscapePath(value)
 	}
 	return value
 }

@@ -94,7 +94,7 @@ func (c *Call) maxAttempts() int {
 	if c.Retry != nil {
 		return 1 + c.Retry.Attempts
 	}
-	return cmp.Or(c.MaxTries, defaultMaxTries)
+	return cmp.Or(c.MaxAttempts, defaultMaxTries)
 }
 
 // tryRemaining is the retry loop of tryBackends. tried lists the endpoints that have already failed.

@@ -9,10 +9,10 @@ import (
 
 // Preference controls which backend is chosen for a request. The zero value allows any backend.
 type Preference struct {
-	EndpointID string // the Endpoint.ID from the client's session affinity cookie
-	Hashed     bool   // send requests with the same HashKey to the same backend
-	HashKey    string
-	MaxTries   int // maximum number of backends to try; 0 means three, as in ingress-nginx
+	EndpointID  string // the Endpoint.ID from the client's session affinity cookie
+	UseHashKey  bool   // send requests with the same HashKey to the same backend
+	HashKey     string
+	MaxAttempts int // maximum number of backends to try; 0 means three, as in ingress-nginx
 
 	loginEndpoint *Endpoint // where the client has authenticated with NTLM; usually nil
 }
@@ -26,7 +26,7 @@ func (p *Preference) chooseEndpoint(endpoints, tried []*Endpoint) *Endpoint {
 	if e := endpointByID(endpoints, p.EndpointID); e != nil && !slices.Contains(tried, e) {
 		return e
 	}
-	if p.Hashed {
+	if p.UseHashKey {
 		return pickByHash(endpoints, tried, p.HashKey)
 	}
 	return pickLeastLoaded(endpoints, tried, time.Now)

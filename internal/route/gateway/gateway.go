@@ -154,7 +154,7 @@ func (c *Compiled) addGateway(gw *model.Gateway) {
 		port := &table.Port{
 			Number:     spec.TargetPort,
 			Owner:      key.gateway,
-			Public:     spec.Number,
+			PublicPort: spec.Number,
 			Controller: gw.Parameters,
 			HTTP3:      spec.HTTP3,
 			TLS:        true, // unless a valid listener says otherwise; see Listener.MissingCertificate
@@ -177,7 +177,7 @@ func (c *Compiled) addGateway(gw *model.Gateway) {
 // another namespace, would get its requests.
 func reserveHostname(port *table.Port, listener *model.Listener) {
 	usesTLS := listener.Protocol != model.ListenHTTP
-	if listener.Port != port.Public || !listener.Protocol.IsProxied() || usesTLS != port.TLS {
+	if listener.Port != port.PublicPort || !listener.Protocol.IsProxied() || usesTLS != port.TLS {
 		return
 	}
 

@@ -17,7 +17,7 @@ func (h *hostBuilder) addTLS(ing *model.Ingress) {
 		return
 	}
 
-	tls := &table.TLS{
+	tls := &table.TLSEntry{
 		Certificate: entry.Certificate,
 		Source:      Ref(ing.Name),
 		Shared:      ing.SharesHosts,

@@ -29,7 +29,7 @@ func (h *hostBuilder) addDefaultBackend(ing *model.Ingress, rules []ingressRule)
 	}
 
 	r := newRule(ing, *ing.DefaultBackend, h.hostname)
-	r.Default = true
+	r.IsDefault = true
 	h.hasRules = true
 	h.claimDefault(r)
 }
@@ -66,7 +66,7 @@ func (h *hostBuilder) addClassDefaultBackend(rules []ingressRule) {
 	}
 
 	h.defaultRule = newRule(oldest, model.IngressBackend{}, h.hostname)
-	h.defaultRule.Default = true
+	h.defaultRule.IsDefault = true
 	h.defaultRule.Backends[0].Pool = table.PoolName{Service: service}
 }
 
@@ -74,7 +74,7 @@ func (h *hostBuilder) addClassDefaultBackend(rules []ingressRule) {
 // gets a 404.
 func notFoundRule(ing *model.Ingress, host string) *ruleBuilder {
 	r := newRule(ing, model.IngressBackend{}, host)
-	r.Default = true
+	r.IsDefault = true
 	r.Backends = []table.Backend{{Weight: 1}}
 	r.ErrorPool = nil
 
@@ -109,9 +109,9 @@ func classFallback(class *model.ProxyConfig) *table.Rule {
 	}
 
 	return withClassSnippets(table.Rule{
-		Default:          true,
+		IsDefault:        true,
 		Controller:       class,
-		HeaderBlocks:     class.BlockedHeaders,
+		HeaderDenyRules:  class.BlockedHeaders,
 		HSTS:             class.Headers.HSTS,
 		Policy:           policy,
 		FailClosedReason: strings.Join(class.FailClosedSettings, ", "),

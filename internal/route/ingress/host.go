@@ -15,8 +15,8 @@ type hostBuilder struct {
 	*hostReport
 	key                string
 	hasRules           bool // false if the host has only a certificate
-	tls                *table.TLS
-	otherNamespacesTLS *table.TLS
+	tls                *table.TLSEntry
+	otherNamespacesTLS *table.TLSEntry
 	ruleSet
 
 	ownerNamespace    string // namespace of the oldest Ingress with rules for the host
@@ -62,7 +62,7 @@ func (h *hostBuilder) build() *table.Host {
 	host := &table.Host{
 		HostPattern:        patternForKey(h.key),
 		TLS:                h.tls,
-		Security:           h.security,
+		TLSSettings:        h.security,
 		FallThrough:        !h.hasRules, // with only a certificate, a less specific host serves the requests
 		ServerBlock:        h.serverBlock,
 		OwnerNamespace:     h.ownerNamespace,

@@ -87,7 +87,7 @@ func findRegexClasses(groups [][]*model.Ingress, variant pathVariant, report *ho
 
 // buildPartitionedHost builds all partitions, and returns the host that contains them.
 func buildPartitionedHost(partitions []*hostBuilder) *table.Host {
-	host := &table.Host{OwnerNamespace: partitions[0].ownerNamespace, Security: partitions[0].security}
+	host := &table.Host{OwnerNamespace: partitions[0].ownerNamespace, TLSSettings: partitions[0].security}
 	var rules []*table.Rule
 	for _, h := range partitions {
 		partition := h.build()
@@ -159,9 +159,9 @@ func (h *hostBuilder) reportDuplicateRules(rules []*ruleBuilder) {
 	scratch := &hostBuilder{hostReport: h.hostReport}
 	for _, r := range rules {
 		switch {
-		case r.Default && r.ingress.DefaultBackend != nil:
+		case r.IsDefault && r.ingress.DefaultBackend != nil:
 			scratch.claimDefault(r)
-		case !r.Default && !r.isSlashRedirect && len(r.Conditions) == 0:
+		case !r.IsDefault && !r.isSlashRedirect && len(r.Conditions) == 0:
 			scratch.claimPath(r)
 		}
 	}
@@ -180,9 +180,9 @@ func (r *ruleBuilder) partitionRank(seniority uint16) table.Rank {
 	kind := kindPrefix
 	path := r.Path
 	switch {
-	case r.Default && r.ingress.DefaultBackend == nil:
+	case r.IsDefault && r.ingress.DefaultBackend == nil:
 		kind = kindClassDefault
-	case r.Default:
+	case r.IsDefault:
 		kind = kindIngressDefault
 	case r.isSlashRedirect:
 		seniority = 0

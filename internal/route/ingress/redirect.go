@@ -24,7 +24,7 @@ func (r *ruleBuilder) redirectToHost(host string) {
 // redirectToPath turns the rule into a redirect to another path on the same host. For a class that was taken over, the
 // location is relative and the proxy adds the host, as nginx does.
 func (r *ruleBuilder) redirectToPath(path string) {
-	relative := model.Template{literalPart(table.Escape(path)), variablePart("is_args"), variablePart("args")}
+	relative := model.Template{literalPart(table.EscapePath(path)), variablePart("is_args"), variablePart("args")}
 	withHost := append(model.Template{variablePart("http_host")}, relative...)
 	r.setRedirect(301, withHost...)
 

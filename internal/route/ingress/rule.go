@@ -155,7 +155,7 @@ func (r *ruleBuilder) build(host string) *table.Rule {
 	rule := r.Rule
 	rule.Host = host
 
-	actsAsRoot := r.Default && isFromNginx(r.ingress) && host != "" // ingress-nginx treats it as the path "/"
+	actsAsRoot := r.IsDefault && isFromNginx(r.ingress) && host != "" // ingress-nginx treats it as the path "/"
 	if (r.Type == model.PathRegex || actsAsRoot) && rewritesPath(r.Policy.Rewrite, cmp.Or(r.OriginalPath, "/")) {
 		rule.Rewrite = r.Policy.Rewrite
 	}
@@ -164,7 +164,7 @@ func (r *ruleBuilder) build(host string) *table.Rule {
 		switch {
 		case affinity.Path != "":
 			rule.CookiePath = affinity.Path
-		case r.Type == model.PathRegex || r.Default:
+		case r.Type == model.PathRegex || r.IsDefault:
 			rule.CookiePath = "/"
 		default:
 			rule.CookiePath = r.OriginalPath
@@ -172,7 +172,7 @@ func (r *ruleBuilder) build(host string) *table.Rule {
 	}
 
 	if config := r.ingress.ProxyConfig(); config != nil {
-		rule.HeaderBlocks = config.BlockedHeaders
+		rule.HeaderDenyRules = config.BlockedHeaders
 		rule.Controller = config
 	}
 	return &rule

@@ -48,7 +48,7 @@ func findDestination(locations []model.SnippetLocation, rule *Rule, path string)
 	ruleIsRegex := rule != nil && rule.Type == model.PathRegex
 	for i := range locations {
 		loc := &locations[i]
-		if loc.Type != model.PathRegex || (loc.AfterIngressPaths && ruleIsRegex) {
+		if loc.Type != model.PathRegex || (loc.AfterRulePaths && ruleIsRegex) {
 			continue
 		}
 		groups, err := loc.Pattern.Groups(path)

@@ -37,7 +37,7 @@ type Result struct {
 	// depend on that rule's Controller, or on the client certificate.
 	SnippetRule *Rule
 	Unmatched   *Rule          // the host's Unmatched rule; applies only if Rule is nil
-	Security    *model.HostTLS // the host's TLS requirements, which apply even if Rule is nil; may be nil
+	TLSSettings *model.HostTLS // the host's TLS requirements, which apply even if Rule is nil; may be nil
 
 	partition        string // OwnerNamespace of the chosen partition; empty if the host has no Partitions
 	hasNativeVariant bool   // the host has a NativeVariant
@@ -180,7 +180,7 @@ func (l *Listener) checkAlternativePaths(result *Result, req *Request, selector 
 		}
 		if other.readsRequestURI() {
 			query := strings.TrimPrefix(vars("request_uri"), req.Path.Escaped)
-			other = matchWithURI(path, Escape(path)+query)
+			other = matchWithURI(path, EscapePath(path)+query)
 			if !result.requireSameRule(other) {
 				return false
 			}
@@ -213,7 +213,7 @@ func (l *Listener) ForwardsStreams() bool { return l.Spec != nil && l.Spec.Proto
 
 // matchPath finds the rule for one interpretation of the request's path, and runs its snippets.
 func (l *Listener) matchPath(req *Request, path string, selector ruleSelector, vars Variables) (result Result) {
-	var buf [3]*TLS // room for the exact name, its wildcard and the catch-all host
+	var buf [3]*TLSEntry // room for the exact name, its wildcard and the catch-all host
 	tlsEntries := buf[:0]
 
 	l.Hosts.findMostSpecific(req.Host, func(host *Host) bool {
@@ -231,10 +231,10 @@ func (l *Listener) matchPath(req *Request, path string, selector ruleSelector, v
 		}
 
 		result.Rule = host.Rules.FirstMatch(path, vars)
-		result.hasTLS = slices.ContainsFunc(tlsEntries, func(t *TLS) bool {
+		result.hasTLS = slices.ContainsFunc(tlsEntries, func(t *TLSEntry) bool {
 			return t.ForNamespace(host.OwnerNamespace) != nil
 		})
-		result.Security = host.Security
+		result.TLSSettings = host.TLSSettings
 		result.Unmatched = host.Unmatched
 
 		if result.Rule.needsSnippetRun() || (result.Rule == nil && host.ServerBlock != nil) {
@@ -281,11 +281,11 @@ func (p *Port) ServesHost(name string) bool {
 // HostTLS returns the TLS entry of the most specific host for a server name, or nil if there is none. Only entries that
 // apply to the namespace that receives the name's requests count. As an exception, the entry of any rule without a host
 // can substitute for a missing default certificate.
-func (p *Port) HostTLS(sni string) *TLS {
+func (p *Port) HostTLS(sni string) *TLSEntry {
 	serving := p.Host(sni)
 	hasDefault := p.DefaultCertificate(sni) != nil
 
-	var entry, substitute *TLS
+	var entry, substitute *TLSEntry
 	p.findHost(sni, func(h *Host) bool {
 		switch {
 		case h.Name == "" && hasDefault:
@@ -306,7 +306,7 @@ func (p *Port) HostTLS(sni string) *TLS {
 
 // substituteTLS returns the first TLS entry of h that may substitute for a missing default certificate, or nil. serving
 // is the host that handles the requests.
-func (h *Host) substituteTLS(serving *Host) *TLS {
+func (h *Host) substituteTLS(serving *Host) *TLSEntry {
 	for entry := h.TLS; entry != nil; entry = entry.Next {
 		if h.Name == "" || (serving.Name == "" && entry.AnyHost) {
 			return entry

@@ -127,7 +127,7 @@ func (p *Path) addAlternatives(unmerged string) error {
 
 // parseRewrittenPath is like ParsePath for the result of a rewrite, which is unescaped like Path.Normalized.
 func parseRewrittenPath(path string) (Path, error) {
-	escaped := Escape("/" + strings.TrimPrefix(path, "/"))
+	escaped := EscapePath("/" + strings.TrimPrefix(path, "/"))
 	return ParsePath(escapeUnsafe(escaped, ""))
 }
 
@@ -143,7 +143,7 @@ func mergeSlashes(path string) string {
 func EscapedPath(u *url.URL) string {
 	escaped := u.EscapedPath()
 	if u.RawPath != "" && u.RawPath != escaped {
-		return Escape(u.RawPath)
+		return EscapePath(u.RawPath)
 	}
 	return cmp.Or(escaped, "/")
 }
@@ -207,8 +207,8 @@ func NormalizeRulePath(written string, exact bool) (string, error) {
 	return path.Normalized, err
 }
 
-// Escape percent-encodes a normalized path for use in a request or a URL.
-func Escape(path string) string {
+// EscapePath percent-encodes a normalized path for use in a request or a URL.
+func EscapePath(path string) string {
 	if _, err := url.PathUnescape(path); err != nil {
 		path = strings.ReplaceAll(path, "%", "%25")
 	}

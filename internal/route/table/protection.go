@@ -141,9 +141,9 @@ func (r *Rule) isReroutedAfterSnippets() bool {
 	return result != nil && (result.Rewritten || len(r.Rewrite) > 0 || result.ProxyPass != nil)
 }
 
-// isBlockedByHeader reports whether a header of the request matches one of the rule's HeaderBlocks.
+// isBlockedByHeader reports whether a header of the request matches one of the rule's HeaderDenyRules.
 func (r *Rule) isBlockedByHeader(vars Variables) bool {
-	for _, block := range r.HeaderBlocks {
+	for _, block := range r.HeaderDenyRules {
 		if block.Pattern.MatchString(vars(block.Variable)) {
 			return true
 		}
@@ -175,7 +175,7 @@ func (r *Rule) rejectionRule(response *model.StaticResponse) *Rule {
 		Source:               r.Source,
 		Host:                 r.Host,
 		OriginalPath:         r.OriginalPath,
-		Default:              r.Default,
+		IsDefault:            r.IsDefault,
 		HSTS:                 r.HSTS,
 		Controller:           r.Controller,
 		ResponseBlocksAccess: true,

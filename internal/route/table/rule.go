@@ -19,7 +19,7 @@ type Rule struct {
 	MainHost     string // the host that Host is an alias of; empty if Host is not an alias
 	OriginalPath string // the path as written in Source
 	Rank         Rank   // set only for Gateway API routes, and for rules in Host.Partitions
-	Default      bool   // the rule serves requests that match no other rule of its host, and is shown as "default"
+	IsDefault    bool   // the rule serves requests that match no other rule of its host, and is shown as "default"
 	// Passthrough is true if the rule forwards whole TLS connections instead of requests.
 	Passthrough bool
 
@@ -30,7 +30,7 @@ type Rule struct {
 	// FailClosedReason is set if Source asks for protection that minato cannot provide. It explains why all requests get
 	// a 503.
 	FailClosedReason string
-	HeaderBlocks     []model.HeaderDenyRule // requests that match any of these get a 403
+	HeaderDenyRules  []model.HeaderDenyRule // requests that match any of these get a 403
 
 	Policy *model.RoutePolicy // never nil; shared between rules
 	// Controller holds the settings of Source's class. It is nil unless that class was taken over or has parameters.
@@ -63,7 +63,7 @@ func (r *Rule) String() string {
 	switch {
 	case r.SnippetResult != nil && r.SnippetResult.BaseRule == nil:
 		match = r.SnippetResult.AnsweredBy
-	case r.Default:
+	case r.IsDefault:
 		match = "default"
 	case r.Passthrough:
 		match = "passthrough"
@@ -193,7 +193,7 @@ func DefaultPort(scheme string) string {
 // ApplyPathChange applies a rewrite or redirect path modifier to a request path that matched the rule. It returns the
 // escaped result.
 func (r *Rule) ApplyPathChange(path Path, change *model.PathModifier) string {
-	changed := Escape(change.Value)
+	changed := EscapePath(change.Value)
 	if change.Prefix {
 		// Remove the prefix by counting its segments, because the client may have escaped them in any way.
 		rest := path.Escaped

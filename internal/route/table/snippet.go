@@ -316,7 +316,7 @@ func (r *snippetRunner) runLocation(
 		r.failClosedReason = loc.FailClosedReason
 		r.response = unavailableResponse
 	case needsSlashRedirect(loc, r.Path.Normalized):
-		target := model.Template{{Literal: Escape(loc.Path)}, {Variable: "is_args"}, {Variable: "args"}}
+		target := model.Template{{Literal: EscapePath(loc.Path)}, {Variable: "is_args"}, {Variable: "args"}}
 		r.setResponse(vars, 301, target, nil)
 	case nested.location != nil:
 		return r.runLocation(vars, nested.location, parent, settings)

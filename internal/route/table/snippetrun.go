@@ -286,7 +286,7 @@ func (r *snippetRunner) isPathVariable(name string) bool {
 // escapeForPath escapes the value of the named variable for use in the path of a URL.
 func (r *snippetRunner) escapeForPath(name, value string) string {
 	if r.isPathVariable(name) {
-		return Escape(value)
+		return EscapePath(value)
 	}
 	return EscapeArgument(value, "")
 }

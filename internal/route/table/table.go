@@ -60,9 +60,9 @@ func (t Table) Equal(other Table) bool {
 	return equal
 }
 
-// Changes calls changed for every port that was added, modified or removed since the older table. A removed port is
-// passed as nil.
-func (t Table) Changes(older Table, changed func(number uint16, p *Port)) {
+// ForEachChange calls changed for every port that was added, modified or removed since the older table. A removed port
+// is passed as nil.
+func (t Table) ForEachChange(older Table, changed func(number uint16, p *Port)) {
 	t.ports.Diff(older.ports, func(number uint16, _, p *Port) { changed(number, p) })
 }
 
@@ -72,11 +72,11 @@ type Port struct {
 	Number uint16 // identifies the socket; clients may connect to a different port number
 	// Owner is the Gateway that the port belongs to, and Public is the port number that its clients connect to. Both are
 	// zero for Ingress ports.
-	Owner     model.ObjectName
-	Public    uint16
-	TLS       bool
-	HTTP3     bool // the same Number is also served over UDP
-	Listeners HostMap[*Listener]
+	Owner      model.ObjectName
+	PublicPort uint16
+	TLS        bool
+	HTTP3      bool // the same Number is also served over UDP
+	Listeners  HostMap[*Listener]
 	// Controller holds the settings for connections and for requests that match no rule. On a Gateway port, they apply
 	// to all requests. It is nil unless the port's class was taken over or has parameters.
 	Controller *model.ProxyConfig
@@ -113,11 +113,11 @@ type Host struct {
 	ServerBlock *Rule
 	// FallThrough passes requests that match no rule on to the less specific hosts of the same listener.
 	FallThrough bool
-	TLS         *TLS // nil if TLS is not configured for the host
+	TLS         *TLSEntry // nil if TLS is not configured for the host
 	// OtherNamespacesTLS holds the certificates that other namespaces configured for this wildcard. They apply only to
 	// hosts of those namespaces that match the wildcard.
-	OtherNamespacesTLS *TLS
-	Security           *model.HostTLS // requirements for TLS connections, such as client certificates; may be nil
+	OtherNamespacesTLS *TLSEntry
+	TLSSettings        *model.HostTLS // requirements for TLS connections, such as client certificates; may be nil
 	// Unmatched holds the checks that run before a request that matches no rule gets a 404. It may be nil.
 	Unmatched *Rule
 	// DefaultCertificate is the default certificate of the host's class, which overrides Listener.Certificate. It is
@@ -136,19 +136,20 @@ func (h *Host) AllRules() []*Rule {
 	return append([]*Rule{h.Passthrough}, h.Rules.All()...)
 }
 
-// TLS is the certificate that an object configures for a host. The entries of different namespaces form a linked list.
-type TLS struct {
+// TLSEntry is the certificate that an object configures for a host. The entries of different namespaces form a linked
+// list.
+type TLSEntry struct {
 	Certificate *model.Certificate // if nil, the default certificate is used
 	Secret      string             // namespace/name of the Secret; empty if Source names none
 	Source      ObjectRef
-	Shared      bool // the entry also applies to the rules of other namespaces
-	AnyHost     bool // Source has rules without a host, which match every host
-	Next        *TLS // another namespace's entry for the same host, or nil
+	Shared      bool      // the entry also applies to the rules of other namespaces
+	AnyHost     bool      // Source has rules without a host, which match every host
+	Next        *TLSEntry // another namespace's entry for the same host, or nil
 }
 
 // ForNamespace returns the first entry of the list that applies to the rules of namespace, or nil if none does. t may
 // be nil.
-func (t *TLS) ForNamespace(namespace string) *TLS {
+func (t *TLSEntry) ForNamespace(namespace string) *TLSEntry {
 	for t != nil && !t.Shared && t.Source.Namespace != namespace {
 		t = t.Next
 	}
@@ -156,7 +157,7 @@ func (t *TLS) ForNamespace(namespace string) *TLS {
 }
 
 // Append returns a list with the entries of t followed by the entries of next. t may be nil, and is not modified.
-func (t *TLS) Append(next *TLS) *TLS {
+func (t *TLSEntry) Append(next *TLSEntry) *TLSEntry {
 	if t == nil {
 		return next
 	}

@@ -138,7 +138,7 @@ func TestSNIAndHostMustSelectTheSameListener(t *testing.T) {
 func TestSNISelectsCertificateAndPassthrough(t *testing.T) {
 	own, listeners := &model.Certificate{}, &model.Certificate{}
 	named, unnamed, passed := newHost("own.x"), newHost("unnamed.x"), newHost("db.y")
-	named.TLS, unnamed.TLS, passed.Passthrough = &TLS{Certificate: own}, &TLS{}, ruleTo("db", "")
+	named.TLS, unnamed.TLS, passed.Passthrough = &TLSEntry{Certificate: own}, &TLSEntry{}, ruleTo("db", "")
 	terminating := newListener(named, unnamed)
 	terminating.Certificate = listeners
 	port := newPort(443, map[string]*Listener{"*.x": terminating, "*.y": newListener(passed)})

@@ -50,7 +50,7 @@ func (a *agent) startDNS(self model.Node) (err error) {
 		Node:           self,
 		Sockets:        a.sockets,
 		Log:            a.Log,
-		Zone:           dns.Zone{Domain: a.DNS.Domain, Service: model.DNSService},
+		Zone:           dns.Zone{Domain: a.DNS.Domain, DNSService: model.DNSService},
 		Port:           a.DNS.Port,
 		AllowedClients: clients,
 		StateFile:      a.stateFile("names"),

@@ -44,7 +44,7 @@ func newAgent(t *testing.T, node string, server netip.AddrPort) *agent {
 				Labels: map[string]string{discoveryv1.LabelServiceName: "kubernetes"}},
 			Ports:     []discoveryv1.EndpointPort{{Name: &name, Port: &port}},
 			Endpoints: []discoveryv1.Endpoint{{Addresses: []string{server.Addr().String()}}}})
-		b.Slices.Replace([]*source.SliceObject{slice})
+		b.EndpointSlices.Replace([]*source.SliceObject{slice})
 	})
 	return a
 }

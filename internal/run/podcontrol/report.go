@@ -43,7 +43,7 @@ func (p *Process) report() report.Pod {
 	add(notReady, unready)
 	if p.APIDenials != nil {
 		add("no connection to the API", p.APIDenials.UnreachableErr())
-		rejected := p.APIDenials.RejectedErr()
+		rejected := p.APIDenials.AuthErr()
 		refusal := p.APIDenials.Err()
 		switch {
 		case unready != nil: // a fault already

@@ -23,9 +23,9 @@ const part = "network policies"
 func (e *Enforcer) Engine() *netpol.EngineState {
 	engine := &netpol.EngineState{Mode: e.cfg.Mode, Proxy: netpol.ProxyPodsWithListeners(e.cfg.Source.Current())}
 	for name := range e.QuarantinedPolicies() {
-		engine.Closed = append(engine.Closed, name.String())
+		engine.FailClosedPolicies = append(engine.FailClosedPolicies, name.String())
 	}
-	slices.Sort(engine.Closed)
+	slices.Sort(engine.FailClosedPolicies)
 	return engine
 }
 

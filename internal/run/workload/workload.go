@@ -266,7 +266,7 @@ func (w *workload) addDNS(c *node.Config) (err error) {
 		Log:            w.Log,
 		InPod:          true,
 		Port:           53,
-		Zone:           dns.Zone{Domain: w.ClusterDomain, Service: model.DNSService},
+		Zone:           dns.Zone{Domain: w.ClusterDomain, DNSService: model.DNSService},
 		AllowedClients: w.DNS.AllowedClients,
 		StateFile:      w.DNS.NamesFile,
 	}

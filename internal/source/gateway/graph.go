@@ -15,12 +15,12 @@ import (
 
 // Kinds outside the Gateway API that joins depend on. The caller must report their changes to Graph.Invalidate.
 const (
-	KindService   = "Service"
-	KindEndpoints = "Endpoints" // all EndpointSlices of a Service
-	KindSecret    = "Secret"
-	KindConfigMap = "ConfigMap"
-	KindNamespace = "Namespace"
-	KindStreams   = "Streams" // all ports of udp-services; the reference has no name
+	KindService     = "Service"
+	KindEndpoints   = "Endpoints" // all EndpointSlices of a Service
+	KindSecret      = "Secret"
+	KindConfigMap   = "ConfigMap"
+	KindNamespace   = "Namespace"
+	KindUDPServices = "Streams" // all ports of udp-services; the reference has no name
 )
 
 // Cluster lets a Graph look up objects outside the Gateway API, and selects the GatewayClasses to serve.

@@ -68,8 +68,9 @@ type Object struct {
 // spec holds an object without its status. Exactly one of the pointers from class to thirdParty is set.
 type spec struct {
 	model.ObjectMeta
-	// Unknown is an error text that names the fields that Gateway API 1.6 does not have. It is empty if there are none.
-	Unknown           string
+	// UnknownFields is an error text that names the fields that Gateway API 1.6 does not have. It is empty if there are
+	// none.
+	UnknownFields     string
 	labels            string              // in selector syntax, so that they can be interned
 	annotations       *parsedAnnotations  // nil if no annotation is relevant
 	newerRestrictions map[string][]string // see newerFieldRestrictions
@@ -126,7 +127,7 @@ func Convert(u *unstructured.Unstructured, restrictsAccess func(key, value strin
 		s.route, err = readRoute(u, s)
 	}
 
-	if s.Unknown != "" && (s.gateway != nil || s.listenerSet != nil) {
+	if s.UnknownFields != "" && (s.gateway != nil || s.listenerSet != nil) {
 		s.newerRestrictions = newerFieldRestrictions(u)
 	}
 	return &Object{spec: s, reported: readStatus(u, ref.Namespace)}, err
@@ -140,7 +141,7 @@ func decodeSpec[T any](u *unstructured.Unstructured, s *spec) (*T, error) {
 	specOnly := map[string]any{"spec": u.Object["spec"]}
 	err := runtime.DefaultUnstructuredConverter.FromUnstructuredWithValidation(specOnly, &wrapper, true)
 	if runtime.IsStrictDecodingError(err) {
-		s.Unknown = strings.TrimPrefix(err.Error(), "strict decoding error: ")
+		s.UnknownFields = strings.TrimPrefix(err.Error(), "strict decoding error: ")
 		err = nil
 	}
 	if err != nil {
@@ -176,8 +177,8 @@ func (s *spec) newCondition(conditionType string, status bool, reason, message s
 
 // acceptedCondition returns the condition Accepted=True. Its message lists the settings that have no effect.
 func (s *spec) acceptedCondition(ignored ...string) model.Condition {
-	if s.Unknown != "" {
-		ignored = append(slices.Clip(ignored), s.Unknown)
+	if s.UnknownFields != "" {
+		ignored = append(slices.Clip(ignored), s.UnknownFields)
 	}
 
 	message := "accepted by minato" + ignoredSuffix(ignored)

@@ -224,12 +224,13 @@ func TestWhileNewParametersAreUnreadTheOldOnesStayButNotTheirTrust(t *testing.T)
 		}
 		b.Update(func(b *source.Batch) {
 			b.Services.Replace(nil)
-			b.Slices.Replace(nil)
+			b.EndpointSlices.Replace(nil)
 			b.Nodes.Replace(nil)
 			b.Namespaces.Replace(nil)
 			b.Secrets.Replace(nil)
 			b.GatewayAPI.Replace(objects)
-			b.CAs.Set(source.ConvertCAConfigMap(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "p"},
+			b.GatewayConfigMaps.Set(source.ConvertCAConfigMap(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "a",
+				Name: "p"},
 				Data: map[string]string{"enable-real-ip": "true", "proxy-real-ip-cidr": "0.0.0.0/0", "hsts": "true"}}))
 		})
 		return gatewayIn(b.Current(), "a")
@@ -255,7 +256,7 @@ func TestHTTP3GivesWayToUDPServicesAtItsTargetPort(t *testing.T) {
 		front("edge", uid, "{port: 443, targetPort: 28015}"))
 	for _, port := range []string{"53", "28015", "54"} {
 		b.Update(func(b *source.Batch) {
-			b.Headers.Set(source.ConvertHeadersConfigMap(&corev1.ConfigMap{
+			b.IngressConfigMaps.Set(source.ConvertHeadersConfigMap(&corev1.ConfigMap{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "edge", Name: "udp"}, Data: map[string]string{port: "game/server:1"}}))
 		})
 		g := gatewayIn(b.Current(), "default")

@@ -85,7 +85,7 @@ func offerHTTP3(j *join, g *model.Gateway) {
 		g.Parameters.Findings.Add(finding)
 	}
 
-	j.dependOn(model.ObjectRef{Kind: KindStreams})
+	j.dependOn(model.ObjectRef{Kind: KindUDPServices})
 	for i, port := range g.Ports {
 		if !port.Proxied || !httpsPorts[port.Number] {
 			continue

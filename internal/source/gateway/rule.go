@@ -85,7 +85,7 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 			return nil, err
 		}
 		if s.Ref.Kind != model.KindTLSRoute && len(api.Hostnames) > 0 {
-			s.Unknown = `unknown field "spec.hostnames"`
+			s.UnknownFields = `unknown field "spec.hostnames"`
 			api.Hostnames = nil
 		}
 		common = api.CommonRouteSpec

@@ -162,7 +162,7 @@ func applyAnnotations(ing *model.Ingress, class *nginx.GlobalConfig, warnings *m
 	ing.Rules = slices.Clip(ing.Raw.Rules)
 	ing.TLS = slices.Clone(ing.Raw.TLS)
 	ing.SetPolicy(settings.Policy)
-	ing.UseRegex = settings.Regex
+	ing.UseRegex = settings.UseRegex
 	ing.Canary = settings.Canary
 	ing.Passthrough = settings.Passthrough
 	ing.SetProtection(model.UnsupportedProtection{Annotations: settings.FailClosed, CoversHosts: settings.FailClosedHosts})

@@ -38,8 +38,8 @@ func (e *APIErrors) Err() error {
 	return errors.New("the account may not " + strings.Join(slices.Compact(requests), ", "))
 }
 
-// RejectedErr returns the error that makes all requests fail, such as an expired token, or nil if there is none.
-func (e *APIErrors) RejectedErr() error {
+// AuthErr returns the error that makes all requests fail, such as an expired token, or nil if there is none.
+func (e *APIErrors) AuthErr() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.authErr

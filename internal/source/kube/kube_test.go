@@ -268,7 +268,7 @@ func TestEditsThatComeTogetherAreOneRevision(t *testing.T) {
 	}
 	q.push(false, func(batch *source.Batch) {
 		batch.Services.Replace(nil)
-		batch.Slices.Replace(nil)
+		batch.EndpointSlices.Replace(nil)
 		batch.Nodes.Replace(nil)
 		batch.Namespaces.Replace([]source.Namespace{{Name: "one"}, {Name: "two"}})
 	})

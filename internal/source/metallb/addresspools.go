@@ -129,7 +129,8 @@ func (c *Configuration) join(b *Objects, config *PoolConfig) {
 
 // noteIgnored adds a note about each object in another namespace.
 func (c *Configuration) noteIgnored(l *model.LoadBalancing) {
-	l.PoolsElsewhere, l.Objects, l.Notes = c.poolsElsewhere, slices.Concat(l.Objects, c.ignored), slices.Clip(l.Notes)
+	l.HasPoolsInOtherNamespaces, l.Objects, l.Notes = c.poolsElsewhere, slices.Concat(l.Objects,
+		c.ignored), slices.Clip(l.Notes)
 	for _, o := range c.ignored {
 		l.Notes = append(l.Notes, model.ConfigNote{
 			Object: o,

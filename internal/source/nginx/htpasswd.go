@@ -13,8 +13,8 @@ import (
 // Users maps the user names in an htpasswd file to their password hashes. An unusable hash is nil.
 type Users map[string]htpasswd.EncodedPasswd
 
-// Match reports whether the user exists and has this password.
-func (u Users) Match(user, password string) bool {
+// CheckPassword reports whether the user exists and has this password.
+func (u Users) CheckPassword(user, password string) bool {
 	return u[user] != nil && u[user].MatchesPassword(password)
 }
 

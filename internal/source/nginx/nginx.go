@@ -38,7 +38,7 @@ const AnnotationPrefix = "nginx.ingress.kubernetes.io/"
 // Settings holds the parsed annotations of an Ingress.
 type Settings struct {
 	Policy      model.RoutePolicy
-	Regex       bool // the paths are regular expressions
+	UseRegex    bool // the paths are regular expressions
 	Canary      *model.Canary
 	Aliases     []string // additional hostnames, from server-alias
 	WWWRedirect bool     // requests for the host with "www." are redirected to the one without it, or the reverse

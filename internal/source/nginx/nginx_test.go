@@ -91,7 +91,7 @@ func TestAnnotations(t *testing.T) {
 		want, absent         any
 		closed               bool // an invalid value closes the Ingress
 	}{
-		{name: "use-regex", valid: "true", invalid: "yes", get: func(s Settings) any { return s.Regex }, want: true,
+		{name: "use-regex", valid: "true", invalid: "yes", get: func(s Settings) any { return s.UseRegex }, want: true,
 			absent: false},
 		{name: "rewrite-target", valid: "/new/$2", invalid: "/new#$1",
 			get: policy(func(p *model.RoutePolicy) any { return p.Rewrite.String() }), want: "/new/${2}", absent: ""},

@@ -32,7 +32,7 @@ var (
 
 // readRewrite reads use-regex and rewrite-target. As in nginx, a target that is an absolute URL becomes a redirect.
 func (r *reader) readRewrite() {
-	r.Regex = r.getBool("use-regex")
+	r.UseRegex = r.getBool("use-regex")
 
 	target := r.getString("rewrite-target")
 	template := r.getTemplate("rewrite-target")
@@ -41,7 +41,7 @@ func (r *reader) readRewrite() {
 	case absoluteURLPattern.MatchString(target) && len(template) == 0:
 		r.failClosed("rewrite-target", "minato cannot read its address")
 	case absoluteURLPattern.MatchString(target):
-		r.Regex = true
+		r.UseRegex = true
 		r.Policy.StaticResponse = &model.StaticResponse{
 			Status:   http.StatusFound,
 			Location: appendRequestQuery(template, target),

@@ -288,7 +288,7 @@ func (g *GlobalConfig) readSnippets(keys *reader) {
 
 	if server := g.Snippets.Server; server != nil {
 		for i := range server.Locations {
-			server.Locations[i].AfterIngressPaths = true
+			server.Locations[i].AfterRulePaths = true
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 // Streams holds the parsed entries of a tcp-services or udp-services ConfigMap.
 type Streams struct {
-	All      []model.Stream // sorted by port
+	Items    []model.Stream // sorted by port
 	Findings model.Findings // entries that were skipped, worded for the administrator
 }
 
@@ -26,17 +26,17 @@ func ParseStreams(name model.ObjectName, protocol model.Protocol, data map[strin
 		stream, err := parseStream(protocol, key, data[key])
 		nginxRejectsToo := err != nil
 		if err == nil {
-			err = checkStreamPort(stream, streams.All)
+			err = checkStreamPort(stream, streams.Items)
 		}
 		if err != nil {
 			finding := model.ValueInvalid.Findingf("key %.20s of ConfigMap %s has no effect: %v", key, name, err)
 			streams.Findings = append(streams.Findings, finding.SharedIf(nginxRejectsToo))
 			continue
 		}
-		streams.All = append(streams.All, stream)
+		streams.Items = append(streams.Items, stream)
 	}
 
-	slices.SortFunc(streams.All, model.Stream.Compare)
+	slices.SortFunc(streams.Items, model.Stream.Compare)
 	return streams
 }
 
@@ -101,7 +101,7 @@ func (g *GlobalConfig) readStreams(keys *reader) {
 	addStreams := func(protocol model.Protocol, name model.ObjectName) {
 		data, _ := g.loadConfigMap(fmt.Sprintf("flag --%s-services-configmap", protocol), name)
 		streams := ParseStreams(name, protocol, data)
-		g.Streams = append(g.Streams, streams.All...)
+		g.Streams = append(g.Streams, streams.Items...)
 		g.Findings = append(g.Findings, streams.Findings...)
 	}
 	addStreams(model.TCP, g.Flags.TCPServices)

@@ -39,7 +39,7 @@ func TestReadStreams(t *testing.T) {
 		if c.want.Port, c.want.Protocol, c.want.Service = 22, c.protocol, git; c.problem == "" {
 			want = append(want, c.want)
 		}
-		if !slices.Equal(got.All, want) || !strings.Contains(strings.Join(got.Findings.Texts(), ""), c.problem) ||
+		if !slices.Equal(got.Items, want) || !strings.Contains(strings.Join(got.Findings.Texts(), ""), c.problem) ||
 			len(got.Findings)+len(want) != 1 || c.hint != (len(got.Findings) > 0 && got.Findings[0].Shared) {
 			t.Errorf("%s %s: %s: got %+v", c.protocol, c.key, c.value, got)
 		}

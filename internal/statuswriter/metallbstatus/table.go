@@ -168,7 +168,8 @@ func (t *table) write(ctx context.Context, s *model.Snapshot, plan *announce.Pla
 
 // spend makes a write if the rate allows it. It also stops a round that MetalLB's start has overtaken.
 func (t *table) spend(ctx context.Context, write func() error) error {
-	if l := t.cfg.Source.Current().LoadBalancing; ctx.Err() != nil || l == nil || l.Elsewhere != "" || !t.limit.Allow() {
+	if l := t.cfg.Source.Current().LoadBalancing; ctx.Err() != nil || l == nil ||
+		l.OtherLoadBalancer != "" || !t.limit.Allow() {
 		return errLater
 	}
 	err := write()

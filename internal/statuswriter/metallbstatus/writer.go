@@ -60,7 +60,7 @@ func (w *Writer) Run(ctx context.Context) error {
 	ctx = kube.MarkOptional(ctx)
 	turn := []*table{w.l2, w.bgp}
 	return w.cfg.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		if l := s.LoadBalancing; l == nil || l.Elsewhere != "" { // MetalLB writes these objects itself
+		if l := s.LoadBalancing; l == nil || l.OtherLoadBalancer != "" { // MetalLB writes these objects itself
 			w.forget()
 			return 0
 		}

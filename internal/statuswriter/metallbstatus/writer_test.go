@@ -77,7 +77,7 @@ func balancing(elsewhere string) *model.LoadBalancing {
 		return []model.AddrRange{model.RangeFromPrefix(netip.MustParsePrefix(p))}
 	}
 	session := model.BGPSession{Addr: netip.MustParseAddr("10.0.0.254")}
-	return &model.LoadBalancing{Elsewhere: elsewhere,
+	return &model.LoadBalancing{OtherLoadBalancer: elsewhere,
 		Peers: []model.BGPPeer{{Name: "core", Session: session}, {Name: "tor", Nodes: left, Session: session}},
 		Pools: []model.Pool{
 			{Name: "lan", Ranges: ranges("192.0.2.0/25"), Advertised: true,
@@ -240,7 +240,7 @@ func TestNothingIsWrittenWhileMetalLBRuns(t *testing.T) {
 		w.set(service("old", 129, "node2"))
 		w.expect("MetalLB starts", w.edit(func(e *model.Editor) {
 			l := balancing("MetalLB")
-			l.TakenOver = []string{"node2"}
+			l.TakenOverNodes = []string{"node2"}
 			e.SetLoadBalancing(l)
 			e.DeleteService(service("old", 0, "").Name)
 			e.SetService(service("new", 130, "node2"))

@@ -94,7 +94,7 @@ func (w Writer) writeSlice(ctx context.Context, slice *discoveryv1.EndpointSlice
 
 	if has, ok := source.ConvertEndpointSlice(live); ok &&
 		has.Service.Name == slice.Labels[discoveryv1.LabelServiceName] &&
-		!has.Headless && IsSliceUpToDate(has.Slice, slice) {
+		!has.HiddenFromProxies && IsSliceUpToDate(has.Slice, slice) {
 		return nil // the snapshot is older than the last write
 	}
 

@@ -214,7 +214,7 @@ func (b *bench) runMinato(t *testing.T, config *model.DNSConfig, host corefile.E
 	table, err := dns.NewTable(zone)
 	must(t, err)
 	log := slog.New(slog.DiscardHandler)
-	s, err := server.New(server.Config{Addrs: zone.Addrs, Port: 10053, Table: table, Log: log})
+	s, err := server.New(server.Config{Addrs: zone.NameserverAddrs, Port: 10053, Table: table, Log: log})
 	must(t, err)
 	applier := &corefile.Applier{Env: host, Table: table, Server: s, Log: log}
 	if applier.Restore(config); applier.Problem() != "" {
@@ -231,7 +231,7 @@ func (b *bench) runMinato(t *testing.T, config *model.DNSConfig, host corefile.E
 			t.Fatal(reason)
 		}
 	}
-	return netip.AddrPortFrom(zone.Addrs[0], 10053).String(), func() { cancel(); must(t, <-done) }
+	return netip.AddrPortFrom(zone.NameserverAddrs[0], 10053).String(), func() { cancel(); must(t, <-done) }
 }
 
 // same reports whether both servers refuse the files, or give the same replies.

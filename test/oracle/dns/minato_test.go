@@ -28,7 +28,7 @@ var zone = dns.Zone{
 		netip.MustParsePrefix("1234:abcd::/64"), netip.MustParsePrefix("fd00:77:30::/64"),
 		netip.MustParsePrefix("fd00:10::/32"), netip.MustParsePrefix("fd00:20::/32"),
 	},
-	Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
+	NameserverAddrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
 }
 
 // minato is the whole server on a loopback port, told of worlds as it would be of API objects.
@@ -62,7 +62,7 @@ func (m *minato) serve(t *testing.T, table *dns.Table, log *slog.Logger, upstrea
 	at string) {
 	t.Helper()
 	port := uint16(20_000 + rand.IntN(10_000))
-	s, err := server.New(server.Config{Addrs: zone.Addrs, Port: port, Table: table, Log: log,
+	s, err := server.New(server.Config{Addrs: zone.NameserverAddrs, Port: port, Table: table, Log: log,
 		Settings: directive.Settings{Forward: []forward.Rule{{Zone: ".", Upstreams: upstreams}}}})
 	if err != nil {
 		t.Fatal(err)
@@ -111,7 +111,7 @@ func (m *minato) become(t *testing.T, w *world) {
 			}
 		}
 		b.Services.Replace(services)
-		b.Slices.Replace(slices)
+		b.EndpointSlices.Replace(slices)
 		b.Namespaces.Replace(nil)
 		for _, n := range w.namespaces {
 			b.Namespaces.Set(source.Namespace{Name: n})

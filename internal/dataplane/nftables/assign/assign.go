@@ -93,13 +93,13 @@ func (e *TooLargeError) Error() string {
 
 // ConflictError reports that a frontend already belongs to another Service.
 type ConflictError struct {
-	Key    nftables.Key
-	Winner model.ServiceName
+	Key   nftables.Key
+	Owner model.ServiceName
 }
 
 func (e *ConflictError) Error() string {
 	return fmt.Sprintf("%s is a frontend of Service %s already; give one of the two another address or port",
-		e.Key, e.Winner)
+		e.Key, e.Owner)
 }
 
 // Assign returns the change that brings a Service from the previous State to its plan.
@@ -170,7 +170,7 @@ func (a *assignment) choosePoolIDs() error {
 		}
 		owner := a.previous.poolByID(current.Pool).owner
 		if a.plan.conflictsWith(owner, frontend.Key) {
-			return &ConflictError{Key: frontend.Key, Winner: owner.name}
+			return &ConflictError{Key: frontend.Key, Owner: owner.name}
 		}
 		if owner == nil && pool.id == 0 && current.label == pool.label {
 			pool.id = current.Pool

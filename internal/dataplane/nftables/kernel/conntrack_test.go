@@ -269,7 +269,7 @@ func TestFlowsThatAReplacementLedAstrayAreForgotten(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			self.Proxy = agent
+			self.KubeProxy = agent
 			apply(t, a, s.ForNode(self))
 			if err := a.Close(); err != nil || (len(ct.flows) == 1) != c.kept {
 				t.Errorf("%s, agent %t: left are %v; %v", c.name, agent != nil, ct.flows, err)

@@ -143,7 +143,7 @@ func TestANewConnectionNeedsFewLookUps(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := node1()
-	n.Proxy = &model.KubeProxySettings{}
+	n.KubeProxy = &model.KubeProxySettings{}
 	apply(t, a, snapshot(web("web", 1, "10.244.2.5")).ForNode(n))
 	for to, most := range map[string]int{"192.0.2.1:443": 3, "10.96.0.1:80": 17, "172.30.0.11:30001": 37} {
 		p := nfnltest.Packet{Src: netip.MustParseAddrPort("10.244.1.7:40000"), Dst: netip.MustParseAddrPort(to),

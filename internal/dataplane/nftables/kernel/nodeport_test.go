@@ -19,7 +19,7 @@ func TestNodePortAtAllAddressesTakesOnlyPacketsToTheMachine(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := node1()
-	n.Proxy = &model.KubeProxySettings{}
+	n.KubeProxy = &model.KubeProxySettings{}
 	apply(t, a, snapshot(web("web", 1, "10.244.1.5")).ForNode(n))
 	const foreign = 0x10001 // bits of other programs
 	for _, c := range []struct {

@@ -136,7 +136,7 @@ func (a *Applier) programNode(next *model.Snapshot) error {
 	if a.node != nil && a.node.MatchesNode(next.Node) {
 		return nil
 	}
-	if next.Node.Proxy != nil && !a.cfg.NodePortsOnAllAddrs {
+	if next.Node.KubeProxy != nil && !a.cfg.NodePortsOnAllAddrs {
 		return errors.New("program nftables: the tables have no rules for NodePorts at all addresses")
 	}
 

@@ -251,8 +251,8 @@ func TestFrontendOfTwoServicesStaysWithTheFirst(t *testing.T) {
 		&conflict) {
 		t.Fatalf("failed %v, err %v", failed, err)
 	}
-	if conflict.Winner.Name != "first" {
-		t.Errorf("won by %s", conflict.Winner)
+	if conflict.Owner.Name != "first" {
+		t.Errorf("won by %s", conflict.Owner)
 	}
 	expect(t, k, key(model.Inside, "10.96.0.1:80", model.TCP), "dnat [10.244.1.2:8080] masquerade=false")
 	apply(t, a, snapshot(web("second", 1, "10.244.1.3")))

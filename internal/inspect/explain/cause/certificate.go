@@ -27,7 +27,7 @@ func IsAddress(host string) bool {
 
 // DiagnoseCertificate says why clients reject what the Ingress proxy shows for a host; the cause is empty if they may
 // accept it. t, byDefault and the Ingress with the rule may be nil.
-func (in Ingresses) DiagnoseCertificate(host string, t *table.TLS, byDefault *model.Certificate,
+func (in Ingresses) DiagnoseCertificate(host string, t *table.TLSEntry, byDefault *model.Certificate,
 	i *model.Ingress) (d model.Finding) {
 	switch {
 	case t != nil && t.Certificate != nil && (t.Certificate.Covers(host) || IsAddress(host)):
@@ -62,7 +62,7 @@ func (in Ingresses) DiagnoseCertificate(host string, t *table.TLS, byDefault *mo
 }
 
 // splitEntry recognizes an entry of spec.tls that a stray dash has cut into its hosts and its Secret.
-func (in Ingresses) splitEntry(t *table.TLS, host string) (d model.Finding) {
+func (in Ingresses) splitEntry(t *table.TLSEntry, host string) (d model.Finding) {
 	i := in.Snapshot.Ingress(t.Source.ObjectName)
 	if i == nil {
 		return d
@@ -84,7 +84,7 @@ func wrongSecret(name string, c *model.Certificate, host string) model.Finding {
 }
 
 // unusableSecret says why the Secret that an Ingress names gives no certificate for a host.
-func (in Ingresses) unusableSecret(t *table.TLS, host string) model.Finding {
+func (in Ingresses) unusableSecret(t *table.TLSEntry, host string) model.Finding {
 	name := explain.ParseObjectName(t.Secret)
 	d := model.Finding{
 		Code: model.CertificateMissing,

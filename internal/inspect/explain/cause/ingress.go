@@ -250,7 +250,7 @@ func (in Ingresses) AuthFailure(p *model.RoutePolicy) string {
 // and then the classes with their own.
 func (in Ingresses) ClassesServingHost(to explain.Destination) (all []string) {
 	plan := in.RoutePlan("")
-	for _, class := range append([]string{""}, plan.Classes()...) {
+	for _, class := range append([]string{""}, plan.DedicatedClasses()...) {
 		if to.URL != nil && plan.ClassView(class).Port(route.IngressPort(to.UsesTLS())).ServesHost(
 			table.NormalizeHost(to.URL.Hostname())) {
 			all = append(all, class)

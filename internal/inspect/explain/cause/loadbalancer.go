@@ -206,7 +206,7 @@ func (lb LoadBalancers) DiagnoseUnadvertised(
 ) (why string, advice []string) {
 	l := lb.Snapshot.LoadBalancing
 	switch {
-	case len(r.UsableEntries()) > 0, l.Elsewhere != "", lb.NodesUnreadable:
+	case len(r.UsableEntries()) > 0, l.OtherLoadBalancer != "", lb.NodesUnreadable:
 		return "", nil
 	case len(r.Entries) > 0:
 		first := r.Entries[0].Sessions[0]

@@ -349,7 +349,7 @@ func (l *lookup) noHost() {
 	l.r.Advice = append(l.r.Advice, e.Advice...)
 	var hosts []string
 	all := plan.Hosts()
-	for _, class := range plan.Classes() {
+	for _, class := range plan.DedicatedClasses() {
 		all = append(all, plan.ClassView(class).Hosts()...)
 	}
 

@@ -102,7 +102,7 @@ func (p *policyCheck) deniedPackets(j judgement, protocol model.Protocol) (n uin
 
 // noteClosed names the policies of the decisions that grant nothing.
 func (p *policyCheck) noteClosed() {
-	for _, name := range p.PolicyEngine.Closed {
+	for _, name := range p.PolicyEngine.FailClosedPolicies {
 		if slices.ContainsFunc(p.report.Decisions, func(d explain.PolicyDecision) bool {
 			return d.Verdict != explain.PolicyAllowed && slices.Contains(d.Policies, name)
 		}) {

@@ -58,7 +58,7 @@ func NewEvaluator(w *cause.Cluster) *Evaluator {
 			func(a, b model.NetworkPolicy) int { return cmp.Compare(a.Name, b.Name) })
 		for i, p := range all {
 			all[i] = f.entrances().Expand(p)
-			if w.PolicyEngine != nil && slices.Contains(w.PolicyEngine.Closed,
+			if w.PolicyEngine != nil && slices.Contains(w.PolicyEngine.FailClosedPolicies,
 				p.Namespace+"/"+p.Name) {
 				all[i] = netpol.FailClosed(p)
 			}

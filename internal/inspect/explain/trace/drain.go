@@ -18,13 +18,13 @@ func (t *trace) noteDraining(s *model.Service, node string, old []model.Draining
 
 	var lines []string
 	for _, b := range old {
-		what := fmt.Sprintf("%s to %s%s", plural.Count(b.Open+b.Ended, "connection"), b.Addr,
+		what := fmt.Sprintf("%s to %s%s", plural.Count(b.Open+b.Closed, "connection"), b.Addr,
 			model.PrefixIfNotEmpty(" of pod ", b.Pod))
 		fate := "the annotation " + model.DrainAnnotation + " would end such connections"
 		if b.Reason != "" {
-			fate = fmt.Sprintf("this ends in %s %s", b.Left.Round(time.Second), b.Reason.Description())
+			fate = fmt.Sprintf("this ends in %s %s", b.TimeLeft.Round(time.Second), b.Reason.Description())
 		}
-		if b.Ended > 0 {
+		if b.Closed > 0 {
 			lines = append(lines, fmt.Sprintf("%s has recently ended %s %s", node, what, b.Reason.Description()))
 		} else {
 			lines = append(lines, fmt.Sprintf("%s still forwards %s, which gets no new ones; %s", node, what, fate))

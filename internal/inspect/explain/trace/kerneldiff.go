@@ -34,7 +34,7 @@ func (t *trace) compareKernel(s *model.Service, f model.Frontend, n *model.Node,
 	if t.kernelAsked {
 		key := nftables.Key{Scope: scope, Addr: t.r.Addr.Addr(), Protocol: f.Protocol, Port: t.r.Addr.Port()}
 		n = cmp.Or(held.Node, n)
-		if nodePort && n.Proxy != nil {
+		if nodePort && n.KubeProxy != nil {
 			key = key.WithUnspecifiedAddr()
 		}
 		if held.Found {

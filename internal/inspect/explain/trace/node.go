@@ -189,7 +189,7 @@ func (t *trace) ownPort() bool {
 func (t *trace) classTarget(n *model.Node) bool {
 	plan := t.RoutePlan("")
 	port := t.r.Addr.Port()
-	for _, class := range plan.Classes() {
+	for _, class := range plan.DedicatedClasses() {
 		if at := plan.TargetPorts(class); t.to.Protocol != model.TCP || (port != at.HTTP && port != at.HTTPS) {
 			continue
 		}

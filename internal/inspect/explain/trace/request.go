@@ -54,7 +54,7 @@ func (t *trace) literalPatterns(rules []*table.Rule, used *table.Rule) {
 			t.r.SetDiagnosis(d)
 			t.r.Advice = append([]string{d.String()}, t.r.Advice...)
 			return
-		case used == r || len(used.Path) < len(strings.TrimSuffix(start, "/")) || used.Default:
+		case used == r || len(used.Path) < len(strings.TrimSuffix(start, "/")) || used.IsDefault:
 			t.r.AddDoubt(d)
 			return
 		}

@@ -53,7 +53,7 @@ const (
 type Config struct {
 	Node            model.Node              // only Name, Netns and Addrs are used
 	Commit          func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
-	Path            *pass.Path
+	Path            *pass.EgressPath
 	SendsHeartbeats bool // whether the node sends heartbeats, which DSR requires
 	// PredecessorDone is closed once the previous process has stopped serving the node. It is nil if there was none.
 	PredecessorDone <-chan struct{}

@@ -31,7 +31,7 @@ func acceptedKey() []byte { return nfnl.NativeU32(probePriority) }
 
 // probeFirewall sends a probe to each port, and returns the ports for which a firewall dropped it. All ports must be of
 // the same IP family.
-func (p *Path) probeFirewall(link lan.Link, ports []netip.AddrPort) (dropped []netip.AddrPort, err error) {
+func (p *EgressPath) probeFirewall(link lan.Link, ports []netip.AddrPort) (dropped []netip.AddrPort, err error) {
 	family := nfnl.FamilyOf(ports[0].Addr())
 	if err := p.ensureProbeTable(family); err != nil {
 		return nil, err
@@ -74,7 +74,7 @@ func firewallObstacle(link lan.Link, dst netip.AddrPort) string {
 }
 
 // ensureProbeTable installs the two OUTPUT chains that untrack, count and drop probes, unless they already exist.
-func (p *Path) ensureProbeTable(family nfnl.Family) error {
+func (p *EgressPath) ensureProbeTable(family nfnl.Family) error {
 	reg := nfnl.R(0)
 	probeRule := func(chain string, actions ...nfnl.Expr) nfnl.Rule {
 		matchProbe := []nfnl.Expr{
@@ -105,7 +105,7 @@ func (p *Path) ensureProbeTable(family nfnl.Family) error {
 }
 
 // countAcceptedProbes returns the number of probes that have passed all firewalls so far.
-func (p *Path) countAcceptedProbes(family nfnl.Family) (uint64, error) {
+func (p *EgressPath) countAcceptedProbes(family nfnl.Family) (uint64, error) {
 	element, found, err := p.conn.Element(family, tableName, acceptedSetName, acceptedKey())
 	if err == nil && !found {
 		err = fmt.Errorf("the set %s of table %s %s is empty", acceptedSetName, family, tableName)

@@ -69,9 +69,9 @@ func (o *Obstacles) ForPort(addr netip.AddrPort) string {
 	return cmp.Or(o.NodeWide, o.byPort[portKeyOf(addr)])
 }
 
-// Path monitors the egress path of the packets that a node passes to other nodes. Its methods are safe for concurrent
-// use.
-type Path struct {
+// EgressPath monitors the egress path of the packets that a node passes to other nodes. Its methods are safe for
+// concurrent use.
+type EgressPath struct {
 	cfg            Config
 	netns          netns.NS
 	conn           *nfnl.Conn
@@ -86,7 +86,7 @@ type Path struct {
 }
 
 // New returns a Path. It reports no obstacles until its first check.
-func New(cfg Config) (*Path, error) {
+func New(cfg Config) (*EgressPath, error) {
 	ns := netns.FromPath(cfg.Node.Netns)
 	conn, err := nfnl.Open(ns)
 	if err != nil {
@@ -95,11 +95,11 @@ func New(cfg Config) (*Path, error) {
 	if cfg.Commit == nil {
 		cfg.Commit = conn.Commit
 	}
-	return &Path{cfg: cfg, netns: ns, conn: conn, checkRequested: wake.New(), obstacles: &Obstacles{}}, nil
+	return &EgressPath{cfg: cfg, netns: ns, conn: conn, checkRequested: wake.New(), obstacles: &Obstacles{}}, nil
 }
 
 // Close closes the netlink connection. The rules stay in the kernel, so that open connections keep working.
-func (p *Path) Close() error { return p.conn.Close() }
+func (p *EgressPath) Close() error { return p.conn.Close() }
 
 // RemoveRules deletes the nftables rules that any Path has installed in the namespace.
 func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
@@ -108,17 +108,17 @@ func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
 
 // AddPortSource registers a function that lists the TCP ports to check. It must return the ports whose packets are
 // passed on, or would be if there were no obstacle.
-func (p *Path) AddPortSource(ports func() []netip.AddrPort) {
+func (p *EgressPath) AddPortSource(ports func() []netip.AddrPort) {
 	p.checkMu.Lock()
 	defer p.checkMu.Unlock()
 	p.portSources = append(p.portSources, ports)
 }
 
 // RequestCheck wakes up an idle Path, so that it queries its port sources and runs a check. It does not block.
-func (p *Path) RequestCheck() { p.checkRequested.Notify() }
+func (p *EgressPath) RequestCheck() { p.checkRequested.Notify() }
 
 // AdvertiseDSRSupport tells the other nodes that they may pass packets to this one, as long as it has no obstacle.
-func (p *Path) AdvertiseDSRSupport() {
+func (p *EgressPath) AdvertiseDSRSupport() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.advertiseDSR = true
@@ -126,21 +126,21 @@ func (p *Path) AdvertiseDSRSupport() {
 }
 
 // publishDSRSupportLocked tells the other nodes whether this node supports DSR now. The caller must hold p.mu.
-func (p *Path) publishDSRSupportLocked() {
+func (p *EgressPath) publishDSRSupportLocked() {
 	if p.cfg.SetSupportsDSR != nil {
 		p.cfg.SetSupportsDSR(p.advertiseDSR && p.obstacles.NodeWide == "")
 	}
 }
 
 // Obstacles returns the result of the last check. It returns the same pointer until the result changes.
-func (p *Path) Obstacles() *Obstacles {
+func (p *EgressPath) Obstacles() *Obstacles {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.obstacles
 }
 
 // setObstacles stores the result of a check and notifies the callbacks, unless the result is unchanged.
-func (p *Path) setObstacles(obstacles *Obstacles) {
+func (p *EgressPath) setObstacles(obstacles *Obstacles) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -158,7 +158,7 @@ func (p *Path) setObstacles(obstacles *Obstacles) {
 
 // Run checks the Path periodically while it is in use, and on request while it is idle. It returns nil when ctx is
 // canceled.
-func (p *Path) Run(ctx context.Context) error {
+func (p *EgressPath) Run(ctx context.Context) error {
 	var tick <-chan time.Time
 	requests := p.checkRequested
 	for {
@@ -182,7 +182,7 @@ func (p *Path) Run(ctx context.Context) error {
 
 // Check looks for obstacles and reports whether the Path is in use. If no port source lists a port, it removes the
 // Path's rules.
-func (p *Path) Check() (inUse bool) {
+func (p *EgressPath) Check() (inUse bool) {
 	p.checkMu.Lock()
 	defer p.checkMu.Unlock()
 
@@ -210,7 +210,7 @@ func (p *Path) Check() (inUse bool) {
 }
 
 // findObstacles probes the firewall for the given ports, and installs the fq workaround on the interfaces in use.
-func (p *Path) findObstacles(allPorts []netip.AddrPort) (*Obstacles, error) {
+func (p *EgressPath) findObstacles(allPorts []netip.AddrPort) (*Obstacles, error) {
 	links, err := lan.ListLinks(p.netns, p.cfg.Node.Addrs)
 	if err != nil {
 		return nil, err
@@ -264,7 +264,9 @@ func samplePorts(ports []netip.AddrPort, ipv6 bool) []netip.AddrPort {
 
 // ensureTable replaces the nftables table, unless it already exists with the given comment and number of rules. declare
 // must add the sets and chains that the rules need.
-func (p *Path) ensureTable(family nfnl.Family, comment string, rules []nfnl.Rule, declare func(*nfnl.Batch)) error {
+func (p *EgressPath) ensureTable(
+	family nfnl.Family, comment string, rules []nfnl.Rule, declare func(*nfnl.Batch),
+) error {
 	tables, err := p.conn.Tables(family)
 	if err != nil {
 		return err

@@ -21,7 +21,7 @@ import (
 
 // ensureFQWorkaround installs the egress rules on the interfaces that use the fq qdisc. It returns an obstacle if the
 // kernel does not support these rules.
-func (p *Path) ensureFQWorkaround(links []lan.Link) (obstacle string, err error) {
+func (p *EgressPath) ensureFQWorkaround(links []lan.Link) (obstacle string, err error) {
 	var fqLinks []lan.Link
 	err = p.netns.Do(func() error {
 		fqLinks, err = linksWithFQ(links)

@@ -58,7 +58,7 @@ type Config struct {
 	// Addr is the node's own address. Only packets that arrive on its interface are relayed, which excludes those from
 	// pods.
 	Addr netip.Addr
-	Path *pass.Path
+	Path *pass.EgressPath
 	// HasPredecessor is true if this process takes over from a running one, so the node has not missed any address move.
 	HasPredecessor bool
 	Warn           func(services []model.ServiceName, text string) // records an Event; must not block

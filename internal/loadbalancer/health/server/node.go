@@ -226,5 +226,5 @@ func (s *Server) answerNode(w http.ResponseWriter, withNode bool) {
 // eligible reports whether the node exists and is not being deleted.
 func (s *Server) eligible() bool {
 	n := s.node.Load()
-	return n != nil && !n.Leaving
+	return n != nil && !n.Terminating
 }

@@ -138,7 +138,7 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 func (s *Server) take(next *model.Snapshot) {
 	s.plan = s.plan.Next(next)
 	s.node.Store(next.Node)
-	if len(s.plan.Checks) == 0 || next.Node == nil || (len(next.Node.Addrs) == 0 && next.Node.Proxy == nil) {
+	if len(s.plan.Checks) == 0 || next.Node == nil || (len(next.Node.Addrs) == 0 && next.Node.KubeProxy == nil) {
 		return
 	}
 	addrs := s.nodePortAddrs(next.Node)
@@ -156,7 +156,7 @@ func (s *Server) take(next *model.Snapshot) {
 func (s *Server) nodePortAddrs(n *model.Node) []netip.Addr {
 	all := withLoopback(n.Addrs)
 	switch {
-	case n.Proxy == nil:
+	case n.KubeProxy == nil:
 	case len(n.NodePortRanges()) == 0:
 		return []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	default:

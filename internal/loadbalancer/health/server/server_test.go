@@ -283,7 +283,7 @@ func TestTheNodeAnswersForItself(t *testing.T) {
 		!body.Status["IPv4"].Healthy || body.Status["IPv6"].LastUpdated.IsZero() || body.LastUpdated != body.CurrentTime {
 		t.Errorf("%v: %s", err, r.body)
 	}
-	w.update(func(e *model.Editor) { leaving := *stay; leaving.Leaving = true; e.SetNode(&leaving) })
+	w.update(func(e *model.Editor) { leaving := *stay; leaving.Terminating = true; e.SetNode(&leaving) })
 	w.expect(addr4+":10256", "/healthz", `503 weight ""`)
 	w.expect(addr4+":10256", "/livez", `200 weight ""`)
 	if r := w.expect(addr4+":10256", "/", `404 weight ""`); r.body == "" {
