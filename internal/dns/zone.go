@@ -7,7 +7,7 @@
 //
 //	zone.go      Zone: the domains that the cluster is authoritative for
 //	options.go   the options of CoreDNS's kubernetes plugin
-//	plan.go      computes the records of a Service
+//	records.go   computes the records of a Service
 //	render.go    renders records in wire format
 //	address.go   renders PTR records and names such as 10-244-1-5 on demand
 //	tree.go      all names and addresses at one revision

@@ -9,7 +9,7 @@
 // The files, in reading order:
 //
 //	server.go         listens while there are Ingresses; apply.go activates the plans from package route
-//	gateway.go        listens on the target ports of Gateways, and of classes with a dedicated address (class.go)
+//	targetports.go    listens on the target ports of Gateways, and of classes with a dedicated address (class.go)
 //	listen.go         opens the ports
 //	accept.go         checks each connection (sourceranges.go), and hands it to an HTTP server (engines.go)
 //	proxyprotocol.go  reads the client address from a PROXY protocol header

@@ -17,7 +17,7 @@
 //	internalports.go    minato's own ports, which host names must not lead to
 //	phase.go            the intermediate plans between two snapshots
 //	problem.go          the problems of an Ingress
-//	explain.go          explains how Ingresses route a request (with snippet.go)
+//	explain.go          explains how Ingresses route a request (with explain_snippet.go)
 //	gateway_explain.go  explains how a Gateway routes a request
 //	gateway_rules.go    lists and describes the rules of Gateways
 //	text.go             prints the plan

@@ -11,7 +11,7 @@
 //	pool.go         the upstreams of a Rule, and the order in which they are tried
 //	upstream.go     one upstream, with its round-trip time and failure counts
 //	exchange.go     sends a query over UDP, TCP or TLS, and reads the reply
-//	stream.go       reuses TCP and TLS connections
+//	connpool.go     reuses TCP and TLS connections
 //	loop.go         detects upstreams that forward queries back to this server
 //	metrics.go      metrics with the same names as in CoreDNS
 //

@@ -12,7 +12,7 @@
 //	shuffle.go    randomizes the order of the addresses in a reply
 //	ports.go      serves the server blocks on other ports, as targets of forwards
 //	authority.go  an authoritative-only server for one zone, for other machines
-//	errors.go     logs failed and rejected queries
+//	errorlog.go   logs failed and rejected queries
 //	metrics.go    counts queries and replies
 //	collect.go    exports the metrics under CoreDNS's names
 //	client.go     a DNS client for minato's own lookups

@@ -57,7 +57,7 @@ var responseFilters = [...]func(*exchange){
 	serveErrorPage,          // failure.go
 	convertErrorToGRPC,      // grpc.go
 	adaptResponseAsNginx,    // nginxresponse.go
-	setClassResponseHeaders, // class.go
+	setClassResponseHeaders, // proxyconfig.go
 	setResponseHeaders,      // header.go
 	setAffinityCookie,       // affinity.go
 	substituteBody,          // substitute.go

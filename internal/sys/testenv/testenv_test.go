@@ -76,7 +76,7 @@ func TestACachedResultHidesNoChangeInAProgram(t *testing.T) {
 	}
 	write("go.mod", "module m\ngo 1.26\n")
 	write("build.go", string(build))
-	write("build_test.go", `package need; import ("os/exec"; "testing")
+	write("build_test.go", `package testenv; import ("os/exec"; "testing")
 		func Test(t *testing.T) {
 			file := t.TempDir() + "/program"
 			if err := Build(file, "./program"); err != nil { t.Fatal(err) }
